@@ -35,7 +35,7 @@ type Caller struct {
 type Authorizer func(*http.Request) (Caller, error)
 
 // authorizeCall returns the caller, and an error unless the caller has one of the scopes.
-func (s *Server) authorizeCall(call *Call, scopes []string) (Caller, error) {
+func (s *Server) authorizeCall(call *apiCall, scopes []string) (Caller, error) {
 	if s.Authorize == nil {
 		return Caller{}, lifecycle.Unauthenticated.Errorf("the server accepts no caller; set api.Config.Authorize")
 	}

@@ -31,9 +31,9 @@ type InstallResult struct {
 	Data    map[string]any `json:"data,omitempty"`
 }
 
-func bootContract() Contract {
-	get := func(id, path, summary string, parameters ...parameter) Route {
-		return Route{id, "GET", path, nil, http.StatusOK, summary, Handler{reply: fileType, parameters: parameters}}
+func bootContract() contract {
+	get := func(id, path, summary string, parameters ...parameter) route {
+		return route{id, "GET", path, nil, http.StatusOK, summary, handler{reply: fileType, parameters: parameters}}
 	}
 	const download = "/install/client/download/"
 	types := stringSchema("rpm", "deb", "tar", "tgz", "tar.gz")
@@ -41,24 +41,24 @@ func bootContract() Contract {
 	pkg, arch := parameter{"pkg", "The packaging system.", types}, parameter{"arch", "The architecture.", arches}
 	pkgType, pkgArch := parameter{"pkgtype", pkg.description, types}, parameter{"pkgarch", arch.description, arches}
 	result := reflect.TypeFor[InstallResult]()
-	return Contract{
+	return contract{
 		Title: "Boot", Description: "Files for nodes that boot.", Prefix: "/api/v1",
 		Codes: map[lifecycle.Kind]int{
 			lifecycle.Invalid: 400, lifecycle.Denied: 403, lifecycle.NotFound: 404, lifecycle.Unavailable: 503,
 		},
 		Problem: func(code int, err error) (int, any) { return code, err.Error() }, ProblemType: "*/*",
-		Routes: []Route{
+		Routes: []route{
 			get("getKickstart", "/kickstart/{name}", "Get a kickstart file"),
 			get("getZTPScript", "/ztp/script", "Get the ZTP script of the node that asks"),
 			get("getIgnitionBinary", "/ignition/bin", "Get the Ignition binary", arch),
 			get("getIgnitionConfig", "/ignition/{uid}", "Get the Ignition config of a node"),
 			get("getHeadInstaller", "/install/head/scyld-install", "Get a script that joins a head node"),
 			{"checkPassword", "POST", "/install/password", nil, http.StatusOK, "Check the password of the database",
-				Handler{
+				handler{
 					request: reflect.TypeFor[PasswordRequest](), reply: result, otherCode: http.StatusUnauthorized,
 				}},
 			{"getRepository", "GET", "/install/repo", nil, http.StatusOK,
-				"Get the repository configuration for another head node", Handler{reply: result}},
+				"Get the repository configuration for another head node", handler{reply: result}},
 			get("getClientInstaller", "/install/client/installer", "Get a script that installs the client packages",
 				parameter{"cpu", arch.description, arches}, pkg,
 				parameter{"os", "rhel, debian, cumulus or sonic, also with a version: rhel8.", stringSchema()}),

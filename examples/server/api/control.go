@@ -16,37 +16,37 @@ import (
 // jobsContract submits, shows and controls the jobs of all kinds. The page uses only its GET
 // routes. An administrator can pause, stop, hold and cancel any job. The other controls need a job
 // that the server would accept: see [Server.controllableSpec].
-func (s *Server) jobsContract() Contract {
+func (s *Server) jobsContract() contract {
 	const ok, accepted = http.StatusOK, http.StatusAccepted
 	limit := object{"type": "integer", "minimum": 1, "maximum": maxJobLimit, "default": defaultJobLimit}
 	perHost := parameter{"duration", "Time that each host takes, for the schedule. Default: 1h.", stringSchema()}
-	return Contract{
+	return contract{
 		Title: "Jobs", Description: "Jobs of all kinds, and the state of the cluster.",
 		Codes: map[lifecycle.Kind]int{
 			lifecycle.Invalid: 400, lifecycle.Unauthenticated: 401, lifecycle.Denied: 403, lifecycle.NotFound: 404,
 			lifecycle.Conflict: 409, lifecycle.Precondition: 422,
 		},
-		Routes: []Route{
+		Routes: []route{
 			{"listJobs", "GET", "/jobs", readScopes, ok, "List jobs, newest first",
-				Handle(s.listJobSummaries).withParameters(
+				handle(s.listJobSummaries).withParameters(
 					parameter{"open", "Only jobs that have not ended.", object{"type": "boolean"}},
 					parameter{"limit", "The maximum number of jobs.", limit})},
-			{"getJob", "GET", "/jobs/{id}", readScopes, ok, "Get the progress of a job", Handle(s.getJobProgress)},
+			{"getJob", "GET", "/jobs/{id}", readScopes, ok, "Get the progress of a job", handle(s.getJobProgress)},
 			{"getJobDetail", "GET", "/jobs/{id}/detail", readScopes, ok,
-				"Get a job with its spec, its steps and all advice", Handle(s.getJobDetail)},
+				"Get a job with its spec, its steps and all advice", handle(s.getJobDetail)},
 			{"getRun", "GET", "/runs/{id}", readScopes, ok,
-				"Get the steps of one host's run", Handle(s.getRunProgress)},
+				"Get the steps of one host's run", handle(s.getRunProgress)},
 			{"getTolerance", "GET", "/tolerance", readScopes, ok,
-				"Get the fault tolerance of etcd and Ceph", Handle(s.getCachedFaultTolerance)},
+				"Get the fault tolerance of etcd and Ceph", handle(s.getCachedFaultTolerance)},
 
 			{"submitJob", "POST", "/jobs", adminScopes, accepted,
-				"Submit a job", s.newSpecHandler(Handle(s.submitSpec))},
+				"Submit a job", s.newSpecHandler(handle(s.submitSpec))},
 			{"previewJob", "POST", "/jobs/preview", adminScopes, ok, "Tell what a job would do, and change nothing",
-				s.newSpecHandler(Handle(s.previewSpec)).withParameters(perHost)},
+				s.newSpecHandler(handle(s.previewSpec)).withParameters(perHost)},
 			{"updateJob", "PUT", "/jobs/{id}", adminScopes, ok,
-				"Reopen a failed or canceled job with a changed spec", s.newSpecHandler(Handle(s.updateJob))},
+				"Reopen a failed or canceled job with a changed spec", s.newSpecHandler(handle(s.updateJob))},
 			{"deleteJob", "DELETE", "/jobs/{id}", adminScopes, ok,
-				"Cancel a job, and hide it once it has ended", Handle(s.deleteJob)},
+				"Cancel a job, and hide it once it has ended", handle(s.deleteJob)},
 			{"pauseJob", "POST", "/jobs/{id}/pause", adminScopes, ok,
 				"Start no further host", s.newHaltHandler((*job.Service).Pause)},
 			{"stopJob", "POST", "/jobs/{id}/stop", adminScopes, ok,
@@ -54,17 +54,17 @@ func (s *Server) jobsContract() Contract {
 			{"cancelJob", "POST", "/jobs/{id}/cancel", adminScopes, ok,
 				"End a job; the final steps of running hosts still run", s.newHaltHandler((*job.Service).Cancel)},
 			{"resumeJob", "POST", "/jobs/{id}/resume", adminScopes, ok,
-				"End a pause, and keep held hosts held", Handle(s.unpauseJob)},
+				"End a pause, and keep held hosts held", handle(s.unpauseJob)},
 			{"continueJob", "POST", "/jobs/{id}/continue", adminScopes, ok,
 				"Reopen a job, end its pause, and release its held hosts", newOptionalBodyHandler(s.continueAnyJob)},
 			{"rerunJob", "POST", "/jobs/{id}/rerun", adminScopes, accepted,
-				"Submit the spec of a job as a new job", Handle(s.rerunJob)},
+				"Submit the spec of a job as a new job", handle(s.rerunJob)},
 			{"holdHost", "POST", "/jobs/{id}/hosts/{host}/hold", adminScopes, ok,
-				"Keep a job from starting a host", Handle(s.holdHost)},
+				"Keep a job from starting a host", handle(s.holdHost)},
 			{"releaseHost", "POST", "/jobs/{id}/hosts/{host}/release", adminScopes, ok,
-				"Let a job start a held host", Handle(s.releaseHost)},
+				"Let a job start a held host", handle(s.releaseHost)},
 			{"skipHost", "POST", "/jobs/{id}/hosts/{host}/skip", adminScopes, ok,
-				"Leave out a host that is waiting, is held, or has failed", Handle(s.skipHost)},
+				"Leave out a host that is waiting, is held, or has failed", handle(s.skipHost)},
 		},
 	}
 }
@@ -74,14 +74,14 @@ type Reason struct {
 	Reason string `json:"reason"`
 }
 
-func (s *Server) getJobDetail(c *Call, _ None) (job.Status, error) {
+func (s *Server) getJobDetail(c *apiCall, _ none) (job.Status, error) {
 	status, err := s.Jobs.Get(c.Context(), c.PathValue("id"), job.WithSteps)
 	redactJob(c, &status)
 	return status, err
 }
 
 // controlJob calls a control with the ID in the path, which must name a job.
-func (s *Server) controlJob(c *Call, control func(jobs *job.Service, id string) error) (string, error) {
+func (s *Server) controlJob(c *apiCall, control func(jobs *job.Service, id string) error) (string, error) {
 	status, err := s.Jobs.Get(c.Context(), c.PathValue("id"))
 	if err != nil {
 		return "", err
@@ -89,22 +89,22 @@ func (s *Server) controlJob(c *Call, control func(jobs *job.Service, id string) 
 	return "ok", control(s.jobServiceAsCaller(c), status.ID)
 }
 
-func (s *Server) newHaltHandler(halt func(*job.Service, context.Context, string, string) error) Handler {
-	return Handle(func(c *Call, in Reason) (string, error) {
+func (s *Server) newHaltHandler(halt func(*job.Service, context.Context, string, string) error) handler {
+	return handle(func(c *apiCall, in Reason) (string, error) {
 		return s.controlJob(c, func(jobs *job.Service, id string) error {
 			return halt(jobs, c.Context(), id, in.Reason)
 		})
 	})
 }
 
-func (s *Server) holdHost(c *Call, in Reason) (string, error) {
+func (s *Server) holdHost(c *apiCall, in Reason) (string, error) {
 	return s.controlJob(c, func(jobs *job.Service, id string) error {
 		return jobs.Hold(c.Context(), id, c.PathValue("host"), in.Reason)
 	})
 }
 
 // controllableJob returns a job and its spec, if the caller may let the job go on.
-func (s *Server) controllableJob(c *Call, id string) (job.Status, job.Spec, error) {
+func (s *Server) controllableJob(c *apiCall, id string) (job.Status, job.Spec, error) {
 	status, err := s.Jobs.Get(c.Context(), id)
 	if err != nil {
 		return status, nil, err
@@ -132,7 +132,7 @@ func (s *Server) controllableSpec(status job.Status) (job.Spec, error) {
 }
 
 // advanceJob is controlJob for a control that can make a job do more.
-func (s *Server) advanceJob(c *Call, control func(jobs *job.Service, id string) error) (string, error) {
+func (s *Server) advanceJob(c *apiCall, control func(jobs *job.Service, id string) error) (string, error) {
 	status, _, err := s.controllableJob(c, c.PathValue("id"))
 	if err != nil {
 		return "", err
@@ -140,35 +140,35 @@ func (s *Server) advanceJob(c *Call, control func(jobs *job.Service, id string) 
 	return "ok", maskAuthErrorAsInternal(control(s.jobServiceAsCaller(c), status.ID))
 }
 
-func (s *Server) unpauseJob(c *Call, _ None) (string, error) {
+func (s *Server) unpauseJob(c *apiCall, _ none) (string, error) {
 	return s.advanceJob(c, func(jobs *job.Service, id string) error { return jobs.Unpause(c.Context(), id) })
 }
 
-func (s *Server) continueAnyJob(c *Call, in JobDecisions) (string, error) {
+func (s *Server) continueAnyJob(c *apiCall, in JobDecisions) (string, error) {
 	return s.advanceJob(c, func(jobs *job.Service, id string) error {
 		return continueJob(c.Context(), jobs, id, advice.Decisions(in))
 	})
 }
 
-func (s *Server) releaseHost(c *Call, _ None) (string, error) {
+func (s *Server) releaseHost(c *apiCall, _ none) (string, error) {
 	return s.advanceJob(c, func(jobs *job.Service, id string) error {
 		return jobs.Unhold(c.Context(), id, c.PathValue("host"))
 	})
 }
 
-func (s *Server) skipHost(c *Call, in Reason) (string, error) {
+func (s *Server) skipHost(c *apiCall, in Reason) (string, error) {
 	return s.advanceJob(c, func(jobs *job.Service, id string) error {
 		return jobs.Skip(c.Context(), id, c.PathValue("host"), in.Reason)
 	})
 }
 
-func (s *Server) deleteJob(c *Call, _ None) (string, error) {
+func (s *Server) deleteJob(c *apiCall, _ none) (string, error) {
 	return s.advanceJob(c, func(jobs *job.Service, id string) error {
 		return jobs.Delete(c.Context(), id, "deleted over HTTP")
 	})
 }
 
-func (s *Server) updateJob(c *Call, in SpecRequest) (string, error) {
+func (s *Server) updateJob(c *apiCall, in SpecRequest) (string, error) {
 	status, old, err := s.controllableJob(c, c.PathValue("id"))
 	if err != nil {
 		return "", err
@@ -205,13 +205,13 @@ func (s *Server) admitUpdate(requested, old job.Spec) (job.Spec, error) {
 	return requested, nil
 }
 
-func (s *Server) rerunJob(c *Call, _ None) (job.Status, error) {
+func (s *Server) rerunJob(c *apiCall, _ none) (job.Status, error) {
 	return s.rerunJobAndAccept(c, "/jobs", c.PathValue("id"))
 }
 
 // rerunJobAndAccept is the rerun of all routes. A rerun is a new job, so the rules of POST /jobs
 // apply. The old job's consent to a loss was for the nodes as they were then, and is not renewed.
-func (s *Server) rerunJobAndAccept(c *Call, path, id string) (job.Status, error) {
+func (s *Server) rerunJobAndAccept(c *apiCall, path, id string) (job.Status, error) {
 	old, spec, err := s.controllableJob(c, id)
 	if err != nil {
 		return job.Status{}, err

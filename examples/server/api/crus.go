@@ -19,23 +19,23 @@ import (
 //   - A dead node is named in the messages and joins the failed group, but does not halt a session.
 //   - A body that is missing or no JSON is 400.
 //   - GET needs the scope read or admin, everything else admin.
-func (s *Server) crusContract() Contract {
-	return Contract{
+func (s *Server) crusContract() contract {
+	return contract{
 		Title: "CRUS", Description: "Rolling upgrades of compute nodes.", Prefix: "/apis/crus",
 		Codes: map[lifecycle.Kind]int{
 			lifecycle.Invalid: 400, lifecycle.Precondition: 422, lifecycle.Conflict: 422,
 			lifecycle.Unauthenticated: 401, lifecycle.Denied: 403, lifecycle.NotFound: 404,
 		},
 		Problem: crusErrorResponse, ProblemType: "application/problem+json",
-		Routes: []Route{
+		Routes: []route{
 			{"createCrusSession", "POST", "/session", adminScopes, http.StatusCreated,
-				"Create a session", Handle(s.createCRUSSession)},
+				"Create a session", handle(s.createCRUSSession)},
 			{"listCrusSessions", "GET", "/session", readScopes, http.StatusOK,
-				"List sessions", Handle(s.listCRUSSessions)},
+				"List sessions", handle(s.listCRUSSessions)},
 			{"getCrusSession", "GET", "/session/{upgrade_id}", readScopes, http.StatusOK,
-				"Retrieve session details by id", Handle(s.getCRUSSession)},
+				"Retrieve session details by id", handle(s.getCRUSSession)},
 			{"deleteCrusSession", "DELETE", "/session/{upgrade_id}", adminScopes, http.StatusOK,
-				"Delete session by id", Handle(s.deleteCRUSSession)},
+				"Delete session by id", handle(s.deleteCRUSSession)},
 		},
 	}
 }
@@ -92,7 +92,7 @@ func (s *Session) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-func (s *Server) createCRUSSession(c *Call, in Session) (CrusStatus, error) {
+func (s *Server) createCRUSSession(c *apiCall, in Session) (CrusStatus, error) {
 	id, err := s.jobServiceAsCaller(c).Submit(c.Context(), in.Spec)
 	if err != nil {
 		return CrusStatus{}, err
@@ -100,7 +100,7 @@ func (s *Server) createCRUSSession(c *Call, in Session) (CrusStatus, error) {
 	return s.crusSessionStatus(c, id)
 }
 
-func (s *Server) listCRUSSessions(c *Call, _ None) ([]CrusStatus, error) {
+func (s *Server) listCRUSSessions(c *apiCall, _ none) ([]CrusStatus, error) {
 	jobs, damage := s.Jobs.List(c.Context(), job.Filter{Kind: crus.Spec{}.JobKind()})
 	all := []CrusStatus{}
 	for _, j := range slices.Backward(jobs) {
@@ -114,11 +114,11 @@ func (s *Server) listCRUSSessions(c *Call, _ None) ([]CrusStatus, error) {
 	return all, damage
 }
 
-func (s *Server) getCRUSSession(c *Call, _ None) (CrusStatus, error) {
+func (s *Server) getCRUSSession(c *apiCall, _ none) (CrusStatus, error) {
 	return s.crusSessionStatus(c, c.PathValue("upgrade_id"))
 }
 
-func (s *Server) crusSessionStatus(c *Call, id string) (CrusStatus, error) {
+func (s *Server) crusSessionStatus(c *apiCall, id string) (CrusStatus, error) {
 	status, err := s.Jobs.Get(c.Context(), id, job.WithSteps)
 	if err == nil {
 		_, err = job.SpecOf[crus.Spec](status)
@@ -130,8 +130,8 @@ func (s *Server) crusSessionStatus(c *Call, id string) (CrusStatus, error) {
 }
 
 // deleteCRUSSession answers with the status of a moment before.
-func (s *Server) deleteCRUSSession(c *Call, _ None) (CrusStatus, error) {
-	status, err := s.getCRUSSession(c, None{})
+func (s *Server) deleteCRUSSession(c *apiCall, _ none) (CrusStatus, error) {
+	status, err := s.getCRUSSession(c, none{})
 	if err != nil {
 		return status, err
 	}

@@ -17,13 +17,13 @@ import (
 )
 
 // jobServiceAsCaller returns the jobs, with the sender and the ID of the request for their records.
-func (s *Server) jobServiceAsCaller(c *Call) *job.Service {
+func (s *Server) jobServiceAsCaller(c *apiCall) *job.Service {
 	return s.Jobs.With(lifecycle.WithActor(c.Caller.Name), lifecycle.WithRequestID(c.ID))
 }
 
 // runOperationOnNode runs an operation on the node that the path names. The reply is "ok" when the
 // job has ended, unless the client prefers an answer at once.
-func (s *Server) runOperationOnNode(c *Call, spec ncn.Spec) (string, error) {
+func (s *Server) runOperationOnNode(c *apiCall, spec ncn.Spec) (string, error) {
 	spec.Hosts, spec.Role = []string{c.PathValue("hostname")}, ncn.AnyRole
 	hosts, err := s.Site.Hosts(c.Context(), spec.Hosts...)
 	if err == nil { // the job would stay open, and the request would never end
@@ -133,8 +133,8 @@ type JobDecisions struct {
 	Waive       map[string]string   `json:"waive,omitempty"`
 }
 
-func (s *Server) newCreateJobHandler(op ncn.Op) Handler {
-	return Handle(func(c *Call, in JobRequest) (_ job.Status, err error) {
+func (s *Server) newCreateJobHandler(op ncn.Op) handler {
+	return handle(func(c *apiCall, in JobRequest) (_ job.Status, err error) {
 		spec := ncn.Spec{
 			Op: op, Hosts: in.Hosts, Role: ncn.AnyRole, Image: parseImage(in.Image),
 			BootTimeoutSeconds: int(in.BootTimeout), Policy: rollout.Policy{MaxConcurrent: 1},
@@ -158,7 +158,7 @@ func (s *Server) newCreateJobHandler(op ncn.Op) Handler {
 }
 
 // submitJobAndAccept answers 202, with the job's address below path.
-func (s *Server) submitJobAndAccept(c *Call, path string, spec job.Spec, opts ...job.Option) (job.Status, error) {
+func (s *Server) submitJobAndAccept(c *apiCall, path string, spec job.Spec, opts ...job.Option) (job.Status, error) {
 	id, err := s.jobServiceAsCaller(c).Submit(c.Context(), spec, opts...)
 	if err != nil {
 		return job.Status{}, err
@@ -176,7 +176,7 @@ type JobList struct {
 
 // listJobsOfKind returns the jobs of a spec's kind, newest first. Damaged jobs are logged, and left
 // out.
-func (s *Server) listJobsOfKind(c *Call, kind job.Spec) ([]job.Status, error) {
+func (s *Server) listJobsOfKind(c *apiCall, kind job.Spec) ([]job.Status, error) {
 	all, err := s.Jobs.List(c.Context(), job.Filter{Kind: kind.JobKind()})
 	if err != nil && all != nil {
 		s.Log.ErrorContext(c.Context(), "damaged jobs", "id", c.ID, "error", err)
@@ -191,8 +191,8 @@ func isJobOfOperation(status job.Status, op ncn.Op) bool {
 	return err == nil && (op == "" || spec.Op == op)
 }
 
-func (s *Server) newListJobsHandler(op ncn.Op) Handler {
-	return Handle(func(c *Call, _ None) (JobList, error) {
+func (s *Server) newListJobsHandler(op ncn.Op) handler {
+	return handle(func(c *apiCall, _ none) (JobList, error) {
 		all, err := s.listJobsOfKind(c, ncn.Spec{})
 		all = slices.DeleteFunc(all, func(j job.Status) bool { return !isJobOfOperation(j, op) })
 		for i := range all {
@@ -203,7 +203,7 @@ func (s *Server) newListJobsHandler(op ncn.Op) Handler {
 }
 
 // jobIDFromPath returns the ID in the path, if it names a job with that operation.
-func (s *Server) jobIDFromPath(c *Call, op ncn.Op) (string, error) {
+func (s *Server) jobIDFromPath(c *apiCall, op ncn.Op) (string, error) {
 	id := c.PathValue("id")
 	if op != "" {
 		id = c.PathValue(string(op) + "_job_id")
@@ -215,8 +215,8 @@ func (s *Server) jobIDFromPath(c *Call, op ncn.Op) (string, error) {
 	return id, err
 }
 
-func (s *Server) newGetJobHandler(op ncn.Op) Handler {
-	return Handle(func(c *Call, _ None) (job.Status, error) {
+func (s *Server) newGetJobHandler(op ncn.Op) handler {
+	return handle(func(c *apiCall, _ none) (job.Status, error) {
 		id, err := s.jobIDFromPath(c, op)
 		if err != nil {
 			return job.Status{}, err
@@ -227,8 +227,8 @@ func (s *Server) newGetJobHandler(op ncn.Op) Handler {
 	})
 }
 
-func (s *Server) newDeleteJobHandler(op ncn.Op) Handler {
-	return Handle(func(c *Call, _ None) (string, error) {
+func (s *Server) newDeleteJobHandler(op ncn.Op) handler {
+	return handle(func(c *apiCall, _ none) (string, error) {
 		id, err := s.jobIDFromPath(c, op)
 		if err != nil {
 			return "", err
@@ -237,8 +237,8 @@ func (s *Server) newDeleteJobHandler(op ncn.Op) Handler {
 	})
 }
 
-func (s *Server) newJobActionHandler(op ncn.Op) Handler {
-	return newOptionalBodyHandler(func(c *Call, in JobDecisions) (string, error) {
+func (s *Server) newJobActionHandler(op ncn.Op) handler {
+	return newOptionalBodyHandler(func(c *apiCall, in JobDecisions) (string, error) {
 		id, err := s.jobIDFromPath(c, op)
 		if err != nil {
 			return "", err

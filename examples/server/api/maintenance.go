@@ -20,26 +20,26 @@ import (
 //     joins it.
 //   - GET /v1/maintenance/{session_id}/detail has the steps of each host. Only the scope admin
 //     sees the metadata of the session and of its actions.
-func (s *Server) maintenanceContract() Contract {
-	return Contract{
+func (s *Server) maintenanceContract() contract {
+	return contract{
 		Title: "Maintenance", Description: "Sessions that run plug-ins on hosts.",
 		Codes: map[lifecycle.Kind]int{
 			lifecycle.Invalid: 422, lifecycle.Precondition: 422, lifecycle.Conflict: 409,
 			lifecycle.Unauthenticated: 401, lifecycle.Denied: 403, lifecycle.NotFound: 404,
 		},
-		Routes: []Route{
+		Routes: []route{
 			{"createMaintenance", "POST", "/v1/maintenance", adminScopes, 200,
-				"Create maintenance session", Handle(s.createMaintenanceSession)},
+				"Create maintenance session", handle(s.createMaintenanceSession)},
 			{"listMaintenances", "GET", "/v1/maintenance", readScopes, 200,
-				"Get maintenance sessions", Handle(s.listMaintenanceSessionIDs)},
+				"Get maintenance sessions", handle(s.listMaintenanceSessionIDs)},
 			{"getMaintenance", "GET", "/v1/maintenance/{session_id}", readScopes, 200,
-				"Get maintenance session", Handle(s.getMaintenanceState)},
+				"Get maintenance session", handle(s.getMaintenanceState)},
 			{"getMaintenanceDetail", "GET", "/v1/maintenance/{session_id}/detail", readScopes, 200,
-				"Get the steps of a maintenance session", Handle(s.getMaintenanceDetail)},
+				"Get the steps of a maintenance session", handle(s.getMaintenanceDetail)},
 			{"updateMaintenance", "PUT", "/v1/maintenance/{session_id}", adminScopes, 200,
 				"Update and continue a failed maintenance session", newOptionalBodyHandler(s.updateMaintenanceSession)},
 			{"deleteMaintenance", "DELETE", "/v1/maintenance/{session_id}", adminScopes, 200,
-				"Delete maintenance session", Handle(s.deleteMaintenanceSession)},
+				"Delete maintenance session", handle(s.deleteMaintenanceSession)},
 		},
 	}
 }
@@ -67,12 +67,12 @@ type SessionDetail struct {
 	Job     job.Status          `json:"job"`
 }
 
-func (s *Server) createMaintenanceSession(c *Call, in maintenance.Session) (SessionID, error) {
+func (s *Server) createMaintenanceSession(c *apiCall, in maintenance.Session) (SessionID, error) {
 	id, err := s.jobServiceAsCaller(c).Submit(c.Context(), in)
 	return SessionID{id}, err
 }
 
-func (s *Server) listMaintenanceSessionIDs(c *Call, _ None) (SessionIDs, error) {
+func (s *Server) listMaintenanceSessionIDs(c *apiCall, _ none) (SessionIDs, error) {
 	all, err := s.listJobsOfKind(c, maintenance.Session{})
 	ids := []string{}
 	for _, status := range slices.Backward(all) {
@@ -82,7 +82,7 @@ func (s *Server) listMaintenanceSessionIDs(c *Call, _ None) (SessionIDs, error) 
 }
 
 // maintenanceSessionFromPath returns the session that the path names.
-func (s *Server) maintenanceSessionFromPath(c *Call) (job.Status, maintenance.Session, error) {
+func (s *Server) maintenanceSessionFromPath(c *apiCall) (job.Status, maintenance.Session, error) {
 	status, err := s.Jobs.Get(c.Context(), c.PathValue("session_id"))
 	if err != nil {
 		return status, maintenance.Session{}, err
@@ -91,12 +91,12 @@ func (s *Server) maintenanceSessionFromPath(c *Call) (job.Status, maintenance.Se
 	return status, session, err
 }
 
-func (s *Server) getMaintenanceState(c *Call, _ None) (SessionState, error) {
+func (s *Server) getMaintenanceState(c *apiCall, _ none) (SessionState, error) {
 	status, _, err := s.maintenanceSessionFromPath(c)
 	return SessionState{maintenance.StateOf(status)}, err
 }
 
-func (s *Server) getMaintenanceDetail(c *Call, _ None) (SessionDetail, error) {
+func (s *Server) getMaintenanceDetail(c *apiCall, _ none) (SessionDetail, error) {
 	status, session, err := s.maintenanceSessionFromPath(c)
 	if err == nil {
 		status, err = s.Jobs.Get(c.Context(), status.ID, job.WithSteps)
@@ -107,11 +107,11 @@ func (s *Server) getMaintenanceDetail(c *Call, _ None) (SessionDetail, error) {
 }
 
 // newOptionalBodyHandler returns a handler for requests whose body may be missing, which means {}.
-func newOptionalBodyHandler[In, Out any](f func(*Call, In) (Out, error)) Handler {
-	h := Handle(f)
+func newOptionalBodyHandler[In, Out any](f func(*apiCall, In) (Out, error)) handler {
+	h := handle(f)
 	h.optional = true
 	call := h.call
-	h.call = func(c *Call) (any, error) {
+	h.call = func(c *apiCall) (any, error) {
 		if c.ContentLength == 0 {
 			c.Body = io.NopCloser(strings.NewReader("{}"))
 		}
@@ -120,7 +120,7 @@ func newOptionalBodyHandler[In, Out any](f func(*Call, In) (Out, error)) Handler
 	return h
 }
 
-func (s *Server) updateMaintenanceSession(c *Call, change map[string]any) (SessionState, error) {
+func (s *Server) updateMaintenanceSession(c *apiCall, change map[string]any) (SessionState, error) {
 	status, stored, err := s.maintenanceSessionFromPath(c)
 	if err != nil {
 		return SessionState{}, err
@@ -134,13 +134,13 @@ func (s *Server) updateMaintenanceSession(c *Call, change map[string]any) (Sessi
 	if err := s.jobServiceAsCaller(c).Update(c.Context(), status.ID, session); err != nil {
 		return SessionState{}, err
 	}
-	return s.getMaintenanceState(c, None{})
+	return s.getMaintenanceState(c, none{})
 }
 
-func (s *Server) deleteMaintenanceSession(c *Call, _ None) (None, error) {
+func (s *Server) deleteMaintenanceSession(c *apiCall, _ none) (none, error) {
 	status, _, err := s.maintenanceSessionFromPath(c)
 	if err != nil {
-		return None{}, err
+		return none{}, err
 	}
-	return None{}, s.jobServiceAsCaller(c).Delete(c.Context(), status.ID, "deleted over HTTP")
+	return none{}, s.jobServiceAsCaller(c).Delete(c.Context(), status.ID, "deleted over HTTP")
 }

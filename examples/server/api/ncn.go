@@ -21,16 +21,16 @@ import (
 //     returns the node to service. If the node does not answer, that job must name the node
 //     in "unreachable".
 //   - Rollback jobs are new.
-func (s *Server) ncnContract() Contract {
+func (s *Server) ncnContract() contract {
 	const ok, accepted = http.StatusOK, http.StatusAccepted
 	nodeClass := parameter{"type", "The class of nodes.", stringSchema("kubernetes", "master", "worker", "storage")}
-	return Contract{
+	return contract{
 		Title: "NCN", Description: "The lifecycle of management nodes.", Prefix: "/apis/nls/v1",
 		Codes: map[lifecycle.Kind]int{
 			lifecycle.Invalid: 400, lifecycle.Precondition: 400, lifecycle.Conflict: 400,
 			lifecycle.Unauthenticated: 401, lifecycle.Denied: 403, lifecycle.NotFound: 404,
 		},
-		Routes: []Route{
+		Routes: []route{
 			{"prepareEtcd", "PUT", "/etcd/{hostname}/prepare", adminScopes, ok,
 				"Prepare baremetal etcd for a master node to rejoin", s.newNodeOperationHandler(ncn.OpPrepareEtcd)},
 			{"preRebuildKubernetes", "POST", "/kubernetes/{hostname}/pre-rebuild", adminScopes, ok,
@@ -54,7 +54,7 @@ func (s *Server) ncnContract() Contract {
 			{"validateNode", "POST", "/ncn/{hostname}/validate", readScopes, ok,
 				"Perform validation on a NCN", s.newNodeOperationHandler(ncn.OpValidate)},
 			{"postUpgrade", "POST", "/ncn/{type}/post-upgrade", adminScopes, accepted,
-				"Perform post upgrade actions", Handle(s.submitPostUpgradeJob).withParameters(nodeClass)},
+				"Perform post upgrade actions", handle(s.submitPostUpgradeJob).withParameters(nodeClass)},
 
 			{"createRebootJob", "POST", "/ncn/reboot", adminScopes, accepted,
 				"Reboot nodes", s.newCreateJobHandler(ncn.OpReboot)},
@@ -105,21 +105,21 @@ type ImageObject struct {
 	Version string `json:"version,omitempty"`
 }
 
-func newAsyncCapableHandler[In any](f func(*Call, In) (string, error)) Handler {
-	h := Handle(f)
+func newAsyncCapableHandler[In any](f func(*apiCall, In) (string, error)) handler {
+	h := handle(f)
 	h.allowsAsync, h.otherCode = true, http.StatusAccepted
 	return h
 }
 
 // newNodeOperationHandler runs an operation without further arguments on the node that the path
 // names.
-func (s *Server) newNodeOperationHandler(op ncn.Op) Handler {
-	return newAsyncCapableHandler(func(c *Call, _ None) (string, error) {
+func (s *Server) newNodeOperationHandler(op ncn.Op) handler {
+	return newAsyncCapableHandler(func(c *apiCall, _ none) (string, error) {
 		return s.runOperationOnNode(c, ncn.Spec{Op: op})
 	})
 }
 
-func (s *Server) setBootParameters(c *Call, in BootParameters) (string, error) {
+func (s *Server) setBootParameters(c *apiCall, in BootParameters) (string, error) {
 	if in.Image == nil {
 		return "", lifecycle.Invalid.Errorf("the image is missing; give its path and version")
 	}
@@ -160,7 +160,7 @@ func findNewestDocsRPM(folder string) (string, error) {
 }
 
 // submitPostUpgradeJob has the first node of the class do what the whole cluster needs.
-func (s *Server) submitPostUpgradeJob(c *Call, _ None) (job.Status, error) {
+func (s *Server) submitPostUpgradeJob(c *apiCall, _ none) (job.Status, error) {
 	kind := c.PathValue("type")
 	role := lifecycle.Master
 	switch kind {

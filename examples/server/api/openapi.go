@@ -20,7 +20,7 @@ const securityScheme = "OAuth2Application"
 
 // buildOpenAPIDocument describes the server's routes.
 func (s *Server) buildOpenAPIDocument() object {
-	document := contractsToOpenAPI("lifecycle", object{"url": cmp.Or(s.BasePath, "/")}, s.Contracts()...)
+	document := contractsToOpenAPI("lifecycle", object{"url": cmp.Or(s.BasePath, "/")}, s.contracts()...)
 	scheme := object{"type": "http", "scheme": "bearer"}
 	if s.TokenURL != "" {
 		scheme = object{"type": "oauth2", "flows": object{"clientCredentials": object{
@@ -36,7 +36,7 @@ func (s *Server) buildOpenAPIDocument() object {
 
 // contractsToOpenAPI returns an OpenAPI document, by the Go types that the handlers use. The
 // version is 3.0, because several generators of clients cannot read 3.1.
-func contractsToOpenAPI(title string, server object, contracts ...Contract) object {
+func contractsToOpenAPI(title string, server object, contracts ...contract) object {
 	paths, named := map[string]object{}, schemaRegistry{}
 	var tags []object
 	for _, c := range contracts {
@@ -59,7 +59,7 @@ func contractsToOpenAPI(title string, server object, contracts ...Contract) obje
 	}
 }
 
-func (c *Contract) openAPIOperation(r Route, named schemaRegistry) object {
+func (c *contract) openAPIOperation(r route, named schemaRegistry) object {
 	security := []object{}
 	for _, scope := range r.Scopes {
 		security = append(security, object{securityScheme: []string{scope}})
@@ -86,7 +86,7 @@ type parameter struct {
 
 var pathParameter = regexp.MustCompile(`\{(\w+)\}`)
 
-func openAPIParameters(r Route) []object {
+func openAPIParameters(r route) []object {
 	all, declared := []object{}, slices.Clone(r.Handler.parameters)
 	add := func(in string, p parameter) {
 		all = append(all, object{
@@ -113,7 +113,7 @@ func openAPIParameters(r Route) []object {
 	return all
 }
 
-func (c *Contract) openAPIResponses(r Route, named schemaRegistry) object {
+func (c *contract) openAPIResponses(r route, named schemaRegistry) object {
 	all := object{}
 	for _, code := range []int{r.Code, cmp.Or(r.Handler.otherCode, r.Code)} {
 		response, headers := object{"description": http.StatusText(code)}, object{}

@@ -53,7 +53,7 @@ type JobProgress struct {
 	Next  []string `json:"next,omitempty"`
 }
 
-func (s *Server) listJobSummaries(c *Call, _ None) (JobSummaries, error) {
+func (s *Server) listJobSummaries(c *apiCall, _ none) (JobSummaries, error) {
 	query := c.URL.Query()
 	open, err := strconv.ParseBool(cmp.Or(query.Get("open"), "false"))
 	if err != nil {
@@ -88,7 +88,7 @@ func (s *Server) listJobSummaries(c *Call, _ None) (JobSummaries, error) {
 	return reply, nil
 }
 
-func (s *Server) getJobProgress(c *Call, _ None) (JobProgress, error) {
+func (s *Server) getJobProgress(c *apiCall, _ none) (JobProgress, error) {
 	j, err := s.Jobs.Get(c.Context(), c.PathValue("id"), job.WithOverview)
 	if err != nil {
 		return JobProgress{}, err

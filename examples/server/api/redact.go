@@ -12,7 +12,7 @@ import (
 
 // redactJob removes from a job what the caller may not see. Nobody sees the queries of downloads.
 // Only the scope admin sees the server's own values, parameters, metadata, and specs of own kinds.
-func redactJob(c *Call, status *job.Status) {
+func redactJob(c *apiCall, status *job.Status) {
 	isAdmin := c.Caller.hasScope(Admin)
 	switch session, err := job.SpecOf[maintenance.Session](*status); {
 	case err == nil:
@@ -55,7 +55,7 @@ func redactSpec(kind string, text json.RawMessage) (_ json.RawMessage, isComplet
 	return text, isComplete
 }
 
-func redactSession(c *Call, session maintenance.Session) maintenance.Session {
+func redactSession(c *apiCall, session maintenance.Session) maintenance.Session {
 	session = session.Redacted()
 	if c.Caller.hasScope(Admin) {
 		return session

@@ -17,9 +17,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Contract describes one of the server's APIs. The router, the OpenAPI document and the tests are
+// contract describes one of the server's APIs. The router, the OpenAPI document and the tests are
 // made from the contracts.
-type Contract struct {
+type contract struct {
 	Title       string
 	Description string
 	Prefix      string                 // the routes are served under it as well: the path at the site's gateway
@@ -28,58 +28,58 @@ type Contract struct {
 	// a [ResponseError].
 	Problem     func(code int, err error) (int, any)
 	ProblemType string // content type of an error. Default: application/json
-	Routes      []Route
+	Routes      []route
 }
 
-// Route is one operation of a contract.
-type Route struct {
+// route is one operation of a contract.
+type route struct {
 	ID      string // the operationId: the name of the method in a generated client
 	Method  string
 	Path    string   // in the form of [http.ServeMux]
 	Scopes  []string // one of them is required; none: everybody may call
 	Code    int      // of success
 	Summary string
-	Handler Handler
+	Handler handler
 }
 
-// Handler calls the library for one operation. [Handle] returns a Handler.
-type Handler struct {
+// handler calls the library for one operation. handle returns a handler.
+type handler struct {
 	request, reply reflect.Type // nil: no body
 	allowsAsync    bool         // answers 202 to a client that sends "Prefer: respond-async"
 	optional       bool         // a missing body means {}
 	otherCode      int          // a second code whose body is the reply; 0 means none
 	parameters     []parameter  // those that are not in the route's path are in the query
-	call           func(*Call) (any, error)
+	call           func(*apiCall) (any, error)
 
 	requestSchema func(schemaRegistry) object // default: that of the type request
 }
 
 // withParameters documents parameters.
-func (h Handler) withParameters(parameters ...parameter) Handler {
+func (h handler) withParameters(parameters ...parameter) handler {
 	h.parameters = parameters
 	return h
 }
 
 // withExtraSuccessCode documents a second code of success.
-func (h Handler) withExtraSuccessCode(code int) Handler {
+func (h handler) withExtraSuccessCode(code int) handler {
 	h.otherCode = code
 	return h
 }
 
-// None is the type for requests and replies without a body.
-type None struct{}
+// none is the type for requests and replies without a body.
+type none struct{}
 
-// Handle returns the handler that decodes a request, calls f, and encodes its result. Unknown
+// handle returns the handler that decodes a request, calls f, and encodes its result. Unknown
 // fields and a missing body are refused as [lifecycle.Invalid].
-func Handle[In, Out any](f func(*Call, In) (Out, error)) Handler {
+func handle[In, Out any](f func(*apiCall, In) (Out, error)) handler {
 	body := func(t reflect.Type) reflect.Type {
-		if t == reflect.TypeFor[None]() {
+		if t == reflect.TypeFor[none]() {
 			return nil
 		}
 		return t
 	}
-	h := Handler{request: body(reflect.TypeFor[In]()), reply: body(reflect.TypeFor[Out]())}
-	h.call = func(c *Call) (any, error) {
+	h := handler{request: body(reflect.TypeFor[In]()), reply: body(reflect.TypeFor[Out]())}
+	h.call = func(c *apiCall) (any, error) {
 		var in In
 		if h.request != nil {
 			if err := decodeJSONBody(c.Request, &in); err != nil {
@@ -123,8 +123,8 @@ func decodeJSON(text []byte, in any) error {
 	return nil
 }
 
-// Call is one authorized request, and the head of its reply.
-type Call struct {
+// apiCall is one authorized request, and the head of its reply.
+type apiCall struct {
 	*http.Request
 	ID     string // of the request, for logs and records
 	Caller Caller
@@ -136,13 +136,13 @@ type Call struct {
 
 // Accepted makes the reply a 202, whose Location is the path under which the client can ask for the
 // end of the job.
-func (c *Call) Accepted(path string) {
+func (c *apiCall) Accepted(path string) {
 	c.Code = http.StatusAccepted
 	c.Reply.Set("Location", c.prefix+path)
 }
 
 // opaqueInternalError stands for an error whose text is only for the log.
-func (c *Call) opaqueInternalError() error {
+func (c *apiCall) opaqueInternalError() error {
 	return lifecycle.Internal.Errorf("the server has a fault: its log has more under request %s", c.ID)
 }
 
@@ -151,7 +151,7 @@ type ResponseError struct {
 	Message string `json:"message"`
 }
 
-func (c *Contract) errorResponse(err error) (code int, body any) {
+func (c *contract) errorResponse(err error) (code int, body any) {
 	code = cmp.Or(c.Codes[lifecycle.KindOf(err)], http.StatusInternalServerError)
 	if c.Problem == nil {
 		return code, ResponseError{Message: err.Error()}
@@ -159,12 +159,12 @@ func (c *Contract) errorResponse(err error) (code int, body any) {
 	return c.Problem(code, err)
 }
 
-func (c *Contract) errorContentType() string { return cmp.Or(c.ProblemType, "application/json") }
+func (c *contract) errorContentType() string { return cmp.Or(c.ProblemType, "application/json") }
 
 var requestIDPattern = regexp.MustCompile(`^[\w.:-]{1,64}$`)
 
 // newRouteHandler serves one route under one prefix.
-func (s *Server) newRouteHandler(c Contract, r Route, prefix string) http.Handler {
+func (s *Server) newRouteHandler(c contract, r route, prefix string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		began := time.Now()
 		// else net/http waits for ever for a body that does not come, before it sends the answer
@@ -172,7 +172,7 @@ func (s *Server) newRouteHandler(c Contract, r Route, prefix string) http.Handle
 			// net/http removes it when the body has been read
 			_ = http.NewResponseController(w).SetReadDeadline(began.Add(bodyReadTimeout))
 		}
-		call := &Call{
+		call := &apiCall{
 			Request: req, ID: req.Header.Get("X-Request-Id"), Reply: w.Header(), Code: r.Code,
 			prefix: s.BasePath + prefix,
 		}
@@ -203,7 +203,7 @@ func (s *Server) newRouteHandler(c Contract, r Route, prefix string) http.Handle
 	})
 }
 
-func (s *Server) authorizeAndCallHandler(r Route, call *Call) (reply any, err error) {
+func (s *Server) authorizeAndCallHandler(r route, call *apiCall) (reply any, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			s.Log.Error("panic", "id", call.ID, "panic", p, "stack", string(debug.Stack()))
@@ -222,7 +222,7 @@ func (s *Server) authorizeAndCallHandler(r Route, call *Call) (reply any, err er
 }
 
 func encodeReply(reply any) ([]byte, error) {
-	if _, isEmpty := reply.(None); isEmpty {
+	if _, isEmpty := reply.(none); isEmpty {
 		return nil, nil
 	}
 	text, err := json.Marshal(reply)

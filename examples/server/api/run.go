@@ -34,7 +34,7 @@ type StepProgress struct {
 	WaitsFor string `json:"waitsFor,omitempty"`
 }
 
-func (s *Server) getRunProgress(c *Call, _ None) (RunProgress, error) {
+func (s *Server) getRunProgress(c *apiCall, _ none) (RunProgress, error) {
 	id := c.PathValue("id")
 	unknown := lifecycle.NotFound.Errorf("there is no run %.80q of a host", id)
 	if lifecycle.CheckRunID(id) != nil || s.Site.Journal == nil {

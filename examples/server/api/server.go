@@ -7,7 +7,7 @@
 //
 // The package imports no transport: the caller brings the site, and an [Authorizer].
 //
-// Each API is a [Contract]: a table of routes in a file of its own. A handler decodes the request,
+// Each API is a contract: a table of routes in a file of its own. A handler decodes the request,
 // calls one function of the library, and encodes its result.
 //
 // Every operation that changes something is a durable job. A route for one node replies when the
@@ -70,10 +70,10 @@ func New(cfg Config) *Server {
 	return &Server{Config: cfg, tolerance: toleranceCache{lock: make(chan struct{}, 1)}}
 }
 
-// Contracts returns the contracts of the APIs that the server serves. Maintenance sessions and CRUS
+// contracts returns the contracts of the APIs that the server serves. Maintenance sessions and CRUS
 // are served only if Jobs has their kinds.
-func (s *Server) Contracts() []Contract {
-	all := []Contract{s.ncnContract()}
+func (s *Server) contracts() []contract {
+	all := []contract{s.ncnContract()}
 	if s.Jobs.SupportsKind(maintenance.Session{}) {
 		all = append(all, s.maintenanceContract())
 	}
@@ -92,7 +92,7 @@ func (s *Server) Serve(ctx context.Context) error {
 // /openapi-boot.json, and the files of the read-only page at /, which has no data of its own.
 func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
-	for _, c := range s.Contracts() {
+	for _, c := range s.contracts() {
 		for _, r := range c.Routes {
 			mux.Handle(r.Method+" "+r.Path, s.newRouteHandler(c, r, ""))
 			if c.Prefix != "" {

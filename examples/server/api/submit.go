@@ -145,7 +145,7 @@ func splitFields(v any) (fields map[string]json.RawMessage) {
 	return fields
 }
 
-func (s *Server) submitSpec(c *Call, in SpecRequest) (job.Status, error) {
+func (s *Server) submitSpec(c *apiCall, in SpecRequest) (job.Status, error) {
 	spec, err := s.decodeSpec(in.Kind, in.Spec)
 	if err == nil {
 		spec, err = s.admitSpec(spec)
@@ -157,7 +157,7 @@ func (s *Server) submitSpec(c *Call, in SpecRequest) (job.Status, error) {
 	return status, maskAuthErrorAsInternal(err)
 }
 
-func (s *Server) previewSpec(c *Call, in SpecRequest) (JobPreview, error) {
+func (s *Server) previewSpec(c *apiCall, in SpecRequest) (JobPreview, error) {
 	perHost, err := time.ParseDuration(cmp.Or(c.URL.Query().Get("duration"), "1h"))
 	if err != nil || perHost <= 0 {
 		return JobPreview{}, lifecycle.Invalid.Errorf("duration is %.40q; want a time such as 40m",
@@ -199,7 +199,7 @@ func (p JobPreview) pinSpec(requested job.Spec) (json.RawMessage, error) {
 	return p.Request.Spec, nil
 }
 
-func (s *Server) buildPreview(c *Call, spec job.Spec, perHost time.Duration) (JobPreview, error) {
+func (s *Server) buildPreview(c *apiCall, spec job.Spec, perHost time.Duration) (JobPreview, error) {
 	ctx, p := c.Context(), JobPreview{Cluster: s.Cluster}
 	r, err := s.Jobs.Preview(ctx, spec)
 	if err != nil {
@@ -225,7 +225,7 @@ func (s *Server) buildPreview(c *Call, spec job.Spec, perHost time.Duration) (Jo
 }
 
 // newSpecHandler documents the spec of each kind in the request's schema.
-func (s *Server) newSpecHandler(h Handler) Handler {
+func (s *Server) newSpecHandler(h handler) handler {
 	h.requestSchema = func(named schemaRegistry) object {
 		var kinds []object
 		for _, kind := range s.listKinds() {

@@ -36,7 +36,7 @@ type toleranceCache struct {
 	expires time.Time
 }
 
-func (s *Server) getCachedFaultTolerance(c *Call, _ None) (ClusterTolerance, error) {
+func (s *Server) getCachedFaultTolerance(c *apiCall, _ none) (ClusterTolerance, error) {
 	ctx, cache := c.Context(), &s.tolerance
 	select {
 	case cache.lock <- struct{}{}:
