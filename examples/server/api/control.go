@@ -219,7 +219,7 @@ func (s *Server) rerunJobAndAccept(c *apiCall, path, id string) (job.Status, err
 	if nodes, isForNodes := spec.(ncn.Spec); isForNodes {
 		if consent := listConsent(nodes); len(consent) > 0 {
 			return job.Status{}, lifecycle.Precondition.Errorf(
-				"job %s has consent that holds for one installation (%s); submit a new spec",
+				"job %s has consent that holds only for that job (%s); submit a new spec",
 				old.ID, strings.Join(consent, ", "))
 		}
 		spec = withoutServerValues(nodes)
@@ -231,12 +231,13 @@ func (s *Server) rerunJobAndAccept(c *apiCall, path, id string) (job.Status, err
 	return status, maskAuthErrorAsInternal(err)
 }
 
-// listConsent names the fields and the waivers with which a spec accepts a loss of data.
+// listConsent names the fields and the waivers with which a spec accepts a loss of data or power.
 func listConsent(spec ncn.Spec) (names []string) {
 	for name, isSet := range map[string]bool{
 		"unreachable": len(spec.Unreachable) > 0, "destroyOSDs": len(spec.DestroyOSDs) > 0,
 		"backup": len(spec.Backup) > 0, "disks": len(spec.Disks) > 0,
 		"waive.kept-disks": spec.Waive["kept-disks"] != "", "waive.board": spec.Waive["board"] != "",
+		"waive.power-switch": spec.Waive["power-switch"] != "",
 	} {
 		if isSet {
 			names = append(names, name)

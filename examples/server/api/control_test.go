@@ -53,6 +53,7 @@ func TestNoRouteRerunsConsentOrAForbiddenField(t *testing.T) {
 		"backup":         {`"backup": {"ncn-w002": "current"}`, 422, 400},
 		"kept-disks":     {`"waive": {"kept-disks": "only scratch data"}`, 422, 400},
 		"board":          {`"waive": {"board": "replaced"}`, 422, 400},
+		"power-switch":   {`"waive": {"power-switch": "the cables are checked"}`, 422, 400},
 		"paths":          {`"paths": ["etc/shadow"]`, 403, 403},
 		"another waiver": {`"waive": {"postgres": "known to lag"}`, 202, 202},
 	} {
