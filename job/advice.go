@@ -126,6 +126,8 @@ func (s *Service) adviseHowToGoOn(status Status) []Advice {
 		return []Advice{{Remedy: RemedyOtherProgram, Reason: lifecycle.CauseText(err)}}
 	case status.NeedsHandover:
 		return []Advice{{Remedy: RemedyHandOver}}
+	case status.State == lifecycle.StateOpen && status.Canceled != "":
+		return []Advice{{Remedy: RemedyContinue, Reason: "the job is canceling, and has to end first"}}
 	case status.State == lifecycle.StateOpen:
 		return []Advice{{Remedy: RemedyContinue}}
 	}

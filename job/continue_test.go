@@ -4,6 +4,7 @@ import (
 	"context"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -88,5 +89,44 @@ func TestFailureIsDescribedWhileFinalStepsRun(t *testing.T) {
 		h := status.Hosts[0]
 		require.Equal(t, []string{"running", "boot", "boot: no DHCP"},
 			[]string{string(h.State), h.FailedStep, h.Message})
+	})
+}
+
+func TestControlsThatACancellationWouldLoseAreRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, ctx := newTestSite(), t.Context()
+		server := s.startServer(t)
+		id := server.mustSubmit(t, newFlashSpec("w1", "w2", "w3"))
+		require.NoError(t, server.Hold(ctx, id, "w3", "in use"))
+		time.Sleep(time.Minute) // the hosts boot
+		require.NoError(t, server.Cancel(ctx, id, "wrong rack"))
+
+		require.ErrorIs(t, server.Continue(ctx, id), lifecycle.Conflict)
+		require.ErrorIs(t, server.Unpause(ctx, id), lifecycle.Conflict)
+		require.ErrorIs(t, server.Unhold(ctx, id, "w3"), lifecycle.Conflict)
+		require.ErrorIs(t, server.Stop(ctx, id, "lunch"), lifecycle.Conflict)
+		require.Equal(t, lifecycle.StateCanceled, server.waitForJob(t, id).State)
+
+		require.NoError(t, server.Continue(ctx, id))
+		require.Equal(t, lifecycle.StateDone, server.waitForJob(t, id).State)
+		s.requireFlashedOnce(t, 3)
+	})
+}
+
+func TestContinueOfAHaltedJobIsRefusedWhileItsDriverEndsIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, ctx := newTestSite("w2"), t.Context()
+		server, client := s.startServer(t), s.startClient(t)
+		id := server.mustSubmit(t, newFlashSpec("w1", "w2", "w3"))
+		time.Sleep(time.Minute) // w2 has failed, and w1 boots
+		s.repairHosts()
+		require.ErrorIs(t, client.Continue(ctx, id), lifecycle.Conflict)
+
+		server.kill()
+		time.Sleep(time.Minute)
+		require.NoError(t, client.Continue(ctx, id), "after a crash")
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(client.Drive(ctx, id)))
+		require.NoError(t, client.Continue(ctx, id))
+		require.NoError(t, client.Drive(ctx, id))
 	})
 }

@@ -28,14 +28,16 @@ func (s *Service) Pause(ctx context.Context, id, reason string) error {
 
 // Stop is [Service.Pause], and also stops the running hosts at their next safe point, wherever the
 // job runs. Their runs stay open, so a node may stay cordoned, off or armed. No process drives the
-// job until the pause ends, or the job is canceled. Errors are those of Pause.
+// job until the pause ends, or the job is canceled.
+//
+// Errors: Conflict (the job is canceling), and those of Pause.
 func (s *Service) Stop(ctx context.Context, id, reason string) error {
 	return lifecycle.Wrap(s.newRolloutControl(id).Stop(ctx, reason), "")
 }
 
 // Unpause ends a pause, and keeps held hosts held.
 //
-// Errors: Precondition (the job has ended), NotFound.
+// Errors: Conflict (the job is canceling), Precondition (the job has ended), NotFound.
 func (s *Service) Unpause(ctx context.Context, id string) error {
 	defer s.wakeServeLoop()
 	return lifecycle.Wrap(s.newRolloutControl(id).Resume(ctx, "resumed"), "")
@@ -52,8 +54,8 @@ func (s *Service) Hold(ctx context.Context, id, host, reason string) error {
 
 // Unhold lets a job start a held host.
 //
-// Errors: Conflict (another job or run has claimed the host), Precondition (the job has ended),
-// NotFound.
+// Errors: Conflict (another job or run has claimed the host; the job is canceling), Precondition
+// (the job has ended), NotFound.
 func (s *Service) Unhold(ctx context.Context, id, host string) error {
 	err := s.checkHostsUnclaimed(ctx, id, host)
 	if err == nil {
@@ -183,14 +185,21 @@ func (s *Service) reopenJob(
 // Failed hosts start again, and the remaining hosts follow. The kind decides whether a failed host
 // gets a new plan, or continues at the step that failed: see [rollout.Rollout.Replan].
 //
-// Errors: Precondition (the job is done), Conflict (see Admission), NotFound (the job; the job has
-// ended, and this program lacks its kind, or something that the job needs).
+// A job that is canceling or halted has to end before it can go on: drive it, or call
+// [Service.Wait], and then call Continue.
+//
+// Errors: Precondition (the job is done), Conflict (the job is canceling; it has halted, and its
+// driver is still ending it; see also Admission), NotFound (the job; the job has ended, and this
+// program lacks its kind, or something that the job needs).
 func (s *Service) Continue(ctx context.Context, id string) error {
 	return lifecycle.Wrap(s.unblockJob(ctx, id), "")
 }
 
 func (s *Service) unblockJob(ctx context.Context, id string) error {
 	status, err := s.getStatus(ctx, id)
+	if err == nil {
+		err = s.checkNotEnding(ctx, status)
+	}
 	if err != nil {
 		return err
 	}
@@ -211,6 +220,25 @@ func (s *Service) unblockJob(ctx context.Context, id string) error {
 	}
 	if err == nil && status.Paused != "" {
 		err = s.Unpause(ctx, id)
+	}
+	return err
+}
+
+// checkNotEnding refuses to continue an open job that would end all the same. A halted job without
+// a driver passes, so that Continue and Drive still work after a crash or a stop.
+func (s *Service) checkNotEnding(ctx context.Context, status Status) error {
+	switch {
+	case status.State != lifecycle.StateOpen:
+		return nil
+	case status.Canceled != "":
+		return scheduler.CancelingError(status.ID)
+	case status.Halted == "":
+		return nil
+	}
+	err := s.checkNoDriver(ctx, status.ID)
+	if errors.As(err, new(*lifecycle.LockedError)) {
+		return lifecycle.Conflict.Errorf("job %s has halted, and waits for its running hosts; "+
+			"continue it once it has ended", status.ID)
 	}
 	return err
 }

@@ -41,8 +41,7 @@ func (s *Service) WaitStopped(ctx context.Context, id string) error {
 	}
 }
 
-// checkStopped returns a [lifecycle.LockedError] while a stopped job still has a driver. Only an
-// attempt to lock the job tells whether its last driver is alive.
+// checkStopped returns a [lifecycle.LockedError] while a stopped job still has a driver.
 func (s *Service) checkStopped(ctx context.Context, id string) error {
 	status, err := s.getStatus(ctx, id)
 	switch {
@@ -51,6 +50,12 @@ func (s *Service) checkStopped(ctx context.Context, id string) error {
 	case !status.Stopped || status.Canceled != "":
 		return lifecycle.Precondition.Errorf("job %s is not stopped; somebody has continued or canceled it", id)
 	}
+	return s.checkNoDriver(ctx, id)
+}
+
+// checkNoDriver returns a [lifecycle.LockedError] while an open job has a driver. Only an attempt
+// to lock the job tells whether its last driver is alive.
+func (s *Service) checkNoDriver(ctx context.Context, id string) error {
 	heads, err := s.journal.Find(ctx, journal.Query{Kind: journal.JobKindPrefix, Open: true})
 	i := slices.IndexFunc(heads, func(h journal.RunSummary) bool { return h.Run == id })
 	if err != nil || i < 0 { // the job has just ended

@@ -99,3 +99,20 @@ func TestNoRepairIsAdvisedWithoutTheBackupStore(t *testing.T) {
 		require.Regexp(o.t, `^ncnctl doctor [^\n]*$`, strings.Join(new(app).formatRepairCommands(states[0]), "\n"))
 	})
 }
+
+func TestContinueOnlyEndsAJobThatIsCanceling(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		ctx, jobs := o.t.Context(), job.New(o.site.Journal, ncn.Kind(o.site))
+		id, err := jobs.Submit(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}})
+		require.NoError(o.t, err)
+		require.NoError(o.t, jobs.Cancel(ctx, id, "wrong rack"))
+
+		_, said := o.expect(exitRefused, "continue "+id+" --detach")
+		require.Contains(o.t, said, "still canceling")
+		code, _, said := o.run("continue", id)
+		require.NotEqual(o.t, exitOK, code)
+		require.Contains(o.t, said, "next: ncnctl continue "+id)
+		require.Equal(o.t, "canceled", o.newestJob().Activity)
+		o.requireCode(exitOK, "continue "+id)
+	})
+}

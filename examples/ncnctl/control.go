@@ -93,6 +93,9 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 	if err != nil {
 		return err
 	}
+	if before.Activity == "canceling" {
+		return c.finishCanceling(ctx, a, jobs, id)
+	}
 	var updated *ncn.Spec
 	if c.decisions().IsEmpty() {
 		err = c.prepare(ctx, a, jobs, before)
@@ -132,6 +135,18 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 	})
 }
 
+// finishCanceling ends a canceled job that has lost its driver. The job is not reopened, because
+// that may need a confirmation.
+func (c *continueCmd) finishCanceling(ctx context.Context, a *app, jobs *job.Service, id string) error {
+	if !c.Detach {
+		if err := a.driveJobWithProgress(ctx, jobs, id); !isDrivenElsewhere(err, id) {
+			return a.reportJobResult(ctx, jobs, id, err)
+		}
+	}
+	err := lifecycle.Conflict.Errorf("job %s is still canceling; continue it once it has ended", id)
+	return errorWithAdvice("", err, a.formatNcnctlCommand("show", id, "--watch"))
+}
+
 // prepare returns nil once the job may be continued, and changes nothing.
 func (c *continueCmd) prepare(ctx context.Context, a *app, jobs *job.Service, s job.Status) error {
 	if s.State == lifecycle.StateDone { // Continue refuses the job
@@ -141,7 +156,7 @@ func (c *continueCmd) prepare(ctx context.Context, a *app, jobs *job.Service, s 
 		return errorWithAdvice("", err, a.formatNcnctlCommand("show", s.ID))
 	}
 	if s.State == lifecycle.StateOpen {
-		if !s.Stopped || s.Canceled != "" {
+		if !s.Stopped {
 			return nil
 		}
 		return jobs.WaitStopped(ctx, s.ID) // a driver that is stopping would not go on

@@ -92,6 +92,9 @@ func upgrade(ctx context.Context, jobs *job.Service, id, version string, nodes [
 	if err != nil || status.State == lifecycle.StateDone {
 		return err
 	}
+	if status.Activity == "canceling" { // the job has to end before it can be continued
+		return jobs.Drive(ctx, id)
+	}
 	if err := jobs.Continue(ctx, id); err != nil {
 		return err
 	}

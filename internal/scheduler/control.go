@@ -27,7 +27,8 @@ const (
 // one [Rollout.PollInterval], or when the rollout is resumed. Every method records a reason.
 //
 // Errors: [lifecycle.Invalid] (the reason is empty), [lifecycle.NotFound] (unknown rollout),
-// [lifecycle.Precondition] (the rollout has ended).
+// [lifecycle.Precondition] (the rollout has ended), [lifecycle.Conflict] (Stop, Resume or Unhold
+// while the rollout is canceling).
 type Control struct {
 	Rollout string // the rollout's ID
 	Journal journal.Journal
@@ -116,6 +117,10 @@ func (c Control) checkActionApplicable(ctx context.Context, action, host string)
 		return lifecycle.Precondition.Errorf("job %s has ended %s", c.Rollout, s.State)
 	case perHost && !known:
 		return lifecycle.NotFound.Errorf("job %s has no host %q", c.Rollout, host)
+	case action == ActionStop, action == ActionResume, action == ActionUnhold:
+		if s.Hosts.Canceled != "" {
+			return CancelingError(c.Rollout)
+		}
 	case action == ActionSkip && rollout.IsJobPhase(host):
 		return lifecycle.Precondition.Errorf("job %s cannot do without this step; continue or cancel the job",
 			c.Rollout)
@@ -123,4 +128,9 @@ func (c Control) checkActionApplicable(ctx context.Context, action, host string)
 		return lifecycle.Precondition.Errorf("job %s has begun or ended this host already", c.Rollout)
 	}
 	return nil
+}
+
+// CancelingError refuses a request that would be lost, because a cancellation is ending the job.
+func CancelingError(id string) error {
+	return lifecycle.Conflict.Errorf("job %s is still canceling; continue it once it has ended", id)
 }
