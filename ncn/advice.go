@@ -176,6 +176,9 @@ func (b batch) adviseRepairs(ctx context.Context, n NodeState, host job.HostStat
 		if p.Unreachable {
 			spec.Unreachable, reason = spec.Hosts, lossReason
 		}
+		if p.Repair == OpUncordon {
+			reason = describeWhenToUncordon(n, host)
+		}
 		if host.State == job.HostDone {
 			spec.Actions = nil // they have run
 		}
@@ -188,6 +191,18 @@ func (b batch) adviseRepairs(ctx context.Context, n NodeState, host job.HostStat
 		}
 	}
 	return all
+}
+
+// describeWhenToUncordon returns the condition of the advice to uncordon, or "" for a node that is
+// up, and that its job was meant to leave cordoned.
+func describeWhenToUncordon(n NodeState, host job.HostStatus) string {
+	switch {
+	case n.Power == power.Off || n.Errors["node"] != "":
+		return "only once the node is up again and passes its checks"
+	case host.State != job.HostDone:
+		return "only once the cause is corrected and the node passes its checks"
+	}
+	return ""
 }
 
 const lossReason = "loses all changes since its last backup"

@@ -98,3 +98,22 @@ func TestAdviceToUpgradeAnewKeepsANodeForEachImage(t *testing.T) {
 		require.Equal(t, []ncn.Spec{spec}, listAdvisedSpecs(t, site))
 	})
 }
+
+func TestAdviceToUncordonAFailedNodeHasACondition(t *testing.T) {
+	for want, bootTimeout := range map[string]int{"is up again": 1, "cause is corrected": 0} {
+		synctest.Test(t, func(t *testing.T) {
+			site := fakes.New(fakes.Layout{Masters: 3, Workers: 3}).Site()
+			fail := func(context.Context, ncn.Task) error { return lifecycle.Precondition.Errorf("no link") }
+			site.Checks = []ncn.Check{{Name: "fabric", Before: ncn.Return, Run: fail}}
+			jobs := job.New(site.Journal, ncn.Kind(site))
+			spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}, BootTimeoutSeconds: bootTimeout}
+			require.Error(t, jobs.Run(t.Context(), spec, job.WithID("j")))
+
+			status, err := jobs.Get(t.Context(), "j", job.WithSteps)
+			require.NoError(t, err)
+			last := status.Advice[len(status.Advice)-1]
+			require.Contains(t, string(last.Spec), `"op":"uncordon"`)
+			require.Contains(t, last.Reason, want)
+		})
+	}
+}
