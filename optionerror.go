@@ -16,10 +16,13 @@ func WrapOption(err error, option string) error {
 
 // Error returns the message of Err, or else names the missing options.
 func (e *OptionError) Error() string {
-	if e.Err == nil {
-		return strings.Join(e.Options, " and ") + " is nil; set it"
+	switch last := len(e.Options) - 1; {
+	case e.Err != nil:
+		return e.Err.Error()
+	case last > 0:
+		return strings.Join(e.Options[:last], ", ") + " and " + e.Options[last] + " are nil; set them"
 	}
-	return e.Err.Error()
+	return strings.Join(e.Options, "") + " is nil; set it"
 }
 
 // Unwrap returns Err, or else [Invalid].

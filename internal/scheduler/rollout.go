@@ -805,7 +805,10 @@ func (d *driver) finalError(state lifecycle.State) error {
 		text := fmt.Sprintf("canceled %s; %s", d.state.Canceled, d.formatSummary())
 		return &lifecycle.Error{Kind: lifecycle.Canceled, Err: d.newEndError(text)}
 	default:
-		text := fmt.Sprintf("%s; halted: %s", d.formatSummary(), d.state.Halted)
+		text := d.formatSummary()
+		if halt := d.describeHalt(); halt != "" {
+			text += "; halted: " + halt
+		}
 		return &lifecycle.Error{Kind: d.firstHostErrorKind(), Err: d.newEndError(text)}
 	}
 }
@@ -830,28 +833,60 @@ func (d *driver) firstHostErrorKind() lifecycle.Kind {
 	return lifecycle.Precondition
 }
 
-// formatSummary describes the first failures, and counts the hosts by outcome.
-func (d *driver) formatSummary() string {
-	var done, skipped, left int
-	var failed nameList
+// describeHalt returns why the rollout halted, without the failures that formatSummary has. The
+// result is "" if the failure of the only host says it all.
+func (d *driver) describeHalt() string {
+	halt := d.state.Halted
 	for i := range d.state.Hosts {
-		switch h := &d.state.Hosts[i]; h.Outcome {
-		case "":
-			left++
-		case lifecycle.OutcomeFailed:
-			failed.addName(h.Host + ": " + h.Message)
-		case lifecycle.OutcomeSkipped:
-			skipped++
-		default:
-			done++
+		if h := &d.state.Hosts[i]; h.Outcome == lifecycle.OutcomeFailed {
+			halt = strings.TrimSuffix(halt, ": "+h.Message)
 		}
 	}
-	text := fmt.Sprintf("of %d hosts %d are done, %d failed, %d were skipped, %d are left", len(d.state.Hosts), done,
-		failed.n, skipped, left)
-	if failed.n > 0 {
-		text = failed.String() + "; " + text
+	followsFromFailure := halt != d.state.Halted || halt == d.rules.haltReason(&d.state)
+	if len(d.state.Hosts) == 1 && followsFromFailure {
+		return ""
 	}
-	return text
+	return halt
+}
+
+// formatSummary describes the first failures, and counts the hosts by outcome.
+func (d *driver) formatSummary() string {
+	counts := map[string]int{}
+	var failures nameList
+	for i := range d.state.Hosts {
+		h := &d.state.Hosts[i]
+		if h.Outcome == lifecycle.OutcomeFailed {
+			failures.addName(h.describeFailure())
+		}
+		if h.State == lifecycle.StateCanceled && d.state.Canceled != "" { // else it exceeded its deadline
+			counts["canceled"]++
+		} else {
+			counts[cmp.Or(string(h.Outcome), "left")]++
+		}
+	}
+	var parts []string
+	for _, outcome := range []string{"done", "failed", "canceled", "skipped", "left"} {
+		if n := counts[outcome]; n > 0 {
+			parts = append(parts, fmt.Sprintf("%d %s", n, outcome))
+		}
+	}
+	text := "hosts: " + strings.Join(parts, ", ")
+	switch {
+	case failures.n == 0:
+		return text
+	case len(d.state.Hosts) == 1:
+		return failures.String()
+	}
+	return failures.String() + "; " + text
+}
+
+// describeFailure returns the host's message, beginning with its name once.
+func (h *HostState) describeFailure() string {
+	message := strings.TrimPrefix(h.Message, h.Host+": ")
+	if strings.HasPrefix(message, h.Host+" ") {
+		return message
+	}
+	return (&lifecycle.Error{Host: h.Host, Err: errors.New(message)}).Error()
 }
 
 // reportBlockReasons tells the observers why no host is started, if the reasons have changed.

@@ -1,0 +1,56 @@
+package job_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+)
+
+func TestErrorOfAJobOfOneHostNamesTheHostOnce(t *testing.T) {
+	for _, cause := range []string{"no plan", "w1 does not answer", "w1: w1 does not answer"} {
+		synctest.Test(t, func(t *testing.T) {
+			jobs := newTestSite().serviceWith(func(r *rollout.Rollout) {
+				r.Plan = func(context.Context, string) (*lifecycle.Plan, error) {
+					return nil, lifecycle.Precondition.Errorf("%s", cause)
+				}
+			})
+			err := jobs.Run(t.Context(), newFlashSpec("w1"), job.WithID("j"))
+			require.ErrorIs(t, err, lifecycle.Precondition)
+			require.Equal(t, 1, strings.Count(err.Error(), "w1"), err)
+		})
+	}
+}
+
+func TestErrorOfAHaltedJobHasTheCauseOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		jobs := newTestSite("w1").serviceWith(func(r *rollout.Rollout) { r.Policy.Canary = 1 })
+		require.EqualError(t, jobs.Run(t.Context(), newFlashSpec("w1", "w2"), job.WithID("j")),
+			"run j failed: w1: boot: no DHCP; hosts: 1 failed, 1 left; halted: the canary w1 failed")
+	})
+}
+
+func TestCanceledHostIsNotCountedAsFailed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		jobs := newTestSite().serviceWith(func(r *rollout.Rollout) {
+			r.Policy.MaxConcurrent = 1
+			plan := r.Plan
+			r.Plan = func(ctx context.Context, host string) (*lifecycle.Plan, error) {
+				p, err := plan(ctx, host)
+				p.Steps[0], p.Steps[1] = p.Steps[1], p.Steps[0] // a step is left after the boot
+				return p, err
+			}
+		})
+		time.AfterFunc(time.Minute, func() { _ = jobs.Cancel(t.Context(), "j", "wrong rack") })
+		err := jobs.Run(t.Context(), newFlashSpec("w1", "w2"), job.WithID("j"))
+		require.ErrorIs(t, err, lifecycle.Canceled)
+		require.ErrorContains(t, err, "hosts: 1 canceled, 1 left")
+	})
+}
