@@ -115,6 +115,10 @@ func printGroupForecast(w io.Writer, s *ncn.Site, spec ncn.Spec, group []ncn.Nod
 	printWork(w, spec, n)
 	if erased := slices.Concat(n.Erases, n.ErasesAtBoot); len(erased) > 0 {
 		printSanitizedLine(w, "  Erased on each, with all data: %s", summarizeDisks(erased, n.KeptDisks))
+		if len(n.KeptDisks) > 0 && !n.DisksNotEnforced {
+			printSanitizedLine(w, "  Kept on each: all other disks")
+		}
+		printSanitizedLine(w, "  To list the IDs of the disks, use --dry-run.")
 	}
 	warnOfUnenforcedDisks(w, n)
 	warnOfUnreachableNode(w, s, n)

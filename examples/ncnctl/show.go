@@ -71,7 +71,9 @@ func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 			a.printSteps(*view.Status, host)
 		}
 		for _, hint := range hints {
-			printFieldIfSet(a.stdout, "hint", hint)
+			if !strings.Contains(status.WaitReason, hint) { // else printJob has printed it
+				printFieldIfSet(a.stdout, "hint", hint)
+			}
 		}
 		for _, command := range view.Next {
 			fmt.Fprintln(a.stdout, "next:", command)

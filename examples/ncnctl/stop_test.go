@@ -293,6 +293,8 @@ func TestContinueRefusesAJobWhoseActionIsMissing(t *testing.T) {
 			}
 			require.Equal(o.t, before, o.newestJob())
 			require.Len(o.t, o.Calls(), changes)
+			out, _ := o.expect(exitOK, "show "+id)
+			require.Equal(o.t, 1, strings.Count(out, "lacks the action own-step"), out)
 		})
 	}
 }
