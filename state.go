@@ -41,7 +41,7 @@ const (
 // StateError carries the state of a run or job that did not complete. Errors of verbs and jobs
 // have a StateError in their chain, unless the request was refused before a run began.
 type StateError struct {
-	Run   string
+	Run   string // the ID of the job; in the error of a single run, the ID of that run
 	State State
 	Err   error
 }

@@ -29,9 +29,9 @@ func (f Filter) matchesJob(s Status) bool {
 		(f.Host == "" || slices.ContainsFunc(s.Hosts, func(h HostStatus) bool { return h.Name == f.Host }))
 }
 
-// List returns the jobs that match f, open or newest first. Each Status is that of [Service.Get],
-// plus Driver. Unreadable jobs are omitted from the result and named in the error. After any other
-// error, the result is nil.
+// List returns the jobs that match f, newest first. With [Filter].Host, the open jobs come before
+// the ended ones. Each Status is that of [Service.Get], plus Driver. Unreadable jobs are omitted
+// from the result and named in the error. After any other error, the result is nil.
 func (s *Service) List(ctx context.Context, f Filter) ([]Status, error) {
 	queries := []journal.Query{{Kind: journal.JobKindPrefix + f.Kind, Limit: f.Limit}}
 	switch {

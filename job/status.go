@@ -44,15 +44,15 @@ type Status struct {
 
 	// Driver is the process that last drove an open job; the process may have died. WaitReason
 	// explains why an open job starts no further host, and is empty if the job only waits for
-	// running hosts. [WithOverview] sets both fields, and [Service.List] sets Driver.
+	// running hosts. [Service.Get] sets both fields with a [Detail], and [Service.List] sets Driver.
 	Driver     string `json:"driver,omitempty"`
 	WaitReason string `json:"waitsFor,omitempty"`
 	// NeedsHandover reports that the job can only continue in another process, because this process
-	// must not work on the next host: see [rollout.Rollout.CheckDriver]. Only [WithOverview]
-	// sets the field.
+	// must not work on the next host: see [rollout.Rollout.CheckDriver]. [Service.Get] sets the
+	// field only with a [Detail].
 	NeedsHandover bool `json:"needsHandover,omitempty"`
-	// Advice lists what a person can do about the job, the most urgent first. Only
-	// [WithOverview] sets the field.
+	// Advice lists what a person can do about the job, the most urgent first. [Service.Get] sets
+	// the field only with a [Detail].
 	Advice []Advice `json:"advice,omitempty"`
 
 	Hosts []HostStatus `json:"hosts"` // in the order in which they start

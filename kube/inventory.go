@@ -12,6 +12,9 @@ import (
 //
 // A node for which [Node.IsControlPlane] holds is a master. Other nodes are workers. The address
 // for SSH is [Node.Address].
+//
+// An Inventory cannot serve a rebuild, which deletes the Node and then has to find the node again.
+// For rebuilds, use a [lifecycle.StaticInventory].
 type Inventory struct {
 	API Nodes
 	// Overrides replaces Role, Addr, BMC or XName of the node with that name. Empty fields, and

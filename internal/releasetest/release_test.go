@@ -99,6 +99,7 @@ func TestReleaseWorksThroughAProxy(t *testing.T) {
 	t.Run("go install", func(t *testing.T) {
 		u := user{t, t.TempDir(), setup}
 		u.run("go install " + dryRun + " " + module + "/examples/ncnctl@" + version)
+		u.run("go install " + dryRun + " " + module + "/examples/lab/cmd/lab@" + version)
 		if *compile {
 			require.Contains(t, u.run("./ncnctl version"), version)
 		}

@@ -15,7 +15,8 @@ type Policy struct {
 	MaxConcurrent int `json:"maxConcurrent,omitempty"`
 	// MaxUnavailable limits the number of unavailable hosts: the running hosts, and those that
 	// [Rollout.Unavailable] returns, even if they do not belong to this rollout. A host that is
-	// both counts once. A percentage refers to the rollout's hosts.
+	// both counts once. A percentage refers to the rollout's hosts. Rollouts reserve nothing:
+	// several that decide at the same time can exceed the limit together.
 	//
 	// Default: MaxConcurrent, so that hosts that others took out of service reduce the number that
 	// the rollout runs at once. With the default, a host that has failed and was then skipped does
