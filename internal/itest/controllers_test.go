@@ -63,7 +63,7 @@ func testTakeovers(c *controllers) {
 	records := c.countFirstRecords(workerName(1))
 	var took []time.Duration
 	for i := range 10 {
-		after := 1 + int64(i*7+9)%10*(records-8)/9 // 7 and 10 are coprime: each tenth of the run once
+		after := 1 + int64(i*7+9)%10*(records-1)/9 // 7 and 10 are coprime: each tenth of the run once
 		killed, bystander, paused := workerName(3*i+2), workerName(3*i+3), workerName(3*i+4)
 
 		// The kill loses the answer to any call, and meets the other job anywhere.
@@ -303,8 +303,9 @@ func (c *controllers) findRun(host string) journal.RunSummary {
 	return heads[0]
 }
 
-// countFirstRecords counts the records of a host's run, without those that a takeover has added. On
-// a busy machine, any run can lose its lease.
+// countFirstRecords counts the records of a host's run up to its uncordon, which is sure to read
+// the cluster. It leaves out those that a takeover has added: on a busy machine, any run can lose
+// its lease.
 func (c *controllers) countFirstRecords(host string) int64 {
 	records, err := c.journal.Records(c.Context(), c.findRun(host).Run)
 	require.NoError(c, err)
@@ -316,8 +317,12 @@ func (c *controllers) countFirstRecords(host string) int64 {
 		if r.Type != journal.RecordResume && epochs[key] == r.Epoch {
 			count++
 		}
+		if r.Step == "uncordon" {
+			return count
+		}
 	}
-	return count
+	require.FailNow(c, "the run has no uncordon")
+	return 0
 }
 
 // hold keeps back the lab's answer to one call.
