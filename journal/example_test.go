@@ -38,8 +38,8 @@ func ExampleNewDir() {
 	// Output: ncn-w001 is held by alice@ncn-m001 pid 7 for run rebuild-1
 }
 
-// A test kills a controller, and another controller takes its run over.
-func ExampleMemory_Controller() {
+// A test kills a process, and another one takes its run over.
+func ExampleMemory_Process() {
 	ctx := context.Background()
 	store := journal.NewMemory()
 	a, b := store.Process("a"), store.Process("b")

@@ -232,8 +232,6 @@ func (g *lockCheckingController) validate(bmc BMC) error {
 	return g.err
 }
 
-const guardOp = "power.Guard"
-
 // CheckWritePermitted implements [Permitter].
 func (g *lockCheckingController) CheckWritePermitted(ctx context.Context, bmc BMC) error {
 	_, _, err := g.lookUpAndCheckLock(ctx, bmc, "a command")

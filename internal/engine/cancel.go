@@ -55,7 +55,7 @@ func Cancel(ctx context.Context, id string, planner lifecycle.Planner, because s
 		recorded := fmt.Errorf("the cancellation is recorded, and takes effect when the run is resumed by a program "+
 			"that has its steps: %w", err)
 		return lifecycle.Wrap(
-			lifecycle.KindOf(err).Errorf("%w", &lifecycle.StateError{id, lifecycle.StateOpen, recorded}),
+			lifecycle.KindOf(err).Errorf("%w", &lifecycle.StateError{Run: id, State: lifecycle.StateOpen, Err: recorded}),
 			status.Target,
 		)
 	}

@@ -102,7 +102,7 @@ func resumeOrRetryRun(
 			&lifecycle.Error{
 				Host: was.Target,
 				Kind: lifecycle.KindOf(err),
-				Err:  &lifecycle.StateError{id, lifecycle.StateOpen, err},
+				Err:  &lifecycle.StateError{Run: id, State: lifecycle.StateOpen, Err: err},
 			},
 			d.releaseLease(ctx),
 		)

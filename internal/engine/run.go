@@ -57,7 +57,10 @@ func Run(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) error
 			state = lifecycle.StateOpen
 		}
 		return errors.Join(
-			&lifecycle.Error{Host: p.Target, Kind: lifecycle.KindOf(err), Err: &lifecycle.StateError{p.ID, state, err}},
+			&lifecycle.Error{
+				Host: p.Target, Kind: lifecycle.KindOf(err),
+				Err: &lifecycle.StateError{Run: p.ID, State: state, Err: err},
+			},
 			d.releaseLease(ctx),
 		)
 	}

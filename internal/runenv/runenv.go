@@ -21,12 +21,14 @@ type Settings struct {
 	Stop      <-chan struct{}
 }
 
-// The keys of a step's context.
-type (
-	DriverKey    struct{} // a Driver
-	ExecutionKey struct{} // a lifecycle.Execution
-	DryRunKey    struct{} // true in a dry run
-)
+// DriverKey is the key of the Driver in a step's context.
+type DriverKey struct{}
+
+// ExecutionKey is the key of the lifecycle.Execution in a step's context.
+type ExecutionKey struct{}
+
+// DryRunKey is the key of the value true in the context of a dry run.
+type DryRunKey struct{}
 
 // Driver is the run, as its steps see it. The root package documents the functions of these names.
 type Driver interface {
