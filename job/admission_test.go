@@ -153,8 +153,6 @@ func TestControlsThatTakeHostsUpAreAdmitted(t *testing.T) {
 		requireLockedBy(t, rival, p.Update(ctx, failed, newFlashSpec("w1", "w9")))
 		requireLockedBy(t, rival, p.Unhold(ctx, held, "w2"))
 		requireLockedBy(t, rival, p.Continue(ctx, held))
-		_, err := p.Resubmit(ctx, failed)
-		requireLockedBy(t, rival, err)
 		require.Equal(t, []job.HostState{job.HostFailed}, hostStates(p.waitForJob(t, failed)),
 			"a refusal changes nothing")
 	})

@@ -160,15 +160,6 @@ func (s *Service) Submit(ctx context.Context, spec Spec, opts ...Option) (id str
 	return id, lifecycle.Wrap(err, "")
 }
 
-// Resubmit submits the spec and the labels of an earlier job again, as [Service.Submit] does.
-func (s *Service) Resubmit(ctx context.Context, id string) (newID string, err error) {
-	old, err := scheduler.Load(ctx, s.journal, id)
-	if err == nil {
-		newID, err = s.submitJob(ctx, submitRequest{kind: old.Job.Kind, spec: old.Job.Args, labels: old.Job.Labels})
-	}
-	return newID, lifecycle.Wrap(err, "")
-}
-
 func (s *Service) submitJob(ctx context.Context, req submitRequest) (string, error) {
 	if req.id != "" {
 		switch old, err := scheduler.Load(ctx, s.journal, req.id); {

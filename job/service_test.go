@@ -17,7 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-func TestFailedJobIsRetriedResubmittedAndDeleted(t *testing.T) {
+func TestFailedJobIsContinuedRepeatedAndDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, ctx := newTestSite("w2"), t.Context()
 		p := s.startServer(t)
@@ -42,8 +42,7 @@ func TestFailedJobIsRetriedResubmittedAndDeleted(t *testing.T) {
 		require.ErrorIs(t, p.Continue(ctx, id), lifecycle.Precondition, "nothing is left")
 		s.requireFlashedOnce(t, 3)
 
-		again, err := p.Resubmit(ctx, id)
-		require.NoError(t, err)
+		again := p.mustSubmit(t, newFlashSpec("w1", "w2", "w3"), job.WithLabels(map[string]string{"by": "me"}))
 		mine, err := p.List(ctx, job.Filter{Labels: map[string]string{"by": "me"}})
 		require.NoError(t, err)
 		require.Len(t, mine, 2)
@@ -259,15 +258,16 @@ func TestJobsKilledAnywhere(t *testing.T) {
 				require.FailNow(t, "it did not happen")
 				return ""
 			}
-			id := ask(1, func(p testProcess) error {
+			submit := func(p testProcess) error {
 				_, err := p.Submit(ctx, newFlashSpec("w1", "w2", "w3"))
 				return err
-			})
+			}
+			id := ask(1, submit)
 			require.Equal(t, lifecycle.StateFailed, viewer.waitForJob(t, id).State)
 			s.repairHosts()
 			ask(1, func(p testProcess) error { return p.Continue(ctx, id) })
 			require.NoError(t, viewer.waitForJob(t, id).Err(), "killed at %d, before: %v", kill, before)
-			again := ask(2, func(p testProcess) error { _, err := p.Resubmit(ctx, id); return err })
+			again := ask(2, submit)
 			require.Equal(t, lifecycle.StateDone, viewer.waitForJob(t, again).State)
 			s.requireFlashedOnce(t, 6)
 		})

@@ -31,10 +31,11 @@ func TestJobs(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 3, Masters: 1})
 		site := w.Site()
 		ctx, policy := t.Context(), rollout.Policy{MaxConcurrent: 2, MaxPerGroup: 1}
-		id, err := newJobService(site).Submit(ctx, ncn.Spec{
+		spec := ncn.Spec{
 			Op: ncn.OpRebuild, Hosts: []string{"ncn-w001", "ncn-w002"}, Role: ncn.Worker, Policy: policy,
 			Image: &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"},
-		})
+		}
+		id, err := newJobService(site).Submit(ctx, spec)
 		require.NoError(t, err)
 		_, err = newJobService(siteWithAliases(w)).Submit(ctx,
 			ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w003", "ncn-w002-nmn"}})
@@ -61,7 +62,7 @@ func TestJobs(t *testing.T) {
 		require.NoError(t, err)
 		require.Contains(t, params.Kernel, "0.1.110")
 
-		again, err := other.Resubmit(ctx, id)
+		again, err := other.Submit(ctx, spec)
 		require.NoError(t, err)
 		require.NoError(t, other.Drive(ctx, again))
 		require.Equal(t, 3, w.Machine("ncn-w001").Generation())
