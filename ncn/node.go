@@ -80,8 +80,8 @@ func (p *planner) newNodeComponents() nodeComponents {
 		Machine: m, BMC: n.bmc, Installer: n.install, SettleTime: s.settleTime(), Timeout: bootTimeout,
 		LastFetch: f.LastFetch, Image: machine.Image(f.nextImage(p.spec.Image)), HostKey: f.HostKey,
 		Installs: f.Previous != nil && installs, MustErase: f.Unreachable && s.Platform.Boot != nil,
+		IsUnverified: f.PowerNotVerified, Inventory: s.Inventory, IsOutByRun: s.isOutByRun,
 	}
-	n.restart.IsUnverified, n.restart.Inventory, n.restart.IsOutByRun = f.PowerNotVerified, s.Inventory, s.isOutByRun
 	if n.restart.MayCutPower = n.outage.CanSpare; n.drain.GoesDown {
 		n.restart.MayCutPower = n.drain.Outage.CanSpare
 	}
