@@ -44,7 +44,8 @@ type Status struct {
 
 	// Driver is the process that last drove an open job; the process may have died. WaitReason
 	// explains why an open job starts no further host, and is empty if the job only waits for
-	// running hosts. [Service.Get] sets both fields with a [Detail], and [Service.List] sets Driver.
+	// running hosts. [Service.Get] sets both fields with a [Detail], and [Service.List] sets
+	// Driver.
 	Driver     string `json:"driver,omitempty"`
 	WaitReason string `json:"waitsFor,omitempty"`
 	// NeedsHandover reports that the job can only continue in another process, because this process
