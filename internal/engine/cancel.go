@@ -54,10 +54,8 @@ func Cancel(ctx context.Context, id string, planner lifecycle.Planner, because s
 		}
 		recorded := fmt.Errorf("the cancellation is recorded, and takes effect when the run is resumed by a program "+
 			"that has its steps: %w", err)
-		return lifecycle.Wrap(
-			lifecycle.KindOf(err).Errorf("%w", &lifecycle.StateError{Run: id, State: lifecycle.StateOpen, Err: recorded}),
-			status.Target,
-		)
+		open := &lifecycle.StateError{Run: id, State: lifecycle.StateOpen, Err: recorded}
+		return lifecycle.Wrap(lifecycle.KindOf(err).Errorf("%w", open), status.Target)
 	}
 	return err
 }

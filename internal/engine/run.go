@@ -136,7 +136,7 @@ func (d *driver) drivePlan(ctx context.Context) error {
 	return &lifecycle.Error{
 		Host: d.plan.Target,
 		Kind: lifecycle.KindOf(err),
-		Err:  &lifecycle.StateError{d.plan.ID, state, err},
+		Err:  &lifecycle.StateError{Run: d.plan.ID, State: state, Err: err},
 	}
 }
 
