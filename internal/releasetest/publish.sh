@@ -5,7 +5,7 @@
 #
 # The environment has a module cache of its own. Go never downloads a version twice, so a rehearsed version in the usual
 # cache would hide the real one. A second run with the same DIR replaces the published version; remove its lines from
-# go.sum then.
+# go.sum then. Go's index of the files of a version would be stale too, so the environment turns it off.
 set -euo pipefail
 dir=${1:-$(mktemp -d)}
 mkdir -p "$dir"
@@ -54,4 +54,4 @@ cp -R "$tmp/cache/cache/download/$owner/." "$dir/proxy/$owner"
 proxies=$(go env GOPROXY)
 unchecked=$(go env GONOSUMDB)
 echo "export GOPROXY='file://$dir/proxy,${proxies#"file://$dir/proxy,"}' GONOSUMDB='$module${unchecked:+,$unchecked}'" \
-  "GOMODCACHE='$dir/modcache'"
+  "GOMODCACHE='$dir/modcache' GODEBUG='${GODEBUG:+$GODEBUG,}goindex=0'"

@@ -104,6 +104,14 @@ func TestReleaseWorksThroughAProxy(t *testing.T) {
 			require.Contains(t, u.run("./ncnctl version"), version)
 		}
 	})
+
+	t.Run("a file of a later publication", func(t *testing.T) {
+		u := user{t, t.TempDir(), setup}
+		u.run("go mod init example.com/later; go get " + module)
+		dir := u.run("go list -f '{{.Dir}}' " + module)
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "later.go"), []byte("package lifecycle\n"), 0o644))
+		require.Contains(t, u.run("go list -f '{{.GoFiles}}' "+module), "later.go")
+	})
 }
 
 // readmePrograms returns a file with the Go blocks of the README. The README shows no imports, so
