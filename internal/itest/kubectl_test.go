@@ -219,7 +219,12 @@ func TestKubectlChanges(t *testing.T) {
 	require.Equal(t, "3", node().Labels["row"])
 	require.Equal(t, "kept", node().Annotations["note"])
 	require.Contains(t, node().Taints, kube.Taint{Key: "dedicated", Value: "gpu", Effect: "NoSchedule"})
-	k.mustRun("delete", "pod", "-n", "services", "db-1", "--timeout=20s")
+
+	// kubectl can take the successor of a StatefulSet's pod for the deleted one, and wait in vain.
+	pods := podsOn(w, "ncn-w002")
+	web := slices.IndexFunc(pods, func(p kube.Pod) bool { return strings.HasPrefix(p.Name, "web-") })
+	require.GreaterOrEqual(t, web, 0)
+	k.mustRun("delete", "pod", "-n", "services", pods[web].Name, "--timeout=20s")
 }
 
 func TestKubectlDrains(t *testing.T) {
