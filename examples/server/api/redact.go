@@ -71,11 +71,12 @@ func redactSession(c *apiCall, session maintenance.Session) maintenance.Session 
 // restoreHiddenQueries replaces each download that a caller has sent back as the server showed it
 // by that download of the stored session.
 func restoreHiddenQueries(session, stored maintenance.Session) maintenance.Session {
-	shown := stored.Redacted().Download
+	shown := slices.Clone(stored.Redacted().Download)
 	session.Download = slices.Clone(session.Download)
 	for i, url := range session.Download {
 		if at := slices.Index(shown, url); at >= 0 {
 			session.Download[i] = stored.Download[at]
+			shown[at] = session.Download[i] // the next equal URL stands for the next download
 		}
 	}
 	return session
