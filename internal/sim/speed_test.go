@@ -30,8 +30,10 @@ func TestSpeed(t *testing.T) {
 			Work: sim.Rebuilds(1, ncn.Spec{Image: &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}}),
 		})
 		require.Empty(t, r.Violations)
-		require.Len(t, r.Runs, 1)
-		require.Equal(t, lifecycle.StateDone, r.Runs[0].State)
+		require.Len(t, r.Runs, 2, "the job's run and the node's")
+		for _, run := range r.Runs {
+			require.Equal(t, lifecycle.StateDone, run.State)
+		}
 		calls += r.Steps
 	}
 	took := time.Since(start)
