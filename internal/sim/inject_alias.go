@@ -30,7 +30,7 @@ func (s *simulator) startRebuildUnderAlias(f *Fault, host string) {
 	id := fmt.Sprintf("alias-%d", f.Number)
 	s.markFaultFired(f, "%s%s is rebuilt as job %s", host, aliasSuffix, id)
 	s.startProcessWithWork(s.root, func(ctx context.Context, p *Process) error {
-		spec := rebuildOf(ncn.Spec{}, host+aliasSuffix)
+		spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{host + aliasSuffix}, Role: ncn.AnyRole}
 		_, err := p.newJobService().Submit(ctx, spec, job.WithID(id))
 		if errors.Is(err, lifecycle.Conflict) {
 			return nil
