@@ -75,11 +75,11 @@ func (b batch) advise(ctx context.Context, s job.Status) []job.Advice {
 	return slices.Concat(disarms, blockers, overrides, s.Advice, problems, repairs)
 }
 
-// rebuiltMeanwhileError refuses a node that a later job has installed. Continuing cannot help.
+// rebuiltMeanwhileError refuses a node that a later job has erased. Continuing cannot help.
 type rebuiltMeanwhileError struct{ job string }
 
 func (e *rebuiltMeanwhileError) Error() string {
-	return "job " + e.job + " has rebuilt the node meanwhile"
+	return "job " + e.job + " has erased the node meanwhile"
 }
 
 // warnOfRepeatedActions returns the job's advice, with a warning in place of the default help of

@@ -222,6 +222,19 @@ func (r *factReader) dropUsedDecisions(context.Context) error {
 	return nil
 }
 
+// checkChoiceIsCurrent refuses a choice of files that is older than another job's erasure of the
+// node. That job has saved newer files, which the person who chose could not know.
+func (r *factReader) checkChoiceIsCurrent(context.Context) error {
+	p := r.permit
+	isOvertaken := !r.ownsPermit() && p.Grant > r.member.SerialAtChoice && p.MayHaveErased(r.inspected)
+	if len(r.spec.Backup) == 0 || !isOvertaken {
+		return nil
+	}
+	return lifecycle.Precondition.Errorf(
+		"%w, and may have saved newer files than the chosen ones; skip the node, or submit a new job for it",
+		&rebuiltMeanwhileError{job: p.Job})
+}
+
 // wasRebuiltByOtherJob reports whether another job has installed the node since this job was
 // submitted, or has got consent for the node.
 func (m batchMember) wasRebuiltByOtherJob(job string, p permit.State) bool {

@@ -124,7 +124,7 @@ func (p *planner) factReadsForRebuild(ofRole ...step.Check) []step.Check {
 	r := p.reader
 	return slices.Concat([]step.Check{
 		r.checkNotLocalNode, r.readIdentityAndBackupState, r.selectRollbackImage, r.readBootSettings,
-		r.detectAlreadyInstalled, r.checkNotRebuiltByOtherJob, r.dropUsedDecisions,
+		r.detectAlreadyInstalled, r.checkNotRebuiltByOtherJob, r.dropUsedDecisions, r.checkChoiceIsCurrent,
 		r.skipIfAlreadyInstalled(r.keepRunningImage), r.skipIfAlreadyInstalled(r.selectDisks), r.readBootOverride,
 	}, ofRole, p.lastReadsBeforeErasing())
 }
@@ -142,7 +142,7 @@ func (p *planner) factReadsForWipe(ofRole ...step.Check) []step.Check {
 	return slices.Concat(
 		[]step.Check{
 			r.checkNotLocalNode, r.readIdentity, r.selectDisks, r.readBackupState, r.readBootSettings,
-			r.checkNotRebuiltByOtherJob, r.readBootOverride,
+			r.checkNotRebuiltByOtherJob, r.checkChoiceIsCurrent, r.readBootOverride,
 		},
 		ofRole,
 		p.lastReadsBeforeErasing(),

@@ -82,6 +82,7 @@ func TestRecoveryOfEarlierBugs(t *testing.T) {
 		"a resumed rebuild restores a label that a person has removed":     1021,
 		"a resumed run waits for a dead node until its step times out":     900,
 		"a healthy node gets no files, as was chosen for a dead one":       1747,
+		"a chosen backup outlasts a wipe by another job":                   1514,
 	} {
 		t.Run(bug, func(t *testing.T) {
 			s := newSequence(seed)
