@@ -53,11 +53,11 @@ func (b batch) advise(ctx context.Context, s job.Status) []job.Advice {
 		if host.State == job.HostRefused && b.spec.Op.Erases() {
 			refusal = b.findRefusalOfNextRun(ctx, n.Node)
 		}
-		switch rebuilt, isRebuilt := errors.AsType[*rebuiltMeanwhileError](refusal); {
-		case isRebuilt:
+		switch erased, isErased := errors.AsType[*erasedMeanwhileError](refusal); {
+		case isErased:
 			isOvertaken = true
 			if s.State != lifecycle.StateDone {
-				overrides = append(overrides, job.Advice{Remedy: job.RemedySkip, Host: n.Node, Reason: rebuilt.Error()})
+				overrides = append(overrides, job.Advice{Remedy: job.RemedySkip, Host: n.Node, Reason: erased.Error()})
 			}
 		case host.State == job.HostRefused && b.spec.Op.Rebuilds():
 			overrides = append(overrides, b.adviseDecisions(ctx, s, n, refusal)...)
@@ -75,10 +75,10 @@ func (b batch) advise(ctx context.Context, s job.Status) []job.Advice {
 	return slices.Concat(disarms, blockers, overrides, s.Advice, problems, repairs)
 }
 
-// rebuiltMeanwhileError refuses a node that a later job has erased. Continuing cannot help.
-type rebuiltMeanwhileError struct{ job string }
+// erasedMeanwhileError refuses a node that a later job has erased. Continuing cannot help.
+type erasedMeanwhileError struct{ job string }
 
-func (e *rebuiltMeanwhileError) Error() string {
+func (e *erasedMeanwhileError) Error() string {
 	return "job " + e.job + " has erased the node meanwhile"
 }
 

@@ -232,7 +232,7 @@ func (r *factReader) checkChoiceIsCurrent(context.Context) error {
 	}
 	return lifecycle.Precondition.Errorf(
 		"%w, and may have saved newer files than the chosen ones; skip the node, or submit a new job for it",
-		&rebuiltMeanwhileError{job: p.Job})
+		&erasedMeanwhileError{job: p.Job})
 }
 
 // wasRebuiltByOtherJob reports whether another job has installed the node since this job was
@@ -249,7 +249,7 @@ func (r *factReader) checkNotRebuiltByOtherJob(context.Context) error {
 		return nil
 	}
 	return lifecycle.Precondition.Errorf("%w, so this job leaves it alone; skip the node, or submit a new job for it",
-		&rebuiltMeanwhileError{job: r.permit.Newest.Job})
+		&erasedMeanwhileError{job: r.permit.Newest.Job})
 }
 
 // updateConsent is the [job.Definition].Update of a Spec. The job keeps its nodes, their order, and

@@ -48,8 +48,8 @@ type Spec struct {
 	// DestroyOSDs lists the storage nodes whose OSDs are destroyed.
 	DestroyOSDs []string `json:"destroyOSDs,omitempty"`
 	// Backup names, by host, the files that the node gets: the prefix of a backup, [CurrentFiles]
-	// or [NoFiles]. Like DestroyOSDs, the choice holds for one installation. Default: the node's
-	// newest files.
+	// or [NoFiles]. Like DestroyOSDs, the choice holds for one installation: if another job erases
+	// the node first, this job refuses it with Precondition. Default: the node's newest files.
 	Backup map[string]string `json:"backup,omitempty"`
 	// Unreachable lists the hosts that may be rebuilt from their last backups if they do not
 	// answer. The consent ends once the node answers a run of the job, shows signs of life, or
