@@ -237,6 +237,39 @@ func TestAnotherRebuildDoesNotFulfillAChoiceOfFiles(t *testing.T) {
 	})
 }
 
+// The other wipe has saved a text that the person who chose could not know.
+func TestChoiceOfFilesDoesNotOutlastAWipeByAnotherJob(t *testing.T) {
+	for name, interrupt := range map[string]func(*nodeFixture, ncn.Spec) string{
+		"failed": func(p *nodeFixture, spec ncn.Spec) string {
+			_, id := p.failJobAt("bmc-check", spec)
+			return id
+		},
+		"killed before its backup": func(p *nodeFixture, spec ncn.Spec) string { return p.killJobAfter("safe-to-stop", spec) },
+		"killed after its backup":  func(p *nodeFixture, spec ncn.Spec) string { return p.killJobAfter("backup", spec) },
+	} {
+		for _, op := range []ncn.Op{ncn.OpRebuild, ncn.OpWipe} {
+			runOnWorker(t, string(op)+" "+name, func(t *testing.T, p *nodeFixture) {
+				p.writeFileNow("chosen")
+				p.mustRunVerbs(ncn.Backup, ncn.Drain)
+				b, err := backup.Latest(t.Context(), p.Backups(), p.name)
+				require.NoError(t, err)
+				spec := rebuildOf(p.name)
+				spec.Op, spec.Backup = op, map[string]string{p.name: b.Prefix}
+				id := interrupt(p, spec)
+
+				other := p.withOtherJournal()
+				p.writeFileNow("newest")
+				other.mustRunVerbs(ncn.Wipe)
+				for range 2 { // the first resumes the open run, and the second makes a new plan
+					require.Error(t, p.continueJob(p.newJobs(), id))
+				}
+				other.mustRunVerbs(ncn.Rebuild)
+				require.Equal(t, "newest", p.readFile())
+			})
+		}
+	}
+}
+
 func TestOSDsAreGivenUpForOneInstallation(t *testing.T) {
 	runOnNode(t, fakes.CSM16, "ncn-s002", func(t *testing.T, p *nodeFixture) {
 		jobs, id := p.failJobAt("validate", ncn.Spec{Op: ncn.OpRebuild, DestroyOSDs: []string{p.name}})
