@@ -21,6 +21,16 @@ func prepareOutage(r *runbook) {
 func omitOutage(r *runbook) {
 	r.omitMoments(Planning, Outage, Shutdown)
 	r.omitPhases(BeforeOutage, Drained)
+	releaseLockOfReplacedRun(r)
+}
+
+// releaseLockOfReplacedRun is for a plan that takes no lock. The job's failed run may have left
+// one, and a controller with another journal cannot tell that it is void.
+func releaseLockOfReplacedRun(r *runbook) {
+	p := r.planner
+	if p.facts.ReplacesRun != "" && p.facts.Node.Role != lifecycle.Worker && p.site.Kube != nil {
+		r.addHarmlessSteps(p.newNodeComponents().outage.ReleaseVoidRoleLockStep())
+	}
 }
 
 // takeOut drains a master or worker, waits until the cluster can spare it, and adds the phase

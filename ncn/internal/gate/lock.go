@@ -6,6 +6,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/kubelease"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
 // Masters exclude each other by a lock in Kubernetes, and so do storage nodes. The lock does not
@@ -34,9 +35,19 @@ func (c Cluster) AcquireRoleLock(ctx context.Context, node lifecycle.Node) error
 	return err
 }
 
-// ReleaseRoleLock releases the lock if the run of ctx holds it.
-func (c Cluster) ReleaseRoleLock(ctx context.Context, node lifecycle.Node) error {
-	return kubelease.Unlock(ctx, c.Kube, roleLockName(node), lockHolderForRun(ctx, node).Owner)
+// waitUntilReleased releases the lock of the node's role, if the run owner holds it.
+func (c Cluster) waitUntilReleased(ctx context.Context, node lifecycle.Node, owner string) error {
+	return c.WaitUntilUnblocked(ctx, "Kubernetes, to release the lock", step.SettleTimeout,
+		func(ctx context.Context) error { return kubelease.Unlock(ctx, c.Kube, roleLockName(node), owner) })
+}
+
+// findVoidLockOwner returns the ended run that holds the lock for this very node, or "".
+func (c Cluster) findVoidLockOwner(ctx context.Context, node lifecycle.Node) string {
+	holder, err := kubelease.ReadHolder(ctx, c.Kube, roleLockName(node))
+	if err != nil || holder.Node != node.Name || !c.HasEnded(ctx, holder.Owner) {
+		return ""
+	}
+	return holder.Owner
 }
 
 // HoldsRoleLock reports whether the run of ctx holds the lock of the node's role.

@@ -196,12 +196,27 @@ func (o Outage) ReleaseRoleLockStep() lifecycle.Step {
 		Summary: "let other runs take a " + string(o.Node.Role) + " node down",
 		Help:    "The next run with this journal takes the Lease over.",
 		Do: func(ctx context.Context) error {
-			return o.Cluster.WaitUntilUnblocked(ctx, "Kubernetes, to release the lock", step.SettleTimeout,
-				func(ctx context.Context) error {
-					return o.Cluster.ReleaseRoleLock(ctx, o.Node)
-				})
+			return o.Cluster.waitUntilReleased(ctx, o.Node, lockHolderForRun(ctx, o.Node).Owner)
 		},
 	}
+}
+
+// ReleaseVoidRoleLockStep releases the Lease that an ended run has left for the node. A Lease that
+// cannot be read stays, because Kubernetes may need the node to come back.
+func (o Outage) ReleaseVoidRoleLockStep() lifecycle.Step {
+	release := o.ReleaseRoleLockStep()
+	release.Summary = "release the lock for " + string(o.Node.Role) + " nodes, if an ended run has left it"
+	release.Done = func(ctx context.Context) (bool, error) {
+		return o.Cluster.findVoidLockOwner(ctx, o.Node) == "", nil
+	}
+	release.Do = func(ctx context.Context) error {
+		owner := o.Cluster.findVoidLockOwner(ctx, o.Node)
+		if owner == "" {
+			return nil
+		}
+		return o.Cluster.waitUntilReleased(ctx, o.Node, owner)
+	}
+	return release
 }
 
 // WaitBackInServiceStep waits for new evidence that the node works (I17).
