@@ -19,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/fakemodel/disks"
 	"github.com/ncnkit/lifecycle/internal/kubelease"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -342,7 +343,8 @@ func (w *recoveryModel) findNodeWithUnnamedNewDisk(r request) *nodeModel {
 // or nil.
 func (w *recoveryModel) findNodeWithUnknownBoard(r request) *nodeModel {
 	for i, n := range w.nodes {
-		isUnknown := n.hasNewBoard || len(n.usableBackups()) == 0
+		isOfAnsweringNode := func(prefix string) bool { return len(n.sums[prefix]) > 0 }
+		isUnknown := n.hasNewBoard || !slices.ContainsFunc(n.usableBackups(), isOfAnsweringNode)
 		if d := r.decisions[i]; w.layout.NoBMC && isUnknown && d.unreachable && !d.waivesBoard {
 			return n
 		}
@@ -476,6 +478,9 @@ func (w *recoveryModel) recoverNodes(r request) {
 func (w *nodeModel) recoverNode(r request) bool {
 	w.adaptToBlankDisks(&r)
 	answered, err := w.sendUntilAnswered(r)
+	if err != nil && w.peer().continueCordoningJob() {
+		answered, err = w.sendUntilAnswered(r)
+	}
 	if err != nil && w.index == 0 && !w.peer().isServing() { // an open job has gone on, and has failed there
 		if !w.peer().recoverNode(r) {
 			return false
@@ -501,6 +506,27 @@ func (w *nodeModel) recoverNode(r request) bool {
 		w.recordViolation("stuck", "the last rebuild failed")
 	}
 	return err == nil
+}
+
+// continueCordoningJob continues the job that has left the node cordoned, at its controller, and
+// reports whether the node is back. Two cordoned masters refuse each other's rebuild.
+func (w *nodeModel) continueCordoningJob() bool {
+	n, _ := w.cluster.Kubernetes().Node(w.node)
+	id, _, _ := strings.Cut(kube.CordonedBy(n), "-"+w.node)
+	r, isKnown := w.sent[id]
+	if !isKnown || w.role != lifecycle.Master {
+		return false
+	}
+	if r.at != w.at {
+		w.switchJournal()
+		defer w.switchJournal()
+	}
+	if w.readJob(id).ID == "" {
+		return false
+	}
+	w.failed[w.at] = id
+	w.continueLast()
+	return w.isServing()
 }
 
 const siteNetworkFile = "/etc/sysconfig/network/ifcfg-lan0"

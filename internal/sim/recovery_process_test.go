@@ -207,7 +207,10 @@ func (w *recoveryModel) runOperatorCommand(what string, r request, do func(*oper
 	if !w.servesAlways {
 		w.cluster.ServeBoot(nil)
 	}
-	time.Sleep(time.Second)           // BSS completes the write of a killed process
+	time.Sleep(time.Second) // BSS completes the write of a killed process
+	if p.dead && p.step == "admit" {
+		time.Sleep(time.Minute) // the installer that it has admitted erases the disks
+	}
 	if p.job != "" && p.job != r.id { // a verb goes on with an equal job that is open
 		r.id, what = p.job, what+", as "+p.job
 		r.decisions = w.sent[r.id].decisions

@@ -83,6 +83,10 @@ func TestRecoveryOfEarlierBugs(t *testing.T) {
 		"a resumed run waits for a dead node until its step times out":     900,
 		"a healthy node gets no files, as was chosen for a dead one":       1747,
 		"a chosen backup outlasts a wipe by another job":                   1514,
+		"a continued job leaves the lock of its failed run":                1451,
+		"two masters that failed runs have cordoned":                       1951,
+		"a silent node's only backup names no board":                       stockSeeds + 710,
+		"an admitted installer outlives the command":                       stockSeeds + 722,
 	} {
 		t.Run(bug, func(t *testing.T) {
 			s := newSequence(seed)
