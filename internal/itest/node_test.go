@@ -423,6 +423,10 @@ func (n *node) readGuardLog(t *testing.T) []string {
 	return strings.Split(strings.TrimSpace(string(text)), "\n")
 }
 
+// swapImage is the image that a test swaps on. Only its header stays the same: the kernel may page
+// out any process of this machine to the rest.
+const swapImage = "swap.img"
+
 // imageChecksums are the digests of all images.
 func (n *node) imageChecksums(t *testing.T) map[string]string {
 	t.Helper()
@@ -432,8 +436,12 @@ func (n *node) imageChecksums(t *testing.T) map[string]string {
 	for _, path := range paths {
 		f, err := os.Open(path)
 		require.NoError(t, err)
+		var content io.Reader = f
+		if filepath.Base(path) == swapImage {
+			content = io.LimitReader(f, int64(os.Getpagesize()))
+		}
 		sum := sha256.New()
-		_, err = io.Copy(sum, f)
+		_, err = io.Copy(sum, content)
 		require.NoError(t, err)
 		require.NoError(t, f.Close())
 		all[filepath.Base(path)] = fmt.Sprintf("%x", sum.Sum(nil))

@@ -190,9 +190,9 @@ func TestWipeRefusesLoopDevices(t *testing.T) {
 		},
 		"swapped on": {
 			before: func(t *testing.T, n *node, _ []loop) {
-				createSparseFile(t, n.imagePath("swap.img"), 4*mib)
-				commandOutput(t, findProgram(t, "mkswap", "util-linux"), n.imagePath("swap.img"))
-				swap := n.addDisk(t, "swap.img")
+				createSparseFile(t, n.imagePath(swapImage), 4*mib)
+				commandOutput(t, findProgram(t, "mkswap", "util-linux"), n.imagePath(swapImage))
+				swap := n.addDisk(t, swapImage)
 				n.runInNamespace(t, `swapon "$1"`, swap.dev)
 				t.Cleanup(func() {
 					require.NoError(t, exec.Command(findProgram(t, "swapoff", "mount"), swap.dev).Run())
