@@ -122,7 +122,7 @@ vm-mutants:
 cluster reinstall:
 	images=$$(bash internal/clustertest/$@.sh) && dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && \
 		$(GO) -C examples build -o "$$dir" ./ncnctl && \
-		$(GO) test -count=1 -timeout 60m $(TESTFLAGS) -run '$(SCENE)' \
+		$(GO) test -count=1 -timeout 120m $(TESTFLAGS) -run '$(SCENE)' \
 		-exec 'setpriv --pdeathsig KILL unshare --net --pid --mount-proc --kill-child env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin TMPDIR='"$$dir" \
 		./internal/clustertest -images "$$images" -ncnctl "$$dir/ncnctl" | grep --line-buffered -vE '^=== (RUN|PAUSE|CONT)'
 

@@ -124,7 +124,8 @@ func (l *netbootLab) startMaster(t *testing.T) string {
 	return hostIP + " " + public + "\n"
 }
 
-// powerOn starts the worker with a new console. Linux names the disks in the given order.
+// powerOn starts the worker with a new console. Linux usually names the disks in the given order,
+// but probes them side by side, so no test may require a name.
 func (l *netbootLab) powerOn(disks ...disk) {
 	args := []string{
 		"-name", l.n1.Name, "-machine", "q35,hpet=off", "-cpu", "qemu64,-svm", "-m", "1536", "-nodefaults",
