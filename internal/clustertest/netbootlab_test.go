@@ -125,7 +125,7 @@ func (l *netbootLab) startMaster(t *testing.T) string {
 }
 
 // powerOn starts the worker with a new console. Linux usually names the disks in the given order,
-// but probes them side by side, so no test may require a name.
+// but probes them side by side, so ask the worker for a name.
 func (l *netbootLab) powerOn(disks ...disk) {
 	args := []string{
 		"-name", l.n1.Name, "-machine", "q35,hpet=off", "-cpu", "qemu64,-svm", "-m", "1536", "-nodefaults",

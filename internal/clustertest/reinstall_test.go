@@ -135,7 +135,7 @@ func (l *netbootLab) rebuildSwappedKilledAndReplayed(t *testing.T) {
 	l.waitForSuccess(t, p)
 	l.requireReinstalled(t, old)
 	require.Equal(t, 2, l.n1.countBoots(t), "boots: the installer, and the new system")
-	t.Logf("the root was on %s, and is on %s", root, l.runOn(t, *l.n1, "findmnt -no SOURCE /"))
+	require.NotEqual(t, root, l.runOn(t, *l.n1, "findmnt -no SOURCE /"), "the system disk has kept its name")
 }
 
 // The worker freezes with an erased disk. The second rebuild knows its disks from the first. Only
