@@ -113,6 +113,7 @@ func planVariants() []planVariant {
 		{"no BSS", "rebuild drain " + restarts, all(drain, noBSS)},
 		{"no BMC, no BSS", "reboot maintain", all(noBMC, noBSS)},
 		{"off, no BSS", "reboot power-on", all(drain, turnOff, noBSS)},
+		{"dead", "rebuild", all(backUp, drain, turnOff, newImage, with(ncn.Unreachable()))},
 	}
 }
 
@@ -133,6 +134,15 @@ func forEachPlan(t *testing.T, visit func(title string, w *fakes.Cluster, p *lif
 					visit(fmt.Sprintf("%s %s: %s", op, node, v.name), w, p, err)
 				})
 			}
+		}
+	}
+	for _, noBMC := range []bool{false, true} {
+		for _, node := range []string{"worker2", "master2"} {
+			synctest.Test(t, func(t *testing.T) {
+				w := fakes.New(fakes.Layout{Stock: true, NoBMC: noBMC, Masters: 3, Workers: 3})
+				p, err := w.Site().Host(node).Plan(t.Context(), ncn.OpRebuild, ncn.AnyRole)
+				visit(fmt.Sprintf("rebuild %s: stock, BMC %v", node, !noBMC), w, p, err)
+			})
 		}
 	}
 }
