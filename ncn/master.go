@@ -1,6 +1,7 @@
 package ncn
 
 import (
+	"context"
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
@@ -11,65 +12,76 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// masterProcedure returns the procedures of masters. Restarts are in restart.go, and procedures
-// that several roles share in procedure.go.
-func (p *planner) masterProcedure() procedure {
-	switch r := p.reader; p.spec.Op {
-	case OpRebuild:
+// kubeNodeProcedure returns the procedures of masters and workers.
+func (p *planner) kubeNodeProcedure(role lifecycle.Role) procedure {
+	r, isMaster := p.reader, role == lifecycle.Master
+	erasing := []string{viaExec, viaPower, viaInstaller, viaBackups, viaKube}
+	draining := []string{viaKube}
+	reads := []step.Check{r.readKubeNode, p.readNote}
+	if isMaster {
+		erasing = append(erasing, viaEtcd, viaEtcdPeers)
+		draining = p.site.transportsNeededByGates(role)
+		reads = append(reads, r.skipIfAlreadyInstalled(r.readEtcdMember))
+	}
+	switch op := p.spec.Op; {
+	case op == OpRebuild:
 		return procedure{
-			needs:    []string{viaExec, viaPower, viaInstaller, viaBackups, viaKube, viaEtcd, viaEtcdPeers},
+			needs:    erasing,
 			optional: []string{viaTests},
-			reads:    p.factReadsForRebuild(r.readKubeNode, p.readNote, r.skipIfAlreadyInstalled(r.readEtcdMember)),
-			runbook: selectRebuildRunbook(p, p.newMasterRunbooks, masterRunbooks.planRebuild,
-				masterRunbooks.planRebuildUnreachable, masterRunbooks.planFinishRebuild),
+			reads:    p.factReadsForRebuild(reads...),
+			runbook: selectRebuildRunbook(p, p.newWipeRunbooks, wipeRunbooks.planRebuild,
+				wipeRunbooks.planRebuildUnreachable, wipeRunbooks.planFinishRebuild),
 		}
-	case OpPreRebuild:
+	case op == OpWipe:
+		return procedure{
+			needs:   erasing,
+			reads:   p.factReadsForWipe(reads...),
+			runbook: lazyRunbook(p.newWipeRunbooks, wipeRunbooks.planWipe),
+		}
+	case op == OpPreRebuild:
 		return procedure{
 			needs:   []string{viaExec, viaKube},
-			runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planPreRebuild),
+			runbook: lazyRunbook(p.newWipeRunbooks, wipeRunbooks.planPreRebuild),
 		}
-	case OpDrain:
+	case op == OpDrain:
 		return procedure{
-			needs:   p.site.transportsNeededByGates(lifecycle.Master),
+			needs:   draining,
 			reads:   []step.Check{r.readKubeNode},
 			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planDrain),
 		}
-	case OpPrepareEtcd:
+	case op == OpPrepareEtcd && isMaster:
 		return procedure{
 			needs:   []string{viaExec, viaBackups, viaKube, viaEtcd, viaEtcdPeers},
 			reads:   []step.Check{r.readIdentity, r.readEtcdMember},
-			runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planPrepareEtcd),
+			runbook: lazyRunbook(p.newWipeRunbooks, wipeRunbooks.planPrepareEtcd),
 		}
-	case OpWipe:
-		return procedure{
-			needs:   []string{viaExec, viaPower, viaInstaller, viaBackups, viaKube, viaEtcd, viaEtcdPeers},
-			reads:   p.factReadsForWipe(r.readKubeNode, p.readNote, r.readEtcdMember),
-			runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planWipe),
-		}
-	case OpPostRebuildKube:
+	case op == OpPrepareEtcd:
+		return procedure{runbook: lazyRunbook(p.newWipeRunbooks, wipeRunbooks.planPrepareEtcd)}
+	case op == OpPostRebuildKube:
 		return procedure{
 			needs:    []string{viaExec, viaKube},
 			optional: []string{viaTests},
 			reads:    []step.Check{r.readKubeStateToRestore},
 			runbook:  lazyRunbook(p.newNodeComponents, nodeComponents.planPostRebuildKube),
 		}
-	case OpPostUpgrade:
+	case op == OpPostUpgrade && isMaster:
 		return p.postUpgradeProcedure()
 	}
 	return procedure{}
 }
 
-// masterRunbooks lists the steps of each operation on a master.
-type masterRunbooks struct {
+// wipeRunbooks lists the steps for a master or worker that the run itself wipes.
+type wipeRunbooks struct {
 	node     nodeComponents
-	etcd     controlplane.Etcd
-	snapshot files.Backup // destination of the etcd snapshot
+	isMaster bool
+	etcd     controlplane.Etcd // its Member is nil unless the node has a member to replace
+	snapshot files.Backup      // destination of the etcd snapshot
 }
 
-func (p *planner) newMasterRunbooks() masterRunbooks {
+func (p *planner) newWipeRunbooks() wipeRunbooks {
 	s, f, n := p.site, p.facts, p.newNodeComponents()
-	return masterRunbooks{
-		node: n,
+	return wipeRunbooks{
+		node: n, isMaster: f.Node.Role == lifecycle.Master,
 		etcd: controlplane.Etcd{
 			Cluster: s.Etcd, Peers: s.Platform.EtcdPeers, Inventory: s.Inventory, Machine: n.machine, Member: f.Etcd,
 		},
@@ -80,34 +92,62 @@ func (p *planner) newMasterRunbooks() masterRunbooks {
 	}
 }
 
-func (m masterRunbooks) planRebuild(r *runbook) {
+// takeOutAndSave begins every rebuild of a master or worker, with or without a wipe.
+func (m wipeRunbooks) takeOutAndSave(r *runbook, identify lifecycle.Step) {
 	n, outage := m.node, m.node.drain.Outage
-	isErasable := step.ChainChecks(n.install.checkFirstBoot, n.machine.CheckSameBoot, n.disks.CheckDisksUnchanged,
-		n.checkSaved, n.drain.CheckCordoned, outage.RecheckMayGoDown)
-	// leaving makes the node's data worthless
-	mayLeave := step.ChainChecks(n.install.canReinstall, step.SkipRestInDryRun, isErasable)
-	mayErase := step.ChainChecks(n.install.canReinstall, step.SkipRestInDryRun,
-		m.etcd.CheckMemberRemoved, isErasable)
-	mayBoot := step.ChainChecks(step.SkipRestInDryRun, n.install.checkFirstBoot)
-	mayTurnOff := step.ChainChecks(step.SkipRestInDryRun, n.install.checkArmed, mayBoot,
-		n.disks.CheckNoDiskAdded,
-		n.checkSaved, n.drain.CheckCordoned, outage.RecheckMayGoDown)
 	r.addPlanningChecks(outage.PrecheckEviction, outage.PrecheckShutdown, n.install.canReinstall)
-
-	// Prepare, while the node serves.
-	r.addSteps(n.machine.VerifyIdentityStep(n.disks.CheckDisksUnchanged))
-	r.addSteps(outage.WaitCanSpareStep())
-	r.addSteps(outage.AcquireRoleLockStep())
-	r.addSteps(m.etcd.SnapshotStep(m.snapshot))
-	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.install.canReinstall))
+	r.addSteps(identify)
+	switch {
+	case m.isMaster:
+		r.addSteps(outage.WaitCanSpareStep(), outage.AcquireRoleLockStep())
+	case !n.state.Unreachable:
+		r.addSteps(outage.WaitCanSpareStep())
+		r.addSteps(n.drain.WaitForDatabasesSteps()...)
+	}
+	if m.etcd.Member != nil {
+		r.addSteps(m.etcd.SnapshotStep(m.snapshot))
+	}
+	if !r.planner.facts.NoBMC {
+		r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.install.canReinstall))
+	}
 	prepareOutage(r)
-
-	// Take the node out, and erase it.
 	n.takeOut(r, n.install.canReinstall)
 	r.addHarmlessSteps(n.backupBeforeErasing)
+}
+
+func (m wipeRunbooks) leaveEtcd(r *runbook, before ...step.Check) {
+	if m.etcd.Member != nil {
+		r.addSteps(m.etcd.LeaveStep(step.ChainChecks(before...)))
+	}
+}
+
+func (m wipeRunbooks) checkLeftEtcd(ctx context.Context) error {
+	if m.etcd.Member == nil {
+		return nil
+	}
+	return m.etcd.CheckMemberRemoved(ctx)
+}
+
+// addEtcdMember adds the member that a platform's own etcd expects at its first boot.
+func (m wipeRunbooks) addEtcdMember(r *runbook) {
+	if m.etcd.Member != nil && m.etcd.Peers != nil {
+		r.addSteps(m.etcd.JoinStep())
+	}
+}
+
+func (m wipeRunbooks) planRebuild(r *runbook) {
+	n, outage := m.node, m.node.drain.Outage
+	mayBoot := step.ChainChecks(step.SkipRestInDryRun, n.install.checkFirstBoot)
+	canSpare := step.ChainChecks(n.checkSaved, n.drain.CheckCordoned, outage.RecheckMayGoDown)
+	mayLeave := step.ChainChecks(n.install.canReinstall, n.machine.CheckSameBoot, n.disks.CheckDisksUnchanged,
+		mayBoot, canSpare)
+	mayErase := step.ChainChecks(mayLeave, m.checkLeftEtcd)
+	mayTurnOff := step.ChainChecks(mayBoot, n.install.checkArmed, n.disks.CheckNoDiskAdded, canSpare)
+
+	m.takeOutAndSave(r, n.machine.VerifyIdentityStep(n.disks.CheckDisksUnchanged))
 	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-recheck", mayLeave))
 	r.grantPermit()
-	r.addSteps(m.etcd.LeaveStep(mayLeave))
+	m.leaveEtcd(r, mayLeave)
 	r.addWipe(n.disks.WipeStep(mayErase), n.disks.MayHaveErased)
 	r.recordPermitStage(permit.Erased)
 
@@ -118,34 +158,25 @@ func (m masterRunbooks) planRebuild(r *runbook) {
 	r.addSteps(n.restart.CutPowerStep(mayTurnOff))
 	r.addSteps(n.kube.DeleteNodeObjectStep())
 	n.phaseOff(r)
-	r.addSteps(m.etcd.JoinStep())
+	m.addEtcdMember(r)
 	r.addSteps(n.restart.PowerOnForNetbootStep(mayBoot))
 	n.awaitNetworkBoot(r)
+
 	m.restoreAndReturn(r)
 	m.addCleanupSteps(r)
 }
 
 // planRebuildUnreachable erases nothing itself: the armed boot does (docs-csm,
 // Add_Remove_Replace_NCNs).
-func (m masterRunbooks) planRebuildUnreachable(r *runbook) {
+func (m wipeRunbooks) planRebuildUnreachable(r *runbook) {
 	n, outage := m.node, m.node.drain.Outage
-	mayErase := step.ChainChecks(n.install.canReinstall, step.SkipRestInDryRun,
-		n.install.checkFirstBoot, n.checkSaved)
-	r.addPlanningChecks(outage.PrecheckEviction, outage.PrecheckShutdown, n.install.canReinstall)
+	mayErase := step.ChainChecks(n.install.canReinstall, step.SkipRestInDryRun, n.install.checkFirstBoot, n.checkSaved)
 
-	// Take the node out.
-	r.addSteps(n.identifyByBMCStep())
-	r.addSteps(outage.WaitCanSpareStep())
-	r.addSteps(outage.AcquireRoleLockStep())
-	r.addSteps(m.etcd.SnapshotStep(m.snapshot))
-	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.install.canReinstall))
-	prepareOutage(r)
-	n.takeOut(r, n.install.canReinstall)
-	r.addHarmlessSteps(n.backupBeforeErasing)
+	m.takeOutAndSave(r, n.identifyByBMCStep())
 	r.grantPermit()
 	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckUnreachable, n.drain.CheckCordoned,
 		outage.RecheckMayGoDown))
-	r.addSteps(m.etcd.LeaveStep(step.ChainChecks(mayErase, n.bmc.CheckOff)))
+	m.leaveEtcd(r, mayErase, n.bmc.CheckOff)
 	r.addSteps(n.kube.DeleteNodeObjectStep())
 	n.phaseOff(r)
 
@@ -154,49 +185,73 @@ func (m masterRunbooks) planRebuildUnreachable(r *runbook) {
 	r.addSteps(n.bmc.SetNetworkBootOnceStep(n.install.canReinstall))
 	r.recordPermitStage(permit.Armed)
 	r.addSteps(n.armWhileOffStep(mayErase))
-	r.addSteps(m.etcd.JoinStep())
+	m.addEtcdMember(r)
 	r.addSteps(n.restart.PowerOnForNetbootStep(step.ChainChecks(mayErase, n.install.checkArmed)))
 	r.deferDryRunChecks()
 	n.awaitNetworkBoot(r)
+
 	m.restoreAndReturn(r)
 	m.addCleanupSteps(r)
 }
 
 // planFinishRebuild lists the remaining steps of a rebuild that has already installed the node.
-func (m masterRunbooks) planFinishRebuild(r *runbook) {
+func (m wipeRunbooks) planFinishRebuild(r *runbook) {
 	m.node.beginFinishing(r)
 	m.restoreAndReturn(r)
 }
 
-func (m masterRunbooks) restoreAndReturn(r *runbook) {
+func (m wipeRunbooks) restoreAndReturn(r *runbook) {
 	n := m.node
 	r.addSteps(n.install.disarmStep("disarm"))
-	r.addSteps(n.outage.WaitEtcdMemberHealthyStep())
-	n.restoreJoinAndReturn(r)
+	if m.isMaster {
+		r.addSteps(n.outage.WaitEtcdMemberHealthyStep())
+	}
+	if m.isMaster || r.planner.facts.hasJoinAction() {
+		n.restoreJoinAndReturn(r)
+		return
+	}
+	n.joinKubernetes(r) // the node joins by itself, and its cordon must not wait for the restore
+	r.addSteps(n.files.RestoreStep())
+	r.phase(Restored, nil, nil)
+	n.proveRebuiltNode(r)
 }
 
-func (m masterRunbooks) addCleanupSteps(r *runbook) {
+func (m wipeRunbooks) addCleanupSteps(r *runbook) {
 	n, outage := m.node, m.node.drain.Outage
 	r.addFinalDisarming(n.install.disarmStep("final-disarm"))
 	r.addFinally(n.restart.FinalStoreHostKeySteps()...)
 	n.finallyReturnIfUnchanged(r)
 	r.addFinally(n.bmc.ClearBootOverrideStep())
-	r.addFinally(m.etcd.RejoinUnlessErasedStep(outage.Cluster, n.disks.MayHaveErased))
-	r.addFinalRelease(outage.ReleaseRoleLockStep())
+	if m.isMaster {
+		r.addFinally(m.etcd.RejoinUnlessErasedStep(outage.Cluster, n.disks.MayHaveErased))
+		r.addFinalRelease(outage.ReleaseRoleLockStep())
+	}
 }
 
-func (m masterRunbooks) planPreRebuild(r *runbook) {
-	if slices.ContainsFunc(r.planner.facts.allActions(), plannedAction.isPending) {
-		r.addSteps(m.node.outage.AcquireRoleLockStep())
-	} else {
-		r.addSteps(noOpStep("idle", m.node.machine.Node.Name+" needs no preparation"))
+func (m wipeRunbooks) planPreRebuild(r *runbook) {
+	n := m.node
+	switch {
+	case !m.isMaster:
+		r.addSteps(n.outage.WaitCanSpareStep())
+		r.addSteps(n.drain.WaitForDatabasesSteps()...)
+	case slices.ContainsFunc(r.planner.facts.allActions(), plannedAction.isPending):
+		r.addSteps(n.outage.AcquireRoleLockStep())
+	default:
+		r.addSteps(noOpStep("idle", n.machine.Node.Name+" needs no preparation"))
 	}
 	r.phase(BeforeOutage, nil, nil)
-	r.addFinalRelease(m.node.outage.ReleaseRoleLockStep())
+	if m.isMaster {
+		r.addFinalRelease(n.outage.ReleaseRoleLockStep())
+	}
 }
 
-func (m masterRunbooks) planPrepareEtcd(r *runbook) {
+func (m wipeRunbooks) planPrepareEtcd(r *runbook) {
 	n := m.node
+	if !m.isMaster {
+		r.omitMoments(Planning, Outage)
+		r.addSteps(noOpStep("etcd-member", n.machine.Node.Name+" is a worker, and not a member of etcd"))
+		return
+	}
 	r.addPlanningChecks(n.outage.PrecheckCapacity)
 
 	r.addSteps(n.machine.VerifyIdentityStep())
@@ -211,19 +266,26 @@ func (m masterRunbooks) planPrepareEtcd(r *runbook) {
 	r.addFinalRelease(n.outage.ReleaseRoleLockStep())
 }
 
-func (m masterRunbooks) planWipe(r *runbook) {
+func (m wipeRunbooks) planWipe(r *runbook) {
 	n := m.node
-	// the node stays armed, and anyone may boot it
-	isPrepared := step.ChainChecks(m.etcd.CheckMemberRemoved, n.install.checkFirstBoot)
+	var isPrepared step.Check
+	if m.isMaster { // the node stays armed, and anyone may boot it
+		isPrepared = step.ChainChecks(m.etcd.CheckMemberRemoved, n.install.checkFirstBoot)
+	}
 	mayErase := step.ChainChecks(n.install.canReinstall, isPrepared, n.machine.CheckSameBoot,
-		n.disks.CheckDisksUnchanged,
-		n.outage.RecheckMayGoDown, step.SkipRestInDryRun, n.checkSaved)
+		n.disks.CheckDisksUnchanged, n.outage.RecheckMayGoDown, step.SkipRestInDryRun, n.install.checkFirstBoot,
+		n.checkSaved)
 	r.addPlanningChecks(isPrepared, n.outage.PrecheckShutdown, n.install.canReinstall)
 
 	r.addSteps(n.machine.VerifyIdentityStep(n.disks.CheckDisksUnchanged))
+	if !m.isMaster {
+		r.addSteps(n.outage.WaitCanSpareStep())
+	}
 	prepareOutage(r)
 	n.waitUntilSpared(r, n.outage)
-	r.addHarmlessSteps(n.outage.AcquireRoleLockStep())
+	if m.isMaster {
+		r.addHarmlessSteps(n.outage.AcquireRoleLockStep())
+	}
 	n.phaseDrained(r, n.outage.RecheckMayGoDown)
 	r.addHarmlessSteps(n.backupBeforeErasing)
 	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", mayErase))
@@ -233,5 +295,7 @@ func (m masterRunbooks) planWipe(r *runbook) {
 	r.addSteps(n.install.armStep())
 
 	r.addFinally(n.bmc.ClearBootOverrideStep())
-	r.addFinalRelease(n.outage.ReleaseRoleLockStep())
+	if m.isMaster {
+		r.addFinalRelease(n.outage.ReleaseRoleLockStep())
+	}
 }

@@ -51,16 +51,17 @@ func (p *planner) selectProcedure() (procedure, error) {
 
 // procedureForRole returns the zero procedure if the operation is not for the role.
 func (p *planner) procedureForRole(role lifecycle.Role) procedure {
-	byRole := map[lifecycle.Role]func() procedure{
-		lifecycle.Worker: p.workerProcedure, lifecycle.Master: p.masterProcedure, lifecycle.Storage: p.storageProcedure,
-	}
-	if byRole[role] == nil {
+	if !slices.Contains(allRoles(), role) {
 		return procedure{}
 	}
 	if p.spec.Op == OpRebuild && p.facts.InstallerErases {
 		return p.reinstallProcedure()
 	}
-	if proc := byRole[role](); proc.runbook != nil {
+	proc := p.kubeNodeProcedure(role)
+	if role == lifecycle.Storage {
+		proc = p.storageProcedure()
+	}
+	if proc.runbook != nil {
 		return proc
 	}
 	if p.spec.Op.isRestartOrPowerOp() {

@@ -9,9 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
-	"github.com/ncnkit/lifecycle/ncn/internal/controlplane"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
-	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -131,19 +129,16 @@ func (r *factReader) checkNotOnlyMaster(ctx context.Context) error {
 
 // reinstallRunbooks lists the steps of a rebuild without a wipe.
 type reinstallRunbooks struct {
-	node     nodeComponents
-	etcd     controlplane.Etcd // its Member is nil unless the node has a member to replace
-	snapshot files.Backup      // destination of the etcd snapshot
-	order    orderSteps
-	facts    planFacts
+	wipeRunbooks
+	order orderSteps
+	facts planFacts
 
 	checkDisks, checkLabels step.Check
 }
 
 func (p *planner) newReinstallRunbooks() reinstallRunbooks {
-	m := p.newMasterRunbooks()
 	b := reinstallRunbooks{
-		node: m.node, etcd: m.etcd, snapshot: m.snapshot, facts: p.facts,
+		wipeRunbooks: p.newWipeRunbooks(), facts: p.facts,
 		checkDisks: p.checkInstallerDisksUnchanged, checkLabels: p.checkLabelsUnchanged,
 	}
 	n := &b.node
@@ -165,20 +160,7 @@ func (p *planner) newReinstallRunbooks() reinstallRunbooks {
 }
 
 func (b reinstallRunbooks) planRebuild(r *runbook) {
-	n, outage := b.node, b.node.drain.Outage
-	r.addPlanningChecks(outage.PrecheckEviction, outage.PrecheckShutdown, n.install.canReinstall)
-
-	// Prepare, while the node serves.
-	r.addSteps(b.identifyStep())
-	b.waitUntilClusterCanSpare(r)
-	if !b.facts.NoBMC {
-		r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.install.canReinstall))
-	}
-	prepareOutage(r)
-
-	// Take the node out, and replace its system.
-	n.takeOut(r, n.install.canReinstall)
-	r.addHarmlessSteps(n.backupBeforeErasing)
+	b.takeOutAndSave(r, b.identifyStep())
 	r.grantPermit()
 	switch {
 	case !b.facts.InstallerAsks:
@@ -206,20 +188,6 @@ func (b reinstallRunbooks) identifyStep() lifecycle.Step {
 			ID: "identify", Effect: lifecycle.Read, Summary: "check that " + n.machine.Node.Name + " does not answer",
 			Help: "Continue the job to plan the node again.", Do: n.machine.CheckUnreachable,
 		}
-	}
-}
-
-func (b reinstallRunbooks) waitUntilClusterCanSpare(r *runbook) {
-	outage := b.node.drain.Outage
-	switch {
-	case b.facts.Node.Role == lifecycle.Master:
-		r.addSteps(outage.WaitCanSpareStep(), outage.AcquireRoleLockStep())
-	case !b.facts.Unreachable:
-		r.addSteps(outage.WaitCanSpareStep())
-		r.addSteps(b.node.drain.WaitForDatabasesSteps()...)
-	}
-	if b.etcd.Member != nil {
-		r.addSteps(b.etcd.SnapshotStep(b.snapshot))
 	}
 }
 
@@ -293,9 +261,7 @@ func (b reinstallRunbooks) rebootIntoInstaller(r *runbook) {
 func (b reinstallRunbooks) installUnasked(r *runbook) {
 	n := b.node
 	b.shutDown(r)
-	if b.etcd.Member != nil {
-		r.addSteps(b.etcd.LeaveStep(step.ChainChecks(n.install.canReinstall, b.checkMayErase, n.bmc.CheckOff)))
-	}
+	b.leaveEtcd(r, n.install.canReinstall, b.checkMayErase, n.bmc.CheckOff)
 	r.addSteps(n.kube.DeleteNodeObjectStep())
 	b.addEtcdMember(r)
 	b.powerOnArmed(r, b.checkLeftEtcd)
@@ -313,9 +279,7 @@ func (b reinstallRunbooks) installOnRequest(r *runbook) {
 	r.isUnderPermit = false // the permit would take the run's own boot for somebody else's
 	r.addSteps(b.order.waitForFetchStep(n.restart), b.order.waitForRequestStep())
 	r.isUnderPermit = true
-	if b.etcd.Member != nil {
-		r.addSteps(b.etcd.LeaveStep(mayLeave))
-	}
+	b.leaveEtcd(r, mayLeave)
 	if b.facts.hasJoinAction() { // an old system that returns then still has its Node, and its cordon
 		r.addSteps(b.order.admitStep(disk.Targets(unmounted), mayLeave, b.checkLeftEtcd))
 		r.addSteps(b.order.removeNodeStep(n.kube, b.checkLabels))
@@ -327,20 +291,6 @@ func (b reinstallRunbooks) installOnRequest(r *runbook) {
 	b.addEtcdMember(r)
 	r.addSteps(b.order.waitForEndStep())
 	n.awaitInstalledSystem(r)
-}
-
-func (b reinstallRunbooks) checkLeftEtcd(ctx context.Context) error {
-	if b.etcd.Member == nil {
-		return nil
-	}
-	return b.etcd.CheckMemberRemoved(ctx)
-}
-
-// addEtcdMember adds the member that a platform's own etcd expects at its first boot.
-func (b reinstallRunbooks) addEtcdMember(r *runbook) {
-	if b.etcd.Member != nil && b.etcd.Peers != nil {
-		r.addSteps(b.etcd.JoinStep())
-	}
 }
 
 // planFinishRebuild lists the remaining steps of a rebuild that has already installed the node.
