@@ -1,6 +1,7 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/script"
 )
 
 // Phase is the place of an [Action] in the procedure. The package's documentation shows the
@@ -213,11 +215,6 @@ type Use struct {
 	Params map[string]any `json:"params,omitempty"`
 }
 
-// WithAction adds an action of [Site.Actions] to the operation. params may be nil.
-func WithAction(name string, params map[string]any) Option {
-	return optionFunc(func(o *options) { o.spec.Actions = append(o.spec.Actions, Use{name, params}) })
-}
-
 // defaultActionTimeout is long, because firmware updates are slow.
 const defaultActionTimeout = time.Hour
 
@@ -271,4 +268,13 @@ func (a Action) validate() error {
 		return script.validate(a.Phase)
 	}
 	return nil
+}
+
+func (t Task) hostOn(on string) Host { return t.site.Host(cmp.Or(on, t.Node.Name)) }
+
+func (t Task) runnerOn(on string) script.Runner {
+	if on == Controller {
+		return script.RunLocally
+	}
+	return t.hostOn(on).Exec
 }

@@ -196,3 +196,109 @@ func (f planFacts) newMachine(s *Site) machine.Machine {
 	m.UUID, m.BootID = f.UUID, f.Boot
 	return m
 }
+
+// consentBasis is the state of a node when its job was submitted, or last got a decision for it.
+type consentBasis struct {
+	// The serial of the node's newest permit at the time of Unreachable, Backup and DestroyOSDs.
+	SerialAtConsent int `json:"serialAtConsent,omitempty"`
+	SerialAtChoice  int `json:"serialAtChoice,omitempty"`
+	SerialAtOSDs    int `json:"serialAtOSDs,omitempty"`
+
+	// At the time of Unreachable: the job's runs on the node, the node's last fetch of its boot
+	// script, and whether the node was silent but seemed alive.
+	RunsBeforeConsent []string `json:"runsBeforeConsent,omitempty"`
+	LastFetch         int64    `json:"lastFetch,omitempty"`
+	WasAlive          bool     `json:"wasAlive,omitempty"`
+	// ConsentAt is that time, if LastFetch does not show every boot.
+	ConsentAt time.Time `json:"consentAt,omitzero"`
+	// ChoseForSilentNode means that the node did not answer when its backup was chosen.
+	ChoseForSilentNode bool `json:"choseForSilentNode,omitempty"`
+
+	// HasLaterConsent means that the node was named in Unreachable, Disks or DestroyOSDs after its
+	// disks were confirmed. That consent covers disks that Spec.ExpectedDisks does not list.
+	HasLaterConsent bool `json:"hasLaterConsent,omitempty"`
+}
+
+// wasRebuiltByOtherJob reports whether another job has installed the node since this job was
+// submitted, or has got consent for the node.
+func (m batchMember) wasRebuiltByOtherJob(job string, p permit.State) bool {
+	newest := p.Newest
+	wasFoundHalfBuilt := newest.Grant <= m.SerialAtConsent && newest.SeenBy == job
+	return newest.Serial > m.SerialAtConsent && newest.Job != job && !wasFoundHalfBuilt
+}
+
+// allActions returns the actions of the run, those of the platform first.
+func (f planFacts) allActions() []plannedAction { return slices.Concat(f.PlatformActions, f.Actions) }
+
+// hasJoinAction reports whether a new installation registers in Kubernetes only by an action.
+func (f planFacts) hasJoinAction() bool {
+	return slices.ContainsFunc(f.allActions(), func(a plannedAction) bool { return a.Phase == Join && a.LeftOut == "" })
+}
+
+// allChecks is like allActions.
+func (f planFacts) allChecks() []selected { return slices.Concat(f.PlatformChecks, f.Checks) }
+
+// selection returns what a program needs to run the plan.
+func (f planFacts) selection() selection {
+	s := selection{Checks: f.allChecks()}
+	for _, a := range f.allActions() {
+		if a.LeftOut == "" {
+			s.Actions = append(s.Actions, a.selected)
+		}
+	}
+	return s
+}
+
+// keptMounts returns the mounts of the disks that the plan keeps: those that the new system gets,
+// and those with the state of the old one.
+func (f planFacts) keptMounts() (data, state []disk.Mount) {
+	erased := diskIDs(f.System)
+	for _, m := range f.Mounts {
+		switch {
+		case m.IsOn(erased):
+		case m.IsData():
+			data = append(data, m)
+		default:
+			state = append(state, m)
+		}
+	}
+	return data, state
+}
+
+// batchMember is one host of a job: a node, a post-upgrade, or a phase of the job.
+type batchMember struct {
+	Host  string         `json:"host"`
+	Role  lifecycle.Role `json:"role"`
+	Group string         `json:"group"`
+	// Post marks the post-upgrade for the nodes of the role.
+	Post bool `json:"post,omitempty"`
+
+	consentBasis
+	// Untouched means that the change which a rollback undoes has not reached the node.
+	Untouched bool `json:"untouched,omitempty"`
+}
+
+func (m batchMember) isNode() bool { return m.Role != "" && !m.Post }
+
+// checkExpectedDisks refuses a plan that would erase other disks than the confirmed ones.
+func (s Spec) checkExpectedDisks(f planFacts) error {
+	expected := slices.Sorted(slices.Values(s.ExpectedDisks[f.Node.Name]))
+	if f.ReplacesRun != "" && (len(expected) == 0 || f.Unreachable || f.Finishes) {
+		return nil // the job has erased the node already, and one of its plans could not list the disks
+	}
+	if erased := diskIDs(f.WipeTargets, f.disksErasedAtBoot()); len(s.ExpectedDisks) > 0 &&
+		!slices.Equal(erased, expected) {
+		return lifecycle.Precondition.Errorf(
+			"the plan would erase the disks %v, but %v were confirmed; look at a new plan",
+			erased, expected)
+	}
+	return nil
+}
+
+// powerTransports returns the transports that the rebuild of the node needs for its boot.
+func (f planFacts) powerTransports() []string {
+	if f.NoBMC {
+		return nil
+	}
+	return []string{viaPower}
+}

@@ -5,9 +5,7 @@ import (
 	"context"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
-	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 )
 
 // MayGoDown returns nil if work that takes the node down could begin now, and changes nothing. The
@@ -99,91 +97,89 @@ func (s *Site) askChecksOfMaintenance(ctx context.Context, moment Moment, node l
 	return s.askChecksOnce(ctx, own.Checks, moment, node, Task{Op: OpMaintain})
 }
 
-// WaitUntilUp waits until the node answers, is not shutting down, and has stayed on one boot for 6
-// times [Site.SettleTime]. Call WaitUntilUp after a command that may restart the node.
+// CheckPrerequisites returns nil if the site meets the prerequisites for an upgrade of the node,
+// apart from the gates, and changes nothing. The prerequisites are the checks of the moment
+// [Planning], and what the platform's actions refuse. The error names each check that fails.
+// Options: those of [Rebuild] that set a field of [Spec].
 //
-// Errors: Timeout (after [Timeouts.Boot]), Invalid, NotFound.
-func (h Host) WaitUntilUp(ctx context.Context) error {
-	node, err := h.resolveNode(ctx)
-	if err != nil && lifecycle.KindOf(err).Temporary() { // the inventory may run on the node
-		err = lifecycle.Wait(ctx, "the inventory", h.site.pollInterval(), h.site.Timeouts.bootTimeout(),
-			func(ctx context.Context) (bool, string, error) {
-				node, err = h.resolveNode(ctx)
-				return err == nil, "", err
-			})
-	}
-	if err == nil {
-		err = newFencedSite(h.site).newSafetyGates(nil).WaitNodeStablyUp(ctx, node, h.site.Timeouts.bootTimeout())
-	}
-	return lifecycle.Wrap(err, h.Name)
+// Errors: Precondition, Invalid (also for a site without an installer), NotFound, Unavailable.
+func CheckPrerequisites(ctx context.Context, h Host, opts ...Option) error {
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
+	return lifecycle.Wrap(checkPrerequisites(ctx, h, opts), h.Name)
 }
 
-// resolveNode returns the node of a host whose site can run commands.
-func (h Host) resolveNode(ctx context.Context) (lifecycle.Node, error) {
-	if err := cmp.Or(h.checkSiteHasInventory(), h.site.requireTransports(viaExec)); err != nil {
-		return lifecycle.Node{}, err
-	}
-	return h.site.findNode(ctx, h.Name)
-}
-
-func (h Host) resolveGatesAndNode(ctx context.Context, drain *DrainArgs) (gate.Cluster, lifecycle.Node, error) {
-	node, err := h.resolveNode(ctx)
-	if err == nil {
-		err = h.site.requireTransports(h.site.transportsNeededByGates(node.Role)...)
-	}
+func checkPrerequisites(ctx context.Context, h Host, opts []Option) error {
+	o, err := newRequest(OpRebuild, []string{h.Name}, opts)
 	if err != nil {
-		return gate.Cluster{}, node, err
+		return err
 	}
-	return newFencedSite(h.site).newSafetyGates(drain), node, nil
+	if len(o.report) > 0 {
+		return lifecycle.Invalid.Errorf("this call starts no run; leave out WithReport")
+	}
+	o.spec.Role = cmp.Or(o.spec.Role, AnyRole)
+	err = cmp.Or(h.checkSiteHasInventory(), h.site.requireTransports(viaExec, viaInstaller, viaKube), o.spec.Check())
+	if err != nil {
+		return err
+	}
+	if err := h.site.checkPlatformFitsSpec(o.spec); err != nil {
+		return err
+	}
+	p := newPlanner(h.site, o.spec)
+	if err := p.checkUpgradePrerequisites(ctx, h.Name); err != nil {
+		return err
+	}
+	return p.planPlatformParts(ctx, []string{string(BeforeOutage), string(Booted)})
 }
 
-// transportsNeededByGates returns the transports that the gates need.
-func (s *Site) transportsNeededByGates(role lifecycle.Role) []string {
-	if role == lifecycle.Master && s.Platform.EtcdPeers != nil {
-		return []string{viaExec, viaKube, viaEtcd}
+// CephTolerance returns 1 if Ceph can do without any one further storage node, and else 0.
+// CephTolerance changes nothing, and runs one command for each storage node.
+//
+// Errors: NotFound (the site has no storage node), Invalid, and those of the inventory and the
+// nodes.
+func CephTolerance(ctx context.Context, site *Site) (int, error) {
+	if err := site.requireTransports(viaInventory, viaExec); err != nil {
+		return 0, lifecycle.Wrap(err, "")
 	}
-	return []string{viaExec, viaKube}
-}
-
-// newSafetyGates returns the gates of a fenced site. drain may be nil.
-func (s *Site) newSafetyGates(drain *DrainArgs) gate.Cluster {
-	g := gate.Cluster{
-		Inventory: s.Inventory, Kube: s.Kube, Etcd: s.Etcd, PollInterval: s.pollInterval(),
-		MinUptime: 6 * s.settleTime(), ExternalEtcd: s.ExternalEtcd, NamesMembers: s.Platform.EtcdPeers != nil,
-		Drain: []kube.Option{
-			kube.WithPolicy(drain.policyOrDefault()), kube.WithPollInterval(s.PollInterval), kube.SkipStrandedPods(),
-		},
-		Ceph: s.newCephClient().HostStatus, HasEnded: s.hasRunEnded, Timeouts: s.Timeouts.stepTimeouts(),
+	nodes, err := site.Inventory.Nodes(ctx)
+	if err != nil {
+		return 0, lifecycle.Wrap(err, "")
 	}
-	if s.Exec != nil {
-		g.Inspect = func(ctx context.Context, node lifecycle.Node) (gate.Machine, error) {
-			id, err := s.newMachine(node).ReadVerifiedIdentity(ctx)
-			return gate.Machine{
-				BootID: id.Boot, Stopping: id.Stopping, Wiped: id.Wiped != "", RunsCeph: id.Ceph != "",
-				EtcdRuns: id.Etcd == "running", EtcdStopped: id.Etcd == "stopped",
-			}, err
+	var hosts []string
+	for _, n := range nodes {
+		if n.Role == lifecycle.Storage {
+			hosts = append(hosts, n.Name)
 		}
 	}
-	return g
-}
-
-// kindOfEndedRun returns the kind of a run that has ended according to Site.Journal, or "".
-func (s *Site) kindOfEndedRun(ctx context.Context, run string) string {
-	if run == "" || isNil(s.Journal) {
-		return ""
+	if hosts == nil {
+		return 0, lifecycle.NotFound.Errorf("the inventory has no storage node")
 	}
-	status, err := journal.ReadStatus(ctx, s.Journal, run)
-	if err != nil || status.State == lifecycle.StateOpen {
-		return ""
+	t, err := site.cephFailureTolerance(ctx, hosts)
+	if err != nil {
+		return 0, lifecycle.Wrap(err, "")
 	}
-	return status.Kind
+	return t.Now, nil
 }
 
-func (s *Site) hasRunEnded(ctx context.Context, run string) bool {
-	return s.kindOfEndedRun(ctx, run) != ""
+// PredictDrain reports what a drain would do with each pod of the node, and which pods would block
+// the drain now. PredictDrain changes nothing. Options: [Spec.Drain], and a role.
+func PredictDrain(ctx context.Context, h Host, opts ...Option) (*kube.Prediction, error) {
+	p, err := predictDrain(ctx, h, opts)
+	return p, wrapRefusal(err, h.Name)
 }
 
-func (s *Site) isRestartOutcomeUnknown(ctx context.Context, run string) bool {
-	status, err := journal.ReadStatus(ctx, s.Journal, run)
-	return err != nil || status.State == lifecycle.StateUnknown && opOfKind(status.Kind).isRebootOrMaintain()
+func predictDrain(ctx context.Context, h Host, opts []Option) (*kube.Prediction, error) {
+	spec, err := newLimitedSpec(opts, "Spec.Drain and a role", func(s *Spec) { s.Role, s.Drain = "", nil })
+	if err := cmp.Or(err, h.checkSiteHasInventory(), h.site.requireTransports(viaKube)); err != nil {
+		return nil, err
+	}
+	spec.Op = OpDrain
+	p := newPlanner(h.site, spec)
+	if err := p.findAndSetNode(ctx, h.Name); err != nil {
+		return nil, err
+	}
+	if _, err := p.selectProcedure(); err != nil {
+		return nil, err
+	}
+	return p.newNodeComponents().drain.Predict(ctx)
 }

@@ -1,11 +1,13 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 )
@@ -157,3 +159,40 @@ type ImageRef struct {
 
 // String returns "PATH/VERSION", or "" for the zero ImageRef.
 func (i ImageRef) String() string { return strings.TrimSuffix(i.Path+"/"+i.Version, "/") }
+
+// HostKeySource selects what vouches for the SSH host key of a reinstalled node. With each source,
+// the run must have turned the node off and on, the node must have fetched its boot script, and the
+// machine must report the expected xname and DMI UUID on a new boot. See SECURITY.md.
+//
+// A plan that erases a node is refused as Precondition if the source does not vouch for the node's
+// current key, except for HostKeyAnnounced with an [AskingInstaller].
+type HostKeySource string
+
+// The sources.
+const (
+	// HostKeyFirstBoot accepts the key of the machine that answers at the node's
+	// address. It needs nothing from the site.
+	HostKeyFirstBoot HostKeySource = boot.HostKeyFirstBoot // "first-boot"
+	// HostKeyAnnounced accepts only a key that the node has announced to the installer. The
+	// images of CSM 1.2 to 1.6 post nothing: the site must add a command to runcmd.
+	HostKeyAnnounced HostKeySource = boot.HostKeyAnnounced // "announced"
+	// HostKeyCA accepts only a certificate of a host CA that Site.Exec trusts, and stores no key.
+	HostKeyCA HostKeySource = boot.HostKeyCA // "ca"
+)
+
+// validate refuses an unknown source as Invalid. For the empty source, see [Site.HostKeys].
+func (s HostKeySource) validate() error {
+	switch s {
+	case "", HostKeyFirstBoot, HostKeyAnnounced, HostKeyCA:
+		return nil
+	}
+	return lifecycle.Invalid.Errorf("unknown host key source %q: want %s, %s or %s",
+		s, HostKeyFirstBoot, HostKeyAnnounced, HostKeyCA)
+}
+
+func (s *Site) hostKeySource() HostKeySource {
+	if _, asks := s.Installer.(AskingInstaller); asks {
+		return cmp.Or(s.HostKeys, HostKeyAnnounced)
+	}
+	return cmp.Or(s.HostKeys, HostKeyFirstBoot)
+}

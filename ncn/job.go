@@ -5,15 +5,17 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
-	"github.com/ncnkit/lifecycle/ncn/internal/step"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
 // Kind returns the kind of job that runs a [Spec] on the site:
@@ -100,21 +102,6 @@ func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobF
 	return d
 }
 
-// resolveJob is resolveBatch for a spec that is submitted.
-func resolveJob(ctx context.Context, site *Site, spec Spec) (batch, error) {
-	b, err := resolveBatch(ctx, site, spec)
-	if err == nil && (b.checksHealthBetweenWaves() || len(b.selection.Actions)+len(b.selection.Checks) > 0) {
-		err = site.requireTransports(viaJournal) // later plans read the job's runs
-	}
-	if err == nil && spec.Op == OpDisarm {
-		err = site.checkNoActiveRun(ctx, b.spec.Hosts)
-	}
-	if err == nil {
-		b.members, b.isIdle = b.withoutIdleNodes(ctx)
-	}
-	return b, err
-}
-
 // JobFacts are read when a job is submitted. The journal keeps them as JSON. Their content is not
 // part of the API.
 type JobFacts struct{ facts jobFacts }
@@ -150,19 +137,6 @@ func (f jobFacts) newBatch(site *Site, job string, spec Spec) batch {
 	}
 }
 
-// batchMember is one host of a job: a node, a post-upgrade, or a phase of the job.
-type batchMember struct {
-	Host  string         `json:"host"`
-	Role  lifecycle.Role `json:"role"`
-	Group string         `json:"group"`
-	// Post marks the post-upgrade for the nodes of the role.
-	Post bool `json:"post,omitempty"`
-
-	consentBasis
-	// Untouched means that the change which a rollback undoes has not reached the node.
-	Untouched bool `json:"untouched,omitempty"`
-}
-
 func hostsOf(members []batchMember) []string {
 	hosts := make([]string, len(members))
 	for i, m := range members {
@@ -184,172 +158,12 @@ type batch struct {
 	isIdle    bool   // no node needed anything when the job was submitted
 }
 
-// resolveBatch looks up the hosts of a spec, and refuses a spec that could never run.
-func resolveBatch(ctx context.Context, site *Site, spec Spec) (batch, error) {
-	return resolveBatchInStore(ctx, site, spec, "")
-}
-
-// resolveBatchInStore is resolveBatch for a job that may have recorded its backup store.
-func resolveBatchInStore(ctx context.Context, site *Site, spec Spec, store string) (batch, error) {
-	ctx, cancel := context.WithTimeout(ctx, planTimeout)
-	defer cancel()
-	b, err := resolveNodes(ctx, site, spec)
-	if err != nil {
-		return b, err
-	}
-	b.store = store
-	var roles []lifecycle.Role
-	for _, m := range b.nodes() {
-		roles = append(roles, m.Role)
-	}
-	if spec.Force == "" {
-		if b.selection, err = site.selectForSpec(spec, roles); err != nil {
-			return b, err
-		}
-	}
-	if b.selection.hasPhase(BeforeJob) {
-		b.members = slices.Insert(b.members, 0, batchMember{Host: rollout.BeforeJob})
-	}
-	if b.selection.hasPhase(AfterJob) {
-		b.members = append(b.members, batchMember{Host: rollout.AfterJob})
-	}
-	if err := site.checkHasCondition(spec); err != nil {
-		return b, lifecycle.Invalid.Errorf("%s", err.Error())
-	}
-	err = step.ChainChecks(b.checkWaivedNames, b.recordBackupStore, b.recordSilentNodes, b.markUntouchedNodes,
-		b.dropNeedlessPostUpgrades)(ctx)
-	return b, err
-}
-
 // nodes returns the members that are nodes.
 func (b batch) nodes() []batchMember {
 	return slices.DeleteFunc(slices.Clone(b.members), func(m batchMember) bool { return !m.isNode() })
 }
 
-func (m batchMember) isNode() bool { return m.Role != "" && !m.Post }
-
-// resolveNodes returns the batch of the spec's nodes and post-upgrades, in their order.
-func resolveNodes(ctx context.Context, site *Site, spec Spec) (batch, error) {
-	if err := spec.Check(); err != nil {
-		return batch{}, err
-	}
-	nodes, err := site.findNodes(ctx, spec.Hosts)
-	if err != nil {
-		return batch{}, err
-	}
-	if err := site.checkPlatformFitsSpec(spec); err != nil {
-		return batch{}, err
-	}
-	if spec, err = withInventoryNames(spec, nodes); err != nil {
-		return batch{}, err
-	}
-	if err := site.checkNotJournalEtcdHost(ctx, spec.Op, nodes...); err != nil {
-		return batch{}, err
-	}
-	b := batch{site: site, spec: spec}
-	isOrdered := putsControlPlaneFirst(site, spec.Op, nodes)
-	for _, node := range nodes {
-		if err := b.checkNodeFitsJob(node, nodes[0], isOrdered); err != nil {
-			return batch{}, lifecycle.Wrap(err, node.Name)
-		}
-		b.members = append(b.members, batchMember{Host: node.Name, Role: node.Role, Group: cabinetOf(node.XName)})
-	}
-	if err := checkDrainPolicyApplies(spec, nodes); err != nil {
-		return batch{}, err
-	}
-	if spec.Op == OpUpgrade {
-		b.members, err = orderUpgradeHosts(site, spec, nodes)
-		return b, err
-	}
-	if spec.Op.Rebuilds() {
-		b.orderByRole(nodes)
-	}
-	// The local node goes last: as a canary, it would block all other nodes.
-	if i := slices.IndexFunc(b.members, func(m batchMember) bool { return b.checkNotLocal(m.Host) != nil }); i >= 0 {
-		b.members = slices.Concat(b.members[:i], b.members[i+1:], b.members[i:i+1])
-	}
-	if err := b.groupByZone(ctx); err != nil {
-		return batch{}, err
-	}
-	if isOrdered {
-		b.orderControlPlaneFirst()
-	}
-	return b, nil
-}
-
-// checkDrainPolicyApplies refuses a drain policy that none of the nodes uses.
-func checkDrainPolicyApplies(spec Spec, nodes []lifecycle.Node) error {
-	if spec.Drain != nil && !slices.ContainsFunc(nodes, func(n lifecycle.Node) bool {
-		return n.Role != lifecycle.Storage
-	}) {
-		return lifecycle.Invalid.Errorf("storage nodes have no pods; leave drain out")
-	}
-	return nil
-}
-
-// withInventoryNames replaces the aliases in a spec by inventory names. nodes corresponds to
-// spec.Hosts.
-func withInventoryNames(spec Spec, nodes []lifecycle.Node) (Spec, error) {
-	given, expected := spec.Hosts, spec.ExpectedDisks
-	spec.Hosts, spec.ExpectedDisks = nil, map[string][]string{}
-	for i, node := range nodes {
-		spec.Hosts = append(spec.Hosts, node.Name)
-		for _, name := range []string{given[i], node.Name} {
-			if ids, ok := expected[name]; ok {
-				spec.ExpectedDisks[node.Name] = ids
-			}
-		}
-	}
-	if len(spec.ExpectedDisks) != len(expected) {
-		return spec, lifecycle.Invalid.Errorf("expectedDisks names a node that is not in hosts, or names a node twice")
-	}
-	nameOf := func(host string) string {
-		if i := max(slices.Index(given, host), slices.Index(spec.Hosts, host)); i >= 0 {
-			return spec.Hosts[i]
-		}
-		return ""
-	}
-	for _, host := range spec.hostsWithDecisions() {
-		if nameOf(host) == "" {
-			return spec, lifecycle.Invalid.Errorf(
-				"unreachable, disks, destroyOSDs or backup names %.100q, which is not in hosts; correct the name", host)
-		}
-	}
-	renamed := spec.withDecisionsRenamed(nameOf)
-	if len(renamed.Backup) != len(spec.Backup) || len(renamed.Disks) != len(spec.Disks) {
-		return spec, lifecycle.Invalid.Errorf("backup or disks names a node twice; name it once")
-	}
-	return renamed, nil
-}
-
-// checkNodeFitsJob refuses a node. isOrdered means that the job takes its masters one at a time.
-func (b batch) checkNodeFitsJob(node, first lifecycle.Node, isOrdered bool) error {
-	op, isStorage := b.spec.Op, node.Role == lifecycle.Storage
-	if err := checkSiteSupportsOp(b.site, b.spec, node); err != nil {
-		return err
-	}
-	switch {
-	case rollout.IsJobPhase(node.Name):
-		return lifecycle.Invalid.Errorf("the name is reserved; rename the node")
-	case op == OpUpgrade, isOrdered && !isStorage:
-	case b.spec.Policy.MaxConcurrent > 1 && op.takesNodeOutOfService() && b.spec.Force == "" &&
-		node.Role != lifecycle.Worker:
-		return lifecycle.Invalid.Errorf(
-			"maxConcurrent is %d, but only one %s at a time can be out of service: set it to 1",
-			b.spec.Policy.MaxConcurrent, node.Role)
-	case b.spec.Image != nil && isStorage != (first.Role == lifecycle.Storage):
-		return lifecycle.Invalid.Errorf("the node is a %s node, and cannot boot the image of the %s node %s; "+
-			"make a job for each role, or an upgrade", node.Role, first.Role, first.Name)
-	}
-	return nil
-}
-
 func (b batch) checkNotLocal(host string) error { return b.site.CheckNotLocal(b.spec.Op, host) }
-
-var cabinetPattern = regexp.MustCompile(`^x\d+`)
-
-// cabinetOf returns the cabinet of an xname: x3000 for x3000c0s2b0n0.
-func cabinetOf(xname string) string { return cmp.Or(cabinetPattern.FindString(xname), xname) }
 
 func (b batch) newPlanner(earlier history) *planner {
 	p := newPlanner(b.site, b.spec)
@@ -544,4 +358,176 @@ func (b batch) listDoneHosts(ctx context.Context) (hosts []string, err error) {
 		}
 	}
 	return hosts, err
+}
+
+// isNodeWorkDone reports whether the job's operation is already done on a node, by this job or by
+// other means. earlier has the job's failed runs on the node. The plan of such a node neither boots
+// nor erases it, so that an upgraded node is not erased again because it is briefly not ready.
+func (b batch) isNodeWorkDone(ctx context.Context, m batchMember, earlier history) (bool, error) {
+	op, host := b.spec.Op, m.Host
+	if !op.isOneOf(OpUpgrade, OpRebuild) && (op != OpReboot || len(earlier) == 0) {
+		return false, nil
+	}
+	node, err := b.site.findNode(ctx, host)
+	if err != nil {
+		return false, err
+	}
+	isInstalled := false
+	if op == OpRebuild {
+		state, err := b.site.newPermitLog(node).Read(ctx)
+		isInstalled = m.wasRebuiltByOtherJob(b.job, state) || len(earlier) > 0 && state.Newest.Job == b.job
+		hasOwnWishes := b.spec.Backup[host] != "" || len(b.spec.Disks[host]) > 0 ||
+			slices.Contains(b.spec.DestroyOSDs, host)
+		if hasOwnWishes && state.Newest.Job != b.job { // another installation does not fulfill them
+			return false, err
+		}
+		if err != nil || !isInstalled && len(earlier) == 0 {
+			return false, err
+		}
+	}
+	now, err := b.site.newMachine(node).ReadVerifiedIdentity(ctx)
+	if err != nil {
+		return false, nil //nolint:nilerr // the planner deals with a node that does not answer
+	}
+	// without a known image, only this job's own installation counts
+	isImageShown := b.site.Platform.Boot != nil || now.Booted.Image.Path != ""
+	wanted := b.spec.narrowToNode(node).Image
+	if wanted != nil && isImageShown && ImageRef(now.Booted.Image) != *wanted {
+		return false, nil
+	}
+	// the node may run a new kernel on the old system
+	if op != OpReboot && now.Mark.Image != now.Booted.Image.String() {
+		return false, nil
+	}
+	isProvenByImage := op == OpUpgrade && isImageShown
+	if !isProvenByImage && !isInstalled && (len(earlier) == 0 || !hasBootedOrInstalledSince(op, earlier, now)) {
+		return false, nil
+	}
+	states, err := b.site.NodeStates(ctx, host)
+	if err != nil {
+		return false, err
+	}
+	state := states[0]
+	for _, source := range []string{"node", "installer", "kubernetes", "backups"} {
+		if why := state.Errors[source]; why != "" {
+			return false, lifecycle.Unavailable.Errorf("cannot tell whether the node needs the %s: %s", op, why)
+		}
+	}
+	isBroken := slices.ContainsFunc(state.Problems, func(p Problem) bool { return p.Repair != OpUncordon })
+	runsNextImage := state.RunningImage != "" && state.RunningImage == state.NextImage
+	if !isImageShown {
+		runsNextImage = len(earlier) > 0 && hasBootedOrInstalledSince(op, earlier, now)
+	}
+	if !isImageShown && wanted != nil { // the installer may have forgotten the image
+		last, err := b.site.newPermitLog(node).Read(ctx)
+		if err != nil || !last.ProvesImage(now, (*machine.Image)(wanted)) {
+			return false, err
+		}
+	}
+	return !isBroken && (op == OpReboot || runsNextImage), nil
+}
+
+// hasBootedOrInstalledSince reports whether the node has a new boot, for a reboot, or else a new
+// installation since the job's first run on it.
+func hasBootedOrInstalledSince(op Op, earlier history, now machine.Identity) bool {
+	first := earlier[0].facts
+	switch {
+	case op != OpReboot:
+		return first.Installed != "" && first.Installed != now.Installed
+	case earlier.wasAttempted("boot"), earlier.wasAttempted("boot-script"):
+		return first.Boot != now.Boot
+	}
+	// Another boot does not replace the job's own one, if actions had to precede it.
+	precedesBoot := func(a plannedAction) bool { return a.Phase == Drained || a.Phase == Off }
+	return first.Boot != "" && first.Boot != now.Boot && !slices.ContainsFunc(first.Actions, precedesBoot)
+}
+
+// restorePlan is the [lifecycle.Planner] of the job's runs. It reads no facts. If the site lacks
+// a run's actions, checks or backup store, the run is restored only in order to be canceled.
+func (b batch) restorePlan(ctx context.Context, kind string, args, facts json.RawMessage) (*lifecycle.Plan, error) {
+	if err := b.site.requireTransports(); err != nil {
+		return nil, err
+	}
+	op, isJobPhase := opOfKind(kind), Phase(strings.TrimPrefix(kind, kindPrefix)).isOfJob()
+	if !isJobPhase && (op == "" || op == OpUpgrade || op == OpRollback) {
+		return nil, lifecycle.NotFound.Errorf(
+			"there is no plan of the kind %q here; resume with the program that began it", kind)
+	}
+	p := b.newPlanner(nil)
+	p.spec, p.facts = Spec{}, planFacts{}
+	if err := cmp.Or(decodeKeepingNumbers(args, &p.spec), decodeKeepingNumbers(facts, &p.facts)); err != nil {
+		return nil, lifecycle.Invalid.Errorf("the plan in the journal cannot be read: %w", err)
+	}
+	if err := p.checkMayResume(ctx); err != nil && !b.isCanceled(ctx) {
+		return nil, err
+	}
+	if isJobPhase {
+		return p.assembleJobPhasePlan()
+	}
+	p.spec.Op = op
+	proc, err := p.selectSupportedProcedure()
+	if err != nil {
+		return nil, err
+	}
+	return p.assemblePlan(p.writeRunbook(proc.runbook))
+}
+
+// checkLaterRolesPrerequisites refuses the first node of an upgrade if the upgrade would halt at a
+// later role. A half-rebuilt node is exempt.
+func (b batch) checkLaterRolesPrerequisites(ctx context.Context, first batchMember, f planFacts) error {
+	if b.spec.Op != OpUpgrade || b.job == "" || first.Host != b.nodes()[0].Host || !f.serves() {
+		return nil
+	}
+	checked := []lifecycle.Role{first.Role}
+	for _, m := range b.nodes() {
+		if slices.Contains(checked, m.Role) {
+			continue
+		}
+		checked = append(checked, m.Role)
+		err := newPlanner(b.site, b.spec).checkUpgradePrerequisites(ctx, m.Host)
+		if !errors.Is(err, lifecycle.Precondition) { // other failures may be over before that node's turn
+			continue
+		}
+		if isUpToDate, _ := b.isNodeWorkDone(ctx, m, nil); !isUpToDate {
+			return lifecycle.Precondition.Errorf("the upgrade would halt at %s: %s", m.Host, err.Error())
+		}
+	}
+	return nil
+}
+
+// unavailableNodesFor is [Site.UnavailableNodes] for a rollout of an operation. A run that fails
+// may leave its node cordoned. If the operation repairs such a node, its outage has no owner, so
+// that the rollout may start the node.
+func (s *Site) unavailableNodesFor(ctx context.Context, op Op) ([]lifecycle.Outage, error) {
+	out, err := s.UnavailableNodes(ctx)
+	for i, o := range out {
+		ended := opOfKind(s.kindOfEndedRun(ctx, o.By))
+		if ended != "" && s.isRestartOutcomeUnknown(ctx, o.By) { // its action may still be running
+			continue
+		}
+		if ended.isRebootOrMaintain() && op.takesOutAndReturnsNode() ||
+			ended.isOneOf(OpRebuild, OpPostRebuildKube) && op.Rebuilds() {
+			out[i].By, out[i].Reason = "", fmt.Sprintf("%s by run %s, which has ended", o.Reason, o.By)
+		}
+	}
+	return out, err
+}
+
+// newJobService returns the service for the job of a verb. Without Site.Journal, that job has a
+// journal of its own, in memory.
+func (s *Site) newJobService(report []func(*Report)) *job.Service {
+	site := *s
+	if isNil(site.Journal) {
+		site.Journal = journal.NewMemory()
+	}
+	jobs := job.New(site.Journal, job.Define(newDefinition(&site, report)))
+	jobs.PollInterval = site.PollInterval
+	return jobs
+}
+
+// hasFailedToSettle reports whether a run has failed in a check before the next node.
+func hasFailedToSettle(run journal.Status) bool {
+	return slices.ContainsFunc(run.Steps, func(s journal.StepStatus) bool {
+		return s.Outcome == lifecycle.OutcomeFailed && strings.HasPrefix(s.ID, settlePrefix)
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
 )
 
 // Option changes what a verb does. An option is one of these:
@@ -102,16 +103,6 @@ func newLimitedSpec(opts []Option, fields string, unset func(*Spec)) (Spec, erro
 	return spec, err
 }
 
-// The roles. As an [Option] or in a [Spec], a role is the expected one: a node with another role is
-// refused. Operations that erase require a role.
-const (
-	Master  = lifecycle.Master
-	Worker  = lifecycle.Worker
-	Storage = lifecycle.Storage
-	// AnyRole accepts the role that the inventory has for each node.
-	AnyRole lifecycle.Role = "any"
-)
-
 // Image sets the image that the node boots. Default: the image that the node is set to boot, or
 // the image in its [StampFile].
 func Image(path, version string) Option {
@@ -194,4 +185,28 @@ func Force(reason string) Option {
 // Another call that continues the job does not call f.
 func WithReport(f func(*Report)) Option {
 	return optionFunc(func(o *options) { o.report = append(o.report, f) })
+}
+
+// Waive lets an operation go on without a check: see [Waivers]. The reason is required.
+func Waive(check, reason string) Option {
+	return optionFunc(func(o *options) {
+		if o.spec.Waive == nil {
+			o.spec.Waive = Waivers{}
+		}
+		o.spec.Waive[check] = reason
+	})
+}
+
+// NoDrain makes [Reboot] and [Maintain] cordon the node, and evict nothing. The pods go down with
+// the node, whatever their disruption budgets. NoDrain is [Spec.Drain] with the default rule
+// [kube.Skip].
+func NoDrain() Option {
+	return optionFunc(func(o *options) {
+		o.spec.Drain = &DrainArgs{Policy: kube.Policy{Default: kube.Rule{Action: kube.Skip}}}
+	})
+}
+
+// WithAction adds an action of [Site.Actions] to the operation. params may be nil.
+func WithAction(name string, params map[string]any) Option {
+	return optionFunc(func(o *options) { o.spec.Actions = append(o.spec.Actions, Use{name, params}) })
 }

@@ -9,53 +9,13 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/ncn/internal/permit"
+	"github.com/ncnkit/lifecycle/internal/workload"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// Plan returns the plan of each host of a spec, in the order of their runs, and changes nothing.
-// Show a plan to a person, or check it with [job.Service.DryRun]. To do the work, run the spec as a
-// job, which plans each node when its turn comes: see [Kind].
-//
-// A Policy is refused, because plans have none.
-//
-// Errors: Invalid, NotFound, and those of the operation's verb, for the first node that is refused.
-func (s *Site) Plan(ctx context.Context, spec Spec) ([]*lifecycle.Plan, error) {
-	if spec.hasPolicy() {
-		return nil, wrapRefusal(lifecycle.Invalid.Errorf("plans have no policy; leave it out, or submit a job"), "")
-	}
-	b, err := resolveBatch(ctx, s, spec)
-	if err != nil {
-		return nil, wrapRefusal(err, "")
-	}
-	var plans []*lifecycle.Plan
-	for _, m := range b.members {
-		p, _, err := b.planMember(ctx, m, nil)
-		if err != nil {
-			return nil, wrapRefusal(err, m.Host)
-		}
-		plans = append(plans, p)
-	}
-	return plans, nil
-}
-
 const planTimeout = 10 * time.Minute
-
-// planner makes the plan of one node: it reads the facts (read.go), and hands them to the runbook
-// of the node's role (worker.go, master.go, storage.go, restart.go).
-type planner struct {
-	site   *Site // with fenced transports
-	spec   Spec
-	report []func(*Report)
-	facts  planFacts
-	reader *factReader // fills in facts
-	drains bool        // the plan evicts pods
-
-	selection selection // the job's actions and checks
-	earlier   history   // the job's failed runs on the node
-
-	guard *permit.Guard // of the newest runbook
-}
 
 func newPlanner(site *Site, spec Spec) *planner {
 	p := &planner{site: newFencedSite(site), spec: spec}
@@ -185,27 +145,6 @@ func (p *planner) buildPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 	return p.assemblePlan(r)
 }
 
-func (p *planner) newRunbook() *runbook {
-	p.guard = p.newPermitGuard()
-	return &runbook{planner: p, guard: p.guard}
-}
-
-// writeRunbook makes the steps from the facts, without I/O.
-func (p *planner) writeRunbook(write func(*runbook)) *runbook {
-	r := p.newRunbook()
-	if r.guard != nil {
-		r.addHarmlessSteps(r.guard.AdoptSteps()...)
-	}
-	write(r)
-	r.addFinalStepsOfActions()
-	p.spec.Waive.skipWaivedSteps(r)
-	if p.spec.Op.Erases() && !Phase(p.facts.Node.Name).isOfJob() {
-		serviceWatch{p.site, p.facts}.makeStepsAwaitServices(r)
-	}
-	r.applyDeferredDryRunChecks()
-	return r
-}
-
 func (p *planner) assemblePlan(r *runbook) (*lifecycle.Plan, error) {
 	args, badArgs := json.Marshal(p.spec)
 	facts, badFacts := json.Marshal(p.facts)
@@ -222,36 +161,6 @@ func (p *planner) assemblePlan(r *runbook) (*lifecycle.Plan, error) {
 	return plan, nil
 }
 
-// restorePlan is the [lifecycle.Planner] of the job's runs. It reads no facts. If the site lacks
-// a run's actions, checks or backup store, the run is restored only in order to be canceled.
-func (b batch) restorePlan(ctx context.Context, kind string, args, facts json.RawMessage) (*lifecycle.Plan, error) {
-	if err := b.site.requireTransports(); err != nil {
-		return nil, err
-	}
-	op, isJobPhase := opOfKind(kind), Phase(strings.TrimPrefix(kind, kindPrefix)).isOfJob()
-	if !isJobPhase && (op == "" || op == OpUpgrade || op == OpRollback) {
-		return nil, lifecycle.NotFound.Errorf(
-			"there is no plan of the kind %q here; resume with the program that began it", kind)
-	}
-	p := b.newPlanner(nil)
-	p.spec, p.facts = Spec{}, planFacts{}
-	if err := cmp.Or(decodeKeepingNumbers(args, &p.spec), decodeKeepingNumbers(facts, &p.facts)); err != nil {
-		return nil, lifecycle.Invalid.Errorf("the plan in the journal cannot be read: %w", err)
-	}
-	if err := p.checkMayResume(ctx); err != nil && !b.isCanceled(ctx) {
-		return nil, err
-	}
-	if isJobPhase {
-		return p.assembleJobPhasePlan()
-	}
-	p.spec.Op = op
-	proc, err := p.selectSupportedProcedure()
-	if err != nil {
-		return nil, err
-	}
-	return p.assemblePlan(p.writeRunbook(proc.runbook))
-}
-
 // checkMayResume refuses a site at which the run could only fail. The steps deal with a store that
 // does not answer.
 func (p *planner) checkMayResume(ctx context.Context) error {
@@ -266,4 +175,208 @@ func (p *planner) checkMayResume(ctx context.Context) error {
 		return err
 	}
 	return nil
+}
+
+// readWorkloads notes the work of a node that the plan takes out. The plan also answers for the
+// work that a failed run has noted, because that work may be broken by now (I20).
+func (p *planner) readWorkloads(ctx context.Context, takesOut bool) error {
+	f := &p.facts
+	if !p.spec.Op.isOneOf(OpReboot, OpMaintain, OpUncordon) || f.installsSystem(p.spec.Op) {
+		return nil
+	}
+	if takesOut {
+		var err error
+		if f.Workloads, err = workload.Read(ctx, p.site.Kube, f.Node.Name); err != nil {
+			return err
+		}
+		if err := p.readWhetherPodsCanMove(ctx); err != nil {
+			return err
+		}
+	}
+	runs := p.earlier
+	if f.CordonedByRun != "" {
+		sinceCordon, err := p.site.loadRunsSince(ctx, f.Node.Name, f.CordonedByRun)
+		if err != nil {
+			return err
+		}
+		runs = slices.Concat(runs, sinceCordon)
+	}
+	for _, run := range runs {
+		if run.State != lifecycle.StateRefused {
+			f.workloadFacts.inherit(run.facts.workloadFacts)
+		}
+	}
+	return nil
+}
+
+// readWhetherPodsCanMove refuses the only node if a budget would keep its drain from finishing.
+func (p *planner) readWhetherPodsCanMove(ctx context.Context) error {
+	f, name := &p.facts, p.facts.Node.Name
+	isOther := func(node string) bool { return node != name }
+	hasPodsToMove := slices.ContainsFunc(f.Workloads, func(w workload.Workload) bool { return !w.IsDaemonSet() })
+	runsElsewhere := slices.ContainsFunc(f.Workloads, func(w workload.Workload) bool {
+		return slices.ContainsFunc(w.On, isOther)
+	})
+	if !hasPodsToMove || runsElsewhere { // saves a list of all nodes
+		return nil
+	}
+	nodes, err := p.site.Kube.Nodes(ctx)
+	if err != nil {
+		return err
+	}
+	f.PodsCannotMove = !slices.ContainsFunc(nodes, func(n kube.Node) bool {
+		return isOther(n.Name) && !slices.ContainsFunc(n.Taints, keepsPodsAwayForGood)
+	})
+	if len(nodes) > 1 { // a pod may tolerate the taints
+		return nil
+	}
+	drain, err := p.newNodeComponents().drain.Predict(ctx)
+	if err != nil {
+		return err
+	}
+	if blocked := drain.BlockedPods(); len(blocked) > 0 {
+		return lifecycle.Precondition.Errorf(
+			"%w, and %s cannot be evicted (%s); add a node, or accept the outage of all pods (NoDrain)",
+			lifecycle.WrapOption(ErrPodsCannotMove, "NoDrain"), blocked[0].Pod, blocked[0].Budgets[0])
+	}
+	return nil
+}
+
+// keepsPodsAwayForGood ignores the taints by which Kubernetes reports the state of a node.
+func keepsPodsAwayForGood(t kube.Taint) bool {
+	return t.Effect != "PreferNoSchedule" && !strings.HasPrefix(t.Key, "node.kubernetes.io/")
+}
+
+// planPowerSwitch refuses a BMC of another node, if the draft turns the node off. Nothing proves
+// which machine an outlet feeds, so the plan leaves an outlet alone, or needs a waiver.
+func (p *planner) planPowerSwitch(ctx context.Context, draft *runbook) error {
+	f, op := &p.facts, p.spec.Op
+	turnsOff := slices.ContainsFunc(draft.steps, func(s lifecycle.Step) bool { return s.ID == "power-off" })
+	if !turnsOff && op != OpWipe || f.Node.BMC == "" || p.site.Power == nil {
+		return nil
+	}
+	wiring, err := p.site.newBMC(op, f).ReadWiring(ctx, p.site.Inventory, cmp.Or(f.UUID, f.Record.UUID))
+	switch {
+	case err != nil, wiring == boot.Verified, f.Off:
+		return err
+	case wiring == boot.Outlet && p.canRestartByCommand():
+		f.NoBMC = true
+		return nil
+	}
+	f.PowerNotVerified = true
+	isKnownOff := f.Unreachable // the step "identify" refuses an outlet that is on
+	if wiring == boot.Outlet && !isKnownOff && p.spec.Force == "" && !p.site.isWaived(waivePowerSwitch) {
+		return lifecycle.Precondition.Errorf("the power switch %s cannot tell which machine it feeds, and a wrong "+
+			"entry in the inventory would cut the power of another machine; check the cable (waiver: %s)",
+			f.Node.BMC, waivePowerSwitch)
+	}
+	return nil
+}
+
+// canRestartByCommand reports whether the plan also works as for a node without a BMC.
+func (p *planner) canRestartByCommand() bool {
+	f, op := p.facts, p.spec.Op
+	needsOff := func(s selected) bool { return s.Phase == Off }
+	hasPlatformPart := func(op Op) bool {
+		return slices.ContainsFunc(p.site.selectPlatformParts(op, f.Node.Role), needsOff)
+	}
+	hasAction := slices.ContainsFunc(f.Actions, func(a plannedAction) bool { return needsOff(a.selected) })
+	if f.Boot == "" || hasAction || slices.ContainsFunc(p.scopeOps(), hasPlatformPart) {
+		return false
+	}
+	return op == OpReboot && f.isInService() || op == OpRebuild && f.InstallerAsks && p.site.NetworkFirst
+}
+
+// checkUpgradePrerequisites reads only the facts that the checks of the moment Planning depend on.
+func (p *planner) checkUpgradePrerequisites(ctx context.Context, host string) (err error) {
+	if err := p.findAndSetNode(ctx, host); err != nil {
+		return err
+	}
+	f, r := &p.facts, p.reader
+	own, err := p.site.selectForSpec(Spec{Op: OpUpgrade, Actions: p.spec.Actions, Checks: p.spec.Checks}, allRoles())
+	if err != nil {
+		return err
+	}
+	f.JobOp = OpUpgrade
+	f.Checks = slices.DeleteFunc(own.Checks, func(c selected) bool { return !c.fitsRole(f.Node.Role) })
+	silent := r.readIdentity(ctx)
+	if silent != nil && !lifecycle.KindOf(silent).Temporary() {
+		return silent
+	}
+	f.Silent = silent != nil
+	f.HalfBuilt = f.Silent || r.inspected.Wiped != ""
+	f.ServesUnreachable = f.Silent && r.isNodeInService(ctx)
+	if err := r.readBootSettings(ctx); err != nil {
+		return err
+	}
+	if err := p.planPlatformParts(ctx, []string{string(Planning)}); err != nil {
+		return err
+	}
+	return p.askPlanningChecks(ctx)
+}
+
+// blockChangesToLocalNode makes every mutating step of a plan for the local node fail. The plan may
+// have been made on another node. Its Finally steps still run, for example to disarm the node.
+func (p *planner) blockChangesToLocalNode(plan *lifecycle.Plan) {
+	refusal := p.site.CheckNotLocal(p.spec.Op, plan.Target)
+	if refusal == nil {
+		return
+	}
+	for i, s := range plan.Steps {
+		if s.Effect == lifecycle.Read {
+			continue
+		}
+		plan.Steps[i].Precondition = func(ctx context.Context) error {
+			switch {
+			case !lifecycle.InDryRun(ctx):
+				return refusal
+			case s.Precondition != nil:
+				return s.Precondition(ctx)
+			}
+			return nil
+		}
+	}
+}
+
+func (p *planner) assembleJobPhasePlan() (*lifecycle.Plan, error) {
+	phase := Phase(p.facts.Node.Name)
+	plan, err := p.assemblePlan(p.writeRunbook(func(r *runbook) {
+		r.phase(phase, nil, nil)
+		if len(r.steps) == 0 {
+			r.addSteps(noOpStep("done", "earlier runs of the job have completed the actions"))
+		}
+	}))
+	if err != nil {
+		return nil, err
+	}
+	plan.Kind = kindPrefix + string(phase)
+	plan.Lock = string(phase) + "_" + p.facts.Job
+	return plan, nil
+}
+
+// useSeparateDisarmLock gives a disarm plan a separate lock. Each of its steps takes the node's
+// lock only while it runs.
+func (p *planner) useSeparateDisarmLock(plan *lifecycle.Plan) {
+	if p.facts.HeldBy == "" || isNil(p.site.Journal) {
+		return
+	}
+	plan.Lock = "disarm_" + plan.Target
+	for i, s := range plan.Steps {
+		plan.Steps[i].Do = func(ctx context.Context) error {
+			return p.site.withOpenRunLease(ctx, p.facts.Node.Name, p.facts.HeldBy, s.Do)
+		}
+	}
+}
+
+// usesBackupStore reports whether the plan depends on the store, and so reads the node's permit.
+func (p *planner) usesBackupStore(proc procedure) bool {
+	f, op := p.facts, p.spec.Op
+	switch {
+	case slices.Contains(proc.needs, viaBackups):
+		return true
+	case p.site.Backups == nil:
+		return false
+	}
+	isPartOfRebuild := op == OpPostRebuildKube || op == OpPostRebuild && f.Node.Role == lifecycle.Storage
+	return isPartOfRebuild || op == OpRebuild || op == OpReboot && (f.Armed || f.Wiped)
 }

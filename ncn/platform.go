@@ -200,3 +200,15 @@ func (s *Site) allActions() []Action { return slices.Concat(s.Platform.Actions, 
 
 // allChecks is like allActions.
 func (s *Site) allChecks() []Check { return slices.Concat(s.Platform.Checks, s.Checks) }
+
+// mayReinstall reports whether a run could have erased the node, so that the installer and the
+// backup store know its state.
+func (s *Site) mayReinstall(node lifecycle.Node) bool {
+	return node.XName != "" || !isNil(s.Installer) && s.Platform.IdentityFile == ""
+}
+
+// keepsRunningImage reports whether nodes boot their installed image, whatever the installer's
+// default is.
+func (s *Site) keepsRunningImage() bool {
+	return isNil(s.Platform.Boot) && s.Platform.IdentityFile == ""
+}

@@ -1,11 +1,9 @@
 package ncn
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
@@ -31,58 +29,6 @@ type Forecast struct {
 type Tolerance struct {
 	Now   int `json:"now"`
 	Worst int `json:"worst"`
-}
-
-// NodeForecast predicts the effect of a [Spec] on a node if its run started now. Unknown values are
-// empty. A node that is refused has the values that were read before the refusal.
-type NodeForecast struct {
-	Node         string         `json:"node"`
-	Role         lifecycle.Role `json:"role"`
-	XName        string         `json:"xname,omitempty"`
-	Kubelet      string         `json:"kubelet,omitempty"`   // kubelet version
-	APIServer    string         `json:"apiServer,omitempty"` // API server version of a master
-	RunningImage string         `json:"runs,omitempty"`      // running image
-	NextImage    string         `json:"boots,omitempty"`     // image of the next boot
-
-	Erases       []Disk `json:"erases,omitempty"`       // disks that are erased while the node runs
-	ErasesAtBoot []Disk `json:"erasesAtBoot,omitempty"` // the system's disks, and those of destroyed OSDs
-	KeptDisks    []Disk `json:"keeps,omitempty"`        // the disks of OSDs and other data
-	OSDs         []int  `json:"osds,omitempty"`         // IDs of the OSDs that are destroyed
-	// DisksNotEnforced reports that the site's installer chooses the disks itself, so that
-	// ErasesAtBoot and KeptDisks are only expectations. See [AskingInstaller].
-	DisksNotEnforced bool `json:"disksNotEnforced,omitempty"`
-	// PowerNotVerified reports that the plan turns the node off by a BMC or an outlet that does not
-	// report the node's UUID. A wrong Node.BMC then turns another machine off.
-	PowerNotVerified bool `json:"powerNotVerified,omitempty"`
-	// ReducesRedundancy reports that Ceph cannot move the data of OSDs first, so that the data lack
-	// a copy until the backfill of the new OSDs ends.
-	ReducesRedundancy bool `json:"reducesRedundancy,omitempty"`
-	// Armed reports that the node is armed already, so that its reboot erases all its disks.
-	Armed bool `json:"armed,omitempty"`
-	// UpToDate reports that the node of an upgrade runs its image already, and is only validated.
-	UpToDate bool `json:"upToDate,omitempty"`
-	// Idle reports that a maintenance, a rollback or a conditional reboot has nothing to do here.
-	Idle bool `json:"idle,omitempty"`
-	// Actions and Checks are the names of the site's own that would run for the node.
-	Actions []string `json:"actions,omitempty"`
-	Checks  []string `json:"checks,omitempty"`
-	// Drains reports that the plan evicts pods. [PredictDrain] lists them.
-	Drains bool `json:"drains,omitempty"`
-	// PodsCannotMove reports that a reboot or a maintenance finds no other node that takes ordinary
-	// pods. Evicted pods then wait for this node. See [NoDrain].
-	PodsCannotMove bool `json:"podsCannotMove,omitempty"`
-	// Unreachable reports that the node does not answer, so its disks cannot be listed. Unless
-	// ErasesAtBoot names some, all of them may be erased.
-	Unreachable bool `json:"unreachable,omitempty"`
-	// Alive reports that an unreachable node seems to work: see [UnreachableError].
-	Alive bool `json:"alive,omitempty"`
-	// Backup is the existing backup that the plan restores. It is empty if the plan restores a new
-	// backup. See [FromBackup].
-	Backup string `json:"backup,omitempty"`
-
-	// Err is the reason why the node would be refused. Refused is its cause, as text.
-	Err     error  `json:"-"`
-	Refused string `json:"refused,omitempty"`
 }
 
 // ExpectedDisks returns the value of [Spec.ExpectedDisks] that permits erasing exactly the disks of
@@ -140,71 +86,6 @@ func (s *Site) buildForecast(ctx context.Context, spec Spec) (*Forecast, error) 
 		f.Ceph, err = s.cephFailureTolerance(ctx, hosts)
 	}
 	return f, err
-}
-
-func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
-	var facts planFacts
-	var drains bool
-	err := guard.Call("the planning", func() error {
-		_, p, err := b.planMember(ctx, m, nil)
-		facts, drains = p.facts, p.drains
-		return err
-	})
-	f := NodeForecast{
-		Node:         m.Host,
-		Role:         m.Role,
-		XName:        facts.Node.XName,
-		RunningImage: facts.RunningImage.String(),
-		Armed:        facts.Armed,
-		NextImage: facts.nextImage(
-			cmp.Or(facts.RollbackImage, facts.KeptImage, b.spec.narrowToNode(facts.Node).Image),
-		).String(),
-		Erases:         exportDisks(facts.WipeTargets),
-		ErasesAtBoot:   exportDisks(facts.disksErasedAtBoot()),
-		KeptDisks:      exportDisks(facts.disksKept()),
-		UpToDate:       facts.UpToDate,
-		Drains:         drains,
-		Idle:           facts.Idle || facts.NotNeeded,
-		PodsCannotMove: facts.PodsCannotMove,
-	}
-	f.DisksNotEnforced = facts.InstallerErases && !facts.InstallerAsks && !facts.UpToDate && !facts.NotNeeded
-	f.PowerNotVerified = facts.PowerNotVerified
-	for _, a := range facts.Actions {
-		if a.isPending() {
-			f.Actions = append(f.Actions, a.Name)
-		}
-	}
-	for _, c := range facts.Checks {
-		if !b.spec.Waive.hasWaiver(c.Name) {
-			f.Checks = append(f.Checks, c.Name)
-		}
-	}
-	if facts.OSDs != nil {
-		f.OSDs, f.ReducesRedundancy = facts.OSDs.All, facts.OSDs.ReducesRedundancy
-	}
-	if f.Unreachable, f.Alive = facts.Unreachable, facts.Alive; facts.Source != facts.Backup {
-		f.Backup = facts.Source
-	}
-	if err != nil {
-		f.Err, f.Refused = wrapRefusal(err, m.Host), strings.TrimPrefix(err.Error(), m.Host+": ")
-	}
-	return f
-}
-
-// mapParallel calls f for each item, at most 16 at a time, and returns the results in order.
-func mapParallel[T, R any](items []T, f func(T) R) []R {
-	results := make([]R, len(items))
-	slots := make(chan struct{}, 16)
-	var wg sync.WaitGroup
-	for i, item := range items {
-		slots <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-slots }()
-			results[i] = f(item)
-		})
-	}
-	wg.Wait()
-	return results
 }
 
 // fillKubeVersions fills in the versions of Kubernetes.
@@ -265,4 +146,30 @@ func (s *Site) cephFailureTolerance(ctx context.Context, hosts []string) (*Toler
 		}
 	}
 	return &Tolerance{now, now - 1}, nil
+}
+
+// Plan returns the plan of each host of a spec, in the order of their runs, and changes nothing.
+// Show a plan to a person, or check it with [job.Service.DryRun]. To do the work, run the spec as a
+// job, which plans each node when its turn comes: see [Kind].
+//
+// A Policy is refused, because plans have none.
+//
+// Errors: Invalid, NotFound, and those of the operation's verb, for the first node that is refused.
+func (s *Site) Plan(ctx context.Context, spec Spec) ([]*lifecycle.Plan, error) {
+	if spec.hasPolicy() {
+		return nil, wrapRefusal(lifecycle.Invalid.Errorf("plans have no policy; leave it out, or submit a job"), "")
+	}
+	b, err := resolveBatch(ctx, s, spec)
+	if err != nil {
+		return nil, wrapRefusal(err, "")
+	}
+	var plans []*lifecycle.Plan
+	for _, m := range b.members {
+		p, _, err := b.planMember(ctx, m, nil)
+		if err != nil {
+			return nil, wrapRefusal(err, m.Host)
+		}
+		plans = append(plans, p)
+	}
+	return plans, nil
 }

@@ -291,3 +291,117 @@ func (r *factReader) checkImageFitsWipedStorage(ctx context.Context) error {
 	}
 	return nil
 }
+
+// takeOverCordon takes over the cordon of an ended run, and refuses other cordons (I8).
+func (r *factReader) takeOverCordon(ctx context.Context) error {
+	name := r.facts.Node.Name
+	now, err := r.site.Kube.Node(ctx, name)
+	if err != nil || !now.Unschedulable {
+		return err
+	}
+	owner := kube.CordonedBy(now)
+	ended := r.site.kindOfEndedRun(ctx, owner)
+	if err := r.checkNotHalfBuilt(ctx, opOfKind(ended)); err != nil {
+		return err
+	}
+	switch {
+	case ended != "", kube.CordonedOutsideRun(now):
+		r.facts.CordonedByRun = owner
+		return nil
+	case owner == "":
+		return lifecycle.Precondition.Errorf(
+			"somebody else cordoned the node; ask that person to uncordon it: kubectl uncordon %s", name)
+	}
+	return lifecycle.Precondition.Errorf("%s cordoned the node, and may not have ended: continue or cancel its job, "+
+		"or, if there is no such job, kubectl uncordon %s", owner, name)
+}
+
+// checkNotHalfBuilt refuses a node whose rebuild is not finished. cordonedBy is the operation that
+// has left the cordon. A reboot or a maintenance does not need the backup store.
+func (r *factReader) checkNotHalfBuilt(ctx context.Context, cordonedBy Op) (err error) {
+	if r.site.Exec == nil {
+		return nil
+	}
+	if r.inspected, err = r.newMachine().Inspect(ctx); err != nil {
+		return ctx.Err() // checkIsBack refuses the node
+	}
+	if r.inspected.Wiped != "" {
+		return lifecycle.Precondition.Errorf("the node is wiped, and cannot run pods; rebuild it")
+	}
+	r.files = files.State{OnNode: true, Stage: r.inspected.Mark.Stage}
+	if !cordonedBy.isRebootOrMaintain() && r.site.Backups != nil && r.site.mayReinstall(r.facts.Node) {
+		if _, err := r.site.checkBackupStore(ctx, ""); err != nil {
+			return err
+		}
+		if err := r.readBackupState(ctx); err != nil {
+			return err
+		}
+	}
+	switch {
+	case !r.files.OnNode:
+		return lifecycle.Precondition.Errorf("the node was installed, and its files are not restored; restore them")
+	case r.files.IsRebuildUnfinished():
+		return lifecycle.Precondition.Errorf(
+			"the node's rebuild is not finished; continue its job, or run the operation post-rebuild-kube")
+	}
+	return nil
+}
+
+// keepRunningImage gives a node the image that it last ran in service, if the spec names none. The
+// installer's default may be older.
+func (r *factReader) keepRunningImage(context.Context) error {
+	f := r.facts
+	if r.spec.Image != nil || !f.InstallerAsks || !r.site.keepsRunningImage() {
+		return nil
+	}
+	switch {
+	case f.Boot == "" && r.permit.Stage == permit.Spent && r.permit.Newest.ID != r.files.Last.Installation:
+		f.KeptImage = (*ImageRef)(r.permit.After) // the newest backup is older than the installation
+	case f.Boot == "" || r.files.IsRebuildUnfinished():
+		f.KeptImage = (*ImageRef)(r.files.Last.Image)
+	case f.RunningImage.Version != "":
+		f.KeptImage = new(f.RunningImage)
+	}
+	r.spec.Image = f.KeptImage
+	return nil
+}
+
+// checkNotOnlyMaster keeps the only copy of the cluster's keys and certificates.
+func (r *factReader) checkNotOnlyMaster(ctx context.Context) error {
+	nodes, err := r.site.Inventory.Nodes(ctx)
+	isOtherMaster := func(n lifecycle.Node) bool { return n.Role == lifecycle.Master && n.Name != r.facts.Node.Name }
+	if err == nil && !slices.ContainsFunc(nodes, isOtherMaster) {
+		return lifecycle.Precondition.Errorf("the node is the only master, and a new system would have no cluster " +
+			"to join; add other masters first")
+	}
+	return err
+}
+
+// checkNotLocalNode refuses the node that this program runs on. A job may plan that node, for
+// forecasts and dry runs.
+func (r *factReader) checkNotLocalNode(context.Context) error {
+	if r.inJob {
+		return nil
+	}
+	return r.site.CheckNotLocal(r.spec.Op, r.facts.Node.Name)
+}
+
+// checkNotJumpHost refuses to erase a jump host, because no node could be reached afterwards. Boot
+// IDs are compared, because a jump host has another name and address on the site's network.
+func (r *factReader) checkNotJumpHost(ctx context.Context) error {
+	bootID := r.facts.Boot
+	runner, jumps := r.runner.(jumpRunner)
+	if jumps && bootID != "" && slices.Contains(runner.JumpHostBootIDs(ctx), bootID) {
+		return lifecycle.Precondition.Errorf("the node is the SSH jump host, so its rebuild could not be finished; " +
+			"use another jump host")
+	}
+	return ctx.Err()
+}
+
+func (r *factReader) findInterruptedRun(ctx context.Context) (err error) {
+	node := r.facts.Node.Name
+	if r.facts.HeldBy, err = r.site.findOpenRun(ctx, node); err != nil || r.facts.HeldBy == "" {
+		return err
+	}
+	return r.site.checkNoActiveRun(ctx, []string{node})
+}

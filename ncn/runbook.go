@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -300,5 +302,108 @@ func (r *runbook) applyDeferredDryRunChecks() {
 func noOpStep(id, why string) lifecycle.Step {
 	return lifecycle.Step{
 		ID: id, Effect: lifecycle.Read, Summary: "nothing: " + why, Do: func(context.Context) error { return nil },
+	}
+}
+
+// addFinalStepsOfActions adds the final steps, those of the last action first. Each is skipped
+// unless its action has begun.
+func (r *runbook) addFinalStepsOfActions() {
+	p := r.planner
+	if slices.ContainsFunc(p.facts.allActions(), func(a plannedAction) bool { return a.OwesFinal }) {
+		owed := noOpStep("owes-final", "the final steps of an earlier run follow")
+		owed.Effect = lifecycle.Idempotent // a run that only reads has no final steps
+		r.addHarmlessSteps(owed)
+	}
+	for _, a := range slices.Backward(p.facts.allActions()) {
+		if a.LeftOut != "" {
+			continue
+		}
+		_, final := p.remainingSteps(a)
+		for _, s := range final {
+			r.addFinalRelease(skipUnless(s, func(ctx context.Context) bool {
+				hasBegun := func(r journal.StepRecord) bool { return step.MayHaveActed(ctx, r.ID) }
+				return a.OwesFinal || lifecycle.InDryRun(ctx) || slices.ContainsFunc(a.Steps, hasBegun)
+			}))
+		}
+	}
+}
+
+// skipUnless makes a step count as done unless isDue. An interrupted one-shot step without Done
+// keeps its unknown outcome.
+func skipUnless(s lifecycle.Step, isDue func(context.Context) bool) lifecycle.Step {
+	done := s.Done
+	s.Done = func(ctx context.Context) (bool, error) {
+		switch {
+		case !isDue(ctx):
+			return true, nil
+		case done != nil:
+			return done(ctx)
+		case s.Effect == lifecycle.OneShot && step.WasBegunWithoutResult(ctx):
+			return false, lifecycle.Unknown.Errorf("no check can tell whether it took effect")
+		}
+		return false, nil
+	}
+	return s
+}
+
+// planner makes the plan of one node: it reads the facts (read.go), and hands them to the runbook
+// of the node's role (worker.go, master.go, storage.go, restart.go).
+type planner struct {
+	site   *Site // with fenced transports
+	spec   Spec
+	report []func(*Report)
+	facts  planFacts
+	reader *factReader // fills in facts
+	drains bool        // the plan evicts pods
+
+	selection selection // the job's actions and checks
+	earlier   history   // the job's failed runs on the node
+
+	guard *permit.Guard // of the newest runbook
+}
+
+func (p *planner) newRunbook() *runbook {
+	p.guard = p.newPermitGuard()
+	return &runbook{planner: p, guard: p.guard}
+}
+
+// writeRunbook makes the steps from the facts, without I/O.
+func (p *planner) writeRunbook(write func(*runbook)) *runbook {
+	r := p.newRunbook()
+	if r.guard != nil {
+		r.addHarmlessSteps(r.guard.AdoptSteps()...)
+	}
+	write(r)
+	r.addFinalStepsOfActions()
+	p.spec.Waive.skipWaivedSteps(r)
+	if p.spec.Op.Erases() && !Phase(p.facts.Node.Name).isOfJob() {
+		serviceWatch{p.site, p.facts}.makeStepsAwaitServices(r)
+	}
+	r.applyDeferredDryRunChecks()
+	return r
+}
+
+// skipWaivedSteps replaces each built-in step whose ID names a waived check.
+func (w Waivers) skipWaivedSteps(r *runbook) {
+	for i, s := range r.steps {
+		if w.hasWaiver(s.ID) && slices.Contains(waivableChecks(), s.ID) {
+			r.steps[i] = w.waivedStep(s.ID, s.ID)
+		}
+	}
+}
+
+func (w Waivers) waivedStep(id, check string) lifecycle.Step {
+	return noOpStep(id, "the check "+check+" is waived: "+printable.SanitizeLine(w[check], 500))
+}
+
+// newPermitGuard returns nil for a plan that does not use the backup store.
+func (p *planner) newPermitGuard() *permit.Guard {
+	f := p.facts
+	if f.Permits == nil {
+		return nil
+	}
+	return &permit.Guard{
+		Facts: *f.Permits, Log: p.site.newPermitLog(f.Node), Machine: f.newMachine(p.site),
+		Job: f.Job, Installation: f.Installed, IsHalfBuilt: f.Finishes && f.HalfBuilt,
 	}
 }

@@ -128,12 +128,3 @@ func (s Script) bindToTask(t Task) (script.OnNode, error) {
 		},
 	}, err
 }
-
-func (t Task) hostOn(on string) Host { return t.site.Host(cmp.Or(on, t.Node.Name)) }
-
-func (t Task) runnerOn(on string) script.Runner {
-	if on == Controller {
-		return script.RunLocally
-	}
-	return t.hostOn(on).Exec
-}

@@ -2,15 +2,13 @@ package ncn
 
 import (
 	"cmp"
+	"context"
 	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
 )
-
-// This file selects the actions and checks of a job. ownplan.go plans them for a node, and
-// ownsteps.go makes their steps.
 
 // scope is what actions and checks have in common. Only one of phase and before is set.
 type scope struct {
@@ -243,4 +241,53 @@ func (s *Site) checkHasAll(recorded selection, waivers Waivers) error {
 	}
 	return lifecycle.NotFound.Errorf("this program lacks %s; continue the job with the program that submitted it",
 		strings.Join(missing, " and "))
+}
+
+// askChecksOnce asks those of the checks that are for the node and the moment.
+func (s *Site) askChecksOnce(ctx context.Context, checks []selected, moment Moment, node lifecycle.Node, t Task) error {
+	for _, c := range checks {
+		if c.Before != moment || !c.fitsRole(node.Role) || s.isWaived(c.Name) {
+			continue
+		}
+		check, ok := s.findCheck(c)
+		if !ok {
+			return s.checkHasAll(selection{Checks: []selected{c}}, nil)
+		}
+		t.Name, t.Params = c.Name, c.Params
+		t.Node, t.Host, t.site = node, s.Host(node.Name), s
+		if err := check.askAsGate(ctx, t); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// selectPlatformParts returns the platform's actions and checks for an operation on some roles.
+func (s *Site) selectPlatformParts(op Op, roles ...lifecycle.Role) (parts []selected) {
+	for _, entry := range slices.Concat(mapScopes(s.Platform.Actions), mapScopes(s.Platform.Checks)) {
+		part := entry.selected()
+		part.Platform = true
+		if entry.fitsOp(op) && slices.ContainsFunc(roles, part.fitsRole) {
+			parts = append(parts, part)
+		}
+	}
+	return parts
+}
+
+// appendMissing returns a new list.
+func appendMissing(all, more []selected) []selected {
+	all = slices.Clone(all)
+	for _, s := range more {
+		if indexByName(all, s.Name) < 0 {
+			all = append(all, s)
+		}
+	}
+	return all
+}
+
+// fitsOp reports whether the site has an action or a check of that name for the operation.
+func (s *Site) fitsOp(name string, op Op) bool {
+	return slices.ContainsFunc(slices.Concat(mapScopes(s.Actions), mapScopes(s.Checks)), func(entry scope) bool {
+		return entry.name == name && entry.fitsOp(op)
+	})
 }

@@ -3,9 +3,9 @@ package ncn
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -14,8 +14,6 @@ import (
 	"github.com/ncnkit/lifecycle/internal/randid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
-	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
-	"github.com/ncnkit/lifecycle/ncn/internal/fence"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 	"github.com/ncnkit/lifecycle/power"
@@ -297,24 +295,6 @@ func (s *Site) listOutages(ctx context.Context) ([]lifecycle.Outage, error) {
 	return out, nil
 }
 
-// unavailableNodesFor is [Site.UnavailableNodes] for a rollout of an operation. A run that fails
-// may leave its node cordoned. If the operation repairs such a node, its outage has no owner, so
-// that the rollout may start the node.
-func (s *Site) unavailableNodesFor(ctx context.Context, op Op) ([]lifecycle.Outage, error) {
-	out, err := s.UnavailableNodes(ctx)
-	for i, o := range out {
-		ended := opOfKind(s.kindOfEndedRun(ctx, o.By))
-		if ended != "" && s.isRestartOutcomeUnknown(ctx, o.By) { // its action may still be running
-			continue
-		}
-		if ended.isRebootOrMaintain() && op.takesOutAndReturnsNode() ||
-			ended.isOneOf(OpRebuild, OpPostRebuildKube) && op.Rebuilds() {
-			out[i].By, out[i].Reason = "", fmt.Sprintf("%s by run %s, which has ended", o.Reason, o.By)
-		}
-	}
-	return out, err
-}
-
 func (s *Site) settleTime() time.Duration { return cmp.Or(max(s.SettleTime, 0), 5*time.Second) }
 
 func (s *Site) pollInterval() time.Duration { return cmp.Or(max(s.PollInterval, 0), step.DefaultPoll) }
@@ -333,50 +313,6 @@ func (s *Site) newRunID() string {
 	return randid.New(s.currentTime())
 }
 
-// newFencedSite returns a copy of the site whose transports check the run's lease before each write
-// (I6). A field that holds a nil pointer becomes nil.
-func newFencedSite(s *Site) *Site {
-	f := *s
-	f.Exec = wrapTransportIfSet(f.Exec, nil)
-	f.Credentials = wrapTransportIfSet(f.Credentials, nil)
-	f.Installer = wrapTransportIfSet(f.Installer, nil)
-	f.Platform.Boot = wrapTransportIfSet(f.Platform.Boot, nil)
-	f.Platform.Tests = wrapTransportIfSet(f.Platform.Tests, nil)
-	f.Power = wrapTransportIfSet(f.Power, fence.PowerWithLeaseCheck)
-	f.Backups = wrapTransportIfSet(f.Backups, fence.StoreWithLeaseCheck)
-	f.Kube = wrapTransportIfSet(f.Kube, fence.KubeWithLeaseCheck)
-	f.Etcd = wrapTransportIfSet(f.Etcd, fence.EtcdWithLeaseCheck)
-	f.SettleTime = max(f.SettleTime, 0)
-	return &f
-}
-
-// wrapTransportIfSet returns nil for a missing transport. Otherwise it applies wrapper, which may
-// be nil.
-func wrapTransportIfSet[T any](transport T, wrapper func(T) T) (wrapped T) {
-	switch {
-	case isNil(transport):
-		return wrapped
-	case wrapper == nil:
-		return transport
-	}
-	return wrapper(transport)
-}
-
-func (s *Site) newMachine(node lifecycle.Node) machine.Machine {
-	m := machine.Machine{
-		Node: node, Exec: s.Exec, SitePollInterval: max(s.PollInterval, 0), Timeouts: s.Timeouts.stepTimeouts(),
-		IdentityFile: s.Platform.IdentityFile,
-	}
-	if !isNil(s.Platform.Boot) {
-		m.ReadCmdline = s.readCmdline
-	}
-	return m
-}
-
-func (s *Site) newCephClient() ceph.Client {
-	return ceph.Client{Inventory: s.Inventory, Exec: s.Exec, AcceptsWarnings: s.isWaived(waiveCephHealth)}
-}
-
 // isNil reports whether v is nil or contains a nil pointer.
 func isNil(v any) bool {
 	if v == nil {
@@ -388,4 +324,107 @@ func isNil(v any) bool {
 		return r.IsNil()
 	}
 	return false
+}
+
+// SelectHosts returns the names of the inventory's nodes whose labels in Kubernetes match a
+// selector, such as "pool=gpu,tier!=test", in the order of the inventory.
+//
+// Errors: Invalid (the selector is empty or malformed), NotFound (no node matches), and those of
+// Kubernetes and the inventory.
+func (s *Site) SelectHosts(ctx context.Context, selector string) ([]string, error) {
+	hosts, err := s.selectHosts(ctx, selector)
+	return hosts, lifecycle.Wrap(err, "")
+}
+
+func (s *Site) selectHosts(ctx context.Context, selector string) (hosts []string, err error) {
+	if err := s.requireTransports(viaInventory, viaKube); err != nil {
+		return nil, err
+	}
+	if strings.TrimSpace(selector) == "" {
+		return nil, lifecycle.Invalid.Errorf("the selector is empty, and never means all nodes; give a label")
+	}
+	matches, err := s.Kube.Objects(ctx, kube.ObjectQuery{Version: "v1", Resource: "nodes", Labels: selector})
+	if err != nil {
+		return nil, err
+	}
+	isMatch := map[string]bool{}
+	for _, n := range matches {
+		isMatch[n.Name] = true
+	}
+	nodes, err := s.Inventory.Nodes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, n := range nodes {
+		if isMatch[n.Name] {
+			hosts = append(hosts, n.Name)
+		}
+	}
+	if len(hosts) == 0 {
+		return nil, lifecycle.NotFound.Errorf("no node matches %.200q; see kubectl get nodes --show-labels", selector)
+	}
+	return hosts, nil
+}
+
+// Timeouts limit the waits of a site. Values of 0 or less select the default. A limit in a [Spec]
+// overrides the site's limit. A resumed run has the limits of the site that resumes it.
+type Timeouts struct {
+	// Boot limits each wait for a node that boots: until it has fetched its boot script, is up, and
+	// is back. Default: 30 minutes.
+	Boot time.Duration
+	// Install limits an installation that no wipe precedes, from its start to its end, or to the
+	// first boot if the installer reports no end. Default: 1 hour.
+	Install time.Duration
+	// Drain limits the eviction of a node's pods. Default: 15 minutes.
+	Drain time.Duration
+	// Capacity limits the wait for another worker that can take the pods. Default: 1 hour.
+	Capacity time.Duration
+	// Services limits each wait for Postgres, etcd pods, the platform's services, Ceph, DaemonSets
+	// and workloads. Default: 15 minutes, and 20 for the last three.
+	Services time.Duration
+	// Configuration limits each wait for the platform's configuration management, such as CFS.
+	// Default: 4 hours.
+	Configuration time.Duration
+	// Validation is the time in which failed tests are retried. Default: 1 hour.
+	Validation time.Duration
+	// Outage limits the wait for a service, such as Kubernetes or the backup store, that stops
+	// answering after a node was erased. The run then stops, and stays open. Default: 24 hours.
+	Outage time.Duration
+}
+
+func (t Timeouts) bootTimeout() time.Duration { return cmp.Or(max(t.Boot, 0), step.BootTimeout) }
+
+func (t Timeouts) installTimeout() time.Duration { return cmp.Or(max(t.Install, 0), time.Hour) }
+
+func (t Timeouts) outageTimeout() time.Duration { return cmp.Or(max(t.Outage, 0), 24*time.Hour) }
+
+func (t Timeouts) stepTimeouts() step.Timeouts {
+	return step.Timeouts{Capacity: t.Capacity, Services: t.Services}
+}
+
+// WaitUntilUp waits until the node answers, is not shutting down, and has stayed on one boot for 6
+// times [Site.SettleTime]. Call WaitUntilUp after a command that may restart the node.
+//
+// Errors: Timeout (after [Timeouts.Boot]), Invalid, NotFound.
+func (h Host) WaitUntilUp(ctx context.Context) error {
+	node, err := h.resolveNode(ctx)
+	if err != nil && lifecycle.KindOf(err).Temporary() { // the inventory may run on the node
+		err = lifecycle.Wait(ctx, "the inventory", h.site.pollInterval(), h.site.Timeouts.bootTimeout(),
+			func(ctx context.Context) (bool, string, error) {
+				node, err = h.resolveNode(ctx)
+				return err == nil, "", err
+			})
+	}
+	if err == nil {
+		err = newFencedSite(h.site).newSafetyGates(nil).WaitNodeStablyUp(ctx, node, h.site.Timeouts.bootTimeout())
+	}
+	return lifecycle.Wrap(err, h.Name)
+}
+
+// resolveNode returns the node of a host whose site can run commands.
+func (h Host) resolveNode(ctx context.Context) (lifecycle.Node, error) {
+	if err := cmp.Or(h.checkSiteHasInventory(), h.site.requireTransports(viaExec)); err != nil {
+		return lifecycle.Node{}, err
+	}
+	return h.site.findNode(ctx, h.Name)
 }

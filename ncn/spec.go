@@ -8,11 +8,14 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 	"unicode"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
 )
 
 // Spec is a request as data. The same value is planned ([Site.Plan]), run as a job ([Kind]), kept
@@ -328,23 +331,9 @@ func renameKeys[V any](entries map[string]V, rename func(string) string) (rename
 }
 
 // destroysOSDs and backupChoice are for the spec of one node.
-func (s Spec) destroysOSDs() bool   { return len(s.DestroyOSDs) > 0 }
-func (s Spec) backupChoice() string { return s.Backup[s.Hosts[0]] }
+func (s Spec) destroysOSDs() bool { return len(s.DestroyOSDs) > 0 }
 
-// checkExpectedDisks refuses a plan that would erase other disks than the confirmed ones.
-func (s Spec) checkExpectedDisks(f planFacts) error {
-	expected := slices.Sorted(slices.Values(s.ExpectedDisks[f.Node.Name]))
-	if f.ReplacesRun != "" && (len(expected) == 0 || f.Unreachable || f.Finishes) {
-		return nil // the job has erased the node already, and one of its plans could not list the disks
-	}
-	if erased := diskIDs(f.WipeTargets, f.disksErasedAtBoot()); len(s.ExpectedDisks) > 0 &&
-		!slices.Equal(erased, expected) {
-		return lifecycle.Precondition.Errorf(
-			"the plan would erase the disks %v, but %v were confirmed; look at a new plan",
-			erased, expected)
-	}
-	return nil
-}
+func (s Spec) backupChoice() string { return s.Backup[s.Hosts[0]] }
 
 // diskIDs returns the sorted IDs of the disks.
 func diskIDs[D Disk | disk.Disk](lists ...[]D) []string {
@@ -354,4 +343,83 @@ func diskIDs[D Disk | disk.Disk](lists ...[]D) []string {
 	}
 	slices.Sort(ids)
 	return ids
+}
+
+// DrainArgs configures the drain of a node. The journal keeps it as JSON.
+type DrainArgs struct {
+	kube.Policy
+	// Seconds limits the time of the drain. Default: [Timeouts.Drain].
+	Seconds int `json:"seconds,omitempty"`
+}
+
+// policyOrDefault returns the default policy if d is nil.
+func (d *DrainArgs) policyOrDefault() kube.Policy {
+	if d == nil {
+		return kube.Policy{EmptyDir: true}
+	}
+	return d.Policy
+}
+
+func (d *DrainArgs) timeoutOrDefault(ofSite time.Duration) time.Duration {
+	if d == nil || d.Seconds <= 0 {
+		return cmp.Or(max(ofSite, 0), 15*time.Minute)
+	}
+	return time.Duration(d.Seconds) * time.Second
+}
+
+// withoutDecisions returns the part of a spec that a job keeps for good.
+func (s Spec) withoutDecisions() Spec {
+	s.Unreachable, s.Backup, s.Disks, s.DestroyOSDs, s.Waive = nil, nil, nil, nil, nil
+	if len(s.ExpectedDisks) == 0 {
+		s.ExpectedDisks = nil
+	}
+	return s
+}
+
+// WithoutConsent returns the spec without the consent that [job.Service.Update] would renew for
+// nodes that nobody has looked at: Unreachable, and the choices [CurrentFiles] and [NoFiles]. Start
+// from this spec to give a job new consent for one node.
+func (s Spec) WithoutConsent() Spec {
+	s.Unreachable = nil
+	s.Backup = maps.Clone(s.Backup)
+	maps.DeleteFunc(s.Backup, func(_, choice string) bool { return choice == CurrentFiles || choice == NoFiles })
+	return s
+}
+
+// Values for [FromBackup] besides the prefix of a backup.
+const (
+	// CurrentFiles declares that the files on the node are the right ones, although the node was
+	// installed and never restored. It is ignored unless a [BackupChoiceError] would be returned.
+	CurrentFiles = files.Current // "current"
+	// NoFiles restores nothing. A storage node cannot join Ceph without its files, and is refused,
+	// unless it does not answer and keeps its OSDs: intact system disks then keep these files too.
+	NoFiles = files.None // "none"
+)
+
+func mergeMaps(older, newer map[string]string) map[string]string {
+	all := map[string]string{}
+	maps.Copy(all, older)
+	maps.Copy(all, newer)
+	return all
+}
+
+// The roles. As an [Option] or in a [Spec], a role is the expected one: a node with another role is
+// refused. Operations that erase require a role.
+const (
+	Master  = lifecycle.Master
+	Worker  = lifecycle.Worker
+	Storage = lifecycle.Storage
+	// AnyRole accepts the role that the inventory has for each node.
+	AnyRole lifecycle.Role = "any"
+)
+
+// withOnlyHosts returns the spec of a new job for some hosts. A person confirms its disks anew.
+func (s Spec) withOnlyHosts(hosts ...string) Spec {
+	s.Hosts = hosts
+	s.ExpectedDisks = nil
+	return s.withDecisionsFor(hosts...)
+}
+
+func allRoles() []lifecycle.Role {
+	return []lifecycle.Role{lifecycle.Master, lifecycle.Storage, lifecycle.Worker}
 }

@@ -3,8 +3,10 @@ package ncn
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -60,4 +62,103 @@ type Tester interface {
 	// Run runs a suite anew, and returns the result of each test. Failed tests are no error. The
 	// run retries after Unavailable, Timeout, Unknown and a [lifecycle.ExitError].
 	Run(ctx context.Context, t Task, suite string) ([]Test, error)
+}
+
+// Report is the result of a validation.
+type Report struct {
+	Host   string  `json:"host"`
+	Suites []Suite `json:"suites"`
+}
+
+// Failed returns the failed tests, with the names of their suites before the titles.
+func (r *Report) Failed() []Test {
+	var failed []Test
+	for _, s := range r.Suites {
+		for _, t := range s.Tests {
+			if t.Failed() {
+				t.Title = s.Name + ": " + t.Title
+				failed = append(failed, t)
+			}
+		}
+	}
+	return failed
+}
+
+// Passed reports whether every suite has given an answer, and no test has failed.
+func (r *Report) Passed() bool {
+	return len(r.Suites) > 0 && !slices.ContainsFunc(r.Suites, func(s Suite) bool { return !s.hasPassed() })
+}
+
+// Test is the result of one test of a suite.
+type Test struct {
+	Title    string `json:"title"`             // "Kubernetes: all nodes are ready"; default: Resource
+	Resource string `json:"resource"`          // the tested property: "Command: k8s_nodes_ready: exit-status"
+	Passed   bool   `json:"passed"`            // false for a skipped test too
+	Skipped  bool   `json:"skipped,omitempty"` // the test was not run
+	// of a failed test: the observation, in one line of at most 500 bytes
+	Message  string        `json:"message,omitempty"`
+	Duration time.Duration `json:"took"` // nanoseconds
+}
+
+// Failed reports whether the test was run and did not pass.
+func (t Test) Failed() bool { return !t.Passed && !t.Skipped }
+
+// Suite is the result of one suite.
+type Suite struct {
+	Name     string `json:"name"`
+	Requests int    `json:"asked"` // number of requests
+	Tests    []Test `json:"tests"` // of the last answer
+	// Err tells why the suite has no result. Problem is its text.
+	Err     error  `json:"-"`
+	Problem string `json:"problem,omitempty"`
+}
+
+// hasPassed also checks Problem, because JSON does not contain Err.
+func (s Suite) hasPassed() bool {
+	return s.Err == nil && s.Problem == "" && !slices.ContainsFunc(s.Tests, Test.Failed)
+}
+
+// ValidationError is the cause of a failed validation. It unwraps to the Err of each suite.
+type ValidationError struct {
+	Report     *Report
+	retriedFor time.Duration // time of the retries; 0 for a single request
+}
+
+// Error names the tests that failed, at most five of them, and the suites that did not answer.
+func (e *ValidationError) Error() string {
+	failed, total := e.Report.Failed(), 0
+	var parts []string
+	for _, s := range e.Report.Suites {
+		total += len(s.Tests)
+		if s.Err != nil {
+			parts = append(parts, s.Name+": "+s.Err.Error())
+		}
+	}
+	const most = 5
+	for i, t := range failed {
+		if i == most {
+			parts = append(parts, fmt.Sprintf("and %d more", len(failed)-most))
+			break
+		}
+		parts = append(parts, t.Title+": "+t.Message)
+	}
+	head := fmt.Sprintf("%d of %d tests failed", len(failed), total)
+	if len(failed) == 0 {
+		head = "a suite could not be run"
+	}
+	if e.retriedFor > 0 {
+		head += fmt.Sprintf(", retried for %v", e.retriedFor)
+	}
+	return head + ": " + strings.Join(parts, "; ") + "; repair the node, and validate it again"
+}
+
+// Unwrap returns the errors of the suites.
+func (e *ValidationError) Unwrap() []error {
+	var errs []error
+	for _, s := range e.Report.Suites {
+		if s.Err != nil {
+			errs = append(errs, s.Err)
+		}
+	}
+	return errs
 }

@@ -1,7 +1,13 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
+	"errors"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
 // Rebuild reinstalls a node. The cluster's services are prepared to do without the node. The node
@@ -321,4 +327,92 @@ func PowerOff(ctx context.Context, h Host, opts ...Option) error {
 // PowerCycle is [PowerOff] and then [PowerOn].
 func PowerCycle(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.PowerCycle", OpPowerCycle, opts)
+}
+
+// runOp runs an operation on the node, as a job. verb is the name of the calling function, for
+// errors.
+func (h Host) runOp(ctx context.Context, verb string, op Op, opts []Option) error {
+	o, err := newRequest(op, []string{h.Name}, opts)
+	if err := cmp.Or(h.checkSiteHasInventory(), err, o.spec.Check()); err != nil {
+		return wrapRefusal(err, h.Name)
+	}
+	node, err := h.site.findNode(ctx, h.Name)
+	if err == nil {
+		err = h.site.CheckNotLocal(op, node.Name) // the job would stay open for another driver
+	}
+	if err != nil {
+		return wrapRefusal(err, h.Name)
+	}
+	jobs := h.site.newJobService(o.report)
+	var submit []job.Option
+	if op == OpValidate || len(o.report) > 0 { // an equal job has older results, and reports to others
+		submit = append(submit, job.WithID(h.site.newRunID()))
+	}
+	err = jobs.Run(ctx, o.spec, submit...)
+	return lifecycle.Wrap(errorOfFailedHost(ctx, jobs, err), node.Name)
+}
+
+// errorOfFailedHost turns the error of a job of one node into the state and the cause of the host
+// that has failed. The result still names the job.
+func errorOfFailedHost(ctx context.Context, jobs *job.Service, err error) error {
+	ended, hasBegun := errors.AsType[*lifecycle.StateError](err)
+	switch {
+	case err == nil:
+		return nil
+	case !hasBegun:
+		return wrapRefusal(err, "")
+	case ended.State == lifecycle.StateOpen, ended.State == lifecycle.StateRefused:
+		return err
+	}
+	end, ok := errors.AsType[*rollout.EndError](err)
+	if !ok || len(end.Hosts) == 0 { // another process has driven the host
+		status, _ := jobs.Get(ctx, ended.Run)
+		if status.ID == "" {
+			return err
+		}
+		return cmp.Or(status.Err(), err)
+	}
+	cause := &lifecycle.StateError{Run: ended.Run, State: lifecycle.StateRefused, Err: end.Hosts[0]}
+	if run, ok := errors.AsType[*lifecycle.StateError](cause.Err); ok {
+		cause.State, cause.Err = run.State, run.Err
+	}
+	return &lifecycle.Error{Kind: lifecycle.KindOf(end.Hosts[0]), Err: cause}
+}
+
+// Upgrade rebuilds the hosts with new images, as a job that this process drives, in this order:
+//
+//   - the storage nodes, then [PostStorage];
+//   - the masters;
+//   - the workers;
+//   - the nodes whose [Layout] says so, such as ncn-m001 of CSM, then [PostKubernetes].
+//
+// Nodes of one role keep the order of hosts. [Image] names the image of masters and workers,
+// [Spec.WorkerImage] another one for workers, and [StorageImage] that of storage nodes. Default:
+// the image that each node is set to boot. A node that this package has installed with its image,
+// and that has no [Problem], is only validated.
+//
+// A post-upgrade runs the actions of the phase [Upgraded], which decide whether they are needed. It
+// waits while a node of its class is held or out. If an action refuses, the other hosts go on, and
+// the job ends failed.
+//
+// Upgrade is a rollout of images with checked prerequisites ([CheckPrerequisites]), and not CSM's
+// release upgrade: it upgrades no charts, no Ceph, and no minor version of Kubernetes beyond the
+// image's.
+//
+// Upgrade takes one node at a time. To take several workers at once, submit a [Spec] with OpUpgrade
+// and a Policy: see [Kind]. Called again after an interruption, Upgrade continues the open job.
+//
+// Errors: Invalid (no host, one image of two, an unused image), NotFound, Precondition with a
+// [SelfTargetError] (this program runs on the last host, and the job stays open), Conflict (another
+// job claims a host), Unavailable, and those of [Rebuild].
+func Upgrade(ctx context.Context, site *Site, hosts []string, opts ...Option) error {
+	if err := site.requireTransports(viaInventory); err != nil {
+		return wrapRefusal(err, "")
+	}
+	o, err := newRequest(OpUpgrade, hosts, opts)
+	if err != nil {
+		return wrapRefusal(err, "")
+	}
+	o.spec.Role = cmp.Or(o.spec.Role, AnyRole)
+	return lifecycle.Wrap(site.newJobService(o.report).Run(ctx, o.spec), "")
 }

@@ -1,13 +1,11 @@
 package ncn
 
 import (
-	"context"
 	"maps"
 	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 )
 
@@ -48,16 +46,6 @@ func waivableChecks() []string {
 	}
 }
 
-// Waive lets an operation go on without a check: see [Waivers]. The reason is required.
-func Waive(check, reason string) Option {
-	return optionFunc(func(o *options) {
-		if o.spec.Waive == nil {
-			o.spec.Waive = Waivers{}
-		}
-		o.spec.Waive[check] = reason
-	})
-}
-
 func (w Waivers) validate() error {
 	for _, name := range slices.Sorted(maps.Keys(w)) {
 		if reason := w[name]; strings.TrimSpace(reason) == "" || len(reason) > 500 {
@@ -65,44 +53,6 @@ func (w Waivers) validate() error {
 		}
 	}
 	return nil
-}
-
-// checkWaivedNames refuses a waiver that names nothing.
-func (b batch) checkWaivedNames(ctx context.Context) error {
-	known := waivableChecks()
-	for _, s := range slices.Concat(mapScopes(b.site.allActions()), mapScopes(b.site.allChecks())) {
-		known = append(known, s.name)
-	}
-	for _, name := range slices.Sorted(maps.Keys(b.spec.Waive)) {
-		title, isTest := strings.CutPrefix(name, waiveTest)
-		if isTest && title != "" || slices.Contains(known, name) {
-			continue
-		}
-		isOwed, err := b.isOwedByAnyNode(ctx, name)
-		if err != nil {
-			return err
-		}
-		if !isOwed {
-			return lifecycle.Invalid.Errorf("the check %.100q cannot be waived; these can: %s, and test:TITLE",
-				name, strings.Join(known, ", "))
-		}
-	}
-	return nil
-}
-
-// isOwedByAnyNode reports whether a run has changed one of the nodes, and left the named action or
-// check open.
-func (b batch) isOwedByAnyNode(ctx context.Context, name string) (bool, error) {
-	if !b.spec.Op.inheritsDebts() {
-		return false, nil
-	}
-	for _, host := range b.spec.Hosts {
-		runs, err := b.site.loadRunsSince(ctx, host, "")
-		if err != nil || slices.ContainsFunc(runs.listDebts(), func(d debt) bool { return d.Name == name }) {
-			return err == nil, err
-		}
-	}
-	return false, nil
 }
 
 func (w Waivers) hasWaiver(check string) bool { return w[check] != "" }
@@ -117,15 +67,11 @@ func (s *Site) withWaivers(w *Waivers) *Site {
 	return &site
 }
 
-// skipWaivedSteps replaces each built-in step whose ID names a waived check.
-func (w Waivers) skipWaivedSteps(r *runbook) {
-	for i, s := range r.steps {
-		if w.hasWaiver(s.ID) && slices.Contains(waivableChecks(), s.ID) {
-			r.steps[i] = w.waivedStep(s.ID, s.ID)
-		}
-	}
-}
+// The built-in checks that a node's work is back.
+const (
+	checkDaemonSets = "daemonsets"
+	checkWorkloads  = "workloads"
+)
 
-func (w Waivers) waivedStep(id, check string) lifecycle.Step {
-	return noOpStep(id, "the check "+check+" is waived: "+printable.SanitizeLine(w[check], 500))
-}
+// checkCondition is the built-in check that a reboot has ended the need for it.
+const checkCondition = "condition"

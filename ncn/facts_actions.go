@@ -1,0 +1,111 @@
+package ncn
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/workload"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// ownFacts are the site's own actions and checks in one run. The journal keeps them as JSON.
+type ownFacts struct {
+	Job   string   `json:"job,omitempty"`
+	JobOp Op       `json:"jobOp,omitempty"`
+	Hosts []string `json:"jobHosts,omitempty"` // only in the run of a job's phase
+
+	Actions []plannedAction `json:"actions,omitempty"`
+	Checks  []selected      `json:"checks,omitempty"`
+	// Changes are the IDs of the steps that change or prove the node once it is out of service.
+	Changes []string `json:"changes,omitempty"`
+	// LaterBoots counts the job's boots of the node after its first run, with that of this plan.
+	LaterBoots int `json:"laterBoots,omitempty"`
+	// NotNeeded means that the plan leaves the node alone: see [Spec.If] and [Rollback].
+	NotNeeded bool `json:"notNeeded,omitempty"`
+
+	workloadFacts
+}
+
+// plannedAction is an action in one run.
+type plannedAction struct {
+	selected
+	Facts json.RawMessage `json:"facts,omitempty"`
+	// LeftOut tells why the action has no steps: it is waived, or not needed.
+	LeftOut string `json:"leftOut,omitempty"`
+	// Steps and Final let a program that lacks the action end the run.
+	Steps []journal.StepRecord `json:"steps,omitempty"`
+	Final []journal.StepRecord `json:"final,omitempty"`
+
+	// The earlier runs of the job have completed all steps (Complete), or those in Done, which are
+	// not repeated. OwesFinal means that they have begun a step, and not completed the final steps.
+	Complete  bool     `json:"complete,omitempty"`
+	Done      []string `json:"done,omitempty"`
+	OwesFinal bool     `json:"owesFinal,omitempty"`
+}
+
+func (a plannedAction) isPending() bool { return a.LeftOut == "" && !a.Complete }
+
+func (f ownFacts) hasPendingAction() bool {
+	return slices.ContainsFunc(f.Actions, plannedAction.isPending)
+}
+
+func (f ownFacts) hasAction(name string) bool {
+	return slices.ContainsFunc(f.Actions, func(a plannedAction) bool { return a.Name == name })
+}
+
+const notNeededReason = "not needed"
+
+func toStepRecords(steps []lifecycle.Step) (records []journal.StepRecord) {
+	for _, s := range steps {
+		records = append(records, journal.StepRecord{ID: s.ID, Effect: s.Effect, Args: s.Args})
+	}
+	return records
+}
+
+// workloadFacts are the work that a node did before a reboot or a maintenance.
+type workloadFacts struct {
+	Workloads []workload.Workload `json:"workloads,omitempty"`
+	// PodsCannotMove means that every other node has a taint that keeps ordinary pods away.
+	PodsCannotMove bool `json:"podsCannotMove,omitempty"`
+}
+
+func (f *workloadFacts) inherit(earlier workloadFacts) {
+	f.PodsCannotMove = f.PodsCannotMove || earlier.PodsCannotMove
+	for _, old := range earlier.Workloads {
+		switch at := slices.IndexFunc(f.Workloads, func(w workload.Workload) bool { return w.UID == old.UID }); {
+		case at < 0:
+			f.Workloads = append(f.Workloads, old)
+		case f.Workloads[at].Ready < old.Ready:
+			f.Workloads[at] = old
+		}
+	}
+}
+
+// platformFacts are the actions and checks of Site.Platform in one run. The journal keeps them as
+// JSON.
+type platformFacts struct {
+	PlatformActions []plannedAction `json:"platformActions,omitempty"`
+	PlatformChecks  []selected      `json:"platformChecks,omitempty"`
+}
+
+// describeNotNeeded returns plannedAction.LeftOut for an error that wraps NotNeeded.
+func describeNotNeeded(err error) string {
+	if why := strings.TrimPrefix(err.Error(), NotNeeded.Error()+": "); why != NotNeeded.Error() {
+		return notNeededReason + ": " + why
+	}
+	return notNeededReason
+}
+
+// hasHalfDoneAction reports whether the run of ctx has begun an action of the phase, and has not
+// completed it.
+func (f ownFacts) hasHalfDoneAction(ctx context.Context, phase Phase) bool {
+	return slices.ContainsFunc(f.Actions, func(a plannedAction) bool {
+		hasBegun := func(s journal.StepRecord) bool { return step.MayHaveActed(ctx, s.ID) }
+		isOpen := func(s journal.StepRecord) bool { return !step.Succeeded(ctx, s.ID) && !slices.Contains(a.Done, s.ID) }
+		return a.Phase == phase && slices.ContainsFunc(a.Steps, hasBegun) && slices.ContainsFunc(a.Steps, isOpen)
+	})
+}

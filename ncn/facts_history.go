@@ -1,0 +1,244 @@
+package ncn
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// pastRun is a run of this package, as the journal has it.
+type pastRun struct {
+	journal.Status
+	facts planFacts
+}
+
+// history has runs on one node, oldest first.
+type history []pastRun
+
+// loadRuns reads runs from Site.Journal. A host that was refused at planning has no run.
+func (s *Site) loadRuns(ctx context.Context, ids ...string) (runs history, err error) {
+	if isNil(s.Journal) {
+		return nil, nil
+	}
+	for _, id := range ids {
+		records, err := s.Journal.Records(ctx, id)
+		if errors.Is(err, lifecycle.NotFound) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		run := pastRun{Status: journal.StatusOf(records)}
+		if plan := records[0].Plan; plan != nil && len(plan.Facts) > 0 {
+			if err := decodeKeepingNumbers(plan.Facts, &run.facts); err != nil {
+				return nil, lifecycle.Internal.Errorf("the plan of run %s cannot be read: %w", id, err)
+			}
+		}
+		runs = append(runs, run)
+	}
+	return runs, nil
+}
+
+// decodeKeepingNumbers keeps numbers as they are written: the version 1.10 must not become 1.1.
+func decodeKeepingNumbers(text json.RawMessage, into any) error {
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	return decoder.Decode(into)
+}
+
+// loadRunsSince returns the node's runs from the given one on, or all runs for "". If the journal
+// lacks the given run, the result is empty.
+func (s *Site) loadRunsSince(ctx context.Context, node, first string) (history, error) {
+	if isNil(s.Journal) {
+		return nil, nil
+	}
+	heads, err := s.Journal.Find(ctx, journal.Query{Target: node})
+	if err != nil {
+		return nil, err
+	}
+	if first != "" {
+		heads = heads[:slices.IndexFunc(heads, func(h journal.RunSummary) bool { return h.Run == first })+1]
+	}
+	var ids []string
+	for _, h := range slices.Backward(heads) {
+		if !h.ReadOnly && opOfKind(h.Kind) != "" {
+			ids = append(ids, h.Run)
+		}
+	}
+	return s.loadRuns(ctx, ids...)
+}
+
+// lastAttempt returns the last record of a step, or the zero value if no run has reached the step.
+func (h history) lastAttempt(id string) journal.StepStatus {
+	for _, run := range slices.Backward(h) {
+		for _, s := range run.Steps {
+			if s.ID == id && (s.Begun || s.Outcome != "") {
+				return s
+			}
+		}
+	}
+	return journal.StepStatus{}
+}
+
+func (h history) wasAttempted(id string) bool { return h.lastAttempt(id).ID != "" }
+
+func (h history) hasSucceeded(id string) bool {
+	outcome := h.lastAttempt(id).Outcome
+	return outcome == lifecycle.OutcomeDone || outcome == lifecycle.OutcomeFound
+}
+
+func (h history) hasBegunAny(steps []journal.StepRecord) bool {
+	return slices.ContainsFunc(steps, func(s journal.StepRecord) bool { return h.wasAttempted(s.ID) })
+}
+
+func (h history) hasCompletedAll(steps []journal.StepRecord) bool {
+	return !slices.ContainsFunc(steps, func(s journal.StepRecord) bool { return !h.hasSucceeded(s.ID) })
+}
+
+func (h history) hasBegunAnyAction() bool {
+	return slices.ContainsFunc(h, func(run pastRun) bool {
+		return slices.ContainsFunc(run.facts.Actions, func(a plannedAction) bool { return h.hasBegunAny(a.Steps) })
+	})
+}
+
+// hasRestartedNode reports whether the run has turned its node off, or has told it to reboot.
+func (r pastRun) hasRestartedNode() bool {
+	own := history{r}
+	return own.hasSucceeded("power-off") || own.wasAttempted("reboot")
+}
+
+// sinceLastRestart returns the last run that has restarted the node, and the later runs. Without
+// such a run, the result has all runs.
+func (h history) sinceLastRestart() history {
+	for i, run := range slices.Backward(h) {
+		if run.hasRestartedNode() {
+			return h[i:]
+		}
+	}
+	return h
+}
+
+// lastPlanOfAction returns an action as the last run that had steps for it has planned it.
+func (h history) lastPlanOfAction(name string) (plannedAction, bool) {
+	for _, run := range slices.Backward(h) {
+		for _, a := range run.facts.Actions {
+			if a.Name == name && a.LeftOut == "" {
+				return a, true
+			}
+		}
+	}
+	return plannedAction{}, false
+}
+
+// debt is an action or a check without which a changed node must not return to service.
+type debt struct {
+	selected
+	job string
+}
+
+// findOwedAction returns the newest action that a job has left unfinished since the given run
+// cordoned the node, or the zero value.
+func (s *Site) findOwedAction(ctx context.Context, node, cordonedBy string) (debt, error) {
+	runs, err := s.loadRunsSince(ctx, node, cordonedBy)
+	for _, d := range slices.Backward(runs.listDebts()) {
+		if d.Phase != "" && d.job != "" {
+			return d, nil
+		}
+	}
+	return debt{}, err
+}
+
+// listDebts returns the checks for the return of each run that has changed the node, and the
+// actions of those runs that no run has completed.
+func (h history) listDebts() (debts []debt) {
+	for i, run := range h {
+		own := h[i : i+1]
+		hasChanged := slices.ContainsFunc(run.facts.Changes, own.wasAttempted)
+		for _, a := range run.facts.Actions {
+			isOpen := func(s journal.StepRecord) bool { return !own.hasSucceeded(s.ID) && !slices.Contains(a.Done, s.ID) }
+			switch {
+			case !a.isPending() || !slices.ContainsFunc(a.Steps, isOpen):
+				debts = slices.DeleteFunc(debts, func(d debt) bool { return d.Name == a.Name })
+			case hasChanged && a.Phase != BeforeOutage:
+				debts = append(debts, debt{a.selected, run.facts.Job})
+			}
+		}
+		for _, c := range run.facts.Checks {
+			if hasChanged && c.Before == Return {
+				debts = append(debts, debt{c, run.facts.Job})
+			}
+		}
+	}
+	return debts
+}
+
+// findOpenRun returns the open run that has locked a node, or "".
+func (s *Site) findOpenRun(ctx context.Context, node string) (string, error) {
+	if isNil(s.Journal) {
+		return "", nil
+	}
+	heads, err := s.Journal.Find(ctx, journal.Query{Target: node, Open: true})
+	i := slices.IndexFunc(heads, func(h journal.RunSummary) bool {
+		return !h.ReadOnly && h.Target == node && h.Kind != OpDisarm.runKind()
+	})
+	if i < 0 {
+		return "", err
+	}
+	return heads[i].Run, err
+}
+
+// withOpenRunLease calls f while holding the lease of the node's open run, so that no program can
+// continue the run. If a program is driving the run, the error is a Conflict with a
+// [lifecycle.LockedError].
+func (s *Site) withOpenRunLease(ctx context.Context, node, run string, f func(context.Context) error) error {
+	lease, err := s.Journal.Acquire(ctx, node, run, lifecycle.DefaultOwner())
+	if err != nil {
+		return err
+	}
+	defer func() { _ = s.Journal.Release(context.WithoutCancel(ctx), lease) }() // the lock ends with the process
+	return f(ctx)
+}
+
+// checkNoActiveRun refuses nodes whose open run is being driven.
+func (s *Site) checkNoActiveRun(ctx context.Context, nodes []string) error {
+	for _, node := range nodes {
+		run, err := s.findOpenRun(ctx, node)
+		if err == nil && run != "" {
+			err = s.withOpenRunLease(ctx, node, run, func(context.Context) error { return nil })
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// findFailedBoot returns the node's newest rebuild or reboot, if that has begun and is not done.
+func (s *Site) findFailedBoot(ctx context.Context, node string) (string, error) {
+	if isNil(s.Journal) {
+		return "", nil
+	}
+	heads, err := s.Journal.Find(ctx, journal.Query{Target: node})
+	at := slices.IndexFunc(heads, func(h journal.RunSummary) bool {
+		return opOfKind(h.Kind).isOneOf(OpRebuild, OpReboot) && h.State != lifecycle.StateRefused
+	})
+	if at < 0 || heads[at].State == lifecycle.StateDone {
+		return "", err
+	}
+	return heads[at].Run, err
+}
+
+func (s *Site) listRunsOfJob(ctx context.Context, job, node string) (ids []string, err error) {
+	runs, err := s.loadRunsSince(ctx, node, "")
+	for _, run := range runs {
+		if run.facts.Job == job {
+			ids = append(ids, run.Run)
+		}
+	}
+	return ids, err
+}

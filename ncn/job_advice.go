@@ -1,0 +1,442 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// maxAdvisedNodes is the number of nodes that are asked for the advice on one job.
+const maxAdvisedNodes = 3
+
+// advise adds to the advice on an ended job: new jobs that repair its nodes, or replace it.
+func (b batch) advise(ctx context.Context, s job.Status) []job.Advice {
+	s.Advice = warnOfRepeatedActions(s)
+	if s.State == lifecycle.StateOpen { // the job repairs its nodes itself
+		return s.Advice
+	}
+	// A new job of this program would run without the missing actions and checks.
+	hasAll := b.site.checkHasAll(b.selection, b.spec.Waive) == nil
+	var disarms, blockers, problems, repairs []job.Advice
+	overrides := b.adviseRefusedRestarts(ctx, s)
+	isOvertaken := false
+	for _, n := range b.readStatesOfLeftNodes(ctx, s) {
+		host := s.Hosts[slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.Name == n.Node })]
+		for _, p := range n.Problems {
+			problems = append(problems, job.Advice{Remedy: job.RemedyCheck, Host: n.Node, Reason: p.Description})
+			if b.isBlockedBy(p, s) {
+				blockers = append(blockers, job.Advice{
+					Remedy: job.RemedyContinue, Host: n.Node, Job: p.Job,
+					Reason: "that job has not finished the action " + p.Action + " on " + n.Node,
+				})
+			}
+		}
+		n.Problems = slices.DeleteFunc(n.Problems, func(p Problem) bool { return b.isBlockedBy(p, s) })
+		if needsDisarm := b.spec.Op.Rebuilds() && n.Armed; needsDisarm || n.needsRepair(OpDisarm) {
+			disarms = append(disarms, job.SubmitAdvice(Spec{Op: OpDisarm, Hosts: []string{n.Node}}, n.Node, ""))
+		}
+		if why := n.Errors["backups"]; why != "" { // only the store tells whether the node has its files
+			problems = append(problems, job.Advice{Remedy: job.RemedyCheck, Host: n.Node, Reason: why})
+			continue
+		}
+		if !hasAll {
+			continue
+		}
+		var refusal error
+		if host.State == job.HostRefused && b.spec.Op.Erases() {
+			refusal = b.findRefusalOfNextRun(ctx, n.Node)
+		}
+		switch erased, isErased := errors.AsType[*erasedMeanwhileError](refusal); {
+		case isErased:
+			isOvertaken = true
+			if s.State != lifecycle.StateDone {
+				overrides = append(overrides, job.Advice{Remedy: job.RemedySkip, Host: n.Node, Reason: erased.Error()})
+			}
+		case host.State == job.HostRefused && b.spec.Op.Rebuilds():
+			overrides = append(overrides, b.adviseDecisions(ctx, s, n, refusal)...)
+		default:
+			repairs = slices.Concat(repairs, b.adviseRollback(n), b.adviseRepairs(ctx, n, host))
+		}
+	}
+	if hasAll && len(blockers) == 0 && !isOvertaken {
+		repairs = append(repairs, b.adviseNewJob(s)...)
+	}
+	isLeftToOtherJobs := b.spec.Op == OpUncordon && len(blockers) == len(s.Hosts)
+	if isLeftToOtherJobs || isOvertaken {
+		s.Advice = slices.DeleteFunc(s.Advice, func(a job.Advice) bool { return a.Remedy == job.RemedyContinue })
+	}
+	return slices.Concat(disarms, blockers, overrides, s.Advice, problems, repairs)
+}
+
+// warnOfRepeatedActions returns the job's advice, with a warning in place of the default help of
+// each action whose outcome is unknown.
+func warnOfRepeatedActions(s job.Status) []job.Advice {
+	var warnings []job.Advice
+	rest := slices.Clone(s.Advice)
+	for _, h := range s.Hosts {
+		at := slices.IndexFunc(h.Steps, func(step journal.StepStatus) bool {
+			return step.Begun || step.Outcome == lifecycle.OutcomeFailed
+		})
+		if h.State != job.HostUnknown || at < 0 || !strings.HasPrefix(h.Steps[at].ID, actionPrefix) {
+			continue
+		}
+		id := h.Steps[at].ID
+		warnings = append(warnings, job.Advice{
+			Remedy: job.RemedyCheck, Host: h.Name,
+			Reason: id + ": The action may have taken effect. Look at the node first: " +
+				"continuing the job runs the action again, unless its check passes.",
+		})
+		rest = slices.DeleteFunc(rest, func(a job.Advice) bool { return a.Reason == id+": "+defaultActionHelp })
+	}
+	return append(warnings, rest...)
+}
+
+// isBlockedBy reports whether the problem is another job's unfinished action, which this job
+// neither has nor waives.
+func (b batch) isBlockedBy(p Problem, s job.Status) bool {
+	return p.Job != "" && p.Action != "" && p.Job != s.ID && indexByName(b.selection.Actions, p.Action) < 0 &&
+		!b.spec.Waive.hasWaiver(p.Action)
+}
+
+// readStatesOfLeftNodes asks the first nodes that the job may have left out of service, or
+// may have found with another job's unfinished action. Nodes on which another job is working are
+// omitted.
+func (b batch) readStatesOfLeftNodes(ctx context.Context, s job.Status) []NodeState {
+	var hosts, suspects []string
+	for _, h := range s.Hosts {
+		isLeft := h.Attempts > 0 && h.State != job.HostWaiting
+		switch h.State {
+		case job.HostDone:
+			isLeft = b.spec.Op.isOneOf(OpDrain, OpWipe)
+		case job.HostRefused:
+			isLeft = b.spec.Op.Rebuilds() || h.Attempts > 1
+		case job.HostSkipped:
+			isLeft = isLeft && s.State != lifecycle.StateDone
+		}
+		switch {
+		case !slices.Contains(b.spec.Hosts, h.Name):
+		case isLeft:
+			hosts = append(hosts, h.Name)
+		case h.State == job.HostRefused && b.spec.Op.inheritsDebts(), h.State == job.HostDone && b.spec.Op == OpPowerOn:
+			suspects = append(suspects, h.Name)
+		}
+	}
+	asked := slices.Concat(hosts, suspects)
+	if len(asked) == 0 {
+		return nil
+	}
+	states, err := b.site.NodeStates(ctx, asked[:min(len(asked), maxAdvisedNodes)]...)
+	if err != nil { // after a timeout, healthy nodes look silent
+		return nil
+	}
+	return slices.DeleteFunc(states, func(n NodeState) bool {
+		isBlocked := slices.Contains(suspects, n.Node) &&
+			slices.ContainsFunc(n.Problems, func(p Problem) bool { return b.isBlockedBy(p, s) })
+		return n.LastRunState == lifecycle.StateOpen || !isBlocked && !slices.Contains(hosts, n.Node)
+	})
+}
+
+// adviseRepairs returns a job for each problem of the node, except for the disarming.
+func (b batch) adviseRepairs(ctx context.Context, n NodeState, host job.HostStatus) (all []job.Advice) {
+	advised := []Op{"", OpDisarm}
+	for _, p := range n.Problems {
+		if slices.Contains(advised, p.Repair) {
+			continue
+		}
+		if p.Job != "" && p.Action == "" { // the node came up late, and that job does all repairs
+			if p.Job != b.job {
+				all = append(all, job.Advice{Remedy: job.RemedyContinue, Host: n.Node, Job: p.Job})
+			}
+			return all
+		}
+		advised = append(advised, p.Repair)
+		spec := b.specForRepair(p.Repair, n)
+		if p.Repair == OpRebuild && b.spec.Op.Rebuilds() {
+			spec = b.specForNode(n)
+		}
+		reason := ""
+		if p.Unreachable {
+			spec.Unreachable, reason = spec.Hosts, lossReason
+		}
+		if p.Repair == OpUncordon {
+			reason = describeWhenToUncordon(n, host)
+		}
+		if host.State == job.HostDone {
+			spec.Actions = nil // they have run
+		}
+		if p.Repair == OpPowerOn && b.needsForcedPowerOn(ctx, n.Node, n.Role) {
+			spec.Force, reason = disksPresent, consoleReason
+		}
+		mayOweAction := p.Repair == OpUncordon && host.State != job.HostDone && len(b.selection.Actions) > 0
+		if !mayOweAction || b.findRefusal(ctx, spec) == nil {
+			all = append(all, job.SubmitAdvice(spec, n.Node, reason))
+		}
+	}
+	return all
+}
+
+// describeWhenToUncordon returns the condition of the advice to uncordon, or "" for a node that is
+// up, and that its job was meant to leave cordoned.
+func describeWhenToUncordon(n NodeState, host job.HostStatus) string {
+	switch {
+	case n.Power == power.Off || n.Errors["node"] != "":
+		return "only once the node is up again and passes its checks"
+	case host.State != job.HostDone:
+		return "only once the cause is corrected and the node passes its checks"
+	}
+	return ""
+}
+
+const lossReason = "loses all changes since its last backup"
+
+// The force with which a silent storage node is turned on, and the condition of that advice.
+const (
+	disksPresent  = "both system disks are present"
+	consoleReason = "check that on its console first"
+)
+
+// needsForcedPowerOn reports whether a plain power-on would be refused with an [OSDRiskError].
+func (b batch) needsForcedPowerOn(ctx context.Context, node string, role lifecycle.Role) bool {
+	spec := Spec{Op: OpPowerOn, Hosts: []string{node}, Role: role}
+	return role == lifecycle.Storage && errors.As(b.findRefusal(ctx, spec), new(*OSDRiskError))
+}
+
+func adviseForcedPowerOn(node string) job.Advice {
+	spec := Spec{Op: OpPowerOn, Hosts: []string{node}, Role: Storage, Force: disksPresent}
+	return job.SubmitAdvice(spec, node, consoleReason)
+}
+
+// adviseRefusedRestarts offers the forced power-on for storage nodes that are off. Continuing the
+// job would be refused again.
+func (b batch) adviseRefusedRestarts(ctx context.Context, s job.Status) (all []job.Advice) {
+	if !b.spec.Op.isOneOf(OpPowerOn, OpPowerCycle, OpReboot) {
+		return nil
+	}
+	refused := slices.DeleteFunc(slices.Clone(b.nodes()), func(m batchMember) bool {
+		isRefused := func(h job.HostStatus) bool { return h.Name == m.Host && h.State == job.HostRefused }
+		return !slices.ContainsFunc(s.Hosts, isRefused)
+	})
+	for _, m := range refused[:min(len(refused), maxAdvisedNodes)] {
+		if b.needsForcedPowerOn(ctx, m.Host, m.Role) {
+			all = append(all, adviseForcedPowerOn(m.Host))
+		}
+	}
+	return all
+}
+
+// adviseRollback offers the earlier image for a node that is set to boot the job's image.
+func (b batch) adviseRollback(n NodeState) []job.Advice {
+	image := b.spec.ImageFor(n.Role)
+	if !b.spec.Op.Rebuilds() || image == nil || n.NextImage != image.String() {
+		return nil
+	}
+	spec := b.specForRepair(OpRollback, n)
+	reason := "or return to the earlier image"
+	if slices.ContainsFunc(n.Problems, func(p Problem) bool { return p.Unreachable }) {
+		spec.Unreachable = spec.Hosts
+		reason += "; " + lossReason
+	}
+	return []job.Advice{job.SubmitAdvice(spec, n.Node, reason)}
+}
+
+// adviseDecisions answers the refusal of a rebuild that needs a person's decision.
+func (b batch) adviseDecisions(ctx context.Context, s job.Status, n NodeState, refusal error) (all []job.Advice) {
+	node := n.Node
+	advise := func(spec Spec, reason string) job.Advice {
+		if s.State == lifecycle.StateDone { // within its failure budget, so it cannot be continued
+			own, decided := b.specForNode(n), spec.withDecisionsFor(node)
+			own.Unreachable, own.DestroyOSDs, own.Backup = decided.Unreachable, decided.DestroyOSDs, decided.Backup
+			own.Disks = decided.Disks
+			own.Waive = decided.Waive
+			return job.SubmitAdvice(own, node, reason)
+		}
+		advice := job.SubmitAdvice(spec, node, reason)
+		advice.Remedy = job.RemedyUpdate
+		return advice
+	}
+	if s.State == lifecycle.StateDone && b.hasEntryOnlyForUpgrades(n.Role) { // a rebuild would drop it
+		return nil
+	}
+	spec := b.spec.WithoutConsent()
+	if silent, ok := errors.AsType[*UnreachableError](refusal); ok {
+		switch {
+		case silent.MayBeInstalled:
+			all = append(all, job.Advice{
+				Remedy: job.RemedyCheck,
+				Host:   node,
+				Reason: "if its console shows a boot under way, wait, then continue",
+			})
+		case silent.Alive:
+			return []job.Advice{
+				{Remedy: job.RemedyCheck, Host: node, Reason: "the node seems to be alive; repair the access to it"},
+			}
+		case n.BMC == "":
+			all = append(all, job.Advice{
+				Remedy: job.RemedyCheck,
+				Host:   node,
+				Reason: "restart it by hand first: a node that answers loses nothing",
+			})
+		case n.Power == power.On: // as an outlet stays after a halt
+			all = append(all, job.Advice{
+				Remedy: job.RemedyCheck,
+				Host:   node,
+				Reason: "its power is on; if its console shows that it has halted or hangs, restart it first " +
+					"(operation power-cycle, with force): a node that answers loses nothing",
+			})
+		case b.needsForcedPowerOn(ctx, node, n.Role):
+			all = append(all, adviseForcedPowerOn(node))
+		default:
+			all = append(all, job.SubmitAdvice(Spec{Op: OpPowerOn, Hosts: []string{node}, Role: n.Role}, node,
+				"try this first: a node that answers loses nothing"))
+		}
+		spec.Unreachable = []string{node}
+		return append(all, advise(spec, lossReason))
+	}
+	if slices.Contains(b.spec.Unreachable, node) { // that consent still holds, or was not needed
+		spec.Unreachable = []string{node}
+	}
+	if risk, ok := errors.AsType[*OSDRiskError](refusal); ok {
+		spec.DestroyOSDs = append(slices.Clone(spec.DestroyOSDs), node)
+		if risk.Destroyed {
+			return []job.Advice{advise(spec, "removes the destroyed OSDs from Ceph")}
+		}
+		spec.Unreachable = []string{node}
+		return []job.Advice{adviseForcedPowerOn(node), advise(spec, "destroys its OSDs, once Ceph can spare them")}
+	}
+	if choice, ok := errors.AsType[*DiskChoiceError](refusal); ok {
+		disks := map[string][]string{}
+		maps.Copy(disks, spec.Disks)
+		disks[node] = []string{"ID"} // is refused, so that a person has to choose
+		spec.Disks = disks
+		reason := "replace ID; each named disk loses all data"
+		if len(choice.Candidates) > 0 {
+			reason += "; candidates: " + strings.Join(choice.Candidates, ", ")
+		}
+		return []job.Advice{advise(spec, reason)}
+	}
+	if errors.Is(refusal, ErrDisksNotEnforced) {
+		spec.Waive = mergeMaps(spec.Waive, map[string]string{waiveKeptDisks: "REASON"})
+		return []job.Advice{advise(spec, "only if the installer spares the other disks, or their data may be lost")}
+	}
+	if choice, ok := errors.AsType[*BackupChoiceError](refusal); ok {
+		for _, from := range choice.Candidates[:min(len(choice.Candidates), 2)] {
+			spec.Backup = mergeMaps(spec.Backup, map[string]string{node: from})
+			loss := ""
+			if from == NoFiles {
+				loss = "the node gets none of its files back"
+			}
+			all = append(all, advise(spec, loss))
+		}
+	}
+	return all
+}
+
+func (b batch) hasEntryOnlyForUpgrades(role lifecycle.Role) bool {
+	return slices.ContainsFunc(slices.Concat(b.selection.Actions, b.selection.Checks), func(entry selected) bool {
+		isOfNode := entry.fitsRole(role) && !entry.Phase.isOfJob()
+		return b.spec.Op == OpUpgrade && isOfNode && !b.site.fitsOp(entry.Name, OpRebuild)
+	})
+}
+
+// findRefusalOfNextRun returns the error with which the continued job would refuse a node now.
+// The node is planned again, because the journal has a refusal only as text.
+func (b batch) findRefusalOfNextRun(ctx context.Context, node string) error {
+	if isNil(b.site.Journal) {
+		return nil
+	}
+	status, err := job.New(b.site.Journal).Get(ctx, b.job)
+	for _, h := range status.Hosts {
+		if at := slices.Index(hostsOf(b.members), node); h.Name == node && at >= 0 {
+			_, _, err = b.planMember(ctx, b.members[at], append(slices.Clone(h.EarlierRuns), h.Run))
+		}
+	}
+	return err
+}
+
+// findRefusal returns the error with which the spec of one node would be refused now.
+func (b batch) findRefusal(ctx context.Context, spec Spec) error {
+	other, err := resolveBatch(ctx, b.site, spec)
+	if err != nil {
+		return err
+	}
+	other.inJob = true
+	return other.forecastNode(ctx, other.nodes()[0]).Err
+}
+
+// adviseNewJob offers a job for the remaining nodes, once continuing cannot help: the job is done,
+// or a node has failed twice.
+func (b batch) adviseNewJob(s job.Status) []job.Advice {
+	var hosts []string
+	var roles []lifecycle.Role
+	isStuck := false
+	for _, m := range b.nodes() {
+		at := slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.Name == m.Host })
+		h := s.Hosts[at]
+		if h.State.IsFailure() && (h.Attempts > 1 || s.State == lifecycle.StateDone) {
+			isStuck = true
+		}
+		// An upgrade refuses an unused image, and only validates the nodes that are done.
+		isFinished := h.State == job.HostDone && b.spec.Op != OpUpgrade
+		if !isFinished && h.State != job.HostSkipped {
+			hosts = append(hosts, m.Host)
+			roles = append(roles, m.Role)
+		}
+	}
+	if !isStuck {
+		return nil
+	}
+	spec := b.spec.WithoutConsent().withOnlyHosts(hosts...)
+	keep := func(entry selected) bool { return slices.ContainsFunc(roles, entry.fitsRole) }
+	spec.Actions = keepUses(spec.Actions, b.selection.Actions, keep)
+	spec.Checks = keepUses(spec.Checks, b.selection.Checks, keep)
+	return []job.Advice{job.SubmitAdvice(spec, "", "or plan anew")}
+}
+
+// specForNode returns the job's rebuild, upgrade or rollback for one node.
+func (b batch) specForNode(n NodeState) Spec {
+	spec := b.spec.WithoutConsent().narrowToNode(lifecycle.Node{Name: n.Node, Role: n.Role})
+	if b.spec.Op == OpRollback {
+		spec.Op = OpRollback
+	}
+	spec.ExpectedDisks = nil
+	own := b.specForRepair(spec.Op, n)
+	spec.Actions, spec.Checks, spec.Drain = own.Actions, own.Checks, own.Drain
+	return spec
+}
+
+// specForRepair returns another operation on one node, with all of the job's actions, checks and
+// waivers that fit. The actions of BeforeJob and AfterJob stay with the job.
+func (b batch) specForRepair(op Op, n NodeState) Spec {
+	keep := func(entry selected) bool {
+		return entry.fitsRole(n.Role) && !entry.Phase.isOfJob() && b.site.fitsOp(entry.Name, op)
+	}
+	spec := Spec{
+		Op: op, Hosts: []string{n.Node}, Role: n.Role,
+		Actions: keepUses(b.spec.Actions, b.selection.Actions, keep),
+		Checks:  keepUses(b.spec.Checks, b.selection.Checks, keep),
+	}
+	if op.UsesField("waive") {
+		spec.Waive = b.spec.Waive
+	}
+	if op.UsesField("validate") {
+		spec.Validate = b.spec.Validate
+	}
+	if op.UsesField("drain") && n.Role != lifecycle.Storage {
+		spec.Drain = b.spec.Drain
+	}
+	return spec
+}
+
+func keepUses(uses []Use, recorded []selected, keep func(selected) bool) []Use {
+	return slices.DeleteFunc(slices.Clone(uses), func(use Use) bool {
+		at := indexByName(recorded, use.Name)
+		return at >= 0 && !keep(recorded[at])
+	})
+}

@@ -1,0 +1,126 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+)
+
+// isSameImageClass reports whether nodes of two roles boot the same kind of image.
+func isSameImageClass(a, b lifecycle.Role) bool {
+	return (a == lifecycle.Storage) == (b == lifecycle.Storage)
+}
+
+// hasPostUpgrade reports whether an upgrade has nodes of the role's class, and the site has actions
+// for that class.
+func (s *Site) hasPostUpgrade(role lifecycle.Role, nodes []lifecycle.Node) bool {
+	isUpgraded := slices.ContainsFunc(nodes, func(n lifecycle.Node) bool { return isSameImageClass(n.Role, role) })
+	return isUpgraded && slices.ContainsFunc(s.allActions(), func(a Action) bool {
+		return a.Phase == Upgraded && a.scope().selected().fitsRole(role)
+	})
+}
+
+// dropNeedlessPostUpgrades leaves out each post-upgrade that the platform foresees to have nothing
+// to do and nothing to say, so that a skipped node does not fail the job.
+func (b *batch) dropNeedlessPostUpgrades(ctx context.Context) error {
+	b.members = slices.DeleteFunc(b.members, func(m batchMember) bool {
+		if !m.Post {
+			return false
+		}
+		p := b.newPlanner(nil)
+		_, err := b.planPostUpgrade(ctx, p, m, m.Host)
+		return errors.Is(err, errNoNodeForPostUpgrade) || err == nil && len(p.facts.allActions()) == 0
+	})
+	return ctx.Err()
+}
+
+var errNoNodeForPostUpgrade = errors.New("the inventory has no node for the post-upgrade")
+
+// planPostUpgrade plans the post-upgrade of a job on the first node of its role.
+func (b batch) planPostUpgrade(ctx context.Context, p *planner, post batchMember, id string) (*lifecycle.Plan, error) {
+	nodes, err := b.site.Inventory.Nodes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	first := slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Role == post.Role })
+	if first < 0 {
+		return nil, lifecycle.Precondition.Errorf("%w; add a %s node", errNoNodeForPostUpgrade, post.Role)
+	}
+	p.spec = Spec{Op: OpPostUpgrade, Waive: b.spec.Waive}
+	p.facts.Hosts = b.spec.Hosts
+	class := slices.DeleteFunc(slices.Clone(nodes), func(n lifecycle.Node) bool {
+		return !isSameImageClass(n.Role, post.Role) || !slices.Contains(b.spec.Hosts, n.Name)
+	})
+	for _, c := range mapParallel(class, func(n lifecycle.Node) imageChange { return b.readImageChange(ctx, n) }) {
+		if c.err != nil {
+			return nil, c.err
+		}
+		if c.from != c.to {
+			p.facts.Replaced = appendIfMissing(p.facts.Replaced, c.from)
+			p.facts.NewImages = appendIfMissing(p.facts.NewImages, c.to)
+		}
+	}
+	plan, err := p.buildPlan(ctx, nodes[first].Name, id)
+	if err == nil {
+		plan.Target = post.Host
+	}
+	return plan, err
+}
+
+type imageChange struct {
+	from, to ImageRef // zero if unknown
+	err      error
+}
+
+// readImageChange returns the change that the job has made on a node, or else would make.
+func (b batch) readImageChange(ctx context.Context, node lifecycle.Node) (c imageChange) {
+	c.err = guard.Call("the request", func() error {
+		state, err := b.site.newPermitLog(node).Read(ctx)
+		if err != nil {
+			return err
+		}
+		if made := state.LastImageChange(machine.Identity{}); made != nil && made.Job == b.job {
+			c.from, c.to = ImageRef(made.From), ImageRef(made.To)
+			return nil
+		}
+		status, err := b.site.Installer.Status(ctx, node)
+		c.to = *cmp.Or(b.spec.ImageFor(node.Role), &status.Next.Image)
+		id, _ := b.site.newMachine(node).Inspect(ctx)
+		if b.site.keepsRunningImage() && b.spec.ImageFor(node.Role) == nil && id.Booted.Image.Path != "" {
+			c.to = ImageRef(id.Booted.Image)
+		}
+		if c.from = ImageRef(id.Booted.Image); c.from.Path == "" && status.Next.Image != c.to {
+			c.from = status.Next.Image // the node is down, or has booted from its disk
+		}
+		return err
+	})
+	return c
+}
+
+func appendIfMissing(images []ImageRef, image ImageRef) []ImageRef {
+	if slices.Contains(images, image) {
+		return images
+	}
+	return append(images, image)
+}
+
+// planJobPhase plans the actions of BeforeJob or AfterJob. The job has a host of the phase's name.
+func (b batch) planJobPhase(ctx context.Context, phase Phase, id string, earlier history) (*lifecycle.Plan, error) {
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
+	p := b.newPlanner(earlier)
+	p.spec = Spec{Op: b.spec.Op, Waive: b.spec.Waive}
+	p.facts.Node.Name = string(phase)
+	p.facts.Plan, p.facts.Planned = id, p.site.currentTime()
+	p.facts.Hosts = b.spec.Hosts
+	actions := slices.DeleteFunc(slices.Clone(b.selection.Actions), func(a selected) bool { return a.Phase != phase })
+	if err := p.planActions(ctx, actions); err != nil {
+		return nil, err
+	}
+	return p.assembleJobPhasePlan()
+}

@@ -1,0 +1,197 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"regexp"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job/rollout"
+)
+
+// The hosts of an [Upgrade] that are not nodes. Each runs [PostUpgrade] for one class of nodes.
+const (
+	PostStorage    = "post-storage"
+	PostKubernetes = "post-kubernetes"
+)
+
+// Groups of an upgrade. Each post-upgrade has a group of its own name.
+const (
+	storageGroup = "storage"
+	masterGroup  = "masters"
+	workerGroup  = "workers"
+	lastGroup    = "last"
+)
+
+// policyWithUpgradeOrder adds the order of an upgrade to the caller's policy. The caller's
+// concurrency limit applies to the workers.
+func policyWithUpgradeOrder(p rollout.Policy) rollout.Policy {
+	p.Serial, p.MaxPerGroup, p.MaxByGroup = true, 1, map[string]int{workerGroup: max(1, p.MaxConcurrent)}
+	p.After = map[string][]string{PostStorage: {storageGroup}, PostKubernetes: {masterGroup, workerGroup, lastGroup}}
+	return p
+}
+
+// orderUpgradeHosts returns the hosts of an upgrade in their order.
+func orderUpgradeHosts(site *Site, spec Spec, nodes []lifecycle.Node) ([]batchMember, error) {
+	if err := spec.checkImagesCoverRoles(nodes); err != nil {
+		return nil, err
+	}
+	groups := map[string][]batchMember{}
+	for _, n := range nodes {
+		group := site.upgradeGroupOf(n)
+		groups[group] = append(groups[group], batchMember{Host: n.Name, Role: n.Role, Group: group})
+	}
+	for name, role := range map[string]lifecycle.Role{PostStorage: lifecycle.Storage, PostKubernetes: lifecycle.Master} {
+		if site.hasPostUpgrade(role, nodes) {
+			groups[name] = []batchMember{{Host: name, Role: role, Group: name, Post: true}}
+		}
+	}
+	var members []batchMember
+	for _, group := range upgradeOrder() {
+		members = append(members, groups[group]...)
+	}
+	return members, nil
+}
+
+func upgradeOrder() []string {
+	return []string{storageGroup, PostStorage, masterGroup, workerGroup, lastGroup, PostKubernetes}
+}
+
+func (s *Site) upgradeGroupOf(node lifecycle.Node) string {
+	switch {
+	case node.Role == lifecycle.Storage:
+		return storageGroup
+	case s.layoutOf(node).GoesLast:
+		return lastGroup
+	case node.Role == lifecycle.Master:
+		return masterGroup
+	}
+	return workerGroup
+}
+
+// checkImagesCoverRoles refuses an upgrade that has images for only some of its nodes, or an unused
+// image.
+func (s Spec) checkImagesCoverRoles(nodes []lifecycle.Node) error {
+	has := map[lifecycle.Role]bool{}
+	for _, n := range nodes {
+		has[n.Role] = true
+	}
+	usesImage := has[lifecycle.Master] || has[lifecycle.Worker] && s.WorkerImage == nil
+	switch {
+	case cmp.Or(s.Image, s.WorkerImage, s.StorageImage) == nil:
+	case usesImage && s.Image == nil:
+		return lifecycle.Invalid.Errorf("masters or workers would keep their image: give an image for them too (image)")
+	case has[lifecycle.Storage] && s.StorageImage == nil:
+		return lifecycle.Invalid.Errorf(
+			"storage nodes would keep their image: give an image for them too (storageImage)")
+	case !usesImage && s.Image != nil:
+		return lifecycle.Invalid.Errorf("no node gets the image of masters and workers: leave it out (image)")
+	case !has[lifecycle.Worker] && s.WorkerImage != nil:
+		return lifecycle.Invalid.Errorf("no worker is upgraded, so their image is unused: leave it out (workerImage)")
+	case !has[lifecycle.Storage] && s.StorageImage != nil:
+		return lifecycle.Invalid.Errorf(
+			"no storage node is upgraded, so their image is unused: leave it out (storageImage)")
+	}
+	return nil
+}
+
+// orderByRole sorts the members of a rebuild of several roles as an upgrade does.
+func (b batch) orderByRole(nodes []lifecycle.Node) {
+	if !slices.ContainsFunc(nodes, func(n lifecycle.Node) bool { return n.Role != nodes[0].Role }) {
+		return
+	}
+	rank := map[string]int{}
+	for _, n := range nodes {
+		rank[n.Name] = slices.Index(upgradeOrder(), b.site.upgradeGroupOf(n))
+	}
+	slices.SortStableFunc(b.members, func(x, y batchMember) int { return rank[x.Host] - rank[y.Host] })
+}
+
+const (
+	zoneLabel         = "topology.kubernetes.io/zone"
+	controlPlaneGroup = "control plane" // no label can have this value
+)
+
+// groupByZone gives each node without a cabinet its zone as the group, if the policy has a rule for
+// groups.
+func (b batch) groupByZone(ctx context.Context) error {
+	p := b.spec.Policy
+	usesGroups := p.Serial || p.MaxPerGroup > 0 || len(p.MaxByGroup)+len(p.After) > 0
+	if !usesGroups || !slices.ContainsFunc(b.members, func(m batchMember) bool { return m.Group == "" }) {
+		return nil
+	}
+	if err := b.site.requireTransports(viaKube); err != nil {
+		return err
+	}
+	nodes, err := b.site.Kube.Nodes(ctx)
+	if err != nil {
+		return err
+	}
+	zones := map[string]string{}
+	for _, n := range nodes {
+		zones[n.Name] = n.Labels[zoneLabel]
+	}
+	for i, m := range b.members {
+		if m.Group != "" {
+			continue
+		}
+		if zones[m.Host] == "" {
+			return lifecycle.Precondition.Errorf("the policy has limits by zone, and %s has no zone; "+
+				"give the node the label %s", m.Host, zoneLabel)
+		}
+		b.members[i].Group = zones[m.Host]
+	}
+	return nil
+}
+
+// putsControlPlaneFirst reports whether a job has masters and workers that boot from disk. A
+// kubelet must not be newer than an API server (Kubernetes, "Version Skew Policy").
+func putsControlPlaneFirst(site *Site, op Op, nodes []lifecycle.Node) bool {
+	has := func(role lifecycle.Role) bool {
+		return slices.ContainsFunc(nodes, func(n lifecycle.Node) bool { return n.Role == role })
+	}
+	return op.isRebootOrMaintain() && isNil(site.Platform.Boot) && has(lifecycle.Master) && has(lifecycle.Worker)
+}
+
+// orderControlPlaneFirst makes the masters the first group. The node of this program stays last in
+// a reboot, so that the other nodes need not wait for another driver.
+func (b batch) orderControlPlaneFirst() {
+	var masters, others []batchMember
+	for _, m := range b.members {
+		staysLast := b.spec.Op == OpReboot && b.checkNotLocal(m.Host) != nil
+		if m.Role == lifecycle.Master && !staysLast {
+			m.Group = controlPlaneGroup
+			masters = append(masters, m)
+		} else {
+			others = append(others, m)
+		}
+	}
+	copy(b.members, slices.Concat(masters, others))
+}
+
+// policyWithControlPlaneFirst lets the masters run one at a time, and the other groups wait for
+// them.
+func (b batch) policyWithControlPlaneFirst(p rollout.Policy) rollout.Policy {
+	if !slices.ContainsFunc(b.members, func(m batchMember) bool { return m.Group == controlPlaneGroup }) {
+		return p
+	}
+	widths, after := map[string]int{}, map[string][]string{}
+	maps.Copy(widths, p.MaxByGroup)
+	maps.Copy(after, p.After)
+	widths[controlPlaneGroup] = 1
+	for _, m := range b.nodes() {
+		if m.Group != controlPlaneGroup {
+			after[m.Group] = append(slices.Clip(p.After[m.Group]), controlPlaneGroup)
+		}
+	}
+	p.MaxByGroup = widths
+	p.After = after
+	return p
+}
+
+var cabinetPattern = regexp.MustCompile(`^x\d+`)
+
+// cabinetOf returns the cabinet of an xname: x3000 for x3000c0s2b0n0.
+func cabinetOf(xname string) string { return cmp.Or(cabinetPattern.FindString(xname), xname) }

@@ -1,0 +1,345 @@
+package ncn
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// resolveJob is resolveBatch for a spec that is submitted.
+func resolveJob(ctx context.Context, site *Site, spec Spec) (batch, error) {
+	b, err := resolveBatch(ctx, site, spec)
+	if err == nil && (b.checksHealthBetweenWaves() || len(b.selection.Actions)+len(b.selection.Checks) > 0) {
+		err = site.requireTransports(viaJournal) // later plans read the job's runs
+	}
+	if err == nil && spec.Op == OpDisarm {
+		err = site.checkNoActiveRun(ctx, b.spec.Hosts)
+	}
+	if err == nil {
+		b.members, b.isIdle = b.withoutIdleNodes(ctx)
+	}
+	return b, err
+}
+
+// resolveBatch looks up the hosts of a spec, and refuses a spec that could never run.
+func resolveBatch(ctx context.Context, site *Site, spec Spec) (batch, error) {
+	return resolveBatchInStore(ctx, site, spec, "")
+}
+
+// resolveBatchInStore is resolveBatch for a job that may have recorded its backup store.
+func resolveBatchInStore(ctx context.Context, site *Site, spec Spec, store string) (batch, error) {
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
+	b, err := resolveNodes(ctx, site, spec)
+	if err != nil {
+		return b, err
+	}
+	b.store = store
+	var roles []lifecycle.Role
+	for _, m := range b.nodes() {
+		roles = append(roles, m.Role)
+	}
+	if spec.Force == "" {
+		if b.selection, err = site.selectForSpec(spec, roles); err != nil {
+			return b, err
+		}
+	}
+	if b.selection.hasPhase(BeforeJob) {
+		b.members = slices.Insert(b.members, 0, batchMember{Host: rollout.BeforeJob})
+	}
+	if b.selection.hasPhase(AfterJob) {
+		b.members = append(b.members, batchMember{Host: rollout.AfterJob})
+	}
+	if err := site.checkHasCondition(spec); err != nil {
+		return b, lifecycle.Invalid.Errorf("%s", err.Error())
+	}
+	err = step.ChainChecks(b.checkWaivedNames, b.recordBackupStore, b.recordSilentNodes, b.markUntouchedNodes,
+		b.dropNeedlessPostUpgrades)(ctx)
+	return b, err
+}
+
+// resolveNodes returns the batch of the spec's nodes and post-upgrades, in their order.
+func resolveNodes(ctx context.Context, site *Site, spec Spec) (batch, error) {
+	if err := spec.Check(); err != nil {
+		return batch{}, err
+	}
+	nodes, err := site.findNodes(ctx, spec.Hosts)
+	if err != nil {
+		return batch{}, err
+	}
+	if err := site.checkPlatformFitsSpec(spec); err != nil {
+		return batch{}, err
+	}
+	if spec, err = withInventoryNames(spec, nodes); err != nil {
+		return batch{}, err
+	}
+	if err := site.checkNotJournalEtcdHost(ctx, spec.Op, nodes...); err != nil {
+		return batch{}, err
+	}
+	b := batch{site: site, spec: spec}
+	isOrdered := putsControlPlaneFirst(site, spec.Op, nodes)
+	for _, node := range nodes {
+		if err := b.checkNodeFitsJob(node, nodes[0], isOrdered); err != nil {
+			return batch{}, lifecycle.Wrap(err, node.Name)
+		}
+		b.members = append(b.members, batchMember{Host: node.Name, Role: node.Role, Group: cabinetOf(node.XName)})
+	}
+	if err := checkDrainPolicyApplies(spec, nodes); err != nil {
+		return batch{}, err
+	}
+	if spec.Op == OpUpgrade {
+		b.members, err = orderUpgradeHosts(site, spec, nodes)
+		return b, err
+	}
+	if spec.Op.Rebuilds() {
+		b.orderByRole(nodes)
+	}
+	// The local node goes last: as a canary, it would block all other nodes.
+	if i := slices.IndexFunc(b.members, func(m batchMember) bool { return b.checkNotLocal(m.Host) != nil }); i >= 0 {
+		b.members = slices.Concat(b.members[:i], b.members[i+1:], b.members[i:i+1])
+	}
+	if err := b.groupByZone(ctx); err != nil {
+		return batch{}, err
+	}
+	if isOrdered {
+		b.orderControlPlaneFirst()
+	}
+	return b, nil
+}
+
+// checkDrainPolicyApplies refuses a drain policy that none of the nodes uses.
+func checkDrainPolicyApplies(spec Spec, nodes []lifecycle.Node) error {
+	if spec.Drain != nil && !slices.ContainsFunc(nodes, func(n lifecycle.Node) bool {
+		return n.Role != lifecycle.Storage
+	}) {
+		return lifecycle.Invalid.Errorf("storage nodes have no pods; leave drain out")
+	}
+	return nil
+}
+
+// withInventoryNames replaces the aliases in a spec by inventory names. nodes corresponds to
+// spec.Hosts.
+func withInventoryNames(spec Spec, nodes []lifecycle.Node) (Spec, error) {
+	given, expected := spec.Hosts, spec.ExpectedDisks
+	spec.Hosts, spec.ExpectedDisks = nil, map[string][]string{}
+	for i, node := range nodes {
+		spec.Hosts = append(spec.Hosts, node.Name)
+		for _, name := range []string{given[i], node.Name} {
+			if ids, ok := expected[name]; ok {
+				spec.ExpectedDisks[node.Name] = ids
+			}
+		}
+	}
+	if len(spec.ExpectedDisks) != len(expected) {
+		return spec, lifecycle.Invalid.Errorf("expectedDisks names a node that is not in hosts, or names a node twice")
+	}
+	nameOf := func(host string) string {
+		if i := max(slices.Index(given, host), slices.Index(spec.Hosts, host)); i >= 0 {
+			return spec.Hosts[i]
+		}
+		return ""
+	}
+	for _, host := range spec.hostsWithDecisions() {
+		if nameOf(host) == "" {
+			return spec, lifecycle.Invalid.Errorf(
+				"unreachable, disks, destroyOSDs or backup names %.100q, which is not in hosts; correct the name", host)
+		}
+	}
+	renamed := spec.withDecisionsRenamed(nameOf)
+	if len(renamed.Backup) != len(spec.Backup) || len(renamed.Disks) != len(spec.Disks) {
+		return spec, lifecycle.Invalid.Errorf("backup or disks names a node twice; name it once")
+	}
+	return renamed, nil
+}
+
+// checkNodeFitsJob refuses a node. isOrdered means that the job takes its masters one at a time.
+func (b batch) checkNodeFitsJob(node, first lifecycle.Node, isOrdered bool) error {
+	op, isStorage := b.spec.Op, node.Role == lifecycle.Storage
+	if err := checkSiteSupportsOp(b.site, b.spec, node); err != nil {
+		return err
+	}
+	switch {
+	case rollout.IsJobPhase(node.Name):
+		return lifecycle.Invalid.Errorf("the name is reserved; rename the node")
+	case op == OpUpgrade, isOrdered && !isStorage:
+	case b.spec.Policy.MaxConcurrent > 1 && op.takesNodeOutOfService() && b.spec.Force == "" &&
+		node.Role != lifecycle.Worker:
+		return lifecycle.Invalid.Errorf(
+			"maxConcurrent is %d, but only one %s at a time can be out of service: set it to 1",
+			b.spec.Policy.MaxConcurrent, node.Role)
+	case b.spec.Image != nil && isStorage != (first.Role == lifecycle.Storage):
+		return lifecycle.Invalid.Errorf("the node is a %s node, and cannot boot the image of the %s node %s; "+
+			"make a job for each role, or an upgrade", node.Role, first.Role, first.Name)
+	}
+	return nil
+}
+
+// markUntouchedNodes limits the rollback of several nodes to the newest change among them: the
+// nodes of the same job, and those that got the same image. The other nodes would go back to the
+// image before an unrelated change, which may be years old.
+func (b *batch) markUntouchedNodes(ctx context.Context) error {
+	if b.spec.Op != OpRollback || len(b.spec.Hosts) == 1 {
+		return nil
+	}
+	changes := map[string]*permit.ImageChange{}
+	var newest *permit.ImageChange
+	var rolledBack []string
+	for _, host := range b.spec.Hosts {
+		node, err := b.site.findNode(ctx, host)
+		if err != nil {
+			return err
+		}
+		state, err := b.site.newPermitLog(node).Read(ctx)
+		if err != nil {
+			return err
+		}
+		change := state.LastImageChange(machine.Identity{})
+		changes[host] = change
+		if state.RollsBack && state.Stage == permit.Spent {
+			rolledBack = append(rolledBack, host)
+		}
+		if change != nil && (newest == nil || change.Time.After(newest.Time)) {
+			newest = change
+		}
+	}
+	if newest == nil {
+		return errNoEarlierImage()
+	}
+	for i, m := range b.members {
+		change := changes[m.Host]
+		isOutside := change == nil || change.Job != newest.Job && change.To != newest.To
+		b.members[i].Untouched = isOutside || slices.Contains(rolledBack, m.Host) && b.hasNoProblem(ctx, m.Host)
+	}
+	return b.checkNoLaterAttempt(ctx, *newest)
+}
+
+func (b *batch) hasNoProblem(ctx context.Context, host string) bool {
+	states, err := b.site.NodeStates(ctx, host)
+	return err == nil && len(states[0].Problems) == 0 && len(states[0].Errors) == 0
+}
+
+// checkNoLaterAttempt refuses the rollback if a later job was to give one of the nodes another
+// image, and has changed none. The caller probably means that job.
+func (b *batch) checkNoLaterAttempt(ctx context.Context, newest permit.ImageChange) error {
+	if isNil(b.site.Journal) {
+		return nil
+	}
+	jobs, err := b.site.newJobService(nil).List(ctx, job.Filter{})
+	for _, later := range jobs {
+		spec, notOurs := job.SpecOf[Spec](later)
+		isAttempt := notOurs == nil && spec.Op.isOneOf(OpRebuild, OpUpgrade) && later.State != lifecycle.StateDone
+		if !isAttempt || later.ID == newest.Job || later.Began.Before(newest.Time) {
+			continue
+		}
+		if slices.ContainsFunc(b.nodes(), func(m batchMember) bool {
+			image := spec.ImageFor(m.Role)
+			return slices.Contains(spec.Hosts, m.Host) && image != nil &&
+				*image != ImageRef(newest.To) && *image != ImageRef(newest.From)
+		}) {
+			return lifecycle.Precondition.Errorf("job %s has changed none of these nodes, so it needs no "+
+				"rollback; to undo the earlier job %s, roll back one node at a time", later.ID, newest.Job)
+		}
+	}
+	return err
+}
+
+// withoutIdleNodes leaves out the nodes that need nothing. If that is all of them, they stay,
+// because a job has hosts.
+func (b batch) withoutIdleNodes(ctx context.Context) (members []batchMember, areAllIdle bool) {
+	if !b.shouldSortOutIdleNodes(ctx) {
+		return b.members, false
+	}
+	b.inJob = true
+	isIdle := mapParallel(b.members, func(m batchMember) bool {
+		if !m.isNode() {
+			return false
+		}
+		f := b.forecastNode(ctx, m)
+		return f.Idle && f.Err == nil
+	})
+	for i, m := range b.members {
+		if !isIdle[i] {
+			members = append(members, m)
+		}
+	}
+	if !slices.ContainsFunc(members, batchMember.isNode) {
+		return b.members, true
+	}
+	return members, false
+}
+
+// shouldSortOutIdleNodes reports whether today's answers hold for the job, and make a difference.
+// Without a condition, an idle node of a maintenance still gets the checks that the spec names.
+func (b batch) shouldSortOutIdleNodes(ctx context.Context) bool {
+	policy := b.spec.Policy
+	if !policy.MayStartAt(b.site.currentTime()) || b.selection.hasPhase(BeforeJob) {
+		return false
+	}
+	if b.spec.If != "" {
+		return true
+	}
+	if b.spec.Op != OpMaintain || len(b.spec.Checks) > 0 || !b.countsOutages() {
+		return false
+	}
+	if policy.Canary > 0 || policy.Waves.Soak > 0 {
+		return true
+	}
+	out, _ := b.site.UnavailableNodes(ctx) // the job reports the error
+	return len(out) > 0
+}
+
+// liftLimitsIfIdle lets a job that takes no node out end at once.
+func (b batch) liftLimitsIfIdle(r *rollout.Rollout) {
+	if b.isIdle {
+		r.Policy = rollout.Policy{}
+		r.Unavailable = nil
+		r.Health = nil
+		r.CheckDriver = nil
+	}
+}
+
+// checkWaivedNames refuses a waiver that names nothing.
+func (b batch) checkWaivedNames(ctx context.Context) error {
+	known := waivableChecks()
+	for _, s := range slices.Concat(mapScopes(b.site.allActions()), mapScopes(b.site.allChecks())) {
+		known = append(known, s.name)
+	}
+	for _, name := range slices.Sorted(maps.Keys(b.spec.Waive)) {
+		title, isTest := strings.CutPrefix(name, waiveTest)
+		if isTest && title != "" || slices.Contains(known, name) {
+			continue
+		}
+		isOwed, err := b.isOwedByAnyNode(ctx, name)
+		if err != nil {
+			return err
+		}
+		if !isOwed {
+			return lifecycle.Invalid.Errorf("the check %.100q cannot be waived; these can: %s, and test:TITLE",
+				name, strings.Join(known, ", "))
+		}
+	}
+	return nil
+}
+
+// isOwedByAnyNode reports whether a run has changed one of the nodes, and left the named action or
+// check open.
+func (b batch) isOwedByAnyNode(ctx context.Context, name string) (bool, error) {
+	if !b.spec.Op.inheritsDebts() {
+		return false, nil
+	}
+	for _, host := range b.spec.Hosts {
+		runs, err := b.site.loadRunsSince(ctx, host, "")
+		if err != nil || slices.ContainsFunc(runs.listDebts(), func(d debt) bool { return d.Name == name }) {
+			return err == nil, err
+		}
+	}
+	return false, nil
+}

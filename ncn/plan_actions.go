@@ -1,0 +1,348 @@
+package ncn
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/printable"
+)
+
+// planOwnActionsAndChecks selects the job's actions and checks for the node, and plans the actions.
+// It follows all other reads.
+func (p *planner) planOwnActionsAndChecks(ctx context.Context, proc procedure) error {
+	if p.spec.Force != "" {
+		return nil
+	}
+	p.facts.LaterBoots = p.countLaterBoots()
+	wanted, err := p.selectForNode()
+	if err != nil {
+		return err
+	}
+	p.facts.Checks = wanted.Checks
+	wanted.Actions = p.withoutOmittedActions(wanted.Actions, proc)
+	if p.facts.Idle, err = p.hasNothingToMaintain(ctx, wanted.Actions); err != nil {
+		return err
+	}
+	return p.planActions(ctx, wanted.Actions)
+}
+
+// selectForNode returns the job's selection, and what always applies at this program's site: a job
+// from another program must not bypass that.
+func (p *planner) selectForNode() (selection, error) {
+	f, wanted := p.facts, p.selection
+	for _, op := range p.scopeOps() {
+		own, err := p.site.selectForSpec(Spec{Op: op}, []lifecycle.Role{f.Node.Role})
+		if err != nil {
+			return wanted, err
+		}
+		wanted.Actions = appendMissing(wanted.Actions, own.Actions)
+		wanted.Checks = appendMissing(wanted.Checks, own.Checks)
+	}
+	isElsewhere := func(s selected) bool {
+		isOfOtherRun := s.Phase.isOfJob() || (s.Phase == Upgraded) != (p.spec.Op == OpPostUpgrade)
+		return isOfOtherRun || !s.fitsRole(f.Node.Role)
+	}
+	wanted.Actions = slices.DeleteFunc(wanted.Actions, isElsewhere)
+	wanted.Checks = slices.DeleteFunc(wanted.Checks, isElsewhere)
+	slices.SortStableFunc(wanted.Actions, func(a, b selected) int { return a.Phase.compare(b.Phase) })
+	return wanted, nil
+}
+
+// scopeOps returns the operations whose actions and checks apply to the plan.
+func (p *planner) scopeOps() []Op {
+	switch op := p.facts.JobOp; {
+	case op == OpReboot && p.facts.installsSystem(op): // the boot is a part of a rebuild
+		return []Op{op, OpRebuild}
+	case p.spec.Op == OpPostUpgrade:
+		return []Op{op, OpPostUpgrade}
+	default:
+		return []Op{op}
+	}
+}
+
+// withoutOmittedActions leaves out the actions whose phase the node does not pass through, so that
+// they cannot refuse it: a node that is off must boot although no script can reach it.
+func (p *planner) withoutOmittedActions(actions []selected, proc procedure) []selected {
+	if len(actions) == 0 {
+		return nil
+	}
+	p.facts.Actions = []plannedAction{{}} // as if there were work
+	outline := p.newRunbook()
+	outline.isOutline = true
+	proc.runbook(outline)
+	p.facts.Actions = nil
+	return slices.DeleteFunc(actions, func(a selected) bool {
+		last, wasPlanned := p.earlier.lastPlanOfAction(a.Name)
+		accompaniesNoOutage := p.facts.UpToDate && !a.Named && !wasPlanned
+		return accompaniesNoOutage || outline.isOmitted(a) && !p.earlier.hasBegunAny(last.Steps)
+	})
+}
+
+// hasNothingToMaintain reports whether the actions that are the purpose of a maintenance all say
+// that they are not needed. Those are the named actions, or else the actions of the phase Drained.
+// The others only accompany an outage, and a node that a run has left cordoned may still owe them.
+func (p *planner) hasNothingToMaintain(ctx context.Context, actions []selected) (bool, error) {
+	isLeftCordoned := p.facts.CordonedByRun != "" || p.facts.Kube.CordonedBy != ""
+	if p.spec.Op != OpMaintain || isLeftCordoned || p.earlier.hasBegunAnyAction() {
+		return false, nil
+	}
+	purpose := slices.DeleteFunc(slices.Clone(actions), func(a selected) bool { return !a.Named })
+	if len(purpose) == 0 {
+		purpose = slices.DeleteFunc(slices.Clone(actions), func(a selected) bool { return a.Phase != Drained })
+	}
+	for _, a := range purpose {
+		planned, err := p.planAction(ctx, a, false)
+		if err != nil || planned.isPending() {
+			return false, err
+		}
+	}
+	return len(purpose) > 0, nil
+}
+
+func (p *planner) planActions(ctx context.Context, actions []selected) error {
+	isChangedByAction := false
+	for _, a := range actions {
+		planned := plannedAction{selected: a, LeftOut: notNeededReason}
+		if !p.facts.Idle {
+			followsBoot := p.bootsNode() && a.Phase.compare(Off) >= 0
+			var err error
+			if planned, err = p.planAction(ctx, a, followsBoot || isChangedByAction); err != nil {
+				return err
+			}
+		}
+		isChangedByAction = isChangedByAction || planned.isPending()
+		p.facts.Actions = append(p.facts.Actions, planned)
+	}
+	return nil
+}
+
+func (p *planner) countLaterBoots() (count int) {
+	if len(p.earlier) == 0 {
+		return 0
+	}
+	for _, run := range p.earlier[1:] {
+		if run.hasRestartedNode() {
+			count++
+		}
+	}
+	if p.bootsNode() {
+		count++
+	}
+	return count
+}
+
+func (p *planner) planAction(ctx context.Context, a selected, changesFirst bool) (plannedAction, error) {
+	planned := plannedAction{selected: a}
+	if reason := p.spec.Waive[a.Name]; reason != "" {
+		planned.LeftOut = "waived: " + printable.SanitizeLine(reason, 500)
+		return planned, nil
+	}
+	action, ok := p.site.findAction(a)
+	if !ok {
+		return planned, p.site.checkHasAll(selection{Actions: []selected{a}}, nil)
+	}
+	task := p.newTask(a)
+	err := guard.Call("the planning", func() (err error) {
+		task.ChangesFirst = changesFirst
+		if planned.Facts, err = p.readActionFacts(ctx, action, task); err != nil {
+			return err
+		}
+		steps, final := p.stepsOfAction(action, planned)
+		return p.recordActionSteps(&planned, steps, final)
+	})
+	switch {
+	case errors.Is(err, NotNeeded):
+		return plannedAction{selected: a, LeftOut: describeNotNeeded(err)}, nil
+	case err != nil && a.Platform:
+		return planned, err
+	case err != nil:
+		return planned, fmt.Errorf("%s: %w", a, err)
+	}
+	return planned, nil
+}
+
+// readActionFacts asks the action, unless the job has begun it: an action that is half done may
+// look as if it were not needed.
+func (p *planner) readActionFacts(ctx context.Context, action Action, task Task) (json.RawMessage, error) {
+	last, _ := p.earlier.lastPlanOfAction(action.Name)
+	if p.earlier.hasBegunAny(last.Steps) {
+		return last.Facts, nil
+	}
+	facts, err := action.Do.Plan(ctx, task)
+	if err != nil || len(facts) == 0 {
+		return nil, err
+	}
+	if facts, err = json.Marshal(facts); err != nil { // Steps gets the bytes that the journal keeps
+		return nil, lifecycle.Invalid.Errorf("its facts are not JSON: %w", err)
+	}
+	return facts, nil
+}
+
+// recordActionSteps notes the steps of an action, and which of them the job has done already.
+func (p *planner) recordActionSteps(a *plannedAction, steps, final []lifecycle.Step) error {
+	switch {
+	case len(steps) == 0:
+		return lifecycle.Invalid.Errorf("it has no steps; if it has nothing to do, let Plan return NotNeeded")
+	case len(final) > 0 && a.Phase == BeforeJob:
+		return lifecycle.Invalid.Errorf("its final steps would run before the first node; use the phase %s", AfterJob)
+	}
+	if a.Platform && slices.ContainsFunc(steps, func(s lifecycle.Step) bool { return s.Effect == lifecycle.OneShot }) {
+		return lifecycle.Invalid.Errorf("%s of the platform has a one-shot step; make it idempotent", a)
+	}
+	a.Steps, a.Final = toStepRecords(steps), toStepRecords(final)
+	a.OwesFinal = p.earlier.hasBegunAny(a.Steps) && !p.earlier.hasCompletedAll(a.Final)
+	a.Complete = true
+	for _, s := range steps {
+		isValid := p.earlier.hasSucceeded(s.ID) && !p.isOutdatedByThisPlan(a.Phase, s)
+		a.Complete = a.Complete && isValid
+		if isValid && !s.Temporary {
+			a.Done = append(a.Done, s.ID)
+		}
+	}
+	return nil
+}
+
+// isOutdatedByThisPlan reports whether a step that has succeeded in an earlier run is needed again:
+// after another boot, or before another outage of a node that has served since. A one-shot step is
+// repeated only if it can tell that its effect is gone.
+func (p *planner) isOutdatedByThisPlan(phase Phase, s lifecycle.Step) bool {
+	f := p.facts
+	switch phase {
+	case Restored, Join, Booted:
+		precedesBoot := p.bootsNode() || !p.earlier.sinceLastRestart().hasSucceeded(s.ID)
+		return precedesBoot && (s.Effect != lifecycle.OneShot || s.Done != nil)
+	case BeforeOutage:
+		hasServed := f.CordonedByRun == "" && !f.Kube.Cordoned && !f.isBroken()
+		isOutageOver := f.UpToDate || p.spec.Op == OpMaintain && p.earlier.wasAttempted("wait-healthy")
+		return hasServed && !isOutageOver && s.Effect != lifecycle.OneShot
+	default:
+		return false
+	}
+}
+
+// inheritDebts makes a plan that takes over a cordon answer for the runs that have changed the node
+// under that cordon (I20). The plan gets their checks, and must have their unfinished actions.
+// Without such a cordon, as on a storage node, the plan answers for the earlier runs of its job.
+func (p *planner) inheritDebts(ctx context.Context) error {
+	first := p.facts.CordonedByRun
+	if erasedBy := p.reader.files.Last.Runs; first == "" && p.reader.isKubeLost && len(erasedBy) > 0 {
+		first = erasedBy[0] // that run has deleted the Node, and its cordon with it
+	}
+	runs := p.earlier
+	if first != "" && p.spec.Op.inheritsDebts() {
+		var err error
+		if runs, err = p.site.loadRunsSince(ctx, p.facts.Node.Name, first); err != nil {
+			return err
+		}
+	}
+	for _, d := range runs.listDebts() {
+		_, hasCheck := p.site.findCheck(d.selected)
+		switch {
+		case p.spec.Waive.hasWaiver(d.Name), p.facts.hasAction(d.Name):
+		case p.spec.Op == OpWipe && d.Phase != Drained: // not due before the erasing
+		case hasCheck:
+			p.facts.Checks = appendMissing(p.facts.Checks, []selected{d.selected})
+		case d.job == p.facts.Job && d.Phase == Drained && p.facts.Off:
+			return lifecycle.Precondition.Errorf(
+				"%s has not succeeded, and the node is off; turn the node on, then continue the job", d.selected)
+		default:
+			return lifecycle.Precondition.Errorf("job %s has changed the node, and %s has not succeeded since; "+
+				"continue that job with the program that submitted it (waiver: %s)", d.job, d.selected, d.Name)
+		}
+	}
+	return nil
+}
+
+// planPlatformParts plans the platform's actions and checks for the phases and moments of a plan.
+func (p *planner) planPlatformParts(ctx context.Context, places []string) error {
+	if p.spec.Force != "" {
+		return nil
+	}
+	var parts []selected
+	for _, op := range p.scopeOps() {
+		parts = appendMissing(parts, p.site.selectPlatformParts(op, p.facts.Node.Role))
+	}
+	for _, part := range parts {
+		if !slices.Contains(places, part.place()) || p.isLeftToLaterVerb(part) {
+			continue
+		}
+		if part.Phase == "" {
+			p.facts.PlatformChecks = append(p.facts.PlatformChecks, part)
+			continue
+		}
+		planned, err := p.planAction(ctx, part, false)
+		if err != nil {
+			return err
+		}
+		planned.Complete, planned.Done = false, nil
+		if planned.LeftOut != notNeededReason {
+			p.facts.PlatformActions = append(p.facts.PlatformActions, planned)
+		}
+	}
+	return nil
+}
+
+// isLeftToLaterVerb reports whether post-rebuild-kube runs the action, instead of this plan.
+func (p *planner) isLeftToLaterVerb(part selected) bool {
+	action, _ := p.site.findAction(part)
+	isFirstOfTwoVerbs := p.spec.Op == OpPostRebuild && p.facts.Node.Role != lifecycle.Storage
+	return isFirstOfTwoVerbs && !slices.Contains(action.Ops, OpPostRebuild)
+}
+
+// readNote sets planFacts.Note. A node that a rebuild has left half built has lost what the last
+// note describes.
+func (p *planner) readNote(ctx context.Context) (err error) {
+	f, r := &p.facts, p.reader
+	if p.site.Platform.Note == nil {
+		return nil
+	}
+	f.Note = nil
+	isDead := f.Unreachable && f.InstallerErases
+	if isDead || r.isKubeLost || r.files.IsRebuildUnfinished() || r.inspected.Wiped != "" {
+		f.Note = r.files.Last.Note
+	}
+	f.Note, err = p.site.Platform.Note(ctx, p.newTask(selected{}))
+	r.hasReadNote = err == nil
+	return err
+}
+
+// askCondition sets planFacts.NotNeeded. Work that the job has begun on the node is finished,
+// whatever the condition says by now.
+func (p *planner) askCondition(ctx context.Context) error {
+	hasBegun := slices.ContainsFunc(p.earlier, func(run pastRun) bool { return run.State != lifecycle.StateRefused })
+	if p.spec.If == "" || p.facts.NotNeeded || hasBegun {
+		return nil
+	}
+	holds, err := p.runCondition(ctx)
+	if err != nil || holds {
+		return err
+	}
+	p.facts.NotNeeded = true
+	return p.reader.readIdentity(ctx)
+}
+
+// checkConditionalBootKeepsSystem refuses a reboot with a condition that would install the node.
+func (p *planner) checkConditionalBootKeepsSystem() error {
+	if f := p.facts; p.spec.If != "" && (f.Armed || f.Wiped) {
+		return lifecycle.Precondition.Errorf(
+			"the node is armed or wiped, and work with a condition never installs a node; finish or undo its rebuild")
+	}
+	return nil
+}
+
+// buildNotNeededPlan records that each of the job's actions was left out on purpose (I19).
+func (p *planner) buildNotNeededPlan(id string) (*lifecycle.Plan, error) {
+	p.facts.Planned = p.site.currentTime()
+	p.facts.Plan = id
+	for _, a := range p.selection.Actions {
+		if !a.Phase.isOfJob() && a.fitsRole(p.facts.Node.Role) {
+			p.facts.Actions = append(p.facts.Actions, plannedAction{selected: a, LeftOut: notNeededReason})
+		}
+	}
+	return p.assemblePlan(p.writeRunbook(p.notNeededProcedure().runbook))
+}

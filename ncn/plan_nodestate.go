@@ -1,0 +1,289 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// NodeState is the current state of a node. A field is empty if the site lacks the transport for
+// it, or if that source is listed in Errors.
+type NodeState struct {
+	Node         string         `json:"node"`
+	Role         lifecycle.Role `json:"role"`
+	XName        string         `json:"xname,omitempty"`
+	BMC          string         `json:"bmc,omitempty"` // address
+	Power        power.State    `json:"power,omitempty"`
+	Armed        bool           `json:"armed,omitempty"` // the next boot erases the disks
+	RunningImage string         `json:"runs,omitempty"`  // image of the running system
+	NextImage    string         `json:"boots,omitempty"` // image of the next boot
+	// Kubernetes is "ready", or tells why the node takes no pods. Storage nodes have no such state.
+	Kubernetes string `json:"kubernetes,omitempty"`
+	CordonedBy string `json:"cordonedBy,omitempty"` // a run, or "an administrator"
+
+	// LastRun is the newest run of this package that locked the node.
+	LastRun      string          `json:"lastRun,omitempty"`
+	LastRunState lifecycle.State `json:"lastRunState,omitempty"`
+	// Problems lists the work that runs have left undone, in the order of the repairs. While
+	// LastRun is open, continue or cancel that run instead.
+	Problems []Problem `json:"problems,omitempty"`
+	// Errors tells why a source did not answer: "power", "installer", "node", "kubernetes",
+	// "backups" or "journal".
+	Errors map[string]string `json:"errors,omitempty"`
+}
+
+// Problem is a state in which a node must not stay.
+type Problem struct {
+	Description string `json:"what"`             // description, such as "its rebuild is not finished"
+	Repair      Op     `json:"repair"`           // the operation that fixes the problem
+	Backup      string `json:"backup,omitempty"` // prefix of the backup that has the node's files
+	// Unreachable reports that the repair needs [Unreachable].
+	Unreachable bool `json:"unreachable,omitempty"`
+	// Job has left Action unfinished on the cordoned node. Continue that job: Repair is refused
+	// unless it has the action, or waives it. Without Action, the node came up after Job had
+	// stopped waiting for it; continuing that job does the repair.
+	Job    string `json:"job,omitempty"`
+	Action string `json:"action,omitempty"`
+}
+
+// NodeStates returns the states of the named nodes, or of all nodes if none is named. NodeStates
+// changes nothing, and waits at most 30 s for each answer.
+//
+// Errors: Invalid, NotFound, and those of the inventory. Other errors are in [NodeState.Errors].
+func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, error) {
+	var nodes []lifecycle.Node
+	err := s.requireTransports(viaInventory)
+	switch {
+	case err == nil && len(hosts) == 0:
+		nodes, err = s.Inventory.Nodes(ctx)
+	case err == nil:
+		nodes, err = s.findNodes(ctx, hosts)
+	}
+	if err != nil {
+		return nil, lifecycle.Wrap(err, "")
+	}
+	outages, kubeErr := map[string]lifecycle.Outage{}, error(nil)
+	hasKube := s.requireTransports(viaKube) == nil
+	if hasKube {
+		kubeErr = callWithTimeout(ctx, func(ctx context.Context) error {
+			all, err := s.UnavailableNodes(ctx)
+			for _, o := range all {
+				outages[o.Host] = o
+			}
+			return err
+		})
+	}
+	checkStore := sync.OnceValue(func() error {
+		return callWithTimeout(ctx, func(ctx context.Context) error {
+			_, err := s.checkBackupStore(ctx, "")
+			return err
+		})
+	})
+	states := mapParallel(nodes, func(node lifecycle.Node) NodeState {
+		o := s.observeNode(ctx, node, checkStore)
+		outage, isOut := outages[node.Name]
+		switch {
+		case !hasKube || node.Role == lifecycle.Storage:
+		case kubeErr != nil:
+			o.state.Errors["kubernetes"] = kubeErr.Error()
+		case isOut:
+			o.state.Kubernetes, o.state.CordonedBy = cmp.Or(outage.Reason, "out of service"), outage.By
+			o.hasLeftCordon, o.isMissing = s.hasRunEnded(ctx, outage.By), outage.Reason == notInKubernetes
+		default:
+			o.state.Kubernetes = "ready"
+		}
+		if o.hasLeftCordon {
+			if err := callWithTimeout(ctx, func(ctx context.Context) (err error) {
+				o.owedAction, err = s.findOwedAction(ctx, node.Name, outage.By)
+				return err
+			}); err != nil {
+				o.state.Errors["journal"] = err.Error()
+			}
+		}
+		o.state.Problems = o.listProblems()
+		return o.state
+	})
+	return states, lifecycle.Wrap(ctx.Err(), "")
+}
+
+// nodeObservation is the state of a node, with the evidence for its problems.
+type nodeObservation struct {
+	state         NodeState
+	id            machine.Identity // zero if the node does not answer
+	resetsSystem  bool
+	hasLeftCordon bool // cordoned by a run that has ended
+	owedAction    debt // unfinished under that cordon
+	isMissing     bool // not in Kubernetes
+	files         files.State
+	permit        permit.State
+	lateForJob    string // can be continued, and has not seen the installation that it began
+}
+
+func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore func() error) nodeObservation {
+	o := nodeObservation{files: files.State{OnNode: true}, state: NodeState{
+		Node: node.Name, Role: node.Role, XName: node.XName, BMC: node.BMC, Errors: map[string]string{},
+	}}
+	ask := func(source string, applies bool, f func(context.Context) error) {
+		if !applies {
+			return
+		}
+		if err := callWithTimeout(ctx, f); err != nil {
+			o.state.Errors[source] = err.Error()
+		}
+	}
+	ask("power", s.requireTransports(viaPower) == nil && node.BMC != "", func(ctx context.Context) (err error) {
+		o.state.Power, err = s.Power.State(ctx, boot.BMC{Machine: s.newMachine(node)}.Address())
+		return err
+	})
+	ask("installer", s.requireTransports(viaInstaller) == nil && s.mayReinstall(node), func(ctx context.Context) error {
+		status, err := s.Installer.Status(ctx, node)
+		if err == nil {
+			o.state.Armed, o.resetsSystem = status.Next.Armed, status.Next.ResetsSystem
+			o.state.NextImage = status.Next.Image.String()
+		}
+		return err
+	})
+	ask("node", s.requireTransports(viaExec) == nil && o.state.Power != power.Off, func(ctx context.Context) error {
+		id, err := s.newMachine(node).ReadVerifiedIdentity(ctx)
+		if err == nil {
+			o.id, o.state.RunningImage = id, id.Booted.Image.String()
+		}
+		return err
+	})
+	ask("backups", s.requireTransports(viaBackups) == nil && s.mayReinstall(node), func(ctx context.Context) error {
+		err := checkStore()
+		if err != nil {
+			return err
+		}
+		if o.permit, err = s.newPermitLog(node).Read(ctx); err != nil {
+			return err
+		}
+		if o.state.Errors["node"] != "" {
+			s.recognizeLateNode(ctx, node, &o)
+		}
+		state, err := s.newBackup(s.newMachine(node)).LocateNodeFiles(ctx, o.id)
+		if err == nil {
+			o.files = state
+		}
+		return err
+	})
+	ask("journal", s.requireTransports(viaJournal) == nil, func(ctx context.Context) error {
+		heads, err := s.Journal.Find(ctx, journal.Query{Target: node.Name})
+		if i := slices.IndexFunc(heads, func(h journal.RunSummary) bool {
+			return !h.ReadOnly && opOfKind(h.Kind) != ""
+		}); i >= 0 {
+			o.state.LastRun, o.state.LastRunState = heads[i].Run, heads[i].State
+		}
+		return err
+	})
+	if s.keepsRunningImage() && !o.state.Armed && o.state.RunningImage != "" {
+		o.state.NextImage = o.state.RunningImage
+	}
+	return o
+}
+
+// recognizeLateNode asks a node whose new host key no run has stored, as the next plan would.
+func (s *Site) recognizeLateNode(ctx context.Context, node lifecycle.Node, o *nodeObservation) {
+	if !o.permit.AwaitsInstallation() || !o.permit.HasBooted {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, stateTimeout/2) // a silent node must leave time for the store
+	defer cancel()
+	r := newPlanner(s, Spec{}).reader
+	r.facts.Node, r.permit = node, o.permit
+	id, err := r.inspectUnderPermit(ctx)
+	if err != nil || !o.permit.IsReplacedBy(id) {
+		return
+	}
+	o.id, o.state.RunningImage = id, id.Booted.Image.String()
+	delete(o.state.Errors, "node")
+	if s.canContinueOnHost(ctx, o.permit.Job, node.Name) {
+		o.lateForJob = o.permit.Job
+	}
+}
+
+// canContinueOnHost reports whether the journal has the job, and the job would return to the host.
+func (s *Site) canContinueOnHost(ctx context.Context, id, host string) bool {
+	if isNil(s.Journal) {
+		return false
+	}
+	status, err := job.New(s.Journal).Get(ctx, id)
+	isPending := func(h job.HostStatus) bool { return h.Name == host && h.State != job.HostSkipped }
+	return err == nil && status.State != lifecycle.StateDone && slices.ContainsFunc(status.Hosts, isPending)
+}
+
+func (o nodeObservation) listProblems() []Problem {
+	answers, isStorage := o.id.Boot != "", o.state.Role == lifecycle.Storage
+	rebuild := Problem{Repair: OpRebuild, Unreachable: !answers}
+	if !o.files.OnNode {
+		rebuild.Backup = o.files.Source
+	}
+	wasAsked := o.state.Errors["node"] != "" || o.state.Power == power.Off
+	isUnderCordonOfRebuild := o.isMissing || slices.Contains(o.files.Last.Runs, o.state.CordonedBy)
+	isHalfBuilt := o.permit.MayHaveErased(o.id) && (o.permit.Stage != permit.Spent || isUnderCordonOfRebuild)
+	switch isWiped := o.id.Wiped != "" && o.id.Ceph == ""; {
+	case isWiped && (isStorage || o.state.Armed):
+		return []Problem{
+			{
+				Description: "its disks are erased, and its next boot installs it", Repair: OpReboot,
+				Backup: o.files.Source,
+			},
+		}
+	case isWiped:
+		rebuild.Description = "its disks are erased, and it is not armed for an installation"
+		return []Problem{rebuild}
+	case !answers && isHalfBuilt && wasAsked:
+		rebuild.Description = "its disks may be erased, and it does not answer"
+		if o.permit.Stage == permit.Erased && !o.permit.HasBooted {
+			rebuild.Description = "its disks are erased, and it does not answer"
+		}
+		if o.state.Armed {
+			return []Problem{{Description: "it is armed: its next boot erases its disks", Repair: OpDisarm}, rebuild}
+		}
+		return []Problem{rebuild}
+	}
+	var all []Problem
+	add := func(holds bool, what string, repair Op) {
+		if holds {
+			all = append(all, Problem{Description: what, Repair: repair})
+		}
+	}
+	add(o.state.Armed, "it is armed: its next boot erases its disks", OpDisarm)
+	if answers && !o.files.OnNode {
+		all = append(all, Problem{
+			Description: "it was installed, and its files are not restored", Repair: OpRestore, Backup: o.files.Source,
+		})
+	}
+	isUnfinished := answers && o.files.IsRebuildUnfinished()
+	add(o.resetsSystem, "its next boot empties its file systems", OpDisarm)
+	add(isStorage && answers && o.id.Ceph == "" && len(o.files.Backups) > 0, "Ceph does not run on it", OpPostRebuild)
+	add(isStorage && isUnfinished && o.id.Ceph != "", "its rebuild is not finished", OpPostRebuild)
+	add(!isStorage && isUnfinished, "its return to Kubernetes is not finished", OpPostRebuildKube)
+	add(o.state.Power == power.Off && o.state.LastRun != "", "it is off", OpPowerOn)
+	if o.hasLeftCordon && !isUnfinished {
+		all = append(all, Problem{
+			Description: "a run that has ended left it cordoned", Repair: OpUncordon,
+			Job: o.owedAction.job, Action: o.owedAction.Name,
+		})
+	}
+	for i, p := range all {
+		if p.Job == "" && p.Repair != OpDisarm {
+			all[i].Job = o.lateForJob
+		}
+	}
+	return all
+}
+
+func (n NodeState) needsRepair(op Op) bool {
+	return slices.ContainsFunc(n.Problems, func(p Problem) bool { return p.Repair == op })
+}

@@ -1,0 +1,447 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// procedure describes how to plan one operation on one node.
+type procedure struct {
+	needs    []string       // required fields of Site
+	optional []string       // fields of Site whose steps are left out if they are nil
+	reads    []step.Check   // fill in the facts at planning, in this order
+	runbook  func(*runbook) // makes the steps from the facts, without I/O
+}
+
+// lazyRunbook delays building the components of a node until the runbook is needed, which is after
+// the facts were read.
+func lazyRunbook[T any](parts func() T, write func(T, *runbook)) func(*runbook) {
+	return func(r *runbook) { write(parts(), r) }
+}
+
+// selectProcedure returns the procedure of the spec's operation for the node.
+func (p *planner) selectProcedure() (procedure, error) {
+	if p.facts.NotNeeded {
+		return p.notNeededProcedure(), nil
+	}
+	if p.facts.UpToDate {
+		return p.upToDateProcedure(), nil
+	}
+	if proc := p.procedureForRole(p.facts.Node.Role); proc.runbook != nil {
+		return proc, nil
+	}
+	var roles []string
+	for _, role := range allRoles() {
+		if p.procedureForRole(role).runbook != nil {
+			roles = append(roles, string(role)+"s")
+		}
+	}
+	return procedure{}, lifecycle.Precondition.Errorf("the node is a %s node, and the operation %s is for %s",
+		p.facts.Node.Role, p.spec.Op, strings.Join(roles, " and "))
+}
+
+// procedureForRole returns the zero procedure if the operation is not for the role.
+func (p *planner) procedureForRole(role lifecycle.Role) procedure {
+	if !slices.Contains(allRoles(), role) {
+		return procedure{}
+	}
+	if p.spec.Op == OpRebuild && p.facts.InstallerErases {
+		return p.reinstallProcedure()
+	}
+	proc := p.kubeNodeProcedure(role)
+	if role == lifecycle.Storage {
+		proc = p.storageProcedure()
+	}
+	if proc.runbook != nil {
+		return proc
+	}
+	if p.spec.Op.isRestartOrPowerOp() {
+		return p.restartProcedure()
+	}
+	return p.commonProcedure(role)
+}
+
+// commonProcedure returns the procedures that several roles share, unless a role has its own.
+func (p *planner) commonProcedure(role lifecycle.Role) procedure {
+	switch op, r, inKube := p.spec.Op, p.reader, role != lifecycle.Storage; {
+	case op == OpBackup:
+		return procedure{
+			needs: []string{viaExec, viaBackups},
+			reads: []step.Check{
+				r.readIdentity,
+				r.readBackupState,
+				r.tryReadKubeAndNote,
+				r.tryReadMounts,
+				r.planBackup,
+			},
+			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planBackup),
+		}
+	case op == OpRestore:
+		return procedure{
+			needs:   []string{viaExec, viaBackups},
+			reads:   []step.Check{r.readIdentity, r.readBackupState, r.selectBackupToRestore},
+			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planRestore),
+		}
+	case op == OpSetBootParameters:
+		return procedure{
+			needs:   []string{viaBoot},
+			reads:   []step.Check{r.checkImageFitsWipedStorage},
+			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planSetBootParameters),
+		}
+	case op == OpDisarm:
+		return procedure{
+			needs:   []string{viaInstaller},
+			reads:   []step.Check{r.findInterruptedRun},
+			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planDisarm),
+		}
+	case op == OpValidate:
+		return procedure{
+			optional: []string{viaTests},
+			reads:    []step.Check{r.checkPoweredOn},
+			runbook:  lazyRunbook(p.newNodeComponents, nodeComponents.planValidate),
+		}
+	case op == OpPostRebuild && inKube:
+		return procedure{
+			needs:   []string{viaInstaller},
+			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planPostRebuild),
+		}
+	case op == OpUncordon && inKube:
+		return p.uncordonProcedure()
+	}
+	return procedure{}
+}
+
+// factReadsForRebuild returns the reads of a rebuild, with those of the node's role in the middle.
+func (p *planner) factReadsForRebuild(ofRole ...step.Check) []step.Check {
+	r := p.reader
+	return slices.Concat([]step.Check{
+		r.checkNotLocalNode, r.readIdentityAndBackupState, r.selectRollbackImage, r.readBootSettings,
+		r.detectAlreadyInstalled, r.checkNotRebuiltByOtherJob, r.dropUsedDecisions, r.checkChoiceIsCurrent,
+		r.skipIfAlreadyInstalled(r.keepRunningImage), r.skipIfAlreadyInstalled(r.selectDisks), r.readBootOverride,
+	}, ofRole, p.lastReadsBeforeErasing())
+}
+
+func (p *planner) lastReadsBeforeErasing() []step.Check {
+	r := p.reader
+	return []step.Check{
+		r.planBackupBeforeErasing, r.checkBackupFitsNewSystem, r.planHostKeyChange, r.checkNotJumpHost, r.planPermit,
+	}
+}
+
+// factReadsForWipe is factReadsForRebuild for a wipe.
+func (p *planner) factReadsForWipe(ofRole ...step.Check) []step.Check {
+	r := p.reader
+	return slices.Concat(
+		[]step.Check{
+			r.checkNotLocalNode, r.readIdentity, r.selectDisks, r.readBackupState, r.readBootSettings,
+			r.checkNotRebuiltByOtherJob, r.checkChoiceIsCurrent, r.readBootOverride,
+		},
+		ofRole,
+		p.lastReadsBeforeErasing(),
+	)
+}
+
+// selectRebuildRunbook selects the runbook of a rebuild by the state of the node.
+func selectRebuildRunbook[T any](
+	p *planner, parts func() T, answers, unreachable, finish func(T, *runbook),
+) func(*runbook) {
+	return func(r *runbook) {
+		switch {
+		case p.facts.Unreachable:
+			unreachable(parts(), r)
+		case p.facts.Finishes:
+			finish(parts(), r)
+		default:
+			answers(parts(), r)
+		}
+	}
+}
+
+func (p *planner) reinstallProcedure() procedure {
+	r := p.reader
+	proc := procedure{
+		needs:    slices.Concat([]string{viaExec, viaInstaller, viaBackups, viaKube}, p.facts.powerTransports()),
+		optional: []string{viaTests},
+		runbook: selectRebuildRunbook(p, p.newReinstallRunbooks, reinstallRunbooks.planRebuild,
+			reinstallRunbooks.planRebuild, reinstallRunbooks.planFinishRebuild),
+	}
+	reads := []step.Check{r.readMounts, r.skipIfAlreadyInstalled(r.checkMountsCanReturn), r.readKubeNode, p.readNote}
+	if p.facts.Node.Role == lifecycle.Master {
+		reads = append(reads, r.skipIfAlreadyInstalled(r.checkNotOnlyMaster))
+	}
+	if p.facts.Node.Role == lifecycle.Master && !p.site.ExternalEtcd {
+		proc.needs = append(proc.needs, viaEtcd)
+		reads = append(reads, r.skipIfAlreadyInstalled(r.readEtcdMember))
+	}
+	proc.reads = p.factReadsForRebuild(reads...)
+	return proc
+}
+
+// checkInstallerFitsNode refuses, without I/O, a node that the site cannot erase as the spec asks.
+func (p *planner) checkInstallerFitsNode() error {
+	f, s, refuse := p.facts, p.site, lifecycle.Invalid.Errorf
+	_, asks := s.Installer.(AskingInstaller)
+	switch {
+	case !p.spec.Op.Erases() || f.NotNeeded:
+		return nil
+	case isKubeInventory(s.Inventory):
+		return refuse("a rebuild removes the Node, and kube.Inventory would forget the node; list the nodes in " +
+			"another inventory, such as lifecycle.StaticInventory")
+	case f.InstallerAsks != asks:
+		return refuse("the run was planned for another kind of installer; use the site that has begun it")
+	case len(p.spec.Disks) > 0 && !asks:
+		return refuse("the site's installer cannot be told which disks to erase; leave disks out")
+	case !f.InstallerErases:
+		return nil
+	case len(s.diskLayoutOf(f.Node).SystemMounts) > 0:
+		return refuse("an installer that asks before it writes needs no wipe; remove Disks from the layout")
+	case p.spec.Op == OpWipe:
+		return refuse("at this site, only the installer erases nodes; use the operation rebuild")
+	case f.Node.Role == lifecycle.Storage:
+		return refuse("a storage node is rebuilt only with Disks in its layout; use the platform of its cluster")
+	case f.Node.BMC == "" && !f.NoBMC && asks:
+		err := refuse("the node has no BMC; add its address to the inventory, or, if the nodes try the network " +
+			"first, set Site.NetworkFirst")
+		return lifecycle.WrapOption(err, "Site.NetworkFirst")
+	case f.Node.BMC == "" && !f.NoBMC:
+		return refuse("the node has no BMC, which this installer needs; add its address to the inventory")
+	}
+	return nil
+}
+
+func isKubeInventory(inventory lifecycle.Inventory) bool {
+	switch inventory.(type) {
+	case kube.Inventory, *kube.Inventory:
+		return true
+	}
+	return false
+}
+
+// kubeNodeProcedure returns the procedures of masters and workers.
+func (p *planner) kubeNodeProcedure(role lifecycle.Role) procedure {
+	r, isMaster := p.reader, role == lifecycle.Master
+	erasing := []string{viaExec, viaPower, viaInstaller, viaBackups, viaKube}
+	draining := []string{viaKube}
+	reads := []step.Check{r.readKubeNode, p.readNote}
+	if isMaster {
+		erasing = append(erasing, viaEtcd, viaEtcdPeers)
+		draining = p.site.transportsNeededByGates(role)
+		reads = append(reads, r.skipIfAlreadyInstalled(r.readEtcdMember))
+	}
+	switch op := p.spec.Op; {
+	case op == OpRebuild:
+		return procedure{
+			needs:    erasing,
+			optional: []string{viaTests},
+			reads:    p.factReadsForRebuild(reads...),
+			runbook: selectRebuildRunbook(p, p.newWipeRunbooks, wipeRunbooks.planRebuild,
+				wipeRunbooks.planRebuildUnreachable, wipeRunbooks.planFinishRebuild),
+		}
+	case op == OpWipe:
+		return procedure{
+			needs:   erasing,
+			reads:   p.factReadsForWipe(reads...),
+			runbook: lazyRunbook(p.newWipeRunbooks, wipeRunbooks.planWipe),
+		}
+	case op == OpPreRebuild:
+		return procedure{
+			needs:   []string{viaExec, viaKube},
+			runbook: lazyRunbook(p.newWipeRunbooks, wipeRunbooks.planPreRebuild),
+		}
+	case op == OpDrain:
+		return procedure{
+			needs:   draining,
+			reads:   []step.Check{r.readKubeNode},
+			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planDrain),
+		}
+	case op == OpPrepareEtcd && isMaster:
+		return procedure{
+			needs:   []string{viaExec, viaBackups, viaKube, viaEtcd, viaEtcdPeers},
+			reads:   []step.Check{r.readIdentity, r.readEtcdMember},
+			runbook: lazyRunbook(p.newWipeRunbooks, wipeRunbooks.planPrepareEtcd),
+		}
+	case op == OpPrepareEtcd:
+		return procedure{runbook: lazyRunbook(p.newWipeRunbooks, wipeRunbooks.planPrepareEtcd)}
+	case op == OpPostRebuildKube:
+		return procedure{
+			needs:    []string{viaExec, viaKube},
+			optional: []string{viaTests},
+			reads:    []step.Check{r.readKubeStateToRestore},
+			runbook:  lazyRunbook(p.newNodeComponents, nodeComponents.planPostRebuildKube),
+		}
+	case op == OpPostUpgrade && isMaster:
+		return p.postUpgradeProcedure()
+	}
+	return procedure{}
+}
+
+// restartProcedure returns the procedures of all roles that restart a node without erasing it
+// first. They depend on the state that readRestartState has found.
+func (p *planner) restartProcedure() procedure {
+	f, op, r := p.facts, p.spec.Op, p.reader
+	proc := procedure{needs: []string{viaExec}, reads: []step.Check{r.checkNotLocalNode}}
+	if op != OpMaintain && (op != OpReboot || !f.NoBMC) {
+		proc.needs = append(proc.needs, viaPower)
+	}
+	if !f.NoInstaller {
+		proc.needs = append(proc.needs, viaInstaller)
+	}
+	if op.isRebootOrMaintain() || op != OpPowerOn && !f.Off && p.spec.Force == "" {
+		proc.needs = append(proc.needs, p.site.transportsNeededByGates(f.Node.Role)...)
+	}
+	isTakenOut := op == OpMaintain || op == OpReboot && (f.isInService() || f.NoBMC)
+	returnsNode := isTakenOut || op == OpReboot && !f.Armed
+	switch {
+	case f.Node.Role == lifecycle.Storage:
+	case isTakenOut:
+		proc.reads = append(proc.reads, r.readKubeNode)
+	case returnsNode:
+		proc.reads = append(proc.reads, r.tryReadKubeNode)
+	}
+	if op == OpReboot && !f.NoBMC && !f.NoInstaller {
+		if f.Off && f.Node.Role == lifecycle.Storage && p.spec.If == "" {
+			proc.reads = append(proc.reads, r.tryReadPermit)
+		}
+		proc.reads = append(proc.reads, r.readBootSettings, r.newInstaller().checkOSDsNotArmed,
+			r.checkImageFitsWipedStorage, r.checkRebootHasPermit, r.planBackupBeforeErasingBoot, r.planHostKeyChange,
+			r.planPermit)
+		if !f.OwnBoot || f.Armed || f.Wiped {
+			proc.reads = append(proc.reads, r.readBootOverride)
+		}
+	}
+	if op == OpReboot || op == OpPowerCycle {
+		proc.reads = append(proc.reads, r.checkBootSparesOSDs)
+	}
+	if returnsNode {
+		proc.optional = []string{viaTests}
+	}
+	switch {
+	case op == OpMaintain:
+		proc.runbook = lazyRunbook(p.newRestartRunbooks, restartRunbooks.planMaintain)
+	case op == OpReboot && isTakenOut:
+		proc.runbook = lazyRunbook(p.newRestartRunbooks, restartRunbooks.planRebootInService)
+	case op == OpReboot:
+		proc.runbook = lazyRunbook(p.newRestartRunbooks, restartRunbooks.planRebootOutOfService)
+	case op == OpPowerOn:
+		proc.reads = []step.Check{r.checkBootSparesOSDs}
+		proc.runbook = lazyRunbook(p.newRestartRunbooks, restartRunbooks.planPowerOn)
+	case op == OpPowerOff:
+		proc.runbook = lazyRunbook(p.newRestartRunbooks, restartRunbooks.planPowerOff)
+	default:
+		proc.runbook = lazyRunbook(p.newRestartRunbooks, restartRunbooks.planPowerCycle)
+	}
+	return proc
+}
+
+func (p *planner) postUpgradeProcedure() procedure {
+	return procedure{needs: []string{viaExec}, runbook: func(r *runbook) {
+		r.phase(Upgraded, nil, nil)
+		for i, s := range r.steps {
+			if s.Effect != lifecycle.Read {
+				r.steps[i] = p.withNodeLock(s)
+			}
+		}
+		if len(r.steps) == 0 {
+			r.addSteps(noOpStep("idle", "no action of the phase "+string(Upgraded)+" is needed"))
+		}
+	}}
+}
+
+// withNodeLock makes a step hold the node's lock, so that no other run can take the node down. The
+// target of a run that [Upgrade] starts is the post-upgrade, so the run itself does not lock the
+// node.
+func (p *planner) withNodeLock(s lifecycle.Step) lifecycle.Step {
+	node, locks, do := p.facts.Node.Name, p.site.Journal, s.Do
+	s.Timeout = step.CapacityTimeout + max(s.Timeout, lifecycle.DefaultStepTimeout)
+	s.Do = func(ctx context.Context) error {
+		e, _ := lifecycle.ExecutionFrom(ctx)
+		if e.Target == node || isNil(locks) {
+			return do(ctx)
+		}
+		var lease journal.Lease
+		err := lifecycle.Wait(ctx, "the other run on "+node, p.site.pollInterval(), step.CapacityTimeout,
+			func(ctx context.Context) (_ bool, _ string, err error) {
+				lease, err = locks.Acquire(ctx, node, e.Run+"-on-"+node, lifecycle.DefaultOwner())
+				if errors.As(err, new(*lifecycle.LockedError)) {
+					return false, err.Error(), lifecycle.SafePoint(ctx)
+				}
+				return err == nil, "", err
+			})
+		if err != nil {
+			return err
+		}
+		// A failed Release must not fail the step. The lock then ends with this process.
+		defer func() { _ = locks.Release(context.WithoutCancel(ctx), lease) }()
+		return do(ctx)
+	}
+	return s
+}
+
+// storageProcedure returns the procedures of storage nodes. Restarts are in restart.go, and
+// procedures that several roles share in procedure.go.
+func (p *planner) storageProcedure() procedure {
+	switch r := p.reader; p.spec.Op {
+	case OpRebuild:
+		return procedure{
+			needs:    []string{viaExec, viaPower, viaInstaller, viaBackups, viaKube},
+			optional: []string{viaTests},
+			reads: p.factReadsForRebuild(r.skipIfAlreadyInstalled(r.readOSDsToDestroy),
+				r.checkImageFitsWipedStorage),
+			runbook: selectRebuildRunbook(p, p.newStorageRunbooks, storageRunbooks.planRebuild,
+				storageRunbooks.planRebuildUnreachable, storageRunbooks.planFinishRebuild),
+		}
+	case OpWipe:
+		return procedure{
+			needs:   []string{viaExec, viaPower, viaInstaller, viaBackups, viaKube},
+			reads:   p.factReadsForWipe(r.checkImageFitsWipedStorage),
+			runbook: lazyRunbook(p.newStorageRunbooks, storageRunbooks.planWipe),
+		}
+	case OpPostRebuild:
+		return procedure{
+			needs:    []string{viaExec, viaInstaller, viaKube},
+			optional: []string{viaTests},
+			runbook:  lazyRunbook(p.newStorageRunbooks, storageRunbooks.planPostRebuild),
+		}
+	case OpPostUpgrade:
+		return p.postUpgradeProcedure()
+	}
+	return procedure{}
+}
+
+// upToDateProcedure is for a node on which the job's operation is done. The procedure applies the
+// parts of the spec that need no new system, proves the node, and returns it to service.
+func (p *planner) upToDateProcedure() procedure {
+	f, r := p.facts, p.reader
+	proc := procedure{
+		needs:    p.site.transportsNeededByGates(f.Node.Role),
+		optional: []string{viaTests},
+		reads:    []step.Check{r.readRunningSystem, r.readBootOverride},
+		runbook:  lazyRunbook(p.newRestartRunbooks, restartRunbooks.planUpToDate),
+	}
+	if f.Node.Role != lifecycle.Storage {
+		proc.reads = append(proc.reads, r.readKubeNode)
+	}
+	return proc
+}
+
+func (p *planner) uncordonProcedure() procedure {
+	return procedure{
+		needs:    []string{viaKube},
+		optional: []string{viaTests},
+		reads:    []step.Check{p.reader.takeOverCordon},
+		runbook:  lazyRunbook(p.newNodeComponents, nodeComponents.planUncordon),
+	}
+}
+
+func (p *planner) notNeededProcedure() procedure {
+	return procedure{runbook: func(r *runbook) {
+		r.addSteps(noOpStep("idle", p.facts.Node.Name+" needs no "+string(p.facts.JobOp)+" job"))
+	}}
+}

@@ -1,0 +1,462 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
+)
+
+// FindBackup returns the prefix of the newest backup that has a node's files. Later backups may
+// lack them: those of a node that was installed and not restored, or did not answer. FindBackup
+// needs only Site.Backups, and so also works for a node that is gone.
+//
+// Errors: NotFound, Invalid, and those of the store.
+func (s *Site) FindBackup(ctx context.Context, host string) (string, error) {
+	if err := s.requireTransports(viaBackups); err != nil {
+		return "", lifecycle.Wrap(err, host)
+	}
+	node := lifecycle.Node{Name: host}
+	state, err := s.newBackup(s.newMachine(node)).LocateNodeFiles(ctx, machine.Identity{})
+	if err == nil && (state.Ambiguity != "" || state.Source == NoFiles) {
+		err = lifecycle.NotFound.Errorf("%s; make a backup, or name one",
+			cmp.Or(state.Ambiguity, "the node was rebuilt without files"))
+	}
+	if err != nil {
+		return "", lifecycle.Wrap(err, host)
+	}
+	return state.Source, nil
+}
+
+func (r *factReader) newBackup() files.Backup {
+	b := r.site.newBackup(r.newMachine())
+	b.Record.Paths = r.spec.extraBackupPaths(r.site, r.facts.Node)
+	return b
+}
+
+// extraBackupPaths returns the paths to back up that the request and the site add to those of the
+// role.
+func (s Spec) extraBackupPaths(site *Site, node lifecycle.Node) []string {
+	return slices.Concat(s.Paths, site.BackupPaths[node.Role])
+}
+
+// readBackupState finds out where the node's files are. At a site without a store, they are on the
+// node.
+func (r *factReader) readBackupState(ctx context.Context) (err error) {
+	if err := checkBackupPaths(r.spec.extraBackupPaths(r.site, r.facts.Node)); err != nil {
+		return err
+	}
+	r.files = files.State{OnNode: true}
+	if r.site.Backups != nil {
+		r.files, err = r.newBackup().LocateNodeFiles(ctx, r.inspected)
+	}
+	return err
+}
+
+// readIdentityAndBackupState is readIdentity and readBackupState for a node that need not answer.
+func (r *factReader) readIdentityAndBackupState(ctx context.Context) error {
+	silent := r.newMachine().CheckReachable(ctx)
+	if silent == nil {
+		if err := r.readIdentity(ctx); err != nil {
+			return err
+		}
+	}
+	if err := cmp.Or(ctx.Err(), r.readBackupState(ctx)); err != nil {
+		return err
+	}
+	f := r.facts
+	f.HalfBuilt = r.files.IsRebuildUnfinished() || r.inspected.Wiped != ""
+	if silent == nil {
+		return nil
+	}
+	f.Alive = r.seemsAlive(ctx, silent)
+	if err := cmp.Or(r.checkNotRebuiltByOtherJob(ctx), r.checkMayEraseSilentNode(ctx, silent)); err != nil {
+		return err
+	}
+	f.Unreachable = true
+	return nil
+}
+
+// seemsAlive reports whether a node shows signs of life, although silent kept it from answering.
+func (r *factReader) seemsAlive(ctx context.Context, silent error) bool {
+	r.facts.ServesUnreachable = r.isNodeInService(ctx)
+	return isAccessRefused(silent) || r.facts.ServesUnreachable || r.hasReadyKubelet(ctx)
+}
+
+// isNodeInService reports whether Kubernetes or Ceph has the node in service, or cannot be asked. A
+// new Node that no rebuild has completed does not count.
+func (r *factReader) isNodeInService(ctx context.Context) bool {
+	if r.facts.Node.Role == lifecycle.Storage {
+		status, err := r.site.newCephClient().HostStatus(ctx, r.facts.Node.Name)
+		return err != nil || status.Up && status.OSDs > 0
+	}
+	n, err := r.site.Kube.Node(ctx, r.facts.Node.Name)
+	ready, _ := n.Ready()
+	isNew := kubenode.HasLostLabels(kube.NodeSnapshot{UID: n.UID, Annotations: n.Annotations}, r.files.Last.Kube)
+	return ready && !n.Unschedulable && !isNew || err != nil && !errors.Is(err, lifecycle.NotFound)
+}
+
+// hasReadyKubelet reports whether the installation that has the node's files still reports to
+// Kubernetes, cordoned or not.
+func (r *factReader) hasReadyKubelet(ctx context.Context) bool {
+	if r.facts.Node.Role == lifecycle.Storage {
+		return false
+	}
+	n, _ := r.site.Kube.Node(ctx, r.facts.Node.Name) // isNodeInService has judged an error
+	ready, _ := n.Ready()
+	return ready &&
+		!kubenode.HasLostLabels(kube.NodeSnapshot{UID: n.UID, Annotations: n.Annotations}, r.files.Last.Kube)
+}
+
+// detectAlreadyInstalled sets planFacts.Finishes if the job's earlier attempt has installed the
+// node, so that this plan only needs to finish the rebuild.
+func (r *factReader) detectAlreadyInstalled(ctx context.Context) error {
+	f, id, last := r.facts, r.inspected, r.files.Last
+	isInstalled := !f.Unreachable && id.Wiped == "" && id.CloudInit == "finished" && (f.HalfBuilt || f.RollsBack)
+	if f.ReplacesRun == "" || !isInstalled || !r.runsPlannedImage() || r.spec.destroysOSDs() != (last.OSDs != nil) {
+		return nil
+	}
+	if f.Node.Role == lifecycle.Master && r.site.Platform.EtcdPeers != nil { // else the phase Join adds the member
+		if isMember, err := r.newEtcd().HasHealthyMember(ctx); !isMember {
+			return err
+		}
+	}
+	f.Finishes, f.OSDs = true, last.OSDs
+	return nil
+}
+
+func (r *factReader) runsPlannedImage() bool {
+	f := r.facts
+	switch {
+	case r.site.Platform.Boot != nil:
+		isSetToBoot := f.nextImage(nil) == f.nextImage(r.spec.Image)
+		return isSetToBoot && f.RunningImage == f.nextImage(nil)
+	case f.RunningImage != ImageRef{}:
+		return r.spec.Image == nil || f.RunningImage == *r.spec.Image
+	}
+	return !f.InstallerAsks && r.permit.ProvesImage(r.inspected, (*machine.Image)(r.spec.Image))
+}
+
+// skipIfAlreadyInstalled skips a read if the plan only finishes a rebuild, and so erases nothing.
+func (r *factReader) skipIfAlreadyInstalled(read func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		if r.facts.Finishes {
+			return nil
+		}
+		return read(ctx)
+	}
+}
+
+// planBackup plans a backup that is not followed by a wipe. Such a backup is never refused because
+// the source of the node's files is ambiguous.
+func (r *factReader) planBackup(ctx context.Context) (err error) {
+	if !r.files.OnNode {
+		r.files, err = r.newBackup().DetectSourceAmbiguity(ctx, r.files)
+	}
+	r.setBackupFacts()
+	switch {
+	case r.files.OnNode:
+		r.updateBackupRecord(r.facts.Backup)
+	case r.files.Ambiguity != "":
+		r.updateBackupRecord("")
+	default:
+		r.updateBackupRecord(r.files.Source)
+	}
+	// explicit paths replace the earlier ones, so that a path can be dropped
+	if len(r.spec.Paths) > 0 && r.files.OnNode {
+		r.facts.Record.Paths = r.spec.extraBackupPaths(r.site, r.facts.Node)
+	}
+	return err
+}
+
+// planBackupBeforeErasing plans the backup before a wipe, and selects the files for the new system.
+func (r *factReader) planBackupBeforeErasing(ctx context.Context) error {
+	choice := r.spec.backupChoice()
+	isForSilentNode := r.member.ChoseForSilentNode || choice == NoFiles && len(r.spec.Unreachable) > 0
+	hasRecovered := r.facts.Boot != "" && r.files.OnNode
+	if isForSilentNode && hasRecovered && choice != "" && choice != CurrentFiles {
+		candidates := r.newBackupSelector().listCandidates(ctx, true)
+		return lifecycle.Precondition.Errorf("%w", &BackupChoiceError{
+			Node:       r.facts.Node.Name,
+			reason:     "the files were chosen for a node that does not answer, but the node has its own",
+			Candidates: slices.DeleteFunc(candidates, func(c string) bool { return c == NoFiles }),
+		})
+	}
+	return r.planBackupAndRestoreSource(ctx, choice)
+}
+
+func (r *factReader) planBackupAndRestoreSource(ctx context.Context, choice string) error {
+	f := r.facts
+	if r.setBackupFacts(); r.files.OnNode && (choice == "" || choice == CurrentFiles || f.Finishes) {
+		f.Source = CurrentFiles
+	} else if err := r.newBackupSelector().selectRestoreSource(ctx, choice, !f.Finishes); err != nil {
+		return err
+	}
+	if f.Source == CurrentFiles && !f.Finishes {
+		f.Source = f.Backup
+	}
+	r.updateBackupRecord(f.Source)
+	if f.Finishes {
+		return nil
+	}
+	f.Record.Runs, f.Record.OSDs = []string{f.Plan}, f.OSDs
+	if f.CordonedByRun != "" {
+		f.Record.Runs = append(f.Record.Runs, f.CordonedByRun)
+	}
+	return nil
+}
+
+// planBackupBeforeErasingBoot plans a backup if a reboot erases a node that answers, because the
+// node's files may have changed since its wipe. The wipe of a storage node has removed its files,
+// so only new files count there.
+func (r *factReader) planBackupBeforeErasingBoot(ctx context.Context) error {
+	f := r.facts
+	if !f.installsSystem(OpReboot) {
+		return nil
+	}
+	if err := r.readBackupState(ctx); err != nil || f.Boot == "" {
+		return err
+	}
+	if f.Node.Role == lifecycle.Storage {
+		if state, err := r.newBackup().DetectSourceAmbiguity(ctx, r.files); err != nil || state.Ambiguity == "" {
+			return err
+		}
+	}
+	if err := r.tryReadKubeAndNote(ctx); err != nil {
+		return err
+	}
+	if !r.files.OnNode { // if the source is ambiguous, the restore asks for a choice
+		err := r.planBackup(ctx)
+		f.Source, f.SourceIsChosen = f.Backup, f.Record.Source == ""
+		return err
+	}
+	if source := r.files.Source; r.inspected.Wiped != "" && source != r.files.NewestBackupPrefix() &&
+		r.files.Ambiguity == "" {
+		return r.planBackupAndRestoreSource(ctx, source) // keep the source that the wipe selected
+	}
+	return r.planBackupAndRestoreSource(ctx, "")
+}
+
+// selectBackupToRestore selects the backup to restore.
+func (r *factReader) selectBackupToRestore(ctx context.Context) error {
+	if len(r.files.Backups) == 0 && r.spec.backupChoice() == "" {
+		return lifecycle.NotFound.Errorf("there is no complete backup of %s: make one", r.facts.Node.Name)
+	}
+	if r.facts.Node.Role == lifecycle.Storage && r.inspected.Wiped != "" {
+		return lifecycle.Precondition.Errorf("the node is wiped, and its next boot would erase the restored files; " +
+			"reboot it first, or rebuild it")
+	}
+	r.facts.LacksFiles, r.facts.Record = !r.files.OnNode, r.files.Last
+	if r.facts.LacksFiles {
+		r.facts.Mounts = r.listRecordedMounts(ctx)
+	}
+	if r.files.OnNode && r.spec.backupChoice() == CurrentFiles {
+		r.facts.Source = CurrentFiles
+		return nil
+	}
+	if r.spec.backupChoice() == "" && r.files.Source == NoFiles {
+		r.files.Ambiguity = "the node was rebuilt without a backup"
+	}
+	return r.newBackupSelector().selectRestoreSource(ctx, r.spec.backupChoice(), false)
+}
+
+func (r *factReader) setBackupFacts() {
+	f := r.facts
+	f.Backup = backup.Prefix(f.Node.Name, files.NextBackupTime(r.files.Backups, f.Planned), f.Plan)
+	f.Newest, f.LacksFiles = r.files.NewestBackupPrefix(), !r.files.OnNode
+}
+
+// updateBackupRecord sets planFacts.Record to the last record, updated with the facts that planning
+// has read.
+func (r *factReader) updateBackupRecord(source string) {
+	f, id, record := r.facts, r.inspected, r.files.Last
+	record.Source = source
+	paths := slices.Concat(record.Paths, r.spec.extraBackupPaths(r.site, f.Node))
+	record.Paths = slices.Compact(slices.Sorted(slices.Values(paths)))
+	if id.Boot != "" {
+		record.UUID, record.HostKey, record.Certified = id.UUID, boot.SSHKeyFingerprint(id.HostKey), id.Certified
+	}
+	if r.files.OnNode || source == f.Backup {
+		record.Installation = id.Installed
+	}
+	var next *machine.Image
+	if f.Previous != nil {
+		next = machine.Image(f.Previous.Image).OrNil()
+	}
+	if runs := machine.Image(f.RunningImage).OrNil(); !r.files.IsRebuildUnfinished() && runs != nil {
+		record.Image = runs
+	} else if r.site.keepsRunningImage() { // the installer's default tells nothing about the node
+		if id.Boot != "" && !r.files.IsRebuildUnfinished() {
+			record.Image = nil
+		}
+	} else if record.Image == nil || !r.files.IsRebuildUnfinished() && r.spec.Image != nil && id.Wiped == "" {
+		record.Image = cmp.Or(next, record.Image) // a boot from disk names no image
+	}
+	// The newest record of a silent node may be from before its last rebuild.
+	hasUnrecordedImage := id.Boot == "" && r.permit.Stage == permit.Spent && r.permit.Newest.ID != record.Installation
+	if hasServed := f.CordonedByRun == "" && !r.isKubeLost; hasUnrecordedImage && hasServed {
+		record.Image = cmp.Or(r.permit.After, record.Image)
+	}
+	if r.hasReadKube {
+		record.Kube = f.Kube
+		if r.isKubeLost {
+			record.Kube.UID = r.files.Last.Kube.UID // stays lost until it is restored
+		}
+	}
+	if r.hasReadMounts {
+		record.Mounts = f.Mounts
+	}
+	if r.hasReadNote {
+		record.Note = f.Note
+	}
+	f.Record = record
+}
+
+// mergeLostLabelsAndTaints adds the labels and taints of the last record, if a rebuild has removed
+// the Node and has not restored them.
+func (r *factReader) mergeLostLabelsAndTaints() {
+	now, had := &r.facts.Kube, r.files.Last.Kube
+	r.hasReadKube = true
+	if r.isKubeLost = kubenode.HasLostLabels(*now, had); !r.isKubeLost {
+		return
+	}
+	now.Node = r.facts.Node.Name
+	now.Labels, now.Annotations = mergeMaps(had.Labels, now.Labels), mergeMaps(had.Annotations, now.Annotations)
+	for _, t := range had.Taints {
+		if !slices.ContainsFunc(now.Taints, func(x kube.Taint) bool { return x.Key == t.Key && x.Effect == t.Effect }) {
+			now.Taints = append(slices.Clip(now.Taints), t)
+		}
+	}
+	if !now.Cordoned {
+		now.Cordoned, now.CordonedBy = had.Cordoned, had.CordonedBy
+	}
+}
+
+// tryReadKubeAndNote reads the node's state in Kubernetes and its note, for the record of a backup.
+// A backup must also work while the cluster is down: the record then keeps the earlier values.
+func (r *factReader) tryReadKubeAndNote(ctx context.Context) error {
+	if r.site.Kube != nil && r.facts.Node.Role != lifecycle.Storage && callWithTimeout(ctx, r.readKubeNode) == nil {
+		_ = callWithTimeout(ctx, r.readNote)
+	}
+	return ctx.Err()
+}
+
+// readKubeStateToRestore reads the labels, taints and note that an installed node must get back.
+func (r *factReader) readKubeStateToRestore(ctx context.Context) error {
+	if err := cmp.Or(r.readBackupState(ctx), r.readKubeNode(ctx)); err != nil {
+		return err
+	}
+	r.facts.NewNode = r.isKubeLost || r.facts.Kube.UID == ""
+	r.facts.Joins = r.facts.NewNode || r.files.IsRebuildUnfinished()
+	if r.facts.Joins {
+		r.facts.Mounts = r.listRecordedMounts(ctx)
+	}
+	r.facts.Kube.UID = "" // this plan removes no Node
+	r.facts.Note = r.files.Last.Note
+	return nil
+}
+
+// backupSelector decides which files a node gets, and sets planFacts.Source.
+type backupSelector struct {
+	facts        *planFacts
+	files        *files.State
+	backups      files.Backup
+	inspected    machine.Identity
+	losesVolumes bool // a wipe has erased the volumes of a storage node, or the boot will
+	// isChoiceOutdated means that the caller has chosen before the node's newest permit.
+	isChoiceOutdated bool
+}
+
+func (r *factReader) newBackupSelector() backupSelector {
+	isOutdated := r.spec.Op.Erases() && r.member.SerialAtChoice < r.facts.Permits.Serial &&
+		r.permit.MayHaveErased(r.inspected)
+	losesVolumes := r.spec.destroysOSDs() || r.permit.Stage == permit.Erased
+	return backupSelector{r.facts, &r.files, r.newBackup(), r.inspected, losesVolumes, isOutdated}
+}
+
+// selectRestoreSource takes the caller's choice, or else the only plausible backup.
+func (s backupSelector) selectRestoreSource(ctx context.Context, choice string, erases bool) (err error) {
+	f := s.facts
+	switch {
+	case choice == NoFiles && !s.mayRestoreNothing() && s.files.OnNode:
+		return lifecycle.Invalid.Errorf("the storage node has its files, and needs them to join Ceph; leave backup out")
+	case choice == NoFiles && !s.mayRestoreNothing():
+		return lifecycle.Invalid.Errorf("a storage node cannot join Ceph without its files; name a backup")
+	case choice != CurrentFiles && choice != NoFiles && (erases || !s.files.OnNode) &&
+		s.backupLacksCephFiles(ctx, choice):
+		return lifecycle.Precondition.Errorf(
+			"%s lacks Ceph's files, and the node could not join Ceph; name another backup", choice)
+	case slices.Contains(s.files.BackupPrefixes(), choice) && s.backups.IsRecordOnly(ctx, choice):
+		return lifecycle.Precondition.Errorf("%s has no files; name another backup, or %s", choice, NoFiles)
+	case choice == NoFiles, slices.Contains(s.files.BackupPrefixes(), choice):
+		if f.Source, f.SourceIsChosen = choice, true; choice != NoFiles && erases {
+			_, err = backup.Verify(ctx, s.backups.Store, choice, s.backups.Options...)
+		}
+		return err
+	case choice != "" && choice != CurrentFiles:
+		return lifecycle.NotFound.Errorf("%.200s is not a complete backup of %s: name another one", choice, f.Node.Name)
+	}
+	if *s.files, err = s.backups.DetectSourceAmbiguity(ctx, *s.files); err != nil {
+		return err
+	}
+	// Only a running Ceph shows that the files of a storage node are complete.
+	canKeep := f.Boot != "" && (f.Node.Role != lifecycle.Storage || s.inspected.Wiped == "" && s.inspected.Ceph != "")
+	if erases {
+		hasSurvivors, err := s.backups.HasUnsavedCephFiles(ctx, *s.files, s.inspected)
+		if err != nil {
+			return err
+		}
+		if hasSurvivors {
+			canKeep = true
+			s.files.Ambiguity = "Ceph's files have survived the node's last installation, and may be newer than " +
+				"its backup (the operation restore keeps them, and restores the other paths)"
+		}
+	}
+	switch {
+	case s.files.Ambiguity != "" && choice == CurrentFiles && canKeep && !s.isChoiceOutdated:
+		f.Source, f.SourceIsChosen = CurrentFiles, true
+	case s.files.Ambiguity == "", !erases && !s.files.Overwrites:
+		f.Source = s.files.Source
+	default:
+		return lifecycle.Precondition.Errorf("%w",
+			&BackupChoiceError{f.Node.Name, s.files.Ambiguity, s.listCandidates(ctx, canKeep)})
+	}
+	return nil
+}
+
+// mayRestoreNothing reports whether the node may do without a backup. A storage node needs Ceph's
+// files, which stay on its volumes unless a wipe or an armed boot erases the volumes.
+func (s backupSelector) mayRestoreNothing() bool {
+	return s.facts.Node.Role != lifecycle.Storage || s.facts.Unreachable && !s.losesVolumes
+}
+
+// backupLacksCephFiles reports whether the node is a storage node, and the backup has only a part
+// of its files.
+func (s backupSelector) backupLacksCephFiles(ctx context.Context, prefix string) bool {
+	return s.facts.Node.Role == lifecycle.Storage && s.backups.LacksRequiredPaths(ctx, prefix)
+}
+
+func (s backupSelector) listCandidates(ctx context.Context, canKeep bool) (all []string) {
+	if canKeep {
+		all = append(all, CurrentFiles)
+	}
+	prefixes := slices.DeleteFunc(s.files.BackupPrefixes(), func(prefix string) bool {
+		return s.backupLacksCephFiles(ctx, prefix) || s.backups.IsRecordOnly(ctx, prefix)
+	})
+	if i := slices.Index(prefixes, s.files.Source); i > 0 {
+		prefixes = slices.Concat(prefixes[i:i+1], prefixes[:i], prefixes[i+1:])
+	}
+	if all = append(all, prefixes...); s.mayRestoreNothing() {
+		all = append(all, NoFiles)
+	}
+	return all
+}

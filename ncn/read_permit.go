@@ -1,0 +1,232 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
+)
+
+// CheckBackupStore returns the ID of Site.Backups, if plans would accept that store. The ID must be
+// [Site.BackupStoreID]. If that is empty, the ID must be that of the store which the runs in
+// Site.Journal have used last.
+//
+// Errors: Precondition (the store is empty or foreign; see also [ErrNewBackupStore]), Invalid (the
+// site has no store), and those of the store and the journal.
+func (s *Site) CheckBackupStore(ctx context.Context) (string, error) {
+	id, err := s.checkBackupStore(ctx, "")
+	return id, lifecycle.Wrap(err, "")
+}
+
+// checkBackupStore is CheckBackupStore. recorded is the store of the caller's job, or "".
+func (s *Site) checkBackupStore(ctx context.Context, recorded string) (_ string, err error) {
+	if err := s.requireTransports(viaBackups); err != nil {
+		return "", err
+	}
+	if recorded == "" && s.BackupStoreID == "" {
+		if recorded, err = s.findLastUsedStore(ctx); err != nil {
+			return "", err
+		}
+	}
+	return permit.CheckStore(ctx, s.Backups, s.BackupStoreID, recorded)
+}
+
+// findLastUsedStore returns the store of the newest run that has needed one, or "".
+func (s *Site) findLastUsedStore(ctx context.Context) (string, error) {
+	if isNil(s.Journal) {
+		return "", nil
+	}
+	var newest planFacts
+	for _, op := range []Op{OpRebuild, OpWipe, OpBackup, OpRestore} {
+		f, err := s.findRunWithStore(ctx, op)
+		if err != nil {
+			return "", err
+		}
+		if f.Planned.After(newest.Planned) {
+			newest = f
+		}
+	}
+	if newest.Permits == nil {
+		return "", nil
+	}
+	return newest.Permits.Store, nil
+}
+
+// findRunWithStore returns the facts of an operation's newest run that names a store, or zero. The
+// run of a node that a rollback has left alone names none.
+func (s *Site) findRunWithStore(ctx context.Context, op Op) (planFacts, error) {
+	const maxRuns = 3 // a journal may have thousands
+	heads, err := s.Journal.Find(ctx, journal.Query{Kind: op.runKind(), Limit: maxRuns})
+	for _, h := range heads {
+		if h.Err != nil {
+			continue
+		}
+		runs, err := s.loadRuns(ctx, h.Run)
+		if err != nil {
+			return planFacts{}, err
+		}
+		if len(runs) > 0 && runs[0].facts.Permits != nil {
+			return runs[0].facts, nil
+		}
+	}
+	return planFacts{}, err
+}
+
+// readPermit checks the store, and reads the node's newest permit. A node that has come up under
+// that permit is recognized, even if no run has seen its new host key: the plan's Exec
+// then accepts that key.
+func (r *factReader) readPermit(ctx context.Context) error {
+	store, err := r.site.checkBackupStore(ctx, r.store)
+	if err != nil {
+		return err
+	}
+	if r.permit, err = r.site.newPermitLog(r.facts.Node).Read(ctx); err != nil {
+		return err
+	}
+	facts := &permit.Facts{Store: store, Serial: r.permit.Serial}
+	r.facts.Permits = facts
+	if !r.permit.AwaitsInstallation() || !r.permit.HasBooted {
+		return nil
+	}
+	id, err := r.inspectUnderPermit(ctx)
+	if err != nil || !r.permit.IsReplacedBy(id) {
+		return ctx.Err()
+	}
+	facts.Spends = r.permit.Run
+	r.permit = permit.State{Permit: r.permit.SpentBy(id, r.facts.Job)}
+	if id.NewKey {
+		facts.NewKey = id.HostKey
+		r.site.Exec = newKeyRunner{r.runner, r.runner.(lifecycle.HostKeyKeeper), r.facts.Node.Name, id.HostKey}
+	}
+	return nil
+}
+
+// inspectUnderPermit asks the node, and accepts a new host key as the permit's own run would have.
+func (r *factReader) inspectUnderPermit(ctx context.Context) (machine.Identity, error) {
+	id, err := r.newMachine().ReadVerifiedIdentity(ctx)
+	_, keepsKeys := r.runner.(lifecycle.HostKeyKeeper)
+	source := string(r.site.hostKeySource())
+	hasSameSource := r.permit.HostKey != nil && r.permit.HostKey.Source == source // a permit cannot lower the bar
+	if !errors.Is(err, lifecycle.Denied) || !keepsKeys || !hasSameSource || r.site.Installer == nil {
+		return id, err
+	}
+	restart := boot.Restart{
+		Machine: r.newMachine(), Installer: r.newInstaller(), LastFetch: r.permit.LastFetch, HostKey: r.permit.HostKey,
+	}
+	return restart.InspectNewSystem(ctx)
+}
+
+// newKeyRunner lets planning and dry runs reach a node whose host key the run has yet to store.
+type newKeyRunner struct {
+	lifecycle.Runner
+	lifecycle.HostKeyKeeper
+	node, key string
+}
+
+func (r newKeyRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+	_, isInRun := lifecycle.ExecutionFrom(ctx)
+	if node.Name == r.node && len(cmd.HostKeys) == 0 && (!isInRun || lifecycle.InDryRun(ctx)) {
+		cmd.HostKeys = []string{r.key}
+	}
+	return r.Runner.Run(ctx, node, cmd)
+}
+
+// planPermit makes the permit of a plan that erases the node. It follows all other reads.
+func (r *factReader) planPermit(ctx context.Context) (err error) {
+	f, earlier := r.facts, r.permit
+	if !f.installsSystem(r.spec.Op) || f.Finishes {
+		return nil
+	}
+	record := r.files.Last
+	if f.Backup != "" {
+		record = f.Record
+	}
+	p := &permit.Permit{
+		Stage: permit.Granted, Run: f.Plan, Job: f.Job, Installation: f.Installed, Backup: record.Source,
+		Disks: diskIDs(f.WipeTargets, f.disksErasedAtBoot()), Silent: f.Boot == "", HostKey: f.HostKey,
+		Before: record.Image, After: machine.Image(f.nextImage(r.spec.Image)).OrNil(), RollsBack: f.RollsBack,
+		Newest: earlier.Newest, EarlierChange: earlier.LastImageChange(r.inspected),
+	}
+	if p.Silent { // until the step "permit" sets the time of the grant
+		p.Time = r.member.ConsentAt
+	}
+	if f.InstallerErases && len(f.System) > 0 { // the first disk gets the system
+		p.Disks = append([]string{f.System[0].ID}, diskIDs(f.System[1:])...)
+	}
+	if f.OSDs != nil {
+		p.OSDs = f.OSDs.All
+	}
+	if earlier.AwaitsInstallation() {
+		p.LastSeen = earlier.LastSeen
+	}
+	switch {
+	case p.Silent && r.isWipedAndDown(ctx):
+		p.Stage = permit.Erased
+		p.Installation = earlier.Installation
+		p.Disks = earlier.Disks
+	case p.Silent && earlier.AwaitsInstallation() && earlier.HasBooted:
+		p.Installation = permit.Unknown
+		p.AcceptedBy = r.findConsentingActor(ctx)
+	case p.Silent:
+		p.Installation = cmp.Or(record.Installation, permit.Unknown)
+		p.AcceptedBy = r.findConsentingActor(ctx)
+	case r.spec.Op == OpReboot:
+		p.Stage = permit.Erased
+		p.Disks = earlier.Disks
+	}
+	f.Permits.Grant = p
+	if p.Silent {
+		p.LastFetch, err = r.site.readLastFetch(ctx, f.Node.Name)
+	}
+	return err
+}
+
+// findConsentingActor returns the person who has given the job its present spec, for the records.
+func (r *factReader) findConsentingActor(ctx context.Context) string {
+	actor := r.site.Actor
+	if r.facts.Job != "" && !isNil(r.site.Journal) {
+		records, _ := r.site.Journal.Records(ctx, r.facts.Job) // the permit also names the job
+		for _, record := range records {
+			if record.Plan != nil {
+				actor = record.Actor
+			}
+		}
+	}
+	return cmp.Or(actor, "the caller")
+}
+
+// checkRebootHasPermit refuses a boot that would install the node, unless a wipe has left a permit
+// for that boot.
+func (r *factReader) checkRebootHasPermit(context.Context) error {
+	f, p := r.facts, r.permit
+	if !f.installsSystem(OpReboot) {
+		return nil
+	}
+	isWipedUnderPermit := r.inspected.Wiped != "" && p.Installation == f.Installed && p.Stage != permit.Spent
+	if isWipedUnderPermit || f.Boot == "" && p.HasNothingToLose() {
+		return nil
+	}
+	keep := "; to keep them, disarm it (operation disarm)"
+	if !f.Armed || r.inspected.Wiped != "" {
+		keep = ""
+	}
+	return lifecycle.Precondition.Errorf("no wipe has left a permit for this boot, which would erase the disks of "+
+		"the node%s; to install it, rebuild it", keep)
+}
+
+// tryReadPermit is readPermit for the reboot of a storage node that is off. Such a node is never
+// armed, so only its permit shows a wipe. Any other reboot must work without the store.
+func (r *factReader) tryReadPermit(ctx context.Context) error {
+	if r.site.Backups != nil && r.facts.Permits == nil {
+		if err := callWithTimeout(ctx, r.readPermit); err != nil || !r.permit.HasNothingToLose() {
+			r.facts.Permits = nil
+			r.permit = permit.State{}
+		}
+	}
+	return ctx.Err()
+}

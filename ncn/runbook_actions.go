@@ -1,0 +1,135 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// Prefixes of the steps of actions and checks. Of the built-in steps, only those of workloads.go
+// and condition.go have them.
+const (
+	actionPrefix = "action-"
+	checkPrefix  = "check-"
+	settlePrefix = "settle-"
+)
+
+func (p *planner) newTask(s selected) Task {
+	f := p.facts
+	t := Task{
+		Job: f.Job, Op: f.JobOp, Name: s.Name, Phase: s.Phase, Hosts: slices.Clone(f.Hosts), Params: s.Params,
+		Spec: p.spec, site: p.site, laterBoots: f.LaterBoots,
+	}
+	if !s.Phase.isOfJob() {
+		t.Node, t.Host = f.Node, p.site.Host(f.Node.Name)
+		t.Broken = f.isBroken()
+		t.Outline = p.outline()
+		t.backup = p.newBackup()
+	}
+	return t
+}
+
+func (p *planner) outline() Outline {
+	f := p.facts
+	o := Outline{
+		Answers: f.Boot != "", Serves: f.serves(), UpToDate: f.UpToDate, Continues: f.ReplacesRun != "",
+		Restores: !slices.Contains([]string{"", NoFiles, CurrentFiles}, f.Source),
+		Erases:   f.installsSystem(p.spec.Op) && !f.UpToDate && !f.Finishes,
+		Boots:    p.bootsNode() && p.spec.Op != OpPowerOff, TurnsOff: p.bootsNode() && !f.NoBMC,
+		From: f.RunningImage, To: f.nextImage(p.spec.Image),
+		Replaced: slices.Clone(f.Replaced), Installed: slices.Clone(f.NewImages),
+		MaxConcurrent: max(f.Width, 1), Labels: maps.Clone(f.Kube.Labels), Note: f.Note,
+	}
+	if last := f.Record.Image; f.Unreachable && last != nil {
+		o.From = ImageRef(*last)
+	}
+	return o
+}
+
+const defaultActionHelp = "Correct what the reason names, then continue the job."
+
+// stepsOfAction returns all steps of an action, with their IDs in the run.
+func (p *planner) stepsOfAction(action Action, planned plannedAction) (steps, final []lifecycle.Step) {
+	steps, final = action.Do.Steps(p.newTask(planned.selected), planned.Facts)
+	steps, final = slices.Clone(steps), slices.Clone(final)
+	inRun := func(id string) string {
+		if planned.Platform {
+			return cmp.Or(id, action.Name)
+		}
+		return strings.TrimSuffix(actionPrefix+action.Name+"/"+id, "/")
+	}
+	for _, list := range [][]lifecycle.Step{steps, final} {
+		for i, s := range list {
+			list[i].ID = inRun(s.ID)
+			list[i].Summary = cmp.Or(s.Summary, "run the action "+action.Name)
+			list[i].Help = cmp.Or(s.Help, defaultActionHelp)
+			if s.Guards != "" {
+				list[i].Guards = inRun(s.Guards)
+			}
+		}
+	}
+	return steps, final
+}
+
+// remainingSteps returns the steps of an action that this run has. If the program lacks the action,
+// the steps fail: such a run can only be canceled.
+func (p *planner) remainingSteps(a plannedAction) (steps, final []lifecycle.Step) {
+	if action, ok := p.site.findAction(a.selected); ok {
+		steps, final = p.stepsOfAction(action, a)
+	} else {
+		steps, final = p.standInSteps(a.selected, a.Steps), p.standInSteps(a.selected, a.Final)
+	}
+	steps = slices.DeleteFunc(steps, func(s lifecycle.Step) bool { return slices.Contains(a.Done, s.ID) })
+	for i, s := range steps {
+		if slices.Contains(a.Done, s.Guards) {
+			steps[i].Guards = ""
+		}
+	}
+	return steps, final
+}
+
+func (p *planner) standInSteps(missing selected, records []journal.StepRecord) (steps []lifecycle.Step) {
+	for _, r := range records {
+		steps = append(steps, lifecycle.Step{
+			ID: r.ID, Effect: r.Effect, Args: r.Args, Summary: "fail: this program lacks " + missing.String(),
+			Do: func(context.Context) error {
+				return lifecycle.NotFound.Errorf(
+					"this program lacks %s; continue the job with the program that submitted it", missing)
+			},
+		})
+	}
+	return steps
+}
+
+// gateTimeout outlasts the gates that are asked again right before an action.
+const gateTimeout = 10 * time.Minute
+
+// withGate asks a gate before each step that changes something.
+func withGate(steps []lifecycle.Step, gate step.Check) []lifecycle.Step {
+	for i, s := range steps {
+		if s.Effect == lifecycle.Read || s.Do == nil {
+			continue
+		}
+		timeout := cmp.Or(s.Timeout, lifecycle.DefaultStepTimeout)
+		steps[i].Timeout = timeout + gateTimeout
+		steps[i].Precondition = step.ChainChecks(gate, s.Precondition)
+		steps[i].Do = func(ctx context.Context) error {
+			ctx, cancel := context.WithTimeout(ctx, timeout)
+			defer cancel()
+			return s.Do(ctx)
+		}
+	}
+	return steps
+}
+
+// bootsNode reports whether the plan itself turns the node off or on.
+func (p *planner) bootsNode() bool {
+	return slices.Contains(p.spec.Op.phases(), Off) && !p.facts.UpToDate && !p.facts.Finishes
+}

@@ -1,0 +1,329 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// orderSteps follows the order of a rebuild without a wipe, mostly at an AskingInstaller.
+type orderSteps struct {
+	installSteps
+	lastFetch                   int64  // at planning
+	replaces                    string // the installation that answered at planning
+	hasNoBMC                    bool
+	bootTimeout, installTimeout time.Duration
+}
+
+// describeArming lets the step "arm" say what the next boot does.
+func (o orderSteps) describeArming(arm lifecycle.Step) lifecycle.Step {
+	if _, asks := o.site.Installer.(AskingInstaller); !asks {
+		arm.Summary += "; disks are not enforced"
+		return arm
+	}
+	arm.Summary = "arm " + o.node.Name + ": its next boot starts the installer, which asks before it writes"
+	arm.Help = "Check the installer. Nothing is erased before the step admit."
+	return arm
+}
+
+// stage returns the progress of the run's order, or an error if the order has ended badly.
+func (o orderSteps) stage(ctx context.Context) (InstallStage, error) {
+	status, err := o.status(ctx)
+	reason := printable.SanitizeLine(status.Reason, 1000)
+	switch {
+	case err != nil:
+		return "", err
+	case status.Order != o.order.ID:
+		return "", lifecycle.Precondition.Errorf("the installer does not have the order of this run; " +
+			"continue the job to plan the node again")
+	case status.Stage == InstallRefused:
+		const refusal = "the installer was refused, and has written nothing: %s; %s, then continue the job"
+		if !o.order.Silent {
+			return status.Stage, lifecycle.Precondition.Errorf(refusal, reason, "correct that")
+		}
+		advice := "correct that, or name other disks (option disks)" // the planned ones may have been replaced
+		if o.order.UUID != "" && o.hasNoBMC {
+			advice += ", or accept a replaced board (waiver: " + waiveBoard + ")"
+		}
+		return status.Stage, lifecycle.WrapOption(lifecycle.Precondition.Errorf(refusal, reason, advice), "Spec.Disks")
+	case status.Stage == InstallFailed:
+		err := lifecycle.Precondition.Errorf("the installation has failed: %s; check the node's "+
+			"console, then rebuild the node from its backup (option unreachable)", reason)
+		return status.Stage, lifecycle.WrapOption(err, "Spec.Unreachable")
+	}
+	return status.Stage, nil
+}
+
+// mayHaveBegun reports whether the installer may have written to the disks.
+func (o orderSteps) mayHaveBegun(ctx context.Context) bool {
+	return step.MayHaveActed(ctx, "admit") && !o.isRefused(ctx, o.order.ID)
+}
+
+// hasReached returns a Done function for some stages.
+func (o orderSteps) hasReached(stages ...InstallStage) func(context.Context) (bool, error) {
+	return func(ctx context.Context) (bool, error) {
+		stage, err := o.stage(ctx)
+		return err == nil && slices.Contains(stages, stage), err
+	}
+}
+
+// waitFor polls until isDone holds. A cancel ends the wait.
+func (o orderSteps) waitFor(
+	ctx context.Context, what, why string, timeout time.Duration, isDone func(context.Context) (bool, error),
+) error {
+	return lifecycle.Wait(ctx, what, o.machine.PollInterval(), timeout,
+		func(ctx context.Context) (bool, string, error) {
+			if done, err := isDone(ctx); done || err != nil {
+				return done, "", err
+			}
+			return false, why, step.CheckInterrupted(ctx)
+		})
+}
+
+// rebootStep restarts a node without a BMC. A repeated command ends only the boot of the plan.
+func (o orderSteps) rebootStep(restart *boot.Restart, before step.Check) lifecycle.Step {
+	return lifecycle.Step{
+		ID: "reboot", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
+		Summary: "reboot " + o.node.Name + " by a command",
+		Help:    "Check the node's console. Without a BMC, nothing can end a shutdown that hangs.",
+		Done: func(ctx context.Context) (bool, error) {
+			if !lifecycle.StepBegan(ctx, "reboot") {
+				return false, nil
+			}
+			id, silent := o.machine.Inspect(ctx)
+			return silent != nil || id.Stopping || id.Boot != o.machine.BootID, ctx.Err()
+		},
+		Precondition: step.ChainChecks(o.checkNotFetched, before),
+		Do:           restart.RebootByCommand,
+	}
+}
+
+// checkNotFetched refuses a node that has rebooted by itself, and so escaped the last look at its
+// files.
+func (o orderSteps) checkNotFetched(ctx context.Context) error {
+	fetched, err := o.hasFetched(ctx)
+	if fetched {
+		return lifecycle.Precondition.Errorf("the node has rebooted by itself; continue the job to plan it again")
+	}
+	return err
+}
+
+func (o orderSteps) hasFetched(ctx context.Context) (bool, error) {
+	if lifecycle.InDryRun(ctx) {
+		return false, nil
+	}
+	last, err := o.LastFetch(ctx)
+	return err == nil && last != o.lastFetch, err
+}
+
+// waitForFetchStep waits until the node has fetched the boot script of the installer.
+func (o orderSteps) waitForFetchStep(restart *boot.Restart) lifecycle.Step {
+	s, why := restart.WaitBootScriptFetchStep(), "not fetched since the node was restarted"
+	if o.running.NoBMC {
+		s.Summary = "wait until " + o.node.Name + " has fetched its boot script"
+	}
+	if o.running.NoBMC && o.order.Silent {
+		s.Summary = "wait until a person has restarted " + o.node.Name + ", and it has fetched its boot script"
+		why = "the node has no BMC: restart it by hand now"
+	}
+	s.Timeout += time.Minute
+	s.Done = o.hasFetched
+	s.Do = func(ctx context.Context) error {
+		return o.waitFor(ctx, o.node.Name+" to fetch its boot script", why, o.bootTimeout,
+			func(ctx context.Context) (bool, error) {
+				if fetched, err := o.hasFetched(ctx); fetched || err != nil {
+					return fetched, err
+				}
+				if !o.running.NoBMC {
+					if _, err := restart.TurnOnAgainIfOff(ctx); err != nil {
+						return false, err
+					}
+				}
+				return false, o.checkNotBootedFromDisk(ctx)
+			})
+	}
+	return s
+}
+
+// checkNotBootedFromDisk refuses a node that is up on a new boot.
+func (o orderSteps) checkNotBootedFromDisk(ctx context.Context) error {
+	if id, err := o.machine.ReadVerifiedIdentity(ctx); err != nil || id.Boot == o.machine.BootID {
+		return ctx.Err()
+	}
+	return lifecycle.Precondition.Errorf("the node has booted its old system instead of the installer; check its " +
+		"boot order, DHCP, and that it asks from the address in the inventory, then continue the job")
+}
+
+// waitForRequestStep waits until the installer has shown its board and disks.
+func (o orderSteps) waitForRequestStep() lifecycle.Step {
+	hasAsked := o.hasReached(InstallAsking, InstallBegun, InstallDone)
+	return lifecycle.Step{
+		ID: "install-request", Effect: lifecycle.Read, Timeout: o.bootTimeout + time.Minute,
+		Summary: "wait until the installer on " + o.node.Name + " has shown the planned board and disks",
+		Help: "Check the node's console. Firmware, installer and system must get the same address: " +
+			"reserve it by MAC address, and ignore the DHCP client ID.",
+		Do: func(ctx context.Context) error {
+			return o.waitFor(ctx, "the installer on "+o.node.Name+" to ask", "it has not asked yet", o.bootTimeout,
+				func(ctx context.Context) (bool, error) {
+					if asked, err := hasAsked(ctx); asked || err != nil {
+						return asked, err
+					}
+					return false, o.checkNotBootedFromDisk(ctx)
+				})
+		},
+	}
+}
+
+// checkInstallerWaits refuses unless the installer has asked, and no installed system answers at
+// the node's address. Any program on such a system could have sent the request.
+func (o orderSteps) checkInstallerWaits(ctx context.Context) error {
+	if _, err := o.stage(ctx); err != nil {
+		return err
+	}
+	if id, err := o.machine.Inspect(ctx); err == nil && id.Installed != "" {
+		return lifecycle.Precondition.Errorf("an installed system answers at the node's address, so the installer " +
+			"does not run there; continue the job to plan the node again")
+	}
+	return ctx.Err()
+}
+
+// removeNodeStep deletes the Node object of a machine that runs the installer, and so no pods.
+func (o orderSteps) removeNodeStep(node kubenode.Node, before step.Check) lifecycle.Step {
+	node.IsOff = o.hasReached(InstallAsking, InstallBegun, InstallDone)
+	s := node.DeleteNodeObjectStep()
+	s.Summary = "remove " + o.node.Name + " from Kubernetes, while it runs the installer"
+	s.Help = "Check Kubernetes, then continue the job."
+	s.Precondition = before
+	return s
+}
+
+// admitStep lets the installer write, and waits until it has got that answer. unmounted are the
+// mount points of kept disks that the new system does not get.
+func (o orderSteps) admitStep(unmounted []string, before ...step.Check) lifecycle.Step {
+	hasBegun := o.hasReached(InstallBegun, InstallDone)
+	summary := "let the installer erase " + describeDisks(o.order.Erase)
+	if len(o.order.Erase) > 1 {
+		summary += ", and install on the first"
+	}
+	if len(o.order.Keep) > 0 {
+		summary += "; keep " + describeDisks(o.order.Keep)
+	}
+	if len(unmounted) > 0 {
+		summary += "; the new system does not mount " + strings.Join(unmounted, ", ") + " again"
+	}
+	return lifecycle.Step{
+		ID: "admit", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout + step.PowerTimeout, Summary: summary,
+		Help:         "Check the node's console, then continue the job.",
+		Done:         hasBegun,
+		Precondition: step.ChainChecks(before...),
+		Do: func(ctx context.Context) error {
+			return o.waitFor(ctx, "the installer on "+o.node.Name+" to begin", "it has not asked again",
+				step.PowerTimeout, func(ctx context.Context) (bool, error) {
+					if begun, err := hasBegun(ctx); begun || err != nil {
+						return begun, err
+					}
+					return false, o.admit(ctx)
+				})
+		},
+	}
+}
+
+func (o orderSteps) admit(ctx context.Context) error {
+	installer, _ := o.site.Installer.(AskingInstaller) // see checkInstallerFitsNode
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	return installer.Admit(ctx, o.order)
+}
+
+func (o orderSteps) waitForEndStep() lifecycle.Step {
+	return lifecycle.Step{
+		ID: "install", Effect: lifecycle.Read, Timeout: o.installTimeout + time.Minute,
+		Summary: "wait until the installer on " + o.node.Name + " has finished, and announced the new host key",
+		Help:    "Check the node's console. If the installation hangs, rebuild the node from its backup.",
+		Do: func(ctx context.Context) error {
+			return o.waitFor(ctx, "the installation of "+o.node.Name, "it has begun", o.installTimeout,
+				func(ctx context.Context) (bool, error) {
+					done, err := o.hasReached(InstallDone)(ctx)
+					if !done && err == nil && o.isOldSystemUp(ctx) { // the installer's answer was lost
+						err = lifecycle.Precondition.Errorf("the node has booted its old system before the " +
+							"installer wrote anything; continue the job")
+					}
+					return done, err
+				})
+		},
+	}
+}
+
+func (o orderSteps) isOldSystemUp(ctx context.Context) bool {
+	id, err := o.machine.Inspect(ctx)
+	return err == nil && id.Installed != "" && id.Installed == o.replaces
+}
+
+// waitForOldSystemStep is a final step. An installer that waits gets its refusal only while some
+// process serves it, so the run must not end before the node is back. A node that hangs on its
+// way to the installer is restarted by its BMC.
+func (o orderSteps) waitForOldSystemStep(restart *boot.Restart) lifecycle.Step {
+	const advice = "restart the node: its disks are intact, and it boots its old system"
+	return lifecycle.Step{
+		ID: "final-old-system", Effect: lifecycle.Idempotent, Timeout: o.bootTimeout + step.PowerTimeout,
+		Summary: "if nothing was erased, wait until the old system of " + o.node.Name +
+			" is up; another cancel ends this wait",
+		Help: "Check the node's console, and " + advice + ".",
+		Do: func(ctx context.Context) error {
+			isUp := func(ctx context.Context) (bool, error) {
+				_, _ = o.status(ctx) // an installer may serve only while a run asks it
+				id, silent := o.machine.Inspect(ctx)
+				if silent != nil || id.Stopping || id.Installed == "" {
+					return false, ctx.Err()
+				}
+				return true, o.machine.CheckXNameAndUUID(id)
+			}
+			timeout := o.bootTimeout
+			isBack, _ := isUp(ctx)
+			switch hangs := !isBack && o.hasTimedOut(ctx, "boot-script", "install-request"); {
+			case hangs && o.running.NoBMC:
+				timeout = min(timeout, time.Minute)
+			case hangs:
+				if err := step.ChainChecks(o.checkBootKeepsSystem, restart.CyclePower)(ctx); err != nil {
+					return err
+				}
+			}
+			err := o.waitFor(ctx, "the old system of "+o.node.Name, "no answer", timeout, isUp)
+			if errors.Is(err, lifecycle.Timeout) {
+				return lifecycle.Precondition.Errorf("the node does not answer; %s", advice)
+			}
+			return err
+		},
+	}
+}
+
+func (orderSteps) hasTimedOut(ctx context.Context, ids ...string) bool {
+	return slices.ContainsFunc(ids, func(id string) bool {
+		return journal.LastRecord(ctx, id).Kind == lifecycle.Timeout
+	})
+}
+
+// describeDisks returns "wwn-0x5000 (/dev/sda, 480.1 GB), …".
+func describeDisks(disks []Disk) string {
+	var names []string
+	for _, d := range disks {
+		if d.Size == 0 {
+			names = append(names, d.ID)
+		} else {
+			names = append(names, fmt.Sprintf("%s (%s, %s)", d.ID, d.Name, disk.FormatSize(d.Size)))
+		}
+	}
+	return strings.Join(names, ", ")
+}

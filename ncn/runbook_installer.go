@@ -1,0 +1,250 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// installSteps has the steps and checks of one plan that use Site.Installer and Platform.Boot.
+type installSteps struct {
+	nodeInstaller
+	order    Order
+	machine  machine.Machine
+	bmc      boot.BMC
+	running  restartState // at planning
+	installs bool         // the plan's boot installs a system
+	mayArm   bool         // tells a dry run that the plan may arm the node before it disarms the node
+}
+
+func (p *planner) newInstallSteps() installSteps {
+	s, f := p.site, p.facts
+	uuid := f.UUID
+	if f.Unreachable && f.HostKey != nil {
+		uuid = f.HostKey.UUID
+	}
+	return installSteps{
+		nodeInstaller: nodeInstaller{s, f.Node},
+		order: Order{
+			ID: f.Plan, Node: f.Node, Host: s.Host(f.Node.Name),
+			Image: p.spec.Image, GlobalData: p.spec.GlobalData, Configuration: p.spec.Configuration,
+			UUID: uuid, Erase: exportDisks(f.WipeTargets, f.disksErasedAtBoot()), Keep: exportDisks(f.disksKept()),
+			KeepsData: f.Node.Role == lifecycle.Storage && f.OSDs == nil, Silent: f.Unreachable,
+		},
+		machine:  f.newMachine(s),
+		bmc:      s.newBMC(p.spec.Op, &f),
+		running:  f.restartState,
+		installs: f.installsSystem(p.spec.Op) && !f.UpToDate,
+		mayArm:   p.spec.Op == OpRebuild && !f.Finishes && !f.UpToDate,
+	}
+}
+
+func isPlanning(ctx context.Context) bool {
+	_, isRunning := lifecycle.ExecutionFrom(ctx)
+	return !isRunning
+}
+
+// canReinstall refuses to erase a node that could not boot the new system (I16). Once the run has
+// wiped the node, a boot is the only way to recover it, so the check passes.
+func (i installSteps) canReinstall(ctx context.Context) error {
+	if step.Succeeded(ctx, "wipe") {
+		return nil
+	}
+	if err := i.checkBMC(ctx); err != nil {
+		return err
+	}
+	order := i.order
+	order.Planning = isPlanning(ctx) && order.ID != ""
+	return i.site.Installer.Check(ctx, order)
+}
+
+func (i installSteps) checkBMC(ctx context.Context) error {
+	if i.running.NoBMC {
+		return nil
+	}
+	if err := i.bmc.CheckNotLocked(ctx); err != nil {
+		return err
+	}
+	isRunning := i.machine.BootID != "" && !step.WasAttempted(ctx, "power-off")
+	return i.bmc.CheckUsable(ctx, isRunning)
+}
+
+// canBoot refuses to restart a node that could not boot from the network, as the nodes of some
+// platforms do however they are restarted.
+func (i installSteps) canBoot(ctx context.Context) error {
+	service := i.site.Platform.Boot
+	if service == nil || step.Succeeded(ctx, "wipe") {
+		return nil
+	}
+	id, silent := i.machine.Inspect(ctx)
+	return service.CheckBoot(ctx, NextBoot{
+		Node: i.node, Host: i.order.Host, Installs: i.installs, IsDown: silent != nil || id.Wiped != "",
+		Planning: isPlanning(ctx),
+	})
+}
+
+// checkFirstBoot refuses an installation that would harm the cluster, or OSDs that must survive.
+func (i installSteps) checkFirstBoot(ctx context.Context) error {
+	if isArmedOnPurpose := !i.order.KeepsData && step.Succeeded(ctx, "arm"); !isArmedOnPurpose {
+		if err := i.checkOSDsNotArmed(ctx); err != nil {
+			return err
+		}
+	}
+	if check := i.site.Platform.CheckFirstBoot; check != nil {
+		return check(ctx, i.order)
+	}
+	return nil
+}
+
+// setParametersSteps set the image, the global data and the configuration. Without Platform.Boot,
+// the arming sets the image.
+func (i installSteps) setParametersSteps() []lifecycle.Step {
+	service, o := i.site.Platform.Boot, i.order
+	if service == nil {
+		return nil
+	}
+	summary := "keep the image"
+	if o.Image != nil {
+		summary = "boot " + o.Image.Path + " " + o.Image.Version + " next"
+	}
+	if o.Configuration != "" {
+		summary += ", with the configuration " + o.Configuration
+	}
+	return []lifecycle.Step{{
+		ID: "boot-parameters", Effect: lifecycle.Idempotent, Summary: summary,
+		Help: "Check the boot service, and whether another program writes the same entry.",
+		Done: func(context.Context) (bool, error) {
+			return o.Image == nil && len(o.GlobalData) == 0 && o.Configuration == "", nil
+		},
+		Do: step.ChainChecks(lifecycle.CheckLease, func(ctx context.Context) error {
+			return service.SetParameters(ctx, o)
+		}),
+	}}
+}
+
+func (i installSteps) arm(ctx context.Context) error {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	if err := i.site.Installer.Arm(ctx, i.order); err != nil {
+		return err
+	}
+	wanted := i.order.Image
+	if wanted == nil || i.site.Platform.Boot != nil { // the command line of the boot will show the image
+		return nil
+	}
+	return i.expectStatus(ctx, func(next BootSettings) bool { return next.Image == *wanted },
+		"the installer does not show "+wanted.String()+" as the node's next image; check the installer")
+}
+
+// expectStatus returns Precondition with the text, unless the installer soon shows a status for
+// which holds is true. An installer may return a stale status.
+func (i installSteps) expectStatus(ctx context.Context, holds func(BootSettings) bool, otherwise string) error {
+	const maxTries = 6
+	for try := 1; ; try++ {
+		status, err := i.status(ctx)
+		switch {
+		case err != nil || holds(status.Next):
+			return err
+		case try == maxTries:
+			return lifecycle.Precondition.Errorf("%s", otherwise)
+		}
+		if err := clock.Sleep(ctx, i.machine.PollInterval()); err != nil {
+			return err
+		}
+	}
+}
+
+// armStep makes the next boot erase all disks (I7).
+func (i installSteps) armStep() lifecycle.Step {
+	return lifecycle.Step{
+		ID: "arm", Effect: lifecycle.Idempotent,
+		Summary: "arm " + i.node.Name + ": it erases itself at its next boot",
+		Help:    "Check the installer. The node may be armed: its next boot would erase its disks.",
+		Do:      i.arm,
+	}
+}
+
+// armSystemStep makes the next boot of a storage node replace its system, and keep its OSDs.
+func (i installSteps) armSystemStep(before ...step.Check) lifecycle.Step {
+	return lifecycle.Step{
+		ID: "arm-system", Effect: lifecycle.Idempotent, Temporary: true,
+		Summary: "let the next boot of " + i.node.Name + " replace its system, and keep its OSDs",
+		Help:    "Check the installer. The node is wiped: reboot it only with the operation reboot.",
+		Done: func(ctx context.Context) (bool, error) {
+			return step.Succeeded(ctx, "power-on"), nil // a retry does not boot again
+		},
+		Precondition: step.ChainChecks(before...),
+		Do:           i.arm,
+	}
+}
+
+// disarmStep undoes armStep and armSystemStep.
+func (i installSteps) disarmStep(id string) lifecycle.Step {
+	return lifecycle.Step{
+		ID: id, Effect: lifecycle.Idempotent,
+		Summary: "disarm " + i.node.Name + ": it keeps its disks and files at its next boot",
+		Help:    "Run the operation disarm before anybody boots the node.",
+		Done: func(ctx context.Context) (bool, error) {
+			status, unknown := i.status(ctx) // disarming may work although a part of the status does not
+			armsFirst := lifecycle.InDryRun(ctx) && i.mayArm
+			return unknown == nil && !status.Next.Armed && !status.Next.ResetsSystem && !armsFirst, nil
+		},
+		Do: step.ChainChecks(lifecycle.CheckLease, i.disarm),
+	}
+}
+
+func (i installSteps) disarm(ctx context.Context) error {
+	if err := i.site.Installer.Disarm(ctx, i.node); err != nil {
+		return err
+	}
+	err := i.expectStatus(ctx, func(next BootSettings) bool { return !next.Armed && !next.ResetsSystem },
+		"the installer still shows the node as armed; disarm it there")
+	if errors.Is(err, lifecycle.Precondition) {
+		return err
+	}
+	return nil // Disarm has verified itself, and may work although a part of the status does not
+}
+
+// checkArmed refuses a node that was disarmed since the run armed it, and would boot its old
+// system, possibly without its erased disks.
+func (i installSteps) checkArmed(ctx context.Context) error {
+	return i.expectStatus(ctx, func(next BootSettings) bool { return next.Armed },
+		"the node was disarmed before the boot that was to install it: rebuild it again, with a new plan")
+}
+
+// checkBootKeepsSystem refuses a node whose next boot from the network would erase its disks or
+// files, or start its system with the kernel of another image.
+func (i installSteps) checkBootKeepsSystem(ctx context.Context) error {
+	refuse := lifecycle.Precondition.Errorf
+	if i.running.NoInstaller || i.site.Installer == nil {
+		if i.running.Wiped {
+			return refuse("the node is wiped, and only a boot from the network installs it; " +
+				"use a site with an installer and BMCs")
+		}
+		return nil
+	}
+	status, err := i.status(ctx)
+	next, runs := status.Next, i.running.RunningImage
+	switch {
+	case err != nil:
+		return err
+	case next.Armed:
+		return refuse("the node is armed, and would erase its disks at its next boot; disarm it (operation disarm)")
+	case next.ResetsSystem:
+		return refuse("its next boot would empty its file systems; disarm it (operation disarm)")
+	case i.machine.BootID != "" && next.System != i.running.RunningSystem:
+		return refuse("its next boot would start the new system %q without its files; set the boot parameters "+
+			"back to %q, or rebuild the node", next.System, i.running.RunningSystem)
+	case i.site.Platform.Boot != nil && runs != next.Image && runs.Path != "" && next.Image.Path != "":
+		return refuse("the node has the system of %s, and this boot would start it with the kernel of %s; "+
+			"install the new image (operation rebuild), or set the old one (operation boot-parameters)",
+			runs, next.Image)
+	}
+	return nil
+}

@@ -1,0 +1,192 @@
+package ncn
+
+import (
+	"context"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// prepareOutage adds what comes before every outage, while the node serves.
+func prepareOutage(r *runbook) {
+	r.checkBefore(Outage)
+	r.phase(BeforeOutage, nil, nil)
+}
+
+// omitOutage is prepareOutage and waitUntilSpared for a node that is out of service already.
+func omitOutage(r *runbook) {
+	r.omitMoments(Planning, Outage, Shutdown)
+	r.omitPhases(BeforeOutage, Drained)
+	releaseLockOfReplacedRun(r)
+}
+
+// releaseLockOfReplacedRun is for a plan that takes no lock. The job's failed run may have left
+// one, and a controller with another journal cannot tell that it is void.
+func releaseLockOfReplacedRun(r *runbook) {
+	p := r.planner
+	if p.facts.ReplacesRun != "" && p.facts.Node.Role != lifecycle.Worker && p.site.Kube != nil {
+		r.addHarmlessSteps(p.newNodeComponents().outage.ReleaseVoidRoleLockStep())
+	}
+}
+
+// takeOut drains a master or worker, waits until the cluster can spare it, and adds the phase
+// Drained. The checks in before precede the drain.
+func (n nodeComponents) takeOut(r *runbook, before ...step.Check) {
+	r.addDrain(n.drain.CordonAndEvictStep(before...))
+	n.waitUntilSpared(r, n.drain.Outage)
+	n.phaseDrained(r, n.drain.CheckCordoned, n.drain.Outage.RecheckMayGoDown)
+}
+
+// waitUntilSpared waits until an empty node may go down. The checks in before precede the wait.
+func (n nodeComponents) waitUntilSpared(r *runbook, outage gate.Outage, before ...step.Check) {
+	r.checkBefore(Shutdown)
+	r.addSteps(outage.WaitMayGoDownStep(before...))
+}
+
+// phaseDrained adds the actions on a node that is out of service. Each may restart the node, so the
+// gate is asked again before each, and the node must be up after each.
+func (n nodeComponents) phaseDrained(r *runbook, mayGoDown ...step.Check) {
+	gate := step.ChainChecks(step.SkipRestInDryRun, step.ChainChecks(mayGoDown...))
+	r.phase(Drained, gate, func(action string) []lifecycle.Step {
+		if n.machine.BootID == "" { // the node did not answer at planning
+			return nil
+		}
+		return []lifecycle.Step{n.outage.WaitStablyUpStep("up-after-" + action)}
+	})
+}
+
+// phaseOff adds the actions on a node that is off.
+func (n nodeComponents) phaseOff(r *runbook) {
+	r.phase(Off, step.ChainChecks(step.SkipRestInDryRun, n.checkStillOff), nil)
+}
+
+func (n nodeComponents) checkStillOff(ctx context.Context) error {
+	isOff, err := n.bmc.IsOff(ctx)
+	if err == nil && !isOff {
+		return lifecycle.Precondition.Errorf("somebody has turned the node on; continue the job to plan it again")
+	}
+	return err
+}
+
+// awaitBoot waits for the boot that the run has started. The minimum uptime counts from there.
+func (n nodeComponents) awaitBoot(r *runbook) {
+	steps := n.restart.WaitForBootSteps()
+	last := len(steps) - 1
+	steps[last] = r.uptime.StartAfter(steps[last], n.outage)
+	r.addSteps(steps...)
+}
+
+// prove adds every check for the return to service.
+func (n nodeComponents) prove(r *runbook) {
+	n.addTests(r)
+	r.addProofs(n.outage.WaitBackInServiceStep(&r.uptime))
+	r.checkBefore(Return)
+}
+
+func (n nodeComponents) addTests(r *runbook) {
+	if n.tests != nil {
+		r.addProofs(n.tests.step())
+	}
+}
+
+// returnToService uncordons a master or worker, adds the steps in then, and waits until the next
+// node may go. No other function lets a node that a run has changed take pods again.
+func (n nodeComponents) returnToService(r *runbook, then ...lifecycle.Step) {
+	if n.machine.Node.Role != lifecycle.Storage {
+		r.addGuardedStep(n.newReturn(r).ProvenStep())
+	}
+	for _, s := range then {
+		r.addGuardedStep(s)
+	}
+	r.checkBefore(NextNode)
+}
+
+// finallyReturnIfUnchanged ends the drain of a run that fails or is canceled before any change.
+func (n nodeComponents) finallyReturnIfUnchanged(r *runbook) {
+	r.addFinally(n.newReturn(r).FinalStep())
+}
+
+func (n nodeComponents) newReturn(r *runbook) kubenode.Return {
+	return kubenode.Return{
+		Node: n.kube, NeedsProof: r.needsProof, IsDrain: n.isEndedDrain, Reinstalls: n.drain.RemovesNode,
+	}
+}
+
+// beginFinishing begins the rest of a rebuild that has already installed the node.
+func (n nodeComponents) beginFinishing(r *runbook) {
+	omitOutage(r)
+	r.omitPhases(Off)
+	r.addSteps(n.machine.VerifyIdentityStep())
+	n.clearLeftOverride(r)
+}
+
+// identifyByBMCStep is the first step for a node that does not answer.
+func (n nodeComponents) identifyByBMCStep() lifecycle.Step {
+	return n.bmc.IdentifyUnreachableNodeStep(n.outage.Cluster.Inventory, n.state.Record.UUID)
+}
+
+// armWhileOffStep arms a node whose disks no wipe has checked. The checks in before run first.
+func (n nodeComponents) armWhileOffStep(before ...step.Check) lifecycle.Step {
+	arm := n.install.armStep()
+	arm.Precondition = step.ChainChecks(step.SkipRestInDryRun, step.ChainChecks(before...), n.bmc.CheckOff)
+	return arm
+}
+
+// awaitNetworkBoot waits for the boot after a power-on. A new installation spends the permit.
+func (n nodeComponents) awaitNetworkBoot(r *runbook) {
+	installs := r.isUnderPermit
+	r.isUnderPermit = false
+	n.awaitBootScriptFetch(r)
+	if installs {
+		n.awaitInstalledSystem(r)
+	} else {
+		n.awaitBoot(r)
+	}
+}
+
+func (n nodeComponents) awaitInstalledSystem(r *runbook) {
+	n.awaitBoot(r)
+	r.addHarmlessSteps(r.guard.SpendStep())
+}
+
+// awaitBootScriptFetch adds nothing for an installer that does not see boots.
+func (n nodeComponents) awaitBootScriptFetch(r *runbook) {
+	if n.restart.LastFetch != boot.FetchUnknown {
+		r.addSteps(n.restart.WaitBootScriptFetchStep())
+	}
+}
+
+// restoreJoinAndReturn takes a new installation of a master or worker into service.
+func (n nodeComponents) restoreJoinAndReturn(r *runbook) {
+	r.addSteps(n.files.RestoreStep())
+	r.phase(Restored, nil, nil)
+	n.joinKubernetes(r)
+	n.proveRebuiltNode(r)
+}
+
+// joinKubernetes gives a new installation its kept disks, lets it register, and gives its Node the
+// old labels and a cordon.
+func (n nodeComponents) joinKubernetes(r *runbook) {
+	mounts, _ := r.planner.facts.keptMounts()
+	r.addSteps(disk.MountSteps(n.machine, mounts, r.planner.site.isWaived(waiveMounts))...)
+	r.phase(Join, nil, nil)
+	r.addSteps(n.rejoin)
+}
+
+// proveRebuiltNode ends the rebuild of a master or worker.
+func (n nodeComponents) proveRebuiltNode(r *runbook) {
+	r.phase(Booted, nil, nil)
+	n.prove(r)
+	n.returnToService(r, n.files.MarkRebuildCompleteStep())
+}
+
+// clearLeftOverride lets a plan without a boot restore the override for the job's failed run.
+func (n nodeComponents) clearLeftOverride(r *runbook) {
+	if n.bmc.IsLeftByFailedRun {
+		r.addHarmlessSteps(n.bmc.ClearBootOverrideStep())
+	}
+}

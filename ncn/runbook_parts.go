@@ -1,0 +1,190 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// nodeComponents holds the components that the runbooks of all roles use. Each component has only
+// its own transports and facts. A runbook must not use a component whose transports its procedure
+// does not require.
+type nodeComponents struct {
+	state   recoveryState
+	machine machine.Machine
+	outage  gate.Outage // for a plan without a drain; plans with a drain use drain.Outage
+	kube    kubenode.Node
+	drain   kubenode.Drain
+	files   files.Backup
+	disks   disk.Wiper
+	bmc     boot.BMC
+	restart *boot.Restart
+	install installSteps
+	tests   *validator // nil if the plan runs no tests
+
+	rejoin       lifecycle.Step
+	isEndedDrain func(ctx context.Context, run string) bool
+
+	backupBeforeErasing lifecycle.Step
+	checkSaved          step.Check // refuses to erase unless the backup has the files, labels and taints
+}
+
+// newNodeComponents connects the components to the site and the facts, without I/O.
+func (p *planner) newNodeComponents() nodeComponents {
+	s, f := p.site, p.facts
+	m, reinstalls := f.newMachine(s), p.spec.Op == OpRebuild
+	installs := f.installsSystem(p.spec.Op) && !f.UpToDate
+	bootTimeout := cmp.Or(time.Duration(p.spec.BootTimeoutSeconds)*time.Second, s.Timeouts.bootTimeout())
+	n := nodeComponents{
+		state:   f.recoveryState,
+		machine: m,
+		outage:  gate.NewOutage(s.newSafetyGates(p.spec.Drain), f.Node, bootTimeout),
+		kube:    kubenode.Node{API: s.Kube, Machine: m, Snapshot: f.Kube, CordonedByRun: f.CordonedByRun},
+		files:   p.newBackup(),
+		disks:   disk.Wiper{Machine: m, Layout: s.diskLayoutOf(f.Node), Selection: f.Selection},
+		bmc:     s.newBMC(p.spec.Op, &f),
+		install: p.newInstallSteps(),
+		tests:   p.newValidator(),
+
+		isEndedDrain: func(ctx context.Context, run string) bool {
+			return s.kindOfEndedRun(ctx, run) == OpDrain.runKind()
+		},
+	}
+	n.backupBeforeErasing = n.files.BackupStep(p.checkBackupStateUnchanged, p.checkLabelsUnchanged)
+	n.checkSaved, n.kube.MayRemove = step.ChainChecks(n.files.CheckReadableAndCurrent, p.checkLabelsUnchanged),
+		p.checkLabelsUnchanged
+	if f.Finishes {
+		n.kube.Snapshot.UID = "" // the plan removes no Node
+	}
+	if s.Power != nil && (f.Node.BMC != "" || reinstalls && !f.NoBMC) {
+		n.kube.IsOff = n.bmc.IsOff
+	}
+	n.rejoin = n.kube.RejoinAndRestoreLabelsStep(reinstalls || f.NewNode || f.hasPendingAction())
+	n.drain = kubenode.Drain{
+		Node: n.kube, Outage: n.outage.WithDrain(), WaivesPostgres: s.isWaived(waivePostgres),
+		Policy: p.spec.Drain.policyOrDefault(), Timeout: p.spec.Drain.timeoutOrDefault(s.Timeouts.Drain),
+		GoesDown: p.spec.Op.takesOutAndReturnsNode(), RemovesNode: reinstalls && !f.UpToDate,
+	}
+	n.restart = &boot.Restart{
+		Machine: m, BMC: n.bmc, Installer: n.install, SettleTime: s.settleTime(), Timeout: bootTimeout,
+		LastFetch: f.LastFetch, Image: machine.Image(f.nextImage(p.spec.Image)), HostKey: f.HostKey,
+		Installs: f.Previous != nil && installs, MustErase: f.Unreachable && s.Platform.Boot != nil,
+		IsUnverified: f.PowerNotVerified, Inventory: s.Inventory, IsOutByRun: s.isOutByRun,
+	}
+	if n.restart.MayCutPower = n.outage.CanSpare; n.drain.GoesDown {
+		n.restart.MayCutPower = n.drain.Outage.CanSpare
+	}
+	if reinstalls && f.Node.Role != lifecycle.Storage {
+		n.restart.WhileBooting = n.kube.NewEarlyCordon()
+	}
+	if f.bootsFromDisk(p.spec.Op) {
+		n.restart.Image, n.restart.FromDisk = machine.Image{}, true
+	}
+	if s.Platform.Boot == nil { // no command line names the image
+		n.restart.Image = machine.Image{}
+	}
+	return n
+}
+
+func (p *planner) newBackup() files.Backup {
+	s, f := p.site, p.facts
+	b := s.newBackup(f.newMachine(s))
+	b.Prefix, b.Record = f.Backup, f.Record
+	b.Source, b.HasExplicitSource = f.Source, f.SourceIsChosen
+	b.Installs = f.LacksFiles || p.spec.Op == OpRebuild
+	b.Info = backup.Info{Host: f.Node.Name, XName: f.Node.XName, Run: f.Plan, Created: f.Planned}
+	b.Prune = func(ctx context.Context) error { return s.removeOldBackups(ctx, f) }
+	if mounts, _ := f.keptMounts(); b.Installs {
+		for _, m := range mounts {
+			b.Kept = append(b.Kept, strings.TrimPrefix(m.Target, "/"))
+		}
+	}
+	if f.Finishes {
+		b.Prefix = ""
+	}
+	return b
+}
+
+// checkBackupStateUnchanged refuses the backup of a plan whose view of the node's files is out of
+// date.
+func (p *planner) checkBackupStateUnchanged(ctx context.Context) error {
+	f := p.facts
+	now := factReader{site: p.site, spec: &p.spec, facts: &f}
+	var err error
+	if !f.Unreachable {
+		now.inspected, err = now.newMachine().ReadVerifiedIdentity(ctx)
+	}
+	if err == nil {
+		err = now.readBackupState(ctx)
+	}
+	isChecked := f.LacksFiles && !f.SourceIsChosen
+	if err == nil && isChecked {
+		now.files, err = now.newBackup().DetectSourceAmbiguity(ctx, now.files)
+	}
+	if err == nil && (now.files.NewestBackupPrefix() != f.Newest || now.files.OnNode == f.LacksFiles ||
+		isChecked && now.files.Ambiguity != "") {
+		err = lifecycle.Precondition.Errorf(
+			"the node's files or backups have changed since the plan was made; make a new plan")
+	}
+	return err
+}
+
+// checkLabelsUnchanged refuses a resumed rebuild that would restore outdated labels or taints.
+func (p *planner) checkLabelsUnchanged(ctx context.Context) error {
+	f := p.facts
+	if e, _ := lifecycle.ExecutionFrom(ctx); !e.Resumed || p.spec.Op != OpRebuild || f.Kube.UID == "" {
+		return nil
+	}
+	now := factReader{site: p.site, spec: &p.spec, facts: &f, files: files.State{Last: f.Record}}
+	if err := now.readKubeNode(ctx); err != nil || f.Kube.UID != p.facts.Kube.UID ||
+		f.Kube.SameLabelsAndTaints(p.facts.Kube) {
+		return err
+	}
+	return lifecycle.Precondition.Errorf(
+		"the node's labels or taints have changed since the plan was made; make a new plan")
+}
+
+// removeOldBackups applies [Site.Retention] after a backup with the node's files was verified. The
+// backup of a node that was never restored causes no removal, even if the caller has chosen its
+// files.
+func (s *Site) removeOldBackups(ctx context.Context, f planFacts) error {
+	if s.Retention == nil || f.Record.Source != f.Backup || f.LacksFiles {
+		return nil
+	}
+	node, keep := f.Node, *s.Retention
+	keep.Prefixes = slices.DeleteFunc(append([]string{f.Backup}, keep.Prefixes...), func(prefix string) bool {
+		return !strings.Contains(prefix, "/"+node.Name+"/") // prefix of another node's backup
+	})
+	latest, err := backup.Latest(ctx, s.Backups, node.Name)
+	if err == nil && latest.Prefix == f.Backup { // a newer record may name an older backup
+		_, err = backup.ApplyRetentionPolicy(ctx, s.Backups, node.Name, keep,
+			append(s.BackupOptionsOf(node), backup.AsOf(latest.Time))...)
+	}
+	if err != nil && !errors.Is(err, lifecycle.NotFound) {
+		return lifecycle.KindOf(err).Errorf("the new backup is good, but older ones could not be removed: %w", err)
+	}
+	return nil
+}
+
+// checkInstallerDisksUnchanged refuses if the node would now lose other disks or data than at
+// planning.
+func (p *planner) checkInstallerDisksUnchanged(ctx context.Context) error {
+	now, err := listDisksForInstaller(ctx, p.spec, p.facts.installation, p.newBackup())
+	if err != nil {
+		return err
+	}
+	return p.facts.CheckSameSystemDisks(now)
+}

@@ -1,0 +1,271 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// reinstallRunbooks lists the steps of a rebuild without a wipe.
+type reinstallRunbooks struct {
+	wipeRunbooks
+	order orderSteps
+	facts planFacts
+
+	checkDisks, checkLabels step.Check
+}
+
+func (p *planner) newReinstallRunbooks() reinstallRunbooks {
+	b := reinstallRunbooks{
+		wipeRunbooks: p.newWipeRunbooks(), facts: p.facts,
+		checkDisks: p.checkInstallerDisksUnchanged, checkLabels: p.checkLabelsUnchanged,
+	}
+	n := &b.node
+	b.order = orderSteps{
+		installSteps: n.install, lastFetch: p.facts.LastFetch, replaces: p.facts.Installed, hasNoBMC: p.facts.NoBMC,
+		bootTimeout: n.restart.Timeout, installTimeout: p.site.Timeouts.installTimeout(),
+	}
+	n.restart.Replaces = p.facts.Installed
+	n.restart.InstallTimeout = b.order.installTimeout
+	if p.facts.InstallerAsks {
+		n.restart.Order = p.facts.Plan
+		n.restart.MayHaveErased = b.order.mayHaveBegun
+	}
+	if p.facts.hasJoinAction() {
+		n.kube.AwaitsJoin = b.awaitsJoin
+		n.kube.JoinSteps = b.joinSteps()
+	}
+	return b
+}
+
+func (b reinstallRunbooks) planRebuild(r *runbook) {
+	b.takeOutAndSave(r, b.identifyStep())
+	r.grantPermit()
+	switch {
+	case !b.facts.InstallerAsks:
+		b.installUnasked(r)
+	case b.facts.NoBMC:
+		b.rebootIntoInstaller(r)
+		b.installOnRequest(r)
+	default:
+		b.shutDown(r)
+		b.powerOnArmed(r)
+		b.installOnRequest(r)
+	}
+	b.restoreAndReturn(r)
+	b.addCleanupSteps(r)
+}
+
+func (b reinstallRunbooks) identifyStep() lifecycle.Step {
+	switch n := b.node; {
+	case !b.facts.Unreachable:
+		return n.machine.VerifyIdentityStep(b.checkDisks)
+	case !b.facts.NoBMC:
+		return n.identifyByBMCStep()
+	default:
+		return lifecycle.Step{
+			ID: "identify", Effect: lifecycle.Read, Summary: "check that " + n.machine.Node.Name + " does not answer",
+			Help: "Continue the job to plan the node again.", Do: n.machine.CheckUnreachable,
+		}
+	}
+}
+
+// checkMayStop is the last look at the old system, unless an earlier driver has begun its shutdown.
+func (b reinstallRunbooks) checkMayStop(ctx context.Context) error {
+	n := b.node
+	canSpare := step.ChainChecks(n.drain.CheckCordoned, n.drain.Outage.RecheckMayGoDown)
+	if b.isShuttingDown(ctx) {
+		return canSpare(ctx)
+	}
+	isAsPlanned := step.ChainChecks(n.machine.CheckSameBoot, b.checkDisks)
+	if b.facts.Unreachable {
+		isAsPlanned = n.machine.CheckUnreachable
+	}
+	return step.ChainChecks(n.install.canReinstall, isAsPlanned, step.SkipRestInDryRun, n.install.checkFirstBoot,
+		n.checkSaved, canSpare)(ctx)
+}
+
+func (b reinstallRunbooks) isShuttingDown(ctx context.Context) bool {
+	if b.facts.Unreachable || !step.MayHaveTakenDown(ctx) {
+		return false
+	}
+	id, err := b.node.machine.Inspect(ctx)
+	return errors.Is(err, lifecycle.Unavailable) || err == nil && id.Stopping
+}
+
+// checkMayErase is asked while the old system is down.
+func (b reinstallRunbooks) checkMayErase(ctx context.Context) error {
+	n := b.node
+	return step.ChainChecks(step.SkipRestInDryRun, n.install.checkFirstBoot, n.files.CheckReadable)(ctx)
+}
+
+func (b reinstallRunbooks) shutDown(r *runbook) {
+	n := b.node
+	if b.facts.Unreachable {
+		r.addGuardedStep(n.restart.CutPowerStep(b.checkMayStop))
+	} else {
+		r.addGuardedStep(n.restart.ShutdownStep(b.checkMayStop))
+	}
+	n.phaseOff(r)
+}
+
+// powerOnArmed arms a node that is off, and turns it on. The checks in before precede both.
+func (b reinstallRunbooks) powerOnArmed(r *runbook, before ...step.Check) {
+	n := b.node
+	mayErase := step.ChainChecks(b.checkMayErase, step.ChainChecks(before...))
+	r.addSteps(n.install.setParametersSteps()...)
+	r.addSteps(n.bmc.SetNetworkBootOnceStep(n.install.canReinstall))
+	r.recordPermitStage(permit.Armed)
+	r.addSteps(b.order.describeArming(n.armWhileOffStep(mayErase)))
+	r.addSteps(n.restart.PowerOnForNetbootStep(step.ChainChecks(mayErase, n.install.checkArmed)))
+	r.deferDryRunChecks()
+}
+
+// rebootIntoInstaller arms a node without a BMC while it runs. A person restarts a dead one.
+func (b reinstallRunbooks) rebootIntoInstaller(r *runbook) {
+	n := b.node
+	arm := b.order.describeArming(n.install.armStep())
+	arm.Precondition = b.checkMayStop
+	r.addSteps(n.install.setParametersSteps()...)
+	r.recordPermitStage(permit.Armed)
+	r.guardWithPendingChecks(arm.ID)
+	r.addHarmlessSteps(arm)
+	if !b.facts.Unreachable {
+		r.addSteps(b.order.rebootStep(n.restart, step.ChainChecks(b.checkMayStop, n.install.checkArmed)))
+	}
+	r.deferDryRunChecks()
+}
+
+// installUnasked takes the node out of the cluster while it is off, because its boot erases it.
+func (b reinstallRunbooks) installUnasked(r *runbook) {
+	n := b.node
+	b.shutDown(r)
+	b.leaveEtcd(r, n.install.canReinstall, b.checkMayErase, n.bmc.CheckOff)
+	r.addSteps(n.kube.DeleteNodeObjectStep())
+	b.addEtcdMember(r)
+	b.powerOnArmed(r, b.checkLeftEtcd)
+	n.awaitNetworkBoot(r)
+}
+
+// installOnRequest takes the node out of the cluster once the installer has shown the right machine
+// and disks. Up to then, the old system can return as it was.
+func (b reinstallRunbooks) installOnRequest(r *runbook) {
+	n, outage := b.node, b.node.drain.Outage
+	isReady := step.ChainChecks(b.checkMayErase, b.order.checkInstallerWaits)
+	mayLeave := step.ChainChecks(isReady, n.drain.CheckCordoned, outage.RecheckMayGoDown, b.checkLabels)
+	_, unmounted := b.facts.keptMounts()
+
+	r.isUnderPermit = false // the permit would take the run's own boot for somebody else's
+	r.addSteps(b.order.waitForFetchStep(n.restart), b.order.waitForRequestStep())
+	r.isUnderPermit = true
+	b.leaveEtcd(r, mayLeave)
+	if b.facts.hasJoinAction() { // an old system that returns then still has its Node, and its cordon
+		r.addSteps(b.order.admitStep(disk.Targets(unmounted), mayLeave, b.checkLeftEtcd))
+		r.addSteps(b.order.removeNodeStep(n.kube, b.checkLabels))
+	} else { // a system that joins by itself must not find the old Node
+		r.addSteps(b.order.removeNodeStep(n.kube, mayLeave))
+		r.addSteps(b.order.admitStep(disk.Targets(unmounted), isReady, b.checkLeftEtcd, outage.PrecheckCapacity))
+	}
+	r.isUnderPermit = false
+	b.addEtcdMember(r)
+	r.addSteps(b.order.waitForEndStep())
+	n.awaitInstalledSystem(r)
+}
+
+// planFinishRebuild lists the remaining steps of a rebuild that has already installed the node.
+func (b reinstallRunbooks) planFinishRebuild(r *runbook) {
+	b.node.beginFinishing(r)
+	b.restoreAndReturn(r)
+}
+
+func (b reinstallRunbooks) restoreAndReturn(r *runbook) {
+	r.addSteps(b.node.install.disarmStep("disarm"))
+	b.node.restoreJoinAndReturn(r)
+}
+
+func (b reinstallRunbooks) addCleanupSteps(r *runbook) {
+	n, outage := b.node, b.node.drain.Outage
+	r.addFinalDisarming(n.install.disarmStep("final-disarm"))
+	if !b.facts.Unreachable && !b.facts.InstallerAsks {
+		r.addFinally(skipUnless(r.guard.RecordIntactStep(), b.hasStayedOffWhileArmed))
+	}
+	if !b.facts.Unreachable {
+		b.finallyStartOldSystem(r)
+	}
+	r.addFinally(n.restart.FinalStoreHostKeySteps()...)
+	n.finallyReturnIfUnchanged(r)
+	if !b.facts.NoBMC {
+		r.addFinally(n.bmc.ClearBootOverrideStep())
+	}
+	if b.etcd.Member != nil {
+		reportAbsence := b.etcd.RejoinUnlessErasedStep(outage.Cluster, func(context.Context) bool { return true })
+		reportAbsence.Summary = "if " + b.facts.Node.Name + " has left etcd and is not back, ask for its rebuild"
+		r.addFinally(reportAbsence)
+	}
+	if b.facts.Node.Role == lifecycle.Master {
+		r.addFinalRelease(outage.ReleaseRoleLockStep())
+	}
+}
+
+// finallyStartOldSystem brings back a node that the run has taken down and not erased, unless an
+// action of the phase Off is half done.
+func (b reinstallRunbooks) finallyStartOldSystem(r *runbook) {
+	n := b.node
+	isIntactAndDown := func(ctx context.Context) bool {
+		hasRebootedByItself := step.AnyFailed(ctx, "reboot") && b.order.checkNotFetched(ctx) != nil
+		isDown := step.MayHaveTakenDown(ctx) || hasRebootedByItself
+		return isDown && !b.mayHaveErased(ctx) && !b.facts.hasHalfDoneAction(ctx, Off)
+	}
+	if !b.facts.NoBMC {
+		r.addFinally(skipUnless(n.restart.PowerOnIfLeftOffStep(n.install.checkBootKeepsSystem), isIntactAndDown))
+	}
+	r.addFinally(skipUnless(b.order.waitForOldSystemStep(n.restart), func(ctx context.Context) bool {
+		staysOff := n.restart.WasPowerOnDenied(ctx) && step.HasFailedPermanently(ctx, "final-power-on")
+		return !staysOff && isIntactAndDown(ctx)
+	}))
+}
+
+// hasStayedOffWhileArmed reports whether the power-on was denied, and the node is disarmed and
+// still off. The arming must be too recent for an installation that somebody else has started and
+// ended.
+func (b reinstallRunbooks) hasStayedOffWhileArmed(ctx context.Context) bool {
+	const shortestInstallation = 2 * time.Minute
+	if !b.node.restart.WasPowerOnDenied(ctx) || !step.Succeeded(ctx, "final-disarm") {
+		return false
+	}
+	armedFor := journal.LastRecord(ctx, "final-disarm").Time.Sub(journal.LastRecord(ctx, "arm").Time)
+	isOff, _ := b.node.bmc.IsOff(ctx)
+	return isOff && armedFor < shortestInstallation
+}
+
+func (b reinstallRunbooks) mayHaveErased(ctx context.Context) bool {
+	if b.facts.InstallerAsks {
+		return b.order.mayHaveBegun(ctx)
+	}
+	return step.MayHaveBooted(ctx) && !b.node.restart.WasPowerOnDenied(ctx)
+}
+
+func (b reinstallRunbooks) joinSteps() (ids []string) {
+	for _, a := range b.facts.allActions() {
+		for _, s := range a.Steps {
+			if a.Phase == Join {
+				ids = append(ids, s.ID)
+			}
+		}
+	}
+	return ids
+}
+
+// awaitsJoin reports whether the old system is gone, and no action has told the new one to join.
+func (b reinstallRunbooks) awaitsJoin(ctx context.Context) bool {
+	hasBegunJoin := slices.ContainsFunc(b.joinSteps(), func(id string) bool { return step.MayHaveActed(ctx, id) })
+	isReplaced := step.Succeeded(ctx, "admit") || step.Succeeded(ctx, "boot")
+	return isReplaced && !hasBegunJoin && !b.order.isOldSystemUp(ctx)
+}

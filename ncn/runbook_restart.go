@@ -1,0 +1,400 @@
+package ncn
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// restartRunbooks lists the steps of reboots, maintenance and power operations.
+type restartRunbooks struct {
+	node    nodeComponents
+	role    lifecycle.Role
+	state   restartState
+	force   string     // the reason for skipping the gate, or ""
+	mayBoot step.Check // checks the boot parameters before the power-off, and again before the power-on
+
+	installs bool // the boot installs a new system, and so is only one part of a rebuild
+	isIdle   bool // see planFacts.Idle
+
+	// For a storage node after its wipe.
+	storage         storageRunbooks
+	runsWipedSystem bool // the node still runs the system from before the wipe
+}
+
+func (p *planner) newRestartRunbooks() restartRunbooks {
+	f := p.facts
+	s := restartRunbooks{node: p.newNodeComponents(), role: f.Node.Role, state: f.restartState, force: p.spec.Force}
+	if s.role == lifecycle.Storage {
+		s.storage, s.runsWipedSystem = p.newStorageRunbooks(), f.AwaitsInstall && f.Boot != ""
+	}
+	installs := f.installsSystem(p.spec.Op)
+	s.installs, s.isIdle = installs, f.Idle
+	switch wasArmed := f.Previous != nil && f.Previous.Armed; {
+	case installs && s.role == lifecycle.Storage:
+		s.mayBoot = s.storage.checkMayBoot
+	case installs && (wasArmed || s.role == lifecycle.Master):
+		s.mayBoot = s.node.install.checkFirstBoot
+	default:
+		s.mayBoot = s.checkBootErasesNothing
+	}
+	return s
+}
+
+// checkBootErasesNothing also refuses a storage node that an interrupted run has left off for
+// hours: see [OSDRiskError].
+func (s restartRunbooks) checkBootErasesNothing(ctx context.Context) error {
+	e, _ := lifecycle.ExecutionFrom(ctx)
+	offSince := journal.LastRecord(ctx, "power-off").Time
+	isOutOfSight := e.Resumed && !offSince.IsZero() && time.Since(offSince) > permit.SightLifetime
+	if isOutOfSight && s.node.state.RisksOSDs {
+		return lifecycle.Precondition.Errorf("%w", &OSDRiskError{Node: s.node.machine.Node.Name, IsRestart: true})
+	}
+	return s.node.install.checkBootKeepsSystem(ctx)
+}
+
+// planMaintain leaves out the stop and the start. A node that needs nothing is not touched, unless
+// a run has left it out of service. A check that the spec names must still pass.
+func (s restartRunbooks) planMaintain(r *runbook) {
+	n, facts := s.node, r.planner.facts
+	hasNoWork := s.isIdle || facts.ReplacesRun != "" && len(facts.Actions) > 0 && !facts.hasPendingAction()
+	if !hasNoWork {
+		r.addPlanningChecks(s.mayBoot)
+		s.takeOut(r, n.install.canBoot)
+		r.phase(Booted, nil, nil)
+		s.proveAndReturn(r)
+		s.addCleanupSteps(r)
+		return
+	}
+	omitOutage(r)
+	r.addSteps(noOpStep("idle", n.machine.Node.Name+" needs no maintenance"))
+	if facts.ReplacesRun == "" && facts.CordonedByRun == "" && !facts.LeftOut {
+		if slices.ContainsFunc(facts.Checks, func(c selected) bool { return c.Named && c.Before.followsOutage() }) {
+			r.checkBefore(Return)
+			r.checkBefore(NextNode)
+		} else {
+			r.omitMoments(Return, NextNode)
+		}
+		return
+	}
+	s.proveAndReturn(r)
+}
+
+// planRebootInService drains the node first. A node without a BMC always gets this runbook,
+// whatever its state.
+func (s restartRunbooks) planRebootInService(r *runbook) {
+	n, outage := s.node, s.outageGate()
+	canReturn := n.install.canBoot
+	var canLogIn step.Check
+	if !s.state.NoBMC {
+		canReturn = step.ChainChecks(n.bmc.CheckNotLocked, n.install.canBoot)
+		canLogIn = n.bmc.CheckLogin
+	}
+	mayTurnOff := step.ChainChecks(s.mayBoot, s.checkNoDiskAdded, s.checkCordoned, outage.RecheckMayGoDown)
+	r.addPlanningChecks(s.mayBoot)
+	r.addPlanningChecks(r.planner.checkReturnScriptsCanRun)
+
+	s.takeOut(r, canReturn, canLogIn)
+	switch {
+	case s.state.NoBMC:
+		r.addSteps(n.restart.RebootCommandSteps(mayTurnOff)...)
+	case s.state.OwnBoot:
+		r.addSteps(n.restart.ShutdownStep(mayTurnOff))
+		n.phaseOff(r)
+		r.addSteps(n.restart.PowerOnStep(s.mayBoot))
+	case n.restart.FromDisk: // the boot service may name the kernel of another image than the installed one
+		r.addSteps(n.restart.ShutdownStep(canReturn, mayTurnOff))
+		n.phaseOff(r)
+		r.addSteps(n.restart.PowerOnFromDiskStep(s.mayBoot))
+	default:
+		r.addHarmlessSteps(n.bmc.SetNetworkBootOnceStep(canReturn))
+		r.addSteps(n.restart.ShutdownStep(canReturn, mayTurnOff))
+		n.phaseOff(r)
+		r.addSteps(n.restart.SetPXEAndPowerOnStep(s.mayBoot))
+		n.awaitBootScriptFetch(r)
+	}
+	n.awaitBoot(r)
+	r.phase(Booted, nil, nil)
+	s.proveAndReturn(r)
+
+	if !s.state.NoBMC {
+		s.finallyPowerOn(r)
+	}
+	s.addCleanupSteps(r)
+	if !s.state.NoBMC && !s.state.OwnBoot {
+		r.addFinally(n.bmc.ClearBootOverrideStep())
+	}
+}
+
+// planRebootOutOfService boots a node that is wiped, off or armed. That boot may install a new
+// system.
+func (s restartRunbooks) planRebootOutOfService(r *runbook) {
+	n, isRunning := s.node, !s.state.Off && !s.state.Wiped
+	canReturn := step.ChainChecks(n.bmc.CheckNotLocked, n.install.canBoot)
+	mayTurnOff := step.ChainChecks(s.mayBoot, s.checkWasOnAtPlanning, s.checkNoDiskAdded, n.outage.RecheckMayGoDown)
+	if isRunning {
+		r.addPlanningChecks(s.mayBoot, n.outage.PrecheckShutdown, n.bmc.CheckLogin, canReturn)
+		s.takeOutEmptyNode(r)
+	} else {
+		r.addPlanningChecks(s.mayBoot, n.outage.CheckNotLockedByOtherRun, canReturn)
+		omitOutage(r)
+	}
+	if !s.installs && s.role != lifecycle.Storage {
+		r.addSteps(n.kube.TryCordonStep())
+	}
+	if s.state.OwnBoot && !s.installs {
+		r.addSteps(s.powerOffStep(mayTurnOff))
+		n.phaseOff(r)
+		r.addSteps(n.restart.PowerOnStep(s.mayBoot))
+		r.deferDryRunChecks()
+		n.awaitBoot(r)
+		s.returnUnlessInstalled(r)
+		return
+	}
+
+	if n.state.Backup != "" {
+		r.addHarmlessSteps(n.backupBeforeErasing)
+		mayTurnOff = step.ChainChecks(mayTurnOff, step.SkipRestInDryRun, n.files.CheckReadableAndCurrent)
+	}
+	if s.installs {
+		r.grantPermit()
+	}
+	if s.runsWipedSystem { // a canceled rebuild has disarmed the node
+		r.addSteps(s.storage.armSystemSteps(s.storage.ceph.CheckStillWiped)...)
+	}
+	r.addSteps(n.bmc.SetNetworkBootOnceStep(canReturn))
+	r.addGuardedStep(s.powerOffStep(canReturn, mayTurnOff))
+	n.phaseOff(r)
+	r.addSteps(n.restart.PowerOnForNetbootStep(s.mayBoot))
+	n.awaitNetworkBoot(r)
+	if s.role == lifecycle.Master {
+		r.addSteps(n.outage.WaitEtcdMemberHealthyStep())
+	}
+	s.returnUnlessInstalled(r)
+
+	disarm := skipUnlessTurnedOn(n.install.disarmStep("final-disarm"))
+	if s.state.Armed {
+		r.addFinalDisarming(disarm)
+	}
+	r.addFinally(n.restart.FinalStoreHostKeySteps()...)
+	if s.state.AwaitsInstall { // this boot cannot erase OSDs, so it may end first
+		r.addFinalDisarming(disarm)
+	}
+	r.addFinally(n.bmc.ClearBootOverrideStep())
+	if isRunning {
+		s.addFinalUnlock(r)
+	}
+}
+
+// returnUnlessInstalled ends the reboot of a node that was out of service. A new installation needs
+// the later verbs of a rebuild, which have the actions and checks.
+func (s restartRunbooks) returnUnlessInstalled(r *runbook) {
+	if s.installs {
+		r.leaveReturnToLaterVerb()
+		return
+	}
+	if s.role != lifecycle.Storage {
+		r.addSteps(s.node.kube.CordonStep())
+	}
+	r.phase(Booted, nil, nil)
+	s.proveAndReturn(r)
+}
+
+func (s restartRunbooks) planPowerOn(r *runbook) {
+	r.addPlanningChecks(s.mayBoot, s.node.bmc.CheckNotLocked)
+	powerOn := s.node.restart.PowerOnStep(s.mayBoot)
+	if s.force != "" {
+		powerOn.Summary += "; forced: " + s.force
+	}
+	r.addSteps(powerOn)
+}
+
+func (s restartRunbooks) planPowerOff(r *runbook) {
+	n := s.node
+	if s.force != "" || s.state.Off {
+		r.addPlanningChecks(n.bmc.CheckNotLocked)
+		omitOutage(r)
+		r.addSteps(s.powerOffStep(n.bmc.CheckNotLocked, s.checkWasOnAtPlanning))
+		s.phaseOffUnlessForced(r)
+		return
+	}
+	// refuse temporary blockers too: the operator expects an immediate answer
+	r.addPlanningChecks(n.outage.MayGoDown, n.bmc.CheckNotLocked)
+	s.takeOutEmptyNode(r)
+	r.addGuardedStep(s.powerOffStep(n.bmc.CheckNotLocked, n.outage.RecheckMayGoDown))
+	n.phaseOff(r)
+	s.addFinalUnlock(r)
+}
+
+func (s restartRunbooks) planPowerCycle(r *runbook) {
+	n, isGated := s.node, s.force == "" && !s.state.Off
+	if isGated {
+		r.addPlanningChecks(s.mayBoot, n.outage.MayGoDown, n.bmc.CheckNotLocked, n.install.canBoot)
+		s.takeOutEmptyNode(r)
+		r.addGuardedStep(
+			s.powerOffStep(n.bmc.CheckNotLocked, n.install.canBoot, s.mayBoot, n.outage.RecheckMayGoDown),
+		)
+	} else {
+		r.addPlanningChecks(s.mayBoot, n.bmc.CheckNotLocked)
+		omitOutage(r)
+		r.addSteps(s.powerOffStep(n.bmc.CheckNotLocked, s.mayBoot, s.checkWasOnAtPlanning))
+	}
+	s.phaseOffUnlessForced(r)
+	r.addSteps(n.restart.PowerOnStep(s.mayBoot))
+
+	s.finallyPowerOn(r)
+	if isGated {
+		s.addFinalUnlock(r)
+	}
+}
+
+func (s restartRunbooks) phaseOffUnlessForced(r *runbook) {
+	if s.force != "" {
+		r.omitPhases(Off)
+		return
+	}
+	s.node.phaseOff(r)
+}
+
+// finallyPowerOn turns on a node that the run would leave off, unless an action of the phase Off is
+// half done.
+func (s restartRunbooks) finallyPowerOn(r *runbook) {
+	powerOn := s.node.restart.PowerOnIfLeftOffStep(s.checkBootErasesNothing)
+	r.addFinally(skipUnless(powerOn, func(ctx context.Context) bool {
+		return !r.planner.facts.hasHalfDoneAction(ctx, Off)
+	}))
+}
+
+// outageGate returns the gates for takeOut. A storage node has no pods to drain.
+func (s restartRunbooks) outageGate() gate.Outage {
+	if s.role == lifecycle.Storage {
+		return s.node.outage
+	}
+	return s.node.drain.Outage
+}
+
+// takeOut takes a node of any role out of service, for a reboot or a maintenance.
+func (s restartRunbooks) takeOut(r *runbook, canReturn step.Check, beforeDrain ...step.Check) {
+	n, outage := s.node, s.outageGate()
+	if s.role != lifecycle.Storage {
+		r.addPlanningChecks(outage.PrecheckEviction)
+	}
+	r.addPlanningChecks(outage.PrecheckShutdown, canReturn)
+	r.addPlanningChecks(beforeDrain...)
+
+	r.addSteps(outage.WaitCanSpareStep())
+	if s.role != lifecycle.Worker {
+		r.addHarmlessSteps(outage.AcquireRoleLockStep())
+	}
+	prepareOutage(r)
+	if s.role != lifecycle.Storage {
+		r.addDrain(n.drain.CordonAndEvictStep(beforeDrain...))
+	}
+	n.waitUntilSpared(r, outage, canReturn, n.install.checkBootKeepsSystem)
+	r.guardWithPendingChecks(r.steps[len(r.steps)-1].ID)
+	n.phaseDrained(r, s.checkCordoned, outage.RecheckMayGoDown, n.install.checkBootKeepsSystem)
+}
+
+// takeOutEmptyNode is takeOut without a drain: a node that has pods is refused.
+func (s restartRunbooks) takeOutEmptyNode(r *runbook) {
+	n := s.node
+	prepareOutage(r)
+	n.waitUntilSpared(r, n.outage)
+	if s.role != lifecycle.Worker {
+		r.addHarmlessSteps(n.outage.AcquireRoleLockStep())
+	}
+	n.phaseDrained(r, n.outage.RecheckMayGoDown)
+}
+
+func (s restartRunbooks) proveAndReturn(r *runbook) {
+	s.node.prove(r)
+	s.node.returnToService(r)
+}
+
+// addCleanupSteps adds the final steps that undo takeOut.
+func (s restartRunbooks) addCleanupSteps(r *runbook) {
+	if s.role != lifecycle.Storage {
+		s.node.finallyReturnIfUnchanged(r)
+	}
+	s.addFinalUnlock(r)
+}
+
+func (s restartRunbooks) addFinalUnlock(r *runbook) {
+	if s.role != lifecycle.Worker {
+		r.addFinalRelease(s.node.outage.ReleaseRoleLockStep())
+	}
+}
+
+// powerOffStep shuts the system down cleanly, unless the power-off is forced, or the node is wiped
+// or armed.
+func (s restartRunbooks) powerOffStep(before ...step.Check) lifecycle.Step {
+	if s.force == "" && !s.state.Wiped && !s.state.Armed {
+		return s.node.restart.ShutdownStep(before...)
+	}
+	off := s.node.restart.CutPowerStep(before...)
+	if s.force != "" {
+		off.Summary += "; forced: " + s.force
+	}
+	return off
+}
+
+// checkWasOnAtPlanning refuses to turn off a node that was off at planning and has been turned on
+// since, because such a plan has no gate.
+func (s restartRunbooks) checkWasOnAtPlanning(context.Context) error {
+	if s.state.Off {
+		return lifecycle.Precondition.Errorf("the node was off at planning, and is on now; make a new plan")
+	}
+	return nil
+}
+
+func (s restartRunbooks) checkNoDiskAdded(ctx context.Context) error {
+	if !s.runsWipedSystem {
+		return nil
+	}
+	return s.node.disks.CheckNoDiskAdded(ctx)
+}
+
+func (s restartRunbooks) checkCordoned(ctx context.Context) error {
+	if s.role == lifecycle.Storage {
+		return nil
+	}
+	return s.node.drain.CheckCordoned(ctx)
+}
+
+// skipUnlessTurnedOn skips a Finally step of a reboot that has not tried to turn the node on. Such
+// a node stays as [Wipe] has left it.
+func skipUnlessTurnedOn(s lifecycle.Step) lifecycle.Step {
+	return skipUnless(s, func(ctx context.Context) bool {
+		return lifecycle.InDryRun(ctx) || step.WasAttempted(ctx, "power-on")
+	})
+}
+
+// planUpToDate takes the node out only for actions that are still to be done.
+func (s restartRunbooks) planUpToDate(r *runbook) {
+	n, p := s.node, r.planner
+	r.addSteps(noOpStep("up-to-date", p.facts.Node.Name+" needs no further "+string(p.spec.Op)))
+	n.clearLeftOverride(r)
+	if len(p.spec.GlobalData) > 0 {
+		r.addSteps(n.install.setParametersSteps()...)
+	}
+	r.omitPhases(Restored, Join)
+	hasActions := p.facts.hasPendingAction()
+	if hasActions {
+		s.takeOut(r, nil)
+	} else {
+		omitOutage(r)
+	}
+	if hasActions {
+		r.phase(Booted, nil, nil)
+		s.addCleanupSteps(r)
+	} else {
+		r.platformPhase(Booted)
+	}
+	s.proveAndReturn(r)
+}

@@ -1,0 +1,292 @@
+package ncn
+
+import (
+	"context"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// storageRunbooks lists the steps of each operation on a storage node.
+type storageRunbooks struct {
+	node  nodeComponents
+	ceph  ceph.Host
+	guard *permit.Guard
+}
+
+func (p *planner) newStorageRunbooks() storageRunbooks {
+	layout := p.site.layoutOf(p.facts.Node).Ceph
+	f, n := p.facts, p.newNodeComponents()
+	n.disks.ErasesTables = f.NeedsBlankDisks && !f.Unreachable
+	return storageRunbooks{
+		node: n,
+		ceph: ceph.Host{
+			Client: p.site.newCephClient(), Machine: n.machine, Destroyed: f.OSDs, Reinstalls: p.spec.Op == OpRebuild,
+			LacksFiles: f.LacksFiles, Services: layout.Services, Registry: layout.Registry,
+		},
+		guard: p.guard,
+	}
+}
+
+// checkDisksWereListed refuses the network boot of an image that could partition an OSD, unless the
+// node has just listed its system disks, or its OSDs were given up.
+func (s storageRunbooks) checkDisksWereListed(ctx context.Context) error {
+	n := s.node
+	if s.ceph.Destroyed != nil || !n.state.RisksOSDs {
+		return nil
+	}
+	e, _ := lifecycle.ExecutionFrom(ctx)
+	isWatched := n.machine.BootID != "" && !e.Resumed
+	if isWatched || s.guard.Current().WasSeenRecently() {
+		return nil
+	}
+	if n.machine.BootID != "" && n.machine.CheckIdentity(ctx) == nil { // the power-off lists the disks first
+		return nil
+	}
+	return lifecycle.Precondition.Errorf("%w", &OSDRiskError{Node: n.machine.Node.Name})
+}
+
+// checkMayBoot makes the last checks before a boot that installs the node.
+func (s storageRunbooks) checkMayBoot(ctx context.Context) error {
+	return step.ChainChecks(s.node.install.checkFirstBoot, s.checkDisksWereListed)(ctx)
+}
+
+// checkLostOSDsNotNeeded asks Ceph again right before the boot that destroys OSDs whose data have
+// not moved: a run may be resumed long after it has armed the node.
+func (s storageRunbooks) checkLostOSDsNotNeeded(ctx context.Context) error {
+	if osds := s.ceph.Destroyed; osds == nil || !osds.ReducesRedundancy {
+		return nil
+	}
+	return s.osdDestroyer().CheckSafeToDestroy(ctx)
+}
+
+// checkSafeToErase makes the last checks before the node's own installation is erased.
+func (s storageRunbooks) checkSafeToErase(ctx context.Context) error {
+	n := s.node
+	return step.ChainChecks(step.SkipRestInDryRun, s.ceph.CheckStopped, n.machine.CheckSameBoot,
+		n.disks.CheckDisksUnchanged,
+		n.files.CheckReadableAndCurrent, n.outage.RecheckMayGoDown)(ctx)
+}
+
+func (s storageRunbooks) waitCephCanSpareStep() lifecycle.Step {
+	ready := s.node.outage.WaitCanSpareStep()
+	ready.ID, ready.Summary = "ceph-ready", "wait until Ceph is healthy, and can do without "+s.node.machine.Node.Name
+	ready.Help = "Run ceph health detail."
+	ready.Precondition = s.node.install.checkOSDsNotArmed
+	return ready
+}
+
+// armSystemSteps make the next boot reinstall the system. An image that installs itself on disks
+// without partition tables needs no step.
+func (s storageRunbooks) armSystemSteps(before ...step.Check) []lifecycle.Step {
+	if s.node.disks.ErasesTables {
+		return nil
+	}
+	return []lifecycle.Step{s.node.install.armSystemStep(before...)}
+}
+
+// wipeStep returns the wipe, or a step that only makes the checks if an earlier wipe has left
+// nothing to erase.
+func (s storageRunbooks) wipeStep(before step.Check) lifecycle.Step {
+	if w := s.node.disks; s.node.state.LacksFiles && len(w.Selection.Groups) == 0 && !w.ErasesTables {
+		wipe := noOpStep("wipe", "an earlier wipe has removed the volumes of "+w.Machine.Node.Name)
+		wipe.Precondition = before
+		return wipe
+	}
+	return s.node.disks.WipeStep(before)
+}
+
+func (s storageRunbooks) osdDestroyer() ceph.OSDDestroyer {
+	return ceph.OSDDestroyer{Host: s.ceph, Wiper: s.node.disks, IsOff: s.node.bmc.IsOff}
+}
+
+func (s storageRunbooks) armToDestroyOSDsStep() lifecycle.Step {
+	arm := s.node.armWhileOffStep(s.osdDestroyer().CheckSafeToDestroy, s.node.files.Verify)
+	arm.Summary = "arm " + s.node.machine.Node.Name + ": it destroys " + s.ceph.Destroyed.String() +
+		" at its next boot"
+	return arm
+}
+
+// prepareOutage ends the part of a rebuild or wipe in which Ceph still has the node.
+func (s storageRunbooks) prepareOutage(r *runbook) {
+	prepareOutage(r)
+	r.addSteps(lifecycle.Step{
+		ID: "first-boot-check", Effect: lifecycle.Read,
+		Summary: "check that the first boot of " + s.node.machine.Node.Name + " joins the existing Ceph cluster",
+		Help:    "Correct what the reason names, then continue the job.",
+		Do:      s.node.install.checkFirstBoot,
+	})
+	r.checkBefore(Shutdown)
+}
+
+func (s storageRunbooks) stopCeph(r *runbook) {
+	for _, part := range s.ceph.SetNooutAndStopSteps(s.node.outage.RecheckMayGoDown) {
+		r.addGuardedStep(part)
+	}
+}
+
+func (s storageRunbooks) planRebuild(r *runbook) {
+	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
+	osds := s.osdDestroyer()
+	r.addPlanningChecks(n.outage.PrecheckShutdown, n.install.canReinstall)
+
+	// Prepare, and take the node out of Ceph.
+	r.addSteps(n.machine.VerifyIdentityStep(n.disks.CheckDisksUnchanged))
+	r.addSteps(s.waitCephCanSpareStep())
+	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.install.canReinstall))
+	r.addSteps(n.outage.AcquireRoleLockStep())
+	s.prepareOutage(r)
+	if destroysOSDs {
+		r.addGuardedStep(osds.DrainStep())
+	}
+	s.stopCeph(r)
+	n.phaseDrained(r, n.outage.RecheckMayGoDown)
+	r.addHarmlessSteps(n.backupBeforeErasing)
+
+	if destroysOSDs {
+		// The armed boot erases all disks. The node is armed only while it is off.
+		powerOff := n.restart.CutPowerStep(n.install.canReinstall, n.install.checkFirstBoot,
+			osds.CheckNoUnplannedOSDs, osds.CheckSafeToDestroy, s.checkSafeToErase)
+		powerOff.Done = osds.WasTurnedOffByRun
+		r.grantPermit()
+		r.addSteps(n.install.setParametersSteps()...)
+		r.addSteps(n.bmc.SetNetworkBootOnceStep(n.install.canReinstall))
+		r.addSteps(powerOff)
+		n.phaseOff(r)
+		r.recordPermitStage(permit.Armed)
+		r.addSteps(s.armToDestroyOSDsStep())
+	} else {
+		// Only the node's own installation is erased. The node is never armed.
+		mayErase := step.ChainChecks(n.install.canReinstall, n.install.checkFirstBoot, s.checkSafeToErase)
+		r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-recheck", mayErase))
+		r.grantPermit()
+		r.addSteps(s.wipeStep(mayErase))
+		r.recordPermitStage(permit.Erased)
+		r.addSteps(n.install.setParametersSteps()...)
+		r.addSteps(s.armSystemSteps()...)
+		r.addSteps(n.bmc.SetNetworkBootOnceStep(n.install.canReinstall))
+		r.addSteps(n.restart.CutPowerStep(n.install.canReinstall, n.install.checkFirstBoot, n.disks.CheckNoDiskAdded,
+			n.outage.RecheckMayGoDown,
+			step.SkipRestInDryRun, n.files.CheckReadableAndCurrent))
+		n.phaseOff(r)
+	}
+
+	// Install the new system.
+	r.addSteps(n.restart.PowerOnForNetbootStep(step.ChainChecks(s.checkMayBoot, s.checkLostOSDsNotNeeded)))
+	n.awaitNetworkBoot(r)
+	s.restoreAndReturn(r)
+	s.addCleanupSteps(r)
+}
+
+// planRebuildUnreachable replaces the system, and leaves the OSDs alone. Only a plan
+// that destroys them arms the node, and so can install images of CSM 1.5 and later on blank disks.
+func (s storageRunbooks) planRebuildUnreachable(r *runbook) {
+	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
+	mayErase := step.ChainChecks(n.install.canReinstall, s.checkMayBoot, step.SkipRestInDryRun,
+		n.files.CheckReadableAndCurrent)
+	r.addPlanningChecks(s.checkDisksWereListed, n.outage.PrecheckShutdown, n.install.canReinstall)
+
+	// Take the node out of Ceph.
+	r.addSteps(n.identifyByBMCStep())
+	r.addSteps(s.waitCephCanSpareStep())
+	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.install.canReinstall))
+	r.addSteps(n.outage.AcquireRoleLockStep())
+	s.prepareOutage(r)
+	if destroysOSDs {
+		r.addGuardedStep(s.osdDestroyer().DrainStep())
+	}
+	r.addGuardedStep(s.ceph.SetNooutStep())
+	n.phaseDrained(r, n.outage.RecheckMayGoDown)
+	r.addHarmlessSteps(n.backupBeforeErasing)
+	r.grantPermit()
+	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckUnreachable, n.outage.RecheckMayGoDown))
+	n.phaseOff(r)
+
+	// Install the new system.
+	r.addSteps(n.install.setParametersSteps()...)
+	r.addSteps(n.bmc.SetNetworkBootOnceStep(n.install.canReinstall))
+	r.recordPermitStage(permit.Armed)
+	if destroysOSDs {
+		r.addSteps(s.armToDestroyOSDsStep())
+	} else {
+		r.addSteps(s.armSystemSteps(mayErase, n.bmc.CheckOff)...)
+	}
+	r.addSteps(n.restart.PowerOnForNetbootStep(step.ChainChecks(mayErase, s.checkLostOSDsNotNeeded)))
+	r.deferDryRunChecks()
+	if !destroysOSDs {
+		n.restart.BootHelp = "Only an armed boot partitions new system disks: if the node has such disks, " +
+			"rebuild it again, and give up its OSDs (option destroyOSDs)."
+		n.restart.BootHelpOption = "Spec.DestroyOSDs"
+	}
+	n.awaitNetworkBoot(r)
+	s.restoreAndReturn(r)
+	s.addCleanupSteps(r)
+}
+
+// planFinishRebuild lists the remaining steps of a rebuild that has already installed the node.
+func (s storageRunbooks) planFinishRebuild(r *runbook) {
+	s.node.beginFinishing(r)
+	s.restoreAndReturn(r)
+}
+
+func (s storageRunbooks) restoreAndReturn(r *runbook) {
+	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
+	r.addSteps(n.install.disarmStep("disarm"))
+	if isPurged := n.state.Finishes && !n.state.LacksFiles; destroysOSDs && !isPurged {
+		r.addSteps(s.osdDestroyer().PurgeStep())
+	}
+	r.addSteps(n.files.RestoreStep())
+	r.phase(Restored, nil, nil)
+	if destroysOSDs {
+		r.addSteps(s.osdDestroyer().RemoveOSDFilesStep())
+	}
+	r.addSteps(s.ceph.RejoinClusterSteps()...)
+	r.phase(Booted, nil, nil)
+	n.prove(r)
+	n.returnToService(r, n.files.MarkRebuildCompleteStep())
+}
+
+func (s storageRunbooks) addCleanupSteps(r *runbook) {
+	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
+	r.addFinalDisarming(n.install.disarmStep("final-disarm"))
+	r.addFinally(n.restart.FinalStoreHostKeySteps()...)
+	if destroysOSDs {
+		r.addFinally(s.osdDestroyer().MarkSurvivingOSDsInStep())
+	}
+	r.addFinally(s.ceph.RestartAndClearNooutStep())
+	r.addFinally(n.bmc.ClearBootOverrideStep())
+	r.addFinalRelease(n.outage.ReleaseRoleLockStep())
+}
+
+func (s storageRunbooks) planWipe(r *runbook) {
+	n := s.node
+	r.addPlanningChecks(n.outage.PrecheckShutdown, n.install.canReinstall)
+
+	r.addSteps(n.machine.VerifyIdentityStep(n.disks.CheckDisksUnchanged))
+	r.addSteps(s.waitCephCanSpareStep())
+	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.install.canReinstall))
+	r.addSteps(n.outage.AcquireRoleLockStep())
+	s.prepareOutage(r)
+	s.stopCeph(r)
+	n.phaseDrained(r, n.outage.RecheckMayGoDown)
+	r.addHarmlessSteps(n.backupBeforeErasing)
+	r.grantPermit()
+	r.addSteps(s.wipeStep(step.ChainChecks(n.install.canReinstall, n.install.checkFirstBoot, s.checkSafeToErase)))
+	r.recordPermitStage(permit.Erased)
+	r.addSteps(s.armSystemSteps()...)
+
+	r.addFinally(s.ceph.RestartUnlessWipedStep())
+	r.addFinally(n.bmc.ClearBootOverrideStep())
+	r.addFinalRelease(n.outage.ReleaseRoleLockStep())
+}
+
+func (s storageRunbooks) planPostRebuild(r *runbook) {
+	n := s.node
+	r.addSteps(n.install.disarmStep("disarm"))
+	r.addSteps(s.ceph.RejoinClusterSteps()...)
+	r.phase(Booted, nil, nil)
+	n.prove(r)
+	n.returnToService(r, n.files.MarkRebuildCompleteStep())
+}

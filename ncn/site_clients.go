@@ -1,0 +1,230 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
+	"github.com/ncnkit/lifecycle/ncn/internal/fence"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
+)
+
+func (h Host) resolveGatesAndNode(ctx context.Context, drain *DrainArgs) (gate.Cluster, lifecycle.Node, error) {
+	node, err := h.resolveNode(ctx)
+	if err == nil {
+		err = h.site.requireTransports(h.site.transportsNeededByGates(node.Role)...)
+	}
+	if err != nil {
+		return gate.Cluster{}, node, err
+	}
+	return newFencedSite(h.site).newSafetyGates(drain), node, nil
+}
+
+// transportsNeededByGates returns the transports that the gates need.
+func (s *Site) transportsNeededByGates(role lifecycle.Role) []string {
+	if role == lifecycle.Master && s.Platform.EtcdPeers != nil {
+		return []string{viaExec, viaKube, viaEtcd}
+	}
+	return []string{viaExec, viaKube}
+}
+
+// newSafetyGates returns the gates of a fenced site. drain may be nil.
+func (s *Site) newSafetyGates(drain *DrainArgs) gate.Cluster {
+	g := gate.Cluster{
+		Inventory: s.Inventory, Kube: s.Kube, Etcd: s.Etcd, PollInterval: s.pollInterval(),
+		MinUptime: 6 * s.settleTime(), ExternalEtcd: s.ExternalEtcd, NamesMembers: s.Platform.EtcdPeers != nil,
+		Drain: []kube.Option{
+			kube.WithPolicy(drain.policyOrDefault()), kube.WithPollInterval(s.PollInterval), kube.SkipStrandedPods(),
+		},
+		Ceph: s.newCephClient().HostStatus, HasEnded: s.hasRunEnded, Timeouts: s.Timeouts.stepTimeouts(),
+	}
+	if s.Exec != nil {
+		g.Inspect = func(ctx context.Context, node lifecycle.Node) (gate.Machine, error) {
+			id, err := s.newMachine(node).ReadVerifiedIdentity(ctx)
+			return gate.Machine{
+				BootID: id.Boot, Stopping: id.Stopping, Wiped: id.Wiped != "", RunsCeph: id.Ceph != "",
+				EtcdRuns: id.Etcd == "running", EtcdStopped: id.Etcd == "stopped",
+			}, err
+		}
+	}
+	return g
+}
+
+// kindOfEndedRun returns the kind of a run that has ended according to Site.Journal, or "".
+func (s *Site) kindOfEndedRun(ctx context.Context, run string) string {
+	if run == "" || isNil(s.Journal) {
+		return ""
+	}
+	status, err := journal.ReadStatus(ctx, s.Journal, run)
+	if err != nil || status.State == lifecycle.StateOpen {
+		return ""
+	}
+	return status.Kind
+}
+
+func (s *Site) hasRunEnded(ctx context.Context, run string) bool {
+	return s.kindOfEndedRun(ctx, run) != ""
+}
+
+func (s *Site) isRestartOutcomeUnknown(ctx context.Context, run string) bool {
+	status, err := journal.ReadStatus(ctx, s.Journal, run)
+	return err != nil || status.State == lifecycle.StateUnknown && opOfKind(status.Kind).isRebootOrMaintain()
+}
+
+// newFencedSite returns a copy of the site whose transports check the run's lease before each write
+// (I6). A field that holds a nil pointer becomes nil.
+func newFencedSite(s *Site) *Site {
+	f := *s
+	f.Exec = wrapTransportIfSet(f.Exec, nil)
+	f.Credentials = wrapTransportIfSet(f.Credentials, nil)
+	f.Installer = wrapTransportIfSet(f.Installer, nil)
+	f.Platform.Boot = wrapTransportIfSet(f.Platform.Boot, nil)
+	f.Platform.Tests = wrapTransportIfSet(f.Platform.Tests, nil)
+	f.Power = wrapTransportIfSet(f.Power, fence.PowerWithLeaseCheck)
+	f.Backups = wrapTransportIfSet(f.Backups, fence.StoreWithLeaseCheck)
+	f.Kube = wrapTransportIfSet(f.Kube, fence.KubeWithLeaseCheck)
+	f.Etcd = wrapTransportIfSet(f.Etcd, fence.EtcdWithLeaseCheck)
+	f.SettleTime = max(f.SettleTime, 0)
+	return &f
+}
+
+// wrapTransportIfSet returns nil for a missing transport. Otherwise it applies wrapper, which may
+// be nil.
+func wrapTransportIfSet[T any](transport T, wrapper func(T) T) (wrapped T) {
+	switch {
+	case isNil(transport):
+		return wrapped
+	case wrapper == nil:
+		return transport
+	}
+	return wrapper(transport)
+}
+
+func (s *Site) newMachine(node lifecycle.Node) machine.Machine {
+	m := machine.Machine{
+		Node: node, Exec: s.Exec, SitePollInterval: max(s.PollInterval, 0), Timeouts: s.Timeouts.stepTimeouts(),
+		IdentityFile: s.Platform.IdentityFile,
+	}
+	if !isNil(s.Platform.Boot) {
+		m.ReadCmdline = s.readCmdline
+	}
+	return m
+}
+
+func (s *Site) newCephClient() ceph.Client {
+	return ceph.Client{Inventory: s.Inventory, Exec: s.Exec, AcceptsWarnings: s.isWaived(waiveCephHealth)}
+}
+
+// nodeInstaller is Site.Installer for one node. It implements boot.Installer.
+type nodeInstaller struct {
+	site *Site
+	node lifecycle.Node
+}
+
+func (i nodeInstaller) status(ctx context.Context) (InstallStatus, error) {
+	status, err := i.site.Installer.Status(ctx, i.node)
+	status.Fetched = cmp.Or(status.Fetched, boot.FetchUnknown)
+	return status, err
+}
+
+func (i nodeInstaller) LastFetch(ctx context.Context) (int64, error) {
+	status, err := i.status(ctx)
+	return status.Fetched, err
+}
+
+func (i nodeInstaller) AnnouncedKeys(ctx context.Context) ([]string, error) {
+	status, err := i.status(ctx)
+	return status.HostKeys, err
+}
+
+// isRefused reports whether the node's newest order has that ID, and is known to be refused.
+func (i nodeInstaller) isRefused(ctx context.Context, order string) bool {
+	status, err := i.status(ctx)
+	return err == nil && status.Order == order && status.Stage == InstallRefused
+}
+
+// checkOSDsNotArmed refuses a storage node whose next boot would erase all its disks.
+func (i nodeInstaller) checkOSDsNotArmed(ctx context.Context) error {
+	if i.node.Role != lifecycle.Storage {
+		return nil
+	}
+	status, err := i.status(ctx)
+	if err == nil && status.Next.Armed {
+		return lifecycle.Precondition.Errorf(
+			"its next boot would destroy its OSDs, because it is armed: disarm it (operation disarm)")
+	}
+	return err
+}
+
+func (s *Site) newPermitLog(node lifecycle.Node) permit.Log {
+	log := permit.Log{Store: s.Backups, Node: node, MissesBoots: isNil(s.Platform.Boot)}
+	if !isNil(s.Installer) {
+		log.LastFetch = nodeInstaller{s, node}.LastFetch
+	}
+	if _, asks := s.Installer.(AskingInstaller); asks {
+		log.IsRefused = nodeInstaller{s, node}.isRefused
+	}
+	return log
+}
+
+// readLastFetch returns InstallStatus.Fetched of a node. No installation begins without a change
+// of that value.
+func (s *Site) readLastFetch(ctx context.Context, host string) (int64, error) {
+	node, err := s.findNode(ctx, host)
+	if err != nil {
+		return 0, err
+	}
+	return nodeInstaller{s, node}.LastFetch(ctx)
+}
+
+// mapParallel calls f for each item, at most 16 at a time, and returns the results in order.
+func mapParallel[T, R any](items []T, f func(T) R) []R {
+	results := make([]R, len(items))
+	slots := make(chan struct{}, 16)
+	var wg sync.WaitGroup
+	for i, item := range items {
+		slots <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-slots }()
+			results[i] = f(item)
+		})
+	}
+	wg.Wait()
+	return results
+}
+
+// isOutByRun reports whether a run is known to have cordoned the node, and so may turn it off.
+func (s *Site) isOutByRun(ctx context.Context, name string) bool {
+	var node kube.Node
+	return s.Kube != nil && callWithTimeout(ctx, func(ctx context.Context) (err error) {
+		node, err = s.Kube.Node(ctx, name)
+		return err
+	}) == nil && kube.CordonedInRun(node)
+}
+
+// stateTimeout limits each request of NodeStates.
+const stateTimeout = 30 * time.Second
+
+func callWithTimeout(ctx context.Context, ask func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
+	defer cancel()
+	return guard.Call("the request", func() error { return ask(ctx) })
+}
+
+func (s *Site) newBackup(m machine.Machine) files.Backup {
+	layout := s.layoutOf(m.Node)
+	return files.Backup{
+		Machine: m, Store: s.Backups, Options: s.BackupOptionsOf(m.Node),
+		Paths: layout.Paths, Required: layout.RequiredPaths,
+	}
+}

@@ -1,0 +1,130 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"net/netip"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/etcd"
+)
+
+// etcdJournal is a journal that is kept in etcd, as package etcdjournal does.
+type etcdJournal interface {
+	Members(ctx context.Context) ([]etcd.Member, error)
+}
+
+// checkNotJournalEtcdHost refuses to take down a member of the journal's own etcd. If a second
+// member failed meanwhile, the run could not record the steps that restore the quorum.
+func (s *Site) checkNotJournalEtcdHost(ctx context.Context, op Op, nodes ...lifecycle.Node) error {
+	journal, isEtcd := s.Journal.(etcdJournal)
+	if !isEtcd || !op.takesNodeOutOfService() || op == OpDrain {
+		return nil
+	}
+	members, err := journal.Members(ctx)
+	if err != nil {
+		return err
+	}
+	var memberHosts []string
+	for _, m := range members {
+		memberHosts = append(memberHosts, etcdMemberAddresses(ctx, m)...)
+	}
+	isMemberHost := func(host string) bool { return slices.Contains(memberHosts, host) }
+	for _, node := range nodes {
+		if node.Role == lifecycle.Master && sharesEtcdMember(ctx, s.Etcd, members) ||
+			slices.ContainsFunc(resolveNamesAndIPs(ctx, node.Name, node.Addr), isMemberHost) {
+			return lifecycle.Wrap(
+				lifecycle.Precondition.Errorf("the journal's own etcd has a member on this node, "+
+					"so a run could not finish after a second failure; keep the journal in an etcd outside the "+
+					"managed nodes, "+
+					"or stop the other controllers and run this operation with a journal directory"), node.Name)
+		}
+	}
+	return nil
+}
+
+// sharesEtcdMember reports whether the masters' etcd has one of the members. A cluster that does
+// not answer cannot be the journal's cluster, which has just answered.
+func sharesEtcdMember(ctx context.Context, cluster etcd.Cluster, members []etcd.Member) bool {
+	if isNil(cluster) {
+		return false
+	}
+	masters, _ := cluster.Members(ctx)
+	return slices.ContainsFunc(masters, func(master etcd.Member) bool {
+		return slices.ContainsFunc(members, func(m etcd.Member) bool { return m.ID == master.ID })
+	})
+}
+
+func etcdMemberAddresses(ctx context.Context, m etcd.Member) []string {
+	var addrs []string
+	for text := range strings.SplitSeq(m.Peer+","+m.Client, ",") {
+		if u, err := url.Parse(text); err == nil && u.Host != "" {
+			addrs = append(addrs, u.Host)
+		}
+	}
+	return resolveNamesAndIPs(ctx, m.Name, addrs...)
+}
+
+// resolveNamesAndIPs returns the short names and the IP addresses of a machine. Each of addrs is
+// "host", "host:port", or "" for name. Loopback addresses are left out, because every machine has
+// them.
+func resolveNamesAndIPs(ctx context.Context, name string, addrs ...string) []string {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	names := []string{shortHostname(name)}
+	for _, addr := range addrs {
+		if host, _, err := net.SplitHostPort(addr); err == nil {
+			addr = host
+		}
+		addr = cmp.Or(strings.Trim(addr, "[]"), name)
+		ip, err := netip.ParseAddr(addr)
+		ips := []netip.Addr{ip}
+		if err != nil {
+			names = append(names, shortHostname(addr))
+			ips, _ = net.DefaultResolver.LookupNetIP(ctx, "ip", addr) // an unknown host is compared by name
+		}
+		for _, ip := range ips {
+			if !ip.IsLoopback() {
+				names = append(names, ip.Unmap().String())
+			}
+		}
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return name == "" || name == "localhost" })
+}
+
+func shortHostname(host string) string {
+	short, _, _ := strings.Cut(strings.ToLower(host), ".")
+	return short
+}
+
+// CheckNotLocal refuses an operation that would turn off or erase [Site.LocalNode], because its run
+// could not finish. The error is a Precondition with a [SelfTargetError]. node is a name of the
+// inventory; domains are ignored. CheckNotLocal does no I/O.
+//
+// A verb is refused with this error, and so is each change of a run that is resumed on its own
+// node. A job does its other nodes first, and then stops open with this error.
+func (s *Site) CheckNotLocal(op Op, node string) error {
+	if !op.takesOutAndReturnsNode() && !op.isOneOf(OpWipe, OpPowerOff, OpPowerCycle) {
+		return nil
+	}
+	local := s.LocalNode
+	if local == "" {
+		local, _ = os.Hostname()
+	}
+	local, _, _ = strings.Cut(local, ".")
+	if short, _, _ := strings.Cut(node, "."); !strings.EqualFold(local, short) {
+		return nil
+	}
+	return lifecycle.Precondition.Errorf("%w", &SelfTargetError{node})
+}
+
+// jumpRunner is a runner that reaches nodes through other machines, as package sshrun can.
+type jumpRunner interface {
+	JumpHostBootIDs(ctx context.Context) []string
+}
