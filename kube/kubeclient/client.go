@@ -6,7 +6,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"k8s.io/client-go/kubernetes"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/runtime/serializer"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
@@ -27,7 +30,7 @@ type Config struct {
 	WatchIdleTimeout time.Duration
 	MaxEvictions     int // limit of simultaneous evictions in all drains; default: 128
 
-	clientset kubernetes.Interface // of New
+	core func() rest.Interface // of New
 }
 
 // client is the API of [New] and [NewFromConfig].
@@ -49,7 +52,15 @@ var (
 // New returns a client that uses the clientset with its limits and connections, and does no I/O.
 // The fake clientset of client-go is Invalid, because it has no REST client. For errors, see
 // [NewFromConfig].
-func New(clientset kubernetes.Interface) kube.API { return NewFromConfig(Config{clientset: clientset}) }
+//
+// The type parameter is inferred. It keeps the clients of all API groups out of programs that have
+// no clientset.
+func New[Core interface{ RESTClient() rest.Interface }](clientset interface{ CoreV1() Core }) kube.API {
+	if clientset == nil {
+		return NewFromConfig(Config{})
+	}
+	return NewFromConfig(Config{core: func() rest.Interface { return clientset.CoreV1().RESTClient() }})
+}
 
 // NewFromConfig returns a client for cfg, and does no I/O. With an invalid cfg or kubeconfig file,
 // every call returns Invalid. The client is also a [kube.Limiter]. Share one client: MaxEvictions
@@ -90,20 +101,13 @@ func (c *client) restClient() (rest.Interface, error) {
 	if c.rest != nil {
 		return c.rest, nil
 	}
-	clientset := c.cfg.clientset
 	if err := c.cfg.validate(); err != nil {
 		return nil, err
 	}
-	if clientset == nil {
-		cfg, err := c.cfg.buildRESTConfig()
-		if err != nil {
-			return nil, err
-		}
-		if clientset, err = kubernetes.NewForConfig(cfg); err != nil {
-			return nil, err
-		}
+	core, err := c.cfg.newRESTClient()
+	if err != nil {
+		return nil, err
 	}
-	core := clientset.CoreV1().RESTClient()
 	if r, ok := core.(*rest.RESTClient); core == nil || ok && r == nil {
 		return nil, errors.New(
 			"the clientset has no REST client (client-go's fake has none): use fakes/fakekube and a real one")
@@ -112,9 +116,30 @@ func (c *client) restClient() (rest.Interface, error) {
 	return core, nil
 }
 
+// newRESTClient returns a client whose scheme has only Status, for errors. This package decodes all
+// other answers itself.
+func (cfg Config) newRESTClient() (rest.Interface, error) {
+	if cfg.core != nil {
+		return cfg.core(), nil
+	}
+	config, err := cfg.buildRESTConfig()
+	if err != nil {
+		return nil, err
+	}
+	scheme := runtime.NewScheme()
+	config.APIPath = "/api"
+	config.GroupVersion = &schema.GroupVersion{Version: "v1"}
+	metav1.AddToGroupVersion(scheme, *config.GroupVersion)
+	config.NegotiatedSerializer = serializer.NewCodecFactory(scheme).WithoutConversion()
+	if err := rest.SetKubernetesDefaults(config); err != nil {
+		return nil, err
+	}
+	return rest.RESTClientFor(config)
+}
+
 func (cfg Config) validate() error {
 	given := 0
-	for _, ok := range []bool{cfg.clientset != nil, cfg.REST != nil, cfg.Kubeconfig != "", cfg.InCluster} {
+	for _, ok := range []bool{cfg.core != nil, cfg.REST != nil, cfg.Kubeconfig != "", cfg.InCluster} {
 		if ok {
 			given++
 		}

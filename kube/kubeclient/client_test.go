@@ -194,7 +194,7 @@ func TestInvalid(t *testing.T) {
 	for name, do := range map[string]func() error{
 		"no server":        first(kubeclient.Config{}),
 		"two servers":      first(kubeclient.Config{REST: cfg.REST, InCluster: true}),
-		"no clientset":     func() error { _, err := kubeclient.New(nil).Node(ctx, "w1"); return err },
+		"no clientset":     func() error { _, err := kubeclient.New(kubernetes.Interface(nil)).Node(ctx, "w1"); return err },
 		"client-go's fake": func() error { _, err := kubeclient.New(fake.NewClientset()).Node(ctx, "w1"); return err },
 		"client-go's fake watch": func() error {
 			return kubeclient.New(fake.NewClientset()).WatchPods(ctx, kube.PodQuery{}, "1", nil)
@@ -292,7 +292,7 @@ func TestLimits(t *testing.T) {
 		require.Equal(t, 5*time.Second, calls(kubeclient.NewFromConfig(cfg), 11))
 	})
 
-	require.Equal(t, 128, cap(kubeclient.New(nil).(kube.Limiter).EvictionSemaphore()))
+	require.Equal(t, 128, cap(kubeclient.New(kubernetes.Interface(nil)).(kube.Limiter).EvictionSemaphore()))
 	limited := kubeclient.NewFromConfig(kubeclient.Config{MaxEvictions: 3})
 	require.Equal(t, 3, cap(limited.(kube.Limiter).EvictionSemaphore()))
 }
