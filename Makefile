@@ -11,6 +11,9 @@ TESTFLAGS ?= -v
 # Optional: a directory with third-party dumps of a real system in data/. Without it, their tests are skipped.
 export LIFECYCLE_SHARED
 
+# The compiler and the quick tests need a fifth less CPU with rarer collections. Some long tests bound their memory.
+demo test race mutants schedules: export GOGC ?= 400
+
 .PHONY: demo page test race test-all release proxy rehearsal newest-kubernetes api seeds mutants schedules sim itest vm vm-mutants cluster reinstall fmt lint tidy tidy-check bench fuzz
 
 ## demo: upgrade all nodes of a simulated cluster, kill ncnctl halfway, continue, and verify

@@ -118,11 +118,11 @@ lowest_tolerance() {
 say 'Compiling ncnctl and the lab (the first time takes a few minutes)'
 mkdir "$dir/bin"
 mkfifo "$dir/progress"
-go build -o "$dir/bin/" ./ncnctl ./lab/cmd/lab >>"$log" 2>&1
+go build -ldflags='-s -w' -o "$dir/bin/" ./ncnctl ./lab/cmd/lab >>"$log" 2>&1
 
 data=${LIFECYCLE_SHARED:+$LIFECYCLE_SHARED/data}
 BSS=${BSS:-${data:+$data/bss-bootparameters.json}} SLS=${SLS:-${data:+$data/sls-management-ncns.json}}
-lab_flags=(--dir "$dir/lab" --ready-file "$dir/ready" --release 1.2) # the release of the dumps and images
+lab_flags=(--dir "$dir/lab" --ready-file "$dir/ready" --speed 300 --release 1.2) # the release of the dumps and images
 if [ -n "$BSS" ] && [ -n "$SLS" ]; then
   lab_flags+=(--bss "$BSS" --sls "$SLS")
   say 'Starting the lab: a simulated cluster on loopback, from the dumps of a real system'
