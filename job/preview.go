@@ -9,6 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
@@ -83,6 +84,7 @@ func (s *Service) DryRun(ctx context.Context, spec Spec) (Status, error) {
 		Kind: r.Job.Kind, Spec: r.Job.Args, Facts: r.Job.Facts, State: lifecycle.StateOpen, Policy: r.Policy,
 		Operation: cmp.Or(r.Job.Operation, r.Job.Kind), Hosts: make([]HostStatus, len(r.Hosts)),
 	}
+	ctx = jobscope.New(ctx)
 	var planners sync.WaitGroup
 	for first := range maxPlanners {
 		planners.Go(func() {

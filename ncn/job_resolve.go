@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
@@ -24,7 +25,7 @@ func resolveJob(ctx context.Context, site *Site, spec Spec) (batch, error) {
 		err = site.checkNoActiveRun(ctx, b.spec.Hosts)
 	}
 	if err == nil {
-		b.members, b.isIdle = b.withoutIdleNodes(ctx)
+		b.members, b.isIdle = b.withoutIdleNodes(jobscope.New(ctx))
 	}
 	return b, err
 }

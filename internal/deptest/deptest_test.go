@@ -34,6 +34,7 @@ func TestAllowedImports(t *testing.T) {
 	arrows := map[string][]string{
 		"": {"internal/runenv"},
 		"job": {
+			"internal/jobscope",
 			"", "job/rollout", "journal", "internal/guard", "internal/randid", "internal/engine",
 			"internal/scheduler",
 		},
@@ -63,6 +64,7 @@ func TestAllowedImports(t *testing.T) {
 		"etcd/etcdv3":         {"", "etcd", "internal/etcdconn"},
 		"ncn": {
 			"", "backup", "etcd", "internal/guard", "internal/printable", "internal/randid", "job", "job/rollout",
+			"internal/jobscope",
 			"journal", "kube", "power", "ncn/internal/script", "ncn/internal/boot", "ncn/internal/ceph",
 			"ncn/internal/controlplane", "ncn/internal/disk", "ncn/internal/fence", "ncn/internal/files",
 			"ncn/internal/gate", "ncn/internal/kubenode", "ncn/internal/machine", "ncn/internal/step",

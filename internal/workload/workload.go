@@ -25,6 +25,8 @@ type Workload struct {
 	// Deployment is the name of a ReplicaSet's Deployment. The pods of all its ReplicaSets count,
 	// because an update moves them from one to another.
 	Deployment string `json:"deployment,omitempty"`
+	// Labels is a selector that all its pods match. It only shortens lists, and may be empty.
+	Labels string `json:"labels,omitempty"`
 	// Ready is the number of its ready pods in the cluster; for a DaemonSet, on the node.
 	Ready int `json:"ready"`
 	// On has the node of each of those pods, the given node first. Of the pods on other nodes, On
@@ -137,7 +139,7 @@ func (c podCensus) listLivePods(ctx context.Context, q kube.PodQuery) ([]kube.Po
 
 // splitPods returns the workload's pods that are ready, and its other pods.
 func (c podCensus) splitPods(ctx context.Context, w Workload) (ready, unready []kube.Pod, err error) {
-	q := kube.PodQuery{Namespace: w.Namespace}
+	q := kube.PodQuery{Namespace: w.Namespace, Labels: w.Labels}
 	if w.IsDaemonSet() {
 		q = kube.PodQuery{Node: c.node}
 	}
@@ -172,6 +174,7 @@ func (c podCensus) readWorkloads(ctx context.Context) (all []Workload, err error
 			Namespace: pod.Namespace, APIVersion: owner.APIVersion, Kind: owner.Kind, Name: owner.Name, UID: owner.UID,
 			Deployment: deploymentOf(pod),
 		}
+		w.Labels = c.readSelector(ctx, w)
 		ready, _, err := c.splitPods(ctx, w)
 		if err != nil {
 			return nil, err
@@ -185,6 +188,34 @@ func (c podCensus) readWorkloads(ctx context.Context) (all []Workload, err error
 		all = append(all, w)
 	}
 	return all, nil
+}
+
+// readSelector returns the matchLabels of a workload, which cannot change, or "".
+func (c podCensus) readSelector(ctx context.Context, w Workload) string {
+	if w.APIVersion != "apps/v1" || w.IsDaemonSet() {
+		return ""
+	}
+	call, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	found, err := c.api.Objects(call, kube.ObjectQuery{
+		Group: "apps", Version: "v1", Resource: strings.ToLower(w.Kind) + "s", Namespace: w.Namespace, Name: w.Name,
+	})
+	var body struct {
+		Spec struct {
+			Selector struct{ MatchLabels map[string]string }
+		}
+	}
+	if err != nil || len(found) == 0 || found[0].UID != w.UID || json.Unmarshal(found[0].JSON, &body) != nil {
+		return ""
+	}
+	var terms []string
+	for key, value := range body.Spec.Selector.MatchLabels {
+		if key != "pod-template-hash" { // the other ReplicaSets of a Deployment count too
+			terms = append(terms, key+"="+value)
+		}
+	}
+	slices.Sort(terms)
+	return strings.Join(terms, ",")
 }
 
 func (c podCensus) listNodesOf(pods []kube.Pod) []string {
