@@ -59,7 +59,7 @@ linters:
             - golang.org/x/time/rate
             - github.com/klauspost/compress/zstd # the format of a backup, not a transport
         no-testing:
-          files: ["!**/*_test.go", "!**/internal/sim/*.go"]
+          files: ["!**/*_test.go", "!**/internal/test/sim/*.go"]
           deny:
             - pkg: testing
               desc: non-test code must not link the testing package

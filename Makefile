@@ -56,11 +56,11 @@ release:
 
 ## proxy: publish the checkout into a local module proxy, and print the environment that uses it: eval "$(make proxy DIR=...)"
 proxy:
-	@bash internal/releasetest/publish.sh '$(DIR)'
+	@bash internal/test/releasetest/publish.sh '$(DIR)'
 
 ## rehearsal: go get, the README's programs and go install, through such a proxy
 rehearsal:
-	$(GO) test -count=1 -timeout 30m ./internal/releasetest -compile
+	$(GO) test -count=1 -timeout 30m ./internal/test/releasetest -compile
 
 ## newest-kubernetes: the clients of Kubernetes and etcd and their fakes with the newest libraries; all other tests use the oldest supported ones
 newest-kubernetes:
@@ -68,7 +68,7 @@ newest-kubernetes:
 
 ## api: rewrite api.txt, the listing of the public API, and print its size for each package
 api:
-	@$(GO) test ./internal/apitest -run TestListingIsCurrent -update
+	@$(GO) test ./internal/test/apitest -run TestListingIsCurrent -update
 	@cut -d, -f1 api.txt | cut -d' ' -f2 | uniq -c | awk '{ print; total += $$1 } END { printf "%7d total\n", total }'
 
 ## seeds: the rows of the documents that the server replaces: which work, which differ on purpose, and which are missing
@@ -77,17 +77,17 @@ seeds:
 
 ## mutants: every known bug, put back, is caught by the invariant that its row names
 mutants:
-	dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && overlay=$$(bash internal/mutant/overlay.sh "$$dir") && \
+	dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && overlay=$$(bash internal/test/mutant/overlay.sh "$$dir") && \
 		$(GO) test -count=1 -timeout 30m -overlay "$$overlay" -tags mutant -run 'Mutant|Museum|EveryBug' \
-		./internal/mutant ./journal ./internal/scheduler ./internal/sim
+		./internal/test/mutant ./journal ./internal/scheduler ./internal/test/sim
 
 ## schedules: the first SEEDS seeds of the simulator: single nodes, fleets, upgrades, and sequences of recoveries
 SEEDS ?= 1000
 schedules:
-	$(GO) test -count=1 -timeout 30m ./internal/sim -v -run 'TestSeeds|TestReplay' -sim.seeds=$(SEEDS) -sim.replays=$$(( $(SEEDS) / 2 )) $(if $(SEED),-sim.seed=$(SEED)) | grep -vE '^ *(===|--- PASS)'
-	$(GO) test -count=1 -timeout 30m ./internal/sim -v -run TestFleets -sim.fleets=$$(( $(SEEDS) / 5 )) | grep -vE '^ *(===|--- PASS)'
-	$(GO) test -count=1 -timeout 30m ./internal/sim -v -run TestUpgrades -sim.upgrades=$$(( $(SEEDS) / 5 )) | grep -vE '^ *(===|--- PASS)'
-	$(GO) test -count=1 -timeout 30m ./internal/sim -v -run 'TestRecovery$$' -sim.recoveries=$$(( $(SEEDS) * 2 )) | grep -vE '^ *(===|--- PASS)'
+	$(GO) test -count=1 -timeout 30m ./internal/test/sim -v -run 'TestSeeds|TestReplay' -sim.seeds=$(SEEDS) -sim.replays=$$(( $(SEEDS) / 2 )) $(if $(SEED),-sim.seed=$(SEED)) | grep -vE '^ *(===|--- PASS)'
+	$(GO) test -count=1 -timeout 30m ./internal/test/sim -v -run TestFleets -sim.fleets=$$(( $(SEEDS) / 5 )) | grep -vE '^ *(===|--- PASS)'
+	$(GO) test -count=1 -timeout 30m ./internal/test/sim -v -run TestUpgrades -sim.upgrades=$$(( $(SEEDS) / 5 )) | grep -vE '^ *(===|--- PASS)'
+	$(GO) test -count=1 -timeout 30m ./internal/test/sim -v -run 'TestRecovery$$' -sim.recoveries=$$(( $(SEEDS) * 2 )) | grep -vE '^ *(===|--- PASS)'
 
 ## sim: mutants and schedules, every kill point, large fleets, upgrades of whole labs, and a boot storm, without the race detector
 sim: mutants schedules
@@ -104,30 +104,30 @@ SKIP =
 itest:
 	cd examples && $(GO) test -count=1 -timeout 30m -p $(PACKAGES_AT_ONCE) -skip '$(SKIP)' ./...
 	$(GO) test -count=1 -run 'Agree|StorageScripts|RestoreKilledBefore' ./fakes/fakessh ./ncn/internal/files # in a real shell
-	bash internal/itest/install.sh
+	bash internal/test/itest/install.sh
 	cd examples && $(GO) test -count=1 -timeout 30m $(TESTFLAGS) -run 'Redocly|GeneratedClientSends|Chromium|OpensThePage' ./server/api -clients | grep -vE '^=== (RUN|PAUSE|CONT)'
-	cd internal/itest && $(GO) test -count=1 -timeout 40m $(TESTFLAGS) -skip '$(SKIP)' ./... | grep -vE '^=== (RUN|PAUSE|CONT|NAME)'
+	cd internal/test/itest && $(GO) test -count=1 -timeout 40m $(TESTFLAGS) -skip '$(SKIP)' ./... | grep -vE '^=== (RUN|PAUSE|CONT|NAME)'
 
 ## vm: rebuild virtual nodes with real disks, BMC and network boot; needs root on Debian, and no KVM (one scene: SCENE=TestWorker/a_rebuild)
 SCENE ?= .
 vm:
-	bash internal/vmtest/images.sh
-	cd internal/vmtest && $(GO) test -count=1 -timeout 60m $(TESTFLAGS) -run '$(SCENE)' ./... | grep -vE '^=== (RUN|PAUSE|CONT)'
+	bash internal/test/vmtest/images.sh
+	cd internal/test/vmtest && $(GO) test -count=1 -timeout 60m $(TESTFLAGS) -run '$(SCENE)' ./... | grep -vE '^=== (RUN|PAUSE|CONT)'
 
 ## vm-mutants: known bugs that only real disks show, put back: each makes a scene of `make vm` fail
 vm-mutants:
-	bash internal/vmtest/images.sh
-	dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && overlay=$$(bash internal/mutant/overlay.sh "$$dir") && \
-		cd internal/vmtest && $(GO) test -count=1 -timeout 60m -overlay "$$overlay" -tags mutant -run TestMutants -v ./...
+	bash internal/test/vmtest/images.sh
+	dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && overlay=$$(bash internal/test/mutant/overlay.sh "$$dir") && \
+		cd internal/test/vmtest && $(GO) test -count=1 -timeout 60m -overlay "$$overlay" -tags mutant -run TestMutants -v ./...
 
 ## cluster: ncnctl reboots two guests of stock software under a real control plane; needs root on Debian 12 and micromamba (one scene: SCENE=TestCluster/script)
 ## reinstall: ncnctl reinstalls such a guest with Debian's FAI, and joins it with kubeadm; needs the same (one scene: SCENE=TestReinstall/rebuild)
 cluster reinstall:
-	images=$$(bash internal/clustertest/$@.sh) && dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && \
+	images=$$(bash internal/test/clustertest/$@.sh) && dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && \
 		$(GO) -C examples build -o "$$dir" ./ncnctl && \
 		$(GO) test -count=1 -timeout 120m $(TESTFLAGS) -run '$(SCENE)' \
 		-exec 'setpriv --pdeathsig KILL unshare --net --pid --mount-proc --kill-child env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin TMPDIR='"$$dir" \
-		./internal/clustertest -images "$$images" -ncnctl "$$dir/ncnctl" | grep --line-buffered -vE '^=== (RUN|PAUSE|CONT)'
+		./internal/test/clustertest -images "$$images" -ncnctl "$$dir/ncnctl" | grep --line-buffered -vE '^=== (RUN|PAUSE|CONT)'
 
 ## fmt: sort imports, and wrap code at 120 columns
 fmt:
@@ -150,22 +150,22 @@ tidy-check:
 ROUNDS ?= 3
 BOOTING ?= 100000
 bench:
-	bash internal/itest/install.sh
-	bash internal/bench/install.sh
-	cd internal/bench && $(GO) test -count=1 -v . -timeout 60m -bench.rounds=$(ROUNDS) | grep -E 'drain of|backup of|sweep of|SKIP|FAIL|panic'
-	cd internal/bench && PATH=$$PATH:/usr/sbin $(GO) test -count=1 -v ./boot -timeout 60m -bench.rounds=$(ROUNDS) -boot.many=$(BOOTING) | grep -E 'bootsrv:|SKIP|FAIL|panic'
-	cd internal/itest && $(GO) test -count=1 -v -run TestEtcdJournalCost -timeout 60m -journal.hosts=10000 . | grep -E 'etcd journal|FAIL|panic'
-	cd internal/itest && $(GO) test -count=1 -v -run TestControllers/takeovers -timeout 30m -controllers.expire . | grep -E 'takeovers with|FAIL|panic'
-	cd internal/itest && $(GO) test -count=1 -v -run TestSlurmRebootCost -timeout 60m -slurm.rounds=$(ROUNDS) . | grep -E 'slurm reboot|FAIL|panic'
-	$(GO) test -count=1 -cpu 1 -v -run TestSpeed ./internal/sim -sim.seeds=1000 | grep rebuilds
+	bash internal/test/itest/install.sh
+	bash internal/test/bench/install.sh
+	cd internal/test/bench && $(GO) test -count=1 -v . -timeout 60m -bench.rounds=$(ROUNDS) | grep -E 'drain of|backup of|sweep of|SKIP|FAIL|panic'
+	cd internal/test/bench && PATH=$$PATH:/usr/sbin $(GO) test -count=1 -v ./boot -timeout 60m -bench.rounds=$(ROUNDS) -boot.many=$(BOOTING) | grep -E 'bootsrv:|SKIP|FAIL|panic'
+	cd internal/test/itest && $(GO) test -count=1 -v -run TestEtcdJournalCost -timeout 60m -journal.hosts=10000 . | grep -E 'etcd journal|FAIL|panic'
+	cd internal/test/itest && $(GO) test -count=1 -v -run TestControllers/takeovers -timeout 30m -controllers.expire . | grep -E 'takeovers with|FAIL|panic'
+	cd internal/test/itest && $(GO) test -count=1 -v -run TestSlurmRebootCost -timeout 60m -slurm.rounds=$(ROUNDS) . | grep -E 'slurm reboot|FAIL|panic'
+	$(GO) test -count=1 -cpu 1 -v -run TestSpeed ./internal/test/sim -sim.seeds=1000 | grep rebuilds
 	$(GO) test -count=1 -v -run TestStorm ./ncn/netboot -storm.nodes=500 | grep -E 'netboot:|FAIL|panic'
 	$(GO) test -count=1 -v -run 'TestFleet' ./ncn | grep -E 'time'
 	$(GO) test -count=1 -v -run 'TestRolloutLarge' ./internal/scheduler | grep makespan
 	$(GO) test -count=1 -v -run 'TestCost|TestTenThousand' ./crus | grep -E 'makespan|heap'
-	$(GO) test -run '^$$' -bench . -benchtime 1s ./journal ./internal/scaletest
+	$(GO) test -run '^$$' -bench . -benchtime 1s ./journal ./internal/test/scaletest
 	cd examples && $(GO) test -p 1 -run '^$$' -bench AgedJournal -benchtime 20x ./server ./ncnctl
-	$(GO) test -count=1 -v -run TestUpgradeOf26Nodes ./internal/scaletest | grep -E 'own time|FAIL|panic'
-	$(GO) test -count=1 -v -run TestRebuildOfAThousandWorkers ./internal/scaletest -timeout 60m -scale.large | grep -E 'per host|FAIL|panic'
+	$(GO) test -count=1 -v -run TestUpgradeOf26Nodes ./internal/test/scaletest | grep -E 'own time|FAIL|panic'
+	$(GO) test -count=1 -v -run TestRebuildOfAThousandWorkers ./internal/test/scaletest -timeout 60m -scale.large | grep -E 'per host|FAIL|panic'
 
 ## fuzz: every fuzz target for a while (FUZZTIME=30s)
 FUZZTIME ?= 30s

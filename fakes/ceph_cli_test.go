@@ -17,7 +17,7 @@ import (
 )
 
 // The fake command line of Ceph answers as Ceph 16.2.15 did: testdata/ceph*.txt were recorded by
-// TestRecordCeph of internal/itest.
+// TestRecordCeph of internal/test/itest.
 func TestCephAnswersAsRecorded(t *testing.T) {
 	requireCephAnswers(t, "testdata/ceph.txt", 4)
 	requireCephAnswers(t, "testdata/ceph-dead-host.txt", 3)

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/fakeaccess"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 )
 
 var (

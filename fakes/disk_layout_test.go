@@ -15,7 +15,7 @@ import (
 
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
-	"github.com/ncnkit/lifecycle/internal/fakeaccess"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 )
 
 // documentedDevice is a device in testdata/lsblk-*.json: what lsblk --json prints on a real node of

@@ -128,7 +128,7 @@
 // # Differences from real systems
 //
 // Each transport has a conformance suite. The suite runs on this package, on the adapter with a
-// fake server and, in internal/itest, on the adapter with real software. Known differences, and
+// fake server and, in internal/test/itest, on the adapter with real software. Known differences, and
 // parts that were never compared with a real system:
 //
 //	of             here                                 the real thing

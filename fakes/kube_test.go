@@ -19,7 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/internal/engine"
-	"github.com/ncnkit/lifecycle/internal/fakeaccess"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/kube/kubetest"

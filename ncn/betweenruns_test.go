@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// TestRecovery in internal/sim has found these sequences.
+// TestRecovery in internal/test/sim has found these sequences.
 
 func TestRebuildNamesTheRunThatHoldsTheLease(t *testing.T) {
 	runOnNodes(t, func(t *testing.T, p *nodeFixture) {

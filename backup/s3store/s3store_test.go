@@ -577,7 +577,7 @@ func TestPublicBucketIsRefused(t *testing.T) {
 	}
 }
 
-// The answers are those of Ceph RGW 16.2.15. TestRGW in internal/itest tests the real server.
+// The answers are those of Ceph RGW 16.2.15. TestRGW in internal/test/itest tests the real server.
 func TestWhoCanReadABucketOfRGW(t *testing.T) {
 	for name, tt := range map[string]struct {
 		d    dialect

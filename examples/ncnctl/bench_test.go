@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/examples/lab"
-	"github.com/ncnkit/lifecycle/internal/scaletest"
+	"github.com/ncnkit/lifecycle/internal/test/scaletest"
 )
 
 // BenchmarkAgedJournal runs "ncnctl nodes" for the nine nodes of a lab.

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/examples/lab"
-	"github.com/ncnkit/lifecycle/internal/scaletest"
+	"github.com/ncnkit/lifecycle/internal/test/scaletest"
 )
 
 // BenchmarkAgedJournal creates maintenance sessions for later days. Each session stays open and

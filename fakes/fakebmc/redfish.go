@@ -2,7 +2,7 @@ package fakebmc
 
 import (
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/redfishserver"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/redfishserver"
 	"github.com/ncnkit/lifecycle/power"
 )
 

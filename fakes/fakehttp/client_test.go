@@ -19,7 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss/bsstest"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
-	"github.com/ncnkit/lifecycle/internal/fakeaccess"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/membss"
 	"github.com/ncnkit/lifecycle/power"
 )

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"strings"
 
-	"github.com/ncnkit/lifecycle/internal/fakeaccess"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 )
 
 // runPdsh simulates `pdsh -R ssh -f N -t N -u N -w HOST,... COMMAND` for iSCSI clients, one after

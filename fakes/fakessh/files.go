@@ -14,7 +14,7 @@ import (
 	"mvdan.cc/sh/v3/interp"
 
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/fakeaccess"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 )
 
 // openFile opens a file of the machine's for a redirection.

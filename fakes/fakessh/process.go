@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/fakeaccess"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 )
 
 // processTable is the process table of all machines.

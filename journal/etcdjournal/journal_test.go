@@ -24,7 +24,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// The tests against real etcd are in internal/itest.
+// The tests against real etcd are in internal/test/itest.
 
 func TestWrongConfigIsRefused(t *testing.T) {
 	plain := []string{"http://127.0.0.1:1"}

@@ -12,7 +12,7 @@ import (
 )
 
 // Kubernetes 1.20, which CSM 1.2 has, knows neither evictions nor disruption budgets of policy/v1.
-// The refusal is recorded from 1.20.3; internal/itest runs the whole suite on that server.
+// The refusal is recorded from 1.20.3; internal/test/itest runs the whole suite on that server.
 func TestKubernetesBeforeV1Policies(t *testing.T) {
 	var asked []string
 	_, cfg := startTestServer(t, func(w http.ResponseWriter, r *http.Request) {

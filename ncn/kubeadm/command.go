@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/scriptdir"
 	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/internal/scriptdir"
 )
 
 //go:embed scripts/*.sh

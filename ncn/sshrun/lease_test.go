@@ -9,7 +9,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/leasetest"
+	"github.com/ncnkit/lifecycle/internal/test/leasetest"
 )
 
 func TestPausedControllerSendsNoFencedCommand(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
-	"github.com/ncnkit/lifecycle/internal/shell"
+	"github.com/ncnkit/lifecycle/ncn/internal/shell"
 )
 
 // Run implements [lifecycle.Runner]. Run sends cmd.Script unchanged as the exec request (RFC 4254,

@@ -5,8 +5,8 @@ import (
 	"net"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/bmcpeer"
 	"github.com/ncnkit/lifecycle/power"
+	"github.com/ncnkit/lifecycle/power/internal/bmcpeer"
 )
 
 // NewWithDial is New with another dialer.

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/redfishserver"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/redfishserver"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/ipmi"
 	"github.com/ncnkit/lifecycle/power/powertest"

@@ -9,8 +9,8 @@ import (
 	"github.com/bougou/go-ipmi/pkg/types"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/bmcpeer"
 	"github.com/ncnkit/lifecycle/power"
+	"github.com/ncnkit/lifecycle/power/internal/bmcpeer"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/fakebmc"
-	"github.com/ncnkit/lifecycle/internal/ipmirelay"
+	"github.com/ncnkit/lifecycle/internal/test/ipmirelay"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/ipmi"
 	"github.com/ncnkit/lifecycle/power/powertest"

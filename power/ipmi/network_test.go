@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle/fakes/fakebmc"
-	"github.com/ncnkit/lifecycle/internal/ipmirelay"
+	"github.com/ncnkit/lifecycle/internal/test/ipmirelay"
 )
 
 // network connects clients in testing/synctest to fake BMCs. Start the BMCs outside of synctest:

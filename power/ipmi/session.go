@@ -12,8 +12,8 @@ import (
 	"github.com/bougou/go-ipmi/pkg/types"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/bmcpeer"
 	"github.com/ncnkit/lifecycle/power"
+	"github.com/ncnkit/lifecycle/power/internal/bmcpeer"
 )
 
 // retryTimeouts are the timeouts of the attempts at session setup and at queries. Each attempt at

@@ -10,8 +10,8 @@ import (
 	"path"
 	"strings"
 
-	"github.com/ncnkit/lifecycle/internal/bmcpeer"
 	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/power/internal/bmcpeer"
 )
 
 const (

@@ -1,8 +1,8 @@
 package redfish
 
 import (
-	"github.com/ncnkit/lifecycle/internal/bmcpeer"
 	"github.com/ncnkit/lifecycle/power"
+	"github.com/ncnkit/lifecycle/power/internal/bmcpeer"
 )
 
 // DecodeSystem reads the boot override of a ComputerSystem; ok is false where the document is

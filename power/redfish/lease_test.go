@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/leasetest"
-	"github.com/ncnkit/lifecycle/internal/redfishserver"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/redfishserver"
+	"github.com/ncnkit/lifecycle/internal/test/leasetest"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/powertest"
 )

@@ -17,7 +17,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/fakebmc"
-	"github.com/ncnkit/lifecycle/internal/redfishserver"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/redfishserver"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/ipmi"
 	"github.com/ncnkit/lifecycle/power/powertest"

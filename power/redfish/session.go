@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/bmcpeer"
 	"github.com/ncnkit/lifecycle/power"
+	"github.com/ncnkit/lifecycle/power/internal/bmcpeer"
 )
 
 const (

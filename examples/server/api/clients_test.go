@@ -53,7 +53,7 @@ func newWorkspace(t *testing.T) *workspace {
 	cache, err := os.UserCacheDir()
 	require.NoError(t, err)
 	packages := filepath.Join(cache, "ncnkit-lifecycle", "clients", "node_modules")
-	require.DirExists(t, packages, "run `bash internal/itest/install.sh` from the root of the repository")
+	require.DirExists(t, packages, "run `bash internal/test/itest/install.sh` from the root of the repository")
 	w := &workspace{t.TempDir(), []string{
 		"BASE_PATH=/lifecycle", "REDOCLY_TELEMETRY=off", "REDOCLY_SUPPRESS_UPDATE_NOTICE=true",
 	}}
@@ -63,7 +63,7 @@ func newWorkspace(t *testing.T) *workspace {
 }
 
 func skipIfNotInstalled(t *testing.T, name string) {
-	record, _ := os.ReadFile("../../../internal/itest/.not-installed")
+	record, _ := os.ReadFile("../../../internal/test/itest/.not-installed")
 	if slices.Contains(strings.Fields(string(record)), name) {
 		t.Skipf("SKIPPED %s: install.sh could not download it", name)
 	}
@@ -72,7 +72,7 @@ func skipIfNotInstalled(t *testing.T, name string) {
 func (w *workspace) addChromium(t *testing.T) {
 	skipIfNotInstalled(t, "chromium")
 	path, err := exec.LookPath("chromium")
-	require.NoError(t, err, "run `bash internal/itest/install.sh` from the root of the repository")
+	require.NoError(t, err, "run `bash internal/test/itest/install.sh` from the root of the repository")
 	w.env = append(w.env, "CHROMIUM="+path)
 }
 

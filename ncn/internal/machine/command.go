@@ -5,7 +5,7 @@ import (
 	"strconv"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/scriptdir"
+	"github.com/ncnkit/lifecycle/ncn/internal/scriptdir"
 )
 
 //go:embed scripts/*.sh

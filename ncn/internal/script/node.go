@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/shell"
+	"github.com/ncnkit/lifecycle/ncn/internal/shell"
 )
 
 var (

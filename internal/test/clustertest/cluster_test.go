@@ -1,0 +1,297 @@
+package clustertest
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/x509"
+	"encoding/pem"
+	"flag"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/crypto/ssh"
+	"k8s.io/client-go/rest"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/test/stall"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/kube/kubeclient"
+	"github.com/ncnkit/lifecycle/ncn/sshrun"
+)
+
+var (
+	images = flag.String("images", "", "the folder that cluster.sh or reinstall.sh prints")
+	ncnctl = flag.String("ncnctl", "", "the program under test")
+)
+
+const (
+	hostIP    = "10.77.0.1"
+	apiServer = "https://" + hostIP + ":6443"
+)
+
+type guest struct {
+	lifecycle.Node
+	qemu *process
+}
+
+// cluster has the test's own access to guests and control plane.
+type cluster struct {
+	ctx    context.Context // ends when the guests make no progress
+	dir    string
+	guests []guest
+	kube   kube.API
+	ssh    *sshrun.Runner
+}
+
+// newCluster makes the network. target is the one of the Makefile that runs the test.
+func newCluster(t *testing.T, target string) *cluster {
+	if !strings.HasPrefix(filepath.Base(*images), target+"-") {
+		t.Skipf("run `make %s`", target)
+	}
+	require.Equal(t, 1, os.Getpid(), "the test needs namespaces of its own: run `make %s`", target)
+	c := &cluster{dir: t.TempDir()}
+	// QEMU logs the consoles, and the controller manager logs changes of nodes and pods. The disks
+	// tell nothing, because a stuck kubelet goes on writing its log.
+	c.ctx = stall.Watch(t.Context(),
+		c.filePath("qemu-*.log"), c.filePath("kube-controller-manager-*.log"), c.filePath("ncnctl-*.log"))
+	runIP(t, "link set lo up\nlink add br0 address 52:54:00:00:00:ff type bridge\naddress add %s/24 dev br0\n"+
+		"link set br0 up", hostIP)
+	return c
+}
+
+func startCluster(t *testing.T) *cluster {
+	c := newCluster(t, "cluster")
+	seeds, err := net.Listen("tcp", hostIP+":80")
+	require.NoError(t, err)
+	t.Cleanup(func() { seeds.Close() })
+	go http.Serve(seeds, http.FileServer(http.Dir(c.dir)))
+
+	private, public := newSSHKey(t)
+	c.writeFile(t, "id", private)
+	c.writeFile(t, "known_hosts", c.startGuest(t, 1, public)+c.startGuest(t, 2, public))
+	c.ssh = sshrun.New(sshrun.Config{
+		User: "ops", KeyFile: c.filePath("id"), KnownHosts: c.filePath("known_hosts"), Timeout: time.Minute,
+	})
+	t.Cleanup(func() { c.ssh.Close() })
+	c.startControlPlane(t, nil, nil)
+	for _, g := range c.guests {
+		c.waitUntilReady(t, g)
+		c.runOn(t, g, "until [ -e /run/cloud-init/result.json ]; do sleep 1; done")
+	}
+	c.createObject(t, "/apis/apps/v1/namespaces/default/deployments", "testdata/deployment.yaml")
+	c.createObject(t, "/apis/policy/v1/namespaces/default/poddisruptionbudgets", "testdata/budget.yaml")
+	return c
+}
+
+func (c *cluster) waitUntilReady(t *testing.T, g guest) {
+	c.waitFor(t, g.Name+" to be ready", func() bool {
+		require.False(t, g.qemu.hasEnded(), "QEMU has ended")
+		n, _ := c.kube.Node(t.Context(), g.Name)
+		ready, _ := n.Ready()
+		return ready && len(n.Taints) == 0
+	})
+}
+
+// plugGuest adds the network port of guest number n, and the route to its pods.
+func plugGuest(t *testing.T, n int) (g guest, pods string) {
+	g = guest{Node: lifecycle.Node{Name: fmt.Sprint("n", n), Addr: fmt.Sprint("10.77.0.1", n)}}
+	pods = fmt.Sprintf("10.88.%d.0/24", n)
+	runIP(t, "tuntap add dev %[1]s mode tap\nlink set %[1]s master br0 up\nroute add %s via %s", g.Name, pods, g.Addr)
+	return g, pods
+}
+
+// readKernelParameters returns the parameters that suit QEMU without KVM.
+func readKernelParameters(t *testing.T) string {
+	text := regexp.MustCompile("#.*").ReplaceAllString(readFile(t, "kernel-parameters"), "")
+	return strings.Join(strings.Fields(text), " ")
+}
+
+// startGuest boots guest number n, and returns its line for known_hosts.
+func (c *cluster) startGuest(t *testing.T, n int, loginKey string) string {
+	g, pods := plugGuest(t, n)
+	private, public := newSSHKey(t)
+	c.writeFile(t, g.Name+"/meta-data", fmt.Sprintf("{instance-id: %[1]s, local-hostname: %[1]s}", g.Name))
+	c.writeFile(t, g.Name+"/vendor-data", "")
+	c.writeFile(t, g.Name+"/user-data", fmt.Sprintf(`#cloud-config
+manage_etc_hosts: localhost
+users: [{name: ops, sudo: "ALL=(ALL) NOPASSWD:ALL", ssh_authorized_keys: [%q]}]
+ssh_keys: {ed25519_private: %q, ed25519_public: %q}
+write_files:
+- {path: /etc/kubeconfig, content: %q}
+- path: /etc/cni/net.d/pods.conf
+  content: '{"cniVersion": "0.4.0", "name": "pods", "type": "ptp",
+    "ipam": {"type": "host-local", "subnet": %q, "routes": [{"dst": "0.0.0.0/0"}]}}'
+`, loginKey, private, public, renderKubeconfig("admin"), pods))
+	g.qemu = c.startProcess(t, "qemu-system-x86_64", "-name", g.Name, "-m", "768", "-nodefaults", "-display", "none",
+		"-serial", "stdio",
+		"-uuid", fmt.Sprint("11111111-0000-0000-0000-00000000000", n), "-device", "virtio-rng-pci",
+		"-drive", "file="+*images+"/disk,format=raw,if=virtio,snapshot=on",
+		"-netdev", "tap,id=net,script=no,downscript=no,ifname="+g.Name,
+		"-device", fmt.Sprint("virtio-net-pci,netdev=net,romfile=,mac=52:54:00:00:00:0", n),
+		"-kernel", *images+"/kernel", "-initrd", *images+"/initrd",
+		"-append", "root=/dev/vda rw "+readKernelParameters(t)+" ds=nocloud-net;s=http://"+hostIP+"/"+g.Name+"/")
+	c.guests = append(c.guests, g)
+	return g.Addr + " " + public + "\n"
+}
+
+// startControlPlane takes further flags for the API server and the controller manager.
+func (c *cluster) startControlPlane(t *testing.T, apiFlags, managerFlags []string) {
+	key, err := rsa.GenerateKey(rand.Reader, 2048)
+	require.NoError(t, err)
+	c.writeFile(t, "sa.key",
+		string(pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)})))
+	c.writeFile(t, "tokens", "admin,admin,1,system:masters\nncnctl,ncnctl,2\n")
+	c.writeFile(t, "admin.conf", renderKubeconfig("admin"))
+	c.writeFile(t, "kubeconfig", renderKubeconfig("ncnctl"))
+	c.kube = kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: c.filePath("admin.conf")})
+	bin := *images + "/bin/"
+	etcd := c.startProcess(t, bin+"etcd", "--unsafe-no-fsync")
+	api := c.startProcess(t, bin+"kube-apiserver", append(apiFlags,
+		"--etcd-servers=http://127.0.0.1:2379", "--cert-dir=certs", "--advertise-address="+hostIP,
+		"--token-auth-file=tokens", "--authorization-mode=RBAC", "--service-cluster-ip-range=10.96.0.0/24",
+		"--service-account-key-file=sa.key", "--service-account-signing-key-file=sa.key",
+		"--service-account-issuer=https://localhost", "--disable-admission-plugins=ServiceAccount")...)
+	c.waitFor(t, "the API server", func() bool {
+		require.False(t, etcd.hasEnded() || api.hasEnded(), "the control plane has ended")
+		return callAPI(t.Context(), http.MethodGet, "/readyz", "") == nil
+	})
+	common := []string{"--kubeconfig=admin.conf", "--leader-elect=false", "--secure-port=0"}
+	c.startProcess(t, bin+"kube-controller-manager", append(managerFlags, common...)...)
+	c.startProcess(t, bin+"kube-scheduler", common...)
+	c.createObject(t, "/apis/rbac.authorization.k8s.io/v1/clusterroles", "../../../kube/kubeclient/clusterrole.yaml")
+	c.createObject(t, "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", "testdata/binding.yaml")
+}
+
+func renderKubeconfig(token string) string {
+	return fmt.Sprintf(`apiVersion: v1
+kind: Config
+current-context: test
+contexts: [{name: test, context: {cluster: test, user: test}}]
+users: [{name: test, user: {token: %q}}]
+clusters: [{name: test, cluster: {server: %q, insecure-skip-tls-verify: true}}]
+`, token, apiServer)
+}
+
+func callAPI(ctx context.Context, method, path, yaml string) error {
+	client, err := rest.HTTPClientFor(&rest.Config{
+		BearerToken: "admin", TLSClientConfig: rest.TLSClientConfig{Insecure: true}, Timeout: time.Minute,
+	})
+	if err != nil {
+		return err
+	}
+	req, err := http.NewRequestWithContext(ctx, method, apiServer+path, strings.NewReader(yaml))
+	if err != nil {
+		return err
+	}
+	req.Header.Set("Content-Type", "application/yaml")
+	_, err = fetchBody(client, req)
+	return err
+}
+
+// createObject creates the first object of a YAML file.
+func (c *cluster) createObject(t *testing.T, collection, file string) {
+	object, _, _ := strings.Cut(readFile(t, file), "\n---")
+	require.NoError(t, callAPI(t.Context(), http.MethodPost, collection, object))
+}
+
+// runOn runs a script that changes nothing on a guest, as soon as the guest admits the user.
+func (c *cluster) runOn(t *testing.T, g guest, script string) (output string) {
+	c.waitFor(t, "a login on "+g.Name, func() bool {
+		out, err := c.ssh.Run(c.ctx, g.Node, lifecycle.Command{Name: "test", Script: script})
+		require.NotErrorIs(t, err, lifecycle.Internal)
+		output = strings.TrimSpace(string(out.Stdout))
+		return err == nil
+	})
+	return output
+}
+
+type process struct {
+	cmd   *exec.Cmd
+	log   string // file with the output
+	ended chan struct{}
+}
+
+// startProcess runs a program until the end of the test. A failed test shows the end of the output.
+func (c *cluster) startProcess(t *testing.T, program string, args ...string) *process {
+	log, err := os.CreateTemp(c.dir, filepath.Base(program)+"-*.log")
+	require.NoError(t, err)
+	defer log.Close()
+	p := &process{cmd: exec.Command(program, args...), log: log.Name(), ended: make(chan struct{})}
+	p.cmd.Dir, p.cmd.Stdout, p.cmd.Stderr = c.dir, log, log
+	require.NoError(t, p.cmd.Start())
+	go func() {
+		p.cmd.Wait()
+		close(p.ended)
+	}()
+	t.Cleanup(func() {
+		p.kill()
+		if text := readFile(t, p.log); t.Failed() {
+			t.Logf("%s %.20s:\n%s", filepath.Base(program), strings.Join(args, " "), text[max(0, len(text)-1000):])
+		}
+	})
+	return p
+}
+
+func (p *process) kill() {
+	p.cmd.Process.Kill()
+	<-p.ended
+}
+
+func (p *process) hasEnded() bool {
+	select {
+	case <-p.ended:
+		return true
+	default:
+		return false
+	}
+}
+
+// waitFor polls a condition for as long as the guests make progress.
+func (c *cluster) waitFor(t *testing.T, what string, holds func() bool) {
+	t.Helper()
+	for !holds() {
+		require.NoError(t, context.Cause(c.ctx), "waiting for %s", what)
+		time.Sleep(250 * time.Millisecond)
+	}
+}
+
+func runIP(t *testing.T, commands string, args ...any) {
+	ip := exec.Command("ip", "-batch", "-")
+	ip.Stdin = strings.NewReader(fmt.Sprintf(commands, args...) + "\n")
+	out, err := ip.CombinedOutput()
+	require.NoError(t, err, "%s", out)
+}
+
+func newSSHKey(t *testing.T) (private, public string) {
+	_, key, err := ed25519.GenerateKey(nil)
+	require.NoError(t, err)
+	block, err := ssh.MarshalPrivateKey(key, "")
+	require.NoError(t, err)
+	pub, err := ssh.NewPublicKey(key.Public())
+	require.NoError(t, err)
+	return string(pem.EncodeToMemory(block)), strings.TrimSpace(string(ssh.MarshalAuthorizedKey(pub)))
+}
+
+func (c *cluster) filePath(name string) string { return filepath.Join(c.dir, name) }
+
+func (c *cluster) writeFile(t *testing.T, name, text string) {
+	require.NoError(t, os.MkdirAll(filepath.Dir(c.filePath(name)), 0o700))
+	require.NoError(t, os.WriteFile(c.filePath(name), []byte(text), 0o600))
+}
+
+func readFile(t *testing.T, name string) string {
+	text, err := os.ReadFile(name)
+	require.NoError(t, err)
+	return string(text)
+}

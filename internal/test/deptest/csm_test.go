@@ -1,0 +1,116 @@
+package deptest_test
+
+import (
+	"go/scanner"
+	"go/token"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"mvdan.cc/sh/v3/syntax"
+
+	"github.com/ncnkit/lifecycle/internal/test/deptest"
+)
+
+// CSM is a plug-in. Comments may name its parts.
+func TestNCNNamesNoPartOfCSM(t *testing.T) {
+	files, err := filepath.Glob("../../../ncn/*.go")
+	require.NoError(t, err)
+	require.NoError(t, filepath.WalkDir("../../../ncn/internal", func(path string, _ fs.DirEntry, err error) error {
+		files = append(files, path)
+		return err
+	}))
+	checked := map[string]int{}
+	for _, path := range files {
+		ext := filepath.Ext(path)
+		if ext != ".go" && ext != ".sh" || strings.HasSuffix(path, "_test.go") {
+			continue
+		}
+		text, err := os.ReadFile(path)
+		require.NoError(t, err)
+		checked[ext]++
+		for _, name := range findPartsOfCSM(t, ext, string(text)) {
+			t.Errorf("%s names a part of CSM; move that to ncn/csm: %s", path, name)
+		}
+	}
+	require.Positive(t, checked[".go"])
+	require.Positive(t, checked[".sh"])
+}
+
+func TestPartsOfCSMAreFoundInCodeOnly(t *testing.T) {
+	for _, c := range []struct {
+		ext, text string
+		want      int
+	}{
+		{".go", `import "example.com/bss"`, 1},
+		{".go", `var viaBSS, cfsIdle, readCPSPods, IMS, pullNexus, parseGoss int`, 6},
+		{".go", `f("metal.no-wipe=1", "etc/cray/xname", "ncn-m001", "http://ims/")`, 4},
+		{".go", `var claims, trimSpace, gossip, bareMetal int // BSS`, 0},
+		{".sh", `echo "$#" '# ' /etc/cray/xname`, 1},
+		{".sh", "# BSS\ntrue # CFS", 0},
+	} {
+		require.Len(t, findPartsOfCSM(t, c.ext, c.text), c.want, c.text)
+	}
+}
+
+// findPartsOfCSM returns the tokens of Go code, or the lines of a script, that name a part of CSM.
+func findPartsOfCSM(t *testing.T, ext, text string) (found []string) {
+	t.Helper()
+	part := regexp.MustCompile(
+		`(?i)(^|[^a-z])(bss|cfs|cps|ims|nexus|goss|cray|csm)([^a-z]|$)|\bmetal\.\w|registry\.local|ncn-m001`,
+	)
+	// Splits readCPSPods into read, CPS and Pods.
+	word := regexp.MustCompile(`([a-z])([A-Z])|([A-Z])([A-Z][a-z])`)
+	pieces := goTokens(text)
+	if ext == ".sh" {
+		pieces = scriptLines(t, text)
+	}
+	for _, piece := range pieces {
+		if part.MatchString(word.ReplaceAllString(piece, "$1$3 $2$4")) {
+			found = append(found, piece)
+		}
+	}
+	return found
+}
+
+// goTokens returns the identifiers and literals of Go code.
+func goTokens(text string) (tokens []string) {
+	var s scanner.Scanner
+	s.Init(token.NewFileSet().AddFile("", -1, len(text)), []byte(text), nil, 0)
+	for _, kind, literal := s.Scan(); kind != token.EOF; _, kind, literal = s.Scan() {
+		if kind.IsLiteral() {
+			tokens = append(tokens, literal)
+		}
+	}
+	return tokens
+}
+
+// scriptLines returns the lines of a shell script without comments.
+func scriptLines(t *testing.T, text string) []string {
+	t.Helper()
+	script, err := syntax.NewParser().Parse(strings.NewReader(text), "")
+	require.NoError(t, err)
+	var bare strings.Builder
+	require.NoError(t, syntax.NewPrinter().Print(&bare, script))
+	return strings.Split(bare.String(), "\n")
+}
+
+// Package csm uses only the extension points that any installer has, and ncn works without it.
+func TestCSMIsAPlugIn(t *testing.T) {
+	all := listPackages(t)
+	require.NotEmpty(t, all["ncn/csm"].Imports)
+	for _, imported := range all["ncn/csm"].Imports {
+		require.False(t, deptest.IsUnder(imported, module+"/ncn/internal"), "ncn/csm imports %s", imported)
+	}
+	require.NotEmpty(t, all["ncn"].Deps)
+	for name, p := range all {
+		if name == "ncn" || deptest.IsUnder(name, "ncn/internal") {
+			require.Empty(t, p.DepsUnder(module+"/bss"), name)
+			require.Empty(t, p.DepsUnder(module+"/ncn/csm"), name)
+		}
+	}
+}

@@ -1,0 +1,88 @@
+package deptest_test
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// oldestKubernetes is the oldest supported version of the Kubernetes libraries. Importing any
+// package of this module raises a program's libraries to it. "make newest-kubernetes" tests the
+// other end of the range.
+const oldestKubernetes = "v0.34.0"
+
+// The workspace builds with the highest version that any of its modules requires, so a nested
+// module could hide the oldest version from all tests.
+func TestWorkspaceUsesTheOldestKubernetes(t *testing.T) {
+	libraries := []string{"k8s.io/api", "k8s.io/apimachinery", "k8s.io/client-go"}
+	list := exec.Command("go", append([]string{"list", "-m", "-f", "{{.Version}}"}, libraries...)...)
+	list.Stderr = t.Output()
+	out, err := list.Output()
+	require.NoError(t, err)
+	require.Equal(t, []string{oldestKubernetes, oldestKubernetes, oldestKubernetes}, strings.Fields(string(out)),
+		"versions of %s; go mod graph shows which module requires a newer one", libraries)
+}
+
+// Go would raise the api module of a program's embedded etcd, but not its server, which then no
+// longer compiles.
+func TestWorkspaceUsesTheEtcdOfTheOldestKubernetes(t *testing.T) {
+	list := exec.Command("go", "list", "-m", "-f", "{{.Version}}", "go.etcd.io/etcd/api/v3")
+	list.Stderr = t.Output()
+	out, err := list.Output()
+	require.NoError(t, err)
+	require.Regexp(t, `^v3\.6\.`, string(out))
+}
+
+// A controller imports only package power, which links nothing of Kubernetes. The requirements of
+// both public modules must not raise its Kubernetes libraries: controller-runtime compiles only
+// with the client-go of its own release.
+func TestPowerOnly(t *testing.T) {
+	root, err := filepath.Abs("../../..")
+	require.NoError(t, err)
+	dir := t.TempDir()
+	addImport := func(file, path string) {
+		text := "package controller\n\nimport _ \"" + path + "\"\n"
+		require.NoError(t, os.WriteFile(filepath.Join(dir, file), []byte(text), 0o644))
+		runCommand(t, dir, "go", "mod", "tidy")
+	}
+	listKubernetes := func() []string {
+		const format = `{{if not .Standard}}{{.Module}}{{end}}`
+		var modules []string
+		out := runCommand(t, dir, "go", "list", "-deps", "-f", format, "sigs.k8s.io/controller-runtime/pkg/cache")
+		for line := range strings.Lines(out) {
+			if strings.Contains(line, "k8s.io/") {
+				modules = append(modules, line)
+			}
+		}
+		return modules
+	}
+
+	runCommand(t, dir, "go", "mod", "init", "example.com/controller")
+	runCommand(t, dir, "go", "mod", "edit", "-require=sigs.k8s.io/controller-runtime@v0.22.4")
+	addImport("cache.go", "sigs.k8s.io/controller-runtime/pkg/cache")
+	before := listKubernetes()
+	require.Contains(t, before, "k8s.io/client-go v0.34.1\n")
+
+	runCommand(t, dir, "go", "mod", "edit", "-require="+module+"@v0.1.0", "-replace="+module+"="+root)
+	addImport("power.go", module+"/power")
+	require.Equal(t, before, listKubernetes(), "after importing power")
+
+	examples := module + "/examples"
+	runCommand(t, dir, "go", "mod", "edit", "-require="+examples+"@v0.1.0", "-replace="+examples+"="+root+"/examples")
+	addImport("api.go", examples+"/server/api")
+	require.Equal(t, before, listKubernetes(), "after importing the REST API")
+}
+
+// A program may upgrade the library without examples, and internal packages change in any release.
+func TestExamplesUseOnlyThePublicAPI(t *testing.T) {
+	list := exec.Command("go", "list", "-f", `{{join .Imports "\n"}}`, module+"/examples/...")
+	list.Stderr = t.Output()
+	out, err := list.Output()
+	require.NoError(t, err)
+	require.Contains(t, string(out), module+"/ncn\n")
+	require.NotContains(t, string(out), module+"/internal/")
+}

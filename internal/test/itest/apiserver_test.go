@@ -1,0 +1,362 @@
+package itest_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	corev1 "k8s.io/api/core/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/apimachinery/pkg/util/yaml"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/kubelease"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/kube/kubeclient"
+	"github.com/ncnkit/lifecycle/kube/kubetest"
+)
+
+// TestAPIServer runs the suite of package kube on the API server of Kubernetes itself, with only
+// the rights that the documented ClusterRole gives. 1.20 is what CSM 1.2 has: the server knows
+// neither evictions nor disruption budgets of policy/v1.
+func TestAPIServer(t *testing.T) {
+	binary := filepath.Join(t.TempDir(), "etcdmember")
+	out, err := exec.Command("go", "build", "-o", binary, "./etcdmember").CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	for _, version := range []string{"1.20.3", "1.34.3"} {
+		t.Run(version, func(t *testing.T) {
+			s := startAPIServer(t, binary, version)
+			harness := kubetest.Harness{
+				API: s.newClient(t, "restricted"), Node: "ncn-w001", AddPod: s.addPod, AddBudget: s.addBudget,
+				Timeout: patience,
+			}
+			t.Run("conformance", func(t *testing.T) { kubetest.Run(t, harness) })
+			t.Run("volumes and heartbeats", s.testNodeState)
+			t.Run("a drain", s.testDrain)
+			t.Run("the manifest of the server", s.applyServerManifest)
+		})
+	}
+}
+
+// apiServer is a kube-apiserver with the disruption controller. The test plays the kubelet of
+// ncn-w001.
+type apiServer struct {
+	url   string
+	admin *kubernetes.Clientset
+}
+
+func startAPIServer(t *testing.T, etcdmember, version string) *apiServer {
+	t.Helper()
+	bin := findKubernetesBinaries(t, version)
+	dir := t.TempDir()
+	etcd, peer, port := "http://127.0.0.1:"+freePort(t, "tcp"), "http://127.0.0.1:"+freePort(t, "tcp"),
+		freePort(t, "tcp")
+	startProcess(t, filepath.Join(dir, "etcd.log"), etcdmember, "--data-dir", filepath.Join(dir, "etcd"),
+		"--listen-client-urls", etcd,
+		"--advertise-client-urls", etcd, "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
+		"--initial-cluster", "default="+peer, "--unsafe-no-fsync")
+
+	_, key := newAuthority(t).issueCertificate("service-accounts", false)
+	accounts, tokens := filepath.Join(dir, "accounts.key"), filepath.Join(dir, "tokens.csv")
+	require.NoError(t, os.WriteFile(accounts, []byte(key), 0o600))
+	require.NoError(t, os.WriteFile(tokens, []byte("admin,admin,1,system:masters\nrestricted,restricted,2\n"), 0o600))
+	server := startProcess(t, filepath.Join(dir, "apiserver.log"), filepath.Join(bin, "kube-apiserver"),
+		"--etcd-servers", etcd,
+		"--bind-address", "127.0.0.1", "--advertise-address", "127.0.0.1", "--secure-port", port, "--cert-dir",
+		filepath.Join(dir, "certs"),
+		"--token-auth-file", tokens, "--authorization-mode", "RBAC", "--service-cluster-ip-range", "10.0.0.0/24",
+		"--service-account-issuer", "https://kubernetes", "--service-account-key-file", accounts,
+		"--service-account-signing-key-file", accounts,
+		// no controller makes accounts, or takes the taint away
+		"--disable-admission-plugins", "ServiceAccount,TaintNodesByCondition")
+
+	s := &apiServer{url: "https://127.0.0.1:" + port}
+	s.admin = s.newClientset(t, "admin")
+	require.Eventually(t, func() bool {
+		select {
+		case <-server.ended:
+			log, _ := os.ReadFile(server.log)
+			t.Errorf("the API server ended:\n%s", log[max(0, len(log)-2000):])
+			return true
+		default:
+			return s.admin.RESTClient().Get().AbsPath("/readyz").Do(t.Context()).Error() == nil
+		}
+	}, 5*time.Minute, 100*time.Millisecond)
+
+	kubeconfig := filepath.Join(dir, "kubeconfig")
+	require.NoError(t, os.WriteFile(kubeconfig,
+		fmt.Appendf(nil, `{"apiVersion": "v1", "kind": "Config", "current-context": "c",
+		"clusters": [{"name": "c", "cluster": {"server": %q, "insecure-skip-tls-verify": true}}],
+		"users": [{"name": "c", "user": {"token": "admin"}}],
+		"contexts": [{"name": "c", "context": {"cluster": "c", "user": "c"}}]}`, s.url), 0o600))
+	startProcess(t, filepath.Join(dir, "controllers.log"), filepath.Join(bin, "kube-controller-manager"),
+		"--kubeconfig", kubeconfig,
+		"--controllers", "disruption", "--leader-elect=false", "--secure-port", freePort(t, "tcp"),
+		"--bind-address", "127.0.0.1")
+
+	s.createBaseObjects(t)
+	kubelet, stop := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	wg.Go(func() { s.runFakeKubelet(kubelet) })
+	t.Cleanup(func() { stop(); wg.Wait() })
+	return s
+}
+
+// findKubernetesBinaries returns the folder with the programs of that version, which install.sh
+// fetches.
+func findKubernetesBinaries(t *testing.T, version string) string {
+	t.Helper()
+	cache, err := os.UserCacheDir()
+	require.NoError(t, err)
+	bin := filepath.Join(cache, "ncnkit-lifecycle", "kubernetes-"+version, "bin")
+	if _, err := os.Stat(filepath.Join(bin, "kube-apiserver")); err == nil {
+		return bin
+	}
+	record, _ := os.ReadFile(".not-installed")
+	if slices.Contains(strings.Fields(string(record)), "kubernetes-"+version) {
+		t.Skipf("SKIPPED kube-apiserver %s: install.sh could not download it", version)
+	}
+	t.Fatalf("kube-apiserver %s is missing: run `bash internal/test/itest/install.sh` from the root of the repository",
+		version)
+	return ""
+}
+
+func (s *apiServer) newClientset(t *testing.T, token string) *kubernetes.Clientset {
+	t.Helper()
+	cfg := &rest.Config{Host: s.url, BearerToken: token, QPS: -1, TLSClientConfig: rest.TLSClientConfig{Insecure: true}}
+	connections, err := rest.HTTPClientFor(cfg)
+	require.NoError(t, err)
+	t.Cleanup(connections.CloseIdleConnections)
+	clients, err := kubernetes.NewForConfigAndClient(cfg, connections)
+	require.NoError(t, err)
+	return clients
+}
+
+func (s *apiServer) newClient(t *testing.T, token string) kube.API {
+	t.Helper()
+	return kubeclient.New(s.newClientset(t, token))
+}
+
+// createBaseObjects makes the node, the namespace, and a user who has only the documented role.
+func (s *apiServer) createBaseObjects(t *testing.T) {
+	t.Helper()
+	ctx := testContext(t)
+	node := &corev1.Node{
+		ObjectMeta: metav1.ObjectMeta{Name: "ncn-w001", Labels: map[string]string{corev1.LabelHostname: "ncn-w001"}},
+	}
+	node, err := s.admin.CoreV1().Nodes().Create(ctx, node, metav1.CreateOptions{})
+	require.NoError(t, err)
+	node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
+	_, err = s.admin.CoreV1().Nodes().UpdateStatus(ctx, node, metav1.UpdateOptions{})
+	require.NoError(t, err)
+	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "kubetest"}}
+	_, err = s.admin.CoreV1().Namespaces().Create(ctx, namespace, metav1.CreateOptions{})
+	require.NoError(t, err)
+
+	var role rbacv1.ClusterRole
+	require.NoError(t, yaml.Unmarshal([]byte(kubeclient.ClusterRoleYAML()), &role))
+	_, err = s.admin.RbacV1().ClusterRoles().Create(ctx, &role, metav1.CreateOptions{})
+	require.NoError(t, err)
+	_, err = s.admin.RbacV1().ClusterRoleBindings().Create(ctx, &rbacv1.ClusterRoleBinding{
+		ObjectMeta: metav1.ObjectMeta{Name: role.Name},
+		Subjects:   []rbacv1.Subject{{Kind: rbacv1.UserKind, APIGroup: rbacv1.GroupName, Name: "restricted"}},
+		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: role.Name},
+	}, metav1.CreateOptions{})
+	require.NoError(t, err)
+	restricted := s.newClient(t, "restricted")
+	require.Eventually(t, func() bool {
+		_, err := restricted.Nodes(ctx)
+		return err == nil
+	}, patience, 10*time.Millisecond, "the authorizer reads roles from a cache")
+}
+
+// runFakeKubelet ends the pods that are being deleted.
+func (s *apiServer) runFakeKubelet(ctx context.Context) {
+	now := int64(0)
+	for ctx.Err() == nil {
+		changes, err := s.admin.CoreV1().Pods("").Watch(ctx, metav1.ListOptions{})
+		if err != nil {
+			continue
+		}
+		for change := range changes.ResultChan() {
+			if p, ok := change.Object.(*corev1.Pod); ok && change.Type != watch.Deleted && p.DeletionTimestamp != nil {
+				_ = s.admin.CoreV1().Pods(p.Namespace).Delete(ctx, p.Name,
+					metav1.DeleteOptions{GracePeriodSeconds: &now, Preconditions: &metav1.Preconditions{UID: &p.UID}})
+			}
+		}
+		changes.Stop()
+	}
+}
+
+func (s *apiServer) addPod(ctx context.Context, want kube.Pod) error {
+	p := &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: want.Namespace, Name: want.Name, Labels: want.Labels, Annotations: want.Annotations,
+		},
+		Spec: corev1.PodSpec{NodeName: want.Node, Containers: []corev1.Container{{Name: "main", Image: "pause"}}},
+	}
+	for _, o := range want.Owners {
+		p.OwnerReferences = append(p.OwnerReferences, metav1.OwnerReference{
+			APIVersion: o.APIVersion, Kind: o.Kind, Name: o.Name, UID: types.UID(o.UID), Controller: &o.Controller,
+		})
+	}
+	for _, name := range want.EmptyDirs {
+		p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{
+			Name: name, VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}},
+		})
+	}
+	for _, name := range want.Claims {
+		claim := &corev1.PersistentVolumeClaimVolumeSource{ClaimName: name}
+		p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{
+			Name: name, VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: claim},
+		})
+	}
+	if want.ToleratesCordon {
+		p.Spec.Tolerations = []corev1.Toleration{
+			{Key: corev1.TaintNodeUnschedulable, Operator: corev1.TolerationOpExists},
+		}
+	}
+	p, err := s.admin.CoreV1().Pods(want.Namespace).Create(ctx, p, metav1.CreateOptions{})
+	if err != nil {
+		return err
+	}
+	p.Status.Phase = corev1.PodPhase(want.Phase)
+	if want.Phase == kube.Running {
+		p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
+		p.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "main", Ready: true}}
+	}
+	_, err = s.admin.CoreV1().Pods(want.Namespace).UpdateStatus(ctx, p, metav1.UpdateOptions{})
+	return err
+}
+
+// addBudget writes the budget in the form that the server has: Kubernetes 1.20 has only v1beta1.
+func (s *apiServer) addBudget(ctx context.Context, want kube.Budget) error {
+	var err error
+	for _, version := range []string{"v1", "v1beta1"} {
+		body, _ := json.Marshal(map[string]any{
+			"apiVersion": "policy/" + version, "kind": "PodDisruptionBudget",
+			"metadata": map[string]string{"name": want.Name},
+			"spec": map[string]any{
+				"minAvailable": json.RawMessage(want.MinAvailable),
+				"selector":     map[string]any{"matchLabels": want.Selector.MatchLabels},
+			},
+		})
+		err = s.admin.RESTClient().Post().AbsPath("/apis/policy", version, "namespaces", want.Namespace,
+			"poddisruptionbudgets").Body(body).
+			SetHeader("Content-Type", "application/json").Do(ctx).Error()
+		if err == nil {
+			return s.waitForBudgetStatus(ctx, version, want)
+		}
+		if !apierrors.IsNotFound(err) {
+			return err
+		}
+	}
+	return err
+}
+
+// waitForBudgetStatus waits until the disruption controller has processed the budget. Until then,
+// the API server refuses every eviction of the budget's pods.
+func (s *apiServer) waitForBudgetStatus(ctx context.Context, version string, b kube.Budget) error {
+	return wait.PollUntilContextTimeout(ctx, 10*time.Millisecond, patience, true,
+		func(ctx context.Context) (bool, error) {
+			body, err := s.admin.RESTClient().Get().
+				AbsPath("/apis/policy", version, "namespaces", b.Namespace, "poddisruptionbudgets", b.Name).DoRaw(ctx)
+			if err != nil {
+				return false, err
+			}
+			var budget struct {
+				Status struct{ ObservedGeneration int }
+			}
+			err = json.Unmarshal(body, &budget)
+			return budget.Status.ObservedGeneration > 0, err
+		})
+}
+
+// testDrain drains the node against a budget that keeps one of three pods, and then past it.
+func (s *apiServer) testDrain(t *testing.T) {
+	ctx := testContext(t)
+	labels := map[string]string{"app": "web"}
+	owner := kube.Owner{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "web", UID: "1", Controller: true}
+	for _, name := range []string{"web-0", "web-1", "web-2"} {
+		require.NoError(t, s.addPod(ctx,
+			kube.Pod{Meta: kube.Meta{Namespace: "default", Name: name, Labels: labels, Owners: []kube.Owner{owner}},
+				Node: "ncn-w001", Phase: kube.Running}))
+	}
+	require.NoError(t, s.addBudget(ctx, kube.Budget{
+		Meta: kube.Meta{Namespace: "default", Name: "web"}, MinAvailable: "1",
+		Selector: &kube.Selector{MatchLabels: labels},
+	}))
+	c := s.newClient(t, "restricted")
+	require.Eventually(t, func() bool {
+		budgets, err := c.Budgets(ctx, "default")
+		return err == nil && len(budgets) == 1 && budgets[0].Allowed == 2
+	}, patience, 10*time.Millisecond, "the controller counts the three pods")
+	here := map[string]kube.Rule{"kubetest": {Action: kube.Skip}} // what the suite has left
+	untilBlocked, expire := withManualDeadline(t)
+	err := kube.Drain(untilBlocked, c, "ncn-w001", kube.WithPolicy(kube.Policy{Namespaces: here}),
+		kube.WithProgress(func(p kube.Progress) {
+			if p.Gone == 2 && len(p.Blockers) == 1 && len(p.Blockers[0].Budgets) == 1 {
+				expire()
+			}
+		}))
+	require.NoError(t, ctx.Err(), "the drain did not report its blocker")
+	require.ErrorIs(t, err, lifecycle.Timeout)
+	require.ErrorContains(t, err, "default/web")
+	left, err := c.Pods(ctx, kube.PodQuery{Node: "ncn-w001", Namespace: "default"})
+	require.NoError(t, err)
+	require.Len(t, left.Pods, 1, "the budget keeps one pod")
+
+	here["default"] = kube.Rule{Action: kube.Delete, Reason: "a test"}
+	require.NoError(t, kube.Drain(ctx, c, "ncn-w001", kube.WithPolicy(kube.Policy{Namespaces: here})))
+}
+
+// createObject creates an object as the administrator.
+func (s *apiServer) createObject(t *testing.T, path, manifest string) {
+	t.Helper()
+	post := s.admin.RESTClient().Post().AbsPath(path).SetHeader("Content-Type", "application/json")
+	require.NoError(t, post.Body([]byte(manifest)).Do(t.Context()).Error())
+}
+
+func (s *apiServer) testNodeState(t *testing.T) {
+	ctx, c := testContext(t), s.newClient(t, "restricted")
+	_, err := kubelease.LastHeartbeat(ctx, c, "ncn-w001")
+	require.ErrorIs(t, err, lifecycle.NotFound)
+	s.createObject(t, "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases",
+		`{"metadata":{"name":"ncn-w001"},"spec":{"renewTime":"2024-01-02T03:04:05.000006Z"}}`)
+	beat, err := kubelease.LastHeartbeat(ctx, c, "ncn-w001")
+	require.NoError(t, err)
+	require.Equal(t, time.Date(2024, 1, 2, 3, 4, 5, 6000, time.UTC), beat)
+
+	s.createObject(t, "/api/v1/persistentvolumes", `{"metadata":{"name":"pv-1"},"spec":{"accessModes":["ReadWriteOnce"],
+		"capacity":{"storage":"1Gi"},"csi":{"driver":"rbd","volumeHandle":"1"}}}`)
+	_, err = s.admin.CoreV1().Nodes().PatchStatus(ctx, "ncn-w001",
+		[]byte(`{"status":{"volumesAttached":[{"name":"kubernetes.io/csi/rbd^1"}]}}`))
+	require.NoError(t, err)
+	s.createObject(
+		t,
+		"/apis/storage.k8s.io/v1/volumeattachments",
+		`{"metadata":{"name":"csi-2"},"spec":{"attacher":"rbd","nodeName":"ncn-w001","source":{"persistentVolumeName":"pv-2"}}}`,
+	)
+	_, err = s.admin.StorageV1().VolumeAttachments().Patch(ctx, "csi-2", types.MergePatchType,
+		[]byte(`{"status":{"attached":true}}`), metav1.PatchOptions{}, "status")
+	require.NoError(t, err)
+	volumes, err := kube.AttachedVolumes(ctx, c, "ncn-w001")
+	require.NoError(t, err)
+	require.Equal(t, []string{"pv-1", "pv-2"}, volumes)
+}

@@ -1,0 +1,161 @@
+#!/usr/bin/env bash
+# Installs, from Debian, the servers and clients that the tests of this module talk to, and builds versitygw with Go. What is
+# there already is left alone, and no service is started. What cannot be downloaded is named in .not-installed, and the tests
+# that need it are skipped by name; whatever else goes wrong is an error.
+set -euo pipefail
+cd "$(dirname "$0")"
+record=.not-installed
+export DEBIAN_FRONTEND=noninteractive PATH=$PATH:/usr/sbin:/sbin
+
+# Package and the program of it that is looked for.
+wanted='openssh-server sshd
+chromium chromium
+openipmi ipmi_sim
+ipmitool ipmitool
+python3-pyghmi fakebmc
+freeipmi-tools ipmipower
+fdisk sfdisk
+gdisk sgdisk
+xfsprogs mkfs.xfs
+rpm rpmbuild
+munge munged
+slurmctld slurmctld
+slurmd slurmd
+ceph-common ceph
+ceph-mon ceph-mon
+ceph-mgr-cephadm ceph-mgr
+ceph-osd ceph-osd
+radosgw radosgw'
+
+rm -f "$record"
+
+# try runs a command that needs the network, up to three times.
+try() {
+  local wait
+  for wait in 5 20 0; do
+    if "$@"; then
+      return 0
+    fi
+    sleep "$wait"
+  done
+  return 1
+}
+
+# versitygw is an S3 server in Go. It is built outside this module, so that its dependencies do not become ours; versitygw()
+# in versitygw_test.go looks for it in the same place.
+versitygw=1.8.0
+gateway=${XDG_CACHE_HOME:-$HOME/.cache}/ncnkit-lifecycle/versitygw-$versitygw
+build_versitygw() {
+  local work
+  work=$(mktemp -d)
+  (
+    cd "$work" || exit
+    export GOWORK=off GOFLAGS=-mod=mod GOVCS='*:off' CGO_ENABLED=0
+    go mod init itest-versitygw 2>go.log || exit 1
+    if ! try go get "github.com/versity/versitygw/cmd/versitygw@v$versitygw" 2>>go.log; then
+      tail -n 5 go.log >&2
+      exit 75
+    fi
+    mkdir -p "$(dirname "$gateway")" &&
+      go build -trimpath -ldflags=-s -o "$gateway.$$" github.com/versity/versitygw/cmd/versitygw &&
+      mv "$gateway.$$" "$gateway"
+  )
+  local status=$?
+  chmod -R u+w "$work" && rm -rf "$work"
+  return $status
+}
+if [ ! -x "$gateway" ]; then
+  status=0
+  build_versitygw || status=$?
+  case $status in
+    0) echo "itest: built versitygw $versitygw" ;;
+    75)
+      echo versitygw >>"$record"
+      echo 'SKIPPED versitygw: it could not be downloaded'
+      ;;
+    *) exit "$status" ;;
+  esac
+fi
+
+# The programs of the control plane come from conda-forge, which still has old versions; kubernetesServer() in apiserver_test.go looks
+# for them in the same place.
+for version in 1.20.3 1.34.3; do
+  kubernetes=$(dirname "$gateway")/kubernetes-$version
+  [ ! -x "$kubernetes/bin/kube-apiserver" ] || continue
+  if command -v micromamba >/dev/null &&
+    try timeout 300 micromamba create -y -q -p "$kubernetes" -c conda-forge --no-deps "kubernetes-server=$version" >/dev/null; then
+    echo "itest: installed kubernetes-server $version"
+  else
+    echo "kubernetes-$version" >>"$record"
+    echo "SKIPPED kubernetes-server $version: micromamba is missing, or could not download it"
+  fi
+done
+
+# Redocly, a generator of clients and Playwright come from npm; examples/server/api/clients_test.go looks for them in the same place.
+clients=$(dirname "$gateway")/clients
+manifest=../../../examples/server/api/testdata/clients
+if ! cmp -s "$manifest/package-lock.json" "$clients/installed.json"; then
+  mkdir -p "$clients"
+  cp "$manifest/package.json" "$manifest/package-lock.json" "$clients"
+  if command -v npm >/dev/null &&
+    try timeout 300 npm ci --prefix "$clients" --engine-strict --ignore-scripts --no-audit --no-fund >/dev/null; then
+    cp "$manifest/package-lock.json" "$clients/installed.json"
+    echo 'itest: installed the clients of the REST API'
+  else
+    echo npm-clients >>"$record"
+    echo 'SKIPPED the clients of the REST API: Node.js 20.19 with npm is missing, or could not download them'
+  fi
+fi
+
+# look fills in missing.
+look() {
+  missing=()
+  while read -r package program; do
+    command -v "$program" >/dev/null || missing+=("$package")
+  done <<<"$wanted"
+}
+
+look
+if [ ${#missing[@]} -eq 0 ]; then
+  echo 'itest: everything is installed'
+  exit 0
+fi
+if ! command -v apt-get >/dev/null || [ "$(id -u)" -ne 0 ]; then
+  echo "itest: install ${missing[*]} first; this script can do so as root on Debian" >&2
+  exit 1
+fi
+
+# policy-rc.d with 101 keeps the packages' scripts from starting anything. One that is there is somebody else's.
+policy=/usr/sbin/policy-rc.d
+if [ -e "$policy" ]; then
+  status=0
+  "$policy" ssh start >/dev/null 2>&1 || status=$?
+  if [ "$status" -ne 101 ]; then
+    echo "itest: $policy lets services start; install ${missing[*]} by hand" >&2
+    exit 1
+  fi
+else
+  trap 'rm -f "$policy"' EXIT
+  printf '#!/bin/sh\nexit 101\n' >"$policy"
+  chmod 755 "$policy"
+fi
+
+apt=(apt-get -qq -o Acquire::Retries=3 -o DPkg::Lock::Timeout=120)
+try "${apt[@]}" update || echo 'itest: the lists of packages could not be brought up to date' >&2
+for package in "${missing[@]}"; do
+  if try "${apt[@]}" install -y --no-install-recommends --download-only "$package"; then
+    "${apt[@]}" install -y --no-install-recommends "$package" >/dev/null
+    echo "itest: installed $package"
+  else
+    echo "$package" >>"$record"
+    echo "SKIPPED $package: it could not be downloaded"
+  fi
+done
+
+look
+for package in "${missing[@]}"; do
+  if ! grep -qsx "$package" "$record"; then
+    echo "itest: $package is installed, and its program is not there" >&2
+    exit 1
+  fi
+done

@@ -1,0 +1,371 @@
+package itest_test
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/test/ipmirelay"
+	"github.com/ncnkit/lifecycle/power"
+	"github.com/ncnkit/lifecycle/power/ipmi"
+)
+
+var networkSeed = flag.Uint64("network-seed", 0, "run the tests on a bad network with this seed alone")
+
+// lateness is the most by which a datagram is late on a bad network; so they overtake one another.
+const lateness = 400 * time.Millisecond
+
+// Payload types of session setup (IPMI v2.0, table 13-16).
+const (
+	openSession = 0x10
+	rakp1       = 0x12
+	rakp3       = 0x14
+)
+
+// badNetwork loses one in twelve datagrams, repeats one in six and delays one in four, each way, by
+// chance. Of what a client sends, only session setup is repeated: see TestRepeatedCommand.
+type badNetwork struct {
+	recovered atomic.Bool // all datagrams pass
+
+	mu     sync.Mutex
+	chance *rand.Rand
+	met    map[string]int
+}
+
+func newBadNetwork(t *testing.T, seed uint64) *badNetwork {
+	n := &badNetwork{chance: rand.New(rand.NewPCG(seed, 623)), met: map[string]int{}}
+	t.Cleanup(func() {
+		t.Logf("seed %d: of %d datagrams %d were lost, %d repeated, %d late; again with -network-seed=%[1]d", seed,
+			n.met["all"], n.met["lost"], n.met["repeated"], n.met["late"])
+	})
+	return n
+}
+
+func (n *badNetwork) rule(p ipmirelay.Packet) ipmirelay.Verdict {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.met["all"]++
+	switch roll := n.chance.IntN(12); {
+	case n.recovered.Load():
+	case roll == 0:
+		n.met["lost"]++
+		return ipmirelay.Verdict{Drop: true}
+	case roll <= 2 && (!p.ToBMC || p.Type == openSession || p.Type == rakp1 || p.Type == rakp3):
+		n.met["repeated"]++
+		return ipmirelay.Verdict{Duplicates: 1 + n.chance.IntN(2)}
+	case roll <= 5:
+		n.met["late"]++
+		return ipmirelay.Verdict{Delay: time.Duration(n.chance.Int64N(int64(lateness)))}
+	}
+	return ipmirelay.Verdict{}
+}
+
+// reach calls f with a BMC that leads to target over the network. Datagrams that are on their way
+// when f returns are lost, so none arrives after reach has returned.
+func (n *badNetwork) reach(t *testing.T, target string, f func(far power.BMC)) {
+	t.Helper()
+	relay, err := ipmirelay.New(target, n.rule)
+	require.NoError(t, err)
+	defer func() { require.NoError(t, relay.Close()) }()
+	f(power.BMC{Name: bmcName, Host: relay.Addr()})
+}
+
+// runForEachSeed runs a test for each seed, all at once, beside the other tests that call it: they
+// wait, most of the time.
+func runForEachSeed(t *testing.T, test func(t *testing.T, seed uint64)) {
+	t.Parallel()
+	seeds := []uint64{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16}
+	if *networkSeed != 0 {
+		seeds = []uint64{*networkSeed}
+	}
+	var wg sync.WaitGroup
+	for _, seed := range seeds {
+		wg.Go(func() { // t.Parallel would limit how many seeds wait at once
+			t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { test(t, seed) })
+		})
+	}
+	wg.Wait()
+}
+
+// recordedActions are the changes that were made to the simulator's machine, in order.
+func (s ipmiSimulator) recordedActions(t *testing.T) []string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(s.dir, "did"))
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	require.NoError(t, err)
+	return strings.Split(strings.TrimSpace(string(text)), "\n")
+}
+
+// turnOnByHand turns the simulator's machine on, without a record.
+func (s ipmiSimulator) turnOnByHand(t *testing.T) {
+	t.Helper()
+	require.NoError(t, os.WriteFile(filepath.Join(s.dir, "power"), []byte("1"), 0o600))
+}
+
+// currentState asks the simulator directly. The simulator handles datagrams one by one, so it has
+// handled all earlier datagrams when it answers.
+func (s ipmiSimulator) currentState(t *testing.T) (state power.State) {
+	t.Helper()
+	ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{3}})
+	waitUntil(t, "ipmi_sim answers", func() bool {
+		var err error
+		state, err = ctl.State(t.Context(), s.BMC)
+		return err == nil
+	})
+	return state
+}
+
+// effects are what the simulator does for an action.
+var effects = map[power.Action][]string{
+	power.ActionOn: {"power 1"}, power.ActionOff: {"power 0"}, power.ActionReset: {"reset 1"},
+	power.ActionSoftOff: {"shutdown 1"},
+	power.ActionCycle:   {"power 0", "power 1"},
+}
+
+// On a network that loses, delays, repeats and reorders datagrams, what our client answers is true:
+// nil says that it was done, once; Unknown that it was done once or not at all; and any other kind
+// that it was not done. A question is answered rightly or not at all.
+func TestBadNetworkToIPMISimulator(t *testing.T) {
+	runForEachSeed(t, func(t *testing.T, seed uint64) {
+		s := startSimulator(t)
+		if seed%2 == 0 {
+			s.turnOnByHand(t)
+		}
+		network := newBadNetwork(t, seed)
+		ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{3}})
+		chance := rand.New(rand.NewPCG(seed, 1))
+		for range 2 {
+			actions := slices.Sorted(maps.Keys(effects))
+			action := actions[chance.IntN(len(actions))]
+			var state power.State
+			var err error
+			network.reach(t, s.Host, func(far power.BMC) { state, err = ctl.State(t.Context(), far) })
+			if err == nil {
+				require.Equal(t, s.currentState(t), state)
+			} else {
+				require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
+			}
+
+			before := len(s.recordedActions(t))
+			network.reach(t, s.Host, func(far power.BMC) { err = ctl.Do(t.Context(), far, action) })
+			t.Logf("state %q, then %s: %q", state, action, lifecycle.KindOf(err))
+			s.currentState(t)
+			seen := func() []string { return s.recordedActions(t)[before:] }
+			if action == power.ActionCycle && len(seen()) > 0 {
+				waitUntil(t, "the cycle is over", func() bool { return len(seen()) >= 2 })
+			}
+			switch done := seen(); lifecycle.KindOf(err) {
+			case "":
+				require.Equal(t, effects[action], done)
+			case lifecycle.Unknown:
+				if len(done) > 0 {
+					require.Equal(t, effects[action], done)
+				}
+			case lifecycle.Unavailable:
+				require.Empty(t, done, "%v", err)
+			default:
+				t.Errorf("%s: %v", action, err)
+			}
+		}
+	})
+}
+
+// countingController counts the commands of one verb that got no answer.
+type countingController struct {
+	power.Controller
+	network    *badNetwork
+	unanswered int // commands
+}
+
+// Do lets the network recover before a verb's third and last send.
+func (c *countingController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
+	err := c.Controller.Do(ctx, bmc, a)
+	if lifecycle.KindOf(err) == lifecycle.Unknown {
+		c.unanswered++
+	}
+	c.network.recovered.Store(c.unanswered >= 2)
+	return err
+}
+
+// The verbs get over such a network: the machine ends in the state that was asked for.
+//
+// Each seed runs one verb. Random losses can hit all three sends of a command, so the network
+// recovers before the last send.
+func TestBadNetworkPowerVerbs(t *testing.T) {
+	verbs := []struct {
+		name string
+		verb func(context.Context, power.Controller, power.BMC, ...power.Option) error
+		ends power.State
+	}{
+		{"on", power.TurnOn, power.On},
+		{"cycle", power.Cycle, power.On},
+		{"off", power.TurnOff, power.Off},
+	}
+	var early atomic.Int32
+	t.Cleanup(func() {
+		t.Logf("%d verbs succeeded before the network recovered", early.Load())
+		if *networkSeed == 0 {
+			require.Positive(t, early.Load())
+		}
+	})
+	runForEachSeed(t, func(t *testing.T, seed uint64) {
+		v := verbs[seed%uint64(len(verbs))]
+		s := startSimulator(t)
+		if v.name != "on" {
+			s.turnOnByHand(t)
+		}
+		network := newBadNetwork(t, seed)
+		ctl := &countingController{network: network, Controller: ipmi.New(ipmi.Config{
+			Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{3}, Timeout: 5 * time.Second,
+		})}
+		opts := []power.Option{
+			power.WithTimeout(patience), power.WithPollInterval(50*time.Millisecond, 200*time.Millisecond),
+			power.WithSettleTime(100 * time.Millisecond),
+			power.WithRetryInterval(time.Millisecond), // the simulator obeys at once
+		}
+		var err error
+		network.reach(t, s.Host, func(far power.BMC) { err = v.verb(t.Context(), ctl, far, opts...) })
+		if err == nil && !network.recovered.Load() {
+			early.Add(1)
+		}
+		state := s.currentState(t)
+		done := s.recordedActions(t)
+		t.Logf("%s: %v, %v", v.name, done, err)
+		require.NoError(t, err)
+		require.Equal(t, v.ends, state)
+		require.NotEmpty(t, done)
+	})
+}
+
+// A datagram that the network repeats is the same one, with the same number, and a BMC drops it
+// (IPMI v2.0 §6.12.11). Two known differences from that: neither ipmi_sim nor go-ipmi's server
+// does. Ours sends one all the same; a network that repeats it between there and such a BMC is out
+// of a client's reach.
+func TestRepeatedCommand(t *testing.T) {
+	logDuration(t)
+	for name, start := range map[string]func() (bmc string, done func() int){
+		"ipmi_sim": func() (string, func() int) {
+			s := startSimulator(t)
+			return s.Host, func() int { return countEqual(s.recordedActions(t), "reset 1") }
+		},
+		"go-ipmi's server": func() (string, func() int) {
+			f := startFakeBMC(t, power.On)
+			return f.srv.Addr(), func() int { return len(f.machine.RecordedActions()) }
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bmc, done := start()
+			sent := map[[2]uint32]int{} // by session and sequence number
+			var mu sync.Mutex
+			relay, err := ipmirelay.New(bmc, func(p ipmirelay.Packet) ipmirelay.Verdict {
+				if !p.ToBMC || p.Session == 0 {
+					return ipmirelay.Verdict{}
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				sent[[2]uint32{p.Session, p.Seq}]++
+				return ipmirelay.Verdict{Duplicates: 1}
+			})
+			require.NoError(t, err)
+			defer relay.Close()
+			ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword)})
+			require.NoError(t, ctl.Do(testContext(t), power.BMC{Name: bmcName, Host: relay.Addr()}, power.ActionReset))
+			mu.Lock()
+			defer mu.Unlock()
+			for seq, n := range sent {
+				require.Equal(t, 1, n, "number %d", seq)
+			}
+			t.Logf("a reset that was sent once, and repeated by the network, is done %d times", done())
+			require.Contains(t, []int{1, 2}, done())
+		})
+	}
+}
+
+// A datagram of session setup that the network repeats may spoil the session: the BMC answers the
+// second RAKP message 1 with another random number, and takes what follows for the wrong password,
+// or even for the wrong name. Nothing is done then, and the credential is not blamed. Here every
+// one is repeated, also of the second try.
+func TestRepeatedSetup(t *testing.T) {
+	logDuration(t)
+	sim, fake := startSimulator(t), startFakeBMC(t, power.On)
+	for name, bmc := range map[string]struct{ host, says string }{
+		"ipmi_sim": {sim.Host, "off"}, "go-ipmi's server": {fake.srv.Addr(), "on"},
+	} {
+		for message, kinds := range map[byte][]lifecycle.Kind{
+			openSession: {""},
+			rakp1:       {"", lifecycle.Unavailable},
+			rakp3:       {"", lifecycle.Unavailable},
+		} {
+			t.Run(fmt.Sprintf("%s, message %#x", name, message), func(t *testing.T) {
+				relay, err := ipmirelay.New(bmc.host, func(p ipmirelay.Packet) ipmirelay.Verdict {
+					if p.ToBMC && p.Type == message {
+						return ipmirelay.Verdict{Duplicates: 1}
+					}
+					return ipmirelay.Verdict{}
+				})
+				require.NoError(t, err)
+				defer relay.Close()
+				ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{3}})
+				state, err := ctl.State(testContext(t), power.BMC{Name: bmcName, Host: relay.Addr()})
+				t.Logf("%q, %v", state, err)
+				require.Contains(t, kinds, lifecycle.KindOf(err), "%v", err)
+				if err == nil {
+					require.Equal(t, power.State(bmc.says), state)
+				}
+			})
+		}
+	}
+}
+
+// Debian's ipmitool sees through such a network what it would see of a BMC that is not ours: it
+// answers rightly or says that it cannot, and what was done was done once.
+// It is told not to repeat commands: those that it repeats it numbers anew, and they have their
+// effect again, at every BMC.
+func TestBadNetworkFromIPMITool(t *testing.T) {
+	tool := findProgram(t, "ipmitool", "ipmitool")
+	runForEachSeed(t, func(t *testing.T, seed uint64) {
+		network := newBadNetwork(t, seed)
+		for _, action := range []power.Action{power.ActionCycle, power.ActionReset} {
+			f := startFakeBMC(t, power.On)
+			ipmitool := func(word string) (said string, err error) {
+				network.reach(t, f.srv.Addr(), func(far power.BMC) {
+					host, port, _ := strings.Cut(far.Host, ":")
+					var out []byte
+					out, err = exec.CommandContext(testContext(t), tool, "-I", "lanplus", "-H", host, "-p", port,
+						"-U", bmcUser, "-P", bmcPassword, "-C", "17", "-N", "1", "-R", "1", "power", word).Output()
+					said = strings.TrimSpace(string(out))
+				})
+				return said, err
+			}
+			if said, err := ipmitool("status"); err == nil && said != "" {
+				require.Equal(t, "Chassis Power is on", said)
+			}
+			_, err := ipmitool(string(action))
+			require.NoError(t, f.srv.Close()) // waits for a command that is being executed
+			done := f.machine.RecordedActions()
+			t.Logf("%s: %v, %v", action, done, err)
+			if err == nil {
+				require.Equal(t, []power.Action{action}, done)
+			} else {
+				require.LessOrEqual(t, len(done), 1)
+			}
+		}
+	})
+}

@@ -1,0 +1,549 @@
+package sim_test
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/disks"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
+	"github.com/ncnkit/lifecycle/internal/kubelease"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// request is an operation that the operator wants, and the operator's answers to refusals.
+type request struct {
+	op          ncn.Op
+	image       *ncn.ImageRef
+	asJob       bool
+	withPeer    bool // the job has both nodes
+	peerIsFirst bool
+	isLast      bool
+	fault       fault
+	bootTimeout time.Duration // of the first process; 0 means the default
+
+	consents    bool // to the rebuild of an unreachable node
+	repairs     bool // tries the advice that loses nothing first
+	hesitates   bool // answers the first refusal after a month
+	cancelsOpen bool // cancels an open run that is in the way, instead of continuing it
+	guess       int  // if not 0, selects a candidate without looking at its files
+
+	id        string
+	at        int // the controller
+	hosts     []string
+	decisions [2]decision // by node
+	docs      string
+
+	hasRebuildOpenElsewhere bool // at the other controller
+}
+
+// decision has the operator's answers for one node, and the state of the node at that time.
+type decision struct {
+	unreachable  bool
+	destroysOSDs bool
+	disk         string // to erase
+	waivesBoard  bool
+	backup       string
+	chosen       [2]string // checksums of the files in backup
+
+	generation int  // of the machine
+	rebuilds   int  // see oracle.rebuiltBy
+	wasErased  bool // the node was wiped or armed
+}
+
+var verbOf = map[ncn.Op]func(context.Context, ncn.Host, ...ncn.Option) error{
+	ncn.OpRebuild: ncn.Rebuild, ncn.OpRollback: ncn.Rollback, ncn.OpBackup: ncn.Backup, ncn.OpRestore: ncn.Restore,
+	ncn.OpPreRebuild: ncn.PreRebuild, ncn.OpDrain: ncn.Drain, ncn.OpPrepareEtcd: ncn.PrepareEtcd, ncn.OpWipe: ncn.Wipe,
+	ncn.OpReboot: ncn.Reboot, ncn.OpPostRebuild: ncn.PostRebuild, ncn.OpPostRebuildKube: ncn.PostRebuildKube,
+	ncn.OpDisarm: ncn.Disarm, ncn.OpUncordon: ncn.Uncordon,
+	ncn.OpPowerOn: ncn.PowerOn, ncn.OpPowerOff: ncn.PowerOff, ncn.OpPowerCycle: ncn.PowerCycle,
+}
+
+func (r request) isReinstall() bool { return r.op == ncn.OpRebuild || r.op == ncn.OpRollback }
+
+func (w *recoveryModel) describe(r request) string {
+	words := append([]string{string(r.op)}, r.hosts...)
+	if r.image != nil {
+		words = append(words, "--image="+r.image.Path+"/"+r.image.Version)
+	}
+	if r.bootTimeout != 0 {
+		words = append(words, "--boot-timeout="+r.bootTimeout.String())
+	}
+	for i, d := range r.decisions {
+		if d.unreachable {
+			words = append(words, "--unreachable="+w.hosts[i])
+		}
+		if d.destroysOSDs {
+			words = append(words, "--destroy-osds="+w.hosts[i])
+		}
+		if d.disk != "" {
+			words = append(words, "--disk="+w.hosts[i]+"="+d.disk)
+		}
+		if d.waivesBoard {
+			words = append(words, "--waive=board")
+		}
+		if d.backup != "" {
+			words = append(words, "--backup="+w.hosts[i]+"="+d.backup)
+		}
+	}
+	if r.docs != "" {
+		words = append(words, "--docs=docs-csm.rpm")
+	}
+	return strings.Join(words, " ") + " (" + r.id + ")"
+}
+
+func (r request) sendTo(w *nodeModel) { _, _ = w.sendUntilAnswered(r) }
+
+func (w *nodeModel) sendUntilAnswered(r request) (request, error) {
+	r.hosts = []string{w.node}
+	if r.withPeer {
+		r.asJob, r.hosts = true, append(r.hosts, w.peer().node)
+		w.counts["jobs of two nodes"]++
+	}
+	if r.peerIsFirst {
+		slices.Reverse(r.hosts)
+	}
+	return w.answerRefusals(w.submitJob(r))
+}
+
+// noteState records the state of the node for which the operator decides.
+func (w *nodeModel) noteState(d *decision) {
+	d.generation, d.rebuilds, d.wasErased = w.machine.Generation(), len(w.rebuiltBy), w.isBeingErased()
+}
+
+// submitJob sends a request as a new job, or as a verb.
+func (w *recoveryModel) submitJob(r request) (request, error) {
+	r.id, r.at = w.newName(map[bool]string{false: "run", true: "job"}[r.asJob]), w.at
+	for i, n := range w.nodes {
+		n.noteState(&r.decisions[i])
+	}
+	r.hasRebuildOpenElsewhere = r.op == ncn.OpPostRebuildKube && w.hasOpenRebuildAt(1-w.at)
+	w.sent[r.id] = r
+	return r, w.runOperatorCommand(w.describe(r), r, func(p *operatorProcess) error {
+		if r.asJob {
+			spec := ncn.Spec{Op: r.op, Hosts: r.hosts, Role: w.role, Image: r.image, Docs: r.docs}
+			return p.jobs.Run(p.ctx, w.withDecisions(spec, r), job.WithID(r.id))
+		}
+		return verbOf[r.op](p.ctx, p.site.Host(r.hosts[0]), w.verbOptions(r)...)
+	})
+}
+
+func (w *recoveryModel) withDecisions(spec ncn.Spec, r request) ncn.Spec {
+	spec.Unreachable, spec.DestroyOSDs, spec.Backup = nil, nil, map[string]string{}
+	spec.Disks = map[string][]string{}
+	for i, d := range r.decisions {
+		if d.waivesBoard {
+			spec.Waive = ncn.Waivers{"board": "replaced"}
+		}
+		if d.disk != "" {
+			spec.Disks[w.hosts[i]] = []string{d.disk}
+		}
+		if d.unreachable {
+			spec.Unreachable = append(spec.Unreachable, w.hosts[i])
+		}
+		if d.destroysOSDs {
+			spec.DestroyOSDs = append(spec.DestroyOSDs, w.hosts[i])
+		}
+		if d.backup != "" {
+			spec.Backup[w.hosts[i]] = d.backup
+		}
+	}
+	return spec
+}
+
+func (w *recoveryModel) verbOptions(r request) []ncn.Option {
+	opts, d := []ncn.Option{w.role}, r.decisions[w.findNode(r.hosts[0]).index]
+	if r.image != nil {
+		opts = append(opts, ncn.Image(r.image.Path, r.image.Version))
+	}
+	if d.unreachable {
+		opts = append(opts, ncn.Unreachable())
+	}
+	if d.destroysOSDs {
+		opts = append(opts, ncn.DestroyOSDs())
+	}
+	if d.disk != "" {
+		opts = append(opts, ncn.EraseDisks(d.disk))
+	}
+	if d.waivesBoard {
+		opts = append(opts, ncn.Waive("board", "replaced"))
+	}
+	if d.backup != "" {
+		opts = append(opts, ncn.FromBackup(d.backup))
+	}
+	if r.docs != "" {
+		opts = append(opts, ncn.Spec{Docs: r.docs})
+	}
+	return opts
+}
+
+func (w *recoveryModel) findNode(name string) *nodeModel {
+	return w.nodes[slices.Index(w.hosts[:], name)]
+}
+
+// sendDecision gives the job new consent for one node. The caller of a verb calls the verb again.
+func (w *nodeModel) sendDecision(r request) (request, error) {
+	old, other := w.readJob(r.id), &r.decisions[w.peer().index]
+	if other.unreachable = false; other.backup == ncn.CurrentFiles { // as Spec.WithoutConsent does
+		other.backup = ""
+	}
+	if !r.asJob || old.ID == "" {
+		return w.submitJob(r)
+	}
+	spec, err := job.SpecOf[ncn.Spec](old)
+	require.NoError(w.t, err)
+	w.noteState(&r.decisions[w.index])
+	w.sent[r.id] = r
+	w.counts["jobs that were updated with a decision"]++
+	return r, w.runOperatorCommand("update "+w.describe(r), r, func(p *operatorProcess) error {
+		if err := p.jobs.Update(p.ctx, r.id, w.withDecisions(spec, r)); err != nil {
+			return err
+		}
+		return p.jobs.Drive(p.ctx, r.id)
+	})
+}
+
+// tryAgain continues the request's job, or else submits the request again.
+func (w *recoveryModel) tryAgain(r request) (request, error) {
+	if !r.asJob || w.readJob(r.id).ID == "" {
+		return w.submitJob(r)
+	}
+	return r, w.continueJob(r)
+}
+
+func (w *recoveryModel) continueJob(r request) error {
+	return w.runOperatorCommand("continue "+r.id, r, func(p *operatorProcess) error {
+		if err := p.jobs.Continue(p.ctx, r.id); err != nil {
+			return err
+		}
+		return p.jobs.Drive(p.ctx, r.id)
+	})
+}
+
+// answerRefusals answers each refusal as it advises, and each only once.
+func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
+	answered := map[string]bool{}
+	isFirst := func(refusal, node string) bool {
+		if answered[refusal+node] {
+			return false
+		}
+		answered[refusal+node] = true
+		w.counts["refusals: "+refusal]++
+		return true
+	}
+	for err != nil && w.rule == "" {
+		silent, isSilent := errors.AsType[*ncn.UnreachableError](err)
+		risk, risksOSDs := errors.AsType[*ncn.OSDRiskError](err)
+		choice, needsChoice := errors.AsType[*ncn.BackupChoiceError](err)
+		disks, needsDisk := errors.AsType[*ncn.DiskChoiceError](err)
+		locked, isLocked := errors.AsType[*lifecycle.LockedError](err)
+		overtaken, repaired := w.findRefusedRebuiltNode(r), w.findNodeWithUnnamedNewDisk(r)
+		unidentified := w.findNodeWithUnknownBoard(r)
+		if r.hesitates && (isSilent || risksOSDs || needsChoice) {
+			r.hesitates = false
+			w.nodes[0].serveMonth()
+		}
+		switch {
+		case w.otherStore != nil && isFirst("mount the site's store", ""):
+			w.otherStore = nil
+			r, err = w.tryAgain(r)
+		case isSilent && silent.Alive && r.repairs && isFirst("repair the access", silent.Node):
+			w.findNode(silent.Node).repairAccess()
+			r, err = w.tryAgain(r)
+		case isSilent && r.isReinstall() && r.consents && isFirst("consent for a silent node", silent.Node):
+			n := w.findNode(silent.Node)
+			r.decisions[n.index].unreachable = true
+			r, err = n.sendDecision(r)
+		case risksOSDs && !risk.Destroyed && r.repairs && !w.findNode(risk.Node).hasNewDisks &&
+			isFirst("turn the storage node on", risk.Node):
+			n := w.findNode(risk.Node)
+			n.actManually("press on", false, func() { n.pressPower(power.ActionOn) })
+			r.decisions[n.index] = decision{} // they were for a silent node
+			delete(answered, "consent for a silent node"+n.node)
+			r, err = n.sendDecision(r)
+		case risksOSDs && r.isReinstall() && r.consents && isFirst("give up the OSDs", risk.Node):
+			n := w.findNode(risk.Node)
+			r.decisions[n.index].unreachable, r.decisions[n.index].destroysOSDs = !risk.Destroyed, true
+			if r.decisions[n.index].backup == ncn.NoFiles {
+				r.decisions[n.index].backup = ""
+			}
+			r, err = n.sendDecision(r)
+		case needsChoice && len(choice.Candidates) > 0 && r.op != ncn.OpReboot &&
+			isFirst("choose the files", choice.Node+strings.Join(choice.Candidates, "")):
+			n := w.findNode(choice.Node)
+			d := &r.decisions[n.index]
+			d.backup, d.chosen = n.chooseBackup(choice.Candidates, r.guess)
+			r, err = n.sendDecision(r)
+		case needsDisk && isFirst("name the disk", disks.Node):
+			n := w.findNode(disks.Node)
+			r.decisions[n.index].disk = n.findSystemDisk()
+			r, err = n.sendDecision(r)
+		case repaired != nil && errors.Is(err, lifecycle.Precondition) && isFirst("name the new disk", repaired.node):
+			r.decisions[repaired.index].disk = repaired.findSystemDisk()
+			r, err = repaired.sendDecision(r)
+		case unidentified != nil && errors.Is(err, lifecycle.Precondition) &&
+			isFirst("accept the board", unidentified.node):
+			r.decisions[unidentified.index].waivesBoard = true
+			r, err = unidentified.sendDecision(r)
+		case w.lacksDocs(r, err) && isFirst("give docs-csm", ""):
+			r.docs = filepath.Join(w.t.TempDir(), "docs-csm.rpm")
+			require.NoError(w.t, os.WriteFile(r.docs, fakes.BuildEmptyRPM("docs-csm", "1.6.0", "1", "noarch"), 0o600))
+			r, err = w.submitJob(r)
+		case isLocked && r.consents && locked.Run != "" && !strings.HasPrefix(locked.Run+"-", r.id+"-") &&
+			isFirst("end the open run", locked.Run):
+			w.nodes[0].clearLock(locked, r.cancelsOpen)
+			if r.isLast { // the old job would leave a node alone that the open run has rebuilt
+				r, err = w.submitJob(r)
+				continue
+			}
+			r, err = w.tryAgain(r)
+		case w.isArmedStorageNode(r) && r.consents && errors.Is(err, lifecycle.Precondition) && isFirst("disarm", ""):
+			_, _ = w.submitJob(request{op: ncn.OpDisarm, hosts: w.hosts[:1]})
+			r, err = w.tryAgain(r)
+		case isOfEqualJob(r, err) && isFirst("make a new plan", ""):
+			r, err = w.submitJob(r)
+		case overtaken != nil && isFirst("skip a node that another job has rebuilt", overtaken.node):
+			w.logf("skip %s", overtaken.node)
+			require.NoError(w.t, job.New(w.audit.journals[w.at]).Skip(w.ctx, r.id, overtaken.node, "test"))
+			err = w.continueJob(r)
+		default:
+			if r.asJob || lifecycle.StateOf(err) != lifecycle.StateRefused {
+				w.failed[w.at] = r.id
+			}
+			return r, err
+		}
+	}
+	return r, err
+}
+
+// findNodeWithUnnamedNewDisk returns a silent stock machine with an outdated disk ID, or nil.
+func (w *recoveryModel) findNodeWithUnnamedNewDisk(r request) *nodeModel {
+	for i, n := range w.nodes {
+		if d := r.decisions[i]; w.layout.Stock && n.hasNewDisks && d.unreachable && d.disk != n.findSystemDisk() {
+			return n
+		}
+	}
+	return nil
+}
+
+// findNodeWithUnknownBoard returns a silent machine without a BMC whose board no backup may name,
+// or nil.
+func (w *recoveryModel) findNodeWithUnknownBoard(r request) *nodeModel {
+	for i, n := range w.nodes {
+		isOfAnsweringNode := func(prefix string) bool { return len(n.sums[prefix]) > 0 }
+		isUnknown := n.hasNewBoard || !slices.ContainsFunc(n.usableBackups(), isOfAnsweringNode)
+		if d := r.decisions[i]; w.layout.NoBMC && isUnknown && d.unreachable && !d.waivesBoard {
+			return n
+		}
+	}
+	return nil
+}
+
+// findSystemDisk is an operator who reads the label on the disk of a stock machine.
+func (w *nodeModel) findSystemDisk() string {
+	devices := fakeaccess.MachineOf(w.machine).ListDevices("")
+	at := slices.IndexFunc(devices, func(d blockdev.Device) bool { return d.Type == "disk" && !disks.HasData(&d) })
+	return "serial-" + devices[at].Serial
+}
+
+// isArmedStorageNode reports whether a rebuild finds a storage node armed, which it refuses.
+func (w *recoveryModel) isArmedStorageNode(r request) bool {
+	return r.isReinstall() && w.role == lifecycle.Storage && bss.IsDiskWipeArmed(w.nodes[0].bootParams())
+}
+
+// isOfEqualJob reports whether a verb has resumed an equal job, whose plan was outdated.
+func isOfEqualJob(r request, err error) bool {
+	ended, ok := errors.AsType[*lifecycle.StateError](err)
+	return ok && ended.Run != "" && ended.Run != r.id && errors.Is(err, lifecycle.Precondition)
+}
+
+// lacksDocs reports whether the only copy of docs-csm may be lost.
+func (w *recoveryModel) lacksDocs(r request, err error) bool {
+	n := w.nodes[0]
+	hasLostFiles := r.decisions[0].backup == ncn.NoFiles || n.hasNewDisks
+	return r.isReinstall() && n.node == "ncn-m001" && hasLostFiles && errors.Is(err, lifecycle.Precondition) &&
+		n.stateIn(w.readJob(r.id)) == job.HostRefused
+}
+
+// findRefusedRebuiltNode returns a node that the job refuses, and another job has rebuilt, or nil.
+func (w *recoveryModel) findRefusedRebuiltNode(r request) *nodeModel {
+	status := w.readJob(r.id)
+	for _, n := range w.nodes {
+		isRefused := status.ID != "" && slices.Contains(r.hosts, n.node) && n.stateIn(status) == job.HostRefused
+		if isRefused && r.op.Erases() && n.wasRebuiltByOtherJob(r) {
+			return n
+		}
+	}
+	return nil
+}
+
+// continueLast continues a job, hours after its interruption. A resumed run that finds its node
+// changed advises to continue once more.
+func (w *nodeModel) continueLast() {
+	id := w.failed[w.at]
+	if id == "" {
+		return
+	}
+	time.Sleep(2 * time.Hour)
+	r, wasOpen := w.recallRequest(id), w.readJob(id).State == lifecycle.StateOpen
+	err := w.continueJob(r)
+	if wasOpen && errors.Is(err, lifecycle.Precondition) && w.rule == "" {
+		err = w.continueJob(r)
+	}
+	if _, err = w.answerRefusals(r, err); err == nil {
+		w.counts["continued to the end"]++
+	}
+}
+
+// recallRequest returns the request of a job, for a later process.
+func (w *recoveryModel) recallRequest(id string) request {
+	r := w.sent[id]
+	r.fault, r.bootTimeout, r.asJob = fault{}, 0, true
+	return r
+}
+
+// clearLock ends the run that is in the way, at its controller. An operator who cancels takes the
+// journal of the other controller for lost, and deletes the run's Lease as the refusal says.
+func (w *nodeModel) clearLock(locked *lifecycle.LockedError, cancels bool) {
+	id := strings.TrimSuffix(strings.TrimSuffix(locked.Run, "-"+w.hosts[0]), "-"+w.hosts[1]) // the job of a host's run
+	switch {
+	case w.sent[id].at == w.at:
+		w.finishOpenRun(id, cancels)
+	case cancels:
+		w.actManually("delete the Lease", false, func() {
+			require.NoError(w.t, kubelease.Unlock(w.ctx, w.cluster.Kube(), locked.Resource, locked.Run))
+		})
+	default:
+		w.switchJournal()
+		w.finishOpenRun(id, false)
+		w.switchJournal()
+	}
+}
+
+// finishOpenRun continues or cancels a job, hours after its interruption.
+func (w *recoveryModel) finishOpenRun(id string, cancels bool) {
+	time.Sleep(2 * time.Hour)
+	r := w.recallRequest(id)
+	if !cancels {
+		_ = w.continueJob(r)
+		return
+	}
+	_ = w.runOperatorCommand("cancel "+id, r, func(p *operatorProcess) error {
+		if err := p.jobs.Cancel(p.ctx, id, "test"); err != nil {
+			return err
+		}
+		return p.jobs.Drive(p.ctx, id)
+	})
+}
+
+// recoverNodes rebuilds the sequence's node, and its peer if that is not in service. The node that
+// is out of service goes first.
+func (w *recoveryModel) recoverNodes(r request) {
+	time.Sleep(time.Hour)
+	w.logf("-- the last rebuild --")
+	w.otherStore = nil
+	main, peer := w.nodes[0], w.nodes[1]
+	if w.layout.Stock {
+		main.machine.BreakInstaller("")
+	}
+	if peer.refusesLogin() {
+		peer.repairAccess()
+	}
+	isPeerBack := peer.isServing() && peer.observeNode().answers
+	if !isPeerBack && main.refusesLogin() {
+		main.repairAccess()
+	}
+	if isPeerBack || peer.recoverNode(r) {
+		main.recoverNode(r)
+	}
+	w.counts["sequences"]++
+	w.checkClusterInvariants("")
+}
+
+// recoverNode sends the last rebuild, and reports whether the node is back. A rebuild that fails
+// without one of the known causes breaks a rule.
+func (w *nodeModel) recoverNode(r request) bool {
+	w.adaptToBlankDisks(&r)
+	answered, err := w.sendUntilAnswered(r)
+	if err != nil && w.peer().continueCordoningJob() {
+		answered, err = w.sendUntilAnswered(r)
+	}
+	if err != nil && w.index == 0 && !w.peer().isServing() { // an open job has gone on, and has failed there
+		if !w.peer().recoverNode(r) {
+			return false
+		}
+		answered, err = w.sendUntilAnswered(r)
+	}
+	d := answered.decisions[w.index]
+	choice, needsChoice := errors.AsType[*ncn.BackupChoiceError](err)
+	switch hasNoBackup := w.role == lifecycle.Storage && len(w.usableBackups()) == 0; {
+	case err == nil && !w.isServing():
+		w.recordViolation("stuck", "the last rebuild left %s out of service", w.node)
+	case err == nil && d.destroysOSDs:
+		w.counts["last rebuilds: a storage node came back only without its OSDs"]++
+	case err == nil:
+		w.counts["last rebuilds: the node came back"]++
+	case hasNoBackup && w.hasNewDisks:
+		w.counts["stuck: a storage node with new disks has no backup"]++
+	case hasNoBackup && d.destroysOSDs && needsChoice && len(choice.Candidates) == 0:
+		w.counts["stuck: a silent storage node with an image before CSM 1.5 has no backup"]++
+	case w.node == "ncn-m001" && w.hasNewDisks && w.machine.IsUp() && w.readNodeFile(siteNetworkFile) == "":
+		w.counts["stuck: ncn-m001 was installed on new disks without a backup, and lacks its site network"]++
+	default:
+		w.recordViolation("stuck", "the last rebuild failed")
+	}
+	return err == nil
+}
+
+// continueCordoningJob continues the job that has left the node cordoned, at its controller, and
+// reports whether the node is back. Two cordoned masters refuse each other's rebuild.
+func (w *nodeModel) continueCordoningJob() bool {
+	n, _ := w.cluster.Kubernetes().Node(w.node)
+	id, _, _ := strings.Cut(kube.CordonedBy(n), "-"+w.node)
+	r, isKnown := w.sent[id]
+	if !isKnown || w.role != lifecycle.Master {
+		return false
+	}
+	if r.at != w.at {
+		w.switchJournal()
+		defer w.switchJournal()
+	}
+	if w.readJob(id).ID == "" {
+		return false
+	}
+	w.failed[w.at] = id
+	w.continueLast()
+	return w.isServing()
+}
+
+const siteNetworkFile = "/etc/sysconfig/network/ifcfg-lan0"
+
+// adaptToBlankDisks does what docs/recovery.md asks of the operator for a storage node. An image in
+// boot-images partitions disks only if it may destroy the OSDs too.
+func (w *nodeModel) adaptToBlankDisks(r *request) {
+	hasTables := false
+	w.machine.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+		hasTables = disks[0].Signature != ""
+		return disks
+	})
+	switch {
+	case w.role != lifecycle.Storage || hasTables || r.image.Path != "boot-images":
+	case w.machine.IsUp():
+		r.image = &ncn.ImageRef{Path: "ncn-images/ceph", Version: "0.1.110"}
+	default:
+		r.decisions[w.index].destroysOSDs = true
+	}
+}

@@ -1,0 +1,413 @@
+package sim_test
+
+import (
+	"flag"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+var (
+	recoveries = flag.Int(
+		"sim.recoveries",
+		12,
+		"the number of sequences of TestRecovery with CSM; half as many without",
+	)
+	recoverySeed = flag.Uint64("sim.recovery", 0, "the one seed that TestRecovery plays and prints")
+)
+
+// Whatever verbs, faults and people have done to a node and its peer, one rebuild returns each to
+// service with its newest files, labels and taints. The operator answers refusals as they advise.
+// See oracle for the rules. The counts that begin with "stuck" are the nodes that do not come back.
+func TestRecovery(t *testing.T) {
+	if *recoverySeed != 0 {
+		s := newSequence(*recoverySeed)
+		o := s.playActions(t)
+		t.Log(o)
+		requireRecovered(t, s, o)
+		return
+	}
+	t.Run("CSM", func(t *testing.T) { testRecovery(t, 0, *recoveries) })
+	t.Run("stock", func(t *testing.T) { testRecovery(t, stockSeeds, *recoveries/2) })
+}
+
+// stockSeeds is added to the seeds of the sequences at a site without CSM.
+const stockSeeds = 1_000_000
+
+func testRecovery(t *testing.T, offset, count int) {
+	var mu sync.Mutex
+	counts := map[string]int{}
+	playSeeds(t, offset, offset+count, func(t *testing.T, s sequence, o outcome) bool {
+		mu.Lock()
+		for name, n := range o.counts {
+			counts[name] += n
+		}
+		mu.Unlock()
+		if o.rule != "" {
+			t.Run(fmt.Sprint("seed ", s.seed), func(t *testing.T) { requireRecovered(t, s, o) })
+		}
+		return true
+	})
+	for _, name := range slices.Sorted(maps.Keys(counts)) {
+		t.Logf("%6d %s", counts[name], name)
+	}
+}
+
+// These sequences have found bugs. A change of newSequence gives their seeds another meaning.
+func TestRecoveryOfEarlierBugs(t *testing.T) {
+	for bug, seed := range map[string]uint64{
+		"consent outlasts an installation by hand":                         37,
+		"OSDs that an unfinished rebuild has destroyed stay in Ceph":       1538,
+		"a wiped storage node is offered a rebuild without files":          1793,
+		"a new job refuses a node whose boot came late":                    82,
+		"an old job finishes the node of a later job that is still open":   211,
+		"a wiped node that runs and refuses the login is erased unasked":   271,
+		"an old job erases a node that was finished after its new consent": 853,
+		"a resumed rebuild restores a label that a person has removed":     1021,
+		"a resumed run waits for a dead node until its step times out":     900,
+		"a healthy node gets no files, as was chosen for a dead one":       1747,
+		"a chosen backup outlasts a wipe by another job":                   1514,
+		"a continued job leaves the lock of its failed run":                1451,
+		"two masters that failed runs have cordoned":                       1951,
+		"a silent node's only backup names no board":                       stockSeeds + 710,
+		"an admitted installer outlives the command":                       stockSeeds + 722,
+	} {
+		t.Run(bug, func(t *testing.T) {
+			s := newSequence(seed)
+			requireRecovered(t, s, s.playActions(t))
+		})
+	}
+}
+
+func TestRecoverySequencesReplay(t *testing.T) {
+	for _, seed := range []uint64{1, 2, 3, stockSeeds + 1, stockSeeds + 2} {
+		first := newSequence(seed).playActions(t)
+		require.Equal(t, first.log, newSequence(seed).playActions(t).log)
+	}
+}
+
+// playSeeds plays the seeds after offset up to last on all processors, until report returns false.
+func playSeeds(t *testing.T, offset, last int, report func(*testing.T, sequence, outcome) bool) {
+	var next atomic.Int64
+	next.Store(int64(offset))
+	t.Run("seeds", func(t *testing.T) {
+		for range runtime.GOMAXPROCS(0) {
+			t.Run("", func(t *testing.T) {
+				t.Parallel()
+				for seed := next.Add(1); seed <= int64(last); seed = next.Add(1) {
+					if s := newSequence(uint64(seed)); !report(t, s, s.playActions(t)) {
+						next.Store(int64(last))
+					}
+				}
+			})
+		}
+	})
+}
+
+// requireRecovered prints a sequence that breaks a rule, without the actions that do not matter.
+func requireRecovered(t *testing.T, s sequence, o outcome) {
+	if o.rule == "" {
+		return
+	}
+	for i := len(s.actions) - 1; i >= 0; i-- {
+		shorter := s
+		shorter.actions = slices.Delete(slices.Clone(s.actions), i, i+1)
+		if again := shorter.playActions(t); again.rule == o.rule {
+			s, o = shorter, again
+		}
+	}
+	t.Fatalf("%s\nreplay: go test ./internal/test/sim -v -run 'TestRecovery$' -sim.recovery=%d", o, s.seed)
+}
+
+// sequence is what happens to a node and its peer. All random choices are made before it is played.
+type sequence struct {
+	seed   uint64
+	layout fakes.Layout
+	// servesAlways means that the boot server of a stock site outlasts the operator's commands.
+	servesAlways bool
+	hosts        [2]string // the node, and a peer of its role
+	role         lifecycle.Role
+	images       [3]ncn.ImageRef // the last one does not boot
+	retain       *backup.RetentionPolicy
+	pinsStore    bool
+	actions      []action
+	last         request // the rebuild at the end
+}
+
+type action func(*nodeModel)
+
+// outcome is the result of a sequence.
+type outcome struct {
+	log    []string
+	rule   string // the first rule that was broken, or ""
+	counts map[string]int
+}
+
+func (o outcome) String() string { return strings.Join(o.log, "\n") }
+
+func (s sequence) playActions(t *testing.T) (o outcome) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newRecoveryModel(t, s)
+		for _, act := range s.actions {
+			if act(w.nodes[0]); w.rule != "" {
+				break
+			}
+		}
+		if w.rule == "" {
+			w.recoverNodes(s.last)
+		}
+		o = w.outcome
+	})
+	return o
+}
+
+func pickOne[T any](rng *rand.Rand, from ...T) T { return from[rng.IntN(len(from))] }
+
+func newSequence(seed uint64) sequence {
+	rng := rand.New(rand.NewPCG(seed, 29))
+	s := sequence{seed: seed, role: []lifecycle.Role{lifecycle.Worker, lifecycle.Master, lifecycle.Storage}[seed%3]}
+	s.layout = fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 4}
+	for i, number := range []int{pickOne(rng, 1, 2), 3} { // the first of a role has duties of its own
+		s.hosts[i] = fmt.Sprintf("ncn-%c00%d", s.role[0], number)
+	}
+	s.pinsStore = rng.IntN(3) > 0
+	s.retain = pickOne(rng, nil, &backup.RetentionPolicy{KeepLast: 1},
+		&backup.RetentionPolicy{KeepLast: 2, DropUnfinished: true})
+	path := "ncn-images/k8s"
+	if s.role == lifecycle.Storage {
+		path = "ncn-images/ceph"
+	}
+	s.images = [3]ncn.ImageRef{
+		{Path: path, Version: "0.1.110"}, {Path: path, Version: "0.1.113"}, {Path: path, Version: "9.9.9"},
+	}
+	if seed >= stockSeeds {
+		s.moveToStockSite(rng)
+	} else if seed/3%2 == 1 { // a new cluster runs the older generation of images
+		s.images = [3]ncn.ImageRef{
+			{Path: "boot-images", Version: "11111111-1111-4111-8111-111111111111"},
+			{Path: "boot-images", Version: "aaaaaaaa-bbbb-4ccc-8ddd-eeeeeeeeeeee"},
+			{Path: "boot-images", Version: "22222222-2222-4222-8222-222222222222"},
+		}
+		if rng.IntN(3) > 0 {
+			s.actions = append(s.actions, request{op: ncn.OpRebuild, image: &s.images[0]}.sendTo)
+		}
+	}
+	switch seed % 7 { // chance would make these too rare
+	case 2:
+		s.actions = append(s.actions, s.drawInstallationAfterConsent(rng)...)
+	case 3:
+		s.actions = append(s.actions, s.drawRace(rng)...)
+	}
+	for range 2 + rng.IntN(6) {
+		for _, act := range s.drawActions(rng) {
+			if s.actions = append(s.actions, act); rng.IntN(8) == 0 {
+				s.actions = append(s.actions, (*nodeModel).serveMonth)
+			}
+		}
+	}
+	s.last = request{
+		op: ncn.OpRebuild, image: &s.images[rng.IntN(2)], asJob: rng.IntN(2) == 0, isLast: true,
+		consents: true, repairs: rng.IntN(2) == 0, cancelsOpen: rng.IntN(2) == 0,
+	}
+	return s
+}
+
+func (s *sequence) moveToStockSite(rng *rand.Rand) {
+	s.layout = fakes.Layout{Stock: true, NoBMC: s.seed/2%2 == 1, Masters: 3, Workers: 3}
+	s.role = []lifecycle.Role{lifecycle.Worker, lifecycle.Master}[s.seed%2]
+	s.hosts = [2]string{fmt.Sprint(s.role, pickOne(rng, 1, 2)), fmt.Sprint(s.role, 3)}
+	s.servesAlways = rng.IntN(2) == 0
+	for i, version := range []string{"12", "13", "14"} {
+		s.images[i] = ncn.ImageRef{Path: "debian", Version: version}
+	}
+	if rng.IntN(2) == 0 { // the first system has no stamp
+		s.actions = append(s.actions, request{op: ncn.OpRebuild}.sendTo)
+	}
+}
+
+// drawInstallerTrouble returns a fault of a stock machine, and a rebuild that meets it.
+func (s sequence) drawInstallerTrouble(rng *rand.Rand) []action {
+	trouble := pickOne(rng, (*nodeModel).swapDisks, breakInstaller(fakes.InstallerHangsBeforeAsking),
+		breakInstaller(fakes.InstallerHangsAfterBegin), breakInstaller(fakes.InstallerFails))
+	return []action{trouble, s.drawRequest(rng, ncn.OpRebuild).sendTo, drawManualAction(rng), (*nodeModel).continueLast}
+}
+
+// drawActions returns one action, or several that people do in a row.
+func (s sequence) drawActions(rng *rand.Rand) []action {
+	switch n := rng.IntN(130); {
+	case s.layout.Stock && n >= 30 && n < 40: // this site has no rebuild by single verbs
+		return s.drawInstallerTrouble(rng)
+	case n >= 116:
+		return s.drawOvertaking(rng)
+	case n >= 110: // a boot that ends after its timeout
+		r := s.drawRequest(rng, pickOne(rng, ncn.OpRebuild, ncn.OpRebuild, ncn.OpRollback))
+		r.fault, r.bootTimeout = fault{}, pickOne(rng, 30*time.Second, 70*time.Second, 130*time.Second)
+		return []action{r.sendTo, (*nodeModel).serveMonth, drawManualAction(rng), (*nodeModel).continueLast}
+	case n >= 103: // consent for a silent node, which the job uses much later
+		r := s.drawRequest(rng, ncn.OpRebuild)
+		r.fault, r.asJob, r.consents, r.repairs = drawFault(rng), true, true, false
+		return []action{
+			request{op: ncn.OpBackup}.sendTo, editFile(1), drawSilence(rng), r.sendTo,
+			drawManualAction(rng), (*nodeModel).serveMonth, drawSilence(rng), (*nodeModel).continueLast,
+		}
+	case n >= 100: // a change of image that may stop halfway, and its rollback
+		r, back := s.drawRequest(rng, ncn.OpRebuild), s.drawRequest(rng, ncn.OpRollback)
+		r.withPeer, back.withPeer = true, true
+		return []action{r.sendTo, back.sendTo}
+	case n < 14:
+		return []action{s.drawRequest(rng, ncn.OpRebuild).sendTo}
+	case n < 26: // an interruption, and its continuation much later
+		r := s.drawRequest(rng, pickOne(rng, ncn.OpRebuild, ncn.OpRebuild, ncn.OpRebuild, ncn.OpWipe, ncn.OpRollback))
+		r.fault = drawFault(rng)
+		r.asJob = r.asJob || r.fault.kind != killBefore && r.fault.kind != killWithin
+		return []action{r.sendTo, passTime(7 * day), drawManualAction(rng), (*nodeModel).continueLast}
+	case n < 30:
+		return []action{s.drawRequest(rng, ncn.OpRollback).sendTo}
+	case n < 40: // the first verbs of a rebuild by hand
+		ops := []ncn.Op{ncn.OpWipe, ncn.OpReboot, ncn.OpRestore, ncn.OpPostRebuild, ncn.OpPostRebuildKube}
+		ops = ops[:1+rng.IntN(len(ops))]
+		if s.role != lifecycle.Storage {
+			ops = append([]ncn.Op{ncn.OpPreRebuild, ncn.OpDrain, ncn.OpPrepareEtcd}, ops...)
+		}
+		var all []action
+		for _, op := range ops {
+			if op != ncn.OpRestore || rng.IntN(2) == 0 {
+				all = append(all, request{op: op}.sendTo)
+			}
+			if rng.IntN(8) == 0 {
+				all = append(all, drawManualAction(rng))
+			}
+		}
+		return all
+	case n < 62:
+		return []action{s.drawRequest(rng,
+			pickOne(rng, ncn.OpBackup, ncn.OpBackup, ncn.OpRestore, ncn.OpRestore, ncn.OpDrain,
+				ncn.OpPrepareEtcd, ncn.OpWipe, ncn.OpReboot, ncn.OpReboot, ncn.OpPostRebuild, ncn.OpPostRebuildKube,
+				ncn.OpDisarm, ncn.OpUncordon, ncn.OpPowerOn, ncn.OpPowerOff, ncn.OpPowerCycle)).sendTo}
+	case n < 65:
+		return []action{(*nodeModel).continueLast}
+	case n < 67:
+		return []action{onPeer(request{op: ncn.OpReboot}.sendTo)} // the cluster may not be able to spare it
+	}
+	return []action{drawManualAction(rng)}
+}
+
+// drawOvertaking returns a controller that dies, another one that works on its node, and the return
+// of the first one.
+func (s sequence) drawOvertaking(rng *rand.Rand) []action {
+	var all []action
+	old, later := s.drawRequest(rng, ncn.OpRebuild), s.drawRequest(rng, ncn.OpRebuild)
+	if rng.IntN(4) == 0 {
+		all = append(all, request{op: ncn.OpBackup}.sendTo, drawSilence(rng))
+	}
+	steps := append([]string{"", ""}, s.stepsThatDestroy()...)
+	old.fault = fault{
+		kind: pickOne(rng, killBefore, killBefore, killWithin), at: rng.Float64(), step: pickOne(rng, steps...),
+	}
+	later.fault = pickOne(rng, fault{}, fault{}, old.fault, drawFault(rng))
+	old.consents, later.consents, later.cancelsOpen = true, true, true
+	all = append(all, old.sendTo, (*nodeModel).switchJournal, later.sendTo)
+	if rng.IntN(2) == 0 {
+		all = append(all, (*nodeModel).serveMonth, pickOne(rng, drawSilence(rng), drawManualAction(rng)))
+	}
+	return append(all, (*nodeModel).switchJournal, (*nodeModel).continueLast)
+}
+
+// stepsThatDestroy returns the steps of a rebuild that erase, arm or power.
+func (s sequence) stepsThatDestroy() []string {
+	switch {
+	case s.layout.NoBMC:
+		return []string{"arm", "reboot", "remove", "admit"}
+	case s.layout.Stock:
+		return []string{"power-off", "arm", "power-on", "remove", "admit"}
+	case s.role == lifecycle.Storage:
+		return []string{"wipe", "arm-system", "power-off", "power-on"}
+	}
+	return []string{"wipe", "arm", "power-off", "power-on"}
+}
+
+// drawRace returns two controllers that die before the same step, and the return of the first one.
+// The node is then as the first one has left it, so only the permit tells that it is overtaken.
+func (s sequence) drawRace(rng *rand.Rand) []action {
+	r := request{
+		op: ncn.OpRebuild, consents: true, cancelsOpen: true,
+		fault: fault{kind: killBefore, step: pickOne(rng, s.stepsThatDestroy()...)},
+	}
+	return []action{
+		request{op: ncn.OpBackup}.sendTo, pickOne(rng, editFile(0), editFile(0), drawSilence(rng)),
+		r.sendTo, (*nodeModel).switchJournal, r.sendTo, (*nodeModel).switchJournal, (*nodeModel).continueLast,
+	}
+}
+
+// drawInstallationAfterConsent returns a job with consent for a dead node, which stops early. A
+// person then installs the node on new disks, and the job is continued.
+func (s sequence) drawInstallationAfterConsent(rng *rand.Rand) []action {
+	r := request{op: ncn.OpRebuild, asJob: true, consents: true, fault: drawFault(rng)}
+	r.fault.at /= 2
+	return []action{
+		request{op: ncn.OpBackup}.sendTo, powerAction(power.ActionOff), r.sendTo,
+		(*nodeModel).replaceDisks, (*nodeModel).installByHand, (*nodeModel).serveMonth,
+		pickOne(rng, powerAction(power.ActionOff), powerAction(power.ActionOff), editFile(1)),
+		(*nodeModel).continueLast,
+	}
+}
+
+func drawSilence(rng *rand.Rand) action {
+	return pickOne(rng, powerAction(power.ActionOff), (*nodeModel).breakLogin)
+}
+
+func (s sequence) drawRequest(rng *rand.Rand, op ncn.Op) request {
+	r := request{op: op, asJob: rng.IntN(4) == 0, consents: rng.IntN(4) > 0, cancelsOpen: rng.IntN(2) == 0}
+	r.repairs, r.hesitates = rng.IntN(2) == 0, rng.IntN(8) == 0
+	r.withPeer, r.peerIsFirst = (r.isReinstall() || op == ncn.OpBackup) && rng.IntN(4) == 0, rng.IntN(2) == 0
+	if op == ncn.OpRebuild {
+		r.image = pickOne(rng, nil, &s.images[0], &s.images[0], &s.images[1], &s.images[1], &s.images[2])
+	}
+	if rng.IntN(2) == 0 {
+		r.fault = drawFault(rng)
+		r.fault.isOfSecondNode = r.withPeer && rng.IntN(2) == 0
+	}
+	if rng.IntN(5) == 0 {
+		r.guess = 1 + rng.IntN(6)
+	}
+	return r
+}
+
+func drawFault(rng *rand.Rand) fault {
+	return fault{
+		kind: pickOne(rng, cancelAfter, cancelAfter, refuse, refuse, loseReply, killBefore, killWithin),
+		at:   rng.Float64(),
+	}
+}
+
+const day = 24 * time.Hour
+
+func drawManualAction(rng *rand.Rand) action {
+	return pickOne(rng,
+		editFile(0), editFile(0), editFile(0), editFile(0), editFile(1), editFile(1),
+		editNode(true), editNode(true), editNode(false),
+		powerAction(power.ActionOff), powerAction(power.ActionOff, power.ActionOn),
+		powerAction(power.ActionOff, power.ActionOn),
+		(*nodeModel).replaceDisks, (*nodeModel).replaceDisks, (*nodeModel).replaceBoard,
+		passTime(time.Hour), passTime(180*day),
+		(*nodeModel).pruneJournal, (*nodeModel).switchJournal, (*nodeModel).switchJournal,
+		(*nodeModel).breakLogin, onPeer((*nodeModel).breakLogin), onPeer(editFile(1)), (*nodeModel).repairAccess,
+		mountOtherStore(false), mountOtherStore(true), (*nodeModel).applyRetention, (*nodeModel).applyRetention,
+	)
+}
