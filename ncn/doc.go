@@ -174,8 +174,7 @@
 // platform. The programs are constant, and read their arguments from standard input.
 package ncn
 
-// worker.go, master.go and storage.go list the steps of each role, top to bottom, reinstall.go
-// those of a rebuild without a wipe, and restart.go those of reboots. outage.go has the parts that
-// they share, and install.go and ordersteps.go the calls of the installer. The steps themselves are
-// in the packages beneath internal: disk, boot, ceph, controlplane, database, kubenode, files,
-// script and gate.
+// The files form seven layers, which docs/architecture.md describes. From the top: the entry points
+// (verbs.go), job*, plan*, runbook*, read*, facts*, and the vocabulary (site.go, spec.go). Begin
+// with runbook_wipe.go, which lists the steps of a rebuild. The steps themselves are in the
+// packages beneath internal.

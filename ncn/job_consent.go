@@ -12,6 +12,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 )
 
+// This file records consent with a job, and takes new consent for a continued job. read_consent.go
+// tells whether consent still holds.
+
 // recordSilentNodes looks at the nodes that the spec calls unreachable. Consent for a dead node
 // must not cover a node that is repaired later, and then only refuses a login.
 func (b *batch) recordSilentNodes(ctx context.Context) (err error) {

@@ -11,6 +11,10 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
+// This file plans the work that a job does once, and not for each node. A post-upgrade runs the
+// actions of the phase Upgraded on one node of a class: a storage node, or a master for the masters
+// and workers.
+
 // isSameImageClass reports whether nodes of two roles boot the same kind of image.
 func isSameImageClass(a, b lifecycle.Role) bool {
 	return (a == lifecycle.Storage) == (b == lifecycle.Storage)

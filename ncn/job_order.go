@@ -11,6 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
+// This file groups and orders the nodes of a job: by role, and by cabinet or zone.
+
 // The hosts of an [Upgrade] that are not nodes. Each runs [PostUpgrade] for one class of nodes.
 const (
 	PostStorage    = "post-storage"

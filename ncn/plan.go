@@ -356,6 +356,9 @@ func (p *planner) assembleJobPhasePlan() (*lifecycle.Plan, error) {
 
 // useSeparateDisarmLock gives a disarm plan a separate lock. Each of its steps takes the node's
 // lock only while it runs.
+//
+// A run whose program has died keeps its node until somebody continues or cancels the run. The node
+// may be armed meanwhile, so a disarm must work. A run that is being driven still refuses a disarm.
 func (p *planner) useSeparateDisarmLock(plan *lifecycle.Plan) {
 	if p.facts.HeldBy == "" || isNil(p.site.Journal) {
 		return

@@ -55,9 +55,11 @@ func (p *planner) procedureForRole(role lifecycle.Role) procedure {
 	if p.spec.Op == OpRebuild && p.facts.InstallerErases {
 		return p.reinstallProcedure()
 	}
-	proc := p.kubeNodeProcedure(role)
+	var proc procedure
 	if role == lifecycle.Storage {
 		proc = p.storageProcedure()
+	} else {
+		proc = p.kubeNodeProcedure(role)
 	}
 	if proc.runbook != nil {
 		return proc
@@ -253,7 +255,7 @@ func (p *planner) kubeNodeProcedure(role lifecycle.Role) procedure {
 	case op == OpPreRebuild:
 		return procedure{
 			needs:   []string{viaExec, viaKube},
-			runbook: lazyRunbook(p.newWipeRunbooks, wipeRunbooks.planPreRebuild),
+			runbook: lazyRunbook(p.newKubeNodeRunbooks, kubeNodeRunbooks.planPreRebuild),
 		}
 	case op == OpDrain:
 		return procedure{
@@ -265,10 +267,10 @@ func (p *planner) kubeNodeProcedure(role lifecycle.Role) procedure {
 		return procedure{
 			needs:   []string{viaExec, viaBackups, viaKube, viaEtcd, viaEtcdPeers},
 			reads:   []step.Check{r.readIdentity, r.readEtcdMember},
-			runbook: lazyRunbook(p.newWipeRunbooks, wipeRunbooks.planPrepareEtcd),
+			runbook: lazyRunbook(p.newKubeNodeRunbooks, kubeNodeRunbooks.planPrepareEtcd),
 		}
 	case op == OpPrepareEtcd:
-		return procedure{runbook: lazyRunbook(p.newWipeRunbooks, wipeRunbooks.planPrepareEtcd)}
+		return procedure{runbook: lazyRunbook(p.newKubeNodeRunbooks, kubeNodeRunbooks.planPrepareEtcd)}
 	case op == OpPostRebuildKube:
 		return procedure{
 			needs:    []string{viaExec, viaKube},
@@ -384,8 +386,7 @@ func (p *planner) withNodeLock(s lifecycle.Step) lifecycle.Step {
 	return s
 }
 
-// storageProcedure returns the procedures of storage nodes. Restarts are in restart.go, and
-// procedures that several roles share in procedure.go.
+// storageProcedure returns the procedures of storage nodes.
 func (p *planner) storageProcedure() procedure {
 	switch r := p.reader; p.spec.Op {
 	case OpRebuild:

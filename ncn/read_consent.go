@@ -8,6 +8,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 )
 
+// A person's consent to a loss is for one node, and for the installation that the node had at that
+// time. This file tells whether a job has such consent.
+
 // checkMayEraseSilentNode refuses a node that does not answer, unless the job has wiped it and it
 // is down, or the job has consent. silent is the error of the attempt to inspect the node.
 func (r *factReader) checkMayEraseSilentNode(ctx context.Context, silent error) error {

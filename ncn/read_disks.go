@@ -12,6 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 )
 
+// This file selects the disks of a node that only its installer erases (I3).
+
 func (r *factReader) selectDisksForInstaller(ctx context.Context) (err error) {
 	f := r.facts
 	switch {

@@ -16,6 +16,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 )
 
+// This file reads the state of a node from the node, the cluster and the backup store, so that a
+// plan can begin at any state, with any journal. docs/recovery.md describes the rules.
+
 // FindBackup returns the prefix of the newest backup that has a node's files. Later backups may
 // lack them: those of a node that was installed and not restored, or did not answer. FindBackup
 // needs only Site.Backups, and so also works for a node that is gone.

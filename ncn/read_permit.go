@@ -12,6 +12,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 )
 
+// This file connects plans to the permits in the backup store (I21). docs/recovery.md describes the
+// rules.
+
 // CheckBackupStore returns the ID of Site.Backups, if plans would accept that store. The ID must be
 // [Site.BackupStoreID]. If that is empty, the ID must be that of the store which the runs in
 // Site.Journal have used last.

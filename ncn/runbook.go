@@ -12,9 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// runbook collects the steps of a plan, in the order in which a function of worker.go, master.go,
-// storage.go, reinstall.go or restart.go lists them. The site's own actions and checks go where
-// that function names their phase or moment.
+// runbook collects the steps of a plan, in the order in which a function such as planRebuild lists
+// them. The site's own actions and checks go where that function names their phase or moment.
 type runbook struct {
 	planner *planner
 	guard   *permit.Guard // nil if the plan does not use the backup store
@@ -347,7 +346,7 @@ func skipUnless(s lifecycle.Step, isDue func(context.Context) bool) lifecycle.St
 }
 
 // planner makes the plan of one node: it reads the facts (read.go), and hands them to the runbook
-// of the node's role (worker.go, master.go, storage.go, restart.go).
+// that plan_select.go chooses.
 type planner struct {
 	site   *Site // with fenced transports
 	spec   Spec

@@ -11,6 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
+// This file has the parts of the procedure that all roles and operations share, in their order.
+
 // prepareOutage adds what comes before every outage, while the node serves.
 func prepareOutage(r *runbook) {
 	r.checkBefore(Outage)

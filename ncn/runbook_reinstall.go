@@ -13,9 +13,10 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// reinstallRunbooks lists the steps of a rebuild without a wipe.
+// reinstallRunbooks lists the steps for a master or worker that the run does not wipe. The old
+// system stays intact until the installer writes, and boots again if the run ends before that.
 type reinstallRunbooks struct {
-	wipeRunbooks
+	kubeNodeRunbooks
 	order orderSteps
 	facts planFacts
 
@@ -24,7 +25,7 @@ type reinstallRunbooks struct {
 
 func (p *planner) newReinstallRunbooks() reinstallRunbooks {
 	b := reinstallRunbooks{
-		wipeRunbooks: p.newWipeRunbooks(), facts: p.facts,
+		kubeNodeRunbooks: p.newKubeNodeRunbooks(), facts: p.facts,
 		checkDisks: p.checkInstallerDisksUnchanged, checkLabels: p.checkLabelsUnchanged,
 	}
 	n := &b.node
@@ -209,7 +210,7 @@ func (b reinstallRunbooks) addCleanupSteps(r *runbook) {
 		reportAbsence.Summary = "if " + b.facts.Node.Name + " has left etcd and is not back, ask for its rebuild"
 		r.addFinally(reportAbsence)
 	}
-	if b.facts.Node.Role == lifecycle.Master {
+	if b.isMaster {
 		r.addFinalRelease(outage.ReleaseRoleLockStep())
 	}
 }

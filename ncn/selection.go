@@ -10,6 +10,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
+// This file selects the actions and checks of a job. plan_actions.go plans them for a node, and
+// runbook_actions.go and runbook_checks.go make their steps.
+
 // scope is what actions and checks have in common. Only one of phase and before is set.
 type scope struct {
 	name    string

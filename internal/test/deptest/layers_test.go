@@ -10,52 +10,82 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
+	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
 
-// layerOf returns the layer of a file of package ncn. The lowest has the vocabulary.
-func layerOf(file string) int {
-	prefixes := []string{"facts", "read", "runbook", "plan", "job"}
-	prefix, _, _ := strings.Cut(strings.TrimSuffix(filepath.Base(file), ".go"), "_")
-	if slices.Contains([]string{"verbs", "option", "gates", "preflight"}, prefix) {
-		return len(prefixes)
-	}
-	return slices.Index(prefixes, prefix)
+const ncnDir = "../../../ncn"
+
+type layer struct {
+	name  string
+	depth int // 0 for the highest layer
 }
 
 func TestNoFileOfNCNUsesAHigherLayer(t *testing.T) {
-	names, err := filepath.Glob("../../../ncn/*.go")
-	require.NoError(t, err)
+	layers := readDocumentedLayers(t)
 	fset := token.NewFileSet()
 	var files []*ast.File
-	for _, name := range names {
-		if !strings.HasSuffix(name, "_test.go") {
-			file, err := parser.ParseFile(fset, name, nil, 0)
-			require.NoError(t, err)
-			files = append(files, file)
-		}
+	for _, name := range listSourcesOfNCN(t, "*") {
+		require.NotZero(t, layers[name], "%s has no layer: rename the file, or add it to docs/architecture.md", name)
+		file, err := parser.ParseFile(fset, name, nil, 0)
+		require.NoError(t, err)
+		files = append(files, file)
 	}
-	list, err := exec.Command("go", "list", "-export", "-deps", "-f", "{{.ImportPath}} {{.Export}}", "../../../ncn").Output()
-	require.NoError(t, err)
-	exports := map[string]string{}
-	for line := range strings.Lines(string(list)) {
-		path, export, _ := strings.Cut(strings.TrimSpace(line), " ")
-		exports[path] = export
-	}
-	open := func(path string) (io.ReadCloser, error) { return os.Open(exports[path]) }
-	config := types.Config{Importer: importer.ForCompiler(fset, "gc", open)}
+	config := types.Config{Importer: newImporterForNCN(t, fset)}
 	info := types.Info{Uses: map[*ast.Ident]types.Object{}}
 	pkg, err := config.Check("ncn", fset, files, &info)
 	require.NoError(t, err)
 
 	for use, object := range info.Uses {
 		from, to := fset.Position(use.Pos()), fset.Position(object.Pos())
-		if object.Pkg() == pkg && layerOf(to.Filename) > layerOf(from.Filename) {
-			t.Errorf("%s uses %s of %s", from, use.Name, to.Filename)
+		user, used := layers[from.Filename], layers[to.Filename]
+		if object.Pkg() == pkg && used.depth < user.depth {
+			t.Errorf("%s: the layer %s uses %s of the higher layer %s (%s)", from, user.name, use.Name, used.name, to)
 		}
 	}
+}
+
+// readDocumentedLayers returns the layer of each file, from the table in docs/architecture.md.
+func readDocumentedLayers(t *testing.T) map[string]layer {
+	page, err := os.ReadFile("../../../docs/architecture.md")
+	require.NoError(t, err)
+	_, table, _ := strings.Cut(string(page), "| Layer | Files |")
+	table, _, _ = strings.Cut(table, "\n\n")
+	layers := map[string]layer{}
+	for depth, row := range regexp.MustCompile(`(?m)^\| (\w+) \| (.*?) \|`).FindAllStringSubmatch(table, -1) {
+		for pattern := range strings.FieldsSeq(strings.ReplaceAll(row[2], "`", "")) {
+			for _, name := range listSourcesOfNCN(t, pattern) {
+				layers[name] = layer{row[1], depth}
+			}
+		}
+	}
+	return layers
+}
+
+func listSourcesOfNCN(t *testing.T, pattern string) (sources []string) {
+	names, err := filepath.Glob(filepath.Join(ncnDir, pattern+".go"))
+	require.NoError(t, err)
+	for _, name := range names {
+		if !strings.HasSuffix(name, "_test.go") {
+			sources = append(sources, name)
+		}
+	}
+	require.NotEmpty(t, sources, "ncn has no file %s.go", pattern)
+	return sources
+}
+
+func newImporterForNCN(t *testing.T, fset *token.FileSet) types.Importer {
+	list := exec.Command("go", "list", "-export", "-deps", "-f", "{{.ImportPath}} {{.Export}}", ncnDir)
+	list.Stderr = t.Output()
+	out, err := list.Output()
+	require.NoError(t, err)
+	exports := map[string]string{}
+	for line := range strings.Lines(string(out)) {
+		path, export, _ := strings.Cut(strings.TrimSpace(line), " ")
+		exports[path] = export
+	}
+	return importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) { return os.Open(exports[path]) })
 }

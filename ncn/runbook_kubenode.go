@@ -1,0 +1,115 @@
+package ncn
+
+import (
+	"context"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/ncn/internal/controlplane"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// kubeNodeRunbooks lists the steps for a master or worker that are the same with any installer.
+type kubeNodeRunbooks struct {
+	node     nodeComponents
+	isMaster bool
+	etcd     controlplane.Etcd // its Member is nil unless the node has a member to replace
+	snapshot files.Backup      // destination of the etcd snapshot
+}
+
+func (p *planner) newKubeNodeRunbooks() kubeNodeRunbooks {
+	s, f, n := p.site, p.facts, p.newNodeComponents()
+	return kubeNodeRunbooks{
+		node: n, isMaster: f.Node.Role == lifecycle.Master,
+		etcd: controlplane.Etcd{
+			Cluster: s.Etcd, Peers: s.Platform.EtcdPeers, Inventory: s.Inventory, Machine: n.machine, Member: f.Etcd,
+		},
+		snapshot: files.Backup{
+			Store: s.Backups, Options: s.BackupOptions, Prefix: backup.Prefix("etcd", f.Planned, f.Plan),
+			Info: backup.Info{Host: "etcd", Run: f.Plan, Created: f.Planned},
+		},
+	}
+}
+
+// takeOutAndSave begins every rebuild of a master or worker, with or without a wipe.
+func (b kubeNodeRunbooks) takeOutAndSave(r *runbook, identify lifecycle.Step) {
+	n, outage := b.node, b.node.drain.Outage
+	r.addPlanningChecks(outage.PrecheckEviction, outage.PrecheckShutdown, n.install.canReinstall)
+	r.addSteps(identify)
+	switch {
+	case b.isMaster:
+		r.addSteps(outage.WaitCanSpareStep(), outage.AcquireRoleLockStep())
+	case !n.state.Unreachable:
+		r.addSteps(outage.WaitCanSpareStep())
+		r.addSteps(n.drain.WaitForDatabasesSteps()...)
+	}
+	if b.etcd.Member != nil {
+		r.addSteps(b.etcd.SnapshotStep(b.snapshot))
+	}
+	if !r.planner.facts.NoBMC {
+		r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.install.canReinstall))
+	}
+	prepareOutage(r)
+	n.takeOut(r, n.install.canReinstall)
+	r.addHarmlessSteps(n.backupBeforeErasing)
+}
+
+func (b kubeNodeRunbooks) leaveEtcd(r *runbook, before ...step.Check) {
+	if b.etcd.Member != nil {
+		r.addSteps(b.etcd.LeaveStep(step.ChainChecks(before...)))
+	}
+}
+
+func (b kubeNodeRunbooks) checkLeftEtcd(ctx context.Context) error {
+	if b.etcd.Member == nil {
+		return nil
+	}
+	return b.etcd.CheckMemberRemoved(ctx)
+}
+
+// addEtcdMember adds the member that a platform's own etcd expects at its first boot.
+func (b kubeNodeRunbooks) addEtcdMember(r *runbook) {
+	if b.etcd.Member != nil && b.etcd.Peers != nil {
+		r.addSteps(b.etcd.JoinStep())
+	}
+}
+
+func (b kubeNodeRunbooks) planPreRebuild(r *runbook) {
+	n := b.node
+	switch {
+	case !b.isMaster:
+		r.addSteps(n.outage.WaitCanSpareStep())
+		r.addSteps(n.drain.WaitForDatabasesSteps()...)
+	case slices.ContainsFunc(r.planner.facts.allActions(), plannedAction.isPending):
+		r.addSteps(n.outage.AcquireRoleLockStep())
+	default:
+		r.addSteps(noOpStep("idle", n.machine.Node.Name+" needs no preparation"))
+	}
+	r.phase(BeforeOutage, nil, nil)
+	if b.isMaster {
+		r.addFinalRelease(n.outage.ReleaseRoleLockStep())
+	}
+}
+
+func (b kubeNodeRunbooks) planPrepareEtcd(r *runbook) {
+	n := b.node
+	if !b.isMaster {
+		r.omitMoments(Planning, Outage)
+		r.addSteps(noOpStep("etcd-member", n.machine.Node.Name+" is a worker, and not a member of etcd"))
+		return
+	}
+	r.addPlanningChecks(n.outage.PrecheckCapacity)
+
+	r.addSteps(n.machine.VerifyIdentityStep())
+	r.addSteps(n.outage.WaitCanSpareStep())
+	r.checkBefore(Outage)
+	r.addSteps(n.outage.AcquireRoleLockStep())
+	r.addSteps(b.etcd.SnapshotStep(b.snapshot))
+	r.addGuardedStep(b.etcd.LeaveStep(step.ChainChecks(n.outage.CanSpare, n.machine.CheckSameBoot)))
+	r.addSteps(b.etcd.StopStep())
+	r.addSteps(b.etcd.JoinStep())
+
+	r.addFinalRelease(n.outage.ReleaseRoleLockStep())
+}
