@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -137,7 +138,9 @@ func (c *Cluster) checkRunJournalInvariants(s runRecords) {
 	before, acted := c.generationAtStart[s.Run]
 	if m := c.machines[s.Target]; m != nil && s.State == lifecycle.StateDone && s.Kind == "ncn.rebuild" && acted &&
 		m.generation == before &&
-		slices.ContainsFunc(s.Steps, func(s journal.StepStatus) bool { return s.ID == "power-on" || s.ID == "arm" }) {
+		slices.ContainsFunc(s.Steps, func(s journal.StepStatus) bool {
+			return s.ID == stepid.PowerOn || s.ID == stepid.Arm
+		}) {
 		c.addViolation("I12", "the rebuild of %s is done, but the node was not reinstalled", s.Target)
 	}
 	if len(c.secrets) == 0 {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
@@ -40,11 +41,11 @@ func (e ownEntry) precedesOutage() bool {
 func (e ownEntry) ownsStep(id string) bool {
 	switch {
 	case e.Phase != "":
-		return id == "action-"+e.Name || strings.HasPrefix(id, "action-"+e.Name+"/")
+		return id == stepid.ActionPrefix+e.Name || strings.HasPrefix(id, stepid.ActionPrefix+e.Name+"/")
 	case e.Before == ncn.NextNode:
-		return id == "settle-"+e.Name
+		return id == stepid.SettlePrefix+e.Name
 	}
-	return id == "check-"+e.Name
+	return id == stepid.CheckPrefix+e.Name
 }
 
 // nodeRun is a run of package ncn, with the parts of its plan that I19 and I20 need.
@@ -111,18 +112,18 @@ func (r nodeRun) hasSettled(e ownEntry) bool {
 // hasPassedThrough reports whether a run that is done has taken its node through the place of the
 // entry. An action that the spec names must run in any case.
 func (r nodeRun) hasPassedThrough(e ownEntry) bool {
-	hasProven := r.hasSucceeded("wait-healthy") || r.hasSucceeded("healthy")
+	hasProven := r.hasSucceeded(stepid.WaitHealthy) || r.hasSucceeded(stepid.Healthy)
 	switch {
 	case e.Phase != "" && e.Named:
 		return true
 	case e.Phase != "" && r.facts.UpToDate: // the job's own outage is over, or was not needed
 		return false
 	case e.precedesOutage():
-		return r.hasSucceeded("drain") || r.hasSucceeded("safe-to-stop")
+		return r.hasSucceeded(stepid.Drain) || r.hasSucceeded(stepid.SafeToStop)
 	case e.Phase == ncn.Join && r.Kind == "ncn.post-rebuild-kube":
 		return r.facts.Joins
 	case e.Phase == ncn.Off:
-		return r.hasSucceeded("power-off")
+		return r.hasSucceeded(stepid.PowerOff)
 	}
 	return hasProven || r.Kind == "ncn.validate"
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/cmdline"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -18,11 +19,11 @@ func (c *Cluster) checkWriteInvariants(call Call) {
 		pullImageCommand, scontrolUpdate, "csm.promote", "csm.renew-join", "csm.spire-join",
 		"ncn.ceph-noout", "ncn.ceph-osd", "csm.iscsi-change",
 		"ncn.ceph-return", "csm.release-script", "csm.ceph-monitoring", "kubeadm.token", "kubeadm.revoke",
-	}, call.Name) || call.By.Step == "preload-images" {
+	}, call.Name) || call.By.Step == stepid.PreloadImages {
 		m = nil // these commands run on, or change, other nodes than the run's
 	}
 	isSitesOwn := strings.HasPrefix(call.Name, "action.") && call.By.Run != "" && call.By.Target != call.Host
-	isForPromotion := call.By.Step == "first-master" || strings.HasPrefix(call.By.Step, "join-command")
+	isForPromotion := call.By.Step == stepid.FirstMaster || strings.HasPrefix(call.By.Step, stepid.JoinCommand)
 	if isSitesOwn || call.Name == "ncn.ceph-archive" || call.Name == "csm.docs" && isForPromotion {
 		m = nil // these commands do not run on the run's node either
 	}

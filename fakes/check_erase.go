@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/cmdline"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -96,7 +97,7 @@ func (c *Cluster) checkDisksAndBackupBeforeWipe(
 			}
 		})
 	}
-	hasBackup := slices.ContainsFunc(plan.Steps, func(s journal.StepRecord) bool { return s.ID == "backup" })
+	hasBackup := slices.ContainsFunc(plan.Steps, func(s journal.StepRecord) bool { return s.ID == stepid.Backup })
 	if hasBackup {
 		if err := c.verifyBackupChecksum(prefix); err != nil {
 			c.addViolation("I4", "erasing began on %s without a backup that can be read back: %v", m.node.Name, err)

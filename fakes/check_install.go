@@ -9,6 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/disks"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -55,7 +56,7 @@ func (m *Machine) checkInstallerMayErase(disks []*blockdev.Device, hasAsked bool
 // that is the node's newest rebuild.
 func (m *Machine) findInstallingRun() (run nodeRun, found bool) {
 	for _, r := range slices.Backward(m.c.loadNodeRuns(m.node.Name)) {
-		hasArmStep := slices.ContainsFunc(r.Steps, func(s journal.StepStatus) bool { return s.ID == "arm" })
+		hasArmStep := slices.ContainsFunc(r.Steps, func(s journal.StepStatus) bool { return s.ID == stepid.Arm })
 		if r.Run == m.stock.armedBy || m.stock.armedBy == "" && hasArmStep && !r.ReadOnly {
 			return r, true
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/cmdline"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 )
@@ -81,7 +82,7 @@ func (m *Machine) checkOutageRunStillOpen() {
 		return
 	}
 	s, err := journal.ReadStatus(context.Background(), m.c.watchedJournal, m.outage.downBy)
-	returns := slices.ContainsFunc(s.Steps, func(s journal.StepStatus) bool { return s.ID == "wait-healthy" })
+	returns := slices.ContainsFunc(s.Steps, func(s journal.StepStatus) bool { return s.ID == stepid.WaitHealthy })
 	if err == nil && s.State == lifecycle.StateDone && returns {
 		m.c.addViolation("I17", "run %s is done, but %s is still down", s.Run, m.node.Name)
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -81,14 +82,14 @@ func (c *Cluster) listMissingProofs(runs []nodeRun) (missing []string) {
 	changer, run := runs[0], runs[len(runs)-1]
 	changedAt := c.lastChangeOf(run)
 	for _, s := range run.records[0].Plan.Steps {
-		isProof := s.ID == "wait-healthy" || s.ID == "healthy" || s.ID == "validate"
+		isProof := s.ID == stepid.WaitHealthy || s.ID == stepid.Healthy || s.ID == stepid.Validate
 		if isProof && run.succeededAt(s.ID) <= changedAt {
 			missing = append(missing, s.ID)
 		}
 	}
 	for _, e := range changer.facts.Checks {
 		isDue := e.Before == ncn.Return && run.waivers[e.Name] == ""
-		if isDue && run.succeededAt("check-"+e.Name) <= changedAt {
+		if isDue && run.succeededAt(stepid.CheckPrefix+e.Name) <= changedAt {
 			missing = append(missing, e.Name)
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/google/renameio/v2"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -232,7 +233,7 @@ func (t sessionRun) readRecordedChecksums(ctx context.Context) ([]string, error)
 			return nil, err
 		}
 		for _, s := range run.Steps {
-			if s.ID == "action-"+downloadActionName && s.Outcome == lifecycle.OutcomeDone {
+			if s.ID == stepid.ActionPrefix+downloadActionName && s.Outcome == lifecycle.OutcomeDone {
 				return strings.Fields(s.Message), nil
 			}
 		}

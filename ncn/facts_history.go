@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -109,7 +110,7 @@ func (h history) hasBegunAnyAction() bool {
 // hasRestartedNode reports whether the run has turned its node off, or has told it to reboot.
 func (r pastRun) hasRestartedNode() bool {
 	own := history{r}
-	return own.hasSucceeded("power-off") || own.wasAttempted("reboot")
+	return own.hasSucceeded(stepid.PowerOff) || own.wasAttempted(stepid.Reboot)
 }
 
 // sinceLastRestart returns the last run that has restarted the node, and the later runs. Without

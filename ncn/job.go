@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
@@ -434,7 +435,7 @@ func hasBootedOrInstalledSince(op Op, earlier history, now machine.Identity) boo
 	switch {
 	case op != OpReboot:
 		return first.Installed != "" && first.Installed != now.Installed
-	case earlier.wasAttempted("boot"), earlier.wasAttempted("boot-script"):
+	case earlier.wasAttempted(stepid.Boot), earlier.wasAttempted(stepid.BootScript):
 		return first.Boot != now.Boot
 	}
 	// Another boot does not replace the job's own one, if actions had to precede it.
@@ -528,6 +529,6 @@ func (s *Site) newJobService(report []func(*Report)) *job.Service {
 // hasFailedToSettle reports whether a run has failed in a check before the next node.
 func hasFailedToSettle(run journal.Status) bool {
 	return slices.ContainsFunc(run.Steps, func(s journal.StepStatus) bool {
-		return s.Outcome == lifecycle.OutcomeFailed && strings.HasPrefix(s.ID, settlePrefix)
+		return s.Outcome == lifecycle.OutcomeFailed && strings.HasPrefix(s.ID, stepid.SettlePrefix)
 	})
 }

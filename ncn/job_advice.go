@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/power"
@@ -84,7 +85,7 @@ func warnOfRepeatedActions(s job.Status) []job.Advice {
 		at := slices.IndexFunc(h.Steps, func(step journal.StepStatus) bool {
 			return step.Begun || step.Outcome == lifecycle.OutcomeFailed
 		})
-		if h.State != job.HostUnknown || at < 0 || !strings.HasPrefix(h.Steps[at].ID, actionPrefix) {
+		if h.State != job.HostUnknown || at < 0 || !strings.HasPrefix(h.Steps[at].ID, stepid.ActionPrefix) {
 			continue
 		}
 		id := h.Steps[at].ID

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
@@ -251,7 +252,7 @@ func keepsPodsAwayForGood(t kube.Taint) bool {
 // which machine an outlet feeds, so the plan leaves an outlet alone, or needs a waiver.
 func (p *planner) planPowerSwitch(ctx context.Context, draft *runbook) error {
 	f, op := &p.facts, p.spec.Op
-	turnsOff := slices.ContainsFunc(draft.steps, func(s lifecycle.Step) bool { return s.ID == "power-off" })
+	turnsOff := slices.ContainsFunc(draft.steps, func(s lifecycle.Step) bool { return s.ID == stepid.PowerOff })
 	if !turnsOff && op != OpWipe || f.Node.BMC == "" || p.site.Power == nil {
 		return nil
 	}

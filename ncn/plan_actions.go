@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 )
 
 // planOwnActionsAndChecks selects the job's actions and checks for the node, and plans the actions.
@@ -218,7 +219,7 @@ func (p *planner) isOutdatedByThisPlan(phase Phase, s lifecycle.Step) bool {
 		return precedesBoot && (s.Effect != lifecycle.OneShot || s.Done != nil)
 	case BeforeOutage:
 		hasServed := f.CordonedByRun == "" && !f.Kube.Cordoned && !f.isBroken()
-		isOutageOver := f.UpToDate || p.spec.Op == OpMaintain && p.earlier.wasAttempted("wait-healthy")
+		isOutageOver := f.UpToDate || p.spec.Op == OpMaintain && p.earlier.wasAttempted(stepid.WaitHealthy)
 		return hasServed && !isOutageOver && s.Effect != lifecycle.OneShot
 	default:
 		return false

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -63,10 +64,10 @@ func (r *factReader) readBootOverride(ctx context.Context) (err error) {
 // mayOweRestore reports whether a failed run has not restored the boot override for certain.
 func mayOweRestore(failed history) bool {
 	if len(failed) > 0 && failed[0].facts.LeftOverride != "" {
-		return !failed.hasSucceeded("bmc-cleanup")
+		return !failed.hasSucceeded(stepid.BMCCleanup)
 	}
-	hasBooted := failed.hasSucceeded("boot-script") || failed.hasSucceeded("boot")
-	return failed.wasAttempted("bmc-cleanup") && (!hasBooted || !failed.hasSucceeded("bmc-cleanup"))
+	hasBooted := failed.hasSucceeded(stepid.BootScript) || failed.hasSucceeded(stepid.Boot)
+	return failed.wasAttempted(stepid.BMCCleanup) && (!hasBooted || !failed.hasSucceeded(stepid.BMCCleanup))
 }
 
 // planHostKeyChange permits a new host key if the plan leads to a new installation. It refuses a

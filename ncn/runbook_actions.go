@@ -9,16 +9,9 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
-)
-
-// Prefixes of the steps of actions and checks. Of the built-in steps, only those of workloads.go
-// and condition.go have them.
-const (
-	actionPrefix = "action-"
-	checkPrefix  = "check-"
-	settlePrefix = "settle-"
 )
 
 func (p *planner) newTask(s selected) Task {
@@ -63,7 +56,7 @@ func (p *planner) stepsOfAction(action Action, planned plannedAction) (steps, fi
 		if planned.Platform {
 			return cmp.Or(id, action.Name)
 		}
-		return strings.TrimSuffix(actionPrefix+action.Name+"/"+id, "/")
+		return strings.TrimSuffix(stepid.ActionPrefix+action.Name+"/"+id, "/")
 	}
 	for _, list := range [][]lifecycle.Step{steps, final} {
 		for i, s := range list {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
@@ -67,7 +68,7 @@ func (o orderSteps) stage(ctx context.Context) (InstallStage, error) {
 
 // mayHaveBegun reports whether the installer may have written to the disks.
 func (o orderSteps) mayHaveBegun(ctx context.Context) bool {
-	return step.MayHaveActed(ctx, "admit") && !o.isRefused(ctx, o.order.ID)
+	return step.MayHaveActed(ctx, stepid.Admit) && !o.isRefused(ctx, o.order.ID)
 }
 
 // hasReached returns a Done function for some stages.
@@ -94,11 +95,11 @@ func (o orderSteps) waitFor(
 // rebootStep restarts a node without a BMC. A repeated command ends only the boot of the plan.
 func (o orderSteps) rebootStep(restart *boot.Restart, before step.Check) lifecycle.Step {
 	return lifecycle.Step{
-		ID: "reboot", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
+		ID: stepid.Reboot, Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
 		Summary: "reboot " + o.node.Name + " by a command",
 		Help:    "Check the node's console. Without a BMC, nothing can end a shutdown that hangs.",
 		Done: func(ctx context.Context) (bool, error) {
-			if !lifecycle.StepBegan(ctx, "reboot") {
+			if !lifecycle.StepBegan(ctx, stepid.Reboot) {
 				return false, nil
 			}
 			id, silent := o.machine.Inspect(ctx)
@@ -169,7 +170,7 @@ func (o orderSteps) checkNotBootedFromDisk(ctx context.Context) error {
 func (o orderSteps) waitForRequestStep() lifecycle.Step {
 	hasAsked := o.hasReached(InstallAsking, InstallBegun, InstallDone)
 	return lifecycle.Step{
-		ID: "install-request", Effect: lifecycle.Read, Timeout: o.bootTimeout + time.Minute,
+		ID: stepid.InstallRequest, Effect: lifecycle.Read, Timeout: o.bootTimeout + time.Minute,
 		Summary: "wait until the installer on " + o.node.Name + " has shown the planned board and disks",
 		Help: "Check the node's console. Firmware, installer and system must get the same address: " +
 			"reserve it by MAC address, and ignore the DHCP client ID.",
@@ -223,7 +224,8 @@ func (o orderSteps) admitStep(unmounted []string, before ...step.Check) lifecycl
 		summary += "; the new system does not mount " + strings.Join(unmounted, ", ") + " again"
 	}
 	return lifecycle.Step{
-		ID: "admit", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout + step.PowerTimeout, Summary: summary,
+		ID: stepid.Admit, Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout + step.PowerTimeout,
+		Summary:      summary,
 		Help:         "Check the node's console, then continue the job.",
 		Done:         hasBegun,
 		Precondition: step.ChainChecks(before...),
@@ -249,7 +251,7 @@ func (o orderSteps) admit(ctx context.Context) error {
 
 func (o orderSteps) waitForEndStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "install", Effect: lifecycle.Read, Timeout: o.installTimeout + time.Minute,
+		ID: stepid.Install, Effect: lifecycle.Read, Timeout: o.installTimeout + time.Minute,
 		Summary: "wait until the installer on " + o.node.Name + " has finished, and announced the new host key",
 		Help:    "Check the node's console. If the installation hangs, rebuild the node from its backup.",
 		Do: func(ctx context.Context) error {
@@ -292,7 +294,7 @@ func (o orderSteps) waitForOldSystemStep(restart *boot.Restart) lifecycle.Step {
 			}
 			timeout := o.bootTimeout
 			isBack, _ := isUp(ctx)
-			switch hangs := !isBack && o.hasTimedOut(ctx, "boot-script", "install-request"); {
+			switch hangs := !isBack && o.hasTimedOut(ctx, stepid.BootScript, stepid.InstallRequest); {
 			case hangs && o.running.NoBMC:
 				timeout = min(timeout, time.Minute)
 			case hangs:

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
@@ -15,9 +16,9 @@ import (
 
 func checkStepID(name string, moment Moment) string {
 	if moment == NextNode {
-		return settlePrefix + name
+		return stepid.SettlePrefix + name
 	}
-	return checkPrefix + name
+	return stepid.CheckPrefix + name
 }
 
 // checkSteps returns the checks of the node's workloads, and the site's checks before a moment.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -52,7 +53,7 @@ func isPlanning(ctx context.Context) bool {
 // canReinstall refuses to erase a node that could not boot the new system (I16). Once the run has
 // wiped the node, a boot is the only way to recover it, so the check passes.
 func (i installSteps) canReinstall(ctx context.Context) error {
-	if step.Succeeded(ctx, "wipe") {
+	if step.Succeeded(ctx, stepid.Wipe) {
 		return nil
 	}
 	if err := i.checkBMC(ctx); err != nil {
@@ -70,7 +71,7 @@ func (i installSteps) checkBMC(ctx context.Context) error {
 	if err := i.bmc.CheckNotLocked(ctx); err != nil {
 		return err
 	}
-	isRunning := i.machine.BootID != "" && !step.WasAttempted(ctx, "power-off")
+	isRunning := i.machine.BootID != "" && !step.WasAttempted(ctx, stepid.PowerOff)
 	return i.bmc.CheckUsable(ctx, isRunning)
 }
 
@@ -78,7 +79,7 @@ func (i installSteps) checkBMC(ctx context.Context) error {
 // platforms do however they are restarted.
 func (i installSteps) canBoot(ctx context.Context) error {
 	service := i.site.Platform.Boot
-	if service == nil || step.Succeeded(ctx, "wipe") {
+	if service == nil || step.Succeeded(ctx, stepid.Wipe) {
 		return nil
 	}
 	id, silent := i.machine.Inspect(ctx)
@@ -90,7 +91,7 @@ func (i installSteps) canBoot(ctx context.Context) error {
 
 // checkFirstBoot refuses an installation that would harm the cluster, or OSDs that must survive.
 func (i installSteps) checkFirstBoot(ctx context.Context) error {
-	if isArmedOnPurpose := !i.order.KeepsData && step.Succeeded(ctx, "arm"); !isArmedOnPurpose {
+	if isArmedOnPurpose := !i.order.KeepsData && step.Succeeded(ctx, stepid.Arm); !isArmedOnPurpose {
 		if err := i.checkOSDsNotArmed(ctx); err != nil {
 			return err
 		}
@@ -163,7 +164,7 @@ func (i installSteps) expectStatus(ctx context.Context, holds func(BootSettings)
 // armStep makes the next boot erase all disks (I7).
 func (i installSteps) armStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "arm", Effect: lifecycle.Idempotent,
+		ID: stepid.Arm, Effect: lifecycle.Idempotent,
 		Summary: "arm " + i.node.Name + ": it erases itself at its next boot",
 		Help:    "Check the installer. The node may be armed: its next boot would erase its disks.",
 		Do:      i.arm,
@@ -173,11 +174,11 @@ func (i installSteps) armStep() lifecycle.Step {
 // armSystemStep makes the next boot of a storage node replace its system, and keep its OSDs.
 func (i installSteps) armSystemStep(before ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
-		ID: "arm-system", Effect: lifecycle.Idempotent, Temporary: true,
+		ID: stepid.ArmSystem, Effect: lifecycle.Idempotent, Temporary: true,
 		Summary: "let the next boot of " + i.node.Name + " replace its system, and keep its OSDs",
 		Help:    "Check the installer. The node is wiped: reboot it only with the operation reboot.",
 		Done: func(ctx context.Context) (bool, error) {
-			return step.Succeeded(ctx, "power-on"), nil // a retry does not boot again
+			return step.Succeeded(ctx, stepid.PowerOn), nil // a retry does not boot again
 		},
 		Precondition: step.ChainChecks(before...),
 		Do:           i.arm,

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/controlplane"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -49,7 +50,7 @@ func (b kubeNodeRunbooks) takeOutAndSave(r *runbook, identify lifecycle.Step) {
 		r.addSteps(b.etcd.SnapshotStep(b.snapshot))
 	}
 	if !r.planner.facts.NoBMC {
-		r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.install.canReinstall))
+		r.addHarmlessSteps(n.bmc.TestBootOverrideStep(stepid.BMCCheck, n.install.canReinstall))
 	}
 	prepareOutage(r)
 	n.takeOut(r, n.install.canReinstall)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
@@ -193,7 +194,7 @@ func (b reinstallRunbooks) restoreAndReturn(r *runbook) {
 
 func (b reinstallRunbooks) addCleanupSteps(r *runbook) {
 	n, outage := b.node, b.node.drain.Outage
-	r.addFinalDisarming(n.install.disarmStep("final-disarm"))
+	r.addFinalDisarming(n.install.disarmStep(stepid.FinalDisarm))
 	if !b.facts.Unreachable && !b.facts.InstallerAsks {
 		r.addFinally(skipUnless(r.guard.RecordIntactStep(), b.hasStayedOffWhileArmed))
 	}
@@ -220,7 +221,7 @@ func (b reinstallRunbooks) addCleanupSteps(r *runbook) {
 func (b reinstallRunbooks) finallyStartOldSystem(r *runbook) {
 	n := b.node
 	isIntactAndDown := func(ctx context.Context) bool {
-		hasRebootedByItself := step.AnyFailed(ctx, "reboot") && b.order.checkNotFetched(ctx) != nil
+		hasRebootedByItself := step.AnyFailed(ctx, stepid.Reboot) && b.order.checkNotFetched(ctx) != nil
 		isDown := step.MayHaveTakenDown(ctx) || hasRebootedByItself
 		return isDown && !b.mayHaveErased(ctx) && !b.facts.hasHalfDoneAction(ctx, Off)
 	}
@@ -228,7 +229,7 @@ func (b reinstallRunbooks) finallyStartOldSystem(r *runbook) {
 		r.addFinally(skipUnless(n.restart.PowerOnIfLeftOffStep(n.install.checkBootKeepsSystem), isIntactAndDown))
 	}
 	r.addFinally(skipUnless(b.order.waitForOldSystemStep(n.restart), func(ctx context.Context) bool {
-		staysOff := n.restart.WasPowerOnDenied(ctx) && step.HasFailedPermanently(ctx, "final-power-on")
+		staysOff := n.restart.WasPowerOnDenied(ctx) && step.HasFailedPermanently(ctx, stepid.FinalPowerOn)
 		return !staysOff && isIntactAndDown(ctx)
 	}))
 }
@@ -238,10 +239,10 @@ func (b reinstallRunbooks) finallyStartOldSystem(r *runbook) {
 // ended.
 func (b reinstallRunbooks) hasStayedOffWhileArmed(ctx context.Context) bool {
 	const shortestInstallation = 2 * time.Minute
-	if !b.node.restart.WasPowerOnDenied(ctx) || !step.Succeeded(ctx, "final-disarm") {
+	if !b.node.restart.WasPowerOnDenied(ctx) || !step.Succeeded(ctx, stepid.FinalDisarm) {
 		return false
 	}
-	armedFor := journal.LastRecord(ctx, "final-disarm").Time.Sub(journal.LastRecord(ctx, "arm").Time)
+	armedFor := journal.LastRecord(ctx, stepid.FinalDisarm).Time.Sub(journal.LastRecord(ctx, stepid.Arm).Time)
 	isOff, _ := b.node.bmc.IsOff(ctx)
 	return isOff && armedFor < shortestInstallation
 }
@@ -267,6 +268,6 @@ func (b reinstallRunbooks) joinSteps() (ids []string) {
 // awaitsJoin reports whether the old system is gone, and no action has told the new one to join.
 func (b reinstallRunbooks) awaitsJoin(ctx context.Context) bool {
 	hasBegunJoin := slices.ContainsFunc(b.joinSteps(), func(id string) bool { return step.MayHaveActed(ctx, id) })
-	isReplaced := step.Succeeded(ctx, "admit") || step.Succeeded(ctx, "boot")
+	isReplaced := step.Succeeded(ctx, stepid.Admit) || step.Succeeded(ctx, stepid.Boot)
 	return isReplaced && !hasBegunJoin && !b.order.isOldSystemUp(ctx)
 }

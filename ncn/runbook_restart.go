@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
@@ -51,7 +52,7 @@ func (p *planner) newRestartRunbooks() restartRunbooks {
 // hours: see [OSDRiskError].
 func (s restartRunbooks) checkBootErasesNothing(ctx context.Context) error {
 	e, _ := lifecycle.ExecutionFrom(ctx)
-	offSince := journal.LastRecord(ctx, "power-off").Time
+	offSince := journal.LastRecord(ctx, stepid.PowerOff).Time
 	isOutOfSight := e.Resumed && !offSince.IsZero() && time.Since(offSince) > permit.SightLifetime
 	if isOutOfSight && s.node.state.RisksOSDs {
 		return lifecycle.Precondition.Errorf("%w", &OSDRiskError{Node: s.node.machine.Node.Name, IsRestart: true})
@@ -178,7 +179,7 @@ func (s restartRunbooks) planRebootOutOfService(r *runbook) {
 	}
 	s.returnUnlessInstalled(r)
 
-	disarm := skipUnlessTurnedOn(n.install.disarmStep("final-disarm"))
+	disarm := skipUnlessTurnedOn(n.install.disarmStep(stepid.FinalDisarm))
 	if s.state.Armed {
 		r.addFinalDisarming(disarm)
 	}
@@ -371,7 +372,7 @@ func (s restartRunbooks) checkCordoned(ctx context.Context) error {
 // a node stays as [Wipe] has left it.
 func skipUnlessTurnedOn(s lifecycle.Step) lifecycle.Step {
 	return skipUnless(s, func(ctx context.Context) bool {
-		return lifecycle.InDryRun(ctx) || step.WasAttempted(ctx, "power-on")
+		return lifecycle.InDryRun(ctx) || step.WasAttempted(ctx, stepid.PowerOn)
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -46,8 +47,8 @@ func (w serviceWatch) newStepRecoverFunc() func(context.Context, error) (bool, e
 }
 
 func (w serviceWatch) mayHaveErasedNode(ctx context.Context) bool {
-	return w.facts.Finishes || step.Succeeded(ctx, "wipe") || step.WasAttempted(ctx, "arm") ||
-		step.WasAttempted(ctx, "arm-system")
+	return w.facts.Finishes || step.Succeeded(ctx, stepid.Wipe) || step.WasAttempted(ctx, stepid.Arm) ||
+		step.WasAttempted(ctx, stepid.ArmSystem)
 }
 
 // awaitServices waits until all services answer again, and reports whether they do. A cancel ends

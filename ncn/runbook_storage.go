@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -91,7 +92,7 @@ func (s storageRunbooks) armSystemSteps(before ...step.Check) []lifecycle.Step {
 // nothing to erase.
 func (s storageRunbooks) wipeStep(before step.Check) lifecycle.Step {
 	if w := s.node.disks; s.node.state.LacksFiles && len(w.Selection.Groups) == 0 && !w.ErasesTables {
-		wipe := noOpStep("wipe", "an earlier wipe has removed the volumes of "+w.Machine.Node.Name)
+		wipe := noOpStep(stepid.Wipe, "an earlier wipe has removed the volumes of "+w.Machine.Node.Name)
 		wipe.Precondition = before
 		return wipe
 	}
@@ -135,7 +136,7 @@ func (s storageRunbooks) planRebuild(r *runbook) {
 	// Prepare, and take the node out of Ceph.
 	r.addSteps(n.machine.VerifyIdentityStep(n.disks.CheckDisksUnchanged))
 	r.addSteps(s.waitCephCanSpareStep())
-	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.install.canReinstall))
+	r.addHarmlessSteps(n.bmc.TestBootOverrideStep(stepid.BMCCheck, n.install.canReinstall))
 	r.addSteps(n.outage.AcquireRoleLockStep())
 	s.prepareOutage(r)
 	if destroysOSDs {
@@ -160,7 +161,7 @@ func (s storageRunbooks) planRebuild(r *runbook) {
 	} else {
 		// Only the node's own installation is erased. The node is never armed.
 		mayErase := step.ChainChecks(n.install.canReinstall, n.install.checkFirstBoot, s.checkSafeToErase)
-		r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-recheck", mayErase))
+		r.addHarmlessSteps(n.bmc.TestBootOverrideStep(stepid.BMCRecheck, mayErase))
 		r.grantPermit()
 		r.addSteps(s.wipeStep(mayErase))
 		r.recordPermitStage(permit.Erased)
@@ -191,7 +192,7 @@ func (s storageRunbooks) planRebuildUnreachable(r *runbook) {
 	// Take the node out of Ceph.
 	r.addSteps(n.identifyByBMCStep())
 	r.addSteps(s.waitCephCanSpareStep())
-	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.install.canReinstall))
+	r.addHarmlessSteps(n.bmc.TestBootOverrideStep(stepid.BMCCheck, n.install.canReinstall))
 	r.addSteps(n.outage.AcquireRoleLockStep())
 	s.prepareOutage(r)
 	if destroysOSDs {
@@ -250,7 +251,7 @@ func (s storageRunbooks) restoreAndReturn(r *runbook) {
 
 func (s storageRunbooks) addCleanupSteps(r *runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
-	r.addFinalDisarming(n.install.disarmStep("final-disarm"))
+	r.addFinalDisarming(n.install.disarmStep(stepid.FinalDisarm))
 	r.addFinally(n.restart.FinalStoreHostKeySteps()...)
 	if destroysOSDs {
 		r.addFinally(s.osdDestroyer().MarkSurvivingOSDsInStep())
@@ -266,7 +267,7 @@ func (s storageRunbooks) planWipe(r *runbook) {
 
 	r.addSteps(n.machine.VerifyIdentityStep(n.disks.CheckDisksUnchanged))
 	r.addSteps(s.waitCephCanSpareStep())
-	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", n.install.canReinstall))
+	r.addHarmlessSteps(n.bmc.TestBootOverrideStep(stepid.BMCCheck, n.install.canReinstall))
 	r.addSteps(n.outage.AcquireRoleLockStep())
 	s.prepareOutage(r)
 	s.stopCeph(r)

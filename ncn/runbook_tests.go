@@ -11,6 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 )
 
 const (
@@ -62,7 +63,7 @@ func (p *planner) checkHasTests() error {
 
 func (v validator) step() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "validate", Effect: lifecycle.Read, Timeout: v.retryWindow + suiteTimeout,
+		ID: stepid.Validate, Effect: lifecycle.Read, Timeout: v.retryWindow + suiteTimeout,
 		Summary: "run the tests of " + v.task.Node.Name + " until they pass: " + strings.Join(v.suites, ", "),
 		Help:    "Repair what the failed tests name, then continue the job.",
 		Do:      v.validate,

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 )
 
 // planPostRebuildKube returns a master or worker that has its files.
@@ -60,14 +61,15 @@ func (n nodeComponents) planUncordon(r *runbook) {
 	name := n.machine.Node.Name
 	if n.kube.CordonedByRun == "" {
 		r.omitMoments(Return, NextNode)
-		r.addSteps(noOpStep("uncordon", name+" is not cordoned"))
+		r.addSteps(noOpStep(stepid.Uncordon, name+" is not cordoned"))
 		return
 	}
 	if n.machine.Exec != nil {
 		r.addPlanningChecks(n.checkIsBack)
 		r.addProofs(lifecycle.Step{
-			ID: "healthy", Effect: lifecycle.Read, Summary: "check that " + name + " is up, and healthy in the cluster",
-			Help: "The node stays cordoned. Repair it, then continue the job.", Do: n.checkIsBack,
+			ID: stepid.Healthy, Effect: lifecycle.Read,
+			Summary: "check that " + name + " is up, and healthy in the cluster",
+			Help:    "The node stays cordoned. Repair it, then continue the job.", Do: n.checkIsBack,
 		})
 	}
 	n.addTests(r)

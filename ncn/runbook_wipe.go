@@ -1,6 +1,7 @@
 package ncn
 
 import (
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -22,7 +23,7 @@ func (b wipeRunbooks) planRebuild(r *runbook) {
 
 	// Take the node out, and erase it.
 	b.takeOutAndSave(r, n.machine.VerifyIdentityStep(n.disks.CheckDisksUnchanged))
-	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-recheck", mayLeave))
+	r.addHarmlessSteps(n.bmc.TestBootOverrideStep(stepid.BMCRecheck, mayLeave))
 	r.grantPermit()
 	b.leaveEtcd(r, mayLeave)
 	r.addWipe(n.disks.WipeStep(mayErase), n.disks.MayHaveErased)
@@ -96,7 +97,7 @@ func (b wipeRunbooks) restoreAndReturn(r *runbook) {
 
 func (b wipeRunbooks) addCleanupSteps(r *runbook) {
 	n, outage := b.node, b.node.drain.Outage
-	r.addFinalDisarming(n.install.disarmStep("final-disarm"))
+	r.addFinalDisarming(n.install.disarmStep(stepid.FinalDisarm))
 	r.addFinally(n.restart.FinalStoreHostKeySteps()...)
 	n.finallyReturnIfUnchanged(r)
 	r.addFinally(n.bmc.ClearBootOverrideStep())
@@ -128,7 +129,7 @@ func (b wipeRunbooks) planWipe(r *runbook) {
 	}
 	n.phaseDrained(r, n.outage.RecheckMayGoDown)
 	r.addHarmlessSteps(n.backupBeforeErasing)
-	r.addHarmlessSteps(n.bmc.TestBootOverrideStep("bmc-check", mayErase))
+	r.addHarmlessSteps(n.bmc.TestBootOverrideStep(stepid.BMCCheck, mayErase))
 	r.grantPermit()
 	r.addWipe(n.disks.WipeStep(mayErase), n.disks.MayHaveErased)
 	r.recordPermitStage(permit.Erased)

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 )
 
@@ -41,8 +42,8 @@ const (
 
 func waivableChecks() []string {
 	return []string{
-		waiveCephHealth, waivePostgres, "validate", checkCondition, checkDaemonSets, checkWorkloads, waiveKeptDisks,
-		waiveMounts, waiveBoard, waivePowerSwitch,
+		waiveCephHealth, waivePostgres, stepid.Validate, checkCondition, checkDaemonSets, checkWorkloads,
+		waiveKeptDisks, waiveMounts, waiveBoard, waivePowerSwitch,
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -218,7 +219,7 @@ func (e earlyCFSDisabling) Steps(t ncn.Task, _ json.RawMessage) (steps, final []
 		Help:    "Run " + enable + ".",
 		Done: func(ctx context.Context) (bool, error) {
 			isDone := func(id string) bool { return journal.LastRecord(ctx, id).Outcome == lifecycle.OutcomeDone }
-			return isDone("wipe") || isDone(waiveConfigured), nil
+			return isDone(stepid.Wipe) || isDone(waiveConfigured), nil
 		},
 		Do: func(ctx context.Context) error {
 			isUnchanged, silent := t.IsUnchanged(ctx)

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -16,7 +17,7 @@ import (
 // renews the command before the erasing, which proves that it can, and again before the boot.
 
 func (p *plugin) renewJoinCommand(t ncn.Task) []lifecycle.Step {
-	if !t.Outline.Erases || isWaived(t, "join-command") {
+	if !t.Outline.Erases || isWaived(t, stepid.JoinCommand) {
 		return nil
 	}
 	return []lifecycle.Step{{

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -237,7 +238,7 @@ func (p *plugin) finishStorageRelease(t ncn.Task) []lifecycle.Step {
 			Do: func(ctx context.Context) error { return m.runScript(ctx, "csm.ceph-monitoring") },
 		},
 		{
-			ID: "preload-images", Effect: lifecycle.Idempotent, Timeout: settleTimeout,
+			ID: stepid.PreloadImages, Effect: lifecycle.Idempotent, Timeout: settleTimeout,
 			Summary: "make storage nodes load Ceph's images when they are rebuilt", Help: "Check BSS.",
 			Do: func(ctx context.Context) error {
 				nodes, err := m.listRole(ctx, lifecycle.Storage)

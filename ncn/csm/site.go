@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -115,8 +116,8 @@ func (p *plugin) actions() (all []ncn.Action) {
 
 	phase = ncn.BeforeOutage
 	add("iuf-label", exclusion{}, kubernetes)
-	withBSS("first-master", when(p.mayNeedPromotion, p.promoteOtherMaster), masters, rebuild)
-	withBSS("join-command", work(p.renewJoinCommand), kubernetes, rebuild)
+	withBSS(stepid.FirstMaster, when(p.mayNeedPromotion, p.promoteOtherMaster), masters, rebuild)
+	withBSS(stepid.JoinCommand, work(p.renewJoinCommand), kubernetes, rebuild)
 	withBSS("keep-osds", work(p.disableClusterBootstrap), storage, rebuild)
 	add("image-cleanup", when(servesWith(featureImageCleanup), cleanUpImages), storage, rebuild)
 	add("nexus-images", withFacts(readNexusImages, p.pullNexusImages), workers, rebuild)
@@ -126,7 +127,7 @@ func (p *plugin) actions() (all []ncn.Action) {
 
 	phase = ncn.Off
 	withCFS(disabling, when(p.isConfiguredAfterBoot, p.disableCFS), anyRole, rebuild, reboot)
-	withBSS("join-command-again", work(p.renewJoinCommand), kubernetes, rebuild)
+	withBSS(stepid.JoinCommandAgain, work(p.renewJoinCommand), kubernetes, rebuild)
 	add("iscsi-logout", when(needsISCSILogout, p.logOutISCSIClients), workers)
 
 	phase = ncn.Restored

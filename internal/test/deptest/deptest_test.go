@@ -29,14 +29,13 @@ func listPackages(t *testing.T) map[string]deptest.Package {
 }
 
 // The arrows of the map: each package imports only those that its row names, of this module.
-// Every package may import internal/clock.
+// Every package may import internal/clock and internal/stepid.
 func TestAllowedImports(t *testing.T) {
 	arrows := map[string][]string{
 		"": {"internal/runenv"},
 		"job": {
-			"internal/jobscope",
 			"", "job/rollout", "journal", "internal/guard", "internal/randid", "internal/engine",
-			"internal/scheduler",
+			"internal/jobscope", "internal/scheduler",
 		},
 		"job/rollout":               {"", "internal/timewindow", "journal"},
 		"journal":                   {"", "journal/internal/contract", "internal/runenv"},
@@ -64,11 +63,10 @@ func TestAllowedImports(t *testing.T) {
 		"etcd/etcdv3":         {"", "etcd", "internal/etcdconn"},
 		"ncn": {
 			"", "backup", "etcd", "internal/guard", "internal/printable", "internal/randid", "job", "job/rollout",
-			"internal/jobscope",
 			"journal", "kube", "power", "ncn/internal/script", "ncn/internal/boot", "ncn/internal/ceph",
 			"ncn/internal/controlplane", "ncn/internal/disk", "ncn/internal/fence", "ncn/internal/files",
 			"ncn/internal/gate", "ncn/internal/kubenode", "ncn/internal/machine", "ncn/internal/step",
-			"ncn/internal/permit", "internal/workload",
+			"ncn/internal/permit", "internal/jobscope", "internal/workload",
 		},
 		"ncn/internal/permit": {
 			"", "backup", "ncn/internal/boot", "ncn/internal/files", "ncn/internal/machine", "ncn/internal/step",
@@ -127,8 +125,8 @@ func TestAllowedImports(t *testing.T) {
 		"fakes/fakebmc":  {"", "internal/fakemodel/redfishserver", "power"},
 		"fakes/fakeetcd": {"", "etcd", "fakes"},
 		"fakes/fakehttp": {
-			"", "fakes", "internal/fakemodel/fakeaccess", "internal/fakemodel/computemodel", "internal/fakemodel/membss",
-			"ncn/csm",
+			"", "fakes", "internal/fakemodel/fakeaccess", "internal/fakemodel/computemodel",
+			"internal/fakemodel/membss", "ncn/csm",
 		},
 		"fakes/fakekube": {
 			"", "fakes", "internal/fakemodel/fakeaccess", "internal/fakemodel/kubemodel", "kube",
@@ -226,14 +224,16 @@ func TestAllowedImports(t *testing.T) {
 			"job/rollout", "journal",
 		},
 		"ncn/internal/scriptdir": {""},
+		"internal/stepid":        {},
 		"internal/timewindow":    {""},
 		"internal/workload":      {"", "kube"},
 	}
 	for name, p := range listPackages(t) {
 		allowed, known := arrows[name]
 		require.True(t, known, "%q is not on the map: give it a row here and a line in doc.go", name)
+		allowed = append(allowed, "internal/clock", "internal/stepid")
 		for _, imported := range p.Imports {
-			if !deptest.IsUnder(imported, module) || imported == module+"/internal/clock" {
+			if !deptest.IsUnder(imported, module) {
 				continue
 			}
 			to := strings.TrimPrefix(strings.TrimPrefix(imported, module), "/")
@@ -268,7 +268,8 @@ func TestForbiddenDependencies(t *testing.T) {
 }
 
 var exempt = map[string][]string{
-	"testing":                   {"internal/test/sim", "bootsrv/ignconf"}, // a bubble needs one; packages of Butane link it
+	// a bubble needs one; packages of Butane link it
+	"testing":                   {"internal/test/sim", "bootsrv/ignconf"},
 	"github.com/bougou/go-ipmi": {"power/ipmi", "fakes/fakebmc"},
 	"golang.org/x/crypto/ssh":   {"ncn/sshrun", "fakes/fakessh", "bootsrv/gitsource"},
 	"mvdan.cc/sh/v3":            {"fakes/fakessh"},

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -66,7 +67,7 @@ func CheckHostKeySource(
 // inspectCommandForNewKey returns the command that inspects a machine with an unknown host key, or
 // the reason why no such key is acceptable yet. Call it only after the run's power-on.
 func (r *Restart) inspectCommandForNewKey(ctx context.Context) (cmd lifecycle.Command, why string, err error) {
-	if !step.Succeeded(ctx, "boot-script") {
+	if !step.Succeeded(ctx, stepid.BootScript) {
 		if fetched, err := r.hasFetchedBootScript(ctx); err != nil || !fetched {
 			return cmd, "a new host key, but the node has not fetched its boot script", err
 		}

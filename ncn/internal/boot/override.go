@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -122,7 +123,7 @@ func (b BMC) tryBootOverride(ctx context.Context) error {
 // SetNetworkBootOnceStep sets the node to boot from the network once.
 func (b BMC) SetNetworkBootOnceStep(before step.Check) lifecycle.Step {
 	return lifecycle.Step{
-		ID: "boot-device", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
+		ID: stepid.BootDevice, Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
 		Summary:      "boot " + b.Machine.Node.Name + " from the network, once",
 		Help:         "Check that the BMC answers, and that its account may control the machine.",
 		Done:         b.isSetToBootFromNetwork,
@@ -136,7 +137,7 @@ func (b BMC) SetNetworkBootOnceStep(before step.Check) lifecycle.Step {
 // override to it.
 func (b BMC) ClearBootOverrideStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "bmc-cleanup", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
+		ID: stepid.BMCCleanup, Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
 		Summary: "if this run has left a boot override on the BMC, restore the earlier setting",
 		Help:    "Check the boot override of the node's BMC, and restore it by hand.",
 		Done: func(ctx context.Context) (bool, error) {
@@ -172,7 +173,7 @@ func (b BMC) undoOverrides(ctx context.Context) error {
 	if !b.needsRestore(ctx, kept) {
 		return nil
 	}
-	isDown := step.MayHaveActed(ctx, "wipe") || step.MayHaveActed(ctx, "power-off")
+	isDown := step.MayHaveActed(ctx, stepid.Wipe) || step.MayHaveActed(ctx, stepid.PowerOff)
 	alwaysBootsFromNetwork := kept.Persistent && kept.Device == power.PXE
 	if isDown && !hasBooted && kept.Device != power.DeviceNone && !alwaysBootsFromNetwork {
 		lifecycle.SetStepMessage(ctx, fmt.Sprintf("the BMC keeps %q, because the node has not booted yet", kept))
@@ -189,8 +190,8 @@ func (b BMC) undoOverrides(ctx context.Context) error {
 func (b BMC) mayHaveLeftOverride(ctx context.Context) bool {
 	began := func(id string) bool { return lifecycle.StepBegan(ctx, id) }
 	isUnfinished := func(id string) bool { return began(id) && !step.Succeeded(ctx, id) }
-	isTestUnfinished := isUnfinished("bmc-check") || isUnfinished("bmc-recheck")
-	hasSelectedDevice := b.IsLeftByFailedRun || began("boot-device") || began("power-on")
+	isTestUnfinished := isUnfinished(stepid.BMCCheck) || isUnfinished(stepid.BMCRecheck)
+	hasSelectedDevice := b.IsLeftByFailedRun || began(stepid.BootDevice) || began(stepid.PowerOn)
 	return b.needsOverride(b.Device) && (isTestUnfinished || hasSelectedDevice)
 }
 
@@ -207,10 +208,10 @@ func (b BMC) needsRestore(ctx context.Context, kept power.Boot) bool {
 
 // hasBooted reports whether the firmware has read the run's override.
 func (b BMC) hasBooted(ctx context.Context) bool {
-	if b.IsLeftByFailedRun || step.Succeeded(ctx, "boot-script") || step.Succeeded(ctx, "boot") {
+	if b.IsLeftByFailedRun || step.Succeeded(ctx, stepid.BootScript) || step.Succeeded(ctx, stepid.Boot) {
 		return true
 	}
-	if !lifecycle.StepBegan(ctx, "power-on") {
+	if !lifecycle.StepBegan(ctx, stepid.PowerOn) {
 		return false
 	}
 	id, err := b.Machine.Inspect(ctx)

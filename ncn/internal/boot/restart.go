@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -161,7 +162,7 @@ func (r *Restart) checkMayCutPower(ctx context.Context) error {
 // CutPowerStep turns the node off at once.
 func (r *Restart) CutPowerStep(before ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
-		ID: "power-off", Effect: lifecycle.Idempotent, Timeout: shutdownTimeout + step.PowerTimeout,
+		ID: stepid.PowerOff, Effect: lifecycle.Idempotent, Timeout: shutdownTimeout + step.PowerTimeout,
 		Summary:      "turn " + r.Machine.Node.Name + " off, and check that it is off" + r.describeWiring(),
 		Help:         "Check the node's power state and console, and the address of its BMC.",
 		Done:         r.BMC.IsOff,
@@ -216,7 +217,7 @@ func (r *Restart) isReachable(ctx context.Context) bool {
 // PowerOnStep turns the node on.
 func (r *Restart) PowerOnStep(before step.Check) lifecycle.Step {
 	return lifecycle.Step{
-		ID: "power-on", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
+		ID: stepid.PowerOn, Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
 		Summary:      "turn " + r.Machine.Node.Name + " on, and check that it is on",
 		Help:         "The node may be off. Check its BMC.",
 		Done:         func(ctx context.Context) (bool, error) { return r.BMC.HasPowerState(ctx, power.On) },
@@ -303,7 +304,7 @@ func (c loggingController) Do(ctx context.Context, bmc power.BMC, a power.Action
 // cannot tell: an earlier driver may have sent a command.
 func (r *Restart) WasPowerOnDenied(ctx context.Context) bool {
 	e, _ := lifecycle.ExecutionFrom(ctx)
-	return !e.Resumed && r.powerOn.sent > 0 && r.powerOn.denied == r.powerOn.sent && step.AnyFailed(ctx, "power-on")
+	return !e.Resumed && r.powerOn.sent > 0 && r.powerOn.denied == r.powerOn.sent && step.AnyFailed(ctx, stepid.PowerOn)
 }
 
 // RebootCommandSteps restart a node without a BMC. The command carries the ID of the boot to end,
@@ -312,7 +313,7 @@ func (r *Restart) RebootCommandSteps(before step.Check) []lifecycle.Step {
 	node := r.Machine.Node
 	return []lifecycle.Step{
 		{
-			ID: "boot-id", Effect: lifecycle.Read, Summary: "record the boot ID of " + node.Name,
+			ID: stepid.BootID, Effect: lifecycle.Read, Summary: "record the boot ID of " + node.Name,
 			Help:         "Check that the node answers over SSH.",
 			Precondition: r.Machine.CheckIdentity,
 			Do: func(ctx context.Context) error {
@@ -322,7 +323,7 @@ func (r *Restart) RebootCommandSteps(before step.Check) []lifecycle.Step {
 			},
 		},
 		{
-			ID: "reboot", Effect: lifecycle.Idempotent, Timeout: r.Timeout + step.PowerTimeout,
+			ID: stepid.Reboot, Effect: lifecycle.Idempotent, Timeout: r.Timeout + step.PowerTimeout,
 			Summary: "reboot " + node.Name + " by a command",
 			Help:    "Check the node's console. Without a BMC, nothing can end a shutdown that hangs.",
 			Done: func(ctx context.Context) (bool, error) {
@@ -348,18 +349,20 @@ func (r *Restart) RebootByCommand(ctx context.Context) error {
 }
 
 // recordedBootID returns the boot that the step "reboot" ends, or "" in a plan without that step.
-func recordedBootID(ctx context.Context) string { return journal.LastRecord(ctx, "boot-id").Message }
+func recordedBootID(ctx context.Context) string {
+	return journal.LastRecord(ctx, stepid.BootID).Message
+}
 
 // PowerOnIfLeftOffStep turns on a node that a canceled or failed reboot would leave off. The
 // installer may depend on the node itself: if keepsSystem gets no answer, the node boots from its
 // disks.
 func (r *Restart) PowerOnIfLeftOffStep(keepsSystem step.Check) lifecycle.Step {
 	return lifecycle.Step{
-		ID: "final-power-on", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
+		ID: stepid.FinalPowerOn, Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
 		Summary: "turn " + r.Machine.Node.Name + " on, if this run has left it off",
 		Help:    "The node may be off. Correct what the reason names, then run the operation power-on.",
 		Done: func(ctx context.Context) (bool, error) {
-			if !step.WasAttempted(ctx, "power-off") || step.Succeeded(ctx, "power-on") {
+			if !step.WasAttempted(ctx, stepid.PowerOff) || step.Succeeded(ctx, stepid.PowerOn) {
 				return true, nil
 			}
 			return r.isOnAfterShutdownSettles(ctx)
@@ -380,13 +383,13 @@ func (r *Restart) PowerOnIfLeftOffStep(keepsSystem step.Check) lifecycle.Step {
 // isOnAfterShutdownSettles reports whether the node is on, and no shutdown of this run is under
 // way.
 func (r *Restart) isOnAfterShutdownSettles(ctx context.Context) (on bool, err error) {
-	kind := journal.LastRecord(ctx, "power-off").Kind
+	kind := journal.LastRecord(ctx, stepid.PowerOff).Kind
 	refused := kind == lifecycle.Precondition || kind == lifecycle.Denied || kind == lifecycle.Unauthenticated
 	began := time.Now()
 	what := r.Machine.Node.Name + " to finish its shutdown"
 	err = lifecycle.Wait(ctx, what, r.Machine.PollInterval(), step.PowerTimeout,
 		func(ctx context.Context) (bool, string, error) {
-			if on, err = r.BMC.HasPowerState(ctx, power.On); err != nil || !on || step.Succeeded(ctx, "power-off") {
+			if on, err = r.BMC.HasPowerState(ctx, power.On); err != nil || !on || step.Succeeded(ctx, stepid.PowerOff) {
 				return true, "", err
 			}
 			id, silent := r.Machine.Inspect(ctx)

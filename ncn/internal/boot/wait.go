@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 	"github.com/ncnkit/lifecycle/power"
@@ -16,7 +17,7 @@ import (
 // WaitBootScriptFetchStep waits until the node has fetched its boot script.
 func (r *Restart) WaitBootScriptFetchStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "boot-script", Effect: lifecycle.Idempotent, Timeout: r.Timeout,
+		ID: stepid.BootScript, Effect: lifecycle.Idempotent, Timeout: r.Timeout,
 		Summary: "wait until " + r.Machine.Node.Name + " has fetched its boot script, and keep it on",
 		Help:    "Check the network boot on the node's console, and the boot order.",
 		Done:    r.hasFetchedBootScript,
@@ -76,7 +77,7 @@ func (r *Restart) WaitForBootSteps() []lifecycle.Step {
 		timeout += r.InstallTimeout
 	}
 	boot := lifecycle.Step{
-		ID: "boot", Effect: lifecycle.Read, Timeout: timeout,
+		ID: stepid.Boot, Effect: lifecycle.Read, Timeout: timeout,
 		Summary: "wait until " + node + " is up on a new boot",
 		Help:    strings.TrimSpace("Check the node's console. " + r.BootHelp),
 		Do: func(ctx context.Context) error {
@@ -97,7 +98,7 @@ func (r *Restart) WaitForBootSteps() []lifecycle.Step {
 		boot.Summary += ", and cloud-init has finished"
 	}
 	return []lifecycle.Step{boot, {
-		ID: "host-key", Effect: lifecycle.Idempotent,
+		ID: stepid.HostKey, Effect: lifecycle.Idempotent,
 		Summary: "identify " + node + ", and store its new host key",
 		Help:    "Compare the host key with the node's console.",
 		Do:      func(ctx context.Context) error { return r.waitForNewBoot(ctx, r.Timeout, r.storeHostKey) },
@@ -117,10 +118,11 @@ func (r *Restart) FinalStoreHostKeySteps() []lifecycle.Step {
 			" is still booting, wait for it, and store its host key; another cancel ends this wait",
 		Help: "Check the node's console. Without its new host key, the node counts as unreachable.",
 		Do: func(ctx context.Context) error {
-			if step.Succeeded(ctx, "host-key") || !r.mayHaveInstalled(ctx) {
+			if step.Succeeded(ctx, stepid.HostKey) || !r.mayHaveInstalled(ctx) {
 				return nil
 			}
-			if !step.HasFailedPermanently(ctx, "boot-script", "admit", "install", "boot", "host-key") {
+			if !step.HasFailedPermanently(ctx, stepid.BootScript, stepid.Admit, stepid.Install, stepid.Boot,
+				stepid.HostKey) {
 				return r.waitForNewBoot(ctx, timeout, r.storeHostKey)
 			}
 			// The run has waited already, and reports the problem. A repair needs the key, even if
@@ -137,7 +139,7 @@ func (r *Restart) mayHaveInstalled(ctx context.Context) bool {
 	if r.MayHaveErased != nil {
 		return r.MayHaveErased(ctx)
 	}
-	return step.Succeeded(ctx, "power-on")
+	return step.Succeeded(ctx, stepid.PowerOn)
 }
 
 // waitForNewBoot waits until the planned machine has finished a new boot, and calls use with its

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -86,7 +87,7 @@ func (d OSDDestroyer) DrainStep() lifecycle.Step {
 		}
 	}
 	return lifecycle.Step{
-		ID: "osds-drain", Effect: lifecycle.Idempotent, Timeout: moveTimeout,
+		ID: stepid.OSDsDrain, Effect: lifecycle.Idempotent, Timeout: moveTimeout,
 		Summary:      "move the data of " + d.Host.Destroyed.String() + " to other nodes",
 		Help:         "Run ceph status and ceph osd df. The OSDs return to service when the run ends.",
 		Precondition: d.CheckNoUnplannedOSDs,
@@ -124,8 +125,9 @@ func (d OSDDestroyer) WasTurnedOffByRun(ctx context.Context) (bool, error) {
 // PurgeStep purges the OSDs from Ceph, after verifying that their volumes are gone.
 func (d OSDDestroyer) PurgeStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "osds-purge", Effect: lifecycle.Idempotent, Summary: "purge " + d.Host.Destroyed.String() + " from Ceph",
-		Help: "Check the node's console: its boot must have erased the OSDs.",
+		ID: stepid.OSDsPurge, Effect: lifecycle.Idempotent,
+		Summary: "purge " + d.Host.Destroyed.String() + " from Ceph",
+		Help:    "Check the node's console: its boot must have erased the OSDs.",
 		Precondition: func(ctx context.Context) error {
 			if lifecycle.InDryRun(ctx) {
 				return lifecycle.NotYet
@@ -175,7 +177,7 @@ func (d OSDDestroyer) MarkSurvivingOSDsInStep() lifecycle.Step {
 		Summary: "mark " + d.Host.Destroyed.String() + " in again if they were not destroyed",
 		Help:    "Run ceph osd in for the OSDs of the node.",
 		Do: func(ctx context.Context) error {
-			if !step.WasAttempted(ctx, "osds-drain") || d.Host.mayBeErased(ctx) {
+			if !step.WasAttempted(ctx, stepid.OSDsDrain) || d.Host.mayBeErased(ctx) {
 				return nil
 			}
 			return d.Host.Client.markOrPurgeOSDs(ctx, d.Host.Machine.Node.Name, "in", d.Host.Destroyed.In)

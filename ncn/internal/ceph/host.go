@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -29,7 +30,7 @@ type Host struct {
 func (h Host) SetNooutStep() lifecycle.Step {
 	node := h.Machine.Node.Name
 	return lifecycle.Step{
-		ID: "ceph-noout", Effect: lifecycle.Idempotent, Summary: "keep Ceph from replacing the OSDs of " + node,
+		ID: stepid.CephNoOut, Effect: lifecycle.Idempotent, Summary: "keep Ceph from replacing the OSDs of " + node,
 		Help: "Check that the other storage nodes answer, and run ceph health detail.",
 		Do:   func(ctx context.Context) error { return h.Client.changeNoOut(ctx, node, "set") },
 	}
@@ -41,7 +42,7 @@ func (h Host) SetNooutAndStopSteps(mayGoDown step.Check) []lifecycle.Step {
 	return []lifecycle.Step{
 		h.SetNooutStep(),
 		{
-			ID: "ceph-stop", Effect: lifecycle.Idempotent, Summary: "stop Ceph on " + node,
+			ID: stepid.CephStop, Effect: lifecycle.Idempotent, Summary: "stop Ceph on " + node,
 			Help: "If another storage node has failed, repair that one first.",
 			// another node may have failed since the step ceph-ready
 			Precondition: step.ChainChecks(h.Machine.CheckSameBoot, mayGoDown),
@@ -93,7 +94,7 @@ func (h Host) RejoinClusterSteps() []lifecycle.Step {
 	node := h.Machine.Node.Name
 	steps := []lifecycle.Step{
 		{
-			ID: "ceph-return", Effect: lifecycle.Idempotent, Timeout: h.Machine.Timeouts.ForServices(),
+			ID: stepid.CephReturn, Effect: lifecycle.Idempotent, Timeout: h.Machine.Timeouts.ForServices(),
 			Summary: "add " + node + " to Ceph again, and deploy its daemons",
 			Help:    "Run ceph orch ps and ceph health detail, then the operation post-rebuild.",
 			Done: func(ctx context.Context) (bool, error) {
@@ -135,7 +136,7 @@ func (h Host) RejoinClusterSteps() []lifecycle.Step {
 
 func (h Host) clearNoOutStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "ceph-noout-clear", Effect: lifecycle.Idempotent,
+		ID: stepid.CephNoOutClear, Effect: lifecycle.Idempotent,
 		Summary: "let Ceph replace the OSDs of " + h.Machine.Node.Name + " when they are missing",
 		Help:    "Run ceph osd unset-group noout for the node.",
 		Done:    h.newStatusCheck(func(status HostStatus) bool { return !status.NoOut }),
@@ -155,11 +156,11 @@ func (h Host) RestartAndClearNooutStep() lifecycle.Step {
 		Summary: "start Ceph on " + node + " if it was not erased, and let Ceph replace missing OSDs",
 		Help:    "The node's OSDs are down. The reason says how to start them.",
 		Do: func(ctx context.Context) error {
-			if !step.WasAttempted(ctx, "ceph-noout") || step.Succeeded(ctx, "ceph-noout-clear") {
+			if !step.WasAttempted(ctx, stepid.CephNoOut) || step.Succeeded(ctx, stepid.CephNoOutClear) {
 				return nil
 			}
 			var err error
-			if step.WasAttempted(ctx, "ceph-stop") && !step.Succeeded(ctx, "ceph-return") {
+			if step.WasAttempted(ctx, stepid.CephStop) && !step.Succeeded(ctx, stepid.CephReturn) {
 				err = h.startCephUnlessErased(ctx)
 			}
 			return errors.Join(err, h.Client.changeNoOut(ctx, node, "unset"))
@@ -173,7 +174,7 @@ func (h Host) RestartUnlessWipedStep() lifecycle.Step {
 	s := h.RestartAndClearNooutStep()
 	undo := s.Do
 	s.Do = func(ctx context.Context) error {
-		if step.Succeeded(ctx, "wipe") {
+		if step.Succeeded(ctx, stepid.Wipe) {
 			return nil
 		}
 		return undo(ctx)
@@ -185,7 +186,7 @@ func (h Host) startCephUnlessErased(ctx context.Context) error {
 	id, err := h.Machine.Inspect(ctx)
 	if err != nil || h.mayBeErased(ctx) || id.Wiped != "" || h.LacksFiles {
 		advice := "continue the job, or rebuild the node"
-		if osds := h.Destroyed; osds != nil && len(osds.In) > 0 && !step.Succeeded(ctx, "osds-purge") {
+		if osds := h.Destroyed; osds != nil && len(osds.In) > 0 && !step.Succeeded(ctx, stepid.OSDsPurge) {
 			advice += "; if its OSDs have survived, run: ceph osd in " + strings.Join(formatOSDIDs(osds.In), " ")
 		}
 		return lifecycle.Precondition.Errorf("its OSDs are down, and its installation may be gone; %s", advice)
@@ -195,13 +196,13 @@ func (h Host) startCephUnlessErased(ctx context.Context) error {
 
 // mayBeErased reports whether the node's installation may be gone.
 func (h Host) mayBeErased(ctx context.Context) bool {
-	return step.Succeeded(ctx, "wipe") || h.Destroyed != nil && step.WasAttempted(ctx, "power-on")
+	return step.Succeeded(ctx, stepid.Wipe) || h.Destroyed != nil && step.WasAttempted(ctx, stepid.PowerOn)
 }
 
 // CheckStillWiped refuses the system reset of a reboot if the node was brought back into service
 // since its wipe.
 func (h Host) CheckStillWiped(ctx context.Context) error {
-	if step.Succeeded(ctx, "power-off") {
+	if step.Succeeded(ctx, stepid.PowerOff) {
 		return nil
 	}
 	id, err := h.Machine.Inspect(ctx)

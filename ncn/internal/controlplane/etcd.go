@@ -18,6 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
@@ -219,7 +220,7 @@ func (e Etcd) writeSnapshot(ctx context.Context, out io.Writer, created time.Tim
 // the wipe come first.
 func (e Etcd) LeaveStep(before step.Check) lifecycle.Step {
 	return lifecycle.Step{
-		ID: "etcd-leave", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
+		ID: stepid.EtcdLeave, Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
 		Summary: fmt.Sprintf("take %s out of etcd, which tolerates %d more failures now, and %d until the node is back",
 			e.Machine.Node.Name, e.Member.Tolerance, e.Member.Lowest),
 		Done: func(ctx context.Context) (bool, error) {
@@ -329,7 +330,7 @@ func (e Etcd) RejoinUnlessErasedStep(gates gate.Cluster, mayBeErased func(contex
 		Summary: "if " + node + " has left etcd and was not erased, add it again",
 		Help:    "Rebuild the node. No other master may fail until then.",
 		Do: func(ctx context.Context) error {
-			if !step.WasAttempted(ctx, "etcd-leave") {
+			if !step.WasAttempted(ctx, stepid.EtcdLeave) {
 				return nil
 			}
 			members, err := e.Cluster.Members(ctx)

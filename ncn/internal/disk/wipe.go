@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -39,7 +40,7 @@ func (w Wiper) WipeStep(before step.Check) lifecycle.Step {
 		summary += "; erase the partition tables of the system's disks"
 	}
 	return lifecycle.Step{
-		ID: "wipe", Effect: lifecycle.OneShot, Timeout: wipeTimeout, Summary: summary,
+		ID: stepid.Wipe, Effect: lifecycle.OneShot, Timeout: wipeTimeout, Summary: summary,
 		Help: "If a disk is mounted, foreign or new: correct that, and make a new plan.",
 		Done: w.isWiped, Precondition: before, Do: w.wipeDisks,
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -86,14 +87,14 @@ const staleAfter = 10 * time.Minute
 func (f Backup) CheckReadableAndCurrent(ctx context.Context) error {
 	m, err := f.verifyWithSource(ctx)
 	now, _ := lifecycle.ExecutionFrom(ctx)
-	made := journal.LastRecord(ctx, "backup")
+	made := journal.LastRecord(ctx, stepid.Backup)
 	isFresh := made.Epoch == now.Epoch && made.Outcome == lifecycle.OutcomeDone &&
 		time.Since(made.Time).Abs() < staleAfter
 	if err != nil || isFresh || isEncryptedAndUnread(m) || f.Machine.BootID == "" {
 		return err
 	}
 	unsaved, err := f.listUnsavedChanges(ctx, m, f.backupPaths())
-	if err != nil && step.Succeeded(ctx, "wipe") { // only a boot can recover a wiped node that hangs
+	if err != nil && step.Succeeded(ctx, stepid.Wipe) { // only a boot can recover a wiped node that hangs
 		return ctx.Err()
 	}
 	if len(unsaved) > 0 {
@@ -137,7 +138,7 @@ func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
 		summary += "; the node's files are in " + f.Record.Source
 	}
 	return lifecycle.Step{
-		ID: "backup", Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout, Summary: summary,
+		ID: stepid.Backup, Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout, Summary: summary,
 		Help: "Check the backup store. No disk is erased before this step has succeeded.",
 		Done: f.IsComplete, Precondition: step.ChainChecks(check, step.ChainChecks(before...)),
 		Do: func(ctx context.Context) error {

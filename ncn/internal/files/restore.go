@@ -16,6 +16,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -259,7 +260,7 @@ func topLevelManifestPaths(m backup.Manifest) []string {
 // MarkRebuildCompleteStep records on the node that its rebuild is complete.
 func (f Backup) MarkRebuildCompleteStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "finish", Effect: lifecycle.Idempotent,
+		ID: stepid.Finish, Effect: lifecycle.Idempotent,
 		Summary: "record on " + f.Machine.Node.Name + " that its rebuild is complete",
 		Help:    "Check that /var/lib/lifecycle on the node can be written.",
 		Done: func(ctx context.Context) (bool, error) {
@@ -295,7 +296,7 @@ func (f Backup) checkMayRestore(ctx context.Context) error {
 // uninterrupted run.
 func (f Backup) checkUnchangedSinceInstall(ctx context.Context) error {
 	now, _ := lifecycle.ExecutionFrom(ctx)
-	saved := journal.LastRecord(ctx, "backup").Time
+	saved := journal.LastRecord(ctx, stepid.Backup).Time
 	if !now.Resumed || saved.IsZero() || time.Since(saved) < 2*step.BootTimeout || !f.restoresFromArchive() {
 		return nil
 	}

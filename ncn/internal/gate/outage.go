@@ -6,10 +6,9 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
-
-const stepLock = "lock"
 
 const (
 	detachTimeout  = 10 * time.Minute // Kubernetes detaches by force after 6 minutes
@@ -126,7 +125,7 @@ func (o Outage) WaitCanSpareStep() lifecycle.Step {
 // WaitMayGoDownStep waits for the gate, after the checks in before.
 func (o Outage) WaitMayGoDownStep(before ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
-		ID: "safe-to-stop", Effect: lifecycle.Read, Timeout: detachTimeout + time.Minute,
+		ID: stepid.SafeToStop, Effect: lifecycle.Read, Timeout: detachTimeout + time.Minute,
 		Summary:      "wait until " + o.Node.Name + " has no pods and no volumes, and can be spared",
 		Help:         "Evict the pods that the reason names, or find out why their volumes are still attached.",
 		Precondition: step.ChainChecks(before...),
@@ -138,8 +137,8 @@ func (o Outage) WaitMayGoDownStep(before ...step.Check) lifecycle.Step {
 
 // checkMayGoDownHoldingLock is the gate for a run, which must still hold the lock that it took.
 func (o Outage) checkMayGoDownHoldingLock(ctx context.Context, node lifecycle.Node) error {
-	if err := o.Cluster.MayGoDown(ctx, node); err != nil || !step.Succeeded(ctx, stepLock) ||
-		step.Succeeded(ctx, "wipe") {
+	if err := o.Cluster.MayGoDown(ctx, node); err != nil || !step.Succeeded(ctx, stepid.Lock) ||
+		step.Succeeded(ctx, stepid.Wipe) {
 		return err
 	}
 	held, err := o.Cluster.HoldsRoleLock(ctx, node)
@@ -176,7 +175,7 @@ func (o Outage) RecheckMayGoDown(ctx context.Context) error {
 // AcquireRoleLockStep takes the Lease of the node's role.
 func (o Outage) AcquireRoleLockStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: stepLock, Effect: lifecycle.Idempotent, Temporary: true,
+		ID: stepid.Lock, Effect: lifecycle.Idempotent, Temporary: true,
 		Summary:      "keep other runs from taking a " + string(o.Node.Role) + " node down",
 		Help:         "Another run has a node of this role out of service. Wait for that run, or cancel it.",
 		Precondition: func(ctx context.Context) error { return o.Cluster.CheckRoleLockAvailable(ctx, o.Node) },
@@ -223,7 +222,7 @@ func (o Outage) ReleaseVoidRoleLockStep() lifecycle.Step {
 func (o Outage) WaitBackInServiceStep(up *Uptime) lifecycle.Step {
 	o.Cluster.Interruptible = true
 	return lifecycle.Step{
-		ID: "wait-healthy", Effect: lifecycle.Read, Timeout: o.BackTimeout + time.Minute,
+		ID: stepid.WaitHealthy, Effect: lifecycle.Read, Timeout: o.BackTimeout + time.Minute,
 		Summary: "wait until " + o.Node.Name + " is up, and healthy in the cluster",
 		Help:    "The node stays cordoned. Repair it, then continue the job.",
 		Do:      func(ctx context.Context) error { return o.Cluster.WaitBackInService(ctx, o.Node, up, o.BackTimeout) },

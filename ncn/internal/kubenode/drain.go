@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/database"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
@@ -33,7 +34,7 @@ type Drain struct {
 func (d Drain) CordonAndEvictStep(before ...step.Check) lifecycle.Step {
 	limits := d.Node.Machine.Timeouts
 	return lifecycle.Step{
-		ID: "drain", Effect: lifecycle.Idempotent,
+		ID: stepid.Drain, Effect: lifecycle.Idempotent,
 		Timeout: 3*limits.ForServices() + limits.ForCapacity() + d.Timeout + time.Minute,
 		Summary: "cordon " + d.Outage.Node.Name + ", and evict its pods",
 		Help:    "Check the pods and disruption budgets that the reason names. A drain that fails undoes its cordon.",

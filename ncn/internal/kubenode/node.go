@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -74,8 +75,9 @@ func (n Node) stateToRestore(ctx context.Context) kube.NodeSnapshot {
 func (n Node) DeleteNodeObjectStep() lifecycle.Step {
 	name := n.Machine.Node.Name
 	return lifecycle.Step{
-		ID: "remove", Effect: lifecycle.Idempotent, Summary: "remove " + name + " from Kubernetes, while it is off",
-		Help: "Check that the BMC reports the node off, and that no machine answers at its address.",
+		ID: stepid.Remove, Effect: lifecycle.Idempotent,
+		Summary: "remove " + name + " from Kubernetes, while it is off",
+		Help:    "Check that the BMC reports the node off, and that no machine answers at its address.",
 		Done: func(ctx context.Context) (bool, error) {
 			if n.Snapshot.UID == "" {
 				return true, nil
@@ -107,7 +109,7 @@ func (n Node) DeleteNodeObjectStep() lifecycle.Step {
 func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 	node := n.Machine.Node.Name
 	return lifecycle.Step{
-		ID: "rejoin", Effect: lifecycle.Idempotent, Timeout: step.BootTimeout,
+		ID: stepid.Rejoin, Effect: lifecycle.Idempotent, Timeout: step.BootTimeout,
 		Summary: "wait until " + node + " is back in Kubernetes and ready, and restore its labels and taints",
 		Help:    "Check the node's kubelet, then continue the job.",
 		Done: func(ctx context.Context) (bool, error) {

@@ -7,12 +7,11 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
-
-const stepUncordon = "uncordon"
 
 // Return decides whether a node gets work again (I20).
 type Return struct {
@@ -30,7 +29,7 @@ type Return struct {
 // run reaches it only if all of them have succeeded.
 func (r Return) ProvenStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: stepUncordon, Effect: lifecycle.Idempotent, Timeout: 3 * step.SettleTimeout,
+		ID: stepid.Uncordon, Effect: lifecycle.Idempotent, Timeout: 3 * step.SettleTimeout,
 		Summary: "put " + r.Node.Machine.Node.Name + " back into service",
 		Help:    "Check Kubernetes, then continue the job. A cordon that a person has asked for is kept.",
 		Do:      func(ctx context.Context) error { return r.returnToService(ctx, true) },
@@ -44,7 +43,7 @@ func (r Return) FinalStep() lifecycle.Step {
 		ID: "final-cordon", Effect: lifecycle.Idempotent, Timeout: 2 * step.BootTimeout,
 		Summary: "if the run ends early, uncordon " + name + " only if it was not changed",
 		Help:    "Check Kubernetes, and keep the node cordoned until the job is continued.",
-		Done:    func(ctx context.Context) (bool, error) { return step.Succeeded(ctx, stepUncordon), nil },
+		Done:    func(ctx context.Context) (bool, error) { return step.Succeeded(ctx, stepid.Uncordon), nil },
 		Do:      func(ctx context.Context) error { return r.returnToService(ctx, false) },
 	}
 }
@@ -110,7 +109,7 @@ func (r Return) uncordonProvenNode(ctx context.Context) error {
 func (r Return) keepOutOfService(ctx context.Context) error {
 	n := r.Node
 	why := "it has not passed its checks; continue the job"
-	if r.Reinstalls && step.WasAttempted(ctx, "remove") && !step.Succeeded(ctx, "rejoin") {
+	if r.Reinstalls && step.WasAttempted(ctx, stepid.Remove) && !step.Succeeded(ctx, stepid.Rejoin) {
 		if err := n.cordonHalfRebuiltNode(ctx); err != nil {
 			return err
 		}
@@ -158,8 +157,9 @@ func (n Node) hasJoinFailed(ctx context.Context) bool {
 
 // mayBeBooting reports whether the run has turned the node on, and has not given up waiting for it.
 func (n Node) mayBeBooting(ctx context.Context) bool {
-	isTurnedOn := step.WasAttempted(ctx, "power-on") || step.MayHaveBooted(ctx)
-	if !isTurnedOn || step.HasFailedPermanently(ctx, "boot-script", "admit", "install", "boot", "host-key", "rejoin") {
+	isTurnedOn := step.WasAttempted(ctx, stepid.PowerOn) || step.MayHaveBooted(ctx)
+	if !isTurnedOn || step.HasFailedPermanently(ctx, stepid.BootScript, stepid.Admit, stepid.Install,
+		stepid.Boot, stepid.HostKey, stepid.Rejoin) {
 		return false
 	}
 	if n.IsOff == nil {

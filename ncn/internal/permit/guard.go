@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -77,9 +78,9 @@ func (g *Guard) checkLog(ctx context.Context) (err error) {
 	switch {
 	case g.hasSpentPermit() && !step.MayHaveBooted(ctx):
 		return overtakenBy(errLaterInstallation)
-	case g.holdsPermit() && !step.MayHaveActed(ctx, stepGrant): // the journal was restored from a snapshot
+	case g.holdsPermit() && !step.MayHaveActed(ctx, stepid.Permit): // the journal was restored from a snapshot
 		return overtakenBy(errLaterPermit)
-	case g.holdsPermit(), isAsPlanned && !step.Succeeded(ctx, stepGrant):
+	case g.holdsPermit(), isAsPlanned && !step.Succeeded(ctx, stepid.Permit):
 		return nil
 	case isAsPlanned, p.Serial < g.Serial, p.Stage == Damaged:
 		if err := g.CheckStore(ctx); err != nil {
@@ -129,7 +130,7 @@ func (g *Guard) shouldAnswer(ctx context.Context) bool {
 	if g.hasSpentPermit() {
 		return true
 	}
-	isTakenDown := step.MayHaveActed(ctx, "wipe") || step.MayHaveTakenDown(ctx)
+	isTakenDown := step.MayHaveActed(ctx, stepid.Wipe) || step.MayHaveTakenDown(ctx)
 	return g.Installation != "" && g.NewKey == "" && !isTakenDown
 }
 
@@ -137,7 +138,7 @@ func (g *Guard) shouldAnswer(ctx context.Context) bool {
 // finished.
 func (g *Guard) isLaterInstallation(ctx context.Context, id machine.Identity) bool {
 	isOld := id.Installed == g.Installation
-	isFinishedByOther := id.Mark.Stage == files.Restored && !step.WasAttempted(ctx, "finish")
+	isFinishedByOther := id.Mark.Stage == files.Restored && !step.WasAttempted(ctx, stepid.Finish)
 	switch {
 	case g.IsHalfBuilt && isFinishedByOther:
 		return true
@@ -197,7 +198,7 @@ func (g *Guard) checkNodeUnchanged(ctx context.Context, p Permit) error {
 	if e, _ := lifecycle.ExecutionFrom(ctx); !e.Resumed && p.Stage == Granted {
 		return nil
 	}
-	if step.Succeeded(ctx, "boot-script") { // the run's own installer waits for its answer
+	if step.Succeeded(ctx, stepid.BootScript) { // the run's own installer waits for its answer
 		return nil
 	}
 	hasBooted, err := g.Log.IsSightOutdated(ctx, p.LastFetch, p.Time)

@@ -5,19 +5,17 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-const (
-	stepGrant = "permit"
-	storeHelp = "Check the backup store, then continue the job."
-)
+const storeHelp = "Check the backup store, then continue the job."
 
 // GrantStep stores the run's permit.
 func (g *Guard) GrantStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: stepGrant, Effect: lifecycle.Idempotent, Help: storeHelp,
+		ID: stepid.Permit, Effect: lifecycle.Idempotent, Help: storeHelp,
 		Summary:      "store the permit to replace this installation of " + g.Machine.Node.Name,
 		Done:         g.newestIs(g.holdsPermit),
 		Precondition: step.ChainChecks(g.CheckStore, g.checkConsentHolds),

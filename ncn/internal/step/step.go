@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -116,11 +117,11 @@ func AsTemporary(err error) error {
 
 // MayHaveTakenDown reports whether this run has begun to end the node's boot.
 func MayHaveTakenDown(ctx context.Context) bool {
-	return MayHaveActed(ctx, "power-off") || MayHaveActed(ctx, "reboot")
+	return MayHaveActed(ctx, stepid.PowerOff) || MayHaveActed(ctx, stepid.Reboot)
 }
 
 // MayHaveBooted reports whether this run has begun the node's next boot, or waits for a person to
 // do so.
 func MayHaveBooted(ctx context.Context) bool {
-	return MayHaveActed(ctx, "power-on") || MayHaveActed(ctx, "reboot") || MayHaveActed(ctx, "boot-script")
+	return MayHaveActed(ctx, stepid.PowerOn) || MayHaveActed(ctx, stepid.Reboot) || MayHaveActed(ctx, stepid.BootScript)
 }
