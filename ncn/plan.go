@@ -6,9 +6,11 @@ import (
 	"encoding/json"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/kube"
@@ -218,16 +220,21 @@ func (p *planner) readWhetherPodsCanMove(ctx context.Context) error {
 	runsElsewhere := slices.ContainsFunc(f.Workloads, func(w workload.Workload) bool {
 		return slices.ContainsFunc(w.On, isOther)
 	})
-	if !hasPodsToMove || runsElsewhere { // saves a list of all nodes
+	if !hasPodsToMove || runsElsewhere || p.isLastTargetUntainted(ctx) { // saves a list of all nodes
 		return nil
 	}
 	nodes, err := p.site.Kube.Nodes(ctx)
 	if err != nil {
 		return err
 	}
-	f.PodsCannotMove = !slices.ContainsFunc(nodes, func(n kube.Node) bool {
+	target := slices.IndexFunc(nodes, func(n kube.Node) bool {
 		return isOther(n.Name) && !slices.ContainsFunc(n.Taints, keepsPodsAwayForGood)
 	})
+	if target >= 0 {
+		jobscope.SharedValue[lastPodTarget](ctx).name.Store(nodes[target].Name)
+		return nil
+	}
+	f.PodsCannotMove = true
 	if len(nodes) > 1 { // a pod may tolerate the taints
 		return nil
 	}
@@ -241,6 +248,19 @@ func (p *planner) readWhetherPodsCanMove(ctx context.Context) error {
 			lifecycle.WrapOption(ErrPodsCannotMove, "NoDrain"), blocked[0].Pod, blocked[0].Budgets[0])
 	}
 	return nil
+}
+
+// lastPodTarget caches the name of the node to which the job last found that pods can move.
+type lastPodTarget struct{ name atomic.Value }
+
+// isLastTargetUntainted reads that node again. If the result is false, the full list decides.
+func (p *planner) isLastTargetUntainted(ctx context.Context) bool {
+	name, _ := jobscope.SharedValue[lastPodTarget](ctx).name.Load().(string)
+	if name == "" || name == p.facts.Node.Name {
+		return false
+	}
+	n, err := p.site.Kube.Node(ctx, name)
+	return err == nil && !slices.ContainsFunc(n.Taints, keepsPodsAwayForGood)
 }
 
 // keepsPodsAwayForGood ignores the taints by which Kubernetes reports the state of a node.

@@ -114,12 +114,18 @@ func planVariants() []planVariant {
 		{"no BMC, no BSS", "reboot maintain", all(noBMC, noBSS)},
 		{"off, no BSS", "reboot power-on", all(drain, turnOff, noBSS)},
 		{"dead", "rebuild", all(backUp, drain, turnOff, newImage, with(ncn.Unreachable()))},
+		{"dead, destroy OSDs", "rebuild", all(backUp, drain, turnOff, with(ncn.Unreachable(), ncn.DestroyOSDs()))},
+		{"dead, CSM 1.6", "rebuild", all(backUp, drain, turnOff, with(ncn.Unreachable()))},
 	}
 }
 
 // forEachPlan plans every variant of every operation for a node of each role, and for ncn-m001.
 func forEachPlan(t *testing.T, visit func(title string, w *fakes.Cluster, p *lifecycle.Plan, err error)) {
 	for _, v := range planVariants() {
+		release := fakes.CSM12
+		if strings.HasSuffix(v.name, "CSM 1.6") {
+			release = fakes.CSM16
+		}
 		for op := range strings.FieldsSeq(v.ops) {
 			nodes := []string{"ncn-w002", "ncn-m002", "ncn-s002"}
 			if v.name == "backed up" || v.name == "in service" && op == "rebuild" {
@@ -127,7 +133,7 @@ func forEachPlan(t *testing.T, visit func(title string, w *fakes.Cluster, p *lif
 			}
 			for _, node := range nodes {
 				synctest.Test(t, func(t *testing.T) {
-					w := fakes.New(fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 4})
+					w := fakes.New(fakes.Layout{Release: release, Masters: 3, Workers: 3, Storage: 4})
 					s := w.Site()
 					opts := append(v.setUp(t, w, s, node), roleByName(node))
 					p, err := s.Host(node).Plan(t.Context(), ncn.Op(op), opts...)

@@ -275,14 +275,14 @@ func (r *decider) finalState(s *State, halted string) lifecycle.State {
 }
 
 // dependsOnOutages reports whether the decision needs a fresh result of [Rollout.Unavailable],
-// which lists the whole cluster. A rollout that is full, paused or waiting for its start time
-// starts no host anyway.
+// which lists the whole cluster. A rollout that is full, paused, soaking or waiting for its start
+// time starts no host anyway.
 func (d *Decision) dependsOnOutages() bool {
 	if len(d.Start) > 0 || d.CheckHealth || d.Blocked || d.Halt != "" {
 		return true
 	}
 	return len(d.Reasons) > 0 && !slices.ContainsFunc(d.Reasons, func(b BlockReason) bool {
-		return slices.Contains([]string{"max-concurrent", "paused", "halted", "not-before", "window"}, b.Rule)
+		return slices.Contains([]string{"max-concurrent", "paused", "halted", "not-before", "window", "soak"}, b.Rule)
 	})
 }
 

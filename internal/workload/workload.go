@@ -25,8 +25,8 @@ type Workload struct {
 	// Deployment is the name of a ReplicaSet's Deployment. The pods of all its ReplicaSets count,
 	// because an update moves them from one to another.
 	Deployment string `json:"deployment,omitempty"`
-	// Labels is a selector that all its pods match. It only shortens lists, and may be empty.
-	Labels string `json:"labels,omitempty"`
+	// Labels selects the pods that count, so that no whole namespace is listed. Empty: all its pods.
+	Labels map[string]string `json:"labels,omitempty"`
 	// Ready is the number of its ready pods in the cluster; for a DaemonSet, on the node.
 	Ready int `json:"ready"`
 	// On has the node of each of those pods, the given node first. Of the pods on other nodes, On
@@ -42,6 +42,17 @@ const (
 // IsDaemonSet reports whether the workload's pods stay on a cordoned node.
 func (w Workload) IsDaemonSet() bool { return w.Kind == "DaemonSet" && w.APIVersion == "apps/v1" }
 
+// isBuiltIn reports whether the workload's selector and size can be read.
+func (w Workload) isBuiltIn() bool {
+	return w.APIVersion == "apps/v1" && slices.Contains([]string{"ReplicaSet", "StatefulSet", "DaemonSet"}, w.Kind)
+}
+
+func (w Workload) objectQuery() kube.ObjectQuery {
+	return kube.ObjectQuery{
+		Group: "apps", Version: "v1", Resource: strings.ToLower(w.Kind) + "s", Namespace: w.Namespace, Name: w.Name,
+	}
+}
+
 func (w Workload) String() string { return w.Kind + " " + w.Namespace + "/" + w.Name }
 
 // includes reports whether the pod is of the workload, or of the same Deployment.
@@ -56,7 +67,7 @@ func deploymentOf(pod kube.Pod) string {
 	if owner == nil || owner.Kind != "ReplicaSet" {
 		return ""
 	}
-	if name, hasHash := strings.CutSuffix(owner.Name, "-"+pod.Labels["pod-template-hash"]); hasHash {
+	if name, hasHash := strings.CutSuffix(owner.Name, "-"+pod.Labels[revisionLabel]); hasHash {
 		return name
 	}
 	return ""
@@ -93,6 +104,7 @@ func Read(ctx context.Context, api kube.API, node string) (all []Workload, err e
 // Errors: Precondition (names the workloads), and those of the API; no read is retried.
 func Check(ctx context.Context, api kube.API, node string, before []Workload) error {
 	census := newPodCensus(api, node)
+	census.workloads = before
 	var lacking []string
 	for _, w := range before {
 		why, err := census.explainMissingPods(ctx, w)
@@ -111,9 +123,10 @@ func Check(ctx context.Context, api kube.API, node string, before []Workload) er
 
 // podCensus reads each list of pods once.
 type podCensus struct {
-	api   kube.API
-	node  string
-	lists map[kube.PodQuery][]kube.Pod
+	api       kube.API
+	node      string
+	workloads []Workload // share their lists
+	lists     map[kube.PodQuery][]kube.Pod
 }
 
 func newPodCensus(api kube.API, node string) podCensus {
@@ -139,14 +152,14 @@ func (c podCensus) listLivePods(ctx context.Context, q kube.PodQuery) ([]kube.Po
 
 // splitPods returns the workload's pods that are ready, and its other pods.
 func (c podCensus) splitPods(ctx context.Context, w Workload) (ready, unready []kube.Pod, err error) {
-	q := kube.PodQuery{Namespace: w.Namespace, Labels: w.Labels}
+	q := kube.PodQuery{Namespace: w.Namespace, Labels: sharedSelector(w, c.workloads)}
 	if w.IsDaemonSet() {
 		q = kube.PodQuery{Node: c.node}
 	}
 	pods, err := c.listLivePods(ctx, q)
 	for _, pod := range pods {
 		switch isReady, _ := pod.Ready(); {
-		case !w.includes(pod):
+		case !w.includes(pod), !hasLabels(pod, w.Labels):
 		case isReady:
 			ready = append(ready, pod)
 		default:
@@ -156,11 +169,30 @@ func (c podCensus) splitPods(ctx context.Context, w Workload) (ready, unready []
 	return ready, unready, err
 }
 
-func (c podCensus) readWorkloads(ctx context.Context) (all []Workload, err error) {
+func (c podCensus) readWorkloads(ctx context.Context) ([]Workload, error) {
 	pods, err := c.listLivePods(ctx, kube.PodQuery{Node: c.node})
 	if err != nil {
 		return nil, err
 	}
+	c.workloads = listOwnersOfReadyPods(pods)
+	fillLabels(ctx, c.api, c.workloads, pods)
+	for i := range c.workloads {
+		w := &c.workloads[i]
+		if w.IsDaemonSet() {
+			w.Ready = 1 // an update with maxSurge has two for a moment
+			continue
+		}
+		ready, _, err := c.splitPods(ctx, *w)
+		if err != nil {
+			return nil, err
+		}
+		w.Ready = len(ready)
+		w.On = c.listNodesOf(ready)
+	}
+	return c.workloads, nil
+}
+
+func listOwnersOfReadyPods(pods []kube.Pod) (all []Workload) {
 	for _, pod := range pods {
 		owner := pod.ControlledBy()
 		isReady, _ := pod.Ready()
@@ -170,52 +202,12 @@ func (c podCensus) readWorkloads(ctx context.Context) (all []Workload, err error
 		if slices.ContainsFunc(all, func(w Workload) bool { return w.owns(pod) }) {
 			continue
 		}
-		w := Workload{
+		all = append(all, Workload{
 			Namespace: pod.Namespace, APIVersion: owner.APIVersion, Kind: owner.Kind, Name: owner.Name, UID: owner.UID,
 			Deployment: deploymentOf(pod),
-		}
-		w.Labels = c.readSelector(ctx, w)
-		ready, _, err := c.splitPods(ctx, w)
-		if err != nil {
-			return nil, err
-		}
-		w.Ready = len(ready)
-		if w.IsDaemonSet() {
-			w.Ready = 1 // an update with maxSurge has two for a moment
-		} else {
-			w.On = c.listNodesOf(ready)
-		}
-		all = append(all, w)
+		})
 	}
-	return all, nil
-}
-
-// readSelector returns the matchLabels of a workload, which cannot change, or "".
-func (c podCensus) readSelector(ctx context.Context, w Workload) string {
-	if w.APIVersion != "apps/v1" || w.IsDaemonSet() {
-		return ""
-	}
-	call, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	found, err := c.api.Objects(call, kube.ObjectQuery{
-		Group: "apps", Version: "v1", Resource: strings.ToLower(w.Kind) + "s", Namespace: w.Namespace, Name: w.Name,
-	})
-	var body struct {
-		Spec struct {
-			Selector struct{ MatchLabels map[string]string }
-		}
-	}
-	if err != nil || len(found) == 0 || found[0].UID != w.UID || json.Unmarshal(found[0].JSON, &body) != nil {
-		return ""
-	}
-	var terms []string
-	for key, value := range body.Spec.Selector.MatchLabels {
-		if key != "pod-template-hash" { // the other ReplicaSets of a Deployment count too
-			terms = append(terms, key+"="+value)
-		}
-	}
-	slices.Sort(terms)
-	return strings.Join(terms, ",")
+	return all
 }
 
 func (c podCensus) listNodesOf(pods []kube.Pod) []string {
@@ -235,6 +227,12 @@ func (c podCensus) explainMissingPods(ctx context.Context, w Workload) (string, 
 	ready, unready, err := c.splitPods(ctx, w)
 	if err != nil || len(ready) >= w.Ready {
 		return "", err
+	}
+	if mayHaveOtherLabels := !w.isBuiltIn() && len(ready)+len(unready) < w.Ready; mayHaveOtherLabels {
+		w.Labels = nil
+		if _, unready, err = c.splitPods(ctx, w); err != nil {
+			return "", err
+		}
 	}
 	pods := slices.Concat(ready, unready)
 	ofOtherRevisions := countPods(pods, func(p kube.Pod) bool { return !w.owns(p) })
@@ -260,15 +258,12 @@ func (c podCensus) explainMissingPods(ctx context.Context, w Workload) (string, 
 // readSize returns the number of pods that the workload wants now. existing is the number that it
 // has.
 func (c podCensus) readSize(ctx context.Context, w Workload, existing int) (int, error) {
-	if w.APIVersion != "apps/v1" || !slices.Contains([]string{"ReplicaSet", "StatefulSet", "DaemonSet"}, w.Kind) {
+	if !w.isBuiltIn() {
 		return existing, nil
-	}
-	q := kube.ObjectQuery{
-		Group: "apps", Version: "v1", Resource: strings.ToLower(w.Kind) + "s", Namespace: w.Namespace, Name: w.Name,
 	}
 	call, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	found, err := c.api.Objects(call, q)
+	found, err := c.api.Objects(call, w.objectQuery())
 	if errors.Is(err, lifecycle.NotFound) {
 		return 0, nil
 	}

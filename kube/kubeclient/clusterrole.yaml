@@ -16,7 +16,7 @@ rules:
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [list]
-  # whether a workload that lacks pods after a reboot was deleted or scaled down
+  # the selector of a workload, and whether it was deleted or scaled down during a reboot
   - apiGroups: [apps]
     resources: [daemonsets, replicasets, statefulsets]
     verbs: [get]

@@ -1,0 +1,93 @@
+package workload
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+const (
+	revisionLabel = "pod-template-hash"
+	// labelsTimeout is for all workloads of a node. A clientset makes 5 calls a second by default.
+	labelsTimeout = 10 * time.Second
+)
+
+// fillLabels sets the Labels of a node's workloads. Labels only shorten lists, so a workload that
+// cannot be read in time gets none.
+func fillLabels(ctx context.Context, api kube.API, all []Workload, podsOfNode []kube.Pod) {
+	ctx, cancel := context.WithTimeout(ctx, labelsTimeout)
+	defer cancel()
+	for i, w := range all {
+		switch {
+		case w.IsDaemonSet(): // its pods are listed by node
+		case !w.isBuiltIn():
+			all[i].Labels = findLabelsWithOwnerName(w, podsOfNode)
+		case ctx.Err() == nil:
+			all[i].Labels = readMatchLabels(ctx, api, w)
+		}
+	}
+}
+
+// readMatchLabels returns the labels of the workload's selector, which is immutable in apps/v1.
+func readMatchLabels(ctx context.Context, api kube.API, w Workload) map[string]string {
+	found, err := api.Objects(ctx, w.objectQuery())
+	if err != nil || len(found) == 0 || found[0].UID != w.UID {
+		return nil
+	}
+	var body struct {
+		Spec struct {
+			Selector struct{ MatchLabels map[string]string }
+		}
+	}
+	if err := json.Unmarshal(found[0].JSON, &body); err != nil {
+		return nil
+	}
+	labels := body.Spec.Selector.MatchLabels
+	delete(labels, revisionLabel) // the other ReplicaSets of a Deployment count too
+	return labels
+}
+
+// findLabelsWithOwnerName returns the labels that name the workload on all its given pods. A custom
+// resource has no standard selector, but operators commonly set such a label.
+func findLabelsWithOwnerName(w Workload, pods []kube.Pod) map[string]string {
+	labels := maps.Clone(pods[slices.IndexFunc(pods, w.owns)].Labels)
+	maps.DeleteFunc(labels, func(key, _ string) bool {
+		return slices.ContainsFunc(pods, func(p kube.Pod) bool { return w.owns(p) && p.Labels[key] != w.Name })
+	})
+	return labels
+}
+
+// sharedSelector returns one selector for w and the other workloads of its namespace that have the
+// same keys, because the API server scans the namespace for each list.
+func sharedSelector(w Workload, all []Workload) string {
+	hasSameKeys := func(other Workload) bool {
+		return maps.EqualFunc(w.Labels, other.Labels, func(_, _ string) bool { return true })
+	}
+	var terms []string
+	for _, key := range slices.Sorted(maps.Keys(w.Labels)) {
+		values := map[string]bool{}
+		for _, other := range all {
+			if other.Namespace == w.Namespace && hasSameKeys(other) {
+				values[other.Labels[key]] = true
+			}
+		}
+		if !values[""] { // a set has no plain spelling of the empty value
+			terms = append(terms, key+" in ("+strings.Join(slices.Sorted(maps.Keys(values)), ",")+")")
+		}
+	}
+	return strings.Join(terms, ",")
+}
+
+func hasLabels(pod kube.Pod, labels map[string]string) bool {
+	for key, value := range labels {
+		if pod.Labels[key] != value {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,112 @@
+package workload_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/labelsel"
+	"github.com/ncnkit/lifecycle/internal/workload"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// selectingCluster applies label selectors, and records the length of each list of a namespace.
+type selectingCluster struct {
+	stillCluster
+	latency time.Duration // of reading an owner
+	lists   []int
+}
+
+func (c *selectingCluster) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
+	list, _ := c.stillCluster.Pods(ctx, q)
+	wanted, err := labelsel.Parse(q.Labels)
+	list.Pods = slices.DeleteFunc(list.Pods, func(p kube.Pod) bool { return !labelsel.MatchesAll(wanted, p.Labels) })
+	if q.Node == "" {
+		c.lists = append(c.lists, len(list.Pods))
+	}
+	if ctx.Err() != nil {
+		return kube.PodList{}, ctx.Err()
+	}
+	return list, err
+}
+
+func (c *selectingCluster) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
+	time.Sleep(c.latency)
+	return c.stillCluster.Objects(ctx, q)
+}
+
+// newSelectingCluster has the pods of podsOf. The label "app" has the owner's name without its
+// revision, except on the node "x".
+func newSelectingCluster(words string) *selectingCluster {
+	c := &selectingCluster{stillCluster: stillCluster{pods: podsOf(words), owners: map[string]string{}}}
+	for i, pod := range c.pods {
+		owner := pod.ControlledBy().Name
+		app, hash, _ := strings.Cut(owner, "-")
+		if pod.Node != "x" {
+			c.pods[i].Labels = map[string]string{"app": app, "pod-template-hash": hash, "index": fmt.Sprint(i)}
+		}
+		c.owners[owner] = fmt.Sprintf(`{"spec":{"selector":{"matchLabels":{"app":%q,"pod-template-hash":%q}}}}`,
+			app, hash)
+	}
+	return c
+}
+
+func TestLabelsShortenListsAndHideNoPod(t *testing.T) {
+	const others = " StatefulSet/other@b StatefulSet/other@c"
+	for name, tt := range map[string]struct {
+		before, after string
+		lists         []int // of Read, then of Check
+		isBack        bool
+	}{
+		"workloads share a list": {
+			"StatefulSet/db@a ReplicaSet/web-1@a", "StatefulSet/db@b ReplicaSet/web-1@b", []int{2, 2}, true,
+		},
+		"a shared list lends no pods": {
+			"StatefulSet/db@a ReplicaSet/web-1@a", "ReplicaSet/web-1@b ReplicaSet/web-1@c", []int{2, 2}, false,
+		},
+		"a new revision is not ready":    {"ReplicaSet/web-1@a", "ReplicaSet/web-2@b!", []int{1, 1}, false},
+		"a custom resource is back":      {"Kafka/k@a Kafka/k@b", "Kafka/k@b Kafka/k@c", []int{2, 2}, true},
+		"a custom resource lacks a pod":  {"Kafka/k@a Kafka/k@b", "Kafka/k@b Kafka/k@c!", []int{2, 2}, false},
+		"no label names the owner":       {"Kafka/k-1@a", "Kafka/k-1@b!", []int{3, 3}, false},
+		"a ready pod lacks the label":    {"Kafka/k@a", "Kafka/k@x", []int{1, 0, 3}, true},
+		"an unready pod lacks the label": {"Kafka/k@a Kafka/k@x", "Kafka/k@x! Kafka/k@x", []int{1, 0, 4}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			old, now := newSelectingCluster(tt.before+others), newSelectingCluster(tt.after+others)
+			now.owners = old.owners
+			before, err := workload.Read(t.Context(), old, "a")
+			require.NoError(t, err)
+			if err := workload.Check(t.Context(), now, "a", before); tt.isBack {
+				require.NoError(t, err)
+			} else {
+				require.ErrorIs(t, err, lifecycle.Precondition)
+			}
+			require.Equal(t, tt.lists, slices.Concat(old.lists, now.lists))
+		})
+	}
+}
+
+// The planners of a preview share the rate limit of one clientset.
+func TestFullNodeIsReadThroughASlowClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var words strings.Builder
+		for i := range 110 {
+			fmt.Fprintf(&words, "StatefulSet/db%d@a ", i)
+		}
+		c := newSelectingCluster(words.String())
+		c.latency = 3 * time.Second
+		all, err := workload.Read(t.Context(), c, "a")
+		require.NoError(t, err)
+		require.Len(t, all, 110)
+		for _, w := range all {
+			require.Equal(t, 1, w.Ready, w.Name)
+		}
+	})
+}
