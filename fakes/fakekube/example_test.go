@@ -5,13 +5,12 @@ import (
 	"fmt"
 	"net/http/httptest"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakekube"
+	"github.com/ncnkit/lifecycle/kube/kubeclient"
 )
 
 func ExampleNew() {
@@ -31,19 +30,14 @@ func ExampleNew() {
 		fmt.Println(err)
 		return
 	}
-	clients, err := kubernetes.NewForConfig(config)
+	client := kubeclient.NewFromConfig(kubeclient.Config{REST: config}) // or kubernetes.NewForConfig(config)
+	node, err := client.Node(context.Background(), "ncn-w002")
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
-	nodes, err := clients.CoreV1().Nodes().List(context.Background(),
-		metav1.ListOptions{LabelSelector: "kubernetes.io/hostname=ncn-w002"})
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	fmt.Println(nodes.Items[0].Name, nodes.Items[0].Status.NodeInfo.KubeletVersion)
+	fmt.Println(node.Name, node.KubeletVersion)
 	// Output:
-	// list nodes 200
+	// get nodes 200
 	// ncn-w002 v1.24.17
 }

@@ -9,9 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/stretchr/testify/require"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
-	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
 	"github.com/ncnkit/lifecycle"
@@ -70,13 +68,12 @@ func (s *apiServer) restConfig(t *testing.T) *rest.Config {
 
 func (s *apiServer) newClient(t *testing.T) kube.API {
 	t.Helper()
-	clientset, err := kubernetes.NewForConfig(s.restConfig(t))
-	require.NoError(t, err)
-	t.Cleanup(func() {
-		client := clientset.CoreV1().RESTClient().(*rest.RESTClient).Client
-		utilnet.CloseIdleConnectionsFor(client.Transport)
+	cfg := s.restConfig(t)
+	cfg.Wrap(func(transport http.RoundTripper) http.RoundTripper {
+		t.Cleanup(func() { utilnet.CloseIdleConnectionsFor(transport) })
+		return transport
 	})
-	return kubeclient.New(clientset)
+	return kubeclient.NewFromConfig(kubeclient.Config{REST: cfg})
 }
 
 func newTestCluster(t *testing.T, layout fakes.Layout) (*fakes.Cluster, *apiServer, kube.API) {

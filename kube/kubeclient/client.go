@@ -53,8 +53,11 @@ var (
 // The fake clientset of client-go is Invalid, because it has no REST client. For errors, see
 // [NewFromConfig].
 //
-// The type parameter is inferred. It keeps the clients of all API groups out of programs that have
-// no clientset.
+// Pass a *kubernetes.Clientset or a kubernetes.Interface. The type parameter is inferred, and keeps
+// the clients of all API groups out of programs that have no clientset.
+//
+//	clientset, err := kubernetes.NewForConfig(config)
+//	api := kubeclient.New(clientset)
 func New[Core interface{ RESTClient() rest.Interface }](clientset interface{ CoreV1() Core }) kube.API {
 	if clientset == nil {
 		return NewFromConfig(Config{})

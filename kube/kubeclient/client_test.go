@@ -14,8 +14,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/stretchr/testify/require"
-	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/kubernetes/fake"
 	"k8s.io/client-go/rest"
 
 	"github.com/ncnkit/lifecycle"
@@ -192,13 +190,8 @@ func TestInvalid(t *testing.T) {
 		return file
 	}
 	for name, do := range map[string]func() error{
-		"no server":        first(kubeclient.Config{}),
-		"two servers":      first(kubeclient.Config{REST: cfg.REST, InCluster: true}),
-		"no clientset":     func() error { _, err := kubeclient.New(kubernetes.Interface(nil)).Node(ctx, "w1"); return err },
-		"client-go's fake": func() error { _, err := kubeclient.New(fake.NewClientset()).Node(ctx, "w1"); return err },
-		"client-go's fake watch": func() error {
-			return kubeclient.New(fake.NewClientset()).WatchPods(ctx, kube.PodQuery{}, "1", nil)
-		},
+		"no server":          first(kubeclient.Config{}),
+		"two servers":        first(kubeclient.Config{REST: cfg.REST, InCluster: true}),
 		"context of nothing": first(kubeclient.Config{REST: cfg.REST, Context: "site"}),
 		"no such file":       first(kubeclient.Config{Kubeconfig: filepath.Join(t.TempDir(), "none")}),
 		"not a kubeconfig": first(kubeclient.Config{
@@ -292,26 +285,9 @@ func TestLimits(t *testing.T) {
 		require.Equal(t, 5*time.Second, calls(kubeclient.NewFromConfig(cfg), 11))
 	})
 
-	require.Equal(t, 128, cap(kubeclient.New(kubernetes.Interface(nil)).(kube.Limiter).EvictionSemaphore()))
+	require.Equal(t, 128, cap(kubeclient.NewFromConfig(kubeclient.Config{}).(kube.Limiter).EvictionSemaphore()))
 	limited := kubeclient.NewFromConfig(kubeclient.Config{MaxEvictions: 3})
 	require.Equal(t, 3, cap(limited.(kube.Limiter).EvictionSemaphore()))
-}
-
-// New uses the clientset's connections and credentials.
-func TestNew(t *testing.T) {
-	_, cfg := startTestServer(t, func(w http.ResponseWriter, r *http.Request) {
-		if r.Header.Get("Authorization") != "Bearer mine" {
-			textHandler(401, "who?")(w, r)
-			return
-		}
-		textHandler(200, `{"kind":"Node","apiVersion":"v1","metadata":{"name":"w1"}}`)(w, r)
-	})
-	cfg.REST.BearerToken = "mine"
-	clientset, err := kubernetes.NewForConfig(cfg.REST)
-	require.NoError(t, err)
-	n, err := kubeclient.New(clientset).Node(t.Context(), "w1")
-	require.NoError(t, err)
-	require.Equal(t, "w1", n.Name)
 }
 
 // ToleratesCordon agrees with the scheduler.

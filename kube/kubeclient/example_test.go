@@ -6,7 +6,6 @@ import (
 	"net/http/httptest"
 	"time"
 
-	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
 	"github.com/ncnkit/lifecycle/fakes"
@@ -22,24 +21,7 @@ func startExampleServer() (url string, done func()) {
 	return srv.URL, func() { handler.Close(); srv.CloseClientConnections(); srv.Close() }
 }
 
-// New uses an existing clientset, with its credentials, limits and tracing.
-func ExampleNew() {
-	url, done := startExampleServer()
-	defer done()
-	clientset, err := kubernetes.NewForConfig(&rest.Config{Host: url, QPS: -1}) // -1: no client-side limit
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	api := kubeclient.New(clientset)
-
-	n, err := api.Node(context.Background(), "ncn-w001")
-	ready, _ := n.Ready()
-	fmt.Println(n.Name, ready, err)
-	// Output: ncn-w001 true <nil>
-}
-
-// Load makes its own client. The first call reads the file and connects.
+// NewFromConfig makes its own client. The first call reads the file and connects.
 func ExampleNewFromConfig() {
 	url, done := startExampleServer()
 	defer done()

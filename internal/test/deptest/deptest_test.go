@@ -3,6 +3,7 @@ package deptest_test
 import (
 	"flag"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -265,6 +266,18 @@ func TestForbiddenDependencies(t *testing.T) {
 			require.Empty(t, p.DepsUnder(what), "%q: %s", name, why)
 		}
 	}
+}
+
+// The clients of all API groups add 25 MB to a program, and minutes to the first "make test".
+func TestNoPackageOrQuickTestLinksTheFullClientset(t *testing.T) {
+	list := exec.Command("go", "list", "-deps", "-test", "./...", "./examples/...")
+	list.Dir = "../../.."
+	list.Stderr = t.Output()
+	out, err := list.Output()
+	require.NoError(t, err)
+	linked := strings.Fields(string(out))
+	require.Contains(t, linked, "k8s.io/client-go/rest")
+	require.NotContains(t, linked, "k8s.io/client-go/kubernetes/scheme")
 }
 
 var exempt = map[string][]string{
