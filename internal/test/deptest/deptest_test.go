@@ -195,6 +195,7 @@ func TestAllowedImports(t *testing.T) {
 		"internal/clock":            {},
 		"ncn/internal/shell":        {},
 		"internal/test/stall":       {},
+		"internal/test/stub":        {"", "backup", "internal/runenv", "journal"},
 		"internal/test/clustertest": {},
 		"internal/test/compattest":  {},
 		"internal/guard":            {},

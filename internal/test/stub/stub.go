@@ -1,0 +1,124 @@
+// Package stub has a run, a runner and a store for table tests of single conditions. A stub takes
+// any state that a row describes, and also serves the packages that cannot import fakes. Stubs are
+// not safe for concurrent use.
+package stub
+
+import (
+	"context"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/runenv"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// Run is a run as its steps see it.
+type Run struct {
+	lifecycle.Execution
+	IsDry       bool
+	Began, Done []string // steps with only an intent, and steps that have succeeded
+	LeaseErr    error
+	Message     string // that the step has set
+}
+
+// Context returns the context of a step.
+func (r *Run) Context(ctx context.Context) context.Context {
+	ctx = context.WithValue(ctx, runenv.ExecutionKey{}, r.Execution)
+	ctx = context.WithValue(ctx, runenv.DryRunKey{}, r.IsDry)
+	return context.WithValue(ctx, runenv.DriverKey{}, runenv.Driver(driver{r}))
+}
+
+type driver struct{ run *Run }
+
+func (d driver) CheckLease(context.Context) error   { return d.run.LeaseErr }
+func (d driver) SafePoint(context.Context) error    { return nil }
+func (d driver) StepBegan(step string) bool         { return d.LastRecord(step).Type != "" }
+func (d driver) NotifyWaiting(_, _ string)          {}
+func (d driver) SetStepMessage(text string, _ bool) { d.run.Message = text }
+
+func (d driver) LastRecord(step string) journal.Record {
+	switch {
+	case slices.Contains(d.run.Done, step):
+		return journal.Record{Type: journal.RecordResult, Outcome: lifecycle.OutcomeDone}
+	case slices.Contains(d.run.Began, step):
+		return journal.Record{Type: journal.RecordIntent}
+	}
+	return journal.Record{}
+}
+
+// HostKey is the key that every node of a Runner shows.
+const HostKey = "ssh-ed25519 AAAA"
+
+// Runner returns the standard output of a command.
+type Runner func(lifecycle.Command) (string, error)
+
+// Run implements [lifecycle.Runner].
+func (r Runner) Run(_ context.Context, _ lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+	out, err := r(cmd)
+	return lifecycle.Result{Stdout: []byte(out), HostKey: HostKey}, err
+}
+
+// Store is a backup store in memory.
+type Store struct {
+	Objects                          map[string]string
+	PutErr, GetErr, ReadErr, ListErr error
+}
+
+// The ID of a new Store, and its key.
+const (
+	StoreID    = "stub-store"
+	StoreIDKey = "store-id"
+)
+
+// NewStore returns a store that has only its ID.
+func NewStore() *Store { return &Store{Objects: map[string]string{StoreIDKey: StoreID}} }
+
+// Put implements [backup.Store].
+func (s *Store) Put(_ context.Context, key string, r io.Reader) error {
+	if s.PutErr != nil {
+		return s.PutErr
+	}
+	if _, exists := s.Objects[key]; exists {
+		return lifecycle.Conflict
+	}
+	data, err := io.ReadAll(r)
+	if err == nil {
+		s.Objects[key] = string(data)
+	}
+	return err
+}
+
+// Get implements [backup.Store].
+func (s *Store) Get(_ context.Context, key string) (io.ReadCloser, error) {
+	data, exists := s.Objects[key]
+	switch {
+	case s.GetErr != nil:
+		return nil, s.GetErr
+	case !exists:
+		return nil, lifecycle.NotFound
+	case s.ReadErr != nil:
+		r, w := io.Pipe()
+		return r, w.CloseWithError(s.ReadErr)
+	}
+	return io.NopCloser(strings.NewReader(data)), nil
+}
+
+// List implements [backup.Store]. The objects also accompany ListErr, like a partial listing.
+func (s *Store) List(_ context.Context, prefix string) (objects []backup.Object, err error) {
+	for _, key := range slices.Sorted(maps.Keys(s.Objects)) {
+		if strings.HasPrefix(key, prefix) {
+			objects = append(objects, backup.Object{Key: key})
+		}
+	}
+	return objects, s.ListErr
+}
+
+// Delete implements [backup.Store].
+func (s *Store) Delete(_ context.Context, key string) error {
+	delete(s.Objects, key)
+	return nil
+}
