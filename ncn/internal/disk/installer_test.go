@@ -47,6 +47,7 @@ func TestSelectForInstaller(t *testing.T) {
 		sataDisk("sdb", physicalVolume("sdb1", "vg", dataVolume)),
 	}
 	withoutID := func(d *Device) { d.WWN, d.Serial = "", "" }
+	withUnnamed := []Device{system, changed(data, withoutID)}
 	const a, b = "wwn-0xsda", "wwn-0xsdb"
 	type ids = []string
 	for _, tt := range []struct {
@@ -92,6 +93,16 @@ func TestSelectForInstaller(t *testing.T) {
 		{name: "half of a volume group is named", devices: oneGroup, named: ids{a}, choice: ids{a, b}},
 		{name: "the system comes first", devices: []Device{data, system}, named: ids{"serial-S-sdb", a}, erase: ids{a, "serial-S-sdb"}},
 		{name: "the system is not named", devices: []Device{system, data}, named: ids{b}, choice: ids{a}},
+		{name: "a disk is named twice", devices: []Device{system, data}, named: ids{a, b, b}, erase: ids{a, b}},
+		{name: "a named disk has a clone", devices: []Device{system, data, data}, named: ids{a, b}, choice: ids{a, b}},
+		{name: "a serial in another case", devices: []Device{system}, named: ids{"serial-s-sda"}, choice: ids{a}},
+		{name: "an empty WWN is named", devices: withUnnamed, named: ids{a, "wwn-"}, choice: ids{a}},
+		{name: "an empty serial is named", devices: withUnnamed, named: ids{a, "serial-"}, choice: ids{a}},
+		{name: "the root of ostree", devices: []Device{sataDisk("sda", volume("a", "/sysroot"))}, erase: ids{a}},
+		{
+			name: "half of a data volume is named", named: ids{a}, choice: ids{a, b},
+			devices: []Device{sataDisk("sda", root, dataVolume), sataDisk("sdb", dataVolume)},
+		},
 		{name: "a named disk is missing", devices: []Device{system, data}, named: ids{a, "wwn-0x1"}, choice: ids{a, b}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

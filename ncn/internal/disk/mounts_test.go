@@ -4,6 +4,9 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/test/stub"
 )
 
 func TestMountsOffRoot(t *testing.T) {
@@ -64,4 +67,63 @@ func TestFstabEntryWithoutOptions(t *testing.T) {
 	devices := []Device{sataDisk("sdb")}
 	addMounts(devices, "mounted /srv /dev/sdb / u1 ext4 rw,relatime\nfstab /srv /dev/sdb \n")
 	require.Equal(t, "UUID=u1 /srv ext4 defaults 0 0", FindMountsOffRoot(devices)[0].scriptArgs()[5])
+}
+
+func TestLastingMounts(t *testing.T) {
+	const srv = "mounted /srv /dev/sdb / u xfs rw\n"
+	for _, tt := range []struct{ name, tran, listing, want string }{
+		{"removable medium", "sata", "mounted /media/a /dev/sdb / u xfs rw", ""},
+		{"run-time mount", "sata", "mounted /run/a /dev/sdb / u xfs rw", ""},
+		{"mere directory", "sata", "mounted /srv /dev/sdb /a u xfs rw", ""},
+		{"torn lines", "sata", "mounted /srv /dev/sdb /\nfstab", ""},
+		{"subvolume", "sata", "mounted /a /dev/sdb /a u btrfs subvol=/a", "UUID=u /a btrfs subvol=/a,nofail 0 0"},
+		{"remote disk in fstab", "iscsi", srv + "fstab /srv /dev/sdb rw", "UUID=u /srv xfs rw 0 0"},
+		{"recursive bind", "sata", srv + "fstab /srv /a rbind", "/a /srv none rbind 0 0"},
+	} {
+		devices, entries := []Device{attachedBy(sataDisk("sdb"), tt.tran, "")}, ""
+		addMounts(devices, tt.listing)
+		for _, m := range FindMountsOffRoot(devices) {
+			entries += m.scriptArgs()[5]
+		}
+		require.Equal(t, tt.want, entries, tt.name)
+	}
+}
+
+func TestListDevicesNeedsMounts(t *testing.T) {
+	const mounted = "mounted /srv /dev/sda / u xfs rw\n"
+	for name, tt := range map[string]struct {
+		replies replies
+		want    error
+	}{
+		"mounted":         {replies{"ncn.mounts": {mounted}}, nil},
+		"nothing mounted": {replies{"ncn.mounts": {"fstab / /dev/sda rw\n"}}, refused},
+		"findmnt fails":   {replies{"ncn.mounts": {silent}}, silent},
+		"odd listing":     {replies{"ncn.mounts": {mounted}, "ncn.disks": {"oops"}}, refused},
+		"lsblk fails":     {replies{"ncn.mounts": {mounted}, "ncn.disks": {silent}}, silent},
+	} {
+		devices, err := ListDevicesWithMounts(t.Context(), newNode(t, tt.replies).Machine)
+		require.ErrorIs(t, err, tt.want, name)
+		require.Equal(t, tt.want == nil, len(FindMountsOffRoot(devices)) == 1, name)
+	}
+}
+
+func TestOnlyAWaiverPassesOverAFailedMount(t *testing.T) {
+	failed := &lifecycle.ExitError{Status: 32}
+	for name, tt := range map[string]struct {
+		reply               any
+		isWaived, hasRemark bool
+		want                error
+	}{
+		"mounted":            {"", false, false, nil},
+		"failed":             {failed, false, false, failed},
+		"failed, and waived": {failed, true, true, nil},
+		"silent, and waived": {silent, true, false, silent},
+	} {
+		var run stub.Run
+		m := newNode(t, replies{"ncn.mount": {tt.reply}, "ncn.inspect": {"boot b\nuuid other\n"}}).Machine
+		mount := MountSteps(m, []Mount{{Target: "/srv"}}, tt.isWaived)[0]
+		require.ErrorIs(t, mount.Do(run.Context(t.Context())), tt.want, name)
+		require.Equal(t, tt.hasRemark, run.Message != "", name)
+		require.ErrorIs(t, mount.Precondition(t.Context()), refused, "another machine")
+	}
 }

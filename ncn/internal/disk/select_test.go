@@ -135,6 +135,7 @@ func TestParseDisksRefuses(t *testing.T) {
 		"nothing":          "",
 		"no JSON":          "lsblk: unknown column",
 		"a device unread":  strings.Replace(listing, "signature /dev/sda1 linux_raid_member \n", "", 1),
+		"an unknown tag":   listing + "oops /dev/sda\n",
 		"an odd line":      listing + "oops\n",
 		"a torn last line": strings.TrimSuffix(listing, "signature /dev/zram0 \n") + "signature",
 	} {

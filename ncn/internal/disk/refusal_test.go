@@ -1,0 +1,235 @@
+package disk
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+const refused = lifecycle.Precondition
+
+func systemDisk(name string, further ...Device) Device {
+	return sataDisk(name, append(further, partition(name+"9", "xfs", "/"))...)
+}
+
+func attachedBy(d Device, tran, transport string) Device {
+	d.Tran, d.transport = tran, transport
+	return d
+}
+
+func sized(d Device, size int64) Device {
+	d.Size = size
+	return d
+}
+
+func volume(name, mount string) Device {
+	return Device{Name: "/dev/mapper/" + name, Type: "lvm", Signature: "xfs", Mountpoint: mount}
+}
+
+func masterLayout() Layout {
+	own := workerLayout()
+	own.Crypt, own.MediumMounts = "ETCDLVM", []string{"/mnt/rootfs", "/mnt/livecd", "/mnt/pitdata"}
+	return own
+}
+
+func TestWipeRefusesForeignContent(t *testing.T) {
+	const lvm, raid, luks = "LVM2_member", "linux_raid_member", "crypto_LUKS"
+	for _, tt := range []struct {
+		name, signature, label, owner string
+		want                          error
+	}{
+		{"empty", "", "", "", nil},
+		{"unreadable", "unreadable", "", "", refused},
+		{"OSD", "ceph_bluestore", "", "", refused},
+		{"own file system", "xfs", "CONLIB", "", nil},
+		{"foreign xfs", "xfs", "HOME", "", refused},
+		{"foreign ext4", "ext4", "", "", refused},
+		{"foreign vfat", "vfat", "", "", refused},
+		{"foreign vfat with a table", "vfat dos", "", "", refused},
+		{"own container", luks, "ETCDLVM", "", nil},
+		{"foreign container", luks, "HOME", "", refused},
+		{"only the label of the container", "zfs_member", "ETCDLVM", "", refused},
+		{"own volume group", lvm, "", "metalvg0", nil},
+		{"no volume group", lvm, "", "-", nil},
+		{"unknown volume group", lvm, "", "", refused},
+		{"foreign volume group", lvm, "", "ceph-1", refused},
+		{"own array", raid, "", "MD_NAME=any:AUX", nil},
+		{"foreign array", raid, "", "MD_NAME=other:AUX", refused},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			part := partition("sda1", tt.signature, "")
+			part.label, part.Owner = tt.label, strings.Fields(tt.owner)
+			for _, d := range []Device{sataDisk("sda", part, partition("sda2", "", "")), systemDisk("sda", part)} {
+				_, err := SelectForWipe([]Device{d, sataDisk("sdb")}, lifecycle.Master, masterLayout())
+				require.ErrorIs(t, err, tt.want)
+			}
+		})
+	}
+}
+
+func TestLayoutWithoutAContainerOwnsNone(t *testing.T) {
+	devices := []Device{sataDisk("sda", partition("sda1", "crypto_LUKS", ""))}
+	_, err := SelectForWipe(devices, lifecycle.Worker, workerLayout())
+	require.ErrorIs(t, err, refused)
+}
+
+func TestWipeJudgesAFurtherDisk(t *testing.T) {
+	blank := sataDisk("sdb")
+	heldBy := func(kind, name string) Device {
+		return sataDisk("sdb", Device{Type: kind, Name: "/dev/mapper/" + name})
+	}
+	for _, tt := range []struct {
+		name string
+		disk Device
+		want error
+	}{
+		{"local NVMe", attachedBy(blank, "nvme", "pcie pcie"), nil},
+		{"NVMe with a remote path", attachedBy(blank, "nvme", "pcie tcp"), refused},
+		{"NVMe with an unknown path", attachedBy(blank, "nvme", ""), refused},
+		{"second path to the system disk", changed(blank, func(d *Device) { d.WWN = "0xsda" }), refused},
+		{"mount beside a system mount", sataDisk("sdb", partition("sdb1", "xfs", "/metal/recovery2")), refused},
+		{"own volume", sataDisk("sdb", volume("metalvg0-A", "")), nil},
+		{"foreign volume", sataDisk("sdb", volume("data-A", "")), refused},
+		{"own container", heldBy("crypt", "ETCDLVM"), nil},
+		{"foreign container", heldBy("crypt", "HOME"), refused},
+		{"only the name of the container", heldBy("mpath", "ETCDLVM"), refused},
+	} {
+		devices := []Device{systemDisk("sda"), tt.disk, sataDisk("sdc")}
+		_, err := SelectForWipe(devices, lifecycle.Master, masterLayout())
+		require.ErrorIs(t, err, tt.want, tt.name)
+	}
+}
+
+func TestWipeReleasesOnlyWhatItErases(t *testing.T) {
+	s, err := SelectForWipe([]Device{
+		systemDisk("sdb", volume("metalvg9-A", "/var/lib/sdu")),
+		systemDisk("sda", partition("sda1", "xfs", "/mnt/pitdata")),
+		sataDisk("sdd", physicalVolume("sdd1", "metalvg0"), physicalVolume("sdd2", "-"),
+			Device{Type: "part", Signature: "linux_raid_member", Owner: []string{"MD_NAME=AUX"}}),
+		sataDisk("sdc", Device{Name: "/dev/mapper/ETCDLVM", Type: "crypt"},
+			Device{Type: "part", Mountpoint: "/run/lib-containerd", overlay: "/var/lib/containerd"}),
+		attachedBy(sataDisk("sde", partition("sde1", "iso9660", "/mnt/livecd")), "usb", ""),
+		attachedBy(sataDisk("sdf", partition("sdf1", "xfs", "/mnt/other")), "usb", ""),
+		{Name: "/dev/loop0", Type: "loop", Mountpoint: "/mnt/rootfs"},
+	}, lifecycle.Master, masterLayout())
+	require.NoError(t, err)
+	require.Equal(t, []string{"wwn-0xsdc", "wwn-0xsdd"}, listIDs(s.WipeTargets))
+	require.Equal(t, []string{"wwn-0xsda", "wwn-0xsdb"}, listIDs(s.System))
+	s.WipeTargets, s.System = nil, nil
+	require.Equal(t, Selection{
+		Umounts: []string{"/mnt/rootfs", "/mnt/livecd", "/var/lib/containerd", "/run/lib-containerd"},
+		Groups:  []string{"metalvg0"}, Crypts: []string{"/dev/mapper/ETCDLVM"}, Media: []string{"/dev/sde"},
+	}, s)
+}
+
+func TestStorageNodeKeepsItsOSDs(t *testing.T) {
+	a := systemDisk("sda", volume("metalvg0-A", "/var/lib/sdu"), volume("metalvg1-A", "/run/containerd/a"))
+	b, osd := systemDisk("sdb"), sized(sataDisk("sdd"), a.Size+1)
+	s, err := SelectForWipe([]Device{a, b, osd, sized(sataDisk("sdc"), osd.Size)}, lifecycle.Storage, workerLayout())
+	require.NoError(t, err)
+	require.Empty(t, s.WipeTargets)
+	require.Equal(t, []string{"wwn-0xsdc", "wwn-0xsdd"}, listIDs(s.Kept))
+	require.Equal(t, []string{"metalvg0", "metalvg1"}, s.Groups)
+	require.Equal(t, []string{"/run/containerd", "/var/lib/sdu"}, s.Umounts)
+
+	for name, devices := range map[string][]Device{
+		"one system disk":                    {a, osd},
+		"three system disks":                 {a, b, systemDisk("sdc"), osd},
+		"a smaller OSD":                      {a, b, osd, sized(sataDisk("sde"), 1)},
+		"an OSD as large as one system disk": {a, sized(b, osd.Size), osd},
+	} {
+		_, err := SelectForWipe(devices, lifecycle.Storage, workerLayout())
+		require.ErrorIs(t, err, refused, name)
+	}
+}
+
+func TestEachChangeOfASelectionIsRefused(t *testing.T) {
+	disks, names := []Disk{{ID: "a"}}, []string{"a"}
+	for _, s := range []Selection{
+		{WipeTargets: disks}, {System: disks}, {Kept: disks},
+		{Umounts: names}, {Groups: names}, {Arrays: names}, {Crypts: names}, {Media: names},
+	} {
+		require.NoError(t, s.checkUnchanged(s))
+		require.ErrorIs(t, s.checkUnchanged(Selection{}), refused, "%+v disappears", s)
+		require.ErrorIs(t, Selection{}.checkUnchanged(s), refused, "%+v appears", s)
+		require.Equal(t, s.System != nil, s.CheckSameSystemDisks(Selection{}) != nil, "%+v", s)
+	}
+}
+
+func TestSystemDiskLacksPartitionTable(t *testing.T) {
+	intact := changed(systemDisk("sda"), func(d *Device) { d.Signature = "gpt" })
+	devices := []Device{intact, sataDisk("sdc"), {Type: "loop", Mountpoint: "/"}}
+	require.False(t, SystemDiskLacksPartitionTable(devices, workerLayout()))
+	require.True(t, SystemDiskLacksPartitionTable(append(devices, systemDisk("sdb")), workerLayout()))
+}
+
+func TestParseDisksFindsTheDeviceOfAnOverlay(t *testing.T) {
+	devices, err := parseDisks([]byte(listing + "overlay /merged /mnt/stick/upper\n"))
+	require.NoError(t, err)
+	for _, d := range devices {
+		require.Equal(t, d.Name == "/dev/sdb", d.overlay == "/merged", d.Name)
+	}
+}
+
+func TestDataBesideTheSystemNeedAChoice(t *testing.T) {
+	mountedAt := func(at string) Device { return partition("sda1", "xfs", at) }
+	for name, tt := range map[string]struct {
+		part   Device
+		isData bool
+	}{
+		"ostree":               {mountedAt("/sysroot"), false},
+		"swap in use":          {mountedAt("[SWAP]"), false},
+		"state of the kubelet": {mountedAt("/var/lib/kubelet"), false},
+		"logs of pods":         {mountedAt("/var/log/pods/a"), false},
+		"state of containers":  {mountedAt("/var/lib/docker/volumes"), false},
+		"volume of a pod":      {mountedAt("/var/lib/kubelet/pods/1/volumes/a"), true},
+		"volume of a plug-in":  {mountedAt("/var/lib/kubelet/plugins/kubernetes.io/a"), true},
+		"BIOS boot partition":  {sized(partition("sda1", "", ""), 1<<30), false},
+		"small raw volume":     {sized(partition("sda1", "", ""), 1<<30+1), true},
+		"spare EFI partition":  {sized(partition("sda1", "vfat", ""), 2<<30), false},
+		"large vfat":           {sized(partition("sda1", "vfat", ""), 2<<30+1), true},
+		"small mounted vfat":   {sized(partition("sda1", "vfat", "/srv"), 1), true},
+		"small xfs":            {sized(mountedAt(""), 1), true},
+	} {
+		_, err := SelectForInstaller([]Device{systemDisk("sda", tt.part)}, nil, isNeverSaved)
+		require.Equal(t, tt.isData, err != nil, "%s: %v", name, err)
+	}
+}
+
+func isNeverSaved(string) bool { return false }
+
+func TestInstallerMustKeepEachLocalDisk(t *testing.T) {
+	blank := sataDisk("sdb")
+	array := Device{Name: "/dev/sda3", Signature: "linux_raid_member", Owner: []string{"MD_NAME=0"}}
+	system := sataDisk("sda", partition("sda1", "xfs", "/sysroot"), physicalVolume("sda2", "-"), array)
+	array.Name = "/dev/sdb1"
+	for name, tt := range map[string]struct {
+		disks  []Device
+		isKept bool
+	}{
+		"local NVMe":               {[]Device{attachedBy(blank, "nvme", "pcie")}, true},
+		"no volume group":          {[]Device{sataDisk("sdb", physicalVolume("sdb1", "-"))}, true},
+		"unknown volume group":     {[]Device{sataDisk("sdb", partition("sdb1", "LVM2_member", ""))}, true},
+		"array with the same name": {[]Device{sataDisk("sdb", array)}, true},
+		"remote NVMe":              {[]Device{attachedBy(blank, "nvme", "tcp")}, false},
+		"two paths":                {[]Device{blank, blank}, false},
+		"empty drive":              {[]Device{sized(blank, 0)}, false},
+		"read-only":                {[]Device{changed(blank, func(d *Device) { d.RO = true })}, false},
+		"optical":                  {[]Device{changed(blank, func(d *Device) { d.Type = "rom" })}, false},
+	} {
+		s, err := SelectForInstaller(append(tt.disks, system), []string{"wwn-0xsda"}, isNeverSaved)
+		require.NoError(t, err, name)
+		require.Equal(t, tt.isKept, slices.ContainsFunc(s.Kept, func(d Disk) bool { return d.Serial == "S-sdb" }), name)
+	}
+}
+
+func TestSurveyForInstallerListsDisks(t *testing.T) {
+	devices := []Device{systemDisk("sda"), sataDisk("sdb"), attachedBy(sataDisk("sdc"), "iscsi", "")}
+	s, _ := SurveyForInstaller(devices, isNeverSaved)
+	require.Equal(t, []string{"wwn-0xsda"}, listIDs(s.System))
+	require.Equal(t, []string{"wwn-0xsdb"}, listIDs(s.Kept))
+}

@@ -1,0 +1,129 @@
+package machine
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/test/stub"
+)
+
+// plannedMachine answers as it did at planning, except for the lines of changes.
+func plannedMachine(changes string, err error) Machine {
+	return Machine{
+		Node: lifecycle.Node{XName: "x"}, IdentityFile: identityFile, UUID: "u", BootID: "b",
+		Exec: stub.Runner(func(lifecycle.Command) (string, error) {
+			return "xname x\nuuid u\nboot b\n" + changes, err
+		}),
+	}
+}
+
+func TestIdentityChecks(t *testing.T) {
+	const refused, denied = lifecycle.Precondition, lifecycle.Denied
+	answers := func(changes string) Machine { return plannedMachine(changes, nil) }
+	unplanned := func(m Machine) Machine { return m.Peer(m.Node) }
+	withoutXName := func(m Machine) Machine {
+		m.Node.XName = ""
+		return m
+	}
+	withoutFile := func(m Machine) Machine {
+		m.IdentityFile = ""
+		return m
+	}
+	for _, tt := range []struct {
+		name                          string
+		machine                       Machine
+		reachable, identity, sameBoot error
+	}{
+		{"as planned", answers(""), nil, nil, nil},
+		{"unknown line", answers("motd hello"), nil, nil, nil},
+		{"rebooted", answers("boot other"), nil, nil, refused},
+		{"no boot ID", answers("boot"), refused, refused, refused},
+		{"another xname", answers("xname other"), nil, refused, refused},
+		{"no xname", answers("xname"), refused, refused, refused},
+		{"another UUID", answers("uuid other"), nil, refused, refused},
+		{"any UUID at planning", unplanned(answers("uuid other")), nil, nil, refused},
+		{"no UUID at planning", unplanned(answers("uuid")), nil, refused, refused},
+		{"inventory without xnames", withoutXName(answers("")), nil, nil, nil},
+		{"no identity file", withoutFile(answers("xname")), nil, nil, nil},
+		{"no identity file, another UUID", withoutFile(answers("xname\nuuid other")), nil, refused, refused},
+		{"no identity file, no UUID", withoutFile(answers("xname\nuuid")), nil, refused, refused},
+		{"another host key", plannedMachine("", denied), denied, denied, denied},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			m, ctx := tt.machine, t.Context()
+			require.ErrorIs(t, m.CheckReachable(ctx), tt.reachable)
+			require.ErrorIs(t, m.CheckIdentity(ctx), tt.identity)
+			require.ErrorIs(t, m.VerifyIdentityStep().Do(ctx), tt.sameBoot)
+		})
+	}
+}
+
+func TestVerifyIdentityStepMakesFurtherChecks(t *testing.T) {
+	deny := func(context.Context) error { return lifecycle.Denied }
+	require.ErrorIs(t, plannedMachine("", nil).VerifyIdentityStep(deny).Do(t.Context()), lifecycle.Denied)
+}
+
+func TestCheckUnreachable(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	silent := plannedMachine("", lifecycle.Unavailable)
+	require.NoError(t, silent.CheckUnreachable(ctx))
+	require.ErrorIs(t, plannedMachine("", nil).CheckUnreachable(ctx), lifecycle.Precondition)
+	cancel()
+	require.ErrorIs(t, silent.CheckUnreachable(ctx), context.Canceled)
+}
+
+func TestOnlyAHangingNodeIsUnavailable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for name, tt := range map[string]struct {
+			callerLimit time.Duration
+			err, want   error
+		}{
+			"hangs":               {time.Hour, context.DeadlineExceeded, lifecycle.Unavailable},
+			"answers at last":     {time.Hour, nil, nil},
+			"the caller gives up": {time.Second, context.DeadlineExceeded, context.DeadlineExceeded},
+		} {
+			ctx, cancel := context.WithTimeout(t.Context(), tt.callerLimit)
+			_, err := QueryWithTimeout(ctx, func(ctx context.Context) (int, error) {
+				<-ctx.Done()
+				return 0, tt.err
+			})
+			cancel()
+			require.ErrorIs(t, err, tt.want, name)
+		}
+	})
+}
+
+func TestScriptNeedsTheLease(t *testing.T) {
+	var fenced []bool
+	m := Machine{Exec: stub.Runner(func(cmd lifecycle.Command) (string, error) {
+		fenced = append(fenced, cmd.Fenced)
+		return "", nil
+	})}
+	for _, run := range []stub.Run{{}, {LeaseErr: lifecycle.Conflict}} {
+		require.ErrorIs(t, m.RunScript(run.Context(t.Context()), "ncn.reboot"), run.LeaseErr)
+		require.Equal(t, []bool{true}, fenced)
+	}
+}
+
+func TestFailedScriptIsAnError(t *testing.T) {
+	failed := &lifecycle.ExitError{Status: 1}
+	require.ErrorIs(t, plannedMachine("", failed).RunScript(t.Context(), "ncn.reboot"), failed)
+}
+
+func TestPeerMustReportItsOwnXName(t *testing.T) {
+	peer := plannedMachine("", nil).Peer(lifecycle.Node{XName: "other"})
+	require.ErrorIs(t, peer.CheckIdentity(t.Context()), lifecycle.Precondition)
+}
+
+func TestInspectReportsHostKeyAndCommandLine(t *testing.T) {
+	m := plannedMachine("cmdline c", nil)
+	m.ReadCmdline = func(_ lifecycle.Node, cmdline string) Booted { return Booted{System: cmdline} }
+	id, err := m.Inspect(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, Identity{XName: "x", UUID: "u", Boot: "b", Booted: Booted{System: "c"}, HostKey: stub.HostKey}, id)
+}
