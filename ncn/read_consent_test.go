@@ -1,0 +1,131 @@
+package ncn
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+func TestReaderNeedsConsentForASilentNode(t *testing.T) {
+	current := func(s *scene) { s.member.LastFetch, s.member.ConsentAt = 7, time.Now() }
+	named := func(s *scene) { s.spec.Unreachable = []string{"w1"} }
+	off := func(s *scene) { s.site.Power = stubBMC{state: power.Off} }
+	noBMC := func(s *scene) { s.facts.NoBMC = true }
+	forSilent := func(s *scene) { s.permit.Silent = true }
+	renewed := func(s *scene) {
+		s.member.SerialAtConsent, s.member.WasAlive = s.permit.Serial, s.facts.Alive
+		s.member.RunsBeforeConsent = []string{"earlier"}
+	}
+	ranOnBoot := func(id string) func(*scene) {
+		return func(s *scene) { s.earlier = history{{journal.Status{Run: "earlier"}, planFacts{Boot: id}}} }
+	}
+	asks, expired := &UnreachableError{}, &UnreachableError{Expired: true}
+	for _, tt := range []struct {
+		name    string
+		changes with
+		want    *UnreachableError
+	}{
+		{"no consent", nil, asks},
+		{"wiped by the job", with{erased}, nil},
+		{"wiped by another job", with{erased, byOtherJob}, asks},
+		{"wiped outside a job", with{erased, withoutJobs}, asks},
+		{"only armed", with{armed}, asks},
+		{"wiped and booted", with{erased, booted}, &UnreachableError{MayBeInstalled: true}},
+		{"wiped and alive", with{erased, alive}, asks},
+		{"wiped, seems alive, but is off", with{erased, alive, off}, nil},
+		{"wiped and alive, without a BMC", with{erased, alive, off, noBMC}, asks},
+		{"consent", with{named}, nil},
+		{"old consent", with{named, func(s *scene) { s.member.ConsentAt = longAgo() }}, expired},
+		{"booted since", with{named, booted}, expired},
+		{"alive since", with{named, alive}, expired},
+		{"alive before", with{named, alive, renewed}, nil},
+		{"answered a run since", with{named, ranOnBoot("b")}, expired},
+		{"answered a run before", with{named, ranOnBoot("b"), renewed}, nil},
+		{"silent in a run since", with{named, ranOnBoot("")}, nil},
+		{"installed before", with{named, spent, renewed}, nil},
+		{"unused permit from the consent", with{named, granted, forSilent}, nil},
+		{"used permit from the consent", with{named, spent, forSilent}, expired},
+		{"permit of another job since", with{named, granted, forSilent, byOtherJob}, expired},
+		{"answered for a permit since", with{named, granted}, expired},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			s := newScene(with{silent, current}, tt.changes)
+			err := s.checkMayEraseSilentNode(t.Context(), outage)
+			if tt.want == nil {
+				require.NoError(t, err)
+				return
+			}
+			want := *tt.want
+			want.Node, want.Alive, want.Err = "w1", s.facts.Alive, outage
+			got, _ := errors.AsType[*UnreachableError](err)
+			require.Equal(t, &want, got)
+		})
+	}
+	s := newScene(with{silent, current, named, installerDown})
+	require.ErrorIs(t, s.checkMayEraseSilentNode(t.Context(), lifecycle.Denied), outage)
+}
+
+func TestReaderAppliesADecisionToOneInstallation(t *testing.T) {
+	decides := func(s *scene) { s.spec.Backup, s.spec.DestroyOSDs = map[string]string{"w1": NoFiles}, []string{"w1"} }
+	choseLater := func(s *scene) { s.member.SerialAtChoice = s.permit.Grant }
+	gaveUpLater := func(s *scene) { s.member.SerialAtOSDs = s.permit.Grant }
+	grantedAgain := func(s *scene) {
+		newest := s.permit.Newest
+		granted(s)
+		s.permit.Newest = newest
+	}
+	for _, tt := range []struct {
+		name                      string
+		changes                   with
+		keepsChoice, destroysOSDs bool
+		want                      error
+	}{
+		{"unused", with{granted}, true, true, nil},
+		{"erased", with{erased}, false, true, nil},
+		{"installed", with{spent}, false, false, nil},
+		{"installed under an earlier permit", with{spent, grantedAgain}, false, false, nil},
+		{"files chosen after the installation", with{spent, choseLater}, true, false, nil},
+		{"OSDs given up after the installation", with{spent, gaveUpLater}, false, true, nil},
+		{"installed, and to be finished", with{spent, finishes}, false, true, nil},
+		{"installed, without files", with{spent, lacksFiles}, false, true, nil},
+		{"installed, and silent", with{spent, lacksFiles, silent}, false, false, nil},
+		{"installed outside a job", with{spent, withoutJobs, gaveUpLater}, true, true, refused},
+		{"another job has a permit", with{granted, byOtherJob}, true, true, nil},
+		{"another job has installed", with{spent, byOtherJob}, true, true, refused},
+		{"files chosen after another job", with{spent, byOtherJob, choseLater}, true, true, nil},
+		{"no files chosen", with{spent, byOtherJob, func(s *scene) { s.spec.Backup = nil }}, false, true, nil},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			s := newScene(with{decides}, tt.changes)
+			require.ErrorIs(t, s.checkChoiceIsCurrent(t.Context()), tt.want)
+			require.NoError(t, s.dropUsedDecisions(t.Context()))
+			require.Equal(t, tt.keepsChoice, s.spec.Backup != nil)
+			require.Equal(t, tt.destroysOSDs, s.spec.DestroyOSDs != nil)
+		})
+	}
+}
+
+func TestReaderLeavesTheInstallationOfAnotherJob(t *testing.T) {
+	for _, tt := range []struct {
+		name, installedBy, seenBy string
+		serialAtConsent           int // the grant has 1, and the installation 3
+		want                      error
+	}{
+		{"own installation", "job", "job", 0, nil},
+		{"installed before the job", "other", "other", 3, nil},
+		{"finished since", "other", "other", 1, refused},
+		{"found half built", "other", "job", 1, nil},
+		{"begun since", "other", "job", 0, refused},
+	} {
+		s := newScene(with{spent})
+		s.permit.Newest.Job, s.permit.Newest.SeenBy = tt.installedBy, tt.seenBy
+		s.member.SerialAtConsent = tt.serialAtConsent
+		require.ErrorIs(t, s.checkNotRebuiltByOtherJob(t.Context()), tt.want, tt.name)
+	}
+}

@@ -1,0 +1,148 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+)
+
+func hasDataDisk(s *scene) {
+	s.outputs["ncn.disks"] = formatDisks(`},{"name":"b","type":"disk","size":1,"wwn":"b"`)
+}
+func failsToList(s *scene) { s.nodeErr = outage }
+
+// recordedMount gives the last backup a mount of the disk b.
+func recordedMount(target string) func(*scene) {
+	return func(s *scene) { s.files.Last.Mounts = []disk.Mount{{Target: target, Disks: []string{"wwn-b"}}} }
+}
+
+func TestReaderSelectsDisksForAnInstaller(t *testing.T) {
+	named := func(id string) func(*scene) {
+		return func(s *scene) { s.spec.Disks = map[string][]string{"w1": {id}} }
+	}
+	asking := func(s *scene) { s.facts.InstallerAsks = true }
+	notAsking := func(s *scene) { s.facts.InstallerAsks = false }
+	hasEtcd := func(s *scene) { s.inspected.Etcd = "stopped" }
+	knowsPeers := func(s *scene) {
+		s.site.Platform.EtcdPeers = func(context.Context, []lifecycle.Node) (map[string]string, error) {
+			return nil, nil
+		}
+	}
+	hasData := func(s *scene) { s.outputs["ncn.disks"] = formatDisks(`,"children":[{"name":"b"}]`) }
+	old := func(s *scene) { s.permit.Time = longAgo() }
+	backedUp := func(s *scene) { s.files.Last.Installation = "new" }
+	orderRefused := func(s *scene) { s.installer.status = InstallStatus{Order: "earlier", Stage: InstallRefused} }
+	waiver, hadData, choice := waived(waiveKeptDisks), recordedMount("/srv"), errors.New("a DiskChoiceError")
+	for _, tt := range []struct {
+		name    string
+		changes with
+		erases  string
+		want    error
+	}{
+		{"healthy", with{hasDataDisk}, "wwn-a", nil},
+		{"no UUID", with{func(s *scene) { s.facts.UUID = "" }}, "", refused},
+		{"live system", with{func(s *scene) { s.facts.Installed = "" }}, "", refused},
+		{"etcd", with{hasEtcd}, "", refused},
+		{"etcd with peers", with{hasEtcd, knowsPeers}, "wwn-a", nil},
+		{"no listing", with{failsToList}, "", outage},
+		{"data on the system disk", with{hasData}, "", choice},
+		{"named data", with{hasData, named("wwn-a")}, "wwn-a", nil},
+		{"saved data", with{hasData, func(s *scene) { s.files.Last.Paths = []string{"srv"} }}, "wwn-a", nil},
+
+		{"not enforced, one disk", with{notAsking}, "wwn-a", nil},
+		{"not enforced, two disks", with{notAsking, hasDataDisk}, "", ErrDisksNotEnforced},
+		{"not enforced, waived", with{notAsking, hasDataDisk, waiver}, "wwn-a", nil},
+		{"not enforced, silent", with{notAsking, silent}, "", ErrDisksNotEnforced},
+
+		{"silent", with{silent}, "", choice},
+		{"named disk", with{silent, erased, named("wwn-a")}, "wwn-a", nil},
+		{"erased by the job long ago", with{silent, erased, old}, "wwn-b", nil},
+		{"just erased by another job", with{silent, erased, byOtherJob}, "wwn-b", nil},
+		{"erased by another job long ago", with{silent, erased, byOtherJob, old}, "", choice},
+		{"installed by another job", with{silent, spent, byOtherJob}, "", choice},
+		{"installed by the job", with{silent, spent}, "wwn-b", nil},
+		{"in service since", with{silent, spent, backedUp}, "", choice},
+		{"never booted", with{silent, armed}, "", choice},
+		{"order refused", with{silent, armed, booted, orderRefused}, "", choice},
+		{"another disk had data", with{silent, hadData, named("wwn-a")}, "wwn-a", nil},
+		{"named disk had data", with{silent, hadData, named("wwn-b")}, "", refused},
+		{"named disk had data, waived", with{silent, hadData, named("wwn-b"), waiver}, "wwn-b", nil},
+		{"named disk had state", with{silent, recordedMount("/var/log"), named("wwn-b")}, "wwn-b", nil},
+		{"named disk had state and data", with{silent, recordedMount("/var"), named("wwn-b")}, "", refused},
+		{"data are erased already", with{silent, hadData, erased}, "wwn-b", nil},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			s := newScene(with{asking}, tt.changes)
+			err := s.selectDisksForInstaller(t.Context())
+			if errors.As(err, new(*DiskChoiceError)) {
+				err = choice
+			}
+			require.ErrorIs(t, err, tt.want)
+			if tt.want == nil {
+				require.Equal(t, []string{tt.erases}, diskIDs(s.facts.System))
+			}
+		})
+	}
+}
+
+func TestReaderFindsMounts(t *testing.T) {
+	wipes := func(s *scene) {
+		s.site.Platform.Layout = func(lifecycle.Node) Layout {
+			return Layout{Disks: DiskLayout{SystemMounts: []string{"/"}}}
+		}
+	}
+	for _, tt := range []struct {
+		name    string
+		changes with
+		target  string
+		want    error
+	}{
+		{"in service", nil, "/srv", nil},
+		{"silent", with{silent}, "/recorded", nil},
+		{"half built", with{lacksFiles}, "/recorded", nil},
+		{"no listing", with{failsToList}, "", outage},
+		{"no installer", with{noInstaller}, "", nil},
+		{"runs wipe", with{wipes}, "", nil},
+	} {
+		s := newScene(with{hasDataDisk, recordedMount("/recorded")}, tt.changes)
+		require.NoError(t, s.tryReadMounts(t.Context()), tt.name)
+		require.Equal(t, tt.target, strings.Join(disk.Targets(s.facts.Mounts), " "), tt.name)
+		require.Equal(t, tt.target != "", s.hasReadMounts, tt.name)
+		require.ErrorIs(t, s.readMounts(t.Context()), tt.want, tt.name)
+	}
+}
+
+func TestReaderRefusesMountsThatCannotReturn(t *testing.T) {
+	for name, tt := range map[string]struct {
+		mount disk.Mount
+		want  error
+	}{
+		"data":                {disk.Mount{Target: "/srv", UUID: "u"}, nil},
+		"data without a UUID": {disk.Mount{Target: "/srv"}, refused},
+		"state":               {disk.Mount{Target: "/var/log"}, nil},
+		"state and data":      {disk.Mount{Target: "/var", UUID: "u"}, refused},
+		"on an erased disk":   {disk.Mount{Target: "/var", Disks: []string{"wwn-a"}}, nil},
+	} {
+		s := newScene()
+		s.facts.System, s.facts.Mounts = []disk.Disk{{ID: "wwn-a"}}, []disk.Mount{tt.mount}
+		require.ErrorIs(t, s.checkMountsCanReturn(t.Context()), tt.want, name)
+		waived(waiveMounts)(s)
+		require.NoError(t, s.checkMountsCanReturn(t.Context()), name)
+	}
+}
+
+func TestReaderRefusesABackupOfTheOldIdentity(t *testing.T) {
+	for path, want := range map[string]error{"etc/ssh": nil, "etc": refused, "var/lib": refused} {
+		s := newScene()
+		s.facts.Record.Paths = []string{path}
+		require.NoError(t, s.checkBackupFitsNewSystem(t.Context()), path)
+		s.facts.InstallerErases = true
+		require.ErrorIs(t, s.checkBackupFitsNewSystem(t.Context()), want, path)
+	}
+}

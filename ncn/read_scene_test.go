@@ -1,0 +1,132 @@
+package ncn
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/test/stub"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// scene is a factReader with its surroundings, for tests of single conditions. Without changes, a
+// job plans the rebuild of the worker w1, which answers, has one disk, and has never had a permit.
+type scene struct {
+	factReader
+	backups   *stub.Store
+	installer stubInstaller
+	outputs   map[string]string // by script
+	nodeErr   error             // of a command that relies on the known host keys
+}
+
+// with lists the changes that a row makes to the scene, in order.
+type with []func(*scene)
+
+const (
+	refused = lifecycle.Precondition
+	outage  = lifecycle.Unavailable
+)
+
+func newScene(changes ...with) *scene {
+	node := lifecycle.Node{Name: "w1", Role: lifecycle.Worker}
+	s := &scene{backups: stub.NewStore(), outputs: map[string]string{
+		"ncn.inspect": "uuid u\nboot b\ninstalled old\ncloud-init finished\n",
+		"ncn.mounts":  "mounted / a / u xfs rw\nmounted /srv b / u xfs rw\n",
+		"ncn.disks":   formatDisks(""),
+	}}
+	s.runner = keyKeeper{Runner: stub.Runner(func(cmd lifecycle.Command) (string, error) {
+		if cmd.AcceptUnknownHost || slices.Contains(cmd.HostKeys, stub.HostKey) {
+			return s.outputs[cmd.Name], nil
+		}
+		return s.outputs[cmd.Name], s.nodeErr
+	})}
+	s.site = &Site{
+		Inventory: lifecycle.StaticInventory{node}, Exec: s.runner, Backups: s.backups, Installer: &s.installer,
+		Power: stubBMC{state: power.On}, Actor: "alice",
+	}
+	s.spec = &Spec{Op: OpRebuild}
+	s.facts = &planFacts{Node: node, UUID: "u", Boot: "b", Installed: "old"}
+	s.facts.Job = "job"
+	s.files.OnNode = true
+	s.installer.status.Fetched = 7
+	for _, change := range slices.Concat(changes...) {
+		change(s)
+	}
+	return s
+}
+
+// formatDisks lists the system disk a. further continues its JSON object.
+func formatDisks(further string) string {
+	const list = `{"blockdevices":[{"name":"a","type":"disk","size":1,"wwn":"a"%s}]}`
+	return fmt.Sprintf(list, further) + "\nsignature a\nsignature b\n"
+}
+
+type keyKeeper struct {
+	lifecycle.Runner
+	lifecycle.HostKeyKeeper
+}
+
+type stubInstaller struct {
+	Installer
+	status InstallStatus
+	err    error
+}
+
+func (i *stubInstaller) Status(context.Context, lifecycle.Node) (InstallStatus, error) {
+	return i.status, i.err
+}
+
+type stubBMC struct {
+	power.Controller
+	state power.State
+}
+
+func (b stubBMC) State(context.Context, power.BMC) (power.State, error) { return b.state, nil }
+
+func longAgo() time.Time { return time.Now().Add(-permit.SightLifetime - time.Minute) }
+
+// permitAt gives the node a new permit of the job.
+func permitAt(stage permit.Stage) func(*scene) {
+	return func(s *scene) {
+		s.permit.Permit = permit.Permit{
+			Serial: 2, Grant: 1, Stage: stage, Run: "earlier", Job: "job", Installation: "old",
+			Disks: []string{"wwn-b"}, Time: time.Now(), LastSeen: time.Now(), LastFetch: 7,
+		}
+	}
+}
+
+func granted(s *scene) { permitAt(permit.Granted)(s) }
+func erased(s *scene)  { permitAt(permit.Erased)(s) }
+func armed(s *scene)   { permitAt(permit.Armed)(s) }
+
+func spent(s *scene) {
+	erased(s)
+	s.permit.Permit = s.permit.SpentBy(machine.Identity{Installed: "new"}, "job")
+}
+
+func byOtherJob(s *scene)  { s.permit.Job, s.permit.Newest.Job = "other", "other" }
+func withoutJobs(s *scene) { s.facts.Job, s.permit.Job, s.permit.Newest.Job = "", "", "" }
+
+func booted(s *scene) {
+	s.permit.HasBooted = true
+	s.installer.status.Fetched++
+}
+
+func silent(s *scene) {
+	s.facts.UUID, s.facts.Boot, s.facts.Installed = "", "", ""
+	s.facts.Unreachable, s.nodeErr = true, outage
+}
+
+func alive(s *scene)         { s.facts.Alive = true }
+func finishes(s *scene)      { s.facts.Finishes = true }
+func lacksFiles(s *scene)    { s.files.OnNode = false }
+func installerDown(s *scene) { s.installer.err = outage }
+func noInstaller(s *scene)   { s.site.Installer = nil }
+
+func waived(check string) func(*scene) {
+	return func(s *scene) { s.spec.Waive = Waivers{check: "accepted"} }
+}
