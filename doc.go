@@ -13,7 +13,7 @@
 //	}
 //	csm.Configure(site, csm.NewServices(csm.Config{Gateway: gw, Tokens: tokens}))
 //	err := ncn.Rebuild(ctx, site.Host("ncn-w001"), ncn.Worker)
-//	// After a crash at any point, the same call continues the job. No destructive step is repeated.
+//	// After a crash, the same call continues the job if that is still open. See "Known faults".
 //
 // # Vocabulary
 //
@@ -73,8 +73,10 @@
 //	etcd/etcdtest/, crus/crustest/, bootsrv/bootsrvtest/
 //	            conformance suites for implementations of the interfaces
 //	examples/   a module of its own: the lab (the cluster on loopback), the command line ncnctl, a REST server
-//	internal/   engine/ runs one plan, scheduler/ many; fakemodel/ has the fakes' models, sim/ the simulator;
-//	            itest/ (real software), vmtest/ (a virtual node) and bench/ (peers) are modules of their own
+//	internal/   engine/ runs one plan, scheduler/ many; the small packages beside them are shared plumbing
+//	    fakemodel/  the models behind the fakes
+//	    test/       test rigs, which no program links: sim/ (the simulator), clustertest/ (real guests), …;
+//	                itest/ (real software), vmtest/ (a virtual node) and bench/ (peers) are modules of their own
 //
 // Dependencies: lifecycle <- journal <- job/rollout <- job <- {ncn, crus}; lifecycle <- {power,
 // backup, kube, etcd} <- ncn <- maintenance; {bss, ncn} <- ncn/csm; {bootsrv, ncn} <- ncn/netboot;
@@ -91,5 +93,15 @@
 //   - The cluster is the source of truth. The journal stores only intents, results, and facts that
 //     can no longer be read from the cluster.
 //
-// This module is not a workflow engine. Inside one, call its functions as activities.
+// # Known faults
+//
+// The guarantees hold for one job at a time. The README tells how to avoid these faults, and lists
+// further ones.
+//
+//   - Parallel calls share no limit of unavailable nodes. Submit one job for all nodes.
+//   - A repeated call can erase again: once a job has failed or succeeded, the same call begins a
+//     new one. Turn off automatic retries, such as those of a workflow engine.
+//   - A wrapper around a transport drops checks, such as that of a BMC's identity.
+//   - A reinstallation erases local volumes and a site's static pods unasked.
+//   - A waiver covers all nodes of its job.
 package lifecycle
