@@ -1,20 +1,36 @@
-# Commands for the root of a clone. `make demo` and `make test` need only Go and bash. `make race` and `make test-all`
-# also need a C compiler, for the race detector. The other targets install their own tools.
+# Commands for the root of a clone. `make demo` and `make test` need only Go and bash. `make test RACE=1` and
+# `make test-all` also need a C compiler, for the race detector. The other targets install their own tools.
 
 SHELL = /bin/bash
 .SHELLFLAGS = -o pipefail -c
 GO ?= go
 
-# With TESTFLAGS=, itest, vm, cluster and reinstall print only the tests that fail, so that the end of a log has the reason.
-TESTFLAGS ?= -v
+# With VERBOSE=, itest, vm, cluster and reinstall print only the tests that fail or are skipped.
+export VERBOSE ?= 1
+
+# test, test-slow, test-all and enumerations run PACKAGES without those of EXCEPT. These targets, itest and the scenes
+# leave out the tests that match SKIP.
+PACKAGES = ./examples/... ./...
+EXCEPT =
+SKIP =
+SELECT = GO='$(GO)' PACKAGES='$(PACKAGES)' EXCEPT='$(EXCEPT)' bash .ci/select
+OR_SKIP = $(if $(SKIP),|$(SKIP))
+
+# Many tests wait for servers on loopback, so two packages run on each processor.
+PACKAGES_AT_ONCE ?= $(shell echo $$(( 2 * $$(getconf _NPROCESSORS_ONLN) )))
+
+# These tests repeat one scenario for each kill point or request. The race detector would learn nothing from that.
+ENUMERATIONS = KillEnumeration|KilledAnywhere|UpgradeKilled|AcrossKills|RestoreKilled|AfterEachStep|AllEntries
+# Flags enlarge these tests of ncnctl.
+LARGE_IN_NCNCTL = TestKillAndResume|TestDayOne|TestAdviceBringsTheNodeBack
 
 # Optional: a directory with third-party dumps of a real system in data/. Without it, their tests are skipped.
 export LIFECYCLE_SHARED
 
 # The compiler and the quick tests need a fifth less CPU with rarer collections. Some long tests bound their memory.
-demo test race mutants schedules: export GOGC ?= 400
+demo test lint enumerations mutants schedules: export GOGC ?= 400
 
-.PHONY: demo page test race test-all release proxy rehearsal newest-kubernetes api seeds mutants schedules sim itest vm vm-mutants cluster reinstall fmt lint tidy tidy-check bench fuzz
+.PHONY: demo page test test-slow test-all release proxy rehearsal newest-kubernetes api seeds mutants schedules enumerations large sim itest vm vm-mutants cluster reinstall fmt lint tidy tidy-check bench fuzz
 
 ## demo: upgrade all nodes of a simulated cluster, kill ncnctl halfway, continue, and verify
 demo:
@@ -24,23 +40,26 @@ demo:
 page:
 	@bash examples/server/page.sh
 
-## test: the quick tests: sampled kill points, small fleets, no race detector
-# Many tests wait for servers on loopback, so two packages run on each processor.
-PACKAGES_AT_ONCE ?= $(shell echo $$(( 2 * $$(getconf _NPROCESSORS_ONLN) )))
+## test: the quick tests: sampled kill points, small fleets; with RACE=1, packages that start goroutines get the race detector
+QUICK = xargs -r $(GO) test -short -vet=off -p $(PACKAGES_AT_ONCE) -timeout 40m
 test:
-	$(GO) test -short -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m ./examples/... ./...
+ifdef RACE
+	$(SELECT) sequential | $(QUICK) -skip '$(ENUMERATIONS)$(OR_SKIP)'
+	$(SELECT) concurrent | $(QUICK) -skip '$(ENUMERATIONS)$(OR_SKIP)' -race
+	$(SELECT) having '$(ENUMERATIONS)' | $(QUICK) -run '$(ENUMERATIONS)' -skip '$(SKIP)'
+else
+	$(SELECT) all | $(QUICK) -skip '$(SKIP)'
+endif
 
-## race: the quick tests with the race detector, for the packages that start goroutines
-HAS_GOROUTINES = grep -qsE '^[[:space:]]*go [A-Za-z]|\.Go\(|AfterFunc\(' --exclude='*_test.go'
-# Kill points and seeds repeat the goroutines of other tests many times, so test-all has them.
-race:
-	$(GO) test -short -race -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m -skip 'KillEnumeration|KilledAnywhere|UpgradeKilled|TestSeeds|TestFleets' \
-		$$($(GO) list -f '{{.Dir}}' ./examples/... ./... | while read -r dir; do ! $(HAS_GOROUTINES) "$$dir"/*.go || echo "$$dir"; done)
+## test-slow: only the tests that `make test` skips, such as the programs and guides against the lab
+test-slow:
+	$(SELECT) slow | xargs -r -L 1 -P $(PACKAGES_AT_ONCE) $(GO) test -count=1 -vet=off -timeout 30m -skip '$(SKIP)'
 
-## test-all: all unit, conformance and example tests, with the race detector and in random order
+## test-all: the quick and the slow tests, with the race detector and in random order; not those of sim and rehearsal
+test-all: override EXCEPT += ./internal/test/sim ./internal/test/releasetest
 test-all:
-	$(GO) test -race -shuffle=on -timeout 60m ./...
-	cd examples && $(GO) test -race -shuffle=on -timeout 60m ./...
+	$(SELECT) all | xargs $(GO) test -race -shuffle=on -vet=off -timeout 55m \
+		-skip '$(ENUMERATIONS)|$(LARGE_IN_NCNCTL)|^TestDecide$$$(OR_SKIP)'
 
 ## release: static, stripped ncnctl and server binaries in dist/, with SHA256SUMS
 VERSION ?= 0.1.0
@@ -84,35 +103,39 @@ mutants:
 ## schedules: the first SEEDS seeds of the simulator: single nodes, fleets, upgrades, and sequences of recoveries
 SEEDS ?= 1000
 schedules:
-	$(GO) test -count=1 -timeout 30m ./internal/test/sim -v -run 'TestSeeds|TestReplay' -sim.seeds=$(SEEDS) -sim.replays=$$(( $(SEEDS) / 2 )) $(if $(SEED),-sim.seed=$(SEED)) | grep -vE '^ *(===|--- PASS)'
-	$(GO) test -count=1 -timeout 30m ./internal/test/sim -v -run TestFleets -sim.fleets=$$(( $(SEEDS) / 5 )) | grep -vE '^ *(===|--- PASS)'
-	$(GO) test -count=1 -timeout 30m ./internal/test/sim -v -run TestUpgrades -sim.upgrades=$$(( $(SEEDS) / 5 )) | grep -vE '^ *(===|--- PASS)'
-	$(GO) test -count=1 -timeout 30m ./internal/test/sim -v -run 'TestRecovery$$' -sim.recoveries=$$(( $(SEEDS) * 2 )) | grep -vE '^ *(===|--- PASS)'
+	$(GO) test -count=1 -timeout 55m ./internal/test/sim -v -sim.seeds=$(SEEDS) -sim.replays=$$(( $(SEEDS) / 2 )) \
+		-sim.fleets=$$(( $(SEEDS) / 5 )) -sim.upgrades=$$(( $(SEEDS) / 5 )) -sim.recoveries=$$(( $(SEEDS) * 2 )) \
+		$(if $(SEED),-sim.seed=$(SEED)) | grep -vE '^ *(===|--- PASS)'
 
-## sim: mutants and schedules, every kill point, large fleets, upgrades of whole labs, and a boot storm, without the race detector
-sim: mutants schedules
-	$(GO) test -count=1 -timeout 30m -run 'Kill|Fleet' -v ./ncn | grep -E '^(ok|FAIL|---|panic)|points|time'
-	cd examples && $(GO) test -count=1 -timeout 30m ./ncnctl -run TestAdviceBringsTheNodeBack -all-steps
-	cd examples && $(GO) test -count=1 -timeout 30m -run 'TestKill|TestDayOne' -v ./ncnctl -kills 30 -upgrades | grep -vE '^=== (RUN|PAUSE|CONT)'
-	$(GO) test -count=1 ./internal/scheduler -run TestDecide -decide-runs=20000
-	$(GO) test -count=1 -timeout 30m -v -run 'Killed|Thousand' ./crus | grep -E '^(ok|FAIL|---|panic)|points|heap'
+## enumerations: every kill point, and every request through every entry point
+enumerations:
+	$(SELECT) having '$(ENUMERATIONS)' | xargs -r $(GO) test -count=1 -vet=off -timeout 55m -v -run '$(ENUMERATIONS)' \
+		-skip '$(SKIP)' | grep -vE '^ *(===|--- PASS)'
+
+## large: large fleets, upgrades of whole labs, and a boot storm, at sizes that the race detector cannot bear
+large:
+	$(GO) test -count=1 -v -run TestFleet ./ncn | grep -E '^(ok|FAIL|---|panic)|time'
+	$(GO) test -count=1 -timeout 40m -v -run '$(LARGE_IN_NCNCTL)' ./examples/ncnctl -all-steps -kills 30 -upgrades | bash .ci/report
+	$(GO) test -count=1 ./internal/scheduler -run '^TestDecide$$' -decide-runs=20000
+	$(GO) test -count=1 -timeout 30m -v -run 'Thousand|TestCost' ./crus | grep -E '^(ok|FAIL|---|panic)|heap'
 	$(GO) test -count=1 -v -run TestStorm ./bootsrv | grep -E '^(ok|FAIL|---|panic)|booted'
 	$(GO) test -count=1 -v -run TestDrainOfManyNodesAtOnce ./kube/kubeclient | grep -E '^(ok|FAIL|---|panic)|goroutines'
 
-## itest: the programs against the lab, and the clients against real servers (without some tests: SKIP=TestCeph)
-SKIP =
+## sim: the four targets above
+sim: mutants schedules enumerations large
+
+## itest: our clients against real servers, and real clients against our servers (without some tests: SKIP=TestCeph)
 itest:
-	cd examples && $(GO) test -count=1 -timeout 30m -p $(PACKAGES_AT_ONCE) -skip '$(SKIP)' ./...
-	$(GO) test -count=1 -run 'Agree|StorageScripts|RestoreKilledBefore' ./fakes/fakessh ./ncn/internal/files # in a real shell
 	bash internal/test/itest/install.sh
-	cd examples && $(GO) test -count=1 -timeout 30m $(TESTFLAGS) -run 'Redocly|GeneratedClientSends|Chromium|OpensThePage' ./server/api -clients | grep -vE '^=== (RUN|PAUSE|CONT)'
-	cd internal/test/itest && $(GO) test -count=1 -timeout 40m $(TESTFLAGS) -skip '$(SKIP)' ./... | grep -vE '^=== (RUN|PAUSE|CONT|NAME)'
+	$(GO) test -count=1 -timeout 10m -v -run 'Redocly|GeneratedClientSends|Chromium|OpensThePage' -skip '$(SKIP)' \
+		./examples/server/api -clients | bash .ci/report
+	$(GO) -C internal/test/itest test -count=1 -vet=off -timeout 40m -v -skip '$(SKIP)' ./... | bash .ci/report
 
 ## vm: rebuild virtual nodes with real disks, BMC and network boot; needs root on Debian, and no KVM (one scene: SCENE=TestWorker/a_rebuild)
 SCENE ?= .
 vm:
 	bash internal/test/vmtest/images.sh
-	cd internal/test/vmtest && $(GO) test -count=1 -timeout 60m $(TESTFLAGS) -run '$(SCENE)' ./... | grep -vE '^=== (RUN|PAUSE|CONT)'
+	$(GO) -C internal/test/vmtest test -count=1 -vet=off -timeout 55m -v -run '$(SCENE)' -skip '$(SKIP)' . | bash .ci/report
 
 ## vm-mutants: known bugs that only real disks show, put back: each makes a scene of `make vm` fail
 vm-mutants:
@@ -122,12 +145,14 @@ vm-mutants:
 
 ## cluster: ncnctl reboots two guests of stock software under a real control plane; needs root on Debian 12 and micromamba (one scene: SCENE=TestCluster/script)
 ## reinstall: ncnctl reinstalls such a guest with Debian's FAI, and joins it with kubeadm; needs the same (one scene: SCENE=TestReinstall/rebuild)
+cluster: OTHER_TESTS = TestReinstall|TestProbe
+reinstall: OTHER_TESTS = TestCluster|TestProbe
 cluster reinstall:
 	images=$$(bash internal/test/clustertest/$@.sh) && dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && \
 		$(GO) -C examples build -o "$$dir" ./ncnctl && \
-		$(GO) test -count=1 -timeout 120m $(TESTFLAGS) -run '$(SCENE)' \
+		$(GO) test -count=1 -timeout 120m -vet=off -v -run '$(SCENE)' -skip '$(OTHER_TESTS)$(OR_SKIP)' \
 		-exec 'setpriv --pdeathsig KILL unshare --net --pid --mount-proc --kill-child env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin TMPDIR='"$$dir" \
-		./internal/test/clustertest -images "$$images" -ncnctl "$$dir/ncnctl" | grep --line-buffered -vE '^=== (RUN|PAUSE|CONT)'
+		./internal/test/clustertest -images "$$images" -ncnctl "$$dir/ncnctl" | bash .ci/report
 
 ## fmt: sort imports, and wrap code at 120 columns
 fmt:

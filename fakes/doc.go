@@ -128,8 +128,8 @@
 // # Differences from real systems
 //
 // Each transport has a conformance suite. The suite runs on this package, on the adapter with a
-// fake server and, in internal/test/itest, on the adapter with real software. Known differences, and
-// parts that were never compared with a real system:
+// fake server and, in internal/test/itest, on the adapter with real software. Known differences,
+// and parts that were never compared with a real system:
 //
 //	of             here                                 the real thing
 //	IPMI           a cycle or reset of a machine that   ipmi_sim (OpenIPMI 2.0.33): a cycle turns it on, a reset

@@ -50,7 +50,7 @@ func requireExit(t *testing.T, l *lab.Lab, want int, args ...string) string {
 	return out + said
 }
 
-var runsUpgrades = flag.Bool("upgrades", false, "also upgrade the labs of CSM 1.2 and 1.4, as make sim does")
+var runsUpgrades = flag.Bool("upgrades", false, "also upgrade the labs of CSM 1.2 and 1.4, as make large does")
 
 func TestDayOneAtACSMSite(t *testing.T) {
 	if testing.Short() {

@@ -25,7 +25,7 @@ type Workload struct {
 	// Deployment is the name of a ReplicaSet's Deployment. The pods of all its ReplicaSets count,
 	// because an update moves them from one to another.
 	Deployment string `json:"deployment,omitempty"`
-	// Labels selects the pods that count, so that no whole namespace is listed. Empty: all its pods.
+	// Labels selects the pods that count, so that no whole namespace is listed. Default: all.
 	Labels map[string]string `json:"labels,omitempty"`
 	// Ready is the number of its ready pods in the cluster; for a DaemonSet, on the node.
 	Ready int `json:"ready"`

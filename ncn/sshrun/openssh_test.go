@@ -49,7 +49,8 @@ func runOnce(t *testing.T, cfg sshrun.Config, node lifecycle.Node) error {
 	return err
 }
 
-// OpenSSH 9.2 logs in with such files; TestSSHDFilesOfOpenSSH in internal/test/itest asks the real one.
+// OpenSSH 9.2 logs in with such files; TestSSHDFilesOfOpenSSH in internal/test/itest asks the real
+// one.
 func TestFilesThatOpenSSHTakes(t *testing.T) {
 	host := authorizedKeyLine(keyFromSeed(t, "host"))
 	cert := userCertificate(t, "us")

@@ -238,8 +238,8 @@ func startBMCs(t *testing.T) (list bmcList) {
 	return list
 }
 
-// findProgram returns the path of a program that internal/test/itest/install.sh installs; without it the
-// test is skipped by its name.
+// findProgram returns the path of a program that internal/test/itest/install.sh installs; without
+// it the test is skipped by its name.
 func findProgram(t *testing.T, name string) string {
 	t.Helper()
 	for _, dir := range []string{"", "/usr/sbin/", "/sbin/"} {

@@ -249,7 +249,8 @@ SetEnv HOME=`+dir+"\n")
 	return addr, serveUntilEnd(t, addr, sshd, "-D", "-e", "-f", dir+"/config")
 }
 
-// startGateway starts versitygw, as internal/test/itest/install.sh built it, on a bucket in a directory.
+// startGateway starts versitygw, as internal/test/itest/install.sh built it, on a bucket in a
+// directory.
 func startGateway(t *testing.T) (url string, pid int) {
 	t.Helper()
 	cache, err := os.UserCacheDir()

@@ -104,6 +104,9 @@ func TestCSMIsAPlugIn(t *testing.T) {
 	all := listPackages(t)
 	require.NotEmpty(t, all["ncn/csm"].Imports)
 	for _, imported := range all["ncn/csm"].Imports {
+		if imported == module+"/ncn/internal/scriptdir" { // only reads embedded files
+			continue
+		}
 		require.False(t, deptest.IsUnder(imported, module+"/ncn/internal"), "ncn/csm imports %s", imported)
 	}
 	require.NotEmpty(t, all["ncn"].Deps)

@@ -206,6 +206,7 @@ func TestAllowedImports(t *testing.T) {
 		},
 		"internal/test/mutant":      {},
 		"internal/test/deptest":     {},
+		"internal/test/citest":      {},
 		"internal/test/apitest":     {},
 		"internal/test/releasetest": {},
 		"internal/rpmfile":          {},

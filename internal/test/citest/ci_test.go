@@ -1,0 +1,73 @@
+package citest_test
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/internal/test/deptest"
+)
+
+const root = "../../.."
+
+func runShell(t *testing.T, script string, env ...string) (out string, passed bool) {
+	require.NoError(t, deptest.DependOnTree(root))
+	cmd := exec.CommandContext(t.Context(), "bash", "-o", "pipefail", "-c", script)
+	cmd.Dir = root
+	cmd.Env = append(os.Environ(), env...)
+	text, err := cmd.CombinedOutput()
+	return strings.TrimSpace(string(text)), err == nil
+}
+
+func TestLastLineNamesAllThatWasSkipped(t *testing.T) {
+	bin := t.TempDir()
+	const program = "#!/bin/sh\ncase $1 in lint) echo 'SKIPPED govulncheck: offline' >&2 ;; large) exit 1 ;; esac\n"
+	for _, name := range []string{"make", "go", "apt-get"} {
+		require.NoError(t, os.WriteFile(filepath.Join(bin, name), []byte(program), 0o755))
+	}
+	for args, want := range map[string]struct {
+		end    string
+		passed bool
+	}{
+		"":                    {"skipped: govulncheck", true},
+		"demo":                {"skipped: nothing", true},
+		"--all lint large vm": {"skipped: govulncheck, vm", false},
+		"demo misspelled":     {"make demo", false}, // the list of parts
+	} {
+		out, passed := runShell(t, "bash .ci/run "+args, "PATH="+bin+":"+os.Getenv("PATH"), "LIFECYCLE_SHARED=/")
+		require.Equal(t, want.passed, passed, out)
+		require.True(t, strings.HasSuffix(out, want.end), out)
+	}
+}
+
+func TestReportOfScenes(t *testing.T) {
+	for scene, want := range map[string]struct {
+		text   string
+		passed bool
+	}{
+		"TestNode/passes":         {"ok", true},
+		"TestNode/skips":          {"SKIPPED QEMU", true},
+		"TestNode/(passes|fails)": {"the reason", false},
+		"TestNode/(passes|exits)": {"the last words", false},
+		"TestNode/misspelled":     {"SCENE", false},
+		"TestMisspelled":          {"SCENE", false},
+	} {
+		const script = `go test -vet=off -v -run "$SCENE" ./internal/test/citest/testdata/scenes | bash .ci/report`
+		out, passed := runShell(t, script, "SCENE="+scene, "VERBOSE=")
+		require.Equal(t, want.passed, passed, "%s: %s", scene, out)
+		require.Contains(t, out, want.text, scene)
+	}
+}
+
+func TestOnlyTestsThatShortSkipsAreSlow(t *testing.T) {
+	const scenes = "./internal/test/citest/testdata/scenes"
+	out, _ := runShell(t, "bash .ci/select slow", "PACKAGES="+scenes, "EXCEPT=")
+	require.Equal(t, scenes+" -run=^(TestSlow)$", out)
+
+	_, passed := runShell(t, "bash .ci/select all", "PACKAGES="+scenes, "EXCEPT="+scenes)
+	require.False(t, passed, "an empty selection")
+}
