@@ -1,0 +1,104 @@
+// Package stubrun lets a table test call a check or a step without the engine, in any state of a
+// run.
+package stubrun
+
+import (
+	"context"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/runenv"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// ID is the ID of every Run.
+const ID = "this-run"
+
+// Run is the state of a run. The zero Run has not begun any step.
+type Run struct {
+	Done      []string                  // IDs of the steps that have succeeded
+	Failed    map[string]lifecycle.Kind // by step ID; with Precondition, the step has not begun
+	Begun     bool                      // the current step has an intent without a result
+	Dry       bool
+	Resumed   bool
+	Canceled  bool
+	LostLease bool
+	Warned    bool // set when a step leaves a warning
+}
+
+// Context returns the context of a step of the run.
+func (r *Run) Context(ctx context.Context) context.Context {
+	execution := lifecycle.Execution{Run: ID, Epoch: 1, Begun: r.Begun, Resumed: r.Resumed}
+	ctx = context.WithValue(ctx, runenv.ExecutionKey{}, execution)
+	ctx = context.WithValue(ctx, runenv.DryRunKey{}, r.Dry)
+	return context.WithValue(ctx, runenv.DriverKey{}, runenv.Driver(driver{r}))
+}
+
+// Step calls Done, Precondition and Do in the order of the engine. A dry run leaves out Do.
+func Step(ctx context.Context, s lifecycle.Step) error {
+	if s.Done != nil {
+		if isDone, err := s.Done(ctx); err != nil || isDone {
+			return err
+		}
+	}
+	if s.Precondition != nil {
+		if err := s.Precondition(ctx); err != nil {
+			return err
+		}
+	}
+	if lifecycle.InDryRun(ctx) {
+		return nil
+	}
+	return s.Do(ctx)
+}
+
+// Fault is the error of the call that [Calls] fails. No wait retries this kind, and no check
+// returns it by itself.
+const Fault = lifecycle.Unauthenticated
+
+// Calls counts the calls of a test's transports, and fails one of them.
+type Calls struct {
+	Count  int
+	FailAt int // 1 is the first call, and 0 is none
+}
+
+// Next counts a call, and returns [Fault] if the call must fail.
+func (c *Calls) Next() error {
+	if c.Count++; c.Count == c.FailAt {
+		return Fault
+	}
+	return nil
+}
+
+type driver struct{ *Run }
+
+func (d driver) CheckLease(context.Context) error {
+	if d.LostLease {
+		return lifecycle.Conflict
+	}
+	return nil
+}
+
+func (d driver) SafePoint(context.Context) error {
+	if d.Canceled {
+		return lifecycle.Canceled
+	}
+	return nil
+}
+
+func (d driver) LastRecord(step string) journal.Record {
+	switch {
+	case slices.Contains(d.Done, step):
+		return journal.Record{Type: journal.RecordResult, Outcome: lifecycle.OutcomeDone}
+	case d.Failed[step] != "":
+		return journal.Record{Type: journal.RecordResult, Outcome: lifecycle.OutcomeFailed, Kind: d.Failed[step]}
+	}
+	return journal.Record{}
+}
+
+func (d driver) StepBegan(step string) bool {
+	return d.LastRecord(step).Type != "" && d.Failed[step] != lifecycle.Precondition
+}
+
+func (d driver) NotifyWaiting(_, _ string)               {}
+func (d driver) SetStepMessage(_ string, isWarning bool) { d.Warned = isWarning }
