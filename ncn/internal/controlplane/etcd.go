@@ -277,9 +277,12 @@ func (e Etcd) JoinStep() lifecycle.Step {
 		Done: func(ctx context.Context) (bool, error) {
 			members, err := e.Cluster.Members(ctx)
 			old := e.plannedMember()
-			return err == nil && slices.ContainsFunc(members, func(m etcd.Member) bool {
-				return m.Peer == old.Peer && m.ID != old.ID
-			}), err
+			isNew := func(m etcd.Member) bool { return m.Peer == old.Peer && m.ID != old.ID }
+			if err != nil || !slices.ContainsFunc(members, isNew) {
+				return false, err
+			}
+			err = e.checkMembersMatchMasters(ctx) // Do may have added the member, and then refused
+			return err == nil, err
 		},
 		Do: func(ctx context.Context) error {
 			old := e.plannedMember()
