@@ -1,0 +1,124 @@
+package kubenode_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/test/stubrun"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+func drainStep(w *world) lifecycle.Step { return w.CordonAndEvictStep() }
+
+// skipsPods leaves the node nothing to evict.
+func skipsPods(w *world) {
+	w.Policy.Namespaces = map[string]kube.Rule{"services": {Action: kube.Skip}}
+}
+
+func TestDrainNeedsASpareWorker(t *testing.T) {
+	noSpare := func(w *world) {
+		w.cluster.Kubernetes().Cordon("ncn-w002", "kubectl")
+		w.cluster.Kubernetes().Cordon("ncn-w003", "kubectl")
+	}
+	sparesLeaveAtTheCordon := func(w *world) {
+		w.cluster.OnCall(nil, func(c fakes.Call) error {
+			if c.Op == fakes.KubePatchNode {
+				noSpare(w)
+			}
+			return nil
+		})
+	}
+	master := changeNode(func(n *kube.Node) { n.Labels["node-role.kubernetes.io/control-plane"] = "" })
+	lonePod := func(w *world) { w.cluster.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "lone"}, Node: node}) }
+	runRows(t, drainStep, nil, []row{
+		{"healthy", nil, passes, "cordoned evicted"},
+		{"cordoned, but not empty", cordonedByHand, passes, "cordoned evicted"},
+		{"empty, but not cordoned", skipsPods, passes, "cordoned"},
+		{"drained already", all(skipsPods, cordonedByHand, noSpare), passes, "cordoned"},
+		{"no spare", noSpare, lifecycle.Timeout, ""},
+		{"the spares leave at the same time", sparesLeaveAtTheCordon, lifecycle.Timeout, ""},
+		{"the node is a master", master, refused, ""},
+		{"a dry run shows a pod without a controller", all(dryRun, lonePod), refused, ""},
+		{"the cordon fails", fault(fakes.KubePatchNode, 0), stubrun.Fault, ""},
+		{"a foreign cordon would be lost", all(removesNode, cordonedByHand), refused, "cordoned"},
+	})
+	behindARefusal := func(w *world) lifecycle.Step {
+		return w.CordonAndEvictStep(func(context.Context) error { return refused })
+	}
+	runRows(t, behindARefusal, nil, []row{{"the check before refuses", nil, refused, ""}})
+}
+
+func TestNodeThatGoesDownWaitsForDatabases(t *testing.T) {
+	sick := func(database string) change {
+		return func(w *world) {
+			for _, p := range w.cluster.Kubernetes().Pods() {
+				if strings.Contains(p.Name, database) && p.Node == "ncn-w003" {
+					w.cluster.Kubernetes().ChangePod(p.Ref(), func(p *kube.Pod) {
+						p.Phase, p.Conditions = kube.Pending, nil
+					})
+				}
+			}
+		}
+	}
+	waived := func(w *world) { w.WaivesPostgres = true }
+	leaderStays := func(w *world) { w.cluster.Fail(fakes.KubeCreateObject.On("").Times(99), lifecycle.Conflict) }
+	runRows(t, drainStep, all(skipsPods, func(w *world) { w.GoesDown = true }), []row{
+		{"healthy", nil, passes, "cordoned switched"},
+		{"etcd is sick", sick("etcd"), lifecycle.Timeout, ""},
+		{"Postgres is sick", sick("postgres"), lifecycle.Timeout, ""},
+		{"the leader stays", leaderStays, lifecycle.Timeout, ""},
+		{"a waiver covers a sick Postgres", all(waived, sick("postgres")), passes, "cordoned switched"},
+		{"a waiver covers a leader that stays", all(waived, leaderStays), passes, "cordoned"},
+		{"a waiver does not cover etcd", all(waived, sick("etcd")), lifecycle.Timeout, ""},
+		{"a waiver does not cover the API", all(waived, fault(fakes.KubeCreateObject, 0)), stubrun.Fault, ""},
+		{"the node serves no database", all(notReady, sick("etcd")), passes, "cordoned"},
+		{"the node stays up", all(sick("etcd"), func(w *world) { w.GoesDown = false }), passes, "cordoned"},
+	})
+	onlyDo := func(w *world) lifecycle.Step { return lifecycle.Step{Do: drainStep(w).Do} }
+	runRows(t, onlyDo, all(skipsPods, sick("etcd"), func(w *world) { w.GoesDown = true }), []row{
+		{"the run's own drain has begun", cordonedBy(stubrun.ID), passes, "cordoned switched"},
+		{"another drain has begun", cordonedBy("other"), lifecycle.Timeout, "cordoned"},
+		{"the Node cannot be read", fault(fakes.KubeRead, 0), stubrun.Fault, ""},
+	})
+}
+
+func TestStrandedPodsAreLeftOnlyOnANodeThatGoesDown(t *testing.T) {
+	stranded := func(w *world) {
+		k := w.cluster.Kubernetes()
+		k.AddWorkload(memkube.Workload{
+			Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{node},
+		})
+		k.StopKubelet(node)
+		time.Sleep(time.Minute)
+	}
+	runRows(t, drainStep, all(skipsPods, stranded), []row{
+		{"goes down", func(w *world) { w.GoesDown = true }, passes, "cordoned evicted"},
+		{"is proven to be off", bmcReportsOff(true), passes, "cordoned evicted"},
+		{"stays up", nil, lifecycle.Timeout, "evicted"},
+	})
+}
+
+func TestNodeMustStillHaveAKnownCordon(t *testing.T) {
+	check := func(w *world) lifecycle.Step {
+		return lifecycle.Step{Precondition: w.CheckCordoned, Do: func(context.Context) error { return nil }}
+	}
+	known := func(w *world) { w.Node.Snapshot.Cordoned = true }
+	runRows(t, check, removesNode, []row{
+		{"the run's cordon", cordonedBy(stubrun.ID), passes, "cordoned"},
+		{"uncordoned", nil, refused, ""},
+		{"a dry run has not cordoned", dryRun, passes, ""},
+		{"a new cordon of a person", cordonedByHand, refused, "cordoned"},
+		{"a cordon that the plan restores", all(cordonedByHand, known), passes, "cordoned"},
+		{"a cordon that the plan takes over", all(cordonedBy("ended"), takesOver("ended")), passes, "cordoned"},
+		{"a cordon of another run", all(cordonedBy("other"), takesOver("ended")), refused, "cordoned"},
+		{"the Node has vanished", missing, refused, "missing"},
+		{"the Node is still missing", all(missingAtPlanning, missing), passes, "missing"},
+		{"the Node has appeared", missingAtPlanning, refused, ""},
+		{"the Node cannot be read", fault(fakes.KubeRead, 0), stubrun.Fault, ""},
+	})
+}
