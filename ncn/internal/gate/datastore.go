@@ -102,7 +102,7 @@ func (c Cluster) canSpareMasterOfUnnamedEtcd(
 			return newBlocker("the control plane on %s is not healthy (%s); repair it first", peer.Name, why)
 		}
 	}
-	runsUnit := c.ExternalEtcd && c.runsEtcdUnit(ctx, node)
+	runsUnit := c.ExternalEtcd && c.mayRunEtcdUnit(ctx, node, isReady, peers)
 	hasOwnMember := runsUnit || findEtcdMember(members, node.Name).Name != ""
 	switch tolerance := etcd.FaultTolerance(members); {
 	case c.Etcd == nil && runsUnit:
@@ -119,14 +119,20 @@ func (c Cluster) canSpareMasterOfUnnamedEtcd(
 	return nil
 }
 
-// runsEtcdUnit reports whether the master runs the etcd of Kubernetes by etcd.service. Kubespray
-// does so, and calls that etcd external. So does k3s with any etcd that is not built into it.
-func (c Cluster) runsEtcdUnit(ctx context.Context, master lifecycle.Node) bool {
+// mayRunEtcdUnit reports whether the master runs the etcd of Kubernetes by etcd.service. Kubespray
+// does so, and calls that etcd external. So does k3s with any etcd that is not built into it. A
+// master that is ready but does not answer counts as running a unit, if another master has one.
+func (c Cluster) mayRunEtcdUnit(ctx context.Context, master lifecycle.Node, isReady bool, peers []lifecycle.Node) bool {
 	if c.Inspect == nil {
 		return false
 	}
-	machine, err := c.Inspect(ctx, master)
-	return err == nil && machine.EtcdRuns
+	if machine, err := c.Inspect(ctx, master); err == nil {
+		return machine.EtcdRuns
+	}
+	return isReady && slices.ContainsFunc(peers, func(peer lifecycle.Node) bool {
+		machine, err := c.Inspect(ctx, peer)
+		return err != nil || machine.EtcdRuns || machine.EtcdStopped
+	})
 }
 
 // canSpareEtcdUnit requires that the units of the other masters keep a quorum. The only master has
