@@ -149,7 +149,7 @@ func TestReaderTrustsANewKeyOnlyUntilTheRun(t *testing.T) {
 		return err == nil
 	}
 	require.True(t, answers(t.Context(), "w1"))
-	require.True(t, answers((&stub.Run{IsDry: true}).Context(t.Context()), "w1"))
+	require.True(t, answers((&stub.Run{Dry: true}).Context(t.Context()), "w1"))
 	require.False(t, answers((&stub.Run{}).Context(t.Context()), "w1"))
 	require.False(t, answers(t.Context(), "w2"))
 	require.False(t, answers(t.Context(), "w1", "the caller's key"))

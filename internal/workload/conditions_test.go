@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/test/stubrun"
+	"github.com/ncnkit/lifecycle/internal/test/stub"
 	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/kube"
 )
@@ -27,7 +27,7 @@ func TestTerminatingPodIsNotReady(t *testing.T) {
 // faultyCluster has one controller, lacks the Node "deleted", and can fail one call.
 type faultyCluster struct {
 	stillCluster
-	stubrun.Calls
+	stub.Calls
 	owner    []kube.Object
 	ownerErr error
 }
@@ -114,8 +114,8 @@ func TestEachExcuseForAMissingPodNeedsItsEvidence(t *testing.T) {
 			err = workload.Check(t.Context(), now, "a", before)
 			require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
 			for call := range now.Count {
-				now.Calls = stubrun.Calls{FailAt: call + 1}
-				require.ErrorIs(t, workload.Check(t.Context(), now, "a", before), stubrun.Fault, "call %d", now.FailAt)
+				now.Calls = stub.Calls{FailAt: call + 1}
+				require.ErrorIs(t, workload.Check(t.Context(), now, "a", before), stub.Fault, "call %d", now.FailAt)
 			}
 		})
 	}
@@ -129,10 +129,10 @@ func TestReadRecordsOnlyWorkThatComesBack(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, got, 1)
 	require.Equal(t, []string{"a", "a", "b"}, got[0].On)
-	for _, listOfPods := range []int{1, 3} {
-		c := &faultyCluster{stillCluster: stillCluster{pods: pods}, Calls: stubrun.Calls{FailAt: listOfPods}}
+	for _, listOfPods := range []int{1, 2} {
+		c := &faultyCluster{stillCluster: stillCluster{pods: pods}, Calls: stub.Calls{FailAt: listOfPods}}
 		_, err := workload.Read(t.Context(), c, "a")
-		require.ErrorIs(t, err, stubrun.Fault)
+		require.ErrorIs(t, err, stub.Fault)
 	}
 }
 
@@ -149,7 +149,7 @@ func TestKindOfAnotherGroupIsACustomResource(t *testing.T) {
 // A selector that is too narrow would hide pods, and lower the number that must come back.
 func TestSelectorHidesNoPodOfTheWorkload(t *testing.T) {
 	spec := []byte(`{"spec":{"selector":{"matchLabels":{"app":"web","pod-template-hash":"1"}}}}`)
-	for uid, want := range map[string]string{"web-1": "app=web", "a later owner": ""} {
+	for uid, want := range map[string]map[string]string{"web-1": {"app": "web"}, "a later owner": nil} {
 		c := &faultyCluster{owner: []kube.Object{{Meta: kube.Meta{UID: uid}, JSON: spec}}}
 		c.pods = podsOf("ReplicaSet/web-1@a")
 		got, err := workload.Read(t.Context(), c, "a")

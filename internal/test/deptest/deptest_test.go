@@ -196,7 +196,6 @@ func TestAllowedImports(t *testing.T) {
 		"ncn/internal/shell":        {},
 		"internal/test/stall":       {},
 		"internal/test/stub":        {"", "backup", "internal/runenv", "journal"},
-		"internal/test/stubrun":     {"", "journal", "internal/runenv"},
 		"internal/test/clustertest": {},
 		"internal/test/compattest":  {},
 		"internal/guard":            {},

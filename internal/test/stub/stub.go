@@ -12,43 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
-	"github.com/ncnkit/lifecycle/internal/runenv"
-	"github.com/ncnkit/lifecycle/journal"
 )
-
-// Run is a run as its steps see it.
-type Run struct {
-	lifecycle.Execution
-	IsDry       bool
-	Began, Done []string // steps with only an intent, and steps that have succeeded
-	LeaseErr    error
-	Message     string // that the step has set
-}
-
-// Context returns the context of a step.
-func (r *Run) Context(ctx context.Context) context.Context {
-	ctx = context.WithValue(ctx, runenv.ExecutionKey{}, r.Execution)
-	ctx = context.WithValue(ctx, runenv.DryRunKey{}, r.IsDry)
-	return context.WithValue(ctx, runenv.DriverKey{}, runenv.Driver(driver{r}))
-}
-
-type driver struct{ run *Run }
-
-func (d driver) CheckLease(context.Context) error   { return d.run.LeaseErr }
-func (d driver) SafePoint(context.Context) error    { return nil }
-func (d driver) StepBegan(step string) bool         { return d.LastRecord(step).Type != "" }
-func (d driver) NotifyWaiting(_, _ string)          {}
-func (d driver) SetStepMessage(text string, _ bool) { d.run.Message = text }
-
-func (d driver) LastRecord(step string) journal.Record {
-	switch {
-	case slices.Contains(d.run.Done, step):
-		return journal.Record{Type: journal.RecordResult, Outcome: lifecycle.OutcomeDone}
-	case slices.Contains(d.run.Began, step):
-		return journal.Record{Type: journal.RecordIntent}
-	}
-	return journal.Record{}
-}
 
 // HostKey is the key that every node of a Runner shows.
 const HostKey = "ssh-ed25519 AAAA"

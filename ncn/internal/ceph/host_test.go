@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/test/stubrun"
+	"github.com/ncnkit/lifecycle/internal/test/stub"
 )
 
 func TestHostStatusClaimsOnlyWhatCephReports(t *testing.T) {
@@ -113,7 +113,7 @@ func TestNodeRejoinsOnlyWithAllDaemonsAndCopies(t *testing.T) {
 	const deploy = "authorize key, ceph-return s0"
 	rejoin := func(d OSDDestroyer, ctx context.Context) error {
 		for _, s := range d.Host.RejoinClusterSteps() {
-			if err := stubrun.Step(ctx, s); err != nil {
+			if err := stub.Step(ctx, s); err != nil {
 				return err
 			}
 		}

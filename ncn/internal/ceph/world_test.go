@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/test/stubrun"
+	"github.com/ncnkit/lifecycle/internal/test/stub"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -48,7 +48,7 @@ func runRows(t *testing.T, ask question, base change, rows []row) {
 					faulty := newWorld(t, base, r.change)
 					faulty.calls.FailAt = at
 					err := ask(faulty.OSDDestroyer, faulty.run.Context(t.Context()))
-					require.ErrorIs(t, err, stubrun.Fault, "command %d", at)
+					require.ErrorIs(t, err, stub.Fault, "command %d", at)
 				}
 			})
 		})
@@ -56,7 +56,7 @@ func runRows(t *testing.T, ask question, base change, rows []row) {
 }
 
 func askStep(newStep func(OSDDestroyer) lifecycle.Step) question {
-	return func(d OSDDestroyer, ctx context.Context) error { return stubrun.Step(ctx, newStep(d)) }
+	return func(d OSDDestroyer, ctx context.Context) error { return stub.Step(ctx, newStep(d)) }
 }
 
 // world has the hosts s0 to s3, each with the OSD of its number, and a pool with three copies. The
@@ -64,8 +64,8 @@ func askStep(newStep func(OSDDestroyer) lifecycle.Step) question {
 // from another, so that a row can break a single condition.
 type world struct {
 	OSDDestroyer
-	run         stubrun.Run
-	calls       stubrun.Calls
+	run         stub.Run
+	calls       stub.Calls
 	skipsFaults bool
 
 	hosts, osds []cephNode

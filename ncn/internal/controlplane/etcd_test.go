@@ -13,7 +13,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
-	"github.com/ncnkit/lifecycle/internal/test/stubrun"
+	"github.com/ncnkit/lifecycle/internal/test/stub"
 	"github.com/ncnkit/lifecycle/ncn/internal/controlplane"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
@@ -54,8 +54,8 @@ type world struct {
 	etcd.Cluster
 	lifecycle.Inventory
 	etcd     controlplane.Etcd
-	run      stubrun.Run
-	calls    stubrun.Calls
+	run      stub.Run
+	calls    stub.Calls
 	members  []etcd.Member
 	peers    map[string]string
 	isErased bool
@@ -128,7 +128,7 @@ func runRows(t *testing.T, ask func(context.Context, *world) error, rows []row) 
 				for at := 1; at <= min(w.calls.Count, 10); at++ { // later calls are the polls of a wait
 					faulty := newWorld(r.members, r.change)
 					faulty.calls.FailAt = at
-					require.ErrorIs(t, ask(faulty.run.Context(t.Context()), faulty), stubrun.Fault, "call %d", at)
+					require.ErrorIs(t, ask(faulty.run.Context(t.Context()), faulty), stub.Fault, "call %d", at)
 				}
 			})
 		})
@@ -192,7 +192,7 @@ func TestFailureToleranceIsTheLowestOfTheRollout(t *testing.T) {
 
 func TestOnlyThePlannedMemberLeaves(t *testing.T) {
 	leave := func(ctx context.Context, w *world) error {
-		return stubrun.Step(ctx, w.etcd.LeaveStep(w.etcd.Machine.CheckSameBoot))
+		return stub.Step(ctx, w.etcd.LeaveStep(w.etcd.Machine.CheckSameBoot))
 	}
 	runRows(t, leave, []row{
 		{"healthy", "m1 m2 m3", nil, passes, "remove 1"},
@@ -204,7 +204,7 @@ func TestOnlyThePlannedMemberLeaves(t *testing.T) {
 }
 
 func TestEtcdIsStoppedOnlyOnThePlannedBoot(t *testing.T) {
-	runRows(t, func(ctx context.Context, w *world) error { return stubrun.Step(ctx, w.etcd.StopStep()) }, []row{
+	runRows(t, func(ctx context.Context, w *world) error { return stub.Step(ctx, w.etcd.StopStep()) }, []row{
 		{"the same boot", "m2 m3", nil, passes, "stop"},
 		{"another boot", "m2 m3", rebooted, refused, ""},
 	})
@@ -224,7 +224,7 @@ func TestVotingMemberIsNotErased(t *testing.T) {
 }
 
 func TestMasterJoinsOnlyTheMembersThatItExpects(t *testing.T) {
-	runRows(t, func(ctx context.Context, w *world) error { return stubrun.Step(ctx, w.etcd.JoinStep()) }, []row{
+	runRows(t, func(ctx context.Context, w *world) error { return stub.Step(ctx, w.etcd.JoinStep()) }, []row{
 		{"removed", "m2 m3", nil, passes, "add p1"},
 		{"added already", "m2 m3 @p1#9", nil, passes, ""},
 		{"the old member has not left", "m1 m2 m3", nil, lifecycle.Conflict, ""},
@@ -244,7 +244,7 @@ func TestAddedMemberIsFound(t *testing.T) {
 func TestOnlyAnIntactMasterRejoins(t *testing.T) {
 	cleanUp := func(ctx context.Context, w *world) error {
 		gates := gate.Cluster{Etcd: w, NamesMembers: true, PollInterval: 50 * time.Second}
-		return stubrun.Step(ctx, w.etcd.RejoinUnlessErasedStep(gates, func(context.Context) bool { return w.isErased }))
+		return stub.Step(ctx, w.etcd.RejoinUnlessErasedStep(gates, func(context.Context) bool { return w.isErased }))
 	}
 	runRows(t, cleanUp, []row{
 		{"removed", "m2 m3", nil, passes, "add p1, restart"},

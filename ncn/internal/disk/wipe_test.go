@@ -170,9 +170,9 @@ func TestOutcomesOfAWipe(t *testing.T) {
 }
 
 func TestWipeIsFoundInsteadOfRepeated(t *testing.T) {
-	begun := stub.Run{Execution: lifecycle.Execution{Begun: true}}
-	resumed := stub.Run{Execution: lifecycle.Execution{Resumed: true}}
-	interrupted := stub.Run{Execution: lifecycle.Execution{Begun: true, Resumed: true}}
+	begun := stub.Run{Begun: true}
+	resumed := stub.Run{Resumed: true}
+	interrupted := stub.Run{Begun: true, Resumed: true}
 	polls := func(list ...any) replies { return replies{statusScript: list} }
 	fence := func(list ...any) replies { return replies{statusScript: {absent}, fenceScript: list} }
 	afterReboot := func(disks any) replies { return replies{statusScript: {rebooted}, disksScript: {disks}} }
@@ -186,7 +186,7 @@ func TestWipeIsFoundInsteadOfRepeated(t *testing.T) {
 		fences  int
 		want    error
 	}{
-		{name: "dry run", run: stub.Run{IsDry: true}},
+		{name: "dry run", run: stub.Run{Dry: true}},
 		{name: "not begun", run: resumed, replies: polls(absent, done)},
 		{name: "done", run: interrupted, role: lifecycle.Storage, isWiped: true},
 		{name: "failed", replies: polls(dead + "failed\n"), want: lifecycle.Internal},

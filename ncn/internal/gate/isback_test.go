@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/test/stubrun"
+	"github.com/ncnkit/lifecycle/internal/test/stub"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 )
 
@@ -125,7 +125,7 @@ func TestUptimeCountsFromTheLastPossibleRestart(t *testing.T) {
 				boot := lifecycle.Step{Do: func(context.Context) error { return tt.bootErr }}
 				require.ErrorIs(t, up.StartAfter(boot, o).Do(ctx), tt.bootErr)
 				time.Sleep(minUptime)
-				require.NoError(t, stubrun.Step(ctx, up.RestartAfter([]lifecycle.Step{tt.action})[0]))
+				require.NoError(t, stub.Step(ctx, up.RestartAfter([]lifecycle.Step{tt.action})[0]))
 				for _, want := range []time.Duration{tt.takes, minUptime} { // the noted boot serves once
 					began := time.Now()
 					require.NoError(t, o.WaitBackInServiceStep(up).Do(ctx))

@@ -9,7 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
-	"github.com/ncnkit/lifecycle/internal/test/stubrun"
+	"github.com/ncnkit/lifecycle/internal/test/stub"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 )
@@ -170,7 +170,7 @@ func TestMasterNeedsAllOtherMastersAndAQuorum(t *testing.T) {
 		{"the only master would stay off", all(removed("m2", "m3"), keepsPlane), refused},
 		{"the only member is on another master", all(removed("m3"), noMember("m1")), refused},
 		{"another run has the lock", lockedBy("other", "m3"), locked},
-		{"this run has the lock", lockedBy(stubrun.ID, "m1"), open},
+		{"this run has the lock", lockedBy(stub.RunID, "m1"), open},
 		{"an ended run has the lock", lockedBy("ended", "m3"), open},
 		{"an erased node needs no other", all(erased, silent("m3"), lockedBy("other", "m3")), open},
 		{"another run works on the erased node", all(erased, lockedBy("other", "m1")), locked},

@@ -9,7 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/kubelease"
-	"github.com/ncnkit/lifecycle/internal/test/stubrun"
+	"github.com/ncnkit/lifecycle/internal/test/stub"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -33,7 +33,7 @@ func askWithDrain(check func(gate.Outage, context.Context) error) question {
 }
 
 func askStep(newStep func(gate.Outage) lifecycle.Step) question {
-	return askOutage(func(o gate.Outage, ctx context.Context) error { return stubrun.Step(ctx, newStep(o)) })
+	return askOutage(func(o gate.Outage, ctx context.Context) error { return stub.Step(ctx, newStep(o)) })
 }
 
 func TestPrechecksRefuseOnlyLastingBlockers(t *testing.T) {
@@ -79,7 +79,7 @@ func TestRunMustStillHoldItsLock(t *testing.T) {
 		"recheck": askWithDrain(gate.Outage.RecheckMayGoDown),
 	} {
 		t.Run(name, func(t *testing.T) {
-			holds := all(after("lock"), lockedBy(stubrun.ID, "m1"))
+			holds := all(after("lock"), lockedBy(stub.RunID, "m1"))
 			runRows(t, ask, "m1", nil, []row{
 				{"the run holds the lock", holds, open},
 				{"a pod has come", all(holds, podOn("m1")), refused},
@@ -113,8 +113,8 @@ func TestRecheckReturnsTheBlocker(t *testing.T) {
 func TestLockIsTakenOnlyFromAnEndedRun(t *testing.T) {
 	runRows(t, gate.Cluster.AcquireRoleLock, "m1", nil, []row{
 		{"free", nil, open},
-		{"held already", lockedBy(stubrun.ID, "m1"), open},
-		{"held for another node", lockedBy(stubrun.ID, "m3"), locked},
+		{"held already", lockedBy(stub.RunID, "m1"), open},
+		{"held for another node", lockedBy(stub.RunID, "m3"), locked},
 		{"held by another run", lockedBy("other", "m1"), locked},
 		{"held by an ended run", lockedBy("ended", "m3"), open},
 	})
@@ -134,8 +134,8 @@ func TestLockStepsLeaveTheLocksOfOpenRuns(t *testing.T) {
 		lock      change
 		wantOwner string
 	}{
-		"acquire":                     {gate.Outage.AcquireRoleLockStep, nil, stubrun.ID},
-		"release the own lock":        {release, lockedBy(stubrun.ID, "m1"), ""},
+		"acquire":                     {gate.Outage.AcquireRoleLockStep, nil, stub.RunID},
+		"release the own lock":        {release, lockedBy(stub.RunID, "m1"), ""},
 		"release another lock":        {release, lockedBy("other", "m1"), "other"},
 		"a void lock":                 {releaseVoid, lockedBy("ended", "m1"), ""},
 		"a void lock of another node": {releaseVoid, lockedBy("ended", "m3"), "ended"},
@@ -143,7 +143,7 @@ func TestLockStepsLeaveTheLocksOfOpenRuns(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(tt.lock)
-			require.NoError(t, stubrun.Step(w.context(t), tt.step(outageOf(w.gates, "m1"))))
+			require.NoError(t, stub.Step(w.context(t), tt.step(outageOf(w.gates, "m1"))))
 			holder, err := kubelease.ReadHolder(t.Context(), w.gates.Kube, "lifecycle-master-nodes")
 			require.NoError(t, err)
 			require.Equal(t, tt.wantOwner, holder.Owner)

@@ -16,7 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
-	"github.com/ncnkit/lifecycle/internal/test/stubrun"
+	"github.com/ncnkit/lifecycle/internal/test/stub"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
@@ -64,7 +64,7 @@ func runRows(t *testing.T, ask question, node string, base change, rows []row) {
 				for at := 1; at <= w.calls.Count && !w.skipsFaults; at++ {
 					faulty := newWorld(base, r.change, failCall(at))
 					err := ask(faulty.gates, faulty.context(t), nodeNamed(node))
-					require.ErrorIs(t, err, stubrun.Fault, "call %d", at)
+					require.ErrorIs(t, err, stub.Fault, "call %d", at)
 				}
 			})
 		})
@@ -75,8 +75,8 @@ func runRows(t *testing.T, ask question, node string, base change, rows []row) {
 // package fakes, no report follows from another, so that a row can break a single condition.
 type world struct {
 	gates       gate.Cluster
-	run         stubrun.Run
-	calls       stubrun.Calls
+	run         stub.Run
+	calls       stub.Calls
 	skipsFaults bool
 
 	inventory lifecycle.StaticInventory

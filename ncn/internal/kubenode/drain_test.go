@@ -9,7 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
-	"github.com/ncnkit/lifecycle/internal/test/stubrun"
+	"github.com/ncnkit/lifecycle/internal/test/stub"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -44,7 +44,7 @@ func TestDrainNeedsASpareWorker(t *testing.T) {
 		{"the spares leave at the same time", sparesLeaveAtTheCordon, lifecycle.Timeout, ""},
 		{"the node is a master", master, refused, ""},
 		{"a dry run shows a pod without a controller", all(dryRun, lonePod), refused, ""},
-		{"the cordon fails", fault(fakes.KubePatchNode, 0), stubrun.Fault, ""},
+		{"the cordon fails", fault(fakes.KubePatchNode, 0), stub.Fault, ""},
 		{"a foreign cordon would be lost", all(removesNode, cordonedByHand), refused, "cordoned"},
 	})
 	behindARefusal := func(w *world) lifecycle.Step {
@@ -75,15 +75,15 @@ func TestNodeThatGoesDownWaitsForDatabases(t *testing.T) {
 		{"a waiver covers a sick Postgres", all(waived, sick("postgres")), passes, "cordoned switched"},
 		{"a waiver covers a leader that stays", all(waived, leaderStays), passes, "cordoned"},
 		{"a waiver does not cover etcd", all(waived, sick("etcd")), lifecycle.Timeout, ""},
-		{"a waiver does not cover the API", all(waived, fault(fakes.KubeCreateObject, 0)), stubrun.Fault, ""},
+		{"a waiver does not cover the API", all(waived, fault(fakes.KubeCreateObject, 0)), stub.Fault, ""},
 		{"the node serves no database", all(notReady, sick("etcd")), passes, "cordoned"},
 		{"the node stays up", all(sick("etcd"), func(w *world) { w.GoesDown = false }), passes, "cordoned"},
 	})
 	onlyDo := func(w *world) lifecycle.Step { return lifecycle.Step{Do: drainStep(w).Do} }
 	runRows(t, onlyDo, all(skipsPods, sick("etcd"), func(w *world) { w.GoesDown = true }), []row{
-		{"the run's own drain has begun", cordonedBy(stubrun.ID), passes, "cordoned switched"},
+		{"the run's own drain has begun", cordonedBy(stub.RunID), passes, "cordoned switched"},
 		{"another drain has begun", cordonedBy("other"), lifecycle.Timeout, "cordoned"},
-		{"the Node cannot be read", fault(fakes.KubeRead, 0), stubrun.Fault, ""},
+		{"the Node cannot be read", fault(fakes.KubeRead, 0), stub.Fault, ""},
 	})
 }
 
@@ -109,7 +109,7 @@ func TestNodeMustStillHaveAKnownCordon(t *testing.T) {
 	}
 	known := func(w *world) { w.Node.Snapshot.Cordoned = true }
 	runRows(t, check, removesNode, []row{
-		{"the run's cordon", cordonedBy(stubrun.ID), passes, "cordoned"},
+		{"the run's cordon", cordonedBy(stub.RunID), passes, "cordoned"},
 		{"uncordoned", nil, refused, ""},
 		{"a dry run has not cordoned", dryRun, passes, ""},
 		{"a new cordon of a person", cordonedByHand, refused, "cordoned"},
@@ -119,6 +119,6 @@ func TestNodeMustStillHaveAKnownCordon(t *testing.T) {
 		{"the Node has vanished", missing, refused, "missing"},
 		{"the Node is still missing", all(missingAtPlanning, missing), passes, "missing"},
 		{"the Node has appeared", missingAtPlanning, refused, ""},
-		{"the Node cannot be read", fault(fakes.KubeRead, 0), stubrun.Fault, ""},
+		{"the Node cannot be read", fault(fakes.KubeRead, 0), stub.Fault, ""},
 	})
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/test/stubrun"
+	"github.com/ncnkit/lifecycle/internal/test/stub"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 )
@@ -28,7 +28,7 @@ func TestNodeIsRemovedOnlyWhileItsMachineIsOff(t *testing.T) {
 		{"removed already", missing, passes, "missing"},
 		{"a new Node stays", replaced, passes, ""},
 		{"a Node that the plan lacks stays", missingAtPlanning, passes, ""},
-		{"the Node cannot be read", fault(fakes.KubeRead, 0), stubrun.Fault, ""},
+		{"the Node cannot be read", fault(fakes.KubeRead, 0), stub.Fault, ""},
 		{"a dry run", dryRun, lifecycle.NotYet, ""},
 	})
 }
@@ -43,8 +43,8 @@ func TestNewNodeLosesItsTaintOnlyBehindACordon(t *testing.T) {
 		{"new", nil, passes, "cordoned labeled"},
 		{"labels are restored only once", restored, passes, "cordoned"},
 		{"not ready", all(restored, cordonedByHand, notReady), lifecycle.Timeout, "cordoned"},
-		{"the labels fail", all(tainted, fault(fakes.KubePatchNode, 0)), stubrun.Fault, "tainted"},
-		{"the cordon fails", all(tainted, fault(fakes.KubePatchNode, 1)), stubrun.Fault, "labeled tainted"},
+		{"the labels fail", all(tainted, fault(fakes.KubePatchNode, 0)), stub.Fault, "tainted"},
+		{"the cordon fails", all(tainted, fault(fakes.KubePatchNode, 1)), stub.Fault, "labeled tainted"},
 		{"the wait is canceled", all(missing, canceled), lifecycle.Canceled, "missing"},
 	})
 	runRows(t, func(w *world) lifecycle.Step { return w.Node.RejoinAndRestoreLabelsStep(false) }, replaced, []row{

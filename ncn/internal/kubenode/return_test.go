@@ -10,7 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/test/stubrun"
+	"github.com/ncnkit/lifecycle/internal/test/stub"
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -24,24 +24,24 @@ func (w *world) newReturn() kubenode.Return {
 }
 
 func TestProvenNodeLosesOnlyTheCordonOfItsPlan(t *testing.T) {
-	own := cordonedBy(stubrun.ID)
+	own := cordonedBy(stub.RunID)
 	runRows(t, func(w *world) lifecycle.Step { return w.newReturn().ProvenStep() }, after("power-off"), []row{
 		{"the run's cordon", own, passes, ""},
 		{"a cordon that the plan takes over", all(cordonedBy("ended"), takesOver("ended")), passes, ""},
 		{"a cordon of another run", all(cordonedBy("other"), takesOver("ended")), refused, "cordoned"},
 		{"a cordon of a drain", cordonedBy("drain"), passes, "cordoned warned"},
 		{"a cordon of a person", cordonedByHand, passes, "cordoned warned"},
-		{"the uncordon fails", all(own, fault(fakes.KubePatchNode, 0)), stubrun.Fault, "cordoned"},
+		{"the uncordon fails", all(own, fault(fakes.KubePatchNode, 0)), stub.Fault, "cordoned"},
 		{"no Node", missing, lifecycle.NotFound, "missing"},
 	})
 }
 
 func TestChangedNodeStaysCordonedAfterAnEarlyEnd(t *testing.T) {
 	final := func(w *world) lifecycle.Step { return w.newReturn().FinalStep() }
-	own := cordonedBy(stubrun.ID)
+	own := cordonedBy(stub.RunID)
 	runRows(t, final, nil, []row{
 		{"only drained", own, passes, ""},
-		{"the uncordon fails", all(own, fault(fakes.KubePatchNode, 0)), stubrun.Fault, "cordoned"},
+		{"the uncordon fails", all(own, fault(fakes.KubePatchNode, 0)), stub.Fault, "cordoned"},
 		{"changed by an earlier run", all(cordonedBy("ended"), takesOver("ended")), passes, "cordoned warned"},
 		{"changed", all(own, after("power-off")), passes, "cordoned warned"},
 		{"returned", after("power-off", "uncordon"), passes, ""},

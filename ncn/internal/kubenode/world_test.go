@@ -12,7 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/test/stubrun"
+	"github.com/ncnkit/lifecycle/internal/test/stub"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
@@ -41,7 +41,7 @@ func runRows(t *testing.T, newStep func(*world) lifecycle.Step, base change, row
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t)
 				all(base, r.change)(w)
-				err := stubrun.Step(w.run.Context(t.Context()), newStep(w))
+				err := stub.Step(w.run.Context(t.Context()), newStep(w))
 				require.Equal(t, r.want, lifecycle.KindOf(err), "%v", err)
 				require.Equal(t, r.state, w.describe())
 				require.Empty(t, w.cluster.UnfiredFaults())
@@ -55,7 +55,7 @@ type world struct {
 	kubenode.Drain
 	t       *testing.T
 	cluster *fakes.Cluster
-	run     stubrun.Run
+	run     stub.Run
 }
 
 func newWorld(t *testing.T) *world {
@@ -133,7 +133,7 @@ func after(steps ...string) change {
 
 // fault fails a call of the operation, after skip calls.
 func fault(op fakes.Op, skip int) change {
-	return func(w *world) { w.cluster.Fail(fakes.Match{Op: op, Skip: skip}, stubrun.Fault) }
+	return func(w *world) { w.cluster.Fail(fakes.Match{Op: op, Skip: skip}, stub.Fault) }
 }
 
 func bmcReportsOff(isOff bool) change {

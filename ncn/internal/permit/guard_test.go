@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
@@ -29,7 +30,7 @@ func TestGuardBeforeChange(t *testing.T) {
 		{"as planned", nil, passes, false},
 		{"a plan without a permit", with{erasesNothing}, passes, false},
 		{"own permit", with{granted}, passes, false},
-		{"own permit with a lost reply", with{granted, rewound, began(stepGrant)}, passes, false},
+		{"own permit with a lost reply", with{granted, rewound, began(stepid.Permit)}, passes, false},
 		{"own permit that the journal lacks", with{granted, rewound}, refused, true},
 		{"spent after the run's boot", with{spent}, passes, false},
 		{"spent before the run's boot", with{reached(Spent)}, refused, true},
@@ -40,7 +41,7 @@ func TestGuardBeforeChange(t *testing.T) {
 		{"adopted permit in use again", with{adopts, logged(3, "earlier", Armed)}, refused, true},
 		{"not the adopted installation", with{adopts, logged(3, "later", Spent)}, refused, true},
 		{"installation without a run", with{logged(3, "", Spent)}, refused, true},
-		{"own permit lost", with{did(stepGrant)}, refused, false},
+		{"own permit lost", with{did(stepid.Permit)}, refused, false},
 		{"planned entry lost", with{logged(1, "earlier", Erased)}, refused, false},
 		{"damaged entry", with{logged(3, "", Damaged)}, refused, false},
 		{"foreign store", with{foreignStore}, refused, false},

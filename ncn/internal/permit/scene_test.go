@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/internal/test/stub"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
@@ -82,7 +83,7 @@ func blindInstaller(s *scene) { s.Grant.LastFetch, s.fetch = boot.FetchUnknown, 
 // Changes of the run.
 
 func resumed(s *scene) { s.run.Resumed = true }
-func dryRun(s *scene)  { s.run.IsDry = true }
+func dryRun(s *scene)  { s.run.Dry = true }
 func rewound(s *scene) { s.run.Done = nil }
 
 func began(step string) func(*scene) {
@@ -98,7 +99,7 @@ func did(step string) func(*scene) {
 func granted(s *scene) {
 	s.entry = *s.Grant
 	s.entry.Serial = 3
-	did(stepGrant)(s)
+	did(stepid.Permit)(s)
 }
 
 func reached(stage Stage) func(*scene) {

@@ -1,6 +1,4 @@
-// Package stubrun lets a table test call a check or a step without the engine, in any state of a
-// run.
-package stubrun
+package stub
 
 import (
 	"context"
@@ -11,24 +9,26 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// ID is the ID of every Run.
-const ID = "this-run"
+// RunID is the ID of every Run.
+const RunID = "this-run"
 
 // Run is the state of a run. The zero Run has not begun any step.
 type Run struct {
-	Done      []string                  // IDs of the steps that have succeeded
-	Failed    map[string]lifecycle.Kind // by step ID; with Precondition, the step has not begun
-	Begun     bool                      // the current step has an intent without a result
-	Dry       bool
-	Resumed   bool
-	Canceled  bool
-	LostLease bool
-	Warned    bool // set when a step leaves a warning
+	Done     []string                  // IDs of the steps that have succeeded
+	Began    []string                  // IDs of the steps that have only an intent
+	Failed   map[string]lifecycle.Kind // by step ID; with Precondition, the step has not begun
+	Begun    bool                      // the current step has an intent without a result
+	Dry      bool
+	Resumed  bool
+	Canceled bool
+	LeaseErr error
+	Message  string // set by the step
+	Warned   bool   // set when a step leaves a warning
 }
 
 // Context returns the context of a step of the run.
 func (r *Run) Context(ctx context.Context) context.Context {
-	execution := lifecycle.Execution{Run: ID, Epoch: 1, Begun: r.Begun, Resumed: r.Resumed}
+	execution := lifecycle.Execution{Run: RunID, Epoch: 1, Begun: r.Begun, Resumed: r.Resumed}
 	ctx = context.WithValue(ctx, runenv.ExecutionKey{}, execution)
 	ctx = context.WithValue(ctx, runenv.DryRunKey{}, r.Dry)
 	return context.WithValue(ctx, runenv.DriverKey{}, runenv.Driver(driver{r}))
@@ -72,12 +72,7 @@ func (c *Calls) Next() error {
 
 type driver struct{ *Run }
 
-func (d driver) CheckLease(context.Context) error {
-	if d.LostLease {
-		return lifecycle.Conflict
-	}
-	return nil
-}
+func (d driver) CheckLease(context.Context) error { return d.LeaseErr }
 
 func (d driver) SafePoint(context.Context) error {
 	if d.Canceled {
@@ -90,6 +85,8 @@ func (d driver) LastRecord(step string) journal.Record {
 	switch {
 	case slices.Contains(d.Done, step):
 		return journal.Record{Type: journal.RecordResult, Outcome: lifecycle.OutcomeDone}
+	case slices.Contains(d.Began, step):
+		return journal.Record{Type: journal.RecordIntent}
 	case d.Failed[step] != "":
 		return journal.Record{Type: journal.RecordResult, Outcome: lifecycle.OutcomeFailed, Kind: d.Failed[step]}
 	}
@@ -100,5 +97,9 @@ func (d driver) StepBegan(step string) bool {
 	return d.LastRecord(step).Type != "" && d.Failed[step] != lifecycle.Precondition
 }
 
-func (d driver) NotifyWaiting(_, _ string)               {}
-func (d driver) SetStepMessage(_ string, isWarning bool) { d.Warned = isWarning }
+func (d driver) NotifyWaiting(_, _ string) {}
+
+func (d driver) SetStepMessage(text string, isWarning bool) {
+	d.Message = text
+	d.Warned = isWarning
+}
