@@ -180,7 +180,7 @@ func (l *Lab) buildSiteFile(f accessInfo) site.File {
 		Credentials: credentialsFile,
 		Kubeconfig:  kubeconfigFile,
 		Etcd:        f.etcd,
-		Slurm:       l.nodes[len(l.nodes)-1].Name,
+		Slurm:       l.slurmNode(),
 		Compute:     site.Compute{Settle: site.Duration{Duration: time.Millisecond}}, // its slurmctld is never killed
 		SSH:         site.SSH{User: "root", Key: keyFile, KnownHosts: knownHostsFile},
 		Backups:     backupsDir,
@@ -193,6 +193,8 @@ func (l *Lab) buildSiteFile(f accessInfo) site.File {
 		BackupStoreID: f.storeID,
 	}
 }
+
+func (l *Lab) slurmNode() string { return l.nodes[len(l.nodes)-1].Name }
 
 // nodeAddresses returns where SSH, the BMC and the health checks of each node listen.
 func (l *Lab) nodeAddresses() map[string]site.Node {

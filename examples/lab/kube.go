@@ -18,7 +18,9 @@ func (l *Lab) serveKube(ctx context.Context, f *accessInfo) error {
 		return err
 	}
 	f.kubeToken = lifecycle.NewSecret(randomHex(16))
-	api := fakekube.New(fakekube.Config{Cluster: l.cluster, Token: f.kubeToken, OnEvent: l.wire.recordKubeRequest})
+	api := fakekube.New(fakekube.Config{
+		Cluster: l.cluster, Token: f.kubeToken, NodeAddrs: f.ssh, OnEvent: l.wire.recordKubeRequest,
+	})
 	url, err := l.startHTTPServer(ctx, api, ca.serverTLSConfig())
 	l.closers = append(l.closers, func() error { api.Close(); return nil })
 	f.kubeconfig = fakekube.Kubeconfig(url, f.kubeToken, ca.root)

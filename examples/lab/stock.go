@@ -153,9 +153,10 @@ func (l *Lab) writeMasterFilesAndRenderSite(knownHosts []byte) ([]byte, error) {
 }
 
 // RewriteSiteFile returns a site file for a real CSM site with the addresses of the lab, which
-// needs [Config.Stock]. RewriteSiteFile replaces the hosts in URLs, sets the nodes' addresses,
-// moves absolute paths below master/, and adapts poll and settle to the lab's speed. All other keys
-// stay; comments do not.
+// needs [Config.Stock]. RewriteSiteFile replaces the hosts in URLs, sets the nodes' addresses and
+// the Slurm node, removes ssh.proxyJump and ssh.config, moves absolute paths below master/, and
+// adapts poll and settle to the lab's speed. All other keys stay; comments do not. A file with
+// journalEtcd is Invalid.
 func (l *Lab) RewriteSiteFile(siteFile []byte) ([]byte, error) {
 	var f site.File
 	if err := yaml.UnmarshalStrict(siteFile, &f); err != nil {
@@ -164,10 +165,20 @@ func (l *Lab) RewriteSiteFile(siteFile []byte) ([]byte, error) {
 	if !l.cfg.Stock || len(f.Etcd) == 0 {
 		return nil, lifecycle.Invalid.Errorf("only a stock lab can redirect a site file, and only one for CSM")
 	}
+	if f.JournalEtcd != nil {
+		return nil, lifecycle.Invalid.Errorf("the lab has no etcd for a journal: replace journalEtcd with journal")
+	}
 	f.Gateway = replaceHost(f.Gateway, l.access.stock.gateway)
 	if f.S3 != nil {
 		f.S3.Endpoint = replaceHost(f.S3.Endpoint, l.access.stock.s3)
 	}
+	if f.Vault != nil {
+		f.Vault.URL = l.access.gateway
+	}
+	if f.Slurm != "" {
+		f.Slurm = l.slurmNode()
+	}
+	f.SSH.ProxyJump, f.SSH.Config = "", ""
 	member := f.Etcd[0]
 	f.Etcd = nil
 	for _, endpoint := range l.access.etcd {

@@ -47,8 +47,15 @@ func toAPIObjectMeta(m kube.Meta, grace time.Duration) metav1.ObjectMeta {
 	return meta
 }
 
+const (
+	hostIP = "127.0.0.1"
+	// undialableAddress has a port that no server can have. Without a port, a client would reach
+	// this machine's own sshd. Without an address, a client would resolve the node's name.
+	undialableAddress = hostIP + ":0"
+)
+
 // toAPINode converts a node. Fields that the cluster does not have get plausible values.
-func toAPINode(n kube.Node) *corev1.Node {
+func toAPINode(n kube.Node, address string) *corev1.Node {
 	node := &corev1.Node{
 		TypeMeta:   metav1.TypeMeta{Kind: "Node", APIVersion: "v1"},
 		ObjectMeta: toAPIObjectMeta(n.Meta, 0),
@@ -59,7 +66,7 @@ func toAPINode(n kube.Node) *corev1.Node {
 			Capacity:    newResourceList("64", "528Gi", "200Gi"),
 			Allocatable: newResourceList("63", "510Gi", "180Gi"),
 			Addresses: []corev1.NodeAddress{
-				{Type: corev1.NodeInternalIP, Address: generateNodeIP(n.Name)},
+				{Type: corev1.NodeInternalIP, Address: cmp.Or(address, undialableAddress)},
 				{Type: corev1.NodeHostName, Address: n.Name},
 			},
 			DaemonEndpoints: corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: 10250}},
@@ -157,7 +164,7 @@ func toAPIPod(p kube.Pod) *corev1.Pod {
 	}
 	if p.Node != "" {
 		started := metav1.NewTime(p.Created)
-		pod.Status.StartTime, pod.Status.HostIP, pod.Status.PodIP = &started, generateNodeIP(p.Node), generatePodIP(p)
+		pod.Status.StartTime, pod.Status.HostIP, pod.Status.PodIP = &started, hostIP, generatePodIP(p)
 		pod.Status.HostIPs, pod.Status.PodIPs = []corev1.HostIP{{IP: pod.Status.HostIP}},
 			[]corev1.PodIP{{IP: pod.Status.PodIP}}
 	}
@@ -269,12 +276,6 @@ func hashName(name string) uint32 {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(name))
 	return h.Sum32()
-}
-
-// generateNodeIP returns the generated address of a node in the management network.
-func generateNodeIP(node string) string {
-	n := hashName(node)
-	return fmt.Sprintf("10.252.%d.%d", n>>8%16, 1+n%250)
 }
 
 // generatePodIP returns the generated address of a pod in its node's range.

@@ -19,7 +19,8 @@ const cacheBytes = 16 << 20
 // codec encodes objects and caches the results, so that a change is encoded only once for all
 // watches and lists.
 type codec struct {
-	limit int
+	limit     int
+	nodeAddrs map[string]string // see Config.NodeAddrs
 
 	mu                sync.Mutex
 	size              int // bytes in current
@@ -29,8 +30,8 @@ type codec struct {
 // cacheKey is the cache key of an encoded object.
 type cacheKey struct{ resource, uid, version string }
 
-func newCodec(limit int) *codec {
-	return &codec{limit: limit, current: map[cacheKey][]byte{}}
+func newCodec(limit int, nodeAddrs map[string]string) *codec {
+	return &codec{limit: limit, nodeAddrs: nodeAddrs, current: map[cacheKey][]byte{}}
 }
 
 // encodeObject returns the object as JSON. Callers must not change the result.
@@ -43,7 +44,7 @@ func (c *codec) encodeObject(o kubemodel.AnyObject) ([]byte, error) {
 			return b, nil
 		}
 	}
-	converted, err := toAPIObject(o)
+	converted, err := c.toAPIObject(o)
 	if err != nil {
 		return nil, err
 	}
@@ -116,10 +117,10 @@ func withResourceVersion(o kubemodel.AnyObject, version int64) kubemodel.AnyObje
 }
 
 // toAPIObject returns the object in the form of the API: a typed object, or JSON.
-func toAPIObject(o kubemodel.AnyObject) (any, error) {
+func (c *codec) toAPIObject(o kubemodel.AnyObject) (any, error) {
 	switch {
 	case o.Node != nil:
-		return toAPINode(*o.Node), nil
+		return toAPINode(*o.Node, c.nodeAddrs[o.Node.Name]), nil
 	case o.Pod != nil:
 		return toAPIPod(*o.Pod), nil
 	case o.Budget != nil:

@@ -52,12 +52,14 @@ func NewContinueToken(version int64, namespace, name string) string {
 }
 
 // EncodeObject returns the object as it is served.
-func EncodeObject(o kubemodel.AnyObject) ([]byte, error) { return newCodec(1 << 20).encodeObject(o) }
+func EncodeObject(o kubemodel.AnyObject) ([]byte, error) {
+	return newCodec(1<<20, nil).encodeObject(o)
+}
 
 // CachedBytesAfter returns the cache size of a codec with that limit after encoding n versions of
 // an object.
 func CachedBytesAfter(limit, n int, o kubemodel.AnyObject) (bytes int, err error) {
-	c := newCodec(limit)
+	c := newCodec(limit, nil)
 	for i := range n {
 		if _, err := c.encodeObject(withResourceVersion(o, int64(i+1))); err != nil {
 			return 0, err

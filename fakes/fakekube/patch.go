@@ -89,7 +89,7 @@ func fieldManagerOf(r *http.Request) string {
 
 func (h *Handler) respondWithNode(w http.ResponseWriter, n kube.Node, stored bool) error {
 	if !stored {
-		respondJSON(w, http.StatusOK, toAPINode(n))
+		respondJSON(w, http.StatusOK, toAPINode(n, h.cfg.NodeAddrs[n.Name]))
 		return nil
 	}
 	b, err := h.codec.encodeObject(kubemodel.AnyObject{Version: "v1", Resource: "nodes", Node: &n})
@@ -102,7 +102,7 @@ func (h *Handler) respondWithNode(w http.ResponseWriter, n kube.Node, stored boo
 
 // editAndValidateNode applies an edit of JSON to a node, and checks the result like the API server.
 func editAndValidateNode(n *kube.Node, edit func([]byte) ([]byte, error)) error {
-	current, err := json.Marshal(toAPINode(*n))
+	current, err := json.Marshal(toAPINode(*n, "")) // the status is not writable
 	if err != nil {
 		return err
 	}

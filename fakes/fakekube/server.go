@@ -34,6 +34,11 @@ type Config struct {
 	// Allow must be safe for concurrent use.
 	Allow func(verb, group, resource, subresource, namespace string) bool
 
+	// NodeAddrs has the InternalIP of each node, which kube.Inventory uses for SSH. Set it to the
+	// Addrs of a fakessh.Server: unlike a real InternalIP, a value can have a port. Default:
+	// 127.0.0.1:0, which cannot be dialed.
+	NodeAddrs map[string]string
+
 	// NoWatchList refuses streamed lists, like servers before Kubernetes 1.32.
 	NoWatchList bool
 
@@ -69,7 +74,7 @@ type Handler struct {
 // New returns a handler that serves cfg, and does no I/O. Without a Cluster, all requests get the
 // status 500 with the reason.
 func New(cfg Config) *Handler {
-	h := &Handler{cfg: cfg, codec: newCodec(cacheBytes), servers: map[*http.Server]context.Context{}}
+	h := &Handler{cfg: cfg, codec: newCodec(cacheBytes, cfg.NodeAddrs), servers: map[*http.Server]context.Context{}}
 	if cfg.Cluster != nil {
 		h.store = fakeaccess.ClusterOf(cfg.Cluster).KubeStore()
 	}

@@ -26,7 +26,7 @@ func (c *codec) buildTable(q *request, list []kubemodel.AnyObject, head bool) (*
 		table.ColumnDefinitions = tableColumns(q.kind)
 	}
 	for _, o := range list {
-		row := metav1.TableRow{Cells: tableCells(o)}
+		row := metav1.TableRow{Cells: c.tableCells(o)}
 		var err error
 		switch q.query.Get("includeObject") {
 		case "None":
@@ -96,14 +96,15 @@ func tableColumns(kind kubemodel.APIResource) []metav1.TableColumnDefinition {
 	return definitions
 }
 
-func tableCells(o kubemodel.AnyObject) []any {
+func (c *codec) tableCells(o kubemodel.AnyObject) []any {
 	m := o.Meta()
 	switch {
 	case o.Node != nil:
-		info := toAPINode(*o.Node).Status.NodeInfo
+		status := toAPINode(*o.Node, c.nodeAddrs[m.Name]).Status
+		info := status.NodeInfo
 		return []any{m.Name, formatNodeStatus(*o.Node), formatNodeRoles(m.Labels), formatAge(m.Created),
 			info.KubeletVersion,
-			generateNodeIP(m.Name), "<none>", info.OSImage, info.KernelVersion, info.ContainerRuntimeVersion}
+			status.Addresses[0].Address, "<none>", info.OSImage, info.KernelVersion, info.ContainerRuntimeVersion}
 	case o.Pod != nil:
 		ready := 0
 		for _, c := range o.Pod.Containers {

@@ -1,0 +1,134 @@
+package lab_test
+
+import (
+	"net/netip"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"sigs.k8s.io/yaml"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/lab"
+	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+var hostOfURL = regexp.MustCompile(`https?://([^/\s"]+)`)
+
+// requireLoopback also requires a port, because a default port belongs to the user's own services.
+func requireLoopback(t *testing.T, address string) {
+	t.Helper()
+	parsed, err := netip.ParseAddrPort(address)
+	require.NoError(t, err, address)
+	require.Equal(t, "127.0.0.1", parsed.Addr().String()) // macOS has no other loopback address
+	require.Greater(t, int(parsed.Port()), 1023)
+}
+
+func requireLoopbackURLs(t *testing.T, text string) {
+	t.Helper()
+	matches := hostOfURL.FindAllStringSubmatch(text, -1)
+	require.NotEmpty(t, matches)
+	for _, match := range matches {
+		requireLoopback(t, match[1])
+	}
+}
+
+func requireNodesAdvertiseTheirSSHServers(t *testing.T, s *site.Site) {
+	t.Helper()
+	nodes, err := kube.Inventory{API: s.NCN.Kube}.Nodes(t.Context())
+	require.NoError(t, err)
+	require.NotEmpty(t, nodes)
+	for _, n := range nodes {
+		requireLoopback(t, n.Addr)
+		require.Equal(t, s.File.Nodes[n.Name].Addr, n.Addr)
+	}
+}
+
+func TestLabHandsOutOnlyLoopbackAddresses(t *testing.T) {
+	shared := os.Getenv("LIFECYCLE_SHARED")
+	for name, cfg := range map[string]lab.Config{
+		"default": {},
+		"stock":   {Stock: true, Redfish: true},
+		"dumps": {
+			SLS: filepath.Join(shared, "data", "sls-management-ncns.json"),
+			BSS: filepath.Join(shared, "data", "bss-bootparameters.json"),
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if cfg.SLS != "" && shared == "" {
+				t.Skip("LIFECYCLE_SHARED is not set: set it to the directory with a real site's dumps in data/")
+			}
+			cfg.Dir = t.TempDir()
+			_, s := startLab(t, cfg)
+			for _, file := range []string{"site.yaml", "server.yaml", "kubeconfig"} {
+				text, err := os.ReadFile(filepath.Join(cfg.Dir, file))
+				require.NoError(t, err)
+				requireLoopbackURLs(t, string(text))
+			}
+			if s.File.Slurm != "" {
+				requireLoopback(t, s.File.Nodes[s.File.Slurm].Addr)
+			}
+			requireNodesAdvertiseTheirSSHServers(t, s)
+
+			nodes, err := s.NCN.Inventory.Nodes(t.Context())
+			require.NoError(t, err)
+			for _, n := range nodes {
+				requireLoopback(t, n.Addr)
+				requireLoopback(t, n.BMC)
+			}
+
+			members, err := s.NCN.Etcd.Members(t.Context())
+			require.NoError(t, err)
+			require.NotEmpty(t, members)
+			for _, m := range members {
+				requireLoopbackURLs(t, m.Client)
+			}
+		})
+	}
+}
+
+func TestRewrittenSiteFileNamesNoHostOfTheRealSite(t *testing.T) {
+	l, _ := startLab(t, lab.Config{Masters: 1, Workers: 1, Stock: true})
+	original := strings.Join([]string{
+		"gateway: https://api.invalid", `etcd: ["https://etcd.invalid:2379"]`, `s3: {endpoint: "http://s3.invalid"}`,
+		`vault: {url: "http://vault.invalid"}`, "slurm: slurm.invalid", "nodes: {ncn-w001: {bmc: bmc.invalid}}",
+		"ssh: {proxyJump: jump.invalid, config: config.invalid}",
+	}, "\n")
+	text, err := l.RewriteSiteFile([]byte(original))
+	require.NoError(t, err)
+	require.NotContains(t, string(text), ".invalid")
+	requireLoopbackURLs(t, string(text))
+
+	_, err = l.RewriteSiteFile([]byte(original + "\njournalEtcd: {}"))
+	require.ErrorIs(t, err, lifecycle.Invalid)
+}
+
+func TestKubernetesInventoryRebootsTheLabsNode(t *testing.T) {
+	l, s := startLab(t, lab.Config{Masters: 1, Workers: 2, Speed: 1000})
+	requireNodesAdvertiseTheirSSHServers(t, s) // before any node is dialed
+	f := s.File
+	text, err := yaml.Marshal(site.File{
+		Cluster: f.Cluster, Inventory: site.FromKubernetes, Kubeconfig: f.Kubeconfig, SSH: f.SSH, Journal: f.Journal,
+		Poll: f.Poll, Settle: f.Settle,
+	})
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(l.SiteFile(), text, 0o600))
+	plain, err := site.Load(l.SiteFile())
+	require.NoError(t, err)
+	defer plain.Close()
+	bootIDs := map[string]string{}
+	for _, m := range l.Cluster().Machines() {
+		bootIDs[m.Name()] = m.BootID()
+	}
+
+	require.NoError(t, ncn.Reboot(t.Context(), plain.NCN.Host("ncn-w002")))
+	for _, m := range l.Cluster().Machines() {
+		require.Equal(t, m.Name() == "ncn-w002", m.BootID() != bootIDs[m.Name()], m.Name())
+	}
+	require.Empty(t, l.Violations())
+}
