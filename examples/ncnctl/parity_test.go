@@ -179,6 +179,7 @@ type entry struct {
 func listEntries() []entry {
 	always := func(request) bool { return true }
 	hasWorkflow := func(r request) bool { return r.workflow != "" }
+	continueOverHTTP := func(t *trial, _ request, id string) bool { return t.send("POST /jobs/" + id + "/continue") }
 	return []entry{
 		{"job", always, func(t *trial, r request) bool { return t.succeeds(t.runJob(r.host, r.spec)) }, continueJob},
 		{"verb", always, func(t *trial, r request) bool {
@@ -198,18 +199,13 @@ func listEntries() []entry {
 		}, func(t *trial, _ request, id string) bool { return t.send("PUT /v1/maintenance/" + id) }},
 		{"REST", func(r request) bool { return r.route != "" }, func(t *trial, r request) bool {
 			return t.send(strings.ReplaceAll(r.route, "HOST", r.host))
-		}, func(t *trial, r request, id string) bool {
-			if path := "POST /ncn/" + string(r.spec.Op); strings.HasPrefix(r.route, path+" ") {
-				return t.send(path + "/" + id + "/continue")
-			}
-			return t.send("POST /jobs/" + id + "/continue") // the routes for one node have no continue
-		}},
+		}, continueOverHTTP},
 		{"jobs", always, func(t *trial, r request) bool {
 			r.spec.Hosts = []string{r.host}
 			spec, err := json.Marshal(r.spec)
 			require.NoError(t.t, err)
 			return t.send(`POST /jobs {"kind": "ncn", "spec": ` + string(spec) + "}")
-		}, func(t *trial, _ request, id string) bool { return t.send("POST /jobs/" + id + "/continue") }},
+		}, continueOverHTTP},
 		{"CLI", always, func(t *trial, r request) bool {
 			return t.typeCommand(r.command + " " + r.host + " --confirm " + r.host)
 		}, func(t *trial, r request, id string) bool {

@@ -46,7 +46,7 @@ func TestReaderSeesNoParametersOfAFailedJob(t *testing.T) {
 		e := newServerWithFailingAction(t)
 		id := e.sendAndWait(t, "POST", "/ncn/reboot",
 			`{"hosts": ["ncn-w001"], "actions": [{"name": "flash", "params": {"a": "canary"}}]}`).ID
-		e.sendAndWait(t, "POST", "/ncn/reboot/"+id+"/continue", "") // the advice is now to plan anew
+		e.sendAndWait(t, "POST", "/jobs/"+id+"/continue", "") // the advice is now to plan anew
 		e.requireHiddenFromReaders(t, id, "/ncn/reboot/"+id)
 	})
 }
@@ -84,8 +84,8 @@ func TestJobThatLeftANodeCordonedIsNotShownAsDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := newServerWithFailingAction(t)
 		id := e.sendAndWait(t, "POST", "/ncn/reboot", `{"hosts": ["ncn-w001"], "actions": [{"name": "flash"}]}`).ID
-		e.sendAndWait(t, "POST", "/ncn/reboot/"+id+"/skip?host=ncn-w001", "")
-		e.sendAndWait(t, "POST", "/ncn/reboot/"+id+"/continue", "")
+		e.sendAndWait(t, "POST", "/jobs/"+id+"/hosts/ncn-w001/skip", testReason)
+		e.sendAndWait(t, "POST", "/jobs/"+id+"/continue", "")
 		shown := getJSON[api.JobProgress](t, e, "/jobs/"+id).Job
 		require.Equal(t, job.HostSkipped, shown.Hosts[0].State)
 		require.Equal(t, lifecycle.StateFailed, shown.State)

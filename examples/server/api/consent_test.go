@@ -12,7 +12,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
-	"github.com/ncnkit/lifecycle/examples/server/api"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -29,17 +28,14 @@ func TestContinueTakesConsentForOneNode(t *testing.T) {
 		time.Sleep(time.Hour)
 
 		id := e.sendAndWait(t, "POST", "/ncn/rebuild", `{"hosts": ["ncn-w002"]}`).ID
-		path := "/ncn/rebuild/" + id
-		_, commands := advice.Render(getJSON[job.Status](t, e, path), "", func(args ...string) string {
+		path := "/jobs/" + id
+		_, commands := advice.Render(getJSON[job.Status](t, e, path+"/detail"), "", func(args ...string) string {
 			return strings.Join(args, " ")
 		})
 		require.Contains(t, strings.Join(commands, "\n"), "continue "+id+" --unreachable ncn-w002")
 
 		const consent = `{"unreachable": ["ncn-w002"]}`
-		for action, body := range map[string]string{"/retry": consent, "/continue": `{"unreachable": ["ncn-w001"]}`} {
-			reply := e.sendRequest(api.Admin, "POST", "/lifecycle"+path+action, body)
-			require.Equal(t, http.StatusBadRequest, reply.Code)
-		}
+		e.expect(t, http.StatusBadRequest, "POST "+path+"/continue", `{"unreachable": ["ncn-w001"]}`)
 		require.NotEqual(t, lifecycle.StateDone, e.sendAndWait(t, "POST", path+"/continue", "").State)
 		require.Equal(t, lifecycle.StateDone, e.sendAndWait(t, "POST", path+"/continue", consent).State)
 		require.Equal(t, 2, node.Generation())
@@ -61,9 +57,9 @@ func TestRebuildWithoutCSMTakesDisks(t *testing.T) {
 		require.NoError(t, ncn.Backup(t.Context(), e.Site.Host("worker2")))
 		require.NoError(t, power.TurnOff(t.Context(), e.Site.Power, power.BMC{Host: dead.BMC()}))
 		time.Sleep(time.Hour)
-		path := "/ncn/rebuild/" +
+		path := "/jobs/" +
 			e.sendAndWait(t, "POST", "/ncn/rebuild", `{"hosts": ["worker2"], "unreachable": ["worker2"]}`).ID
-		first := getJSON[job.Status](t, e, path).Advice[0]
+		first := getJSON[job.Status](t, e, path+"/detail").Advice[0]
 		require.Equal(t, job.RemedyUpdate, first.Remedy)
 		require.Contains(t, string(first.Spec), `"disks"`)
 

@@ -3,8 +3,6 @@ package api
 import (
 	"context"
 	"net/http"
-	"slices"
-	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
@@ -57,8 +55,6 @@ func (s *Server) jobsContract() contract {
 				"End a pause, and keep held hosts held", handle(s.unpauseJob)},
 			{"continueJob", "POST", "/jobs/{id}/continue", adminScopes, ok,
 				"Reopen a job, end its pause, and release its held hosts", newOptionalBodyHandler(s.continueAnyJob)},
-			{"rerunJob", "POST", "/jobs/{id}/rerun", adminScopes, accepted,
-				"Submit the spec of a job as a new job", handle(s.rerunJob)},
 			{"holdHost", "POST", "/jobs/{id}/hosts/{host}/hold", adminScopes, ok,
 				"Keep a job from starting a host", handle(s.holdHost)},
 			{"releaseHost", "POST", "/jobs/{id}/hosts/{host}/release", adminScopes, ok,
@@ -144,10 +140,36 @@ func (s *Server) unpauseJob(c *apiCall, _ none) (string, error) {
 	return s.advanceJob(c, func(jobs *job.Service, id string) error { return jobs.Unpause(c.Context(), id) })
 }
 
+// JobDecisions is the optional body of the route continue, for a job that has failed or was
+// canceled. The fields are those of [JobRequest]. A body with decisions ends the job's earlier
+// unreachable, and its choices of "current".
+type JobDecisions struct {
+	Unreachable []string            `json:"unreachable,omitempty"`
+	DestroyOSDs []string            `json:"destroyOSDs,omitempty"`
+	Backup      map[string]string   `json:"backup,omitempty"`
+	Disks       map[string][]string `json:"disks,omitempty"`
+	Waive       map[string]string   `json:"waive,omitempty"`
+}
+
 func (s *Server) continueAnyJob(c *apiCall, in JobDecisions) (string, error) {
 	return s.advanceJob(c, func(jobs *job.Service, id string) error {
 		return continueJob(c.Context(), jobs, id, advice.Decisions(in))
 	})
+}
+
+func continueJob(ctx context.Context, jobs *job.Service, id string, decisions advice.Decisions) error {
+	if decisions.IsEmpty() {
+		return jobs.Continue(ctx, id)
+	}
+	status, err := jobs.Get(ctx, id)
+	if err != nil {
+		return err
+	}
+	spec, err := decisions.AddTo(status)
+	if err != nil {
+		return err
+	}
+	return advice.Continue(ctx, jobs, status, spec)
 }
 
 func (s *Server) releaseHost(c *apiCall, _ none) (string, error) {
@@ -203,46 +225,4 @@ func (s *Server) admitUpdate(requested, old job.Spec) (job.Spec, error) {
 		return restoreHiddenQueries(spec, known), nil
 	}
 	return requested, nil
-}
-
-func (s *Server) rerunJob(c *apiCall, _ none) (job.Status, error) {
-	return s.rerunJobAndAccept(c, "/jobs", c.PathValue("id"))
-}
-
-// rerunJobAndAccept is the rerun of all routes. A rerun is a new job, so the rules of POST /jobs
-// apply. The old job's consent to a loss was for the nodes as they were then, and is not renewed.
-func (s *Server) rerunJobAndAccept(c *apiCall, path, id string) (job.Status, error) {
-	old, spec, err := s.controllableJob(c, id)
-	if err != nil {
-		return job.Status{}, err
-	}
-	if nodes, isForNodes := spec.(ncn.Spec); isForNodes {
-		if consent := listConsent(nodes); len(consent) > 0 {
-			return job.Status{}, lifecycle.Precondition.Errorf(
-				"job %s has consent that holds only for that job (%s); submit a new spec",
-				old.ID, strings.Join(consent, ", "))
-		}
-		spec = withoutServerValues(nodes)
-	}
-	if spec, err = s.admitSpec(spec); err != nil {
-		return job.Status{}, err
-	}
-	status, err := s.submitJobAndAccept(c, path, spec, job.WithLabels(old.Labels))
-	return status, maskAuthErrorAsInternal(err)
-}
-
-// listConsent names the fields and the waivers with which a spec accepts a loss of data or power.
-func listConsent(spec ncn.Spec) (names []string) {
-	for name, isSet := range map[string]bool{
-		"unreachable": len(spec.Unreachable) > 0, "destroyOSDs": len(spec.DestroyOSDs) > 0,
-		"backup": len(spec.Backup) > 0, "disks": len(spec.Disks) > 0,
-		"waive.kept-disks": spec.Waive["kept-disks"] != "", "waive.board": spec.Waive["board"] != "",
-		"waive.power-switch": spec.Waive["power-switch"] != "",
-	} {
-		if isSet {
-			names = append(names, name)
-		}
-	}
-	slices.Sort(names)
-	return names
 }

@@ -44,35 +44,16 @@ func (e embeddedServer) storedSpec(t *testing.T, path string) ncn.Spec {
 	return decode[ncn.Spec](t, decode[job.Status](t, e.expect(t, 200, "GET "+path+"/detail", "")).Spec)
 }
 
-func TestNoRouteRerunsConsentOrAForbiddenField(t *testing.T) {
-	for name, c := range map[string]struct {
-		field         string
-		code, oldCode int
-	}{
-		"unreachable":    {`"unreachable": ["ncn-w002"]`, 422, 400},
-		"backup":         {`"backup": {"ncn-w002": "current"}`, 422, 400},
-		"kept-disks":     {`"waive": {"kept-disks": "only scratch data"}`, 422, 400},
-		"board":          {`"waive": {"board": "replaced"}`, 422, 400},
-		"power-switch":   {`"waive": {"power-switch": "the cables are checked"}`, 422, 400},
-		"paths":          {`"paths": ["etc/shadow"]`, 403, 403},
-		"another waiver": {`"waive": {"postgres": "known to lag"}`, 202, 202},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				e := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3})
-				id, err := e.Jobs.Submit(t.Context(), decode[ncn.Spec](t, []byte(rebuildWorker+", "+c.field+"}")))
-				require.NoError(t, err)
-				e.expect(t, 200, "POST /jobs/"+id+"/cancel", testReason)
-				e.serveJobs(t)
-				require.Regexp(t, "^canceled:", e.settle(t, "/jobs/"+id))
-
-				e.expect(t, c.code, "POST /jobs/"+id+"/rerun", "")
-				e.expect(t, c.oldCode, "POST /ncn/rebuild/"+id+"/rerun", "")
-				e.settle(t, "/jobs/"+id)
-				require.Equal(t, c.code == 202, e.world.Machine("ncn-w002").Generation() > 1)
-			})
-		})
-	}
+func TestNoRouteRerunsAJobOrControlsItUnderNCN(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3})
+		path := e.submit(t, forNodes(rebuildWorker+"}"))
+		underNCN := strings.Replace(path, "/jobs", "/ncn/rebuild", 1)
+		e.expect(t, 200, "GET "+underNCN, "")
+		for _, control := range []string{path + "/rerun", underNCN + "/rerun", underNCN + "/pause"} {
+			assert.Equal(t, 404, e.sendRequest(api.Admin, "POST", "/lifecycle"+control, "").Code, control)
+		}
+	})
 }
 
 func TestJobsStayControllableWhenTheServersValuesChange(t *testing.T) {
@@ -81,8 +62,9 @@ func TestJobsStayControllableWhenTheServersValuesChange(t *testing.T) {
 		e.addDocs(t, "1.5.0")
 		e.GlobalData = map[string]any{"a": "old"}
 		post := e.submit(t, forNodes(`{"op": "post-rebuild", "hosts": ["ncn-w001"]}`))
-		boot := e.submit(t, forNodes(`{"op": "boot-parameters", "hosts": ["ncn-w003"],
-			"image": {"path": "ncn-images/k8s", "version": "0.1.110"}}`))
+		setImage := forNodes(`{"op": "boot-parameters", "hosts": ["ncn-w003"],
+			"image": {"path": "ncn-images/k8s", "version": "0.1.110"}}`)
+		boot := e.submit(t, setImage)
 		rebuild := e.submit(t, forNodes(rebuildWorker+"}"))
 		e.expect(t, 200, "POST "+post+"/pause", testReason)
 		e.expect(t, 200, "POST "+boot+"/pause", testReason)
@@ -96,14 +78,10 @@ func TestJobsStayControllableWhenTheServersValuesChange(t *testing.T) {
 		require.Equal(t, "done: done", e.settle(t, boot))
 		e.expect(t, 200, "DELETE "+post, "")
 
-		rerun := func(path string) ncn.Spec {
-			return decode[ncn.Spec](t, decode[job.Status](t, e.expect(t, 202, "POST "+path+"/rerun", "")).Spec)
-		}
-		assert.Equal(t, e.GlobalData, rerun(boot).GlobalData)
-		assert.Equal(t, newer, rerun(rebuild).Docs)
 		// Advice repeats the package of its job.
 		old := decode[job.Status](t, e.expect(t, 200, "GET "+rebuild+"/detail", "")).Spec
 		assert.Equal(t, newer, e.storedSpec(t, e.submit(t, forNodes(string(old)))).Docs)
+		assert.Equal(t, e.GlobalData, e.storedSpec(t, e.submit(t, setImage)).GlobalData)
 	})
 }
 

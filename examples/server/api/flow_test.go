@@ -159,17 +159,18 @@ func TestJobThatWaits(t *testing.T) {
 		return status.WaitReason
 	}
 	require.Contains(t, waitsFor(), "ncn-w003 (cordoned by")
-	require.Equal(t, 200, r.sendRequest(r.admin, "POST", location+"/pause", "").code)
+	controls := "/jobs/" + path.Base(location)
+	require.Equal(t, 200, r.sendRequest(r.admin, "POST", controls+"/pause", testReason).code)
 	require.Contains(t, waitsFor(), "paused by admin-client")
-	require.Equal(t, 200, r.sendRequest(r.admin, "POST", location+"/continue", "").code)
+	require.Equal(t, 200, r.sendRequest(r.admin, "POST", controls+"/continue", "").code)
 	require.NotContains(t, waitsFor(), "paused")
-	require.Equal(t, 404, r.sendRequest(r.admin, "POST", location+"/skip?host=ncn-w009", "").code)
-	require.Equal(t, 200, r.sendRequest(r.admin, "POST", location+"/skip?host=ncn-w001", "").code)
+	require.Equal(t, 404, r.sendRequest(r.admin, "POST", controls+"/hosts/ncn-w009/skip", testReason).code)
+	require.Equal(t, 200, r.sendRequest(r.admin, "POST", controls+"/hosts/ncn-w001/skip", testReason).code)
 }
 
-// A job that is run again is refused while another operation has one of its nodes, and its record
-// names who asked for it.
-func TestRerunOfAJob(t *testing.T) {
+// A job that is submitted again is refused while another operation has one of its nodes, and its
+// record names who asked for it.
+func TestJobThatIsSubmittedAgain(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for nodes in real time")
 	}
@@ -180,16 +181,16 @@ func TestRerunOfAJob(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, r.site.Jobs().Watch(t.Context(), first, func(job.Status) error { return nil }))
 
-	rerun := func() reply { return r.sendRequest(r.admin, "POST", "/ncn/reboot/"+first+"/rerun", "") }
+	reboot := func() reply { return r.sendRequest(r.admin, "POST", "/ncn/reboot", body) }
 	rebuild := r.sendRequest(r.admin, "POST", "/ncn/rebuild", body)
 	require.Equal(t, 202, rebuild.code, rebuild.body)
 	other := path.Base(rebuild.header.Get("Location"))
-	refused := rerun()
+	refused := reboot()
 	require.Equal(t, 400, refused.code, refused.body)
 	require.Contains(t, refused.body, other)
 	require.NoError(t, r.site.Jobs().Watch(t.Context(), other, func(job.Status) error { return nil }))
 
-	accepted := rerun()
+	accepted := reboot()
 	require.Equal(t, 202, accepted.code, accepted.body)
 	again := path.Base(accepted.header.Get("Location"))
 	require.NotEqual(t, first, again)

@@ -2,7 +2,6 @@ package api
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
 	"errors"
 	"net/http"
@@ -10,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -122,17 +120,6 @@ func (h HostsOrFlag) selectFrom(hosts []string) ([]string, error) {
 	return hosts, nil
 }
 
-// JobDecisions is the optional body of the action continue, for a job that has failed or was
-// canceled. The fields are those of [JobRequest]. A body with decisions ends the job's earlier
-// unreachable, and its choices of "current".
-type JobDecisions struct {
-	Unreachable []string            `json:"unreachable,omitempty"`
-	DestroyOSDs []string            `json:"destroyOSDs,omitempty"`
-	Backup      map[string]string   `json:"backup,omitempty"`
-	Disks       map[string][]string `json:"disks,omitempty"`
-	Waive       map[string]string   `json:"waive,omitempty"`
-}
-
 func (s *Server) newCreateJobHandler(op ncn.Op) handler {
 	return handle(func(c *apiCall, in JobRequest) (_ job.Status, err error) {
 		spec := ncn.Spec{
@@ -235,69 +222,4 @@ func (s *Server) newDeleteJobHandler(op ncn.Op) handler {
 		}
 		return "ok", s.jobServiceAsCaller(c).Delete(c.Context(), id, "deleted over HTTP")
 	})
-}
-
-func (s *Server) newJobActionHandler(op ncn.Op) handler {
-	return newOptionalBodyHandler(func(c *apiCall, in JobDecisions) (string, error) {
-		id, err := s.jobIDFromPath(c, op)
-		if err != nil {
-			return "", err
-		}
-		decisions := advice.Decisions(in)
-		if !decisions.IsEmpty() && c.PathValue("action") != "continue" {
-			return "", lifecycle.Invalid.Errorf("only the action continue takes consent and waivers; send no body")
-		}
-		switch ctx, jobs, action := c.Context(), s.jobServiceAsCaller(c), c.PathValue("action"); action {
-		case "retry":
-			err = retryJob(ctx, jobs, id)
-		case "continue":
-			err = continueJob(ctx, jobs, id, decisions)
-		case "skip":
-			err = jobs.Skip(ctx, id, c.Request.URL.Query().Get("host"), "asked over HTTP")
-		case "rerun":
-			_, err = s.rerunJobAndAccept(c, "/ncn/"+string(op), id)
-		case "pause":
-			err = jobs.Pause(ctx, id, "asked over HTTP")
-		case "resume":
-			err = jobs.Unpause(ctx, id)
-		default:
-			err = lifecycle.NotFound.Errorf(
-				"a job has no action %.40q; use continue, retry, rerun, pause, resume or skip?host=NAME",
-				action)
-		}
-		return "ok", err
-	}).withExtraSuccessCode(http.StatusAccepted).withParameters(parameter{
-		"action", "Only rerun makes a new job, and answers 202. Only continue takes a body.",
-		stringSchema("continue", "retry", "rerun", "pause", "resume", "skip"),
-	}, parameter{"host", "The host that skip leaves out.", stringSchema()})
-}
-
-func continueJob(ctx context.Context, jobs *job.Service, id string, decisions advice.Decisions) error {
-	if decisions.IsEmpty() {
-		return jobs.Continue(ctx, id)
-	}
-	status, err := jobs.Get(ctx, id)
-	if err != nil {
-		return err
-	}
-	spec, err := decisions.AddTo(status)
-	if err != nil {
-		return err
-	}
-	return advice.Continue(ctx, jobs, status, spec)
-}
-
-// retryJob continues a job that has failed or was canceled. Unlike the action continue, retry is
-// refused for an open job, and never releases a held host.
-func retryJob(ctx context.Context, jobs *job.Service, id string) error {
-	status, err := jobs.Get(ctx, id)
-	switch {
-	case err != nil:
-		return err
-	case status.State == lifecycle.StateOpen:
-		return lifecycle.Precondition.Errorf("job %s is open, so there is nothing to retry", id)
-	case slices.ContainsFunc(status.Hosts, func(h job.HostStatus) bool { return h.State == job.HostHeld }):
-		return lifecycle.Precondition.Errorf("job %s has held hosts; use continue, which releases them", id)
-	}
-	return jobs.Continue(ctx, id)
 }

@@ -134,7 +134,7 @@ func TestEveryKindOfJobIsPreviewedAndSubmitted(t *testing.T) {
 				require.NotEmpty(t, detail.Spec)
 				require.NotEmpty(t, detail.Hosts[0].Steps)
 
-				again := decode[job.Status](t, e.expect(t, 202, "POST "+path+"/rerun", ""))
+				again := decode[job.Status](t, e.expect(t, 202, "POST /jobs", request))
 				require.NotEqual(t, detail.ID, again.ID)
 				require.Equal(t, "done: done", e.settle(t, "/jobs/"+again.ID))
 			})
@@ -207,7 +207,6 @@ func TestSpecNeedsARoleAndConsentToErase(t *testing.T) {
 		}
 		require.Equal(t, "done: done", e.settle(t, path))
 		require.Equal(t, 2, node.Generation())
-		e.expect(t, 422, "POST "+path+"/rerun", "") // that consent is spent
 	})
 }
 
@@ -258,7 +257,7 @@ func (e embeddedServer) requireOnlyHalts(t *testing.T, path, host string) {
 	}
 	e.serveJobs(t)
 	require.Regexp(t, "^canceled:", e.settle(t, path))
-	for _, control := range []string{"hosts/" + host + "/release", "resume", "continue", "rerun"} {
+	for _, control := range []string{"hosts/" + host + "/release", "resume", "continue"} {
 		e.expect(t, 403, "POST "+path+"/"+control, "")
 	}
 	require.Regexp(t, "^canceled:", e.settle(t, path))
