@@ -108,7 +108,7 @@ func (s *testSite) jobDefinition() job.Definition[flashSpec, struct{}] {
 		Rollout: func(_ string, spec flashSpec, _ struct{}) (*rollout.Rollout, error) {
 			return &rollout.Rollout{
 				Hosts: spec.Hosts, ReadOnly: spec.ReadOnly, Planner: s.restorePlan, Unavailable: s.out,
-				Policy: rollout.Policy{MaxConcurrent: 2, Stagger: time.Second, NotBefore: spec.Start},
+				Policy: rollout.Policy{MaxConcurrent: 2, NotBefore: spec.Start},
 				Plan: func(_ context.Context, host string) (p *lifecycle.Plan, err error) {
 					s.withLock(func() {
 						if p = s.newPlan(host); s.unplanned {

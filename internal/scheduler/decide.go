@@ -36,7 +36,6 @@ type HostState struct {
 	Host     string
 	Group    string
 	Started  time.Time // zero for a host that was never started
-	Since    time.Time // start of the host's deadline; zero means Started
 	Ended    time.Time
 	Attempts int               // number of starts
 	Run      string            // ID of the host's last run, once the host was started
@@ -45,7 +44,6 @@ type HostState struct {
 	Kind     lifecycle.Kind    // of the error, when it failed
 	Message  string            // the error, or who skipped the host and why
 	Options  []string          // of the error, if it is a [lifecycle.OptionError]
-	Overdue  bool              // the host exceeded its deadline and was canceled
 	Held     string            // by whom and why the host is held; empty when not held
 	Outage   *lifecycle.Outage // nil when the host is available
 	Deferred bool              // [Rollout.Admit] does not let the host start now
@@ -74,7 +72,6 @@ func (h *HostState) isRequiredButSkipped() bool {
 // Decision describes what a rollout does next.
 type Decision struct {
 	Start       []string        // start these hosts
-	Stop        []string        // stop these hosts, which exceeded their deadline; all other fields are then zero
 	CheckHealth bool            // call Health to learn whether the next wave may begin
 	WaitUntil   time.Time       // decide again at this time at the latest; zero means only after an event
 	Blocked     bool            // nothing runs, and outages keep every host from starting
@@ -87,8 +84,8 @@ type Decision struct {
 // BlockReason is one reason why no further host is started now.
 type BlockReason struct {
 	// Rule is the rule that blocks: "halted", "paused", "out-unknown", "not-before", "window",
-	// "canary", "wave", "soak", "health", "stagger", "max-concurrent", "unavailable", "per-group",
-	// "serial", "held", "out" or "driver".
+	// "canary", "wave", "soak", "health", "max-concurrent", "unavailable", "per-group", "serial",
+	// "held", "out" or "driver".
 	Rule    string
 	Current int       // for "max-concurrent" and "unavailable": the current number
 	Limit   int       // for "max-concurrent" and "unavailable": the limit
@@ -110,8 +107,8 @@ func (b BlockReason) String() string {
 }
 
 // Decide returns what a rollout does next, given its policy, its state and the time. Decide is a
-// pure function, and takes time in proportion to the number of hosts. After carrying out Start,
-// CheckHealth or Stop, update the state and call Decide again.
+// pure function, and takes time in proportion to the number of hosts. After carrying out Start or
+// CheckHealth, update the state and call Decide again.
 //
 // If the clock was set back, the state may contain times after now. Decide treats them as now; set
 // them to now in the state too.
@@ -142,9 +139,8 @@ type decider struct {
 	openFrom  time.Time
 	openUntil time.Time
 
-	counts   hostCounts     // scratch
-	perWave  []attemptCount // scratch, by wave
-	perGroup []int          // scratch, by group: how many run
+	counts   hostCounts // scratch
+	perGroup []int      // scratch, by group: how many run
 
 	groupWidth []int // by group; 0 means no limit
 
@@ -170,7 +166,6 @@ type hostCounts struct {
 	awaitsHosts    bool // a host before AfterJob has not ended
 	all            attemptCount
 	lastEnd        time.Time // when the last host ended
-	nextDeadline   time.Time // the next deadline of a host
 }
 
 func newDecider(p rollout.Policy, hosts []HostState) (*decider, error) {
@@ -211,7 +206,7 @@ func newDecider(p rollout.Policy, hosts []HostState) (*decider, error) {
 			}
 		}
 	}
-	r.perWave, r.perGroup = make([]attemptCount, r.waves), make([]int, len(groups))
+	r.perGroup = make([]int, len(groups))
 	return r, nil
 }
 
@@ -236,12 +231,8 @@ func (r *decider) isJobPhase(i int) bool { return i < r.first || i >= r.end }
 
 func (r *decider) decideNext(s *State, now time.Time) Decision {
 	var d Decision
-	r.countHosts(s, now, &d)
-	if len(d.Stop) > 0 {
-		return d
-	}
+	r.countHosts(s)
 	c := &r.counts
-	d.WaitUntil = c.nextDeadline
 	halted := s.Halted
 	if halted == "" && s.Canceled == "" {
 		d.Halt = r.haltReason(s)
@@ -290,10 +281,9 @@ func (d *Decision) addBlockReason(b BlockReason) { d.Reasons = append(d.Reasons,
 
 func (d *Decision) wakeNoLaterThan(t time.Time) { d.WaitUntil = timewindow.Earlier(d.WaitUntil, t) }
 
-// countHosts counts the hosts, and finds those that exceeded their deadline.
-func (r *decider) countHosts(s *State, now time.Time, d *Decision) {
+// countHosts counts the hosts by their state.
+func (r *decider) countHosts(s *State) {
 	r.counts = hostCounts{nextWave: r.waves, runningIndex: -1}
-	clear(r.perWave)
 	clear(r.perGroup)
 	r.markGroupsAwaitingOthers(s)
 	c := &r.counts
@@ -311,7 +301,7 @@ func (r *decider) countHosts(s *State, now time.Time, d *Decision) {
 		case h.Started.IsZero():
 			r.countWaitingHost(h, i)
 		default:
-			r.countRunningHost(h, i, now, d)
+			r.countRunningHost(i)
 		}
 	}
 	c.unavailable += len(s.OtherOutages)
@@ -358,14 +348,11 @@ func (r *decider) countSuccessOrFailure(i int, failed bool) {
 		}
 		return
 	}
-	wave := &r.perWave[r.wave[i]]
 	r.counts.all.hosts++
-	wave.hosts++
 	if !failed {
 		return
 	}
 	r.counts.all.failed++
-	wave.failed++
 	if r.isCanary(i) && r.counts.canaryFail == 0 {
 		r.counts.canaryFail = i + 1
 	}
@@ -383,7 +370,7 @@ func (r *decider) countWaitingHost(h *HostState, i int) {
 	}
 }
 
-func (r *decider) countRunningHost(h *HostState, i int, now time.Time, d *Decision) {
+func (r *decider) countRunningHost(i int) {
 	c := &r.counts
 	c.running++
 	c.unavailable++
@@ -391,21 +378,6 @@ func (r *decider) countRunningHost(h *HostState, i int, now time.Time, d *Decisi
 	c.lastOpenedWave = max(c.lastOpenedWave, r.wave[i])
 	c.canaryOpen = c.canaryOpen || r.isCanary(i)
 	r.perGroup[r.group[i]]++
-	if r.HostDeadline == 0 {
-		return
-	}
-	since := h.Since
-	if since.IsZero() {
-		since = h.Started
-	}
-	switch deadline := since.Add(r.HostDeadline); {
-	case h.Overdue:
-		r.countSuccessOrFailure(i, true)
-	case !now.Before(deadline):
-		d.Stop = append(d.Stop, h.Host)
-	default:
-		c.nextDeadline = timewindow.Earlier(c.nextDeadline, deadline)
-	}
 }
 
 // haltReason returns why the rollout must halt, or "".
@@ -413,23 +385,14 @@ func (r *decider) haltReason(s *State) string {
 	c := &r.counts
 	if c.phaseFail > 0 {
 		h := &s.Hosts[c.phaseFail-1]
-		return fmt.Sprintf("%s failed: %s", h.Host, cmp.Or(h.Message, "it exceeded its deadline"))
+		return fmt.Sprintf("%s failed: %s", h.Host, h.Message)
 	}
 	if c.canaryFail > 0 {
 		h := &s.Hosts[c.canaryFail-1]
-		return fmt.Sprintf("the canary %s failed: %s", h.Host, cmp.Or(h.Message, "it exceeded its deadline"))
+		return fmt.Sprintf("the canary %s failed: %s", h.Host, h.Message)
 	}
 	if over := r.describeFailureBudgetExcess(r.Budget.Total, c.all); over != "" {
-		return "too many hosts failed: " + over + r.formatFailedHosts(s, -1)
-	}
-	if r.Budget.PerWave == (rollout.IntOrPercent{}) {
-		return ""
-	}
-	for w := range r.perWave[:c.lastOpenedWave+1] {
-		if over := r.describeFailureBudgetExcess(r.Budget.PerWave, r.perWave[w]); over != "" {
-			return fmt.Sprintf("too many hosts of wave %d of %d failed: %s%s", w+1, r.waves, over,
-				r.formatFailedHosts(s, w))
-		}
+		return "too many hosts failed: " + over + formatFailedHosts(s)
 	}
 	return ""
 }
@@ -446,13 +409,10 @@ func (r *decider) describeFailureBudgetExcess(a rollout.IntOrPercent, t attemptC
 	return ""
 }
 
-// formatFailedHosts lists the failed hosts of a wave, or of all waves for -1.
-func (r *decider) formatFailedHosts(s *State, wave int) string {
+func formatFailedHosts(s *State) string {
 	var names nameList
 	for i := range s.Hosts {
-		h := &s.Hosts[i]
-		failed := h.Outcome == lifecycle.OutcomeFailed || h.isRunning() && h.Overdue
-		if failed && (wave < 0 || r.wave[i] == wave) {
+		if h := &s.Hosts[i]; h.Outcome == lifecycle.OutcomeFailed {
 			names.addName(h.Host)
 		}
 	}
@@ -471,15 +431,13 @@ func (r *decider) decideHostsToStart(s *State, now time.Time, d *Decision) {
 		d.Blocked = r.counts.running == 0
 		return
 	}
-	later := r.isTooEarlyToStart(s, now, d)
+	later := r.isTooEarlyToStart(now, d)
 	wave, ok := r.lastStartableWave(s, now, d)
 	slots := r.width - r.counts.running
 	switch {
 	case !ok:
 	case slots <= 0:
 		d.addBlockReason(BlockReason{Rule: "max-concurrent", Current: r.counts.running, Limit: r.width})
-	case r.Stagger > 0:
-		r.selectHostsToStart(s, wave, 1, d)
 	default:
 		r.selectHostsToStart(s, wave, slots, d)
 	}
@@ -488,9 +446,9 @@ func (r *decider) decideHostsToStart(s *State, now time.Time, d *Decision) {
 	}
 }
 
-// isTooEarlyToStart reports whether NotBefore, a window or the stagger forbids every start now, and
-// adds the reasons.
-func (r *decider) isTooEarlyToStart(s *State, now time.Time, d *Decision) (later bool) {
+// isTooEarlyToStart reports whether NotBefore or a window forbids every start now, and adds the
+// reasons.
+func (r *decider) isTooEarlyToStart(now time.Time, d *Decision) (later bool) {
 	if now.Before(r.NotBefore) {
 		d.addBlockReason(BlockReason{Rule: "not-before", Detail: "the rollout begins", Until: r.NotBefore})
 		d.wakeNoLaterThan(r.NotBefore)
@@ -501,21 +459,7 @@ func (r *decider) isTooEarlyToStart(s *State, now time.Time, d *Decision) (later
 		d.wakeNoLaterThan(until)
 		later = true
 	}
-	if next := r.nextStaggeredStart(s, now); next.After(now) {
-		d.addBlockReason(BlockReason{Rule: "stagger", Detail: "the next start is staggered", Until: next})
-		d.wakeNoLaterThan(next)
-		later = true
-	}
 	return later
-}
-
-// nextStaggeredStart returns the earliest time of the next start; the zero time means no limit.
-func (r *decider) nextStaggeredStart(s *State, now time.Time) time.Time {
-	// the host failed, and waits for its retry
-	if r.Stagger == 0 || s.LastStarted == 0 || s.Hosts[s.LastStarted-1].isWaiting() {
-		return time.Time{}
-	}
-	return timewindow.Earlier(s.Hosts[s.LastStarted-1].Started, now).Add(r.Stagger)
 }
 
 // isOutsideTimeWindows reports whether all windows are closed, and until when. The caller has

@@ -32,7 +32,6 @@ const never = int64(-1)
 type modelHost struct {
 	started, ended  int64
 	failed, skipped bool
-	late            bool
 	held            bool
 	out             bool   // others took it out
 	by              string // on purpose, when not empty
@@ -40,7 +39,6 @@ type modelHost struct {
 
 	takes int64 // how long it will run
 	fails bool
-	lags  int64 // how long it takes to stop when told
 }
 
 func (f *modelHost) isWaiting() bool  { return f.started == never && f.ended == never }
@@ -206,9 +204,7 @@ func newRolloutModel(seed, shuffle uint64) *rolloutModel {
 		p.Waves = rollout.Waves{First: randomIntOrPercent(rng, n), Growth: []float64{0, 1, 1.5, 2, 3}[rng.IntN(5)]}
 		p.Waves.Soak = time.Duration(rng.IntN(3)*rng.IntN(900)) * time.Second
 	}
-	p.Budget = rollout.Budget{
-		Total: randomIntOrPercent(rng, n), PerWave: randomIntOrPercent(rng, n), MinTried: rng.IntN(10),
-	}
+	p.Budget = rollout.Budget{Total: randomIntOrPercent(rng, n), MinTried: rng.IntN(10)}
 	if withProbability(rng, 50) {
 		p.Budget.Total = rollout.IntOrPercent{Percent: 100}
 	}
@@ -217,12 +213,6 @@ func newRolloutModel(seed, shuffle uint64) *rolloutModel {
 		p.MaxPerGroup = 1 + rng.IntN(3)
 	}
 	p.Serial = withProbability(rng, 15)
-	if withProbability(rng, 20) {
-		p.Stagger = time.Duration(rng.IntN(120)) * time.Second
-	}
-	if withProbability(rng, 20) {
-		p.HostDeadline = time.Duration(900+rng.IntN(900)) * time.Second
-	}
 	if withProbability(rng, 20) {
 		w.zone = rng.IntN(len(windowSets))
 		w.base, p.Windows = windowSets[w.zone].base, windowSets[w.zone].windows
@@ -234,7 +224,7 @@ func newRolloutModel(seed, shuffle uint64) *rolloutModel {
 	for i := range n {
 		f := modelHost{
 			started: never, ended: never, group: rng.IntN(groups), takes: coarse * (1 + rng.Int64N(1800)/coarse),
-			fails: withProbability(rng, failing), lags: rng.Int64N(300),
+			fails: withProbability(rng, failing),
 		}
 		if p.Serial {
 			f.group = i * groups / n
@@ -405,13 +395,6 @@ func (w *rolloutModel) summarizeHosts() modelSummary {
 	return s
 }
 
-func (w *rolloutModel) staggerEnd() int64 {
-	if w.last < 0 {
-		return 0
-	}
-	return w.hosts[w.last].started + int64(w.policy.Stagger/time.Second)
-}
-
 func (w *rolloutModel) isWindowOpen(at int64) bool {
 	return w.zone < 0 || openMinutes()[w.zone][at/60]
 }
@@ -472,8 +455,6 @@ func (w *rolloutModel) ruleBlockingHost(s *modelSummary, i int) string {
 		return "windows"
 	case s.running >= max(1, w.policy.MaxConcurrent):
 		return "max-concurrent"
-	case w.now < w.staggerEnd():
-		return "stagger"
 	case s.unavailable+more > limit:
 		return fmt.Sprintf("max unavailable: %d are, %d may be", s.unavailable, limit)
 	case w.policy.MaxPerGroup > 0 && s.inGroup[f.group] >= w.policy.MaxPerGroup:
@@ -520,44 +501,27 @@ func (w *rolloutModel) ruleBlockingAllStarts() string {
 
 // isBudgetExceeded reports whether more hosts failed than the policy accepts.
 func (w *rolloutModel) isBudgetExceeded() bool {
-	over := func(a rollout.IntOrPercent, wave int) bool {
-		tried, failed := 0, 0
-		for i := range w.hosts {
-			f := &w.hosts[i]
-			if wave >= 0 && w.waves[i] != wave || f.skipped {
-				continue
-			}
-			if f.ended != never || f.late {
-				tried++
-			}
-			if f.failed || f.late {
-				failed++
-			}
-		}
-		if a.Percent == 0 || a.Count > 0 {
-			if failed > a.Count {
-				return true
-			}
-		}
-		return a.Percent > 0 && tried >= w.policy.Budget.MinTried && tried > 0 &&
-			float64(failed)/float64(tried) > float64(a.Percent)/100+1e-9
-	}
-	for i := range min(w.policy.Canary, len(w.hosts)) {
-		if w.hosts[i].failed || w.hosts[i].late {
+	tried, failed := 0, 0
+	for i, f := range w.hosts {
+		if f.failed && i < w.policy.Canary {
 			return true
 		}
-	}
-	if over(w.policy.Budget.Total, -1) {
-		return true
-	}
-	if w.policy.Budget.PerWave != (rollout.IntOrPercent{}) {
-		for wave := range w.waves[len(w.waves)-1] + 1 {
-			if over(w.policy.Budget.PerWave, wave) {
-				return true
-			}
+		if f.skipped {
+			continue
+		}
+		if f.ended != never {
+			tried++
+		}
+		if f.failed {
+			failed++
 		}
 	}
-	return false
+	a := w.policy.Budget.Total
+	if (a.Percent == 0 || a.Count > 0) && failed > a.Count {
+		return true
+	}
+	return a.Percent > 0 && tried >= w.policy.Budget.MinTried && tried > 0 &&
+		float64(failed)/float64(tried) > float64(a.Percent)/100+1e-9
 }
 
 func (w *rolloutModel) reportViolation(format string, args ...any) {
@@ -612,13 +576,6 @@ func (w *rolloutModel) decideAll() scheduler.Decision {
 				*since = w.timeAt(w.now)
 			}
 		}
-		switch {
-		case len(d.Stop) > 0:
-			w.stopHosts(d.Stop)
-			continue
-		case w.policy.HostDeadline > 0:
-			w.checkLate()
-		}
 		w.checkHalt(d)
 		if d.Done || w.problem != "" {
 			return d
@@ -661,7 +618,6 @@ func (w *rolloutModel) countDecision(d scheduler.Decision) {
 	for _, b := range d.Reasons {
 		w.seen[b.Rule]++
 	}
-	w.seen["stop"] += len(d.Stop)
 	if d.Halt != "" {
 		w.seen["halt: "+strings.Join(strings.Fields(d.Halt)[:2], " ")]++
 	}
@@ -693,26 +649,6 @@ func (w *rolloutModel) startHost(name string) {
 	f.started, w.last = w.now, i
 	w.state.Hosts[i].Started, w.state.LastStarted = w.timeAt(w.now), i+1
 	w.starts = append(w.starts, fmt.Sprintf("%08d %s", w.now, name))
-}
-
-func (w *rolloutModel) stopHosts(names []string) {
-	for _, name := range names {
-		i := slices.IndexFunc(w.state.Hosts, func(h scheduler.HostState) bool { return h.Host == name })
-		f := &w.hosts[i]
-		if !f.isRunning() || f.late || w.now < f.started+int64(w.policy.HostDeadline/time.Second) {
-			w.reportViolation("%s is told to stop, and has not exceeded its deadline", name)
-		}
-		f.late, w.state.Hosts[i].Overdue = true, true
-		f.takes = min(f.takes, w.now-f.started+f.lags)
-	}
-}
-
-func (w *rolloutModel) checkLate() {
-	for i := range w.hosts {
-		if f := &w.hosts[i]; f.isRunning() && !f.late && w.now >= f.started+int64(w.policy.HostDeadline/time.Second) {
-			w.reportViolation("host %d has exceeded its deadline, and is not told to stop", i)
-		}
-	}
 }
 
 func (w *rolloutModel) checkHalt(d scheduler.Decision) {
@@ -772,13 +708,9 @@ func (w *rolloutModel) advanceClock(waitUntil time.Time) (byTime bool) {
 	for i := range w.hosts {
 		if f := &w.hosts[i]; f.isRunning() {
 			consider(max(f.started+f.takes, w.now+1))
-			if !f.late && w.policy.HostDeadline > 0 {
-				consider(f.started + int64(w.policy.HostDeadline/time.Second))
-			}
 		}
 	}
 	event := next
-	consider(w.staggerEnd())
 	if s := w.summarizeHosts(); s.lastEnd != never && w.policy.Waves.Soak > 0 {
 		consider(s.lastEnd + int64(w.policy.Waves.Soak/time.Second))
 	}
@@ -838,7 +770,7 @@ func (w *rolloutModel) applyDueEvents() {
 
 func (w *rolloutModel) endHost(i int) {
 	f, s := &w.hosts[i], &w.state.Hosts[i]
-	f.ended, f.failed = w.now, f.fails || f.late
+	f.ended, f.failed = w.now, f.fails
 	s.Ended, s.Outcome = w.timeAt(w.now), lifecycle.OutcomeDone
 	if f.failed {
 		s.Outcome = lifecycle.OutcomeFailed
@@ -881,9 +813,9 @@ func TestDecide(t *testing.T) {
 		return // too few for what is rare
 	}
 	for _, what := range []string{
-		"halted", "paused", "out-unknown", "window", "canary", "wave", "soak", "health", "stagger", "max-concurrent",
+		"halted", "paused", "out-unknown", "window", "canary", "wave", "soak", "health", "max-concurrent",
 		"unavailable", "per-group", "serial",
-		"held", "out", "stop", "halt: too many", "halt: the canary", "halt: the health", "halt: nothing could",
+		"held", "out", "halt: too many", "halt: the canary", "halt: the health", "halt: nothing could",
 	} {
 		require.NotZero(t, seen[what], "%s never came up: the test looks at less than it says", what)
 	}

@@ -20,9 +20,6 @@ func (r *Rollout) CheckHandover(s Status, now time.Time) error {
 	if err != nil {
 		return nil //nolint:nilerr // any driver reports that
 	}
-	for i := range state.Hosts {
-		state.Hosts[i].Since = now // as in a resumed rollout
-	}
 	return rules.checkNeedsOtherDriver(&state, rules.decideNext(&state, now))
 }
 

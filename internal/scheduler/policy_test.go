@@ -158,7 +158,7 @@ func TestPreviewMatchesRun(t *testing.T) {
 			MaxConcurrent: 9, Canary: 2,
 			Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 3}, Growth: 2, Soak: 15 * time.Minute},
 		},
-		"groups": {MaxConcurrent: 9, MaxPerGroup: 2, Stagger: 90 * time.Second},
+		"groups": {MaxConcurrent: 9, MaxPerGroup: 2},
 		"serial": {MaxConcurrent: 4, Serial: true},
 		"windows": {
 			MaxConcurrent: 3, Windows: []rollout.Window{{Location: "Europe/Zurich", Start: "22:00", End: "01:00"}},
@@ -207,12 +207,6 @@ func TestPreviewOfImpossibleRollout(t *testing.T) {
 	require.Empty(t, cmp.Diff(rollout.Moment{Time: start, Hosts: []string{"w001", "w002", "w003", "far"}},
 		schedule.Peak))
 
-	r.Policy.HostDeadline = time.Minute
-	schedule, err = r.Preview(hour, start)
-	require.NoError(t, err)
-	require.Contains(t, schedule.Reason, "too many hosts failed")
-	require.Len(t, schedule.NotStarted, 3)
-
 	_, err = r.Preview(nil, start)
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	_, err = (&scheduler.Rollout{}).Preview(hour, start)
@@ -255,17 +249,13 @@ func TestDecideIsPure(t *testing.T) {
 func TestDecideAfterClockWentBack(t *testing.T) {
 	now := mustParseTime("2026-11-20T12:00:00Z")
 	future := now.AddDate(0, 1, 0)
-	for rule, p := range map[string]rollout.Policy{
-		"stagger": {Stagger: time.Minute},
-		"soak":    {Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 1}, Soak: time.Minute}},
-	} {
-		d := scheduler.Decide(p, scheduler.State{LastStarted: 1, Hosts: []scheduler.HostState{
-			{Host: "a", Started: future, Ended: future, Outcome: lifecycle.OutcomeDone}, {Host: "b"},
-		}}, now)
-		require.Empty(t, d.Start)
-		require.Equal(t, rule, d.Reasons[0].Rule)
-		require.Equal(t, now.Add(time.Minute), d.WaitUntil)
-	}
+	p := rollout.Policy{Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 1}, Soak: time.Minute}}
+	d := scheduler.Decide(p, scheduler.State{LastStarted: 1, Hosts: []scheduler.HostState{
+		{Host: "a", Started: future, Ended: future, Outcome: lifecycle.OutcomeDone}, {Host: "b"},
+	}}, now)
+	require.Empty(t, d.Start)
+	require.Equal(t, "soak", d.Reasons[0].Rule)
+	require.Equal(t, now.Add(time.Minute), d.WaitUntil)
 }
 
 // A rollout in a journal directory is continued by another process.

@@ -62,7 +62,7 @@ func (p *simulation) run() {
 		d := p.rules.decideNext(&p.state, p.now)
 		p.applyDecision(d)
 		switch {
-		case len(d.Start)+len(d.Stop) > 0:
+		case len(d.Start) > 0:
 			continue
 		case d.Done || !p.advanceClock(d.WaitUntil):
 			p.finishSchedule(d)
@@ -72,9 +72,6 @@ func (p *simulation) run() {
 }
 
 func (p *simulation) applyDecision(d Decision) {
-	for _, host := range d.Stop {
-		p.state.Hosts[p.index[host]].Overdue = true
-	}
 	if d.Halt != "" {
 		p.state.Halted = d.Halt
 	}
@@ -132,14 +129,7 @@ func (p *simulation) advanceClock(until time.Time) bool {
 	p.now = next.In(p.Start.Location()) // windows have their own zones
 	for len(p.ends) > 0 && !p.ends[0].time.After(p.now) {
 		h := &p.state.Hosts[heap.Pop(&p.ends).(hostEnd).host]
-		rec := journal.Record{Outcome: lifecycle.OutcomeDone}
-		if h.Overdue {
-			rec = journal.Record{
-				Outcome: lifecycle.OutcomeFailed, Kind: lifecycle.Timeout,
-				Message: "the host would exceed its deadline",
-			}
-		}
-		h.markEnded(rec, p.now)
+		h.markEnded(journal.Record{Outcome: lifecycle.OutcomeDone}, p.now)
 		p.End = p.now
 	}
 	return true

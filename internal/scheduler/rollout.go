@@ -287,8 +287,7 @@ func (d *driver) replayRecords(records []journal.Record) error {
 		d.isConfirmed = rec.Type == journal.RecordIntent || d.isConfirmed && rec.Type != journal.RecordRetry
 	}
 	for i := range s.Hosts {
-		if h := &s.Hosts[i]; h.isRunning() {
-			h.Since = d.Now()
+		if s.Hosts[i].isRunning() {
 			d.open = append(d.open, i)
 		}
 	}
@@ -452,11 +451,6 @@ func (d *driver) applyDecision(ctx context.Context, next Decision) bool {
 		d.recordHalt(ctx, next.Halt)
 		return d.stopCause == nil
 	}
-	for _, host := range next.Stop {
-		i := d.index[host]
-		d.state.Hosts[i].Overdue = true
-		d.cancelHostRun(i, "rollout "+d.rollout.ID, fmt.Sprintf("the host ran longer than %v", d.rules.HostDeadline))
-	}
 	if len(next.Start) > 0 && !d.callConfirmHookOnce(ctx) {
 		return d.stopCause == nil
 	}
@@ -474,7 +468,7 @@ func (d *driver) applyDecision(ctx context.Context, next Decision) bool {
 		}
 	}
 	changed := next.CheckHealth && d.pollHealthGate(ctx, now)
-	return changed || len(next.Start)+len(next.Stop) > 0
+	return changed || len(next.Start) > 0
 }
 
 // callConfirmHookOnce calls Confirm if that is due, and reports whether hosts may start.
@@ -721,9 +715,6 @@ func (d *driver) handleHostResult(ctx context.Context, res hostResult) {
 		if !d.haltIfFatal(ctx, h, rec.Message) {
 			return
 		}
-	} else if h.Overdue {
-		rec.Outcome, rec.Kind = lifecycle.OutcomeFailed, lifecycle.Timeout
-		rec.Message = fmt.Sprintf("the host was done, but ran longer than %v", d.rules.HostDeadline)
 	}
 	if d.applyConclusion(ctx, res.run, &rec) {
 		d.recordHostResult(ctx, rec)
@@ -858,7 +849,7 @@ func (d *driver) formatSummary() string {
 		if h.Outcome == lifecycle.OutcomeFailed {
 			failures.addName(h.describeFailure())
 		}
-		if h.State == lifecycle.StateCanceled && d.state.Canceled != "" { // else it exceeded its deadline
+		if h.State == lifecycle.StateCanceled && d.state.Canceled != "" { // else only its run was canceled
 			counts["canceled"]++
 		} else {
 			counts[cmp.Or(string(h.Outcome), "left")]++

@@ -105,28 +105,28 @@ func TestRolloutRefuses(t *testing.T) {
 	}
 }
 
-// When an administrator takes 7 of 10 hosts out, no host is started from the next poll on, the
-// reason is reported, and the rollout goes on when the hosts return.
+// When an administrator takes 7 of 10 hosts out, no further host is started, the reason is
+// reported, and the rollout goes on when the hosts return.
 func TestRolloutCountsOutages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, began := newTestFleet(), time.Now()
 		r := f.newRollout(rollout.Policy{
-			MaxConcurrent: 3, MaxUnavailable: rollout.IntOrPercent{Count: 3}, Stagger: 7 * time.Minute,
+			MaxConcurrent: 2, MaxUnavailable: rollout.IntOrPercent{Count: 3},
 		}, hostNames(10))
 		ended := f.startRollout(t, r, engine.WithJournal(journal.NewMemory()))
 		time.Sleep(10 * time.Minute)
 		require.Equal(t, 2, f.countStartedHosts())
 		f.markUnavailable("ops", "cordoned", hostNames(10)[:7]...) // two of which run
-		time.Sleep(10 * time.Second)
+		time.Sleep(20*time.Minute + 10*time.Second)                // until both have ended
 		synctest.Wait()
 		require.True(t,
-			f.hasEventText("7 of 10 are unavailable, the limit is 3: w003 (cordoned by ops), w004 (cordoned by ops)"))
+			f.hasEventText("7 of 10 are unavailable, the limit is 3: w001 (cordoned by ops), w002 (cordoned by ops)"))
 		time.Sleep(5 * time.Hour)
 		require.Equal(t, 2, f.countStartedHosts(), "started meanwhile")
 		f.markUnavailable("ops", "cordoned")
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
-		require.Equal(t, 3, f.countStartedHosts())
+		require.Equal(t, 4, f.countStartedHosts())
 		require.NoError(t, ended())
 		require.Less(t, time.Since(began), 8*time.Hour)
 		f.assertEachHostRanOnce(t, hostNames(10))
@@ -265,10 +265,6 @@ func TestRolloutBudget(t *testing.T) {
 		"a share, not so soon": {
 			budget: rollout.Budget{Total: rollout.IntOrPercent{Percent: 30}, MinTried: 5}, fail: []int{3}, begun: 10,
 		},
-		"a wave": {
-			budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 9}, PerWave: rollout.IntOrPercent{Count: 1}},
-			canary: 1, fail: []int{2, 4}, begun: 5, says: "too many hosts of wave 2 of 2 failed: 2 of 3 tried failed",
-		},
 		"a canary": {
 			budget: unlimitedFailures, canary: 2, fail: []int{2}, begun: 2, says: "the canary w002 failed",
 		},
@@ -401,39 +397,6 @@ func TestRolloutGroups(t *testing.T) {
 				}
 			}
 		})
-	})
-}
-
-func TestRolloutStaggerAndDeadline(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f, j := newTestFleet(), journal.NewMemory()
-		f.takes = func(host string) time.Duration {
-			if host == "w002" {
-				return 90 * time.Minute
-			}
-			return 30 * time.Minute
-		}
-		began := time.Now()
-		p := rollout.Policy{
-			MaxConcurrent: 2, Stagger: 5 * time.Minute, HostDeadline: 40 * time.Minute, Budget: unlimitedFailures,
-		}
-		require.NoError(t, f.startRollout(t, f.newRollout(p, hostNames(4)), engine.WithJournal(j))())
-		var got []time.Duration
-		for _, h := range hostNames(4) {
-			got = append(got, f.started[h].Sub(began))
-		}
-		m := time.Minute
-		require.Equal(t, []time.Duration{0, 5 * m, 30 * m, 60 * m}, got)
-		status, err := journal.ReadStatus(t.Context(), j, "r1-w002")
-		require.NoError(t, err)
-		require.Equal(t, lifecycle.StateCanceled, status.State)
-		require.Equal(t, 1, f.tidied["w002"])
-		loaded, err := scheduler.Load(t.Context(), j, "r1")
-		state := loaded.Hosts
-		require.NoError(t, err)
-		require.Equal(t, lifecycle.OutcomeFailed, state.Hosts[1].Outcome)
-		require.Contains(t, state.Hosts[1].Message, "canceled by rollout r1: the host ran longer than 40m0s")
-		require.Equal(t, 65*m, state.Hosts[1].Ended.Sub(began), "at its next safe point")
 	})
 }
 
@@ -821,34 +784,28 @@ func TestRolloutOutlivesPanics(t *testing.T) {
 	})
 }
 
-// When a controller whose clock was a month ahead is replaced, stagger, soak time and the interval
-// of Health are not prolonged.
+// When a controller whose clock was a month ahead is replaced, the soak time and the interval of
+// Health are not prolonged.
 func TestRolloutAfterClockWentBack(t *testing.T) {
-	for name, p := range map[string]rollout.Policy{
-		"stagger": {Stagger: time.Hour},
-		"soak":    {Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 1}, Soak: time.Hour}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				f, j := newTestFleet(), journal.NewMemory()
-				var back time.Time
-				clock := func() time.Time {
-					if back.IsZero() || time.Now().Before(back) {
-						return time.Now().AddDate(0, 1, 0)
-					}
-					return time.Now()
-				}
-				back = time.Now().Add(45 * time.Minute)
-				r := f.newRollout(p, hostNames(3))
-				r.Health = func(context.Context) error { return nil }
-				began := time.Now()
-				require.NoError(t, f.startRollout(t, r, engine.WithJournal(j), lifecycle.WithClock(clock))())
-				require.LessOrEqual(t, f.started["w002"].Sub(back), time.Hour+rollout.DefaultPollInterval)
-				require.Greater(t, f.started["w002"].Sub(began), time.Hour)
-				require.Less(t, time.Since(began), 6*time.Hour)
-			})
-		})
-	}
+	p := rollout.Policy{Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 1}, Soak: time.Hour}}
+	synctest.Test(t, func(t *testing.T) {
+		f, j := newTestFleet(), journal.NewMemory()
+		var back time.Time
+		clock := func() time.Time {
+			if back.IsZero() || time.Now().Before(back) {
+				return time.Now().AddDate(0, 1, 0)
+			}
+			return time.Now()
+		}
+		back = time.Now().Add(45 * time.Minute)
+		r := f.newRollout(p, hostNames(3))
+		r.Health = func(context.Context) error { return nil }
+		began := time.Now()
+		require.NoError(t, f.startRollout(t, r, engine.WithJournal(j), lifecycle.WithClock(clock))())
+		require.LessOrEqual(t, f.started["w002"].Sub(back), time.Hour+rollout.DefaultPollInterval)
+		require.Greater(t, f.started["w002"].Sub(began), time.Hour)
+		require.Less(t, time.Since(began), 6*time.Hour)
+	})
 }
 
 // faultyJournal is a journal that fails as the test sets.

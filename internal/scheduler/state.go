@@ -241,7 +241,6 @@ func (s *State) clampFutureTimes(now time.Time) {
 	for i := range s.Hosts {
 		h := &s.Hosts[i]
 		limit(&h.Started)
-		limit(&h.Since)
 		limit(&h.Ended)
 	}
 	limit(&s.GateSince)

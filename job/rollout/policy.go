@@ -46,13 +46,6 @@ type Policy struct {
 	Windows []Window `json:"windows,omitempty"`
 	// NotBefore is the earliest start of the first host. Default: at once.
 	NotBefore time.Time `json:"notBefore,omitzero"`
-	// Stagger is the minimum time between two starts. Default: none.
-	Stagger time.Duration `json:"stagger,omitempty"`
-	// HostDeadline limits the run of one host. A host that takes longer counts as failed, and is
-	// canceled at its next safe point. Until its run has ended, the host still counts as running.
-	// The time starts again when the rollout is resumed. Default: no limit besides the timeouts of
-	// the steps.
-	HostDeadline time.Duration `json:"hostDeadline,omitempty"`
 	// HealthDeadline limits the wait for [Rollout.Health] between two waves; after that the rollout
 	// halts. Default: [DefaultHealthDeadline].
 	HealthDeadline time.Duration `json:"healthDeadline,omitempty"`
@@ -81,12 +74,10 @@ type Waves struct {
 
 // Budget is the tolerated number of failed hosts. One more failure halts the rollout: no further
 // host is started, running hosts finish, and the rollout ends with [lifecycle.StateFailed].
-// Percentages refer to the hosts that were tried: those that have ended or exceeded their deadline,
-// without skipped hosts.
+// Percentages refer to the hosts that were tried: those that have ended, without skipped hosts.
 type Budget struct {
-	Total   IntOrPercent `json:"total,omitzero"`   // limit for the whole rollout; default: no host may fail
-	PerWave IntOrPercent `json:"perWave,omitzero"` // limit for each wave; default: only Total applies
-	// percentages apply only after this many hosts, of the wave or in total, were tried
+	Total IntOrPercent `json:"total,omitzero"` // limit for the whole rollout; default: no host may fail
+	// percentages apply only after this many hosts were tried
 	MinTried int `json:"minTried,omitempty"`
 }
 
@@ -119,8 +110,7 @@ func (p Policy) MayStartAt(t time.Time) bool {
 func (p Policy) validate() error {
 	for what, n := range map[string]int64{
 		"MaxConcurrent": int64(p.MaxConcurrent), "Canary": int64(p.Canary), "MaxPerGroup": int64(p.MaxPerGroup),
-		"Budget.MinTried": int64(p.Budget.MinTried),
-		"Waves.Soak":      int64(p.Waves.Soak), "Stagger": int64(p.Stagger), "HostDeadline": int64(p.HostDeadline),
+		"Budget.MinTried": int64(p.Budget.MinTried), "Waves.Soak": int64(p.Waves.Soak),
 		"HealthDeadline": int64(p.HealthDeadline), "OutageDeadline": int64(p.OutageDeadline),
 	} {
 		if n < 0 {
@@ -134,7 +124,6 @@ func (p Policy) validate() error {
 	}
 	for what, a := range map[string]IntOrPercent{
 		"MaxUnavailable": p.MaxUnavailable, "Waves.First": p.Waves.First, "Budget.Total": p.Budget.Total,
-		"Budget.PerWave": p.Budget.PerWave,
 	} {
 		if err := a.validate(what); err != nil {
 			return err

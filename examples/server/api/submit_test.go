@@ -142,6 +142,18 @@ func TestEveryKindOfJobIsPreviewedAndSubmitted(t *testing.T) {
 	}
 }
 
+func TestUnknownKeyOfAPolicyIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3})
+		for policy, code := range map[string]int{
+			`{"stagger": 1}`: 400, `{"hostDeadline": 1}`: 400, `{"budget": {"perWave": "1"}}`: 400,
+			`{"budget": {"total": "1"}}`: 202,
+		} {
+			e.expect(t, code, "POST /jobs", forNodes(rebuildWorker+`, "policy": `+policy+"}"))
+		}
+	})
+}
+
 func TestEveryControlWorksUnderJobs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const why = `{"reason": "a storm"}`

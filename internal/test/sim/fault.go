@@ -57,7 +57,6 @@ const (
 	AcquireHeld Kind = "acquire-held" // the journal refuses a target once, because another run briefly holds it
 	JournalRead Kind = "journal-read" // one read of the journal fails
 	StopAtEnd   Kind = "stop-at-end"  // the controller is stopped during a run's Finally steps, and then restarted
-	Deadline    Kind = "deadline"     // the running hosts of a rollout suddenly exceed its HostDeadline
 	Panic       Kind = "panic"        // a step panics after its intent was recorded
 )
 
@@ -66,7 +65,7 @@ func Kinds() []Kind { return append(baseFaultKinds(), extraFaultKinds()...) }
 
 // extraFaultKinds returns the kinds that are drawn separately, so that old seeds still give the
 // same faults.
-func extraFaultKinds() []Kind { return []Kind{AcquireHeld, JournalRead, StopAtEnd, Deadline, Panic} }
+func extraFaultKinds() []Kind { return []Kind{AcquireHeld, JournalRead, StopAtEnd, Panic} }
 
 func baseFaultKinds() []Kind {
 	return []Kind{
@@ -151,13 +150,14 @@ func (s *simulator) generateFaults() []*Fault {
 // MaxFaults+1.
 func (s *simulator) generateExtraFaults() []*Fault {
 	rng := s.randFor("newer faults")
+	kinds := slices.Insert(extraFaultKinds(), 3, "") // a blank, so that old seeds still give the same faults
 	var all []*Fault
 	for i := range rng.IntN(3) {
 		f := &Fault{
-			Number: s.MaxFaults + i, Kind: extraFaultKinds()[rng.IntN(len(extraFaultKinds()))],
+			Number: s.MaxFaults + i, Kind: kinds[rng.IntN(len(kinds))],
 			Step: 1 + rng.IntN(s.FaultHorizon), randomState: rng.Uint64() | 1,
 		}
-		if !slices.Contains(s.SkipFaults, f.Number) {
+		if f.Kind != "" && !slices.Contains(s.SkipFaults, f.Number) {
 			all = append(all, f)
 		}
 	}

@@ -43,8 +43,6 @@ func (s *simulator) startDueFaults(g *blockedCall) {
 			s.injectPartition(f, g)
 		case StopAtEnd:
 			s.injectStopInFinally(f, g)
-		case Deadline:
-			s.advanceClockPastDeadline(f, g)
 		case AdminOff, AdminReboot, AdminDisk, AdminMount, AdminParam, AdminDisarm, Cancel, Misroute, AdminCordon,
 			AdminUncordon, KubeletStop, KubeDown, KubeCompact:
 			if f.begins && (g.op != "journal.append" || !strings.HasPrefix(g.name, string(journal.RecordIntent))) {
@@ -131,17 +129,6 @@ func (s *simulator) injectStopInFinally(f *Fault, g *blockedCall) {
 	g.p.stopped = true
 	g.p.cancel()
 	synctest.Wait()
-}
-
-// advanceClockPastDeadline advances the process's clock by its rollout's HostDeadline.
-func (s *simulator) advanceClockPastDeadline(f *Fault, g *blockedCall) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if g.p.deadline == 0 || !g.isClusterCall() || g.step == "" {
-		return
-	}
-	s.markFaultFired(f, "%s, in %s of %s", g.p.Name, g.step, g.host)
-	g.p.offset += g.p.deadline
 }
 
 // injectPartition starts a partition.

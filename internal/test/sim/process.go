@@ -34,16 +34,15 @@ type Process struct {
 	mem    *journal.Process
 
 	// guarded by s.mu
-	dead     bool
-	paused   bool
-	stopped  bool          // the process was asked to stop
-	deadline time.Duration // HostDeadline of its rollout
-	lapsed   bool          // the process was paused for longer than its lease
-	offset   time.Duration // of its clock
-	runs     int
-	busy     time.Time // end of the last slow write
-	ended    bool
-	err      error
+	dead    bool
+	paused  bool
+	stopped bool          // the process was asked to stop
+	lapsed  bool          // the process was paused for longer than its lease
+	offset  time.Duration // of its clock
+	runs    int
+	busy    time.Time // end of the last slow write
+	ended   bool
+	err     error
 }
 
 // Options returns the options for runs of this process: its journal, owner and clock.

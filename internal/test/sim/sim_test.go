@@ -179,11 +179,6 @@ func fleetScenario(seed uint64) sim.Config {
 		policy.MaxUnavailable = rollout.IntOrPercent{Count: 2 + rng.IntN(4)}
 	case 1:
 		policy.Waves = rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Growth: 2, Soak: time.Minute}
-	case 2:
-		policy.Stagger = 30 * time.Second
-	}
-	if rand.New(rand.NewPCG(seed, 4)).IntN(2) == 0 { // apart, so that seeds keep their meaning
-		policy.HostDeadline = 12 * time.Hour
 	}
 	return sim.Config{
 		Seed:            seed,

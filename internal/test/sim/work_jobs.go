@@ -40,9 +40,6 @@ func Rebuilds(width int, spec ncn.Spec) Work {
 func Rollout(policy rollout.Policy, spec ncn.Spec) Work {
 	spec.Policy = policy
 	return func(ctx context.Context, p *Process) error {
-		p.s.mu.Lock()
-		p.deadline = policy.HostDeadline
-		p.s.mu.Unlock()
 		return p.runJob(ctx, rolloutID, rebuildOf(spec, workerNames(p.Cluster)...), neverContinue)
 	}
 }
