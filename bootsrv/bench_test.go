@@ -103,7 +103,11 @@ func newBenchServer(b *testing.B, n int) (*bootsrv.Server, []string) {
 		Limits: bootsrv.Limits{PerClient: 1 << 20},
 		Audit:  func(bootsrv.FetchRecord) {}})
 	b.Cleanup(func() { _ = s.Close(context.Background()) })
-	require.NoError(b, s.Warm(b.Context()))
+	for _, uid := range names { // fills the cache
+		w := httptest.NewRecorder()
+		s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://head/ignition/"+uid, nil))
+		require.Equal(b, 200, w.Code)
+	}
 	return s, names
 }
 

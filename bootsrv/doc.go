@@ -10,7 +10,6 @@
 //		Ignition: ignconf.New(ignconf.Config{}),
 //		BaseURL:  "http://head1.cluster.local",
 //	})
-//	err = s.Warm(ctx)            // reports nodes that would not boot
 //	err = s.Serve(ctx, listener) // until ctx ends
 //
 // # Endpoints
@@ -77,7 +76,7 @@
 //	filecache.go render.go                cached files; rendered and compiled configs
 //	remote.go urlsource.go egress.go      cached remote configs; their source over HTTPS; allowed hosts
 //	node.go groups.go index.go            nodes; inherited attributes; lookups
-//	lint.go explain.go warm.go            checks before nodes boot
+//	lint.go explain.go                    checks before nodes boot
 //
 //	internal/render      templates and escaping
 //	internal/packages    package file names and versions; the pool of conversions

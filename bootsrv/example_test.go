@@ -44,19 +44,6 @@ func ExampleServer() {
 	// n1 fetched kickstart compute.ks 200
 }
 
-func ExampleServer_Warm() {
-	nodes, err := bootsrv.NewIndex([]bootsrv.Node{
-		{Name: "leaf1", Attributes: map[string]string{bootsrv.AttrBootConfig: "ztp:absent.sh"}},
-	})
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	s := bootsrv.New(bootsrv.Config{Content: bootsrv.NewDir(os.TempDir()), Nodes: nodes})
-	fmt.Println(s.Warm(context.Background()) != nil) // before a switch finds out
-	// Output: true
-}
-
 func ExampleServer_HTTPServer() {
 	s := bootsrv.New(bootsrv.Config{Content: bootsrv.NewDir("/srv/boot")})
 	server := s.HTTPServer("127.0.0.1:8080")

@@ -379,9 +379,10 @@ func TestInstallerSelectsPackageType(t *testing.T) {
 	}
 	require.Empty(t, sendRequest(t, s, "GET", "http://head/install/client/installer", "").Header().Get(
 		"X-Installer-Match"))
-	bad := newTestServer(t, bootsrv.Config{Packages: []string{"a b"}})
+	badConfig := bootsrv.Config{Packages: []string{"a b"}}
+	bad := newTestServer(t, badConfig)
 	require.Equal(t, 503, sendRequest(t, bad, "GET", "http://head/install/client/installer?os=rhel", "").Code)
-	require.ErrorIs(t, bad.Warm(t.Context()), lifecycle.Invalid)
+	require.ErrorIs(t, badConfig.Check(), lifecycle.Invalid)
 }
 
 // Any value is quoted as one word of the script.

@@ -68,11 +68,10 @@ func TestInvalidConfig(t *testing.T) {
 		"package":    {Packages: []string{"tool", "$(reboot)"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			require.ErrorIs(t, cfg.Check(), lifecycle.Invalid)
-			s := bootsrv.New(cfg)
-			err := s.Warm(t.Context())
+			err := cfg.Check()
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			require.NotContains(t, err.Error(), "hunter2")
+			s := bootsrv.New(cfg)
 			w := httptest.NewRecorder()
 			s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/kickstart/a", nil))
 			require.Equal(t, 503, w.Code)

@@ -170,7 +170,6 @@ type bootServeCmd struct {
 	PasswordHash string `type:"existingfile" placeholder:"FILE" help:"From ncnctl bootsrv hash, for /install/password."`
 	Concurrent   int    `placeholder:"N" help:"Maximum number of requests at a time. Further requests get 503."`
 	Audit        string `type:"path" placeholder:"FILE" help:"File that receives each request as a line of JSON."`
-	Warm         bool   `help:"Prepare the configs of all nodes at the start."`
 	ReadyFile    string `type:"path" placeholder:"FILE" help:"File that receives the server's URL once it is ready."`
 }
 
@@ -215,11 +214,6 @@ func (c *bootServeCmd) serve(ctx context.Context, a *app) error {
 		}
 	}
 	server := bootsrv.New(cfg)
-	if c.Warm {
-		if err := server.Warm(ctx); err != nil {
-			cfg.Log.Warn("some nodes will not be served", "error", err)
-		}
-	}
 	listener, err := c.listenAndAnnounceURL(ctx, a)
 	if err != nil {
 		return errors.Join(err, server.Close(ctx))

@@ -72,7 +72,9 @@ func TestBootsrvFindsANodeByItsMACOnlyOnRequest(t *testing.T) {
 		"nodes/nodes.yaml":        {Data: []byte("nodes: [{name: n1, macs: ['52:54:00:00:00:01']}]")},
 		"root/kickstarts/ks.tmpl": {Data: []byte("I am {{.name}}")},
 	}))
-	for flag, want := range map[string]string{"--trust-headers": "I am n1", "--warm": "--trust-headers"} {
+	for flag, want := range map[string]string{
+		"--trust-headers": "I am n1", "--trust-headers=false": "--trust-headers",
+	} {
 		ready := filepath.Join(t.TempDir(), "url")
 		var out syncBuffer
 		code := make(chan int, 1)

@@ -48,7 +48,6 @@ func TestBootServer(t *testing.T) {
 	_, port, _ := net.SplitHostPort(listener.Addr().String())
 	url := "http://" + host + ":" + port
 	s := bootsrv.New(bootsrv.Config{Content: bootsrv.NewDir(dir), Nodes: nodes, BaseURL: url})
-	require.NoError(t, s.Warm(t.Context()))
 	ups := make(chan string, 1)
 	mux := http.NewServeMux()
 	mux.Handle("/", s)

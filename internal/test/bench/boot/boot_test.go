@@ -11,6 +11,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -111,8 +112,12 @@ func serveOurs() error {
 	s := bootsrv.New(cfg)
 	defer s.Close(context.Background())
 	began := time.Now()
-	if err := s.Warm(context.Background()); err != nil {
-		return err
+	for _, n := range list { // fills the cache
+		w := httptest.NewRecorder()
+		s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/ignition/"+n.UID, nil))
+		if w.Code != http.StatusOK {
+			return fmt.Errorf("%s: status %d", n.Name, w.Code)
+		}
 	}
 	return serveUntilEOF(s.HTTPServer(""), fmt.Sprintf("warm after %.1f s", time.Since(began).Seconds()))
 }
