@@ -68,6 +68,8 @@ func (c *conn) serverConfig() (*ssh.ServerConfig, error) {
 	}
 	config := &ssh.ServerConfig{
 		ServerVersion: "SSH-2.0-OpenSSH_9.2p1 fakessh",
+		// sshd refuses six keys by default (sshd_config(5)). Package ssh allows twice this number.
+		MaxAuthTries: 3,
 		PublicKeyCallback: func(meta ssh.ConnMetadata, key ssh.PublicKey) (*ssh.Permissions, error) {
 			if !slices.ContainsFunc(c.s.cfg.AuthorizedKeys, func(k ssh.PublicKey) bool {
 				return bytes.Equal(k.Marshal(), key.Marshal())

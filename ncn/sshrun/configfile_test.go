@@ -76,7 +76,7 @@ func (s *testServer) lastUser() string {
 	return s.user
 }
 
-// Like sshd, package ssh ends a connection after six refused keys.
+// Like sshd, the server ends a connection after six refused keys.
 func TestAgentWithTooManyKeysNamesTheRemedy(t *testing.T) {
 	var seeds []string
 	for i := range 7 {

@@ -162,6 +162,7 @@ func (s *testServer) serveConn(c net.Conn) {
 		}
 		return nil, nil
 	}}
+	config.MaxAuthTries = 3 // package ssh allows twice as many refused keys, and sshd six
 	for _, k := range s.hostKeys {
 		config.AddHostKey(k)
 	}
