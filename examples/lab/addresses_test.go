@@ -95,7 +95,10 @@ func TestLabHandsOutOnlyLoopbackAddresses(t *testing.T) {
 func TestRewrittenSiteFileNamesNoHostOfTheRealSite(t *testing.T) {
 	l, _ := startLab(t, lab.Config{Masters: 1, Workers: 1, Stock: true})
 	original := strings.Join([]string{
-		"gateway: https://api.invalid", `etcd: ["https://etcd.invalid:2379"]`, `s3: {endpoint: "http://s3.invalid"}`,
+		"gateway: https://api.invalid", `etcd: ["https://etcd.invalid:2379"]`,
+		`s3: {endpoint: "http://s3.invalid", sts: "https://sts.invalid"}`,
+		"kubeconfig: ~/kube.invalid", "kubeContext: real.invalid", "inCluster: true",
+		"journal: ~/journal", "backups: ../../backups",
 		`vault: {url: "http://vault.invalid"}`, "slurm: slurm.invalid", "nodes: {ncn-w001: {bmc: bmc.invalid}}",
 		"ssh: {proxyJump: jump.invalid, config: config.invalid}",
 	}, "\n")
@@ -103,6 +106,12 @@ func TestRewrittenSiteFileNamesNoHostOfTheRealSite(t *testing.T) {
 	require.NoError(t, err)
 	require.NotContains(t, string(text), ".invalid")
 	requireLoopbackURLs(t, string(text))
+	var f site.File
+	require.NoError(t, yaml.Unmarshal(text, &f))
+	require.False(t, f.InCluster)
+	for _, path := range []string{f.Kubeconfig, f.Journal, f.Backups} {
+		require.True(t, strings.HasPrefix(path, filepath.Dir(l.SiteFile())), path)
+	}
 
 	_, err = l.RewriteSiteFile([]byte(original + "\njournalEtcd: {}"))
 	require.ErrorIs(t, err, lifecycle.Invalid)

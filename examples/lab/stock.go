@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"sigs.k8s.io/yaml"
@@ -121,6 +122,8 @@ func setKubernetesSecret(world *fakes.Cluster, namespace, name string, data map[
 	return world.Kubernetes().SetObject(kube.Object{JSON: text})
 }
 
+const adminKubeconfig = "etc/kubernetes/admin.conf"
+
 // writeMasterFilesAndRenderSite writes the files that a program finds on a master, and returns a
 // site file.
 func (l *Lab) writeMasterFilesAndRenderSite(knownHosts []byte) ([]byte, error) {
@@ -131,7 +134,7 @@ func (l *Lab) writeMasterFilesAndRenderSite(knownHosts []byte) ([]byte, error) {
 	for path, data := range map[string][]byte{
 		// docs-csm, operations/security_and_authentication/PKI_Certificate_Authority_CA.md
 		"etc/pki/trust/anchors/platform-ca-certs.crt": []byte(l.access.stock.platformCA.rootPEM),
-		"etc/kubernetes/admin.conf":                   l.access.kubeconfig,
+		adminKubeconfig: l.access.kubeconfig,
 		// docs-csm,
 		// operations/CSM_product_management/Configure_the_root_Password_and_SSH_Keys_in_Vault.md
 		"root/.ssh/id_rsa":      key,
@@ -154,9 +157,10 @@ func (l *Lab) writeMasterFilesAndRenderSite(knownHosts []byte) ([]byte, error) {
 
 // RewriteSiteFile returns a site file for a real CSM site with the addresses of the lab, which
 // needs [Config.Stock]. RewriteSiteFile replaces the hosts in URLs, sets the nodes' addresses and
-// the Slurm node, removes ssh.proxyJump and ssh.config, moves absolute paths below master/, and
-// adapts poll and settle to the lab's speed. All other keys stay; comments do not. A file with
-// journalEtcd is Invalid.
+// the Slurm node, selects the lab's Kubernetes, removes ssh.proxyJump, ssh.config and s3.sts, moves
+// paths outside the file's folder below master/, and adapts poll and settle to the lab's speed.
+// Save the result in the lab's folder. Comments are lost. All other keys stay, so the site's own
+// commands for this machine really run. A file with journalEtcd is Invalid.
 func (l *Lab) RewriteSiteFile(siteFile []byte) ([]byte, error) {
 	var f site.File
 	if err := yaml.UnmarshalStrict(siteFile, &f); err != nil {
@@ -171,6 +175,7 @@ func (l *Lab) RewriteSiteFile(siteFile []byte) ([]byte, error) {
 	f.Gateway = replaceHost(f.Gateway, l.access.stock.gateway)
 	if f.S3 != nil {
 		f.S3.Endpoint = replaceHost(f.S3.Endpoint, l.access.stock.s3)
+		f.S3.STS = ""
 	}
 	if f.Vault != nil {
 		f.Vault.URL = l.access.gateway
@@ -179,14 +184,20 @@ func (l *Lab) RewriteSiteFile(siteFile []byte) ([]byte, error) {
 		f.Slurm = l.slurmNode()
 	}
 	f.SSH.ProxyJump, f.SSH.Config = "", ""
+	f.Kubeconfig = adminKubeconfig
+	f.KubeContext = ""
+	f.InCluster = false
 	member := f.Etcd[0]
 	f.Etcd = nil
 	for _, endpoint := range l.access.etcd {
 		f.Etcd = append(f.Etcd, replaceHost(member, endpoint))
 	}
 	for _, path := range f.LocalPathFields() {
-		if filepath.IsAbs(*path) {
-			*path = filepath.Join(l.dir, masterDir, *path)
+		if rest, isInHome := strings.CutPrefix(*path, "~/"); isInHome {
+			*path = "/root/" + rest
+		}
+		if *path != "" && !filepath.IsLocal(*path) {
+			*path = filepath.Join(l.dir, masterDir, filepath.Clean("/"+*path))
 		}
 	}
 	f.Nodes = l.nodeAddresses()
@@ -195,12 +206,13 @@ func (l *Lab) RewriteSiteFile(siteFile []byte) ([]byte, error) {
 	return yaml.Marshal(f)
 }
 
-// replaceHost returns a URL with the host and port of another one. A malformed URL stays.
+// replaceHost returns a URL with the host and port of another one. An empty or malformed URL
+// becomes the other one.
 func replaceHost(original, other string) string {
 	u, err := url.Parse(original)
 	o, otherErr := url.Parse(other)
-	if err != nil || otherErr != nil {
-		return original
+	if err != nil || otherErr != nil || u.Host == "" {
+		return other
 	}
 	u.Host = o.Host
 	return u.String()
