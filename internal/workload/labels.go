@@ -17,17 +17,13 @@ const (
 	labelsTimeout = 10 * time.Second
 )
 
-// fillLabels sets the Labels of a node's workloads. Labels only shorten lists, so a workload that
-// cannot be read in time gets none.
-func fillLabels(ctx context.Context, api kube.API, all []Workload, podsOfNode []kube.Pod) {
+// fillLabels sets the Labels of built-in workloads. A workload that cannot be read in time gets
+// none, and its whole namespace is listed. The pods of a DaemonSet are listed by node.
+func fillLabels(ctx context.Context, api kube.API, all []Workload) {
 	ctx, cancel := context.WithTimeout(ctx, labelsTimeout)
 	defer cancel()
 	for i, w := range all {
-		switch {
-		case w.IsDaemonSet(): // its pods are listed by node
-		case !w.isBuiltIn():
-			all[i].Labels = findLabelsWithOwnerName(w, podsOfNode)
-		case ctx.Err() == nil:
+		if w.isBuiltIn() && !w.IsDaemonSet() && ctx.Err() == nil {
 			all[i].Labels = readMatchLabels(ctx, api, w)
 		}
 	}
@@ -52,12 +48,15 @@ func readMatchLabels(ctx context.Context, api kube.API, w Workload) map[string]s
 	return labels
 }
 
-// findLabelsWithOwnerName returns the labels that name the workload on all its given pods. A custom
-// resource has no standard selector, but operators commonly set such a label.
-func findLabelsWithOwnerName(w Workload, pods []kube.Pod) map[string]string {
-	labels := maps.Clone(pods[slices.IndexFunc(pods, w.owns)].Labels)
+// findLabelsWithValue returns the labels that have the value on all pods. A custom resource has no
+// standard selector, but operators label its pods with its name, as Strimzi and etcd-operator do.
+func findLabelsWithValue(pods []kube.Pod, value string) map[string]string {
+	if len(pods) == 0 {
+		return nil
+	}
+	labels := maps.Clone(pods[0].Labels)
 	maps.DeleteFunc(labels, func(key, _ string) bool {
-		return slices.ContainsFunc(pods, func(p kube.Pod) bool { return w.owns(p) && p.Labels[key] != w.Name })
+		return slices.ContainsFunc(pods, func(p kube.Pod) bool { return p.Labels[key] != value })
 	})
 	return labels
 }
@@ -81,13 +80,4 @@ func sharedSelector(w Workload, all []Workload) string {
 		}
 	}
 	return strings.Join(terms, ",")
-}
-
-func hasLabels(pod kube.Pod, labels map[string]string) bool {
-	for key, value := range labels {
-		if pod.Labels[key] != value {
-			return false
-		}
-	}
-	return true
 }

@@ -25,8 +25,11 @@ type Workload struct {
 	// Deployment is the name of a ReplicaSet's Deployment. The pods of all its ReplicaSets count,
 	// because an update moves them from one to another.
 	Deployment string `json:"deployment,omitempty"`
-	// Labels selects the pods that count, so that no whole namespace is listed. Default: all.
+	// Labels are common to all its pods, so that no whole namespace is listed. May be empty.
 	Labels map[string]string `json:"labels,omitempty"`
+	// Pods is the number of pods of a custom resource, ready or not. If fewer pods have the Labels,
+	// the others may have lost them.
+	Pods int `json:"pods,omitempty"`
 	// Ready is the number of its ready pods in the cluster; for a DaemonSet, on the node.
 	Ready int `json:"ready"`
 	// On has the node of each of those pods, the given node first. Of the pods on other nodes, On
@@ -125,7 +128,7 @@ func Check(ctx context.Context, api kube.API, node string, before []Workload) er
 type podCensus struct {
 	api       kube.API
 	node      string
-	workloads []Workload // share their lists
+	workloads []Workload // whose selectors are merged
 	lists     map[kube.PodQuery][]kube.Pod
 }
 
@@ -159,7 +162,7 @@ func (c podCensus) splitPods(ctx context.Context, w Workload) (ready, unready []
 	pods, err := c.listLivePods(ctx, q)
 	for _, pod := range pods {
 		switch isReady, _ := pod.Ready(); {
-		case !w.includes(pod), !hasLabels(pod, w.Labels):
+		case !w.includes(pod):
 		case isReady:
 			ready = append(ready, pod)
 		default:
@@ -174,22 +177,27 @@ func (c podCensus) readWorkloads(ctx context.Context) ([]Workload, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.workloads = listOwnersOfReadyPods(pods)
-	fillLabels(ctx, c.api, c.workloads, pods)
-	for i := range c.workloads {
-		w := &c.workloads[i]
+	all := listOwnersOfReadyPods(pods)
+	fillLabels(ctx, c.api, all)
+	c.workloads = slices.Clone(all)
+	for i := range all {
+		w := &all[i]
 		if w.IsDaemonSet() {
 			w.Ready = 1 // an update with maxSurge has two for a moment
 			continue
 		}
-		ready, _, err := c.splitPods(ctx, *w)
+		ready, unready, err := c.splitPods(ctx, *w)
 		if err != nil {
 			return nil, err
 		}
 		w.Ready = len(ready)
 		w.On = c.listNodesOf(ready)
+		if !w.isBuiltIn() {
+			w.Labels = findLabelsWithValue(slices.Concat(ready, unready), w.Name)
+			w.Pods = len(ready) + len(unready)
+		}
 	}
-	return c.workloads, nil
+	return all, nil
 }
 
 func listOwnersOfReadyPods(pods []kube.Pod) (all []Workload) {
@@ -228,11 +236,9 @@ func (c podCensus) explainMissingPods(ctx context.Context, w Workload) (string, 
 	if err != nil || len(ready) >= w.Ready {
 		return "", err
 	}
-	if mayHaveOtherLabels := !w.isBuiltIn() && len(ready)+len(unready) < w.Ready; mayHaveOtherLabels {
+	if len(w.Labels) > 0 && len(ready)+len(unready) < w.Pods {
 		w.Labels = nil
-		if _, unready, err = c.splitPods(ctx, w); err != nil {
-			return "", err
-		}
+		return c.explainMissingPods(ctx, w)
 	}
 	pods := slices.Concat(ready, unready)
 	ofOtherRevisions := countPods(pods, func(p kube.Pod) bool { return !w.owns(p) })
