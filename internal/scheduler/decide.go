@@ -265,16 +265,28 @@ func (r *decider) finalState(s *State, halted string) lifecycle.State {
 	return lifecycle.StateDone
 }
 
-// dependsOnOutages reports whether the decision needs a fresh result of [Rollout.Unavailable],
-// which lists the whole cluster. A rollout that is full, paused, soaking or waiting for its start
-// time starts no host anyway.
-func (d *Decision) dependsOnOutages() bool {
+// dependsOnOutages reports whether the last decision needs a fresh result of [Rollout.Unavailable],
+// which lists the whole cluster. A rollout that is full, paused or waiting for its start time
+// starts no host anyway. Between waves, only a host that an open wave has left behind can start.
+func (r *decider) dependsOnOutages(s *State, d Decision) bool {
 	if len(d.Start) > 0 || d.CheckHealth || d.Blocked || d.Halt != "" {
 		return true
 	}
 	return len(d.Reasons) > 0 && !slices.ContainsFunc(d.Reasons, func(b BlockReason) bool {
-		return slices.Contains([]string{"max-concurrent", "paused", "halted", "not-before", "window", "soak"}, b.Rule)
+		if b.Rule == "wave" || b.Rule == "soak" {
+			return !r.hasWaitingHostInOpenWave(s)
+		}
+		return slices.Contains([]string{"max-concurrent", "paused", "halted", "not-before", "window"}, b.Rule)
 	})
+}
+
+func (r *decider) hasWaitingHostInOpenWave(s *State) bool {
+	for i := range s.Hosts {
+		if s.Hosts[i].isWaiting() && r.wave[i] <= r.counts.lastOpenedWave {
+			return true
+		}
+	}
+	return false
 }
 
 func (d *Decision) addBlockReason(b BlockReason) { d.Reasons = append(d.Reasons, b) }

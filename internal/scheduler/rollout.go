@@ -403,7 +403,7 @@ func (d *driver) decideAndWait(ctx context.Context) lifecycle.State {
 	outIsFresh := d.rollout.Unavailable == nil
 	for again := true; again && d.stopCause == nil; {
 		next = d.rules.decideNext(&d.state, d.Now())
-		if !outIsFresh && next.dependsOnOutages() {
+		if !outIsFresh && d.rules.dependsOnOutages(&d.state, next) {
 			d.refreshOutages(ctx)
 			d.pollControlRequests(ctx) // Unavailable may have taken long
 			outIsFresh = true

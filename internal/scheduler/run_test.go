@@ -860,3 +860,25 @@ func TestHostIsPlannedAgainAfterAJournalOutage(t *testing.T) {
 		f.assertEachHostRanOnce(t, hostNames(1))
 	})
 }
+
+func TestHostThatReturnsDuringASoakJoinsItsWave(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const soak = 12 * time.Hour
+		f, began := newTestFleet(), time.Now()
+		r := f.newRollout(rollout.Policy{
+			MaxConcurrent: 2, MaxUnavailable: rollout.IntOrPercent{Count: 4},
+			Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Soak: soak},
+		}, hostNames(4))
+		laterLists := 0
+		r.Unavailable = func(context.Context) ([]lifecycle.Outage, error) {
+			if time.Since(began) < 40*time.Minute {
+				return []lifecycle.Outage{{Host: "w002", By: "ops", Reason: "cordoned"}}, nil
+			}
+			laterLists++
+			return nil, nil
+		}
+		require.NoError(t, f.startRollout(t, r)())
+		require.Less(t, time.Since(began), 2*soak)
+		require.Less(t, laterLists, 10)
+	})
+}
