@@ -84,7 +84,7 @@ func (s *Service) DryRun(ctx context.Context, spec Spec) (Status, error) {
 		Kind: r.Job.Kind, Spec: r.Job.Args, Facts: r.Job.Facts, State: lifecycle.StateOpen, Policy: r.Policy,
 		Operation: cmp.Or(r.Job.Operation, r.Job.Kind), Hosts: make([]HostStatus, len(r.Hosts)),
 	}
-	ctx = jobscope.New(ctx)
+	ctx = jobscope.NewPreview(ctx)
 	var planners sync.WaitGroup
 	for first := range maxPlanners {
 		planners.Go(func() {

@@ -25,7 +25,7 @@ func resolveJob(ctx context.Context, site *Site, spec Spec) (batch, error) {
 		err = site.checkNoActiveRun(ctx, b.spec.Hosts)
 	}
 	if err == nil {
-		b.members, b.isIdle = b.withoutIdleNodes(jobscope.New(ctx))
+		b.members, b.isIdle = b.withoutIdleNodes(jobscope.NewPreview(ctx))
 	}
 	return b, err
 }

@@ -43,7 +43,9 @@ func countLists(t *testing.T, workers, replicas int, do func(context.Context, *n
 		all, err := w.Nodes(t.Context())
 		require.NoError(t, err)
 		var names []string
+		withBMCs := map[string]lifecycle.Node{}
 		for _, n := range all {
+			withBMCs[n.Name] = n
 			if n.Role == lifecycle.Worker {
 				names = append(names, n.Name)
 			}
@@ -59,7 +61,10 @@ func countLists(t *testing.T, workers, replicas int, do func(context.Context, *n
 		}
 		time.Sleep(time.Minute)
 		api.API = w.Kube()
-		site := &ncn.Site{Inventory: kube.Inventory{API: api}, Exec: w.Exec(), Kube: api, Journal: w.Journal()}
+		site := &ncn.Site{
+			Inventory: kube.Inventory{API: api, Overrides: withBMCs},
+			Exec:      w.Exec(), Kube: api, Power: w.Power(), Journal: w.Journal(),
+		}
 		require.NoError(t, do(t.Context(), site, names))
 	})
 	return api
@@ -87,10 +92,11 @@ func TestPreflightDoesNotListAllNodesForEachHost(t *testing.T) {
 		},
 	}
 	for name, preview := range previews {
-		for replicas, limit := range map[int]int64{1: 70, 10: 50} { // the first 16 hosts may all list at once
+		for _, replicas := range []int{1, 10} {
 			t.Run(fmt.Sprintf("%s, %d replicas", name, replicas), func(t *testing.T) {
 				api := countLists(t, 100, replicas, preview)
-				require.Less(t, api.nodeLists.Load(), limit, "lists of all Nodes for 100 hosts")
+				// Each of the first 16 hosts may make four lists, before any host has an answer to share.
+				require.Less(t, api.nodeLists.Load(), int64(80), "lists of all Nodes for 100 hosts")
 			})
 		}
 	}

@@ -50,7 +50,7 @@ func (f *Forecast) ExpectedDisks() map[string][]string {
 // Errors: Invalid, NotFound and Precondition (the spec could never run), Unavailable and others of
 // the inventory, Kubernetes, etcd and Ceph. The refusal of a single node is in its forecast.
 func (s *Site) Preflight(ctx context.Context, spec Spec) (*Forecast, error) {
-	f, err := s.buildForecast(jobscope.New(ctx), spec)
+	f, err := s.buildForecast(jobscope.NewPreview(ctx), spec)
 	return f, wrapRefusal(err, "")
 }
 

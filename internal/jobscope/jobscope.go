@@ -7,6 +7,7 @@ import (
 	"context"
 	"reflect"
 	"sync"
+	"sync/atomic"
 )
 
 type scopeKey struct{}
@@ -25,4 +26,28 @@ func SharedValue[T any](ctx context.Context) *T {
 	}
 	value, _ := scope.LoadOrStore(reflect.TypeFor[T](), new(T))
 	return value.(*T)
+}
+
+type previewKey struct{}
+
+// NewPreview is [New] for planning whose plans are never run.
+func NewPreview(ctx context.Context) context.Context {
+	return context.WithValue(New(ctx), previewKey{}, true)
+}
+
+// ReadOnceInPreview shares the first successful answer of type T among the hosts of a preview.
+// Callers must not change the answer. Outside a preview, each call reads fresh state.
+func ReadOnceInPreview[T any](ctx context.Context, read func(context.Context) (T, error)) (T, error) {
+	if ctx.Value(previewKey{}) == nil {
+		return read(ctx)
+	}
+	answer := SharedValue[atomic.Pointer[T]](ctx)
+	if known := answer.Load(); known != nil {
+		return *known, nil
+	}
+	value, err := read(ctx)
+	if err == nil {
+		answer.Store(&value)
+	}
+	return value, err
 }

@@ -74,7 +74,7 @@ func TestAllowedImports(t *testing.T) {
 		},
 		"internal/test/leasetest": {"", "journal", "internal/engine"},
 		"ncn/internal/boot": {
-			"", "power", "ncn/internal/machine", "ncn/internal/step", "journal", "internal/guard",
+			"", "power", "ncn/internal/machine", "ncn/internal/step", "journal", "internal/guard", "internal/jobscope",
 		},
 		"ncn/internal/ceph": {"", "ncn/internal/disk", "ncn/internal/machine", "ncn/internal/step"},
 		"ncn/internal/controlplane": {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -61,7 +62,7 @@ func (b BMC) ReadWiring(ctx context.Context, inventory lifecycle.Inventory, know
 }
 
 func (b BMC) listPeers(ctx context.Context, inventory lifecycle.Inventory) ([]lifecycle.Node, error) {
-	all, err := inventory.Nodes(ctx)
+	all, err := jobscope.ReadOnceInPreview(ctx, inventory.Nodes)
 	isSelf := func(n lifecycle.Node) bool { return n.Name == b.Machine.Node.Name }
 	return slices.DeleteFunc(slices.Clone(all), isSelf), err
 }
