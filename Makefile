@@ -1,8 +1,8 @@
 # Commands for the root of a clone. `make demo` and `make test` need only Go and bash. `make test RACE=1` and
 # `make test-all` also need a C compiler, for the race detector. The other targets install their own tools.
 
-SHELL = /bin/bash
-.SHELLFLAGS = -o pipefail -c
+# The make of macOS ignores .SHELLFLAGS.
+SHELL = /bin/bash -o pipefail
 GO ?= go
 
 # With VERBOSE=, itest, vm, cluster and reinstall print only the tests that fail or are skipped.
@@ -19,8 +19,8 @@ OR_SKIP = $(if $(SKIP),|$(SKIP))
 # Many tests wait for servers on loopback, so two packages run on each processor.
 PACKAGES_AT_ONCE ?= $(shell echo $$(( 2 * $$(getconf _NPROCESSORS_ONLN) )))
 
-# These tests repeat one scenario for each kill point or request. The race detector would learn nothing from that.
-ENUMERATIONS = KillEnumeration|KilledAnywhere|UpgradeKilled|AcrossKills|RestoreKilled|AfterEachStep|AllEntries
+# These tests repeat one scenario for each kill point, request or host. The race detector would learn nothing from that.
+ENUMERATIONS = KillEnumeration|KilledAnywhere|UpgradeKilled|AcrossKills|RestoreKilled|AfterEachStep|AllEntries|RolloutLarge
 # Flags enlarge these tests of ncnctl.
 LARGE_IN_NCNCTL = TestKillAndResume|TestDayOne|TestAdviceBringsTheNodeBack
 
@@ -114,12 +114,12 @@ enumerations:
 
 ## large: large fleets, upgrades of whole labs, and a boot storm, at sizes that the race detector cannot bear
 large:
-	$(GO) test -count=1 -v -run TestFleet ./ncn | grep -E '^(ok|FAIL|---|panic)|time'
+	$(GO) test -count=1 -v -run TestFleet ./ncn | bash .ci/report
 	$(GO) test -count=1 -timeout 40m -v -run '$(LARGE_IN_NCNCTL)' ./examples/ncnctl -all-steps -kills 30 -upgrades | bash .ci/report
-	$(GO) test -count=1 ./internal/scheduler -run '^TestDecide$$' -decide-runs=20000
-	$(GO) test -count=1 -timeout 30m -v -run 'Thousand|TestCost' ./crus | grep -E '^(ok|FAIL|---|panic)|heap'
-	$(GO) test -count=1 -v -run TestStorm ./bootsrv | grep -E '^(ok|FAIL|---|panic)|booted'
-	$(GO) test -count=1 -v -run TestDrainOfManyNodesAtOnce ./kube/kubeclient | grep -E '^(ok|FAIL|---|panic)|goroutines'
+	$(GO) test -count=1 ./internal/scheduler -run '^TestDecide$$' -v -decide-runs=20000 | bash .ci/report
+	$(GO) test -count=1 -timeout 30m -v -run 'Thousand|TestCost' ./crus | bash .ci/report
+	$(GO) test -count=1 -v -run TestStorm ./bootsrv | bash .ci/report
+	$(GO) test -count=1 -v -run TestDrainOfManyNodesAtOnce ./kube/kubeclient | bash .ci/report
 
 ## sim: the four targets above
 sim: mutants schedules enumerations large

@@ -25,8 +25,13 @@ func runShell(t *testing.T, script string, env ...string) (out string, passed bo
 
 func TestLastLineNamesAllThatWasSkipped(t *testing.T) {
 	bin := t.TempDir()
-	const program = "#!/bin/sh\ncase $1 in lint) echo 'SKIPPED govulncheck: offline' >&2 ;; large) exit 1 ;; esac\n"
-	for _, name := range []string{"make", "go", "apt-get"} {
+	const program = `#!/bin/sh
+case $1 in
+lint) echo 'SKIPPED govulncheck: offline' >&2 ;;
+large) exit 1 ;;
+-u) echo 0 ;;
+esac`
+	for _, name := range []string{"make", "go", "apt-get", "id"} {
 		require.NoError(t, os.WriteFile(filepath.Join(bin, name), []byte(program), 0o755))
 	}
 	for args, want := range map[string]struct {

@@ -47,10 +47,14 @@ var rows = map[string][]string{
 	"15 lsblk knows of no file system where there is one": {"internal/test/itest.TestDisksAreProbed",
 		"internal/test/itest.TestWipeRefusesLoopDevices: of a Ceph OSD",
 		"internal/test/itest.TestWipeRefusesLoopDevices: of two file systems"},
-	"16 a disk is mounted or held": {"ncn.TestRefusals: a mounted disk", "ncn.TestRefusals: a foreign volume group",
-		"internal/test/itest.TestWipeRefusesLoopDevices: mounted", "internal/test/itest.TestWipeRefusesLoopDevices: swapped on",
+	"16 a disk is mounted or held": {
+		"ncn.TestRefusals: a mounted disk",
+		"ncn.TestRefusals: a foreign volume group",
+		"internal/test/itest.TestWipeRefusesLoopDevices: mounted",
+		"internal/test/itest.TestWipeRefusesLoopDevices: swapped on",
 		"internal/test/itest.TestWipeStopsAtAHeldDisk",
-		"internal/test/itest.TestWipeUnderPodsOfDaemonSets"},
+		"internal/test/itest.TestWipeUnderPodsOfDaemonSets",
+	},
 	"17 the wipe fails at one of the disks": {
 		"ncn.TestRebuildStopsWhereADiskIsTaken", "internal/test/itest.TestWipeStopsWhereADiskIsTaken",
 	},
@@ -64,9 +68,15 @@ var rows = map[string][]string{
 	"20 a soft power-off is ignored": {
 		"power.TestVerbs: soft first, ignored, then hard", "power.TestVerbs: soft first, force is refused",
 	},
-	"26 an upload is torn": {"backup.TestVerifyFindsDamage", "backup.TestVerifyReportsMismatch",
-		"backup.TestBoundedMemory", "backup/s3store.TestRow26TornUpload",
-		"ncn.TestBackupThatDoesNotReadBack", "internal/test/itest.TestS3KilledUpload", "internal/test/itest.TestS3WrongDigest"},
+	"26 an upload is torn": {
+		"backup.TestVerifyFindsDamage",
+		"backup.TestVerifyReportsMismatch",
+		"backup.TestBoundedMemory",
+		"backup/s3store.TestRow26TornUpload",
+		"ncn.TestBackupThatDoesNotReadBack",
+		"internal/test/itest.TestS3KilledUpload",
+		"internal/test/itest.TestS3WrongDigest",
+	},
 	"27 a store rejects checksums in trailers": {
 		"backup/s3store.TestRow27NoTrailers", "backup/s3store.TestConformanceOfDialects",
 	},

@@ -174,7 +174,7 @@ func fleetScenario(seed uint64) sim.Config {
 	policy := rollout.Policy{
 		MaxConcurrent: 1 + rng.IntN(6), Budget: rollout.Budget{Total: rollout.IntOrPercent{Count: workers}},
 	}
-	switch rng.IntN(4) {
+	switch rng.IntN(4) { // half of the fleets have neither
 	case 0:
 		policy.MaxUnavailable = rollout.IntOrPercent{Count: 2 + rng.IntN(4)}
 	case 1:
