@@ -13,7 +13,7 @@
 //	}
 //	csm.Configure(site, csm.NewServices(csm.Config{Gateway: gw, Tokens: tokens}))
 //	err := ncn.Rebuild(ctx, site.Host("ncn-w001"), ncn.Worker)
-//	// After a crash, the same call continues the job if that is still open. See "Known faults".
+//	// After a crash, the same call continues an open job. See "Known faults".
 //
 // # Vocabulary
 //
@@ -95,13 +95,13 @@
 //
 // # Known faults
 //
-// The guarantees hold for one job at a time. The README tells how to avoid these faults, and lists
+// These faults are exceptions to the guarantees. The README tells how to avoid them, and lists
 // further ones.
 //
 //   - Parallel calls share no limit of unavailable nodes. Submit one job for all nodes.
 //   - A repeated call can erase again: once a job has failed or succeeded, the same call begins a
-//     new one. Turn off automatic retries, such as those of a workflow engine.
-//   - A wrapper around a transport drops checks, such as that of a BMC's identity.
+//     new one. Where calls are retried, as in a workflow engine, run a job with job.WithID.
+//   - Your own wrapper around a transport drops checks, such as that of a BMC's identity.
 //   - A reinstallation erases local volumes and a site's static pods unasked.
 //   - A waiver covers all nodes of its job.
 package lifecycle

@@ -21,7 +21,8 @@ import (
 
 // Site is one cluster, with the transports to reach it. Set the transports that the program needs.
 // A verb that needs a missing transport returns Invalid before any change, and names the transport.
-// A Site is safe for concurrent use once it is built.
+// A Site is safe for concurrent use once it is built, but parallel calls share no limit of
+// unavailable nodes: see the known faults of package lifecycle.
 type Site struct {
 	Inventory lifecycle.Inventory // lists the nodes
 	Exec      lifecycle.Runner    // runs commands on nodes
