@@ -1,0 +1,549 @@
+package ncn_test
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/runenv"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// hazard is one broken condition. A [hazardSite] shows it to the calls whose context carries it.
+type hazard string
+
+const (
+	hasRebooted  hazard = "the node has rebooted"
+	answersAgain hazard = "the old system answers again"
+	turnedOn     hazard = "the node is on again"
+	longUnseen   hazard = "the node has been off for hours"
+	bmcLocked    hazard = "the BMC is locked"
+	diskAdded    hazard = "a disk was added"
+	diskSwapped  hazard = "the system disk was replaced"
+	fileChanged  hazard = "a file has changed since the backup"
+	backupLost   hazard = "the backup is damaged"
+	relabeled    hazard = "a label has changed since the plan"
+	uncordoned   hazard = "the node was uncordoned"
+	peersDown    hazard = "the other nodes are down"
+	podArrived   hazard = "a pod runs on the node"
+	backInEtcd   hazard = "the node is a member of etcd again"
+	imageGone    hazard = "the image is gone"
+	badFirstBoot hazard = "Platform.CheckFirstBoot refuses"
+	gotArmed     hazard = "somebody has armed the node"
+	gotDisarmed  hazard = "somebody has disarmed the node"
+	hasFetched   hazard = "the node has fetched its boot script"
+	cephStarted  hazard = "Ceph runs on the node again"
+	backInCeph   hazard = "Ceph runs on the node again, and cannot spare it"
+	osdAdded     hazard = "the disks have other OSDs"
+	osdsNeeded   hazard = "Ceph needs the OSDs again"
+)
+
+type hazards []hazard
+
+func (h hazards) and(more ...hazard) hazards { return slices.Concat(h, more) }
+
+var (
+	installHazards = hazards{badFirstBoot, backupLost}
+	eraseHazards   = installHazards.and(imageGone, hasRebooted, diskSwapped, fileChanged, peersDown)
+	leaveHazards   = installHazards.and(answersAgain, relabeled, uncordoned, peersDown)
+	restartHazards = hazards{gotArmed, uncordoned, peersDown}
+)
+
+// refusedAt lists hazards by the ID of the step that must refuse them.
+type refusedAt map[string]hazards
+
+// preconditionCase is one path through the runbooks.
+type preconditionCase struct {
+	op    ncn.Op
+	node  string // of a site with CSM if the name begins with ncn-
+	given string // states of hazardSite.prepare, separated by spaces
+	steps refusedAt
+}
+
+var preconditionCases = []preconditionCase{
+	// The run wipes a master or worker.
+	{ncn.OpRebuild, "ncn-m002", "", refusedAt{
+		"etcd-leave": eraseHazards.and(relabeled, uncordoned),
+		"wipe":       eraseHazards.and(relabeled, uncordoned, backInEtcd),
+		"power-off":  installHazards.and(gotDisarmed, diskAdded, fileChanged, relabeled, uncordoned, podArrived),
+		"power-on":   {badFirstBoot},
+	}},
+	{ncn.OpRebuild, "ncn-w002", "", refusedAt{
+		"bmc-recheck": eraseHazards,
+		"wipe":        eraseHazards.and(relabeled, uncordoned),
+		"power-off":   installHazards.and(gotDisarmed, diskAdded, fileChanged, relabeled, uncordoned, podArrived),
+		"power-on":    {badFirstBoot},
+	}},
+	{ncn.OpRebuild, "ncn-m002", "hung", refusedAt{
+		"power-off":  installHazards.and(imageGone, answersAgain, relabeled, uncordoned, peersDown),
+		"etcd-leave": installHazards.and(imageGone, turnedOn, relabeled),
+		"arm":        installHazards.and(imageGone, turnedOn),
+		"power-on":   installHazards.and(imageGone, gotDisarmed),
+	}},
+	{ncn.OpPrepareEtcd, "ncn-m002", "", refusedAt{"etcd-leave": {hasRebooted, peersDown}}},
+	{ncn.OpWipe, "ncn-m002", "drained out-of-etcd", refusedAt{"wipe": eraseHazards.and(backInEtcd)}},
+	{ncn.OpWipe, "ncn-w002", "drained", refusedAt{"wipe": eraseHazards.and(uncordoned)}},
+
+	// Storage nodes.
+	{ncn.OpRebuild, "ncn-s002", "", refusedAt{
+		"ceph-stop": {peersDown},
+		"wipe":      eraseHazards.and(gotArmed, cephStarted),
+		"power-off": installHazards.and(gotArmed, diskAdded, fileChanged, backInCeph),
+		"power-on":  {badFirstBoot, gotArmed, longUnseen},
+	}},
+	{ncn.OpRebuild, "ncn-s002", "destroy-OSDs spare-storage", refusedAt{
+		"power-off": eraseHazards.and(cephStarted, osdAdded, osdsNeeded),
+		"arm":       {turnedOn, backupLost, osdsNeeded},
+		"power-on":  {badFirstBoot},
+	}},
+	{ncn.OpRebuild, "ncn-s002", "hung CSM-1.6", refusedAt{
+		"power-off":  installHazards.and(imageGone, gotArmed, answersAgain, peersDown),
+		"arm-system": installHazards.and(imageGone, gotArmed, turnedOn),
+		"power-on":   installHazards.and(imageGone, gotArmed),
+	}},
+	{ncn.OpRebuild, "ncn-s002", "hung off destroy-OSDs", refusedAt{
+		"arm":      {turnedOn, backupLost, osdsNeeded},
+		"power-on": installHazards.and(imageGone, osdsNeeded),
+	}},
+	{ncn.OpRebuild, "ncn-s002", "destroy-OSDs not-restored", refusedAt{"power-on": {osdsNeeded}}},
+	{ncn.OpWipe, "ncn-s002", "", refusedAt{"wipe": eraseHazards.and(gotArmed, cephStarted)}},
+
+	// An installer erases the node.
+	{ncn.OpRebuild, "master2", "", refusedAt{
+		"power-off":  eraseHazards.and(bmcLocked, relabeled, uncordoned),
+		"arm":        installHazards.and(turnedOn),
+		"power-on":   installHazards.and(gotDisarmed),
+		"etcd-leave": leaveHazards,
+		"admit":      leaveHazards.and(backInEtcd),
+		"remove":     {relabeled},
+	}},
+	{ncn.OpRebuild, "master2", "no-join-action", refusedAt{
+		"remove": leaveHazards,
+		"admit":  installHazards.and(answersAgain, backInEtcd, peersDown),
+	}},
+	{ncn.OpRebuild, "master2", "no-BMC", refusedAt{
+		"arm":    eraseHazards.and(relabeled, uncordoned),
+		"reboot": eraseHazards.and(relabeled, uncordoned, gotDisarmed, hasFetched),
+	}},
+	{ncn.OpRebuild, "master2", "build-flag", refusedAt{
+		"etcd-leave": installHazards.and(imageGone, turnedOn),
+		"arm":        installHazards.and(backInEtcd, turnedOn),
+		"power-on":   installHazards.and(backInEtcd, gotDisarmed),
+	}},
+	{ncn.OpRebuild, "master2", "hung named-disk", refusedAt{"power-off": leaveHazards.and(imageGone)}},
+
+	// Reboots and power operations.
+	{ncn.OpReboot, "ncn-m002", "", refusedAt{
+		"power-off": restartHazards.and(bmcLocked, imageGone),
+		"power-on":  {gotArmed},
+	}},
+	{ncn.OpReboot, "ncn-m002", "booted-from-disk", refusedAt{
+		"power-off": restartHazards.and(bmcLocked, imageGone),
+		"power-on":  {gotArmed},
+	}},
+	{ncn.OpReboot, "master2", "", refusedAt{
+		"power-off": restartHazards,
+		"power-on":  {gotArmed},
+	}},
+	{ncn.OpReboot, "master2", "no-BMC", refusedAt{"reboot": restartHazards}},
+	{ncn.OpReboot, "worker2", "drained off", refusedAt{"power-on": {gotArmed}}},
+	{ncn.OpReboot, "ncn-w002", "drained wiped", refusedAt{
+		"power-off": installHazards.and(bmcLocked, imageGone, fileChanged, podArrived),
+		"power-on":  {badFirstBoot},
+	}},
+	{ncn.OpReboot, "ncn-s002", "wiped CSM-1.6", refusedAt{
+		"arm-system": {cephStarted},
+		"power-off":  {badFirstBoot, bmcLocked, imageGone, gotArmed, backInCeph},
+		"power-on":   {badFirstBoot, gotArmed},
+	}},
+	{ncn.OpReboot, "ncn-s002", "wiped", refusedAt{"power-off": {diskAdded}}},
+	{ncn.OpPowerOn, "ncn-w002", "drained off", refusedAt{"power-on": {gotArmed}}},
+	{ncn.OpPowerOff, "ncn-w002", "drained", refusedAt{"power-off": {bmcLocked, peersDown}}},
+	{ncn.OpPowerOff, "ncn-w002", "forced", refusedAt{"power-off": {bmcLocked}}},
+	{ncn.OpPowerCycle, "ncn-w002", "drained", refusedAt{
+		"power-off": restartHazards.and(bmcLocked, imageGone),
+		"power-on":  {gotArmed},
+	}},
+	{ncn.OpPowerCycle, "ncn-w002", "forced", refusedAt{"power-off": {bmcLocked, gotArmed}}},
+}
+
+// Each case is one run. When the engine asks the precondition of a listed step, the precondition
+// must refuse each hazard alone, and pass without it. The engine starts no step that is refused.
+func TestDestructiveStepsRefuseEachHazard(t *testing.T) {
+	for _, c := range preconditionCases {
+		t.Run(strings.TrimSpace(string(c.op)+" "+c.node+" "+c.given), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newHazardSite(t, c.node, strings.Fields(c.given))
+				plan, err := s.site.Host(c.node).Plan(t.Context(), c.op, s.options...)
+				require.NoError(t, err)
+				pending := maps.Clone(c.steps)
+				s.addHazards(plan.Steps, pending)
+				plan.Finally = nil
+				err = s.site.Run(t.Context(), plan)
+				require.Empty(t, pending, "the run has ended early: %v", err)
+			})
+		})
+	}
+}
+
+func TestFailedRunTurnsTheNodeOnAgainUnlessArmed(t *testing.T) {
+	for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpRebuild} {
+		for h, comesBack := range map[hazard]bool{"none": true, gotArmed: false} {
+			synctest.Test(t, func(t *testing.T) {
+				s := newHazardSite(t, "worker2", nil)
+				plan, err := s.site.Host(s.node).Plan(t.Context(), op, s.options...)
+				require.NoError(t, err)
+				afterOff := &plan.Steps[slices.Index(planStepIDs(plan), "power-off")+1]
+				afterOff.Precondition = func(context.Context) error { return lifecycle.Precondition }
+				for i, step := range plan.Finally {
+					plan.Finally[i].Do = func(ctx context.Context) error { return step.Do(h.addTo(ctx)) }
+				}
+				require.Error(t, s.site.Run(t.Context(), plan))
+				time.Sleep(time.Hour)
+				require.Equal(t, comesBack, s.w.Machine(s.node).IsUp(), "%s: %s", op, h)
+			})
+		}
+	}
+}
+
+// The plan for a node that is off has no gate.
+func TestNodeTurnedOnAfterPlanningIsNotTurnedOff(t *testing.T) {
+	for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpPowerOff, ncn.OpPowerCycle} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newHazardSite(t, "worker2", []string{"drained", "off"})
+			plan, err := s.site.Host(s.node).Plan(t.Context(), op)
+			require.NoError(t, err)
+			m := s.w.Machine(s.node)
+			require.NoError(t, s.w.Power().Do(t.Context(), power.BMC{Host: m.BMC()}, power.ActionOn))
+			time.Sleep(time.Hour)
+			boot := m.BootID()
+			require.ErrorIs(t, s.site.Run(t.Context(), plan), lifecycle.Precondition, op)
+			require.True(t, m.IsUp(), op)
+			require.Equal(t, boot, m.BootID(), op)
+		})
+	}
+}
+
+// hazardSite is a fake cluster with hazards that leave no trace, so that one run can meet them all.
+type hazardSite struct {
+	t       *testing.T
+	w       *fakes.Cluster
+	site    *ncn.Site
+	node    string
+	options []ncn.Option
+}
+
+const savedFile = "/srv/notes"
+
+func newHazardSite(t *testing.T, name string, given []string) *hazardSite {
+	layout := fakes.Layout{Stock: true, NoBMC: slices.Contains(given, "no-BMC"), Masters: 3, Workers: 2}
+	if strings.HasPrefix(name, "ncn-") {
+		layout = fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 3}
+	}
+	if slices.Contains(given, "spare-storage") {
+		layout.Storage++
+	}
+	if slices.Contains(given, "CSM-1.6") {
+		layout.Release = fakes.CSM16
+	}
+	w := fakes.New(layout)
+	node, err := w.Node(t.Context(), name)
+	require.NoError(t, err)
+	s := &hazardSite{t: t, w: w, site: w.Site(), node: name, options: []ncn.Option{node.Role}}
+	s.site.PollInterval = 30 * time.Second
+	s.site.BackupPaths = map[lifecycle.Role][]string{node.Role: {savedFile[1:]}}
+	time.Sleep(time.Minute) // files as old as the installation count as unchanged
+	s.writeFile("saved")
+	s.wrapClients()
+	for _, state := range given {
+		require.NoError(t, s.prepare(t.Context(), state), state)
+	}
+	return s
+}
+
+func (s *hazardSite) prepare(ctx context.Context, state string) (err error) {
+	switch host, m := s.site.Host(s.node), s.w.Machine(s.node); state {
+	case "drained":
+		err = kube.Drain(ctx, s.w.Kube(), s.node, kube.WithPolicy(kube.Policy{EmptyDir: true}))
+		time.Sleep(10 * time.Minute) // until its volumes are detached
+	case "out-of-etcd":
+		return ncn.PrepareEtcd(ctx, host)
+	case "wiped":
+		return ncn.Wipe(ctx, host, s.options...)
+	case "hung":
+		err = ncn.Backup(ctx, host)
+		s.options = append(s.options, ncn.Unreachable())
+		s.w.Fail(fakes.Exec.On(s.node).Times(1000), lifecycle.Unavailable)
+	case "off":
+		m.PowerOff()
+		time.Sleep(time.Hour)
+	case "not-restored": // the rebuild of the dead node has ended after its boot
+		require.NoError(s.t, ncn.Backup(ctx, host))
+		require.NoError(s.t, s.prepare(ctx, "off"))
+		_, canceled := cancelVerbAfter(s.t, s.w, "disarm", ncn.OpRebuild, host, append(s.options, ncn.Unreachable())...)
+		require.Error(s.t, canceled)
+	case "booted-from-disk":
+		err = power.SetBoot(ctx, s.w.Power(), power.BMC{Host: m.BMC()}, power.Boot{Device: power.Disk, EFI: true})
+		m.Reboot()
+		time.Sleep(time.Hour)
+	case "named-disk":
+		s.options = append(s.options, ncn.EraseDisks(wwnOf(*m.BlockDevice("/dev/sda"))))
+	case "destroy-OSDs":
+		s.options = append(s.options, ncn.DestroyOSDs())
+	case "forced":
+		s.options = append(s.options, ncn.Force("fire"))
+	case "build-flag":
+		s.site.Installer = hazardInstaller{&flagInstaller{w: s.w}}
+		s.options = append(s.options, waiveKeptDisks())
+	case "no-join-action":
+		s.site.Actions, s.site.Platform.Actions = nil, nil
+	case "no-BMC", "spare-storage", "CSM-1.6": // part of the layout
+	default:
+		return lifecycle.Invalid
+	}
+	return err
+}
+
+func (s *hazardSite) writeFile(text string) {
+	assert.NoError(s.t, s.w.Machine(s.node).PutFile(savedFile, fakes.File{Mode: 0o600, Data: []byte(text)}))
+}
+
+type hazardKey struct{}
+
+func (h hazard) addTo(ctx context.Context) context.Context {
+	return context.WithValue(ctx, hazardKey{}, h)
+}
+
+func (h hazard) isIn(ctx context.Context) bool { return ctx.Value(hazardKey{}) == h }
+
+// addHazards lets the steps meet their hazards, which it then removes from pending. The last such
+// step fails, because the rest of the run would only take time.
+func (s *hazardSite) addHazards(steps []lifecycle.Step, pending refusedAt) {
+	isPending := func(step lifecycle.Step) bool { return pending[step.ID] != nil }
+	for i, step := range steps {
+		if !isPending(step) {
+			continue
+		}
+		require.NotNil(s.t, step.Precondition, step.ID)
+		steps[i].Timeout = 24 * time.Hour // some hazards take time
+		steps[i].Precondition = func(ctx context.Context) error {
+			if err := step.Precondition(ctx); err != nil {
+				return err
+			}
+			for _, h := range pending[step.ID] {
+				assert.Equal(s.t, lifecycle.Precondition, lifecycle.KindOf(s.askWith(ctx, h, step)),
+					"%s: %s", step.ID, h)
+				if err := step.Precondition(ctx); err != nil {
+					return err
+				}
+			}
+			if delete(pending, step.ID); !slices.ContainsFunc(steps, isPending) {
+				return lifecycle.Precondition
+			}
+			return nil
+		}
+	}
+}
+
+// askWith returns the answer of the step's precondition while the hazard lasts.
+func (s *hazardSite) askWith(ctx context.Context, h hazard, step lifecycle.Step) error {
+	if h == fileChanged || h == relabeled || h == longUnseen { // hazards of a resumed run
+		e, _ := lifecycle.ExecutionFrom(ctx)
+		e.Resumed, e.Epoch = true, e.Epoch+1
+		ctx = context.WithValue(ctx, runenv.ExecutionKey{}, e)
+		assert.Empty(s.t, lifecycle.KindOf(step.Precondition(ctx)), "%s, resumed", step.ID)
+	}
+	if h == longUnseen {
+		time.Sleep(permit.SightLifetime + time.Minute)
+	}
+	if h == fileChanged {
+		s.writeFile("not saved")
+		defer s.writeFile("saved")
+	}
+	if h == diskAdded || h == diskSwapped {
+		var before []*blockdev.Device
+		m := s.w.Machine(s.node)
+		m.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+			before = slices.Clone(disks)
+			if h == diskAdded { // the smallest disk, which the boot of a storage node would take
+				return append(disks, &blockdev.Device{
+					Name: "/dev/sdz", Type: "disk", Size: disks[0].Size / 2, Tran: "sas", WWN: "0x99",
+				})
+			}
+			other := *disks[0]
+			other.WWN, disks[0] = "0x99", &other
+			return disks
+		})
+		defer m.ChangeDisks(func([]*blockdev.Device) []*blockdev.Device { return before })
+	}
+	return step.Precondition(h.addTo(ctx))
+}
+
+func (s *hazardSite) wrapClients() {
+	site := s.site
+	site.Exec = &hazardRunner{Runner: site.Exec, HostKeyKeeper: site.Exec.(lifecycle.HostKeyKeeper), node: s.node}
+	site.Kube, site.Backups = hazardKube{site.Kube, s.node}, hazardStore{site.Backups}
+	members, err := site.Etcd.Members(s.t.Context())
+	require.NoError(s.t, err)
+	site.Etcd = hazardEtcd{site.Etcd, members}
+	if site.Power != nil {
+		site.Power = hazardBMC{site.Power.(bmcWithUUID)}
+	}
+	if asking, asks := site.Installer.(ncn.AskingInstaller); asks {
+		site.Installer = hazardAskingInstaller{hazardInstaller{asking}}
+	} else {
+		site.Installer = hazardInstaller{site.Installer}
+	}
+	if site.Platform.Boot != nil {
+		site.Platform.Boot = hazardBootService{site.Platform.Boot}
+	}
+	site.Platform.CheckFirstBoot = func(ctx context.Context, _ ncn.Order) error { return badFirstBoot.refusal(ctx) }
+}
+
+func (h hazard) refusal(ctx context.Context) error {
+	if h.isIn(ctx) {
+		return lifecycle.Precondition.Errorf("%s", h)
+	}
+	return nil
+}
+
+type hazardRunner struct {
+	lifecycle.Runner
+	lifecycle.HostKeyKeeper
+	node     string
+	identity lifecycle.Result // the node's first answer
+}
+
+func (r *hazardRunner) Run(ctx context.Context, n lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+	out, err := r.Runner.Run(ctx, n, cmd)
+	switch inspects := cmd.Name == "ncn.inspect" && n.Name == r.node; {
+	case inspects && err == nil && r.identity.Stdout == nil:
+		r.identity = out
+	case inspects && answersAgain.isIn(ctx):
+		return r.identity, nil
+	case inspects && hasRebooted.isIn(ctx):
+		out.Stdout = append(out.Stdout, "boot other\n"...)
+	case inspects && (cephStarted.isIn(ctx) || backInCeph.isIn(ctx)):
+		out.Stdout = append(out.Stdout, "ceph active\n"...)
+	case cmd.Name == "ncn.inspect" && !inspects && peersDown.isIn(ctx):
+		return lifecycle.Result{}, lifecycle.Unavailable
+	case cmd.Name == "ncn.ceph-status" && (peersDown.isIn(ctx) || backInCeph.isIn(ctx)):
+		out.Stdout = bytes.ReplaceAll(out.Stdout, []byte("stoppable\n"), nil)
+	case cmd.Name == "ncn.osds" && osdAdded.isIn(ctx):
+		out.Stdout = bytes.ReplaceAll(out.Stdout, []byte("osd_id="), []byte("osd_id=9"))
+	case cmd.Name == "ncn.ceph-empty" && osdsNeeded.isIn(ctx):
+		out.Stdout = []byte("EBUSY")
+	case cmd.Name == "ncn.ceph-groups" && osdsNeeded.isIn(ctx):
+		return lifecycle.Result{}, osdsNeeded.refusal(ctx)
+	}
+	return out, err
+}
+
+type hazardKube struct {
+	kube.API
+	node string
+}
+
+func (k hazardKube) Node(ctx context.Context, name string) (kube.Node, error) {
+	n, err := k.API.Node(ctx, name)
+	switch {
+	case name != k.node:
+	case hasRebooted.isIn(ctx): // or else the gate would refuse a stale kubelet
+		n.BootID = "other"
+	case uncordoned.isIn(ctx):
+		n.Unschedulable = false
+	case relabeled.isIn(ctx) && err == nil:
+		n.Labels = maps.Clone(n.Labels)
+		n.Labels["example.com/pool"] = "new"
+	}
+	return n, err
+}
+
+func (k hazardKube) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
+	list, err := k.API.Pods(ctx, q)
+	if podArrived.isIn(ctx) && q.Node == k.node {
+		list.Pods = append(list.Pods, kube.Pod{Meta: kube.Meta{Namespace: "default", Name: "late"}, Node: k.node})
+	}
+	return list, err
+}
+
+type hazardStore struct{ backup.Store }
+
+func (s hazardStore) Get(ctx context.Context, key string) (io.ReadCloser, error) {
+	if backupLost.isIn(ctx) && strings.Contains(key, "archive") {
+		return io.NopCloser(strings.NewReader("garbage")), nil
+	}
+	return s.Store.Get(ctx, key)
+}
+
+type hazardEtcd struct {
+	etcd.Cluster
+	original []etcd.Member
+}
+
+func (e hazardEtcd) Members(ctx context.Context) ([]etcd.Member, error) {
+	if backInEtcd.isIn(ctx) {
+		return slices.Clone(e.original), nil
+	}
+	return e.Cluster.Members(ctx)
+}
+
+type bmcWithUUID interface {
+	power.Controller
+	SystemUUID(context.Context, power.BMC) (string, error)
+}
+
+type hazardBMC struct{ bmcWithUUID }
+
+func (b hazardBMC) State(ctx context.Context, bmc power.BMC) (power.State, error) {
+	if turnedOn.isIn(ctx) {
+		return power.On, nil
+	}
+	return b.bmcWithUUID.State(ctx, bmc)
+}
+
+func (hazardBMC) CheckWritePermitted(ctx context.Context, _ power.BMC) error {
+	return bmcLocked.refusal(ctx)
+}
+
+type hazardInstaller struct{ ncn.Installer }
+
+func (hazardInstaller) Check(ctx context.Context, _ ncn.Order) error { return imageGone.refusal(ctx) }
+
+func (i hazardInstaller) Status(ctx context.Context, n lifecycle.Node) (ncn.InstallStatus, error) {
+	status, err := i.Installer.Status(ctx, n)
+	status.Next.Armed = gotArmed.isIn(ctx) || status.Next.Armed && !gotDisarmed.isIn(ctx)
+	if hasFetched.isIn(ctx) {
+		status.Fetched++
+	}
+	return status, err
+}
+
+type hazardAskingInstaller struct{ hazardInstaller }
+
+func (i hazardAskingInstaller) Admit(ctx context.Context, o ncn.Order) error {
+	return i.Installer.(ncn.AskingInstaller).Admit(ctx, o)
+}
+
+type hazardBootService struct{ ncn.BootService }
+
+func (hazardBootService) CheckBoot(ctx context.Context, _ ncn.NextBoot) error {
+	return imageGone.refusal(ctx)
+}
