@@ -1,0 +1,166 @@
+package ncn
+
+import (
+	"context"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// readerRows has, by name, the changes to a scene, and the error that they must cause, or nil.
+type readerRows map[string]struct {
+	changes with
+	want    error
+}
+
+func (rows readerRows) run(t *testing.T, read func(*factReader, context.Context) error, base ...func(*scene)) {
+	for name, row := range rows {
+		t.Run(name, func(t *testing.T) {
+			s := newScene(base, row.changes)
+			s.spec.Hosts = []string{"w1"}
+			require.ErrorIs(t, read(&s.factReader, t.Context()), row.want)
+		})
+	}
+}
+
+func forOp(op Op) func(*scene) { return func(s *scene) { s.spec.Op = op } }
+
+func inRole(role lifecycle.Role) func(*scene) { return func(s *scene) { s.facts.Node.Role = role } }
+
+func chosen(prefix string) func(*scene) {
+	return func(s *scene) { s.spec.Backup = map[string]string{"w1": prefix} }
+}
+
+func forced(s *scene)     { s.spec.Force = "fire" }
+func poweredOff(s *scene) { s.site.Power = stubBMC{state: power.Off} }
+
+func TestConditionalRebootNeverInstalls(t *testing.T) {
+	for _, state := range []restartState{{Armed: true}, {Wiped: true}} {
+		p := &planner{facts: planFacts{restartState: state}}
+		require.NoError(t, p.checkConditionalBootKeepsSystem())
+		p.spec.If = "outdated"
+		require.ErrorIs(t, p.checkConditionalBootKeepsSystem(), refused, "%+v", state)
+		p.facts.restartState = restartState{}
+		require.NoError(t, p.checkConditionalBootKeepsSystem())
+	}
+}
+
+func TestReaderRestartsASilentNodeOnlyByItsBMC(t *testing.T) {
+	noBMC := func(s *scene) { s.facts.NoBMC = true }
+	denied := func(s *scene) { s.nodeErr = lifecycle.Denied }
+	readerRows{
+		"answers":                     {nil, nil},
+		"silent":                      {with{silent}, nil},
+		"silent, no BMC":              {with{silent, noBMC}, outage},
+		"silent, no BMC, maintenance": {with{silent, noBMC, forOp(OpMaintain)}, nil},
+		"wrong key":                   {with{denied}, lifecycle.Denied},
+		"wrong key, maintenance":      {with{denied, forOp(OpMaintain)}, lifecycle.Denied},
+		"wrong key, forced":           {with{denied, forced}, nil},
+		"wrong key, power-on":         {with{denied, forOp(OpPowerOn)}, nil},
+		"no runner":                   {with{func(s *scene) { s.site.Exec = nil }}, lifecycle.Invalid},
+		"installer missing":           {with{noInstaller}, lifecycle.Invalid},
+		"installer not used":          {with{noInstaller, func(s *scene) { s.facts.NoInstaller = true }}, nil},
+		"installer down":              {with{installerDown}, outage},
+		"installer down, no BMC":      {with{installerDown, noBMC}, nil},
+		"installer down, power-off":   {with{installerDown, forOp(OpPowerOff)}, nil},
+	}.run(t, (*factReader).readRestartState, forOp(OpReboot))
+}
+
+type stubTraits struct {
+	BootService
+	risksOSDs bool
+	err       error
+}
+
+func (b stubTraits) Traits(context.Context, ImageRef) (ImageTraits, error) {
+	return ImageTraits{RisksOSDs: b.risksOSDs}, b.err
+}
+
+func TestReaderRefusesABootThatRisksOSDs(t *testing.T) {
+	service := func(b BootService) func(*scene) { return func(s *scene) { s.site.Platform.Boot = b } }
+	readerRows{
+		"risky image":        {nil, refused},
+		"safe image":         {with{service(stubTraits{})}, nil},
+		"unknown image":      {with{service(stubTraits{err: outage})}, refused},
+		"no boot service":    {with{service(nil)}, nil},
+		"installer down":     {with{installerDown}, outage},
+		"worker":             {with{inRole(Worker)}, nil},
+		"answers":            {with{func(s *scene) { s.facts.Silent = false }}, nil},
+		"installs":           {with{func(s *scene) { s.facts.AwaitsInstall = true }}, nil},
+		"forced power cycle": {with{forOp(OpPowerCycle), forced}, refused},
+		"power-on":           {with{forOp(OpPowerOn), poweredOff}, refused},
+		"forced power-on":    {with{forOp(OpPowerOn), poweredOff, forced}, nil},
+		"already on":         {with{forOp(OpPowerOn)}, nil},
+	}.run(t, (*factReader).checkBootSparesOSDs, forOp(OpReboot), inRole(Storage), service(stubTraits{risksOSDs: true}),
+		func(s *scene) { s.facts.Silent = true })
+}
+
+func TestReaderRefusesToKeepDestroyedOSDs(t *testing.T) {
+	readerRows{
+		"not restored":       {nil, refused},
+		"restored":           {with{func(s *scene) { s.files.OnNode = true }}, nil},
+		"silent":             {with{func(s *scene) { s.facts.Boot = "" }}, nil},
+		"other installation": {with{func(s *scene) { s.facts.Installed = "other" }}, nil},
+		"OSDs were kept":     {with{func(s *scene) { s.permit.OSDs = nil }}, nil},
+		"later permit":       {with{func(s *scene) { s.permit.Stage = permit.Granted }}, nil},
+	}.run(t, (*factReader).readOSDsToDestroy, inRole(Storage), spent, lacksFiles,
+		func(s *scene) { s.facts.Installed, s.permit.OSDs = "new", []int{1} })
+}
+
+func TestReaderRefusesTheOnlyMaster(t *testing.T) {
+	peer := func(role lifecycle.Role) with {
+		return with{func(s *scene) {
+			s.site.Inventory = lifecycle.StaticInventory{s.facts.Node, {Name: "peer", Role: role}}
+		}}
+	}
+	readerRows{
+		"beside a worker": {peer(Worker), refused},
+		"beside a master": {peer(Master), nil},
+	}.run(t, (*factReader).checkNotOnlyMaster, inRole(Master))
+}
+
+func TestReaderKeepsTheFilesOfANodeThatHasRecovered(t *testing.T) {
+	choseForSilent := func(s *scene) { s.member.ChoseForSilentNode = true }
+	named := func(s *scene) { s.spec.Unreachable = []string{"w1"} }
+	readerRows{
+		"chosen while it answered": {nil, nil},
+		"chosen while silent":      {with{choseForSilent}, refused},
+		"named as unreachable":     {with{named}, refused},
+		"named, unknown backup":    {with{named, chosen("other")}, lifecycle.NotFound},
+		"still silent":             {with{choseForSilent, silent}, nil},
+		"back without files":       {with{choseForSilent, lacksFiles}, nil},
+		"no choice":                {with{choseForSilent, chosen("")}, nil},
+		"current files":            {with{choseForSilent, chosen(CurrentFiles)}, nil},
+	}.run(t, (*factReader).planBackupBeforeErasing, withoutRestore)
+}
+
+func withoutRestore(s *scene) {
+	chosen(NoFiles)(s)
+	s.facts.Permits = &permit.Facts{}
+}
+
+func TestReaderNeedsTheFilesOfAStorageNode(t *testing.T) {
+	destroysOSDs := func(s *scene) { s.spec.DestroyOSDs = []string{"w1"} }
+	readerRows{
+		"answers":               {nil, lifecycle.Invalid},
+		"silent":                {with{silent, lacksFiles}, nil},
+		"silent and wiped":      {with{silent, lacksFiles, erased}, lifecycle.Invalid},
+		"silent, OSDs given up": {with{silent, lacksFiles, destroysOSDs}, lifecycle.Invalid},
+	}.run(t, (*factReader).planBackupBeforeErasing, inRole(Storage), withoutRestore)
+}
+
+func TestReaderRefusesAFutileRestore(t *testing.T) {
+	wiped := func(s *scene) { s.inspected.Wiped = "run" }
+	backedUp := func(s *scene) { s.files.Backups = []backup.Summary{{Prefix: "first"}} }
+	readerRows{
+		"no backup":          {with{chosen("")}, lifecycle.NotFound},
+		"wiped worker":       {with{wiped}, nil},
+		"storage node":       {with{inRole(Storage)}, nil},
+		"wiped storage node": {with{inRole(Storage), wiped, backedUp, chosen("")}, refused},
+	}.run(t, (*factReader).selectBackupToRestore, forOp(OpRestore), chosen(CurrentFiles))
+}
