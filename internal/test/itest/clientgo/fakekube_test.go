@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"net/http"
 	"net/http/httptest"
 	"sync"
 	"testing"
@@ -151,7 +152,8 @@ func TestChunks(t *testing.T) {
 	require.NotContains(t, names, "p-15-later")
 
 	// A list that is not kept any more is 410, with a token for what there is now.
-	_, err = pods.List(ctx, metav1.ListOptions{Limit: 10, Continue: fakekube.NewContinueToken(1, "many", "p-09")})
+	restarted, _, _ := startTestServer(t, fakekube.Config{Cluster: w})
+	_, err = restarted.CoreV1().Pods("many").List(ctx, metav1.ListOptions{Limit: 10, Continue: first.Continue})
 	require.True(t, apierrors.IsResourceExpired(err), err)
 	var status *apierrors.StatusError
 	require.ErrorAs(t, err, &status)
@@ -166,8 +168,9 @@ func TestChunks(t *testing.T) {
 		ResourceVersion: "1", ResourceVersionMatch: metav1.ResourceVersionMatchExact,
 	})
 	require.True(t, apierrors.IsResourceExpired(err), err)
-	require.Contains(t, sendRequest(handler, "GET", "/api/v1/pods?resourceVersion=99999999", "").Body.String(),
-		metav1.CauseTypeResourceVersionTooLarge)
+	answer := httptest.NewRecorder() // client-go would retry
+	handler.ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "/api/v1/pods?resourceVersion=99999999", nil))
+	require.Contains(t, answer.Body.String(), metav1.CauseTypeResourceVersionTooLarge)
 	_, err = pods.List(ctx, metav1.ListOptions{ResourceVersion: "0"})
 	require.NoError(t, err)
 }
