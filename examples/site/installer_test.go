@@ -174,7 +174,9 @@ func TestNoNodeIsInstalledWithoutALogin(t *testing.T) {
 	require.NoError(t, err)
 	writeFile(t, filepath.Join(dir, "encrypted"), string(pem.EncodeToMemory(block)))
 	writeFile(t, filepath.Join(dir, "agent.pub"), key.public)
-	certificate := &ssh.Certificate{Key: key.signer.PublicKey(), CertType: ssh.UserCert}
+	certificate := &ssh.Certificate{
+		Key: key.signer.PublicKey(), CertType: ssh.UserCert, ValidPrincipals: []string{"root"},
+	}
 	require.NoError(t, certificate.SignCert(rand.Reader, authority.signer))
 	writeFile(t, filepath.Join(dir, "certified.pub"), key.public)
 	writeFile(t, filepath.Join(dir, "certified-cert.pub"), string(ssh.MarshalAuthorizedKey(certificate)))
