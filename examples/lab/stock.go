@@ -122,7 +122,7 @@ func setKubernetesSecret(world *fakes.Cluster, namespace, name string, data map[
 	return world.Kubernetes().SetObject(kube.Object{JSON: text})
 }
 
-const adminKubeconfig = "etc/kubernetes/admin.conf"
+const adminKubeconfig = "/etc/kubernetes/admin.conf"
 
 // writeMasterFilesAndRenderSite writes the files that a program finds on a master, and returns a
 // site file.
