@@ -5,7 +5,7 @@
 SHELL = /bin/bash -o pipefail
 GO ?= go
 
-# With VERBOSE=, itest, vm, cluster and reinstall print only the tests that fail or are skipped.
+# With VERBOSE=, the targets that use .ci/report print only the tests that fail or are skipped.
 export VERBOSE ?= 1
 
 # test, test-slow, test-all and enumerations run PACKAGES without those of EXCEPT. These targets, itest and the scenes
@@ -110,7 +110,7 @@ schedules:
 ## enumerations: every kill point, and every request through every entry point
 enumerations:
 	$(SELECT) having '$(ENUMERATIONS)' | xargs -r $(GO) test -count=1 -vet=off -timeout 55m -v -run '$(ENUMERATIONS)' \
-		-skip '$(SKIP)' | grep -vE '^ *(===|--- PASS)'
+		-skip '$(SKIP)' | bash .ci/report
 
 ## large: large fleets, upgrades of whole labs, and a boot storm, at sizes that the race detector cannot bear
 large:

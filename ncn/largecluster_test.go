@@ -95,7 +95,7 @@ func TestPreflightDoesNotListAllNodesForEachHost(t *testing.T) {
 		for _, replicas := range []int{1, 10} {
 			t.Run(fmt.Sprintf("%s, %d replicas", name, replicas), func(t *testing.T) {
 				api := countLists(t, 100, replicas, preview)
-				// Each of the first 16 hosts may make four lists, before any host has an answer to share.
+				// Each of the first 16 hosts may make four lists, before any answer is shared.
 				require.Less(t, api.nodeLists.Load(), int64(80), "lists of all Nodes for 100 hosts")
 			})
 		}

@@ -6,6 +6,7 @@ import (
 	"flag"
 	"hash/fnv"
 	"runtime"
+	"runtime/debug"
 	"runtime/metrics"
 	"sync"
 	"sync/atomic"
@@ -138,6 +139,7 @@ func watchHeap() func() uint64 {
 // computed, and little memory and journal. The real time spent in the journal must be a small part
 // of the simulated time of the rollout.
 func TestRolloutLarge(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(100)) // the bound on memory is for the default
 	const width, kills = 100, 20
 	hosts := hostNames(*largeHosts)
 	if raceDetector || testing.Short() {
