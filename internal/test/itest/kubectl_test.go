@@ -180,7 +180,7 @@ func TestKubectlReads(t *testing.T) {
 	require.NotContains(t, node, "db-1")
 
 	pod := k.mustRun("describe", "pod", "-n", "services", "db-0")
-	for _, want := range []string{"Controlled By:", "StatefulSet/db", "ncn-w001/10.", "Status:", "Running"} {
+	for _, want := range []string{"Controlled By:", "StatefulSet/db", "ncn-w001/127.0.0.1", "Status:", "Running"} {
 		require.Contains(t, pod, want)
 	}
 
