@@ -432,12 +432,15 @@ func TestJobRetriedWhileItIsDeleted(t *testing.T) {
 		require.NoError(t, s.startClient(t).Cancel(ctx, id, "not now")) // before any host can begin
 		p := s.startServer(t)
 		p.waitForJob(t, id)
-		j := &hookedJournal{
-			Journal: s.store.Process("other"), afterRecords: func() { require.NoError(t, p.Continue(ctx, id)) },
+		synctest.Wait() // the server has let go of the job
+		retry := func() {
+			require.NoError(t, p.Continue(ctx, id))
+			synctest.Wait() // w1 and w2 boot, and w3 waits for them
 		}
+		j := &hookedJournal{Journal: s.store.Process("other"), afterRecords: retry}
 		require.NoError(t, job.New(j).Delete(ctx, id, "a mistake"))
 		time.Sleep(24 * time.Hour)
-		require.NotContains(t, s.flashed, rollout.RunID(id, "w2")) // w1 may begin at once, w2 a second later
+		s.requireFlashedOnce(t, 2)
 		_, err := p.Get(ctx, id)
 		require.ErrorIs(t, err, lifecycle.NotFound)
 	})
