@@ -93,7 +93,7 @@ func (c *Cluster) ServeBoot(server http.Handler) {
 // it the boot server. Its calls pass through the cluster's hooks, faults and checks. It has the
 // templates for FAI, and the images debian/12 (the default), debian/13 and debian/14.
 // [Cluster.Site] calls Netboot with [Cluster.Journal].
-func (c *Cluster) Netboot(journal journal.Journal) ncn.AskingInstaller {
+func (c *Cluster) Netboot(journal journal.Journal) ncn.Installer {
 	templates, _ := netboot.Templates("fai") // never fails
 	installer := netboot.New(netboot.Config{
 		Journal:        journal,
@@ -137,7 +137,7 @@ func (f imageFile) Sys() any                   { return nil }
 // netbootClient passes the calls of an installer through the cluster.
 type netbootClient struct {
 	c         *Cluster
-	installer ncn.AskingInstaller
+	installer ncn.Installer
 }
 
 func (n netbootClient) call(ctx context.Context, call Call, do func() error) error {
@@ -166,6 +166,8 @@ func (n netbootClient) Arm(ctx context.Context, o ncn.Order) error {
 		return n.installer.Arm(ctx, o)
 	})
 }
+
+func (n netbootClient) Asks() bool { return n.installer.Asks() }
 
 func (n netbootClient) Admit(ctx context.Context, o ncn.Order) error {
 	return n.call(ctx, Call{Op: InstallerAdmit, Host: o.Node.Name}, func() error {

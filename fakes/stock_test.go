@@ -50,7 +50,7 @@ func (r rewritingRunner) Run(ctx context.Context, n lifecycle.Node, c lifecycle.
 
 // carelessInstaller lets a node erase itself as soon as it is armed, whatever the order says.
 type carelessInstaller struct {
-	ncn.AskingInstaller
+	ncn.Installer
 	w *fakes.Cluster
 }
 
@@ -61,13 +61,13 @@ func (i carelessInstaller) Arm(ctx context.Context, o ncn.Order) error {
 func TestChecksOfAStockSiteNoticeBreaches(t *testing.T) {
 	runOnStockSite(t, "the data disk is erased", func(t *testing.T, w *fakes.Cluster) {
 		site := w.Site()
-		site.Installer = otherDisksInstaller{site.Installer.(ncn.AskingInstaller)}
+		site.Installer = otherDisksInstaller{site.Installer}
 		require.Error(t, ncn.Rebuild(t.Context(), site.Host("worker1"), ncn.Worker))
 		require.Equal(t, []string{"I3", "I3"}, violatedInvariants(w))
 	})
 	runOnStockSite(t, "a member of etcd is erased", func(t *testing.T, w *fakes.Cluster) {
 		site := w.Site()
-		site.Installer = carelessInstaller{site.Installer.(ncn.AskingInstaller), w}
+		site.Installer = carelessInstaller{site.Installer, w}
 		require.Error(t, ncn.Rebuild(t.Context(), site.Host("master1"), ncn.Master))
 		w.Machine("master1").Reboot()
 		time.Sleep(time.Hour)
@@ -101,11 +101,11 @@ func TestChecksOfAStockSiteNoticeBreaches(t *testing.T) {
 }
 
 // otherDisksInstaller erases the disks that must survive.
-type otherDisksInstaller struct{ ncn.AskingInstaller }
+type otherDisksInstaller struct{ ncn.Installer }
 
 func (i otherDisksInstaller) Arm(ctx context.Context, o ncn.Order) error {
 	o.Erase, o.Keep = o.Keep, o.Erase
-	return i.AskingInstaller.Arm(ctx, o)
+	return i.Installer.Arm(ctx, o)
 }
 
 // installByHand gives a node a new system, and returns a function that makes a token, waits, and

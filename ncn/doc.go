@@ -91,7 +91,7 @@
 // an installer, a site can be drained, rebooted and maintained, and nothing is erased.
 //
 // Without CSM, the run wipes nothing, and only the installer erases. Package netboot is an
-// [AskingInstaller] for stock installers such as FAI: it enforces the disks, and the old system
+// asking installer for stock installers such as FAI: it enforces the disks, and the old system
 // boots again after a refusal. Package cmdinstall runs a site's own commands, and package kubeadm
 // joins the new system. docs/reinstall.md is the guide.
 //
@@ -163,7 +163,7 @@
 // erase disks that nobody has listed. Each wipe leaves a token on the node, so that a second
 // execution on the same boot does nothing.
 //
-// Without a wipe, the identities are the host key and the DMI UUID. An [AskingInstaller] compares
+// Without a wipe, the identities are the host key and the DMI UUID. An asking installer compares
 // the UUID and the disks again on the node, right before it writes. The new system mounts the data
 // of the kept disks again before it joins.
 //

@@ -108,7 +108,7 @@ func (e *DiskChoiceError) Error() string {
 func (e *DiskChoiceError) Unwrap() error { return lifecycle.Precondition }
 
 // ErrDisksNotEnforced is in the refusal of a node with data that an installer might erase, because
-// the installer is no [AskingInstaller]. The waiver kept-disks accepts that risk.
+// the installer is no asking installer. The waiver kept-disks accepts that risk.
 var ErrDisksNotEnforced = errors.New("the installer does not enforce disks")
 
 // BackupChoiceError refuses a plan because it is unclear which files the node must get. Its kind is

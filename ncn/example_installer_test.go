@@ -2,6 +2,7 @@ package ncn_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/ncnkit/lifecycle"
@@ -26,6 +27,10 @@ func (p provisioner) Arm(ctx context.Context, o ncn.Order) error {
 func (p provisioner) Disarm(ctx context.Context, node lifecycle.Node) error {
 	return p.api.ClearBuildFlag(ctx, node.Name)
 }
+
+func (provisioner) Asks() bool { return false }
+
+func (provisioner) Admit(context.Context, ncn.Order) error { return errors.ErrUnsupported }
 
 func (p provisioner) Status(ctx context.Context, node lifecycle.Node) (ncn.InstallStatus, error) {
 	next, err := p.api.BuildFlag(ctx, node.Name)

@@ -109,12 +109,12 @@ type recoveryState struct {
 // installation selects the procedure that erases a node.
 type installation struct {
 	InstallerErases bool `json:"installerErases,omitempty"` // the run does not wipe the node
-	InstallerAsks   bool `json:"installerAsks,omitempty"`   // see AskingInstaller
+	InstallerAsks   bool `json:"installerAsks,omitempty"`   // see Installer.Asks
 }
 
 // setInstallation decides, without I/O, how the site erases the node.
 func (f *planFacts) setInstallation(s *Site) {
-	_, f.InstallerAsks = s.Installer.(AskingInstaller)
+	f.InstallerAsks = s.installerAsks()
 	f.InstallerErases = f.InstallerAsks || len(s.diskLayoutOf(f.Node).SystemMounts) == 0
 	f.NoBMC = f.InstallerAsks && s.NetworkFirst && (s.Power == nil || f.Node.BMC == "")
 }

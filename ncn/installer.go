@@ -16,7 +16,6 @@ import (
 // [Site.Installer]. The run checks its permit and its lease, and controls the power. If the node's
 // [Layout] has Disks, the run wipes the node first. Otherwise only the installation erases it.
 // The installation should write [StampFile]: without it, each upgrade reinstalls the node.
-// A wrapper of an [AskingInstaller] must keep the method Admit.
 // Implementations are safe for concurrent use. Packages csm, netboot and cmdinstall have one each.
 type Installer interface {
 	// Check refuses an order that could not be carried out now, and changes nothing. Check is
@@ -30,21 +29,24 @@ type Installer interface {
 	Status(context.Context, lifecycle.Node) (InstallStatus, error)
 	// Disarm undoes every Arm, whoever has called it, and verifies that. Disarm is idempotent.
 	Disarm(context.Context, lifecycle.Node) error
-}
 
-// AskingInstaller is an [Installer] whose boot changes nothing: its program on the node asks before
-// it writes, and gets the disks of the order or a refusal. Only such an installer can guarantee
-// that Order.Keep survives: see the waiver kept-disks in [Waivers].
-//
-// Status must report Order, Stage and Fetched. The installation must announce its host key, and
-// write [StampFile]. After a refusal, and after Disarm, a program that waits must restart the node.
-type AskingInstaller interface {
-	Installer
+	// Asks reports whether this is an asking installer, whose boot changes nothing: its program on
+	// the node asks before it writes, and gets the disks of the order or a refusal. Only such an
+	// installer can guarantee that Order.Keep survives: see the waiver kept-disks in [Waivers].
+	// The result is constant.
+	//
+	// Status must then report Order, Stage and Fetched. The installation must announce its host
+	// key, and write [StampFile]. After a refusal, and after Disarm, a program that waits must
+	// restart the node.
+	Asks() bool
 	// Admit lets the program that has asked write to the disks of Order.Erase. Admit is idempotent,
 	// and refuses an order that has not reached the stage InstallAsking. The run repeats Admit
-	// until the installation has begun, so the permission may lapse soon.
+	// until the installation has begun, so the permission may lapse soon. Admit is called only if
+	// the installer asks; other installers return [errors.ErrUnsupported].
 	Admit(context.Context, Order) error
 }
+
+func (s *Site) installerAsks() bool { return !isNil(s.Installer) && s.Installer.Asks() }
 
 // StampFile identifies an installation at a site without [Platform].IdentityFile. Its three lines
 // are the ID of the [Order], and the Path and the Version of its image. A node without this file is
@@ -87,10 +89,10 @@ type Order struct {
 	Configuration string
 
 	// UUID is the machine's DMI UUID. Erase are the disks that may be erased, at an
-	// [AskingInstaller] with the disk for the new system first. Keep are those that
+	// asking installer with the disk for the new system first. Keep are those that
 	// must survive. A Silent node has no Keep, and UUID only if a backup has recorded it. Its Erase
 	// are named by a person or by an earlier permit, and have no Size; only the order of an
-	// [AskingInstaller] has them. In [CanReturn], all three are empty.
+	// asking installer has them. In [CanReturn], all three are empty.
 	UUID        string
 	Erase, Keep []Disk
 	// KeepsData means that only the system is replaced, and the node's OSDs must survive. An
@@ -115,14 +117,14 @@ type InstallStatus struct {
 	// [HostKeyAnnounced].
 	HostKeys []string
 
-	// Order is the ID of the node's newest order at an [AskingInstaller], Stage its progress, and
+	// Order is the ID of the node's newest order at an asking installer, Stage its progress, and
 	// Reason the cause of InstallRefused or InstallFailed.
 	Order  string
 	Stage  InstallStage
 	Reason string
 }
 
-// InstallStage is the progress of an order at an [AskingInstaller].
+// InstallStage is the progress of an order at an asking installer.
 type InstallStage string
 
 // The stages. Next.Armed holds in the first two. From InstallBegun on, disks may have been written.
@@ -165,7 +167,7 @@ func (i ImageRef) String() string { return strings.TrimSuffix(i.Path+"/"+i.Versi
 // machine must report the expected xname and DMI UUID on a new boot. See SECURITY.md.
 //
 // A plan that erases a node is refused as Precondition if the source does not vouch for the node's
-// current key, except for HostKeyAnnounced with an [AskingInstaller].
+// current key, except for HostKeyAnnounced with an asking installer.
 type HostKeySource string
 
 // The sources.
@@ -191,7 +193,7 @@ func (s HostKeySource) validate() error {
 }
 
 func (s *Site) hostKeySource() HostKeySource {
-	if _, asks := s.Installer.(AskingInstaller); asks {
+	if s.installerAsks() {
 		return cmp.Or(s.HostKeys, HostKeyAnnounced)
 	}
 	return cmp.Or(s.HostKeys, HostKeyFirstBoot)

@@ -25,7 +25,7 @@ type NodeForecast struct {
 	KeptDisks    []Disk `json:"keeps,omitempty"`        // the disks of OSDs and other data
 	OSDs         []int  `json:"osds,omitempty"`         // IDs of the OSDs that are destroyed
 	// DisksNotEnforced reports that the site's installer chooses the disks itself, so that
-	// ErasesAtBoot and KeptDisks are only expectations. See [AskingInstaller].
+	// ErasesAtBoot and KeptDisks are only expectations. See [Installer].Asks.
 	DisksNotEnforced bool `json:"disksNotEnforced,omitempty"`
 	// PowerNotVerified reports that the plan turns the node off by a BMC or an outlet that does not
 	// report the node's UUID. A wrong Node.BMC then turns another machine off.

@@ -151,7 +151,7 @@ func Unreachable(hosts ...string) Option {
 	return optionFunc(func(o *options) { o.spec.Unreachable = append(o.spec.Unreachable, orOnlyHost(hosts)...) })
 }
 
-// EraseDisks names the disks that an [AskingInstaller] erases, by their IDs: "wwn-0x5000c5…" or
+// EraseDisks names the disks that an asking installer erases, by their IDs: "wwn-0x5000c5…" or
 // "serial-S3Z9…", as lsblk shows WWN and SERIAL. All other disks are kept. The list must include
 // the disks under the root file system, which are the default, and get the new system. A node with
 // other data on those disks needs this option. So does a node that does not answer, unless a

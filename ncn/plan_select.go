@@ -189,7 +189,7 @@ func (p *planner) reinstallProcedure() procedure {
 // checkInstallerFitsNode refuses, without I/O, a node that the site cannot erase as the spec asks.
 func (p *planner) checkInstallerFitsNode() error {
 	f, s, refuse := p.facts, p.site, lifecycle.Invalid.Errorf
-	_, asks := s.Installer.(AskingInstaller)
+	asks := s.installerAsks()
 	switch {
 	case !p.spec.Op.Erases() || f.NotNeeded:
 		return nil

@@ -141,14 +141,6 @@ func TestBackupThatWouldBreakTheNewSystemIsRefused(t *testing.T) {
 	}
 }
 
-func TestWrapperThatHidesAdmitIsRefused(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
-		n.site.Installer = struct{ ncn.Installer }{n.site.Installer}
-		require.ErrorIs(n, n.rebuild(waiveKeptDisks()), lifecycle.Invalid)
-		require.Empty(n, n.w.Calls())
-	})
-}
-
 func TestOldSystemKeepsItsNodeUntilTheInstallerIsAdmitted(t *testing.T) {
 	runOnStockNode(t, "worker2", true, func(n *stockNode) {
 		steps := n.planSteps()

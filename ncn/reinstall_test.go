@@ -684,6 +684,10 @@ func (i *flagInstaller) Disarm(ctx context.Context, n lifecycle.Node) error {
 	return i.w.ClearBuildFlag(ctx, n.Name)
 }
 
+func (*flagInstaller) Asks() bool { return false }
+
+func (*flagInstaller) Admit(context.Context, ncn.Order) error { return errors.ErrUnsupported }
+
 func (i *flagInstaller) Status(ctx context.Context, n lifecycle.Node) (ncn.InstallStatus, error) {
 	next, err := i.w.BuildFlag(ctx, n.Name)
 	next.Armed = next.Armed || i.staysArmed && i.order.ID != ""

@@ -18,7 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// orderSteps follows the order of a rebuild without a wipe, mostly at an AskingInstaller.
+// orderSteps follows the order of a rebuild without a wipe, mostly at an asking installer.
 type orderSteps struct {
 	installSteps
 	lastFetch                   int64  // at planning
@@ -29,7 +29,7 @@ type orderSteps struct {
 
 // describeArming lets the step "arm" say what the next boot does.
 func (o orderSteps) describeArming(arm lifecycle.Step) lifecycle.Step {
-	if _, asks := o.site.Installer.(AskingInstaller); !asks {
+	if !o.site.installerAsks() {
 		arm.Summary += "; disks are not enforced"
 		return arm
 	}
@@ -242,11 +242,10 @@ func (o orderSteps) admitStep(unmounted []string, before ...step.Check) lifecycl
 }
 
 func (o orderSteps) admit(ctx context.Context) error {
-	installer, _ := o.site.Installer.(AskingInstaller) // see checkInstallerFitsNode
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
-	return installer.Admit(ctx, o.order)
+	return o.site.Installer.Admit(ctx, o.order)
 }
 
 func (o orderSteps) waitForEndStep() lifecycle.Step {

@@ -406,11 +406,7 @@ func (s *hazardSite) wrapClients() {
 	if site.Power != nil {
 		site.Power = hazardBMC{site.Power.(bmcWithUUID)}
 	}
-	if asking, asks := site.Installer.(ncn.AskingInstaller); asks {
-		site.Installer = hazardAskingInstaller{hazardInstaller{asking}}
-	} else {
-		site.Installer = hazardInstaller{site.Installer}
-	}
+	site.Installer = hazardInstaller{site.Installer}
 	if site.Platform.Boot != nil {
 		site.Platform.Boot = hazardBootService{site.Platform.Boot}
 	}
@@ -534,12 +530,6 @@ func (i hazardInstaller) Status(ctx context.Context, n lifecycle.Node) (ncn.Inst
 		status.Fetched++
 	}
 	return status, err
-}
-
-type hazardAskingInstaller struct{ hazardInstaller }
-
-func (i hazardAskingInstaller) Admit(ctx context.Context, o ncn.Order) error {
-	return i.Installer.(ncn.AskingInstaller).Admit(ctx, o)
 }
 
 type hazardBootService struct{ ncn.BootService }

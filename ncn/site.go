@@ -56,7 +56,7 @@ type Site struct {
 	Retention *backup.RetentionPolicy
 
 	// HostKeys is the source of a reinstalled node's host key. Default: [HostKeyAnnounced] with an
-	// [AskingInstaller], else [HostKeyFirstBoot]. A resumed run keeps the source of its plan.
+	// asking installer, else [HostKeyFirstBoot]. A resumed run keeps the source of its plan.
 	HostKeys HostKeySource
 
 	// LegacyBoot makes boot overrides ask for a legacy boot. Also set it for BMCs that keep only
@@ -64,7 +64,7 @@ type Site struct {
 	LegacyBoot bool
 	// NetworkFirst says that the boot order of every node begins with the network. A network boot
 	// then needs no boot override, so that Power may be a power strip, and with an
-	// [AskingInstaller] a node needs no BMC. If a node boots from its disk instead, its rebuild
+	// asking installer a node needs no BMC. If a node boots from its disk instead, its rebuild
 	// fails, possibly after a wipe. Default: the BMC selects the network, once.
 	NetworkFirst bool
 

@@ -171,7 +171,7 @@ func (s *Site) newPermitLog(node lifecycle.Node) permit.Log {
 	if !isNil(s.Installer) {
 		log.LastFetch = nodeInstaller{s, node}.LastFetch
 	}
-	if _, asks := s.Installer.(AskingInstaller); asks {
+	if s.installerAsks() {
 		log.IsRefused = nodeInstaller{s, node}.isRefused
 	}
 	return log

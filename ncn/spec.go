@@ -58,7 +58,7 @@ type Spec struct {
 	// answer. The consent ends once the node answers a run of the job, shows signs of life, or
 	// boots from the network. [job.Service.Update] gives it anew: see [Spec.WithoutConsent].
 	Unreachable []string `json:"unreachable,omitempty"`
-	// Disks has, by host, the IDs of the disks that an [AskingInstaller] erases: see [EraseDisks].
+	// Disks has, by host, the IDs of the disks that an asking installer erases: see [EraseDisks].
 	// Default: the disks under the node's root file system.
 	Disks map[string][]string `json:"disks,omitempty"`
 	// Force is the reason for cutting the power without asking Kubernetes, etcd or Ceph, or for

@@ -184,10 +184,7 @@ func printDisksAtBoot(w io.Writer, s *ncn.Site, n ncn.NodeForecast) {
 	}
 }
 
-func enforcesDisks(s *ncn.Site) bool {
-	_, asks := s.Installer.(ncn.AskingInstaller)
-	return asks
-}
+func enforcesDisks(s *ncn.Site) bool { return s.Installer != nil && s.Installer.Asks() }
 
 func warnOfUnreachableNode(w io.Writer, s *ncn.Site, n ncn.NodeForecast) {
 	switch keepsOSDs := n.Role == lifecycle.Storage && len(n.OSDs) == 0; {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -188,6 +189,10 @@ func (b buildFlag) Arm(ctx context.Context, o ncn.Order) error {
 func (b buildFlag) Disarm(ctx context.Context, n lifecycle.Node) error {
 	return b.ClearBuildFlag(ctx, n.Name)
 }
+
+func (buildFlag) Asks() bool { return false }
+
+func (buildFlag) Admit(context.Context, ncn.Order) error { return errors.ErrUnsupported }
 
 func (b buildFlag) Status(ctx context.Context, n lifecycle.Node) (ncn.InstallStatus, error) {
 	next, err := b.BuildFlag(ctx, n.Name)

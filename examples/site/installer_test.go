@@ -226,7 +226,7 @@ func TestNetbootIsServedUntilTheEnd(t *testing.T) {
 	s, err := loadInstallerSite(t, dir,
 		"installer: {join: self, netboot: {root: boot, image: debian/12, url: '"+url+"'}}")
 	require.NoError(t, err)
-	require.Implements(t, new(ncn.AskingInstaller), s.NCN.Installer)
+	require.True(t, s.NCN.Installer.Asks())
 	answers := func() bool {
 		resp, err := http.Get(url + "/boot/ipxe")
 		return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK

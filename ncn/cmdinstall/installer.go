@@ -124,6 +124,10 @@ func (i *installer) Disarm(ctx context.Context, node lifecycle.Node) error {
 	return err
 }
 
+func (*installer) Asks() bool { return false }
+
+func (*installer) Admit(context.Context, ncn.Order) error { return errors.ErrUnsupported }
+
 // change runs a command, and returns the status after it.
 func (i *installer) change(
 	ctx context.Context, c command, node lifecycle.Node, env []string,

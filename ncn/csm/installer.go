@@ -76,6 +76,10 @@ func (i installer) Disarm(ctx context.Context, node lifecycle.Node) error {
 	})
 }
 
+func (installer) Asks() bool { return false }
+
+func (installer) Admit(context.Context, ncn.Order) error { return errors.ErrUnsupported }
+
 func (i installer) updateParams(ctx context.Context, node lifecycle.Node, edit func(*bss.Params) error) error {
 	return bss.Update(ctx, i.BSS, node.XName, func(e *bss.Entry) error {
 		params := bss.ParseParams(e.Params)

@@ -99,7 +99,7 @@ func checkImage(image ncn.ImageRef) error {
 	return nil
 }
 
-// Installer implements [ncn.AskingInstaller]. An Installer is safe for concurrent use. Several
+// Installer implements [ncn.Installer]. An Installer is safe for concurrent use. Several
 // Installers with one journal and equal boot folders can stand in for each other.
 type Installer struct {
 	cfg      Config
@@ -110,7 +110,7 @@ type Installer struct {
 	record   appendFunc
 }
 
-var _ ncn.AskingInstaller = (*Installer)(nil)
+var _ ncn.Installer = (*Installer)(nil)
 
 // New returns an installer, and does no I/O. With a bad configuration (see [Config.Check]), its
 // methods return that error, and its handler answers 503.
@@ -189,9 +189,6 @@ func (i *Installer) checkOrder(ctx context.Context, o ncn.Order) (terms, error) 
 // checkRequest refuses an order that no installation can carry out.
 func checkRequest(o ncn.Order) error {
 	switch {
-	case hidesAdmit(o.Host.Site()):
-		return lifecycle.Invalid.Errorf("Site.Installer has no method Admit, so no installation could begin: " +
-			"let the wrapper embed ncn.AskingInstaller")
 	case o.KeepsData:
 		return lifecycle.Precondition.Errorf("this installer cannot keep a node's OSDs: use the operation rebuild")
 	case len(o.GlobalData) > 0 || o.Configuration != "":
@@ -215,14 +212,6 @@ func checkRequest(o ncn.Order) error {
 		seen[disk.ID] = true
 	}
 	return nil
-}
-
-func hidesAdmit(site *ncn.Site) bool {
-	if site == nil {
-		return false
-	}
-	_, asks := site.Installer.(ncn.AskingInstaller)
-	return !asks
 }
 
 // hostOf returns the host of a node's address for SSH.
@@ -379,6 +368,9 @@ func explainMissingRun(err error, run string) error {
 	return lifecycle.Precondition.Errorf("the installer's journal has no run %s: give the installer the site's journal",
 		run)
 }
+
+// Asks returns true: the installer on the node asks before it writes.
+func (*Installer) Asks() bool { return true }
 
 // Admit lets the installer that has asked begin. The admission lapses after two minutes, and when
 // the run changes its driver or begins to end. Until then the installer may begin, even if the
