@@ -22,6 +22,7 @@ const (
 	Denied          Kind = "denied"          // the remote side does not permit the call
 	NotFound        Kind = "not found"       // the host, run or object does not exist
 	Precondition    Kind = "precondition"    // a required condition does not hold; nothing was changed
+	Incomplete      Kind = "incomplete"      // something was changed, and the rest needs a person's attention
 	Conflict        Kind = "conflict"        // another party has locked the target, or changed it first
 	Unknown         Kind = "outcome unknown" // the effect may or may not have happened
 	Unavailable     Kind = "unavailable"     // a service or device is unreachable, or cannot answer now
@@ -38,7 +39,8 @@ func (k Kind) Errorf(format string, args ...any) error {
 	return &Error{Kind: k, Err: fmt.Errorf(format, args...)}
 }
 
-// Temporary reports whether the same call may succeed later.
+// Temporary reports whether the same call is safe to repeat, and may succeed later. Ask [KindOf]:
+// the cause of an [Incomplete] error may be temporary.
 func (k Kind) Temporary() bool { return k == Unavailable || k == Timeout }
 
 // HTTPStatus returns the default status code of a REST service for the kind.

@@ -12,6 +12,7 @@ type EventType string
 
 // The event types. A job's events enclose those of its hosts, and a host's events those of its run.
 const (
+	EventRetry   EventType = "retry"    // a repeated request continues its failed job
 	EventJob     EventType = "job"      // this process begins to drive a job
 	EventHost    EventType = "host"     // the job starts a host, and plans it
 	EventPlan    EventType = "plan"     // a run is about to begin, or to be resumed

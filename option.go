@@ -27,7 +27,8 @@ func WithObserver(f Observer) Option {
 // WithActor records the person or program that requested the run. Default: none.
 func WithActor(actor string) Option { return func(c *runenv.Settings) { c.Actor = actor } }
 
-// WithRequestID records the caller's request ID. Default: none.
+// WithRequestID records an ID for tracing, which does not identify a retry: see job.WithID.
+// Default: none.
 func WithRequestID(id string) Option { return func(c *runenv.Settings) { c.Request = id } }
 
 // WithOwner sets the name under which this process appears in a [LockedError]. Default:

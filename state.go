@@ -62,8 +62,22 @@ func (e *StateError) Error() string {
 	}
 }
 
-// Unwrap returns the cause.
-func (e *StateError) Unwrap() error { return e.Err }
+// Unwrap returns the cause. Unless the run was refused, [errors.Is] does not find [Precondition]
+// in the cause, because that kind promises that nothing was changed.
+func (e *StateError) Unwrap() error {
+	if e.State == StateRefused || !errors.Is(e.Err, Precondition) {
+		return e.Err
+	}
+	return withoutPrecondition{e.Err}
+}
+
+type withoutPrecondition struct{ error }
+
+func (e withoutPrecondition) Is(target error) bool {
+	return target != Precondition && errors.Is(e.error, target)
+}
+
+func (e withoutPrecondition) As(target any) bool { return errors.As(e.error, target) }
 
 // CauseText returns the text of err without the run's ID and state, which [StateError] adds.
 func CauseText(err error) string {

@@ -3,6 +3,8 @@ package crus
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -64,7 +66,15 @@ func formatCheckForReason(message string) string {
 	return checkPrefix + string(text) + ")"
 }
 
-func (d *sessionDriver) ourReason() string { return reasonDrain + d.ID }
+// ourReason names the session by a UUID, because any other word may be an administrator's. Another
+// kind of ID is hashed.
+func (d *sessionDriver) ourReason() string {
+	if reason := reasonDrain + d.ID; sessionDrainPattern.MatchString(reason) {
+		return reason
+	}
+	b := sha256.Sum256([]byte(d.ID))
+	return fmt.Sprintf("%s%x-%x-%x-%x-%x", reasonDrain, b[:4], b[4:6], b[6:8], b[8:10], b[10:16])
+}
 
 // recordedReason returns why somebody else keeps the node out of service, by the latest result of
 // the run, or "".

@@ -34,8 +34,9 @@ const (
 
 // Session is a rolling upgrade: a [Spec], and the transports.
 type Session struct {
-	// ID is a UUID. Default: a new one. [Run] resumes the session of that ID, if the journal has
-	// one.
+	// ID identifies the request, so that [Run] can be repeated: see [job.WithID]. An ID needs a
+	// Journal. The reason of a drain shows a UUID as it is, and a hash of any other ID. Default: a new
+	// UUID.
 	ID string
 	Spec
 	Groups Groups // needed only for a Spec with labels
@@ -104,11 +105,18 @@ func (e *NodesError) Unwrap() error { return e.Err }
 func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 	jobs := job.New(s.Journal, Kind(s)).With(opts...)
 	jobs.PollInterval = s.PollInterval
-	id, err := jobs.Submit(ctx, s.Spec, job.WithID(s.ID))
+	var identity []job.Option
+	if s.ID != "" {
+		if s.Journal == nil {
+			return lifecycle.Invalid.Errorf("only a journal remembers Session.ID; set Session.Journal")
+		}
+		identity = append(identity, job.WithID(s.ID))
+	}
+	id, err := jobs.Submit(ctx, s.Spec, identity...)
 	if err != nil {
 		return lifecycle.Wrap(err, "")
 	}
-	err = jobs.Run(ctx, s.Spec, job.WithID(id))
+	err = jobs.Join(ctx, id)
 	status, unread := jobs.Get(ctx, id)
 	failed := slices.DeleteFunc(slices.Clone(status.Hosts), func(h job.HostStatus) bool {
 		return !h.State.IsFailure() || h.State == job.HostCanceled

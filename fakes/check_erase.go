@@ -70,6 +70,7 @@ func (c *Cluster) checkDiskEraseInvariants(m *Machine, d *blockdev.Device) {
 	}
 	p.erasing = true
 	m.checkHasPermit(p.by.Run, "erases")
+	m.checkNotErasedByRetry()
 	c.checkMasterMayStop(m, "is erased")
 	c.checkNoEvictablePods(m, p.by.Run, "is erased")
 	c.checkCanBootAgain(m, plan)

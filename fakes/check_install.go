@@ -31,6 +31,7 @@ func (m *Machine) checkInstallerMayErase(disks []*blockdev.Device, hasAsked bool
 		c.checkArmedBootHasRun(m)
 	}
 	m.checkHasPermit(run.Run, "erases")
+	m.checkNotErasedByRetry()
 	c.checkNothingDroppedBeforeErasing(m, run.Run)
 	if c.eraseCounts[run.Run]++; hasAsked && c.eraseCounts[run.Run] > 1 {
 		c.addViolation("I5", "the order of run %s erased %s twice", run.Run, name)

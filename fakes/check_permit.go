@@ -19,6 +19,7 @@ import (
 // storedPermit has the fields of a permit that the checks need.
 type storedPermit struct {
 	Run          string    `json:"run"`
+	Job          string    `json:"job"`
 	Stage        string    `json:"stage"`
 	Time         time.Time `json:"time"`
 	Installation string    `json:"installation"`

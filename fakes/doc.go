@@ -78,6 +78,8 @@
 //     under the newest permit in the store. That permit is the run's, is not spent, and names the
 //     node's installation, or has consent for a silent node that was not installed since. A run
 //     that has stored a permit changes the node's power only under that permit.
+//   - I23, a retry is no new request: a job never erases a system that it has installed, unless a
+//     person has updated the job since.
 //
 // # A site without CSM
 //

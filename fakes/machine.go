@@ -26,6 +26,7 @@ type Machine struct {
 	down          chan struct{} // closed when this boot ends
 	boots         int
 	bootID        string
+	installedBy   installAttempt
 	generation    int    // of the operating system: grows with each installation
 	key           string // public host key in authorized_keys form; "" until its first use
 	keyGeneration int    // generation of key

@@ -121,7 +121,9 @@ func (m *Machine) runInitramfs(boot int) {
 	}
 	if armed || !m.devices.HasInstalledOS() || resetsOverlay(params) {
 		m.checkErasingBootHasPermit()
+		m.checkNotErasedByRetry()
 		m.installOS(params)
+		m.installedBy = m.currentInstallAttempt()
 	}
 	if m.c.isImageUnbootable(m.image) || m.c.isImageUnbootable(cmdline.Value(params, "metal.server")) {
 		return

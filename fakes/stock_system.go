@@ -66,6 +66,7 @@ func (c *Cluster) addStockMachine(n lifecycle.Node) {
 func (m *Machine) installStockSystem(disk *blockdev.Device, image ncn.ImageRef, authorizedKeys []string) {
 	m.clearSystemState()
 	m.generation++
+	m.installedBy = m.currentInstallAttempt()
 	m.image = image.String()
 	m.stock.system = stockSystem{
 		rootUUID:   stableid.UUID("root", m.node.Name, m.generation),

@@ -1,10 +1,8 @@
 package job
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"reflect"
 	"slices"
@@ -90,14 +88,14 @@ func readOpenJobsAndRuns(ctx context.Context, j journal.Journal) (openWork, erro
 	return w, nil
 }
 
-// findJobWithSameSpec returns the ID of an open job that has the spec and is not canceled, or "".
-func (w openWork) findJobWithSameSpec(kind string, spec json.RawMessage) string {
-	for _, s := range w.jobs {
-		if s.Job.Kind == kind && bytes.Equal(s.Job.Args, spec) && s.Hosts.Canceled == "" {
-			return s.Run
+// findEqualJob returns an open job of an equal request that is not canceled, or nil.
+func (w openWork) findEqualJob(req submitRequest) *scheduler.Status {
+	for _, j := range w.jobs {
+		if req.isEqualTo(j) && j.Hosts.Canceled == "" {
+			return &j
 		}
 	}
-	return ""
+	return nil
 }
 
 // checkConflicts implements the admission rule; see the package's documentation.

@@ -40,7 +40,7 @@ const (
 	RemedyCancel       Remedy = "cancel"        // call [Service.Cancel]
 	RemedyHandOver     Remedy = "hand-over"     // continue on another node: see [Status].NeedsHandover
 	RemedyOtherProgram Remedy = "other-program" // continue with a program that has what Reason names
-	RemedySubmit       Remedy = "submit"        // submit Spec as a new job
+	RemedySubmit       Remedy = "submit"        // submit Spec as a new job: with a new ID, or [Confirmed]
 	RemedyUpdate       Remedy = "update"        // give Spec to [Service.Update], and drive the job
 )
 

@@ -93,7 +93,10 @@ func (s *Service) Skip(ctx context.Context, id, host, reason string) error {
 // Finally steps run. A second Cancel ends the waits of those steps. If no process drives the job,
 // the job ends at the next [Service.Drive] or [Service.Serve].
 //
-// Errors: Precondition (the job has ended), Invalid (the reason is empty), NotFound.
+// A job that has failed can be canceled too, so that no retry continues it.
+//
+// Errors: Precondition (the job is done, or has ended canceled), Invalid (the reason is empty),
+// NotFound.
 func (s *Service) Cancel(ctx context.Context, id, reason string) error {
 	return lifecycle.Wrap(s.newRolloutControl(id).Cancel(ctx, reason), "")
 }
@@ -171,6 +174,10 @@ func (s *Service) reopenJob(
 		return err
 	}
 	defer unlock()
+	return s.reopenUnderLock(ctx, old, r)
+}
+
+func (s *Service) reopenUnderLock(ctx context.Context, old scheduler.Status, r *scheduler.Rollout) error {
 	defer s.wakeServeLoop()
 	return scheduler.Reopen(ctx, old, r, func(reopened scheduler.Status) error {
 		return checkClaimConflicts(ctx, s.runConfig(), remainingClaims(reopened))
@@ -179,8 +186,8 @@ func (s *Service) reopenJob(
 
 // Continue lets a job of any kind go on, after a crash, a pause, a failure or a cancellation.
 // Continue reopens a job that has ended, ends a pause, and releases held hosts. An open job that is
-// not blocked stays unchanged. Call [Service.Drive] afterwards, or leave the job to
-// [Service.Serve].
+// not blocked stays unchanged. Continue is a person's decision, and drives nothing. A program
+// repeats its [Service.Run] instead.
 //
 // Failed hosts start again, and the remaining hosts follow. The kind decides whether a failed host
 // gets a new plan, or continues at the step that failed: see [rollout.Rollout.Replan].

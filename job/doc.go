@@ -9,12 +9,32 @@
 // to add a kind of your own. All kinds have the same [Status] and the same controls. To drive a job
 // means to execute it: a job has at most one driver, which is a process.
 //
+// # Retries
+//
+// Give each request an ID with [WithID]. [Service.Submit] and [Service.Run] then treat an equal,
+// earlier request as follows:
+//
+//	the earlier job   the call has its ID   the call has no ID
+//	is open           joins it              joins it (1)
+//	has failed        continues it          continues it if the request erases (2); else a new job
+//	is done           returns its result    a new job
+//	was canceled      returns that error    a new job
+//
+// (1) A reboot that has begun under a live driver is a [lifecycle.Conflict]; see [JoinLate].
+// (2) Unless a later job has changed one of its hosts, or the request is [Confirmed].
+//
+// A call that continues a job sends [lifecycle.EventRetry]. The job keeps its spec and facts, so a
+// retry never renews consent. A retry ends no pause and no hold either. The same ID with another
+// spec is a Conflict, and a new ID is always a new job. The first spec of a job still counts as
+// equal after [Service.Update].
+//
+// An ID is remembered as long as the journal has its job: forever, unless [Service.Retention] or
+// [journal.Prune] removes the job. Keep jobs for longer than any caller retries.
+//
 // # Admission
 //
 // Every job claims its hosts, and any other names that its kind adds, such as groups of nodes.
 //
-//   - If an open job has an equal spec, the request joins that job. A client can therefore safely
-//     repeat a request.
 //   - If an open job has one of the claims, the request is refused: [lifecycle.Conflict], with a
 //     [lifecycle.LockedError] that names the job. A host with an open run is refused in the same
 //     way.

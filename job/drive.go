@@ -24,6 +24,24 @@ func (s *Service) Drive(ctx context.Context, id string) error {
 	return lifecycle.Wrap(s.driveJobByID(ctx, id), "")
 }
 
+// Join is [Service.Drive], but waits while another process drives the job, and takes over if that
+// process dies. The end of ctx only detaches the caller, and the job stays open: see
+// [Service.Cancel].
+func (s *Service) Join(ctx context.Context, id string) error {
+	err := s.Drive(ctx, id)
+	for isDrivenElsewhere(err, id) {
+		if err = s.sleepPollInterval(ctx); err != nil {
+			return lifecycle.Canceled.Errorf("%w", &lifecycle.StateError{Run: id, State: lifecycle.StateOpen, Err: err})
+		}
+		err = s.Drive(ctx, id)
+	}
+	if lifecycle.StateOf(err) == "" && (ctx.Err() != nil || lifecycle.KindOf(err).Temporary()) {
+		// Another process may be driving the job, so this error is no refusal.
+		return lifecycle.Wrap(&lifecycle.StateError{Run: id, State: lifecycle.StateOpen, Err: err}, "")
+	}
+	return err
+}
+
 func (s *Service) driveJobByID(ctx context.Context, id string) error {
 	j, err := scheduler.Load(ctx, s.journal, id)
 	switch {
@@ -64,7 +82,7 @@ func (s *Service) driveJob(ctx context.Context, j scheduler.Status) error {
 	}
 	// Without these checks, a server would write a record at each poll.
 	if err := cmp.Or(j.Hosts.CheckNotStopped(), r.CheckHandover(j, s.runConfig().Now())); err != nil {
-		return lifecycle.KindOf(err).Errorf("%w",
+		return j.Hosts.KindOfFailure(lifecycle.KindOf(err)).Errorf("%w",
 			&lifecycle.StateError{Run: j.Run, State: lifecycle.StateOpen, Err: err})
 	}
 	if kind, _ := s.findKind(j.Job.Kind); kind.journal != nil {

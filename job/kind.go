@@ -67,6 +67,19 @@ type Definition[S Spec, F any] struct {
 	// IgnoresOpenRuns reports whether to admit the job even if one of its unclaimed hosts has an
 	// open run. The job's plans then need a [lifecycle.Plan].Lock. Default: false.
 	IgnoresOpenRuns func(spec S) bool
+
+	// The remaining fields are for requests without an ID: see "Retries" in the package's
+	// documentation.
+
+	// Erases reports whether a second job of the spec would destroy the work of the first. Default:
+	// false.
+	Erases func(spec S) bool
+	// HarmlessPlans are the kinds of plans, such as a backup's, that do not count as a later change
+	// of a host. Default: none.
+	HarmlessPlans []string
+	// IsTooLateToJoin reports whether a run has begun an effect that must follow the request, such
+	// as a reboot. Default: false.
+	IsTooLateToJoin func(run journal.Status) bool
 }
 
 // Kind is a type of job that a [Service] can run. Create a Kind with [Define], and pass it to
@@ -82,6 +95,10 @@ type Kind struct {
 	image       func(spec json.RawMessage) string
 	options     func() []lifecycle.Option
 	journal     journal.Journal
+
+	erases          func(spec json.RawMessage) bool
+	harmlessPlans   []string
+	isTooLateToJoin func(run journal.Status) bool
 }
 
 // Define returns the Kind for a definition. A panic in one of the definition's functions becomes an
@@ -129,7 +146,22 @@ func Define[S Spec, F any](d Definition[S, F]) Kind {
 		}
 		return image
 	}
+	k.erases, k.harmlessPlans = d.callErases, d.HarmlessPlans
+	if d.IsTooLateToJoin != nil {
+		k.isTooLateToJoin = func(run journal.Status) bool { return isTrueOrPanics(d.IsTooLateToJoin, run) }
+	}
 	return k
+}
+
+func (d Definition[S, F]) callErases(text json.RawMessage) bool {
+	spec, err := decodeStrictJSON[S](text)
+	return err == nil && d.Erases != nil && isTrueOrPanics(d.Erases, spec)
+}
+
+// isTrueOrPanics is for questions whose cautious answer is yes.
+func isTrueOrPanics[T any](ask func(T) bool, subject T) (answer bool) {
+	panicked := guard.Call("the kind", func() error { answer = ask(subject); return nil })
+	return answer || panicked != nil
 }
 
 // readFacts returns the facts of a new job, or of the job old.

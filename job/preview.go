@@ -60,7 +60,8 @@ func (s *Service) previewRollout(ctx context.Context, spec Spec) (*scheduler.Rol
 		return nil, err
 	}
 	open, err := readOpenJobsAndRuns(ctx, s.journal)
-	if err == nil && open.findJobWithSameSpec(r.Job.Kind, r.Job.Args) == "" {
+	req.spec = r.Job.Args
+	if err == nil && open.findEqualJob(req) == nil {
 		err = open.checkConflicts(claimsOfNewJob(r), s.runConfig().Now())
 	}
 	if err != nil {

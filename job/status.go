@@ -30,6 +30,8 @@ type Status struct {
 	Updated   time.Time         `json:"last,omitzero"` // time of the last record
 	Policy    rollout.Policy    `json:"policy,omitzero"`
 
+	// MayHaveChanged is false if no attempt of the job has changed a host.
+	MayHaveChanged bool `json:"mayHaveChanged,omitempty"`
 	// Activity is State for display. An open job is "canceling", "paused", "running" while a host
 	// is [HostRunning], and otherwise "waiting".
 	Activity string `json:"activity,omitempty"`
@@ -155,6 +157,7 @@ func statusFromRollout(j scheduler.Status) Status {
 		}
 	}
 	s.Activity = s.describeActivity()
+	s.MayHaveChanged = j.Hosts.MayHaveChanged()
 	return s
 }
 

@@ -67,6 +67,8 @@ func Kind(c Config) job.Kind {
 		Image:  func(m Session) string { return nodes.Image(c.Workflows[m.Workflow]) },
 		Update: c.updateSession, CleanUp: c.removeOrphanedDownloads, NewID: job.NewUUID,
 		Journal: nodes.Journal, Options: nodes.Options,
+		Erases:        func(m Session) bool { return nodes.Erases(c.Workflows[m.Workflow]) },
+		HarmlessPlans: nodes.HarmlessPlans, IsTooLateToJoin: nodes.IsTooLateToJoin,
 	})
 }
 

@@ -159,6 +159,8 @@ func (e *erasedMeanwhileError) Error() string {
 	return "job " + e.job + " has erased the node meanwhile"
 }
 
+var errInstalledByThisJob = errors.New("this job has installed the node, but cannot finish the new system as it is")
+
 // ErrNewBackupStore is in the chain of the Precondition error for a backup store that has no ID,
 // at a site that is not known to have another store. See [backup.InitStore].
 var ErrNewBackupStore = permit.ErrNewStore

@@ -83,6 +83,9 @@ func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobF
 		Operation:       func(spec Spec) string { return string(spec.Op) },
 		Image:           Spec.describeImages,
 		IgnoresOpenRuns: func(spec Spec) bool { return spec.Op == OpDisarm },
+		Erases:          func(spec Spec) bool { return spec.Op.Erases() },
+		HarmlessPlans:   []string{OpBackup.runKind(), OpDisarm.runKind(), OpPowerOn.runKind()},
+		IsTooLateToJoin: hasBegunRestart,
 	}
 	if site == nil {
 		return d
@@ -376,7 +379,7 @@ func (b batch) isNodeWorkDone(ctx context.Context, m batchMember, earlier histor
 	isInstalled := false
 	if op == OpRebuild {
 		state, err := b.site.newPermitLog(node).Read(ctx)
-		isInstalled = m.wasRebuiltByOtherJob(b.job, state) || len(earlier) > 0 && state.Newest.Job == b.job
+		isInstalled = m.wasRebuiltByOtherJob(b.job, state) || b.job != "" && state.Newest.Job == b.job
 		hasOwnWishes := b.spec.Backup[host] != "" || len(b.spec.Disks[host]) > 0 ||
 			slices.Contains(b.spec.DestroyOSDs, host)
 		if hasOwnWishes && state.Newest.Job != b.job { // another installation does not fulfill them
@@ -531,4 +534,13 @@ func hasFailedToSettle(run journal.Status) bool {
 	return slices.ContainsFunc(run.Steps, func(s journal.StepStatus) bool {
 		return s.Outcome == lifecycle.OutcomeFailed && strings.HasPrefix(s.ID, stepid.SettlePrefix)
 	})
+}
+
+// hasBegunRestart reports whether a reboot or a power cycle has begun to take its node down.
+func hasBegunRestart(run journal.Status) bool {
+	hasRestarted := func(s journal.StepStatus) bool {
+		restarts := s.ID == stepid.PowerOff || s.ID == stepid.PowerOn || s.ID == stepid.Reboot
+		return restarts && (s.Begun || s.Outcome != "")
+	}
+	return opOfKind(run.Kind).isOneOf(OpReboot, OpPowerCycle) && slices.ContainsFunc(run.Steps, hasRestarted)
 }

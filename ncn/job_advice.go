@@ -60,7 +60,7 @@ func (b batch) advise(ctx context.Context, s job.Status) []job.Advice {
 			if s.State != lifecycle.StateDone {
 				overrides = append(overrides, job.Advice{Remedy: job.RemedySkip, Host: n.Node, Reason: erased.Error()})
 			}
-		case host.State == job.HostRefused && b.spec.Op.Rebuilds():
+		case host.State == job.HostRefused && b.spec.Op.Rebuilds() && !errors.Is(refusal, errInstalledByThisJob):
 			overrides = append(overrides, b.adviseDecisions(ctx, s, n, refusal)...)
 		default:
 			repairs = slices.Concat(repairs, b.adviseRollback(n), b.adviseRepairs(ctx, n, host))

@@ -13,7 +13,8 @@ import (
 //
 //   - a role, such as [Worker];
 //   - a [Spec] without Op and Hosts, whose other fields apply to the call;
-//   - the result of a function below. All but [WithReport] are short for a field of Spec.
+//   - the result of a function below. All but [WithID] and [WithReport] are short for a field of
+//     Spec.
 //
 // An option that a call would ignore is refused as Invalid. So is a field of a Spec that another
 // option sets too.
@@ -25,6 +26,7 @@ type Option interface {
 type options struct {
 	spec   Spec
 	report []func(*Report)
+	id     *string
 }
 
 type optionFunc func(*options)
@@ -180,6 +182,14 @@ func FromBackup(prefix string) Option {
 func Force(reason string) Option {
 	return optionFunc(func(o *options) { o.spec.Force = strings.TrimSpace(reason) })
 }
+
+// WithID gives the request an identity, so that the call can be repeated at any time. The repeated
+// call joins its open job, continues its failed job, or returns the result of its job that is done
+// or was canceled. Package [job] has the rules. The job gets this ID.
+//
+// An ID needs [Site.Journal], and is remembered until the job is pruned. Default: a call after a
+// success is a new request, and does the work again.
+func WithID(id string) Option { return optionFunc(func(o *options) { o.id = &id }) }
 
 // WithReport calls f with the result of a validation, whether the tests passed or not.
 // Another call that continues the job does not call f.

@@ -126,6 +126,7 @@ func (p *planner) factReadsForRebuild(ofRole ...step.Check) []step.Check {
 	return slices.Concat([]step.Check{
 		r.checkNotLocalNode, r.readIdentityAndBackupState, r.selectRollbackImage, r.readBootSettings,
 		r.detectAlreadyInstalled, r.checkNotRebuiltByOtherJob, r.dropUsedDecisions, r.checkChoiceIsCurrent,
+		r.checkNotInstalledByThisJob,
 		r.skipIfAlreadyInstalled(r.keepRunningImage), r.skipIfAlreadyInstalled(r.selectDisks), r.readBootOverride,
 	}, ofRole, p.lastReadsBeforeErasing())
 }
@@ -143,7 +144,7 @@ func (p *planner) factReadsForWipe(ofRole ...step.Check) []step.Check {
 	return slices.Concat(
 		[]step.Check{
 			r.checkNotLocalNode, r.readIdentity, r.selectDisks, r.readBackupState, r.readBootSettings,
-			r.checkNotRebuiltByOtherJob, r.checkChoiceIsCurrent, r.readBootOverride,
+			r.checkNotRebuiltByOtherJob, r.checkChoiceIsCurrent, r.checkNotInstalledByThisJob, r.readBootOverride,
 		},
 		ofRole,
 		p.lastReadsBeforeErasing(),

@@ -111,3 +111,25 @@ func (r *factReader) checkNotRebuiltByOtherJob(context.Context) error {
 	return lifecycle.Precondition.Errorf("%w, so this job leaves it alone; skip the node, or submit a new job for it",
 		&erasedMeanwhileError{job: r.permit.Newest.Job})
 }
+
+// checkNotInstalledByThisJob keeps a retry from erasing the system that its job has installed
+// (I23). Only consent that a person has given since then permits another installation.
+func (r *factReader) checkNotInstalledByThisJob(context.Context) error {
+	f, p, id := r.facts, r.permit, r.inspected
+	grant := p.Newest.Grant
+	hasOtherSystem := f.Boot != "" && id.Installed != p.Installation
+	isUnrecorded := r.ownsPermit() && p.AwaitsInstallation() && p.HasBooted && hasOtherSystem
+	if isUnrecorded { // the first boot has not finished
+		grant = p.Grant
+	}
+	if f.Finishes || !isUnrecorded && (f.Job == "" || p.Newest.Job != f.Job) {
+		return nil
+	}
+	hasNewConsent := f.Unreachable && r.member.SerialAtConsent >= grant ||
+		r.spec.destroysOSDs() && r.member.SerialAtOSDs >= grant
+	if r.member.HasLaterConsent && hasNewConsent {
+		return nil
+	}
+	return lifecycle.Unavailable.Errorf("%w; wait for the node or repair it, and continue the job; "+
+		"only a new job, with a new ID, erases the node again", errInstalledByThisJob)
+}

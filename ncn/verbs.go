@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
@@ -344,12 +345,35 @@ func (h Host) runOp(ctx context.Context, verb string, op Op, opts []Option) erro
 		return wrapRefusal(err, h.Name)
 	}
 	jobs := h.site.newJobService(o.report)
-	var submit []job.Option
-	if op == OpValidate || len(o.report) > 0 { // an equal job has older results, and reports to others
-		submit = append(submit, job.WithID(h.site.newRunID()))
-	}
-	err = jobs.Run(ctx, o.spec, submit...)
+	err = h.site.runRequest(ctx, jobs, o)
 	return lifecycle.Wrap(errorOfFailedHost(ctx, jobs, err), node.Name)
+}
+
+// runRequest runs the job of a verb.
+func (s *Site) runRequest(ctx context.Context, jobs *job.Service, o options) error {
+	switch op := o.spec.Op; {
+	case o.id != nil:
+		if err := s.requireTransports(viaJournal); err != nil {
+			return wrapRefusal(fmt.Errorf("WithID needs a journal: %w", err), "")
+		}
+		return jobs.Run(ctx, o.spec, job.WithID(*o.id))
+	case op.Erases() && isNil(s.Journal):
+		return runWithoutRetry(ctx, jobs, o.spec, s.newRunID())
+	case op == OpValidate, len(o.report) > 0 && !op.Erases(): // an equal job has older results, and reports to others
+		return jobs.Run(ctx, o.spec, job.WithID(s.newRunID()))
+	}
+	return jobs.Run(ctx, o.spec)
+}
+
+// runWithoutRetry runs a job that no later call can find. Once the job has changed a node, its
+// error is not temporary, because the same call would erase the node again.
+func runWithoutRetry(ctx context.Context, jobs *job.Service, spec Spec, id string) error {
+	err := jobs.Run(ctx, spec, job.WithID(id))
+	status, _ := jobs.Get(context.WithoutCancel(ctx), id) // a refused request has no job
+	if lifecycle.KindOf(err).Temporary() && status.MayHaveChanged {
+		return lifecycle.Incomplete.Errorf("%w", err)
+	}
+	return err
 }
 
 // errorOfFailedHost turns the error of a job of one node into the state and the cause of the host
@@ -376,7 +400,10 @@ func errorOfFailedHost(ctx context.Context, jobs *job.Service, err error) error 
 	if run, ok := errors.AsType[*lifecycle.StateError](cause.Err); ok {
 		cause.State, cause.Err = run.State, run.Err
 	}
-	return &lifecycle.Error{Kind: lifecycle.KindOf(end.Hosts[0]), Err: cause}
+	if status, _ := jobs.Get(ctx, ended.Run); status.MayHaveChanged && cause.State == lifecycle.StateRefused {
+		cause.State = lifecycle.StateFailed
+	}
+	return &lifecycle.Error{Kind: lifecycle.KindOf(err), Err: cause}
 }
 
 // Upgrade rebuilds the hosts with new images, as a job that this process drives, in this order:
@@ -414,5 +441,5 @@ func Upgrade(ctx context.Context, site *Site, hosts []string, opts ...Option) er
 		return wrapRefusal(err, "")
 	}
 	o.spec.Role = cmp.Or(o.spec.Role, AnyRole)
-	return lifecycle.Wrap(site.newJobService(o.report).Run(ctx, o.spec), "")
+	return lifecycle.Wrap(site.runRequest(ctx, site.newJobService(o.report), o), "")
 }

@@ -70,7 +70,7 @@ func (a *app) runRequest(
 			return err
 		}
 	}
-	submit := func() (string, error) { return jobs.Submit(ctx, r.spec, job.WithLabels(flags.Label)) }
+	submit := func() (string, error) { return jobs.Submit(ctx, r.spec, job.WithLabels(flags.Label), job.Confirmed()) }
 	return a.runOwnJob(ctx, jobs, submit, func(id string) jobEnding {
 		if flags.Detach {
 			return func() error { return a.printDetachedJobID(id) }

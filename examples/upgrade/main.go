@@ -3,7 +3,7 @@
 // reboot, and returns the node to service only if the check passes. Nodes that have the version
 // already are left alone.
 //
-// Run the same command again to continue the job after a crash, a pause or a failure. ncnctl can
+// Run the same command again to continue the job after a crash or a failure. ncnctl can
 // show, pause and cancel the job, but cannot drive it, because ncnctl lacks the action.
 //
 //	go run ./upgrade site.yaml firmware-2.1 2.1 ncn-w001 ncn-w002 ncn-w003
@@ -85,18 +85,5 @@ func upgrade(ctx context.Context, jobs *job.Service, id, version string, nodes [
 		Actions: []ncn.Use{{Name: flash.Name, Params: map[string]any{"version": version}}},
 		Policy:  rollout.Policy{Canary: 1, MaxConcurrent: 2},
 	}
-	if _, err := jobs.Submit(ctx, spec, job.WithID(id)); err != nil { // refuses the ID of another request
-		return err
-	}
-	status, err := jobs.Get(ctx, id)
-	if err != nil || status.State == lifecycle.StateDone {
-		return err
-	}
-	if status.Activity == "canceling" { // the job has to end before it can be continued
-		return jobs.Drive(ctx, id)
-	}
-	if err := jobs.Continue(ctx, id); err != nil {
-		return err
-	}
-	return jobs.Drive(ctx, id)
+	return jobs.Run(ctx, spec, job.WithID(id))
 }

@@ -112,7 +112,7 @@ func (c Control) checkActionApplicable(ctx context.Context, action, host string)
 	}
 	i, known := s.Hosts.indexByHost()[host]
 	switch perHost := action == ActionHold || action == ActionUnhold || action == ActionSkip; {
-	case action == ActionDelete:
+	case action == ActionDelete, action == journal.ActionCancel && s.State == lifecycle.StateFailed:
 	case s.State == lifecycle.StateDone, s.State != lifecycle.StateOpen && action != ActionSkip:
 		return lifecycle.Precondition.Errorf("job %s has ended %s", c.Rollout, s.State)
 	case perHost && !known:

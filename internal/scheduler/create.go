@@ -71,7 +71,8 @@ func (d *driver) reopenRollout(ctx context.Context, old Status, replacement *Rol
 		err = checkNotDeleted(old.Run, requests)
 	}
 	// One record does both, so that a crash cannot leave a new plan that is halted.
-	retry := journal.Record{Type: journal.RecordRetry, OldRequests: len(requests)}
+	// A cancellation that the caller has not seen still counts.
+	retry := journal.Record{Type: journal.RecordRetry, OldRequests: old.requests}
 	if err == nil && replacement != nil {
 		retry.Plan, err = replacement.replacementPlanRecord(old)
 	}

@@ -37,16 +37,18 @@ type HostState struct {
 	Group    string
 	Started  time.Time // zero for a host that was never started
 	Ended    time.Time
-	Attempts int               // number of starts
-	Run      string            // ID of the host's last run, once the host was started
-	Outcome  lifecycle.Outcome // empty until the host has ended
-	State    lifecycle.State   // of its run, when it failed; StateRefused if the host could not be planned
-	Kind     lifecycle.Kind    // of the error, when it failed
-	Message  string            // the error, or who skipped the host and why
-	Options  []string          // of the error, if it is a [lifecycle.OptionError]
-	Held     string            // by whom and why the host is held; empty when not held
-	Outage   *lifecycle.Outage // nil when the host is available
-	Deferred bool              // [Rollout.Admit] does not let the host start now
+	Attempts int // number of starts
+	// MayBeChanged means that an attempt has ended, and was neither refused nor skipped.
+	MayBeChanged bool
+	Run          string            // ID of the host's last run, once the host was started
+	Outcome      lifecycle.Outcome // empty until the host has ended
+	State        lifecycle.State   // of its run, when it failed; StateRefused if the host could not be planned
+	Kind         lifecycle.Kind    // of the error, when it failed
+	Message      string            // the error, or who skipped the host and why
+	Options      []string          // of the error, if it is a [lifecycle.OptionError]
+	Held         string            // by whom and why the host is held; empty when not held
+	Outage       *lifecycle.Outage // nil when the host is available
+	Deferred     bool              // [Rollout.Admit] does not let the host start now
 
 	// EarlierRuns are the IDs of the host's runs before Run, oldest first: see [Rollout.Replan].
 	EarlierRuns []string

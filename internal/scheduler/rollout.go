@@ -343,7 +343,8 @@ func (d *driver) driveRollout(ctx context.Context) error {
 		return nil
 	}
 	return &lifecycle.Error{
-		Kind: lifecycle.KindOf(err), Err: &lifecycle.StateError{Run: d.rollout.ID, State: state, Err: err},
+		Kind: d.state.KindOfFailure(lifecycle.KindOf(err)),
+		Err:  &lifecycle.StateError{Run: d.rollout.ID, State: state, Err: err},
 	}
 }
 
@@ -747,12 +748,15 @@ func (d *driver) recordHostResult(ctx context.Context, rec journal.Record) {
 	if isLeftOut && slices.Contains(d.rollout.Required, rec.Step) {
 		rec.Outcome, rec.State = lifecycle.OutcomeSkipped, lifecycle.StateRefused
 	}
+	i := d.index[rec.Step]
+	h := &d.state.Hosts[i]
+	if rec.Kind == lifecycle.Precondition && (h.MayBeChanged || rec.State != lifecycle.StateRefused) {
+		rec.Kind = lifecycle.Incomplete
+	}
 	if err := d.appendRecord(ctx, rec); err != nil {
 		d.stopRollout(err)
 		return
 	}
-	i := d.index[rec.Step]
-	h := &d.state.Hosts[i]
 	end := lifecycle.Event{
 		Type: lifecycle.EventHostEnd, Node: h.Host, Run: h.Run, Index: i + 1, Outcome: rec.Outcome, State: rec.State,
 		ErrorKind: rec.Kind, Detail: rec.Message,
@@ -775,6 +779,9 @@ func (h *HostState) markStarted(intent journal.Record, now time.Time) {
 }
 
 func (h *HostState) markEnded(rec journal.Record, now time.Time) {
+	if rec.Outcome != lifecycle.OutcomeSkipped && rec.State != lifecycle.StateRefused {
+		h.MayBeChanged = true
+	}
 	h.Ended, h.Outcome, h.State, h.Kind, h.Message = now, rec.Outcome, rec.State, rec.Kind, rec.Message
 	h.Options = rec.Options
 }
@@ -800,7 +807,7 @@ func (d *driver) finalError(state lifecycle.State) error {
 		if halt := d.describeHalt(); halt != "" {
 			text += "; halted: " + halt
 		}
-		return &lifecycle.Error{Kind: d.firstHostErrorKind(), Err: d.newEndError(text)}
+		return &lifecycle.Error{Kind: d.state.KindOfFailure(d.firstHostErrorKind()), Err: d.newEndError(text)}
 	}
 }
 

@@ -20,6 +20,7 @@ type Job struct {
 	Kind      string            `json:"kind,omitempty"`
 	Operation string            `json:"operation,omitempty"` // for display; default: Kind
 	Args      json.RawMessage   `json:"args,omitempty"`      // the spec
+	Digest    string            `json:"digest,omitempty"`    // of the spec before it was normalized
 	Facts     json.RawMessage   `json:"facts,omitempty"`     // read from the cluster at the submission
 	Labels    map[string]string `json:"labels,omitempty"`
 	Claims    []string          `json:"claims,omitempty"`
@@ -30,12 +31,14 @@ type Job struct {
 // Status is the recorded state of a rollout. Its Steps are the hosts.
 type Status struct {
 	journal.Status
-	Job     Job
-	Request string // ID of the request that began the rollout
-	Policy  rollout.Policy
-	Hosts   State
+	Job      Job
+	FirstJob Job    // as submitted, before any replacement
+	Request  string // ID of the request that began the rollout
+	Policy   rollout.Policy
+	Hosts    State
 
-	rev int // number of records
+	rev      int // number of records
+	requests int // number of requests
 }
 
 // Load returns the state of a rollout, from its records and requests. Outages and the result of
@@ -78,9 +81,15 @@ func statusFromRecords(records []journal.Record, asked []journal.Request) (Statu
 	if err != nil {
 		return Status{}, err
 	}
+	first := a
+	if slices.ContainsFunc(records[1:], func(r journal.Record) bool { return r.Plan != nil }) {
+		if first, err = decodePlanArgs(records[:1]); err != nil {
+			return Status{}, err
+		}
+	}
 	s := Status{
 		Status: journal.StatusOf(records), Job: a.Job, Request: records[0].Request, Policy: a.Policy,
-		Hosts: a.initialState(), rev: len(records),
+		Hosts: a.initialState(), rev: len(records), requests: len(asked), FirstJob: first.Job,
 	}
 	s.Hosts.replayRecords(records)
 	index := s.Hosts.indexByHost()
@@ -177,6 +186,19 @@ func (s *State) replayRecords(records []journal.Record) {
 	}
 }
 
+// MayHaveChanged returns false if no attempt has changed a host.
+func (s *State) MayHaveChanged() bool {
+	return slices.ContainsFunc(s.Hosts, func(h HostState) bool { return h.MayBeChanged || h.isRunning() })
+}
+
+// KindOfFailure returns the kind of the rollout's error, for the kind of its cause.
+func (s *State) KindOfFailure(cause lifecycle.Kind) lifecycle.Kind {
+	if cause == lifecycle.Precondition && s.MayHaveChanged() {
+		return lifecycle.Incomplete
+	}
+	return cause
+}
+
 // resetFailedHosts resets the hosts that failed or were left out, so that they start again.
 func (s *State) resetFailedHosts() {
 	s.Halted = ""
@@ -184,7 +206,7 @@ func (s *State) resetFailedHosts() {
 		if h := &s.Hosts[i]; h.Outcome == lifecycle.OutcomeFailed || h.isRequiredButSkipped() {
 			*h = HostState{
 				Host: h.Host, Group: h.Group, Attempts: h.Attempts, Run: h.Run, EarlierRuns: h.EarlierRuns,
-				skips: h.skips,
+				skips: h.skips, MayBeChanged: h.MayBeChanged,
 			}
 		}
 	}

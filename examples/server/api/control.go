@@ -38,7 +38,7 @@ func (s *Server) jobsContract() contract {
 				"Get the fault tolerance of etcd and Ceph", handle(s.getCachedFaultTolerance)},
 
 			{"submitJob", "POST", "/jobs", adminScopes, accepted,
-				"Submit a job", s.newSpecHandler(handle(s.submitSpec))},
+				"Submit a job", s.newSpecHandler(handle(s.submitSpec).withIdempotencyKey())},
 			{"previewJob", "POST", "/jobs/preview", adminScopes, ok, "Tell what a job would do, and change nothing",
 				s.newSpecHandler(handle(s.previewSpec)).withParameters(perHost)},
 			{"updateJob", "PUT", "/jobs/{id}", adminScopes, ok,

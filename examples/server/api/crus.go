@@ -29,7 +29,7 @@ func (s *Server) crusContract() contract {
 		Problem: crusErrorResponse, ProblemType: "application/problem+json",
 		Routes: []route{
 			{"createCrusSession", "POST", "/session", adminScopes, http.StatusCreated,
-				"Create a session", handle(s.createCRUSSession)},
+				"Create a session", handle(s.createCRUSSession).withIdempotencyKey()},
 			{"listCrusSessions", "GET", "/session", readScopes, http.StatusOK,
 				"List sessions", handle(s.listCRUSSessions)},
 			{"getCrusSession", "GET", "/session/{upgrade_id}", readScopes, http.StatusOK,
@@ -93,7 +93,7 @@ func (s *Session) UnmarshalJSON(text []byte) error {
 }
 
 func (s *Server) createCRUSSession(c *apiCall, in Session) (CrusStatus, error) {
-	id, err := s.jobServiceAsCaller(c).Submit(c.Context(), in.Spec)
+	id, err := s.submitJob(c, in.Spec)
 	if err != nil {
 		return CrusStatus{}, err
 	}

@@ -33,7 +33,7 @@ func (s *Server) runOperationOnNode(c *apiCall, spec ncn.Spec) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	id, err := s.jobServiceAsCaller(c).Submit(c.Context(), spec)
+	id, err := s.submitJob(c, spec, job.JoinLate())
 	if err != nil {
 		return "", err
 	}
@@ -140,13 +140,31 @@ func (s *Server) newCreateJobHandler(op ncn.Op) handler {
 			c.Code, status.State, status.Labels = http.StatusOK, dryRunState, in.Labels
 			return status, err
 		}
-		return s.submitJobAndAccept(c, "/ncn/"+string(op), spec, job.WithLabels(in.Labels))
-	}).withExtraSuccessCode(http.StatusOK)
+		return s.submitJobAndAccept(c, "/ncn/"+string(op), spec, job.WithLabels(in.Labels), job.JoinLate())
+	}).withIdempotencyKey().withExtraSuccessCode(http.StatusOK)
+}
+
+// idempotencyKey is the header of draft-ietf-httpapi-idempotency-key-header, which quotes the
+// value. Most clients do not.
+const idempotencyKey = "Idempotency-Key"
+
+// submitJob submits a job in the caller's name, and with the caller's ID.
+func (s *Server) submitJob(c *apiCall, spec job.Spec, opts ...job.Option) (string, error) {
+	if keys := c.Request.Header.Values(idempotencyKey); len(keys) > 0 {
+		opts = append(opts, job.WithID(strings.Trim(strings.Join(keys, ","), `"`)))
+	}
+	return s.jobServiceAsCaller(c).Submit(c.Context(), spec, opts...)
+}
+
+// withIdempotencyKey documents the header for a handler that calls submitJob.
+func (h handler) withIdempotencyKey() handler {
+	h.submitsJob = true
+	return h
 }
 
 // submitJobAndAccept answers 202, with the job's address below path.
 func (s *Server) submitJobAndAccept(c *apiCall, path string, spec job.Spec, opts ...job.Option) (job.Status, error) {
-	id, err := s.jobServiceAsCaller(c).Submit(c.Context(), spec, opts...)
+	id, err := s.submitJob(c, spec, opts...)
 	if err != nil {
 		return job.Status{}, err
 	}

@@ -29,7 +29,7 @@ func (s *Server) maintenanceContract() contract {
 		},
 		Routes: []route{
 			{"createMaintenance", "POST", "/v1/maintenance", adminScopes, 200,
-				"Create maintenance session", handle(s.createMaintenanceSession)},
+				"Create maintenance session", handle(s.createMaintenanceSession).withIdempotencyKey()},
 			{"listMaintenances", "GET", "/v1/maintenance", readScopes, 200,
 				"Get maintenance sessions", handle(s.listMaintenanceSessionIDs)},
 			{"getMaintenance", "GET", "/v1/maintenance/{session_id}", readScopes, 200,
@@ -68,7 +68,7 @@ type SessionDetail struct {
 }
 
 func (s *Server) createMaintenanceSession(c *apiCall, in maintenance.Session) (SessionID, error) {
-	id, err := s.jobServiceAsCaller(c).Submit(c.Context(), in)
+	id, err := s.submitJob(c, in, job.JoinLate())
 	return SessionID{id}, err
 }
 

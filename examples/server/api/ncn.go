@@ -54,7 +54,8 @@ func (s *Server) ncnContract() contract {
 			{"validateNode", "POST", "/ncn/{hostname}/validate", readScopes, ok,
 				"Perform validation on a NCN", s.newNodeOperationHandler(ncn.OpValidate)},
 			{"postUpgrade", "POST", "/ncn/{type}/post-upgrade", adminScopes, accepted,
-				"Perform post upgrade actions", handle(s.submitPostUpgradeJob).withParameters(nodeClass)},
+				"Perform post upgrade actions",
+				handle(s.submitPostUpgradeJob).withIdempotencyKey().withParameters(nodeClass)},
 
 			{"createRebootJob", "POST", "/ncn/reboot", adminScopes, accepted,
 				"Reboot nodes", s.newCreateJobHandler(ncn.OpReboot)},
@@ -98,7 +99,7 @@ type ImageObject struct {
 }
 
 func newAsyncCapableHandler[In any](f func(*apiCall, In) (string, error)) handler {
-	h := handle(f)
+	h := handle(f).withIdempotencyKey()
 	h.allowsAsync, h.otherCode = true, http.StatusAccepted
 	return h
 }

@@ -104,6 +104,9 @@ func openAPIParameters(r route) []object {
 	for _, p := range declared {
 		add("query", p)
 	}
+	if r.Handler.submitsJob {
+		add("header", parameter{idempotencyKey, "The job's ID, which makes a retry safe.", stringSchema()})
+	}
 	if r.Handler.allowsAsync {
 		add("header", parameter{"Prefer", "Answer at once, with 202.", stringSchema("respond-async")})
 	}

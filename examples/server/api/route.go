@@ -46,6 +46,7 @@ type route struct {
 type handler struct {
 	request, reply reflect.Type // nil: no body
 	allowsAsync    bool         // answers 202 to a client that sends "Prefer: respond-async"
+	submitsJob     bool         // reads the header Idempotency-Key
 	optional       bool         // a missing body means {}
 	otherCode      int          // a second code whose body is the reply; 0 means none
 	parameters     []parameter  // those that are not in the route's path are in the query

@@ -38,7 +38,7 @@ var enums = map[reflect.Type][]any{
 	reflect.TypeFor[lifecycle.Kind](): {
 		lifecycle.Invalid, lifecycle.Unauthenticated, lifecycle.Denied, lifecycle.NotFound, lifecycle.Precondition,
 		lifecycle.Conflict, lifecycle.Unknown, lifecycle.Unavailable, lifecycle.Timeout, lifecycle.Canceled,
-		lifecycle.Internal,
+		lifecycle.Incomplete, lifecycle.Internal,
 	},
 	reflect.TypeFor[job.HostState](): {
 		job.HostWaiting, job.HostHeld, job.HostRunning, job.HostSkipped, job.HostDone, job.HostRefused, job.HostFailed,

@@ -1,0 +1,37 @@
+package fakes
+
+import "context"
+
+// This file checks that a retry is no new request (I23).
+
+// installAttempt is a run that holds a machine's permit.
+type installAttempt struct {
+	run, job string
+	specs    int // that the job has had; each after the first is a person's decision
+}
+
+// currentInstallAttempt returns the zero value if no run may erase the machine.
+func (m *Machine) currentInstallAttempt() installAttempt {
+	permits := m.c.readPermits(m.node.Name)
+	if len(permits) == 0 || permits[0].Stage == "spent" {
+		return installAttempt{}
+	}
+	attempt := installAttempt{run: permits[0].Run, job: permits[0].Job}
+	records, _ := m.c.watchedJournal.Records(context.Background(), attempt.job)
+	for _, r := range records {
+		if r.Plan != nil {
+			attempt.specs++
+		}
+	}
+	return attempt
+}
+
+// checkNotErasedByRetry checks the first write that destroys the machine's system.
+func (m *Machine) checkNotErasedByRetry() {
+	first, now := m.installedBy, m.currentInstallAttempt()
+	if first.job != "" && first.job == now.job && first.specs == now.specs && first.run != now.run {
+		m.c.addViolation("I23", "run %s erases the system that run %s of the same request has installed on %s",
+			now.run, first.run, m.node.Name)
+	}
+	m.installedBy = installAttempt{}
+}

@@ -1,0 +1,199 @@
+package job
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"reflect"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/randid"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
+)
+
+// Option configures [Service.Submit] and [Service.Run].
+type Option func(*submitRequest)
+
+// WithLabels sets the labels of a new job, by which [Service.List] can filter. Default: none.
+func WithLabels(labels map[string]string) Option { return func(r *submitRequest) { r.labels = labels } }
+
+// WithID gives the request an identity, which becomes the ID of its job. The call can then be
+// repeated at any time: see "Retries" in the package's documentation. The ID must pass
+// [lifecycle.CheckRunID]. Default: the job gets a random ID.
+func WithID(id string) Option {
+	return func(r *submitRequest) {
+		r.id = id
+		r.err = lifecycle.CheckRunID(id)
+	}
+}
+
+// Confirmed declares that a person has just confirmed the request. Without an ID, the request
+// then never continues a job that has failed.
+func Confirmed() Option { return func(r *submitRequest) { r.isConfirmed = true } }
+
+// JoinLate lets a request without an ID join an equal open job at any point, also a reboot that
+// has begun. JoinLate is for protocols whose clients retry, and have no IDs.
+func JoinLate() Option { return func(r *submitRequest) { r.joinsLate = true } }
+
+type submitRequest struct {
+	id          string
+	kind        string
+	spec        json.RawMessage
+	labels      map[string]string
+	isConfirmed bool
+	joinsLate   bool
+	replaces    *Status // the job that [Service.Update] changes
+	err         error   // of an option
+}
+
+func newSubmitRequest(spec Spec, opts []Option) (r submitRequest, err error) {
+	if v := reflect.ValueOf(spec); spec == nil || v.Kind() == reflect.Pointer && v.IsNil() {
+		return r, lifecycle.Invalid.Errorf("the spec is nil")
+	}
+	for _, o := range opts {
+		o(&r)
+	}
+	r.kind = spec.JobKind()
+	r.spec, err = encodeJSON(spec)
+	return r, cmp.Or(r.err, err)
+}
+
+func (r submitRequest) digest() string { return fmt.Sprintf("%x", sha256.Sum256(r.spec)) }
+
+// Submit records a job, and returns its ID. A process that calls [Service.Serve] or [Service.Drive]
+// then drives the job. For a retry, Submit returns the ID of the earlier job, and reopens that job
+// if it has failed.
+//
+// Errors: Conflict (see Retries and Admission in the package's documentation), NotFound (the kind),
+// and those of the kind's Resolve and of the journal. With an error and an ID, the job may exist:
+// check with [Service.Get].
+func (s *Service) Submit(ctx context.Context, spec Spec, opts ...Option) (id string, err error) {
+	req, err := newSubmitRequest(spec, opts)
+	if err == nil {
+		id, err = s.submitJob(ctx, req)
+	}
+	return id, s.forbidUnsafeRetry(req, lifecycle.Wrap(err, ""))
+}
+
+// Run calls [Service.Submit] and then [Service.Join]. With [WithID], the same call takes the job up
+// again after a crash, a deadline or a failure.
+func (s *Service) Run(ctx context.Context, spec Spec, opts ...Option) error {
+	id, err := s.Submit(ctx, spec, opts...)
+	if err != nil {
+		return err
+	}
+	req, _ := newSubmitRequest(spec, opts) // Submit has accepted both
+	return s.forbidUnsafeRetry(req, s.Join(ctx, id))
+}
+
+// forbidUnsafeRetry replaces a temporary kind if the same call could erase again. Another driver
+// may finish an open job, and only an ID finds a job that is done.
+func (s *Service) forbidUnsafeRetry(req submitRequest, err error) error {
+	kind, unknown := s.findKind(req.kind)
+	if !lifecycle.KindOf(err).Temporary() || req.id != "" || unknown != nil || !kind.erases(req.spec) {
+		return err
+	}
+	if state := lifecycle.StateOf(err); state == lifecycle.StateOpen || state == lifecycle.StateDone {
+		return lifecycle.Incomplete.Errorf("%w", err)
+	}
+	return err
+}
+
+// submitJob looks for an earlier job before it asks the cluster, because that job may have made the
+// request invalid.
+func (s *Service) submitJob(ctx context.Context, req submitRequest) (string, error) {
+	kind, err := s.findKind(req.kind)
+	if err != nil {
+		return "", err
+	}
+	earlier, err := s.findEarlierJob(ctx, kind, req)
+	if err == nil && earlier == nil {
+		var id string
+		if id, earlier, err = s.submitNewJob(ctx, kind, req); earlier == nil {
+			return id, err
+		}
+	}
+	if err == nil && isContinuedByRetry(*earlier) {
+		err = s.reopenForRetry(ctx, earlier.Run)
+	}
+	if err != nil {
+		return "", err
+	}
+	return earlier.Run, nil
+}
+
+// submitNewJob may still find an earlier job: a parallel retry was quicker, or has used aliases.
+func (s *Service) submitNewJob(
+	ctx context.Context, kind Kind, req submitRequest,
+) (id string, earlier *scheduler.Status, err error) {
+	r, refusal := s.buildRolloutForRequest(ctx, req)
+	if refusal != nil {
+		if earlier, err = s.findEarlierJob(ctx, kind, req); earlier != nil {
+			return "", earlier, err
+		}
+		if req.id != "" && !lifecycle.KindOf(refusal).Temporary() {
+			refusal = cmp.Or(s.checkIDIsNew(ctx, req.id, nil), refusal)
+		}
+		return "", nil, refusal
+	}
+	unlock, err := s.lockAdmission(ctx)
+	if err != nil {
+		return "", nil, err
+	}
+	defer unlock()
+	if err := s.checkSameJournal(ctx, kind); err != nil {
+		return "", nil, err
+	}
+	req.spec = r.Job.Args
+	if earlier, err = s.findEarlierJob(ctx, kind, req); earlier != nil || err != nil {
+		return "", earlier, err
+	}
+	if req.id != "" {
+		if err := s.checkIDIsNew(ctx, req.id, r.Hosts); err != nil {
+			return "", nil, err
+		}
+	}
+	id, err = s.createJob(ctx, r)
+	return id, nil, err
+}
+
+func (s *Service) createJob(ctx context.Context, r *scheduler.Rollout) (string, error) {
+	open, err := readOpenJobsAndRuns(ctx, s.journal)
+	if err != nil {
+		return "", err
+	}
+	if err := open.checkConflicts(claimsOfNewJob(r), s.runConfig().Now()); err != nil {
+		return "", err
+	}
+	defer s.wakeServeLoop()
+	// A client that hangs up must not leave half a job.
+	err = r.Create(context.WithoutCancel(ctx), s.runOptions()...)
+	if err != nil && lifecycle.StateOf(err) != lifecycle.StateOpen {
+		return "", err
+	}
+	return r.ID, err
+}
+
+// buildRolloutForRequest returns the rollout of a new job.
+func (s *Service) buildRolloutForRequest(ctx context.Context, req submitRequest) (*scheduler.Rollout, error) {
+	kind, err := s.findKind(req.kind)
+	if err != nil {
+		return nil, err
+	}
+	j, err := kind.resolve(ctx, req.spec, req.replaces)
+	if err != nil {
+		return nil, err
+	}
+	j.Labels = req.labels
+	j.Digest = req.digest()
+	switch {
+	case req.id != "":
+	case kind.newID != nil:
+		req.id = kind.newID()
+	default:
+		req.id = randid.New(s.runConfig().Now())
+	}
+	return kind.build(req.id, j)
+}

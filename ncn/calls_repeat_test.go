@@ -1,0 +1,320 @@
+package ncn_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// undisturbed returns the steps of the call, and the generation of its node afterwards. The quick
+// tests get every seventh step, and the last.
+func (c callCase) undisturbed(t *testing.T) (steps []string, generation int) {
+	c.play(t, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+		site.Observer = func(e lifecycle.Event) {
+			if e.Type == lifecycle.EventStep && (!testing.Short() || (e.Total-e.Index)%7 == 0) {
+				steps = append(steps, e.Step)
+			}
+		}
+		require.NoError(t, c.call(t.Context(), site))
+		generation = cluster.Machine(c.node).Generation()
+	})
+	return steps, generation
+}
+
+func TestCallRepeatedAfterSuccessChangesNothing(t *testing.T) {
+	forEachCall(t, func(t *testing.T, c callCase) {
+		c.play(t, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+			require.NoError(t, c.call(t.Context(), site, ncn.WithID("r")))
+			writes := len(cluster.Calls())
+			require.NoError(t, c.call(t.Context(), site, ncn.WithID("r")))
+			require.Len(t, cluster.Calls(), writes)
+		})
+	})
+}
+
+func TestCallRepeatedAfterDeadlineAtEachStep(t *testing.T) {
+	forEachCall(t, func(t *testing.T, c callCase) {
+		steps, generation := c.undisturbed(t)
+		for _, step := range steps {
+			c.play(t, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+				first, detach := context.WithCancel(t.Context())
+				defer detach()
+				site.Observer = func(e lifecycle.Event) {
+					if e.Step == step {
+						detach()
+					}
+				}
+				require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(c.call(first, site, ncn.WithID("r"))), step)
+				require.NoError(t, c.call(t.Context(), site, ncn.WithID("r")), step)
+				require.Equal(t, generation, cluster.Machine(c.node).Generation(), step)
+			})
+		}
+	})
+}
+
+func TestCallRepeatedAfterFailureAtEachStep(t *testing.T) {
+	forEachCall(t, func(t *testing.T, c callCase) {
+		steps, generation := c.undisturbed(t)
+		for _, step := range steps {
+			c.play(t, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+				writes := len(cluster.Calls())
+				cluster.OnCall(func(call fakes.Call) error {
+					if call.By.Step == step {
+						return lifecycle.Precondition.Errorf("injected")
+					}
+					return nil
+				}, nil)
+				err := c.call(t.Context(), site, ncn.WithID("r"))
+				cluster.OnCall(nil, nil)
+				for range 3 { // at once, and when the node is up
+					if errors.Is(err, lifecycle.Precondition) {
+						require.Len(t, cluster.Calls(), writes, "%s: %v", step, err)
+					}
+					err = c.call(t.Context(), site, ncn.WithID("r"))
+					time.Sleep(5 * time.Minute)
+				}
+				if c.op == ncn.OpReboot && len(c.after) > 0 && step == "power-on" {
+					// The failed run has disarmed the wiped node, and a reboot never arms a node.
+					require.Error(t, err)
+					err = ncn.Rebuild(t.Context(), site.Host(c.node), ncn.Worker)
+				}
+				assert.NoError(t, err, step)
+				assert.Equal(t, generation, cluster.Machine(c.node).Generation(), step)
+			})
+		}
+	})
+}
+
+// retryScene is a cluster without CSM, whose check fails on the node in alerting.
+type retryScene struct {
+	*testing.T
+	cluster  *fakes.Cluster
+	site     *ncn.Site
+	jobs     *job.Service
+	alerting atomic.Value
+}
+
+func playRetry(t *testing.T, alerting string, test func(*retryScene)) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &retryScene{T: t, cluster: fakes.NewCluster(t, fakes.Layout{Stock: true, Masters: 1, Workers: 4})}
+		s.site = s.cluster.Site()
+		s.jobs = job.New(s.site.Journal, ncn.Kind(s.site))
+		s.alerting.Store(alerting)
+		s.site.Checks = []ncn.Check{{Name: "no-alerts", Run: func(_ context.Context, t ncn.Task) error {
+			if t.Node.Name == s.alerting.Load() {
+				return errors.New("monitoring does not answer")
+			}
+			return nil
+		}}}
+		test(s)
+	})
+}
+
+func (s *retryScene) rebuild(opts ...ncn.Option) error {
+	return ncn.Rebuild(s.Context(), s.site.Host("worker1"), append(opts, ncn.Worker)...)
+}
+
+func (s *retryScene) requireReinstalls(n int) {
+	s.Helper()
+	require.Equal(s, n, s.cluster.Machine("worker1").Generation()-1)
+}
+
+func TestRetryOfATemporaryErrorErasesOnce(t *testing.T) {
+	for _, hasJournal := range []bool{true, false} {
+		playRetry(t, "worker1", func(s *retryScene) {
+			if !hasJournal {
+				s.site.Journal = nil
+				s.cluster.AllowArmed("worker1")
+			}
+			for range 4 {
+				err := s.rebuild()
+				require.Equal(s, hasJournal, lifecycle.KindOf(err).Temporary(), err)
+				if !hasJournal {
+					break
+				}
+			}
+			s.requireReinstalls(1)
+		})
+	}
+}
+
+func TestRestartedProgramDoesNotEraseFinishedNodes(t *testing.T) {
+	playRetry(t, "worker3", func(s *retryScene) {
+		s.site.Checks[0].Before = ncn.Outage
+		spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{"worker1", "worker2", "worker3"}}
+		require.Error(s, s.jobs.Run(s.Context(), spec))
+		s.alerting.Store("")
+		require.NoError(s, s.jobs.Run(s.Context(), spec))
+		s.requireReinstalls(1)
+	})
+}
+
+func TestOnlyALaterChangeMakesACallWithoutIDNew(t *testing.T) {
+	for _, tt := range []struct {
+		later      ncn.Op
+		node       string
+		reinstalls int
+	}{
+		{ncn.OpBackup, "worker1", 1}, {ncn.OpValidate, "worker1", 1}, {ncn.OpDisarm, "worker1", 1},
+		{ncn.OpReboot, "worker2", 1}, {ncn.OpPostRebuildKube, "worker1", 2},
+	} {
+		t.Run(string(tt.later), func(t *testing.T) {
+			playRetry(t, "worker1", func(s *retryScene) {
+				require.Error(s, s.rebuild())
+				s.alerting.Store("")
+				require.NoError(s, s.jobs.Run(s.Context(), ncn.Spec{Op: tt.later, Hosts: []string{tt.node}}))
+				require.NoError(s, s.rebuild())
+				s.requireReinstalls(tt.reinstalls)
+			})
+		})
+	}
+}
+
+func TestSameCallAfterACrashErasesOnceBesideAServer(t *testing.T) {
+	playRetry(t, "", func(s *retryScene) {
+		first, crash := context.WithTimeout(s.Context(), 3*time.Minute)
+		defer crash()
+		require.Error(s, ncn.Rebuild(first, s.site.Host("worker1"), ncn.Worker, ncn.WithID("r")))
+		server, stop := context.WithTimeout(s.Context(), 15*time.Minute)
+		defer stop()
+		require.NoError(s, s.jobs.Serve(server))
+
+		require.NoError(s, s.rebuild(ncn.WithID("r")))
+		s.requireReinstalls(1)
+	})
+}
+
+func TestTemporaryErrorOfAJobWithAnIDCanPass(t *testing.T) {
+	playRetry(t, "worker1", func(s *retryScene) {
+		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker1"}}
+		require.True(s, lifecycle.KindOf(s.jobs.Run(s.Context(), spec, job.WithID("r"))).Temporary())
+		boot := s.cluster.Machine("worker1").BootID()
+		s.alerting.Store("")
+		require.NoError(s, s.jobs.Run(s.Context(), spec, job.WithID("r")))
+		require.Equal(s, boot, s.cluster.Machine("worker1").BootID())
+	})
+}
+
+func TestErasedNodeIsNoPrecondition(t *testing.T) {
+	playRetry(t, "", func(s *retryScene) {
+		s.cluster.Machine("worker1").BreakInstaller(fakes.InstallerFails) // after the erasing
+		for range 2 {
+			err := s.rebuild(ncn.WithID("r"))
+			status, _ := s.jobs.Get(s.Context(), "r")
+			for _, err := range []error{err, status.Err(), s.jobs.Drive(s.Context(), "r")} {
+				require.NotErrorIs(s, err, lifecycle.Precondition)
+				require.Equal(s, lifecycle.StateFailed, lifecycle.StateOf(err), err)
+			}
+		}
+	})
+}
+
+func TestParallelRetriesEraseOnce(t *testing.T) {
+	for _, id := range []ncn.Option{ncn.WithID("r"), nil} {
+		playRetry(t, "worker1", func(s *retryScene) {
+			for _, alerting := range []string{"worker1", ""} {
+				s.alerting.Store(alerting)
+				var callers sync.WaitGroup
+				for range 4 {
+					callers.Go(func() {
+						err := s.rebuild(id)
+						assert.Equal(s, alerting == "", err == nil, err)
+					})
+				}
+				callers.Wait()
+			}
+			s.requireReinstalls(1)
+		})
+	}
+}
+
+func TestRetryDoesNotRenewConsent(t *testing.T) {
+	for _, id := range []ncn.Option{ncn.WithID("r"), nil} {
+		playRetry(t, "worker1", func(s *retryScene) {
+			forecast, err := s.site.Preflight(s.Context(),
+				ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{"worker1"}})
+			require.NoError(s, err)
+			disks := ncn.EraseDisks(forecast.ExpectedDisks()["worker1"]...)
+			require.NoError(s, ncn.Backup(s.Context(), s.site.Host("worker1")))
+			s.cluster.Machine("worker1").PowerOff()
+			time.Sleep(10 * time.Minute)
+			require.Error(s, s.rebuild(id, disks, ncn.Unreachable()))
+			s.requireReinstalls(1)
+
+			s.cluster.Machine("worker1").PowerOff()
+			time.Sleep(10 * time.Minute)
+			require.ErrorAs(s, s.rebuild(id, disks, ncn.Unreachable()), new(*ncn.UnreachableError))
+			s.requireReinstalls(1)
+		})
+	}
+}
+
+// The node's permit names the request, so I23 does not depend on the journal.
+func TestRetryWithAnotherJournalErasesOnce(t *testing.T) {
+	playRetry(t, "", func(s *retryScene) {
+		require.NoError(s, s.rebuild(ncn.WithID("r")))
+		s.site.Journal = journal.NewMemory()
+		s.cluster.SetStoresForChecks(s.site.Journal, nil)
+		require.NoError(s, s.rebuild(ncn.WithID("r")))
+		s.requireReinstalls(1)
+	})
+}
+
+// A node that fails after its rebuild was marked complete is neither up to date nor half built.
+func TestRetryDoesNotEraseItsOwnBrokenSystem(t *testing.T) {
+	playRetry(t, "worker1", func(s *retryScene) {
+		s.site.Checks[0].Before = ncn.NextNode
+		require.Error(s, s.rebuild(ncn.WithID("r")))
+		s.alerting.Store("")
+		require.NoError(s, s.site.Kube.DeleteNode(s.Context(), "worker1", ""))
+
+		_ = s.rebuild(ncn.WithID("r"))
+		s.requireReinstalls(1)
+		require.NoError(s, s.rebuild(ncn.WithID("new")))
+		s.requireReinstalls(2)
+	})
+}
+
+func TestUnusableIDIsRefused(t *testing.T) {
+	playRetry(t, "", func(s *retryScene) {
+		for _, id := range []string{"", "a/b", fmt.Sprintf("%0200d", 0)} {
+			require.ErrorIs(s, s.rebuild(ncn.WithID(id)), lifecycle.Invalid)
+		}
+		s.site.Journal = nil
+		require.ErrorIs(s, s.rebuild(ncn.WithID("r")), lifecycle.Invalid)
+		require.Empty(s, s.cluster.Calls())
+	})
+}
+
+func TestRebootDoesNotTakeCreditForAnEarlierBoot(t *testing.T) {
+	refusals := map[string]error{"drain": nil, "power-on": lifecycle.Conflict, "uncordon": lifecycle.Conflict}
+	for step, want := range refusals {
+		playRetry(t, "", func(s *retryScene) {
+			spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker2"}}
+			second := errors.New("not called")
+			s.site.Observer = func(e lifecycle.Event) {
+				if e.Type == lifecycle.EventStep && e.Step == step {
+					_, second = s.jobs.Submit(s.Context(), spec)
+					id, _ := s.jobs.Submit(s.Context(), spec, job.JoinLate())
+					assert.Equal(s, e.Job, id)
+				}
+			}
+			require.NoError(s, ncn.Reboot(s.Context(), s.site.Host("worker2")))
+			require.ErrorIs(s, second, want, step)
+		})
+	}
+}
