@@ -118,8 +118,9 @@ func (s Status) Err() error {
 	})
 	for _, h := range s.Hosts {
 		if h.State.IsFailure() && (h.State != HostCanceled || !hasCause) { // a failure can cancel other hosts
-			cause := &lifecycle.StateError{Run: s.ID, State: lifecycle.State(h.State), Err: errors.New(h.Message)}
-			return &lifecycle.Error{Host: h.Name, Kind: cmp.Or(h.ErrorKind, lifecycle.Internal), Err: cause}
+			state := s.stateOfRequest(lifecycle.State(h.State))
+			cause := &lifecycle.StateError{Run: s.ID, State: state, Err: errors.New(h.Message)}
+			return &lifecycle.Error{Host: h.Name, Kind: s.kindOfRequest(h.ErrorKind), Err: cause}
 		}
 	}
 	for _, h := range s.Hosts {
@@ -132,13 +133,31 @@ func (s Status) Err() error {
 	if s.State == lifecycle.StateOpen || s.State == lifecycle.StateDone {
 		return nil
 	}
-	kind := lifecycle.Precondition
-	if s.Canceled != "" {
-		kind = lifecycle.Canceled
+	cause := &lifecycle.StateError{Run: s.ID, State: s.stateOfRequest(s.State), Err: errors.New(s.Message)}
+	return &lifecycle.Error{Kind: s.kindOfRequest(lifecycle.Precondition), Err: cause}
+}
+
+// kindOfRequest turns the kind of one failure into a kind that is true for the whole request.
+func (s Status) kindOfRequest(cause lifecycle.Kind) lifecycle.Kind {
+	switch {
+	case s.Canceled != "" && cause != lifecycle.Unknown:
+		return lifecycle.Canceled
+	case cause == lifecycle.Precondition && s.MayHaveChanged,
+		cause.Temporary() && s.State == lifecycle.StateDone: // within the failure budget; a retry changes nothing
+		return lifecycle.Incomplete
 	}
-	return &lifecycle.Error{
-		Kind: kind, Err: &lifecycle.StateError{Run: s.ID, State: s.State, Err: errors.New(s.Message)},
+	return cmp.Or(cause, lifecycle.Internal)
+}
+
+// stateOfRequest is kindOfRequest for a state.
+func (s Status) stateOfRequest(state lifecycle.State) lifecycle.State {
+	switch {
+	case s.Canceled != "" && (state == lifecycle.StateFailed || state == lifecycle.StateRefused):
+		return lifecycle.StateCanceled
+	case state == lifecycle.StateRefused && s.MayHaveChanged:
+		return lifecycle.StateFailed
 	}
+	return state
 }
 
 func statusFromRollout(j scheduler.Status) Status {
