@@ -130,7 +130,7 @@ func TestJobYieldsToARunThatBeginsDuringItsAdmission(t *testing.T) {
 			go func() { ran <- engine.Run(t.Context(), s.newPlan("w1"), engine.WithJournal(s.store)) }()
 			time.Sleep(time.Minute)
 		}}
-		id, err := job.New(j, s.jobKind()).Submit(t.Context(), newFlashSpec("w1"))
+		id, err := job.New(j, s.jobKind()).Submit(t.Context(), newFlashSpec("w1"), job.WithID("j"))
 		require.NoError(t, err)
 		require.ErrorContains(t, s.startServer(t).waitForJob(t, id).Err(), "single-run")
 		require.NoError(t, <-ran)

@@ -205,7 +205,7 @@ func TestPruneKeepsTheRunsOfAJob(t *testing.T) {
 		_, err := journal.Prune(ctx, s.store, cut)
 		require.NoError(t, err)
 		require.NoError(t, p.Continue(ctx, "old"))
-		require.ErrorIs(t, p.Drive(ctx, "old"), lifecycle.Precondition, "a later job has changed b")
+		require.ErrorIs(t, p.Drive(ctx, "old"), lifecycle.Incomplete, "a later job has changed b")
 	})
 }
 

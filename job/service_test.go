@@ -28,7 +28,7 @@ func TestFailedJobIsContinuedRepeatedAndDeleted(t *testing.T) {
 		require.Equal(t, lifecycle.StateFailed, failed.State)
 		require.Equal(t, []job.HostState{job.HostDone, job.HostFailed, job.HostWaiting}, hostStates(failed))
 		require.Equal(t, "boot: no DHCP", failed.Hosts[1].Message)
-		require.ErrorIs(t, failed.Err(), lifecycle.Precondition)
+		require.ErrorIs(t, failed.Err(), lifecycle.Incomplete)
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(p.Drive(ctx, id)))
 		described, err := p.Get(ctx, id, job.WithSteps)
 		require.NoError(t, err)

@@ -128,7 +128,7 @@ func TestSessionChecksGateBeforeEachAction(t *testing.T) {
 		})
 		second := pluginFromFunc("second", func(context.Context, string) error { ran = true; return nil })
 		_, err := runSession(t, w, siteWithPlugins(w, first, second), "default", "ncn-m002")
-		require.ErrorIs(t, err, lifecycle.Precondition)
+		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.False(t, ran)
 	})
 }

@@ -763,7 +763,7 @@ func TestDrainedActionMayRestartTheNode(t *testing.T) {
 				})
 				err := w.run(ownSpec(op, node))
 				if op == ncn.OpRebuild { // the disks were listed in another boot
-					require.ErrorIs(t, err, lifecycle.Precondition)
+					require.ErrorIs(t, err, lifecycle.Incomplete)
 					require.Equal(t, 1, m.Generation())
 					err = w.continueJob()
 				}
@@ -1097,7 +1097,7 @@ func TestActionOfThePhaseOffNeedsANodeThatIsOff(t *testing.T) {
 			return power.TurnOn(ctx, w.Power(), power.BMC{Host: w.Machine(ownWorker).BMC()})
 		})
 		w.addAction("flash", ncn.Off)
-		require.ErrorIs(t, w.run(ownSpec(ncn.OpReboot, ownWorker)), lifecycle.Precondition)
+		require.ErrorIs(t, w.run(ownSpec(ncn.OpReboot, ownWorker)), lifecycle.Incomplete)
 		require.Empty(t, w.takeNotes())
 
 		require.NoError(t, w.host(ownWorker).WaitUntilUp(t.Context()))

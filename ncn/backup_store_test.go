@@ -36,7 +36,7 @@ func TestEmptyStoreIsNoProofThatANodeHasItsFiles(t *testing.T) {
 
 			p.site.Backups = wrong
 			requireNoWritesBy(p, func() {
-				require.ErrorIs(t, p.continueJob(jobs, id), lifecycle.Precondition)
+				require.ErrorIs(t, p.continueJob(jobs, id), lifecycle.Incomplete)
 				for _, v := range []verb{ncn.Rebuild, ncn.Wipe, ncn.Backup, ncn.Restore, ncn.PostRebuildKube, ncn.Uncordon} {
 					require.ErrorIs(t, p.runVerb(v), lifecycle.Precondition)
 				}
@@ -57,7 +57,7 @@ func TestRunIsNotResumedWithAnotherStore(t *testing.T) {
 		p.writeFileNow("mine")
 		id := p.killJobAfter("arm", rebuildOf(p.name))
 		p.site.Backups = wrong
-		requireNoWritesBy(p, func() { require.ErrorIs(t, p.newJobs().Drive(t.Context(), id), lifecycle.Precondition) })
+		requireNoWritesBy(p, func() { require.ErrorIs(t, p.newJobs().Drive(t.Context(), id), lifecycle.Incomplete) })
 
 		p.site.Backups = p.Backups()
 		require.NoError(t, p.continueJob(p.newJobs(), id))

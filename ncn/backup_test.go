@@ -146,7 +146,7 @@ func TestBackupContents(t *testing.T) {
 				writeNodeFiles(t, m, mergeFiles(c.files, c.other))
 				err := ncn.Backup(t.Context(), site.Host(c.node))
 				if c.says != "" {
-					require.ErrorIs(t, err, lifecycle.Precondition)
+					require.ErrorIs(t, err, lifecycle.Incomplete)
 					require.ErrorContains(t, err, c.says)
 					return
 				}
@@ -277,7 +277,7 @@ func TestSealedBackups(t *testing.T) {
 		require.NoError(t, ncn.Backup(t.Context(), host))
 		require.NoError(t, m.Remove("/root/.ssh/authorized_keys"))
 		err = ncn.Restore(t.Context(), host)
-		require.ErrorIs(t, err, lifecycle.Precondition)
+		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "cannot be opened")
 
 		sealing.Identities = lifecycle.StaticCredentials{"age": {Password: lifecycle.NewSecret(key.String())}}
@@ -355,7 +355,7 @@ func TestBackupOfFilesInUse(t *testing.T) {
 			site := w.Site()
 			site.Exec = failingTarRunner{site.Exec, words}
 			err := ncn.Backup(t.Context(), site.Host("ncn-w001"))
-			require.ErrorIs(t, err, lifecycle.Precondition)
+			require.ErrorIs(t, err, lifecycle.Incomplete)
 			require.ErrorContains(t, err, "stop what writes them first")
 		})
 	}

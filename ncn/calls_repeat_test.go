@@ -143,6 +143,7 @@ func TestRetryOfATemporaryErrorErasesOnce(t *testing.T) {
 			for range 4 {
 				err := s.rebuild()
 				require.Equal(s, hasJournal, lifecycle.KindOf(err).Temporary(), err)
+				require.ErrorIs(s, err, lifecycle.Timeout)
 				if !hasJournal {
 					break
 				}

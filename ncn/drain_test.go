@@ -376,7 +376,7 @@ func TestWipeNamesPodsScheduledAfterDrain(t *testing.T) {
 			}
 		})
 		err := ncn.Rebuild(t.Context(), host, ncn.Worker)
-		require.ErrorIs(t, err, lifecycle.Precondition)
+		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "default/node-debugger")
 		require.Equal(t, 1, w.Machine("ncn-w001").Generation())
 	})

@@ -47,7 +47,7 @@ func (e *UnreachableError) Error() string {
 		advice = "the node seems to be alive: repair the access to it"
 	}
 	if e.Expired {
-		advice = "the job's consent was for an earlier state of the node; " + advice
+		advice = "the job's consent was for an earlier state of the node, and a retry does not renew it; " + advice
 	}
 	return fmt.Sprintf("%v; %s, or rebuild it from its last backup (option unreachable), which loses later changes",
 		e.Err, advice)

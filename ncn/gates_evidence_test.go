@@ -161,7 +161,7 @@ func TestHardPowerOffRechecksGate(t *testing.T) {
 			}
 			return nil
 		}, nil)
-		require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host(node)), lifecycle.Precondition)
+		require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host(node)), lifecycle.Incomplete)
 		require.True(t, w.Machine(node).IsUp())
 		require.Equal(t, boot, w.Machine(node).BootID())
 	}, aMaster, aStorage)

@@ -216,7 +216,7 @@ func TestRunWithoutItsLockTakesNothingDown(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		run := stopVerbAfter(t, "safe-to-stop", ncn.Reboot, s.Host(node))
 		require.NoError(t, kubelease.Unlock(t.Context(), w.Kube(), "lifecycle-master-nodes", run))
-		require.ErrorIs(t, s.Resume(t.Context(), run), lifecycle.Precondition)
+		require.ErrorIs(t, s.Resume(t.Context(), run), lifecycle.Incomplete)
 		require.Zero(t, countCalls(w, fakes.PowerSet, ""))
 
 		holder := kubelease.Holder{Owner: run, Node: node}

@@ -169,11 +169,11 @@ func TestImpostorGetsOnlyTheInspection(t *testing.T) {
 		want   lifecycle.Kind
 	}{
 		"another node": {
-			func(s *hostKeyFixture, _ string) { s.Misroute("ncn-w002", "ncn-w003") }, lifecycle.Precondition,
+			func(s *hostKeyFixture, _ string) { s.Misroute("ncn-w002", "ncn-w003") }, lifecycle.Incomplete,
 		},
-		"another xname": {func(s *hostKeyFixture, _ string) { s.forgeInspectLine("xname x1") }, lifecycle.Precondition},
-		"another UUID":  {func(s *hostKeyFixture, _ string) { s.forgeInspectLine("uuid 1") }, lifecycle.Precondition},
-		"no UUID":       {func(s *hostKeyFixture, _ string) { s.forgeInspectLine("uuid") }, lifecycle.Precondition},
+		"another xname": {func(s *hostKeyFixture, _ string) { s.forgeInspectLine("xname x1") }, lifecycle.Incomplete},
+		"another UUID":  {func(s *hostKeyFixture, _ string) { s.forgeInspectLine("uuid 1") }, lifecycle.Incomplete},
+		"no UUID":       {func(s *hostKeyFixture, _ string) { s.forgeInspectLine("uuid") }, lifecycle.Incomplete},
 		"old boot": {
 			func(s *hostKeyFixture, boot string) { s.forgeInspectLine("boot " + boot) }, lifecycle.Timeout,
 		},
@@ -261,7 +261,7 @@ func TestHostKeyAfterASeparateWipe(t *testing.T) {
 			}
 			if state == "off, another UUID" {
 				s.forgeInspectLine("uuid 1")
-				require.ErrorIs(t, ncn.Reboot(t.Context(), s.host), lifecycle.Precondition)
+				require.ErrorIs(t, ncn.Reboot(t.Context(), s.host), lifecycle.Incomplete)
 				require.Empty(t, s.stored)
 			} else {
 				require.NoError(t, ncn.Reboot(t.Context(), s.host))
@@ -305,8 +305,8 @@ func TestStrictHostKeySources(t *testing.T) {
 		require.Empty(t, s.stored)
 
 		require.NoError(t, s.KeepHostKeys(t.Context(), lifecycle.Node{Name: node}, []string{s.machine.PublicHostKey()}))
-		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(ncn.Rebuild(t.Context(), s.host, ncn.Worker)),
-			"the announcement is stale")
+		err = ncn.Rebuild(t.Context(), s.host, ncn.Worker, ncn.WithID("new"))
+		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err), "the announcement is stale")
 	})
 	runHostKeyTest(t, "certified", node, false, func(t *testing.T, s *hostKeyFixture) {
 		s.site.HostKeys, s.signed = ncn.HostKeyCA, 2

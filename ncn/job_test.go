@@ -181,7 +181,7 @@ func TestOtherDisksThanTheConfirmedOnesAreRefused(t *testing.T) {
 			return append(d, &blockdev.Device{Name: "/dev/sdx", Type: "disk", Size: 1 << 40, WWN: "0x5000000000000001"})
 		})
 		err = newJobService(w.Site()).Run(t.Context(), spec)
-		require.ErrorIs(t, err, lifecycle.Precondition)
+		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "wwn-0x5000000000000001")
 		require.Equal(t, 2, w.Machine("ncn-w001").Generation())
 		require.Equal(t, 1, w.Machine("ncn-w002").Generation())

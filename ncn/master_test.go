@@ -393,7 +393,7 @@ func TestMasterThatRefusesItsWipeJoinsAgain(t *testing.T) {
 			return nil
 		})
 		err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-m002"), ncn.Master)
-		require.ErrorIs(t, err, lifecycle.Precondition)
+		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "appeared since the plan was made")
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		require.Equal(t, 1, w.Machine("ncn-m002").Generation())

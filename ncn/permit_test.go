@@ -299,9 +299,9 @@ func TestContinueLeavesANodeThatAnotherJobRebuilt(t *testing.T) {
 		require.NoError(t, ncn.Rebuild(t.Context(), p.site.Host("ncn-w003"), ncn.Worker, corrected))
 
 		requireNoWritesBy(p, func() {
-			require.ErrorIs(t, p.continueJob(p.newJobs(), id), lifecycle.Precondition)
+			require.ErrorIs(t, p.continueJob(p.newJobs(), id), lifecycle.Incomplete)
 			require.NoError(t, p.newJobs().Skip(t.Context(), id, p.name, "repaired"))
-			require.ErrorIs(t, p.continueJob(p.newJobs(), id), lifecycle.Precondition, "a node that has not begun")
+			require.ErrorIs(t, p.continueJob(p.newJobs(), id), lifecycle.Incomplete, "a node that has not begun")
 		})
 	})
 }
@@ -341,7 +341,7 @@ func TestResumedRecordOfAWipeIsNoSightOfTheDisks(t *testing.T) {
 		p.crashNode()
 		time.Sleep(aMonth)
 		p.removeSystemDisks()
-		require.ErrorIs(t, p.newJobs().Drive(t.Context(), id), lifecycle.Precondition)
+		require.ErrorIs(t, p.newJobs().Drive(t.Context(), id), lifecycle.Incomplete)
 		p.requireNoPowerOn()
 	})
 }

@@ -47,16 +47,16 @@ func TestOwnInstallerAndPlatform(t *testing.T) {
 	run("the image is not set", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		s.Installer.(*flagInstaller).ignoresImage = true
 		err := ncn.Rebuild(t.Context(), s.Host("worker2"), ncn.Worker, ncn.Image(image.Path, image.Version))
-		require.ErrorIs(t, err, lifecycle.Precondition)
+		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.Equal(t, 1, w.Machine("worker2").Generation())
 	})
 	run("the node stays armed", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		s.Installer.(*flagInstaller).staysArmed = true
-		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host("worker2"), ncn.Worker), lifecycle.Precondition)
+		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host("worker2"), ncn.Worker), lifecycle.Incomplete)
 	})
 	run("the first boot is refused", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		s.Platform.CheckFirstBoot = func(context.Context, ncn.Order) error { return lifecycle.Precondition }
-		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host("worker2"), ncn.Worker), lifecycle.Precondition)
+		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host("worker2"), ncn.Worker), lifecycle.Incomplete)
 		require.Equal(t, 1, w.Machine("worker2").Generation())
 	})
 	for _, moment := range []ncn.Moment{ncn.Return, ncn.NextNode} {

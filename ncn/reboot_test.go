@@ -117,7 +117,7 @@ func TestRebootThroughAnotherBMCIsNoticedLater(t *testing.T) {
 		site.Power = swappedBMCs{site.Power, power.BMC{Host: w.Machine("ncn-w002").BMC()}}
 		w.Fail(fakes.Exec.Command("ncn.inspect"), lifecycle.Unavailable)
 		err := ncn.Reboot(t.Context(), site.Host("ncn-w001"))
-		require.ErrorIs(t, err, lifecycle.Precondition)
+		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "belongs to another machine")
 	})
 }

@@ -38,7 +38,7 @@ func TestResumedRebuildRestoresNoOutdatedLabel(t *testing.T) {
 		runOnKubeRoles(t, func(t *testing.T, p *nodeFixture) {
 			run := stopVerbAfter(t, step, ncn.Rebuild, p.site.Host(p.name), roleByName(p.name))
 			p.Kubernetes().ChangeNode(p.name, func(n *kube.Node) { n.Labels["pool"] = "today" })
-			require.ErrorIs(t, p.site.Resume(t.Context(), run), lifecycle.Precondition)
+			require.ErrorIs(t, p.site.Resume(t.Context(), run), lifecycle.Incomplete)
 			require.NoError(t, p.runVerb(ncn.Rebuild, ncn.Unreachable()))
 			n, _ := p.Kubernetes().Node(p.name)
 			require.Equal(t, "today", n.Labels["pool"])
@@ -96,7 +96,7 @@ func TestFileWrittenToAWipedStorageNodeIsSaved(t *testing.T) {
 	runOnNodes(t, func(t *testing.T, p *nodeFixture) {
 		run := stopVerbAfter(t, "wipe", ncn.Rebuild, p.site.Host(p.name), ncn.Storage)
 		p.writeFile("today")
-		require.ErrorIs(t, p.site.Resume(t.Context(), run), lifecycle.Precondition)
+		require.ErrorIs(t, p.site.Resume(t.Context(), run), lifecycle.Incomplete)
 		p.mustRunVerbs(ncn.Reboot)
 		require.Contains(t, p.readBackedUpFiles(), "today")
 	}, "ncn-s002")
@@ -108,7 +108,7 @@ func TestLateResumeRestoresNothingOverAnEdit(t *testing.T) {
 		run := stopVerbAfter(t, "host-key", ncn.Rebuild, p.site.Host(p.name), roleByName(p.name))
 		time.Sleep(halfAYear)
 		p.writeFile("new")
-		require.ErrorIs(t, p.site.Resume(t.Context(), run), lifecycle.Precondition)
+		require.ErrorIs(t, p.site.Resume(t.Context(), run), lifecycle.Incomplete)
 		require.Equal(t, "new", p.readFile())
 	})
 }

@@ -269,7 +269,7 @@ func TestNodeThatAnswersAgainIsNotErasedUnsaved(t *testing.T) {
 		turnOn(t, p.Cluster, p.name)
 		time.Sleep(time.Hour)
 		p.writeFile("newer")
-		require.ErrorIs(t, p.site.Resume(t.Context(), run), lifecycle.Precondition)
+		require.ErrorIs(t, p.site.Resume(t.Context(), run), lifecycle.Incomplete)
 		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.Unreachable()))
 		p.requireInService("newer")
 	})
@@ -439,7 +439,7 @@ func TestResumeAfterAnEditErasesNothing(t *testing.T) {
 		runOnKubeRoles(t, func(t *testing.T, p *nodeFixture) {
 			run := stopVerbAfter(t, step, ncn.Rebuild, p.site.Host(p.name), roleByName(p.name))
 			p.writeFile("today")
-			require.ErrorIs(t, p.site.Resume(t.Context(), run), lifecycle.Precondition)
+			require.ErrorIs(t, p.site.Resume(t.Context(), run), lifecycle.Incomplete)
 			p.mustRunVerbs(ncn.Rebuild)
 			p.requireInService("today")
 		})

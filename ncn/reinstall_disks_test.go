@@ -67,7 +67,7 @@ func TestDeadNodeWithoutABMCMustHaveItsBoard(t *testing.T) {
 		n.m.ReplaceBoard()
 		disks := ncn.EraseDisks(wwnOf(n.system))
 		err := n.rebuildDeadNode(disks)
-		require.ErrorIs(n, err, lifecycle.Precondition)
+		require.ErrorIs(n, err, lifecycle.Incomplete)
 		require.ErrorContains(n, err, "(waiver: board)", "the only way on")
 		require.Equal(n, 1, n.m.Generation())
 
@@ -158,7 +158,7 @@ func TestArmedNodeThatRebootsByItselfIsNotInstalled(t *testing.T) {
 			n.m.Reboot()
 			time.Sleep(10 * time.Minute)
 		})
-		require.ErrorIs(n, n.rebuild(), lifecycle.Precondition)
+		require.ErrorIs(n, n.rebuild(), lifecycle.Incomplete)
 		n.requireOldSystem()
 	})
 }

@@ -288,7 +288,7 @@ func TestRefusedInstallerBringsTheOldSystemBack(t *testing.T) {
 				n.beforeInstallerBoots(func() {
 					n.m.ChangeDisks(func(d disks) disks { original = slices.Clone(d); return change(d) })
 				})
-				require.ErrorIs(n, n.startJob(), lifecycle.Precondition)
+				require.ErrorIs(n, n.startJob(), lifecycle.Incomplete)
 				require.True(n, n.m.IsUp(), "the run waits for the old system")
 				node, _ := n.w.Kubernetes().Node(n.name)
 				require.True(n, node.Unschedulable)
@@ -308,7 +308,7 @@ func TestAnotherBoardIsNotInstalled(t *testing.T) {
 	runOnStockNodes(t, func(n *stockNode) {
 		n.afterStep("boot-script", func(lifecycle.Event) { n.m.ReplaceBoard() })
 		began := time.Now()
-		require.ErrorIs(n, n.startJob(), lifecycle.Precondition)
+		require.ErrorIs(n, n.startJob(), lifecycle.Incomplete)
 		require.Less(n, time.Since(began), 20*time.Minute, "the wait for the old system ends when that answers")
 		n.requireOldSystem()
 		require.NoError(n, n.continueJob())
@@ -321,7 +321,7 @@ func TestMissingSystemDiskNeverCostsTheDataDisk(t *testing.T) {
 		n.beforeInstallerBoots(func() {
 			n.m.ChangeDisks(func(d []*blockdev.Device) []*blockdev.Device { return d[1:] })
 		})
-		require.ErrorIs(n, n.rebuild(), lifecycle.Precondition)
+		require.ErrorIs(n, n.rebuild(), lifecycle.Incomplete)
 		time.Sleep(time.Hour)
 		n.requireDataDiskKept()
 		n.requireDisarmed()
@@ -376,7 +376,7 @@ func TestDeadNodeNeedsNamedDisks(t *testing.T) {
 		require.ErrorAs(n, n.rebuild(ncn.Unreachable()), new(*ncn.DiskChoiceError))
 		require.Len(n, n.w.Calls(), calls)
 
-		require.ErrorIs(n, n.rebuildDeadNode(ncn.EraseDisks("serial-NOSUCHDISK")), lifecycle.Precondition)
+		require.ErrorIs(n, n.rebuildDeadNode(ncn.EraseDisks("serial-NOSUCHDISK")), lifecycle.Incomplete)
 		time.Sleep(time.Hour)
 		require.Equal(n, 1, n.m.Generation())
 		n.press(power.ActionOff)
@@ -430,7 +430,7 @@ func (n *stockNode) testConsentExpires(step string, isKilled bool) {
 
 	n.site.Journal, n.site.Installer = n.w.Journal(), n.w.Netboot(n.w.Journal())
 	if isKilled {
-		require.ErrorIs(n, n.continueJob(), lifecycle.Precondition)
+		require.ErrorIs(n, n.continueJob(), lifecycle.Incomplete)
 	}
 	require.ErrorAs(n, n.continueJob(), new(*ncn.UnreachableError))
 	require.Equal(n, 1, n.m.Generation())

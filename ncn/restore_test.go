@@ -101,7 +101,7 @@ func TestRestoreKeepsDirectories(t *testing.T) {
 			require.NoError(t, m.WriteFile(name+"/new", fakes.File{Mode: 0o600}))
 			was := m.ListPathsUnder("/root")
 			err := ncn.Restore(t.Context(), host)
-			require.ErrorIs(t, err, lifecycle.Precondition)
+			require.ErrorIs(t, err, lifecycle.Incomplete)
 			require.ErrorContains(t, err, "nothing was changed: "+name+" is a directory, but the backup has a ")
 			require.Equal(t, was, m.ListPathsUnder("/root"))
 			require.Equal(t, "other", readFile(t, w, "/root/.ssh/a"))

@@ -83,7 +83,8 @@ func TestOSDsThatRunAreNotGivenUpInAClusterOfThree(t *testing.T) {
 			"the node answers")
 		p.machine.SetServiceEnabled("ceph.target", true)
 		p.Fail(fakes.Exec.On(p.name).Times(1000), lifecycle.Unavailable)
-		require.ErrorIs(t, p.requireRefused(ncn.Rebuild, ncn.Unreachable(), ncn.DestroyOSDs()), lifecycle.Precondition,
+		require.ErrorIs(t, p.requireRefused(ncn.Rebuild, ncn.Unreachable(), ncn.DestroyOSDs(), ncn.WithID("new")),
+			lifecycle.Precondition,
 			"only sshd is dead")
 	})
 }
@@ -146,7 +147,7 @@ func TestLostOSDsAreCheckedAgainBeforeTheyAreDestroyed(t *testing.T) {
 				return slices.ContainsFunc(p.Calls(), func(c fakes.Call) bool { return c.By.Step == step })
 			}
 			p.changeGroups(undersized, "down", func() bool { return hasWritten(after) })
-			require.ErrorIs(t, p.rebuildWithoutOSDs(), lifecycle.Precondition)
+			require.ErrorIs(t, p.rebuildWithoutOSDs(), lifecycle.Incomplete)
 			require.Equal(t, after == "arm", hasWritten("arm"))
 			require.False(t, hasWritten("power-on"))
 			require.False(t, isArmed(t, p.Cluster, p.name))

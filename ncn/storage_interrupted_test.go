@@ -175,7 +175,7 @@ func TestStorageNodeChangesDuringAPause(t *testing.T) {
 	runOnStorageNode(t, "the node is on again", func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
 		run := stopStorageRebuildAfter(t, w, "power-off", ncn.DestroyOSDs())
 		turnOn(t, w, h.Name)
-		require.ErrorIs(t, w.Site().Resume(t.Context(), run), lifecycle.Precondition)
+		require.ErrorIs(t, w.Site().Resume(t.Context(), run), lifecycle.Incomplete)
 		for _, c := range w.Calls() {
 			require.NotContains(t, c.Detail, "metal.no-wipe=0")
 		}

@@ -189,7 +189,7 @@ func TestDestroyOSDsRefusesNodeThatIsOff(t *testing.T) {
 			return append(disks, &added)
 		})
 		err := w.Site().Resume(t.Context(), run)
-		require.ErrorIs(t, err, lifecycle.Precondition)
+		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "turn it on")
 		require.False(t, isArmed(t, w, "ncn-s001"))
 

@@ -62,7 +62,7 @@ func TestFailedConfigurationOfAStorageNodeIsReported(t *testing.T) {
 	for _, node := range []string{"ncn-s002", "ncn-m002"} {
 		runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 			failConfiguration(w, s, node)
-			require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host(node), roleByName(node)), lifecycle.Precondition)
+			require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host(node), roleByName(node)), lifecycle.Incomplete)
 			require.Equal(t, 2, w.Machine(node).Generation())
 		})
 	}

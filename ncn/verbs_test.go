@@ -216,7 +216,7 @@ func TestBMCOfAnotherMachine(t *testing.T) {
 				site.Power = swappedBMCs{site.Power, power.BMC{Host: n.BMC}}
 				boot := w.Machine("ncn-w001").BootID()
 				err = run(t.Context(), w, site)
-				require.ErrorIs(t, err, lifecycle.Precondition)
+				require.ErrorIs(t, err, lifecycle.Incomplete)
 				require.ErrorContains(t, err, "belongs to another machine")
 				require.Equal(t, boot, w.Machine("ncn-w001").BootID())
 				state, err := w.Power().State(t.Context(), power.BMC{Host: n.BMC})

@@ -262,7 +262,7 @@ func TestAnotherMachineRefusesItsWipe(t *testing.T) {
 		}, nil)
 		before := signaturesOf(w)
 		err := ncn.Wipe(t.Context(), drainByHand(t, w, w.Site().Host("ncn-w001")), ncn.Worker)
-		require.ErrorIs(t, err, lifecycle.Precondition)
+		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "erased nothing: this machine's xname is x9000c0s1b0n0")
 		require.Equal(t, before, signaturesOf(w))
 		require.False(t, isArmed(t, w, "ncn-w001"))
@@ -348,7 +348,7 @@ func TestWipeRefusesTruncatedDiskList(t *testing.T) {
 				require.NoError(t, err)
 				return
 			}
-			require.ErrorIs(t, err, lifecycle.Precondition, "%d lines", lines)
+			require.ErrorIs(t, err, lifecycle.Incomplete, "%d lines", lines)
 			require.Equal(t, before, signaturesOf(w), "%d lines", lines)
 		})
 	}

@@ -481,6 +481,9 @@ func (d *driver) runFinallyAndRecordEnd(ctx context.Context, cause error) (lifec
 			}
 		}
 	}
+	if d.changed && lifecycle.KindOf(all) == lifecycle.Precondition {
+		all = &lifecycle.Error{Kind: lifecycle.Incomplete, Err: all}
+	}
 	rec := journal.Record{Type: journal.RecordEnd, State: state}
 	if all != nil {
 		rec.Kind, rec.Message = lifecycle.KindOf(all), all.Error()

@@ -274,7 +274,7 @@ func TestPreRebuildDetectsEachFault(t *testing.T) {
 		},
 		"the configuration has failed": {func(f *workerFixture) {
 			f.setComponent(csm.Component{Status: csm.FailedConfig, Enabled: true, Desired: "site", Errors: 4})
-		}, lifecycle.Precondition, "4 attempts"},
+		}, lifecycle.Incomplete, "4 attempts"},
 	} {
 		runOnWorkers(t, name, 3, func(t *testing.T, f *workerFixture) {
 			c.spoil(f)
