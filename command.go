@@ -89,11 +89,11 @@ func (e *ExitError) Error() string {
 //   - [Unknown]: the connection ended after the command was sent.
 type Runner interface {
 	Run(ctx context.Context, node Node, cmd Command) (Result, error)
-}
-
-// HostKeyKeeper is an optional interface of a [Runner] that stores host keys. KeepHostKeys durably
-// replaces the accepted host keys of node: afterwards, no other key is accepted. The keys have the
-// authorized_keys form.
-type HostKeyKeeper interface {
+	// KeepHostKeys durably replaces the accepted host keys of node: afterwards, no other key is
+	// accepted. The keys have the authorized_keys form. A runner that reports a Result.HostKey
+	// without a certificate must store them, or it cannot reach a reinstalled node.
 	KeepHostKeys(ctx context.Context, node Node, keys []string) error
+	// JumpHostBootIDs returns the Linux boot IDs of the machines through which the runner reaches
+	// nodes, or nil for direct connections. Package ncn refuses to erase these machines.
+	JumpHostBootIDs(ctx context.Context) []string
 }

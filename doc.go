@@ -101,7 +101,6 @@
 //   - Parallel calls share no limit of unavailable nodes. Submit one job for all nodes.
 //   - A repeated call can erase again: once a job has failed or succeeded, the same call begins a
 //     new one. Where calls are retried, as in a workflow engine, run a job with job.WithID.
-//   - Your own wrapper around a transport drops checks, such as that of a BMC's identity.
 //   - A reinstallation erases local volumes and a site's static pods unasked.
 //   - A waiver covers all nodes of its job.
 package lifecycle

@@ -28,6 +28,10 @@ type Node struct {
 	XName string // the machine's physical location, which also identifies it: "x3000c0s7b0n0"
 	BMC   string // address of the BMC, "host" or "host:port", or a PDU's outlet; passed to the power controller
 	Addr  string // address for SSH, "host" or "host:port"; default: Name
+
+	// Transient means that the inventory forgets the node when its Node in Kubernetes is deleted,
+	// as kube.Inventory does. Package ncn refuses to erase such a node.
+	Transient bool `json:",omitempty"`
 }
 
 // Inventory looks up the nodes of a cluster. Implementations are safe for concurrent use.
@@ -39,13 +43,14 @@ type Inventory interface {
 	Nodes(ctx context.Context) ([]Node, error)
 }
 
-// StaticInventory is an [Inventory] with a fixed list of nodes.
+// StaticInventory is an [Inventory] with a fixed list of nodes. It reports no node as Transient.
 type StaticInventory []Node
 
 // Node returns the named node, or a [NotFound] error.
 func (s StaticInventory) Node(_ context.Context, name string) (Node, error) {
 	for _, n := range s {
 		if n.Name == name {
+			n.Transient = false
 			return n, nil
 		}
 	}
@@ -53,7 +58,13 @@ func (s StaticInventory) Node(_ context.Context, name string) (Node, error) {
 }
 
 // Nodes returns a copy of the list.
-func (s StaticInventory) Nodes(context.Context) ([]Node, error) { return slices.Clone(s), nil }
+func (s StaticInventory) Nodes(context.Context) ([]Node, error) {
+	nodes := slices.Clone(s)
+	for i := range nodes {
+		nodes[i].Transient = false
+	}
+	return nodes, nil
+}
 
 const dnsLabel = `[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?`
 

@@ -48,7 +48,7 @@ type Info struct {
 // When several attempts run at the same time, the first to finish makes the backup, and the others
 // return that backup. [ApplyRetentionPolicy] removes the archives of killed attempts.
 //
-// If store is a [Sealer], the archive is encrypted. The manifest then lists no entries, because
+// If store has a [Sealer], the archive is encrypted. The manifest then lists no entries, because
 // names and hashes would reveal information about the files.
 //
 // After an error there is no backup. Errors:
@@ -116,7 +116,7 @@ func findExistingBackup(
 		return Manifest{}, false, lifecycle.Conflict.Errorf("%s already contains a backup of machine %q, not of %q: "+
 			"find out which machine %s is", prefix, m.XName, info.XName, info.Host)
 	}
-	if _, seals := store.(Sealer); seals && m.Sealed == nil {
+	if store.Sealer() != nil && m.Sealed == nil {
 		return Manifest{}, false, lifecycle.Conflict.Errorf(
 			"%s already contains this backup, unencrypted: remove it with backup.Remove", prefix)
 	}

@@ -98,6 +98,8 @@ func (m *memoryStore) Delete(ctx context.Context, key string) error {
 	return nil
 }
 
+func (*memoryStore) Sealer() backup.Sealer { return nil }
+
 // faultyStore is a store whose calls fail from the nth on, as after a crash. With late set, the nth
 // call has its effect and only its answer is lost.
 type faultyStore struct {

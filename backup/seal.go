@@ -8,12 +8,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Sealer is an optional second interface of a [Store] that encrypts archives: see package agecrypt.
-// [Create] encrypts archives for such a store, and [Verify], [Restore] and [Extract] decrypt them.
-//
-// A Store that wraps a Sealer must provide both methods too, or archives would be stored
-// unencrypted. A Sealer's Put should refuse unencrypted archives. Implementations are safe for
-// concurrent use.
+// Sealer encrypts the archives of a [Store]: see package agecrypt. [Create] encrypts archives for a
+// store that has a Sealer, and [Verify], [Restore] and [Extract] decrypt them. The store's Put
+// should refuse unencrypted archives. Implementations are safe for concurrent use.
 type Sealer interface {
 	// Seal returns a writer that encrypts into w, and the description for the manifest. Closing the
 	// writer completes the archive, and does not close w. Errors: Invalid without a recipient.
@@ -41,8 +38,8 @@ func decryptArchive(ctx context.Context, store Store, src *hashingContextReader,
 	if m.Sealed == nil {
 		return src, nil
 	}
-	sealer, ok := store.(Sealer)
-	if !ok {
+	sealer := store.Sealer()
+	if sealer == nil {
 		return nil, missingKeyError{
 			errors.New("the store cannot open sealed archives: use the store of package agecrypt"),
 		}
@@ -55,10 +52,10 @@ func decryptArchive(ctx context.Context, store Store, src *hashingContextReader,
 }
 
 // newEncryptingWriter returns a writer that encrypts an archive into w, or writes it unchanged if
-// the store is no Sealer.
+// the store has no Sealer.
 func newEncryptingWriter(ctx context.Context, store Store, w io.Writer) (io.WriteCloser, *Sealing, error) {
-	sealer, ok := store.(Sealer)
-	if !ok {
+	sealer := store.Sealer()
+	if sealer == nil {
 		return nopWriteCloser{w}, nil, nil
 	}
 	out, s, err := sealer.Seal(ctx, w)

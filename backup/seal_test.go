@@ -29,6 +29,8 @@ func (b *fakeSealerStore) Seal(_ context.Context, w io.Writer) (io.WriteCloser, 
 	return &xorWriter{w}, backup.Sealing{Algorithm: "box", Recipients: []string{"me"}}, b.noReader
 }
 
+func (b *fakeSealerStore) Sealer() backup.Sealer { return b }
+
 func (b *fakeSealerStore) Open(_ context.Context, r io.Reader, s backup.Sealing) (io.Reader, error) {
 	if s.Algorithm != "box" {
 		return nil, lifecycle.Precondition.Errorf("not a box")

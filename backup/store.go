@@ -22,6 +22,8 @@ type Store interface {
 	List(ctx context.Context, prefix string) ([]Object, error)
 	// Delete removes an object. A missing object is no error.
 	Delete(ctx context.Context, key string) error
+	// Sealer returns the encryption of the store's archives, or nil if they are not encrypted.
+	Sealer() Sealer
 }
 
 // Object is an entry of a listing.

@@ -74,12 +74,8 @@ type API interface {
 	// LastFetchTime returns when host last fetched the endpoint ([BootScript], [UserData]), in Unix
 	// seconds; 0 means never. Another endpoint is Invalid.
 	LastFetchTime(ctx context.Context, host, endpoint string) (int64, error)
-}
-
-// Locker is an optional second interface of an [API]. [Update] holds a host's lock while it changes
-// the entry, so that updates in one process do not overwrite each other.
-type Locker interface {
-	// Lock waits until the lock of host is free, or ctx ends.
+	// Lock waits until this client's lock of host is free, or ctx ends. [Update] holds the lock, so
+	// that updates through one client do not overwrite each other. The other methods ignore it.
 	Lock(ctx context.Context, host string) (unlock func(), err error)
 }
 

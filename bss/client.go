@@ -30,14 +30,11 @@ type client struct {
 	http *httpx.Client
 }
 
-var (
-	_ API    = (*client)(nil)
-	_ Locker = (*client)(nil)
-)
+var _ API = (*client)(nil)
 
 // New returns an [API] over HTTP, for Cray-HPE/hms-bss and OpenCHAMI/bss, and does no I/O. With an
-// invalid Config, every call returns Invalid. The client is also a [Locker]: share one client in a
-// process, so that its updates run one after the other.
+// invalid Config, every call returns Invalid. Share one client in a process, so that its updates
+// run one after the other.
 //
 // Errors have these kinds: Unauthenticated for 401, after a retry with a fresh token; Denied for
 // 403; NotFound for 404; Conflict for 400 "Already exists"; Invalid for other 4xx, and for answers

@@ -14,8 +14,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
 )
 
-// fakeService is the boot script service of package fakes, with hooks around its calls. A
-// fakeService is no [bss.Locker]. Set the hooks before use.
+// fakeService is the boot script service of package fakes, with hooks around its calls. Set
+// the hooks before use.
 type fakeService struct {
 	bss.API
 	cluster *fakes.Cluster
@@ -37,6 +37,9 @@ func newFakeService(entries ...bss.Entry) *fakeService {
 	}
 	return t
 }
+
+// Lock excludes nobody, as if each caller had its own process.
+func (*fakeService) Lock(context.Context, string) (func(), error) { return func() {}, nil }
 
 func (t *fakeService) Get(ctx context.Context, host string) (bss.Entry, error) {
 	t.mu.Lock()

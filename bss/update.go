@@ -20,7 +20,7 @@ import (
 // such as that of a node that phones home, and then store the old entry again.
 //
 // edit must be idempotent, and must depend only on the entry: edit is called again for every entry
-// that is read back. Errors of edit are returned. If the API is a [Locker], updates of one host run
+// that is read back. Errors of edit are returned. Updates of one host through one client run
 // one after the other, and each takes half a second: put changes that belong together into one
 // edit.
 //
@@ -76,13 +76,11 @@ func (u *updater) errorf(kind lifecycle.Kind, format string, args ...any) error 
 // patchOnceAndVerify reads the entry, writes what still differs, and reads again after settleTime.
 // If done is false and err is nil, the caller tries again.
 func (u *updater) patchOnceAndVerify(ctx context.Context) (done bool, err error) {
-	if l, ok := u.api.(Locker); ok {
-		unlock, err := l.Lock(ctx, u.host)
-		if err != nil {
-			return false, lifecycle.Wrap(err, u.host)
-		}
-		defer unlock()
+	unlock, err := u.api.Lock(ctx, u.host)
+	if err != nil {
+		return false, lifecycle.Wrap(err, u.host)
 	}
+	defer unlock()
 	patch, err := u.readAndDiff(ctx)
 	if err != nil {
 		return false, u.handleReadError(ctx, err)

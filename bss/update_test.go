@@ -15,7 +15,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
-	"github.com/ncnkit/lifecycle/internal/hostlock"
 )
 
 // runInSynctest runs a subtest with its own clock.
@@ -301,7 +300,10 @@ func TestUpdateRepeatsAnOverwrittenChange(t *testing.T) {
 // lockingService is a fakeService whose updates run one after the other.
 type lockingService struct {
 	*fakeService
-	hostlock.Locks
+}
+
+func (s *lockingService) Lock(ctx context.Context, host string) (func(), error) {
+	return s.API.Lock(ctx, host)
 }
 
 func TestConcurrentUpdatesAllSurvive(t *testing.T) {

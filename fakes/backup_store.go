@@ -112,6 +112,9 @@ func (f objectStore) Delete(ctx context.Context, key string) error {
 	})
 }
 
+// Sealer returns nil. To encrypt archives, see package agecrypt.
+func (objectStore) Sealer() backup.Sealer { return nil }
+
 // CorruptObjects flips a bit in the middle of every stored object whose key contains part, like a
 // failing disk.
 func (c *Cluster) CorruptObjects(part string) {

@@ -15,9 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Exec returns a [lifecycle.Runner] for the cluster's nodes, which is also a
-// [lifecycle.HostKeyKeeper]. The runner simulates the commands of this module by their names. Tests
-// can add commands with [Cluster.HandleCommand].
+// Exec returns a [lifecycle.Runner] for the cluster's nodes. The runner simulates the commands of
+// this module by their names. Tests can add commands with [Cluster.HandleCommand].
 func (c *Cluster) Exec() lifecycle.Runner { return commandRunner{c} }
 
 // CommandFunc implements a test's own command on a machine. A CommandFunc is called without a lock.
@@ -38,7 +37,7 @@ func (c *Cluster) HandleCommand(name string, f CommandFunc) {
 
 type commandRunner struct{ c *Cluster }
 
-// KeepHostKeys implements [lifecycle.HostKeyKeeper].
+// KeepHostKeys implements [lifecycle.Runner].
 func (f commandRunner) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
 	if m := f.c.machineOnRealHardware(node.Name); m != nil {
 		return m.keepHostKeysOnHardware(ctx, node, keys)
@@ -48,6 +47,9 @@ func (f commandRunner) KeepHostKeys(ctx context.Context, node lifecycle.Node, ke
 		return nil
 	})
 }
+
+// JumpHostBootIDs implements [lifecycle.Runner]. The cluster has no jump host.
+func (commandRunner) JumpHostBootIDs(context.Context) []string { return nil }
 
 // Run implements [lifecycle.Runner].
 func (f commandRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {

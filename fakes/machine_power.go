@@ -195,3 +195,6 @@ func (f powerController) SetBoot(ctx context.Context, b power.BMC, boot power.Bo
 			return nil
 		})
 }
+
+// CheckWritePermitted permits every write. For locks, see [power.Guard].
+func (powerController) CheckWritePermitted(context.Context, power.BMC) error { return nil }

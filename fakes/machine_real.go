@@ -93,10 +93,7 @@ func (m *Machine) runOnHardware(
 
 func (m *Machine) keepHostKeysOnHardware(ctx context.Context, node lifecycle.Node, keys []string) error {
 	return m.callHardware(ctx, Call{Op: KeepHostKeys, Writes: true}, func() error {
-		if keeper, ok := m.hardware.Exec.(lifecycle.HostKeyKeeper); ok {
-			return keeper.KeepHostKeys(ctx, node, keys)
-		}
-		return nil
+		return m.hardware.Exec.KeepHostKeys(ctx, node, keys)
 	})
 }
 

@@ -36,7 +36,6 @@ func violatedInvariants(w *fakes.Cluster) (ids []string) {
 // rewritingRunner changes the input of commands.
 type rewritingRunner struct {
 	lifecycle.Runner
-	lifecycle.HostKeyKeeper
 	old, new string
 }
 
@@ -90,7 +89,7 @@ func TestChecksOfAStockSiteNoticeBreaches(t *testing.T) {
 	runOnStockSite(t, "the node joins without a taint", func(t *testing.T, w *fakes.Cluster) {
 		site := w.Site()
 		site.PollInterval = time.Minute
-		site.Exec = rewritingRunner{site.Exec, site.Exec.(lifecycle.HostKeyKeeper), "register-with-taints", "v"}
+		site.Exec = rewritingRunner{site.Exec, "register-with-taints", "v"}
 		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("worker1"), ncn.Worker))
 		require.Equal(t, []string{"I20"}, violatedInvariants(w))
 	})

@@ -636,3 +636,6 @@ func (j *Dir) wrapIOError(outcome string, err error) error {
 	}
 	return lifecycle.Unavailable.Errorf("%s: check the file system of %s and resume: %w", outcome, j.path, err)
 }
+
+// Members returns none, also for a directory on a network file system.
+func (*Dir) Members(context.Context) ([]Member, error) { return nil, nil }

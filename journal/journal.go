@@ -63,6 +63,17 @@ type Journal interface {
 	// the value is opaque. Wait may return early, so callers read the journal again after each
 	// call.
 	Wait(ctx context.Context, run string, seen int64) (now int64, err error)
+
+	// Members returns the servers that store the journal, or none for a journal on the caller's own
+	// machine. Package ncn refuses to take a member down.
+	Members(ctx context.Context) ([]Member, error)
+}
+
+// Member is a server that stores a [Journal]. At least one field is set.
+type Member struct {
+	Name   string   // usually the host name
+	Addrs  []string // each "host" or "host:port"
+	EtcdID uint64   // the ID of a member of etcd; otherwise 0
 }
 
 // OutageError marks an error of a journal that is temporarily unreachable. Such an error

@@ -422,6 +422,9 @@ func (c *Process) Signals(ctx context.Context, run string) ([]Request, error) {
 	return reqs, lifecycle.Wrap(err, "")
 }
 
+// Members returns none.
+func (*Process) Members(context.Context) ([]Member, error) { return nil, nil }
+
 func (c *Process) readRequests(ctx context.Context, run string) ([]Request, error) {
 	r, err := c.copyRun(ctx, run)
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
@@ -489,3 +492,6 @@ func (m *Memory) Signal(ctx context.Context, run string, req Request) error {
 func (m *Memory) Signals(ctx context.Context, run string) ([]Request, error) {
 	return m.defaultProcess().Signals(ctx, run)
 }
+
+// Members returns none.
+func (*Memory) Members(context.Context) ([]Member, error) { return nil, nil }

@@ -21,6 +21,9 @@ type API interface {
 	Pods
 	Objects
 	ObjectWriter
+	// EvictionSemaphore limits the running evictions of all drains that share this client. A send
+	// takes a slot, a receive frees it. With a nil channel, each drain has only its own limit.
+	EvictionSemaphore() chan struct{}
 }
 
 // Nodes is the part of [API] for nodes.

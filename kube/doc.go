@@ -55,7 +55,7 @@
 // start a duplicate. With [SkipStrandedPods], the drain leaves such pods behind instead of waiting.
 //
 // A drain uses one goroutine besides its caller's, and one for each running eviction; see
-// [Limiter].
+// [API].EvictionSemaphore.
 //
 // # Cordon ownership
 //

@@ -9,13 +9,6 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Limiter is an optional second interface of an [API]. It limits the evictions that all drains of
-// one process have running at the same time. Each eviction sends to the channel before it starts,
-// and receives when it ends; the channel's capacity is the limit. A nil channel means no limit.
-type Limiter interface {
-	EvictionSemaphore() chan struct{}
-}
-
 // Drain cordons a node, evicts its pods, and waits until they are gone. The package documentation
 // lists what happens to which pod. After success the node stays cordoned. After a failure, Drain
 // uncordons the node if this call cordoned it; to keep it cordoned, call [Cordon] before.
@@ -80,9 +73,7 @@ func newDrainer(api API, node string, o options) *drainer {
 		options: o, api: api, node: node, results: make(chan evictionResult, maxEvictionsInFlight),
 		pods: map[string]*podEviction{}, skipped: map[string]bool{}, budgets: map[string]budgetList{},
 	}
-	if l, ok := api.(Limiter); ok {
-		d.slots = l.EvictionSemaphore()
-	}
+	d.slots = api.EvictionSemaphore()
 	if d.slots == nil {
 		d.slots = make(chan struct{}, maxEvictionsInFlight)
 	}

@@ -856,7 +856,7 @@ func TestThousandNodes(t *testing.T) {
 	})
 }
 
-// A Limiter with a nil channel means no limit.
+// A nil EvictionSemaphore means no limit.
 func TestLimiterWithoutSlots(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := limitedAPI{newStubAPI().addPods(newWebPods(3)...)}

@@ -14,7 +14,7 @@ import (
 // for SSH is [Node.Address].
 //
 // An Inventory cannot serve a rebuild, which deletes the Node and then has to find the node again.
-// For rebuilds, use a [lifecycle.StaticInventory].
+// So its nodes are Transient. For rebuilds, use a [lifecycle.StaticInventory].
 type Inventory struct {
 	API Nodes
 	// Overrides replaces Role, Addr, BMC or XName of the node with that name. Empty fields, and
@@ -57,6 +57,7 @@ func (i Inventory) convertNode(n Node) lifecycle.Node {
 	}
 	node := i.Overrides[n.Name]
 	node.Name, node.Role, node.Addr = n.Name, cmp.Or(node.Role, role), cmp.Or(node.Addr, n.Address)
+	node.Transient = true
 	return node
 }
 

@@ -45,7 +45,10 @@ func TestInventoryHasRolesAddressesAndOverrides(t *testing.T) {
 		{Name: "b", Role: lifecycle.Worker, Addr: "jump:2203"},
 		{Name: "c", Role: lifecycle.Master, Addr: "10.0.0.4"},
 	}
-	for _, inventory := range []lifecycle.Inventory{inventory, want} {
+	for inventory, isTransient := range map[lifecycle.Inventory]bool{&inventory: true, &want: false} {
+		for i := range want {
+			want[i].Transient = isTransient
+		}
 		all, err := inventory.Nodes(t.Context())
 		require.NoError(t, err)
 		require.EqualValues(t, want, all)

@@ -48,7 +48,7 @@ type stubAPI struct {
 	flying  int                              // evictions under way
 	most    int                              // of these at once
 	onEvict func(p *kube.Pod) (handled bool) // holding mu
-	slots   chan struct{}                    // of a [kube.Limiter]
+	slots   chan struct{}                    // of a limitedAPI
 }
 
 type stubChange struct {
@@ -412,6 +412,8 @@ func (c *stubAPI) DeletePod(ctx context.Context, r kube.PodRef, grace *time.Dura
 	return c.endCall("delete", r.String())
 }
 
+func (*stubAPI) EvictionSemaphore() chan struct{} { return nil }
+
 func (c *stubAPI) findPod(r kube.PodRef) (*kube.Pod, error) {
 	p := c.pods[r.String()]
 	switch {
@@ -458,7 +460,7 @@ func (c *stubAPI) Budgets(ctx context.Context, namespace string) ([]kube.Budget,
 
 func (c *stubAPI) Objects(context.Context, kube.ObjectQuery) ([]kube.Object, error) { return nil, nil }
 
-// limitedAPI is a stubAPI that implements kube.Limiter.
+// limitedAPI is a stubAPI whose drains share a limit.
 type limitedAPI struct{ *stubAPI }
 
 func (l limitedAPI) EvictionSemaphore() chan struct{} { return l.slots }

@@ -171,6 +171,10 @@ func (p *powerStrip) SetBoot(ctx context.Context, bmc power.BMC, _ power.Boot) e
 	return err
 }
 
+func (*powerStrip) SystemUUID(context.Context, power.BMC) (string, error) { return "", nil }
+
+func (*powerStrip) CheckWritePermitted(context.Context, power.BMC) error { return nil }
+
 func TestPowerCycleByPowerStripShutsDownFirst(t *testing.T) {
 	withWorkerBMC(t, func(t *testing.T, w *fakes.Cluster, m *fakes.Machine) {
 		site, boot := plainSite(w), m.BootID()

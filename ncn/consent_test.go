@@ -181,7 +181,7 @@ func TestConsentEndsWithARecovery(t *testing.T) {
 		p.mustRunVerbs(ncn.Reboot)
 		p.serveForAMonth()
 		require.NoError(t, ncn.IsBack(t.Context(), p.site.Host(p.name)))
-		p.site.Exec = refusingRunner{p.site.Exec, p.site.Exec.(lifecycle.HostKeyKeeper), p.machine}
+		p.site.Exec = refusingRunner{p.site.Exec, p.machine}
 		err := p.continueJob(p.newJobs(), id)
 		require.Equal(t, "newest", p.readFile(), "job: %v", err)
 	})

@@ -27,7 +27,7 @@ func pinWrongHostKey(t *testing.T, w *fakes.Cluster, s *ncn.Site, name string) (
 	require.NoError(t, err)
 	pinKeyOf := func(owner string) {
 		keys := []string{w.Machine(owner).PublicHostKey()}
-		require.NoError(t, w.Exec().(lifecycle.HostKeyKeeper).KeepHostKeys(t.Context(), node, keys))
+		require.NoError(t, w.Exec().KeepHostKeys(t.Context(), node, keys))
 	}
 	pinKeyOf("ncn-m001")
 	return func() { pinKeyOf(name) }

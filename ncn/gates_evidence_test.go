@@ -26,6 +26,9 @@ func (f execFunc) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command
 	return f(ctx, n, c)
 }
 
+func (execFunc) KeepHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
+func (execFunc) JumpHostBootIDs(context.Context) []string                     { return nil }
+
 // newStaticInventory returns an inventory without xnames. change may rename a node, or drop it with
 // "".
 func newStaticInventory(w *fakes.Cluster, change func(name string) string) (inventory lifecycle.StaticInventory) {

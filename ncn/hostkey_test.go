@@ -68,8 +68,10 @@ func (s *hostKeyFixture) Run(ctx context.Context, n lifecycle.Node, c lifecycle.
 
 func (s *hostKeyFixture) KeepHostKeys(ctx context.Context, n lifecycle.Node, keys []string) error {
 	s.stored = append(s.stored, keys...)
-	return s.Exec().(lifecycle.HostKeyKeeper).KeepHostKeys(ctx, n, keys)
+	return s.Exec().KeepHostKeys(ctx, n, keys)
 }
+
+func (*hostKeyFixture) JumpHostBootIDs(context.Context) []string { return nil }
 
 // forgeInspectLine makes unknown hosts report a value. The last line with a tag counts.
 func (s *hostKeyFixture) forgeInspectLine(line string) {
@@ -82,7 +84,7 @@ func (s *hostKeyFixture) forgeInspectLine(line string) {
 // mismatchKey makes the known key differ from the machine's.
 func (s *hostKeyFixture) mismatchKey() {
 	other := []string{s.Machine("ncn-m001").PublicHostKey()}
-	require.NoError(s.t, s.Exec().(lifecycle.HostKeyKeeper).KeepHostKeys(s.t.Context(),
+	require.NoError(s.t, s.Exec().KeepHostKeys(s.t.Context(),
 		lifecycle.Node{Name: s.host.Name}, other))
 }
 
@@ -243,10 +245,6 @@ func TestNewHostKey(t *testing.T) {
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(ncn.Rebuild(ctx, s.host, ncn.Worker)))
 		require.NoError(t, s.site.Resume(t.Context(), s.lastRun()))
 		s.requireNewKey(old)
-	})
-	run("needs a runner that stores keys", func(t *testing.T, s *hostKeyFixture) {
-		s.site.Exec = struct{ lifecycle.Runner }{s}
-		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(ncn.Rebuild(t.Context(), s.host, ncn.Worker)))
 	})
 }
 

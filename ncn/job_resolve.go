@@ -82,7 +82,7 @@ func resolveNodes(ctx context.Context, site *Site, spec Spec) (batch, error) {
 	if spec, err = withInventoryNames(spec, nodes); err != nil {
 		return batch{}, err
 	}
-	if err := site.checkNotJournalEtcdHost(ctx, spec.Op, nodes...); err != nil {
+	if err := site.checkNotJournalMember(ctx, spec.Op, nodes...); err != nil {
 		return batch{}, err
 	}
 	b := batch{site: site, spec: spec}

@@ -35,6 +35,8 @@ func (n *stockNode) forecast(spec ncn.Spec) ncn.NodeForecast {
 // withoutUUID hides the UUIDs of a controller.
 type withoutUUID struct{ power.Controller }
 
+func (withoutUUID) SystemUUID(context.Context, power.BMC) (string, error) { return "", nil }
+
 // deniedPower denies the commands for which denies is true.
 type deniedPower struct {
 	power.Controller

@@ -95,7 +95,7 @@ func installByHand(t *testing.T, w *fakes.Cluster, node string) {
 	turnOn(t, w, node)
 	w.RunDueTimers()
 	require.NoError(t, bss.DisarmDiskWipe(ctx, w.BSS(), m.XName()))
-	keeper := w.Exec().(lifecycle.HostKeyKeeper)
+	keeper := w.Exec()
 	require.NoError(t, keeper.KeepHostKeys(ctx, lifecycle.Node{Name: node}, []string{m.PublicHostKey()}))
 }
 
@@ -477,7 +477,6 @@ func TestPermitIsNotGrantedAfterABootSincePlanning(t *testing.T) {
 // refusingRunner refuses the login to the machine's first installation.
 type refusingRunner struct {
 	lifecycle.Runner
-	lifecycle.HostKeyKeeper
 	m *fakes.Machine
 }
 

@@ -90,7 +90,7 @@ func (p *planner) buildPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 	if p.facts.NotNeeded {
 		return p.buildNotNeededPlan(id)
 	}
-	if err := p.site.checkNotJournalEtcdHost(ctx, p.spec.Op, p.facts.Node); err != nil {
+	if err := p.site.checkNotJournalMember(ctx, p.spec.Op, p.facts.Node); err != nil {
 		return nil, err
 	}
 	if p.spec.Op.isRestartOrPowerOp() {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/journal"
-	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
@@ -194,7 +193,7 @@ func (p *planner) checkInstallerFitsNode() error {
 	switch {
 	case !p.spec.Op.Erases() || f.NotNeeded:
 		return nil
-	case isKubeInventory(s.Inventory):
+	case f.Node.Transient:
 		return refuse("a rebuild removes the Node, and kube.Inventory would forget the node; list the nodes in " +
 			"another inventory, such as lifecycle.StaticInventory")
 	case f.InstallerAsks != asks:
@@ -217,14 +216,6 @@ func (p *planner) checkInstallerFitsNode() error {
 		return refuse("the node has no BMC, which this installer needs; add its address to the inventory")
 	}
 	return nil
-}
-
-func isKubeInventory(inventory lifecycle.Inventory) bool {
-	switch inventory.(type) {
-	case kube.Inventory, *kube.Inventory:
-		return true
-	}
-	return false
 }
 
 // kubeNodeProcedure returns the procedures of masters and workers.

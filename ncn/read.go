@@ -390,8 +390,7 @@ func (r *factReader) checkNotLocalNode(context.Context) error {
 // IDs are compared, because a jump host has another name and address on the site's network.
 func (r *factReader) checkNotJumpHost(ctx context.Context) error {
 	bootID := r.facts.Boot
-	runner, jumps := r.runner.(jumpRunner)
-	if jumps && bootID != "" && slices.Contains(runner.JumpHostBootIDs(ctx), bootID) {
+	if bootID != "" && slices.Contains(r.runner.JumpHostBootIDs(ctx), bootID) {
 		return lifecycle.Precondition.Errorf("the node is the SSH jump host, so its rebuild could not be finished; " +
 			"use another jump host")
 	}

@@ -79,11 +79,7 @@ func (r *factReader) planHostKeyChange(ctx context.Context) error {
 	if err := r.site.HostKeys.validate(); err != nil {
 		return err
 	}
-	id, boots := r.inspected, r.spec.Op != OpWipe
-	if _, keeps := r.site.Exec.(lifecycle.HostKeyKeeper); boots && !keeps && id.HostKey != "" && !id.Certified {
-		return lifecycle.Invalid.Errorf(
-			"Site.Exec could not store the node's new host key; implement lifecycle.HostKeyKeeper")
-	}
+	id := r.inspected
 	change := boot.HostKeyChange{Old: boot.SSHKeyFingerprint(id.HostKey), UUID: id.UUID}
 	if id.Boot == "" {
 		last := r.files.Last

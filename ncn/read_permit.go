@@ -104,7 +104,7 @@ func (r *factReader) readPermit(ctx context.Context) error {
 	r.permit = permit.State{Permit: r.permit.SpentBy(id, r.facts.Job)}
 	if id.NewKey {
 		facts.NewKey = id.HostKey
-		r.site.Exec = newKeyRunner{r.runner, r.runner.(lifecycle.HostKeyKeeper), r.facts.Node.Name, id.HostKey}
+		r.site.Exec = newKeyRunner{r.runner, r.facts.Node.Name, id.HostKey}
 	}
 	return nil
 }
@@ -112,10 +112,9 @@ func (r *factReader) readPermit(ctx context.Context) error {
 // inspectUnderPermit asks the node, and accepts a new host key as the permit's own run would have.
 func (r *factReader) inspectUnderPermit(ctx context.Context) (machine.Identity, error) {
 	id, err := r.newMachine().ReadVerifiedIdentity(ctx)
-	_, keepsKeys := r.runner.(lifecycle.HostKeyKeeper)
 	source := string(r.site.hostKeySource())
 	hasSameSource := r.permit.HostKey != nil && r.permit.HostKey.Source == source // a permit cannot lower the bar
-	if !errors.Is(err, lifecycle.Denied) || !keepsKeys || !hasSameSource || r.site.Installer == nil {
+	if !errors.Is(err, lifecycle.Denied) || !hasSameSource || r.site.Installer == nil {
 		return id, err
 	}
 	restart := boot.Restart{
@@ -127,7 +126,6 @@ func (r *factReader) inspectUnderPermit(ctx context.Context) (machine.Identity, 
 // newKeyRunner lets planning and dry runs reach a node whose host key the run has yet to store.
 type newKeyRunner struct {
 	lifecycle.Runner
-	lifecycle.HostKeyKeeper
 	node, key string
 }
 

@@ -110,7 +110,6 @@ func TestReaderAdoptsAnInstallationUnderThePermit(t *testing.T) {
 	reports := func(line string) func(*scene) { return func(s *scene) { s.outputs["ncn.inspect"] += line + "\n" } }
 	vouches := func(s *scene) { s.permit.HostKey = &boot.HostKeyChange{Source: boot.HostKeyFirstBoot} }
 	newKey := func(s *scene) { s.nodeErr = lifecycle.Denied }
-	keepsNoKeys := func(s *scene) { s.runner = struct{ lifecycle.Runner }{s.runner} }
 	for _, tt := range []struct {
 		name               string
 		changes            with
@@ -125,7 +124,6 @@ func TestReaderAdoptsAnInstallationUnderThePermit(t *testing.T) {
 		{"new key of another machine", with{booted, newKey, reports("uuid other")}, false, false},
 		{"permit allows no new key", with{booted, newKey, func(s *scene) { s.permit.HostKey = nil }}, false, false},
 		{"site demands a CA", with{booted, newKey, func(s *scene) { s.site.HostKeys = HostKeyCA }}, false, false},
-		{"runner keeps no keys", with{booted, newKey, keepsNoKeys}, false, false},
 		{"no installer", with{booted, newKey, noInstaller}, false, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

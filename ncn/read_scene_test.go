@@ -38,12 +38,12 @@ func newScene(changes ...with) *scene {
 		"ncn.mounts":  "mounted / a / u xfs rw\nmounted /srv b / u xfs rw\n",
 		"ncn.disks":   formatDisks(""),
 	}}
-	s.runner = keyKeeper{Runner: stub.Runner(func(cmd lifecycle.Command) (string, error) {
+	s.runner = stub.Runner(func(cmd lifecycle.Command) (string, error) {
 		if cmd.AcceptUnknownHost || slices.Contains(cmd.HostKeys, stub.HostKey) {
 			return s.outputs[cmd.Name], nil
 		}
 		return s.outputs[cmd.Name], s.nodeErr
-	})}
+	})
 	s.site = &Site{
 		Inventory: lifecycle.StaticInventory{node}, Exec: s.runner, Backups: s.backups, Installer: &s.installer,
 		Power: stubBMC{state: power.On}, Actor: "alice",
@@ -65,11 +65,6 @@ func formatDisks(further string) string {
 	return fmt.Sprintf(list, further) + "\nsignature a\nsignature b\n"
 }
 
-type keyKeeper struct {
-	lifecycle.Runner
-	lifecycle.HostKeyKeeper
-}
-
 type stubInstaller struct {
 	Installer
 	status InstallStatus
@@ -80,12 +75,18 @@ func (i *stubInstaller) Status(context.Context, lifecycle.Node) (InstallStatus, 
 	return i.status, i.err
 }
 
+func (*stubInstaller) Asks() bool { return false }
+
 type stubBMC struct {
 	power.Controller
 	state power.State
 }
 
 func (b stubBMC) State(context.Context, power.BMC) (power.State, error) { return b.state, nil }
+
+func (stubBMC) SystemUUID(context.Context, power.BMC) (string, error) { return "", nil }
+
+func (stubBMC) CheckWritePermitted(context.Context, power.BMC) error { return nil }
 
 func longAgo() time.Time { return time.Now().Add(-permit.SightLifetime - time.Minute) }
 

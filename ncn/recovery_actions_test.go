@@ -360,7 +360,6 @@ func TestRepairOfAnUnfinishedNodeRunsTheLastCommand(t *testing.T) {
 // jumpingRunner reaches all nodes through one machine.
 type jumpingRunner struct {
 	lifecycle.Runner
-	lifecycle.HostKeyKeeper
 	through *fakes.Machine
 }
 
@@ -369,7 +368,7 @@ func (j jumpingRunner) JumpHostBootIDs(context.Context) []string { return []stri
 func TestJumpHostIsNotErased(t *testing.T) {
 	runOnNode(t, fakes.CSM16, "ncn-s002", func(t *testing.T, p *nodeFixture) {
 		exec := p.site.Exec
-		p.site.Exec = jumpingRunner{exec, exec.(lifecycle.HostKeyKeeper), p.machine}
+		p.site.Exec = jumpingRunner{exec, p.machine}
 		require.ErrorIs(t, p.requireRefused(ncn.Rebuild), lifecycle.Precondition)
 		require.ErrorIs(t, p.requireRefused(ncn.Wipe), lifecycle.Precondition)
 		_, err := p.site.Host("ncn-s003").Plan(t.Context(), ncn.OpRebuild, ncn.Storage)

@@ -256,7 +256,7 @@ func TestDeadNodeWithTheBMCOfAnotherNode(t *testing.T) {
 		require.ErrorContains(t, p.requireRefused(ncn.Rebuild, ncn.Unreachable()), "ncn-w003")
 		p.Fail(fakes.Exec.On("ncn-w003").Times(1000), lifecycle.Denied)
 		require.ErrorIs(t, p.requireRefused(ncn.Rebuild, ncn.Unreachable()), lifecycle.Precondition)
-		p.site.Power = struct{ power.Controller }{p.site.Power} // tells no UUID
+		p.site.Power = withoutUUID{p.site.Power}
 		require.ErrorIs(t, p.requireRefused(ncn.Rebuild, ncn.Unreachable()), lifecycle.Precondition)
 	}, "ncn-w002")
 }

@@ -398,13 +398,13 @@ func (s *hazardSite) askWith(ctx context.Context, h hazard, step lifecycle.Step)
 
 func (s *hazardSite) wrapClients() {
 	site := s.site
-	site.Exec = &hazardRunner{Runner: site.Exec, HostKeyKeeper: site.Exec.(lifecycle.HostKeyKeeper), node: s.node}
+	site.Exec = &hazardRunner{Runner: site.Exec, node: s.node}
 	site.Kube, site.Backups = hazardKube{site.Kube, s.node}, hazardStore{site.Backups}
 	members, err := site.Etcd.Members(s.t.Context())
 	require.NoError(s.t, err)
 	site.Etcd = hazardEtcd{site.Etcd, members}
 	if site.Power != nil {
-		site.Power = hazardBMC{site.Power.(bmcWithUUID)}
+		site.Power = hazardBMC{site.Power}
 	}
 	site.Installer = hazardInstaller{site.Installer}
 	if site.Platform.Boot != nil {
@@ -422,7 +422,6 @@ func (h hazard) refusal(ctx context.Context) error {
 
 type hazardRunner struct {
 	lifecycle.Runner
-	lifecycle.HostKeyKeeper
 	node     string
 	identity lifecycle.Result // the node's first answer
 }
@@ -501,18 +500,13 @@ func (e hazardEtcd) Members(ctx context.Context) ([]etcd.Member, error) {
 	return e.Cluster.Members(ctx)
 }
 
-type bmcWithUUID interface {
-	power.Controller
-	SystemUUID(context.Context, power.BMC) (string, error)
-}
-
-type hazardBMC struct{ bmcWithUUID }
+type hazardBMC struct{ power.Controller }
 
 func (b hazardBMC) State(ctx context.Context, bmc power.BMC) (power.State, error) {
 	if turnedOn.isIn(ctx) {
 		return power.On, nil
 	}
-	return b.bmcWithUUID.State(ctx, bmc)
+	return b.Controller.State(ctx, bmc)
 }
 
 func (hazardBMC) CheckWritePermitted(ctx context.Context, _ power.BMC) error {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"net"
 	"net/netip"
-	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -13,36 +12,30 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
-// etcdJournal is a journal that is kept in etcd, as package etcdjournal does.
-type etcdJournal interface {
-	Members(ctx context.Context) ([]etcd.Member, error)
-}
-
-// checkNotJournalEtcdHost refuses to take down a member of the journal's own etcd. If a second
+// checkNotJournalMember refuses to take down a server of the journal. If a second
 // member failed meanwhile, the run could not record the steps that restore the quorum.
-func (s *Site) checkNotJournalEtcdHost(ctx context.Context, op Op, nodes ...lifecycle.Node) error {
-	journal, isEtcd := s.Journal.(etcdJournal)
-	if !isEtcd || !op.takesNodeOutOfService() || op == OpDrain {
+func (s *Site) checkNotJournalMember(ctx context.Context, op Op, nodes ...lifecycle.Node) error {
+	if isNil(s.Journal) || !op.takesNodeOutOfService() || op == OpDrain {
 		return nil
 	}
-	members, err := journal.Members(ctx)
-	if err != nil {
+	members, err := s.Journal.Members(ctx)
+	if err != nil || len(members) == 0 {
 		return err
 	}
 	var memberHosts []string
 	for _, m := range members {
-		memberHosts = append(memberHosts, etcdMemberAddresses(ctx, m)...)
+		memberHosts = append(memberHosts, resolveNamesAndIPs(ctx, m.Name, m.Addrs...)...)
 	}
 	isMemberHost := func(host string) bool { return slices.Contains(memberHosts, host) }
 	for _, node := range nodes {
 		if node.Role == lifecycle.Master && sharesEtcdMember(ctx, s.Etcd, members) ||
 			slices.ContainsFunc(resolveNamesAndIPs(ctx, node.Name, node.Addr), isMemberHost) {
 			return lifecycle.Wrap(
-				lifecycle.Precondition.Errorf("the journal's own etcd has a member on this node, "+
-					"so a run could not finish after a second failure; keep the journal in an etcd outside the "+
-					"managed nodes, "+
+				lifecycle.Precondition.Errorf("the journal has a member on this node, "+
+					"so a run could not finish after a second failure; keep the journal outside the managed nodes, "+
 					"or stop the other controllers and run this operation with a journal directory"), node.Name)
 		}
 	}
@@ -51,24 +44,14 @@ func (s *Site) checkNotJournalEtcdHost(ctx context.Context, op Op, nodes ...life
 
 // sharesEtcdMember reports whether the masters' etcd has one of the members. A cluster that does
 // not answer cannot be the journal's cluster, which has just answered.
-func sharesEtcdMember(ctx context.Context, cluster etcd.Cluster, members []etcd.Member) bool {
+func sharesEtcdMember(ctx context.Context, cluster etcd.Cluster, members []journal.Member) bool {
 	if isNil(cluster) {
 		return false
 	}
 	masters, _ := cluster.Members(ctx)
 	return slices.ContainsFunc(masters, func(master etcd.Member) bool {
-		return slices.ContainsFunc(members, func(m etcd.Member) bool { return m.ID == master.ID })
+		return slices.ContainsFunc(members, func(m journal.Member) bool { return m.EtcdID == master.ID })
 	})
-}
-
-func etcdMemberAddresses(ctx context.Context, m etcd.Member) []string {
-	var addrs []string
-	for text := range strings.SplitSeq(m.Peer+","+m.Client, ",") {
-		if u, err := url.Parse(text); err == nil && u.Host != "" {
-			addrs = append(addrs, u.Host)
-		}
-	}
-	return resolveNamesAndIPs(ctx, m.Name, addrs...)
 }
 
 // resolveNamesAndIPs returns the short names and the IP addresses of a machine. Each of addrs is
@@ -122,9 +105,4 @@ func (s *Site) CheckNotLocal(op Op, node string) error {
 		return nil
 	}
 	return lifecycle.Precondition.Errorf("%w", &SelfTargetError{node})
-}
-
-// jumpRunner is a runner that reaches nodes through other machines, as package sshrun can.
-type jumpRunner interface {
-	JumpHostBootIDs(ctx context.Context) []string
 }

@@ -7,7 +7,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
@@ -16,12 +15,12 @@ import (
 
 type journalInEtcd struct {
 	journal.Journal
-	member etcd.Member
+	member journal.Member
 	err    error
 }
 
-func (j journalInEtcd) Members(context.Context) ([]etcd.Member, error) {
-	return []etcd.Member{j.member}, j.err
+func (j journalInEtcd) Members(context.Context) ([]journal.Member, error) {
+	return []journal.Member{j.member}, j.err
 }
 
 func TestMemberOfTheJournalsEtcdIsNotTakenDown(t *testing.T) {
@@ -39,18 +38,18 @@ func TestMemberOfTheJournalsEtcdIsNotTakenDown(t *testing.T) {
 	}
 	site.Inventory = lifecycle.StaticInventory(nodes)
 
-	const elsewhere, loopback = "https://192.0.2.99:2380", "http://127.0.0.1:2380"
+	const elsewhere, loopback = "192.0.2.99:2380", "127.0.0.1:2380"
 	for name, tt := range map[string]struct {
-		member         etcd.Member
+		member         journal.Member
 		refused, other string
 	}{
-		"the masters' etcd": {etcd.Member{ID: masters[0].ID, Name: "a", Peer: elsewhere}, "ncn-m002", "ncn-w001"},
-		"by name":           {etcd.Member{Name: "NCN-W002.nmn", Peer: elsewhere}, "ncn-w002", "ncn-m002"},
-		"by peer URL": {
-			etcd.Member{Name: "a", Peer: elsewhere + ",https://192.0.2.2:2380"}, "ncn-w002", "ncn-w001",
+		"the masters' etcd": {journal.Member{EtcdID: masters[0].ID, Name: "a"}, "ncn-m002", "ncn-w001"},
+		"by name":           {journal.Member{Name: "NCN-W002.nmn"}, "ncn-w002", "ncn-m002"},
+		"by address and port": {
+			journal.Member{Name: "a", Addrs: []string{elsewhere, "192.0.2.2:2380"}}, "ncn-w002", "ncn-w001",
 		},
-		"by client URL": {
-			etcd.Member{Name: "a", Peer: loopback, Client: "https://192.0.2.2"}, "ncn-w002", "ncn-w001",
+		"by address": {
+			journal.Member{Name: "a", Addrs: []string{loopback, "192.0.2.2"}}, "ncn-w002", "ncn-w001",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

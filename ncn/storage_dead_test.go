@@ -93,7 +93,6 @@ func TestOSDsThatRunAreNotGivenUpInAClusterOfThree(t *testing.T) {
 // while isActive holds.
 type changedGroupsRunner struct {
 	lifecycle.Runner
-	lifecycle.HostKeyKeeper
 	from, to string
 	isActive func() bool
 }
@@ -107,7 +106,7 @@ func (r changedGroupsRunner) Run(ctx context.Context, n lifecycle.Node, c lifecy
 }
 
 func (p *nodeFixture) changeGroups(from, to string, isActive func() bool) {
-	p.site.Exec = changedGroupsRunner{p.site.Exec, p.site.Exec.(lifecycle.HostKeyKeeper), from, to, isActive}
+	p.site.Exec = changedGroupsRunner{p.site.Exec, from, to, isActive}
 }
 
 const undersized = "active+undersized+degraded"

@@ -262,7 +262,6 @@ func TestResumedDestroyOSDsKeepsNewOSDFiles(t *testing.T) {
 // peering, a few times.
 type peeringCephRunner struct {
 	lifecycle.Runner
-	lifecycle.HostKeyKeeper
 	stopped *bool
 	times   *int
 }
@@ -287,7 +286,7 @@ func TestDestroyOSDsRechecksCeph(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFourStorageCluster(t)
 		site, times := w.Site(), 0
-		site.Exec = peeringCephRunner{site.Exec, site.Exec.(lifecycle.HostKeyKeeper), new(bool), &times}
+		site.Exec = peeringCephRunner{site.Exec, new(bool), &times}
 		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()))
 		require.Equal(t, 3, times)
 	})
@@ -296,7 +295,6 @@ func TestDestroyOSDsRechecksCeph(t *testing.T) {
 // silentCephRunner gives no answer about empty OSDs, like a ceph command that is killed.
 type silentCephRunner struct {
 	lifecycle.Runner
-	lifecycle.HostKeyKeeper
 }
 
 func (r silentCephRunner) Run(
@@ -313,7 +311,7 @@ func TestDestroyOSDsNeedsAnAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFourStorageCluster(t)
 		site := w.Site()
-		site.Exec = silentCephRunner{site.Exec, site.Exec.(lifecycle.HostKeyKeeper)}
+		site.Exec = silentCephRunner{site.Exec}
 		require.ErrorContains(t, ncn.Rebuild(t.Context(), site.Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()),
 			"without a message")
 		require.Equal(t, 1, w.Machine("ncn-s001").Generation())

@@ -168,7 +168,7 @@ func TestHealthyNodeNeedsNoGossServer(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
 				site := w.Site()
 				var suites []string
-				site.Exec = suiteRunner{site.Exec, site.Exec.(lifecycle.HostKeyKeeper), &suites}
+				site.Exec = suiteRunner{site.Exec, &suites}
 				require.NoError(t, c.run(t.Context(), site.Host("ncn-w002"), ncn.Worker))
 				require.Equal(t, c.suites, suites)
 				node, _ := w.Kubernetes().Node("ncn-w002")
@@ -181,7 +181,6 @@ func TestHealthyNodeNeedsNoGossServer(t *testing.T) {
 // suiteRunner records the suites that run as commands.
 type suiteRunner struct {
 	lifecycle.Runner
-	lifecycle.HostKeyKeeper
 	suites *[]string
 }
 

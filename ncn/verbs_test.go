@@ -195,6 +195,8 @@ func (c swappedBMCs) SetBoot(ctx context.Context, _ power.BMC, b power.Boot) err
 	return c.Controller.SetBoot(ctx, c.other, b)
 }
 
+func (swappedBMCs) SystemUUID(context.Context, power.BMC) (string, error) { return "", nil }
+
 // A BMC that turns another machine off is found out by the node's answering still, and the other
 // machine is turned on again.
 func TestBMCOfAnotherMachine(t *testing.T) {

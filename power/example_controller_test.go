@@ -51,6 +51,10 @@ func (*pdu) SetBoot(context.Context, power.BMC, power.Boot) error {
 	return lifecycle.Invalid.Errorf("an outlet has no boot override")
 }
 
+func (*pdu) SystemUUID(context.Context, power.BMC) (string, error) { return "", nil }
+
+func (*pdu) CheckWritePermitted(context.Context, power.BMC) error { return nil }
+
 // printingTB stands in for the *testing.T of your test.
 type printingTB struct{}
 

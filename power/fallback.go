@@ -107,14 +107,14 @@ func (c *chain) BootOverride(ctx context.Context, bmc BMC) (kept Boot, err error
 	return kept, err
 }
 
-// CheckWritePermitted implements [Permitter], and asks the Controllers in the order in which a
+// CheckWritePermitted implements [Controller], and asks the Controllers in the order in which a
 // write would try them.
 func (c *chain) CheckWritePermitted(ctx context.Context, bmc BMC) (err error) {
 	if err = c.validate(bmc); err != nil {
 		return err
 	}
 	for _, ctl := range c.controllers {
-		if err = CheckWritePermitted(ctx, ctl, bmc); err == nil || !shouldTryNextController(ctx, err, true) {
+		if err = ctl.CheckWritePermitted(ctx, bmc); err == nil || !shouldTryNextController(ctx, err, true) {
 			return err
 		}
 	}

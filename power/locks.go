@@ -135,24 +135,6 @@ func OnOverride(record func(ctx context.Context, o Override) error) GuardOption 
 	return func(g *lockCheckingController) { g.record = record }
 }
 
-// Permitter is an optional second interface of a [Controller] that can refuse writes, such as that
-// of [Guard].
-type Permitter interface {
-	// CheckWritePermitted returns the error with which a write to bmc would be refused now, or nil.
-	// Nothing is sent to the BMC.
-	CheckWritePermitted(ctx context.Context, bmc BMC) error
-}
-
-// CheckWritePermitted returns the error with which ctl would refuse a write to bmc now. Call it
-// before draining or erasing a node that must be restarted afterwards. A ctl that is no [Permitter]
-// permits every write. Errors are those of [Guard].
-func CheckWritePermitted(ctx context.Context, ctl Controller, bmc BMC) error {
-	if p, ok := ctl.(Permitter); ok {
-		return p.CheckWritePermitted(ctx, bmc)
-	}
-	return nil
-}
-
 // Guard returns a Controller that respects locks. Before every write (Do, SetBoot), Guard looks up
 // the BMC's lock, and refuses writes to locked BMCs. Reads need no lookup. The Controller is safe
 // for concurrent use.
@@ -232,10 +214,12 @@ func (g *lockCheckingController) validate(bmc BMC) error {
 	return g.err
 }
 
-// CheckWritePermitted implements [Permitter].
+// CheckWritePermitted implements [Controller].
 func (g *lockCheckingController) CheckWritePermitted(ctx context.Context, bmc BMC) error {
-	_, _, err := g.lookUpAndCheckLock(ctx, bmc, "a command")
-	return err
+	if _, _, err := g.lookUpAndCheckLock(ctx, bmc, "a command"); err != nil {
+		return err
+	}
+	return g.ctl.CheckWritePermitted(ctx, bmc)
 }
 
 // authorizeWrite returns an error if a write is refused. The error's kind tells the caller that

@@ -94,8 +94,8 @@ func (b BMC) String() string {
 // obeyed. Implementations are safe for concurrent use, keep at most one session per BMC, never
 // resend a command of Do, and honour the context.
 //
-// Only State, [ActionOn] and [ActionOff] are required. A device that lacks another action or the
-// boot override, such as a PDU, returns Invalid for it.
+// Every device must support State, [ActionOn] and [ActionOff]. A device that lacks another action
+// or the boot override, such as a PDU, returns Invalid for it.
 //
 // Errors of the kinds Invalid, Unauthenticated, Denied, NotFound, Precondition, Conflict and
 // Unavailable guarantee that the command had no effect. Precondition and Unavailable are temporary:
@@ -112,6 +112,14 @@ type Controller interface {
 	BootOverride(ctx context.Context, bmc BMC) (Boot, error)
 	// SetBoot writes the boot override.
 	SetBoot(ctx context.Context, bmc BMC, b Boot) error
+	// SystemUUID returns the UUID of the machine as the BMC reports it, whether the machine is on
+	// or off. The result is "" without an error if the device has no UUID or lacks the command.
+	// A wrong BMC address is then noticed only after a machine has lost its power.
+	SystemUUID(ctx context.Context, bmc BMC) (string, error)
+	// CheckWritePermitted returns the error with which the Controller itself would refuse a write
+	// to bmc now, as a [Guard] does, or nil. Nothing is sent to the BMC. Call it before draining or
+	// erasing a node that must be restarted afterwards.
+	CheckWritePermitted(ctx context.Context, bmc BMC) error
 }
 
 // validateArgs refuses a nil Controller and a BMC without address.

@@ -10,31 +10,18 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Identifier is an optional second interface of a [Controller] that can read the UUID of a BMC's
-// machine.
-type Identifier interface {
-	// SystemUUID returns the UUID as the BMC reports it, whether the machine is on or off. The
-	// result is "" if the BMC has no UUID or lacks the command. Kinds of errors are those of
-	// [Controller.State].
-	SystemUUID(ctx context.Context, bmc BMC) (string, error)
-}
-
 // SystemUUID returns the UUID of the machine behind bmc, in lower case, such as
 // "4c4c4544-004a-3510-8052-b4c04f4e3332". The UUID belongs to the mainboard, and can be read while
 // the machine is off. BMCs differ in the byte order: compare UUIDs with [SameUUID].
 //
-// The result is "" without an error if ctl is no [Identifier], if the BMC has no UUID, or if the
-// UUID is malformed or a placeholder that many machines share. SystemUUID asks once. Kinds of
-// errors are those of [Controller.State].
+// The result is "" without an error if the BMC has no UUID, or if the UUID is malformed or a
+// placeholder that many machines share. SystemUUID asks once. Kinds of errors are those of
+// [Controller.State].
 func SystemUUID(ctx context.Context, ctl Controller, bmc BMC) (string, error) {
 	if err := validateArgs(ctl, bmc); err != nil {
 		return "", err
 	}
-	identifier, ok := ctl.(Identifier)
-	if !ok {
-		return "", nil
-	}
-	text, err := identifier.SystemUUID(ctx, bmc)
+	text, err := ctl.SystemUUID(ctx, bmc)
 	if err != nil {
 		return "", err
 	}
@@ -60,7 +47,7 @@ func SameUUID(a, b string) bool {
 	return okX && okY && x.equalInAnyByteOrder(y)
 }
 
-// SystemUUID implements [Identifier]. A read needs no lookup of the lock.
+// SystemUUID implements [Controller]. A read needs no lookup of the lock.
 func (g *lockCheckingController) SystemUUID(ctx context.Context, bmc BMC) (string, error) {
 	if err := g.validate(bmc); err != nil {
 		return "", err
@@ -68,7 +55,7 @@ func (g *lockCheckingController) SystemUUID(ctx context.Context, bmc BMC) (strin
 	return SystemUUID(ctx, g.ctl, bmc)
 }
 
-// SystemUUID implements [Identifier]. When a Controller has no UUID, the next one is tried.
+// SystemUUID implements [Controller]. When a Controller has no UUID, the next one is tried.
 func (c *chain) SystemUUID(ctx context.Context, bmc BMC) (id string, err error) {
 	var absent bool
 	err = c.tryControllers(ctx, "SystemUUID", bmc, func(ctx context.Context, ctl Controller) (err error) {

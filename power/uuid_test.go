@@ -67,7 +67,6 @@ func TestSystemUUID(t *testing.T) {
 		kind lifecycle.Kind
 	}{
 		"lower case":                  {with, boardUUID, ""},
-		"no Identifier":               {struct{ power.Controller }{with}, "", ""},
 		"no Controller":               {nil, "", lifecycle.Invalid},
 		"locked BMC":                  {power.Guard(with, lockedEverywhere{}), boardUUID, ""},
 		"first protocol has none":     {power.Fallback(without, with), boardUUID, ""},

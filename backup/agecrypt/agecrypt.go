@@ -27,9 +27,8 @@ var (
 	_ backup.Sealer = (*sealer)(nil)
 )
 
-// New returns a Store that encrypts archives and keeps them in store, and does no I/O. The result
-// is also a [backup.Sealer]. Its Put refuses an unencrypted archive as Precondition, because a
-// wrapper then hides the method Seal.
+// New returns a Store that encrypts archives and keeps them in store, and does no I/O. Its Put
+// refuses an unencrypted archive as Precondition.
 //
 // Private keys are not cached: they are looked up for each archive, so that they can be rotated.
 func New(store backup.Store, cfg Config) backup.Store {
@@ -74,3 +73,6 @@ func (s *sealer) Delete(ctx context.Context, key string) error {
 	}
 	return lifecycle.Wrap(err, "")
 }
+
+// Sealer returns the encryption with age.
+func (s *sealer) Sealer() backup.Sealer { return s }

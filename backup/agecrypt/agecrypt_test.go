@@ -218,7 +218,7 @@ func TestOpenErrors(t *testing.T) {
 	})
 	_, err = backup.Verify(t.Context(), store, prefix)
 	require.NoError(t, err)
-	_, err = store.(backup.Sealer).Open(t.Context(), strings.NewReader(""), backup.Sealing{Algorithm: "gpg"})
+	_, err = store.Sealer().Open(t.Context(), strings.NewReader(""), backup.Sealing{Algorithm: "gpg"})
 	requireKind(t, lifecycle.Precondition, err)
 	require.ErrorContains(t, err, `sealed with "gpg"`)
 }
@@ -254,8 +254,19 @@ func TestInvalidConfig(t *testing.T) {
 	requireKind(t, lifecycle.Invalid, err)
 }
 
-// nonSealingWrapper wraps a store and hides its Sealer methods.
+// nonSealingWrapper wraps a store and hides its Sealer.
 type nonSealingWrapper struct{ backup.Store }
+
+func (nonSealingWrapper) Sealer() backup.Sealer { return nil }
+
+func TestWrappedStoreEncrypts(t *testing.T) {
+	public, _ := newKeyPair(t)
+	disk := dirstore.New(dirstore.Config{Dir: t.TempDir()})
+	store := agecrypt.New(disk, agecrypt.Config{Recipients: []string{public}})
+	manifest, err := backup.Create(t.Context(), struct{ backup.Store }{store}, prefix, info, writeTar)
+	require.NoError(t, err)
+	require.NotNil(t, manifest.Sealed)
+}
 
 // A wrapper that hides the Sealer does not cause archives to be stored unencrypted.
 func TestWrappedStoreNeverStoresPlaintext(t *testing.T) {
@@ -286,13 +297,13 @@ func TestOpenAuthenticates(t *testing.T) {
 		Recipients: []string{public}, Identities: &stubCredentials{keys: map[string]string{"age": private}},
 	})
 	var sealed bytes.Buffer
-	w, how, err := store.(backup.Sealer).Seal(t.Context(), &sealed)
+	w, how, err := store.Sealer().Seal(t.Context(), &sealed)
 	require.NoError(t, err)
 	_, err = io.WriteString(w, content)
 	require.NoError(t, err)
 	require.NoError(t, w.Close())
 	read := func(data []byte) (string, error) {
-		r, err := store.(backup.Sealer).Open(t.Context(), bytes.NewReader(data), how)
+		r, err := store.Sealer().Open(t.Context(), bytes.NewReader(data), how)
 		if err != nil {
 			return "", err
 		}
@@ -339,7 +350,7 @@ func FuzzOpen(f *testing.F) {
 		Recipients: []string{public}, Identities: &stubCredentials{keys: map[string]string{"age": private}},
 	})
 	var sealed bytes.Buffer
-	w, how, err := store.(backup.Sealer).Seal(f.Context(), &sealed)
+	w, how, err := store.Sealer().Seal(f.Context(), &sealed)
 	require.NoError(f, err)
 	_, err = io.WriteString(w, content)
 	require.NoError(f, errors.Join(err, w.Close()))
@@ -347,7 +358,7 @@ func FuzzOpen(f *testing.F) {
 	f.Add([]byte("age-encryption.org/v1\n-> scrypt AAAA 62\nAAAA\n--- AAAA\n"))
 	f.Add([]byte("age-encryption.org/v1\n" + strings.Repeat("-> X25519 A\nA\n", 100)))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		r, err := store.(backup.Sealer).Open(t.Context(), bytes.NewReader(data), how)
+		r, err := store.Sealer().Open(t.Context(), bytes.NewReader(data), how)
 		if err != nil {
 			requireKind(t, lifecycle.Precondition, err)
 			return

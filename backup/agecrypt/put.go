@@ -13,7 +13,7 @@ import (
 const ageHeader = "age-encryption.org/v1\n" // the first line of every age file (age-encryption.org/v1, "Header")
 
 // Put stores an object. An unencrypted archive is a Precondition error: it means that another Store
-// wraps this one and hides its Seal method. Other errors are those of the underlying store.
+// wraps this one and returns no Sealer. Other errors are those of the underlying store.
 func (s *sealer) Put(ctx context.Context, key string, r io.Reader) error {
 	err := s.checkConfigured()
 	if err == nil && isArchiveKey(key) {
@@ -57,7 +57,7 @@ func requireAgeHeader(r io.Reader) (io.Reader, error) {
 	if string(head[:n]) != ageHeader {
 		return r, lifecycle.Precondition.Errorf("the archive is not encrypted, so nothing was stored: pass the store " +
 			"of agecrypt.New directly to package backup, or " +
-			"add the methods Seal and Open to the Store that wraps it")
+			"let the Store that wraps it pass on the method Sealer")
 	}
 	return io.MultiReader(strings.NewReader(ageHeader), r), nil
 }

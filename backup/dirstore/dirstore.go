@@ -77,3 +77,6 @@ func isNotExist(err error) bool {
 func newNotFoundError(key string) error {
 	return lifecycle.NotFound.Errorf("there is no object %s", key)
 }
+
+// Sealer returns nil. To encrypt archives, see package agecrypt.
+func (*dirStore) Sealer() backup.Sealer { return nil }

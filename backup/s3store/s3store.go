@@ -162,3 +162,6 @@ func (s *Store) stripKeyPrefix(full string) (string, bool) {
 func newCleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
 }
+
+// Sealer returns nil. To encrypt archives, see package agecrypt.
+func (*Store) Sealer() backup.Sealer { return nil }

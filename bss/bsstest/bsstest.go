@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"reflect"
 	"sync"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
@@ -59,6 +60,7 @@ func listChecks() []check {
 		{"never fetched is 0", testLastFetch},
 		{"update writes and reads back", testUpdate},
 		{"concurrent updates all survive", testConcurrentUpdates},
+		{"a host has one lock", testLock},
 		{"arm and disarm", testArmAndDisarm},
 	}
 }
@@ -325,6 +327,20 @@ func testConcurrentUpdates(tb TB, h Harness) {
 		tb.Errorf("Update: %v", err)
 	}
 	assertStoredEntry(tb, h.API, e)
+}
+
+func testLock(tb TB, h Harness) {
+	unlock, err := h.API.Lock(tb.Context(), node)
+	if err != nil {
+		tb.Fatalf("Lock: %v", err)
+	}
+	defer unlock()
+	ctx, cancel := context.WithTimeout(tb.Context(), 20*time.Millisecond)
+	defer cancel()
+	if unlockSecond, err := h.API.Lock(ctx, node); err == nil {
+		unlockSecond()
+		tb.Errorf("two callers hold the lock of %s", node)
+	}
 }
 
 func testArmAndDisarm(tb TB, h Harness) {

@@ -9,12 +9,17 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
+// Runner runs commands. Every [lifecycle.Runner] is one, and its errors are the same.
+type Runner interface {
+	Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error)
+}
+
 // Shell turns a site's shell scripts into the functions of [Config] and of crus.Session. The
 // scripts run on one machine, such as the head node, and find the node's name in $NODE. A script
 // fails with an exit status other than 0, and should say why on standard error. For Image and
 // Health, the error also has the end of standard output, and the status 255 of ssh is Unavailable.
 type Shell struct {
-	Runner lifecycle.Runner
+	Runner Runner
 	Host   lifecycle.Node // where Runner runs the scripts
 }
 

@@ -11,11 +11,11 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Local is a [lifecycle.Runner] that runs every command on this machine, whatever the node. It
+// Local is a [Runner] that runs every command on this machine, whatever the node. It
 // needs Command.Stdout, and ignores Command.Stdin. Commands have no terminal.
 type Local struct{}
 
-// Run implements [lifecycle.Runner].
+// Run implements [Runner].
 func (Local) Run(ctx context.Context, _ lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 	if err := cmd.Check(); err != nil {
 		return lifecycle.Result{}, err

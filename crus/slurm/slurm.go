@@ -21,7 +21,7 @@ var scontrolScript string
 //go:embed squeue.sh
 var squeueScript string
 
-// The names of the commands, as a [lifecycle.Runner] sees them.
+// The names of the commands, as a [Runner] sees them.
 const (
 	showCommand   = "slurm.show"   // changes nothing
 	updateCommand = "slurm.update" // changes nodes
@@ -44,12 +44,17 @@ type Names interface {
 	NodeNames(ctx context.Context, xnames []string) ([]string, error)
 }
 
+// Runner runs commands. Every [lifecycle.Runner] is one, and its errors are the same.
+type Runner interface {
+	Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error)
+}
+
 // Config configures where scontrol runs. The zero Config runs scontrol on this machine, and uses
 // node names unchanged.
 type Config struct {
-	Runner lifecycle.Runner // default: this machine
-	Node   lifecycle.Node   // where Runner runs it
-	Names  Names            // default: the names are Slurm's
+	Runner Runner         // default: this machine
+	Node   lifecycle.Node // where Runner runs it
+	Names  Names          // default: the names are Slurm's
 }
 
 // wlm is the WLM of [New].

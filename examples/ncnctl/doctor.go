@@ -323,7 +323,7 @@ func (c *doctorCmd) listNodeChecks(s *site.Site, nodes []lifecycle.Node) (checks
 			if _, err := s.NCN.Power.State(ctx, bmcOf(n)); err != nil {
 				return err
 			}
-			return power.CheckWritePermitted(ctx, s.NCN.Power, bmcOf(n))
+			return s.NCN.Power.CheckWritePermitted(ctx, bmcOf(n))
 		})
 	}
 	return checks

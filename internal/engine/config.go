@@ -62,6 +62,7 @@ func (noJournal) Release(context.Context, journal.Lease) error                  
 func (noJournal) CheckLease(context.Context, journal.Lease) error                   { return nil }
 func (noJournal) Find(context.Context, journal.Query) ([]journal.RunSummary, error) { return nil, nil }
 func (noJournal) Signals(context.Context, string) ([]journal.Request, error)        { return nil, nil }
+func (noJournal) Members(context.Context) ([]journal.Member, error)                 { return nil, nil }
 func (noJournal) Records(_ context.Context, run string) ([]journal.Record, error) {
 	return nil, errNoJournal(run)
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Locks is a bss.Locker for one process. The zero Locks is ready for use, and must not be copied
+// Locks has the method Lock of bss.API. The zero Locks is ready for use, and must not be copied
 // after first use. Each host that was ever locked takes a little memory.
 type Locks struct {
 	mu    sync.Mutex

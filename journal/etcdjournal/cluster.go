@@ -3,33 +3,40 @@ package etcdjournal
 import (
 	"cmp"
 	"context"
-	"strings"
+	"net/url"
+	"slices"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
-// Members returns the members of the journal's etcd, without their health. Package ncn calls
-// Members to refuse plans that would take a member down, so a wrapper of the journal must pass it
-// on.
-func (j *Journal) Members(ctx context.Context) (members []etcd.Member, err error) {
+// Members returns the members of the journal's etcd.
+func (j *Journal) Members(ctx context.Context) (members []journal.Member, err error) {
 	err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error {
 		list, err := c.MemberList(ctx)
 		if err != nil {
 			return err
 		}
 		for _, m := range list.Members {
-			members = append(members, etcd.Member{
-				ID: m.ID, Name: m.Name, Learner: m.IsLearner,
-				Peer: strings.Join(m.PeerURLs, ","), Client: strings.Join(m.ClientURLs, ","),
+			members = append(members, journal.Member{
+				Name: m.Name, Addrs: hostsOfURLs(slices.Concat(m.PeerURLs, m.ClientURLs)), EtcdID: m.ID,
 			})
 		}
 		return nil
 	})
 	return members, lifecycle.Wrap(err, "")
+}
+
+func hostsOfURLs(urls []string) (hosts []string) {
+	for _, text := range urls {
+		if u, err := url.Parse(text); err == nil && u.Host != "" {
+			hosts = append(hosts, u.Host)
+		}
+	}
+	return hosts
 }
 
 // defaultQuota is the default of etcd's --quota-backend-bytes.

@@ -64,6 +64,7 @@ func Run(run func(name string, f func(TB)), start func(TB) Store) {
 		{"concurrent acquires", (*journalSuite).testConcurrentAcquires},
 		{"epochs are never shared", (*journalSuite).testEpochsAreUnique},
 		{"requests", (*journalSuite).testSignals},
+		{"members", (*journalSuite).testMembers},
 		{"prune", (*journalSuite).testPrune},
 	}
 	for _, part := range parts {
@@ -114,6 +115,18 @@ func (s *journalSuite) testEmptyJournal() {
 	s.expectErrorKind(err, lifecycle.NotFound)
 	s.expectFindReturns(j, journal.Query{})
 	s.expectFindReturns(j, journal.Query{Open: true})
+}
+
+func (s *journalSuite) testMembers() {
+	members, err := s.store.Open().Members(s.ctx)
+	if err != nil {
+		s.Errorf("Members: %v", err)
+	}
+	for _, m := range members {
+		if m.Name == "" && len(m.Addrs) == 0 && m.EtcdID == 0 {
+			s.Errorf("a member has no name, address or ID")
+		}
+	}
 }
 
 func (s *journalSuite) testAppendAndRead() {

@@ -44,10 +44,7 @@ type client struct {
 	betaEvictions atomic.Bool // the server knows only evictions of policy/v1beta1
 }
 
-var (
-	_ kube.API     = (*client)(nil)
-	_ kube.Limiter = (*client)(nil)
-)
+var _ kube.API = (*client)(nil)
 
 // New returns a client that uses the clientset with its limits and connections, and does no I/O.
 // The fake clientset of client-go is Invalid, because it has no REST client. For errors, see
@@ -66,7 +63,7 @@ func New[Core interface{ RESTClient() rest.Interface }](clientset interface{ Cor
 }
 
 // NewFromConfig returns a client for cfg, and does no I/O. With an invalid cfg or kubeconfig file,
-// every call returns Invalid. The client is also a [kube.Limiter]. Share one client: MaxEvictions
+// every call returns Invalid. Share one client: MaxEvictions
 // limits only the evictions through the same client.
 //
 // Errors have these kinds: Unauthenticated for 401; Denied for 403; NotFound for 404; Conflict for

@@ -285,9 +285,9 @@ func TestLimits(t *testing.T) {
 		require.Equal(t, 5*time.Second, calls(kubeclient.NewFromConfig(cfg), 11))
 	})
 
-	require.Equal(t, 128, cap(kubeclient.NewFromConfig(kubeclient.Config{}).(kube.Limiter).EvictionSemaphore()))
+	require.Equal(t, 128, cap(kubeclient.NewFromConfig(kubeclient.Config{}).EvictionSemaphore()))
 	limited := kubeclient.NewFromConfig(kubeclient.Config{MaxEvictions: 3})
-	require.Equal(t, 3, cap(limited.(kube.Limiter).EvictionSemaphore()))
+	require.Equal(t, 3, cap(limited.EvictionSemaphore()))
 }
 
 // ToleratesCordon agrees with the scheduler.

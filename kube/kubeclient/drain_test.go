@@ -334,7 +334,7 @@ func TestDrainOfManyNodesAtOnce(t *testing.T) {
 		t.Logf("%d nodes: at most %d goroutines, %d MiB of heap (client and server)", nodes,
 			peak.goroutines, peak.heap>>20)
 		require.Zero(t, failed.Load())
-		require.Less(t, peak.goroutines, 8*nodes+cap(c.(kube.Limiter).EvictionSemaphore())+200)
+		require.Less(t, peak.goroutines, 8*nodes+cap(c.EvictionSemaphore())+200)
 		require.Less(t, peak.heap>>20, uint64(1024))
 	})
 }

@@ -230,11 +230,3 @@ func (f fencedBSS) Put(ctx context.Context, e bss.Entry) error {
 	}
 	return f.API.Put(ctx, e)
 }
-
-// Lock implements [bss.Locker] where the service's client does.
-func (f fencedBSS) Lock(ctx context.Context, host string) (unlock func(), err error) {
-	if l, ok := f.API.(bss.Locker); ok {
-		return l.Lock(ctx, host)
-	}
-	return func() {}, nil
-}

@@ -48,6 +48,9 @@ func (r *pullRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle
 	return lifecycle.Result{}, nil
 }
 
+func (*pullRunner) KeepHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
+func (*pullRunner) JumpHostBootIDs(context.Context) []string                     { return nil }
+
 func (r *pullRunner) nodes() []string { return slices.Sorted(maps.Keys(r.pulled)) }
 
 // recordPulls gives Nexus these images, and replaces the site's runner.

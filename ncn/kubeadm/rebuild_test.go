@@ -21,7 +21,6 @@ import (
 // tappedRunner lets a test see and fail the commands of this package.
 type tappedRunner struct {
 	lifecycle.Runner
-	lifecycle.HostKeyKeeper
 	tap func(node string, cmd *lifecycle.Command, send func() error) error
 }
 
@@ -41,7 +40,7 @@ func (r *tappedRunner) Run(
 func newStockSite(t *testing.T) (*fakes.Cluster, *ncn.Site, *tappedRunner) {
 	w := fakes.NewCluster(t, fakes.Layout{Stock: true, Masters: 3, Workers: 3})
 	site := w.Site()
-	runner := &tappedRunner{Runner: site.Exec, HostKeyKeeper: site.Exec.(lifecycle.HostKeyKeeper)}
+	runner := &tappedRunner{Runner: site.Exec}
 	site.Exec = runner
 	time.Sleep(time.Hour)
 	return w, site, runner

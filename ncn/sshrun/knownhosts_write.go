@@ -24,7 +24,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
-// KeepHostKeys implements [lifecycle.HostKeyKeeper]. It rewrites [Config.KnownHosts] so that keys
+// KeepHostKeys implements [lifecycle.Runner]. It rewrites [Config.KnownHosts] so that keys
 // are the only plain host keys for the node's name and address. If [Config.SharedKeys] is set, the
 // keys are stored there instead. Later commands use a new connection to the node.
 //

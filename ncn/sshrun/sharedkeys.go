@@ -14,7 +14,8 @@ import (
 // HostKeyStore stores host keys in authorized_keys form, so that several controllers can share
 // them. The journal of package etcdjournal implements HostKeyStore.
 type HostKeyStore interface {
-	lifecycle.HostKeyKeeper
+	// KeepHostKeys durably replaces the keys of the node.
+	KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error
 	// HostKeys returns the keys of the last KeepHostKeys for the node, or none.
 	HostKeys(ctx context.Context, node lifecycle.Node) ([]string, error)
 }

@@ -88,7 +88,7 @@ type Config struct {
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// Runner is a [lifecycle.Runner] and [lifecycle.HostKeyKeeper] over SSH (RFC 4251 to 4254). A
+// Runner is a [lifecycle.Runner] over SSH (RFC 4251 to 4254). A
 // Runner is safe for concurrent use. Make it with [New], and call Close when done.
 type Runner struct {
 	cfg       Config
@@ -107,10 +107,7 @@ type Runner struct {
 	wg      sync.WaitGroup       // calls, and goroutines of connections and of abandoned commands
 }
 
-var (
-	_ lifecycle.Runner        = (*Runner)(nil)
-	_ lifecycle.HostKeyKeeper = (*Runner)(nil)
-)
+var _ lifecycle.Runner = (*Runner)(nil)
 
 // New returns a Runner, and does no I/O. The first use reports a bad cfg as [lifecycle.Invalid].
 func New(cfg Config) *Runner {

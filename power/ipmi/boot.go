@@ -65,6 +65,9 @@ func (c *controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) e
 	})
 }
 
+// CheckWritePermitted permits every write. For locks, see [power.Guard].
+func (*controller) CheckWritePermitted(context.Context, power.BMC) error { return nil }
+
 func (s *session) newBootOptionSetter(param types.BootOptionParamSelector, data []byte) func(context.Context) error {
 	return func(ctx context.Context) error {
 		request := &chassis.SetSystemBootOptionsParamRequest{ParamSelector: param, ParamData: data}

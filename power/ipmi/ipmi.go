@@ -67,7 +67,7 @@ type peerState struct {
 	rakp4Failures int // number of operations in a row whose session was refused in RAKP message 4
 }
 
-// New returns a Controller for IPMI, which is also a [power.Identifier], and does no I/O.
+// New returns a Controller for IPMI, and does no I/O.
 // Operations on the same BMC run one after the other. With an invalid Config, every operation
 // returns Invalid.
 //

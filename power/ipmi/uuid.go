@@ -9,8 +9,6 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-var _ power.Identifier = (*controller)(nil)
-
 // SystemUUID sends Get System GUID (IPMI v2.0 §22.14). The result is "" if the BMC lacks this
 // optional command. The bytes are read in the order of SMBIOS, which most BMCs use in spite of the
 // standard (ipmitool, ipmi_mc.h): compare with [power.SameUUID]. Kinds as for State.

@@ -6,7 +6,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/ipmi"
 	"github.com/ncnkit/lifecycle/power/powertest"
 )
@@ -16,7 +15,7 @@ func TestSystemUUID(t *testing.T) {
 	for _, want := range []string{"00112233-4455-4677-8899-aabbccddeeff", ""} {
 		r := newBMCFixture(t, &powertest.Machine{UUID: want}, ipmi.Config{})
 		synctest.Test(t, func(t *testing.T) {
-			got, err := r.ctl.(power.Identifier).SystemUUID(t.Context(), r.bmc)
+			got, err := r.ctl.SystemUUID(t.Context(), r.bmc)
 			require.NoError(t, err)
 			require.Equal(t, want, got)
 		})

@@ -131,6 +131,9 @@ func (m *Machine) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) erro
 	return err
 }
 
+// CheckWritePermitted permits every write. For locks, see [power.Guard].
+func (*Machine) CheckWritePermitted(context.Context, power.BMC) error { return nil }
+
 // Calls returns the recorded calls of these methods, or of all methods if none is given.
 func (m *Machine) Calls(ops ...Op) []Call {
 	m.mu.Lock()

@@ -57,6 +57,7 @@ func Run(tb TB, h Harness) {
 	s.testSoftOff()
 	s.testBootOverrides()
 	s.testSystemUUID()
+	s.testWritePermitted()
 	s.testCanceledContext()
 	s.testConcurrentReads()
 	s.testPowerFunctions()
@@ -73,6 +74,14 @@ func Run(tb TB, h Harness) {
 type suite struct {
 	TB
 	Harness
+}
+
+// testWritePermitted expects no refusal, because the other cases write to the BMC.
+func (s suite) testWritePermitted() {
+	s.Helper()
+	if err := s.Controller.CheckWritePermitted(s.Context(), s.BMC); err != nil {
+		s.Errorf("CheckWritePermitted of a BMC that accepts writes: %v", err)
+	}
 }
 
 // lacksReset reports whether err is the declared refusal of a reset.

@@ -163,6 +163,9 @@ func (c *Controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) e
 	})
 }
 
+// CheckWritePermitted permits every write. For locks, see [power.Guard].
+func (*Controller) CheckWritePermitted(context.Context, power.BMC) error { return nil }
+
 // bootResource is a resource that accepts an override.
 type bootResource struct {
 	path     string

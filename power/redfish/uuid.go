@@ -6,8 +6,6 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-var _ power.Identifier = (*Controller)(nil)
-
 // SystemUUID reads UUID of the machine's ComputerSystem (DMTF DSP0268). The result is "" if the BMC
 // leaves this optional property out. Kinds as for [Controller.State].
 func (c *Controller) SystemUUID(ctx context.Context, bmc power.BMC) (string, error) {

@@ -107,3 +107,9 @@ func (f powerController) SetBoot(ctx context.Context, b power.BMC, boot power.Bo
 		return nil
 	})
 }
+
+// SystemUUID reports no UUID.
+func (powerController) SystemUUID(context.Context, power.BMC) (string, error) { return "", nil }
+
+// CheckWritePermitted permits every write. For locks, see [power.Guard].
+func (powerController) CheckWritePermitted(context.Context, power.BMC) error { return nil }

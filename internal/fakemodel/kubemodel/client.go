@@ -172,6 +172,9 @@ func (f client) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Durati
 	return f.s.DeletePod(ctx, p, grace)
 }
 
+// EvictionSemaphore sets no limit.
+func (client) EvictionSemaphore() chan struct{} { return nil }
+
 // Budgets implements [kube.Pods].
 func (f client) Budgets(ctx context.Context, namespace string) ([]kube.Budget, error) {
 	var budgets []kube.Budget

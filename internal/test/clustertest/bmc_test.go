@@ -84,3 +84,5 @@ func (c *chassis) SetBoot(_ context.Context, _ power.BMC, b power.Boot) error {
 	c.boot = b
 	return nil
 }
+
+func (*chassis) CheckWritePermitted(context.Context, power.BMC) error { return nil }

@@ -42,7 +42,7 @@ func TestAllowedImports(t *testing.T) {
 		"journal":                   {"", "journal/internal/contract", "internal/runenv"},
 		"journal/internal/contract": {""},
 		"journal/etcdjournal": {
-			"", "etcd", "internal/etcdconn", "journal/internal/contract", "journal",
+			"", "internal/etcdconn", "journal/internal/contract", "journal",
 		},
 		"journal/journaltest": {"", "journal"},
 		"power":               {""},

@@ -271,7 +271,6 @@ func (l *cephLab) Run(ctx context.Context, _ lifecycle.Node, c lifecycle.Command
 // change Ceph run there, too.
 type cephNodes struct {
 	lifecycle.Runner
-	lifecycle.HostKeyKeeper
 	l *cephLab
 }
 
@@ -311,7 +310,7 @@ func TestCeph(t *testing.T) {
 	site := w.Site()
 	exec := site.Exec
 	site.Exec, site.PollInterval, site.SettleTime = cephNodes{
-		exec, exec.(lifecycle.HostKeyKeeper), l,
+		exec, l,
 	}, 50*time.Millisecond, time.Millisecond
 	site.Observer = func(e lifecycle.Event) { t.Log(e.Time.Format(time.TimeOnly), e.Type, e.Step, e.Detail) }
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)

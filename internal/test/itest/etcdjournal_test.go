@@ -423,10 +423,11 @@ func testWrongCertificate(t *testing.T, e *etcdNodes) {
 }
 
 func testJournalMembers(t *testing.T, e *etcdNodes) {
-	want := e.waitHealthy()
-	for i := range want {
-		want[i].Healthy = false
-		require.Equal(t, e.findMember(want[i].Name).https, want[i].Client)
+	var want []journal.Member
+	for _, m := range e.waitHealthy() {
+		_, peer, _ := strings.Cut(m.Peer, "://")
+		_, client, _ := strings.Cut(e.findMember(m.Name).https, "://")
+		want = append(want, journal.Member{Name: m.Name, Addrs: []string{peer, client}, EtcdID: m.ID})
 	}
 	members, err := openJournal(t, e.journalConfig()).Members(t.Context())
 	require.NoError(t, err)

@@ -28,7 +28,7 @@ var slurmPorts atomic.Int32
 func nextSlurmPort() int32 { return 12_000 + slurmPorts.Add(1) }
 
 // slurmLab is a slurmctld with a slurmd for each node, all on this machine, with Slurm's defaults
-// where they work here. The lab is a lifecycle.Runner and a crus.Boot: a slurmd that is started
+// where they work here. The lab is a slurm.Runner and a crus.Boot: a slurmd that is started
 // with -b says that its machine has just booted.
 type slurmLab struct {
 	t     *testing.T
@@ -182,7 +182,7 @@ func (l *slurmLab) waitForNodeText(node, text string) {
 	l.waitUntil(node+" "+text, func() bool { return strings.Contains(l.showNode(node), text) })
 }
 
-// Run implements lifecycle.Runner.
+// Run implements slurm.Runner.
 func (l *slurmLab) Run(ctx context.Context, _ lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
 	l.calls.Add(1)
 	cmd := l.newCommand(ctx, "sh", "-c", c.Script)

@@ -71,7 +71,7 @@ var knownBugs = []knownBug{
 	{"wipe-without-identity", "docs-csm wipes over ssh with StrictHostKeyChecking=no; GitLab 2017: the wrong host",
 		"I2", func(t *testing.T, w *fakes.Cluster) {
 			w.Misroute(node, "ncn-w002")
-			keeper := w.Exec().(lifecycle.HostKeyKeeper)
+			keeper := w.Exec()
 			require.NoError(t, keeper.KeepHostKeys(t.Context(), lifecycle.Node{Name: node},
 				[]string{w.Machine("ncn-w002").PublicHostKey()}))
 			runPlainRebuild(t, w)

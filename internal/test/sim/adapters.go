@@ -8,7 +8,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
-	"github.com/ncnkit/lifecycle/internal/hostlock"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -16,7 +15,6 @@ import (
 // repeatingRunner runs commands on nodes for a process.
 type repeatingRunner struct {
 	lifecycle.Runner
-	lifecycle.HostKeyKeeper
 	s *simulator
 }
 
@@ -57,15 +55,9 @@ func (b repeatingPower) Do(ctx context.Context, bmc power.BMC, a power.Action) e
 	return err
 }
 
-// SystemUUID implements [power.Identifier].
-func (b repeatingPower) SystemUUID(ctx context.Context, bmc power.BMC) (string, error) {
-	return power.SystemUUID(ctx, b.Controller, bmc)
-}
-
 // deterministicBSS is the boot script service for a process.
 type deterministicBSS struct {
 	bss.API
-	locks bss.Locker
 	s     *simulator
 	turns map[attemptKey]*attempts // guarded by s.mu
 }
@@ -81,11 +73,7 @@ type attempts struct {
 }
 
 func newDeterministicBSS(api bss.API, s *simulator) *deterministicBSS {
-	locks, ok := api.(bss.Locker)
-	if !ok {
-		locks = &hostlock.Locks{}
-	}
-	return &deterministicBSS{api, locks, s, map[attemptKey]*attempts{}}
+	return &deterministicBSS{api, s, map[attemptKey]*attempts{}}
 }
 
 // Lock removes the randomness of the pauses in bss.Update, which the caller cannot set. Lock delays
@@ -106,7 +94,7 @@ func (b *deterministicBSS) Lock(ctx context.Context, host string) (func(), error
 	if pause > 0 {
 		time.Sleep(pause)
 	}
-	unlock, err := b.locks.Lock(ctx, host)
+	unlock, err := b.API.Lock(ctx, host)
 	if err != nil {
 		return nil, err
 	}
@@ -208,3 +196,6 @@ func (j gatedJournal) Signals(ctx context.Context, run string) (asked []journal.
 	})
 	return asked, err
 }
+
+// Members returns none: the journal is in memory.
+func (gatedJournal) Members(context.Context) ([]journal.Member, error) { return nil, nil }

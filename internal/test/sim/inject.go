@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
@@ -284,15 +283,11 @@ func (s *simulator) injectMisroute(m *fakes.Machine, f *Fault) string {
 	if other == m {
 		return "keeps its address"
 	}
-	keeper, ok := s.cluster.Exec().(lifecycle.HostKeyKeeper)
-	if !ok {
-		return ""
-	}
 	node, err := s.cluster.Node(context.Background(), m.Name())
 	if err != nil {
 		return ""
 	}
-	_ = keeper.KeepHostKeys(context.Background(), node, []string{m.PublicHostKey(), other.PublicHostKey()})
+	_ = s.cluster.Exec().KeepHostKeys(context.Background(), node, []string{m.PublicHostKey(), other.PublicHostKey()})
 	s.cluster.Misroute(m.Name(), other.Name())
 	if f.randomBelow(2) == 0 {
 		s.scheduleAfter(f.randomDuration(time.Second, time.Hour), func() { s.cluster.Misroute(m.Name(), m.Name()) })

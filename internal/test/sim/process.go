@@ -132,7 +132,7 @@ func (s *simulator) startProcessWithWork(ctx context.Context, work Work) *Proces
 	p.Journal = gatedJournal{p}
 	p.Site = s.cluster.Site()
 	p.Site.Inventory = aliasInventory{p.Site.Inventory}
-	p.Site.Exec = repeatingRunner{p.Site.Exec, p.Site.Exec.(lifecycle.HostKeyKeeper), s}
+	p.Site.Exec = repeatingRunner{p.Site.Exec, s}
 	p.Site.Power = repeatingPower{p.Site.Power, s}
 	services := s.cluster.CSM()
 	services.BSS = newDeterministicBSS(services.BSS, s)

@@ -26,6 +26,12 @@ func (r Runner) Run(_ context.Context, _ lifecycle.Node, cmd lifecycle.Command) 
 	return lifecycle.Result{Stdout: []byte(out), HostKey: HostKey}, err
 }
 
+// KeepHostKeys stores nothing.
+func (Runner) KeepHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
+
+// JumpHostBootIDs returns none.
+func (Runner) JumpHostBootIDs(context.Context) []string { return nil }
+
 // Store is a backup store in memory.
 type Store struct {
 	Objects                          map[string]string
@@ -86,3 +92,6 @@ func (s *Store) Delete(_ context.Context, key string) error {
 	delete(s.Objects, key)
 	return nil
 }
+
+// Sealer returns nil. To encrypt archives, see package agecrypt.
+func (*Store) Sealer() backup.Sealer { return nil }

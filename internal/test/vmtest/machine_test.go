@@ -194,7 +194,7 @@ func (m *machine) State(context.Context, power.BMC) (power.State, error) {
 	return power.Off, nil
 }
 
-// SystemUUID implements [power.Identifier].
+// SystemUUID implements [power.Controller].
 func (m *machine) SystemUUID(context.Context, power.BMC) (string, error) { return boardUUID, nil }
 
 // Do implements [power.Controller].
@@ -236,6 +236,8 @@ func (m *machine) SetBoot(_ context.Context, _ power.BMC, b power.Boot) error {
 	m.boot = b
 	return nil
 }
+
+func (*machine) CheckWritePermitted(context.Context, power.BMC) error { return nil }
 
 // qemu is a running QEMU, and the connection to its monitor.
 type qemu struct {

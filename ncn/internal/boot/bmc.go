@@ -70,7 +70,7 @@ func (b BMC) IsOff(ctx context.Context) (bool, error) {
 
 // CheckNotLocked refuses a BMC that is locked.
 func (b BMC) CheckNotLocked(ctx context.Context) error {
-	return power.CheckWritePermitted(ctx, b.Power, b.Address())
+	return b.Power.CheckWritePermitted(ctx, b.Address())
 }
 
 // CheckLogin refuses a BMC that cannot be asked, or that reports a node as off which answered at

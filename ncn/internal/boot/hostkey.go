@@ -142,14 +142,13 @@ func (r *Restart) storeHostKey(ctx context.Context, id machine.Identity) error {
 
 // KeepHostKey makes the runner trust a new key of the node.
 func KeepHostKey(ctx context.Context, m machine.Machine, key string) error {
-	keeper, ok := m.Exec.(lifecycle.HostKeyKeeper)
-	if !ok || key == "" {
-		return lifecycle.Invalid.Errorf("Site.Exec does not report or does not store host keys; %s", verifyKeyAdvice)
+	if key == "" {
+		return lifecycle.Invalid.Errorf("Site.Exec does not report host keys; %s", verifyKeyAdvice)
 	}
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
-	return keeper.KeepHostKeys(ctx, m.Node, []string{key})
+	return m.Exec.KeepHostKeys(ctx, m.Node, []string{key})
 }
 
 // InspectNewSystem identifies a node that has booted since LastFetch, and may show a new host key.

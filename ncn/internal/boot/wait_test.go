@@ -24,6 +24,9 @@ func (r *cannedRunner) Run(context.Context, lifecycle.Node, lifecycle.Command) (
 	return lifecycle.Result{Stdout: []byte(answer)}, nil
 }
 
+func (*cannedRunner) KeepHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
+func (*cannedRunner) JumpHostBootIDs(context.Context) []string                     { return nil }
+
 func TestBootWaitNeedsOnlyARunner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		runner := &cannedRunner{[]string{"boot old\ncloud-init finished", "", "boot new\ncloud-init running"}}

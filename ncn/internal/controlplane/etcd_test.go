@@ -115,6 +115,9 @@ func (w *world) Run(_ context.Context, _ lifecycle.Node, c lifecycle.Command) (l
 	return lifecycle.Result{Stdout: []byte("boot current\n")}, w.calls.Next()
 }
 
+func (*world) KeepHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
+func (*world) JumpHostBootIDs(context.Context) []string                     { return nil }
+
 // runRows asks in the world of each row. Each call then fails in turn, and the answer must be that
 // error.
 func runRows(t *testing.T, ask func(context.Context, *world) error, rows []row) {

@@ -47,29 +47,8 @@ func (f fencedPower) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) 
 	return f.Controller.SetBoot(ctx, b, boot)
 }
 
-// CheckWritePermitted implements [power.Permitter] where the controller does.
-func (f fencedPower) CheckWritePermitted(ctx context.Context, b power.BMC) error {
-	return power.CheckWritePermitted(ctx, f.Controller, b)
-}
-
-// SystemUUID implements [power.Identifier] where the controller does.
-func (f fencedPower) SystemUUID(ctx context.Context, b power.BMC) (string, error) {
-	return power.SystemUUID(ctx, f.Controller, b)
-}
-
-// StoreWithLeaseCheck fences a backup store, and keeps the methods of a store that encrypts.
-// Without them, archives would be stored unencrypted.
-func StoreWithLeaseCheck(s backup.Store) backup.Store {
-	if sealer, ok := s.(backup.Sealer); ok {
-		return fencedSealer{fencedStore{s}, sealer}
-	}
-	return fencedStore{s}
-}
-
-type fencedSealer struct {
-	fencedStore
-	backup.Sealer
-}
+// StoreWithLeaseCheck fences a backup store.
+func StoreWithLeaseCheck(s backup.Store) backup.Store { return fencedStore{s} }
 
 type fencedStore struct{ backup.Store }
 
@@ -149,14 +128,6 @@ func (f fencedKube) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Du
 		return err
 	}
 	return f.API.DeletePod(ctx, p, grace)
-}
-
-// EvictionSemaphore implements [kube.Limiter] where the API does.
-func (f fencedKube) EvictionSemaphore() chan struct{} {
-	if l, ok := f.API.(kube.Limiter); ok {
-		return l.EvictionSemaphore()
-	}
-	return nil
 }
 
 type fencedEtcd struct{ etcd.Cluster }

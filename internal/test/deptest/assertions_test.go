@@ -1,0 +1,141 @@
+package deptest_test
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"io/fs"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// transportAssertions has the places that ask for the type of something that a user can wrap, as
+// "file type". Each reason tells what happens behind a wrapper.
+func transportAssertions() map[string]string {
+	const rotation = "a rotated secret is used only once the cached one expires"
+	return map[string]string{
+		"bootsrv/download.go Storer":                                      "no rpm is converted, and the reply says so",
+		"bootsrv/lint.go Linter":                                          "valid configs get no warnings",
+		"examples/ncnctl/app.go *journal.Dir":                             "a moved journal refuses only at the first write",
+		"examples/ncnctl/doctor.go *etcdjournal.Journal":                  "doctor does not show the quota",
+		"examples/server/api/progress.go *journal.Dir":                    "a hint does not offer to move the journal",
+		"examples/site/credentials.go lifecycle.Invalidator":              rotation,
+		"examples/site/journal.go io.Closer":                              "the connections last until the process ends",
+		"examples/site/move.go *journal.Dir":                              "the move is refused",
+		"internal/s3client/client.go lifecycle.Invalidator":               rotation,
+		"internal/s3client/watchdog.go interface{CloseIdleConnections()}": "idle connections time out",
+		"job/admission.go reflect(k.journal)":                             "a lock proves that two journals are the same",
+		"kube/kubeclient/client.go *rest.RESTClient":                      "a nil pointer gets no friendly error",
+		"ncn/action.go Script":                                            "Script.Plan refuses the invalid script",
+		"ncn/csm/cache.go lifecycle.Invalidator":                          rotation,
+		"ncn/csm/chain.go lifecycle.Invalidator":                          rotation,
+		"ncn/csm/token.go lifecycle.Invalidator":                          rotation,
+		"ncn/site.go reflect(v)":                                          "a nil pointer gets no friendly error",
+		"ncn/sshrun/conn.go lifecycle.Invalidator":                        rotation,
+		"power/internal/bmcpeer/login.go lifecycle.Invalidator":           rotation,
+		"power/redfish/redfish.go *http.Transport":                        "the caller owns TLS; Roots and Pins are refused",
+		"power/redfish/transport.go *http.Transport":                      "all BMCs share the caller's connections",
+	}
+}
+
+// dataAssertions has, by package, the asserted types of values that are no transports: requests,
+// errors, syntax trees, and the values of caches and contexts.
+func dataAssertions() map[string][]string {
+	return map[string][]string{
+		".": {"*Error", "*StateError", "Execution", "runenv.Driver"},
+		"bootsrv": {
+			"*cachedFile", "*cachedListing", "*io.LimitedReader", "*renderResult", "netip.Addr",
+		},
+		"bootsrv/internal/fileinfo": {"*syscall.Stat_t"},
+		"bootsrv/internal/render": {
+			"*parse.ActionNode", "*parse.BreakNode", "*parse.ChainNode", "*parse.CommentNode", "*parse.ContinueNode",
+			"*parse.DotNode", "*parse.FieldNode", "*parse.IdentifierNode", "*parse.IfNode", "*parse.PipeNode",
+			"*parse.RangeNode", "*parse.TemplateNode", "*parse.TextNode", "*parse.VariableNode", "*parse.WithNode",
+		},
+		"etcd/etcdv3": {"*lifecycle.Error"},
+		"examples/ncnctl": {
+			"*net.TCPAddr", "*os.File", "brokenPipeNotifier", "interface{Unwrap() []error}", "ncn.Spec",
+		},
+		"examples/server/api": {
+			"job.Spec", "lifecycle.Event", "maintenance.Session", "ncn.Spec", "none", "object", "reflect(empty)",
+			"reflect(v)",
+		},
+		"examples/site":      {"*http.Transport", "*ssh.Certificate"},
+		"internal/cache":     {"*item[K, V]"},
+		"internal/engine":    {"journal.Journal", "lifecycle.Observer", "stepMessage"},
+		"internal/jobscope":  {"*T", "*sync.Map"},
+		"internal/process":   {"syscall.WaitStatus"},
+		"internal/s3client":  {"aws.Credentials"},
+		"internal/scheduler": {"hostEnd"},
+		"job":                {"reflect(spec)"},
+		"journal":            {"interface{LastRecord(step string) Record}"},
+		"ncn": {
+			"Spec", "lifecycle.Role", "optionFunc", "reflect(&o.spec)", "reflect(s)", "reflect(spec)",
+		},
+		"ncn/sshrun":             {"*ssh.Certificate"},
+		"power/internal/bmcpeer": {"*Peer[S]"},
+		"power/redfish":          {"*transportError", "jsonObject"},
+	}
+}
+
+// A wrapper that embeds an interface hides the type and the other methods of a transport. So no
+// safety check may depend on them.
+func TestTypeAssertionsOnlyAddSpeedOrComfort(t *testing.T) {
+	allowed, unused, data := transportAssertions(), transportAssertions(), dataAssertions()
+	testCode := regexp.MustCompile(`^fakes/|^internal/fakemodel/|test/|testdata/|_test\.go$`)
+	builtin := regexp.MustCompile(`^(\*?\[\].*|map\[.*|nil|string|bool|u?int\d*|float\d+|json\.Number)$`)
+	const root = "../../.."
+	require.NoError(t, fs.WalkDir(os.DirFS(root), ".", func(name string, _ fs.DirEntry, err error) error {
+		if err != nil || path.Ext(name) != ".go" || testCode.MatchString(name) {
+			return err
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), path.Join(root, name), nil, parser.SkipObjectResolution)
+		if err != nil {
+			return err
+		}
+		for _, asserted := range listAssertedTypes(file) {
+			place := name + " " + asserted
+			delete(unused, place)
+			isData := builtin.MatchString(asserted) || slices.Contains(data[path.Dir(name)], asserted)
+			if !isData && allowed[place] == "" {
+				t.Errorf("%s asks for a type (%s): use a required method or data, or list the place", name, asserted)
+			}
+		}
+		return nil
+	}))
+	require.Empty(t, unused, "remove these places from the list")
+}
+
+// listAssertedTypes returns the types of assertions and type switches, and "reflect(x)" for each
+// use of reflection that can tell the type of x.
+func listAssertedTypes(file *ast.File) (asserted []string) {
+	ast.Inspect(file, func(node ast.Node) bool {
+		switch node := node.(type) {
+		case *ast.TypeAssertExpr:
+			if node.Type != nil {
+				asserted = append(asserted, types.ExprString(node.Type))
+			}
+		case *ast.TypeSwitchStmt:
+			for _, clause := range node.Body.List {
+				for _, caseType := range clause.(*ast.CaseClause).List {
+					asserted = append(asserted, types.ExprString(caseType))
+				}
+			}
+		case *ast.CallExpr:
+			called := types.ExprString(node.Fun)
+			if called == "reflect.TypeOf" || called == "reflect.ValueOf" {
+				asserted = append(asserted, "reflect("+types.ExprString(node.Args[0])+")")
+			}
+			return !strings.HasPrefix(called, "reflect.") || !strings.HasSuffix(called, ".IsZero")
+		}
+		return true
+	})
+	return asserted
+}
