@@ -269,7 +269,7 @@ func TestSealedBackups(t *testing.T) {
 		keys := readFile(t, w, "/root/.ssh/authorized_keys")
 		site.Backups = agecrypt.New(w.Backups(), sealing)
 		err := planAndRunRebuild(t.Context(), w, site, nil)
-		require.ErrorIs(t, err, lifecycle.Precondition)
+		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "backup.AcceptSealed")
 		require.Equal(t, 1, m.Generation())
 

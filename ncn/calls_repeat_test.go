@@ -133,24 +133,25 @@ func (s *retryScene) requireReinstalls(n int) {
 	require.Equal(s, n, s.cluster.Machine("worker1").Generation()-1)
 }
 
+
 func TestRetryOfATemporaryErrorErasesOnce(t *testing.T) {
-	for _, hasJournal := range []bool{true, false} {
-		playRetry(t, "worker1", func(s *retryScene) {
-			if !hasJournal {
-				s.site.Journal = nil
-				s.cluster.AllowArmed("worker1")
-			}
-			for range 4 {
-				err := s.rebuild()
-				require.Equal(s, hasJournal, lifecycle.KindOf(err).Temporary(), err)
-				require.ErrorIs(s, err, lifecycle.Timeout)
-				if !hasJournal {
-					break
-				}
-			}
-			s.requireReinstalls(1)
-		})
-	}
+	playRetry(t, "worker1", func(s *retryScene) {
+		for range 4 {
+			require.True(s, lifecycle.KindOf(s.rebuild()).Temporary())
+		}
+		s.requireReinstalls(1)
+	})
+}
+
+func TestErrorIsNotTemporaryIfARetryWouldEraseAgain(t *testing.T) {
+	callCase{callTable()[0], "ncn-w002"}.play(t, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+		site.Journal = nil
+		cluster.AllowArmed("ncn-w002")
+		site.Checks[0].Run = func(context.Context, ncn.Task) error { return errors.New("no answer") }
+		err := ncn.Rebuild(t.Context(), site.Host("ncn-w002"), ncn.Worker)
+		require.ErrorIs(t, err, lifecycle.Timeout)
+		require.Equal(t, lifecycle.Incomplete, lifecycle.KindOf(err))
+	})
 }
 
 func TestRestartedProgramDoesNotEraseFinishedNodes(t *testing.T) {

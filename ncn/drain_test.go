@@ -279,7 +279,7 @@ func TestCordonAfterThePlan(t *testing.T) {
 		require.NoError(t, err)
 		k.Cordon("ncn-w001", "ops")
 		err = engine.Run(t.Context(), p, engine.WithJournal(w.Journal()))
-		require.ErrorIs(t, err, lifecycle.Precondition)
+		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "after the plan was made")
 		require.True(t, kubeNode(t, k, "ncn-w001").Unschedulable)
 		require.Equal(t, 1, w.Machine("ncn-w001").Generation())

@@ -206,7 +206,7 @@ func TestKilledDuringTheBMCCheck(t *testing.T) {
 					engine.WithJournal(w.Journal())))
 			} else {
 				removeFirstImages(w)
-				require.ErrorIs(t, s.Resume(t.Context(), p.ID), lifecycle.Precondition)
+				require.ErrorIs(t, s.Resume(t.Context(), p.ID), lifecycle.Incomplete)
 			}
 			requireNotErased(t, w, node)
 		})

@@ -166,7 +166,7 @@ func TestPostRebuildInstallsWhatWasPlanned(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, os.WriteFile(file, fakes.BuildEmptyRPM("docs-csm", "1.5.13", "1", "noarch"), 0o600))
 		err = engine.Run(t.Context(), p, engine.WithJournal(w.Journal()))
-		require.ErrorIs(t, err, lifecycle.Precondition)
+		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "docs-csm-1.5.13-1.noarch")
 		_, ok := w.Machine("ncn-w001").InstalledPackage("docs-csm")
 		require.False(t, ok)

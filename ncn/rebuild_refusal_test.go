@@ -273,7 +273,7 @@ func TestBackupThatDoesNotReadBack(t *testing.T) {
 			return nil
 		})
 		err := planAndRunRebuild(t.Context(), w, w.Site(), nil)
-		require.ErrorIs(t, err, lifecycle.Precondition)
+		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.Equal(t, 1, w.Machine("ncn-w001").Generation())
 		requireNotErased(t, w, "ncn-w001")
 		require.False(t, isCordoned(w, "ncn-w001"))

@@ -234,7 +234,7 @@ func TestNodeTurnedOnAfterPlanningIsNotTurnedOff(t *testing.T) {
 			require.NoError(t, s.w.Power().Do(t.Context(), power.BMC{Host: m.BMC()}, power.ActionOn))
 			time.Sleep(time.Hour)
 			boot := m.BootID()
-			require.ErrorIs(t, s.site.Run(t.Context(), plan), lifecycle.Precondition, op)
+			requireUnmetCondition(t, s.site.Run(t.Context(), plan))
 			require.True(t, m.IsUp(), op)
 			require.Equal(t, boot, m.BootID(), op)
 		})
@@ -530,4 +530,14 @@ type hazardBootService struct{ ncn.BootService }
 
 func (hazardBootService) CheckBoot(ctx context.Context, _ ncn.NextBoot) error {
 	return imageGone.refusal(ctx)
+}
+
+// requireUnmetCondition is for a refusal that may come before or after the run's first change.
+func requireUnmetCondition(t *testing.T, err error) {
+	t.Helper()
+	want := lifecycle.Incomplete
+	if lifecycle.StateOf(err) == lifecycle.StateRefused {
+		want = lifecycle.Precondition
+	}
+	require.ErrorIs(t, err, want)
 }

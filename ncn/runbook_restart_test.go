@@ -277,7 +277,7 @@ func TestRebootPlannedWhileOffRefusesARunningNode(t *testing.T) {
 		require.NoError(t, err)
 		turnOn(t, w, node)
 		time.Sleep(time.Hour)
-		require.ErrorIs(t, s.Run(t.Context(), p), lifecycle.Precondition)
+		require.ErrorIs(t, s.Run(t.Context(), p), lifecycle.Incomplete)
 	}, aMaster, aStorage)
 }
 

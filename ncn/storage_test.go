@@ -244,7 +244,7 @@ func TestOneStorageNodeAtATime(t *testing.T) {
 		}
 		for range 2 {
 			if err := <-ends; err != nil {
-				require.ErrorIs(t, err, lifecycle.Precondition)
+				requireUnmetCondition(t, err)
 			}
 		}
 		w.OnCall(nil, nil)

@@ -244,7 +244,7 @@ func TestWrongImageIsNoticed(t *testing.T) {
 			return nil
 		})
 		err := planAndRunRebuild(t.Context(), w, w.Site(), nil)
-		require.ErrorIs(t, err, lifecycle.Precondition)
+		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "ncn-images/k8s/0.9.9")
 		require.ErrorContains(t, err, "ncn-images/k8s/0.1.110")
 		require.False(t, isArmed(t, w, "ncn-w001"))
@@ -262,7 +262,7 @@ func TestNodeThatWasNotInstalledIsNoticed(t *testing.T) {
 			return nil
 		})
 		err := planAndRunRebuild(t.Context(), w, w.Site(), nil)
-		require.ErrorIs(t, err, lifecycle.Precondition)
+		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "booted its old system")
 	})
 }
