@@ -12,8 +12,8 @@
 //		BackupStoreID: storeID, // from backup.InitStore, when the site was set up
 //	}
 //	csm.Configure(site, csm.NewServices(csm.Config{Gateway: gw, Tokens: tokens}))
-//	err := ncn.Rebuild(ctx, site.Host("ncn-w001"), ncn.Worker)
-//	// After a crash, the same call continues an open job. See "Known faults".
+//	err := ncn.Rebuild(ctx, site.Host("ncn-w001"), ncn.Worker, ncn.WithID("ticket-4711"))
+//	// The call can be repeated at any time, and reinstalls the node only once.
 //
 // # Vocabulary
 //
@@ -99,8 +99,6 @@
 // further ones.
 //
 //   - Parallel calls share no limit of unavailable nodes. Submit one job for all nodes.
-//   - A repeated call can erase again: once a job has failed or succeeded, the same call begins a
-//     new one. Where calls are retried, as in a workflow engine, run a job with job.WithID.
 //   - A reinstallation erases local volumes and a site's static pods unasked.
 //   - A waiver covers all nodes of its job.
 package lifecycle

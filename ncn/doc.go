@@ -48,8 +48,8 @@
 // # Failures and refusals
 //
 // The [lifecycle.StateError] of a verb has the state of the node's run, and the ID of the job.
-// [job.Service.Continue] goes on after a crash or a failure. The same call continues only an open
-// job, and otherwise can erase the node again: see the known faults of package lifecycle.
+// With [WithID], the same call goes on after a crash or a failure, and never does its work twice.
+// A Precondition that fails after the first change is reported as [lifecycle.Incomplete].
 // [Site.NodeStates] tells what failed runs have left undone, and [Site.Timeouts] limits the waits.
 //
 // A refusal changes nothing. Some refusals ask a person for a decision, which an option gives:

@@ -323,7 +323,7 @@ func TestFailedRebuildAndTheCordon(t *testing.T) {
 				}
 				return nil
 			}, nil)
-		}, lifecycle.Precondition, false},
+		}, lifecycle.Incomplete, false},
 		"after the wipe": {func(w *fakes.Cluster) {
 			w.Fail(fakes.PowerSetBoot.On("ncn-w001").After(triedOverrides).Times(50), lifecycle.Denied)
 		}, lifecycle.Denied, true},

@@ -61,17 +61,20 @@ func newKubernetesSite(nodes lifecycle.StaticInventory) *ncn.Site {
 	}
 }
 
-func rebuildWithSecondTry(ctx context.Context, site *ncn.Site, name string) error {
-	err := ncn.Rebuild(ctx, site.Host(name), ncn.Worker)
-	var ended *lifecycle.StateError
-	if !errors.As(err, &ended) || !lifecycle.KindOf(err).Temporary() || ended.Run == "" {
+func rebuildOnce(ctx context.Context, site *ncn.Site, name, ticket string) error {
+	return ncn.Rebuild(ctx, site.Host(name), ncn.Worker, ncn.WithID(ticket))
+}
+
+func cancelRequest(ctx context.Context, site *ncn.Site, id string) error {
+	jobs := job.New(site.Journal, ncn.Kind(site))
+	err := jobs.Cancel(ctx, id, "the workflow was canceled")
+	if err != nil && !errors.Is(err, lifecycle.Precondition) { // Precondition: the job has ended
 		return err
 	}
-	jobs := job.New(site.Journal, ncn.Kind(site)) // in this process or in the next one
-	if err := jobs.Continue(ctx, ended.Run); err != nil {
+	if err := jobs.Join(ctx, id); lifecycle.StateOf(err) != lifecycle.StateCanceled {
 		return err
 	}
-	return jobs.Drive(ctx, ended.Run)
+	return nil
 }
 
 func rebuildWorkers(ctx context.Context, site *ncn.Site, hosts []string) error {
@@ -147,9 +150,36 @@ func TestFailedBackupErasesNothing(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
 		cluster.Fail(fakes.Exec.Command("ncn.backup"), lifecycle.Denied)
 
-		err := rebuildWithSecondTry(t.Context(), cluster.Site(), "ncn-w001")
+		err := rebuildOnce(t.Context(), cluster.Site(), "ncn-w001", "ticket-1")
 
 		require.ErrorIs(t, err, lifecycle.Denied)
 		require.Equal(t, 1, cluster.Machine("ncn-w001").Generation())
 	})
+}
+
+func TestCanceledRequestLeavesNothingArmed(t *testing.T) {
+	for _, canDisarm := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
+			site := cluster.Site()
+			attempt, detach := context.WithTimeout(t.Context(), 3*time.Minute)
+			defer detach()
+			require.Error(t, rebuildOnce(attempt, site, "ncn-w001", "t1"))
+			cluster.OnCall(func(c fakes.Call) error {
+				if !canDisarm && c.Op == fakes.BSSGet {
+					return lifecycle.Denied
+				}
+				return nil
+			}, nil)
+
+			err := cancelRequest(t.Context(), site, "t1")
+
+			require.Equal(t, canDisarm, err == nil, err)
+			cluster.OnCall(nil, nil)
+			require.ErrorIs(t, rebuildOnce(t.Context(), site, "ncn-w001", "t1"), lifecycle.Canceled)
+			states, err := site.NodeStates(t.Context(), "ncn-w001")
+			require.NoError(t, err)
+			require.Equal(t, !canDisarm, states[0].Armed)
+		})
+	}
 }

@@ -152,7 +152,7 @@ func (a *app) suggestCommandForError(err error) string {
 		return a.suggestNoDrain()
 	case errors.As(err, &locked) && locked.Run != "":
 		return a.formatNcnctlCommand("show", locked.Run)
-	case errors.Is(err, lifecycle.Precondition) && hostOfError(err) != "":
+	case (errors.Is(err, lifecycle.Precondition) || errors.Is(err, lifecycle.Incomplete)) && hostOfError(err) != "":
 		return a.formatNcnctlCommand("show", hostOfError(err))
 	}
 	switch lifecycle.KindOf(err) {

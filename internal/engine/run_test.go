@@ -99,7 +99,7 @@ func TestRunStates(t *testing.T) {
 		},
 		"a precondition later: failed, and Finally runs": {
 			set:   func(s *scriptedPlan) { s.fail["before c"] = newTestError(lifecycle.Precondition) },
-			state: lifecycle.StateFailed, kind: lifecycle.Precondition,
+			state: lifecycle.StateFailed, kind: lifecycle.Incomplete,
 			calls: slices.Concat(expectedCalls("a", "b"), []string{"done c", "before c"}, expectedCalls("z")),
 		},
 		"a step fails": {

@@ -291,10 +291,10 @@ func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
 			n := w.findNode(disks.Node)
 			r.decisions[n.index].disk = n.findSystemDisk()
 			r, err = n.sendDecision(r)
-		case repaired != nil && errors.Is(err, lifecycle.Precondition) && isFirst("name the new disk", repaired.node):
+		case repaired != nil && isUnmetCondition(err) && isFirst("name the new disk", repaired.node):
 			r.decisions[repaired.index].disk = repaired.findSystemDisk()
 			r, err = repaired.sendDecision(r)
-		case unidentified != nil && errors.Is(err, lifecycle.Precondition) &&
+		case unidentified != nil && isUnmetCondition(err) &&
 			isFirst("accept the board", unidentified.node):
 			r.decisions[unidentified.index].waivesBoard = true
 			r, err = unidentified.sendDecision(r)
@@ -310,7 +310,7 @@ func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
 				continue
 			}
 			r, err = w.tryAgain(r)
-		case w.isArmedStorageNode(r) && r.consents && errors.Is(err, lifecycle.Precondition) && isFirst("disarm", ""):
+		case w.isArmedStorageNode(r) && r.consents && isUnmetCondition(err) && isFirst("disarm", ""):
 			_, _ = w.submitJob(request{op: ncn.OpDisarm, hosts: w.hosts[:1]})
 			r, err = w.tryAgain(r)
 		case isOfEqualJob(r, err) && isFirst("make a new plan", ""):
@@ -367,14 +367,14 @@ func (w *recoveryModel) isArmedStorageNode(r request) bool {
 // isOfEqualJob reports whether a verb has resumed an equal job, whose plan was outdated.
 func isOfEqualJob(r request, err error) bool {
 	ended, ok := errors.AsType[*lifecycle.StateError](err)
-	return ok && ended.Run != "" && ended.Run != r.id && errors.Is(err, lifecycle.Precondition)
+	return ok && ended.Run != "" && ended.Run != r.id && isUnmetCondition(err)
 }
 
 // lacksDocs reports whether the only copy of docs-csm may be lost.
 func (w *recoveryModel) lacksDocs(r request, err error) bool {
 	n := w.nodes[0]
 	hasLostFiles := r.decisions[0].backup == ncn.NoFiles || n.hasNewDisks
-	return r.isReinstall() && n.node == "ncn-m001" && hasLostFiles && errors.Is(err, lifecycle.Precondition) &&
+	return r.isReinstall() && n.node == "ncn-m001" && hasLostFiles && isUnmetCondition(err) &&
 		n.stateIn(w.readJob(r.id)) == job.HostRefused
 }
 
@@ -400,7 +400,7 @@ func (w *nodeModel) continueLast() {
 	time.Sleep(2 * time.Hour)
 	r, wasOpen := w.recallRequest(id), w.readJob(id).State == lifecycle.StateOpen
 	err := w.continueJob(r)
-	if wasOpen && errors.Is(err, lifecycle.Precondition) && w.rule == "" {
+	if wasOpen && isUnmetCondition(err) && w.rule == "" {
 		err = w.continueJob(r)
 	}
 	if _, err = w.answerRefusals(r, err); err == nil {
@@ -546,4 +546,8 @@ func (w *nodeModel) adaptToBlankDisks(r *request) {
 	default:
 		r.decisions[w.index].destroysOSDs = true
 	}
+}
+
+func isUnmetCondition(err error) bool {
+	return errors.Is(err, lifecycle.Precondition) || errors.Is(err, lifecycle.Incomplete)
 }

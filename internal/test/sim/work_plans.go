@@ -92,7 +92,7 @@ func (t *hostTask) runOrResumeUntilDone(ctx context.Context) error {
 func isRetryableError(err error) bool {
 	var held *lifecycle.LockedError
 	switch lifecycle.KindOf(err) {
-	case lifecycle.Unavailable, lifecycle.Unknown, lifecycle.Timeout, lifecycle.Precondition:
+	case lifecycle.Unavailable, lifecycle.Unknown, lifecycle.Timeout, lifecycle.Precondition, lifecycle.Incomplete:
 		// Precondition: the run has ended in the meantime
 		return true
 	}
