@@ -69,10 +69,13 @@ type Result struct {
 // ExitError is the cause of an error when a command ran and exited with a status other than 0. The
 // error's Kind is [Internal], unless the caller sets a better one.
 type ExitError struct {
-	Command string
-	Status  int
-	Stderr  string
+	Command string `json:"command"`
+	Status  int    `json:"status"`
+	Stderr  string `json:"stderr"`
 }
+
+// ErrorType implements [DurableError].
+func (*ExitError) ErrorType() string { return "lifecycle.ExitError" }
 
 // Error names the command, its exit status and its standard error.
 func (e *ExitError) Error() string {

@@ -18,7 +18,8 @@
 // # Vocabulary
 //
 //   - An [Error] has a [Kind], by which programs decide. [Kind.Errorf] makes an error, and [Wrap]
-//     adds the host. An [OptionError] names the settings that resolve a failure.
+//     adds the host. An [OptionError] names the settings that resolve a failure. A [DurableError]
+//     keeps its type in the journal.
 //   - A [Node] is a machine of an [Inventory], with a [Role]. A [Runner] runs a [Command] on it.
 //   - A [Secret] never prints itself. [Credentials] looks secrets up by name.
 //   - A [Step] is one change or check. A [Plan] lists the steps for one target, usually a node.

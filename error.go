@@ -31,6 +31,9 @@ const (
 	Internal        Kind = "internal"        // any other failure
 )
 
+// ErrorType implements [DurableError].
+func (Kind) ErrorType() string { return "lifecycle.Kind" }
+
 // Error makes a Kind usable as the target of [errors.Is].
 func (k Kind) Error() string { return string(k) }
 
@@ -139,10 +142,13 @@ func KindOf(err error) Kind {
 
 // LockedError is the cause of a [Conflict] when another run has locked a resource, such as a node.
 type LockedError struct {
-	Resource string // the name of the locked resource
-	Run      string // the ID of the run that has the lock
-	Owner    string // the user, host and process that have the lock
+	Resource string `json:"resource"` // the name of the locked resource
+	Run      string `json:"run"`      // the ID of the run that has the lock
+	Owner    string `json:"owner"`    // the user, host and process that have the lock
 }
+
+// ErrorType implements [DurableError].
+func (*LockedError) ErrorType() string { return "lifecycle.LockedError" }
 
 // Error names the resource, the owner and the run.
 func (h *LockedError) Error() string {

@@ -66,18 +66,31 @@ func StepBegan(ctx context.Context, step string) bool {
 }
 
 // NotifyWaiting tells the run's observers which condition a step is waiting for, and why the
-// condition does not hold yet. Outside a run, NotifyWaiting does nothing.
+// condition does not hold yet. Outside a job, NotifyWaiting does nothing.
+//
+// The journal keeps both texts as the step's blocker, until [NotifyWaitEnded] or the end of the
+// step, so they must contain no secrets. A blocker is recorded once it has lasted for a second. A
+// text that keeps changing is recorded less and less often, and at least every 9 minutes.
 func NotifyWaiting(ctx context.Context, waitingFor, why string) {
-	d, ok := ctx.Value(runenv.DriverKey{}).(runenv.Driver)
-	if !ok {
-		return
-	}
-	e, _ := ExecutionFrom(ctx)
 	detail := waitingFor
 	if why != "" {
 		detail += ": " + why
 	}
-	d.NotifyWaiting(e.Step, detail)
+	if b, ok := ctx.Value(runenv.BlockersKey{}).(runenv.Blockers); ok {
+		b.Set(waitingFor, detail)
+	}
+	if d, ok := ctx.Value(runenv.DriverKey{}).(runenv.Driver); ok {
+		e, _ := ExecutionFrom(ctx)
+		d.NotifyWaiting(e.Step, detail)
+	}
+}
+
+// NotifyWaitEnded removes the blocker that [NotifyWaiting] has set for waitingFor, if any. [Wait]
+// calls both functions.
+func NotifyWaitEnded(ctx context.Context, waitingFor string) {
+	if b, ok := ctx.Value(runenv.BlockersKey{}).(runenv.Blockers); ok {
+		b.End(waitingFor)
+	}
 }
 
 // SetStepMessage attaches a text to the result of the current step, in the journal and in events.

@@ -5,14 +5,17 @@ import "strings"
 // OptionError is an error that a setting can resolve. A program that has its own names for the
 // library's settings, such as flags, finds the settings here, and need not read the message.
 type OptionError struct {
-	Options []string // as Go names them: "Site.NetworkFirst", "power.AllowLocked"
-	Err     error    // nil means that the operation needs the options, and they are not set
+	Options []string `json:"options"` // as Go names them: "Site.NetworkFirst", "power.AllowLocked"
+	Err     error    `json:"-"`       // nil means that the operation needs the options, and they are not set
 }
 
 // WrapOption returns err as an [OptionError], with the same message and kind.
 func WrapOption(err error, option string) error {
 	return &OptionError{Options: []string{option}, Err: err}
 }
+
+// ErrorType implements [DurableError].
+func (*OptionError) ErrorType() string { return "lifecycle.OptionError" }
 
 // Error returns the message of Err, or else names the missing options.
 func (e *OptionError) Error() string {

@@ -8,13 +8,14 @@ import (
 
 // Wait polls cond at the given interval until cond returns true or the timeout expires. what names
 // the awaited condition, and cond's why explains why the condition does not hold yet. Both texts go
-// to the run's observers, and into the [Timeout] error.
+// to the run's observers and journal (see [NotifyWaiting]), and into the [Timeout] error.
 //
 // If cond fails with [Unavailable] or [Timeout], Wait keeps polling. Any other error ends the wait.
 func Wait(
 	ctx context.Context, what string, every, timeout time.Duration,
 	cond func(context.Context) (ok bool, why string, err error),
 ) error {
+	defer NotifyWaitEnded(ctx, what)
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

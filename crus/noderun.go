@@ -162,6 +162,7 @@ type waitCondition func(ctx context.Context, waited time.Duration) (why string, 
 // calls are batched. An error other than a [permanentError] is not the node's fault, and is retried
 // for outageTimeout.
 func (n *nodeRun) pollUntil(ctx context.Context, what string, cond waitCondition) error {
+	defer lifecycle.NotifyWaitEnded(ctx, what)
 	execution, _ := lifecycle.ExecutionFrom(ctx)
 	var waited, outage time.Duration
 	for told := ""; ; {

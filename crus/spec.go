@@ -63,6 +63,9 @@ func (s Spec) isOriginalRequest() bool { return s.usesGroups() && s.Order == "" 
 // a [lifecycle.Invalid] error.
 type FieldErrors map[string][]string
 
+// ErrorType implements [lifecycle.DurableError].
+func (FieldErrors) ErrorType() string { return "crus.FieldErrors" }
+
 // Error returns one line, in the order of the names.
 func (e FieldErrors) Error() string {
 	var parts []string

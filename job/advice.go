@@ -3,6 +3,7 @@ package job
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"slices"
 	"time"
 
@@ -87,9 +88,9 @@ func (s *Service) adviseFully(ctx context.Context, status Status) []Advice {
 // adviseOptions returns the settings that the failures of the hosts name, each once.
 func adviseOptions(status Status) (all []Advice) {
 	for _, h := range status.Hosts {
-		isNew := !slices.ContainsFunc(all, func(a Advice) bool { return slices.Equal(a.Options, h.options) })
-		if len(h.options) > 0 && isNew {
-			all = append(all, Advice{Remedy: RemedySetOption, Options: h.options})
+		wanted, ok := errors.AsType[*lifecycle.OptionError](h.Err())
+		if ok && !slices.ContainsFunc(all, func(a Advice) bool { return slices.Equal(a.Options, wanted.Options) }) {
+			all = append(all, Advice{Remedy: RemedySetOption, Options: wanted.Options})
 		}
 	}
 	return all

@@ -65,7 +65,7 @@ func endedJobError(s Status) error {
 	if s.State == lifecycle.StateDone {
 		return nil
 	}
-	cause := &lifecycle.StateError{Run: s.ID, State: s.stateOfRequest(s.State), Err: errors.New(s.Message)}
+	cause := &lifecycle.StateError{Run: s.ID, State: s.stateOfRequest(s.State), Err: s.restoreEndError()}
 	return &lifecycle.Error{Kind: lifecycle.KindOf(s.Err()), Err: cause}
 }
 

@@ -1,14 +1,11 @@
 package job
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/scheduler"
-	"github.com/ncnkit/lifecycle/journal"
 )
 
 // CheckDriver returns nil if this program has all that it needs to drive the job, and changes
@@ -53,18 +50,12 @@ func (s *Service) checkStopped(ctx context.Context, id string) error {
 	return s.checkNoDriver(ctx, id)
 }
 
-// checkNoDriver returns a [lifecycle.LockedError] while an open job has a driver. Only an attempt
-// to lock the job tells whether its last driver is alive.
+// checkNoDriver returns a [lifecycle.LockedError] while an open job has a driver.
 func (s *Service) checkNoDriver(ctx context.Context, id string) error {
-	heads, err := s.journal.Find(ctx, journal.Query{Kind: journal.JobKindPrefix, Open: true})
-	i := slices.IndexFunc(heads, func(h journal.RunSummary) bool { return h.Run == id })
-	if err != nil || i < 0 { // the job has just ended
+	owner, err := s.journal.Driver(ctx, id)
+	if err != nil || owner == "" {
 		return err
 	}
-	lastDriver := cmp.Or(heads[i].Owner, s.runConfig().Owner) // keeps Status.Driver
-	lease, err := s.journal.Acquire(ctx, heads[i].Target, id, lastDriver)
-	if err != nil {
-		return err
-	}
-	return s.journal.Release(context.WithoutCancel(ctx), lease)
+	locked := &lifecycle.LockedError{Resource: "job " + id, Run: id, Owner: owner}
+	return lifecycle.Conflict.Errorf("%w: wait for that process to end, or cancel the job", locked)
 }

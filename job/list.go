@@ -30,8 +30,8 @@ func (f Filter) matchesJob(s Status) bool {
 }
 
 // List returns the jobs that match f, newest first. With [Filter].Host, the open jobs come before
-// the ended ones. Each Status is that of [Service.Get], plus Driver. Unreadable jobs are omitted
-// from the result and named in the error. After any other error, the result is nil.
+// the ended ones. Each Status is that of [Service.Get], plus Driver and LastDriver. Unreadable jobs
+// are omitted from the result and named in the error. After any other error, the result is nil.
 func (s *Service) List(ctx context.Context, f Filter) ([]Status, error) {
 	queries := []journal.Query{{Kind: journal.JobKindPrefix + f.Kind, Limit: f.Limit}}
 	switch {
@@ -52,7 +52,7 @@ func (s *Service) List(ctx context.Context, f Filter) ([]Status, error) {
 	return l.jobs, lifecycle.Wrap(l.readErr, "")
 }
 
-// fillDriverNames sets the Driver of open jobs.
+// fillDriverNames sets Driver and LastDriver of open jobs.
 func (s *Service) fillDriverNames(ctx context.Context, jobs []Status) error {
 	if !slices.ContainsFunc(jobs, func(j Status) bool { return j.State == lifecycle.StateOpen }) {
 		return nil
@@ -63,8 +63,9 @@ func (s *Service) fillDriverNames(ctx context.Context, jobs []Status) error {
 		owners[h.Run] = h.Owner
 	}
 	for i := range jobs {
-		if jobs[i].State == lifecycle.StateOpen {
-			jobs[i].Driver = owners[jobs[i].ID]
+		if jobs[i].State == lifecycle.StateOpen && err == nil {
+			jobs[i].LastDriver = owners[jobs[i].ID]
+			jobs[i].Driver, err = s.journal.Driver(ctx, jobs[i].ID)
 		}
 	}
 	return err

@@ -3,6 +3,7 @@ package job
 import (
 	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -113,6 +114,9 @@ func dryRunHost(ctx context.Context, r *scheduler.Rollout, name string) HostStat
 	})
 	if err != nil {
 		h.State, h.ErrorKind, h.Message = HostRefused, lifecycle.KindOf(err), lifecycle.CauseText(err)
+		h.Causes = journal.CausesOf(err)
+	} else if i := slices.IndexFunc(forecasts, func(f engine.Forecast) bool { return f.Err != nil }); i >= 0 {
+		h.Causes = journal.CausesOf(forecasts[i].Err)
 	}
 	for _, f := range forecasts {
 		h.Steps = append(h.Steps, journal.StepStatus{

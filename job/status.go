@@ -27,7 +27,7 @@ type Status struct {
 	Message   string            `json:"message,omitempty"` // why the job ended
 	Actor     string            `json:"actor,omitempty"`   // the user or program that submitted the job
 	Began     time.Time         `json:"began,omitzero"`
-	Updated   time.Time         `json:"last,omitzero"` // time of the last record
+	Updated   time.Time         `json:"last,omitzero"` // time of the last record, apart from waits
 	Policy    rollout.Policy    `json:"policy,omitzero"`
 
 	// MayHaveChanged is false if no attempt of the job has changed a host.
@@ -44,11 +44,13 @@ type Status struct {
 	Canceled string `json:"canceled,omitempty"` // who canceled the job, and why
 	Halted   string `json:"halted,omitempty"`   // why the policy starts no further host
 
-	// Driver is the process that last drove an open job; the process may have died. WaitReason
-	// explains why an open job starts no further host, and is empty if the job only waits for
-	// running hosts. [Service.Get] sets both fields with a [Detail], and [Service.List] sets
-	// Driver.
+	// Driver is the process that drives an open job now, and is empty if none does: see
+	// [journal.Journal.Driver]. LastDriver has submitted or driven the open job last, and may have
+	// died. [Service.List] sets both fields, and so does [Service.Get] with a [Detail].
 	Driver     string `json:"driver,omitempty"`
+	LastDriver string `json:"lastDriver,omitempty"`
+	// WaitReason explains why an open job starts no further host, and is empty if the job only
+	// waits for running hosts. [Service.Get] sets the field only with a [Detail].
 	WaitReason string `json:"waitsFor,omitempty"`
 	// NeedsHandover reports that the job can only continue in another process, because this process
 	// must not work on the next host: see [rollout.Rollout.CheckDriver]. [Service.Get] sets the
@@ -81,8 +83,13 @@ type HostStatus struct {
 	Steps []journal.StepStatus `json:"steps,omitempty"`
 	// Step is the one among Steps that the run has reached, from 1: see [journal.Status].Step.
 	Step int `json:"step,omitempty"`
-
-	options []string // that may resolve the failure
+	// Blocker is what a running host waits for, and why. It is empty while the job has no driver.
+	// [WithOverview] reports only waits outside the host's run, as for another run; [WithSteps]
+	// also reports the blocker of the running step.
+	Blocker string `json:"waitsFor,omitempty"`
+	// Causes are the types and fields of the failure, or of the first refusal in a dry run. In Go,
+	// use [errors.As] on [HostStatus.Err].
+	Causes []journal.Cause `json:"causes,omitempty"`
 }
 
 // HostState is the progress of a job on one host.
@@ -112,6 +119,8 @@ func (s HostState) IsFailure() bool {
 // host has failed, Err returns the reason why the job ended without being done. The error has a
 // [lifecycle.StateError] with the state of the host or of the job. For a dry run, Err also reports
 // the first step that would be refused. In all other cases, Err returns nil.
+//
+// [errors.As] finds each [lifecycle.DurableError] of the failure, in any process.
 func (s Status) Err() error {
 	hasCause := slices.ContainsFunc(s.Hosts, func(h HostStatus) bool {
 		return h.State.IsFailure() && h.State != HostCanceled
@@ -119,21 +128,19 @@ func (s Status) Err() error {
 	for _, h := range s.Hosts {
 		if h.State.IsFailure() && (h.State != HostCanceled || !hasCause) { // a failure can cancel other hosts
 			state := s.stateOfRequest(lifecycle.State(h.State))
-			cause := &lifecycle.StateError{Run: s.ID, State: state, Err: errors.New(h.Message)}
+			cause := &lifecycle.StateError{Run: s.ID, State: state, Err: h.restoreCause()}
 			return &lifecycle.Error{Host: h.Name, Kind: s.kindOfRequest(h.ErrorKind), Err: cause}
 		}
 	}
 	for _, h := range s.Hosts {
-		for _, step := range h.Steps {
-			if step.Outcome == lifecycle.OutcomeRefused {
-				return lifecycle.Wrap(lifecycle.Precondition.Errorf("%s: %s", step.ID, step.Message), h.Name)
-			}
+		if err := h.findRefusedStep(); err != nil {
+			return err
 		}
 	}
 	if s.State == lifecycle.StateOpen || s.State == lifecycle.StateDone {
 		return nil
 	}
-	cause := &lifecycle.StateError{Run: s.ID, State: s.stateOfRequest(s.State), Err: errors.New(s.Message)}
+	cause := &lifecycle.StateError{Run: s.ID, State: s.stateOfRequest(s.State), Err: s.restoreEndError()}
 	return &lifecycle.Error{Kind: s.kindOfRequest(lifecycle.Precondition), Err: cause}
 }
 
@@ -172,7 +179,7 @@ func statusFromRollout(j scheduler.Status) Status {
 		s.Hosts[i] = HostStatus{
 			Name: h.Host, Group: h.Group, State: hostStateOf(h), ErrorKind: h.Kind, Message: cmp.Or(h.Message, h.Held),
 			Attempts: h.Attempts, Started: h.Started, Ended: h.Ended, Run: h.Run, EarlierRuns: h.EarlierRuns,
-			options: h.Options,
+			Causes: h.Causes,
 		}
 	}
 	s.Activity = s.describeActivity()
@@ -222,9 +229,10 @@ type Detail int
 
 // The details of [Service.Get]. Each includes the one before.
 const (
-	// WithOverview adds Driver, WaitReason, NeedsHandover and brief Advice, and suits polling. For
-	// an open job, Get then spends at most 5 seconds asking the cluster which hosts are out of
-	// service. The advice asks no host, and has [RemedyContinue] for an open job only in a pause.
+	// WithOverview adds the drivers, WaitReason, NeedsHandover and brief Advice, and suits polling.
+	// For an open job without a driver, Get then spends at most 5 seconds asking the cluster which
+	// hosts are out of service. The advice asks no host, and has [RemedyContinue] for an open job
+	// only in a pause.
 	WithOverview Detail = iota + 1
 	// WithSteps adds the steps of each host, and all Advice. Get then reads one run for each
 	// started host. The kind's advice may take a minute: see [Definition].Advise.
@@ -272,7 +280,7 @@ func (s *Service) getWithSteps(ctx context.Context, id string) (Status, error) {
 		status.Hosts[i].setStepsAndFailedStep(run.Steps)
 		status.Hosts[i].Step = run.Step
 		if err != nil && h.State == HostRunning {
-			status.Hosts[i].Message = "is being planned, or waits until another run leaves the host"
+			status.Hosts[i].Message = "is being planned"
 		}
 	}
 	status, err = s.addDriverAndWaitReason(ctx, status)
@@ -302,7 +310,10 @@ func (s *Service) addDriverAndWaitReason(ctx context.Context, status Status) (St
 	}
 	heads, err := s.journal.Find(ctx, journal.Query{Open: true})
 	if i := slices.IndexFunc(heads, func(h journal.RunSummary) bool { return h.Run == id }); i >= 0 {
-		status.Driver = heads[i].Owner
+		status.LastDriver = heads[i].Owner
+	}
+	if err == nil {
+		status.Driver, err = s.journal.Driver(ctx, id)
 	}
 	if err == nil {
 		err = s.fillWaitReasonAndHandover(ctx, &status)
@@ -321,12 +332,13 @@ func (h *HostStatus) setStepsAndFailedStep(steps []journal.StepStatus) {
 	}
 }
 
-// fillWaitReasonAndHandover sets WaitReason and NeedsHandover.
+// fillWaitReasonAndHandover sets WaitReason, NeedsHandover and the blockers of the hosts.
 func (s *Service) fillWaitReasonAndHandover(ctx context.Context, status *Status) error {
 	j, err := scheduler.Load(ctx, s.journal, status.ID)
 	if err != nil || j.State != lifecycle.StateOpen {
 		return err
 	}
+	status.setBlockers(j.Hosts.Hosts)
 	if j.Hosts.Canceled != "" {
 		status.WaitReason = "canceled " + j.Hosts.Canceled + ": ends at the next safe point"
 		return nil
@@ -342,13 +354,37 @@ func (s *Service) fillWaitReasonAndHandover(ctx context.Context, status *Status)
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	for _, b := range r.BlockReasons(ctx, j, s.runConfig().Now()) {
+	var blocks []scheduler.BlockReason
+	if status.Driver == "" {
+		blocks = r.BlockReasons(ctx, j, s.runConfig().Now())
+	} else {
+		reasons, blocks = nil, j.RecordedBlockReasons(s.runConfig().Now())
+	}
+	for _, b := range blocks {
 		if b.Rule != "max-concurrent" && b.Rule != "serial" {
 			reasons = append(reasons, b.String())
 		}
 	}
 	status.WaitReason = strings.Join(reasons, "; ")
 	return nil
+}
+
+// setBlockers sets the Blocker of each running host. Without a driver nothing waits, whatever was
+// recorded last.
+func (s *Status) setBlockers(recorded []scheduler.HostState) {
+	for i := range s.Hosts {
+		h := &s.Hosts[i]
+		isDriven := s.Driver != "" && h.State == HostRunning
+		if isDriven && i < len(recorded) && recorded[i].Host == h.Name {
+			h.Blocker = recorded[i].Blocker
+		}
+		for k := range h.Steps {
+			if !isDriven {
+				h.Steps[k].Blocker = ""
+			}
+			h.Blocker = cmp.Or(h.Blocker, h.Steps[k].Blocker)
+		}
+	}
 }
 
 // Watch calls f with the result of [Service.Get], at once and after each change of the job, until

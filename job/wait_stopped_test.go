@@ -34,7 +34,8 @@ func TestWaitStoppedWaitsForTheRunningStep(t *testing.T) {
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(<-driven))
 		after, err := operator.Get(ctx, id, job.WithSteps)
 		require.NoError(t, err)
-		require.Equal(t, before.Driver, after.Driver)
+		require.Equal(t, before.Driver, after.LastDriver)
+		require.Empty(t, after.Driver)
 
 		require.NoError(t, server.Continue(ctx, id))
 		require.NoError(t, server.Drive(ctx, id))

@@ -24,7 +24,7 @@ import (
 //
 //	runs/<run>.jsonl      the records, one a line: CRC-32C of the JSON in 8 hex digits, a space, the JSON
 //	requests/<run>.jsonl  the requests to the run, in the same format
-//	targets/<target>/     driver: the last driver, its run and its epoch
+//	targets/<target>/     driver: the last driver, its run and its epoch; locked while that driver lives
 //	                      lock: locked with flock(2) while somebody drives the target
 //	                      door: locked for a moment by each process that acquires the target
 //	index/                empty files: open/<run>, targets/<target>/<run>, kinds/<kind>/<time>-<run>
@@ -50,8 +50,8 @@ import (
 // reads all runs, until the next Acquire has built the index again.
 //
 // The directory must be on a local file system, because flock and fsync are unreliable on network
-// file systems such as NFS. Records, Find, Signals and Wait write nothing, and work on a read-only
-// directory.
+// file systems such as NFS. Records, Find, Driver, Signals and Wait write nothing, and work on a
+// read-only directory.
 // Files have mode 0600, directories 0700.
 //
 // Besides what [Journal] says, errors have the Kinds [lifecycle.Invalid] for names that
@@ -80,7 +80,8 @@ func NewDir(path string) *Dir { return &Dir{path: path, fs: osFS{}} }
 // dirLease is a lease that this process holds.
 type dirLease struct {
 	Lease
-	lock file // targets/<target>/lock, locked
+	lock   file // targets/<target>/lock, locked
+	driver file // targets/<target>/driver, locked
 
 	mu     sync.Mutex
 	file   file  // runs/<run>.jsonl, for appending, locked too; nil after Release
@@ -290,8 +291,7 @@ func (j *Dir) openAndRepairRunFile(l *dirLease, last driverInfo) error {
 // incrementEpoch gives the lease the target's next epoch, durably.
 func (j *Dir) incrementEpoch(l *dirLease, last driverInfo) error {
 	l.Epoch = max(l.Epoch, last.Epoch) + 1
-	err := j.writeJSONAtomically(j.targetFilePath(l.Target, "driver"),
-		driverInfo{l.Target, l.Run, l.Owner, l.Epoch, time.Now().UTC()})
+	err := j.publishDriver(l)
 	if err == nil && last.Run == "" { // the process that made the target's directory may have died before syncing it
 		err = j.syncDir(filepath.Join(j.path, "targets"))
 	}
@@ -337,6 +337,10 @@ func (j *Dir) readLastDriver(target string) (who driverInfo, err error) {
 	case err != nil:
 		return driverInfo{}, j.wrapIOError("nothing was written", err)
 	}
+	return parseDriverFile(name, target, data)
+}
+
+func parseDriverFile(name, target string, data []byte) (who driverInfo, err error) {
 	if err := json.Unmarshal(data, &who); err != nil {
 		return driverInfo{}, lifecycle.Internal.Errorf("%s: %w", name,
 			newCorruptionError("the JSON is malformed: %v", err))
@@ -480,7 +484,8 @@ func (j *Dir) Release(_ context.Context, lease Lease) error {
 	)
 }
 
-// close closes the lease's files, and the target's lock last.
+// close closes the lease's files. The driver file is last, so a run without a driver can be
+// acquired.
 func (l *dirLease) close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -492,6 +497,10 @@ func (l *dirLease) close() error {
 	if l.lock != nil {
 		err = cmp.Or(l.lock.Close(), err)
 		l.lock = nil
+	}
+	if l.driver != nil {
+		err = cmp.Or(err, l.driver.Close())
+		l.driver = nil
 	}
 	return err
 }

@@ -27,6 +27,9 @@ type file interface {
 	io.ReadWriteCloser
 	// IsStillAtPath reports whether the file's name still refers to this file.
 	IsStillAtPath() bool
+	// IsLocked reports whether another open file has the exclusive lock. If not, this file has a
+	// shared lock until Close.
+	IsLocked() (bool, error)
 	Truncate(size int64) error
 	Sync() error
 }

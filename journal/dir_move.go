@@ -24,6 +24,9 @@ type MovedError struct {
 	Time time.Time `json:"time"` // time of the first attempt; identifies the move
 }
 
+// ErrorType implements [lifecycle.DurableError].
+func (*MovedError) ErrorType() string { return "journal.MovedError" }
+
 // Error names the new location.
 func (e *MovedError) Error() string {
 	return fmt.Sprintf("the journal was moved to %s at %s; work there", e.To, e.Time.Format(time.RFC3339))

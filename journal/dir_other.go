@@ -14,6 +14,8 @@ func lockFile(*os.File) error {
 	return fmt.Errorf("a directory journal cannot be written on %s: use a Unix system", runtime.GOOS)
 }
 
+func (osFile) IsLocked() (bool, error) { return false, nil }
+
 func unlockFile(*os.File) error { return nil }
 
 func isDiskFull(error) bool { return false }

@@ -19,6 +19,14 @@ func lockFile(f *os.File) error {
 	return err
 }
 
+func (f osFile) IsLocked() (bool, error) {
+	err := callFlock(f.File, syscall.LOCK_SH|syscall.LOCK_NB)
+	if errors.Is(err, syscall.EWOULDBLOCK) {
+		return true, nil
+	}
+	return false, err
+}
+
 func unlockFile(f *os.File) error { return callFlock(f, syscall.LOCK_UN) }
 
 func callFlock(f *os.File, how int) error {

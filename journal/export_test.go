@@ -20,7 +20,8 @@ func (j *Dir) Die() {
 		l.mu.Lock()
 		_ = l.file.Close()
 		_ = l.lock.Close()
-		l.file, l.lock = nil, nil
+		_ = l.driver.Close()
+		l.file, l.lock, l.driver = nil, nil, nil
 		l.mu.Unlock()
 		delete(j.held, run)
 	}

@@ -40,6 +40,10 @@ type Journal interface {
 	// CheckLease returns nil only if Append would accept the lease now. A lease that was released,
 	// has expired or was superseded is a Conflict. CheckLease reads no records.
 	CheckLease(ctx context.Context, lease Lease) error
+	// Driver returns the owner of the valid lease of an open run. The result is "" if the run has
+	// no driver, has ended or is unknown. A process that has died counts until its lease expires.
+	// Driver writes nothing, and never makes an Acquire fail.
+	Driver(ctx context.Context, run string) (owner string, err error)
 
 	// Find returns the runs that match q, newest first: by the time of the first record, and then
 	// by ID. With a Target, the runs that locked the target are ordered by epoch instead, because
@@ -112,6 +116,7 @@ const (
 	RecordPlan   RecordType = "plan"   // the first record: the steps, and the facts that they were made from
 	RecordResume RecordType = "resume" // another driver has taken over
 	RecordIntent RecordType = "intent" // the step's effect is about to happen; a Read step has no intent
+	RecordWait   RecordType = "wait"   // Message is the new blocker, or empty; only a job sets Step, to a host
 	RecordResult RecordType = "result" // the step succeeded, was already done, or failed
 	RecordEnding RecordType = "ending" // the run is ending early for the reason in Message; only Finally steps follow
 	RecordEnd    RecordType = "end"    // the final state; the last record unless the run is retried
@@ -139,8 +144,8 @@ type Record struct {
 	Message string          `json:"message,omitempty"` // an error text, an operator's reason, or the step's message
 	// in the result of a step: Message is from [lifecycle.SetStepWarning]
 	Warning bool `json:"warning,omitempty"`
-	// in the result of a rollout's failed host: those of a [lifecycle.OptionError]
-	Options []string `json:"options,omitempty"`
+	// in the records of a failure: see [Record.Err]
+	Causes []Cause `json:"causes,omitempty"`
 	// in retry and ending records: the number of earlier cancellations (in a rollout: of all
 	// earlier requests), which are ignored
 	OldRequests int `json:"oldRequests,omitempty"`

@@ -70,7 +70,8 @@ func (m *Memory) Process(owner string) *Process {
 // record is not written. If f fails after the write, the record is there, but Append returns f's
 // error as [lifecycle.Unknown], as when a reply is lost. f may call methods of the journal and its
 // processes; killing the process that appends simulates a crash at that point. nil removes the
-// hook.
+// hook. f is not called for a [RecordWait]: the number of those records depends on timing, and no
+// run reads them.
 func (m *Memory) OnAppend(f func(before bool, lease Lease, rec Record) error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -186,6 +187,9 @@ func (c *Process) callAppendHook(before bool, lease Lease, rec Record) error {
 		return err
 	}
 	hook := m.hook
+	if rec.Type == RecordWait {
+		hook = nil
+	}
 	if before && hook != nil {
 		rec, _, err = c.encodeNextRecord(lease, rec)
 	}
@@ -292,6 +296,17 @@ func (c *Process) CheckLease(ctx context.Context, lease Lease) error {
 		return nil
 	})
 	return lifecycle.Wrap(err, contract.TargetNameIfValid(lease.Target))
+}
+
+// Driver implements [Journal].
+func (c *Process) Driver(ctx context.Context, run string) (owner string, err error) {
+	err = c.withLockedStore(cmp.Or(lifecycle.CheckRunID(run), ctx.Err()), func(m *Memory) error {
+		if r := m.runs[run]; r != nil && !isFinished(r.records) && m.targets[r.target].driver != nil {
+			owner = m.targets[r.target].last.Owner
+		}
+		return nil
+	})
+	return owner, lifecycle.Wrap(err, "")
 }
 
 // withLockedStore calls f with the store locked. A refusal that is not nil is returned instead.
@@ -466,6 +481,11 @@ func (m *Memory) Records(ctx context.Context, run string) ([]Record, error) {
 // CheckLease is [Process.CheckLease] of the journal's own process.
 func (m *Memory) CheckLease(ctx context.Context, lease Lease) error {
 	return m.defaultProcess().CheckLease(ctx, lease)
+}
+
+// Driver is [Process.Driver] of the journal's own process.
+func (m *Memory) Driver(ctx context.Context, run string) (owner string, err error) {
+	return m.defaultProcess().Driver(ctx, run)
 }
 
 // Find is [Process.Find] of the journal's own process.

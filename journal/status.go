@@ -17,7 +17,7 @@ type Status struct {
 	State   lifecycle.State `json:"state"`
 	Actor   string          `json:"actor,omitempty"`
 	Began   time.Time       `json:"began"`
-	Updated time.Time       `json:"last"` // time of the last record
+	Updated time.Time       `json:"last"` // time of the last record, apart from waits
 	Epoch   int64           `json:"epoch"`
 	Message string          `json:"message,omitempty"` // why the run ended
 	Steps   []StepStatus    `json:"steps"`
@@ -42,6 +42,9 @@ type StepStatus struct {
 	Time    time.Time         `json:"time,omitzero"` // time of the step's last record
 	// Running marks the step at which an open run is, even if no process drives the run.
 	Running bool `json:"running,omitempty"`
+	// Blocker is what the running step waits for, and why: see [lifecycle.NotifyWaiting]. The text
+	// is out of date if the run has no driver.
+	Blocker string `json:"waitsFor,omitempty"`
 	// Warning marks a step that has succeeded, but whose Message is from
 	// [lifecycle.SetStepWarning].
 	Warning bool `json:"warning,omitempty"`
@@ -76,6 +79,9 @@ func StatusOf(records []Record) Status {
 	index, steps := map[string]int{}, 0
 	next := 0 // the index from which steps may still run
 	for _, r := range records {
+		if r.Type == RecordWait {
+			continue
+		}
 		s.Updated, s.Epoch = r.Time, max(s.Epoch, r.Epoch)
 		if r.Plan != nil {
 			if s.Run == "" {
@@ -120,8 +126,21 @@ func StatusOf(records []Record) Status {
 			}
 		}
 	}
-	s.markProgress(min(next, len(s.Steps)))
+	s.markProgress(min(next, len(s.Steps)), findBlocker(records))
 	return s
+}
+
+// findBlocker returns the text of the last wait, unless its step or its driver has ended since.
+func findBlocker(records []Record) string {
+	for _, r := range slices.Backward(records) {
+		if r.Type == RecordWait {
+			return r.Message
+		}
+		if r.Type != RecordIntent {
+			break
+		}
+	}
+	return ""
 }
 
 // LastRecord returns the last intent or result record of another step of the current run. Finally
@@ -136,7 +155,7 @@ func LastRecord(ctx context.Context, step string) Record {
 }
 
 // markProgress sets Step, and marks the running step, which is not before the index next.
-func (s *Status) markProgress(next int) {
+func (s *Status) markProgress(next int, blocker string) {
 	s.Step = 1 + slices.IndexFunc(s.Steps, func(step StepStatus) bool {
 		return step.Outcome == "" || step.Outcome == lifecycle.OutcomeFailed
 	})
@@ -146,5 +165,6 @@ func (s *Status) markProgress(next int) {
 	at := slices.IndexFunc(s.Steps[next:], func(step StepStatus) bool { return step.Outcome == "" })
 	if at >= 0 && s.State == lifecycle.StateOpen {
 		s.Steps[next+at].Running = true
+		s.Steps[next+at].Blocker = blocker
 	}
 }

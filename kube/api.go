@@ -281,19 +281,27 @@ type ObjectQuery struct {
 // cause DisruptionBudget, or 500 when more than one budget covers the pod. Its kind is
 // Precondition.
 type BlockedError struct {
-	Pod        PodRef
-	Message    string        // the server's message
-	RetryAfter time.Duration // Retry-After, if the server sent it
+	Pod        PodRef        `json:"pod"`
+	Message    string        `json:"message"`    // the server's message
+	RetryAfter time.Duration `json:"retryAfter"` // Retry-After, if the server sent it
 }
 
 // Unwrap returns Precondition, the kind of the refusal.
 func (e *BlockedError) Unwrap() error { return lifecycle.Precondition }
 
+// ErrorType implements [lifecycle.DurableError].
+func (*BlockedError) ErrorType() string { return "kube.BlockedError" }
+
 func (e *BlockedError) Error() string { return "cannot evict " + e.Pod.String() + ": " + e.Message }
 
 // GoneError reports that the resource version at which a watch should start has expired (HTTP 410).
 // List the pods again.
-type GoneError struct{ Version string }
+type GoneError struct {
+	Version string `json:"version"`
+}
+
+// ErrorType implements [lifecycle.DurableError].
+func (*GoneError) ErrorType() string { return "kube.GoneError" }
 
 func (e *GoneError) Error() string {
 	return "the server does not know version " + e.Version + " any more (410)"

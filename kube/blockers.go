@@ -17,10 +17,13 @@ const extraGrace = 30 * time.Second
 // StuckError is the cause of a Timeout or Canceled error of [Drain]. It names the pods that were
 // left on the node, and why.
 type StuckError struct {
-	Node     string
-	Blockers []Blocker
-	at       time.Time // time of the observation
+	Node     string    `json:"node"`
+	Blockers []Blocker `json:"blockers"`
+	Time     time.Time `json:"time"` // time of the observation
 }
+
+// ErrorType implements [lifecycle.DurableError].
+func (*StuckError) ErrorType() string { return "kube.StuckError" }
 
 // Error lists every pod with its controller, the reason, and how long it has blocked the drain.
 func (e *StuckError) Error() string {
@@ -29,7 +32,7 @@ func (e *StuckError) Error() string {
 	}
 	var text []string
 	for _, b := range e.Blockers {
-		text = append(text, fmt.Sprintf("%s, for %v", b, e.at.Sub(b.Since).Round(time.Second)))
+		text = append(text, fmt.Sprintf("%s, for %v", b, e.Time.Sub(b.Since).Round(time.Second)))
 	}
 	left := "1 pod is left"
 	if n := len(e.Blockers); n != 1 {
@@ -40,7 +43,7 @@ func (e *StuckError) Error() string {
 
 // remainingPodsError returns the error of a drain whose context has ended.
 func (d *drainer) remainingPodsError(ctx context.Context) error {
-	e := &StuckError{Node: d.node, at: time.Now()}
+	e := &StuckError{Node: d.node, Time: time.Now()}
 	for _, t := range d.order {
 		b, _ := d.describeBlocker(t)
 		e.Blockers = append(e.Blockers, b)

@@ -81,6 +81,7 @@ func newDrainer(api API, node string, o options) *drainer {
 }
 
 func (d *drainer) run(ctx context.Context) error {
+	defer lifecycle.NotifyWaitEnded(ctx, d.waitName())
 	ctx, cancel := context.WithTimeout(ctx, d.timeout)
 	defer cancel()
 	version, err := d.checkPodsAndCordon(ctx)

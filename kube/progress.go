@@ -65,5 +65,7 @@ func (d *drainer) reportProgress(ctx context.Context) {
 	if d.progress != nil {
 		d.progress(p)
 	}
-	lifecycle.NotifyWaiting(ctx, d.node+" to be empty", p.String())
+	lifecycle.NotifyWaiting(ctx, d.waitName(), p.String())
 }
+
+func (d *drainer) waitName() string { return d.node + " to be empty" }

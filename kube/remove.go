@@ -37,6 +37,7 @@ func RemoveNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) er
 // deleteNodeWithRetry reads the node before each request, so that a request whose answer was lost
 // is not repeated needlessly.
 func deleteNodeWithRetry(ctx context.Context, api API, m NodeSnapshot, o options) error {
+	defer lifecycle.NotifyWaitEnded(ctx, waitForServer)
 	const maxConflicts = 10
 	var last error
 	for tries := 1; ; tries++ {

@@ -26,6 +26,7 @@ func callWithTimeout[T any](ctx context.Context, f func(context.Context) (T, err
 
 // retryRead retries a read until it succeeds, fails permanently, or ctx ends.
 func retryRead[T any](ctx context.Context, o options, f func(context.Context) (T, error)) (T, error) {
+	defer lifecycle.NotifyWaitEnded(ctx, waitForServer)
 	var last error
 	for tries := 1; ; tries++ {
 		v, err := callWithTimeout(ctx, f)
@@ -75,6 +76,7 @@ func contextEndedError(ctx context.Context, last error) error {
 func patchNodeWithRetry(
 	ctx context.Context, api Nodes, node string, o options, f func(Node) (*NodePatch, error),
 ) (Node, error) {
+	defer lifecycle.NotifyWaitEnded(ctx, waitForServer)
 	const maxConflicts = 10
 	conflicts := 0
 	var last error

@@ -243,6 +243,7 @@ func (t sessionRun) readRecordedChecksums(ctx context.Context) ([]string, error)
 
 // fetchDownload atomically writes a file into the session's directory, and returns its SHA-256.
 func (t sessionRun) fetchDownload(ctx context.Context, d download) (string, error) {
+	defer lifecycle.NotifyWaitEnded(ctx, "the download of "+d.name)
 	folder := t.sessionDir(t.ID)
 	if err := os.MkdirAll(folder, 0o700); err != nil {
 		return "", err

@@ -12,18 +12,18 @@ import (
 // UnreachableError refuses the rebuild of a node that does not answer. Name the node in
 // [Spec.Unreachable] to give up its changes since its last backup.
 type UnreachableError struct {
-	Node string
+	Node string `json:"node"`
 	// Alive reports that the node's SSH server has refused the login or shown an unknown key, or
 	// that the node may be in service. The fault may then be this program's: repair the access
 	// instead.
-	Alive bool
+	Alive bool `json:"alive"`
 	// Expired reports that the job names the node, but the node may have been installed, or has
 	// answered, since that consent.
-	Expired bool
+	Expired bool `json:"expired"`
 	// MayBeInstalled reports that a run has booted the node for an installation that nobody has
 	// seen yet. Once that system is up, it is recognized without consent.
-	MayBeInstalled bool
-	Err            error // error of the attempt to inspect the node
+	MayBeInstalled bool  `json:"mayBeInstalled"`
+	Err            error `json:"-"` // error of the attempt to inspect the node
 }
 
 // NeedsAccessRepair reports that an SSH server has refused the login or shown an unknown key, and
@@ -35,6 +35,9 @@ func (e *UnreachableError) NeedsAccessRepair() bool {
 func isAccessRefused(err error) bool {
 	return errors.Is(err, lifecycle.Denied) || errors.Is(err, lifecycle.Unauthenticated)
 }
+
+// ErrorType implements [lifecycle.DurableError].
+func (*UnreachableError) ErrorType() string { return "ncn.UnreachableError" }
 
 func (e *UnreachableError) Error() string {
 	advice := "repair the node"
@@ -62,14 +65,17 @@ func (e *UnreachableError) Unwrap() error { return e.Err }
 // call [PowerOn] with [Force]. To give up its OSDs, rebuild it with [DestroyOSDs]. The kind is
 // Precondition.
 type OSDRiskError struct {
-	Node string
+	Node string `json:"node"`
 	// IsRestart reports that the refused operation is a reboot or a power operation, which takes no
 	// [DestroyOSDs].
-	IsRestart bool
+	IsRestart bool `json:"isRestart"`
 	// Destroyed reports instead that an unfinished rebuild has destroyed the OSDs. Only a rebuild
 	// with that option removes them from Ceph.
-	Destroyed bool
+	Destroyed bool `json:"destroyed"`
 }
+
+// ErrorType implements [lifecycle.DurableError].
+func (*OSDRiskError) ErrorType() string { return "ncn.OSDRiskError" }
 
 func (e *OSDRiskError) Error() string {
 	if e.Destroyed {
@@ -89,15 +95,18 @@ func (e *OSDRiskError) Unwrap() error { return lifecycle.Precondition }
 // DiskChoiceError refuses a rebuild because a person must name the disks to erase: see
 // [EraseDisks]. Its kind is Precondition.
 type DiskChoiceError struct {
-	Node   string
-	reason string
+	Node   string `json:"node"`
+	Reason string `json:"reason"` // why a person must choose
 	// Candidates are the IDs of the disks in question. For a node that does not answer, they are
 	// those of its last rebuild, if there was one.
-	Candidates []string
+	Candidates []string `json:"candidates"`
 }
 
+// ErrorType implements [lifecycle.DurableError].
+func (*DiskChoiceError) ErrorType() string { return "ncn.DiskChoiceError" }
+
 func (e *DiskChoiceError) Error() string {
-	text := e.reason + "; name the disks to erase (option disks)"
+	text := e.Reason + "; name the disks to erase (option disks)"
 	if len(e.Candidates) == 0 {
 		return text + ", as wwn-WWN or serial-SERIAL"
 	}
@@ -109,17 +118,20 @@ func (e *DiskChoiceError) Unwrap() error { return lifecycle.Precondition }
 
 // ErrDisksNotEnforced is in the refusal of a node with data that an installer might erase, because
 // the installer is no asking installer. The waiver kept-disks accepts that risk.
-var ErrDisksNotEnforced = errors.New("the installer does not enforce disks")
+var ErrDisksNotEnforced error = lifecycle.Sentinel("the installer does not enforce disks")
 
 // BackupChoiceError refuses a plan because it is unclear which files the node must get. Its kind is
 // Precondition. Give one of the candidates to [FromBackup].
 type BackupChoiceError struct {
-	Node   string
-	reason string
+	Node   string `json:"node"`
+	Reason string `json:"reason"` // why a person must choose
 	// Candidates are [CurrentFiles] if the node answers, the prefixes of its backups, the likeliest
 	// first, and [NoFiles].
-	Candidates []string
+	Candidates []string `json:"candidates"`
 }
+
+// ErrorType implements [lifecycle.DurableError].
+func (*BackupChoiceError) ErrorType() string { return "ncn.BackupChoiceError" }
 
 func (e *BackupChoiceError) Error() string {
 	shown := e.Candidates
@@ -127,9 +139,9 @@ func (e *BackupChoiceError) Error() string {
 		shown = append(shown[:5:5], "…")
 	}
 	if len(shown) == 0 {
-		return e.reason + ", and a storage node needs one; put a copy into the backup store"
+		return e.Reason + ", and a storage node needs one; put a copy into the backup store"
 	}
-	return e.reason + "; choose the files for the node (backup): " + strings.Join(shown, ", ")
+	return e.Reason + "; choose the files for the node (backup): " + strings.Join(shown, ", ")
 }
 
 // Unwrap returns the kind.
@@ -145,7 +157,12 @@ func wrapRefusal(err error, host string) error {
 }
 
 // SelfTargetError is the refusal to turn off or erase the node that this program runs on.
-type SelfTargetError struct{ Node string }
+type SelfTargetError struct {
+	Node string `json:"node"`
+}
+
+// ErrorType implements [lifecycle.DurableError].
+func (*SelfTargetError) ErrorType() string { return "ncn.SelfTargetError" }
 
 // Error names the node.
 func (e *SelfTargetError) Error() string {
@@ -171,4 +188,4 @@ func errNoEarlierImage() error {
 
 // ErrPodsCannotMove is in the refusal of a drain that could never finish: the node is the only one,
 // and a disruption budget needs its pods. See [NoDrain].
-var ErrPodsCannotMove = errors.New("no pod can move, because the cluster has no other node")
+var ErrPodsCannotMove error = lifecycle.Sentinel("no pod can move, because the cluster has no other node")

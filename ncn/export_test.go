@@ -2,7 +2,6 @@ package ncn
 
 import (
 	"context"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
@@ -56,5 +55,3 @@ func (h Host) WithObserver(observe lifecycle.Observer) Host {
 
 func (o Op) Phases() []Phase   { return o.phases() }
 func (o Op) Moments() []Moment { return o.moments() }
-
-func (e *ValidationError) RetriedFor() time.Duration { return e.retriedFor }

@@ -190,7 +190,7 @@ func (r *factReader) planBackupBeforeErasing(ctx context.Context) error {
 		candidates := r.newBackupSelector().listCandidates(ctx, true)
 		return lifecycle.Precondition.Errorf("%w", &BackupChoiceError{
 			Node:       r.facts.Node.Name,
-			reason:     "the files were chosen for a node that does not answer, but the node has its own",
+			Reason:     "the files were chosen for a node that does not answer, but the node has its own",
 			Candidates: slices.DeleteFunc(candidates, func(c string) bool { return c == NoFiles }),
 		})
 	}

@@ -108,7 +108,7 @@ func (v *validation) runUntilPassed(ctx context.Context) (err error) {
 		return nil
 	}
 	return lifecycle.Wrap(&lifecycle.Error{
-		Kind: lifecycle.Timeout, Err: &ValidationError{Report: &v.result, retriedFor: v.retryWindow},
+		Kind: lifecycle.Timeout, Err: &ValidationError{Report: &v.result, RetriedFor: v.retryWindow},
 	}, v.result.Host)
 }
 
@@ -136,6 +136,7 @@ func (v *validation) runSuite(ctx context.Context, s *Suite) error {
 	defer cancel()
 	if s.Requests == 0 { // a node that does not answer takes minutes
 		lifecycle.NotifyWaiting(ctx, "the suite "+s.Name, "")
+		defer lifecycle.NotifyWaitEnded(ctx, "the suite "+s.Name)
 	}
 	tests, err := v.tests.Run(within, v.task, s.Name)
 	if err == nil && !slices.ContainsFunc(tests, func(t Test) bool { return !t.Skipped }) {

@@ -3,6 +3,8 @@ package ncn
 import (
 	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -120,9 +122,12 @@ func (s Suite) hasPassed() bool {
 
 // ValidationError is the cause of a failed validation. It unwraps to the Err of each suite.
 type ValidationError struct {
-	Report     *Report
-	retriedFor time.Duration // time of the retries; 0 for a single request
+	Report     *Report       `json:"report"`
+	RetriedFor time.Duration `json:"retriedFor"` // time of the retries; 0 for a single request
 }
+
+// ErrorType implements [lifecycle.DurableError].
+func (*ValidationError) ErrorType() string { return "ncn.ValidationError" }
 
 // Error names the tests that failed, at most five of them, and the suites that did not answer.
 func (e *ValidationError) Error() string {
@@ -146,8 +151,8 @@ func (e *ValidationError) Error() string {
 	if len(failed) == 0 {
 		head = "a suite could not be run"
 	}
-	if e.retriedFor > 0 {
-		head += fmt.Sprintf(", retried for %v", e.retriedFor)
+	if e.RetriedFor > 0 {
+		head += fmt.Sprintf(", retried for %v", e.RetriedFor)
 	}
 	return head + ": " + strings.Join(parts, "; ") + "; repair the node, and validate it again"
 }
@@ -161,4 +166,18 @@ func (e *ValidationError) Unwrap() []error {
 		}
 	}
 	return errs
+}
+
+// UnmarshalJSON also restores the Err of each suite, as the text of its Problem.
+func (e *ValidationError) UnmarshalJSON(text []byte) error {
+	type fields ValidationError
+	if err := json.Unmarshal(text, (*fields)(e)); err != nil || e.Report == nil {
+		return err
+	}
+	for i, s := range e.Report.Suites {
+		if s.Problem != "" {
+			e.Report.Suites[i].Err = errors.New(s.Problem)
+		}
+	}
+	return nil
 }

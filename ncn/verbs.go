@@ -389,12 +389,8 @@ func errorOfFailedHost(ctx context.Context, jobs *job.Service, err error) error 
 		return err
 	}
 	end, ok := errors.AsType[*rollout.EndError](err)
-	if !ok || len(end.Hosts) == 0 { // another process has driven the host
-		status, _ := jobs.Get(ctx, ended.Run)
-		if status.ID == "" {
-			return err
-		}
-		return cmp.Or(status.Err(), err)
+	if !ok || len(end.Hosts) == 0 {
+		return err
 	}
 	cause := &lifecycle.StateError{Run: ended.Run, State: lifecycle.StateRefused, Err: end.Hosts[0]}
 	if run, ok := errors.AsType[*lifecycle.StateError](cause.Err); ok {

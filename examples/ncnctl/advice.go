@@ -27,7 +27,7 @@ func (a *app) jobErrorWithAdvice(ctx context.Context, s job.Status, driveErr err
 		a.printAdvice(f)
 		return nil
 	}
-	if stuck := (*kube.StuckError)(nil); errors.As(driveErr, &stuck) {
+	if stuck := (*kube.StuckError)(nil); errors.As(errors.Join(driveErr, f.err), &stuck) {
 		f.next = append(f.next, a.formatNcnctlCommand("drain", stuck.Node, "--dry-run"))
 	}
 	if len(f.next) == 0 {

@@ -80,6 +80,8 @@ func listStepAttempts(h job.HostStatus, records []journal.Record) (entries []log
 	for _, r := range records {
 		entry := logEntry{Host: h.Name, Step: r.Step, Summary: summaries[r.Step], Started: r.Time, Outcome: "begun"}
 		switch last := len(entries) - 1; r.Type {
+		case journal.RecordWait:
+			continue
 		case journal.RecordIntent:
 			entries = append(entries, entry)
 		case journal.RecordResult:

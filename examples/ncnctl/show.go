@@ -140,7 +140,9 @@ func (a *app) printJobStatusChanges(shown map[string]string, status job.Status) 
 	for _, h := range status.Hosts {
 		update(h.Name, joinNonEmpty(": ", joinNonEmpty(" ", string(h.State), formatStepProgress(h)),
 			describeHostProgress(h)))
+		update(h.Name+" waits for", firstLine(h.Blocker))
 	}
+	update("driver:", describeDriver(status))
 	update("no new host starts:", status.WaitReason)
 }
 
@@ -150,7 +152,7 @@ func (a *app) printJob(s job.Status) {
 	printSanitizedLine(a.stdout, "%s", a.formatClusterAndImage(s))
 	printSanitizedLine(a.stdout, "Began %s for %s, last record %s",
 		formatTime(s.Began), cmp.Or(s.Actor, "-"), formatTime(s.Updated))
-	printFieldIfSet(a.stdout, "Last driver", s.Driver)
+	printFieldIfSet(a.stdout, "Driver", describeDriver(s))
 	printFieldIfSet(a.stdout, "Paused", s.Paused)
 	printFieldIfSet(a.stdout, "Canceled", s.Canceled)
 	if countHostsInState(s, job.HostWaiting) > 0 {
@@ -169,6 +171,19 @@ func (a *app) printJob(s job.Status) {
 		})
 	}
 	a.printTable(rows)
+	for _, h := range s.Hosts {
+		if h.Blocker != "" {
+			printSanitizedLine(a.stdout, "%s waits for %s", h.Name, firstLine(h.Blocker))
+		}
+	}
+}
+
+// describeDriver returns "" for a job that has ended.
+func describeDriver(s job.Status) string {
+	if s.State != lifecycle.StateOpen || s.Driver != "" {
+		return s.Driver
+	}
+	return joinNonEmpty("; the last was ", "none", s.LastDriver)
 }
 
 // printSteps prints the steps of the named or the only host.

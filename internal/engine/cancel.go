@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/runenv"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -84,7 +85,7 @@ func cancelRequests(ctx context.Context, j journal.Journal, run string) ([]journ
 // its target locked.
 func readJournalWithRetry(ctx context.Context, read func(context.Context) error) error {
 	return lifecycle.Wait(
-		ctx,
+		context.WithValue(ctx, runenv.BlockersKey{}, nil), // a write without an answer would cost the lease
 		"the journal",
 		time.Second,
 		10*time.Second,

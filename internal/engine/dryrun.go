@@ -16,6 +16,7 @@ type Forecast struct {
 	Effect  lifecycle.Effect  `json:"effect"`
 	Verdict lifecycle.Outcome `json:"verdict"`
 	Detail  string            `json:"detail,omitempty"`
+	Err     error             `json:"-"` // the refusal
 }
 
 // DryRun makes the checks that [Run] would make, and writes nothing, not even to the journal.
@@ -34,7 +35,9 @@ func DryRun(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) ([
 			return out, lifecycle.Wrap(ctx.Err(), p.Target)
 		}
 		f := Forecast{Step: s.ID, Summary: s.Summary, Effect: s.Effect}
-		f.Verdict, f.Detail = d.dryRunStep(ctx, s)
+		if f.Verdict, f.Err = d.dryRunStep(ctx, s); f.Err != nil {
+			f.Detail = f.Err.Error()
+		}
 		if changes && f.Verdict == lifecycle.OutcomeAlreadyDone {
 			f.Verdict, f.Detail = lifecycle.OutcomeDeferred, "in place now, but earlier steps may undo it"
 		}
@@ -44,30 +47,30 @@ func DryRun(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) ([
 	return out, nil
 }
 
-func (d *driver) dryRunStep(parent context.Context, s lifecycle.Step) (lifecycle.Outcome, string) {
+func (d *driver) dryRunStep(parent context.Context, s lifecycle.Step) (lifecycle.Outcome, error) {
 	ctx, cancel := d.stepContextWithTimeout(parent, s)
 	defer cancel()
 	if s.Done != nil {
 		done, err := s.Done(ctx)
 		switch {
 		case errors.Is(err, lifecycle.NotYet):
-			return lifecycle.OutcomeDeferred, ""
+			return lifecycle.OutcomeDeferred, nil
 		case err != nil:
-			return lifecycle.OutcomeRefused, err.Error()
+			return lifecycle.OutcomeRefused, err
 		case done:
-			return lifecycle.OutcomeAlreadyDone, ""
+			return lifecycle.OutcomeAlreadyDone, nil
 		}
 	}
 	if s.Precondition != nil {
 		switch err := s.Precondition(ctx); {
 		case errors.Is(err, lifecycle.NotYet):
-			return lifecycle.OutcomeDeferred, ""
+			return lifecycle.OutcomeDeferred, nil
 		case err != nil:
-			return lifecycle.OutcomeRefused, err.Error()
+			return lifecycle.OutcomeRefused, err
 		}
 	}
 	if s.Effect == lifecycle.Read {
-		return lifecycle.OutcomeDeferred, ""
+		return lifecycle.OutcomeDeferred, nil
 	}
-	return lifecycle.OutcomeWouldRun, ""
+	return lifecycle.OutcomeWouldRun, nil
 }

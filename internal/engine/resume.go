@@ -173,7 +173,7 @@ func (d *driver) replayRecords(records []journal.Record) {
 			d.resetTemporarySteps()
 			d.endingCause, d.oldRequests = nil, r.OldRequests
 		case journal.RecordEnding:
-			d.endingCause = &lifecycle.Error{Kind: r.Kind, Err: errors.New(r.Message)}
+			d.endingCause = &lifecycle.Error{Kind: r.Kind, Err: r.Err()}
 			d.oldRequests = r.OldRequests
 		}
 	}

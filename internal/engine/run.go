@@ -151,7 +151,7 @@ func (d *driver) runSteps(ctx context.Context) error {
 				continue
 			}
 			// failed before a crash
-			return &lifecycle.Error{Step: s.ID, Kind: r.Kind, Err: errors.New(r.Message)}
+			return &lifecycle.Error{Step: s.ID, Kind: r.Kind, Err: r.Err()}
 		}
 		if err := d.SafePoint(ctx); err != nil {
 			var stop stopError
@@ -229,7 +229,11 @@ func (d *driver) runStep(ctx context.Context, s lifecycle.Step) error {
 	d.stepMessage.Store(stepMessage{})
 	var outcome lifecycle.Outcome
 	err := guard.Call("the step", func() (err error) {
-		outcome, err = d.attemptAndRecover(ctx, s)
+		blockers := NewBlockers(func(text string) error {
+			return d.appendRecord(ctx, journal.Record{Type: journal.RecordWait, Message: text})
+		})
+		defer blockers.Close()
+		outcome, err = d.attemptAndRecover(blockers.Attach(ctx), s)
 		return err
 	})
 	var stop stopError
@@ -249,6 +253,7 @@ func (d *driver) runStep(ctx context.Context, s lifecycle.Step) error {
 	rec.Warning = message.isWarning && err == nil
 	if err != nil {
 		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeFailed, lifecycle.KindOf(err), err.Error()
+		rec.Causes = journal.CausesOf(err)
 	}
 	if written := d.recordResult(ctx, s, rec); written != nil {
 		return written
@@ -316,6 +321,7 @@ func (d *driver) recordInterruptedStepOutcome(ctx context.Context, s lifecycle.S
 		rec = journal.Record{Type: journal.RecordResult, Step: s.ID, Outcome: lifecycle.OutcomeFound}
 	case looked != nil && s.Effect == lifecycle.OneShot:
 		rec.Kind, rec.Message = lifecycle.Unknown, looked.Error()
+		rec.Causes = journal.CausesOf(looked)
 		cause = &lifecycle.Error{Step: s.ID, Kind: lifecycle.Unknown, Err: chainErrors(cause, looked)}
 	}
 	if err := d.recordResult(ctx, s, rec); err != nil {
@@ -487,6 +493,7 @@ func (d *driver) runFinallyAndRecordEnd(ctx context.Context, cause error) (lifec
 	rec := journal.Record{Type: journal.RecordEnd, State: state}
 	if all != nil {
 		rec.Kind, rec.Message = lifecycle.KindOf(all), all.Error()
+		rec.Causes = journal.CausesOf(all)
 	}
 	if err := d.appendRecord(ctx, rec); err != nil {
 		return lifecycle.StateOpen, chainErrors(all, err)
@@ -509,6 +516,7 @@ func (d *driver) recordEarlyEndCause(ctx context.Context, cause error) error {
 	d.oldRequests = min(d.oldRequests+1, len(asked))
 	return d.appendRecord(ctx, journal.Record{
 		Type: journal.RecordEnding, Kind: lifecycle.KindOf(cause), Message: cause.Error(), OldRequests: d.oldRequests,
+		Causes: journal.CausesOf(cause),
 	})
 }
 

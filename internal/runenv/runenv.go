@@ -38,3 +38,12 @@ type Driver interface {
 	NotifyWaiting(step, detail string)
 	SetStepMessage(text string, isWarning bool)
 }
+
+// BlockersKey is the key of the Blockers in the context of a step, or of the planning of a host.
+type BlockersKey struct{}
+
+// Blockers records the waits of a step or a host, by name.
+type Blockers interface {
+	Set(wait, text string)
+	End(wait string)
+}

@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/timewindow"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // State is the state of a rollout: everything that [Decide] uses besides the policy and the time.
@@ -27,6 +28,7 @@ type State struct {
 	Unhealthy    string             // last error of Health; empty when healthy
 	GateSince    time.Time          // when the current health gate began; zero when there is none
 	BlockedSince time.Time          // since when outages keep every host from running; zero when they do not
+	Blocker      string             // recorded: the reasons to start no host that only the driver knows
 
 	cancels int // requests to cancel since the last retry
 }
@@ -45,7 +47,8 @@ type HostState struct {
 	State        lifecycle.State   // of its run, when it failed; StateRefused if the host could not be planned
 	Kind         lifecycle.Kind    // of the error, when it failed
 	Message      string            // the error, or who skipped the host and why
-	Options      []string          // of the error, if it is a [lifecycle.OptionError]
+	Causes       []journal.Cause   // of the error
+	Blocker      string            // recorded: why the run of a started host cannot begin or go on
 	Held         string            // by whom and why the host is held; empty when not held
 	Outage       *lifecycle.Outage // nil when the host is available
 	Deferred     bool              // [Rollout.Admit] does not let the host start now

@@ -35,6 +35,8 @@ type hostRun struct {
 	rev     int64    // the last record of the run when the rollout started the host
 	isBegun bool     // the run is open, and must end
 	journal *hostJournal
+
+	blockers *engine.Blockers // of the host, outside the steps of its run
 }
 
 // hostResult is the result of a host's run. An open run is never a failure of its host.
@@ -75,6 +77,8 @@ func (d *driver) cancelHostRun(i int, actor, because string) {
 
 // driveToEnd runs the host's plan to its end, unless the rollout is stopped.
 func (h *hostRun) driveToEnd(ctx context.Context, resume bool) (err error, open bool) {
+	h.blockers = h.d.newBlockers(ctx, h.name)
+	defer h.blockers.Close()
 	free := time.Now() // when the host was last free of other drivers
 	told := ""
 	for attempt := 1; ; attempt++ {
@@ -114,6 +118,7 @@ func (h *hostRun) driveToEnd(ctx context.Context, resume bool) (err error, open 
 			})
 		}
 		told = detail
+		h.blockRun(err)
 		h.sleepBeforeRetry(ctx, attempt)
 		resume = true
 	}
@@ -126,7 +131,7 @@ func (h *hostRun) planAndRun(ctx context.Context) (again bool, err error) {
 	}
 	planning, cancel := context.WithTimeout(ctx, lifecycle.DefaultStepTimeout)
 	defer cancel()
-	p, err := h.makePlan(planning)
+	p, err := h.makePlan(h.blockers.Attach(planning))
 	if outage, ok := errors.AsType[*journal.OutageError](err); ok { // without StateRefused
 		return true, lifecycle.Wrap(lifecycle.Unavailable.Errorf("%w", outage), h.name)
 	}
@@ -172,7 +177,7 @@ func (h *hostRun) resumeRetryOrStart(ctx context.Context) (again bool, err error
 		take = engine.Retry
 	case status.State != lifecycle.StateOpen:
 		return false, lifecycle.Wrap(&lifecycle.StateError{
-			Run: h.id, State: status.State, Err: errors.New(status.Message),
+			Run: h.id, State: status.State, Err: records[len(records)-1].Err(),
 		}, h.name)
 	}
 	if h.d.rollout.Planner == nil {
@@ -191,6 +196,7 @@ func (h *hostRun) runOptions() []lifecycle.Option {
 	return []lifecycle.Option{
 		engine.WithJournal(h.journal), lifecycle.WithStop(h.d.stopHosts),
 		lifecycle.WithObserver(h.d.notifyObservers), lifecycle.WithClock(h.d.Now),
+		lifecycle.WithObserver(h.unblockRun),
 		lifecycle.WithActor(h.d.Actor), lifecycle.WithRequestID(h.d.Request), lifecycle.WithOwner(h.d.Owner),
 	}
 }

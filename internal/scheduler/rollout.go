@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -196,10 +195,11 @@ type driver struct {
 	running         map[int]*hostRun
 	failures        map[int]error // of the hosts whose run failed in this process
 	results         chan hostResult
-	stopHosts       chan struct{} // closed: the runs of hosts stop at their next safe point, and stay open
-	stopCause       error         // why the rollout stopped; nil while it runs
-	lastBlockReason string        // the last reported reason why nothing is started
-	healthAt        time.Time     // the last call of Health
+	stopHosts       chan struct{}    // closed: the runs of hosts stop at their next safe point, and stay open
+	stopCause       error            // why the rollout stopped; nil while it runs
+	blockers        *engine.Blockers // of the rollout itself
+	lastBlockReason string           // the last reported reason why nothing is started
+	healthAt        time.Time        // the last call of Health
 }
 
 // createRollout records a new rollout.
@@ -351,6 +351,8 @@ func (d *driver) driveRollout(ctx context.Context) error {
 // runHosts runs the hosts to their ends, and returns the rollout's final state unless it was
 // stopped.
 func (d *driver) runHosts(ctx context.Context) (lifecycle.State, error) {
+	d.blockers = d.newBlockers(ctx, "")
+	defer d.blockers.Close()
 	for _, i := range d.open {
 		// A canceled run has only its Finally steps left, which must not wait for another driver.
 		if d.stopCause == nil && (d.state.Hosts[i].driverErr == nil || d.state.Canceled != "") {
@@ -425,6 +427,7 @@ func (d *driver) decideAndWait(ctx context.Context) lifecycle.State {
 		}
 	}
 	d.reportBlockReasons(next.Reasons)
+	d.recordBlockReasons(next.Reasons)
 	d.waitForEvent(ctx, next.WaitUntil)
 	return lifecycle.StateOpen
 }
@@ -707,9 +710,7 @@ func (d *driver) handleHostResult(ctx context.Context, res hostResult) {
 	if err := res.err; err != nil {
 		d.failures[res.host] = err
 		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeFailed, lifecycle.KindOf(err), lifecycle.CauseText(err)
-		if wanted, ok := errors.AsType[*lifecycle.OptionError](err); ok {
-			rec.Options = wanted.Options
-		}
+		rec.Causes = journal.CausesOf(err)
 		if rec.State = lifecycle.StateOf(err); rec.State == "" && h.rev == 0 { // the host has no run
 			rec.State = lifecycle.StateRefused
 		}
@@ -783,7 +784,7 @@ func (h *HostState) markEnded(rec journal.Record, now time.Time) {
 		h.MayBeChanged = true
 	}
 	h.Ended, h.Outcome, h.State, h.Kind, h.Message = now, rec.Outcome, rec.State, rec.Kind, rec.Message
-	h.Options = rec.Options
+	h.Causes, h.Blocker = rec.Causes, ""
 }
 
 func (d *driver) recordEnd(ctx context.Context, state lifecycle.State, cause error) {
@@ -811,12 +812,26 @@ func (d *driver) finalError(state lifecycle.State) error {
 	}
 }
 
+// newEndError prefers the original errors of this process, which also have the types that are not
+// durable.
 func (d *driver) newEndError(message string) *rollout.EndError {
 	e := &rollout.EndError{Message: message}
-	for _, i := range slices.Sorted(maps.Keys(d.failures)) {
-		e.Hosts = append(e.Hosts, d.failures[i])
+	for i := range d.state.Hosts {
+		if recorded := d.state.Hosts[i].Err(); recorded != nil {
+			e.Hosts = append(e.Hosts, cmp.Or(d.failures[i], recorded))
+		}
 	}
 	return e
+}
+
+// Err returns the recorded error of a host that has failed or was refused, or nil.
+func (h *HostState) Err() error {
+	if h.Kind == "" {
+		return nil
+	}
+	cause := journal.Record{Kind: h.Kind, Message: h.Message, Causes: h.Causes}.Err()
+	state := cmp.Or(h.State, lifecycle.StateFailed)
+	return lifecycle.Wrap(&lifecycle.StateError{Run: h.Run, State: state, Err: cause}, h.Host)
 }
 
 // firstHostErrorKind returns the kind of the first host's failure, or [lifecycle.Precondition] when

@@ -173,7 +173,13 @@ func (s *State) replayRecords(records []journal.Record) {
 			s.resetFailedHosts()
 		case rec.Type == journal.RecordResult && rec.Step == "":
 			s.Halted = rec.Message
+		case rec.Type == journal.RecordResume, rec.Type == journal.RecordEnd:
+			s.clearBlockers()
+		case rec.Type == journal.RecordWait && rec.Step == "":
+			s.Blocker = rec.Message
 		case !ok:
+		case rec.Type == journal.RecordWait:
+			s.Hosts[i].Blocker = rec.Message
 		case rec.Type == journal.RecordIntent:
 			s.Hosts[i].markStarted(rec, rec.Time)
 			s.LastStarted = i + 1

@@ -128,7 +128,8 @@ func RunID(rollout, host string, earlier ...string) string {
 // EndError is the cause of a rollout that has failed or was canceled.
 type EndError struct {
 	Message string
-	// Hosts has the error of each host that failed in this process, in the order of the hosts.
+	// Hosts has the error of each host that failed, in the order of the hosts. An error of another
+	// process comes from the journal: see [lifecycle.DurableError].
 	Hosts []error
 }
 

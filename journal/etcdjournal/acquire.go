@@ -126,7 +126,7 @@ func (j *Journal) readLockState(ctx context.Context, c *clientv3.Client, target,
 	return s, err
 }
 
-// getKeysAtomically reads keys at one revision, for a write that follows. A missing key is nil.
+// getKeysAtomically reads keys at one revision. A missing key is nil.
 func getKeysAtomically(ctx context.Context, c *clientv3.Client, keys ...string) ([]*mvccpb.KeyValue, error) {
 	var gets []clientv3.Op
 	for _, key := range keys {
@@ -218,6 +218,23 @@ func (j *Journal) CheckLease(ctx context.Context, lease journal.Lease) error {
 		})
 	}
 	return lifecycle.Wrap(err, contract.TargetNameIfValid(lease.Target))
+}
+
+// Driver implements [journal.Journal] with a quorum read.
+func (j *Journal) Driver(ctx context.Context, run string) (owner string, err error) {
+	if err := cmp.Or(lifecycle.CheckRunID(run), ctx.Err()); err != nil {
+		return "", lifecycle.Wrap(err, "")
+	}
+	err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error {
+		kvs, err := getKeysAtomically(ctx, c, j.keys.runLockKey(run), j.keys.openRunKey(run))
+		if err != nil || kvs[0] == nil || kvs[1] == nil {
+			return err
+		}
+		head := decodeSummary(kvs[1])
+		owner = head.Owner
+		return head.Err
+	})
+	return owner, lifecycle.Wrap(err, "")
 }
 
 // Release unlocks the target, even if ctx is canceled. If etcd does not answer, Release returns

@@ -58,6 +58,8 @@ func Run(run func(name string, f func(TB)), start func(TB) Store) {
 		{"refused attempts lock nothing", (*journalSuite).testRefusedAcquireLocksNothing},
 		{"crash", (*journalSuite).testTakeoverAfterCrash},
 		{"expired lease", (*journalSuite).testExpiredLease},
+		{"driver", (*journalSuite).testDriver},
+		{"asking for the driver disturbs no lease", (*journalSuite).testDriverDisturbsNoLease},
 		{"reopen", (*journalSuite).testRecordsSurviveReopen},
 		{"canceled context", (*journalSuite).testCanceledContext},
 		{"concurrent appends", (*journalSuite).testConcurrentAppends},
@@ -163,6 +165,7 @@ func recordsWithAllFields() []journal.Record {
 		{
 			Time: noon.Add(time.Minute), Type: journal.RecordResult, Step: "wipe", Outcome: lifecycle.OutcomeFailed,
 			Kind: lifecycle.Unavailable, Message: awkward,
+			Causes: []journal.Cause{{Type: "a.Error", Fields: json.RawMessage(`{"a":1}`), Err: awkward, Wraps: 1}},
 		},
 		{Type: journal.RecordResume, Actor: "admin"},
 		{Time: noon.Add(time.Hour), Type: journal.RecordEnd, State: lifecycle.StateNeedsHuman, Message: awkward},

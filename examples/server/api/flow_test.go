@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -158,7 +159,8 @@ func TestJobThatWaits(t *testing.T) {
 		require.NoError(t, json.Unmarshal([]byte(answer.body), &status))
 		return status.WaitReason
 	}
-	require.Contains(t, waitsFor(), "ncn-w003 (cordoned by")
+	require.Eventually(t, func() bool { return strings.Contains(waitsFor(), "ncn-w003 (cordoned by") },
+		time.Minute, 50*time.Millisecond)
 	controls := "/jobs/" + path.Base(location)
 	require.Equal(t, 200, r.sendRequest(r.admin, "POST", controls+"/pause", testReason).code)
 	require.Contains(t, waitsFor(), "paused by admin-client")

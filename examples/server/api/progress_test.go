@@ -72,12 +72,12 @@ func TestRunReportsWaitReasonAndFailure(t *testing.T) {
 			do := func(ctx context.Context) error {
 				lifecycle.NotifyWaiting(ctx, "the firmware", "40% are written")
 				time.Sleep(5 * time.Minute)
-				return lifecycle.Internal.Errorf("bad checksum")
+				return &lifecycle.ExitError{Command: "flash", Status: 3, Stderr: "bad checksum"}
 			}
 			return []lifecycle.Step{{Effect: lifecycle.Idempotent, Args: args, Do: do}}
 		})
 		e := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3}, flash)
-		e.serveJobs(t)
+		go func() { _ = e.Jobs.Serve(t.Context()) }() // the API gets no events
 		id, err := e.Jobs.Submit(t.Context(), maintenance.Session{
 			Hosts: []string{"ncn-w001", "ncn-w002"}, State: maintenance.StateWaiting, Workflow: "default",
 			StartAt: maintenance.Time{Time: time.Now()},
@@ -92,6 +92,7 @@ func TestRunReportsWaitReasonAndFailure(t *testing.T) {
 		at := slices.IndexFunc(steps, func(s api.StepProgress) bool { return s.Current })
 		require.Equal(t, "action-flash", steps[at].ID)
 		assert.Equal(t, "the firmware: 40% are written", steps[at].WaitsFor)
+		assert.NotEmpty(t, getJSON[api.JobSummaries](t, e, "/jobs").Jobs[0].Driver)
 		for _, path := range []string{run, "/v1/maintenance/" + id + "/detail"} {
 			assert.NotContains(t, string(getJSON[json.RawMessage](t, e, path)), "canary")
 		}
@@ -104,6 +105,7 @@ func TestRunReportsWaitReasonAndFailure(t *testing.T) {
 		}))
 		assert.Equal(t, lifecycle.OutcomeFailed, steps[at].Outcome)
 		assert.Contains(t, steps[at].Output, "bad checksum")
+		assert.ErrorAs(t, getJSON[api.JobProgress](t, e, "/jobs/"+id).Job.Err(), new(*lifecycle.ExitError))
 		assert.InDelta(t, 5, steps[at].Ended.Sub(steps[at].Started).Minutes(), 0.5)
 		assert.Equal(t, []string{
 			"ncnctl show ncn-w001", "ncnctl continue " + id + "   # once the cause is corrected",

@@ -1,7 +1,7 @@
 package api
 
 import (
-	"sync"
+	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -29,8 +29,8 @@ type StepProgress struct {
 	Started time.Time         `json:"started,omitzero"`
 	Ended   time.Time         `json:"ended,omitzero"`
 	Output  string            `json:"output,omitempty"` // the error or a remark, and the kept output
-	// WaitsFor tells what the current step waits for, and why. The journal does not keep that, so
-	// only the server that drives the job knows it.
+	// WaitsFor tells what the current step waits for, and why. It is missing while no process
+	// drives the run.
 	WaitsFor string `json:"waitsFor,omitempty"`
 }
 
@@ -48,15 +48,22 @@ func (s *Server) getRunProgress(c *apiCall, _ none) (RunProgress, error) {
 	if journal.IsJob(run.Kind) {
 		return RunProgress{}, unknown
 	}
+	driver, err := s.Site.Journal.Driver(c.Context(), id)
+	if err != nil {
+		return RunProgress{}, err
+	}
 	reply := RunProgress{ID: id, Host: run.Target, State: run.State, Steps: []StepProgress{}, Step: run.Step}
 	starts := findStepStartTimes(records)
 	for _, step := range run.Steps {
 		p := StepProgress{ID: step.ID, Summary: step.Summary, Effect: step.Effect, Help: step.Help, Label: step.Label()}
+		if driver == "" {
+			step.Blocker = ""
+		}
 		switch {
 		case step.Running && step.Begun:
-			p.Current, p.Started, p.WaitsFor = true, starts[step.ID], s.waits.findReason(id, step.ID)
+			p.Current, p.Started, p.WaitsFor = true, starts[step.ID], step.Blocker
 		case step.Running:
-			p.Current, p.Started, p.WaitsFor = true, run.Updated, s.waits.findReason(id, step.ID)
+			p.Current, p.Started, p.WaitsFor = true, run.Updated, step.Blocker
 		case step.Outcome != "":
 			p.Outcome, p.Started, p.Ended, p.Output = step.Outcome, starts[step.ID], step.Time, step.Message
 		}
@@ -69,6 +76,8 @@ func (s *Server) getRunProgress(c *apiCall, _ none) (RunProgress, error) {
 // step may wait for long before its own first record.
 func findStepStartTimes(records []journal.Record) map[string]time.Time {
 	starts, hasIntent := map[string]time.Time{}, map[string]bool{}
+	isWait := func(r journal.Record) bool { return r.Type == journal.RecordWait }
+	records = slices.DeleteFunc(slices.Clone(records), isWait)
 	for i, r := range records {
 		isIntent := r.Type == journal.RecordIntent
 		if i > 0 && (isIntent || r.Type == journal.RecordResult && !hasIntent[r.Step]) {
@@ -77,23 +86,4 @@ func findStepStartTimes(records []journal.Record) map[string]time.Time {
 		hasIntent[r.Step] = isIntent
 	}
 	return starts
-}
-
-// waitReasons has the present wait of each run that this process drives.
-type waitReasons struct{ byRun sync.Map }
-
-func (w *waitReasons) recordOrClearWait(e lifecycle.Event) {
-	if e.Type == lifecycle.EventWait && e.Step != "" {
-		w.byRun.Store(e.Run, e)
-	} else {
-		w.byRun.Delete(e.Run)
-	}
-}
-
-func (w *waitReasons) findReason(run, step string) string {
-	value, _ := w.byRun.Load(run)
-	if e, ok := value.(lifecycle.Event); ok && e.Step == step {
-		return e.Detail
-	}
-	return ""
 }

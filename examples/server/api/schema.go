@@ -113,6 +113,18 @@ var fieldDescriptions = map[string]map[string]string{"NcnSpec": {
 	"waive":                "By the name of a check, the reason for going on without that check.",
 	"expectedDisks":        "By host, the IDs of the only disks that the job may erase. A preview fills it in.",
 	"policy":               "How the job goes through the hosts. Default: one at a time, and halt at a failure.",
+}, "JobStatus": {
+	"driver":     "The process that drives the job now. Missing if none does.",
+	"lastDriver": "The process that has submitted or driven the open job last. It may have died.",
+	"waitsFor":   "Why the job starts no further host.",
+}, "JobHostStatus": {
+	"waitsFor": "What the running host waits for, and why. Without steps, only waits outside its run.",
+	"causes":   "The typed errors of the failure, the outermost first.",
+}, "JournalCause": {
+	"type":   "The name of the error, such as ncn.UnreachableError.",
+	"fields": "The fields of the error. lifecycle.Kind and lifecycle.Sentinel have only value.",
+	"err":    "The text of the error that this error wraps.",
+	"wraps":  "The number of following causes that belong to err.",
 }}
 
 // optionalFields may be missing or null, although their tags lack omitempty.

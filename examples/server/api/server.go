@@ -57,7 +57,6 @@ type Config struct {
 // Server serves the contracts. A Server is safe for concurrent use.
 type Server struct {
 	Config
-	waits     waitReasons
 	tolerance toleranceCache
 }
 
@@ -85,7 +84,7 @@ func (s *Server) contracts() []contract {
 
 // Serve drives all jobs of the site until ctx ends, also those that other programs created.
 func (s *Server) Serve(ctx context.Context) error {
-	return s.Jobs.With(lifecycle.WithObserver(s.waits.recordOrClearWait)).Serve(ctx)
+	return s.Jobs.Serve(ctx)
 }
 
 // Handler returns the routes of all contracts. Everybody may get /healthz, /readyz, /openapi.json,

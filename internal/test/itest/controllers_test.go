@@ -314,7 +314,7 @@ func (c *controllers) countFirstRecords(host string) int64 {
 	for _, r := range records {
 		key := fmt.Sprint(r.Type, " ", r.Step)
 		epochs[key] = cmp.Or(epochs[key], r.Epoch)
-		if r.Type != journal.RecordResume && epochs[key] == r.Epoch {
+		if r.Type != journal.RecordResume && r.Type != journal.RecordWait && epochs[key] == r.Epoch {
 			count++
 		}
 		if r.Step == "uncordon" {
@@ -339,7 +339,12 @@ func (c *controllers) holdAt(host string, records int64, fits func(fakes.Call) b
 			return false
 		}
 		heads, _ := c.journal.Find(c.Context(), journal.Query{Target: host, Open: true})
-		return len(heads) > 0 && heads[0].Rev >= records
+		if len(heads) == 0 || heads[0].Rev < records {
+			return false
+		}
+		written, _ := c.journal.Records(c.Context(), heads[0].Run)
+		isWait := func(r journal.Record) bool { return r.Type == journal.RecordWait }
+		return int64(len(slices.DeleteFunc(written, isWait))) >= records
 	}
 	c.hold.Store(h)
 	return h

@@ -140,6 +140,9 @@ func (j gatedJournal) Acquire(ctx context.Context, target, run, owner string) (l
 }
 
 func (j gatedJournal) Append(ctx context.Context, lease journal.Lease, rec journal.Record) error {
+	if rec.Type == journal.RecordWait { // no run reads a blocker, so a fault here would show nothing new
+		return j.p.mem.Append(ctx, lease, rec)
+	}
 	what := string(rec.Type) + " " + string(rec.Outcome) + string(rec.State) + " " + string(rec.Kind)
 	return j.callWhenReleased(ctx, "append", lease.Target, lease.Run, what, rec.Step, func() error {
 		return j.p.mem.Append(ctx, lease, rec)
@@ -164,6 +167,14 @@ func (j gatedJournal) CheckLease(ctx context.Context, lease journal.Lease) error
 	return j.callWhenReleased(ctx, "holds", "", lease.Run, "", "", func() error {
 		return j.p.mem.CheckLease(ctx, lease)
 	})
+}
+
+func (j gatedJournal) Driver(ctx context.Context, run string) (owner string, err error) {
+	err = j.callWhenReleased(ctx, "driver", "", run, "", "", func() error {
+		owner, err = j.p.mem.Driver(ctx, run)
+		return err
+	})
+	return owner, err
 }
 
 func (j gatedJournal) Find(ctx context.Context, q journal.Query) (heads []journal.RunSummary, err error) {

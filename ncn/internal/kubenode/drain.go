@@ -115,6 +115,7 @@ func (d Drain) waitForEtcdAndPostgres(ctx context.Context) error {
 // wait for each other for ever. So if no worker is left to take the pods, cordonWhenCapacityAllows
 // uncordons the node again, and waits. The node whose name comes first tries again first.
 func (d Drain) cordonWhenCapacityAllows(ctx context.Context) error {
+	defer lifecycle.NotifyWaitEnded(ctx, d.Outage.DescribeCapacityWait())
 	for {
 		if err := d.Outage.WaitForCapacity(ctx); err != nil {
 			return err

@@ -34,5 +34,5 @@ func CheckStore(ctx context.Context, store backup.Store, wanted ...string) (stri
 }
 
 // ErrNewStore refuses a store without an ID, if no other store is known.
-var ErrNewStore = errors.New(
+var ErrNewStore error = lifecycle.Sentinel(
 	"the backup store has no ID; mount the store, or initialize it if the site is new and has none")

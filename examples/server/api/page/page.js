@@ -138,13 +138,15 @@ async function viewJobs() {
   ];
 }
 
+const lacksDriver = (job) => job.state === 'open' && !job.driver;
+
 function jobRow(job) {
   const others = job.nodes - 1;
   const counts = sortCounts(job.counts).map(([state, count]) => `${formatNumber(count)} ${state}`);
   return el('tr',
     el('td', el('a', linkTo({ job: job.id }), job.id)),
     el('td', job.operation),
-    el('td', badge(job.activity)),
+    el('td', badge(job.activity), lacksDriver(job) && el('div.detail', 'no driver')),
     el('td', job.firstHost, others > 0 && ` and ${formatNumber(others)} more`),
     el('td', progressBar(job.counts), el('span.detail', counts.join(', '))),
     el('td.detail', formatTime(job.began)),
@@ -189,7 +191,7 @@ function jobSummary({ cluster, job, operation, secondsLeft }, counts, now) {
     el('h1', operation, cluster && ` on ${cluster}`, el('small.faint', job.id), badge(job.activity)),
     job.image && el('p.image', `Image: ${job.image}`),
     el('p.faint', `Began ${formatTime(job.began)}`, job.actor && ` for ${job.actor}`,
-      job.driver && `. Last driver: ${job.driver}`),
+      job.driver && `. Driver: ${job.driver}`),
     el('div.figures',
       figure(`${formatNumber(counts.done ?? 0)} of ${formatNumber(job.hosts.length)}`, 'done'),
       failed > 0 && figure(formatNumber(failed), 'failed'),
@@ -200,8 +202,10 @@ function jobSummary({ cluster, job, operation, secondsLeft }, counts, now) {
 
 function jobNotices({ job, hints = [], next }) {
   const failures = job.hosts.filter(hasFailed).slice(0, 3).map((host) =>
-    el('p', el('a', linkTo({ job: job.id, host: host.host }), host.host), ` ${host.state}: `, firstLine(host.message)));
+    el('p', el('a', linkTo({ job: job.id, host: host.host }), host.host), ` ${host.state}: `, firstLine(host.message),
+      describeCauses(host)));
   return [
+    lacksDriver(job) && notice('warn', 'No driver', `the last was ${job.lastDriver ?? 'not recorded'}`),
     notice('warn', 'No new node starts', job.waitsFor),
     job.state !== 'open' && notice('warn', 'Canceled', job.canceled),
     job.state !== 'done' && notice('bad', 'Result', job.message),
@@ -209,6 +213,11 @@ function jobNotices({ job, hints = [], next }) {
     hints.map((hint) => notice('warn', 'Hint', hint)),
     next && el('div.notice.busy.next', el('b', 'Next'), next.map((command) => el('code', command))),
   ];
+}
+
+function describeCauses({ causes = [] }) {
+  const types = new Set(causes.map((cause) => cause.type).filter((type) => !/^lifecycle\.(Kind|Sentinel)$/.test(type)));
+  return types.size > 0 && el('span.detail', ` (${[...types].join(', ')})`);
 }
 
 const firstLine = (text = '') => text.split('\n')[0];
@@ -273,6 +282,7 @@ function describeHost(host, { steps, step: reached }) {
   return [
     steps.length > 0 && `${reached}/${steps.length} `,
     step ? [el('b', step.id), ': ', step.summary, describeWait(step)] : firstLine(host.message),
+    describeWait(host),
   ];
 }
 

@@ -1,0 +1,156 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/runenv"
+)
+
+// A blocker is recorded once its text has lasted for the settle time, which doubles with each
+// record of one wait. A text that never lasts so long, such as one with a counter, is recorded
+// after maxSettleRounds times the settle time: in the end, 7 times an hour.
+const (
+	minSettleTime   = time.Second
+	maxSettleTime   = 64 * time.Second
+	maxSettleRounds = 8
+)
+
+const (
+	maxBlockerSize = 2000 // bytes
+	maxOpenWaits   = 8    // a step need not end its waits
+)
+
+// Blockers records what a step, a host or a job waits for. Of several open waits, the one that was
+// set last counts. The records are written in the background, and a failed write is retried, so a
+// blocker never delays or fails the wait. Blockers is safe for concurrent use.
+type Blockers struct {
+	record  func(text string) error
+	changed chan struct{}
+	closed  chan struct{}
+	writer  sync.WaitGroup
+
+	mu        sync.Mutex
+	waits     []blocker // the newest last
+	hasWriter bool      // also after Close, so that none starts
+}
+
+type blocker struct{ wait, text string }
+
+// NewBlockers returns Blockers that call record with each new text, and with "" after the last
+// wait has ended.
+func NewBlockers(record func(text string) error) *Blockers {
+	return &Blockers{record: record, changed: make(chan struct{}, 1), closed: make(chan struct{})}
+}
+
+// Attach returns a context whose waits report to b.
+func (b *Blockers) Attach(ctx context.Context) context.Context {
+	return context.WithValue(ctx, runenv.BlockersKey{}, runenv.Blockers(b))
+}
+
+// Set begins the named wait, or changes its text.
+func (b *Blockers) Set(wait, text string) {
+	if len(text) > maxBlockerSize {
+		text = strings.ToValidUTF8(text[:maxBlockerSize], "") + "…"
+	}
+	b.update(func() {
+		b.remove(wait)
+		b.waits = append(b.waits, blocker{wait, text})
+		b.waits = b.waits[max(0, len(b.waits)-maxOpenWaits):]
+	})
+}
+
+// End ends the named wait, if it is open.
+func (b *Blockers) End(wait string) { b.update(func() { b.remove(wait) }) }
+
+// EndAll ends all waits.
+func (b *Blockers) EndAll() { b.update(func() { b.waits = nil }) }
+
+// Close returns when no further record can be written. The caller's next result ends the blocker.
+func (b *Blockers) Close() {
+	b.update(func() { b.hasWriter = true })
+	close(b.closed)
+	b.writer.Wait()
+}
+
+func (b *Blockers) remove(wait string) {
+	b.waits = slices.DeleteFunc(b.waits, func(w blocker) bool { return w.wait == wait })
+}
+
+func (b *Blockers) newest() blocker {
+	if len(b.waits) == 0 {
+		return blocker{}
+	}
+	return b.waits[len(b.waits)-1]
+}
+
+// update calls change with the lock, and tells the writer of a new blocker.
+func (b *Blockers) update(change func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	before := b.newest()
+	if change(); b.newest() == before {
+		return
+	}
+	if !b.hasWriter {
+		b.hasWriter = true
+		b.writer.Go(b.writeChanges)
+	}
+	select {
+	case b.changed <- struct{}{}:
+	default:
+	}
+}
+
+// read returns the present blocker, and whether the wait of the recorded one has ended.
+func (b *Blockers) read(recorded blocker) (present blocker, hasEnded bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	isOpen := slices.ContainsFunc(b.waits, func(w blocker) bool { return w.wait == recorded.wait })
+	return b.newest(), !isOpen && len(b.waits) < maxOpenWaits // else newer waits may have displaced it
+}
+
+func (b *Blockers) writeChanges() {
+	var recorded blocker
+	var staleSince time.Time // zero while the record is up to date
+	for settle := minSettleTime; ; {
+		present, hasEnded := b.read(recorded)
+		if hasEnded {
+			settle = minSettleTime
+		}
+		var due <-chan time.Time
+		if present == recorded {
+			staleSince = time.Time{}
+		} else {
+			staleSince = cmp.Or(staleSince, time.Now())
+			due = time.After(min(settle, maxSettleRounds*settle-time.Since(staleSince)))
+		}
+		select {
+		case <-b.closed:
+			return
+		case <-b.changed:
+		case <-due:
+			if guard.Call("the journal", func() error { return b.record(present.text) }) == nil {
+				recorded = present
+			} else if !b.sleep(maxSettleTime) {
+				return
+			}
+			settle, staleSince = min(2*settle, maxSettleTime), time.Time{}
+		}
+	}
+}
+
+// sleep returns false if b is closed meanwhile.
+func (b *Blockers) sleep(d time.Duration) bool {
+	select {
+	case <-b.closed:
+		return false
+	case <-time.After(d):
+		return true
+	}
+}

@@ -1,0 +1,70 @@
+package scheduler
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// waitForStart names the wait of a rollout for its next host, and of a host for its run.
+const waitForStart = "start"
+
+// newBlockers returns the blockers of a host, or of the rollout for "".
+func (d *driver) newBlockers(ctx context.Context, host string) *engine.Blockers {
+	return engine.NewBlockers(func(text string) error {
+		return d.appendRecord(ctx, journal.Record{Type: journal.RecordWait, Step: host, Message: text})
+	})
+}
+
+// needsDriver reports whether the reason depends on more than the journal and the time.
+func (b BlockReason) needsDriver() bool {
+	return slices.Contains([]string{"out-unknown", "health", "unavailable", "out", "driver"}, b.Rule)
+}
+
+// recordBlockReasons records the reasons that other processes cannot derive.
+func (d *driver) recordBlockReasons(why []BlockReason) {
+	why = slices.DeleteFunc(slices.Clone(why), func(b BlockReason) bool { return !b.needsDriver() })
+	if len(why) == 0 {
+		d.blockers.End(waitForStart)
+		return
+	}
+	d.blockers.Set(waitForStart, formatBlockReasons(why))
+}
+
+// RecordedBlockReasons is [Rollout.BlockReasons] for a rollout that has a driver, without I/O.
+func (s Status) RecordedBlockReasons(now time.Time) []BlockReason {
+	state := s.Hosts
+	state.Healthy = len(state.Hosts) // the driver records a closed health gate
+	why := slices.DeleteFunc(Decide(s.Policy, state, now).Reasons, BlockReason.needsDriver)
+	if state.Blocker != "" && state.Paused == "" && state.Halted == "" {
+		why = slices.Insert(why, 0, BlockReason{Detail: state.Blocker})
+	}
+	return why
+}
+
+func (s *State) clearBlockers() {
+	s.Blocker = ""
+	for i := range s.Hosts {
+		s.Hosts[i].Blocker = ""
+	}
+}
+
+// blockRun records why the host's run cannot begin or go on.
+func (h *hostRun) blockRun(err error) {
+	awaited := "another attempt"
+	if h.isLockedError(err) {
+		awaited = "another run"
+	}
+	h.blockers.Set(waitForStart, awaited+": "+lifecycle.CauseText(err))
+}
+
+// unblockRun ends the host's waits when its run begins or is resumed.
+func (h *hostRun) unblockRun(e lifecycle.Event) {
+	if e.Type == lifecycle.EventPlan {
+		h.blockers.EndAll()
+	}
+}

@@ -1,0 +1,142 @@
+package job_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// newChangedService returns a service of the process p whose rollouts change has edited.
+func (s *testSite) newChangedService(p *journal.Process, change func(*rollout.Rollout)) *job.Service {
+	d := s.jobDefinition()
+	build := d.Rollout
+	d.Rollout = func(id string, spec flashSpec, facts struct{}) (*rollout.Rollout, error) {
+		r, err := build(id, spec, facts)
+		change(r)
+		return r, err
+	}
+	return job.New(p, job.Define(d)).With(lifecycle.WithOwner("driver"))
+}
+
+// withBootOfW1 changes the step boot in a rollout of the host w1.
+func (s *testSite) withBootOfW1(change func(*lifecycle.Step)) func(*rollout.Rollout) {
+	return func(r *rollout.Rollout) {
+		p := s.newPlan("w1")
+		change(&p.Steps[1])
+		r.Plan = func(context.Context, string) (*lifecycle.Plan, error) { return p, nil }
+		r.Planner = func(_ context.Context, _ string, _, _ json.RawMessage) (*lifecycle.Plan, error) { return p, nil }
+	}
+}
+
+// viewAfter returns the job j after a delay, as a program without its kind sees it.
+func (s *testSite) viewAfter(t *testing.T, delay time.Duration) job.Status {
+	t.Helper()
+	time.Sleep(delay)
+	status, err := job.New(s.store.Process("viewer")).Get(t.Context(), "j", job.WithSteps)
+	require.NoError(t, err)
+	return status
+}
+
+func TestBlockerEndsWithItsWaitOrItsDriver(t *testing.T) {
+	for _, wantDriver := range []string{"driver", ""} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newTestSite()
+			p := s.store.Process("driver")
+			var isUp atomic.Bool
+			jobs := s.newChangedService(p, s.withBootOfW1(func(step *lifecycle.Step) {
+				boot := step.Do
+				step.Do = func(ctx context.Context) error {
+					poll := func(context.Context) (bool, string, error) { return isUp.Load(), "no offer", nil }
+					return errors.Join(lifecycle.Wait(ctx, "DHCP", time.Second, time.Hour, poll), boot(ctx))
+				}
+			}))
+			go func() { _ = jobs.Run(t.Context(), newFlashSpec("w1"), job.WithID("j")) }()
+			require.Equal(t, "DHCP: no offer", s.viewAfter(t, time.Minute).Hosts[0].Blocker)
+			if wantDriver == "" {
+				p.Kill()
+			}
+			isUp.Store(true)
+			status := s.viewAfter(t, 5*time.Second)
+			require.Equal(t, wantDriver, status.Driver)
+			require.Equal(t, "driver", status.LastDriver)
+			require.True(t, status.Hosts[0].Steps[1].Running)
+			require.Empty(t, status.Hosts[0].Blocker+status.Hosts[0].Steps[1].Blocker)
+		})
+	}
+}
+
+func TestViewerSeesBlockersOfJobAndHost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, ctx := newTestSite(), t.Context()
+		var isHealthy atomic.Bool
+		jobs := s.newChangedService(s.store.Process("driver"), func(r *rollout.Rollout) {
+			r.Policy = rollout.Policy{Canary: 1}
+			r.Health = func(context.Context) error {
+				if isHealthy.Load() {
+					return nil
+				}
+				return errors.New("the fans are off")
+			}
+		})
+		go func() { _ = jobs.Run(ctx, newFlashSpec("w1", "w2"), job.WithID("j")) }()
+		require.Contains(t, s.viewAfter(t, 6*time.Minute).WaitReason, "the fans are off")
+
+		lease, err := s.store.Acquire(ctx, "w2", "repair-7", "bob")
+		require.NoError(t, err)
+		isHealthy.Store(true)
+		status := s.viewAfter(t, time.Minute)
+		require.Empty(t, status.WaitReason)
+		require.Contains(t, status.Hosts[1].Blocker, "repair-7")
+
+		require.NoError(t, s.store.Release(ctx, lease))
+		status = s.viewAfter(t, time.Minute)
+		require.Equal(t, job.HostRunning, status.Hosts[1].State)
+		require.Empty(t, status.Hosts[1].Blocker)
+	})
+}
+
+type firmwareError struct{ Version string }
+
+func (firmwareError) Error() string     { return "the firmware is too old" }
+func (firmwareError) ErrorType() string { return "flash.firmwareError" }
+
+func TestOwnErrorKeepsItsTypeAfterACrashAtAnyRecord(t *testing.T) {
+	for kill, wasKilled := int64(1), true; wasKilled; kill++ {
+		synctest.Test(t, func(t *testing.T) {
+			s, ctx, want := newTestSite(), t.Context(), firmwareError{"1.2"}
+			refuse := s.withBootOfW1(func(step *lifecycle.Step) {
+				step.Precondition = func(context.Context) error { return lifecycle.Precondition.Errorf("%w", want) }
+			})
+			first, second := s.store.Process("first"), s.newChangedService(s.store.Process("second"), refuse)
+			dryRun, err := second.DryRun(ctx, newFlashSpec("w1"))
+			require.NoError(t, err)
+			require.ErrorIs(t, dryRun.Err(), want)
+			var records atomic.Int64
+			s.store.OnAppend(func(before bool, _ journal.Lease, _ journal.Record) error {
+				if !before && records.Add(1) == kill {
+					first.Kill()
+				}
+				return nil
+			})
+			_ = s.newChangedService(first, refuse).Run(ctx, newFlashSpec("w1"), job.WithID("j"))
+			wasKilled = records.Load() >= kill
+			for _, err := range []error{second.Drive(ctx, "j"), s.viewAfter(t, 0).Err()} {
+				got, _ := errors.AsType[firmwareError](err)
+				require.Equal(t, want, got, "record %d: %v", kill, err)
+				require.Equal(t, lifecycle.Incomplete, lifecycle.KindOf(err), "record %d", kill)
+				require.NotErrorIs(t, err, lifecycle.Precondition)
+			}
+		})
+	}
+}

@@ -1,0 +1,181 @@
+package journal
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// Cause is the stored form of a [lifecycle.DurableError]. A list of causes has the order in which
+// [errors.As] visits the errors.
+type Cause struct {
+	Type   string          `json:"type"`   // such as "ncn.UnreachableError"
+	Fields json.RawMessage `json:"fields"` // an object; an error that is no struct has one field, "value"
+	// Err is the text of the error's field Err. The next Wraps causes of the list belong to Err.
+	Err   string `json:"err,omitempty"`
+	Wraps int    `json:"wraps,omitempty"`
+}
+
+// maxFieldsSize keeps a record within the limits of every journal.
+const maxFieldsSize = 256 << 10
+
+// CausesOf returns the durable errors in err's tree, without the kind of err itself. An error is
+// left out if its fields cannot be written as JSON, or exceed 256 KiB.
+func CausesOf(err error) []Cause {
+	if err == nil {
+		return nil
+	}
+	list := causeList{message: err.Error(), kinds: []lifecycle.Kind{lifecycle.KindOf(err)}}
+	list.addTree(err)
+	return list.causes
+}
+
+// Err returns the error that the record describes by Kind, Message and Causes. Call Err only for
+// the record of a failure.
+func (r Record) Err() error {
+	return &restoredError{kind: cmp.Or(r.Kind, lifecycle.Internal), message: r.Message, causes: r.Causes}
+}
+
+// causeList collects the causes of one error.
+type causeList struct {
+	message string           // of the outermost error
+	kinds   []lifecycle.Kind // already known
+	causes  []Cause
+}
+
+//nolint:errorlint // each error of the tree is visited by itself
+func (l *causeList) addTree(err error) {
+	switch e := err.(type) {
+	case *restoredError:
+		l.addKind(e.kind)
+		l.causes = append(l.causes, e.causes...)
+	case *lifecycle.Error: // the outermost kind comes first
+		l.addKind(e.Kind)
+	case lifecycle.Kind:
+		l.addKind(e)
+	case *lifecycle.ExitError:
+		if !strings.Contains(l.message, strings.TrimSpace(e.Stderr)) { // a wrapper may hide a secret (I13)
+			e = &lifecycle.ExitError{Command: e.Command, Status: e.Status}
+		}
+		l.addCause(e)
+	case lifecycle.DurableError:
+		if hasAddedErr := l.addCause(e); hasAddedErr {
+			return
+		}
+	}
+	switch e := err.(type) {
+	case *lifecycle.StateError: // its Unwrap may hide the tree
+		l.addTree(e.Err)
+	case interface{ Unwrap() error }:
+		l.addTree(e.Unwrap())
+	case interface{ Unwrap() []error }:
+		for _, wrapped := range e.Unwrap() {
+			l.addTree(wrapped)
+		}
+	}
+}
+
+func (l *causeList) addKind(kind lifecycle.Kind) {
+	if kind != "" && !slices.Contains(l.kinds, kind) {
+		l.kinds = append(l.kinds, kind)
+		l.addCause(kind)
+	}
+}
+
+// addCause adds err, and the tree of its field Err, if that is set.
+func (l *causeList) addCause(err lifecycle.DurableError) (hasAddedErr bool) {
+	fields, invalid := json.Marshal(asObject(err))
+	if invalid != nil || len(fields) > maxFieldsSize {
+		return false
+	}
+	cause := Cause{Type: err.ErrorType(), Fields: fields}
+	inner := causeList{message: l.message}
+	if field, ok := findErrField(reflect.ValueOf(err)); ok && !field.IsNil() {
+		wrapped := field.Interface().(error)
+		inner.addTree(wrapped)
+		cause.Err, cause.Wraps = wrapped.Error(), len(inner.causes)
+	}
+	l.causes = append(append(l.causes, cause), inner.causes...)
+	return cause.Err != ""
+}
+
+// asObject returns a value whose JSON is an object, to encode or decode v.
+func asObject(v any) any {
+	t := reflect.TypeOf(v)
+	for t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	if t.Kind() == reflect.Struct {
+		return v
+	}
+	return &struct {
+		Value any `json:"value"`
+	}{v}
+}
+
+// findErrField returns the field Err of a struct, or of a pointer to a struct.
+func findErrField(v reflect.Value) (reflect.Value, bool) {
+	if v = reflect.Indirect(v); v.Kind() == reflect.Struct {
+		for field, value := range v.Fields() {
+			if field.Name == "Err" && field.Type == reflect.TypeFor[error]() {
+				return value, true
+			}
+		}
+	}
+	return reflect.Value{}, false
+}
+
+// restoredError is an error from the journal. The caller of [errors.As] brings the type to decode
+// into, so no type has to be registered.
+type restoredError struct {
+	kind    lifecycle.Kind // empty in a field Err, whose kinds are among the causes
+	message string
+	causes  []Cause
+}
+
+func (e *restoredError) Error() string { return e.message }
+
+// Is reports whether target is the error's kind, or equals one of the causes.
+func (e *restoredError) Is(target error) bool {
+	durable, ok := target.(lifecycle.DurableError)
+	if !ok {
+		return false
+	}
+	fields, _ := json.Marshal(asObject(durable)) // no cause has empty fields
+	return target == error(e.kind) || slices.ContainsFunc(e.causes, func(c Cause) bool {
+		return c.Type == durable.ErrorType() && bytes.Equal(c.Fields, fields)
+	})
+}
+
+// As decodes the first cause that has the type of target.
+func (e *restoredError) As(target any) bool {
+	if kind, ok := target.(*lifecycle.Kind); ok && e.kind != "" {
+		*kind = e.kind
+		return true
+	}
+	wanted := reflect.TypeOf(target).Elem()
+	value := reflect.New(wanted).Elem()
+	if wanted.Kind() == reflect.Pointer {
+		value.Set(reflect.New(wanted.Elem()))
+	}
+	durable, ok := value.Interface().(lifecycle.DurableError)
+	if !ok {
+		return false
+	}
+	i := slices.IndexFunc(e.causes, func(c Cause) bool { return c.Type == durable.ErrorType() })
+	if i < 0 || json.Unmarshal(e.causes[i].Fields, asObject(value.Addr().Interface())) != nil {
+		return false
+	}
+	cause, later := e.causes[i], e.causes[i+1:]
+	if field, ok := findErrField(value); ok && cause.Err != "" {
+		wrapped := later[:min(max(cause.Wraps, 0), len(later))]
+		field.Set(reflect.ValueOf(&restoredError{message: cause.Err, causes: wrapped}))
+	}
+	reflect.ValueOf(target).Elem().Set(value)
+	return true
+}

@@ -1,0 +1,44 @@
+package journal_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+func restoreError(err error) error {
+	return journal.Record{Kind: lifecycle.KindOf(err), Message: err.Error(), Causes: journal.CausesOf(err)}.Err()
+}
+
+func TestRestoredErrorHasOnlyItsOwnCauses(t *testing.T) {
+	const sentinel = lifecycle.Sentinel("no rack")
+	err := lifecycle.Precondition.Errorf("%w, %w", lifecycle.WrapOption(lifecycle.Denied.Errorf("no"), "Key"), sentinel)
+	for range 2 { // the job records the restored error of a run again
+		err = restoreError(err)
+		require.Equal(t, lifecycle.Precondition, lifecycle.KindOf(err))
+		require.ErrorIs(t, err, lifecycle.Denied)
+		require.ErrorIs(t, err, sentinel)
+		require.NotErrorIs(t, err, lifecycle.Sentinel("no row"))
+		require.NotErrorIs(t, err, lifecycle.Timeout)
+		require.NotErrorAs(t, err, new(*lifecycle.LockedError))
+		require.NotErrorAs(t, err, new(interface{ Timeout() bool }))
+		var option *lifecycle.OptionError
+		require.ErrorAs(t, err, &option)
+		require.Equal(t, lifecycle.Denied, lifecycle.KindOf(option.Err))
+		require.NotErrorIs(t, option.Err, sentinel)
+	}
+}
+
+type redactedError struct{ error }
+
+func (redactedError) Error() string   { return "the login failed" }
+func (e redactedError) Unwrap() error { return e.error }
+
+func TestRedactedOutputIsNotRecorded(t *testing.T) {
+	var exit *lifecycle.ExitError
+	require.ErrorAs(t, restoreError(redactedError{&lifecycle.ExitError{Status: 1, Stderr: "hunter2"}}), &exit)
+	require.Equal(t, &lifecycle.ExitError{Status: 1}, exit)
+}

@@ -1,0 +1,64 @@
+package journaltest
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+func (s *journalSuite) testDriver() {
+	j, viewer := s.store.Open(), s.store.Open()
+	expect := func(when, want string) {
+		s.Helper()
+		owner, err := viewer.Driver(s.ctx, "r1")
+		s.requireNoError(err)
+		s.expectEqualJSON("driver "+when, owner, want)
+	}
+	_, err := viewer.Driver(s.ctx, "../r1")
+	s.expectErrorKind(err, lifecycle.Invalid)
+	expect("of an unknown run", "")
+	lease := s.mustAcquire(j, target, "r1", alice)
+	s.appendAndExpect(j, lease, newPlanRecord(target))
+	expect("of an open run", alice)
+	s.requireNoError(j.Release(s.ctx, lease))
+	expect("after the release", "")
+	s.mustAcquire(j, target, "r1", bob)
+	expect("after a takeover", bob)
+	s.store.Crash(j)
+	expect("after a crash", "")
+	if s.store.Expire != nil {
+		j = s.store.Open()
+		s.mustAcquire(j, target, "r1", bob)
+		s.store.Expire(j)
+		expect("after the expiry", "")
+	}
+	lease = s.mustAcquire(viewer, target, "r1", alice)
+	expect("in its own process", alice)
+	s.appendAndExpect(viewer, lease, newEndRecord(lifecycle.StateDone))
+	expect("of an ended run", "")
+}
+
+func (s *journalSuite) testDriverDisturbsNoLease() {
+	j, viewer := s.store.Open(), s.store.Open()
+	lease := s.mustAcquire(j, target, "r1", alice)
+	s.appendAndExpect(j, lease, newPlanRecord(target))
+	var asking sync.WaitGroup
+	var isDone atomic.Bool
+	defer asking.Wait()
+	defer isDone.Store(true)
+	asking.Go(func() {
+		for !isDone.Load() {
+			if _, err := viewer.Driver(s.ctx, "r1"); err != nil {
+				s.Errorf("Driver failed beside Acquire: %v", err)
+				return
+			}
+		}
+	})
+	for range 20 {
+		s.requireNoError(j.Release(s.ctx, lease))
+		want := lease.Epoch + 1
+		lease = s.mustAcquire(j, target, "r1", alice)
+		s.expectEqualJSON("epoch", lease.Epoch, want)
+	}
+}
