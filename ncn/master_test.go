@@ -226,7 +226,7 @@ func TestTwoMastersAtOnce(t *testing.T) {
 			if err := <-ends; err == nil {
 				done++
 			} else {
-				require.ErrorIs(t, err, lifecycle.Precondition)
+				requireUnmetCondition(t, err)
 			}
 		}
 		require.Positive(t, done)

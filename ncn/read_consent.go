@@ -108,7 +108,8 @@ func (r *factReader) checkNotRebuiltByOtherJob(context.Context) error {
 	if !r.member.wasRebuiltByOtherJob(r.facts.Job, r.permit) {
 		return nil
 	}
-	return lifecycle.Precondition.Errorf("%w, so this job leaves it alone; skip the node, or submit a new job for it",
+	return lifecycle.Precondition.Errorf("%w, so this job leaves it alone; skip the node, or submit a new job for it, "+
+		"with a new ID",
 		&erasedMeanwhileError{job: r.permit.Newest.Job})
 }
 

@@ -74,7 +74,11 @@ func cancelRequest(ctx context.Context, site *ncn.Site, id string) error {
 	if err := jobs.Join(ctx, id); lifecycle.StateOf(err) != lifecycle.StateCanceled {
 		return err
 	}
-	return nil
+	status, err := jobs.Get(ctx, id)
+	if err == nil && lifecycle.StateOf(status.Err()) != lifecycle.StateCanceled {
+		return status.Err() // the node needs a person, for example to disarm it
+	}
+	return err
 }
 
 func rebuildWorkers(ctx context.Context, site *ncn.Site, hosts []string) error {

@@ -137,7 +137,11 @@ func (w *recoveryModel) submitJob(r request) (request, error) {
 			spec := ncn.Spec{Op: r.op, Hosts: r.hosts, Role: w.role, Image: r.image, Docs: r.docs}
 			return p.jobs.Run(p.ctx, w.withDecisions(spec, r), job.WithID(r.id))
 		}
-		return verbOf[r.op](p.ctx, p.site.Host(r.hosts[0]), w.verbOptions(r)...)
+		opts := w.verbOptions(r)
+		if open, _ := p.jobs.List(p.ctx, job.Filter{Open: true, Host: r.hosts[0]}); len(open) == 0 {
+			opts = append(opts, ncn.WithID(r.id)) // as with ncnctl, a person's command continues no failed job
+		}
+		return verbOf[r.op](p.ctx, p.site.Host(r.hosts[0]), opts...)
 	})
 }
 

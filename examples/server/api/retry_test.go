@@ -1,0 +1,30 @@
+package api_test
+
+import (
+	"net/http"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/examples/lab"
+	"github.com/ncnkit/lifecycle/fakes"
+)
+
+func TestIdempotencyKeyIdentifiesARequest(t *testing.T) {
+	r := newServerFixture(t, startLab(t, lab.Config{Masters: 1, Workers: 2}), nil)
+	backUp := func(node, key string) int {
+		return r.sendRequest(r.admin, "POST", "/ncn/"+node+"/backup", "", "Idempotency-Key", key).code
+	}
+	require.Equal(t, http.StatusOK, backUp("ncn-w001", "t1"))
+	r.lab.Cluster().OnCall(func(c fakes.Call) error {
+		if c.Op == fakes.Exec {
+			t.Errorf("a retry runs %s on %s", c.Name, c.Host)
+		}
+		return nil
+	}, nil)
+
+	require.Equal(t, http.StatusOK, backUp("ncn-w001", `"t1"`))
+	require.Equal(t, http.StatusBadRequest, backUp("ncn-w002", "t1"))
+	require.Equal(t, http.StatusBadRequest, backUp("ncn-w001", "../t1"))
+	require.Equal(t, http.StatusOK, r.sendRequest(r.admin, "GET", "/jobs/t1", "").code)
+}
