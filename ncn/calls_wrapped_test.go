@@ -191,6 +191,18 @@ func TestInventoryFromKubernetesStrandsNoNode(t *testing.T) {
 	})
 }
 
+func TestInventoryFromKubernetesResumesNoRebuild(t *testing.T) {
+	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		run := stopVerbAfter(n.T, "backup", ncn.Rebuild, n.host(), ncn.Worker)
+		n.site.Inventory = withAddresses{kube.Inventory{API: n.site.Kube}, n.w}
+		require.ErrorIs(n, n.site.Resume(n.Context(), run), lifecycle.Invalid)
+		require.Equal(n, 1, n.m.Generation())
+
+		n.site.Inventory = n.w
+		require.NoError(n, n.site.Resume(n.Context(), run))
+	})
+}
+
 // withAddresses adds what Kubernetes does not know, such as the address of the BMC.
 type withAddresses struct {
 	lifecycle.Inventory

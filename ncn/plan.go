@@ -170,6 +170,9 @@ func (p *planner) checkMayResume(ctx context.Context) error {
 	if err := p.site.checkHasAll(p.facts.selection(), p.spec.Waive); err != nil || p.facts.Permits == nil {
 		return err
 	}
+	if p.spec.Op.Erases() && p.hasBecomeTransient(ctx) {
+		return errTransientNode()
+	}
 	err := callWithTimeout(ctx, func(ctx context.Context) error {
 		_, err := p.site.checkBackupStore(ctx, p.facts.Permits.Store)
 		return err

@@ -194,8 +194,7 @@ func (p *planner) checkInstallerFitsNode() error {
 	case !p.spec.Op.Erases() || f.NotNeeded:
 		return nil
 	case f.Node.Transient:
-		return refuse("a rebuild removes the Node, and kube.Inventory would forget the node; list the nodes in " +
-			"another inventory, such as lifecycle.StaticInventory")
+		return errTransientNode()
 	case f.InstallerAsks != asks:
 		return refuse("the run was planned for another kind of installer; use the site that has begun it")
 	case len(p.spec.Disks) > 0 && !asks:
@@ -216,6 +215,22 @@ func (p *planner) checkInstallerFitsNode() error {
 		return refuse("the node has no BMC, which this installer needs; add its address to the inventory")
 	}
 	return nil
+}
+
+func errTransientNode() error {
+	return lifecycle.Invalid.Errorf("a rebuild removes the Node, and kube.Inventory would forget the node; " +
+		"list the nodes in another inventory, such as lifecycle.StaticInventory")
+}
+
+// hasBecomeTransient reports whether the inventory of a resumed run is known to mark its node as
+// Transient. An inventory that is down must not keep an erased node from being finished.
+func (p *planner) hasBecomeTransient(ctx context.Context) bool {
+	var node lifecycle.Node
+	err := callWithTimeout(ctx, func(ctx context.Context) (err error) {
+		node, err = p.site.findNode(ctx, p.facts.Node.Name)
+		return err
+	})
+	return err == nil && node.Transient
 }
 
 // kubeNodeProcedure returns the procedures of masters and workers.

@@ -23,15 +23,15 @@ func transportAssertions() map[string]string {
 	return map[string]string{
 		"bootsrv/download.go Storer":                                      "no rpm is converted, and the reply says so",
 		"bootsrv/lint.go Linter":                                          "valid configs get no warnings",
-		"examples/ncnctl/app.go *journal.Dir":                             "a moved journal refuses only at the first write",
+		"examples/ncnctl/app.go *journal.Dir":                             "a moved journal refuses only writes",
 		"examples/ncnctl/doctor.go *etcdjournal.Journal":                  "doctor does not show the quota",
 		"examples/server/api/progress.go *journal.Dir":                    "a hint does not offer to move the journal",
 		"examples/site/credentials.go lifecycle.Invalidator":              rotation,
-		"examples/site/journal.go io.Closer":                              "the connections last until the process ends",
+		"examples/site/journal.go io.Closer":                              "connections end with the process",
 		"examples/site/move.go *journal.Dir":                              "the move is refused",
 		"internal/s3client/client.go lifecycle.Invalidator":               rotation,
 		"internal/s3client/watchdog.go interface{CloseIdleConnections()}": "idle connections time out",
-		"job/admission.go reflect(k.journal)":                             "a lock proves that two journals are the same",
+		"job/admission.go reflect(k.journal)":                             "a lock compares the journals",
 		"kube/kubeclient/client.go *rest.RESTClient":                      "a nil pointer gets no friendly error",
 		"ncn/action.go Script":                                            "Script.Plan refuses the invalid script",
 		"ncn/csm/cache.go lifecycle.Invalidator":                          rotation,
@@ -40,7 +40,7 @@ func transportAssertions() map[string]string {
 		"ncn/site.go reflect(v)":                                          "a nil pointer gets no friendly error",
 		"ncn/sshrun/conn.go lifecycle.Invalidator":                        rotation,
 		"power/internal/bmcpeer/login.go lifecycle.Invalidator":           rotation,
-		"power/redfish/redfish.go *http.Transport":                        "the caller owns TLS; Roots and Pins are refused",
+		"power/redfish/redfish.go *http.Transport":                        "the caller owns TLS; Pins are refused",
 		"power/redfish/transport.go *http.Transport":                      "all BMCs share the caller's connections",
 	}
 }
