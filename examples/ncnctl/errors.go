@@ -52,7 +52,11 @@ func (a *app) printErrorReturnExitCode(err error) int {
 	}
 	f := &commandError{err: err}
 	errors.As(err, &f)
-	a.printToStderr("ncnctl: %s", sanitizeLine(formatCause(f.err, "")))
+	cause := formatCause(f.err, "")
+	for _, hint := range f.hints { // the advice of a job also names the setting
+		cause = strings.TrimSuffix(cause, "; "+hint)
+	}
+	a.printToStderr("ncnctl: %s", sanitizeLine(cause))
 	a.printToStderr("%s: %s", sanitizeLine(cmp.Or(f.what, a.name)),
 		cmp.Or(f.result, describeErrorOutcome(f.err)))
 	if len(f.next) == 0 {

@@ -49,7 +49,7 @@ func transportAssertions() map[string]string {
 // errors, syntax trees, and the values of caches and contexts.
 func dataAssertions() map[string][]string {
 	return map[string][]string{
-		".": {"*Error", "*StateError", "Execution", "runenv.Driver"},
+		".": {"*Error", "*StateError", "Execution", "runenv.Blockers", "runenv.Driver"},
 		"bootsrv": {
 			"*cachedFile", "*cachedListing", "*io.LimitedReader", "*renderResult", "netip.Addr",
 		},
@@ -64,7 +64,7 @@ func dataAssertions() map[string][]string {
 			"*net.TCPAddr", "*os.File", "brokenPipeNotifier", "interface{Unwrap() []error}", "ncn.Spec",
 		},
 		"examples/server/api": {
-			"job.Spec", "lifecycle.Event", "maintenance.Session", "ncn.Spec", "none", "object", "reflect(empty)",
+			"job.Spec", "maintenance.Session", "ncn.Spec", "none", "object", "reflect(empty)",
 			"reflect(v)",
 		},
 		"examples/site":      {"*http.Transport", "*ssh.Certificate"},
@@ -75,7 +75,12 @@ func dataAssertions() map[string][]string {
 		"internal/s3client":  {"aws.Credentials"},
 		"internal/scheduler": {"hostEnd"},
 		"job":                {"reflect(spec)"},
-		"journal":            {"interface{LastRecord(step string) Record}"},
+		"journal": {
+			"*lifecycle.Error", "*lifecycle.ExitError", "*lifecycle.Kind", "*lifecycle.StateError", "*restoredError",
+			"error", "interface{LastRecord(step string) Record}", "interface{Unwrap() []error}",
+			"interface{Unwrap() error}", "lifecycle.DurableError", "lifecycle.Kind", "reflect(&restoredError{…})",
+			"reflect(err)", "reflect(target)", "reflect(v)",
+		},
 		"ncn": {
 			"Spec", "lifecycle.Role", "optionFunc", "reflect(&o.spec)", "reflect(s)", "reflect(spec)",
 		},
