@@ -58,6 +58,19 @@ func SafePoint(ctx context.Context) error {
 	return d.SafePoint(ctx)
 }
 
+// BeginEffect is for a [Step.Do] that reads or waits before its first change. Call BeginEffect
+// right before that change, and return its error: the job was then canceled or stopped, and the
+// step counts as not begun. Further calls in the same Do return the first result.
+//
+// BeginEffect returns nil outside a run, in a Finally step, and in the repetition of an interrupted
+// step.
+func BeginEffect(ctx context.Context) error {
+	if begin, ok := ctx.Value(runenv.BeginEffectKey{}).(func() error); ok {
+		return begin()
+	}
+	return nil
+}
+
 // StepBegan reports whether the current run has ever recorded the intent of a step, so that the
 // step may have changed the target. A step whose precondition failed has not begun.
 func StepBegan(ctx context.Context, step string) bool {

@@ -43,13 +43,30 @@ func WithClock(now func() time.Time) Option { return func(c *runenv.Settings) { 
 // step.
 func WithStop(stop <-chan struct{}) Option { return func(c *runenv.Settings) { c.Stop = stop } }
 
-// StopOnInterrupt returns a channel for [WithStop], which the first SIGINT, SIGTERM or SIGHUP
-// closes. Another SIGINT or SIGTERM more than a second later cancels ctx, which interrupts the
-// current step. SIGPIPE is ignored, so writes to a closed pipe fail instead of ending the program.
-// Call done to restore the default handling of signals.
-func StopOnInterrupt(parent context.Context) (ctx context.Context, stop <-chan struct{}, done func()) {
+// WithWindDown is [WithStop], but first finishes each node that is no longer intact: see
+// [Step.Disrupts]. A canceled job is brought to its end too.
+func WithWindDown(windDown <-chan struct{}) Option {
+	return func(c *runenv.Settings) { c.WindDown = windDown }
+}
+
+// Interrupts has the channels that signals close.
+type Interrupts struct {
+	WindDown <-chan struct{} // by the first SIGINT, SIGHUP or SIGTERM
+	Stop     <-chan struct{} // by SIGTERM, whose sender does not wait long
+}
+
+// Option returns [WithWindDown] and [WithStop] for the channels.
+func (i Interrupts) Option() Option {
+	return func(c *runenv.Settings) { c.WindDown, c.Stop = i.WindDown, i.Stop }
+}
+
+// StopOnInterrupt handles the signals of a program that drives jobs: pass [Interrupts.Option] to
+// its job service. A SIGINT or SIGTERM more than a second after the first signal cancels ctx, which
+// interrupts the current step. SIGPIPE is ignored, so writes to a closed pipe fail instead of
+// ending the program. Call done to restore the default handling of signals.
+func StopOnInterrupt(parent context.Context) (ctx context.Context, interrupts Interrupts, done func()) {
 	ctx, cancel := context.WithCancel(parent)
-	signals, stopped := make(chan os.Signal, 8), make(chan struct{})
+	signals, windDown, stop := make(chan os.Signal, 8), make(chan struct{}), make(chan struct{})
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	if !signal.Ignored(syscall.SIGHUP) { // nohup(1) ignores SIGHUP
 		signal.Notify(signals, syscall.SIGHUP)
@@ -59,13 +76,13 @@ func StopOnInterrupt(parent context.Context) (ctx context.Context, stop <-chan s
 	go func() {
 		defer signal.Stop(signals)
 		defer signal.Stop(pipes)
-		handleInterrupts(ctx, signals, stopped, cancel)
+		handleInterrupts(ctx, signals, windDown, stop, cancel)
 	}()
-	return ctx, stopped, cancel
+	return ctx, Interrupts{WindDown: windDown, Stop: stop}, cancel
 }
 
-// handleInterrupts closes stopped at the first signal, and calls cancel at a later one.
-func handleInterrupts(ctx context.Context, signals <-chan os.Signal, stopped chan<- struct{}, cancel func()) {
+// handleInterrupts closes the channels of [Interrupts], and calls cancel at a later signal.
+func handleInterrupts(ctx context.Context, signals <-chan os.Signal, windDown, stop chan<- struct{}, cancel func()) {
 	var first time.Time
 	for {
 		var s os.Signal
@@ -74,9 +91,13 @@ func handleInterrupts(ctx context.Context, signals <-chan os.Signal, stopped cha
 		case <-ctx.Done():
 			return
 		}
+		if s == syscall.SIGTERM && stop != nil {
+			close(stop)
+			stop = nil
+		}
 		if first.IsZero() {
 			first = time.Now()
-			close(stopped)
+			close(windDown)
 		} else if s != syscall.SIGHUP && time.Since(first) > time.Second {
 			// programs such as timeout(1) send one signal to the process and one to its group
 			cancel()

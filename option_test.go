@@ -16,8 +16,8 @@ func TestSecondInterruptCancelsOnlyAfterASecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		signals := make(chan os.Signal)
-		stopped := make(chan struct{})
-		go handleInterrupts(ctx, signals, stopped, cancel)
+		windDown, stop := make(chan struct{}), make(chan struct{})
+		go handleInterrupts(ctx, signals, windDown, stop, cancel)
 		sendAfter := func(d time.Duration, s os.Signal) {
 			time.Sleep(d)
 			signals <- s
@@ -25,8 +25,14 @@ func TestSecondInterruptCancelsOnlyAfterASecond(t *testing.T) {
 		}
 
 		sendAfter(0, syscall.SIGINT)
-		<-stopped
+		<-windDown
+		select {
+		case <-stop:
+			t.Error("Ctrl-C would leave an erased node")
+		default:
+		}
 		sendAfter(time.Second, syscall.SIGTERM)
+		<-stop
 		require.NoError(t, ctx.Err())
 		sendAfter(time.Nanosecond, syscall.SIGHUP)
 		require.NoError(t, ctx.Err(), "a closed terminal never cancels")

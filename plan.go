@@ -50,8 +50,11 @@ type Step struct {
 	// Guards is the ID of a later step that relies on this Read step. If the run is interrupted
 	// between the two steps, the resumed run repeats this step right before the guarded one.
 	Guards string
-	// Commits marks the point of no return, such as a reboot. Once this step has begun, requests to
-	// cancel are ignored. The run can still be stopped, and its steps can fail.
+	// Disrupts marks a step after which the target must not be left as it is, such as a wipe or a
+	// power-off. The target is intact until such a step has begun. From then on, a job that is
+	// stopped or winds down finishes the run first. A cancel and [WithStop] still apply.
+	Disrupts bool
+	// Commits is Disrupts, and also ignores requests to cancel, so each later wait needs a limit.
 	Commits bool
 	// Recover is called after the step has failed with a temporary error, and has no time limit.
 	// Recover may wait for the cause to pass, and reports whether to attempt the step again, as a

@@ -1,7 +1,9 @@
 package crus
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -74,10 +76,26 @@ func (n *nodeRun) requestRebootIfIdle(
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return "", permanentError{err}
 	}
+	return "", permanentIfRefused(n.startReboot(ctx))
+}
+
+// startReboot calls Boot.Start for a batch, without the nodes whose runs were canceled or stopped
+// while the batch was filling.
+func (n *nodeRun) startReboot(ctx context.Context) error {
 	id := loadStepResult[turn](ctx, stepDrain).Request
-	return "", permanentIfRefused(n.batcher.batchUpdate(ctx, "start "+id, n.name, func(nodes []string) error {
+	n.starting.Store(n.name, ctx)
+	defer n.starting.Delete(n.name)
+	err := n.batcher.batchUpdate(ctx, "start "+id, n.name, func(nodes []string) error {
+		nodes = slices.DeleteFunc(slices.Clone(nodes), func(node string) bool {
+			step, _ := n.starting.Load(node)
+			return lifecycle.BeginEffect(step.(context.Context)) != nil
+		})
+		if len(nodes) == 0 {
+			return nil
+		}
 		return n.Boot.Start(ctx, id, n.UpgradeTemplateID, nodes)
-	}))
+	})
+	return cmp.Or(lifecycle.BeginEffect(ctx), err)
 }
 
 // awaitBoot waits until the boot service has finished the node, and the node has registered with a

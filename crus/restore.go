@@ -103,7 +103,8 @@ func (n *nodeRun) restoreStateAndGroups(ctx context.Context) (err error) {
 	if !isUpgraded {
 		err = errors.Join(err, n.restoreOrMarkFailed(ctx, isTouched))
 	}
-	if isRequested { // first, because the two groups may exclude each other
+	// A withdrawn reboot has joined the group too. Leave it first: the groups may exclude each other.
+	if isRequested || journal.LastRecord(ctx, stepDrain).Outcome == lifecycle.OutcomeDone {
 		err = errors.Join(err, n.setGroupMembership(ctx, n.UpgradingLabel, false))
 	}
 	if isUpgraded || isTouched || cause != lifecycle.Canceled { // an earlier attempt may have failed

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -195,6 +196,8 @@ type sessionDriver struct {
 	firstBoot atomic.Int64         // duration of the first boot that this driver has seen
 
 	hasCurrentNode bool // a selected node runs the image already
+
+	starting sync.Map // by node: the context of the step that waits for Boot.Start
 }
 
 // pollInterval returns Session.PollInterval, or its default. A node loses about one interval: half

@@ -40,13 +40,18 @@ func (c *Cluster) noteChangeOfNode(by lifecycle.Execution) {
 // lastChangeOf returns the position of the last intent with which a run has changed its node, or 0.
 // The cluster cannot see what an action does, so each counts once the node is out of service.
 func (c *Cluster) lastChangeOf(r nodeRun) int {
+	isWithdrawn := false
 	for i, record := range slices.Backward(r.records) {
 		isOfAction := func(a ownEntry) bool { return a.Phase != ncn.BeforeOutage && a.ownsStep(record.Step) }
 		isChange := slices.Contains(c.activity[r.Run].changedIn, record.Step) ||
 			slices.ContainsFunc(r.facts.Actions, isOfAction)
-		if record.Type == journal.RecordIntent && isChange {
+		if record.Type == journal.RecordWithdrawal {
+			isWithdrawn = true
+		}
+		if record.Type == journal.RecordIntent && isChange && !isWithdrawn {
 			return i
 		}
+		isWithdrawn = isWithdrawn && record.Type != journal.RecordIntent
 	}
 	return 0
 }

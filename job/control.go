@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/scheduler"
 )
 
-// A control is durable when its method returns, and takes effect within one polling interval of the
-// process that drives the job. An unknown job is NotFound, and a missing reason is Invalid.
+// A control is durable when its method returns. Running hosts read the controls at each safe point,
+// and around each intent. An unknown job is NotFound, and a missing reason is Invalid.
 
 func (s *Service) newRolloutControl(id string) scheduler.Control {
 	c := s.runConfig()
@@ -26,9 +26,11 @@ func (s *Service) Pause(ctx context.Context, id, reason string) error {
 	return lifecycle.Wrap(s.newRolloutControl(id).Pause(ctx, reason), "")
 }
 
-// Stop is [Service.Pause], and also stops the running hosts at their next safe point, wherever the
-// job runs. Their runs stay open, so a node may stay cordoned, off or armed. No process drives the
-// job until the pause ends, or the job is canceled.
+// Stop is [Service.Pause], and also stops the running hosts that are intact, wherever the job runs:
+// once Stop has returned, no further change of such a host begins. Its run stays open, so the node
+// may stay cordoned or armed. The present driver finishes each host that is erased, turned off or
+// outside etcd: see [lifecycle.Step.Disrupts]. After that, no process drives the job until the
+// pause ends, or the job is canceled.
 //
 // Errors: Conflict (the job is canceling), and those of Pause.
 func (s *Service) Stop(ctx context.Context, id, reason string) error {
@@ -89,9 +91,10 @@ func (s *Service) Skip(ctx context.Context, id, host, reason string) error {
 	return lifecycle.Wrap(s.newRolloutControl(id).Skip(ctx, host, reason), "")
 }
 
-// Cancel ends a job. No further host starts. Running hosts stop at their next safe point, and their
-// Finally steps run. A second Cancel ends the waits of those steps. If no process drives the job,
-// the job ends at the next [Service.Drive] or [Service.Serve].
+// Cancel ends a job. Once Cancel has returned, no further host starts, and running hosts begin only
+// their Finally steps, also if they are erased; but see [lifecycle.Step.Commits]. A second Cancel
+// ends the waits of those steps. If no process drives the job, the job ends at the next
+// [Service.Drive] or [Service.Serve].
 //
 // A job that has failed can be canceled too, so that no retry continues it.
 //

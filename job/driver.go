@@ -31,8 +31,8 @@ func (s *Service) WaitStopped(ctx context.Context, id string) error {
 		if !errors.As(err, new(*lifecycle.LockedError)) {
 			return lifecycle.Wrap(err, "")
 		}
-		// The caller's own stop channel is usually closed by now, and must not end the wait.
-		if err := s.With(lifecycle.WithStop(nil)).sleepPollInterval(ctx); err != nil {
+		// The caller's own channels are usually closed by now, and must not end the wait.
+		if err := s.With(lifecycle.Interrupts{}.Option()).sleepPollInterval(ctx); err != nil {
 			return lifecycle.Wrap(err, "")
 		}
 	}

@@ -12,9 +12,9 @@ import (
 )
 
 // Serve drives every open job that has no other driver. Serve returns nil when ctx ends or the
-// channel of [lifecycle.WithStop] is closed. A job that this process submits starts at once, and
-// other jobs start within PollInterval. Several processes can serve one journal: when one dies,
-// another takes over its jobs.
+// channel of [lifecycle.WithStop] or [lifecycle.WithWindDown] is closed. A job that this process
+// submits starts at once, and other jobs start within PollInterval. Several processes can serve one
+// journal: when one dies, another takes over its jobs.
 //
 // A job that cannot be driven is reported to the observers, and the other jobs continue. Serve
 // returns an error only if the journal fails permanently while no job is running.
@@ -27,7 +27,7 @@ func (s *Service) Serve(ctx context.Context) error {
 	defer srv.running.Wait()
 	ticker := time.NewTicker(s.pollInterval())
 	defer ticker.Stop()
-	for !isChannelClosed(c.Stop) {
+	for !isChannelClosed(c.Stop) && !isChannelClosed(c.WindDown) {
 		if err := srv.startOpenJobs(ctx); err != nil && ctx.Err() == nil {
 			return lifecycle.Wrap(err, "")
 		}
@@ -35,6 +35,7 @@ func (s *Service) Serve(ctx context.Context) error {
 		case <-ticker.C:
 		case <-s.wake:
 		case <-c.Stop:
+		case <-c.WindDown:
 		case <-ctx.Done():
 			return nil
 		}

@@ -101,6 +101,8 @@ func (s *Service) sleepPollInterval(ctx context.Context) error {
 		return nil
 	case <-s.runConfig().Stop:
 		return lifecycle.Canceled.Errorf("asked to stop")
+	case <-s.runConfig().WindDown:
+		return lifecycle.Canceled.Errorf("asked to stop")
 	case <-ctx.Done():
 		return ctx.Err()
 	}

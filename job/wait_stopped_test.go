@@ -16,7 +16,7 @@ func TestWaitStoppedWaitsForTheRunningStep(t *testing.T) {
 		s, ctx := newTestSite(), t.Context()
 		server := job.New(s.store.Process("server"), job.Define(s.jobDefinition()))
 		operator := job.New(s.store.Process("operator"))
-		id, err := server.Submit(ctx, newFlashSpec("w1", "w2"))
+		id, err := server.Submit(ctx, newFlashSpec("w1", "w2", "w3"))
 		require.NoError(t, err)
 		require.ErrorIs(t, operator.WaitStopped(ctx, id), lifecycle.Precondition)
 		require.ErrorIs(t, operator.CheckDriver(ctx, id), lifecycle.NotFound)

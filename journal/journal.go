@@ -56,8 +56,8 @@ type Journal interface {
 	Remove(ctx context.Context, h RunSummary) error
 
 	// Signal durably stores a request for the driver of run, such as a cancellation, and needs no
-	// lease. An unknown run is NotFound. The driver reads requests between steps, and at each
-	// [lifecycle.SafePoint].
+	// lease. An unknown run is NotFound. The driver reads requests between steps, around each
+	// intent, and at each [lifecycle.SafePoint].
 	Signal(ctx context.Context, run string, req Request) error
 	// Signals returns the requests that were sent to run, oldest first.
 	Signals(ctx context.Context, run string) ([]Request, error)
@@ -121,6 +121,9 @@ const (
 	RecordEnding RecordType = "ending" // the run is ending early for the reason in Message; only Finally steps follow
 	RecordEnd    RecordType = "end"    // the final state; the last record unless the run is retried
 	RecordRetry  RecordType = "retry"  // the run is open again, and continues at the step that failed
+
+	// RecordWithdrawal voids the last intent: a cancel or a stop came before the step's effect.
+	RecordWithdrawal RecordType = "withdrawal"
 )
 
 // Record is one durable fact about a run.
@@ -181,4 +184,6 @@ type StepRecord struct {
 	Effect  lifecycle.Effect `json:"effect"`
 	Help    string           `json:"help,omitempty"`
 	Args    json.RawMessage  `json:"args,omitempty"`
+	// Disrupts is also set for a step that commits.
+	Disrupts bool `json:"disrupts,omitempty"`
 }

@@ -35,6 +35,8 @@ type StepStatus struct {
 	Summary string           `json:"summary"`
 	Effect  lifecycle.Effect `json:"effect"`
 	Help    string           `json:"help,omitempty"`
+	// Disrupts marks a step after which the target is not intact: see [lifecycle.Step.Disrupts].
+	Disrupts bool `json:"disrupts,omitempty"`
 	// the step has an intent record but no result, so its effect may or may not have happened
 	Begun   bool              `json:"begun,omitempty"`
 	Outcome lifecycle.Outcome `json:"outcome,omitempty"`
@@ -100,12 +102,13 @@ func StatusOf(records []Record) Status {
 				status.Summary = step.Summary
 				status.Effect = step.Effect
 				status.Help = step.Help
+				status.Disrupts = step.Disrupts
 				index[step.ID] = len(s.Steps)
 				s.Steps = append(s.Steps, status)
 			}
 		}
 		switch r.Type {
-		case RecordIntent, RecordResult:
+		case RecordIntent, RecordResult, RecordWithdrawal:
 			if i, ok := index[r.Step]; ok {
 				step := &s.Steps[i]
 				step.Time, step.Outcome, step.Message = r.Time, r.Outcome, r.Message
@@ -121,7 +124,9 @@ func StatusOf(records []Record) Status {
 			next = 0
 			for i := range s.Steps {
 				if step := &s.Steps[i]; step.Outcome == lifecycle.OutcomeFailed || i >= steps {
-					*step = StepStatus{ID: step.ID, Summary: step.Summary, Effect: step.Effect, Help: step.Help}
+					*step = StepStatus{
+						ID: step.ID, Summary: step.Summary, Effect: step.Effect, Help: step.Help, Disrupts: step.Disrupts,
+					}
 				}
 			}
 		}

@@ -219,7 +219,7 @@ func TestNewHostKey(t *testing.T) {
 			}
 			return nil
 		}
-		s.beforeStep("boot-script", func() {
+		s.beforeStep("boot", func() {
 			require.NoError(t, s.Journal().Signal(t.Context(), s.lastRun(),
 				journal.Request{Action: journal.ActionCancel}))
 		})

@@ -78,6 +78,7 @@ func (r *factReader) readIdentityAndBackupState(ctx context.Context) error {
 	}
 	f := r.facts
 	f.HalfBuilt = r.files.IsRebuildUnfinished() || r.inspected.Wiped != ""
+	f.Wiped = r.inspected.Wiped != "" && r.inspected.Ceph == ""
 	if silent == nil {
 		return nil
 	}

@@ -28,7 +28,7 @@ func TestCanceledRebuildKeepsTheHostKey(t *testing.T) {
 				require.NoError(t, err)
 				err = engine.Run(t.Context(), p, engine.WithJournal(w.Journal()),
 					lifecycle.WithObserver(func(e lifecycle.Event) {
-						if e.Type == lifecycle.EventStep && e.Step == step {
+						if e.Type == lifecycle.EventResult && e.Step == step {
 							require.NoError(t, w.Journal().Signal(t.Context(), p.ID,
 								journal.Request{Action: journal.ActionCancel, Actor: "boss", Reason: "wrong rack"}))
 						}
@@ -165,7 +165,7 @@ func TestCanceledRebootAfterAWipeDisarms(t *testing.T) {
 				require.NoError(t, err)
 				err = engine.Run(t.Context(), p, engine.WithJournal(w.Journal()),
 					lifecycle.WithObserver(func(e lifecycle.Event) {
-						if e.Type == lifecycle.EventStep && e.Step == step {
+						if e.Type == lifecycle.EventResult && e.Step == step {
 							require.NoError(t, w.Journal().Signal(t.Context(), p.ID,
 								journal.Request{Action: journal.ActionCancel, Actor: "boss", Reason: "wrong rack"}))
 						}

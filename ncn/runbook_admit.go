@@ -95,7 +95,7 @@ func (o orderSteps) waitFor(
 // rebootStep restarts a node without a BMC. A repeated command ends only the boot of the plan.
 func (o orderSteps) rebootStep(restart *boot.Restart, before step.Check) lifecycle.Step {
 	return lifecycle.Step{
-		ID: stepid.Reboot, Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
+		ID: stepid.Reboot, Effect: lifecycle.Idempotent, Disrupts: true, Timeout: step.SettleTimeout,
 		Summary: "reboot " + o.node.Name + " by a command",
 		Help:    "Check the node's console. Without a BMC, nothing can end a shutdown that hangs.",
 		Done: func(ctx context.Context) (bool, error) {
@@ -224,7 +224,7 @@ func (o orderSteps) admitStep(unmounted []string, before ...step.Check) lifecycl
 		summary += "; the new system does not mount " + strings.Join(unmounted, ", ") + " again"
 	}
 	return lifecycle.Step{
-		ID: stepid.Admit, Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout + step.PowerTimeout,
+		ID: stepid.Admit, Effect: lifecycle.Idempotent, Disrupts: true, Timeout: step.SettleTimeout + step.PowerTimeout,
 		Summary:      summary,
 		Help:         "Check the node's console, then continue the job.",
 		Done:         hasBegun,
@@ -242,7 +242,7 @@ func (o orderSteps) admitStep(unmounted []string, before ...step.Check) lifecycl
 }
 
 func (o orderSteps) admit(ctx context.Context) error {
-	if err := lifecycle.CheckLease(ctx); err != nil {
+	if err := step.ChainChecks(lifecycle.BeginEffect, step.CheckInterrupted, lifecycle.CheckLease)(ctx); err != nil {
 		return err
 	}
 	return o.site.Installer.Admit(ctx, o.order)

@@ -38,6 +38,7 @@ type app struct {
 
 	pipeClosed chan struct{}   // receives when nobody reads stdout or stderr any more
 	stop       <-chan struct{} // closed by the first signal, or by pipeClosed
+	terminate  <-chan struct{} // closed after stop, by SIGTERM
 	driving    atomic.Bool     // a job runs in this process, and can stop between two steps
 	isSignaled atomic.Bool     // set before the pause is recorded, and so before stop is closed
 	// pauseOwnJob is set while the command runs a job that it has submitted or continued.
@@ -152,5 +153,5 @@ func (a *app) openJobService() (*job.Service, error) {
 		node, dir, _ := strings.Cut(moved.To, ":")
 		return nil, errorWithAdvice("", err, formatSSHNcnctlCommand(node, dir, "jobs"))
 	}
-	return s.Jobs(lifecycle.WithActor(a.Actor), lifecycle.WithStop(a.stop)), nil
+	return s.Jobs(lifecycle.WithActor(a.Actor), lifecycle.WithWindDown(a.stop), lifecycle.WithStop(a.terminate)), nil
 }

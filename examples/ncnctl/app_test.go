@@ -59,7 +59,7 @@ func signalSelf(t *testing.T, s syscall.Signal) {
 	<-arrived
 }
 
-// The first signal stops the run between two steps, a later one in the middle of a step. Both leave
+// SIGTERM stops the run between two steps, a second Ctrl-C in the middle of a step. Both leave
 // the run to be resumed.
 func TestInterrupt(t *testing.T) {
 	l := startLab(t, lab.Config{Workers: 2, Speed: 300})
@@ -115,6 +115,8 @@ func TestInterrupt(t *testing.T) {
 		}
 	}
 	require.Regexp(t, `ncn-w001 +running .* restore: `, out2.String(), "the step was interrupted")
+	require.Contains(t, said2.String(),
+		"ncn-w001 is UNFINISHED after wipe, power-off, power-on; last change: restore (interrupted)")
 	require.Regexp(t, `next: ncnctl --site \S+ continue \S+\n`, said2.String())
 
 	var out3, said3 syncBuffer

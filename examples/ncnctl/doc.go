@@ -84,9 +84,13 @@
 // # Ctrl-C
 //
 // The first Ctrl-C, SIGTERM or SIGHUP pauses the job that the command has submitted or continued.
-// So does a closed pipe, as in "ncnctl rebuild … | head". The job stops at the next safe point,
-// between two steps, also if a server runs it. A signal more than a second later interrupts a step
-// that runs in this process. No process goes on with the job before "ncnctl continue" or "ncnctl
+// So does a closed pipe, as in "ncnctl rebuild … | head". Intact nodes stop before their next
+// change, also if a server runs the job. A node that the job has erased, turned off or removed from
+// etcd is finished first, unless you cancel the job. After SIGTERM, this process stops those nodes
+// too, between two steps. The exit code is not 0, even if the last node was finished.
+//
+// A signal more than a second later interrupts the steps of this process, and the command says in
+// which state each node is. No other process takes the job over before "ncnctl continue" or "ncnctl
 // cancel". If the journal does not take the pause, the command says so.
 //
 // The commands serve, unattended, show and cancel pause nothing. Neither does a crash or the end of

@@ -71,8 +71,8 @@ type serveCmd struct{}
 
 // Help says what stops the server.
 func (*serveCmd) Help() string {
-	return "Ctrl-C or a closed pipe (| head) stops the jobs at their next safe point. The next server continues " +
-		"them: they are not paused. With installer.netboot, the server also answers the nodes that boot."
+	return "Ctrl-C or a closed pipe (| head) stops the jobs, but first finishes the nodes that are erased or off. " +
+		"The next server continues them: they are not paused. With installer.netboot, the server also answers the nodes that boot."
 }
 
 // Run drives all jobs, also those that other programs made, until the user stops the program.
@@ -84,6 +84,9 @@ func (*serveCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servic
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return s.ServeNetboot(ctx) })
 	err := jobs.With(lifecycle.WithObserver(p.handleEvent)).Serve(ctx)
+	if a.isSignaled.Load() && ctx.Err() != nil {
+		a.printStatesOfOpenJobs(ctx, jobs)
+	}
 	end()
 	return cmp.Or(group.Wait(), err)
 }

@@ -233,7 +233,7 @@ func TestClosedOutputAndHangup(t *testing.T) {
 		status := r.runStatus()
 		require.Equal(t, lifecycle.StateOpen, status.State)
 		for _, s := range status.Steps {
-			require.False(t, s.Begun, "step %s was interrupted", s.ID)
+			require.False(t, s.Begun && s.ID != "drain", "step %s was interrupted", s.ID)
 		}
 	}
 
@@ -244,7 +244,7 @@ func TestClosedOutputAndHangup(t *testing.T) {
 	// process handles SIGHUP.
 	defer signal.Reset(syscall.SIGHUP)
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
-	require.Equal(t, exitFailed, run(closeTerminalUntilNoticed, "ncn.restore", "continue", victim))
+	require.Equal(t, exitFailed, run(closeTerminalUntilNoticed, "ncn.disks", "continue", victim))
 	checkStopped()
 
 	signal.Ignore(syscall.SIGHUP)

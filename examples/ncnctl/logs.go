@@ -84,6 +84,8 @@ func listStepAttempts(h job.HostStatus, records []journal.Record) (entries []log
 			continue
 		case journal.RecordIntent:
 			entries = append(entries, entry)
+		case journal.RecordWithdrawal:
+			entries = entries[:max(0, last)]
 		case journal.RecordResult:
 			entry.Started, entry.Ended, entry.Outcome, entry.Message = previous, r.Time, string(r.Outcome), r.Message
 			if last >= 0 && entries[last].Step == r.Step && entries[last].Ended.IsZero() {

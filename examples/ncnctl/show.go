@@ -118,8 +118,8 @@ func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) jobEnd
 		select {
 		case <-a.stop:
 			if a.pauseOwnJob.Load() != nil {
-				a.printToStderr("waiting until the process that runs the job is at a safe point; " +
-					"Ctrl-C again ends only this wait")
+				a.printToStderr("waiting until the process that runs the job is at a safe point, and has " +
+					"finished the nodes that are erased, off or outside etcd; Ctrl-C again ends only this wait")
 			}
 			return fail(lifecycle.Canceled.Errorf(onlyTheWatch, id))
 		case <-ctx.Done():

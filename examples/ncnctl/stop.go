@@ -1,9 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -12,17 +14,17 @@ import (
 )
 
 // watchSignals handles signals and closed pipes. The first of them pauses the command's own job,
-// and then stops the jobs of this process at their next safe point. A command without a job ends at
-// once. A later SIGINT or SIGTERM interrupts jobs.
+// and then winds down the jobs of this process. SIGTERM stops them at their next safe point. A
+// command without a job ends at once. A later SIGINT or SIGTERM interrupts jobs.
 func (a *app) watchSignals(ctx context.Context) (context.Context, func()) {
-	ctx, signaled, done := lifecycle.StopOnInterrupt(ctx)
-	stop := make(chan struct{})
-	a.stop = stop
+	ctx, interrupts, done := lifecycle.StopOnInterrupt(ctx)
+	stop, terminate := make(chan struct{}), make(chan struct{})
+	a.stop, a.terminate = stop, terminate
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		select {
-		case <-signaled:
+		case <-interrupts.WindDown:
 		case <-a.pipeClosed:
 		case <-ctx.Done():
 			return
@@ -33,17 +35,41 @@ func (a *app) watchSignals(ctx context.Context) (context.Context, func()) {
 			_ = (*pause)() // runOwnJob reports the error
 		}
 		close(stop)
-		switch {
-		case a.driving.Load():
-			a.printToStderr("stopping at the next safe point; Ctrl-C again interrupts the running step")
-		case pause == nil:
+		if pause == nil && !a.driving.Load() {
 			cancel()
+			return
 		}
+		a.announceStop(ctx, interrupts.Stop, terminate)
 	})
 	return ctx, func() {
 		cancel()
 		done()
 		wg.Wait()
+	}
+}
+
+// announceStop says how the jobs of this process stop, and closes terminate after a SIGTERM.
+func (a *app) announceStop(ctx context.Context, sigterm <-chan struct{}, terminate chan<- struct{}) {
+	if a.driving.Load() && !isClosed(sigterm) {
+		a.printToStderr("stopping at the next safe point; a node that is erased, off or outside etcd is finished " +
+			"first, unless you cancel the job; Ctrl-C again leaves at once")
+	}
+	select {
+	case <-sigterm:
+		close(terminate)
+		if a.driving.Load() {
+			a.printToStderr("stopping at the next safe point; Ctrl-C again interrupts the running step")
+		}
+	case <-ctx.Done():
+	}
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
 	}
 }
 
@@ -72,7 +98,56 @@ func (a *app) runOwnJob(
 	if !a.isSignaled.Load() {
 		return end()
 	}
-	return a.reportJobResult(ctx, jobs, id, a.confirmStop(ctx, jobs, id, pause()))
+	if err := a.reportJobResult(ctx, jobs, id, a.confirmStop(ctx, jobs, id, pause())); err != nil {
+		return err
+	}
+	// A script must not go on to its next node.
+	return &commandError{
+		what: "job " + id, err: lifecycle.Canceled.Errorf("interrupted"), result: "done all the same", code: exitFailed,
+	}
+}
+
+// printStatesOfOpenJobs is for a server that a second signal has ended.
+func (a *app) printStatesOfOpenJobs(ctx context.Context, jobs *job.Service) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastStopWait)
+	defer cancel()
+	open, err := jobs.List(ctx, job.Filter{Open: true})
+	for _, j := range open {
+		status, unread := jobs.Get(ctx, j.ID, job.WithSteps)
+		a.printStatesOfRunningHosts(status)
+		err = cmp.Or(err, unread)
+	}
+	if err != nil {
+		printSanitizedLine(a.stderr, "some jobs are not known: %s", formatCause(err, ""))
+	}
+}
+
+// printStatesOfRunningHosts says how an interrupted command leaves each node. Only the journal is
+// asked, because a node that is down would keep the operator waiting.
+func (a *app) printStatesOfRunningHosts(s job.Status) {
+	for _, h := range s.Hosts {
+		if h.State != job.HostRunning {
+			continue
+		}
+		var disruptions []string
+		last := "none"
+		for _, step := range h.Steps {
+			if !step.Begun && step.Outcome == "" {
+				continue
+			}
+			if step.Effect != lifecycle.Read {
+				last = step.ID + " (" + cmp.Or(string(step.Outcome), "interrupted") + ")"
+			}
+			if step.Disrupts {
+				disruptions = append(disruptions, step.ID)
+			}
+		}
+		state := "neither erased nor turned off by this run"
+		if len(disruptions) > 0 {
+			state = "UNFINISHED after " + strings.Join(disruptions, ", ")
+		}
+		printSanitizedLine(a.stderr, "%s is %s; last change: %s", h.Name, state, last)
+	}
 }
 
 // jobEnding prints how a command has left its job, and returns the command's error.
@@ -86,6 +161,11 @@ const lastStopWait = 2 * time.Second
 func (a *app) confirmStop(ctx context.Context, jobs *job.Service, id string, pauseErr error) error {
 	if pauseErr != nil { // if the job has ended, the report ignores this error
 		return &unconfirmedStopError{fmt.Errorf("the pause could not be recorded: %w", pauseErr)}
+	}
+	if isClosed(a.terminate) { // another process may take an hour to finish its nodes
+		var cancel func()
+		ctx, cancel = context.WithTimeout(ctx, requestTimeout)
+		defer cancel()
 	}
 	err := jobs.WaitStopped(ctx, id)
 	if err != nil && ctx.Err() != nil { // a second signal has canceled ctx

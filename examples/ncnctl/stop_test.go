@@ -320,3 +320,24 @@ func TestSecondCtrlCConfirmsTheStopUnlessAnotherProcessDrives(t *testing.T) {
 		})
 	}
 }
+
+func TestCtrlCFinishesAnErasedMaster(t *testing.T) {
+	for _, hosts := range []string{"ncn-m002", "ncn-m002,ncn-m003"} {
+		asOperator(t, fakes.CSM16, func(o operator) {
+			var c backgroundCommand
+			var once sync.Once
+			o.OnCall(func(call fakes.Call) error {
+				if call.Name == "ncn.wipe-start" {
+					once.Do(c.closePipe)
+				}
+				return nil
+			}, nil)
+			c.start(o, "rebuild "+strings.ReplaceAll(hosts, ",", " ")+" --confirm "+hosts)
+			require.Equal(o.t, map[bool]int{true: exitFailed, false: exitPartial}[hosts == "ncn-m002"], <-c.code, &c.said)
+			require.Equal(o.t, job.HostDone, o.newestJob().Hosts[0].State, &c.said)
+			require.Equal(o.t, 2, o.Machine("ncn-m002").Generation())
+			require.Equal(o.t, 1, o.Machine("ncn-m003").Generation())
+			require.Empty(o.t, o.Check())
+		})
+	}
+}

@@ -142,5 +142,8 @@ func (a *app) reportJobResult(ctx context.Context, jobs *job.Service, id string,
 	if err := a.printInOutputFormat(status, func() { a.printJob(status) }); err != nil && driveErr == nil {
 		return err
 	}
+	if a.isSignaled.Load() {
+		a.printStatesOfRunningHosts(status)
+	}
 	return a.jobErrorWithAdvice(ctx, status, driveErr)
 }

@@ -281,7 +281,7 @@ func (c *unattendedCall) drive(ctx context.Context, before job.Status) error {
 	defer stopOnce()
 	go func() {
 		select {
-		case <-c.app.stop:
+		case <-c.app.terminate:
 			stopOnce()
 		case <-stop:
 		}

@@ -21,8 +21,8 @@ func main() {
 	if len(os.Args) < 2 {
 		log.Fatal("usage: reboot SITE.yaml [NODE…]")
 	}
-	ctx, stop, done := lifecycle.StopOnInterrupt(context.Background())
-	err := runOrResumeRebootJob(ctx, os.Args[1], os.Args[2:], lifecycle.WithStop(stop))
+	ctx, interrupts, done := lifecycle.StopOnInterrupt(context.Background())
+	err := runOrResumeRebootJob(ctx, os.Args[1], os.Args[2:], interrupts.Option())
 	done()
 	if err != nil {
 		log.Fatal(err)

@@ -57,8 +57,8 @@ func main() {
 		flag.Usage()
 		os.Exit(2)
 	}
-	ctx, stop, done := lifecycle.StopOnInterrupt(context.Background())
-	err := runServer(ctx, flag.Arg(0), stop)
+	ctx, interrupts, done := lifecycle.StopOnInterrupt(context.Background())
+	err := runServer(ctx, flag.Arg(0), interrupts)
 	done()
 	if err != nil {
 		log.Fatal(err)
@@ -67,7 +67,7 @@ func main() {
 
 // runServer serves until somebody interrupts the program. Jobs then stop at their next safe point,
 // and continue when the server is started again.
-func runServer(ctx context.Context, path string, stop <-chan struct{}) error {
+func runServer(ctx context.Context, path string, interrupts lifecycle.Interrupts) error {
 	c, err := loadConfig(path)
 	if err != nil {
 		return err
@@ -100,7 +100,7 @@ func runServer(ctx context.Context, path string, stop <-chan struct{}) error {
 		return err
 	}
 	figures := metrics.New(place.NCN, place.Jobs(), logs)
-	jobs := place.Jobs(lifecycle.WithStop(stop), tell, lifecycle.WithObserver(figures.Observe))
+	jobs := place.Jobs(interrupts.Option(), tell, lifecycle.WithObserver(figures.Observe))
 	s := api.New(api.Config{
 		Site: place.NCN, Jobs: jobs, Authorize: tokens.Authorize, TokenURL: c.Tokens.URL,
 		Cluster: place.File.Cluster, BasePath: c.BasePath, GlobalData: c.GlobalData, Docs: c.Docs,
@@ -116,8 +116,9 @@ func runServer(ctx context.Context, path string, stop <-chan struct{}) error {
 	defer web.shutdownAndWait()
 	web.work.Go(func() {
 		select {
-		case <-stop:
-			logs.Info("stopping at the next safe point of each job; a second signal interrupts the running steps")
+		case <-interrupts.WindDown:
+			logs.Info("stopping at the next safe point of each job; except after SIGTERM, nodes that are erased " +
+				"or off are finished first; a second signal interrupts the running steps")
 		case <-ctx.Done():
 		}
 	})

@@ -63,8 +63,8 @@ func main() {
 		log.Fatal(err)
 	}
 	s.NCN.Observer = func(e lifecycle.Event) { log.Print(e) }
-	ctx, stop, done := lifecycle.StopOnInterrupt(context.Background())
-	err = upgrade(ctx, newJobService(s.NCN).With(lifecycle.WithStop(stop)), os.Args[2], os.Args[3], os.Args[4:])
+	ctx, interrupts, done := lifecycle.StopOnInterrupt(context.Background())
+	err = upgrade(ctx, newJobService(s.NCN).With(interrupts.Option()), os.Args[2], os.Args[3], os.Args[4:])
 	done()
 	if err = errors.Join(err, s.Close()); err != nil {
 		log.Fatal(err)

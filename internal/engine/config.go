@@ -20,6 +20,9 @@ type Config struct {
 	Owner     string
 	Now       func() time.Time
 	Stop      <-chan struct{} // when closed, the run stops at its next safe point
+	WindDown  <-chan struct{} // for the scheduler, which tells its runs
+
+	readJobRequests JobRequestReader // nil without a job
 }
 
 // NewConfig returns the defaults, changed by opts.
@@ -30,8 +33,9 @@ func NewConfig(opts ...lifecycle.Option) Config {
 	}
 	c := Config{
 		Journal: set.Journal.(journal.Journal), Actor: set.Actor, Request: set.Request, Owner: set.Owner, Now: set.Now,
-		Stop: set.Stop,
+		Stop: set.Stop, WindDown: set.WindDown,
 	}
+	c.readJobRequests, _ = set.JobRequests.(JobRequestReader)
 	for _, f := range set.Observers {
 		c.Observers = append(c.Observers, f.(lifecycle.Observer))
 	}

@@ -149,12 +149,13 @@ func checkCanResumeOrRetry(records []journal.Record, again bool) error {
 
 // replayRecords restores the driver's state from the records.
 func (d *driver) replayRecords(records []journal.Record) {
+	forgetIntent := func() {}
 	for _, r := range records {
 		switch r.Type {
+		case journal.RecordWithdrawal:
+			forgetIntent()
 		case journal.RecordIntent:
-			d.intents[r.Step] = true
-			d.begun[r.Step] = true
-			d.changed = true
+			forgetIntent = d.noteIntent(r.Step)
 			delete(d.results, r.Step)
 		case journal.RecordResult:
 			if r.Kind != lifecycle.Unknown { // an unknown outcome stays an open intent, so that the effect is checked

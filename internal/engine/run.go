@@ -203,22 +203,7 @@ func (d *driver) SafePoint(ctx context.Context) error {
 	if err := d.observers.FirstPanic(); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(d.plan.Steps, d.hasBegunCommitStep) {
-		return nil
-	}
-	asked, err := cancelRequests(ctx, d.Journal, d.plan.ID)
-	if err != nil {
-		return stopError{err}
-	}
-	if len(asked) > d.oldRequests {
-		r := asked[d.oldRequests]
-		return lifecycle.Canceled.Errorf("canceled by %s: %s", r.Actor, r.Reason)
-	}
-	return nil
-}
-
-func (d *driver) hasBegunCommitStep(s lifecycle.Step) bool {
-	return s.Commits && (d.intents[s.ID] || d.results[s.ID].Outcome != "")
+	return d.checkRequests(ctx, "")
 }
 
 // runStep executes one step and records its result.
@@ -236,8 +221,7 @@ func (d *driver) runStep(ctx context.Context, s lifecycle.Step) error {
 		outcome, err = d.attemptAndRecover(blockers.Attach(ctx), s)
 		return err
 	})
-	var stop stopError
-	if errors.As(err, &stop) {
+	if leavesNoResult(err) {
 		return err
 	}
 	if err != nil && ctx.Err() != nil {
@@ -380,15 +364,10 @@ func (d *driver) attemptStep(parent context.Context, s lifecycle.Step) (lifecycl
 			return "", err
 		}
 	}
-	if s.Effect != lifecycle.Read {
-		if err := d.appendRecord(parent, journal.Record{Type: journal.RecordIntent, Step: s.ID}); err != nil {
-			return "", stopError{err}
-		}
-		d.intents[s.ID] = true
-		d.begun[s.ID] = true
-		d.changed = true
+	if s.Effect == lifecycle.Read {
+		return lifecycle.OutcomeDone, s.Do(ctx)
 	}
-	if err := s.Do(ctx); err != nil {
+	if err := d.makeChange(parent, ctx, s); err != nil {
 		return d.checkEffectAfterError(parent, s, err)
 	}
 	return lifecycle.OutcomeDone, nil
@@ -402,7 +381,7 @@ func (d *driver) checkEffectAfterError(parent context.Context, s lifecycle.Step,
 	default:
 		return "", err
 	}
-	if s.Effect == lifecycle.Read || parent.Err() != nil {
+	if parent.Err() != nil || leavesNoResult(err) {
 		return "", err
 	}
 	if s.Done == nil {
@@ -458,6 +437,7 @@ func (d *driver) stepContextWithTimeout(
 
 func (d *driver) stepContext(parent context.Context, s lifecycle.Step) context.Context {
 	ctx := context.WithValue(parent, runenv.DriverKey{}, d)
+	ctx = context.WithValue(ctx, runenv.BeginEffectKey{}, nil) // hides that of an enclosing run
 	return context.WithValue(ctx, runenv.ExecutionKey{}, lifecycle.Execution{
 		Run: d.plan.ID, Target: d.plan.Target, Step: s.ID, Epoch: d.lease.Epoch, Begun: d.intents[s.ID], Actor: d.Actor,
 		Request: d.Request,
@@ -508,12 +488,12 @@ func (d *driver) recordEarlyEndCause(ctx context.Context, cause error) error {
 	if cause == nil || d.endingCause != nil || !d.changed || len(d.plan.Finally) == 0 {
 		return nil //nolint:nilerr // the cause is not an error of this function
 	}
-	asked, err := cancelRequests(ctx, d.Journal, d.plan.ID)
+	asked, err := d.readRequests(ctx)
 	if err != nil {
 		return err
 	}
 	// Only a further cancellation ends the waits of Finally steps.
-	d.oldRequests = min(d.oldRequests+1, len(asked))
+	d.oldRequests = min(d.oldRequests+1, len(asked.Cancels))
 	return d.appendRecord(ctx, journal.Record{
 		Type: journal.RecordEnding, Kind: lifecycle.KindOf(cause), Message: cause.Error(), OldRequests: d.oldRequests,
 		Causes: journal.CausesOf(cause),
@@ -560,9 +540,12 @@ func (d *driver) appendRecord(ctx context.Context, rec journal.Record) error {
 	return d.Journal.Append(ctx, d.lease, rec)
 }
 
+// lastWriteTimeout limits a write to the journal that outlives the run's context.
+const lastWriteTimeout = 10 * time.Second
+
 // releaseLease releases the target, even when ctx is canceled.
 func (d *driver) releaseLease(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastWriteTimeout)
 	defer cancel()
 	return d.Journal.Release(ctx, d.lease)
 }
@@ -641,6 +624,7 @@ func planRecord(p *lifecycle.Plan) *journal.PlanRecord {
 		for _, s := range steps {
 			out = append(out, journal.StepRecord{
 				ID: s.ID, Summary: s.Summary, Effect: s.Effect, Help: s.Help, Args: compactJSON(s.Args),
+				Disrupts: s.Disrupts || s.Commits,
 			})
 		}
 		return out

@@ -19,6 +19,9 @@ type Settings struct {
 	Owner     string
 	Now       func() time.Time
 	Stop      <-chan struct{}
+	WindDown  <-chan struct{}
+
+	JobRequests any // an engine.JobRequestReader, or nil
 }
 
 // DriverKey is the key of the Driver in a step's context.
@@ -26,6 +29,9 @@ type DriverKey struct{}
 
 // ExecutionKey is the key of the lifecycle.Execution in a step's context.
 type ExecutionKey struct{}
+
+// BeginEffectKey is the key of the func() error behind lifecycle.BeginEffect, in the context of Do.
+type BeginEffectKey struct{}
 
 // DryRunKey is the key of the value true in the context of a dry run.
 type DryRunKey struct{}

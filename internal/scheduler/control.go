@@ -41,8 +41,8 @@ func (c Control) Pause(ctx context.Context, because string) error {
 	return c.recordRequestInJournal(ctx, ActionPause, "", because)
 }
 
-// Stop is [Control.Pause], and also stops the running hosts at their next safe point. Their runs
-// stay open, and no process drives the rollout until [Control.Resume] or [Control.Cancel].
+// Stop is [Control.Pause], and also stops the intact hosts at their next safe point. Once the other
+// hosts have ended, no process drives the rollout until [Control.Resume] or [Control.Cancel].
 func (c Control) Stop(ctx context.Context, because string) error {
 	return c.recordRequestInJournal(ctx, ActionStop, "", because)
 }

@@ -30,7 +30,6 @@ type State struct {
 	BlockedSince time.Time          // since when outages keep every host from running; zero when they do not
 	Blocker      string             // recorded: the reasons to start no host that only the driver knows
 
-	cancels int // requests to cancel since the last retry
 }
 
 // HostState is the state of one host of a rollout: waiting, running or ended.

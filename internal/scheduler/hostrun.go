@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -56,23 +55,10 @@ func (d *driver) launchHostRun(ctx context.Context, i int, resume bool) {
 		journal: &hostJournal{Journal: d.Journal, rollout: d.lease},
 	}
 	d.running[i] = h
-	for range d.state.cancels { // a second request ends the waits of Finally steps
-		h.journal.requestCancel("rollout "+d.rollout.ID, "canceled "+d.state.Canceled)
-	}
-	if held := d.state.Hosts[i].Held; held != "" {
-		h.journal.requestCancel("rollout "+d.rollout.ID, "held "+held)
-	}
 	go func() {
 		err, open := h.driveToEnd(ctx, resume)
 		d.results <- h.attachRun(ctx, hostResult{host: i, err: err, open: open})
 	}()
-}
-
-// cancelHostRun cancels a host's run at its next safe point; its Finally steps run.
-func (d *driver) cancelHostRun(i int, actor, because string) {
-	if h := d.running[i]; h != nil {
-		h.journal.requestCancel(actor, because)
-	}
 }
 
 // driveToEnd runs the host's plan to its end, unless the rollout is stopped.
@@ -99,7 +85,7 @@ func (h *hostRun) driveToEnd(ctx context.Context, resume bool) (err error, open 
 			return nil, false
 		case lifecycle.StateOf(err) != "" && lifecycle.StateOf(err) != lifecycle.StateOpen:
 			return err, false
-		case h.isStopping(ctx):
+		case h.isStopping(ctx), errors.As(err, new(stoppedError)), h.isLockedError(err) && h.isWindingDown(ctx):
 			return nil, true
 		case h.isLockedError(err) && (!h.isUnfinishedAndLockedElsewhere(err) || time.Since(free) < hostReleaseTimeout):
 			attempt-- // another run on the target is no failure of the host
@@ -126,8 +112,8 @@ func (h *hostRun) driveToEnd(ctx context.Context, resume bool) (err error, open 
 
 // planAndRun plans and runs the host. again means that err is a temporary error of the journal.
 func (h *hostRun) planAndRun(ctx context.Context) (again bool, err error) {
-	if why := h.journal.cancelCause(); why != nil {
-		return false, &lifecycle.StateError{Run: h.id, State: lifecycle.StateCanceled, Err: why}
+	if err := h.checkMayStart(ctx); err != nil {
+		return false, err
 	}
 	planning, cancel := context.WithTimeout(ctx, lifecycle.DefaultStepTimeout)
 	defer cancel()
@@ -172,8 +158,10 @@ func (h *hostRun) resumeRetryOrStart(ctx context.Context) (again bool, err error
 		return lifecycle.KindOf(err).Temporary(), lifecycle.Wrap(err, h.name)
 	case status.State == lifecycle.StateDone:
 		return false, nil
-	case status.State != lifecycle.StateOpen && int64(len(records)) <= h.rev && h.journal.cancelCause() == nil:
-		// it ended before this start
+	case status.State != lifecycle.StateOpen && int64(len(records)) <= h.rev: // it ended before this start
+		if err := h.checkMayStart(ctx); err != nil {
+			return false, err
+		}
 		take = engine.Retry
 	case status.State != lifecycle.StateOpen:
 		return false, lifecycle.Wrap(&lifecycle.StateError{
@@ -194,7 +182,7 @@ func (h *hostRun) resumeRetryOrStart(ctx context.Context) (again bool, err error
 
 func (h *hostRun) runOptions() []lifecycle.Option {
 	return []lifecycle.Option{
-		engine.WithJournal(h.journal), lifecycle.WithStop(h.d.stopHosts),
+		engine.WithJournal(h.journal), lifecycle.WithStop(h.d.stopHosts), engine.WithJobRequests(h.readRequests),
 		lifecycle.WithObserver(h.d.notifyObservers), lifecycle.WithClock(h.d.Now),
 		lifecycle.WithObserver(h.unblockRun),
 		lifecycle.WithActor(h.d.Actor), lifecycle.WithRequestID(h.d.Request), lifecycle.WithOwner(h.d.Owner),
@@ -255,14 +243,10 @@ func (h *hostRun) sleepBeforeRetry(ctx context.Context, attempt int) {
 	}
 }
 
-// hostJournal is the journal for the run of one host. A hostJournal adds the rollout's own requests
-// to the run, and is safe for concurrent use.
+// hostJournal is the journal for the run of one host.
 type hostJournal struct {
 	journal.Journal
 	rollout journal.Lease
-
-	mu       sync.Mutex
-	requests []journal.Request
 }
 
 // Append refuses to begin a run when the rollout has lost its lease: nobody would drive the run to
@@ -274,33 +258,4 @@ func (j *hostJournal) Append(ctx context.Context, lease journal.Lease, rec journ
 		}
 	}
 	return j.Journal.Append(ctx, lease, rec)
-}
-
-// requestCancel cancels the run at its next safe point.
-func (j *hostJournal) requestCancel(actor, because string) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.requests = append(j.requests, journal.Request{Action: journal.ActionCancel, Actor: actor, Reason: because})
-}
-
-// cancelCause returns why the run was canceled, or nil.
-func (j *hostJournal) cancelCause() error {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if len(j.requests) == 0 {
-		return nil
-	}
-	return lifecycle.Canceled.Errorf("canceled by %s: %s", j.requests[0].Actor,
-		j.requests[0].Reason)
-}
-
-// Signals returns the journal's requests, and the rollout's.
-func (j *hostJournal) Signals(ctx context.Context, run string) ([]journal.Request, error) {
-	asked, err := j.Journal.Signals(ctx, run)
-	if err != nil {
-		return nil, err
-	}
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return append(asked[:len(asked):len(asked)], j.requests...), nil
 }

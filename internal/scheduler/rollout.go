@@ -88,7 +88,7 @@ func (r *Rollout) newDriver(opts []lifecycle.Option) *driver {
 		r.ID = "rollout-" + randid.New(c.Now())
 	}
 	return &driver{Config: c, observers: guard.NewObservers[lifecycle.Event](c.Observers), rollout: r,
-		results: make(chan hostResult), stopHosts: make(chan struct{})}
+		results: make(chan hostResult), stopHosts: make(chan struct{}), windDownWake: c.WindDown}
 }
 
 // planArgs is the part of a rollout that the journal stores. A resumed rollout uses the stored
@@ -184,7 +184,7 @@ type driver struct {
 	rules           *decider
 	state           State
 	index           map[string]int
-	open            []int // hosts that an earlier driver began
+	open            []int // hosts that have begun, and do not run
 	handledRequests int   // number of requests that were handled
 	isConfirmed     bool  // Confirm has passed
 	oldRequests     int   // number of requests before the last retry, which no longer cancel the rollout
@@ -192,10 +192,12 @@ type driver struct {
 	observerMu sync.Mutex // one event at a time
 	observers  *guard.Observers[lifecycle.Event]
 
+	requests        *requestReader
 	running         map[int]*hostRun
 	failures        map[int]error // of the hosts whose run failed in this process
 	results         chan hostResult
 	stopHosts       chan struct{}    // closed: the runs of hosts stop at their next safe point, and stay open
+	windDownWake    <-chan struct{}  // WindDown, until it has ended a wait
 	stopCause       error            // why the rollout stopped; nil while it runs
 	blockers        *engine.Blockers // of the rollout itself
 	lastBlockReason string           // the last reported reason why nothing is started
@@ -308,7 +310,7 @@ func (d *driver) initState(a planArgs, s State) (err error) {
 	}
 	d.rollout.markHostsForOtherDriver(&s)
 	d.state, d.running, d.index = s, map[int]*hostRun{}, s.indexByHost()
-	d.failures = map[int]error{}
+	d.failures, d.requests = map[int]error{}, newRequestReader(d)
 	return nil
 }
 
@@ -316,7 +318,6 @@ func (d *driver) initState(a planArgs, s State) (err error) {
 func (d *driver) driveRollout(ctx context.Context) error {
 	start := d.Now()
 	d.emitEvent(lifecycle.Event{Type: lifecycle.EventJob})
-	d.pollControlRequests(ctx) // a request to cancel must take effect before any further step
 	state, err := d.runHosts(jobscope.New(ctx))
 	if d.stopCause == nil {
 		d.recordEnd(ctx, state, err)
@@ -353,12 +354,6 @@ func (d *driver) driveRollout(ctx context.Context) error {
 func (d *driver) runHosts(ctx context.Context) (lifecycle.State, error) {
 	d.blockers = d.newBlockers(ctx, "")
 	defer d.blockers.Close()
-	for _, i := range d.open {
-		// A canceled run has only its Finally steps left, which must not wait for another driver.
-		if d.stopCause == nil && (d.state.Hosts[i].driverErr == nil || d.state.Canceled != "") {
-			d.launchHostRun(ctx, i, true)
-		}
-	}
 	state := lifecycle.StateOpen
 	for state == lifecycle.StateOpen && d.stopCause == nil {
 		state = d.decideAndWait(ctx)
@@ -400,11 +395,19 @@ func (d *driver) describeHostsLeftBehind(ctx context.Context) string {
 // [lifecycle.StateOpen] until all hosts have ended.
 func (d *driver) decideAndWait(ctx context.Context) lifecycle.State {
 	d.pollControlRequests(ctx)
+	if why := d.windDownCause(); why != nil && d.stopCause == nil {
+		d.windDown(ctx, why)
+		return lifecycle.StateOpen
+	}
+	d.resumeOpenHosts(ctx)
 	d.callAdmitHook(ctx)
 	d.state.clampFutureTimes(d.Now())
 	var next Decision
 	outIsFresh := d.rollout.Unavailable == nil
 	for again := true; again && d.stopCause == nil; {
+		if d.windDownCause() != nil {
+			return lifecycle.StateOpen
+		}
 		next = d.rules.decideNext(&d.state, d.Now())
 		if !outIsFresh && d.rules.dependsOnOutages(&d.state, next) {
 			d.refreshOutages(ctx)
@@ -650,6 +653,8 @@ func (d *driver) waitForEvent(ctx context.Context, until time.Time) {
 	case <-d.Stop:
 		d.stopRollout(errAskedToStop())
 		return
+	case <-d.windDownWake:
+		d.windDownWake = nil
 	case <-timer.C:
 	case res := <-d.results:
 		d.handleHostResult(ctx, res)
@@ -703,7 +708,11 @@ func (d *driver) handleHostResult(ctx context.Context, res hostResult) {
 		if res.err != nil {
 			d.stopRollout(lifecycle.Wrap(res.err, h.Host))
 		}
+		d.open = append(d.open, res.host)
 		return
+	}
+	if errors.Is(res.err, lifecycle.Canceled) && d.state.Canceled == "" { // the run has seen the request first
+		d.pollControlRequests(ctx)
 	}
 	rec := journal.Record{Type: journal.RecordResult, Step: h.Host, Outcome: lifecycle.OutcomeDone}
 	delete(d.failures, res.host)
@@ -962,9 +971,6 @@ func (d *driver) pollControlRequests(ctx context.Context) {
 			d.applyControlRequest(ctx, asked[d.handledRequests])
 		}
 	}
-	if err := d.state.CheckNotStopped(); err != nil {
-		d.stopRollout(err)
-	}
 }
 
 func (d *driver) applyControlRequest(ctx context.Context, req journal.Request) {
@@ -974,14 +980,11 @@ func (d *driver) applyControlRequest(ctx context.Context, req journal.Request) {
 	switch {
 	case s.consumeRecordedSkip(req, d.index):
 	case !s.applyControlRequest(req, d.index):
-		if !known || req.Time.After(s.Hosts[i].Started) { // else the request took effect before the host began
+		// Otherwise the request took effect before the host began, or the host's run obeys it.
+		if !known || req.Time.After(s.Hosts[i].Started) && !s.Hosts[i].isRunning() {
 			d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait,
 				Detail: fmt.Sprintf("request %q %s is ignored: the action or host is unknown, or the host has begun",
 					req.Action, formatActorAndReason(req))})
-		}
-	case isCancelRequest(req):
-		for i := range d.running {
-			d.cancelHostRun(i, req.Actor, req.Reason)
 		}
 	case action == ActionUnhold:
 		d.isConfirmed = false

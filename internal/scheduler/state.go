@@ -305,7 +305,6 @@ func (s *State) applyControlRequest(req journal.Request, index map[string]int) b
 		s.Stopped = false
 	case isCancelRequest(req):
 		s.Canceled = formatActorAndReason(req)
-		s.cancels++
 	case action == ActionHold && waits:
 		s.Hosts[i].Held = formatActorAndReason(req)
 	case action == ActionUnhold && known:

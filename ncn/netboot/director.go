@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -39,6 +40,8 @@ type director struct {
 	reader orderReader
 	report appendFunc
 	index  *addressIndex
+	// isCanceled reports whether the job of an order was canceled.
+	isCanceled func(context.Context, *order) (bool, error)
 	// turns serialize the requests of a client, so that a flood stores no further events
 	turns [256]chan struct{}
 }
@@ -47,6 +50,9 @@ func newDirector(j journal.Journal, files bootsrv.Config) *director {
 	d := &director{
 		files: files, reader: j, index: newAddressIndex(j),
 		report: newAppendFunc(j, "the node's installer", eventFetched, eventAsked, eventBegun, eventDone, eventFailed),
+		isCanceled: func(ctx context.Context, o *order) (bool, error) {
+			return scheduler.IsRunCanceled(ctx, j, o.run, o.Node)
+		},
 	}
 	for i := range d.turns {
 		d.turns[i] = make(chan struct{}, 1)
@@ -261,6 +267,9 @@ func (d *director) answerBegin(ctx context.Context, o *order, m message) (_ stri
 func (d *director) beginIfAdmitted(ctx context.Context, run, secret string) (*order, error) {
 	o, err := readOrder(ctx, d.reader, run)
 	if err == nil && o.secret == secret && o.isAdmitted(time.Now()) {
+		if isCanceled, err := d.isCanceled(ctx, o); err != nil || isCanceled { // the driver may not know yet
+			return o, err
+		}
 		o, err = d.report(ctx, run, event{Type: eventBegun, Secret: secret})
 	}
 	if err != nil || o.stage != ncn.InstallBegun {

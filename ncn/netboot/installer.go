@@ -372,9 +372,9 @@ func explainMissingRun(err error, run string) error {
 // Asks returns true: the installer on the node asks before it writes.
 func (*Installer) Asks() bool { return true }
 
-// Admit lets the installer that has asked begin. The admission lapses after two minutes, and when
-// the run changes its driver or begins to end. Until then the installer may begin, even if the
-// driver has died. A further call renews the admission.
+// Admit lets the installer that has asked begin. The admission lapses after two minutes, when the
+// job is canceled, and when the run changes its driver or begins to end. Until then the installer
+// may begin, even if the driver has died. A further call renews the admission.
 func (i *Installer) Admit(ctx context.Context, o ncn.Order) error {
 	return lifecycle.Wrap(i.admit(ctx, o), o.Node.Name)
 }

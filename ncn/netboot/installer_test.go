@@ -500,3 +500,17 @@ func TestListedNodeGivesAddressAndAttributes(t *testing.T) {
 		})
 	})
 }
+
+func TestAdmittedInstallerDoesNotBeginAfterCancel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, o := newSite(t), newOrder("job-n1")
+		s.inRun(newOrder("job"), func(context.Context) {})
+		s.inRun(o, func(ctx context.Context) {
+			identity := s.armAndAsk(ctx, o)
+			must(t, s.Admit(ctx, o))
+			must(t, s.cfg.Journal.Signal(ctx, "job", journal.Request{Action: journal.ActionCancel}))
+			s.otherController().wantStatus(http.StatusServiceUnavailable, "/boot/begin", identity+rightMachine)
+			s.wantStage(ncn.InstallAsking)
+		})
+	})
+}

@@ -48,7 +48,7 @@ func (s *Server) jobsContract() contract {
 			{"pauseJob", "POST", "/jobs/{id}/pause", adminScopes, ok,
 				"Start no further host", s.newHaltHandler((*job.Service).Pause)},
 			{"stopJob", "POST", "/jobs/{id}/stop", adminScopes, ok,
-				"Pause a job, and stop running hosts at their next safe point", s.newHaltHandler((*job.Service).Stop)},
+				"Pause a job, and stop intact hosts at their next safe point", s.newHaltHandler((*job.Service).Stop)},
 			{"cancelJob", "POST", "/jobs/{id}/cancel", adminScopes, ok,
 				"End a job; the final steps of running hosts still run", s.newHaltHandler((*job.Service).Cancel)},
 			{"resumeJob", "POST", "/jobs/{id}/resume", adminScopes, ok,

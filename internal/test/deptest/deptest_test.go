@@ -100,7 +100,7 @@ func TestAllowedImports(t *testing.T) {
 		"ncn/internal/step":    {"", "journal"},
 		"ncn/sshrun":           {"", "ncn/internal/shell", "journal"},
 		"ncn/kubeadm":          {"", "kube", "ncn", "ncn/internal/scriptdir"},
-		"ncn/netboot":          {"", "bootsrv", "ncn", "internal/printable", "journal"},
+		"ncn/netboot":          {"", "bootsrv", "ncn", "internal/printable", "internal/scheduler", "journal"},
 		"ncn/cmdinstall":       {"", "ncn", "internal/process"},
 		"ncn/csm": {
 			"", "backup", "bss", "kube", "ncn", "power", "internal/cache", "internal/guard", "internal/httpx",

@@ -153,7 +153,7 @@ func (r *Restart) checkMayCutPower(ctx context.Context) error {
 	if id, silent := r.Machine.Inspect(ctx); silent != nil || id.Stopping {
 		return ctx.Err()
 	}
-	if err := r.MayCutPower(ctx); err != nil {
+	if err := step.ChainChecks(r.MayCutPower, step.CheckInterrupted)(ctx); err != nil {
 		return fmt.Errorf("the node has not shut down, and its power is not cut: %w", err)
 	}
 	return nil
@@ -162,7 +162,7 @@ func (r *Restart) checkMayCutPower(ctx context.Context) error {
 // CutPowerStep turns the node off at once.
 func (r *Restart) CutPowerStep(before ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
-		ID: stepid.PowerOff, Effect: lifecycle.Idempotent, Timeout: shutdownTimeout + step.PowerTimeout,
+		ID: stepid.PowerOff, Effect: lifecycle.Idempotent, Disrupts: true, Timeout: shutdownTimeout + step.PowerTimeout,
 		Summary:      "turn " + r.Machine.Node.Name + " off, and check that it is off" + r.describeWiring(),
 		Help:         "Check the node's power state and console, and the address of its BMC.",
 		Done:         r.BMC.IsOff,
@@ -230,6 +230,7 @@ func (r *Restart) PowerOnStep(before step.Check) lifecycle.Step {
 // verifies. The step sets the boot override again if it is gone, as after an earlier attempt.
 func (r *Restart) PowerOnForNetbootStep(before step.Check) lifecycle.Step {
 	s := r.PowerOnStep(before)
+	s.Disrupts = true // the boot may erase a node that the run has found off
 	s.Do = func(ctx context.Context) error {
 		if isSet, _ := r.BMC.isSetToBootFromNetwork(ctx); !isSet {
 			if err := r.BMC.setOneTimeBootDevice(ctx, power.PXE); err != nil {
@@ -275,6 +276,9 @@ func (r *Restart) recordLastFetchAndTurnOn(ctx context.Context) error {
 			return err == nil, "", err
 		})
 	if err != nil {
+		return err
+	}
+	if err := lifecycle.BeginEffect(ctx); err != nil {
 		return err
 	}
 	r.seen.fetched = &last
@@ -323,7 +327,7 @@ func (r *Restart) RebootCommandSteps(before step.Check) []lifecycle.Step {
 			},
 		},
 		{
-			ID: stepid.Reboot, Effect: lifecycle.Idempotent, Timeout: r.Timeout + step.PowerTimeout,
+			ID: stepid.Reboot, Effect: lifecycle.Idempotent, Disrupts: true, Timeout: r.Timeout + step.PowerTimeout,
 			Summary: "reboot " + node.Name + " by a command",
 			Help:    "Check the node's console. Without a BMC, nothing can end a shutdown that hangs.",
 			Done: func(ctx context.Context) (bool, error) {

@@ -220,7 +220,7 @@ func (e Etcd) writeSnapshot(ctx context.Context, out io.Writer, created time.Tim
 // the wipe come first.
 func (e Etcd) LeaveStep(before step.Check) lifecycle.Step {
 	return lifecycle.Step{
-		ID: stepid.EtcdLeave, Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
+		ID: stepid.EtcdLeave, Effect: lifecycle.Idempotent, Disrupts: true, Timeout: step.SettleTimeout,
 		Summary: fmt.Sprintf("take %s out of etcd, which tolerates %d more failures now, and %d until the node is back",
 			e.Machine.Node.Name, e.Member.Tolerance, e.Member.Lowest),
 		Done: func(ctx context.Context) (bool, error) {

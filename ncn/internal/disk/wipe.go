@@ -40,7 +40,7 @@ func (w Wiper) WipeStep(before step.Check) lifecycle.Step {
 		summary += "; erase the partition tables of the system's disks"
 	}
 	return lifecycle.Step{
-		ID: stepid.Wipe, Effect: lifecycle.OneShot, Timeout: wipeTimeout, Summary: summary,
+		ID: stepid.Wipe, Effect: lifecycle.OneShot, Timeout: wipeTimeout, Summary: summary, Disrupts: true,
 		Help: "If a disk is mounted, foreign or new: correct that, and make a new plan.",
 		Done: w.isWiped, Precondition: before, Do: w.wipeDisks,
 	}
@@ -113,6 +113,9 @@ func (w Wiper) wipeDisks(ctx context.Context) error {
 	}
 	digest, err := w.recheckDisksAndDigest(ctx)
 	if err != nil {
+		return err
+	}
+	if err := lifecycle.BeginEffect(ctx); err != nil {
 		return err
 	}
 	// again: this process may have been paused, and another one may have ended the run

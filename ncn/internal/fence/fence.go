@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -34,7 +35,7 @@ func ReaderWithLeaseCheck(ctx context.Context, r io.Reader) io.Reader {
 type fencedPower struct{ power.Controller }
 
 func (f fencedPower) Do(ctx context.Context, b power.BMC, a power.Action) error {
-	if err := lifecycle.CheckLease(ctx); err != nil {
+	if err := checkMayDisrupt(ctx); err != nil {
 		return err
 	}
 	return f.Controller.Do(ctx, b, a)
@@ -117,14 +118,14 @@ func (f fencedKube) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid st
 }
 
 func (f fencedKube) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
-	if err := lifecycle.CheckLease(ctx); err != nil {
+	if err := checkMayEvict(ctx); err != nil {
 		return err
 	}
 	return f.API.Evict(ctx, p, grace)
 }
 
 func (f fencedKube) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
-	if err := lifecycle.CheckLease(ctx); err != nil {
+	if err := checkMayEvict(ctx); err != nil {
 		return err
 	}
 	return f.API.DeletePod(ctx, p, grace)
@@ -140,8 +141,29 @@ func (f fencedEtcd) Add(ctx context.Context, peer string) (etcd.Member, error) {
 }
 
 func (f fencedEtcd) Remove(ctx context.Context, id uint64) error {
-	if err := lifecycle.CheckLease(ctx); err != nil {
+	if err := checkMayDisrupt(ctx); err != nil {
 		return err
 	}
 	return f.Cluster.Remove(ctx, id)
+}
+
+// checkMayDisrupt also reads the job's requests in the two steps that may wait for their service,
+// and change nothing before this call.
+func checkMayDisrupt(ctx context.Context) error {
+	if e, _ := lifecycle.ExecutionFrom(ctx); e.Step == stepid.PowerOff || e.Step == stepid.EtcdLeave {
+		if err := lifecycle.BeginEffect(ctx); err != nil {
+			return err
+		}
+	}
+	return lifecycle.CheckLease(ctx)
+}
+
+// checkMayEvict makes each eviction of a drain a safe point: a budget may delay it for an hour.
+func checkMayEvict(ctx context.Context) error {
+	if e, _ := lifecycle.ExecutionFrom(ctx); e.Step == stepid.Drain {
+		if err := lifecycle.SafePoint(ctx); errors.Is(err, lifecycle.Canceled) {
+			return err
+		}
+	}
+	return lifecycle.CheckLease(ctx)
 }

@@ -67,10 +67,7 @@ func (d Drain) drainOptions() []kube.Option {
 // failure it uncordons the node.
 func (d Drain) cordonAndEvict(ctx context.Context) error {
 	node := d.Outage.Node.Name
-	err := d.waitForEtcdAndPostgres(ctx)
-	if err == nil {
-		err = d.cordonWhenCapacityAllows(ctx)
-	}
+	err := step.ChainChecks(d.waitForEtcdAndPostgres, step.CheckInterrupted, d.cordonWhenCapacityAllows)(ctx)
 	if err == nil && d.GoesDown {
 		err = database.MovePostgresLeaders(ctx, d.Node.API, node, d.databaseOptions()...)
 		if d.WaivesPostgres && (errors.Is(err, lifecycle.Timeout) || errors.Is(err, lifecycle.Precondition)) {

@@ -1,0 +1,153 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/runenv"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// JobRequests are the requests to a job that concern one of its runs.
+type JobRequests struct {
+	Cancels []journal.Request // oldest first; a second one ends the waits of Finally steps
+	// These two fields apply only while the target is intact: see [lifecycle.Step.Disrupts].
+	Excluded error // ends the run
+	Stopped  error // leaves the run open
+}
+
+// JobRequestReader returns every request that was recorded before the call.
+type JobRequestReader func(context.Context) (JobRequests, error)
+
+// WithJobRequests makes the run obey the requests to its job, besides its own.
+func WithJobRequests(read JobRequestReader) lifecycle.Option {
+	return func(set *runenv.Settings) { set.JobRequests = read }
+}
+
+// notBegunError means that a request has kept a step from beginning. The step gets no result.
+type notBegunError struct{ error }
+
+func (e notBegunError) Unwrap() error { return e.error }
+
+// checkRequests returns an error if a recorded request stops or ends the run here. The intent of
+// the step withoutEffect, which may be "", does not count.
+func (d *driver) checkRequests(ctx context.Context, withoutEffect string) error {
+	isIntact := true
+	for _, s := range d.plan.Steps {
+		switch {
+		case !s.Commits && !s.Disrupts, s.ID == withoutEffect, !d.mayHaveActed(s.ID):
+		case s.Commits:
+			return nil
+		default:
+			isIntact = false
+		}
+	}
+	asked, err := d.readRequests(ctx)
+	switch {
+	case err != nil:
+		return stopError{err}
+	case len(asked.Cancels) > d.oldRequests:
+		return CancelError(asked.Cancels[d.oldRequests])
+	case isIntact && asked.Excluded != nil && !d.isInFinally():
+		return asked.Excluded
+	case isIntact && asked.Stopped != nil:
+		return stopError{asked.Stopped}
+	}
+	return nil
+}
+
+// CancelError returns the error of a run that the request has canceled.
+func CancelError(r journal.Request) error {
+	return lifecycle.Canceled.Errorf("canceled by %s: %s", r.Actor, r.Reason)
+}
+
+// readRequests returns the job's requests, with the run's own cancellations first.
+func (d *driver) readRequests(ctx context.Context) (asked JobRequests, err error) {
+	own, err := cancelRequests(ctx, d.Journal, d.plan.ID)
+	if err == nil && d.readJobRequests != nil {
+		asked, err = d.readJobRequests(ctx)
+	}
+	asked.Cancels = slices.Concat(own, asked.Cancels)
+	return asked, err
+}
+
+// mayHaveActed is false for a step that was found done without an intent, and for a step that a
+// retry has yet to repeat.
+func (d *driver) mayHaveActed(step string) bool {
+	outcome := d.results[step].Outcome
+	return d.intents[step] || outcome == lifecycle.OutcomeDone || outcome != "" && d.begun[step]
+}
+
+func (d *driver) isInFinally() bool { return d.currentStep > len(d.plan.Steps) }
+
+// makeChange records the intent of a step, and calls Do. The requests are read before the intent,
+// and again once the intent is durable, so no request is older than an intent that stands.
+func (d *driver) makeChange(parent, ctx context.Context, s lifecycle.Step) error {
+	isRepeated := d.intents[s.ID]
+	if !d.isInFinally() {
+		if err := d.checkRequests(parent, ""); err != nil && isRepeated {
+			return err
+		} else if err != nil {
+			return notBegunError{err}
+		}
+	}
+	if err := d.appendRecord(parent, journal.Record{Type: journal.RecordIntent, Step: s.ID}); err != nil {
+		return stopError{err}
+	}
+	forget := d.noteIntent(s.ID)
+	if isRepeated || d.isInFinally() {
+		return s.Do(ctx)
+	}
+	refusal := d.checkRequests(parent, s.ID)
+	if refusal == nil {
+		var err error
+		if refusal, err = d.doUnlessRefused(parent, ctx, s); refusal == nil {
+			return err
+		}
+	}
+	if err := d.recordWithdrawal(parent, s.ID); err != nil {
+		return stopError{chainErrors(refusal, err)}
+	}
+	forget()
+	return notBegunError{refusal}
+}
+
+// doUnlessRefused calls Do. refusal is set if [lifecycle.BeginEffect] has made Do fail.
+func (d *driver) doUnlessRefused(parent, ctx context.Context, s lifecycle.Step) (refusal, err error) {
+	begin := sync.OnceValue(func() error {
+		if refusal = d.checkRequests(parent, s.ID); refusal != nil {
+			return lifecycle.Canceled.Errorf("%s", refusal.Error()) // no step retries this kind
+		}
+		return nil
+	})
+	if err = s.Do(context.WithValue(ctx, runenv.BeginEffectKey{}, begin)); err == nil {
+		return nil, nil
+	}
+	return refusal, err
+}
+
+// recordWithdrawal also works after ctx has ended: the intent of a one-shot step would otherwise
+// leave its outcome unknown.
+func (d *driver) recordWithdrawal(ctx context.Context, step string) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastWriteTimeout)
+	defer cancel()
+	return d.appendRecord(ctx, journal.Record{Type: journal.RecordWithdrawal, Step: step})
+}
+
+// noteIntent applies a recorded intent to the driver's state. forget applies its withdrawal.
+func (d *driver) noteIntent(step string) (forget func()) {
+	hadBegun, hadChanged := d.begun[step], d.changed
+	d.intents[step], d.begun[step], d.changed = true, true, true
+	return func() {
+		delete(d.intents, step)
+		d.begun[step], d.changed = hadBegun, hadChanged
+	}
+}
+
+// leavesNoResult reports whether a step that returns err stays without a result.
+func leavesNoResult(err error) bool {
+	return errors.As(err, new(stopError)) || errors.As(err, new(notBegunError))
+}

@@ -1,0 +1,169 @@
+package scheduler
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// requestReader reads the requests to a rollout for the runs of its hosts. Runs that ask at the
+// same time share one read, so the journal serves at most one at a time.
+type requestReader struct {
+	d     *driver      // only its constant fields are used
+	reads atomic.Int64 // number of reads that have begun
+
+	turn          chan struct{} // a send locks the fields below, a receive unlocks them
+	lastRead      int64
+	lastErr       error
+	applied       int // number of requests
+	cancels       []journal.Request
+	stopped       error
+	held, skipped map[string]error // by host
+}
+
+func newRequestReader(d *driver) *requestReader {
+	return &requestReader{d: d, turn: make(chan struct{}, 1), held: map[string]error{}, skipped: map[string]error{}}
+}
+
+// read answers from a read of the journal that began after the call.
+func (r *requestReader) read(ctx context.Context, host string) (engine.JobRequests, error) {
+	stale := r.reads.Load()
+	select {
+	case r.turn <- struct{}{}:
+		defer func() { <-r.turn }()
+	case <-ctx.Done():
+		return engine.JobRequests{}, errInterrupted(ctx)
+	}
+	if r.lastRead <= stale {
+		read := r.reads.Add(1)
+		all, err := engine.Signals(ctx, r.d.Journal, r.d.rollout.ID)
+		if err != nil && ctx.Err() != nil { // concerns only this caller
+			return engine.JobRequests{}, err
+		}
+		r.lastRead, r.lastErr = read, err
+		for ; r.applied < len(all); r.applied++ {
+			r.apply(all[r.applied])
+		}
+	}
+	asked := engine.JobRequests{Cancels: slices.Clip(r.cancels), Excluded: cmp.Or(r.held[host], r.skipped[host])}
+	if why := cmp.Or(r.stopped, r.d.checkWindDown()); why != nil && len(r.cancels) == 0 {
+		asked.Stopped = stoppedError{why}
+	}
+	return asked, r.lastErr
+}
+
+// apply notes the next request. [Control] refuses to hold or skip a running host, so such a request
+// has raced with the host's start, and its sender was told that the host stays untouched.
+func (r *requestReader) apply(req journal.Request) {
+	switch action, host, _ := strings.Cut(req.Action, " "); {
+	case req.Action == ActionStop:
+		r.stopped = lifecycle.Canceled.Errorf("paused %s", formatActorAndReason(req))
+	case req.Action == ActionResume:
+		r.stopped = nil
+	case action == ActionHold:
+		r.held[host] = lifecycle.Canceled.Errorf("held %s", formatActorAndReason(req))
+	case action == ActionUnhold:
+		delete(r.held, host)
+	case r.applied < r.d.oldRequests:
+	case action == ActionSkip:
+		r.skipped[host] = lifecycle.Canceled.Errorf("skipped %s", formatActorAndReason(req))
+	case isCancelRequest(req):
+		r.cancels = append(r.cancels, req)
+	}
+}
+
+// stoppedError means that a host's run stays open because the rollout winds down.
+type stoppedError struct{ error }
+
+func (e stoppedError) Unwrap() error { return e.error }
+
+func (h *hostRun) readRequests(ctx context.Context) (engine.JobRequests, error) {
+	return h.d.requests.read(ctx, h.name)
+}
+
+// checkMayStart returns an error if a request forbids to begin or to reopen the host's run.
+func (h *hostRun) checkMayStart(ctx context.Context) error {
+	asked, err := h.readRequests(ctx)
+	if len(asked.Cancels) > 0 {
+		asked.Excluded = engine.CancelError(asked.Cancels[0])
+	}
+	switch {
+	case err == nil && asked.Excluded != nil:
+		return &lifecycle.StateError{Run: h.id, State: lifecycle.StateCanceled, Err: asked.Excluded}
+	case err != nil || asked.Stopped != nil:
+		return &lifecycle.StateError{Run: h.id, State: lifecycle.StateOpen, Err: cmp.Or(err, asked.Stopped)}
+	}
+	return nil
+}
+
+func (h *hostRun) isWindingDown(ctx context.Context) bool {
+	asked, err := h.readRequests(ctx)
+	return err == nil && asked.Stopped != nil
+}
+
+// checkWindDown returns an error once the channel of [lifecycle.WithWindDown] is closed.
+func (d *driver) checkWindDown() error {
+	select {
+	case <-d.WindDown:
+		return errAskedToStop()
+	default:
+		return nil
+	}
+}
+
+// windDownCause returns why only disrupted hosts go on, or nil. A rollout that is canceled, or has
+// no host left, ends instead.
+func (d *driver) windDownCause() error {
+	why := cmp.Or(d.state.CheckNotStopped(), d.checkWindDown())
+	if why == nil || d.state.Canceled != "" ||
+		!slices.ContainsFunc(d.state.Hosts, func(h HostState) bool { return h.Outcome == "" }) {
+		return nil
+	}
+	return why
+}
+
+// windDown waits for the next event, and stops the rollout once no host runs. Until then, a further
+// request can still cancel or resume the rollout.
+func (d *driver) windDown(ctx context.Context, why error) {
+	if len(d.running) == 0 {
+		d.stopRollout(why)
+		return
+	}
+	d.reportBlockReasons([]BlockReason{{
+		Rule: "paused", Detail: "stopping: intact hosts stop at a safe point, and the others are finished",
+	}})
+	d.waitForEvent(ctx, time.Time{})
+}
+
+// resumeOpenHosts launches the hosts that have begun, and do not run.
+func (d *driver) resumeOpenHosts(ctx context.Context) {
+	d.open = slices.DeleteFunc(d.open, func(i int) bool {
+		// A canceled run has only its Finally steps left, which must not wait for another driver.
+		mayRun := d.stopCause == nil && (d.state.Hosts[i].driverErr == nil || d.state.Canceled != "")
+		if mayRun {
+			d.launchHostRun(ctx, i, true)
+		}
+		return mayRun
+	})
+}
+
+// IsRunCanceled reports whether the job of a host's run was canceled.
+func IsRunCanceled(ctx context.Context, j journal.Journal, run, host string) (bool, error) {
+	id, hasJob := journal.JobOfRun(run, host)
+	if !hasJob {
+		return false, nil
+	}
+	requests, err := j.Signals(ctx, id)
+	if err != nil || !slices.ContainsFunc(requests, isCancelRequest) {
+		return false, err
+	}
+	records, err := j.Records(ctx, id)
+	return slices.ContainsFunc(requests[min(len(requests), countRequestsBeforeRetry(records)):], isCancelRequest), err
+}

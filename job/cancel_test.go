@@ -1,0 +1,198 @@
+package job_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// eraser is a kind of job, and its journal. The steps are drain, wipe, install, and finally undo.
+type eraser struct {
+	journal.Journal
+	at func(host, moment string) // such as "wipe intent"
+
+	mu      sync.Mutex
+	effects map[string]string // by host
+}
+
+func newEraser(hosts ...string) (*eraser, *job.Service) {
+	e := &eraser{Journal: journal.NewMemory(), effects: map[string]string{}}
+	r := rollout.Rollout{
+		Hosts: hosts, Plan: e.plan, Policy: rollout.Policy{MaxConcurrent: len(hosts)},
+		Planner: func(ctx context.Context, _ string, args, _ json.RawMessage) (*lifecycle.Plan, error) {
+			return e.plan(ctx, string(args[1:len(args)-1]))
+		},
+	}
+	return e, job.New(e, job.Define(job.Definition[waitSpec, struct{}]{
+		Rollout: func(string, waitSpec, struct{}) (*rollout.Rollout, error) { return new(r), nil },
+	}))
+}
+
+func (e *eraser) plan(_ context.Context, host string) (*lifecycle.Plan, error) {
+	step := func(id string) lifecycle.Step {
+		return lifecycle.Step{
+			ID: id, Effect: lifecycle.OneShot, Disrupts: id == "wipe",
+			Precondition: func(context.Context) error { e.at(host, id+" precondition"); return nil },
+			Do: func(ctx context.Context) error {
+				if id == "wipe" {
+					e.at(host, "wipe wait")
+					if err := lifecycle.BeginEffect(ctx); err != nil {
+						return err
+					}
+				}
+				e.mu.Lock()
+				defer e.mu.Unlock()
+				e.effects[host] += id + " "
+				return nil
+			},
+		}
+	}
+	return &lifecycle.Plan{
+		Kind: "erase", Target: host, Args: fmt.Appendf(nil, "%q", host),
+		Steps: []lifecycle.Step{step("drain"), step("wipe"), step("install")}, Finally: []lifecycle.Step{step("undo")},
+	}, nil
+}
+
+func (e *eraser) Append(ctx context.Context, lease journal.Lease, r journal.Record) error {
+	e.at(lease.Target, r.Step+" "+string(r.Type))
+	return e.Journal.Append(ctx, lease, r)
+}
+
+func (e *eraser) Signal(ctx context.Context, run string, r journal.Request) error {
+	e.at(run, "request")
+	return e.Journal.Signal(ctx, run, r)
+}
+
+func (e *eraser) Signals(ctx context.Context, run string) ([]journal.Request, error) {
+	defer e.at(run, "requests read")
+	return e.Journal.Signals(ctx, run)
+}
+
+const allEffects = "drain wipe install undo "
+
+func TestNoEffectBeginsAfterARequest(t *testing.T) {
+	type control func(*job.Service, context.Context, string, string) error
+	controls := map[string]control{
+		"cancel": (*job.Service).Cancel, "delete": (*job.Service).Delete, "stop": (*job.Service).Stop,
+	}
+	for moment, want := range map[string]struct{ canceled, stopped string }{
+		"drain intent":      {"", ""},
+		"wipe precondition": {"drain undo ", "drain "},
+		"wipe intent":       {"drain undo ", "drain "},
+		"wipe wait":         {"drain undo ", "drain "},
+		"install intent":    {"drain wipe undo ", allEffects},
+	} {
+		for name, send := range controls {
+			synctest.Test(t, func(t *testing.T) {
+				e, jobs := newEraser("a")
+				sendOnce := sync.OnceValue(func() error { return send(job.New(e.Journal), t.Context(), "j", "test") })
+				e.at = func(_, now string) {
+					if now == moment {
+						_ = sendOnce()
+					}
+				}
+				err := jobs.Run(t.Context(), waitSpec{}, job.WithID("j"))
+				require.NoError(t, sendOnce())
+				if name != "stop" {
+					require.ErrorIs(t, err, lifecycle.Canceled)
+					require.Equal(t, want.canceled, e.effects["a"], "%s at %s", name, moment)
+					return
+				}
+				require.Equal(t, want.stopped, e.effects["a"], moment)
+				if err != nil {
+					require.NoError(t, jobs.Continue(t.Context(), "j"))
+					require.NoError(t, jobs.Drive(t.Context(), "j"), moment)
+				}
+				require.Equal(t, allEffects, e.effects["a"], moment)
+			})
+		}
+	}
+}
+
+func TestJobThatFinishesAHostTakesFurtherRequests(t *testing.T) {
+	for then, want := range map[string]map[string]string{
+		"nothing":   {"intact": "drain ", "erased": allEffects},
+		"wind down": {"intact": "drain ", "erased": allEffects},
+		"continue":  {"intact": allEffects, "erased": allEffects},
+		"cancel":    {"intact": "drain undo ", "erased": "drain wipe undo "},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			e, jobs := newEraser("intact", "erased")
+			e.at = func(host, moment string) {
+				time.Sleep(map[string]time.Duration{
+					"intact wipe precondition": 2 * time.Minute, "erased install precondition": 5 * time.Minute,
+				}[host+" "+moment])
+			}
+			ctx, windDown, ended := t.Context(), make(chan struct{}), make(chan error)
+			go func() { ended <- jobs.With(lifecycle.WithWindDown(windDown)).Run(ctx, waitSpec{}, job.WithID("j")) }()
+			time.Sleep(time.Minute)
+			if then == "wind down" {
+				close(windDown)
+			} else {
+				require.NoError(t, jobs.Stop(ctx, "j", "test"))
+			}
+			time.Sleep(2 * time.Minute)
+			state := lifecycle.StateOpen
+			switch then {
+			case "continue":
+				state = lifecycle.StateDone
+				require.NoError(t, jobs.Continue(ctx, "j"))
+			case "cancel":
+				state = lifecycle.StateCanceled
+				require.NoError(t, jobs.Cancel(ctx, "j", "test"))
+			}
+			require.Equal(t, state, lifecycle.StateOf(<-ended), then)
+			require.Equal(t, want, e.effects, then)
+		})
+	}
+}
+
+// The host starts after the control has seen it waiting, and before the request is recorded.
+func TestHoldOrSkipThatRacesWithTheStartChangesNothing(t *testing.T) {
+	type control func(*job.Service, context.Context, string, string, string) error
+	for _, send := range []control{(*job.Service).Hold, (*job.Service).Skip} {
+		synctest.Test(t, func(t *testing.T) {
+			e, jobs := newEraser("a")
+			e.at = func(_, moment string) {
+				time.Sleep(map[string]time.Duration{"request": time.Second, "drain precondition": time.Minute}[moment])
+			}
+			id, err := jobs.Submit(t.Context(), waitSpec{})
+			require.NoError(t, err)
+			sent := make(chan error, 1)
+			go func() { sent <- send(jobs, t.Context(), id, "a", "in use") }()
+			synctest.Wait()
+			require.Error(t, jobs.Drive(t.Context(), id))
+			require.NoError(t, <-sent)
+			require.Empty(t, e.effects)
+		})
+	}
+}
+
+func TestHostsShareTheReadsOfRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hosts, err := lifecycle.ExpandHosts("n[001-200]")
+		require.NoError(t, err)
+		e, jobs := newEraser(hosts...)
+		var reads atomic.Int64
+		e.at = func(run, moment string) {
+			if run == "j" && moment == "requests read" {
+				reads.Add(1)
+				time.Sleep(time.Millisecond)
+			}
+		}
+		require.NoError(t, jobs.Run(t.Context(), waitSpec{}, job.WithID("j")))
+		require.Less(t, int(reads.Load()), 4*len(hosts), "each host asks 11 times")
+	})
+}

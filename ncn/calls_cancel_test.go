@@ -1,0 +1,232 @@
+package ncn_test
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// appendHook calls a function before each record is written.
+type appendHook struct {
+	journal.Journal
+	before func(run string, r journal.Record)
+}
+
+func (j appendHook) Append(ctx context.Context, lease journal.Lease, r journal.Record) error {
+	j.before(lease.Run, r)
+	return j.Journal.Append(ctx, lease, r)
+}
+
+// interruption is a call whose job gets a request from another process, at the last moment: while
+// the first record of a step is being written.
+type interruption struct {
+	callCase
+	step     string
+	final    []string // IDs of the Finally steps
+	isIntact bool     // before the step
+}
+
+func isDisruption(step string) bool {
+	return slices.Contains([]string{"etcd-leave", "wipe", "power-off", "reboot", "admit"}, step)
+}
+
+// forEachStep has a subtest for each step of each call. The quick tests take the first change of a
+// call, and the steps that disrupt or boot the node.
+func forEachStep(t *testing.T, test func(interruption, *testing.T, *fakes.Cluster, *ncn.Site)) {
+	forEachCall(t, func(t *testing.T, c callCase) {
+		var records []journal.Record
+		c.play(t, func(t *testing.T, _ *fakes.Cluster, site *ncn.Site) {
+			require.NoError(t, c.call(t.Context(), site, ncn.WithID("j")))
+			var err error
+			records, err = site.Journal.Records(t.Context(), "j-"+c.node)
+			require.NoError(t, err)
+		})
+		i, hasChanged := interruption{callCase: c, isIntact: true}, false
+		for _, s := range records[0].Plan.Finally {
+			i.final = append(i.final, s.ID)
+		}
+		for _, s := range records[0].Plan.Steps {
+			i.step = s.ID
+			changes := s.Effect != lifecycle.Read
+			if !testing.Short() || changes && !hasChanged || isDisruption(s.ID) || s.ID == "power-on" {
+				t.Run(s.ID, func(t *testing.T) {
+					c.play(t, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) { test(i, t, cluster, site) })
+				})
+			}
+			hasChanged = hasChanged || changes
+			i.isIntact = i.isIntact && !isDisruption(s.ID) && !c.bootsWipedNode()
+		}
+	})
+}
+
+func (c callCase) bootsWipedNode() bool { return c.op == ncn.OpReboot && len(c.after) > 0 }
+
+// run makes the call, and returns the steps that have written to the cluster after the request.
+func (i interruption) run(
+	t *testing.T, cluster *fakes.Cluster, site *ncn.Site, send func(*job.Service, context.Context, string, string) error,
+) (writers []string, err error) {
+	sentAt := -1
+	site.Journal = appendHook{site.Journal, func(run string, r journal.Record) {
+		isOfStep := r.Step == i.step && (r.Type == journal.RecordIntent || r.Type == journal.RecordResult)
+		if run == "j-"+i.node && isOfStep && sentAt < 0 {
+			assert.NoError(t, send(job.New(cluster.Journal().Process("operator")), t.Context(), "j", "wrong node"))
+			sentAt = len(cluster.Calls())
+		}
+	}}
+	err = i.call(t.Context(), site, ncn.WithID("j"))
+	require.GreaterOrEqual(t, sentAt, 0, err)
+	for _, call := range cluster.Calls()[sentAt:] {
+		if call.Writes && call.By.Step != "" && !slices.Contains(i.final, call.By.Step) {
+			writers = append(writers, call.By.Step)
+		}
+	}
+	return writers, err
+}
+
+func isArmedAtInstaller(t *testing.T, site *ncn.Site, name string) bool {
+	node, err := site.Inventory.Node(t.Context(), name)
+	require.NoError(t, err)
+	status, err := site.Installer.Status(t.Context(), node)
+	require.NoError(t, err)
+	return status.Next.Armed || status.Next.ResetsSystem
+}
+
+func TestCancelAtEachStep(t *testing.T) {
+	forEachStep(t, func(i interruption, t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+		machine := cluster.Machine(i.node)
+		boot, wasArmed := machine.BootID(), isArmedAtInstaller(t, site, i.node)
+		writers, err := i.run(t, cluster, site, (*job.Service).Cancel)
+		require.Empty(t, writers)
+		if err != nil { // else the last step was over
+			require.ErrorIs(t, err, lifecycle.Canceled)
+			require.NotEqual(t, lifecycle.StateOpen, lifecycle.StateOf(err))
+		}
+		if wasArmed { // by an earlier call of Wipe
+			cluster.AllowArmed(i.node)
+		} else {
+			require.False(t, isArmedAtInstaller(t, site, i.node))
+		}
+		if i.isIntact && len(i.after) == 0 {
+			require.Equal(t, boot, machine.BootID())
+			outages, err := site.UnavailableNodes(t.Context())
+			require.NoError(t, err)
+			require.Empty(t, outages)
+		}
+	})
+}
+
+func TestStopAtEachStep(t *testing.T) {
+	forEachStep(t, func(i interruption, t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+		writers, err := i.run(t, cluster, site, (*job.Service).Stop)
+		if i.isIntact {
+			require.Empty(t, writers)
+		} else {
+			run, unread := journal.ReadStatus(t.Context(), site.Journal, "j-"+i.node)
+			require.NoError(t, unread)
+			require.Equal(t, lifecycle.StateDone, run.State, err)
+		}
+		if err != nil {
+			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), err)
+			jobs := newJobService(site)
+			require.NoError(t, jobs.Continue(t.Context(), "j"))
+			require.NoError(t, jobs.Drive(t.Context(), "j"))
+		}
+	})
+}
+
+func TestNoWipeBeginsAfterCancel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
+		site := cluster.Site()
+		site.Observer = func(e lifecycle.Event) {
+			if e.Type == lifecycle.EventStep && e.Step == "drain" {
+				assert.NoError(t, job.New(site.Journal).Cancel(t.Context(), e.Job, "wrong node"))
+			}
+		}
+		require.ErrorIs(t, ncn.Rebuild(t.Context(), site.Host("ncn-w002"), ncn.Worker), lifecycle.Canceled)
+		for _, call := range cluster.Calls() {
+			require.NotEqual(t, "wipe", call.By.Step, "the node was erased")
+		}
+	})
+}
+
+// These steps read the node or a service between their intent and their effect.
+func TestCancelAfterTheIntentPreventsTheEffect(t *testing.T) {
+	for step, node := range map[string]string{"wipe": "ncn-w002", "etcd-leave": "ncn-m002", "power-off": "worker2"} {
+		c := callCase{callRow{op: ncn.OpRebuild, verb: ncn.Rebuild}, node}
+		c.play(t, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+			cancel := sync.OnceValue(func() error { return job.New(site.Journal).Cancel(t.Context(), "j", "no") })
+			cluster.OnCall(func(call fakes.Call) error {
+				if call.By.Step != step || !lifecycle.StepBegan(call.Context(), step) {
+					return nil
+				}
+				assert.False(t, call.Writes, step)
+				return cancel()
+			}, nil)
+			require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(c.call(t.Context(), site, ncn.WithID("j"))))
+			outages, err := site.UnavailableNodes(t.Context())
+			require.NoError(t, err)
+			require.Empty(t, outages, step)
+		})
+	}
+}
+
+func TestCancelEndsAStoppedJobWhoseNodeNeverReturns(t *testing.T) {
+	for _, node := range []string{"ncn-w002", "worker2"} {
+		c := callCase{callRow{op: ncn.OpRebuild, verb: ncn.Rebuild}, node}
+		c.play(t, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+			jobs, booting, ended := job.New(site.Journal), make(chan struct{}), make(chan error, 1)
+			site.Observer = func(e lifecycle.Event) {
+				if e.Type == lifecycle.EventStep && e.Step == "boot" {
+					cluster.Fail(fakes.Match{Op: fakes.Exec, Host: node, Count: 1e6}, lifecycle.Unavailable)
+					close(booting)
+				}
+			}
+			go func() { ended <- c.call(t.Context(), site, ncn.WithID("j")) }()
+			<-booting
+			require.NoError(t, jobs.Stop(t.Context(), "j", "Ctrl-C"))
+			time.Sleep(5 * time.Minute)
+			require.Empty(t, ended)
+			require.NoError(t, jobs.Cancel(t.Context(), "j", "the node is dead"))
+			time.Sleep(time.Minute)
+			assert.False(t, isArmedAtInstaller(t, site, node))
+			require.ErrorIs(t, <-ended, lifecycle.Canceled)
+		})
+	}
+}
+
+func TestStopFinishesANodeThatAnEarlierJobHasErased(t *testing.T) {
+	c := callCase{callRow{op: ncn.OpRebuild, verb: ncn.Rebuild, after: []ncn.Op{ncn.OpDrain, ncn.OpWipe}}, "ncn-w002"}
+	c.play(t, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+		_, err := interruption{callCase: c, step: "backup"}.run(t, cluster, site, (*job.Service).Stop)
+		require.NoError(t, err)
+	})
+}
+
+func TestCancelAndStopEndADrainThatWaits(t *testing.T) {
+	for want, send := range map[lifecycle.State]func(*job.Service, context.Context, string, string) error{
+		lifecycle.StateCanceled: (*job.Service).Cancel, lifecycle.StateOpen: (*job.Service).Stop,
+	} {
+		c := callCase{callRow{op: ncn.OpDrain, verb: ncn.Drain}, "ncn-w002"}
+		c.play(t, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+			cluster.Fail(fakes.Match{Op: fakes.KubeEvict, Count: 1e6}, lifecycle.Unavailable)
+			time.AfterFunc(time.Minute, func() { assert.NoError(t, send(job.New(site.Journal), t.Context(), "j", "no")) })
+			began := time.Now()
+			err := c.call(t.Context(), site, ncn.WithID("j"))
+			require.Equal(t, want, lifecycle.StateOf(err), err)
+			require.Less(t, time.Since(began), 3*time.Minute)
+		})
+	}
+}
