@@ -114,7 +114,7 @@ func (c callCase) traceCalls(t *testing.T, prepare func(*testing.T, *fakes.Clust
 			key := fmt.Sprintf("%s: %v %s on %s", call.By.Step, call.Op, call.Name, call.Host)
 			if call.Writes {
 				calls.writes[key]++
-			} else {
+			} else if call.Op != fakes.KubeWatch { // a drain can end before its watch begins
 				calls.reads[key] = true
 			}
 			return nil
