@@ -49,7 +49,9 @@ func transportAssertions() map[string]string {
 // errors, syntax trees, and the values of caches and contexts.
 func dataAssertions() map[string][]string {
 	return map[string][]string{
-		".": {"*Error", "*StateError", "Execution", "runenv.Blockers", "runenv.Driver"},
+		".": {
+			"*Error", "*StateError", "Execution", "func() error", "runenv.Blockers", "runenv.Driver",
+		},
 		"bootsrv": {
 			"*cachedFile", "*cachedListing", "*io.LimitedReader", "*renderResult", "netip.Addr",
 		},
