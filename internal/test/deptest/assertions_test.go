@@ -61,6 +61,7 @@ func dataAssertions() map[string][]string {
 			"*parse.DotNode", "*parse.FieldNode", "*parse.IdentifierNode", "*parse.IfNode", "*parse.PipeNode",
 			"*parse.RangeNode", "*parse.TemplateNode", "*parse.TextNode", "*parse.VariableNode", "*parse.WithNode",
 		},
+		"crus":        {"context.Context"},
 		"etcd/etcdv3": {"*lifecycle.Error"},
 		"examples/ncnctl": {
 			"*net.TCPAddr", "*os.File", "brokenPipeNotifier", "interface{Unwrap() []error}", "ncn.Spec",
@@ -71,7 +72,7 @@ func dataAssertions() map[string][]string {
 		},
 		"examples/site":      {"*http.Transport", "*ssh.Certificate"},
 		"internal/cache":     {"*item[K, V]"},
-		"internal/engine":    {"journal.Journal", "lifecycle.Observer", "stepMessage"},
+		"internal/engine":    {"JobRequestReader", "journal.Journal", "lifecycle.Observer", "stepMessage"},
 		"internal/jobscope":  {"*T", "*sync.Map"},
 		"internal/process":   {"syscall.WaitStatus"},
 		"internal/s3client":  {"aws.Credentials"},
