@@ -103,7 +103,7 @@ func (n *nodeRun) restoreStateAndGroups(ctx context.Context) (err error) {
 	if !isUpgraded {
 		err = errors.Join(err, n.restoreOrMarkFailed(ctx, isTouched))
 	}
-	// A withdrawn reboot has joined the group too. Leave it first: the groups may exclude each other.
+	// First, because the groups may exclude each other. A withdrawn reboot may have joined too.
 	if isRequested || journal.LastRecord(ctx, stepDrain).Outcome == lifecycle.OutcomeDone {
 		err = errors.Join(err, n.setGroupMembership(ctx, n.UpgradingLabel, false))
 	}

@@ -125,7 +125,8 @@ func StatusOf(records []Record) Status {
 			for i := range s.Steps {
 				if step := &s.Steps[i]; step.Outcome == lifecycle.OutcomeFailed || i >= steps {
 					*step = StepStatus{
-						ID: step.ID, Summary: step.Summary, Effect: step.Effect, Help: step.Help, Disrupts: step.Disrupts,
+						ID: step.ID, Summary: step.Summary, Effect: step.Effect, Help: step.Help,
+						Disrupts: step.Disrupts,
 					}
 				}
 			}

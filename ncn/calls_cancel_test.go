@@ -18,6 +18,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
+type jobControl func(*job.Service, context.Context, string, string) error
+
 // appendHook calls a function before each record is written.
 type appendHook struct {
 	journal.Journal
@@ -75,7 +77,7 @@ func (c callCase) bootsWipedNode() bool { return c.op == ncn.OpReboot && len(c.a
 
 // run makes the call, and returns the steps that have written to the cluster after the request.
 func (i interruption) run(
-	t *testing.T, cluster *fakes.Cluster, site *ncn.Site, send func(*job.Service, context.Context, string, string) error,
+	t *testing.T, cluster *fakes.Cluster, site *ncn.Site, send jobControl,
 ) (writers []string, err error) {
 	sentAt := -1
 	site.Journal = appendHook{site.Journal, func(run string, r journal.Record) {
@@ -216,13 +218,15 @@ func TestStopFinishesANodeThatAnEarlierJobHasErased(t *testing.T) {
 }
 
 func TestCancelAndStopEndADrainThatWaits(t *testing.T) {
-	for want, send := range map[lifecycle.State]func(*job.Service, context.Context, string, string) error{
+	for want, send := range map[lifecycle.State]jobControl{
 		lifecycle.StateCanceled: (*job.Service).Cancel, lifecycle.StateOpen: (*job.Service).Stop,
 	} {
 		c := callCase{callRow{op: ncn.OpDrain, verb: ncn.Drain}, "ncn-w002"}
 		c.play(t, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
 			cluster.Fail(fakes.Match{Op: fakes.KubeEvict, Count: 1e6}, lifecycle.Unavailable)
-			time.AfterFunc(time.Minute, func() { assert.NoError(t, send(job.New(site.Journal), t.Context(), "j", "no")) })
+			time.AfterFunc(time.Minute, func() {
+				assert.NoError(t, send(job.New(site.Journal), t.Context(), "j", "no"))
+			})
 			began := time.Now()
 			err := c.call(t.Context(), site, ncn.WithID("j"))
 			require.Equal(t, want, lifecycle.StateOf(err), err)

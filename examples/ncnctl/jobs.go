@@ -72,7 +72,8 @@ type serveCmd struct{}
 // Help says what stops the server.
 func (*serveCmd) Help() string {
 	return "Ctrl-C or a closed pipe (| head) stops the jobs, but first finishes the nodes that are erased or off. " +
-		"The next server continues them: they are not paused. With installer.netboot, the server also answers the nodes that boot."
+		"The next server continues them: they are not paused. " +
+		"With installer.netboot, the server also answers the nodes that boot."
 }
 
 // Run drives all jobs, also those that other programs made, until the user stops the program.

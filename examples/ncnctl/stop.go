@@ -104,6 +104,7 @@ func (a *app) runOwnJob(
 	// A script must not go on to its next node.
 	return &commandError{
 		what: "job " + id, err: lifecycle.Canceled.Errorf("interrupted"), result: "done all the same", code: exitFailed,
+		next: []string{a.formatNcnctlCommand("show", id)},
 	}
 }
 

@@ -322,7 +322,7 @@ func TestSecondCtrlCConfirmsTheStopUnlessAnotherProcessDrives(t *testing.T) {
 }
 
 func TestCtrlCFinishesAnErasedMaster(t *testing.T) {
-	for _, hosts := range []string{"ncn-m002", "ncn-m002,ncn-m003"} {
+	for hosts, code := range map[string]int{"ncn-m002": exitFailed, "ncn-m002,ncn-m003": exitPartial} {
 		asOperator(t, fakes.CSM16, func(o operator) {
 			var c backgroundCommand
 			var once sync.Once
@@ -333,8 +333,9 @@ func TestCtrlCFinishesAnErasedMaster(t *testing.T) {
 				return nil
 			}, nil)
 			c.start(o, "rebuild "+strings.ReplaceAll(hosts, ",", " ")+" --confirm "+hosts)
-			require.Equal(o.t, map[bool]int{true: exitFailed, false: exitPartial}[hosts == "ncn-m002"], <-c.code, &c.said)
+			require.Equal(o.t, code, <-c.code, &c.said)
 			require.Equal(o.t, job.HostDone, o.newestJob().Hosts[0].State, &c.said)
+			require.NotContains(o.t, c.said.String(), "next: ncnctl rebuild")
 			require.Equal(o.t, 2, o.Machine("ncn-m002").Generation())
 			require.Equal(o.t, 1, o.Machine("ncn-m003").Generation())
 			require.Empty(o.t, o.Check())
