@@ -2,6 +2,7 @@ package kube
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -166,6 +167,10 @@ func (d *drainer) evictUntilEmpty(ctx context.Context) error {
 		case <-ctx.Done():
 		}
 		if err != nil {
+			return err
+		}
+		// In a run, a cancel or a stop ends the drain, which a budget may delay for an hour.
+		if err := lifecycle.SafePoint(ctx); errors.Is(err, lifecycle.Canceled) && ctx.Err() == nil {
 			return err
 		}
 	}

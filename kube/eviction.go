@@ -180,7 +180,7 @@ func (d *drainer) applyEvictionResult(t *podEviction, r evictionResult) error {
 		t.state, t.lastErr = stateMaybeGone, r.err
 	case errors.As(r.err, &blocked):
 		d.handleBlockedEviction(t, blocked)
-	case isAuthOrInvalidError(r.err), k == lifecycle.Canceled:
+	case isAuthOrInvalidError(r.err):
 		return r.err
 	default:
 		t.scheduleRetry(r.err, d.retryDelay(t.tries))

@@ -178,7 +178,7 @@ func TestEveryControlWorksUnderJobs(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.Equal(t, "running", getJSON[api.JobSummaries](t, e, "/jobs").Jobs[0].Activity)
 		control("stop", why)
-		require.Equal(t, "paused: done skipped running held", e.settle(t, path))
+		require.Equal(t, "paused: done skipped done held", e.settle(t, path), "a node that is off is finished")
 		control("resume", "")
 		require.Equal(t, "waiting: done skipped done held", e.settle(t, path))
 		control("cancel", why)

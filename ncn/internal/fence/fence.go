@@ -118,14 +118,14 @@ func (f fencedKube) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid st
 }
 
 func (f fencedKube) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
-	if err := checkMayEvict(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
 	return f.API.Evict(ctx, p, grace)
 }
 
 func (f fencedKube) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
-	if err := checkMayEvict(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
 	return f.API.DeletePod(ctx, p, grace)
@@ -152,16 +152,6 @@ func (f fencedEtcd) Remove(ctx context.Context, id uint64) error {
 func checkMayDisrupt(ctx context.Context) error {
 	if e, _ := lifecycle.ExecutionFrom(ctx); e.Step == stepid.PowerOff || e.Step == stepid.EtcdLeave {
 		if err := lifecycle.BeginEffect(ctx); err != nil {
-			return err
-		}
-	}
-	return lifecycle.CheckLease(ctx)
-}
-
-// checkMayEvict makes each eviction of a drain a safe point: a budget may delay it for an hour.
-func checkMayEvict(ctx context.Context) error {
-	if e, _ := lifecycle.ExecutionFrom(ctx); e.Step == stepid.Drain {
-		if err := lifecycle.SafePoint(ctx); errors.Is(err, lifecycle.Canceled) {
 			return err
 		}
 	}
