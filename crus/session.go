@@ -36,8 +36,8 @@ const (
 // Session is a rolling upgrade: a [Spec], and the transports.
 type Session struct {
 	// ID identifies the request, so that [Run] can be repeated: see [job.WithID]. An ID needs a
-	// Journal. The reason of a drain shows a UUID as it is, and a hash of any other ID. Default: a new
-	// UUID.
+	// Journal. The reason of a drain shows a UUID as it is, and a hash of any other ID. Default:
+	// a new UUID.
 	ID string
 	Spec
 	Groups Groups // needed only for a Spec with labels

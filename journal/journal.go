@@ -149,6 +149,8 @@ type Record struct {
 	Warning bool `json:"warning,omitempty"`
 	// in the records of a failure: see [Record.Err]
 	Causes []Cause `json:"causes,omitempty"`
+	// ignored; earlier versions wrote it in place of Causes, and their jobs must stay readable
+	Options []string `json:"options,omitempty"`
 	// in retry and ending records: the number of earlier cancellations (in a rollout: of all
 	// earlier requests), which are ignored
 	OldRequests int `json:"oldRequests,omitempty"`

@@ -41,6 +41,8 @@ func TestCallRepeatedAfterSuccessChangesNothing(t *testing.T) {
 			require.NoError(t, c.call(t.Context(), site, ncn.WithID("r")))
 			writes := len(cluster.Calls())
 			require.NoError(t, c.call(t.Context(), site, ncn.WithID("r")))
+			site.LocalNode = c.node // the next attempt may run anywhere
+			require.NoError(t, c.call(t.Context(), site, ncn.WithID("r")))
 			require.Len(t, cluster.Calls(), writes)
 		})
 	})

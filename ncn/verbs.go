@@ -341,12 +341,21 @@ func (h Host) runOp(ctx context.Context, verb string, op Op, opts []Option) erro
 	if err == nil {
 		err = h.site.CheckNotLocal(op, node.Name) // the job would stay open for another driver
 	}
-	if err != nil {
+	jobs := h.site.newJobService(o.report)
+	if err != nil && !o.hasJob(ctx, jobs) { // a retry gets the answer of its job
 		return wrapRefusal(err, h.Name)
 	}
-	jobs := h.site.newJobService(o.report)
 	err = h.site.runRequest(ctx, jobs, o)
-	return lifecycle.Wrap(errorOfFailedHost(ctx, jobs, err), node.Name)
+	return lifecycle.Wrap(errorOfFailedHost(ctx, jobs, err), cmp.Or(node.Name, h.Name))
+}
+
+// hasJob reports whether the request has the ID of a job.
+func (o options) hasJob(ctx context.Context, jobs *job.Service) bool {
+	if o.id == nil {
+		return false
+	}
+	_, err := jobs.Get(ctx, *o.id)
+	return err == nil
 }
 
 // runRequest runs the job of a verb.
@@ -396,8 +405,11 @@ func errorOfFailedHost(ctx context.Context, jobs *job.Service, err error) error 
 	if run, ok := errors.AsType[*lifecycle.StateError](cause.Err); ok {
 		cause.State, cause.Err = run.State, run.Err
 	}
-	if status, _ := jobs.Get(ctx, ended.Run); status.MayHaveChanged && cause.State == lifecycle.StateRefused {
-		cause.State = lifecycle.StateFailed
+	if cause.State == lifecycle.StateRefused || cause.State == lifecycle.StateFailed { // of the last attempt only
+		status, unread := jobs.Get(ctx, ended.Run)
+		if unread != nil || status.MayHaveChanged || ended.State == lifecycle.StateCanceled {
+			cause.State = ended.State
+		}
 	}
 	return &lifecycle.Error{Kind: lifecycle.KindOf(err), Err: cause}
 }
