@@ -179,7 +179,7 @@ func TestContinueTakesAWaiver(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
 		o.failJobAt("ncn-w001", "backup", "rebuild ncn-w001")
 		o.addArgoHook()
-		o.requireCode(exitRefused, "continue ncn-w001")
+		o.requireCode(exitFailed, "continue ncn-w001")
 		o.requireCode(exitRefused, "continue ncn-w001 --waive identify=haste")
 		o.requireCode(exitOK, "continue ncn-w001 --waive hooks=ticket-7")
 		require.Equal(o.t, 2, o.Machine("ncn-w001").Generation())

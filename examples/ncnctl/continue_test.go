@@ -75,7 +75,7 @@ func TestJobThatAnotherHasOvertakenAdvisesToSkip(t *testing.T) {
 		id := o.newestJob().ID
 		time.Sleep(time.Minute)
 		o.requireCode(exitOK, "rollback ncn-w002")
-		next := o.requireCode(exitRefused, "continue "+id)
+		next := o.requireCode(exitFailed, "continue "+id)
 		require.Len(o.t, next, 1)
 		require.True(o.t, strings.HasPrefix(next[0], "skip "+id+" ncn-w002 --reason "), next)
 		next = o.requireCode(exitOK, next[0])
