@@ -155,7 +155,7 @@ func TestServerAnswersNodesForTheInstallerOfItsSite(t *testing.T) {
   installer: {join: self, netboot: {url: "http://`+address+`", root: ., image: debian/12, ownLogin: true}}}`)
 	const settings = `site: site.yaml, listen: "127.0.0.1:0", tokens: {issuers: [i], audience: a, keys: "https://k"}`
 	colliding := writeFile(t, dir, "both.yaml", `{`+settings+`, boot: {listen: "`+address+`", root: ., nodes: .}}`)
-	err = runServer(t.Context(), colliding, nil)
+	err = runServer(t.Context(), colliding, lifecycle.Interrupts{})
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	require.ErrorContains(t, err, "boot.listen")
 

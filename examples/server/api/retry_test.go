@@ -13,7 +13,7 @@ import (
 func TestIdempotencyKeyIdentifiesARequest(t *testing.T) {
 	r := newServerFixture(t, startLab(t, lab.Config{Masters: 1, Workers: 2}), nil)
 	backUp := func(node, key string) int {
-		return r.sendRequest(r.admin, "POST", "/ncn/"+node+"/backup", "", "Idempotency-Key", key).code
+		return r.sendRequest(r.admin, "POST", "/ncn/"+node+"/backup", "", "Idempotency-Key: "+key).code
 	}
 	require.Equal(t, http.StatusOK, backUp("ncn-w001", "t1"))
 	r.lab.Cluster().OnCall(func(c fakes.Call) error {
