@@ -77,10 +77,11 @@ type nodeRun struct {
 	lastReason   string    // the last given reason that this process has seen since the node left service
 	wasInService bool      // the node was seen in service after its reboot was requested
 	wasWoken     bool
+	releaseStart func() // frees the slot of awaitStartSlot, if any
 }
 
 func (d *sessionDriver) buildNodePlan(name string) *lifecycle.Plan {
-	n := &nodeRun{sessionDriver: d, name: name}
+	n := &nodeRun{sessionDriver: d, name: name, releaseStart: func() {}}
 	help := map[string]string{
 		stepBoot:    "check the node's console, and its slurmd",
 		stepCleanUp: "make sure that no reboot is pending, before you resume the node",
@@ -93,6 +94,9 @@ func (d *sessionDriver) buildNodePlan(name string) *lifecycle.Plan {
 		}
 		if id != stepDrain && id != stepCleanUp {
 			s.Done = n.isLeftAlone
+		}
+		if id == stepReboot {
+			s.Precondition = n.awaitStartSlot
 		}
 		return s
 	}

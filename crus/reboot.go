@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus/internal/slots"
 )
 
 const (
@@ -30,6 +31,21 @@ func hasRebooted(ctx context.Context, state Node) bool {
 	return state.Booted.After(t.LastBoot.Add(bootTimeJitter)) && state.Booted.After(t.Time.Add(-maxClockSkew))
 }
 
+// awaitStartSlot enforces BootTraits.MaxStarts before the intent of the reboot. A reboot that was
+// interrupted does not wait, because its node may be off.
+func (n *nodeRun) awaitStartSlot(ctx context.Context) error {
+	execution, _ := lifecycle.ExecutionFrom(ctx)
+	if cap(n.starts) == 0 || execution.Begun || lifecycle.InDryRun(ctx) {
+		return nil
+	}
+	release, err := n.starts.Take(ctx, n.pollInterval())
+	if err == nil {
+		n.releaseStart = release
+		context.AfterFunc(ctx, release) // the step may end without a request
+	}
+	return err
+}
+
 func (n *nodeRun) ensureRebootRequested(ctx context.Context) error {
 	n.scheduler.setNodePhase(n.name, booting)
 	if err := n.setGroupMembership(ctx, n.UpgradingLabel, true); err != nil {
@@ -38,6 +54,7 @@ func (n *nodeRun) ensureRebootRequested(ctx context.Context) error {
 	execution, _ := lifecycle.ExecutionFrom(ctx)
 	mayBeRequested := execution.Begun
 	return n.pollUntil(ctx, "the boot service", func(ctx context.Context, waited time.Duration) (string, error) {
+		defer n.releaseStart() // a node that has got a job must not hold up the others
 		var status BootStatus
 		var err error
 		if mayBeRequested {
@@ -83,6 +100,12 @@ func (n *nodeRun) requestRebootIfIdle(
 // while the batch was filling.
 func (n *nodeRun) startReboot(ctx context.Context) error {
 	id := loadStepResult[turn](ctx, stepDrain).Request
+	if cap(n.starts) > 0 { // in a batch, the slowest node would hold the slots of all
+		if err := lifecycle.BeginEffect(ctx); err != nil {
+			return err
+		}
+		return n.Boot.Start(slots.WithRelease(ctx, n.releaseStart), id, n.UpgradeTemplateID, []string{n.name})
+	}
 	n.starting.Store(n.name, ctx)
 	defer n.starting.Delete(n.name)
 	err := n.batcher.batchUpdate(ctx, "start "+id, n.name, func(nodes []string) error {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus/internal/slots"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
@@ -191,6 +192,7 @@ type sessionDriver struct {
 	Session
 	scheduler *scheduler
 	batcher   *batcher
+	starts    slots.Pool           // see BootTraits.MaxStarts
 	left      map[string]Exception // the nodes that the selection leaves alone
 	requestID string               // for Boot; new in each driver, so that a retried node gets a new reboot
 	firstBoot atomic.Int64         // duration of the first boot that this driver has seen
@@ -224,6 +226,9 @@ func (s Session) newDriver(selection Selection) *sessionDriver {
 		requestID: "crus-" + strings.ToLower(rand.Text()[:12]), hasCurrentNode: selection.hasCurrentNode(),
 	}
 	d.batcher = newBatcher(d.linger)
+	if s.Boot != nil {
+		d.starts = make(slots.Pool, max(s.Boot.Traits().MaxStarts, 0))
+	}
 	for _, e := range selection.Exceptions {
 		if e.IsLeft {
 			d.left[e.Node] = e

@@ -47,6 +47,9 @@ type BootTraits struct {
 	Queues bool
 	// UsesWLM means that the workload manager reboots the nodes, so [Check] examines its settings.
 	UsesWLM bool
+	// MaxStarts limits the nodes for which a session begins Start at a time, each in its own call.
+	// The other nodes wait untouched, so a cancel or a stop spares them. 0 means no limit.
+	MaxStarts int
 }
 
 // BootState is the progress of a node's reboot.

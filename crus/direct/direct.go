@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/crus/internal/slots"
 	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/power"
@@ -26,7 +27,7 @@ type Config struct {
 
 	// Command selects the image, and without Power also reboots the node. It need not wait for the
 	// boot, but must not defer the reboot: nothing can withdraw it. It must keep the reason of the
-	// node's drain. See [Shell].
+	// node's drain. Up to 8 commands run at a time, each for up to an hour. See [Shell].
 	Command func(ctx context.Context, node, image string) error
 	// CommandUsesWLM says that Command runs "scontrol reboot". A session then checks beforehand
 	// that Slurm is configured for it.
@@ -62,8 +63,9 @@ const maxCalls = 8
 
 // booter is the Boot of [New].
 type booter struct {
-	cfg   Config
-	slots chan struct{} // a send takes a slot for a call, a receive frees it
+	cfg      Config
+	commands slots.Pool    // shared by all sessions
+	wlmCalls chan struct{} // a send takes a slot, a receive frees it
 }
 
 var _ crus.Boot = (*booter)(nil)
@@ -75,12 +77,16 @@ func New(cfg Config) crus.Boot {
 	if cfg.Journal == nil {
 		cfg.Journal = journal.NewMemory()
 	}
-	return &booter{cfg: cfg, slots: make(chan struct{}, maxCalls)}
+	return &booter{cfg: cfg, commands: make(slots.Pool, maxCalls), wlmCalls: make(chan struct{}, maxCalls)}
 }
 
 // Traits implements [crus.Boot]. A Command alone is assumed to need a running node.
 func (c *booter) Traits() crus.BootTraits {
-	return crus.BootTraits{PowersOn: c.cfg.Power != nil, UsesWLM: c.cfg.CommandUsesWLM}
+	traits := crus.BootTraits{PowersOn: c.cfg.Power != nil, UsesWLM: c.cfg.CommandUsesWLM}
+	if c.cfg.Command != nil {
+		traits.MaxStarts = maxCalls
+	}
+	return traits
 }
 
 // CheckCanBoot implements [crus.Boot]. Without BSS, any template is accepted.
@@ -159,11 +165,26 @@ func (c *booter) Start(ctx context.Context, id, template string, nodes []string)
 // runOrResumeReboot begins or continues the run of a node.
 func (c *booter) runOrResumeReboot(ctx context.Context, run string, args rebootArgs) error {
 	status, err := journal.ReadStatus(ctx, c.cfg.Journal, run)
-	switch {
-	case err == nil && status.State == lifecycle.StateOpen:
-		return engine.Resume(ctx, run, c.planFromJournalArgs, engine.WithJournal(c.cfg.Journal))
-	case !errors.Is(err, lifecycle.NotFound):
+	isOpen := err == nil && status.State == lifecycle.StateOpen
+	if !isOpen && !errors.Is(err, lifecycle.NotFound) {
 		return err
+	}
+	opts := []lifecycle.Option{engine.WithJournal(c.cfg.Journal)}
+	if hasBegun := isOpen && slices.ContainsFunc(status.Steps, stepMayHaveRebooted); c.cfg.Command != nil && !hasBegun {
+		release, err := c.commands.Take(ctx, pollInterval) // before any intent or timeout
+		if err != nil {
+			return err
+		}
+		defer release()
+		opts = append(opts, lifecycle.WithObserver(func(e lifecycle.Event) {
+			if e.Type == lifecycle.EventResult && e.Step == stepCommand { // the power cycle needs no slot
+				release()
+				slots.ReleaseEarly(ctx)
+			}
+		}))
+	}
+	if isOpen {
+		return engine.Resume(ctx, run, c.planFromJournalArgs, opts...)
 	}
 	if c.cfg.BSS != nil {
 		args.LastFetch, err = c.cfg.BSS.LastFetchTime(ctx, args.Node, bss.BootScript)
@@ -173,7 +194,7 @@ func (c *booter) runOrResumeReboot(ctx context.Context, run string, args rebootA
 	}
 	plan := c.buildRebootPlan(args)
 	plan.ID = run
-	return engine.Run(ctx, plan, engine.WithJournal(c.cfg.Journal))
+	return engine.Run(ctx, plan, opts...)
 }
 
 // Status implements [crus.Boot]. A reboot that was interrupted is [crus.BootNone], or

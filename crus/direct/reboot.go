@@ -25,6 +25,12 @@ const (
 // off.
 const shutdownTime = 2 * time.Minute
 
+const (
+	commandTimeout = time.Hour
+	idleTimeout    = 8 * time.Minute // until the workload manager shows the node as idle
+	pollInterval   = 5 * time.Second
+)
+
 // rebootArgs is the journal's record of a node's reboot.
 type rebootArgs struct {
 	Node       string `json:"node"`
@@ -55,10 +61,16 @@ func (c *booter) buildRebootPlan(a rebootArgs) *lifecycle.Plan {
 	}
 	if c.cfg.Command != nil {
 		p.Steps = append(p.Steps, lifecycle.Step{
-			ID: stepCommand, Summary: "run the site's command", Effect: lifecycle.OneShot, Timeout: time.Hour,
+			ID: stepCommand, Summary: "run the site's command", Effect: lifecycle.OneShot,
+			Timeout: idleTimeout + commandTimeout,
+			// Wait before the intent. Do checks again, because the journal may be slow.
+			Precondition: func(ctx context.Context) error {
+				_, err := c.awaitDrainedAndIdle(ctx, a.Node)
+				return err
+			},
 			Do: func(ctx context.Context) error {
-				c.slots <- struct{}{}
-				defer func() { <-c.slots }()
+				ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+				defer cancel()
 				return c.runSiteRebootCommand(ctx, a)
 			},
 		})
@@ -88,11 +100,9 @@ func (c *booter) powerCycleSteps(node string) []lifecycle.Step {
 	}
 	return append(steps, []lifecycle.Step{
 		{ID: stepPowerOff, Summary: "shut the node down", Effect: lifecycle.Idempotent,
+			Timeout: idleTimeout + lifecycle.DefaultStepTimeout,
 			Do: withBMC(func(ctx context.Context, bmc power.BMC) error {
-				c.slots <- struct{}{}
-				_, err := c.awaitDrainedAndIdle(ctx, node)
-				<-c.slots
-				if err != nil {
+				if _, err := c.awaitDrainedAndIdle(ctx, node); err != nil {
 					return err
 				}
 				return power.TurnOff(ctx, c.cfg.Power, bmc, power.WithSoftShutdownFirst(shutdownTime))
@@ -122,7 +132,7 @@ func (c *booter) runSiteRebootCommand(ctx context.Context, a rebootArgs) error {
 	if err := c.cfg.Command(ctx, a.Node, a.Template); err != nil || !before.IsDrainedBySession() {
 		return err
 	}
-	after, _ := c.cfg.WLM.NodeStates(ctx, []string{a.Node}) // an outage is no fault of the node
+	after, _ := c.readWLMState(ctx, a.Node) // an outage is no fault of the node
 	if len(after) == 1 && after[0].Drained && after[0].GivenReason() != "" && !after[0].IsDrainedBySession() {
 		return lifecycle.Precondition.Errorf("the reason of the drain became %q while the command ran: "+
 			"the command must set no reason; resume the node by hand", after[0].Reason)
@@ -136,9 +146,9 @@ func (c *booter) awaitDrainedAndIdle(ctx context.Context, node string) (state cr
 	if c.cfg.WLM == nil {
 		return state, nil
 	}
-	const what, interval, timeout = "the node to be drained and idle", 5 * time.Second, 8 * time.Minute
-	err = lifecycle.Wait(ctx, what, interval, timeout, func(ctx context.Context) (bool, string, error) {
-		nodes, err := c.cfg.WLM.NodeStates(ctx, []string{node})
+	const what = "the node to be drained and idle"
+	err = lifecycle.Wait(ctx, what, pollInterval, idleTimeout, func(ctx context.Context) (bool, string, error) {
+		nodes, err := c.readWLMState(ctx, node)
 		switch {
 		case err != nil || len(nodes) != 1:
 			return false, "no answer", err
@@ -152,6 +162,16 @@ func (c *booter) awaitDrainedAndIdle(ctx context.Context, node string) (state cr
 		return state, lifecycle.Precondition.Errorf("not rebooted: %w", err)
 	}
 	return state, lifecycle.CheckLease(ctx)
+}
+
+func (c *booter) readWLMState(ctx context.Context, node string) ([]crus.Node, error) {
+	select {
+	case c.wlmCalls <- struct{}{}:
+		defer func() { <-c.wlmCalls }()
+		return c.cfg.WLM.NodeStates(ctx, []string{node})
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
 }
 
 // setBootImageInBSS refuses management nodes, whose disks depend on their boot parameters.

@@ -1,0 +1,154 @@
+package direct_test
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/crus/direct"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memcompute"
+	"github.com/ncnkit/lifecycle/job"
+)
+
+// queuedUpgrade is the upgrade of 30 nodes at once, with a reboot command that takes a while.
+type queuedUpgrade struct {
+	*fakes.Cluster
+	session     crus.Session
+	cfg         direct.Config
+	calls       atomic.Int32
+	onFirstCall func()
+}
+
+func newQueuedUpgrade(t *testing.T, takes time.Duration) *queuedUpgrade {
+	u := &queuedUpgrade{onFirstCall: func() {}}
+	u.Cluster, u.session = newTestCluster(t, 30)
+	u.session.ID, u.session.UpgradeStepSize = "11111111-1111-4111-8111-111111111111", 30
+	u.Compute().ConfigureSlurm(memcompute.SlurmConfig{HasRebootProgram: true, ResumeTimeout: time.Hour})
+	u.cfg = direct.Config{WLM: u.Slurm(), Journal: u.Journal()}
+	var running atomic.Int32
+	u.cfg.Command = func(ctx context.Context, node, image string) error {
+		assert.LessOrEqual(t, running.Add(1), int32(8))
+		defer running.Add(-1)
+		if u.calls.Add(1) == 1 {
+			u.onFirstCall()
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(takes):
+		}
+		if u.cfg.Power != nil {
+			return nil
+		}
+		return u.Compute().ScontrolReboot(ctx, node, image)
+	}
+	return u
+}
+
+func (u *queuedUpgrade) run(ctx context.Context, opts ...lifecycle.Option) error {
+	u.session.Boot = struct{ crus.Boot }{direct.New(u.cfg)}
+	return crus.Run(ctx, withJournal(u.session, u.Journal()), opts...)
+}
+
+func TestRestartFailsNoNodeThatOnlyWaitedForItsCommand(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first, crash := context.WithCancel(t.Context())
+		defer crash()
+		u := newQueuedUpgrade(t, 5*time.Second)
+		u.onFirstCall = func() { time.AfterFunc(time.Second, crash) }
+		require.Error(t, u.run(first))
+		begun := int(u.calls.Load())
+		var nodes *crus.NodesError
+		require.ErrorAs(t, u.run(t.Context()), &nodes)
+		require.Len(t, nodes.Failed, begun)
+		require.EqualValues(t, 30, u.calls.Load())
+	})
+}
+
+func TestWaitForASlotDoesNotShortenACommand(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		require.NoError(t, newQueuedUpgrade(t, 25*time.Minute).run(t.Context()))
+	})
+}
+
+func TestUninterruptedShortCommandsSucceed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		require.NoError(t, newQueuedUpgrade(t, 5*time.Second).run(t.Context()))
+	})
+}
+
+func TestPowerOffDoesNotQueueBehindCommands(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		u := newQueuedUpgrade(t, 25*time.Minute)
+		u.cfg.Power, u.cfg.BMC = u.Compute().Power(), newTestConfig(u.Cluster).BMC
+		nodes, boot := u.Compute().Nodes(), direct.New(u.cfg)
+		require.NoError(t, u.Slurm().Drain(t.Context(), nodes, "test"))
+		require.NoError(t, boot.Start(t.Context(), "r1", "cos", nodes))
+		all, err := boot.Status(t.Context(), "r1", nodes)
+		require.NoError(t, err)
+		for _, status := range all {
+			require.Equal(t, crus.BootStatus{State: crus.BootDone}, status)
+		}
+	})
+}
+
+func TestCancelAndStopSpareNodesThatWaitForASlot(t *testing.T) {
+	for want, send := range map[lifecycle.State]func(*job.Service, context.Context, string, string) error{
+		lifecycle.StateCanceled: (*job.Service).Cancel, lifecycle.StateOpen: (*job.Service).Stop,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			u := newQueuedUpgrade(t, 5*time.Minute)
+			var once sync.Once
+			err := u.run(t.Context(), lifecycle.WithObserver(func(e lifecycle.Event) {
+				request := func() { assert.NoError(t, send(job.New(u.Journal()), t.Context(), e.Job, "test")) }
+				if e.Type == lifecycle.EventWait && strings.Contains(e.Detail, "8 other nodes") {
+					once.Do(func() { time.AfterFunc(time.Minute, request) })
+				}
+			}))
+			require.Equal(t, want, lifecycle.StateOf(err), err)
+			require.EqualValues(t, 8, u.calls.Load())
+			require.Empty(t, u.Compute().GroupMembers("failed"))
+			if want == lifecycle.StateOpen {
+				require.NoError(t, job.New(u.Journal()).Continue(t.Context(), u.session.ID))
+				require.NoError(t, u.run(t.Context()))
+			}
+			for _, node := range u.Compute().Nodes() {
+				state, _ := u.Compute().SlurmState(node)
+				require.Equal(t, "IDLE", state, node)
+			}
+		})
+	}
+}
+
+func TestJobThatBeginsDuringTheWaitForASlotSurvives(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		u := newQueuedUpgrade(t, 5*time.Minute)
+		var called sync.Map
+		command := u.cfg.Command
+		u.cfg.Command = func(ctx context.Context, node, image string) error {
+			called.Store(node, true)
+			return command(ctx, node, image)
+		}
+		u.onFirstCall = func() {
+			time.Sleep(time.Minute)
+			for _, node := range u.Compute().Nodes() {
+				if _, hasBegun := called.Load(node); !hasBegun {
+					assert.NoError(t, u.Slurm().Resume(t.Context(), []string{node}))
+					u.Compute().RunJobs(node, 30*time.Minute)
+				}
+			}
+		}
+		require.NoError(t, u.run(t.Context()))
+		require.Empty(t, u.Compute().KilledJobs())
+	})
+}
