@@ -100,7 +100,7 @@ linters:
     rules:
       - path: _test\.go
         linters: [forbidigo, noctx, revive, thelper, bodyclose, errcheck, gocritic]
-      - path: (powertest|bsstest|backuptest|etcdtest|journaltest|bootsrvtest)/
+      - path: (powertest|installertest|bsstest|backuptest|etcdtest|journaltest|bootsrvtest)/
         linters: [errorlint, errcheck]
       - path: examples/
         linters: [forbidigo]

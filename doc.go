@@ -71,7 +71,7 @@
 //	    fakehttp/ fakessh/ fakebmc/ fakekube/ fakeetcd/   the same cluster on the wire
 //	    memkube/ memcompute/ blockdev/   controls of its Kubernetes and its compute nodes; its disks
 //	journal/journaltest/, power/powertest/, bss/bsstest/, backup/backuptest/, kube/kubetest/,
-//	etcd/etcdtest/, crus/crustest/, bootsrv/bootsrvtest/
+//	etcd/etcdtest/, crus/crustest/, bootsrv/bootsrvtest/, ncn/installertest/
 //	            conformance suites for implementations of the interfaces
 //	examples/   a module of its own: the lab (the cluster on loopback), the command line ncnctl, a REST server
 //	internal/   engine/ runs one plan, scheduler/ many; the small packages beside them are shared plumbing

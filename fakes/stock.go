@@ -226,6 +226,15 @@ func (c *Cluster) BuildFlag(ctx context.Context, node string) (next ncn.BootSett
 	return next, err
 }
 
+// BuildFailure returns why the last installation by [Cluster.SetBuildFlag] has failed, or "". The
+// reason stays until the next installation begins. See [InstallerFails].
+func (c *Cluster) BuildFailure(ctx context.Context, node string) (reason string, err error) {
+	err = c.withStockMachine(ctx, Call{Op: InstallerRead, Host: node, Name: "failure"}, func(m *Machine, _ *Call) {
+		reason = m.stock.buildFailure
+	})
+	return reason, err
+}
+
 func (c *Cluster) withStockMachine(ctx context.Context, call Call, effect func(*Machine, *Call)) error {
 	return c.runCallUnderLock(ctx, call, func(call *Call) error {
 		m := c.machines[call.Host]

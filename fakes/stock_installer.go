@@ -310,6 +310,10 @@ func (m *Machine) installUnasked() {
 	}
 	disk := m.devices.Disks[0]
 	m.eraseForInstallation([]*blockdev.Device{disk}, false)
+	m.stock.buildFailure = ""
+	if fault == InstallerFails {
+		m.scheduleInThisBoot(m.c.layout.Boot, func() { m.stock.buildFailure = "no space left on the disk" })
+	}
 	if fault != "" {
 		return
 	}

@@ -24,6 +24,7 @@ type stockMachine struct {
 	system         stockSystem
 	installerFault InstallerFault // of the next installer that boots
 	buildFlag      *ncn.ImageRef  // see Cluster.SetBuildFlag
+	buildFailure   string         // see Cluster.BuildFailure
 	armedBy        string         // the run that has armed the machine last, if known
 	order          ncn.Order      // of that run, if it has used Cluster.Netboot
 	erasedAt       time.Time      // when the last installation began

@@ -32,9 +32,14 @@ func (provisioner) Asks() bool { return false }
 
 func (provisioner) Admit(context.Context, ncn.Order) error { return errors.ErrUnsupported }
 
-func (p provisioner) Status(ctx context.Context, node lifecycle.Node) (ncn.InstallStatus, error) {
-	next, err := p.api.BuildFlag(ctx, node.Name)
-	return ncn.InstallStatus{Next: next}, err
+func (p provisioner) Status(ctx context.Context, node lifecycle.Node) (s ncn.InstallStatus, err error) {
+	if s.Next, err = p.api.BuildFlag(ctx, node.Name); err != nil {
+		return s, err
+	}
+	if s.Reason, err = p.api.BuildFailure(ctx, node.Name); s.Reason != "" {
+		s.Stage = ncn.InstallFailed
+	}
+	return s, err
 }
 
 // Reinstall a node with the site's own provisioning system. That system does not ask before it

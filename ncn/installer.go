@@ -17,15 +17,20 @@ import (
 // [Layout] has Disks, the run wipes the node first. Otherwise only the installation erases it.
 // The installation should write [StampFile]: without it, each upgrade reinstalls the node.
 // Implementations are safe for concurrent use. Packages csm, netboot and cmdinstall have one each.
+// Test your own with package installertest.
+//
+// Plans and steps retry Check and Status after a temporary error, such as [lifecycle.Unavailable],
+// for at least 12 polling intervals: a minute by default.
 type Installer interface {
 	// Check refuses an order that could not be carried out now, and changes nothing. Check is
-	// called at planning, and again up to the erasing. A temporary error makes a run wait.
+	// called at planning, and again up to the erasing.
 	Check(context.Context, Order) error
 	// Arm makes the node's next network boot carry out the order, and verifies that. Arm is
 	// idempotent. Without [Platform].Boot, Arm also sets the image, and Status must then show it.
 	// The node is out of service by then, so Check must find what could make Arm fail.
 	Arm(context.Context, Order) error
-	// Status tells what the node's next network boot would do.
+	// Status tells what the node's next network boot would do, and whether its installation has
+	// failed. Status changes nothing.
 	Status(context.Context, lifecycle.Node) (InstallStatus, error)
 	// Disarm undoes every Arm, whoever has called it, and verifies that. Disarm is idempotent.
 	Disarm(context.Context, lifecycle.Node) error
@@ -117,14 +122,18 @@ type InstallStatus struct {
 	// [HostKeyAnnounced].
 	HostKeys []string
 
-	// Order is the ID of the node's newest order at an asking installer, Stage its progress, and
-	// Reason the cause of InstallRefused or InstallFailed.
+	// Order is the ID of the node's newest order, Stage its progress, and Reason the cause of
+	// InstallRefused or InstallFailed. Only an asking installer must set them.
+	//
+	// Every installer may report InstallFailed, which ends the run's wait with the Reason. The
+	// failure of another Order is ignored. A failure without an Order counts only if the waiting
+	// process has seen a status without a failure before.
 	Order  string
 	Stage  InstallStage
 	Reason string
 }
 
-// InstallStage is the progress of an order at an asking installer.
+// InstallStage is the progress of an order.
 type InstallStage string
 
 // The stages. Next.Armed holds in the first two. From InstallBegun on, disks may have been written.
@@ -133,7 +142,7 @@ const (
 	InstallAsking InstallStage = "asking" // the installer has shown the right board and disks, and waits
 	InstallBegun  InstallStage = "begun"  // the installer has got its disks
 	InstallDone   InstallStage = "done"   // the installer has finished, and announced the host key
-	InstallFailed InstallStage = "failed" // the installer has reported a failure after InstallBegun
+	InstallFailed InstallStage = "failed" // the installer has reported a failure
 	// InstallRefused means that nothing was written, and nothing will be: the board or the disks
 	// differ, the node was disarmed, or the run has ended.
 	InstallRefused InstallStage = "refused"

@@ -92,7 +92,7 @@ func (b batch) readImageChange(ctx context.Context, node lifecycle.Node) (c imag
 			c.from, c.to = ImageRef(made.From), ImageRef(made.To)
 			return nil
 		}
-		status, err := b.site.Installer.Status(ctx, node)
+		status, err := nodeInstaller{b.site, node}.status(ctx)
 		c.to = *cmp.Or(b.spec.ImageFor(node.Role), &status.Next.Image)
 		id, _ := b.site.newMachine(node).Inspect(ctx)
 		if b.site.keepsRunningImage() && b.spec.ImageFor(node.Role) == nil && id.Booted.Image.Path != "" {

@@ -59,9 +59,7 @@ func (o orderSteps) stage(ctx context.Context) (InstallStage, error) {
 		}
 		return status.Stage, lifecycle.WrapOption(lifecycle.Precondition.Errorf(refusal, reason, advice), "Spec.Disks")
 	case status.Stage == InstallFailed:
-		err := lifecycle.Precondition.Errorf("the installation has failed: %s; check the node's "+
-			"console, then rebuild the node from its backup (option unreachable)", reason)
-		return status.Stage, lifecycle.WrapOption(err, "Spec.Unreachable")
+		return status.Stage, installFailedError(status)
 	}
 	return status.Stage, nil
 }
@@ -151,7 +149,7 @@ func (o orderSteps) waitForFetchStep(restart *boot.Restart) lifecycle.Step {
 						return false, err
 					}
 				}
-				return false, o.checkNotBootedFromDisk(ctx)
+				return false, step.ChainChecks(restart.CheckNotFailed, o.checkNotBootedFromDisk)(ctx)
 			})
 	}
 	return s
@@ -284,7 +282,7 @@ func (o orderSteps) waitForOldSystemStep(restart *boot.Restart) lifecycle.Step {
 		Help: "Check the node's console, and " + advice + ".",
 		Do: func(ctx context.Context) error {
 			isUp := func(ctx context.Context) (bool, error) {
-				_, _ = o.status(ctx) // an installer may serve only while a run asks it
+				_, _ = o.probeStatus(ctx) // an installer may serve only while a run asks it
 				id, silent := o.machine.Inspect(ctx)
 				if silent != nil || id.Stopping || id.Installed == "" {
 					return false, ctx.Err()

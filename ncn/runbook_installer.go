@@ -61,7 +61,7 @@ func (i installSteps) canReinstall(ctx context.Context) error {
 	}
 	order := i.order
 	order.Planning = isPlanning(ctx) && order.ID != ""
-	return i.site.Installer.Check(ctx, order)
+	return i.check(ctx, order)
 }
 
 func (i installSteps) checkBMC(ctx context.Context) error {
@@ -192,7 +192,7 @@ func (i installSteps) disarmStep(id string) lifecycle.Step {
 		Summary: "disarm " + i.node.Name + ": it keeps its disks and files at its next boot",
 		Help:    "Run the operation disarm before anybody boots the node.",
 		Done: func(ctx context.Context) (bool, error) {
-			status, unknown := i.status(ctx) // disarming may work although a part of the status does not
+			status, unknown := i.probeStatus(ctx) // disarming may work although a part of the status does not
 			armsFirst := lifecycle.InDryRun(ctx) && i.mayArm
 			return unknown == nil && !status.Next.Armed && !status.Next.ResetsSystem && !armsFirst, nil
 		},

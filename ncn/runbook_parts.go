@@ -90,6 +90,10 @@ func (p *planner) newNodeComponents() nodeComponents {
 	if reinstalls && f.Node.Role != lifecycle.Storage {
 		n.restart.WhileBooting = n.kube.NewEarlyCordon()
 	}
+	if installs && s.Installer != nil {
+		watch := &failureWatch{installer: n.install.nodeInstaller, order: f.Plan}
+		n.restart.CheckNotFailed = watch.checkNotFailed
+	}
 	if f.bootsFromDisk(p.spec.Op) {
 		n.restart.Image, n.restart.FromDisk = machine.Image{}, true
 	}

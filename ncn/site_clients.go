@@ -1,7 +1,6 @@
 package ncn
 
 import (
-	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -10,7 +9,6 @@ import (
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
-	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 	"github.com/ncnkit/lifecycle/ncn/internal/fence"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
@@ -123,47 +121,6 @@ func (s *Site) newMachine(node lifecycle.Node) machine.Machine {
 
 func (s *Site) newCephClient() ceph.Client {
 	return ceph.Client{Inventory: s.Inventory, Exec: s.Exec, AcceptsWarnings: s.isWaived(waiveCephHealth)}
-}
-
-// nodeInstaller is Site.Installer for one node. It implements boot.Installer.
-type nodeInstaller struct {
-	site *Site
-	node lifecycle.Node
-}
-
-func (i nodeInstaller) status(ctx context.Context) (InstallStatus, error) {
-	status, err := i.site.Installer.Status(ctx, i.node)
-	status.Fetched = cmp.Or(status.Fetched, boot.FetchUnknown)
-	return status, err
-}
-
-func (i nodeInstaller) LastFetch(ctx context.Context) (int64, error) {
-	status, err := i.status(ctx)
-	return status.Fetched, err
-}
-
-func (i nodeInstaller) AnnouncedKeys(ctx context.Context) ([]string, error) {
-	status, err := i.status(ctx)
-	return status.HostKeys, err
-}
-
-// isRefused reports whether the node's newest order has that ID, and is known to be refused.
-func (i nodeInstaller) isRefused(ctx context.Context, order string) bool {
-	status, err := i.status(ctx)
-	return err == nil && status.Order == order && status.Stage == InstallRefused
-}
-
-// checkOSDsNotArmed refuses a storage node whose next boot would erase all its disks.
-func (i nodeInstaller) checkOSDsNotArmed(ctx context.Context) error {
-	if i.node.Role != lifecycle.Storage {
-		return nil
-	}
-	status, err := i.status(ctx)
-	if err == nil && status.Next.Armed {
-		return lifecycle.Precondition.Errorf(
-			"its next boot would destroy its OSDs, because it is armed: disarm it (operation disarm)")
-	}
-	return err
 }
 
 func (s *Site) newPermitLog(node lifecycle.Node) permit.Log {

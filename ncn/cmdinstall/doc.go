@@ -19,6 +19,10 @@
 //   - Check is optional, and changes nothing. Exit status 0 accepts the order, 75 means "try again
 //     later", and any other refuses the order, with the reason on standard error.
 //
+// After a failed installation, Status can add "failure": "the reason" to its JSON, which ends the
+// run's wait. Add "order" with the ORDER_ID of that installation if you can: otherwise a run
+// ignores a failure that was there when its wait began.
+//
 // An order for an image is accepted if Status shows that image already. To install other images,
 // Status must report images, and Check must print the line "can-set-image" if Arm can set the
 // order's image.

@@ -151,27 +151,33 @@ func (i *installer) Status(ctx context.Context, node lifecycle.Node) (ncn.Instal
 		return status, asUnavailable(ctx, err)
 	}
 	var ok bool
-	if status.Next, ok = parseStatus(out); !ok {
+	if status, ok = parseStatus(out); !ok {
 		return status, lifecycle.Internal.Errorf(`the status command prints %.100q for %s; let it print "armed", `+
 			`"disarmed", or the JSON that package cmdinstall describes`, bytes.TrimSpace(out), node.Name)
 	}
 	return status, nil
 }
 
-func parseStatus(out []byte) (next ncn.BootSettings, ok bool) {
+func parseStatus(out []byte) (status ncn.InstallStatus, ok bool) {
 	if word := string(bytes.TrimSpace(out)); word == "armed" || word == "disarmed" {
-		return ncn.BootSettings{Armed: word == "armed"}, true
+		return ncn.InstallStatus{Next: ncn.BootSettings{Armed: word == "armed"}}, true
 	}
 	var report struct {
-		Armed *bool        `json:"armed"`
-		Image ncn.ImageRef `json:"image"`
+		Armed   *bool        `json:"armed"`
+		Image   ncn.ImageRef `json:"image"`
+		Order   string       `json:"order"`
+		Failure string       `json:"failure"`
 	}
 	decoder := json.NewDecoder(bytes.NewReader(out))
 	decoder.DisallowUnknownFields()
 	if !json.Valid(out) || decoder.Decode(&report) != nil || report.Armed == nil {
-		return next, false
+		return status, false
 	}
-	return ncn.BootSettings{Armed: *report.Armed, Image: report.Image}, true
+	status = ncn.InstallStatus{Next: ncn.BootSettings{Armed: *report.Armed, Image: report.Image}, Order: report.Order}
+	if report.Failure != "" {
+		status.Stage, status.Reason = ncn.InstallFailed, report.Failure
+	}
+	return status, true
 }
 
 // asUnavailable returns the error of a command that changes nothing, and so can be repeated.

@@ -50,6 +50,8 @@ type Restart struct {
 	// WhileBooting is called at each poll of the wait for the boot, and may change the cluster. nil
 	// is allowed.
 	WhileBooting func(context.Context)
+	// CheckNotFailed ends the waits for a boot whose installation has failed. nil is allowed.
+	CheckNotFailed step.Check
 
 	LastFetch int64          // result of Installer.LastFetch at planning
 	Image     machine.Image  // expected image; empty means any
@@ -269,12 +271,7 @@ func (r *Restart) PowerOnFromDiskStep(before step.Check) lifecycle.Step {
 }
 
 func (r *Restart) recordLastFetchAndTurnOn(ctx context.Context) error {
-	var last int64
-	err := lifecycle.Wait(ctx, "the installer", r.Machine.PollInterval(), shutdownTimeout,
-		func(ctx context.Context) (_ bool, _ string, err error) {
-			last, err = r.Installer.LastFetch(ctx)
-			return err == nil, "", err
-		})
+	last, err := r.Installer.LastFetch(ctx)
 	if err != nil {
 		return err
 	}

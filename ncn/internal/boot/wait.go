@@ -43,6 +43,9 @@ func (r *Restart) waitBootScriptFetch(ctx context.Context) error {
 			if fetched, err := r.hasFetchedBootScript(ctx); fetched || err != nil {
 				return fetched, "", err
 			}
+			if err := step.ChainChecks(r.CheckNotFailed)(ctx); err != nil {
+				return false, "", err
+			}
 			// A cancel disarms the node, so let a boot that is under way install the node first.
 			if err := step.CheckInterrupted(ctx); err != nil && time.Since(began) > step.PowerTimeout {
 				return false, "", err
@@ -161,7 +164,7 @@ func (r *Restart) waitForNewBoot(
 				return false, "", err
 			}
 			if why != "" {
-				return false, why, step.CheckInterrupted(ctx)
+				return false, why, step.ChainChecks(r.CheckNotFailed, step.CheckInterrupted)(ctx)
 			}
 			if err := r.checkMachineIdentity(id); err != nil {
 				return false, "", err
