@@ -2,6 +2,7 @@ package direct_test
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -118,6 +119,9 @@ func TestCancelAndStopSpareNodesThatWaitForASlot(t *testing.T) {
 			require.Equal(t, want, lifecycle.StateOf(err), err)
 			require.EqualValues(t, 8, u.calls.Load())
 			require.Empty(t, u.Compute().GroupMembers("failed"))
+			status, err := job.New(u.Journal()).Get(t.Context(), u.session.ID, job.WithSteps)
+			require.NoError(t, err)
+			require.Len(t, slices.DeleteFunc(status.Hosts, crus.HasBegunReboot), 22)
 			if want == lifecycle.StateOpen {
 				require.NoError(t, job.New(u.Journal()).Continue(t.Context(), u.session.ID))
 				require.NoError(t, u.run(t.Context()))

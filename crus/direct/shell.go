@@ -18,6 +18,9 @@ type Runner interface {
 // scripts run on one machine, such as the head node, and find the node's name in $NODE. A script
 // fails with an exit status other than 0, and should say why on standard error. For Image and
 // Health, the error also has the end of standard output, and the status 255 of ssh is Unavailable.
+//
+// The Runner of [Shell.RebootFunc] must run 8 commands at once. Over SSH, give RebootFunc a runner
+// of its own with MaxSessions 8: a command that waits for a session counts as begun.
 type Shell struct {
 	Runner Runner
 	Host   lifecycle.Node // where Runner runs the scripts

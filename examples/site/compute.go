@@ -118,6 +118,9 @@ var scontrolReboot = regexp.MustCompile(`(?m)^[^#\n]*\bscontrol[ \t]+(-\S+[ \t]+
 func (s *Site) newDirectBoot(shell direct.Shell) crus.Boot {
 	c := s.File.Compute
 	cfg := direct.Config{WLM: s.Compute.WLM, Journal: s.Journal, Images: c.Images, BMC: s.File.findBMC}
+	if s.File.Slurm != "" {
+		shell.Runner = s.rebootExec
+	}
 	if c.Reboot != "" {
 		cfg.Command = shell.RebootFunc(c.Reboot)
 		cfg.CommandUsesWLM = scontrolReboot.MatchString(c.Reboot)

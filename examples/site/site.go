@@ -135,10 +135,11 @@ type Site struct {
 	// OnNotifyError is called when the command of [Notify] fails. Default: the standard logger.
 	OnNotifyError func(error)
 
-	exec    *sshrun.Runner
-	netboot *netbootInstaller     // nil without installer.netboot
-	tokens  lifecycle.TokenSource // for the gateway
-	tls     *tls.Config           // of HTTP
+	exec       *sshrun.Runner
+	rebootExec *sshrun.Runner
+	netboot    *netbootInstaller     // nil without installer.netboot
+	tokens     lifecycle.TokenSource // for the gateway
+	tls        *tls.Config           // of HTTP
 }
 
 // Load reads a site file, and returns the site with its transports. Load makes no connection.
@@ -294,7 +295,8 @@ func (f File) buildSite() (*Site, error) {
 	})
 	secrets, tokens := f.newCredentialsAndTokens(api, s.HTTP)
 	journal, hostKeys := f.newJournal(secrets)
-	s.Journal, s.tokens, s.exec = journal, tokens, f.SSH.newRunner(secrets, hostKeys)
+	ssh := f.SSH.runnerConfig(secrets, hostKeys)
+	s.Journal, s.tokens, s.exec, s.rebootExec = journal, tokens, sshrun.New(ssh), newRebootRunner(ssh)
 	s.NCN = &ncn.Site{
 		Exec:     s.exec,
 		HostKeys: f.SSH.HostKeys,
@@ -355,5 +357,5 @@ func (s *Site) Close() error {
 		return nil
 	}
 	s.HTTP.CloseIdleConnections()
-	return errors.Join(s.closeInstaller(), s.exec.Close(), s.closeJournal())
+	return errors.Join(s.closeInstaller(), s.exec.Close(), s.rebootExec.Close(), s.closeJournal())
 }

@@ -45,7 +45,7 @@ func (f *File) validateSSHSettings(wrong *fieldErrors) {
 	}
 }
 
-func (s SSH) newRunner(secrets lifecycle.Credentials, hostKeys sshrun.HostKeyStore) *sshrun.Runner {
+func (s SSH) runnerConfig(secrets lifecycle.Credentials, hostKeys sshrun.HostKeyStore) sshrun.Config {
 	cfg := sshrun.Config{
 		User: s.User, Sudo: s.Sudo, KeyFile: s.Key, CertificateFile: s.Certificate, KnownHosts: s.KnownHosts,
 		ProxyJump: s.ProxyJump, Port: s.Port, Timeout: s.Timeout.Duration, SharedKeys: hostKeys, ConfigFile: s.Config,
@@ -56,5 +56,12 @@ func (s SSH) newRunner(secrets lifecycle.Credentials, hostKeys sshrun.HostKeySto
 	if s.Credential != "" {
 		cfg.Credentials, cfg.Credential = secrets, s.Credential
 	}
+	return cfg
+}
+
+// newRebootRunner returns the runner of compute.reboot. Its connection has a session for each
+// command of package direct, so no command waits after its intent, or keeps scontrol waiting.
+func newRebootRunner(cfg sshrun.Config) *sshrun.Runner {
+	cfg.MaxSessions = 8
 	return sshrun.New(cfg)
 }

@@ -361,6 +361,9 @@ func (d *driver) attemptStep(parent context.Context, s lifecycle.Step) (lifecycl
 		if _, err := d.runCheckWithRetry(ctx, s, func(ctx context.Context) (bool, error) {
 			return true, s.Precondition(ctx)
 		}); err != nil {
+			if s.Commits && !begun && ctx.Err() == nil && lifecycle.KindOf(err) == lifecycle.Canceled {
+				err = notBegunError{err} // a result would show the run as past its point of no return
+			}
 			return "", err
 		}
 	}

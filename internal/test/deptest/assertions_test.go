@@ -61,8 +61,9 @@ func dataAssertions() map[string][]string {
 			"*parse.DotNode", "*parse.FieldNode", "*parse.IdentifierNode", "*parse.IfNode", "*parse.PipeNode",
 			"*parse.RangeNode", "*parse.TemplateNode", "*parse.TextNode", "*parse.VariableNode", "*parse.WithNode",
 		},
-		"crus":        {"context.Context"},
-		"etcd/etcdv3": {"*lifecycle.Error"},
+		"crus":                {"context.Context"},
+		"crus/internal/slots": {"func()"},
+		"etcd/etcdv3":         {"*lifecycle.Error"},
 		"examples/ncnctl": {
 			"*net.TCPAddr", "*os.File", "brokenPipeNotifier", "interface{Unwrap() []error}", "ncn.Spec",
 		},
