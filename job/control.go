@@ -152,7 +152,9 @@ func (s *Service) Update(ctx context.Context, id string, spec Spec) error {
 		case old.State == lifecycle.StateDone:
 			return nil, lifecycle.Precondition.Errorf("job %s is done; submit a new one", id)
 		}
-		if _, err := s.restoreRunnableRollout(old); err != nil { // the new spec would lose what is missing
+		updated := old // new facts would lose what this program lacks, but the new spec may waive it
+		updated.Job.Args = req.spec
+		if _, err := s.restoreRunnableRollout(updated); err != nil {
 			return nil, err
 		}
 		req.replaces = new(statusFromRollout(old))

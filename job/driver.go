@@ -5,20 +5,40 @@ import (
 	"errors"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/scheduler"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // CheckDriver returns nil if this program has all that it needs to drive the job, and changes
 // nothing. Call it before [Service.Continue], which ends a pause for any driver.
 //
 // Errors: NotFound (the job, its kind, or something that the job needs: see
-// [Definition].CheckDriver).
+// [Definition].CheckDriver), and those of the kind's [lifecycle.Planner] for each open run.
 func (s *Service) CheckDriver(ctx context.Context, id string) error {
 	j, err := scheduler.Load(ctx, s.journal, id)
-	if err == nil {
-		_, err = s.restoreRunnableRollout(j)
+	if err != nil {
+		return lifecycle.Wrap(err, "")
+	}
+	r, err := s.restoreRunnableRollout(j)
+	for _, h := range statusFromRollout(j).Hosts {
+		if err == nil && h.State == HostRunning {
+			err = lifecycle.Wrap(s.checkCanRestoreRun(ctx, h.Run, r.Planner), h.Name)
+		}
 	}
 	return lifecycle.Wrap(err, "")
+}
+
+func (s *Service) checkCanRestoreRun(ctx context.Context, run string, restore lifecycle.Planner) error {
+	records, err := s.journal.Records(ctx, run)
+	if err != nil || records[0].Plan == nil || journal.StatusOf(records).State != lifecycle.StateOpen {
+		return ignoreNotFound(err)
+	}
+	plan := records[0].Plan
+	return guard.Call("Planner", func() error {
+		_, err := restore(ctx, plan.Kind, plan.Args, plan.Facts)
+		return err
+	})
 }
 
 // WaitStopped blocks until a [Service.Stop] has taken effect, so that no process drives the job, or

@@ -2,6 +2,7 @@ package job
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"slices"
@@ -209,8 +210,10 @@ func (d Definition[S, F]) buildRollout(id string, j scheduler.Job) (*scheduler.R
 	if d.Rollout == nil {
 		return nil, lifecycle.Invalid.Errorf("the kind %q has no Rollout function; set it", j.Kind)
 	}
-	spec, facts, err := decodeJob[S, F](j)
-	if err != nil {
+	// A job with unknown fields can still be canceled. checkDriver keeps it from running.
+	spec, badSpec := decodeJSON[S](json.NewDecoder(bytes.NewReader(j.Args)))
+	facts, badFacts := decodeJSON[F](json.NewDecoder(bytes.NewReader(j.Facts)))
+	if err := cmp.Or(badSpec, badFacts); err != nil {
 		return nil, err
 	}
 	r, err := d.Rollout(id, spec, facts)
@@ -258,8 +261,12 @@ func encodeJSON(v any) (json.RawMessage, error) {
 // ignore.
 func decodeStrictJSON[T any](text json.RawMessage) (v T, err error) {
 	d := json.NewDecoder(bytes.NewReader(text))
-	d.UseNumber() // the version 1.10 must not become 1.1
 	d.DisallowUnknownFields()
+	return decodeJSON[T](d)
+}
+
+func decodeJSON[T any](d *json.Decoder) (v T, err error) {
+	d.UseNumber() // the version 1.10 must not become 1.1
 	if err := d.Decode(&v); err != nil {
 		return v, lifecycle.Invalid.Errorf("this program cannot read the request: %w", err)
 	}

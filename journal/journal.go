@@ -137,7 +137,7 @@ type Record struct {
 	Actor   string     `json:"actor,omitempty"`   // the user or program that requested the run
 	Request string     `json:"request,omitempty"` // the caller's request ID
 
-	// in plan records, and in a retry record that changes a rollout
+	// in plan records, and in a retry or resume record that changes the steps
 	Plan    *PlanRecord       `json:"plan,omitempty"`
 	Step    string            `json:"step,omitempty"`    // in intent and result records
 	Outcome lifecycle.Outcome `json:"outcome,omitempty"` // in result records

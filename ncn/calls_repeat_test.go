@@ -135,7 +135,6 @@ func (s *retryScene) requireReinstalls(n int) {
 	require.Equal(s, n, s.cluster.Machine("worker1").Generation()-1)
 }
 
-
 func TestRetryOfATemporaryErrorErasesOnce(t *testing.T) {
 	playRetry(t, "worker1", func(s *retryScene) {
 		for range 4 {

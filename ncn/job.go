@@ -27,7 +27,8 @@ import (
 // The service must have the site's journal, and gets the site's Observer and Actor.
 //
 // A job records the names of its actions and checks. A program whose site lacks one of them neither
-// drives nor reopens the job (NotFound), but can pause and cancel it. A driver also runs the
+// drives nor reopens the job (NotFound), but can pause it, cancel it, and then update it with a
+// waiver. If only the steps differ, the program plans the rest anew. A driver also runs the
 // actions and checks for nodes that always apply at its own site.
 //
 // Each node is planned when its turn comes. A job claims its nodes, unless it disarms, uncordons or
@@ -60,11 +61,11 @@ func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobF
 				return JobFacts{}, wrapRefusal(err, "")
 			}
 			*spec = b.spec
-			return JobFacts{jobFacts{b.members, b.store, b.isIdle, b.selection}}, nil
+			return JobFacts{facts: jobFacts{b.members, b.store, b.isIdle, b.selection}}, nil
 		},
 		Update: func(ctx context.Context, old job.Status, spec *Spec, f JobFacts) (JobFacts, error) {
 			updated, err := updateConsent(ctx, site, old, spec, f.facts)
-			return JobFacts{updated}, wrapRefusal(err, "")
+			return JobFacts{facts: updated}, wrapRefusal(err, "")
 		},
 		Rollout: func(id string, spec Spec, f JobFacts) (*rollout.Rollout, error) {
 			if err := site.requireTransports(viaInventory); err != nil {
@@ -91,7 +92,7 @@ func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobF
 		return d
 	}
 	d.CheckDriver = func(spec Spec, f JobFacts) error {
-		return cmp.Or(site.checkHasAll(f.facts.selection, spec.Waive), site.checkHasCondition(spec))
+		return cmp.Or(f.unknown, site.checkHasAll(f.facts.selection, spec.Waive), site.checkHasCondition(spec))
 	}
 	d.Advise = func(ctx context.Context, s job.Status, spec Spec, f JobFacts) []job.Advice {
 		return f.facts.newBatch(site, s.ID, spec).advise(ctx, s)
@@ -108,17 +109,25 @@ func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobF
 
 // JobFacts are read when a job is submitted. The journal keeps them as JSON. Their content is not
 // part of the API.
-type JobFacts struct{ facts jobFacts }
+type JobFacts struct {
+	facts   jobFacts
+	unknown error // names a field of another version
+}
 
 // MarshalJSON returns the facts as the journal keeps them.
 func (f JobFacts) MarshalJSON() ([]byte, error) { return json.Marshal(f.facts) }
 
-// UnmarshalJSON refuses unknown fields, which a driver would ignore.
+// UnmarshalJSON accepts unknown fields. Their job can only be canceled, because a driver would
+// ignore them.
 func (f *JobFacts) UnmarshalJSON(text []byte) error {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber() // the parameter 1.10 must not become 1.1
 	d.DisallowUnknownFields()
-	return d.Decode(&f.facts)
+	if err := d.Decode(&f.facts); err != nil {
+		f.unknown = lifecycle.Invalid.Errorf("this program cannot read the job: %w; cancel it, and submit it again", err)
+		return decodeKeepingNumbers(text, &f.facts)
+	}
+	return nil
 }
 
 type jobFacts struct {

@@ -322,7 +322,7 @@ func (b batch) checkWaivedNames(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if !isOwed {
+		if !isOwed && !b.isRecordedByUnfinishedJob(ctx, name) {
 			return lifecycle.Invalid.Errorf("the check %.100q cannot be waived; these can: %s, and test:TITLE",
 				name, strings.Join(known, ", "))
 		}
@@ -343,4 +343,18 @@ func (b batch) isOwedByAnyNode(ctx context.Context, name string) (bool, error) {
 		}
 	}
 	return false, nil
+}
+
+// isRecordedByUnfinishedJob reports whether a job of the same nodes has the named action or check,
+// which this program may lack.
+func (b batch) isRecordedByUnfinishedJob(ctx context.Context, name string) bool {
+	jobs, _ := b.site.newJobService(nil).List(ctx, job.Filter{Kind: Spec{}.JobKind()}) // as far as they are readable
+	return slices.ContainsFunc(jobs, func(j job.Status) bool {
+		var f jobFacts
+		if j.State == lifecycle.StateDone || decodeKeepingNumbers(j.Facts, &f) != nil {
+			return false
+		}
+		entries := slices.Concat(f.Actions, f.Checks, f.Platform)
+		return slices.Contains(hostsOf(f.Members), b.spec.Hosts[0]) && indexByName(entries, name) >= 0
+	})
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/internal/workload"
@@ -167,6 +168,13 @@ func (p *planner) assemblePlan(r *runbook) (*lifecycle.Plan, error) {
 // checkMayResume refuses a site at which the run could only fail. The steps deal with a store that
 // does not answer.
 func (p *planner) checkMayResume(ctx context.Context) error {
+	for _, a := range p.facts.allActions() {
+		if action, ok := p.site.findAction(a.selected); ok && a.LeftOut == "" {
+			if err := guard.Call(a.String(), func() error { p.stepsOfAction(action, a); return nil }); err != nil {
+				return err
+			}
+		}
+	}
 	if err := p.site.checkHasAll(p.facts.selection(), p.spec.Waive); err != nil || p.facts.Permits == nil {
 		return err
 	}

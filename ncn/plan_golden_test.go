@@ -166,8 +166,8 @@ func TestEveryStepHasHelp(t *testing.T) {
 	})
 }
 
-// The steps of all plans are in testdata/plans.txt. A run resumes only with the steps that it began
-// with, so a change of that file breaks the open runs of existing journals.
+// The steps of all plans are in testdata/plans.txt. After a change, the open runs of existing
+// journals are planned anew.
 func TestPlansMatchGoldenFile(t *testing.T) {
 	var b strings.Builder
 	list := func(prefix string, steps []lifecycle.Step) {

@@ -144,6 +144,12 @@ func (r *runbook) guardWithPendingChecks(id string) {
 // needsProof reports whether the run of ctx has done more to the node than to drain it, or has seen
 // it fail a check.
 func (r *runbook) needsProof(ctx context.Context) bool {
+	known := r.changeIDs()
+	for _, id := range r.planner.facts.Changes { // another version may have run steps that this one lacks
+		if !slices.Contains(known, id) && (lifecycle.StepBegan(ctx, id) || step.AnyFailed(ctx, id)) {
+			return true
+		}
+	}
 	return step.AnyFailed(ctx, r.proofs...) || slices.ContainsFunc(r.changes, func(c change) bool {
 		if step.Succeeded(ctx, c.id) {
 			return true

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -74,10 +75,17 @@ func (p *planner) stepsOfAction(action Action, planned plannedAction) (steps, fi
 // remainingSteps returns the steps of an action that this run has. If the program lacks the action,
 // the steps fail: such a run can only be canceled.
 func (p *planner) remainingSteps(a plannedAction) (steps, final []lifecycle.Step) {
+	steps, final = p.standInSteps(a.selected, a.Steps), p.standInSteps(a.selected, a.Final)
 	if action, ok := p.site.findAction(a.selected); ok {
-		steps, final = p.stepsOfAction(action, a)
-	} else {
-		steps, final = p.standInSteps(a.selected, a.Steps), p.standInSteps(a.selected, a.Final)
+		_ = guard.Call("Steps", func() error { // may panic at the facts of another version
+			steps, final = p.stepsOfAction(action, a)
+			return nil
+		})
+	}
+	for _, lost := range a.Final {
+		if !slices.ContainsFunc(final, func(s lifecycle.Step) bool { return s.ID == lost.ID }) {
+			final = append(final, lostFinalStep(lost.ID))
+		}
 	}
 	steps = slices.DeleteFunc(steps, func(s lifecycle.Step) bool { return slices.Contains(a.Done, s.ID) })
 	for i, s := range steps {
@@ -86,6 +94,17 @@ func (p *planner) remainingSteps(a plannedAction) (steps, final []lifecycle.Step
 		}
 	}
 	return steps, final
+}
+
+// lostFinalStep stands in for a final step that another version of an action had. Like that step,
+// it is due only if the action has begun.
+func lostFinalStep(id string) lifecycle.Step {
+	return lifecycle.Step{
+		ID: id, Effect: lifecycle.Read, Summary: "fail: this version of the action lacks the step",
+		Do: func(context.Context) error {
+			return lifecycle.NotFound.Errorf("the action has lost this step; do its work by hand, then continue the job")
+		},
+	}
 }
 
 func (p *planner) standInSteps(missing selected, records []journal.StepRecord) (steps []lifecycle.Step) {

@@ -151,6 +151,13 @@ func (s *Site) selectForSpec(spec Spec, roles []lifecycle.Role) (selection, erro
 	if err := s.checkEntries(); err != nil {
 		return selection{}, err
 	}
+	registered := slices.Concat(mapScopes(s.Actions), mapScopes(s.Checks))
+	isMissingAndWaived := func(use Use) bool {
+		isNamed := func(entry scope) bool { return entry.name == use.Name }
+		return spec.Waive.hasWaiver(use.Name) && !slices.ContainsFunc(registered, isNamed)
+	}
+	spec.Actions = slices.DeleteFunc(slices.Clone(spec.Actions), isMissingAndWaived)
+	spec.Checks = slices.DeleteFunc(slices.Clone(spec.Checks), isMissingAndWaived)
 	actions, badAction := selectEntries("action", mapScopes(s.Actions), spec.Actions, spec.Op, roles)
 	checks, badCheck := selectEntries("check", mapScopes(s.Checks), spec.Checks, spec.Op, roles)
 	return selection{actions, checks, s.selectPlatformParts(spec.Op, roles...)}, cmp.Or(badAction, badCheck)
@@ -242,8 +249,8 @@ func (s *Site) checkHasAll(recorded selection, waivers Waivers) error {
 	if len(missing) == 0 {
 		return nil
 	}
-	return lifecycle.NotFound.Errorf("this program lacks %s; continue the job with the program that submitted it",
-		strings.Join(missing, " and "))
+	return lifecycle.NotFound.Errorf("this program lacks %s; continue the job with the program that submitted it, "+
+		"or cancel the job and continue it with a waiver by that name", strings.Join(missing, " and "))
 }
 
 // askChecksOnce asks those of the checks that are for the node and the moment.

@@ -66,7 +66,7 @@ func (c *continueCmd) checkTakesDecisions(ctx context.Context, a *app, jobs *job
 			"continue it without them, or cancel it first", s.ID)
 	case s.State == lifecycle.StateDone:
 		err = lifecycle.Precondition.Errorf("job %s is done; submit a new one", s.ID)
-	default:
+	case len(c.Waive) == 0: // a waiver may name what this program lacks
 		err = jobs.CheckDriver(ctx, s.ID)
 	}
 	return errorWithAdvice("", err, a.formatNcnctlCommand("show", s.ID))

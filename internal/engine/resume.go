@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"maps"
@@ -12,8 +11,8 @@ import (
 )
 
 // Resume continues an open run where it stopped. The planner restores the steps from the journal.
-// If the steps differ from the recorded ones, Resume does nothing, and returns a
-// [lifecycle.Conflict] that names the first difference.
+// If the steps differ from the recorded ones, the run ends early, with its Finally steps: see
+// [NeedsOnlyNewSteps]. [Retry] then takes the new steps.
 //
 // A step that has a result is not repeated, unless it is a failed Finally step. For an interrupted
 // step, Resume first calls Done, and repeats the step only if its effect has not happened. Without
@@ -67,9 +66,6 @@ func resumeOrRetryRun(
 	if err := validatePlan(p); err != nil {
 		return err
 	}
-	if err := checkSameSteps(was, planRecord(p)); err != nil {
-		return &lifecycle.Error{Host: was.Target, Kind: lifecycle.Conflict, Err: err}
-	}
 
 	d := newDriver(c, p)
 	if d.lease, err = c.Journal.Acquire(ctx, was.LeaseTarget(), id, c.Owner); err != nil {
@@ -97,6 +93,9 @@ func resumeOrRetryRun(
 	}
 	d.resumed = true
 	d.replayRecords(records)
+	if next.Plan, err = d.reconcilePlan(records, again); err != nil {
+		return errors.Join(lifecycle.Wrap(err, was.Target), d.releaseLease(ctx))
+	}
 	if err := d.appendRecord(ctx, next); err != nil {
 		return errors.Join(
 			&lifecycle.Error{
@@ -192,51 +191,4 @@ func (d *driver) resetTemporarySteps() {
 			delete(d.results, s.ID)
 		}
 	}
-}
-
-// checkSameSteps names the first difference between the steps of a run and those that the planner
-// makes now.
-func checkSameSteps(was, is *journal.PlanRecord) error {
-	differ := func(where string, a, b []journal.StepRecord) error {
-		for i := range max(len(a), len(b)) {
-			var x, y journal.StepRecord
-			if i < len(a) {
-				x = a[i]
-			}
-			if i < len(b) {
-				y = b[i]
-			}
-			if x.ID == y.ID && !bytes.Equal(x.Args, y.Args) {
-				return lifecycle.Conflict.Errorf(
-					"%s %d of the run, %q, has the arguments %s, the planner makes it with %s: resume with the "+
-						"program and options that began the run",
-					where,
-					i+1,
-					x.ID,
-					x.Args,
-					y.Args,
-				)
-			}
-			if x.ID != y.ID || x.Effect != y.Effect {
-				return lifecycle.Conflict.Errorf(
-					"%s %d of the run is %q (%s), the planner makes %q (%s): resume with the "+
-						"program and options that began the run",
-					where,
-					i+1,
-					x.ID,
-					x.Effect,
-					y.ID,
-					y.Effect,
-				)
-			}
-		}
-		return nil
-	}
-	if was.Kind != is.Kind {
-		return lifecycle.Conflict.Errorf("the run is a %s, the planner makes a %s", was.Kind, is.Kind)
-	}
-	if err := differ("step", was.Steps, is.Steps); err != nil {
-		return err
-	}
-	return differ("final step", was.Finally, is.Finally)
 }

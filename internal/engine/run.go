@@ -79,6 +79,7 @@ type driver struct {
 	inherited          map[string]bool           // by step: the result is from an earlier driver
 	resumed            bool                      // an earlier driver began the run
 	changed            bool                      // the target was changed, or may have been
+	divergence         *divergence               // nil unless the recorded steps differ from the program's
 	endingCause        error                     // after a resume: why the run was ending early
 	oldRequests        int                       // number of requests before the last retry, or before the Finally steps
 	stepStart          time.Time                 // of the current step
@@ -153,7 +154,7 @@ func (d *driver) runSteps(ctx context.Context) error {
 			// failed before a crash
 			return &lifecycle.Error{Step: s.ID, Kind: r.Kind, Err: r.Err()}
 		}
-		if err := d.SafePoint(ctx); err != nil {
+		if err := cmp.Or(d.SafePoint(ctx), d.divergence.checkNotReached(i)); err != nil {
 			var stop stopError
 			if d.intents[s.ID] && !errors.As(err, &stop) {
 				return d.recordInterruptedStepOutcome(ctx, s, err)
@@ -167,7 +168,7 @@ func (d *driver) runSteps(ctx context.Context) error {
 			return err
 		}
 	}
-	return nil
+	return d.divergence.checkNotReached(len(d.plan.Steps))
 }
 
 // repeatInheritedGuards repeats the steps that guard the step at index, if an earlier driver ran

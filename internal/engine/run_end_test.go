@@ -343,15 +343,13 @@ func TestCancelWhileTheRunEnds(t *testing.T) {
 	}
 }
 
-// A program that lacks a step of the run cannot end it. The error says that the request stays: the
-// program that has the step ends the run when it resumes it.
+// A program that cannot restore the plan cannot end the run. The error says that the request stays:
+// the program that has the plan ends the run when it resumes it.
 func TestCancelWithoutTheSteps(t *testing.T) {
 	s, j := newScriptedPlan(), journal.NewMemory()
 	runUntilCrash(t, s, j, func(r journal.Record) bool { return r.Type == journal.RecordResult && r.Step == "b" })
-	lacking := func(ctx context.Context, kind string, args, facts json.RawMessage) (*lifecycle.Plan, error) {
-		p, err := newTestPlanner(s)(ctx, kind, args, facts)
-		p.Steps = p.Steps[:2]
-		return p, err
+	lacking := func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
+		return nil, lifecycle.Conflict
 	}
 	err := engine.Cancel(t.Context(), "run-1", lacking, "no more", engine.WithJournal(j))
 	require.ErrorIs(t, err, lifecycle.Conflict)
@@ -416,12 +414,14 @@ func TestResumeComparesArguments(t *testing.T) {
 	p, _ := plan(t.Context(), "", nil, nil)
 	require.Equal(t, lifecycle.StateOpen,
 		lifecycle.StateOf(engine.Run(t.Context(), p, engine.WithJournal(j), lifecycle.WithStop(stop))))
-	version = `{"version": "9.9"}`
-	err := engine.Resume(t.Context(), "run-1", plan, engine.WithJournal(j))
-	require.ErrorIs(t, err, lifecycle.Conflict)
-	require.ErrorContains(t, err, "9.9")
 	version = `{ "version":"7.2" }`
-	require.NoError(t, engine.Resume(t.Context(), "run-1", plan, engine.WithJournal(j)))
+	require.Equal(t, lifecycle.StateOpen,
+		lifecycle.StateOf(engine.Resume(t.Context(), "run-1", plan, engine.WithJournal(j), lifecycle.WithStop(stop))))
+	records, err := j.Records(t.Context(), "run-1")
+	require.NoError(t, err)
+	require.Nil(t, records[len(records)-1].Plan, "spaces make no difference")
+	version = `{"version": "9.9"}`
+	require.True(t, engine.NeedsOnlyNewSteps(engine.Resume(t.Context(), "run-1", plan, engine.WithJournal(j))))
 }
 
 // A run is not retried when a later run has changed the target.

@@ -304,14 +304,12 @@ func TestResumeRefuses(t *testing.T) {
 		planner func(*scriptedPlan) lifecycle.Planner
 		run     string
 		kind    lifecycle.Kind
-		says    string
 	}{
 		"an unknown run": {run: "run-9", planner: newTestPlanner, kind: lifecycle.NotFound},
 		"no planner": {
 			run: "run-1", planner: func(*scriptedPlan) lifecycle.Planner { return nil }, kind: lifecycle.Invalid,
 		},
 		"other steps": {run: "run-1", kind: lifecycle.Conflict,
-			says: `step 2 of the run is "b" (idempotent), the planner makes "x" (idempotent)`,
 			planner: func(s *scriptedPlan) lifecycle.Planner {
 				return func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
 					p := s.newPlan()
@@ -319,7 +317,7 @@ func TestResumeRefuses(t *testing.T) {
 					return p, nil
 				}
 			}},
-		"a step more": {run: "run-1", kind: lifecycle.Conflict, says: "final step 2",
+		"a step more": {run: "run-1", kind: lifecycle.Conflict,
 			planner: func(s *scriptedPlan) lifecycle.Planner {
 				return func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
 					p := s.newPlan()
@@ -333,7 +331,7 @@ func TestResumeRefuses(t *testing.T) {
 			runUntilCrash(t, s, j, func(r journal.Record) bool { return r.Step == "a" })
 			err := engine.Resume(t.Context(), c.run, c.planner(s), engine.WithJournal(j))
 			require.ErrorIs(t, err, c.kind)
-			require.ErrorContains(t, err, c.says)
+			require.Equal(t, c.kind == lifecycle.Conflict, engine.NeedsOnlyNewSteps(err))
 			require.NotContains(t, s.calls, "do b")
 		})
 	}

@@ -529,7 +529,7 @@ func (d *driver) startHost(ctx context.Context, i int) bool {
 	// Until the intent was durable, a request to hold or cancel could release the host to another
 	// job.
 	d.pollControlRequests(ctx)
-	if !h.isWaiting() { // skipped
+	if h.Outcome != "" { // skipped
 		return true
 	}
 	h.markStarted(intent, d.Now())
@@ -714,6 +714,10 @@ func (d *driver) handleHostResult(ctx context.Context, res hostResult) {
 	if errors.Is(res.err, lifecycle.Canceled) && d.state.Canceled == "" { // the run has seen the request first
 		d.pollControlRequests(ctx)
 	}
+	if engine.NeedsOnlyNewSteps(res.err) && d.state.Canceled == "" {
+		d.restartHost(ctx, res.host)
+		return
+	}
 	rec := journal.Record{Type: journal.RecordResult, Step: h.Host, Outcome: lifecycle.OutcomeDone}
 	delete(d.failures, res.host)
 	if err := res.err; err != nil {
@@ -729,6 +733,13 @@ func (d *driver) handleHostResult(ctx context.Context, res hostResult) {
 	}
 	if d.applyConclusion(ctx, res.run, &rec) {
 		d.recordHostResult(ctx, rec)
+	}
+}
+
+// restartHost gives a running host its next attempt. The host keeps its slot, and has not failed.
+func (d *driver) restartHost(ctx context.Context, i int) {
+	if d.stopCause == nil && !d.startHost(ctx, i) {
+		d.stopRollout(lifecycle.Unavailable.Errorf("the journal does not answer"))
 	}
 }
 
@@ -784,6 +795,7 @@ func (h *HostState) markStarted(intent journal.Record, now time.Time) {
 	if intent.HostRun != "" && intent.HostRun != h.Run {
 		h.EarlierRuns, h.Run = append(slices.Clip(h.EarlierRuns), h.Run), intent.HostRun
 	}
+	h.MayBeChanged = h.MayBeChanged || h.isRunning()
 	h.Started, h.rev = now, intent.HostRev
 	h.Attempts++
 }

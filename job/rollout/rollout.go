@@ -46,7 +46,7 @@ type Rollout struct {
 	// Replan makes a new plan for a host whose run has failed or was canceled, after a retry.
 	// earlier has the IDs of the host's runs, oldest first. The plan gets a new run, so no name in
 	// Hosts may have an underscore: see [journal.JobOfRun]. Default: the old run continues at the
-	// step that failed, as a resumed run would.
+	// step that failed, with the steps that Planner makes now.
 	Replan func(ctx context.Context, host string, earlier []string) (*lifecycle.Plan, error)
 	// IsFatal reports whether the failure of a host's run halts the rollout, whatever its failure
 	// budget. Default: false.

@@ -48,6 +48,7 @@ func newScenarios() map[string]scenario {
 		"worker-wiped":      newRebuild(workers, "ncn-w001", ncn.Worker, "wipe", journal.RecordResult),
 		"master-off":        newRebuild(masters, "ncn-m002", ncn.Master, "etcd-join", journal.RecordResult),
 		"storage-installed": newRebuild(storage, "ncn-s002", ncn.Storage, "restore", journal.RecordIntent),
+		"stock-installed":   newStockRebuild(),
 		"compute-drained":   newComputeUpgrade(),
 		"maintenance-begun": newMaintenance(workers),
 		"action-begun":      newRebootWithAction(workers),
@@ -87,6 +88,26 @@ func newRebuild(
 			cmdline, err := m.ReadFile("/proc/cmdline")
 			require.NoError(t, err)
 			require.Contains(t, string(cmdline), image.Path+"/"+image.Version)
+		},
+	}
+}
+
+// newStockRebuild dies when a master without CSM has its new system, and has yet to join.
+func newStockRebuild() scenario {
+	const host = "master2"
+	return scenario{
+		layout: fakes.Layout{Stock: true, Masters: 3, Workers: 2},
+		host:   host, step: "restore", record: journal.RecordIntent,
+		setUp: func(t *testing.T, c *fakes.Cluster) job.Spec {
+			file := fakes.File{Mode: 0o600, Data: []byte("keep"), ModTime: time.Now()}
+			require.NoError(t, c.Machine(host).PutFile(siteFile, file))
+			return ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{host}, Role: ncn.Master, Paths: []string{"opt/site"}}
+		},
+		verify: func(t *testing.T, c *fakes.Cluster) {
+			require.Equal(t, 2, c.Machine(host).Generation(), "the node must be installed exactly once")
+			data, err := c.Machine(host).ReadFile(siteFile)
+			require.NoError(t, err)
+			require.Equal(t, "keep", string(data))
 		},
 	}
 }
@@ -178,6 +199,9 @@ func newPatchAction(c *fakes.Cluster) ncn.Action {
 func newService(c *fakes.Cluster, j journal.Journal, owner string) *job.Service {
 	site := c.Site()
 	site.Journal = j
+	if site.Platform.Boot == nil {
+		site.Installer = c.Netboot(j)
+	}
 	announce := func(context.Context, ncn.Task) error { return nil }
 	site.Actions = []ncn.Action{
 		{Name: "announce", Phase: ncn.BeforeJob, Applies: ncn.OnRequest, Do: ncn.Func(announce)},

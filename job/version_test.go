@@ -1,0 +1,74 @@
+package job_test
+
+import (
+	"context"
+	"encoding/json"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// newVersion returns a program whose kind has no Replan. The steps are one-shot, and "undo" is final.
+func newVersion(j journal.Journal, steps string, do func(id string)) *job.Service {
+	plan := func(context.Context, string) (*lifecycle.Plan, error) {
+		p := &lifecycle.Plan{Kind: "flash.host", Target: "n1"}
+		for id := range strings.FieldsSeq(steps) {
+			s := lifecycle.Step{ID: id, Effect: lifecycle.OneShot, Do: func(context.Context) error { do(id); return nil }}
+			if id == "undo" {
+				p.Finally = append(p.Finally, s)
+			} else {
+				p.Steps = append(p.Steps, s)
+			}
+		}
+		return p, nil
+	}
+	restore := func(ctx context.Context, _ string, _, _ json.RawMessage) (*lifecycle.Plan, error) {
+		return plan(ctx, "")
+	}
+	return job.New(j, job.Define(job.Definition[flashSpec, struct{}]{
+		Rollout: func(_ string, spec flashSpec, _ struct{}) (*rollout.Rollout, error) {
+			return &rollout.Rollout{Hosts: spec.Hosts, Plan: plan, Planner: restore}, nil
+		},
+	}))
+}
+
+func TestOwnKindGoesOnWithOtherSteps(t *testing.T) {
+	for _, tt := range []struct {
+		steps, ran string
+		state      job.HostState
+	}{
+		{"a new b undo", "a undo new b undo", job.HostDone},
+		{"a b new undo", "a undo b new undo", job.HostDone},
+		{"new a b undo", "a undo b undo", job.HostDone},
+		{"renamed b undo", "a undo", job.HostFailed},
+		{"a b", "a", job.HostNeedsHuman},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			j, ran := journal.NewMemory(), []string{}
+			note := func(id string) { ran = append(ran, id) }
+			ctx, crash := context.WithCancel(t.Context())
+			defer crash()
+			first := newVersion(j, "a b undo", note).With(lifecycle.WithObserver(func(e lifecycle.Event) {
+				if e.Type == lifecycle.EventResult {
+					crash()
+				}
+			}))
+			require.Error(t, first.Run(ctx, newFlashSpec("n1"), job.WithID("j")))
+
+			second := newVersion(j, tt.steps, note)
+			err := second.Drive(t.Context(), "j")
+
+			status, _ := second.Get(t.Context(), "j")
+			require.Equal(t, tt.state, status.Hosts[0].State, "%s: %v", tt.steps, err)
+			require.Equal(t, strings.Fields(tt.ran), ran, tt.steps)
+			require.NoError(t, second.Run(t.Context(), newFlashSpec("n1"), job.WithID("j")), tt.steps)
+		})
+	}
+}
