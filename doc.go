@@ -91,8 +91,8 @@
 //   - After a lost answer, the run checks whether the effect happened, and never repeats it
 //     blindly.
 //   - Finally steps undo temporary changes, however the run ends.
-//   - The cluster is the source of truth. The journal stores only intents, results, and facts that
-//     can no longer be read from the cluster.
+//   - The cluster is the source of truth. The journal stores only intents, results, blockers, and
+//     facts that can no longer be read from the cluster.
 //
 // # Known faults
 //

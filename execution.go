@@ -46,7 +46,8 @@ func CheckLease(ctx context.Context) error {
 
 // SafePoint returns an error if the run was canceled or asked to stop. A step that may wait for
 // hours before its effect, for example for batch jobs to end, calls SafePoint periodically and
-// returns its error.
+// returns its error. After a step with [Step.Disrupts], a stop of the job and [WithWindDown] are
+// ignored.
 //
 // A Finally step does not see the cancellation that has ended the run, but only further ones.
 // Outside a run, SafePoint returns nil.
@@ -72,7 +73,8 @@ func BeginEffect(ctx context.Context) error {
 }
 
 // StepBegan reports whether the current run has ever recorded the intent of a step, so that the
-// step may have changed the target. A step whose precondition failed has not begun.
+// step may have changed the target. A step whose precondition failed, or whose intent was
+// withdrawn, has not begun.
 func StepBegan(ctx context.Context, step string) bool {
 	d, ok := ctx.Value(runenv.DriverKey{}).(runenv.Driver)
 	return ok && d.StepBegan(step)

@@ -139,7 +139,7 @@ type Record struct {
 
 	// in plan records, and in a retry or resume record that changes the steps
 	Plan    *PlanRecord       `json:"plan,omitempty"`
-	Step    string            `json:"step,omitempty"`    // in intent and result records
+	Step    string            `json:"step,omitempty"`    // in intent, withdrawal and result records
 	Outcome lifecycle.Outcome `json:"outcome,omitempty"` // in result records
 	// in end records, and in the result of a rollout's failed host
 	State   lifecycle.State `json:"state,omitempty"`

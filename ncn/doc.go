@@ -38,7 +38,8 @@
 // # Specs and jobs
 //
 // A [Spec] is a request as data. A verb is short for the job of a Spec of one node, and each
-// [Option] sets fields of that Spec. A Spec can be planned, or run on many nodes:
+// [Option] but [WithID] and [WithReport] sets fields of that Spec. A Spec can be planned, or run on
+// many nodes:
 //
 //	spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.Worker}
 //	plans, err := site.Plan(ctx, spec)                         // the steps; changes nothing
@@ -52,7 +53,8 @@
 // A Precondition that fails after the first change is reported as [lifecycle.Incomplete].
 // [Site.NodeStates] tells what failed runs have left undone, and [Site.Timeouts] limits the waits.
 //
-// A refusal changes nothing. Some refusals ask a person for a decision, which an option gives:
+// A refusal changes nothing, but its kind is Incomplete if the job has made a change before. Some
+// refusals ask a person for a decision, which an option gives. Find them with [errors.As]:
 //
 //   - [UnreachableError]: the node does not answer; see [Unreachable].
 //   - [BackupChoiceError]: it is unclear which files the node must get; see [FromBackup].

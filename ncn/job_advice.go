@@ -347,7 +347,7 @@ func (b batch) hasEntryOnlyForUpgrades(role lifecycle.Role) bool {
 }
 
 // findRefusalOfNextRun returns the error with which the continued job would refuse a node now.
-// The node is planned again, because the journal has a refusal only as text.
+// The node is planned again, because the recorded refusal may be out of date.
 func (b batch) findRefusalOfNextRun(ctx context.Context, node string) error {
 	if isNil(b.site.Journal) {
 		return nil

@@ -35,6 +35,8 @@ import (
 // installation in Site.Backups. A run that a later permit or installation overtakes ends without
 // further changes. The store must have an identity: see [Site.CheckBackupStore].
 //
+// After a failure, an equal call continues the failed job. To begin anew, pass [WithID] a new ID.
+//
 // A role is required.
 func Rebuild(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Rebuild", OpRebuild, opts)
@@ -96,8 +98,9 @@ func Rollback(ctx context.Context, h Host, opts ...Option) error {
 // The node must keep its host key, unless the boot installs a system: see [HostKeySource]. If such
 // a boot is canceled after the power-on, Reboot still waits for the node, to store the new key.
 //
-// Errors: Invalid, NotFound, Precondition (the node is armed; another machine answers; another
-// image was booted; the master is needed), Timeout (names the condition), Unavailable.
+// Errors: Invalid, NotFound, Precondition (the node is armed; another machine answers; the master
+// is needed), Incomplete (another image was booted), Conflict (an equal request has begun the
+// reboot), Timeout (names the condition), Unavailable.
 func Reboot(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Reboot", OpReboot, opts)
 }
@@ -219,9 +222,10 @@ func PrepareEtcd(ctx context.Context, h Host, opts ...Option) error {
 // nor loses its result. A second wipe of the same run on the same boot does nothing.
 //
 // Errors: Invalid, NotFound, Precondition (wrong role, wrong machine, a disk refuses; nothing was
-// changed), Denied, Unavailable, Internal (the erasing stopped; the error names the place and the
-// erased disks), Unknown (the erasing began, and its result is not known, for example because the
-// node was rebooted; or another machine answers now: find the right machine by its console).
+// changed), Incomplete (such a refusal after a change), Denied, Unavailable, Internal (the erasing
+// stopped; the error names the place and the erased disks), Unknown (the erasing began, and its
+// result is not known, for example because the node was rebooted; or another machine answers now:
+// find the right machine by its console).
 func Wipe(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Wipe", OpWipe, opts)
 }
@@ -437,9 +441,9 @@ func errorOfFailedHost(ctx context.Context, jobs *job.Service, err error) error 
 // Upgrade takes one node at a time. To take several workers at once, submit a [Spec] with OpUpgrade
 // and a Policy: see [Kind]. Called again after an interruption, Upgrade continues the open job.
 //
-// Errors: Invalid (no host, one image of two, an unused image), NotFound, Precondition with a
-// [SelfTargetError] (this program runs on the last host, and the job stays open), Conflict (another
-// job claims a host), Unavailable, and those of [Rebuild].
+// Errors: Invalid (no host, one image of two, an unused image), NotFound, Incomplete with a
+// [SelfTargetError] (this program runs on the last host, and the job stays open; Precondition if no
+// node was changed), Conflict (another job claims a host), Unavailable, and those of [Rebuild].
 func Upgrade(ctx context.Context, site *Site, hosts []string, opts ...Option) error {
 	if err := site.requireTransports(viaInventory); err != nil {
 		return wrapRefusal(err, "")

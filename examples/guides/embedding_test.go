@@ -68,7 +68,7 @@ func rebuildOnce(ctx context.Context, site *ncn.Site, name, ticket string) error
 func cancelRequest(ctx context.Context, site *ncn.Site, id string) error {
 	jobs := job.New(site.Journal, ncn.Kind(site))
 	err := jobs.Cancel(ctx, id, "the workflow was canceled")
-	if err != nil && !errors.Is(err, lifecycle.Precondition) { // Precondition: the job has ended
+	if err != nil && !errors.Is(err, lifecycle.Precondition) { // Precondition: the job is done or canceled
 		return err
 	}
 	if err := jobs.Join(ctx, id); lifecycle.StateOf(err) != lifecycle.StateCanceled {

@@ -65,8 +65,8 @@ func main() {
 	}
 }
 
-// runServer serves until somebody interrupts the program. Jobs then stop at their next safe point,
-// and continue when the server is started again.
+// runServer serves until somebody interrupts the program. Jobs then stop as
+// [lifecycle.Interrupts] describes, and continue when the server is started again.
 func runServer(ctx context.Context, path string, interrupts lifecycle.Interrupts) error {
 	c, err := loadConfig(path)
 	if err != nil {

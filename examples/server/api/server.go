@@ -13,7 +13,7 @@
 // Every operation that changes something is a durable job. A route for one node replies when the
 // job has ended, or at once, with 202 and a Location, if the client sends "Prefer: respond-async".
 // The job continues when the client hangs up, and when the server is started again. A repeated
-// request joins its unfinished job.
+// request joins its unfinished job, and may continue a failed one: see "Retries" in docs/server.md.
 package api
 
 import (
