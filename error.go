@@ -140,6 +140,11 @@ func KindOf(err error) Kind {
 	return Internal
 }
 
+// ErrNeedsPerson in the error of a step keeps a repeated request from continuing the job. The job
+// then goes on only by job.Service.Continue. A run adds ErrNeedsPerson for a [OneShot] step whose
+// outcome is unknown.
+const ErrNeedsPerson = Sentinel("only a person can continue the job")
+
 // LockedError is the cause of a [Conflict] when another run has locked a resource, such as a node.
 type LockedError struct {
 	Resource string `json:"resource"` // the name of the locked resource

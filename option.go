@@ -61,8 +61,8 @@ func (i Interrupts) Option() Option {
 }
 
 // StopOnInterrupt handles the signals of a program that drives jobs: pass [Interrupts.Option] to
-// its job service. A SIGINT or SIGTERM more than a second after the first signal cancels ctx, which
-// interrupts the current step. SIGPIPE is ignored, so writes to a closed pipe fail instead of
+// its job service. A SIGINT 0.2 s or a SIGTERM 1 s after the first signal, or later, cancels ctx,
+// which interrupts the current step. SIGPIPE is ignored, so writes to a closed pipe fail instead of
 // ending the program. Call done to restore the default handling of signals.
 func StopOnInterrupt(parent context.Context) (ctx context.Context, interrupts Interrupts, done func()) {
 	ctx, cancel := context.WithCancel(parent)
@@ -98,7 +98,8 @@ func handleInterrupts(ctx context.Context, signals <-chan os.Signal, windDown, s
 		if first.IsZero() {
 			first = time.Now()
 			close(windDown)
-		} else if s != syscall.SIGHUP && time.Since(first) > time.Second {
+		} else if s == syscall.SIGTERM && time.Since(first) > time.Second ||
+			s == os.Interrupt && time.Since(first) > time.Second/5 {
 			// programs such as timeout(1) send one signal to the process and one to its group
 			cancel()
 		}

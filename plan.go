@@ -26,8 +26,8 @@ type Step struct {
 	Effect  Effect
 	// Help tells an operator what to check when the step fails. Default: none.
 	Help string
-	// Args are the values that the step was made from, such as the version to install. A resumed run
-	// takes a step with other Args for another step: see [Planner].
+	// Args are the values that the step was made from, such as the version to install. A resumed
+	// run takes a step with other Args for another step: see [Planner].
 	Args json.RawMessage
 	// Done reports whether the step's effect has already happened, and must change nothing. If Done
 	// returns false, the run calls Do. So while an effect that a killed process began is still in
@@ -95,7 +95,8 @@ type Plan struct {
 //
 // Another version of a program may make other steps. The run then ends early, with its Finally
 // steps, and its job starts the host again: see rollout.Rollout.Replan. The host fails instead if
-// the program lacks a Finally step, or a one-shot step that has begun.
+// the program lacks a Finally step, or a one-shot step that has begun. After a step with
+// [Step.Disrupts], steps that were only added run in their place.
 type Planner func(ctx context.Context, kind string, args, facts json.RawMessage) (*Plan, error)
 
 var runIDPattern = regexp.MustCompile(`^[0-9A-Za-z._-]{1,200}$`)

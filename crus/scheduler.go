@@ -89,6 +89,11 @@ func newScheduler(s Session, selection Selection) *scheduler {
 // nodes.
 func (sc *scheduler) admitNodes(ctx context.Context, s rollout.Progress) {
 	waiting := sc.syncWithRollout(s)
+	for i, h := range s.Hosts[sc.left:] {
+		if h.Held && sc.Order == AsFree {
+			s.Hosts[sc.left+i].Deferred = true
+		}
+	}
 	if len(waiting) == 0 || sc.Order != AsFree {
 		return
 	}

@@ -125,6 +125,9 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 	})
 	if len(failed) > 0 {
 		err = &NodesError{Failed: failed, Err: cmp.Or(err, status.Err()), isComplete: err == nil}
+		if s.ID == "" && lifecycle.KindOf(err).Temporary() { // a new session would take further nodes down
+			err = lifecycle.Incomplete.Errorf("%w", err)
+		}
 	}
 	return lifecycle.Wrap(cmp.Or(err, unread, status.Err()), "")
 }

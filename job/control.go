@@ -179,10 +179,10 @@ func (s *Service) reopenJob(
 		return err
 	}
 	defer unlock()
-	return s.reopenUnderLock(ctx, old, r)
+	return s.reopenUnderLock(ctx, old, scheduler.Reopening{Replacement: r})
 }
 
-func (s *Service) reopenUnderLock(ctx context.Context, old scheduler.Status, r *scheduler.Rollout) error {
+func (s *Service) reopenUnderLock(ctx context.Context, old scheduler.Status, r scheduler.Reopening) error {
 	defer s.wakeServeLoop()
 	return scheduler.Reopen(ctx, old, r, func(reopened scheduler.Status) error {
 		return checkClaimConflicts(ctx, s.runConfig(), remainingClaims(reopened))

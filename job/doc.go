@@ -24,7 +24,10 @@
 // (2) Unless a later job has changed one of its hosts, or the request is [Confirmed].
 //
 // A call that continues a job sends [lifecycle.EventRetry]. The job keeps its spec and facts, so a
-// retry never renews consent. A retry ends no pause and no hold either. The same ID with another
+// retry never renews consent. A retry ends no pause and no hold either, and returns the stored
+// error of a job that has failed with [lifecycle.ErrNeedsPerson].
+//
+// The same ID with another
 // spec is a Conflict, and a new ID is always a new job. The first spec of a job still counts as
 // equal after [Service.Update].
 //

@@ -23,7 +23,47 @@ func (r submitRequest) isEqualTo(j scheduler.Status) bool {
 }
 
 func isContinuedByRetry(j scheduler.Status) bool {
-	return j.State == lifecycle.StateFailed && j.Hosts.Canceled == ""
+	return j.State == lifecycle.StateFailed && j.Hosts.Canceled == "" && !needsPerson(statusFromRollout(j))
+}
+
+func needsPerson(s Status) bool {
+	return slices.ContainsFunc(s.Hosts, func(h HostStatus) bool { return errors.Is(h.Err(), lifecycle.ErrNeedsPerson) })
+}
+
+// forbidUnsafeRetry replaces a temporary kind unless the same call is safe, and may succeed.
+func (s *Service) forbidUnsafeRetry(ctx context.Context, req submitRequest, err error) error {
+	ended, hasJob := errors.AsType[*lifecycle.StateError](err)
+	kind, unknown := s.findKind(req.kind)
+	if !lifecycle.KindOf(err).Temporary() || !hasJob || ended.State == lifecycle.StateRefused || unknown != nil {
+		return err
+	}
+	status, unread := s.getStatus(ctx, ended.Run)
+	isSafe := !needsPerson(status)
+	isDone := func(h HostStatus) bool { return h.State == HostDone && !rollout.IsJobPhase(h.Name) }
+	switch {
+	case req.id != "", !isSafe:
+	case kind.erases(req.spec):
+		// Another driver may finish an open job, and the repair of a failed host makes the next
+		// call a new job for all hosts.
+		isSafe = unread == nil && ended.State == lifecycle.StateFailed && !slices.ContainsFunc(status.Hosts, isDone)
+	default:
+		isSafe = !slices.ContainsFunc(status.Hosts, func(h HostStatus) bool { return s.hasReachedOneShot(ctx, h.Run) })
+	}
+	if isSafe {
+		return err
+	}
+	return lifecycle.Incomplete.Errorf("%w", err)
+}
+
+// hasReachedOneShot is also true for a run that cannot be read.
+func (s *Service) hasReachedOneShot(ctx context.Context, id string) bool {
+	if id == "" {
+		return false
+	}
+	run, err := journal.ReadStatus(ctx, s.journal, id)
+	return ignoreNotFound(err) != nil || slices.ContainsFunc(run.Steps, func(step journal.StepStatus) bool {
+		return step.Effect == lifecycle.OneShot && (step.Begun || step.Outcome != "")
+	})
 }
 
 // reopenForRetry opens a failed job again. Unlike a person's [Service.Continue], a retry ends no
@@ -39,7 +79,7 @@ func (s *Service) reopenForRetry(ctx context.Context, id string) error {
 		return err
 	}
 	if _, err = s.restoreRunnableRollout(j); err == nil {
-		err = s.reopenUnderLock(ctx, j, nil)
+		err = s.reopenUnderLock(ctx, j, scheduler.Reopening{IsRepeatedCall: true})
 	}
 	unlock() // an observer may submit a job
 	if err != nil {
@@ -131,7 +171,10 @@ func (s *Service) findFailedJob(ctx context.Context, kind Kind, req submitReques
 			continue
 		}
 		isOutdated, err := s.hasLaterChange(ctx, kind, j)
-		if err != nil || isOutdated || j.Hosts.Canceled != "" {
+		isWanted := func(h scheduler.HostState) bool {
+			return h.Outcome != lifecycle.OutcomeSkipped && !rollout.IsJobPhase(h.Host)
+		}
+		if err != nil || isOutdated || j.Hosts.Canceled != "" || !slices.ContainsFunc(j.Hosts.Hosts, isWanted) {
 			return nil, err
 		}
 		return &j, nil
@@ -175,7 +218,7 @@ func (s *Service) checkIDIsNew(ctx context.Context, id string, hosts []string) e
 		switch _, err := s.journal.Records(ctx, run); {
 		case err == nil:
 			return lifecycle.Conflict.Errorf("the ID %s belongs to another request, or to a job that was removed; "+
-				"give a new request a new ID", id)
+				"repeat a request unchanged, and use a new ID only for new work", id)
 		case !errors.Is(err, lifecycle.NotFound):
 			return err
 		}

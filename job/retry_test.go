@@ -40,6 +40,7 @@ func TestRetryRules(t *testing.T) {
 		{"failed, updated", "", sameID, 1, 0, ""},
 		{"failed, canceled", "", sameID, 1, 0, lifecycle.Canceled},
 		{"failed, canceled", "", nil, 2, 0, ""},
+		{"failed, skipped", "", nil, 2, 0, ""},
 		{"done", "", sameID, 1, 0, ""},
 		{"done", "", nil, 2, 0, ""},
 		{"done, deleted", "", sameID, 0, 0, lifecycle.Conflict},
@@ -86,6 +87,8 @@ func (s *testSite) leaveFirstJob(t *testing.T, jobs *job.Service, spec flashSpec
 		case "canceled":
 			err = jobs.Cancel(ctx, id, "wrong node")
 			require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(jobs.Join(ctx, id)))
+		case "skipped":
+			err = jobs.Skip(ctx, id, "n1", "later")
 		case "deleted":
 			err = jobs.Delete(ctx, id, "old")
 		case "pruned":

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"reflect"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/randid"
@@ -21,11 +22,13 @@ func WithLabels(labels map[string]string) Option { return func(r *submitRequest)
 
 // WithID gives the request an identity, which becomes the ID of its job. The call can then be
 // repeated at any time: see "Retries" in the package's documentation. The ID must pass
-// [lifecycle.CheckRunID]. Default: the job gets a random ID.
+// [lifecycle.CheckRunID], and begin with a letter or a digit. Default: the job gets a random ID.
 func WithID(id string) Option {
 	return func(r *submitRequest) {
 		r.id = id
-		r.err = lifecycle.CheckRunID(id)
+		if r.err = lifecycle.CheckRunID(id); r.err == nil && strings.ContainsAny(id[:1], "._-") {
+			r.err = lifecycle.Invalid.Errorf("the ID %q must begin with a letter or a digit", id)
+		}
 	}
 }
 
@@ -74,7 +77,7 @@ func (s *Service) Submit(ctx context.Context, spec Spec, opts ...Option) (id str
 	if err == nil {
 		id, err = s.submitJob(ctx, req)
 	}
-	return id, s.forbidUnsafeRetry(req, lifecycle.Wrap(err, ""))
+	return id, s.forbidUnsafeRetry(ctx, req, lifecycle.Wrap(err, ""))
 }
 
 // Run calls [Service.Submit] and then [Service.Join]. With [WithID], the same call takes the job up
@@ -85,20 +88,7 @@ func (s *Service) Run(ctx context.Context, spec Spec, opts ...Option) error {
 		return err
 	}
 	req, _ := newSubmitRequest(spec, opts) // Submit has accepted both
-	return s.forbidUnsafeRetry(req, s.Join(ctx, id))
-}
-
-// forbidUnsafeRetry replaces a temporary kind if the same call could erase again. Another driver
-// may finish an open job, and only an ID finds a job that is done.
-func (s *Service) forbidUnsafeRetry(req submitRequest, err error) error {
-	kind, unknown := s.findKind(req.kind)
-	if !lifecycle.KindOf(err).Temporary() || req.id != "" || unknown != nil || !kind.erases(req.spec) {
-		return err
-	}
-	if state := lifecycle.StateOf(err); state == lifecycle.StateOpen || state == lifecycle.StateDone {
-		return lifecycle.Incomplete.Errorf("%w", err)
-	}
-	return err
+	return s.forbidUnsafeRetry(ctx, req, s.Join(ctx, id))
 }
 
 // submitJob looks for an earlier job before it asks the cluster, because that job may have made the

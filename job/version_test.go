@@ -15,7 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// newVersion returns a program whose kind has no Replan. The steps are one-shot, and "undo" is final.
+// newVersion returns a program whose kind has no Replan. The steps are one-shot, and "undo" is
+// final.
 func newVersion(j journal.Journal, steps string, do func(id string)) *job.Service {
 	plan := func(context.Context, string) (*lifecycle.Plan, error) {
 		p := &lifecycle.Plan{Kind: "flash.host", Target: "n1"}
@@ -68,6 +69,10 @@ func TestOwnKindGoesOnWithOtherSteps(t *testing.T) {
 			status, _ := second.Get(t.Context(), "j")
 			require.Equal(t, tt.state, status.Hosts[0].State, "%s: %v", tt.steps, err)
 			require.Equal(t, strings.Fields(tt.ran), ran, tt.steps)
+			if err != nil {
+				require.ErrorIs(t, second.Run(t.Context(), newFlashSpec("n1"), job.WithID("j")), lifecycle.ErrNeedsPerson)
+				require.NoError(t, second.Continue(t.Context(), "j"))
+			}
 			require.NoError(t, second.Run(t.Context(), newFlashSpec("n1"), job.WithID("j")), tt.steps)
 		})
 	}

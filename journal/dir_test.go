@@ -244,8 +244,8 @@ func TestDirRefusesMalformedLines(t *testing.T) {
 		"newer, other": {
 			map[string]any{"v": 7, "run": []int{1}}, lifecycle.Precondition, "written by a newer version",
 		},
-		"unknown field": {
-			map[string]any{"v": 1, "run": "r1", "rev": 2, "epoch": 2, "extra": 1}, lifecycle.Internal, "extra",
+		"wrong type": {
+			map[string]any{"v": 1, "run": "r1", "rev": 2, "epoch": 2, "new": 1, "step": 1}, lifecycle.Internal, "step",
 		},
 		"no object": {"text", lifecycle.Internal, "malformed"},
 	} {

@@ -10,7 +10,8 @@ import (
 )
 
 // Version is the format of the records that this version writes. A record in a newer format
-// is refused.
+// is refused. Unknown fields are ignored, so that an older program can still end a job: raise
+// Version for a field that no reader may ignore.
 const Version = 1
 
 // Journal stores the records of runs, and locks their targets. The records are the audit log, the
@@ -149,8 +150,8 @@ type Record struct {
 	Warning bool `json:"warning,omitempty"`
 	// in the records of a failure: see [Record.Err]
 	Causes []Cause `json:"causes,omitempty"`
-	// ignored; earlier versions wrote it in place of Causes, and their jobs must stay readable
-	Options []string `json:"options,omitempty"`
+	// in a rollout's retry records: a repeated request has reopened the job, and no person
+	RepeatedCall bool `json:"repeatedCall,omitempty"`
 	// in retry and ending records: the number of earlier cancellations (in a rollout: of all
 	// earlier requests), which are ignored
 	OldRequests int `json:"oldRequests,omitempty"`

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"hash/crc32"
-	"io"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
@@ -94,8 +93,7 @@ func wrapWithPosition(file string, n, offset int64, err error) error {
 	return lifecycle.KindOf(err).Errorf("%s, line %d, at byte %d: %w", file, n, offset, err)
 }
 
-// decodeVersionedJSON checks the version of the JSON and decodes it into v. Unknown fields are an
-// error.
+// decodeVersionedJSON checks the version of the JSON and decodes it into v.
 func decodeVersionedJSON(payload []byte, v any) error {
 	var head struct {
 		Version int `json:"v"`
@@ -109,13 +107,8 @@ func decodeVersionedJSON(payload []byte, v any) error {
 	if head.Version < 1 {
 		return newCorruptionError("format %d is invalid", head.Version)
 	}
-	dec := json.NewDecoder(bytes.NewReader(payload))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(v); err != nil {
+	if err := json.Unmarshal(payload, v); err != nil {
 		return newCorruptionError("the JSON is malformed: %v", err)
-	}
-	if _, err := dec.Token(); err != io.EOF {
-		return newCorruptionError("extra data follows the JSON")
 	}
 	return nil
 }

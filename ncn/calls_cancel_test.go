@@ -83,7 +83,9 @@ func (i interruption) run(
 	site.Journal = appendHook{site.Journal, func(run string, r journal.Record) {
 		isOfStep := r.Step == i.step && (r.Type == journal.RecordIntent || r.Type == journal.RecordResult)
 		if run == "j-"+i.node && isOfStep && sentAt < 0 {
-			assert.NoError(t, send(job.New(cluster.Journal().Process("operator")), t.Context(), "j", "wrong node"))
+			if err := send(job.New(cluster.Journal().Process("operator")), t.Context(), "j", "wrong node"); err != nil {
+				t.Error(err)
+			}
 			sentAt = len(cluster.Calls())
 		}
 	}}
@@ -231,6 +233,22 @@ func TestCancelAndStopEndADrainThatWaits(t *testing.T) {
 			err := c.call(t.Context(), site, ncn.WithID("j"))
 			require.Equal(t, want, lifecycle.StateOf(err), err)
 			require.Less(t, time.Since(began), 3*time.Minute)
+		})
+	}
+}
+
+func TestStopFinishesANodeThatAnEarlierAttemptHasErased(t *testing.T) {
+	for _, interrupted := range []string{"arm", "remove"} { // the node is on, or off
+		playVersions(t, "ncn-w002", func(s *versionScene) {
+			jobs := s.program("tune", "sysctl")
+			s.interruptAt(interrupted, jobs)
+			s.cancel(jobs)
+			require.NoError(s, jobs.Continue(s.Context(), "j"))
+			s.finish(jobs.With(lifecycle.WithObserver(func(e lifecycle.Event) {
+				if e.Type == lifecycle.EventStep && e.Step == "permit" {
+					assert.NoError(s, jobs.Stop(s.Context(), "j", "Ctrl-C"))
+				}
+			})))
 		})
 	}
 }

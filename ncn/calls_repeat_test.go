@@ -94,8 +94,8 @@ func TestCallRepeatedAfterFailureAtEachStep(t *testing.T) {
 					require.Error(t, err)
 					err = ncn.Rebuild(t.Context(), site.Host(c.node), ncn.Worker)
 				}
-				assert.NoError(t, err, step)
-				assert.Equal(t, generation, cluster.Machine(c.node).Generation(), step)
+				require.NoError(t, err, step)
+				require.Equal(t, generation, cluster.Machine(c.node).Generation(), step)
 			})
 		}
 	})
@@ -159,7 +159,7 @@ func TestRestartedProgramDoesNotEraseFinishedNodes(t *testing.T) {
 	playRetry(t, "worker3", func(s *retryScene) {
 		s.site.Checks[0].Before = ncn.Outage
 		spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{"worker1", "worker2", "worker3"}}
-		require.Error(s, s.jobs.Run(s.Context(), spec))
+		require.Equal(s, lifecycle.Incomplete, lifecycle.KindOf(s.jobs.Run(s.Context(), spec)))
 		s.alerting.Store("")
 		require.NoError(s, s.jobs.Run(s.Context(), spec))
 		s.requireReinstalls(1)
@@ -294,7 +294,7 @@ func TestRetryDoesNotEraseItsOwnBrokenSystem(t *testing.T) {
 
 func TestUnusableIDIsRefused(t *testing.T) {
 	playRetry(t, "", func(s *retryScene) {
-		for _, id := range []string{"", "a/b", fmt.Sprintf("%0200d", 0)} {
+		for _, id := range []string{"", "a/b", "-x", fmt.Sprintf("%0125d", 0)} {
 			require.ErrorIs(s, s.rebuild(ncn.WithID(id)), lifecycle.Invalid)
 		}
 		s.site.Journal = nil
@@ -320,4 +320,48 @@ func TestRebootDoesNotTakeCreditForAnEarlierBoot(t *testing.T) {
 			require.ErrorIs(s, second, want, step)
 		})
 	}
+}
+
+func TestRetryRepeatsNoOneShotStep(t *testing.T) {
+	for _, tt := range []struct {
+		id     ncn.Option
+		answer error
+	}{{ncn.WithID("r"), lifecycle.Timeout}, {ncn.WithID("r"), nil}, {nil, nil}} {
+		playRetry(t, "worker1", func(s *retryScene) {
+			flashes := 0
+			flash := lifecycle.Step{Effect: lifecycle.OneShot, Do: func(context.Context) error {
+				flashes++
+				return tt.answer
+			}}
+			s.site.Actions = []ncn.Action{{
+				Name: "flash", Phase: ncn.Drained, Applies: ncn.Always,
+				Do: ncn.Steps(func(ncn.Task) []lifecycle.Step { return []lifecycle.Step{flash} }),
+			}}
+			err := ncn.Reboot(s.Context(), s.site.Host("worker1"), tt.id)
+			if tt.id != nil || lifecycle.KindOf(err).Temporary() {
+				require.Error(s, ncn.Reboot(s.Context(), s.site.Host("worker1"), tt.id))
+			}
+			require.Equal(s, 1, flashes)
+		})
+	}
+}
+
+func TestRetryForASkippedNodeIsNoSuccess(t *testing.T) {
+	playRetry(t, "worker1", func(s *retryScene) {
+		s.site.Checks[0].Before = ncn.Outage
+		require.Error(s, s.rebuild(ncn.WithID("r")))
+		require.NoError(s, s.jobs.Skip(s.Context(), "r", "worker1", "later"))
+		require.ErrorIs(s, s.rebuild(ncn.WithID("r")), lifecycle.Canceled)
+	})
+}
+
+func TestRetryThatCannotReadItsJobIsNoRefusal(t *testing.T) {
+	playRetry(t, "", func(s *retryScene) {
+		ctx, cancel := context.WithTimeout(s.Context(), 3*time.Minute)
+		defer cancel()
+		for range 2 {
+			err := ncn.Rebuild(ctx, s.site.Host("worker1"), ncn.Worker, ncn.WithID("r"))
+			require.NotEqual(s, lifecycle.StateRefused, lifecycle.StateOf(err), err)
+		}
+	})
 }

@@ -6,9 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
@@ -46,7 +44,9 @@ func (listedSteps) Plan(context.Context, ncn.Task) (json.RawMessage, error) { re
 func (l listedSteps) Steps(ncn.Task, json.RawMessage) (steps, final []lifecycle.Step) {
 	for _, id := range l.ids {
 		s := lifecycle.Step{ID: id, Effect: lifecycle.Idempotent, Do: func(context.Context) error {
-			l.scene.ran = append(l.scene.ran, id)
+			if l.scene.ran = append(l.scene.ran, id); id == "fail" {
+				return lifecycle.Denied
+			}
 			return nil
 		}}
 		switch {
@@ -205,12 +205,7 @@ func TestNewVersionAtEachStepOfARebuild(t *testing.T) {
 				})
 				playVersions(t, node, func(s *versionScene) {
 					s.interruptAt(step, job.New(s.cluster.Journal(), ncn.Kind(s.cluster.Site())))
-					jobs := s.libraryWithStepBefore(step)
-					if err := jobs.Drive(s.Context(), "j"); lifecycle.KindOf(err).Temporary() { // the node boots
-						time.Sleep(time.Hour)
-						assert.NoError(s, jobs.Continue(s.Context(), "j"))
-					}
-					s.finish(jobs)
+					s.finish(s.libraryWithStepBefore(step))
 				})
 			})
 		}
@@ -243,6 +238,18 @@ func TestJobWithUnknownFieldsCanOnlyBeCanceled(t *testing.T) {
 			jobs := job.New(site.Journal, ncn.Kind(site))
 			require.ErrorIs(s, jobs.Drive(s.Context(), "j"), lifecycle.Invalid)
 			s.cancel(jobs)
+		})
+	}
+}
+
+func TestGainedStepThatFailsIsUndoneAndOwed(t *testing.T) {
+	for steps, ran := range map[string]string{"fail a undo": "fail undo", "a fail undo": "a fail undo"} {
+		playVersions(t, "ncn-w002", func(s *versionScene) {
+			s.spec.Op = ncn.OpReboot
+			s.interruptAt("boot", s.program("tune", "a undo"))
+			require.ErrorIs(s, s.program("tune", steps).Drive(s.Context(), "j"), lifecycle.Denied)
+			require.Equal(s, strings.Fields(ran), s.ran)
+			require.ErrorIs(s, ncn.Uncordon(s.Context(), s.cluster.Site().Host("ncn-w002")), lifecycle.Precondition)
 		})
 	}
 }

@@ -274,3 +274,12 @@ func TestOtherWrappersEraseNothing(t *testing.T) {
 		})
 	}
 }
+
+func TestUnreadUUIDIsNoProofOfTheRightBMC(t *testing.T) {
+	callCase{node: "ncn-w002"}.play(t, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+		cluster.Fail(fakes.PowerUUID.On("ncn-w002").Times(100), lifecycle.Unavailable)
+		require.ErrorIs(t, ncn.Rebuild(t.Context(), site.Host("ncn-w002"), ncn.Worker), lifecycle.Unavailable)
+		require.Empty(t, cluster.Calls())
+		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("ncn-w002"), ncn.Worker, ncn.Waive("power-switch", "seen")))
+	})
+}

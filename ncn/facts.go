@@ -142,6 +142,11 @@ func (r restartState) isInService() bool { return !r.Off && !r.Wiped && !r.Armed
 // isBroken reports whether the node did not answer at planning, or is half built.
 func (f planFacts) isBroken() bool { return f.Silent || f.Unreachable || f.HalfBuilt || f.Wiped }
 
+// isErasedAlready reports whether an earlier run has wiped the node, which may be off by now.
+func (f planFacts) isErasedAlready() bool {
+	return f.Wiped || f.Permits != nil && f.Permits.Grant != nil && f.Permits.Grant.Stage == permit.Erased
+}
+
 // disksErasedAtBoot returns the disks on which the next boot installs the system, or destroys OSDs.
 func (f planFacts) disksErasedAtBoot() []disk.Disk {
 	if f.OSDs != nil {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -108,4 +109,25 @@ func (f ownFacts) hasHalfDoneAction(ctx context.Context, phase Phase) bool {
 		isOpen := func(s journal.StepRecord) bool { return !step.Succeeded(ctx, s.ID) && !slices.Contains(a.Done, s.ID) }
 		return a.Phase == phase && slices.ContainsFunc(a.Steps, hasBegun) && slices.ContainsFunc(a.Steps, isOpen)
 	})
+}
+
+// addSteps notes the steps that the action has gained since another version planned the run.
+func (a *plannedAction) addSteps(steps ...journal.StepRecord) {
+	for _, s := range steps {
+		isKnown := func(known journal.StepRecord) bool { return known.ID == s.ID }
+		if !slices.ContainsFunc(a.Steps, isKnown) {
+			a.Steps = append(a.Steps, s)
+		}
+	}
+}
+
+// addGainedSteps gives each action its steps in a later plan record of the run.
+func (f ownFacts) addGainedSteps(plan *journal.PlanRecord) {
+	for i, a := range f.Actions {
+		for _, s := range plan.Steps {
+			if strings.HasPrefix(s.ID+"/", stepid.ActionPrefix+a.Name+"/") {
+				f.Actions[i].addSteps(s)
+			}
+		}
+	}
 }

@@ -40,6 +40,11 @@ func (s *Site) loadRuns(ctx context.Context, ids ...string) (runs history, err e
 				return nil, lifecycle.Internal.Errorf("the plan of run %s cannot be read: %w", id, err)
 			}
 		}
+		for _, r := range records[1:] {
+			if r.Plan != nil {
+				run.facts.addGainedSteps(r.Plan)
+			}
+		}
 		runs = append(runs, run)
 	}
 	return runs, nil

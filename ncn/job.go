@@ -68,7 +68,7 @@ func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobF
 			return JobFacts{facts: updated}, wrapRefusal(err, "")
 		},
 		Rollout: func(id string, spec Spec, f JobFacts) (*rollout.Rollout, error) {
-			if err := site.requireTransports(viaInventory); err != nil {
+			if err := cmp.Or(site.requireTransports(viaInventory), checkIDFitsBackups(id, spec)); err != nil {
 				return nil, err
 			}
 			b := f.facts.newBatch(site, id, spec)
@@ -474,6 +474,12 @@ func (b batch) restorePlan(ctx context.Context, kind string, args, facts json.Ra
 	if err := p.checkMayResume(ctx); err != nil && !b.isCanceled(ctx) {
 		return nil, err
 	}
+	for i, a := range p.facts.Actions {
+		if a.LeftOut == "" {
+			steps, _ := p.remainingSteps(a)
+			p.facts.Actions[i].addSteps(toStepRecords(steps)...)
+		}
+	}
 	if isJobPhase {
 		return p.assembleJobPhasePlan()
 	}
@@ -552,4 +558,15 @@ func hasBegunRestart(run journal.Status) bool {
 		return restarts && (s.Begun || s.Outcome != "")
 	}
 	return opOfKind(run.Kind).isOneOf(OpReboot, OpPowerCycle) && slices.ContainsFunc(run.Steps, hasRestarted)
+}
+
+// checkIDFitsBackups refuses a job whose runs could not name their backups: see backup.Prefix.
+func checkIDFitsBackups(id string, spec Spec) error {
+	const maxLength = 120 // leaves room for the number of an attempt
+	for _, host := range spec.Hosts {
+		if spec.Op.needsBackupStore() && len(id)+len(host) > maxLength {
+			return lifecycle.Invalid.Errorf("the ID and the name %s exceed %d characters; shorten the ID", host, maxLength)
+		}
+	}
+	return nil
 }

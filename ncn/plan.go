@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -289,6 +290,10 @@ func (p *planner) planPowerSwitch(ctx context.Context, draft *runbook) error {
 	}
 	wiring, err := p.site.newBMC(op, f).ReadWiring(ctx, p.site.Inventory, cmp.Or(f.UUID, f.Record.UUID))
 	switch {
+	case wiring == boot.Unread && (f.Off || p.spec.Force != "" || p.site.isWaived(waivePowerSwitch)):
+	case wiring == boot.Unread:
+		return fmt.Errorf("the BMC does not tell which machine it belongs to: %w; repair it, or check its address "+
+			"(waiver: %s)", err, waivePowerSwitch)
 	case err != nil, wiring == boot.Verified, f.Off:
 		return err
 	case wiring == boot.Outlet && p.canRestartByCommand():

@@ -196,7 +196,8 @@ func (p *planner) recordActionSteps(a *plannedAction, steps, final []lifecycle.S
 		return lifecycle.Invalid.Errorf("%s of the platform has a one-shot step; make it idempotent", a)
 	}
 	a.Steps, a.Final = toStepRecords(steps), toStepRecords(final)
-	a.OwesFinal = p.earlier.hasBegunAny(a.Steps) && !p.earlier.hasCompletedAll(a.Final)
+	last, _ := p.earlier.lastPlanOfAction(a.Name) // its steps may have had other names
+	a.OwesFinal = p.earlier.hasBegunAny(slices.Concat(a.Steps, last.Steps)) && !p.earlier.hasCompletedAll(a.Final)
 	a.Complete = true
 	for _, s := range steps {
 		isValid := p.earlier.hasSucceeded(s.ID) && !p.isOutdatedByThisPlan(a.Phase, s)

@@ -384,7 +384,7 @@ func (p *planner) writeRunbook(write func(*runbook)) *runbook {
 	if p.spec.Op.Erases() && !Phase(p.facts.Node.Name).isOfJob() {
 		serviceWatch{p.site, p.facts}.makeStepsAwaitServices(r)
 	}
-	if f := p.facts; f.Finishes || f.Wiped && f.OSDs == nil && f.installsSystem(p.spec.Op) {
+	if f := p.facts; f.Finishes || f.isErasedAlready() && f.OSDs == nil && f.installsSystem(p.spec.Op) {
 		r.markErasedBefore()
 	}
 	r.applyDeferredDryRunChecks()

@@ -238,19 +238,20 @@ func (s *Site) findCheck(recorded selected) (Check, bool) {
 
 // checkHasAll returns NotFound unless the site has each action and check that is not waived (I19).
 func (s *Site) checkHasAll(recorded selection, waivers Waivers) error {
-	var missing []string
+	var missing, names []string
 	for _, entry := range slices.Concat(recorded.Actions, recorded.Checks, recorded.Platform) {
 		_, isAction := s.findAction(entry)
 		_, isCheck := s.findCheck(entry)
 		if !isAction && !isCheck && !waivers.hasWaiver(entry.Name) {
 			missing = append(missing, entry.String())
+			names = append(names, entry.Name)
 		}
 	}
 	if len(missing) == 0 {
 		return nil
 	}
 	return lifecycle.NotFound.Errorf("this program lacks %s; continue the job with the program that submitted it, "+
-		"or cancel the job and continue it with a waiver by that name", strings.Join(missing, " and "))
+		"or without them once it is canceled (waiver: %s)", strings.Join(missing, " and "), strings.Join(names, ", "))
 }
 
 // askChecksOnce asks those of the checks that are for the node and the moment.

@@ -346,20 +346,35 @@ func (h Host) runOp(ctx context.Context, verb string, op Op, opts []Option) erro
 		err = h.site.CheckNotLocal(op, node.Name) // the job would stay open for another driver
 	}
 	jobs := h.site.newJobService(o.report)
-	if err != nil && !o.hasJob(ctx, jobs) { // a retry gets the answer of its job
+	if err != nil && !o.mayHaveJob(ctx, jobs) { // a retry gets the answer of its job
 		return wrapRefusal(err, h.Name)
 	}
-	err = h.site.runRequest(ctx, jobs, o)
+	if err = h.site.runRequest(ctx, jobs, o); err == nil && o.id != nil {
+		err = checkNotSkipped(ctx, jobs, *o.id)
+	}
 	return lifecycle.Wrap(errorOfFailedHost(ctx, jobs, err), cmp.Or(node.Name, h.Name))
 }
 
-// hasJob reports whether the request has the ID of a job.
-func (o options) hasJob(ctx context.Context, jobs *job.Service) bool {
+// mayHaveJob reports whether the request may have the ID of a job.
+func (o options) mayHaveJob(ctx context.Context, jobs *job.Service) bool {
 	if o.id == nil {
 		return false
 	}
 	_, err := jobs.Get(ctx, *o.id)
-	return err == nil
+	return !errors.Is(err, lifecycle.NotFound)
+}
+
+// checkNotSkipped keeps a verb from reporting success for a node that a person has taken out of its
+// job.
+func checkNotSkipped(ctx context.Context, jobs *job.Service, id string) error {
+	status, err := jobs.Get(ctx, id)
+	for _, h := range status.Hosts {
+		if h.State == job.HostSkipped {
+			cause := &lifecycle.StateError{Run: id, State: lifecycle.StateCanceled, Err: errors.New(h.Message)}
+			return &lifecycle.Error{Kind: lifecycle.Canceled, Err: cause}
+		}
+	}
+	return err
 }
 
 // runRequest runs the job of a verb.
@@ -396,6 +411,8 @@ func errorOfFailedHost(ctx context.Context, jobs *job.Service, err error) error 
 	switch {
 	case err == nil:
 		return nil
+	case !hasBegun && (ctx.Err() != nil || lifecycle.KindOf(err).Temporary()): // an earlier call may have a job
+		return err
 	case !hasBegun:
 		return wrapRefusal(err, "")
 	case ended.State == lifecycle.StateOpen, ended.State == lifecycle.StateRefused:

@@ -89,7 +89,7 @@
 // etcd is finished first, unless you cancel the job. After SIGTERM, this process stops those nodes
 // too, between two steps. The exit code is not 0, even if the last node was finished.
 //
-// A signal more than a second later interrupts the steps of this process, and the command says in
+// A further signal interrupts the steps of this process, and the command says in
 // which state each node is. No other process takes the job over before "ncnctl continue" or "ncnctl
 // cancel". If the journal does not take the pause, the command says so.
 //

@@ -131,13 +131,18 @@ func (a *app) printStatesOfRunningHosts(s job.Status) {
 			continue
 		}
 		var disruptions []string
-		last := "none"
+		last, armed := "none", ""
 		for _, step := range h.Steps {
 			if !step.Begun && step.Outcome == "" {
 				continue
 			}
 			if step.Effect != lifecycle.Read {
 				last = step.ID + " (" + cmp.Or(string(step.Outcome), "interrupted") + ")"
+			}
+			if step.ID == "arm" || step.ID == "arm-system" {
+				armed = "; ARMED: its next boot may erase it"
+			} else if strings.HasSuffix(step.ID, "disarm") && !step.Begun && step.Outcome != lifecycle.OutcomeFailed {
+				armed = ""
 			}
 			if step.Disrupts {
 				disruptions = append(disruptions, step.ID)
@@ -147,7 +152,7 @@ func (a *app) printStatesOfRunningHosts(s job.Status) {
 		if len(disruptions) > 0 {
 			state = "UNFINISHED after " + strings.Join(disruptions, ", ")
 		}
-		printSanitizedLine(a.stderr, "%s is %s; last change: %s", h.Name, state, last)
+		printSanitizedLine(a.stderr, "%s is %s; last change: %s%s", h.Name, state, last, armed)
 	}
 }
 

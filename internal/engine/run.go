@@ -233,6 +233,9 @@ func (d *driver) runStep(ctx context.Context, s lifecycle.Step) error {
 			lifecycle.Unavailable.Errorf("the journal did not answer in step %s: %w", s.ID, err),
 		}
 	}
+	if s.Effect == lifecycle.OneShot && lifecycle.KindOf(err) == lifecycle.Unknown {
+		err = fmt.Errorf("%w; %w", err, lifecycle.ErrNeedsPerson)
+	}
 	message := d.stepMessage.Load().(stepMessage)
 	rec := journal.Record{Type: journal.RecordResult, Step: s.ID, Outcome: outcome, Message: message.text}
 	rec.Warning = message.isWarning && err == nil
@@ -305,7 +308,8 @@ func (d *driver) recordInterruptedStepOutcome(ctx context.Context, s lifecycle.S
 	case looked == nil && done:
 		rec = journal.Record{Type: journal.RecordResult, Step: s.ID, Outcome: lifecycle.OutcomeFound}
 	case looked != nil && s.Effect == lifecycle.OneShot:
-		rec.Kind, rec.Message = lifecycle.Unknown, looked.Error()
+		looked = fmt.Errorf("%w; %w", looked, lifecycle.ErrNeedsPerson)
+		rec.Kind, rec.Message, rec.Causes = lifecycle.Unknown, looked.Error(), journal.CausesOf(looked)
 		rec.Causes = journal.CausesOf(looked)
 		cause = &lifecycle.Error{Step: s.ID, Kind: lifecycle.Unknown, Err: chainErrors(cause, looked)}
 	}

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -17,7 +18,7 @@ const errStepsDiffer = lifecycle.Sentinel("this program has other steps than the
 // NeedsOnlyNewSteps reports whether a run has ended because its steps differ, and has left nothing
 // that a person must look at first: a final step that is missing, or an unknown outcome.
 func NeedsOnlyNewSteps(err error) bool {
-	return errors.Is(err, errStepsDiffer) && !errors.Is(err, lifecycle.NotFound) && !errors.Is(err, lifecycle.Unknown)
+	return errors.Is(err, errStepsDiffer) && !errors.Is(err, lifecycle.ErrNeedsPerson)
 }
 
 // divergence is the place at which a resumed run ends.
@@ -75,48 +76,62 @@ func (d *driver) hasSucceeded(s lifecycle.Step) bool {
 
 // withoutPassedNewSteps returns the program's steps, except for new ones whose turn is over.
 func (d *driver) withoutPassedNewSteps(recorded []journal.StepRecord) (steps []lifecycle.Step) {
+	isReached := func(s lifecycle.Step) bool { return d.intents[s.ID] || d.results[s.ID].Outcome != "" }
 	for i, s := range d.plan.Steps {
-		isRecorded := slices.ContainsFunc(recorded, func(r journal.StepRecord) bool { return r.ID == s.ID })
-		if isRecorded || !slices.ContainsFunc(d.plan.Steps[i:], d.hasSucceeded) {
+		if isRecorded(recorded, s) || !slices.ContainsFunc(d.plan.Steps[i:], isReached) {
 			steps = append(steps, s)
 		}
 	}
 	return steps
 }
 
-// followRecordedSteps makes the run keep its recorded steps, and end early. An intact target only
-// gets its interrupted step finished. A disrupted target goes on as far as both versions agree, so
-// that a change of a later step does not end an installation halfway.
+func isRecorded(recorded []journal.StepRecord, s lifecycle.Step) bool {
+	return slices.ContainsFunc(recorded, func(r journal.StepRecord) bool { return r.ID == s.ID })
+}
+
+// followRecordedSteps makes the run keep its recorded steps, and sets the place at which it ends.
+// An intact target only gets its interrupted step finished. A disrupted target goes on, also
+// through added steps, until a step is missing or has moved: an installation must not end halfway.
 func (d *driver) followRecordedSteps(recorded []journal.StepRecord) {
-	own, rest := d.plan.Steps, slices.DeleteFunc(d.withoutPassedNewSteps(recorded), d.hasSucceeded)
-	cause, isIntact := lifecycle.Conflict.Errorf("%w; continue the job to plan the rest anew", errStepsDiffer), true
+	rest := slices.DeleteFunc(d.withoutPassedNewSteps(recorded), d.hasSucceeded)
+	steps, lostOneShot := d.implementRecordedSteps(recorded)
+	cause := cmp.Or(lostOneShot, lifecycle.Conflict.Errorf("%w; continue the job to plan the rest anew", errStepsDiffer))
+	isIntact := !slices.ContainsFunc(steps, func(s lifecycle.Step) bool {
+		return (s.Disrupts || s.Commits) && d.mayHaveActed(s.ID)
+	})
 	d.plan.Steps = nil
-	for _, r := range recorded {
-		s := standInFor(r)
-		if at := slices.IndexFunc(own, func(s lifecycle.Step) bool { return matchesRecord(s, r) }); at >= 0 {
-			s = own[at]
-		} else if r.Effect == lifecycle.OneShot && d.mayHaveActed(r.ID) {
-			cause = lifecycle.Conflict.Errorf("this program lacks the step %s, or has it with other arguments; "+
-				"a new plan may repeat its effect, so look at the target before you continue the job", r.ID)
-		}
-		if (s.Disrupts || s.Commits) && d.mayHaveActed(s.ID) {
-			isIntact = false
+	for i, s := range steps {
+		added := slices.IndexFunc(rest, func(s lifecycle.Step) bool { return isRecorded(recorded, s) })
+		switch {
+		case d.hasSucceeded(s), d.divergence != nil:
+		case added < 0, !matchesRecord(rest[added], recorded[i]), isIntact && !d.intents[s.ID],
+			added > 0 && lostOneShot != nil:
+			d.divergence = &divergence{len(d.plan.Steps), cause}
+		default:
+			d.plan.Steps = append(d.plan.Steps, rest[:added]...)
+			rest = rest[added+1:]
 		}
 		d.plan.Steps = append(d.plan.Steps, s)
 	}
-	for i, s := range d.plan.Steps {
-		if d.hasSucceeded(s) {
-			continue
-		}
-		if len(rest) == 0 || !matchesRecord(rest[0], recorded[i]) || isIntact && !d.intents[s.ID] {
-			d.divergence = &divergence{i, cause}
-			return
-		}
-		rest = rest[1:]
+	if len(rest) > 0 && d.divergence == nil {
+		d.divergence = &divergence{len(d.plan.Steps), cause}
 	}
-	if len(rest) > 0 {
-		d.divergence = &divergence{len(recorded), cause}
+}
+
+// implementRecordedSteps returns the program's step or a stand-in for each record. lostOneShot is
+// set if a new step could repeat an effect under another name.
+func (d *driver) implementRecordedSteps(recorded []journal.StepRecord) (steps []lifecycle.Step, lostOneShot error) {
+	for _, r := range recorded {
+		s := standInFor(r)
+		if at := slices.IndexFunc(d.plan.Steps, func(s lifecycle.Step) bool { return matchesRecord(s, r) }); at >= 0 {
+			s = d.plan.Steps[at]
+		} else if r.Effect == lifecycle.OneShot && d.mayHaveActed(r.ID) {
+			lostOneShot = lifecycle.Conflict.Errorf("this program lacks the step %s, or has it with other arguments, "+
+				"so a new plan may repeat its effect; look at the target; %w", r.ID, lifecycle.ErrNeedsPerson)
+		}
+		steps = append(steps, s)
 	}
+	return steps, lostOneShot
 }
 
 // keepRecordedFinally adds a failing step for each final step that the program lacks, so that a
@@ -134,7 +149,7 @@ func standInFor(r journal.StepRecord) lifecycle.Step {
 	return lifecycle.Step{
 		ID: r.ID, Summary: r.Summary, Effect: r.Effect, Args: r.Args, Help: r.Help, Disrupts: r.Disrupts,
 		Do: func(context.Context) error {
-			return lifecycle.NotFound.Errorf("this program lacks the step; do its work by hand, then continue the job")
+			return lifecycle.NotFound.Errorf("this program lacks the step; do its work by hand; %w", lifecycle.ErrNeedsPerson)
 		},
 	}
 }

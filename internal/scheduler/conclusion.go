@@ -3,6 +3,7 @@ package scheduler
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
@@ -56,11 +57,14 @@ func (d *driver) applyConclusion(ctx context.Context, run journal.Status, rec *j
 // progress returns the state for a hook. The result is valid until the next call.
 func (d *driver) progress() rollout.Progress {
 	d.hostProgress = d.hostProgress[:0]
+	failedGoFirst := d.state.isRepeatedCall && slices.ContainsFunc(d.state.Hosts, func(h HostState) bool {
+		return h.isWaiting() && h.Attempts > 0 && h.Held == "" || h.isRunning() && h.Attempts > 1
+	})
 	for i := range d.state.Hosts {
 		h := &d.state.Hosts[i]
 		d.hostProgress = append(d.hostProgress, rollout.HostProgress{
-			Host: h.Host, Attempts: h.Attempts, Outcome: h.Outcome, Started: !h.Started.IsZero(), Held: h.Held != "",
-			Deferred: h.Deferred,
+			Host: h.Host, Attempts: h.Attempts, Outcome: h.Outcome, Started: !h.Started.IsZero(),
+			Held: h.Held != "" || failedGoFirst && h.Attempts == 0, Deferred: h.Deferred,
 		})
 	}
 	return rollout.Progress{

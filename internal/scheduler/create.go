@@ -32,14 +32,21 @@ func (r *Rollout) Create(ctx context.Context, opts ...lifecycle.Option) error {
 	return lifecycle.Wrap(err, "")
 }
 
+// Reopening tells how a rollout goes on. The zero value is a person's plain request.
+type Reopening struct {
+	// Replacement supplies new hosts, a new policy and a new job. Hosts that have begun must stay.
+	Replacement *Rollout
+	// IsRepeatedCall means that no person has looked at the failures: see [rollout.HostProgress].
+	IsRepeatedCall bool
+}
+
 // Reopen reopens an ended rollout whose status is old. Its failed hosts then start again (see
-// [Rollout.Replan]), and older requests to cancel are ignored. If replacement is not nil, it
-// supplies new hosts, a new policy and a new job; hosts that have begun must stay.
+// [Rollout.Replan]), and older requests to cancel are ignored.
 //
 // admit receives the status that the rollout would have, and can refuse before anything is written.
 // If the rollout has changed since old was read, the error is a [lifecycle.Conflict].
 func Reopen(
-	ctx context.Context, old Status, replacement *Rollout, admit func(Status) error, opts ...lifecycle.Option,
+	ctx context.Context, old Status, how Reopening, admit func(Status) error, opts ...lifecycle.Option,
 ) error {
 	d := (&Rollout{ID: old.Run}).newDriver(opts)
 	err := lifecycle.Wait(ctx, "the last driver of job "+old.Run, time.Second, 10*time.Second,
@@ -55,10 +62,10 @@ func Reopen(
 	if err != nil {
 		return lifecycle.Wrap(err, "")
 	}
-	return lifecycle.Wrap(errors.Join(d.reopenRollout(ctx, old, replacement, admit), d.releaseLease(ctx)), "")
+	return lifecycle.Wrap(errors.Join(d.reopenRollout(ctx, old, how, admit), d.releaseLease(ctx)), "")
 }
 
-func (d *driver) reopenRollout(ctx context.Context, old Status, replacement *Rollout, admit func(Status) error) error {
+func (d *driver) reopenRollout(ctx context.Context, old Status, how Reopening, admit func(Status) error) error {
 	records, err := d.Journal.Records(ctx, old.Run)
 	if err != nil {
 		return err
@@ -72,9 +79,9 @@ func (d *driver) reopenRollout(ctx context.Context, old Status, replacement *Rol
 	}
 	// One record does both, so that a crash cannot leave a new plan that is halted.
 	// A cancellation that the caller has not seen still counts.
-	retry := journal.Record{Type: journal.RecordRetry, OldRequests: old.requests}
-	if err == nil && replacement != nil {
-		retry.Plan, err = replacement.replacementPlanRecord(old)
+	retry := journal.Record{Type: journal.RecordRetry, OldRequests: old.requests, RepeatedCall: how.IsRepeatedCall}
+	if err == nil && how.Replacement != nil {
+		retry.Plan, err = how.Replacement.replacementPlanRecord(old)
 	}
 	var s Status
 	if err == nil {

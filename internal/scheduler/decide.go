@@ -30,6 +30,7 @@ type State struct {
 	BlockedSince time.Time          // since when outages keep every host from running; zero when they do not
 	Blocker      string             // recorded: the reasons to start no host that only the driver knows
 
+	isRepeatedCall bool // of the last reopening
 }
 
 // HostState is the state of one host of a rollout: waiting, running or ended.

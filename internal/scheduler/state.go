@@ -171,6 +171,7 @@ func (s *State) replayRecords(records []journal.Record) {
 		switch {
 		case rec.Type == journal.RecordRetry:
 			s.resetFailedHosts()
+			s.isRepeatedCall = rec.RepeatedCall
 		case rec.Type == journal.RecordResult && rec.Step == "":
 			s.Halted = rec.Message
 		case rec.Type == journal.RecordResume, rec.Type == journal.RecordEnd:

@@ -105,6 +105,8 @@ type HostProgress struct {
 	Attempts int               // number of starts
 	Outcome  lifecycle.Outcome // empty until the host has ended
 	Started  bool              // false again once a failed host waits for its next attempt
+	// Held is also set for untried hosts while a repeated call tries the failed ones, so that each
+	// retry does not spend the failure budget on further hosts.
 	Held     bool
 	Deferred bool // set by [Rollout.Admit]: the host must not start now
 }

@@ -56,7 +56,7 @@ func encodeValue(v any) (string, error) {
 	return packed.String(), err
 }
 
-// decodeValue reads a value into v. A newer format and unknown fields are errors.
+// decodeValue reads a value into v. A newer format is an error.
 func decodeValue(kv *mvccpb.KeyValue, v any) error {
 	text, err := gunzipIfCompressed(kv.Value)
 	var format struct {
@@ -77,9 +77,7 @@ func decodeValue(kv *mvccpb.KeyValue, v any) error {
 	case format.Version < 1:
 		return corruptionError(kv, "format %d is invalid", format.Version)
 	}
-	dec := json.NewDecoder(bytes.NewReader(text))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(v); err != nil {
+	if err := json.Unmarshal(text, v); err != nil {
 		return corruptionError(kv, "%v", err)
 	}
 	return nil

@@ -151,7 +151,8 @@ const idempotencyKey = "Idempotency-Key"
 // submitJob submits a job in the caller's name, and with the caller's ID.
 func (s *Server) submitJob(c *apiCall, spec job.Spec, opts ...job.Option) (string, error) {
 	if keys := c.Request.Header.Values(idempotencyKey); len(keys) > 0 {
-		opts = append(opts, job.WithID(strings.Trim(strings.Join(keys, ","), `"`)))
+		id := strings.Trim(strings.Join(keys, ","), `"`)
+		spec, opts = s.withServerValuesOfJob(c, spec, id), append(opts, job.WithID(id))
 	}
 	return s.jobServiceAsCaller(c).Submit(c.Context(), spec, opts...)
 }

@@ -120,6 +120,18 @@ func (s *Server) withServerValues(spec ncn.Spec) (_ ncn.Spec, err error) {
 	return spec, err
 }
 
+// withServerValuesOfJob keeps a retry equal to its job, although the server's values have changed.
+func (s *Server) withServerValuesOfJob(c *apiCall, requested job.Spec, id string) job.Spec {
+	spec, isForNodes := requested.(ncn.Spec)
+	status, _ := s.Jobs.Get(c.Context(), id) // Submit reports a journal that fails
+	first, err := job.SpecOf[ncn.Spec](status)
+	if !isForNodes || err != nil {
+		return requested
+	}
+	spec.Docs, spec.GlobalData = first.Docs, first.GlobalData
+	return spec
+}
+
 // checkFields refuses each field that is neither open, nor allowed, nor equal to that of known.
 // Advice repeats the values of the server and of the job, so a caller may send those back.
 func (s *Server) checkFields(spec, known ncn.Spec) error {

@@ -372,7 +372,7 @@ func testDamagedKeys(t *testing.T, e *etcdNodes) {
 	require.NoError(t, j.Append(ctx, lease, journal.Record{Type: journal.RecordResume}))
 	first := cfg.Prefix + "run/r1/record/0000000001"
 	for value, kind := range map[string]lifecycle.Kind{
-		`{`: lifecycle.Internal, `{"v":1,"run":"r1","rev":1,"new":1}`: lifecycle.Internal,
+		`{`: lifecycle.Internal, `{"v":1,"run":"r1","rev":"one"}`: lifecycle.Internal,
 		`{"v":99}`: lifecycle.Precondition,
 	} {
 		_, putRecord := c.Put(ctx, first, value)

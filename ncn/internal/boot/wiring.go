@@ -30,6 +30,8 @@ const (
 	// Outlet is an unverified device that only switches the power. A command halts the node, so the
 	// node's silence does not prove that the cut has hit the node.
 	Outlet
+	// Unread comes with the error of a BMC that may have a UUID, and has not told it.
+	Unread
 )
 
 // ReadWiring refuses a BMC that also belongs to another node, or only to another node. known is the
@@ -39,7 +41,15 @@ func (b BMC) ReadWiring(ctx context.Context, inventory lifecycle.Inventory, know
 	if err != nil {
 		return Unverified, err
 	}
-	uuid := b.tryReadUUID(ctx)
+	uuid, unread := b.readUUID(ctx)
+	wiring, err := b.judgeWiring(ctx, peers, uuid, known)
+	if err == nil && unread != nil && wiring != Outlet {
+		return Unread, unread
+	}
+	return wiring, err
+}
+
+func (b BMC) judgeWiring(ctx context.Context, peers []lifecycle.Node, uuid, known string) (Wiring, error) {
 	if err := b.checkNotShared(ctx, peers, uuid); err != nil {
 		return Unverified, err
 	}
@@ -67,12 +77,15 @@ func (b BMC) listPeers(ctx context.Context, inventory lifecycle.Inventory) ([]li
 	return slices.DeleteFunc(slices.Clone(all), isSelf), err
 }
 
-// tryReadUUID returns "" for a BMC that does not answer.
-func (b BMC) tryReadUUID(ctx context.Context) string {
+// readUUID asks again after one temporary error.
+func (b BMC) readUUID(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, wiringTimeout)
 	defer cancel()
-	uuid, _ := power.SystemUUID(ctx, b.Power, b.Address())
-	return uuid
+	uuid, err := power.SystemUUID(ctx, b.Power, b.Address())
+	if lifecycle.KindOf(err).Temporary() {
+		return power.SystemUUID(ctx, b.Power, b.Address())
+	}
+	return uuid, err
 }
 
 // checkNotShared accepts a shared address only for a chassis whose machines the controller tells
@@ -82,7 +95,7 @@ func (b BMC) checkNotShared(ctx context.Context, peers []lifecycle.Node, uuid st
 		if peer.BMC != b.Machine.Node.BMC {
 			continue
 		}
-		other := BMC{Power: b.Power, Machine: b.Machine.Peer(peer)}.tryReadUUID(ctx)
+		other, _ := BMC{Power: b.Power, Machine: b.Machine.Peer(peer)}.readUUID(ctx)
 		if uuid == "" || other == "" || power.SameUUID(uuid, other) {
 			return lifecycle.Precondition.Errorf("%s has the same BMC address, %q; correct the inventory",
 				peer.Name, peer.BMC)
