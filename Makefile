@@ -20,7 +20,7 @@ OR_SKIP = $(if $(SKIP),|$(SKIP))
 PACKAGES_AT_ONCE ?= $(shell echo $$(( 2 * $$(getconf _NPROCESSORS_ONLN) )))
 
 # These tests repeat one scenario for each kill point, request or host. The race detector would learn nothing from that.
-ENUMERATIONS = KillEnumeration|KilledAnywhere|UpgradeKilled|AcrossKills|RestoreKilled|AfterEachStep|AllEntries|RolloutLarge
+ENUMERATIONS = KillEnumeration|KilledAnywhere|UpgradeKilled|AcrossKills|RestoreKilled|AfterEachStep|AtEachStep|AllEntries|RolloutLarge
 # Flags enlarge these tests of ncnctl.
 LARGE_IN_NCNCTL = TestKillAndResume|TestDayOne|TestAdviceBringsTheNodeBack
 

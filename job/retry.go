@@ -191,7 +191,8 @@ func (s *Service) hasLaterChange(ctx context.Context, kind Kind, j scheduler.Sta
 	hosts := toSet(j.Job.Claims)
 	isLaterIntent := func(r journal.Record) bool { return r.Type == journal.RecordIntent && !r.Time.Before(j.Updated) }
 	for _, head := range heads {
-		hasEndedBefore := head.State != lifecycle.StateOpen && (head.Ended.Before(j.Updated) || !head.Ended.After(j.Began))
+		hasEndedBefore := head.State != lifecycle.StateOpen &&
+			(head.Ended.Before(j.Updated) || !head.Ended.After(j.Began))
 		if !hosts[head.Target] || hasEndedBefore || isRunOfJob(j.Run, head.Run, head.Target) ||
 			slices.Contains(kind.harmlessPlans, head.Kind) {
 			continue

@@ -21,7 +21,11 @@ func newVersion(j journal.Journal, steps string, do func(id string)) *job.Servic
 	plan := func(context.Context, string) (*lifecycle.Plan, error) {
 		p := &lifecycle.Plan{Kind: "flash.host", Target: "n1"}
 		for id := range strings.FieldsSeq(steps) {
-			s := lifecycle.Step{ID: id, Effect: lifecycle.OneShot, Do: func(context.Context) error { do(id); return nil }}
+			s := lifecycle.Step{
+				ID:     id,
+				Effect: lifecycle.OneShot,
+				Do:     func(context.Context) error { do(id); return nil },
+			}
 			if id == "undo" {
 				p.Finally = append(p.Finally, s)
 			} else {
@@ -70,7 +74,11 @@ func TestOwnKindGoesOnWithOtherSteps(t *testing.T) {
 			require.Equal(t, tt.state, status.Hosts[0].State, "%s: %v", tt.steps, err)
 			require.Equal(t, strings.Fields(tt.ran), ran, tt.steps)
 			if err != nil {
-				require.ErrorIs(t, second.Run(t.Context(), newFlashSpec("n1"), job.WithID("j")), lifecycle.ErrNeedsPerson)
+				require.ErrorIs(
+					t,
+					second.Run(t.Context(), newFlashSpec("n1"), job.WithID("j")),
+					lifecycle.ErrNeedsPerson,
+				)
 				require.NoError(t, second.Continue(t.Context(), "j"))
 			}
 			require.NoError(t, second.Run(t.Context(), newFlashSpec("n1"), job.WithID("j")), tt.steps)

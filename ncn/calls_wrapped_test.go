@@ -280,6 +280,9 @@ func TestUnreadUUIDIsNoProofOfTheRightBMC(t *testing.T) {
 		cluster.Fail(fakes.PowerUUID.On("ncn-w002").Times(100), lifecycle.Unavailable)
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), site.Host("ncn-w002"), ncn.Worker), lifecycle.Unavailable)
 		require.Empty(t, cluster.Calls())
-		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("ncn-w002"), ncn.Worker, ncn.Waive("power-switch", "seen")))
+		require.NoError(
+			t,
+			ncn.Rebuild(t.Context(), site.Host("ncn-w002"), ncn.Worker, ncn.Waive("power-switch", "seen")),
+		)
 	})
 }

@@ -184,7 +184,7 @@ func TestRebootsFromTwoMachines(t *testing.T) {
 				both.Wait()
 			}))
 			require.True(t, first == nil || second == nil, "%v; %v", first, second)
-			require.ErrorIs(t, errors.Join(first, second), lifecycle.Precondition)
+			requireUnmetCondition(t, errors.Join(first, second))
 			require.NoError(t, ncn.MayGoDown(t.Context(), other.Host(node)), "the lock is free again")
 		}, aMaster, aStorage)
 	}

@@ -124,7 +124,10 @@ func (f *JobFacts) UnmarshalJSON(text []byte) error {
 	d.UseNumber() // the parameter 1.10 must not become 1.1
 	d.DisallowUnknownFields()
 	if err := d.Decode(&f.facts); err != nil {
-		f.unknown = lifecycle.Invalid.Errorf("this program cannot read the job: %w; cancel it, and submit it again", err)
+		f.unknown = lifecycle.Invalid.Errorf(
+			"this program cannot read the job: %w; cancel it, and submit it again",
+			err,
+		)
 		return decodeKeepingNumbers(text, &f.facts)
 	}
 	return nil
@@ -565,7 +568,11 @@ func checkIDFitsBackups(id string, spec Spec) error {
 	const maxLength = 120 // leaves room for the number of an attempt
 	for _, host := range spec.Hosts {
 		if spec.Op.needsBackupStore() && len(id)+len(host) > maxLength {
-			return lifecycle.Invalid.Errorf("the ID and the name %s exceed %d characters; shorten the ID", host, maxLength)
+			return lifecycle.Invalid.Errorf(
+				"the ID and the name %s exceed %d characters; shorten the ID",
+				host,
+				maxLength,
+			)
 		}
 	}
 	return nil

@@ -45,7 +45,8 @@ func newScene(changes ...with) *scene {
 		return s.outputs[cmd.Name], s.nodeErr
 	})
 	s.site = &Site{
-		Inventory: lifecycle.StaticInventory{node}, Exec: s.runner, Backups: s.backups, Installer: &s.installer,
+		PollInterval: time.Microsecond, // reads of the installer are retried
+		Inventory:    lifecycle.StaticInventory{node}, Exec: s.runner, Backups: s.backups, Installer: &s.installer,
 		Power: stubBMC{state: power.On}, Actor: "alice",
 	}
 	s.spec = &Spec{Op: OpRebuild}

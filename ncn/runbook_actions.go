@@ -102,7 +102,10 @@ func lostFinalStep(id string) lifecycle.Step {
 	return lifecycle.Step{
 		ID: id, Effect: lifecycle.Read, Summary: "fail: this version of the action lacks the step",
 		Do: func(context.Context) error {
-			return lifecycle.NotFound.Errorf("the action has lost this step; do its work by hand; %w", lifecycle.ErrNeedsPerson)
+			return lifecycle.NotFound.Errorf(
+				"the action has lost this step; do its work by hand; %w",
+				lifecycle.ErrNeedsPerson,
+			)
 		},
 	}
 }

@@ -95,7 +95,10 @@ func isRecorded(recorded []journal.StepRecord, s lifecycle.Step) bool {
 func (d *driver) followRecordedSteps(recorded []journal.StepRecord) {
 	rest := slices.DeleteFunc(d.withoutPassedNewSteps(recorded), d.hasSucceeded)
 	steps, lostOneShot := d.implementRecordedSteps(recorded)
-	cause := cmp.Or(lostOneShot, lifecycle.Conflict.Errorf("%w; continue the job to plan the rest anew", errStepsDiffer))
+	cause := cmp.Or(
+		lostOneShot,
+		lifecycle.Conflict.Errorf("%w; continue the job to plan the rest anew", errStepsDiffer),
+	)
 	isIntact := !slices.ContainsFunc(steps, func(s lifecycle.Step) bool {
 		return (s.Disrupts || s.Commits) && d.mayHaveActed(s.ID)
 	})
@@ -149,7 +152,10 @@ func standInFor(r journal.StepRecord) lifecycle.Step {
 	return lifecycle.Step{
 		ID: r.ID, Summary: r.Summary, Effect: r.Effect, Args: r.Args, Help: r.Help, Disrupts: r.Disrupts,
 		Do: func(context.Context) error {
-			return lifecycle.NotFound.Errorf("this program lacks the step; do its work by hand; %w", lifecycle.ErrNeedsPerson)
+			return lifecycle.NotFound.Errorf(
+				"this program lacks the step; do its work by hand; %w",
+				lifecycle.ErrNeedsPerson,
+			)
 		},
 	}
 }

@@ -56,7 +56,7 @@ func (b *buggy) Arm(_ context.Context, o ncn.Order) error {
 func (b *buggy) Disarm(context.Context, lifecycle.Node) error {
 	switch {
 	case b.bug == "Disarm does nothing", b.bug == "Disarm hides errors" && b.outage != nil:
-		return nil
+		return nil //nolint:nilerr // the planted bug
 	case b.bug == "Disarm works once" && !b.status.Next.Armed:
 		return lifecycle.NotFound
 	}

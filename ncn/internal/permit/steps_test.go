@@ -105,8 +105,15 @@ func TestAdoptStepsFollowThePlan(t *testing.T) {
 	}
 }
 
+type keyRefuser struct{ lifecycle.Runner }
+
+func (keyRefuser) KeepHostKeys(context.Context, lifecycle.Node, []string) error {
+	return lifecycle.Invalid
+}
+
 func TestAdoptionFailsIfTheKeyIsNotStored(t *testing.T) {
 	s, ctx := newScene(t, adopts, expectsNewKey)
+	s.Machine.Exec = keyRefuser{s.Machine.Exec}
 	require.ErrorIs(t, s.AdoptSteps()[0].Do(ctx), lifecycle.Invalid)
 }
 
