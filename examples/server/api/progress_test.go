@@ -105,7 +105,7 @@ func TestRunReportsWaitReasonAndFailure(t *testing.T) {
 		}))
 		assert.Equal(t, lifecycle.OutcomeFailed, steps[at].Outcome)
 		assert.Contains(t, steps[at].Output, "bad checksum")
-		assert.ErrorAs(t, getJSON[api.JobProgress](t, e, "/jobs/"+id).Job.Err(), new(*lifecycle.ExitError))
+		require.ErrorAs(t, getJSON[api.JobProgress](t, e, "/jobs/"+id).Job.Err(), new(*lifecycle.ExitError))
 		assert.InDelta(t, 5, steps[at].Ended.Sub(steps[at].Started).Minutes(), 0.5)
 		assert.Equal(t, []string{
 			"ncnctl show ncn-w001", "ncnctl continue " + id + "   # once the cause is corrected",
