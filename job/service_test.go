@@ -20,9 +20,10 @@ import (
 func TestFailedJobIsContinuedRepeatedAndDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, ctx := newTestSite("w2"), t.Context()
-		p := s.startServer(t)
+		p := s.startClient(t)
 		id := p.mustSubmit(t, newFlashSpec("w1", "w2", "w3"), job.WithLabels(map[string]string{"by": "me"}))
 		require.NoError(t, p.Continue(ctx, id), "an open job stays unchanged")
+		s.startServer(t) // only now, because the job halts at once
 
 		failed := p.waitForJob(t, id)
 		require.Equal(t, lifecycle.StateFailed, failed.State)
