@@ -139,11 +139,6 @@ func (a *app) printStatesOfRunningHosts(s job.Status) {
 			if step.Effect != lifecycle.Read {
 				last = step.ID + " (" + cmp.Or(string(step.Outcome), "interrupted") + ")"
 			}
-			if step.ID == "arm" || step.ID == "arm-system" {
-				armed = "; ARMED: its next boot may erase it"
-			} else if strings.HasSuffix(step.ID, "disarm") && !step.Begun && step.Outcome != lifecycle.OutcomeFailed {
-				armed = ""
-			}
 			if step.Disrupts {
 				disruptions = append(disruptions, step.ID)
 			}
@@ -151,6 +146,7 @@ func (a *app) printStatesOfRunningHosts(s job.Status) {
 		state := "neither erased nor turned off by this run"
 		if len(disruptions) > 0 {
 			state = "UNFINISHED after " + strings.Join(disruptions, ", ")
+			armed = "; the node may be armed: see ncnctl nodes"
 		}
 		printSanitizedLine(a.stderr, "%s is %s; last change: %s%s", h.Name, state, last, armed)
 	}

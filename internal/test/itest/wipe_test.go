@@ -493,7 +493,7 @@ func TestWipeOnce(t *testing.T) {
 	sums := n.imageChecksums(t)
 
 	n.runs--
-	require.ErrorIs(t, n.runWipe(t), lifecycle.Incomplete, "the store knows that this run has been granted before")
+	require.ErrorIs(t, n.runWipe(t), lifecycle.Precondition, "the store knows that this run has been granted before")
 	permits, err := n.site.Backups.List(t.Context(), "ncn-permits/")
 	require.NoError(t, err)
 	for _, p := range permits { // leaves only the mark on the node
