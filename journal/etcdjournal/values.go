@@ -98,7 +98,11 @@ func gunzipIfCompressed(value []byte) ([]byte, error) {
 // Err.
 func decodeSummary(kv *mvccpb.KeyValue) journal.RunSummary {
 	var stored storedSummary
-	if err := decodeValue(kv, &stored); err != nil {
+	err := decodeValue(kv, &stored)
+	if err == nil && stored.Head.Run == "" {
+		err = corruptionError(kv, "the summary names no run")
+	}
+	if err != nil {
 		return journal.RunSummary{Run: path.Base(string(kv.Key)), State: lifecycle.StateOpen, Err: err}
 	}
 	return stored.Head
