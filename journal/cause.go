@@ -16,7 +16,8 @@ import (
 type Cause struct {
 	Type   string          `json:"type"`   // such as "ncn.UnreachableError"
 	Fields json.RawMessage `json:"fields"` // an object; an error that is no struct has one field, "value"
-	// Err is the text of the error's field Err. The next Wraps causes of the list belong to Err.
+	// Err is the text of the error's field Err, or the outermost message if that hides the text. The
+	// next Wraps causes of the list belong to Err.
 	Err   string `json:"err,omitempty"`
 	Wraps int    `json:"wraps,omitempty"`
 }
@@ -53,13 +54,15 @@ func (l *causeList) addTree(err error) {
 	switch e := err.(type) {
 	case *restoredError:
 		l.addKind(e.kind)
-		l.causes = append(l.causes, e.causes...)
+		for _, cause := range e.causes {
+			l.causes = append(l.causes, l.withoutHiddenText(cause))
+		}
 	case *lifecycle.Error: // the outermost kind comes first
 		l.addKind(e.Kind)
 	case lifecycle.Kind:
 		l.addKind(e)
 	case *lifecycle.ExitError:
-		if !strings.Contains(l.message, strings.TrimSpace(e.Stderr)) { // a wrapper may hide a secret (I13)
+		if !l.isShown(e.Stderr) {
 			e = &lifecycle.ExitError{Command: e.Command, Status: e.Status}
 		}
 		l.addCause(e)
@@ -78,6 +81,20 @@ func (l *causeList) addTree(err error) {
 			l.addTree(wrapped)
 		}
 	}
+}
+
+// isShown reports whether the outermost message has an inner text. Other texts are not stored,
+// because a wrapper may have hidden a secret (I13).
+func (l *causeList) isShown(text string) bool {
+	parts := strings.Split(strings.TrimSpace(text), ": ") // a lifecycle.Error drops a repeated host
+	return !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(l.message, part) })
+}
+
+func (l *causeList) withoutHiddenText(cause Cause) Cause {
+	if !l.isShown(cause.Err) {
+		cause.Err = l.message
+	}
+	return cause
 }
 
 func (l *causeList) addKind(kind lifecycle.Kind) {
@@ -100,7 +117,7 @@ func (l *causeList) addCause(err lifecycle.DurableError) (hasAddedErr bool) {
 		inner.addTree(wrapped)
 		cause.Err, cause.Wraps = wrapped.Error(), len(inner.causes)
 	}
-	l.causes = append(append(l.causes, cause), inner.causes...)
+	l.causes = append(append(l.causes, l.withoutHiddenText(cause)), inner.causes...)
 	return cause.Err != ""
 }
 

@@ -1,6 +1,7 @@
 package journal_test
 
 import (
+	"encoding/json"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -41,4 +42,16 @@ func TestRedactedOutputIsNotRecorded(t *testing.T) {
 	var exit *lifecycle.ExitError
 	require.ErrorAs(t, restoreError(redactedError{&lifecycle.ExitError{Status: 1, Stderr: "hunter2"}}), &exit)
 	require.Equal(t, &lifecycle.ExitError{Status: 1}, exit)
+}
+
+func TestRedactedCauseIsNotRecorded(t *testing.T) {
+	inner := lifecycle.WrapOption(lifecycle.Denied.Errorf("the password hunter2 is wrong"), "Key")
+	for _, err := range []error{redactedError{inner}, redactedError{restoreError(inner)}} {
+		stored, invalid := json.Marshal(journal.CausesOf(err))
+		require.NoError(t, invalid)
+		require.NotContains(t, string(stored), "hunter2")
+		var option *lifecycle.OptionError
+		require.ErrorAs(t, restoreError(err), &option)
+		require.ErrorIs(t, option, lifecycle.Denied)
+	}
 }
