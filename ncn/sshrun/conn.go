@@ -21,6 +21,7 @@ var (
 	errRunnerClosed = errors.New("the Runner was closed")
 	errConnLost     = errors.New("the connection was lost")
 	errConnUnusable = errors.New("the connection is unusable")
+	errConnFull     = fmt.Errorf("%w: the SSH server allows no further session on it", errConnUnusable)
 )
 
 // missedKeepAlives is the number of intervals after which an unanswered keep-alive ends the
@@ -43,6 +44,7 @@ type conn struct {
 	certified bool          // key is a valid certificate of a trusted CA
 	slots     chan struct{} // one per session that may be open
 	closed    chan struct{} // closed when the connection has ended
+	hasServed atomic.Bool   // the server has opened a session
 
 	mu      sync.Mutex
 	cause   error // why this side closed the connection

@@ -88,7 +88,7 @@ func (r *Runner) openSession(ctx context.Context, p peer, override keyOverride) 
 		if !errors.Is(err, errConnUnusable) {
 			return nil, err
 		}
-		if fresh {
+		if fresh && !errors.Is(err, errConnFull) {
 			return nil, p.errorf(lifecycle.Unavailable, "%w; nothing was run", err)
 		}
 		r.retireConn(r.connsForPeer(p), c)
@@ -107,18 +107,22 @@ func (r *Runner) openSessionOnConn(ctx context.Context, p peer, c *conn) (*sessi
 	}
 	opening, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
-	for {
+	const maxTries, pause = 50, 20 * time.Millisecond
+	for try := 1; ; try++ {
 		ch, reqs, err := c.openChannel(opening)
-		var refused *ssh.OpenChannelError
+		isRefused := errors.As(err, new(*ssh.OpenChannelError))
 		switch {
 		case err == nil:
+			c.hasServed.Store(true)
 			return &session{r: r, p: p, c: c, ch: ch, reqs: reqs}, nil
-		case errors.As(err, &refused) && len(c.slots) > 1 && clock.Sleep(opening, 20*time.Millisecond) == nil:
+		case isRefused && len(c.slots) > 1 && try < maxTries && clock.Sleep(opening, pause) == nil:
 			continue // OpenSSH counts a session for a moment after its end
 		}
 		<-c.slots
 		switch {
-		case errors.As(err, &refused):
+		case isRefused && c.hasServed.Load():
+			return nil, errConnFull
+		case isRefused:
 			return nil, p.errorf(lifecycle.Unavailable,
 				"the SSH server refuses a new session: %w; nothing was run: see MaxSessions in its sshd_config", err)
 		case ctx.Err() != nil:

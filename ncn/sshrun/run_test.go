@@ -19,6 +19,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/crypto/ssh"
 
@@ -387,6 +388,30 @@ func TestARefusedSessionIsRetriedWhileOthersRun(t *testing.T) {
 	s = (&testServer{session: echoSession, accept: func(int, ssh.NewChannel) bool { return false }}).listenOnLoopback(t)
 	_, err := s.newRunner(t).Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
 	require.ErrorIs(t, err, lifecycle.Unavailable, "nobody else runs: it would be refused for ever")
+}
+
+func TestServerWithFewerSessionsGetsFurtherConnections(t *testing.T) {
+	const commands = 4
+	var running sync.WaitGroup
+	running.Add(commands)
+	s := (&testServer{
+		session: func(_ ssh.Channel, _ string, r *sessionControl) {
+			running.Done()
+			running.Wait()
+			r.sendExitStatus(0)
+		},
+		accept: func(n int, _ ssh.NewChannel) bool { return n <= commands/2 },
+	}).listenOnLoopback(t)
+	r := s.newRunner(t)
+	var wg sync.WaitGroup
+	for range commands {
+		wg.Go(func() {
+			if _, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("x")); !assert.NoError(t, err) {
+				running.Done()
+			}
+		})
+	}
+	wg.Wait()
 }
 
 func TestACutMidCommandIsUnknown(t *testing.T) {

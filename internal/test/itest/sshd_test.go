@@ -369,8 +369,8 @@ func TestSSHDHostCertificates(t *testing.T) {
 	}
 }
 
-// Commands share a connection, as many at a time as the server lets, and the rest wait their turn.
-// That four of them run at once is proved by themselves: each waits for three others.
+// Commands share a connection up to Config.MaxSessions, and the rest wait their turn. A server that
+// allows fewer gets further connections. Each command waits until that many run at once.
 func TestSSHDParallelCommands(t *testing.T) {
 	for _, sessions := range []int{4, 8} { // as many as the server has, and more
 		t.Run(fmt.Sprint(sessions), func(t *testing.T) {
@@ -379,9 +379,10 @@ func TestSSHDParallelCommands(t *testing.T) {
 			meet := lifecycle.Command{Name: "meet", Script: `set -eu
 IFS= read -r dir
 IFS= read -r me
+IFS= read -r all
 : >"$dir/$me"
 tries=0
-until [ "$(ls "$dir" | wc -l)" -ge 4 ]; do
+until [ "$(ls "$dir" | wc -l)" -ge "$all" ]; do
   tries=$((tries + 1))
   [ "$tries" -lt 5000 ]
   sleep 0.02
@@ -390,7 +391,7 @@ echo "$me"`}
 			ctx, dir := testContext(t), t.TempDir()
 			runConcurrently(8, func(i int) error {
 				cmd := meet
-				cmd.Args = []string{dir, strconv.Itoa(i)}
+				cmd.Args = []string{dir, strconv.Itoa(i), strconv.Itoa(sessions)}
 				out, err := r.Run(ctx, s.asNode(), cmd)
 				if err == nil && string(out.Stdout) != fmt.Sprintln(i) {
 					err = fmt.Errorf("command %d printed %q", i, out.Stdout)
@@ -405,7 +406,7 @@ echo "$me"`}
 				}
 				return nil
 			}, func(err error) { t.Error(err) })
-			require.Equal(t, 1, s.countLogins(t))
+			require.Equal(t, sessions == 4, s.countLogins(t) == 1)
 			require.Equal(t, 8+8*8, s.countCommands(t))
 		})
 	}
