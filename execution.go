@@ -60,16 +60,26 @@ func SafePoint(ctx context.Context) error {
 }
 
 // BeginEffect is for a [Step.Do] that reads or waits before its first change. Call BeginEffect
-// right before that change, and return its error: the job was then canceled or stopped, and the
-// step counts as not begun. Further calls in the same Do return the first result.
+// right before each attempt at a change, and return its error: the job was then canceled or
+// stopped, and the step counts as not begun. Once a call has returned nil, further calls in the
+// same Do return nil too, unless [RetractEffect] has followed each.
 //
 // BeginEffect returns nil outside a run, in a Finally step, and in the repetition of an interrupted
 // step.
 func BeginEffect(ctx context.Context) error {
-	if begin, ok := ctx.Value(runenv.BeginEffectKey{}).(func() error); ok {
-		return begin()
+	if e, ok := ctx.Value(runenv.EffectsKey{}).(runenv.Effects); ok {
+		return e.Begin()
 	}
 	return nil
+}
+
+// RetractEffect reports that the attempt after a successful [BeginEffect] is known to have changed
+// nothing, as when a service has refused it. A cancel or a stop can then prevent the next attempt.
+// Never call RetractEffect after a lost answer.
+func RetractEffect(ctx context.Context) {
+	if e, ok := ctx.Value(runenv.EffectsKey{}).(runenv.Effects); ok {
+		e.Retract()
+	}
 }
 
 // StepBegan reports whether the current run has ever recorded the intent of a step, so that the

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"github.com/ncnkit/lifecycle/internal/runenv"
 )
 
 // Wait polls cond at the given interval until cond returns true or the timeout expires. what names
@@ -11,6 +13,9 @@ import (
 // to the run's observers and journal (see [NotifyWaiting]), and into the [Timeout] error.
 //
 // If cond fails with [Unavailable] or [Timeout], Wait keeps polling. Any other error ends the wait.
+//
+// A cancel or a stop ends the wait in a [Read] step, and in the Done and Precondition of a step that
+// has not begun. In a change, and in a Finally step, cond must call [SafePoint] for that.
 func Wait(
 	ctx context.Context, what string, every, timeout time.Duration,
 	cond func(context.Context) (ok bool, why string, err error),
@@ -36,6 +41,9 @@ func Wait(
 		if why != "" && why != last && !isCutShort {
 			last = why
 			NotifyWaiting(ctx, what, why)
+		}
+		if err := runenv.CheckInterrupt(ctx); err != nil {
+			return err
 		}
 		select {
 		case <-ticker.C:

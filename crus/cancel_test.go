@@ -12,6 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
 )
 
@@ -57,5 +59,39 @@ func TestCancelAndStopAtEachStep(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// The intent of the reboot is recorded, but the boot service has not got the request.
+func TestCancelSparesANodeWhoseRequestHasFailed(t *testing.T) {
+	for _, isRestarted := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			w, compute := newTestCluster(t, 1)
+			s := withJournal(newTestSession(w), w.Journal())
+			s.ID = "j"
+			first, crash := context.WithCancel(t.Context())
+			defer crash()
+			var once sync.Once
+			w.OnCall(func(call fakes.Call) (err error) {
+				if call.Op == fakes.BOSStart {
+					once.Do(func() {
+						assert.NoError(t, job.New(w.Journal()).Cancel(t.Context(), "j", "test"))
+						if err = lifecycle.Unavailable; isRestarted {
+							crash()
+						}
+					})
+				}
+				return err
+			}, nil)
+			err := crus.Run(first, s)
+			if isRestarted {
+				err = crus.Run(t.Context(), s)
+			}
+			require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err), err)
+			node := compute.Nodes()[0]
+			require.NotEqual(t, "cos-2.5", compute.LastBootedImage(node))
+			state, _ := compute.SlurmState(node)
+			require.Equal(t, "IDLE", state)
+		})
 	}
 }

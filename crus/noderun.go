@@ -77,11 +77,11 @@ type nodeRun struct {
 	lastReason   string    // the last given reason that this process has seen since the node left service
 	wasInService bool      // the node was seen in service after its reboot was requested
 	wasWoken     bool
-	releaseStart func() // frees the slot of awaitStartSlot, if any
+	releaseStart func() // frees the slot of takeStartSlot; nil without one
 }
 
 func (d *sessionDriver) buildNodePlan(name string) *lifecycle.Plan {
-	n := &nodeRun{sessionDriver: d, name: name, releaseStart: func() {}}
+	n := &nodeRun{sessionDriver: d, name: name}
 	help := map[string]string{
 		stepBoot:    "check the node's console, and its slurmd",
 		stepCleanUp: "make sure that no reboot is pending, before you resume the node",
@@ -171,10 +171,8 @@ func (n *nodeRun) pollUntil(ctx context.Context, what string, cond waitCondition
 	var waited, outage time.Duration
 	for told := ""; ; {
 		began := time.Now()
-		if execution.Step != stepCleanUp {
-			if err := lifecycle.SafePoint(ctx); err != nil {
-				return err
-			}
+		if err := checkInterrupted(ctx); err != nil {
+			return err
 		}
 		why, err := cond(ctx, waited)
 		if f, ok := errors.AsType[permanentError](err); ok {
@@ -203,6 +201,20 @@ func (n *nodeRun) pollUntil(ctx context.Context, what string, cond waitCondition
 			waited, outage = waited+time.Since(began), 0
 		}
 	}
+}
+
+// checkInterrupted returns an error if a request ends the current wait.
+func checkInterrupted(ctx context.Context) error {
+	switch execution, _ := lifecycle.ExecutionFrom(ctx); execution.Step {
+	case stepCleanUp:
+		return nil
+	case stepReboot: // the intent does not commit the node before the first call of Boot.Start
+		if err := lifecycle.BeginEffect(ctx); err != nil {
+			return err
+		}
+		lifecycle.RetractEffect(ctx)
+	}
+	return lifecycle.SafePoint(ctx)
 }
 
 // readWLMState returns the node's present state in the workload manager.

@@ -31,19 +31,31 @@ func hasRebooted(ctx context.Context, state Node) bool {
 	return state.Booted.After(t.LastBoot.Add(bootTimeJitter)) && state.Booted.After(t.Time.Add(-maxClockSkew))
 }
 
-// awaitStartSlot enforces BootTraits.MaxStarts before the intent of the reboot. A reboot that was
-// interrupted does not wait, because its node may be off.
+// awaitStartSlot takes a slot before the intent of the reboot. A reboot that was interrupted does
+// not wait here, because its node may be off.
 func (n *nodeRun) awaitStartSlot(ctx context.Context) error {
-	execution, _ := lifecycle.ExecutionFrom(ctx)
-	if cap(n.starts) == 0 || execution.Begun || lifecycle.InDryRun(ctx) {
+	if execution, _ := lifecycle.ExecutionFrom(ctx); execution.Begun || lifecycle.InDryRun(ctx) {
 		return nil
 	}
-	release, err := n.starts.Take(ctx, n.pollInterval())
-	if err == nil {
-		n.releaseStart = release
-		context.AfterFunc(ctx, release) // the step may end without a request
+	return n.takeStartSlot(ctx)
+}
+
+// takeStartSlot enforces BootTraits.Slots.
+func (n *nodeRun) takeStartSlot(ctx context.Context) (err error) {
+	if cap(n.starts) == 0 || n.releaseStart != nil {
+		return nil
+	}
+	if n.releaseStart, err = n.starts.Take(ctx, n.pollInterval(), checkInterrupted); err == nil {
+		context.AfterFunc(ctx, n.releaseStart) // the step may end without a request
 	}
 	return err
+}
+
+func (n *nodeRun) freeStartSlot() {
+	if n.releaseStart != nil {
+		n.releaseStart()
+	}
+	n.releaseStart = nil
 }
 
 func (n *nodeRun) ensureRebootRequested(ctx context.Context) error {
@@ -54,7 +66,7 @@ func (n *nodeRun) ensureRebootRequested(ctx context.Context) error {
 	execution, _ := lifecycle.ExecutionFrom(ctx)
 	mayBeRequested := execution.Begun
 	return n.pollUntil(ctx, "the boot service", func(ctx context.Context, waited time.Duration) (string, error) {
-		defer n.releaseStart() // a node that has got a job must not hold up the others
+		defer n.freeStartSlot() // a node that has got a job must not hold up the others
 		var status BootStatus
 		var err error
 		if mayBeRequested {
@@ -76,6 +88,12 @@ func needsRebootRequest(status BootStatus) bool {
 func (n *nodeRun) requestRebootIfIdle(
 	ctx context.Context, status BootStatus, waited time.Duration,
 ) (why string, err error) {
+	if status.State == BootNone {
+		defer n.freeStartSlot()
+		if err := n.takeStartSlot(ctx); err != nil {
+			return "", permanentError{err}
+		}
+	}
 	state, err := n.readWLMState(ctx)
 	if err != nil {
 		return "", err
@@ -84,7 +102,7 @@ func (n *nodeRun) requestRebootIfIdle(
 		return "", permanentErrorf(lifecycle.Conflict,
 			"somebody else has rebooted the node meanwhile: upgrade it again")
 	}
-	if _, ending := n.scheduler.pauseAndStopState(); ending != nil && !state.Idle {
+	if _, ending := n.scheduler.pauseAndStopState(); ending != nil && (!state.Idle || status.State == BootNone) {
 		return "", permanentError{ending}
 	}
 	if why, err := n.ensureDrainedAndIdle(ctx, state, waited); why != "" || err != nil {
@@ -104,7 +122,10 @@ func (n *nodeRun) startReboot(ctx context.Context) error {
 		if err := lifecycle.BeginEffect(ctx); err != nil {
 			return err
 		}
-		return n.Boot.Start(slots.WithRelease(ctx, n.releaseStart), id, n.UpgradeTemplateID, []string{n.name})
+		if n.releaseStart != nil {
+			ctx = slots.WithRelease(ctx, n.releaseStart)
+		}
+		return n.Boot.Start(ctx, id, n.UpgradeTemplateID, []string{n.name})
 	}
 	n.starting.Store(n.name, ctx)
 	defer n.starting.Delete(n.name)

@@ -195,7 +195,7 @@ type sessionDriver struct {
 	Session
 	scheduler *scheduler
 	batcher   *batcher
-	starts    slots.Pool           // see BootTraits.MaxStarts
+	starts    slots.Pool           // see BootTraits.Slots
 	left      map[string]Exception // the nodes that the selection leaves alone
 	requestID string               // for Boot; new in each driver, so that a retried node gets a new reboot
 	firstBoot atomic.Int64         // duration of the first boot that this driver has seen
@@ -230,7 +230,7 @@ func (s Session) newDriver(selection Selection) *sessionDriver {
 	}
 	d.batcher = newBatcher(d.linger)
 	if s.Boot != nil {
-		d.starts = make(slots.Pool, max(s.Boot.Traits().MaxStarts, 0))
+		d.starts = s.Boot.Traits().Slots
 	}
 	for _, e := range selection.Exceptions {
 		if e.IsLeft {

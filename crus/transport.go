@@ -37,7 +37,7 @@ type Boot interface {
 	Traits() BootTraits
 }
 
-// BootTraits describes a [Boot], and is a plain value.
+// BootTraits describes a [Boot].
 type BootTraits struct {
 	// PowersOn means that the service can boot a node that is off. Otherwise, sleeping nodes are
 	// left alone.
@@ -47,9 +47,11 @@ type BootTraits struct {
 	Queues bool
 	// UsesWLM means that the workload manager reboots the nodes, so [Check] examines its settings.
 	UsesWLM bool
-	// MaxStarts limits the nodes for which a session begins Start at a time, each in its own call.
-	// The other nodes wait untouched, so a cancel or a stop spares them. 0 means no limit.
-	MaxStarts int
+	// Slots limits the nodes for which Start runs at a time, each in its own call, to the capacity of
+	// the channel. All sessions share the channel, so return the same one at each call, and do not use
+	// it otherwise. The other nodes wait untouched, so a cancel or a stop spares them. nil means no
+	// limit.
+	Slots chan struct{}
 }
 
 // BootState is the progress of a node's reboot.

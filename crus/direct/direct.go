@@ -27,7 +27,7 @@ type Config struct {
 
 	// Command selects the image, and without Power also reboots the node. It need not wait for the
 	// boot, but must not defer the reboot: nothing can withdraw it. It must keep the reason of the
-	// node's drain. Up to 8 commands run at a time, each for up to an hour. See [Shell].
+	// node's drain. Up to [MaxCommands] run at a time, each for up to an hour. See [Shell].
 	Command func(ctx context.Context, node, image string) error
 	// CommandUsesWLM says that Command runs "scontrol reboot". A session then checks beforehand
 	// that Slurm is configured for it.
@@ -58,13 +58,17 @@ type Image struct {
 	Params string `json:"params"`
 }
 
-// maxCalls limits the concurrent calls of Command, and those of WLM.
-const maxCalls = 8
+// MaxCommands limits the concurrent calls of Config.Command, in all sessions that share the result
+// of [New].
+const MaxCommands = 8
+
+const maxWLMCalls = 8
 
 // booter is the Boot of [New].
 type booter struct {
 	cfg      Config
-	commands slots.Pool    // shared by all sessions
+	starts   slots.Pool    // sessions wait here, before their intent
+	commands slots.Pool    // other callers of Start wait here
 	wlmCalls chan struct{} // a send takes a slot, a receive frees it
 }
 
@@ -77,14 +81,17 @@ func New(cfg Config) crus.Boot {
 	if cfg.Journal == nil {
 		cfg.Journal = journal.NewMemory()
 	}
-	return &booter{cfg: cfg, commands: make(slots.Pool, maxCalls), wlmCalls: make(chan struct{}, maxCalls)}
+	return &booter{
+		cfg: cfg, starts: make(slots.Pool, MaxCommands), commands: make(slots.Pool, MaxCommands),
+		wlmCalls: make(chan struct{}, maxWLMCalls),
+	}
 }
 
 // Traits implements [crus.Boot]. A Command alone is assumed to need a running node.
 func (c *booter) Traits() crus.BootTraits {
 	traits := crus.BootTraits{PowersOn: c.cfg.Power != nil, UsesWLM: c.cfg.CommandUsesWLM}
 	if c.cfg.Command != nil {
-		traits.MaxStarts = maxCalls
+		traits.Slots = c.starts
 	}
 	return traits
 }
@@ -171,7 +178,7 @@ func (c *booter) runOrResumeReboot(ctx context.Context, run string, args rebootA
 	}
 	opts := []lifecycle.Option{engine.WithJournal(c.cfg.Journal)}
 	if hasBegun := isOpen && slices.ContainsFunc(status.Steps, stepMayHaveRebooted); c.cfg.Command != nil && !hasBegun {
-		release, err := c.commands.Take(ctx, pollInterval) // before any intent or timeout
+		release, err := c.commands.Take(ctx, pollInterval, lifecycle.SafePoint) // before any intent or timeout
 		if err != nil {
 			return err
 		}

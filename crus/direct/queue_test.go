@@ -38,7 +38,7 @@ func newQueuedUpgrade(t *testing.T, takes time.Duration) *queuedUpgrade {
 	u.cfg = direct.Config{WLM: u.Slurm(), Journal: u.Journal()}
 	var running atomic.Int32
 	u.cfg.Command = func(ctx context.Context, node, image string) error {
-		assert.LessOrEqual(t, running.Add(1), int32(8))
+		assert.LessOrEqual(t, running.Add(1), int32(direct.MaxCommands))
 		defer running.Add(-1)
 		if u.calls.Add(1) == 1 {
 			u.onFirstCall()
@@ -104,9 +104,7 @@ func TestPowerOffDoesNotQueueBehindCommands(t *testing.T) {
 }
 
 func TestCancelAndStopSpareNodesThatWaitForASlot(t *testing.T) {
-	for want, send := range map[lifecycle.State]func(*job.Service, context.Context, string, string) error{
-		lifecycle.StateCanceled: (*job.Service).Cancel, lifecycle.StateOpen: (*job.Service).Stop,
-	} {
+	for want, send := range cancelAndStop() {
 		synctest.Test(t, func(t *testing.T) {
 			u := newQueuedUpgrade(t, 5*time.Minute)
 			var once sync.Once
@@ -134,25 +132,89 @@ func TestCancelAndStopSpareNodesThatWaitForASlot(t *testing.T) {
 	}
 }
 
+// startJobsOnWaitingNodes lets somebody resume the nodes that wait for a slot. Each gets a job.
+func (u *queuedUpgrade) startJobsOnWaitingNodes(t *testing.T, length time.Duration) {
+	var called sync.Map
+	command := u.cfg.Command
+	u.cfg.Command = func(ctx context.Context, node, image string) error {
+		called.Store(node, true)
+		return command(ctx, node, image)
+	}
+	u.onFirstCall = func() {
+		time.Sleep(time.Minute)
+		for _, node := range u.Compute().Nodes() {
+			if _, hasBegun := called.Load(node); !hasBegun {
+				assert.NoError(t, u.Slurm().Resume(t.Context(), []string{node}))
+				time.AfterFunc(2*time.Minute, func() { // Slurm pings a resumed node first
+					u.Compute().RunJobs(node, length)
+					state, _ := u.Compute().SlurmState(node)
+					assert.Equal(t, "ALLOCATED", state)
+				})
+			}
+		}
+	}
+}
+
 func TestJobThatBeginsDuringTheWaitForASlotSurvives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := newQueuedUpgrade(t, 5*time.Minute)
-		var called sync.Map
-		command := u.cfg.Command
-		u.cfg.Command = func(ctx context.Context, node, image string) error {
-			called.Store(node, true)
-			return command(ctx, node, image)
-		}
-		u.onFirstCall = func() {
-			time.Sleep(time.Minute)
-			for _, node := range u.Compute().Nodes() {
-				if _, hasBegun := called.Load(node); !hasBegun {
-					assert.NoError(t, u.Slurm().Resume(t.Context(), []string{node}))
-					u.Compute().RunJobs(node, 30*time.Minute)
-				}
-			}
-		}
+		u.startJobsOnWaitingNodes(t, 30*time.Minute)
 		require.NoError(t, u.run(t.Context()))
 		require.Empty(t, u.Compute().KilledJobs())
 	})
+}
+
+type jobControl func(*job.Service, context.Context, string, string) error
+
+func cancelAndStop() map[lifecycle.State]jobControl {
+	return map[lifecycle.State]jobControl{
+		lifecycle.StateCanceled: (*job.Service).Cancel, lifecycle.StateOpen: (*job.Service).Stop,
+	}
+}
+
+// The jobs end together, so most of their nodes wait for a slot again.
+func TestCancelAndStopSpareNodesThatHaveGotAJob(t *testing.T) {
+	for want, send := range cancelAndStop() {
+		for at, calls := range map[time.Duration]int{20 * time.Minute: 8, 66 * time.Minute: 16} {
+			synctest.Test(t, func(t *testing.T) {
+				u, began := newQueuedUpgrade(t, 5*time.Minute), time.Now()
+				u.startJobsOnWaitingNodes(t, time.Hour)
+				time.AfterFunc(at, func() {
+					assert.NoError(t, send(job.New(u.Journal()), t.Context(), u.session.ID, "test"))
+				})
+				err := u.run(t.Context())
+				require.Equal(t, want, lifecycle.StateOf(err), err)
+				require.EqualValues(t, calls, u.calls.Load())
+				require.Less(t, time.Since(began), at+15*time.Minute)
+			})
+		}
+	}
+}
+
+func TestCancelAndStopSpareNodesThatWaitForAnotherSession(t *testing.T) {
+	for want, send := range cancelAndStop() {
+		synctest.Test(t, func(t *testing.T) {
+			u := newQueuedUpgrade(t, 20*time.Minute)
+			boot, nodes := struct{ crus.Boot }{direct.New(u.cfg)}, u.Compute().Nodes()
+			run := func(id string, nodes []string) error {
+				return crus.Run(t.Context(), crus.Session{
+					ID: id, Boot: boot, WLM: u.Slurm(), Journal: u.Journal(),
+					Spec: crus.Spec{
+						Nodes: strings.Join(nodes, ","), UpgradeStepSize: len(nodes), UpgradeTemplateID: "cos",
+						WorkloadManagerType: "slurm",
+					},
+				})
+			}
+			first := make(chan error)
+			go func() { first <- run("first", nodes[:direct.MaxCommands]) }()
+			time.Sleep(time.Minute)
+			time.AfterFunc(5*time.Minute, func() {
+				assert.NoError(t, send(job.New(u.Journal()), t.Context(), "second", "test"))
+			})
+			err := run("second", nodes[direct.MaxCommands:])
+			require.NoError(t, <-first)
+			require.Equal(t, want, lifecycle.StateOf(err), err)
+			require.EqualValues(t, direct.MaxCommands, u.calls.Load())
+		})
+	}
 }

@@ -19,8 +19,9 @@ type Runner interface {
 // fails with an exit status other than 0, and should say why on standard error. For Image and
 // Health, the error also has the end of standard output, and the status 255 of ssh is Unavailable.
 //
-// The Runner of [Shell.RebootFunc] must run 8 commands at once. Over SSH, give RebootFunc a runner
-// of its own with MaxSessions 8: a command that waits for a session counts as begun.
+// The Runner of [Shell.RebootFunc] must run [MaxCommands] commands at once, because a command that
+// waits for a session counts as begun. Over SSH, give RebootFunc a runner of its own, with that
+// number as MaxSessions.
 type Shell struct {
 	Runner Runner
 	Host   lifecycle.Node // where Runner runs the scripts

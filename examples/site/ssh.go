@@ -4,6 +4,7 @@ import (
 	"os"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus/direct"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
@@ -59,9 +60,9 @@ func (s SSH) runnerConfig(secrets lifecycle.Credentials, hostKeys sshrun.HostKey
 	return cfg
 }
 
-// newRebootRunner returns the runner of compute.reboot. Its connection has a session for each
+// newRebootRunner returns the runner of compute.reboot. The runner has a session for each
 // command of package direct, so no command waits after its intent, or keeps scontrol waiting.
 func newRebootRunner(cfg sshrun.Config) *sshrun.Runner {
-	cfg.MaxSessions = 8
+	cfg.MaxSessions = direct.MaxCommands
 	return sshrun.New(cfg)
 }

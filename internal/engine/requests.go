@@ -1,10 +1,12 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/runenv"
@@ -35,16 +37,10 @@ func (e notBegunError) Unwrap() error { return e.error }
 // checkRequests returns an error if a recorded request stops or ends the run here. The intent of
 // the step withoutEffect, which may be "", does not count.
 func (d *driver) checkRequests(ctx context.Context, withoutEffect string) error {
-	isIntact := true
-	for _, s := range d.plan.Steps {
-		switch {
-		case !s.Commits && !s.Disrupts, s.ID == withoutEffect, !d.mayHaveActed(s.ID):
-		case s.Commits:
-			return nil
-		default:
-			isIntact = false
-		}
+	if d.hasBegunAny(d.plan.Steps, withoutEffect, commits) {
+		return nil
 	}
+	isIntact := !d.hasBegunAny(d.plan.Steps, withoutEffect, disrupts)
 	asked, err := d.readRequests(ctx)
 	switch {
 	case err != nil:
@@ -57,6 +53,16 @@ func (d *driver) checkRequests(ctx context.Context, withoutEffect string) error 
 		return stopError{asked.Stopped}
 	}
 	return nil
+}
+
+func commits(s lifecycle.Step) bool  { return s.Commits }
+func disrupts(s lifecycle.Step) bool { return s.Disrupts || s.Commits }
+
+// hasBegunAny reports whether a step of a class may have acted. The step except does not count.
+func (d *driver) hasBegunAny(steps []lifecycle.Step, except string, isOfClass func(lifecycle.Step) bool) bool {
+	return slices.ContainsFunc(steps, func(s lifecycle.Step) bool {
+		return isOfClass(s) && s.ID != except && d.mayHaveActed(s.ID)
+	})
 }
 
 // CancelError returns the error of a run that the request has canceled.
@@ -82,6 +88,24 @@ func (d *driver) mayHaveActed(step string) bool {
 }
 
 func (d *driver) isInFinally() bool { return d.currentStep > len(d.plan.Steps) }
+
+// withInterruptibleWaits calls read, in which each poll of [lifecycle.Wait] is a safe point, unless
+// an effect of the step may be under way. The error of that safe point replaces the result of read,
+// because a check may ignore a wait that has failed.
+func (d *driver) withInterruptibleWaits(ctx context.Context, s lifecycle.Step, read func(context.Context) error) error {
+	if d.intents[s.ID] || d.isInFinally() {
+		return read(ctx)
+	}
+	var interruption atomic.Pointer[error]
+	err := read(context.WithValue(ctx, runenv.InterruptKey{}, func() error {
+		if err := d.SafePoint(ctx); ctx.Err() == nil && errors.Is(err, lifecycle.Canceled) {
+			interruption.Store(&err)
+			return err
+		}
+		return nil
+	}))
+	return *cmp.Or(interruption.Load(), &err)
+}
 
 // makeChange records the intent of a step, and calls Do. The requests are read before the intent,
 // and again once the intent is durable, so no request is older than an intent that stands.
@@ -117,16 +141,41 @@ func (d *driver) makeChange(parent, ctx context.Context, s lifecycle.Step) error
 
 // doUnlessRefused calls Do. refusal is set if [lifecycle.BeginEffect] has made Do fail.
 func (d *driver) doUnlessRefused(parent, ctx context.Context, s lifecycle.Step) (refusal, err error) {
-	begin := sync.OnceValue(func() error {
-		if refusal = d.checkRequests(parent, s.ID); refusal != nil {
-			return lifecycle.Canceled.Errorf("%s", refusal.Error()) // no step retries this kind
-		}
-		return nil
-	})
-	if err = s.Do(context.WithValue(ctx, runenv.BeginEffectKey{}, begin)); err == nil {
+	e := &effects{checkRequests: func() error { return d.checkRequests(parent, s.ID) }}
+	if err = s.Do(context.WithValue(ctx, runenv.EffectsKey{}, e)); err == nil {
 		return nil, nil
 	}
-	return refusal, err
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.refusal, err
+}
+
+// effects implements [runenv.Effects].
+type effects struct {
+	checkRequests func() error
+
+	mu       sync.Mutex
+	attempts int // that may have changed the target
+	refusal  error
+}
+
+func (e *effects) Begin() error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.attempts == 0 && e.refusal == nil {
+		e.refusal = e.checkRequests()
+	}
+	if e.refusal != nil {
+		return lifecycle.Canceled.Errorf("%s", e.refusal.Error()) // no step retries this kind
+	}
+	e.attempts++
+	return nil
+}
+
+func (e *effects) Retract() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.attempts = max(0, e.attempts-1)
 }
 
 // recordWithdrawal also works after ctx has ended: the intent of a one-shot step would otherwise

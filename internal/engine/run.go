@@ -310,7 +310,6 @@ func (d *driver) recordInterruptedStepOutcome(ctx context.Context, s lifecycle.S
 	case looked != nil && s.Effect == lifecycle.OneShot:
 		looked = fmt.Errorf("%w; %w", looked, lifecycle.ErrNeedsPerson)
 		rec.Kind, rec.Message, rec.Causes = lifecycle.Unknown, looked.Error(), journal.CausesOf(looked)
-		rec.Causes = journal.CausesOf(looked)
 		cause = &lifecycle.Error{Step: s.ID, Kind: lifecycle.Unknown, Err: chainErrors(cause, looked)}
 	}
 	if err := d.recordResult(ctx, s, rec); err != nil {
@@ -344,6 +343,26 @@ func (d *driver) attemptAndRecover(ctx context.Context, s lifecycle.Step) (lifec
 func (d *driver) attemptStep(parent context.Context, s lifecycle.Step) (lifecycle.Outcome, error) {
 	ctx, cancel := d.stepContextWithTimeout(parent, s)
 	defer cancel()
+	var outcome lifecycle.Outcome
+	err := d.withInterruptibleWaits(ctx, s, func(ctx context.Context) (err error) {
+		outcome, err = d.runReadingPart(ctx, s)
+		return err
+	})
+	if s.Commits && !d.intents[s.ID] && ctx.Err() == nil && lifecycle.KindOf(err) == lifecycle.Canceled {
+		return "", notBegunError{err} // a result would show the run as past its point of no return
+	}
+	if err != nil || outcome != "" {
+		return outcome, err
+	}
+	if err := d.makeChange(parent, ctx, s); err != nil {
+		return d.checkEffectAfterError(parent, s, err)
+	}
+	return lifecycle.OutcomeDone, nil
+}
+
+// runReadingPart calls the functions of a step that change nothing. The outcome is "" if the step
+// has yet to make its change.
+func (d *driver) runReadingPart(ctx context.Context, s lifecycle.Step) (lifecycle.Outcome, error) {
 	begun := d.intents[s.ID]
 	switch {
 	case s.Done != nil:
@@ -366,19 +385,13 @@ func (d *driver) attemptStep(parent context.Context, s lifecycle.Step) (lifecycl
 		if _, err := d.runCheckWithRetry(ctx, s, func(ctx context.Context) (bool, error) {
 			return true, s.Precondition(ctx)
 		}); err != nil {
-			if s.Commits && !begun && ctx.Err() == nil && lifecycle.KindOf(err) == lifecycle.Canceled {
-				err = notBegunError{err} // a result would show the run as past its point of no return
-			}
 			return "", err
 		}
 	}
 	if s.Effect == lifecycle.Read {
 		return lifecycle.OutcomeDone, s.Do(ctx)
 	}
-	if err := d.makeChange(parent, ctx, s); err != nil {
-		return d.checkEffectAfterError(parent, s, err)
-	}
-	return lifecycle.OutcomeDone, nil
+	return "", nil
 }
 
 // checkEffectAfterError decides the outcome of a step whose Do failed. If the answer was lost, the
@@ -445,7 +458,8 @@ func (d *driver) stepContextWithTimeout(
 
 func (d *driver) stepContext(parent context.Context, s lifecycle.Step) context.Context {
 	ctx := context.WithValue(parent, runenv.DriverKey{}, d)
-	ctx = context.WithValue(ctx, runenv.BeginEffectKey{}, nil) // hides that of an enclosing run
+	ctx = context.WithValue(ctx, runenv.EffectsKey{}, nil) // hides those of an enclosing run
+	ctx = context.WithValue(ctx, runenv.InterruptKey{}, nil)
 	return context.WithValue(ctx, runenv.ExecutionKey{}, lifecycle.Execution{
 		Run: d.plan.ID, Target: d.plan.Target, Step: s.ID, Epoch: d.lease.Epoch, Begun: d.intents[s.ID], Actor: d.Actor,
 		Request: d.Request,
@@ -632,7 +646,7 @@ func planRecord(p *lifecycle.Plan) *journal.PlanRecord {
 		for _, s := range steps {
 			out = append(out, journal.StepRecord{
 				ID: s.ID, Summary: s.Summary, Effect: s.Effect, Help: s.Help, Args: compactJSON(s.Args),
-				Disrupts: s.Disrupts || s.Commits,
+				Disrupts: disrupts(s),
 			})
 		}
 		return out

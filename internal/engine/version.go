@@ -99,9 +99,7 @@ func (d *driver) followRecordedSteps(recorded []journal.StepRecord) {
 		lostOneShot,
 		lifecycle.Conflict.Errorf("%w; continue the job to plan the rest anew", errStepsDiffer),
 	)
-	isIntact := !slices.ContainsFunc(steps, func(s lifecycle.Step) bool {
-		return (s.Disrupts || s.Commits) && d.mayHaveActed(s.ID)
-	})
+	isIntact := !d.hasBegunAny(steps, "", disrupts)
 	d.plan.Steps = nil
 	for i, s := range steps {
 		added := slices.IndexFunc(rest, func(s lifecycle.Step) bool { return isRecorded(recorded, s) })

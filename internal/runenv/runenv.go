@@ -30,8 +30,26 @@ type DriverKey struct{}
 // ExecutionKey is the key of the lifecycle.Execution in a step's context.
 type ExecutionKey struct{}
 
-// BeginEffectKey is the key of the func() error behind lifecycle.BeginEffect, in the context of Do.
-type BeginEffectKey struct{}
+// EffectsKey is the key of the Effects in the context of Do.
+type EffectsKey struct{}
+
+// Effects implements lifecycle.BeginEffect and lifecycle.RetractEffect for one call of Do.
+type Effects interface {
+	Begin() error
+	Retract()
+}
+
+// InterruptKey is the key of the func() error behind CheckInterrupt.
+type InterruptKey struct{}
+
+// CheckInterrupt is for the polls of any wait. The result is that of a safe point while the step of
+// ctx only reads, and nil anywhere else.
+func CheckInterrupt(ctx context.Context) error {
+	if check, ok := ctx.Value(InterruptKey{}).(func() error); ok {
+		return check()
+	}
+	return nil
+}
 
 // DryRunKey is the key of the value true in the context of a dry run.
 type DryRunKey struct{}

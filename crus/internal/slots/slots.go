@@ -13,9 +13,11 @@ import (
 // Pool has as many slots as its capacity. A send takes a slot, a receive frees it.
 type Pool chan struct{}
 
-// Take waits for a slot, and checks at each interval whether the run of ctx must stop or end. The
-// holders' timeouts bound the wait. release may be called more than once.
-func (p Pool) Take(ctx context.Context, interval time.Duration) (release func(), err error) {
+// Take waits for a slot. At each interval, an error of check ends the wait. The holders' timeouts
+// bound the wait. release may be called more than once.
+func (p Pool) Take(
+	ctx context.Context, interval time.Duration, check func(context.Context) error,
+) (release func(), err error) {
 	release = sync.OnceFunc(func() { <-p })
 	select {
 	case p <- struct{}{}:
@@ -32,7 +34,7 @@ func (p Pool) Take(ctx context.Context, interval time.Duration) (release func(),
 		case <-ctx.Done():
 			err = ctx.Err()
 		case <-time.After(interval):
-			err = lifecycle.SafePoint(ctx)
+			err = check(ctx)
 		}
 	}
 	return nil, err

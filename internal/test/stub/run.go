@@ -36,6 +36,9 @@ func (r *Run) Context(ctx context.Context) context.Context {
 
 // Step calls Done, Precondition and Do in the order of the engine. A dry run leaves out Do.
 func Step(ctx context.Context, s lifecycle.Step) error {
+	if s.Effect == lifecycle.Read {
+		ctx = context.WithValue(ctx, runenv.InterruptKey{}, func() error { return lifecycle.SafePoint(ctx) })
+	}
 	if s.Done != nil {
 		if isDone, err := s.Done(ctx); err != nil || isDone {
 			return err
