@@ -10,6 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/internal/runenv"
 )
 
 // callTimeout limits one request, so that a server that hangs does not use up the whole wait.
@@ -35,6 +36,9 @@ func retryRead[T any](ctx context.Context, o options, f func(context.Context) (T
 		}
 		last = lastErrorBeforeCancel(ctx, last, err)
 		lifecycle.NotifyWaiting(ctx, waitForServer, last.Error())
+		if err := runenv.CheckInterrupt(ctx); err != nil {
+			return v, err
+		}
 		if clock.Sleep(ctx, o.retryDelay(tries)) != nil {
 			return v, contextEndedError(ctx, last)
 		}

@@ -2,8 +2,10 @@ package ncn_test
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -251,4 +253,143 @@ func TestStopFinishesANodeThatAnEarlierAttemptHasErased(t *testing.T) {
 			})))
 		})
 	}
+}
+
+// A service refuses the change at first, and would accept it after the request.
+func TestRefusedChangeIsNotRepeatedAfterARequest(t *testing.T) {
+	rebuild, reboot := callRow{op: ncn.OpRebuild, verb: ncn.Rebuild}, callRow{op: ncn.OpReboot, verb: ncn.Reboot}
+	for _, row := range []struct {
+		callCase
+		step    string
+		refusal lifecycle.Kind
+	}{
+		{callCase{rebuild, "worker2"}, "power-off", lifecycle.Unavailable},
+		{callCase{reboot, "ncn-w002"}, "power-off", lifecycle.Precondition},
+		{callCase{rebuild, "ncn-m002"}, "etcd-leave", lifecycle.Precondition},
+		{callCase{rebuild, "ncn-m002"}, "etcd-leave", lifecycle.Unavailable},
+	} {
+		for want, send := range map[lifecycle.State]jobControl{
+			lifecycle.StateCanceled: (*job.Service).Cancel, lifecycle.StateOpen: (*job.Service).Stop,
+		} {
+			t.Run(fmt.Sprint(row.node, "/", row.step, "/", want), func(t *testing.T) {
+				row.play(t, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+					var sentAt time.Time
+					cluster.OnCall(func(call fakes.Call) error {
+						if call.By.Step != row.step || !call.Writes {
+							return nil
+						}
+						if !assert.Zero(t, sentAt, "the change was repeated") {
+							return nil
+						}
+						assert.NoError(t, send(job.New(site.Journal), t.Context(), "j", "wrong node"))
+						sentAt = time.Now()
+						return row.refusal
+					}, nil)
+					err := row.call(t.Context(), site, ncn.WithID("j"))
+					require.Equal(t, want, lifecycle.StateOf(err), err)
+					require.Less(t, time.Since(sentAt), time.Minute)
+				})
+			})
+		}
+	}
+}
+
+// A BMC has accepted the shutdown, and refuses the cut: the node may go down at any moment.
+func TestStopFinishesANodeWhoseShutdownWasAccepted(t *testing.T) {
+	c := callCase{callRow{op: ncn.OpReboot, verb: ncn.Reboot}, "ncn-w002"}
+	c.play(t, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+		boot, commands := cluster.Machine(c.node).BootID(), 0
+		cluster.Ignore(fakes.PowerSet.On(c.node))
+		cluster.OnCall(func(call fakes.Call) error {
+			if call.By.Step == "power-off" && call.Writes {
+				if commands++; commands == 2 {
+					assert.NoError(t, job.New(site.Journal).Stop(t.Context(), "j", "Ctrl-C"))
+					return lifecycle.Unavailable
+				}
+			}
+			return nil
+		}, nil)
+		require.NoError(t, c.call(t.Context(), site, ncn.WithID("j")))
+		require.NotEqual(t, boot, cluster.Machine(c.node).BootID())
+	})
+}
+
+// The installer does not ask, so the power-on would erase the node.
+func TestRefusedPowerOnIsNotRepeatedAfterACancel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, commands := newHookedProvisioner(t), 0
+		p.api.OnCall(func(call fakes.Call) error {
+			if call.By.Step != "power-on" || call.Op != fakes.PowerSet {
+				return nil
+			}
+			commands++
+			assert.NoError(t, job.New(p.api.Journal()).Cancel(t.Context(), "j", "wrong node"))
+			return lifecycle.Unavailable
+		}, nil)
+		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(p.rebuild(t.Context())))
+		require.Equal(t, 1, commands)
+		require.Equal(t, 1, p.api.Machine("worker1").Generation())
+	})
+}
+
+// The first attempt fails at one step. The second gets a stop, before it has disrupted anything.
+func TestStopFinishesANodeThatAnEarlierAttemptHasTakenOut(t *testing.T) {
+	rebuild, reboot := callRow{op: ncn.OpRebuild, verb: ncn.Rebuild}, callRow{op: ncn.OpReboot, verb: ncn.Reboot}
+	for _, row := range []struct {
+		callCase
+		failing []string
+	}{
+		{callCase{rebuild, "ncn-m002"}, []string{"wipe", "etcd-cleanup"}},
+		{callCase{reboot, "worker2"}, []string{"power-on", "final-power-on"}},
+	} {
+		t.Run(row.node, func(t *testing.T) {
+			row.play(t, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+				cluster.OnCall(func(call fakes.Call) error {
+					if call.Writes && slices.Contains(row.failing, call.By.Step) {
+						return lifecycle.Denied
+					}
+					return nil
+				}, nil)
+				require.ErrorIs(t, row.call(t.Context(), site, ncn.WithID("j")), lifecycle.Denied)
+				cluster.OnCall(nil, nil)
+				jobs := newJobService(site)
+				stop := sync.OnceValue(func() error { return jobs.Stop(t.Context(), "j", "Ctrl-C") })
+				require.NoError(t, jobs.Continue(t.Context(), "j"))
+				require.NoError(t, jobs.With(lifecycle.WithObserver(func(e lifecycle.Event) {
+					if e.Type == lifecycle.EventResult && e.Node == row.node && e.Outcome == lifecycle.OutcomeDone {
+						assert.NoError(t, stop())
+					}
+				})).Drive(t.Context(), "j"))
+			})
+		})
+	}
+}
+
+// Every service stops answering at one step. The final steps may have to wait for the services.
+func TestCancelEndsAStepThatWaitsForAService(t *testing.T) {
+	forEachStep(t, func(i interruption, t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+		var isDown atomic.Bool
+		var ended time.Time
+		cluster.OnCall(func(fakes.Call) error {
+			if isDown.Load() {
+				return lifecycle.Unavailable
+			}
+			return nil
+		}, nil)
+		var began time.Time
+		site.Observer = func(e lifecycle.Event) {
+			switch {
+			case e.Type == lifecycle.EventStep && e.Step == i.step && began.IsZero():
+				began = time.Now()
+				isDown.Store(true)
+				assert.NoError(t, job.New(site.Journal).Cancel(t.Context(), "j", "wrong node"))
+			case isDown.Load() && (e.Type == lifecycle.EventEnd || slices.Contains(i.final, e.Step)):
+				ended = time.Now()
+				isDown.Store(false)
+			}
+		}
+		_ = i.call(t.Context(), site, ncn.WithID("j"))
+		require.Less(t, ended.Sub(began), 2*time.Minute)
+		cluster.AllowArmed(i.node) // see TestCancelAtEachStep
+	})
 }

@@ -146,7 +146,7 @@ func (c Check) waitStep(t Task, poll time.Duration) lifecycle.Step {
 			return lifecycle.Wait(ctx, "the check "+c.Name, poll, timeout,
 				func(ctx context.Context) (bool, string, error) {
 					if err := c.ask(ctx, t); err != nil {
-						return false, printable.SanitizeLine(err.Error(), 1000), lifecycle.SafePoint(ctx)
+						return false, printable.SanitizeLine(err.Error(), 1000), nil
 					}
 					return true, "", nil
 				})

@@ -178,6 +178,8 @@ func (e *erasedMeanwhileError) Error() string {
 
 var errInstalledByThisJob = errors.New("this job has installed the node, but cannot finish the new system as it is")
 
+const errInstallFailed = lifecycle.Sentinel("the installation has failed")
+
 // ErrNewBackupStore is in the chain of the Precondition error for a backup store that has no ID,
 // at a site that is not known to have another store. See [backup.InitStore].
 var ErrNewBackupStore = permit.ErrNewStore

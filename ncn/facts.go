@@ -147,6 +147,26 @@ func (f planFacts) isErasedAlready() bool {
 	return f.Wiped || f.Permits != nil && f.Permits.Grant != nil && f.Permits.Grant.Stage == permit.Erased
 }
 
+// runsWipedStorageSystem reports whether a reboot has to arm its storage node itself.
+func (f planFacts) runsWipedStorageSystem() bool { return f.AwaitsInstall && f.Boot != "" }
+
+// order returns the ID of the order that the plan's boot carries out, or "" for none.
+func (f planFacts) order() string {
+	if f.Permits == nil || f.Permits.Grant == nil {
+		return ""
+	}
+	return f.Permits.Grant.Order()
+}
+
+// isDisruptedAlready reports whether the plan brings back a node that is erased, outside etcd, or
+// left off by the job. A plan that would destroy OSDs still has something to spare.
+func (f planFacts) isDisruptedAlready(op Op) bool {
+	isErased := f.isErasedAlready() && f.OSDs == nil && f.installsSystem(op)
+	hasLeftEtcd := op == OpRebuild && f.Etcd != nil && f.Etcd.ID == ""
+	isLeftOff := op.isOneOf(OpReboot, OpPowerCycle) && f.Off && f.ReplacesRun != ""
+	return f.Finishes || isErased || hasLeftEtcd || isLeftOff
+}
+
 // disksErasedAtBoot returns the disks on which the next boot installs the system, or destroys OSDs.
 func (f planFacts) disksErasedAtBoot() []disk.Disk {
 	if f.OSDs != nil {

@@ -16,6 +16,7 @@ import (
 type pastRun struct {
 	journal.Status
 	facts planFacts
+	err   error // nil unless the run has ended with an error
 }
 
 // history has runs on one node, oldest first.
@@ -39,6 +40,9 @@ func (s *Site) loadRuns(ctx context.Context, ids ...string) (runs history, err e
 			if err := decodeKeepingNumbers(plan.Facts, &run.facts); err != nil {
 				return nil, lifecycle.Internal.Errorf("the plan of run %s cannot be read: %w", id, err)
 			}
+		}
+		if last := records[len(records)-1]; last.Type == journal.RecordEnd && last.Kind != "" {
+			run.err = last.Err()
 		}
 		for _, r := range records[1:] {
 			if r.Plan != nil {
@@ -127,6 +131,16 @@ func (h history) sinceLastRestart() history {
 		}
 	}
 	return h
+}
+
+// lastOrder returns the order of the last run that was to install the node, or "".
+func (h history) lastOrder() string {
+	for _, run := range slices.Backward(h) {
+		if order := run.facts.order(); order != "" {
+			return order
+		}
+	}
+	return ""
 }
 
 // lastPlanOfAction returns an action as the last run that had steps for it has planned it.

@@ -125,9 +125,9 @@ type InstallStatus struct {
 	// Order is the ID of the node's newest order, Stage its progress, and Reason the cause of
 	// InstallRefused or InstallFailed. Only an asking installer must set them.
 	//
-	// Every installer may report InstallFailed, which ends the run's wait with the Reason. The
-	// failure of another Order is ignored. A failure without an Order counts only if the waiting
-	// process has seen a status without a failure before.
+	// Every installer may report InstallFailed, which fails the run with the Reason, also if the
+	// node boots. The failure of another Order is ignored. Disarm must keep a failure. A failure
+	// without an Order must end with Arm, or when the next installation begins.
 	Order  string
 	Stage  InstallStage
 	Reason string

@@ -1,7 +1,10 @@
 package ncn_test
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -11,6 +14,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/installertest"
 )
@@ -24,7 +28,9 @@ type hookedProvisioner struct {
 
 func newHookedProvisioner(t *testing.T) *hookedProvisioner {
 	cluster := fakes.NewCluster(t, fakes.Layout{Stock: true, Masters: 1, Workers: 2})
-	return &hookedProvisioner{provisioner: provisioner{cluster}}
+	return &hookedProvisioner{
+		provisioner: provisioner{cluster}, onRead: func(context.Context, *ncn.InstallStatus) error { return nil },
+	}
 }
 
 func (p *hookedProvisioner) Check(ctx context.Context, _ ncn.Order) error {
@@ -44,11 +50,17 @@ func (p *hookedProvisioner) Status(ctx context.Context, node lifecycle.Node) (nc
 	return status, err
 }
 
-func (p *hookedProvisioner) rebuild(ctx context.Context) error {
+func (p *hookedProvisioner) site() *ncn.Site {
 	site := p.api.Site()
 	site.Installer = p
-	return ncn.Rebuild(ctx, site.Host("worker1"), ncn.Worker, ncn.Image("debian", "13"),
-		ncn.Waive("kept-disks", "first disk only"))
+	return site
+}
+
+func (p *hookedProvisioner) rebuild(ctx context.Context) error { return p.rebuildAs(ctx, "j") }
+
+func (p *hookedProvisioner) rebuildAs(ctx context.Context, id string) error {
+	return ncn.Rebuild(ctx, p.site().Host("worker1"), ncn.Worker, ncn.Image("debian", "13"),
+		ncn.Waive("kept-disks", "first disk only"), ncn.WithID(id))
 }
 
 // Every second call fails, so each read fails once, at planning and in every step.
@@ -106,12 +118,96 @@ func TestFailureOfAnEarlierInstallationIsIgnored(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			p := newHookedProvisioner(t)
 			p.onRead = func(_ context.Context, s *ncn.InstallStatus) error {
-				s.Order, s.Stage, s.Reason = order, ncn.InstallFailed, "no space left"
+				if order != "" || p.api.Machine("worker1").Generation() == 1 {
+					s.Order, s.Stage, s.Reason = order, ncn.InstallFailed, "no space left"
+				}
 				return nil
 			}
 			require.NoError(t, p.rebuild(t.Context()))
 		})
 	}
+}
+
+// A script at the end of the installation fails, and the node boots all the same.
+func TestFailedInstallationThatBootsIsNotAccepted(t *testing.T) {
+	for _, name := range []string{"uninterrupted", "resumed", "canceled", "forgotten at the disarming"} {
+		for _, hasOrder := range []bool{true, false} {
+			t.Run(fmt.Sprint(name, "/", hasOrder), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { playFailureThatBoots(t, name, hasOrder) })
+			})
+		}
+	}
+}
+
+func playFailureThatBoots(t *testing.T, scene string, hasOrder bool) {
+	p := newHookedProvisioner(t)
+	machine, jobs := p.api.Machine("worker1"), newJobService(p.site())
+	first, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	isForgotten, failedOrder := false, ""
+	p.onRead = func(ctx context.Context, s *ncn.InstallStatus) error {
+		e, _ := lifecycle.ExecutionFrom(ctx)
+		if e.Step == "boot" && (scene == "resumed" || scene == "canceled") {
+			interrupt()
+		}
+		isForgotten = isForgotten || e.Step == "final-disarm" && scene == "forgotten at the disarming"
+		if machine.Generation() != 2 || isForgotten {
+			return nil
+		}
+		s.Stage, s.Reason = ncn.InstallFailed, "a script has failed"
+		if failedOrder = cmp.Or(failedOrder, p.order); hasOrder {
+			s.Order = failedOrder
+		}
+		return nil
+	}
+	require.Error(t, p.rebuild(first))
+	time.Sleep(time.Hour) // until the node is up
+	if scene == "canceled" {
+		require.NoError(t, jobs.Cancel(t.Context(), "j", "test"))
+	}
+	require.Error(t, p.rebuild(t.Context()))
+	require.NoError(t, jobs.Continue(t.Context(), "j"))
+	require.Equal(t, lifecycle.Incomplete, lifecycle.KindOf(jobs.Drive(t.Context(), "j")))
+	require.Equal(t, 2, machine.Generation())
+
+	status, err := jobs.Get(t.Context(), "j", job.WithSteps)
+	require.NoError(t, err)
+	require.True(t, slices.ContainsFunc(status.Advice, func(a job.Advice) bool { return a.Remedy == job.RemedySubmit }))
+	require.NoError(t, p.rebuildAs(t.Context(), "repair"))
+	require.Equal(t, 3, machine.Generation())
+}
+
+// failingInstaller reports the first order that it gets as failed, once the node has booted.
+type failingInstaller struct {
+	ncn.Installer
+	machine *fakes.Machine
+	order   string
+}
+
+func (i *failingInstaller) Arm(ctx context.Context, o ncn.Order) error {
+	i.order = cmp.Or(i.order, o.ID)
+	return i.Installer.Arm(ctx, o)
+}
+
+func (i *failingInstaller) Status(ctx context.Context, node lifecycle.Node) (ncn.InstallStatus, error) {
+	status, err := i.Installer.Status(ctx, node)
+	if i.machine.Generation() > 1 && i.machine.IsUp() {
+		status.Order, status.Stage, status.Reason = i.order, ncn.InstallFailed, "a script has failed"
+	}
+	return status, err
+}
+
+func TestRebootAfterAWipeSeesTheFailureOfItsOrder(t *testing.T) {
+	c := callCase{callRow{after: []ncn.Op{ncn.OpDrain}}, "ncn-w002"}
+	c.play(t, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+		site.Installer = &failingInstaller{Installer: site.Installer, machine: cluster.Machine(c.node)}
+		require.NoError(t, ncn.Wipe(t.Context(), site.Host(c.node), ncn.Worker))
+		for range 2 {
+			err := ncn.Reboot(t.Context(), site.Host(c.node), ncn.WithID("j"))
+			require.Equal(t, lifecycle.Incomplete, lifecycle.KindOf(err), err)
+			time.Sleep(time.Hour) // until the node is up
+		}
+	})
 }
 
 func TestInstallersOfTheFakesConform(t *testing.T) {

@@ -54,13 +54,14 @@ func (b batch) advise(ctx context.Context, s job.Status) []job.Advice {
 		if host.State == job.HostRefused && b.spec.Op.Erases() {
 			refusal = b.findRefusalOfNextRun(ctx, n.Node)
 		}
+		needsNewJob := errors.Is(refusal, errInstalledByThisJob) || errors.Is(refusal, errInstallFailed)
 		switch erased, isErased := errors.AsType[*erasedMeanwhileError](refusal); {
 		case isErased:
 			isOvertaken = true
 			if s.State != lifecycle.StateDone {
 				overrides = append(overrides, job.Advice{Remedy: job.RemedySkip, Host: n.Node, Reason: erased.Error()})
 			}
-		case host.State == job.HostRefused && b.spec.Op.Rebuilds() && !errors.Is(refusal, errInstalledByThisJob):
+		case host.State == job.HostRefused && b.spec.Op.Rebuilds() && !needsNewJob:
 			overrides = append(overrides, b.adviseDecisions(ctx, s, n, refusal)...)
 		default:
 			repairs = slices.Concat(repairs, b.adviseRollback(n), b.adviseRepairs(ctx, n, host))

@@ -319,8 +319,8 @@ func (p *planner) restartProcedure() procedure {
 			proc.reads = append(proc.reads, r.tryReadPermit)
 		}
 		proc.reads = append(proc.reads, r.readBootSettings, r.newInstaller().checkOSDsNotArmed,
-			r.checkImageFitsWipedStorage, r.checkRebootHasPermit, r.planBackupBeforeErasingBoot, r.planHostKeyChange,
-			r.planPermit)
+			r.checkImageFitsWipedStorage, r.checkEarlierBootNotFailed, r.checkRebootHasPermit,
+			r.planBackupBeforeErasingBoot, r.planHostKeyChange, r.planPermit)
 		if !f.OwnBoot || f.Armed || f.Wiped {
 			proc.reads = append(proc.reads, r.readBootOverride)
 		}

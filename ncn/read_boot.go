@@ -2,6 +2,7 @@ package ncn
 
 import (
 	"context"
+	"errors"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/stepid"
@@ -68,6 +69,29 @@ func mayOweRestore(failed history) bool {
 	}
 	hasBooted := failed.hasSucceeded(stepid.BootScript) || failed.hasSucceeded(stepid.Boot)
 	return failed.wasAttempted(stepid.BMCCleanup) && (!hasBooted || !failed.hasSucceeded(stepid.BMCCleanup))
+}
+
+// checkInstallationNotFailed keeps a continued job from finishing a system whose installation has
+// failed. The job's runs count too, because an installer may have forgotten the failure.
+func (r *factReader) checkInstallationNotFailed(ctx context.Context, order string) error {
+	if err := r.newInstaller().checkOrderNotFailed(ctx, order); err != nil {
+		return err
+	}
+	for _, run := range r.earlier {
+		if run.facts.order() == order && errors.Is(run.err, errInstallFailed) {
+			return failedSystemError("see run " + run.Run)
+		}
+	}
+	return nil
+}
+
+// checkEarlierBootNotFailed is checkInstallationNotFailed for the reboot after a wipe.
+func (r *factReader) checkEarlierBootNotFailed(ctx context.Context) error {
+	order := r.earlier.lastOrder()
+	if order == "" || r.facts.installsSystem(OpReboot) {
+		return nil
+	}
+	return r.checkInstallationNotFailed(ctx, order)
 }
 
 // planHostKeyChange permits a new host key if the plan leads to a new installation. It refuses a

@@ -23,7 +23,9 @@ func TestReaderNeedsConsentForASilentNode(t *testing.T) {
 		s.member.RunsBeforeConsent = []string{"earlier"}
 	}
 	ranOnBoot := func(id string) func(*scene) {
-		return func(s *scene) { s.earlier = history{{journal.Status{Run: "earlier"}, planFacts{Boot: id}}} }
+		return func(s *scene) {
+			s.earlier = history{{Status: journal.Status{Run: "earlier"}, facts: planFacts{Boot: id}}}
+		}
 	}
 	asks, expired := &UnreachableError{}, &UnreachableError{Expired: true}
 	for _, tt := range []struct {

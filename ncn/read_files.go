@@ -135,7 +135,7 @@ func (r *factReader) detectAlreadyInstalled(ctx context.Context) error {
 		}
 	}
 	f.Finishes, f.OSDs = true, last.OSDs
-	return nil
+	return r.checkInstallationNotFailed(ctx, r.permit.Order())
 }
 
 func (r *factReader) runsPlannedImage() bool {

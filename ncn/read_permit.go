@@ -159,6 +159,9 @@ func (r *factReader) planPermit(ctx context.Context) (err error) {
 	if f.InstallerErases && len(f.System) > 0 { // the first disk gets the system
 		p.Disks = append([]string{f.System[0].ID}, diskIDs(f.System[1:])...)
 	}
+	if r.spec.Op == OpReboot && !f.runsWipedStorageSystem() {
+		p.ArmedBy = earlier.Order()
+	}
 	if f.OSDs != nil {
 		p.OSDs = f.OSDs.All
 	}

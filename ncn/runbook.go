@@ -384,16 +384,16 @@ func (p *planner) writeRunbook(write func(*runbook)) *runbook {
 	if p.spec.Op.Erases() && !Phase(p.facts.Node.Name).isOfJob() {
 		serviceWatch{p.site, p.facts}.makeStepsAwaitServices(r)
 	}
-	if f := p.facts; f.Finishes || f.isErasedAlready() && f.OSDs == nil && f.installsSystem(p.spec.Op) {
-		r.markErasedBefore()
+	if p.facts.isDisruptedAlready(p.spec.Op) {
+		r.markDisrupted()
 	}
 	r.applyDeferredDryRunChecks()
 	return r
 }
 
-// markErasedBefore lets a stopped job finish a node that an earlier run has erased. A step with a
+// markDisrupted lets a stopped job finish a node that was not intact at planning. A step with a
 // Done function may be skipped, so the next step is marked too.
-func (r *runbook) markErasedBefore() {
+func (r *runbook) markDisrupted() {
 	for i := range r.steps {
 		if r.steps[i].Disrupts = true; r.steps[i].Done == nil {
 			return

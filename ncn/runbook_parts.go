@@ -91,8 +91,11 @@ func (p *planner) newNodeComponents() nodeComponents {
 		n.restart.WhileBooting = n.kube.NewEarlyCordon()
 	}
 	if installs && s.Installer != nil {
-		watch := &failureWatch{installer: n.install.nodeInstaller, order: f.Plan}
+		watch := &failureWatch{installer: n.install.nodeInstaller, order: f.order()}
 		n.restart.CheckNotFailed = watch.checkNotFailed
+		n.restart.CheckInstalled = func(ctx context.Context) error {
+			return n.install.checkOrderNotFailed(ctx, f.order())
+		}
 	}
 	if f.bootsFromDisk(p.spec.Op) {
 		n.restart.Image, n.restart.FromDisk = machine.Image{}, true

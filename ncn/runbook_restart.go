@@ -33,7 +33,7 @@ func (p *planner) newRestartRunbooks() restartRunbooks {
 	f := p.facts
 	s := restartRunbooks{node: p.newNodeComponents(), role: f.Node.Role, state: f.restartState, force: p.spec.Force}
 	if s.role == lifecycle.Storage {
-		s.storage, s.runsWipedSystem = p.newStorageRunbooks(), f.AwaitsInstall && f.Boot != ""
+		s.storage, s.runsWipedSystem = p.newStorageRunbooks(), f.runsWipedStorageSystem()
 	}
 	installs := f.installsSystem(p.spec.Op)
 	s.installs, s.isIdle = installs, f.Idle

@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
 // nodeInstaller is Site.Installer for one node. It implements boot.Installer.
@@ -23,7 +24,7 @@ type nodeInstaller struct {
 func (i nodeInstaller) retryLimit() time.Duration { return 12 * i.site.pollInterval() }
 
 // retryRead repeats a read of the installer after temporary errors, and returns its last error.
-// Every read on which a plan or a step depends goes through retryRead.
+// Every read on which a plan or a step depends goes through retryRead. A cancel ends the retries.
 func (i nodeInstaller) retryRead(ctx context.Context, limit time.Duration, read func() error) error {
 	const what = "the installer"
 	defer lifecycle.NotifyWaitEnded(ctx, what)
@@ -31,6 +32,9 @@ func (i nodeInstaller) retryRead(ctx context.Context, limit time.Duration, read 
 		err := read()
 		if !lifecycle.KindOf(err).Temporary() || ctx.Err() != nil || time.Since(began) >= limit {
 			return err
+		}
+		if interrupted := step.CheckInterrupted(ctx); interrupted != nil {
+			return interrupted
 		}
 		if err.Error() != blocker {
 			blocker = err.Error()
@@ -99,12 +103,32 @@ func (i nodeInstaller) checkOSDsNotArmed(ctx context.Context) error {
 	return err
 }
 
-// failureWatch tells the failure of one order from that of an earlier installation.
+// checkOrderNotFailed refuses a new system whose installation has reported a failure. The system
+// may boot all the same, as after a script that failed at the end.
+func (i nodeInstaller) checkOrderNotFailed(ctx context.Context, order string) error {
+	status, err := i.status(ctx)
+	if err == nil && status.hasFailed(order) {
+		return failedSystemError(status.describeFailure())
+	}
+	return err
+}
+
+// hasFailed reports whether the status shows a failure that names the order, or none.
+func (s InstallStatus) hasFailed(order string) bool {
+	return s.Stage == InstallFailed && (s.Order == order || s.Order == "")
+}
+
+func (s InstallStatus) describeFailure() string {
+	return cmp.Or(printable.SanitizeLine(s.Reason, 1000), "the installer gives no reason")
+}
+
+// failureWatch ends the wait for a boot early. Until the installation has begun, a failure without
+// an order may be that of an earlier installation.
 type failureWatch struct {
-	installer nodeInstaller
-	order     string
-	nextRead  time.Time
-	baseline  *InstallStatus // the last answer without a failure, or else the first answer
+	installer      nodeInstaller
+	order          string
+	nextRead       time.Time
+	hasSeenCleared bool
 }
 
 // checkNotFailed returns an error if the installer reports that the order has failed. An installer
@@ -117,24 +141,24 @@ func (w *failureWatch) checkNotFailed(ctx context.Context) error {
 	defer cancel()
 	status, err := w.installer.probeStatus(ctx)
 	w.nextRead = time.Now().Add(4 * w.installer.site.pollInterval()) // a read may start a program
-	if err == nil && w.observe(status) {
+	if err == nil && status.Stage != InstallFailed {
+		w.hasSeenCleared = true
+	}
+	if err == nil && status.hasFailed(w.order) && (status.Order != "" || w.hasSeenCleared) {
 		return installFailedError(status)
 	}
 	return nil
 }
 
-// observe reports whether the status shows a failure of the watched order.
-func (w *failureWatch) observe(status InstallStatus) bool {
-	if w.baseline == nil || status.Stage != InstallFailed {
-		w.baseline = &status
-	}
-	isNew := status.Stage != w.baseline.Stage
-	return status.Stage == InstallFailed && (status.Order == w.order || status.Order == "" && isNew)
+// installFailedError is for a node that does not answer.
+func installFailedError(status InstallStatus) error {
+	err := lifecycle.Precondition.Errorf("%w: %s; check the node's console, then rebuild the node from its backup "+
+		"(option unreachable)", errInstallFailed, status.describeFailure())
+	return lifecycle.WrapOption(err, "Spec.Unreachable")
 }
 
-func installFailedError(status InstallStatus) error {
-	reason := cmp.Or(printable.SanitizeLine(status.Reason, 1000), "the installer gives no reason")
-	err := lifecycle.Precondition.Errorf("the installation has failed: %s; check the node's "+
-		"console, then rebuild the node from its backup (option unreachable)", reason)
-	return lifecycle.WrapOption(err, "Spec.Unreachable")
+// failedSystemError is for a node that has booted.
+func failedSystemError(reason string) error {
+	return lifecycle.Precondition.Errorf("%w, although the node has booted: %s; correct the cause, then rebuild the "+
+		"node in a new job, with a new ID", errInstallFailed, reason)
 }

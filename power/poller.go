@@ -67,7 +67,7 @@ func (w *poller) sendCommand(ctx context.Context, a Action) (had bool, err error
 		if err := w.o.shutdownFallback(ctx); err != nil {
 			return false, err
 		}
-	case err != nil && isPermanent(err):
+	case isPermanent(err), lifecycle.KindOf(err) == lifecycle.Canceled && call.Err() == nil: // canceled by a wrapper
 		return false, lifecycle.Wrap(err, w.bmc.String())
 	case isTemporaryRefusal(err):
 		return false, nil

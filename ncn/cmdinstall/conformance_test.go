@@ -16,11 +16,12 @@ func TestConformance(t *testing.T) {
 	newInstaller := func(dir string) ncn.Installer {
 		inDir := func(script string) []string { return sh(`cd "$0" || exit; `+script, dir) }
 		return cmdinstall.New(cmdinstall.Config{
-			Arm:    inDir(`echo "$ORDER_ID" >"$NODE"; : >"$NODE.failure"`),
-			Disarm: inDir(`: >"$NODE"`),
+			Arm:    inDir(`echo "$ORDER_ID" >"$NODE"; : >"$NODE.failure"; : >"$NODE.armed"`),
+			Disarm: inDir(`rm -f "$NODE.armed"`),
 			Status: inDir(`test -s "$NODE" || exec echo disarmed
 				read -r order <"$NODE"; read -r failure <"$NODE.failure"
-				printf '{"armed": true, "order": "%s", "failure": "%s"}' "$order" "$failure"`),
+				test -e "$NODE.armed" && armed=true || armed=false
+				printf '{"armed": %s, "order": "%s", "failure": "%s"}' "$armed" "$order" "$failure"`),
 		})
 	}
 	dir := t.TempDir()

@@ -19,9 +19,9 @@
 //   - Check is optional, and changes nothing. Exit status 0 accepts the order, 75 means "try again
 //     later", and any other refuses the order, with the reason on standard error.
 //
-// After a failed installation, Status can add "failure": "the reason" to its JSON, which ends the
-// run's wait. Add "order" with the ORDER_ID of that installation if you can: otherwise a run
-// ignores a failure that was there when its wait began.
+// After a failed installation, Status can add "failure": "the reason" to its JSON, which fails the
+// run, also if the node boots. Disarm must keep the failure. Add "order" with the ORDER_ID of that
+// installation if you can: otherwise the failure must end when the next installation begins.
 //
 // An order for an image is accepted if Status shows that image already. To install other images,
 // Status must report images, and Check must print the line "can-set-image" if Arm can set the
@@ -53,12 +53,18 @@
 //	commands:
 //	  arm: [sh, -c, 'hammer host update --name "$NODE" --build true']
 //	  disarm: [sh, -c, 'hammer host update --name "$NODE" --build false']
-//	  check: [sh, -c, 'hammer --output json host info --name "$NODE" | jq -e ".Managed == true"']
+//	  check:
+//	    - sh
+//	    - -c
+//	    - >-
+//	      host=$(hammer --output json host info --name "$NODE") || exit 75;
+//	      [ "$(printf '%s' "$host" | jq .Managed)" = true ] || { echo "the host is not managed" >&2; exit 1; }
 //	  status:
 //	    - sh
 //	    - -c
 //	    - >-
-//	      hammer --output json host info --name "$NODE" | jq '{armed: ."Operating system".Build}'
+//	      host=$(hammer --output json host info --name "$NODE") &&
+//	      printf '%s' "$host" | jq '{armed: ."Operating system".Build}'
 //
 // Cobbler has a netboot flag. Keep the setting pxe_just_once, and the call at the end of the
 // installation that clears the flag.
@@ -70,6 +76,7 @@
 //	    - sh
 //	    - -c
 //	    - >-
-//	      cobbler system report --name="$NODE" |
+//	      report=$(cobbler system report --name="$NODE") &&
+//	      printf '%s\n' "$report" |
 //	      sed -n 's/^Netboot Enabled *: True$/armed/p; s/^Netboot Enabled *: False$/disarmed/p'
 package cmdinstall

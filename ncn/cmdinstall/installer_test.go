@@ -161,7 +161,21 @@ func TestDocumentedStatusCommandsReadTheirPrograms(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, flag == c.yes, got.Next.Armed)
 		}
-		_, err := status("false")
-		require.Error(t, err)
+		answer := "echo '" + strings.Replace(c.format, "FLAG", c.no, 1) + "'"
+		for _, failing := range []string{"false", answer + "; false"} {
+			_, err := status(failing)
+			require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), failing)
+		}
+		if cfg.Check == nil {
+			continue
+		}
+		for body, want := range map[string]lifecycle.Kind{
+			answer: "", "false": lifecycle.Unavailable, "true": lifecycle.Precondition,
+			`echo '{"Managed": false}'`: lifecycle.Precondition,
+		} {
+			own := newConfig("disarmed")
+			own.Check = sh(c.program + "() { " + body + "; }; " + cfg.Check[2])
+			require.Equal(t, want, lifecycle.KindOf(cmdinstall.New(own).Check(t.Context(), newOrder())), body)
+		}
 	}
 }

@@ -251,10 +251,18 @@ func (s *suite) testFailure(ctx context.Context) error {
 			}
 		}
 	}
-	return s.causeAndAwait(ctx, s.Fail, "the order's failure and its reason", func(status ncn.InstallStatus) bool {
+	hasFailed := func(status ncn.InstallStatus) bool {
 		isOwn := status.Order == s.Order.ID || status.Order == "" && !s.Installer.Asks()
 		return isOwn && status.Stage == ncn.InstallFailed && status.Reason != ""
-	})
+	}
+	if err := s.causeAndAwait(ctx, s.Fail, "the order's failure and its reason", hasFailed); err != nil {
+		return err
+	}
+	status, err := s.statusAfter(ctx, "Disarm", func() error { return s.Installer.Disarm(ctx, s.Order.Node) })
+	if err == nil && !hasFailed(status) {
+		return fmt.Errorf("the status after Disarm is %+v, want the order's failure", status)
+	}
+	return err
 }
 
 func (s *suite) causeAndAwait(

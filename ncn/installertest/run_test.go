@@ -59,6 +59,8 @@ func (b *buggy) Disarm(context.Context, lifecycle.Node) error {
 		return nil //nolint:nilerr // the planted bug
 	case b.bug == "Disarm works once" && !b.status.Next.Armed:
 		return lifecycle.NotFound
+	case b.bug == "Disarm clears a failure":
+		b.status.Stage = ""
 	}
 	b.status.Next.Armed = false
 	return b.outage
@@ -131,7 +133,7 @@ func TestSuiteCatchesBrokenInstallers(t *testing.T) {
 		"other-node":  {"one flag for all"},
 		"early-admit": {"admits anything"},
 		"outage":      {"Status hides errors", "Disarm hides errors"},
-		"boot":        {"misses boots", "Fetched begins at 0", "gives no reason"},
+		"boot":        {"misses boots", "Fetched begins at 0", "gives no reason", "Disarm clears a failure"},
 		"next-order":  {"Arm keeps a failure"},
 	} {
 		for _, bug := range bugs {

@@ -52,6 +52,8 @@ type Restart struct {
 	WhileBooting func(context.Context)
 	// CheckNotFailed ends the waits for a boot whose installation has failed. nil is allowed.
 	CheckNotFailed step.Check
+	// CheckInstalled asks the installer before the step "boot" accepts a system. nil is allowed.
+	CheckInstalled step.Check
 
 	LastFetch int64          // result of Installer.LastFetch at planning
 	Image     machine.Image  // expected image; empty means any
@@ -142,6 +144,9 @@ func (r *Restart) shutDownByCommand(ctx context.Context) error {
 // endBoot runs a script that ends the given boot. The caller must verify the effect, because the
 // shutdown may end the session.
 func (r *Restart) endBoot(ctx context.Context, script, boot string) error {
+	if err := lifecycle.BeginEffect(ctx); err != nil {
+		return err
+	}
 	err := r.Machine.RunScript(ctx, script, boot)
 	var exit *lifecycle.ExitError
 	if errors.Is(err, lifecycle.Unknown) || errors.As(err, &exit) && exit.Status > 128 {
@@ -183,7 +188,7 @@ func (r *Restart) turnOff(ctx context.Context, opts ...power.Option) error {
 	}
 	opts = append(append(r.BMC.powerOptions(ctx), power.WithSettleTime(r.SettleTime)), opts...)
 	for range 3 { // a BMC may report off too early
-		if err := power.TurnOff(ctx, r.BMC.Power, bmc, opts...); err != nil {
+		if err := power.TurnOff(ctx, cancelableController{r.BMC.Power}, bmc, opts...); err != nil {
 			return err
 		}
 		if !r.isReachable(ctx) {
@@ -275,13 +280,17 @@ func (r *Restart) recordLastFetchAndTurnOn(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := lifecycle.BeginEffect(ctx); err != nil {
-		return err
-	}
 	r.seen.fetched = &last
 	bmc := r.BMC
-	bmc.Power = loggingController{bmc.Power, &r.powerOn}
+	bmc.Power = cancelableController{loggingController{bmc.Power, &r.powerOn}}
 	return bmc.turnOn(ctx)
+}
+
+// cancelableController is for a step that does not disrupt the node before its power commands.
+type cancelableController struct{ power.Controller }
+
+func (c cancelableController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
+	return step.TryDisruption(ctx, func() error { return c.Controller.Do(ctx, bmc, a) })
 }
 
 // powerOnLog counts the commands of this driver for a network boot.

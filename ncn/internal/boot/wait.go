@@ -206,7 +206,7 @@ func (r *Restart) inspectNewBoot(ctx context.Context) (id machine.Identity, why 
 }
 
 // checkBootedPlannedSystem refuses a system other than the planned one.
-func (r *Restart) checkBootedPlannedSystem(_ context.Context, id machine.Identity) error {
+func (r *Restart) checkBootedPlannedSystem(ctx context.Context, id machine.Identity) error {
 	if id.Wiped != "" && r.Installs {
 		advice := ", perhaps because it was disarmed: rebuild it again"
 		if r.Machine.Node.Role == lifecycle.Storage {
@@ -231,5 +231,5 @@ func (r *Restart) checkBootedPlannedSystem(_ context.Context, id machine.Identit
 		return lifecycle.Precondition.Errorf(
 			"the node booted %s, but the plan has %s; check its boot order and boot parameters", image, r.Image)
 	}
-	return nil
+	return step.ChainChecks(r.CheckInstalled)(ctx)
 }

@@ -154,9 +154,6 @@ func (h Host) backfillStep() lifecycle.Step {
 				func(ctx context.Context) (bool, string, error) {
 					groups, err := h.Client.readPlacementGroups(ctx, node)
 					short := groups.countShortOfCopies()
-					if err == nil && short > 0 {
-						err = lifecycle.SafePoint(ctx)
-					}
 					why := fmt.Sprintf("%d of %d placement groups lack a copy", short, len(groups.all))
 					return err == nil && short == 0, why, err
 				})

@@ -235,9 +235,16 @@ func (e Etcd) LeaveStep(before step.Check) lifecycle.Step {
 		Help:         "Repair the master or the member of etcd that the reason names.",
 		Precondition: before,
 		Do: func(ctx context.Context) error {
-			return etcd.RemoveMemberSafely(ctx, e.Cluster, e.plannedMember())
+			return etcd.RemoveMemberSafely(ctx, cancelableCluster{e.Cluster}, e.plannedMember())
 		},
 	}
+}
+
+// cancelableCluster is for a step that changes nothing before its removal of a member.
+type cancelableCluster struct{ etcd.Cluster }
+
+func (c cancelableCluster) Remove(ctx context.Context, id uint64) error {
+	return step.TryDisruption(ctx, func() error { return c.Cluster.Remove(ctx, id) })
 }
 
 // CheckMemberRemoved refuses to erase a voting member of etcd.
@@ -349,7 +356,6 @@ func (e Etcd) RejoinUnlessErasedStep(gates gate.Cluster, mayBeErased func(contex
 					return err
 				}
 			}
-			gates.Interruptible = true
 			if err := gates.WaitEtcdMemberHealthy(ctx, e.Machine.Node, 2*time.Minute); err != nil {
 				return lifecycle.Precondition.Errorf("the node has left etcd, and is not back, so that no other "+
 					"master may fail; rebuild the node again: %w", err)

@@ -13,7 +13,6 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/etcd"
-	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -35,7 +34,7 @@ func ReaderWithLeaseCheck(ctx context.Context, r io.Reader) io.Reader {
 type fencedPower struct{ power.Controller }
 
 func (f fencedPower) Do(ctx context.Context, b power.BMC, a power.Action) error {
-	if err := checkMayDisrupt(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
 	return f.Controller.Do(ctx, b, a)
@@ -141,19 +140,8 @@ func (f fencedEtcd) Add(ctx context.Context, peer string) (etcd.Member, error) {
 }
 
 func (f fencedEtcd) Remove(ctx context.Context, id uint64) error {
-	if err := checkMayDisrupt(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
 	return f.Cluster.Remove(ctx, id)
-}
-
-// checkMayDisrupt also reads the job's requests in the two steps that may wait for their service,
-// and change nothing before this call.
-func checkMayDisrupt(ctx context.Context) error {
-	if e, _ := lifecycle.ExecutionFrom(ctx); e.Step == stepid.PowerOff || e.Step == stepid.EtcdLeave {
-		if err := lifecycle.BeginEffect(ctx); err != nil {
-			return err
-		}
-	}
-	return lifecycle.CheckLease(ctx)
 }

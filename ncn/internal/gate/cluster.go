@@ -31,8 +31,6 @@ type Cluster struct {
 	HasEnded func(ctx context.Context, run string) bool
 	// KeepsControlPlane refuses the only master, for a run that does not wait for its return.
 	KeepsControlPlane bool
-	// Interruptible lets a stop or a cancel of the run end waits. Final steps leave it unset.
-	Interruptible bool
 	// Drain tells which pods may stay on a node.
 	Drain []kube.Option
 	// PollInterval is the polling interval of waits.
@@ -93,9 +91,6 @@ func (c Cluster) WaitUntilUnblocked(
 ) error {
 	return lifecycle.Wait(ctx, what, c.PollInterval, timeout, func(ctx context.Context) (bool, string, error) {
 		err := check(ctx)
-		if IsTemporaryBlocker(err) && c.Interruptible {
-			return false, err.Error(), lifecycle.SafePoint(ctx)
-		}
 		if IsTemporaryBlocker(err) {
 			return false, err.Error(), nil
 		}

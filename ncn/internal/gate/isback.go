@@ -1,6 +1,7 @@
 package gate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/kubelease"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
 // IsBack returns a [Blocker] unless the node works now: the machine answers, Kubernetes has it
@@ -133,6 +135,9 @@ func (c Cluster) checkCephHealthy(ctx context.Context, node lifecycle.Node) erro
 func (c Cluster) WaitEtcdMemberHealthy(ctx context.Context, master lifecycle.Node, timeout time.Duration) error {
 	return c.WaitUntilUnblocked(ctx, master.Name+" to be a healthy member of etcd", timeout,
 		func(ctx context.Context) error {
-			return c.checkEtcdMemberHealthy(ctx, master)
+			if err := c.checkEtcdMemberHealthy(ctx, master); err != nil {
+				return cmp.Or(step.CheckInterrupted(ctx), err) // also in a final step, at a second cancel
+			}
+			return nil
 		})
 }

@@ -90,11 +90,9 @@ func (o Outage) DescribeCapacityWait() string {
 	return "another worker to take the pods of " + o.Node.Name
 }
 
-// waitForGate waits for a gate. The run can be stopped or canceled meanwhile.
 func (o Outage) waitForGate(
 	ctx context.Context, what string, timeout time.Duration, check func(context.Context, lifecycle.Node) error,
 ) error {
-	o.Cluster.Interruptible = true
 	return o.Cluster.WaitUntilUnblocked(ctx, what, timeout,
 		func(ctx context.Context) error { return check(ctx, o.Node) })
 }
@@ -220,7 +218,6 @@ func (o Outage) ReleaseVoidRoleLockStep() lifecycle.Step {
 
 // WaitBackInServiceStep waits for new evidence that the node works (I17).
 func (o Outage) WaitBackInServiceStep(up *Uptime) lifecycle.Step {
-	o.Cluster.Interruptible = true
 	return lifecycle.Step{
 		ID: stepid.WaitHealthy, Effect: lifecycle.Read, Timeout: o.BackTimeout + time.Minute,
 		Summary: "wait until " + o.Node.Name + " is up, and healthy in the cluster",
@@ -232,7 +229,6 @@ func (o Outage) WaitBackInServiceStep(up *Uptime) lifecycle.Step {
 // WaitStablyUpStep waits for a node that an action may have restarted. A wiped node counts as up,
 // because only its rebuild can repair it.
 func (o Outage) WaitStablyUpStep(id string) lifecycle.Step {
-	o.Cluster.Interruptible = true
 	inspect := o.Cluster.Inspect
 	o.Cluster.Inspect = func(ctx context.Context, node lifecycle.Node) (Machine, error) {
 		m, err := inspect(ctx, node)

@@ -69,7 +69,8 @@ func TestWaitsEndOnlyWithAnOpenGate(t *testing.T) {
 	})
 	runRows(t, askStep(gate.Outage.WaitEtcdMemberHealthyStep), "m1", skipFaults, []row{
 		{"the member is healthy", nil, open},
-		{"the member is sick in a final step", all(sickMember("m1"), canceled), lifecycle.Timeout},
+		{"the member is sick", sickMember("m1"), lifecycle.Timeout},
+		{"the member is sick, and the run is canceled", all(sickMember("m1"), canceled), lifecycle.Canceled},
 	})
 }
 

@@ -1,6 +1,7 @@
 package kubenode
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -39,7 +40,13 @@ func (d Drain) CordonAndEvictStep(before ...step.Check) lifecycle.Step {
 		Summary: "cordon " + d.Outage.Node.Name + ", and evict its pods",
 		Help:    "Check the pods and disruption budgets that the reason names. A drain that fails undoes its cordon.",
 		Done: func(ctx context.Context) (bool, error) {
-			return d.predictionSatisfies(ctx, func(p *kube.Prediction) bool { return p.Cordoned && p.IsNodeDrained() })
+			done, err := d.predictionSatisfies(ctx, func(p *kube.Prediction) bool {
+				return p.Cordoned && p.IsNodeDrained()
+			})
+			if err != nil { // after a failed drain, the run would ask again for hours
+				err = cmp.Or(step.CheckInterrupted(ctx), err)
+			}
+			return done, err
 		},
 		Precondition: step.ChainChecks(step.ChainChecks(before...), d.Outage.PrecheckCapacity,
 			d.Outage.PrecheckEviction),

@@ -7,6 +7,7 @@
 package permit
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
@@ -37,6 +38,8 @@ type Permit struct {
 	Time   time.Time `json:"time,omitzero"` // of the grant
 	Run    string    `json:"run"`
 	Job    string    `json:"job,omitempty"`
+	// ArmedBy is the earlier Run that has armed the node, if this Run only boots the node.
+	ArmedBy string `json:"armedBy,omitempty"`
 
 	Installation string   `json:"installation"`
 	Disks        []string `json:"disks,omitempty"` // IDs; empty if the node could not list its disks
@@ -83,6 +86,9 @@ type ImageChange struct {
 	From machine.Image `json:"from"`
 	To   machine.Image `json:"to"`
 }
+
+// Order returns the ID under which the installer knows the installation.
+func (p Permit) Order() string { return cmp.Or(p.ArmedBy, p.Run) }
 
 // AwaitsInstallation reports whether the next system of the node is the one that the permit allows.
 func (p Permit) AwaitsInstallation() bool { return p.Stage == Erased || p.Stage == Armed }

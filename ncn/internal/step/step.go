@@ -106,6 +106,20 @@ func CheckInterrupted(ctx context.Context) error {
 	return nil
 }
 
+// TryDisruption sends one command to a BMC or to etcd, unless a cancel or a stop can still spare
+// the node. By the contracts of both, some kinds of error prove that the command had no effect.
+func TryDisruption(ctx context.Context, send func() error) error {
+	if err := lifecycle.BeginEffect(ctx); err != nil {
+		return err
+	}
+	err := send()
+	if kind := lifecycle.KindOf(err); kind == lifecycle.Unavailable || kind == lifecycle.Precondition ||
+		kind == lifecycle.Invalid {
+		lifecycle.RetractEffect(ctx)
+	}
+	return err
+}
+
 // AsTemporary makes the error of a read temporary, so that the read is retried. A broken connection
 // or a failed command tells nothing about an effect.
 func AsTemporary(err error) error {
