@@ -279,6 +279,14 @@ var knownBugs = []knownBug{
 		}},
 	{"new-node-uncordoned", "docs-csm: the Node of a new installation takes pods before its tests", "I20",
 		runPlainRebuild},
+	{"retry-reinstalls", "a workflow engine repeated a rebuild whose check had failed", "I23",
+		func(t *testing.T, w *fakes.Cluster) {
+			site := w.Site()
+			site.Checks = []ncn.Check{{Name: "alerts", Run: failAlways}}
+			for range 2 {
+				require.Error(t, ncn.Rebuild(t.Context(), site.Host(node), ncn.Worker, ncn.WithID(jobID)))
+			}
+		}},
 }
 
 func newAction(name string, do ncn.Func) ncn.Action {
