@@ -13,7 +13,8 @@ import (
 // Cluster is an etcd cluster. Implementations are safe for concurrent use.
 //
 // Kinds of errors: Invalid, Unauthenticated and Denied; Unavailable when no quorum answers; Unknown
-// for an Add or Remove whose answer was lost.
+// for an Add or Remove whose answer was lost. Invalid, Precondition and Unavailable guarantee that
+// the call had no effect, so a timeout after the request was sent must be Unknown.
 type Cluster interface {
 	// Members returns the current members with the health of each. The list is never stale.
 	Members(ctx context.Context) ([]Member, error)

@@ -35,10 +35,9 @@ func (c completionCode) errorKind(command bool) lifecycle.Kind {
 		return lifecycle.Precondition
 	case types.CodeInsufficientPrivilege:
 		return lifecycle.Denied
-	case types.CodeProcessTimeout, types.CodeCannotProvideResponse, types.CodeUnspecifiedError:
-		if command {
-			return lifecycle.Unknown
-		}
+	case types.CodeNodeBusy, types.CodeOutOfSpace, types.CodeCannotProvideResponseSDRRInUpdate,
+		types.CodeCannotProvideResponseFirmwareUpdate, types.CodeCannotProvideResponseBMCInitialize,
+		types.CodeDestinationUnavailable:
 		return lifecycle.Unavailable
 	case types.CodeParameterNotSupported, types.CodeParamConfigSetReadOnly, types.CodeInvalidCommand,
 		types.CodeInvalidCommandForLUN,
@@ -48,7 +47,10 @@ func (c completionCode) errorKind(command bool) lifecycle.Kind {
 		types.CodeSubFnDisabled:
 		return lifecycle.Invalid
 	}
-	return lifecycle.Unavailable // busy, out of space, updating its firmware, …
+	if command { // a timeout, a duplicate, an unspecified error, a vendor's own code, …
+		return lifecycle.Unknown
+	}
+	return lifecycle.Unavailable
 }
 
 // wrapQueryError returns the error for a failed query.

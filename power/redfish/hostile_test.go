@@ -326,6 +326,8 @@ func TestHostileCommandAnswers(t *testing.T) {
 		{"502", status(502, "<html>"), lifecycle.Unknown, "502"},
 		{"503 of the BMC", status(503, "", "Retry-After", "30"), lifecycle.Unavailable, "503"},
 		{"503 of something before it", status(503, "<html>"), lifecycle.Unknown, "503"},
+		{"503 with an internal error", status(503, `{"error": {"code": "Base.1.0.InternalError", "message": "x"}}`),
+			lifecycle.Unknown, "503"},
 		{"202, no monitor", status(202, ""), "", ""},
 		{"202, a monitor elsewhere", status(202, "", "Location", "https://192.0.2.1/redfish/v1/Tasks/1"), "", ""},
 	} {

@@ -283,8 +283,8 @@ func (a response) errorKind(command bool) lifecycle.Kind {
 	case http.StatusNotImplemented:
 		return lifecycle.Invalid
 	case http.StatusServiceUnavailable:
-		if command && a.header.Get("Retry-After") == "" && len(a.errorMessages()) == 0 {
-			return lifecycle.Unknown // from the BMC's web server, whose backend may have executed the command
+		if command && a.header.Get("Retry-After") == "" {
+			return lifecycle.Unknown // the backend of the BMC's web server may have executed the command
 		}
 		return lifecycle.Unavailable
 	}
