@@ -16,7 +16,7 @@ import (
 type Cause struct {
 	Type   string          `json:"type"`   // such as "ncn.UnreachableError"
 	Fields json.RawMessage `json:"fields"` // an object; an error that is no struct has one field, "value"
-	// Err is the text of the error's field Err, or the outermost message if that hides the text. The
+	// Err is the text of the error's field Err, unless the outermost message hides that text. The
 	// next Wraps causes of the list belong to Err.
 	Err   string `json:"err,omitempty"`
 	Wraps int    `json:"wraps,omitempty"`
@@ -61,11 +61,6 @@ func (l *causeList) addTree(err error) {
 		l.addKind(e.Kind)
 	case lifecycle.Kind:
 		l.addKind(e)
-	case *lifecycle.ExitError:
-		if !l.isShown(e.Stderr) {
-			e = &lifecycle.ExitError{Command: e.Command, Status: e.Status}
-		}
-		l.addCause(e)
 	case lifecycle.DurableError:
 		if hasAddedErr := l.addCause(e); hasAddedErr {
 			return
@@ -92,7 +87,16 @@ func (l *causeList) isShown(text string) bool {
 
 func (l *causeList) withoutHiddenText(cause Cause) Cause {
 	if !l.isShown(cause.Err) {
-		cause.Err = l.message
+		cause.Err = "the cause is not recorded"
+	}
+	var exit lifecycle.ExitError
+	if cause.Type == exit.ErrorType() && json.Unmarshal(cause.Fields, &exit) == nil {
+		for _, text := range []*string{&exit.Command, &exit.Stderr} {
+			if !l.isShown(*text) {
+				*text = ""
+			}
+		}
+		cause.Fields, _ = json.Marshal(exit) // strings and a number
 	}
 	return cause
 }

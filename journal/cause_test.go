@@ -39,9 +39,12 @@ func (redactedError) Error() string   { return "the login failed" }
 func (e redactedError) Unwrap() error { return e.error }
 
 func TestRedactedOutputIsNotRecorded(t *testing.T) {
-	var exit *lifecycle.ExitError
-	require.ErrorAs(t, restoreError(redactedError{&lifecycle.ExitError{Status: 1, Stderr: "hunter2"}}), &exit)
-	require.Equal(t, &lifecycle.ExitError{Status: 1}, exit)
+	inner := &lifecycle.ExitError{Command: "login hunter2", Status: 1, Stderr: "hunter2"}
+	for _, err := range []error{redactedError{inner}, redactedError{restoreError(inner)}} {
+		var exit *lifecycle.ExitError
+		require.ErrorAs(t, restoreError(err), &exit)
+		require.Equal(t, &lifecycle.ExitError{Status: 1}, exit)
+	}
 }
 
 func TestRedactedCauseIsNotRecorded(t *testing.T) {
