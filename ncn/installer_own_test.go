@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/installertest"
+	"github.com/ncnkit/lifecycle/power"
 )
 
 // hookedProvisioner is the installer of ExampleInstaller, with a hook for each read.
@@ -197,6 +198,19 @@ func (i *failingInstaller) Status(ctx context.Context, node lifecycle.Node) (ncn
 	return status, err
 }
 
+func TestFailedInstallationThatJoinsByItselfIsCordoned(t *testing.T) {
+	callCase{node: "ncn-w002"}.play(t, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+		site.Installer = &failingInstaller{Installer: site.Installer, machine: cluster.Machine("ncn-w002")}
+		require.Error(t, ncn.Rebuild(t.Context(), site.Host("ncn-w002"), ncn.Worker))
+		time.Sleep(time.Hour) // until the node has registered
+		require.Error(t, ncn.Uncordon(t.Context(), site.Host("ncn-w002")))
+		_ = ncn.Reboot(t.Context(), site.Host("ncn-w002"))
+		node, err := site.Kube.Node(t.Context(), "ncn-w002")
+		require.NoError(t, err)
+		require.True(t, node.Unschedulable)
+	})
+}
+
 func TestRebootAfterAWipeSeesTheFailureOfItsOrder(t *testing.T) {
 	c := callCase{callRow{after: []ncn.Op{ncn.OpDrain}}, "ncn-w002"}
 	c.play(t, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
@@ -233,10 +247,7 @@ func newInstallerHarness(t *testing.T, name string) installertest.Harness {
 	}
 	machine := cluster.Machine(h.Order.Node.Name)
 	machine.PutNetworkFirst()
-	h.Boot = func(context.Context) error {
-		machine.Reboot()
-		return nil
-	}
+	h.Boot = func(ctx context.Context) error { return power.Cycle(ctx, site.Power, power.BMC{Host: machine.BMC()}) }
 	switch name {
 	case "netboot": // package netboot tests the boot
 		h.Order.Erase, h.Boot = []ncn.Disk{{ID: "serial-1"}}, nil

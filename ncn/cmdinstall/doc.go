@@ -48,7 +48,8 @@
 // 3.3. They have not been run against these programs.
 //
 // Foreman has a build flag. Only a managed host gets boot files, so Check asks for that. Append
-// your domain to $NODE if Foreman's names have one. hammer reads its login from ~/.hammer.
+// your domain to $NODE if Foreman's names have one. hammer reads its login from ~/.hammer. The
+// failure of an installation is recognized only if hammer answers in English.
 //
 //	commands:
 //	  arm: [sh, -c, 'hammer host update --name "$NODE" --build true']
@@ -64,10 +65,11 @@
 //	    - -c
 //	    - >-
 //	      host=$(hammer --output json host info --name "$NODE") &&
-//	      printf '%s' "$host" | jq '{armed: ."Operating system".Build}'
+//	      printf '%s' "$host" | jq '{armed: ."Operating system".Build} +
+//	      if .Status."Build Status" == "Installation error" then {failure: "see Foreman"} else {} end'
 //
 // Cobbler has a netboot flag. Keep the setting pxe_just_once, and the call at the end of the
-// installation that clears the flag.
+// installation that clears the flag. These lines report no failed installation.
 //
 //	commands:
 //	  arm: [sh, -c, 'cobbler system edit --name="$NODE" --netboot-enabled=true']

@@ -166,9 +166,13 @@ func TestDocumentedStatusCommandsReadTheirPrograms(t *testing.T) {
 			_, err := status(failing)
 			require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), failing)
 		}
-		if cfg.Check == nil {
+		if c.program != "hammer" {
 			continue
 		}
+		failed, err := status(
+			`echo '{"Operating system": {"Build": false}, "Status": {"Build Status": "Installation error"}}'`)
+		require.NoError(t, err)
+		require.Equal(t, ncn.InstallFailed, failed.Stage)
 		for body, want := range map[string]lifecycle.Kind{
 			answer: "", "false": lifecycle.Unavailable, "true": lifecycle.Precondition,
 			`echo '{"Managed": false}'`: lifecycle.Precondition,

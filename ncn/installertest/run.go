@@ -33,7 +33,8 @@ type Harness struct {
 	Other lifecycle.Node
 	// Unreachable is an installer whose service does not answer.
 	Unreachable ncn.Installer
-	// Boot makes the armed node boot from the network, and an asking installer's program ask.
+	// Boot makes the armed node boot from the network, and an asking installer's program ask. With
+	// Fail, Boot is called again after the failure.
 	Boot func(context.Context) error
 	// Fail makes the installation of that boot fail. Set Fail if the installer reports failures.
 	Fail func(context.Context) error
@@ -61,7 +62,7 @@ func Run(tb TB, h Harness) {
 	}{
 		{"reads", s.testReads}, {"arm", s.testArm}, {"disarm", s.testDisarm}, {"other-node", s.testOtherNode},
 		{"early-admit", s.testEarlyAdmit}, {"outage", s.testOutage}, {"boot", s.testBoot},
-		{"next-order", s.testArm}, // must not inherit the failure
+		{"next-order", s.testNextOrder},
 	} {
 		if err := s.runWithNewOrder(tb.Context(), test.run); err != nil {
 			tb.Errorf("%s: %v", test.name, err)
@@ -229,18 +230,30 @@ func (s *suite) testBoot(ctx context.Context) error {
 	if s.Boot == nil {
 		return nil
 	}
+	if err := s.armAndBoot(ctx); err != nil || s.Fail == nil {
+		return err
+	}
+	return s.testFailure(ctx)
+}
+
+// testNextOrder follows testBoot. The order must not inherit the failure.
+func (s *suite) testNextOrder(ctx context.Context) error {
+	if s.Boot == nil || s.Fail == nil {
+		return s.testArm(ctx)
+	}
+	return s.armAndBoot(ctx)
+}
+
+func (s *suite) armAndBoot(ctx context.Context) error {
 	armed, err := s.arm(ctx)
 	if err != nil {
 		return err
 	}
-	err = s.causeAndAwait(ctx, s.Boot, "the status to show the boot", func(status ncn.InstallStatus) bool {
+	return s.causeAndAwait(ctx, s.Boot, "the status to show the boot", func(status ncn.InstallStatus) bool {
 		isSeen := armed.Fetched == 0 && status.Fetched == 0 || armed.Fetched > 0 && status.Fetched != armed.Fetched
-		return isSeen && status.Stage != ncn.InstallFailed && (!s.Installer.Asks() || status.Stage == ncn.InstallAsking)
+		hasFailed := status.Stage == ncn.InstallFailed && (status.Order == "" || status.Order == s.Order.ID)
+		return isSeen && !hasFailed && (!s.Installer.Asks() || status.Stage == ncn.InstallAsking)
 	})
-	if err != nil || s.Fail == nil {
-		return err
-	}
-	return s.testFailure(ctx)
 }
 
 func (s *suite) testFailure(ctx context.Context) error {

@@ -49,6 +49,8 @@ func (b *buggy) Arm(_ context.Context, o ncn.Order) error {
 		b.status.Fetched++
 	case "Arm keeps a failure":
 		b.status.Stage = old.Stage
+	case "a failure without an order never ends":
+		b.status.Order, b.status.Stage = "", old.Stage
 	}
 	return nil
 }
@@ -134,7 +136,7 @@ func TestSuiteCatchesBrokenInstallers(t *testing.T) {
 		"early-admit": {"admits anything"},
 		"outage":      {"Status hides errors", "Disarm hides errors"},
 		"boot":        {"misses boots", "Fetched begins at 0", "gives no reason", "Disarm clears a failure"},
-		"next-order":  {"Arm keeps a failure"},
+		"next-order":  {"Arm keeps a failure", "a failure without an order never ends"},
 	} {
 		for _, bug := range bugs {
 			t.Run(bug, func(t *testing.T) {

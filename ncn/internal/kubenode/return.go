@@ -132,7 +132,7 @@ func (n Node) cordonHalfRebuiltNode(ctx context.Context) error {
 		return nil
 	}
 	timeout := undoTimeout
-	if n.mayBeBooting(ctx) && !n.hasJoinFailed(ctx) {
+	if n.mayBeBooting(ctx) && !n.hasJoinFailed(ctx) || n.runsRefusedSystem(ctx) {
 		timeout = step.BootTimeout
 	}
 	if err := n.waitToCordonNewNode(ctx, timeout); err != nil {
@@ -153,6 +153,16 @@ func (n Node) hasJoinFailed(ctx context.Context) bool {
 		kind := journal.LastRecord(ctx, id).Kind
 		return step.AnyFailed(ctx, id) && kind != lifecycle.Unknown && kind != lifecycle.Unavailable
 	})
+}
+
+// runsRefusedSystem reports whether the node is up with a system that the run has refused, and that
+// is about to register by itself.
+func (n Node) runsRefusedSystem(ctx context.Context) bool {
+	if len(n.JoinSteps) > 0 || journal.LastRecord(ctx, stepid.Boot).Kind != lifecycle.Precondition {
+		return false
+	}
+	id, err := n.Machine.Inspect(ctx)
+	return err == nil && id.Wiped == ""
 }
 
 // mayBeBooting reports whether the run has turned the node on, and has not given up waiting for it.
