@@ -28,7 +28,8 @@
 //     hosts, and reports each [Event] to an [Observer]. An [Option] configures the runs.
 //   - The driver of a run is the process that has its lease. A target has at most one driver.
 //   - An intent is the record that a step is about to make its change.
-//   - A safe point is a moment at which a run can stop: between two steps, or at [SafePoint].
+//   - A safe point is a moment at which a run can stop: between two steps, at [SafePoint], or
+//     in a [Wait] while the step only reads.
 //
 // # Packages
 //

@@ -47,7 +47,7 @@ func CheckLease(ctx context.Context) error {
 // SafePoint returns an error if the run was canceled or asked to stop. A step that may wait for
 // hours before its effect, for example for batch jobs to end, calls SafePoint periodically and
 // returns its error. After a step with [Step.Disrupts], a stop of the job and [WithWindDown] are
-// ignored.
+// ignored. In the Do of such a step, only [BeginEffect] sees a stop.
 //
 // A Finally step does not see the cancellation that has ended the run, but only further ones.
 // Outside a run, SafePoint returns nil.
@@ -61,11 +61,11 @@ func SafePoint(ctx context.Context) error {
 
 // BeginEffect is for a [Step.Do] that reads or waits before its first change. Call BeginEffect
 // right before each attempt at a change, and return its error: the job was then canceled or
-// stopped, and the step counts as not begun. Once a call has returned nil, further calls in the
-// same Do return nil too, unless [RetractEffect] has followed each.
+// stopped, and the step counts as not begun. After an attempt that was not retracted, BeginEffect
+// always returns nil: see [RetractEffect].
 //
-// BeginEffect returns nil outside a run, in a Finally step, and in the repetition of an interrupted
-// step.
+// The repetition of an interrupted step begins with one attempt, that of its earlier driver.
+// BeginEffect returns nil outside a run, and in a Finally step.
 func BeginEffect(ctx context.Context) error {
 	if e, ok := ctx.Value(runenv.EffectsKey{}).(runenv.Effects); ok {
 		return e.Begin()
@@ -73,9 +73,9 @@ func BeginEffect(ctx context.Context) error {
 	return nil
 }
 
-// RetractEffect reports that the attempt after a successful [BeginEffect] is known to have changed
-// nothing, as when a service has refused it. A cancel or a stop can then prevent the next attempt.
-// Never call RetractEffect after a lost answer.
+// RetractEffect reports that an attempt is known to have changed nothing, as when a service has
+// refused it. A cancel or a stop can then prevent the next attempt: see [BeginEffect]. Call
+// RetractEffect at most once for each attempt, and never for one whose outcome is unknown.
 func RetractEffect(ctx context.Context) {
 	if e, ok := ctx.Value(runenv.EffectsKey{}).(runenv.Effects); ok {
 		e.Retract()

@@ -38,9 +38,8 @@ func WithOwner(owner string) Option { return func(c *runenv.Settings) { c.Owner 
 // WithClock sets the clock for the timestamps of records and events. Default: [time.Now].
 func WithClock(now func() time.Time) Option { return func(c *runenv.Settings) { c.Now = now } }
 
-// WithStop stops the run at its next safe point, between two steps, once stop is closed. A stopped
-// run stays open and can be resumed. Canceling the context, in contrast, interrupts the current
-// step.
+// WithStop stops the run at its next safe point, once stop is closed. A stopped run stays open and
+// can be resumed. Canceling the context, in contrast, interrupts the current step anywhere.
 func WithStop(stop <-chan struct{}) Option { return func(c *runenv.Settings) { c.Stop = stop } }
 
 // WithWindDown is [WithStop], but first finishes each node that is no longer intact: see

@@ -171,7 +171,7 @@ func (n *nodeRun) pollUntil(ctx context.Context, what string, cond waitCondition
 	var waited, outage time.Duration
 	for told := ""; ; {
 		began := time.Now()
-		if err := checkInterrupted(ctx); err != nil {
+		if err := checkRequests(ctx); err != nil {
 			return err
 		}
 		why, err := cond(ctx, waited)
@@ -203,8 +203,8 @@ func (n *nodeRun) pollUntil(ctx context.Context, what string, cond waitCondition
 	}
 }
 
-// checkInterrupted returns an error if a request ends the current wait.
-func checkInterrupted(ctx context.Context) error {
+// checkRequests returns an error if a request ends the current wait.
+func checkRequests(ctx context.Context) error {
 	switch execution, _ := lifecycle.ExecutionFrom(ctx); execution.Step {
 	case stepCleanUp:
 		return nil

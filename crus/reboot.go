@@ -45,7 +45,7 @@ func (n *nodeRun) takeStartSlot(ctx context.Context) (err error) {
 	if cap(n.starts) == 0 || n.releaseStart != nil {
 		return nil
 	}
-	if n.releaseStart, err = n.starts.Take(ctx, n.pollInterval(), checkInterrupted); err == nil {
+	if n.releaseStart, err = n.starts.Take(ctx, n.pollInterval(), checkRequests); err == nil {
 		context.AfterFunc(ctx, n.releaseStart) // the step may end without a request
 	}
 	return err
@@ -64,7 +64,7 @@ func (n *nodeRun) ensureRebootRequested(ctx context.Context) error {
 		return err
 	}
 	execution, _ := lifecycle.ExecutionFrom(ctx)
-	mayBeRequested := execution.Begun
+	mayBeRequested, isInherited := execution.Begun, execution.Begun
 	return n.pollUntil(ctx, "the boot service", func(ctx context.Context, waited time.Duration) (string, error) {
 		defer n.freeStartSlot() // a node that has got a job must not hold up the others
 		var status BootStatus
@@ -74,6 +74,10 @@ func (n *nodeRun) ensureRebootRequested(ctx context.Context) error {
 				return "", err
 			}
 		}
+		if isInherited && status.State == BootNone { // a stop can still spare the node
+			lifecycle.RetractEffect(ctx)
+		}
+		isInherited = false
 		why, err := n.requestRebootIfIdle(ctx, status, waited)
 		mayBeRequested = mayBeRequested || why == ""
 		return why, err
@@ -94,24 +98,29 @@ func (n *nodeRun) requestRebootIfIdle(
 			return "", permanentError{err}
 		}
 	}
-	state, err := n.readWLMState(ctx)
-	if err != nil {
-		return "", err
-	}
-	if status.State == BootNone && hasRebooted(ctx, state) { // that boot would be mistaken for the requested one
-		return "", permanentErrorf(lifecycle.Conflict,
-			"somebody else has rebooted the node meanwhile: upgrade it again")
-	}
-	if _, ending := n.scheduler.pauseAndStopState(); ending != nil && (!state.Idle || status.State == BootNone) {
-		return "", permanentError{ending}
-	}
-	if why, err := n.ensureDrainedAndIdle(ctx, state, waited); why != "" || err != nil {
+	if why, err := n.checkMayReboot(ctx, status.State, waited); why != "" || err != nil {
 		return why, err
 	}
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return "", permanentError{err}
 	}
 	return "", permanentIfRefused(n.startReboot(ctx))
+}
+
+// checkMayReboot keeps the node drained, and returns why its reboot must wait, or "".
+func (n *nodeRun) checkMayReboot(ctx context.Context, boot BootState, waited time.Duration) (why string, err error) {
+	state, err := n.readWLMState(ctx)
+	if err != nil {
+		return "", err
+	}
+	if boot == BootNone && hasRebooted(ctx, state) { // that boot would be mistaken for the requested one
+		return "", permanentErrorf(lifecycle.Conflict,
+			"somebody else has rebooted the node meanwhile: upgrade it again")
+	}
+	if _, ending := n.scheduler.pauseAndStopState(); ending != nil && (!state.Idle || boot == BootNone) {
+		return "", permanentError{ending}
+	}
+	return n.ensureDrainedAndIdle(ctx, state, waited)
 }
 
 // startReboot calls Boot.Start for a batch, without the nodes whose runs were canceled or stopped

@@ -47,10 +47,10 @@ type BootTraits struct {
 	Queues bool
 	// UsesWLM means that the workload manager reboots the nodes, so [Check] examines its settings.
 	UsesWLM bool
-	// Slots limits the nodes for which Start runs at a time, each in its own call, to the capacity of
-	// the channel. All sessions share the channel, so return the same one at each call, and do not use
-	// it otherwise. The other nodes wait untouched, so a cancel or a stop spares them. nil means no
-	// limit.
+	// Slots limits the nodes for which Start runs at a time, each in its own call, to the capacity
+	// of the channel. The other nodes wait untouched, so a cancel or a stop spares them. Return the
+	// same channel at each call, so that all sessions share it. Only sessions may use the channel.
+	// Without a capacity, there is no limit.
 	Slots chan struct{}
 }
 

@@ -393,3 +393,77 @@ func TestCancelEndsAStepThatWaitsForAService(t *testing.T) {
 		cluster.AllowArmed(i.node) // see TestCancelAtEachStep
 	})
 }
+
+func TestStopSparesANodeThatSomebodyElseHasTakenOutOfEtcd(t *testing.T) {
+	c := callCase{callRow{op: ncn.OpRebuild, verb: ncn.Rebuild, after: []ncn.Op{ncn.OpPrepareEtcd}}, "ncn-m002"}
+	c.play(t, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+		writers, err := interruption{callCase: c, step: "drain"}.run(t, cluster, site, (*job.Service).Stop)
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), err)
+		require.Empty(t, writers)
+	})
+}
+
+// failOnceAfterCancel cancels the job at the first event of a step, and fails the step's next read
+// of the installer.
+func failOnceAfterCancel(t *testing.T, site *ncn.Site, step string, at lifecycle.EventType) {
+	var isDue atomic.Bool
+	cancel := sync.OnceFunc(func() {
+		assert.NoError(t, job.New(site.Journal).Cancel(t.Context(), "j", "no"))
+		isDue.Store(true)
+	})
+	site.Observer = func(e lifecycle.Event) {
+		if e.Type == at && e.Step == step {
+			cancel()
+		}
+	}
+	site.Installer = flakyInstaller{site.Installer, func() bool { return isDue.Swap(false) }}
+}
+
+type flakyInstaller struct {
+	ncn.Installer
+	isDown func() bool
+}
+
+func (i flakyInstaller) Status(ctx context.Context, node lifecycle.Node) (ncn.InstallStatus, error) {
+	if i.isDown() {
+		return ncn.InstallStatus{}, lifecycle.Unavailable
+	}
+	return i.Installer.Status(ctx, node)
+}
+
+func TestCancelInAPreconditionIsNoAttempt(t *testing.T) {
+	c := callCase{callRow{op: ncn.OpReboot, verb: ncn.Reboot}, "ncn-w002"}
+	c.play(t, func(t *testing.T, _ *fakes.Cluster, site *ncn.Site) {
+		failOnceAfterCancel(t, site, "power-off", lifecycle.EventStep)
+		began := time.Now()
+		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(c.call(t.Context(), site, ncn.WithID("j"))))
+		require.Less(t, time.Since(began), 5*time.Minute, "the run has waited for a shutdown")
+	})
+}
+
+func TestCancelAndOneErrorDoNotDisarmABootUnderWay(t *testing.T) {
+	c := callCase{callRow{op: ncn.OpRebuild, verb: ncn.Rebuild}, "ncn-w002"}
+	c.play(t, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+		failOnceAfterCancel(t, site, "boot-script", lifecycle.EventWait)
+		require.ErrorIs(t, c.call(t.Context(), site, ncn.WithID("j")), lifecycle.Canceled)
+		require.Equal(t, 2, cluster.Machine(c.node).Generation())
+	})
+}
+
+// The final steps of an intact node do not need the installer.
+func TestCancelOfAnIntactNodeEndsWhileTheInstallerIsDown(t *testing.T) {
+	forEachStep(t, func(i interruption, t *testing.T, _ *fakes.Cluster, site *ncn.Site) {
+		if !i.isIntact || len(i.after) > 0 {
+			return
+		}
+		var canceledAt atomic.Pointer[time.Time]
+		site.Installer = flakyInstaller{site.Installer, func() bool { return canceledAt.Load() != nil }}
+		site.Observer = func(e lifecycle.Event) {
+			if e.Step == i.step && canceledAt.CompareAndSwap(nil, new(time.Now())) {
+				assert.NoError(t, job.New(site.Journal).Cancel(t.Context(), "j", "wrong node"))
+			}
+		}
+		_ = i.call(t.Context(), site, ncn.WithID("j"))
+		require.Less(t, time.Since(*canceledAt.Load()), 3*time.Minute)
+	})
+}

@@ -69,6 +69,9 @@ type planFacts struct {
 	Idle        bool   `json:"idle,omitempty"`     // a maintenance has nothing to do on the node
 	HeldBy      string `json:"heldBy,omitempty"`   // for a disarm: the interrupted run that holds the node's lock
 
+	// LeftDisrupted means that the node is still outside etcd, or off, as the job has left it.
+	LeftDisrupted bool `json:"leftDisrupted,omitempty"`
+
 	LastFetch int64         `json:"fetched,omitempty"`  // see InstallStatus.Fetched
 	Previous  *BootSettings `json:"previous,omitempty"` // of the next network boot
 
@@ -158,13 +161,10 @@ func (f planFacts) order() string {
 	return f.Permits.Grant.Order()
 }
 
-// isDisruptedAlready reports whether the plan brings back a node that is erased, outside etcd, or
-// left off by the job. A plan that would destroy OSDs still has something to spare.
+// isDisruptedAlready reports whether the plan brings back a node that an earlier run has disrupted.
+// A plan that would destroy OSDs still has something to spare.
 func (f planFacts) isDisruptedAlready(op Op) bool {
-	isErased := f.isErasedAlready() && f.OSDs == nil && f.installsSystem(op)
-	hasLeftEtcd := op == OpRebuild && f.Etcd != nil && f.Etcd.ID == ""
-	isLeftOff := op.isOneOf(OpReboot, OpPowerCycle) && f.Off && f.ReplacesRun != ""
-	return f.Finishes || isErased || hasLeftEtcd || isLeftOff
+	return f.Finishes || f.LeftDisrupted || f.isErasedAlready() && f.OSDs == nil && f.installsSystem(op)
 }
 
 // disksErasedAtBoot returns the disks on which the next boot installs the system, or destroys OSDs.

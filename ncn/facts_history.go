@@ -122,6 +122,19 @@ func (r pastRun) hasRestartedNode() bool {
 	return own.hasSucceeded(stepid.PowerOff) || own.wasAttempted(stepid.Reboot)
 }
 
+// hasLeftDisrupted reports whether the node is now outside etcd, or off, and one of the runs has
+// caused that. A node that somebody else has left so is intact, as far as these runs are concerned.
+func (h history) hasLeftDisrupted(now planFacts) bool {
+	hasRun := func(id string) bool {
+		return slices.ContainsFunc(h, func(run pastRun) bool {
+			s := history{run}.lastAttempt(id)
+			return s.Begun || s.Outcome == lifecycle.OutcomeDone
+		})
+	}
+	isOutsideEtcd := now.Etcd != nil && now.Etcd.ID == ""
+	return isOutsideEtcd && hasRun(stepid.EtcdLeave) || now.Off && hasRun(stepid.PowerOff)
+}
+
 // sinceLastRestart returns the last run that has restarted the node, and the later runs. Without
 // such a run, the result has all runs.
 func (h history) sinceLastRestart() history {

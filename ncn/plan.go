@@ -114,6 +114,7 @@ func (p *planner) buildPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 	if err := step.ChainChecks(proc.reads...)(ctx); err != nil {
 		return nil, err
 	}
+	p.facts.LeftDisrupted = p.earlier.hasLeftDisrupted(p.facts)
 	if p.reader.member.HasLaterConsent && (p.facts.Unreachable || p.spec.destroysOSDs() || len(p.spec.Disks) > 0) {
 		p.spec.ExpectedDisks = nil
 	}

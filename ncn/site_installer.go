@@ -8,9 +8,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/internal/runenv"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
-	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
 // nodeInstaller is Site.Installer for one node. It implements boot.Installer.
@@ -24,7 +24,7 @@ type nodeInstaller struct {
 func (i nodeInstaller) retryLimit() time.Duration { return 12 * i.site.pollInterval() }
 
 // retryRead repeats a read of the installer after temporary errors, and returns its last error.
-// Every read on which a plan or a step depends goes through retryRead. A cancel ends the retries.
+// Every read on which a plan or a step depends goes through retryRead.
 func (i nodeInstaller) retryRead(ctx context.Context, limit time.Duration, read func() error) error {
 	const what = "the installer"
 	defer lifecycle.NotifyWaitEnded(ctx, what)
@@ -33,7 +33,7 @@ func (i nodeInstaller) retryRead(ctx context.Context, limit time.Duration, read 
 		if !lifecycle.KindOf(err).Temporary() || ctx.Err() != nil || time.Since(began) >= limit {
 			return err
 		}
-		if interrupted := step.CheckInterrupted(ctx); interrupted != nil {
+		if interrupted := runenv.CheckInterrupt(ctx); interrupted != nil {
 			return interrupted
 		}
 		if err.Error() != blocker {

@@ -68,7 +68,7 @@ const maxWLMCalls = 8
 type booter struct {
 	cfg      Config
 	starts   slots.Pool    // sessions wait here, before their intent
-	commands slots.Pool    // other callers of Start wait here
+	commands slots.Pool    // limits any caller of Start
 	wlmCalls chan struct{} // a send takes a slot, a receive frees it
 }
 

@@ -218,3 +218,18 @@ func TestCancelAndStopSpareNodesThatWaitForAnotherSession(t *testing.T) {
 		})
 	}
 }
+
+func TestStopAfterARestartSparesNodesThatHaveGotAJob(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		u := newQueuedUpgrade(t, 5*time.Minute)
+		u.startJobsOnWaitingNodes(t, time.Hour)
+		first, crash := context.WithTimeout(t.Context(), 20*time.Minute)
+		defer crash()
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(u.run(first)))
+		time.AfterFunc(10*time.Minute, func() {
+			assert.NoError(t, job.New(u.Journal()).Stop(t.Context(), u.session.ID, "test"))
+		})
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(u.run(t.Context())))
+		require.EqualValues(t, direct.MaxCommands, u.calls.Load())
+	})
+}

@@ -122,13 +122,18 @@ func (d *driver) makeChange(parent, ctx context.Context, s lifecycle.Step) error
 		return stopError{err}
 	}
 	forget := d.noteIntent(s.ID)
-	if isRepeated || d.isInFinally() {
+	if d.isInFinally() {
 		return s.Do(ctx)
 	}
-	refusal := d.checkRequests(parent, s.ID)
+	e := &effects{checkRequests: func() error { return d.checkRequests(parent, s.ID) }}
+	if isRepeated { // the earlier intent stands, so the Finally steps take care of a late effect
+		e.attempts = 1
+		return cmp.Or(e.doUnlessRefused(ctx, s))
+	}
+	refusal := e.checkRequests()
 	if refusal == nil {
 		var err error
-		if refusal, err = d.doUnlessRefused(parent, ctx, s); refusal == nil {
+		if refusal, err = e.doUnlessRefused(ctx, s); refusal == nil {
 			return err
 		}
 	}
@@ -139,17 +144,6 @@ func (d *driver) makeChange(parent, ctx context.Context, s lifecycle.Step) error
 	return notBegunError{refusal}
 }
 
-// doUnlessRefused calls Do. refusal is set if [lifecycle.BeginEffect] has made Do fail.
-func (d *driver) doUnlessRefused(parent, ctx context.Context, s lifecycle.Step) (refusal, err error) {
-	e := &effects{checkRequests: func() error { return d.checkRequests(parent, s.ID) }}
-	if err = s.Do(context.WithValue(ctx, runenv.EffectsKey{}, e)); err == nil {
-		return nil, nil
-	}
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.refusal, err
-}
-
 // effects implements [runenv.Effects].
 type effects struct {
 	checkRequests func() error
@@ -157,6 +151,16 @@ type effects struct {
 	mu       sync.Mutex
 	attempts int // that may have changed the target
 	refusal  error
+}
+
+// doUnlessRefused calls Do. refusal is set if [lifecycle.BeginEffect] has made Do fail.
+func (e *effects) doUnlessRefused(ctx context.Context, s lifecycle.Step) (refusal, err error) {
+	if err = s.Do(context.WithValue(ctx, runenv.EffectsKey{}, e)); err == nil {
+		return nil, nil
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.refusal, err
 }
 
 func (e *effects) Begin() error {

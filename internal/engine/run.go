@@ -348,8 +348,9 @@ func (d *driver) attemptStep(parent context.Context, s lifecycle.Step) (lifecycl
 		outcome, err = d.runReadingPart(ctx, s)
 		return err
 	})
-	if s.Commits && !d.intents[s.ID] && ctx.Err() == nil && lifecycle.KindOf(err) == lifecycle.Canceled {
-		return "", notBegunError{err} // a result would show the run as past its point of no return
+	isUntried := s.Effect != lifecycle.Read && !d.intents[s.ID] && !d.isInFinally()
+	if isUntried && ctx.Err() == nil && lifecycle.KindOf(err) == lifecycle.Canceled {
+		return "", notBegunError{err} // the Finally steps would take a result for an attempt
 	}
 	if err != nil || outcome != "" {
 		return outcome, err

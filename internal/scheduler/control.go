@@ -53,8 +53,7 @@ func (c Control) Resume(ctx context.Context, because string) error {
 }
 
 // Cancel ends the rollout. No further host is started. The runs of hosts are canceled at their next
-// safe point, which is between two steps, or where a step waits before its effect
-// ([lifecycle.SafePoint]), and their Finally steps run. A failed rollout can be canceled too.
+// safe point, and their Finally steps run. A failed rollout can be canceled too.
 func (c Control) Cancel(ctx context.Context, because string) error {
 	return c.recordRequestInJournal(ctx, journal.ActionCancel, "", because)
 }

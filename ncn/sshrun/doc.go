@@ -29,7 +29,8 @@
 // The files of OpenSSH work unchanged: known_hosts, keys, and a certificate beside its key.
 // [Config] also takes an agent and jump hosts. ssh_config is not read.
 //
-// One connection is kept per node, and at most [Config.MaxSessions] commands use it at a time.
+// One connection is kept per node, and at most [Config.MaxSessions] commands use it at a time. A
+// server that allows fewer sessions gets further connections.
 //
 // See also: [Runner.Run] for the kinds of errors, and [Runner.KeepHostKeys] for nodes that were
 // reinstalled. Package fakes/fakessh is a server to test against.

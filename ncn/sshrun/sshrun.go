@@ -72,8 +72,8 @@ type Config struct {
 	// without an answer. Keep-alives cannot be turned off. Default: 15 s.
 	KeepAlive time.Duration
 	// MaxSessions is the maximum number of concurrent commands on one connection. OpenSSH allows 10
-	// (MaxSessions). If the server allows fewer, a command gets a new connection after a second.
-	// Default: 4.
+	// (MaxSessions). If the server allows fewer, further connections are opened, each after about a
+	// second of refusals. Default: 4.
 	MaxSessions int
 	// Ciphers lists the ciphers in order of preference. Default: AES-GCM first, which is twice as
 	// fast on current CPUs as the default of package ssh.

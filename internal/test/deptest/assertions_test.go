@@ -50,7 +50,7 @@ func transportAssertions() map[string]string {
 func dataAssertions() map[string][]string {
 	return map[string][]string{
 		".": {
-			"*Error", "*StateError", "Execution", "func() error", "runenv.Blockers", "runenv.Driver",
+			"*Error", "*StateError", "Execution", "runenv.Blockers", "runenv.Driver", "runenv.Effects",
 		},
 		"bootsrv": {
 			"*cachedFile", "*cachedListing", "*io.LimitedReader", "*renderResult", "netip.Addr",
@@ -72,6 +72,7 @@ func dataAssertions() map[string][]string {
 			"reflect(v)",
 		},
 		"examples/site":      {"*http.Transport", "*ssh.Certificate"},
+		"internal/runenv":    {"func() error"},
 		"internal/cache":     {"*item[K, V]"},
 		"internal/engine":    {"JobRequestReader", "journal.Journal", "lifecycle.Observer", "stepMessage"},
 		"internal/jobscope":  {"*T", "*sync.Map"},

@@ -56,7 +56,7 @@ func TestAllowedImports(t *testing.T) {
 		"backup/dirstore":     {"", "backup", "internal/atomicfile"},
 		"backup/s3store":      {"", "backup", "internal/s3client"},
 		"backup/agecrypt":     {"", "backup"},
-		"kube":                {"", "internal/guard"},
+		"kube":                {"", "internal/guard", "internal/runenv"},
 		"kube/kubetest":       {"", "kube", "internal/conformance", "internal/kubelease"},
 		"kube/kubeclient":     {"", "kube"},
 		"etcd":                {""},
@@ -67,7 +67,7 @@ func TestAllowedImports(t *testing.T) {
 			"journal", "kube", "power", "ncn/internal/script", "ncn/internal/boot", "ncn/internal/ceph",
 			"ncn/internal/controlplane", "ncn/internal/disk", "ncn/internal/fence", "ncn/internal/files",
 			"ncn/internal/gate", "ncn/internal/kubenode", "ncn/internal/machine", "ncn/internal/step",
-			"ncn/internal/permit", "internal/jobscope", "internal/workload",
+			"ncn/internal/permit", "internal/jobscope", "internal/runenv", "internal/workload",
 		},
 		"ncn/internal/permit": {
 			"", "backup", "ncn/internal/boot", "ncn/internal/files", "ncn/internal/machine", "ncn/internal/step",
