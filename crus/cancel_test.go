@@ -75,8 +75,10 @@ func TestCancelSparesANodeWhoseRequestHasFailed(t *testing.T) {
 			w.OnCall(func(call fakes.Call) (err error) {
 				if call.Op == fakes.BOSStart {
 					once.Do(func() {
-						assert.NoError(t, job.New(w.Journal()).Cancel(t.Context(), "j", "test"))
-						if err = lifecycle.Unavailable; isRestarted {
+						if err = job.New(w.Journal()).Cancel(t.Context(), "j", "test"); err == nil {
+							err = lifecycle.Unavailable
+						}
+						if isRestarted {
 							crash()
 						}
 					})

@@ -1,6 +1,7 @@
 package ncn_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -281,9 +282,8 @@ func TestRefusedChangeIsNotRepeatedAfterARequest(t *testing.T) {
 						if !assert.Zero(t, sentAt, "the change was repeated") {
 							return nil
 						}
-						assert.NoError(t, send(job.New(site.Journal), t.Context(), "j", "wrong node"))
 						sentAt = time.Now()
-						return row.refusal
+						return cmp.Or[error](send(job.New(site.Journal), t.Context(), "j", "wrong node"), row.refusal)
 					}, nil)
 					err := row.call(t.Context(), site, ncn.WithID("j"))
 					require.Equal(t, want, lifecycle.StateOf(err), err)
@@ -382,7 +382,9 @@ func TestCancelEndsAStepThatWaitsForAService(t *testing.T) {
 			case e.Type == lifecycle.EventStep && e.Step == i.step && began.IsZero():
 				began = time.Now()
 				isDown.Store(true)
-				assert.NoError(t, job.New(site.Journal).Cancel(t.Context(), "j", "wrong node"))
+				if err := job.New(site.Journal).Cancel(t.Context(), "j", "wrong node"); err != nil {
+					t.Error(err)
+				}
 			case isDown.Load() && (e.Type == lifecycle.EventEnd || slices.Contains(i.final, e.Step)):
 				ended = time.Now()
 				isDown.Store(false)
@@ -408,8 +410,8 @@ func TestStopSparesANodeThatSomebodyElseHasTakenOutOfEtcd(t *testing.T) {
 func failOnceAfterCancel(t *testing.T, site *ncn.Site, step string, at lifecycle.EventType) {
 	var isDue atomic.Bool
 	cancel := sync.OnceFunc(func() {
-		assert.NoError(t, job.New(site.Journal).Cancel(t.Context(), "j", "no"))
 		isDue.Store(true)
+		assert.NoError(t, job.New(site.Journal).Cancel(t.Context(), "j", "no"))
 	})
 	site.Observer = func(e lifecycle.Event) {
 		if e.Type == at && e.Step == step {

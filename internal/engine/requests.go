@@ -6,7 +6,6 @@ import (
 	"errors"
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/runenv"
@@ -96,15 +95,24 @@ func (d *driver) withInterruptibleWaits(ctx context.Context, s lifecycle.Step, r
 	if d.intents[s.ID] || d.isInFinally() {
 		return read(ctx)
 	}
-	var interruption atomic.Pointer[error]
+	var mu sync.Mutex
+	var interruption error
+	isOver := false // a goroutine of the step may outlive read
 	err := read(context.WithValue(ctx, runenv.InterruptKey{}, func() error {
-		if err := d.SafePoint(ctx); ctx.Err() == nil && errors.Is(err, lifecycle.Canceled) {
-			interruption.Store(&err)
-			return err
+		mu.Lock()
+		defer mu.Unlock()
+		if isOver {
+			return nil
 		}
-		return nil
+		if err := d.SafePoint(ctx); ctx.Err() == nil && errors.Is(err, lifecycle.Canceled) {
+			interruption = err
+		}
+		return interruption
 	}))
-	return *cmp.Or(interruption.Load(), &err)
+	mu.Lock()
+	defer mu.Unlock()
+	isOver = true
+	return cmp.Or(interruption, err)
 }
 
 // makeChange records the intent of a step, and calls Do. The requests are read before the intent,
