@@ -156,6 +156,7 @@ func (d *drainer) evictUntilEmpty(ctx context.Context) error {
 		select {
 		case slot <- struct{}{}:
 			d.startEviction(ctx, next)
+			err = checkInterrupted(ctx)
 		case r := <-d.results:
 			err = d.handleEvictionResult(ctx, r)
 		case c := <-d.watch.changeChan():
@@ -163,17 +164,28 @@ func (d *drainer) evictUntilEmpty(ctx context.Context) error {
 		case e := <-d.watch.doneChan():
 			err = d.handleWatchEnd(ctx, e)
 		case <-ticker.C:
-			d.recheckBlockersAndReport(ctx)
+			err = d.handleTick(ctx)
 		case <-ctx.Done():
 		}
 		if err != nil {
 			return err
 		}
-		// In a run, a cancel or a stop ends the drain, which a budget may delay for an hour.
-		if err := lifecycle.SafePoint(ctx); errors.Is(err, lifecycle.Canceled) && ctx.Err() == nil {
-			return err
-		}
 	}
+}
+
+// handleTick rechecks the blockers, and the requests to the run.
+func (d *drainer) handleTick(ctx context.Context) error {
+	d.recheckBlockersAndReport(ctx)
+	return checkInterrupted(ctx)
+}
+
+// checkInterrupted lets a cancel or a stop of the run end a drain, which a budget may delay for an
+// hour.
+func checkInterrupted(ctx context.Context) error {
+	if err := lifecycle.SafePoint(ctx); errors.Is(err, lifecycle.Canceled) && ctx.Err() == nil {
+		return err
+	}
+	return nil
 }
 
 // handlePendingEvent handles one pending event, if there is any, before anything is sent. So the
@@ -198,8 +210,7 @@ func (d *drainer) handlePendingEvent(ctx context.Context, tick <-chan time.Time)
 	}
 	select {
 	case <-tick:
-		d.recheckBlockersAndReport(ctx)
-		return true, nil
+		return true, d.handleTick(ctx)
 	default:
 		return false, nil
 	}

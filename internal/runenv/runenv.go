@@ -43,9 +43,9 @@ type Effects interface {
 type InterruptKey struct{}
 
 // CheckInterrupt is for the polls of any wait. The result is that of a safe point while the step of
-// ctx only reads, and nil anywhere else.
+// ctx only reads, and nil anywhere else, or once ctx has ended the wait.
 func CheckInterrupt(ctx context.Context) error {
-	if check, ok := ctx.Value(InterruptKey{}).(func() error); ok {
+	if check, ok := ctx.Value(InterruptKey{}).(func() error); ok && ctx.Err() == nil {
 		return check()
 	}
 	return nil
