@@ -48,7 +48,8 @@ type Step struct {
 	// continued after a failure repeats such a step, unless all other steps are done.
 	Temporary bool
 	// Guards is the ID of a later step that relies on this Read step. If the run is interrupted
-	// between the two steps, the resumed run repeats this step right before the guarded one.
+	// between the two steps, the resumed run repeats this step before the guarded one. The guards
+	// of one step keep their order.
 	Guards string
 	// Disrupts marks a step after which the target must not be left as it is, such as a wipe or a
 	// power-off. The target is intact until such a step has begun. From then on, a job that is

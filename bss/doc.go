@@ -10,7 +10,7 @@
 //		return bss.SetMetaData(e, "first-master-hostname", "ncn-m002")
 //	})
 //
-//	img := bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}
+//	img := bss.Image{Path: "boot-images", Version: imageID}
 //	err = bss.Update(ctx, svc, "x3000c0s7b0n0", func(e *bss.Entry) error {
 //		return bss.SetImage(e, lifecycle.Worker, img)
 //	})

@@ -50,7 +50,7 @@ await() {
 # On a terminal, it also draws a bar for each running node.
 follow() {
   local step='^[0-9:]{8} ([^ ]+) ([0-9]+)/([0-9]+) ([^:]+): (.*)' ended='^[0-9:]{8} ([^ ]+) done, (.*)'
-  local main_steps=' backup drain etcd-leave wipe power-off remove etcd-join power-on restore validate '
+  local main_steps=' backup drain etcd-leave wipe power-off remove etcd-join power-on restore check-validate '
   local cells='####################....................'
   local line node text bar bars=() kept drawn=0 live='' previous=''
   if [ -t 1 ] && [ "${TERM-}" != dumb ]; then live=1; fi

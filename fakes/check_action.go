@@ -54,6 +54,8 @@ type nodeRun struct {
 	waivers ncn.Waivers
 	facts   struct {
 		ownEntries
+		PlatformChecks []ownEntry `json:"platformChecks"` // with the built-in ones
+
 		Job      string `json:"job"`
 		UpToDate bool   `json:"upToDate"`
 		Joins    bool   `json:"joins"`

@@ -86,16 +86,14 @@ func (c *Cluster) checkProvenBeforeUncordon(node, id, cordonedBy string) {
 func (c *Cluster) listMissingProofs(runs []nodeRun) (missing []string) {
 	changer, run := runs[0], runs[len(runs)-1]
 	changedAt := c.lastChangeOf(run)
-	for _, s := range run.records[0].Plan.Steps {
-		isProof := s.ID == stepid.WaitHealthy || s.ID == stepid.Healthy || s.ID == stepid.Validate
-		if isProof && run.succeededAt(s.ID) <= changedAt {
-			missing = append(missing, s.ID)
-		}
-	}
-	for _, e := range changer.facts.Checks {
-		isDue := e.Before == ncn.Return && run.waivers[e.Name] == ""
-		if isDue && run.succeededAt(stepid.CheckPrefix+e.Name) <= changedAt {
+	healthyAt := run.succeededAt(stepid.Healthy)
+	for _, e := range slices.Concat(run.facts.PlatformChecks, changer.facts.Checks) {
+		switch passedAt := run.succeededAt(stepid.CheckPrefix + e.Name); {
+		case e.Before != ncn.Return || run.waivers[e.Name] != "":
+		case passedAt <= changedAt:
 			missing = append(missing, e.Name)
+		case healthyAt > 0 && passedAt > healthyAt:
+			missing = append(missing, stepid.Healthy+" after "+e.Name)
 		}
 	}
 	for _, e := range changer.facts.Actions {

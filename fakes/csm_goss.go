@@ -1,12 +1,15 @@
 package fakes
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"path"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -24,52 +27,13 @@ type gossRun struct {
 	status int
 }
 
-// gossSuiteTests returns the tests of a suite (Cray-HPE/csm-testing). The upgrade suites have the
-// tests of CSM 1.2, and the others a few similar ones.
-func gossSuiteTests(suite string) []string {
-	switch suite {
-	case "ncn-upgrade-tests-master":
-		return []string{
-			"nodes-ready", "etcd-service", "etcd-members", "nexus-can-pull", "keycloak-healthy", "mounts-etcdlvm",
-			"nodes-have-running-pods", "clock-skew", gatewayTest,
-		}
-	case "ncn-upgrade-tests-worker":
-		return []string{
-			"static-routes", "nodes-ready", "mounts-worker", "dedicated-drive", "nodes-have-running-pods",
-			switchTest, "clock-skew", gatewayTest,
-		}
-	case "ncn-upgrade-tests-storage":
-		return []string{
-			"static-routes", "ceph-storage-health", "lvm-drives", "config-files", "clock-skew", "rgw-health",
-		}
-	case "ncn-healthcheck-master", "ncn-healthcheck-worker", "ncn-healthcheck-storage":
-		return []string{"clock-skew", "disk-space", "hosts-resolve", "services-running"}
-	case "ncn-healthcheck-master-single", "ncn-healthcheck-worker-single":
-		return []string{"nodes-ready", "pods-running"}
-	case "ncn-preflight-tests", "ncn-smoke-tests", "ncn-spire-healthchecks":
-		return []string{"services-running"}
-	}
-	return nil
-}
-
-// switchTest is the test of the switches, which needs their password.
-const switchTest = "bgp-neighbor"
-
-// nodesReadyTest requires the status "Ready" in every line of kubectl get nodes, and so fails for
-// "Ready,SchedulingDisabled" too (csm-testing 1.2 to 1.6, goss-k8s-nodes-ready.yaml).
-const nodesReadyTest = "nodes-ready"
-
-// gatewayTest fails while a pod of Istio's gateways does not run
-// (goss-k8s-istio-pods-running.yaml).
-const gatewayTest = "k8s-istio-pods-running"
-
 // gossSuites is the directory of the suites on a node.
 const gossSuites = "/opt/cray/tests/install/ncn/suites"
 
 // hasGossSuite reports whether a suite is installed on the machine. One package has the suites of
 // all roles, and is installed late in a boot.
 func (m *Machine) hasGossSuite(suite string) bool {
-	return m.bootFinished && gossSuiteTests(suite) != nil
+	return m.bootFinished && gossSuiteBits[suite] != 0
 }
 
 // isGossSuiteFile reports whether the file of that name is one of a suite.
@@ -79,7 +43,8 @@ func (m *Machine) isGossSuiteFile(name string) bool {
 }
 
 // FailGossTest makes a test fail on a node until [Cluster.HealGossTest], in all suites with a test
-// of that title. If no suite has such a test, FailGossTest adds it to all suites.
+// of that title. If the release has no such test, FailGossTest adds it to all suites. Titles
+// are short names of HPE's test files, such as "bgp-neighbor", "clock-skew" and "nodes-ready".
 func (c *Cluster) FailGossTest(node, title string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -118,84 +83,65 @@ func (m machineInternals) RunGoss(suite string, password lifecycle.Secret) (text
 	return run.text, run.status, true
 }
 
-// gossResult is a result in the form of goss v0.4.10.
+// gossResult has those fields of a result of goss v0.4.10 that tell the outcome. The other fields
+// would slow down every simulated run.
 type gossResult struct {
-	Successful bool        `json:"successful"`
-	Skipped    bool        `json:"skipped"`
-	ID         string      `json:"resource-id"`
-	Type       string      `json:"resource-type"`
-	Property   string      `json:"property"`
-	Title      string      `json:"title"`
-	Meta       any         `json:"meta"`
-	Result     int         `json:"result"`
-	Err        any         `json:"err"`
-	Matcher    gossMatcher `json:"matcher-result"`
-	Start      time.Time   `json:"start-time"`
-	End        time.Time   `json:"end-time"`
-	Duration   int64       `json:"duration"`
-	Line       string      `json:"summary-line"`
-	Compact    string      `json:"summary-line-compact"`
+	Successful bool   `json:"successful"`
+	ID         string `json:"resource-id"`
+	Type       string `json:"resource-type"`
+	Property   string `json:"property"`
+	Title      string `json:"title"`
+	Result     int    `json:"result"`
+	Line       string `json:"summary-line,omitempty"`
 }
 
-type gossMatcher struct {
-	Actual   int    `json:"actual"`
-	Expected int    `json:"expected"`
-	Message  string `json:"message"`
+func (t gossTest) render(passed bool) []byte {
+	r := gossResult{Successful: passed, ID: t.id, Type: "Command", Property: "exit-status", Title: t.title}
+	if parts := strings.Split(t.id, ": "); len(parts) == 3 {
+		r.Type, r.ID, r.Property = parts[0], parts[1], parts[2]
+	}
+	if !passed {
+		r.Result = 1
+		r.Line = fmt.Sprintf("%s: %s: %s:\nExpected\n    1\nto equal\n    0", r.Type, r.ID, r.Property)
+	}
+	text, _ := json.Marshal(r)
+	return text
 }
 
-// gossTestDuration is the duration that results report. The simulated tests take no time.
-const gossTestDuration = 100 * time.Millisecond
+// passedGossResults has the JSON of each of gossTests when the test passes.
+var passedGossResults = sync.OnceValue(func() (results [][]byte) {
+	for _, t := range gossTests {
+		results = append(results, t.render(true))
+	}
+	return results
+})
 
 func (m *Machine) runGoss(suite string, password lifecycle.Secret) gossRun {
-	titles := gossSuiteTests(suite)
-	failing := m.c.goss.failing[m.node.Name]
-	for title, fails := range failing {
-		if fails && !isKnownGossTest(title) {
-			titles = append(titles, title)
-		}
-	}
-	slices.Sort(titles)
-	at := m.c.clock.Now().UTC()
-	results := []gossResult{}
+	failing, release, bit := m.c.goss.failing[m.node.Name], m.c.Release(), gossSuiteBits[suite]
+	unknown := maps.Clone(failing)
+	var results [][]byte
 	failed := 0
-	for _, title := range titles {
-		r := gossResult{Successful: true, ID: title, Type: "Command", Property: "exit-status", Title: title,
-			Matcher: gossMatcher{Message: "to equal"}, Start: at, End: at.Add(gossTestDuration),
-			Duration: int64(gossTestDuration)}
-		head := "Command: " + title + ": exit-status:"
-		r.Line, r.Compact = head+" matches expectation: 0", head+" matches expectation: 0"
-		if title == nodesReadyTest {
-			r.ID = "k8s_nodes_ready"
+	for i, t := range gossTests {
+		if release < t.since || t.until != "" && release > t.until {
+			continue
 		}
-		if failing[title] || title == nodesReadyTest && !m.c.kube.AreAllNodesReady(m.node.Name) ||
-			title == gatewayTest && m.c.kube.HasPendingPod("istio-ingressgateway") ||
-			title == switchTest && password.Reveal() != m.c.goss.password.Reveal() {
+		delete(unknown, t.title)
+		switch {
+		case t.suites&bit == 0:
+		case failing[t.title] || !m.passesGossTest(t.title, password):
 			failed++
-			r.Successful, r.Result, r.Matcher.Actual = false, 1, 1
-			r.Line = head + "\nExpected\n    1\nto equal\n    0"
-			r.Compact = head + " Expected 1 to equal 0"
-		}
-		results = append(results, r)
-	}
-	took := gossTestDuration * time.Duration(len(results))
-	text, _ := json.Marshal(map[string]any{"results": results, "summary": map[string]any{
-		"test-count": len(results), "failed-count": failed, "skipped-count": 0, "total-duration": took,
-		"summary-line": fmt.Sprintf("Count: %d, Failed: %d, Skipped: 0, Duration: %.3fs", len(results), failed,
-			took.Seconds()),
-	}})
-	return gossRun{text: append(text, '\n'), status: min(failed, 1)}
-}
-
-func isKnownGossTest(title string) bool {
-	for _, suite := range []string{
-		"ncn-upgrade-tests-master", "ncn-upgrade-tests-worker", "ncn-upgrade-tests-storage", "ncn-healthcheck-worker",
-		"ncn-healthcheck-worker-single",
-	} {
-		if slices.Contains(gossSuiteTests(suite), title) {
-			return true
+			results = append(results, t.render(false))
+		default:
+			results = append(results, passedGossResults()[i])
 		}
 	}
-	return false
+	for _, title := range slices.Sorted(maps.Keys(unknown)) {
+		failed++
+		results = append(results, gossTest{title: title, id: title}.render(false))
+	}
+	text := fmt.Appendf(nil, `{"results":[%s],"summary":{"test-count":%d,"failed-count":%d}}`+"\n",
+		bytes.Join(results, []byte(",")), len(results), failed)
+	return gossRun{text: text, status: min(failed, 1)}
 }
 
 // runValidateScript simulates validate.sh.

@@ -113,7 +113,8 @@
 // configuration service (CFS) reports states, and configures only DVS and iSCSI ([Cluster.CFS]).
 // The projection service (CPS) has only the node, name and state of its pods ([Cluster.CPS]).
 // Registries have all images, except those of [Cluster.FailImagePull]. The health checks of nodes
-// always pass, except those of [Cluster.FailGossTest]. Only packages that were installed here are
+// judge only Kubernetes, etcd and Ceph; other tests pass until [Cluster.FailGossTest].
+// Only packages that were installed here are
 // known, and they are not unpacked. The hardware state manager (HSM) keeps locks and reservations
 // ([Cluster.LockBMC]), groups ([memcompute.Admin.CreateGroup]), and only two states of nodes. Like
 // real ones, BMCs ignore these locks. [Cluster.Power] does not check the BMCs' passwords

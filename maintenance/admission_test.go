@@ -24,10 +24,10 @@ func newJobs(site *ncn.Site) *job.Service {
 // A second rebuild of a node that waits in an open job is refused, or joins that job.
 func TestOneAdmissionRule(t *testing.T) {
 	hosts := []string{"ncn-w001"}
-	image := &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}
+	image, _ := fakes.CSM16.NextImages()
 	specs := map[string]job.Spec{
 		"job":     ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.Worker},
-		"upgrade": ncn.Spec{Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.Worker, Image: image},
+		"upgrade": ncn.Spec{Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.Worker, Image: &image},
 		"REST": ncn.Spec{
 			Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.AnyRole, Policy: rollout.Policy{MaxConcurrent: 1},
 		},

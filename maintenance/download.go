@@ -116,7 +116,7 @@ func (t sessionRun) downloadAction() ncn.Action {
 		},
 	}
 	return ncn.Action{
-		Name: downloadActionName, Phase: ncn.BeforeJob, Applies: ncn.Always,
+		Name: downloadActionName, Phase: ncn.BeforeJob, Applies: ncn.Always, Waiver: ncn.Mandatory,
 		Do: ncn.Steps(func(ncn.Task) []lifecycle.Step { return []lifecycle.Step{fetch} }),
 	}
 }

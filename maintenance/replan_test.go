@@ -51,7 +51,7 @@ func TestContinuedSessionRepeatsNoActionAndNoRebuild(t *testing.T) {
 // ends done, and the node is installed once.
 func TestContinueIsTheSameForEveryKindOfJob(t *testing.T) {
 	const host = "ncn-w001"
-	for _, failsAt := range []string{"power-on", "restore", "validate"} {
+	for _, failsAt := range []string{"power-on", "restore", "check-validate", "settle-validate"} {
 		for kind, request := range map[string]job.Spec{
 			"spec":    ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{host}},
 			"session": newSession("rebuild", nil, host),

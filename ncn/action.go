@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/script"
 )
@@ -90,6 +92,8 @@ type Action struct {
 	Ops []Op
 	// Roles limits the action to some nodes. Default: all roles.
 	Roles []lifecycle.Role
+	// Waiver tells whether [Waive] can name the action.
+	Waiver WaiverRule
 	// Do is a [Func], a [Script], [Steps], or a type of your own. Required.
 	Do Work
 }
@@ -116,10 +120,11 @@ const NotNeeded = lifecycle.Kind("not needed")
 
 // Task is the input of an action or a check.
 type Task struct {
-	Job   string // ID of the job; empty in [Site.Plan], [Site.Preflight] and the gates
-	Op    Op
-	Name  string // of the action or check
-	Phase Phase  // of the action; empty for a check
+	Job    string // ID of the job; empty in [Site.Plan], [Site.Preflight] and the gates
+	Op     Op
+	Name   string // of the action or check
+	Phase  Phase  // of the action; empty for a check
+	Before Moment // of the check; empty for an action
 	// Node is the node of the run, and Host runs commands on it. Both are zero in the phases
 	// BeforeJob and AfterJob, which have the names of all nodes of the job in Hosts, as the phase
 	// Upgraded does.
@@ -139,15 +144,23 @@ type Task struct {
 	// Broken reports that the node did not answer at planning, or is half built. Its repair should
 	// not be refused.
 	Broken bool
+	// InRun reports that a run waits for the check. Planning, dry runs, the gates and the pause
+	// between waves want one answer instead.
+	InRun bool
 
-	// Spec is the request, narrowed to the node, and Outline tells what its plan does. Both are
-	// zero in the gates.
+	// Spec is the request, narrowed to the node, and Outline tells what its plan does. In the
+	// gates, they describe the work that is asked about.
 	Spec    Spec
 	Outline Outline
 
 	site       *Site
 	backup     files.Backup // has the machine of the plan
 	laterBoots int          // see ownFacts.LaterBoots
+
+	// For the built-in checks.
+	work   workload.Baseline
+	uptime *gate.Uptime // nil in the gates
+	report []func(*Report)
 }
 
 // Outline tells an action or a check what the plan does to its node.
@@ -193,7 +206,7 @@ func (t Task) IsUnchanged(ctx context.Context) (bool, error) {
 }
 
 func (t Task) machine() machine.Machine {
-	if t.backup.Machine.Exec == nil { // a gate has no plan
+	if t.backup.Machine.Exec == nil { // a phase of the job has no machine
 		return t.site.newMachine(t.Node)
 	}
 	return t.backup.Machine
@@ -248,7 +261,7 @@ func (a Action) scope() scope {
 	if a.Phase == Join && len(roles) == 0 {
 		roles = []lifecycle.Role{lifecycle.Master, lifecycle.Worker}
 	}
-	return scope{name: a.Name, applies: a.Applies, ops: a.Ops, roles: roles, phase: a.Phase}
+	return scope{name: a.Name, applies: a.Applies, ops: a.Ops, roles: roles, phase: a.Phase, waiver: a.Waiver}
 }
 
 func (a Action) validate() error {

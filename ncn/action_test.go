@@ -305,7 +305,8 @@ func TestSingleVerbsRunTheirPhases(t *testing.T) {
 	}
 	for name, verbs := range map[string][]verb{
 		"rebuild": {
-			{ncn.OpPreRebuild, "before-outage"}, {ncn.OpDrain, "planning outage"}, {ncn.OpWipe, "planning outage before-outage shutdown drained"},
+			{ncn.OpPreRebuild, "planning outage before-outage"}, {ncn.OpDrain, "planning outage"},
+			{ncn.OpWipe, "planning outage before-outage shutdown drained"},
 			{ncn.OpReboot, "before-job off after-job"}, {ncn.OpRestore, "restored"}, {ncn.OpPostRebuild, ""},
 			{ncn.OpPostRebuildKube, "join booted return next-node"},
 		},
@@ -516,7 +517,7 @@ func TestStepsThatAContinuedJobRepeats(t *testing.T) {
 	}{
 		"within the action":       {ncn.Drained, "", "temporary last"},
 		"the node has served":     {ncn.BeforeOutage, "drain", "idempotent temporary last"},
-		"the action was complete": {ncn.Booted, "validate", ""},
+		"the action was complete": {ncn.Booted, "check-validate", ""},
 	} {
 		ownCase(t, name, ownWorker, func(t *testing.T, w *ownWorld) {
 			temporary := w.step("temporary", lifecycle.Idempotent)
@@ -561,13 +562,13 @@ func TestBootedActionRunsOnceAfterEachBootOfAJob(t *testing.T) {
 	for name, work := range map[string]ncn.Work{
 		"function": nil, "script": ncn.Script{Run: "mount"}, "other node": ncn.Script{Run: "mount", On: "ncn-w003"},
 	} {
-		for _, failsAt := range []string{"configured", "validate"} {
+		for _, failsAt := range []string{"configured", "check-validate"} {
 			ownCase(t, name+" "+failsAt, ownWorker, func(t *testing.T, w *ownWorld) {
 				if action := w.addAction("mount", ncn.Booted); work != nil {
 					action.Do = work
 				}
 				w.handleScript("action.mount", ownStatus(0))
-				w.failStep("validate")
+				w.failStep("check-validate")
 				require.Error(t, w.run(ownSpec(ncn.OpReboot, ownWorker)))
 				require.Len(t, w.takeNotes(), 1)
 

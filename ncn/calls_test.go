@@ -112,7 +112,7 @@ func (c callCase) call(ctx context.Context, site *ncn.Site, opts ...ncn.Option) 
 	opts = append(slices.Clip(opts), ncn.AnyRole)
 	switch {
 	case c.setImage && c.hasCSM():
-		opts = append(opts, ncn.Image("ncn-images/k8s", "0.1.110"))
+		opts = append(opts, withImage(nextImage))
 	case c.setImage:
 		opts = append(opts, ncn.Image("debian", "13"))
 	}

@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/script"
 )
@@ -22,6 +24,7 @@ type Moment string
 const (
 	// Planning is before a plan with an outage is made. Such a check is asked once, and refuses the
 	// node instead of being waited for. An [Upgrade] asks it for each role before its first node.
+	// [SetBootParameters] asks only the checks whose Ops name it.
 	Planning Moment = "planning"
 	// Outage is before the node is taken out of service, and before the actions of [BeforeOutage].
 	Outage Moment = "outage"
@@ -32,7 +35,7 @@ const (
 	Return Moment = "return"
 	// NextNode is after the uncordon, also of the last node. Use it for what cannot be healthy on a
 	// cordoned node, such as Rook's OSDs. A failure halts the job whatever its failure budget, and
-	// does not cordon the node again.
+	// cordons the node again only if it is [Unfit].
 	NextNode Moment = "next-node"
 )
 
@@ -40,9 +43,10 @@ func allMoments() []Moment { return []Moment{Planning, Outage, Shutdown, Return,
 
 func (m Moment) followsOutage() bool { return m == Return || m == NextNode }
 
-// Check is a site's own condition, which a run waits for. A check changes nothing. Register it in
-// [Site.Checks]. A job records the names of its checks, and a program that lacks one does not drive
-// the job. [Waive] lets a job go on without a check.
+// Check is a condition that a run waits for. A check changes nothing. The built-in checks, those of
+// [Platform].Checks and those of [Site.Checks] form one table, in this order, except that the
+// node's own health comes last. docs/actions.md shows that table. A job records the names of its
+// checks, and a program that lacks one does not drive the job.
 type Check struct {
 	// Name is like [Action.Name]. The check's step is "check-NAME", or "settle-NAME" for NextNode.
 	Name    string
@@ -51,12 +55,20 @@ type Check struct {
 	// Ops and Roles limit the check, as they limit an [Action].
 	Ops   []Op
 	Roles []lifecycle.Role
-	// Timeout limits the wait until the check passes. Default: 10 minutes, and
-	// [Timeouts.Capacity] before the Shutdown.
+	// OpsReason tells why the other operations need no such check. A check of a [Platform] that has
+	// Ops requires a reason.
+	OpsReason string
+	// Waiver tells whether [Waive] can name the check.
+	Waiver WaiverRule
+	// Timeout limits the wait until the check passes, and its single answer at planning, in a dry
+	// run and between waves. Default: 10 minutes, and [Timeouts.Capacity] before the Shutdown.
 	Timeout time.Duration
+	// Summary completes "wait until", as in "the node has no alerts". Help tells an operator what
+	// to do after a failure. Both are optional.
+	Summary, Help string
 
 	// Run is called on the controller, every Site.PollInterval until it returns nil. The run shows
-	// the error as its blocker. Set either Run or Script.
+	// the error as its blocker. See also [Permanent] and [Unfit]. Set either Run or Script.
 	Run func(ctx context.Context, t Task) error
 	// Script passes when it ends with status 0, within 2 minutes. It has the input of a [Script].
 	// For package fakes, the command is named "check.NAME".
@@ -65,11 +77,85 @@ type Check struct {
 	On string
 }
 
-const defaultCheckTimeout = 10 * time.Minute
+// CheckError is the failure of a [Check]. Its message names the waiver, if the check has one.
+type CheckError struct {
+	Check    string `json:"check"`              // the name
+	Waivable bool   `json:"waivable,omitempty"` // [Waive] can name the check
+	Err      error  `json:"-"`
+}
+
+// ErrorType implements [lifecycle.DurableError].
+func (*CheckError) ErrorType() string { return "ncn.CheckError" }
+
+func (e *CheckError) Error() string {
+	if e.Waivable {
+		return withWaiverName(e.Err, e.Check).Error()
+	}
+	return fmt.Sprint(e.Err)
+}
+
+// Unwrap returns Err.
+func (e *CheckError) Unwrap() error { return e.Err }
+
+// Permanent marks the error of a [Check] that waiting cannot cure, so that the run fails at once.
+// Permanent returns nil for nil.
+func Permanent(err error) error {
+	if err == nil {
+		return nil
+	}
+	return permanentError{err}
+}
+
+type permanentError struct{ error }
+
+func (e permanentError) Unwrap() error { return e.error }
+
+// Unfit marks the error of a [Check] as a fault of the node itself. If a run ends with that answer
+// of a check before [NextNode], the run cordons the node again. Unfit returns nil for nil.
+func Unfit(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &unfitError{err}
+}
+
+type unfitError struct {
+	Err error `json:"-"`
+}
+
+func (*unfitError) ErrorType() string { return "ncn.unfitError" }
+func (e *unfitError) Error() string   { return fmt.Sprint(e.Err) }
+func (e *unfitError) Unwrap() error   { return e.Err }
+
+func isUnfit(err error) bool { return errors.As(err, new(*unfitError)) }
+
+func (c Check) timeoutAt(s *Site) time.Duration {
+	if c.Before == Shutdown {
+		return cmp.Or(c.Timeout, s.Timeouts.stepTimeouts().ForCapacity())
+	}
+	return cmp.Or(c.Timeout, 10*time.Minute)
+}
+
+// checkStepID returns "" for the moment Planning, which has no steps.
+func checkStepID(name string, moment Moment) string {
+	switch moment {
+	case Planning:
+		return ""
+	case NextNode:
+		return stepid.SettlePrefix + name
+	default:
+		return stepid.CheckPrefix + name
+	}
+}
+
+func (c Check) failure(err error) error {
+	return &CheckError{Check: c.Name, Waivable: c.Waiver == Waivable, Err: err}
+}
 
 func (c Check) scope() scope {
 	return scope{
 		name: c.Name, applies: cmp.Or(c.Applies, Always), ops: c.Ops, roles: c.Roles, before: cmp.Or(c.Before, Return),
+		waiver: c.Waiver,
 	}
 }
 
@@ -108,12 +194,19 @@ func (c Check) ask(ctx context.Context, t Task) error {
 	return err
 }
 
-// askAsGate is ask with the error of a closed gate.
+// askAsGate makes the check once, within its timeout. The error is Precondition, unless the check
+// has no answer.
 func (c Check) askAsGate(ctx context.Context, t Task) error {
-	if err := c.ask(ctx, t); err != nil {
-		return lifecycle.Precondition.Errorf("the check %s fails: %s", c.Name, err.Error())
+	within, cancel := context.WithTimeout(ctx, c.timeoutAt(t.site))
+	defer cancel()
+	err := guard.Call("the check", func() error { return c.ask(within, t) })
+	switch kind := lifecycle.KindOf(err); {
+	case err == nil, ctx.Err() != nil:
+		return err
+	case kind.Temporary(), kind == lifecycle.Denied, kind == lifecycle.Invalid:
+		return c.failure(kind.Errorf("the check %s has no answer: %w", c.Name, err))
 	}
-	return nil
+	return c.failure(lifecycle.Precondition.Errorf("the check %s fails: %w", c.Name, err))
 }
 
 // checkScriptCanRun refuses, before an outage, a script that could never pass. Other failures may
@@ -131,77 +224,30 @@ func (c Check) checkScriptCanRun(ctx context.Context, t Task) error {
 	return nil
 }
 
-// waitStep returns the step that waits until the check passes.
-func (c Check) waitStep(t Task, poll time.Duration) lifecycle.Step {
-	timeout := cmp.Or(c.Timeout, defaultCheckTimeout)
-	return lifecycle.Step{
-		Effect: lifecycle.Read, Timeout: timeout + time.Minute,
-		Precondition: func(ctx context.Context) error {
-			if lifecycle.InDryRun(ctx) && c.Before == Outage { // shows what the run would wait for
-				return c.askAsGate(ctx, t)
+// wait asks the check until it passes.
+func (c Check) wait(ctx context.Context, t Task) error {
+	t.InRun = true
+	var last error
+	err := lifecycle.Wait(ctx, "the check "+c.Name, t.site.pollInterval(), c.timeoutAt(t.site),
+		func(ctx context.Context) (isOver bool, why string, _ error) {
+			answer := c.ask(ctx, t)
+			isCutShort := ctx.Err() != nil || errors.Is(answer, lifecycle.Canceled)
+			if answer == nil || !isCutShort || isUnfit(answer) {
+				last = answer
 			}
-			return nil
-		},
-		Do: func(ctx context.Context) error {
-			return lifecycle.Wait(ctx, "the check "+c.Name, poll, timeout,
-				func(ctx context.Context) (bool, string, error) {
-					if err := c.ask(ctx, t); err != nil {
-						return false, printable.SanitizeLine(err.Error(), 1000), nil
-					}
-					return true, "", nil
-				})
-		},
+			if answer == nil || !isCutShort && errors.As(answer, new(permanentError)) {
+				return true, "", nil
+			}
+			return false, printable.SanitizeLine(answer.Error(), 1000), nil
+		})
+	switch {
+	case err == nil:
+		err = last
+	case isUnfit(last):
+		err = Unfit(err)
 	}
-}
-
-// RebootRequired is the name of the built-in [Condition] that holds while the node has the file
-// /run/reboot-required, which the packages of Debian and Ubuntu create.
-const RebootRequired = "reboot-required"
-
-// Condition tells whether a node needs a reboot or a maintenance. Register it in
-// [Site.Conditions], and name it with [Spec.If]. A condition changes nothing.
-type Condition struct {
-	// Name is like [Action.Name]. A condition with the name [RebootRequired] replaces the built-in
-	// one.
-	Name string
-	// Script runs on the node, for at most 2 minutes. Status 0 means that the node needs the work,
-	// and status 1 that it does not. Any other result refuses the node. For package fakes, the
-	// command is named "condition.NAME".
-	Script string
-}
-
-func (s *Site) checkConditions() error {
-	for i, c := range s.Conditions {
-		isDuplicate := slices.ContainsFunc(s.Conditions[:i], func(other Condition) bool { return other.Name == c.Name })
-		if !ownNamePattern.MatchString(c.Name) || isDuplicate || strings.TrimSpace(c.Script) == "" {
-			return lifecycle.Invalid.Errorf("the condition %.100q: give it a script, and a name of its own with up "+
-				"to 100 letters, digits, hyphens, underscores and dots", c.Name)
-		}
+	if err == nil || errors.Is(err, lifecycle.Canceled) {
+		return err
 	}
-	return nil
-}
-
-// conditionCommand returns the command that asks a condition on a node, or NotFound.
-func (s *Site) conditionCommand(name, node string) (lifecycle.Command, error) {
-	names := []string{RebootRequired}
-	for _, c := range s.Conditions {
-		if c.Name == name {
-			return script.NewCommand("condition."+name, c.Script, []string{node}), nil
-		}
-		names = append(names, c.Name)
-	}
-	if name == RebootRequired {
-		return machine.ScriptCommand("ncn.reboot-required"), nil
-	}
-	return lifecycle.Command{}, lifecycle.NotFound.Errorf("the site has no condition %.100q; it has: %s", name,
-		strings.Join(names, ", "))
-}
-
-// checkHasCondition returns NotFound if the site lacks the spec's condition (I19).
-func (s *Site) checkHasCondition(spec Spec) error {
-	if spec.If == "" {
-		return nil
-	}
-	_, err := s.conditionCommand(spec.If, "")
-	return err
+	return c.failure(err)
 }

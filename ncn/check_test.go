@@ -159,13 +159,19 @@ func TestGatesAskTheChecks(t *testing.T) {
 		w.addCheck("quiet", ncn.Outage)
 		w.addCheck("health", ncn.Return)
 		w.setFailing("quiet")
-		require.ErrorIs(t, ncn.MayGoDown(t.Context(), w.host(ownWorker)), lifecycle.Precondition)
+		require.ErrorIs(t, ncn.MayGoDown(t.Context(), w.host(ownWorker)), lifecycle.Denied)
 		require.NoError(t, ncn.IsBack(t.Context(), w.host(ownWorker)))
 		dryRun, err := w.jobs().DryRun(t.Context(), ownSpec(ncn.OpReboot, ownWorker))
 		require.NoError(t, err)
 		require.ErrorContains(t, dryRun.Err(), "quiet")
 
 		w.setFailing("health")
+		require.ErrorIs(t, ncn.IsBack(t.Context(), w.host(ownWorker)), lifecycle.Denied)
+
+		for i := range w.site.Checks {
+			w.site.Checks[i].Run = func(context.Context, ncn.Task) error { return errors.New("an alert fires") }
+		}
+		require.ErrorIs(t, ncn.MayGoDown(t.Context(), w.host(ownWorker)), lifecycle.Precondition)
 		require.ErrorIs(t, ncn.IsBack(t.Context(), w.host(ownWorker)), lifecycle.Precondition)
 		require.Empty(t, w.Calls())
 	})
@@ -237,7 +243,7 @@ func TestRebootWithoutBSSAsksChecks(t *testing.T) {
 	for name, makeUnhealthy := range map[string]func(*ownWorld){
 		"goss": func(w *ownWorld) {
 			w.site.Platform.Tests = w.Site().Platform.Tests
-			w.FailGossTest(ownWorker, "the fabric is up")
+			failTestDuringOutage(w.Cluster, ownWorker, "the fabric is up")
 		},
 		"own check": func(w *ownWorld) { w.setFailing(w.addCheck("fabric", ncn.Return).Name) },
 	} {

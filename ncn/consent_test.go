@@ -202,7 +202,7 @@ func TestChoiceOfFilesIsForOneInstallation(t *testing.T) {
 		p.crashNode()
 		spec := rebuildOf(p.name)
 		spec.Unreachable, spec.Backup = []string{p.name}, map[string]string{p.name: ncn.NoFiles}
-		jobs, id := p.failJobAt("validate", spec)
+		jobs, id := p.failJobAt("check-validate", spec)
 		p.serveForAMonth()
 		p.mustRunVerbs(ncn.Backup)
 		p.crashNode()
@@ -272,7 +272,7 @@ func TestChoiceOfFilesDoesNotOutlastAWipeByAnotherJob(t *testing.T) {
 
 func TestOSDsAreGivenUpForOneInstallation(t *testing.T) {
 	runOnNode(t, fakes.CSM16, "ncn-s002", func(t *testing.T, p *nodeFixture) {
-		jobs, id := p.failJobAt("validate", ncn.Spec{Op: ncn.OpRebuild, DestroyOSDs: []string{p.name}})
+		jobs, id := p.failJobAt("check-validate", ncn.Spec{Op: ncn.OpRebuild, DestroyOSDs: []string{p.name}})
 		time.Sleep(aMonth)
 		p.crashNode()
 		require.Error(t, p.continueJob(jobs, id))

@@ -1,6 +1,7 @@
 package ncn_test
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"sync"
@@ -453,13 +454,13 @@ func TestRebuildWaitsForServices(t *testing.T) {
 		"a configuration that failed": {func(w *fakes.Cluster, _ memkube.Admin) {
 			w.SetCFSComponent(w.Machine("ncn-w001").XName(),
 				csm.Component{Status: csm.FailedConfig, Enabled: true, Desired: "x", Errors: 3})
-		}, "3"},
+		}, "3 attempts"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
-				tt.spoil(w, k)
 				p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 				require.NoError(t, err)
+				tt.spoil(w, k)
 				err = engine.Run(t.Context(), p, engine.WithJournal(w.Journal()))
 				require.ErrorContains(t, err, tt.says)
 				for _, c := range w.Calls() {
@@ -481,4 +482,42 @@ func TestRebuildOfARemovedNode(t *testing.T) {
 		ready, why := kubeNode(t, k, "ncn-w001").Ready()
 		require.True(t, ready, why)
 	})
+}
+
+// A database falls sick after its check has passed.
+func TestDrainAsksTheDatabasesAgain(t *testing.T) {
+	waiver := ncn.Waive("postgres", "ticket 7")
+	for name, tt := range map[string]struct {
+		sick          string
+		waiver        ncn.Option
+		isKubeletDead bool
+		drains        bool
+	}{
+		"etcd":                         {sick: "etcd"},
+		"Postgres":                     {sick: "postgres"},
+		"a waiver covers Postgres":     {sick: "postgres", waiver: waiver, drains: true},
+		"a waiver does not cover etcd": {sick: "etcd", waiver: waiver},
+		"the node serves no database":  {sick: "etcd", isKubeletDead: true, drains: true},
+	} {
+		ownCase(t, name, ownWorker, func(t *testing.T, w *ownWorld) {
+			k := w.Kubernetes()
+			w.addAction("spoil", ncn.BeforeOutage).Do = ncn.Func(func(context.Context, ncn.Task) error {
+				for _, p := range k.Pods() {
+					if strings.Contains(p.Name, tt.sick) && p.Node == "ncn-w003" {
+						k.ChangePod(p.Ref(), func(p *kube.Pod) { p.Phase, p.Conditions = kube.Pending, nil })
+					}
+				}
+				if tt.isKubeletDead {
+					k.ChangeNode(ownWorker, func(n *kube.Node) { n.Conditions = nil })
+				}
+				return nil
+			})
+			err := ncn.Reboot(t.Context(), w.host(ownWorker), tt.waiver)
+			isCordon := func(c fakes.Call) bool { return c.Op == fakes.KubePatchNode && c.By.Step == "drain" }
+			require.Equal(t, tt.drains, slices.ContainsFunc(w.Calls(), isCordon), "%v", err)
+			if !tt.drains {
+				require.ErrorContains(t, err, "the check "+tt.sick)
+			}
+		})
+	}
 }

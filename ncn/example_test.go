@@ -23,7 +23,7 @@ func ExampleRebuild() {
 	w := newFastCluster(fakes.Layout{Workers: 1})
 	site := withShortWaits(w.Site())
 
-	image := ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}
+	image, _ := w.Release().NextImages()
 	spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.Worker, Image: &image}
 	plans, err := site.Plan(ctx, spec)
 	if err != nil {
@@ -39,15 +39,19 @@ func ExampleRebuild() {
 	// Output:
 	// identify
 	// wait-capacity
-	// etcd-pods
-	// postgres
+	// check-etcd-pods
+	// check-postgres
+	// check-validate-before
+	// check-cfs-idle
+	// check-cfs-failed
 	// bmc-check
 	// join-command
 	// nexus-images
-	// cfs-idle
 	// cfs-disable-early
 	// drain
-	// check-other-servers
+	// check-dvs
+	// check-iscsi-targets
+	// check-iscsi-clients
 	// safe-to-stop
 	// backup
 	// bmc-recheck
@@ -71,11 +75,18 @@ func ExampleRebuild() {
 	// restore
 	// projection
 	// configured
-	// key-pods
-	// validate
 	// wait-healthy
+	// check-static-pods
+	// check-daemonsets
+	// check-validate
+	// check-healthy
 	// uncordon
 	// finish
+	// settle-static-pods
+	// settle-daemonsets
+	// settle-workloads
+	// settle-validate
+	// settle-healthy
 	// error: <nil>
 	// installations: 2
 }

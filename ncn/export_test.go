@@ -55,3 +55,9 @@ func (h Host) WithObserver(observe lifecycle.Observer) Host {
 
 func (o Op) Phases() []Phase   { return o.phases() }
 func (o Op) Moments() []Moment { return o.moments() }
+
+// CheckTable returns the site's table of checks.
+func (s *Site) CheckTable() []Check { return s.allChecks() }
+
+// Waivable returns the names that a request can waive.
+func (s *Site) Waivable() []string { return s.listWaivers() }

@@ -46,11 +46,11 @@ type planFacts struct {
 	CordonedByRun string            `json:"leftBy,omitempty"`  // the ended run that left the node cordoned
 	LeftOut       bool              `json:"leftOut,omitempty"` // the node has a cordon of a run, which is neither taken over nor a drain
 	NewNode       bool              `json:"newNode,omitempty"` // the Node was registered again, and lacks its labels
+	// Unsettled means that a run has uncordoned the node, and has not passed the later checks.
+	Unsettled bool `json:"unsettled,omitempty"`
 	// Joins means that post-rebuild-kube has the phase Join, because the installation is new.
-	Joins bool `json:"joins,omitempty"`
-	// optional transports of the site that the plan uses
-	OptionalTransports []string        `json:"optional,omitempty"`
-	Note               json.RawMessage `json:"note,omitempty"` // see Platform.Note
+	Joins bool            `json:"joins,omitempty"`
+	Note  json.RawMessage `json:"note,omitempty"` // see Platform.Note
 
 	Etcd *controlplane.Member `json:"etcd,omitempty"` // the etcd member of a master
 	OSDs *ceph.OSDs           `json:"osds,omitempty"` // the OSDs that the plan destroys
@@ -209,12 +209,6 @@ func (f planFacts) bootsFromDisk(op Op) bool {
 	return op == OpReboot && f.FromDisk && f.isInService()
 }
 
-// usesOptionalTransport reports whether the plan uses an optional transport, which the site had at
-// planning.
-func (f planFacts) usesOptionalTransport(field string) bool {
-	return slices.Contains(f.OptionalTransports, field)
-}
-
 // newMachine returns the node, with the identity that it had at planning.
 func (f planFacts) newMachine(s *Site) machine.Machine {
 	m := s.newMachine(f.Node)
@@ -260,8 +254,18 @@ func (f planFacts) hasJoinAction() bool {
 	return slices.ContainsFunc(f.allActions(), func(a plannedAction) bool { return a.Phase == Join && a.LeftOut == "" })
 }
 
-// allChecks is like allActions.
-func (f planFacts) allChecks() []selected { return slices.Concat(f.PlatformChecks, f.Checks) }
+// allChecks is like allActions, but the node's own health comes last.
+func (f planFacts) allChecks() []selected {
+	var others, health []selected
+	for _, c := range slices.Concat(f.PlatformChecks, f.Checks) {
+		if c.Name == checkHealthy {
+			health = append(health, c)
+		} else {
+			others = append(others, c)
+		}
+	}
+	return append(others, health...)
+}
 
 // selection returns what a program needs to run the plan.
 func (f planFacts) selection() selection {

@@ -28,7 +28,7 @@ type ownFacts struct {
 	// NotNeeded means that the plan leaves the node alone: see [Spec.If] and [Rollback].
 	NotNeeded bool `json:"notNeeded,omitempty"`
 
-	workloadFacts
+	workload.Baseline
 }
 
 // plannedAction is an action in one run.
@@ -67,27 +67,8 @@ func toStepRecords(steps []lifecycle.Step) (records []journal.StepRecord) {
 	return records
 }
 
-// workloadFacts are the work that a node did before a reboot or a maintenance.
-type workloadFacts struct {
-	Workloads []workload.Workload `json:"workloads,omitempty"`
-	// PodsCannotMove means that every other node has a taint that keeps ordinary pods away.
-	PodsCannotMove bool `json:"podsCannotMove,omitempty"`
-}
-
-func (f *workloadFacts) inherit(earlier workloadFacts) {
-	f.PodsCannotMove = f.PodsCannotMove || earlier.PodsCannotMove
-	for _, old := range earlier.Workloads {
-		switch at := slices.IndexFunc(f.Workloads, func(w workload.Workload) bool { return w.UID == old.UID }); {
-		case at < 0:
-			f.Workloads = append(f.Workloads, old)
-		case f.Workloads[at].Ready < old.Ready:
-			f.Workloads[at] = old
-		}
-	}
-}
-
-// platformFacts are the actions and checks of Site.Platform in one run. The journal keeps them as
-// JSON.
+// platformFacts are the built-in checks, and the actions and checks of Site.Platform, in one run.
+// The journal keeps them as JSON.
 type platformFacts struct {
 	PlatformActions []plannedAction `json:"platformActions,omitempty"`
 	PlatformChecks  []selected      `json:"platformChecks,omitempty"`

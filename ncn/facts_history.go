@@ -83,6 +83,34 @@ func (s *Site) loadRunsSince(ctx context.Context, node, first string) (history, 
 	return s.loadRuns(ctx, ids...)
 }
 
+// loadUnprovenRuns returns the runs that have changed the node, and have not passed their checks,
+// since a run has last returned it. Such a run may have left no cordon.
+func (s *Site) loadUnprovenRuns(ctx context.Context, node string) (unproven history, err error) {
+	if isNil(s.Journal) {
+		return nil, nil
+	}
+	heads, err := s.Journal.Find(ctx, journal.Query{Target: node})
+	if err != nil {
+		return nil, err
+	}
+	for _, h := range heads {
+		if h.ReadOnly || !opOfKind(h.Kind).returnsNode() {
+			continue
+		}
+		if h.State == lifecycle.StateDone {
+			break
+		}
+		run, err := s.loadRuns(ctx, h.Run)
+		if err != nil {
+			return nil, err
+		}
+		if run.hasChangedNode() {
+			unproven = slices.Concat(run, unproven)
+		}
+	}
+	return unproven, nil
+}
+
 // lastAttempt returns the last record of a step, or the zero value if no run has reached the step.
 func (h history) lastAttempt(id string) journal.StepStatus {
 	for _, run := range slices.Backward(h) {
@@ -113,6 +141,13 @@ func (h history) hasCompletedAll(steps []journal.StepRecord) bool {
 func (h history) hasBegunAnyAction() bool {
 	return slices.ContainsFunc(h, func(run pastRun) bool {
 		return slices.ContainsFunc(run.facts.Actions, func(a plannedAction) bool { return h.hasBegunAny(a.Steps) })
+	})
+}
+
+// hasChangedNode reports whether one of the runs has done more than to drain its node.
+func (h history) hasChangedNode() bool {
+	return slices.ContainsFunc(h, func(run pastRun) bool {
+		return slices.ContainsFunc(run.facts.Changes, history{run}.wasAttempted)
 	})
 }
 
@@ -186,12 +221,12 @@ func (s *Site) findOwedAction(ctx context.Context, node, cordonedBy string) (deb
 	return debt{}, err
 }
 
-// listDebts returns the checks for the return of each run that has changed the node, and the
-// actions of those runs that no run has completed.
+// listDebts returns the checks for the return of each run that has changed the node, its later
+// check that has failed, and the actions of those runs that no run has completed.
 func (h history) listDebts() (debts []debt) {
 	for i, run := range h {
 		own := h[i : i+1]
-		hasChanged := slices.ContainsFunc(run.facts.Changes, own.wasAttempted)
+		hasChanged := own.hasChangedNode()
 		for _, a := range run.facts.Actions {
 			isOpen := func(s journal.StepRecord) bool { return !own.hasSucceeded(s.ID) && !slices.Contains(a.Done, s.ID) }
 			switch {
@@ -202,7 +237,9 @@ func (h history) listDebts() (debts []debt) {
 			}
 		}
 		for _, c := range run.facts.Checks {
-			if hasChanged && c.Before == Return {
+			id := checkStepID(c.Name, c.Before)
+			isUnsettled := c.Before == NextNode && own.wasAttempted(id) && !own.hasSucceeded(id)
+			if hasChanged && c.Before == Return || isUnsettled {
 				debts = append(debts, debt{c, run.facts.Job})
 			}
 		}

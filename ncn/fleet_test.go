@@ -36,7 +36,7 @@ func TestFleet(t *testing.T) {
 			wg.Go(func() {
 				defer func() { <-slots }()
 				p, err := site.Host(fmt.Sprintf("ncn-w%03d", i+1)).Plan(t.Context(), ncn.OpRebuild, ncn.Worker,
-					ncn.Image("ncn-images/k8s", "0.1.110"))
+					withImage(nextImage))
 				if err == nil {
 					err = engine.Run(t.Context(), p, engine.WithJournal(w.Journal()))
 				}

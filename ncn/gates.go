@@ -9,24 +9,57 @@ import (
 )
 
 // MayGoDown returns nil if work that takes the node down could begin now, and changes nothing. The
-// other nodes of its role, etcd and Ceph must be able to spare the node, a drain must be able to
-// evict its pods, and the site's checks before the [Outage] of a maintenance must pass. Option:
-// [Spec.Drain].
+// other nodes of its role, etcd and Ceph must be able to spare the node, and a drain must be able
+// to evict its pods. The checks before [Planning] and [Outage] of a reboot and of a maintenance
+// must pass, as in their dry runs; [Platform].Tests may take minutes. Options: [Spec.Drain] and
+// [Waive].
 //
-// Errors: Precondition (names the blocker), Invalid, NotFound, Unavailable.
+// Errors: Precondition (names the blockers, with a [CheckError] for each check), Invalid, NotFound,
+// Unavailable.
 func MayGoDown(ctx context.Context, h Host, opts ...Option) error {
-	spec, refusal := newLimitedSpec(opts, "Spec.Drain", func(s *Spec) { s.Drain = nil })
-	gates, node, err := h.resolveGatesAndNode(ctx, spec.Drain)
-	if err = cmp.Or(err, refusal); err == nil {
-		err = gates.CheckCanStartMaintenance(ctx, node)
+	return lifecycle.Wrap(mayGoDown(ctx, h, opts), h.Name)
+}
+
+func mayGoDown(ctx context.Context, h Host, opts []Option) error {
+	spec, err := newLimitedSpec(opts, "Spec.Drain and waivers", func(s *Spec) { s.Drain, s.Waive = nil, nil })
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		err = gates.CheckEvictable(ctx, node)
+	p, err := newGatePlanner(ctx, h, spec)
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		err = h.site.askChecksOfMaintenance(ctx, Outage, node)
+	within, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
+	gates := p.site.newSafetyGates(spec.Drain)
+	blocker := gates.CheckCanStartMaintenance(within, p.facts.Node)
+	if blocker == nil {
+		blocker = gates.CheckEvictable(within, p.facts.Node)
 	}
-	return lifecycle.Wrap(err, h.Name)
+	if err := p.lookAtNode(ctx); err != nil {
+		return cmp.Or(blocker, err)
+	}
+	if isOff := p.facts.Silent && p.reader.checkPoweredOn(within) != nil; isOff { // its reboot has no outage
+		return blocker
+	}
+	return joinFailures(blocker, p.askChecks(ctx, Planning, Outage))
+}
+
+// newGatePlanner returns a planner with the checks of a reboot and of a maintenance.
+func newGatePlanner(ctx context.Context, h Host, spec Spec) (*planner, error) {
+	if err := cmp.Or(h.checkSiteHasInventory(), spec.Waive.validate()); err != nil {
+		return nil, err
+	}
+	spec.Op = OpReboot
+	p := newPlanner(h.site, spec)
+	if err := p.findAndSetNode(ctx, h.Name); err != nil {
+		return nil, err
+	}
+	return p, cmp.Or(
+		h.site.requireTransports(h.site.transportsNeededByGates(p.facts.Node.Role)...),
+		batch{site: h.site, spec: p.spec}.checkWaivedNames(ctx),
+		p.selectChecks(OpReboot, OpMaintain),
+	)
 }
 
 // CanReturn returns nil if the node could boot a new system now, and changes nothing. [Image] names
@@ -74,38 +107,29 @@ func canReturn(ctx context.Context, h Host, opts []Option) error {
 }
 
 // IsBack returns nil if the node works now: the machine answers, Kubernetes has it ready on this
-// boot, etcd or Ceph is healthy with it, and the site's checks before the [Return] from a
-// maintenance pass. A cordon is ignored.
+// boot, etcd or Ceph is healthy with it, and the checks before the [Return] from a reboot and from
+// a maintenance pass; [Platform].Tests may take minutes. A cordon is ignored. Option: [Waive].
 //
-// Errors: Precondition (names the condition that does not hold), Invalid, NotFound, Unavailable.
-func IsBack(ctx context.Context, h Host) error {
-	gates, node, err := h.resolveGatesAndNode(ctx, nil)
-	if err == nil {
-		err = gates.IsBack(ctx, node)
+// Errors: Precondition (names the conditions that do not hold), Invalid, NotFound, Unavailable.
+func IsBack(ctx context.Context, h Host, opts ...Option) error {
+	spec, err := newLimitedSpec(opts, "waivers", func(s *Spec) { s.Waive = nil })
+	if err != nil {
+		return lifecycle.Wrap(err, h.Name)
 	}
+	p, err := newGatePlanner(ctx, h, spec)
 	if err == nil {
-		err = h.site.askChecksOfMaintenance(ctx, Return, node)
+		err = p.askWhetherBack(ctx)
 	}
 	return lifecycle.Wrap(err, h.Name)
 }
 
-func (s *Site) askChecksOfMaintenance(ctx context.Context, moment Moment, node lifecycle.Node) error {
-	own, err := s.selectForSpec(Spec{Op: OpMaintain}, []lifecycle.Role{node.Role})
-	if err != nil {
-		return err
-	}
-	return s.askChecksOnce(ctx, own.Checks, moment, node, Task{Op: OpMaintain})
-}
-
 // CheckPrerequisites returns nil if the site meets the prerequisites for an upgrade of the node,
-// apart from the gates, and changes nothing. The prerequisites are the checks of the moment
-// [Planning], and what the platform's actions refuse. The error names each check that fails.
-// Options: those of [Rebuild] that set a field of [Spec].
+// apart from the gates, and changes nothing. The prerequisites are the checks before [Planning]
+// and [Outage], which a dry run asks too, and what the platform's actions refuse. The error names
+// each check that fails. Options: those of [Rebuild] that set a field of [Spec].
 //
 // Errors: Precondition, Invalid (also for a site without an installer), NotFound, Unavailable.
 func CheckPrerequisites(ctx context.Context, h Host, opts ...Option) error {
-	ctx, cancel := context.WithTimeout(ctx, planTimeout)
-	defer cancel()
 	return lifecycle.Wrap(checkPrerequisites(ctx, h, opts), h.Name)
 }
 
@@ -125,10 +149,15 @@ func checkPrerequisites(ctx context.Context, h Host, opts []Option) error {
 	if err := h.site.checkPlatformFitsSpec(o.spec); err != nil {
 		return err
 	}
-	p := newPlanner(h.site, o.spec)
-	if err := p.checkUpgradePrerequisites(ctx, h.Name); err != nil {
+	if err := (batch{site: h.site, spec: o.spec}).checkWaivedNames(ctx); err != nil {
 		return err
 	}
+	p := newPlanner(h.site, o.spec)
+	if err := p.askChecksOfUpgrade(ctx, h.Name, Planning, Outage); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
 	return p.planPlatformParts(ctx, []string{string(BeforeOutage), string(Booted)})
 }
 

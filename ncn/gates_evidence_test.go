@@ -272,13 +272,13 @@ func TestNodeThatBootedFromDiskGetsNoForeignKernel(t *testing.T) {
 			power.Boot{Device: power.Disk, EFI: true}))
 		m.Reboot()
 		time.Sleep(time.Hour)
-		require.NoError(t, ncn.SetBootParameters(t.Context(), s.Host(node), ncn.Image("ncn-images/k8s", "0.1.110")))
+		require.NoError(t, ncn.SetBootParameters(t.Context(), s.Host(node), withImage(nextImage)))
 		boot := m.BootID()
 		require.NoError(t, ncn.Reboot(t.Context(), s.Host(node)))
 		require.NotEqual(t, boot, m.BootID())
 		cmdline, err := m.ReadFile("/proc/cmdline")
 		require.NoError(t, err)
-		require.NotContains(t, string(cmdline), "0.1.110")
+		require.NotContains(t, string(cmdline), nextImage.Version)
 
 		var last string // a canceled reboot turns the node on again in the same way
 		w.OnCall(func(c fakes.Call) error {

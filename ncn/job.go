@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
@@ -16,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
@@ -46,7 +48,8 @@ import (
 // A job that rebuilds, upgrades, reboots, maintains or drains counts the nodes of
 // [Site.UnavailableNodes] as unavailable, and waits for a node that somebody else has cordoned.
 // A job of one node without a policy does not, and so behaves like the verb. After each wave of a
-// job that takes nodes down and returns them, the finished nodes must pass [IsBack].
+// job that takes nodes down and returns them, each finished node must pass its checks before the
+// [Return] once more.
 func Kind(site *Site) job.Kind { return job.Define(Definition(site)) }
 
 // Definition returns the parts of [Kind], for a kind whose specs are translated to a [Spec], as
@@ -92,7 +95,8 @@ func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobF
 		return d
 	}
 	d.CheckDriver = func(spec Spec, f JobFacts) error {
-		return cmp.Or(f.unknown, site.checkHasAll(f.facts.selection, spec.Waive), site.checkHasCondition(spec))
+		return cmp.Or(f.unknown, site.checkHasAll(f.facts.selection, spec.Waive), site.checkHasCondition(spec),
+			site.checkNothingMandatoryIsWaived(spec.Waive))
 	}
 	d.Advise = func(ctx context.Context, s job.Status, spec Spec, f JobFacts) []job.Advice {
 		return f.facts.newBatch(site, s.ID, spec).advise(ctx, s)
@@ -185,6 +189,7 @@ func (b batch) newPlanner(earlier history) *planner {
 	p := newPlanner(b.site, b.spec)
 	p.selection, p.earlier, p.report = b.selection, earlier, b.report
 	p.facts.Job = b.job
+	p.uptime = new(gate.Uptime)
 	p.reader.inJob = b.inJob
 	p.reader.store = b.store
 	p.reader.earlier = earlier
@@ -198,7 +203,9 @@ func (b batch) planMember(ctx context.Context, m batchMember, earlierRuns []stri
 	if b.job == "" {
 		id = b.site.newRunID()
 	}
-	earlier, err := b.site.loadRuns(ctx, earlierRuns...)
+	within, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
+	earlier, err := b.site.loadRuns(within, earlierRuns...)
 	p := b.newPlanner(earlier)
 	if err != nil {
 		return nil, p, err
@@ -206,7 +213,7 @@ func (b batch) planMember(ctx context.Context, m batchMember, earlierRuns []stri
 	var plan *lifecycle.Plan
 	switch {
 	case m.Post:
-		plan, err = b.planPostUpgrade(ctx, p, m, id)
+		plan, err = b.planPostUpgrade(within, p, m, id)
 	case !m.isNode():
 		plan, err = b.planJobPhase(ctx, Phase(m.Host), id, earlier)
 	default:
@@ -254,7 +261,7 @@ func (b batch) newRollout() *rollout.Rollout {
 		Group:  func(host string) string { return byHost[host].Group },
 		Plan:   func(ctx context.Context, host string) (*lifecycle.Plan, error) { return plan(ctx, host, nil) },
 		Replan: plan, Planner: b.restorePlan, Required: posts,
-		CheckDriver: b.checkNotLocal, IsFatal: hasFailedToSettle,
+		CheckDriver: b.checkNotLocal, IsFatal: hasFailedToSettle, PlanTimeout: b.site.planningTimeout(),
 	}
 	if op.takesOutAndReturnsNode() {
 		r.CheckLeftBehind = func(ctx context.Context, host string, runs []string) error {
@@ -275,6 +282,18 @@ func (b batch) newRollout() *rollout.Rollout {
 	}
 	b.liftLimitsIfIdle(r)
 	return r
+}
+
+// planningTimeout leaves each check of the moment Planning its own time. The first plan of an
+// upgrade asks for all roles.
+func (s *Site) planningTimeout() time.Duration {
+	total := planTimeout
+	for _, c := range s.allChecks() {
+		if c.Before == Planning {
+			total += c.timeoutAt(s) * time.Duration(len(allRoles()))
+		}
+	}
+	return total
 }
 
 // countsOutages reports whether the job waits for nodes that are out of service. Other operations
@@ -306,23 +325,29 @@ func (b batch) checkInService(ctx context.Context, m batchMember, runIDs []strin
 	if problems := states[0].Problems; len(problems) > 0 {
 		return lifecycle.Precondition.Errorf("%s; repair it, then continue the job", problems[0].Description)
 	}
-	if err := b.checkIsBack(ctx, m.Host); err != nil {
+	if err := b.checkIsBack(ctx, m.Host, runs); err != nil {
 		return fmt.Errorf("it is not in service (%s); repair it, then continue the job", lifecycle.CauseText(err))
 	}
 	return nil
 }
 
-// checkIsBack is [IsBack] with the job's checks and waivers.
-func (b batch) checkIsBack(ctx context.Context, host string) error {
-	site := b.site.withWaivers(&b.spec.Waive)
-	gates, node, err := site.Host(host).resolveGatesAndNode(ctx, nil)
-	if err == nil {
-		err = gates.IsBack(ctx, node)
+// checkIsBack is [IsBack] with the checks and waivers of the job, and the facts of its last run on
+// the node. A run that has not returned its node still answers for the node's health.
+func (b batch) checkIsBack(ctx context.Context, host string, runs history) error {
+	p := b.newPlanner(nil)
+	f := &p.facts
+	p.report = nil
+	if len(runs) > 0 {
+		*f = runs[len(runs)-1].facts
 	}
-	if err == nil {
-		err = site.askChecksOnce(ctx, b.selection.Checks, Return, node, Task{Job: b.job, Op: b.spec.Op})
+	if err := p.findAndSetNode(ctx, host); err != nil {
+		return lifecycle.Wrap(err, host)
 	}
-	return lifecycle.Wrap(err, host)
+	health := selected{Use: Use{Name: checkHealthy}, Before: Return, Platform: true, Mandatory: true}
+	isForOtherRole := func(c selected) bool { return !c.fitsRole(f.Node.Role) }
+	f.PlatformChecks = appendMissing(f.PlatformChecks, []selected{health})
+	f.Checks = slices.DeleteFunc(appendMissing(f.Checks, b.selection.Checks), isForOtherRole)
+	return lifecycle.Wrap(p.askWhetherBack(ctx), host)
 }
 
 // isCanceled reports whether Site.Journal has a request to cancel the job.
@@ -339,8 +364,8 @@ func (b batch) checksHealthBetweenWaves() bool {
 	return hasWaves && (b.spec.Op.takesOutAndReturnsNode() || b.spec.Op == OpPowerCycle)
 }
 
-// newWaveHealthCheck returns the check between two waves: all nodes that finished since the last
-// successful check must pass [IsBack].
+// newWaveHealthCheck returns the check between two waves. Each finished node must pass checkIsBack
+// once.
 func (b batch) newWaveHealthCheck(byHost map[string]batchMember) func(context.Context) error {
 	passed := map[string]bool{}
 	return func(ctx context.Context) error {
@@ -348,32 +373,37 @@ func (b batch) newWaveHealthCheck(byHost map[string]batchMember) func(context.Co
 		if err != nil {
 			return err
 		}
-		done = slices.DeleteFunc(done, func(host string) bool { return passed[host] || !byHost[host].isNode() })
-		errs := mapParallel(done, func(host string) error {
-			return guard.Call("a check", func() error { return b.checkIsBack(ctx, host) })
+		done = slices.DeleteFunc(
+			done,
+			func(h job.HostStatus) bool { return passed[h.Name] || !byHost[h.Name].isNode() },
+		)
+		errs := mapParallel(done, func(h job.HostStatus) error {
+			var runs history
+			err := callWithTimeout(ctx, func(ctx context.Context) (err error) {
+				runs, err = b.site.loadRuns(ctx, h.Run)
+				return err
+			})
+			if err != nil {
+				return err
+			}
+			return guard.Call("a check", func() error { return b.checkIsBack(ctx, h.Name, runs) })
 		})
-		if err := cmp.Or(errs...); err != nil {
-			return err
+		for i, h := range done {
+			passed[h.Name] = errs[i] == nil
 		}
-		for _, host := range done {
-			passed[host] = true
-		}
-		return nil
+		return cmp.Or(errs...)
 	}
 }
 
 // listDoneHosts reads the job from Site.Journal.
-func (b batch) listDoneHosts(ctx context.Context) (hosts []string, err error) {
+func (b batch) listDoneHosts(ctx context.Context) ([]job.HostStatus, error) {
 	if err := b.site.requireTransports(viaJournal); err != nil {
 		return nil, err
 	}
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
 	status, err := job.New(b.site.Journal).Get(ctx, b.job)
-	for _, h := range status.Hosts {
-		if h.State == job.HostDone {
-			hosts = append(hosts, h.Name)
-		}
-	}
-	return hosts, err
+	return slices.DeleteFunc(status.Hosts, func(h job.HostStatus) bool { return h.State != job.HostDone }), err
 }
 
 // isNodeWorkDone reports whether the job's operation is already done on a node, by this job or by
@@ -384,6 +414,8 @@ func (b batch) isNodeWorkDone(ctx context.Context, m batchMember, earlier histor
 	if !op.isOneOf(OpUpgrade, OpRebuild) && (op != OpReboot || len(earlier) == 0) {
 		return false, nil
 	}
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
 	node, err := b.site.findNode(ctx, host)
 	if err != nil {
 		return false, err
@@ -403,7 +435,7 @@ func (b batch) isNodeWorkDone(ctx context.Context, m batchMember, earlier histor
 	}
 	now, err := b.site.newMachine(node).ReadVerifiedIdentity(ctx)
 	if err != nil {
-		return false, nil //nolint:nilerr // the planner deals with a node that does not answer
+		return false, ctx.Err() // the planner deals with a node that does not answer
 	}
 	// without a known image, only this job's own installation counts
 	isImageShown := b.site.Platform.Boot != nil || now.Booted.Image.Path != ""
@@ -506,7 +538,7 @@ func (b batch) checkLaterRolesPrerequisites(ctx context.Context, first batchMemb
 			continue
 		}
 		checked = append(checked, m.Role)
-		err := newPlanner(b.site, b.spec).checkUpgradePrerequisites(ctx, m.Host)
+		err := newPlanner(b.site, b.spec).askChecksOfUpgrade(ctx, m.Host, Planning)
 		if !errors.Is(err, lifecycle.Precondition) { // other failures may be over before that node's turn
 			continue
 		}

@@ -40,11 +40,11 @@ func TestAdvisedRepairsKeepActionsChecksAndWaivers(t *testing.T) {
 		site.Checks = []ncn.Check{{Name: "fabric", Applies: ncn.OnRequest, Run: pass}}
 		spec := ncn.Spec{
 			Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{"ncn-w001"},
-			Image:   &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"},
+			Image:   &nextImage,
 			Actions: []ncn.Use{{Name: "announce"}, {Name: "tune", Params: map[string]any{"mode": "fast"}}},
 			Checks:  []ncn.Use{{Name: "fabric"}}, Waive: ncn.Waivers{"postgres": "broken"},
 		}
-		cluster.BreakBootImage("ncn-images/k8s/0.1.110")
+		cluster.BreakBootImage(nextImage.String())
 		require.Error(t, job.New(site.Journal, ncn.Kind(site)).Run(t.Context(), spec, job.WithID("j")))
 
 		var ops []ncn.Op
@@ -79,8 +79,8 @@ func TestAdviceToUpgradeAnewKeepsANodeForEachImage(t *testing.T) {
 		jobs := job.New(site.Journal, ncn.Kind(site))
 		spec := ncn.Spec{
 			Op: ncn.OpUpgrade, Role: ncn.AnyRole, Hosts: []string{"ncn-s001", "ncn-w001", "ncn-w002"},
-			WorkerImage:  &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"},
-			StorageImage: &ncn.ImageRef{Path: "ncn-images/ceph", Version: "0.1.110"},
+			WorkerImage:  &nextImage,
+			StorageImage: &nextStorageImage,
 		}
 		cluster.OnCall(func(c fakes.Call) error {
 			if c.By.Target == "ncn-w001" && c.By.Step == "drain" {

@@ -3,6 +3,7 @@ package ncn
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -39,12 +40,13 @@ type NodeForecast struct {
 	UpToDate bool `json:"upToDate,omitempty"`
 	// Idle reports that a maintenance, a rollback or a conditional reboot has nothing to do here.
 	Idle bool `json:"idle,omitempty"`
-	// Actions and Checks are the names of the site's own that would run for the node.
+	// Actions are the names of the site's own that would run for the node, and Checks those of all
+	// its checks.
 	Actions []string `json:"actions,omitempty"`
 	Checks  []string `json:"checks,omitempty"`
 	// Drains reports that the plan evicts pods. [PredictDrain] lists them.
 	Drains bool `json:"drains,omitempty"`
-	// PodsCannotMove reports that a reboot or a maintenance finds no other node that takes ordinary
+	// PodsCannotMove reports that the drain finds no other node that takes ordinary
 	// pods. Evicted pods then wait for this node. See [NoDrain].
 	PodsCannotMove bool `json:"podsCannotMove,omitempty"`
 	// Unreachable reports that the node does not answer, so its disks cannot be listed. Unless
@@ -93,8 +95,8 @@ func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
 			f.Actions = append(f.Actions, a.Name)
 		}
 	}
-	for _, c := range facts.Checks {
-		if !b.spec.Waive.hasWaiver(c.Name) {
+	for _, c := range facts.allChecks() {
+		if !b.spec.Waive.hasWaiver(c.Name) && !slices.Contains(f.Checks, c.Name) {
 			f.Checks = append(f.Checks, c.Name)
 		}
 	}

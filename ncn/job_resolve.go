@@ -307,15 +307,14 @@ func (b batch) liftLimitsIfIdle(r *rollout.Rollout) {
 	}
 }
 
-// checkWaivedNames refuses a waiver that names nothing.
+// checkWaivedNames refuses a waiver that names nothing waivable.
 func (b batch) checkWaivedNames(ctx context.Context) error {
-	known := waivableChecks()
-	for _, s := range slices.Concat(mapScopes(b.site.allActions()), mapScopes(b.site.allChecks())) {
-		known = append(known, s.name)
+	if err := b.site.checkNothingMandatoryIsWaived(b.spec.Waive); err != nil {
+		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(b.spec.Waive)) {
 		title, isTest := strings.CutPrefix(name, waiveTest)
-		if isTest && title != "" || slices.Contains(known, name) {
+		if isTest && title != "" || slices.Contains(b.site.listWaivers(), name) {
 			continue
 		}
 		isOwed, err := b.isOwedByAnyNode(ctx, name)
@@ -323,8 +322,8 @@ func (b batch) checkWaivedNames(ctx context.Context) error {
 			return err
 		}
 		if !isOwed && !b.isRecordedByUnfinishedJob(ctx, name) {
-			return lifecycle.Invalid.Errorf("the check %.100q cannot be waived; these can: %s, and test:TITLE",
-				name, strings.Join(known, ", "))
+			return lifecycle.Invalid.Errorf("%.100q cannot be waived; these can: %s, and test:TITLE", name,
+				strings.Join(b.site.listWaivers(), ", "))
 		}
 	}
 	return nil
@@ -338,7 +337,8 @@ func (b batch) isOwedByAnyNode(ctx context.Context, name string) (bool, error) {
 	}
 	for _, host := range b.spec.Hosts {
 		runs, err := b.site.loadRunsSince(ctx, host, "")
-		if err != nil || slices.ContainsFunc(runs.listDebts(), func(d debt) bool { return d.Name == name }) {
+		if err != nil ||
+			slices.ContainsFunc(runs.listDebts(), func(d debt) bool { return d.Name == name && !d.Mandatory }) {
 			return err == nil, err
 		}
 	}
@@ -355,6 +355,7 @@ func (b batch) isRecordedByUnfinishedJob(ctx context.Context, name string) bool 
 			return false
 		}
 		entries := slices.Concat(f.Actions, f.Checks, f.Platform)
-		return slices.Contains(hostsOf(f.Members), b.spec.Hosts[0]) && indexByName(entries, name) >= 0
+		at := indexByName(entries, name)
+		return slices.Contains(hostsOf(f.Members), b.spec.Hosts[0]) && at >= 0 && !entries[at].Mandatory
 	})
 }

@@ -33,7 +33,7 @@ func TestJobs(t *testing.T) {
 		ctx, policy := t.Context(), rollout.Policy{MaxConcurrent: 2, MaxPerGroup: 1}
 		spec := ncn.Spec{
 			Op: ncn.OpRebuild, Hosts: []string{"ncn-w001", "ncn-w002"}, Role: ncn.Worker, Policy: policy,
-			Image: &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"},
+			Image: &nextImage,
 		}
 		id, err := newJobService(site).Submit(ctx, spec)
 		require.NoError(t, err)
@@ -60,7 +60,7 @@ func TestJobs(t *testing.T) {
 		require.Equal(t, 2, w.Machine("ncn-w002").Generation())
 		params, err := w.BSS().Get(ctx, "x3000c0s3b0n0")
 		require.NoError(t, err)
-		require.Contains(t, params.Kernel, "0.1.110")
+		require.Contains(t, params.Kernel, nextImage.Version)
 
 		again, err := other.Submit(ctx, spec)
 		require.NoError(t, err)
@@ -73,7 +73,7 @@ func TestJobs(t *testing.T) {
 func TestJobRefused(t *testing.T) {
 	w := fakes.New(fakes.Layout{Workers: 1, Masters: 1, Storage: 3})
 	worker, master := []string{"ncn-w001"}, []string{"ncn-m001"}
-	image := &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}
+	image := &nextImage
 	noBSS := w.Site()
 	noBSS.Installer = nil
 	for name, c := range map[string]struct {

@@ -59,7 +59,7 @@ func TestRebuildMasters(t *testing.T) {
 		w := newThreeMasterCluster(t)
 		for _, host := range []string{"ncn-m002", "ncn-m001", "ncn-m003"} {
 			require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host(host), ncn.Master,
-				ncn.Image("ncn-images/k8s", "0.1.110")))
+				withImage(nextImage)))
 			require.Equal(t, 2, w.Machine(host).Generation())
 			require.False(t, isArmed(t, w, host))
 			requireMasters(t, w, "ncn-m001", "ncn-m002", "ncn-m003")
@@ -88,7 +88,7 @@ func TestVerbsOfAMaster(t *testing.T) {
 			{"drain", ncn.Drain, nil},
 			{"backup", ncn.Backup, nil},
 			{"wipe", ncn.Wipe, []ncn.Option{ncn.Master}},
-			{"boot parameters", ncn.SetBootParameters, []ncn.Option{ncn.Image("ncn-images/k8s", "0.1.110")}},
+			{"boot parameters", ncn.SetBootParameters, []ncn.Option{withImage(nextImage)}},
 			{"reboot", ncn.Reboot, nil},
 			{"restore", ncn.Restore, nil},
 			{"post-rebuild", ncn.PostRebuild, nil},

@@ -106,7 +106,10 @@ func (o Op) phases() []Phase {
 
 // moments returns the moments before which the operation can have checks, in their order.
 func (o Op) moments() (moments []Moment) {
-	if o.takesNodeOutOfService() {
+	if o == OpSetBootParameters {
+		return []Moment{Planning}
+	}
+	if o.takesNodeOutOfService() || o == OpPreRebuild {
 		moments = append(moments, Planning, Outage)
 	}
 	if o.takesNodeOutOfService() && !o.isOneOf(OpDrain, OpPrepareEtcd) {

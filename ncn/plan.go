@@ -24,7 +24,7 @@ const planTimeout = 10 * time.Minute
 
 func newPlanner(site *Site, spec Spec) *planner {
 	p := &planner{site: newFencedSite(site), spec: spec}
-	p.site.waivers = &p.spec.Waive
+	p.site.request = &p.spec
 	p.facts.Width = spec.Policy.MaxConcurrent
 	p.facts.JobOp = spec.Op
 	p.reader = &factReader{site: p.site, spec: &p.spec, facts: &p.facts, runner: p.site.Exec, readNote: p.readNote}
@@ -32,6 +32,8 @@ func newPlanner(site *Site, spec Spec) *planner {
 }
 
 func (p *planner) findAndSetNode(ctx context.Context, name string) error {
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
 	node, err := p.site.findNode(ctx, name)
 	if err != nil {
 		return err
@@ -62,7 +64,7 @@ func (p *planner) selectSupportedProcedure() (procedure, error) {
 	if err != nil {
 		return proc, err
 	}
-	missing := p.site.requireTransports(slices.Concat(proc.needs, p.facts.OptionalTransports)...)
+	missing := p.site.requireTransports(proc.needs...)
 	if missing != nil && isNil(p.site.Installer) {
 		return proc, missing
 	}
@@ -79,8 +81,21 @@ func checkSiteSupportsOp(site *Site, spec Spec, node lifecycle.Node) error {
 	return err
 }
 
-// buildPlan reads the facts, runs the planning checks, and returns a plan with the given ID.
+// buildPlan returns a plan with the given ID, unless a gate or a check of the moment Planning
+// refuses the node. Each check has its own deadline.
 func (p *planner) buildPlan(ctx context.Context, host, id string) (*lifecycle.Plan, error) {
+	plan, err := p.draftPlan(ctx, host, id)
+	if err != nil {
+		return nil, err
+	}
+	if err := p.askChecks(ctx, Planning); err != nil {
+		return nil, err
+	}
+	return plan, nil
+}
+
+// draftPlan reads the facts, asks the gates, and makes the steps.
+func (p *planner) draftPlan(ctx context.Context, host, id string) (*lifecycle.Plan, error) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	if err := p.findAndSetNode(ctx, host); err != nil {
@@ -105,9 +120,6 @@ func (p *planner) buildPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 		return nil, err
 	}
 	p.facts.Planned, p.facts.Plan = p.site.currentTime(), id
-	p.facts.OptionalTransports = slices.DeleteFunc(proc.optional, func(field string) bool {
-		return p.site.requireTransports(field) != nil
-	})
 	if p.usesBackupStore(proc) {
 		proc.reads = slices.Insert(proc.reads, 0, p.reader.readPermit)
 	}
@@ -140,7 +152,7 @@ func (p *planner) buildPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 	if err := p.checkHasTests(); err != nil {
 		return nil, err
 	}
-	if err := p.readWorkloads(ctx, r.drains); err != nil {
+	if err := p.readWorkloads(ctx, r); err != nil {
 		return nil, err
 	}
 	r = p.writeRunbook(proc.runbook) // as a resumed run will, from the final facts
@@ -193,36 +205,53 @@ func (p *planner) checkMayResume(ctx context.Context) error {
 	return nil
 }
 
-// readWorkloads notes the work of a node that the plan takes out. The plan also answers for the
-// work that a failed run has noted, because that work may be broken by now (I20).
-func (p *planner) readWorkloads(ctx context.Context, takesOut bool) error {
-	f := &p.facts
-	if !p.spec.Op.isOneOf(OpReboot, OpMaintain, OpUncordon) || f.installsSystem(p.spec.Op) {
+// readWorkloads notes the work of a node before its outage. The plan also answers for the work that
+// a drain or a failed run has noted, because that work may be broken by now (I20).
+func (p *planner) readWorkloads(ctx context.Context, draft *runbook) (err error) {
+	f, op := &p.facts, p.spec.Op
+	if f.Node.Role == lifecycle.Storage || !op.inheritsDebts() && op != OpDrain {
 		return nil
 	}
-	if takesOut {
-		var err error
-		if f.Workloads, err = workload.Read(ctx, p.site.Kube, f.Node.Name); err != nil {
+	runs, err := p.loadRunsOfOutage(ctx, cmp.Or(f.CordonedByRun, f.Kube.CordonedBy))
+	if err != nil {
+		return err
+	}
+	unproven, err := p.site.loadUnprovenRuns(ctx, f.Node.Name)
+	if err != nil {
+		return err
+	}
+	runs = slices.DeleteFunc(slices.Concat(p.earlier, runs, unproven), func(run pastRun) bool {
+		return run.State == lifecycle.StateRefused
+	})
+	isUnchanged := f.CordonedByRun == "" && !f.HalfBuilt && !f.Wiped && !runs.hasChangedNode()
+	if draft.drains || op == OpWipe || isUnchanged && (f.UpToDate || f.Idle) {
+		if f.Baseline, err = workload.Read(ctx, p.site.Kube, f.Node.Name); err != nil {
 			return err
 		}
+		f.IsComplete = f.IsComplete && isUnchanged
+	}
+	if draft.drains {
 		if err := p.readWhetherPodsCanMove(ctx); err != nil {
 			return err
 		}
 	}
-	runs := p.earlier
-	if f.CordonedByRun != "" {
-		sinceCordon, err := p.site.loadRunsSince(ctx, f.Node.Name, f.CordonedByRun)
-		if err != nil {
-			return err
-		}
-		runs = slices.Concat(runs, sinceCordon)
-	}
 	for _, run := range runs {
-		if run.State != lifecycle.StateRefused {
-			f.workloadFacts.inherit(run.facts.workloadFacts)
-		}
+		f.Inherit(run.facts.Baseline)
 	}
 	return nil
+}
+
+// loadRunsOfOutage returns the node's runs since the one that has cordoned it, or else since the
+// one that has begun its unfinished rebuild, and so may have deleted the cordon with the Node.
+func (p *planner) loadRunsOfOutage(ctx context.Context, cordonedBy string) (history, error) {
+	r, first := p.reader, cordonedBy
+	if erasedBy := r.files.Last.Runs; first == "" && r.isKubeLost && len(erasedBy) > 0 {
+		first = erasedBy[0]
+	}
+	if first == "" {
+		return nil, nil
+	}
+	return p.site.loadRunsSince(ctx, p.facts.Node.Name, first)
 }
 
 // readWhetherPodsCanMove refuses the only node if a budget would keep its drain from finishing.
@@ -248,7 +277,7 @@ func (p *planner) readWhetherPodsCanMove(ctx context.Context) error {
 		return nil
 	}
 	f.PodsCannotMove = true
-	if len(nodes) > 1 { // a pod may tolerate the taints
+	if len(nodes) > 1 || !p.spec.Op.isRebootOrMaintain() { // a pod may tolerate the taints
 		return nil
 	}
 	drain, err := p.newNodeComponents().drain.Predict(ctx)
@@ -325,18 +354,11 @@ func (p *planner) canRestartByCommand() bool {
 	return op == OpReboot && f.isInService() || op == OpRebuild && f.InstallerAsks && p.site.NetworkFirst
 }
 
-// checkUpgradePrerequisites reads only the facts that the checks of the moment Planning depend on.
-func (p *planner) checkUpgradePrerequisites(ctx context.Context, host string) (err error) {
-	if err := p.findAndSetNode(ctx, host); err != nil {
-		return err
-	}
+// lookAtNode reads only the facts that the checks before an outage depend on.
+func (p *planner) lookAtNode(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
 	f, r := &p.facts, p.reader
-	own, err := p.site.selectForSpec(Spec{Op: OpUpgrade, Actions: p.spec.Actions, Checks: p.spec.Checks}, allRoles())
-	if err != nil {
-		return err
-	}
-	f.JobOp = OpUpgrade
-	f.Checks = slices.DeleteFunc(own.Checks, func(c selected) bool { return !c.fitsRole(f.Node.Role) })
 	silent := r.readIdentity(ctx)
 	if silent != nil && !lifecycle.KindOf(silent).Temporary() {
 		return silent
@@ -344,13 +366,38 @@ func (p *planner) checkUpgradePrerequisites(ctx context.Context, host string) (e
 	f.Silent = silent != nil
 	f.HalfBuilt = f.Silent || r.inspected.Wiped != ""
 	f.ServesUnreachable = f.Silent && r.isNodeInService(ctx)
-	if err := r.readBootSettings(ctx); err != nil {
+	if !p.spec.Op.Erases() {
+		return nil
+	}
+	return r.readBootSettings(ctx)
+}
+
+// selectChecks adds the checks that a plan of one of the operations would have.
+func (p *planner) selectChecks(ops ...Op) error {
+	f := &p.facts
+	isOtherEntry := func(s selected) bool { return s.Phase != "" || !s.fitsRole(f.Node.Role) }
+	for _, op := range ops {
+		spec := Spec{Op: op, Actions: p.spec.Actions, Checks: p.spec.Checks, Waive: p.spec.Waive}
+		all, err := p.site.selectForSpec(spec, allRoles())
+		if err != nil {
+			return err
+		}
+		f.Checks = appendMissing(f.Checks, slices.DeleteFunc(all.Checks, isOtherEntry))
+		f.PlatformChecks = appendMissing(f.PlatformChecks, slices.DeleteFunc(all.Platform, isOtherEntry))
+	}
+	return nil
+}
+
+// askChecksOfUpgrade asks the checks of some moments before the outage, without a plan.
+func (p *planner) askChecksOfUpgrade(ctx context.Context, host string, moments ...Moment) error {
+	if err := p.findAndSetNode(ctx, host); err != nil {
 		return err
 	}
-	if err := p.planPlatformParts(ctx, []string{string(Planning)}); err != nil {
+	p.facts.JobOp = OpUpgrade
+	if err := cmp.Or(p.selectChecks(OpUpgrade), p.lookAtNode(ctx)); err != nil {
 		return err
 	}
-	return p.askPlanningChecks(ctx)
+	return p.askChecks(ctx, moments...)
 }
 
 // blockChangesToLocalNode makes every mutating step of a plan for the local node fail. The plan may
@@ -420,4 +467,18 @@ func (p *planner) usesBackupStore(proc procedure) bool {
 	}
 	isPartOfRebuild := op == OpPostRebuildKube || op == OpPostRebuild && f.Node.Role == lifecycle.Storage
 	return isPartOfRebuild || op == OpRebuild || op == OpReboot && (f.Armed || f.Wiped)
+}
+
+// askWhetherBack asks the checks before the Return, unless the node is down, and so fails them all.
+func (p *planner) askWhetherBack(ctx context.Context) error {
+	within, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
+	node := p.facts.Node
+	if err := p.site.requireTransports(p.site.transportsNeededByGates(node.Role)...); err != nil {
+		return err
+	}
+	if err := p.site.newSafetyGates(nil).IsBack(within, node); err != nil {
+		return err
+	}
+	return p.askChecks(ctx, Return)
 }

@@ -160,9 +160,9 @@ func (p *planner) planAction(ctx context.Context, a selected, changesFirst bool)
 	case errors.Is(err, NotNeeded):
 		return plannedAction{selected: a, LeftOut: describeNotNeeded(err)}, nil
 	case err != nil && a.Platform:
-		return planned, err
+		return planned, a.nameWaiver(err)
 	case err != nil:
-		return planned, fmt.Errorf("%s: %w", a, err)
+		return planned, a.nameWaiver(fmt.Errorf("%s: %w", a, err))
 	}
 	return planned, nil
 }
@@ -231,21 +231,20 @@ func (p *planner) isOutdatedByThisPlan(phase Phase, s lifecycle.Step) bool {
 // under that cordon (I20). The plan gets their checks, and must have their unfinished actions.
 // Without such a cordon, as on a storage node, the plan answers for the earlier runs of its job.
 func (p *planner) inheritDebts(ctx context.Context) error {
-	first := p.facts.CordonedByRun
-	if erasedBy := p.reader.files.Last.Runs; first == "" && p.reader.isKubeLost && len(erasedBy) > 0 {
-		first = erasedBy[0] // that run has deleted the Node, and its cordon with it
-	}
 	runs := p.earlier
-	if first != "" && p.spec.Op.inheritsDebts() {
-		var err error
-		if runs, err = p.site.loadRunsSince(ctx, p.facts.Node.Name, first); err != nil {
+	if p.spec.Op.inheritsDebts() {
+		ofOutage, err := p.loadRunsOfOutage(ctx, p.facts.CordonedByRun)
+		if err != nil {
 			return err
+		}
+		if len(ofOutage) > 0 {
+			runs = ofOutage
 		}
 	}
 	for _, d := range runs.listDebts() {
 		_, hasCheck := p.site.findCheck(d.selected)
 		switch {
-		case p.spec.Waive.hasWaiver(d.Name), p.facts.hasAction(d.Name):
+		case d.isWaivedBy(p.spec.Waive), p.facts.hasAction(d.Name):
 		case p.spec.Op == OpWipe && d.Phase != Drained: // not due before the erasing
 		case hasCheck:
 			p.facts.Checks = appendMissing(p.facts.Checks, []selected{d.selected})
@@ -253,8 +252,8 @@ func (p *planner) inheritDebts(ctx context.Context) error {
 			return lifecycle.Precondition.Errorf(
 				"%s has not succeeded, and the node is off; turn the node on, then continue the job", d.selected)
 		default:
-			return lifecycle.Precondition.Errorf("job %s has changed the node, and %s has not succeeded since; "+
-				"continue that job with the program that submitted it (waiver: %s)", d.job, d.selected, d.Name)
+			return d.nameWaiver(lifecycle.Precondition.Errorf("job %s has changed the node, and %s has not "+
+				"succeeded since; continue that job with the program that submitted it", d.job, d.selected))
 		}
 	}
 	return nil
@@ -291,9 +290,11 @@ func (p *planner) planPlatformParts(ctx context.Context, places []string) error 
 
 // isLeftToLaterVerb reports whether post-rebuild-kube runs the action, instead of this plan.
 func (p *planner) isLeftToLaterVerb(part selected) bool {
+	if p.spec.Op != OpPostRebuild || p.facts.Node.Role == lifecycle.Storage {
+		return false
+	}
 	action, _ := p.site.findAction(part)
-	isFirstOfTwoVerbs := p.spec.Op == OpPostRebuild && p.facts.Node.Role != lifecycle.Storage
-	return isFirstOfTwoVerbs && !slices.Contains(action.Ops, OpPostRebuild)
+	return !slices.Contains(action.Ops, OpPostRebuild)
 }
 
 // readNote sets planFacts.Note. A node that a rebuild has left half built has lost what the last
@@ -320,7 +321,7 @@ func (p *planner) askCondition(ctx context.Context) error {
 	if p.spec.If == "" || p.facts.NotNeeded || hasBegun {
 		return nil
 	}
-	holds, err := p.runCondition(ctx)
+	holds, err := p.site.runCondition(ctx, p.spec.If, p.facts.Node)
 	if err != nil || holds {
 		return err
 	}

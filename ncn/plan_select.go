@@ -13,10 +13,9 @@ import (
 
 // procedure describes how to plan one operation on one node.
 type procedure struct {
-	needs    []string       // required fields of Site
-	optional []string       // fields of Site whose steps are left out if they are nil
-	reads    []step.Check   // fill in the facts at planning, in this order
-	runbook  func(*runbook) // makes the steps from the facts, without I/O
+	needs   []string       // required fields of Site
+	reads   []step.Check   // fill in the facts at planning, in this order
+	runbook func(*runbook) // makes the steps from the facts, without I/O
 }
 
 // lazyRunbook delays building the components of a node until the runbook is needed, which is after
@@ -104,9 +103,8 @@ func (p *planner) commonProcedure(role lifecycle.Role) procedure {
 		}
 	case op == OpValidate:
 		return procedure{
-			optional: []string{viaTests},
-			reads:    []step.Check{r.checkPoweredOn},
-			runbook:  lazyRunbook(p.newNodeComponents, nodeComponents.planValidate),
+			reads:   []step.Check{r.checkPoweredOn},
+			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planValidate),
 		}
 	case op == OpPostRebuild && inKube:
 		return procedure{
@@ -169,8 +167,7 @@ func selectRebuildRunbook[T any](
 func (p *planner) reinstallProcedure() procedure {
 	r := p.reader
 	proc := procedure{
-		needs:    slices.Concat([]string{viaExec, viaInstaller, viaBackups, viaKube}, p.facts.powerTransports()),
-		optional: []string{viaTests},
+		needs: slices.Concat([]string{viaExec, viaInstaller, viaBackups, viaKube}, p.facts.powerTransports()),
 		runbook: selectRebuildRunbook(p, p.newReinstallRunbooks, reinstallRunbooks.planRebuild,
 			reinstallRunbooks.planRebuild, reinstallRunbooks.planFinishRebuild),
 	}
@@ -247,9 +244,8 @@ func (p *planner) kubeNodeProcedure(role lifecycle.Role) procedure {
 	switch op := p.spec.Op; {
 	case op == OpRebuild:
 		return procedure{
-			needs:    erasing,
-			optional: []string{viaTests},
-			reads:    p.factReadsForRebuild(reads...),
+			needs: erasing,
+			reads: p.factReadsForRebuild(reads...),
 			runbook: selectRebuildRunbook(p, p.newWipeRunbooks, wipeRunbooks.planRebuild,
 				wipeRunbooks.planRebuildUnreachable, wipeRunbooks.planFinishRebuild),
 		}
@@ -280,10 +276,9 @@ func (p *planner) kubeNodeProcedure(role lifecycle.Role) procedure {
 		return procedure{runbook: lazyRunbook(p.newKubeNodeRunbooks, kubeNodeRunbooks.planPrepareEtcd)}
 	case op == OpPostRebuildKube:
 		return procedure{
-			needs:    []string{viaExec, viaKube},
-			optional: []string{viaTests},
-			reads:    []step.Check{r.readKubeStateToRestore},
-			runbook:  lazyRunbook(p.newNodeComponents, nodeComponents.planPostRebuildKube),
+			needs:   []string{viaExec, viaKube},
+			reads:   []step.Check{r.readKubeStateToRestore},
+			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planPostRebuildKube),
 		}
 	case op == OpPostUpgrade && isMaster:
 		return p.postUpgradeProcedure()
@@ -327,9 +322,6 @@ func (p *planner) restartProcedure() procedure {
 	}
 	if op == OpReboot || op == OpPowerCycle {
 		proc.reads = append(proc.reads, r.checkBootSparesOSDs)
-	}
-	if returnsNode {
-		proc.optional = []string{viaTests}
 	}
 	switch {
 	case op == OpMaintain:
@@ -398,8 +390,7 @@ func (p *planner) storageProcedure() procedure {
 	switch r := p.reader; p.spec.Op {
 	case OpRebuild:
 		return procedure{
-			needs:    []string{viaExec, viaPower, viaInstaller, viaBackups, viaKube},
-			optional: []string{viaTests},
+			needs: []string{viaExec, viaPower, viaInstaller, viaBackups, viaKube},
 			reads: p.factReadsForRebuild(r.skipIfAlreadyInstalled(r.readOSDsToDestroy),
 				r.checkImageFitsWipedStorage),
 			runbook: selectRebuildRunbook(p, p.newStorageRunbooks, storageRunbooks.planRebuild,
@@ -413,9 +404,8 @@ func (p *planner) storageProcedure() procedure {
 		}
 	case OpPostRebuild:
 		return procedure{
-			needs:    []string{viaExec, viaInstaller, viaKube},
-			optional: []string{viaTests},
-			runbook:  lazyRunbook(p.newStorageRunbooks, storageRunbooks.planPostRebuild),
+			needs:   []string{viaExec, viaInstaller, viaKube},
+			runbook: lazyRunbook(p.newStorageRunbooks, storageRunbooks.planPostRebuild),
 		}
 	case OpPostUpgrade:
 		return p.postUpgradeProcedure()
@@ -428,10 +418,9 @@ func (p *planner) storageProcedure() procedure {
 func (p *planner) upToDateProcedure() procedure {
 	f, r := p.facts, p.reader
 	proc := procedure{
-		needs:    p.site.transportsNeededByGates(f.Node.Role),
-		optional: []string{viaTests},
-		reads:    []step.Check{r.readRunningSystem, r.readBootOverride},
-		runbook:  lazyRunbook(p.newRestartRunbooks, restartRunbooks.planUpToDate),
+		needs:   p.site.transportsNeededByGates(f.Node.Role),
+		reads:   []step.Check{r.readRunningSystem, r.readBootOverride},
+		runbook: lazyRunbook(p.newRestartRunbooks, restartRunbooks.planUpToDate),
 	}
 	if f.Node.Role != lifecycle.Storage {
 		proc.reads = append(proc.reads, r.readKubeNode)
@@ -441,10 +430,9 @@ func (p *planner) upToDateProcedure() procedure {
 
 func (p *planner) uncordonProcedure() procedure {
 	return procedure{
-		needs:    []string{viaKube},
-		optional: []string{viaTests},
-		reads:    []step.Check{p.reader.takeOverCordon},
-		runbook:  lazyRunbook(p.newNodeComponents, nodeComponents.planUncordon),
+		needs:   []string{viaKube},
+		reads:   []step.Check{p.reader.takeOverCordon, p.reader.readUnsettled},
+		runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planUncordon),
 	}
 }
 

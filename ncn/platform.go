@@ -24,6 +24,8 @@ type Platform struct {
 	//   - They must not restart the node.
 	//   - A step keeps its own ID. Default: the action's name.
 	//   - The phases BeforeJob and AfterJob are not allowed.
+	//   - They can be waived only if they say so.
+	//   - Checks of one name may stand at Planning, at NextNode, and at one further moment.
 	//
 	// An [Upgrade] also plans the phase [Upgraded] when it is submitted, and leaves a post-upgrade
 	// out if all actions say [NotNeeded] without a reason.
@@ -31,7 +33,8 @@ type Platform struct {
 	// [PostRebuild] of a master or worker runs only the actions whose Ops name OpPostRebuild.
 	Actions []Action
 	Checks  []Check
-	// Tests must pass before a node returns to service. Default: none.
+	// Tests must pass before the outage of a healthy node, before its uncordon, and again
+	// afterwards: see [TestScope]. Default: none.
 	Tests Tester
 
 	// Layout returns the files and disks of a node, without I/O. The role is empty for a node that
@@ -195,11 +198,28 @@ func (s *Site) checkPlatformFitsSpec(spec Spec) error {
 	return nil
 }
 
-// allActions returns the actions of the platform, and then those of the site.
-func (s *Site) allActions() []Action { return slices.Concat(s.Platform.Actions, s.Actions) }
+// allActions returns the actions of the platform, and then those of the site, each with its
+// WaiverRule.
+func (s *Site) allActions() []Action {
+	all := slices.Concat(s.Platform.Actions, s.Actions)
+	for i, a := range all {
+		all[i].Waiver = a.Waiver.orDefault(i >= len(all)-len(s.Actions))
+	}
+	return all
+}
 
-// allChecks is like allActions.
-func (s *Site) allChecks() []Check { return slices.Concat(s.Platform.Checks, s.Checks) }
+// allChecks is like allActions, and begins with the built-in checks.
+func (s *Site) allChecks() []Check {
+	all := slices.Concat(s.builtInChecks(), s.Platform.Checks, s.Checks)
+	for i, c := range all {
+		all[i].Waiver = c.Waiver.orDefault(i >= len(all)-len(s.Checks))
+	}
+	return all
+}
+
+func (s *Site) allScopes() []scope {
+	return slices.Concat(mapScopes(s.allActions()), mapScopes(s.allChecks()))
+}
 
 // mayReinstall reports whether a run could have erased the node, so that the installer and the
 // backup store know its state.

@@ -60,7 +60,7 @@ func TestPostUpgradeRefusesDifferentImages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeMasterCluster(t)
 		require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker,
-			ncn.Image("ncn-images/k8s", "0.1.110")))
+			ncn.Image("ncn-images/k8s", "0.1.110"), ncn.Waive("image-release", "the test needs two releases")))
 		err := ncn.PostUpgrade(t.Context(), w.Site().Host("ncn-m002"))
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "CSM 1.0 on ncn-w001")

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
@@ -314,6 +315,12 @@ func (r *factReader) takeOverCordon(ctx context.Context) error {
 	}
 	return lifecycle.Precondition.Errorf("%s cordoned the node, and may not have ended: continue or cancel its job, "+
 		"or, if there is no such job, kubectl uncordon %s", owner, name)
+}
+
+func (r *factReader) readUnsettled(ctx context.Context) error {
+	runs, err := r.site.loadUnprovenRuns(ctx, r.facts.Node.Name)
+	r.facts.Unsettled = runs.hasSucceeded(stepid.Uncordon)
+	return err
 }
 
 // checkNotHalfBuilt refuses a node whose rebuild is not finished. cordonedBy is the operation that

@@ -141,7 +141,7 @@ func TestRebootRefusesAnotherImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1, Storage: 2})
 		for node, image := range map[string]ncn.Option{
-			"ncn-w001": ncn.Image("ncn-images/k8s", "0.1.110"), "ncn-s001": ncn.Image("ncn-images/ceph", "0.1.110"),
+			"ncn-w001": withImage(nextImage), "ncn-s001": withImage(nextStorageImage),
 		} {
 			host := w.Site().Host(node)
 			require.NoError(t, ncn.SetBootParameters(t.Context(), host, image))

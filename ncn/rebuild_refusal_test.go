@@ -19,7 +19,8 @@ import (
 func planAndRunRebuild(
 	ctx context.Context, w *fakes.Cluster, site *ncn.Site, between func(), opts ...lifecycle.Option,
 ) error {
-	p, err := site.Host("ncn-w001").Plan(ctx, ncn.OpRebuild, ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
+	image, _ := w.Release().NextImages()
+	p, err := site.Host("ncn-w001").Plan(ctx, ncn.OpRebuild, ncn.Worker, withImage(image))
 	if err != nil {
 		return err
 	}

@@ -19,7 +19,7 @@ func TestRebuild(t *testing.T) {
 		m := w.Machine("ncn-w002")
 		before := m.BootID()
 		p, err := site.Host("ncn-w002").Plan(t.Context(), ncn.OpRebuild, ncn.Worker,
-			ncn.Image("ncn-images/k8s", "0.1.110"))
+			withImage(nextImage))
 		require.NoError(t, err)
 		require.NoError(t, engine.Run(t.Context(), p, engine.WithJournal(w.Journal()),
 			lifecycle.WithObserver(func(e lifecycle.Event) {

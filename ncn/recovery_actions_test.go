@@ -92,7 +92,7 @@ func TestFinishingByHandRunsTheCommandsAndErasesNothing(t *testing.T) {
 		p.writeFile("mine")
 		before, after := p.addCommands()
 		p.site.Timeouts.Validation = time.Minute
-		p.FailGossTest(p.name, "clock-skew")
+		failTestDuringOutage(p.Cluster, p.name, "clock-skew")
 		kubernetes, storage := fakes.CSM16.NextImages()
 		image, finish := ncn.Image(kubernetes.Path, kubernetes.Version), ncn.PostRebuildKube
 		if p.isStorage() {
@@ -105,6 +105,7 @@ func TestFinishingByHandRunsTheCommandsAndErasesNothing(t *testing.T) {
 		waiver := ncn.Waive("test:clock-skew", "ticket 7")
 		require.NoError(t, p.runVerb(finish, waiver))
 		require.NoError(t, ncn.Upgrade(t.Context(), p.site, []string{p.name}, image, waiver))
+		p.HealGossTest(p.name, "clock-skew", 0)
 		p.requireInService("mine")
 		require.Equal(t, boot, p.machine.BootID())
 		require.Equal(t, []int{1, 3}, []int{len(*before), len(*after)}, "once in each job that had the phase")
@@ -114,8 +115,9 @@ func TestFinishingByHandRunsTheCommandsAndErasesNothing(t *testing.T) {
 func TestContinuedRebootIsValidated(t *testing.T) {
 	runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
 		p.site.Timeouts.Validation = time.Minute
+		jobs, id := p.failJobAt("check-validate", ncn.Spec{Op: ncn.OpReboot})
 		p.FailGossTest(p.name, "clock-skew")
-		require.Error(t, p.continueJob(p.failJobAt("validate", ncn.Spec{Op: ncn.OpReboot})))
+		require.ErrorAs(t, p.continueJob(jobs, id), new(*ncn.ValidationError))
 	})
 }
 
@@ -159,8 +161,12 @@ func TestWorkerThatServesNobodyNeedsNoOtherTargets(t *testing.T) {
 				has := func(id string) bool {
 					return slices.ContainsFunc(plan.Steps, func(s lifecycle.Step) bool { return s.ID == id })
 				}
-				require.Equal(t, []bool{false, false, true},
-					[]bool{has("worker-prechecks"), has("other-servers"), has("iscsi-target")})
+				require.Equal(t, []bool{false, true}, []bool{has("worker-prechecks"), has("iscsi-target")})
+				for _, s := range plan.Steps {
+					if s.ID == "check-iscsi-targets" {
+						require.NoError(t, s.Do(t.Context()))
+					}
+				}
 			})
 		})
 	}

@@ -26,7 +26,7 @@ func TestOwnGateKeepsNodeCordoned(t *testing.T) {
 
 func TestFailedValidationKeepsNodeCordoned(t *testing.T) {
 	ownPlay(t, ownWorker, func(t *testing.T, w *ownWorld) {
-		w.FailGossTest(ownWorker, "the fabric is up")
+		failTestDuringOutage(w.Cluster, ownWorker, "the fabric is up")
 		require.ErrorAs(t, ncn.Rebuild(t.Context(), w.host(ownWorker), ncn.Worker), new(*ncn.ValidationError))
 		require.True(t, w.isCordoned(ownWorker))
 	})

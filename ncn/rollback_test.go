@@ -28,7 +28,7 @@ func (p *nodeFixture) haltAfterAYear(step string, hosts ...string) {
 func TestRollbackOfAHaltedJobLeavesItsUntouchedNodes(t *testing.T) {
 	runOnNode(t, fakes.CSM12, "ncn-w002", func(t *testing.T, p *nodeFixture) {
 		hosts := []string{p.name, "ncn-w003"}
-		p.haltAfterAYear("validate", hosts...)
+		p.haltAfterAYear("check-validate", hosts...)
 		require.NoError(t, p.newJobs().Run(t.Context(), ncn.Spec{Op: ncn.OpRollback, Hosts: hosts, Role: ncn.Worker}))
 		require.Contains(t, p.runningImage(), "0.1.110")
 		require.Equal(t, 2, p.Machine("ncn-w003").Generation())

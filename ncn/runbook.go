@@ -3,9 +3,9 @@ package ncn
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
@@ -29,7 +29,7 @@ type runbook struct {
 	proofs  []string // IDs of the checks for the return
 	guards  []int    // indexes of the checks that wait for the step which they guard
 
-	uptime gate.Uptime // since the run's boot, or a later action
+	hasSeenUnfit atomic.Bool // in the last answer of a check
 
 	placed, absent    []string // phases and moments
 	placedForPlatform []string // phases that only the platform has
@@ -170,18 +170,23 @@ func (r *runbook) changeIDs() []string {
 // checkBefore adds the checks for a moment. Those of Planning come with those of Outage.
 func (r *runbook) checkBefore(moment Moment) {
 	r.placed = append(r.placed, string(moment))
-	steps := r.planner.checkSteps(moment)
+	if moment == Planning {
+		return
+	}
+	steps := r.checkSteps(moment)
 	switch moment {
 	case Outage:
 		r.placed = append(r.placed, string(Planning))
-		r.addPlanningChecks(r.planner.askPlanningChecks)
 		r.addGuards(steps...)
 	case Shutdown:
 		r.addSteps(steps...)
 	case Return:
 		r.addProofs(steps...)
-	default:
-		r.addGuards(steps...)
+	default: // no change follows, so the other checks guard the last one
+		if last := len(steps) - 1; last >= 0 {
+			r.addGuards(steps[:last]...)
+			r.addGuardedStep(steps[last])
+		}
 	}
 }
 
@@ -214,7 +219,7 @@ func (r *runbook) addActions(
 			steps = withGate(steps, gate)
 		}
 		if !a.Platform {
-			steps = r.uptime.RestartAfter(steps)
+			steps = r.planner.uptime.RestartAfter(steps)
 		}
 		r.addSteps(steps...)
 		if len(steps) > 0 && afterEach != nil {
@@ -273,8 +278,8 @@ func (r *runbook) dropOmitted(f *ownFacts, waivers Waivers) error {
 	}
 	for _, s := range due {
 		if !slices.Contains(r.placed, s.place()) && !waivers.hasWaiver(s.Name) {
-			return lifecycle.Precondition.Errorf("%s cannot run, because the plan for this node has no such part, "+
-				"as when the node is off, has no BMC, or needs no new system; leave it out (waiver: %s)", s, s.Name)
+			return s.nameWaiver(lifecycle.Precondition.Errorf("%s cannot run, because the plan for this node has no "+
+				"such part, as when the node is off, has no BMC, or needs no new system; leave it out", s))
 		}
 	}
 	return nil
@@ -364,7 +369,8 @@ type planner struct {
 	selection selection // the job's actions and checks
 	earlier   history   // the job's failed runs on the node
 
-	guard *permit.Guard // of the newest runbook
+	guard  *permit.Guard // of the newest runbook
+	uptime *gate.Uptime  // since the run's boot, or a later action; nil in the gates
 }
 
 func (p *planner) newRunbook() *runbook {
@@ -380,7 +386,6 @@ func (p *planner) writeRunbook(write func(*runbook)) *runbook {
 	}
 	write(r)
 	r.addFinalStepsOfActions()
-	p.spec.Waive.skipWaivedSteps(r)
 	if p.spec.Op.Erases() && !Phase(p.facts.Node.Name).isOfJob() {
 		serviceWatch{p.site, p.facts}.makeStepsAwaitServices(r)
 	}
@@ -399,19 +404,6 @@ func (r *runbook) markDisrupted() {
 			return
 		}
 	}
-}
-
-// skipWaivedSteps replaces each built-in step whose ID names a waived check.
-func (w Waivers) skipWaivedSteps(r *runbook) {
-	for i, s := range r.steps {
-		if w.hasWaiver(s.ID) && slices.Contains(waivableChecks(), s.ID) {
-			r.steps[i] = w.waivedStep(s.ID, s.ID)
-		}
-	}
-}
-
-func (w Waivers) waivedStep(id, check string) lifecycle.Step {
-	return noOpStep(id, "the check "+check+" is waived: "+printable.SanitizeLine(w[check], 500))
 }
 
 // newPermitGuard returns nil for a plan that does not use the backup store.

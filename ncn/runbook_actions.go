@@ -19,7 +19,8 @@ func (p *planner) newTask(s selected) Task {
 	f := p.facts
 	t := Task{
 		Job: f.Job, Op: f.JobOp, Name: s.Name, Phase: s.Phase, Hosts: slices.Clone(f.Hosts), Params: s.Params,
-		Spec: p.spec, site: p.site, laterBoots: f.LaterBoots,
+		Before: s.Before, Spec: p.spec, site: p.site, laterBoots: f.LaterBoots,
+		work: f.Baseline, uptime: p.uptime, report: p.report,
 	}
 	if !s.Phase.isOfJob() {
 		t.Node, t.Host = f.Node, p.site.Host(f.Node.Name)
@@ -67,6 +68,11 @@ func (p *planner) stepsOfAction(action Action, planned plannedAction) (steps, fi
 			if s.Guards != "" {
 				list[i].Guards = inRun(s.Guards)
 			}
+		}
+	}
+	for i, s := range steps {
+		if s.Do != nil {
+			steps[i].Do = func(ctx context.Context) error { return planned.nameWaiver(s.Do(ctx)) }
 		}
 	}
 	return steps, final

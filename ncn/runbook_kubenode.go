@@ -44,15 +44,15 @@ func (b kubeNodeRunbooks) takeOutAndSave(r *runbook, identify lifecycle.Step) {
 		r.addSteps(outage.WaitCanSpareStep(), outage.AcquireRoleLockStep())
 	case !n.state.Unreachable:
 		r.addSteps(outage.WaitCanSpareStep())
-		r.addSteps(n.drain.WaitForDatabasesSteps()...)
 	}
+	r.checkBefore(Outage)
 	if b.etcd.Member != nil {
 		r.addSteps(b.etcd.SnapshotStep(b.snapshot))
 	}
 	if !r.planner.facts.NoBMC {
 		r.addHarmlessSteps(n.bmc.TestBootOverrideStep(stepid.BMCCheck, n.install.canReinstall))
 	}
-	prepareOutage(r)
+	r.phase(BeforeOutage, nil, nil)
 	n.takeOut(r, n.install.canReinstall)
 	r.addHarmlessSteps(n.backupBeforeErasing)
 }
@@ -82,13 +82,12 @@ func (b kubeNodeRunbooks) planPreRebuild(r *runbook) {
 	switch {
 	case !b.isMaster:
 		r.addSteps(n.outage.WaitCanSpareStep())
-		r.addSteps(n.drain.WaitForDatabasesSteps()...)
 	case slices.ContainsFunc(r.planner.facts.allActions(), plannedAction.isPending):
 		r.addSteps(n.outage.AcquireRoleLockStep())
 	default:
 		r.addSteps(noOpStep("idle", n.machine.Node.Name+" needs no preparation"))
 	}
-	r.phase(BeforeOutage, nil, nil)
+	prepareOutage(r)
 	if b.isMaster {
 		r.addFinalRelease(n.outage.ReleaseRoleLockStep())
 	}

@@ -78,21 +78,15 @@ func (n nodeComponents) checkStillOff(ctx context.Context) error {
 func (n nodeComponents) awaitBoot(r *runbook) {
 	steps := n.restart.WaitForBootSteps()
 	last := len(steps) - 1
-	steps[last] = r.uptime.StartAfter(steps[last], n.outage)
+	steps[last] = r.planner.uptime.StartAfter(steps[last], n.outage)
 	r.addSteps(steps...)
 }
 
-// prove adds every check for the return to service.
+// prove waits until the node is back, so that no check sees its old state, and adds the checks for
+// the return to service.
 func (n nodeComponents) prove(r *runbook) {
-	n.addTests(r)
-	r.addProofs(n.outage.WaitBackInServiceStep(&r.uptime))
+	r.addProofs(n.outage.WaitBackInServiceStep(r.planner.uptime))
 	r.checkBefore(Return)
-}
-
-func (n nodeComponents) addTests(r *runbook) {
-	if n.tests != nil {
-		r.addProofs(n.tests.step())
-	}
 }
 
 // returnToService uncordons a master or worker, adds the steps in then, and waits until the next
@@ -100,6 +94,7 @@ func (n nodeComponents) addTests(r *runbook) {
 func (n nodeComponents) returnToService(r *runbook, then ...lifecycle.Step) {
 	if n.machine.Node.Role != lifecycle.Storage {
 		r.addGuardedStep(n.newReturn(r).ProvenStep())
+		r.addFinalRelease(skipUnless(n.kube.CordonAgainStep(), r.isUnfitAfterUncordon))
 	}
 	for _, s := range then {
 		r.addGuardedStep(s)

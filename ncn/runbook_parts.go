@@ -1,12 +1,10 @@
 package ncn
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
@@ -33,7 +31,6 @@ type nodeComponents struct {
 	bmc     boot.BMC
 	restart *boot.Restart
 	install installSteps
-	tests   *validator // nil if the plan runs no tests
 
 	rejoin       lifecycle.Step
 	isEndedDrain func(ctx context.Context, run string) bool
@@ -47,7 +44,7 @@ func (p *planner) newNodeComponents() nodeComponents {
 	s, f := p.site, p.facts
 	m, reinstalls := f.newMachine(s), p.spec.Op == OpRebuild
 	installs := f.installsSystem(p.spec.Op) && !f.UpToDate
-	bootTimeout := cmp.Or(time.Duration(p.spec.BootTimeoutSeconds)*time.Second, s.Timeouts.bootTimeout())
+	bootTimeout := s.bootTimeout()
 	n := nodeComponents{
 		state:   f.recoveryState,
 		machine: m,
@@ -57,7 +54,6 @@ func (p *planner) newNodeComponents() nodeComponents {
 		disks:   disk.Wiper{Machine: m, Layout: s.diskLayoutOf(f.Node), Selection: f.Selection},
 		bmc:     s.newBMC(p.spec.Op, &f),
 		install: p.newInstallSteps(),
-		tests:   p.newValidator(),
 
 		isEndedDrain: func(ctx context.Context, run string) bool {
 			return s.kindOfEndedRun(ctx, run) == OpDrain.runKind()
@@ -74,7 +70,8 @@ func (p *planner) newNodeComponents() nodeComponents {
 	}
 	n.rejoin = n.kube.RejoinAndRestoreLabelsStep(reinstalls || f.NewNode || f.hasPendingAction())
 	n.drain = kubenode.Drain{
-		Node: n.kube, Outage: n.outage.WithDrain(), WaivesPostgres: s.isWaived(waivePostgres),
+		Node: n.kube, Outage: n.outage.WithDrain(),
+		WaitForDatabases: p.waitForDatabases, WaivesPostgres: s.isWaived(checkPostgres),
 		Policy: p.spec.Drain.policyOrDefault(), Timeout: p.spec.Drain.timeoutOrDefault(s.Timeouts.Drain),
 		GoesDown: p.spec.Op.takesOutAndReturnsNode(), RemovesNode: reinstalls && !f.UpToDate,
 	}

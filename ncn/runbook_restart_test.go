@@ -283,7 +283,7 @@ func TestRebootPlannedWhileOffRefusesARunningNode(t *testing.T) {
 
 func TestRestartsRefuseTheKernelOfAnotherImage(t *testing.T) {
 	forEachNode(t, func(t *testing.T, _ *fakes.Cluster, s *ncn.Site, node string) {
-		require.NoError(t, ncn.SetBootParameters(t.Context(), s.Host(node), ncn.Image("ncn-images/k8s", "0.1.110")))
+		require.NoError(t, ncn.SetBootParameters(t.Context(), s.Host(node), withImage(nextImage)))
 		for _, verb := range []verb{ncn.Maintain, ncn.PowerCycle} {
 			require.ErrorIs(t, verb(t.Context(), s.Host(node)), lifecycle.Precondition)
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 )
 
@@ -31,6 +30,7 @@ func (n nodeComponents) planRestore(r *runbook) {
 }
 
 func (n nodeComponents) planSetBootParameters(r *runbook) {
+	r.checkBefore(Planning)
 	r.addSteps(n.install.setParametersSteps()...)
 }
 
@@ -39,7 +39,6 @@ func (n nodeComponents) planDisarm(r *runbook) {
 }
 
 func (n nodeComponents) planValidate(r *runbook) {
-	n.addTests(r)
 	r.checkBefore(Return)
 }
 
@@ -56,23 +55,17 @@ func (n nodeComponents) planDrain(r *runbook) {
 	r.addDrain(n.drain.CordonAndEvictStep())
 }
 
-// planUncordon proves and returns a node. The node was not restarted, so IsBack needs no wait.
+// planUncordon proves and returns a node. A node that is not back is refused at once.
 func (n nodeComponents) planUncordon(r *runbook) {
 	name := n.machine.Node.Name
-	if n.kube.CordonedByRun == "" {
+	if n.kube.CordonedByRun == "" && !r.planner.facts.Unsettled {
 		r.omitMoments(Return, NextNode)
 		r.addSteps(noOpStep(stepid.Uncordon, name+" is not cordoned"))
 		return
 	}
 	if n.machine.Exec != nil {
 		r.addPlanningChecks(n.checkIsBack)
-		r.addProofs(lifecycle.Step{
-			ID: stepid.Healthy, Effect: lifecycle.Read,
-			Summary: "check that " + name + " is up, and healthy in the cluster",
-			Help:    "The node stays cordoned. Repair it, then continue the job.", Do: n.checkIsBack,
-		})
 	}
-	n.addTests(r)
 	r.checkBefore(Return)
 	n.returnToService(r)
 }

@@ -2,7 +2,7 @@ package ncn
 
 import (
 	"cmp"
-	"context"
+	"errors"
 	"regexp"
 	"slices"
 	"strings"
@@ -21,6 +21,7 @@ type scope struct {
 	roles   []lifecycle.Role
 	phase   Phase
 	before  Moment
+	waiver  WaiverRule
 }
 
 var ownNamePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_.-]{0,99}$`)
@@ -31,6 +32,8 @@ func (s scope) validate() error {
 		return lifecycle.Invalid.Errorf("invalid name; use up to 100 letters, digits, hyphens, underscores and dots")
 	case s.applies != Always && s.applies != OnRequest:
 		return lifecycle.Invalid.Errorf("it cannot apply %.50q; use %s or %s", s.applies, Always, OnRequest)
+	case s.waiver != Waivable && s.waiver != Mandatory:
+		return lifecycle.Invalid.Errorf("its waiver cannot be %.50q; use %s or %s", s.waiver, Waivable, Mandatory)
 	}
 	for _, op := range s.ops {
 		if !s.hasPlaceIn(op) {
@@ -58,12 +61,15 @@ func (s scope) describePlace() string {
 
 // fitsOp reports whether the operation, or one that it belongs to, is among the scope's.
 func (s scope) fitsOp(op Op) bool {
-	isListed := len(s.ops) == 0 || slices.Contains(s.ops, op) || slices.Contains(s.ops, op.partOf())
+	isDefault := len(s.ops) == 0 && op != OpSetBootParameters // which is no outage
+	isListed := isDefault || slices.Contains(s.ops, op) || slices.Contains(s.ops, op.partOf())
 	return isListed && s.hasPlaceIn(op)
 }
 
 func (s scope) selected() selected {
-	return selected{Use: Use{Name: s.name}, Phase: s.phase, Before: s.before, Roles: s.roles}
+	return selected{
+		Use: Use{Name: s.name}, Phase: s.phase, Before: s.before, Roles: s.roles, Mandatory: s.waiver == Mandatory,
+	}
 }
 
 // Check refuses a malformed entry of [Site.Actions], [Site.Checks] or [Site.Conditions], and an
@@ -72,38 +78,52 @@ func (s *Site) Check() error { return cmp.Or(s.checkEntries(), s.HostKeys.valida
 
 // checkEntries checks the actions, checks and conditions.
 func (s *Site) checkEntries() error {
-	var names []string
-	checkEntry := func(what string, entry scope, malformed error) error {
+	var earlier []scope
+	checkEntry := func(what string, entry scope, malformed error, mayRepeat func(other scope) bool) error {
 		err := cmp.Or(malformed, entry.validate())
-		if err == nil && slices.Contains(names, entry.name) {
-			err = lifecycle.Invalid.Errorf("another action or check has this name; rename one")
+		isDuplicate := func(other scope) bool { return other.name == entry.name && !mayRepeat(other) }
+		if err == nil && (slices.ContainsFunc(earlier, isDuplicate) || slices.Contains(waiversOfGates(), entry.name)) {
+			err = lifecycle.Invalid.Errorf("a built-in or another action or check has this name; rename it")
 		}
-		if err == nil && slices.Contains(waivableChecks(), entry.name) {
-			err = lifecycle.Invalid.Errorf("a built-in check has this name, so one waiver would skip both; rename it")
-		}
-		names = append(names, entry.name)
+		earlier = append(earlier, entry)
 		if err != nil {
 			return lifecycle.Invalid.Errorf("the %s %.100q: %w", what, entry.name, err)
 		}
 		return nil
 	}
-	for _, entry := range slices.Concat(mapScopes(s.Platform.Actions), mapScopes(s.Platform.Checks)) {
+	checks := s.allChecks()
+	for i, c := range checks {
+		entry, isOfSite := c.scope(), i >= len(checks)-len(s.Checks)
+		hasOtherStep := func(other scope) bool {
+			return !isOfSite && checkStepID(c.Name, other.before) != checkStepID(c.Name, entry.before)
+		}
+		if err := checkEntry("check", entry, c.validate(), hasOtherStep); err != nil {
+			return err
+		}
+	}
+	for _, a := range s.allActions() {
+		if err := checkEntry("action", a.scope(), a.validate(), func(scope) bool { return false }); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(s.Platform.checkEntries(), s.checkConditions())
+}
+
+// checkEntries has the further rules for a platform.
+func (p Platform) checkEntries() error {
+	for _, entry := range slices.Concat(mapScopes(p.Actions), mapScopes(p.Checks)) {
 		if entry.applies != Always || entry.phase.isOfJob() {
 			return lifecycle.Invalid.Errorf("%.100q of the platform must apply always, and to a node; "+
 				"else register it with the site", entry.name)
 		}
 	}
-	for _, a := range s.allActions() {
-		if err := checkEntry("action", a.scope(), a.validate()); err != nil {
-			return err
+	for _, c := range p.Checks {
+		if len(c.Ops) > 0 && c.OpsReason == "" {
+			return lifecycle.Invalid.Errorf("the check %s of the platform is only for some operations; "+
+				"give the reason in OpsReason", c.Name)
 		}
 	}
-	for _, c := range s.allChecks() {
-		if err := checkEntry("check", c.scope(), c.validate()); err != nil {
-			return err
-		}
-	}
-	return s.checkConditions()
+	return nil
 }
 
 // selected is an action or a check of a job. Only one of Phase and Before is set.
@@ -113,11 +133,31 @@ type selected struct {
 	Before   Moment           `json:"before,omitempty"`
 	Roles    []lifecycle.Role `json:"roles,omitempty"`
 	Named    bool             `json:"named,omitempty"`    // the spec names it
-	Platform bool             `json:"platform,omitempty"` // it is of Site.Platform
+	Platform bool             `json:"platform,omitempty"` // it is built in, or of Site.Platform
+	// Mandatory keeps a program that lacks the entry from waiving it.
+	Mandatory bool `json:"mandatory,omitempty"`
 }
 
 func (s selected) fitsRole(role lifecycle.Role) bool {
 	return len(s.Roles) == 0 || slices.Contains(s.Roles, role)
+}
+
+func (s selected) isAction(a Action) bool {
+	return a.Name == s.Name && a.Phase == s.Phase && a.validate() == nil
+}
+
+func (s selected) isCheck(c Check) bool {
+	return c.Name == s.Name && c.scope().before == s.Before && c.validate() == nil
+}
+
+func (s selected) isWaivedBy(w Waivers) bool { return !s.Mandatory && w.hasWaiver(s.Name) }
+
+// nameWaiver adds the entry's waiver, if it has one, to the message of a failure.
+func (s selected) nameWaiver(err error) error {
+	if err == nil || s.Mandatory || errors.Is(err, lifecycle.Canceled) {
+		return err
+	}
+	return withWaiverName(err, s.Name)
 }
 
 func (s selected) place() string { return string(s.Phase) + string(s.Before) }
@@ -134,7 +174,8 @@ func (s selected) String() string {
 type selection struct {
 	Actions []selected `json:"actions,omitempty"`
 	Checks  []selected `json:"checks,omitempty"`
-	// Platform has those of Site.Platform. Each run selects them anew; every driver must have them.
+	// Platform has the built-in ones and those of Site.Platform. Each run selects them anew; every
+	// driver must have them.
 	Platform []selected `json:"platform,omitempty"`
 }
 
@@ -159,6 +200,17 @@ func (s *Site) selectForSpec(spec Spec, roles []lifecycle.Role) (selection, erro
 	spec.Actions = slices.DeleteFunc(slices.Clone(spec.Actions), isMissingAndWaived)
 	spec.Checks = slices.DeleteFunc(slices.Clone(spec.Checks), isMissingAndWaived)
 	actions, badAction := selectEntries("action", mapScopes(s.Actions), spec.Actions, spec.Op, roles)
+	for _, use := range spec.Checks {
+		if slices.ContainsFunc(
+			slices.Concat(s.builtInChecks(), s.Platform.Checks),
+			func(c Check) bool { return c.Name == use.Name },
+		) {
+			return selection{}, lifecycle.Invalid.Errorf(
+				"the check %s is built in, and needs no request; leave it out",
+				use.Name,
+			)
+		}
+	}
 	checks, badCheck := selectEntries("check", mapScopes(s.Checks), spec.Checks, spec.Op, roles)
 	return selection{actions, checks, s.selectPlatformParts(spec.Op, roles...)}, cmp.Or(badAction, badCheck)
 }
@@ -219,7 +271,7 @@ func indexByName(all []selected, name string) int {
 // findAction returns the site's action with the name and the phase of a recorded one.
 func (s *Site) findAction(recorded selected) (Action, bool) {
 	for _, a := range s.allActions() {
-		if a.Name == recorded.Name && a.Phase == recorded.Phase && a.validate() == nil {
+		if recorded.isAction(a) {
 			return a, true
 		}
 	}
@@ -229,7 +281,7 @@ func (s *Site) findAction(recorded selected) (Action, bool) {
 // findCheck returns the site's check with the name and the moment of a recorded one.
 func (s *Site) findCheck(recorded selected) (Check, bool) {
 	for _, c := range s.allChecks() {
-		if c.Name == recorded.Name && c.scope().before == recorded.Before && c.validate() == nil {
+		if recorded.isCheck(c) {
 			return c, true
 		}
 	}
@@ -239,46 +291,37 @@ func (s *Site) findCheck(recorded selected) (Check, bool) {
 // checkHasAll returns NotFound unless the site has each action and check that is not waived (I19).
 func (s *Site) checkHasAll(recorded selection, waivers Waivers) error {
 	var missing, names []string
+	actions, checks, areWaivable := s.allActions(), s.allChecks(), true
 	for _, entry := range slices.Concat(recorded.Actions, recorded.Checks, recorded.Platform) {
-		_, isAction := s.findAction(entry)
-		_, isCheck := s.findCheck(entry)
-		if !isAction && !isCheck && !waivers.hasWaiver(entry.Name) {
+		isKnown := slices.ContainsFunc(actions, entry.isAction) || slices.ContainsFunc(checks, entry.isCheck)
+		if !isKnown && !entry.isWaivedBy(waivers) {
 			missing = append(missing, entry.String())
 			names = append(names, entry.Name)
+			areWaivable = areWaivable && !entry.Mandatory
 		}
 	}
 	if len(missing) == 0 {
 		return nil
 	}
-	return lifecycle.NotFound.Errorf("this program lacks %s; continue the job with the program that submitted it, "+
-		"or without them once it is canceled (waiver: %s)", strings.Join(missing, " and "), strings.Join(names, ", "))
-}
-
-// askChecksOnce asks those of the checks that are for the node and the moment.
-func (s *Site) askChecksOnce(ctx context.Context, checks []selected, moment Moment, node lifecycle.Node, t Task) error {
-	for _, c := range checks {
-		if c.Before != moment || !c.fitsRole(node.Role) || s.isWaived(c.Name) {
-			continue
-		}
-		check, ok := s.findCheck(c)
-		if !ok {
-			return s.checkHasAll(selection{Checks: []selected{c}}, nil)
-		}
-		t.Name, t.Params = c.Name, c.Params
-		t.Node, t.Host, t.site = node, s.Host(node.Name), s
-		if err := check.askAsGate(ctx, t); err != nil {
-			return err
-		}
+	alternative := "add them to this site; a job that has changed no node can also be canceled"
+	if areWaivable {
+		alternative = "without them once it is canceled (waiver: " + strings.Join(slices.Compact(names), ", ") + ")"
 	}
-	return nil
+	return lifecycle.NotFound.Errorf("this program lacks %s; continue the job with the program that submitted it, "+
+		"or %s", strings.Join(missing, " and "), alternative)
 }
 
-// selectPlatformParts returns the platform's actions and checks for an operation on some roles.
+// selectPlatformParts returns the built-in checks, and the platform's actions and checks, for an
+// operation on some roles.
 func (s *Site) selectPlatformParts(op Op, roles ...lifecycle.Role) (parts []selected) {
-	for _, entry := range slices.Concat(mapScopes(s.Platform.Actions), mapScopes(s.Platform.Checks)) {
+	checks := slices.Concat(s.builtInChecks(), s.Platform.Checks)
+	hasCondition := s.request != nil && s.request.If != ""
+	for _, entry := range slices.Concat(mapScopes(s.Platform.Actions), mapScopes(checks)) {
 		part := entry.selected()
 		part.Platform = true
-		if entry.fitsOp(op) && slices.ContainsFunc(roles, part.fitsRole) {
+		part.Mandatory = entry.waiver != Waivable
+		applies := entry.applies == Always || entry.name == checkCondition && hasCondition
+		if applies && entry.fitsOp(op) && slices.ContainsFunc(roles, part.fitsRole) {
 			parts = append(parts, part)
 		}
 	}
@@ -289,7 +332,8 @@ func (s *Site) selectPlatformParts(op Op, roles ...lifecycle.Role) (parts []sele
 func appendMissing(all, more []selected) []selected {
 	all = slices.Clone(all)
 	for _, s := range more {
-		if indexByName(all, s.Name) < 0 {
+		isSame := func(other selected) bool { return other.Name == s.Name && (!s.Platform || other.Before == s.Before) }
+		if !slices.ContainsFunc(all, isSame) {
 			all = append(all, s)
 		}
 	}

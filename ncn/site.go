@@ -115,7 +115,7 @@ type Site struct {
 	NewID func() string
 	Now   func() time.Time
 
-	waivers *Waivers // set in the copy of the site that serves one request
+	request *Spec // set in the copy of the site that serves one request
 }
 
 // BackupOptionsOf returns the options with which this package makes, verifies and restores the
@@ -380,8 +380,9 @@ type Timeouts struct {
 	Drain time.Duration
 	// Capacity limits the wait for another worker that can take the pods. Default: 1 hour.
 	Capacity time.Duration
-	// Services limits each wait for Postgres, etcd pods, the platform's services, Ceph, DaemonSets
-	// and workloads. Default: 15 minutes, and 20 for the last three.
+	// Services limits each wait for Ceph, databases, pods and the platform's services, and the
+	// retries of tests on a node that serves. Default: 20 minutes, and 15 for the platform's
+	// services and the move of Postgres leaders.
 	Services time.Duration
 	// Configuration limits each wait for the platform's configuration management, such as CFS.
 	// Default: 4 hours.

@@ -17,15 +17,12 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 )
 
-func (h Host) resolveGatesAndNode(ctx context.Context, drain *DrainArgs) (gate.Cluster, lifecycle.Node, error) {
-	node, err := h.resolveNode(ctx)
-	if err == nil {
-		err = h.site.requireTransports(h.site.transportsNeededByGates(node.Role)...)
+// bootTimeout is that of the request, or else of the site.
+func (s *Site) bootTimeout() time.Duration {
+	if s.request != nil && s.request.BootTimeoutSeconds > 0 {
+		return time.Duration(s.request.BootTimeoutSeconds) * time.Second
 	}
-	if err != nil {
-		return gate.Cluster{}, node, err
-	}
-	return newFencedSite(h.site).newSafetyGates(drain), node, nil
+	return s.Timeouts.bootTimeout()
 }
 
 // transportsNeededByGates returns the transports that the gates need.
@@ -120,7 +117,7 @@ func (s *Site) newMachine(node lifecycle.Node) machine.Machine {
 }
 
 func (s *Site) newCephClient() ceph.Client {
-	return ceph.Client{Inventory: s.Inventory, Exec: s.Exec, AcceptsWarnings: s.isWaived(waiveCephHealth)}
+	return ceph.Client{Inventory: s.Inventory, Exec: s.Exec, AcceptsWarnings: s.isWaived(ceph.HealthWaiver)}
 }
 
 func (s *Site) newPermitLog(node lifecycle.Node) permit.Log {

@@ -65,10 +65,12 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 		"configuration":        {`"management-25.3"`, rebuilds + "boot-parameters"},
 		"waive": {
 			`{"postgres":"ticket 7"}`,
-			withBoth + "restore pre-rebuild post-upgrade drain etcd-prepare uncordon validate",
+			withBoth + "restore pre-rebuild post-upgrade drain etcd-prepare uncordon validate boot-parameters",
 		},
-		"actions":       {`[{"name":"flash"}]`, withBoth + "restore pre-rebuild post-upgrade"},
-		"checks":        {`[{"name":"health"}]`, withBoth + "drain etcd-prepare uncordon validate"},
+		"actions": {`[{"name":"flash"}]`, withBoth + "restore pre-rebuild post-upgrade"},
+		"checks": {
+			`[{"name":"health"}]`, withBoth + "pre-rebuild drain etcd-prepare uncordon validate boot-parameters",
+		},
 		"expectedDisks": {`{"ncn-w001":["wwn-1"]}`, rebuilds + "wipe"},
 	}
 	require.Equal(t, reflect.TypeFor[ncn.Spec]().NumField(), len(fields)+len([]string{"op", "hosts", "role", "policy"}))
@@ -77,6 +79,9 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 			var spec ncn.Spec
 			text := fmt.Sprintf(`{"op":%q,"hosts":["ncn-w001"],"role":"any",%q:%s}`, op, name, field.value)
 			require.NoError(t, json.Unmarshal([]byte(text), &spec))
+			if op == ncn.OpSetBootParameters && (name == "waive" || name == "checks") {
+				spec.Image = &nextImage
+			}
 			if err := spec.Check(); slices.Contains(strings.Fields(field.ops), string(op)) {
 				require.NoError(t, err, text)
 			} else {

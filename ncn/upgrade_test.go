@@ -44,6 +44,11 @@ func upgradeSpec(hosts ...string) ncn.Spec {
 
 var newImages = []ncn.Option{ncn.Image("ncn-images/k8s", "0.2.99"), ncn.StorageImage("ncn-images/ceph", "0.2.99")}
 
+// The newer images of the fakes' default release.
+var nextImage, nextStorageImage = fakes.CSM16.NextImages()
+
+func withImage(image ncn.ImageRef) ncn.Option { return ncn.Image(image.Path, image.Version) }
+
 // bootedImage returns the image that a node runs.
 func bootedImage(t *testing.T, w *fakes.Cluster, host string) string {
 	line, err := w.Machine(host).ReadFile("/proc/cmdline")
@@ -244,6 +249,10 @@ func TestPreflight(t *testing.T) {
 			Node: "ncn-s001", Role: lifecycle.Storage, XName: w.Machine("ncn-s001").XName(),
 			RunningImage: bootedImage(t, w, "ncn-s001"),
 			NextImage:    "ncn-images/ceph/0.2.99", ErasesAtBoot: storage.ErasesAtBoot, KeptDisks: storage.KeptDisks,
+			Checks: []string{
+				"validate-before", "validate", "image-release", "spire-script", "ceph-images", "release-upgrade",
+				"cfs-configuration", "cfs-failed", "cfs-idle", "healthy",
+			},
 		}, storage)
 		require.Len(t, storage.ErasesAtBoot, 2)
 		require.NotEmpty(t, storage.KeptDisks)
@@ -252,8 +261,9 @@ func TestPreflight(t *testing.T) {
 			APIServer:    "v1.20.13",
 			RunningImage: bootedImage(t, w, "ncn-m002"), NextImage: "ncn-images/k8s/0.2.99", Erases: master.Erases,
 			ErasesAtBoot: master.ErasesAtBoot,
-			Drains:       true,
+			Drains:       true, Checks: master.Checks,
 		}, master)
+		require.Subset(t, master.Checks, []string{"etcd-pods", "static-pods", "etcd-clusters", "healthy"})
 		require.Len(t, master.Erases, 1)
 		require.Len(t, master.ErasesAtBoot, 2)
 

@@ -53,7 +53,7 @@ func TestMinimumUptimeCountsFromTheBootOrTheLastAction(t *testing.T) {
 					}
 				})
 				require.NoError(t, w.jobs().With(observe).Run(t.Context(), ownSpec(op, ownWorker), job.WithID(ownJob)))
-				require.True(t, ended.After(began))
+				require.NotZero(t, ended)
 				require.Equal(t, tt.waits, ended.Sub(began) >= minUptime, "waited for %v", ended.Sub(began))
 			})
 		}

@@ -20,7 +20,7 @@ type ValidateArgs struct {
 	Suites []string `json:"suites,omitempty"`
 	// Seconds limits the time in which failed suites are retried. Default: [Timeouts.Validation].
 	Seconds int `json:"seconds,omitempty"`
-	// Once runs every suite once, without retries.
+	// Once runs every suite once, without retries. [Validate] then also asks its other checks once.
 	Once bool `json:"once,omitempty"`
 }
 
@@ -100,7 +100,28 @@ type Test struct {
 	// of a failed test: the observation, in one line of at most 500 bytes
 	Message  string        `json:"message,omitempty"`
 	Duration time.Duration `json:"took"` // nanoseconds
+	// Scope is the subject of the test. Default: [OfNode].
+	Scope TestScope `json:"scope,omitempty"`
 }
+
+// TestScope is the subject of a [Test]. The scope decides when a failure counts, and whether the
+// node is cordoned again. On a storage node, failures of all scopes count at once.
+type TestScope string
+
+const (
+	// OfNode tests the node alone, and must pass before the uncordon. A later failure cordons the
+	// node again.
+	OfNode TestScope = ""
+	// OfNodeInCluster is like OfNode, but the test uses services of the cluster. A later failure
+	// cordons the node again only if no test of the cluster fails too.
+	OfNodeInCluster TestScope = "node-in-cluster"
+	// OfServingNode tests the node, but may need pods there. A failure counts only while the node
+	// is not cordoned. A failure after the uncordon cordons the node again.
+	OfServingNode TestScope = "serving-node"
+	// OfCluster tests the cluster's nodes or services. A failure counts only while the node is not
+	// cordoned, and halts the job without a new cordon.
+	OfCluster TestScope = "cluster"
+)
 
 // Failed reports whether the test was run and did not pass.
 func (t Test) Failed() bool { return !t.Passed && !t.Skipped }
@@ -154,7 +175,14 @@ func (e *ValidationError) Error() string {
 	if e.RetriedFor > 0 {
 		head += fmt.Sprintf(", retried for %v", e.RetriedFor)
 	}
-	return head + ": " + strings.Join(parts, "; ") + "; repair the node, and validate it again"
+	advice := "; repair that"
+	for _, s := range e.Report.Suites {
+		if at := slices.IndexFunc(s.Tests, Test.Failed); at >= 0 {
+			advice += fmt.Sprintf(", or waive %q, or all tests", waiveTest+s.Tests[at].Title)
+			break
+		}
+	}
+	return head + ": " + strings.Join(parts, "; ") + advice
 }
 
 // Unwrap returns the errors of the suites.

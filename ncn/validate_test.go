@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -24,6 +25,21 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
+// nextHeartbeat is the time that the last check of a validation waits for the kubelet.
+const nextHeartbeat = 10 * time.Second
+
+// failTestDuringOutage breaks a test once, when the node's run begins to wait for the boot. The
+// function replaces the cluster's hooks.
+func failTestDuringOutage(w *fakes.Cluster, node, title string) {
+	fail := sync.OnceFunc(func() { w.FailGossTest(node, title) })
+	w.OnCall(func(c fakes.Call) error {
+		if c.By.Target == node && c.By.Step == "boot" {
+			fail()
+		}
+		return nil
+	}, nil)
+}
+
 // Every role has its suites; a validation changes nothing.
 func TestValidate(t *testing.T) {
 	for node, suites := range map[string][]string{
@@ -33,7 +49,7 @@ func TestValidate(t *testing.T) {
 	} {
 		t.Run(node, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 1})
+				w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 3})
 				w.RestrictWritesTo()
 				report, err := validateWithReport(t.Context(), w.Site().Host(node))
 				require.NoError(t, err)
@@ -64,7 +80,9 @@ func recordWaits(h ncn.Host, list *[]string) ncn.Host {
 
 // A test that fails is asked again until it passes, and the wait says which it is.
 func TestValidateWaitsForATest(t *testing.T) {
-	for _, title := range []string{"disk-space", "static-routes"} { // one of each suite
+	for title, id := range map[string]string{ // one of each suite
+		"spire-healthcheck": "spire-healthcheck", "dedicated-drive": "conlib_label_worker",
+	} {
 		t.Run(title, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
@@ -74,17 +92,17 @@ func TestValidateWaitsForATest(t *testing.T) {
 				var seen []string
 				report, err := validateWithReport(t.Context(), recordWaits(w.Site().Host("ncn-w001"), &seen))
 				require.NoError(t, err)
-				require.Equal(t, 10*time.Minute+30*time.Second, time.Since(start), "asked every 30 s")
+				require.Equal(t, 10*time.Minute+30*time.Second+nextHeartbeat, time.Since(start), "asked every 30 s")
 				require.True(t, report.Passed())
 				require.NotEmpty(t, seen)
 				require.Contains(t, strings.Join(seen, "\n"),
-					title+": Command: "+title+": exit-status: Expected 1 to equal 0")
+					title+": Command: "+id+": exit-status: Expected 1 to equal 0")
 				asked := map[string]int{}
 				for _, s := range report.Suites {
 					asked[s.Name] = s.Requests
 				}
 				want := map[string]int{"ncn-healthcheck-worker": 1, "ncn-upgrade-tests-worker": 1}
-				if title == "disk-space" {
+				if title == "spire-healthcheck" {
 					want["ncn-healthcheck-worker"] = 22
 				} else {
 					want["ncn-upgrade-tests-worker"] = 22
@@ -109,7 +127,7 @@ func TestValidateGivesUp(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-				w.FailGossTest("ncn-w001", "disk-space")
+				w.FailGossTest("ncn-w001", "spire-healthcheck")
 				w.FailGossTest("ncn-w001", "clock-skew") // one of both suites
 				start := time.Now()
 				var told *ncn.Report
@@ -118,9 +136,10 @@ func TestValidateGivesUp(t *testing.T) {
 				require.Equal(t, c.took, time.Since(start))
 				require.ErrorIs(t, err, lifecycle.Timeout)
 				require.Equal(t, lifecycle.Timeout, lifecycle.KindOf(err))
-				require.ErrorContains(t, err, "3 of 12 tests failed")
+				require.ErrorContains(t, err, "3 of 33 tests failed")
 				require.ErrorContains(t, err,
-					"ncn-upgrade-tests-worker: clock-skew: Command: clock-skew: exit-status: Expected 1 to equal 0")
+					"ncn-upgrade-tests-worker: clock-skew: Command: check_clock_skew: "+
+						"exit-status: Expected 1 to equal 0")
 				var v *ncn.ValidationError
 				require.ErrorAs(t, err, &v)
 				require.Equal(t, c.took, v.RetriedFor)
@@ -132,7 +151,7 @@ func TestValidateGivesUp(t *testing.T) {
 					titles = append(titles, test.Title)
 				}
 				require.Equal(t, []string{
-					"ncn-healthcheck-worker: clock-skew", "ncn-healthcheck-worker: disk-space",
+					"ncn-healthcheck-worker: spire-healthcheck", "ncn-healthcheck-worker: clock-skew",
 					"ncn-upgrade-tests-worker: clock-skew",
 				}, titles)
 			})
@@ -149,19 +168,15 @@ func TestValidateOnceWaitsForSlowSuites(t *testing.T) {
 		_, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"),
 			ncn.Spec{Validate: &ncn.ValidateArgs{Once: true}})
 		require.NoError(t, err)
-		require.Equal(t, 2*time.Minute, time.Since(began))
+		require.Equal(t, 2*time.Minute+nextHeartbeat, time.Since(began))
 	})
 }
 
 // Up to CSM 1.6.0, a node's goss server often stays deaf after a boot (docs-csm, pulls 4610, 5503,
 // 5505 and 5506). The fake nodes have no such server, and each suite runs as a command.
 func TestHealthyNodeNeedsNoGossServer(t *testing.T) {
-	for op, c := range map[ncn.Op]struct {
-		run    func(context.Context, ncn.Host, ...ncn.Option) error
-		suites []string
-	}{
-		ncn.OpRebuild: {ncn.Rebuild, []string{"ncn-healthcheck-worker", "ncn-upgrade-tests-worker"}},
-		ncn.OpReboot:  {ncn.Reboot, []string{"ncn-healthcheck-worker"}},
+	for op, run := range map[ncn.Op]func(context.Context, ncn.Host, ...ncn.Option) error{
+		ncn.OpRebuild: ncn.Rebuild, ncn.OpReboot: ncn.Reboot,
 	} {
 		t.Run(string(op), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -169,8 +184,9 @@ func TestHealthyNodeNeedsNoGossServer(t *testing.T) {
 				site := w.Site()
 				var suites []string
 				site.Exec = suiteRunner{site.Exec, &suites}
-				require.NoError(t, c.run(t.Context(), site.Host("ncn-w002"), ncn.Worker))
-				require.Equal(t, c.suites, suites)
+				require.NoError(t, run(t.Context(), site.Host("ncn-w002"), ncn.Worker))
+				both := []string{"ncn-healthcheck-worker", "ncn-upgrade-tests-worker"}
+				require.Equal(t, slices.Repeat(both, 3), suites, "before the outage, the return and the next node")
 				node, _ := w.Kubernetes().Node("ncn-w002")
 				require.False(t, node.Unschedulable)
 			})
@@ -200,7 +216,8 @@ func TestSuiteThatCannotBeRunIsNoCountOfFailedTests(t *testing.T) {
 			ncn.Spec{Validate: &ncn.ValidateArgs{Once: true}})
 		require.ErrorAs(t, err, new(*ncn.ValidationError))
 		require.False(t, report.Passed())
-		require.Len(t, report.Suites[1].Tests, 8)
+		require.NotEmpty(t, report.Suites[1].Tests)
+		require.NoError(t, report.Suites[1].Err)
 		require.ErrorIs(t, report.Suites[0].Err, lifecycle.Unavailable)
 		require.ErrorContains(t, err, "ncn-healthcheck-worker: injected fault")
 		require.NotContains(t, err.Error(), "tests failed")
@@ -286,8 +303,8 @@ func TestValidateErrors(t *testing.T) {
 			nil, []ncn.Option{ncn.Spec{Validate: &ncn.ValidateArgs{Seconds: 60, Once: true}}},
 			lifecycle.Invalid, "or once",
 		},
-		"no tests": {
-			func(_ *fakes.Cluster, s *ncn.Site) { s.Platform.Tests = nil }, nil, lifecycle.Invalid,
+		"no tests, and no other check": {
+			func(_ *fakes.Cluster, s *ncn.Site) { s.Platform, s.Kube = ncn.Platform{}, nil }, nil, lifecycle.Invalid,
 			"Platform.Tests",
 		},
 		"no tests, and a named suite": {
@@ -345,7 +362,7 @@ func TestValidateErrors(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		w.FailGossTest(node, "disk-space")
+		w.FailGossTest(node, "spire-healthcheck")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		report, err := validateWithReport(ctx, w.Site().Host(node))
@@ -508,8 +525,9 @@ func TestRebuildValidates(t *testing.T) {
 				}
 				p, err := host.Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 				require.NoError(t, err)
-				last := p.Steps[slices.Index(planStepIDs(p), "wait-healthy")-1]
-				require.Equal(t, hasTests, last.ID == "validate")
+				ids := planStepIDs(p)
+				beforeReturn := ids[slices.Index(ids, "wait-healthy"):slices.Index(ids, "uncordon")]
+				require.Equal(t, hasTests, slices.Contains(beforeReturn, "check-validate"))
 				forecast, err := engine.DryRun(t.Context(), p)
 				require.NoError(t, err)
 				for _, f := range forecast {
@@ -518,22 +536,22 @@ func TestRebuildValidates(t *testing.T) {
 				var reports int
 				count := ncn.WithReport(func(r *ncn.Report) { reports++; require.True(t, r.Passed()) })
 				require.NoError(t, ncn.Rebuild(t.Context(), host, ncn.Worker, count))
-				require.Equal(t, hasTests, reports == 1)
+				require.Equal(t, map[bool]int{true: 3}[hasTests], reports)
 			})
 		})
 	}
 }
 
 // A rebuild whose node fails its tests is not done, says why, and disarms the node. The time for
-// the tests ends while Kubernetes is asked about the cordon, which must not count as a failure.
+// the tests ends while Kubernetes is asked about other nodes, which must not count as a failure.
 func TestRebuildOfAnUnhealthyNodeFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		w.FailGossTest("ncn-w001", "static-routes")
 		reads := 0
 		w.OnCall(func(c fakes.Call) error {
-			if c.Op == fakes.KubeRead && c.By.Step == "validate" {
-				if reads++; reads == 2 {
+			if c.Op == fakes.KubeRead && c.By.Step == "check-validate" {
+				w.FailGossTest("ncn-w001", "dedicated-drive")
+				if reads++; reads == 3 { // the cordon, then one read for each run of the suite
 					time.Sleep(time.Hour)
 					return lifecycle.Timeout.Errorf("no answer")
 				}
@@ -545,7 +563,8 @@ func TestRebuildOfAnUnhealthyNodeFails(t *testing.T) {
 		var v *ncn.ValidationError
 		require.ErrorAs(t, err, &v)
 		require.Len(t, v.Report.Failed(), 1)
-		require.ErrorContains(t, err, "validate: ")
+		require.GreaterOrEqual(t, reads, 3)
+		require.ErrorContains(t, err, "check-validate: ")
 		require.False(t, isArmed(t, w, "ncn-w001"))
 	})
 }
@@ -555,10 +574,10 @@ func TestRebuildOfAnUnhealthyNodeFails(t *testing.T) {
 func TestRebuildCanceledDuringItsValidation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		w.FailGossTest("ncn-w001", "static-routes")
 		var asked time.Time
 		w.OnCall(func(c fakes.Call) error {
-			if c.By.Step == "validate" && asked.IsZero() {
+			if c.By.Step == "check-validate" && asked.IsZero() {
+				w.FailGossTest("ncn-w001", "dedicated-drive")
 				asked = time.Now()
 				return w.Journal().Signal(t.Context(), c.By.Run,
 					journal.Request{Action: journal.ActionCancel, Actor: "ops", Time: asked})

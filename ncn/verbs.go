@@ -112,9 +112,10 @@ func Reboot(ctx context.Context, h Host, opts ...Option) error {
 // node. Afterwards it waits for [IsBack] with new evidence, and undoes its cordon. A node that is
 // not back stays cordoned. The node that this program runs on is refused.
 //
-// The pods of DaemonSets that were ready at planning must be ready again before the uncordon.
+// Every outage has the same checks: see [Check]. The static pods and those of DaemonSets that were
+// ready at planning must be ready again before the uncordon.
 // After it, the node's other workloads must have as many ready pods as before, unless they were
-// scaled down. Each wait has [Timeouts.Services], and a name in [Waivers].
+// scaled down. Each wait has [Timeouts.Services], and can be waived.
 //
 // If all named actions say [NotNeeded], the node is not touched. Without a named action, the
 // actions of the phase Drained decide. Without any, the node is only taken out and returned.
@@ -126,8 +127,8 @@ func Maintain(ctx context.Context, h Host, opts ...Option) error {
 }
 
 // PreRebuild makes sure that the cluster can do without a worker or master, by the actions of the
-// phase [BeforeOutage]. For a worker, the pods of every etcd must run, and every Postgres must be
-// healthy. A storage node is refused (Precondition).
+// phase [BeforeOutage]. The checks before the [Outage] must pass first, such as those of etcd in
+// pods and of Postgres. A storage node is refused (Precondition).
 //
 // Errors: Precondition, Timeout (names the condition that does not hold), NotFound (a missing
 // config map), Denied, Unavailable.
@@ -290,14 +291,14 @@ func PostRebuildKube(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.PostRebuildKube", OpPostRebuildKube, opts)
 }
 
-// Validate runs the suites of the platform's [Tester] and the site's checks before the [Return],
+// Validate waits for the checks before the [Return], with the suites of the platform's [Tester],
 // and changes nothing. Suites that fail are retried every Site.PollInterval, or every 30 s, for up
 // to an hour, or the time of [Spec.Validate]. [WithReport] receives the result of each test.
 //
 // Validate does not lock the node: it neither blocks nor waits for a run that changes the node.
 //
 // Errors: Timeout (wraps a [ValidationError]: tests fail, or there is no answer), Invalid (the site
-// has neither tests nor checks; a malformed name), NotFound (no such suite), Internal (no test was
+// has no check at all; a malformed name), NotFound (no such suite), Internal (no test was
 // run), Denied.
 func Validate(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Validate", OpValidate, opts)

@@ -55,11 +55,11 @@ func TestVerbs(t *testing.T) {
 		require.True(t, isArmed(t, w, "ncn-w001"))
 		require.Empty(t, w.Check(), "a wipe by itself answers for the node's being armed")
 
-		require.NoError(t, ncn.SetBootParameters(t.Context(), host, ncn.Image("ncn-images/k8s", "0.1.110")))
+		require.NoError(t, ncn.SetBootParameters(t.Context(), host, withImage(nextImage)))
 		e := getBSSEntry(t, w, m.XName())
-		require.Equal(t, "s3://ncn-images/k8s/0.1.110/kernel", e.Kernel)
-		require.Equal(t, "s3://ncn-images/k8s/0.1.110/initrd", e.Initrd)
-		require.Contains(t, e.Params, " metal.server=http://rgw-vip.nmn/ncn-images/k8s/0.1.110 metal.no-wipe=0 ")
+		require.Equal(t, "s3://"+nextImage.String()+"/kernel", e.Kernel)
+		require.Equal(t, "s3://"+nextImage.String()+"/initrd", e.Initrd)
+		require.Contains(t, e.Params, " metal.server=s3://"+nextImage.String()+"/rootfs metal.no-wipe=0 ")
 
 		require.NoError(t, ncn.Reboot(t.Context(), host))
 		require.Equal(t, 2, m.Generation())
@@ -246,7 +246,7 @@ func TestWrongImageIsNoticed(t *testing.T) {
 		err := planAndRunRebuild(t.Context(), w, w.Site(), nil)
 		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "ncn-images/k8s/0.9.9")
-		require.ErrorContains(t, err, "ncn-images/k8s/0.1.110")
+		require.ErrorContains(t, err, nextImage.String())
 		require.False(t, isArmed(t, w, "ncn-w001"))
 	})
 }
@@ -291,7 +291,7 @@ func TestDryRun(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		w.RestrictWritesTo()
 		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker,
-			ncn.Image("ncn-images/k8s", "0.1.110"))
+			withImage(nextImage))
 		require.NoError(t, err)
 		forecast, err := engine.DryRun(t.Context(), p)
 		require.NoError(t, err)

@@ -99,8 +99,8 @@ func rebuildWorkers(ctx context.Context, site *ncn.Site, hosts []string) error {
 	return job.New(site.Journal, ncn.Kind(site)).Run(ctx, spec)
 }
 
-func upgradeCluster(ctx context.Context, site *ncn.Site, hosts []string) error {
-	kubernetes, ceph := ncn.Image("ncn-images/k8s", "0.1.110"), ncn.StorageImage("ncn-images/ceph", "0.1.113")
+func upgradeCluster(ctx context.Context, site *ncn.Site, hosts []string, kubernetesID, cephID string) error {
+	kubernetes, ceph := ncn.Image("boot-images", kubernetesID), ncn.StorageImage("boot-images", cephID)
 	return ncn.Upgrade(ctx, site, hosts, kubernetes, ceph)
 }
 

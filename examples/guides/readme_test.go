@@ -15,8 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func rebuildWorker(ctx context.Context, site *ncn.Site, name string) error {
-	return ncn.Rebuild(ctx, site.Host(name), ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
+func rebuildWorker(ctx context.Context, site *ncn.Site, name, imageID string) error {
+	return ncn.Rebuild(ctx, site.Host(name), ncn.Worker, ncn.Image("boot-images", imageID))
 }
 
 func rebootNodes(ctx context.Context, site *ncn.Site, hosts []string) error {
@@ -42,7 +42,8 @@ func TestRebuildSurvivesLostReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
 		cluster.LoseReply(fakes.PowerSet.On("ncn-w002")) // the BMC obeys, but its reply is lost
-		require.NoError(t, rebuildWorker(t.Context(), cluster.Site(), "ncn-w002"))
+		image, _ := fakes.CSM16.NextImages()
+		require.NoError(t, rebuildWorker(t.Context(), cluster.Site(), "ncn-w002", image.Version))
 	})
 }
 

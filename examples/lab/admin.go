@@ -58,7 +58,7 @@ func (l *Lab) newControlHandler() http.Handler {
 	mux.HandleFunc("POST /lab/lock", handleJSON(lock, l.lockBMC))
 	mux.HandleFunc("DELETE /lab/lock", handleJSON(lock, l.unlockBMC))
 	mux.HandleFunc("POST /lab/replace", handleJSON(`{"node":"ncn-w001","part":"disks"}`, l.replaceBoardOrDisks))
-	mux.HandleFunc("POST /lab/break", handleJSON(`{"image":"ncn-images/k8s/0.1.110"}`, l.makeImageUnbootable))
+	mux.HandleFunc("POST /lab/break", handleJSON(`{"image":"boot-images/IMAGE_ID"}`, l.makeImageUnbootable))
 	return mux
 }
 

@@ -67,7 +67,7 @@
 //	POST /lab/lock    locks a BMC in HSM as an administrator does: a [Lock], {"node":"ncn-w001","by":"alice"}; 204 or 400. DELETE
 //	                  unlocks it
 //	POST /lab/replace replaces a mainboard or disks: a [Replacement], {"node":"ncn-w001","part":"disks"}; 204 or 400
-//	POST /lab/break   makes a boot image unbootable: a [BrokenImage], {"image":"ncn-images/k8s/0.1.110"}; 204 or 400
+//	POST /lab/break   makes a boot image unbootable: a [BrokenImage], {"image":"boot-images/IMAGE_ID"}; 204 or 400
 //
 // The GET requests change nothing, and use up no armed fault.
 //

@@ -14,7 +14,7 @@ type Replacement struct {
 
 // BrokenImage is a boot image that installs and never comes up.
 type BrokenImage struct {
-	Image string `json:"image"` // path in S3, such as "ncn-images/k8s/0.1.110"
+	Image string `json:"image"` // path in S3, such as "boot-images/IMAGE_ID"
 }
 
 func (l *Lab) replaceBoardOrDisks(r Replacement) error {

@@ -44,7 +44,7 @@
 //	ncnctl completion bash|zsh|fish
 //
 // The commands pause, skip and cancel need a reason, --reason TEXT. The command doctor fails if a
-// check fails, a node is not back, or its upgrade lacks a prerequisite.
+// check fails, also one that a dry run asks, or if a node is not back or could not return.
 //
 // The site file describes the cluster (--site, default site.yaml; see docs/site-file.md). Data goes
 // to standard output as a table, as JSON (--json) or as YAML (-o yaml). Progress, questions and

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -25,14 +26,16 @@ import (
 // requestTimeout limits each request of a command that changes nothing.
 const requestTimeout = 30 * time.Second
 
-// gateIsBack is the one gate that a healthy cluster passes for every node.
-const gateIsBack = "is back"
+// The gates. A healthy cluster passes all but gateMayGoDown for every node.
+const (
+	gateMayGoDown     = "may go down"
+	gateCanReturn     = "can return"
+	gatePrerequisites = "prerequisites"
+	gateIsBack        = "is back"
+)
 
 // gatewayKeys are the keys of the site file that every service behind the gateway depends on.
 const gatewayKeys = "gateway, ca, secrets"
-
-// gatePrerequisites tells whether a CSM site has what the upgrade of a node needs.
-const gatePrerequisites = "prerequisites"
 
 // errAbsent is the answer of a check of an optional service that the site does not have.
 var errAbsent = errors.New("absent")
@@ -52,7 +55,7 @@ type doctorCmd struct {
 	Configuration        string `placeholder:"NAME" help:"CFS configuration of that upgrade."`
 	StorageConfiguration string `placeholder:"NAME" help:"CFS configuration for storage nodes. Default: as for all."`
 
-	Waive map[string]string `placeholder:"CHECK=REASON" mapsep:"none" help:"Accept a missing prerequisite."`
+	Waive map[string]string `placeholder:"CHECK=REASON" mapsep:"none" help:"Skip a check by name, as a job would."`
 }
 
 // doctorCheck is one question to the site, with its answer.
@@ -68,8 +71,9 @@ type doctorCheck struct {
 
 // Help says what the exit code means.
 func (*doctorCmd) Help() string {
-	return "The exit code is 1 if a check fails, a node is not back, or its upgrade lacks a prerequisite. The other " +
-		"gates may say no in a healthy cluster: its only master may never go down."
+	return "The exit code is 1 if a check fails, or a node is not back or could not return. The checks are those " +
+		"of a dry run of reboot, maintain and upgrade. " +
+		"A node that the cluster merely cannot spare, such as one of two masters, is no failure."
 }
 
 // Run makes all checks, and asks the gates for each node.
@@ -154,28 +158,30 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 func (a *app) missingPrerequisitesError(gates []doctorCheck, nodes int) error {
 	var lacking []string
 	for _, g := range gates {
-		if g.What == gatePrerequisites && g.Found != "yes" {
+		isOnlyNeeded := g.What == gateMayGoDown && g.Found == "no" && !errors.As(g.err, new(*ncn.CheckError))
+		if g.Found != "yes" && !isOnlyNeeded && !slices.Contains(lacking, g.Node) {
 			lacking = append(lacking, g.Node)
 		}
 	}
 	if len(lacking) == 0 {
 		return nil
 	}
-	err := fmt.Errorf("%d of %d nodes lack a prerequisite of an upgrade: %s", len(lacking), nodes,
+	err := fmt.Errorf("%d of %d nodes lack a prerequisite: %s", len(lacking), nodes,
 		joinFirstNames(lacking))
 	return errorWithAdvice("", err, a.formatOriginalCommand()+"   # once the cause is corrected")
 }
 
-// checkSwitchPasswordExists looks up the password for a test of rebuilt workers. Its absence is no
+// checkSwitchPasswordExists looks up the password for a test of workers. Its absence is no
 // failure, because the test of later releases gets the password from Vault by itself.
 func checkSwitchPasswordExists(ctx context.Context, s *site.Site) doctorCheck {
-	checks := []doctorCheck{{What: "switch password", Field: "secrets", run: func(ctx context.Context) error {
+	lookUp := func(ctx context.Context) error {
 		return discardValue(s.NCN.Credentials.Credential(ctx, csm.SwitchAdmin))
-	}}}
+	}
+	checks := []doctorCheck{{What: "switch password", Field: "secrets", run: withRequestTimeout(lookUp)}}
 	runChecksConcurrently(ctx, checks, verdictForErrorKind)
 	c := checks[0]
 	if c.Found == string(lifecycle.NotFound) {
-		c.Found, c.Why = "absent", "in older releases of CSM, a rebuilt worker fails its BGP test without the "+
+		c.Found, c.Why = "absent", "in older releases of CSM, a worker fails its BGP test without the "+
 			"credential "+csm.SwitchAdmin
 	}
 	return c
@@ -227,8 +233,6 @@ func runChecksConcurrently(ctx context.Context, checks []doctorCheck, verdict fu
 	group.SetLimit(32)
 	for i := range checks {
 		group.Go(func() error {
-			ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-			defer cancel()
 			err := checks[i].run(ctx)
 			checks[i].err = err
 			if checks[i].Found = verdict(lifecycle.KindOf(err)); errors.Is(err, errAbsent) {
@@ -244,12 +248,21 @@ func runChecksConcurrently(ctx context.Context, checks []doctorCheck, verdict fu
 	_ = group.Wait() // the errors are in the checks
 }
 
+// withRequestTimeout is for a single request. The gates limit each of their checks themselves.
+func withRequestTimeout(run func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+		defer cancel()
+		return run(ctx)
+	}
+}
+
 func discardValue[T any](_ T, err error) error { return err }
 
 func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (checks []doctorCheck) {
 	add := func(isConfigured bool, what, field string, run func(context.Context) error) {
 		if isConfigured {
-			checks = append(checks, doctorCheck{What: what, Field: field, run: run})
+			checks = append(checks, doctorCheck{What: what, Field: field, run: withRequestTimeout(run)})
 		}
 	}
 	n, worker := s.NCN, slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Role == lifecycle.Worker })
@@ -310,7 +323,10 @@ func (c *doctorCmd) listNodeChecks(s *site.Site, nodes []lifecycle.Node) (checks
 	for _, n := range nodes {
 		add := func(isConfigured bool, what, field string, run func(context.Context) error) {
 			if isConfigured {
-				checks = append(checks, doctorCheck{What: what, Node: n.Name, Field: field, run: run})
+				checks = append(
+					checks,
+					doctorCheck{What: what, Node: n.Name, Field: field, run: withRequestTimeout(run)},
+				)
 			}
 		}
 		add(n.XName != "", "ssh", "ssh, nodes", func(ctx context.Context) error {
@@ -371,21 +387,32 @@ func checkRootAndBootID(ctx context.Context, s *site.Site, n lifecycle.Node) err
 // listNodeGateChecks returns the same gates for each node. Only a site with an installer can be
 // upgraded.
 func listNodeGateChecks(s *ncn.Site, nodes []lifecycle.Node, upgrade ncn.Spec) (gates []doctorCheck) {
+	withoutTests := ncn.Spec{Waive: ncn.Waivers{}}
+	maps.Copy(withoutTests.Waive, upgrade.Waive)
+	if s.Platform.Tests != nil && s.Installer != nil {
+		const reason = "the prerequisites have the same suites"
+		maps.Copy(withoutTests.Waive, ncn.Waivers{"validate-before": reason, "validate": reason})
+	}
 	for _, n := range nodes {
 		h := s.Host(n.Name)
 		add := func(what string, run func(context.Context) error) {
 			gates = append(gates, doctorCheck{What: what, Node: n.Name, run: run})
 		}
-		add("may go down", func(ctx context.Context) error { return ncn.MayGoDown(ctx, h) })
+		add(gateMayGoDown, func(ctx context.Context) error { return ncn.MayGoDown(ctx, h, withoutTests) })
 		if s.Installer != nil {
 			image := ncn.Spec{Image: upgrade.ImageFor(n.Role)}
 			rest := ncn.Spec{Configuration: upgrade.ConfigurationFor(n.Role), Waive: upgrade.Waive}
-			add("can return", func(ctx context.Context) error { return ncn.CanReturn(ctx, h, image) })
+			add(gateCanReturn, func(ctx context.Context) error { return ncn.CanReturn(ctx, h, image) })
 			add(gatePrerequisites, func(ctx context.Context) error {
 				return ncn.CheckPrerequisites(ctx, h, image, rest)
 			})
 		}
-		add(gateIsBack, func(ctx context.Context) error { return ncn.IsBack(ctx, h) })
+		add(gateIsBack, func(ctx context.Context) error {
+			if known, _ := s.Kube.Node(ctx, n.Name); known.Unschedulable { // the prerequisites exempt such a node
+				return ncn.IsBack(ctx, h, ncn.Spec{Waive: upgrade.Waive})
+			}
+			return ncn.IsBack(ctx, h, withoutTests)
+		})
 	}
 	return gates
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -161,5 +162,56 @@ func TestDoctorSkipsGatesWithoutLogin(t *testing.T) {
 			return nil
 		}, nil)
 		require.NotContains(o.t, o.requireExit(exitFailed, "doctor"), "MAY GO DOWN")
+	})
+}
+
+func TestDoctorFailsForSwappedImages(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		const doctor = "doctor --image %s --storage-image %s"
+		kubernetes, storage := fakes.CSM16.NextImages()
+		o.requireExit(exitOK, fmt.Sprintf(doctor, kubernetes, storage))
+		said := o.requireExit(exitFailed, fmt.Sprintf(doctor, storage, kubernetes))
+		require.Contains(o.t, said, "10 of 10 nodes lack a prerequisite")
+	})
+}
+
+func TestImageOfAnOlderReleaseIsRefused(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		for command, code := range map[string]int{
+			"doctor":                              exitFailed,
+			"rebuild ncn-w001 --dry-run":          exitRefused,
+			"rebuild ncn-w001 --confirm ncn-w001": exitRefused,
+			"upgrade ncn-w001 --confirm ncn-w001": exitRefused,
+			"step boot-parameters ncn-w001":       exitRefused,
+		} {
+			said := o.requireExit(code, command+" --image ncn-images/k8s:0.1.110")
+			require.Contains(o.t, said, "older release than CSM 1.6", command)
+		}
+		require.Empty(o.t, o.Calls())
+	})
+}
+
+func TestDoctorAndDryRunAgreeOnAFailingTest(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		o.FailGossTest("ncn-w002", "site-test")
+		for command, code := range map[string]int{
+			"doctor": exitFailed, "rebuild ncn-w002 --dry-run": exitRefused, "reboot ncn-w002 --dry-run": exitRefused,
+			"drain ncn-w002 --dry-run": exitRefused,
+		} {
+			said := o.requireExit(code, command)
+			require.Contains(o.t, said, "site-test", command)
+			require.Contains(o.t, said, "(waiver: validate-before)", command)
+			o.requireExit(exitOK, command+" --waive validate-before=ticket-7")
+		}
+		require.Empty(o.t, o.Calls())
+	})
+}
+
+func TestDoctorRunsTheTestsOfACordonedNode(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		o.Kubernetes().Cordon("ncn-w002", "alice")
+		o.requireExit(exitOK, "doctor")
+		o.FailGossTest("ncn-w002", "mounts-worker")
+		require.Contains(o.t, o.requireExit(exitFailed, "doctor"), "mounts-worker")
 	})
 }

@@ -117,6 +117,10 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *
 		}
 		predictions, refusal = append(predictions, p), cmp.Or(refusal, p.RefusalError())
 	}
+	status, err := s.Jobs().DryRun(ctx, spec)
+	if err != nil {
+		return err
+	}
 	data := map[string]any{"cluster": s.File.Cluster, "predictions": predictions, "forecast": forecast}
 	err = a.printInOutputFormat(data, func() {
 		for _, n := range forecast.Nodes {
@@ -126,7 +130,7 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *
 			a.printDrainPrediction(p)
 		}
 	})
-	return cmp.Or(err, errorWithAdvice("", refusal, "ncnctl drain --help"))
+	return cmp.Or(err, errorWithAdvice("", refusal, "ncnctl drain --help"), dryRunRefusalError(status))
 }
 
 func (a *app) printDrainPrediction(p *kube.Prediction) {

@@ -67,7 +67,7 @@ func (sel *hostSelector) resolveHosts(ctx context.Context, s *site.Site) ([]stri
 // imageFlag is the value of a flag that names an image as PATH:VERSION.
 type imageFlag struct{ value *ncn.ImageRef }
 
-// UnmarshalText reads a name such as ncn-images/k8s:0.1.110, or debian/12, which is how "ncnctl
+// UnmarshalText reads a name such as boot-images:IMAGE_ID, or debian/12, which is how "ncnctl
 // nodes" shows it.
 func (i *imageFlag) UnmarshalText(text []byte) error {
 	image, err := site.ParseImage(string(text))

@@ -19,10 +19,14 @@ import (
 const maxNodesInFull = 3
 
 // printForecast prints what a request does to each node, and which data is lost. Unless inFull is
-// set, many nodes that are alike share one entry.
+// set, many nodes that are alike share one entry, and only the site's own checks are listed.
 func printForecast(w io.Writer, s *ncn.Site, spec ncn.Spec, f *ncn.Forecast, inFull bool) {
 	printSanitizedLine(w, "%s: %s", spec.Op, spec.Op.Summary())
-	for _, group := range groupNodes(f.Nodes, inFull || len(f.Nodes) <= maxNodesInFull) {
+	nodes := f.Nodes
+	if !inFull {
+		nodes = withOnlySiteChecks(s, nodes)
+	}
+	for _, group := range groupNodes(nodes, inFull || len(nodes) <= maxNodesInFull) {
 		if len(group) == 1 {
 			printNodeForecast(w, s, spec, group[0])
 		} else {
@@ -44,6 +48,16 @@ func printForecast(w io.Writer, s *ncn.Site, spec ncn.Spec, f *ncn.Forecast, inF
 	}
 	printFaultTolerance(w, "etcd tolerates failures of masters", f.Etcd)
 	printFaultTolerance(w, "Ceph tolerates failures of storage nodes", f.Ceph)
+}
+
+func withOnlySiteChecks(s *ncn.Site, nodes []ncn.NodeForecast) []ncn.NodeForecast {
+	nodes = slices.Clone(nodes)
+	for i, n := range nodes {
+		nodes[i].Checks = slices.DeleteFunc(slices.Clone(n.Checks), func(name string) bool {
+			return !slices.ContainsFunc(s.Checks, func(c ncn.Check) bool { return c.Name == name })
+		})
+	}
+	return nodes
 }
 
 // groupNodes returns the nodes in groups whose forecasts differ only in the names of nodes and

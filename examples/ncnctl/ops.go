@@ -106,7 +106,7 @@ type rebuildCmd struct {
 func (*rebuildCmd) Help() string {
 	return formatExamples(
 		"rebuild ncn-w001 --dry-run",
-		"rebuild ncn-w001 --image ncn-images/k8s:0.1.110",
+		"rebuild ncn-w001 --image boot-images:IMAGE_ID",
 		"rebuild ncn-m002 --unreachable ncn-m002",
 		"rebuild n1 --image debian/13",
 		"rebuild n1 --unreachable n1 --disk wwn-0x5000c500a1b2c3d4",
@@ -228,7 +228,7 @@ func (*stepCmd) Help() string {
 	writeTable(&list, rows, nil)
 	return "Steps:\n\n" + list.String() + "\n" + formatExamples(
 		"step backup --all",
-		"step boot-parameters ncn-w001 --image ncn-images/k8s:0.1.110",
+		"step boot-parameters ncn-w001 --image boot-images:IMAGE_ID",
 	) + stopHelp
 }
 

@@ -55,9 +55,9 @@ type detour struct {
 }
 
 var (
-	newImage   = &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}
-	flashTwo   = []ncn.Use{{Name: "flash", Params: map[string]any{"version": "v2"}}}
-	askToFlash = ncn.WithAction("flash", flashTwo[0].Params)
+	newImage, _ = fakes.CSM16.NextImages()
+	flashTwo    = []ncn.Use{{Name: "flash", Params: map[string]any{"version": "v2"}}}
+	askToFlash  = ncn.WithAction("flash", flashTwo[0].Params)
 )
 
 func listRequests() []request {
@@ -96,10 +96,10 @@ func listRequests() []request {
 			command: "maintain" + flashFlags, flashes: "v2", state: ready,
 		}, {
 			host: worker, options: []ncn.Option{withImage},
-			spec:    ncn.Spec{Op: ncn.OpUpgrade, Role: ncn.AnyRole, Image: newImage},
-			command: "upgrade --image ncn-images/k8s:0.1.110", installs: 1, flashes: "any", state: "new on ready",
+			spec:    ncn.Spec{Op: ncn.OpUpgrade, Role: ncn.AnyRole, Image: &newImage},
+			command: "upgrade --image " + newImage.String(), installs: 1, flashes: "any", state: "new on ready",
 		}, {
-			host: worker, before: []ncn.Spec{{Op: ncn.OpRebuild, Role: ncn.Worker, Image: newImage}},
+			host: worker, before: []ncn.Spec{{Op: ncn.OpRebuild, Role: ncn.Worker, Image: &newImage}},
 			verb: ncn.Rollback, options: []ncn.Option{ncn.Worker}, spec: ncn.Spec{Op: ncn.OpRollback, Role: ncn.Worker},
 			route: `POST /ncn/rollback {"hosts": ["HOST"]}`, command: "rollback",
 			installs: 1, flashes: "any", state: ready,
@@ -126,9 +126,10 @@ func listRequests() []request {
 			command: "step disarm", state: cordoned,
 		}, {
 			host: worker, verb: ncn.SetBootParameters, options: []ncn.Option{withImage},
-			spec:    ncn.Spec{Op: ncn.OpSetBootParameters, Image: newImage},
-			route:   `PUT /ncn/HOST/boot-parameters {"image": {"path": "ncn-images/k8s", "version": "0.1.110"}}`,
-			command: "step boot-parameters --image ncn-images/k8s:0.1.110", state: ready,
+			spec: ncn.Spec{Op: ncn.OpSetBootParameters, Image: &newImage},
+			route: `PUT /ncn/HOST/boot-parameters {"image": {"path": "boot-images", "version": "` +
+				newImage.Version + `"}}`,
+			command: "step boot-parameters --image " + newImage.String(), state: ready,
 		}, {
 			host: worker, before: wiped, verb: ncn.Reboot, spec: step(ncn.OpReboot),
 			route: "POST /ncn/HOST/reboot", command: "reboot", installs: 1, state: cordoned,
@@ -512,9 +513,9 @@ func TestAllEntriesRefuseAlike(t *testing.T) {
 		}},
 		"reboot with an image": {kind: lifecycle.Invalid, code: exitUsage, request: request{
 			verb: ncn.Reboot, options: []ncn.Option{ncn.Image(newImage.Path, newImage.Version)},
-			spec:    ncn.Spec{Op: ncn.OpReboot, Image: newImage},
-			route:   `POST /ncn/reboot {"hosts": ["HOST"], "imageId": "ncn-images/k8s/0.1.110"}`,
-			command: "reboot --image ncn-images/k8s:0.1.110",
+			spec:    ncn.Spec{Op: ncn.OpReboot, Image: &newImage},
+			route:   `POST /ncn/reboot {"hosts": ["HOST"], "imageId": "` + newImage.String() + `"}`,
+			command: "reboot --image " + newImage.String(),
 		}},
 		"wipe of a worker with pods": {kind: lifecycle.Precondition, code: exitRefused, request: request{
 			verb: ncn.Wipe, options: []ncn.Option{ncn.Worker}, spec: ncn.Spec{Op: ncn.OpWipe, Role: ncn.Worker},

@@ -113,10 +113,13 @@ func TestQuietReportsLongWaits(t *testing.T) {
 	began := time.Now()
 	for _, e := range []lifecycle.Event{
 		{Type: lifecycle.EventPlan, Summary: "ncn.validate"},
-		{Type: lifecycle.EventStep, Step: "validate"},
-		{Type: lifecycle.EventWait, Step: "validate", Detail: "a suite"},
-		{Type: lifecycle.EventWait, Step: "validate", Detail: "another suite", Time: began.Add(time.Minute)},
-		{Type: lifecycle.EventResult, Step: "validate", Outcome: lifecycle.OutcomeDone, Time: began.Add(time.Hour)},
+		{Type: lifecycle.EventStep, Step: "check-validate"},
+		{Type: lifecycle.EventWait, Step: "check-validate", Detail: "a suite"},
+		{Type: lifecycle.EventWait, Step: "check-validate", Detail: "another suite", Time: began.Add(time.Minute)},
+		{
+			Type: lifecycle.EventResult, Step: "check-validate", Outcome: lifecycle.OutcomeDone,
+			Time: began.Add(time.Hour),
+		},
 		{Type: lifecycle.EventEnd, State: lifecycle.StateDone, Time: began.Add(time.Hour)},
 	} {
 		if e.Time.IsZero() {
@@ -126,7 +129,7 @@ func TestQuietReportsLongWaits(t *testing.T) {
 		p.handleEvent(e)
 	}
 	p.close()
-	require.Regexp(t, `^\S+ ncn-w001 1/1 validate: waits for another suite\n$`, out.String())
+	require.Regexp(t, `^\S+ ncn-w001 1/1 check-validate: waits for another suite\n$`, out.String())
 }
 
 // A continued run may report the result of a step that another process has begun.

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Rebuilds a node with the eleven requests of the NCN lifecycle API, in their order. TOKEN is a bearer token with the scope admin.
 #
-#   TOKEN=… ./flow.sh http://127.0.0.1:8080 ncn-w001 ncn-images/k8s 0.1.110
+#   TOKEN=… ./flow.sh http://127.0.0.1:8080 ncn-w001 boot-images IMAGE_ID
 set -eu
 server=$1 node=$2
 image="{\"image\":{\"path\":\"$3\",\"version\":\"$4\"}}"

@@ -168,6 +168,7 @@ func refuseRebuildsOf(role lifecycle.Role) ncn.Check {
 	return ncn.Check{
 		Name: "join-action-" + string(role), Before: ncn.Planning, Applies: ncn.Always,
 		Ops: []ncn.Op{ncn.OpRebuild}, Roles: []lifecycle.Role{role},
+		OpsReason: "only a new system must join",
 		Run: func(context.Context, ncn.Task) error {
 			return lifecycle.Invalid.Errorf("no action joins a %s; add one with the phase join to the site file", role)
 		},

@@ -86,6 +86,7 @@ func (f *File) ncnConditions() (all []ncn.Condition) {
 type Limits struct {
 	Operations []ncn.Op         `json:"operations,omitempty"` // Default: all
 	Roles      []lifecycle.Role `json:"roles,omitempty"`      // Default: all
+	Waiver     ncn.WaiverRule   `json:"waiver,omitempty"`     // waivable or mandatory. Default: waivable
 }
 
 func (f *File) ncnActions() (all []ncn.Action) {
@@ -95,7 +96,8 @@ func (f *File) ncnActions() (all []ncn.Action) {
 			work = maintenance.Program(a.Program[0], a.Program[1:]...)
 		}
 		all = append(all, ncn.Action{
-			Name: a.Name, Phase: ncn.Phase(a.Phase), Applies: a.Applies, Ops: a.Operations, Roles: a.Roles, Do: work,
+			Name: a.Name, Phase: ncn.Phase(a.Phase), Applies: a.Applies, Ops: a.Operations, Roles: a.Roles,
+			Waiver: a.Waiver, Do: work,
 		})
 	}
 	return all
@@ -105,7 +107,7 @@ func (f *File) ncnChecks() (all []ncn.Check) {
 	for _, c := range f.Checks {
 		all = append(all, ncn.Check{
 			Name: c.Name, Before: c.Before, Applies: c.Applies, Ops: c.Operations, Roles: c.Roles,
-			Script: c.Run, On: c.Host, Timeout: c.Timeout.Duration,
+			Waiver: c.Waiver, Script: c.Run, On: c.Host, Timeout: c.Timeout.Duration,
 		})
 	}
 	return all

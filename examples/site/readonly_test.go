@@ -29,8 +29,8 @@ func TestReaderCannotKeepAnAdministratorFromANode(t *testing.T) {
 		ended := make(chan error)
 		go func() { ended <- jobs.Serve(ctx) }()
 		defer func() { stop(); <-ended }()
-		begin := func(verb ncn.Op) string {
-			id, err := jobs.Submit(ctx, ncn.Spec{Op: verb, Role: ncn.Worker, Hosts: []string{node}})
+		begin := func(verb ncn.Op, waive ncn.Waivers) string {
+			id, err := jobs.Submit(ctx, ncn.Spec{Op: verb, Role: ncn.Worker, Hosts: []string{node}, Waive: waive})
 			require.NoError(t, err, verb)
 			return rollout.RunID(id, node)
 		}
@@ -41,16 +41,16 @@ func TestReaderCannotKeepAnAdministratorFromANode(t *testing.T) {
 		}
 
 		w.FailGossTest(node, "clock")
-		validation := begin("validate")
+		validation := begin("validate", nil)
 		time.Sleep(30 * time.Minute)
 		require.Equal(t, lifecycle.StateOpen, status(validation).State)
 		boot := w.Machine(node).BootID()
-		rebuild := begin("rebuild")
+		rebuild := begin("rebuild", ncn.Waivers{"validate-before": "the rebuild is the repair"})
 		time.Sleep(25 * time.Minute)
 		require.NotEqual(t, boot, w.Machine(node).BootID())
 
 		time.Sleep(10 * time.Minute)
-		second := begin("validate")
+		second := begin("validate", nil)
 		time.Sleep(time.Minute)
 		require.NotEqual(t, validation, second)
 		require.Equal(t, lifecycle.StateOpen, status(rebuild).State, "the rebuild waits for the failing test")

@@ -482,8 +482,9 @@ func TestStorageScripts(t *testing.T) {
 		5*time.Millisecond, time.Millisecond
 	m := l.world.Machine("ncn-s001")
 	before := fakeaccess.MachineOf(m).ProbeSignature("/dev/sdg")
+	_, image := fakes.CSM16.NextImages()
 	require.NoError(t, ncn.Rebuild(contextWithTimeout(t), site.Host("ncn-s001"), ncn.Storage,
-		ncn.Image("ncn-images/ceph", "0.1.110")))
+		ncn.Image(image.Path, image.Version)))
 	require.Equal(t, 2, m.Generation())
 	require.Equal(t, before, fakeaccess.MachineOf(m).ProbeSignature("/dev/sdg"))
 	for _, what := range []string{"s3-balancer", "admin.conf", "ceph.conf", "spire-agent"} {

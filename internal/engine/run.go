@@ -172,9 +172,9 @@ func (d *driver) runSteps(ctx context.Context) error {
 }
 
 // repeatInheritedGuards repeats the steps that guard the step at index, if an earlier driver ran
-// them: their results may be days old.
+// them: their results may be days old. They also precede the other guards of that step.
 func (d *driver) repeatInheritedGuards(ctx context.Context, index int) error {
-	guarded := d.plan.Steps[index].ID
+	guarded := cmp.Or(d.plan.Steps[index].Guards, d.plan.Steps[index].ID)
 	if d.intents[guarded] {
 		return nil
 	}

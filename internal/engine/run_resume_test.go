@@ -71,6 +71,30 @@ func TestResumedRunRepeatsGuards(t *testing.T) {
 	}
 }
 
+func TestResumedRunKeepsTheOrderOfGuards(t *testing.T) {
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	var calls []string
+	newStep := func(id, guards string) lifecycle.Step {
+		return lifecycle.Step{ID: id, Effect: lifecycle.Read, Guards: guards, Do: func(ctx context.Context) error {
+			calls = append(calls, id)
+			if id == "second" {
+				interrupt()
+			}
+			return ctx.Err()
+		}}
+	}
+	p := &lifecycle.Plan{ID: "run", Kind: "toy", Target: "n1", Steps: []lifecycle.Step{
+		newStep("change", ""), newStep("first", "guarded"), newStep("second", "guarded"), newStep("guarded", ""),
+	}}
+	p.Steps[0].Effect = lifecycle.Idempotent
+	j := engine.WithJournal(journal.NewMemory())
+	require.Error(t, engine.Run(ctx, p, j))
+	calls = nil
+	require.NoError(t, engine.Resume(t.Context(), p.ID, plannerOf(p), j))
+	require.Equal(t, []string{"first", "second", "guarded"}, calls)
+}
+
 func TestOnlyAReadStepGuardsALaterStep(t *testing.T) {
 	for name, c := range map[string]struct {
 		effect lifecycle.Effect

@@ -115,7 +115,7 @@ func (h *hostRun) planAndRun(ctx context.Context) (again bool, err error) {
 	if err := h.checkMayStart(ctx); err != nil {
 		return false, err
 	}
-	planning, cancel := context.WithTimeout(ctx, lifecycle.DefaultStepTimeout)
+	planning, cancel := context.WithTimeout(ctx, orDefault(h.d.rollout.PlanTimeout, lifecycle.DefaultStepTimeout))
 	defer cancel()
 	p, err := h.makePlan(h.blockers.Attach(planning))
 	if outage, ok := errors.AsType[*journal.OutageError](err); ok { // without StateRefused

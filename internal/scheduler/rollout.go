@@ -23,7 +23,7 @@ import (
 // planKindOfJob returns the plan kind of a rollout's own run, whose steps are the hosts.
 func planKindOfJob(job Job) string { return journal.JobKindPrefix + cmp.Or(job.Kind, "rollout") }
 
-// pollTimeout limits one call of [Rollout.Unavailable] or [Rollout.Health].
+// pollTimeout limits one call of [Rollout.Unavailable] or [Rollout.Admit].
 const pollTimeout = 30 * time.Second
 
 // Rollout is the description of a rollout, and its identity in the journal. The rollout is a run,
@@ -422,6 +422,8 @@ func (d *driver) decideAndWait(ctx context.Context) lifecycle.State {
 		return lifecycle.StateOpen
 	case next.Done:
 		return next.State
+	case next.CheckHealth && d.pollHealthGate(ctx, next.Reasons):
+		return lifecycle.StateOpen // Health may have taken long, so everything is read again
 	}
 	if len(d.running) == 0 {
 		if err := d.rules.checkNeedsOtherDriver(&d.state, next); err != nil {
@@ -452,8 +454,7 @@ func (d *driver) callAdmitHook(ctx context.Context) {
 
 // applyDecision carries out a decision, and reports whether to decide again at once.
 func (d *driver) applyDecision(ctx context.Context, next Decision) bool {
-	now := d.Now()
-	d.state.updateDeadlineTimers(next, now)
+	d.state.updateDeadlineTimers(next, d.Now())
 	if next.Halt != "" {
 		d.recordHalt(ctx, next.Halt)
 		return d.stopCause == nil
@@ -474,8 +475,7 @@ func (d *driver) applyDecision(ctx context.Context, next Decision) bool {
 			return d.stopCause == nil
 		}
 	}
-	changed := next.CheckHealth && d.pollHealthGate(ctx, now)
-	return changed || len(next.Start) > 0
+	return len(next.Start) > 0
 }
 
 // callConfirmHookOnce calls Confirm if that is due, and reports whether hosts may start.
@@ -614,24 +614,6 @@ func (r *Rollout) fetchOutages(ctx context.Context, p rollout.Policy, s *State, 
 			h.Outage = nil
 		}
 	}
-}
-
-// pollHealthGate calls Health, and reports whether the answer has changed.
-func (d *driver) pollHealthGate(ctx context.Context, now time.Time) bool {
-	if since := now.Sub(d.healthAt); since >= 0 && since < d.pollInterval() {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
-	defer cancel()
-	said := ""
-	if err := guard.Call("Health", func() error { return d.rollout.Health(ctx) }); err != nil {
-		said = err.Error()
-	} else {
-		d.state.Healthy = d.rules.counts.nextWave
-	}
-	changed := said == "" || said != d.state.Unhealthy
-	d.healthAt, d.state.Unhealthy = d.Now(), said
-	return changed
 }
 
 func (d *driver) pollInterval() time.Duration {

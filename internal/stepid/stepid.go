@@ -37,9 +37,8 @@ const (
 // The return.
 const (
 	Rejoin      = "rejoin"
-	Validate    = "validate"
 	WaitHealthy = "wait-healthy"
-	Healthy     = "healthy"
+	Healthy     = CheckPrefix + "healthy"
 	Uncordon    = "uncordon"
 	Finish      = "finish"
 )

@@ -17,7 +17,7 @@ import (
 // A pod that is ending stays Ready for a while, and replaces nothing.
 func TestTerminatingPodIsNotReady(t *testing.T) {
 	c := stillCluster{pods: podsOf("StatefulSet/db@a"), owners: map[string]string{"db": `{"spec":{"replicas":1}}`}}
-	before, err := workload.Read(t.Context(), c, "a")
+	before, err := readWorkloads(t.Context(), c, "a")
 	require.NoError(t, err)
 	require.NoError(t, workload.Check(t.Context(), c, "a", before))
 	c.pods[0].Deleting = time.Now()
@@ -104,7 +104,7 @@ func TestEachExcuseForAMissingPodNeedsItsEvidence(t *testing.T) {
 		{"a DaemonSet has no size", csi, "", says(`{"status":{"numberReady":1}}`), lacks},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			before, err := workload.Read(t.Context(), stillCluster{pods: podsOf(tt.before)}, "a")
+			before, err := readWorkloads(t.Context(), stillCluster{pods: podsOf(tt.before)}, "a")
 			require.NoError(t, err)
 			owner := kube.Object{Meta: kube.Meta{UID: before[0].UID}, JSON: []byte(`{"spec":{"replicas":2}}`)}
 			now := &cluster{stillCluster: stillCluster{pods: podsOf(tt.after)}, owner: []kube.Object{owner}}
@@ -125,13 +125,13 @@ func TestReadRecordsOnlyWorkThatComesBack(t *testing.T) {
 	pods := podsOf("Node/static@a None/lone@a Job/once@a Custom/sick@a! Custom/far@b Custom/x@b Custom/x@a Custom/x@a")
 	pods[0].Annotations = map[string]string{"kubernetes.io/config.mirror": ""}
 	pods[1].Owners = nil
-	got, err := workload.Read(t.Context(), stillCluster{pods: pods}, "a")
+	got, err := readWorkloads(t.Context(), stillCluster{pods: pods}, "a")
 	require.NoError(t, err)
 	require.Len(t, got, 1)
 	require.Equal(t, []string{"a", "a", "b"}, got[0].On)
 	for _, listOfPods := range []int{1, 2} {
 		c := &faultyCluster{stillCluster: stillCluster{pods: pods}, Calls: stub.Calls{FailAt: listOfPods}}
-		_, err := workload.Read(t.Context(), c, "a")
+		_, err := readWorkloads(t.Context(), c, "a")
 		require.ErrorIs(t, err, stub.Fault)
 	}
 }
@@ -140,7 +140,7 @@ func TestReadRecordsOnlyWorkThatComesBack(t *testing.T) {
 func TestKindOfAnotherGroupIsACustomResource(t *testing.T) {
 	pods := podsOf("DaemonSet/x@a")
 	pods[0].Owners[0].APIVersion = "apps.kruise.io/v1alpha1"
-	before, err := workload.Read(t.Context(), stillCluster{pods: pods}, "a")
+	before, err := readWorkloads(t.Context(), stillCluster{pods: pods}, "a")
 	require.NoError(t, err)
 	pods[0].Node, pods[0].Conditions = "b", nil
 	require.ErrorIs(t, workload.Check(t.Context(), stillCluster{pods: pods}, "a", before), lifecycle.Precondition)
@@ -152,7 +152,7 @@ func TestSelectorHidesNoPodOfTheWorkload(t *testing.T) {
 	for uid, want := range map[string]map[string]string{"web-1": {"app": "web"}, "a later owner": nil} {
 		c := &faultyCluster{owner: []kube.Object{{Meta: kube.Meta{UID: uid}, JSON: spec}}}
 		c.pods = podsOf("ReplicaSet/web-1@a")
-		got, err := workload.Read(t.Context(), c, "a")
+		got, err := readWorkloads(t.Context(), c, "a")
 		require.NoError(t, err)
 		require.Equal(t, want, got[0].Labels, uid)
 	}

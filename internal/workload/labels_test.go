@@ -82,7 +82,7 @@ func TestLabelsShortenListsAndHideNoPod(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			old, now := newSelectingCluster(tt.before+others), newSelectingCluster(tt.after+others)
 			now.owners = old.owners
-			before, err := workload.Read(t.Context(), old, "a")
+			before, err := readWorkloads(t.Context(), old, "a")
 			require.NoError(t, err)
 			if err := workload.Check(t.Context(), now, "a", before); tt.isBack {
 				require.NoError(t, err)
@@ -103,7 +103,7 @@ func TestFullNodeIsReadThroughASlowClient(t *testing.T) {
 		}
 		c := newSelectingCluster(words.String())
 		c.latency = 3 * time.Second
-		all, err := workload.Read(t.Context(), c, "a")
+		all, err := readWorkloads(t.Context(), c, "a")
 		require.NoError(t, err)
 		require.Len(t, all, 110)
 		for _, w := range all {

@@ -81,19 +81,6 @@ func (w Workload) owns(pod kube.Pod) bool {
 	return o != nil && pod.Namespace == w.Namespace && o.UID == w.UID && o.Kind == w.Kind && o.Name == w.Name
 }
 
-// Read returns the controllers of the ready pods on a node. Jobs, static pods and pods
-// without a controller are left out, because nothing keeps up their number.
-//
-// Errors: Timeout when the server could not be reached for a minute, and those of the API.
-func Read(ctx context.Context, api kube.API, node string) (all []Workload, err error) {
-	read := func(ctx context.Context) (_ bool, _ string, err error) {
-		all, err = newPodCensus(api, node).readWorkloads(ctx)
-		return err == nil, "", err
-	}
-	err = lifecycle.Wait(ctx, "the Kubernetes API to answer", 2*time.Second, time.Minute, read)
-	return all, lifecycle.Wrap(err, node)
-}
-
 // Check returns nil if the workloads that [Read] has found on the node have as
 // many ready pods again. These pods are not waited for:
 //
@@ -161,9 +148,9 @@ func (c podCensus) splitPods(ctx context.Context, w Workload) (ready, unready []
 	}
 	pods, err := c.listLivePods(ctx, q)
 	for _, pod := range pods {
-		switch isReady, _ := pod.Ready(); {
+		switch {
 		case !w.includes(pod):
-		case isReady:
+		case isReady(pod):
 			ready = append(ready, pod)
 		default:
 			unready = append(unready, pod)
@@ -202,20 +189,27 @@ func (c podCensus) readWorkloads(ctx context.Context) ([]Workload, error) {
 
 func listOwnersOfReadyPods(pods []kube.Pod) (all []Workload) {
 	for _, pod := range pods {
-		owner := pod.ControlledBy()
-		isReady, _ := pod.Ready()
-		if !isReady || owner == nil || owner.Kind == "Job" || pod.IsMirror() {
+		owner := ownerOf(pod)
+		if !isReady(pod) || owner.Kind == "" || owner.Kind == "Job" || pod.IsMirror() {
 			continue
 		}
-		if slices.ContainsFunc(all, func(w Workload) bool { return w.owns(pod) }) {
-			continue
+		if !slices.ContainsFunc(all, func(w Workload) bool { return w.owns(pod) }) {
+			all = append(all, owner)
 		}
-		all = append(all, Workload{
-			Namespace: pod.Namespace, APIVersion: owner.APIVersion, Kind: owner.Kind, Name: owner.Name, UID: owner.UID,
-			Deployment: deploymentOf(pod),
-		})
 	}
 	return all
+}
+
+// ownerOf returns the zero Workload for a pod without a controller.
+func ownerOf(pod kube.Pod) Workload {
+	owner := pod.ControlledBy()
+	if owner == nil {
+		return Workload{}
+	}
+	return Workload{
+		Namespace: pod.Namespace, APIVersion: owner.APIVersion, Kind: owner.Kind, Name: owner.Name, UID: owner.UID,
+		Deployment: deploymentOf(pod),
+	}
 }
 
 func (c podCensus) listNodesOf(pods []kube.Pod) []string {

@@ -118,7 +118,7 @@ func TestWorkIsBackOnlyWithItsPods(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			before, err := workload.Read(t.Context(), stillCluster{pods: podsOf(tt.before)}, "a")
+			before, err := readWorkloads(t.Context(), stillCluster{pods: podsOf(tt.before)}, "a")
 			require.NoError(t, err)
 			now := stillCluster{
 				pods: podsOf(tt.after), owners: map[string]string{tt.owner: tt.size}, cordoned: tt.cordoned,
@@ -130,4 +130,9 @@ func TestWorkIsBackOnlyWithItsPods(t *testing.T) {
 			}
 		})
 	}
+}
+
+func readWorkloads(ctx context.Context, api kube.API, node string) ([]workload.Workload, error) {
+	baseline, err := workload.Read(ctx, api, node)
+	return baseline.Workloads, err
 }

@@ -46,8 +46,8 @@ type Policy struct {
 	Windows []Window `json:"windows,omitempty"`
 	// NotBefore is the earliest start of the first host. Default: at once.
 	NotBefore time.Time `json:"notBefore,omitzero"`
-	// HealthDeadline limits the wait for [Rollout.Health] between two waves; after that the rollout
-	// halts. Default: [DefaultHealthDeadline].
+	// HealthDeadline limits the wait for [Rollout.Health] between two waves, from its first
+	// failure on; after that the rollout halts. Default: [DefaultHealthDeadline].
 	HealthDeadline time.Duration `json:"healthDeadline,omitempty"`
 	// OutageDeadline limits how long outages from [Rollout.Unavailable] can block every host; after
 	// that the rollout halts. Default: [DefaultOutageDeadline].

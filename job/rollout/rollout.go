@@ -29,7 +29,7 @@ func IsJobPhase(host string) bool { return host == BeforeJob || host == AfterJob
 // host, the job waits, and tells its observers the ID of that run.
 //
 // Hosts, Plan and Planner are required. The functions are called concurrently, except Unavailable,
-// Health, Admit and Conclude, which a single goroutine calls.
+// Health, Admit and Conclude, which are called one at a time.
 type Rollout struct {
 	// ReadOnly declares that the hosts' plans only read, so that the rollout claims no host.
 	// A plan that writes still locks its host.
@@ -76,7 +76,8 @@ type Rollout struct {
 	// Unavailable fails, no host is started. Default: all hosts are available.
 	Unavailable func(ctx context.Context) ([]lifecycle.Outage, error)
 	// Health returns nil when the next wave may begin. Health is called between waves, at every
-	// poll. Default: no health check.
+	// poll. Only a stop or a request ends its context, so Health must limit each of its checks.
+	// Default: no health check.
 	Health func(ctx context.Context) error
 	// Admit is called before every decision, and at least once per PollInterval. Admit may set
 	// Deferred on waiting hosts, so that later hosts start first. A schedule is estimated
@@ -85,6 +86,8 @@ type Rollout struct {
 	// Conclude interprets the run of a host that has ended, before the result is recorded in p.
 	// Conclude does no I/O. Default: the state of the run is the result.
 	Conclude func(p Progress, run journal.Status) Conclusion
+	// PlanTimeout limits one call of Plan or Replan. Default: [lifecycle.DefaultStepTimeout].
+	PlanTimeout time.Duration
 	// PollInterval is the polling interval for Unavailable, Health and the journal's requests.
 	// Default: [DefaultPollInterval].
 	PollInterval time.Duration

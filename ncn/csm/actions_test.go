@@ -1,6 +1,7 @@
 package csm_test
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"testing"
@@ -43,8 +44,24 @@ func runOnWorkers(t *testing.T, name string, workers int, test func(*testing.T, 
 	})
 }
 
-// runAction plans an action of the platform, and runs its steps.
+// waitForCheck waits for a check with the fixture's task, as the only check of a validation.
+func (f *workerFixture) waitForCheck(ctx context.Context, check ncn.Check) error {
+	site := *f.site
+	site.Platform, site.Kube = ncn.Platform{}, nil
+	site.Checks = []ncn.Check{{
+		Name: check.Name, Timeout: check.Timeout,
+		Run: func(ctx context.Context, _ ncn.Task) error { return check.Run(ctx, f.task) },
+	}}
+	return ncn.Validate(ctx, site.Host(worker))
+}
+
+// runAction plans an action of the platform, and runs its steps. The name may also be a check's.
 func (f *workerFixture) runAction(ctx context.Context, name string) error {
+	for _, check := range f.site.Platform.Checks {
+		if check.Name == name {
+			return f.waitForCheck(ctx, check)
+		}
+	}
 	actions := f.site.Platform.Actions
 	work := actions[slices.IndexFunc(actions, func(a ncn.Action) bool { return a.Name == name })].Do
 	facts, err := work.Plan(ctx, f.task)
@@ -90,7 +107,8 @@ func TestWaitsForCFS(t *testing.T) {
 		runOnWorkers(t, name, 1, func(_ *testing.T, f *workerFixture) {
 			f.site.Timeouts.Configuration = time.Minute
 			f.setComponent(c.is)
-			f.requireKind(c.before, "cfs-idle")
+			err := cmp.Or(f.runAction(f.t.Context(), "cfs-idle"), f.runAction(f.t.Context(), "cfs-failed"))
+			require.Equal(f.t, c.before, lifecycle.KindOf(err))
 			f.requireKind(c.after, "configured")
 		})
 	}
@@ -114,35 +132,6 @@ func TestWaitForCFSEndsWithTheSession(t *testing.T) {
 			began := time.Now()
 			f.requireKind("", action)
 			require.Equal(t, time.Minute, time.Since(began))
-		})
-	}
-}
-
-func TestKeyPods(t *testing.T) {
-	ready := []kube.Condition{{Type: "Ready", Status: "True"}}
-	for name, c := range map[string]struct {
-		name, node string
-		phase      kube.Phase
-		conditions []kube.Condition
-		want       lifecycle.Kind
-	}{
-		"started":    {"a-speaker", worker, kube.Running, ready, ""},
-		"pending":    {"a-speaker", worker, kube.Pending, nil, lifecycle.Timeout},
-		"failed":     {"an-etcd", worker, kube.Failed, nil, lifecycle.Timeout},
-		"not ready":  {"an-etcd", worker, kube.Running, nil, lifecycle.Timeout},
-		"completed":  {"an-etcd", worker, kube.Succeeded, nil, ""},
-		"elsewhere":  {"an-etcd", "ncn-w002", kube.Pending, nil, ""},
-		"no key pod": {"web", worker, kube.Pending, nil, ""},
-	} {
-		runOnWorkers(t, name, 2, func(t *testing.T, f *workerFixture) {
-			pod := kube.Pod{Meta: kube.Meta{Namespace: "services", Name: c.name}, Node: c.node}
-			f.Kubernetes().AddPod(pod)
-			f.Kubernetes().ChangePod(pod.Ref(), func(p *kube.Pod) { p.Phase, p.Conditions = c.phase, c.conditions })
-			err := f.runAction(t.Context(), "key-pods")
-			require.Equal(t, c.want, lifecycle.KindOf(err), "%v", err)
-			if err != nil {
-				require.ErrorContains(t, err, "services/"+c.name)
-			}
 		})
 	}
 }
@@ -274,7 +263,7 @@ func TestPreRebuildDetectsEachFault(t *testing.T) {
 		},
 		"the configuration has failed": {func(f *workerFixture) {
 			f.setComponent(csm.Component{Status: csm.FailedConfig, Enabled: true, Desired: "site", Errors: 4})
-		}, lifecycle.Incomplete, "4 attempts"},
+		}, lifecycle.Precondition, "4 attempts"},
 	} {
 		runOnWorkers(t, name, 3, func(t *testing.T, f *workerFixture) {
 			c.spoil(f)

@@ -1,6 +1,7 @@
 package csm
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -116,38 +117,40 @@ func (p *plugin) checkConfigurationExists(ctx context.Context, t ncn.Task) error
 	return p.checkConfiguration(ctx, t.Node, t.Spec.Configuration)
 }
 
-// checkCFSNotFailed refuses the reboot of a node whose configuration would probably fail again
-// (docs-csm, Reboot_NCNs.md and ncn-reboot-common.yaml).
+// checkCFSNotFailed refuses a node whose configuration would probably fail again after its boot
+// (docs-csm, Reboot_NCNs.md and ncn-reboot-common.yaml). A repair or another configuration may cure
+// it.
 func (p *plugin) checkCFSNotFailed(ctx context.Context, t ncn.Task) error {
-	c, _ := p.readComponent(ctx, t.Node) // the run waits for CFS
-	if c.Desired == "" || c.Status != FailedConfig || !t.Outline.Boots || isWaived(t, waiveConfigured) {
+	if t.Broken || isWaived(t, waiveConfigured) {
 		return nil
 	}
-	return fmt.Errorf("%w; to try again at the boot: cray cfs components update %s --enabled false --error-count 0",
-		errConfigurationFailed(t.Node, c), t.Node.XName)
+	c, err := p.readComponent(ctx, t.Node)
+	if err != nil && t.Before == ncn.Outage { // planning goes on, because the run waits for CFS
+		return err
+	}
+	mayBeCured := cmp.Or(t.Spec.Configuration, c.Desired) != c.Desired
+	if c.Desired == "" || c.Status != FailedConfig || mayBeCured {
+		return nil
+	}
+	return ncn.Permanent(fmt.Errorf(
+		"%w; to try again at the next boot: cray cfs components update %s --enabled false --error-count 0",
+		errConfigurationFailed(t.Node, c), t.Node.XName))
 }
 
-// waitUntilCFSIdle waits until CFS is not configuring a worker that serves.
-func (p *plugin) waitUntilCFSIdle(t ncn.Task) []lifecycle.Step {
-	if !preparesErasing(t) || t.Broken || isWaived(t, waiveConfigured) {
+// checkCFSIdle refuses while CFS is configuring a node that serves.
+func (p *plugin) checkCFSIdle(ctx context.Context, t ncn.Task) error {
+	if t.Broken || isWaived(t, waiveConfigured) {
 		return nil
 	}
-	site := t.Host.Site()
-	return wait{"the configuration of " + t.Node.XName, adviceForCFS(t.Node), configurationTimeout(site)}.step(site,
-		lifecycle.Step{
-			Summary: "wait until the configuration of " + t.Node.Name + " has settled",
-			Help:    "Check the node with cray cfs components describe, and configure it again.",
-		},
-		func(ctx context.Context) (bool, string, error) {
-			switch c, err := p.readComponent(ctx, t.Node); {
-			case err != nil || c.Desired == "":
-				return err == nil, "", err
-			case c.Status == FailedConfig:
-				return false, "", errConfigurationFailed(t.Node, c)
-			default:
-				return !c.Enabled || c.Status != Configuring, "its configuration " + c.Desired + " is pending", nil
-			}
-		})
+	switch c, err := p.readComponent(ctx, t.Node); {
+	case lifecycle.KindOf(err).Temporary():
+		return err
+	case err != nil || c.Desired == "":
+		return ncn.Permanent(err)
+	case c.Enabled && c.Status == Configuring:
+		return lifecycle.Precondition.Errorf("its configuration %s is pending; %s", c.Desired, adviceForCFS(t.Node))
+	}
+	return nil
 }
 
 // isConfiguredAfterBoot reports whether the run waits for CFS. Like CSM, it does not for a new
@@ -244,7 +247,10 @@ func (e earlyCFSDisabling) Steps(t ncn.Task, _ json.RawMessage) (steps, final []
 // planDesiredConfiguration reports whether the plan has no boot that would apply the spec's
 // configuration.
 func (p *plugin) planDesiredConfiguration(ctx context.Context, t ncn.Task) (bool, error) {
-	return t.Spec.Configuration != "" && !t.Outline.Boots, p.checkConfigurationExists(ctx, t)
+	if t.Outline.Boots {
+		return false, nil
+	}
+	return t.Spec.Configuration != "", p.checkConfigurationExists(ctx, t)
 }
 
 func (p *plugin) setDesiredConfiguration(t ncn.Task) []lifecycle.Step {
@@ -259,15 +265,6 @@ func (p *plugin) setDesiredConfiguration(t ncn.Task) []lifecycle.Step {
 		},
 		Do: func(ctx context.Context) error { return p.setDesired(ctx, t.Node, name, true) },
 	}}
-}
-
-// planConfigurationWait refuses a wait that could see the old system's status.
-func (p *plugin) planConfigurationWait(ctx context.Context, t ncn.Task) (bool, error) {
-	if isWaived(t, disabling) || isWaived(t, earlyDisabling) {
-		return false, lifecycle.Invalid.Errorf("the wait needs %s and %s; to go on without CFS, waive %s instead",
-			disabling, earlyDisabling, waiveConfigured)
-	}
-	return p.isConfiguredAfterBoot(ctx, t)
 }
 
 // waitUntilConfigured waits until CFS has configured the node's present system.

@@ -24,15 +24,16 @@
 //
 // # Checks
 //
-// Each check and action can be waived by its name: see [ncn.Waive].
+// docs/actions.md tells when each check is asked, and whether [ncn.Waive] can name it.
 //
 //	cfs-configuration    CFS has the configuration of the spec
-//	cfs-failed           before a reboot, the node's configuration has not failed
-//	dvs, iscsi-targets   two other workers can serve the compute nodes
-//	other-servers        they still can after the drain
+//	cfs-failed           the node's configuration has not failed, unless the spec has another one
+//	cfs-idle             CFS is not configuring the node
+//	dvs, iscsi-targets   two other workers can serve the compute nodes, also after the drain
 //	iscsi-clients        all clients answer, and have another path; its waiver leaves out the others
 //	dvs-removal          an image of 1.7 takes no root file system away from compute nodes
 //	hooks                the site has no Argo Hook of its own, which no run would execute
+//	image-release        the image is of no older release than the node runs, except in a rollback
 //	image-role           the image was not made for another role
 //	release-upgrade      HPE's scripts have prepared the cluster for the image's release
 //	etcd-clusters        no EtcdCluster object would stop working with the image
@@ -42,15 +43,17 @@
 //
 // # Actions
 //
+// Only these actions can be waived: image-cleanup, nexus-images, worker-prechecks, projection,
+// configured, docs, kubernetes-release and storage-release.
+//
 // Before the outage:
 //
 //	iuf-label            refuses a Node with iuf-prevent-rollout or iuf-prevent-reboot
 //	first-master         promotes another master: the first one would create a new cluster
-//	join-command         renews the command to join Kubernetes; its waiver covers join-command-again
+//	join-command         renews the command to join Kubernetes
 //	keep-osds            sets wipe-ceph-osds=no, and takes Ceph's bootstrap out of runcmd
 //	image-cleanup        removes unused images from a storage node
 //	nexus-images         makes sure that the other workers have Nexus's images
-//	cfs-idle             waits until CFS is not configuring the worker
 //	worker-prechecks     runs prechecks_for_worker_reboots
 //	cfs-disable-early    is cfs-disable before an erasing, and for a reboot without a BMC
 //
@@ -74,7 +77,6 @@
 //	desired-configuration
 //	                     sets the spec's configuration on a node that does not boot again
 //	configured           waits for CFS; its waiver covers all cfs-* except cfs-configuration
-//	key-pods             waits for a worker's pods of etcd and MetalLB
 //	docs                 installs docs-csm, or the file of [ncn.Spec.Docs]
 //	iscsi-target         waits for a worker's LUNs
 //	iscsi-login          logs the clients in again; first out, if the run only finishes a rebuild
@@ -87,8 +89,8 @@
 // # Tests
 //
 // The suites of csm-testing run over SSH, as installed on the node. Tests of the switches get the
-// password [SwitchAdmin] on standard input. Two tests fail for a cordon: that of all Nodes, and
-// that of Istio's gateways. They count as skipped if Kubernetes shows no other cause.
+// password [SwitchAdmin] on standard input. Tests of the cluster's pods and Nodes count only after
+// the uncordon, and are excused if other nodes that are out explain them. See docs/csm.md.
 //
 // # Clients
 //

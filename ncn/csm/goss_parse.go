@@ -84,7 +84,7 @@ func parseGoss(text []byte, secret lifecycle.Secret) ([]ncn.Test, error) {
 }
 
 func (r gossResult) toTest(clean func(string) string) ncn.Test {
-	var parts []string
+	parts := make([]string, 0, 3)
 	for _, part := range []string{r.Type, r.ID, r.Property} {
 		if part = printable.SanitizeLine(clean(part), maxResource); part != "" {
 			parts = append(parts, part)

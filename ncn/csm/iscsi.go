@@ -55,7 +55,7 @@ func isISCSIUnused(ctx context.Context, worker machine, targets []iscsiTarget) (
 }
 
 func needsISCSILogout(ctx context.Context, t ncn.Task) (bool, error) {
-	if !t.Outline.Erases || isWaived(t, "iscsi-logout") {
+	if !t.Outline.Erases {
 		return false, nil
 	}
 	return mayHaveISCSIClients(ctx, t)
@@ -64,19 +64,19 @@ func needsISCSILogout(ctx context.Context, t ncn.Task) (bool, error) {
 // needsISCSIRenewal reports whether the run brings a new installation into service without logging
 // the clients out before its boot. Their sessions may then be older than the installation.
 func needsISCSIRenewal(t ncn.Task) bool {
-	if isWaived(t, "iscsi-logout") {
-		return false
-	}
 	if t.Outline.Erases {
 		return !t.Outline.TurnsOff
 	}
 	return followsInstallation(t) && (t.Op.Rebuilds() || t.Op == ncn.OpPostRebuildKube)
 }
 
-// checkISCSIClientsAnswer refuses an installation after which a client would keep a stale session,
-// because it does not answer, or cannot do without the worker.
-func (p *plugin) checkISCSIClientsAnswer(ctx context.Context, t ncn.Task) error {
-	if isNeeded, err := needsISCSILogout(ctx, t); !isNeeded || err != nil {
+// checkISCSIClientsCanFailOver refuses while a client cannot do without the worker, or does not
+// answer. A worker that is down can only be missed by the logout before its installation.
+func (p *plugin) checkISCSIClientsCanFailOver(ctx context.Context, t ncn.Task) error {
+	if !t.Outline.Erases && !t.Outline.Serves {
+		return nil
+	}
+	if hasClients, err := mayHaveISCSIClients(ctx, t); !hasClients || err != nil {
 		return err
 	}
 	view, err := p.readISCSI(ctx, machineOf(t))
@@ -88,7 +88,7 @@ func (p *plugin) checkISCSIClientsAnswer(ctx context.Context, t ncn.Task) error 
 		return err
 	}
 	if silent := view.describeSilentClients(replies); len(silent) > 0 {
-		return lifecycle.Precondition.Errorf("iSCSI clients cannot be logged out, because they do not answer SSH from "+
+		return lifecycle.Precondition.Errorf("iSCSI clients may depend on the worker, and do not answer SSH from "+
 			"a master: %s; %s", joinReasons(silent), adviceForClients)
 	}
 	var refusals []string
@@ -98,7 +98,7 @@ func (p *plugin) checkISCSIClientsAnswer(ctx context.Context, t ncn.Task) error 
 		}
 	}
 	if len(refusals) > 0 {
-		return lifecycle.Precondition.Errorf("iSCSI clients would lose their root file systems by a logout: %s; "+
+		return lifecycle.Precondition.Errorf("iSCSI clients would lose their root file systems with the worker: %s; "+
 			"see iscsiadm -m session and multipath -ll there; %s", joinReasons(refusals), adviceForClients)
 	}
 	return nil

@@ -124,7 +124,7 @@ func TestISCSISessionsAreRenewedInTime(t *testing.T) {
 					if testFails {
 						s.FailGossTest("ncn-w002", "clock-skew")
 					}
-					err := ncn.Rebuild(t.Context(), s.worker, ncn.Worker)
+					err := ncn.Rebuild(t.Context(), s.worker, ncn.Worker, ncn.Waive("validate-before", "test"))
 					require.Equal(t, testFails, err != nil, err)
 					require.Equal(t, []bool{false, true}, wasUp)
 					s.requireAllLoggedIn()
@@ -148,12 +148,18 @@ func TestSeparateVerbsRenewISCSISessions(t *testing.T) {
 	})
 }
 
-func TestWaivedISCSILogoutLeavesStaleSessions(t *testing.T) {
+func removeAction(site *ncn.Site, name string) {
+	site.Platform.Actions = slices.DeleteFunc(site.Platform.Actions, func(a ncn.Action) bool { return a.Name == name })
+}
+
+func TestRebuildWithoutISCSILogoutLeavesStaleSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(fakes.Layout{Masters: 1, Workers: 3})
 		w.EnableISCSIProjection("ncn-w001", "ncn-w002", "ncn-w003")
-		waiver := ncn.Waive("iscsi-logout", "test")
-		require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-w002"), ncn.Worker, waiver))
+		site, waiver := w.Site(), ncn.Waive("iscsi-logout", "test")
+		require.ErrorIs(t, ncn.Rebuild(t.Context(), site.Host("ncn-w002"), ncn.Worker, waiver), lifecycle.Invalid)
+		removeAction(site, "iscsi-logout")
+		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("ncn-w002"), ncn.Worker))
 		require.Len(t, w.Check(), 1)
 		require.Equal(t, []string{"ncn-w001", "ncn-w003"}, w.ISCSIClient(fakes.ApplicationNode).Targets())
 	})
@@ -161,8 +167,10 @@ func TestWaivedISCSILogoutLeavesStaleSessions(t *testing.T) {
 
 func TestRebootLeavesISCSISessionsAlone(t *testing.T) {
 	onISCSISite(t, fakes.Layout{}, func(t *testing.T, s *iscsiSite) {
+		s.site.NewID = nil
 		s.ISCSIClient(s.clients[0]).SetHung(true)
-		require.NoError(t, ncn.Reboot(t.Context(), s.worker))
+		require.ErrorContains(t, ncn.Reboot(t.Context(), s.worker), s.clients[0])
+		require.NoError(t, ncn.Reboot(t.Context(), s.worker, ncn.Waive("iscsi-clients", "test")))
 		require.False(t, slices.ContainsFunc(s.Calls(), func(c fakes.Call) bool { return c.By.Step == "iscsi-logout" }))
 		s.requireAllLoggedIn()
 	})
@@ -370,13 +378,13 @@ func TestWorkerThatAClientCannotSpareIsRefused(t *testing.T) {
 }
 
 func TestUpgradeWithoutLoginsLeavesTheLastPath(t *testing.T) {
-	upgrade := func(s *iscsiSite, waiver string) error {
+	upgrade := func(s *iscsiSite, waiver ncn.Option) error {
 		image, _ := s.Release().NextImages()
-		return ncn.Upgrade(s.t.Context(), s.site, s.workers, ncn.Image(image.Path, image.Version),
-			ncn.Waive(waiver, "test"))
+		return ncn.Upgrade(s.t.Context(), s.site, s.workers, ncn.Image(image.Path, image.Version), waiver)
 	}
 	onISCSISite(t, fakes.Layout{Release: fakes.CSM16}, func(t *testing.T, s *iscsiSite) {
-		require.ErrorContains(t, upgrade(s, "iscsi-login"), s.clients[0])
+		removeAction(s.site, "iscsi-login")
+		require.ErrorContains(t, upgrade(s, nil), s.clients[0])
 		require.Equal(t, []string{"ncn-w003"}, s.ISCSIClient(s.clients[0]).Targets())
 		require.Equal(t, 1, s.Machine("ncn-w003").Generation())
 	})
@@ -386,7 +394,7 @@ func TestUpgradeWithoutLoginsLeavesTheLastPath(t *testing.T) {
 			s.ISCSIClient(s.stale).SetHung(c.By.Step == "iscsi-login")
 			return nil
 		}, nil)
-		require.NoError(t, upgrade(s, "iscsi-clients"))
+		require.NoError(t, upgrade(s, ncn.Waive("iscsi-clients", "test")))
 		require.Contains(t, s.runScript("ncn-w003", "csm.iscsi-target"), s.stale)
 	})
 }

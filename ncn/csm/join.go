@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -17,7 +16,7 @@ import (
 // renews the command before the erasing, which proves that it can, and again before the boot.
 
 func (p *plugin) renewJoinCommand(t ncn.Task) []lifecycle.Step {
-	if !t.Outline.Erases || isWaived(t, stepid.JoinCommand) {
+	if !t.Outline.Erases {
 		return nil
 	}
 	return []lifecycle.Step{{

@@ -108,7 +108,9 @@ func (p *plugin) checkPromotionCandidate(ctx context.Context, master machine) er
 	}
 	builtIn := *master.site
 	builtIn.Checks = nil // those may wait for this very rebuild
-	return ncn.IsBack(ctx, builtIn.Host(master.Name))
+	builtIn.Platform.Tests = nil
+	const reason = "the first master needs only its control plane"
+	return ncn.IsBack(ctx, builtIn.Host(master.Name), ncn.Waive("daemonsets", reason), ncn.Waive("static-pods", reason))
 }
 
 // readEtcdPeers is [ncn.Platform].EtcdPeers. A master that boots expects exactly these members.

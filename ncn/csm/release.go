@@ -1,6 +1,7 @@
 package csm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -63,6 +64,40 @@ func (p *plugin) releaseOfNewImage(ctx context.Context, t ncn.Task) (int, error)
 		return 0, nil
 	}
 	return p.releaseOf(ctx, t.Outline.To)
+}
+
+// checkImageIsNotOlder refuses an image of an earlier release than the node's, because neither
+// Kubernetes nor Ceph supports a downgrade. A rollback returns to an image that the node has run.
+func (p *plugin) checkImageIsNotOlder(ctx context.Context, t ncn.Task) error {
+	next, err := p.releaseOfNewImage(ctx, t)
+	if err != nil || next == 0 || t.Op == ncn.OpRollback {
+		return err
+	}
+	now, err := p.releaseOf(ctx, t.Outline.From)
+	if err == nil && now == 0 {
+		now, err = p.oldestReleaseOfPeers(ctx, machineOf(t), next)
+	}
+	if err == nil && next < now {
+		return lifecycle.Precondition.Errorf("the image %s is of an older release than CSM 1.%d, which is installed; "+
+			"give a newer image, or undo an upgrade with rollback", t.Outline.To, now)
+	}
+	return err
+}
+
+// oldestReleaseOfPeers returns the oldest known release that the other nodes of the role run, or 0.
+// The search stops at the release enough.
+func (p *plugin) oldestReleaseOfPeers(ctx context.Context, m machine, enough int) (oldest int, err error) {
+	peers, err := m.listPeers(ctx, m.Role)
+	for _, peer := range peers {
+		image, _ := peer.runningImage(ctx) // a node that does not answer tells nothing
+		switch release, err := p.releaseOf(ctx, image); {
+		case err != nil, release > 0 && release <= enough:
+			return release, err
+		case release > 0:
+			oldest = min(cmp.Or(oldest, release), release)
+		}
+	}
+	return oldest, cmp.Or(err, ctx.Err())
 }
 
 // checkImageRole refuses a new image that was customized for the other role. Only the image of

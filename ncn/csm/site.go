@@ -62,7 +62,8 @@ func NewServices(cfg Config) Services {
 }
 
 // Configure makes site a CSM site: it replaces Installer and Platform, without I/O. The package's
-// documentation lists the actions and checks.
+// documentation lists the actions and checks. Set site.Timeouts first: the checks take theirs from
+// it.
 func Configure(site *ncn.Site, services Services) {
 	p := &plugin{Services: services, joinRenewal: make(chan struct{}, 1)}
 	if services.Inventory != nil {
@@ -70,7 +71,7 @@ func Configure(site *ncn.Site, services Services) {
 	}
 	site.Installer = nil
 	site.Platform = ncn.Platform{
-		Tests: goss{}, Layout: layoutOf, IdentityFile: "/etc/cray/xname",
+		Tests: goss{p}, Layout: layoutOf, IdentityFile: "/etc/cray/xname",
 		CheckSpec: p.checkSpec, Note: p.note, Ping: p.ping,
 	}
 	if services.BSS != nil {
@@ -81,7 +82,7 @@ func Configure(site *ncn.Site, services Services) {
 		site.Platform.EtcdPeers = p.readEtcdPeers
 	}
 	site.Platform.Actions = p.actions()
-	site.Platform.Checks = p.checks()
+	site.Platform.Checks = p.checks(site)
 }
 
 // plugin has the actions and checks of one site.
@@ -102,90 +103,57 @@ func (p *plugin) actions() (all []ncn.Action) {
 		anyRole         []lifecycle.Role
 		phase           ncn.Phase
 	)
-	addIf := func(hasService bool) func(string, ncn.Work, []lifecycle.Role, ...ncn.Op) {
-		return func(name string, do ncn.Work, roles []lifecycle.Role, ops ...ncn.Op) {
+	const must, may = ncn.Mandatory, ncn.Waivable
+	addIf := func(hasService bool) func(ncn.WaiverRule, string, ncn.Work, []lifecycle.Role, ...ncn.Op) {
+		return func(waiver ncn.WaiverRule, name string, do ncn.Work, roles []lifecycle.Role, ops ...ncn.Op) {
 			if hasService {
-				all = append(
-					all,
-					ncn.Action{Name: name, Phase: phase, Applies: ncn.Always, Ops: ops, Roles: roles, Do: do},
-				)
+				all = append(all, ncn.Action{
+					Name: name, Phase: phase, Applies: ncn.Always, Ops: ops, Roles: roles, Waiver: waiver, Do: do,
+				})
 			}
 		}
 	}
 	add, withBSS, withCFS, withCPS := addIf(true), addIf(p.BSS != nil), addIf(p.CFS != nil), addIf(p.CPS != nil)
 
 	phase = ncn.BeforeOutage
-	add("iuf-label", exclusion{}, kubernetes)
-	withBSS(stepid.FirstMaster, when(p.mayNeedPromotion, p.promoteOtherMaster), masters, rebuild)
-	withBSS(stepid.JoinCommand, work(p.renewJoinCommand), kubernetes, rebuild)
-	withBSS("keep-osds", work(p.disableClusterBootstrap), storage, rebuild)
-	add("image-cleanup", when(servesWith(featureImageCleanup), cleanUpImages), storage, rebuild)
-	add("nexus-images", withFacts(readNexusImages, p.pullNexusImages), workers, rebuild)
-	withCFS("cfs-idle", work(p.waitUntilCFSIdle), workers, rebuild)
-	add("worker-prechecks", when(servesWith(featurePrechecks), runWorkerPrechecks), workers)
-	withCFS(earlyDisabling, earlyCFSDisabling{p}, anyRole, rebuild, reboot)
+	add(must, "iuf-label", exclusion{}, kubernetes)
+	withBSS(must, stepid.FirstMaster, when(p.mayNeedPromotion, p.promoteOtherMaster), masters, rebuild)
+	withBSS(must, stepid.JoinCommand, work(p.renewJoinCommand), kubernetes, rebuild)
+	withBSS(must, "keep-osds", work(p.disableClusterBootstrap), storage, rebuild)
+	add(may, "image-cleanup", when(servesWith(featureImageCleanup), cleanUpImages), storage, rebuild)
+	add(may, "nexus-images", withFacts(readNexusImages, p.pullNexusImages), workers, rebuild)
+	add(may, "worker-prechecks", when(servesWith(featurePrechecks), runWorkerPrechecks), workers)
+	withCFS(must, earlyDisabling, earlyCFSDisabling{p}, anyRole, rebuild, reboot)
 
 	phase = ncn.Off
-	withCFS(disabling, when(p.isConfiguredAfterBoot, p.disableCFS), anyRole, rebuild, reboot)
-	withBSS(stepid.JoinCommandAgain, work(p.renewJoinCommand), kubernetes, rebuild)
-	add("iscsi-logout", when(needsISCSILogout, p.logOutISCSIClients), workers)
+	withCFS(must, disabling, when(p.isConfiguredAfterBoot, p.disableCFS), anyRole, rebuild, reboot)
+	withBSS(must, stepid.JoinCommandAgain, work(p.renewJoinCommand), kubernetes, rebuild)
+	add(must, "iscsi-logout", when(needsISCSILogout, p.logOutISCSIClients), workers)
 
 	phase = ncn.Restored
-	add("site-network", work(reloadSiteNetwork), masters)
-	add("api-server", work(restartAPIServer), masters)
+	add(must, "site-network", work(reloadSiteNetwork), masters)
+	add(must, "api-server", work(restartAPIServer), masters)
 
 	phase = ncn.Booted
-	add("api-secrets", work(restartAPIServer), masters, ncn.OpPostRebuildKube)
-	add("api-audiences", work(addIstioAudience), masters, rebuild)
-	add("storage-services", work(setUpStorageServices), storage, rebuild)
-	withCPS("projection", work(p.restoreProjection), workers, rebuild)
-	withCFS("desired-configuration", when(p.planDesiredConfiguration, p.setDesiredConfiguration), anyRole, rebuild)
-	withCFS(waiveConfigured, when(p.planConfigurationWait, p.waitUntilConfigured), anyRole, rebuild, reboot)
-	add("key-pods", work(waitForKeyPods), workers, rebuild)
-	add("docs", withFacts(planDocs, installDocs), anyRole, rebuild, ncn.OpPostRebuild)
-	add("iscsi-target", when(isISCSITarget, waitForISCSITarget), workers)
-	add("iscsi-login", when(mayHaveISCSIClients, p.logInISCSIClients), workers)
+	add(must, "api-secrets", work(restartAPIServer), masters, ncn.OpPostRebuildKube)
+	add(must, "api-audiences", work(addIstioAudience), masters, rebuild)
+	add(must, "storage-services", work(setUpStorageServices), storage, rebuild)
+	withCPS(may, "projection", work(p.restoreProjection), workers, rebuild)
+	withCFS(
+		must,
+		"desired-configuration",
+		when(p.planDesiredConfiguration, p.setDesiredConfiguration),
+		anyRole,
+		rebuild,
+	)
+	withCFS(may, waiveConfigured, when(p.isConfiguredAfterBoot, p.waitUntilConfigured), anyRole, rebuild, reboot)
+	add(may, "docs", withFacts(planDocs, installDocs), anyRole, rebuild, ncn.OpPostRebuild)
+	add(must, "iscsi-target", when(isISCSITarget, waitForISCSITarget), workers)
+	add(must, "iscsi-login", when(mayHaveISCSIClients, p.logInISCSIClients), workers)
 
 	phase = ncn.Upgraded
-	withBSS("kubernetes-release", withFacts(p.planKubernetesRelease, p.finishKubernetesRelease), masters)
-	withBSS("storage-release", when(p.planStorageRelease, p.finishStorageRelease), storage)
-	return all
-}
-
-// checks returns CSM's prerequisites, and the wait for other servers.
-func (p *plugin) checks() (all []ncn.Check) {
-	type run = func(context.Context, ncn.Task) error
-	add := func(before ncn.Moment, name string, check run, ops []ncn.Op, roles ...lifecycle.Role) {
-		all = append(all, ncn.Check{Name: name, Before: before, Ops: ops, Roles: roles, Run: check})
-	}
-	ifErases := func(check run) run {
-		return func(ctx context.Context, t ncn.Task) error {
-			if !t.Outline.Erases || !t.Op.Erases() {
-				return nil
-			}
-			return check(ctx, t)
-		}
-	}
-	rebuilds := []ncn.Op{ncn.OpRebuild}
-	shutdowns := []ncn.Op{ncn.OpRebuild, ncn.OpReboot, ncn.OpMaintain, ncn.OpPowerOff, ncn.OpPowerCycle}
-	if p.CFS != nil {
-		add(ncn.Planning, "cfs-configuration", p.checkConfigurationExists, rebuilds)
-		add(ncn.Planning, "cfs-failed", p.checkCFSNotFailed, []ncn.Op{ncn.OpReboot})
-	}
-	add(ncn.Planning, waiveDVS, p.checkDVSCapacity, shutdowns, lifecycle.Worker)
-	add(ncn.Planning, waiveISCSITargets, p.checkISCSICapacity, shutdowns, lifecycle.Worker)
-	add(ncn.Planning, waiveISCSIClients, p.checkISCSIClientsAnswer, shutdowns, lifecycle.Worker)
-	add(ncn.Planning, "dvs-removal", ifErases(p.checkImageKeepsDVS), rebuilds, lifecycle.Worker)
-	add(ncn.Planning, "hooks", ifErases(checkNoCustomArgoHooks), rebuilds, lifecycle.Worker)
-	add(ncn.Planning, "image-role", ifErases(p.checkImageRole), rebuilds, lifecycle.Master, lifecycle.Worker)
-	if p.BSS != nil {
-		add(ncn.Planning, "release-upgrade", ifErases(p.checkPreparedForRelease), rebuilds)
-	}
-	add(ncn.Planning, "etcd-clusters", ifErases(p.checkNoLegacyEtcdClusters), rebuilds, lifecycle.Master)
-	add(ncn.Planning, "docs-package", ifErases(p.checkDocsPackageAvailable), rebuilds, lifecycle.Master)
-	add(ncn.Planning, "spire-script", ifErases(checkMasterHasSpireScript), rebuilds, lifecycle.Storage)
-	add(ncn.Planning, "ceph-images", ifErases(checkCephImagesNotLocal), rebuilds, lifecycle.Storage)
-	add(ncn.Shutdown, "other-servers", p.checkOtherServers, shutdowns, lifecycle.Worker)
+	withBSS(may, "kubernetes-release", withFacts(p.planKubernetesRelease, p.finishKubernetesRelease), masters)
+	withBSS(may, "storage-release", when(p.planStorageRelease, p.finishStorageRelease), storage)
 	return all
 }
 

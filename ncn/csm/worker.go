@@ -94,21 +94,6 @@ func (p *plugin) checkISCSICapacity(ctx context.Context, t ncn.Task) error {
 	return p.checkEnoughServers(ctx, t, featureISCSITarget)
 }
 
-// checkOtherServers is asked when the node is cordoned, so that two runs cannot count on each
-// other's nodes.
-func (p *plugin) checkOtherServers(ctx context.Context, t ncn.Task) error {
-	t.Outline.MaxConcurrent = 1
-	if !isWaived(t, waiveDVS) {
-		if err := p.checkDVSCapacity(ctx, t); err != nil {
-			return err
-		}
-	}
-	if isWaived(t, waiveISCSITargets) {
-		return nil
-	}
-	return p.checkISCSICapacity(ctx, t)
-}
-
 // checkEnoughServers refuses unless minServers stay while the job has all its workers out.
 func (p *plugin) checkEnoughServers(ctx context.Context, t ncn.Task, feature string) error {
 	peers, err := machineOf(t).listPeers(ctx, lifecycle.Worker)
@@ -116,6 +101,9 @@ func (p *plugin) checkEnoughServers(ctx context.Context, t ncn.Task, feature str
 		return err
 	}
 	spare := t.Outline.MaxConcurrent - 1
+	if t.Before == ncn.Shutdown { // the node is cordoned, so two runs cannot count on each other's nodes
+		spare = 0
+	}
 	serving, busy := 0, 0
 	for _, peer := range peers {
 		known, err := peer.site.Kube.Node(ctx, peer.Name)
@@ -163,7 +151,8 @@ func waitForISCSITarget(t ncn.Task) []lifecycle.Step {
 		return nil
 	}
 	m := machineOf(t)
-	return wait{m.Name + " to serve its LUNs", "see targetcli ls", servicesTimeout(m.site)}.step(m.site,
+	const advice = "see targetcli ls (waiver: " + waiveISCSITargets + ")"
+	return wait{m.Name + " to serve its LUNs", advice, servicesTimeout(m.site)}.step(m.site,
 		lifecycle.Step{
 			Summary: "wait for " + m.Name + " to serve its LUNs",
 			Help:    "Check sbps-marshal on the worker, then continue the job.",

@@ -40,7 +40,7 @@ func (c Config) validate() error {
 func Join(cfg Config) ncn.Action {
 	cfg.IgnorePreflightErrors = slices.Clone(cfg.IgnorePreflightErrors)
 	return ncn.Action{
-		Name: "kubeadm-join", Phase: ncn.Join, Applies: ncn.Always,
+		Name: "kubeadm-join", Phase: ncn.Join, Applies: ncn.Always, Waiver: ncn.Mandatory,
 		Roles: []lifecycle.Role{lifecycle.Master, lifecycle.Worker}, Do: work{cfg},
 	}
 }

@@ -69,7 +69,7 @@ type JobRequest struct {
 	Hosts  []string          `json:"hosts"`
 	DryRun bool              `json:"dryRun,omitempty"` // answer what would be done, and change nothing
 	Labels map[string]string `json:"labels,omitempty"`
-	// Image is a path and a version, such as ncn-images/k8s/0.1.110. Default: as the node has it.
+	// Image is a path and a version, such as boot-images/IMAGE_ID. Default: as the node has it.
 	Image string `json:"imageId,omitempty"`
 
 	BootTimeout uint16 `json:"bootTimeoutInSeconds,omitempty"` // of each wait for a boot. Default: 1800

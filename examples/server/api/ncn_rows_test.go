@@ -402,7 +402,7 @@ func ncnRows() map[string]rowCheck {
 				require.NotEmpty(t, hosts[0].Pod)
 			}),
 		after + " | worker: cfs wait_for_configuration":   expectSteps(worker, after, "configured"),
-		after + " | worker: ENSURE_KEY_PODS_HAVE_STARTED": expectSteps(worker, after, "key-pods"),
+		after + " | worker: ENSURE_KEY_PODS_HAVE_STARTED": expectSteps(worker, after, "check-daemonsets"),
 
 		backups + " | endpoint": expectBackupFiles(worker),
 		backups + " | pre: the role decides what": func(t require.TestingT, r *serverFixture) {
@@ -472,7 +472,7 @@ func ncnRows() map[string]rowCheck {
 		restore + " | untar": expectSteps(worker, restore, "restore").alsoExpect(worker, restore, keys),
 
 		validate + " | endpoint":      expectSteps(worker, validate),
-		validate + " | run goss test": expectSteps(worker, validate, "validate"),
+		validate + " | run goss test": expectSteps(worker, validate, "check-validate"),
 
 		wipe + " | endpoint": expectSteps(worker, wipe).alsoExpect(worker, wipe, erased),
 		wipe + " | pre: the role": expectSteps(worker, wipe).alsoExpect(worker, wipe,
@@ -602,9 +602,9 @@ func preRebuildRows() map[string]rowCheck {
 		where + "master: update meta-data.first-master-hostname": promoted,
 		where + "worker: pre: is a worker":                       expectSteps(worker, name),
 		where + "worker: ENSURE_NEXUS_CAN_START_ON_ANY_NODE":     expectSteps(worker, name, "nexus-images"),
-		where + "worker: ENSURE_ETCD_PODS_RUNNING":               expectSteps(worker, name, "etcd-pods"),
-		where + "worker: ENSURE_POSTGRES_HEALTHY":                expectSteps(worker, name, "postgres"),
-		where + "worker: cfs wait_for_configuration":             expectSteps(worker, name, "cfs-idle"),
+		where + "worker: ENSURE_ETCD_PODS_RUNNING":               expectSteps(worker, name, "check-etcd-pods"),
+		where + "worker: ENSURE_POSTGRES_HEALTHY":                expectSteps(worker, name, "check-postgres"),
+		where + "worker: cfs wait_for_configuration":             expectSteps(worker, name, "check-cfs-idle"),
 		where + "worker: snapshot cps deployment": expectSteps(worker, name).alsoExpect(worker, name,
 			func(t require.TestingT, r *serverFixture, _ nodeChange) {
 				// which knows it from the journal

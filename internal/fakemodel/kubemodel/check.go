@@ -127,11 +127,27 @@ func (k *Cluster) AreAllNodesReady(asking string) bool {
 	})
 }
 
-// HasPendingPod reports whether a pod whose name has the prefix is pending.
-func (k *Cluster) HasPendingPod(prefix string) bool {
-	return slices.ContainsFunc(k.pods.items, func(it *item) bool {
-		return it.rec.Pod.Phase == kube.Pending && strings.HasPrefix(it.name, prefix)
+// HasNodeWithoutPods reports whether a registered node has no pod.
+func (k *Cluster) HasNodeWithoutPods() bool {
+	return slices.ContainsFunc(k.nodes.items, func(it *item) bool { return k.podsPerNode[it.name] == 0 })
+}
+
+// HasControlPlaneTaint reports whether the node is registered with the taint of a master.
+func (k *Cluster) HasControlPlaneTaint(name string) bool {
+	it := k.nodes.findItem("", name)
+	return it != nil && slices.ContainsFunc(it.rec.Node.Taints, func(t kube.Taint) bool {
+		return t.Key == controlPlaneRole && t.Effect == "NoSchedule"
 	})
+}
+
+// PodsWithPrefix returns the pods of a namespace whose names have the prefix. Do not change them.
+func (k *Cluster) PodsWithPrefix(namespace, prefix string) (pods []*kube.Pod) {
+	from, _ := k.pods.searchIndex(namespace, prefix)
+	to, _ := k.pods.searchIndex(namespace, prefix+"\xff")
+	for _, it := range k.pods.items[from:to] {
+		pods = append(pods, it.rec.Pod)
+	}
+	return pods
 }
 
 // DescribeNode describes the node, and the pods that belong to this node. Other pods are left out,

@@ -342,3 +342,6 @@ func (c *Cluster) runConfigCommand(args []string) (stdout, stderr string, status
 	}
 	return "", "Error EINVAL: invalid command\n", 22
 }
+
+// IsHealthy reports whether Ceph has no warning.
+func (c *Cluster) IsHealthy() bool { return c.formatHealth() == "HEALTH_OK\n" }

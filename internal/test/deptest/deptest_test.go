@@ -67,7 +67,7 @@ func TestAllowedImports(t *testing.T) {
 			"journal", "kube", "power", "ncn/internal/script", "ncn/internal/boot", "ncn/internal/ceph",
 			"ncn/internal/controlplane", "ncn/internal/disk", "ncn/internal/fence", "ncn/internal/files",
 			"ncn/internal/gate", "ncn/internal/kubenode", "ncn/internal/machine", "ncn/internal/step",
-			"ncn/internal/permit", "internal/jobscope", "internal/runenv", "internal/workload",
+			"ncn/internal/permit", "internal/jobscope", "internal/runenv", "internal/workload", "ncn/internal/database",
 		},
 		"ncn/internal/permit": {
 			"", "backup", "ncn/internal/boot", "ncn/internal/files", "ncn/internal/machine", "ncn/internal/step",
@@ -81,7 +81,7 @@ func TestAllowedImports(t *testing.T) {
 			"", "backup", "etcd", "ncn/internal/disk", "ncn/internal/files", "ncn/internal/gate",
 			"ncn/internal/machine", "ncn/internal/step",
 		},
-		"ncn/internal/database": {"", "kube"},
+		"ncn/internal/database": {"", "kube", "internal/jobscope"},
 		"ncn/internal/disk":     {"", "ncn/internal/machine", "ncn/internal/step"},
 		"ncn/internal/fence":    {"", "backup", "etcd", "kube", "power"},
 		"ncn/internal/files": {

@@ -28,7 +28,7 @@ var mutants = []knownBug{
 	{"power-done-on-accept", "I9", nil},
 	{"wipe-without-identity", "I2", nil},
 	{"check-inside-loop", "I3", []sim.Kind{sim.AdminMount}},
-	{"replan-on-resume", "I3", nil},
+	{"replan-on-resume", "I3", []sim.Kind{sim.Crash, sim.CrashAfter, sim.AdminDisk}},
 	{"token-in-journal-only", "I5", []sim.Kind{sim.Crash, sim.CrashAfter, sim.LoseReply}},
 	{"no-backup-readback", "I4", []sim.Kind{sim.CorruptObject, sim.Ignore}},
 	{"no-fence", "I6", nil},

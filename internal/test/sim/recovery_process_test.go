@@ -85,7 +85,7 @@ func (p *operatorProcess) handleEvent(e lifecycle.Event) {
 	if e.Step == "boot-script" && e.Type == lifecycle.EventWait && strings.Contains(e.Detail, "by hand") {
 		p.restartByHand(e.Node)
 	}
-	isHealthy := e.Step == "wait-healthy" && e.Outcome == lifecycle.OutcomeDone
+	isHealthy := e.Step == "check-healthy" && e.Outcome == lifecycle.OutcomeDone
 	isRestored := e.Operation == string(ncn.OpRestore) && e.Index == e.Total && e.Outcome != lifecycle.OutcomeFailed
 	p.isBack[e.Node] = p.isBack[e.Node] || hasEnded && (isHealthy || isRestored)
 	p.isIdle[e.Node] = p.isIdle[e.Node] || e.Step == "idle"

@@ -26,7 +26,7 @@ func TestSpeed(t *testing.T) {
 	calls := 0
 	for i := range n {
 		r := sim.Run(t, sim.Config{
-			Seed: uint64(i), Layout: fakes.Layout{Workers: 1},
+			Seed: uint64(i), Layout: fakes.Layout{Release: fakes.CSM12, Workers: 1},
 			Work: sim.Rebuilds(1, ncn.Spec{Image: &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}}),
 		})
 		require.Empty(t, r.Violations)

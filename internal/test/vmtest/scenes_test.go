@@ -304,7 +304,8 @@ on=/dev/md/DATA
 
 func (l *lab) wipeThirdDisk() {
 	l.AllowArmed(l.node.Name)
-	require.NoError(l.t, ncn.Drain(l.ctx, l.ncnHost()))
+	waiver := ncn.Waive("validate-before", "the scene has unmounted /var/lib/containerd")
+	require.NoError(l.t, ncn.Drain(l.ctx, l.ncnHost(), waiver))
 	require.NoError(l.t, ncn.Wipe(l.ctx, l.ncnHost(), ncn.Worker))
 	require.Equal(l.t, "disk",
 		l.runShell("lsblk --noheadings --output TYPE,FSTYPE,PTTYPE $(lsblk --noheadings --paths --nodeps --sort SIZE "+

@@ -1,6 +1,6 @@
 # Runs a suite of goss tests on this node, and prints what became of each as JSON. Argument: the suite's name. Then, on a
 # line of its own, the password of the switches' administrator, which a test of some suites wants; an empty line is none.
-# Fails with 69 when goss or the suites are not installed, and with 66 when only this suite is missing. Changes nothing.
+# Fails with 69 when goss or the suites are not installed, and with 66 when only this suite is missing.
 set -eu
 IFS= read -r suite
 IFS= read -r password || password=
@@ -43,6 +43,8 @@ ncn-healthcheck-*)
   fi
   ;;
 esac
+# A test of CSM 1.6 overwrites and removes ./tmp_file, which must not be a file of root's.
+[ ! -d /run ] || cd /run
 set -- goss -g "$file" --vars="$vars" validate --format json
 # goss ends with 1 when tests failed, and then has said which.
 status=0

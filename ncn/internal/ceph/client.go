@@ -62,7 +62,7 @@ func (c Client) runOnOtherStorageNode(ctx context.Context, host, script string, 
 func (c Client) HostStatus(ctx context.Context, host string) (HostStatus, error) {
 	out, err := c.runOnOtherStorageNode(ctx, host, statusScript, host)
 	status := parseHostStatus(out)
-	status.Healthy = status.Healthy || c.AcceptsWarnings && strings.HasPrefix(out, "health HEALTH_WARN")
+	status.Healthy = status.Healthy || c.AcceptsWarnings && status.OnlyWarns
 	return status, err
 }
 

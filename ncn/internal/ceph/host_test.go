@@ -18,14 +18,14 @@ func TestHostStatusClaimsOnlyWhatCephReports(t *testing.T) {
 	}{
 		"no output":           {output("ceph-status", ""), HostStatus{}},
 		"healthy":             {status("OK", "osds 0 4"), HostStatus{Healthy: true, OSDs: 2}},
-		"words in a warning":  {status("WARN noout up stoppable"), HostStatus{}},
-		"an accepted warning": {all(lenient, status("WARN")), HostStatus{Healthy: true}},
+		"words in a warning":  {status("WARN noout up stoppable"), HostStatus{OnlyWarns: true}},
+		"an accepted warning": {all(lenient, status("WARN")), HostStatus{Healthy: true, OnlyWarns: true}},
 		"an error":            {all(lenient, status("ERR")), HostStatus{}},
-		"stoppable":           {status("WARN", "stoppable"), HostStatus{OKToStop: true}},
-		"blamed":              {status("WARN", "blamed"), HostStatus{InHealthCheck: true}},
-		"crashed":             {status("WARN", "crashed"), HostStatus{Crashed: true}},
-		"noout":               {status("WARN", "noout"), HostStatus{NoOut: true}},
-		"up":                  {status("WARN", "up"), HostStatus{Up: true}},
+		"stoppable":           {status("WARN", "stoppable"), HostStatus{OnlyWarns: true, OKToStop: true}},
+		"blamed":              {status("WARN", "blamed"), HostStatus{OnlyWarns: true, InHealthCheck: true}},
+		"crashed":             {status("WARN", "crashed"), HostStatus{OnlyWarns: true, Crashed: true}},
+		"noout":               {status("WARN", "noout"), HostStatus{OnlyWarns: true, NoOut: true}},
+		"up":                  {status("WARN", "up"), HostStatus{OnlyWarns: true, Up: true}},
 	} {
 		got, err := newWorld(t, tt.change).Host.Client.HostStatus(t.Context(), "s0")
 		require.NoError(t, err, name)

@@ -37,6 +37,6 @@ func (h Host) awaitHealthArchivingCrashes(ctx context.Context) error {
 				lifecycle.SetStepMessage(ctx, "crash reports were archived; see ceph crash ls")
 				_, err = h.Client.runOnOtherStorageNode(ctx, node, "ncn.ceph-archive")
 			}
-			return err == nil && status.Healthy, status.Summary, err
+			return err == nil && status.Healthy, status.DescribeUnhealthy(), err
 		})
 }

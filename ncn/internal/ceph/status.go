@@ -5,6 +5,7 @@ import "strings"
 // HostStatus is the health of a Ceph cluster, and the state of one host's monitor and OSDs.
 type HostStatus struct {
 	Healthy       bool   // the cluster reports HEALTH_OK
+	OnlyWarns     bool   // the cluster reports HEALTH_WARN
 	InHealthCheck bool   // a health check names the host or one of its OSDs
 	Crashed       bool   // Ceph warns of crash reports
 	OKToStop      bool   // the cluster stays available without the host
@@ -21,6 +22,7 @@ func parseHostStatus(out string) HostStatus {
 	osds, _, _ := strings.Cut(rest, "\n")
 	return HostStatus{
 		Healthy:       strings.HasPrefix(out, "health HEALTH_OK"),
+		OnlyWarns:     strings.HasPrefix(out, "health HEALTH_WARN"),
 		InHealthCheck: hasLine("blamed"),
 		Crashed:       hasLine("crashed"),
 		OKToStop:      hasLine("stoppable"),
@@ -29,4 +31,16 @@ func parseHostStatus(out string) HostStatus {
 		OSDs:          len(strings.Fields(osds)),
 		Summary:       strings.ReplaceAll(strings.TrimSpace(health), "\n    ", ": "),
 	}
+}
+
+// HealthWaiver sets Client.AcceptsWarnings.
+const HealthWaiver = "ceph-health"
+
+// DescribeUnhealthy is the message for a cluster that is not healthy.
+func (s HostStatus) DescribeUnhealthy() string {
+	text := "Ceph is not healthy (" + s.Summary + "); see ceph health detail"
+	if s.OnlyWarns {
+		text += " (waiver: " + HealthWaiver + ")"
+	}
+	return text
 }

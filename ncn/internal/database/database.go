@@ -1,4 +1,4 @@
-// Package database waits until the databases that run in pods can do without a node: the clusters
+// Package database tells whether the databases that run in pods can do without a node: the clusters
 // of Zalando's Postgres operator, and those of etcd. It also moves Postgres leaders away.
 package database
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -19,22 +20,6 @@ const (
 	etcdDefaultSize   = 3                                    // size of an EtcdCluster without spec.size
 	servicesNamespace = "services"
 )
-
-// WaitForEtcdPods waits until the etcd clusters that run in pods are complete: see [CheckEtcdPods].
-// The deadline is 15 minutes, or [WithTimeout]. Errors: Invalid (nil api), Timeout (names the
-// incomplete clusters and the pods that are not ready), and the errors of api.
-func WaitForEtcdPods(ctx context.Context, api kube.API, opts ...Option) error {
-	if err := checkKubeAPINotNil(api == nil); err != nil {
-		return err
-	}
-	return lifecycle.Wrap(waitForEtcdPods(ctx, api, newOptions(opts)), "")
-}
-
-func waitForEtcdPods(ctx context.Context, api kube.API, o options) error {
-	return waitUntil(ctx, o, "the etcd clusters in pods",
-		"see kubectl get pods -A -l app=etcd -o wide, and repair these first",
-		func(ctx context.Context) (bool, string, error) { return checkEtcdPods(ctx, api, o) })
-}
 
 // CheckEtcdPods reports whether the etcd clusters that run in pods are complete, and why not:
 //   - every pod with the label app=etcd, or whose default container is "etcd", runs, is ready and
@@ -60,7 +45,9 @@ func checkEtcdPods(ctx context.Context, api kube.API, o options) (ok bool, why s
 	if err != nil {
 		return false, "", err
 	}
-	pods, err := listPossibleEtcdPods(ctx, api)
+	pods, err := jobscope.ReadOnceInPreview(ctx, func(ctx context.Context) (possibleEtcdPods, error) {
+		return listPossibleEtcdPods(ctx, api)
+	})
 	if err != nil {
 		return false, "", err
 	}
@@ -85,6 +72,8 @@ func checkEtcdPods(ctx context.Context, api kube.API, o options) (ok bool, why s
 	}
 	return len(bad) == 0, joinReasons(bad), nil
 }
+
+type possibleEtcdPods []kube.Pod
 
 // listPossibleEtcdPods lists each pod that may be a member once. A query cannot select by
 // annotation, but CSM's annotated members belong to StatefulSets (csm-testing,

@@ -2,7 +2,6 @@ package database_test
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -97,30 +96,7 @@ func TestEtcdPodsErrors(t *testing.T) {
 	s.fails = lifecycle.Denied.Errorf("no")
 	_, _, err = database.CheckEtcdPods(t.Context(), s)
 	require.ErrorIs(t, err, lifecycle.Denied)
-	require.ErrorIs(t, database.WaitForEtcdPods(t.Context(), s), lifecycle.Denied)
 
 	_, _, err = database.CheckEtcdPods(t.Context(), nil)
 	require.ErrorIs(t, err, lifecycle.Invalid)
-	require.ErrorIs(t, database.WaitForEtcdPods(t.Context(), nil), lifecycle.Invalid)
-}
-
-// A server that is down for a while is asked again; the wait has its deadline and names what is
-// missing.
-func TestEtcdPodsWait(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newWorkerSite()
-		s.fails = lifecycle.Unavailable.Errorf("restarting")
-		s.scheduleChange(time.Minute, func() { s.fails = nil })
-		start := time.Now()
-		require.NoError(t, database.WaitForEtcdPods(t.Context(), s))
-		require.Equal(t, time.Minute, time.Since(start))
-
-		s.findPod("cray-bos-etcd-0").Phase = kube.Pending
-		start = time.Now()
-		err := database.WaitForEtcdPods(t.Context(), s)
-		require.ErrorIs(t, err, lifecycle.Timeout)
-		require.ErrorContains(t, err, "cray-bos-etcd-0 on ncn-w001 is Pending")
-		require.ErrorContains(t, err, "kubectl get pods")
-		require.Equal(t, 15*time.Minute, time.Since(start))
-	})
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// IgnoreFaultsOf makes [WaitForEtcdPods] and [WaitForPostgres] accept faults that the node causes,
+// IgnoreFaultsOf makes [CheckEtcdPods] and [CheckPostgres] accept faults that the node causes,
 // so that these faults do not forbid the node's repair. All other members must be healthy. Accepted
 // are:
 //   - unhealthy members on the node;

@@ -31,22 +31,6 @@ const (
 	patroniMaxTTL  = 24 * 60 * 60 // seconds; a larger value is malformed
 )
 
-// WaitForPostgres waits until every Postgres cluster is healthy: see [CheckPostgres]. The deadline
-// is 15 minutes, or [WithTimeout]. WaitForPostgres restarts nothing. Errors: Invalid (nil api),
-// Timeout (names the unhealthy clusters and the reasons), and the errors of api.
-func WaitForPostgres(ctx context.Context, api kube.API, opts ...Option) error {
-	if err := checkKubeAPINotNil(api == nil); err != nil {
-		return err
-	}
-	return lifecycle.Wrap(waitForPostgres(ctx, api, newOptions(opts)), "")
-}
-
-func waitForPostgres(ctx context.Context, api kube.API, o options) error {
-	return waitUntil(ctx, o, "the Postgres clusters",
-		"see kubectl get postgresql -A, and patronictl list in a pod of the cluster",
-		func(ctx context.Context) (bool, string, error) { return checkPostgresHealthy(ctx, api, o) })
-}
-
 // CheckPostgres reports whether every Postgres cluster (postgresqls, acid.zalan.do/v1) is healthy,
 // and why not. The check uses the state that the members publish through Patroni, because a running
 // pod may have an unhealthy database:

@@ -257,34 +257,10 @@ func TestPostgresErrors(t *testing.T) {
 	require.ErrorContains(t, err, "postgresql services/odd cannot be read")
 
 	s.fails = lifecycle.Denied.Errorf("no")
-	require.ErrorIs(t, database.WaitForPostgres(t.Context(), s), lifecycle.Denied)
+	_, _, err = database.CheckPostgres(t.Context(), s)
+	require.ErrorIs(t, err, lifecycle.Denied)
 	_, _, err = database.CheckPostgres(t.Context(), nil)
 	require.ErrorIs(t, err, lifecycle.Invalid)
-	require.ErrorIs(t, database.WaitForPostgres(t.Context(), nil), lifecycle.Invalid)
-}
-
-// The wait looks again while a failover goes on, and its end names the cluster.
-func TestPostgresWait(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := &workerSite{objects: map[kube.ObjectQuery][]kube.Object{}}
-		s.addPostgres("services", pgName, 3)
-		start := time.Now()
-		err := database.WaitForPostgres(t.Context(), s, database.WithTimeout(5*time.Minute)) // nobody renews the record
-		require.NoError(t, err)
-		require.Zero(t, time.Since(start))
-
-		time.Sleep(2 * time.Minute)
-		err = database.WaitForPostgres(t.Context(), s, database.WithTimeout(5*time.Minute))
-		require.ErrorIs(t, err, lifecycle.Timeout)
-		require.ErrorContains(t, err,
-			"services/cray-sls-postgres: leader cray-sls-postgres-0 has not renewed its record")
-		require.ErrorContains(t, err, "patronictl")
-
-		s.scheduleChange(time.Minute, func() {
-			s.setLeaderRecord("endpoints", pgName, pgRecord(pgName+"-0", time.Now()))
-		})
-		require.NoError(t, database.WaitForPostgres(t.Context(), s))
-	})
 }
 
 func FuzzPublishedMember(f *testing.F) {

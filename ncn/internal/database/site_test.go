@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube"
@@ -18,30 +17,9 @@ type workerSite struct {
 	pods    []kube.Pod
 	objects map[kube.ObjectQuery][]kube.Object // by group, resource, namespace, name
 	fails   error                              // of every read
-	due     []scheduledChange
-}
-
-// scheduledChange is a pending change. The first read after its time applies it, so no goroutine is
-// needed.
-type scheduledChange struct {
-	at     time.Time
-	change func()
-}
-
-// scheduleChange applies change after d.
-func (s *workerSite) scheduleChange(d time.Duration, change func()) {
-	s.due = append(s.due, scheduledChange{time.Now().Add(d), change})
-}
-
-func (s *workerSite) applyDueChanges() {
-	for len(s.due) > 0 && !time.Now().Before(s.due[0].at) {
-		s.due[0].change()
-		s.due = s.due[1:]
-	}
 }
 
 func (s *workerSite) Pods(_ context.Context, q kube.PodQuery) (kube.PodList, error) {
-	s.applyDueChanges()
 	var list kube.PodList
 	for _, p := range s.pods {
 		if q.Namespace != "" && p.Namespace != q.Namespace || q.Node != "" && p.Node != q.Node {
@@ -66,7 +44,6 @@ func (s *workerSite) Pods(_ context.Context, q kube.PodQuery) (kube.PodList, err
 }
 
 func (s *workerSite) Objects(_ context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
-	s.applyDueChanges()
 	if s.fails != nil {
 		return nil, s.fails
 	}

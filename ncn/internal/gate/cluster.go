@@ -56,16 +56,16 @@ type Blocker struct {
 	Reason string
 	// Temporary means that the blocker usually clears without an operator, so a run waits for it.
 	Temporary bool
-	// Locked names the run that holds the lock of the node's role, if that is the reason.
-	Locked *lifecycle.LockedError
+	// Cause is for programs, such as a [lifecycle.LockedError] for the lock of the node's role.
+	Cause error
 }
 
 func (b *Blocker) Error() string { return b.Reason }
 
-// Unwrap returns the kind, and Locked.
+// Unwrap returns the kind, and Cause.
 func (b *Blocker) Unwrap() []error {
-	if b.Locked != nil {
-		return []error{lifecycle.Precondition, b.Locked}
+	if b.Cause != nil {
+		return []error{lifecycle.Precondition, b.Cause}
 	}
 	return []error{lifecycle.Precondition}
 }

@@ -9,7 +9,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// This file has the evidence for a control plane whose masters are not known by name in etcd.
+// This file has the evidence from the pods of the control plane, and for masters that are not
+// known by name in etcd.
 
 // controlPlane is what Kubernetes reports of its own control plane.
 type controlPlane struct {
@@ -160,22 +161,36 @@ const adviceIfElsewhere = "if the datastore is on other machines, say so (Site.E
 
 func aboutExternalEtcd(err error) error { return lifecycle.WrapOption(err, "Site.ExternalEtcd") }
 
-// checkMasterOfUnnamedEtcdHealthy is checkEtcdMemberHealthy for a master without a member of its
-// name. Unless the site says that etcd is elsewhere, any member may be the master's.
-func (c Cluster) checkMasterOfUnnamedEtcdHealthy(
-	ctx context.Context, master lifecycle.Node, members []etcd.Member,
-) error {
-	plane, err := c.readControlPlane(ctx)
-	if err != nil {
-		return err
-	}
-	if why := plane.whyUnhealthy(master.Name); why != "" {
-		return newTemporaryBlocker("the control plane on %s is not healthy: %s", master.Name, why)
-	}
+// checkUnnamedMembersHealthy is checkEtcdMemberHealthy for a master without a member of its name.
+// Unless the site says that etcd is elsewhere, any member may be the master's.
+func (c Cluster) checkUnnamedMembersHealthy(members []etcd.Member) error {
 	for _, m := range members {
 		if !m.Healthy && !c.ExternalEtcd {
 			return aboutExternalEtcd(newTemporaryBlocker("the member %s of etcd is not healthy (%s); %s", m.Name,
 				m.Reason, adviceIfElsewhere))
+		}
+	}
+	return nil
+}
+
+// checkControlPlaneHealthy is for every master, whatever the site knows about etcd.
+func (c Cluster) checkControlPlaneHealthy(ctx context.Context, master lifecycle.Node) error {
+	plane, err := c.readControlPlane(ctx)
+	if why := plane.whyUnhealthy(master.Name); err == nil && why != "" {
+		return newTemporaryBlocker("the control plane on %s is not healthy: %s", master.Name, why)
+	}
+	return err
+}
+
+// checkOtherControlPlanes keeps a working control plane up while that of another master is broken.
+func (c Cluster) checkOtherControlPlanes(ctx context.Context, node lifecycle.Node, peers []lifecycle.Node) error {
+	plane, err := c.readControlPlane(ctx)
+	if err != nil || plane.whyUnhealthy(node.Name) != "" {
+		return err
+	}
+	for _, peer := range peers {
+		if why := plane.whyUnhealthy(peer.Name); why != "" {
+			return newTemporaryBlocker("the control plane on %s is not healthy (%s); repair it first", peer.Name, why)
 		}
 	}
 	return nil

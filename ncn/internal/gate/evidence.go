@@ -61,11 +61,11 @@ func (c Cluster) checkEtcdMemberHealthy(ctx context.Context, master lifecycle.No
 	case err != nil:
 		return err
 	case areUnnamed:
-		return c.checkMasterOfUnnamedEtcdHealthy(ctx, master, members)
+		return c.checkUnnamedMembersHealthy(members)
 	}
 	m := findEtcdMember(members, master.Name)
 	if m.Name == "" && c.Etcd == nil { // other nodes have the role etcd
-		return c.checkMasterOfUnnamedEtcdHealthy(ctx, master, nil)
+		return nil
 	}
 	if !m.Healthy {
 		return newTemporaryBlocker("%s is not healthy in etcd: %s", master.Name, m.Reason)

@@ -7,20 +7,76 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/kubelease"
-	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
 // IsBack returns a [Blocker] unless the node works now: the machine answers, Kubernetes has it
 // ready on this boot, and etcd or Ceph is healthy with it. Cordons are ignored. After an action on
-// the node, call WaitBackInService instead.
+// the node, call WaitBackInService and IsStillBack instead.
 func (c Cluster) IsBack(ctx context.Context, node lifecycle.Node) error {
-	m, why := c.probeNode(ctx, node)
-	if why != "" {
+	return c.isBackOnBoot(ctx, node, new(Uptime))
+}
+
+// The causes of some blockers.
+const (
+	ErrSilent    = lifecycle.Sentinel("the node does not answer")
+	ErrRestarted = lifecycle.Sentinel("the node has restarted during its checks; continue the job to repeat them")
+)
+
+func (c Cluster) isBackOnBoot(ctx context.Context, node lifecycle.Node, up *Uptime) error {
+	switch m, why := c.probeNode(ctx, node); {
+	case why != "" && m.BootID == "":
+		return &Blocker{Reason: why, Temporary: true, Cause: ErrSilent}
+	case why != "":
 		return newTemporaryBlocker("%s", why)
+	case !up.isCheckedBoot(m.BootID):
+		return &Blocker{Reason: ErrRestarted.Error(), Cause: ErrRestarted}
+	default:
+		return c.checkNodeHealthy(ctx, node, m)
 	}
-	return c.checkNodeHealthy(ctx, node, m)
+}
+
+// IsStillBack is IsBack after a heartbeat of the kubelet that is newer than the call, and on the
+// boot that WaitBackInService has seen. No clocks of two machines are compared.
+func (c Cluster) IsStillBack(ctx context.Context, node lifecycle.Node, up *Uptime) error {
+	if err := c.isBackOnBoot(ctx, node, up); err != nil || node.Role == lifecycle.Storage {
+		return err
+	}
+	if err := c.awaitHeartbeat(ctx, node.Name); err != nil {
+		return err
+	}
+	return c.isBackOnBoot(ctx, node, up)
+}
+
+// heartbeatInterval is the default time between two renewals of a kubelet's Lease.
+const heartbeatInterval = 10 * time.Second
+
+// awaitHeartbeat takes the time of the first heartbeat only as a hint for when to look again.
+func (c Cluster) awaitHeartbeat(ctx context.Context, node string) error {
+	var first time.Time
+	for began := time.Now(); time.Since(began) < 6*heartbeatInterval; {
+		switch last, err := kubelease.LastHeartbeat(ctx, c.Kube, node); {
+		case err != nil && !errors.Is(err, lifecycle.NotFound):
+			return err
+		case first.IsZero():
+			first = last
+		case !last.IsZero() && !last.Equal(first):
+			return nil
+		}
+		if err := step.CheckInterrupted(ctx); err != nil {
+			return err
+		}
+		pause := time.Until(first.Add(heartbeatInterval))
+		if pause <= 0 {
+			pause = heartbeatInterval / 5
+		}
+		if err := clock.Sleep(ctx, min(pause, c.PollInterval, heartbeatInterval)); err != nil {
+			return err
+		}
+	}
+	return newTemporaryBlocker("the kubelet has sent no new heartbeat")
 }
 
 // WaitNodeStablyUp waits until the node answers, and has stayed on one boot for MinUptime.
@@ -34,31 +90,26 @@ func (c Cluster) WaitNodeStablyUp(ctx context.Context, node lifecycle.Node, time
 	})
 }
 
-// WaitBackInService waits until IsBack holds, the node has stayed on one boot for MinUptime, and
-// its kubelet has sent a heartbeat that is newer than the call. No clocks of two machines are
-// compared.
+// WaitBackInService waits until IsBack holds, and the node has stayed on one boot for MinUptime.
 func (c Cluster) WaitBackInService(ctx context.Context, node lifecycle.Node, up *Uptime, timeout time.Duration) error {
 	boot := up.take(ctx)
 	return c.WaitUntilUnblocked(ctx, node.Name+" to be back in service", timeout, func(ctx context.Context) error {
 		m, err := boot.observeBoot(ctx, c, node)
-		if err == nil && node.Role != lifecycle.Storage {
-			err = boot.checkNewKubeletHeartbeat(ctx, c.Kube, node.Name)
-		}
 		if err == nil {
 			err = boot.checkMinUptime(c.MinUptime)
 		}
 		if err != nil {
 			return err
 		}
+		up.setCheckedBoot(m.BootID)
 		return c.checkNodeHealthy(ctx, node, m)
 	})
 }
 
 // bootWatch has the first observations of one boot of a node.
 type bootWatch struct {
-	id        string
-	since     time.Time
-	heartbeat time.Time
+	id    string
+	since time.Time
 }
 
 // observeBoot probes the node, and starts over when the node is down or on another boot.
@@ -77,20 +128,6 @@ func (b *bootWatch) observeBoot(ctx context.Context, c Cluster, node lifecycle.N
 func (b *bootWatch) checkMinUptime(steady time.Duration) error {
 	if time.Since(b.since) < steady {
 		return newTemporaryBlocker("the node answers, and must stay up for %v", steady.Round(time.Millisecond))
-	}
-	return nil
-}
-
-func (b *bootWatch) checkNewKubeletHeartbeat(ctx context.Context, api kube.API, node string) error {
-	last, err := kubelease.LastHeartbeat(ctx, api, node)
-	if err != nil && !errors.Is(err, lifecycle.NotFound) {
-		return err
-	}
-	if b.heartbeat.IsZero() {
-		b.heartbeat = last
-	}
-	if last.IsZero() || last.Equal(b.heartbeat) {
-		return newTemporaryBlocker("the kubelet has sent no new heartbeat")
 	}
 	return nil
 }
@@ -114,7 +151,10 @@ func (c Cluster) checkKubeNodeReady(ctx context.Context, node lifecycle.Node, m 
 	case !ready:
 		return newTemporaryBlocker("%s", why)
 	case node.Role == lifecycle.Master:
-		return c.checkEtcdMemberHealthy(ctx, node)
+		if err := c.checkEtcdMemberHealthy(ctx, node); err != nil {
+			return err
+		}
+		return c.checkControlPlaneHealthy(ctx, node)
 	}
 	return nil
 }
@@ -126,7 +166,7 @@ func (c Cluster) checkCephHealthy(ctx context.Context, node lifecycle.Node) erro
 	case !status.Up:
 		return newTemporaryBlocker("its monitor or an OSD is down (%s)", status.Summary)
 	case !status.Healthy:
-		return newTemporaryBlocker("Ceph is not healthy (%s)", status.Summary)
+		return newTemporaryBlocker("%s", status.DescribeUnhealthy())
 	}
 	return nil
 }

@@ -36,6 +36,10 @@ func TestMasterIsBack(t *testing.T) {
 		{"the member has not started", unstarted("m1"), waits},
 		{"no member", noMember("m1"), waits},
 		{"another member is sick", sickMember("m3"), open},
+		{"the static pods are ready", apiPod("m1", "m2", "m3"), open},
+		{"a static pod is not ready", unreadyPod("m1"), waits},
+		{"a component is missing", apiPod("m2", "m3"), waits},
+		{"a static pod of another master is not ready", unreadyPod("m3"), open},
 		{"unnamed members", unnamed, open},
 		{"an unnamed member is sick", all(unnamed, sickMember("m3")), waits},
 		{"an external member is sick", all(externalEtcd, sickMember("m3")), open},
@@ -62,19 +66,61 @@ func TestStorageNodeIsBack(t *testing.T) {
 	})
 }
 
-func TestWaitBackInServiceNeedsNewEvidence(t *testing.T) {
-	beatsAt := func(at time.Time) change { return func(w *world) { w.heartbeat = func() time.Time { return at } } }
+func TestWaitBackInService(t *testing.T) {
 	wait := askStep(func(o gate.Outage) lifecycle.Step { return o.WaitBackInServiceStep(new(gate.Uptime)) })
 	runRows(t, wait, "w1", nil, []row{
 		{"healthy", nil, open},
 		{"silent", silent("w1"), lifecycle.Timeout},
 		{"canceled", all(silent("w1"), canceled), lifecycle.Canceled},
 		{"not ready", notReady("w1"), lifecycle.Timeout},
-		{"an old heartbeat", beatsAt(time.Unix(1, 0)), lifecycle.Timeout},
-		{"no heartbeat", beatsAt(time.Time{}), lifecycle.Timeout},
-		{"the heartbeat vanishes", afterProbes("w1", 1, beatsAt(time.Time{})), lifecycle.Timeout},
 	})
-	runRows(t, wait, "s1", nil, []row{{"a storage node has no kubelet", nil, open}})
+	runRows(t, wait, "s1", nil, []row{{"a storage node", nil, open}})
+}
+
+func TestIsStillBackNeedsNewEvidence(t *testing.T) {
+	beatsAt := func(at time.Time) change { return func(w *world) { w.heartbeat = func() time.Time { return at } } }
+	old, none := beatsAt(time.Unix(1, 0)), beatsAt(time.Time{})
+	afterFirstBeat := func(c change) change {
+		return func(w *world) {
+			beat := w.heartbeat
+			w.heartbeat = func() time.Time { c(w); return beat() }
+		}
+	}
+	ask := func(c gate.Cluster, ctx context.Context, node lifecycle.Node) error {
+		return c.IsStillBack(ctx, node, new(gate.Uptime))
+	}
+	runRows(t, ask, "w1", nil, []row{
+		{"healthy", nil, open},
+		{"silent", silent("w1"), waits},
+		{"not ready", notReady("w1"), waits},
+		{"an old heartbeat", old, waits},
+		{"no heartbeat", none, waits},
+		{"the heartbeat vanishes", afterFirstBeat(none), waits},
+		{"an old heartbeat appears", all(none, afterFirstBeat(old)), waits},
+		{"canceled", all(old, canceled), lifecycle.Canceled},
+		{"not ready after the heartbeat", afterFirstBeat(notReady("w1")), waits},
+		{"restarts during the wait", afterFirstBeat(rebooted("w1")), refused},
+	})
+	runRows(t, ask, "s1", nil, []row{
+		{"a storage node has no kubelet", nil, open},
+		{"an OSD is down", osdDown("s1"), waits},
+	})
+}
+
+func TestChecksCountForTheBootOfTheLastWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, node, up := newWorld(), nodeNamed("s1"), new(gate.Uptime)
+		ctx := w.context(t)
+		require.NoError(t, w.gates.WaitBackInService(ctx, node, up, time.Hour))
+		rebooted("s1")(w)
+		require.ErrorIs(t, w.gates.IsStillBack(ctx, node, up), gate.ErrRestarted)
+
+		require.NoError(t, w.gates.WaitBackInService(ctx, node, up, time.Hour))
+		require.NoError(t, w.gates.IsStillBack(ctx, node, up))
+		silent("s1")(w)
+		w.machines["s1"] = new(gate.Machine)
+		require.ErrorIs(t, w.gates.IsStillBack(ctx, node, up), gate.ErrSilent)
+	})
 }
 
 func TestNodeMustStayOnOneBoot(t *testing.T) {

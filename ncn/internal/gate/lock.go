@@ -84,6 +84,6 @@ func lockedError(node lifecycle.Node, holder kubelease.Holder) error {
 			"run %s is at work on %s; wait for its end, or resume or cancel it; if its journal is lost: "+
 				"kubectl delete lease -n %s %s",
 			holder.Owner, holder.Node, kubelease.LockNamespace, roleLockName(node)),
-		Locked: &lifecycle.LockedError{Resource: roleLockName(node), Run: holder.Owner},
+		Cause: &lifecycle.LockedError{Resource: roleLockName(node), Run: holder.Owner},
 	}
 }

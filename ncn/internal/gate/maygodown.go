@@ -167,7 +167,7 @@ func (c Cluster) canSpareMaster(
 		}
 		return newBlocker("%v", err)
 	}
-	return nil
+	return c.checkOtherControlPlanes(ctx, node, peers)
 }
 
 // canSpareStorage requires that Ceph reports the node as OK to stop. Ceph needs about 20 s to
@@ -208,7 +208,7 @@ func (c Cluster) CheckCanStartMaintenance(ctx context.Context, node lifecycle.No
 	if err != nil || status.Healthy {
 		return err
 	}
-	unhealthy := newTemporaryBlocker("Ceph is not healthy (%s); see ceph health detail", status.Summary)
+	unhealthy := newTemporaryBlocker("%s", status.DescribeUnhealthy())
 	if !status.InHealthCheck {
 		return unhealthy
 	}

@@ -216,7 +216,7 @@ func (o Outage) ReleaseVoidRoleLockStep() lifecycle.Step {
 	return release
 }
 
-// WaitBackInServiceStep waits for new evidence that the node works (I17).
+// WaitBackInServiceStep waits until the node works on a steady boot.
 func (o Outage) WaitBackInServiceStep(up *Uptime) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.WaitHealthy, Effect: lifecycle.Read, Timeout: o.BackTimeout + time.Minute,

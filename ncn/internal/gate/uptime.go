@@ -1,6 +1,7 @@
 package gate
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -15,6 +16,21 @@ import (
 type Uptime struct {
 	mu   sync.Mutex
 	boot bootWatch
+
+	checkedBoot string // the boot for which the run's checks count; "" if that is unknown
+}
+
+func (u *Uptime) setCheckedBoot(id string) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.checkedBoot = id
+}
+
+func (u *Uptime) isCheckedBoot(id string) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.checkedBoot = cmp.Or(u.checkedBoot, id)
+	return u.checkedBoot == id
 }
 
 // StartAfter returns the last step of a boot, extended to note the boot.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -22,7 +23,9 @@ type Drain struct {
 	Outage  gate.Outage
 	Policy  kube.Policy
 	Timeout time.Duration
-	// WaivesPostgres lets the drain go on whatever the state of Postgres.
+	// WaitForDatabases precedes the cordon, and may be nil.
+	WaitForDatabases step.Check
+	// WaivesPostgres lets the drain go on although a leader cannot move.
 	WaivesPostgres bool
 	// GoesDown means that the node loses its power afterwards. Postgres leaders then move away
 	// first, and pods that no kubelet can terminate go down with the node.
@@ -74,13 +77,9 @@ func (d Drain) drainOptions() []kube.Option {
 // failure it uncordons the node.
 func (d Drain) cordonAndEvict(ctx context.Context) error {
 	node := d.Outage.Node.Name
-	err := step.ChainChecks(d.waitForEtcdAndPostgres, step.CheckInterrupted, d.cordonWhenCapacityAllows)(ctx)
+	err := step.ChainChecks(d.waitForDatabases, step.CheckInterrupted, d.cordonWhenCapacityAllows)(ctx)
 	if err == nil && d.GoesDown {
-		err = database.MovePostgresLeaders(ctx, d.Node.API, node, d.databaseOptions()...)
-		if d.WaivesPostgres && (errors.Is(err, lifecycle.Timeout) || errors.Is(err, lifecycle.Precondition)) {
-			lifecycle.SetStepMessage(ctx, "waived: "+err.Error())
-			err = nil
-		}
+		err = d.movePostgresLeaders(ctx)
 	}
 	if err == nil {
 		err = kube.Drain(ctx, d.Node.API, node, d.drainOptions()...)
@@ -93,26 +92,27 @@ func (d Drain) cordonAndEvict(ctx context.Context) error {
 	return errors.Join(err, kube.Uncordon(ctx, d.Node.API, node, d.Node.kubeOptions()...))
 }
 
-// waitForEtcdAndPostgres repeats the checks from before the backup, because that may be long ago,
-// and other nodes may have been drained since. Once the node's own drain has begun, the checks are
-// skipped: the drain itself may make them fail.
-func (d Drain) waitForEtcdAndPostgres(ctx context.Context) error {
-	if !d.GoesDown {
-		return nil
-	}
+// waitForDatabases is skipped once the node's own drain has begun, which may make the checks fail.
+func (d Drain) waitForDatabases(ctx context.Context) error {
 	n, err := d.Node.API.Node(ctx, d.Outage.Node.Name)
-	if err != nil {
+	if err != nil || kube.CordonedBy(n) == step.RunID(ctx) {
 		return err
 	}
-	ready, _ := n.Ready() // a node that is not ready serves no database
-	if kube.CordonedBy(n) == step.RunID(ctx) || !ready {
-		return nil
-	}
-	if err := database.WaitForEtcdPods(ctx, d.Node.API, d.databaseOptions()...); err != nil ||
-		d.WaivesPostgres {
+	return step.ChainChecks(d.WaitForDatabases)(ctx)
+}
+
+func (d Drain) movePostgresLeaders(ctx context.Context) error {
+	m := d.Node.Machine
+	err := database.MovePostgresLeaders(ctx, d.Node.API, m.Node.Name, database.IgnoreFaultsOf(m.Node.Name),
+		database.WithPollInterval(m.SitePollInterval), database.WithTimeout(m.Timeouts.Services))
+	switch {
+	case !errors.Is(err, lifecycle.Timeout) && !errors.Is(err, lifecycle.Precondition):
 		return err
+	case !d.WaivesPostgres:
+		return fmt.Errorf("%w (waiver: postgres)", err)
 	}
-	return database.WaitForPostgres(ctx, d.Node.API, d.databaseOptions()...)
+	lifecycle.SetStepMessage(ctx, "waived: "+err.Error())
+	return nil
 }
 
 // cordonWhenCapacityAllows cordons the node. Two workers that are drained at the same time must not

@@ -54,33 +54,32 @@ func TestDrainNeedsASpareWorker(t *testing.T) {
 }
 
 func TestNodeThatGoesDownWaitsForDatabases(t *testing.T) {
-	sick := func(database string) change {
-		return func(w *world) {
-			for _, p := range w.cluster.Kubernetes().Pods() {
-				if strings.Contains(p.Name, database) && p.Node == "ncn-w003" {
-					w.cluster.Kubernetes().ChangePod(p.Ref(), func(p *kube.Pod) {
-						p.Phase, p.Conditions = kube.Pending, nil
-					})
-				}
+	sickPostgres := func(w *world) {
+		for _, p := range w.cluster.Kubernetes().Pods() {
+			if strings.Contains(p.Name, "postgres") && p.Node == "ncn-w003" {
+				w.cluster.Kubernetes().ChangePod(p.Ref(), func(p *kube.Pod) {
+					p.Phase, p.Conditions = kube.Pending, nil
+				})
 			}
 		}
 	}
+	checkFails := func(w *world) { w.WaitForDatabases = func(context.Context) error { return lifecycle.Timeout } }
 	waived := func(w *world) { w.WaivesPostgres = true }
+	staysUp := func(w *world) { w.GoesDown = false }
 	leaderStays := func(w *world) { w.cluster.Fail(fakes.KubeCreateObject.On("").Times(99), lifecycle.Conflict) }
 	runRows(t, drainStep, all(skipsPods, func(w *world) { w.GoesDown = true }), []row{
 		{"healthy", nil, passes, "cordoned switched"},
-		{"etcd is sick", sick("etcd"), lifecycle.Timeout, ""},
-		{"Postgres is sick", sick("postgres"), lifecycle.Timeout, ""},
+		{"the check fails", checkFails, lifecycle.Timeout, ""},
 		{"the leader stays", leaderStays, lifecycle.Timeout, ""},
-		{"a waiver covers a sick Postgres", all(waived, sick("postgres")), passes, "cordoned switched"},
+		{"a waiver covers a sick Postgres", all(waived, sickPostgres), passes, "cordoned switched"},
 		{"a waiver covers a leader that stays", all(waived, leaderStays), passes, "cordoned"},
-		{"a waiver does not cover etcd", all(waived, sick("etcd")), lifecycle.Timeout, ""},
+		{"a waiver does not cover the check", all(waived, checkFails), lifecycle.Timeout, ""},
 		{"a waiver does not cover the API", all(waived, fault(fakes.KubeCreateObject, 0)), stub.Fault, ""},
-		{"the node serves no database", all(notReady, sick("etcd")), passes, "cordoned"},
-		{"the node stays up", all(sick("etcd"), func(w *world) { w.GoesDown = false }), passes, "cordoned"},
+		{"the node stays up", staysUp, passes, "cordoned"},
+		{"the node stays up, and the check fails", all(staysUp, checkFails), lifecycle.Timeout, ""},
 	})
 	onlyDo := func(w *world) lifecycle.Step { return lifecycle.Step{Do: drainStep(w).Do} }
-	runRows(t, onlyDo, all(skipsPods, sick("etcd"), func(w *world) { w.GoesDown = true }), []row{
+	runRows(t, onlyDo, all(skipsPods, checkFails, func(w *world) { w.GoesDown = true }), []row{
 		{"the run's own drain has begun", cordonedBy(stub.RunID), passes, "cordoned switched"},
 		{"another drain has begun", cordonedBy("other"), lifecycle.Timeout, "cordoned"},
 		{"the Node cannot be read", fault(fakes.KubeRead, 0), stub.Fault, ""},

@@ -1,5 +1,5 @@
-// Package kubenode takes a master or worker out of Kubernetes, and returns it: drain, cordons, the
-// removal of the Node object, and the waits for databases in pods.
+// Package kubenode takes a master or worker out of Kubernetes, and returns it: drain, cordons, and
+// the removal of the Node object.
 package kubenode
 
 import (
@@ -203,4 +203,18 @@ func (n Node) CordonStep() lifecycle.Step {
 			return kube.Cordon(ctx, n.API, name, n.kubeOptions(kube.WithTimeout(step.SettleTimeout))...)
 		},
 	}
+}
+
+// CordonAgainStep is the final step for a node that has failed a check after its uncordon.
+func (n Node) CordonAgainStep() lifecycle.Step {
+	name, s := n.Machine.Node.Name, n.CordonStep()
+	cordon := s.Do
+	s.ID = "final-recordon"
+	s.Summary = "only if " + name + " has failed a check of its own after the uncordon, cordon it again"
+	s.Help = "Run kubectl cordon " + name + "."
+	s.Do = func(ctx context.Context) error {
+		lifecycle.SetStepWarning(ctx, name+" is cordoned again, and keeps its pods: repair it, then continue the job")
+		return cordon(ctx)
+	}
+	return s
 }

@@ -1,0 +1,63 @@
+package scheduler
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"time"
+
+	"github.com/ncnkit/lifecycle/internal/guard"
+)
+
+// pollHealthGate calls Health if that is due, and reports whether to decide again at once. The
+// gate's deadline counts from the first failure, so that slow checks of a large wave do not use it
+// up.
+func (d *driver) pollHealthGate(ctx context.Context, reasons []BlockReason) bool {
+	if since := d.Now().Sub(d.healthAt); since >= 0 && since < d.pollInterval() {
+		return false
+	}
+	hasAnswered, err := d.callHealth(ctx, reasons)
+	if d.state.Unhealthy == "" {
+		d.state.GateSince = d.Now()
+	}
+	if !hasAnswered {
+		return true
+	}
+	said := ""
+	if err != nil {
+		said = cmp.Or(err.Error(), "Health has failed")
+	} else {
+		d.state.Healthy = d.rules.counts.nextWave
+	}
+	changed := said == "" || said != d.state.Unhealthy
+	d.healthAt, d.state.Unhealthy = d.Now(), said
+	return changed
+}
+
+// callHealth shows the reasons while Health runs, and ends the call at a stop or a request.
+func (d *driver) callHealth(ctx context.Context, reasons []BlockReason) (hasAnswered bool, err error) {
+	var caller sync.WaitGroup
+	defer caller.Wait()
+	call, cancel := context.WithCancel(ctx)
+	defer cancel()
+	answer := make(chan error, 1)
+	caller.Go(func() { answer <- guard.Call("Health", func() error { return d.rollout.Health(call) }) })
+
+	ticker := time.NewTicker(d.pollInterval())
+	defer ticker.Stop()
+	for seen := d.handledRequests; seen == d.handledRequests && d.stopCause == nil && d.windDownCause() == nil; {
+		select {
+		case err := <-answer:
+			return true, err
+		case <-ctx.Done():
+			d.stopRollout(errInterrupted(ctx))
+		case <-d.Stop:
+			d.stopRollout(errAskedToStop())
+		case <-ticker.C:
+			d.reportBlockReasons(reasons)
+			d.recordBlockReasons(reasons)
+			d.pollControlRequests(ctx)
+		}
+	}
+	return false, nil
+}

@@ -1,0 +1,140 @@
+package workload
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// Baseline is the work that a node did before its outage. The journal keeps it as JSON.
+type Baseline struct {
+	// Workloads are the controllers of the ready pods. Jobs and pods without a controller are left
+	// out, because nothing keeps up their number.
+	Workloads []Workload `json:"workloads,omitempty"`
+	// StaticPods are the ready ones, as NAMESPACE/NAME.
+	StaticPods []string `json:"staticPods,omitempty"`
+	// IsComplete means that the node was seen at work, so that its other pods were broken before.
+	// Otherwise the static pods and the DaemonSets that the node has afterwards count too.
+	IsComplete bool `json:"workIsComplete,omitempty"`
+	// PodsCannotMove means that every other node has a taint that keeps ordinary pods away.
+	PodsCannotMove bool `json:"podsCannotMove,omitempty"`
+}
+
+// Read returns the present work of a node, without PodsCannotMove.
+//
+// Errors: Timeout when the server could not be reached for a minute, and those of the API.
+func Read(ctx context.Context, api kube.API, node string) (b Baseline, err error) {
+	read := func(ctx context.Context) (_ bool, _ string, err error) {
+		b, err = newPodCensus(api, node).readBaseline(ctx)
+		return err == nil, "", err
+	}
+	err = lifecycle.Wait(ctx, "the Kubernetes API to answer", 2*time.Second, time.Minute, read)
+	return b, lifecycle.Wrap(err, node)
+}
+
+func (c podCensus) readBaseline(ctx context.Context) (b Baseline, err error) {
+	pods, err := c.listLivePods(ctx, kube.PodQuery{Node: c.node})
+	if err != nil {
+		return b, err
+	}
+	for _, pod := range pods {
+		if pod.IsMirror() && isReady(pod) {
+			b.StaticPods = append(b.StaticPods, nameOf(pod))
+		}
+	}
+	node, err := c.api.Node(ctx, c.node)
+	if err != nil && !errors.Is(err, lifecycle.NotFound) {
+		return b, err
+	}
+	b.IsComplete, _ = node.Ready()
+	b.Workloads, err = c.readWorkloads(ctx)
+	return b, err
+}
+
+func nameOf(pod kube.Pod) string { return pod.Namespace + "/" + pod.Name }
+
+func isReady(pod kube.Pod) bool {
+	ready, _ := pod.Ready()
+	return ready
+}
+
+// Inherit adds the work that an earlier run of the same outage has seen.
+func (b *Baseline) Inherit(earlier Baseline) {
+	b.IsComplete = b.IsComplete || earlier.IsComplete
+	b.PodsCannotMove = b.PodsCannotMove || earlier.PodsCannotMove
+	for _, name := range earlier.StaticPods {
+		if !slices.Contains(b.StaticPods, name) {
+			b.StaticPods = append(b.StaticPods, name)
+		}
+	}
+	for _, old := range earlier.Workloads {
+		switch at := slices.IndexFunc(b.Workloads, func(w Workload) bool { return w.UID == old.UID }); {
+		case at < 0:
+			b.Workloads = append(b.Workloads, old)
+		case b.Workloads[at].Ready < old.Ready:
+			b.Workloads[at] = old
+		}
+	}
+}
+
+// CheckEvicted is [Check] for the workloads that are no DaemonSets.
+func (b Baseline) CheckEvicted(ctx context.Context, api kube.API, node string) error {
+	return Check(ctx, api, node, slices.DeleteFunc(slices.Clone(b.Workloads), Workload.IsDaemonSet))
+}
+
+// CheckDaemonSets is [Check] for the DaemonSets. Unless the baseline is complete, each DaemonSet
+// that works on another node must work on this one.
+func (b Baseline) CheckDaemonSets(ctx context.Context, api kube.API, node string) error {
+	known := slices.DeleteFunc(slices.Clone(b.Workloads), func(w Workload) bool { return !w.IsDaemonSet() })
+	if err := Check(ctx, api, node, known); err != nil || b.IsComplete {
+		return err
+	}
+	census := newPodCensus(api, node)
+	pods, err := census.listLivePods(ctx, kube.PodQuery{Node: node})
+	for _, pod := range pods {
+		w := ownerOf(pod)
+		if !w.IsDaemonSet() || isReady(pod) {
+			continue
+		}
+		others, err := census.listLivePods(ctx, kube.PodQuery{Namespace: w.Namespace})
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(others, func(p kube.Pod) bool { return w.owns(p) && isReady(p) }) {
+			return lifecycle.Precondition.Errorf("%s works on other nodes, and %s is not ready", w, pod.Name)
+		}
+	}
+	return err
+}
+
+// CheckStaticPods returns Precondition unless the node's static pods are ready again.
+func (b Baseline) CheckStaticPods(ctx context.Context, api kube.API, node string) error {
+	if b.IsComplete && len(b.StaticPods) == 0 {
+		return nil
+	}
+	pods, err := newPodCensus(api, node).listLivePods(ctx, kube.PodQuery{Node: node})
+	if err != nil {
+		return err
+	}
+	var faults []string
+	for _, name := range b.StaticPods {
+		if !slices.ContainsFunc(pods, func(p kube.Pod) bool { return nameOf(p) == name }) {
+			faults = append(faults, "the static pod "+name+" is missing")
+		}
+	}
+	for _, pod := range pods {
+		counts := pod.IsMirror() && (!b.IsComplete || slices.Contains(b.StaticPods, nameOf(pod)))
+		if counts && !isReady(pod) {
+			faults = append(faults, "the static pod "+nameOf(pod)+" is not ready")
+		}
+	}
+	if len(faults) > 0 {
+		return lifecycle.Precondition.Errorf("%s", strings.Join(faults, "; "))
+	}
+	return nil
+}

@@ -1,0 +1,93 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/script"
+)
+
+// RebootRequired is the name of the built-in [Condition] that holds while the node has the file
+// /run/reboot-required, which the packages of Debian and Ubuntu create.
+const RebootRequired = "reboot-required"
+
+// Condition tells whether a node needs a reboot or a maintenance. Register it in
+// [Site.Conditions], and name it with [Spec.If]. A condition changes nothing.
+type Condition struct {
+	// Name is like [Action.Name]. A condition with the name [RebootRequired] replaces the built-in
+	// one.
+	Name string
+	// Script runs on the node, for at most 2 minutes. Status 0 means that the node needs the work,
+	// and status 1 that it does not. Any other result refuses the node. For package fakes, the
+	// command is named "condition.NAME".
+	Script string
+}
+
+func (s *Site) checkConditions() error {
+	for i, c := range s.Conditions {
+		isDuplicate := slices.ContainsFunc(s.Conditions[:i], func(other Condition) bool { return other.Name == c.Name })
+		if !ownNamePattern.MatchString(c.Name) || isDuplicate || strings.TrimSpace(c.Script) == "" {
+			return lifecycle.Invalid.Errorf("the condition %.100q: give it a script, and a name of its own with up "+
+				"to 100 letters, digits, hyphens, underscores and dots", c.Name)
+		}
+	}
+	return nil
+}
+
+// conditionCommand returns the command that asks a condition on a node, or NotFound.
+func (s *Site) conditionCommand(name, node string) (lifecycle.Command, error) {
+	names := []string{RebootRequired}
+	for _, c := range s.Conditions {
+		if c.Name == name {
+			return script.NewCommand("condition."+name, c.Script, []string{node}), nil
+		}
+		names = append(names, c.Name)
+	}
+	if name == RebootRequired {
+		return machine.ScriptCommand("ncn.reboot-required"), nil
+	}
+	return lifecycle.Command{}, lifecycle.NotFound.Errorf("the site has no condition %.100q; it has: %s", name,
+		strings.Join(names, ", "))
+}
+
+// checkHasCondition returns NotFound if the site lacks the spec's condition (I19).
+func (s *Site) checkHasCondition(spec Spec) error {
+	if spec.If == "" {
+		return nil
+	}
+	_, err := s.conditionCommand(spec.If, "")
+	return err
+}
+
+func (s *Site) runCondition(ctx context.Context, name string, node lifecycle.Node) (holds bool, err error) {
+	cmd, err := s.conditionCommand(name, node.Name)
+	if err := cmp.Or(err, s.requireTransports(viaExec)); err != nil {
+		return false, err
+	}
+	cmd.ReadOnly = true
+	_, err = machine.QueryWithTimeout(ctx, func(ctx context.Context) (lifecycle.Result, error) {
+		return s.Exec.Run(ctx, node, cmd)
+	})
+	holds = err == nil
+	if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok && exit.Status == 1 {
+		_, err = s.newMachine(node).ReadVerifiedIdentity(ctx) // sudo refuses with status 1 too
+	}
+	if err != nil {
+		return false, fmt.Errorf("the condition %s has no answer: %w", name, err)
+	}
+	return holds, nil
+}
+
+func conditionHasEnded(ctx context.Context, t Task) error {
+	holds, err := t.site.runCondition(ctx, t.Spec.If, t.Node)
+	if holds {
+		return lifecycle.Precondition.Errorf("the condition %s still holds after the reboot", t.Spec.If)
+	}
+	return err
+}

@@ -1,0 +1,236 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
+)
+
+const (
+	validatePoll = 30 * time.Second
+	suiteTimeout = 15 * time.Minute // of one answer
+	maxReason    = 500              // bytes
+)
+
+// testTimeout outlasts the retries of the suites, so that a failure has their report.
+func (s *Site) testTimeout() time.Duration {
+	return s.validateArgs().retryWindow(s.Timeouts.Validation) + 2*suiteTimeout
+}
+
+func (s *Site) validateArgs() ValidateArgs {
+	if s.request == nil || s.request.Validate == nil {
+		return ValidateArgs{}
+	}
+	return *s.request.Validate
+}
+
+// healthyNodePassesTests finds a test that fails already, while the node is intact. The tests of a
+// node that is broken or cordoned must not prevent its repair.
+func healthyNodePassesTests(ctx context.Context, t Task) error {
+	switch why, err := explainOutOfService(ctx, t); {
+	case err != nil:
+		return err
+	case why != "":
+		lifecycle.SetStepMessage(ctx, "not run, because the node is out of service: "+why)
+		return nil
+	}
+	return nodePassesTests(ctx, t)
+}
+
+// explainOutOfService returns "" for a node that serves.
+func explainOutOfService(ctx context.Context, t Task) (why string, err error) {
+	if t.Broken {
+		return "it does not answer, or is half built", nil
+	}
+	if node, err := t.readKubeNode(ctx); err != nil || node.Unschedulable {
+		return "it is cordoned", err
+	}
+	err = t.site.newSafetyGates(nil).IsBack(ctx, t.Node)
+	hasFallenSilent := t.Outline.Answers && errors.Is(err, gate.ErrSilent)
+	if gate.IsTemporaryBlocker(err) && !hasFallenSilent {
+		return err.Error(), nil
+	}
+	return "", err
+}
+
+// nodePassesTests runs the suites of Platform.Tests. In a run, it retries the failed suites itself.
+func nodePassesTests(ctx context.Context, t Task) error {
+	node, err := t.readKubeNode(ctx)
+	if err != nil {
+		return err
+	}
+	v := newValidation(t)
+	v.isCordoned = node.Unschedulable
+	err = v.runUntilPassed(ctx)
+	for i := range v.result.Suites {
+		if s := &v.result.Suites[i]; s.Err != nil {
+			s.Problem = s.Err.Error()
+		}
+	}
+	for _, tell := range t.report {
+		tell(&v.result)
+	}
+	if v.hasFoundFaultOfNode() {
+		err = Unfit(err)
+	}
+	return Permanent(err)
+}
+
+// validation runs the suites on a node until they pass.
+type validation struct {
+	task        Task
+	retryWindow time.Duration // in which failed suites are retried; 0 runs each once
+	isCordoned  bool          // the tests that need pods do not count
+
+	result Report
+	waived []string // titles
+}
+
+func newValidation(t Task) *validation {
+	args, timeouts := t.site.validateArgs(), t.site.Timeouts
+	v := &validation{task: t, result: Report{Host: t.Node.Name}, retryWindow: args.retryWindow(timeouts.Validation)}
+	switch {
+	case !t.InRun:
+		v.retryWindow = 0
+	case t.Before != Return: // no system is starting
+		v.retryWindow = min(v.retryWindow, timeouts.stepTimeouts().ForServices())
+	}
+	if len(args.Suites) == 0 {
+		args.Suites = t.site.Platform.Tests.Suites(t)
+	}
+	for _, name := range args.Suites {
+		unanswered := lifecycle.Unavailable.Errorf("no answer yet")
+		v.result.Suites = append(v.result.Suites, Suite{Name: name, Tests: []Test{}, Err: unanswered})
+	}
+	return v
+}
+
+func (v *validation) hasFoundFaultOfNode() bool {
+	hasFailed := func(scope TestScope) bool {
+		return slices.ContainsFunc(v.result.Failed(), func(t Test) bool { return t.Scope == scope })
+	}
+	cannotRun := slices.ContainsFunc(v.result.Suites, func(s Suite) bool { return s.Requests > 0 && s.Err != nil })
+	return cannotRun || hasFailed(OfNode) || hasFailed(OfServingNode) ||
+		hasFailed(OfNodeInCluster) && !hasFailed(OfCluster)
+}
+
+func (v *validation) runUntilPassed(ctx context.Context) (err error) {
+	if v.retryWindow == 0 {
+		_, _, err = v.runFailedSuites(ctx)
+	} else {
+		poll := cmp.Or(max(v.task.site.PollInterval, 0), validatePoll)
+		err = lifecycle.Wait(ctx, v.result.Host+" to pass its tests", poll, v.retryWindow, v.runFailedSuites)
+	}
+	if err != nil && (lifecycle.KindOf(err) != lifecycle.Timeout || ctx.Err() != nil) {
+		return err
+	}
+	if v.result.Passed() {
+		return nil
+	}
+	failure := &ValidationError{Report: &v.result, RetriedFor: v.retryWindow}
+	if v.task.InRun {
+		return &lifecycle.Error{Kind: lifecycle.Timeout, Err: failure}
+	}
+	return &lifecycle.Error{Kind: lifecycle.Precondition, Err: failure}
+}
+
+// runFailedSuites runs the suites that have not passed yet.
+func (v *validation) runFailedSuites(ctx context.Context) (ok bool, why string, err error) {
+	for i := range v.result.Suites {
+		s := &v.result.Suites[i]
+		if s.hasPassed() {
+			continue
+		}
+		if err := lifecycle.SafePoint(ctx); err != nil {
+			return false, "", err
+		}
+		if err := v.runSuite(ctx, s); err != nil {
+			return false, "", err
+		}
+	}
+	why = v.describeFailures()
+	return why == "", why, nil
+}
+
+// runSuite runs one suite. A returned error is final; temporary ones are stored in s.
+func (v *validation) runSuite(ctx context.Context, s *Suite) error {
+	within, cancel := context.WithTimeout(ctx, suiteTimeout)
+	defer cancel()
+	if s.Requests == 0 { // a node that does not answer takes minutes
+		lifecycle.NotifyWaiting(ctx, "the suite "+s.Name, "")
+		defer lifecycle.NotifyWaitEnded(ctx, "the suite "+s.Name)
+	}
+	tests, err := v.task.site.Platform.Tests.Run(within, v.task, s.Name)
+	if err == nil && !slices.ContainsFunc(tests, func(t Test) bool { return !t.Skipped }) {
+		err = lifecycle.Internal.Errorf(
+			"none of the suite's %d tests was run: look at the suite's file and its variables", len(tests))
+	}
+	if ctx.Err() != nil && (err != nil || len(s.Tests) > 0) {
+		return cmp.Or(err, ctx.Err()) // keep the earlier result
+	}
+	s.Requests++
+	s.Err, s.Tests = err, []Test{}
+	switch {
+	case err == nil:
+		s.Tests = v.skipExemptTests(ctx, tests)
+	case !isStillStarting(err):
+		return err
+	}
+	return nil
+}
+
+// isStillStarting reports whether the error may disappear when the node has finished starting: its
+// services and the packages with the tests come late.
+func isStillStarting(err error) bool {
+	kind := lifecycle.KindOf(err)
+	isUnanswered := kind == lifecycle.Unavailable || kind == lifecycle.Timeout || kind == lifecycle.Unknown
+	return isUnanswered || errors.As(err, new(*lifecycle.ExitError))
+}
+
+// skipExemptTests reports a failed test as skipped if it has a waiver, or needs pods on a node that
+// is cordoned.
+func (v *validation) skipExemptTests(ctx context.Context, tests []Test) []Test {
+	tests = slices.Clone(tests)
+	for i, t := range tests {
+		switch reason := v.task.Spec.Waive[waiveTest+t.Title]; {
+		case !t.Failed():
+		case v.isCordoned && (t.Scope == OfServingNode || t.Scope == OfCluster):
+			tests[i].Skipped = true
+			tests[i].Message = "counts only after the uncordon: " + t.Message
+			if v.task.Before == NextNode || v.task.Op == OpValidate {
+				lifecycle.SetStepWarning(ctx, "the node stays cordoned, so tests that need pods on it do not count")
+			}
+		case reason != "":
+			tests[i].Skipped = true
+			tests[i].Message = "waived (" + printable.SanitizeLine(reason, maxReason) + "): " + t.Message
+			v.waived = slices.Compact(slices.Sorted(slices.Values(append(v.waived, t.Title))))
+			lifecycle.SetStepMessage(ctx, "failed, and waived: "+strings.Join(v.waived, "; "))
+		}
+	}
+	return tests
+}
+
+// describeFailures describes the failing suites in one line, or returns "".
+func (v *validation) describeFailures() string {
+	for _, s := range v.result.Suites {
+		if s.Err != nil {
+			return s.Name + ": " + s.Err.Error()
+		}
+	}
+	failed := v.result.Failed()
+	switch len(failed) {
+	case 0:
+		return ""
+	case 1:
+		return failed[0].Title + ": " + failed[0].Message
+	}
+	return fmt.Sprintf("%s: %s; and %d more", failed[0].Title, failed[0].Message, len(failed)-1)
+}

@@ -1,0 +1,175 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/database"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
+)
+
+// The names of the built-in checks to which other code refers.
+const (
+	checkEtcdPods  = "etcd-pods"
+	checkPostgres  = "postgres"
+	checkValidate  = "validate"
+	checkCondition = "condition"
+	checkHealthy   = "healthy"
+)
+
+// builtInChecks returns the built-in part of the table of checks, as far as the site has the
+// transports. The gates that guard quorum and disks are no checks, but preconditions of their
+// steps.
+func (s *Site) builtInChecks() (table []Check) {
+	var (
+		inKubernetes = []lifecycle.Role{lifecycle.Master, lifecycle.Worker}
+		services     = s.Timeouts.stepTimeouts().ForServices()
+		hasKube      = !isNil(s.Kube)
+		hasGates     = hasKube && !isNil(s.Exec)
+		hasTests     = !isNil(s.Platform.Tests)
+	)
+	const (
+		helpForPods  = "Look at the pods that the reason names with kubectl describe. Repair them, then continue the job."
+		helpForTests = "Repair what the failed tests name, then continue the job."
+	)
+	add := func(isPossible bool, c Check, moments ...Moment) {
+		if !isPossible {
+			return
+		}
+		for _, moment := range moments {
+			c.Before = moment
+			table = append(table, c)
+		}
+	}
+	add(hasKube, Check{
+		Name: checkEtcdPods, Roles: inKubernetes, Waiver: Mandatory, Timeout: services,
+		Run:     databasesCanSpareNode(database.CheckEtcdPods),
+		Summary: "all etcd clusters in pods are complete",
+		Help:    "Repair the pod that the reason names. If its node is dead, repair or remove that node first.",
+	}, Outage)
+	add(hasKube, Check{
+		Name: checkPostgres, Roles: inKubernetes, Waiver: Waivable, Timeout: services,
+		Run:     databasesCanSpareNode(database.CheckPostgres),
+		Summary: "every Postgres is healthy: its leader, its members, their lag",
+		Help:    "Check the cluster that the reason names with patronictl list.",
+	}, Outage)
+	add(hasTests && hasGates, Check{
+		Name: "validate-before", Waiver: Waivable, Timeout: s.testTimeout(), Run: healthyNodePassesTests,
+		Summary: "the node passes its tests, unless it is out of service already",
+		Help:    "The node is intact. " + helpForTests + " If the job is that repair, waive this check.",
+	}, Outage)
+	add(hasKube, Check{
+		Name: "static-pods", Roles: inKubernetes, Waiver: Waivable, Timeout: services, Run: staticPodsAreBack,
+		Summary: "the node's static pods are ready", Help: helpForPods,
+	}, Return, NextNode)
+	add(hasKube, Check{
+		Name: "daemonsets", Roles: inKubernetes, Waiver: Waivable, Timeout: services, Run: daemonSetsAreBack,
+		Summary: "the node's pods of DaemonSets are ready", Help: helpForPods,
+	}, Return, NextNode)
+	add(hasKube, Check{
+		Name: "workloads", Roles: inKubernetes, Waiver: Waivable, Timeout: services, Run: workloadsAreBack,
+		Summary: "the pods that ran on the node are replaced, and ready", Help: helpForPods,
+	}, NextNode)
+	add(hasTests, Check{
+		Name: checkValidate, Waiver: Waivable, Timeout: s.testTimeout(), Run: nodePassesTests,
+		Summary: "the node passes its tests", Help: helpForTests,
+	}, Return)
+	add(hasTests, Check{
+		Name: checkValidate, Roles: inKubernetes, Waiver: Waivable, Timeout: s.testTimeout(), Run: nodePassesTests,
+		Summary: "the node also passes the tests that need pods on it", Help: helpForTests,
+	}, NextNode)
+	add(hasGates, Check{
+		Name: checkCondition, Applies: OnRequest, Waiver: Waivable, Run: conditionHasEnded,
+		Ops: []Op{OpReboot}, OpsReason: "a timer would repeat a reboot whose condition still holds",
+		Summary: "the node needs no further reboot",
+		Help:    "Remove what makes the condition hold, or correct its script, then continue the job.",
+	}, NextNode)
+	add(hasGates, Check{
+		Name: checkHealthy, Waiver: Mandatory, Timeout: s.bootTimeout(), Run: nodeIsHealthy,
+		Summary: "the node is healthy, by evidence that is newer than the other checks",
+		Help:    "Repair the node, then continue the job.",
+	}, Return, NextNode)
+	return table
+}
+
+// databasesCanSpareNode ignores the faults that the node itself causes, so that it can be repaired.
+func databasesCanSpareNode(
+	check func(context.Context, kube.API, ...database.Option) (ok bool, why string, err error),
+) func(context.Context, Task) error {
+	return func(ctx context.Context, t Task) error {
+		node, err := t.readKubeNode(ctx)
+		if isReady, _ := node.Ready(); !isReady { // the node serves no database
+			return err
+		}
+		switch ok, why, err := check(ctx, t.site.Kube, database.IgnoreFaultsOf(node.Name)); {
+		case lifecycle.KindOf(err).Temporary():
+			return err
+		case err != nil || ok:
+			return Permanent(err)
+		default:
+			return lifecycle.Precondition.Errorf("%s", why)
+		}
+	}
+}
+
+// readKubeNode returns the zero Node for a node that is not in Kubernetes.
+func (t Task) readKubeNode(ctx context.Context) (kube.Node, error) {
+	if t.Node.Role == lifecycle.Storage || isNil(t.site.Kube) {
+		return kube.Node{}, nil
+	}
+	node, err := t.site.Kube.Node(ctx, t.Node.Name)
+	if errors.Is(err, lifecycle.NotFound) {
+		return kube.Node{}, nil
+	}
+	return node, err
+}
+
+func staticPodsAreBack(ctx context.Context, t Task) error {
+	return t.checkResidentPods(ctx, t.work.CheckStaticPods)
+}
+
+func daemonSetsAreBack(ctx context.Context, t Task) error {
+	return t.checkResidentPods(ctx, t.work.CheckDaemonSets)
+}
+
+// checkResidentPods checks pods that run on a cordoned node, and so can prove it. But they may need
+// evicted pods, such as those of DNS: if these cannot move, only the check after the uncordon
+// counts.
+func (t Task) checkResidentPods(ctx context.Context, check func(context.Context, kube.API, string) error) error {
+	switch {
+	case !t.work.PodsCannotMove:
+		return blameNode(check(ctx, t.site.Kube, t.Node.Name))
+	case t.Before == Return && t.InRun:
+		lifecycle.SetStepMessage(ctx, "asked after the uncordon, because no other node takes pods")
+		return nil
+	}
+	return check(ctx, t.site.Kube, t.Node.Name)
+}
+
+func workloadsAreBack(ctx context.Context, t Task) error {
+	return t.work.CheckEvicted(ctx, t.site.Kube, t.Node.Name)
+}
+
+// nodeIsHealthy waits for a new heartbeat in a job, because a Node stays Ready for up to 50 s after
+// its kubelet has died.
+func nodeIsHealthy(ctx context.Context, t Task) error {
+	gates := t.site.newSafetyGates(nil)
+	if t.uptime == nil {
+		return gates.IsBack(ctx, t.Node)
+	}
+	err := blameNode(gates.IsStillBack(ctx, t.Node, t.uptime))
+	if errors.Is(err, gate.ErrRestarted) {
+		return Permanent(err)
+	}
+	return err
+}
+
+// blameNode marks a negative answer as [Unfit]. A missing answer is no fault of the node.
+func blameNode(err error) error {
+	if lifecycle.KindOf(err) == lifecycle.Precondition {
+		return Unfit(err)
+	}
+	return err
+}

@@ -1,0 +1,101 @@
+package csm
+
+import (
+	"context"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// checks returns CSM's part of the table of checks.
+func (p *plugin) checks(site *ncn.Site) (table []ncn.Check) {
+	const must, may = ncn.Mandatory, ncn.Waivable
+	var (
+		masters = []lifecycle.Role{lifecycle.Master}
+		workers = []lifecycle.Role{lifecycle.Worker}
+		storage = []lifecycle.Role{lifecycle.Storage}
+	)
+	addFor := func(reason string, ops ...ncn.Op) func(ncn.Moment, []ncn.Check) {
+		return func(before ncn.Moment, rows []ncn.Check) {
+			for _, c := range rows {
+				c.Before, c.Ops, c.OpsReason = before, ops, reason
+				table = append(table, c)
+			}
+		}
+	}
+	forImages := addFor("only these choose an image", ncn.OpRebuild, ncn.OpSetBootParameters)
+	forRebuilds := addFor("only a new system needs it", ncn.OpRebuild)
+	forShutdowns := addFor("a drain leaves the node running",
+		ncn.OpRebuild, ncn.OpReboot, ncn.OpMaintain, ncn.OpPowerOff, ncn.OpPowerCycle)
+
+	forImages(ncn.Planning, []ncn.Check{
+		{Name: "image-release", Waiver: may, Run: ifChoosesImage(p.checkImageIsNotOlder)},
+		{
+			Name:   "image-role",
+			Waiver: may,
+			Roles:  slices.Concat(masters, workers),
+			Run:    ifChoosesImage(p.checkImageRole),
+		},
+		{Name: "dvs-removal", Waiver: may, Roles: workers, Run: ifChoosesImage(p.checkImageKeepsDVS)},
+		{Name: "etcd-clusters", Waiver: must, Roles: masters, Run: ifChoosesImage(p.checkNoLegacyEtcdClusters)},
+	})
+	forRebuilds(ncn.Planning, []ncn.Check{
+		{Name: "hooks", Waiver: may, Roles: workers, Run: ifErases(checkNoCustomArgoHooks)},
+		{Name: "docs-package", Waiver: may, Roles: masters, Run: ifErases(p.checkDocsPackageAvailable)},
+		{Name: "spire-script", Waiver: must, Roles: storage, Run: ifErases(checkMasterHasSpireScript)},
+		{Name: "ceph-images", Waiver: must, Roles: storage, Run: ifErases(checkCephImagesNotLocal)},
+	})
+	servers := []ncn.Check{
+		{Name: waiveDVS, Waiver: may, Roles: workers, Run: p.checkDVSCapacity,
+			Summary: "enough other workers serve DVS, if the node does"},
+		{Name: waiveISCSITargets, Waiver: may, Roles: workers, Run: p.checkISCSICapacity,
+			Summary: "enough other workers serve iSCSI, if the node does"},
+		{Name: waiveISCSIClients, Waiver: may, Roles: workers, Run: p.checkISCSIClientsCanFailOver,
+			Summary: "all iSCSI clients can do without the node"},
+	}
+	forShutdowns(ncn.Planning, servers)
+	forShutdowns(ncn.Shutdown, servers)
+	if p.BSS != nil {
+		forRebuilds(
+			ncn.Planning,
+			[]ncn.Check{{Name: "release-upgrade", Waiver: may, Run: ifErases(p.checkPreparedForRelease)}},
+		)
+	}
+	if p.CFS != nil {
+		notFailed := ncn.Check{Name: "cfs-failed", Waiver: may, Run: p.checkCFSNotFailed,
+			Summary: "CFS shows no failure of the node"}
+		isIdle := ncn.Check{Name: "cfs-idle", Waiver: may, Run: p.checkCFSIdle, Timeout: configurationTimeout(site),
+			Summary: "CFS is not configuring the node"}
+		forRebuilds(
+			ncn.Planning,
+			[]ncn.Check{{Name: "cfs-configuration", Waiver: must, Run: p.checkConfigurationExists}},
+		)
+		forShutdowns(ncn.Planning, []ncn.Check{notFailed})
+		forShutdowns(ncn.Outage, []ncn.Check{isIdle, notFailed})
+	}
+	return table
+}
+
+type checkFunc = func(context.Context, ncn.Task) error
+
+// ifErases leaves out the verbs of a rebuild that do not erase, and a node that is up to date.
+func ifErases(check checkFunc) checkFunc {
+	return func(ctx context.Context, t ncn.Task) error {
+		if !t.Outline.Erases || !t.Op.Erases() {
+			return nil
+		}
+		return check(ctx, t)
+	}
+}
+
+// ifChoosesImage is ifErases, and also judges the image that a node is given for a later boot.
+func ifChoosesImage(check checkFunc) checkFunc {
+	return func(ctx context.Context, t ncn.Task) error {
+		if t.Op != ncn.OpSetBootParameters || t.Spec.Image == nil {
+			return ifErases(check)(ctx, t)
+		}
+		t.Outline.From, _ = machineOf(t).runningImage(ctx) // of a silent node, any image counts as new
+		return check(ctx, t)
+	}
+}

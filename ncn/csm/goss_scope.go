@@ -1,0 +1,239 @@
+package csm
+
+import (
+	"context"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// testSubject describes the tests with certain resource IDs.
+type testSubject struct {
+	scope  ncn.TestScope
+	ids    []string // a resource matches if its name contains one of them
+	waiver string   // of the gate or check that has the same subject, and covers these tests too
+
+	// A test with none of these fields is never excused.
+	failsFor        nodeState // states of another node that fail the test
+	namespace, pods string    // the tested pods: their namespace ("" means all), and a part of their names
+}
+
+// nodeState is a set of reasons why a node is out.
+type nodeState int
+
+const (
+	nodeCordoned nodeState = 1 << iota
+	nodeNotReady
+	nodeMissing // in the inventory, but not in Kubernetes
+)
+
+// testSubjects follows csm-testing 1.2 to 1.6, goss-testing/tests. The first match counts.
+var testSubjects = []testSubject{
+	{scope: ncn.OfCluster, ids: []string{nodesReadyTest}, failsFor: nodeCordoned | nodeNotReady},
+	{scope: ncn.OfCluster, ids: []string{"k8s_nodes_have_running_pods"}, failsFor: nodeNotReady | nodeMissing},
+	{scope: ncn.OfCluster, ids: []string{"k8s-istio-pod"}, namespace: "istio-system", pods: "istio-ingressgateway"},
+	{scope: ncn.OfCluster, ids: []string{"k8s_service_console_running"}, namespace: "services", pods: "cray-console-"},
+	{
+		scope: ncn.OfCluster, ids: []string{"verify_etcd_health", "etcd_database_health", "k8s_etcd_cluster_balance"},
+		namespace: "services", pods: "-etcd-",
+	},
+	// The tests of Nexus, iPXE, Kea and TFTP fail only if the service has no running pod.
+	{scope: ncn.OfCluster, ids: []string{"k8s_service_", "k8s_keycloak_healthy"}},
+	{scope: ncn.OfCluster, ids: []string{"ceph_storage_health"}, waiver: "ceph-health"},
+	{scope: ncn.OfCluster, ids: []string{"verify_rgw_health"}},
+	// CSM 1.2 has these tests among the health checks of every node.
+	{scope: ncn.OfCluster, ids: []string{"k8s_postgres_"}, pods: "-postgres-", waiver: "postgres"},
+	{scope: ncn.OfCluster, ids: []string{
+		"_backups_check", "k8s_velero_", "k8s_storageclasses", "k8s_sealed_secrets_", "kea_has_active_dhcp_leases",
+		"goss-k8s-monitoring-url", "precache-images-health", "resolve_external_dns", "k8s_verify_spire_pods",
+	}},
+	// These tests hold under a cordon: MetalLB's speaker belongs to a DaemonSet, and master_taint
+	// ignores additional taints.
+	{
+		scope: ncn.OfNodeInCluster,
+		ids:   []string{"check_static_routes", "bgp_neighbors_established", "k8s_nexus_can_pull"},
+	},
+	{scope: ncn.OfNode, ids: []string{
+		"Mount: ", "File: ", "Service: ", "_label_master", "_label_worker", "check_clock_skew",
+		"master_taint", "k8s_etcd_members", "k8s_etcd_endpoint_health",
+	}},
+}
+
+const nodesReadyTest = "k8s_nodes_ready"
+
+func subjectOf(suite string, test ncn.Test) testSubject {
+	matches := func(id string) bool { return strings.Contains(test.Resource, id) }
+	isUpgrade := suite == upgradeSuites+"master" || suite == upgradeSuites+"worker"
+	if !isUpgrade && matches(nodesReadyTest) { // goss-k8s-psp-enabled.yaml of CSM 1.2 reuses the ID
+		return testSubject{scope: ncn.OfCluster}
+	}
+	for _, s := range testSubjects {
+		if slices.ContainsFunc(s.ids, matches) {
+			return s
+		}
+	}
+	if isUpgrade { // HPE runs these suites on a node without a cordon
+		return testSubject{scope: ncn.OfServingNode}
+	}
+	return testSubject{scope: ncn.OfNode}
+}
+
+// excuseTests reports failed tests of the cluster as skipped, if other nodes that are out explain
+// the failures, or their subject is waived. The gates judge those nodes.
+func excuseTests(ctx context.Context, t ncn.Task, suite string, tests []ncn.Test) {
+	m := machineOf(t)
+	var out outNodes
+	for i, test := range tests {
+		if !test.Failed() {
+			continue
+		}
+		subject := subjectOf(suite, test)
+		if isWaived(t, subject.waiver) {
+			tests[i].Skipped, tests[i].Message = true, "waived by "+subject.waiver+": "+test.Message
+			continue
+		}
+		if subject.failsFor == 0 && subject.pods == "" {
+			continue
+		}
+		if out == nil {
+			out = readOutNodes(ctx, m)
+		}
+		if len(out) == 0 {
+			continue
+		}
+		causes := out.names(func(n outNode) bool { return n.state&subject.failsFor != 0 })
+		if subject.pods != "" {
+			causes = out.explainPods(ctx, m.site.Kube, subject)
+		}
+		if len(causes) > 0 {
+			why := printable.SanitizeLine("other nodes are out: "+strings.Join(causes, ", "), maxMessage)
+			tests[i].Skipped, tests[i].Message = true, why
+			lifecycle.SetStepMessage(ctx, "the test "+test.Title+" is skipped: "+why)
+		}
+	}
+}
+
+// skipTestsOfNextRelease is for the old image of a node that gets a newer release. prerequisites.sh
+// has installed the tests of that release, and some expect its paths, taints and services.
+func (p *plugin) skipTestsOfNextRelease(ctx context.Context, t ncn.Task, tests []ncn.Test) error {
+	isTooNew := func(test ncn.Test) bool {
+		return test.Failed() && testsThatFollowTheRelease.MatchString(test.Resource)
+	}
+	if t.Before != ncn.Outage || !t.Outline.Erases || !slices.ContainsFunc(tests, isTooNew) {
+		return nil
+	}
+	now, err := p.releaseOf(ctx, t.Outline.From)
+	if err != nil || now == 0 {
+		return err
+	}
+	if next, err := p.releaseOfNewImage(ctx, t); err != nil || next <= now {
+		return err
+	}
+	for i, test := range tests {
+		if isTooNew(test) {
+			tests[i].Skipped = true
+			lifecycle.SetStepWarning(ctx, "the test "+test.Title+" fails, and counts only on the new release")
+		}
+	}
+	return nil
+}
+
+var testsThatFollowTheRelease = regexp.MustCompile(`spire|master_taint|iscsi_cps_sanity|certifi_version`)
+
+// outNodes has the nodes that are out, by name.
+type outNodes map[string]outNode
+
+type outNode struct {
+	state    nodeState
+	isWorker bool
+}
+
+func stateOfNode(n kube.Node) (state nodeState) {
+	if n.Unschedulable {
+		state |= nodeCordoned
+	}
+	if isReady, _ := n.Ready(); !isReady {
+		state |= nodeNotReady
+	}
+	return state
+}
+
+// readOutNodes returns nil if m itself is out, or a request fails.
+func readOutNodes(ctx context.Context, m machine) outNodes {
+	if m.site.Kube == nil {
+		return nil
+	}
+	if self, err := m.site.Kube.Node(ctx, m.Name); err != nil || stateOfNode(self) != 0 {
+		return nil
+	}
+	registered, err := m.site.Kube.Nodes(ctx)
+	if err != nil {
+		return nil
+	}
+	inventory, err := m.site.Inventory.Nodes(ctx)
+	if err != nil {
+		return nil
+	}
+	out := make(outNodes, len(inventory))
+	for _, n := range inventory {
+		if n.Role == lifecycle.Master || n.Role == lifecycle.Worker {
+			out[n.Name] = outNode{nodeMissing, n.Role == lifecycle.Worker}
+		}
+	}
+	for _, n := range registered {
+		out[n.Name] = outNode{stateOfNode(n), out[n.Name].isWorker}
+	}
+	if out[m.Name].state != 0 {
+		return nil
+	}
+	maps.DeleteFunc(out, func(_ string, n outNode) bool { return n.state == 0 })
+	return out
+}
+
+func (out outNodes) names(keep func(outNode) bool) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(out)), func(name string) bool { return !keep(out[name]) })
+}
+
+// explainPods returns the nodes that explain the subject's unhealthy pods. The result is empty if
+// such a pod has another cause, or a service has no ready pod.
+func (out outNodes) explainPods(ctx context.Context, api kube.API, subject testSubject) (causes []string) {
+	list, err := api.Pods(ctx, kube.PodQuery{Namespace: subject.namespace})
+	if err != nil {
+		return nil
+	}
+	workers := out.names(func(n outNode) bool { return n.isWorker })
+	serves := map[string]bool{} // by the pods' owner
+	for _, pod := range list.Pods {
+		var owner kube.Owner
+		if len(pod.Owners) > 0 {
+			owner = pod.Owners[0]
+		}
+		if !strings.Contains(pod.Name, subject.pods) || pod.Phase == kube.Succeeded || owner.Kind == "Job" {
+			continue
+		}
+		isReady, _ := pod.Ready()
+		isReady = isReady && pod.Deleting.IsZero()
+		service := pod.Namespace + "/" + owner.Name
+		serves[service] = serves[service] || isReady
+		switch {
+		case isReady:
+		case out[pod.Node].state != 0:
+			causes = append(causes, pod.Node)
+		case pod.Node == "" && len(workers) > 0:
+			causes = append(causes, workers...)
+		default:
+			return nil
+		}
+	}
+	if slices.Contains(slices.Collect(maps.Values(serves)), false) {
+		return nil
+	}
+	slices.Sort(causes)
+	return slices.Compact(causes)
+}

@@ -1,0 +1,164 @@
+package csm_test
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+const workerSuite = "ncn-upgrade-tests-worker"
+
+// runSuite returns the tests by title.
+func runSuite(t *testing.T, s *ncn.Site, name, suite string) map[string]ncn.Test {
+	t.Helper()
+	node, err := s.Inventory.Node(t.Context(), name)
+	require.NoError(t, err)
+	list, err := s.Platform.Tests.Run(t.Context(), ncn.Task{Node: node, Host: s.Host(name)}, suite)
+	require.NoError(t, err)
+	tests := map[string]ncn.Test{}
+	for _, test := range list {
+		tests[test.Title] = test
+	}
+	return tests
+}
+
+func TestGossScopes(t *testing.T) {
+	inCluster := map[string]ncn.TestScope{
+		"nexus-can-pull": ncn.OfNodeInCluster,
+		"bgp-neighbor":   ncn.OfNodeInCluster,
+		"static-routes":  ncn.OfNodeInCluster,
+	}
+	ofNode := []string{ // in the upgrade suites
+		"nexus-can-pull", "etcd-members", "etcd-service", "etcd-endpoint", "mounts-etcdlvm", "etcdlvm-drive", "taints",
+		"mounts-worker", "dedicated-drive", "bgp-neighbor", "static-routes", "clock-skew",
+	}
+	for _, release := range []fakes.Release{fakes.CSM12, fakes.CSM14, fakes.CSM16, fakes.CSM17} {
+		onRelease(t, string(release), release, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+			for role, node := range map[string]string{"master": "ncn-m002", "worker": "ncn-w002"} {
+				for title, test := range runSuite(t, s, node, "ncn-upgrade-tests-"+role) {
+					want := ncn.OfCluster
+					if slices.Contains(ofNode, title) {
+						want = ncn.OfNode
+					}
+					require.Equal(t, cmp.Or(inCluster[title], want), test.Scope, title)
+					require.True(t, test.Passed, title)
+				}
+				w.FailGossTest(node, "unknown")
+				require.Equal(t, ncn.OfServingNode, runSuite(t, s, node, "ncn-upgrade-tests-"+role)["unknown"].Scope)
+				health := runSuite(t, s, node, "ncn-healthcheck-"+role)
+				if release == fakes.CSM12 {
+					require.Equal(t, ncn.OfCluster, health["etcd-cluster-balance"].Scope)
+					continue
+				}
+				for title, test := range health {
+					require.Equal(t, inCluster[title], test.Scope, title)
+				}
+			}
+		})
+	}
+}
+
+// unlistedKube counts the lists of nodes and pods, and fails those of pods.
+type unlistedKube struct {
+	kube.API
+	lists int
+}
+
+func (k *unlistedKube) Nodes(ctx context.Context) ([]kube.Node, error) {
+	k.lists++
+	return k.API.Nodes(ctx)
+}
+
+func (k *unlistedKube) Pods(context.Context, kube.PodQuery) (kube.PodList, error) {
+	k.lists++
+	return kube.PodList{}, lifecycle.Unavailable.Errorf("no answer")
+}
+
+func TestGossExcusesOnlyForOtherNodesThatAreOut(t *testing.T) {
+	const self, other, third = "ncn-w001", "ncn-w002", "ncn-w003"
+	const nodes, pods = "nodes-ready", "service-etcd-health"
+	for name, c := range map[string]struct {
+		title                        string
+		cordoned, crashing           []string
+		removed, stopped             string
+		unscheduled                  string // the node whose pod has no node now
+		injected, noPodList, excused bool
+	}{
+		"another cordon":          {title: nodes, cordoned: []string{other}, excused: true},
+		"another node not ready":  {title: nodes, stopped: other, excused: true},
+		"own cordon too":          {title: nodes, cordoned: []string{self, other}},
+		"this node not ready":     {title: nodes, cordoned: []string{other}, stopped: self},
+		"no node out":             {title: nodes, injected: true},
+		"test of the node":        {title: "clock-skew", cordoned: []string{other}, injected: true},
+		"all pods healthy":        {title: pods, cordoned: []string{other}, injected: true},
+		"pod waits for a worker":  {title: pods, cordoned: []string{other}, unscheduled: other, excused: true},
+		"pod waits for a rebuild": {title: pods, removed: other, unscheduled: other, excused: true},
+		"pod on a cordoned node":  {title: pods, cordoned: []string{other}, crashing: []string{other}, excused: true},
+		"cordoned master":         {title: pods, cordoned: []string{"ncn-m002"}, unscheduled: other},
+		"crash on a healthy node": {title: pods, cordoned: []string{other}, crashing: []string{other, third}},
+		"no list of pods":         {title: pods, cordoned: []string{other}, unscheduled: other, noPodList: true},
+		"no ready pod": {
+			title: pods, cordoned: []string{other, third}, crashing: []string{other, third}, unscheduled: self,
+		},
+	} {
+		onRelease(t, name, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+			k := w.Kubernetes()
+			k.AddWorkload(memkube.Workload{
+				Kind: "StatefulSet", Namespace: "services", Name: "cray-fas-bitnami-etcd", Replicas: 3,
+				AntiAffinity: true, Labels: map[string]string{"app": "fas"},
+			})
+			for _, node := range c.cordoned {
+				k.Cordon(node, "alice")
+			}
+			for _, pod := range k.Pods() {
+				switch {
+				case pod.Labels["app"] != "fas":
+				case pod.Node == c.unscheduled:
+					k.ChangePod(pod.Ref(), func(p *kube.Pod) { p.Node, p.Phase, p.Conditions = "", kube.Pending, nil })
+				case slices.Contains(c.crashing, pod.Node):
+					k.ChangePod(pod.Ref(), func(p *kube.Pod) { p.Conditions = nil })
+				}
+			}
+			if c.removed != "" {
+				k.RemoveNode(c.removed)
+			}
+			if c.stopped != "" {
+				k.StopKubelet(c.stopped)
+				time.Sleep(time.Minute)
+			}
+			if c.injected {
+				w.FailGossTest(self, c.title)
+			}
+			if c.noPodList {
+				s.Kube = &unlistedKube{API: s.Kube}
+			}
+			test := runSuite(t, s, self, workerSuite)[c.title]
+			require.NotEmpty(t, test.Message)
+			require.Equal(t, c.excused, test.Skipped, test.Message)
+			if c.excused {
+				require.Equal(t, "other nodes are out: "+other, test.Message)
+			}
+		})
+	}
+}
+
+func TestGossListsNothingWithoutAFailureOrUnderTheNodesCordon(t *testing.T) {
+	onRelease(t, "1.6", fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+		api := &unlistedKube{API: s.Kube}
+		s.Kube = api
+		require.True(t, runSuite(t, s, "ncn-w001", workerSuite)["nodes-ready"].Passed)
+		w.Kubernetes().Cordon("ncn-w001", "alice")
+		require.True(t, runSuite(t, s, "ncn-w001", workerSuite)["nodes-ready"].Failed())
+		require.Zero(t, api.lists)
+	})
+}
