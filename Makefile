@@ -28,9 +28,9 @@ LARGE_IN_NCNCTL = TestKillAndResume|TestDayOne|TestAdviceBringsTheNodeBack
 export LIFECYCLE_SHARED
 
 # The compiler and the quick tests need a fifth less CPU with rarer collections. Some long tests bound their memory.
-demo test lint enumerations mutants schedules: export GOGC ?= 400
+demo test lint enumerations mutants schedules crowds: export GOGC ?= 400
 
-.PHONY: demo page test test-slow test-all release proxy rehearsal newest-kubernetes api seeds mutants schedules enumerations large sim itest vm vm-mutants cluster reinstall fmt lint tidy tidy-check bench fuzz
+.PHONY: demo page test test-slow test-all release proxy rehearsal newest-kubernetes api seeds mutants schedules crowds enumerations large sim itest vm vm-mutants cluster reinstall fmt lint tidy tidy-check bench fuzz
 
 ## demo: upgrade all nodes of a simulated cluster, kill ncnctl halfway, continue, and verify
 demo:
@@ -98,7 +98,7 @@ seeds:
 mutants:
 	dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && overlay=$$(bash internal/test/mutant/overlay.sh "$$dir") && \
 		$(GO) test -count=1 -timeout 30m -overlay "$$overlay" -tags mutant -run 'Mutant|Museum|EveryBug' \
-		./internal/test/mutant ./journal ./internal/scheduler ./internal/test/sim
+		./internal/test/mutant ./journal ./internal/scheduler ./internal/test/sim ./examples/internal/crowdtest
 
 ## schedules: the first SEEDS seeds of the simulator: single nodes, fleets, upgrades, and sequences of recoveries
 SEEDS ?= 1000
@@ -106,6 +106,11 @@ schedules:
 	$(GO) test -count=1 -timeout 55m ./internal/test/sim -v -sim.seeds=$(SEEDS) -sim.replays=$$(( $(SEEDS) / 2 )) \
 		-sim.fleets=$$(( $(SEEDS) / 5 )) -sim.upgrades=$$(( $(SEEDS) / 5 )) -sim.recoveries=$$(( $(SEEDS) * 2 )) \
 		$(if $(SEED),-sim.seed=$(SEED)) | grep -vE '^ *(===|--- PASS)'
+
+## crowds: SEEDS crowds of eight callers on one cluster, with faults; SEED prints the story of one
+crowds:
+	$(GO) test -count=1 -timeout 55m ./examples/internal/crowdtest -v -crowds=$(SEEDS) $(if $(SEED),-crowd=$(SEED)) | \
+		grep -vE '^ *(===|--- PASS)'
 
 ## enumerations: every kill point, and every request through every entry point
 enumerations:
@@ -121,8 +126,8 @@ large:
 	$(GO) test -count=1 -v -run TestStorm ./bootsrv | bash .ci/report
 	$(GO) test -count=1 -v -run TestDrainOfManyNodesAtOnce ./kube/kubeclient | bash .ci/report
 
-## sim: the four targets above
-sim: mutants schedules enumerations large
+## sim: the five targets above
+sim: mutants schedules crowds enumerations large
 
 ## itest: our clients against real servers, and real clients against our servers (without some tests: SKIP=TestCeph)
 itest:
@@ -190,6 +195,7 @@ bench:
 	$(GO) test -run '^$$' -bench . -benchtime 1s ./journal ./internal/test/scaletest
 	cd examples && $(GO) test -p 1 -run '^$$' -bench AgedJournal -benchtime 20x ./server ./ncnctl
 	$(GO) test -count=1 -v -run TestUpgradeOf26Nodes ./internal/test/scaletest | grep -E 'own time|FAIL|panic'
+	$(GO) test -count=1 -v -run TestCostOfParallelVerbs ./internal/test/scaletest -timeout 60m -scale.verbs=200 | grep -E 'reboots of|FAIL|panic'
 	$(GO) test -count=1 -v -run TestRebuildOfAThousandWorkers ./internal/test/scaletest -timeout 60m -scale.large | grep -E 'per host|FAIL|panic'
 
 ## fuzz: every fuzz target for a while (FUZZTIME=30s)

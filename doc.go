@@ -97,10 +97,8 @@
 //
 // # Known faults
 //
-// These faults are exceptions to the guarantees. The README tells how to avoid them, and lists
-// further ones.
+// These faults are exceptions to the guarantees. The README tells how to avoid them.
 //
-//   - Parallel calls share no limit of unavailable nodes. Submit one job for all nodes.
 //   - A reinstallation erases local volumes and a site's static pods unasked.
 //   - A waiver covers all nodes of its job.
 package lifecycle

@@ -31,8 +31,9 @@ func InDryRun(ctx context.Context) bool {
 	return on
 }
 
-// CheckLease returns a [Conflict] if this process has lost the run's lease. Steps call CheckLease
-// right before they change a target that cannot store a fencing token, such as a BMC.
+// CheckLease returns a [Conflict] if this process has lost the run's lease or its [Reservation].
+// Steps call CheckLease right before they change a target that cannot store a fencing token, such
+// as a BMC.
 //
 // Temporary failures of the journal are retried for 10 seconds. If the step then fails, the run
 // stops and can be resumed. Outside a run, CheckLease returns nil.

@@ -89,6 +89,24 @@ type Plan struct {
 	// unfinished run. The steps themselves must then exclude other drivers of Target. Default:
 	// Target.
 	Lock string
+
+	// Reservation excludes the runs of other journals. Default: only the journal locks the target.
+	Reservation Reservation
+}
+
+// Reservation is a run's right to its target, kept outside the journal. Using a reservation does
+// not count as a change of the target. A dry run calls none of the methods.
+type Reservation interface {
+	// Enter is called before each of Plan.Steps, with the step's context, and has no time limit.
+	// Enter may wait, and must then call [SafePoint]. An error ends the run before the step. After
+	// a change, a temporary error leaves the run open instead.
+	Enter(ctx context.Context) error
+	// Check is a part of [CheckLease], and returns a [Conflict] if the right is lost. Steps may
+	// call Check concurrently.
+	Check(ctx context.Context) error
+	// Leave is called when the driver stops, also if the run stays open, and if ctx has ended.
+	// isUnused means that the run has ended without a change, and so without its Finally steps.
+	Leave(ctx context.Context, isUnused bool)
 }
 
 // Planner restores a plan from the kind, arguments and facts in the journal. A Planner must do no

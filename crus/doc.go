@@ -27,6 +27,8 @@
 //   - A node that is dead before its turn, or runs the image already, is left alone. So is a
 //     sleeping node, unless the boot service can turn it on. Such a node is skipped, and uses
 //     neither a boot slot nor the failure budget. See [Preview].
+//   - A node that runs the image, but fails [Session.Health] when it is selected, is upgraded
+//     again, whoever has drained or resumed the node.
 //   - A session succeeds only if at least one node is upgraded, or runs the image already.
 //   - A node that was drained or down, and answers, is upgraded last. It stays drained with its
 //     reason, unless the reason is exactly that of a failed upgrade. Its state at its turn counts.

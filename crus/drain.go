@@ -74,7 +74,7 @@ func (n *nodeRun) classifyAtTurn(state Node, silentFor time.Duration) Exception 
 	if state.isSilent() && silentFor >= n.ReadyTimeout { // with SlurmdTimeout=0, Slurm sets no node down
 		return Exception{Node: n.name, Condition: Dead, IsLeft: true, Detail: state.State}
 	}
-	return n.classify(state, "")
+	return n.classify(state, nodeAnswer{})
 }
 
 // returnToService removes the session's drain from a node that has not begun to boot.

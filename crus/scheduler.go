@@ -61,6 +61,8 @@ type scheduler struct {
 	index map[string]int
 	left  int // the first hosts are left alone, and need no admission
 
+	isUnhealthy []bool // by node, at the selection
+
 	states []Node // by node, as of readAt; only admitNodes uses these two
 	readAt time.Time
 
@@ -78,9 +80,13 @@ func newScheduler(s Session, selection Selection) *scheduler {
 	sc := &scheduler{
 		Session: s, index: make(map[string]int, len(nodes)), left: len(nodes) - len(selection.Nodes),
 		states: make([]Node, len(nodes)), phase: make([]phase, len(nodes)), since: make([]time.Time, len(nodes)),
+		isUnhealthy: make([]bool, len(nodes)),
 	}
 	for i, name := range nodes {
 		sc.index[name] = i
+	}
+	for _, e := range selection.Exceptions {
+		sc.isUnhealthy[sc.index[e.Node]] = e.Condition == Unhealthy
 	}
 	return sc
 }
@@ -124,13 +130,13 @@ func (sc *scheduler) admitNodes(ctx context.Context, s rollout.Progress) {
 	admit(busy, sc.roomToDrainLocked(), draining)
 }
 
-// selectNextLocked returns the waiting nodes that may be admitted. A node that takes no jobs is
-// likely to fail, and would then halt the session for the healthy nodes. So such nodes wait until
-// all others boot.
+// selectNextLocked returns the waiting nodes that may be admitted. A node that takes no jobs, or
+// is unhealthy, is likely to fail, and would then halt the session for the healthy nodes. So such
+// nodes wait until all others boot.
 func (sc *scheduler) selectNextLocked(s rollout.Progress, waiting []int) []int {
 	var sound, untried []int
 	for _, i := range waiting {
-		if sc.states[i].isDoubtful() {
+		if sc.isDoubtful(i) {
 			continue
 		}
 		sound = append(sound, i)
@@ -146,12 +152,14 @@ func (sc *scheduler) selectNextLocked(s rollout.Progress, waiting []int) []int {
 	}
 	for i, p := range sc.phase {
 		isBeforeBoot := p != inactive && p != returned && p != booting
-		if isBeforeBoot && !sc.states[i].isDoubtful() {
+		if isBeforeBoot && !sc.isDoubtful(i) {
 			return nil
 		}
 	}
 	return waiting
 }
+
+func (sc *scheduler) isDoubtful(i int) bool { return sc.isUnhealthy[i] || sc.states[i].isDoubtful() }
 
 // isInWindow reports whether nodes may be drained now. The rollout checks that only for the nodes
 // that it starts, and not for those that were returned to service.

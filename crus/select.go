@@ -11,15 +11,17 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/guard"
 )
 
 // Selection has the nodes of a session, sorted by their condition. The journal stores the Selection
 // beside the [Spec].
 type Selection struct {
-	// Nodes are the nodes to upgrade. Those that are out of service come last.
+	// Nodes are the nodes to upgrade. Those that are out of service or unhealthy come last.
 	Nodes []string `json:"nodes"`
-	// Exceptions are the nodes that are left alone, and those of Nodes that take no jobs now.
+	// Exceptions are the nodes that are left alone, and those of Nodes that take no jobs now or
+	// are unhealthy.
 	Exceptions []Exception `json:"exceptions,omitempty"`
 	// Warnings name settings that may disturb the upgrade.
 	Warnings []string `json:"warnings,omitempty"`
@@ -35,7 +37,7 @@ type Exception struct {
 	Node      string    `json:"node"`
 	Condition Condition `json:"condition"`
 	IsLeft    bool      `json:"left,omitempty"`   // the node is not upgraded
-	Detail    string    `json:"detail,omitempty"` // state and reason in the workload manager
+	Detail    string    `json:"detail,omitempty"` // WLM state and reason; error of Health
 }
 
 // Condition is the group into which a session sorts a node.
@@ -45,7 +47,8 @@ type Condition string
 const (
 	Dead         Condition = "dead"           // does not answer; left alone
 	Asleep       Condition = "asleep"         // off to save power; left alone unless [BootTraits].PowersOn
-	Current      Condition = "current"        // runs the image already; left alone
+	Current      Condition = "current"        // runs the image already, and is healthy; left alone
+	Unhealthy    Condition = "unhealthy"      // runs the image, but fails [Session.Health]; upgraded last
 	OutOfService Condition = "out of service" // drained or down; upgraded last, and stays out
 	FailedBefore Condition = "failed before"  // in an upgrade; upgraded last, even if dead, and resumed
 )
@@ -62,6 +65,8 @@ func (e Exception) Summary() string {
 		return "not upgraded, asleep; wake the node, and upgrade it later"
 	case e.Condition == Asleep:
 		return "asleep; turned on by the upgrade"
+	case e.Condition == Unhealthy:
+		return "runs the image, but fails its health check; upgraded last"
 	case e.Condition == FailedBefore:
 		return "failed in an earlier upgrade; tried last"
 	}
@@ -103,20 +108,20 @@ func (s Session) resolve(ctx context.Context) (Selection, error) {
 	if err != nil {
 		return Selection{}, err
 	}
-	images, unread := s.readImages(ctx, states)
+	answers, unread := s.askNodes(ctx, states)
 	if unread != nil {
 		warnings = append(warnings, unread.Error())
 	}
 	selection := Selection{Warnings: warnings}
 	var last []string
 	for i, state := range states {
-		e := s.classify(state, images[i])
+		e := s.classify(state, answers[i])
 		if e.Condition != "" {
 			selection.Exceptions = append(selection.Exceptions, e)
 		}
 		switch {
 		case e.IsLeft:
-		case state.isOut():
+		case state.isOut(), e.Condition == Unhealthy:
 			last = append(last, state.Name)
 		default:
 			selection.Nodes = append(selection.Nodes, state.Name)
@@ -127,7 +132,20 @@ func (s Session) resolve(ctx context.Context) (Selection, error) {
 		return Selection{}, selection.nothingToUpgradeError()
 	}
 	selection.MaxUnavailable, selection.MaxEmpty = s.peaks(len(selection.Nodes))
-	return selection, ctx.Err()
+	return selection, cmp.Or(ctx.Err(), s.checkExpected(selection.Nodes))
+}
+
+// checkExpected refuses the nodes that a confirmed preview would not have booted.
+func (s Spec) checkExpected(nodes []string) error {
+	isExpected := map[string]bool{}
+	for _, node := range s.ExpectedNodes {
+		isExpected[node] = true
+	}
+	added := slices.DeleteFunc(slices.Clone(nodes), func(node string) bool { return isExpected[node] })
+	if s.ExpectedNodes == nil || len(added) == 0 {
+		return nil
+	}
+	return lifecycle.Conflict.Errorf("the session would now also boot %s: preview it again", abbreviateList(added))
 }
 
 func (s Selection) hasCurrentNode() bool {
@@ -151,12 +169,15 @@ func (s Selection) nothingToUpgradeError() error {
 		strings.Join(remedies, ", or "))
 }
 
-// classify returns the condition of a node, which is empty for an ordinary node. An empty image is
-// unknown.
-func (s Session) classify(state Node, image string) Exception {
+// classify returns the condition of a node, which is empty for an ordinary node. The answer is that
+// of askNode, or empty.
+func (s Session) classify(state Node, answer nodeAnswer) Exception {
 	e := Exception{Node: state.Name}
 	if state.isOut() {
 		e.Detail = state.State + ": " + cmp.Or(state.Reason, "no reason")
+	}
+	if answer.fault != nil {
+		e.Detail = strings.TrimPrefix(e.Detail+"; "+answer.fault.Error(), "; ")
 	}
 	isDead := state.Down && !state.Responding && !state.Rebooting
 	switch {
@@ -166,36 +187,47 @@ func (s Session) classify(state Node, image string) Exception {
 		e.Condition, e.IsLeft = Asleep, true
 	case state.hasFailureMark():
 		e.Condition = FailedBefore
-	case image != "" && image == s.UpgradeTemplateID:
+	case answer.condition == Current:
 		e.Condition, e.IsLeft = Current, true
 	case state.isOut():
 		e.Condition = OutOfService
+	case answer.condition == Unhealthy:
+		e.Condition = Unhealthy
 	case state.Asleep:
 		e.Condition = Asleep
 	}
 	return e
 }
 
-// The limits for asking the selected nodes for their images.
+// The limits for asking the selected nodes for their image and health.
 const (
-	maxImageCalls = 8
+	maxAskedNodes = 8
 	imageTimeout  = 30 * time.Second
+	healthTimeout = 5 * time.Minute
+	askAttempts   = 3
+	askPause      = 2 * time.Second
 )
 
-// readImages returns the images of the nodes that may be left alone, and "" for all others. The
-// error tells of the nodes that did not say.
-func (s Session) readImages(ctx context.Context, states []Node) ([]string, error) {
-	images, errs := make([]string, len(states)), make([]error, len(states))
+// nodeAnswer is the result of askNode.
+type nodeAnswer struct {
+	condition Condition
+	fault     error // of Session.Health
+}
+
+// askNodes calls askNode for the nodes that may be left alone, and returns "" for all others. The
+// error tells of the nodes whose image is unknown.
+func (s Session) askNodes(ctx context.Context, states []Node) ([]nodeAnswer, error) {
+	answers, errs := make([]nodeAnswer, len(states)), make([]error, len(states))
 	if s.Image == nil || s.RebootCurrent || s.isOriginalRequest() {
-		return images, nil
+		return answers, nil
 	}
 	var readers sync.WaitGroup
-	for first := range maxImageCalls {
+	for first := range maxAskedNodes {
 		readers.Go(func() {
-			for i := first; i < len(states) && ctx.Err() == nil; i += maxImageCalls {
+			for i := first; i < len(states) && ctx.Err() == nil; i += maxAskedNodes {
 				// the other session may not have checked its node yet
-				if states[i].Responding && !states[i].IsDrainedBySession() {
-					images[i], errs[i] = s.readImage(ctx, states[i].Name)
+				if states[i].Responding && !states[i].IsDrainedBySession() && !states[i].hasFailureMark() {
+					answers[i], errs[i] = s.askNode(ctx, states[i].Name)
 				}
 			}
 		})
@@ -203,23 +235,45 @@ func (s Session) readImages(ctx context.Context, states []Node) ([]string, error
 	readers.Wait()
 	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })
 	if len(errs) > 0 {
-		return images, fmt.Errorf("%d nodes are upgraded because their image is unknown, such as %w",
+		return answers, fmt.Errorf("%d nodes are upgraded because their image is unknown, such as %w",
 			len(errs), errs[0])
 	}
-	return images, nil
+	return answers, nil
 }
 
-func (s Session) readImage(ctx context.Context, node string) (image string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, imageTimeout)
-	defer cancel()
-	err = guard.Call("Image", func() (err error) {
+// askNode returns Current or Unhealthy for a node that runs the session's image, and otherwise "".
+// The image alone proves no upgrade: the node may have failed its check after that boot.
+func (s Session) askNode(ctx context.Context, node string) (nodeAnswer, error) {
+	var image string
+	err := askWithRetries(ctx, "Image", imageTimeout, func(ctx context.Context) (err error) {
 		image, err = s.Image(ctx, node)
 		return err
 	})
-	if err != nil {
-		return "", fmt.Errorf("%s: %w", node, err)
+	switch {
+	case err != nil:
+		return nodeAnswer{}, fmt.Errorf("%s: %w", node, err)
+	case image != s.UpgradeTemplateID:
+		return nodeAnswer{}, nil
+	case s.Health == nil:
+		return nodeAnswer{condition: Current}, nil
 	}
-	return image, nil
+	check := func(ctx context.Context) error { return s.Health(ctx, node) }
+	if fault := askWithRetries(ctx, "Health", healthTimeout, check); fault != nil {
+		return nodeAnswer{Unhealthy, fault}, nil //nolint:nilerr // the fault is the answer
+	}
+	return nodeAnswer{condition: Current}, nil
+}
+
+// askWithRetries returns the last error of ask. One lost connection is no reason for a reboot.
+func askWithRetries(ctx context.Context, name string, timeout time.Duration, ask func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	for attempt := 1; ; attempt++ {
+		err := guard.Call(name, func() error { return ask(ctx) })
+		if err == nil || attempt == askAttempts || clock.Sleep(ctx, askPause) != nil {
+			return err
+		}
+	}
 }
 
 // validateAndReadNodes checks the Spec against the site, and returns the states of its nodes.

@@ -48,12 +48,16 @@ type Session struct {
 	// [Kind]: the journal of the service, which must otherwise be this one.
 	Journal journal.Journal
 
-	// Image returns the name of the image that a node runs. A node that runs UpgradeTemplateID when
-	// it is selected is left alone: see Spec.RebootCurrent. After the boot, any other name fails
-	// the node. Default: all nodes are rebooted, and the result of Boot is trusted.
+	// Image returns the name of the image that a node runs. A node that runs UpgradeTemplateID and
+	// passes Health when it is selected is left alone: see Spec.RebootCurrent. After the boot, any
+	// other name fails the node. Default: all nodes are rebooted, and the result of Boot is
+	// trusted.
 	Image func(ctx context.Context, node string) (string, error)
 	// Health checks a node after its boot, while the node is still drained. The text of its last
 	// error goes into the node's reason, which all users of Slurm can read. Default: no check.
+	//
+	// A new session and [Preview] also call Health, up to 3 times in 5 min, for each node that runs
+	// the image already. Such a node may run jobs, so Health must change nothing.
 	Health func(ctx context.Context, node string) error
 	// HealthGrace is how long errors of Image and Health are retried before they fail the node.
 	// Unavailable and Timeout are retried for ReadyTimeout longer. Default: 5 min.

@@ -174,7 +174,7 @@ boot flags read back|"what":"boot option read"
 commands over SSH|"what":"exec"
 writes of boot parameters|"method":"PATCH","path":"/apis/bss/
 images pulled on workers|"command":"csm.pull-image","exit":{"status":0
-nodes cordoned|"unschedulable":true
+nodes cordoned|"what":"patch nodes".*"unschedulable":true
 eviction requests|"what":"create pods/eviction"
 nodes removed from Kubernetes|"what":"delete nodes"
 requests to CFS|"path":"/apis/cfs/

@@ -42,7 +42,7 @@ type Call struct {
 	By     lifecycle.Execution // the run and step that made the call, if known
 	Detail string              // depends on Op: a power action, an object's key, boot parameters
 	Time   time.Time
-	Writes bool
+	Writes bool // false for the record of outages, which is bookkeeping like the journal
 
 	ctx   context.Context
 	fault fault
@@ -62,7 +62,7 @@ type callHooks struct {
 // OnCall sets functions that are called before and after each call to the cluster, without a lock
 // held. Tests use them to kill or pause a controller. An error of before becomes the call's error,
 // without effect. An error of after becomes the call's error, after the effect. Either function may
-// be nil.
+// be nil. Even one run calls from several goroutines, for example for its heartbeats.
 func (c *Cluster) OnCall(before, after func(Call) error) {
 	c.hooks.mu.Lock()
 	defer c.hooks.mu.Unlock()
@@ -83,7 +83,10 @@ func (c *Cluster) runCallUnderLock(ctx context.Context, call Call, effect func(*
 }
 
 // runWithFaults calls apply, with hooks and faults.
-func (c *Cluster) runWithFaults(ctx context.Context, call Call, apply func(*Call) error) error {
+func (c *Cluster) runWithFaults(ctx context.Context, call Call, apply func(*Call) error) (err error) {
+	if call.By.Run != "" {
+		defer func() { c.noteResult(ctx, call, err) }()
+	}
 	if err := ctx.Err(); err != nil {
 		return lifecycle.Wrap(err, call.Host)
 	}
@@ -102,7 +105,7 @@ func (c *Cluster) runWithFaults(ctx context.Context, call Call, apply func(*Call
 		return lifecycle.Wrap(call.fault.kind.Errorf("injected fault"), call.Host)
 	}
 
-	err := apply(&call)
+	err = apply(&call)
 
 	if after != nil {
 		if err := after(call); err != nil {

@@ -53,6 +53,7 @@ func (c *Cluster) Check() []Violation {
 	runs := c.loadRuns("")
 	for _, m := range c.sortedMachines() {
 		m.checkOutageRunStillOpen()
+		m.checkTakesNoPodsUnproven()
 		if !c.mayStayArmed[m.node.Name] && !hasResponsibleRun(runs, m.node.Name) && m.isArmed() {
 			c.addViolation("I7", "%s is armed, and no run is responsible for it", m.node.Name)
 		}

@@ -59,6 +59,8 @@ type nodeRun struct {
 		Job      string `json:"job"`
 		UpToDate bool   `json:"upToDate"`
 		Joins    bool   `json:"joins"`
+
+		AwaitsLaterVerb bool `json:"awaitsLaterVerb"`
 	}
 }
 
@@ -124,6 +126,8 @@ func (r nodeRun) hasPassedThrough(e ownEntry) bool {
 		return r.hasSucceeded(stepid.Drain) || r.hasSucceeded(stepid.SafeToStop)
 	case e.Phase == ncn.Join && r.Kind == "ncn.post-rebuild-kube":
 		return r.facts.Joins
+	case e.Before == ncn.NextNode && r.facts.AwaitsLaterVerb:
+		return r.hasSucceeded(stepid.Uncordon)
 	case e.Phase == ncn.Off:
 		return r.hasSucceeded(stepid.PowerOff)
 	}

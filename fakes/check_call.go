@@ -46,6 +46,10 @@ func (c *Cluster) checkWriteInvariants(call Call) {
 		return
 	}
 	c.noteWriteOfRun(call)
+	plan := c.notePlanOfCaller(call.ctx)
+	if target := c.machines[call.By.Target]; target != nil && plan != nil {
+		target.noteChange(call, plan)
+	}
 	if _, seen := c.generationAtStart[call.By.Run]; m != nil && !seen {
 		c.generationAtStart[call.By.Run] = m.generation
 	}
@@ -64,19 +68,24 @@ func (c *Cluster) checkWriteInvariants(call Call) {
 		c.addViolation("I6", "a driver of epoch %d acts on %s (%s %s) after epoch %d has taken over", call.By.Epoch,
 			call.Host, call.Op, call.Name, last.Epoch)
 	}
-	begun := false
-	for _, r := range records {
-		if r.Step == call.By.Step {
-			begun = r.Type == journal.RecordIntent
-		}
-	}
 	if m != nil && m.pendingPower != "" && m.pendingPowerBy.Run == call.By.Run {
 		c.checkPowerStateVerified(m, records)
 	}
-	if !begun {
+	// The intent of the step Untaint covers the whole proof. checkNodeChange limits such a patch.
+	keepsCordon := call.Op == KubePatchNode && plan != nil && slices.Contains(plan.proofSteps, call.By.Step)
+	if !hasOpenIntent(records, call.By.Step) && !keepsCordon {
 		c.addViolation("I14", "%s %s on %s in step %s, which has no open intent in the journal", call.Op, call.Name,
 			call.Host, call.By.Step)
 	}
+}
+
+func hasOpenIntent(records []journal.Record, step string) bool {
+	for _, r := range slices.Backward(records) {
+		if r.Step == step {
+			return r.Type == journal.RecordIntent
+		}
+	}
+	return false
 }
 
 // checkPowerStateVerified reports a violation if a power command's step was recorded as done before

@@ -2,21 +2,96 @@ package fakes
 
 import (
 	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// checkRunMayUncordon checks an uncordon by a run. A run may undo only its own cordon, or that of
-// an ended run of this module (I8). Only [ncn.Uncordon] may undo a cordon that was made outside a
-// run.
+// checkNodeChange checks a run's patch before it is stored.
+func (c *Cluster) checkNodeChange(by lifecycle.Execution, old, changed kube.Node) {
+	if old.Unschedulable && !changed.Unschedulable {
+		c.checkRunMayUncordon(by.Run, old)
+	}
+	m, plan := c.machines[old.Name], c.plans[by.Run]
+	if m == nil || plan == nil {
+		return
+	}
+	cordons := !old.Unschedulable && changed.Unschedulable
+	untaints := hasUnprovenTaint(old) && !hasUnprovenTaint(changed)
+	isInProof := slices.Contains(plan.proofSteps, by.Step)
+	if cordons && by.Step == stepid.Drain {
+		m.checkMayTakeOut(by.Run, plan)
+	}
+	if untaints && (isInProof || by.Step == stepid.Untaint) {
+		m.proof.isUnderWay, m.proof.givenUpAt = true, time.Time{}
+	}
+	keepsCordon := (cordons || untaints) && changed.Unschedulable && maps.Equal(old.Labels, changed.Labels)
+	if isInProof && !keepsCordon {
+		records, _ := c.watchedJournal.Records(context.Background(), by.Run)
+		if len(records) > 0 && !hasOpenIntent(records, by.Step) {
+			c.addViolation("I14", "step %s has no open intent, and does more than keep %s cordoned", by.Step, old.Name)
+		}
+	}
+}
+
+// checkRunMayUncordon checks an uncordon by a run.
 func (c *Cluster) checkRunMayUncordon(run string, old kube.Node) {
+	owner := strings.TrimPrefix(kube.CordonedBy(old), "drain/")
 	c.checkUpBeforeUncordon(old.Name, run)
-	c.checkProvenBeforeUncordon(old.Name, run, kube.CordonedBy(old))
-	asked := kube.CordonedOutsideRun(old) && c.kindOfRun(run) == "ncn.uncordon"
-	if owner := kube.CordonedBy(old); owner != run && !c.hasRunEnded(owner) && !asked {
+	c.checkProvenBeforeUncordon(old.Name, run, owner)
+	if owner != run && !c.mayUndoForeignCordon(c.plans[run], old) {
 		c.addViolation("I8", "the run %s uncordons %s, which it did not cordon", run, old.Name)
+	}
+	if m := c.machines[old.Name]; m != nil && c.plans[run] != nil {
+		m.checkScriptsPassed(run)
+		if owner != run {
+			m.overruled = driverOf(c.activity[owner].lastWriter)
+		}
+	}
+}
+
+// mayUndoForeignCordon has the rules of I8. The plan is nil for a run of another package than ncn.
+func (c *Cluster) mayUndoForeignCordon(plan *callerPlan, n kube.Node) bool {
+	switch {
+	case plan == nil:
+		return c.hasRunEnded(kube.CordonedBy(n))
+	case isRequestedCordon(n):
+		return plan.op == ncn.OpUncordon || plan.op == ncn.OpPostRebuildKube || plan.op == ncn.OpRebuild
+	case kube.CordonedInRun(n):
+		return !c.isAtWork(kube.CordonedBy(n))
+	}
+	return kube.CordonedOutsideRun(n) && plan.op == ncn.OpUncordon
+}
+
+// isRequestedCordon reports whether a drain or a forced release has made the cordon.
+func isRequestedCordon(n kube.Node) bool {
+	owner := kube.CordonedBy(n)
+	return strings.HasPrefix(owner, "drain/") || strings.HasPrefix(owner, "release/")
+}
+
+// isAtWork reports whether the driver of a run has its lease, and has written too recently to be
+// displaced. checkDriverWasNotOverruled finds the other live drivers, in any journal.
+func (c *Cluster) isAtWork(run string) bool {
+	a := c.activity[run]
+	if c.clock.Now().Sub(a.lastWrite) >= outage.BeatInterval || c.hasRunEnded(run) {
+		return false
+	}
+	driver, _ := c.watchedJournal.Driver(context.Background(), run)
+	return driver != ""
+}
+
+// checkDriverWasNotOverruled checks a driver that changes its machine.
+func (m *Machine) checkDriverWasNotOverruled(by lifecycle.Execution) {
+	if m.overruled == driverOf(by) {
+		m.c.addViolation("I8", "another run has uncordoned %s, while run %s was at work on it", m.node.Name, by.Run)
 	}
 }
 
@@ -24,12 +99,6 @@ func (c *Cluster) checkRunMayUncordon(run string, old kube.Node) {
 func (c *Cluster) hasRunEnded(run string) bool {
 	records, err := c.watchedJournal.Records(context.Background(), run)
 	return err == nil && len(records) > 0 && journal.StatusOf(records).State != lifecycle.StateOpen
-}
-
-// kindOfRun returns the kind of the run's plan, or "" for an unknown run.
-func (c *Cluster) kindOfRun(run string) string {
-	status, _ := journal.ReadStatus(context.Background(), c.watchedJournal, run)
-	return status.Kind
 }
 
 // checkAdminCordonKept checks that a completed run has kept an administrator's cordon (I8).

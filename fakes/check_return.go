@@ -15,6 +15,7 @@ import (
 // runActivity is what the cluster has seen of a run.
 type runActivity struct {
 	firstWrite, lastWrite time.Time
+	lastWriter            lifecycle.Execution
 	changedIn             []string // steps that have erased, restarted or powered the run's node
 }
 
@@ -24,7 +25,7 @@ func (c *Cluster) noteWriteOfRun(call Call) {
 	if a.firstWrite.IsZero() {
 		a.firstWrite = call.Time
 	}
-	a.lastWrite = call.Time
+	a.lastWrite, a.lastWriter = call.Time, call.By
 	c.activity[call.By.Run] = a
 	if call.Op == PowerSet || endsBoot(call) {
 		c.noteChangeOfNode(call.By)

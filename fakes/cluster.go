@@ -117,6 +117,11 @@ type Cluster struct {
 	activity          map[string]runActivity // by run
 	checkedWhenDone   map[string]bool        // by run
 	activeWipe        *wipeProcess           // the process that is erasing right now
+	plans             map[string]*callerPlan // by run
+
+	// Set by WatchOutages.
+	limitOf      func(lifecycle.Execution) int
+	pollInterval time.Duration
 }
 
 // New returns a healthy cluster. All nodes are up with the first image of the release, and disarmed
@@ -162,6 +167,7 @@ func New(layout Layout) *Cluster {
 		activity:          map[string]runActivity{},
 		checkedWhenDone:   map[string]bool{},
 		eraseCounts:       map[string]int{},
+		plans:             map[string]*callerPlan{},
 		runCache:          map[string]runRecords{},
 	}
 	c.watchedJournal = c.journal

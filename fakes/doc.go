@@ -52,6 +52,7 @@
 //   - I7, no unattended armed node: a node that would erase itself at its next boot belongs to a
 //     run, or an operator was told.
 //   - I8, leave foreign work alone: only cordons, drains and locks of the run itself are undone.
+//     A run may inherit the cordon of a run without a driver. A reboot keeps that of a drain.
 //   - I9, unknown outcomes: after a command without an answer, the state is read; the command is
 //     never just repeated.
 //   - I10, explicit selection: an empty selection is an error, and never means all nodes.
@@ -74,10 +75,14 @@
 //   - I20, proven before it serves: after a run has erased, restarted or powered a node, or has
 //     begun an action on it, no run uncordons the node until each action has succeeded, and each
 //     check for the return has passed since. A rebuild cordons the Node of the new installation.
+//     Scripts ([Cluster.HandleCommand]) are followed across all journals, and without one.
 //   - I21, permit: a run of package ncn wipes a node, arms it, or starts a boot that erases it only
 //     under the newest permit in the store. That permit is the run's, is not spent, and names the
 //     node's installation, or has consent for a silent node that was not installed since. A run
 //     that has stored a permit changes the node's power only under that permit.
+//   - I22, one limit: without force, no run takes a master or a storage node out while a run has
+//     taken down another of that role, in any journal. Only the tests of this module check the
+//     limit of all nodes.
 //   - I23, a retry is no new request: a job never erases a system that it has installed, unless a
 //     person has updated the job since.
 //

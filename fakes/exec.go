@@ -32,7 +32,7 @@ type CommandFunc func(m *Machine, args []string, stdin io.Reader, stdout, stderr
 func (c *Cluster) HandleCommand(name string, f CommandFunc) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.commands[name] = f
+	c.commands[name] = c.payingDebts(name, f)
 }
 
 type commandRunner struct{ c *Cluster }

@@ -134,7 +134,7 @@ func (f fault) waitForDelay(ctx context.Context, call Call) error {
 		return nil
 	case <-ctx.Done():
 		kind := lifecycle.Unavailable
-		if call.Writes {
+		if call.Writes || call.Op == KubeCreateObject || call.Op == KubeUpdateObject {
 			kind = lifecycle.Unknown
 		}
 		return lifecycle.Wrap(kind.Errorf("no answer (injected fault): %w", ctx.Err()), call.Host)

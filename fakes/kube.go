@@ -17,10 +17,12 @@ const (
 	KubeEvict      Op = kubemodel.OpEvict
 	KubeDeletePod  Op = kubemodel.OpDeletePod
 	KubePatchNode  Op = kubemodel.OpPatchNode
+	KubeCreateNode Op = kubemodel.OpCreateNode
 	KubeDeleteNode Op = kubemodel.OpDeleteNode
 
 	// Call.Name is the resource, and Call.Detail is namespace/name.
 	KubeCreateObject Op = kubemodel.OpCreateObject
+	KubeUpdateObject Op = kubemodel.OpUpdateObject
 	KubeDeleteObject Op = kubemodel.OpDeleteObject
 )
 
@@ -43,14 +45,15 @@ func (c *Cluster) initKubernetes() {
 		Cilium:             c.Release() >= CSM17,
 		CPS:                !c.cps.removed,
 		Hooks:              c.Release().workflowHookLabels(),
-		OnUncordon:         c.checkRunMayUncordon,
 	}
 	if c.layout.Stock {
-		cfg = kubemodel.Config{Stock: true, EvictTime: cfg.EvictTime, Version: cfg.Version, OnUncordon: cfg.OnUncordon}
+		cfg = kubemodel.Config{Stock: true, EvictTime: cfg.EvictTime, Version: cfg.Version}
 	}
+	cfg.OnPatchByRun = c.checkNodeChange
 	for _, m := range c.sortedMachines() {
 		cfg.Machines = append(cfg.Machines, kubemodel.Machine{
 			Node: m.node, State: m.stateForKubernetes, OnNodeReady: m.clearOutage,
+			OnNodeChanged: m.checkTakesNoPodsUnproven,
 		})
 	}
 	c.kube = kubemodel.New(c.newModelEnv(), cfg)

@@ -47,7 +47,11 @@ type Machine struct {
 	pid           int
 	wipes         map[string]*wipeProcess // wipes run by a shell, by run and boot
 
-	outage          outageTracker
+	outage    outageTracker
+	proof     proof
+	share     share
+	overruled driverID // whose cordon another run has undone
+
 	ignoresShutdown bool
 	isNetworkFirst  bool
 	servesDVS       bool

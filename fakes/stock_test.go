@@ -86,10 +86,15 @@ func TestChecksOfAStockSiteNoticeBreaches(t *testing.T) {
 		require.Error(t, ncn.Rebuild(t.Context(), site.Host("worker1"), ncn.Worker))
 		require.Subset(t, violatedInvariants(w), []string{"I4", "I21"})
 	})
-	runOnStockSite(t, "the node joins without a taint", func(t *testing.T, w *fakes.Cluster) {
+	runOnStockSite(t, "the node joins without a Node and a taint", func(t *testing.T, w *fakes.Cluster) {
 		site := w.Site()
 		site.PollInterval = time.Minute
 		site.Exec = rewritingRunner{site.Exec, "register-with-taints", "v"}
+		site.Observer = func(e lifecycle.Event) {
+			if e.Type == lifecycle.EventResult && e.Step == "boot" {
+				w.Kubernetes().RemoveNode("worker1")
+			}
+		}
 		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("worker1"), ncn.Worker))
 		require.Equal(t, []string{"I20"}, violatedInvariants(w))
 	})

@@ -101,3 +101,15 @@ func TestAdviceIsBounded(t *testing.T) {
 			[]job.Remedy{describe, describe, describe})
 	})
 }
+
+func TestKindWithOnlyUnreserveIsRefused(t *testing.T) {
+	kind := defineDoomedKind()
+	kind.Rollout = func(id string, spec doomedSpec, facts struct{}) (*rollout.Rollout, error) {
+		r, err := defineDoomedKind().Rollout(id, spec, facts)
+		r.Unreserve = func(context.Context, string) {}
+		return r, err
+	}
+	_, err := job.New(journal.NewMemory(), job.Define(kind)).Submit(t.Context(), doomedSpec{Hosts: []string{"a"}})
+	require.ErrorIs(t, err, lifecycle.Invalid)
+	require.ErrorContains(t, err, "Unreserve")
+}

@@ -88,7 +88,25 @@ func (s *Service) checkHostsUnclaimed(ctx context.Context, id string, hosts ...s
 // Errors: Precondition (the host is running or done; the job is done), Invalid (the reason is
 // empty), NotFound.
 func (s *Service) Skip(ctx context.Context, id, host, reason string) error {
-	return lifecycle.Wrap(s.newRolloutControl(id).Skip(ctx, host, reason), "")
+	if err := s.newRolloutControl(id).Skip(ctx, host, reason); err != nil {
+		return lifecycle.Wrap(err, "")
+	}
+	s.tellKindOfSkip(ctx, id, host)
+	return nil
+}
+
+// tellKindOfSkip ignores errors: the skip holds, also in a program that lacks the job's kind.
+func (s *Service) tellKindOfSkip(ctx context.Context, id, host string) {
+	j, err := scheduler.Load(ctx, s.journal, id)
+	if err != nil {
+		return
+	}
+	if r, err := s.restoreRollout(j); err == nil && r.Skipped != nil {
+		_ = guard.Call("Skipped", func() error {
+			r.Skipped(ctx, host)
+			return nil
+		})
+	}
 }
 
 // Cancel ends a job. Once Cancel has returned, no further host starts, and running hosts begin only

@@ -222,6 +222,8 @@ func (d Definition[S, F]) buildRollout(id string, j scheduler.Job) (*scheduler.R
 		return nil, err
 	case r == nil || r.Plan == nil || r.Planner == nil:
 		return nil, lifecycle.Invalid.Errorf("the kind %q made no rollout, or one without Plan or Planner", j.Kind)
+	case (r.Reserve == nil) != (r.Unreserve == nil):
+		return nil, lifecycle.Invalid.Errorf("the kind %q must set both Reserve and Unreserve, or neither", j.Kind)
 	case r.ReadOnly:
 		j.Claims = nil
 	case d.Claims != nil:

@@ -35,6 +35,9 @@ type Nodes interface {
 	// PatchNode changes a node, as [FieldManager], and returns the changed node. Conflict: the
 	// node's version is no longer p.Version.
 	PatchNode(ctx context.Context, name string, p NodePatch) (Node, error)
+	// CreateNode creates a Node, as [FieldManager], with the name, labels, annotations, cordon,
+	// taints and provider ID of n. Conflict: the name is taken.
+	CreateNode(ctx context.Context, n Node) error
 	// DeleteNode removes the Node object with that name and UID. NotFound: there is no node of that
 	// name. Conflict: the node has another UID.
 	DeleteNode(ctx context.Context, name, uid string) error
@@ -68,11 +71,16 @@ type Objects interface {
 	Objects(ctx context.Context, q ObjectQuery) ([]Object, error)
 }
 
-// ObjectWriter is the part of [API] that creates and deletes objects other than nodes and pods. The
+// ObjectWriter is the part of [API] that writes objects other than nodes and pods. The
 // query names one object; its Labels are ignored.
 type ObjectWriter interface {
 	// CreateObject creates an object from its JSON manifest. Conflict: the name is taken.
 	CreateObject(ctx context.Context, q ObjectQuery, manifest json.RawMessage) error
+	// UpdateObject replaces an object by its JSON manifest. Invalid: the manifest has no
+	// metadata.resourceVersion. Conflict: the object has another version, or another UID than
+	// metadata.uid, if that is set. NotFound: there is no object of that name. For a deleted
+	// object, a manifest with a UID can get Conflict instead.
+	UpdateObject(ctx context.Context, q ObjectQuery, manifest json.RawMessage) error
 	// DeleteObject deletes the object with that UID, which is required. NotFound: there is no
 	// object of that name. Conflict: the object has another UID.
 	DeleteObject(ctx context.Context, q ObjectQuery, uid string) error
@@ -119,8 +127,9 @@ type Node struct {
 	CordonManager  string
 	CordonedAt     time.Time // when CordonManager cordoned the node
 	Taints         []Taint
+	ProviderID     string // spec.providerID
 	Conditions     []Condition
-	BootID         string   // ID of the last boot that the kubelet reported
+	BootID         string   // ID of the last boot that the kubelet reported; "" before its first report
 	Address        string   // the first InternalIP of the status, else the first ExternalIP, else ""
 	KubeletVersion string   // version of the kubelet: "v1.32.9"
 	Volumes        []string // status.volumesAttached: "kubernetes.io/csi/<driver>^<handle>"

@@ -19,7 +19,7 @@ const adminOwner = "an administrator"
 
 // Cordon marks a node as unschedulable, and records the owner of the cordon in the annotation
 // lifecycle.ncnkit.io/cordoned-by. If somebody else has cordoned the node, Cordon changes nothing,
-// and returns nil. Options: [WithOwner], [WithTimeout], [WithPollInterval].
+// and returns nil. Options: [WithOwner], [AnyOwner], [WithTimeout], [WithPollInterval].
 //
 // Errors: Conflict when a later driver of the same run has cordoned the node, NotFound for an
 // unknown node, Timeout when the server could not be reached, and those of the API.
@@ -41,7 +41,8 @@ func cordonNode(ctx context.Context, api Nodes, node string, o options) (now Nod
 		if marked && o.isCordonedByNewerEpoch(m) {
 			return nil, o.newerEpochConflictError(m)
 		}
-		if n.Unschedulable && (!marked || !o.ownsCordon(m) || m.epoch >= o.epoch) {
+		replaces := o.anyOwner && marked && m.epoch != foreignEpoch && !o.ownsCordon(m)
+		if n.Unschedulable && !replaces && (!marked || !o.ownsCordon(m) || m.epoch >= o.epoch) {
 			return nil, nil
 		}
 		did = did || !n.Unschedulable
@@ -52,8 +53,8 @@ func cordonNode(ctx context.Context, api Nodes, node string, o options) (now Nod
 }
 
 // Uncordon undoes a cordon that [Cordon] made for the same owner. The cordon of anybody else is
-// kept, and Uncordon returns nil, as for a node that does not exist. Options are those of Cordon
-// and [UncordonAnyOwner]; errors are those of Cordon.
+// kept, and Uncordon returns nil, as for a node that does not exist. Options and
+// errors are those of Cordon.
 func Uncordon(ctx context.Context, api API, node string, opts ...Option) error {
 	if err := validateAPIAndNodeName(api, node); err != nil {
 		return err
@@ -170,6 +171,16 @@ func (o options) newerEpochConflictError(m cordonMark) error {
 // Errors: NotFound for an unknown node, Timeout when the server could not be reached, and those of
 // the API.
 func RemoveTaint(ctx context.Context, api Nodes, node, key string, opts ...Option) error {
+	return replaceTaints(ctx, api, node, key, nil, opts)
+}
+
+// AddTaint gives the node a taint, in place of its other taints with that key. Options and errors
+// are those of [RemoveTaint].
+func AddTaint(ctx context.Context, api Nodes, node string, taint Taint, opts ...Option) error {
+	return replaceTaints(ctx, api, node, taint.Key, []Taint{taint}, opts)
+}
+
+func replaceTaints(ctx context.Context, api Nodes, node, key string, with []Taint, opts []Option) error {
 	if err := validateAPIAndNodeName(api, node); err != nil {
 		return err
 	}
@@ -177,11 +188,12 @@ func RemoveTaint(ctx context.Context, api Nodes, node, key string, opts ...Optio
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
 	_, err := patchNodeWithRetry(ctx, api, node, o, func(n Node) (*NodePatch, error) {
-		others := slices.DeleteFunc(slices.Clone(n.Taints), func(t Taint) bool { return t.Key == key })
-		if len(others) == len(n.Taints) {
+		taints := slices.DeleteFunc(slices.Clone(n.Taints), func(t Taint) bool { return t.Key == key })
+		taints = append(taints, with...)
+		if slices.Equal(taints, n.Taints) {
 			return nil, nil
 		}
-		return &NodePatch{Taints: &others}, nil
+		return &NodePatch{Taints: &taints}, nil
 	})
 	return lifecycle.Wrap(err, node)
 }

@@ -107,14 +107,14 @@ func TestStaleMarkDoesNotClaimForeignCordon(t *testing.T) {
 	require.NoError(t, kube.Cordon(t.Context(), c, here))
 	c.nodes[here].CordonManager = "kubectl"
 	require.Empty(t, kube.CordonedBy(c.getNode(here)))
-	require.NoError(t, kube.Uncordon(t.Context(), c, here, kube.UncordonAnyOwner()))
+	require.NoError(t, kube.Uncordon(t.Context(), c, here, kube.AnyOwner()))
 	require.True(t, c.getNode(here).Unschedulable)
 	c.nodes[here].CordonManager = kube.FieldManager
 	require.NoError(t, kube.Uncordon(t.Context(), c, here))
 	assertCordoned(t, c, false)
 }
 
-// UncordonAnyOwner undoes only cordons that this package made.
+// AnyOwner undoes only cordons that this package made.
 func TestUncordonForAnyOwner(t *testing.T) {
 	for mark, want := range map[string]string{
 		"": "", "somebody": "", " 3": "", "r-2 7": "r-2", "root@ncn-m001 pid 7 0": "root@ncn-m001 pid 7",
@@ -128,13 +128,13 @@ func TestUncordonForAnyOwner(t *testing.T) {
 		}
 		require.Equal(t, want, kube.CordonedBy(*n), mark)
 		require.NoError(t, runAsStep(t, func(ctx context.Context) error {
-			return kube.Uncordon(ctx, c, here, kube.UncordonAnyOwner())
+			return kube.Uncordon(ctx, c, here, kube.AnyOwner())
 		}))
 		require.Equal(t, want == "", c.getNode(here).Unschedulable, mark)
 	}
 	c := newStubAPI()
 	c.nodes[here].Unschedulable, c.nodes[here].Annotations = true, map[string]string{markName: "r-1 2"}
-	err := runAsStep(t, func(ctx context.Context) error { return kube.Uncordon(ctx, c, here, kube.UncordonAnyOwner()) })
+	err := runAsStep(t, func(ctx context.Context) error { return kube.Uncordon(ctx, c, here, kube.AnyOwner()) })
 	require.ErrorIs(t, err, lifecycle.Conflict, "a later driver of the run has precedence")
 }
 
@@ -260,4 +260,33 @@ func TestWaitReady(t *testing.T) {
 		require.ErrorContains(t, kube.WaitReady(t.Context(), c, here), "odd")
 		require.ErrorIs(t, kube.WaitReady(t.Context(), nil, here), lifecycle.Invalid)
 	})
+}
+
+func TestCordonForAnyOwnerKeepsTheCordonOfAnAdministrator(t *testing.T) {
+	for mark, want := range map[string]string{
+		"": "", "somebody": "", "an administrator -1": "", "r-2 7": "heir", "root@ncn-m001 pid 7 0": "heir",
+	} {
+		c := newStubAPI()
+		c.nodes[here].Unschedulable, c.nodes[here].Annotations = true, map[string]string{markName: mark}
+		require.NoError(t, kube.Cordon(t.Context(), c, here, kube.WithOwner("heir")))
+		require.Equal(t, mark, c.getNode(here).Annotations[markName])
+		require.NoError(t, kube.Cordon(t.Context(), c, here, kube.WithOwner("heir"), kube.AnyOwner()))
+		require.Equal(t, want, kube.CordonedBy(c.getNode(here)), mark)
+		require.True(t, c.getNode(here).Unschedulable, mark)
+	}
+}
+
+func TestTaintsOfOtherKeysAreKept(t *testing.T) {
+	ctx, c := t.Context(), newStubAPI()
+	ours, theirs := kube.Taint{Key: "ours", Effect: "NoSchedule"}, kube.Taint{Key: "theirs", Effect: "NoExecute"}
+	c.nodes[here].Taints = []kube.Taint{{Key: ours.Key, Effect: "PreferNoSchedule"}, theirs}
+	require.NoError(t, kube.AddTaint(ctx, c, here, ours))
+	tainted := c.getNode(here)
+	require.Equal(t, []kube.Taint{theirs, ours}, tainted.Taints)
+
+	require.NoError(t, kube.AddTaint(ctx, c, here, ours))
+	require.Equal(t, tainted, c.getNode(here), "a second call writes nothing")
+	require.NoError(t, kube.RemoveTaint(ctx, c, here, ours.Key))
+	require.Equal(t, []kube.Taint{theirs}, c.getNode(here).Taints)
+	require.ErrorIs(t, kube.AddTaint(ctx, c, "unknown", ours), lifecycle.NotFound)
 }

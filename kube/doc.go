@@ -1,6 +1,6 @@
 // Package kube takes nodes out of service in a Kubernetes cluster, and returns them: cordon, drain
-// and uncordon. For a node that is rebuilt, the package removes the Node object, and restores its
-// labels, annotations and taints when the node registers again.
+// and uncordon. For a node that is rebuilt, the package replaces the Node object, and restores its
+// labels, annotations and taints.
 //
 //	api := kubeclient.New(clientset) // or the fake of package fakes
 //
@@ -68,8 +68,10 @@
 //
 // # Overview
 //
-// [SnapshotNode], [RemoveNode], [AwaitAndRestoreNode] and [HasRejoined] are for nodes that are
-// rebuilt. [WaitReady] waits for a node, and [AttachedVolumes] tells whether a drained node still
+// [SnapshotNode], [RemoveNode], [RecreateNode], [AwaitAndRestoreNode] and [HasRejoined] are for
+// nodes that are rebuilt.
+//
+// [WaitReady] waits for a node, and [AttachedVolumes] tells whether a drained node still
 // holds volumes. [API] is the interface to the cluster: package kube/kubeclient implements it for
 // real clusters, package fakes in memory, and package kube/kubetest tests implementations. All
 // functions are safe for concurrent use.

@@ -13,7 +13,7 @@ import (
 // A node for which [Node.IsControlPlane] holds is a master. Other nodes are workers. The address
 // for SSH is [Node.Address].
 //
-// An Inventory cannot serve a rebuild, which deletes the Node and then has to find the node again.
+// An Inventory cannot serve a rebuild, which replaces the Node by one without an address.
 // So its nodes are Transient. For rebuilds, use a [lifecycle.StaticInventory].
 type Inventory struct {
 	API Nodes

@@ -112,10 +112,10 @@ func WithPowerOffProof(off func(context.Context) (bool, error)) Option {
 // gone). The pod's object is kept, because its containers may still run. Default: wait.
 func SkipStrandedPods() Option { return func(o *options) { o.skipStranded = true } }
 
-// UncordonAnyOwner makes [Uncordon] undo a cordon that [Cordon] recorded for any owner. Use
-// UncordonAnyOwner when an operator requests the uncordon. A cordon without a recorded owner
+// AnyOwner makes [Uncordon] undo, and [Cordon] replace, a cordon that Cordon has recorded for any
+// owner. Use AnyOwner when an operator requests the change. A cordon without a recorded owner
 // belongs to an administrator, and is kept.
-func UncordonAnyOwner() Option { return func(o *options) { o.anyOwner = true } }
+func AnyOwner() Option { return func(o *options) { o.anyOwner = true } }
 
 // validateAPIAndNodeName rejects a nil API and a node name that is not a DNS subdomain.
 func validateAPIAndNodeName(api any, node string) error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -13,6 +14,8 @@ import (
 // RemoveNode deletes the Node object from which m was read. If that Node is gone already, or has
 // registered again with another UID, RemoveNode does nothing, and returns nil. Options:
 // [WithPowerOffProof], [WithTimeout], [WithPollInterval].
+//
+// A Node with finalizers outlasts the call. [RecreateNode] waits for them.
 //
 // When a Node is deleted, the control plane removes its pods, and starts those of StatefulSets
 // elsewhere. Pods that still run on the machine would then have duplicates. While such pods are
@@ -31,32 +34,43 @@ func RemoveNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) er
 	o := newOptions(ctx, opts, shortTimeout)
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
-	return lifecycle.Wrap(deleteNodeWithRetry(ctx, api, m, o), m.Node)
+	err := retryChange(ctx, o, func() error {
+		n, found, err := lookupNode(ctx, api, m.Node)
+		if err != nil || !found || n.UID != m.UID {
+			return err
+		}
+		if _, err := listRemovablePods(ctx, api, m.Node, o); err != nil {
+			return err
+		}
+		err = writeWithTimeout(ctx, func(ctx context.Context) error { return api.DeleteNode(ctx, m.Node, m.UID) })
+		if lifecycle.KindOf(err) == lifecycle.NotFound {
+			return nil
+		}
+		return err
+	})
+	return lifecycle.Wrap(err, m.Node)
 }
 
-// deleteNodeWithRetry reads the node before each request, so that a request whose answer was lost
-// is not repeated needlessly.
-func deleteNodeWithRetry(ctx context.Context, api API, m NodeSnapshot, o options) error {
+// writeWithTimeout is callWithTimeout for a request without a result.
+func writeWithTimeout(ctx context.Context, write func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return write(ctx)
+}
+
+// retryChange repeats change after a Conflict, a lost answer or a temporary failure. change must
+// read before it writes, so that no request is repeated needlessly.
+func retryChange(ctx context.Context, o options, change func() error) error {
 	defer lifecycle.NotifyWaitEnded(ctx, waitForServer)
 	const maxConflicts = 10
 	var last error
 	for tries := 1; ; tries++ {
-		n, found, err := lookupNode(ctx, api, m.Node)
-		if err == nil && (!found || n.UID != m.UID) {
-			return nil
-		}
-		if err == nil {
-			if err = checkNoStatefulSetPods(ctx, api, m.Node, o); err == nil {
-				_, err = callWithTimeout(ctx, func(ctx context.Context) (struct{}, error) {
-					return struct{}{}, api.DeleteNode(ctx, m.Node, m.UID)
-				})
-			}
-		}
+		err := change()
 		switch k := lifecycle.KindOf(err); {
-		case err == nil || k == lifecycle.NotFound:
+		case err == nil:
 			return nil
 		case k == lifecycle.Conflict && tries < maxConflicts:
-			// the node has a different UID: the next read confirms that
+			// another object has the name: the next read confirms that
 		case ctx.Err() == nil && k != lifecycle.Unknown && !lifecycle.KindOf(err).Temporary():
 			return err
 		}
@@ -68,18 +82,24 @@ func deleteNodeWithRetry(ctx context.Context, api API, m NodeSnapshot, o options
 	}
 }
 
-// checkNoStatefulSetPods returns an error while the node has pods that a StatefulSet would
-// duplicate elsewhere, unless the machine is proven to be off.
-func checkNoStatefulSetPods(ctx context.Context, api Pods, node string, o options) error {
+// listRemovablePods returns the pods of a node, if they pass checkNoStatefulSetPods.
+func listRemovablePods(ctx context.Context, api Pods, node string, o options) ([]Pod, error) {
 	list, err := callWithTimeout(ctx, func(ctx context.Context) (PodList, error) {
 		return api.Pods(ctx, PodQuery{Node: node})
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
+	bound := slices.DeleteFunc(slices.Clone(list.Pods), func(p Pod) bool { return p.Node != node })
+	return bound, checkNoStatefulSetPods(ctx, bound, o)
+}
+
+// checkNoStatefulSetPods returns an error for pods that a StatefulSet would duplicate elsewhere,
+// unless their machine is proven to be off.
+func checkNoStatefulSetPods(ctx context.Context, bound []Pod, o options) error {
 	var pods []string
-	for _, p := range list.Pods {
-		if p.Node == node && isStatefulSetPod(p) && !p.IsFinished() {
+	for _, p := range bound {
+		if isStatefulSetPod(p) && !p.IsFinished() {
 			pods = append(pods, formatPodAndOwner(p.Ref(), controllerName(p)))
 		}
 	}

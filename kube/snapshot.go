@@ -15,6 +15,7 @@ type NodeSnapshot struct {
 	Node        string            `json:"node"`
 	UID         string            `json:"uid"`
 	BootID      string            `json:"bootID,omitempty"` // shows whether the machine has rebooted since
+	ProviderID  string            `json:"providerID,omitempty"`
 	Labels      map[string]string `json:"labels,omitempty"`
 	Annotations map[string]string `json:"annotations,omitempty"` // without the annotation of [Cordon]
 	Taints      []Taint           `json:"taints,omitempty"`
@@ -45,7 +46,7 @@ func SnapshotNode(ctx context.Context, api Nodes, node string, opts ...Option) (
 
 func newNodeSnapshot(n Node, o options) NodeSnapshot {
 	m := NodeSnapshot{
-		Node: n.Name, UID: n.UID, BootID: n.BootID,
+		Node: n.Name, UID: n.UID, BootID: n.BootID, ProviderID: n.ProviderID,
 		Labels: maps.Clone(n.Labels), Annotations: maps.Clone(n.Annotations), Taints: slices.Clone(n.Taints),
 	}
 	delete(m.Annotations, cordonAnnotation)

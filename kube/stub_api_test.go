@@ -2,6 +2,7 @@ package kube_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -276,6 +277,8 @@ func applyMergePatch(m map[string]string, patch map[string]*string) map[string]s
 	}
 	return m
 }
+
+func (*stubAPI) CreateNode(context.Context, kube.Node) error { return errors.ErrUnsupported }
 
 func (c *stubAPI) DeleteNode(ctx context.Context, name, uid string) error {
 	if err := c.beginCall(ctx, "delete-node", name); err != nil {

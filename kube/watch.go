@@ -75,7 +75,13 @@ func (d *drainer) handlePodChange(c PodChange) {
 		d.untrackPod(c.Pod.UID)
 		return
 	}
+	isNew := d.pods[c.Pod.UID] == nil
 	d.trackPod(c.Pod)
+	if t := d.pods[c.Pod.UID]; isNew && t != nil {
+		// Look at the cordon first: without it, each eviction would bring the next pod.
+		d.scheduleRelist()
+		t.nextAttempt = d.nextListAt
+	}
 }
 
 // handleWatchEnd schedules a live list after the watch has ended, with a growing delay when several

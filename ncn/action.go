@@ -39,10 +39,11 @@ const (
 	// storage node has not returned to Kubernetes or Ceph yet.
 	Restored Phase = "restored"
 	// Join runs when a new installation of a master or worker has its files, and must make the node
-	// register in Kubernetes, preferably with [JoinTaint]. Package kubeadm has such an action. A
-	// system that joins by itself needs none.
+	// register in Kubernetes, preferably with [UnprovenTaint]. The Node exists already, without a
+	// boot ID. Package kubeadm has such an action. A system that joins by itself needs none.
 	Join Phase = "join"
-	// Booted runs when the node is up again with its files, and still cordoned.
+	// Booted runs when the node is up again with its files, and still cordoned. From Drained to
+	// Join, the node has [UnprovenTaint], so wait for new pods of DaemonSets only in Booted.
 	Booted Phase = "booted"
 	// Upgraded runs once for the storage nodes of an [Upgrade], and once for its masters and
 	// workers, when these have ended. The task's node is the first storage node or master, and no
@@ -78,7 +79,7 @@ const (
 // actions of one phase run in the order of Site.Actions, and those on request afterwards, in the
 // order of the spec. A failed action fails the run, and keeps a changed node cordoned. A continued
 // job does not repeat the steps that have succeeded, except as [BeforeOutage] and
-// [lifecycle.Step].Temporary describe, and in the phase Booted after the job has booted the node
+// [lifecycle.Step].Temporary describe, and in the phase Booted after the node has booted
 // again. A one-shot step without Done, such as a [Script] on the controller without Check, is not
 // repeated even then.
 type Action struct {
@@ -111,6 +112,7 @@ type Work interface {
 	// cannot have final steps.
 	//
 	// A step must not call a verb of this package for the node, which its job has claimed.
+	// A verb that takes another node out would wait for this run: see [Limits].
 	Steps(t Task, facts json.RawMessage) (steps, final []lifecycle.Step)
 }
 

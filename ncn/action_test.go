@@ -245,8 +245,7 @@ func TestStateOfTheNodeInEachPhase(t *testing.T) {
 	for _, node := range []string{ownWorker, ownMaster, ownStorage} {
 		for op, want := range map[ncn.Op]string{
 			ncn.OpReboot: restart, ncn.OpMaintain: maintain,
-			// the Node is deleted
-			ncn.OpRebuild: strings.Replace(restart, "down cordoned", "down; restored: new cordoned; join: new cordoned", 1),
+			ncn.OpRebuild: strings.Replace(restart, "booted:", "restored: new cordoned; join: new cordoned; booted:", 1),
 		} {
 			if node == ownStorage {
 				want = strings.Replace(strings.ReplaceAll(want, " cordoned", ""), "join: new; ", "", 1)

@@ -89,8 +89,9 @@ func TestCallRepeatedAfterFailureAtEachStep(t *testing.T) {
 					err = c.call(t.Context(), site, ncn.WithID("r"))
 					time.Sleep(5 * time.Minute)
 				}
-				if c.op == ncn.OpReboot && len(c.after) > 0 && step == "power-on" {
-					// The failed run has disarmed the wiped node, and a reboot never arms a node.
+				if c.op == ncn.OpReboot && len(c.after) > 0 && (step == "power-on" || step == "boot-script") {
+					// The failed run has disarmed the wiped node before it fetched its boot script,
+					// and a reboot never arms a node.
 					require.Error(t, err)
 					err = ncn.Rebuild(t.Context(), site.Host(c.node), ncn.Worker)
 				}
@@ -179,7 +180,9 @@ func TestOnlyALaterChangeMakesACallWithoutIDNew(t *testing.T) {
 			playRetry(t, "worker1", func(s *retryScene) {
 				require.Error(s, s.rebuild())
 				s.alerting.Store("")
-				require.NoError(s, s.jobs.Run(s.Context(), ncn.Spec{Op: tt.later, Hosts: []string{tt.node}}))
+				later := ncn.Spec{Op: tt.later, Hosts: []string{tt.node}}
+				later.Policy.MaxUnavailable.Count = 2
+				require.NoError(s, s.jobs.Run(s.Context(), later))
 				require.NoError(s, s.rebuild())
 				s.requireReinstalls(tt.reinstalls)
 			})

@@ -51,6 +51,7 @@ func callTable() []callRow {
 		{op: ncn.OpWipe, verb: ncn.Wipe, nodes: csmWorker, after: drained},
 		{op: ncn.OpDrain, verb: ncn.Drain, nodes: workers},
 		{op: ncn.OpUncordon, verb: ncn.Uncordon, nodes: workers, after: drained},
+		{op: ncn.OpRelease, verb: ncn.Release, nodes: workers, after: drained},
 		{op: ncn.OpDisarm, verb: ncn.Disarm, nodes: csmWorker, after: installed},
 		{op: ncn.OpDisarm, verb: ncn.Disarm, nodes: []string{"worker2"}},
 		{op: ncn.OpValidate, verb: ncn.Validate, nodes: workers},

@@ -106,6 +106,12 @@ func newValidation(t Task) *validation {
 	if len(args.Suites) == 0 {
 		args.Suites = t.site.Platform.Tests.Suites(t)
 	}
+	owed, _ := t.Params[suitesParam].(string)
+	for _, name := range strings.Fields(owed) {
+		if !slices.Contains(args.Suites, name) {
+			args.Suites = append(slices.Clip(args.Suites), name)
+		}
+	}
 	for _, name := range args.Suites {
 		unanswered := lifecycle.Unavailable.Errorf("no answer yet")
 		v.result.Suites = append(v.result.Suites, Suite{Name: name, Tests: []Test{}, Err: unanswered})
@@ -234,3 +240,6 @@ func (v *validation) describeFailures() string {
 	}
 	return fmt.Sprintf("%s: %s; and %d more", failed[0].Title, failed[0].Message, len(failed)-1)
 }
+
+// suitesParam is the parameter in which a node owes the suites that a request has named.
+const suitesParam = "suites"

@@ -44,6 +44,11 @@ func (s *Site) builtInChecks() (table []Check) {
 		}
 	}
 	add(hasKube, Check{
+		Name: "kured", Roles: inKubernetes, Waiver: Waivable, Timeout: services, Run: kuredIsAbsent,
+		Summary: "the cluster does not run kured",
+		Help:    "Remove kured, as docs/kubernetes.md describes. If kured cannot reboot a node now, waive this check.",
+	}, Outage)
+	add(hasKube, Check{
 		Name: checkEtcdPods, Roles: inKubernetes, Waiver: Mandatory, Timeout: services,
 		Run:     databasesCanSpareNode(database.CheckEtcdPods),
 		Summary: "all etcd clusters in pods are complete",

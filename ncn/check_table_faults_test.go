@@ -67,6 +67,7 @@ func subjectFaults() []subjectFault {
 	useISCSI := func(w *tableWorld) { w.EnableISCSIProjection("ncn-w001", "ncn-w002", "ncn-w003") }
 	const boot = "wait-healthy"
 	return []subjectFault{
+		{check: "kured", nodes: workers, ops: outages, spoil: (*tableWorld).installKured},
 		{check: "etcd-pods", nodes: workers, ops: outages, spoil: crash("etcd", "ncn-w001")},
 		{check: "postgres", nodes: workers, ops: outages, spoil: crash("postgres", "ncn-w001")},
 		{check: "validate-before", nodes: workers, ops: ofServing, spoil: failTest("ncn-w002", "bgp-neighbor")},

@@ -348,7 +348,7 @@ func TestOnlyEntriesThatSaySoCanBeWaived(t *testing.T) {
 		w.site.Platform.Checks = append(w.site.Platform.Checks, ncn.Check{Name: "vendor", Run: pass})
 		require.Equal(t, strings.Fields(`board ceph-health cfs-failed cfs-idle condition configured daemonsets docs
 			docs-package dvs dvs-removal hooks image-cleanup image-release image-role iscsi-clients iscsi-targets
-			kept-disks kept-mounts kubernetes-release nexus-images own postgres power-switch projection
+			kept-disks kept-mounts kubernetes-release kured nexus-images own postgres power-switch projection
 			release-upgrade static-pods storage-release validate validate-before worker-prechecks workloads`),
 			w.site.Waivable())
 		for _, name := range []string{"strict", "vendor", "healthy", "etcd-pods", "keep-osds", "first-master"} {

@@ -16,8 +16,8 @@
 //   - [Rebuild] reinstalls the node, and [Rollback] does so with the previous image.
 //   - [Upgrade] rebuilds many nodes with new images, in the order that their roles require.
 //
-// [Uncordon], [Disarm], [PowerOn], [PowerOff] and [PowerCycle] serve repairs. The other verbs are
-// the parts of a rebuild:
+// [Uncordon], [Release], [Disarm], [PowerOn], [PowerOff] and [PowerCycle] serve repairs. The other
+// verbs are the parts of a rebuild:
 //
 //	host := site.Host("ncn-w001")
 //	err := ncn.PreRebuild(ctx, host)
@@ -108,9 +108,8 @@
 // for another worker, Ceph's health, disruption budgets, and volumes. [Rebuild], [Reboot],
 // [Maintain] and the post-rebuild verbs wait for [IsBack].
 //
-// A run that takes a master down holds the Lease lifecycle-master-nodes in kube-system until it
-// ends, also while it is interrupted. Storage nodes have lifecycle-storage-nodes. So runs with
-// different journals exclude each other too.
+// A run enters its node into the cluster's record of outages before the first change. So parallel
+// calls take turns, also with different journals: see [Limits], [Site.Outages] and [Release].
 //
 // Programs can ask the gates too, which changes nothing. [CheckPrerequisites] tells what a site
 // lacks for an upgrade, and [PredictDrain] which pods would block a drain.
@@ -123,9 +122,8 @@
 //
 // A rebuild drains the worker once another worker can take its pods. If a pod must not be evicted,
 // the plan is refused. If a disruption budget blocks a pod, the drain waits, and names the pod. The
-// Node object is removed while the node is off, and its labels, annotations and taints are restored
-// when the node has registered again. The new Node has no cordon, so the run looks for it at each
-// poll, and cordons it. If the run ends while the node is not registered, the run needs a person. A
+// Node object is replaced while the node is off. The new Node is cordoned and has the old labels
+// and taints before any kubelet finds it; the annotations follow when the node is ready. A
 // person's cordon is never undone.
 //
 // # Masters

@@ -256,7 +256,7 @@ func TestCordonOfAnOpenRunStays(t *testing.T) {
 		require.NoError(t, kube.Cordon(t.Context(), w.Kube(), "ncn-w001", kube.WithOwner("r-7")))
 		err := ncn.Uncordon(t.Context(), w.Site().Host("ncn-w001"))
 		require.ErrorIs(t, err, lifecycle.Precondition)
-		require.ErrorContains(t, err, "r-7 cordoned the node, and may not have ended: continue or cancel its job")
+		require.ErrorContains(t, err, "r-7")
 		require.True(t, kubeNode(t, k, "ncn-w001").Unschedulable)
 	})
 }

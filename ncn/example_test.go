@@ -39,6 +39,7 @@ func ExampleRebuild() {
 	// Output:
 	// identify
 	// wait-capacity
+	// check-kured
 	// check-etcd-pods
 	// check-postgres
 	// check-validate-before
@@ -53,6 +54,7 @@ func ExampleRebuild() {
 	// check-iscsi-targets
 	// check-iscsi-clients
 	// safe-to-stop
+	// taint
 	// backup
 	// bmc-recheck
 	// permit
@@ -71,6 +73,7 @@ func ExampleRebuild() {
 	// host-key
 	// spend-permit
 	// disarm
+	// untaint
 	// rejoin
 	// restore
 	// projection
@@ -225,4 +228,28 @@ func newFastCluster(l fakes.Layout) *fakes.Cluster {
 func withShortWaits(site *ncn.Site) *ncn.Site {
 	site.SettleTime, site.PollInterval = time.Millisecond, time.Millisecond
 	return site
+}
+
+// A node that has failed keeps its entry, and so holds back the outages of all other callers.
+func ExampleSite_Outages() {
+	ctx := context.Background()
+	site := withShortWaits(newFastCluster(fakes.Layout{Workers: 2}).Site())
+	site.Actions = []ncn.Action{{
+		Name: "flash", Phase: ncn.Drained, Applies: ncn.OnRequest,
+		Do: ncn.Func(func(context.Context, ncn.Task) error { return errors.New("half written") }),
+	}}
+	_ = ncn.Maintain(ctx, site.Host("ncn-w001"), ncn.WithAction("flash", nil))
+
+	entries, _ := site.Outages(ctx)
+	for _, e := range entries {
+		fmt.Println(e.Node, e.State, "owes", e.Actions)
+	}
+	_, isHeldBack := errors.AsType[*ncn.OutageLimitError](ncn.Reboot(ctx, site.Host("ncn-w002")))
+	fmt.Println("held back:", isHeldBack)
+
+	fmt.Println("release:", ncn.Release(ctx, site.Host("ncn-w001"), ncn.Force("flashed by hand")))
+	// Output:
+	// ncn-w001 failed owes [flash]
+	// held back: true
+	// release: <nil>
 }

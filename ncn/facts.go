@@ -43,11 +43,8 @@ type planFacts struct {
 
 	// the node in Kubernetes; zero if it is not there
 	Kube          kube.NodeSnapshot `json:"kube,omitzero"`
-	CordonedByRun string            `json:"leftBy,omitempty"`  // the ended run that left the node cordoned
-	LeftOut       bool              `json:"leftOut,omitempty"` // the node has a cordon of a run, which is neither taken over nor a drain
+	CordonedByRun string            `json:"leftBy,omitempty"`  // the owner of a cordon that ends with the plan
 	NewNode       bool              `json:"newNode,omitempty"` // the Node was registered again, and lacks its labels
-	// Unsettled means that a run has uncordoned the node, and has not passed the later checks.
-	Unsettled bool `json:"unsettled,omitempty"`
 	// Joins means that post-rebuild-kube has the phase Join, because the installation is new.
 	Joins bool            `json:"joins,omitempty"`
 	Note  json.RawMessage `json:"note,omitempty"` // see Platform.Note
@@ -55,6 +52,7 @@ type planFacts struct {
 	Etcd *controlplane.Member `json:"etcd,omitempty"` // the etcd member of a master
 	OSDs *ceph.OSDs           `json:"osds,omitempty"` // the OSDs that the plan destroys
 
+	outageFacts
 	ownFacts
 
 	platformFacts

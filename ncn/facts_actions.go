@@ -54,10 +54,6 @@ func (f ownFacts) hasPendingAction() bool {
 	return slices.ContainsFunc(f.Actions, plannedAction.isPending)
 }
 
-func (f ownFacts) hasAction(name string) bool {
-	return slices.ContainsFunc(f.Actions, func(a plannedAction) bool { return a.Name == name })
-}
-
 const notNeededReason = "not needed"
 
 func toStepRecords(steps []lifecycle.Step) (records []journal.StepRecord) {
@@ -87,8 +83,14 @@ func describeNotNeeded(err error) string {
 func (f ownFacts) hasHalfDoneAction(ctx context.Context, phase Phase) bool {
 	return slices.ContainsFunc(f.Actions, func(a plannedAction) bool {
 		hasBegun := func(s journal.StepRecord) bool { return step.MayHaveActed(ctx, s.ID) }
-		isOpen := func(s journal.StepRecord) bool { return !step.Succeeded(ctx, s.ID) && !slices.Contains(a.Done, s.ID) }
-		return a.Phase == phase && slices.ContainsFunc(a.Steps, hasBegun) && slices.ContainsFunc(a.Steps, isOpen)
+		return a.Phase == phase && slices.ContainsFunc(a.Steps, hasBegun) && a.hasOpenStep(ctx)
+	})
+}
+
+// hasOpenStep reports whether the run of ctx has yet to complete the action.
+func (a plannedAction) hasOpenStep(ctx context.Context) bool {
+	return a.isPending() && slices.ContainsFunc(a.Steps, func(s journal.StepRecord) bool {
+		return !step.Succeeded(ctx, s.ID) && !slices.Contains(a.Done, s.ID)
 	})
 }
 

@@ -61,18 +61,14 @@ func decodeKeepingNumbers(text json.RawMessage, into any) error {
 	return decoder.Decode(into)
 }
 
-// loadRunsSince returns the node's runs from the given one on, or all runs for "". If the journal
-// lacks the given run, the result is empty.
-func (s *Site) loadRunsSince(ctx context.Context, node, first string) (history, error) {
+// loadRunsOfNode returns all runs that may have changed the node.
+func (s *Site) loadRunsOfNode(ctx context.Context, node string) (history, error) {
 	if isNil(s.Journal) {
 		return nil, nil
 	}
 	heads, err := s.Journal.Find(ctx, journal.Query{Target: node})
 	if err != nil {
 		return nil, err
-	}
-	if first != "" {
-		heads = heads[:slices.IndexFunc(heads, func(h journal.RunSummary) bool { return h.Run == first })+1]
 	}
 	var ids []string
 	for _, h := range slices.Backward(heads) {
@@ -81,34 +77,6 @@ func (s *Site) loadRunsSince(ctx context.Context, node, first string) (history, 
 		}
 	}
 	return s.loadRuns(ctx, ids...)
-}
-
-// loadUnprovenRuns returns the runs that have changed the node, and have not passed their checks,
-// since a run has last returned it. Such a run may have left no cordon.
-func (s *Site) loadUnprovenRuns(ctx context.Context, node string) (unproven history, err error) {
-	if isNil(s.Journal) {
-		return nil, nil
-	}
-	heads, err := s.Journal.Find(ctx, journal.Query{Target: node})
-	if err != nil {
-		return nil, err
-	}
-	for _, h := range heads {
-		if h.ReadOnly || !opOfKind(h.Kind).returnsNode() {
-			continue
-		}
-		if h.State == lifecycle.StateDone {
-			break
-		}
-		run, err := s.loadRuns(ctx, h.Run)
-		if err != nil {
-			return nil, err
-		}
-		if run.hasChangedNode() {
-			unproven = slices.Concat(run, unproven)
-		}
-	}
-	return unproven, nil
 }
 
 // lastAttempt returns the last record of a step, or the zero value if no run has reached the step.
@@ -171,10 +139,10 @@ func (h history) hasLeftDisrupted(now planFacts) bool {
 }
 
 // sinceLastRestart returns the last run that has restarted the node, and the later runs. Without
-// such a run, the result has all runs.
-func (h history) sinceLastRestart() history {
+// such a run, the result has all runs. For the phase Booted, a restart by hand counts too.
+func (h history) sinceLastRestart(phase Phase) history {
 	for i, run := range slices.Backward(h) {
-		if run.hasRestartedNode() {
+		if run.hasRestartedNode() || phase == Booted && run.facts.RestartedByHand {
 			return h[i:]
 		}
 	}
@@ -201,50 +169,6 @@ func (h history) lastPlanOfAction(name string) (plannedAction, bool) {
 		}
 	}
 	return plannedAction{}, false
-}
-
-// debt is an action or a check without which a changed node must not return to service.
-type debt struct {
-	selected
-	job string
-}
-
-// findOwedAction returns the newest action that a job has left unfinished since the given run
-// cordoned the node, or the zero value.
-func (s *Site) findOwedAction(ctx context.Context, node, cordonedBy string) (debt, error) {
-	runs, err := s.loadRunsSince(ctx, node, cordonedBy)
-	for _, d := range slices.Backward(runs.listDebts()) {
-		if d.Phase != "" && d.job != "" {
-			return d, nil
-		}
-	}
-	return debt{}, err
-}
-
-// listDebts returns the checks for the return of each run that has changed the node, its later
-// check that has failed, and the actions of those runs that no run has completed.
-func (h history) listDebts() (debts []debt) {
-	for i, run := range h {
-		own := h[i : i+1]
-		hasChanged := own.hasChangedNode()
-		for _, a := range run.facts.Actions {
-			isOpen := func(s journal.StepRecord) bool { return !own.hasSucceeded(s.ID) && !slices.Contains(a.Done, s.ID) }
-			switch {
-			case !a.isPending() || !slices.ContainsFunc(a.Steps, isOpen):
-				debts = slices.DeleteFunc(debts, func(d debt) bool { return d.Name == a.Name })
-			case hasChanged && a.Phase != BeforeOutage:
-				debts = append(debts, debt{a.selected, run.facts.Job})
-			}
-		}
-		for _, c := range run.facts.Checks {
-			id := checkStepID(c.Name, c.Before)
-			isUnsettled := c.Before == NextNode && own.wasAttempted(id) && !own.hasSucceeded(id)
-			if hasChanged && c.Before == Return || isUnsettled {
-				debts = append(debts, debt{c, run.facts.Job})
-			}
-		}
-	}
-	return debts
 }
 
 // findOpenRun returns the open run that has locked a node, or "".
@@ -304,7 +228,7 @@ func (s *Site) findFailedBoot(ctx context.Context, node string) (string, error) 
 }
 
 func (s *Site) listRunsOfJob(ctx context.Context, job, node string) (ids []string, err error) {
-	runs, err := s.loadRunsSince(ctx, node, "")
+	runs, err := s.loadRunsOfNode(ctx, node)
 	for _, run := range runs {
 		if run.facts.Job == job {
 			ids = append(ids, run.Run)

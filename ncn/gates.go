@@ -10,7 +10,8 @@ import (
 
 // MayGoDown returns nil if work that takes the node down could begin now, and changes nothing. The
 // other nodes of its role, etcd and Ceph must be able to spare the node, and a drain must be able
-// to evict its pods. The checks before [Planning] and [Outage] of a reboot and of a maintenance
+// to evict its pods. The record of outages must have room under the site's [Limits].
+// The checks before [Planning] and [Outage] of a reboot and of a maintenance
 // must pass, as in their dry runs; [Platform].Tests may take minutes. Options: [Spec.Drain] and
 // [Waive].
 //
@@ -35,6 +36,9 @@ func mayGoDown(ctx context.Context, h Host, opts []Option) error {
 	blocker := gates.CheckCanStartMaintenance(within, p.facts.Node)
 	if blocker == nil {
 		blocker = gates.CheckEvictable(within, p.facts.Node)
+	}
+	if blocker == nil {
+		blocker = checkHasRoom(ctx, h.site, p.facts.Node)
 	}
 	if err := p.lookAtNode(ctx); err != nil {
 		return cmp.Or(blocker, err)

@@ -16,7 +16,6 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/kubelease"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
@@ -183,9 +182,8 @@ func TestRebootsFromTwoMachines(t *testing.T) {
 				second = ncn.Reboot(t.Context(), other.Host(neighbourOf(node)))
 				both.Wait()
 			}))
-			require.True(t, first == nil || second == nil, "%v; %v", first, second)
-			requireUnmetCondition(t, errors.Join(first, second))
-			require.NoError(t, ncn.MayGoDown(t.Context(), other.Host(node)), "the lock is free again")
+			require.NoError(t, errors.Join(first, second))
+			require.NoError(t, ncn.MayGoDown(t.Context(), other.Host(node)), "the record has room again")
 		}, aMaster, aStorage)
 	}
 }
@@ -197,33 +195,20 @@ func TestGateIsRecheckedAfterResume(t *testing.T) {
 			boot := w.Machine(node).BootID()
 			step := "safe-to-stop"
 			if node == aStorage {
-				step = "lock"
+				step = "check-validate-before"
 			}
 			run := stopVerbAfter(t, step, verb, s.Host(node), roleByName(node))
 			turnOff(t, w, neighbourOf(node))
 			if node == aWorker {
 				turnOff(t, w, "ncn-w001")
 			}
-			require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(s.Resume(t.Context(), run)))
+			state := lifecycle.StateOf(s.Resume(t.Context(), run))
+			require.Contains(t, []lifecycle.State{lifecycle.StateFailed, lifecycle.StateRefused}, state)
 			require.Equal(t, boot, w.Machine(node).BootID())
 			requireNoCall(t, w, "ncn.wipe-start")
 			require.False(t, isCordoned(w, node))
 		}, aWorker, aMaster, aStorage)
 	}
-}
-
-func TestRunWithoutItsLockTakesNothingDown(t *testing.T) {
-	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
-		run := stopVerbAfter(t, "safe-to-stop", ncn.Reboot, s.Host(node))
-		require.NoError(t, kubelease.Unlock(t.Context(), w.Kube(), "lifecycle-master-nodes", run))
-		require.ErrorIs(t, s.Resume(t.Context(), run), lifecycle.Incomplete)
-		require.Zero(t, countCalls(w, fakes.PowerSet, ""))
-
-		holder := kubelease.Holder{Owner: run, Node: node}
-		_, err := kubelease.TryLock(t.Context(), w.Kube(), "lifecycle-master-nodes", holder)
-		require.NoError(t, err)
-		require.NoError(t, ncn.Reboot(t.Context(), s.Host(node)), "the lock of an ended run is void")
-	}, aMaster)
 }
 
 func TestWipeRefusesAWorkerInService(t *testing.T) {
@@ -235,6 +220,7 @@ func TestWipeRefusesAWorkerInService(t *testing.T) {
 
 func TestWipeRefusesTheLastWorkerWithItsPods(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, last string) {
+		s.Limits.MaxUnavailable = 3
 		for _, node := range []string{"ncn-w001", "ncn-w003"} {
 			require.NoError(t, ncn.Wipe(t.Context(), drainByHand(t, w, s.Host(node)), ncn.Worker))
 		}
@@ -249,6 +235,7 @@ func TestAWipedMasterIsNotPromoted(t *testing.T) {
 		for _, verb := range []verb{ncn.Backup, ncn.PrepareEtcd, ncn.Wipe} {
 			require.NoError(t, verb(t.Context(), s.Host(node), ncn.Master))
 		}
+		require.NoError(t, ncn.Release(t.Context(), s.Host(node), ncn.Force("it is written off")))
 		require.NoError(t, ncn.PreRebuild(t.Context(), s.Host("ncn-m001")))
 		require.Equal(t, "ncn-m003", firstMaster(t, w))
 	}, aMaster)
@@ -358,15 +345,21 @@ func TestCanceledRebuildCordonsAnUnhealthyNode(t *testing.T) {
 	}, aWorker)
 }
 
-func TestAnotherMachineLeavesAHalfRebuiltMasterAlone(t *testing.T) {
+func TestAnotherMachineInheritsAHalfRebuiltMaster(t *testing.T) {
 	for _, step := range []string{"arm", "power-off"} {
 		forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 			run := stopVerbAfter(t, step, ncn.Rebuild, s.Host(node), ncn.Master)
 			other := w.Site()
 			other.Journal = journal.NewMemory()
-			require.Equal(t, lifecycle.StateRefused,
-				lifecycle.StateOf(ncn.Reboot(t.Context(), other.Host(node))))
-			require.NoError(t, s.Resume(t.Context(), run))
+			require.NoError(t, ncn.Reboot(t.Context(), other.Host(node)))
+			writes := len(w.Calls())
+			require.ErrorIs(t, s.Resume(t.Context(), run), lifecycle.Conflict)
+			require.Len(t, w.Calls(), writes)
+			for _, verb := range []verb{ncn.Restore, ncn.PostRebuild, ncn.PostRebuildKube} {
+				require.True(t, isCordoned(w, node))
+				require.NoError(t, verb(t.Context(), other.Host(node)))
+			}
+			require.False(t, isCordoned(w, node))
 		}, aMaster)
 	}
 }

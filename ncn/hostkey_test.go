@@ -265,7 +265,7 @@ func TestHostKeyAfterASeparateWipe(t *testing.T) {
 				require.NoError(t, ncn.Reboot(t.Context(), s.host))
 				s.requireNewKey(old)
 			}
-			require.NoError(t, kube.Uncordon(t.Context(), s.Kube(), s.host.Name, kube.UncordonAnyOwner()))
+			require.NoError(t, kube.Uncordon(t.Context(), s.Kube(), s.host.Name, kube.AnyOwner()))
 		})
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
-	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 )
 
 // Installer makes a node install a new system at its next network boot. Register it in
@@ -57,10 +56,6 @@ func (s *Site) installerAsks() bool { return !isNil(s.Installer) && s.Installer.
 // are the ID of the [Order], and the Path and the Version of its image. A node without this file is
 // known by its root file system, and its image is unknown.
 const StampFile = "/var/lib/lifecycle/installed"
-
-// JoinTaint is the key of a NoSchedule taint with which a new installation can register in
-// Kubernetes, so that it gets no pods before its checks. The run replaces the taint by its cordon.
-const JoinTaint = kubenode.JoinTaint // "lifecycle.ncnkit.io/joining"
 
 // Disk is a disk of a node.
 type Disk struct {

@@ -33,8 +33,10 @@ import (
 // waiver. If only the steps differ, the program plans the rest anew. A driver also runs the
 // actions and checks for nodes that always apply at its own site.
 //
-// Each node is planned when its turn comes. A job claims its nodes, unless it disarms, uncordons or
-// validates. Only one master or storage node can be out of service, so these nodes run one at a
+// Each node is planned when its turn comes. A job claims its nodes in its journal, unless it
+// disarms, uncordons, releases or validates.
+//
+// Only one master or storage node can be out of service, so these nodes run one at a
 // time. A rebuild of several roles takes them in the order of [Upgrade]. Without [Platform].Boot, a
 // reboot or a maintenance finishes the masters first, and MaxConcurrent is for the workers.
 //
@@ -45,7 +47,8 @@ import (
 // the node of this program does all other nodes, and stays open for a program on another node: see
 // [Site.CheckNotLocal].
 //
-// A job that rebuilds, upgrades, reboots, maintains or drains counts the nodes of
+// Every limit counts the outages of all jobs, and a node waits for its turn: see [Site.Outages].
+// A job that rebuilds, upgrades, reboots, maintains or drains also counts the nodes of
 // [Site.UnavailableNodes] as unavailable, and waits for a node that somebody else has cordoned.
 // A job of one node without a policy does not, and so behaves like the verb. After each wave of a
 // job that takes nodes down and returns them, each finished node must pass its checks before the
@@ -79,7 +82,7 @@ func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobF
 			return b.newRollout(), nil
 		},
 		Claims: func(spec Spec, f JobFacts) []string {
-			if spec.Op.isDisarmOrUncordon() {
+			if spec.Op.cleansUp() {
 				return nil
 			}
 			return slices.DeleteFunc(hostsOf(f.facts.Members), rollout.IsJobPhase)
@@ -146,7 +149,7 @@ type jobFacts struct {
 
 func (f jobFacts) newBatch(site *Site, job string, spec Spec) batch {
 	return batch{
-		site:      site,
+		site:      site.withRecordedNodes(spec.Op),
 		spec:      spec,
 		members:   f.Members,
 		selection: f.selection,
@@ -176,6 +179,8 @@ type batch struct {
 	job       string // ID; empty outside a job
 	inJob     bool   // the plans are for a job, which may not exist yet
 	isIdle    bool   // no node needed anything when the job was submitted
+
+	claimant *claimant // in the copy for a host that has got its turn
 }
 
 // nodes returns the members that are nodes.
@@ -189,6 +194,7 @@ func (b batch) newPlanner(earlier history) *planner {
 	p := newPlanner(b.site, b.spec)
 	p.selection, p.earlier, p.report = b.selection, earlier, b.report
 	p.facts.Job = b.job
+	p.claimant = cmp.Or(b.claimant, p.claimant)
 	p.uptime = new(gate.Uptime)
 	p.reader.inJob = b.inJob
 	p.reader.store = b.store
@@ -252,15 +258,19 @@ func (b batch) newRollout() *rollout.Rollout {
 			posts = append(posts, m.Host)
 		}
 	}
+	turns := &turns{batch: b, byHost: byHost, current: map[string]*turn{}}
 	plan := func(ctx context.Context, host string, earlier []string) (*lifecycle.Plan, error) {
-		p, _, err := b.planMember(ctx, byHost[host], earlier)
+		ofHost := b
+		ofHost.claimant = turns.claimantOf(host)
+		p, _, err := ofHost.planMember(ctx, byHost[host], earlier)
 		return p, wrapRefusal(err, host)
 	}
 	r := &rollout.Rollout{
 		Hosts: hostsOf(b.members), Policy: b.spec.Policy, ReadOnly: op == OpValidate, PollInterval: b.site.PollInterval,
 		Group:  func(host string) string { return byHost[host].Group },
 		Plan:   func(ctx context.Context, host string) (*lifecycle.Plan, error) { return plan(ctx, host, nil) },
-		Replan: plan, Planner: b.restorePlan, Required: posts,
+		Replan: plan, Planner: b.restorePlan, Required: posts, Reserve: turns.reserve, Unreserve: turns.unreserve,
+		Skipped:     b.site.recordSkip,
 		CheckDriver: b.checkNotLocal, IsFatal: hasFailedToSettle, PlanTimeout: b.site.planningTimeout(),
 	}
 	if op.takesOutAndReturnsNode() {
@@ -273,10 +283,9 @@ func (b batch) newRollout() *rollout.Rollout {
 	}
 	r.Policy = b.policyWithControlPlaneFirst(r.Policy)
 	if b.countsOutages() {
-		r.Unavailable = func(ctx context.Context) ([]lifecycle.Outage, error) {
-			return b.site.unavailableNodesFor(ctx, op)
-		}
+		r.Unavailable = turns.listUnavailable
 	}
+	r.Policy = b.site.Limits.fillIn(r.Policy)
 	if b.checksHealthBetweenWaves() {
 		r.Health = b.newWaveHealthCheck(byHost)
 	}
@@ -461,7 +470,7 @@ func (b batch) isNodeWorkDone(ctx context.Context, m batchMember, earlier histor
 			return false, lifecycle.Unavailable.Errorf("cannot tell whether the node needs the %s: %s", op, why)
 		}
 	}
-	isBroken := slices.ContainsFunc(state.Problems, func(p Problem) bool { return p.Repair != OpUncordon })
+	isBroken := slices.ContainsFunc(state.Problems, func(p Problem) bool { return !p.needsOnlyProof() })
 	runsNextImage := state.RunningImage != "" && state.RunningImage == state.NextImage
 	if !isImageShown {
 		runsNextImage = len(earlier) > 0 && hasBootedOrInstalledSince(op, earlier, now)
@@ -519,6 +528,7 @@ func (b batch) restorePlan(ctx context.Context, kind string, args, facts json.Ra
 		return p.assembleJobPhasePlan()
 	}
 	p.spec.Op = op
+	p.claimant.setNode(p.facts.Node)
 	proc, err := p.selectSupportedProcedure()
 	if err != nil {
 		return nil, err
@@ -547,24 +557,6 @@ func (b batch) checkLaterRolesPrerequisites(ctx context.Context, first batchMemb
 		}
 	}
 	return nil
-}
-
-// unavailableNodesFor is [Site.UnavailableNodes] for a rollout of an operation. A run that fails
-// may leave its node cordoned. If the operation repairs such a node, its outage has no owner, so
-// that the rollout may start the node.
-func (s *Site) unavailableNodesFor(ctx context.Context, op Op) ([]lifecycle.Outage, error) {
-	out, err := s.UnavailableNodes(ctx)
-	for i, o := range out {
-		ended := opOfKind(s.kindOfEndedRun(ctx, o.By))
-		if ended != "" && s.isRestartOutcomeUnknown(ctx, o.By) { // its action may still be running
-			continue
-		}
-		if ended.isRebootOrMaintain() && op.takesOutAndReturnsNode() ||
-			ended.isOneOf(OpRebuild, OpPostRebuildKube) && op.Rebuilds() {
-			out[i].By, out[i].Reason = "", fmt.Sprintf("%s by run %s, which has ended", o.Reason, o.By)
-		}
-	}
-	return out, err
 }
 
 // newJobService returns the service for the job of a verb. Without Site.Journal, that job has a

@@ -70,11 +70,11 @@ func (b batch) advise(ctx context.Context, s job.Status) []job.Advice {
 	if hasAll && len(blockers) == 0 && !isOvertaken {
 		repairs = append(repairs, b.adviseNewJob(s)...)
 	}
-	isLeftToOtherJobs := b.spec.Op == OpUncordon && len(blockers) == len(s.Hosts)
+	isLeftToOtherJobs := b.spec.Op.isOneOf(OpUncordon, OpRelease) && len(blockers) == len(s.Hosts)
 	if isLeftToOtherJobs || isOvertaken {
 		s.Advice = slices.DeleteFunc(s.Advice, func(a job.Advice) bool { return a.Remedy == job.RemedyContinue })
 	}
-	return slices.Concat(disarms, blockers, overrides, s.Advice, problems, repairs)
+	return slices.Concat(disarms, b.adviseOtherOutages(ctx, s), blockers, overrides, s.Advice, problems, repairs)
 }
 
 // warnOfRepeatedActions returns the job's advice, with a warning in place of the default help of
@@ -140,7 +140,7 @@ func (b batch) readStatesOfLeftNodes(ctx context.Context, s job.Status) []NodeSt
 	}
 	return slices.DeleteFunc(states, func(n NodeState) bool {
 		isBlocked := slices.Contains(suspects, n.Node) &&
-			slices.ContainsFunc(n.Problems, func(p Problem) bool { return b.isBlockedBy(p, s) })
+			slices.ContainsFunc(n.Problems, func(p Problem) bool { return p.Force || b.isBlockedBy(p, s) })
 		return n.LastRunState == lifecycle.StateOpen || !isBlocked && !slices.Contains(hosts, n.Node)
 	})
 }
@@ -167,7 +167,11 @@ func (b batch) adviseRepairs(ctx context.Context, n NodeState, host job.HostStat
 		if p.Unreachable {
 			spec.Unreachable, reason = spec.Hosts, lossReason
 		}
-		if p.Repair == OpUncordon {
+		if p.Force {
+			all = append(all, adviseForcedRelease(n.Node))
+			continue
+		}
+		if p.needsOnlyProof() {
 			reason = describeWhenToUncordon(n, host)
 		}
 		if host.State == job.HostDone {
@@ -176,9 +180,39 @@ func (b batch) adviseRepairs(ctx context.Context, n NodeState, host job.HostStat
 		if p.Repair == OpPowerOn && b.needsForcedPowerOn(ctx, n.Node, n.Role) {
 			spec.Force, reason = disksPresent, consoleReason
 		}
-		mayOweAction := p.Repair == OpUncordon && host.State != job.HostDone && len(b.selection.Actions) > 0
+		mayOweAction := p.needsOnlyProof() && host.State != job.HostDone && len(b.selection.Actions) > 0
 		if !mayOweAction || b.findRefusal(ctx, spec) == nil {
 			all = append(all, job.SubmitAdvice(spec, n.Node, reason))
+		}
+	}
+	return all
+}
+
+func adviseForcedRelease(node string) job.Advice {
+	spec := Spec{Op: OpRelease, Hosts: []string{node}, Force: "a person has looked at the node"}
+	return job.SubmitAdvice(spec, node, "drops all that the node owes; look at the node first")
+}
+
+// adviseOtherOutages tells how to end the outages for which the job was refused.
+func (b batch) adviseOtherOutages(ctx context.Context, s job.Status) (all []job.Advice) {
+	refusal, isRefused := errors.AsType[*OutageLimitError](s.Err())
+	if !isRefused {
+		return nil
+	}
+	entries, _ := b.site.Outages(ctx) // the refusal itself names the nodes
+	for _, e := range entries {
+		isNamed := slices.ContainsFunc(refusal.Entries, func(old OutageEntry) bool { return old.Node == e.Node })
+		reason := "the outage of " + e.Node + " has to end first"
+		switch {
+		case !isNamed, !e.isIdle():
+		case b.site.canContinueOnHost(ctx, e.Job, e.Node):
+			all = append(all, job.Advice{Remedy: job.RemedyContinue, Host: e.Node, Job: e.Job, Reason: reason})
+		default:
+			if e.Op == OpPowerOff {
+				all = append(all, job.SubmitAdvice(Spec{Op: OpPowerOn, Hosts: []string{e.Node}}, e.Node, reason))
+			}
+			release := Spec{Op: OpRelease, Hosts: []string{e.Node}}
+			all = append(all, job.SubmitAdvice(release, e.Node, reason+"; finish the work on that node before"))
 		}
 	}
 	return all

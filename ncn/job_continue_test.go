@@ -120,12 +120,12 @@ func TestContinueReturnsANodeThatARebootHasLeftOff(t *testing.T) {
 }
 
 // A controller with another journal cannot tell that the holder of the lock has ended.
-func TestContinueReleasesTheLockOfTheFailedRun(t *testing.T) {
+func TestContinueEndsTheEntryOfTheFailedRun(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpRebuild, ncn.OpReboot} {
 		for _, node := range []string{aMaster, aStorage} {
 			t.Run(string(op)+" "+node, func(t *testing.T) {
 				runOnNode(t, fakes.CSM12, node, func(t *testing.T, p *nodeFixture) {
-					require.NoError(t, p.continueJob(p.failJobAt("unlock", ncn.Spec{Op: op})))
+					require.NoError(t, p.continueJob(p.failJobAt("release", ncn.Spec{Op: op})))
 					other := p.withOtherJournal().site
 					require.NoError(t, ncn.Reboot(t.Context(), other.Host(neighbourOf(node))))
 				})

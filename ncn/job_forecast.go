@@ -61,6 +61,12 @@ type NodeForecast struct {
 	// Err is the reason why the node would be refused. Refused is its cause, as text.
 	Err     error  `json:"-"`
 	Refused string `json:"refused,omitempty"`
+
+	// WaitsFor names the outages that come before the node's turn, and need no person. A job plans
+	// the node only then, so Err may no longer apply.
+	WaitsFor string `json:"waitsFor,omitempty"`
+	// Blocked is set instead if no job works on such an outage, and its entry would not heal.
+	Blocked *OutageLimitError `json:"blocked,omitempty"`
 }
 
 func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"regexp"
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
@@ -111,10 +110,7 @@ func (b batch) orderByRole(nodes []lifecycle.Node) {
 	slices.SortStableFunc(b.members, func(x, y batchMember) int { return rank[x.Host] - rank[y.Host] })
 }
 
-const (
-	zoneLabel         = "topology.kubernetes.io/zone"
-	controlPlaneGroup = "control plane" // no label can have this value
-)
+const controlPlaneGroup = "control plane" // no label can have this value
 
 // groupByZone gives each node without a cabinet its zone as the group, if the policy has a rule for
 // groups.
@@ -192,8 +188,3 @@ func (b batch) policyWithControlPlaneFirst(p rollout.Policy) rollout.Policy {
 	p.After = after
 	return p
 }
-
-var cabinetPattern = regexp.MustCompile(`^x\d+`)
-
-// cabinetOf returns the cabinet of an xname: x3000 for x3000c0s2b0n0.
-func cabinetOf(xname string) string { return cmp.Or(cabinetPattern.FindString(xname), xname) }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
@@ -39,7 +40,7 @@ func resolveBatch(ctx context.Context, site *Site, spec Spec) (batch, error) {
 func resolveBatchInStore(ctx context.Context, site *Site, spec Spec, store string) (batch, error) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
-	b, err := resolveNodes(ctx, site, spec)
+	b, err := resolveNodes(ctx, site.withRecordedNodes(spec.Op), spec)
 	if err != nil {
 		return b, err
 	}
@@ -329,20 +330,16 @@ func (b batch) checkWaivedNames(ctx context.Context) error {
 	return nil
 }
 
-// isOwedByAnyNode reports whether a run has changed one of the nodes, and left the named action or
-// check open.
+// isOwedByAnyNode reports whether one of the nodes owes the named action or check.
 func (b batch) isOwedByAnyNode(ctx context.Context, name string) (bool, error) {
-	if !b.spec.Op.inheritsDebts() {
+	if isNil(b.site.Kube) {
 		return false, nil
 	}
-	for _, host := range b.spec.Hosts {
-		runs, err := b.site.loadRunsSince(ctx, host, "")
-		if err != nil ||
-			slices.ContainsFunc(runs.listDebts(), func(d debt) bool { return d.Name == name && !d.Mandatory }) {
-			return err == nil, err
-		}
-	}
-	return false, nil
+	record, err := outage.Read(ctx, b.site.Kube)
+	isNamed := func(d outage.Debt) bool { return d.Name == name && !d.Mandatory }
+	return slices.ContainsFunc(record.Entries, func(e outage.Entry) bool {
+		return slices.Contains(b.spec.Hosts, e.Node) && slices.ContainsFunc(e.Owes, isNamed)
+	}), err
 }
 
 // isRecordedByUnfinishedJob reports whether a job of the same nodes has the named action or check,

@@ -157,7 +157,7 @@ func TestRequiredMastersAreNotTakenDown(t *testing.T) {
 		},
 		"rebuild while one is prepared": {"ncn-m002", rebuild, func(t *testing.T, w *fakes.Cluster) {
 			require.NoError(t, ncn.PrepareEtcd(t.Context(), w.Site().Host("ncn-m003")))
-		}, "has not started"},
+		}, "ncn-m003"},
 		"reboot while one is drained": {"ncn-m002", reboot, func(t *testing.T, w *fakes.Cluster) {
 			require.NoError(t, ncn.Drain(t.Context(), w.Site().Host("ncn-m003")))
 		}, "ncn-m003 is not in service (cordoned by"},
@@ -166,8 +166,8 @@ func TestRequiredMastersAreNotTakenDown(t *testing.T) {
 			require.NoError(t, w.Kube().DeleteNode(t.Context(), "ncn-m003", ""))
 		}, "ncn-m003 is not in service (not in Kubernetes)"},
 		"reboot while another is being rebuilt": {"ncn-m002", reboot, func(t *testing.T, w *fakes.Cluster) {
-			stopVerbAfter(t, "lock", ncn.Rebuild, w.Site().Host("ncn-m003"), ncn.Master)
-		}, "is at work on ncn-m003"},
+			stopVerbAfter(t, "drain", ncn.Rebuild, w.Site().Host("ncn-m003"), ncn.Master)
+		}, "ncn-m003"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -212,7 +212,7 @@ func TestRebootRechecksMasters(t *testing.T) {
 	})
 }
 
-// Two rebuilds of masters that begin at once: the second waits or is refused, and etcd keeps its
+// Two rebuilds of masters that begin at once: the second waits, and etcd keeps its
 // quorum.
 func TestTwoMastersAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -221,15 +221,7 @@ func TestTwoMastersAtOnce(t *testing.T) {
 		for _, host := range []string{"ncn-m002", "ncn-m003"} {
 			go func() { ends <- ncn.Rebuild(t.Context(), w.Site().Host(host), ncn.Master) }()
 		}
-		done := 0
-		for range 2 {
-			if err := <-ends; err == nil {
-				done++
-			} else {
-				requireUnmetCondition(t, err)
-			}
-		}
-		require.Positive(t, done)
+		require.NoError(t, errors.Join(<-ends, <-ends))
 		requireMasters(t, w, "ncn-m001", "ncn-m002", "ncn-m003")
 	})
 }
@@ -258,7 +250,7 @@ func TestRebootOfAMasterAndRebuildOfAnother(t *testing.T) {
 				return nil
 			})
 			require.NoError(t, ncn.Reboot(t.Context(), site.Host("ncn-m002")))
-			require.ErrorContains(t, <-rebuilt, "is at work on ncn-m002")
+			require.NoError(t, <-rebuilt)
 			w.OnCall(nil, nil)
 			require.Empty(t, w.Check())
 		})
@@ -272,7 +264,7 @@ func TestPromotionSparesAMasterThatIsRebooted(t *testing.T) {
 		var promoted error
 		w.OnCall(func(c fakes.Call) error {
 			if c.Op == fakes.PowerSet && c.Detail == string(power.ActionSoftOff) {
-				promoted = ncn.PreRebuild(t.Context(), w.Site().Host("ncn-m001"))
+				promoted = ncn.PreRebuild(t.Context(), impatientSite(w).Host("ncn-m001"))
 			}
 			return nil
 		}, nil)
@@ -282,38 +274,28 @@ func TestPromotionSparesAMasterThatIsRebooted(t *testing.T) {
 	})
 }
 
-// I1: a reboot whose checks begin while its master is being promoted, and end afterwards, is
-// refused.
-func TestRebootSeesAPromotionThatEndsDuringItsChecks(t *testing.T) {
+// impatientSite returns a site whose verbs give up soon if they have to wait for their turn.
+func impatientSite(w *fakes.Cluster) *ncn.Site {
+	site := w.Site()
+	site.Limits.OutageDeadline = time.Second
+	return site
+}
+
+// I1: a master is not turned off while it is being promoted.
+func TestRebootWaitsForAPromotion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeMasterCluster(t)
-		site := w.Site()
-		p, err := site.Host("ncn-m002").Plan(t.Context(), ncn.OpReboot)
-		require.NoError(t, err)
-		checking, promoted := make(chan struct{}), make(chan error, 1)
-		end := sync.OnceFunc(func() {
-			close(checking)
-			time.Sleep(time.Minute)
-		})
+		var rebooted error
 		w.OnCall(func(c fakes.Call) error {
 			if c.Name == "csm.promote" {
-				<-checking
+				rebooted = ncn.Reboot(t.Context(), impatientSite(w).Host("ncn-m002"))
 			}
 			return nil
-		}, func(c fakes.Call) error {
-			if c.Op == fakes.BSSGet && c.Host == bss.Global && c.By.Step == "power-off" {
-				end()
-			}
-			return nil
-		})
-		go func() { promoted <- ncn.PreRebuild(t.Context(), site.Host("ncn-m001")) }()
-		synctest.Wait()
-		err = site.Run(t.Context(), p)
-		end()
-		require.NoError(t, <-promoted)
+		}, nil)
+		require.NoError(t, ncn.PreRebuild(t.Context(), w.Site().Host("ncn-m001")))
 		require.Equal(t, "ncn-m002", firstMaster(t, w))
-		require.ErrorIs(t, err, lifecycle.Precondition)
-		require.True(t, w.Machine("ncn-m002").IsUp())
+		require.ErrorIs(t, rebooted, lifecycle.Precondition)
+		require.Zero(t, countCalls(w, fakes.PowerSet, ""))
 	})
 }
 
@@ -332,7 +314,7 @@ func TestPrepareEtcdWhileAnotherMasterIsOut(t *testing.T) {
 		for _, host := range []string{"ncn-m002", "ncn-m003"} {
 			go func() { ends <- ncn.PrepareEtcd(t.Context(), w.Site().Host(host)) }()
 		}
-		require.ErrorContains(t, errors.Join(<-ends, <-ends), "is at work on")
+		require.ErrorAs(t, errors.Join(<-ends, <-ends), new(*ncn.OutageLimitError))
 		members, err := w.Etcd().Members(t.Context())
 		require.NoError(t, err)
 		require.Len(t, members, 3)
@@ -342,12 +324,12 @@ func TestPrepareEtcdWhileAnotherMasterIsOut(t *testing.T) {
 		var prepared error
 		w.OnCall(func(c fakes.Call) error {
 			if c.Op == fakes.PowerSet && c.Detail == string(power.ActionSoftOff) {
-				prepared = ncn.PrepareEtcd(t.Context(), w.Site().Host("ncn-m003"))
+				prepared = ncn.PrepareEtcd(t.Context(), impatientSite(w).Host("ncn-m003"))
 			}
 			return nil
 		}, nil)
 		require.NoError(t, ncn.Reboot(t.Context(), w.Site().Host("ncn-m002")))
-		require.ErrorContains(t, prepared, "is at work on ncn-m002")
+		require.ErrorContains(t, prepared, "ncn-m002")
 		requireMasters(t, w, "ncn-m001", "ncn-m002", "ncn-m003")
 	})
 }
@@ -371,7 +353,7 @@ func TestRebootRefusedWhileAnotherRunIsUnreadable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeMasterCluster(t)
 		site := w.Site()
-		site.Journal = unreadableRunJournal{w.Journal(), stopVerbAfter(t, "lock", ncn.Reboot, site.Host("ncn-m003"))}
+		site.Journal = unreadableRunJournal{w.Journal(), stopVerbAfter(t, "drain", ncn.Reboot, site.Host("ncn-m003"))}
 		err := ncn.Reboot(t.Context(), site.Host("ncn-m002"))
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))

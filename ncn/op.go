@@ -21,6 +21,7 @@ const (
 	OpWipe              Op = "wipe"
 	OpDrain             Op = "drain"
 	OpUncordon          Op = "uncordon"
+	OpRelease           Op = "release"
 	OpDisarm            Op = "disarm"
 	OpValidate          Op = "validate"
 	OpPreRebuild        Op = "pre-rebuild"
@@ -60,6 +61,7 @@ func opTable() []opInfo {
 		},
 		{OpDrain, "cordon nodes, and evict their pods", "drain"},
 		{OpUncordon, "check nodes, and undo the cordon that an ended run has left", "validate"},
+		{OpRelease, "check nodes, and end their entries in the record of outages", "force validate"},
 		{OpDisarm, "let nodes keep their disks and files at their next boot", ""},
 		{OpValidate, "run the test suites and the checks of nodes", "validate"},
 		{OpPreRebuild, "prepare the cluster's services to do without a worker or master", ""},
@@ -206,7 +208,7 @@ func (o Op) takesOutAndReturnsNode() bool { return o.Rebuilds() || o.isRebootOrM
 
 // returnsNode reports whether the operation may uncordon a node.
 func (o Op) returnsNode() bool {
-	return o.takesOutAndReturnsNode() || o.isOneOf(OpUncordon, OpPostRebuildKube)
+	return o.takesOutAndReturnsNode() || o.isOneOf(OpUncordon, OpRelease, OpPostRebuildKube)
 }
 
 // inheritsDebts reports whether the operation answers for the failed runs of other jobs.
@@ -223,8 +225,8 @@ func (o Op) isRestartOrPowerOp() bool {
 	return o.isRebootOrMaintain() || o.isOneOf(OpPowerOn, OpPowerOff, OpPowerCycle)
 }
 
-// isDisarmOrUncordon reports whether the operation cleans up after other runs, and so claims no
+// cleansUp reports whether the operation cleans up after other runs, so that its job claims no
 // node.
-func (o Op) isDisarmOrUncordon() bool { return o.isOneOf(OpDisarm, OpUncordon) }
+func (o Op) cleansUp() bool { return o.isOneOf(OpDisarm, OpUncordon, OpRelease) }
 
 func (o Op) isOneOf(ops ...Op) bool { return slices.Contains(ops, o) }

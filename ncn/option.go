@@ -179,6 +179,7 @@ func FromBackup(prefix string) Option {
 // forces nothing.
 //
 // For [PowerOn], Force declares that a storage node has both system disks: see [OSDRiskError].
+// For [Release], Force drops all that the node owes.
 func Force(reason string) Option {
 	return optionFunc(func(o *options) { o.spec.Force = strings.TrimSpace(reason) })
 }

@@ -171,16 +171,14 @@ func TestDaemonSetThatWasBrokenBeforeIsNotWaitedFor(t *testing.T) {
 }
 
 func TestDaemonSetWithoutAPodOnTheNode(t *testing.T) {
-	for status, isBack := range map[string]bool{
-		`{"desiredNumberScheduled":3,"currentNumberScheduled":3,"numberReady":3}`: true,  // it has left the node
-		`{"desiredNumberScheduled":4,"currentNumberScheduled":4,"numberReady":3}`: false, // its pod is pending
-		`{}`: false,
-	} {
+	const status = `{"desiredNumberScheduled":3,"currentNumberScheduled":3,"numberReady":3}` // as under the taint
+	for podSpec, isBack := range map[string]bool{`{"nodeSelector":{"pool":"other"}}`: true, `{}`: false} {
 		onPlainKubernetes(t, fakes.Layout{Masters: 1, Workers: 3}, func(t *testing.T, c plainCluster) {
 			owner := kube.Owner{APIVersion: "apps/v1", Kind: "DaemonSet", Name: "csi", Controller: true}
 			require.NoError(t, c.k.SetObject(kube.Object{
 				Meta: kube.Meta{Namespace: "default", Name: "csi"},
-				JSON: []byte(`{"apiVersion":"apps/v1","kind":"DaemonSet","status":` + status + `}`),
+				JSON: []byte(`{"apiVersion":"apps/v1","kind":"DaemonSet","status":` + status +
+					`,"spec":{"template":{"spec":` + podSpec + `}}}`),
 			}))
 			sets, err := c.Kube().Objects(t.Context(),
 				kube.ObjectQuery{Group: "apps", Version: "v1", Resource: "daemonsets", Namespace: "default"})
@@ -188,7 +186,41 @@ func TestDaemonSetWithoutAPodOnTheNode(t *testing.T) {
 			owner.UID = sets[0].UID
 			pod := c.k.AddPod(kube.Pod{Meta: kube.Meta{Name: "csi-1", Owners: []kube.Owner{owner}}, Node: "ncn-w001"})
 			err = c.maintainWith(func(string) { c.k.RemovePod(pod.Ref()) }, ncn.Spec{Hosts: workersUpTo(1)})
-			require.Equal(t, isBack, err == nil, "%s: %v", status, err)
+			require.Equal(t, isBack, err == nil, "%s: %v", podSpec, err)
+		})
+	}
+}
+
+func TestReleaseBringsTheDaemonPodThatTheTaintKeepsAway(t *testing.T) {
+	for _, way := range []string{"release", "continue"} {
+		onPlainKubernetes(t, fakes.Layout{Masters: 1, Workers: 3}, func(t *testing.T, c plainCluster) {
+			const node = "ncn-w001"
+			ctx, host := t.Context(), c.site.Host(node)
+			c.k.AddWorkload(memkube.Workload{Kind: "DaemonSet", Namespace: "storage", Name: "csi"})
+			fault := ncn.Permanent(lifecycle.Precondition)
+			c.site.Checks = []ncn.Check{{
+				Name: "gpu", Before: ncn.Return, Applies: ncn.Always,
+				Run: func(context.Context, ncn.Task) error { return fault },
+			}}
+			require.ErrorIs(t, ncn.Reboot(ctx, host, ncn.WithID("job")), lifecycle.Incomplete)
+			fault = nil
+			for _, pod := range c.podsIn("storage") {
+				if pod.Node == node {
+					c.k.RemovePod(pod.Ref())
+				}
+			}
+			time.Sleep(time.Minute)
+			require.Len(t, c.podsIn("storage"), 3)
+			require.ErrorContains(t, ncn.IsBack(ctx, host), ncn.UnprovenTaint)
+			require.ErrorAs(t, ncn.Reboot(ctx, c.site.Host("ncn-w002")), new(*ncn.OutageLimitError))
+
+			if way == "release" {
+				require.NoError(t, ncn.Release(ctx, host))
+			} else {
+				require.NoError(t, ncn.Reboot(ctx, host, ncn.WithID("job")))
+			}
+			require.Len(t, c.podsIn("storage"), 4)
+			require.False(t, c.isCordoned(node))
 		})
 	}
 }

@@ -6,24 +6,26 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
 const planTimeout = 10 * time.Minute
 
 func newPlanner(site *Site, spec Spec) *planner {
-	p := &planner{site: newFencedSite(site), spec: spec}
+	p := &planner{site: newFencedSite(site), spec: spec, claimant: newClaimant(site, spec, "")}
 	p.site.request = &p.spec
 	p.facts.Width = spec.Policy.MaxConcurrent
 	p.facts.JobOp = spec.Op
@@ -46,6 +48,7 @@ func (p *planner) setNode(node lifecycle.Node) error {
 	err := p.spec.checkNodeRole(node)
 	p.facts.RollsBack = p.spec.Op == OpRollback
 	p.facts.Node = node
+	p.claimant.setNode(node)
 	p.spec = p.spec.narrowToNode(node)
 	if p.spec.Op.isRestartOrPowerOp() {
 		p.facts.NoBMC = p.site.Power == nil || node.BMC == ""
@@ -123,7 +126,7 @@ func (p *planner) draftPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 	if p.usesBackupStore(proc) {
 		proc.reads = slices.Insert(proc.reads, 0, p.reader.readPermit)
 	}
-	if err := step.ChainChecks(proc.reads...)(ctx); err != nil {
+	if err := p.readFacts(ctx, proc); err != nil {
 		return nil, err
 	}
 	p.facts.LeftDisrupted = p.earlier.hasLeftDisrupted(p.facts)
@@ -143,13 +146,10 @@ func (p *planner) draftPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 	if err := r.dropOmitted(&p.facts.ownFacts, p.spec.Waive); err != nil {
 		return nil, err
 	}
-	if err := p.inheritDebts(ctx); err != nil {
-		return nil, err
-	}
 	if err := p.planPlatformParts(ctx, slices.Concat(r.placed, r.placedForPlatform)); err != nil {
 		return nil, err
 	}
-	if err := p.checkHasTests(); err != nil {
+	if err := cmp.Or(p.planOwnDebts(), p.answerForDebts(r), p.checkHasTests()); err != nil {
 		return nil, err
 	}
 	if err := p.readWorkloads(ctx, r); err != nil {
@@ -163,6 +163,13 @@ func (p *planner) draftPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 	return p.assemblePlan(r)
 }
 
+func (p *planner) readFacts(ctx context.Context, proc procedure) error {
+	if err := p.reader.readOutageEntry(ctx, p.claimant); err != nil {
+		return err
+	}
+	return step.ChainChecks(p.reader.checkEntryNotLost, step.ChainChecks(proc.reads...), p.reader.readBootOfDebts)(ctx)
+}
+
 func (p *planner) assemblePlan(r *runbook) (*lifecycle.Plan, error) {
 	args, badArgs := json.Marshal(p.spec)
 	facts, badFacts := json.Marshal(p.facts)
@@ -173,6 +180,10 @@ func (p *planner) assemblePlan(r *runbook) (*lifecycle.Plan, error) {
 		ID: p.facts.Plan, Kind: p.spec.Op.runKind(), Target: p.facts.Node.Name, Args: args, Facts: facts,
 		Steps: r.steps, Finally: r.finally,
 		Exclusive: p.spec.Op == OpBackup, // a backup during a wipe or restore would be incomplete
+	}
+	if r.reservation != nil {
+		plan.Reservation = r.reservation
+		p.need = r.reservation.need
 	}
 	p.blockChangesToLocalNode(plan)
 	p.useSeparateDisarmLock(plan)
@@ -209,21 +220,16 @@ func (p *planner) checkMayResume(ctx context.Context) error {
 // a drain or a failed run has noted, because that work may be broken by now (I20).
 func (p *planner) readWorkloads(ctx context.Context, draft *runbook) (err error) {
 	f, op := &p.facts, p.spec.Op
-	if f.Node.Role == lifecycle.Storage || !op.inheritsDebts() && op != OpDrain {
+	if f.Node.Role == lifecycle.Storage || p.spec.Force != "" || !op.inheritsDebts() && op != OpDrain {
 		return nil
 	}
-	runs, err := p.loadRunsOfOutage(ctx, cmp.Or(f.CordonedByRun, f.Kube.CordonedBy))
+	earlier, err := p.listEarlierBaselines(ctx)
 	if err != nil {
 		return err
 	}
-	unproven, err := p.site.loadUnprovenRuns(ctx, f.Node.Name)
-	if err != nil {
-		return err
-	}
-	runs = slices.DeleteFunc(slices.Concat(p.earlier, runs, unproven), func(run pastRun) bool {
-		return run.State == lifecycle.StateRefused
-	})
-	isUnchanged := f.CordonedByRun == "" && !f.HalfBuilt && !f.Wiped && !runs.hasChangedNode()
+	isRecordedAsChanged := f.Entry != nil && f.Entry.Stage != outage.Unchanged
+	isUnchanged := f.CordonedByRun == "" && !f.HalfBuilt && !f.Wiped && !isRecordedAsChanged &&
+		!p.earlier.hasChangedNode()
 	if draft.drains || op == OpWipe || isUnchanged && (f.UpToDate || f.Idle) {
 		if f.Baseline, err = workload.Read(ctx, p.site.Kube, f.Node.Name); err != nil {
 			return err
@@ -235,23 +241,34 @@ func (p *planner) readWorkloads(ctx context.Context, draft *runbook) (err error)
 			return err
 		}
 	}
-	for _, run := range runs {
-		f.Inherit(run.facts.Baseline)
+	for _, baseline := range earlier {
+		f.Inherit(baseline)
 	}
 	return nil
 }
 
-// loadRunsOfOutage returns the node's runs since the one that has cordoned it, or else since the
-// one that has begun its unfinished rebuild, and so may have deleted the cordon with the Node.
-func (p *planner) loadRunsOfOutage(ctx context.Context, cordonedBy string) (history, error) {
-	r, first := p.reader, cordonedBy
-	if erasedBy := r.files.Last.Runs; first == "" && r.isKubeLost && len(erasedBy) > 0 {
-		first = erasedBy[0]
+// listEarlierBaselines returns the work that the node's entry, the job's runs and a drain have
+// noted. A drain makes no entry.
+func (p *planner) listEarlierBaselines(ctx context.Context) (all []workload.Baseline, err error) {
+	var drain history
+	if run := kubenode.RunOfRequest(p.reader.cordonOwner); lifecycle.CheckRunID(run) == nil {
+		if drain, err = p.site.loadRuns(ctx, run); err != nil {
+			return nil, err
+		}
 	}
-	if first == "" {
-		return nil, nil
+	for _, run := range slices.Concat(p.earlier, drain) {
+		if run.State != lifecycle.StateRefused {
+			all = append(all, run.facts.Baseline)
+		}
 	}
-	return p.site.loadRunsSince(ctx, p.facts.Node.Name, first)
+	if p.facts.Entry == nil {
+		return all, nil
+	}
+	recorded, err := workload.Unpack(p.facts.Entry.Work)
+	if err != nil {
+		return nil, lifecycle.Precondition.Errorf("the node's entry is damaged: %w; release the node by force", err)
+	}
+	return append(all, recorded), nil
 }
 
 // readWhetherPodsCanMove refuses the only node if a budget would keep its drain from finishing.
@@ -270,7 +287,7 @@ func (p *planner) readWhetherPodsCanMove(ctx context.Context) error {
 		return err
 	}
 	target := slices.IndexFunc(nodes, func(n kube.Node) bool {
-		return isOther(n.Name) && !slices.ContainsFunc(n.Taints, keepsPodsAwayForGood)
+		return isOther(n.Name) && !slices.ContainsFunc(n.Taints, gate.KeepsPodsAwayForGood)
 	})
 	if target >= 0 {
 		jobscope.SharedValue[lastPodTarget](ctx).name.Store(nodes[target].Name)
@@ -302,12 +319,7 @@ func (p *planner) isLastTargetUntainted(ctx context.Context) bool {
 		return false
 	}
 	n, err := p.site.Kube.Node(ctx, name)
-	return err == nil && !slices.ContainsFunc(n.Taints, keepsPodsAwayForGood)
-}
-
-// keepsPodsAwayForGood ignores the taints by which Kubernetes reports the state of a node.
-func keepsPodsAwayForGood(t kube.Taint) bool {
-	return t.Effect != "PreferNoSchedule" && !strings.HasPrefix(t.Key, "node.kubernetes.io/")
+	return err == nil && !slices.ContainsFunc(n.Taints, gate.KeepsPodsAwayForGood)
 }
 
 // planPowerSwitch refuses a BMC of another node, if the draft turns the node off. Nothing proves

@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 )
@@ -88,7 +90,7 @@ func (p *planner) withoutOmittedActions(actions []selected, proc procedure) []se
 // that they are not needed. Those are the named actions, or else the actions of the phase Drained.
 // The others only accompany an outage, and a node that a run has left cordoned may still owe them.
 func (p *planner) hasNothingToMaintain(ctx context.Context, actions []selected) (bool, error) {
-	isLeftCordoned := p.facts.CordonedByRun != "" || p.facts.Kube.CordonedBy != ""
+	isLeftCordoned := p.facts.Entry != nil || p.facts.CordonedByRun != ""
 	if p.spec.Op != OpMaintain || isLeftCordoned || p.earlier.hasBegunAnyAction() {
 		return false, nil
 	}
@@ -127,11 +129,11 @@ func (p *planner) countLaterBoots() (count int) {
 		return 0
 	}
 	for _, run := range p.earlier[1:] {
-		if run.hasRestartedNode() {
+		if run.hasRestartedNode() || run.facts.RestartedByHand {
 			count++
 		}
 	}
-	if p.bootsNode() {
+	if p.bootsNode() || p.facts.RestartedByHand {
 		count++
 	}
 	return count
@@ -216,7 +218,8 @@ func (p *planner) isOutdatedByThisPlan(phase Phase, s lifecycle.Step) bool {
 	f := p.facts
 	switch phase {
 	case Restored, Join, Booted:
-		precedesBoot := p.bootsNode() || !p.earlier.sinceLastRestart().hasSucceeded(s.ID)
+		precedesBoot := p.bootsNode() || phase == Booted && f.RestartedByHand ||
+			!p.earlier.sinceLastRestart(phase).hasSucceeded(s.ID)
 		return precedesBoot && (s.Effect != lifecycle.OneShot || s.Done != nil)
 	case BeforeOutage:
 		hasServed := f.CordonedByRun == "" && !f.Kube.Cordoned && !f.isBroken()
@@ -227,36 +230,52 @@ func (p *planner) isOutdatedByThisPlan(phase Phase, s lifecycle.Step) bool {
 	}
 }
 
-// inheritDebts makes a plan that takes over a cordon answer for the runs that have changed the node
-// under that cordon (I20). The plan gets their checks, and must have their unfinished actions.
-// Without such a cordon, as on a storage node, the plan answers for the earlier runs of its job.
-func (p *planner) inheritDebts(ctx context.Context) error {
-	runs := p.earlier
-	if p.spec.Op.inheritsDebts() {
-		ofOutage, err := p.loadRunsOfOutage(ctx, p.facts.CordonedByRun)
-		if err != nil {
-			return err
-		}
-		if len(ofOutage) > 0 {
-			runs = ofOutage
-		}
-	}
-	for _, d := range runs.listDebts() {
-		_, hasCheck := p.site.findCheck(d.selected)
+// answerForDebts gives a plan that returns its node the checks that the node owes, and refuses a
+// plan that lacks an owed action (I20). A plan that only takes the node down must not interrupt
+// one.
+func (p *planner) answerForDebts(draft *runbook) error {
+	f := &p.facts
+	for _, d := range f.debts() {
+		owed := selectedOf(d)
+		_, hasCheck := p.site.findCheck(owed)
+		precedesShutdown := owed.Phase == Drained || d.MayRun
+		isInterrupted := precedesShutdown && (draft.isOutage || p.bootsNode())
+		f.setCheckParams(owed.Name, owed.Params)
 		switch {
-		case d.isWaivedBy(p.spec.Waive), p.facts.hasAction(d.Name):
-		case p.spec.Op == OpWipe && d.Phase != Drained: // not due before the erasing
+		case p.spec.Op == OpPowerOn && owed.Phase == Off && d.MayRun:
+			return lifecycle.Precondition.Errorf("%s may still be at work; continue job %s, or look at the node and "+
+				"release it by force (operation release)", owed, f.Entry.Job)
+		case owed.isWaivedBy(p.spec.Waive), f.covers(d), !draft.returns && !isInterrupted:
+		case !d.IsDueOn(p.reader.boot) && !p.bootsNode():
+		case hasCheck && d.Platform:
+			f.PlatformChecks = append(f.PlatformChecks, owed)
 		case hasCheck:
-			p.facts.Checks = appendMissing(p.facts.Checks, []selected{d.selected})
-		case d.job == p.facts.Job && d.Phase == Drained && p.facts.Off:
-			return lifecycle.Precondition.Errorf(
-				"%s has not succeeded, and the node is off; turn the node on, then continue the job", d.selected)
+			f.Checks = append(f.Checks, owed)
+		case owed.Phase == Drained && f.Off:
+			return owed.nameWaiver(lifecycle.Precondition.Errorf(
+				"%s has not succeeded, and the node is off; turn the node on, then continue job %s", owed, f.Entry.Job))
 		default:
-			return d.nameWaiver(lifecycle.Precondition.Errorf("job %s has changed the node, and %s has not "+
-				"succeeded since; continue that job with the program that submitted it", d.job, d.selected))
+			return newDebtError(f.Entry, d)
 		}
 	}
 	return nil
+}
+
+// planOwnDebts notes what the node will owe beyond the names of the plan's actions and checks.
+func (p *planner) planOwnDebts() error {
+	f := &p.facts
+	if suites := p.site.validateArgs().Suites; len(suites) > 0 && p.spec.Op.returnsNode() {
+		f.setCheckParams(checkValidate, map[string]any{suitesParam: strings.Join(suites, " ")})
+	}
+	if !p.spec.Op.isOneOf(OpPowerOff, OpPowerCycle) || p.spec.Force != "" {
+		return nil
+	}
+	later, err := p.site.selectForSpec(Spec{Op: OpRelease}, []lifecycle.Role{f.Node.Role})
+	f.LaterChecks = slices.DeleteFunc(later.Checks, func(c selected) bool {
+		isOwed := slices.ContainsFunc(f.debts(), func(d outage.Debt) bool { return d.Name == c.Name })
+		return isOwed || !c.fitsRole(f.Node.Role)
+	})
+	return err
 }
 
 // planPlatformParts plans the platform's actions and checks for the phases and moments of a plan.

@@ -1,16 +1,19 @@
 package ncn
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"sync"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/power"
@@ -29,7 +32,9 @@ type NodeState struct {
 	NextImage    string         `json:"boots,omitempty"` // image of the next boot
 	// Kubernetes is "ready", or tells why the node takes no pods. Storage nodes have no such state.
 	Kubernetes string `json:"kubernetes,omitempty"`
-	CordonedBy string `json:"cordonedBy,omitempty"` // a run, or "an administrator"
+	CordonedBy string `json:"cordonedBy,omitempty"` // a run, "drain/RUN", or "an administrator"
+	// Outage is the node's entry in the record of outages, or nil.
+	Outage *OutageEntry `json:"outage,omitempty"`
 
 	// LastRun is the newest run of this package that locked the node.
 	LastRun      string          `json:"lastRun,omitempty"`
@@ -38,7 +43,7 @@ type NodeState struct {
 	// LastRun is open, continue or cancel that run instead.
 	Problems []Problem `json:"problems,omitempty"`
 	// Errors tells why a source did not answer: "power", "installer", "node", "kubernetes",
-	// "backups" or "journal".
+	// "outages", "backups" or "journal".
 	Errors map[string]string `json:"errors,omitempty"`
 }
 
@@ -49,6 +54,8 @@ type Problem struct {
 	Backup      string `json:"backup,omitempty"` // prefix of the backup that has the node's files
 	// Unreachable reports that the repair needs [Unreachable].
 	Unreachable bool `json:"unreachable,omitempty"`
+	// Force reports that the repair needs [Force], after a person has looked at the node.
+	Force bool `json:"force,omitempty"`
 	// Job has left Action unfinished on the cordoned node. Continue that job: Repair is refused
 	// unless it has the action, or waives it. Without Action, the node came up after Job had
 	// stopped waiting for it; continuing that job does the repair.
@@ -72,17 +79,7 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
-	outages, kubeErr := map[string]lifecycle.Outage{}, error(nil)
-	hasKube := s.requireTransports(viaKube) == nil
-	if hasKube {
-		kubeErr = callWithTimeout(ctx, func(ctx context.Context) error {
-			all, err := s.UnavailableNodes(ctx)
-			for _, o := range all {
-				outages[o.Host] = o
-			}
-			return err
-		})
-	}
+	cluster := s.viewCluster(ctx)
 	checkStore := sync.OnceValue(func() error {
 		return callWithTimeout(ctx, func(ctx context.Context) error {
 			_, err := s.checkBackupStore(ctx, "")
@@ -91,42 +88,140 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 	})
 	states := mapParallel(nodes, func(node lifecycle.Node) NodeState {
 		o := s.observeNode(ctx, node, checkStore)
-		outage, isOut := outages[node.Name]
-		switch {
-		case !hasKube || node.Role == lifecycle.Storage:
-		case kubeErr != nil:
-			o.state.Errors["kubernetes"] = kubeErr.Error()
-		case isOut:
-			o.state.Kubernetes, o.state.CordonedBy = cmp.Or(outage.Reason, "out of service"), outage.By
-			o.hasLeftCordon, o.isMissing = s.hasRunEnded(ctx, outage.By), outage.Reason == notInKubernetes
-		default:
-			o.state.Kubernetes = "ready"
-		}
-		if o.hasLeftCordon {
-			if err := callWithTimeout(ctx, func(ctx context.Context) (err error) {
-				o.owedAction, err = s.findOwedAction(ctx, node.Name, outage.By)
-				return err
-			}); err != nil {
-				o.state.Errors["journal"] = err.Error()
-			}
-		}
+		cluster.describe(&o)
+		o.hasLeftPeers = o.isAbandoned && o.isInRebuild && o.id.Boot != "" && s.hasLeftPeers(ctx, node)
 		o.state.Problems = o.listProblems()
 		return o.state
 	})
 	return states, lifecycle.Wrap(ctx.Err(), "")
 }
 
+// hasLeftPeers reports whether etcd has no started member for a master, or Ceph misses a storage
+// node. No answer is a no.
+func (s *Site) hasLeftPeers(ctx context.Context, node lifecycle.Node) bool {
+	if node.Role == lifecycle.Storage && !isNil(s.Exec) {
+		var isMissed bool
+		err := callWithTimeout(ctx, func(ctx context.Context) (err error) {
+			isMissed, err = s.isMissedByCluster(ctx, node)
+			return err
+		})
+		return err == nil && isMissed
+	}
+	if node.Role != lifecycle.Master || isNil(s.Etcd) || s.ExternalEtcd {
+		return false
+	}
+	var members []etcd.Member
+	err := callWithTimeout(ctx, func(ctx context.Context) (err error) {
+		members, err = s.Etcd.Members(ctx)
+		return err
+	})
+	return err == nil && !slices.ContainsFunc(members, func(m etcd.Member) bool { return m.Name == node.Name })
+}
+
+// clusterView is what Kubernetes knows of all nodes.
+type clusterView struct {
+	nodes               map[string]kube.Node // nil at a site without Kubernetes
+	record              outage.Record
+	entries             []OutageEntry
+	nodesErr, recordErr error
+}
+
+func (s *Site) viewCluster(ctx context.Context) (v clusterView) {
+	if s.requireTransports(viaKube) != nil {
+		return v
+	}
+	v.nodes = map[string]kube.Node{}
+	v.nodesErr = callWithTimeout(ctx, func(ctx context.Context) error {
+		all, err := s.Kube.Nodes(ctx)
+		for _, n := range all {
+			v.nodes[n.Name] = n
+		}
+		return err
+	})
+	v.recordErr = callWithTimeout(ctx, func(ctx context.Context) (err error) {
+		v.record, err = outage.Read(ctx, s.Kube)
+		v.entries = describeRecord(v.record)
+		return err
+	})
+	return v
+}
+
+func (v clusterView) describe(o *nodeObservation) {
+	state := &o.state
+	if v.recordErr != nil {
+		state.Errors["outages"] = v.recordErr.Error()
+	}
+	if at := slices.IndexFunc(v.entries, func(e OutageEntry) bool { return e.Node == state.Node }); at >= 0 {
+		entry := v.entries[at]
+		state.Outage = &entry
+		o.isAbandoned = entry.isIdle() || outage.SeemsDead(entry.Heartbeat)
+	}
+	if e := v.record.Entry(state.Node); e != nil {
+		for _, d := range e.Owes {
+			if d.Paid && d.IsDueOn(o.id.Boot) {
+				state.Outage.Actions = append(slices.Clip(state.Outage.Actions), d.Name)
+			}
+		}
+		o.isInRebuild = e.Rebuilds
+	}
+	switch known, isKnown := v.nodes[state.Node]; {
+	case v.nodes == nil || state.Role == lifecycle.Storage:
+	case v.nodesErr != nil:
+		state.Errors["kubernetes"] = v.nodesErr.Error()
+	case !isKnown:
+		state.Kubernetes, o.isMissing = notInKubernetes, true
+	default:
+		state.Kubernetes = "ready"
+		if out, isOut := kubenode.DescribeOutage(known); isOut {
+			state.Kubernetes, state.CordonedBy = out.Reason, out.By
+		}
+		o.isMissing = known.BootID == ""
+		o.hasCordonOfRun = kubenode.HasCordonOfRun(known)
+		o.isDrained = kubenode.HasRequestedCordon(known)
+		o.isUnrecorded = kubenode.IsLeftByRun(known) && state.Outage == nil && v.recordErr == nil
+	}
+}
+
+// listProblemsOfOutage returns what keeps a node that is otherwise complete out of service.
+func (o nodeObservation) listProblemsOfOutage() []Problem {
+	entry := o.state.Outage
+	p := Problem{Description: "a run that has ended left it cordoned", Repair: OpUncordon}
+	switch {
+	case o.isUnrecorded:
+		const what = "a run has left it out of service, and the record of outages lacks what it owes"
+		return []Problem{{Description: what, Repair: OpRelease, Force: true}}
+	case !o.isAbandoned && !o.isDrained:
+		return nil
+	case o.hasLeftPeers:
+		p = Problem{Description: "it has left etcd or Ceph for a rebuild that is not finished", Repair: OpRebuild}
+	case o.isAbandoned && !entry.isIdle() && !o.isDrained:
+		p = Problem{Description: "the driver of job " + entry.Job + " sends no heartbeat", Repair: OpRelease}
+	case !o.isDrained && entry.State == OutageInterrupted:
+		p = Problem{Description: "job " + entry.Job + " was interrupted", Repair: OpRelease}
+	case !o.isDrained && !o.hasCordonOfRun:
+		p = Problem{Description: "it has not been proven since its outage", Repair: OpRelease}
+	}
+	if o.isAbandoned && len(entry.Actions) > 0 {
+		p.Job, p.Action = entry.Job, entry.Actions[0]
+	}
+	return []Problem{p}
+}
+
 // nodeObservation is the state of a node, with the evidence for its problems.
 type nodeObservation struct {
-	state         NodeState
-	id            machine.Identity // zero if the node does not answer
-	resetsSystem  bool
-	hasLeftCordon bool // cordoned by a run that has ended
-	owedAction    debt // unfinished under that cordon
-	isMissing     bool // not in Kubernetes
-	files         files.State
-	permit        permit.State
-	lateForJob    string // can be continued, and has not seen the installation that it began
+	state          NodeState
+	id             machine.Identity // zero if the node does not answer
+	resetsSystem   bool
+	hasCordonOfRun bool
+	isDrained      bool // cordoned at the request of a person
+	isAbandoned    bool // the record has the node, and no driver seems to be alive
+	isInRebuild    bool // according to the record
+	hasLeftPeers   bool
+	isUnrecorded   bool // a run has left the node out of service, and the record has no entry
+	isMissing      bool // no kubelet has registered in Kubernetes
+	files          files.State
+	permit         permit.State
+	lateForJob     string // can be continued, and has not seen the installation that it began
 }
 
 func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore func() error) nodeObservation {
@@ -269,12 +364,9 @@ func (o nodeObservation) listProblems() []Problem {
 	add(isStorage && answers && o.id.Ceph == "" && len(o.files.Backups) > 0, "Ceph does not run on it", OpPostRebuild)
 	add(isStorage && isUnfinished && o.id.Ceph != "", "its rebuild is not finished", OpPostRebuild)
 	add(!isStorage && isUnfinished, "its return to Kubernetes is not finished", OpPostRebuildKube)
-	add(o.state.Power == power.Off && o.state.LastRun != "", "it is off", OpPowerOn)
-	if o.hasLeftCordon && !isUnfinished {
-		all = append(all, Problem{
-			Description: "a run that has ended left it cordoned", Repair: OpUncordon,
-			Job: o.owedAction.job, Action: o.owedAction.Name,
-		})
+	add(o.state.Power == power.Off && (o.state.LastRun != "" || o.isAbandoned), "it is off", OpPowerOn)
+	if !isUnfinished || o.isUnrecorded {
+		all = append(all, o.listProblemsOfOutage()...)
 	}
 	for i, p := range all {
 		if p.Job == "" && p.Repair != OpDisarm {
@@ -287,3 +379,6 @@ func (o nodeObservation) listProblems() []Problem {
 func (n NodeState) needsRepair(op Op) bool {
 	return slices.ContainsFunc(n.Problems, func(p Problem) bool { return p.Repair == op })
 }
+
+// needsOnlyProof reports whether the repair changes nothing on the node itself.
+func (p Problem) needsOnlyProof() bool { return p.Repair.isOneOf(OpUncordon, OpRelease) }

@@ -2,12 +2,10 @@ package ncn
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
@@ -111,8 +109,8 @@ func (p *planner) commonProcedure(role lifecycle.Role) procedure {
 			needs:   []string{viaInstaller},
 			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planPostRebuild),
 		}
-	case op == OpUncordon && inKube:
-		return p.uncordonProcedure()
+	case op == OpUncordon && inKube, op == OpRelease:
+		return p.releaseProcedure()
 	}
 	return procedure{}
 }
@@ -305,7 +303,7 @@ func (p *planner) restartProcedure() procedure {
 	switch {
 	case f.Node.Role == lifecycle.Storage:
 	case isTakenOut:
-		proc.reads = append(proc.reads, r.readKubeNode)
+		proc.reads = append(proc.reads, r.readKubeNode, r.readWhetherBetweenVerbs)
 	case returnsNode:
 		proc.reads = append(proc.reads, r.tryReadKubeNode)
 	}
@@ -344,45 +342,10 @@ func (p *planner) restartProcedure() procedure {
 func (p *planner) postUpgradeProcedure() procedure {
 	return procedure{needs: []string{viaExec}, runbook: func(r *runbook) {
 		r.phase(Upgraded, nil, nil)
-		for i, s := range r.steps {
-			if s.Effect != lifecycle.Read {
-				r.steps[i] = p.withNodeLock(s)
-			}
-		}
 		if len(r.steps) == 0 {
 			r.addSteps(noOpStep("idle", "no action of the phase "+string(Upgraded)+" is needed"))
 		}
 	}}
-}
-
-// withNodeLock makes a step hold the node's lock, so that no other run can take the node down. The
-// target of a run that [Upgrade] starts is the post-upgrade, so the run itself does not lock the
-// node.
-func (p *planner) withNodeLock(s lifecycle.Step) lifecycle.Step {
-	node, locks, do := p.facts.Node.Name, p.site.Journal, s.Do
-	s.Timeout = step.CapacityTimeout + max(s.Timeout, lifecycle.DefaultStepTimeout)
-	s.Do = func(ctx context.Context) error {
-		e, _ := lifecycle.ExecutionFrom(ctx)
-		if e.Target == node || isNil(locks) {
-			return do(ctx)
-		}
-		var lease journal.Lease
-		err := lifecycle.Wait(ctx, "the other run on "+node, p.site.pollInterval(), step.CapacityTimeout,
-			func(ctx context.Context) (_ bool, _ string, err error) {
-				lease, err = locks.Acquire(ctx, node, e.Run+"-on-"+node, lifecycle.DefaultOwner())
-				if errors.As(err, new(*lifecycle.LockedError)) {
-					return false, err.Error(), lifecycle.SafePoint(ctx)
-				}
-				return err == nil, "", err
-			})
-		if err != nil {
-			return err
-		}
-		// A failed Release must not fail the step. The lock then ends with this process.
-		defer func() { _ = locks.Release(context.WithoutCancel(ctx), lease) }()
-		return do(ctx)
-	}
-	return s
 }
 
 // storageProcedure returns the procedures of storage nodes.
@@ -428,12 +391,18 @@ func (p *planner) upToDateProcedure() procedure {
 	return proc
 }
 
-func (p *planner) uncordonProcedure() procedure {
-	return procedure{
-		needs:   []string{viaKube},
-		reads:   []step.Check{p.reader.takeOverCordon, p.reader.readUnsettled},
-		runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planUncordon),
+// releaseProcedure is also that of an uncordon, which ends the cordon of a drain too.
+func (p *planner) releaseProcedure() procedure {
+	proc := procedure{needs: []string{viaKube}, runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planRelease)}
+	switch r := p.reader; {
+	case p.spec.Force != "":
+		proc.runbook = lazyRunbook(p.newNodeComponents, nodeComponents.planForcedRelease)
+	case p.spec.Op == OpUncordon:
+		proc.reads = []step.Check{r.readKubeNode, r.checkCordonIsOurs}
+	case p.facts.Node.Role != lifecycle.Storage:
+		proc.reads = []step.Check{r.readKubeNode}
 	}
+	return proc
 }
 
 func (p *planner) notNeededProcedure() procedure {

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
@@ -35,6 +34,10 @@ type factReader struct {
 	permit    permit.State     // set by readPermit
 	inspected machine.Identity // the node's answer; zero without one
 	files     files.State      // set by readBackupState
+	boot      string           // set by readBootOfDebts
+
+	// Set by readKubeNode.
+	cordonOwner string
 
 	readNote                             step.Check // of the planner
 	hasReadKube, isKubeLost, hasReadNote bool
@@ -166,7 +169,7 @@ func (r *factReader) newEtcd() controlplane.Etcd {
 }
 
 // readKubeNode reads the node's state in Kubernetes. The node may be missing, if an earlier rebuild
-// stopped after removing it. A cordon that the plan takes over from an ended run is not stored.
+// stopped after removing it. A cordon that ends with the plan is not stored.
 func (r *factReader) readKubeNode(ctx context.Context) (err error) {
 	f := r.facts
 	if f.Kube, err = kube.SnapshotNode(ctx, r.site.Kube, f.Node.Name, kube.WithOwner(f.Plan)); err != nil {
@@ -176,27 +179,15 @@ func (r *factReader) readKubeNode(ctx context.Context) (err error) {
 		}
 		return err
 	}
-	f.Kube.Taints = slices.DeleteFunc(f.Kube.Taints, func(t kube.Taint) bool { return t.Key == JoinTaint })
+	f.Kube.Taints = slices.DeleteFunc(f.Kube.Taints, func(t kube.Taint) bool { return t.Key == UnprovenTaint })
 	n, err := r.site.Kube.Node(ctx, f.Node.Name)
 	if err != nil {
 		return err
 	}
-	// A reboot keeps the cordon that a drain or an unfinished rebuild has left.
-	by := kube.CordonedBy(n)
-	ended := r.site.kindOfEndedRun(ctx, by)
-	isLeft := ended != "" || by != "" && slices.Contains(r.files.Last.Runs, by) // this journal may lack the run
-	// A new installation does not inherit the cordon of a run, not even from the record of a
-	// backup.
-	installs := f.installsSystem(r.spec.Op) && !f.UpToDate
-	isVoid := kube.CordonedInRun(n) && (installs || r.spec.Op == OpBackup)
-	isKept := r.spec.Op.isRebootOrMaintain() && !opOfKind(ended).isRebootOrMaintain()
-	if f.UpToDate && opOfKind(ended) == OpDrain {
-		isKept = true
+	r.cordonOwner = kube.CordonedBy(n)
+	if r.endsWithPlan(n) {
+		f.Kube.Cordoned, f.Kube.CordonedBy, f.CordonedByRun = false, "", r.cordonOwner
 	}
-	if isVoid || isLeft && !isKept {
-		f.Kube.Cordoned, f.Kube.CordonedBy, f.CordonedByRun = false, "", by
-	}
-	f.LeftOut = f.Kube.Cordoned && kube.CordonedInRun(n) && opOfKind(ended) != OpDrain
 	r.mergeLostLabelsAndTaints()
 	return nil
 }
@@ -293,39 +284,10 @@ func (r *factReader) checkImageFitsWipedStorage(ctx context.Context) error {
 	return nil
 }
 
-// takeOverCordon takes over the cordon of an ended run, and refuses other cordons (I8).
-func (r *factReader) takeOverCordon(ctx context.Context) error {
-	name := r.facts.Node.Name
-	now, err := r.site.Kube.Node(ctx, name)
-	if err != nil || !now.Unschedulable {
-		return err
-	}
-	owner := kube.CordonedBy(now)
-	ended := r.site.kindOfEndedRun(ctx, owner)
-	if err := r.checkNotHalfBuilt(ctx, opOfKind(ended)); err != nil {
-		return err
-	}
-	switch {
-	case ended != "", kube.CordonedOutsideRun(now):
-		r.facts.CordonedByRun = owner
-		return nil
-	case owner == "":
-		return lifecycle.Precondition.Errorf(
-			"somebody else cordoned the node; ask that person to uncordon it: kubectl uncordon %s", name)
-	}
-	return lifecycle.Precondition.Errorf("%s cordoned the node, and may not have ended: continue or cancel its job, "+
-		"or, if there is no such job, kubectl uncordon %s", owner, name)
-}
-
-func (r *factReader) readUnsettled(ctx context.Context) error {
-	runs, err := r.site.loadUnprovenRuns(ctx, r.facts.Node.Name)
-	r.facts.Unsettled = runs.hasSucceeded(stepid.Uncordon)
-	return err
-}
-
-// checkNotHalfBuilt refuses a node whose rebuild is not finished. cordonedBy is the operation that
-// has left the cordon. A reboot or a maintenance does not need the backup store.
-func (r *factReader) checkNotHalfBuilt(ctx context.Context, cordonedBy Op) (err error) {
+// checkNotHalfBuilt refuses a node whose rebuild is not finished. After a reboot or a maintenance,
+// the check does not need the backup store.
+func (r *factReader) checkNotHalfBuilt(ctx context.Context) (err error) {
+	entry := r.facts.Entry
 	if r.site.Exec == nil {
 		return nil
 	}
@@ -333,10 +295,10 @@ func (r *factReader) checkNotHalfBuilt(ctx context.Context, cordonedBy Op) (err 
 		return ctx.Err() // checkIsBack refuses the node
 	}
 	if r.inspected.Wiped != "" {
-		return lifecycle.Precondition.Errorf("the node is wiped, and cannot run pods; rebuild it")
+		return lifecycle.Precondition.Errorf("the node is wiped; finish its rebuild")
 	}
 	r.files = files.State{OnNode: true, Stage: r.inspected.Mark.Stage}
-	if !cordonedBy.isRebootOrMaintain() && r.site.Backups != nil && r.site.mayReinstall(r.facts.Node) {
+	if (entry == nil || entry.Rebuilds) && r.site.Backups != nil && r.site.mayReinstall(r.facts.Node) {
 		if _, err := r.site.checkBackupStore(ctx, ""); err != nil {
 			return err
 		}
@@ -347,6 +309,9 @@ func (r *factReader) checkNotHalfBuilt(ctx context.Context, cordonedBy Op) (err 
 	switch {
 	case !r.files.OnNode:
 		return lifecycle.Precondition.Errorf("the node was installed, and its files are not restored; restore them")
+	case r.files.IsRebuildUnfinished() && r.facts.Node.Role == lifecycle.Storage:
+		return lifecycle.Precondition.Errorf(
+			"the node's rebuild is not finished; continue its job, or run the operation post-rebuild")
 	case r.files.IsRebuildUnfinished():
 		return lifecycle.Precondition.Errorf(
 			"the node's rebuild is not finished; continue its job, or run the operation post-rebuild-kube")

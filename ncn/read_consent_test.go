@@ -58,19 +58,19 @@ func TestReaderNeedsConsentForASilentNode(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := newScene(with{silent, current}, tt.changes)
-			err := s.checkMayEraseSilentNode(t.Context(), outage)
+			err := s.checkMayEraseSilentNode(t.Context(), noAnswer)
 			if tt.want == nil {
 				require.NoError(t, err)
 				return
 			}
 			want := *tt.want
-			want.Node, want.Alive, want.Err = "w1", s.facts.Alive, outage
+			want.Node, want.Alive, want.Err = "w1", s.facts.Alive, noAnswer
 			got, _ := errors.AsType[*UnreachableError](err)
 			require.Equal(t, &want, got)
 		})
 	}
 	s := newScene(with{silent, current, named, installerDown})
-	require.ErrorIs(t, s.checkMayEraseSilentNode(t.Context(), lifecycle.Denied), outage)
+	require.ErrorIs(t, s.checkMayEraseSilentNode(t.Context(), lifecycle.Denied), noAnswer)
 }
 
 func TestReaderAppliesADecisionToOneInstallation(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 func hasDataDisk(s *scene) {
 	s.outputs["ncn.disks"] = formatDisks(`},{"name":"b","type":"disk","size":1,"wwn":"b"`)
 }
-func failsToList(s *scene) { s.nodeErr = outage }
+func failsToList(s *scene) { s.nodeErr = noAnswer }
 
 // recordedMount gives the last backup a mount of the disk b.
 func recordedMount(target string) func(*scene) {
@@ -50,7 +50,7 @@ func TestReaderSelectsDisksForAnInstaller(t *testing.T) {
 		{"live system", with{func(s *scene) { s.facts.Installed = "" }}, "", refused},
 		{"etcd", with{hasEtcd}, "", refused},
 		{"etcd with peers", with{hasEtcd, knowsPeers}, "wwn-a", nil},
-		{"no listing", with{failsToList}, "", outage},
+		{"no listing", with{failsToList}, "", noAnswer},
 		{"data on the system disk", with{hasData}, "", choice},
 		{"named data", with{hasData, named("wwn-a")}, "wwn-a", nil},
 		{"saved data", with{hasData, func(s *scene) { s.files.Last.Paths = []string{"srv"} }}, "wwn-a", nil},
@@ -106,7 +106,7 @@ func TestReaderFindsMounts(t *testing.T) {
 		{"in service", nil, "/srv", nil},
 		{"silent", with{silent}, "/recorded", nil},
 		{"half built", with{lacksFiles}, "/recorded", nil},
-		{"no listing", with{failsToList}, "", outage},
+		{"no listing", with{failsToList}, "", noAnswer},
 		{"no installer", with{noInstaller}, "", nil},
 		{"runs wipe", with{wipes}, "", nil},
 	} {

@@ -97,7 +97,7 @@ func (r *factReader) seemsAlive(ctx context.Context, silent error) bool {
 }
 
 // isNodeInService reports whether Kubernetes or Ceph has the node in service, or cannot be asked. A
-// new Node that no rebuild has completed does not count.
+// Node that a new kubelet has created, and that no rebuild has completed, does not count.
 func (r *factReader) isNodeInService(ctx context.Context) bool {
 	if r.facts.Node.Role == lifecycle.Storage {
 		status, err := r.site.newCephClient().HostStatus(ctx, r.facts.Node.Name)
@@ -105,7 +105,8 @@ func (r *factReader) isNodeInService(ctx context.Context) bool {
 	}
 	n, err := r.site.Kube.Node(ctx, r.facts.Node.Name)
 	ready, _ := n.Ready()
-	isNew := kubenode.HasLostLabels(kube.NodeSnapshot{UID: n.UID, Annotations: n.Annotations}, r.files.Last.Kube)
+	isNew := !kubenode.WasRecreated(n.Annotations) &&
+		kubenode.HasLostLabels(kube.NodeSnapshot{UID: n.UID, Annotations: n.Annotations}, r.files.Last.Kube)
 	return ready && !n.Unschedulable && !isNew || err != nil && !errors.Is(err, lifecycle.NotFound)
 }
 
@@ -227,8 +228,12 @@ func (r *factReader) planBackupBeforeErasingBoot(ctx context.Context) error {
 	if !f.installsSystem(OpReboot) {
 		return nil
 	}
-	if err := r.readBackupState(ctx); err != nil || f.Boot == "" {
+	if err := r.readBackupState(ctx); err != nil {
 		return err
+	}
+	if f.Boot == "" {
+		f.Kube = r.files.Last.Kube // for a Node that somebody has deleted
+		return nil
 	}
 	if f.Node.Role == lifecycle.Storage {
 		if state, err := r.newBackup().DetectSourceAmbiguity(ctx, r.files); err != nil || state.Ambiguity == "" {
@@ -334,7 +339,13 @@ func (r *factReader) mergeLostLabelsAndTaints() {
 		return
 	}
 	now.Node = r.facts.Node.Name
-	now.Labels, now.Annotations = mergeMaps(had.Labels, now.Labels), mergeMaps(had.Annotations, now.Annotations)
+	now.ProviderID = cmp.Or(now.ProviderID, had.ProviderID)
+	lacksOnlyAnnotations := kubenode.WasRecreated(now.Annotations)
+	now.Annotations = mergeMaps(had.Annotations, now.Annotations)
+	if lacksOnlyAnnotations {
+		return
+	}
+	now.Labels = mergeMaps(had.Labels, now.Labels)
 	for _, t := range had.Taints {
 		if !slices.ContainsFunc(now.Taints, func(x kube.Taint) bool { return x.Key == t.Key && x.Effect == t.Effect }) {
 			now.Taints = append(slices.Clip(now.Taints), t)

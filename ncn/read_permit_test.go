@@ -82,8 +82,8 @@ func TestReaderRefusesAForeignStore(t *testing.T) {
 		{name: "a run without a store", runs: runs{{op: OpWipe}, usedOther}, want: refused},
 		{name: "a removed run", runs: runs{{op: OpWipe, recordsErr: lifecycle.NotFound}, usedOther}, want: refused},
 		{name: "a corrupt run", runs: runs{{op: OpWipe, store: own, isCorrupt: true}, usedOther}, want: refused},
-		{name: "runs cannot be listed", runs: runs{{op: OpWipe, findErr: outage}}, want: outage},
-		{name: "a run cannot be read", runs: runs{{op: OpWipe, recordsErr: outage}}, want: outage},
+		{name: "runs cannot be listed", runs: runs{{op: OpWipe, findErr: noAnswer}}, want: noAnswer},
+		{name: "a run cannot be read", runs: runs{{op: OpWipe, recordsErr: noAnswer}}, want: noAnswer},
 	} {
 		s := newScene()
 		s.site.BackupStoreID, s.store, s.site.Journal = tt.ofSite, tt.ofJob, storeJournal{runs: tt.runs}
@@ -104,7 +104,7 @@ func (s *scene) movePermitToStore(t *testing.T) {
 	s.facts.Boot = "" // planning asks the node later
 }
 
-func storeDown(s *scene) { s.backups.ListErr = outage }
+func storeDown(s *scene) { s.backups.ListErr = noAnswer }
 
 func TestReaderAdoptsAnInstallationUnderThePermit(t *testing.T) {
 	reports := func(line string) func(*scene) { return func(s *scene) { s.outputs["ncn.inspect"] += line + "\n" } }
@@ -137,7 +137,7 @@ func TestReaderAdoptsAnInstallationUnderThePermit(t *testing.T) {
 			require.Equal(t, tt.acceptsKey, usesKey)
 		})
 	}
-	require.ErrorIs(t, newScene(with{storeDown}).readPermit(t.Context()), outage)
+	require.ErrorIs(t, newScene(with{storeDown}).readPermit(t.Context()), noAnswer)
 }
 
 func TestReaderTrustsANewKeyOnlyUntilTheRun(t *testing.T) {
@@ -214,7 +214,7 @@ func TestReaderPutsEvidenceIntoThePermit(t *testing.T) {
 
 	s := newScene(with{silent, installerDown})
 	s.facts.Permits = &permit.Facts{}
-	require.ErrorIs(t, s.planPermit(t.Context()), outage)
+	require.ErrorIs(t, s.planPermit(t.Context()), noAnswer)
 }
 
 func TestReaderNeedsAPermitForAnArmedReboot(t *testing.T) {

@@ -56,7 +56,7 @@ func TestReaderRestartsASilentNodeOnlyByItsBMC(t *testing.T) {
 	readerRows{
 		"answers":                     {nil, nil},
 		"silent":                      {with{silent}, nil},
-		"silent, no BMC":              {with{silent, noBMC}, outage},
+		"silent, no BMC":              {with{silent, noBMC}, noAnswer},
 		"silent, no BMC, maintenance": {with{silent, noBMC, forOp(OpMaintain)}, nil},
 		"wrong key":                   {with{denied}, lifecycle.Denied},
 		"wrong key, maintenance":      {with{denied, forOp(OpMaintain)}, lifecycle.Denied},
@@ -65,7 +65,7 @@ func TestReaderRestartsASilentNodeOnlyByItsBMC(t *testing.T) {
 		"no runner":                   {with{func(s *scene) { s.site.Exec = nil }}, lifecycle.Invalid},
 		"installer missing":           {with{noInstaller}, lifecycle.Invalid},
 		"installer not used":          {with{noInstaller, func(s *scene) { s.facts.NoInstaller = true }}, nil},
-		"installer down":              {with{installerDown}, outage},
+		"installer down":              {with{installerDown}, noAnswer},
 		"installer down, no BMC":      {with{installerDown, noBMC}, nil},
 		"installer down, power-off":   {with{installerDown, forOp(OpPowerOff)}, nil},
 	}.run(t, (*factReader).readRestartState, forOp(OpReboot))
@@ -86,9 +86,9 @@ func TestReaderRefusesABootThatRisksOSDs(t *testing.T) {
 	readerRows{
 		"risky image":        {nil, refused},
 		"safe image":         {with{service(stubTraits{})}, nil},
-		"unknown image":      {with{service(stubTraits{err: outage})}, refused},
+		"unknown image":      {with{service(stubTraits{err: noAnswer})}, refused},
 		"no boot service":    {with{service(nil)}, nil},
-		"installer down":     {with{installerDown}, outage},
+		"installer down":     {with{installerDown}, noAnswer},
 		"worker":             {with{inRole(Worker)}, nil},
 		"answers":            {with{func(s *scene) { s.facts.Silent = false }}, nil},
 		"installs":           {with{func(s *scene) { s.facts.AwaitsInstall = true }}, nil},

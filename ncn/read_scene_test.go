@@ -27,8 +27,8 @@ type scene struct {
 type with []func(*scene)
 
 const (
-	refused = lifecycle.Precondition
-	outage  = lifecycle.Unavailable
+	refused  = lifecycle.Precondition
+	noAnswer = lifecycle.Unavailable
 )
 
 func newScene(changes ...with) *scene {
@@ -120,13 +120,13 @@ func booted(s *scene) {
 
 func silent(s *scene) {
 	s.facts.UUID, s.facts.Boot, s.facts.Installed = "", "", ""
-	s.facts.Unreachable, s.nodeErr = true, outage
+	s.facts.Unreachable, s.nodeErr = true, noAnswer
 }
 
 func alive(s *scene)         { s.facts.Alive = true }
 func finishes(s *scene)      { s.facts.Finishes = true }
 func lacksFiles(s *scene)    { s.files.OnNode = false }
-func installerDown(s *scene) { s.installer.err = outage }
+func installerDown(s *scene) { s.installer.err = noAnswer }
 func noInstaller(s *scene)   { s.site.Installer = nil }
 
 func waived(check string) func(*scene) {

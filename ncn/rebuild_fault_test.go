@@ -116,9 +116,8 @@ func TestFatalFaultsLeaveNoNodeArmed(t *testing.T) {
 			kind: lifecycle.Timeout, state: lifecycle.StateFailed, says: "power-off",
 		},
 		"the node never fetches its boot script": {
-			arm: func(w *fakes.Cluster) { w.Ignore(fakes.PowerSet.On(node).After(1).Times(100)) },
-			// it is not registered
-			kind: lifecycle.Timeout, state: lifecycle.StateNeedsHuman, says: "keep it out of service",
+			arm:  func(w *fakes.Cluster) { w.Ignore(fakes.PowerSet.On(node).After(1).Times(100)) },
+			kind: lifecycle.Timeout, state: lifecycle.StateFailed, says: "power-on",
 		},
 		"BSS undoes every write": {
 			arm:  func(w *fakes.Cluster) { w.Ignore(fakes.BSSPatch.On(node).Times(100)) },

@@ -15,15 +15,6 @@ import (
 
 // TestRecovery in internal/test/sim has found these sequences.
 
-func TestRebuildNamesTheRunThatHoldsTheLease(t *testing.T) {
-	runOnNodes(t, func(t *testing.T, p *nodeFixture) {
-		run := stopVerbAfter(t, "lock", ncn.Rebuild, p.site.Host(p.name), roleByName(p.name))
-		var locked *lifecycle.LockedError
-		require.ErrorAs(t, p.withOtherJournal().requireRefused(ncn.Rebuild), &locked)
-		require.Equal(t, run, locked.Run)
-	}, "ncn-m002", "ncn-s002")
-}
-
 func TestRebuildTakesOverTheDrainOfAnotherJournal(t *testing.T) {
 	runOnKubeRoles(t, func(t *testing.T, p *nodeFixture) {
 		p.writeFile("mine")

@@ -188,17 +188,15 @@ func TestFilesAreRestoredAfterAnErasingReboot(t *testing.T) {
 	}
 }
 
-// A node that was erased and not restored gets no pods, however its run ended; or the run needs a
-// person.
+// A node that was erased and not restored gets no pods, however its run ended.
 func TestHalfInstalledNodeIsOutOfService(t *testing.T) {
-	const out = "keep it out of service, or rebuild it"
 	cordoned := func(t *testing.T, w *fakes.Cluster) {
 		t.Helper()
 		n, err := w.Kube().Node(t.Context(), "ncn-w001")
 		require.NoError(t, err)
 		require.True(t, n.Unschedulable)
 	}
-	for _, step := range []string{"wipe", "power-off", "power-on", "disarm", "rejoin", ""} {
+	for _, step := range []string{"wipe", "power-off", "remove", "power-on", "disarm", "rejoin", ""} {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.New(fakes.Layout{Workers: 2})
 			err := rebuildCanceledAfter(t, w, "ncn-w001", ncn.Worker, step)
@@ -210,25 +208,19 @@ func TestHalfInstalledNodeIsOutOfService(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.New(fakes.Layout{Workers: 2, Boot: boot})
 			err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker)
-			require.Equal(t, lifecycle.StateNeedsHuman, lifecycle.StateOf(err))
-			require.ErrorContains(t, err, out)
+			require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
+			time.Sleep(time.Hour)
+			cordoned(t, w)
 		})
 	}
-	t.Run("removed, and off", func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) {
-			w := fakes.New(fakes.Layout{Workers: 2})
-			err := rebuildCanceledAfter(t, w, "ncn-w001", ncn.Worker, "remove")
-			require.Equal(t, lifecycle.StateNeedsHuman, lifecycle.StateOf(err))
-			require.ErrorContains(t, err, out)
-		})
-	})
 	t.Run("turned on too late", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.New(fakes.Layout{Workers: 2})
 			w.DelayEffect(fakes.PowerSet.On("ncn-w001").After(1).Times(100), 40*time.Minute)
 			err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker)
-			require.Equal(t, lifecycle.StateNeedsHuman, lifecycle.StateOf(err))
-			require.ErrorContains(t, err, out)
+			require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
+			time.Sleep(time.Hour)
+			cordoned(t, w)
 		})
 	})
 	t.Run("canceled while the BMC turns it on", func(t *testing.T) {

@@ -767,8 +767,8 @@ func TestNodeDoesNotJoinWithoutItsMounts(t *testing.T) {
 			return nil
 		}, nil)
 		require.ErrorIs(n, n.startJob(), lifecycle.Denied)
-		_, isRegistered := n.w.Kubernetes().Node(n.name)
-		require.False(n, isRegistered)
+		now, _ := n.w.Kubernetes().Node(n.name)
+		require.Empty(n, now.BootID, "a kubelet has registered")
 
 		n.w.OnCall(nil, nil)
 		require.NoError(n, n.continueJob())

@@ -95,15 +95,21 @@ func TestChangedNodeReturnsOnlyWithoutDebts(t *testing.T) {
 					require.Error(t, w.run(spec))
 
 					later := ownSpec(tt.later, ownWorker)
+					owesAction := debt == "action" || tt.later == ncn.OpReboot ||
+						tt.later == ncn.OpRebuild // after a boot
+					owed := debt
+					if owesAction {
+						owed = "action"
+					}
 					for _, program := range []*ownWorld{w.otherProgram(), w} {
-						require.ErrorContains(t, program.jobs().Run(t.Context(), later), debt)
+						require.ErrorContains(t, program.jobs().Run(t.Context(), later), owed)
 						require.True(t, w.isCordoned(ownWorker))
 					}
 
 					switch {
 					case way == "waiver":
 						later.Waive = ncn.Waivers{"action": "by hand", "check": "by hand"}
-						if debt == "check" {
+						if !owesAction {
 							delete(later.Waive, "action")
 						}
 						require.NoError(t, w.otherProgram().jobs().Run(t.Context(), later))
@@ -113,7 +119,7 @@ func TestChangedNodeReturnsOnlyWithoutDebts(t *testing.T) {
 					default:
 						w.setFailing()
 						w.takeNotes()
-						if debt == "action" {
+						if owesAction {
 							later.Actions = spec.Actions
 						}
 						require.NoError(t, w.jobs().Run(t.Context(), later))
@@ -326,7 +332,7 @@ func TestUncordonAsksTheChecksOfARebootUnderADrainAgain(t *testing.T) {
 		require.NoError(t, ncn.Drain(t.Context(), w.host(ownWorker)))
 		w.addCheck("health", ncn.Return)
 		require.NoError(t, ncn.Reboot(t.Context(), w.host(ownWorker)))
-		require.ErrorIs(t, ncn.Uncordon(t.Context(), w.otherProgram().host(ownWorker)), lifecycle.Precondition)
+		require.True(t, w.isCordoned(ownWorker))
 		require.NoError(t, ncn.Uncordon(t.Context(), w.host(ownWorker)))
 		require.Equal(t, []string{"health", "health"}, w.takeNotes())
 		require.False(t, w.isCordoned(ownWorker))

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
@@ -23,6 +24,11 @@ type runbook struct {
 	finally []lifecycle.Step
 
 	isUnderPermit bool // further steps need the run's permit
+
+	reservation *reservation // nil if the plan claims nothing, and until the runbook is complete
+	isOutage    bool         // the plan takes the node out, or goes on with an outage
+	returns     bool         // the plan ends the outage
+	proofFrom   int          // index of the first step after the taint is lifted; 0 means none
 
 	drains  bool
 	changes []change // since the drain
@@ -47,24 +53,32 @@ type change struct {
 
 func (r *runbook) addPlanningChecks(checks ...step.Check) { r.checks = append(r.checks, checks...) }
 
-// addFinally adds final steps. They leave a node alone that a later permit or installation has.
+// addFinally adds final steps. They leave a node alone that a later job, permit or installation
+// has.
 func (r *runbook) addFinally(steps ...lifecycle.Step) {
 	for _, s := range steps {
 		if r.guard != nil {
 			s = skipUnless(s, func(ctx context.Context) bool { return !r.guard.IsOvertaken(ctx) })
 		}
-		r.addFinalRelease(s)
+		r.finally = append(r.finally, skipUnless(s, func(ctx context.Context) bool {
+			return r.reservation.checkMayCleanUp(ctx) == nil
+		}))
 	}
 }
 
 // addFinalDisarming adds a final step that needs neither a permit nor the store. Only a later run
 // that is about to install the node keeps the step from running.
 func (r *runbook) addFinalDisarming(s lifecycle.Step) {
-	r.addFinalRelease(skipUnless(s, func(ctx context.Context) bool { return !r.guard.IsSuperseded(ctx) }))
+	r.finally = append(r.finally, skipUnless(s, func(ctx context.Context) bool { return !r.guard.IsSuperseded(ctx) }))
 }
 
-// addFinalRelease adds a final step that gives back what the run itself holds, and so always runs.
-func (r *runbook) addFinalRelease(s lifecycle.Step) { r.finally = append(r.finally, s) }
+// addFinalRelease adds a final step that gives back what the run itself holds. The step fails if
+// another job has the node, so that a person learns of it.
+func (r *runbook) addFinalRelease(s lifecycle.Step) {
+	mayCleanUp := func(ctx context.Context) error { return r.reservation.checkMayCleanUp(ctx) }
+	s.Precondition = step.ChainChecks(mayCleanUp, s.Precondition)
+	r.finally = append(r.finally, s)
+}
 
 // grantPermit stores the run's permit. Each further step checks the permit, up to awaitNetworkBoot.
 func (r *runbook) grantPermit() {
@@ -177,6 +191,7 @@ func (r *runbook) checkBefore(moment Moment) {
 	switch moment {
 	case Outage:
 		r.placed = append(r.placed, string(Planning))
+		r.isOutage = !r.planner.spec.Op.isOneOf(OpDrain, OpPreRebuild)
 		r.addGuards(steps...)
 	case Shutdown:
 		r.addSteps(steps...)
@@ -365,7 +380,9 @@ type planner struct {
 	facts  planFacts
 	reader *factReader // fills in facts
 	drains bool        // the plan evicts pods
+	need   outage.Need // of the plan's claim, or ""
 
+	claimant  *claimant
 	selection selection // the job's actions and checks
 	earlier   history   // the job's failed runs on the node
 
@@ -386,6 +403,9 @@ func (p *planner) writeRunbook(write func(*runbook)) *runbook {
 	}
 	write(r)
 	r.addFinalStepsOfActions()
+	if r.reservation = r.newReservation(); r.reservation != nil && r.writesEntry() {
+		r.finally = append(r.finally, r.reservation.finalStep(r.newService()))
+	}
 	if p.spec.Op.Erases() && !Phase(p.facts.Node.Name).isOfJob() {
 		serviceWatch{p.site, p.facts}.makeStepsAwaitServices(r)
 	}

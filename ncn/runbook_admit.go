@@ -197,13 +197,11 @@ func (o orderSteps) checkInstallerWaits(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// removeNodeStep deletes the Node object of a machine that runs the installer, and so no pods.
+// removeNodeStep replaces the Node object of a machine that runs the installer, and so no pods.
 func (o orderSteps) removeNodeStep(node kubenode.Node, before step.Check) lifecycle.Step {
 	node.IsOff = o.hasReached(InstallAsking, InstallBegun, InstallDone)
-	s := node.DeleteNodeObjectStep()
-	s.Summary = "remove " + o.node.Name + " from Kubernetes, while it runs the installer"
-	s.Help = "Check Kubernetes, then continue the job."
-	s.Precondition = before
+	s := node.ReplaceNodeObjectAfter(before)
+	s.Summary += ", while it runs the installer"
 	return s
 }
 

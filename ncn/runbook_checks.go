@@ -61,7 +61,7 @@ func (r *runbook) waitStep(check Check, entry selected) lifecycle.Step {
 // isUnfitAfterUncordon reports whether a check before the next node has blamed the node. The
 // journal lacks the last answer of a wait that was canceled.
 func (r *runbook) isUnfitAfterUncordon(ctx context.Context) bool {
-	if !step.Succeeded(ctx, stepid.Uncordon) {
+	if !step.Succeeded(ctx, stepid.Uncordon) || r.planner.facts.Node.Role == lifecycle.Storage {
 		return false
 	}
 	return r.hasSeenUnfit.Load() || slices.ContainsFunc(r.planner.facts.allChecks(), func(c selected) bool {

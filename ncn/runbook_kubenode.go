@@ -38,16 +38,14 @@ func (p *planner) newKubeNodeRunbooks() kubeNodeRunbooks {
 func (b kubeNodeRunbooks) takeOutAndSave(r *runbook, identify lifecycle.Step) {
 	n, outage := b.node, b.node.drain.Outage
 	r.addPlanningChecks(outage.PrecheckEviction, outage.PrecheckShutdown, n.install.canReinstall)
+	r.addPlanningChecks(n.kube.CheckMayRecreate)
 	r.addSteps(identify)
-	switch {
-	case b.isMaster:
-		r.addSteps(outage.WaitCanSpareStep(), outage.AcquireRoleLockStep())
-	case !n.state.Unreachable:
+	if b.isMaster || !n.state.Unreachable {
 		r.addSteps(outage.WaitCanSpareStep())
 	}
 	r.checkBefore(Outage)
 	if b.etcd.Member != nil {
-		r.addSteps(b.etcd.SnapshotStep(b.snapshot))
+		r.addHarmlessSteps(b.etcd.SnapshotStep(b.snapshot))
 	}
 	if !r.planner.facts.NoBMC {
 		r.addHarmlessSteps(n.bmc.TestBootOverrideStep(stepid.BMCCheck, n.install.canReinstall))
@@ -82,15 +80,10 @@ func (b kubeNodeRunbooks) planPreRebuild(r *runbook) {
 	switch {
 	case !b.isMaster:
 		r.addSteps(n.outage.WaitCanSpareStep())
-	case slices.ContainsFunc(r.planner.facts.allActions(), plannedAction.isPending):
-		r.addSteps(n.outage.AcquireRoleLockStep())
-	default:
+	case !slices.ContainsFunc(r.planner.facts.allActions(), plannedAction.isPending):
 		r.addSteps(noOpStep("idle", n.machine.Node.Name+" needs no preparation"))
 	}
 	prepareOutage(r)
-	if b.isMaster {
-		r.addFinalRelease(n.outage.ReleaseRoleLockStep())
-	}
 }
 
 func (b kubeNodeRunbooks) planPrepareEtcd(r *runbook) {
@@ -105,11 +98,9 @@ func (b kubeNodeRunbooks) planPrepareEtcd(r *runbook) {
 	r.addSteps(n.machine.VerifyIdentityStep())
 	r.addSteps(n.outage.WaitCanSpareStep())
 	r.checkBefore(Outage)
-	r.addSteps(n.outage.AcquireRoleLockStep())
-	r.addSteps(b.etcd.SnapshotStep(b.snapshot))
+	r.addHarmlessSteps(b.etcd.SnapshotStep(b.snapshot))
 	r.addGuardedStep(b.etcd.LeaveStep(step.ChainChecks(n.outage.CanSpare, n.machine.CheckSameBoot)))
 	r.addSteps(b.etcd.StopStep())
 	r.addSteps(b.etcd.JoinStep())
 
-	r.addFinalRelease(n.outage.ReleaseRoleLockStep())
 }

@@ -17,22 +17,13 @@ import (
 func prepareOutage(r *runbook) {
 	r.checkBefore(Outage)
 	r.phase(BeforeOutage, nil, nil)
+	r.changes = nil
 }
 
 // omitOutage is prepareOutage and waitUntilSpared for a node that is out of service already.
 func omitOutage(r *runbook) {
 	r.omitMoments(Planning, Outage, Shutdown)
 	r.omitPhases(BeforeOutage, Drained)
-	releaseLockOfReplacedRun(r)
-}
-
-// releaseLockOfReplacedRun is for a plan that takes no lock. The job's failed run may have left
-// one, and a controller with another journal cannot tell that it is void.
-func releaseLockOfReplacedRun(r *runbook) {
-	p := r.planner
-	if p.facts.ReplacesRun != "" && p.facts.Node.Role != lifecycle.Worker && p.site.Kube != nil {
-		r.addHarmlessSteps(p.newNodeComponents().outage.ReleaseVoidRoleLockStep())
-	}
 }
 
 // takeOut drains a master or worker, waits until the cluster can spare it, and adds the phase
@@ -52,6 +43,9 @@ func (n nodeComponents) waitUntilSpared(r *runbook, outage gate.Outage, before .
 // phaseDrained adds the actions on a node that is out of service. Each may restart the node, so the
 // gate is asked again before each, and the node must be up after each.
 func (n nodeComponents) phaseDrained(r *runbook, mayGoDown ...step.Check) {
+	if r.barsPods() && n.machine.Node.Role != lifecycle.Storage {
+		r.addHarmlessSteps(r.newService().TaintStep())
+	}
 	gate := step.ChainChecks(step.SkipRestInDryRun, step.ChainChecks(mayGoDown...))
 	r.phase(Drained, gate, func(action string) []lifecycle.Step {
 		if n.machine.BootID == "" { // the node did not answer at planning
@@ -85,6 +79,7 @@ func (n nodeComponents) awaitBoot(r *runbook) {
 // prove waits until the node is back, so that no check sees its old state, and adds the checks for
 // the return to service.
 func (n nodeComponents) prove(r *runbook) {
+	beginProof(r)
 	r.addProofs(n.outage.WaitBackInServiceStep(r.planner.uptime))
 	r.checkBefore(Return)
 }
@@ -92,30 +87,56 @@ func (n nodeComponents) prove(r *runbook) {
 // returnToService uncordons a master or worker, adds the steps in then, and waits until the next
 // node may go. No other function lets a node that a run has changed take pods again.
 func (n nodeComponents) returnToService(r *runbook, then ...lifecycle.Step) {
-	if n.machine.Node.Role != lifecycle.Storage {
-		r.addGuardedStep(n.newReturn(r).ProvenStep())
-		r.addFinalRelease(skipUnless(n.kube.CordonAgainStep(), r.isUnfitAfterUncordon))
-	}
+	r.watchCordonDuringProof()
+	r.returns = true
+	r.addGuardedStep(r.newService().ReturnStep(r.checkOwesNothing))
 	for _, s := range then {
 		r.addGuardedStep(s)
 	}
 	r.checkBefore(NextNode)
 }
 
-// finallyReturnIfUnchanged ends the drain of a run that fails or is canceled before any change.
-func (n nodeComponents) finallyReturnIfUnchanged(r *runbook) {
-	r.addFinally(n.newReturn(r).FinalStep())
+func (r *runbook) newService() kubenode.Service {
+	s, f := r.planner.site, r.planner.facts
+	node := kubenode.Node{API: s.Kube, Machine: f.newMachine(s), CordonedByRun: f.CordonedByRun}
+	return kubenode.Service{Node: node, OwnsCordon: r.ownsCordon, ConfirmClaim: r.confirmClaim}
 }
 
-func (n nodeComponents) newReturn(r *runbook) kubenode.Return {
-	return kubenode.Return{
-		Node: n.kube, NeedsProof: r.needsProof, IsDrain: n.isEndedDrain, Reinstalls: n.drain.RemovesNode,
+// barsPods reports whether the plan's changes keep pods from the node until it is proven. The
+// caller of a mere power operation has drained the node, and decides when it takes pods again.
+func (r *runbook) barsPods() bool {
+	p := r.planner
+	leavesSystemAlone := p.spec.Op.isOneOf(OpPowerOff, OpPowerCycle, OpPrepareEtcd) && !p.facts.hasPendingAction()
+	return r.isOutage && !leavesSystemAlone
+}
+
+// beginProof lifts the taint of a node that is up again, unless the runbook has done so.
+func beginProof(r *runbook) {
+	f := r.planner.facts
+	isBarred := r.barsPods() || f.isUnproven() && f.Entry.Barred
+	if r.proofFrom == 0 && isBarred && f.Node.Role != lifecycle.Storage {
+		r.addHarmlessSteps(r.newService().UntaintStep())
+		r.proofFrom = len(r.steps)
 	}
+}
+
+// watchCordonDuringProof covers the steps since beginProof.
+func (r *runbook) watchCordonDuringProof() {
+	if r.proofFrom > 0 {
+		r.newService().KeepCordonedDuring(r.steps[r.proofFrom:])
+	}
+}
+
+// phaseBooted adds the actions on a node that is up again.
+func phaseBooted(r *runbook) {
+	beginProof(r)
+	r.phase(Booted, nil, nil)
 }
 
 // beginFinishing begins the rest of a rebuild that has already installed the node.
 func (n nodeComponents) beginFinishing(r *runbook) {
 	omitOutage(r)
+	r.isOutage = true
 	r.omitPhases(Off)
 	r.addSteps(n.machine.VerifyIdentityStep())
 	n.clearLeftOverride(r)
@@ -171,12 +192,13 @@ func (n nodeComponents) joinKubernetes(r *runbook) {
 	mounts, _ := r.planner.facts.keptMounts()
 	r.addSteps(disk.MountSteps(n.machine, mounts, r.planner.site.isWaived(waiveMounts))...)
 	r.phase(Join, nil, nil)
+	beginProof(r)
 	r.addSteps(n.rejoin)
 }
 
 // proveRebuiltNode ends the rebuild of a master or worker.
 func (n nodeComponents) proveRebuiltNode(r *runbook) {
-	r.phase(Booted, nil, nil)
+	phaseBooted(r)
 	n.prove(r)
 	n.returnToService(r, n.files.MarkRebuildCompleteStep())
 }

@@ -32,8 +32,7 @@ type nodeComponents struct {
 	restart *boot.Restart
 	install installSteps
 
-	rejoin       lifecycle.Step
-	isEndedDrain func(ctx context.Context, run string) bool
+	rejoin lifecycle.Step
 
 	backupBeforeErasing lifecycle.Step
 	checkSaved          step.Check // refuses to erase unless the backup has the files, labels and taints
@@ -45,19 +44,17 @@ func (p *planner) newNodeComponents() nodeComponents {
 	m, reinstalls := f.newMachine(s), p.spec.Op == OpRebuild
 	installs := f.installsSystem(p.spec.Op) && !f.UpToDate
 	bootTimeout := s.bootTimeout()
+	gates := s.newSafetyGates(p.spec.Drain)
+	gates.WasCordoned = f.Kube.Cordoned || f.CordonedByRun != ""
 	n := nodeComponents{
 		state:   f.recoveryState,
 		machine: m,
-		outage:  gate.NewOutage(s.newSafetyGates(p.spec.Drain), f.Node, bootTimeout),
+		outage:  gate.NewOutage(gates, f.Node, bootTimeout),
 		kube:    kubenode.Node{API: s.Kube, Machine: m, Snapshot: f.Kube, CordonedByRun: f.CordonedByRun},
 		files:   p.newBackup(),
 		disks:   disk.Wiper{Machine: m, Layout: s.diskLayoutOf(f.Node), Selection: f.Selection},
 		bmc:     s.newBMC(p.spec.Op, &f),
 		install: p.newInstallSteps(),
-
-		isEndedDrain: func(ctx context.Context, run string) bool {
-			return s.kindOfEndedRun(ctx, run) == OpDrain.runKind()
-		},
 	}
 	n.backupBeforeErasing = n.files.BackupStep(p.checkBackupStateUnchanged, p.checkLabelsUnchanged)
 	n.checkSaved, n.kube.MayRemove = step.ChainChecks(n.files.CheckReadableAndCurrent, p.checkLabelsUnchanged),
@@ -83,9 +80,6 @@ func (p *planner) newNodeComponents() nodeComponents {
 	}
 	if n.restart.MayCutPower = n.outage.CanSpare; n.drain.GoesDown {
 		n.restart.MayCutPower = n.drain.Outage.CanSpare
-	}
-	if reinstalls && f.Node.Role != lifecycle.Storage {
-		n.restart.WhileBooting = n.kube.NewEarlyCordon()
 	}
 	if installs && s.Installer != nil {
 		watch := &failureWatch{installer: n.install.nodeInstaller, order: f.order()}

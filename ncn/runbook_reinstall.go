@@ -3,7 +3,6 @@ package ncn
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -39,10 +38,6 @@ func (p *planner) newReinstallRunbooks() reinstallRunbooks {
 	if p.facts.InstallerAsks {
 		n.restart.Order = p.facts.Plan
 		n.restart.MayHaveErased = b.order.mayHaveBegun
-	}
-	if p.facts.hasJoinAction() {
-		n.kube.AwaitsJoin = b.awaitsJoin
-		n.kube.JoinSteps = b.joinSteps()
 	}
 	return b
 }
@@ -150,7 +145,7 @@ func (b reinstallRunbooks) installUnasked(r *runbook) {
 	n := b.node
 	b.shutDown(r)
 	b.leaveEtcd(r, n.install.canReinstall, b.checkMayErase, n.bmc.CheckOff)
-	r.addSteps(n.kube.DeleteNodeObjectStep())
+	r.addSteps(n.kube.ReplaceNodeObjectStep())
 	b.addEtcdMember(r)
 	b.powerOnArmed(r, b.checkLeftEtcd)
 	n.awaitNetworkBoot(r)
@@ -168,7 +163,7 @@ func (b reinstallRunbooks) installOnRequest(r *runbook) {
 	r.addSteps(b.order.waitForFetchStep(n.restart), b.order.waitForRequestStep())
 	r.isUnderPermit = true
 	b.leaveEtcd(r, mayLeave)
-	if b.facts.hasJoinAction() { // an old system that returns then still has its Node, and its cordon
+	if b.facts.hasJoinAction() { // an old system that returns then still has its own Node
 		r.addSteps(b.order.admitStep(disk.Targets(unmounted), mayLeave, b.checkLeftEtcd))
 		r.addSteps(b.order.removeNodeStep(n.kube, b.checkLabels))
 	} else { // a system that joins by itself must not find the old Node
@@ -188,7 +183,7 @@ func (b reinstallRunbooks) planFinishRebuild(r *runbook) {
 }
 
 func (b reinstallRunbooks) restoreAndReturn(r *runbook) {
-	r.addSteps(b.node.install.disarmStep("disarm"))
+	r.addSteps(b.node.install.disarmStep(stepid.Disarm))
 	b.node.restoreJoinAndReturn(r)
 }
 
@@ -202,7 +197,6 @@ func (b reinstallRunbooks) addCleanupSteps(r *runbook) {
 		b.finallyStartOldSystem(r)
 	}
 	r.addFinally(n.restart.FinalStoreHostKeySteps()...)
-	n.finallyReturnIfUnchanged(r)
 	if !b.facts.NoBMC {
 		r.addFinally(n.bmc.ClearBootOverrideStep())
 	}
@@ -210,9 +204,6 @@ func (b reinstallRunbooks) addCleanupSteps(r *runbook) {
 		reportAbsence := b.etcd.RejoinUnlessErasedStep(outage.Cluster, func(context.Context) bool { return true })
 		reportAbsence.Summary = "if " + b.facts.Node.Name + " has left etcd and is not back, ask for its rebuild"
 		r.addFinally(reportAbsence)
-	}
-	if b.isMaster {
-		r.addFinalRelease(outage.ReleaseRoleLockStep())
 	}
 }
 
@@ -252,22 +243,4 @@ func (b reinstallRunbooks) mayHaveErased(ctx context.Context) bool {
 		return b.order.mayHaveBegun(ctx)
 	}
 	return step.MayHaveBooted(ctx) && !b.node.restart.WasPowerOnDenied(ctx)
-}
-
-func (b reinstallRunbooks) joinSteps() (ids []string) {
-	for _, a := range b.facts.allActions() {
-		for _, s := range a.Steps {
-			if a.Phase == Join {
-				ids = append(ids, s.ID)
-			}
-		}
-	}
-	return ids
-}
-
-// awaitsJoin reports whether the old system is gone, and no action has told the new one to join.
-func (b reinstallRunbooks) awaitsJoin(ctx context.Context) bool {
-	hasBegunJoin := slices.ContainsFunc(b.joinSteps(), func(id string) bool { return step.MayHaveActed(ctx, id) })
-	isReplaced := step.Succeeded(ctx, stepid.Admit) || step.Succeeded(ctx, stepid.Boot)
-	return isReplaced && !hasBegunJoin && !b.order.isOldSystemUp(ctx)
 }

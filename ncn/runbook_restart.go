@@ -68,14 +68,13 @@ func (s restartRunbooks) planMaintain(r *runbook) {
 	if !hasNoWork {
 		r.addPlanningChecks(s.mayBoot)
 		s.takeOut(r, n.install.canBoot)
-		r.phase(Booted, nil, nil)
+		phaseBooted(r)
 		s.proveAndReturn(r)
-		s.addCleanupSteps(r)
 		return
 	}
 	omitOutage(r)
 	r.addSteps(noOpStep("idle", n.machine.Node.Name+" needs no maintenance"))
-	if facts.ReplacesRun == "" && facts.CordonedByRun == "" && !facts.LeftOut {
+	if facts.ReplacesRun == "" && facts.Entry == nil {
 		if slices.ContainsFunc(facts.Checks, func(c selected) bool { return c.Named && c.Before.followsOutage() }) {
 			r.checkBefore(Return)
 			r.checkBefore(NextNode)
@@ -121,13 +120,12 @@ func (s restartRunbooks) planRebootInService(r *runbook) {
 		n.awaitBootScriptFetch(r)
 	}
 	n.awaitBoot(r)
-	r.phase(Booted, nil, nil)
+	phaseBooted(r)
 	s.proveAndReturn(r)
 
 	if !s.state.NoBMC {
 		s.finallyPowerOn(r)
 	}
-	s.addCleanupSteps(r)
 	if !s.state.NoBMC && !s.state.OwnBoot {
 		r.addFinally(n.bmc.ClearBootOverrideStep())
 	}
@@ -143,11 +141,12 @@ func (s restartRunbooks) planRebootOutOfService(r *runbook) {
 		r.addPlanningChecks(s.mayBoot, n.outage.PrecheckShutdown, n.bmc.CheckLogin, canReturn)
 		s.takeOutEmptyNode(r)
 	} else {
-		r.addPlanningChecks(s.mayBoot, n.outage.CheckNotLockedByOtherRun, canReturn)
+		r.addPlanningChecks(s.mayBoot, canReturn)
 		omitOutage(r)
+		r.isOutage = true
 	}
-	if !s.installs && s.role != lifecycle.Storage {
-		r.addSteps(n.kube.TryCordonStep())
+	if !isRunning && s.role != lifecycle.Storage {
+		r.addHarmlessSteps(r.newService().TryTaintStep())
 	}
 	if s.state.OwnBoot && !s.installs {
 		r.addSteps(s.powerOffStep(mayTurnOff))
@@ -171,6 +170,9 @@ func (s restartRunbooks) planRebootOutOfService(r *runbook) {
 	}
 	r.addSteps(n.bmc.SetNetworkBootOnceStep(canReturn))
 	r.addGuardedStep(s.powerOffStep(canReturn, mayTurnOff))
+	if s.installs && s.role != lifecycle.Storage {
+		r.addHarmlessSteps(n.kube.TryRecreateStep())
+	}
 	n.phaseOff(r)
 	r.addSteps(n.restart.PowerOnForNetbootStep(s.mayBoot))
 	n.awaitNetworkBoot(r)
@@ -188,9 +190,6 @@ func (s restartRunbooks) planRebootOutOfService(r *runbook) {
 		r.addFinalDisarming(disarm)
 	}
 	r.addFinally(n.bmc.ClearBootOverrideStep())
-	if isRunning {
-		s.addFinalUnlock(r)
-	}
 }
 
 // returnUnlessInstalled ends the reboot of a node that was out of service. A new installation needs
@@ -200,10 +199,7 @@ func (s restartRunbooks) returnUnlessInstalled(r *runbook) {
 		r.leaveReturnToLaterVerb()
 		return
 	}
-	if s.role != lifecycle.Storage {
-		r.addSteps(s.node.kube.CordonStep())
-	}
-	r.phase(Booted, nil, nil)
+	phaseBooted(r)
 	s.proveAndReturn(r)
 }
 
@@ -230,7 +226,6 @@ func (s restartRunbooks) planPowerOff(r *runbook) {
 	s.takeOutEmptyNode(r)
 	r.addGuardedStep(s.powerOffStep(n.bmc.CheckNotLocked, n.outage.RecheckMayGoDown))
 	n.phaseOff(r)
-	s.addFinalUnlock(r)
 }
 
 func (s restartRunbooks) planPowerCycle(r *runbook) {
@@ -250,9 +245,6 @@ func (s restartRunbooks) planPowerCycle(r *runbook) {
 	r.addSteps(n.restart.PowerOnStep(s.mayBoot))
 
 	s.finallyPowerOn(r)
-	if isGated {
-		s.addFinalUnlock(r)
-	}
 }
 
 func (s restartRunbooks) phaseOffUnlessForced(r *runbook) {
@@ -290,9 +282,6 @@ func (s restartRunbooks) takeOut(r *runbook, canReturn step.Check, beforeDrain .
 	r.addPlanningChecks(beforeDrain...)
 
 	r.addSteps(outage.WaitCanSpareStep())
-	if s.role != lifecycle.Worker {
-		r.addHarmlessSteps(outage.AcquireRoleLockStep())
-	}
 	prepareOutage(r)
 	if s.role != lifecycle.Storage {
 		r.addDrain(n.drain.CordonAndEvictStep(beforeDrain...))
@@ -307,29 +296,17 @@ func (s restartRunbooks) takeOutEmptyNode(r *runbook) {
 	n := s.node
 	prepareOutage(r)
 	n.waitUntilSpared(r, n.outage)
-	if s.role != lifecycle.Worker {
-		r.addHarmlessSteps(n.outage.AcquireRoleLockStep())
-	}
 	n.phaseDrained(r, n.outage.RecheckMayGoDown)
 }
 
 func (s restartRunbooks) proveAndReturn(r *runbook) {
 	s.node.prove(r)
+	if r.planner.facts.AwaitsLaterVerb {
+		r.watchCordonDuringProof()
+		r.omitMoments(NextNode)
+		return
+	}
 	s.node.returnToService(r)
-}
-
-// addCleanupSteps adds the final steps that undo takeOut.
-func (s restartRunbooks) addCleanupSteps(r *runbook) {
-	if s.role != lifecycle.Storage {
-		s.node.finallyReturnIfUnchanged(r)
-	}
-	s.addFinalUnlock(r)
-}
-
-func (s restartRunbooks) addFinalUnlock(r *runbook) {
-	if s.role != lifecycle.Worker {
-		r.addFinalRelease(s.node.outage.ReleaseRoleLockStep())
-	}
 }
 
 // powerOffStep shuts the system down cleanly, unless the power-off is forced, or the node is wiped
@@ -392,9 +369,9 @@ func (s restartRunbooks) planUpToDate(r *runbook) {
 		omitOutage(r)
 	}
 	if hasActions {
-		r.phase(Booted, nil, nil)
-		s.addCleanupSteps(r)
+		phaseBooted(r)
 	} else {
+		beginProof(r)
 		r.platformPhase(Booted)
 	}
 	s.proveAndReturn(r)

@@ -137,7 +137,6 @@ func (s storageRunbooks) planRebuild(r *runbook) {
 	r.addSteps(n.machine.VerifyIdentityStep(n.disks.CheckDisksUnchanged))
 	r.addSteps(s.waitCephCanSpareStep())
 	r.addHarmlessSteps(n.bmc.TestBootOverrideStep(stepid.BMCCheck, n.install.canReinstall))
-	r.addSteps(n.outage.AcquireRoleLockStep())
 	s.prepareOutage(r)
 	if destroysOSDs {
 		r.addGuardedStep(osds.DrainStep())
@@ -193,7 +192,6 @@ func (s storageRunbooks) planRebuildUnreachable(r *runbook) {
 	r.addSteps(n.identifyByBMCStep())
 	r.addSteps(s.waitCephCanSpareStep())
 	r.addHarmlessSteps(n.bmc.TestBootOverrideStep(stepid.BMCCheck, n.install.canReinstall))
-	r.addSteps(n.outage.AcquireRoleLockStep())
 	s.prepareOutage(r)
 	if destroysOSDs {
 		r.addGuardedStep(s.osdDestroyer().DrainStep())
@@ -234,7 +232,7 @@ func (s storageRunbooks) planFinishRebuild(r *runbook) {
 
 func (s storageRunbooks) restoreAndReturn(r *runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
-	r.addSteps(n.install.disarmStep("disarm"))
+	r.addSteps(n.install.disarmStep(stepid.Disarm))
 	if isPurged := n.state.Finishes && !n.state.LacksFiles; destroysOSDs && !isPurged {
 		r.addSteps(s.osdDestroyer().PurgeStep())
 	}
@@ -244,7 +242,7 @@ func (s storageRunbooks) restoreAndReturn(r *runbook) {
 		r.addSteps(s.osdDestroyer().RemoveOSDFilesStep())
 	}
 	r.addSteps(s.ceph.RejoinClusterSteps()...)
-	r.phase(Booted, nil, nil)
+	phaseBooted(r)
 	n.prove(r)
 	n.returnToService(r, n.files.MarkRebuildCompleteStep())
 }
@@ -258,7 +256,6 @@ func (s storageRunbooks) addCleanupSteps(r *runbook) {
 	}
 	r.addFinally(s.ceph.RestartAndClearNooutStep())
 	r.addFinally(n.bmc.ClearBootOverrideStep())
-	r.addFinalRelease(n.outage.ReleaseRoleLockStep())
 }
 
 func (s storageRunbooks) planWipe(r *runbook) {
@@ -268,7 +265,6 @@ func (s storageRunbooks) planWipe(r *runbook) {
 	r.addSteps(n.machine.VerifyIdentityStep(n.disks.CheckDisksUnchanged))
 	r.addSteps(s.waitCephCanSpareStep())
 	r.addHarmlessSteps(n.bmc.TestBootOverrideStep(stepid.BMCCheck, n.install.canReinstall))
-	r.addSteps(n.outage.AcquireRoleLockStep())
 	s.prepareOutage(r)
 	s.stopCeph(r)
 	n.phaseDrained(r, n.outage.RecheckMayGoDown)
@@ -280,14 +276,13 @@ func (s storageRunbooks) planWipe(r *runbook) {
 
 	r.addFinally(s.ceph.RestartUnlessWipedStep())
 	r.addFinally(n.bmc.ClearBootOverrideStep())
-	r.addFinalRelease(n.outage.ReleaseRoleLockStep())
 }
 
 func (s storageRunbooks) planPostRebuild(r *runbook) {
 	n := s.node
-	r.addSteps(n.install.disarmStep("disarm"))
+	r.addSteps(n.install.disarmStep(stepid.Disarm))
 	r.addSteps(s.ceph.RejoinClusterSteps()...)
-	r.phase(Booted, nil, nil)
+	phaseBooted(r)
 	n.prove(r)
 	n.returnToService(r, n.files.MarkRebuildCompleteStep())
 }

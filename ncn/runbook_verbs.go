@@ -4,15 +4,18 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 )
 
 // planPostRebuildKube returns a master or worker that has its files.
 func (n nodeComponents) planPostRebuildKube(r *runbook) {
+	r.isOutage = r.planner.facts.Joins || r.planner.facts.hasPendingAction()
 	if r.planner.facts.Joins {
 		n.joinKubernetes(r)
 	} else {
 		r.omitPhases(Join)
+		beginProof(r)
 		r.addSteps(n.rejoin)
 	}
 	n.proveRebuiltNode(r)
@@ -35,7 +38,7 @@ func (n nodeComponents) planSetBootParameters(r *runbook) {
 }
 
 func (n nodeComponents) planDisarm(r *runbook) {
-	r.addSteps(n.install.disarmStep("disarm"))
+	r.addSteps(n.install.disarmStep(stepid.Disarm))
 }
 
 func (n nodeComponents) planValidate(r *runbook) {
@@ -45,7 +48,7 @@ func (n nodeComponents) planValidate(r *runbook) {
 // planPostRebuild is for masters and workers, whose actions and checks belong to post-rebuild-kube.
 func (n nodeComponents) planPostRebuild(r *runbook) {
 	r.leaveReturnToLaterVerb()
-	r.addSteps(n.install.disarmStep("disarm"))
+	r.addSteps(n.install.disarmStep(stepid.Disarm))
 	r.platformPhase(Booted)
 }
 
@@ -55,25 +58,37 @@ func (n nodeComponents) planDrain(r *runbook) {
 	r.addDrain(n.drain.CordonAndEvictStep())
 }
 
-// planUncordon proves and returns a node. A node that is not back is refused at once.
-func (n nodeComponents) planUncordon(r *runbook) {
-	name := n.machine.Node.Name
-	if n.kube.CordonedByRun == "" && !r.planner.facts.Unsettled {
+// planRelease proves and returns a node. A node that is not back is refused at once.
+func (n nodeComponents) planRelease(r *runbook) {
+	p := r.planner
+	if n.kube.CordonedByRun == "" && p.facts.Entry == nil {
 		r.omitMoments(Return, NextNode)
-		r.addSteps(noOpStep(stepid.Uncordon, name+" is not cordoned"))
+		r.addSteps(noOutageStep(p.facts))
 		return
 	}
+	r.addPlanningChecks(p.reader.checkNotHalfBuilt, p.reader.checkNotLeftArmed)
 	if n.machine.Exec != nil {
 		r.addPlanningChecks(n.checkIsBack)
 	}
+	beginProof(r)
 	r.checkBefore(Return)
 	n.returnToService(r)
 }
 
+func noOutageStep(f planFacts) lifecycle.Step {
+	idle := noOpStep(stepid.Uncordon, f.Node.Name+" has no outage to end")
+	if f.Kube.Cordoned {
+		idle.Do = func(ctx context.Context) error {
+			lifecycle.SetStepWarning(ctx, f.Node.Name+" stays cordoned, as a person has asked: uncordon it")
+			return nil
+		}
+	}
+	return idle
+}
+
 func (n nodeComponents) checkIsBack(ctx context.Context) error {
 	if err := n.outage.Cluster.IsBack(ctx, n.machine.Node); err != nil {
-		return fmt.Errorf("the node is not back: %w; repair it, or overrule this with kubectl uncordon %s", err,
-			n.machine.Node.Name)
+		return fmt.Errorf("the node is not back: %w; repair it, or release it by force (operation release)", err)
 	}
 	return nil
 }

@@ -34,7 +34,7 @@ func (b wipeRunbooks) planRebuild(r *runbook) {
 	r.addSteps(n.install.armStep())
 	r.addSteps(n.bmc.SetNetworkBootOnceStep(n.install.canReinstall))
 	r.addSteps(n.restart.CutPowerStep(mayTurnOff))
-	r.addSteps(n.kube.DeleteNodeObjectStep())
+	r.addSteps(n.kube.ReplaceNodeObjectStep())
 	n.phaseOff(r)
 	b.addEtcdMember(r)
 	r.addSteps(n.restart.PowerOnForNetbootStep(mayBoot))
@@ -56,7 +56,7 @@ func (b wipeRunbooks) planRebuildUnreachable(r *runbook) {
 	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckUnreachable, n.drain.CheckCordoned,
 		outage.RecheckMayGoDown))
 	b.leaveEtcd(r, mayErase, n.bmc.CheckOff)
-	r.addSteps(n.kube.DeleteNodeObjectStep())
+	r.addSteps(n.kube.ReplaceNodeObjectStep())
 	n.phaseOff(r)
 
 	// Install the new system.
@@ -81,7 +81,7 @@ func (b wipeRunbooks) planFinishRebuild(r *runbook) {
 
 func (b wipeRunbooks) restoreAndReturn(r *runbook) {
 	n := b.node
-	r.addSteps(n.install.disarmStep("disarm"))
+	r.addSteps(n.install.disarmStep(stepid.Disarm))
 	if b.isMaster {
 		r.addSteps(n.outage.WaitEtcdMemberHealthyStep())
 	}
@@ -89,7 +89,7 @@ func (b wipeRunbooks) restoreAndReturn(r *runbook) {
 		n.restoreJoinAndReturn(r)
 		return
 	}
-	n.joinKubernetes(r) // the node joins by itself, and its cordon must not wait for the restore
+	n.joinKubernetes(r) // the node joins by itself
 	r.addSteps(n.files.RestoreStep())
 	r.phase(Restored, nil, nil)
 	n.proveRebuiltNode(r)
@@ -99,11 +99,9 @@ func (b wipeRunbooks) addCleanupSteps(r *runbook) {
 	n, outage := b.node, b.node.drain.Outage
 	r.addFinalDisarming(n.install.disarmStep(stepid.FinalDisarm))
 	r.addFinally(n.restart.FinalStoreHostKeySteps()...)
-	n.finallyReturnIfUnchanged(r)
 	r.addFinally(n.bmc.ClearBootOverrideStep())
 	if b.isMaster {
 		r.addFinally(b.etcd.RejoinUnlessErasedStep(outage.Cluster, n.disks.MayHaveErased))
-		r.addFinalRelease(outage.ReleaseRoleLockStep())
 	}
 }
 
@@ -124,9 +122,6 @@ func (b wipeRunbooks) planWipe(r *runbook) {
 	}
 	prepareOutage(r)
 	n.waitUntilSpared(r, n.outage)
-	if b.isMaster {
-		r.addHarmlessSteps(n.outage.AcquireRoleLockStep())
-	}
 	n.phaseDrained(r, n.outage.RecheckMayGoDown)
 	r.addHarmlessSteps(n.backupBeforeErasing)
 	r.addHarmlessSteps(n.bmc.TestBootOverrideStep(stepid.BMCCheck, mayErase))
@@ -136,7 +131,4 @@ func (b wipeRunbooks) planWipe(r *runbook) {
 	r.addSteps(n.install.armStep())
 
 	r.addFinally(n.bmc.ClearBootOverrideStep())
-	if b.isMaster {
-		r.addFinalRelease(n.outage.ReleaseRoleLockStep())
-	}
 }

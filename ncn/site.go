@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/randid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 	"github.com/ncnkit/lifecycle/power"
@@ -21,8 +22,8 @@ import (
 
 // Site is one cluster, with the transports to reach it. Set the transports that the program needs.
 // A verb that needs a missing transport returns Invalid before any change, and names the transport.
-// A Site is safe for concurrent use once it is built, but parallel calls share no limit of
-// unavailable nodes: see the known faults of package lifecycle.
+// A Site is safe for concurrent use once it is built. Parallel calls take turns, also with those of
+// other programs: see [Limits].
 type Site struct {
 	Inventory lifecycle.Inventory // lists the nodes
 	Exec      lifecycle.Runner    // runs commands on nodes
@@ -84,6 +85,9 @@ type Site struct {
 	// masters must show that.
 	ExternalEtcd bool
 
+	// Limits are the default limits of outages. Default: one node at a time.
+	Limits Limits
+
 	// Timeouts limit the waits of runs.
 	Timeouts Timeouts
 
@@ -91,7 +95,7 @@ type Site struct {
 	Credentials lifecycle.Credentials
 
 	// Journal records the jobs, also those of the verbs, so that they can be continued. With nil,
-	// nothing is recorded, and nothing keeps two verbs from working on one node.
+	// only the record of outages remembers a node: see [Site.Outages].
 	Journal journal.Journal
 	// Observer receives the events of every verb, and of every job of a service that has [Kind],
 	// also of other kinds. Several jobs may call it concurrently. nil is allowed.
@@ -264,7 +268,7 @@ func (s *Site) findNode(ctx context.Context, name string) (lifecycle.Node, error
 }
 
 // UnavailableNodes returns the masters and workers that are cordoned, not ready or not in
-// Kubernetes, for [rollout.Rollout.Unavailable].
+// Kubernetes, whoever has caused that. See also [Site.Outages].
 func (s *Site) UnavailableNodes(ctx context.Context) ([]lifecycle.Outage, error) {
 	if err := s.requireTransports(viaInventory, viaKube); err != nil {
 		return nil, lifecycle.Wrap(err, "")
@@ -284,9 +288,13 @@ func (s *Site) listOutages(ctx context.Context) ([]lifecycle.Outage, error) {
 	if err != nil {
 		return nil, err
 	}
-	out, inKube := kube.CordonedOrUnreadyNodes(known), make(map[string]bool, len(known))
+	var out []lifecycle.Outage
+	inKube := make(map[string]bool, len(known))
 	for _, k := range known {
 		inKube[k.Name] = true
+		if o, isOut := kubenode.DescribeOutage(k); isOut {
+			out = append(out, o)
+		}
 	}
 	for _, n := range all {
 		if n.Role != lifecycle.Storage && !inKube[n.Name] {

@@ -7,7 +7,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
-	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 	"github.com/ncnkit/lifecycle/ncn/internal/fence"
@@ -41,7 +40,7 @@ func (s *Site) newSafetyGates(drain *DrainArgs) gate.Cluster {
 		Drain: []kube.Option{
 			kube.WithPolicy(drain.policyOrDefault()), kube.WithPollInterval(s.PollInterval), kube.SkipStrandedPods(),
 		},
-		Ceph: s.newCephClient().HostStatus, HasEnded: s.hasRunEnded, Timeouts: s.Timeouts.stepTimeouts(),
+		Ceph: s.newCephClient().HostStatus, Timeouts: s.Timeouts.stepTimeouts(),
 	}
 	if s.Exec != nil {
 		g.Inspect = func(ctx context.Context, node lifecycle.Node) (gate.Machine, error) {
@@ -53,27 +52,6 @@ func (s *Site) newSafetyGates(drain *DrainArgs) gate.Cluster {
 		}
 	}
 	return g
-}
-
-// kindOfEndedRun returns the kind of a run that has ended according to Site.Journal, or "".
-func (s *Site) kindOfEndedRun(ctx context.Context, run string) string {
-	if run == "" || isNil(s.Journal) {
-		return ""
-	}
-	status, err := journal.ReadStatus(ctx, s.Journal, run)
-	if err != nil || status.State == lifecycle.StateOpen {
-		return ""
-	}
-	return status.Kind
-}
-
-func (s *Site) hasRunEnded(ctx context.Context, run string) bool {
-	return s.kindOfEndedRun(ctx, run) != ""
-}
-
-func (s *Site) isRestartOutcomeUnknown(ctx context.Context, run string) bool {
-	status, err := journal.ReadStatus(ctx, s.Journal, run)
-	return err != nil || status.State == lifecycle.StateUnknown && opOfKind(status.Kind).isRebootOrMaintain()
 }
 
 // newFencedSite returns a copy of the site whose transports check the run's lease before each write

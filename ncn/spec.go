@@ -61,8 +61,8 @@ type Spec struct {
 	// Disks has, by host, the IDs of the disks that an asking installer erases: see [EraseDisks].
 	// Default: the disks under the node's root file system.
 	Disks map[string][]string `json:"disks,omitempty"`
-	// Force is the reason for cutting the power without asking Kubernetes, etcd or Ceph, or for
-	// turning on a storage node despite an [OSDRiskError].
+	// Force is the reason for cutting the power without asking Kubernetes, etcd or Ceph, for
+	// turning on a storage node despite an [OSDRiskError], or for a [Release] without checks.
 	Force string `json:"force,omitempty"`
 	// Drain selects the pods that are evicted, and the pods that may stay on a node that goes down.
 	// Default: evict all pods within 15 minutes, and delete their emptyDir data.
@@ -145,7 +145,7 @@ func (s Spec) checkValues() error {
 		return lifecycle.Invalid.Errorf("force is blank; give a reason")
 	case s.Force != "" && s.Drain != nil:
 		return lifecycle.Invalid.Errorf("force ignores all pods; leave drain out")
-	case s.Force != "" && len(s.Actions)+len(s.Checks)+len(s.Waive) > 0:
+	case s.Force != "" && (len(s.Actions)+len(s.Checks)+len(s.Waive) > 0 || s.Validate != nil):
 		return lifecycle.Invalid.Errorf("force runs no actions and no checks; leave them out")
 	case s.BootTimeoutSeconds < 0:
 		return lifecycle.Invalid.Errorf("bootTimeoutSeconds is %d; give a positive number", s.BootTimeoutSeconds)

@@ -193,6 +193,7 @@ func TestSilentStorageNodeOfAnOldImageIsTurnedOnOnlyByForce(t *testing.T) {
 		require.ErrorIs(t, ncn.PowerOn(t.Context(), p.site.Host("ncn-w001"), force), lifecycle.Invalid)
 		require.NoError(t, p.runVerb(ncn.PowerOn, force))
 		time.Sleep(time.Hour)
+		require.NoError(t, p.runVerb(ncn.Release))
 		p.requireInService("mine")
 	})
 	for _, v := range []verb{ncn.PowerOn, ncn.Reboot} {

@@ -78,8 +78,7 @@ func TestVerbsOfAStorageNode(t *testing.T) {
 		require.NoError(t, ncn.Backup(t.Context(), h))
 		require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Storage))
 		require.False(t, isArmed(t, w, "ncn-s002"))
-		require.ErrorContains(t, ncn.Wipe(t.Context(), w.Site().Host("ncn-s003"), ncn.Storage),
-			"Ceph cannot do without")
+		require.ErrorAs(t, ncn.Wipe(t.Context(), w.Site().Host("ncn-s003"), ncn.Storage), new(*ncn.OutageLimitError))
 		require.NoError(t, ncn.SetBootParameters(t.Context(), h, ncn.Image("ncn-images/ceph", "0.1.110")))
 		require.NoError(t, ncn.Reboot(t.Context(), h))
 		require.NoError(t, ncn.Restore(t.Context(), h))
@@ -255,7 +254,7 @@ func TestOneStorageNodeAtATime(t *testing.T) {
 		var second error
 		w.OnCall(func(c fakes.Call) error {
 			if c.Host == "ncn-s001" && c.Op == fakes.PowerSet && c.Detail == "off" {
-				second = ncn.Rebuild(t.Context(), w.Site().Host("ncn-s002"), ncn.Storage)
+				second = ncn.Rebuild(t.Context(), impatientSite(w).Host("ncn-s002"), ncn.Storage)
 			}
 			return nil
 		}, nil)
@@ -267,6 +266,7 @@ func TestOneStorageNodeAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeStorageCluster(t)
 		require.NoError(t, ncn.Wipe(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage))
+		require.NoError(t, ncn.Release(t.Context(), w.Site().Host("ncn-s001"), ncn.Force("it is written off")))
 		require.ErrorContains(t, ncn.Reboot(t.Context(), w.Site().Host("ncn-s002")), "Ceph cannot do without")
 		require.ErrorContains(t, ncn.PostRebuild(t.Context(), w.Site().Host("ncn-s003")), "Ceph to be healthy")
 		requireNoCall(t, w, "ncn.ceph-return")

@@ -2,7 +2,6 @@ package ncn_test
 
 import (
 	"context"
-	"errors"
 	"math/rand/v2"
 	"regexp"
 	"slices"
@@ -12,7 +11,6 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
@@ -20,7 +18,6 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
@@ -148,33 +145,21 @@ func TestUpgrade(t *testing.T) {
 	})
 }
 
-// I6: while a post-upgrade changes a node, no other run can take that node out. The post-upgrade
-// waits for a run that has the node.
-func TestPostUpgradeLocksItsNode(t *testing.T) {
+func TestPostUpgradeKeepsItsNodeFromOtherJobs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 3})
-		locked, waited := map[string]int{}, false
+		var rebooted error
 		w.OnCall(func(c fakes.Call) error {
-			if c.Name != "csm.release-script" {
-				return nil
-			}
-			_, err := w.Journal().Acquire(t.Context(), "ncn-m001", "reboot", "ops")
-			if held, ok := errors.AsType[*lifecycle.LockedError](err); ok {
-				locked[held.Run]++
+			if c.Name == "csm.release-script" && rebooted == nil {
+				other := impatientSite(w)
+				other.Journal = nil
+				rebooted = ncn.Reboot(t.Context(), other.Host("ncn-m001"))
 			}
 			return nil
 		}, nil)
-		jobs := newJobService(w.Site()).With(lifecycle.WithObserver(func(e lifecycle.Event) {
-			if e.Type == lifecycle.EventStep && e.Step == "coredns" {
-				other, err := w.Journal().Acquire(t.Context(), "ncn-m001", "other", "ops")
-				assert.NoError(t, err) //nolint:testifylint // not the goroutine of the test
-				time.AfterFunc(30*time.Minute, func() { _ = w.Journal().Release(t.Context(), other) })
-			}
-			waited = waited || e.Type == lifecycle.EventWait && strings.Contains(e.Detail, "other")
-		}))
-		require.NoError(t, jobs.Run(t.Context(), upgradeSpec(nineNodes[:3]...), job.WithID("upgrade")))
-		require.True(t, waited)
-		require.Equal(t, map[string]int{rollout.RunID("upgrade", ncn.PostKubernetes) + "-on-ncn-m001": 3}, locked)
+		require.NoError(t, newJobService(w.Site()).Run(t.Context(), upgradeSpec(nineNodes[:3]...), job.WithID("u-7")))
+		require.ErrorIs(t, rebooted, lifecycle.Precondition)
+		require.ErrorContains(t, rebooted, "u-7")
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -547,11 +548,13 @@ func TestRebuildValidates(t *testing.T) {
 func TestRebuildOfAnUnhealthyNodeFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		reads := 0
+		began := sync.OnceValue(time.Now)
+		var hasHung atomic.Bool
 		w.OnCall(func(c fakes.Call) error {
 			if c.Op == fakes.KubeRead && c.By.Step == "check-validate" {
 				w.FailGossTest("ncn-w001", "dedicated-drive")
-				if reads++; reads == 3 { // the cordon, then one read for each run of the suite
+				if age := time.Since(began()); age >= 30*time.Second && age < time.Hour { // the second run of the suite
+					hasHung.Store(true)
 					time.Sleep(time.Hour)
 					return lifecycle.Timeout.Errorf("no answer")
 				}
@@ -563,7 +566,7 @@ func TestRebuildOfAnUnhealthyNodeFails(t *testing.T) {
 		var v *ncn.ValidationError
 		require.ErrorAs(t, err, &v)
 		require.Len(t, v.Report.Failed(), 1)
-		require.GreaterOrEqual(t, reads, 3)
+		require.True(t, hasHung.Load())
 		require.ErrorContains(t, err, "check-validate: ")
 		require.False(t, isArmed(t, w, "ncn-w001"))
 	})

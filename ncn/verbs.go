@@ -16,7 +16,7 @@ import (
 // Kubernetes with its labels and taints, and its files are restored. The node must pass the tests
 // of the [Platform], if any: see [Validate]. Rebuild needs [Site.Installer].
 //
-// The Node object is removed only while the node is proven to be off, because a running kubelet
+// The Node object is replaced only while the node is proven to be off, because a running kubelet
 // could cause duplicate pods of a StatefulSet. Labels, annotations, taints and an administrator's
 // cordon are restored as they were at planning.
 //
@@ -76,7 +76,7 @@ func Rollback(ctx context.Context, h Host, opts ...Option) error {
 // that does not answer is refused if its image risks the OSDs: see [OSDRiskError].
 //
 // A boot that installs the node, as after [Wipe], is only one part of a rebuild: Reboot then waits
-// until the node is up, and changes no cordon. An armed node is not drained, and is refused while
+// until the node is up, and leaves it cordoned. An armed node is not drained, and is refused while
 // it has evictable pods.
 //
 // The cordon of a person or of [Drain] is kept. So is that of an unfinished rebuild, and Reboot
@@ -169,15 +169,28 @@ func Drain(ctx context.Context, h Host, opts ...Option) error {
 
 // Uncordon returns a node to service that this module has cordoned and left so, for example after
 // [Drain], or after [kube.Drain] outside a run. An administrator's cordon is a Precondition error:
-// ask that person to uncordon the node. So is the cordon of a run that has not ended, or that
-// Site.Journal does not have.
-//
-// With Site.Exec, the node must be back, and must not be half built. The node must also pass the
-// platform's tests, the site's checks, and the checks of each run that has changed it under this
-// cordon. If the site lacks such a check, or such a run has not finished an action, Uncordon
-// refuses (Precondition) unless [Waive] names it. Every verb that returns a node does so.
+// ask that person to uncordon the node. Uncordon refuses a storage node, and [Force]. In all else,
+// Uncordon is [Release].
 func Uncordon(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Uncordon", OpUncordon, opts)
+}
+
+// Release proves a node of any role that a run has left in the record of outages, returns it to
+// service, and ends its entry: see [Site.Outages]. The cordon of a person or of [Drain] is kept.
+//
+// With Site.Exec, the node must be back, and must not be half built. The node must also pass the
+// platform's tests, the site's checks, and the checks that it owes. If the site lacks such a check,
+// or the node owes an action, Release refuses unless [Waive] names it. Every verb that returns a
+// node does so.
+//
+// With [Force], Release checks nothing, and drops all that the node owes. The journal keeps the
+// reason. A node that is out of service stays cordoned, as after Drain. The node need not be in the
+// inventory any more.
+//
+// Errors: Precondition, Conflict (a job is at work on the node), Timeout (names the check),
+// Invalid, NotFound, Unavailable.
+func Release(ctx context.Context, h Host, opts ...Option) error {
+	return h.runOp(ctx, "ncn.Release", OpRelease, opts)
 }
 
 // PrepareEtcd prepares a master to join etcd again at its next boot: a snapshot is saved, the
@@ -279,8 +292,8 @@ func PostRebuild(ctx context.Context, h Host, opts ...Option) error {
 }
 
 // PostRebuildKube returns a rebuilt worker or master to service in Kubernetes. The function waits
-// until the node is ready, restores its labels and taints, and undoes the cordon that [Drain] left,
-// if the run of that drain has ended. The cordon stays until the actions of the phase [Booted] have
+// until the node is ready, restores its labels and taints, and undoes the cordon that [Drain] left.
+// The cordon stays until the actions of the phase [Booted] have
 // succeeded, and the node has passed [IsBack] and its tests.
 //
 // The earlier state comes from the node's latest backup. Without one, nothing is restored.
@@ -342,7 +355,7 @@ func (h Host) runOp(ctx context.Context, verb string, op Op, opts []Option) erro
 	if err := cmp.Or(h.checkSiteHasInventory(), err, o.spec.Check()); err != nil {
 		return wrapRefusal(err, h.Name)
 	}
-	node, err := h.site.findNode(ctx, h.Name)
+	node, err := h.site.withRecordedNodes(op).findNode(ctx, h.Name)
 	if err == nil {
 		err = h.site.CheckNotLocal(op, node.Name) // the job would stay open for another driver
 	}

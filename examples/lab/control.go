@@ -125,7 +125,8 @@ var networkOps = []fakes.Op{
 	fakes.PowerSetBoot, fakes.Exec,
 	fakes.BSSGet, fakes.BSSHistory, fakes.BSSNode, fakes.BSSPatch, fakes.BSSPut,
 	fakes.KubeRead, fakes.KubeWatch, fakes.KubeEvict, fakes.KubeDeletePod, fakes.KubePatchNode, fakes.KubeDeleteNode,
-	fakes.KubeCreateObject, fakes.KubeDeleteObject,
+	fakes.KubeCreateNode,
+	fakes.KubeCreateObject, fakes.KubeUpdateObject, fakes.KubeDeleteObject,
 	fakes.CFSRead, fakes.CPSRead, fakes.CPSDeploy,
 }
 

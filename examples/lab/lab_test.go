@@ -202,6 +202,13 @@ func (w wireLog) checkOrder(t *testing.T) {
 		pulls := e.Source == lab.SSH &&
 			slices.Contains([]string{"", "csm.pull-image", "ncn.inspect", "csm.has-resource"}, e.SSH.Command)
 		renewsJoin := e.Source == lab.SSH && strings.HasPrefix(e.Node, "ncn-m") && e.SSH.Command == "csm.renew-join"
+		isRecord := e.Source == lab.Kubernetes && strings.Contains(e.HTTP.Path, "/kube-system/configmaps") &&
+			strings.Contains(string(e.HTTP.Body), `"name":"lifecycle-outages"`)
+		isOwnNode := e.What == "create nodes" && strings.Contains(string(e.HTTP.Body), `"name":"`+w.node.Name+`"`)
+		isProbe := e.What == "create nodes" && strings.Contains(string(e.HTTP.Body), `"name":"lifecycle-probe"`)
+		if isRecord || isOwnNode || isProbe {
+			continue
+		}
 		require.True(t, pulls || renewsJoin || e.Source == lab.HTTP || e.Source == lab.Kubernetes &&
 			(e.HTTP.Method == http.MethodGet || strings.Contains(e.HTTP.Path+string(e.HTTP.Body), "-failover")),
 			"nobody else is touched: %+v", e)
@@ -242,6 +249,7 @@ func (w wireLog) checkKubernetes(t *testing.T, was kube.Node, world *fakes.Clust
 	require.NotEqual(t, was.UID, is.UID)
 	require.Equal(t, was.Labels, is.Labels)
 	delete(is.Annotations, "lifecycle.ncnkit.io/rejoined")
+	delete(is.Annotations, "lifecycle.ncnkit.io/recreated")
 	require.Equal(t, was.Annotations, is.Annotations)
 	require.ElementsMatch(t, was.Taints, is.Taints)
 	require.False(t, is.Unschedulable)

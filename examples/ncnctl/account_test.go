@@ -54,10 +54,10 @@ func TestTerminalAndPageGiveOneAccountOfAFailedNode(t *testing.T) {
 		require.Contains(o.t, page.Job.Image, "0.1.110")
 		require.Contains(o.t, shown, "Cluster: "+page.Cluster+"; image: "+page.Job.Image+"\n")
 
-		at := slices.IndexFunc(run.Steps, func(s api.StepProgress) bool { return s.ID == "final-cordon" })
+		at := slices.IndexFunc(run.Steps, func(s api.StepProgress) bool { return s.ID == "release" })
 		require.Equal(o.t, "warning", run.Steps[at].Label)
-		require.Regexp(o.t, `final-cordon +warning `, shown)
-		require.Contains(o.t, said, "final-cordon: warning")
+		require.Regexp(o.t, `release +warning `, shown)
+		require.Contains(o.t, said, "release: warning")
 	})
 }
 
@@ -149,7 +149,7 @@ func TestFinalStepWarnsOnlyIfTheNodeStaysCordoned(t *testing.T) {
 			_, shown, _ := o.run("rebuild", host, "--confirm", host, "--quiet")
 			require.Contains(o.t, shown, "failed")
 			_, shown, _ = o.run("show", host)
-			require.Regexp(o.t, `final-cordon +`+label, shown)
+			require.Regexp(o.t, `release +`+label, shown)
 		}
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
@@ -79,6 +80,9 @@ func (a *app) formatRepairCommands(n ncn.NodeState) (commands []string) {
 			commands = append(commands, a.formatNcnctlCommand("doctor")+"   # repair the backup store first")
 		case p.Job != "":
 			commands = append(commands, a.formatNcnctlCommand("continue", p.Job))
+		case p.Force:
+			spec.Force = "REASON"
+			commands = append(commands, a.formatNcnctlCommand(advice.Arguments(spec)...)+"   # look at the node first")
 		case p.Unreachable:
 			if n.Power == power.Off {
 				commands = append(commands, a.suggestPowerOn(n.Node))
@@ -98,7 +102,10 @@ func (a *app) findJobHoldingCordon(ctx context.Context, jobs *job.Service, host 
 	if err != nil || len(states) != 1 { // the host of a job may be no node
 		return ""
 	}
-	id, _ := journal.JobOfRun(states[0].CordonedBy, host)
+	id, _ := journal.JobOfRun(strings.TrimPrefix(states[0].CordonedBy, "drain/"), host)
+	if e := states[0].Outage; e != nil && e.State != ncn.OutageWaiting {
+		id = e.Job
+	}
 	for _, p := range states[0].Problems {
 		id = cmp.Or(p.Job, id)
 	}

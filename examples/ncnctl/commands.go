@@ -49,13 +49,14 @@ type commands struct {
 
 	Drain    drainCmd    `cmd:"" group:"Single steps:" help:"Cordon nodes and evict their pods."`
 	Uncordon uncordonCmd `cmd:"" group:"Single steps:" help:"Return drained nodes to service."`
+	Release  releaseCmd  `cmd:"" group:"Single steps:" help:"Check nodes, and end their outages."`
 	Power    powerCmd    `cmd:"" group:"Single steps:" help:"Turn nodes on or off."`
 	Step     stepCmd     `cmd:"" group:"Single steps:" help:"Run one part of a rebuild, such as backup or disarm."`
 
 	Init       initCmd       `cmd:"" help:"Write a commented site file for CSM, Kubernetes or Slurm."`
 	InitStore  initStoreCmd  `cmd:"" help:"Give the backup store of a new site its ID."`
 	Doctor     doctorCmd     `cmd:"" help:"Check services, credentials, host keys, BMCs and gates."`
-	Nodes      nodesCmd      `cmd:"" help:"List role, power, image and state of the nodes."`
+	Nodes      nodesCmd      `cmd:"" help:"List the nodes, and who holds those that are out."`
 	Backups    backupsCmd    `cmd:"" help:"List, verify or unpack the backups of a node."`
 	Bootsrv    bootsrvCmd    `cmd:"" help:"Serve nodes that boot: kickstart, ZTP, Ignition, installers, packages."`
 	Version    versionCmd    `cmd:"" help:"Print the version."`

@@ -86,8 +86,8 @@ func TestJobThatAnotherHasOvertakenAdvisesToSkip(t *testing.T) {
 
 func TestNoRepairIsAdvisedWithoutTheBackupStore(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
-		o.failJobAt("ncn-w002", "restore", "rebuild ncn-w002")
 		o.requireCode(exitOK, "drain ncn-w001")
+		o.failJobAt("ncn-w002", "restore", "rebuild ncn-w002")
 		o.site.BackupStoreID = "another"
 		for _, host := range []string{"ncn-w001", "ncn-w002"} {
 			out, _ := o.expect(exitOK, "show "+host)

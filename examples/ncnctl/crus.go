@@ -61,26 +61,16 @@ func (c *crusCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	session.Spec = spec
 	err := a.runRequest(ctx, c.jobFlags, spec, func() (jobReview, error) {
 		selection, err := crus.Preview(ctx, session)
+		spec.ExpectedNodes = append([]string{}, selection.Nodes...) // nil would allow all nodes
 		return jobReview{
 			spec:     spec,
 			hosts:    selection.Hosts(),
 			forecast: selection,
 			describe: func(w io.Writer) { c.printUpgradePreview(w, selection) },
-			recheck:  func() error { return checkSameSelection(ctx, session, selection) },
 			schedule: func(each time.Duration) (rollout.Schedule, error) { return c.scheduleBoots(ctx, selection, each) },
 		}, err
 	})
 	return renameFieldErrorsToFlags(err)
-}
-
-// checkSameSelection refuses a session whose nodes are not those that were shown.
-func checkSameSelection(ctx context.Context, s crus.Session, shown crus.Selection) error {
-	s.RebootCurrent = true // asks no node for its image
-	now, err := crus.Preview(ctx, s)
-	if err == nil && !sameNames(now.Hosts(), shown.Hosts()) {
-		return lifecycle.Conflict.Errorf("the selected nodes have changed since they were shown")
-	}
-	return err
 }
 
 // scheduleBoots returns the schedule of a machine without jobs. Its peak is that of a busy machine.

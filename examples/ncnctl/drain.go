@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -130,7 +131,8 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *
 			a.printDrainPrediction(p)
 		}
 	})
-	return cmp.Or(err, errorWithAdvice("", refusal, "ncnctl drain --help"), dryRunRefusalError(status))
+	return cmp.Or(err, errorWithAdvice("", refusal, "ncnctl drain --help"), dryRunRefusalError(status, forecast),
+		advice.Blocker(forecast))
 }
 
 func (a *app) printDrainPrediction(p *kube.Prediction) {

@@ -8,9 +8,11 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // runAndPrintDryRun prints the consequences of a request, its schedule, and the verdict on each
@@ -40,7 +42,8 @@ func (a *app) runAndPrintDryRun(
 			a.printDryRunVerdicts(status)
 		}
 	})
-	return cmp.Or(err, r.refusal, dryRunRefusalError(status), a.blockedScheduleError(schedule))
+	f, _ := r.forecast.(*ncn.Forecast)
+	return cmp.Or(err, r.refusal, dryRunRefusalError(status, f), a.blockedScheduleError(schedule), advice.Blocker(f))
 }
 
 // blockedScheduleError refuses a job that would wait for nodes that are out of service.
@@ -99,8 +102,8 @@ func wouldBeRefused(step journal.StepStatus) bool {
 }
 
 // dryRunRefusalError gives all refusals one kind, and so one exit code.
-func dryRunRefusalError(status job.Status) error {
-	if err := status.Err(); err != nil {
+func dryRunRefusalError(status job.Status, f *ncn.Forecast) error {
+	if err := advice.DryRunError(status, f); err != nil {
 		return lifecycle.Precondition.Errorf("%s", err.Error())
 	}
 	return nil

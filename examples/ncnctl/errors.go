@@ -152,6 +152,8 @@ func (a *app) suggestCommandForError(err error) string {
 	switch {
 	case errors.As(err, new(*ncn.SelfTargetError)):
 		return a.formatNcnctlCommand("move", "NODE")
+	case errors.As(err, new(*ncn.OutageLimitError)):
+		return a.formatNcnctlCommand("nodes")
 	case errors.Is(err, ncn.ErrPodsCannotMove):
 		return a.suggestNoDrain()
 	case errors.As(err, &locked) && locked.Run != "":

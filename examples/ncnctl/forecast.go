@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -109,7 +110,11 @@ func printNodeForecast(w io.Writer, s *ncn.Site, spec ncn.Spec, n ncn.NodeForeca
 	if n.Armed && !spec.Op.Erases() {
 		printSanitizedLine(w, "  WARNING: %s is armed: its next boot erases its disks, unless it is disarmed.", n.Node)
 	}
-	printFieldIfSet(w, "  Would be refused", n.Refused)
+	if advice.MayEndWithTurn(n) {
+		printFieldIfSet(w, "  Is planned at its turn; the obstacle now", n.Refused)
+	} else {
+		printFieldIfSet(w, "  Would be refused", n.Refused)
+	}
 }
 
 // printGroupForecast prints nodes that are alike. The disks have no IDs: --dry-run lists those.
@@ -171,6 +176,10 @@ func printWork(w io.Writer, spec ncn.Spec, n ncn.NodeForecast) {
 	if n.PowerNotVerified {
 		printSanitizedLine(w, "  WARNING: the power switch of %s is not verified. "+
 			"A wrong BMC address turns another machine off.", n.Node)
+	}
+	printFieldIfSet(w, "  Waits for its turn", n.WaitsFor)
+	if n.Blocked != nil {
+		printFieldIfSet(w, "  Cannot start", n.Blocked.Error())
 	}
 	printFieldIfSet(w, "  Actions", strings.Join(n.Actions, ", "))
 	printFieldIfSet(w, "  Checks", strings.Join(n.Checks, ", "))

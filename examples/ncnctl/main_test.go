@@ -98,7 +98,7 @@ func TestScripts(t *testing.T) {
 			"faultafter": injectFaultAfterMatch, "control": callControlAPI, "untouched": checkLabUnchanged,
 			"node": checkNodeState, "latest": setLatestJobID,
 			"fetch": fetchURL, "hold": holdRuns, "release": releaseRuns, "plainsite": stripCrayServices,
-			"download": downloadNodeFiles,
+			"download": downloadNodeFiles, "installed": waitUntilInstalled,
 		},
 	})
 }
@@ -119,6 +119,18 @@ func waitForJournalMatch(ts *testscript.TestScript, _ bool, args []string) {
 		}
 	}
 	ts.Fatalf("no journal has a match for %s", args[0])
+}
+
+// waitUntilInstalled is "installed NODE": it waits until the node has a new system.
+func waitUntilInstalled(ts *testscript.TestScript, _ bool, args []string) {
+	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+		for _, n := range ts.Value(labKey{}).(*lab.Lab).Nodes() {
+			if n.Name == args[0] && n.Generation > 1 {
+				return
+			}
+		}
+	}
+	ts.Fatalf("%s was not installed", args[0])
 }
 
 func hasJournalMatch(dir string, pattern *regexp.Regexp) bool {

@@ -60,8 +60,33 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 	if s.File.Gateway == "" {
 		rows = withoutEmptyColumns(rows, "XNAME", "POWER", "IMAGE")
 	}
-	return a.printInOutputFormat(map[string]any{"cluster": s.File.Cluster, "nodes": views},
-		func() { a.printTable(rows) })
+	outages, err := c.listOutages(ctx, s.NCN, states)
+	if err != nil {
+		printSanitizedLine(a.stderr, "the outages are not known: %s", formatCause(err, ""))
+	}
+	return a.printInOutputFormat(map[string]any{"cluster": s.File.Cluster, "nodes": views, "outages": outages}, func() {
+		a.printTable(rows)
+		a.printOutages(outages)
+	})
+}
+
+// listOutages also returns nodes that have left the inventory, unless nodes are named.
+func (c *nodesCmd) listOutages(ctx context.Context, s *ncn.Site, states []ncn.NodeState) ([]ncn.OutageEntry, error) {
+	selected := []ncn.OutageEntry{}
+	if s.Kube == nil {
+		return selected, nil
+	}
+	entries, err := s.Outages(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range entries {
+		isNamed := slices.ContainsFunc(states, func(n ncn.NodeState) bool { return n.Node == e.Node })
+		if (len(c.Hosts) == 0 || isNamed) && (c.Role == "" || c.Role == string(e.Role)) {
+			selected = append(selected, e)
+		}
+	}
+	return selected, nil
 }
 
 // describeNodeProblems returns what is unusual about a node. "show HOST" has the details.
@@ -86,6 +111,9 @@ func (a *app) printNode(n ncn.NodeState) {
 	printFieldIfSet(a.stdout, "Boots next", n.NextImage)
 	printFieldIfSet(a.stdout, "Kubernetes", n.Kubernetes)
 	printFieldIfSet(a.stdout, "Cordoned by", n.CordonedBy)
+	if n.Outage != nil {
+		printFieldIfSet(a.stdout, "Outage", describeOutage(*n.Outage))
+	}
 	for _, p := range n.Problems {
 		printFieldIfSet(a.stdout, "Problem", p.Description)
 	}

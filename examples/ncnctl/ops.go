@@ -38,27 +38,35 @@ func (c *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
 		spec.Role = ncn.AnyRole // the user sees each node's role before confirming
 	}
 	return a.runRequest(ctx, c.jobFlags, spec, func() (jobReview, error) {
-		if !spec.Op.Disrupts() && !c.DryRun {
+		if !spec.Op.Disrupts() && !dropsDebts(spec) && !c.DryRun {
 			return jobReview{spec: spec}, nil
 		}
 		forecast, err := s.NCN.Preflight(ctx, spec)
+		if err == nil && spec.Op.Erases() && !c.DryRun {
+			forecast, err = a.awaitFullForecast(ctx, spec, forecast)
+		}
 		if err != nil {
 			return jobReview{}, err
 		}
 		spec.ExpectedDisks = forecast.ExpectedDisks()
-		return reviewForecast(ctx, s.NCN, spec, forecast, c.DryRun), nil
+		r := reviewForecast(ctx, s.NCN, spec, forecast, c.DryRun)
+		if dropsDebts(spec) {
+			return withDroppedDebts(ctx, s.NCN, r)
+		}
+		return r, nil
 	})
 }
 
 func reviewForecast(ctx context.Context, s *ncn.Site, spec ncn.Spec, forecast *ncn.Forecast, isDryRun bool) jobReview {
-	r := jobReview{spec: spec, forecast: forecast, describe: func(w io.Writer) {
+	r := jobReview{spec: spec, forecast: forecast, refusal: advice.Refusal(forecast)}
+	r.describe = func(w io.Writer) {
 		printForecast(w, s, spec, forecast, isDryRun)
 		if isDryRun {
 			warnOfUnevictablePods(ctx, w, s, spec, forecast)
 		}
-	}}
+	}
 	for _, n := range forecast.Nodes {
-		r.hosts, r.refusal = append(r.hosts, n.Node), cmp.Or(r.refusal, n.Err)
+		r.hosts = append(r.hosts, n.Node)
 	}
 	return r
 }

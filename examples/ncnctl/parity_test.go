@@ -113,6 +113,9 @@ func listRequests() []request {
 			host: worker, before: wiped[:1], verb: ncn.Uncordon, spec: step(ncn.OpUncordon),
 			command: "uncordon", state: ready,
 		}, {
+			host: worker, before: wiped[:1], verb: ncn.Release, spec: step(ncn.OpRelease),
+			command: "release", state: cordoned,
+		}, {
 			host: master, verb: ncn.Backup, spec: step(ncn.OpBackup),
 			route: "POST /ncn/HOST/backup", command: "step backup", state: ready,
 		}, {
@@ -139,6 +142,7 @@ func listRequests() []request {
 				"power-on": {ncn.OpRebuild, "any", ready}, "boot-script": {ncn.OpRebuild, "any", ready},
 				"boot": {"", "any", cordoned}, "host-key": {"", "any", cordoned}, "bmc-cleanup": {"", "any", cordoned},
 				"spend-permit": {"", "any", cordoned}, "final-disarm": {ncn.OpDisarm, "any", cordoned},
+				"release": {"", "any", cordoned},
 			},
 		}, {
 			host: worker, before: installed, verb: ncn.Restore, spec: step(ncn.OpRestore),
@@ -343,7 +347,9 @@ func (t *trial) perform(e entry, r request, faultyStep string) (got effects, ste
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		readsStore := c.Op == fakes.StoreGet || c.Op == fakes.StoreList // a final step does without the permit
-		if c.By.Step != "" && !readsStore && !slices.Contains(steps, c.By.Step) {
+		// A check does without the record of outages.
+		isBeforeCheck := c.Name == "configmaps" && strings.HasPrefix(c.By.Step, "settle-")
+		if c.By.Step != "" && !readsStore && !isBeforeCheck && !slices.Contains(steps, c.By.Step) {
 			steps = append(steps, c.By.Step)
 		}
 		if c.By.Step != "" && c.By.Step == faultyStep {

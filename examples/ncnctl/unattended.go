@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
@@ -34,7 +35,7 @@ type unattendedCmd struct {
 // Help says what each call does.
 func (*unattendedCmd) Help() string {
 	return "For a timer. The command asks for no confirmation, and never erases. A reboot always has a condition; " +
-		"default: reboot-required. Cordoned nodes are left out.\n\n" +
+		"default: reboot-required. Nodes that are cordoned, or that a job holds, are left out.\n\n" +
 		"Each call resumes the last job of this --name if it was interrupted, or else starts a job for the nodes " +
 		"that need one. Outside --window it does nothing, and when the window closes it ends after the running " +
 		"nodes. After a pause, a failure or a cancellation it does nothing, and fails, until you continue the " +
@@ -186,7 +187,7 @@ func (c *unattendedCall) start(ctx context.Context) error {
 		return cmp.Or(c.app.runAndPrintDryRun(ctx, c.jobs, preview, review, time.Hour), leftOut)
 	}
 	schedule, err := job.EstimateSchedule(ctx, preview, time.Minute)
-	if err := cmp.Or(review.refusal, err, c.app.blockedScheduleError(schedule)); err != nil {
+	if err := cmp.Or(review.refusal, err, c.app.blockedScheduleError(schedule), advice.Blocker(forecast)); err != nil {
 		return err
 	}
 	c.app.printJobPreview(c.app.stderr, preview, review)
@@ -216,7 +217,7 @@ func (c *unattendedCall) narrowToNeedyNodes(ctx context.Context) (f *ncn.Forecas
 	if err != nil {
 		return nil, nil, err
 	}
-	if c.spec.Hosts, err = c.withoutCordonedNodes(ctx, hosts); err != nil || len(c.spec.Hosts) == 0 {
+	if c.spec.Hosts, err = c.withoutHeldNodes(ctx, hosts); err != nil || len(c.spec.Hosts) == 0 {
 		return &ncn.Forecast{}, nil, err
 	}
 	c.spec.Role = lifecycle.Role(c.Role)
@@ -250,9 +251,9 @@ func (c *unattendedCall) narrowPolicyToOneNode() {
 	}
 }
 
-// withoutCordonedNodes leaves out the nodes that a person or a job has cordoned. A node that a job
-// has failed on, or has skipped, waits for a person.
-func (c *unattendedCall) withoutCordonedNodes(ctx context.Context, hosts []string) ([]string, error) {
+// withoutHeldNodes leaves out the nodes that a person or a job has cordoned, or that a job holds. A
+// node that a job has failed on, or has skipped, waits for a person.
+func (c *unattendedCall) withoutHeldNodes(ctx context.Context, hosts []string) ([]string, error) {
 	s := c.app.site
 	named, err := s.NCN.Hosts(ctx, hosts...)
 	if err != nil {
@@ -262,11 +263,19 @@ func (c *unattendedCall) withoutCordonedNodes(ctx context.Context, hosts []strin
 	if err != nil {
 		return nil, err
 	}
+	entries, err := s.NCN.Outages(ctx)
+	if err != nil {
+		return nil, err
+	}
 	var rest []string
 	for _, h := range named {
 		at := slices.IndexFunc(outages, func(o lifecycle.Outage) bool { return o.Host == h.Name && o.By != "" })
 		if at >= 0 {
 			printSanitizedLine(c.app.stderr, "left out: %s", outages[at])
+			continue
+		}
+		if e := findHolder(entries, h.Name); e != nil {
+			printSanitizedLine(c.app.stderr, "left out: %s: %s", h.Name, describeOutage(*e))
 			continue
 		}
 		rest = append(rest, h.Name)

@@ -146,7 +146,7 @@ func runServer(ctx context.Context, path string, interrupts lifecycle.Interrupts
 	return context.Cause(ctx)
 }
 
-// withMetricsEndpoint adds /metrics, which everybody may get: the metrics name no node and no job.
+// withMetricsEndpoint adds /metrics, which everybody may get: the metrics name no person.
 func withMetricsEndpoint(next http.Handler, figures prometheus.Collector) http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(figures, collectors.NewGoCollector(),

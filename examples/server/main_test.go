@@ -99,6 +99,9 @@ func TestKilledServerContinuesItsJobs(t *testing.T) {
 	file := filepath.Join(dir, "test.yaml")
 	text = bytes.Replace(text, []byte("127.0.0.1:8080"), []byte("127.0.0.1:0"), 1)
 	require.NoError(t, os.WriteFile(file, text, 0o600))
+	site, err := os.ReadFile(l.SiteFile())
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(l.SiteFile(), fmt.Appendf(site, "limits: {maxUnavailable: %d}\n", nodes/2), 0o600))
 
 	// Until the kill, no job gets beyond the restore of its node.
 	restoring := make(chan string, nodes)

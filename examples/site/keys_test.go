@@ -310,6 +310,11 @@ func TestUpgradeRunsActionsAndChecksInTheirOrder(t *testing.T) {
 		slices.Compact(strings.Fields(string(text))))
 }
 
+func TestLimitsReachTheLibrary(t *testing.T) {
+	s := loadWith(t, startLab(t), "limits: {maxUnavailable: 3, maxPerZone: 2, wait: 1ns}")
+	require.Equal(t, ncn.Limits{MaxUnavailable: 3, MaxPerGroup: 2, OutageDeadline: 1}, s.NCN.Limits)
+}
+
 func TestTimeoutsReachTheLibrary(t *testing.T) {
 	s := loadWith(t, startLab(t),
 		"timeouts: {boot: 1ns, drain: 2ns, capacity: 3ns, services: 4ns, configuration: 5ns, validation: 6ns, "+

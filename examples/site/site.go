@@ -74,6 +74,8 @@ type File struct {
 	Compute     Compute     `json:"compute,omitzero"`
 	HSMNodes    HSMNodes    `json:"hsmNodes,omitempty"` // for ncnctl bootsrv serve --hsm
 
+	Limits OutageLimits `json:"limits,omitzero"`
+
 	Timeouts Timeouts `json:"timeouts,omitzero"`
 	Actions  []Action `json:"actions,omitempty"`
 	Checks   []Check  `json:"checks,omitempty"`
@@ -102,6 +104,17 @@ type Node struct {
 	Role lifecycle.Role `json:"role,omitempty"` // master or worker; not with gateway
 	Addr string         `json:"addr,omitempty"` // for SSH
 	BMC  string         `json:"bmc,omitempty"`
+}
+
+// OutageLimits are the default limits for the outages of all jobs together: see [ncn.Limits].
+type OutageLimits struct {
+	MaxUnavailable int      `json:"maxUnavailable,omitempty"` // Default: 1
+	MaxPerZone     int      `json:"maxPerZone,omitempty"`     // or cabinet. Default: no limit
+	Wait           Duration `json:"wait,omitzero"`            // for a node's turn. Default: 24h
+}
+
+func (l OutageLimits) toNCN() ncn.Limits {
+	return ncn.Limits{MaxUnavailable: l.MaxUnavailable, MaxPerGroup: l.MaxPerZone, OutageDeadline: l.Wait.Duration}
 }
 
 // Duration is a time.Duration written as "300ms".
@@ -274,6 +287,12 @@ func (f *File) validate() error {
 	f.validateProcedure(&wrong)
 	f.validateDatastore(&wrong)
 	f.Notify.validate(&wrong)
+	if l := f.Limits; l.MaxUnavailable < 0 || l.MaxPerZone < 0 || l.Wait.Duration < 0 {
+		wrong.add("limits has a negative value: want a positive one, or none for the default")
+	}
+	if f.isComputeOnly() && f.Limits != (OutageLimits{}) {
+		wrong.add("limits is for management nodes: remove it")
+	}
 	if f.Keep.Duration < 0 {
 		wrong.add("keep is %v: want a time such as 2160h", f.Keep)
 	}
@@ -300,7 +319,6 @@ func (f File) buildSite() (*Site, error) {
 	s.NCN = &ncn.Site{
 		Exec:     s.exec,
 		HostKeys: f.SSH.HostKeys,
-		Kube:     api,
 		// The switches' password, "switch-admin", is needed by one suite of tests.
 		Credentials:  secrets,
 		Journal:      s.Journal,
@@ -308,6 +326,7 @@ func (f File) buildSite() (*Site, error) {
 		Actions:      f.ncnActions(),
 		Checks:       f.ncnChecks(),
 		Timeouts:     f.Timeouts.toNCNTimeouts(),
+		Limits:       f.Limits.toNCN(),
 		SettleTime:   f.Settle.Duration,
 		PollInterval: f.Poll.Duration,
 	}
@@ -315,6 +334,9 @@ func (f File) buildSite() (*Site, error) {
 	s.NCN.ExternalEtcd = f.Datastore == DatastoreExternal
 	if f.Notify != nil {
 		s.NCN.Observer = s.notifyOfEvent
+	}
+	if f.HasKubernetes() {
+		s.NCN.Kube = api
 	}
 	s.configureBackupStore(secrets)
 	if len(f.Etcd) > 0 { // https URLs need the credentials etcdv3.ClientCredential and etcdv3.CACredential

@@ -89,6 +89,7 @@ func TestFieldErrors(t *testing.T) {
 		"vault, token in file": {
 			"poll: 5s", "vault: {url: 'http://v', token: hvs.exampleexampleexampleexample}", "vault.token",
 		},
+		"negative limit":     {"poll: 5s", "limits: {maxPerZone: -1}", "limits has a negative"},
 		"negative timeout":   {"poll: 5s", "timeouts: {drain: -1s}", "timeouts has a negative"},
 		"check, no script":   {"poll: 5s", "checks: [{name: a}]", "give either a script"},
 		"action, no phase":   {"poll: 5s", "actions: [{name: a, applies: always, run: b}]", "unknown phase"},

@@ -190,7 +190,7 @@ func TestPatches(t *testing.T) {
 			`[{"op":"test","path":"/metadata/uid","value":"n-1"},{"op":"add","path":"/metadata/labels/x","value":"y"},{"op":"remove","path":"/metadata/labels/kubernetes.io~1hostname"}]`, func(n *kube.Node) { n.Labels = map[string]string{"x": "y"} },
 		},
 		"what nobody knows": {
-			types.MergePatchType, `{"spec":{"providerID":"x","color":"red"},"status":{"nodeInfo":{"bootID":"other"}}}`,
+			types.MergePatchType, `{"spec":{"externalID":"x","color":"red"},"status":{"nodeInfo":{"bootID":"other"}}}`,
 			func(*kube.Node) {},
 		},
 		"the version it is at": {

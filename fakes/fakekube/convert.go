@@ -61,6 +61,7 @@ func toAPINode(n kube.Node, address string) *corev1.Node {
 		ObjectMeta: toAPIObjectMeta(n.Meta, 0),
 		Spec: corev1.NodeSpec{
 			Unschedulable: n.Unschedulable, PodCIDR: fmt.Sprintf("10.32.%d.0/24", hashName(n.Name)%256),
+			ProviderID: n.ProviderID,
 		},
 		Status: corev1.NodeStatus{
 			Capacity:    newResourceList("64", "528Gi", "200Gi"),
@@ -94,6 +95,9 @@ func toAPINode(n kube.Node, address string) *corev1.Node {
 			LastTransitionTime: metav1.NewTime(c.Since), LastHeartbeatTime: metav1.NewTime(c.Since),
 		})
 	}
+	if n.BootID == "" && n.KubeletVersion == "" { // no kubelet has reported
+		node.Status.Addresses = nil
+	}
 	if n.CordonManager != "" {
 		at := metav1.NewTime(n.CordonedAt)
 		var fields metav1.FieldsV1
@@ -109,7 +113,7 @@ func toAPINode(n kube.Node, address string) *corev1.Node {
 // copyWritableNodeFields copies the fields that the cluster stores from a node that a client wrote.
 func copyWritableNodeFields(node *corev1.Node, n *kube.Node) {
 	n.Labels, n.Annotations, n.Unschedulable = node.Labels, node.Annotations, node.Spec.Unschedulable
-	n.Taints = nil
+	n.ProviderID, n.Taints = node.Spec.ProviderID, nil
 	for _, t := range node.Spec.Taints {
 		n.Taints = append(n.Taints, kube.Taint{Key: t.Key, Value: t.Value, Effect: string(t.Effect)})
 	}

@@ -4,8 +4,10 @@ import (
 	"encoding/json"
 	"net/http"
 
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube"
@@ -30,6 +32,48 @@ func (h *Handler) handleCreate(w http.ResponseWriter, q *request) error {
 	}
 	if err == nil {
 		respondRawJSON(w, http.StatusCreated, q.body)
+	}
+	return err
+}
+
+// handleUpdate replaces an object, and answers with the manifest.
+func (h *Handler) handleUpdate(w http.ResponseWriter, q *request) error {
+	if q.name == "" || q.isDryRun() {
+		return methodNotSupportedError(q)
+	}
+	if _, err := checkContentType(q, mediaJSON); err != nil {
+		return err
+	}
+	if err := h.store.UpdateObject(q.http.Context(), q.objectQuery(), q.body); err != nil {
+		return err
+	}
+	respondRawJSON(w, http.StatusOK, q.body)
+	return nil
+}
+
+// handleNodeCreate creates a node, and ignores its status.
+func (h *Handler) handleNodeCreate(w http.ResponseWriter, q *request) error {
+	if q.name != "" || q.isDryRun() {
+		return methodNotSupportedError(q)
+	}
+	var node corev1.Node
+	if err := q.decodeBody(&node, corev1.SchemeGroupVersion.WithKind("Node")); err != nil {
+		return err
+	}
+	if node.Name == "" {
+		return badRequestError("name is required")
+	}
+	if errs := validateNode(&node); len(errs) > 0 {
+		return apierrors.NewInvalid(schema.GroupKind{Kind: "Node"}, node.Name, errs)
+	}
+	n := kube.Node{Meta: kube.Meta{Name: node.Name}}
+	copyWritableNodeFields(&node, &n)
+	n, err := h.store.CreateNode(q.http.Context(), n, fieldManagerOf(q.http))
+	if lifecycle.KindOf(err) == lifecycle.Conflict {
+		return apierrors.NewAlreadyExists(q.groupResource(), node.Name)
+	}
+	if err == nil {
+		respondJSON(w, http.StatusCreated, toAPINode(n, ""))
 	}
 	return err
 }

@@ -125,9 +125,9 @@ func supportedVerbs(r kubemodel.APIResource) metav1.Verbs {
 	case r.Resource == accessReviewResource.Resource:
 		return metav1.Verbs{"create"}
 	case r.Writable():
-		return metav1.Verbs{"create", "delete", "get", "list", "watch"}
+		return metav1.Verbs{"create", "delete", "get", "list", "update", "watch"}
 	case r.Group == "" && r.Resource == "nodes":
-		return metav1.Verbs{"delete", "get", "list", "patch", "update", "watch"}
+		return metav1.Verbs{"create", "delete", "get", "list", "patch", "update", "watch"}
 	case r.Group == "" && r.Resource == "pods":
 		return metav1.Verbs{"delete", "get", "list", "watch"}
 	}

@@ -22,8 +22,10 @@
 //
 // # Limitations
 //
-// Clients can create and delete Leases, ConfigMaps and Endpoints, from JSON and without a dry run.
-// They can change only the labels, annotations, taints and spec.unschedulable of nodes; other
+// Clients can create, update and delete Leases, ConfigMaps and Endpoints, from JSON and without a
+// dry run. An update needs a resourceVersion, and never creates the object.
+//
+// Clients can change only the labels, annotations, taints and spec.unschedulable of nodes; other
 // changes in a patch are ignored. Nodes and pods can be deleted only one at a time. Fields that the
 // cluster does not have (pod IPs, capacity, host software, requests) get generated values, which
 // are the same each time. Objects in lists have kind and apiVersion. A deletion answers with a

@@ -179,8 +179,12 @@ func (h *Handler) serveResource(w http.ResponseWriter, q *request) error {
 		return h.handleNodePatch(w, q)
 	case q.verb == "update" && node:
 		return h.handleNodeUpdate(w, q)
+	case q.verb == "create" && node:
+		return h.handleNodeCreate(w, q)
 	case q.verb == "create" && q.kind.Writable():
 		return h.handleCreate(w, q)
+	case q.verb == "update" && q.kind.Writable():
+		return h.handleUpdate(w, q)
 	case q.verb == "delete" && slices.Contains(supportedVerbs(q.kind), q.verb):
 		return h.handleDelete(w, q)
 	}

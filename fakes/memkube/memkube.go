@@ -120,4 +120,7 @@ type Workload struct {
 	On              []string         // the nodes of the first pods; the scheduler assigns the others
 	ToleratesCordon bool             // of the pods; always true for a DaemonSet
 	AntiAffinity    bool             // no two of the pods may share a node
+
+	// ToleratesAllTaints is for a DaemonSet. Default: the taints of masters and of conditions.
+	ToleratesAllTaints bool
 }

@@ -115,6 +115,7 @@ func (d *driver) drivePlan(ctx context.Context) error {
 	if !errors.As(cause, &stop) {
 		state, err = d.runFinallyAndRecordEnd(ctx, cause)
 	}
+	d.leaveReservation(ctx, state)
 	if released := d.releaseLease(ctx); released != nil && err == nil {
 		err = released
 	}
@@ -154,7 +155,11 @@ func (d *driver) runSteps(ctx context.Context) error {
 			// failed before a crash
 			return &lifecycle.Error{Step: s.ID, Kind: r.Kind, Err: r.Err()}
 		}
-		if err := cmp.Or(d.SafePoint(ctx), d.divergence.checkNotReached(i)); err != nil {
+		err := cmp.Or(d.SafePoint(ctx), d.divergence.checkNotReached(i))
+		if err == nil {
+			err = d.enterReservation(ctx, s)
+		}
+		if err != nil {
 			var stop stopError
 			if d.intents[s.ID] && !errors.As(err, &stop) {
 				return d.recordInterruptedStepOutcome(ctx, s, err)
@@ -215,9 +220,7 @@ func (d *driver) runStep(ctx context.Context, s lifecycle.Step) error {
 	d.stepMessage.Store(stepMessage{})
 	var outcome lifecycle.Outcome
 	err := guard.Call("the step", func() (err error) {
-		blockers := NewBlockers(func(text string) error {
-			return d.appendRecord(ctx, journal.Record{Type: journal.RecordWait, Message: text})
-		})
+		blockers := d.newBlockers(ctx)
 		defer blockers.Close()
 		outcome, err = d.attemptAndRecover(blockers.Attach(ctx), s)
 		return err
@@ -250,6 +253,12 @@ func (d *driver) runStep(ctx context.Context, s lifecycle.Step) error {
 		return &lifecycle.Error{Step: s.ID, Kind: rec.Kind, Err: err}
 	}
 	return nil
+}
+
+func (d *driver) newBlockers(ctx context.Context) *Blockers {
+	return NewBlockers(func(text string) error {
+		return d.appendRecord(ctx, journal.Record{Type: journal.RecordWait, Message: text})
+	})
 }
 
 func (d *driver) recordResult(ctx context.Context, s lifecycle.Step, rec journal.Record) error {

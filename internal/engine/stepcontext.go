@@ -15,7 +15,10 @@ func (d *driver) CheckLease(ctx context.Context) error {
 	if err != nil && lifecycle.KindOf(err) != lifecycle.Conflict && ctx.Err() == nil {
 		d.journalUnreachable.Store(true)
 	}
-	return err
+	if err != nil || d.plan.Reservation == nil {
+		return err
+	}
+	return d.plan.Reservation.Check(ctx)
 }
 
 func (d *driver) StepBegan(step string) bool { return d.begun[step] }
@@ -39,3 +42,6 @@ type stepMessage struct {
 	text      string
 	isWarning bool
 }
+
+// Plan tells package fakes the plan of a caller, whichever journal has its run.
+func (d *driver) Plan() *lifecycle.Plan { return d.plan }

@@ -42,6 +42,9 @@ type Effects interface {
 // InterruptKey is the key of the func() error behind CheckInterrupt.
 type InterruptKey struct{}
 
+// BesideStep replaces that function in a goroutine that runs beside its step.
+type BesideStep struct{}
+
 // CheckInterrupt is for the polls of any wait. The result is that of a safe point while the step of
 // ctx only reads, and nil anywhere else, or once ctx has ended the wait.
 func CheckInterrupt(ctx context.Context) error {
@@ -70,4 +73,12 @@ type BlockersKey struct{}
 type Blockers interface {
 	Set(wait, text string)
 	End(wait string)
+}
+
+// OutsideRun hides the run of ctx, for a goroutine that outlives its step.
+func OutsideRun(ctx context.Context) context.Context {
+	for _, key := range []any{DriverKey{}, ExecutionKey{}, EffectsKey{}, InterruptKey{}, BlockersKey{}} {
+		ctx = context.WithValue(ctx, key, nil)
+	}
+	return ctx
 }

@@ -22,7 +22,7 @@ func (d *driver) newBlockers(ctx context.Context, host string) *engine.Blockers 
 
 // needsDriver reports whether the reason depends on more than the journal and the time.
 func (b BlockReason) needsDriver() bool {
-	return slices.Contains([]string{"out-unknown", "health", "unavailable", "out", "driver"}, b.Rule)
+	return slices.Contains([]string{"out-unknown", "health", "unavailable", "out", "reserved", "driver"}, b.Rule)
 }
 
 // recordBlockReasons records the reasons that other processes cannot derive.

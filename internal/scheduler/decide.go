@@ -90,7 +90,7 @@ type Decision struct {
 type BlockReason struct {
 	// Rule is the rule that blocks: "halted", "paused", "out-unknown", "not-before", "window",
 	// "canary", "wave", "soak", "health", "max-concurrent", "unavailable", "per-group", "serial",
-	// "held", "out" or "driver".
+	// "held", "out", "reserved" or "driver".
 	Rule    string
 	Current int       // for "max-concurrent" and "unavailable": the current number
 	Limit   int       // for "max-concurrent" and "unavailable": the limit
@@ -574,7 +574,7 @@ func (r *decider) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 			grouped++
 			most = r.groupWidth[group]
 			inGroup.addName(h.Host)
-		case i < r.end && unavailable+more > r.maxUnavailable: // AfterJob takes no host out
+		case i < r.end && more > 0 && unavailable+more > r.maxUnavailable: // AfterJob takes no host out
 			limited++
 		default:
 			d.Start = append(d.Start, h.Host)

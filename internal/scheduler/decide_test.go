@@ -441,10 +441,7 @@ func (w *rolloutModel) findCurrentGroup(s *modelSummary) {
 
 // ruleBlockingHost returns the rule that forbids the start of a waiting host, or "".
 func (w *rolloutModel) ruleBlockingHost(s *modelSummary, i int) string {
-	f, more := &w.hosts[i], 1
-	if f.out {
-		more = 0 // it counts already
-	}
+	f := &w.hosts[i]
 	limit := expectedHostCount(w.policy.MaxUnavailable, len(w.hosts), max(1, w.policy.MaxConcurrent))
 	switch {
 	case !w.isWaveOpen(s, w.waves[i]):
@@ -455,7 +452,7 @@ func (w *rolloutModel) ruleBlockingHost(s *modelSummary, i int) string {
 		return "windows"
 	case s.running >= max(1, w.policy.MaxConcurrent):
 		return "max-concurrent"
-	case s.unavailable+more > limit:
+	case !f.out && s.unavailable >= limit:
 		return fmt.Sprintf("max unavailable: %d are, %d may be", s.unavailable, limit)
 	case w.policy.MaxPerGroup > 0 && s.inGroup[f.group] >= w.policy.MaxPerGroup:
 		return "per group"

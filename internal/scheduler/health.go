@@ -16,7 +16,7 @@ func (d *driver) pollHealthGate(ctx context.Context, reasons []BlockReason) bool
 	if since := d.Now().Sub(d.healthAt); since >= 0 && since < d.pollInterval() {
 		return false
 	}
-	hasAnswered, err := d.callHealth(ctx, reasons)
+	hasAnswered, err := d.callSlowHook(ctx, "Health", reasons, d.rollout.Health)
 	if d.state.Unhealthy == "" {
 		d.state.GateSince = d.Now()
 	}
@@ -34,14 +34,16 @@ func (d *driver) pollHealthGate(ctx context.Context, reasons []BlockReason) bool
 	return changed
 }
 
-// callHealth shows the reasons while Health runs, and ends the call at a stop or a request.
-func (d *driver) callHealth(ctx context.Context, reasons []BlockReason) (hasAnswered bool, err error) {
+// callSlowHook shows the reasons while a hook runs, and ends the call at a stop or a request.
+func (d *driver) callSlowHook(
+	ctx context.Context, name string, reasons []BlockReason, hook func(context.Context) error,
+) (hasAnswered bool, err error) {
 	var caller sync.WaitGroup
 	defer caller.Wait()
 	call, cancel := context.WithCancel(ctx)
 	defer cancel()
 	answer := make(chan error, 1)
-	caller.Go(func() { answer <- guard.Call("Health", func() error { return d.rollout.Health(call) }) })
+	caller.Go(func() { answer <- guard.Call(name, func() error { return hook(call) }) })
 
 	ticker := time.NewTicker(d.pollInterval())
 	defer ticker.Stop()

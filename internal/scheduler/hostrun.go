@@ -34,6 +34,7 @@ type hostRun struct {
 	rev     int64    // the last record of the run when the rollout started the host
 	isBegun bool     // the run is open, and must end
 	journal *hostJournal
+	turn    turn // zero for a host that is resumed
 
 	blockers *engine.Blockers // of the host, outside the steps of its run
 }
@@ -54,9 +55,13 @@ func (d *driver) launchHostRun(ctx context.Context, i int, resume bool) {
 		d: d, name: host.Host, id: host.Run, earlier: host.EarlierRuns, rev: host.rev,
 		journal: &hostJournal{Journal: d.Journal, rollout: d.lease},
 	}
+	if d.turn.host == h.name {
+		h.turn, d.turn = d.turn, turn{}
+	}
 	d.running[i] = h
 	go func() {
 		err, open := h.driveToEnd(ctx, resume)
+		d.unreserve(ctx, h.turn)
 		d.results <- h.attachRun(ctx, hostResult{host: i, err: err, open: open})
 	}()
 }

@@ -88,7 +88,7 @@ func (h *hostRun) readRequests(ctx context.Context) (engine.JobRequests, error) 
 	return h.d.requests.read(ctx, h.name)
 }
 
-// checkMayStart returns an error if a request forbids to begin or to reopen the host's run.
+// checkMayStart returns an error if a request or Reserve forbids to begin or to reopen the run.
 func (h *hostRun) checkMayStart(ctx context.Context) error {
 	asked, err := h.readRequests(ctx)
 	if len(asked.Cancels) > 0 {
@@ -100,7 +100,7 @@ func (h *hostRun) checkMayStart(ctx context.Context) error {
 	case err != nil || asked.Stopped != nil:
 		return &lifecycle.StateError{Run: h.id, State: lifecycle.StateOpen, Err: cmp.Or(err, asked.Stopped)}
 	}
-	return nil
+	return lifecycle.Wrap(h.turn.refusal, h.name)
 }
 
 func (h *hostRun) isWindingDown(ctx context.Context) bool {

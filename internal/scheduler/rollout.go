@@ -66,6 +66,9 @@ func (r *Rollout) Run(ctx context.Context, opts ...lifecycle.Option) error {
 	if r.Plan == nil {
 		return lifecycle.Invalid.Errorf("Rollout.Plan is nil: set the function that plans a host")
 	}
+	if (r.Reserve == nil) != (r.Unreserve == nil) {
+		return lifecycle.Invalid.Errorf("the rollout has only one of Reserve and Unreserve: set both or neither")
+	}
 	d := r.newDriver(opts)
 	switch _, err := d.Journal.Records(ctx, r.ID); {
 	case err == nil:
@@ -202,6 +205,8 @@ type driver struct {
 	blockers        *engine.Blockers // of the rollout itself
 	lastBlockReason string           // the last reported reason why nothing is started
 	healthAt        time.Time        // the last call of Health
+	submitter       string
+	turn            turn // of the host that would start next
 }
 
 // createRollout records a new rollout.
@@ -285,6 +290,7 @@ func (d *driver) replayRecords(records []journal.Record) error {
 	s := a.initialState()
 	s.replayRecords(records)
 	d.oldRequests = countRequestsBeforeRetry(records)
+	d.submitter = records[0].Actor
 	for _, rec := range records {
 		d.isConfirmed = rec.Type == journal.RecordIntent || d.isConfirmed && rec.Type != journal.RecordRetry
 	}
@@ -354,6 +360,7 @@ func (d *driver) driveRollout(ctx context.Context) error {
 func (d *driver) runHosts(ctx context.Context) (lifecycle.State, error) {
 	d.blockers = d.newBlockers(ctx, "")
 	defer d.blockers.Close()
+	defer d.giveUpTurn(ctx)
 	state := lifecycle.StateOpen
 	for state == lifecycle.StateOpen && d.stopCause == nil {
 		state = d.decideAndWait(ctx)
@@ -396,6 +403,7 @@ func (d *driver) describeHostsLeftBehind(ctx context.Context) string {
 func (d *driver) decideAndWait(ctx context.Context) lifecycle.State {
 	d.pollControlRequests(ctx)
 	if why := d.windDownCause(); why != nil && d.stopCause == nil {
+		d.giveUpTurn(ctx)
 		d.windDown(ctx, why)
 		return lifecycle.StateOpen
 	}
@@ -414,6 +422,9 @@ func (d *driver) decideAndWait(ctx context.Context) lifecycle.State {
 			d.pollControlRequests(ctx) // Unavailable may have taken long
 			outIsFresh = true
 			continue
+		}
+		if isCurrent := d.reserveNextHost(ctx, &next); !isCurrent {
+			return lifecycle.StateOpen
 		}
 		again = d.applyDecision(ctx, next)
 	}

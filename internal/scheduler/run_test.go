@@ -70,6 +70,8 @@ func TestRolloutRefuses(t *testing.T) {
 		"a host unnamed": {Plan: plan, Hosts: []string{""}},
 		"no file name":   {Plan: plan, Hosts: []string{"a/b"}},
 		"negative":       {Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{MaxConcurrent: -1}},
+		"only Reserve":   {Plan: plan, Hosts: hostNames(1), Reserve: new(reserver).reserve},
+		"only Unreserve": {Plan: plan, Hosts: hostNames(1), Unreserve: new(reserver).unreserve},
 		"too much": {
 			Plan: plan, Hosts: hostNames(1),
 			Policy: rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Percent: 101}},

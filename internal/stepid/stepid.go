@@ -5,11 +5,11 @@ package stepid
 
 // Before the outage.
 const (
-	Lock       = "lock"
 	BMCCheck   = "bmc-check"
 	BMCRecheck = "bmc-recheck"
 	Drain      = "drain"
 	SafeToStop = "safe-to-stop"
+	Taint      = "taint"
 	Backup     = "backup"
 	Permit     = "permit"
 )
@@ -36,6 +36,8 @@ const (
 
 // The return.
 const (
+	Disarm      = "disarm"
+	Untaint     = "untaint"
 	Rejoin      = "rejoin"
 	WaitHealthy = "wait-healthy"
 	Healthy     = CheckPrefix + "healthy"
@@ -66,6 +68,7 @@ const (
 	FinalDisarm  = "final-disarm"
 	FinalPowerOn = "final-power-on"
 	BMCCleanup   = "bmc-cleanup"
+	Release      = "release"
 )
 
 // Prefixes, which the name of an action or a check follows.

@@ -1,8 +1,13 @@
 package workload
 
 import (
+	"bytes"
+	"compress/gzip"
 	"context"
+	"encoding/json"
 	"errors"
+	"io"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -51,7 +56,8 @@ func (c podCensus) readBaseline(ctx context.Context) (b Baseline, err error) {
 	if err != nil && !errors.Is(err, lifecycle.NotFound) {
 		return b, err
 	}
-	b.IsComplete, _ = node.Ready()
+	isUp, _ := node.Ready()
+	b.IsComplete = isUp && !HasUnprovenTaint(node)
 	b.Workloads, err = c.readWorkloads(ctx)
 	return b, err
 }
@@ -88,26 +94,20 @@ func (b Baseline) CheckEvicted(ctx context.Context, api kube.API, node string) e
 }
 
 // CheckDaemonSets is [Check] for the DaemonSets. Unless the baseline is complete, each DaemonSet
-// that works on another node must work on this one.
+// that works on another node, and selects this one, must work here.
 func (b Baseline) CheckDaemonSets(ctx context.Context, api kube.API, node string) error {
+	census := newPodCensus(api, node)
 	known := slices.DeleteFunc(slices.Clone(b.Workloads), func(w Workload) bool { return !w.IsDaemonSet() })
-	if err := Check(ctx, api, node, known); err != nil || b.IsComplete {
+	err := Check(ctx, api, node, known)
+	if err == nil && !b.IsComplete {
+		err = census.checkAllDaemonSets(ctx)
+	}
+	if lifecycle.KindOf(err) != lifecycle.Precondition {
 		return err
 	}
-	census := newPodCensus(api, node)
-	pods, err := census.listLivePods(ctx, kube.PodQuery{Node: node})
-	for _, pod := range pods {
-		w := ownerOf(pod)
-		if !w.IsDaemonSet() || isReady(pod) {
-			continue
-		}
-		others, err := census.listLivePods(ctx, kube.PodQuery{Namespace: w.Namespace})
-		if err != nil {
-			return err
-		}
-		if slices.ContainsFunc(others, func(p kube.Pod) bool { return w.owns(p) && isReady(p) }) {
-			return lifecycle.Precondition.Errorf("%s works on other nodes, and %s is not ready", w, pod.Name)
-		}
+	if now, _ := census.readNode(ctx); HasUnprovenTaint(now) { // only for the advice
+		return lifecycle.Precondition.Errorf("%w; the taint %s keeps new pods away: continue the node's job, "+
+			"or release the node", err, UnprovenTaint)
 	}
 	return err
 }
@@ -137,4 +137,30 @@ func (b Baseline) CheckStaticPods(ctx context.Context, api kube.API, node string
 		return lifecycle.Precondition.Errorf("%s", strings.Join(faults, "; "))
 	}
 	return nil
+}
+
+// Pack returns the baseline as compressed JSON, or nil for the zero Baseline. The record of outages
+// has 1 MiB for all nodes.
+func (b Baseline) Pack() []byte {
+	if reflect.ValueOf(b).IsZero() {
+		return nil
+	}
+	var packed bytes.Buffer
+	w := gzip.NewWriter(&packed)
+	_ = json.NewEncoder(w).Encode(b) // plain data, written to memory
+	_ = w.Close()
+	return packed.Bytes()
+}
+
+// Unpack is the inverse of Pack.
+func Unpack(packed []byte) (b Baseline, err error) {
+	const maxSize = 16 << 20
+	if len(packed) == 0 {
+		return b, nil
+	}
+	r, err := gzip.NewReader(bytes.NewReader(packed))
+	if err == nil {
+		err = json.NewDecoder(io.LimitReader(r, maxSize)).Decode(&b)
+	}
+	return b, err
 }

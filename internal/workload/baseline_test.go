@@ -54,3 +54,20 @@ func TestResidentPodsThatCount(t *testing.T) {
 		require.Equal(t, tt.isBack, err == nil, "%s: %v", name, err)
 	}
 }
+
+func TestPackedBaselineIsRestored(t *testing.T) {
+	require.Nil(t, workload.Baseline{}.Pack())
+	busy := workload.Baseline{
+		Workloads:  []workload.Workload{{Kind: "StatefulSet", Name: "db", Labels: map[string]string{"app": "db"}}},
+		StaticPods: []string{"kube-system/etcd"}, PodsCannotMove: true,
+	}
+	for _, want := range []workload.Baseline{{}, {IsComplete: true}, busy} {
+		got, err := workload.Unpack(want.Pack())
+		require.NoError(t, err)
+		require.Equal(t, want, got)
+	}
+	for _, damaged := range [][]byte{[]byte("{}"), busy.Pack()[:40]} {
+		_, err := workload.Unpack(damaged)
+		require.Error(t, err)
+	}
+}

@@ -96,9 +96,10 @@ func TestEachExcuseForAMissingPodNeedsItsEvidence(t *testing.T) {
 		{"a deleted Node excuses nothing", db + "StatefulSet/db@deleted", db + pending, nil, lacks},
 
 		{"a DaemonSet had a pod more", csi + csi, csi, wantsOne(""), ""},
-		{"a DaemonSet is complete elsewhere", csi, "", wantsOne(`,"numberReady":1`), ""},
+		{"a DaemonSet has left the node", csi, "", says(`{"spec":{"template":{"spec":{"nodeName":"b"}}}}`), ""},
+		{"a status omits the tainted node", csi, "", wantsOne(`,"numberReady":1`), lacks},
 		{"a stale status counts the pod as ready", csi, "DaemonSet/csi@a!", wantsOne(`,"numberReady":1`), lacks},
-		{"a DaemonSet is scheduled elsewhere", csi, "DaemonSet/csi@b! " + db, scheduled, ""},
+		{"a DaemonSet is scheduled elsewhere", csi, "DaemonSet/csi@b! " + db, scheduled, lacks},
 		{"a stale status counts the pod as scheduled", csi, "", scheduled, lacks},
 		{"a DaemonSet has no counts", csi, "DaemonSet/csi@b", wantsOne(""), lacks},
 		{"a DaemonSet has no size", csi, "", says(`{"status":{"numberReady":1}}`), lacks},

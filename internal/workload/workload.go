@@ -273,34 +273,20 @@ func (c podCensus) readSize(ctx context.Context, w Workload, existing int) (int,
 	if found[0].UID != w.UID || !found[0].Deleting.IsZero() {
 		return 0, nil
 	}
-	var body struct {
-		Spec   struct{ Replicas *int }
-		Status struct{ DesiredNumberScheduled, CurrentNumberScheduled, NumberReady *int }
+	if w.IsDaemonSet() {
+		if isWanted, err := c.isSelectedBy(ctx, found[0]); err != nil || isWanted {
+			return w.Ready, err
+		}
+		return existing, nil
 	}
+	var body struct{ Spec struct{ Replicas *int } }
 	if err := json.Unmarshal(found[0].JSON, &body); err != nil {
 		return 0, lifecycle.Internal.Errorf("%w", err)
 	}
-	desired := body.Status.DesiredNumberScheduled
-	isAll := func(count *int) bool { return desired != nil && count != nil && *count >= *desired }
-	switch {
-	case body.Spec.Replicas != nil:
-		return *body.Spec.Replicas, nil
-	case isAll(body.Status.NumberReady): // the DaemonSet lacks no pod on any node
-		return existing, nil
-	case isAll(body.Status.CurrentNumberScheduled) && existing == 0:
-		if hasLeft, err := c.areAllPodsElsewhere(ctx, w, *desired); err != nil || hasLeft {
-			return 0, err
-		}
+	if body.Spec.Replicas == nil {
+		return w.Ready, nil
 	}
-	return w.Ready, nil
-}
-
-// areAllPodsElsewhere reports whether a DaemonSet has the desired number of pods on other nodes,
-// ready or not. A pod that is not scheduled may be meant for this node.
-func (c podCensus) areAllPodsElsewhere(ctx context.Context, w Workload, desired int) (bool, error) {
-	pods, err := c.listLivePods(ctx, kube.PodQuery{Namespace: w.Namespace})
-	mayBeHere := func(p kube.Pod) bool { return w.owns(p) && (p.Node == "" || p.Node == c.node) }
-	return countPods(pods, w.owns) >= desired && !slices.ContainsFunc(pods, mayBeHere), err
+	return *body.Spec.Replicas, nil
 }
 
 func countPods(pods []kube.Pod, matches func(kube.Pod) bool) (count int) {

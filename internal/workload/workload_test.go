@@ -31,6 +31,9 @@ func (c stillCluster) Node(_ context.Context, name string) (kube.Node, error) {
 }
 
 func (c stillCluster) Objects(_ context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
+	if q.Name == "" {
+		return nil, nil
+	}
 	if c.owners[q.Name] == "" {
 		return nil, lifecycle.NotFound
 	}
@@ -65,6 +68,7 @@ func TestWorkIsBackOnlyWithItsPods(t *testing.T) {
 		two  = `{"spec":{"replicas":2}}`
 		// currentNumberScheduled also counts a pod that is still pending for its node.
 		oneUnready = `{"status":{"desiredNumberScheduled":2,"currentNumberScheduled":2,"numberReady":1}}`
+		hasLeft    = `{"spec":{"template":{"spec":{"nodeSelector":{"pool":"other"}}}}}`
 		oneMissing = `{"status":{"desiredNumberScheduled":2,"currentNumberScheduled":1,"numberReady":1}}`
 	)
 	for name, tt := range map[string]struct {
@@ -108,7 +112,7 @@ func TestWorkIsBackOnlyWithItsPods(t *testing.T) {
 		},
 		"a DaemonSet has left the node, and another node is dead": {
 			before: "DaemonSet/csi@a", after: "DaemonSet/csi@b DaemonSet/csi@c!",
-			owner: "csi", size: oneUnready, isBack: true,
+			owner: "csi", size: hasLeft, isBack: true,
 		},
 		"the pod of a DaemonSet is pending": {
 			before: "DaemonSet/csi@a", after: "DaemonSet/csi@b DaemonSet/csi@!", owner: "csi", size: oneUnready,

@@ -15,8 +15,9 @@ type Policy struct {
 	MaxConcurrent int `json:"maxConcurrent,omitempty"`
 	// MaxUnavailable limits the number of unavailable hosts: the running hosts, and those that
 	// [Rollout.Unavailable] returns, even if they do not belong to this rollout. A host that is
-	// both counts once. A percentage refers to the rollout's hosts. Rollouts reserve nothing:
-	// several that decide at the same time can exceed the limit together.
+	// both counts once. A percentage refers to the rollout's hosts. A host that is unavailable
+	// already may start beyond the limit. Several rollouts share the limit only through
+	// [Rollout.Reserve], as those of package ncn do.
 	//
 	// Default: MaxConcurrent, so that hosts that others took out of service reduce the number that
 	// the rollout runs at once. With the default, a host that has failed and was then skipped does
@@ -49,8 +50,8 @@ type Policy struct {
 	// HealthDeadline limits the wait for [Rollout.Health] between two waves, from its first
 	// failure on; after that the rollout halts. Default: [DefaultHealthDeadline].
 	HealthDeadline time.Duration `json:"healthDeadline,omitempty"`
-	// OutageDeadline limits how long outages from [Rollout.Unavailable] can block every host; after
-	// that the rollout halts. Default: [DefaultOutageDeadline].
+	// OutageDeadline limits how long [Rollout.Unavailable] or [Rollout.Reserve] can block every
+	// host; after that the rollout halts. Default: [DefaultOutageDeadline].
 	OutageDeadline time.Duration `json:"outageDeadline,omitempty"`
 }
 

@@ -29,7 +29,7 @@ func IsJobPhase(host string) bool { return host == BeforeJob || host == AfterJob
 // host, the job waits, and tells its observers the ID of that run.
 //
 // Hosts, Plan and Planner are required. The functions are called concurrently, except Unavailable,
-// Health, Admit and Conclude, which are called one at a time.
+// Reserve, Health, Admit and Conclude, which are called one at a time.
 type Rollout struct {
 	// ReadOnly declares that the hosts' plans only read, so that the rollout claims no host.
 	// A plan that writes still locks its host.
@@ -75,6 +75,19 @@ type Rollout struct {
 	// every poll unless the rollout is full, paused or waiting for its start time. While
 	// Unavailable fails, no host is started. Default: all hosts are available.
 	Unavailable func(ctx context.Context) ([]lifecycle.Outage, error)
+	// Reserve is called for the host that would start next, once at each poll, until blocker is "".
+	// A blocker tells for whom the host waits, and counts for [Policy].OutageDeadline. An error
+	// refuses the host. Only a stop or a request ends the context. Unreserve follows when the
+	// host's run has stopped, or the host is no longer the next; its context may have ended. A run
+	// that is resumed relies on its [lifecycle.Plan].Reservation alone. Set both functions or
+	// neither. Default: nothing is reserved.
+	Reserve   func(ctx context.Context, t Turn) (blocker string, err error)
+	Unreserve func(ctx context.Context, host string)
+
+	// Skipped is called by the process in which a person has skipped a host, after the journal has
+	// recorded that. Optional.
+	Skipped func(ctx context.Context, host string)
+
 	// Health returns nil when the next wave may begin. Health is called between waves, at every
 	// poll. Only a stop or a request ends its context, so Health must limit each of its checks.
 	// Default: no health check.
@@ -91,6 +104,16 @@ type Rollout struct {
 	// PollInterval is the polling interval for Unavailable, Health and the journal's requests.
 	// Default: [DefaultPollInterval].
 	PollInterval time.Duration
+}
+
+// Turn is the input of [Rollout.Reserve].
+type Turn struct {
+	Host  string
+	Runs  []string // IDs of the host's earlier runs, oldest first; a run may not exist
+	Actor string   // who has submitted the job
+	// Unavailable are the hosts of [Rollout.Unavailable] that the policy counts, and that do not
+	// run.
+	Unavailable []string
 }
 
 // Progress is the state of a rollout, as [Rollout.Admit] and [Rollout.Conclude] see it. Hosts is

@@ -6,7 +6,7 @@ rules:
   # drain, cordon, remove, rejoin
   - apiGroups: [""]
     resources: [nodes]
-    verbs: [get, list, patch, delete]
+    verbs: [get, list, create, patch, delete]
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch, delete]
@@ -20,7 +20,11 @@ rules:
   - apiGroups: [apps]
     resources: [daemonsets, replicasets, statefulsets]
     verbs: [get]
-  # checks before and after a rebuild
+  # whether kured runs
+  - apiGroups: [apps]
+    resources: [daemonsets]
+    verbs: [list]
+  # checks before and after a rebuild, and the record of outages
   - apiGroups: [""]
     resources: [configmaps, endpoints]
     verbs: [get]
@@ -40,10 +44,10 @@ rules:
   - apiGroups: [storage.k8s.io]
     resources: [volumeattachments]
     verbs: [list]
-  # heartbeats in kube-node-lease, locks in kube-system
+  # heartbeats in kube-node-lease
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
-    verbs: [get, create, delete]
+    verbs: [get]
 ---
 # Switchovers of Postgres leaders. Bind this role with a RoleBinding in each namespace that has a
 # Postgres cluster, and never cluster-wide: it permits replacing any ConfigMap and Endpoints.
@@ -55,3 +59,19 @@ rules:
   - apiGroups: [""]
     resources: [configmaps, endpoints]
     verbs: [create, delete]
+---
+# The record of outages. Bind this role with a RoleBinding in kube-system.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: lifecycle-outages
+  namespace: kube-system
+rules:
+  # RBAC cannot limit create to a name
+  - apiGroups: [""]
+    resources: [configmaps]
+    verbs: [create]
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [lifecycle-outages]
+    verbs: [update]

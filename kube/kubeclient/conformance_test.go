@@ -54,7 +54,7 @@ func rolePermissions(t *testing.T, n int) (all []string) {
 	t.Helper()
 	var role rbacv1.ClusterRole
 	require.NoError(t, yaml.Unmarshal([]byte(strings.Split(kubeclient.ClusterRoleYAML(), "---")[n]), &role))
-	require.Equal(t, "ClusterRole", role.Kind)
+	require.Equal(t, map[string]string{"": "ClusterRole", "kube-system": "Role"}[role.Namespace], role.Kind)
 	require.Equal(t, rbacv1.SchemeGroupVersion.String(), role.APIVersion)
 	for _, rule := range role.Rules {
 		for _, group := range rule.APIGroups {
@@ -72,18 +72,22 @@ func rolePermissions(t *testing.T, n int) (all []string) {
 // Package kube works with exactly the rights of the cluster role, and uses each of them.
 func TestClusterRole(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		granted := rolePermissions(t, 0)
+		granted, ofRecord := rolePermissions(t, 0), rolePermissions(t, 2)
 		var mu sync.Mutex
 		used, lacking := map[string]bool{}, map[string]bool{}
 		world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
 		s := startAPIServer(t,
-			fakekube.Config{Cluster: world, Allow: func(verb, group, resource, subresource, _ string) bool {
+			fakekube.Config{Cluster: world, Allow: func(verb, group, resource, subresource, namespace string) bool {
 				if subresource != "" {
 					resource += "/" + subresource
 				}
 				mu.Lock()
 				defer mu.Unlock()
 				r := formatPermission(verb, group, resource)
+				isOfSuite := namespace == "kubetest" && resource == "configmaps"
+				if isOfSuite || namespace == "kube-system" && slices.Contains(ofRecord, r) {
+					return true
+				}
 				if !slices.Contains(granted, r) {
 					lacking[r] = true
 					return false
@@ -170,9 +174,11 @@ func readNodeState(t *testing.T, world *fakes.Cluster, c kube.API) {
 	require.WithinDuration(t, time.Now(), beat, time.Minute)
 }
 
-func TestPostgresRole(t *testing.T) {
+func TestNamespacedRoles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		everywhere, local := rolePermissions(t, 0), rolePermissions(t, 1)
+		everywhere := rolePermissions(t, 0)
+		local := map[string][]string{"services": rolePermissions(t, 1), "kube-system": rolePermissions(t, 2)}
+		require.Equal(t, []string{"create /configmaps", "update /configmaps"}, local["kube-system"])
 		world := fakes.NewCluster(t, fakes.Layout{Workers: 3, Pace: 100})
 		c := startAPIServer(t,
 			fakekube.Config{Cluster: world, Allow: func(verb, group, resource, subresource, namespace string) bool {
@@ -180,7 +186,7 @@ func TestPostgresRole(t *testing.T) {
 					resource += "/" + subresource
 				}
 				r := formatPermission(verb, group, resource)
-				return slices.Contains(everywhere, r) || namespace == "services" && slices.Contains(local, r)
+				return slices.Contains(everywhere, r) || slices.Contains(local[namespace], r)
 			}}).newClient(t)
 		leaderNode := func() string {
 			list, err := c.Pods(t.Context(), kube.PodQuery{Labels: "spilo-role=master"})
@@ -194,7 +200,9 @@ func TestPostgresRole(t *testing.T) {
 			require.NoError(t, ncn.Reboot(t.Context(), site.Host(from)))
 			require.NotEqual(t, from, leaderNode())
 		}
-		requests := slices.DeleteFunc(world.Calls(), func(c fakes.Call) bool { return c.Op != fakes.KubeCreateObject })
+		requests := slices.DeleteFunc(world.Calls(), func(c fakes.Call) bool {
+			return c.Op != fakes.KubeCreateObject || !strings.HasPrefix(c.Detail, "services/")
+		})
 		require.Len(t, requests, 2)
 	})
 }

@@ -36,7 +36,7 @@ func convertMeta(m metav1.ObjectMeta) kube.Meta {
 
 func convertNode(n corev1.Node) kube.Node {
 	out := kube.Node{
-		Meta: convertMeta(n.ObjectMeta), Unschedulable: n.Spec.Unschedulable,
+		Meta: convertMeta(n.ObjectMeta), Unschedulable: n.Spec.Unschedulable, ProviderID: n.Spec.ProviderID,
 		BootID: n.Status.NodeInfo.BootID, KubeletVersion: n.Status.NodeInfo.KubeletVersion,
 	}
 	for _, kind := range []corev1.NodeAddressType{corev1.NodeInternalIP, corev1.NodeExternalIP} {

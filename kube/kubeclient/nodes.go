@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/ncnkit/lifecycle/kube"
 )
@@ -37,4 +38,23 @@ func (c *client) Nodes(ctx context.Context) ([]kube.Node, error) {
 	}
 	slices.SortFunc(all, func(a, b kube.Node) int { return cmp.Compare(a.Name, b.Name) })
 	return all, nil
+}
+
+// CreateNode creates a Node without a status. Conflict: the name is taken.
+func (c *client) CreateNode(ctx context.Context, n kube.Node) error {
+	if _, err := nodePath(n.Name); err != nil {
+		return invalidError(n.Name, "%w", err)
+	}
+	body := map[string]any{
+		"apiVersion": "v1", "kind": "Node",
+		"metadata": metav1.ObjectMeta{Name: n.Name, Labels: n.Labels, Annotations: n.Annotations},
+		"spec": corev1.NodeSpec{
+			Unschedulable: n.Unschedulable, Taints: toAPITaints(n.Taints), ProviderID: n.ProviderID,
+		},
+	}
+	return c.doRequest(ctx, request{
+		host: n.Name, action: "create node " + n.Name,
+		method: http.MethodPost, path: "/api/v1/nodes", body: body,
+		params: map[string]string{"fieldManager": kube.FieldManager},
+	}, nil)
 }

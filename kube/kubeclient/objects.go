@@ -53,6 +53,26 @@ func (c *client) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest 
 	}, nil)
 }
 
+// UpdateObject replaces an object that still has the resourceVersion of the JSON manifest.
+func (c *client) UpdateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
+	p, err := resourceRef{
+		group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource, name: q.Name,
+	}.urlPath()
+	if err != nil {
+		return invalidError("", "%w", err)
+	}
+	switch object := convertObject(manifest); {
+	case q.Name == "" || object.Name != q.Name:
+		return invalidError("", "the query and the manifest need the same name: set both")
+	case object.Version == "" || object.Version == "0": // the server would overwrite any version
+		return invalidError("", "the manifest has no resourceVersion: read the object, and give its version")
+	}
+	return c.doRequest(ctx, request{
+		action: "update " + q.Resource + " " + q.Namespace + "/" + q.Name,
+		method: http.MethodPut, path: p, body: manifest, params: map[string]string{"fieldManager": kube.FieldManager},
+	}, nil)
+}
+
 // DeleteObject deletes the object with that UID. An empty name or UID is Invalid. NotFound: there
 // is no object of that name. Conflict: the object has another UID.
 func (c *client) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {

@@ -41,11 +41,7 @@ func (c *client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (
 	body.Metadata.Version, body.Metadata.Labels, body.Metadata.Annotations = p.Version, p.Labels, p.Annotations
 	body.Spec.Unschedulable = p.Unschedulable
 	if p.Taints != nil {
-		taints := make([]corev1.Taint, len(*p.Taints)) // never nil: none is [], not null
-		for i, t := range *p.Taints {
-			taints[i] = corev1.Taint{Key: t.Key, Value: t.Value, Effect: corev1.TaintEffect(t.Effect)}
-		}
-		body.Spec.Taints = &taints
+		body.Spec.Taints = new(toAPITaints(*p.Taints))
 	}
 	r := request{
 		host: name, action: "change node " + name,
@@ -57,4 +53,13 @@ func (c *client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (
 		return kube.Node{}, err
 	}
 	return convertNode(n), nil
+}
+
+// toAPITaints never returns nil: in a patch, no taints are [], not null.
+func toAPITaints(taints []kube.Taint) []corev1.Taint {
+	out := make([]corev1.Taint, len(taints))
+	for i, t := range taints {
+		out[i] = corev1.Taint{Key: t.Key, Value: t.Value, Effect: corev1.TaintEffect(t.Effect)}
+	}
+	return out
 }

@@ -11,6 +11,6 @@
 //	}
 //
 // The suite changes the node's cordon, labels, annotations and taints, and restores them. Objects
-// that the suite adds stay in its namespace, except for short-lived Leases in kube-system.
+// that the suite adds stay in its namespace.
 // Each effect must be visible within [Harness.Timeout].
 package kubetest

@@ -26,7 +26,8 @@ type Harness struct {
 	API kube.API
 	// Node is a node that is ready and not cordoned. The suite's pods are bound to it.
 	Node string
-	// Namespace is where the suite adds pods and budgets; "" means kubetest.
+	// Namespace is where the suite adds pods, budgets and ConfigMaps; "" means kubetest. API needs
+	// the rights to create, update and delete ConfigMaps there.
 	Namespace string
 	// AddPod creates a pod, which is running and ready unless its phase and conditions say
 	// otherwise. The pod should terminate soon after its deletion.
@@ -94,7 +95,8 @@ func listChecks() []check {
 		{"a grace of 0 deletes at once", testDeleteWithZeroGrace},
 		{"objects are read whole", testReadObjects},
 		{"an object is created once and deleted by UID", testCreateAndDeleteObject},
-		{"a contested lock has one holder", testContestedLock},
+		{"an update needs the present version", testUpdateObject},
+		{"one of many concurrent updates wins", testContestedUpdate},
 		{"many goroutines at once", testConcurrentCalls},
 	}
 }

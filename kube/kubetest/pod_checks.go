@@ -152,6 +152,7 @@ func testWrongUIDConflicts(s *suite) {
 	zero := time.Duration(0)
 	s.assertErrorKind("Evict", s.API.Evict(s.Context(), ref, nil), lifecycle.Conflict)
 	s.assertErrorKind("DeletePod", s.API.DeletePod(s.Context(), ref, &zero), lifecycle.Conflict)
+	s.assertErrorKind("CreateNode", s.API.CreateNode(s.Context(), s.getNode()), lifecycle.Conflict)
 	s.assertErrorKind("DeleteNode", s.API.DeleteNode(s.Context(), s.Node, ref.UID), lifecycle.Conflict)
 	if list := s.listPods(s.ownPodsQuery()); len(list.Pods) != 1 || !list.Pods[0].Deleting.IsZero() {
 		s.Errorf("a refused deletion had an effect: %+v", list.Pods)

@@ -20,7 +20,7 @@
 //
 // # Settings that the node keeps
 //
-// The node registers under its name in the inventory, with the taint [ncn.JoinTaint]. From
+// The node registers under its name in the inventory, with the taint [ncn.UnprovenTaint]. From
 // kubeadm-flags.env, the node keeps --node-ip, --provider-id and --cloud-provider, and its CRI
 // socket if the new system has that socket. A master keeps the address and port of its API server.
 // The step's summary names the flags that are not kept: put those into the image, or into a file of

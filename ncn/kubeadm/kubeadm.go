@@ -126,7 +126,7 @@ const (
 type state struct {
 	stage     string
 	hasSocket bool // the system has the old CRI socket
-	hasNode   bool
+	hasNode   bool // some kubelet has reported to the Node; a rebuild creates the Node before that
 	// isRegistered means that the kubelet of the node's present boot has reported to the Node.
 	isRegistered bool
 }
@@ -143,7 +143,7 @@ func (j join) readState(ctx context.Context) (state, error) {
 			j.task.Node.Name, s.stage)
 	}
 	node, err := j.task.Host.Site().Kube.Node(ctx, j.task.Node.Name)
-	s.hasNode = err == nil
+	s.hasNode = err == nil && node.BootID != ""
 	s.isRegistered = s.hasNode && node.BootID == a.last("boot")
 	return s, ignoreNotFound(err)
 }
@@ -172,7 +172,7 @@ func (j join) do(ctx context.Context) error {
 	if err := awaitMaster(ctx, j.task, func(ctx context.Context) error { return revoke(ctx, j.task) }); err != nil {
 		return fmt.Errorf("the token is not deleted: %w", err)
 	}
-	_, err = run(ctx, j.task.Host, scripts.Command("kubeadm.finish", ncn.JoinTaint))
+	_, err = run(ctx, j.task.Host, scripts.Command("kubeadm.finish", ncn.UnprovenTaint))
 	return err
 }
 
@@ -199,7 +199,7 @@ func (j join) joinUnlessJoined(ctx context.Context) error {
 	}
 }
 
-// waitForEarlierJoin also gives the kubelet time to create its Node, which kubeadm does not await.
+// waitForEarlierJoin also gives the kubelet time to register, which kubeadm does not await.
 func (j join) waitForEarlierJoin(ctx context.Context) (state, error) {
 	what := "an earlier join of " + j.task.Node.Name
 	s, err := j.waitFor(ctx, what, joinTimeout, func(s state) bool { return s.stage != stageRunning })
@@ -257,5 +257,5 @@ func (s state) describe() string {
 	case s.hasNode:
 		return "the Node shows another boot"
 	}
-	return "the Node does not exist"
+	return "no kubelet has reported to Kubernetes"
 }

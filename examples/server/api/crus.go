@@ -76,6 +76,7 @@ func (s *Session) UnmarshalJSON(text []byte) error {
 		"workload_manager_type": &s.WorkloadManagerType,
 		"nodes":                 &s.Nodes, "partition": &s.Partition, "order": &s.Order,
 		"max_draining": &s.MaxDraining, "max_failed": &s.MaxFailed, "reboot_current": &s.RebootCurrent,
+		"expected_nodes": &s.ExpectedNodes,
 	} {
 		value, ok := fields[name]
 		delete(fields, name)

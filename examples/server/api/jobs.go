@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"net/http"
@@ -9,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -52,7 +52,7 @@ func (s *Server) runOperationOnNode(c *apiCall, spec ncn.Spec) (string, error) {
 	case err != nil:
 		return "", err
 	}
-	return "ok", maskAuthErrorAsInternal(status.Err())
+	return "ok", maskAuthErrorAsInternal(s.errorWithWayOut(status))
 }
 
 // maskAuthErrorAsInternal hides that a node has refused the site's credentials: a client would take
@@ -120,11 +120,18 @@ func (h HostsOrFlag) selectFrom(hosts []string) ([]string, error) {
 	return hosts, nil
 }
 
+// oneNodeAtATime is the policy of the specification's jobs. Such jobs share the site's limit.
+func (s *Server) oneNodeAtATime() rollout.Policy {
+	policy := rollout.Policy{MaxConcurrent: 1}
+	policy.MaxUnavailable.Count = max(s.Site.Limits.MaxUnavailable, 0)
+	return policy
+}
+
 func (s *Server) newCreateJobHandler(op ncn.Op) handler {
 	return handle(func(c *apiCall, in JobRequest) (_ job.Status, err error) {
 		spec := ncn.Spec{
 			Op: op, Hosts: in.Hosts, Role: ncn.AnyRole, Image: parseImage(in.Image),
-			BootTimeoutSeconds: int(in.BootTimeout), Policy: rollout.Policy{MaxConcurrent: 1},
+			BootTimeoutSeconds: int(in.BootTimeout), Policy: s.oneNodeAtATime(),
 			Configuration: in.Configuration, Actions: in.Actions, Checks: in.Checks, Waive: in.Waive,
 			Unreachable: in.Unreachable, Backup: in.Backup, Disks: in.Disks, If: in.If,
 		}
@@ -136,7 +143,10 @@ func (s *Server) newCreateJobHandler(op ncn.Op) handler {
 		}
 		if in.DryRun {
 			status, err := s.Jobs.DryRun(c.Context(), spec)
-			err = cmp.Or(err, maskAuthErrorAsInternal(status.Err()))
+			if err == nil && status.Err() != nil {
+				forecast, _ := s.Site.Preflight(c.Context(), spec) // without one, each refusal counts
+				err = maskAuthErrorAsInternal(advice.DryRunError(status, forecast))
+			}
 			c.Code, status.State, status.Labels = http.StatusOK, dryRunState, in.Labels
 			return status, err
 		}

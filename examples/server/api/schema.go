@@ -50,6 +50,10 @@ var enums = map[reflect.Type][]any{
 		job.RemedyHandOver, job.RemedyOtherProgram, job.RemedySubmit, job.RemedyUpdate, job.RemedySkip,
 		job.RemedySetOption,
 	},
+	reflect.TypeFor[ncn.OutageState](): {
+		ncn.OutageWaiting, ncn.OutageRunning, ncn.OutageInterrupted, ncn.OutageHandedOver, ncn.OutageFailed,
+		ncn.OutageSkipped,
+	},
 	reflect.TypeFor[ncn.Op]():     toValues(ncn.Ops()),
 	reflect.TypeFor[crus.Order](): {crus.InSteps, crus.AsFree},
 }

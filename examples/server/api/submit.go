@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/maintenance"
@@ -30,7 +32,7 @@ type JobPreview struct {
 	Cluster string `json:"cluster,omitempty"`
 	// Request is the request to submit. A spec of the kind ncn has the disks of Forecast as
 	// expectedDisks, so that the job erases no others. A maintenance session names its hosts, and
-	// cannot name disks.
+	// cannot name disks. A spec of the kind crus has the nodes to boot as expected_nodes.
 	Request SpecRequest `json:"request"`
 	// Refusal tells why the job would refuse a host, or would not start one.
 	Refusal  string           `json:"refusal,omitempty"`
@@ -42,7 +44,7 @@ type JobPreview struct {
 // Allow permits fields of an [ncn.Spec] that override a safeguard, or that name things on a node.
 // By default, POST /jobs refuses them. A caller can never set docs and globalData.
 type Allow struct {
-	Force    bool `json:"force,omitempty"`    // cut or turn on the power without the gates
+	Force    bool `json:"force,omitempty"`    // switch the power without the gates, or drop a node's debts
 	Drain    bool `json:"drain,omitempty"`    // delete pods against their budgets, or leave pods on a node
 	Paths    bool `json:"paths,omitempty"`    // copy any file of a node into its backup
 	Validate bool `json:"validate,omitempty"` // choose the test suites that prove a node
@@ -200,6 +202,13 @@ func (p JobPreview) pinSpec(requested job.Spec) (json.RawMessage, error) {
 			spec.ExpectedDisks = p.Forecast.ExpectedDisks()
 		}
 		return json.Marshal(spec)
+	case Session:
+		var selection crus.Selection
+		if err := json.Unmarshal(p.Job.Facts, &selection); err != nil {
+			return nil, err
+		}
+		spec.ExpectedNodes = append([]string{}, selection.Nodes...) // nil would allow all nodes
+		return json.Marshal(spec)
 	case maintenance.Session:
 		resolved, err := job.SpecOf[maintenance.Session](p.Job)
 		if err != nil {
@@ -223,17 +232,21 @@ func (s *Server) buildPreview(c *apiCall, spec job.Spec, perHost time.Duration) 
 	if p.Job, err = s.Jobs.DryRun(ctx, spec); err != nil {
 		return p, err
 	}
-	if err := p.Job.Err(); err != nil {
-		p.Refusal = err.Error()
+	refusal := p.Job.Err()
+	if nodes, ok := spec.(ncn.Spec); ok {
+		if p.Forecast, err = s.Site.Preflight(ctx, nodes); err != nil {
+			return p, err
+		}
+		refusal = cmp.Or(advice.DryRunError(p.Job, p.Forecast), advice.Refusal(p.Forecast), advice.Blocker(p.Forecast))
+	}
+	if refusal != nil {
+		p.Refusal = refusal.Error()
 	} else if left := p.Schedule.NotStarted; len(left) > 0 {
 		p.Refusal = "the job would not start " + left[0] + ": " + p.Schedule.Reason
 	}
 	p.Job.State = dryRunState
 	redactJob(c, &p.Job)
-	if nodes, ok := spec.(ncn.Spec); ok {
-		p.Forecast, err = s.Site.Preflight(ctx, nodes)
-	}
-	return p, err
+	return p, nil
 }
 
 // newSpecHandler documents the spec of each kind in the request's schema.

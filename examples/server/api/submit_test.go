@@ -368,3 +368,17 @@ func TestReaderDoesNotSeeTheServersGlobalData(t *testing.T) {
 		}
 	})
 }
+
+func TestPreviewOfAComputeUpgradeNamesItsNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := newEmbeddedServer(t, fakes.Layout{Compute: 2})
+		e.createComputeGroups()
+		const request = `{"kind": "crus", "spec": {"starting_label": "starting", "upgrading_label": "upgrading",
+			"failed_label": "failed", "upgrade_step_size": 1, "upgrade_template_id": "cos",
+			"workload_manager_type": "slurm"`
+		p, _ := e.preview(t, request+`}}`)
+		require.Len(t, decode[api.Session](t, p.Request.Spec).ExpectedNodes, 2)
+		e.expect(t, 409, "POST /jobs", request+`, "expected_nodes": []}}`)
+		e.expect(t, 202, "POST /jobs", `{"kind": "crus", "spec": `+string(p.Request.Spec)+`}`)
+	})
+}

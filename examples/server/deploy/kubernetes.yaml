@@ -9,11 +9,17 @@ apiVersion: v1
 kind: ServiceAccount
 metadata: {name: lifecycle, namespace: lifecycle}
 ---
-# The two ClusterRoles are in kube/kubeclient/clusterrole.yaml.
+# The roles of the next three bindings are in kube/kubeclient/clusterrole.yaml.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata: {name: lifecycle-server}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: lifecycle}
+subjects: [{kind: ServiceAccount, name: lifecycle, namespace: lifecycle}]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: lifecycle-outages, namespace: kube-system}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: lifecycle-outages}
 subjects: [{kind: ServiceAccount, name: lifecycle, namespace: lifecycle}]
 ---
 # Repeat this binding for each namespace in: kubectl get postgresqls -A

@@ -4,8 +4,9 @@
 //	registry.MustRegister(collector)
 //	err := jobs.With(lifecycle.WithObserver(collector.Observe)).Serve(ctx)
 //
-// The gauges are read from the journal and from BSS, so all servers of a site report the same
-// values. The durations are those of the steps that this process has run. No label names a node.
+// The gauges are read from the journal, Kubernetes and BSS, so all servers of a site report the
+// same values. The durations are those of the steps that this process has run. Only the gauges of
+// outages name nodes and jobs. No label names a person.
 package metrics
 
 import (
@@ -13,6 +14,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -37,6 +39,11 @@ var (
 		"Management nodes that erase their disks at their next boot.", nil, nil)
 	needPersonDesc = prometheus.NewDesc("lifecycle_runs_needing_person",
 		"Runs that ended needs-human or unknown, and are the last run of their node.", nil, nil)
+	outageDesc = prometheus.NewDesc("lifecycle_outage_start_time_seconds",
+		"Start of the outage of a node that a job holds.", []string{"node", "role", "state", "job_id", "op"}, nil)
+	owedDesc = prometheus.NewDesc("lifecycle_outage_owed",
+		"1 for each action or check that a node owes.", []string{"node", "type", "name"}, nil)
+	waitingDesc = prometheus.NewDesc("lifecycle_outages_waiting", "Requests that wait for their turn.", nil, nil)
 	successDesc = prometheus.NewDesc("lifecycle_collector_success",
 		"Whether a gauge could be read. A gauge that could not is missing.", []string{"collector"}, nil)
 )
@@ -75,7 +82,9 @@ func (c *Collector) Observe(e lifecycle.Event) {
 // Describe implements [prometheus.Collector].
 func (c *Collector) Describe(out chan<- *prometheus.Desc) {
 	c.durations.Describe(out)
-	for _, d := range []*prometheus.Desc{jobsDesc, armedDesc, needPersonDesc, successDesc} {
+	for _, d := range []*prometheus.Desc{
+		jobsDesc, armedDesc, needPersonDesc, outageDesc, owedDesc, waitingDesc, successDesc,
+	} {
 		out <- d
 	}
 }
@@ -111,6 +120,9 @@ func (c *Collector) readGauges() (all []prometheus.Metric) {
 	}
 	if c.site.Installer != nil {
 		readers["nodes_armed"] = c.countArmedNodes
+	}
+	if c.site.Kube != nil {
+		readers["outages"] = c.listOutages
 	}
 	results := make(chan []prometheus.Metric)
 	for name, read := range readers {
@@ -148,6 +160,25 @@ func (c *Collector) countJobs(ctx context.Context) (gauges []prometheus.Metric, 
 		}
 	}
 	return gauges, err
+}
+
+func (c *Collector) listOutages(ctx context.Context) (gauges []prometheus.Metric, err error) {
+	entries, err := c.site.Outages(ctx)
+	waiting := 0
+	for _, e := range entries {
+		if e.State == ncn.OutageWaiting {
+			waiting++
+			continue
+		}
+		gauges = append(gauges,
+			newGauge(outageDesc, int(e.Since.Unix()), e.Node, string(e.Role), string(e.State), e.Job, string(e.Op)))
+		for kind, names := range map[string][]string{"action": e.Actions, "check": e.Checks} {
+			for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+				gauges = append(gauges, newGauge(owedDesc, 1, e.Node, kind, name))
+			}
+		}
+	}
+	return append(gauges, newGauge(waitingDesc, waiting)), err
 }
 
 func (c *Collector) countArmedNodes(ctx context.Context) ([]prometheus.Metric, error) {

@@ -86,7 +86,7 @@ func TestJobsAndStepsAreCounted(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, map[string]float64{
 			"jobs flash done": 2, "jobs flash open": 1, "jobs flash failed": 0, "step_duration_seconds done write": 180,
-			"nodes_armed": 0, "runs_needing_person": 0,
+			"nodes_armed": 0, "runs_needing_person": 0, "outages_waiting": 0, "collector_success outages": 1,
 			"collector_success jobs": 1, "collector_success nodes_armed": 1, "collector_success runs_needing_person": 1,
 		}, scrapeMetrics(t, c))
 	})
@@ -123,5 +123,23 @@ func TestArmedNodesAreReadFromBSSAndNeverGuessed(t *testing.T) {
 		values := scrapeMetrics(t, c)
 		assert.NotContains(t, values, "nodes_armed")
 		assert.Subset(t, values, map[string]float64{"collector_success nodes_armed": 0, "collector_success jobs": 1})
+	})
+}
+
+func TestOutageNamesItsJobAndItsDebts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		site := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3}).Site()
+		site.Actions = []ncn.Action{{
+			Name: "flash", Phase: ncn.Drained, Applies: ncn.Always,
+			Do: ncn.Func(func(context.Context, ncn.Task) error { return lifecycle.Internal.Errorf("bad checksum") }),
+		}}
+		jobs, began := job.New(site.Journal, ncn.Kind(site)), time.Now()
+		id, err := jobs.Submit(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}})
+		require.NoError(t, err)
+		require.Error(t, jobs.Drive(t.Context(), id))
+		time.Sleep(time.Hour)
+		values := scrapeMetrics(t, metrics.New(site, jobs, nil))
+		assert.InDelta(t, began.Unix(), values["outage_start_time_seconds "+id+" ncn-w001 reboot worker failed"], 60)
+		assert.InDelta(t, 1, values["outage_owed flash ncn-w001 action"], 0)
 	})
 }

@@ -66,6 +66,9 @@ s3: {endpoint: "http://rgw-vip.nmn", plainHTTP: true, pathStyle: true, bucket: c
 #archive:
 #  paths: {master: [/root/bin], worker: [/etc/motd]}
 
+# Nodes that all jobs together may take out, and the wait for a turn; these are the defaults.
+#limits: {maxUnavailable: 1, wait: 24h}
+
 # The limits of waits; these are the defaults. docs/site-file.md has more.
 #timeouts: {boot: 30m, drain: 15m, configuration: 4h, validation: 1h}
 

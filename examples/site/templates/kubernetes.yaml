@@ -32,6 +32,9 @@ ssh:
 #nodes:
 #  n1: {addr: "10.0.0.5:2222"}
 
+# Nodes that all jobs together may take out, and the wait for a turn; these are the defaults.
+#limits: {maxUnavailable: 1, wait: 24h}
+
 # The limits of waits; these are the defaults.
 #timeouts: {boot: 30m, drain: 15m}
 

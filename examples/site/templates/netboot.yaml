@@ -17,7 +17,7 @@ kubeconfig: ~/.kube/config
 # A new system lets this key in as root. A rebuild writes the new host key into knownHosts.
 ssh: {key: ~/.ssh/id_ed25519, knownHosts: ~/.ssh/known_hosts}
 
-# List all nodes, because a rebuild deletes the Node in Kubernetes. The installer knows a node by addr.
+# List all nodes, because a rebuild replaces the Node in Kubernetes. The installer knows a node by addr.
 inventory: file
 nodes:
   m1: {role: master, addr: 192.0.2.11}

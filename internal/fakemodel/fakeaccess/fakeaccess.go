@@ -59,6 +59,7 @@ type Cluster interface {
 	ReserveBMC(name, by, why string, life time.Duration) (deputyKey string)
 	SetProjectedImages(count int)
 	UnavailableNodes(ctx context.Context) ([]lifecycle.Outage, error)
+	WatchOutages(limitOf func(lifecycle.Execution) int, pollInterval time.Duration)
 }
 
 // Machine has the internal methods of a [fakes.Machine].

@@ -21,10 +21,17 @@ func (k *Cluster) checkPodDeletion(call *simenv.Call, it *item, grace *time.Dura
 	}
 	m := k.machines[p.Node]
 	if grace != nil && *grace <= 0 && m != nil && m.State().PoweredOn && !it.ended && !p.IsFinished() &&
-		isStatefulSetPod(p) {
+		isStatefulSetPod(p) && !k.isOrphaned(p) {
 		k.env.AddViolation("I9", "the StatefulSet pod %s was force-deleted while its node %s is on: a duplicate "+
 			"pod may start", p.Ref(), p.Node)
 	}
+}
+
+// isOrphaned reports whether the pod's system has ended, and its Node was replaced. The machine may
+// be on, and run an installer.
+func (k *Cluster) isOrphaned(p *kube.Pod) bool {
+	m := k.machines[p.Node]
+	return m != nil && !m.kubelet && k.awaitsKubelet(p.Node)
 }
 
 // checkOrphanedStatefulPod checks a pod that is removed because its Node was deleted.
@@ -45,23 +52,29 @@ func isStatefulSetPod(p *kube.Pod) bool {
 
 // checkDeletionRespectsBudget checks the deletion of a pod against its disruption budgets (I8).
 func (k *Cluster) checkDeletionRespectsBudget(call *simenv.Call, it *item) {
-	if why := k.evictionRefusalReason(it); why != "" && !k.overrides[it.namespace] {
+	if why := k.evictionRefusalReason(it); why != "" && !k.overrides[it.namespace] && !k.isOrphaned(it.rec.Pod) {
 		k.env.AddViolation("I8", "the pod %s was deleted on %s against its disruption budgets, without an override: %s",
 			it.rec.Pod.Ref(), call.Host, why)
 	}
 }
 
-// handleUncordon passes an uncordon by a run to Config.OnUncordon. Calls without a run are those of
-// an administrator.
-func (k *Cluster) handleUncordon(call *simenv.Call, old, changed *kube.Node) {
-	if !old.Unschedulable || changed.Unschedulable {
-		return
-	}
-	if call.By.Run == "" {
+// handlePatch passes a patch by a run to Config.OnPatchByRun. Calls without a run are those of an
+// administrator.
+func (k *Cluster) handlePatch(call *simenv.Call, old, changed *kube.Node) {
+	switch {
+	case call.By.Run != "":
+		k.cfg.OnPatchByRun(call.By, *old, *changed)
+	case old.Unschedulable && !changed.Unschedulable:
 		delete(k.cordons, old.Name)
-		return
 	}
-	k.cfg.OnUncordon(call.By.Run, *old)
+}
+
+// PeekNode returns a Node, or the zero Node. Do not change its maps and slices.
+func (k *Cluster) PeekNode(name string) kube.Node {
+	if it := k.nodes.findItem("", name); it != nil {
+		return *it.rec.Node
+	}
+	return kube.Node{}
 }
 
 // checkUnprovenNodesTakeNoPods checks the Nodes that a run has joined. The cluster checks the later

@@ -96,6 +96,12 @@ func describePatch(p kube.NodePatch) string {
 	return strings.Join(parts, ", ")
 }
 
+// CreateNode implements [kube.Nodes].
+func (f client) CreateNode(ctx context.Context, n kube.Node) error {
+	_, err := f.s.CreateNode(ctx, n, kube.FieldManager)
+	return err
+}
+
 // DeleteNode implements [kube.Nodes].
 func (f client) DeleteNode(ctx context.Context, name, uid string) error {
 	return f.s.DeleteNode(ctx, name, uid)
@@ -217,6 +223,11 @@ func (f client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object,
 // CreateObject implements [kube.ObjectWriter].
 func (f client) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
 	return f.s.CreateObject(ctx, q, manifest)
+}
+
+// UpdateObject implements [kube.ObjectWriter].
+func (f client) UpdateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
+	return f.s.UpdateObject(ctx, q, manifest)
 }
 
 // DeleteObject implements [kube.ObjectWriter].

@@ -17,8 +17,10 @@ const (
 	OpEvict        = "kube.evict"
 	OpDeletePod    = "kube.delete-pod"
 	OpPatchNode    = "kube.patch-node"
+	OpCreateNode   = "kube.create-node"
 	OpDeleteNode   = "kube.delete-node"
 	OpCreateObject = "kube.create-object"
+	OpUpdateObject = "kube.update-object"
 	OpDeleteObject = "kube.delete-object"
 )
 
@@ -40,8 +42,8 @@ type Config struct {
 	EtcdClusterObjects bool
 	// Hooks are the Hook objects: name -> label.
 	Hooks map[string]string
-	// OnUncordon is called before a run uncordons a node. Required.
-	OnUncordon func(run string, node kube.Node)
+	// OnPatchByRun is called before a run changes a node. Required.
+	OnPatchByRun func(by lifecycle.Execution, old, changed kube.Node)
 }
 
 // Machine is the machine below a node. Both functions are required, and run with the lock held.
@@ -49,6 +51,8 @@ type Machine struct {
 	Node        lifecycle.Node
 	State       func() MachineState
 	OnNodeReady func() // called when the node becomes ready after a boot
+	// OnNodeChanged is called after each change of the Node. Required.
+	OnNodeChanged func()
 }
 
 // MachineState is the current state of a [Machine].

@@ -71,6 +71,7 @@ func (k *Cluster) addSystemPods() {
 	const system = "kube-system"
 	network := memkube.Workload{
 		Kind: daemonSet, Namespace: system, Name: "weave-net", Labels: map[string]string{"name": "weave-net"},
+		ToleratesAllTaints: true,
 	}
 	if k.cfg.Cilium {
 		network.Name, network.Labels = "cilium", map[string]string{"k8s-app": "cilium"}
@@ -103,9 +104,10 @@ func (k *Cluster) addStockWorkloads(workers int) {
 	}
 	add(memkube.Workload{
 		Kind: daemonSet, Namespace: system, Name: "kube-proxy", Labels: map[string]string{"k8s-app": "kube-proxy"},
+		ToleratesAllTaints: true,
 	}, "registry.k8s.io/kube-proxy:"+k.cfg.Version)
 	add(
-		memkube.Workload{Kind: daemonSet, Namespace: "kube-flannel", Name: "flannel"},
+		memkube.Workload{Kind: daemonSet, Namespace: "kube-flannel", Name: "flannel", ToleratesAllTaints: true},
 		"ghcr.io/flannel-io/flannel:v0.27.4",
 	)
 	if workers == 0 {

@@ -18,6 +18,7 @@ const (
 	kubeletRegisterDelay = 5 * time.Second  // from the end of cloud-init
 	kubeletReadyDelay    = 10 * time.Second // from the end of cloud-init
 	nodeGrace            = 40 * time.Second // from a kubelet's last status until its node is not ready
+	nodeStartupGrace     = time.Minute      // the same from the creation of a Node without a status
 	taintTolerationTime  = 5 * time.Minute  // from then to the deletion of the node's pods
 	podGCDelay           = 20 * time.Second // from the deletion of a Node to that of its pods
 )
@@ -31,27 +32,72 @@ const (
 // registerNode simulates a kubelet that creates the machine's Node, with only the labels of the
 // kubelet and kubeadm.
 func (k *Cluster) registerNode(m *machine) *item {
-	n := kube.Node{
-		Meta: kube.Meta{
-			Name: m.Node.Name,
-			Labels: map[string]string{
-				"beta.kubernetes.io/arch": "amd64", "beta.kubernetes.io/os": "linux",
-				"kubernetes.io/arch": "amd64", "kubernetes.io/os": "linux", "kubernetes.io/hostname": m.Node.Name,
-			},
-			Annotations: map[string]string{
-				"kubeadm.alpha.kubernetes.io/cri-socket":                 "unix:///run/containerd/containerd.sock",
-				"node.alpha.kubernetes.io/ttl":                           "0",
-				"volumes.kubernetes.io/controller-managed-attach-detach": "true",
-			},
-		},
-		BootID: m.State().BootID, KubeletVersion: m.State().KubeletVersion,
-		Taints: slices.Clone(m.State().KubeletTaints),
-	}
+	n := kube.Node{Meta: kube.Meta{Name: m.Node.Name}, Taints: slices.Clone(m.State().KubeletTaints)}
+	k.adoptNode(m, &n)
+	return k.insertRecord(k.nodes, &record{AnyObject: AnyObject{Node: &n}})
+}
+
+// adoptNode simulates the first report of a kubelet to a Node, and kubeadm's patches. The kubelet
+// sets its default labels, and leaves the cordon and the taints alone (kubernetes,
+// pkg/kubelet/kubelet_node_status.go, tryRegisterWithAPIServer).
+func (k *Cluster) adoptNode(m *machine, n *kube.Node) {
+	n.Labels = withEntries(n.Labels, map[string]string{
+		"beta.kubernetes.io/arch": "amd64", "beta.kubernetes.io/os": "linux",
+		"kubernetes.io/arch": "amd64", "kubernetes.io/os": "linux", "kubernetes.io/hostname": m.Node.Name,
+	})
+	n.Annotations = withEntries(n.Annotations, map[string]string{
+		"kubeadm.alpha.kubernetes.io/cri-socket":                 "unix:///run/containerd/containerd.sock",
+		"node.alpha.kubernetes.io/ttl":                           "0",
+		"volumes.kubernetes.io/controller-managed-attach-detach": "true",
+	})
+	n.BootID, n.KubeletVersion = m.State().BootID, m.State().KubeletVersion
 	isMarked := !k.cfg.Stock || k.instant // see HandleControlPlaneJoin
 	if m.Node.Role == lifecycle.Master && isMarked {
-		markControlPlane(&n, kube.Taint{Key: controlPlaneRole, Effect: "NoSchedule"})
+		markControlPlane(n, kube.Taint{Key: controlPlaneRole, Effect: "NoSchedule"})
 	}
-	return k.insertRecord(k.nodes, &record{AnyObject: AnyObject{Node: &n}})
+}
+
+func withEntries(old, more map[string]string) map[string]string {
+	all := maps.Collect(maps.All(old))
+	maps.Copy(all, more)
+	return all
+}
+
+// createNode simulates the creation of a Node by a client other than its kubelet. The admission
+// plugin TaintNodesByCondition taints the Node, and the node lifecycle controller later gives up on
+// its status (kubernetes, pkg/controller/nodelifecycle, tryUpdateNodeHealth).
+func (k *Cluster) createNode(from kube.Node, manager string) *item {
+	n := kube.Node{
+		Meta:       kube.Meta{Name: from.Name, Labels: from.Labels, Annotations: from.Annotations},
+		Taints:     withTaints(from.Taints, kube.Taint{Key: notReadyTaint, Effect: "NoSchedule"}),
+		ProviderID: from.ProviderID,
+	}
+	if from.Unschedulable {
+		n.Unschedulable, n.CordonManager, n.CordonedAt = true, manager, k.now()
+	}
+	it := k.insertRecord(k.nodes, &record{AnyObject: AnyObject{Node: &n}})
+	it.wasCordoned = n.Unschedulable
+	k.scheduleAfter(k.scaleByPace(nodeStartupGrace), func() {
+		if k.isStored(it) && k.awaitsKubelet(it.name) {
+			k.setStatusUnknown(it, "NodeStatusNeverUpdated", "Kubelet never posted node status.")
+		}
+	})
+	return it
+}
+
+// awaitsKubelet reports whether the Node exists, and no kubelet has ever reported to it.
+func (k *Cluster) awaitsKubelet(name string) bool {
+	it := k.nodes.findItem("", name)
+	return it != nil && it.rec.Node.BootID == ""
+}
+
+func (k *Cluster) setStatusUnknown(it *item, reason, message string) {
+	k.updateNode(it, func(n *kube.Node) {
+		n.Conditions = setCondition(n.Conditions,
+			kube.Condition{Type: "Ready", Status: "Unknown", Reason: reason, Message: message, Since: k.now()})
+		n.Taints = withTaints(n.Taints, kube.Taint{Key: unreachableTaint, Effect: "NoSchedule"},
+			kube.Taint{Key: unreachableTaint, Effect: "NoExecute"})
+	})
 }
 
 const controlPlaneRole = "node-role.kubernetes.io/control-plane"
@@ -114,16 +160,10 @@ func (k *Cluster) HandleKubeletStop(name string) {
 func (k *Cluster) markNodeUnreachable(m *machine, was int) {
 	name := m.Node.Name
 	n := k.nodes.findItem("", name)
-	if n == nil {
+	if n == nil || k.awaitsKubelet(name) {
 		return
 	}
-	k.updateNode(n, func(n *kube.Node) {
-		n.Conditions = setCondition(n.Conditions,
-			kube.Condition{Type: "Ready", Status: "Unknown", Reason: "NodeStatusUnknown",
-				Message: "Kubelet stopped posting node status.", Since: k.now()})
-		n.Taints = withTaints(n.Taints, kube.Taint{Key: unreachableTaint, Effect: "NoSchedule"},
-			kube.Taint{Key: unreachableTaint, Effect: "NoExecute"})
-	})
+	k.setStatusUnknown(n, "NodeStatusUnknown", "Kubelet stopped posting node status.")
 	for _, it := range k.podsOn(name) {
 		k.markPodNotReady(it, "", "")
 	}
@@ -157,6 +197,9 @@ func (k *Cluster) HandleMachineBoot(name string) {
 			n = k.registerNode(m)
 		}
 		k.updateNode(n, func(n *kube.Node) {
+			if n.BootID == "" {
+				k.adoptNode(m, n)
+			}
 			n.BootID, n.KubeletVersion = m.State().BootID, m.State().KubeletVersion
 			n.Conditions = setCondition(n.Conditions,
 				kube.Condition{Type: "Ready", Status: "False", Reason: "KubeletNotReady",
@@ -230,8 +273,14 @@ func (m *machine) staticContainers(name string) []kube.Container {
 }
 
 // deleteNode removes a Node. Some time later, its pods are removed, even if their containers are
-// running.
+// running. A Node with finalizers is only marked (Kubernetes, "Finalizers").
 func (k *Cluster) deleteNode(n *item) {
+	if node := n.rec.Node; len(node.Finalizers) > 0 {
+		if node.Deleting.IsZero() {
+			k.updateNode(n, func(n *kube.Node) { n.Deleting = k.now() })
+		}
+		return
+	}
 	name := n.name
 	k.removeItem(n)
 	k.scheduleAfter(k.scaleByPace(podGCDelay), func() {
@@ -340,7 +389,7 @@ func (k *Cluster) renewNodeLeases(leases *table) {
 	for _, m := range k.sortedMachines {
 		name := m.Node.Name
 		lease := leases.findItem(heartbeatNamespace, name)
-		if k.nodes.findItem("", name) == nil {
+		if k.nodes.findItem("", name) == nil || k.awaitsKubelet(name) {
 			if lease != nil {
 				k.removeItem(lease)
 			}

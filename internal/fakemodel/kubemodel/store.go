@@ -1,6 +1,7 @@
 package kubemodel
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"maps"
@@ -11,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
+	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -160,7 +162,7 @@ func (s Store) updateNode(
 			if reflect.DeepEqual(n, cloneNode(*old)) {
 				return nil
 			}
-			k.handleUncordon(call, old, &n)
+			k.handlePatch(call, old, &n)
 			k.updateNode(it, func(to *kube.Node) { *to = n })
 			node = *it.rec.Node
 			k.runControllers()
@@ -188,6 +190,25 @@ func (k *Cluster) getNode(name string) (*item, error) {
 		return nil, lifecycle.Wrap(lifecycle.NotFound.Errorf("nodes %q not found", name), name)
 	}
 	return it, nil
+}
+
+// CreateNode creates a Node with the writable fields of n, for the field manager.
+func (s Store) CreateNode(ctx context.Context, n kube.Node, manager string) (created kube.Node, err error) {
+	k := s.k
+	isValid := validateLabels(n.Labels) == nil
+	err = k.env.RunCall(ctx, simenv.Call{Op: OpCreateNode, Host: n.Name, Name: "nodes", Writes: isValid},
+		func(*simenv.Call) error {
+			if err := validateLabels(n.Labels); err != nil {
+				return lifecycle.Wrap(err, n.Name)
+			}
+			if k.nodes.findItem("", n.Name) != nil {
+				return lifecycle.Wrap(lifecycle.Conflict.Errorf("nodes %q already exists", n.Name), n.Name)
+			}
+			created = *k.createNode(cloneNode(n), manager).rec.Node
+			k.runControllers()
+			return nil
+		})
+	return created, err
 }
 
 // DeleteNode deletes a node. uid must be the node's UID, or "".
@@ -310,7 +331,7 @@ func (k *Cluster) simulateEvictionLatency(ctx context.Context, dryRun bool) erro
 	return nil
 }
 
-// Writable reports whether clients can create and delete objects of the resource.
+// Writable reports whether clients can create, update and delete objects of the resource.
 func (r APIResource) Writable() bool {
 	return r.Resource == "leases" || r.Resource == "configmaps" || r.Resource == "endpoints"
 }
@@ -318,13 +339,10 @@ func (r APIResource) Writable() bool {
 // CreateObject creates an object of a writable resource. An existing name is a Conflict.
 func (s Store) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
 	return s.writeObject(ctx, OpCreateObject, q, func(k *Cluster, t *table) error {
-		kind, rec, err := k.parseObject(kube.Object{Meta: kube.Meta{Namespace: q.Namespace}, JSON: manifest})
+		rec, err := k.parseManifest(t, q, manifest)
 		switch {
 		case err != nil:
 			return err
-		case kind != t || rec.objectMeta().Name != q.Name:
-			return lifecycle.Invalid.Errorf("the manifest does not describe the %s %q",
-				t.Kind, q.Name)
 		case t.findItem(q.Namespace, q.Name) != nil:
 			return lifecycle.Conflict.Errorf("%s %q already exists", q.Resource, q.Name)
 		}
@@ -334,6 +352,92 @@ func (s Store) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest js
 		}
 		return nil
 	})
+}
+
+// UpdateObject replaces an object of a writable resource. An update that changes nothing keeps the
+// version (GuaranteedUpdate in k8s.io/apiserver, pkg/storage/etcd3).
+func (s Store) UpdateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
+	var head struct{ Metadata objectMetaJSON }
+	if err := json.Unmarshal(manifest, &head); err != nil || head.Metadata.ResourceVersion == "" {
+		return lifecycle.Invalid.Errorf("the manifest has no resourceVersion")
+	}
+	return s.writeObject(ctx, OpUpdateObject, q, func(k *Cluster, t *table) error {
+		rec, err := k.parseManifest(t, q, manifest)
+		if err != nil {
+			return err
+		}
+		it := t.findItem(q.Namespace, q.Name)
+		if it == nil {
+			return lifecycle.NotFound.Errorf("%s %q not found", q.Resource, q.Name)
+		}
+		old := it.rec.Object
+		if err := checkUIDPrecondition(head.Metadata.UID, old.UID, q.Resource, q.Name, ""); err != nil {
+			return err
+		}
+		if head.Metadata.ResourceVersion != old.Version {
+			return lifecycle.Conflict.Errorf("%s %q: the object has been modified", q.Resource, q.Name)
+		}
+		if maps.EqualFunc(rec.body, it.rec.body, slices.Equal) && maps.Equal(rec.Object.Labels, old.Labels) &&
+			maps.Equal(rec.Object.Annotations, old.Annotations) {
+			return nil
+		}
+		k.updateObject(it, func(r *record) {
+			r.body = rec.body
+			r.Object.Labels = rec.Object.Labels
+			r.Object.Annotations = rec.Object.Annotations
+		})
+		return nil
+	})
+}
+
+// parseManifest parses and validates an object that a client writes to t.
+func (k *Cluster) parseManifest(t *table, q kube.ObjectQuery, manifest json.RawMessage) (*record, error) {
+	kind, rec, err := k.parseObject(kube.Object{Meta: kube.Meta{Namespace: q.Namespace}, JSON: manifest})
+	switch {
+	case err != nil:
+		return nil, err
+	case kind != t || rec.objectMeta().Name != q.Name:
+		return nil, lifecycle.Invalid.Errorf("the manifest does not describe the %s %q", t.Kind, q.Name)
+	case t.Resource == "configmaps":
+		return rec, cmp.Or(validateLabels(rec.Object.Labels), validateConfigMap(q.Name, manifest))
+	}
+	return rec, nil
+}
+
+// validateLabels refuses an empty key, like ValidateLabels in k8s.io/apimachinery,
+// pkg/apis/meta/v1/validation.
+func validateLabels(labels map[string]string) error {
+	if _, has := labels[""]; has {
+		return lifecycle.Invalid.Errorf(`metadata.labels: Invalid value: "": name part must be non-empty`)
+	}
+	return nil
+}
+
+// validateConfigMap limits the total size of the values, like ValidateConfigMap in Kubernetes,
+// pkg/apis/core/validation.
+func validateConfigMap(name string, manifest json.RawMessage) error {
+	const maxSize = 1 << 20
+	if len(manifest) <= maxSize {
+		return nil
+	}
+	var configMap struct {
+		Data       map[string]string
+		BinaryData map[string][]byte
+	}
+	if err := json.Unmarshal(manifest, &configMap); err != nil {
+		return lifecycle.Invalid.Errorf("ConfigMap %q is invalid: %w", name, err)
+	}
+	size := 0
+	for _, value := range configMap.Data {
+		size += len(value)
+	}
+	for _, value := range configMap.BinaryData {
+		size += len(value)
+	}
+	if size > maxSize {
+		return lifecycle.Invalid.Errorf("ConfigMap %q is invalid: Too long: must have at most %d bytes", name, maxSize)
+	}
+	return nil
 }
 
 // DeleteObject deletes an object of a writable resource. uid must be the object's UID.
@@ -358,7 +462,9 @@ func (s Store) writeObject(
 	ctx context.Context, op string, q kube.ObjectQuery, write func(*Cluster, *table) error,
 ) error {
 	k := s.k
-	return s.k.env.RunCall(ctx, simenv.Call{Op: op, Name: q.Resource, Detail: q.Namespace + "/" + q.Name, Writes: true},
+	isRecord := q.Namespace == outage.Namespace && q.Name == outage.Name // bookkeeping, like the journal
+	call := simenv.Call{Op: op, Name: q.Resource, Detail: q.Namespace + "/" + q.Name, Writes: !isRecord}
+	return s.k.env.RunCall(ctx, call,
 		func(*simenv.Call) error {
 			if err := k.checkAPIServerUp(""); err != nil {
 				return err

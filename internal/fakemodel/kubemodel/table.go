@@ -189,9 +189,17 @@ func (k *Cluster) updateNode(it *item, change func(*kube.Node)) {
 			it.wasCordoned = true
 		}
 	}
+	k.wakeDaemonSets(it.rec.Node, &n)
+	isFinalized := !n.Deleting.IsZero() && len(n.Finalizers) == 0 && len(it.rec.Node.Finalizers) > 0
 	rec := *it.rec
 	rec.Node = &n
 	k.storeNewVersion(it, &rec)
+	if m := k.machines[it.name]; m != nil {
+		m.OnNodeChanged()
+	}
+	if isFinalized {
+		k.deleteNode(it)
+	}
 }
 
 func (k *Cluster) updateObject(it *item, change func(*record)) {

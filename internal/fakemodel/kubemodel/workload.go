@@ -61,7 +61,8 @@ func (k *Cluster) addWorkload(w memkube.Workload) *workload {
 		spec := fmt.Sprintf(`{"replicas":%d,"selector":{"matchLabels":%s},"template":{"metadata":{"labels":%s}}}`,
 			w.Replicas, labels, labels)
 		if kind == daemonSet {
-			spec = fmt.Sprintf(`{"selector":{"matchLabels":%s},"template":{"metadata":{"labels":%s}}}`, labels, labels)
+			spec = fmt.Sprintf(`{"selector":{"matchLabels":%s},"template":{"metadata":{"labels":%s},"spec":%s}}`,
+				labels, labels, s.daemonPodSpecJSON())
 		}
 		it := k.addObject(k.findTable("apps", resource),
 			kube.Meta{Namespace: w.Namespace, Name: name, Labels: s.Labels, Owners: owners},
@@ -84,6 +85,38 @@ func (k *Cluster) addWorkload(w memkube.Workload) *workload {
 	return s
 }
 
+func (s *workload) daemonPodSpecJSON() []byte {
+	var list []map[string]string
+	for _, c := range s.Containers {
+		list = append(list, map[string]string{"name": c.Name, "image": c.Image})
+	}
+	toleration := map[string]string{"operator": "Exists"}
+	if !s.ToleratesAllTaints {
+		toleration["key"] = controlPlaneRole
+	}
+	spec, _ := json.Marshal(map[string]any{"containers": list, "tolerations": []any{toleration}})
+	return spec
+}
+
+// lacksDaemonPod reports whether a DaemonSet has to create a pod for the node. Its controller skips
+// a node with a taint that the pod does not tolerate (kubernetes, pkg/controller/daemon,
+// NodeShouldRunDaemonPod).
+func (s *workload) lacksDaemonPod(n *kube.Node) bool {
+	return s.Kind == daemonSet && s.byNode[n.Name] == nil && !slices.ContainsFunc(n.Taints, func(t kube.Taint) bool {
+		return !s.ToleratesAllTaints && t.Effect != "PreferNoSchedule" && t.Key != controlPlaneRole &&
+			!isTransientTaint(t)
+	})
+}
+
+// wakeDaemonSets simulates the controller, which sees the removal of a taint only after a while.
+func (k *Cluster) wakeDaemonSets(old, now *kube.Node) {
+	for _, s := range k.workloads {
+		if s.lacksDaemonPod(now) && !s.lacksDaemonPod(old) {
+			k.scheduleAfter(k.scaleByPace(time.Second), func() { s.dirty, k.dirty = true, true })
+		}
+	}
+}
+
 // removePod removes a pod from the workload's list.
 func (s *workload) removePod(it *item) {
 	if i := slices.Index(s.pods, it); i >= 0 {
@@ -99,7 +132,7 @@ func (s *workload) createMissingPods() {
 	switch s.Kind {
 	case daemonSet:
 		for _, n := range s.k.nodes.items {
-			if s.byNode[n.name] == nil {
+			if s.lacksDaemonPod(n.rec.Node) {
 				s.byNode[n.name] = s.createPod(s.Name+"-"+s.k.nextPodSuffix(), n.name)
 			}
 		}

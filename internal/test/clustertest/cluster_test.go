@@ -169,8 +169,15 @@ func (c *cluster) startControlPlane(t *testing.T, apiFlags, managerFlags []strin
 	common := []string{"--kubeconfig=admin.conf", "--leader-elect=false", "--secure-port=0"}
 	c.startProcess(t, bin+"kube-controller-manager", append(managerFlags, common...)...)
 	c.startProcess(t, bin+"kube-scheduler", common...)
-	c.createObject(t, "/apis/rbac.authorization.k8s.io/v1/clusterroles", "../../../kube/kubeclient/clusterrole.yaml")
-	c.createObject(t, "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", "testdata/binding.yaml")
+	roles := strings.Split(readFile(t, "../../../kube/kubeclient/clusterrole.yaml"), "\n---\n")
+	bindings := strings.Split(readFile(t, "testdata/binding.yaml"), "\n---\n")
+	for collection, object := range map[string]string{
+		"clusterroles": roles[0], "namespaces/kube-system/roles": roles[2],
+		"clusterrolebindings": bindings[0], "namespaces/kube-system/rolebindings": bindings[1],
+	} {
+		url := "/apis/rbac.authorization.k8s.io/v1/" + collection
+		require.NoError(t, callAPI(t.Context(), http.MethodPost, url, object))
+	}
 }
 
 func renderKubeconfig(token string) string {
@@ -199,10 +206,9 @@ func callAPI(ctx context.Context, method, path, yaml string) error {
 	return err
 }
 
-// createObject creates the first object of a YAML file.
+// createObject creates the object of a YAML file.
 func (c *cluster) createObject(t *testing.T, collection, file string) {
-	object, _, _ := strings.Cut(readFile(t, file), "\n---")
-	require.NoError(t, callAPI(t.Context(), http.MethodPost, collection, object))
+	require.NoError(t, callAPI(t.Context(), http.MethodPost, collection, readFile(t, file)))
 }
 
 // runOn runs a script that changes nothing on a guest, as soon as the guest admits the user.

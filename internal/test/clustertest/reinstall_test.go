@@ -3,7 +3,9 @@
 package clustertest
 
 import (
+	"encoding/json"
 	"fmt"
+	"net/http"
 	"os"
 	"slices"
 	"strings"
@@ -12,8 +14,9 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/rest"
 
-	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -58,17 +61,71 @@ func (l *netbootLab) makeBootFolder(t *testing.T) {
 	l.writeFile(t, script, before+"\nset extra "+readKernelParameters(t)+after)
 }
 
+// The scene holds a check for the return, and reads every version of the new Node up to there.
 func (l *netbootLab) rebuildInOneCommand(t *testing.T) {
 	old := l.prepareWorker(t)
-	p := l.startNcnctl(t, rebuild)
+	check := fmt.Sprintf("checks: [{name: held, host: controller, run: 'touch %s; test -e %s'}]\n",
+		l.filePath("asked"), l.filePath("passes"))
+	l.writeFile(t, "held.yaml", readFile(t, l.filePath("site.yaml"))+check)
+	versionsUpTo := l.watchNode(t)
+	p := l.startNcnctl(t, rebuild+" --site held.yaml")
 	l.waitForRestart(t, p)
 	require.True(t, l.readNode(t).Unschedulable)
 	pods, err := l.kube.Pods(t.Context(), kube.PodQuery{Node: "n1"})
 	require.NoError(t, err)
 	require.Empty(t, pods.Pods, "the worker was not drained")
+
+	l.waitFor(t, "the check", func() bool {
+		require.False(t, p.hasEnded(), "ncnctl has ended")
+		_, err := os.Stat(l.filePath("asked"))
+		return err == nil
+	})
+	node := l.readNode(t)
+	isReady, why := node.Ready()
+	require.True(t, isReady, why)
+	isOld := func(n corev1.Node) bool { return string(n.UID) == old.node.UID }
+	versions := slices.DeleteFunc(versionsUpTo(node.Version), isOld)
+	require.NotEmpty(t, versions)
+	require.Empty(t, versions[0].Status.NodeInfo.BootID, "the kubelet has created the Node")
+	for _, n := range versions {
+		require.EqualValues(t, node.UID, n.UID)
+		require.True(t, n.Spec.Unschedulable, "version %s is schedulable", n.ResourceVersion)
+		require.Equal(t, old.node.Labels, n.Labels)
+	}
+	pods, err = l.kube.Pods(t.Context(), kube.PodQuery{Node: "n1"})
+	require.NoError(t, err)
+	require.Empty(t, pods.Pods, "the worker has a pod before its checks")
+
+	l.writeFile(t, "passes", "")
 	l.waitForSuccess(t, p)
 	l.requireReinstalled(t, old)
 	require.Equal(t, 2, l.n1.countBoots(t)-old.boots, "boots: the installer, and the new system")
+}
+
+// watchNode returns a function that lists the versions of the worker's Node, from now up to last.
+func (l *netbootLab) watchNode(t *testing.T) func(last string) []corev1.Node {
+	client, err := rest.HTTPClientFor(&rest.Config{
+		BearerToken: "admin", TLSClientConfig: rest.TLSClientConfig{Insecure: true},
+	})
+	require.NoError(t, err)
+	const path = "/api/v1/nodes?watch=1&resourceVersion=0&timeoutSeconds=7200&fieldSelector=metadata.name%3Dn1"
+	req, err := http.NewRequestWithContext(l.ctx, http.MethodGet, apiServer+path, nil)
+	require.NoError(t, err)
+	resp, err := client.Do(req)
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = resp.Body.Close() })
+	require.Equal(t, http.StatusOK, resp.StatusCode)
+	events := json.NewDecoder(resp.Body)
+	return func(last string) (versions []corev1.Node) {
+		for {
+			var event struct{ Object corev1.Node }
+			require.NoError(t, events.Decode(&event))
+			versions = append(versions, event.Object)
+			if event.Object.ResourceVersion == last {
+				return versions
+			}
+		}
+	}
 }
 
 // The system disk is replaced by a clone while the worker restarts. Each disk would suit FAI.
@@ -153,8 +210,9 @@ func (l *netbootLab) rebuildAfterHang(t *testing.T) {
 	l.killNcnctl(t, p)
 	l.writeFile(t, "impatient.yaml", site+"timeouts: {install: 20s}\n")
 	l.waitForFailure(t, l.startNcnctl(t, "continue n1 --site impatient.yaml"))
-	_, err := l.kube.Node(t.Context(), "n1")
-	require.ErrorIs(t, err, lifecycle.NotFound)
+	node := l.readNode(t)
+	require.True(t, node.Unschedulable)
+	require.Empty(t, node.BootID)
 
 	l.runNcnctl(t, rebuild+" --site bmc.yaml --unreachable n1")
 	require.Equal(t, 2, bmc.countNetworkBoots())
@@ -186,8 +244,6 @@ func (l *netbootLab) requireReinstalled(t *testing.T, old workerState) {
 	node := l.readNode(t)
 	require.NotEqual(t, old.node.UID, node.UID)
 	require.Equal(t, old.node.Labels, node.Labels)
-	isJoinTaint := func(taint kube.Taint) bool { return taint.Key == ncn.JoinTaint }
-	require.False(t, slices.ContainsFunc(node.Taints, isJoinTaint))
 
 	l.connect(t)
 	require.NotEqual(t, old.hostKey, l.readHostKey(t))

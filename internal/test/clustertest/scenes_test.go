@@ -2,13 +2,16 @@ package clustertest
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 const confirm = " --confirm n1 --confirm n2"
@@ -136,6 +139,7 @@ func (g guest) countBoots(t *testing.T) int {
 }
 
 // requireInService checks that each kubelet is ready on its guest's present boot, and uncordoned.
+// The record of outages must have no entry.
 func (c *cluster) requireInService(t *testing.T) {
 	nodes, err := c.kube.Nodes(t.Context())
 	require.NoError(t, err)
@@ -144,8 +148,14 @@ func (c *cluster) requireInService(t *testing.T) {
 		require.True(t, ready, "%s: %s", g.Name, why)
 		require.False(t, nodes[i].Unschedulable, "%s is cordoned", g.Name)
 		require.Equal(t, c.runOn(t, g, "cat /proc/sys/kernel/random/boot_id"), nodes[i].BootID)
+		require.False(t, slices.ContainsFunc(nodes[i].Taints, isUnprovenTaint), "%s is tainted", g.Name)
 	}
+	record, err := outage.Read(t.Context(), c.kube)
+	require.NoError(t, err)
+	require.Empty(t, record.Entries)
 }
+
+func isUnprovenTaint(taint kube.Taint) bool { return taint.Key == ncn.UnprovenTaint }
 
 func (c *cluster) countHealthyPods(t *testing.T) int {
 	budgets, err := c.kube.Budgets(t.Context(), "default")

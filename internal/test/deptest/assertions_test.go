@@ -65,9 +65,11 @@ func dataAssertions() map[string][]string {
 		"crus/internal/slots": {"func()"},
 		"etcd/etcdv3":         {"*lifecycle.Error"},
 		"examples/ncnctl": {
+			"*ncn.Forecast",
 			"*net.TCPAddr", "*os.File", "brokenPipeNotifier", "interface{Unwrap() []error}", "ncn.Spec",
 		},
 		"examples/server/api": {
+			"Session",
 			"job.Spec", "maintenance.Session", "ncn.Spec", "none", "object", "reflect(empty)",
 			"reflect(v)",
 		},

@@ -57,7 +57,7 @@ func TestAllowedImports(t *testing.T) {
 		"backup/s3store":      {"", "backup", "internal/s3client"},
 		"backup/agecrypt":     {"", "backup"},
 		"kube":                {"", "internal/guard", "internal/runenv"},
-		"kube/kubetest":       {"", "kube", "internal/conformance", "internal/kubelease"},
+		"kube/kubetest":       {"", "kube", "internal/conformance"},
 		"kube/kubeclient":     {"", "kube"},
 		"etcd":                {""},
 		"etcd/etcdtest":       {"", "etcd"},
@@ -68,6 +68,7 @@ func TestAllowedImports(t *testing.T) {
 			"ncn/internal/controlplane", "ncn/internal/disk", "ncn/internal/fence", "ncn/internal/files",
 			"ncn/internal/gate", "ncn/internal/kubenode", "ncn/internal/machine", "ncn/internal/step",
 			"ncn/internal/permit", "internal/jobscope", "internal/runenv", "internal/workload", "ncn/internal/database",
+			"internal/outage",
 		},
 		"ncn/internal/permit": {
 			"", "backup", "ncn/internal/boot", "ncn/internal/files", "ncn/internal/machine", "ncn/internal/step",
@@ -90,10 +91,12 @@ func TestAllowedImports(t *testing.T) {
 		},
 		"ncn/internal/gate": {
 			"", "etcd", "internal/jobscope", "kube", "ncn/internal/ceph", "ncn/internal/step", "internal/kubelease",
+			"internal/outage",
 		},
 		"ncn/internal/kubenode": {
 			"", "kube", "ncn/internal/database", "ncn/internal/gate", "ncn/internal/machine", "ncn/internal/step",
-			"journal",
+			"internal/guard", "internal/runenv",
+			"internal/outage", "internal/workload",
 		},
 		"ncn/internal/machine": {"", "ncn/internal/step", "ncn/internal/scriptdir"},
 		"ncn/internal/script":  {"", "internal/process", "ncn/internal/shell"},
@@ -123,6 +126,7 @@ func TestAllowedImports(t *testing.T) {
 			"internal/fakemodel/memceph", "internal/fakemodel/memetcd", "internal/fakemodel/simenv",
 			"internal/fakemodel/stableid", "internal/rpmfile", "job", "job/rollout", "journal", "kube", "ncn",
 			"ncn/csm", "ncn/kubeadm", "ncn/netboot", "power", "internal/hostlock",
+			"internal/outage", "internal/runenv",
 		},
 		"fakes/blockdev": {},
 		"fakes/fakebmc":  {"", "internal/fakemodel/redfishserver", "power"},
@@ -154,6 +158,7 @@ func TestAllowedImports(t *testing.T) {
 		"internal/fakemodel/kubemodel": {
 			"", "fakes/memkube", "internal/fakemodel/labelsel", "internal/fakemodel/simenv",
 			"internal/fakemodel/stableid", "kube",
+			"internal/outage",
 		},
 		"internal/fakemodel/labelsel":      {"kube"},
 		"internal/fakemodel/membss":        {"", "bss", "internal/fakemodel/stableid"},
@@ -166,6 +171,7 @@ func TestAllowedImports(t *testing.T) {
 		"internal/test/sim": {
 			"", "job", "job/rollout", "journal", "power", "bss", "ncn", "ncn/csm", "fakes", "fakes/blockdev",
 			"internal/engine", "internal/hostlock", "internal/scheduler",
+			"internal/runenv",
 		},
 
 		"bootsrv": {
@@ -223,6 +229,7 @@ func TestAllowedImports(t *testing.T) {
 		"internal/engine":           {"", "internal/guard", "internal/runenv", "journal"},
 		"internal/hostlock":         {""},
 		"internal/kubelease":        {"", "kube"},
+		"internal/outage":           {"", "kube", "internal/guard", "internal/runenv"},
 		"internal/runenv":           {},
 		"internal/scheduler": {
 			"", "internal/engine", "internal/guard", "internal/jobscope", "internal/randid", "internal/timewindow",
@@ -242,7 +249,9 @@ func TestAllowedImports(t *testing.T) {
 				continue
 			}
 			to := strings.TrimPrefix(strings.TrimPrefix(imported, module), "/")
-			require.Contains(t, allowed, to, "%q imports %q", name, to)
+			if !slices.Contains(allowed, to) {
+				t.Errorf("%q imports %q", name, to)
+			}
 		}
 	}
 }

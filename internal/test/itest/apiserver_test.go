@@ -49,6 +49,7 @@ func TestAPIServer(t *testing.T) {
 			t.Run("conformance", func(t *testing.T) { kubetest.Run(t, harness) })
 			t.Run("volumes and heartbeats", s.testNodeState)
 			t.Run("a drain", s.testDrain)
+			t.Run("two processes race for outages", s.testOutageRace)
 			t.Run("the manifest of the server", s.applyServerManifest)
 		})
 	}
@@ -169,6 +170,9 @@ func (s *apiServer) createBaseObjects(t *testing.T) {
 	_, err = s.admin.CoreV1().Namespaces().Create(ctx, namespace, metav1.CreateOptions{})
 	require.NoError(t, err)
 
+	s.grantRole(t, strings.Split(kubeclient.ClusterRoleYAML(), "\n---\n")[2])
+	s.grantRole(t, `{metadata: {name: suite, namespace: kubetest},
+  rules: [{apiGroups: [""], resources: [configmaps], verbs: [create, update, delete]}]}`)
 	var role rbacv1.ClusterRole
 	require.NoError(t, yaml.Unmarshal([]byte(kubeclient.ClusterRoleYAML()), &role))
 	_, err = s.admin.RbacV1().ClusterRoles().Create(ctx, &role, metav1.CreateOptions{})
@@ -184,6 +188,21 @@ func (s *apiServer) createBaseObjects(t *testing.T) {
 		_, err := restricted.Nodes(ctx)
 		return err == nil
 	}, patience, 10*time.Millisecond, "the authorizer reads roles from a cache")
+}
+
+// grantRole creates a Role, and binds it to the user restricted.
+func (s *apiServer) grantRole(t *testing.T, manifest string) {
+	t.Helper()
+	var role rbacv1.Role
+	require.NoError(t, yaml.Unmarshal([]byte(manifest), &role))
+	_, err := s.admin.RbacV1().Roles(role.Namespace).Create(t.Context(), &role, metav1.CreateOptions{})
+	require.NoError(t, err)
+	_, err = s.admin.RbacV1().RoleBindings(role.Namespace).Create(t.Context(), &rbacv1.RoleBinding{
+		ObjectMeta: metav1.ObjectMeta{Name: "restricted"},
+		Subjects:   []rbacv1.Subject{{Kind: rbacv1.UserKind, APIGroup: rbacv1.GroupName, Name: "restricted"}},
+		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: role.Name},
+	}, metav1.CreateOptions{})
+	require.NoError(t, err)
 }
 
 // runFakeKubelet ends the pods that are being deleted.

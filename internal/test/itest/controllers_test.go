@@ -189,6 +189,7 @@ func startControllers(t *testing.T, member, server string, workers int, lease ti
 		"endpoints": c.config.Endpoints, "prefix": c.config.Prefix, "lease": lease.String(),
 	}
 	site["poll"] = "100ms"
+	site["limits"] = map[string]int{"maxUnavailable": 2} // for a bystander
 	for i := range c.servers {
 		own := fmt.Sprintf("known_hosts-%d", i)
 		require.NoError(t, os.WriteFile(filepath.Join(c.dir, own), knownHosts, 0o600))

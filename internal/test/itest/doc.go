@@ -24,6 +24,9 @@
 // TestControllers runs three processes of examples/server against the lab, with their journal in
 // three members of etcd.
 //
+// In TestAPIServer, two processes with two journals maintain workers at the same time. Their API
+// server is real, and their machines are fakes.
+//
 // Ceph runs with three monitors and eight OSDs that keep their data in memory. Its orchestrator
 // reaches its hosts through testdata/remoto, which plays them. `go test -run TestRecordCeph
 // -ceph.record=DIR` records the answers for package fakes (fakes/testdata/ceph*.txt).

@@ -24,7 +24,7 @@ import (
 func (s *apiServer) applyServerManifest(t *testing.T) {
 	text, err := os.ReadFile("../../../examples/server/deploy/kubernetes.yaml")
 	require.NoError(t, err)
-	_, postgresRole, _ := strings.Cut(kubeclient.ClusterRoleYAML(), "\n---\n") // populate has made the first role
+	postgresRole := strings.Split(kubeclient.ClusterRoleYAML(), "\n---\n")[1] // populate has made the other roles
 	documents := []string{`{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "services"}}`, postgresRole}
 	for _, document := range append(documents, strings.Split(string(text), "\n---\n")...) {
 		body, err := yaml.ToJSON([]byte(document))
@@ -64,6 +64,8 @@ func (s *apiServer) applyServerManifest(t *testing.T) {
 	}
 	for _, r := range []request{
 		{Verb: "patch", Resource: "nodes"},
+		{Verb: "create", Resource: "configmaps", Namespace: "kube-system"},
+		{Verb: "update", Resource: "configmaps", Namespace: "kube-system", Name: "lifecycle-outages"},
 		{Verb: "create", Resource: "endpoints", Namespace: "services"},
 		{Verb: "get", Resource: "secrets", Namespace: "default", Name: "admin-client-auth"},
 		{Verb: "get", Resource: "secrets", Namespace: "kube-system", Name: "kube-etcdbackup-etcd"},
@@ -75,7 +77,10 @@ func (s *apiServer) applyServerManifest(t *testing.T) {
 	for _, r := range []request{
 		{Verb: "list", Resource: "secrets", Namespace: "default"},
 		{Verb: "get", Resource: "secrets", Namespace: "kube-system", Name: "other"},
-		{Verb: "create", Resource: "configmaps", Namespace: "kube-system"},
+		{Verb: "create", Resource: "configmaps", Namespace: "default"},
+		{Verb: "update", Resource: "configmaps", Namespace: "kube-system", Name: "coredns"},
+		{Verb: "delete", Resource: "configmaps", Namespace: "kube-system", Name: "lifecycle-outages"},
+		{Verb: "delete", Group: "coordination.k8s.io", Resource: "leases", Namespace: "kube-system"},
 		{Verb: "create", Resource: "pods", Namespace: "lifecycle"},
 	} {
 		assert.False(t, isAllowed(r), "%+v", r)

@@ -20,11 +20,14 @@ import (
 )
 
 // TestMain lets tests that wait for most of their time, and say so by t.Parallel, wait beside one
-// another. The program is also the child of TestSSHDGigabyte.
+// another. The program is also the child of TestSSHDGigabyte and of TestAPIServer.
 func TestMain(m *testing.M) {
 	flag.Parse()
 	if *streamFrom != "" {
 		os.Exit(runStreamChild())
+	}
+	if *racerFlag != "" {
+		os.Exit(runRacer())
 	}
 	_ = flag.Set("test.parallel", "16")
 	goleak.VerifyTestMain(m)

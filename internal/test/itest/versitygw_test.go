@@ -178,6 +178,9 @@ func TestS3Conformance(t *testing.T) {
 func TestS3ListingOf10000(t *testing.T) {
 	const objects, writers = 10_000, 8
 	g := startGateway(t)
+	for i := range 100 { // writers that share a new directory have got 409 ExistingObjectIsDirectory
+		require.NoError(t, os.MkdirAll(filepath.Join(g.dir, "ncn-backups", fmt.Sprintf("ncn-w%03d", i)), 0o700))
+	}
 	s := g.newStore(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()

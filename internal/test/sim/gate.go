@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/runenv"
 )
 
 // blockedCall is a call that waits at the gate until the simulator releases it.
@@ -112,6 +113,9 @@ func (s *simulator) takeLastCallOutcome(ctx context.Context) callOutcome {
 // process dies.
 func (s *simulator) waitForRelease(ctx context.Context, g *blockedCall) (callOutcome, error) {
 	g.caller, _ = ctx.Value(callerNameKey{}).(string)
+	if ctx.Value(runenv.InterruptKey{}) == (runenv.BesideStep{}) { // the step may read the same Node
+		g.caller += " in the background"
+	}
 	s.mu.Lock()
 	if g.p.dead {
 		s.mu.Unlock()

@@ -137,7 +137,7 @@ func TestMutantEditUnnoticed(t *testing.T) {
 
 // A sequence of TestRecovery breaks I21 if any one step that erases, arms or powers does not check
 // the permit. The wipe and the power-off of masters and storage nodes have no row: these steps also
-// refuse while a later run holds the lock of the role, or has changed the node.
+// refuse if a later run has changed the node.
 func TestMutantPermitUnchecked(t *testing.T) {
 	for _, row := range []struct {
 		step string
@@ -155,8 +155,10 @@ func TestMutantPermitUnchecked(t *testing.T) {
 	} {
 		t.Run(row.step+" of a "+string(row.role), func(t *testing.T) {
 			s := newSequence(row.seed)
+			s.losesRecord = true // the record would stop the overtaken run first
 			require.Equal(t, row.role, s.role)
-			require.Empty(t, s.playActions(t).rule, "without the bug")
+			sound := s.playActions(t)
+			require.Empty(t, sound.rule, "without the bug: %s", sound)
 			mutant.Set("permit-unchecked in " + row.step)
 			defer mutant.Set("")
 			o := s.playActions(t)

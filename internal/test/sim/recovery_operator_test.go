@@ -17,7 +17,6 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/disks"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
-	"github.com/ncnkit/lifecycle/internal/kubelease"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -254,6 +253,7 @@ func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
 		choice, needsChoice := errors.AsType[*ncn.BackupChoiceError](err)
 		disks, needsDisk := errors.AsType[*ncn.DiskChoiceError](err)
 		locked, isLocked := errors.AsType[*lifecycle.LockedError](err)
+		interrupted := findInterruptedOutage(err)
 		overtaken, repaired := w.findRefusedRebuiltNode(r), w.findNodeWithUnnamedNewDisk(r)
 		unidentified := w.findNodeWithUnknownBoard(r)
 		if r.hesitates && (isSilent || risksOSDs || needsChoice) {
@@ -308,12 +308,15 @@ func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
 			r, err = w.submitJob(r)
 		case isLocked && r.consents && locked.Run != "" && !strings.HasPrefix(locked.Run+"-", r.id+"-") &&
 			isFirst("end the open run", locked.Run):
-			w.nodes[0].clearLock(locked, r.cancelsOpen)
+			w.clearLock(locked, r.cancelsOpen)
 			if r.isLast { // the old job would leave a node alone that the open run has rebuilt
 				r, err = w.submitJob(r)
 				continue
 			}
 			r, err = w.tryAgain(r)
+		case interrupted != "" && r.isLast && isFirst("finish the interrupted outage", interrupted):
+			w.nodes[0].finishAtItsController(interrupted, r.cancelsOpen)
+			r, err = w.submitJob(r)
 		case w.isArmedStorageNode(r) && r.consents && isUnmetCondition(err) && isFirst("disarm", ""):
 			_, _ = w.submitJob(request{op: ncn.OpDisarm, hosts: w.hosts[:1]})
 			r, err = w.tryAgain(r)
@@ -403,6 +406,9 @@ func (w *nodeModel) continueLast() {
 	}
 	time.Sleep(2 * time.Hour)
 	r, wasOpen := w.recallRequest(id), w.readJob(id).State == lifecycle.StateOpen
+	if wasOpen && w.losesRecord {
+		w.deleteRecord()
+	}
 	err := w.continueJob(r)
 	if wasOpen && isUnmetCondition(err) && w.rule == "" {
 		err = w.continueJob(r)
@@ -419,22 +425,28 @@ func (w *recoveryModel) recallRequest(id string) request {
 	return r
 }
 
-// clearLock ends the run that is in the way, at its controller. An operator who cancels takes the
-// journal of the other controller for lost, and deletes the run's Lease as the refusal says.
-func (w *nodeModel) clearLock(locked *lifecycle.LockedError, cancels bool) {
+// clearLock ends the open run that has a node's lease in the journal.
+func (w *recoveryModel) clearLock(locked *lifecycle.LockedError, cancels bool) {
 	id := strings.TrimSuffix(strings.TrimSuffix(locked.Run, "-"+w.hosts[0]), "-"+w.hosts[1]) // the job of a host's run
-	switch {
-	case w.sent[id].at == w.at:
-		w.finishOpenRun(id, cancels)
-	case cancels:
-		w.actManually("delete the Lease", false, func() {
-			require.NoError(w.t, kubelease.Unlock(w.ctx, w.cluster.Kube(), locked.Resource, locked.Run))
-		})
-	default:
-		w.switchJournal()
-		w.finishOpenRun(id, false)
-		w.switchJournal()
+	w.finishOpenRun(id, cancels)
+}
+
+// findInterruptedOutage returns the open job for whose entry a request was refused, or "".
+func findInterruptedOutage(err error) string {
+	refusal, ok := errors.AsType[*ncn.OutageLimitError](err)
+	if !ok || refusal.Entries[0].State != ncn.OutageInterrupted {
+		return ""
 	}
+	return refusal.Entries[0].Job
+}
+
+// finishAtItsController is finishOpenRun for a job of either journal.
+func (w *nodeModel) finishAtItsController(id string, cancels bool) {
+	if w.sent[id].at != w.at {
+		w.switchJournal()
+		defer w.switchJournal()
+	}
+	w.finishOpenRun(id, cancels)
 }
 
 // finishOpenRun continues or cancels a job, hours after its interruption.

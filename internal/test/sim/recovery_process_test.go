@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -72,7 +73,7 @@ func (p *operatorProcess) isFaultDue(e lifecycle.Event) bool {
 func (p *operatorProcess) handleEvent(e lifecycle.Event) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if e.Step == "" {
+	if e.Step == "" || e.Operation == string(ncn.OpRelease) {
 		return
 	}
 	if p.first == "" {
@@ -155,7 +156,8 @@ func (p *operatorProcess) afterCall(c fakes.Call) error {
 }
 
 func (w *recoveryModel) newProcess(ctx context.Context, kill func(), r request) *operatorProcess {
-	controller := w.audit.journals[w.at].Process(w.newName("process"))
+	name := w.newName("process")
+	controller := w.audit.journals[w.at].Process(name)
 	p := &operatorProcess{
 		w: w, ctx: ctx, site: w.cluster.Site(), fault: r.fault, kill: func() { controller.Kill(); kill() },
 		isBack: map[string]bool{}, isIdle: map[string]bool{}, takenDown: map[string]string{},
@@ -163,7 +165,13 @@ func (w *recoveryModel) newProcess(ctx context.Context, kill func(), r request) 
 	}
 	site := p.site
 	site.Journal, site.Observer, site.Retention, site.PollInterval = controller, p.handleEvent, w.retain, time.Minute
-	site.NewID = func() string { return r.id }
+	var ids atomic.Int32
+	site.NewID = func() string {
+		if w.readJob(r.id).ID == "" {
+			return r.id
+		}
+		return fmt.Sprint(name, "-", ids.Add(1)) // an entry heals by a job of its own
+	}
 	site.Timeouts.Boot = r.bootTimeout
 	if w.layout.Stock {
 		site.Installer = w.cluster.Netboot(w.audit.journals[w.at])

@@ -83,7 +83,7 @@ func TestRecoveryOfEarlierBugs(t *testing.T) {
 		"a resumed run waits for a dead node until its step times out":     900,
 		"a healthy node gets no files, as was chosen for a dead one":       1747,
 		"a chosen backup outlasts a wipe by another job":                   1514,
-		"a continued job leaves the lock of its failed run":                1451,
+		"a continued job leaves the claim of its failed run":               1451,
 		"two masters that failed runs have cordoned":                       1951,
 		"a silent node's only backup names no board":                       stockSeeds + 710,
 		"an admitted installer outlives the command":                       stockSeeds + 722,
@@ -92,6 +92,15 @@ func TestRecoveryOfEarlierBugs(t *testing.T) {
 			s := newSequence(seed)
 			requireRecovered(t, s, s.playActions(t))
 		})
+	}
+}
+
+// In these sequences, an old run is resumed after another job has rebuilt its node.
+func TestOvertakenRunLeavesNodeAloneWithoutRecord(t *testing.T) {
+	for _, seed := range []uint64{3, 136} {
+		s := newSequence(seed)
+		s.losesRecord = true
+		requireRecovered(t, s, s.playActions(t))
 	}
 }
 
@@ -146,6 +155,7 @@ type sequence struct {
 	images       [3]ncn.ImageRef // the last one does not boot
 	retain       *backup.RetentionPolicy
 	pinsStore    bool
+	losesRecord  bool // of outages, before each continuation of an open job
 	actions      []action
 	last         request // the rebuild at the end
 }
@@ -343,7 +353,7 @@ func (s sequence) stepsThatDestroy() []string {
 }
 
 // drawRace returns two controllers that die before the same step, and the return of the first one.
-// The node is then as the first one has left it, so only the permit tells that it is overtaken.
+// The node is then as the first one has left it, so only the record and the permit stop that one.
 func (s sequence) drawRace(rng *rand.Rand) []action {
 	r := request{
 		op: ncn.OpRebuild, consents: true, cancelsOpen: true,

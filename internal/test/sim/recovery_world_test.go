@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/power"
@@ -259,6 +260,15 @@ func (w *nodeModel) repairAccess() {
 
 func (w *nodeModel) switchJournal() {
 	w.actManually("go to the other controller", false, func() { w.at = 1 - w.at })
+}
+
+func (w *recoveryModel) deleteRecord() {
+	record, err := outage.Read(w.ctx, w.cluster.Kube())
+	require.NoError(w.t, err)
+	if record.UID != "" {
+		w.logf("delete the record of outages")
+		require.NoError(w.t, w.cluster.Kube().DeleteObject(w.ctx, outage.Query(), record.UID))
+	}
 }
 
 func (w *nodeModel) pruneJournal() {

@@ -28,7 +28,7 @@ type Config struct {
 	// the kinds from [AcquireHeld] on. A MaxFaults of 0 means no faults.
 	Faults    []Kind
 	MaxFaults int
-	// FaultHorizon is the number of calls within which all faults begin. Default: 1000 for each
+	// FaultHorizon is the number of calls within which all faults begin. Default: 1200 for each
 	// node of the layout, which is about the number of calls of a rebuild.
 	FaultHorizon int
 	// SkipFaults has the numbers of faults to leave out. [Shrink] sets SkipFaults to the irrelevant
@@ -121,7 +121,7 @@ func (c Config) withDefaults() Config {
 		c.Faults = defaultFaultKinds()
 	}
 	if c.FaultHorizon == 0 {
-		c.FaultHorizon = 1000 * max(1, c.Layout.Masters+c.Layout.Workers+c.Layout.Storage+len(c.Layout.Nodes))
+		c.FaultHorizon = 1200 * max(1, c.Layout.Masters+c.Layout.Workers+c.Layout.Storage+len(c.Layout.Nodes))
 	}
 	set := func(n *int, def int) {
 		if *n == 0 {

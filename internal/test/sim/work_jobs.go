@@ -22,6 +22,7 @@ const (
 // operator, the Work continues a job that was refused a few times, and sometimes one that failed.
 func Rebuilds(width int, spec ncn.Spec) Work {
 	return func(ctx context.Context, p *Process) error {
+		p.Site.Limits.MaxUnavailable = width
 		return p.ForEachHost(ctx, workerNames(p.Cluster), width, func(ctx context.Context, host string) error {
 			shouldContinue := func(ended scheduler.Status) bool {
 				h := ended.Hosts.Hosts[0]

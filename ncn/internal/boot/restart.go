@@ -47,9 +47,6 @@ type Restart struct {
 	Inventory    lifecycle.Inventory
 	IsOutByRun   func(ctx context.Context, node string) bool
 
-	// WhileBooting is called at each poll of the wait for the boot, and may change the cluster. nil
-	// is allowed.
-	WhileBooting func(context.Context)
 	// CheckNotFailed ends the waits for a boot whose installation has failed. nil is allowed.
 	CheckNotFailed step.Check
 	// CheckInstalled asks the installer before the step "boot" accepts a system. nil is allowed.

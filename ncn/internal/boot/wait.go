@@ -91,9 +91,6 @@ func (r *Restart) WaitForBootSteps() []lifecycle.Step {
 			return err
 		},
 	}
-	if r.WhileBooting != nil {
-		boot.Effect = lifecycle.Idempotent
-	}
 	if r.HostKey == nil {
 		return []lifecycle.Step{boot}
 	}
@@ -153,9 +150,6 @@ func (r *Restart) waitForNewBoot(
 	what := r.Machine.Node.Name + " to be up on a new boot"
 	return lifecycle.Wait(ctx, what, r.Machine.PollInterval(), timeout,
 		func(ctx context.Context) (bool, string, error) {
-			if r.WhileBooting != nil {
-				r.WhileBooting(ctx)
-			}
 			id, why, err := r.inspectNewBoot(ctx)
 			if err == nil && why == "" && r.HostKey != nil && id.CloudInit != "finished" {
 				why = "cloud-init is running" // it writes the xname, and may replace the host key

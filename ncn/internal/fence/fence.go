@@ -95,6 +95,13 @@ func (f fencedKube) PatchNode(ctx context.Context, name string, p kube.NodePatch
 	return f.API.PatchNode(ctx, name, p)
 }
 
+func (f fencedKube) CreateNode(ctx context.Context, n kube.Node) error {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	return f.API.CreateNode(ctx, n)
+}
+
 func (f fencedKube) DeleteNode(ctx context.Context, name, uid string) error {
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
@@ -107,6 +114,13 @@ func (f fencedKube) CreateObject(ctx context.Context, q kube.ObjectQuery, manife
 		return err
 	}
 	return f.API.CreateObject(ctx, q, manifest)
+}
+
+func (f fencedKube) UpdateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	return f.API.UpdateObject(ctx, q, manifest)
 }
 
 func (f fencedKube) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {

@@ -27,8 +27,9 @@ type Cluster struct {
 	Inspect func(context.Context, lifecycle.Node) (Machine, error)
 	// Ceph asks another storage node about a host.
 	Ceph func(ctx context.Context, host string) (ceph.HostStatus, error)
-	// HasEnded reports whether a run is known to have ended, so that its lock is void.
-	HasEnded func(ctx context.Context, run string) bool
+	// WasCordoned means that the node was cordoned before its run. The cordon of another master
+	// then does not block it, so that two cordoned masters can be repaired.
+	WasCordoned bool
 	// KeepsControlPlane refuses the only master, for a run that does not wait for its return.
 	KeepsControlPlane bool
 	// Drain tells which pods may stay on a node.
@@ -39,6 +40,8 @@ type Cluster struct {
 	// MinUptime is the time for which a node must stay on one boot. A restart that a script or a
 	// BMC has accepted may begin seconds later.
 	MinUptime time.Duration
+
+	leaving []string // nodes that other runs are about to take out
 }
 
 // Machine is a node's own report of its state.
@@ -56,7 +59,7 @@ type Blocker struct {
 	Reason string
 	// Temporary means that the blocker usually clears without an operator, so a run waits for it.
 	Temporary bool
-	// Cause is for programs, such as a [lifecycle.LockedError] for the lock of the node's role.
+	// Cause is for programs, such as [ErrSilent].
 	Cause error
 }
 

@@ -73,8 +73,8 @@ func (c Cluster) isCachedSpareWorkerUp(ctx context.Context, node lifecycle.Node)
 	if name == "" || name == node.Name {
 		return false
 	}
-	if own, err := c.Kube.Node(ctx, node.Name); err != nil && !errors.Is(err, lifecycle.NotFound) ||
-		own.IsControlPlane() {
+	own, err := c.Kube.Node(ctx, node.Name)
+	if err != nil && !errors.Is(err, lifecycle.NotFound) || own.IsControlPlane() {
 		return false
 	}
 	peer, err := c.Inventory.Node(ctx, name)
@@ -82,22 +82,26 @@ func (c Cluster) isCachedSpareWorkerUp(ctx context.Context, node lifecycle.Node)
 		return false
 	}
 	n, err := c.Kube.Node(ctx, name)
-	return err == nil && c.whyOutOfService(ctx, peer, n) == ""
+	return err == nil && !isReservedAgainst(n, own) && c.whyNoSpare(ctx, peer, n) == ""
 }
 
-// canSpareWorker requires another worker in service. The pods of the only worker have to wait.
+// canSpareWorker requires another worker in service that takes the same pods. The pods of the only
+// such worker have to wait.
 func (c Cluster) canSpareWorker(
 	ctx context.Context, node lifecycle.Node, peers []lifecycle.Node, nodes map[string]kube.Node,
 ) error {
 	if nodes[node.Name].IsControlPlane() {
 		return newBlocker("Kubernetes has the node in its control plane; give it the role master in the inventory")
 	}
+	peers = slices.DeleteFunc(peers, func(peer lifecycle.Node) bool {
+		return isReservedAgainst(nodes[peer.Name], nodes[node.Name])
+	})
 	if ready, _ := nodes[node.Name].Ready(); !ready || len(peers) == 0 {
 		return nil
 	}
 	var outages []string
 	for _, peer := range peers {
-		why := c.whyOutOfService(ctx, peer, nodes[peer.Name])
+		why := c.whyNoSpare(ctx, peer, nodes[peer.Name])
 		if why == "" {
 			jobscope.SharedValue[lastSpare](ctx).name.Store(peer.Name)
 			return nil
@@ -108,6 +112,36 @@ func (c Cluster) canSpareWorker(
 		return nil
 	}
 	return newTemporaryBlocker("no other worker can take its pods (%s); bring one back", joinFirstFive(outages))
+}
+
+// whyNoSpare returns the reason why a worker takes no evicted pods now, or "".
+func (c Cluster) whyNoSpare(ctx context.Context, peer lifecycle.Node, n kube.Node) string {
+	if why := c.whyOutOfService(ctx, peer, n); why != "" {
+		return why
+	}
+	for _, t := range n.Taints {
+		if t.Effect != "PreferNoSchedule" && !KeepsPodsAwayForGood(t) {
+			return "has the taint " + t.Key
+		}
+	}
+	if slices.Contains(c.leaving, peer.Name) {
+		return "another run takes it out first"
+	}
+	return ""
+}
+
+// isReservedAgainst reports whether peer has a lasting taint that the pods of own need not
+// tolerate.
+func isReservedAgainst(peer, own kube.Node) bool {
+	return slices.ContainsFunc(peer.Taints, func(t kube.Taint) bool {
+		return KeepsPodsAwayForGood(t) && !slices.Contains(own.Taints, t)
+	})
+}
+
+// KeepsPodsAwayForGood ignores the taints by which Kubernetes or a run reports the state of a node.
+func KeepsPodsAwayForGood(t kube.Taint) bool {
+	isOfState := strings.HasPrefix(t.Key, "node.kubernetes.io/") || strings.HasPrefix(t.Key, "lifecycle.ncnkit.io/")
+	return t.Effect != "PreferNoSchedule" && !isOfState
 }
 
 // canSpareMaster requires every other master in service, and a quorum without the node.
@@ -131,15 +165,14 @@ func (c Cluster) canSpareMaster(
 	}
 	own := findEtcdMember(members, node.Name)
 	if !own.Healthy && c.isWiped(ctx, node) {
-		return c.CheckNotLockedByOtherRun(ctx, node)
-	}
-	if err := c.CheckRoleLockAvailable(ctx, node); err != nil {
-		return err
+		return nil
 	}
 	for _, peer := range peers {
 		var why string
 		if ready, _ := nodes[node.Name].Ready(); ready {
-			why = c.whyOutOfService(ctx, peer, nodes[peer.Name])
+			known := nodes[peer.Name]
+			known.Unschedulable = known.Unschedulable && !c.WasCordoned
+			why = c.whyOutOfService(ctx, peer, known)
 		} else { // two masters without kubelets must not block each other's repair
 			_, why = c.probeNode(ctx, peer)
 		}
@@ -175,10 +208,7 @@ func (c Cluster) canSpareMaster(
 // too.
 func (c Cluster) canSpareStorage(ctx context.Context, node lifecycle.Node, peers []lifecycle.Node) error {
 	if m, err := c.Inspect(ctx, node); err == nil && m.Wiped && !m.RunsCeph {
-		return c.CheckNotLockedByOtherRun(ctx, node)
-	}
-	if err := c.CheckRoleLockAvailable(ctx, node); err != nil {
-		return err
+		return nil
 	}
 	status, err := c.Ceph(ctx, node.Name)
 	if err != nil {

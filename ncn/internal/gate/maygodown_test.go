@@ -9,7 +9,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
-	"github.com/ncnkit/lifecycle/internal/test/stub"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 )
@@ -82,6 +81,8 @@ func TestRememberedWorkerMustStillBeASpare(t *testing.T) {
 		"not a spare for other roles": {"s1", cephNeeds("s1"), waits},
 		"has left the inventory":      {"w1", unlisted("w2"), waits},
 		"has left Kubernetes":         {"w1", noNode("w2"), waits},
+		"has got a lasting taint":     {"w1", dedicated("w2"), waits},
+		"has become unproven":         {"w1", unproven("w2"), waits},
 		"has become a master": {"w1", all(unlisted("w2"), func(w *world) {
 			w.inventory = append(w.inventory, lifecycle.Node{Name: "w2", Role: lifecycle.Master})
 		}), waits},
@@ -112,6 +113,13 @@ func TestWorkerNeedsAnotherWorkerInService(t *testing.T) {
 		{"the spare shuts down", stopping("w3"), waits},
 		{"the spare is wiped", wiped("w3"), waits},
 		{"the spare was ready on an earlier boot", rebooted("w3"), waits},
+		{"the spare is unproven", unproven("w3"), waits},
+		{"both nodes are unproven", unproven("w1", "w3"), waits},
+		{"the spare is short of memory", taint("node.kubernetes.io/memory-pressure", "NoSchedule")("w3"), waits},
+		{"the spare takes only special pods", dedicated("w3"), waits},
+		{"the spare has the node's own taint", dedicated("w1", "w3"), open},
+		{"the spare only prefers special pods", taint("gpu", "PreferNoSchedule")("w3"), open},
+		{"the only worker for ordinary pods", dedicated("w2", "w3"), open},
 		{"the only other worker is out", removed("w3"), waits},
 		{"the only worker", removed("w2", "w3"), open},
 		{"a node that is not ready needs no spare", notReady("w1", "w3"), open},
@@ -152,6 +160,10 @@ func TestMasterNeedsAllOtherMastersAndAQuorum(t *testing.T) {
 		{"healthy", nil, open},
 		{"a master is not ready", notReady("m3"), refused},
 		{"a master is cordoned", cordoned("m3"), refused},
+		{"a master is cordoned beside the run's own cordon", cordoned("m1", "m3"), refused},
+		{"two masters were cordoned", all(wasCordoned, cordoned("m1", "m3")), open},
+		{"the other cordoned master is not ready", all(wasCordoned, cordoned("m1", "m3"), notReady("m3")), refused},
+		{"the other cordoned master does not vote", all(wasCordoned, cordoned("m1", "m3"), sickMember("m3")), refused},
 		{"a master is silent", silent("m3"), refused},
 		{"all static pods are ready", apiPod("m1", "m2", "m3"), open},
 		{"a master's static pod is not ready", unreadyPod("m3"), waits},
@@ -173,11 +185,7 @@ func TestMasterNeedsAllOtherMastersAndAQuorum(t *testing.T) {
 		{"the only master", removed("m2", "m3"), open},
 		{"the only master would stay off", all(removed("m2", "m3"), keepsPlane), refused},
 		{"the only member is on another master", all(removed("m3"), noMember("m1")), refused},
-		{"another run has the lock", lockedBy("other", "m3"), locked},
-		{"this run has the lock", lockedBy(stub.RunID, "m1"), open},
-		{"an ended run has the lock", lockedBy("ended", "m3"), open},
-		{"an erased node needs no other", all(erased, silent("m3"), lockedBy("other", "m3")), open},
-		{"another run works on the erased node", all(erased, lockedBy("other", "m1")), locked},
+		{"an erased node needs no other", all(erased, silent("m3")), open},
 		{"a wiped node still votes", all(wiped("m1"), silent("m3")), refused},
 	})
 }
@@ -193,10 +201,7 @@ func TestStorageNodeNeedsCephAndAllOtherStorageNodes(t *testing.T) {
 		{"another node is erased", all(wiped("s3"), cephStopped("s3")), waits},
 		{"another node runs Ceph again after a wipe", wiped("s3"), open},
 		{"a node that is down needs no other", all(osdDown("s1"), silent("s3")), open},
-		{"another run has the lock", lockedBy("other", "s3"), locked},
-		{"the masters have their own lock", lockedBy("other", "m3"), open},
-		{"an erased node needs no other", all(erased, cephNeeds("s1"), lockedBy("other", "s3")), open},
-		{"another run works on the erased node", all(erased, lockedBy("other", "s1")), locked},
+		{"an erased node needs no other", all(erased, cephNeeds("s1")), open},
 		{"an unverified wipe does not count", all(erased, untrusted("s1"), cephNeeds("s1")), waits},
 		{"a wiped node still runs Ceph", all(wiped("s1"), cephNeeds("s1")), waits},
 		{"a stopped node is not wiped", all(cephStopped("s1"), cephNeeds("s1")), waits},

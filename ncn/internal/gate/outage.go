@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -41,11 +42,6 @@ func (o Outage) CanSpare(ctx context.Context) error { return o.Cluster.CanSpare(
 // MayGoDown is [Cluster.MayGoDown] for the node.
 func (o Outage) MayGoDown(ctx context.Context) error { return o.Cluster.MayGoDown(ctx, o.Node) }
 
-// CheckNotLockedByOtherRun is [Cluster.CheckNotLockedByOtherRun] for the node.
-func (o Outage) CheckNotLockedByOtherRun(ctx context.Context) error {
-	return o.Cluster.CheckNotLockedByOtherRun(ctx, o.Node)
-}
-
 // PrecheckCapacity is CanSpare without temporary blockers, which a run waits for.
 func (o Outage) PrecheckCapacity(ctx context.Context) error { return ignoreTemporary(o.CanSpare(ctx)) }
 
@@ -72,9 +68,9 @@ func ignoreTemporary(err error) error {
 
 // WaitForCapacity waits until the cluster can do without the node, whatever the blocker.
 func (o Outage) WaitForCapacity(ctx context.Context) error {
-	return lifecycle.Wait(ctx, o.DescribeCapacityWait(), o.Cluster.PollInterval, o.Cluster.Timeouts.ForCapacity(),
+	return lifecycle.Wait(ctx, o.describeCapacityWait(), o.Cluster.PollInterval, o.Cluster.Timeouts.ForCapacity(),
 		func(ctx context.Context) (bool, string, error) {
-			err := o.CanSpare(ctx)
+			err := o.canSpareAfterEarlierClaims(ctx)
 			if errors.As(err, new(*Blocker)) {
 				return false, err.Error(), lifecycle.SafePoint(ctx)
 			}
@@ -82,8 +78,21 @@ func (o Outage) WaitForCapacity(ctx context.Context) error {
 		})
 }
 
-// DescribeCapacityWait describes the condition of WaitForCapacity, for progress messages.
-func (o Outage) DescribeCapacityWait() string {
+// canSpareAfterEarlierClaims does not count on a worker that has got its turn first, and may not be
+// cordoned yet. So two workers never count on each other.
+func (o Outage) canSpareAfterEarlierClaims(ctx context.Context) error {
+	if o.Node.Role == lifecycle.Worker {
+		record, err := outage.Read(ctx, o.Cluster.Kube)
+		if lifecycle.KindOf(err).Temporary() { // with a damaged record, only nodes that are down get here
+			return err
+		}
+		o.Cluster.leaving = record.GrantedBefore(o.Node.Name)
+	}
+	return o.CanSpare(ctx)
+}
+
+// describeCapacityWait describes the condition of WaitForCapacity, for progress messages.
+func (o Outage) describeCapacityWait() string {
 	if o.Node.Role == lifecycle.Master {
 		return "every other master to be in service before " + o.Node.Name + " is drained"
 	}
@@ -128,22 +137,9 @@ func (o Outage) WaitMayGoDownStep(before ...step.Check) lifecycle.Step {
 		Help:         "Evict the pods that the reason names, or find out why their volumes are still attached.",
 		Precondition: step.ChainChecks(before...),
 		Do: func(ctx context.Context) error {
-			return o.waitForGate(ctx, o.Node.Name+" to be ready to go down", detachTimeout, o.checkMayGoDownHoldingLock)
+			return o.waitForGate(ctx, o.Node.Name+" to be ready to go down", detachTimeout, o.Cluster.MayGoDown)
 		},
 	}
-}
-
-// checkMayGoDownHoldingLock is the gate for a run, which must still hold the lock that it took.
-func (o Outage) checkMayGoDownHoldingLock(ctx context.Context, node lifecycle.Node) error {
-	if err := o.Cluster.MayGoDown(ctx, node); err != nil || !step.Succeeded(ctx, stepid.Lock) ||
-		step.Succeeded(ctx, stepid.Wipe) {
-		return err
-	}
-	held, err := o.Cluster.HoldsRoleLock(ctx, node)
-	if err == nil && !held {
-		return &Blocker{Reason: "somebody has removed the lock of this run; make a new plan"}
-	}
-	return err
 }
 
 // RecheckMayGoDown asks the gate again right before an effect, because the run may have been
@@ -158,7 +154,7 @@ func (o Outage) RecheckMayGoDown(ctx context.Context) error {
 	var last error
 	err := o.Cluster.WaitUntilUnblocked(ctx, o.Node.Name+" to be ready to go down", recheckTimeout,
 		func(ctx context.Context) error {
-			err := o.checkMayGoDownHoldingLock(ctx, o.Node)
+			err := o.Cluster.MayGoDown(ctx, o.Node)
 			if ctx.Err() == nil {
 				last = err
 			}
@@ -168,52 +164,6 @@ func (o Outage) RecheckMayGoDown(ctx context.Context) error {
 		err = last // the run would retry a Timeout
 	}
 	return err
-}
-
-// AcquireRoleLockStep takes the Lease of the node's role.
-func (o Outage) AcquireRoleLockStep() lifecycle.Step {
-	return lifecycle.Step{
-		ID: stepid.Lock, Effect: lifecycle.Idempotent, Temporary: true,
-		Summary:      "keep other runs from taking a " + string(o.Node.Role) + " node down",
-		Help:         "Another run has a node of this role out of service. Wait for that run, or cancel it.",
-		Precondition: func(ctx context.Context) error { return o.Cluster.CheckRoleLockAvailable(ctx, o.Node) },
-		Do: func(ctx context.Context) error {
-			return o.Cluster.WaitUntilUnblocked(ctx, "Kubernetes, to take the lock", 5*time.Minute,
-				func(ctx context.Context) error {
-					return o.Cluster.AcquireRoleLock(ctx, o.Node)
-				})
-		},
-	}
-}
-
-// ReleaseRoleLockStep releases the Lease.
-func (o Outage) ReleaseRoleLockStep() lifecycle.Step {
-	return lifecycle.Step{
-		ID: "unlock", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout + time.Minute,
-		Summary: "let other runs take a " + string(o.Node.Role) + " node down",
-		Help:    "The next run with this journal takes the Lease over.",
-		Do: func(ctx context.Context) error {
-			return o.Cluster.waitUntilReleased(ctx, o.Node, lockHolderForRun(ctx, o.Node).Owner)
-		},
-	}
-}
-
-// ReleaseVoidRoleLockStep releases the Lease that an ended run has left for the node. A Lease that
-// cannot be read stays, because Kubernetes may need the node to come back.
-func (o Outage) ReleaseVoidRoleLockStep() lifecycle.Step {
-	release := o.ReleaseRoleLockStep()
-	release.Summary = "release the lock for " + string(o.Node.Role) + " nodes, if an ended run has left it"
-	release.Done = func(ctx context.Context) (bool, error) {
-		return o.Cluster.findVoidLockOwner(ctx, o.Node) == "", nil
-	}
-	release.Do = func(ctx context.Context) error {
-		owner := o.Cluster.findVoidLockOwner(ctx, o.Node)
-		if owner == "" {
-			return nil
-		}
-		return o.Cluster.waitUntilReleased(ctx, o.Node, owner)
-	}
-	return release
 }
 
 // WaitBackInServiceStep waits until the node works on a steady boot.

@@ -5,10 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/require"
-
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/kubelease"
 	"github.com/ncnkit/lifecycle/internal/test/stub"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
@@ -65,7 +62,6 @@ func TestWaitsEndOnlyWithAnOpenGate(t *testing.T) {
 		{"Ceph warns", cephWarns, lifecycle.Timeout},
 		{"Ceph warns in a dry run", all(cephWarns, dryRun), waits},
 		{"Ceph warns, and the run is canceled", all(cephWarns, canceled), lifecycle.Canceled},
-		{"another run has the lock", lockedBy("other", "s3"), locked},
 	})
 	runRows(t, askStep(gate.Outage.WaitEtcdMemberHealthyStep), "m1", skipFaults, []row{
 		{"the member is healthy", nil, open},
@@ -74,20 +70,15 @@ func TestWaitsEndOnlyWithAnOpenGate(t *testing.T) {
 	})
 }
 
-func TestRunMustStillHoldItsLock(t *testing.T) {
+func TestRunAsksTheGateBeforeItsEffect(t *testing.T) {
 	for name, ask := range map[string]question{
 		"step":    askStep(func(o gate.Outage) lifecycle.Step { return o.WaitMayGoDownStep() }),
 		"recheck": askWithDrain(gate.Outage.RecheckMayGoDown),
 	} {
 		t.Run(name, func(t *testing.T) {
-			holds := all(after("lock"), lockedBy(stub.RunID, "m1"))
 			runRows(t, ask, "m1", nil, []row{
-				{"the run holds the lock", holds, open},
-				{"a pod has come", all(holds, podOn("m1")), refused},
-				{"the plan has no lock", nil, open},
-				{"the lock is gone", after("lock"), refused},
-				{"an ended run has taken the lock", all(after("lock"), lockedBy("ended", "m1")), refused},
-				{"the lock is gone after the wipe", after("lock", "wipe"), open},
+				{"healthy", nil, open},
+				{"a pod has come", podOn("m1"), refused},
 			})
 		})
 	}
@@ -111,43 +102,14 @@ func TestRecheckReturnsTheBlocker(t *testing.T) {
 	})
 }
 
-func TestLockIsTakenOnlyFromAnEndedRun(t *testing.T) {
-	runRows(t, gate.Cluster.AcquireRoleLock, "m1", nil, []row{
-		{"free", nil, open},
-		{"held already", lockedBy(stub.RunID, "m1"), open},
-		{"held for another node", lockedBy(stub.RunID, "m3"), locked},
-		{"held by another run", lockedBy("other", "m1"), locked},
-		{"held by an ended run", lockedBy("ended", "m3"), open},
+func TestTwoWorkersDoNotCountOnEachOther(t *testing.T) {
+	damaged := func(w *world) { w.record = "{" }
+	runRows(t, askOutage(gate.Outage.WaitForCapacity), "w1", all(cordoned("w2"), skipFaults), []row{
+		{"the spare has no turn", granted("w1"), open},
+		{"the spare's turn is later", granted("w1", "w3"), open},
+		{"the spare's turn is earlier", granted("w3", "w1"), lifecycle.Timeout},
+		{"a further spare", all(added("w4"), granted("w3", "w1")), open},
+		{"a damaged record blocks no repair", all(damaged, notReady("w1")), open},
+		{"a refused read blocks no repair", all(failCall(1), notReady("w1")), open},
 	})
-	runRows(t, askStep(gate.Outage.AcquireRoleLockStep), "m1", dryRun, []row{
-		{"a dry run shows the lock", lockedBy("other", "m3"), locked},
-	})
-	runRows(t, askOutage(gate.Outage.CheckNotLockedByOtherRun), "m1", lockedBy("other", "m1"), []row{
-		{"the node is locked", skipFaults, locked},
-		{"an unread lock blocks no repair", failCall(1), open},
-	})
-}
-
-func TestLockStepsLeaveTheLocksOfOpenRuns(t *testing.T) {
-	release, releaseVoid := gate.Outage.ReleaseRoleLockStep, gate.Outage.ReleaseVoidRoleLockStep
-	for name, tt := range map[string]struct {
-		step      func(gate.Outage) lifecycle.Step
-		lock      change
-		wantOwner string
-	}{
-		"acquire":                     {gate.Outage.AcquireRoleLockStep, nil, stub.RunID},
-		"release the own lock":        {release, lockedBy(stub.RunID, "m1"), ""},
-		"release another lock":        {release, lockedBy("other", "m1"), "other"},
-		"a void lock":                 {releaseVoid, lockedBy("ended", "m1"), ""},
-		"a void lock of another node": {releaseVoid, lockedBy("ended", "m3"), "ended"},
-		"a lock that is not void":     {releaseVoid, lockedBy("other", "m1"), "other"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			w := newWorld(tt.lock)
-			require.NoError(t, stub.Step(w.context(t), tt.step(outageOf(w.gates, "m1"))))
-			holder, err := kubelease.ReadHolder(t.Context(), w.gates.Kube, "lifecycle-master-nodes")
-			require.NoError(t, err)
-			require.Equal(t, tt.wantOwner, holder.Owner)
-		})
-	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/internal/test/stub"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
@@ -27,7 +28,6 @@ const (
 	open    lifecycle.Kind = ""
 	waits   lifecycle.Kind = "temporary blocker"
 	refused lifecycle.Kind = "blocker"
-	locked  lifecycle.Kind = "locked"
 )
 
 func verdictOf(err error) lifecycle.Kind {
@@ -35,8 +35,6 @@ func verdictOf(err error) lifecycle.Kind {
 	case !errors.Is(err, lifecycle.Precondition):
 	case gate.IsTemporaryBlocker(err):
 		return waits
-	case errors.As(err, new(*lifecycle.LockedError)):
-		return locked
 	case errors.As(err, new(*gate.Blocker)):
 		return refused
 	}
@@ -85,7 +83,7 @@ type world struct {
 	nodes     map[string]*kube.Node
 	pods      []kube.Pod
 	budgets   []kube.Budget
-	locks     map[string]kube.Object
+	record    string // of outages
 	heartbeat func() time.Time
 	members   []etcd.Member
 	ceph      map[string]*ceph.HostStatus
@@ -107,12 +105,11 @@ func nodeNamed(name string) lifecycle.Node {
 func newWorld(changes ...change) *world {
 	w := &world{
 		machines: map[string]*gate.Machine{}, probeErr: map[string]error{}, nodes: map[string]*kube.Node{},
-		locks: map[string]kube.Object{}, ceph: map[string]*ceph.HostStatus{}, heartbeat: time.Now,
+		record: "{}", ceph: map[string]*ceph.HostStatus{}, heartbeat: time.Now,
 	}
 	w.gates = gate.Cluster{
 		Inventory: worldInventory{w}, Kube: worldKube{world: w}, Etcd: worldEtcd{world: w},
 		PollInterval: 10 * time.Second, MinUptime: minUptime,
-		HasEnded: func(_ context.Context, run string) bool { return run == "ended" },
 		// Like the report of another machine, the report of a failed probe is not empty.
 		Inspect: func(_ context.Context, n lifecycle.Node) (gate.Machine, error) {
 			return *w.machines[n.Name], w.probeErr[n.Name]
@@ -196,6 +193,8 @@ var (
 	inPlane      = perNode(func(w *world, n string) { w.nodes[n].Labels[controlPlaneRole] = "" })
 	notInPlane   = perNode(func(w *world, n string) { delete(w.nodes[n].Labels, controlPlaneRole) })
 	withEtcdRole = perNode(func(w *world, n string) { w.nodes[n].Labels[etcdRole] = "" })
+	dedicated    = taint("gpu", "NoSchedule")
+	unproven     = taint("lifecycle.ncnkit.io/unproven", "NoSchedule")
 	etcdPod      = staticPod("etcd", isReady)
 	apiPod       = staticPod("kube-apiserver", isReady)
 	sitePod      = staticPod("kube-vip", isReady)
@@ -227,6 +226,7 @@ func noEtcdClient(w *world) { w.gates.Etcd = nil }
 func externalEtcd(w *world) { w.gates.ExternalEtcd = true }
 func namesMembers(w *world) { w.gates.NamesMembers = true }
 func keepsPlane(w *world)   { w.gates.KeepsControlPlane = true }
+func wasCordoned(w *world)  { w.gates.WasCordoned = true }
 func dryRun(w *world)       { w.run.Dry = true }
 func canceled(w *world)     { w.run.Canceled = true }
 
@@ -236,8 +236,6 @@ func skipFaults(w *world) { w.skipsFaults = true }
 func failCall(at int) change {
 	return func(w *world) { w.calls.FailAt, w.skipsFaults = at, true }
 }
-
-func after(steps ...string) change { return func(w *world) { w.run.Done = steps } }
 
 // afterProbes makes a change once the node has been probed so many times.
 func afterProbes(node string, probes int, c change) change {
@@ -281,14 +279,21 @@ func budgetAllows(disruptions int) change {
 	}
 }
 
-// lockedBy gives a run the lock of the node's role. Only the run "ended" has ended.
-func lockedBy(run, node string) change {
-	return func(w *world) {
-		w.locks["lifecycle-"+string(nodeNamed(node).Role)+"-nodes"] = kube.Object{
-			Meta: kube.Meta{UID: run, Annotations: map[string]string{"lifecycle.ncnkit.io/node": node}},
-			JSON: fmt.Appendf(nil, `{"spec":{"holderIdentity":%q}}`, run),
-		}
+// granted gives the nodes their turns in the record of outages, in that order.
+func granted(nodes ...string) change {
+	var r outage.Record
+	for _, n := range nodes {
+		claim := outage.Claim{Subject: outage.Subject{Node: n}, Need: outage.Capacity, Granted: true}
+		r.Claims = append(r.Claims, claim)
 	}
+	text, _ := json.Marshal(r)
+	return func(w *world) { w.record = string(text) }
+}
+
+func taint(key, effect string) func(...string) change {
+	return perNode(func(w *world, n string) {
+		w.nodes[n].Taints = append(w.nodes[n].Taints, kube.Taint{Key: key, Effect: effect})
+	})
 }
 
 // answer returns the value, unless this call must fail.
@@ -350,24 +355,12 @@ func (k worldKube) Budgets(context.Context, string) ([]kube.Budget, error) {
 }
 
 func (k worldKube) Objects(_ context.Context, q kube.ObjectQuery) (found []kube.Object, err error) {
-	if lock, ok := k.locks[q.Name]; ok {
-		found = append(found, lock)
+	if q == outage.Query() {
+		found = append(found, kube.Object{JSON: fmt.Appendf(nil, `{"data":{"record":%q}}`, k.record)})
 	}
 	if q.Namespace == "kube-node-lease" && k.nodes[q.Name] != nil {
 		lease := fmt.Appendf(nil, `{"spec":{"renewTime":%q}}`, k.heartbeat().Format(time.RFC3339))
 		found = append(found, kube.Object{JSON: lease})
 	}
 	return answer(k.world, found)
-}
-
-func (k worldKube) CreateObject(_ context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
-	lease := struct{ Metadata kube.Meta }{kube.Meta{UID: "created"}}
-	err := json.Unmarshal(manifest, &lease)
-	k.locks[q.Name] = kube.Object{Meta: lease.Metadata, JSON: manifest}
-	return err
-}
-
-func (k worldKube) DeleteObject(_ context.Context, q kube.ObjectQuery, _ string) error {
-	delete(k.locks, q.Name)
-	return nil
 }

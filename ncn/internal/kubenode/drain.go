@@ -5,11 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/database"
@@ -59,11 +57,11 @@ func (d Drain) CordonAndEvictStep(before ...step.Check) lifecycle.Step {
 
 // Predict tells what the drain would do now.
 func (d Drain) Predict(ctx context.Context) (*kube.Prediction, error) {
-	return kube.PredictDrain(ctx, d.Node.API, d.Outage.Node.Name, d.drainOptions()...)
+	return kube.PredictDrain(ctx, d.Node.API, d.Outage.Node.Name, d.drainOptions(ctx)...)
 }
 
-func (d Drain) drainOptions() []kube.Option {
-	opts := d.Node.kubeOptions(kube.WithPolicy(d.Policy), kube.WithTimeout(d.Timeout))
+func (d Drain) drainOptions(ctx context.Context) []kube.Option {
+	opts := d.Node.kubeOptions(kube.WithPolicy(d.Policy), kube.WithTimeout(d.Timeout), kube.WithOwner(d.owner(ctx)))
 	if d.GoesDown {
 		opts = append(opts, kube.SkipStrandedPods())
 	}
@@ -77,25 +75,26 @@ func (d Drain) drainOptions() []kube.Option {
 // failure it uncordons the node.
 func (d Drain) cordonAndEvict(ctx context.Context) error {
 	node := d.Outage.Node.Name
-	err := step.ChainChecks(d.waitForDatabases, step.CheckInterrupted, d.cordonWhenCapacityAllows)(ctx)
+	err := step.ChainChecks(d.waitForDatabases, step.CheckInterrupted, d.Outage.WaitForCapacity, d.cordon,
+		d.checkNoForeignCordon)(ctx)
 	if err == nil && d.GoesDown {
 		err = d.movePostgresLeaders(ctx)
 	}
 	if err == nil {
-		err = kube.Drain(ctx, d.Node.API, node, d.drainOptions()...)
+		err = kube.Drain(ctx, d.Node.API, node, d.drainOptions(ctx)...)
 	}
 	if err == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
 	defer cancel()
-	return errors.Join(err, kube.Uncordon(ctx, d.Node.API, node, d.Node.kubeOptions()...))
+	return errors.Join(err, kube.Uncordon(ctx, d.Node.API, node, d.Node.kubeOptions(kube.WithOwner(d.owner(ctx)))...))
 }
 
 // waitForDatabases is skipped once the node's own drain has begun, which may make the checks fail.
 func (d Drain) waitForDatabases(ctx context.Context) error {
 	n, err := d.Node.API.Node(ctx, d.Outage.Node.Name)
-	if err != nil || kube.CordonedBy(n) == step.RunID(ctx) {
+	if err != nil || kube.CordonedBy(n) == d.owner(ctx) {
 		return err
 	}
 	return step.ChainChecks(d.WaitForDatabases)(ctx)
@@ -115,40 +114,16 @@ func (d Drain) movePostgresLeaders(ctx context.Context) error {
 	return nil
 }
 
-// cordonWhenCapacityAllows cordons the node. Two workers that are drained at the same time must not
-// wait for each other for ever. So if no worker is left to take the pods, cordonWhenCapacityAllows
-// uncordons the node again, and waits. The node whose name comes first tries again first.
-func (d Drain) cordonWhenCapacityAllows(ctx context.Context) error {
-	defer lifecycle.NotifyWaitEnded(ctx, d.Outage.DescribeCapacityWait())
-	for {
-		if err := d.Outage.WaitForCapacity(ctx); err != nil {
-			return err
-		}
-		if err := kube.Cordon(ctx, d.Node.API, d.Outage.Node.Name, d.Node.kubeOptions()...); err != nil {
-			return err
-		}
-		if err := d.checkNoForeignCordon(ctx); err != nil {
-			return err
-		}
-		if err := d.Outage.CanSpare(ctx); !errors.As(err, new(*gate.Blocker)) {
-			return err
-		}
-		nodes, err := d.Node.API.Nodes(ctx)
-		if err != nil {
-			return err
-		}
-		if err := kube.Uncordon(ctx, d.Node.API, d.Outage.Node.Name, d.Node.kubeOptions()...); err != nil {
-			return err
-		}
-		if slices.ContainsFunc(nodes, func(n kube.Node) bool {
-			return kube.CordonedBy(n) != "" && n.Name < d.Outage.Node.Name
-		}) {
-			lifecycle.NotifyWaiting(ctx, d.Outage.DescribeCapacityWait(), "another node is drained first")
-			if err := clock.Sleep(ctx, 2*d.Node.Machine.PollInterval()); err != nil {
-				return err
-			}
-		}
+func (d Drain) cordon(ctx context.Context) error {
+	return kube.Cordon(ctx, d.Node.API, d.Outage.Node.Name, d.Node.kubeOptions(kube.WithOwner(d.owner(ctx)))...)
+}
+
+// owner returns the owner of the cordon, which outlasts the run unless the node goes down.
+func (d Drain) owner(ctx context.Context) string {
+	if d.GoesDown {
+		return step.RunID(ctx)
 	}
+	return drainPrefix + step.RunID(ctx)
 }
 
 // checkNoForeignCordon refuses if somebody else has cordoned the node since planning: the cordon

@@ -6,9 +6,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/internal/test/stub"
 	"github.com/ncnkit/lifecycle/kube"
 )
@@ -25,13 +28,15 @@ func TestDrainNeedsASpareWorker(t *testing.T) {
 		w.cluster.Kubernetes().Cordon("ncn-w002", "kubectl")
 		w.cluster.Kubernetes().Cordon("ncn-w003", "kubectl")
 	}
-	sparesLeaveAtTheCordon := func(w *world) {
-		w.cluster.OnCall(nil, func(c fakes.Call) error {
-			if c.Op == fakes.KubePatchNode {
-				noSpare(w)
+	sparesLeaveFirst := func(w *world) {
+		_, err := outage.Update(w.t.Context(), w.Node.API, node, func(r *outage.Record) error {
+			r.Claims = []outage.Claim{
+				{Subject: outage.Subject{Node: "ncn-w002"}, Need: outage.Capacity, Granted: true},
+				{Subject: outage.Subject{Node: "ncn-w003"}, Need: outage.Capacity, Granted: true},
 			}
 			return nil
 		})
+		require.NoError(w.t, err)
 	}
 	master := changeNode(func(n *kube.Node) { n.Labels["node-role.kubernetes.io/control-plane"] = "" })
 	lonePod := func(w *world) { w.cluster.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "lone"}, Node: node}) }
@@ -41,7 +46,7 @@ func TestDrainNeedsASpareWorker(t *testing.T) {
 		{"empty, but not cordoned", skipsPods, passes, "cordoned"},
 		{"drained already", all(skipsPods, cordonedByHand, noSpare), passes, "cordoned"},
 		{"no spare", noSpare, lifecycle.Timeout, ""},
-		{"the spares leave at the same time", sparesLeaveAtTheCordon, lifecycle.Timeout, ""},
+		{"the spares are about to leave", sparesLeaveFirst, lifecycle.Timeout, ""},
 		{"the node is a master", master, refused, ""},
 		{"a dry run shows a pod without a controller", all(dryRun, lonePod), refused, ""},
 		{"the cordon fails", fault(fakes.KubePatchNode, 0), stub.Fault, ""},

@@ -1,5 +1,5 @@
 // Package kubenode takes a master or worker out of Kubernetes, and returns it: drain, cordons, and
-// the removal of the Node object.
+// the replacement of the Node object.
 package kubenode
 
 import (
@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/internal/stepid"
+	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -23,23 +25,11 @@ type Node struct {
 	API           kube.API
 	Machine       machine.Machine   // its Exec may be nil
 	Snapshot      kube.NodeSnapshot // the node's state to restore; without a UID if it was not in Kubernetes
-	CordonedByRun string            // the ended run whose cordon this plan takes over, or ""
+	CordonedByRun string            // the owner of an earlier cordon that ends with this plan, or ""
 	// MayRemove refuses to remove a Node that differs from Snapshot. nil is allowed.
 	MayRemove step.Check
 	// IsOff proves that the node is off. nil means that no proof is possible.
 	IsOff func(context.Context) (bool, error)
-	// AwaitsJoin reports that the machine has a new installation that nothing has told to register.
-	// nil means that an installation registers by itself.
-	AwaitsJoin func(context.Context) bool
-	// JoinSteps are the IDs of the steps that tell a new installation to register.
-	JoinSteps []string
-}
-
-// JoinTaint is ncn.JoinTaint.
-const JoinTaint = "lifecycle.ncnkit.io/joining"
-
-func hasJoinTaint(n kube.Node) bool {
-	return slices.ContainsFunc(n.Taints, func(t kube.Taint) bool { return t.Key == JoinTaint })
 }
 
 func (n Node) kubeOptions(more ...kube.Option) []kube.Option {
@@ -53,8 +43,15 @@ func (n Node) kubeOptions(more ...kube.Option) []kube.Option {
 // Annotations are restored last.
 const rejoinedKey = "lifecycle.ncnkit.io/rejoined"
 
+// recreatedKey is the annotation of a Node that was created with those labels and taints.
+const recreatedKey = "lifecycle.ncnkit.io/recreated"
+
+// WasRecreated reports whether a run has created the Node that has these annotations. If that Node
+// lacks an old label, an old taint or a cordon, a person has removed it.
+func WasRecreated(annotations map[string]string) bool { return annotations[recreatedKey] != "" }
+
 // HasLostLabels reports whether the Node that had describes is missing, or was replaced by a Node
-// without its labels and taints.
+// that has not rejoined. Such a Node lacks at least the annotations.
 func HasLostLabels(now, had kube.NodeSnapshot) bool {
 	return had.UID != "" && now.UID != had.UID && now.Annotations[rejoinedKey] == ""
 }
@@ -63,7 +60,8 @@ func HasLostLabels(now, had kube.NodeSnapshot) bool {
 // labels and taints back only once, because a person may have removed some since.
 func (n Node) stateToRestore(ctx context.Context) kube.NodeSnapshot {
 	m := n.Snapshot
-	if now, err := n.API.Node(ctx, n.Machine.Node.Name); err == nil && now.Annotations[rejoinedKey] != "" {
+	now, err := n.API.Node(ctx, n.Machine.Node.Name)
+	if err == nil && (now.Annotations[rejoinedKey] != "" || WasRecreated(now.Annotations)) {
 		m.Labels, m.Taints = nil, nil
 	}
 	m.Node, m.Annotations = n.Machine.Node.Name, map[string]string{rejoinedKey: "true"}
@@ -71,41 +69,126 @@ func (n Node) stateToRestore(ctx context.Context) kube.NodeSnapshot {
 	return m
 }
 
-// DeleteNodeObjectStep deletes the Node object, while the machine is proven to be off.
-func (n Node) DeleteNodeObjectStep() lifecycle.Step {
-	name := n.Machine.Node.Name
+// ReplaceNodeObjectStep replaces the Node object, while the machine is proven to be off.
+func (n Node) ReplaceNodeObjectStep() lifecycle.Step {
+	s := n.ReplaceNodeObjectAfter(func(ctx context.Context) error {
+		if lifecycle.InDryRun(ctx) {
+			return lifecycle.NotYet
+		}
+		if _, err := n.Machine.Inspect(ctx); err == nil || errors.Is(err, lifecycle.Denied) {
+			return lifecycle.Precondition.Errorf("somebody has turned the node on; its Node is not removed")
+		}
+		return step.ChainChecks(n.MayRemove)(ctx)
+	})
+	s.Summary += ", while it is off"
+	s.Help = "Check that the BMC reports the node off, and that no machine answers at its address."
+	return s
+}
+
+// ReplaceNodeObjectAfter deletes the old Node and its pods, and creates a cordoned Node for the
+// next kubelet (I20). mayDelete guards only the deletion: a missing Node is always created.
+func (n Node) ReplaceNodeObjectAfter(mayDelete step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.Remove, Effect: lifecycle.Idempotent,
-		Summary: "remove " + name + " from Kubernetes, while it is off",
-		Help:    "Check that the BMC reports the node off, and that no machine answers at its address.",
-		Done: func(ctx context.Context) (bool, error) {
-			if n.Snapshot.UID == "" {
-				return true, nil
-			}
-			now, err := n.API.Node(ctx, name)
-			if errors.Is(err, lifecycle.NotFound) {
-				return true, nil
-			}
-			return err == nil && now.UID != n.Snapshot.UID, err
-		},
+		Summary: "give " + n.Machine.Node.Name + " a new, cordoned Node in Kubernetes",
+		Help:    "Check Kubernetes, then continue the job.",
 		Precondition: func(ctx context.Context) error {
-			if lifecycle.InDryRun(ctx) {
-				return lifecycle.NotYet
+			if now, err := n.readIfPresent(ctx); err != nil || !n.isPlanned(now) {
+				return err
 			}
-			if _, err := n.Machine.Inspect(ctx); err == nil || errors.Is(err, lifecycle.Denied) {
-				return lifecycle.Precondition.Errorf("somebody has turned the node on; its Node is not removed")
-			}
-			return step.ChainChecks(n.MayRemove)(ctx)
+			return mayDelete(ctx)
 		},
+		Do: n.replace,
+	}
+}
+
+// readIfPresent returns the zero Node for a node that is not in Kubernetes.
+func (n Node) readIfPresent(ctx context.Context) (kube.Node, error) {
+	now, err := n.API.Node(ctx, n.Machine.Node.Name)
+	if errors.Is(err, lifecycle.NotFound) {
+		return kube.Node{}, nil
+	}
+	return now, err
+}
+
+func (n Node) isPlanned(now kube.Node) bool { return now.UID != "" && now.UID == n.Snapshot.UID }
+
+// CheckMayRecreate refuses a client that could not create the new Node. The check changes nothing.
+func (n Node) CheckMayRecreate(ctx context.Context) error {
+	err := outage.CheckMayCreateNodes(ctx, n.API)
+	if lifecycle.KindOf(err) == lifecycle.Unknown {
+		return lifecycle.Unavailable.Errorf("%s", err.Error())
+	}
+	return err
+}
+
+func (n Node) replace(ctx context.Context) error {
+	now, err := n.readIfPresent(ctx)
+	if err != nil {
+		return err
+	}
+	opts := n.kubeOptions(kube.WithTimeout(step.SettleTimeout), kube.WithPowerOffProof(n.IsOff))
+	if n.isPlanned(now) {
+		// This driver may have other rights than the planner.
+		if err := n.CheckMayRecreate(ctx); errors.Is(err, lifecycle.Denied) {
+			return err
+		}
+		if err := kube.RemoveNode(ctx, n.API, n.Snapshot, opts...); err != nil {
+			return err
+		}
+	}
+	if err := kube.RecreateNode(ctx, n.API, n.successorOf(now), opts...); err != nil {
+		return err
+	}
+	switch now, err = n.readIfPresent(ctx); {
+	case err != nil:
+		return err
+	case now.UID == "" || n.isPlanned(now):
+		return lifecycle.Unavailable.Errorf("Kubernetes shows no new Node")
+	case now.Unschedulable:
+		return nil
+	}
+	return n.restoreAndCordon(ctx) // a kubelet was faster
+}
+
+// successorOf describes the Node that follows old. A missing Node may have had UnprovenTaint.
+func (n Node) successorOf(old kube.Node) kube.NodeSnapshot {
+	m := n.Snapshot
+	m.Node = n.Machine.Node.Name
+	m.Annotations = nil // they follow when the node's agents have written their own
+	if len(m.Labels) > 0 {
+		m.Annotations = map[string]string{recreatedKey: "true"}
+	}
+	if old.UID == "" || workload.HasUnprovenTaint(old) {
+		m.Taints = append(slices.Clip(m.Taints), kube.Taint{Key: workload.UnprovenTaint, Effect: "NoSchedule"})
+	}
+	if isByPerson := old.Unschedulable && kube.CordonedBy(old) == ""; isByPerson {
+		m.Cordoned = true
+	}
+	return m
+}
+
+// TryRecreateStep precedes an installing boot outside a rebuild, because a person may have deleted
+// the Node. A Kubernetes that does not answer is accepted, because it may need this node.
+func (n Node) TryRecreateStep() lifecycle.Step {
+	return lifecycle.Step{
+		ID: "recreate", Effect: lifecycle.Idempotent,
+		Summary: "if " + n.Machine.Node.Name + " is missing in Kubernetes, give it a cordoned Node",
+		Help:    "Check Kubernetes, then continue the job.",
 		Do: func(ctx context.Context) error {
-			return kube.RemoveNode(ctx, n.API, n.Snapshot,
-				n.kubeOptions(kube.WithTimeout(step.SettleTimeout), kube.WithPowerOffProof(n.IsOff))...)
+			opts := n.kubeOptions(kube.WithTimeout(undoTimeout))
+			err := kube.RecreateNode(ctx, n.API, n.successorOf(kube.Node{}), opts...)
+			if lifecycle.KindOf(err) == lifecycle.Timeout && ctx.Err() == nil {
+				lifecycle.SetStepWarning(ctx, "the new system may register without a cordon: "+err.Error())
+				return nil
+			}
+			return err
 		},
 	}
 }
 
 // RejoinAndRestoreLabelsStep waits for the node, and restores its Snapshot. With cordons, the step
-// also cordons the Node as soon as it exists.
+// also cordons the Node, which a person may have deleted or uncordoned.
 func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 	node := n.Machine.Node.Name
 	return lifecycle.Step{
@@ -121,11 +204,11 @@ func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 				return false, err
 			}
 			now, err := n.API.Node(ctx, node)
-			return err == nil && !hasJoinTaint(now) && (now.Unschedulable || !cordons), err
+			return err == nil && !workload.HasUnprovenTaint(now) && (now.Unschedulable || !cordons), err
 		},
 		Do: func(ctx context.Context) error {
-			if now, _ := n.API.Node(ctx, node); cordons || hasJoinTaint(now) {
-				if err := n.waitToCordonNewNode(ctx, step.BootTimeout); err != nil {
+			if now, _ := n.API.Node(ctx, node); cordons || workload.HasUnprovenTaint(now) {
+				if err := n.awaitKubeletBehindCordon(ctx); err != nil {
 					return err
 				}
 			}
@@ -135,86 +218,31 @@ func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 	}
 }
 
-// cordonNewNode cordons the Node of a new installation, which registers without a cordon, and
-// then removes JoinTaint. The
-// Snapshot comes first, because it may have an administrator's cordon.
-func (n Node) cordonNewNode(ctx context.Context) error {
+// restoreAndCordon restores the Snapshot first, because it may have an administrator's cordon.
+func (n Node) restoreAndCordon(ctx context.Context) error {
 	if err := kube.RestoreNode(ctx, n.API, n.stateToRestore(ctx), n.kubeOptions()...); err != nil {
 		return err
 	}
-	if err := kube.Cordon(ctx, n.API, n.Machine.Node.Name, n.kubeOptions()...); err != nil {
-		return err
-	}
-	return kube.RemoveTaint(ctx, n.API, n.Machine.Node.Name, JoinTaint, n.kubeOptions()...)
+	return kube.Cordon(ctx, n.API, n.Machine.Node.Name, n.kubeOptions()...)
 }
 
-func (n Node) waitToCordonNewNode(ctx context.Context, timeout time.Duration) error {
-	what := n.Machine.Node.Name + " to register in Kubernetes, so that it can be cordoned"
-	return lifecycle.Wait(ctx, what, n.Machine.PollInterval(), timeout,
+// awaitKubeletBehindCordon waits for a kubelet's report, and replaces UnprovenTaint by a cordon.
+// The taint would keep away the DaemonSets that make the node ready.
+func (n Node) awaitKubeletBehindCordon(ctx context.Context) error {
+	name := n.Machine.Node.Name
+	return lifecycle.Wait(ctx, name+" to register in Kubernetes", n.Machine.PollInterval(), step.BootTimeout,
 		func(ctx context.Context) (bool, string, error) {
-			err := n.cordonNewNode(ctx)
-			if errors.Is(err, lifecycle.NotFound) {
+			now, err := n.readIfPresent(ctx)
+			if err != nil {
+				return false, "", err
+			}
+			if now.BootID == "" || n.isPlanned(now) {
 				return false, "it is not registered; cancel the job to end this wait", step.CheckInterrupted(ctx)
 			}
+			if err := n.restoreAndCordon(ctx); err != nil {
+				return false, "", err
+			}
+			err = kube.RemoveTaint(ctx, n.API, name, workload.UnprovenTaint, n.kubeOptions()...)
 			return err == nil, "", err
 		})
-}
-
-// NewEarlyCordon returns a function for each poll while the node boots. The function tries to
-// cordon the Node until that has succeeded once. Failures are left to a later step, because
-// Kubernetes may need the node to come back.
-func (n Node) NewEarlyCordon() func(context.Context) {
-	isCordoned := false
-	return func(ctx context.Context) {
-		if isCordoned {
-			return
-		}
-		ctx, cancel := context.WithTimeout(ctx, undoTimeout)
-		defer cancel()
-		isCordoned = n.cordonNewNode(ctx) == nil
-	}
-}
-
-// TryCordonStep cordons a node that is off, so that the node gets no pods before its checks. A
-// Kubernetes that does not answer is accepted, because it may need this node.
-func (n Node) TryCordonStep() lifecycle.Step {
-	s := n.CordonStep()
-	s.ID = "early-cordon"
-	s.Summary += ", if Kubernetes answers"
-	s.Done = nil
-	s.Do = func(ctx context.Context) error {
-		err := kube.Cordon(ctx, n.API, n.Machine.Node.Name, n.kubeOptions(kube.WithTimeout(undoTimeout))...)
-		if err != nil && ctx.Err() == nil {
-			lifecycle.SetStepWarning(ctx, "not cordoned yet: "+err.Error())
-		}
-		return ctx.Err()
-	}
-	return s
-}
-
-// CordonStep cordons a node that was not drained, and waits for Kubernetes to answer.
-func (n Node) CordonStep() lifecycle.Step {
-	name := n.Machine.Node.Name
-	return lifecycle.Step{
-		ID: "cordon", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout + time.Minute,
-		Summary: "cordon " + name + " until its checks have passed",
-		Help:    "Check Kubernetes, then continue the job.",
-		Do: func(ctx context.Context) error {
-			return kube.Cordon(ctx, n.API, name, n.kubeOptions(kube.WithTimeout(step.SettleTimeout))...)
-		},
-	}
-}
-
-// CordonAgainStep is the final step for a node that has failed a check after its uncordon.
-func (n Node) CordonAgainStep() lifecycle.Step {
-	name, s := n.Machine.Node.Name, n.CordonStep()
-	cordon := s.Do
-	s.ID = "final-recordon"
-	s.Summary = "only if " + name + " has failed a check of its own after the uncordon, cordon it again"
-	s.Help = "Run kubectl cordon " + name + "."
-	s.Do = func(ctx context.Context) error {
-		lifecycle.SetStepWarning(ctx, name+" is cordoned again, and keeps its pods: repair it, then continue the job")
-		return cordon(ctx)
-	}
-	return s
 }

@@ -3,41 +3,64 @@ package kubenode_test
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/test/stub"
+	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 )
 
 const rejoinedKey = "lifecycle.ncnkit.io/rejoined"
 
+func taint(key string) change {
+	return changeNode(func(n *kube.Node) { n.Taints = []kube.Taint{{Key: key, Effect: "NoSchedule"}} })
+}
+
+func finalizer(names ...string) change {
+	return changeNode(func(n *kube.Node) { n.Finalizers = names })
+}
+
+type undeletableNodes struct{ kube.API }
+
+func (undeletableNodes) DeleteNode(context.Context, string, string) error { return nil }
+
 func TestNodeIsRemovedOnlyWhileItsMachineIsOff(t *testing.T) {
 	probe := func(kind lifecycle.Kind) change { return func(w *world) { w.cluster.Fail(fakes.Exec.On(node), kind) } }
 	silent := probe(lifecycle.Unavailable)
+	finalizedSoon := func(w *world) { time.AfterFunc(20*time.Second, func() { finalizer()(w) }) }
+	keepsNodes := func(w *world) { w.Node.API = undeletableNodes{w.Node.API} }
+	mayNotCreate := func(w *world) { w.cluster.Fail(fakes.Match{Op: fakes.KubeCreateNode}, lifecycle.Denied) }
 	differs := func(w *world) { w.Node.MayRemove = func(context.Context) error { return refused } }
-	runRows(t, func(w *world) lifecycle.Step { return w.Node.DeleteNodeObjectStep() }, bmcReportsOff(true), []row{
-		{"off", silent, passes, "missing"},
+	runRows(t, func(w *world) lifecycle.Step { return w.Node.ReplaceNodeObjectStep() }, bmcReportsOff(true), []row{
+		{"off", silent, passes, "cordoned labeled"},
+		{"the taint is kept", all(silent, taint(workload.UnprovenTaint)), passes, "cordoned labeled tainted"},
+		{"a finalizer stays", all(silent, cordonedByHand, finalizer("k3s")), lifecycle.Timeout, "cordoned"},
+		{"a finalizer ends", all(silent, finalizer("k3s"), finalizedSoon), passes, "cordoned labeled"},
+		{"the deletion has no effect", all(silent, keepsNodes), lifecycle.Unavailable, ""},
+		{"the right to create is lost", all(silent, mayNotCreate), lifecycle.Denied, ""},
+		{"the creation fails", all(silent, fault(fakes.KubeCreateNode, 1)), stub.Fault, "missing"},
+		{"a pod stays", all(silent, fault(fakes.KubeDeletePod, 0)), stub.Fault, "cordoned labeled"},
 		{"the machine answers", nil, refused, ""},
 		{"a machine with another host key answers", probe(lifecycle.Denied), refused, ""},
 		{"the BMC reports power", all(silent, bmcReportsOff(false)), refused, ""},
 		{"the Node differs from the plan", all(silent, differs), refused, ""},
-		{"removed already", missing, passes, "missing"},
-		{"a new Node stays", replaced, passes, ""},
-		{"a Node that the plan lacks stays", missingAtPlanning, passes, ""},
+		{"removed already", missing, passes, "cordoned labeled tainted"},
+		{"removed, and turned on", all(missing, bmcReportsOff(false)), refused, "cordoned labeled tainted"},
+		{"missing since planning", all(missing, missingAtPlanning), passes, "cordoned labeled tainted"},
+		{"a kubelet was faster", all(replaced, bmcReportsOff(false)), passes, "cordoned labeled"},
+		{"a Node that the plan lacks", all(missingAtPlanning, bmcReportsOff(false)), passes, "cordoned labeled"},
 		{"the Node cannot be read", fault(fakes.KubeRead, 0), stub.Fault, ""},
 		{"a dry run", dryRun, lifecycle.NotYet, ""},
 	})
 }
 
 func TestNewNodeLosesItsTaintOnlyBehindACordon(t *testing.T) {
-	taint := func(key string) change {
-		return changeNode(func(n *kube.Node) { n.Taints = []kube.Taint{{Key: key, Effect: "NoSchedule"}} })
-	}
-	tainted := taint(kubenode.JoinTaint)
+	tainted := taint(workload.UnprovenTaint)
 	restored := changeNode(func(n *kube.Node) { n.Annotations[rejoinedKey] = "true" })
 	runRows(t, func(w *world) lifecycle.Step { return w.Node.RejoinAndRestoreLabelsStep(true) }, replaced, []row{
 		{"new", nil, passes, "cordoned labeled"},
@@ -51,16 +74,13 @@ func TestNewNodeLosesItsTaintOnlyBehindACordon(t *testing.T) {
 		{"a plan without a cordon", taint("site"), passes, "labeled"},
 		{"a plan without a cordon finds the taint", all(restored, tainted), passes, "cordoned"},
 	})
-	pollTwice := func(w *world) lifecycle.Step {
-		poll := w.Node.NewEarlyCordon()
-		return lifecycle.Step{Do: func(ctx context.Context) error { poll(ctx); poll(ctx); return nil }}
-	}
-	runRows(t, pollTwice, replaced, []row{
-		{"an early cordon is retried", fault(fakes.KubePatchNode, 0), passes, "cordoned labeled"},
-	})
-	runRows(t, func(w *world) lifecycle.Step { return w.Node.TryCordonStep() }, nil, []row{
-		{"a node that is off", nil, passes, "cordoned"},
-		{"Kubernetes may need the node", fault(fakes.KubeRead, 0), passes, "warned"},
+}
+
+func TestMissingNodeIsCreatedBeforeAnInstallingBoot(t *testing.T) {
+	runRows(t, func(w *world) lifecycle.Step { return w.Node.TryRecreateStep() }, nil, []row{
+		{"present", nil, passes, ""},
+		{"missing", missing, passes, "cordoned labeled tainted"},
+		{"the creation is refused", all(missing, fault(fakes.KubeCreateNode, 0)), stub.Fault, "missing"},
 	})
 }
 

@@ -12,7 +12,9 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/internal/test/stub"
+	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
@@ -81,7 +83,9 @@ func newWorld(t *testing.T) *world {
 func (w *world) describe() string {
 	n, exists := w.cluster.Kubernetes().Node(node)
 	isEviction := func(c fakes.Call) bool { return c.Op == fakes.KubeEvict }
-	isSwitchover := func(c fakes.Call) bool { return c.Op == fakes.KubeCreateObject }
+	isSwitchover := func(c fakes.Call) bool {
+		return c.Op == fakes.KubeCreateObject && !strings.Contains(c.Detail, outage.Name)
+	}
 	var words []string
 	for word, holds := range map[string]bool{
 		"cordoned": n.Unschedulable,
@@ -89,7 +93,7 @@ func (w *world) describe() string {
 		"labeled":  n.Labels["site"] != "",
 		"missing":  !exists,
 		"switched": slices.ContainsFunc(w.cluster.Calls(), isSwitchover),
-		"tainted":  slices.ContainsFunc(n.Taints, func(t kube.Taint) bool { return t.Key == kubenode.JoinTaint }),
+		"tainted":  slices.ContainsFunc(n.Taints, func(t kube.Taint) bool { return t.Key == workload.UnprovenTaint }),
 		"warned":   w.run.Warned,
 	} {
 		if holds {
@@ -121,14 +125,6 @@ func cordonedBy(run string) change {
 		require.NoError(w.t, kube.Cordon(w.run.Context(w.t.Context()), w.Node.API, node))
 		changeNode(func(n *kube.Node) { n.Annotations["lifecycle.ncnkit.io/cordoned-by"] = run + " 1" })(w)
 	}
-}
-
-func failed(step string, kind lifecycle.Kind) change {
-	return func(w *world) { w.run.Failed = map[string]lifecycle.Kind{step: kind} }
-}
-
-func after(steps ...string) change {
-	return func(w *world) { w.run.Done = append(w.run.Done, steps...) }
 }
 
 // fault fails a call of the operation, after skip calls.

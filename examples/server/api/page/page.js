@@ -7,10 +7,11 @@ const LIST_INTERVAL = 5000;
 const REQUEST_TIMEOUT = 45000;
 const TOKEN_KEY = `token ${location.pathname}`;
 
-// The states of jobs, hosts and steps, in the order of a progress bar. All others are failures.
+// The states of jobs, hosts, steps and outages, in the order of a progress bar.
+// All others are failures.
 const COLORS = {
   done: 'good', found: 'good', warning: 'warn', skipped: 'warn', canceled: 'warn', running: 'busy',
-  canceling: 'warn', paused: 'warn', held: 'warn', waiting: 'idle',
+  canceling: 'warn', paused: 'warn', held: 'warn', 'handed-over': 'warn', waiting: 'idle',
 };
 const colorOf = (state) => COLORS[state] ?? 'bad';
 const hasFailed = (host) => colorOf(host.state) === 'bad';
@@ -297,6 +298,26 @@ function stepTable(host, steps, now) {
       step.outcome === 'failed' && step.help && el('p', el('b', 'Hint: '), step.help)))));
 }
 
+// The record of outages
+
+async function viewOutages() {
+  const { outages, error } = await get('outages').catch((reason) => ({ error: reason }));
+  if ([401, 403].includes(error?.status)) return [];
+  if (error) return [notice('bad', 'The outages are not known', error.message)];
+  return outages.length === 0 ? [] : [el('h1', 'Outages'), el('table',
+    headings('Node', 'State', 'Job', 'For', 'Since', 'Owes'), el('tbody', outages.map(outageRow)))];
+}
+
+function outageRow({ node, state, heartbeat, job, op, actor, since, actions, checks }) {
+  return el('tr',
+    el('td.short', node),
+    el('td.short', badge(state), heartbeat && el('div.detail', `heartbeat ${formatTime(heartbeat)}`)),
+    el('td.short', el('a', linkTo({ job, host: node }), job), el('div.detail', op)),
+    el('td.detail', actor),
+    el('td.short.detail', formatTime(since)),
+    el('td.detail', actions && el('div', `actions: ${actions.join(', ')}`), checks && `checks: ${checks.join(', ')}`));
+}
+
 // The fault tolerance
 
 function toleranceBadge(service, noun, tolerance) {
@@ -349,6 +370,8 @@ function navigate() {
   document.title = place.job ? `${place.job} - lifecycle` : 'lifecycle';
   const [view, interval] = place.job ? [() => viewJob(place), JOB_INTERVAL] : [viewJobs, LIST_INTERVAL];
   follow(byId('view'), view, interval, following.signal, showProblem);
+  byId('outages').hidden = Boolean(place.job);
+  if (!place.job) follow(byId('outages'), viewOutages, LIST_INTERVAL, following.signal);
   follow(byId('tolerance'), viewTolerance, LIST_INTERVAL, following.signal);
 }
 

@@ -3,3 +3,9 @@ kind: ClusterRoleBinding
 metadata: {name: ncnctl}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: lifecycle}
 subjects: [{kind: User, name: ncnctl}]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: ncnctl, namespace: kube-system}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: lifecycle-outages}
+subjects: [{kind: User, name: ncnctl}]

@@ -61,6 +61,9 @@ await withPage(ORIGIN, async (page) => {
   await see('[data-step="action-flash"] pre', HTML);
   assert.equal(await page.locator('#view img, #view script').count(), 0);
   await shoot('html');
+  await page.click('.brand');
+  await see('#outages tr', /ncn-w001.*failed.*alice.*actions: flash/);
+  await shoot('outages');
 
   // Of 1,000 nodes, the page asks only for the runs that it shows.
   await play('half of the compute nodes');

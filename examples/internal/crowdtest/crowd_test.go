@@ -1,0 +1,68 @@
+package crowdtest
+
+import (
+	"flag"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+)
+
+var (
+	seedCount = flag.Int("crowds", 60, "the number of crowds, without -short")
+	onlySeed  = flag.Int("crowd", 0, "the only seed, whose story is printed")
+	showSteps = flag.Bool("crowd.steps", false, "add each step to the story")
+)
+
+func listSeeds() (seeds []int) {
+	count := *seedCount
+	switch {
+	case *onlySeed != 0:
+		return []int{*onlySeed}
+	case testing.Short():
+		count = 15
+	}
+	for i := range count {
+		seeds = append(seeds, i+1)
+	}
+	for _, hasFailedOnce := range []int{73, 266, 687, 702, 829} {
+		if hasFailedOnce > count {
+			seeds = append(seeds, hasFailedOnce)
+		}
+	}
+	return seeds
+}
+
+func TestCrowds(t *testing.T) {
+	var mu sync.Mutex
+	counts := map[string]int{}
+	t.Cleanup(func() {
+		for _, name := range slices.Sorted(maps.Keys(counts)) {
+			t.Logf("%6d %s", counts[name], name)
+		}
+	})
+	for _, seed := range listSeeds() {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, seed)
+				w.runCrowd()
+				w.followAdvice()
+				for _, problem := range slices.Concat(w.listBreaches(), w.listLeftovers()) {
+					t.Errorf("seed %d: %s", seed, problem)
+				}
+				if t.Failed() || *onlySeed != 0 {
+					t.Log(strings.Join(w.story, "\n"))
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				for name, n := range w.counts {
+					counts[name] += n
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,38 @@
+//go:build mutant
+
+package crowdtest
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/ncnkit/lifecycle/internal/test/mutant"
+)
+
+// One of the first crowds finds each known bug without the help of a journal.
+func TestMutants(t *testing.T) {
+	defer mutant.Set("")
+	for bug, invariant := range map[string]string{
+		"no-reservation": "I22", "failed-node-untainted": "I20", "proof-unwatched": "I20", "debts-forgotten": "I20",
+	} {
+		t.Run(bug, func(t *testing.T) {
+			mutant.Set(bug)
+			for seed := 3; seed <= 300; seed += 3 {
+				var breaches []string
+				synctest.Test(t, func(t *testing.T) {
+					w := newWorld(t, seed)
+					w.runCrowd()
+					breaches = w.listBreaches()
+				})
+				isExpected := func(breach string) bool { return strings.HasPrefix(breach, invariant) }
+				if at := slices.IndexFunc(breaches, isExpected); at >= 0 {
+					t.Logf("seed %d: %s", seed, breaches[at])
+					return
+				}
+			}
+			t.Errorf("no crowd breaks %s", invariant)
+		})
+	}
+}

@@ -1,0 +1,148 @@
+package crowdtest
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// operator knows nothing but what the library shows: jobs, their advice, and the states of nodes.
+type operator struct {
+	*world
+	programs  []*process // by journal
+	continued map[string]int
+}
+
+func (w *world) followAdvice() {
+	o := operator{world: w, continued: map[string]int{}}
+	for at := range max(len(w.journals), 1) {
+		p := w.start(fmt.Sprint("operator", at), at)
+		defer p.exit()
+		o.programs = append(o.programs, p)
+	}
+	o.endOpenJobs()
+	const maxRounds = 8
+	for range maxRounds {
+		states, err := o.programs[0].site.NodeStates(w.t.Context())
+		require.NoError(w.t, err)
+		states = slices.DeleteFunc(states, func(n ncn.NodeState) bool { return len(n.Problems) == 0 })
+		if len(states) == 0 {
+			return
+		}
+		for _, n := range states {
+			o.repair(n.Node)
+		}
+		time.Sleep(5 * time.Minute)
+	}
+	w.t.Error("the advice has no end")
+}
+
+// endOpenJobs continues or cancels the interrupted jobs, all at once.
+func (o operator) endOpenJobs() {
+	var drivers sync.WaitGroup
+	defer drivers.Wait()
+	for _, p := range o.programs {
+		open, err := p.jobs.List(p.ctx, job.Filter{Open: true})
+		require.NoError(o.t, err)
+		for _, s := range open {
+			if o.dice.oneIn(3) {
+				_ = p.tell("cancel "+s.ID, func() error { return p.jobs.Cancel(p.ctx, s.ID, "test") })
+			}
+			drivers.Go(func() { _ = p.tell("drive "+s.ID, func() error { return p.jobs.Drive(p.ctx, s.ID) }) })
+			time.Sleep(o.dice.upTo(time.Second))
+		}
+	}
+}
+
+// repair works on the first problem of a node.
+func (o operator) repair(node string) {
+	p := o.programs[0]
+	states, err := p.site.NodeStates(p.ctx, node)
+	require.NoError(o.t, err)
+	n := states[0]
+	if len(n.Problems) == 0 {
+		return
+	}
+	o.logf("%s: %+v", node, n.Problems)
+	problem := n.Problems[0]
+	if o.continueJob(problem.Job) || n.Outage != nil && o.dice.oneIn(2) && o.continueJob(n.Outage.Job) {
+		return
+	}
+	spec := ncn.Spec{Op: problem.Repair, Hosts: []string{node}, Role: n.Role}
+	if problem.Unreachable {
+		spec.Unreachable = spec.Hosts
+	}
+	if problem.Force {
+		spec.Force = "as advised"
+	}
+	if n.Outage != nil && len(n.Outage.Actions) > 0 {
+		spec = withOwedActions(spec, n.Outage.Actions)
+	}
+	if id, err := o.submit(spec); err != nil {
+		o.followAdviceOfJob(id, spec)
+	}
+}
+
+// withOwedActions follows docs/outages.md, for a job that is lost.
+func withOwedActions(spec ncn.Spec, names []string) ncn.Spec {
+	if spec.Op == ncn.OpUncordon || spec.Op == ncn.OpRelease {
+		spec.Op = ncn.OpMaintain
+	}
+	for _, name := range names {
+		if spec.Op.UsesField("actions") && spec.Op != ncn.OpRestore {
+			spec.Actions = append(spec.Actions, ncn.Use{Name: name})
+		}
+	}
+	return spec
+}
+
+func (o operator) submit(spec ncn.Spec) (id string, err error) {
+	o.count("repairs: " + string(spec.Op))
+	if spec.Force != "" {
+		o.count("forced requests")
+		o.count("forced requests: " + string(spec.Op))
+	}
+	if spec.Unreachable != nil {
+		o.count("repairs with consent for a silent node")
+	}
+	p := o.programs[0]
+	id = p.site.NewID()
+	return id, p.tell(id+" "+describe(spec), func() error { return p.jobs.Run(p.ctx, spec, job.WithID(id)) })
+}
+
+// followAdviceOfJob takes the first advice that differs from the failed request.
+func (o operator) followAdviceOfJob(id string, failed ncn.Spec) {
+	p := o.programs[0]
+	status, _ := p.jobs.Get(p.ctx, id, job.WithSteps) // a refused request may have no job
+	for _, a := range status.Advice {
+		var spec ncn.Spec
+		if o.continueJob(a.Job) {
+			return
+		}
+		if json.Unmarshal(a.Spec, &spec) == nil && describe(spec) != describe(failed) {
+			_, _ = o.submit(spec)
+			return
+		}
+	}
+}
+
+// continueJob reports whether a journal has the job, and the job is worth another attempt.
+func (o operator) continueJob(id string) bool {
+	for _, p := range o.programs {
+		if id == "" || o.continued[id] >= 2 || p.jobs.Continue(p.ctx, id) != nil {
+			continue
+		}
+		o.continued[id]++
+		o.count("repairs: continued jobs")
+		_ = p.tell("continue "+id, func() error { return p.jobs.Drive(p.ctx, id) })
+		return true
+	}
+	return false
+}

@@ -1,0 +1,152 @@
+package main
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// failToFlash leaves a node with the debt "flash", and returns the job.
+func (o operator) failToFlash(node string) string {
+	o.site.Actions = []ncn.Action{{
+		Name: "flash", Phase: ncn.Drained, Applies: ncn.OnRequest,
+		Do: ncn.Func(func(context.Context, ncn.Task) error { return lifecycle.Internal.Errorf("bad checksum") }),
+	}}
+	o.requireCode(exitFailed, "maintain --action flash --actor ada "+node)
+	return o.newestJob().ID
+}
+
+func (o operator) outages() []ncn.OutageEntry {
+	entries, err := o.site.Outages(o.t.Context())
+	require.NoError(o.t, err)
+	return entries
+}
+
+func TestForcedReleaseShowsTheDebtsAndAsks(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		id := o.failToFlash("ncn-w001")
+		o.requireCode(exitRefused, "reboot ncn-w002 --dry-run")
+		code, next := o.runCommand("reboot ncn-w002")
+		require.Equal(o.t, exitRefused, code)
+		require.Contains(o.t, next, "continue "+id)
+		o.requireCode(exitRefused, "release ncn-w001")
+
+		code, _, said := o.run("release", "ncn-w001", "--force", "flashed by hand")
+		require.Equal(o.t, exitRefused, code)
+		require.Contains(o.t, said, "owes actions: flash")
+		require.NotRegexp(o.t, "power|gates", said)
+		require.Len(o.t, o.outages(), 1)
+
+		o.requireCode(exitOK, "release ncn-w001 --force flashed")
+		require.Empty(o.t, o.outages())
+		node, _ := o.Kubernetes().Node("ncn-w001")
+		require.True(o.t, node.Unschedulable)
+		o.requireCode(exitOK, "uncordon ncn-w001")
+		o.requireCode(exitOK, "reboot ncn-w002")
+	})
+}
+
+type inventoryWithout struct {
+	lifecycle.Inventory
+	gone string
+}
+
+func (i inventoryWithout) Node(ctx context.Context, name string) (lifecycle.Node, error) {
+	if name == i.gone {
+		return lifecycle.Node{}, lifecycle.NotFound.Errorf("no such node")
+	}
+	return i.Inventory.Node(ctx, name)
+}
+
+func (i inventoryWithout) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
+	all, err := i.Inventory.Nodes(ctx)
+	return slices.DeleteFunc(slices.Clone(all), func(n lifecycle.Node) bool { return n.Name == i.gone }), err
+}
+
+func TestOutageOfARemovedNodeIsListedAndReleased(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		id := o.failToFlash("ncn-w001")
+		o.site.Inventory = inventoryWithout{o.site.Inventory, "ncn-w001"}
+		_, listed, _ := o.run("nodes")
+		require.Regexp(o.t, `\nncn-w001 +failed +`+id+` +maintain +ada +\S+.* actions: flash`, listed)
+		o.requireCode(exitOK, "release ncn-w001 --force scrapped")
+		require.Empty(o.t, o.outages())
+	})
+}
+
+func TestCommandWaitsForTheOutageOfAnotherJob(t *testing.T) {
+	for _, c := range []struct{ command, first, second string }{
+		{"reboot", "ncn-m002", "ncn-m003"}, {"reboot", "ncn-s001", "ncn-s002"},
+		{"rebuild", "ncn-m001", "ncn-m003"}, {"rebuild", "ncn-s001", "ncn-s002"}, {"rebuild", "ncn-m001", "ncn-w001"},
+		{"upgrade", "ncn-m002", "ncn-w001"},
+	} {
+		t.Run(c.command+" "+c.second, func(t *testing.T) {
+			asOperator(t, fakes.CSM16, func(o operator) {
+				first := make(chan error, 1)
+				go func() { first <- ncn.Rebuild(o.t.Context(), o.site.Host(c.first), ncn.AnyRole) }()
+				for o.Machine(c.first).IsUp() && len(first) == 0 {
+					time.Sleep(time.Second)
+				}
+				time.Sleep(time.Minute)
+				code, _, said := o.run(c.command, c.second, "--confirm", c.second, "--quiet")
+				assert.Equal(o.t, exitOK, code)
+				assert.Contains(o.t, said, c.first+" (rebuild, job ")
+				require.NoError(o.t, <-first)
+				require.Empty(o.t, o.Check())
+			})
+		})
+	}
+}
+
+func TestCommandHealsTheEntryOfARepairedNode(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		o.failAt("ncn-m002", "uncordon")
+		o.requireCode(exitFailed, "reboot ncn-m002")
+		o.OnCall(nil, nil)
+		require.Len(o.t, o.outages(), 1)
+		o.requireCode(exitOK, "reboot ncn-m003 --dry-run")
+		require.Len(o.t, o.outages(), 1)
+		o.requireCode(exitOK, "reboot ncn-m003")
+		require.Empty(o.t, o.outages())
+	})
+}
+
+func TestUnattendedLeavesOutDrainedAndFailedNodes(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		o.requireCode(exitOK, "drain ncn-w001")
+		id := o.failToFlash("ncn-s002")
+		code, _, _ := o.run("unattended", "maintain", "ncn-w001", "ncn-s002", "--action", "flash")
+		require.Equal(o.t, exitOK, code)
+		require.Equal(o.t, id, o.newestJob().ID)
+	})
+}
+
+func TestDoctorChecksTheRightsForOutages(t *testing.T) {
+	for _, op := range []fakes.Op{fakes.KubeCreateObject, fakes.KubeUpdateObject, fakes.KubeCreateNode} {
+		asOperator(t, fakes.CSM16, func(o operator) {
+			o.Fail(fakes.Match{Op: op}, lifecycle.Denied)
+			require.Contains(o.t, o.requireExit(exitFailed, "doctor"), "outages - denied")
+		})
+	}
+}
+
+func TestDoctorCreatesNothingAndFindsADamagedRecord(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		require.Contains(o.t, o.requireExit(exitOK, "doctor"), "outages - good")
+		record := kube.ObjectQuery{
+			Version: "v1", Resource: "configmaps", Namespace: "kube-system", Name: "lifecycle-outages",
+		}
+		require.NoError(o.t, o.site.Kube.CreateObject(o.t.Context(), record, []byte(`{"apiVersion": "v1",
+			"kind": "ConfigMap", "metadata": {"name": "lifecycle-outages"}, "data": {"record": "{"}}`)))
+		require.Contains(o.t, o.requireExit(exitFailed, "doctor"), "outages - precondition")
+	})
+}

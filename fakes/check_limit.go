@@ -1,0 +1,84 @@
+package fakes
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// This file checks I22 from the machines and their Nodes. It reads neither a journal nor the record
+// of outages.
+
+// WatchOutages tells the checks what only the programs know: the limit of unavailable nodes for
+// each run, and the polling interval. The checks then count all roles and all unproven nodes (I22),
+// and follow each uncordon by a person (I20). Nobody may skip a failed node, remove a taint, or
+// delete a Node or the record. No function may have the name of a script. limitOf must not call the
+// cluster.
+func (c clusterInternals) WatchOutages(limitOf func(lifecycle.Execution) int, pollInterval time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.limitOf, c.pollInterval = limitOf, pollInterval
+}
+
+// share is a machine's part in the limits.
+type share struct {
+	takenBy string // the last run that has found the machine in service, and has taken it out
+	limit   int    // the widest of the runs since the machine's last return
+}
+
+func (m *Machine) noteLimit(by lifecycle.Execution) {
+	if m.c.limitOf != nil {
+		m.share.limit = max(m.share.limit, m.c.limitOf(by))
+	}
+}
+
+func (m *Machine) endShareIfBack() {
+	if !m.isTakenOut() {
+		m.share = share{}
+	}
+}
+
+// isTakenOut reports whether the machine is out of service because of a run.
+func (m *Machine) isTakenOut() bool {
+	isDown := !m.up && m.outage.downBy != ""
+	if m.share.takenBy == "" || m.c.limitOf == nil {
+		return m.share.takenBy != "" && isDown
+	}
+	n := m.c.kube.PeekNode(m.node.Name)
+	return isDown || m.proof.changedBy != "" || len(m.proof.listUnpaid(ncn.NextNode)) > 0 ||
+		kube.CordonedInRun(n) && !isRequestedCordon(n)
+}
+
+// checkMayTakeOut checks a run that cordons or changes its machine. Runs need not act in the order
+// in which they got their turns, so the widest limit among the nodes that are out applies.
+func (m *Machine) checkMayTakeOut(run string, plan *callerPlan) {
+	if m.isTakenOut() {
+		return
+	}
+	if !m.up || plan.spec.Force != "" || m.isKubernetesNode() && !m.c.kube.IsNodeReady(m.node.Name) {
+		m.share.takenBy = ""
+		return
+	}
+	var out []string
+	limit := m.share.limit
+	for _, other := range m.c.machines {
+		if !other.isTakenOut() {
+			continue
+		}
+		out, limit = append(out, other.node.Name), max(limit, other.share.limit)
+		if role := m.node.Role; role == other.node.Role && role != lifecycle.Worker {
+			m.c.addViolation("I22", "run %s takes %s out, while run %s has taken out another %s node",
+				run, m.node.Name, other.share.takenBy, role)
+		}
+	}
+	if m.c.limitOf != nil && len(out) >= limit {
+		slices.Sort(out)
+		m.c.addViolation("I22", "run %s takes %s out beside %s, and the limit is %d",
+			run, m.node.Name, strings.Join(out, ", "), limit)
+	}
+	m.share.takenBy = run
+}

@@ -1,0 +1,251 @@
+package fakes
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+	"weak"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/runenv"
+	"github.com/ncnkit/lifecycle/internal/stepid"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// This file checks I20 from the calls that reach the cluster, and from the plans of their runs. It
+// reads neither a journal nor the record of outages. Of a site's actions and checks, it sees only
+// the scripts. check_return.go covers the others, within one journal.
+
+// callerPlan is the plan of the run that makes a call.
+type callerPlan struct {
+	op   ncn.Op
+	spec struct {
+		Force string
+		Waive ncn.Waivers
+	}
+	facts      ownEntries
+	proofSteps []string
+
+	source weak.Pointer[lifecycle.Plan] // two journals can have one ID
+}
+
+// notePlanOfCaller returns nil unless a run of package ncn makes the call.
+func (c *Cluster) notePlanOfCaller(ctx context.Context) *callerPlan {
+	driver, ok := ctx.Value(runenv.DriverKey{}).(interface{ Plan() *lifecycle.Plan })
+	if !ok || lifecycle.InDryRun(ctx) {
+		return nil
+	}
+	plan := driver.Plan()
+	op, ok := strings.CutPrefix(plan.Kind, "ncn.")
+	if !ok {
+		delete(c.plans, plan.ID)
+		return nil
+	}
+	if known := c.plans[plan.ID]; known == nil || known.source != weak.Make(plan) {
+		p := &callerPlan{op: ncn.Op(op), proofSteps: listProofSteps(plan), source: weak.Make(plan)}
+		_ = json.Unmarshal(plan.Args, &p.spec) // a malformed plan permits nothing
+		_ = json.Unmarshal(plan.Facts, &p.facts)
+		c.plans[plan.ID] = p
+	}
+	return c.plans[plan.ID]
+}
+
+// proof is what a machine owes since runs have changed it.
+type proof struct {
+	changedBy string           // the last run; empty once the node may take pods
+	scripts   map[string]*debt // by command
+
+	isUnderWay bool      // a run has lifted the taint, and none has restarted the machine since
+	givenUpAt  time.Time // when a run has ended without the proof, and has reached the API throughout
+	prover     driverID  // the last driver that has made a call in the proof
+	openSince  time.Time // the first of its calls at which the node took pods
+}
+
+type debt struct {
+	ownEntry
+	isPaid bool
+	hasRun bool // else the entry may be a function with the name of a command
+}
+
+// driverID identifies one process of a run.
+type driverID struct {
+	run   string
+	epoch int64
+}
+
+func driverOf(by lifecycle.Execution) driverID { return driverID{by.Run, by.Epoch} }
+
+func (e ownEntry) command() string {
+	if e.Phase != "" {
+		return "action." + e.Name
+	}
+	return "check." + e.Name
+}
+
+// listUnpaid returns the commands that must succeed before a moment.
+func (p *proof) listUnpaid(before ncn.Moment) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(p.scripts)), func(command string) bool {
+		d := p.scripts[command]
+		return d.isPaid || d.Before == ncn.NextNode && before == ncn.Return
+	})
+}
+
+func restartsOrErases(call Call) bool {
+	return call.Op == PowerSet || endsBoot(call) || call.Name == "ncn.wipe-start"
+}
+
+// noteChange adds the debts of a write that changes the run's machine.
+func (m *Machine) noteChange(call Call, plan *callerPlan) {
+	isAction := slices.ContainsFunc(plan.facts.Actions, func(a ownEntry) bool {
+		return a.command() == call.Name && a.Phase != ncn.BeforeOutage
+	})
+	if !isAction && !restartsOrErases(call) {
+		return
+	}
+	m.checkDriverWasNotOverruled(call.By)
+	m.checkMayTakeOut(call.By.Run, plan)
+	p := &m.proof
+	if p.changedBy == "" && len(p.listUnpaid(ncn.NextNode)) == 0 {
+		p.scripts = map[string]*debt{}
+	}
+	for command, d := range p.scripts {
+		if d.Phase == "" || command == call.Name || d.Phase == ncn.Booted && !isAction {
+			d.isPaid = false
+		}
+	}
+	if !slices.Contains([]ncn.Op{ncn.OpReboot, ncn.OpMaintain, ncn.OpRebuild, ncn.OpWipe}, plan.op) {
+		return // the caller of a power operation decides when the node takes pods
+	}
+	p.changedBy, p.isUnderWay = call.By.Run, p.isUnderWay && isAction
+	for _, e := range slices.Concat(plan.facts.Actions, plan.facts.Checks) {
+		isDue := e.Before == ncn.Return || e.Before == ncn.NextNode ||
+			e.Phase != "" && e.Phase != ncn.BeforeOutage && !e.Complete && e.LeftOut == ""
+		mustRun := m.c.commands[e.command()] != nil && m.c.commands[e.command()+".check"] == nil
+		if isDue && mustRun && p.scripts[e.command()] == nil && plan.spec.Waive[e.Name] == "" {
+			p.scripts[e.command()] = &debt{ownEntry: e}
+		}
+	}
+}
+
+// payingDebts returns a command that also notes its success. Unknown is a lost connection.
+func (c *Cluster) payingDebts(name string, f CommandFunc) CommandFunc {
+	if f == nil || !strings.HasPrefix(name, "action.") && !strings.HasPrefix(name, "check.") {
+		return f
+	}
+	return func(m *Machine, args []string, stdin io.Reader, stdout, stderr io.Writer) error {
+		err := f(m, args, stdin, stdout, stderr)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if len(args) == 0 || c.machines[args[0]] == nil {
+			return err
+		}
+		if d := c.machines[args[0]].proof.scripts[name]; d != nil {
+			d.hasRun = true
+			d.isPaid = d.isPaid || err == nil || d.Phase != "" && errors.Is(err, lifecycle.Unknown)
+		}
+		return err
+	}
+}
+
+// noteResult follows a run by its calls, also by those that only read, or that fail.
+func (c *Cluster) noteResult(ctx context.Context, call Call, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	m, plan := c.machines[call.By.Target], c.notePlanOfCaller(ctx)
+	if m == nil || plan == nil {
+		return
+	}
+	m.noteLimit(call.By)
+	switch p, step := &m.proof, call.By.Step; {
+	case err != nil && p.prover == driverOf(call.By) && strings.HasPrefix(string(call.Op), "kube."):
+		p.openSince, p.givenUpAt = time.Time{}, time.Time{}
+	case err != nil:
+	case step == stepid.Release && plan.op == ncn.OpRelease && plan.spec.Force != "":
+		*p, m.share.takenBy = proof{}, ""
+	case step == stepid.Release:
+		if call.Op == KubeUpdateObject {
+			p.prover, p.givenUpAt = driverOf(call.By), c.clock.Now()
+			m.endShareIfBack()
+		}
+	case step == stepid.Uncordon, strings.HasPrefix(step, stepid.SettlePrefix): // storage nodes have no cordon
+		maps.DeleteFunc(p.scripts, func(_ string, d *debt) bool { return plan.spec.Waive[d.Name] != "" })
+		if m.up && len(p.listUnpaid(ncn.Return)) == 0 {
+			p.changedBy, p.isUnderWay = "", false
+			maps.DeleteFunc(p.scripts, func(_ string, d *debt) bool { return d.Before != ncn.NextNode })
+		}
+	case slices.Contains(plan.proofSteps, step) && call.Name != "configmaps":
+		m.checkProverCordonsAgain(call.By)
+	}
+}
+
+// listProofSteps returns the steps between the lifting of the taint and the uncordon.
+func listProofSteps(plan *lifecycle.Plan) (ids []string) {
+	for _, s := range plan.Steps {
+		if s.ID == stepid.Uncordon {
+			break
+		}
+		ids = append(ids, s.ID)
+	}
+	if at := slices.Index(ids, stepid.Untaint); at >= 0 {
+		return ids[at+1:]
+	}
+	return nil
+}
+
+func hasUnprovenTaint(n kube.Node) bool {
+	return slices.ContainsFunc(n.Taints, func(t kube.Taint) bool { return t.Key == ncn.UnprovenTaint })
+}
+
+// isOpenUnproven ignores the taints of the site, so that masters are checked too.
+func (m *Machine) isOpenUnproven() bool {
+	if m.proof.changedBy == "" || m.c.limitOf == nil {
+		return false
+	}
+	n := m.c.kube.PeekNode(m.node.Name)
+	return m.c.kube.IsNodeReady(m.node.Name) && !n.Unschedulable && !hasUnprovenTaint(n)
+}
+
+// checkScriptsPassed checks an uncordon by a run.
+func (m *Machine) checkScriptsPassed(run string) {
+	mayBeFunction := func(command string) bool { return m.c.limitOf == nil && !m.proof.scripts[command].hasRun }
+	if unpaid := slices.DeleteFunc(m.proof.listUnpaid(ncn.Return), mayBeFunction); len(unpaid) > 0 {
+		m.c.addViolation("I20", "run %s uncordons %s, which run %s has changed, although %s has not succeeded since",
+			run, m.node.Name, m.proof.changedBy, strings.Join(unpaid, ", "))
+	}
+}
+
+// checkTakesNoPodsUnproven checks each new state of a Node. During a proof, the Node has only its
+// cordon, which a person can undo.
+func (m *Machine) checkTakesNoPodsUnproven() {
+	p := &m.proof
+	isGivenUp := !p.givenUpAt.IsZero() && m.c.clock.Now().After(p.givenUpAt)
+	switch {
+	case !m.isOpenUnproven():
+		p.openSince = time.Time{}
+	case !p.isUnderWay || isGivenUp:
+		m.c.addViolation("I20", "%s takes pods, although run %s has changed it, and no proof is under way",
+			m.node.Name, p.changedBy)
+	}
+}
+
+// checkProverCordonsAgain checks a call in a proof.
+func (m *Machine) checkProverCordonsAgain(by lifecycle.Execution) {
+	p, now := &m.proof, m.c.clock.Now()
+	if p.prover != driverOf(by) {
+		p.prover, p.openSince = driverOf(by), time.Time{}
+	}
+	switch {
+	case !m.isOpenUnproven():
+	case p.openSince.IsZero():
+		p.openSince = now
+	case now.Sub(p.openSince) > m.c.pollInterval:
+		m.c.addViolation("I20", "run %s goes on with the proof of %s, and has not cordoned it again",
+			by.Run, m.node.Name)
+	}
+}

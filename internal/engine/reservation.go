@@ -1,0 +1,40 @@
+package engine
+
+import (
+	"context"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
+)
+
+// enterReservation asks the plan's reservation whether a step may begin.
+func (d *driver) enterReservation(ctx context.Context, s lifecycle.Step) error {
+	if d.plan.Reservation == nil {
+		return nil
+	}
+	blockers := d.newBlockers(ctx)
+	defer blockers.Close()
+	d.journalUnreachable.Store(false)
+	err := guard.Call("the reservation", func() error {
+		return d.plan.Reservation.Enter(d.stepContext(blockers.Attach(ctx), s))
+	})
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return stopError{lifecycle.Canceled.Errorf("interrupted before step %s: %w", s.ID, err)}
+	case d.journalUnreachable.Load(), d.changed && lifecycle.KindOf(err).Temporary():
+		return stopError{err}
+	}
+	return err
+}
+
+func (d *driver) leaveReservation(ctx context.Context, state lifecycle.State) {
+	if d.plan.Reservation == nil {
+		return
+	}
+	_ = guard.Call("the reservation", func() error { // the run's state is recorded already
+		d.plan.Reservation.Leave(ctx, state != lifecycle.StateOpen && !d.changed)
+		return nil
+	})
+}

@@ -1,0 +1,115 @@
+package engine_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+type scriptedReservation struct{ *scriptedPlan }
+
+func (r scriptedReservation) Enter(ctx context.Context) error {
+	execution, _ := lifecycle.ExecutionFrom(ctx)
+	return r.recordCall(ctx, "enter", execution.Step)
+}
+
+func (r scriptedReservation) Check(context.Context) error { return r.fail["check"] }
+
+func (r scriptedReservation) Leave(ctx context.Context, isUnused bool) {
+	_ = r.recordCall(ctx, "leave", fmt.Sprint("unused=", isUnused))
+}
+
+func newReservedPlan() (*scriptedPlan, *lifecycle.Plan) {
+	s := newScriptedPlan()
+	p := s.newPlan()
+	p.Reservation = scriptedReservation{s}
+	return s, p
+}
+
+// takeEffects returns and forgets the calls of Do and of the reservation.
+func (s *scriptedPlan) takeEffects() string {
+	isQuestion := func(c string) bool { return strings.HasPrefix(c, "done ") || strings.HasPrefix(c, "before ") }
+	effects := slices.DeleteFunc(s.calls, isQuestion)
+	s.calls = nil
+	return strings.Join(effects, ", ")
+}
+
+func TestReservationPrecedesEachStep(t *testing.T) {
+	for name, tt := range map[string]struct {
+		failAt string
+		kind   lifecycle.Kind
+		state  lifecycle.State
+		then   string
+	}{
+		"granted":                 {"", "", lifecycle.StateDone, "do b, enter c, do c, do z, leave unused=false"},
+		"refused before a change": {"b", lifecycle.Precondition, lifecycle.StateRefused, "leave unused=true"},
+		"lost after a change": {
+			"c", lifecycle.Conflict, lifecycle.StateFailed, "do b, enter c, do z, leave unused=false",
+		},
+		"no answer after a change": {
+			"c", lifecycle.Unavailable, lifecycle.StateOpen, "do b, enter c, leave unused=false",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, p := newReservedPlan()
+			s.fail["enter "+tt.failAt] = tt.kind
+			err := engine.Run(t.Context(), p)
+			require.Equal(t, tt.kind, lifecycle.KindOf(err))
+			require.Equal(t, tt.state, lifecycle.StateOf(err))
+			require.Equal(t, "enter a, do a, enter b, "+tt.then, s.takeEffects())
+		})
+	}
+}
+
+func TestRunThatIsInterruptedInItsReservationResumes(t *testing.T) {
+	s, p := newReservedPlan()
+	in := engine.WithJournal(journal.NewMemory())
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	s.on["enter b"] = func(context.Context) { interrupt() }
+	s.fail["enter b"] = context.Canceled
+	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(engine.Run(ctx, p, in)))
+	require.Equal(t, "enter a, do a, enter b, leave unused=false", s.takeEffects())
+
+	clear(s.fail)
+	require.NoError(t, engine.Resume(t.Context(), p.ID, plannerOf(p), in))
+	require.Contains(t, s.takeEffects(), "enter b, do b, enter c, do c, do z, leave unused=false")
+}
+
+func TestFenceAsksForTheReservation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, p := newReservedPlan()
+		var answers []lifecycle.Kind
+		s.on["do b"] = func(ctx context.Context) {
+			for _, s.fail["check"] = range []error{lifecycle.Conflict, nil} {
+				answers = append(answers, lifecycle.KindOf(lifecycle.CheckLease(ctx)))
+			}
+		}
+		require.NoError(t, engine.Run(t.Context(), p))
+		require.Equal(t, []lifecycle.Kind{lifecycle.Conflict, ""}, answers)
+	})
+}
+
+func TestPanicOfTheReservationStopsTheStep(t *testing.T) {
+	s, p := newReservedPlan()
+	s.on["enter a"] = func(context.Context) { panic("a bug") }
+	s.on["leave unused=true"] = s.on["enter a"]
+	require.ErrorContains(t, engine.Run(t.Context(), p), "a bug")
+	require.Equal(t, "enter a, leave unused=true", s.takeEffects())
+}
+
+func TestDryRunReservesNothing(t *testing.T) {
+	s, p := newReservedPlan()
+	_, err := engine.DryRun(t.Context(), p)
+	require.NoError(t, err)
+	require.NotRegexp(t, "enter|leave", s.takeEffects())
+}

@@ -1,0 +1,194 @@
+package outage
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// Limits are those of a claim's policy. Each counts the claim's own node.
+type Limits struct {
+	Total   int  `json:"total,omitempty"`   // less the nodes that are out for other reasons; at least 1
+	InZone  int  `json:"inZone,omitempty"`  // 0 means no limit
+	OneZone bool `json:"oneZone,omitempty"` // no node of another zone may be out
+}
+
+// Verdict is the answer to a claim. The zero Verdict grants the claim.
+type Verdict struct {
+	// Reason names the rule and the nodes for which the claim waits.
+	Reason string
+	// Holder is the claim of another driver on the same node, if that is the reason.
+	Holder *Claim
+	// Stuck has the entries without a driver, if these alone keep the claim waiting.
+	Stuck []Entry
+}
+
+// Decide tells whether a claim may be granted now. A claim that the record lacks is the last in the
+// queue. Decide is a pure function.
+func (r Record) Decide(c Claim) Verdict {
+	t := r.tallyWithout(c.Driver)
+	if v := t.judge(c); v.Reason != "" || !t.queues(c) {
+		return v
+	}
+	var yields Verdict
+	for _, earlier := range r.Claims {
+		if earlier.Driver == c.Driver {
+			break
+		}
+		if earlier.Granted || !t.queues(earlier) {
+			continue
+		}
+		switch v := t.judge(earlier); {
+		case v.Reason == "":
+			// That claim is granted only when its driver asks again, and must still fit then.
+			if rule, _ := earlier.findBrokenRule(append(t.all(), c.Subject)); rule != "" {
+				yields = yieldTo(earlier)
+			}
+			t.grant(earlier)
+		case v.Holder == nil && v.Stuck == nil && len(t.all()) >= earlier.Limits.total():
+			return yieldTo(earlier)
+		}
+	}
+	if v := t.judge(c); v.Reason != "" {
+		return v
+	}
+	return yields
+}
+
+// yieldTo keeps wider jobs from starving an earlier claim.
+func yieldTo(earlier Claim) Verdict {
+	return Verdict{Reason: "an earlier request goes first: " + earlier.String()}
+}
+
+// tally sorts the nodes of a record by whether a driver works on them.
+type tally struct {
+	record  Record
+	holders map[string]Claim
+	driven  []Subject
+	idle    []Entry
+}
+
+func (r Record) tallyWithout(driver string) *tally {
+	t := &tally{record: r, holders: map[string]Claim{}}
+	for _, c := range r.Claims {
+		if c.Granted && c.Driver != driver {
+			t.grant(c)
+		}
+	}
+	for _, e := range r.Entries {
+		if _, isDriven := t.holders[e.Node]; !isDriven && e.Counts() {
+			t.idle = append(t.idle, e)
+		}
+	}
+	return t
+}
+
+func (t *tally) grant(c Claim) {
+	t.holders[c.Node] = c
+	if c.Need != NodeOnly || t.record.Entry(c.Node) != nil {
+		t.driven = append(t.driven, c.Subject)
+	}
+}
+
+// queues reports whether a claim waits for earlier ones. An heir does not, because those claims may
+// wait for its entry.
+func (t *tally) queues(c Claim) bool { return c.Need == Capacity && !t.isHeir(c) }
+
+func (t *tally) isHeir(c Claim) bool {
+	entry := t.record.Entry(c.Node)
+	return entry != nil && entry.Counts()
+}
+
+func (t *tally) all() []Subject { return slices.Concat(t.driven, subjectsOf(t.idle)) }
+
+// judge ignores the queue.
+func (t *tally) judge(c Claim) Verdict {
+	if holder, isHeld := t.holders[c.Node]; isHeld {
+		return Verdict{Reason: "another job has the node: " + holder.String(), Holder: &holder}
+	}
+	idle := t.idleEntriesAgainst(c)
+	if rule, nodes := c.findBrokenRule(subjectsOf(idle)); rule != "" {
+		isHarmless := func(e Entry) bool { return !slices.Contains(nodes, e.Subject) }
+		return Verdict{Reason: rule + ": " + describe(nodes), Stuck: slices.DeleteFunc(idle, isHarmless)}
+	}
+	if rule, nodes := c.findBrokenRule(slices.Concat(t.driven, subjectsOf(idle))); rule != "" {
+		return Verdict{Reason: rule + ": " + describe(nodes)}
+	}
+	return Verdict{}
+}
+
+// idleEntriesAgainst returns the entries without a driver that count against a claim. Two failed
+// nodes must not keep each other from being repaired. So an heir yields only to a node in a worse
+// state, and to a peer that an action may take down at any moment.
+func (t *tally) idleEntriesAgainst(c Claim) []Entry {
+	switch {
+	case t.queues(c):
+		return slices.Clone(t.idle)
+	case c.Need != Capacity:
+		return nil
+	}
+	own := t.record.Entry(c.Node)
+	return slices.DeleteFunc(slices.Clone(t.idle), func(e Entry) bool {
+		isPeerAtRisk := e.Role == c.Role && e.Role != lifecycle.Worker && e.MayRunAction() && !own.MayRunAction()
+		return e.severity() <= own.severity() && !isPeerAtRisk
+	})
+}
+
+// findBrokenRule returns the first rule that the claim would break beside some nodes that are out,
+// and the nodes that count for the rule. The rule is "" if there is none.
+func (c Claim) findBrokenRule(out []Subject) (rule string, nodes []Subject) {
+	var ofRole, inZone, elsewhere []Subject
+	for _, s := range out {
+		if s.Role == c.Role && s.Role != lifecycle.Worker {
+			ofRole = append(ofRole, s)
+		}
+		if s.Zone == c.Zone {
+			inZone = append(inZone, s)
+		} else {
+			elsewhere = append(elsewhere, s)
+		}
+	}
+	switch limits := c.Limits; {
+	case len(ofRole) > 0 && (c.Need == Capacity || c.Need == Repair && c.Erases):
+		return fmt.Sprintf("only one %s node may be out", c.Role), ofRole
+	case c.Need != Capacity:
+	case len(out) >= limits.total():
+		return fmt.Sprintf("the limit of unavailable nodes (%d) is used up", limits.total()), out
+	case limits.InZone > 0 && len(inZone) >= limits.InZone:
+		return fmt.Sprintf("the limit for the group %q is %d", c.Zone, limits.InZone), inZone
+	case limits.OneZone && len(elsewhere) > 0:
+		return "only nodes of one group may be out", elsewhere
+	}
+	return "", nil
+}
+
+func (l Limits) total() int { return max(l.Total, 1) }
+
+func subjectsOf(entries []Entry) (subjects []Subject) {
+	for _, e := range entries {
+		subjects = append(subjects, e.Subject)
+	}
+	return subjects
+}
+
+// String returns a text such as "worker1 (reboot, job 7 of alice)".
+func (s Subject) String() string {
+	if s.Actor == "" {
+		return fmt.Sprintf("%s (%s, job %s)", s.Node, s.Op, s.Job)
+	}
+	return fmt.Sprintf("%s (%s, job %s of %s)", s.Node, s.Op, s.Job, s.Actor)
+}
+
+func describe(nodes []Subject) string {
+	const maxNamed = 5
+	var names []string
+	for _, s := range nodes[:min(len(nodes), maxNamed)] {
+		names = append(names, s.String())
+	}
+	if more := len(nodes) - maxNamed; more > 0 {
+		names = append(names, fmt.Sprintf("and %d more", more))
+	}
+	return strings.Join(names, ", ")
+}

@@ -1,0 +1,285 @@
+package outage_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+const poll = 5 * time.Second
+
+type world struct {
+	*fakes.Cluster
+	t *testing.T
+}
+
+// withWorld fails if a heartbeat outlives Leave, because the bubble then cannot end.
+func withWorld(t *testing.T, test func(*testing.T, world)) {
+	synctest.Test(t, func(t *testing.T) { test(t, world{fakes.New(fakes.Layout{Workers: 1}), t}) })
+}
+
+func (w world) read() outage.Record {
+	r, err := outage.Read(w.t.Context(), w.Kube())
+	require.NoError(w.t, err)
+	return r
+}
+
+// link is one driver's connection to the API.
+type link struct {
+	kube.API
+	isCut   atomic.Bool
+	latency time.Duration
+}
+
+func (l *link) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
+	if l.isCut.Load() {
+		return nil, lifecycle.Unavailable
+	}
+	defer time.Sleep(l.latency)
+	return l.API.Objects(ctx, q)
+}
+
+type driver struct {
+	*outage.Hold
+	link    link
+	w       world
+	request outage.Request
+	entry   *outage.Entry
+}
+
+// newDriver plans a run, whose stamp is the name of its job.
+func (w world) newDriver(job, node string) *driver {
+	s, planned := subject(node), w.read()
+	s.Job = job
+	d := &driver{
+		link: link{API: w.Kube()}, w: w, request: outage.Request{Subject: s, Need: outage.Capacity},
+		entry: &outage.Entry{Subject: s, Stamp: job, Stage: outage.Changed},
+	}
+	d.Hold = outage.NewHold(&d.link)
+	run := outage.Run{Stamp: job, Need: outage.Capacity, Inherited: planned.Entry(node), RecordUID: planned.UID}
+	d.Bind(s, run, nil)
+	w.t.Cleanup(func() { d.Leave(w.t.Context(), false) })
+	return d
+}
+
+func (d *driver) try() string {
+	v, err := d.Try(d.w.t.Context(), d.request)
+	if err != nil {
+		return string(lifecycle.KindOf(err))
+	}
+	return describe(v)
+}
+
+// wait returns the time until the grant, or the limit.
+func (d *driver) wait(limit time.Duration) time.Duration {
+	began := time.Now()
+	for d.try() != "granted" && time.Since(began) < limit {
+		time.Sleep(poll)
+	}
+	return time.Since(began)
+}
+
+func (d *driver) takeOut() *driver {
+	require.Equal(d.w.t, "granted", d.try())
+	require.NoError(d.w.t, d.Keep(d.w.t.Context(), d.entry))
+	return d
+}
+
+func TestLiveDriverKeepsItsNodeUntilItLeaves(t *testing.T) {
+	withWorld(t, func(t *testing.T, w world) {
+		first, second := w.newDriver("1", "wa1").takeOut(), w.newDriver("2", "wa1")
+		require.Equal(t, 10*time.Minute, second.wait(10*time.Minute))
+		require.True(t, first.IsFresh())
+		require.NoError(t, first.End(t.Context()))
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		first.Leave(ended, false)
+		require.Equal(t, "granted", second.try())
+		second.Leave(ended, false)
+		time.Sleep(time.Hour)
+		require.Empty(t, w.read().Claims)
+		require.Empty(t, w.read().Entries)
+	})
+}
+
+func TestClaimLapsesAndEntryStays(t *testing.T) {
+	withWorld(t, func(t *testing.T, w world) {
+		w.newDriver("1", "wa1").takeOut().link.isCut.Store(true)
+		time.Sleep(time.Hour)
+		next := w.newDriver("2", "wa2")
+		next.wait(outage.LapseAfter - poll)
+		require.Equal(t, "waits", next.try())
+		next.wait(poll)
+		require.Equal(t, "stuck wa1", next.try())
+	})
+}
+
+func TestTimeWithoutTheAPIDoesNotCount(t *testing.T) {
+	withWorld(t, func(t *testing.T, w world) {
+		w.newDriver("1", "wa1").takeOut().link.isCut.Store(true)
+		heir := w.newDriver("2", "wa1")
+		heir.wait(outage.LapseAfter - 2*poll)
+		heir.link.isCut.Store(true)
+		heir.wait(3 * poll)
+		heir.link.isCut.Store(false)
+		require.Equal(t, outage.LapseAfter, heir.wait(time.Hour))
+	})
+}
+
+func TestDriverLearnsThatItHasLostItsNode(t *testing.T) {
+	for name, tt := range map[string]struct {
+		writes, ends, leaves, undoes bool
+		want                         error
+	}{
+		"the heir plans":              {want: outage.ErrBusy},
+		"the heir works":              {writes: true, want: outage.ErrDisplaced},
+		"the heir has failed":         {writes: true, leaves: true, want: outage.ErrDisplaced},
+		"the heir has succeeded":      {writes: true, ends: true, leaves: true, want: outage.ErrEnded},
+		"the heir has made no change": {writes: true, leaves: true, undoes: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withWorld(t, func(t *testing.T, w world) {
+				ctx, old, heir := t.Context(), w.newDriver("1", "wa1").takeOut(), w.newDriver("2", "wa1")
+				old.link.isCut.Store(true)
+				require.Equal(t, outage.LapseAfter, heir.wait(time.Hour))
+				require.False(t, old.IsFresh())
+				require.NoError(t, old.Check(ctx), "the API may need the node")
+				if tt.writes {
+					heir.takeOut()
+				}
+				if tt.ends {
+					require.NoError(t, heir.End(ctx))
+				}
+				if tt.leaves {
+					heir.Leave(ctx, tt.undoes)
+				}
+				left := w.read().Entries
+
+				old.link.isCut.Store(false)
+				require.ErrorIs(t, old.Keep(ctx, nil), tt.want)
+				old.link.isCut.Store(true)
+				require.ErrorIs(t, old.Check(ctx), tt.want, "a loss is remembered")
+				old.link.isCut.Store(false)
+				if tt.want != nil {
+					_ = old.End(ctx)
+					old.Leave(ctx, tt.writes)
+				}
+				require.Equal(t, left, w.read().Entries)
+			})
+		})
+	}
+}
+
+func TestClaimThatLapsesBeforeTheFirstChangeQueuesAgain(t *testing.T) {
+	withWorld(t, func(t *testing.T, w world) {
+		slow, next := w.newDriver("1", "wa1"), w.newDriver("2", "wa2")
+		require.Equal(t, "granted", slow.try())
+		slow.link.isCut.Store(true)
+		require.Equal(t, outage.LapseAfter, next.wait(time.Hour))
+		slow.link.isCut.Store(false)
+		time.Sleep(outage.BeatInterval)
+		require.ErrorIs(t, slow.Keep(t.Context(), slow.entry), outage.ErrBusy)
+		require.Equal(t, "waits", slow.try())
+		require.Empty(t, w.read().Entries)
+		slow.wait(10 * time.Minute)
+		next.Leave(t.Context(), false)
+		require.NoError(t, slow.takeOut().Check(t.Context()))
+	})
+}
+
+func TestNextDriverOfARunDoesNotWait(t *testing.T) {
+	withWorld(t, func(t *testing.T, w world) {
+		old := w.newDriver("1", "wa1").takeOut()
+		namesake := w.newDriver("of another journal", "wa1")
+		namesake.request.Job = "1"
+		require.Equal(t, "held", namesake.try())
+		w.newDriver("1", "wa1").takeOut()
+		time.Sleep(outage.BeatInterval + poll)
+		require.ErrorIs(t, old.Check(t.Context()), outage.ErrBusy)
+	})
+}
+
+func TestLostAnswersLeaveOneClaim(t *testing.T) {
+	withWorld(t, func(t *testing.T, w world) {
+		w.LoseReply(fakes.KubeCreateObject.On(""))
+		w.LoseReply(fakes.KubeUpdateObject.On("").Times(3))
+		d := w.newDriver("1", "wa1").takeOut()
+		require.Len(t, w.read().Claims, 1)
+		require.Equal(t, []outage.Entry{*d.entry}, w.read().Entries)
+		require.NoError(t, d.End(t.Context()))
+		d.Leave(t.Context(), false)
+		require.Empty(t, w.read().Claims)
+		require.Empty(t, w.read().Entries)
+		require.Empty(t, w.UnfiredFaults())
+	})
+}
+
+func TestUnwrittenClaimIsNotGranted(t *testing.T) {
+	for fault, want := range map[lifecycle.Kind]lifecycle.Kind{
+		lifecycle.Denied: lifecycle.Denied, lifecycle.Unknown: lifecycle.Unavailable,
+		lifecycle.Conflict: lifecycle.Unavailable,
+	} {
+		withWorld(t, func(t *testing.T, w world) {
+			w.Fail(fakes.KubeCreateObject.On("").Times(999), fault)
+			d := w.newDriver("1", "wa1")
+			require.Equal(t, string(want), d.try())
+			require.False(t, d.IsFresh())
+		})
+	}
+}
+
+func TestHeartbeatsRestoreADeletedRecord(t *testing.T) {
+	withWorld(t, func(t *testing.T, w world) {
+		first, second := w.newDriver("1", "wa1").takeOut(), w.newDriver("2", "wa2")
+		second.request.Limits.Total = 2
+		second.takeOut()
+		require.NoError(t, w.Kube().DeleteObject(t.Context(), outage.Query(), w.read().UID))
+		time.Sleep(outage.BeatInterval + poll)
+		require.ElementsMatch(t, []outage.Entry{*first.entry, *second.entry}, w.read().Entries)
+		require.Equal(t, "held", w.newDriver("3", "wa1").try())
+	})
+}
+
+func TestUnavailableNodeCountsOnce(t *testing.T) {
+	withWorld(t, func(t *testing.T, w world) {
+		w.newDriver("1", "wa1").takeOut()
+		d := w.newDriver("2", "wa2")
+		d.request.Limits.Total, d.request.Unavailable = 2, []string{"wa3"}
+		require.Equal(t, "waits", d.try())
+		d.request.Unavailable = []string{"wa1", "wa2"}
+		require.Equal(t, "granted", d.try())
+	})
+}
+
+func TestRacingDriversKeepTheLimit(t *testing.T) {
+	withWorld(t, func(t *testing.T, w world) {
+		var drivers sync.WaitGroup
+		var granted atomic.Int32
+		for i := range 20 {
+			d := w.newDriver(fmt.Sprint(i), fmt.Sprint("wa", i))
+			d.request.Limits.Total, d.link.latency = 3, 10*time.Millisecond
+			drivers.Go(func() {
+				if got := d.try(); got == "granted" {
+					granted.Add(1)
+				} else {
+					assert.Equal(t, "waits", got)
+				}
+			})
+		}
+		drivers.Wait()
+		require.EqualValues(t, 3, granted.Load())
+		require.Len(t, w.read().Claims, 20)
+	})
+}

@@ -1,0 +1,96 @@
+package scheduler
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/job/rollout"
+)
+
+// turn is the state of the calls of [Rollout.Reserve] for one host.
+type turn struct {
+	host    string // "" before the first call
+	refusal error
+	isTaken bool // Reserve has let the host start, or has refused it
+}
+
+// reserveNextHost narrows a decision to its first host, or blocks the decision. The result is false
+// if the decision is out of date, because Reserve has taken long.
+func (d *driver) reserveNextHost(ctx context.Context, next *Decision) (isCurrent bool) {
+	if len(next.Start) == 0 || next.Start[0] != d.turn.host {
+		d.giveUpTurn(ctx)
+	}
+	if len(next.Start) == 0 || d.rollout.Reserve == nil {
+		return true
+	}
+	next.Start = next.Start[:1]
+	if d.turn.isTaken {
+		return true
+	}
+	d.turn.host = next.Start[0]
+	began := time.Now()
+	blocker, hasAnswered := d.callReserve(ctx)
+	switch {
+	case !hasAnswered:
+		return false
+	case !d.turn.isTaken:
+		next.Start = nil
+		next.Blocked = len(d.running) == 0
+		next.addBlockReason(BlockReason{Rule: "reserved", Detail: d.turn.host + " waits for its turn: " + blocker})
+		d.rules.haltIfBlockedTooLong(&d.state, d.Now(), next)
+	case time.Since(began) > d.pollInterval():
+		d.drainHostResults(ctx)
+		return false
+	}
+	return true
+}
+
+func (d *driver) callReserve(ctx context.Context) (blocker string, hasAnswered bool) {
+	input := d.describeTurn()
+	meanwhile := []BlockReason{{Rule: "reserved", Detail: input.Host + " asks for its turn"}}
+	hasAnswered, err := d.callSlowHook(ctx, "Reserve", meanwhile, func(ctx context.Context) (err error) {
+		blocker, err = d.rollout.Reserve(ctx, input)
+		return err
+	})
+	if !hasAnswered || ctx.Err() != nil {
+		return "", false
+	}
+	d.turn.refusal = err
+	d.turn.isTaken = err != nil || blocker == ""
+	return blocker, true
+}
+
+func (d *driver) describeTurn() rollout.Turn {
+	t := rollout.Turn{Host: d.turn.host, Actor: cmp.Or(d.submitter, d.Actor)}
+	if h := &d.state.Hosts[d.index[t.Host]]; h.Attempts > 0 {
+		t.Runs = append(slices.Clone(h.EarlierRuns), h.Run)
+	}
+	for i := range d.state.Hosts {
+		if h := &d.state.Hosts[i]; h.Outage != nil && !h.isRunning() {
+			t.Unavailable = append(t.Unavailable, h.Host)
+		}
+	}
+	for _, o := range d.state.OtherOutages {
+		t.Unavailable = append(t.Unavailable, o.Host)
+	}
+	return t
+}
+
+func (d *driver) giveUpTurn(ctx context.Context) {
+	d.unreserve(ctx, d.turn)
+	d.turn = turn{}
+}
+
+// unreserve uses only the constant fields of the driver.
+func (d *driver) unreserve(ctx context.Context, t turn) {
+	if t.host == "" {
+		return
+	}
+	_ = guard.Call("Unreserve", func() error { // a panic must not change the host's result
+		d.rollout.Unreserve(ctx, t.host)
+		return nil
+	})
+}

@@ -1,0 +1,206 @@
+package scheduler_test
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// reserver is a rollout of two hosts at once, with hooks that track the open turns.
+type reserver struct {
+	*testFleet
+	t       *testing.T
+	rollout *scheduler.Rollout
+	ask     scheduler.Control
+	answer  func(ctx context.Context, host string) (string, error)
+
+	turnsMu sync.Mutex
+	turns   map[string]rollout.Turn
+}
+
+// withReserver also checks that each Reserve has got its Unreserve. The test begins at midnight.
+func withReserver(t *testing.T, test func(*testing.T, *reserver)) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &reserver{testFleet: newTestFleet(), t: t, turns: map[string]rollout.Turn{}}
+		r.ask = scheduler.Control{Rollout: "r1", Journal: journal.NewMemory(), Actor: "ops"}
+		r.rollout = r.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(2))
+		r.rollout.Reserve, r.rollout.Unreserve, r.rollout.PollInterval = r.reserve, r.unreserve, time.Minute
+		test(t, r)
+		require.Empty(t, r.turns)
+	})
+}
+
+func (r *reserver) reserve(ctx context.Context, turn rollout.Turn) (string, error) {
+	r.turnsMu.Lock()
+	r.turns[turn.Host] = turn
+	r.turnsMu.Unlock()
+	return r.answer(ctx, turn.Host)
+}
+
+func (r *reserver) unreserve(_ context.Context, host string) {
+	r.turnsMu.Lock()
+	defer r.turnsMu.Unlock()
+	if _, isOpen := r.turns[host]; !isOpen || slices.Contains(r.runningHosts(), host) {
+		r.t.Errorf("Unreserve of %s, which has no turn or still runs", host)
+	}
+	delete(r.turns, host)
+}
+
+func (r *reserver) block(blocked string, d time.Duration) {
+	until := time.Now().Add(d)
+	r.answer = func(_ context.Context, host string) (string, error) {
+		if host == blocked && time.Now().Before(until) {
+			return "another job", nil
+		}
+		return "", nil
+	}
+}
+
+func (r *reserver) start(opts ...lifecycle.Option) (wait func() error) {
+	return r.startRollout(r.t, r.rollout, append(opts, engine.WithJournal(r.ask.Journal))...)
+}
+
+func (r *reserver) turnsAfter(d time.Duration) []string {
+	time.Sleep(d)
+	synctest.Wait()
+	r.turnsMu.Lock()
+	defer r.turnsMu.Unlock()
+	return slices.Sorted(maps.Keys(r.turns))
+}
+
+func TestHostStartsWhenItsTurnComes(t *testing.T) {
+	withReserver(t, func(t *testing.T, r *reserver) {
+		r.rollout.Policy.MaxConcurrent = 3
+		r.markUnavailable("ops", "cordoned", "other")
+		r.block("w001", time.Hour)
+		began, ended := time.Now(), r.start(lifecycle.WithActor("alice"))
+		require.Equal(t, []string{"w001"}, r.turnsAfter(0))
+		require.Equal(t, rollout.Turn{Host: "w001", Actor: "alice", Unavailable: []string{"other"}}, r.turns["w001"])
+		require.True(t, r.hasEventText("w001 waits for its turn: another job"))
+		require.Equal(t, hostNames(2), r.turnsAfter(89*time.Minute))
+		require.NoError(t, ended())
+		require.Equal(t, 90*time.Minute, time.Since(began))
+	})
+}
+
+func TestDeadlineForATurnCountsWhileNothingRuns(t *testing.T) {
+	withReserver(t, func(t *testing.T, r *reserver) {
+		r.rollout.Policy.OutageDeadline = 10 * time.Minute
+		r.block("w002", time.Hour)
+		began := time.Now()
+		err := r.start()()
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
+		require.ErrorContains(t, err, "another job")
+		require.Equal(t, 40*time.Minute, time.Since(began))
+		require.Equal(t, 1, r.countStartedHosts())
+	})
+}
+
+func TestRequestGivesUpTheTurn(t *testing.T) {
+	for name, hangs := range map[string]bool{"Reserve blocks": false, "Reserve hangs": true} {
+		t.Run(name, func(t *testing.T) {
+			withReserver(t, func(t *testing.T, r *reserver) {
+				r.answer = func(ctx context.Context, _ string) (string, error) {
+					if hangs {
+						<-ctx.Done()
+						return "", nil
+					}
+					return "another job", nil
+				}
+				ctx, ended := t.Context(), r.start()
+				require.Equal(t, []string{"w001"}, r.turnsAfter(time.Minute))
+				require.NoError(t, r.ask.Pause(ctx, "a test"))
+				require.Empty(t, r.turnsAfter(time.Minute))
+				require.NoError(t, r.ask.Resume(ctx, "a test"))
+				require.Equal(t, []string{"w001"}, r.turnsAfter(time.Minute))
+				require.NoError(t, r.ask.Hold(ctx, "w001", "a test"))
+				require.Equal(t, []string{"w002"}, r.turnsAfter(time.Minute))
+				require.NoError(t, r.ask.Cancel(ctx, "a test"))
+				require.ErrorIs(t, ended(), lifecycle.Canceled)
+				require.Zero(t, r.countStartedHosts())
+			})
+		})
+	}
+}
+
+func TestHaltGivesUpTheTurn(t *testing.T) {
+	withReserver(t, func(t *testing.T, r *reserver) {
+		r.rollout.Hosts, r.rollout.Policy.MaxConcurrent = hostNames(3), 3
+		r.fail["w001"] = lifecycle.Denied // after 20 minutes
+		r.block("w003", time.Hour)
+		ended := r.start()
+		require.Equal(t, hostNames(3), r.turnsAfter(19*time.Minute))
+		require.Equal(t, []string{"w002"}, r.turnsAfter(time.Minute))
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(ended()))
+	})
+}
+
+func TestStopGivesUpAllTurns(t *testing.T) {
+	withReserver(t, func(t *testing.T, r *reserver) {
+		r.block("w002", time.Hour)
+		stop := make(chan struct{})
+		ended := r.start(lifecycle.WithStop(stop))
+		require.Equal(t, hostNames(2), r.turnsAfter(time.Minute))
+		close(stop)
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(ended()))
+	})
+}
+
+func TestClosedWindowGivesUpTheTurn(t *testing.T) {
+	for name, isSlow := range map[string]bool{"Reserve blocks": false, "Reserve grants too late": true} {
+		t.Run(name, func(t *testing.T) {
+			withReserver(t, func(t *testing.T, r *reserver) {
+				r.rollout.Policy.Windows = []rollout.Window{{Start: "00:00", End: "01:00"}}
+				began := time.Now()
+				r.block("w001", 2*time.Hour)
+				if isSlow {
+					r.answer = func(ctx context.Context, _ string) (string, error) {
+						return "", clock.Sleep(ctx, 61*time.Minute-time.Since(began))
+					}
+				}
+				ended := r.start()
+				require.Equal(t, []string{"w001"}, r.turnsAfter(59*time.Minute))
+				require.Empty(t, r.turnsAfter(2*time.Minute))
+				require.NoError(t, ended())
+				require.Equal(t, 24*time.Hour, r.started["w001"].Sub(began))
+			})
+		})
+	}
+}
+
+func TestErrorOfReserveRefusesTheHost(t *testing.T) {
+	refuse := func(context.Context, string) (string, error) { return "", lifecycle.Precondition.Errorf("no room") }
+	withReserver(t, func(t *testing.T, r *reserver) {
+		r.answer = refuse
+		require.ErrorContains(t, r.start()(), "no room")
+		require.Zero(t, r.countStartedHosts())
+	})
+	t.Run("in the retry of a run", func(t *testing.T) {
+		withReserver(t, func(t *testing.T, r *reserver) {
+			r.block("", 0)
+			r.fail["w001"] = lifecycle.Denied
+			require.Error(t, r.start()())
+			clear(r.fail)
+			r.answer = refuse
+			old, err := scheduler.Load(t.Context(), r.ask.Journal, "r1")
+			require.NoError(t, err)
+			admit, in := func(scheduler.Status) error { return nil }, engine.WithJournal(r.ask.Journal)
+			require.NoError(t, scheduler.Reopen(t.Context(), old, scheduler.Reopening{}, admit, in))
+			require.ErrorContains(t, r.start()(), "no room")
+			require.Zero(t, r.wiped["w001"])
+		})
+	})
+}

@@ -1,0 +1,44 @@
+//go:build mutant
+
+package mutant_test
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/mutant"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// Two parallel verbs have an action that fails. With a bug, both leave their nodes out of service.
+func TestMutantsOfTheRecord(t *testing.T) {
+	for name, want := range map[string]int{"": 1, "claims-uncounted": 2, "failed-entry-uncounted": 2} {
+		t.Run(name, func(t *testing.T) {
+			mutant.Set(name)
+			defer mutant.Set("")
+			synctest.Test(t, func(t *testing.T) {
+				site := fakes.New(fakes.Layout{Stock: true, Workers: 4}).Site()
+				failSlowly := func(ctx context.Context, task ncn.Task) error {
+					time.Sleep(time.Minute)
+					return failAlways(ctx, task)
+				}
+				site.Actions = []ncn.Action{newAction("firmware", failSlowly)}
+				var verbs sync.WaitGroup
+				for _, host := range []string{"worker1", "worker2"} {
+					verbs.Go(func() { assert.Error(t, ncn.Maintain(t.Context(), site.Host(host))) })
+				}
+				verbs.Wait()
+				out, err := site.UnavailableNodes(t.Context())
+				require.NoError(t, err)
+				require.Len(t, out, want)
+			})
+		})
+	}
+}

@@ -1,0 +1,147 @@
+package workload
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// UnprovenTaint is ncn.UnprovenTaint.
+const UnprovenTaint = "lifecycle.ncnkit.io/unproven"
+
+// HasUnprovenTaint reports whether the node has UnprovenTaint.
+func HasUnprovenTaint(n kube.Node) bool {
+	return slices.ContainsFunc(n.Taints, func(t kube.Taint) bool { return t.Key == UnprovenTaint })
+}
+
+// checkAllDaemonSets refuses a missing or unready pod, unless its DaemonSet works nowhere.
+func (c podCensus) checkAllDaemonSets(ctx context.Context) error {
+	pods, err := c.listLivePods(ctx, kube.PodQuery{Node: c.node})
+	if err != nil {
+		return err
+	}
+	for _, pod := range pods {
+		if w := ownerOf(pod); w.IsDaemonSet() && !isReady(pod) {
+			if err := c.checkWorksNowhere(ctx, w, pod.Name+" is not ready"); err != nil {
+				return err
+			}
+		}
+	}
+	call, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	sets, err := c.api.Objects(call, Workload{Kind: "DaemonSet"}.objectQuery())
+	if err != nil {
+		return err
+	}
+	for _, set := range sets {
+		w := Workload{Namespace: set.Namespace, Kind: "DaemonSet", Name: set.Name, UID: set.UID}
+		if !set.Deleting.IsZero() || slices.ContainsFunc(pods, w.owns) {
+			continue
+		}
+		isWanted, err := c.isSelectedBy(ctx, set)
+		if isWanted {
+			err = c.checkWorksNowhere(ctx, w, "has no pod on this one")
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c podCensus) checkWorksNowhere(ctx context.Context, w Workload, fault string) error {
+	pods, err := c.listLivePods(ctx, kube.PodQuery{Namespace: w.Namespace})
+	if slices.ContainsFunc(pods, func(p kube.Pod) bool { return w.owns(p) && isReady(p) }) {
+		return lifecycle.Precondition.Errorf("%s works on other nodes, and %s", w, fault)
+	}
+	return err
+}
+
+func (c podCensus) readNode(ctx context.Context) (kube.Node, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return c.api.Node(ctx, c.node)
+}
+
+// isSelectedBy reports whether a DaemonSet wants a pod on the node after its outage. The status
+// cannot tell: the controller omits a node with UnprovenTaint, also for a while after its removal.
+func (c podCensus) isSelectedBy(ctx context.Context, daemonSet kube.Object) (bool, error) {
+	var body struct {
+		Spec struct{ Template struct{ Spec placement } }
+	}
+	if err := json.Unmarshal(daemonSet.JSON, &body); err != nil {
+		return false, lifecycle.Internal.Errorf("%w", err)
+	}
+	node, err := c.readNode(ctx)
+	if errors.Is(err, lifecycle.NotFound) { // a missing Node excuses nothing
+		return true, nil
+	}
+	return err == nil && body.Spec.Template.Spec.allows(node), err
+}
+
+// placement is the part of a pod's spec by which a DaemonSet chooses its nodes (kubernetes,
+// pkg/controller/daemon, NodeShouldRunDaemonPod). An unknown operator excludes no node.
+type placement struct {
+	NodeName     string
+	NodeSelector map[string]string
+	Tolerations  []toleration
+	Affinity     struct {
+		NodeAffinity struct {
+			RequiredDuringSchedulingIgnoredDuringExecution struct{ NodeSelectorTerms []nodeTerm }
+		}
+	}
+}
+
+type toleration struct{ Key, Operator, Value, Effect string }
+
+type nodeTerm struct{ MatchExpressions, MatchFields []kube.Requirement }
+
+func (p placement) allows(n kube.Node) bool {
+	selector := kube.Selector{MatchLabels: p.NodeSelector}
+	terms := p.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms
+	hasAffinity := len(terms) == 0 || slices.ContainsFunc(terms, func(t nodeTerm) bool { return t.matches(n) })
+	hasName := p.NodeName == "" || p.NodeName == n.Name
+	return hasName && hasAffinity && selector.Matches(n.Labels) && !slices.ContainsFunc(n.Taints, p.isBarredBy)
+}
+
+func (p placement) isBarredBy(taint kube.Taint) bool {
+	endsWithOutage := taint.Key == UnprovenTaint || strings.HasPrefix(taint.Key, "node.kubernetes.io/")
+	if endsWithOutage || taint.Effect != "NoSchedule" && taint.Effect != "NoExecute" {
+		return false
+	}
+	return !slices.ContainsFunc(p.Tolerations, func(t toleration) bool {
+		needsValue := t.Operator == "" || t.Operator == "Equal"
+		return (t.Key == "" || t.Key == taint.Key) && (t.Effect == "" || t.Effect == taint.Effect) &&
+			(!needsValue || t.Value == taint.Value)
+	})
+}
+
+func (t nodeTerm) matches(n kube.Node) bool {
+	isEmpty := len(t.MatchExpressions)+len(t.MatchFields) == 0
+	fields := map[string]string{"metadata.name": n.Name}
+	return !isEmpty && meetsAll(n.Labels, t.MatchExpressions) && meetsAll(fields, t.MatchFields)
+}
+
+func meetsAll(labels map[string]string, all []kube.Requirement) bool {
+	return !slices.ContainsFunc(all, func(r kube.Requirement) bool { return !meets(labels, r) })
+}
+
+func meets(labels map[string]string, r kube.Requirement) bool {
+	switch r.Operator {
+	case "In", "NotIn", "Exists", "DoesNotExist":
+		selector := kube.Selector{MatchExpressions: []kube.Requirement{r}}
+		return selector.Matches(labels)
+	case "Gt", "Lt":
+		have, badLabel := strconv.ParseInt(labels[r.Key], 10, 64)
+		limit, badLimit := strconv.ParseInt(strings.Join(r.Values, ","), 10, 64)
+		isBeyond := r.Operator == "Gt" && have > limit || r.Operator == "Lt" && have < limit
+		return badLabel == nil && badLimit == nil && isBeyond
+	}
+	return true
+}

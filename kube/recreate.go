@@ -1,0 +1,86 @@
+package kube
+
+import (
+	"context"
+	"maps"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// RecreateNode creates the Node that [RemoveNode] has deleted, cordoned, and with the labels,
+// annotations, taints and provider ID of m, except those that [AwaitAndRestoreNode] leaves out. Any
+// kubelet of that name adopts the Node, and so gets no ordinary pods. The cordon belongs to the
+// caller, unless m has the cordon of somebody else. An existing Node is not changed. If that Node
+// is being deleted, RecreateNode waits until it is gone. Options: [WithOwner], [WithPowerOffProof],
+// [WithTimeout], [WithPollInterval].
+//
+// A kubelet that adopts a Node sets only its well-known labels, such as kubernetes.io/arch. It
+// ignores its other --node-labels, --register-with-taints and --provider-id (kubernetes,
+// pkg/kubelet, tryRegisterWithAPIServer).
+//
+// The control plane deletes the pods of a Node only if the Node stays missing (pkg/controller,
+// podgc). With WithPowerOffProof, RecreateNode deletes them instead, unless a kubelet has adopted
+// the Node. As for RemoveNode, the proof must hold if one of the pods belongs to a StatefulSet.
+//
+// Errors: Precondition if that proof fails, Timeout when the server could not be reached or a
+// finalizer stays, and those of the API.
+func RecreateNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {
+	if err := validateAPIAndNodeName(api, m.Node); err != nil {
+		return err
+	}
+	o := newOptions(ctx, opts, shortTimeout)
+	ctx, cancel := context.WithTimeout(ctx, o.timeout)
+	defer cancel()
+	err := retryChange(ctx, o, func() error {
+		n, found, err := lookupNode(ctx, api, m.Node)
+		if err == nil && !n.Deleting.IsZero() {
+			return lifecycle.Unavailable.Errorf("the old Node waits for its finalizers %q; repair their controller",
+				n.Finalizers)
+		}
+		if err == nil && !found {
+			err = writeWithTimeout(ctx, func(ctx context.Context) error {
+				return api.CreateNode(ctx, m.newCordonedNode(o))
+			})
+		}
+		if err != nil || n.BootID != "" || o.proof == nil {
+			return err
+		}
+		return deleteOrphanedPods(ctx, api, m.Node, o)
+	})
+	return lifecycle.Wrap(err, m.Node)
+}
+
+func (m NodeSnapshot) newCordonedNode(o options) Node {
+	n := Node{
+		Meta: Meta{Name: m.Node, Labels: m.Labels, Annotations: map[string]string{}}, Unschedulable: true,
+		Taints: m.missingTaints(Node{}), ProviderID: m.ProviderID,
+	}
+	maps.Copy(n.Annotations, m.restorableAnnotations())
+	mark := cordonMark{o.owner, o.epoch}.String()
+	if m.Cordoned {
+		mark = m.CordonedBy
+	}
+	if mark != "" {
+		n.Annotations[cordonAnnotation] = mark
+	}
+	return n
+}
+
+// deleteOrphanedPods deletes the pods of a Node without a kubelet. They would look ready, and keep
+// the names of StatefulSet pods taken.
+func deleteOrphanedPods(ctx context.Context, api Pods, node string, o options) error {
+	pods, err := listRemovablePods(ctx, api, node, o)
+	if err != nil {
+		return err
+	}
+	for _, p := range pods {
+		err := writeWithTimeout(ctx, func(ctx context.Context) error {
+			return api.DeletePod(ctx, p.Ref(), new(time.Duration))
+		})
+		if err != nil && lifecycle.KindOf(err) != lifecycle.NotFound {
+			return err
+		}
+	}
+	return nil
+}

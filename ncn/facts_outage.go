@@ -1,0 +1,104 @@
+package ncn
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// outageFacts are what the record of outages had on the node at planning.
+type outageFacts struct {
+	Entry     *outage.Entry `json:"entry,omitempty"` // which the run inherits
+	RecordUID string        `json:"recordUID,omitempty"`
+	// RecordUnread means that the plan is a repair, and was made without the record.
+	RecordUnread bool `json:"recordUnread,omitempty"`
+	// HasUnknownDebts means that the record was unread, and that a run has left the node out.
+	HasUnknownDebts bool `json:"hasUnknownDebts,omitempty"`
+	// LaterChecks are owed after a power operation, which does not ask them itself.
+	LaterChecks []selected `json:"laterChecks,omitempty"`
+	// AwaitsLaterVerb means that the node is between two verbs of a rebuild, so that a reboot or a
+	// maintenance does not end its outage.
+	AwaitsLaterVerb bool `json:"awaitsLaterVerb,omitempty"`
+	// RestartedByHand means that an action of the phase Booted has run in an earlier boot, and that
+	// no run has ended that boot.
+	RestartedByHand bool `json:"restartedByHand,omitempty"`
+}
+
+// debts returns what the node owes.
+func (f outageFacts) debts() []outage.Debt {
+	if f.Entry == nil {
+		return nil
+	}
+	return f.Entry.Owes
+}
+
+// isUnproven reports whether a run has changed the node, and has not returned it.
+func (f outageFacts) isUnproven() bool { return f.Entry != nil && f.Entry.Stage == outage.Changed }
+
+func (s selected) asDebt() outage.Debt {
+	d := outage.Debt{
+		Name: s.Name, Phase: string(s.Phase), Before: string(s.Before), Platform: s.Platform, Mandatory: s.Mandatory,
+	}
+	if len(s.Params) > 0 {
+		d.Params, _ = json.Marshal(s.Params) // the plan has stored them as JSON
+	}
+	return d
+}
+
+func selectedOf(d outage.Debt) selected {
+	s := selected{
+		Use: Use{Name: d.Name}, Phase: Phase(d.Phase), Before: Moment(d.Before),
+		Platform: d.Platform, Mandatory: d.Mandatory,
+	}
+	_ = decodeKeepingNumbers(d.Params, &s.Params) // fails if there are none
+	return s
+}
+
+// covers reports whether the plan has the action or check of a debt. Only a request that names an
+// action replaces its parameters.
+func (f planFacts) covers(d outage.Debt) bool {
+	if d.IsAction() {
+		return slices.ContainsFunc(f.Actions, func(a plannedAction) bool {
+			return a.Name == d.Name && (a.Named || d.Params == nil)
+		})
+	}
+	isOwed := func(c selected) bool { return c.Name == d.Name && c.Before == Moment(d.Before) }
+	return slices.ContainsFunc(f.allChecks(), isOwed)
+}
+
+// newDebtError refuses a plan that lacks what the node owes.
+func newDebtError(e *outage.Entry, d outage.Debt) error {
+	owed := selectedOf(d)
+	problem := "has not succeeded since"
+	if d.Paid {
+		problem = "has to follow each boot"
+	}
+	return owed.nameWaiver(lifecycle.Precondition.Errorf(
+		"job %s has changed the node, and %s %s; continue that job with the program that submitted it",
+		e.Job, owed, problem))
+}
+
+// newLostEntryError takes the owner of the node's cordon, or "".
+func newLostEntryError(node, owner string) error {
+	if id, ok := journal.JobOfRun(owner, node); ok {
+		owner = "job " + id
+	}
+	return lifecycle.Precondition.Errorf("%s has left the node out of service, and the record of outages lacks "+
+		"what the node owes; continue that job, or look at the node and release it by force (operation release)",
+		cmp.Or(owner, "a job"))
+}
+
+// setCheckParams gives parameters to each check of a name that has none.
+func (f *planFacts) setCheckParams(name string, params map[string]any) {
+	for _, checks := range [][]selected{f.PlatformChecks, f.Checks} {
+		for i, c := range checks {
+			if c.Name == name && len(c.Params) == 0 {
+				checks[i].Params = params
+			}
+		}
+	}
+}

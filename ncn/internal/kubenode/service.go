@@ -1,0 +1,301 @@
+package kubenode
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/runenv"
+	"github.com/ncnkit/lifecycle/internal/stepid"
+	"github.com/ncnkit/lifecycle/internal/workload"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// A person has asked for some cordons of runs, and these belong to no outage. Their owner is one of
+// these prefixes, and the ID of the run.
+const (
+	drainPrefix   = "drain/"
+	releasePrefix = "release/"
+)
+
+// RunOfRequest returns the run that has made a cordon for a person, or "" for another owner.
+func RunOfRequest(owner string) string {
+	for _, prefix := range []string{drainPrefix, releasePrefix} {
+		if run, ok := strings.CutPrefix(owner, prefix); ok {
+			return run
+		}
+	}
+	return ""
+}
+
+// HasRequestedCordon reports whether a drain or a forced release has left the node cordoned.
+func HasRequestedCordon(n kube.Node) bool { return RunOfRequest(kube.CordonedBy(n)) != "" }
+
+// HasCordonOfRun reports whether a run has cordoned the node for its own work.
+func HasCordonOfRun(n kube.Node) bool { return kube.CordonedInRun(n) && !HasRequestedCordon(n) }
+
+// IsLeftByRun reports whether the node has the cordon or the taint of an outage.
+func IsLeftByRun(n kube.Node) bool { return HasCordonOfRun(n) || workload.HasUnprovenTaint(n) }
+
+// DescribeOutage tells why a node is cordoned, not ready or unproven, if it is.
+func DescribeOutage(n kube.Node) (_ lifecycle.Outage, isOut bool) {
+	if out := kube.CordonedOrUnreadyNodes([]kube.Node{n}); len(out) > 0 {
+		return out[0], true
+	}
+	return lifecycle.Outage{Host: n.Name, Reason: "tainted as unproven"}, workload.HasUnprovenTaint(n)
+}
+
+// Service keeps pods from a node until the node is proven (I20). Its methods do nothing for a
+// storage node, or for a node that is not in Kubernetes.
+type Service struct {
+	Node Node
+	// OwnsCordon reports whether the owner of a cordon is a run of the node's outage.
+	OwnsCordon func(ctx context.Context, owner string) bool
+	// ConfirmClaim returns an error if another job may have taken the node over.
+	ConfirmClaim step.Check
+}
+
+func (s Service) name() string { return s.Node.Machine.Node.Name }
+
+// change calls apply with the Node until that succeeds. A cancel ends the wait for Kubernetes.
+func (s Service) change(
+	ctx context.Context,
+	timeout time.Duration,
+	apply func(context.Context, kube.Node) error,
+) error {
+	if s.Node.Machine.Node.Role == lifecycle.Storage {
+		return nil
+	}
+	return lifecycle.Wait(ctx, "Kubernetes", s.Node.Machine.PollInterval(), timeout,
+		func(ctx context.Context) (bool, string, error) {
+			err := s.tryChange(ctx, apply)
+			if lifecycle.KindOf(err).Temporary() {
+				return false, err.Error(), step.CheckInterrupted(ctx)
+			}
+			return err == nil, "", err
+		})
+}
+
+func (s Service) tryChange(ctx context.Context, apply func(context.Context, kube.Node) error) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*undoTimeout)
+	defer cancel()
+	now, err := s.Node.API.Node(ctx, s.name())
+	if err == nil {
+		err = apply(ctx, now)
+	}
+	if errors.Is(err, lifecycle.NotFound) {
+		return nil
+	}
+	return err
+}
+
+func (s Service) cordon(ctx context.Context, now kube.Node) error {
+	if now.Unschedulable {
+		return nil
+	}
+	return kube.Cordon(ctx, s.Node.API, s.name(), s.Node.kubeOptions()...)
+}
+
+func (s Service) uncordon(ctx context.Context, owner string) error {
+	opts := s.Node.kubeOptions()
+	if owner != step.RunID(ctx) {
+		opts = append(opts, kube.AnyOwner())
+	}
+	return kube.Uncordon(ctx, s.Node.API, s.name(), opts...)
+}
+
+func (s Service) taint(ctx context.Context, now kube.Node) error {
+	if workload.HasUnprovenTaint(now) {
+		return nil
+	}
+	unproven := kube.Taint{Key: workload.UnprovenTaint, Effect: "NoSchedule"}
+	return kube.AddTaint(ctx, s.Node.API, s.name(), unproven, s.Node.kubeOptions()...)
+}
+
+func (s Service) untaint(ctx context.Context, now kube.Node) error {
+	if !workload.HasUnprovenTaint(now) {
+		return nil
+	}
+	return kube.RemoveTaint(ctx, s.Node.API, s.name(), workload.UnprovenTaint, s.Node.kubeOptions()...)
+}
+
+func (s Service) cordonAndTaint(ctx context.Context, now kube.Node) error {
+	return errors.Join(s.taint(ctx, now), s.cordon(ctx, now))
+}
+
+func (s Service) cordonAndUntaint(ctx context.Context, now kube.Node) error {
+	if err := s.cordon(ctx, now); err != nil {
+		return err
+	}
+	return s.untaint(ctx, now)
+}
+
+// TaintStep precedes the first change of a node that is empty.
+func (s Service) TaintStep() lifecycle.Step {
+	return lifecycle.Step{
+		ID: stepid.Taint, Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout + time.Minute,
+		Summary: "taint " + s.name() + ", so that it takes no pods if somebody uncordons it",
+		Help:    "Check Kubernetes, then continue the job.",
+		Do:      func(ctx context.Context) error { return s.change(ctx, step.SettleTimeout, s.taint) },
+	}
+}
+
+// TryTaintStep cordons and taints a node that is down.
+func (s Service) TryTaintStep() lifecycle.Step {
+	return s.tryStep(stepid.Taint, "cordon and taint "+s.name()+", if Kubernetes answers", s.cordonAndTaint)
+}
+
+// UntaintStep lets the pods of DaemonSets start, which the node needs for its proof.
+func (s Service) UntaintStep() lifecycle.Step {
+	return s.tryStep(
+		stepid.Untaint,
+		"keep "+s.name()+" cordoned, and lift its taint for DaemonSets",
+		s.cordonAndUntaint,
+	)
+}
+
+// tryStep accepts a Kubernetes that does not answer, because Kubernetes may need the node. The
+// watch of KeepCordonedDuring catches up.
+func (s Service) tryStep(id, summary string, apply func(context.Context, kube.Node) error) lifecycle.Step {
+	return lifecycle.Step{
+		ID: id, Effect: lifecycle.Idempotent, Summary: summary, Help: "Check Kubernetes, then continue the job.",
+		Do: func(ctx context.Context) error {
+			err := s.change(ctx, undoTimeout, apply)
+			if lifecycle.KindOf(err).Temporary() {
+				lifecycle.SetStepMessage(ctx, "left to a later step: "+err.Error())
+				return ctx.Err()
+			}
+			return err
+		},
+	}
+}
+
+// KeepCordonedDuring makes the steps of a proof cordon the node again, at the next poll, if
+// somebody uncordons it.
+func (s Service) KeepCordonedDuring(steps []lifecycle.Step) {
+	var lookedAt time.Time
+	interval := s.Node.Machine.PollInterval()
+	interval -= interval / 101 // out of step with the polls of the checks
+	look := func(ctx context.Context) {
+		_ = guard.Call("the watch", func() error { return s.tryChange(ctx, s.keepCordoned) }) // repeated soon
+		lookedAt = time.Now()
+	}
+	for i, watched := range steps {
+		steps[i].Do = func(ctx context.Context) error {
+			var watcher sync.WaitGroup
+			defer watcher.Wait()
+			watch, stop := context.WithCancel(context.WithValue(ctx, runenv.InterruptKey{}, runenv.BesideStep{}))
+			defer stop()
+			if time.Since(lookedAt) >= interval {
+				look(watch)
+			}
+			watcher.Go(func() {
+				for clock.Sleep(watch, interval-time.Since(lookedAt)) == nil {
+					look(watch)
+				}
+			})
+			return watched.Do(ctx)
+		}
+	}
+}
+
+// keepCordoned may be the first call after a time without the API, in which another job has
+// returned the node.
+func (s Service) keepCordoned(ctx context.Context, now kube.Node) error {
+	if now.Unschedulable && !workload.HasUnprovenTaint(now) {
+		return nil
+	}
+	if err := s.ConfirmClaim(ctx); err != nil {
+		return err
+	}
+	return s.cordonAndUntaint(ctx, now)
+}
+
+// ReturnStep returns the node to service. The step must follow all actions and checks, so that a
+// run reaches it only if all of them have succeeded. A missing Node is an error.
+func (s Service) ReturnStep(before step.Check) lifecycle.Step {
+	return lifecycle.Step{
+		ID: stepid.Uncordon, Effect: lifecycle.Idempotent, Timeout: 2 * step.SettleTimeout,
+		Summary:      "put " + s.name() + " back into service",
+		Help:         "Check Kubernetes, then continue the job. A cordon that a person has asked for is kept.",
+		Precondition: before,
+		Do: func(ctx context.Context) error {
+			isMissing := s.Node.Machine.Node.Role != lifecycle.Storage
+			err := s.change(ctx, step.SettleTimeout, func(ctx context.Context, now kube.Node) error {
+				isMissing = false
+				return s.returnProven(ctx, now)
+			})
+			if err == nil && isMissing {
+				return lifecycle.NotFound.Errorf("the node is not in Kubernetes; restart its kubelet")
+			}
+			return err
+		},
+	}
+}
+
+// returnProven undoes only our own cordon (I8). A cordon that stays is an error, unless a person
+// has asked for it.
+func (s Service) returnProven(ctx context.Context, now kube.Node) error {
+	owner := kube.CordonedBy(now)
+	isOurs := owner != "" && (owner == s.Node.CordonedByRun || s.OwnsCordon(ctx, owner))
+	if !isOurs && HasCordonOfRun(now) {
+		return lifecycle.Precondition.Errorf(
+			"the node stays cordoned, because run %s has not finished its work on it; continue that run's job", owner)
+	}
+	if err := s.untaint(ctx, now); err != nil {
+		return err
+	}
+	if !isOurs && now.Unschedulable {
+		lifecycle.SetStepWarning(ctx, s.name()+" stays cordoned, as a person has asked")
+		return nil
+	}
+	return s.uncordon(ctx, owner)
+}
+
+// KeepOut cordons and taints a node that a run has changed, and has not proven.
+func (s Service) KeepOut(ctx context.Context) error {
+	return s.change(ctx, step.SettleTimeout, s.cordonAndTaint)
+}
+
+// TryTaint makes one attempt to put the taint back, for a driver that stops during the proof.
+func (s Service) TryTaint(ctx context.Context) {
+	_ = s.tryChange(ctx, s.taint) // the cordon stays in any case
+}
+
+// Undo removes the taint and the cordon of an outage from a node that needs no proof.
+func (s Service) Undo(ctx context.Context) error {
+	return s.change(ctx, step.SettleTimeout, func(ctx context.Context, now kube.Node) error {
+		if err := s.untaint(ctx, now); err != nil || !now.Unschedulable {
+			return err
+		}
+		if owner := kube.CordonedBy(now); s.OwnsCordon(ctx, owner) {
+			return s.uncordon(ctx, owner)
+		}
+		lifecycle.SetStepWarning(ctx, s.name()+" stays cordoned: this run has not made the cordon")
+		return nil
+	})
+}
+
+// HandOverToPerson replaces the taint and the cordon of an outage by a cordon like that of a drain.
+func (s Service) HandOverToPerson(ctx context.Context) error {
+	return s.change(ctx, step.SettleTimeout, func(ctx context.Context, now kube.Node) error {
+		if !IsLeftByRun(now) {
+			return nil
+		}
+		opts := s.Node.kubeOptions(kube.WithOwner(releasePrefix + step.RunID(ctx)))
+		if HasCordonOfRun(now) {
+			opts = append(opts, kube.AnyOwner())
+		}
+		if err := kube.Cordon(ctx, s.Node.API, s.name(), opts...); err != nil {
+			return err
+		}
+		lifecycle.SetStepWarning(ctx, s.name()+" stays cordoned: uncordon it when it is fit")
+		return s.untaint(ctx, now)
+	})
+}

@@ -1,0 +1,126 @@
+package kubenode_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/stub"
+	"github.com/ncnkit/lifecycle/internal/workload"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
+)
+
+var (
+	ownCordon = cordonedBy(stub.RunID)
+	unproven  = taint(workload.UnprovenTaint)
+)
+
+func noAPI(w *world) { w.cluster.Fail(fakes.KubeRead.On("").Times(9999), lifecycle.Unavailable) }
+
+// newService belongs to an outage that the run "earlier" has begun.
+func (w *world) newService() kubenode.Service {
+	owns := func(_ context.Context, owner string) bool { return owner == stub.RunID || owner == "earlier" }
+	return kubenode.Service{Node: w.Node, OwnsCordon: owns, ConfirmClaim: context.Context.Err}
+}
+
+func TestProvenNodeLosesOnlyTheCordonOfItsOutage(t *testing.T) {
+	runRows(t, func(w *world) lifecycle.Step { return w.newService().ReturnStep(nil) }, unproven, []row{
+		{"the run's cordon", ownCordon, passes, ""},
+		{"no cordon", nil, passes, ""},
+		{"an inherited cordon", cordonedBy("earlier"), passes, ""},
+		{"a cordon that the plan takes over", all(cordonedBy("drain/1"), takesOver("drain/1")), passes, ""},
+		{"a cordon of another run", all(cordonedBy("other"), takesOver("ended")), refused, "cordoned tainted"},
+		{"a cordon of a drain", cordonedBy("drain/1"), passes, "cordoned warned"},
+		{"a cordon of a forced release", cordonedBy("release/1"), passes, "cordoned warned"},
+		{"a cordon of a person", cordonedByHand, passes, "cordoned warned"},
+		{"the taint stays", all(ownCordon, fault(fakes.KubePatchNode, 0)), stub.Fault, "cordoned tainted"},
+		{"the uncordon fails", all(ownCordon, fault(fakes.KubePatchNode, 1)), stub.Fault, "cordoned"},
+		{"no Node", missing, lifecycle.NotFound, "missing"},
+	})
+	inDebt := func(w *world) lifecycle.Step {
+		return w.newService().ReturnStep(func(context.Context) error { return refused })
+	}
+	runRows(t, inDebt, ownCordon, []row{{"the check before refuses", nil, refused, "cordoned"}})
+}
+
+func TestUnprovenNodeAlwaysHasItsTaintOrItsCordon(t *testing.T) {
+	runRows(t, func(w *world) lifecycle.Step { return w.newService().TaintStep() }, ownCordon, []row{
+		{"drained", nil, passes, "cordoned tainted"},
+		{"a running node waits for the API", noAPI, lifecycle.Timeout, "cordoned"},
+	})
+	runRows(t, func(w *world) lifecycle.Step { return w.newService().TryTaintStep() }, nil, []row{
+		{"down", nil, passes, "cordoned tainted"},
+		{"Kubernetes may need the node", noAPI, passes, ""},
+		{"a storage node", func(w *world) { w.Node.Machine.Node.Role = lifecycle.Storage }, passes, ""},
+	})
+	runRows(t, func(w *world) lifecycle.Step { return w.newService().UntaintStep() }, unproven, []row{
+		{"uncordoned before the proof", nil, passes, "cordoned"},
+		{"the cordon fails", fault(fakes.KubePatchNode, 0), stub.Fault, "tainted"},
+	})
+	runRows(t, func(w *world) lifecycle.Step { return lifecycle.Step{Do: w.newService().KeepOut} }, nil, []row{
+		{"failed", nil, passes, "cordoned tainted"},
+		{"the taint fails", fault(fakes.KubePatchNode, 0), stub.Fault, "cordoned"},
+		{"no Node", missing, passes, "missing"},
+	})
+}
+
+func TestUnchangedNodeLosesOnlyTheCordonOfItsOutage(t *testing.T) {
+	runRows(t, func(w *world) lifecycle.Step { return lifecycle.Step{Do: w.newService().Undo} }, unproven, []row{
+		{"the run's cordon", ownCordon, passes, ""},
+		{"no cordon", nil, passes, ""},
+		{"an inherited cordon", cordonedBy("earlier"), passes, ""},
+		{"a cordon that only a proof ends", all(cordonedBy("ended"), takesOver("ended")), passes, "cordoned warned"},
+		{"a cordon of a person", cordonedByHand, passes, "cordoned warned"},
+		{"the uncordon fails", all(ownCordon, fault(fakes.KubePatchNode, 1)), stub.Fault, "cordoned"},
+	})
+}
+
+func TestForcedReleaseLeavesTheCordonToAPerson(t *testing.T) {
+	releaseTo := func(owner string) func(*world) lifecycle.Step {
+		return func(w *world) lifecycle.Step {
+			return lifecycle.Step{Do: func(ctx context.Context) error {
+				err := w.newService().HandOverToPerson(ctx)
+				n, _ := w.cluster.Kubernetes().Node(node)
+				require.Equal(w.t, owner, kube.CordonedBy(n))
+				return err
+			}}
+		}
+	}
+	runRows(t, releaseTo("release/"+stub.RunID), nil, []row{
+		{"a cordon of a run", cordonedBy("other"), passes, "cordoned warned"},
+		{"only the taint", unproven, passes, "cordoned warned"},
+	})
+	runRows(t, releaseTo("drain/1"), unproven, []row{{"a drain", cordonedBy("drain/1"), passes, "cordoned warned"}})
+	runRows(t, releaseTo(""), nil, []row{
+		{"in service", nil, passes, ""},
+		{"a cordon of a person", all(unproven, cordonedByHand), passes, "cordoned warned"},
+		{"the cordon fails", all(unproven, fault(fakes.KubePatchNode, 0)), stub.Fault, "tainted"},
+	})
+}
+
+func TestProofCordonsTheNodeAgainAtTheNextPoll(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		uncordonAndWait := func() string {
+			changeNode(func(n *kube.Node) { n.Unschedulable = false })(w)
+			time.Sleep(w.Node.Machine.PollInterval())
+			synctest.Wait()
+			return w.describe()
+		}
+		proof := []lifecycle.Step{{Do: func(context.Context) error {
+			require.Equal(t, "cordoned", w.describe())
+			require.Equal(t, "cordoned", uncordonAndWait())
+			return refused
+		}}}
+		unproven(w)
+		w.newService().KeepCordonedDuring(proof)
+		require.ErrorIs(t, stub.Step(w.run.Context(t.Context()), proof[0]), refused)
+		require.Empty(t, uncordonAndWait(), "the watch ends with its step")
+	})
+}

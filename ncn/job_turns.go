@@ -1,0 +1,290 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+)
+
+// turns claims the nodes of a job in the record of outages. A node is planned only once its turn
+// has come, so that its facts are not as old as its wait.
+type turns struct {
+	batch  batch
+	byHost map[string]batchMember
+
+	mu      sync.Mutex
+	current map[string]*turn // by host
+}
+
+// turn is the wait of one host.
+type turn struct {
+	*claimant
+	need outage.Need
+
+	isPreviewed bool
+	firstHolder *outage.Claim // of the node, as first seen
+	healedAt    time.Time
+	healErr     error
+}
+
+// claimantOf returns the claimant with which a host has got its turn, or nil.
+func (ts *turns) claimantOf(host string) *claimant {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	if t := ts.current[host]; t != nil {
+		return t.claimant
+	}
+	return nil
+}
+
+func (ts *turns) findOrAdd(in rollout.Turn) *turn {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	if b := ts.batch; ts.current[in.Host] == nil {
+		t := &turn{claimant: newClaimant(b.site, b.spec, b.job), need: b.site.needOf(b.spec, ts.byHost[in.Host].Role)}
+		t.subject.Actor = in.Actor
+		ts.current[in.Host] = t
+	}
+	return ts.current[in.Host]
+}
+
+// unreserve is [rollout.Rollout.Unreserve].
+func (ts *turns) unreserve(ctx context.Context, host string) {
+	if c := ts.claimantOf(host); c != nil {
+		c.hold.Leave(ctx, false)
+	}
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	delete(ts.current, host)
+}
+
+// reserve is [rollout.Rollout.Reserve]. The run of a post-upgrade claims its node by itself.
+func (ts *turns) reserve(ctx context.Context, in rollout.Turn) (blocker string, err error) {
+	b, m := ts.batch, ts.byHost[in.Host]
+	if !m.isNode() || m.Untouched || b.isIdle || b.site.needOf(b.spec, m.Role) == "" {
+		return "", nil
+	}
+	t := ts.findOrAdd(in)
+	if t.node.Name == "" {
+		if err := callWithTimeout(ctx, func(ctx context.Context) error {
+			node, err := b.site.findNode(ctx, in.Host)
+			t.setNode(node)
+			return err
+		}); err != nil {
+			return "", wrapRefusal(err, in.Host)
+		}
+	}
+	blocker, err = b.takeTurn(ctx, t, m, in)
+	return blocker, wrapRefusal(err, in.Host)
+}
+
+func (b batch) takeTurn(ctx context.Context, t *turn, m batchMember, in rollout.Turn) (blocker string, err error) {
+	v, err := t.try(ctx, t.need, in.Unavailable)
+	if err == nil && v.Reason != "" && (b.lowerNeed(ctx, t, m, in.Runs) || b.healIfDue(ctx, t, v.Stuck)) {
+		v, err = t.try(ctx, t.need, in.Unavailable)
+	}
+	switch {
+	case err != nil && t.worksWithoutRecord(ctx, t.need):
+		return "", nil
+	case lifecycle.KindOf(err).Temporary() && (t.isPreviewed || b.outwaitsFailures() || !t.hasStalled()):
+		return err.Error(), nil // the API may be on the node for which the host waits
+	case err != nil:
+		return "", err
+	case v.Holder != nil && b.spec.Op == OpRelease:
+		return v.Reason, t.checkHolderNotAlive(*v.Holder)
+	}
+	if v.Stuck != nil && t.healErr != nil {
+		v.Reason += "; " + t.healErr.Error()
+	}
+	if v.Stuck != nil && b.outwaitsFailures() {
+		return newOutageLimitError(v).Error(), nil
+	}
+	return v.Reason, t.checkMayWait(v)
+}
+
+// outwaitsFailures reports whether the job also waits for entries that nobody drives. A power cycle
+// leaves such an entry while its last node boots.
+func (b batch) outwaitsFailures() bool {
+	return b.countsOutages() || b.spec.Op == OpPowerCycle && len(b.spec.Hosts) > 1
+}
+
+// lowerNeed plans a node that has to wait, once, and reports whether the node needs no outage.
+func (b batch) lowerNeed(ctx context.Context, t *turn, m batchMember, runs []string) bool {
+	mayBeIdle := b.spec.Op.isOneOf(OpUpgrade, OpMaintain) || b.spec.If != "" || len(runs) > 0
+	isDue := !t.isPreviewed && mayBeIdle && t.need == outage.Capacity
+	if t.isPreviewed = true; !isDue {
+		return false
+	}
+	_, p, err := b.planMember(ctx, m, runs)
+	if err != nil {
+		return false
+	}
+	t.need = cmp.Or(p.need, outage.NodeOnly)
+	return t.need != outage.Capacity
+}
+
+// checkHolderNotAlive keeps a release from waiting for a run, and then ending debts that nobody has
+// seen.
+func (t *turn) checkHolderNotAlive(holder outage.Claim) error {
+	t.firstHolder = cmp.Or(t.firstHolder, &holder)
+	if holder.Driver == t.firstHolder.Driver && holder.Beat == t.firstHolder.Beat {
+		return nil
+	}
+	return lifecycle.Conflict.Errorf("job %s is at work on the node; wait for that job, or cancel it", holder.Job)
+}
+
+// healIfDue tries to end entries that nobody drives, and reports whether it has tried.
+func (b batch) healIfDue(ctx context.Context, t *turn, stuck []outage.Entry) bool {
+	if len(stuck) == 0 || time.Since(t.healedAt) < 12*b.site.pollInterval() {
+		return false
+	}
+	t.healErr = nil
+	for _, e := range stuck {
+		if e = b.site.noteIfSkipped(ctx, e); !e.Counts() {
+			continue
+		}
+		if err := b.site.heal(ctx, e); err != nil && t.healErr == nil {
+			t.healErr = fmt.Errorf("%s is not proven (%s)", e.Node, lifecycle.CauseText(err))
+		}
+	}
+	t.healedAt = time.Now()
+	return true
+}
+
+// heal runs the operation release on a node whose checks pass now. Each check is asked once before,
+// because that operation would wait for it.
+func (s *Site) heal(ctx context.Context, e outage.Entry) error {
+	began := time.Now()
+	if err := s.checkCanHeal(ctx, e); err != nil {
+		return err
+	}
+	const timeToSettle = 3 * time.Minute
+	within, cancel := context.WithTimeout(ctx, timeToSettle+3*time.Since(began)) // the job repeats the checks
+	defer cancel()
+	jobs, id := s.newJobService(nil), s.newRunID()
+	err := jobs.Run(within, Spec{Op: OpRelease, Hosts: []string{e.Node}}, job.WithID(id))
+	if lifecycle.StateOf(err) == lifecycle.StateOpen { // nobody else would end the job
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stateTimeout)
+		defer cancel()
+		_ = cmp.Or(jobs.Cancel(ctx, id, "its caller has stopped waiting"), jobs.Drive(ctx, id))
+	}
+	return err
+}
+
+func (s *Site) checkCanHeal(ctx context.Context, e outage.Entry) error {
+	if e.Unfinished != "" {
+		return fmt.Errorf("%s is not finished", e.Unfinished)
+	}
+	spec := Spec{Op: OpRelease, Hosts: []string{e.Node}}
+	b, err := resolveBatch(ctx, s, spec)
+	if err != nil {
+		return err
+	}
+	_, p, err := b.planMember(ctx, b.members[0], nil)
+	if err != nil {
+		return err
+	}
+	moments := []Moment{Return}
+	if e.Stage == outage.Returned || e.Unfit || e.Role == lifecycle.Storage {
+		moments = append(moments, NextNode)
+	}
+	p.uptime = nil
+	return p.askChecks(ctx, moments...)
+}
+
+// noteIfSkipped tells other programs that a person has skipped the node in its job, and returns the
+// entry as it is then.
+func (s *Site) noteIfSkipped(ctx context.Context, e outage.Entry) outage.Entry {
+	if !s.isSkippedInJob(ctx, e) {
+		return e
+	}
+	if _, err := outage.Update(ctx, s.Kube, e.Node, func(r *outage.Record) error {
+		if now := r.Entry(e.Node); now != nil && now.Stamp == e.Stamp {
+			now.End = outage.Skipped
+		}
+		return nil
+	}); err == nil {
+		e.End = outage.Skipped
+	}
+	return e
+}
+
+func (s *Site) isSkippedInJob(ctx context.Context, e outage.Entry) bool {
+	if e.End != outage.Failed || isNil(s.Journal) {
+		return false
+	}
+	status, _ := job.New(s.Journal).Get(ctx, e.Job) // the job may be in another journal
+	return slices.ContainsFunc(status.Hosts, func(h job.HostStatus) bool {
+		return h.Name == e.Node && h.State == job.HostSkipped
+	})
+}
+
+// recordSkip is [rollout.Rollout.Skipped].
+func (s *Site) recordSkip(ctx context.Context, node string) {
+	if isNil(s.Kube) {
+		return
+	}
+	record, _ := outage.Read(ctx, s.Kube) // the next caller with this journal catches up
+	if e := record.Entry(node); e != nil && record.Holder(node) == nil {
+		s.noteIfSkipped(ctx, *e)
+	}
+}
+
+// listUnavailable is [rollout.Rollout.Unavailable]: the nodes that are out for other reasons, and
+// those of the job's own nodes that have an entry without a driver, so that they go first. The rest
+// of the record counts when a node takes its turn.
+func (ts *turns) listUnavailable(ctx context.Context) ([]lifecycle.Outage, error) {
+	site := ts.batch.site
+	before, _ := outage.Read(ctx, site.Kube) // reserve reports the error
+	out, err := site.UnavailableNodes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	record := before
+	if slices.ContainsFunc(out, func(o lifecycle.Outage) bool { return !before.Counts(o.Host) }) {
+		record, _ = outage.Read(ctx, site.Kube)
+	}
+	var listed []lifecycle.Outage
+	isListed := map[string]bool{}
+	for _, o := range out {
+		entry, isOwn := record.Entry(o.Host), ts.hasIdleEntry(record, o.Host)
+		isRemoved := entry != nil && !entry.Counts() && o.Reason == notInKubernetes
+		if isRemoved || !isOwn && (before.Counts(o.Host) || record.Counts(o.Host)) {
+			continue
+		}
+		if isOwn && slices.Contains(entry.Runs, o.By) {
+			o = ts.batch.describeOwnOutage(*entry)
+		}
+		listed, isListed[o.Host] = append(listed, o), true
+	}
+	for _, e := range record.Entries {
+		if ts.hasIdleEntry(record, e.Node) && e.Counts() && !isListed[e.Node] {
+			listed = append(listed, ts.batch.describeOwnOutage(e))
+		}
+	}
+	return listed, nil
+}
+
+// hasIdleEntry reports whether a node of the job has an entry that no other job drives.
+func (ts *turns) hasIdleEntry(record outage.Record, node string) bool {
+	holder := record.Holder(node)
+	return ts.byHost[node].isNode() && record.Entry(node) != nil && (holder == nil || holder.Job == ts.batch.job)
+}
+
+// describeOwnOutage names an owner if the job has to wait for the node instead of repairing it.
+func (b batch) describeOwnOutage(e outage.Entry) lifecycle.Outage {
+	o := lifecycle.Outage{Host: e.Node, Reason: "not proven since job " + e.Job}
+	isHalfBuilt := e.Rebuilds && e.Stage == outage.Changed
+	if e.Job != b.job && (e.MayRunAction() || isHalfBuilt && !b.spec.Op.Rebuilds()) {
+		o.By, o.Reason = "job "+e.Job, "left unfinished"
+	}
+	return o
+}

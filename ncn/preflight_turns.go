@@ -1,0 +1,92 @@
+package ncn
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/outage"
+)
+
+// forecastTurns returns the forecasts with WaitsFor and Blocked.
+func (b batch) forecastTurns(ctx context.Context, nodes []NodeForecast) []NodeForecast {
+	needsTurn := func(n NodeForecast) bool {
+		return !n.Idle && !n.UpToDate && b.site.needOf(b.spec, n.Role) == outage.Capacity
+	}
+	if !slices.ContainsFunc(nodes, needsTurn) {
+		return nodes
+	}
+	record, _ := outage.Read(ctx, b.site.Kube) // planning reports the error
+	if len(record.Entries)+len(record.Claims) == 0 {
+		return nodes
+	}
+	ends := map[string]func() bool{}
+	for _, e := range record.Entries {
+		ends[e.Node] = sync.OnceValue(func() bool { return b.wouldEndEntry(ctx, e) })
+	}
+	return mapParallel(nodes, func(n NodeForecast) NodeForecast {
+		if !needsTurn(n) {
+			return n
+		}
+		_ = guard.Call("the planning", func() error { // after a panic, the forecast stays as planned
+			v := b.forecastVerdict(ctx, record, n.Node)
+			if slices.ContainsFunc(v.Stuck, func(e outage.Entry) bool { return !ends[e.Node]() }) {
+				n.Blocked = newOutageLimitError(v)
+			} else {
+				n.WaitsFor = v.Reason
+				if v.Stuck != nil {
+					n.WaitsFor += "; the job ends that outage first"
+				}
+			}
+			return nil
+		})
+		return n
+	})
+}
+
+// forecastVerdict returns the zero Verdict unless other nodes are known to keep the node waiting.
+func (b batch) forecastVerdict(ctx context.Context, record outage.Record, host string) outage.Verdict {
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
+	node, err := b.site.findNode(ctx, host)
+	if err != nil {
+		return outage.Verdict{}
+	}
+	c := newClaimant(b.site, b.spec, "")
+	c.setNode(node)
+	req, err := c.newRequest(ctx, outage.Capacity)
+	v := record.Decide(outage.Claim{Subject: req.Subject, Need: req.Need, Limits: req.Limits})
+	if err != nil || v.Reason == "" || v.Holder != nil || c.lookWhetherDown(ctx) {
+		return outage.Verdict{}
+	}
+	return v
+}
+
+// wouldEndEntry reports whether the job would get past an entry that nobody drives.
+func (b batch) wouldEndEntry(ctx context.Context, e outage.Entry) bool {
+	if b.site.isSkippedInJob(ctx, e) {
+		e.End = outage.Skipped
+	}
+	return !e.Counts() || slices.Contains(hostsOf(b.members), e.Node) || b.site.checkCanHeal(ctx, e) == nil
+}
+
+// checkHasRoom returns Precondition if the reboot of a node would wait for a job, or be refused for
+// an entry that does not heal.
+func checkHasRoom(ctx context.Context, site *Site, node lifecycle.Node) error {
+	b := batch{site: site, spec: Spec{Op: OpReboot, Hosts: []string{node.Name}}}
+	record, err := outage.Read(ctx, site.Kube)
+	if holder := record.Holder(node.Name); holder != nil {
+		return lifecycle.Precondition.Errorf("job %s is at work on the node", holder.Job)
+	}
+	switch v := b.forecastVerdict(ctx, record, node.Name); {
+	case err != nil && !newFencedSite(site).isNodeDown(ctx, node):
+		return err
+	case v.Stuck == nil && v.Reason != "":
+		return lifecycle.Precondition.Errorf("%s", v.Reason)
+	case slices.ContainsFunc(v.Stuck, func(e outage.Entry) bool { return !b.wouldEndEntry(ctx, e) }):
+		return newOutageLimitError(v)
+	}
+	return nil
+}

@@ -1,0 +1,179 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
+)
+
+// readOutageEntry reads what the node owes.
+func (r *factReader) readOutageEntry(ctx context.Context, c *claimant) error {
+	f := r.facts
+	need := r.site.needOf(*r.spec, f.Node.Role)
+	if need == "" {
+		return nil
+	}
+	const attemptsBeforeRepair = 3
+	attempts := 0
+	err := r.retryRead(ctx, "the record of outages", func(within context.Context) error {
+		record, err := outage.Read(within, r.site.Kube)
+		f.Entry, f.RecordUID = record.Entry(f.Node.Name), record.UID
+		attempts++
+		mayBeBrief := lifecycle.KindOf(err) == lifecycle.Unavailable && attempts < attemptsBeforeRepair
+		if f.RecordUnread = err != nil && !mayBeBrief && c.worksWithoutRecord(ctx, need); f.RecordUnread {
+			return nil
+		}
+		return err
+	})
+	if f.Entry == nil && r.earlier.knowsDebts() &&
+		(f.RecordUnread || r.earlier[len(r.earlier)-1].facts.RecordUID != f.RecordUID) {
+		f.Entry = r.earlier.recallEntry()
+	}
+	return err
+}
+
+// recallEntry returns an entry for a job that has outlived the record, or nil. The job has its own
+// actions and checks, and knows what it has inherited.
+func (h history) recallEntry() *outage.Entry {
+	last := h[len(h)-1].facts
+	if !h.hasChangedNode() {
+		return last.Entry
+	}
+	subject := outage.Subject{
+		Node: last.Node.Name, Role: last.Node.Role, Job: last.Job, Op: string(last.JobOp), Since: last.Planned,
+	}
+	entry := *cmp.Or(last.Entry, &outage.Entry{Subject: subject, Rebuilds: last.JobOp.Erases()})
+	entry.Stage, entry.Barred, entry.Unfinished = outage.Changed, true, "job "+last.Job
+	return &entry
+}
+
+// readBootOfDebts reads the node's boot, if a debt depends on it.
+func (r *factReader) readBootOfDebts(ctx context.Context) (err error) {
+	f := r.facts
+	r.boot = f.Boot
+	isOfOtherBoot := func(d outage.Debt) bool { return d.Boot != "" && d.Boot != r.boot }
+	if r.boot == "" && r.site.Exec != nil && slices.ContainsFunc(f.debts(), isOfOtherBoot) {
+		id, _ := r.newMachine().ReadVerifiedIdentity(ctx) // a silent node owes all its actions
+		r.boot = id.Boot
+	}
+	f.RestartedByHand = slices.ContainsFunc(f.debts(), isOfOtherBoot)
+	return ctx.Err()
+}
+
+// readWhetherBetweenVerbs sets outageFacts.AwaitsLaterVerb. The caller of the verbs has made the
+// cordon, while a whole rebuild makes its own.
+func (r *factReader) readWhetherBetweenVerbs(ctx context.Context) error {
+	if f := r.facts; f.isUnproven() && f.Entry.Rebuilds && f.Kube.Cordoned {
+		err := r.site.checkNotHalfBuilt(ctx, *r.spec, *f)
+		f.AwaitsLaterVerb = lifecycle.KindOf(err) == lifecycle.Precondition
+	}
+	return ctx.Err()
+}
+
+// checkNotHalfBuilt asks the node of a plan, and leaves the plan's facts as they are.
+func (s *Site) checkNotHalfBuilt(ctx context.Context, spec Spec, f planFacts) error {
+	return (&factReader{site: s, spec: &spec, facts: &f}).checkNotHalfBuilt(ctx)
+}
+
+// isCordonOfOutage reports whether the owner of a cordon is a run of the node's present outage.
+func (r *factReader) isCordonOfOutage(owner string) bool {
+	isOwner := func(run pastRun) bool { return run.Run == owner }
+	entry := r.facts.Entry
+	return entry != nil && slices.Contains(entry.Runs, owner) || slices.ContainsFunc(r.earlier, isOwner)
+}
+
+// endsWithPlan reports whether the node's cordon ends when the plan returns the node (I8). The
+// cordon of a drain outlasts a reboot, and that of a person outlasts everything.
+func (r *factReader) endsWithPlan(n kube.Node) bool {
+	f, op := r.facts, r.spec.Op
+	switch {
+	case r.isCordonOfOutage(kube.CordonedBy(n)):
+		return true
+	case op == OpUncordon:
+		return kubenode.HasRequestedCordon(n) || kube.CordonedOutsideRun(n)
+	case op == OpPostRebuildKube:
+		return kubenode.HasRequestedCordon(n)
+	}
+	// A new installation does not inherit the cordon of a run, not even from the record of a
+	// backup.
+	return kube.CordonedInRun(n) && (f.installsSystem(op) && !f.UpToDate || op == OpBackup)
+}
+
+// checkEntryNotLost refuses a node that a run has left out of service, if nothing tells what the
+// node owes. Somebody may have deleted the record. A repair without the record goes on up to the
+// node's return.
+func (r *factReader) checkEntryNotLost(ctx context.Context) error {
+	f, op := r.facts, r.spec.Op
+	writesEntry := op.returnsNode() || op.takesNodeOutOfService() && op != OpDrain
+	isRecorded := writesEntry && r.spec.Force == "" && r.site.needOf(*r.spec, f.Node.Role) != ""
+	if !isRecorded || f.Entry != nil || f.Node.Role == lifecycle.Storage {
+		return nil
+	}
+	var n kube.Node
+	err := r.retryRead(ctx, "Kubernetes", func(ctx context.Context) (err error) {
+		if n, err = r.site.Kube.Node(ctx, f.Node.Name); errors.Is(err, lifecycle.NotFound) || f.RecordUnread {
+			return nil
+		}
+		return err
+	})
+	switch owner := kube.CordonedBy(n); {
+	case err != nil, !kubenode.IsLeftByRun(n), r.isCordonOfOutage(owner) && r.earlier.knowsDebts():
+		return err
+	case !f.RecordUnread:
+		return newLostEntryError(f.Node.Name, owner)
+	}
+	f.HasUnknownDebts = true
+	return nil
+}
+
+// retryRead outlasts a short outage of the API.
+func (r *factReader) retryRead(ctx context.Context, what string, read func(context.Context) error) error {
+	poll := r.site.pollInterval()
+	return lifecycle.Wait(
+		ctx,
+		what,
+		min(poll, time.Second),
+		time.Minute,
+		func(ctx context.Context) (bool, string, error) {
+			return true, "", callWithTimeout(ctx, read)
+		},
+	)
+}
+
+// knowsDebts reports whether there are runs, and the last one has known what its node owed.
+func (h history) knowsDebts() bool { return len(h) > 0 && !h[len(h)-1].facts.HasUnknownDebts }
+
+// checkCordonIsOurs refuses to uncordon a node for somebody else.
+func (r *factReader) checkCordonIsOurs(context.Context) error {
+	switch f := r.facts; {
+	case f.Kube.UID == "":
+		return lifecycle.NotFound.Errorf("the node is not in Kubernetes")
+	case f.Kube.Cordoned:
+		return lifecycle.Precondition.Errorf(
+			"%s cordoned the node; ask that person to uncordon it: kubectl uncordon %s",
+			cmp.Or(r.cordonOwner, "somebody else"),
+			f.Node.Name,
+		)
+	}
+	return nil
+}
+
+// checkNotLeftArmed refuses to end the outage of a rebuild while the next boot would erase the
+// node.
+func (r *factReader) checkNotLeftArmed(ctx context.Context) error {
+	if entry := r.facts.Entry; entry == nil || !entry.Rebuilds || r.site.Installer == nil {
+		return nil
+	}
+	status, err := r.newInstaller().status(ctx)
+	if err == nil && (status.Next.Armed || status.Next.ResetsSystem) {
+		return lifecycle.Precondition.Errorf("the node's next boot erases it; disarm it first")
+	}
+	return err
+}

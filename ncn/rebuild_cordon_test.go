@@ -1,0 +1,171 @@
+package ncn_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// requireComesUpCordoned lets an hour pass without a driver, and returns the Node.
+func requireComesUpCordoned(t *testing.T, w *fakes.Cluster, name string) kube.Node {
+	t.Helper()
+	time.Sleep(time.Hour)
+	n, err := w.Kube().Node(t.Context(), name)
+	require.NoError(t, err)
+	isReady, why := n.Ready()
+	require.True(t, isReady, why)
+	require.True(t, n.Unschedulable)
+	return n
+}
+
+func TestLateNodeTakesNoPods(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.New(fakes.Layout{Workers: 3, Boot: 20 * time.Minute})
+		err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-w002"), ncn.Worker, ncn.Spec{BootTimeoutSeconds: 300})
+		require.ErrorIs(t, err, lifecycle.Timeout)
+		requireComesUpCordoned(t, w, "ncn-w002")
+	})
+}
+
+func TestNodeOfAnInterruptedRebuildTakesNoPods(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.New(fakes.Layout{Workers: 3})
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		site := w.Site()
+		site.Observer = func(e lifecycle.Event) {
+			if e.Type == lifecycle.EventResult && e.Step == "boot-script" {
+				cancel()
+			}
+		}
+		require.ErrorIs(t, ncn.Rebuild(ctx, site.Host("ncn-w002"), ncn.Worker), lifecycle.Canceled)
+		requireComesUpCordoned(t, w, "ncn-w002")
+	})
+}
+
+func TestOldSystemReturnsWithItsTaints(t *testing.T) {
+	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		n.site.Installer = &flagInstaller{w: n.w}
+		n.m.BreakInstaller(fakes.InstallerHangsBeforeAsking)
+		require.ErrorIs(n, n.rebuild(waiveKeptDisks()), lifecycle.Timeout)
+		n.press(power.ActionOff)
+		time.Sleep(time.Minute)
+		n.press(power.ActionOn)
+
+		now := requireComesUpCordoned(n.T, n.w, n.name)
+		require.Equal(n, 1, n.m.Generation())
+		require.NotEqual(n, n.before.UID, now.UID)
+		require.Equal(n, n.before.Labels, now.Labels)
+		require.Subset(n, now.Taints, n.before.Taints)
+	})
+}
+
+func TestNodeIsReplacedDespiteAKill(t *testing.T) {
+	for _, op := range []fakes.Op{fakes.KubeDeleteNode, fakes.KubeCreateNode, fakes.KubeDeletePod} {
+		for _, isCordoned := range []bool{false, true} {
+			t.Run(fmt.Sprintf("after %s, a person's cordon %v", op, isCordoned), func(t *testing.T) {
+				runOnStockNode(t, "worker2", true, func(n *stockNode) { n.testKillInReplacement(op, isCordoned) })
+			})
+		}
+	}
+}
+
+func (n *stockNode) testKillInReplacement(op fakes.Op, isCordoned bool) {
+	k := n.w.Kubernetes()
+	k.ChangeNode(n.name, func(node *kube.Node) { node.ProviderID = "metal://2" })
+	k.AddWorkload(memkube.Workload{Kind: "DaemonSet", Namespace: "default", Name: "agent"})
+	if isCordoned {
+		k.Cordon(n.name, "kubectl")
+	}
+	old, err := n.w.Kube().Pods(n.Context(), kube.PodQuery{Node: n.name})
+	require.NoError(n, err)
+	ctx, kill := context.WithCancel(n.Context())
+	defer kill()
+	driver := n.w.Journal().Process("first")
+	n.site.Journal = driver
+	n.w.OnCall(nil, func(call fakes.Call) error {
+		if call.Op == op && call.Writes {
+			driver.Kill()
+			kill()
+		}
+		return nil
+	})
+	require.Error(n, newJobService(n.site).Run(ctx, n.spec(), job.WithID("job")))
+	n.w.OnCall(nil, nil)
+	time.Sleep(time.Minute)
+
+	n.site.Journal = n.w.Journal()
+	require.NoError(n, n.continueJob())
+	now, _ := k.Node(n.name)
+	require.Equal(n, isCordoned, now.Unschedulable)
+	require.Empty(n, kube.CordonedBy(now))
+	require.Equal(n, "metal://2", now.ProviderID)
+	for _, pod := range k.Pods() {
+		for _, earlier := range old.Pods {
+			require.NotEqual(n, earlier.UID, pod.UID, "%s is a pod of the old system", pod.Name)
+		}
+	}
+}
+
+// docs-csm lets a person delete the Node between the wipe and the boot.
+func TestDeletedNodeReturnsCordonedAfterTheVerbs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const name = "ncn-w002"
+		w := fakes.NewCluster(t, fakes.Layout{Workers: 3})
+		ctx, host := t.Context(), w.Site().Host(name)
+		w.Kubernetes().ChangeNode(name, func(n *kube.Node) { n.Labels["pool"] = "blue" })
+		require.NoError(t, ncn.Drain(ctx, host, ncn.Worker))
+		require.NoError(t, ncn.Wipe(ctx, host, ncn.Worker))
+		w.Kubernetes().RemoveNode(name)
+		require.NoError(t, ncn.Reboot(ctx, host, ncn.Worker))
+		require.Equal(t, "blue", requireComesUpCordoned(t, w, name).Labels["pool"])
+
+		require.NoError(t, ncn.Restore(ctx, host, ncn.Worker))
+		require.NoError(t, ncn.PostRebuildKube(ctx, host, ncn.Worker))
+		now, _ := w.Kubernetes().Node(name)
+		require.False(t, now.Unschedulable)
+		require.Empty(t, now.Taints)
+	})
+}
+
+func TestRebuildIsRefusedWithoutTheRightToCreateNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.NewCluster(t, fakes.Layout{Workers: 3})
+		w.Fail(fakes.Match{Op: fakes.KubeCreateNode}, lifecycle.Denied)
+		require.ErrorIs(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-w002"), ncn.Worker), lifecycle.Denied)
+		for _, call := range w.Calls() {
+			require.False(t, call.Writes && call.Host == "ncn-w002", "%v", call)
+		}
+		require.NoError(t, ncn.Reboot(t.Context(), w.Site().Host("ncn-w002")))
+	})
+}
+
+// k3s gives each Node this finalizer.
+func TestRebuildWaitsForTheFinalizerOfTheOldNode(t *testing.T) {
+	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		const finalizer = "wrangler.cattle.io/node"
+		k := n.w.Kubernetes()
+		k.ChangeNode(n.name, func(node *kube.Node) { node.Finalizers = []string{finalizer} })
+		err := newJobService(n.site).Run(n.Context(), n.spec(), job.WithID("job"))
+		require.ErrorIs(n, err, lifecycle.Timeout)
+		require.ErrorContains(n, err, finalizer)
+
+		k.ChangeNode(n.name, func(node *kube.Node) { node.Finalizers = nil })
+		require.NoError(n, n.continueJob())
+		now, _ := k.Node(n.name)
+		require.NotEqual(n, n.before.UID, now.UID)
+		require.Equal(n, n.before.Labels, now.Labels)
+	})
+}

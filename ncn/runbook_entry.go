@@ -1,0 +1,320 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/stepid"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// This file computes a node's entry in the record of outages from the progress of its run, and has
+// the steps that end the entry.
+
+// writesEntry reports whether the run makes an entry, or pays the debts of one.
+func (r *runbook) writesEntry() bool {
+	f := r.planner.facts
+	return r.isOutage || r.returns || f.isUnproven() && slices.ContainsFunc(f.debts(), f.covers)
+}
+
+// entryBefore returns the entry that must hold if the driver dies in the step next, or nil if the
+// run writes none. For "", the result is the entry that holds now.
+func (s *reservation) entryBefore(ctx context.Context, next string) *outage.Entry {
+	r, p := s.runbook, s.runbook.planner
+	if !r.writesEntry() {
+		return nil
+	}
+	e := s.firstEntry(ctx)
+	isNext := func(c change) bool { return c.id == next }
+	hasChanged := r.isOutage && (slices.ContainsFunc(r.changes, isNext) || r.needsProof(ctx))
+	if hasChanged {
+		e.Job, e.Op, e.Actor = s.claimant.subject.Job, s.claimant.subject.Op, s.claimant.subject.Actor
+		e.Barred = r.barsPods() || e.Barred && e.Stage == outage.Changed
+		e.Stage = outage.Changed
+		e.Rebuilds = e.Rebuilds || p.spec.Op == OpRebuild || p.spec.Op.partOf() == OpRebuild
+	}
+	switch {
+	case r.isUnfitAfterUncordon(ctx):
+		e.Stage, e.Barred, e.Unfit = outage.Changed, true, true
+	case step.Succeeded(ctx, stepid.Uncordon):
+		e.Stage, e.Unfit, e.Unfinished = outage.Returned, false, ""
+	case hasChanged, s.inherited == nil && r.isOutage:
+		e.Unfinished = r.describeUnfinishedWork(ctx, next)
+	}
+	e.Unfinished = cmp.Or(e.Unfinished, r.describeOpenFinalSteps(ctx))
+	e.Owes = s.listDebts(ctx, e.Owes, next, hasChanged)
+	return &e
+}
+
+// firstEntry returns the entry before the run's first change.
+func (s *reservation) firstEntry(ctx context.Context) outage.Entry {
+	f := s.runbook.planner.facts
+	e := outage.Entry{Subject: s.claimant.subject, Stage: outage.Unchanged}
+	e.Since = f.Planned.Truncate(time.Second)
+	switch {
+	case s.inherited != nil:
+		e = *s.inherited
+	case !s.runbook.isOutage:
+		e.Stage = outage.Returned
+	}
+	if f.CordonedByRun != "" && kubenode.RunOfRequest(f.CordonedByRun) == "" {
+		e.Runs = []string{f.CordonedByRun} // the other runs have no cordon
+	}
+	e.Runs = append(slices.Clip(e.Runs), step.RunID(ctx))
+	e.Stamp, e.End = s.describeRun().Stamp, ""
+	if s.work == nil {
+		s.work = f.Pack()
+	}
+	if s.work != nil {
+		e.Work = s.work
+	}
+	return e
+}
+
+// listDebts returns the inherited debts that the run has not paid, and the run's own.
+func (s *reservation) listDebts(
+	ctx context.Context,
+	inherited []outage.Debt,
+	next string,
+	hasChanged bool,
+) []outage.Debt {
+	p := s.runbook.planner
+	hasReturned := step.Succeeded(ctx, stepid.Uncordon)
+	debts := slices.DeleteFunc(slices.Clone(inherited), func(d outage.Debt) bool {
+		isWaived := selectedOf(d).isWaivedBy(p.spec.Waive)
+		return hasReturned && (d.IsAction() || isWaived) || hasChanged && isWaived
+	})
+	remove := func(d outage.Debt) (wasOwed bool) {
+		count := len(debts)
+		debts = slices.DeleteFunc(debts, func(o outage.Debt) bool { return o.Name == d.Name && o.Before == d.Before })
+		return len(debts) < count
+	}
+	for _, a := range p.facts.Actions {
+		d := s.debtOfAction(ctx, a, next)
+		if !hasChanged && !d.MayRun && (!d.Paid || !a.isPending()) {
+			continue
+		}
+		wasOwed := remove(d)
+		isOpen := !d.Paid && (wasOwed || d.MayRun || a.Phase != BeforeOutage)
+		if !hasReturned && (isOpen || d.Boot != "") {
+			debts = append(debts, d)
+		}
+	}
+	for _, c := range slices.Concat(p.facts.allChecks(), p.facts.LaterChecks) {
+		isOwed := c.Before.followsOutage() && c.Name != checkCondition && !c.isWaivedBy(p.spec.Waive)
+		if isOwed && (hasChanged || !s.runbook.isOutage) {
+			remove(c.asDebt())
+			debts = append(debts, c.asDebt())
+		}
+	}
+	return debts
+}
+
+func (s *reservation) debtOfAction(ctx context.Context, a plannedAction, next string) outage.Debt {
+	p, d := s.runbook.planner, a.asDebt()
+	d.Paid = !a.hasOpenStep(ctx)
+	d.MayRun = !d.Paid && slices.ContainsFunc(a.Steps, func(r journal.StepRecord) bool {
+		return r.Effect != lifecycle.Read && (r.ID == next || mayStillRun(ctx, r.ID))
+	})
+	d.Boot = s.boots[a.Name]
+	if a.Phase == Booted && a.Complete && !p.bootsNode() {
+		d.Boot = p.facts.Boot
+	}
+	return d
+}
+
+// mayStillRun reports whether a step of an action has begun, and nobody has seen it end. A script
+// goes on when the run stops waiting for it.
+func mayStillRun(ctx context.Context, id string) bool {
+	last := journal.LastRecord(ctx, id)
+	switch {
+	case !lifecycle.StepBegan(ctx, id):
+		return false
+	case last.Kind == lifecycle.Canceled:
+		execution, _ := lifecycle.ExecutionFrom(ctx)
+		return execution.Resumed // else the step itself has seen the cancel
+	}
+	return last.Type == journal.RecordIntent || last.Kind == lifecycle.Unknown || last.Kind == lifecycle.Timeout
+}
+
+// noteBoots notes the boot in which each action of the phase Booted begins. A node that does not
+// answer is asked again before the later steps.
+func (s *reservation) noteBoots(ctx context.Context, next string) {
+	p := s.runbook.planner
+	isNext := func(r journal.StepRecord) bool { return r.ID == next }
+	wasAttempted := func(r journal.StepRecord) bool { return step.WasAttempted(ctx, r.ID) }
+	for _, a := range p.facts.Actions {
+		hasBegun := slices.ContainsFunc(a.Steps, wasAttempted)
+		isDue := hasBegun && s.boots[a.Name] == "" || !hasBegun && slices.ContainsFunc(a.Steps, isNext)
+		if a.Phase == Booted && isDue {
+			id, _ := p.facts.newMachine(p.site).Inspect(ctx)
+			s.boots[a.Name] = id.Boot
+		}
+	}
+}
+
+// describeUnfinishedWork returns outage.Entry.Unfinished.
+func (r *runbook) describeUnfinishedWork(ctx context.Context, next string) string {
+	f := r.planner.facts
+	isOpen := next != ""
+	isProving := next == stepid.WaitHealthy || step.WasAttempted(ctx, stepid.WaitHealthy)
+	hasRestarted := step.Succeeded(ctx, stepid.PowerOn) || step.Succeeded(ctx, stepid.Reboot)
+	isRefused := step.AnyFailed(ctx, stepid.Boot) && !journal.LastRecord(ctx, stepid.Boot).Kind.Temporary()
+	if isOpen && !isProving && !hasRestarted || isRefused {
+		return "the " + string(f.JobOp)
+	}
+	for _, a := range f.PlatformActions {
+		if a.Phase == Booted && a.hasOpenStep(ctx) && (hasRestarted || !r.planner.bootsNode()) {
+			return a.String()
+		}
+	}
+	return ""
+}
+
+// describeOpenFinalSteps names an action that has begun, and whose final steps have not succeeded.
+func (r *runbook) describeOpenFinalSteps(ctx context.Context) string {
+	hasBegun := func(s journal.StepRecord) bool { return step.MayHaveActed(ctx, s.ID) }
+	isOpen := func(s journal.StepRecord) bool { return !step.Succeeded(ctx, s.ID) }
+	for _, a := range r.planner.facts.Actions {
+		if (a.OwesFinal || slices.ContainsFunc(a.Steps, hasBegun)) && slices.ContainsFunc(a.Final, isOpen) {
+			return "the cleanup of " + a.String()
+		}
+	}
+	return ""
+}
+
+// checkOwesNothing is the last look before a node returns to service (I20).
+func (r *runbook) checkOwesNothing(ctx context.Context) error {
+	if r.reservation == nil || lifecycle.InDryRun(ctx) {
+		return nil
+	}
+	p, e := r.planner, r.reservation.entryBefore(ctx, "")
+	if p.facts.HasUnknownDebts && r.reservation.inherited == nil {
+		return newLostEntryError(e.Node, "")
+	}
+	for _, d := range e.Owes {
+		switch {
+		case selectedOf(d).isWaivedBy(p.spec.Waive):
+		case d.Paid:
+			if err := p.checkStillInBootOf(ctx, d); err != nil {
+				return err
+			}
+		case !p.facts.covers(d):
+			return newDebtError(cmp.Or(r.reservation.inherited, e), d)
+		}
+	}
+	if e.Rebuilds && p.spec.Op.isRebootOrMaintain() {
+		return p.site.checkNotHalfBuilt(ctx, p.spec, p.facts)
+	}
+	return nil
+}
+
+func (p *planner) checkStillInBootOf(ctx context.Context, d outage.Debt) error {
+	if i := slices.IndexFunc(p.facts.Actions, func(a plannedAction) bool { return a.Name == d.Name }); i >= 0 &&
+		!p.facts.Actions[i].isPending() {
+		d.Boot = cmp.Or(p.facts.Boot, d.Boot) // planning has found nothing to repeat
+	}
+	id, err := p.facts.newMachine(p.site).Inspect(ctx)
+	if err == nil && d.IsDueOn(id.Boot) {
+		return lifecycle.Precondition.Errorf(
+			"the node has restarted since the action %s; continue the job to repeat it",
+			d.Name,
+		)
+	}
+	return err
+}
+
+// ownsCordon reports whether the owner of a cordon is a run of the node's outage.
+func (r *runbook) ownsCordon(ctx context.Context, owner string) bool {
+	return r.reservation != nil && slices.Contains(r.reservation.firstEntry(ctx).Runs, owner)
+}
+
+// finalStep is the last final step of each run that writes an entry.
+func (s *reservation) finalStep(service kubenode.Service) lifecycle.Step {
+	name := s.claimant.node.Name
+	return lifecycle.Step{
+		ID: stepid.Release, Effect: lifecycle.Idempotent, Timeout: 3 * step.SettleTimeout,
+		Summary: "end the outage of " + name + " if it is proven or unchanged, or else record what it owes",
+		Help:    "Check Kubernetes, then continue the job. The node keeps its entry in the record of outages.",
+		Do: func(ctx context.Context) error {
+			err := s.settle(ctx, service)
+			if errors.Is(err, outage.ErrDisplaced) || errors.Is(err, outage.ErrEnded) {
+				lifecycle.SetStepMessage(ctx, "the node's outage no longer belongs to this run")
+				return nil
+			}
+			return err
+		},
+	}
+}
+
+// settle puts the node and its entry into the state in which the run leaves them.
+func (s *reservation) settle(ctx context.Context, service kubenode.Service) error {
+	r, hold := s.runbook, s.claimant.hold
+	isDone := step.Succeeded(ctx, r.steps[len(r.steps)-1].ID)
+	isCleanedUp := r.describeOpenFinalSteps(ctx) == ""
+	s.isProving = false
+	if isDone = isDone && isCleanedUp; isDone && r.returns {
+		return s.write(ctx, hold.End)
+	}
+	var e *outage.Entry
+	if err := s.write(ctx, func(ctx context.Context) error {
+		e = s.entryBefore(ctx, "")
+		if e.End = outage.Failed; isDone {
+			e.End = outage.HandedOver
+		}
+		return hold.Keep(ctx, e)
+	}); err != nil {
+		return err
+	}
+	if e == nil { // the record is unreadable
+		e = s.entryBefore(ctx, "")
+	}
+	if e.Stage == outage.Changed && e.Barred {
+		if !isDone {
+			lifecycle.SetStepWarning(ctx, e.Node+" stays out of service: it is not proven; continue the job")
+		}
+		return service.KeepOut(ctx)
+	}
+	if err := service.Undo(ctx); err != nil || e.Stage != outage.Unchanged || len(e.Owes) > 0 || !isCleanedUp {
+		return err
+	}
+	return s.write(ctx, hold.End)
+}
+
+// write changes the record in a step. A record that is damaged does not fail the repair of a node.
+func (s *reservation) write(ctx context.Context, change func(context.Context) error) error {
+	return lifecycle.Wait(ctx, "the record of outages", s.claimant.site.pollInterval(), step.SettleTimeout,
+		func(ctx context.Context) (bool, string, error) {
+			err := step.ChainChecks(s.bind, lifecycle.CheckLease, change)(ctx)
+			switch kind := lifecycle.KindOf(err); {
+			case errors.Is(err, outage.ErrBusy), kind.Temporary():
+				return false, err.Error(), step.CheckInterrupted(ctx)
+			case kind == lifecycle.Precondition, err != nil && !s.isBound:
+				lifecycle.SetStepWarning(ctx, err.Error())
+				return true, "", ctx.Err()
+			}
+			return true, "", err
+		})
+}
+
+// planForcedRelease ends the entry of a node, whatever the node owes.
+func (n nodeComponents) planForcedRelease(r *runbook) {
+	r.addSteps(lifecycle.Step{
+		ID: stepid.Release, Effect: lifecycle.Idempotent, Timeout: 2 * step.SettleTimeout,
+		Summary: "remove " + n.machine.Node.Name + " from the record of outages; forced: " + r.planner.spec.Force,
+		Help:    "Check Kubernetes, then continue the job.",
+		Do: func(ctx context.Context) error {
+			if err := r.newService().HandOverToPerson(ctx); err != nil {
+				return err
+			}
+			return r.reservation.claimant.hold.End(ctx)
+		},
+	})
+}

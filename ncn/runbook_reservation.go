@@ -1,0 +1,295 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/stepid"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// reservation is the [lifecycle.Reservation] of a run: it keeps the run's claim in the record of
+// outages, and writes the node's entry ahead of each change. runbook_entry.go computes that entry.
+type reservation struct {
+	runbook  *runbook
+	claimant *claimant
+	need     outage.Need
+
+	isBound   bool          // the claimant's hold knows the run
+	isProving bool          // the run has lifted the taint, and has not reached its uncordon or its end
+	isOver    bool          // see outage.Run.IsOver
+	inherited *outage.Entry // as in the facts, unless planning could not read the record
+	work      []byte
+	boots     map[string]string // by action: see outage.Debt.Boot
+}
+
+// newReservation returns nil for a plan that claims nothing.
+func (r *runbook) newReservation() *reservation {
+	p := r.planner
+	need := p.site.needOf(p.spec, p.facts.Node.Role)
+	switch {
+	case need == "", p.facts.NotNeeded, Phase(p.facts.Node.Name).isOfJob():
+		return nil
+	case need != outage.Capacity, slices.Contains(r.placed, string(Outage)):
+	case r.isOutage:
+		need = outage.Repair
+	default:
+		need = outage.NodeOnly
+	}
+	return &reservation{
+		runbook:   r,
+		claimant:  p.claimant,
+		need:      need,
+		inherited: p.facts.Entry,
+		boots:     map[string]string{},
+	}
+}
+
+// Enter implements [lifecycle.Reservation].
+func (s *reservation) Enter(ctx context.Context) error {
+	site, next := s.claimant.site, s.runbook.currentStep(ctx)
+	timeout := cmp.Or(max(site.Limits.OutageDeadline, 0), rollout.DefaultOutageDeadline)
+	if s.runbook.hasBegun(ctx) {
+		timeout = site.Timeouts.outageTimeout()
+	}
+	s.isProving = next.ID != stepid.Uncordon && !step.WasAttempted(ctx, stepid.Uncordon) &&
+		(next.ID == stepid.Untaint || step.WasAttempted(ctx, stepid.Untaint))
+	var refusal error
+	err := lifecycle.Wait(ctx, "the reservation of "+s.claimant.node.Name, site.pollInterval(), timeout,
+		func(ctx context.Context) (isOver bool, blocker string, _ error) {
+			if blocker, refusal = s.tryToEnter(ctx, next); blocker != "" && refusal == nil {
+				refusal = lifecycle.SafePoint(ctx)
+			}
+			return blocker == "" || refusal != nil, blocker, nil
+		})
+	return cmp.Or(refusal, err)
+}
+
+func (s *reservation) tryToEnter(ctx context.Context, next lifecycle.Step) (blocker string, err error) {
+	r, c := s.runbook, s.claimant
+	err = s.bind(ctx)
+	hasOnlyClaim := s.need == outage.Capacity && !r.writesEntry() // an interruption has cost it its turn
+	if err == nil && (!r.hasBegun(ctx) || hasOnlyClaim) {
+		if err := s.checkNoUnplannedAction(); err != nil {
+			return "", err
+		}
+		var v outage.Verdict
+		if v, err = c.try(ctx, s.need, nil); err == nil && v.Reason != "" {
+			return v.Reason, c.checkMayWait(v)
+		}
+	}
+	if err == nil && (r.hasBegun(ctx) || next.Effect != lifecycle.Read) {
+		s.noteBoots(ctx, next.ID)
+		err = c.hold.Keep(ctx, s.entryBefore(ctx, next.ID))
+	}
+	isTemporary := lifecycle.KindOf(err).Temporary()
+	switch {
+	case errors.Is(err, outage.ErrBusy):
+		return err.Error(), nil
+	case err == nil, errors.Is(err, lifecycle.Conflict):
+		c.stalledSince = time.Time{}
+		return "", err
+	case s.mayGoOnWithoutRecord(ctx, next, isTemporary):
+		return "", ctx.Err()
+	case isTemporary && (r.hasBegun(ctx) || !c.hasStalled()):
+		return err.Error(), nil
+	}
+	return "", err
+}
+
+// checkNoUnplannedAction refuses a plan that was made without the record, and lacks an owed action.
+func (s *reservation) checkNoUnplannedAction() error {
+	p := s.runbook.planner
+	if !p.facts.RecordUnread || s.inherited == nil || !s.runbook.returns {
+		return nil
+	}
+	for _, d := range s.inherited.Owes {
+		if d.IsAction() && !p.facts.covers(d) && !selectedOf(d).isWaivedBy(p.spec.Waive) {
+			return newDebtError(s.inherited, d)
+		}
+	}
+	return nil
+}
+
+// mayGoOnWithoutRecord lets a run bring its node back. But a driver that is cut off from the API
+// for long may have been displaced, and so waits before other changes, unless the API may need its
+// node.
+func (s *reservation) mayGoOnWithoutRecord(ctx context.Context, next lifecycle.Step, isTemporary bool) bool {
+	r, c := s.runbook, s.claimant
+	switch {
+	case isTemporary && next.ID == stepid.Uncordon:
+		return false
+	case r.hasBegun(ctx) && next.Effect == lifecycle.Read:
+		return true
+	case !r.hasBegun(ctx), !r.needsProof(ctx):
+		return c.worksWithoutRecord(ctx, s.need)
+	case !isTemporary, c.hold.IsFresh(), c.node.Role == lifecycle.Master, s.need != outage.Capacity:
+		return true
+	}
+	return next.ID == stepid.Disarm
+}
+
+// bind tells the hold of the run. The record is read if the facts do not have all that the run
+// needs.
+func (s *reservation) bind(ctx context.Context) error {
+	if s.isBound {
+		return nil
+	}
+	f, c := s.runbook.planner.facts, s.claimant
+	execution, _ := lifecycle.ExecutionFrom(ctx)
+	c.subject.Job = cmp.Or(c.subject.Job, f.Job, f.Plan)
+	c.subject.Op = string(f.JobOp)
+	var written *outage.Entry
+	if execution.Resumed || f.RecordUnread {
+		record, err := outage.Read(ctx, c.site.Kube)
+		if err != nil {
+			return err
+		}
+		written = s.recall(ctx, record)
+		s.isOver = written != nil && s.hasEndedInLostRecord(ctx, record)
+	}
+	c.subject.Actor = cmp.Or(c.subject.Actor, execution.Actor)
+	c.hold.Bind(c.subject, s.describeRun(), written)
+	s.isBound = true
+	return nil
+}
+
+// hasEndedInLostRecord reports whether somebody has deleted the record, and a later rebuild has
+// returned the node. The old run must not take such a node out again.
+func (s *reservation) hasEndedInLostRecord(ctx context.Context, record outage.Record) bool {
+	f, guard := s.runbook.planner.facts, s.runbook.guard
+	isLost := record.Entry(f.Node.Name) == nil && (record.UID == "" || record.UID != f.RecordUID)
+	if !isLost || guard == nil {
+		return false
+	}
+	var isReturned bool
+	err := callWithTimeout(ctx, func(ctx context.Context) error {
+		node, err := s.claimant.site.Kube.Node(ctx, f.Node.Name)
+		isReturned = !kubenode.IsLeftByRun(node)
+		return err
+	})
+	return err == nil && isReturned && guard.IsOvertaken(ctx)
+}
+
+func (s *reservation) describeRun() outage.Run {
+	f := s.runbook.planner.facts
+	stamp := f.Plan + "@" + f.Planned.Format(time.RFC3339Nano)
+	return outage.Run{Stamp: stamp, Need: s.need, Inherited: s.inherited, RecordUID: f.RecordUID, IsOver: s.isOver}
+}
+
+// recall takes from the record what an earlier driver has noted, or what planning could not read.
+// The result is the entry that the run must have written so far, or nil.
+func (s *reservation) recall(ctx context.Context, record outage.Record) *outage.Entry {
+	f := s.runbook.planner.facts
+	entry := record.Entry(f.Node.Name)
+	if f.RecordUnread {
+		s.inherited = cmp.Or(entry, s.inherited)
+	}
+	switch {
+	case entry != nil && entry.Stamp == s.describeRun().Stamp:
+		if entry.Job == s.claimant.subject.Job {
+			s.claimant.subject = entry.Subject
+		}
+		for _, d := range entry.Owes {
+			s.boots[d.Name] = d.Boot
+		}
+		return entry
+	case f.RecordUnread, !s.runbook.hasBegun(ctx):
+		return nil
+	}
+	return s.entryBefore(ctx, "")
+}
+
+// Check implements [lifecycle.Reservation]. Disarming is always safe, and the other final steps may
+// clean up unless another job has the node.
+func (s *reservation) Check(ctx context.Context) error {
+	execution, _ := lifecycle.ExecutionFrom(ctx)
+	if execution.Step == stepid.FinalDisarm {
+		return nil
+	}
+	err := s.claimant.hold.Check(ctx)
+	isFinal := slices.ContainsFunc(s.runbook.finally, func(f lifecycle.Step) bool { return f.ID == execution.Step })
+	if isFinal && errors.Is(err, outage.ErrEnded) {
+		return nil
+	}
+	return err
+}
+
+// checkMayCleanUp is Check before a final step, which no Enter precedes. A job that only looks at
+// the node is waited for.
+func (s *reservation) checkMayCleanUp(ctx context.Context) error {
+	if s == nil || lifecycle.InDryRun(ctx) {
+		return nil
+	}
+	var lost error
+	_ = lifecycle.Wait(ctx, "another job", s.claimant.site.pollInterval(), 2*outage.LapseAfter,
+		func(ctx context.Context) (bool, string, error) {
+			if lost = s.bind(ctx); lost == nil {
+				lost = s.claimant.hold.Keep(ctx, nil)
+			}
+			return !errors.Is(lost, outage.ErrBusy), "it has the node", nil
+		})
+	if errors.Is(lost, outage.ErrBusy) || errors.Is(lost, outage.ErrDisplaced) {
+		return lost
+	}
+	return nil
+}
+
+// Leave implements [lifecycle.Reservation].
+func (s *reservation) Leave(ctx context.Context, isUnused bool) {
+	if c, f := s.claimant, s.runbook.planner.facts; !s.isBound { // an earlier driver may have left its claim
+		c.subject.Job = cmp.Or(c.subject.Job, f.Job, f.Plan)
+		c.hold.Bind(c.subject, s.describeRun(), nil)
+	}
+	if s.isProving && !isUnused {
+		s.putTaintBack(ctx)
+	}
+	s.claimant.hold.Leave(ctx, isUnused)
+	s.isBound, s.isProving = false, false
+}
+
+// putTaintBack takes the place of the watch of the cordon. A resumed run lifts the taint again.
+func (s *reservation) putTaintBack(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+	defer cancel()
+	if s.claimant.hold.IsRecorded(ctx) {
+		s.runbook.newService().TryTaint(ctx)
+	}
+}
+
+func (r *runbook) currentStep(ctx context.Context) lifecycle.Step {
+	execution, _ := lifecycle.ExecutionFrom(ctx)
+	for _, s := range r.steps {
+		if s.ID == execution.Step {
+			return s
+		}
+	}
+	return lifecycle.Step{ID: execution.Step}
+}
+
+// hasBegun reports whether the run of ctx has got past a step that does not only read.
+func (r *runbook) hasBegun(ctx context.Context) bool {
+	return slices.ContainsFunc(r.steps, func(s lifecycle.Step) bool {
+		return s.Effect != lifecycle.Read && step.MayHaveActed(ctx, s.ID)
+	})
+}
+
+// confirmClaim asks the record, unless the last heartbeat is recent. A damaged record lets no other
+// job take the node.
+func (r *runbook) confirmClaim(ctx context.Context) error {
+	if r.reservation == nil || !r.reservation.isBound {
+		return nil
+	}
+	err := r.reservation.claimant.hold.Keep(ctx, nil)
+	if errors.Is(err, lifecycle.Conflict) || lifecycle.KindOf(err).Temporary() {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,275 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/workload"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// UnprovenTaint is the key of the NoSchedule taint that keeps pods from a changed node, also if
+// somebody uncordons the node. A run lifts the taint for the node's checks, which need new pods of
+// DaemonSets, and puts the taint back if the node fails. A kubelet should register with this taint,
+// in case a person has deleted its Node.
+const UnprovenTaint = workload.UnprovenTaint
+
+// Limits are the site's default policy for outages. They apply to the verbs, and to each job whose
+// [Spec].Policy does not set the same limit. Every limit counts the outages of all jobs, programs
+// and journals: see [Site.Outages]. One master and one storage node are always the maximum. Values
+// of 0 or less select the default.
+type Limits struct {
+	// MaxUnavailable is the number of nodes that may be out at once. Default: 1.
+	MaxUnavailable int
+	// MaxPerGroup is that number for one cabinet or zone. Default: no limit.
+	MaxPerGroup int
+	// OutageDeadline limits the wait for a node's turn. Default: [rollout.DefaultOutageDeadline].
+	OutageDeadline time.Duration
+}
+
+// fillIn returns the policy by which a job's scheduler counts the nodes that are out for other
+// reasons.
+func (l Limits) fillIn(p rollout.Policy) rollout.Policy {
+	p.OutageDeadline = cmp.Or(p.OutageDeadline, max(l.OutageDeadline, 0))
+	if l.MaxUnavailable > 1 && p.MaxConcurrent == 0 && p.MaxUnavailable == (rollout.IntOrPercent{}) {
+		p.MaxUnavailable.Count = l.MaxUnavailable
+	}
+	return p
+}
+
+// OutageState tells whether a driver works on the node of an [OutageEntry].
+type OutageState string
+
+// The values of OutageState.
+const (
+	OutageWaiting     OutageState = "waiting"     // the job waits for its turn, and holds nothing
+	OutageRunning     OutageState = "running"     // a driver has the node; see OutageEntry.Heartbeat
+	OutageInterrupted OutageState = "interrupted" // the run is open, and has no driver
+	OutageHandedOver  OutageState = "handed-over" // the run is done, and a later operation returns the node
+	OutageFailed      OutageState = "failed"      // the run has failed, or was canceled
+	OutageSkipped     OutageState = "skipped"     // a person has skipped the failed node
+)
+
+// OutageEntry is a node in the cluster's record of outages.
+type OutageEntry struct {
+	Node  string         `json:"node"`
+	Role  lifecycle.Role `json:"role"`
+	Group string         `json:"group,omitempty"` // cabinet or zone
+	State OutageState    `json:"state"`
+
+	// Job holds the node, and may be in another program's journal. Actor has submitted that job.
+	Job   string    `json:"job"`
+	Op    Op        `json:"op"`
+	Actor string    `json:"actor,omitempty"`
+	Since time.Time `json:"since"` // start of the outage, or of the wait
+	// Heartbeat is the driver's last sign of life, by its own clock. A driver sends one every 30 s.
+	Heartbeat time.Time `json:"heartbeat,omitzero"`
+
+	// The names of the actions and checks that the node owes.
+	Actions []string `json:"actions,omitempty"`
+	Checks  []string `json:"checks,omitempty"`
+}
+
+func (e OutageEntry) isIdle() bool { return e.State != OutageRunning && e.State != OutageWaiting }
+
+// Outages returns the cluster's record of outages: the nodes that jobs hold, and then the requests
+// that wait, in their order. All programs share the record, which is the ConfigMap
+// kube-system/lifecycle-outages.
+//
+// A run enters its node before the first change, once its limits allow one more outage: see
+// [Limits]. A node that is down needs no such room. An entry never expires. The entry ends when the
+// node owes nothing, when the run ends with the node unchanged, or by [Release]. A later job on the
+// node inherits the entry. docs/outages.md has all rules.
+//
+// Errors: Invalid, Precondition (the record is damaged), and those of Kubernetes.
+func (s *Site) Outages(ctx context.Context) ([]OutageEntry, error) {
+	if err := s.requireTransports(viaKube); err != nil {
+		return nil, lifecycle.Wrap(err, "")
+	}
+	record, err := outage.Read(ctx, s.Kube)
+	return describeRecord(record), lifecycle.Wrap(err, "")
+}
+
+func describeRecord(record outage.Record) []OutageEntry {
+	var held, waiting []OutageEntry
+	for _, e := range record.Entries {
+		held = append(held, describeEntry(e, record.Holder(e.Node)))
+	}
+	for _, c := range record.Claims {
+		switch {
+		case !c.Granted:
+			waiting = append(waiting, describeClaim(c))
+		case record.Entry(c.Node) == nil:
+			held = append(held, describeClaim(c))
+		}
+	}
+	return append(held, waiting...)
+}
+
+// CheckOutageRights returns an error unless the site can read, create and update the record of
+// outages. A site with an Installer must also be able to create Nodes. CheckOutageRights changes
+// nothing: it sends invalid writes, which Kubernetes rejects only after it has authorized them.
+//
+// Errors: Denied, and those of [Site.Outages].
+func (s *Site) CheckOutageRights(ctx context.Context) error {
+	err := s.requireTransports(viaKube)
+	if err == nil {
+		err = outage.CheckRights(ctx, s.Kube)
+	}
+	if err == nil && !isNil(s.Installer) {
+		err = outage.CheckMayCreateNodes(ctx, s.Kube)
+	}
+	return lifecycle.Wrap(err, "")
+}
+
+func describeSubject(s outage.Subject, state OutageState) OutageEntry {
+	return OutageEntry{
+		Node: s.Node, Role: s.Role, Group: s.Zone, State: state,
+		Job: s.Job, Op: Op(s.Op), Actor: s.Actor, Since: s.Since,
+	}
+}
+
+func describeClaim(c outage.Claim) OutageEntry {
+	described := describeSubject(c.Subject, OutageWaiting)
+	described.Heartbeat = c.Renewed
+	if c.Granted {
+		described.State = OutageRunning
+	}
+	return described
+}
+
+// describeEntry accepts a nil holder.
+func describeEntry(e outage.Entry, holder *outage.Claim) OutageEntry {
+	described := describeSubject(e.Subject, cmp.Or(OutageState(e.End), OutageInterrupted))
+	if holder != nil {
+		described = describeClaim(*holder)
+		described.Since = e.Since
+	}
+	for _, d := range e.Owes {
+		switch {
+		case d.IsAction() && !d.Paid:
+			described.Actions = append(described.Actions, d.Name)
+		case !d.IsAction() && !slices.Contains(described.Checks, d.Name):
+			described.Checks = append(described.Checks, d.Name)
+		}
+	}
+	return described
+}
+
+// OutageLimitError refuses a node, because other nodes use up a limit and no driver works on them.
+// Its kind is Precondition.
+type OutageLimitError struct {
+	Reason  string        `json:"reason"` // the limit, and why the nodes cannot be released
+	Entries []OutageEntry `json:"entries"`
+}
+
+// ErrorType implements [lifecycle.DurableError].
+func (*OutageLimitError) ErrorType() string { return "ncn.OutageLimitError" }
+
+func (e *OutageLimitError) Error() string {
+	if len(e.Entries) > 0 && e.Entries[0].State == OutageInterrupted {
+		return e.Reason + "; that job has no driver: continue or cancel it, or, if it is lost, release its node " +
+			"(operation release)"
+	}
+	return e.Reason + "; no job works on that outage: finish it, or release its node (operation release)"
+}
+
+// Unwrap returns Precondition.
+func (*OutageLimitError) Unwrap() error { return lifecycle.Precondition }
+
+func newOutageLimitError(v outage.Verdict) *OutageLimitError {
+	refusal := &OutageLimitError{Reason: v.Reason}
+	for _, e := range v.Stuck {
+		refusal.Entries = append(refusal.Entries, describeEntry(e, nil))
+	}
+	return refusal
+}
+
+// needOf returns what a request claims in the record for a node, or "" for nothing. The plan may
+// need less.
+func (s *Site) needOf(spec Spec, role lifecycle.Role) outage.Need {
+	switch op := spec.Op; {
+	case isNil(s.Kube), op.isOneOf(OpBackup, OpDisarm, OpValidate, OpSetBootParameters):
+		return ""
+	case spec.Force != "" && op != OpRelease, op == OpPrepareEtcd && role != lifecycle.Master:
+		return ""
+	case op.takesNodeOutOfService(), op == OpPreRebuild && role == lifecycle.Master:
+		return outage.Capacity
+	}
+	return outage.NodeOnly
+}
+
+// limitsOf returns the limits of a request for a node of a group.
+func (s *Site) limitsOf(spec Spec, group string) outage.Limits {
+	policy := spec.Policy
+	limits := outage.Limits{
+		Total:   cmp.Or(policy.MaxConcurrent, max(s.Limits.MaxUnavailable, 1)),
+		InZone:  cmp.Or(policy.MaxPerGroup, max(s.Limits.MaxPerGroup, 0)),
+		OneZone: policy.Serial,
+	}
+	if policy.MaxUnavailable != (rollout.IntOrPercent{}) {
+		limits.Total = policy.MaxUnavailable.HostCount(len(spec.Hosts))
+	}
+	if limit, isNamed := policy.MaxByGroup[group]; isNamed {
+		limits.InZone = limit
+	}
+	return limits
+}
+
+// readGroup returns the node's cabinet, or else its zone, or "".
+func (s *Site) readGroup(ctx context.Context, node lifecycle.Node) (group string, err error) {
+	if node.XName != "" || node.Role == lifecycle.Storage {
+		return cabinetOf(node.XName), nil
+	}
+	err = callWithTimeout(ctx, func(ctx context.Context) error {
+		known, err := s.Kube.Node(ctx, node.Name)
+		group = known.Labels[zoneLabel]
+		return err
+	})
+	if errors.Is(err, lifecycle.NotFound) {
+		return "", nil
+	}
+	return group, err
+}
+
+const zoneLabel = "topology.kubernetes.io/zone"
+
+var cabinetPattern = regexp.MustCompile(`^x\d+`)
+
+// cabinetOf returns the cabinet of an xname: x3000 for x3000c0s2b0n0.
+func cabinetOf(xname string) string { return cmp.Or(cabinetPattern.FindString(xname), xname) }
+
+// withRecordedNodes returns the site for an operation. A release also finds the nodes that have
+// left the inventory, and still have an entry.
+func (s *Site) withRecordedNodes(op Op) *Site {
+	if op != OpRelease || s.requireTransports(viaInventory, viaKube) != nil {
+		return s
+	}
+	site := *s
+	site.Inventory = inventoryWithRecord{s.Inventory, s.Kube}
+	return &site
+}
+
+type inventoryWithRecord struct {
+	lifecycle.Inventory
+	api kube.API
+}
+
+func (i inventoryWithRecord) Node(ctx context.Context, name string) (lifecycle.Node, error) {
+	node, err := i.Inventory.Node(ctx, name)
+	if !errors.Is(err, lifecycle.NotFound) {
+		return node, err
+	}
+	record, unread := outage.Read(ctx, i.api)
+	if entry := record.Entry(name); entry != nil {
+		return lifecycle.Node{Name: name, Role: entry.Role}, nil
+	}
+	return node, cmp.Or(unread, err)
+}
