@@ -19,36 +19,25 @@ const callTimeout = 30 * time.Second // so that a server that hangs does not use
 //
 // Errors: NotFound if the node has no heartbeat, and those of the API.
 func LastHeartbeat(ctx context.Context, api kube.Objects, node string) (time.Time, error) {
-	spec, err := readLease(ctx, api, "kube-node-lease", node)
-	if err == nil && spec.Renewed.IsZero() {
+	renewed, err := readRenewTime(ctx, api, node)
+	if err == nil && renewed.IsZero() {
 		err = lifecycle.NotFound.Errorf("the node's Lease was never renewed: check its kubelet")
 	}
-	return spec.Renewed, lifecycle.Wrap(err, node)
+	return renewed, lifecycle.Wrap(err, node)
 }
 
-type leaseSpec struct {
-	Renewed time.Time `json:"renewTime,omitzero"`
-}
-
-func leaseQuery(namespace, name string) kube.ObjectQuery {
-	return kube.ObjectQuery{
-		Group: "coordination.k8s.io", Version: "v1", Resource: "leases", Namespace: namespace, Name: name,
-	}
-}
-
-func readLease(ctx context.Context, api kube.Objects, namespace, name string) (leaseSpec, error) {
+func readRenewTime(ctx context.Context, api kube.Objects, node string) (time.Time, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	list, err := api.Objects(ctx, leaseQuery(namespace, name))
-	if err != nil {
-		return leaseSpec{}, err
+	list, err := api.Objects(ctx, kube.ObjectQuery{
+		Group: "coordination.k8s.io", Version: "v1", Resource: "leases", Namespace: "kube-node-lease", Name: node,
+	})
+	if err != nil || len(list) == 0 {
+		return time.Time{}, err
 	}
-	if len(list) == 0 {
-		return leaseSpec{}, fmt.Errorf("lease %s/%s: %w", namespace, name, lifecycle.NotFound)
-	}
-	var lease struct{ Spec leaseSpec }
+	var lease struct{ Spec struct{ RenewTime time.Time } }
 	if err := json.Unmarshal(list[0].JSON, &lease); err != nil {
-		return leaseSpec{}, fmt.Errorf("cannot decode lease %s/%s: %w", namespace, name, err)
+		return time.Time{}, fmt.Errorf("cannot decode the node's Lease: %w", err)
 	}
-	return lease.Spec, nil
+	return lease.Spec.RenewTime, nil
 }
