@@ -58,6 +58,7 @@ linters:
             - github.com/google/renameio/v2
             - golang.org/x/time/rate
             - github.com/klauspost/compress/zstd # the format of a backup, not a transport
+            - go.yaml.in/yaml/v3 # the format of a static pod
         no-testing:
           files: ["!**/*_test.go", "!**/internal/test/sim/*.go"]
           deny:

@@ -150,14 +150,16 @@ vm-mutants:
 
 ## cluster: ncnctl reboots two guests of stock software under a real control plane; needs root on Debian 12 and micromamba (one scene: SCENE=TestCluster/script)
 ## reinstall: ncnctl reinstalls such a guest with Debian's FAI, and joins it with kubeadm; needs the same (one scene: SCENE=TestReinstall/rebuild)
-cluster: OTHER_TESTS = TestReinstall|TestProbe
+cluster: OTHER_TESTS = TestReinstall|TestServer|TestProbe
 reinstall: OTHER_TESTS = TestCluster|TestProbe
+reinstall: BUILD_SERVER = $(if $(filter TestReinstall%,$(SCENE)),,bash internal/test/clustertest/server.sh)
 cluster reinstall:
-	images=$$(bash internal/test/clustertest/$@.sh) && dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && \
+	images=$$(bash internal/test/clustertest/$@.sh) && server=$$($(BUILD_SERVER)) && \
+		dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && \
 		$(GO) -C examples build -o "$$dir" ./ncnctl && \
 		$(GO) test -count=1 -timeout 120m -vet=off -v -run '$(SCENE)' -skip '$(OTHER_TESTS)$(OR_SKIP)' \
 		-exec 'setpriv --pdeathsig KILL unshare --net --pid --mount-proc --kill-child env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin TMPDIR='"$$dir" \
-		./internal/test/clustertest -images "$$images" -ncnctl "$$dir/ncnctl" | bash .ci/report
+		./internal/test/clustertest -images "$$images" -server-images "$$server" -ncnctl "$$dir/ncnctl" | bash .ci/report
 
 ## fmt: sort imports, and wrap code at 120 columns
 fmt:

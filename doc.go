@@ -94,11 +94,4 @@
 //   - Finally steps undo temporary changes, however the run ends.
 //   - The cluster is the source of truth. The journal stores only intents, results, blockers, and
 //     facts that can no longer be read from the cluster.
-//
-// # Known faults
-//
-// These faults are exceptions to the guarantees. The README tells how to avoid them.
-//
-//   - A reinstallation erases local volumes and a site's static pods unasked.
-//   - A waiver covers all nodes of its job.
 package lifecycle

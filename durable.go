@@ -9,7 +9,7 @@ package lifecycle
 // gets back its text, its kinds and its own durable errors.
 type DurableError interface {
 	error
-	// ErrorType returns a unique name that never changes, such as "ncn.UnreachableError". ErrorType
+	// ErrorType returns a unique name that never changes, such as "ncn.ConsentError". ErrorType
 	// must work on the zero value.
 	ErrorType() string
 }

@@ -40,7 +40,7 @@ type Config struct {
 // Limits limits the resources that clients can use. A zero field means its default.
 type Limits struct {
 	Connections int // open connections, except those of Config.Proxies. Default: 16384
-	Concurrent  int // concurrent requests for small bodies. Default: 4096
+	Concurrent  int // concurrent requests for small bodies. Default: 8192
 	Transfers   int // concurrent requests for files. Default: 1024
 	// concurrent requests of either kind per client; twice as many connections. Default: 64
 	PerClient  int
@@ -63,7 +63,7 @@ type Limits struct {
 // withDefaults replaces zero fields by their defaults.
 func (l Limits) withDefaults() Limits {
 	l.Connections = cmp.Or(l.Connections, 16384)
-	l.Concurrent = cmp.Or(l.Concurrent, 4096)
+	l.Concurrent = cmp.Or(l.Concurrent, 8192) // as many clients fill these as fill the connections
 	l.Transfers = cmp.Or(l.Transfers, 1024)
 	l.PerClient = cmp.Or(l.PerClient, 64)
 	l.RetryAfter = cmp.Or(l.RetryAfter, 5*time.Second)

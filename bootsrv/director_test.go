@@ -5,8 +5,11 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"net/netip"
+	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -74,4 +77,23 @@ func TestRenderReturnsWhatTheNodeGets(t *testing.T) {
 		_, err := bootsrv.Render(t.Context(), cfg, node, name)
 		require.Equal(t, want, lifecycle.KindOf(err), name)
 	}
+}
+
+// SECURITY.md states these numbers.
+func TestStalledRequestsOfFewerThan128AddressesKeepNoNodeFromBooting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newCoreServer(t, func(c *bootsrv.Config) { c.Director = echoDirector{} })
+		body, sender := io.Pipe()
+		var stalled sync.WaitGroup
+		defer stalled.Wait()
+		defer sender.Close()
+		for i := range 127 * 64 {
+			r := httptest.NewRequest(http.MethodPost, "/boot/ask", body)
+			r.RemoteAddr = fmt.Sprintf("10.1.0.%d:1", i/64)
+			stalled.Go(func() { s.ServeHTTP(httptest.NewRecorder(), r) })
+		}
+		synctest.Wait()
+		require.Equal(t, http.StatusServiceUnavailable, s.get("10.1.0.0", "/boot/ipxe").Code)
+		require.Equal(t, http.StatusOK, s.get("10.0.0.1", "/boot/ipxe").Code)
+	})
 }

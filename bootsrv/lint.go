@@ -330,8 +330,15 @@ func lintZTP(name string, script []byte) []Finding {
 
 const byteOrderMark = "\xef\xbb\xbf"
 
+// isBinary reports whether data has a control character that no text has, as kernels and archives
+// do.
+func isBinary(data []byte) bool { return bytes.ContainsAny(data, "\x00\x01\x02\x03\x04\x05\x06\x08") }
+
 // lintLineEndings returns the problems of a text that was written on Windows.
 func lintLineEndings(text []byte) []string {
+	if isBinary(text) {
+		return nil
+	}
 	var all []string
 	if bytes.HasPrefix(text, []byte(byteOrderMark)) {
 		all = append(all, "starts with a byte order mark: remove it")

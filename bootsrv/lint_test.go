@@ -195,3 +195,16 @@ func TestLintErrors(t *testing.T) {
 	_, err = bootsrv.Lint(ctx, bootsrv.Config{Content: newLintContent(t)})
 	require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(err), "%v", err)
 }
+
+// Converting the line endings of a binary file would destroy it.
+func TestLintDoesNotAskToConvertAKernel(t *testing.T) {
+	findings, err := bootsrv.Lint(t.Context(), bootsrv.Config{Content: newMemFiles(map[string]string{
+		"kickstarts/debian-12.linux":  "MZ\x00\x00Use a boot loader.\r\n\x00",
+		"kickstarts/debian-12.initrd": "\x1f\x8b\x08\r\n",
+		"install/logo.png":            "\x89PNG\r\n\x1a\n\x00",
+		"kickstarts/latin1.ks":        "# \x1b[1mcaf\xe9\r\n",
+	})})
+	require.NoError(t, err)
+	require.Len(t, findings, 1)
+	require.Equal(t, "kickstarts/latin1.ks", findings[0].File)
+}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -174,4 +175,30 @@ func findSameName(list []any, fake any) any {
 		return nil
 	}
 	return list[0]
+}
+
+func TestOSDGetsANewEpochOnlyWhenItStarts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.New(fakes.Layout{Storage: 3})
+		m, last := w.Machine("ncn-s001"), 0
+		hasStarted := func() bool {
+			time.Sleep(time.Hour)
+			dump, _, _ := w.RunCeph("osd", "dump")
+			before := last
+			last, _ = strconv.Atoi(regexp.MustCompile(`osd\.0 .* up_from (\d+) `).FindStringSubmatch(dump)[1])
+			require.GreaterOrEqual(t, last, before)
+			return last > before
+		}
+		require.True(t, hasStarted())
+		w.Machine("ncn-s002").Reboot()
+		m.SetServiceEnabled("ceph.target", true)
+		require.False(t, hasStarted())
+		m.Reboot()
+		require.True(t, hasStarted())
+		m.SetServiceEnabled("ceph.target", false)
+		m.Reboot()
+		require.False(t, hasStarted())
+		m.SetServiceEnabled("ceph.target", true)
+		require.True(t, hasStarted())
+	})
 }

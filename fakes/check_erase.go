@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/fakemodel/cmdline"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // planFacts has the facts of a run that the checks need. All plans that erase disks have these
@@ -62,7 +63,7 @@ func (c *Cluster) checkDiskEraseInvariants(m *Machine, d *blockdev.Device) {
 	for _, v := range facts.System {
 		victims[v.ID] = victims[v.ID] || m.node.Role == lifecycle.Storage
 	}
-	if disk := m.devices.DiskOf(d.Name); disk != nil && !victims[diskID(disk)] {
+	if disk := m.devices.DiskOf(d.Name); disk != nil && !victims[m.diskID(disk)] {
 		c.addViolation("I3", "%s of %s is erased, but the plan does not list it", disk.Name, m.node.Name)
 	}
 	if p.erasing {
@@ -75,6 +76,7 @@ func (c *Cluster) checkDiskEraseInvariants(m *Machine, d *blockdev.Device) {
 	c.checkNoEvictablePods(m, p.by.Run, "is erased")
 	c.checkCanBootAgain(m, plan)
 	c.checkNothingDroppedBeforeErasing(m, p.by.Run)
+	m.checkLossesAccepted(m.devices.Disks)
 	c.noteChangeOfNode(p.by)
 	c.checkDisksAndBackupBeforeWipe(m, p, plan, victims, facts.Backup)
 }
@@ -85,7 +87,7 @@ func (c *Cluster) checkDisksAndBackupBeforeWipe(
 	m *Machine, p *wipeProcess, plan *journal.PlanRecord, victims map[string]bool, prefix string,
 ) {
 	for _, disk := range m.devices.Disks {
-		if !victims[diskID(disk)] {
+		if !victims[m.diskID(disk)] {
 			continue
 		}
 		if m.devices.IsInUse(disk) && m.node.Role != lifecycle.Storage {
@@ -118,8 +120,10 @@ func (c *Cluster) checkArmedBootHasRun(m *Machine) {
 	}
 }
 
-func diskID(d *blockdev.Device) string {
-	if d.WWN != "" {
+// diskID returns the WWN, or the serial number if only that tells the disk from another one.
+func (m *Machine) diskID(d *blockdev.Device) string {
+	sharesWWN := func(other *blockdev.Device) bool { return other.WWN == d.WWN && other.Serial != d.Serial }
+	if d.WWN != "" && !slices.ContainsFunc(m.devices.Disks, sharesWWN) {
 		return "wwn-" + d.WWN
 	}
 	return "serial-" + d.Serial
@@ -229,10 +233,5 @@ func (c *Cluster) checkNoOSDDataLost(node string) {
 
 // givesUpOSDs reports whether a run is open, and may destroy the OSDs of its node.
 func givesUpOSDs(run runRecords) bool {
-	var args struct {
-		DestroyOSDs []string `json:"destroyOSDs"`
-	}
-	plan := run.records[0].Plan
-	return run.State == lifecycle.StateOpen && plan != nil && json.Unmarshal(plan.Args, &args) == nil &&
-		len(args.DestroyOSDs) > 0
+	return run.State == lifecycle.StateOpen && run.accepts(ncn.LossOSDs)
 }

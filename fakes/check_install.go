@@ -1,9 +1,7 @@
 package fakes
 
 import (
-	"encoding/json"
 	"slices"
-	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
@@ -32,6 +30,7 @@ func (m *Machine) checkInstallerMayErase(disks []*blockdev.Device, hasAsked bool
 	}
 	m.checkHasPermit(run.Run, "erases")
 	m.checkNotErasedByRetry()
+	m.checkLossesAccepted(disks)
 	c.checkNothingDroppedBeforeErasing(m, run.Run)
 	if c.eraseCounts[run.Run]++; hasAsked && c.eraseCounts[run.Run] > 1 {
 		c.addViolation("I5", "the order of run %s erased %s twice", run.Run, name)
@@ -65,23 +64,19 @@ func (m *Machine) findInstallingRun() (run nodeRun, found bool) {
 	return nodeRun{}, false
 }
 
-// checkDiskMayBeErased checks I3. Only a person can give up a data disk: by its name, or by the
-// waiver for an installer that does not ask.
+// checkDiskMayBeErased checks I3. Only a person can give up a data disk: by its name, or by
+// accepting its loss.
 func (m *Machine) checkDiskMayBeErased(run nodeRun, permit storedPermit, disk *blockdev.Device, hasAsked bool) {
-	isDisk := func(id string) bool { return id == diskID(disk) || id == "serial-"+disk.Serial }
+	isDisk := func(id string) bool { return id == m.diskID(disk) || id == "serial-"+disk.Serial }
 	if hasAsked && !slices.ContainsFunc(permit.Disks, isDisk) {
 		m.c.addViolation("I3", "%s of %s is erased, but the permit does not list it", disk.Name, m.node.Name)
 	}
-	isTwin := func(other *blockdev.Device) bool { return other != disk && diskID(other) == diskID(disk) }
+	isTwin := func(other *blockdev.Device) bool { return other != disk && m.diskID(other) == m.diskID(disk) }
 	if hasAsked && slices.ContainsFunc(m.devices.Disks, isTwin) {
 		m.c.addViolation("I3", "%s of %s is erased, but another disk has the same ID", disk.Name, m.node.Name)
 	}
-	var spec struct{ Disks json.RawMessage }
-	_ = json.Unmarshal(run.records[0].Plan.Args, &spec)
-	isNamed := strings.Contains(string(spec.Disks), diskID(disk)) ||
-		strings.Contains(string(spec.Disks), "serial-"+disk.Serial)
-	isWaived := !hasAsked && run.waivers["kept-disks"] != ""
-	if disks.HasData(disk) && !isNamed && !isWaived {
+	isAccepted := run.accepts("disk:") || run.accepts("data:")
+	if disks.HasData(disk) && !slices.ContainsFunc(run.consent().Disks, isDisk) && !isAccepted {
 		m.c.addViolation("I3", "the data disk %s of %s is erased", disk.Name, m.node.Name)
 	}
 }

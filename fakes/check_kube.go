@@ -47,6 +47,9 @@ func (c *Cluster) checkRunMayUncordon(run string, old kube.Node) {
 	owner := strings.TrimPrefix(kube.CordonedBy(old), "drain/")
 	c.checkUpBeforeUncordon(old.Name, run)
 	c.checkProvenBeforeUncordon(old.Name, run, owner)
+	if m := c.machines[old.Name]; m != nil {
+		m.checkAssetsAreBack()
+	}
 	if owner != run && !c.mayUndoForeignCordon(c.plans[run], old) {
 		c.addViolation("I8", "the run %s uncordons %s, which it did not cordon", run, old.Name)
 	}

@@ -85,6 +85,10 @@
 //     limit of all nodes.
 //   - I23, a retry is no new request: a job never erases a system that it has installed, unless a
 //     person has updated the job since.
+//   - I24, named loss: a local volume ([Machine.AddLocalVolume]), a mounted data partition, OSDs
+//     and the mirror of a root are kept, unless the run's spec accepts the loss for that node. Data
+//     are kept on a disk or in the permit's backup, and are back when a run uncordons the node.
+//     The disks of a silent node count as far as its backup knows them.
 //
 // # A site without CSM
 //

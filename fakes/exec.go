@@ -117,12 +117,12 @@ func (e *exitError) Error() string { return "exit status " + strconv.Itoa(e.stat
 func isWriteCommand(name string) bool {
 	switch name {
 	case "ncn.inspect", "ncn.disks", "ncn.wipe-status", "ncn.backup", "ncn.checksums", "csm.docs-status",
-		"csm.validate", "ncn.ceph-status", "ncn.ceph-key", "ncn.ceph-groups",
+		"csm.validate", "ncn.ceph-status", "ncn.ceph-key", "ncn.ceph-groups", "ncn.ceph-starts",
 		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.osds", "csm.http-status", "csm.has-resource", "csm.admin-conf",
 		"csm.public-keys", "ncn.reboot-required", "csm.iscsi-target", "csm.iscsi-status", "csm.ceph-images",
-		"kubeadm.settings", "kubeadm.state", "kubeadm.probe", "ncn.mounts",
+		"kubeadm.settings", "kubeadm.state", "kubeadm.probe", "ncn.pod-files", "ncn.mounts",
 		"ncn.changed-files", "csm.features", "csm.cmdline", "csm.docs-fetch", "ncn.ceph-images",
-		scontrolShow, squeueJobs:
+		"ncn.volumes", scontrolShow, squeueJobs:
 		return false
 	}
 	return true
@@ -151,8 +151,12 @@ func (c *Cluster) simulateScript(
 		m.printChecksums(cmd.Args[1:], stdout)
 	case "ncn.changed-files":
 		m.printChangedFiles(cmd.Args[0], cmd.Args[2:], stdout)
+	case "ncn.pod-files":
+		m.printPodFiles(cmd.Args[0], cmd.Args[2:], stdout)
 	case "ncn.mounts":
 		m.printMounts(stdout)
+	case "ncn.volumes":
+		m.printVolumes(cmd.Args[1:], stdout)
 	case "ncn.mount":
 		return m.mountByUUID(cmd.Args[0], cmd.Args[1], stderr)
 	case "ncn.mark-files":
@@ -196,7 +200,8 @@ func (c *Cluster) simulateScript(
 		return m.runCSMScript(cmd.Args[1:], stderr)
 	case "ncn.ceph-status", "ncn.ceph-noout", "ncn.ceph-key", "ncn.ceph-return", "csm.ceph-monitoring",
 		"csm.ceph-images",
-		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.ceph-osd", "ncn.ceph-images", "ncn.ceph-archive", "ncn.ceph-groups":
+		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.ceph-osd", "ncn.ceph-images", "ncn.ceph-archive", "ncn.ceph-groups",
+		"ncn.ceph-starts":
 		if status := c.ceph.RunScript(cmd.Name, cmd.Args, stdout, stderr); status != 0 {
 			return &exitError{status}
 		}

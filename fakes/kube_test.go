@@ -140,6 +140,9 @@ func TestKubeNodeWhoseMachineEnds(t *testing.T) {
 		_, why := n.Ready()
 		require.Contains(t, why, "Unknown: NodeStatusUnknown Kubelet stopped posting node status.")
 		require.Contains(t, taintsOf(n), "node.kubernetes.io/unreachable:NoExecute")
+		require.Equal(t, before.BootID, n.BootID, "the Node keeps the kubelet's last report")
+		lostAt := n.Conditions[0].Since
+		require.WithinDuration(t, time.Now(), lostAt, 2*time.Second)
 		p, _ := findPod(w, "services", "cray-bos-etcd-0")
 		ok, _ = p.Ready()
 		require.False(t, ok, "the pods of a node that is lost are not ready")
@@ -152,6 +155,7 @@ func TestKubeNodeWhoseMachineEnds(t *testing.T) {
 			sortedCopy(podPlacements(w, "cray-bss")), "a ReplicaSet replaces at once")
 		require.Equal(t, []string{"ncn-w001 ending", "ncn-w002 ready"}, podPlacements(w, "cray-bos-etcd"),
 			"a StatefulSet does not, while the object is there")
+		require.Equal(t, lostAt, getNode(t, w, "ncn-w001").Conditions[0].Since)
 
 		setPower(t, w, "ncn-w001", power.ActionOn)
 		time.Sleep(3*time.Second + 90*time.Second + 4*time.Minute + 11*time.Second)
@@ -160,6 +164,7 @@ func TestKubeNodeWhoseMachineEnds(t *testing.T) {
 		require.True(t, ok)
 		require.Equal(t, before.UID, n.UID, "the Node was there: it is the same")
 		require.NotEqual(t, before.BootID, n.BootID)
+		require.WithinRange(t, n.Conditions[0].Since, lostAt.Add(5*time.Minute), time.Now())
 		require.Equal(t, before.Labels, n.Labels)
 		require.Equal(t, taintsOf(before), taintsOf(n))
 		time.Sleep(15 * time.Second)

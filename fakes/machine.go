@@ -71,6 +71,8 @@ type Machine struct {
 
 	kubeletVersion   string // also that of kubeadm
 	apiServerVersion string // in the manifests of a master's static pods
+
+	assets assetLedger
 }
 
 func (c *Cluster) addMachine(n lifecycle.Node) {

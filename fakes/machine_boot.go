@@ -107,6 +107,7 @@ func (m *Machine) runInitramfs(boot int) {
 			_ = m.c.etcd.Erase(m.node.Name)
 		case lifecycle.Storage:
 			m.c.checkNoOSDDataLost(m.node.Name)
+			m.c.checkLossOfOSDsAccepted(m.node.Name)
 		}
 	}
 	for _, name := range m.devices.ErasedTables { // the kernel had the partitions until this boot
@@ -122,6 +123,7 @@ func (m *Machine) runInitramfs(boot int) {
 	if armed || !m.devices.HasInstalledOS() || resetsOverlay(params) {
 		m.checkErasingBootHasPermit()
 		m.checkNotErasedByRetry()
+		m.checkLossesAccepted(m.devices.Disks)
 		m.installOS(params)
 		m.installedBy = m.currentInstallAttempt()
 	}
@@ -218,6 +220,7 @@ func (m *Machine) startOS(params string) {
 	}
 	m.mountMemoryFileSystems()
 	m.startEtcd()
+	m.c.ceph.HandleDaemonStart(m.node.Name)
 	m.startCloudInit()
 	m.loadedKeys = m.encryptionKeys()
 }

@@ -139,6 +139,7 @@ func (m *Machine) WriteFile(name string, f File) error {
 	f.Data = slices.Clone(f.Data)
 	f.ModTime = m.c.clock.Now()
 	m.files[name] = &f
+	m.notifyKubelet()
 	return nil
 }
 
@@ -175,6 +176,7 @@ func (m *Machine) Remove(name string) error {
 		}
 	}
 	delete(m.files, name)
+	m.notifyKubelet()
 	if name == etcdData && m.node.Role == lifecycle.Master {
 		_ = m.c.etcd.Erase(m.node.Name)
 	}
@@ -288,6 +290,7 @@ func (m *Machine) PutFile(name string, f File) error {
 	m.mkdirAll(path.Dir(name), 0o755)
 	m.changed[&f] = m.c.clock.Now()
 	m.files[name] = &f
+	m.notifyKubelet()
 	return nil
 }
 

@@ -47,6 +47,7 @@ func (m machineInternals) ReportUp(bootID, params string, installed bool) {
 		}
 	}
 	m.up, m.bootFinished, m.down = true, true, make(chan struct{})
+	m.c.ceph.HandleDaemonStart(m.node.Name)
 	m.retryEtcdJoin(func() { m.c.kube.HandleMachineBoot(m.node.Name) })
 	if !m.isKubernetesNode() {
 		m.clearOutage()

@@ -7,7 +7,9 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -188,6 +190,7 @@ type guard struct {
 	fault       InstallerFault
 	server      string
 	credentials string // the first lines of each request
+	mirror      int    // the number of disks on which the install template mirrors the root, or 0
 }
 
 func (m *Machine) startGuard(params string) {
@@ -199,8 +202,32 @@ func (m *Machine) startGuard(params string) {
 	}
 	m.c.secrets = append(m.c.secrets, secret, cmp.Or(ticket, secret))
 	if g.fault != InstallerHangsBeforeAsking {
-		g.askForDisks()
+		g.readTemplate(cmp.Or(cmdline.Value(params, "FAI_CONFIG_SRC"), cmdline.Value(params, "inst.ks")))
 	}
+}
+
+var (
+	// mirrorSetting is the line by which the templates of package netboot choose their layout.
+	mirrorSetting = regexp.MustCompile(`\nmirror=([1-9]\d*)`)
+	// mirrorLayout is a mirrored root in setup-storage(8), or in kickstart's command raid.
+	mirrorLayout = regexp.MustCompile(`\nraid(?:1 +/ | +/ .*--level=(?i:raid)?1\b).*`)
+	mirrorMember = regexp.MustCompile(`(?:disk\d+|raid)\.`)
+)
+
+// readTemplate learns the layout from the install template, and then asks. FAI's archive is not
+// compressed, so it reads as a text.
+func (g *guard) readTemplate(address string) {
+	if address == "" {
+		g.askForDisks()
+		return
+	}
+	g.request(address, "", func(_ bool, text string) {
+		g.mirror = len(mirrorMember.FindAllString(mirrorLayout.FindString(text), -1))
+		if setting := mirrorSetting.FindStringSubmatch(text); setting != nil {
+			g.mirror, _ = strconv.Atoi(setting[1])
+		}
+		g.askForDisks()
+	})
 }
 
 func (m *Machine) takeInstallerFault() InstallerFault {
@@ -209,13 +236,17 @@ func (m *Machine) takeInstallerFault() InstallerFault {
 	return fault
 }
 
-// post repeats a request until the server decides.
 func (g *guard) post(path, body string, then func(isAccepted bool, answer string)) {
+	g.request(g.server+path, g.credentials+body, then)
+}
+
+// request repeats a request until the server decides.
+func (g *guard) request(address, body string, then func(isAccepted bool, answer string)) {
 	m, began := g.m, g.m.c.clock.Now()
 	decisions := []int{http.StatusOK, http.StatusBadRequest, http.StatusForbidden, http.StatusConflict}
 	var send func()
 	send = func() {
-		m.requestBootServer(g.server+path, g.credentials+body, func(status int, answer string) {
+		m.requestBootServer(address, body, func(status int, answer string) {
 			waited := m.c.clock.Now().Sub(began)
 			switch {
 			case slices.Contains(decisions, status):
@@ -282,6 +313,10 @@ func (g *guard) install(answer string) {
 		return
 	}
 	m.eraseForInstallation(disks, true)
+	if g.mirror > len(disks) {
+		g.halt("the task partition has failed")
+		return
+	}
 	image := ncn.ImageRef{Path: first("image-path"), Version: first("image-version")}
 	m.scheduleInThisBoot(m.c.layout.Boot, func() {
 		switch g.fault {
@@ -289,7 +324,7 @@ func (g *guard) install(answer string) {
 		case InstallerFails:
 			g.halt("the task extrbase has failed")
 		default:
-			m.installStockSystem(disks[0], image, values["authorized-key"])
+			m.installStockSystem(disks[:max(1, g.mirror)], image, values["authorized-key"])
 			m.putFile(ncn.StampFile, first("order")+"\n"+image.Path+"\n"+image.Version+"\n", 0o644)
 			g.post("/boot/done", "hostkey "+m.cachedPublicHostKey()+"\n", func(bool, string) { m.powerOn() })
 		}
@@ -318,7 +353,7 @@ func (m *Machine) installUnasked() {
 		return
 	}
 	m.scheduleInThisBoot(m.c.layout.Boot, func() {
-		m.installStockSystem(disk, *image, []string{operatorKey})
+		m.installStockSystem([]*blockdev.Device{disk}, *image, []string{operatorKey})
 		m.stock.buildFlag = nil
 		m.powerOn()
 	})
@@ -327,6 +362,7 @@ func (m *Machine) installUnasked() {
 // eraseForInstallation simulates the first write of an installer.
 func (m *Machine) eraseForInstallation(disks []*blockdev.Device, hasAsked bool) {
 	m.checkInstallerMayErase(disks, hasAsked)
+	m.leaveFilesOnDisks()
 	m.stock.erasedAt = m.c.clock.EventTime()
 	for _, d := range disks {
 		d.Signature, d.Label, d.Owner, d.Children = "", "", "", nil

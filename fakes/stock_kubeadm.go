@@ -54,8 +54,8 @@ func (c clusterInternals) JoinTokens() (nodes []string) {
 	return nodes
 }
 
-// RunStockScript simulates a script of package kubeadm, such as "kubeadm.join", or "ncn.mounts" or
-// "ncn.mount". stdin has the arguments, a line each, and then the input. It is for SSH servers.
+// RunStockScript simulates a script of package kubeadm, such as "kubeadm.join", or one for mounts
+// or volumes. stdin has the arguments, a line each, and then the input. It is for SSH servers.
 func (m machineInternals) RunStockScript(
 	ctx context.Context,
 	name string,
@@ -66,6 +66,10 @@ func (m machineInternals) RunStockScript(
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.clock.RunDueTimers()
+	if name == "ncn.volumes" { // also on a node of CSM
+		m.printVolumes(strings.Split(strings.TrimSuffix(string(input), "\n"), "\n")[1:], stdout)
+		return 0
+	}
 	err := m.runKubeadmScript(&Call{Name: name, ctx: ctx}, strings.Split(string(input), "\n"), stdout, stderr)
 	if exit, ok := errors.AsType[*exitError](err); ok {
 		return exit.status
@@ -77,6 +81,10 @@ func (m machineInternals) RunStockScript(
 
 func (m *Machine) runKubeadmScript(call *Call, lines []string, stdout, stderr io.Writer) error {
 	lines = append(lines, "", "")
+	if call.Name == "ncn.pod-files" {
+		m.printPodFiles(lines[0], lines[2:], stdout)
+		return nil
+	}
 	isOnMaster := slices.Contains([]string{"kubeadm.probe", "kubeadm.token", "kubeadm.revoke"}, call.Name)
 	if m.stock == nil || isOnMaster && m.files[adminConf] == nil {
 		fmt.Fprintf(stderr, "failed to load admin kubeconfig: open %s: no such file or directory\n", adminConf)
@@ -247,7 +255,7 @@ func (j *kubeadmJoin) startKubelet() {
 		j.end(refusal)
 		return
 	}
-	m.writeKubeadmFiles(false)
+	m.writeKubeadmFiles(j.ControlPlane != nil)
 	if !j.hasKubelet {
 		m.hasPods, m.stock.system.kubeletTaints = true, j.kubeletTaints()
 		m.c.kube.HandleJoin(m.node.Name, j.isByRun)
@@ -280,7 +288,7 @@ func (j *kubeadmJoin) kubeletTaints() (taints []kube.Taint) {
 
 func (j *kubeadmJoin) joinControlPlane() {
 	m, name := j.m, j.m.node.Name
-	m.writeKubeadmFiles(true)
+	m.writeEtcdManifest()
 	m.c.etcd.ReplaceMember(name) // findRefusal has seen no stale member
 	if err := m.c.etcd.Start(name); err != nil {
 		j.end("control-plane-join/etcd: " + err.Error())
@@ -292,9 +300,15 @@ func (j *kubeadmJoin) joinControlPlane() {
 
 func (m *Machine) writeKubeadmFiles(isControlPlane bool) {
 	m.putFile(kubeletConf, "kind: Config\nusers: [{name: default-auth}]\n", 0o600)
+	m.writeConfiguredFile(kubeletConfig, "kind: KubeletConfiguration\nstaticPodPath: "+manifestDir+"\n")
 	if isControlPlane {
 		m.putFile(adminConf, "kind: Config\nusers: [{name: kubernetes-admin}]\n", 0o600)
-		m.putFile(apiManifest, "kind: Pod\nmetadata: {name: kube-apiserver}\n", 0o600)
-		m.putFile(etcdManifest, "kind: Pod\nmetadata: {name: etcd}\n", 0o600)
+		for _, name := range controlPlanePods()[1:] { // etcd has a later phase
+			m.writeConfiguredFile(manifestDir+"/"+name+".yaml", "kind: Pod\nmetadata: {name: "+name+"}\n")
+		}
 	}
+}
+
+func (m *Machine) writeEtcdManifest() {
+	m.putFile(etcdManifest, "kind: Pod\nmetadata: {name: etcd}\n", 0o600)
 }

@@ -11,7 +11,7 @@ import (
 func (m *Machine) printMounts(w io.Writer) {
 	for _, disk := range m.devices.Disks {
 		disk.WalkTree(func(d *blockdev.Device) {
-			if d.Mount != "" {
+			if d.Mount != "" && d.Mount != "[SWAP]" {
 				fmt.Fprintf(w, "mounted %s %s / %s %s rw,relatime\n", d.Mount, d.Name, d.UUID, d.Signature)
 				fmt.Fprintf(w, "fstab %s UUID=%s defaults\n",
 					d.Mount, d.UUID)
@@ -21,6 +21,7 @@ func (m *Machine) printMounts(w io.Writer) {
 			}
 		})
 	}
+	m.devices.PrintDetails(w)
 }
 
 // mountByUUID simulates mount.sh. The mount survives reboots, as one in fstab does.
@@ -35,5 +36,27 @@ func (m *Machine) mountByUUID(target, uuid string, stderr io.Writer) error {
 			d.Mount = target
 		}
 	})
+	for name, f := range m.stock.unmounted[uuid] {
+		m.mkdirAll(target, 0o755)
+		m.files[target+name] = f
+	}
+	delete(m.stock.unmounted, uuid)
 	return nil
+}
+
+// leaveFilesOnDisks keeps the files beside the root for a later system that mounts them.
+func (m *Machine) leaveFilesOnDisks() {
+	if m.stock.unmounted == nil {
+		m.stock.unmounted = map[string]map[string]*File{}
+	}
+	for name, f := range m.files {
+		d, at := m.findMountOf(name)
+		if d == nil || at == "/" {
+			continue
+		}
+		if m.stock.unmounted[d.UUID] == nil {
+			m.stock.unmounted[d.UUID] = map[string]*File{}
+		}
+		m.stock.unmounted[d.UUID][name[len(at):]] = f
+	}
 }

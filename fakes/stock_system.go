@@ -29,6 +29,11 @@ type stockMachine struct {
 	order          ncn.Order      // of that run, if it has used Cluster.Netboot
 	erasedAt       time.Time      // when the last installation began
 	wakeGuard      func()         // of a guard that has slowed down, or nil
+
+	// unmounted has the files of file systems, by UUID and by the path below the mount point.
+	unmounted map[string]map[string]*File
+
+	configured map[string]string // by path: the flags and settings that a join writes
 }
 
 // stockSystem is the installation on a machine's disk. The zero value means none.
@@ -54,17 +59,20 @@ func (c *Cluster) addStockMachine(n lifecycle.Node) {
 
 	data := m.devices.Disks[1].Children[0]
 	mount := data.Mount
-	m.installStockSystem(m.devices.Disks[0], ncn.ImageRef{}, []string{operatorKey})
+	m.installStockSystem(m.devices.Disks[:1], ncn.ImageRef{}, []string{operatorKey})
 	data.Mount = mount
 	m.putFile("/root/.ssh/id_rsa", "private key of "+n.Name+"\n", 0o600)
 	m.writeKubeadmFiles(n.Role == lifecycle.Master)
+	if n.Role == lifecycle.Master {
+		m.writeEtcdManifest()
+	}
 	m.knownHostKeys = []string{m.cachedPublicHostKey()}
 	m.startStockSystem()
 }
 
-// installStockSystem writes a new system to a disk, without the stamp. Its image has kubeadm and
-// the kubelet, and does not join by itself.
-func (m *Machine) installStockSystem(disk *blockdev.Device, image ncn.ImageRef, authorizedKeys []string) {
+// installStockSystem writes a new system to a disk or a mirror, without the stamp. Its image has
+// kubeadm and the kubelet, and does not join by itself.
+func (m *Machine) installStockSystem(targets []*blockdev.Device, image ncn.ImageRef, authorizedKeys []string) {
 	m.clearSystemState()
 	m.generation++
 	m.installedBy = m.currentInstallAttempt()
@@ -73,7 +81,7 @@ func (m *Machine) installStockSystem(disk *blockdev.Device, image ncn.ImageRef, 
 		rootUUID:   stableid.UUID("root", m.node.Name, m.generation),
 		isBootable: !slices.Contains(m.c.unbootable, m.image),
 	}
-	m.devices.InstallRoot(disk, m.stock.system.rootUUID)
+	m.devices.InstallRoot(targets, m.stock.system.rootUUID)
 	if m.node.Role == lifecycle.Master && m.c.etcd != nil {
 		_ = m.c.etcd.Erase(m.node.Name)
 	}

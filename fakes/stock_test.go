@@ -13,6 +13,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
@@ -62,12 +63,12 @@ func TestChecksOfAStockSiteNoticeBreaches(t *testing.T) {
 		site := w.Site()
 		site.Installer = otherDisksInstaller{site.Installer}
 		require.Error(t, ncn.Rebuild(t.Context(), site.Host("worker1"), ncn.Worker))
-		require.Equal(t, []string{"I3", "I3"}, violatedInvariants(w))
+		require.Equal(t, []string{"I24", "I3", "I3"}, violatedInvariants(w))
 	})
 	runOnStockSite(t, "a member of etcd is erased", func(t *testing.T, w *fakes.Cluster) {
 		site := w.Site()
 		site.Installer = carelessInstaller{site.Installer, w}
-		require.Error(t, ncn.Rebuild(t.Context(), site.Host("master1"), ncn.Master))
+		require.Error(t, ncn.Rebuild(t.Context(), site.Host("master1"), ncn.Master, ncn.Accept("restart", "a lab")))
 		w.Machine("master1").Reboot()
 		time.Sleep(time.Hour)
 		require.Subset(t, violatedInvariants(w), []string{"I1", "I7"})
@@ -181,4 +182,40 @@ func TestStockMachinesJoinAsWithKubeadm(t *testing.T) {
 		node, _ := w.Kubernetes().Node("master1")
 		require.Empty(t, node.Taints, "only kubeadm marks a master")
 	})
+}
+
+// mirroringInstaller orders a mirror, whatever the node has.
+type mirroringInstaller struct {
+	ncn.Installer
+	mirror int
+}
+
+func (i mirroringInstaller) Arm(ctx context.Context, o ncn.Order) error {
+	o.Mirror = i.mirror
+	return i.Installer.Arm(ctx, o)
+}
+
+func TestStockInstallerMirrorsOnlyByOrder(t *testing.T) {
+	for _, mirror := range []int{0, 2} {
+		runOnStockSite(t, fmt.Sprint(mirror), func(t *testing.T, w *fakes.Cluster) {
+			site, m := w.Site(), w.Machine("worker1")
+			site.Installer = mirroringInstaller{site.Installer, mirror}
+			m.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+				disks[1].Signature, disks[1].Children = "", nil
+				return disks
+			})
+			both := ncn.EraseDisks("wwn-"+m.BlockDevice("/dev/sda").WWN, "wwn-"+m.BlockDevice("/dev/sdb").WWN)
+			require.NoError(t, ncn.Rebuild(t.Context(), site.Host("worker1"), ncn.Worker, both))
+			members := 0
+			for _, name := range []string{"/dev/sda", "/dev/sdb"} {
+				disk := m.BlockDevice(name)
+				disk.WalkTree(func(d *blockdev.Device) {
+					if d.Type == "raid1" && d.Mount == "/" {
+						members++
+					}
+				})
+			}
+			require.Equal(t, mirror, members)
+		})
+	}
 }

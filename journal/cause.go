@@ -14,7 +14,7 @@ import (
 // Cause is the stored form of a [lifecycle.DurableError]. A list of causes has the order in which
 // [errors.As] visits the errors.
 type Cause struct {
-	Type   string          `json:"type"`   // such as "ncn.UnreachableError"
+	Type   string          `json:"type"`   // such as "ncn.ConsentError"
 	Fields json.RawMessage `json:"fields"` // an object; an error that is no struct has one field, "value"
 	// Err is the text of the error's field Err, unless the outermost message hides that text. The
 	// next Wraps causes of the list belong to Err.

@@ -40,7 +40,8 @@ const (
 	Restored Phase = "restored"
 	// Join runs when a new installation of a master or worker has its files, and must make the node
 	// register in Kubernetes, preferably with [UnprovenTaint]. The Node exists already, without a
-	// boot ID. Package kubeadm has such an action. A system that joins by itself needs none.
+	// boot ID. Package kubeadm has such an action. A plan that erases a master or worker is
+	// refused without one: see [JoinsByItself].
 	Join Phase = "join"
 	// Booted runs when the node is up again with its files, and still cordoned. From Drained to
 	// Join, the node has [UnprovenTaint], so wait for new pods of DaemonSets only in Booted.
@@ -257,6 +258,21 @@ func (Steps) Plan(context.Context, Task) (json.RawMessage, error) { return nil, 
 
 // Steps calls the function.
 func (s Steps) Steps(t Task, _ json.RawMessage) (steps, final []lifecycle.Step) { return s(t), nil }
+
+// JoinsByItself returns the action "self-join" of the phase [Join], for [Platform].Actions. The
+// action has no steps. It declares that a new system of the roles registers in Kubernetes without
+// help, as by cloud-init. Default: masters and workers.
+func JoinsByItself(roles ...lifecycle.Role) Action {
+	return Action{Name: selfJoinName, Phase: Join, Applies: Always, Roles: roles, Waiver: Mandatory, Do: selfJoin{}}
+}
+
+const selfJoinName = "self-join"
+
+type selfJoin struct{}
+
+func (selfJoin) Plan(context.Context, Task) (json.RawMessage, error) { return nil, NotNeeded }
+
+func (selfJoin) Steps(Task, json.RawMessage) (steps, final []lifecycle.Step) { return nil, nil }
 
 func (a Action) scope() scope {
 	roles := a.Roles

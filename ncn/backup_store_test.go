@@ -152,7 +152,7 @@ func TestRecordWithoutFilesIsNoBackupToChoose(t *testing.T) {
 	runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
 		p.mustRunVerbs(ncn.Backup)
 		p.crashNode()
-		p.failJobAt("boot-device", ncn.Spec{Op: ncn.OpRebuild, Unreachable: []string{p.name}})
+		p.failJobAt("boot-device", ncn.Spec{Op: ncn.OpRebuild, Consent: unreachable(p.name)})
 		record, err := backup.Latest(t.Context(), p.Backups(), p.name)
 		require.NoError(t, err)
 		err = p.requireRefused(ncn.Rebuild, ncn.Unreachable(), ncn.FromBackup(record.Prefix))
@@ -168,7 +168,7 @@ func TestRetentionKeepsTheChosenBackupOfAWipedNode(t *testing.T) {
 		require.NoError(t, err)
 		p.writeFileNow("bad")
 		p.mustRunVerbs(ncn.Backup)
-		jobs, id := p.failJobAt("power-on", ncn.Spec{Op: ncn.OpRebuild, Backup: map[string]string{p.name: b.Prefix}})
+		jobs, id := p.failJobAt("power-on", ncn.Spec{Op: ncn.OpRebuild, Consent: choosing(p.name, b.Prefix)})
 		time.Sleep(time.Hour)
 		_, err = backup.ApplyRetentionPolicy(t.Context(), p.Backups(), p.name, backup.RetentionPolicy{KeepLast: 1},
 			p.site.BackupOptionsOf(lifecycle.Node{Name: p.name, Role: lifecycle.Worker})...)

@@ -187,7 +187,7 @@ func TestPowerCycleByPowerStripShutsDownFirst(t *testing.T) {
 			}
 			return nil
 		}, nil)
-		require.NoError(t, ncn.PowerCycle(t.Context(), drainByHand(t, w, site.Host(m.Name())), waivePowerSwitch()))
+		require.NoError(t, ncn.PowerCycle(t.Context(), drainByHand(t, w, site.Host(m.Name())), acceptOutlet()))
 		time.Sleep(time.Hour)
 		require.NotEqual(t, boot, m.BootID())
 		require.NotZero(t, askedAt)
@@ -202,7 +202,7 @@ func TestPowerStripCutsNoSystemThatCannotBeAskedToShutDown(t *testing.T) {
 		site.Power = strip
 		w.Fail(fakes.Exec.Command("ncn.poweroff").Times(100), lifecycle.Denied)
 		host := drainByHand(t, w, site.Host(m.Name()))
-		require.ErrorIs(t, ncn.PowerCycle(t.Context(), host, waivePowerSwitch()), lifecycle.Denied)
+		require.ErrorIs(t, ncn.PowerCycle(t.Context(), host, acceptOutlet()), lifecycle.Denied)
 		require.Zero(t, strip.cutAt)
 	})
 }
@@ -217,9 +217,9 @@ func TestRebuildByPowerStripNeedsTheNetworkFirst(t *testing.T) {
 
 		m.PutNetworkFirst()
 		site.NetworkFirst = true
-		require.NoError(t, ncn.Rebuild(t.Context(), site.Host(m.Name()), ncn.Worker, waivePowerSwitch()))
+		require.NoError(t, ncn.Rebuild(t.Context(), site.Host(m.Name()), ncn.Worker, acceptOutlet()))
 		require.Equal(t, 2, m.Generation())
-		require.NoError(t, ncn.Reboot(t.Context(), site.Host(m.Name()), waivePowerSwitch()))
+		require.NoError(t, ncn.Reboot(t.Context(), site.Host(m.Name()), acceptOutlet()))
 	})
 }
 

@@ -263,7 +263,7 @@ func TestRetryDoesNotRenewConsent(t *testing.T) {
 
 			s.cluster.Machine("worker1").PowerOff()
 			time.Sleep(10 * time.Minute)
-			require.ErrorAs(s, s.rebuild(id, disks, ncn.Unreachable()), new(*ncn.UnreachableError))
+			requireAsks(s, s.rebuild(id, disks, ncn.Unreachable()), "unreachable")
 			s.requireReinstalls(1)
 		})
 	}

@@ -282,7 +282,7 @@ func TestUnreadUUIDIsNoProofOfTheRightBMC(t *testing.T) {
 		require.Empty(t, cluster.Calls())
 		require.NoError(
 			t,
-			ncn.Rebuild(t.Context(), site.Host("ncn-w002"), ncn.Worker, ncn.Waive("power-switch", "seen")),
+			ncn.Rebuild(t.Context(), site.Host("ncn-w002"), ncn.Worker, ncn.Accept("outlet", "seen")),
 		)
 	})
 }

@@ -346,9 +346,9 @@ func TestOnlyEntriesThatSaySoCanBeWaived(t *testing.T) {
 		pass := func(context.Context, ncn.Task) error { return nil }
 		w.site.Checks = []ncn.Check{{Name: "own", Run: pass}, {Name: "strict", Waiver: ncn.Mandatory, Run: pass}}
 		w.site.Platform.Checks = append(w.site.Platform.Checks, ncn.Check{Name: "vendor", Run: pass})
-		require.Equal(t, strings.Fields(`board ceph-health cfs-failed cfs-idle condition configured daemonsets docs
+		require.Equal(t, strings.Fields(`ceph-health cfs-failed cfs-idle condition configured daemonsets docs
 			docs-package dvs dvs-removal hooks image-cleanup image-release image-role iscsi-clients iscsi-targets
-			kept-disks kept-mounts kubernetes-release kured nexus-images own postgres power-switch projection
+			kubernetes-release kured nexus-images own postgres projection
 			release-upgrade static-pods storage-release validate validate-before worker-prechecks workloads`),
 			w.site.Waivable())
 		for _, name := range []string{"strict", "vendor", "healthy", "etcd-pods", "keep-osds", "first-master"} {

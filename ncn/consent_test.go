@@ -25,9 +25,9 @@ func TestConsentForOneNodeDoesNotEraseAnother(t *testing.T) {
 			}
 		}
 		spec := rebuildOf(p.name, healthy)
-		spec.Unreachable = []string{p.name}
+		spec.Consent = unreachable(p.name)
 
-		var refusal *ncn.UnreachableError
+		var refusal *ncn.ConsentError
 		require.ErrorAs(t, p.newJobs().Run(t.Context(), spec), &refusal)
 		require.Equal(t, healthy, refusal.Node)
 		require.Equal(t, []int{2, 1}, []int{p.machine.Generation(), p.Machine(healthy).Generation()})
@@ -36,15 +36,15 @@ func TestConsentForOneNodeDoesNotEraseAnother(t *testing.T) {
 
 func TestConsentMustNameAHostOfTheJob(t *testing.T) {
 	runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
-		for _, change := range []func(*ncn.Spec){
-			func(s *ncn.Spec) { s.Unreachable = []string{"ncn-w001"} },
-			func(s *ncn.Spec) { s.Unreachable = []string{""} },
-			func(s *ncn.Spec) { s.DestroyOSDs = []string{"ncn-s001"} },
-			func(s *ncn.Spec) { s.DestroyOSDs = []string{p.name} },
-			func(s *ncn.Spec) { s.Backup = map[string]string{"ncn-w001": ncn.NoFiles} },
+		for _, consent := range []map[string]ncn.Consent{
+			unreachable("ncn-w001"),
+			unreachable(""),
+			accepting("ncn-s001", ncn.LossOSDs),
+			accepting(p.name, ncn.LossOSDs),
+			choosing("ncn-w001", ncn.NoFiles),
 		} {
 			spec := rebuildOf(p.name, "ncn-w003")
-			change(&spec)
+			spec.Consent = consent
 			require.ErrorIs(t, p.newJobs().Run(t.Context(), spec), lifecycle.Invalid)
 		}
 		err := ncn.Upgrade(t.Context(), p.site, []string{p.name, "ncn-w003"}, ncn.Unreachable())
@@ -61,7 +61,7 @@ func TestContinuedJobAsksForConsentAndTakesIt(t *testing.T) {
 		heal()
 		p.crashNode()
 
-		require.ErrorAs(t, p.continueJob(p.newJobs(), id), new(*ncn.UnreachableError))
+		requireAsks(t, p.continueJob(p.newJobs(), id), "unreachable")
 		require.NoError(t, p.followUpdateAdvice(id))
 		p.requireInService("mine")
 	})
@@ -72,7 +72,7 @@ func TestConsentHoldsWhileTheNodeIsUnchanged(t *testing.T) {
 		p.writeFileNow("mine")
 		p.mustRunVerbs(ncn.Backup)
 		p.crashNode()
-		spec := ncn.Spec{Op: ncn.OpRebuild, Unreachable: []string{p.name}}
+		spec := ncn.Spec{Op: ncn.OpRebuild, Consent: unreachable(p.name)}
 		require.NoError(t, p.continueJob(p.failJobAt("power-on", spec)))
 		p.requireInService("mine")
 	})
@@ -86,14 +86,14 @@ func TestConsentEndsWithItsInstallation(t *testing.T) {
 				if step != "drain" {
 					p.crashNode()
 				}
-				jobs, id := p.failJobAt(step, ncn.Spec{Op: ncn.OpRebuild, Unreachable: []string{p.name}})
+				jobs, id := p.failJobAt(step, ncn.Spec{Op: ncn.OpRebuild, Consent: unreachable(p.name)})
 				time.Sleep(aMonth)
 				p.writeFileNow("newest")
 				p.crashNode()
 
-				var refusal *ncn.UnreachableError
+				var refusal *ncn.ConsentError
 				require.ErrorAs(t, p.continueJob(jobs, id), &refusal)
-				require.True(t, refusal.Expired)
+				require.Contains(t, refusal.Expired, "unreachable")
 				require.Equal(t, "newest", p.readFile())
 			})
 		})
@@ -131,15 +131,15 @@ func TestConsentForADeadNodeEndsWhenTheNodeServesAgain(t *testing.T) {
 		p.mustRunVerbs(ncn.Backup)
 		p.crashNode()
 		spec := rebuildOf(p.name)
-		spec.Unreachable = spec.Hosts
+		spec.Consent = unreachable(p.name)
 		id := p.submit(spec)
 		turnOn(t, p.Cluster, p.name)
 		time.Sleep(aMonth)
 		p.Fail(fakes.Exec.On(p.name).Times(1<<20), lifecycle.Unauthenticated)
 
-		var refusal *ncn.UnreachableError
+		var refusal *ncn.ConsentError
 		require.ErrorAs(t, p.newJobs().Drive(t.Context(), id), &refusal)
-		require.True(t, refusal.Expired)
+		require.Contains(t, refusal.Expired, "unreachable")
 	})
 }
 
@@ -191,7 +191,7 @@ func TestChoiceOfFilesIsForOneInstallation(t *testing.T) {
 	runOnWorker(t, "none, node has recovered", func(t *testing.T, p *nodeFixture) {
 		p.crashNode()
 		spec := rebuildOf(p.name)
-		spec.Unreachable, spec.Backup = []string{p.name}, map[string]string{p.name: ncn.NoFiles}
+		spec.Consent = map[string]ncn.Consent{p.name: {Unreachable: true, Backup: ncn.NoFiles}}
 		jobs, id := p.failJobAt("bmc-check", spec)
 		p.mustRunVerbs(ncn.Reboot)
 		p.serveForAMonth()
@@ -201,7 +201,7 @@ func TestChoiceOfFilesIsForOneInstallation(t *testing.T) {
 	runOnWorker(t, "none, advice for the next installation", func(t *testing.T, p *nodeFixture) {
 		p.crashNode()
 		spec := rebuildOf(p.name)
-		spec.Unreachable, spec.Backup = []string{p.name}, map[string]string{p.name: ncn.NoFiles}
+		spec.Consent = map[string]ncn.Consent{p.name: {Unreachable: true, Backup: ncn.NoFiles}}
 		jobs, id := p.failJobAt("check-validate", spec)
 		p.serveForAMonth()
 		p.mustRunVerbs(ncn.Backup)
@@ -214,7 +214,8 @@ func TestChoiceOfFilesIsForOneInstallation(t *testing.T) {
 		spec := p.crashAndConsent()
 		b, err := backup.Latest(t.Context(), p.Backups(), p.name)
 		require.NoError(t, err)
-		spec.Backup, spec.BootTimeoutSeconds = map[string]string{p.name: b.Prefix}, 100
+		spec.Consent[p.name] = ncn.Consent{Unreachable: true, Backup: b.Prefix}
+		spec.BootTimeoutSeconds = 100
 		id := p.submitFailingJob(spec)
 		p.serveForAMonth()
 		err = p.continueJob(p.newJobs(), id)
@@ -229,7 +230,7 @@ func TestAnotherRebuildDoesNotFulfillAChoiceOfFiles(t *testing.T) {
 		b, err := backup.Latest(t.Context(), p.Backups(), p.name)
 		require.NoError(t, err)
 		p.writeFileNow("bad")
-		jobs, id := p.failJobAt("bmc-check", ncn.Spec{Op: ncn.OpRebuild, Backup: map[string]string{p.name: b.Prefix}})
+		jobs, id := p.failJobAt("bmc-check", ncn.Spec{Op: ncn.OpRebuild, Consent: choosing(p.name, b.Prefix)})
 		p.mustRunVerbs(ncn.Rebuild)
 		if p.continueJob(jobs, id) == nil {
 			require.Equal(t, "wanted", p.readFile())
@@ -254,7 +255,7 @@ func TestChoiceOfFilesDoesNotOutlastAWipeByAnotherJob(t *testing.T) {
 				b, err := backup.Latest(t.Context(), p.Backups(), p.name)
 				require.NoError(t, err)
 				spec := rebuildOf(p.name)
-				spec.Op, spec.Backup = op, map[string]string{p.name: b.Prefix}
+				spec.Op, spec.Consent = op, choosing(p.name, b.Prefix)
 				id := interrupt(p, spec)
 
 				other := p.withOtherJournal()
@@ -272,7 +273,7 @@ func TestChoiceOfFilesDoesNotOutlastAWipeByAnotherJob(t *testing.T) {
 
 func TestOSDsAreGivenUpForOneInstallation(t *testing.T) {
 	runOnNode(t, fakes.CSM16, "ncn-s002", func(t *testing.T, p *nodeFixture) {
-		jobs, id := p.failJobAt("check-validate", ncn.Spec{Op: ncn.OpRebuild, DestroyOSDs: []string{p.name}})
+		jobs, id := p.failJobAt("check-validate", ncn.Spec{Op: ncn.OpRebuild, Consent: accepting(p.name, ncn.LossOSDs)})
 		time.Sleep(aMonth)
 		p.crashNode()
 		require.Error(t, p.continueJob(jobs, id))

@@ -205,7 +205,9 @@ func TestUpgradeOfEachRelease(t *testing.T) {
 func TestUpgradeWithoutDocsDoesNotStopAtTheLastMaster(t *testing.T) {
 	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		require.NoError(t, w.Machine("ncn-m001").Remove(fakes.DocsRPM))
-		require.ErrorContains(t, ncn.Upgrade(t.Context(), s, nineNodes), "docs-csm")
+		image, storageImage := fakes.CSM16.NextImages()
+		images := ncn.Spec{Image: &image, StorageImage: &storageImage}
+		require.ErrorContains(t, ncn.Upgrade(t.Context(), s, nineNodes, images), "docs-csm")
 		require.Empty(t, w.Calls(), "the storage nodes come first, and must not be begun either")
 	})
 }

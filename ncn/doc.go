@@ -54,13 +54,9 @@
 // [Site.NodeStates] tells what failed runs have left undone, and [Site.Timeouts] limits the waits.
 //
 // A refusal changes nothing, but its kind is Incomplete if the job has made a change before. Some
-// refusals ask a person for a decision, which an option gives. Find them with [errors.As]:
-//
-//   - [UnreachableError]: the node does not answer; see [Unreachable].
-//   - [BackupChoiceError]: it is unclear which files the node must get; see [FromBackup].
-//   - [DiskChoiceError]: it is unclear which disks may be erased; see [EraseDisks].
-//   - [OSDRiskError]: a boot could destroy the OSDs of Ceph; see [DestroyOSDs] and [Force].
-//   - A failed health check names its waiver; see [Waive].
+// refusals ask a person for a decision about one node: it does not answer, its files or disks are
+// in doubt, or it would suffer a [Loss]. Find the [ConsentError] with [errors.As], and answer with
+// a [Consent]. A failed health check names its waiver instead; see [Waive].
 //
 // # The procedure
 //
@@ -141,7 +137,7 @@
 // the backup. Afterwards the node is added to Ceph again, and its daemons are deployed. While one
 // storage node is out, a second one is refused.
 //
-// [DestroyOSDs] permits a rebuild to destroy the OSDs, when Ceph has moved their data to other
+// [LossOSDs] permits a rebuild to destroy the OSDs, when Ceph has moved their data to other
 // nodes, or, for a dead node, shows that other nodes have all data. Only then is a storage node
 // armed, while it is off.
 //
@@ -150,7 +146,7 @@
 // [Rebuild] begins at any state of a node, with any journal. A mark on the node and the manifest of
 // its newest backup tell where its files are, and the manifest has its labels and taints. The
 // backup store also has the node's permits, which name its earlier image.
-// See [Unreachable], [Rollback], [BackupChoiceError], and docs/recovery.md.
+// See [Unreachable], [Rollback], [ConsentError], and docs/recovery.md.
 //
 // # Safety
 //

@@ -43,14 +43,15 @@ func (p provisioner) Status(ctx context.Context, node lifecycle.Node) (s ncn.Ins
 }
 
 // Reinstall a node with the site's own provisioning system. That system does not ask before it
-// writes, so a node with a data disk needs a waiver.
+// writes, so a node with a data disk needs consent.
 func ExampleInstaller() {
 	cluster := newFastCluster(fakes.Layout{Stock: true, Masters: 1, Workers: 2})
 	site := withShortWaits(cluster.Site())
 	site.Installer = provisioner{cluster}
 
+	dataDisk := "disk:wwn-" + cluster.Machine("worker1").BlockDevice("/dev/sdb").WWN
 	err := ncn.Rebuild(context.Background(), site.Host("worker1"), ncn.Worker, ncn.Image("debian", "13"),
-		ncn.Waive("kept-disks", "the template takes only the first disk"))
+		ncn.Accept(dataDisk, "the template takes only the first disk"))
 	fmt.Println(err, cluster.Machine("worker1").Generation())
 	// Output: <nil> 2
 }

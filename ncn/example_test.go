@@ -104,7 +104,7 @@ func ExampleKind() {
 		Op: ncn.OpBackup, Hosts: []string{"ncn-w001", "ncn-w002"}, Policy: rollout.Policy{MaxConcurrent: 2},
 	}
 	fmt.Println(jobs.Run(ctx, spec))
-	spec.Unreachable = []string{"ncn-w002"}
+	spec = spec.WithConsent(map[string]ncn.Consent{"ncn-w002": {Unreachable: true}})
 	fmt.Println(jobs.Run(ctx, spec))
 	// Output:
 	// <nil>

@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
+	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -36,6 +37,11 @@ type planFacts struct {
 	disk.Selection
 	installation
 	Mounts []disk.Mount `json:"mounts,omitempty"` // of the disks beside the system
+	Mirror int          `json:"mirror,omitempty"` // see Order.Mirror
+
+	Losses []listedLoss `json:"losses,omitempty"`
+	// Service is set if the node's installation stays intact while the run cannot see it.
+	Service serviceMark `json:"service,omitzero"`
 	restartState
 
 	recoveryState
@@ -76,6 +82,8 @@ type planFacts struct {
 	BootOverride power.Boot `json:"bootOverride,omitzero"` // of the BMC; the run restores it. Zero for none
 	// PowerNotVerified means that the plan turns the node off by a BMC that lacks the node's UUID.
 	PowerNotVerified bool `json:"powerNotVerified,omitempty"`
+	// SwitchDoubt tells why that needs consent, or is empty.
+	SwitchDoubt string `json:"switchDoubt,omitempty"`
 	// LeftOverride is the device of an override that the job's failed run may have left.
 	LeftOverride power.Device `json:"leftOverride,omitempty"`
 }
@@ -84,7 +92,9 @@ type planFacts struct {
 type recoveryState struct {
 	Backup string       `json:"backup,omitempty"` // prefix of the new backup
 	Record files.Record `json:"record,omitzero"`  // metadata in the new backup's manifest
-	Newest string       `json:"newest,omitempty"` // prefix of the previous backup
+	// RestoredPods are the static pods in Source, and their files.
+	RestoredPods staticpod.Set `json:"restoredPods,omitzero"`
+	Newest       string        `json:"newest,omitempty"` // prefix of the previous backup
 
 	// Source is what the plan restores: the prefix of a backup, [NoFiles] or [CurrentFiles].
 	Source         string `json:"source,omitempty"`
@@ -92,7 +102,7 @@ type recoveryState struct {
 	LacksFiles     bool   `json:"lacksFiles,omitempty"`     // the node was erased and not restored, or does not answer
 
 	Unreachable bool `json:"unreachable,omitempty"` // the node is rebuilt by its BMC alone
-	Alive       bool `json:"alive,omitempty"`       // see [UnreachableError]
+	Alive       bool `json:"alive,omitempty"`       // see [Silence]
 	// an earlier run of the job installed the node, so the plan only finishes the rebuild
 	Finishes  bool `json:"finishes,omitempty"`
 	HalfBuilt bool `json:"halfBuilt,omitempty"` // an earlier rebuild has wiped the node, and is not complete
@@ -214,36 +224,6 @@ func (f planFacts) newMachine(s *Site) machine.Machine {
 	return m
 }
 
-// consentBasis is the state of a node when its job was submitted, or last got a decision for it.
-type consentBasis struct {
-	// The serial of the node's newest permit at the time of Unreachable, Backup and DestroyOSDs.
-	SerialAtConsent int `json:"serialAtConsent,omitempty"`
-	SerialAtChoice  int `json:"serialAtChoice,omitempty"`
-	SerialAtOSDs    int `json:"serialAtOSDs,omitempty"`
-
-	// At the time of Unreachable: the job's runs on the node, the node's last fetch of its boot
-	// script, and whether the node was silent but seemed alive.
-	RunsBeforeConsent []string `json:"runsBeforeConsent,omitempty"`
-	LastFetch         int64    `json:"lastFetch,omitempty"`
-	WasAlive          bool     `json:"wasAlive,omitempty"`
-	// ConsentAt is that time, if LastFetch does not show every boot.
-	ConsentAt time.Time `json:"consentAt,omitzero"`
-	// ChoseForSilentNode means that the node did not answer when its backup was chosen.
-	ChoseForSilentNode bool `json:"choseForSilentNode,omitempty"`
-
-	// HasLaterConsent means that the node was named in Unreachable, Disks or DestroyOSDs after its
-	// disks were confirmed. That consent covers disks that Spec.ExpectedDisks does not list.
-	HasLaterConsent bool `json:"hasLaterConsent,omitempty"`
-}
-
-// wasRebuiltByOtherJob reports whether another job has installed the node since this job was
-// submitted, or has got consent for the node.
-func (m batchMember) wasRebuiltByOtherJob(job string, p permit.State) bool {
-	newest := p.Newest
-	wasFoundHalfBuilt := newest.Grant <= m.SerialAtConsent && newest.SeenBy == job
-	return newest.Serial > m.SerialAtConsent && newest.Job != job && !wasFoundHalfBuilt
-}
-
 // allActions returns the actions of the run, those of the platform first.
 func (f planFacts) allActions() []plannedAction { return slices.Concat(f.PlatformActions, f.Actions) }
 
@@ -292,6 +272,15 @@ func (f planFacts) keptMounts() (data, state []disk.Mount) {
 	return data, state
 }
 
+// erasesContent reports whether the installation erases the content. If the disks of a silent node
+// are not named, the system's disks in the survey count, or all if the survey has none.
+func (f planFacts) erasesContent(s disk.Survey, c disk.Content) bool {
+	if len(f.System) > 0 {
+		return c.IsOn(diskIDs(f.System))
+	}
+	return len(s.System) == 0 || c.IsOn(s.System)
+}
+
 // batchMember is one host of a job: a node, a post-upgrade, or a phase of the job.
 type batchMember struct {
 	Host  string         `json:"host"`
@@ -301,6 +290,8 @@ type batchMember struct {
 	Post bool `json:"post,omitempty"`
 
 	consentBasis
+	// Waive has the waivers that an update has added for a member that is no node.
+	Waive Waivers `json:"waive,omitempty"`
 	// Untouched means that the change which a rollback undoes has not reached the node.
 	Untouched bool `json:"untouched,omitempty"`
 }

@@ -61,24 +61,6 @@ func decodeKeepingNumbers(text json.RawMessage, into any) error {
 	return decoder.Decode(into)
 }
 
-// loadRunsOfNode returns all runs that may have changed the node.
-func (s *Site) loadRunsOfNode(ctx context.Context, node string) (history, error) {
-	if isNil(s.Journal) {
-		return nil, nil
-	}
-	heads, err := s.Journal.Find(ctx, journal.Query{Target: node})
-	if err != nil {
-		return nil, err
-	}
-	var ids []string
-	for _, h := range slices.Backward(heads) {
-		if !h.ReadOnly && opOfKind(h.Kind) != "" {
-			ids = append(ids, h.Run)
-		}
-	}
-	return s.loadRuns(ctx, ids...)
-}
-
 // lastAttempt returns the last record of a step, or the zero value if no run has reached the step.
 func (h history) lastAttempt(id string) journal.StepStatus {
 	for _, run := range slices.Backward(h) {
@@ -225,14 +207,4 @@ func (s *Site) findFailedBoot(ctx context.Context, node string) (string, error) 
 		return "", err
 	}
 	return heads[at].Run, err
-}
-
-func (s *Site) listRunsOfJob(ctx context.Context, job, node string) (ids []string, err error) {
-	runs, err := s.loadRunsOfNode(ctx, node)
-	for _, run := range runs {
-		if run.facts.Job == job {
-			ids = append(ids, run.Run)
-		}
-	}
-	return ids, err
 }

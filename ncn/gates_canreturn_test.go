@@ -67,7 +67,7 @@ func TestNothingIsErasedThatCannotReturn(t *testing.T) {
 		"rebuild worker":  {ncn.OpRebuild, "ncn-w002", []ncn.Option{ncn.Worker}},
 		"rebuild master":  {ncn.OpRebuild, "ncn-m003", []ncn.Option{ncn.Master}},
 		"rebuild storage": {ncn.OpRebuild, "ncn-s002", []ncn.Option{ncn.Storage}},
-		"destroy OSDs":    {ncn.OpRebuild, "ncn-s002", []ncn.Option{ncn.Storage, ncn.DestroyOSDs()}},
+		"destroy OSDs":    {ncn.OpRebuild, "ncn-s002", []ncn.Option{ncn.Storage, destroyOSDs()}},
 		"wipe worker":     {ncn.OpWipe, "ncn-w002", []ncn.Option{ncn.Worker}},
 		"wipe storage":    {ncn.OpWipe, "ncn-s002", []ncn.Option{ncn.Storage}},
 	} {

@@ -36,7 +36,7 @@ type Installer interface {
 
 	// Asks reports whether this is an asking installer, whose boot changes nothing: its program on
 	// the node asks before it writes, and gets the disks of the order or a refusal. Only such an
-	// installer can guarantee that Order.Keep survives: see the waiver kept-disks in [Waivers].
+	// installer can guarantee that Order.Keep survives: with others, each kept disk is a [Loss].
 	// The result is constant.
 	//
 	// Status must then report Order, Stage and Fetched. The installation must announce its host
@@ -95,6 +95,11 @@ type Order struct {
 	// asking installer has them. In [CanReturn], all three are empty.
 	UUID        string
 	Erase, Keep []Disk
+	// Mirror is the number of disks, from the start of Erase, on which the new root file system
+	// must be a RAID1, as the old one was. 0 means no mirror. An asking installer that would not
+	// build the mirror must refuse the order in Check with [ErrCannotMirror]. Others always get 0.
+	// Check refuses a Mirror above the number of disks in the same way.
+	Mirror int
 	// KeepsData means that only the system is replaced, and the node's OSDs must survive. An
 	// installer that cannot guarantee that must refuse the order in Check.
 	KeepsData bool
@@ -104,6 +109,10 @@ type Order struct {
 	// such as a pod that another node's drain is moving.
 	Planning bool
 }
+
+// ErrCannotMirror is in the error of [Installer].Check for an order whose Mirror would be ignored.
+// The plan then lists the mirror as a loss.
+var ErrCannotMirror error = lifecycle.Sentinel("the installer does not build a mirror")
 
 // InstallStatus is the state of a node at its [Installer].
 type InstallStatus struct {

@@ -99,7 +99,7 @@ func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobF
 	}
 	d.CheckDriver = func(spec Spec, f JobFacts) error {
 		return cmp.Or(f.unknown, site.checkHasAll(f.facts.selection, spec.Waive), site.checkHasCondition(spec),
-			site.checkNothingMandatoryIsWaived(spec.Waive))
+			site.checkNothingMandatoryIsWaived(spec.allWaivers()))
 	}
 	d.Advise = func(ctx context.Context, s job.Status, spec Spec, f JobFacts) []job.Advice {
 		return f.facts.newBatch(site, s.ID, spec).advise(ctx, s)
@@ -180,6 +180,8 @@ type batch struct {
 	inJob     bool   // the plans are for a job, which may not exist yet
 	isIdle    bool   // no node needed anything when the job was submitted
 
+	onlyListsLosses bool // see planner
+
 	claimant *claimant // in the copy for a host that has got its turn
 }
 
@@ -194,6 +196,7 @@ func (b batch) newPlanner(earlier history) *planner {
 	p := newPlanner(b.site, b.spec)
 	p.selection, p.earlier, p.report = b.selection, earlier, b.report
 	p.facts.Job = b.job
+	p.onlyListsLosses = b.onlyListsLosses
 	p.claimant = cmp.Or(b.claimant, p.claimant)
 	p.uptime = new(gate.Uptime)
 	p.reader.inJob = b.inJob
@@ -205,6 +208,9 @@ func (b batch) newPlanner(earlier history) *planner {
 // planMember builds the plan of one member. The planner has the facts that were read, even after a
 // refusal. earlierRuns lists the job's failed runs on the member.
 func (b batch) planMember(ctx context.Context, m batchMember, earlierRuns []string) (*lifecycle.Plan, *planner, error) {
+	if len(m.Waive) > 0 {
+		b.spec.Waive = mergeMaps(b.spec.Waive, m.Waive)
+	}
 	id := rollout.RunID(b.job, m.Host, earlierRuns...)
 	if b.job == "" {
 		id = b.site.newRunID()
@@ -239,6 +245,9 @@ func (b batch) planNode(ctx context.Context, p *planner, m batchMember, id strin
 	}
 	if p.facts.UpToDate {
 		p.spec.ExpectedDisks = nil
+	}
+	if b.onlyListsLosses {
+		return p.draftPlan(ctx, m.Host, id)
 	}
 	plan, err := p.buildPlan(ctx, m.Host, id)
 	if err == nil {
@@ -433,8 +442,8 @@ func (b batch) isNodeWorkDone(ctx context.Context, m batchMember, earlier histor
 	if op == OpRebuild {
 		state, err := b.site.newPermitLog(node).Read(ctx)
 		isInstalled = m.wasRebuiltByOtherJob(b.job, state) || b.job != "" && state.Newest.Job == b.job
-		hasOwnWishes := b.spec.Backup[host] != "" || len(b.spec.Disks[host]) > 0 ||
-			slices.Contains(b.spec.DestroyOSDs, host)
+		c := b.spec.Consent[host]
+		hasOwnWishes := c.Backup != "" || len(c.Disks) > 0 || c.accepts(LossOSDs)
 		if hasOwnWishes && state.Newest.Job != b.job { // another installation does not fulfill them
 			return false, err
 		}

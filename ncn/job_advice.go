@@ -3,7 +3,6 @@ package ncn
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"strings"
 
@@ -17,7 +16,7 @@ import (
 // maxAdvisedNodes is the number of nodes that are asked for the advice on one job.
 const maxAdvisedNodes = 3
 
-// advise adds to the advice on an ended job: new jobs that repair its nodes, or replace it.
+// advise adds to the advice on an ended job: new jobs that repair its nodes, and consent.
 func (b batch) advise(ctx context.Context, s job.Status) []job.Advice {
 	s.Advice = warnOfRepeatedActions(s)
 	if s.State == lifecycle.StateOpen { // the job repairs its nodes itself
@@ -26,20 +25,20 @@ func (b batch) advise(ctx context.Context, s job.Status) []job.Advice {
 	// A new job of this program would run without the missing actions and checks.
 	hasAll := b.site.checkHasAll(b.selection, b.spec.Waive) == nil
 	var disarms, blockers, problems, repairs []job.Advice
-	overrides := b.adviseRefusedRestarts(ctx, s)
+	overrides := slices.Concat(b.adviseRefusedRestarts(ctx, s), b.adviseRecordedLosses(s))
 	isOvertaken := false
 	for _, n := range b.readStatesOfLeftNodes(ctx, s) {
 		host := s.Hosts[slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.Name == n.Node })]
 		for _, p := range n.Problems {
 			problems = append(problems, job.Advice{Remedy: job.RemedyCheck, Host: n.Node, Reason: p.Description})
-			if b.isBlockedBy(p, s) {
+			if b.isBlockedBy(n.Node, p, s) {
 				blockers = append(blockers, job.Advice{
 					Remedy: job.RemedyContinue, Host: n.Node, Job: p.Job,
 					Reason: "that job has not finished the action " + p.Action + " on " + n.Node,
 				})
 			}
 		}
-		n.Problems = slices.DeleteFunc(n.Problems, func(p Problem) bool { return b.isBlockedBy(p, s) })
+		n.Problems = slices.DeleteFunc(n.Problems, func(p Problem) bool { return b.isBlockedBy(n.Node, p, s) })
 		if needsDisarm := b.spec.Op.Rebuilds() && n.Armed; needsDisarm || n.needsRepair(OpDisarm) {
 			disarms = append(disarms, job.SubmitAdvice(Spec{Op: OpDisarm, Hosts: []string{n.Node}}, n.Node, ""))
 		}
@@ -50,9 +49,10 @@ func (b batch) advise(ctx context.Context, s job.Status) []job.Advice {
 		if !hasAll {
 			continue
 		}
+		var consent Consent
 		var refusal error
 		if host.State == job.HostRefused && b.spec.Op.Erases() {
-			refusal = b.findRefusalOfNextRun(ctx, n.Node)
+			consent, refusal = b.planNextRun(ctx, host)
 		}
 		needsNewJob := errors.Is(refusal, errInstalledByThisJob) || errors.Is(refusal, errInstallFailed)
 		switch erased, isErased := errors.AsType[*erasedMeanwhileError](refusal); {
@@ -62,13 +62,17 @@ func (b batch) advise(ctx context.Context, s job.Status) []job.Advice {
 				overrides = append(overrides, job.Advice{Remedy: job.RemedySkip, Host: n.Node, Reason: erased.Error()})
 			}
 		case host.State == job.HostRefused && b.spec.Op.Rebuilds() && !needsNewJob:
-			overrides = append(overrides, b.adviseDecisions(ctx, s, n, refusal)...)
+			overrides = append(overrides, b.adviseConsent(ctx, s, n, consent, refusal)...)
+		case errors.Is(refusal, errInstallFailed) && b.spec.Op.Rebuilds():
+			again := job.SubmitAdvice(
+				b.specForNode(n),
+				n.Node,
+				"erases the failed installation; correct its cause first",
+			)
+			repairs = slices.Concat(repairs, []job.Advice{again}, b.adviseRollback(n))
 		default:
 			repairs = slices.Concat(repairs, b.adviseRollback(n), b.adviseRepairs(ctx, n, host))
 		}
-	}
-	if hasAll && len(blockers) == 0 && !isOvertaken {
-		repairs = append(repairs, b.adviseNewJob(s)...)
 	}
 	isLeftToOtherJobs := b.spec.Op.isOneOf(OpUncordon, OpRelease) && len(blockers) == len(s.Hosts)
 	if isLeftToOtherJobs || isOvertaken {
@@ -102,9 +106,9 @@ func warnOfRepeatedActions(s job.Status) []job.Advice {
 
 // isBlockedBy reports whether the problem is another job's unfinished action, which this job
 // neither has nor waives.
-func (b batch) isBlockedBy(p Problem, s job.Status) bool {
+func (b batch) isBlockedBy(node string, p Problem, s job.Status) bool {
 	return p.Job != "" && p.Action != "" && p.Job != s.ID && indexByName(b.selection.Actions, p.Action) < 0 &&
-		!b.spec.Waive.hasWaiver(p.Action)
+		!b.spec.waiversOf(node).hasWaiver(p.Action)
 }
 
 // readStatesOfLeftNodes asks the first nodes that the job may have left out of service, or
@@ -140,7 +144,7 @@ func (b batch) readStatesOfLeftNodes(ctx context.Context, s job.Status) []NodeSt
 	}
 	return slices.DeleteFunc(states, func(n NodeState) bool {
 		isBlocked := slices.Contains(suspects, n.Node) &&
-			slices.ContainsFunc(n.Problems, func(p Problem) bool { return p.Force || b.isBlockedBy(p, s) })
+			slices.ContainsFunc(n.Problems, func(p Problem) bool { return p.Force || b.isBlockedBy(n.Node, p, s) })
 		return n.LastRunState == lifecycle.StateOpen || !isBlocked && !slices.Contains(hosts, n.Node)
 	})
 }
@@ -165,7 +169,8 @@ func (b batch) adviseRepairs(ctx context.Context, n NodeState, host job.HostStat
 		}
 		reason := ""
 		if p.Unreachable {
-			spec.Unreachable, reason = spec.Hosts, lossReason
+			spec.setConsent(Consent{Unreachable: true})
+			reason = lossReason
 		}
 		if p.Force {
 			all = append(all, adviseForcedRelease(n.Node))
@@ -238,10 +243,10 @@ const (
 	consoleReason = "check that on its console first"
 )
 
-// needsForcedPowerOn reports whether a plain power-on would be refused with an [OSDRiskError].
+// needsForcedPowerOn reports whether a plain power-on would be refused with [ErrBootRisksOSDs].
 func (b batch) needsForcedPowerOn(ctx context.Context, node string, role lifecycle.Role) bool {
 	spec := Spec{Op: OpPowerOn, Hosts: []string{node}, Role: role}
-	return role == lifecycle.Storage && errors.As(b.findRefusal(ctx, spec), new(*OSDRiskError))
+	return role == lifecycle.Storage && errors.Is(b.findRefusal(ctx, spec), ErrBootRisksOSDs)
 }
 
 func adviseForcedPowerOn(node string) job.Advice {
@@ -276,102 +281,10 @@ func (b batch) adviseRollback(n NodeState) []job.Advice {
 	spec := b.specForRepair(OpRollback, n)
 	reason := "or return to the earlier image"
 	if slices.ContainsFunc(n.Problems, func(p Problem) bool { return p.Unreachable }) {
-		spec.Unreachable = spec.Hosts
+		spec.setConsent(Consent{Unreachable: true})
 		reason += "; " + lossReason
 	}
 	return []job.Advice{job.SubmitAdvice(spec, n.Node, reason)}
-}
-
-// adviseDecisions answers the refusal of a rebuild that needs a person's decision.
-func (b batch) adviseDecisions(ctx context.Context, s job.Status, n NodeState, refusal error) (all []job.Advice) {
-	node := n.Node
-	advise := func(spec Spec, reason string) job.Advice {
-		if s.State == lifecycle.StateDone { // within its failure budget, so it cannot be continued
-			own, decided := b.specForNode(n), spec.withDecisionsFor(node)
-			own.Unreachable, own.DestroyOSDs, own.Backup = decided.Unreachable, decided.DestroyOSDs, decided.Backup
-			own.Disks = decided.Disks
-			own.Waive = decided.Waive
-			return job.SubmitAdvice(own, node, reason)
-		}
-		advice := job.SubmitAdvice(spec, node, reason)
-		advice.Remedy = job.RemedyUpdate
-		return advice
-	}
-	if s.State == lifecycle.StateDone && b.hasEntryOnlyForUpgrades(n.Role) { // a rebuild would drop it
-		return nil
-	}
-	spec := b.spec.WithoutConsent()
-	if silent, ok := errors.AsType[*UnreachableError](refusal); ok {
-		switch {
-		case silent.MayBeInstalled:
-			all = append(all, job.Advice{
-				Remedy: job.RemedyCheck,
-				Host:   node,
-				Reason: "if its console shows a boot under way, wait, then continue",
-			})
-		case silent.Alive:
-			return []job.Advice{
-				{Remedy: job.RemedyCheck, Host: node, Reason: "the node seems to be alive; repair the access to it"},
-			}
-		case n.BMC == "":
-			all = append(all, job.Advice{
-				Remedy: job.RemedyCheck,
-				Host:   node,
-				Reason: "restart it by hand first: a node that answers loses nothing",
-			})
-		case n.Power == power.On: // as an outlet stays after a halt
-			all = append(all, job.Advice{
-				Remedy: job.RemedyCheck,
-				Host:   node,
-				Reason: "its power is on; if its console shows that it has halted or hangs, restart it first " +
-					"(operation power-cycle, with force): a node that answers loses nothing",
-			})
-		case b.needsForcedPowerOn(ctx, node, n.Role):
-			all = append(all, adviseForcedPowerOn(node))
-		default:
-			all = append(all, job.SubmitAdvice(Spec{Op: OpPowerOn, Hosts: []string{node}, Role: n.Role}, node,
-				"try this first: a node that answers loses nothing"))
-		}
-		spec.Unreachable = []string{node}
-		return append(all, advise(spec, lossReason))
-	}
-	if slices.Contains(b.spec.Unreachable, node) { // that consent still holds, or was not needed
-		spec.Unreachable = []string{node}
-	}
-	if risk, ok := errors.AsType[*OSDRiskError](refusal); ok {
-		spec.DestroyOSDs = append(slices.Clone(spec.DestroyOSDs), node)
-		if risk.Destroyed {
-			return []job.Advice{advise(spec, "removes the destroyed OSDs from Ceph")}
-		}
-		spec.Unreachable = []string{node}
-		return []job.Advice{adviseForcedPowerOn(node), advise(spec, "destroys its OSDs, once Ceph can spare them")}
-	}
-	if choice, ok := errors.AsType[*DiskChoiceError](refusal); ok {
-		disks := map[string][]string{}
-		maps.Copy(disks, spec.Disks)
-		disks[node] = []string{"ID"} // is refused, so that a person has to choose
-		spec.Disks = disks
-		reason := "replace ID; each named disk loses all data"
-		if len(choice.Candidates) > 0 {
-			reason += "; candidates: " + strings.Join(choice.Candidates, ", ")
-		}
-		return []job.Advice{advise(spec, reason)}
-	}
-	if errors.Is(refusal, ErrDisksNotEnforced) {
-		spec.Waive = mergeMaps(spec.Waive, map[string]string{waiveKeptDisks: "REASON"})
-		return []job.Advice{advise(spec, "only if the installer spares the other disks, or their data may be lost")}
-	}
-	if choice, ok := errors.AsType[*BackupChoiceError](refusal); ok {
-		for _, from := range choice.Candidates[:min(len(choice.Candidates), 2)] {
-			spec.Backup = mergeMaps(spec.Backup, map[string]string{node: from})
-			loss := ""
-			if from == NoFiles {
-				loss = "the node gets none of its files back"
-			}
-			all = append(all, advise(spec, loss))
-		}
-	}
-	return all
 }
 
 func (b batch) hasEntryOnlyForUpgrades(role lifecycle.Role) bool {
@@ -379,21 +292,6 @@ func (b batch) hasEntryOnlyForUpgrades(role lifecycle.Role) bool {
 		isOfNode := entry.fitsRole(role) && !entry.Phase.isOfJob()
 		return b.spec.Op == OpUpgrade && isOfNode && !b.site.fitsOp(entry.Name, OpRebuild)
 	})
-}
-
-// findRefusalOfNextRun returns the error with which the continued job would refuse a node now.
-// The node is planned again, because the recorded refusal may be out of date.
-func (b batch) findRefusalOfNextRun(ctx context.Context, node string) error {
-	if isNil(b.site.Journal) {
-		return nil
-	}
-	status, err := job.New(b.site.Journal).Get(ctx, b.job)
-	for _, h := range status.Hosts {
-		if at := slices.Index(hostsOf(b.members), node); h.Name == node && at >= 0 {
-			_, _, err = b.planMember(ctx, b.members[at], append(slices.Clone(h.EarlierRuns), h.Run))
-		}
-	}
-	return err
 }
 
 // findRefusal returns the error with which the spec of one node would be refused now.
@@ -406,42 +304,14 @@ func (b batch) findRefusal(ctx context.Context, spec Spec) error {
 	return other.forecastNode(ctx, other.nodes()[0]).Err
 }
 
-// adviseNewJob offers a job for the remaining nodes, once continuing cannot help: the job is done,
-// or a node has failed twice.
-func (b batch) adviseNewJob(s job.Status) []job.Advice {
-	var hosts []string
-	var roles []lifecycle.Role
-	isStuck := false
-	for _, m := range b.nodes() {
-		at := slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.Name == m.Host })
-		h := s.Hosts[at]
-		if h.State.IsFailure() && (h.Attempts > 1 || s.State == lifecycle.StateDone) {
-			isStuck = true
-		}
-		// An upgrade refuses an unused image, and only validates the nodes that are done.
-		isFinished := h.State == job.HostDone && b.spec.Op != OpUpgrade
-		if !isFinished && h.State != job.HostSkipped {
-			hosts = append(hosts, m.Host)
-			roles = append(roles, m.Role)
-		}
-	}
-	if !isStuck {
-		return nil
-	}
-	spec := b.spec.WithoutConsent().withOnlyHosts(hosts...)
-	keep := func(entry selected) bool { return slices.ContainsFunc(roles, entry.fitsRole) }
-	spec.Actions = keepUses(spec.Actions, b.selection.Actions, keep)
-	spec.Checks = keepUses(spec.Checks, b.selection.Checks, keep)
-	return []job.Advice{job.SubmitAdvice(spec, "", "or plan anew")}
-}
-
-// specForNode returns the job's rebuild, upgrade or rollback for one node.
+// specForNode returns the job's rebuild, upgrade or rollback for one node, without consent.
 func (b batch) specForNode(n NodeState) Spec {
-	spec := b.spec.WithoutConsent().narrowToNode(lifecycle.Node{Name: n.Node, Role: n.Role})
+	spec := b.spec.narrowToNode(lifecycle.Node{Name: n.Node, Role: n.Role})
 	if b.spec.Op == OpRollback {
 		spec.Op = OpRollback
 	}
 	spec.ExpectedDisks = nil
+	spec.Consent = nil
 	own := b.specForRepair(spec.Op, n)
 	spec.Actions, spec.Checks, spec.Drain = own.Actions, own.Checks, own.Drain
 	return spec
@@ -459,7 +329,7 @@ func (b batch) specForRepair(op Op, n NodeState) Spec {
 		Checks:  keepUses(b.spec.Checks, b.selection.Checks, keep),
 	}
 	if op.UsesField("waive") {
-		spec.Waive = b.spec.Waive
+		spec.Waive = b.spec.waiversOf(n.Node)
 	}
 	if op.UsesField("validate") {
 		spec.Validate = b.spec.Validate

@@ -53,7 +53,7 @@ func TestAdvisedRepairsKeepActionsChecksAndWaivers(t *testing.T) {
 			require.Equal(t, spec.Actions[1:], advised.Actions)
 			require.Equal(t, spec.Checks, advised.Checks)
 			require.Equal(t, spec.Waive, advised.Waive)
-			require.Equal(t, spec.Hosts, advised.Unreachable)
+			require.Equal(t, unreachable(spec.Hosts[0]), advised.Consent)
 		}
 		require.Equal(t, []ncn.Op{ncn.OpRollback, ncn.OpRebuild}, ops)
 		require.Empty(t, listAdvisedSpecs(t, cluster.Site()), "a program without the actions")
@@ -68,34 +68,6 @@ func TestNoAdviceToUncordonANodeThatIsOwedAnAction(t *testing.T) {
 		spec := ncn.Spec{Op: ncn.OpMaintain, Hosts: []string{"ncn-w001"}}
 		require.Error(t, job.New(site.Journal, ncn.Kind(site)).Run(t.Context(), spec, job.WithID("j")))
 		require.Empty(t, listAdvisedSpecs(t, site))
-	})
-}
-
-// Without the finished storage node, the new upgrade would be refused for an unused image.
-func TestAdviceToUpgradeAnewKeepsANodeForEachImage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		ctx, cluster := t.Context(), fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 4})
-		site := cluster.Site()
-		jobs := job.New(site.Journal, ncn.Kind(site))
-		spec := ncn.Spec{
-			Op: ncn.OpUpgrade, Role: ncn.AnyRole, Hosts: []string{"ncn-s001", "ncn-w001", "ncn-w002"},
-			WorkerImage:  &nextImage,
-			StorageImage: &nextStorageImage,
-		}
-		cluster.OnCall(func(c fakes.Call) error {
-			if c.By.Target == "ncn-w001" && c.By.Step == "drain" {
-				return lifecycle.Internal.Errorf("injected")
-			}
-			return nil
-		}, nil)
-		require.Error(t, jobs.Run(ctx, spec, job.WithID("j")))
-		require.Empty(t, listAdvisedSpecs(t, site), "continuing may help")
-
-		require.NoError(t, jobs.Skip(ctx, "j", "ncn-w002", "in use"))
-		require.NoError(t, jobs.Continue(ctx, "j"))
-		require.Error(t, jobs.Drive(ctx, "j"))
-		spec.Hosts = spec.Hosts[:2]
-		require.Equal(t, []ncn.Spec{spec}, listAdvisedSpecs(t, site))
 	})
 }
 

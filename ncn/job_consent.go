@@ -1,25 +1,45 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
+	"maps"
 	"reflect"
 	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 )
 
-// This file records consent with a job, and takes new consent for a continued job. read_consent.go
+// This file records consent with a job, and takes new consent for a continued job. facts_consent.go
 // tells whether consent still holds.
+
+// recordBackupStore records the store of a new job, and the newest permit of each of its nodes.
+func (b *batch) recordBackupStore(ctx context.Context) (err error) {
+	if !b.spec.Op.needsBackupStore() {
+		return nil
+	}
+	if b.store, err = b.site.checkBackupStore(ctx, b.store); err != nil || !b.spec.Op.Erases() {
+		return err
+	}
+	serials, err := permit.NewestSerials(ctx, b.site.Backups)
+	for i, m := range b.members {
+		b.members[i].SerialAtConsent = serials[m.Host]
+		b.members[i].SerialAtChoice = serials[m.Host]
+	}
+	return err
+}
 
 // recordSilentNodes looks at the nodes that the spec calls unreachable. Consent for a dead node
 // must not cover a node that is repaired later, and then only refuses a login.
 func (b *batch) recordSilentNodes(ctx context.Context) (err error) {
 	for i, m := range b.members {
-		if !slices.Contains(b.spec.Unreachable, m.Host) {
+		if !b.spec.Consent[m.Host].Unreachable {
 			continue
 		}
 		p := newPlanner(b.site, b.spec)
@@ -28,6 +48,9 @@ func (b *batch) recordSilentNodes(ctx context.Context) (err error) {
 		}
 		basis := &b.members[i].consentBasis
 		if basis.LastFetch, err = b.site.readLastFetch(ctx, m.Host); err != nil {
+			return err
+		}
+		if basis.Service, err = b.site.readServiceMark(ctx, p.facts.Node); err != nil {
 			return err
 		}
 		if basis.LastFetch == boot.FetchUnknown || isNil(b.site.Platform.Boot) {
@@ -41,6 +64,87 @@ func (b *batch) recordSilentNodes(ctx context.Context) (err error) {
 	return ctx.Err()
 }
 
+// recordAcceptedLosses lists the losses of each node for which some are being accepted, and
+// refuses the acceptance of any other. hosts are those of a job that has begun.
+func (b batch) recordAcceptedLosses(ctx context.Context, hosts []job.HostStatus) error {
+	ctx = jobscope.NewPreview(ctx)
+	b.inJob = true
+	b.onlyListsLosses = true
+	type result struct {
+		accepted map[string]acceptance
+		err      error
+	}
+	results := mapParallel(b.members, func(m batchMember) (r result) {
+		r.err = guard.Call("the planning", func() (err error) {
+			r.accepted, err = b.listAcceptedLosses(ctx, m, runsOf(findHost(hosts, m.Host)))
+			return err
+		})
+		return r
+	})
+	for i, r := range results {
+		if r.err != nil {
+			return lifecycle.Wrap(r.err, b.members[i].Host)
+		}
+		b.members[i].Accepted = r.accepted
+	}
+	return nil
+}
+
+// listAcceptedLosses returns the member's acceptances, with the new ones. A refusal that follows
+// the listing is left to the node's turn.
+func (b batch) listAcceptedLosses(ctx context.Context, m batchMember, runs []string) (map[string]acceptance, error) {
+	ids := m.newAcceptances(b.spec.Consent[m.Host])
+	if len(ids) == 0 {
+		return m.Accepted, nil
+	}
+	_, p, refusal := b.planMember(ctx, m, b.withoutUnbegunRun(ctx, runs))
+	f := p.facts
+	all := map[string]acceptance{}
+	maps.Copy(all, m.Accepted)
+	for _, id := range ids {
+		switch at := indexOfLoss(f.Losses, id); {
+		case at >= 0:
+			all[id] = acceptance{
+				Serial: p.reader.permit.Serial, Parts: f.Losses[at].Parts, WasSilent: f.Unreachable, Service: f.Service,
+			}
+		case f.UpToDate || f.NotNeeded:
+			all[id] = acceptance{WasIdle: true}
+		default:
+			return nil, cmp.Or(refusal, errUnlistedLoss(id, f.Losses))
+		}
+	}
+	return all, nil
+}
+
+// findHost returns the zero status for an unknown host.
+func findHost(hosts []job.HostStatus, name string) job.HostStatus {
+	if at := slices.IndexFunc(hosts, func(h job.HostStatus) bool { return h.Name == name }); at >= 0 {
+		return hosts[at]
+	}
+	return job.HostStatus{}
+}
+
+// runsOf returns the runs that the host's next run would follow.
+func runsOf(h job.HostStatus) []string {
+	if h.Run == "" {
+		return h.EarlierRuns
+	}
+	return append(slices.Clone(h.EarlierRuns), h.Run)
+}
+
+// withoutUnbegunRun drops the last run if its planning was refused. The scheduler tries that run
+// again, and does not replace it. planMember reports a journal that cannot be read.
+func (b batch) withoutUnbegunRun(ctx context.Context, runs []string) []string {
+	last := len(runs) - 1
+	if last < 0 {
+		return runs
+	}
+	if begun, err := b.site.loadRuns(ctx, runs[last]); err == nil && len(begun) == 0 {
+		return runs[:last]
+	}
+	return runs
+}
+
 // updateConsent is the [job.Definition].Update of a Spec. The job keeps its nodes, their order, and
 // its actions and checks.
 func updateConsent(ctx context.Context, site *Site, old job.Status, spec *Spec, facts jobFacts) (jobFacts, error) {
@@ -52,55 +156,96 @@ func updateConsent(ctx context.Context, site *Site, old job.Status, spec *Spec, 
 	if err != nil {
 		return facts, err
 	}
-	*spec = now.spec
-	if !reflect.DeepEqual(was.withoutDecisions(), spec.withoutDecisions()) {
-		return facts, lifecycle.Invalid.Errorf("only unreachable, backup, disks, destroyOSDs and waive of job %s "+
-			"can be changed; submit a new job", old.ID)
+	if !reflect.DeepEqual(was.withoutDecisions(), now.spec.withoutDecisions()) {
+		return facts, lifecycle.Invalid.Errorf("only consent and waive of job %s can be changed; submit a new job",
+			old.ID)
 	}
+	b := facts.newBatch(site, old.ID, now.spec) // shares the members with facts
+	addsWaivers := b.limitNewWaivers(was, old.Hosts)
 	for _, m := range now.nodes() {
-		at := slices.Index(hostsOf(facts.Members), m.Host)
+		at := slices.Index(hostsOf(b.members), m.Host)
 		if at < 0 {
 			continue
 		}
-		basis := &facts.Members[at].consentBasis
-		if choice := spec.Backup[m.Host]; choice != "" && choice != was.WithoutConsent().Backup[m.Host] {
-			basis.SerialAtChoice = m.SerialAtChoice
-			basis.ChoseForSilentNode = m.ChoseForSilentNode
+		earlier, host := was.Consent[m.Host], findHost(old.Hosts, m.Host)
+		if isUnfinished(host) && !addsWaivers { // else the caller may only have copied the spec
+			earlier = earlier.withoutRenewable()
 		}
-		if slices.Contains(spec.DestroyOSDs, m.Host) && !slices.Contains(was.DestroyOSDs, m.Host) {
-			basis.SerialAtOSDs = m.SerialAtOSDs
-			basis.HasLaterConsent = true
-		}
-		if !slices.Equal(spec.Disks[m.Host], was.Disks[m.Host]) {
-			basis.HasLaterConsent = true
-		}
-		if !slices.Contains(spec.Unreachable, m.Host) {
-			continue
-		}
-		basis.SerialAtConsent = m.SerialAtConsent
-		basis.LastFetch = m.LastFetch
-		basis.ConsentAt = m.ConsentAt
-		basis.WasAlive = m.WasAlive
-		basis.HasLaterConsent = true
-		if basis.RunsBeforeConsent, err = site.listRunsOfJob(ctx, old.ID, m.Host); err != nil {
-			return facts, err
-		}
+		m.RunsBeforeConsent = runsOf(host)
+		b.members[at].renew(earlier, b.spec.Consent[m.Host], m.consentBasis)
 	}
-	return facts, nil
+	*spec = b.spec
+	return facts, b.recordAcceptedLosses(ctx, old.Hosts)
 }
 
-// recordBackupStore records the store of a new job, and the newest permit of each of its nodes.
-func (b *batch) recordBackupStore(ctx context.Context) (err error) {
-	if !b.spec.Op.needsBackupStore() {
-		return nil
+// isUnfinished reports whether the job has tried the host, and has not finished it.
+func isUnfinished(h job.HostStatus) bool {
+	return h.State != job.HostDone && (h.Attempts > 0 || h.State.IsFailure())
+}
+
+// renew takes the present basis for each decision that differs from the earlier consent.
+func (b *consentBasis) renew(earlier, given Consent, present consentBasis) {
+	if given.Backup != "" && given.Backup != earlier.Backup {
+		b.SerialAtChoice = present.SerialAtChoice
+		b.ChoseForSilentNode = present.ChoseForSilentNode
 	}
-	if b.store, err = b.site.checkBackupStore(ctx, b.store); err != nil || !b.spec.Op.Erases() {
-		return err
+	maps.DeleteFunc(b.Accepted, func(id string, _ acceptance) bool { return given.Accept[id] != earlier.Accept[id] })
+	if slices.Contains(b.newAcceptances(given), LossOSDs) || !slices.Equal(given.Disks, earlier.Disks) {
+		b.HasLaterConsent = true
 	}
-	serials, err := permit.NewestSerials(ctx, b.site.Backups)
+	if given.Unreachable && !earlier.Unreachable {
+		b.unreachableBasis = present.unreachableBasis
+		b.HasLaterConsent = true
+	}
+}
+
+// limitNewWaivers moves the waivers that an update adds to the hosts whose failure they answer, and
+// reports whether there are any. A waiver stays with the whole job if this program lacks its
+// subject, or if no host has begun.
+func (b *batch) limitNewWaivers(was Spec, hosts []job.HostStatus) bool {
+	answered := listAnsweredHosts(hosts)
+	given, added := b.spec.Waive, Waivers{}
+	b.spec.Waive = maps.Clone(given)
+	for name, reason := range given {
+		others := maps.Clone(given)
+		delete(others, name)
+		isLacking := b.site.checkHasAll(b.selection, others) != nil
+		if !was.Waive.hasWaiver(name) && !isLacking && len(answered) > 0 {
+			added[name] = reason
+			delete(b.spec.Waive, name)
+		}
+	}
 	for i, m := range b.members {
-		serial := serials[m.Host]
-		b.members[i].consentBasis = consentBasis{SerialAtConsent: serial, SerialAtChoice: serial, SerialAtOSDs: serial}
+		if findHost(hosts, m.Host).State == job.HostDone { // for the checks after its wave
+			b.spec.addConsent(m.Host, Consent{Waive: was.Consent[m.Host].Waive})
+		}
+		switch {
+		case len(added) == 0 || !slices.Contains(answered, m.Host):
+		case m.isNode():
+			b.spec.addConsent(m.Host, Consent{Waive: added})
+		default:
+			b.members[i].Waive = mergeMaps(m.Waive, added)
+		}
 	}
-	return err
+	return len(added) > 0
+}
+
+// listAnsweredHosts returns the hosts that have failed. Without any, the job has halted at the
+// checks of the hosts that are done, or was canceled.
+func listAnsweredHosts(hosts []job.HostStatus) []string {
+	var failed, skipped, done []string
+	for _, h := range hosts {
+		switch {
+		case h.State == job.HostDone:
+			done = append(done, h.Name)
+		case isUnfinished(h) && h.State == job.HostSkipped:
+			skipped = append(skipped, h.Name)
+		case isUnfinished(h):
+			failed = append(failed, h.Name)
+		}
+	}
+	if len(failed) > 0 {
+		return failed
+	}
+	return append(done, skipped...)
 }

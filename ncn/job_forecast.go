@@ -25,6 +25,8 @@ type NodeForecast struct {
 	ErasesAtBoot []Disk `json:"erasesAtBoot,omitempty"` // the system's disks, and those of destroyed OSDs
 	KeptDisks    []Disk `json:"keeps,omitempty"`        // the disks of OSDs and other data
 	OSDs         []int  `json:"osds,omitempty"`         // IDs of the OSDs that are destroyed
+	// Losses are all that the node would lose. Each needs consent: see [Forecast.AcceptLosses].
+	Losses []Loss `json:"losses,omitempty"`
 	// DisksNotEnforced reports that the site's installer chooses the disks itself, so that
 	// ErasesAtBoot and KeptDisks are only expectations. See [Installer].Asks.
 	DisksNotEnforced bool `json:"disksNotEnforced,omitempty"`
@@ -52,7 +54,7 @@ type NodeForecast struct {
 	// Unreachable reports that the node does not answer, so its disks cannot be listed. Unless
 	// ErasesAtBoot names some, all of them may be erased.
 	Unreachable bool `json:"unreachable,omitempty"`
-	// Alive reports that an unreachable node seems to work: see [UnreachableError].
+	// Alive reports that an unreachable node seems to work: see [Silence].
 	Alive bool `json:"alive,omitempty"`
 	// Backup is the existing backup that the plan restores. It is empty if the plan restores a new
 	// backup. See [FromBackup].
@@ -89,6 +91,7 @@ func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
 		Erases:         exportDisks(facts.WipeTargets),
 		ErasesAtBoot:   exportDisks(facts.disksErasedAtBoot()),
 		KeptDisks:      exportDisks(facts.disksKept()),
+		Losses:         exportLosses(facts.Losses),
 		UpToDate:       facts.UpToDate,
 		Drains:         drains,
 		Idle:           facts.Idle || facts.NotNeeded,
@@ -102,7 +105,7 @@ func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
 		}
 	}
 	for _, c := range facts.allChecks() {
-		if !b.spec.Waive.hasWaiver(c.Name) && !slices.Contains(f.Checks, c.Name) {
+		if !b.spec.waiversOf(m.Host).hasWaiver(c.Name) && !slices.Contains(f.Checks, c.Name) {
 			f.Checks = append(f.Checks, c.Name)
 		}
 	}

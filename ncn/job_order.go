@@ -36,6 +36,9 @@ func policyWithUpgradeOrder(p rollout.Policy) rollout.Policy {
 
 // orderUpgradeHosts returns the hosts of an upgrade in their order.
 func orderUpgradeHosts(site *Site, spec Spec, nodes []lifecycle.Node) ([]batchMember, error) {
+	if isNil(site.Platform.Boot) && cmp.Or(spec.Image, spec.WorkerImage, spec.StorageImage) == nil {
+		return nil, lifecycle.Invalid.Errorf("the upgrade has no image: give one (image), or use the operation rebuild")
+	}
 	if err := spec.checkImagesCoverRoles(nodes); err != nil {
 		return nil, err
 	}

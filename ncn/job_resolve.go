@@ -26,6 +26,9 @@ func resolveJob(ctx context.Context, site *Site, spec Spec) (batch, error) {
 		err = site.checkNoActiveRun(ctx, b.spec.Hosts)
 	}
 	if err == nil {
+		err = b.recordAcceptedLosses(ctx, nil)
+	}
+	if err == nil {
 		b.members, b.isIdle = b.withoutIdleNodes(jobscope.NewPreview(ctx))
 	}
 	return b, err
@@ -143,23 +146,19 @@ func withInventoryNames(spec Spec, nodes []lifecycle.Node) (Spec, error) {
 	if len(spec.ExpectedDisks) != len(expected) {
 		return spec, lifecycle.Invalid.Errorf("expectedDisks names a node that is not in hosts, or names a node twice")
 	}
-	nameOf := func(host string) string {
-		if i := max(slices.Index(given, host), slices.Index(spec.Hosts, host)); i >= 0 {
-			return spec.Hosts[i]
+	consent := spec.Consent
+	spec.Consent = nil
+	for _, host := range slices.Sorted(maps.Keys(consent)) {
+		at := max(slices.Index(given, host), slices.Index(spec.Hosts, host))
+		if at < 0 {
+			return spec, lifecycle.Invalid.Errorf("consent names %.100q, which is not in hosts; correct the name", host)
 		}
-		return ""
-	}
-	for _, host := range spec.hostsWithDecisions() {
-		if nameOf(host) == "" {
-			return spec, lifecycle.Invalid.Errorf(
-				"unreachable, disks, destroyOSDs or backup names %.100q, which is not in hosts; correct the name", host)
+		if _, isNamed := spec.Consent[spec.Hosts[at]]; isNamed {
+			return spec, lifecycle.Invalid.Errorf("consent names %s twice; name it once", spec.Hosts[at])
 		}
+		spec.addConsent(spec.Hosts[at], consent[host])
 	}
-	renamed := spec.withDecisionsRenamed(nameOf)
-	if len(renamed.Backup) != len(spec.Backup) || len(renamed.Disks) != len(spec.Disks) {
-		return spec, lifecycle.Invalid.Errorf("backup or disks names a node twice; name it once")
-	}
-	return renamed, nil
+	return spec, nil
 }
 
 // checkNodeFitsJob refuses a node. isOrdered means that the job takes its masters one at a time.
@@ -310,10 +309,10 @@ func (b batch) liftLimitsIfIdle(r *rollout.Rollout) {
 
 // checkWaivedNames refuses a waiver that names nothing waivable.
 func (b batch) checkWaivedNames(ctx context.Context) error {
-	if err := b.site.checkNothingMandatoryIsWaived(b.spec.Waive); err != nil {
+	if err := b.site.checkNothingMandatoryIsWaived(b.spec.allWaivers()); err != nil {
 		return err
 	}
-	for _, name := range slices.Sorted(maps.Keys(b.spec.Waive)) {
+	for _, name := range slices.Sorted(maps.Keys(b.spec.allWaivers())) {
 		title, isTest := strings.CutPrefix(name, waiveTest)
 		if isTest && title != "" || slices.Contains(b.site.listWaivers(), name) {
 			continue

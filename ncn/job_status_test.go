@@ -50,12 +50,12 @@ func TestRefusalKeepsItsTypeWhoeverDrives(t *testing.T) {
 		spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{"worker1"}}
 		dryRun, err := jobs.DryRun(ctx, spec)
 		require.NoError(t, err)
-		var want *ncn.UnreachableError
+		var want *ncn.ConsentError
 		require.ErrorAs(t, jobs.Run(ctx, spec, job.WithID("j")), &want)
 		status, err := job.New(site.Journal).Get(ctx, "j")
 		require.NoError(t, err)
 		for _, err := range []error{dryRun.Err(), status.Err(), jobs.Drive(ctx, "j")} {
-			var got *ncn.UnreachableError
+			var got *ncn.ConsentError
 			require.ErrorAs(t, err, &got)
 			require.Equal(t, "worker1", got.Node)
 			require.EqualError(t, got, want.Error())
@@ -69,10 +69,12 @@ func TestErrorsSurviveTheJournal(t *testing.T) {
 	}
 	now, pod := time.Now(), kube.PodRef{Namespace: "shop", Name: "db-0"}
 	for _, want := range []error{
-		&ncn.UnreachableError{Node: "w1", Alive: true, Err: lifecycle.Denied.Errorf("unknown key")},
-		&ncn.OSDRiskError{Node: "s1", Destroyed: true},
-		&ncn.DiskChoiceError{Node: "w1", Reason: "two roots", Candidates: []string{"wwn-1"}},
-		&ncn.BackupChoiceError{Node: "w1", Reason: "two backups", Candidates: []string{"a", "b"}},
+		&ncn.ConsentError{Node: "w1", Unreachable: &ncn.Silence{Alive: true}, Err: lifecycle.Denied.Errorf("unknown key")},
+		&ncn.ConsentError{
+			Node: "w1", Losses: []ncn.Loss{{ID: "mirror", Description: "one disk"}}, Expired: []string{"mirror"},
+			Disks:  &ncn.Choice{Reason: "two roots", Candidates: []string{"wwn-1"}},
+			Backup: &ncn.Choice{Reason: "two backups", Candidates: []string{"a", "b"}},
+		},
 		&ncn.SelfTargetError{Node: "m1"},
 		&ncn.ValidationError{RetriedFor: time.Minute, Report: &ncn.Report{Suites: []ncn.Suite{
 			{Name: "a", Tests: []ncn.Test{{Title: "clock"}}}, {Name: "b", Err: errors.New("mute"), Problem: "mute"},
@@ -88,7 +90,7 @@ func TestErrorsSurviveTheJournal(t *testing.T) {
 		require.ErrorAs(t, restore(lifecycle.Wrap(want, "w1")), got.Interface())
 		require.EqualError(t, got.Elem().Interface().(error), want.Error())
 	}
-	for _, want := range []error{ncn.ErrDisksNotEnforced, ncn.ErrNewBackupStore, ncn.ErrPodsCannotMove} {
+	for _, want := range []error{ncn.ErrBootRisksOSDs, ncn.ErrNewBackupStore, ncn.ErrPodsCannotMove} {
 		require.ErrorIs(t, restore(want), want)
 	}
 }

@@ -154,7 +154,7 @@ func TestKillEnumerationOfAStorageNode(t *testing.T) {
 // The same holds when the OSDs are destroyed: their data are on other nodes by then.
 func TestKillEnumerationOfDestroyedOSDs(t *testing.T) {
 	testEveryKillPoint(t, 26, fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 4}, "ncn-s001", ncn.Storage,
-		ncn.DestroyOSDs())
+		destroyOSDs())
 }
 
 // The same holds at a site without CSM, whose installer and kubeadm go on while no driver runs.
@@ -165,11 +165,15 @@ func TestKillEnumerationOfAStockSite(t *testing.T) {
 		"build flag": {hasBuildFlag: true},
 	} {
 		site.Stock, site.Masters, site.Workers = true, 3, 2
-		var opts []ncn.Option
-		if site.hasBuildFlag {
-			opts = []ncn.Option{waiveKeptDisks()}
-		}
 		for _, role := range []lifecycle.Role{ncn.Worker, ncn.Master} {
+			var opts []ncn.Option
+			switch {
+			case site.hasBuildFlag:
+				twin := fakes.New(site.Layout).Machine(string(role) + "1")
+				opts = append(opts, ncn.Accept(dataDiskOf(twin), testReason))
+			case site.NoBMC && role == ncn.Master:
+				opts = append(opts, ncn.Accept("restart", testReason))
+			}
 			t.Run(fmt.Sprint(name, ", ", role), func(t *testing.T) {
 				t.Parallel()
 				site.testEveryKillPoint(t, 22, string(role)+"1", role, opts...)

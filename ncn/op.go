@@ -42,22 +42,22 @@ type opInfo struct {
 }
 
 func opTable() []opInfo {
-	const rollback = "paths backup unreachable destroyOSDs drain docs validate bootTimeoutSeconds expectedDisks " +
+	const rollback = "paths backup unreachable accept drain docs validate bootTimeoutSeconds expectedDisks " +
 		"configuration disks"
 	const rebuild = rollback + " image globalData"
 	const prove = "validate bootTimeoutSeconds"
 	return []opInfo{
 		{OpRebuild, "back up, erase and reinstall nodes, and return them to service", rebuild},
-		{OpReboot, "drain and restart nodes, and return them to service", "drain if " + prove},
+		{OpReboot, "drain and restart nodes, and return them to service", "accept drain if " + prove},
 		{OpUpgrade, "rebuild nodes of all roles with new images, in a safe order",
 			rebuild + " workerImage storageImage storageConfiguration"},
 		{OpRollback, "rebuild nodes with the images that they ran before", rollback},
 		{OpMaintain, "take nodes out of service, run actions, and return them", "drain if " + prove},
 		{OpBackup, "copy the irreplaceable files of nodes to the backup store", "paths"},
-		{OpRestore, "put the files of a backup back", "backup"},
+		{OpRestore, "put the files of a backup back", "accept backup"},
 		{
 			OpWipe, "back up and erase drained nodes, so that the next boot installs them",
-			"paths backup drain expectedDisks",
+			"paths backup accept drain expectedDisks",
 		},
 		{OpDrain, "cordon nodes, and evict their pods", "drain"},
 		{OpUncordon, "check nodes, and undo the cordon that an ended run has left", "validate"},
@@ -66,13 +66,13 @@ func opTable() []opInfo {
 		{OpValidate, "run the test suites and the checks of nodes", "validate"},
 		{OpPreRebuild, "prepare the cluster's services to do without a worker or master", ""},
 		{OpPostRebuild, "disarm rebuilt nodes, and return storage nodes to Ceph", "docs bootTimeoutSeconds"},
-		{OpPostRebuildKube, "return rebuilt workers and masters to Kubernetes", prove},
+		{OpPostRebuildKube, "return rebuilt workers and masters to Kubernetes", "accept " + prove},
 		{OpPrepareEtcd, "replace a master's member of etcd by one that starts at the next boot", ""},
 		{OpSetBootParameters, "set the image that nodes boot next, and global data", "image globalData configuration"},
 		{OpPostUpgrade, "finish an upgrade, once for the masters or the storage nodes", ""},
 		{OpPowerOn, "turn nodes on", "force"},
-		{OpPowerOff, "shut drained nodes down", "force drain"},
-		{OpPowerCycle, "turn drained nodes off and on", "force drain"},
+		{OpPowerOff, "shut drained nodes down", "force drain accept"},
+		{OpPowerCycle, "turn drained nodes off and on", "force drain accept"},
 	}
 }
 
@@ -174,13 +174,16 @@ func opOfKind(kind string) Op {
 	return ""
 }
 
-// UsesField reports whether the operation uses the field of [Spec] with that JSON name.
+// UsesField reports whether the operation uses the field of [Spec] or of [Consent] with that
+// JSON name.
 func (o Op) UsesField(field string) bool {
 	switch field {
 	case "actions":
 		return len(o.phases()) > 0
 	case "checks":
 		return len(o.moments()) > 0
+	case "consent":
+		return o.UsesField("waive")
 	case "waive":
 		return len(o.phases())+len(o.moments()) > 0
 	}

@@ -1,7 +1,6 @@
 package ncn
 
 import (
-	"cmp"
 	"reflect"
 	"strings"
 
@@ -88,8 +87,8 @@ func newRequest(op Op, hosts []string, opts []Option) (options, error) {
 	}
 	o.spec.Op = op
 	o.spec.Hosts = hosts
-	if len(hosts) == 1 {
-		o.spec = o.spec.withDecisionsRenamed(func(host string) string { return cmp.Or(host, hosts[0]) })
+	if c, ok := o.spec.Consent[onlyHost]; ok && len(hosts) == 1 && len(o.spec.Consent) == 1 {
+		o.spec.setConsent(c)
 	}
 	return o, nil
 }
@@ -116,69 +115,45 @@ func StorageImage(path, version string) Option {
 	return optionFunc(func(o *options) { o.spec.StorageImage = &ImageRef{Path: path, Version: version} })
 }
 
-// DestroyOSDs permits [Rebuild] to destroy the OSDs of a storage node. Ceph moves their data to
-// other nodes first, which takes hours, and is refused when the other nodes cannot hold the data
-// with all copies. Only then is the node armed, right before it is turned on. Until then the OSDs
-// return to service when the run fails. At the end Ceph must have made new OSDs on the node: a
-// service of its orchestrator has to cover the node (ceph orch apply osd --all-available-devices).
-//
-// An [Unreachable] node whose data cannot move, as in a cluster of three, loses its OSDs if they
-// are down, and Ceph shows that every placement group is active and complete on at least two other
-// nodes. Redundancy is then reduced until Ceph has filled the new OSDs; the run waits 24 hours for
-// that.
-//
-// An [Upgrade] of several nodes must name the hosts. Default: the verb's node.
-func DestroyOSDs(hosts ...string) Option {
-	return optionFunc(func(o *options) { o.spec.DestroyOSDs = append(o.spec.DestroyOSDs, orOnlyHost(hosts)...) })
+// Accept accepts a [Loss] of the verb's node, by the ID that a [ConsentError] or a forecast has
+// listed. The reason is required. For several nodes, use [Spec.Consent].
+func Accept(loss, reason string) Option {
+	return consentOption(Consent{Accept: map[string]string{loss: reason}})
 }
 
-// onlyHost stands for the host of a call that has one.
-const onlyHost = ""
-
-func orOnlyHost(hosts []string) []string {
-	if len(hosts) == 0 {
-		return []string{onlyHost}
-	}
-	return hosts
+func consentOption(c Consent) Option {
+	return optionFunc(func(o *options) { o.spec.addConsent(onlyHost, c) })
 }
 
 // Unreachable permits [Rebuild], [Rollback] and [Upgrade] to erase a node that does not answer, or
 // whose host key is unknown. The node gets the files of its last backup, and loses later changes.
 // Its disks cannot be listed, so the armed boot of a master or worker may erase all disks, unless
 // the installer enforces those of [EraseDisks]. A node that does answer is backed up as usual.
-// Without [Platform].Boot, nothing shows that a node has run meanwhile, so consent lasts 4 hours.
+// Without [Platform].Boot, a node can run without a trace, so consent lasts at most 4 hours.
 //
-// An [Upgrade] of several nodes must name the hosts. Default: the verb's node.
-func Unreachable(hosts ...string) Option {
-	return optionFunc(func(o *options) { o.spec.Unreachable = append(o.spec.Unreachable, orOnlyHost(hosts)...) })
-}
+// For several nodes, use [Spec.Consent].
+func Unreachable() Option { return consentOption(Consent{Unreachable: true}) }
 
 // EraseDisks names the disks that an asking installer erases, by their IDs: "wwn-0x5000c5…" or
 // "serial-S3Z9…", as lsblk shows WWN and SERIAL. All other disks are kept. The list must include
-// the disks under the root file system, which are the default, and get the new system. A node with
-// other data on those disks needs this option. So does a node that does not answer, unless a
-// rebuild has just erased its disks; the first named disk then gets the system. For several nodes,
-// use [Spec.Disks].
+// the disks of the running system, which are the default, and get the new system. Known data on a
+// named disk are still a [Loss]. A node that does not answer needs this option, unless a rebuild
+// has just erased its disks; the first named disks then get the system. For several nodes, use
+// [Spec.Consent].
 func EraseDisks(ids ...string) Option {
-	return optionFunc(func(o *options) { o.spec.Disks = map[string][]string{onlyHost: ids} })
+	return consentOption(Consent{Disks: append([]string{}, ids...)})
 }
 
 // FromBackup names the files that a node gets: the prefix of a backup in the store, [CurrentFiles]
 // or [NoFiles]. Default: the node's newest files; see [Restore].
-// For several nodes, use [Spec.Backup].
-func FromBackup(prefix string) Option {
-	return optionFunc(func(o *options) {
-		if prefix != "" {
-			o.spec.Backup = map[string]string{onlyHost: prefix}
-		}
-	})
-}
+// For several nodes, use [Spec.Consent].
+func FromBackup(prefix string) Option { return consentOption(Consent{Backup: prefix}) }
 
 // Force makes [PowerOff] and [PowerCycle] cut the power at once, without asking Kubernetes, etcd or
 // Ceph: pods end uncleanly, and a quorum may be lost. The journal keeps the reason. An empty reason
 // forces nothing.
 //
-// For [PowerOn], Force declares that a storage node has both system disks: see [OSDRiskError].
+// For [PowerOn], Force declares that a storage node has both system disks: see [ErrBootRisksOSDs].
 // For [Release], Force drops all that the node owes.
 func Force(reason string) Option {
 	return optionFunc(func(o *options) { o.spec.Force = strings.TrimSpace(reason) })

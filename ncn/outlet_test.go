@@ -16,7 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-func waivePowerSwitch() ncn.Option { return ncn.Waive("power-switch", "the cables are checked") }
+func acceptOutlet() ncn.Option { return ncn.Accept("outlet", "the cables are checked") }
 
 // useOutlet connects the node's entry to an outlet that feeds the named machine.
 func (n *stockNode) useOutlet(feeds string) *powerStrip {
@@ -65,7 +65,7 @@ func TestWrongBMCAddressIsRefusedAtPlanning(t *testing.T) {
 				n.site.Power = withoutUUID{n.site.Power}
 			}
 			n.site.Inventory = lifecycle.StaticInventory(nodes)
-			require.ErrorIs(n, n.rebuild(waivePowerSwitch()), lifecycle.Precondition, fault)
+			require.ErrorIs(n, n.rebuild(acceptOutlet()), lifecycle.Precondition, fault)
 			require.ErrorIs(n, ncn.Reboot(n.Context(), n.host()), lifecycle.Precondition, fault)
 			require.ErrorIs(n, ncn.PowerOff(n.Context(), n.host(), ncn.Force("test")), lifecycle.Precondition, fault)
 			require.Empty(n, n.w.Calls(), fault)
@@ -122,17 +122,17 @@ func TestOutletIsLeftAloneIfACommandCanRestartTheNode(t *testing.T) {
 	})
 }
 
-func TestCutByOutletNeedsAWaiver(t *testing.T) {
+func TestCutByOutletNeedsConsent(t *testing.T) {
 	runOnStockNode(t, "worker2", true, func(n *stockNode) {
 		n.useOutlet(n.name)
 		n.site.Installer = &flagInstaller{w: n.w}
-		require.ErrorIs(n, n.rebuild(waiveKeptDisks()), lifecycle.Precondition)
+		require.ErrorIs(n, n.rebuild(n.acceptDataDisk()), lifecycle.Precondition)
 		require.Empty(n, n.w.Calls())
 
 		spec := n.spec()
-		spec.Waive = ncn.Waivers{"kept-disks": "test", "power-switch": "test"}
+		spec.Consent = accepting(n.name, dataDiskOf(n.m), "outlet")
 		require.True(n, n.forecast(spec).PowerNotVerified)
-		require.NoError(n, n.rebuild(waiveKeptDisks(), waivePowerSwitch()))
+		require.NoError(n, n.rebuild(n.acceptDataDisk(), acceptOutlet()))
 		n.requireInService(2)
 	})
 }
@@ -144,7 +144,7 @@ func TestCutThatHitsAnotherNodeIsUndoneAndEndsTheRun(t *testing.T) {
 		n.useOutlet("worker3")
 		installer := &flagInstaller{w: w}
 		n.site.Installer = installer
-		require.ErrorIs(t, n.rebuild(waiveKeptDisks(), waivePowerSwitch()), lifecycle.Precondition)
+		require.ErrorIs(t, n.rebuild(n.acceptDataDisk(), acceptOutlet()), lifecycle.Precondition)
 		time.Sleep(time.Hour)
 		require.True(t, w.Machine("worker3").IsUp())
 		require.Empty(t, installer.order.ID, "the node was not armed")
@@ -158,7 +158,7 @@ func TestReadOnlyOutletIsFoundBeforeTheHalt(t *testing.T) {
 		boot := n.m.BootID()
 		n.site.Power = deniedPower{n.useOutlet(n.name), func(a power.Action) bool { return a != power.ActionSoftOff }}
 		n.site.Installer = &flagInstaller{w: n.w}
-		require.ErrorIs(n, n.rebuild(waiveKeptDisks(), waivePowerSwitch()), lifecycle.Denied)
+		require.ErrorIs(n, n.rebuild(n.acceptDataDisk(), acceptOutlet()), lifecycle.Denied)
 		require.True(n, n.m.IsUp())
 		require.Equal(n, boot, n.m.BootID())
 	})
@@ -180,7 +180,7 @@ func TestOnlyADeniedPowerOnLeavesTheNodeIntact(t *testing.T) {
 					return lifecycle.Denied.Errorf("the account may only read")
 				}, nil)
 			})
-			require.ErrorIs(n, n.rebuild(waiveKeptDisks()), lifecycle.Denied)
+			require.ErrorIs(n, n.rebuild(n.acceptDataDisk()), lifecycle.Denied)
 			states, err := n.site.NodeStates(n.Context(), n.name)
 			require.NoError(n, err)
 			want := map[bool]ncn.Op{false: ncn.OpPowerOn, true: ncn.OpRebuild}[losesFirst]
@@ -189,7 +189,7 @@ func TestOnlyADeniedPowerOnLeavesTheNodeIntact(t *testing.T) {
 			n.w.OnCall(nil, nil)
 			require.NoError(n, ncn.PowerOn(n.Context(), n.host()))
 			time.Sleep(time.Hour)
-			require.NoError(n, n.rebuild(waiveKeptDisks()))
+			require.NoError(n, n.rebuild(n.acceptDataDisk()))
 			require.Equal(n, 2, n.m.Generation())
 		})
 	}

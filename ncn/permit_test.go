@@ -71,7 +71,7 @@ func (p *nodeFixture) followUpdateAdvice(id string) error {
 	require.NoError(p.t, err)
 	at := slices.IndexFunc(status.Advice, func(a job.Advice) bool { return a.Remedy == job.RemedyUpdate })
 	require.GreaterOrEqual(p.t, at, 0, "%+v", status.Advice)
-	spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: status.Advice[at].Kind, Spec: status.Advice[at].Spec})
+	spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: status.Advice[at].Kind, Spec: withReasons(status.Advice[at])})
 	require.NoError(p.t, err)
 	require.NoError(p.t, jobs.Update(ctx, id, spec))
 	return jobs.Drive(ctx, id)
@@ -126,9 +126,9 @@ func TestContinueDoesNotEraseAServingNodeWithoutABackup(t *testing.T) {
 		id := p.timeOutAtBoot()
 		p.writeFileNow("written while the node served")
 
-		var choice *ncn.BackupChoiceError
+		var choice *ncn.ConsentError
 		require.ErrorAs(t, p.continueJob(p.newJobs(), id), &choice)
-		require.Equal(t, ncn.CurrentFiles, choice.Candidates[0])
+		require.Equal(t, ncn.CurrentFiles, choice.Backup.Candidates[0])
 		require.NoError(t, p.followUpdateAdvice(id))
 		require.Equal(t, 2, p.machine.Generation())
 		require.Equal(t, "written while the node served", p.readFile())
@@ -142,7 +142,7 @@ func TestContinueAsksBeforeItErasesAnInstallationThatNobodyHasSeen(t *testing.T)
 		p.writeFileNow("written while the node served")
 		p.crashNode()
 
-		require.ErrorAs(t, p.continueJob(p.newJobs(), id), new(*ncn.UnreachableError))
+		requireAsks(t, p.continueJob(p.newJobs(), id), "unreachable")
 		require.Equal(t, 2, p.machine.Generation())
 	})
 }
@@ -326,11 +326,7 @@ func TestDeadStorageNodeWithoutSystemDisksIsNotBooted(t *testing.T) {
 			p.mustRunVerbs(ncn.Backup)
 			p.crashNode()
 			p.removeSystemDisks()
-			require.ErrorAs(
-				t,
-				p.requireRefused(ncn.Rebuild, append(opts, ncn.Unreachable())...),
-				new(*ncn.OSDRiskError),
-			)
+			requireAsks(t, p.requireRefused(ncn.Rebuild, append(opts, ncn.Unreachable())...), ncn.LossOSDs)
 		})
 	}
 }
@@ -436,7 +432,7 @@ func (p *nodeFixture) crashAndConsent() ncn.Spec {
 	p.mustRunVerbs(ncn.Backup)
 	p.crashNode()
 	spec := rebuildOf(p.name)
-	spec.Unreachable = []string{p.name}
+	spec.Consent = unreachable(p.name)
 	return spec
 }
 
@@ -492,7 +488,7 @@ func TestResumedRebootDoesNotBootAStorageNodeThatWasOffForLong(t *testing.T) {
 		id := p.killJobAfter("power-off", ncn.Spec{Op: ncn.OpReboot, Hosts: []string{p.name}})
 		time.Sleep(24 * time.Hour)
 		p.removeSystemDisks()
-		require.ErrorAs(t, p.newJobs().Drive(t.Context(), id), new(*ncn.OSDRiskError))
+		require.ErrorIs(t, p.newJobs().Drive(t.Context(), id), ncn.ErrBootRisksOSDs)
 		require.Equal(t, 1, p.machine.Generation())
 	})
 }

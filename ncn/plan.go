@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -126,20 +128,14 @@ func (p *planner) draftPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 	if p.usesBackupStore(proc) {
 		proc.reads = slices.Insert(proc.reads, 0, p.reader.readPermit)
 	}
-	if err := p.readFacts(ctx, proc); err != nil {
+	if err := p.reader.checkConsent(p.readFacts(ctx, proc)); err != nil || p.onlyListsLosses {
 		return nil, err
 	}
-	p.facts.LeftDisrupted = p.earlier.hasLeftDisrupted(p.facts)
-	if p.reader.member.HasLaterConsent && (p.facts.Unreachable || p.spec.destroysOSDs() || len(p.spec.Disks) > 0) {
+	namesDisks := p.facts.Unreachable || p.spec.destroysOSDs() || len(p.spec.consent().Disks) > 0
+	if p.reader.member.HasLaterConsent && namesDisks {
 		p.spec.ExpectedDisks = nil
 	}
 	if err := p.spec.checkExpectedDisks(p.facts); err != nil {
-		return nil, err
-	}
-	if err := p.planOwnActionsAndChecks(ctx, proc); err != nil {
-		return nil, err
-	}
-	if err := p.planPowerSwitch(ctx, p.writeRunbook(proc.runbook)); err != nil {
 		return nil, err
 	}
 	r := p.writeRunbook(proc.runbook)
@@ -147,6 +143,9 @@ func (p *planner) draftPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 		return nil, err
 	}
 	if err := p.planPlatformParts(ctx, slices.Concat(r.placed, r.placedForPlatform)); err != nil {
+		return nil, err
+	}
+	if err := cmp.Or(p.checkHasWayToJoin(), p.checkUpgradeHasImage()); err != nil {
 		return nil, err
 	}
 	if err := cmp.Or(p.planOwnDebts(), p.answerForDebts(r), p.checkHasTests()); err != nil {
@@ -167,7 +166,15 @@ func (p *planner) readFacts(ctx context.Context, proc procedure) error {
 	if err := p.reader.readOutageEntry(ctx, p.claimant); err != nil {
 		return err
 	}
-	return step.ChainChecks(p.reader.checkEntryNotLost, step.ChainChecks(proc.reads...), p.reader.readBootOfDebts)(ctx)
+	err := step.ChainChecks(p.reader.checkEntryNotLost, step.ChainChecks(proc.reads...), p.reader.readBootOfDebts)(ctx)
+	if err != nil || p.reader.open.hasQuestion() {
+		return err
+	}
+	p.facts.LeftDisrupted = p.earlier.hasLeftDisrupted(p.facts)
+	if err := p.planOwnActionsAndChecks(ctx, proc); err != nil {
+		return err
+	}
+	return p.planPowerSwitch(ctx, p.writeRunbook(proc.runbook))
 }
 
 func (p *planner) assemblePlan(r *runbook) (*lifecycle.Plan, error) {
@@ -243,6 +250,9 @@ func (p *planner) readWorkloads(ctx context.Context, draft *runbook) (err error)
 	}
 	for _, baseline := range earlier {
 		f.Inherit(baseline)
+	}
+	if !f.IsComplete { // nobody has seen the node at work, so its backup tells
+		f.Inherit(workload.Baseline{StaticPods: slices.Sorted(maps.Values(f.RestoredPods.Pods))})
 	}
 	return nil
 }
@@ -323,7 +333,7 @@ func (p *planner) isLastTargetUntainted(ctx context.Context) bool {
 }
 
 // planPowerSwitch refuses a BMC of another node, if the draft turns the node off. Nothing proves
-// which machine an outlet feeds, so the plan leaves an outlet alone, or needs a waiver.
+// which machine an outlet feeds, so the plan leaves an outlet alone, or needs consent.
 func (p *planner) planPowerSwitch(ctx context.Context, draft *runbook) error {
 	f, op := &p.facts, p.spec.Op
 	turnsOff := slices.ContainsFunc(draft.steps, func(s lifecycle.Step) bool { return s.ID == stepid.PowerOff })
@@ -332,10 +342,12 @@ func (p *planner) planPowerSwitch(ctx context.Context, draft *runbook) error {
 	}
 	wiring, err := p.site.newBMC(op, f).ReadWiring(ctx, p.site.Inventory, cmp.Or(f.UUID, f.Record.UUID))
 	switch {
-	case wiring == boot.Unread && (f.Off || p.spec.Force != "" || p.site.isWaived(waivePowerSwitch)):
+	case wiring == boot.Unread && (f.Off || p.spec.Force != ""):
 	case wiring == boot.Unread:
-		return fmt.Errorf("the BMC does not tell which machine it belongs to: %w; repair it, or check its address "+
-			"(waiver: %s)", err, waivePowerSwitch)
+		f.SwitchDoubt = "the BMC does not tell which machine it belongs to"
+		if !p.spec.consent().accepts(lossOutlet) { // the fault may pass, so the error keeps its kind
+			return fmt.Errorf("%s: %w; repair it, or check its address (accept: %s)", f.SwitchDoubt, err, lossOutlet)
+		}
 	case err != nil, wiring == boot.Verified, f.Off:
 		return err
 	case wiring == boot.Outlet && p.canRestartByCommand():
@@ -344,10 +356,8 @@ func (p *planner) planPowerSwitch(ctx context.Context, draft *runbook) error {
 	}
 	f.PowerNotVerified = true
 	isKnownOff := f.Unreachable // the step "identify" refuses an outlet that is on
-	if wiring == boot.Outlet && !isKnownOff && p.spec.Force == "" && !p.site.isWaived(waivePowerSwitch) {
-		return lifecycle.Precondition.Errorf("the power switch %s cannot tell which machine it feeds, and a wrong "+
-			"entry in the inventory would cut the power of another machine; check the cable (waiver: %s)",
-			f.Node.BMC, waivePowerSwitch)
+	if wiring == boot.Outlet && !isKnownOff && p.spec.Force == "" {
+		f.SwitchDoubt = "the power switch " + f.Node.BMC + " cannot tell which machine it feeds"
 	}
 	return nil
 }
@@ -493,4 +503,24 @@ func (p *planner) askWhetherBack(ctx context.Context) error {
 		return err
 	}
 	return p.askChecks(ctx, Return)
+}
+
+// planMirror orders a mirror for a root that has one, if the installer builds it.
+func (p *planner) planMirror(ctx context.Context) error {
+	f, wanted := &p.facts, p.reader.survey.Mirror
+	switch {
+	case p.spec.consent().accepts(lossMirror):
+	case f.Finishes:
+		f.Mirror = p.reader.files.Last.Mirror
+	case p.reader.open.Disks != nil: // a person may yet name enough disks
+		f.Mirror = wanted
+	case f.InstallerAsks && wanted > 0 && len(f.System) >= wanted:
+		f.Mirror = wanted
+		install := p.newInstallSteps()
+		install.order.Planning = true
+		if errors.Is(install.check(ctx, install.order), ErrCannotMirror) { // canReinstall reports other errors
+			f.Mirror = 0
+		}
+	}
+	return ctx.Err()
 }

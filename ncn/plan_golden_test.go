@@ -93,7 +93,7 @@ func planVariants() []planVariant {
 		{"backed up", "restore", backUp},
 		{"image in boot-images", "rebuild boot-parameters", newImage},
 		{"documentation", "rebuild post-rebuild", docs},
-		{"destroy OSDs", "rebuild", with(ncn.DestroyOSDs())},
+		{"destroy OSDs", "rebuild", with(destroyOSDs())},
 		{"no CFS, CPS and checks", "rebuild reboot pre-rebuild post-rebuild-kube validate",
 			func(_ *testing.T, w *fakes.Cluster, s *ncn.Site, _ string) []ncn.Option {
 				changeCSM(w, s, func(c *csm.Services) { c.CFS, c.CPS = nil, nil })
@@ -114,7 +114,7 @@ func planVariants() []planVariant {
 		{"no BMC, no BSS", "reboot maintain", all(noBMC, noBSS)},
 		{"off, no BSS", "reboot power-on", all(drain, turnOff, noBSS)},
 		{"dead", "rebuild", all(backUp, drain, turnOff, newImage, with(ncn.Unreachable()))},
-		{"dead, destroy OSDs", "rebuild", all(backUp, drain, turnOff, with(ncn.Unreachable(), ncn.DestroyOSDs()))},
+		{"dead, destroy OSDs", "rebuild", all(backUp, drain, turnOff, with(ncn.Unreachable(), destroyOSDs()))},
 		{"dead, CSM 1.6", "rebuild", all(backUp, drain, turnOff, with(ncn.Unreachable()))},
 	}
 }
@@ -146,7 +146,11 @@ func forEachPlan(t *testing.T, visit func(title string, w *fakes.Cluster, p *lif
 		for _, node := range []string{"worker2", "master2"} {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.New(fakes.Layout{Stock: true, NoBMC: noBMC, Masters: 3, Workers: 3})
-				p, err := w.Site().Host(node).Plan(t.Context(), ncn.OpRebuild, ncn.AnyRole)
+				var consent ncn.Option
+				if noBMC && node == "master2" {
+					consent = ncn.Accept("restart", testReason)
+				}
+				p, err := w.Site().Host(node).Plan(t.Context(), ncn.OpRebuild, ncn.AnyRole, consent)
 				visit(fmt.Sprintf("rebuild %s: stock, BMC %v", node, !noBMC), w, p, err)
 			})
 		}

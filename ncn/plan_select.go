@@ -78,13 +78,16 @@ func (p *planner) commonProcedure(role lifecycle.Role) procedure {
 				r.tryReadKubeAndNote,
 				r.tryReadMounts,
 				r.planBackup,
+				r.readPodFiles,
 			},
 			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planBackup),
 		}
 	case op == OpRestore:
 		return procedure{
-			needs:   []string{viaExec, viaBackups},
-			reads:   []step.Check{r.readIdentity, r.readBackupState, r.selectBackupToRestore},
+			needs: []string{viaExec, viaBackups},
+			reads: []step.Check{
+				r.readIdentity, r.readBackupState, r.selectBackupToRestore, r.readVolumesLeftOut, r.readSavedPaths,
+			},
 			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planRestore),
 		}
 	case op == OpSetBootParameters:
@@ -120,8 +123,7 @@ func (p *planner) factReadsForRebuild(ofRole ...step.Check) []step.Check {
 	r := p.reader
 	return slices.Concat([]step.Check{
 		r.checkNotLocalNode, r.readIdentityAndBackupState, r.selectRollbackImage, r.readBootSettings,
-		r.detectAlreadyInstalled, r.checkNotRebuiltByOtherJob, r.dropUsedDecisions, r.checkChoiceIsCurrent,
-		r.checkNotInstalledByThisJob,
+		r.detectAlreadyInstalled, r.checkNotRebuiltByOtherJob, r.readConsent, r.checkNotInstalledByThisJob,
 		r.skipIfAlreadyInstalled(r.keepRunningImage), r.skipIfAlreadyInstalled(r.selectDisks), r.readBootOverride,
 	}, ofRole, p.lastReadsBeforeErasing())
 }
@@ -129,7 +131,8 @@ func (p *planner) factReadsForRebuild(ofRole ...step.Check) []step.Check {
 func (p *planner) lastReadsBeforeErasing() []step.Check {
 	r := p.reader
 	return []step.Check{
-		r.planBackupBeforeErasing, r.checkBackupFitsNewSystem, r.planHostKeyChange, r.checkNotJumpHost, r.planPermit,
+		r.planBackupBeforeErasing, r.readPodFiles, r.readRestoredPodFiles, r.readUnrestoredVolumes, r.readSavedPaths,
+		r.checkBackupFitsNewSystem, r.planHostKeyChange, r.checkNotJumpHost, r.planPermit,
 	}
 }
 
@@ -139,7 +142,7 @@ func (p *planner) factReadsForWipe(ofRole ...step.Check) []step.Check {
 	return slices.Concat(
 		[]step.Check{
 			r.checkNotLocalNode, r.readIdentity, r.selectDisks, r.readBackupState, r.readBootSettings,
-			r.checkNotRebuiltByOtherJob, r.checkChoiceIsCurrent, r.checkNotInstalledByThisJob, r.readBootOverride,
+			r.checkNotRebuiltByOtherJob, r.readConsent, r.checkNotInstalledByThisJob, r.readBootOverride,
 		},
 		ofRole,
 		p.lastReadsBeforeErasing(),
@@ -169,7 +172,13 @@ func (p *planner) reinstallProcedure() procedure {
 		runbook: selectRebuildRunbook(p, p.newReinstallRunbooks, reinstallRunbooks.planRebuild,
 			reinstallRunbooks.planRebuild, reinstallRunbooks.planFinishRebuild),
 	}
-	reads := []step.Check{r.readMounts, r.skipIfAlreadyInstalled(r.checkMountsCanReturn), r.readKubeNode, p.readNote}
+	reads := []step.Check{
+		r.readMounts,
+		p.planMirror,
+		r.readKubeNode,
+		r.skipIfAlreadyInstalled(r.readVolumes),
+		p.readNote,
+	}
 	if p.facts.Node.Role == lifecycle.Master {
 		reads = append(reads, r.skipIfAlreadyInstalled(r.checkNotOnlyMaster))
 	}
@@ -192,7 +201,7 @@ func (p *planner) checkInstallerFitsNode() error {
 		return errTransientNode()
 	case f.InstallerAsks != asks:
 		return refuse("the run was planned for another kind of installer; use the site that has begun it")
-	case len(p.spec.Disks) > 0 && !asks:
+	case len(p.spec.consent().Disks) > 0 && !asks:
 		return refuse("the site's installer cannot be told which disks to erase; leave disks out")
 	case !f.InstallerErases:
 		return nil
@@ -233,7 +242,7 @@ func (p *planner) kubeNodeProcedure(role lifecycle.Role) procedure {
 	r, isMaster := p.reader, role == lifecycle.Master
 	erasing := []string{viaExec, viaPower, viaInstaller, viaBackups, viaKube}
 	draining := []string{viaKube}
-	reads := []step.Check{r.readKubeNode, p.readNote}
+	reads := []step.Check{r.readKubeNode, r.skipIfAlreadyInstalled(r.readVolumes), p.readNote}
 	if isMaster {
 		erasing = append(erasing, viaEtcd, viaEtcdPeers)
 		draining = p.site.transportsNeededByGates(role)
@@ -275,7 +284,7 @@ func (p *planner) kubeNodeProcedure(role lifecycle.Role) procedure {
 	case op == OpPostRebuildKube:
 		return procedure{
 			needs:   []string{viaExec, viaKube},
-			reads:   []step.Check{r.readKubeStateToRestore},
+			reads:   []step.Check{r.readKubeStateToRestore, r.readVolumesAwaitingRestore},
 			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planPostRebuildKube),
 		}
 	case op == OpPostUpgrade && isMaster:

@@ -41,6 +41,9 @@ type Platform struct {
 	// the inventory no longer has. Default: root/.ssh of masters and workers, Ceph's files of
 	// storage nodes, and no disks.
 	Layout func(lifecycle.Node) Layout
+	// SuppliesStaticPods means that each new system makes its static pods and their files, apart
+	// from those in Layout. Default: each [Backup] finds and saves the site's own.
+	SuppliesStaticPods bool
 	// IdentityFile is the absolute path of a file that has the node's XName, and that each
 	// installation creates anew. A wipe needs it. Without it, XNames are not compared, and an
 	// installation is known by [StampFile] and its root file system.
@@ -148,7 +151,7 @@ type ImageTraits struct {
 	// tables. Other images need the tables, and an order with KeepsData.
 	NeedsBlankDisks bool `json:"needsBlankDisks,omitempty"`
 	// RisksOSDs means that the image may partition any disk if it finds no system: see
-	// [OSDRiskError].
+	// [ErrBootRisksOSDs].
 	RisksOSDs bool `json:"risksOSDs,omitempty"`
 }
 

@@ -2,12 +2,14 @@ package ncn
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/controlplane"
 )
@@ -22,6 +24,9 @@ type Forecast struct {
 	Actions []string   `json:"actions,omitempty"`
 	Etcd    *Tolerance `json:"etcd,omitempty"`
 	Ceph    *Tolerance `json:"ceph,omitempty"`
+	// Advice answers a refusal that needs a person's decision: first without a loss, then by the
+	// request with more consent. A person has to replace the placeholders ID and REASON in it.
+	Advice []job.Advice `json:"advice,omitempty"`
 }
 
 // Tolerance is the minimum number of further masters or storage nodes that may fail: now, and at
@@ -45,6 +50,17 @@ func (f *Forecast) ExpectedDisks() map[string][]string {
 	return disks
 }
 
+// AcceptLosses returns the spec with the acceptance of all losses that this forecast lists, each
+// for its node. Call it once a person has seen them: one confirmation then answers many nodes. A
+// loss that appears later is still refused.
+func (f *Forecast) AcceptLosses(spec Spec, reason string) Spec {
+	spec.Consent = maps.Clone(spec.Consent)
+	for _, n := range f.Nodes {
+		spec.addConsent(n.Node, acceptAll(n.Losses, reason))
+	}
+	return spec
+}
+
 // Preflight plans all nodes of a spec, and changes nothing.
 //
 // Errors: Invalid, NotFound and Precondition (the spec could never run), Unavailable and others of
@@ -65,6 +81,7 @@ func (s *Site) buildForecast(ctx context.Context, spec Spec) (*Forecast, error) 
 		Op: spec.Op, Nodes: mapParallel(nodes, func(m batchMember) NodeForecast { return b.forecastNode(ctx, m) }),
 	}
 	f.Nodes = b.forecastTurns(ctx, f.Nodes)
+	f.Advice = b.adviseRequest(ctx, f.Nodes)
 	for _, a := range b.selection.Actions {
 		if a.Phase.isOfJob() && !spec.Waive.hasWaiver(a.Name) {
 			f.Actions = append(f.Actions, a.Name)

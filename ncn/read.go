@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
+	"github.com/ncnkit/lifecycle/ncn/internal/volume"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -35,6 +36,18 @@ type factReader struct {
 	inspected machine.Identity // the node's answer; zero without one
 	files     files.State      // set by readBackupState
 	boot      string           // set by readBootOfDebts
+
+	// The sources of the list of losses.
+	devices    []disk.Device // of a node that answers, and that only its installer erases
+	survey     disk.Survey
+	volumes    []volume.Volume
+	unrestored []volume.Volume
+	savedPaths []string // of an older backup that the plan restores
+	isLastLook bool     // the plan has listed the losses already
+
+	silent     error        // of the attempt to inspect an unreachable node
+	mayHaveRun bool         // see consentEvidence
+	open       ConsentError // the questions to a person that the reads have met
 
 	// Set by readKubeNode.
 	cordonOwner string
@@ -146,10 +159,6 @@ func (r *factReader) selectDisks(ctx context.Context) error {
 }
 
 func (r *factReader) readOSDsToDestroy(ctx context.Context) (err error) {
-	isUnrestored := r.facts.Boot != "" && r.facts.Installed == r.permit.Newest.ID && !r.files.OnNode
-	if isUnrestored && r.permit.Stage == permit.Spent && len(r.permit.OSDs) > 0 && !r.spec.destroysOSDs() {
-		return lifecycle.Precondition.Errorf("%w", &OSDRiskError{Node: r.facts.Node.Name, Destroyed: true})
-	}
 	if r.spec.destroysOSDs() {
 		host := ceph.Host{Client: r.site.newCephClient(), Machine: r.newMachine(), LacksFiles: !r.files.OnNode}
 		r.facts.OSDs, err = host.FindOSDsToDestroy(ctx, r.facts.Kept)
@@ -224,8 +233,8 @@ func (r *factReader) readImageTraits(ctx context.Context) (err error) {
 }
 
 // checkBootSparesOSDs refuses to restart a silent storage node, unless its image is known to leave
-// OSDs alone: see [OSDRiskError]. The force of a power cycle tells nothing about disks. A boot that
-// installs the node has checkDisksWereListed.
+// OSDs alone: see [ErrBootRisksOSDs]. The force of a power cycle tells nothing about disks. A boot
+// that installs the node has checkDisksWereListed.
 func (r *factReader) checkBootSparesOSDs(ctx context.Context) error {
 	f, op, service := r.facts, r.spec.Op, r.site.Platform.Boot
 	if f.Node.Role != lifecycle.Storage || !f.Silent || service == nil || f.installsSystem(op) {
@@ -244,7 +253,7 @@ func (r *factReader) checkBootSparesOSDs(ctx context.Context) error {
 	if traits, unknown := service.Traits(ctx, status.Next.Image); unknown == nil && !traits.RisksOSDs {
 		return nil
 	}
-	return cmp.Or(ctx.Err(), lifecycle.Precondition.Errorf("%w", &OSDRiskError{Node: f.Node.Name, IsRestart: true}))
+	return cmp.Or(ctx.Err(), errBootRisksOSDs())
 }
 
 // checkImageFitsWipedStorage refuses an image that a wiped storage node could not install.

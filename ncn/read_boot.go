@@ -127,16 +127,10 @@ func (r *factReader) planHostKeyChange(ctx context.Context) error {
 // Without a BMC, nothing else tells that the machine at the node's address is the node.
 func (r *factReader) hasRecordedBoard(ctx context.Context) (bool, error) {
 	known := r.files.Last.UUID
-	switch {
-	case !r.facts.NoBMC:
-		return boot.BMC{Power: r.site.Power, Machine: r.newMachine()}.VerifyBelongsToNode(ctx, r.site.Inventory, known)
-	case r.spec.Waive.hasWaiver(waiveBoard):
-		return false, nil
-	case known == "":
-		return false, lifecycle.Precondition.Errorf("the node has no BMC, and no backup names its board; check "+
-			"which machine has its address and the named disks (waiver: %s)", waiveBoard)
+	if r.facts.NoBMC {
+		return !r.spec.consent().accepts(lossBoard), nil
 	}
-	return true, nil
+	return boot.BMC{Power: r.site.Power, Machine: r.newMachine()}.VerifyBelongsToNode(ctx, r.site.Inventory, known)
 }
 
 // selectRollbackImage selects the image that the node ran before its image was last changed.

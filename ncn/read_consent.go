@@ -1,36 +1,135 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 )
 
 // A person's consent to a loss is for one node, and for the installation that the node had at that
-// time. This file tells whether a job has such consent.
+// time. This file reads the evidence, and refuses a node that lacks such consent.
 
-// checkMayEraseSilentNode refuses a node that does not answer, unless the job has wiped it and it
-// is down, or the job has consent. silent is the error of the attempt to inspect the node.
-func (r *factReader) checkMayEraseSilentNode(ctx context.Context, silent error) error {
+// judgeConsent leaves only the consent that still holds in the plan's spec.
+func (r *factReader) judgeConsent() consentVerdict {
+	v := r.member.judge(r.spec.consent(), consentEvidence{
+		op: r.spec.Op, facts: r.facts, permit: r.permit, identity: r.inspected, earlier: r.earlier,
+		hasFiles: r.facts.Boot != "" && r.files.OnNode, mayHaveRun: r.mayHaveRun,
+	})
+	r.spec.setConsent(v.holds)
+	r.open.Expired = append(r.open.Expired, v.expired...)
+	return v
+}
+
+// readConsent precedes the reads that depend on consent. A missing decision does not stop them, so
+// that one refusal can ask for all decisions.
+func (r *factReader) readConsent(ctx context.Context) error {
 	f := r.facts
-	isNamed := len(r.spec.Unreachable) > 0
-	if r.ownsPermit() && r.isWipedAndDown(ctx) {
-		return nil
+	needsConsent := f.Unreachable && (!r.ownsPermit() || !r.isWipedAndDown(ctx))
+	if err := r.readWhetherNodeHasRun(ctx); err != nil {
+		return err
 	}
-	log := r.site.newPermitLog(f.Node)
-	if isNamed && r.isConsentCurrent() && !log.HasConsentExpired(r.member.ConsentAt) {
-		// People also install nodes without a permit.
-		hasBooted, err := log.IsSightOutdated(ctx, r.member.LastFetch, r.member.ConsentAt)
-		if err != nil || !hasBooted {
-			return err
+	v := r.judgeConsent()
+	if needsConsent && !v.holds.Unreachable {
+		r.open.Unreachable = &Silence{
+			Alive:          f.Alive,
+			MayBeInstalled: r.permit.AwaitsInstallation() && r.permit.HasBooted,
+		}
+		r.open.Err = r.silent
+	}
+	switch {
+	case v.isChoiceOvertaken:
+		return lifecycle.Precondition.Errorf(
+			"%w, and may have saved newer files than the chosen ones; skip the node, or submit a new job for it",
+			&erasedMeanwhileError{job: r.permit.Job})
+	case v.isChoiceForSilentNode:
+		candidates := r.newBackupSelector().listCandidates(ctx, true)
+		r.open.Backup = &Choice{
+			Reason:     "the files were chosen for a node that does not answer, but the node has its own",
+			Candidates: slices.DeleteFunc(candidates, func(c string) bool { return c == NoFiles }),
 		}
 	}
-	return lifecycle.KindOf(silent).Errorf("%w", &UnreachableError{
-		Node: f.Node.Name, Alive: f.Alive, Expired: isNamed, Err: silent,
-		MayBeInstalled: r.permit.AwaitsInstallation() && r.permit.HasBooted,
-	})
+	return nil
+}
+
+// readWhetherNodeHasRun asks the cluster and the installer, because people also repair and install
+// nodes without a permit.
+func (r *factReader) readWhetherNodeHasRun(ctx context.Context) (err error) {
+	f, basis := r.facts, r.member
+	usesConsent := f.Unreachable && r.spec.consent().Unreachable
+	if !usesConsent && (!f.InstallerErases || f.Finishes) {
+		return nil
+	}
+	if f.Service, err = r.site.readServiceMark(ctx, f.Node); err != nil || !usesConsent {
+		return err
+	}
+	log := r.site.newPermitLog(f.Node)
+	hasBooted, err := log.IsSightOutdated(ctx, basis.LastFetch, basis.ConsentAt)
+	r.mayHaveRun = hasBooted || log.HasConsentExpired(basis.ConsentAt) || basis.Service.hasServedBy(f.Service)
+	return err
+}
+
+func (s *Site) readServiceMark(ctx context.Context, node lifecycle.Node) (mark serviceMark, err error) {
+	mark.ReadAt = time.Now().UTC()
+	if node.Role == lifecycle.Storage {
+		mark.OSDStart, err = s.newCephClient().LastStart(ctx, node.Name)
+		return mark, err
+	}
+	n, err := s.Kube.Node(ctx, node.Name)
+	if errors.Is(err, lifecycle.NotFound) {
+		return mark, nil
+	}
+	mark.Boot = n.BootID
+	if at := slices.IndexFunc(n.Conditions, func(c kube.Condition) bool { return c.Type == "Ready" }); at >= 0 {
+		mark.Ready = n.Conditions[at].Status
+		mark.Since = n.Conditions[at].Since
+	}
+	return mark, err
+}
+
+// checkConsent lists the node's losses, and refuses the node unless its consent is complete.
+// readErr has ended the reads early, or is nil. An open question takes precedence, because readErr
+// may follow from the missing answer.
+func (r *factReader) checkConsent(readErr error) error {
+	f := r.facts
+	f.Losses = r.listLosses()
+	holds := r.judgeConsent().holds
+	for i, loss := range f.Losses {
+		f.Losses[i].Accepted = holds.Accept[loss.ID]
+	}
+	refusal := r.open
+	refusal.Node = f.Node.Name
+	refusal.Losses = exportLosses(f.Losses)
+	switch {
+	case refusal.hasQuestion():
+		return refusal.withKind()
+	case readErr != nil, f.UpToDate:
+		return readErr
+	}
+	for _, id := range r.member.newAcceptances(holds) {
+		if indexOfLoss(f.Losses, id) < 0 {
+			return errUnlistedLoss(id, f.Losses)
+		}
+	}
+	if refusal.hasUnacceptedLoss() {
+		return refusal.withKind()
+	}
+	return nil
+}
+
+func errUnlistedLoss(id string, losses []listedLoss) error {
+	var ids []string
+	for _, loss := range losses {
+		ids = append(ids, loss.ID)
+	}
+	return lifecycle.Invalid.Errorf("%.100q is not among the node's losses (%s); accept only a listed loss",
+		id, cmp.Or(strings.Join(ids, ", "), "none"))
 }
 
 // isWipedAndDown reports whether a silent node has no files that its backup lacks. Kubernetes and
@@ -46,62 +145,7 @@ func (r *factReader) isWipedAndDown(ctx context.Context) bool {
 	return isOff
 }
 
-func (r *factReader) ownsPermit() bool { return r.facts.Job != "" && r.permit.Job == r.facts.Job }
-
-// isConsentCurrent reports whether the node is as it was when the job got its consent. The journal
-// can only end a consent, and never give one.
-func (r *factReader) isConsentCurrent() bool {
-	if r.facts.Alive && !r.member.WasAlive {
-		return false
-	}
-	for _, run := range r.earlier {
-		if run.facts.Boot != "" && !slices.Contains(r.member.RunsBeforeConsent, run.Run) {
-			return false
-		}
-	}
-	if !r.hasPermitSinceConsent() {
-		return true
-	}
-	return r.ownsPermit() && r.permit.Silent && !r.permit.MayHaveErased(r.inspected)
-}
-
-func (r *factReader) hasPermitSinceConsent() bool { return r.permit.Serial > r.member.SerialAtConsent }
-
-// hasJobErasedSince reports whether the job has replaced the node's installation since the entry
-// with that serial, or may have.
-func (r *factReader) hasJobErasedSince(serial int) bool {
-	p := r.permit
-	hasInstalled := r.facts.Job != "" && p.Newest.Job == r.facts.Job && p.Newest.Grant > serial
-	return hasInstalled || r.ownsPermit() && p.Grant > serial && p.MayHaveErased(r.inspected)
-}
-
-// dropUsedDecisions keeps a decision from being applied to a second installation. The node's record
-// still names the chosen backup, as long as that has the node's newest files.
-func (r *factReader) dropUsedDecisions(context.Context) error {
-	f := r.facts
-	if r.hasJobErasedSince(r.member.SerialAtChoice) {
-		r.spec.Backup = nil
-	}
-	hasNewOSDs := r.permit.Newest.Job == f.Job && r.permit.Newest.Grant > r.member.SerialAtOSDs
-	mustPurgeOldOSDs := f.Finishes || f.Boot != "" && !r.files.OnNode
-	if hasNewOSDs && !mustPurgeOldOSDs {
-		r.spec.DestroyOSDs = nil
-	}
-	return nil
-}
-
-// checkChoiceIsCurrent refuses a choice of files that is older than another job's erasure of the
-// node. That job has saved newer files, which the person who chose could not know.
-func (r *factReader) checkChoiceIsCurrent(context.Context) error {
-	p := r.permit
-	isOvertaken := !r.ownsPermit() && p.Grant > r.member.SerialAtChoice && p.MayHaveErased(r.inspected)
-	if len(r.spec.Backup) == 0 || !isOvertaken {
-		return nil
-	}
-	return lifecycle.Precondition.Errorf(
-		"%w, and may have saved newer files than the chosen ones; skip the node, or submit a new job for it",
-		&erasedMeanwhileError{job: p.Job})
-}
+func (r *factReader) ownsPermit() bool { return r.facts.owns(r.permit) }
 
 // checkNotRebuiltByOtherJob leaves the work of a later job to that job, which may be running.
 func (r *factReader) checkNotRebuiltByOtherJob(context.Context) error {
@@ -123,11 +167,12 @@ func (r *factReader) checkNotInstalledByThisJob(context.Context) error {
 	if isUnrecorded { // the first boot has not finished
 		grant = p.Grant
 	}
-	if f.Finishes || !isUnrecorded && (f.Job == "" || p.Newest.Job != f.Job) {
+	if f.Finishes || r.open.Unreachable != nil || !isUnrecorded && (f.Job == "" || p.Newest.Job != f.Job) {
 		return nil
 	}
+	osds, isRecorded := r.member.Accepted[LossOSDs]
 	hasNewConsent := f.Unreachable && r.member.SerialAtConsent >= grant ||
-		r.spec.destroysOSDs() && r.member.SerialAtOSDs >= grant
+		r.spec.destroysOSDs() && (!isRecorded || osds.Serial >= grant)
 	if r.member.HasLaterConsent && hasNewConsent {
 		return nil
 	}

@@ -1,20 +1,19 @@
 package ncn
 
 import (
-	"errors"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/power"
 )
 
+func current(s *scene) { s.member.LastFetch, s.member.ConsentAt = 7, time.Now() }
+
 func TestReaderNeedsConsentForASilentNode(t *testing.T) {
-	current := func(s *scene) { s.member.LastFetch, s.member.ConsentAt = 7, time.Now() }
-	named := func(s *scene) { s.spec.Unreachable = []string{"w1"} }
+	named := consenting(Consent{Unreachable: true})
 	off := func(s *scene) { s.site.Power = stubBMC{state: power.Off} }
 	noBMC := func(s *scene) { s.facts.NoBMC = true }
 	forSilent := func(s *scene) { s.permit.Silent = true }
@@ -27,18 +26,19 @@ func TestReaderNeedsConsentForASilentNode(t *testing.T) {
 			s.earlier = history{{Status: journal.Status{Run: "earlier"}, facts: planFacts{Boot: id}}}
 		}
 	}
-	asks, expired := &UnreachableError{}, &UnreachableError{Expired: true}
+	type question struct{ isExpired, mayBeInstalled bool }
+	asks, expired := &question{}, &question{isExpired: true}
 	for _, tt := range []struct {
 		name    string
 		changes with
-		want    *UnreachableError
+		want    *question
 	}{
 		{"no consent", nil, asks},
 		{"wiped by the job", with{erased}, nil},
 		{"wiped by another job", with{erased, byOtherJob}, asks},
 		{"wiped outside a job", with{erased, withoutJobs}, asks},
 		{"only armed", with{armed}, asks},
-		{"wiped and booted", with{erased, booted}, &UnreachableError{MayBeInstalled: true}},
+		{"wiped and booted", with{erased, booted}, &question{mayBeInstalled: true}},
 		{"wiped and alive", with{erased, alive}, asks},
 		{"wiped, seems alive, but is off", with{erased, alive, off}, nil},
 		{"wiped and alive, without a BMC", with{erased, alive, off, noBMC}, asks},
@@ -58,25 +58,26 @@ func TestReaderNeedsConsentForASilentNode(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := newScene(with{silent, current}, tt.changes)
-			err := s.checkMayEraseSilentNode(t.Context(), noAnswer)
+			err := s.checkConsent(s.readConsent(t.Context()))
 			if tt.want == nil {
 				require.NoError(t, err)
 				return
 			}
-			want := *tt.want
-			want.Node, want.Alive, want.Err = "w1", s.facts.Alive, noAnswer
-			got, _ := errors.AsType[*UnreachableError](err)
-			require.Equal(t, &want, got)
+			var got *ConsentError
+			require.ErrorAs(t, err, &got)
+			require.ErrorIs(t, err, noAnswer)
+			require.Equal(t, &Silence{Alive: s.facts.Alive, MayBeInstalled: tt.want.mayBeInstalled}, got.Unreachable)
+			require.Equal(t, tt.want.isExpired, len(got.Expired) > 0)
 		})
 	}
 	s := newScene(with{silent, current, named, installerDown})
-	require.ErrorIs(t, s.checkMayEraseSilentNode(t.Context(), lifecycle.Denied), noAnswer)
+	require.ErrorIs(t, s.readConsent(t.Context()), noAnswer)
 }
 
 func TestReaderAppliesADecisionToOneInstallation(t *testing.T) {
-	decides := func(s *scene) { s.spec.Backup, s.spec.DestroyOSDs = map[string]string{"w1": NoFiles}, []string{"w1"} }
+	decides := func(s *scene) { s.member.Accepted = map[string]acceptance{LossOSDs: {}} }
 	choseLater := func(s *scene) { s.member.SerialAtChoice = s.permit.Grant }
-	gaveUpLater := func(s *scene) { s.member.SerialAtOSDs = s.permit.Grant }
+	gaveUpLater := func(s *scene) { s.member.Accepted[LossOSDs] = acceptance{Serial: s.permit.Grant} }
 	grantedAgain := func(s *scene) {
 		newest := s.permit.Newest
 		granted(s)
@@ -99,16 +100,15 @@ func TestReaderAppliesADecisionToOneInstallation(t *testing.T) {
 		{"installed, and silent", with{spent, lacksFiles, silent}, false, false, nil},
 		{"installed outside a job", with{spent, withoutJobs, gaveUpLater}, true, true, refused},
 		{"another job has a permit", with{granted, byOtherJob}, true, true, nil},
-		{"another job has installed", with{spent, byOtherJob}, true, true, refused},
-		{"files chosen after another job", with{spent, byOtherJob, choseLater}, true, true, nil},
-		{"no files chosen", with{spent, byOtherJob, func(s *scene) { s.spec.Backup = nil }}, false, true, nil},
+		{"another job has installed", with{spent, byOtherJob}, true, false, refused},
+		{"files chosen after another job", with{spent, byOtherJob, choseLater}, true, false, nil},
+		{"no files chosen", with{spent, byOtherJob, chosen("")}, false, false, nil},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			s := newScene(with{decides}, tt.changes)
-			require.ErrorIs(t, s.checkChoiceIsCurrent(t.Context()), tt.want)
-			require.NoError(t, s.dropUsedDecisions(t.Context()))
-			require.Equal(t, tt.keepsChoice, s.spec.Backup != nil)
-			require.Equal(t, tt.destroysOSDs, s.spec.DestroyOSDs != nil)
+			s := newScene(with{decides, chosen(NoFiles), accepted(LossOSDs)}, tt.changes)
+			require.ErrorIs(t, s.readConsent(t.Context()), tt.want)
+			require.Equal(t, tt.keepsChoice, s.spec.consent().Backup != "")
+			require.Equal(t, tt.destroysOSDs, s.spec.destroysOSDs())
 		})
 	}
 }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
-	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 )
 
@@ -18,9 +17,10 @@ func (r *factReader) selectDisksForInstaller(ctx context.Context) (err error) {
 	f := r.facts
 	switch {
 	case f.Unreachable && f.InstallerAsks:
-		return r.selectDisksOfSilentNode(ctx)
+		r.selectDisksOfSilentNode(ctx)
+		return nil
 	case f.Unreachable:
-		return r.spec.checkRiskIsAccepted("the node cannot list its disks")
+		return nil
 	case f.UUID == "" || f.Installed == "":
 		return lifecycle.Precondition.Errorf("only a node with a DMI UUID and a known installation can be erased; " +
 			"check /sys/class/dmi/id/product_uuid and findmnt -o UUID / on it")
@@ -28,61 +28,49 @@ func (r *factReader) selectDisksForInstaller(ctx context.Context) (err error) {
 		return lifecycle.Precondition.Errorf("the node has etcd.service, whose member nothing would replace; " +
 			"set Platform.EtcdPeers, or move etcd to other machines")
 	}
-	b := r.newBackup()
-	b.Record.Paths = slices.Concat(b.Record.Paths, r.files.Last.Paths)
-	f.Selection, err = listDisksForInstaller(ctx, *r.spec, f.installation, b)
+	if err := r.readDevices(ctx); err != nil {
+		return err
+	}
+	f.Selection, err = r.selectAmongDevices()
+	if choice, ok := errors.AsType[*disk.ChoiceError](err); ok {
+		r.open.Disks = &Choice{Reason: choice.Reason, Candidates: choice.Candidates}
+		return nil
+	}
 	return err
 }
 
-// checkRiskIsAccepted refuses an installer that does not enforce disks, if data are at risk.
-func (s Spec) checkRiskIsAccepted(atRisk string) error {
-	if atRisk == "" || s.Waive.hasWaiver(waiveKeptDisks) {
-		return nil
+// readDevices asks the node for its disks, once for a plan.
+func (r *factReader) readDevices(ctx context.Context) (err error) {
+	if r.devices == nil {
+		r.devices, err = disk.ListDevicesWithMounts(ctx, r.newMachine())
 	}
-	return lifecycle.Precondition.Errorf("%s, and %w; check what the installer erases (waiver: %s)",
-		atRisk, ErrDisksNotEnforced, waiveKeptDisks)
+	return err
 }
 
-// listDisksForInstaller asks the node of the backup for its disks.
-func listDisksForInstaller(ctx context.Context, spec Spec, how installation, b files.Backup) (disk.Selection, error) {
-	node := b.Machine.Node.Name
-	devices, err := disk.ListDevicesWithMounts(ctx, b.Machine)
-	if err != nil {
-		return disk.Selection{}, err
+func (r *factReader) selectAmongDevices() (disk.Selection, error) {
+	if !r.facts.InstallerAsks {
+		return disk.PredictForInstaller(r.devices), nil
 	}
-	if !how.InstallerAsks {
-		selection, atRisk := disk.SurveyForInstaller(devices, b.Covers)
-		return selection, spec.checkRiskIsAccepted(atRisk)
-	}
-	selection, err := disk.SelectForInstaller(devices, spec.Disks[node], b.Covers)
-	if choice, ok := errors.AsType[*disk.ChoiceError](err); ok {
-		err = lifecycle.Precondition.Errorf("%w", &DiskChoiceError{node, choice.Reason, choice.Candidates})
-	}
-	return selection, err
+	return disk.SelectForInstaller(r.devices, r.spec.consent().Disks)
 }
 
 // selectDisksOfSilentNode takes the named disks, or those that a rebuild has just erased. Other
 // earlier choices are only candidates, because those disks may have data again, or still.
-func (r *factReader) selectDisksOfSilentNode(ctx context.Context) error {
-	f, ids := r.facts, r.spec.Disks[r.facts.Node.Name]
+func (r *factReader) selectDisksOfSilentNode(ctx context.Context) {
+	f, ids := r.facts, r.spec.consent().Disks
 	isRecent := r.permit.AwaitsInstallation() && time.Since(r.permit.Time) < permit.SightLifetime
 	if len(ids) == 0 && (isRecent || r.ownsPermit()) {
 		ids = r.listDisksErasedSinceBackup(ctx)
 	}
 	if len(ids) == 0 {
-		return lifecycle.Precondition.Errorf("%w",
-			&DiskChoiceError{f.Node.Name, "the node does not answer, so its disks cannot be listed", r.permit.Disks})
-	}
-	for _, m := range r.listRecordedMounts(ctx) {
-		if m.IsOn(ids) && !m.HasOnlyState() && !r.spec.Waive.hasWaiver(waiveKeptDisks) {
-			return lifecycle.Precondition.Errorf("a named disk had the data of %s at the last backup; name only "+
-				"the disks of the system, unless those data may be lost (waiver: %s)", m.Target, waiveKeptDisks)
+		r.open.Disks = &Choice{
+			Reason:     "the node does not answer, so its disks cannot be listed",
+			Candidates: r.permit.Disks,
 		}
 	}
 	for _, id := range ids {
 		f.System = append(f.System, disk.Disk{ID: id})
 	}
-	return nil
 }
 
 // listDisksErasedSinceBackup returns the disks of the newest permit if its installer may have
@@ -105,8 +93,9 @@ func (r *factReader) listRecordedMounts(ctx context.Context) []disk.Mount {
 	return slices.DeleteFunc(slices.Clone(r.files.Last.Mounts), func(m disk.Mount) bool { return m.IsOn(erased) })
 }
 
-// readMounts reads the mounts beside the system, at a site whose runs do not wipe. A node that is
-// dead or half built has those of its last backup.
+// readMounts reads the content of the disks, and the mounts beside the system, at a site whose runs
+// do not wipe. A dead node has those of its last backup. A half-built node also has the mounts that
+// it has yet to get.
 func (r *factReader) readMounts(ctx context.Context) error {
 	f := r.facts
 	if r.site.Installer == nil || len(r.site.diskLayoutOf(f.Node).SystemMounts) > 0 {
@@ -114,38 +103,34 @@ func (r *factReader) readMounts(ctx context.Context) error {
 	}
 	if f.Boot == "" || r.files.IsRebuildUnfinished() {
 		f.Mounts = r.listRecordedMounts(ctx)
+	}
+	if f.Boot == "" {
+		r.survey = r.recordedSurvey(ctx)
 	} else {
-		devices, err := disk.ListDevicesWithMounts(ctx, r.newMachine())
-		if err != nil {
+		if err := r.readDevices(ctx); err != nil {
 			return err
 		}
-		f.Mounts = disk.FindMountsOffRoot(devices)
+		r.survey = disk.NewSurvey(r.devices)
+		f.Mounts = disk.MergeMounts(f.Mounts, disk.FindMountsOffRoot(r.devices))
 	}
 	r.hasReadMounts = true
 	return nil
+}
+
+// recordedSurvey returns the survey of the last backup, without the data that are erased by now.
+func (r *factReader) recordedSurvey(ctx context.Context) disk.Survey {
+	s := r.files.Last.Survey
+	if len(s.Data) > 0 {
+		erased := r.listDisksErasedSinceBackup(ctx)
+		s.Data = slices.DeleteFunc(slices.Clone(s.Data), func(c disk.Content) bool { return c.IsOn(erased) })
+	}
+	return s
 }
 
 // tryReadMounts is readMounts for the record of a backup, which must not fail for that.
 func (r *factReader) tryReadMounts(ctx context.Context) error {
 	_ = callWithTimeout(ctx, r.readMounts)
 	return ctx.Err()
-}
-
-// checkMountsCanReturn refuses a node whose new system would lack data of a kept disk.
-func (r *factReader) checkMountsCanReturn(context.Context) error {
-	if r.spec.Waive.hasWaiver(waiveMounts) {
-		return nil
-	}
-	data, state := r.facts.keptMounts()
-	if at := slices.IndexFunc(state, disk.Mount.HasStateAndData); at >= 0 {
-		return lifecycle.Precondition.Errorf("%s is on a kept disk, and has state of the old system, so the new "+
-			"system would not mount it; move its data elsewhere (waiver: %s)", state[at].Target, waiveMounts)
-	}
-	if at := slices.IndexFunc(data, func(m disk.Mount) bool { return m.UUID == "" }); at >= 0 {
-		return lifecycle.Precondition.Errorf("the file system at %s has no UUID, so the new system could not "+
-			"mount it; unmount it, or let an action mount it (waiver: %s)", data[at].Target, waiveMounts)
-	}
-	return nil
 }
 
 // checkBackupFitsNewSystem refuses a backup whose restore would give the new installation the

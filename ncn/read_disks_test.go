@@ -10,6 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
 func hasDataDisk(s *scene) {
@@ -24,9 +25,9 @@ func recordedMount(target string) func(*scene) {
 
 func TestReaderSelectsDisksForAnInstaller(t *testing.T) {
 	named := func(id string) func(*scene) {
-		return func(s *scene) { s.spec.Disks = map[string][]string{"w1": {id}} }
+		return consenting(Consent{Disks: []string{id}})
 	}
-	asking := func(s *scene) { s.facts.InstallerAsks = true }
+	asking := func(s *scene) { s.facts.InstallerAsks, s.facts.InstallerErases = true, true }
 	notAsking := func(s *scene) { s.facts.InstallerAsks = false }
 	hasEtcd := func(s *scene) { s.inspected.Etcd = "stopped" }
 	knowsPeers := func(s *scene) {
@@ -38,7 +39,8 @@ func TestReaderSelectsDisksForAnInstaller(t *testing.T) {
 	old := func(s *scene) { s.permit.Time = longAgo() }
 	backedUp := func(s *scene) { s.files.Last.Installation = "new" }
 	orderRefused := func(s *scene) { s.installer.status = InstallStatus{Order: "earlier", Stage: InstallRefused} }
-	waiver, hadData, choice := waived(waiveKeptDisks), recordedMount("/srv"), errors.New("a DiskChoiceError")
+	hadData := func(s *scene) { s.files.Last.Survey.Data = []disk.Content{{Name: "/srv", Disks: []string{"wwn-b"}}} }
+	choice, loss := errors.New("a question about disks"), errors.New("a loss")
 	for _, tt := range []struct {
 		name    string
 		changes with
@@ -51,14 +53,15 @@ func TestReaderSelectsDisksForAnInstaller(t *testing.T) {
 		{"etcd", with{hasEtcd}, "", refused},
 		{"etcd with peers", with{hasEtcd, knowsPeers}, "wwn-a", nil},
 		{"no listing", with{failsToList}, "", noAnswer},
-		{"data on the system disk", with{hasData}, "", choice},
-		{"named data", with{hasData, named("wwn-a")}, "wwn-a", nil},
+		{"data on the system disk", with{hasData}, "", loss},
+		{"named data", with{hasData, named("wwn-a")}, "", loss},
+		{"accepted data", with{hasData, accepted("data:/srv")}, "wwn-a", nil},
 		{"saved data", with{hasData, func(s *scene) { s.files.Last.Paths = []string{"srv"} }}, "wwn-a", nil},
 
 		{"not enforced, one disk", with{notAsking}, "wwn-a", nil},
-		{"not enforced, two disks", with{notAsking, hasDataDisk}, "", ErrDisksNotEnforced},
-		{"not enforced, waived", with{notAsking, hasDataDisk, waiver}, "wwn-a", nil},
-		{"not enforced, silent", with{notAsking, silent}, "", ErrDisksNotEnforced},
+		{"not enforced, two disks", with{notAsking, hasDataDisk}, "", loss},
+		{"not enforced, accepted", with{notAsking, hasDataDisk, accepted("disk:wwn-b")}, "wwn-a", nil},
+		{"not enforced, silent", with{notAsking, silent}, "", loss},
 
 		{"silent", with{silent}, "", choice},
 		{"named disk", with{silent, erased, named("wwn-a")}, "wwn-a", nil},
@@ -71,17 +74,17 @@ func TestReaderSelectsDisksForAnInstaller(t *testing.T) {
 		{"never booted", with{silent, armed}, "", choice},
 		{"order refused", with{silent, armed, booted, orderRefused}, "", choice},
 		{"another disk had data", with{silent, hadData, named("wwn-a")}, "wwn-a", nil},
-		{"named disk had data", with{silent, hadData, named("wwn-b")}, "", refused},
-		{"named disk had data, waived", with{silent, hadData, named("wwn-b"), waiver}, "wwn-b", nil},
-		{"named disk had state", with{silent, recordedMount("/var/log"), named("wwn-b")}, "wwn-b", nil},
-		{"named disk had state and data", with{silent, recordedMount("/var"), named("wwn-b")}, "", refused},
+		{"named disk had data", with{silent, hadData, named("wwn-b")}, "", loss},
+		{"named disk had data, accepted", with{silent, hadData, named("wwn-b"), accepted("data:/srv")}, "wwn-b", nil},
 		{"data are erased already", with{silent, hadData, erased}, "wwn-b", nil},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := newScene(with{asking}, tt.changes)
-			err := s.selectDisksForInstaller(t.Context())
-			if errors.As(err, new(*DiskChoiceError)) {
+			err := s.checkConsent(step.ChainChecks(s.selectDisksForInstaller, s.readMounts)(t.Context()))
+			if e, ok := errors.AsType[*ConsentError](err); ok && e.Disks != nil {
 				err = choice
+			} else if ok {
+				err = loss
 			}
 			require.ErrorIs(t, err, tt.want)
 			if tt.want == nil {
@@ -105,7 +108,7 @@ func TestReaderFindsMounts(t *testing.T) {
 	}{
 		{"in service", nil, "/srv", nil},
 		{"silent", with{silent}, "/recorded", nil},
-		{"half built", with{lacksFiles}, "/recorded", nil},
+		{"half built", with{lacksFiles}, "/recorded /srv", nil},
 		{"no listing", with{failsToList}, "", noAnswer},
 		{"no installer", with{noInstaller}, "", nil},
 		{"runs wipe", with{wipes}, "", nil},
@@ -131,9 +134,11 @@ func TestReaderRefusesMountsThatCannotReturn(t *testing.T) {
 	} {
 		s := newScene()
 		s.facts.System, s.facts.Mounts = []disk.Disk{{ID: "wwn-a"}}, []disk.Mount{tt.mount}
-		require.ErrorIs(t, s.checkMountsCanReturn(t.Context()), tt.want, name)
-		waived(waiveMounts)(s)
-		require.NoError(t, s.checkMountsCanReturn(t.Context()), name)
+		require.ErrorIs(t, s.checkConsent(nil), tt.want, name)
+		if tt.want != nil {
+			accepted("mount:" + tt.mount.Target)(s)
+		}
+		require.NoError(t, s.checkConsent(nil), name)
 	}
 }
 

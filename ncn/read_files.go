@@ -83,11 +83,9 @@ func (r *factReader) readIdentityAndBackupState(ctx context.Context) error {
 		return nil
 	}
 	f.Alive = r.seemsAlive(ctx, silent)
-	if err := cmp.Or(r.checkNotRebuiltByOtherJob(ctx), r.checkMayEraseSilentNode(ctx, silent)); err != nil {
-		return err
-	}
 	f.Unreachable = true
-	return nil
+	r.silent = silent
+	return r.checkNotRebuiltByOtherJob(ctx)
 }
 
 // seemsAlive reports whether a node shows signs of life, although silent kept it from answering.
@@ -185,18 +183,7 @@ func (r *factReader) planBackup(ctx context.Context) (err error) {
 
 // planBackupBeforeErasing plans the backup before a wipe, and selects the files for the new system.
 func (r *factReader) planBackupBeforeErasing(ctx context.Context) error {
-	choice := r.spec.backupChoice()
-	isForSilentNode := r.member.ChoseForSilentNode || choice == NoFiles && len(r.spec.Unreachable) > 0
-	hasRecovered := r.facts.Boot != "" && r.files.OnNode
-	if isForSilentNode && hasRecovered && choice != "" && choice != CurrentFiles {
-		candidates := r.newBackupSelector().listCandidates(ctx, true)
-		return lifecycle.Precondition.Errorf("%w", &BackupChoiceError{
-			Node:       r.facts.Node.Name,
-			Reason:     "the files were chosen for a node that does not answer, but the node has its own",
-			Candidates: slices.DeleteFunc(candidates, func(c string) bool { return c == NoFiles }),
-		})
-	}
-	return r.planBackupAndRestoreSource(ctx, choice)
+	return r.planBackupAndRestoreSource(ctx, r.spec.consent().Backup)
 }
 
 func (r *factReader) planBackupAndRestoreSource(ctx context.Context, choice string) error {
@@ -214,6 +201,7 @@ func (r *factReader) planBackupAndRestoreSource(ctx context.Context, choice stri
 		return nil
 	}
 	f.Record.Runs, f.Record.OSDs = []string{f.Plan}, f.OSDs
+	f.Record.Mirror = f.Mirror
 	if f.CordonedByRun != "" {
 		f.Record.Runs = append(f.Record.Runs, f.CordonedByRun)
 	}
@@ -257,7 +245,7 @@ func (r *factReader) planBackupBeforeErasingBoot(ctx context.Context) error {
 
 // selectBackupToRestore selects the backup to restore.
 func (r *factReader) selectBackupToRestore(ctx context.Context) error {
-	if len(r.files.Backups) == 0 && r.spec.backupChoice() == "" {
+	if len(r.files.Backups) == 0 && r.files.OnNode && r.spec.consent().Backup == "" {
 		return lifecycle.NotFound.Errorf("there is no complete backup of %s: make one", r.facts.Node.Name)
 	}
 	if r.facts.Node.Role == lifecycle.Storage && r.inspected.Wiped != "" {
@@ -268,14 +256,14 @@ func (r *factReader) selectBackupToRestore(ctx context.Context) error {
 	if r.facts.LacksFiles {
 		r.facts.Mounts = r.listRecordedMounts(ctx)
 	}
-	if r.files.OnNode && r.spec.backupChoice() == CurrentFiles {
+	if r.files.OnNode && r.spec.consent().Backup == CurrentFiles {
 		r.facts.Source = CurrentFiles
 		return nil
 	}
-	if r.spec.backupChoice() == "" && r.files.Source == NoFiles {
+	if r.spec.consent().Backup == "" && r.files.Source == NoFiles {
 		r.files.Ambiguity = "the node was rebuilt without a backup"
 	}
-	return r.newBackupSelector().selectRestoreSource(ctx, r.spec.backupChoice(), false)
+	return r.newBackupSelector().selectRestoreSource(ctx, r.spec.consent().Backup, false)
 }
 
 func (r *factReader) setBackupFacts() {
@@ -323,6 +311,7 @@ func (r *factReader) updateBackupRecord(source string) {
 	}
 	if r.hasReadMounts {
 		record.Mounts = f.Mounts
+		record.Survey = r.survey
 	}
 	if r.hasReadNote {
 		record.Note = f.Note
@@ -386,16 +375,13 @@ type backupSelector struct {
 	files        *files.State
 	backups      files.Backup
 	inspected    machine.Identity
-	losesVolumes bool // a wipe has erased the volumes of a storage node, or the boot will
-	// isChoiceOutdated means that the caller has chosen before the node's newest permit.
-	isChoiceOutdated bool
+	losesVolumes bool          // a wipe has erased the volumes of a storage node, or the boot will
+	open         *ConsentError // gets the question if a person must choose
 }
 
 func (r *factReader) newBackupSelector() backupSelector {
-	isOutdated := r.spec.Op.Erases() && r.member.SerialAtChoice < r.facts.Permits.Serial &&
-		r.permit.MayHaveErased(r.inspected)
 	losesVolumes := r.spec.destroysOSDs() || r.permit.Stage == permit.Erased
-	return backupSelector{r.facts, &r.files, r.newBackup(), r.inspected, losesVolumes, isOutdated}
+	return backupSelector{r.facts, &r.files, r.newBackup(), r.inspected, losesVolumes, &r.open}
 }
 
 // selectRestoreSource takes the caller's choice, or else the only plausible backup.
@@ -437,13 +423,13 @@ func (s backupSelector) selectRestoreSource(ctx context.Context, choice string, 
 		}
 	}
 	switch {
-	case s.files.Ambiguity != "" && choice == CurrentFiles && canKeep && !s.isChoiceOutdated:
+	case s.files.Ambiguity != "" && choice == CurrentFiles && canKeep:
 		f.Source, f.SourceIsChosen = CurrentFiles, true
 	case s.files.Ambiguity == "", !erases && !s.files.Overwrites:
 		f.Source = s.files.Source
 	default:
-		return lifecycle.Precondition.Errorf("%w",
-			&BackupChoiceError{f.Node.Name, s.files.Ambiguity, s.listCandidates(ctx, canKeep)})
+		s.open.Backup = &Choice{Reason: s.files.Ambiguity, Candidates: s.listCandidates(ctx, canKeep)}
+		return s.open
 	}
 	return nil
 }

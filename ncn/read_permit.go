@@ -151,13 +151,17 @@ func (r *factReader) planPermit(ctx context.Context) (err error) {
 		Stage: permit.Granted, Run: f.Plan, Job: f.Job, Installation: f.Installed, Backup: record.Source,
 		Disks: diskIDs(f.WipeTargets, f.disksErasedAtBoot()), Silent: f.Boot == "", HostKey: f.HostKey,
 		Before: record.Image, After: machine.Image(f.nextImage(r.spec.Image)).OrNil(), RollsBack: f.RollsBack,
+		Record: record.Extract(cmp.Or(f.Backup, r.files.NewestBackupPrefix())),
 		Newest: earlier.Newest, EarlierChange: earlier.LastImageChange(r.inspected),
 	}
 	if p.Silent { // until the step "permit" sets the time of the grant
 		p.Time = r.member.ConsentAt
 	}
-	if f.InstallerErases && len(f.System) > 0 { // the first disk gets the system
-		p.Disks = append([]string{f.System[0].ID}, diskIDs(f.System[1:])...)
+	if f.InstallerErases { // the first disks get the system
+		p.Disks = nil
+		for _, d := range f.System {
+			p.Disks = append(p.Disks, d.ID)
+		}
 	}
 	if r.spec.Op == OpReboot && !f.runsWipedStorageSystem() {
 		p.ArmedBy = earlier.Order()

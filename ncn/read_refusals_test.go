@@ -33,7 +33,11 @@ func forOp(op Op) func(*scene) { return func(s *scene) { s.spec.Op = op } }
 func inRole(role lifecycle.Role) func(*scene) { return func(s *scene) { s.facts.Node.Role = role } }
 
 func chosen(prefix string) func(*scene) {
-	return func(s *scene) { s.spec.Backup = map[string]string{"w1": prefix} }
+	return func(s *scene) {
+		c := s.spec.consent()
+		c.Backup = prefix
+		s.spec.setConsent(c)
+	}
 }
 
 func forced(s *scene)     { s.spec.Force = "fire" }
@@ -108,7 +112,7 @@ func TestReaderRefusesToKeepDestroyedOSDs(t *testing.T) {
 		"other installation": {with{func(s *scene) { s.facts.Installed = "other" }}, nil},
 		"OSDs were kept":     {with{func(s *scene) { s.permit.OSDs = nil }}, nil},
 		"later permit":       {with{func(s *scene) { s.permit.Stage = permit.Granted }}, nil},
-	}.run(t, (*factReader).readOSDsToDestroy, inRole(Storage), spent, lacksFiles,
+	}.run(t, thenCheckConsent(), inRole(Storage), spent, lacksFiles,
 		func(s *scene) { s.facts.Installed, s.permit.OSDs = "new", []int{1} })
 }
 
@@ -126,17 +130,17 @@ func TestReaderRefusesTheOnlyMaster(t *testing.T) {
 
 func TestReaderKeepsTheFilesOfANodeThatHasRecovered(t *testing.T) {
 	choseForSilent := func(s *scene) { s.member.ChoseForSilentNode = true }
-	named := func(s *scene) { s.spec.Unreachable = []string{"w1"} }
+	named := consenting(Consent{Unreachable: true})
 	readerRows{
 		"chosen while it answered": {nil, nil},
 		"chosen while silent":      {with{choseForSilent}, refused},
 		"named as unreachable":     {with{named}, refused},
 		"named, unknown backup":    {with{named, chosen("other")}, lifecycle.NotFound},
-		"still silent":             {with{choseForSilent, silent}, nil},
+		"still silent":             {with{choseForSilent, silent, named, current}, nil},
 		"back without files":       {with{choseForSilent, lacksFiles}, nil},
 		"no choice":                {with{choseForSilent, chosen("")}, nil},
 		"current files":            {with{choseForSilent, chosen(CurrentFiles)}, nil},
-	}.run(t, (*factReader).planBackupBeforeErasing, withoutRestore)
+	}.run(t, thenCheckConsent((*factReader).readConsent, (*factReader).planBackupBeforeErasing), withoutRestore)
 }
 
 func withoutRestore(s *scene) {
@@ -145,7 +149,7 @@ func withoutRestore(s *scene) {
 }
 
 func TestReaderNeedsTheFilesOfAStorageNode(t *testing.T) {
-	destroysOSDs := func(s *scene) { s.spec.DestroyOSDs = []string{"w1"} }
+	destroysOSDs := accepted(LossOSDs)
 	readerRows{
 		"answers":               {nil, lifecycle.Invalid},
 		"silent":                {with{silent, lacksFiles}, nil},

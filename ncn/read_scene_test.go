@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/test/stub"
+	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/power"
@@ -47,9 +48,9 @@ func newScene(changes ...with) *scene {
 	s.site = &Site{
 		PollInterval: time.Microsecond, // reads of the installer are retried
 		Inventory:    lifecycle.StaticInventory{node}, Exec: s.runner, Backups: s.backups, Installer: &s.installer,
-		Power: stubBMC{state: power.On}, Actor: "alice",
+		Power: stubBMC{state: power.On}, Actor: "alice", Kube: kubeWithoutNodes{},
 	}
-	s.spec = &Spec{Op: OpRebuild}
+	s.spec = &Spec{Op: OpRebuild, Hosts: []string{node.Name}}
 	s.facts = &planFacts{Node: node, UUID: "u", Boot: "b", Installed: "old"}
 	s.facts.Job = "job"
 	s.files.OnNode = true
@@ -120,7 +121,7 @@ func booted(s *scene) {
 
 func silent(s *scene) {
 	s.facts.UUID, s.facts.Boot, s.facts.Installed = "", "", ""
-	s.facts.Unreachable, s.nodeErr = true, noAnswer
+	s.facts.Unreachable, s.nodeErr, s.silent = true, noAnswer, noAnswer
 }
 
 func alive(s *scene)         { s.facts.Alive = true }
@@ -129,6 +130,27 @@ func lacksFiles(s *scene)    { s.files.OnNode = false }
 func installerDown(s *scene) { s.installer.err = noAnswer }
 func noInstaller(s *scene)   { s.site.Installer = nil }
 
-func waived(check string) func(*scene) {
-	return func(s *scene) { s.spec.Waive = Waivers{check: "accepted"} }
+func consenting(c Consent) func(*scene) { return func(s *scene) { s.spec.addConsent("w1", c) } }
+
+func accepted(loss string) func(*scene) {
+	return consenting(Consent{Accept: map[string]string{loss: "accepted"}})
+}
+
+// thenCheckConsent returns the reads, followed by the judgment that ends all reads.
+func thenCheckConsent(reads ...func(*factReader, context.Context) error) func(*factReader, context.Context) error {
+	return func(r *factReader, ctx context.Context) error {
+		for _, read := range reads {
+			if err := read(r, ctx); err != nil {
+				return r.checkConsent(err)
+			}
+		}
+		return r.checkConsent(nil)
+	}
+}
+
+// kubeWithoutNodes has no sign that a node has served.
+type kubeWithoutNodes struct{ kube.API }
+
+func (kubeWithoutNodes) Node(context.Context, string) (kube.Node, error) {
+	return kube.Node{}, lifecycle.NotFound
 }

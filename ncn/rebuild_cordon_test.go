@@ -59,7 +59,7 @@ func TestOldSystemReturnsWithItsTaints(t *testing.T) {
 	runOnStockNode(t, "worker2", true, func(n *stockNode) {
 		n.site.Installer = &flagInstaller{w: n.w}
 		n.m.BreakInstaller(fakes.InstallerHangsBeforeAsking)
-		require.ErrorIs(n, n.rebuild(waiveKeptDisks()), lifecycle.Timeout)
+		require.ErrorIs(n, n.rebuild(n.acceptDataDisk()), lifecycle.Timeout)
 		n.press(power.ActionOff)
 		time.Sleep(time.Minute)
 		n.press(power.ActionOn)

@@ -101,7 +101,7 @@ func TestRebuildRefusesWhenTheOnlyFilesAreUnreadable(t *testing.T) {
 		require.NoError(t, backup.Remove(t.Context(), w.Backups(), first.Prefix))
 		err = ncn.Rebuild(t.Context(), host, ncn.Worker)
 		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err), "%v", err)
-		require.ErrorAs(t, err, new(*ncn.BackupChoiceError))
+		requireAsks(t, err, "backup")
 		require.NoError(t, ncn.Rebuild(t.Context(), host, ncn.Worker, ncn.FromBackup(ncn.CurrentFiles)))
 	})
 }

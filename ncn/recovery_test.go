@@ -46,7 +46,8 @@ func runOnKubeRoles(t *testing.T, test func(*testing.T, *nodeFixture)) {
 	runOnNodes(t, test, "ncn-w002", "ncn-m002")
 }
 
-// runWhereDeadNodesCanBeRebuilt leaves out the storage nodes of CSM 1.2: see [ncn.OSDRiskError].
+// runWhereDeadNodesCanBeRebuilt leaves out the storage nodes of CSM 1.2: see
+// [ncn.ErrBootRisksOSDs].
 func runWhereDeadNodesCanBeRebuilt(t *testing.T, test func(*testing.T, *nodeFixture)) {
 	runOnKubeRoles(t, test)
 	t.Run("1.6/ncn-s002", func(t *testing.T) { runOnNode(t, fakes.CSM16, "ncn-s002", test) })
@@ -162,9 +163,9 @@ func (p *nodeFixture) requireRefused(v verb, opts ...ncn.Option) error {
 
 func (p *nodeFixture) requireBackupChoice(v verb, opts ...ncn.Option) []string {
 	p.t.Helper()
-	var choice *ncn.BackupChoiceError
+	var choice *ncn.ConsentError
 	require.ErrorAs(p.t, p.requireRefused(v, opts...), &choice)
-	return choice.Candidates
+	return choice.Backup.Candidates
 }
 
 // readBackedUpFiles returns the contents of the node's file in all backups.
@@ -187,14 +188,14 @@ func TestRebuildOfADeadNode(t *testing.T) {
 		require.NoError(t, p.runVerb(ncn.Rebuild, goodImage()))
 		p.replaceDisks()
 		p.machine.ReplaceBoard()
-		require.ErrorAs(t, p.requireRefused(ncn.Rebuild), new(*ncn.UnreachableError))
+		requireAsks(t, p.requireRefused(ncn.Rebuild), "unreachable")
 		opts := []ncn.Option{ncn.Unreachable()}
 		if p.isStorage() { // only an armed boot partitions blank disks
 			before := listOSDs(p.Cluster)
 			require.Error(t, p.runVerb(ncn.Rebuild, opts...))
 			require.Equal(t, before, listOSDs(p.Cluster))
 			require.Empty(t, p.Check())
-			opts = append(opts, ncn.DestroyOSDs())
+			opts = append(opts, destroyOSDs())
 		}
 		plan, err := p.site.Host(p.name).Plan(t.Context(), ncn.OpRebuild, append(opts, ncn.AnyRole)...)
 		require.NoError(t, err)
@@ -411,7 +412,7 @@ func TestRebuildAfterNewDisksUsesTheBackup(t *testing.T) {
 		p.mustRunVerbs(ncn.Backup)
 		p.replaceDisks()
 		require.Error(t, p.runVerb(ncn.Reboot))
-		require.ErrorAs(t, p.requireRefused(ncn.Rebuild), new(*ncn.UnreachableError))
+		requireAsks(t, p.requireRefused(ncn.Rebuild), "unreachable")
 		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.Unreachable()))
 		p.requireInService("mine")
 	})
@@ -546,7 +547,7 @@ func TestContinueDoesNotEraseAnInstalledNodeAgain(t *testing.T) {
 			p.writeFile("mine")
 			spec := ncn.Spec{Op: ncn.OpRebuild}
 			if p.isStorage() {
-				spec.DestroyOSDs = []string{p.name}
+				spec.Consent = accepting(p.name, ncn.LossOSDs)
 			}
 			require.NoError(t, p.continueJob(p.failJobAt(step, spec)))
 			p.requireInService("mine")
@@ -592,9 +593,9 @@ func TestContinueAsksBeforeItErasesALiveNodeUnseen(t *testing.T) {
 			p.Fail(fakes.Exec.On(p.name).Times(1000), fault)
 			require.Error(t, p.continueJob(jobs, id))
 			require.Equal(t, 1, p.machine.Generation())
-			var refusal *ncn.UnreachableError
+			var refusal *ncn.ConsentError
 			require.ErrorAs(t, p.requireRefused(ncn.Rebuild), &refusal)
-			require.True(t, refusal.Alive)
+			require.True(t, refusal.Unreachable.Alive)
 		})
 	}
 }
@@ -603,7 +604,7 @@ func TestContinueAcceptsADeadNodeThatAnotherJobHasRebuilt(t *testing.T) {
 	runWhereDeadNodesCanBeRebuilt(t, func(t *testing.T, p *nodeFixture) {
 		p.mustRunVerbs(ncn.Backup)
 		p.crashNode()
-		jobs, id := p.failJobAt("boot-device", ncn.Spec{Op: ncn.OpRebuild, Unreachable: []string{p.name}})
+		jobs, id := p.failJobAt("boot-device", ncn.Spec{Op: ncn.OpRebuild, Consent: unreachable(p.name)})
 		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.Unreachable()))
 		require.NoError(t, p.continueJob(jobs, id))
 		require.Equal(t, 2, p.machine.Generation())

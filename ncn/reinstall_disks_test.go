@@ -29,6 +29,8 @@ func (n *stockNode) isMounted(at string) bool {
 	)
 }
 
+func acceptData() ncn.Option { return ncn.Accept("data:/srv/data", testReason) }
+
 func (n *stockNode) die() {
 	n.press(power.ActionOff)
 	time.Sleep(10 * time.Minute)
@@ -38,16 +40,16 @@ func TestDisksOfACanceledRebuildAreNotErasedLater(t *testing.T) {
 	for _, step := range []string{"backup", "arm", "install-request"} {
 		runOnStockNode(t, "worker2", true, func(n *stockNode) {
 			n.cancelAfter(step)
-			require.Error(n, n.rebuild(ncn.EraseDisks(wwnOf(n.system), wwnOf(n.data))))
+			require.Error(n, n.rebuild(ncn.EraseDisks(wwnOf(n.system), wwnOf(n.data)), acceptData()))
 			n.die()
-			require.ErrorAs(n, n.rebuildDeadNode(), new(*ncn.DiskChoiceError), step)
+			requireAsks(n, n.rebuildDeadNode(), "disks")
 			require.NoError(n, n.rebuildDeadNode(ncn.EraseDisks(wwnOf(n.system))), step)
 			n.requireInService(2)
 		})
 	}
 }
 
-func TestDataDiskOfADeadNodeNeedsAWaiver(t *testing.T) {
+func TestDataDiskOfADeadNodeNeedsConsent(t *testing.T) {
 	runOnStockNode(t, "worker2", true, func(n *stockNode) {
 		require.NoError(n, ncn.Backup(n.Context(), n.host()))
 		n.die()
@@ -55,7 +57,7 @@ func TestDataDiskOfADeadNodeNeedsAWaiver(t *testing.T) {
 		require.ErrorIs(n, n.rebuildDeadNode(both), lifecycle.Precondition)
 		n.requireDataDiskKept()
 
-		require.NoError(n, n.rebuildDeadNode(both, waiveKeptDisks()))
+		require.NoError(n, n.rebuildDeadNode(both, acceptData()))
 		require.NotNil(n, n.m.BlockDevice("/dev/sda1"), "the first named disk has the system")
 	})
 }
@@ -68,12 +70,12 @@ func TestDeadNodeWithoutABMCMustHaveItsBoard(t *testing.T) {
 		disks := ncn.EraseDisks(wwnOf(n.system))
 		err := n.rebuildDeadNode(disks)
 		require.ErrorIs(n, err, lifecycle.Incomplete)
-		require.ErrorContains(n, err, "(waiver: board)", "the only way on")
+		require.ErrorContains(n, err, "(accept: board)", "the only way on")
 		require.Equal(n, 1, n.m.Generation())
 
 		time.Sleep(time.Hour)
 		n.die()
-		require.NoError(n, n.rebuildDeadNode(disks, ncn.Waive("board", "replaced today")))
+		require.NoError(n, n.rebuildDeadNode(disks, ncn.Accept("board", "replaced today")))
 		n.requireInService(2)
 	})
 }
@@ -85,7 +87,7 @@ func TestNewSystemGoesToTheDiskOfTheOldOne(t *testing.T) {
 				disks[1].WWN = wwn
 				return disks
 			})
-			require.NoError(n, n.rebuild(ncn.EraseDisks("wwn-"+wwn, wwnOf(n.system))))
+			require.NoError(n, n.rebuild(ncn.EraseDisks("wwn-"+wwn, wwnOf(n.system)), acceptData()))
 			require.NotNil(n, n.m.BlockDevice("/dev/sda1"))
 		})
 	}
@@ -97,7 +99,7 @@ func TestStateOfTheOldSystemIsNotMountedAgain(t *testing.T) {
 			n.changeDataPartition(func(d *blockdev.Device) { d.Mount = at })
 			if isRefused {
 				require.ErrorIs(n, n.rebuild(), lifecycle.Precondition)
-				require.NoError(n, n.rebuild(ncn.Waive("kept-mounts", "nothing of value")))
+				require.NoError(n, n.rebuild(ncn.Accept("mount:/var", "nothing of value")))
 			} else {
 				require.NoError(n, n.rebuild())
 			}
@@ -107,16 +109,16 @@ func TestStateOfTheOldSystemIsNotMountedAgain(t *testing.T) {
 	}
 }
 
-func TestWaiverSkipsOnlyTheMountsThatFail(t *testing.T) {
-	waiver := ncn.Waive("kept-mounts", "one disk has died")
+func TestConsentSkipsOnlyTheMountsThatFail(t *testing.T) {
+	consent := ncn.Accept("mount:/srv/data", "one disk has died")
 	runOnStockNode(t, "worker2", true, func(n *stockNode) {
-		require.NoError(n, n.rebuild(waiver))
+		require.NoError(n, n.rebuild(consent))
 		n.requireInService(2)
 
 		n.afterStep("install", func(lifecycle.Event) {
 			n.changeDataPartition(func(d *blockdev.Device) { d.UUID = "damaged" })
 		})
-		require.NoError(n, n.rebuild(waiver))
+		require.NoError(n, n.rebuild(consent))
 		require.False(n, n.isMounted("/srv/data"))
 	})
 }
@@ -125,10 +127,12 @@ func TestFilesOfAKeptDiskAreNotRestoredBeneathItsMount(t *testing.T) {
 	runOnStockNode(t, "worker2", true, func(n *stockNode) {
 		require.NoError(n, n.m.PutFile("/srv/data/table", fakes.File{Mode: 0o600, Data: []byte("rows")}))
 		require.NoError(n, n.m.PutFile("/srv/notes", fakes.File{Mode: 0o600, Data: []byte("notes")}))
+		var restored []string
+		n.afterStep("restore", func(lifecycle.Event) { restored = n.m.ListPathsUnder("/srv") })
 		require.NoError(n, n.rebuild(ncn.Spec{Paths: []string{"srv"}}))
-		// The fake keeps no files on a data disk, and so shows only what the restore has written.
-		require.NotContains(n, n.m.ListPathsUnder("/srv"), "/srv/data/table")
-		require.Contains(n, n.m.ListPathsUnder("/srv"), "/srv/notes")
+		require.NotContains(n, restored, "/srv/data/table")
+		require.Contains(n, restored, "/srv/notes")
+		require.Equal(n, "rows", readTable(n.m, "/srv/data"))
 	})
 }
 
@@ -146,7 +150,7 @@ func TestOldSystemKeepsItsNodeUntilTheInstallerIsAdmitted(t *testing.T) {
 		steps := n.planSteps()
 		require.Less(n, slices.Index(steps, "admit"), slices.Index(steps, "remove"))
 
-		n.site.Platform.Actions = nil // a system that joins by itself
+		n.site.Platform.Actions = []ncn.Action{ncn.JoinsByItself()}
 		steps = n.planSteps()
 		require.Less(n, slices.Index(steps, "remove"), slices.Index(steps, "admit"))
 	})

@@ -89,11 +89,23 @@ func (n *stockNode) host() ncn.Host { return n.site.Host(n.name) }
 func (n *stockNode) role() lifecycle.Role { return lifecycle.Role(n.name[:len(n.name)-1]) }
 
 func (n *stockNode) spec() ncn.Spec {
-	return ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{n.name}, Role: n.role()}
+	spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{n.name}, Role: n.role()}
+	if n.acceptRestart() != nil {
+		spec.Consent = accepting(n.name, "restart")
+	}
+	return spec
+}
+
+// acceptRestart returns the consent that a master without a BMC needs, or nil.
+func (n *stockNode) acceptRestart() ncn.Option {
+	if n.hasBMC || n.role() != ncn.Master {
+		return nil
+	}
+	return ncn.Accept("restart", testReason)
 }
 
 func (n *stockNode) rebuild(opts ...ncn.Option) error {
-	return ncn.Rebuild(n.Context(), n.host(), append(opts, n.role())...)
+	return ncn.Rebuild(n.Context(), n.host(), append(opts, n.role(), n.acceptRestart())...)
 }
 
 // startJob runs a rebuild as the job "job".
@@ -341,9 +353,9 @@ func TestDeadNodeIsRebuiltAfterABrokenInstallation(t *testing.T) {
 					n.requireOldSystem()
 					return
 				}
-				require.ErrorAs(n, n.rebuild(), new(*ncn.UnreachableError))
+				requireAsks(n, n.rebuild(), "unreachable")
 				if fault == fakes.InstallerHangsBeforeAsking {
-					require.ErrorAs(n, n.rebuildDeadNode(), new(*ncn.DiskChoiceError), "no disk was erased")
+					requireAsks(n, n.rebuildDeadNode(), "disks") // no disk was erased
 					require.NoError(n, n.rebuildDeadNode(ncn.EraseDisks(wwnOf(n.system))))
 				} else {
 					require.NoError(n, n.rebuildDeadNode(), "the permit has the disks")
@@ -359,9 +371,9 @@ func TestDisksOfAnOldPermitAreOnlyCandidates(t *testing.T) {
 		n.m.BreakInstaller(fakes.InstallerHangsAfterBegin)
 		require.ErrorIs(n, n.rebuild(), lifecycle.Timeout)
 		time.Sleep(24 * time.Hour)
-		var choice *ncn.DiskChoiceError
+		var choice *ncn.ConsentError
 		require.ErrorAs(n, n.rebuildDeadNode(), &choice)
-		require.NoError(n, n.rebuildDeadNode(ncn.EraseDisks(choice.Candidates...)))
+		require.NoError(n, n.rebuildDeadNode(ncn.EraseDisks(choice.Disks.Candidates...)))
 		n.requireInService(2)
 	})
 }
@@ -372,8 +384,8 @@ func TestDeadNodeNeedsNamedDisks(t *testing.T) {
 		n.press(power.ActionOff)
 		time.Sleep(time.Hour)
 		calls := len(n.w.Calls())
-		require.ErrorAs(n, n.rebuild(), new(*ncn.UnreachableError))
-		require.ErrorAs(n, n.rebuild(ncn.Unreachable()), new(*ncn.DiskChoiceError))
+		requireAsks(n, n.rebuild(), "unreachable")
+		requireAsks(n, n.rebuild(ncn.Unreachable()), "disks")
 		require.Len(n, n.w.Calls(), calls)
 
 		require.ErrorIs(n, n.rebuildDeadNode(ncn.EraseDisks("serial-NOSUCHDISK")), lifecycle.Incomplete)
@@ -404,8 +416,7 @@ func (n *stockNode) prepareDeadNode() ncn.Spec {
 	n.press(power.ActionOff)
 	time.Sleep(time.Hour)
 	spec := n.spec()
-	spec.Unreachable, spec.Disks = spec.Hosts, map[string][]string{n.name: {wwnOf(n.system)}}
-	return spec
+	return spec.WithConsent(map[string]ncn.Consent{n.name: {Unreachable: true, Disks: []string{wwnOf(n.system)}}})
 }
 
 func (n *stockNode) testConsentExpires(step string, isKilled bool) {
@@ -432,7 +443,7 @@ func (n *stockNode) testConsentExpires(step string, isKilled bool) {
 	if isKilled {
 		require.ErrorIs(n, n.continueJob(), lifecycle.Incomplete)
 	}
-	require.ErrorAs(n, n.continueJob(), new(*ncn.UnreachableError))
+	requireAsks(n, n.continueJob(), "unreachable")
 	require.Equal(n, 1, n.m.Generation())
 	_, hasNode := n.w.Kubernetes().Node(n.name)
 	require.True(n, hasNode)
@@ -445,8 +456,8 @@ func TestConsentForADeadStockNodeOutlastsAKill(t *testing.T) {
 				runOnStockNode(t, "worker2", true, func(n *stockNode) {
 					spec := n.prepareDeadNode()
 					if !asks {
-						n.site.Installer, spec.Disks = &flagInstaller{w: n.w}, nil
-						spec.Waive = ncn.Waivers{"kept-disks": "it installs on the first disk"}
+						n.site.Installer = &flagInstaller{w: n.w}
+						spec = n.spec().WithConsent(accepting(n.name, "disk:unknown")).WithConsent(unreachable(n.name))
 					}
 					ctx := n.killAfter(step)
 					require.Error(n, newJobService(n.site).Run(ctx, spec, job.WithID("job")))
@@ -466,7 +477,7 @@ func TestStockNodeWithNewDisksIsRebuilt(t *testing.T) {
 		n.press(power.ActionOff)
 		time.Sleep(time.Hour)
 		require.NoError(n, n.m.ReplaceDisks())
-		require.ErrorAs(n, n.rebuild(ncn.Unreachable()), new(*ncn.DiskChoiceError), "a spent permit names no disks")
+		requireAsks(n, n.rebuild(ncn.Unreachable()), "disks") // a spent permit names no disks
 		require.NoError(n, n.rebuildDeadNode(ncn.EraseDisks(wwnOf(*n.m.BlockDevice("/dev/sda")))))
 		n.requireInService(3)
 	})
@@ -478,7 +489,7 @@ func TestNamedDisksMustIncludeTheSystem(t *testing.T) {
 		require.ErrorIs(n, n.rebuild(ncn.EraseDisks(wwnOf(n.system), "serial-NOSUCHDISK")), lifecycle.Precondition)
 		require.Empty(n, n.w.Calls())
 
-		require.NoError(n, n.rebuild(ncn.EraseDisks(wwnOf(n.data), wwnOf(n.system))))
+		require.NoError(n, n.rebuild(ncn.EraseDisks(wwnOf(n.data), wwnOf(n.system)), acceptData()))
 		require.False(n, disks.HasData(n.m.BlockDevice("/dev/sdb")))
 		require.NotNil(n, n.m.BlockDevice("/dev/sda1"), "the new system is on the disk of the old one")
 	})
@@ -570,7 +581,13 @@ func TestStockUpgradeSkipsNodesThatRunTheImage(t *testing.T) {
 			image := ncn.Image("debian", "13")
 			require.NoError(n, n.rebuild(image))
 			all := []string{"master1", "master2", "master3", "worker1", "worker2", "worker3"}
-			require.NoError(n, ncn.Upgrade(n.Context(), n.site, all, image))
+			var consent ncn.Spec
+			for _, master := range all[:3] {
+				if !hasBMC {
+					consent = consent.WithConsent(accepting(master, "restart"))
+				}
+			}
+			require.NoError(n, ncn.Upgrade(n.Context(), n.site, all, image, consent))
 			for _, m := range n.w.Machines() {
 				require.Equal(n, 2, m.Generation(), m.Name())
 			}
@@ -585,10 +602,10 @@ func TestStockUpgradeSkipsNodesThatRunTheImage(t *testing.T) {
 func TestStockRollback(t *testing.T) {
 	runOnStockNodes(t, func(n *stockNode) {
 		require.NoError(n, n.rebuild(ncn.Image("debian", "13")))
-		require.ErrorIs(n, ncn.Rollback(n.Context(), n.host(), n.role()), lifecycle.Precondition,
+		require.ErrorIs(n, ncn.Rollback(n.Context(), n.host(), n.role(), n.acceptRestart()), lifecycle.Precondition,
 			"the image of the first system is unknown")
 		require.NoError(n, n.rebuild(ncn.Image("debian", "14")))
-		require.NoError(n, ncn.Rollback(n.Context(), n.host(), n.role()))
+		require.NoError(n, ncn.Rollback(n.Context(), n.host(), n.role(), n.acceptRestart()))
 		n.requireInService(4)
 		require.Equal(n, "debian/13", n.stampedImage())
 	})
@@ -599,7 +616,7 @@ func TestStockRollbackOfAnImageThatDoesNotBoot(t *testing.T) {
 		n.w.BreakBootImage("debian/14")
 		require.NoError(n, n.rebuild())
 		require.ErrorIs(n, n.rebuild(ncn.Image("debian", "14")), lifecycle.Timeout)
-		require.NoError(n, ncn.Rollback(n.Context(), n.host(), n.role(), ncn.Unreachable()))
+		require.NoError(n, ncn.Rollback(n.Context(), n.host(), n.role(), n.acceptRestart(), ncn.Unreachable()))
 		n.requireInService(4)
 		require.Equal(n, "debian/12", n.stampedImage())
 	})
@@ -694,29 +711,29 @@ func (i *flagInstaller) Status(ctx context.Context, n lifecycle.Node) (ncn.Insta
 	return ncn.InstallStatus{Next: next}, err
 }
 
-func waiveKeptDisks() ncn.Option {
-	return ncn.Waive("kept-disks", "the installer takes the first disk")
+func (n *stockNode) acceptDataDisk() ncn.Option {
+	return ncn.Accept(dataDiskOf(n.m), "the installer takes the first disk")
 }
 
-func TestInstallerThatDoesNotAskNeedsAWaiverAndABMC(t *testing.T) {
+func TestInstallerThatDoesNotAskNeedsConsentAndABMC(t *testing.T) {
 	runOnStockNodes(t, func(n *stockNode) {
 		n.site.Installer = &flagInstaller{w: n.w}
 		if !n.hasBMC {
-			require.ErrorIs(n, n.rebuild(waiveKeptDisks()), lifecycle.Invalid)
+			require.ErrorIs(n, n.rebuild(n.acceptDataDisk()), lifecycle.Invalid)
 			require.Empty(n, n.w.Calls())
 			return
 		}
 		require.ErrorIs(n, n.rebuild(), lifecycle.Precondition)
-		require.ErrorIs(n, n.rebuild(waiveKeptDisks(), ncn.EraseDisks(wwnOf(n.system))), lifecycle.Invalid)
+		require.ErrorIs(n, n.rebuild(n.acceptDataDisk(), ncn.EraseDisks(wwnOf(n.system))), lifecycle.Invalid)
 		require.Empty(n, n.w.Calls())
-		require.NoError(n, n.rebuild(waiveKeptDisks()))
+		require.NoError(n, n.rebuild(n.acceptDataDisk()))
 		n.requireInService(2)
 
 		n.m.BreakInstaller(fakes.InstallerHangsAfterBegin)
-		require.ErrorIs(n, n.rebuild(waiveKeptDisks()), lifecycle.Timeout)
+		require.ErrorIs(n, n.rebuild(n.acceptDataDisk()), lifecycle.Timeout)
 		n.requireDisarmed()
-		require.ErrorIs(n, n.rebuildDeadNode(), ncn.ErrDisksNotEnforced)
-		require.NoError(n, n.rebuildDeadNode(waiveKeptDisks()))
+		requireAsks(n, n.rebuildDeadNode(), "disk:unknown")
+		require.NoError(n, n.rebuildDeadNode(ncn.Accept("disk:unknown", "it takes the first disk")))
 		n.requireInService(3)
 	})
 }
@@ -744,7 +761,7 @@ func TestContinueDoesNotEraseANodeWhoseImageIsUnknownAgain(t *testing.T) {
 					spec := n.spec()
 					spec.Op = op
 					spec.Image = &ncn.ImageRef{Path: "debian", Version: "13"}
-					spec.Waive = ncn.Waivers{"kept-disks": "the installer takes the first disk"}
+					spec.Consent = accepting(n.name, dataDiskOf(n.m))
 					require.Error(n, newJobService(n.site).Run(n.Context(), spec, job.WithID("job")))
 					require.Error(n, n.continueJob())
 					require.Equal(n, 2, n.m.Generation())

@@ -388,6 +388,8 @@ type planner struct {
 
 	guard  *permit.Guard // of the newest runbook
 	uptime *gate.Uptime  // since the run's boot, or a later action; nil in the gates
+
+	onlyListsLosses bool // the planning ends without a plan, once the losses are known
 }
 
 func (p *planner) newRunbook() *runbook {
@@ -402,6 +404,7 @@ func (p *planner) writeRunbook(write func(*runbook)) *runbook {
 		r.addHarmlessSteps(r.guard.AdoptSteps()...)
 	}
 	write(r)
+	r.allowForLargeBackup()
 	r.addFinalStepsOfActions()
 	if r.reservation = r.newReservation(); r.reservation != nil && r.writesEntry() {
 		r.finally = append(r.finally, r.reservation.finalStep(r.newService()))
@@ -435,5 +438,6 @@ func (p *planner) newPermitGuard() *permit.Guard {
 	return &permit.Guard{
 		Facts: *f.Permits, Log: p.site.newPermitLog(f.Node), Machine: f.newMachine(p.site),
 		Job: f.Job, Installation: f.Installed, IsHalfBuilt: f.Finishes && f.HalfBuilt,
+		CheckHasNotServed: p.checkHasNotServed,
 	}
 }

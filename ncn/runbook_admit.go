@@ -55,9 +55,12 @@ func (o orderSteps) stage(ctx context.Context) (InstallStage, error) {
 		}
 		advice := "correct that, or name other disks (option disks)" // the planned ones may have been replaced
 		if o.order.UUID != "" && o.hasNoBMC {
-			advice += ", or accept a replaced board (waiver: " + waiveBoard + ")"
+			advice += ", or accept a replaced board (accept: " + lossBoard + ")"
 		}
-		return status.Stage, lifecycle.WrapOption(lifecycle.Precondition.Errorf(refusal, reason, advice), "Spec.Disks")
+		return status.Stage, lifecycle.WrapOption(
+			lifecycle.Precondition.Errorf(refusal, reason, advice),
+			"Consent.Disks",
+		)
 	case status.Stage == InstallFailed:
 		return status.Stage, installFailedError(status)
 	}
@@ -210,7 +213,9 @@ func (o orderSteps) removeNodeStep(node kubenode.Node, before step.Check) lifecy
 func (o orderSteps) admitStep(unmounted []string, before ...step.Check) lifecycle.Step {
 	hasBegun := o.hasReached(InstallBegun, InstallDone)
 	summary := "let the installer erase " + describeDisks(o.order.Erase)
-	if len(o.order.Erase) > 1 {
+	if o.order.Mirror > 0 {
+		summary += fmt.Sprintf(", and mirror the system on the first %d", o.order.Mirror)
+	} else if len(o.order.Erase) > 1 {
 		summary += ", and install on the first"
 	}
 	if len(o.order.Keep) > 0 {

@@ -35,7 +35,7 @@ func (p *planner) newInstallSteps() installSteps {
 			ID: f.Plan, Node: f.Node, Host: s.Host(f.Node.Name),
 			Image: p.spec.Image, GlobalData: p.spec.GlobalData, Configuration: p.spec.Configuration,
 			UUID: uuid, Erase: exportDisks(f.WipeTargets, f.disksErasedAtBoot()), Keep: exportDisks(f.disksKept()),
-			KeepsData: f.Node.Role == lifecycle.Storage && f.OSDs == nil, Silent: f.Unreachable,
+			Mirror: f.Mirror, KeepsData: f.Node.Role == lifecycle.Storage && f.OSDs == nil, Silent: f.Unreachable,
 		},
 		machine:  f.newMachine(s),
 		bmc:      s.newBMC(p.spec.Op, &f),

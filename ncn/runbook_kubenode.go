@@ -18,12 +18,14 @@ type kubeNodeRunbooks struct {
 	isMaster bool
 	etcd     controlplane.Etcd // its Member is nil unless the node has a member to replace
 	snapshot files.Backup      // destination of the etcd snapshot
+
+	checkLosses step.Check
 }
 
 func (p *planner) newKubeNodeRunbooks() kubeNodeRunbooks {
 	s, f, n := p.site, p.facts, p.newNodeComponents()
 	return kubeNodeRunbooks{
-		node: n, isMaster: f.Node.Role == lifecycle.Master,
+		node: n, isMaster: f.Node.Role == lifecycle.Master, checkLosses: p.checkLossesUnchanged,
 		etcd: controlplane.Etcd{
 			Cluster: s.Etcd, Peers: s.Platform.EtcdPeers, Inventory: s.Inventory, Machine: n.machine, Member: f.Etcd,
 		},

@@ -190,7 +190,8 @@ func (n nodeComponents) restoreJoinAndReturn(r *runbook) {
 // old labels and a cordon.
 func (n nodeComponents) joinKubernetes(r *runbook) {
 	mounts, _ := r.planner.facts.keptMounts()
-	r.addSteps(disk.MountSteps(n.machine, mounts, r.planner.site.isWaived(waiveMounts))...)
+	r.addSteps(r.planner.verifyMirrorSteps(n.machine)...)
+	r.addSteps(disk.MountSteps(n.machine, mounts, r.planner.spec.consent().acceptedSubjects(lossMount))...)
 	r.phase(Join, nil, nil)
 	beginProof(r)
 	r.addSteps(n.rejoin)

@@ -57,8 +57,9 @@ func (p *planner) newNodeComponents() nodeComponents {
 		install: p.newInstallSteps(),
 	}
 	n.backupBeforeErasing = n.files.BackupStep(p.checkBackupStateUnchanged, p.checkLabelsUnchanged)
-	n.checkSaved, n.kube.MayRemove = step.ChainChecks(n.files.CheckReadableAndCurrent, p.checkLabelsUnchanged),
-		p.checkLabelsUnchanged
+	n.checkSaved = step.ChainChecks(n.files.CheckReadableAndCurrent, p.reader.checkPodFilesUnchanged,
+		p.checkLabelsUnchanged)
+	n.kube.MayRemove = p.checkLabelsUnchanged
 	if f.Finishes {
 		n.kube.Snapshot.UID = "" // the plan removes no Node
 	}
@@ -104,6 +105,7 @@ func (p *planner) newBackup() files.Backup {
 	b.Source, b.HasExplicitSource = f.Source, f.SourceIsChosen
 	b.Installs = f.LacksFiles || p.spec.Op == OpRebuild
 	b.Info = backup.Info{Host: f.Node.Name, XName: f.Node.XName, Run: f.Plan, Created: f.Planned}
+	b.Volatile = p.spec.consent().acceptedSubjects(lossWrites)
 	b.Prune = func(ctx context.Context) error { return s.removeOldBackups(ctx, f) }
 	if mounts, _ := f.keptMounts(); b.Installs {
 		for _, m := range mounts {
@@ -175,14 +177,4 @@ func (s *Site) removeOldBackups(ctx context.Context, f planFacts) error {
 		return lifecycle.KindOf(err).Errorf("the new backup is good, but older ones could not be removed: %w", err)
 	}
 	return nil
-}
-
-// checkInstallerDisksUnchanged refuses if the node would now lose other disks or data than at
-// planning.
-func (p *planner) checkInstallerDisksUnchanged(ctx context.Context) error {
-	now, err := listDisksForInstaller(ctx, p.spec, p.facts.installation, p.newBackup())
-	if err != nil {
-		return err
-	}
-	return p.facts.CheckSameSystemDisks(now)
 }

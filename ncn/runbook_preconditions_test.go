@@ -138,7 +138,7 @@ var preconditionCases = []preconditionCase{
 		"remove": leaveHazards,
 		"admit":  installHazards.and(answersAgain, backInEtcd, peersDown),
 	}},
-	{ncn.OpRebuild, "master2", "no-BMC", refusedAt{
+	{ncn.OpRebuild, "master2", "no-BMC trusted-pods", refusedAt{
 		"arm":    eraseHazards.and(relabeled, uncordoned),
 		"reboot": eraseHazards.and(relabeled, uncordoned, gotDisarmed, hasFetched),
 	}},
@@ -306,14 +306,16 @@ func (s *hazardSite) prepare(ctx context.Context, state string) (err error) {
 	case "named-disk":
 		s.options = append(s.options, ncn.EraseDisks(wwnOf(*m.BlockDevice("/dev/sda"))))
 	case "destroy-OSDs":
-		s.options = append(s.options, ncn.DestroyOSDs())
+		s.options = append(s.options, destroyOSDs())
 	case "forced":
 		s.options = append(s.options, ncn.Force("fire"))
 	case "build-flag":
 		s.site.Installer = hazardInstaller{&flagInstaller{w: s.w}}
-		s.options = append(s.options, waiveKeptDisks())
+		s.options = append(s.options, ncn.Accept(dataDiskOf(m), testReason))
 	case "no-join-action":
-		s.site.Actions, s.site.Platform.Actions = nil, nil
+		s.site.Actions, s.site.Platform.Actions = nil, []ncn.Action{ncn.JoinsByItself()}
+	case "trusted-pods":
+		s.options = append(s.options, ncn.Accept("restart", testReason))
 	case "no-BMC", "spare-storage", "CSM-1.6": // part of the layout
 	default:
 		return lifecycle.Invalid

@@ -20,13 +20,14 @@ type reinstallRunbooks struct {
 	order orderSteps
 	facts planFacts
 
-	checkDisks, checkLabels step.Check
+	checkLabels           step.Check
+	wentDownAfterLastLook func(ctx context.Context, stepID string) bool
 }
 
 func (p *planner) newReinstallRunbooks() reinstallRunbooks {
 	b := reinstallRunbooks{
 		kubeNodeRunbooks: p.newKubeNodeRunbooks(), facts: p.facts,
-		checkDisks: p.checkInstallerDisksUnchanged, checkLabels: p.checkLabelsUnchanged,
+		checkLabels: p.checkLabelsUnchanged, wentDownAfterLastLook: p.wentDownAfterLastLook,
 	}
 	n := &b.node
 	b.order = orderSteps{
@@ -63,7 +64,7 @@ func (b reinstallRunbooks) planRebuild(r *runbook) {
 func (b reinstallRunbooks) identifyStep() lifecycle.Step {
 	switch n := b.node; {
 	case !b.facts.Unreachable:
-		return n.machine.VerifyIdentityStep(b.checkDisks)
+		return n.machine.VerifyIdentityStep(b.checkLosses)
 	case !b.facts.NoBMC:
 		return n.identifyByBMCStep()
 	default:
@@ -79,14 +80,18 @@ func (b reinstallRunbooks) checkMayStop(ctx context.Context) error {
 	n := b.node
 	canSpare := step.ChainChecks(n.drain.CheckCordoned, n.drain.Outage.RecheckMayGoDown)
 	if b.isShuttingDown(ctx) {
+		if !b.wentDownAfterLastLook(ctx, stepid.PowerOff) && !b.wentDownAfterLastLook(ctx, stepid.Reboot) {
+			return lifecycle.Precondition.Errorf("the node went down while the run had no driver, so its files " +
+				"may be newer than its backup; continue the job once the node is up")
+		}
 		return canSpare(ctx)
 	}
-	isAsPlanned := step.ChainChecks(n.machine.CheckSameBoot, b.checkDisks)
+	isAsPlanned := n.machine.CheckSameBoot
 	if b.facts.Unreachable {
 		isAsPlanned = n.machine.CheckUnreachable
 	}
 	return step.ChainChecks(n.install.canReinstall, isAsPlanned, step.SkipRestInDryRun, n.install.checkFirstBoot,
-		n.checkSaved, canSpare)(ctx)
+		b.checkLosses, n.checkSaved, canSpare)(ctx)
 }
 
 func (b reinstallRunbooks) isShuttingDown(ctx context.Context) bool {
@@ -95,6 +100,17 @@ func (b reinstallRunbooks) isShuttingDown(ctx context.Context) bool {
 	}
 	id, err := b.node.machine.Inspect(ctx)
 	return errors.Is(err, lifecycle.Unavailable) || err == nil && id.Stopping
+}
+
+// requireLastLook keeps a node that somebody else has stopped from passing for the step's work. The
+// step's precondition then refuses the node.
+func (b reinstallRunbooks) requireLastLook(stop lifecycle.Step) lifecycle.Step {
+	isDown := stop.Done
+	stop.Done = func(ctx context.Context) (bool, error) {
+		done, err := isDown(ctx)
+		return done && b.wentDownAfterLastLook(ctx, stop.ID), err
+	}
+	return stop
 }
 
 // checkMayErase is asked while the old system is down.
@@ -108,7 +124,7 @@ func (b reinstallRunbooks) shutDown(r *runbook) {
 	if b.facts.Unreachable {
 		r.addGuardedStep(n.restart.CutPowerStep(b.checkMayStop))
 	} else {
-		r.addGuardedStep(n.restart.ShutdownStep(b.checkMayStop))
+		r.addGuardedStep(b.requireLastLook(n.restart.ShutdownStep(b.checkMayStop)))
 	}
 	n.phaseOff(r)
 }
@@ -135,7 +151,8 @@ func (b reinstallRunbooks) rebootIntoInstaller(r *runbook) {
 	r.guardWithPendingChecks(arm.ID)
 	r.addHarmlessSteps(arm)
 	if !b.facts.Unreachable {
-		r.addSteps(b.order.rebootStep(n.restart, step.ChainChecks(b.checkMayStop, n.install.checkArmed)))
+		reboot := b.order.rebootStep(n.restart, step.ChainChecks(b.checkMayStop, n.install.checkArmed))
+		r.addSteps(b.requireLastLook(reboot))
 	}
 	r.deferDryRunChecks()
 }

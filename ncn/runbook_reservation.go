@@ -192,6 +192,12 @@ func (s *reservation) recall(ctx context.Context, record outage.Record) *outage.
 	if f.RecordUnread {
 		s.inherited = cmp.Or(entry, s.inherited)
 	}
+	if guard := s.runbook.guard; entry == nil && s.inherited != nil && guard != nil {
+		hasEnded := record.UID == f.RecordUID && !s.runbook.hasBegun(ctx)
+		if hasEnded && guard.IsOvertaken(ctx) { // a later rebuild has paid the inherited debts
+			s.inherited = nil
+		}
+	}
 	switch {
 	case entry != nil && entry.Stamp == s.describeRun().Stamp:
 		if entry.Job == s.claimant.subject.Job {

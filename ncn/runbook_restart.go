@@ -49,13 +49,13 @@ func (p *planner) newRestartRunbooks() restartRunbooks {
 }
 
 // checkBootErasesNothing also refuses a storage node that an interrupted run has left off for
-// hours: see [OSDRiskError].
+// hours: see [ErrBootRisksOSDs].
 func (s restartRunbooks) checkBootErasesNothing(ctx context.Context) error {
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	offSince := journal.LastRecord(ctx, stepid.PowerOff).Time
 	isOutOfSight := e.Resumed && !offSince.IsZero() && time.Since(offSince) > permit.SightLifetime
 	if isOutOfSight && s.node.state.RisksOSDs {
-		return lifecycle.Precondition.Errorf("%w", &OSDRiskError{Node: s.node.machine.Node.Name, IsRestart: true})
+		return errBootRisksOSDs()
 	}
 	return s.node.install.checkBootKeepsSystem(ctx)
 }

@@ -46,7 +46,8 @@ func (s storageRunbooks) checkDisksWereListed(ctx context.Context) error {
 	if n.machine.BootID != "" && n.machine.CheckIdentity(ctx) == nil { // the power-off lists the disks first
 		return nil
 	}
-	return lifecycle.Precondition.Errorf("%w", &OSDRiskError{Node: n.machine.Node.Name})
+	refusal := ConsentError{Node: n.machine.Node.Name, Losses: []Loss{riskToOSDs()}}
+	return refusal.withKind()
 }
 
 // checkMayBoot makes the last checks before a boot that installs the node.
@@ -186,7 +187,7 @@ func (s storageRunbooks) planRebuildUnreachable(r *runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
 	mayErase := step.ChainChecks(n.install.canReinstall, s.checkMayBoot, step.SkipRestInDryRun,
 		n.files.CheckReadableAndCurrent)
-	r.addPlanningChecks(s.checkDisksWereListed, n.outage.PrecheckShutdown, n.install.canReinstall)
+	r.addPlanningChecks(n.outage.PrecheckShutdown, n.install.canReinstall)
 
 	// Take the node out of Ceph.
 	r.addSteps(n.identifyByBMCStep())
@@ -216,8 +217,8 @@ func (s storageRunbooks) planRebuildUnreachable(r *runbook) {
 	r.deferDryRunChecks()
 	if !destroysOSDs {
 		n.restart.BootHelp = "Only an armed boot partitions new system disks: if the node has such disks, " +
-			"rebuild it again, and give up its OSDs (option destroyOSDs)."
-		n.restart.BootHelpOption = "Spec.DestroyOSDs"
+			"rebuild it again, and give up its OSDs (accept: osds)."
+		n.restart.BootHelpOption = "Consent.Accept"
 	}
 	n.awaitNetworkBoot(r)
 	s.restoreAndReturn(r)

@@ -13,7 +13,8 @@ func (p *planner) newWipeRunbooks() wipeRunbooks { return wipeRunbooks{p.newKube
 
 func (b wipeRunbooks) planRebuild(r *runbook) {
 	n, outage := b.node, b.node.drain.Outage
-	isAsPlanned := step.ChainChecks(n.install.canReinstall, n.machine.CheckSameBoot, n.disks.CheckDisksUnchanged)
+	isAsPlanned := step.ChainChecks(n.install.canReinstall, n.machine.CheckSameBoot, n.disks.CheckDisksUnchanged,
+		b.checkLosses)
 	mayBoot := step.ChainChecks(step.SkipRestInDryRun, n.install.checkFirstBoot)
 	// The cluster is asked last, because its answer is the first to go stale.
 	canSpare := step.ChainChecks(n.checkSaved, n.drain.CheckCordoned, outage.RecheckMayGoDown)
@@ -53,7 +54,7 @@ func (b wipeRunbooks) planRebuildUnreachable(r *runbook) {
 	// Take the node out.
 	b.takeOutAndSave(r, n.identifyByBMCStep())
 	r.grantPermit()
-	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckUnreachable, n.drain.CheckCordoned,
+	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckUnreachable, b.checkLosses, n.drain.CheckCordoned,
 		outage.RecheckMayGoDown))
 	b.leaveEtcd(r, mayErase, n.bmc.CheckOff)
 	r.addSteps(n.kube.ReplaceNodeObjectStep())
@@ -113,7 +114,7 @@ func (b wipeRunbooks) planWipe(r *runbook) {
 	}
 	mayErase := step.ChainChecks(n.install.canReinstall, isPrepared, n.machine.CheckSameBoot,
 		n.disks.CheckDisksUnchanged, n.outage.RecheckMayGoDown, step.SkipRestInDryRun, n.install.checkFirstBoot,
-		n.checkSaved)
+		b.checkLosses, n.checkSaved)
 	r.addPlanningChecks(isPrepared, n.outage.PrecheckShutdown, n.install.canReinstall)
 
 	r.addSteps(n.machine.VerifyIdentityStep(n.disks.CheckDisksUnchanged))

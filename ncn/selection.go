@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 )
 
 // This file selects the actions and checks of a job. plan_actions.go plans them for a node, and
@@ -82,7 +83,7 @@ func (s *Site) checkEntries() error {
 	checkEntry := func(what string, entry scope, malformed error, mayRepeat func(other scope) bool) error {
 		err := cmp.Or(malformed, entry.validate())
 		isDuplicate := func(other scope) bool { return other.name == entry.name && !mayRepeat(other) }
-		if err == nil && (slices.ContainsFunc(earlier, isDuplicate) || slices.Contains(waiversOfGates(), entry.name)) {
+		if err == nil && (slices.ContainsFunc(earlier, isDuplicate) || entry.name == ceph.HealthWaiver) {
 			err = lifecycle.Invalid.Errorf("a built-in or another action or check has this name; rename it")
 		}
 		earlier = append(earlier, entry)

@@ -43,6 +43,12 @@ type Site struct {
 	// previous backup.
 	BackupPaths map[lifecycle.Role][]string
 
+	// AllowUnencryptedKeys lets the API server's EncryptionConfiguration enter a store without a
+	// [backup.Sealer]. The store also has snapshots of etcd, so its readers can then decrypt all
+	// secrets. Default: backups leave that file out, even beneath BackupPaths, and a rebuild of the
+	// master is refused for that [Loss]. Ignored with [Platform].SuppliesStaticPods.
+	AllowUnencryptedKeys bool
+
 	// BackupOptions are this site's options for making, verifying and restoring backups, in
 	// addition to those of the roles: for example to accept set-ID files ([backup.AllowSetID]) or
 	// larger archives. With [backup.AcceptSealed], an encrypted backup without its key is noticed

@@ -153,10 +153,17 @@ func callWithTimeout(ctx context.Context, ask func(context.Context) error) error
 	return guard.Call("the request", func() error { return ask(ctx) })
 }
 
+// keepsPodFiles reports whether the node's backups have the files of its static pods.
+func (s *Site) keepsPodFiles(node lifecycle.Node) bool {
+	return !s.Platform.SuppliesStaticPods && node.Role != lifecycle.Storage
+}
+
 func (s *Site) newBackup(m machine.Machine) files.Backup {
 	layout := s.layoutOf(m.Node)
 	return files.Backup{
 		Machine: m, Store: s.Backups, Options: s.BackupOptionsOf(m.Node),
-		Paths: layout.Paths, Required: layout.RequiredPaths,
+		Paths: layout.Paths, Required: layout.RequiredPaths, ReadExtract: s.newPermitLog(m.Node).ReadExtract,
+		RefusesKeys: s.keepsPodFiles(m.Node) && !s.AllowUnencryptedKeys &&
+			(isNil(s.Backups) || s.Backups.Sealer() == nil),
 	}
 }

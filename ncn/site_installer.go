@@ -154,7 +154,7 @@ func (w *failureWatch) checkNotFailed(ctx context.Context) error {
 func installFailedError(status InstallStatus) error {
 	err := lifecycle.Precondition.Errorf("%w: %s; check the node's console, then rebuild the node from its backup "+
 		"(option unreachable)", errInstallFailed, status.describeFailure())
-	return lifecycle.WrapOption(err, "Spec.Unreachable")
+	return lifecycle.WrapOption(err, "Consent.Unreachable")
 }
 
 // failedSystemError is for a node that has booted.

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job/rollout"
@@ -22,7 +21,7 @@ import (
 // in the journal and sent over HTTP. The Args of each run are the Spec of its node.
 //
 // A field that Op does not use is refused: see [Op.UsesField]. A Spec is also an [Option] of the
-// verbs. The fields that name hosts have an option for one node, which describes them in full.
+// verbs.
 type Spec struct {
 	Op Op `json:"op"`
 	// Hosts are names or aliases of nodes. An empty list is Invalid, and never means all nodes.
@@ -48,21 +47,13 @@ type Spec struct {
 	GlobalData map[string]any `json:"globalData,omitempty"`
 	// Paths are further files and directories to back up, relative to /.
 	Paths []string `json:"paths,omitempty"`
-	// DestroyOSDs lists the storage nodes whose OSDs are destroyed.
-	DestroyOSDs []string `json:"destroyOSDs,omitempty"`
-	// Backup names, by host, the files that the node gets: the prefix of a backup, [CurrentFiles]
-	// or [NoFiles]. Like DestroyOSDs, the choice holds for one installation: if another job erases
-	// the node first, this job refuses it with Precondition. Default: the node's newest files.
-	Backup map[string]string `json:"backup,omitempty"`
-	// Unreachable lists the hosts that may be rebuilt from their last backups if they do not
-	// answer. The consent ends once the node answers a run of the job, shows signs of life, or
-	// boots from the network. [job.Service.Update] gives it anew: see [Spec.WithoutConsent].
-	Unreachable []string `json:"unreachable,omitempty"`
-	// Disks has, by host, the IDs of the disks that an asking installer erases: see [EraseDisks].
-	// Default: the disks under the node's root file system.
-	Disks map[string][]string `json:"disks,omitempty"`
+
+	// Consent has, by host, a person's decisions about that node: see [ConsentError]. Default:
+	// none, so a node is refused if it would lose anything.
+	Consent map[string]Consent `json:"consent,omitempty"`
+
 	// Force is the reason for cutting the power without asking Kubernetes, etcd or Ceph, for
-	// turning on a storage node despite an [OSDRiskError], or for a [Release] without checks.
+	// turning on a storage node despite [ErrBootRisksOSDs], or for a [Release] without checks.
 	Force string `json:"force,omitempty"`
 	// Drain selects the pods that are evicted, and the pods that may stay on a node that goes down.
 	// Default: evict all pods within 15 minutes, and delete their emptyDir data.
@@ -89,7 +80,8 @@ type Spec struct {
 	// action of the phase [BeforeJob], also asks when it is submitted. It then leaves out the nodes
 	// that need nothing, so that none of them is a canary, or is waited for.
 	If string `json:"if,omitempty"`
-	// Waive lists the checks to skip, each with a reason.
+	// Waive lists the checks to skip on all hosts, each with a reason. A waiver that
+	// [job.Service.Update] adds is only for the hosts that have failed, and moves to their Consent.
 	Waive Waivers `json:"waive,omitempty"`
 
 	// ExpectedDisks has, by host, the IDs of the disks that a person agreed to erase: see
@@ -110,16 +102,29 @@ func (s Spec) Check() error {
 	if s.Op.Summary() == "" {
 		return lifecycle.Invalid.Errorf("unknown operation %.50q; use one of %v", s.Op, Ops())
 	}
-	value := reflect.ValueOf(s)
-	for i := range value.NumField() {
-		name, _, _ := strings.Cut(value.Type().Field(i).Tag.Get("json"), ",")
-		if isFieldSet(value.Field(i)) && !s.Op.UsesField(name) {
-			return lifecycle.Invalid.Errorf("the operation %s does not use %s; leave it out", s.Op, name)
+	return cmp.Or(s.checkConsent(), s.Op.checkUsesFields(s), checkHostsNonEmptyUnique(s.Hosts), s.checkValues(),
+		s.checkImages(), s.Validate.validate(), s.Waive.validate(), s.checkPolicy())
+}
+
+// checkUsesFields refuses a Spec or a Consent with a field that the operation would ignore.
+func (o Op) checkUsesFields(request any) error {
+	for _, name := range listSetFields(request) {
+		if !o.UsesField(name) {
+			return lifecycle.Invalid.Errorf("the operation %s does not use %s; leave it out", o, name)
 		}
 	}
-	return cmp.Or(checkHostsNonEmptyUnique(s.Hosts), s.checkValues(), s.checkImages(), s.Validate.validate(),
-		s.Waive.validate(),
-		s.checkPolicy())
+	return nil
+}
+
+// listSetFields returns the JSON names of the fields that a struct has set.
+func listSetFields(request any) (names []string) {
+	value := reflect.ValueOf(request)
+	for i := range value.NumField() {
+		if name, _, _ := strings.Cut(value.Type().Field(i).Tag.Get("json"), ","); isFieldSet(value.Field(i)) {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // isFieldSet treats empty lists and maps as missing, as JSON does.
@@ -151,33 +156,8 @@ func (s Spec) checkValues() error {
 		return lifecycle.Invalid.Errorf("bootTimeoutSeconds is %d; give a positive number", s.BootTimeoutSeconds)
 	case s.Drain != nil && s.Drain.Seconds < 0:
 		return lifecycle.Invalid.Errorf("the drain has %d seconds; give a positive number", s.Drain.Seconds)
-	case slices.Contains(s.hostsWithDecisions(), ""):
-		return lifecycle.Invalid.Errorf(
-			"unreachable, disks, destroyOSDs and backup are for single nodes; name each node",
-		)
-	case slices.Contains(slices.Collect(maps.Values(s.Backup)), ""):
-		return lifecycle.Invalid.Errorf("backup has an empty value; name a backup, %s or %s", CurrentFiles, NoFiles)
 	}
-	return cmp.Or(checkBackupPaths(s.Paths), s.checkDiskIDs())
-}
-
-func (s Spec) checkDiskIDs() error {
-	for _, host := range slices.Sorted(maps.Keys(s.Disks)) {
-		if len(s.Disks[host]) == 0 {
-			return lifecycle.Invalid.Errorf("disks has an empty list; name a disk, or leave the node out")
-		}
-		for i, id := range s.Disks[host] {
-			kind, value, _ := strings.Cut(id, "-")
-			switch {
-			case kind != "wwn" && kind != "serial", value == "", strings.ContainsFunc(id, unicode.IsControl):
-				return lifecycle.Invalid.Errorf("%.100q is not the ID of a disk; write wwn-WWN or serial-SERIAL, "+
-					"with the value that lsblk -d -o WWN,SERIAL shows", id)
-			case slices.Contains(s.Disks[host][:i], id):
-				return lifecycle.Invalid.Errorf("the disk %.100s is named twice; name it once", id)
-			}
-		}
-	}
-	return nil
+	return checkBackupPaths(s.Paths)
 }
 
 func checkBackupPaths(paths []string) error {
@@ -215,10 +195,6 @@ func (s Spec) checkNodeRole(node lifecycle.Node) error {
 		return lifecycle.Precondition.Errorf(
 			"the node has the role %s in the inventory, not %s: use that role, or another node",
 			node.Role, s.Role)
-	case slices.Contains(s.DestroyOSDs, node.Name) && node.Role != lifecycle.Storage:
-		return lifecycle.Invalid.Errorf(
-			"only the rebuild of a storage node destroys OSDs; leave the node out of destroyOSDs",
-		)
 	case s.Op == OpPowerOn && s.Force != "" && node.Role != lifecycle.Storage:
 		return lifecycle.Invalid.Errorf("only a storage node is turned on by force; leave force out")
 	}
@@ -267,7 +243,8 @@ func (s Spec) ConfigurationFor(role lifecycle.Role) string {
 // narrowToNode returns the spec of one node's run.
 func (s Spec) narrowToNode(node lifecycle.Node) Spec {
 	s.Hosts, s.Role, s.Policy = []string{node.Name}, node.Role, rollout.Policy{}
-	s = s.withDecisionsFor(node.Name)
+	s.Waive = s.waiversOf(node.Name)
+	s.setConsent(s.Consent[node.Name])
 	if len(s.ExpectedDisks) > 0 {
 		s.ExpectedDisks = map[string][]string{node.Name: s.ExpectedDisks[node.Name]}
 	}
@@ -280,60 +257,6 @@ func (s Spec) narrowToNode(node lifecycle.Node) Spec {
 	}
 	return s
 }
-
-// hostsWithDecisions returns the hosts that Unreachable, DestroyOSDs, Backup and Disks name.
-func (s Spec) hostsWithDecisions() []string {
-	return slices.Concat(s.Unreachable, s.DestroyOSDs, slices.Sorted(maps.Keys(s.Backup)),
-		slices.Sorted(maps.Keys(s.Disks)))
-}
-
-// withDecisionsFor drops the other hosts from Unreachable, DestroyOSDs, Backup and Disks.
-func (s Spec) withDecisionsFor(hosts ...string) Spec {
-	return s.withDecisionsRenamed(func(host string) string {
-		if slices.Contains(hosts, host) {
-			return host
-		}
-		return ""
-	})
-}
-
-// withDecisionsRenamed renames the hosts in Unreachable, DestroyOSDs, Backup and Disks, and drops
-// those whose new name is empty.
-func (s Spec) withDecisionsRenamed(rename func(string) string) Spec {
-	renameAll := func(hosts []string) (names []string) {
-		for _, host := range hosts {
-			if name := rename(host); name != "" && !slices.Contains(names, name) {
-				names = append(names, name)
-			}
-		}
-		return names
-	}
-	s.Unreachable = renameAll(s.Unreachable)
-	s.DestroyOSDs = renameAll(s.DestroyOSDs)
-	s.Backup = renameKeys(s.Backup, rename)
-	s.Disks = renameKeys(s.Disks, rename)
-	return s
-}
-
-// renameKeys drops the entries whose new key is empty, and returns nil if none is left.
-func renameKeys[V any](entries map[string]V, rename func(string) string) (renamed map[string]V) {
-	for key, value := range entries {
-		name := rename(key)
-		if name == "" {
-			continue
-		}
-		if renamed == nil {
-			renamed = map[string]V{}
-		}
-		renamed[name] = value
-	}
-	return renamed
-}
-
-// destroysOSDs and backupChoice are for the spec of one node.
-func (s Spec) destroysOSDs() bool { return len(s.DestroyOSDs) > 0 }
-
-func (s Spec) backupChoice() string { return s.Backup[s.Hosts[0]] }
 
 // diskIDs returns the sorted IDs of the disks.
 func diskIDs[D Disk | disk.Disk](lists ...[]D) []string {
@@ -369,27 +292,18 @@ func (d *DrainArgs) timeoutOrDefault(ofSite time.Duration) time.Duration {
 
 // withoutDecisions returns the part of a spec that a job keeps for good.
 func (s Spec) withoutDecisions() Spec {
-	s.Unreachable, s.Backup, s.Disks, s.DestroyOSDs, s.Waive = nil, nil, nil, nil, nil
+	s.Consent = nil
+	s.Waive = nil
 	if len(s.ExpectedDisks) == 0 {
 		s.ExpectedDisks = nil
 	}
 	return s
 }
 
-// WithoutConsent returns the spec without the consent that [job.Service.Update] would renew for
-// nodes that nobody has looked at: Unreachable, and the choices [CurrentFiles] and [NoFiles]. Start
-// from this spec to give a job new consent for one node.
-func (s Spec) WithoutConsent() Spec {
-	s.Unreachable = nil
-	s.Backup = maps.Clone(s.Backup)
-	maps.DeleteFunc(s.Backup, func(_, choice string) bool { return choice == CurrentFiles || choice == NoFiles })
-	return s
-}
-
 // Values for [FromBackup] besides the prefix of a backup.
 const (
 	// CurrentFiles declares that the files on the node are the right ones, although the node was
-	// installed and never restored. It is ignored unless a [BackupChoiceError] would be returned.
+	// installed and never restored. It is ignored unless a [ConsentError] would ask for Backup.
 	CurrentFiles = files.Current // "current"
 	// NoFiles restores nothing. A storage node cannot join Ceph without its files, and is refused,
 	// unless it does not answer and keeps its OSDs: intact system disks then keep these files too.
@@ -412,13 +326,6 @@ const (
 	// AnyRole accepts the role that the inventory has for each node.
 	AnyRole lifecycle.Role = "any"
 )
-
-// withOnlyHosts returns the spec of a new job for some hosts. A person confirms its disks anew.
-func (s Spec) withOnlyHosts(hosts ...string) Spec {
-	s.Hosts = hosts
-	s.ExpectedDisks = nil
-	return s.withDecisionsFor(hosts...)
-}
 
 func allRoles() []lifecycle.Role {
 	return []lifecycle.Role{lifecycle.Master, lifecycle.Storage, lifecycle.Worker}

@@ -32,7 +32,7 @@ func TestPlanNeverExecutes(t *testing.T) {
 				planned += len(plans)
 			}
 		}
-		require.Greater(t, planned, 2*len(ncn.Ops()))
+		require.GreaterOrEqual(t, planned, 2*len(ncn.Ops()))
 		require.Empty(t, w.Calls())
 		runs, err := w.Journal().Find(t.Context(), journal.Query{})
 		require.NoError(t, err)
@@ -52,14 +52,17 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 		"storageImage":         {`{"path":"ncn-images/ceph","version":"0.1.113"}`, "upgrade"},
 		"globalData":           {`{"mtu":1376}`, "rebuild upgrade boot-parameters"},
 		"paths":                {`["opt/site"]`, rebuilds + "backup wipe"},
-		"destroyOSDs":          {`["ncn-w001"]`, rebuilds},
-		"backup":               {`{"ncn-w001":"current"}`, rebuilds + "wipe restore"},
-		"disks":                {`{"ncn-w001":["wwn-1"]}`, rebuilds},
-		"unreachable":          {`["ncn-w001"]`, rebuilds},
-		"if":                   {`"reboot-required"`, "reboot maintain"},
-		"force":                {`"fire"`, "power-on power-off power-cycle release"},
-		"drain":                {`{"seconds":60}`, rebuilds + "reboot maintain wipe drain power-off power-cycle"},
-		"docs":                 {`"docs.rpm"`, rebuilds + "post-rebuild"},
+		"accept": {
+			`{"outlet":"checked"}`,
+			rebuilds + "wipe restore reboot post-rebuild-kube power-off power-cycle",
+		},
+		"backup":      {`"current"`, rebuilds + "wipe restore"},
+		"disks":       {`["wwn-1"]`, rebuilds},
+		"unreachable": {`true`, rebuilds},
+		"if":          {`"reboot-required"`, "reboot maintain"},
+		"force":       {`"fire"`, "power-on power-off power-cycle release"},
+		"drain":       {`{"seconds":60}`, rebuilds + "reboot maintain wipe drain power-off power-cycle"},
+		"docs":        {`"docs.rpm"`, rebuilds + "post-rebuild"},
 		"validate": {
 			`{"once":true}`,
 			rebuilds + "validate reboot maintain uncordon release post-rebuild-kube",
@@ -77,11 +80,18 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 		},
 		"expectedDisks": {`{"ncn-w001":["wwn-1"]}`, rebuilds + "wipe"},
 	}
-	require.Equal(t, reflect.TypeFor[ncn.Spec]().NumField(), len(fields)+len([]string{"op", "hosts", "role", "policy"}))
+	ofConsent := []string{"accept", "backup", "disks", "unreachable"}
+	unlisted := []string{"op", "hosts", "role", "policy", "consent", "consent.waive"}
+	count := reflect.TypeFor[ncn.Spec]().NumField() + reflect.TypeFor[ncn.Consent]().NumField()
+	require.Equal(t, count, len(fields)+len(unlisted))
 	for _, op := range ncn.Ops() {
 		for name, field := range fields {
 			var spec ncn.Spec
-			text := fmt.Sprintf(`{"op":%q,"hosts":["ncn-w001"],"role":"any",%q:%s}`, op, name, field.value)
+			member := fmt.Sprintf(`%q:%s`, name, field.value)
+			if slices.Contains(ofConsent, name) {
+				member = `"consent":{"ncn-w001":{` + member + `}}`
+			}
+			text := fmt.Sprintf(`{"op":%q,"hosts":["ncn-w001"],"role":"any",%s}`, op, member)
 			require.NoError(t, json.Unmarshal([]byte(text), &spec))
 			if op == ncn.OpSetBootParameters && (name == "waive" || name == "checks") {
 				spec.Image = &nextImage

@@ -30,11 +30,12 @@ func runOnOneOfThree(t *testing.T, release fakes.Release, test func(*testing.T, 
 
 func (p *nodeFixture) specWithoutOSDs() ncn.Spec {
 	node := []string{p.name}
-	return ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Storage, Hosts: node, Unreachable: node, DestroyOSDs: node}
+	return ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Storage, Hosts: node, Consent: accepting(node[0], ncn.LossOSDs)}.
+		WithConsent(unreachable(node[0]))
 }
 
 func (p *nodeFixture) rebuildWithoutOSDs() error {
-	return p.runVerb(ncn.Rebuild, ncn.Unreachable(), ncn.DestroyOSDs())
+	return p.runVerb(ncn.Rebuild, ncn.Unreachable(), destroyOSDs())
 }
 
 func TestDeadStorageNodeWithNewDisksComesBackInAClusterOfThree(t *testing.T) {
@@ -69,7 +70,7 @@ func TestRebuildOnBlankDisksAsksToGiveUpTheOSDs(t *testing.T) {
 	runOnOneOfThree(t, fakes.CSM16, func(t *testing.T, p *nodeFixture) {
 		p.replaceDisks()
 		before := listOSDs(p.Cluster)
-		require.ErrorContains(t, p.runVerb(ncn.Rebuild, ncn.Unreachable()), "destroyOSDs")
+		require.ErrorContains(t, p.runVerb(ncn.Rebuild, ncn.Unreachable()), "accept: osds")
 		require.Equal(t, before, listOSDs(p.Cluster))
 		require.NoError(t, p.rebuildWithoutOSDs())
 		p.requireInService("mine")
@@ -79,11 +80,11 @@ func TestRebuildOnBlankDisksAsksToGiveUpTheOSDs(t *testing.T) {
 func TestOSDsThatRunAreNotGivenUpInAClusterOfThree(t *testing.T) {
 	runOnOneOfThree(t, fakes.CSM16, func(t *testing.T, p *nodeFixture) {
 		p.machine.SetServiceEnabled("ceph.target", false)
-		require.ErrorIs(t, p.requireRefused(ncn.Rebuild, ncn.Unreachable(), ncn.DestroyOSDs()), lifecycle.Precondition,
+		require.ErrorIs(t, p.requireRefused(ncn.Rebuild, ncn.Unreachable(), destroyOSDs()), lifecycle.Precondition,
 			"the node answers")
 		p.machine.SetServiceEnabled("ceph.target", true)
 		p.Fail(fakes.Exec.On(p.name).Times(1000), lifecycle.Unavailable)
-		require.ErrorIs(t, p.requireRefused(ncn.Rebuild, ncn.Unreachable(), ncn.DestroyOSDs(), ncn.WithID("new")),
+		require.ErrorIs(t, p.requireRefused(ncn.Rebuild, ncn.Unreachable(), destroyOSDs(), ncn.WithID("new")),
 			lifecycle.Precondition,
 			"only sshd is dead")
 	})
@@ -171,7 +172,7 @@ func TestFailedRebuildWithoutOSDsCanBeFinished(t *testing.T) {
 			runOnOneOfThree(t, fakes.CSM16, func(t *testing.T, p *nodeFixture) {
 				p.replaceDisks()
 				p.failJobAt(step, p.specWithoutOSDs())
-				require.NoError(t, p.runVerb(ncn.Rebuild, ncn.DestroyOSDs()))
+				require.NoError(t, p.runVerb(ncn.Rebuild, destroyOSDs()))
 				p.requireInService("mine")
 			})
 		})
@@ -185,9 +186,9 @@ func TestSilentStorageNodeOfAnOldImageIsTurnedOnOnlyByForce(t *testing.T) {
 		require.NoError(t, p.runVerb(ncn.PowerOn), "the node is on already")
 		p.crashNode()
 		for _, v := range []verb{ncn.PowerOn, ncn.Reboot, ncn.PowerCycle} {
-			require.ErrorAs(t, p.requireRefused(v), new(*ncn.OSDRiskError))
+			require.ErrorIs(t, p.requireRefused(v), ncn.ErrBootRisksOSDs)
 		}
-		require.ErrorAs(t, p.requireRefused(ncn.PowerCycle, ncn.Force("it hangs")), new(*ncn.OSDRiskError))
+		require.ErrorIs(t, p.requireRefused(ncn.PowerCycle, ncn.Force("it hangs")), ncn.ErrBootRisksOSDs)
 
 		force := ncn.Force("both system disks are present")
 		require.ErrorIs(t, ncn.PowerOn(t.Context(), p.site.Host("ncn-w001"), force), lifecycle.Invalid)
@@ -228,7 +229,7 @@ func TestSecondRebuildKeepsCephFilesThatSurvivedTheFirst(t *testing.T) {
 				time.Sleep(time.Hour)
 				p.writeFile("newer")
 				p.crashNode()
-				p.failJobAt(c.firstFailsAt, ncn.Spec{Op: ncn.OpRebuild, Unreachable: []string{p.name}})
+				p.failJobAt(c.firstFailsAt, ncn.Spec{Op: ncn.OpRebuild, Consent: unreachable(p.name)})
 				c.goOn(p)
 				p.requireInService("newer")
 			})

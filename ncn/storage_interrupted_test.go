@@ -77,7 +77,7 @@ func TestRebuildAfterABootThatErasedNothing(t *testing.T) {
 		})
 	})
 	runOnStorageNode(t, "storage", func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
-		_, err := cancelVerbAfter(t, w, "power-on", ncn.OpRebuild, h, ncn.Storage, ncn.DestroyOSDs())
+		_, err := cancelVerbAfter(t, w, "power-on", ncn.OpRebuild, h, ncn.Storage, destroyOSDs())
 		require.ErrorContains(t, err, "ceph osd in 0 1")
 		require.NoError(t, ncn.PostRebuild(t.Context(), h))
 		require.NoError(t, w.Machine(h.Name).WriteFile(monitorKeyring,
@@ -152,7 +152,7 @@ func TestRebootThatInstallsNothingFails(t *testing.T) {
 
 // I1, I3, I7: a storage node is checked again after a pause.
 func TestStorageNodeChangesDuringAPause(t *testing.T) {
-	for name, opts := range map[string][]ncn.Option{"keep": nil, "destroy": {ncn.DestroyOSDs()}} {
+	for name, opts := range map[string][]ncn.Option{"keep": nil, "destroy": {destroyOSDs()}} {
 		runOnStorageNode(t, "Ceph runs again, "+name, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
 			run := stopStorageRebuildAfter(t, w, "backup", opts...)
 			w.Machine(h.Name).SetServiceEnabled("ceph.target", true)
@@ -173,7 +173,7 @@ func TestStorageNodeChangesDuringAPause(t *testing.T) {
 		require.ErrorContains(t, ncn.Reboot(t.Context(), h), "/dev/sdi")
 	})
 	runOnStorageNode(t, "the node is on again", func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
-		run := stopStorageRebuildAfter(t, w, "power-off", ncn.DestroyOSDs())
+		run := stopStorageRebuildAfter(t, w, "power-off", destroyOSDs())
 		turnOn(t, w, h.Name)
 		require.ErrorIs(t, w.Site().Resume(t.Context(), run), lifecycle.Incomplete)
 		for _, c := range w.Calls() {
@@ -240,7 +240,7 @@ func TestRebootKeepsARestoredStorageNode(t *testing.T) {
 			require.Error(t, err)
 			require.NoError(t, ncn.Restore(t.Context(), h))
 			turnOff(t, w, h.Name)
-			require.ErrorAs(t, ncn.Reboot(t.Context(), h), new(*ncn.OSDRiskError))
+			require.ErrorIs(t, ncn.Reboot(t.Context(), h), ncn.ErrBootRisksOSDs)
 			require.NoError(t, ncn.PowerOn(t.Context(), h, ncn.Force("both system disks are present")))
 			time.Sleep(time.Hour)
 			require.ErrorIs(t, ncn.Reboot(t.Context(), h), lifecycle.Timeout, "Ceph does not run on it yet")

@@ -26,7 +26,7 @@ func newFourStorageCluster(t *testing.T) *fakes.Cluster {
 func TestDestroyOSDs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFourStorageCluster(t)
-		plan, err := w.Site().Host("ncn-s001").Plan(t.Context(), ncn.OpRebuild, ncn.Storage, ncn.DestroyOSDs())
+		plan, err := w.Site().Host("ncn-s001").Plan(t.Context(), ncn.OpRebuild, ncn.Storage, destroyOSDs())
 		require.NoError(t, err)
 		_, err = engine.DryRun(t.Context(), plan)
 		require.NoError(t, err)
@@ -36,7 +36,7 @@ func TestDestroyOSDs(t *testing.T) {
 			}
 			return nil
 		}, nil)
-		require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()))
+		require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, destroyOSDs()))
 		w.OnCall(nil, nil)
 		require.Equal(t, 2, w.Machine("ncn-s001").Generation())
 		require.False(t, isArmed(t, w, "ncn-s001"))
@@ -93,7 +93,7 @@ func TestDestroyOSDsRefuses(t *testing.T) {
 				w := newFourStorageCluster(t)
 				c.spoil(t, w)
 				before := len(w.Calls())
-				err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs())
+				err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, destroyOSDs())
 				require.ErrorContains(t, err, c.says)
 				require.ErrorIs(t, err, lifecycle.Precondition)
 				require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
@@ -103,11 +103,11 @@ func TestDestroyOSDsRefuses(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 3})
-		require.ErrorIs(t, ncn.Wipe(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()),
+		require.ErrorIs(t, ncn.Wipe(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, destroyOSDs()),
 			lifecycle.Invalid)
-		require.ErrorIs(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker, ncn.DestroyOSDs()),
+		require.ErrorIs(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker, destroyOSDs()),
 			lifecycle.Invalid)
-		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()),
+		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, destroyOSDs()),
 			"cannot spare")
 	})
 }
@@ -125,7 +125,7 @@ func TestFailedDestroyOSDsReturnsOSDsToCeph(t *testing.T) {
 					}
 					return nil
 				})
-				err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs())
+				err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, destroyOSDs())
 				require.ErrorContains(t, err, "cannot tell") // Ceph's answer for an OSD that is down
 				require.Equal(t, 1, w.Machine("ncn-s001").Generation())
 				require.False(t, isArmed(t, w, "ncn-s001"))
@@ -148,7 +148,7 @@ func TestStorageNodeFailsDuringTheMove(t *testing.T) {
 			}
 			return check(c)
 		})
-		err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs())
+		err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, destroyOSDs())
 		w.OnCall(nil, nil)
 		require.ErrorContains(t, err, "Ceph cannot do without")
 		dump, _, _ := w.RunCeph("osd", "dump")
@@ -161,7 +161,7 @@ func TestCancelDuringTheMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Storage: 4, Boot: 5 * time.Hour})
 		site := w.Site()
-		p, err := site.Host("ncn-s001").Plan(t.Context(), ncn.OpRebuild, ncn.Storage, ncn.DestroyOSDs())
+		p, err := site.Host("ncn-s001").Plan(t.Context(), ncn.OpRebuild, ncn.Storage, destroyOSDs())
 		require.NoError(t, err)
 		ended := make(chan error, 1)
 		go func() { ended <- site.Run(t.Context(), p) }()
@@ -181,7 +181,7 @@ func TestCancelDuringTheMove(t *testing.T) {
 func TestDestroyOSDsRefusesNodeThatIsOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFourStorageCluster(t)
-		run := stopStorageRebuildAfter(t, w, "boot-device", ncn.DestroyOSDs())
+		run := stopStorageRebuildAfter(t, w, "boot-device", destroyOSDs())
 		turnOff(t, w, "ncn-s001")
 		w.Machine("ncn-s001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 			added := *disks[3]
@@ -197,7 +197,7 @@ func TestDestroyOSDsRefusesNodeThatIsOff(t *testing.T) {
 		require.Equal(t, 1, w.Machine("ncn-s001").Generation())
 		require.NoError(t, ncn.PostRebuild(t.Context(), w.Site().Host("ncn-s001")))
 		require.Equal(t, "HEALTH_OK\n", cephHealth(w))
-		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()),
+		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, destroyOSDs()),
 			`/dev/sdz carries "xfs"`)
 	})
 }
@@ -209,7 +209,7 @@ func TestRetryOfDestroyOSDs(t *testing.T) {
 		removeOSDs(t, w, "ncn-s001") // else Ceph needs its OSDs again
 		w.Fail(fakes.Exec.Command("ncn.backup"), lifecycle.Denied)
 		var failed *lifecycle.StateError
-		require.ErrorAs(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()), &failed)
+		require.ErrorAs(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, destroyOSDs()), &failed)
 		turnOff(t, w, "ncn-s002")
 		w.OnCall(nil, newStorageQuorumCheck(t, w))
 		err := engine.Retry(
@@ -231,7 +231,7 @@ func TestResumedDestroyOSDsKeepsNewOSDFiles(t *testing.T) {
 		first := w.Journal().Process("first")
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		p, err := w.Site().Host("ncn-s001").Plan(ctx, ncn.OpRebuild, ncn.Storage, ncn.DestroyOSDs())
+		p, err := w.Site().Host("ncn-s001").Plan(ctx, ncn.OpRebuild, ncn.Storage, destroyOSDs())
 		require.NoError(t, err)
 		var returned bool
 		w.OnCall(func(c fakes.Call) error {
@@ -287,7 +287,7 @@ func TestDestroyOSDsRechecksCeph(t *testing.T) {
 		w := newFourStorageCluster(t)
 		site, times := w.Site(), 0
 		site.Exec = peeringCephRunner{site.Exec, new(bool), &times}
-		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()))
+		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("ncn-s001"), ncn.Storage, destroyOSDs()))
 		require.Equal(t, 3, times)
 	})
 }
@@ -312,7 +312,7 @@ func TestDestroyOSDsNeedsAnAnswer(t *testing.T) {
 		w := newFourStorageCluster(t)
 		site := w.Site()
 		site.Exec = silentCephRunner{site.Exec}
-		require.ErrorContains(t, ncn.Rebuild(t.Context(), site.Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()),
+		require.ErrorContains(t, ncn.Rebuild(t.Context(), site.Host("ncn-s001"), ncn.Storage, destroyOSDs()),
 			"without a message")
 		require.Equal(t, 1, w.Machine("ncn-s001").Generation())
 	})

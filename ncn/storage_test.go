@@ -366,7 +366,7 @@ func stopStorageRebuildAfter(t *testing.T, w *fakes.Cluster, step string, opts .
 func TestRebuildStorageWithoutOSDs(t *testing.T) {
 	for _, host := range []string{"ncn-s001", "ncn-s004"} { // the latter has no monitor either
 		for name, opts := range map[string][]ncn.Option{
-			"keep": {ncn.Storage}, "destroy": {ncn.Storage, ncn.DestroyOSDs()},
+			"keep": {ncn.Storage}, "destroy": {ncn.Storage, destroyOSDs()},
 		} {
 			t.Run(host+" "+name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {

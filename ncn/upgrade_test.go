@@ -200,8 +200,8 @@ func TestUpgradeRefused(t *testing.T) {
 			"ncn-m002: the node has the role master",
 		},
 		"OSDs of a master": {
-			[]string{"ncn-m002", "ncn-s001"}, append([]ncn.Option{ncn.DestroyOSDs("ncn-m002")}, newImages...),
-			lifecycle.Invalid, "only the rebuild of a storage node",
+			[]string{"ncn-m002", "ncn-s001"}, append([]ncn.Option{ncn.Spec{Consent: accepting("ncn-m002", ncn.LossOSDs)}}, newImages...),
+			lifecycle.Invalid, "not among the node's losses",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -26,10 +26,10 @@ import (
 // Rebuild begins at any state of the node, with any journal: the node and its backups tell where
 // its files are. A node that answers is always backed up right before the erasing. If the node was
 // installed and never restored, it gets the files of the backup from before that installation. If
-// that is in doubt, Rebuild refuses with a [BackupChoiceError]; see [FromBackup]. A node that does
-// not answer is refused with an [UnreachableError]; see [Unreachable].
+// that is in doubt, Rebuild refuses with a [ConsentError]; see [FromBackup]. A node that does
+// not answer is refused with one too; see [Unreachable].
 //
-// A storage node gets a new system and keeps its OSDs (see [Wipe]), unless [DestroyOSDs] is given.
+// A storage node gets a new system and keeps its OSDs (see [Wipe]), unless [LossOSDs] is accepted.
 //
 // Nothing is erased unless the node passes [CanReturn], and the run has stored a permit for this
 // installation in Site.Backups. A run that a later permit or installation overtakes ends without
@@ -73,7 +73,7 @@ func Rollback(ctx context.Context, h Host, opts ...Option) error {
 // hangs.
 //
 // A node that is off is cordoned, turned on, proven and returned in the same way. A storage node
-// that does not answer is refused if its image risks the OSDs: see [OSDRiskError].
+// that does not answer is refused if its image risks the OSDs: see [ErrBootRisksOSDs].
 //
 // A boot that installs the node, as after [Wipe], is only one part of a rebuild: Reboot then waits
 // until the node is up, and leaves it cordoned. An armed node is not drained, and is refused while
@@ -138,6 +138,10 @@ func PreRebuild(ctx context.Context, h Host, opts ...Option) error {
 
 // Backup copies a node's irreplaceable files into the site's store, and verifies the archive by
 // reading it back. [Layout] names the files, and [Spec.Paths] adds others.
+//
+// Unless the [Platform] supplies them, a backup also has the site's static pods, the configuration
+// that they mount, and the files that the flags of the control plane name. For the encryption keys
+// of secrets, see [Site.AllowUnencryptedKeys].
 //
 // Later backups keep the [Spec.Paths] of earlier ones, until a Backup names other paths. The
 // manifest also records the node's labels, taints and image, and the platform's note, for a later
@@ -261,7 +265,7 @@ func SetBootParameters(ctx context.Context, h Host, opts ...Option) error {
 // Restore restores a node's files from the latest backup that has them, or from the one that
 // [FromBackup] names. A backup of a node that was installed and never restored lacks them. If
 // somebody has changed files on such a node that Restore would replace, Restore refuses with a
-// [BackupChoiceError]. Changed regular files are copied to a new backup before they are replaced.
+// [ConsentError]. Changed regular files are copied to a new backup before they are replaced.
 // The whole archive is verified before anything is sent to the node. Files are unpacked next to
 // their places, and renamed when all have arrived, so that after an interruption each file is
 // either the old one or that of the backup. Afterwards the content, mode, owner and link targets on
@@ -296,7 +300,8 @@ func PostRebuild(ctx context.Context, h Host, opts ...Option) error {
 // The cordon stays until the actions of the phase [Booted] have
 // succeeded, and the node has passed [IsBack] and its tests.
 //
-// The earlier state comes from the node's latest backup. Without one, nothing is restored.
+// The earlier state comes from the node's latest backup. Without one, nothing is restored. A local
+// volume that still awaits [Restore] is a [Loss].
 //
 // Errors: Precondition (the wrong role), NotFound (the node is not in Kubernetes), Timeout (names
 // the condition that does not hold), Denied, Unavailable.
@@ -329,7 +334,7 @@ func PostUpgrade(ctx context.Context, h Host, opts ...Option) error {
 
 // PowerOn turns a node on, and verifies that. PowerOn does not wait for the boot. A node that would
 // erase itself at this boot is refused. So is a storage node whose OSDs the boot could partition,
-// unless [Force] is given: see [OSDRiskError].
+// unless [Force] is given: see [ErrBootRisksOSDs].
 //
 // Errors: Precondition, Invalid, NotFound, Denied, Timeout, Unavailable.
 func PowerOn(ctx context.Context, h Host, opts ...Option) error {
@@ -457,9 +462,11 @@ func errorOfFailedHost(ctx context.Context, jobs *job.Service, err error) error 
 //   - the nodes whose [Layout] says so, such as ncn-m001 of CSM, then [PostKubernetes].
 //
 // Nodes of one role keep the order of hosts. [Image] names the image of masters and workers,
-// [Spec.WorkerImage] another one for workers, and [StorageImage] that of storage nodes. Default:
-// the image that each node is set to boot. A node that this package has installed with its image,
-// and that has no [Problem], is only validated.
+// [Spec.WorkerImage] another one for workers, and [StorageImage] that of storage nodes. A node
+// that this package has installed with its image, and that has no [Problem], is only validated.
+//
+// Only a site with [Platform].Boot may leave all images out. Each node then gets the image of its
+// boot parameters. A node that would be erased for the image that it runs is refused.
 //
 // A post-upgrade runs the actions of the phase [Upgraded], which decide whether they are needed. It
 // waits while a node of its class is held or out. If an action refuses, the other hosts go on, and
@@ -472,7 +479,7 @@ func errorOfFailedHost(ctx context.Context, jobs *job.Service, err error) error 
 // Upgrade takes one node at a time. To take several workers at once, submit a [Spec] with OpUpgrade
 // and a Policy: see [Kind]. Called again after an interruption, Upgrade continues the open job.
 //
-// Errors: Invalid (no host, one image of two, an unused image), NotFound, Incomplete with a
+// Errors: Invalid (no host, a missing image, an unused image), NotFound, Incomplete with a
 // [SelfTargetError] (this program runs on the last host, and the job stays open; Precondition if no
 // node was changed), Conflict (another job claims a host), Unavailable, and those of [Rebuild].
 func Upgrade(ctx context.Context, site *Site, hosts []string, opts ...Option) error {

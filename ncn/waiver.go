@@ -9,7 +9,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
-	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 )
 
 // WaiverRule tells whether a job may go on without a [Check] or an [Action]. Default: Waivable for
@@ -34,31 +33,17 @@ func (w WaiverRule) orDefault(isOfSite bool) WaiverRule {
 // and its actor. A waiver can also name what an earlier job still owes a node (see [Uncordon]), or
 // one of these parts of a gate or a check:
 //
-//	board             a dead node without a BMC has the DMI UUID of its last backup
 //	ceph-health       Ceph may have warnings; it must still be able to do without the node
-//	kept-disks        no other data are at risk from an installer, or from the disks named for a dead node
-//	kept-mounts       every file system of the kept disks can be mounted again; the others still are
-//	power-switch      the outlet of a PDU, which cannot be verified, feeds the node
 //	test:TITLE        the test of a validation with that title
 //
-// The other gates of identity and disks, and those of backups and quorum, cannot be waived.
+// No waiver accepts a [Loss]. The gates of identity, disks, backups and quorum cannot be waived.
 type Waivers map[string]string
 
-const (
-	waiveKeptDisks   = "kept-disks"
-	waiveMounts      = disk.MountWaiver
-	waiveBoard       = "board"
-	waivePowerSwitch = "power-switch"
-	waiveTest        = "test:"
-)
-
-func waiversOfGates() []string {
-	return []string{ceph.HealthWaiver, waiveKeptDisks, waiveMounts, waiveBoard, waivePowerSwitch}
-}
+const waiveTest = "test:"
 
 // listWaivers returns the names that a request can waive at the site, sorted.
 func (s *Site) listWaivers() []string {
-	names := waiversOfGates()
+	names := []string{ceph.HealthWaiver}
 	for _, entry := range s.allScopes() {
 		if entry.waiver == Waivable {
 			names = append(names, entry.name)
@@ -85,12 +70,14 @@ func withWaiverName(err error, name string) error { return fmt.Errorf("%w (waive
 
 func (w Waivers) validate() error {
 	for _, name := range slices.Sorted(maps.Keys(w)) {
-		if reason := w[name]; strings.TrimSpace(reason) == "" || len(reason) > 500 {
+		if !isReason(w[name]) {
 			return lifecycle.Invalid.Errorf("the waiver of %.100q needs a reason of at most 500 bytes; give one", name)
 		}
 	}
 	return nil
 }
+
+func isReason(text string) bool { return strings.TrimSpace(text) != "" && len(text) <= 500 }
 
 func (w Waivers) hasWaiver(check string) bool { return w[check] != "" }
 

@@ -91,9 +91,9 @@ func TestTerminalAndPageGiveOneAccountOfARunningNode(t *testing.T) {
 const upgradeOfNineNodes = "upgrade ncn-m[001-003] ncn-w[001-003] ncn-s[001-003]"
 
 func TestConfirmationOfNineNodesFitsOnAScreen(t *testing.T) {
-	for release, images := range map[fakes.Release]string{
-		fakes.CSM12: " --image ncn-images/k8s:0.1.110 --storage-image ncn-images/ceph:0.1.113", fakes.CSM16: "",
-	} {
+	for _, release := range []fakes.Release{fakes.CSM12, fakes.CSM16} {
+		k8s, ceph := release.NextImages()
+		images := fmt.Sprintf(" --image %s:%s --storage-image %s:%s", k8s.Path, k8s.Version, ceph.Path, ceph.Version)
 		asOperator(t, release, func(o operator) {
 			_, _, said := o.run(strings.Fields(upgradeOfNineNodes + images)...)
 			question, _, found := strings.Cut(said, "ncnctl: the command was not confirmed")

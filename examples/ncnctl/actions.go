@@ -17,13 +17,13 @@ type actionFlag struct {
 type checkFlags struct {
 	Check []string          `placeholder:"NAME" help:"Check of the site file that must pass. May be repeated."`
 	Set   map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"Parameter of all named actions and checks."`
-	Waive map[string]string `placeholder:"CHECK=REASON" mapsep:"none" help:"Skip a check or an action by name."`
+	Waive reasonsFlag       `placeholder:"[NODE:]CHECK=REASON" help:"Skip a check or an action by name."`
 }
 
 // addToSpec adds the checks and waivers, and gives the parameters to all actions and checks.
 func (f checkFlags) addToSpec(spec *ncn.Spec) error {
 	spec.Checks = usesOf(f.Check)
-	spec.Waive = f.Waive
+	spec.Waive = waiversWithoutNode(f.Waive)
 	if len(f.Set) > 0 && len(spec.Actions)+len(spec.Checks) == 0 {
 		return lifecycle.Invalid.Errorf("--set has no action or check to apply to; give --action or --check")
 	}

@@ -85,10 +85,12 @@ func (a *app) formatRepairCommands(n ncn.NodeState) (commands []string) {
 			commands = append(commands, a.formatNcnctlCommand(advice.Arguments(spec)...)+"   # look at the node first")
 		case p.Unreachable:
 			if n.Power == power.Off {
-				commands = append(commands, a.suggestPowerOn(n.Node))
+				commands = append(commands, a.formatNcnctlCommand("power", "on", n.Node)+
+					"   # try this first: a node that answers loses nothing")
 			}
-			spec.Unreachable = spec.Hosts
-			commands = append(commands, a.formatNcnctlCommand(advice.Arguments(spec)...)+lossRemark)
+			spec.Consent = map[string]ncn.Consent{n.Node: {Unreachable: true}}
+			commands = append(commands, a.formatNcnctlCommand(advice.Arguments(spec)...)+
+				"   # loses all changes since its last backup")
 		default:
 			commands = append(commands, a.formatNcnctlCommand(advice.Arguments(spec)...))
 		}

@@ -55,24 +55,27 @@ func TestExitCodeOfAJob(t *testing.T) {
 }
 
 // The advised command makes a job with the actions, checks, parameters and waivers of the old one.
-func TestAdviceToPlanAnewKeepsActionsAndChecks(t *testing.T) {
+func TestAdviceToRebuildKeepsActionsAndChecks(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
 		trial := newTrial(o)
-		old := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}, Waive: ncn.Waivers{"postgres": "broken"}}
+		old := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.AnyRole}
+		old.Waive = ncn.Waivers{"postgres": "broken"}
 		params := map[string]any{"version": "1.10", "slots": json.Number("2"), "mode": "fast"}
 		old.Actions = []ncn.Use{{Name: "flash", Params: params}}
 		old.Checks = []ncn.Use{{Name: "fabric", Params: params}}
-		o.failAt("ncn-w001", "drain")
+		o.failAt("ncn-w001", "power-on")
 		require.Error(o.t, trial.jobs.Run(o.t.Context(), old))
-		_, _, said := o.run("continue", trial.listJobs()[0].ID)
+		_, shown, _ := o.run("show", trial.listJobs()[0].ID)
 		o.OnCall(nil, nil)
 		time.Sleep(time.Minute)
 
-		anew := regexp.MustCompile(`next: ncnctl (.*)   # or plan anew\n`).FindStringSubmatch(said)
-		require.NotNil(o.t, anew)
+		anew := regexp.MustCompile(`next: ncnctl (rebuild [^#\n]*)`).FindStringSubmatch(shown)
+		require.NotNil(o.t, anew, shown)
 		require.True(o.t, trial.typeCommand(strings.ReplaceAll(anew[1], "'", "")+" --confirm ncn-w001"))
 		spec, err := job.SpecOf[ncn.Spec](trial.listJobs()[0])
 		require.NoError(o.t, err)
+		spec.ExpectedDisks = nil // the confirmation adds them
+		spec.Consent = nil       // the node is off
 		require.Equal(o.t, old, spec)
 	})
 }

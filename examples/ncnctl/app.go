@@ -28,7 +28,7 @@ type app struct {
 	name          string     // of the command
 	args          []string   // as they were typed
 	site          *site.Site // nil until a command needs it
-	stdin         io.Reader
+	canAsk        bool       // stdin is a terminal
 	stdout        io.Writer
 	stderr        *console
 	lines         *bufio.Reader // of stdin
@@ -54,7 +54,7 @@ func newApp(g globalFlags, args []string, stdin io.Reader, stdout, stderr io.Wri
 	return &app{
 		globalFlags:   g,
 		args:          args,
-		stdin:         stdin,
+		canAsk:        isTerminal(stdin),
 		stdout:        brokenPipeNotifier{stdout, unread},
 		stderr:        &console{w: brokenPipeNotifier{stderr, unread}},
 		pipeClosed:    unread,

@@ -25,7 +25,7 @@ func (a *app) askConfirmation(ctx context.Context, flag confirmFlag, hosts []str
 	}
 	answers := flag.Confirm
 	if len(answers) == 0 {
-		if !isTerminal(a.stdin) {
+		if !a.canAsk {
 			err := lifecycle.Precondition.Errorf("the command was not confirmed, and there is no terminal to ask on")
 			return errorWithAdvice("", err, a.formatOriginalCommand("--confirm", wanted))
 		}

@@ -14,13 +14,6 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func (c *continueCmd) decisions() advice.Decisions {
-	r := c.Recovery
-	return advice.Decisions{
-		Unreachable: r.Unreachable, DestroyOSDs: r.DestroyOSDs, Backup: r.From, Disks: r.Disk, Waive: c.Waive,
-	}
-}
-
 // confirmDecisions shows what the flags give up, and returns the job's new spec once the user has
 // confirmed it. confirmDecisions changes nothing.
 func (c *continueCmd) confirmDecisions(
@@ -30,30 +23,61 @@ func (c *continueCmd) confirmDecisions(
 		return nil, err
 	}
 	nodes := jobNodeNames(s)
-	if err := cmp.Or(assignBareBackup(c.Recovery.From, nodes), assignBareDisks(c.Recovery.Disk, nodes)); err != nil {
+	answers, err := c.Recovery.toConsent(ctx, a.site.NCN, nodes, c.Waive)
+	if err := cmp.Or(err, a.checkCanShowLosses(c.Recovery.acceptFlags, c.confirmFlag)); err != nil {
 		return nil, err
 	}
-	spec, err := c.decisions().AddTo(s)
+	spec, err := advice.UpdatedSpec(s, answers, waiversWithoutNode(c.Waive))
 	if err != nil {
 		return nil, errorWithAdvice("", err, a.formatNcnctlCommand("continue", s.ID))
 	}
-	forecast, err := a.site.NCN.Preflight(ctx, spec) // also refuses unknown nodes and checks
+	forecast, err := forecastRest(ctx, a.site.NCN, s, spec) // also refuses unknown nodes and checks
+	if err == nil && c.Recovery.AcceptShown != "" {
+		spec = forecast.AcceptLosses(spec, c.Recovery.AcceptShown)
+		forecast, err = forecastRest(ctx, a.site.NCN, s, spec) // an acceptance can change the plan
+	}
 	if err != nil {
 		return nil, err
 	}
 	a.printReopening(s)
-	printDecisions(a.stderr, spec)
 	for _, n := range forecast.Nodes {
-		isNamed := slices.Contains(spec.Unreachable, n.Node) || slices.Contains(spec.Unreachable, n.XName)
-		if enforcesDisks(a.site.NCN) && (isNamed || spec.Disks[n.Node] != nil) && len(n.ErasesAtBoot) > 0 {
-			printSanitizedLine(a.stderr, "%s", n.Node)
-			printDisksAtBoot(a.stderr, a.site.NCN, n)
-		}
-		if isNamed || n.ReducesRedundancy {
-			warnOfUnreachableNode(a.stderr, a.site.NCN, n)
-		}
+		printConsent(a.stderr, a.site.NCN, n, spec.Consent[n.Node])
 	}
-	return &spec, a.askConfirmation(ctx, c.confirmFlag, nodes)
+	printUpdatedWaivers(a.stderr, s, spec)
+	if err := a.askConfirmation(ctx, c.confirmFlag, nodes); err != nil {
+		return nil, err
+	}
+	return &spec, a.checkLossesAreAsShown(ctx, spec, forecast)
+}
+
+// forecastRest returns the forecast of the nodes that a job has not finished. A forecast is for a
+// new job, so the job's own refusals tell which acceptances have ended.
+func forecastRest(ctx context.Context, site *ncn.Site, s job.Status, spec ncn.Spec) (*ncn.Forecast, error) {
+	f, err := site.Preflight(ctx, spec)
+	if err != nil {
+		return nil, err
+	}
+	old, _ := job.SpecOf[ncn.Spec](s) // spec was made from it
+	var rest []ncn.NodeForecast
+	for _, h := range s.Hosts {
+		at := slices.IndexFunc(f.Nodes, func(n ncn.NodeForecast) bool { return n.Node == h.Name })
+		if at < 0 || h.State == job.HostDone || h.State == job.HostSkipped {
+			continue
+		}
+		n, refused := f.Nodes[at], advice.Losses(h)
+		if mayBeInstalled := h.Attempts > 0 && h.State != job.HostRefused && refused == nil; mayBeInstalled {
+			n.Losses = slices.DeleteFunc(n.Losses, isUnaccepted) // those of a second installation
+		}
+		for i, loss := range n.Losses {
+			wasOpen := slices.ContainsFunc(refused, func(l ncn.Loss) bool { return l.ID == loss.ID && isUnaccepted(l) })
+			if wasOpen && loss.Accepted == old.Consent[n.Node].Accept[loss.ID] {
+				n.Losses[i].Accepted = ""
+			}
+		}
+		rest = append(rest, n)
+	}
+	f.Nodes = rest
+	return f, nil
 }
 
 // checkTakesDecisions refuses, before the question, a job that cannot get a new spec.
@@ -72,28 +96,69 @@ func (c *continueCmd) checkTakesDecisions(ctx context.Context, a *app, jobs *job
 	return errorWithAdvice("", err, a.formatNcnctlCommand("show", s.ID))
 }
 
-// printDecisions prints all that a spec gives up, also by the job's earlier decisions.
-func printDecisions(w io.Writer, spec ncn.Spec) {
-	for _, node := range spec.Unreachable {
-		printSanitizedLine(w, "%s is erased if it does not answer, and loses all changes since its last backup.", node)
+// printConsent prints all that a node gives up, also by the job's earlier consent.
+func printConsent(w io.Writer, s *ncn.Site, n ncn.NodeForecast, c ncn.Consent) {
+	if c.Unreachable {
+		printSanitizedLine(w, "%s is erased if it does not answer, and loses all changes since its last backup.",
+			n.Node)
 	}
-	for _, node := range slices.Compact(slices.Sorted(slices.Values(spec.DestroyOSDs))) {
-		printSanitizedLine(w, "%s loses its OSDs, once Ceph can spare them.", node)
+	switch c.Backup {
+	case "":
+	case ncn.CurrentFiles:
+		printSanitizedLine(w, "%s keeps its present files, and gets none from its earlier backups.", n.Node)
+	case ncn.NoFiles:
+		printSanitizedLine(w, "%s gets none of its files back.", n.Node)
+	default:
+		printSanitizedLine(w, "%s gets the files of %s, and loses later changes.", n.Node, c.Backup)
 	}
-	for _, node := range slices.Sorted(maps.Keys(spec.Backup)) {
-		switch choice := spec.Backup[node]; choice {
-		case ncn.CurrentFiles:
-			printSanitizedLine(w, "%s keeps its present files, and gets none from its earlier backups.", node)
-		case ncn.NoFiles:
-			printSanitizedLine(w, "%s gets none of its files back.", node)
-		default:
-			printSanitizedLine(w, "%s gets the files of %s, and loses later changes.", node, choice)
+	if c.Disks != nil {
+		printSanitizedLine(w, "%s loses all data on %s.", n.Node, strings.Join(c.Disks, ", "))
+	}
+	if enforcesDisks(s) && (c.Unreachable || c.Disks != nil) && len(n.ErasesAtBoot) > 0 {
+		printSanitizedLine(w, "%s", n.Node)
+		printDisksAtBoot(w, s, n)
+	}
+	losses := slices.Clone(n.Losses)
+	for _, id := range slices.Sorted(maps.Keys(c.Accept)) {
+		if !slices.ContainsFunc(losses, func(l ncn.Loss) bool { return l.ID == id }) {
+			losses = append(losses, ncn.Loss{ID: id, Description: "cannot be listed now", Accepted: c.Accept[id]})
 		}
 	}
-	for _, node := range slices.Sorted(maps.Keys(spec.Disks)) {
-		printSanitizedLine(w, "%s loses all data on %s.", node, strings.Join(spec.Disks[node], ", "))
+	printLosses(w, "", n.Node, losses)
+	if c.Unreachable || n.ReducesRedundancy {
+		warnOfUnreachableNode(w, s, n)
 	}
-	for _, check := range slices.Sorted(maps.Keys(spec.Waive)) {
-		printFieldIfSet(w, "Waived for all nodes of the job", check+" ("+spec.Waive[check]+")")
+}
+
+// printUpdatedWaivers says for which nodes each waiver of a job's new spec holds.
+func printUpdatedWaivers(w io.Writer, s job.Status, spec ncn.Spec) {
+	old, _ := job.SpecOf[ncn.Spec](s) // spec was made from it
+	added := maps.Clone(spec.Waive)
+	maps.DeleteFunc(added, func(name, _ string) bool { return old.Waive[name] != "" })
+	printWaivers(w, "all nodes of the job", old.Waive)
+	printWaiversOfNodes(w, spec)
+	if len(added) == 0 {
+		return
+	}
+	printWaivers(w, "the nodes that have failed", added)
+	printSanitizedLine(w, "  For further nodes, give --waive NODE:CHECK=REASON. A waiver is for all nodes only if "+
+		"none has begun, or if the site file lacks its check or action.")
+	for _, node := range slices.Sorted(maps.Keys(spec.Consent)) {
+		if spec.Consent[node].Unreachable && old.Consent[node].Unreachable {
+			printSanitizedLine(w, "  --unreachable %s is kept, but not renewed. To renew it, give each --waive a NODE.",
+				node)
+		}
+	}
+}
+
+func printWaiversOfNodes(w io.Writer, spec ncn.Spec) {
+	for _, node := range slices.Sorted(maps.Keys(spec.Consent)) {
+		printWaivers(w, node, spec.Consent[node].Waive)
+	}
+}
+
+func printWaivers(w io.Writer, nodes string, waive ncn.Waivers) {
+	for _, check := range slices.Sorted(maps.Keys(waive)) {
+		printSanitizedLine(w, "Waived for %s: %s (%s)", nodes, check, waive[check])
 	}
 }

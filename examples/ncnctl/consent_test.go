@@ -57,7 +57,7 @@ func TestConsentMustNameANodeOfTheCommand(t *testing.T) {
 			"rebuild ncn-w001 --unreachable":                             exitUsage,
 			"rebuild ncn-w001 --unreachable=":                            exitUsage,
 			"rebuild --unreachable ncn-w001":                             exitUsage,
-			"rebuild ncn-s001 --destroy-osds":                            exitUsage,
+			"rebuild ncn-s001 --accept":                                  exitUsage,
 			"rebuild ncn-w001 --from ncn-w001=":                          exitUsage,
 			"rebuild ncn-w001 --from ncn-w001=none --from ncn-w001=none": exitUsage,
 			"rebuild ncn-w001 --unreachable ncn-w002":                    exitRefused,
@@ -94,12 +94,12 @@ func TestRefusedChoiceOfFilesIsReplaced(t *testing.T) {
 }
 
 func TestBothAnswersToTheRiskForOSDsWork(t *testing.T) {
-	for answer, generation := range map[string]int{"power on ncn-s002 --force": 1, "--destroy-osds ncn-s002": 2} {
+	for answer, generation := range map[string]int{"power on ncn-s002 --force": 1, "--accept ncn-s002:osds=": 2} {
 		asOperator(t, fakes.CSM12, func(o operator) {
 			o.backUp("ncn-s002")
 			o.kill("ncn-s002")
 			next := o.requireCode(exitRefused, "rebuild ncn-s002 --unreachable ncn-s002")
-			o.requireCode(exitOK, o.findLine(next, answer))
+			o.requireCode(exitOK, giveReasons(o.findLine(next, answer)))
 			time.Sleep(time.Hour) // power on does not wait for the boot
 			o.requireInService("ncn-s002", "mine")
 			require.Equal(o.t, generation, o.Machine("ncn-s002").Generation())
@@ -117,11 +117,11 @@ func TestConfirmationWarnsOfReducedRedundancy(t *testing.T) {
 		const command = "rebuild ncn-s002 --unreachable ncn-s002"
 		code, _, said := o.run(strings.Fields(command + " --confirm ncn-s002")...)
 		require.NotEqual(o.t, exitOK, code)
-		require.Contains(o.t, said, "--destroy-osds")
+		require.Contains(o.t, said, "--accept")
 
-		_, said = o.expect(exitRefused, command+" --destroy-osds ncn-s002")
+		_, said = o.expect(exitRefused, command+" --accept osds=ticket-7")
 		require.Contains(o.t, said, "Redundancy is reduced")
-		o.requireCode(exitOK, command+" --destroy-osds ncn-s002")
+		o.requireCode(exitOK, command+" --accept osds=ticket-7")
 		o.requireInService("ncn-s002", "mine")
 	})
 }
@@ -163,11 +163,11 @@ func TestContinueGivesUpOSDs(t *testing.T) {
 		asOperator(t, fakes.CSM12, func(o operator) {
 			o.backUp("ncn-s002")
 			o.failJobAt("ncn-s002", "backup", "rebuild ncn-s002")
-			command := "continue ncn-s002 --destroy-osds ncn-s002"
+			command := "continue ncn-s002 --accept osds=ticket-7"
 			if isDead {
 				o.kill("ncn-s002")
 				_, next := o.runCommand("continue ncn-s002 --unreachable ncn-s002")
-				command = o.findLine(next, "--destroy-osds ncn-s002")
+				command = giveReasons(o.findLine(next, "--accept ncn-s002:osds="))
 			}
 			o.requireCode(exitOK, command)
 			o.requireInService("ncn-s002", "mine")

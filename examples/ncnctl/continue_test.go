@@ -58,12 +58,12 @@ func TestLinesThatAddConsentAskAgain(t *testing.T) {
 		o.kill("ncn-s002")
 		o.kill("ncn-w002")
 		for command, want := range map[string]string{
-			"rebuild ncn-w002 --confirm ncn-w002":                        "--unreachable ncn-w002   # loses",
-			"rebuild ncn-w002 --confirm=ncn-w002 --unreachable ncn-w002": "--from ncn-w002=none   # ",
-			"rebuild ncn-s002 --confirm ncn-s002 --unreachable ncn-s002": "--destroy-osds ncn-s002   # destroys",
+			"rebuild ncn-w002 --confirm ncn-w002":                        "--unreachable ncn-w002 --from",
+			"rebuild ncn-w002 --confirm=ncn-w002 --unreachable ncn-w002": "--from ncn-w002=none   # loses",
+			"rebuild ncn-s002 --confirm ncn-s002 --unreachable ncn-s002": "ncn-s002:osds=REASON   # .*destroys",
 		} {
 			_, said := o.expect(exitRefused, command)
-			require.Contains(o.t, said, want)
+			require.Regexp(o.t, want, said)
 			require.NotContains(o.t, said, "--confirm")
 		}
 	})

@@ -68,8 +68,8 @@ type continueCmd struct {
 	confirmFlag
 	Detach bool `help:"Return at once. The job runs in ncnctl serve."`
 
-	Recovery recoveryFlags     `embed:"" group:"Recovery:"`
-	Waive    map[string]string `group:"Recovery:" placeholder:"CHECK=REASON" mapsep:"none" help:"Skip a check by name."`
+	Recovery recoveryFlags `embed:"" group:"Recovery:"`
+	Waive    reasonsFlag   `group:"Recovery:" placeholder:"[NODE:]CHECK=REASON" help:"Skip a check on failed nodes."`
 }
 
 // Help says what the command does in each state.
@@ -80,7 +80,13 @@ func (*continueCmd) Help() string {
 		"its actions or checks. The flags for recovery are for a job that has failed or was canceled. They replace " +
 		"its earlier --unreachable and --from NODE=current, and need a confirmation. So does reopening a job that " +
 		"erases nodes, or that a host stands for.\n\n" +
-		formatExamples("continue ncn-w001", "continue ID --detach", "continue ID --unreachable ncn-w001") + stopHelp
+		"--waive CHECK=REASON is only for the nodes that have failed. For further nodes, put a node or a range " +
+		"before CHECK. --accept-shown is for the refused nodes, and for those that have not begun.\n\n" +
+		formatExamples(
+			"continue ncn-w001", "continue ID --detach", "continue ID --unreachable ncn-w001",
+			"continue ID --accept 'n1:volume:pv-7=a replica'",
+			"continue ID --waive 'n[1-4]:fabric=the switch is being replaced'",
+		) + stopHelp
 }
 
 // Run continues the job.
@@ -97,7 +103,7 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 		return c.finishCanceling(ctx, a, jobs, id)
 	}
 	var updated *ncn.Spec
-	if c.decisions().IsEmpty() {
+	if c.Recovery.isEmpty() && len(c.Waive) == 0 {
 		err = c.prepare(ctx, a, jobs, before)
 	} else {
 		updated, err = c.confirmDecisions(ctx, a, jobs, before)

@@ -60,14 +60,20 @@
 // asks again before it reopens a job that erases nodes. Of more than three nodes, those that are
 // alike share one entry, without the IDs of their disks; --dry-run lists each disk.
 //
+// # Losses
+//
+// A node that would lose anything, such as a local volume, is refused. The refusal, --dry-run and
+// the question list each loss with its ID. --accept NODE:ID=REASON accepts one loss; a command for
+// one node may leave NODE out. --accept-shown REASON accepts all losses that the question shows, so
+// that flag needs a terminal, and no --confirm. See docs/recovery.md.
+//
 // # Reinstalling without CSM
 //
 // With the key installer in the site file, rebuild, upgrade and rollback work without Cray
 // services: see docs/reinstall.md. With installer.netboot, the command that drives a job also
 // answers the nodes that boot; "ncnctl serve" does so all the time. While nobody answers, an
 // installer waits. It erases the disks under /, or those of --disk, and keeps all others. With
-// installer.commands, disks are not enforced: a node with further disks needs --waive
-// kept-disks=REASON.
+// installer.commands, disks are not enforced: each further disk of a node is a loss.
 //
 // # The node on which ncnctl runs
 //

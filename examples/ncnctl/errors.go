@@ -26,10 +26,11 @@ const (
 type commandError struct {
 	what   string // that failed; default: the name of the command
 	err    error
-	result string   // how it ended; default: from err
-	hints  []string // what to check
-	next   []string // commands to type; default: from err
-	code   int      // default: from err
+	result string             // how it ended; default: from err
+	nodes  []ncn.NodeForecast // whose losses are listed
+	hints  []string           // what to check
+	next   []string           // commands to type; default: from err
+	code   int                // default: from err
 }
 
 func (f *commandError) Error() string { return f.err.Error() }
@@ -60,10 +61,10 @@ func (a *app) printErrorReturnExitCode(err error) int {
 	a.printToStderr("%s: %s", sanitizeLine(cmp.Or(f.what, a.name)),
 		cmp.Or(f.result, describeErrorOutcome(f.err)))
 	if len(f.next) == 0 {
-		f.next = a.suggestRefusalOverrides(f.err)
-	}
-	if len(f.next) == 0 {
 		f.next = []string{a.suggestCommandForError(f.err)}
+	}
+	for _, n := range f.nodes {
+		printLosses(a.stderr, "", n.Node, n.Losses)
 	}
 	a.printAdvice(f)
 	return cmp.Or(f.code, exitCodeForError(f.err))
@@ -150,6 +151,8 @@ func describeErrorOutcome(err error) string {
 func (a *app) suggestCommandForError(err error) string {
 	var locked *lifecycle.LockedError
 	switch {
+	case errors.Is(err, ncn.ErrNewBackupStore):
+		return a.suggestInitStore()
 	case errors.As(err, new(*ncn.SelfTargetError)):
 		return a.formatNcnctlCommand("move", "NODE")
 	case errors.As(err, new(*ncn.OutageLimitError)):
@@ -187,15 +190,5 @@ func (a *app) formatOriginalCommand(more ...string) string {
 	return shellJoin(append(append([]string{"ncnctl"}, a.args...), more...))
 }
 
-// shellJoin joins words to one line that can be copied into a shell.
-func shellJoin(list []string) string {
-	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:=,@+"
-	var quoted []string
-	for _, w := range list {
-		if w == "" || strings.Trim(w, plain) != "" {
-			w = "'" + strings.ReplaceAll(sanitizeLine(w), "'", `'\''`) + "'"
-		}
-		quoted = append(quoted, w)
-	}
-	return strings.Join(quoted, " ")
-}
+// shellJoin joins words to one printable line that can be copied into a shell.
+func shellJoin(list []string) string { return sanitizeLine(advice.ShellJoin(list)) }

@@ -44,9 +44,8 @@ func printForecast(w io.Writer, s *ncn.Site, spec ncn.Spec, f *ncn.Forecast, inF
 		printSanitizedLine(w,
 			"WARNING: --force skips the gates. Pods end uncleanly, and etcd or Ceph may lose its quorum.")
 	}
-	for _, check := range slices.Sorted(maps.Keys(spec.Waive)) {
-		printFieldIfSet(w, "Waived for all nodes of the job", check+" ("+spec.Waive[check]+")")
-	}
+	printWaivers(w, "all nodes of the job", spec.Waive)
+	printWaiversOfNodes(w, spec)
 	printFaultTolerance(w, "etcd tolerates failures of masters", f.Etcd)
 	printFaultTolerance(w, "Ceph tolerates failures of storage nodes", f.Ceph)
 }
@@ -65,7 +64,7 @@ func withOnlySiteChecks(s *ncn.Site, nodes []ncn.NodeForecast) []ncn.NodeForecas
 // disks. A node that needs the reader's attention has a group of its own.
 func groupNodes(nodes []ncn.NodeForecast, keepApart bool) (groups [][]ncn.NodeForecast) {
 	for _, n := range nodes {
-		isUnusual := n.Unreachable || n.Armed || n.Err != nil || n.Backup != "" || len(n.OSDs) > 0
+		isUnusual := n.Unreachable || n.Armed || n.Err != nil || n.Backup != "" || len(n.OSDs)+len(n.Losses) > 0
 		at := slices.IndexFunc(groups, func(group []ncn.NodeForecast) bool {
 			return reflect.DeepEqual(withoutIdentity(group[0]), withoutIdentity(n))
 		})
@@ -105,6 +104,7 @@ func printNodeForecast(w io.Writer, s *ncn.Site, spec ncn.Spec, n ncn.NodeForeca
 	if len(n.OSDs) > 0 {
 		printSanitizedLine(w, "  Destroyed: the OSDs %v", n.OSDs)
 	}
+	printLosses(w, "  ", n.Node, n.Losses)
 	printFieldIfSet(w, "  Gets the files of", n.Backup)
 	warnOfUnreachableNode(w, s, n)
 	if n.Armed && !spec.Op.Erases() {

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"io"
 	"strings"
@@ -17,6 +16,8 @@ type nodeJob struct {
 	hostSelector
 	jobFlags
 	checkFlags
+
+	consent recoveryFlags // those that the command has
 }
 
 // submitSpec completes a spec with the selected nodes, and submits it.
@@ -28,7 +29,10 @@ func (c *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
 	if spec.Hosts, err = c.resolveHosts(ctx, s); err != nil {
 		return err
 	}
-	if err := cmp.Or(assignBareBackup(spec.Backup, spec.Hosts), assignBareDisks(spec.Disks, spec.Hosts)); err != nil {
+	if err := a.checkCanShowLosses(c.consent.acceptFlags, c.confirmFlag); err != nil && !c.DryRun {
+		return err
+	}
+	if spec.Consent, err = c.consent.toConsent(ctx, s.NCN, spec.Hosts, c.Waive); err != nil {
 		return err
 	}
 	if err := c.checkFlags.addToSpec(&spec); err != nil {
@@ -37,24 +41,34 @@ func (c *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
 	if spec.Role = lifecycle.Role(c.Role); c.Role == "" && spec.Op.Erases() {
 		spec.Role = ncn.AnyRole // the user sees each node's role before confirming
 	}
-	return a.runRequest(ctx, c.jobFlags, spec, func() (jobReview, error) {
-		if !spec.Op.Disrupts() && !dropsDebts(spec) && !c.DryRun {
-			return jobReview{spec: spec}, nil
-		}
-		forecast, err := s.NCN.Preflight(ctx, spec)
-		if err == nil && spec.Op.Erases() && !c.DryRun {
-			forecast, err = a.awaitFullForecast(ctx, spec, forecast)
-		}
-		if err != nil {
-			return jobReview{}, err
-		}
-		spec.ExpectedDisks = forecast.ExpectedDisks()
-		r := reviewForecast(ctx, s.NCN, spec, forecast, c.DryRun)
-		if dropsDebts(spec) {
-			return withDroppedDebts(ctx, s.NCN, r)
-		}
-		return r, nil
-	})
+	return a.runRequest(ctx, c.jobFlags, spec, func() (jobReview, error) { return c.review(ctx, a, spec) })
+}
+
+// review returns what the user has to see of a spec, and changes nothing.
+func (c *nodeJob) review(ctx context.Context, a *app, spec ncn.Spec) (jobReview, error) {
+	s, acceptsShown := a.site.NCN, c.consent.AcceptShown != ""
+	if !spec.Op.Disrupts() && !dropsDebts(spec) && !c.DryRun && !acceptsShown {
+		return jobReview{spec: spec}, nil
+	}
+	forecast, err := s.Preflight(ctx, spec)
+	if err == nil && spec.Op.Erases() && !c.DryRun {
+		forecast, err = a.awaitFullForecast(ctx, spec, forecast)
+	}
+	if err == nil && acceptsShown {
+		spec = forecast.AcceptLosses(spec, c.consent.AcceptShown)
+		forecast, err = s.Preflight(ctx, spec) // an acceptance can change the plan
+	}
+	if err != nil {
+		return jobReview{}, err
+	}
+	spec.ExpectedDisks = forecast.ExpectedDisks()
+	r := reviewForecast(ctx, s, spec, forecast, c.DryRun)
+	r.refusal = a.refusalWithAdvice(r.refusal, forecast)
+	if dropsDebts(spec) {
+		return withDroppedDebts(ctx, s, r)
+	}
+	r.recheck = func() error { return a.checkLossesAreAsShown(ctx, spec, forecast) }
+	return r, nil
 }
 
 func reviewForecast(ctx context.Context, s *ncn.Site, spec ncn.Spec, forecast *ncn.Forecast, isDryRun bool) jobReview {
@@ -117,6 +131,8 @@ func (*rebuildCmd) Help() string {
 		"rebuild ncn-w001 --image boot-images:IMAGE_ID",
 		"rebuild ncn-m002 --unreachable ncn-m002",
 		"rebuild n1 --image debian/13",
+		"rebuild n1 --accept 'data:/scratch=only temporary files'",
+		"rebuild ncn-s002 --accept 'osds=new disks'",
 		"rebuild n1 --unreachable n1 --disk wwn-0x5000c500a1b2c3d4",
 		"rebuild --all --role worker --max-concurrent 2 --canary 1",
 	) + stopHelp
@@ -124,7 +140,8 @@ func (*rebuildCmd) Help() string {
 
 // Run rebuilds the nodes.
 func (c *rebuildCmd) Run(ctx context.Context, a *app) error {
-	spec := c.Recovery.toSpec(ncn.OpRebuild)
+	c.consent = c.Recovery
+	spec := ncn.Spec{Op: ncn.OpRebuild}
 	spec.Image, spec.Docs, spec.Configuration = c.Image.value, c.Docs, c.Configuration
 	return c.submitRollingSpec(ctx, a, spec)
 }
@@ -145,13 +162,14 @@ func (*upgradeCmd) Help() string {
 		formatExamples(
 			"upgrade --all --image boot-images:ID --storage-image boot-images:ID",
 			"upgrade --all --role worker --image debian/13",
-			"upgrade --all --dry-run --duration 40m",
+			"upgrade --all --image debian/13 --dry-run --duration 40m",
 		) + stopHelp
 }
 
 // Run upgrades the nodes.
 func (c *upgradeCmd) Run(ctx context.Context, a *app) error {
-	spec := c.Recovery.toSpec(ncn.OpUpgrade)
+	c.consent = c.Recovery
+	spec := ncn.Spec{Op: ncn.OpUpgrade}
 	spec.Image, spec.StorageImage, spec.Docs = c.Image.value, c.StorageImage.value, c.Docs
 	spec.WorkerImage = c.WorkerImage.value
 	spec.Configuration, spec.StorageConfiguration = c.Configuration, c.StorageConfiguration
@@ -166,6 +184,7 @@ func (c *upgradeCmd) Run(ctx context.Context, a *app) error {
 type rebootCmd struct {
 	rollingJob
 	restartFlags
+	acceptFlags
 }
 
 // Help shows examples.
@@ -179,6 +198,7 @@ func (*rebootCmd) Help() string {
 
 // Run reboots the nodes.
 func (c *rebootCmd) Run(ctx context.Context, a *app) error {
+	c.consent.acceptFlags = c.acceptFlags
 	return c.submitRestartSpec(ctx, a, ncn.Spec{Op: ncn.OpReboot}, c.restartFlags)
 }
 
@@ -193,6 +213,7 @@ type powerCmd struct {
 	Switch string `arg:"" enum:"on,off,cycle" help:"on, off or cycle."`
 	nodeJob
 	actionFlag
+	acceptFlags
 	Force string `placeholder:"REASON" help:"Cut the power without the gates, or turn on a storage node unseen."`
 }
 
@@ -208,6 +229,7 @@ var powerOps = map[string]ncn.Op{"on": ncn.OpPowerOn, "off": ncn.OpPowerOff, "cy
 
 // Run switches the nodes.
 func (c *powerCmd) Run(ctx context.Context, a *app) error {
+	c.consent.acceptFlags = c.acceptFlags
 	return c.submitSpec(ctx, a, ncn.Spec{Op: powerOps[c.Switch], Force: c.Force, Actions: usesOf(c.Action)})
 }
 
@@ -215,6 +237,7 @@ type stepCmd struct {
 	Name string `arg:"" enum:"${steps}" help:"Name of the step."`
 	nodeJob
 	actionFlag
+	acceptFlags
 	Path      []string          `help:"backup, wipe: further path to back up, relative to /. May be repeated."`
 	From      backupsFlag       `placeholder:"NODE=BACKUP" help:"restore, wipe: a backup, current or none."`
 	Image     imageFlag         `placeholder:"PATH:VERSION" help:"boot-parameters: image to boot next."`
@@ -242,8 +265,9 @@ func (*stepCmd) Help() string {
 
 // Run runs the step. The library refuses a flag that the step does not use.
 func (c *stepCmd) Run(ctx context.Context, a *app) error {
+	c.consent = recoveryFlags{From: c.From, acceptFlags: c.acceptFlags}
 	spec := ncn.Spec{
-		Op: ncn.Op(c.Name), Paths: c.Path, Backup: c.From, Image: c.Image.value,
+		Op: ncn.Op(c.Name), Paths: c.Path, Image: c.Image.value,
 		GlobalData:    parseJSONOrTextValues(c.Global),
 		Configuration: c.Configuration, Actions: usesOf(c.Action),
 	}

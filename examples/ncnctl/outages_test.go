@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -87,7 +88,7 @@ func TestCommandWaitsForTheOutageOfAnotherJob(t *testing.T) {
 	for _, c := range []struct{ command, first, second string }{
 		{"reboot", "ncn-m002", "ncn-m003"}, {"reboot", "ncn-s001", "ncn-s002"},
 		{"rebuild", "ncn-m001", "ncn-m003"}, {"rebuild", "ncn-s001", "ncn-s002"}, {"rebuild", "ncn-m001", "ncn-w001"},
-		{"upgrade", "ncn-m002", "ncn-w001"},
+		{"upgrade --image " + newImage.Path + ":" + newImage.Version, "ncn-m002", "ncn-w001"},
 	} {
 		t.Run(c.command+" "+c.second, func(t *testing.T) {
 			asOperator(t, fakes.CSM16, func(o operator) {
@@ -97,7 +98,7 @@ func TestCommandWaitsForTheOutageOfAnotherJob(t *testing.T) {
 					time.Sleep(time.Second)
 				}
 				time.Sleep(time.Minute)
-				code, _, said := o.run(c.command, c.second, "--confirm", c.second, "--quiet")
+				code, _, said := o.run(append(strings.Fields(c.command), c.second, "--confirm", c.second, "--quiet")...)
 				assert.Equal(o.t, exitOK, code)
 				assert.Contains(o.t, said, c.first+" (rebuild, job ")
 				require.NoError(o.t, <-first)

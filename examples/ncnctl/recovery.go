@@ -1,8 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"regexp"
 	"strings"
 
 	"github.com/alecthomas/kong"
@@ -15,12 +17,146 @@ import (
 type recoveryFlags struct {
 	Unreachable nodesFlag   `placeholder:"NODE" help:"Erase this node if it does not answer. It gets its last backup."`
 	From        backupsFlag `placeholder:"NODE=BACKUP" help:"Its files: a backup, current or none. Default: newest."`
-	DestroyOSDs nodesFlag   `name:"destroy-osds" placeholder:"NODE" help:"Destroy its OSDs, once Ceph can spare them."`
 	Disk        disksFlag   `placeholder:"NODE=ID" help:"A disk for netboot to erase. Default: those under /."`
+	acceptFlags
 }
 
-func (f recoveryFlags) toSpec(op ncn.Op) ncn.Spec {
-	return ncn.Spec{Op: op, Unreachable: f.Unreachable, Backup: f.From, DestroyOSDs: f.DestroyOSDs, Disks: f.Disk}
+// acceptFlags has the flags of the commands whose operation can have losses.
+type acceptFlags struct {
+	Accept reasonsFlag `placeholder:"[NODE:]ID=REASON" help:"Accept a loss that --dry-run lists. May be repeated."`
+
+	AcceptShown string `placeholder:"REASON" help:"Accept all losses that the question shows. Needs a terminal."`
+}
+
+func (f recoveryFlags) isEmpty() bool {
+	return len(f.Unreachable)+len(f.From)+len(f.Disk)+len(f.Accept) == 0 && f.AcceptShown == ""
+}
+
+// toConsent returns the flags by the inventory's names of their nodes. hosts are the command's
+// nodes. waive is the value of --waive, of which only the entries with a node count.
+func (f recoveryFlags) toConsent(
+	ctx context.Context, s *ncn.Site, hosts []string, waive map[string]string,
+) (map[string]ncn.Consent, error) {
+	if err := cmp.Or(assignBareBackup(f.From, hosts), assignBareDisks(f.Disk, hosts)); err != nil {
+		return nil, err
+	}
+	all := map[string]ncn.Consent{}
+	var errs []error
+	edit := func(list string, change func(*ncn.Consent)) {
+		nodes, err := lifecycle.ExpandHosts(list)
+		if err == nil && len(nodes) == 0 {
+			err = lifecycle.Invalid.Errorf("a flag has an empty NODE; name the node")
+		}
+		errs = append(errs, err)
+		for _, node := range nodes {
+			node = inventoryName(ctx, s, node)
+			c := all[node]
+			change(&c)
+			all[node] = c
+		}
+	}
+	for _, node := range f.Unreachable {
+		edit(node, func(c *ncn.Consent) { c.Unreachable = true })
+	}
+	for node, choice := range f.From {
+		edit(node, func(c *ncn.Consent) {
+			if c.Backup != "" {
+				errs = append(errs, lifecycle.Invalid.Errorf("--from names %s twice; give each node one backup", node))
+			}
+			c.Backup = choice
+		})
+	}
+	for node, ids := range f.Disk {
+		edit(node, func(c *ncn.Consent) { c.Disks = append(c.Disks, ids...) })
+	}
+	for name, reason := range f.Accept {
+		node, id, err := splitLossName(ctx, s, hosts, name)
+		if err != nil {
+			return nil, err
+		}
+		edit(node, func(c *ncn.Consent) { c.Accept = withReason(c.Accept, id, reason) })
+	}
+	for name, reason := range waive {
+		if node, check, hasNode := splitWaiverName(name); hasNode {
+			edit(node, func(c *ncn.Consent) { c.Waive = withReason(c.Waive, check, reason) })
+		}
+	}
+	if err := cmp.Or(errs...); err != nil || len(all) == 0 {
+		return nil, err
+	}
+	return all, nil
+}
+
+// splitLossName reads [NODE:]ID. An ID may have colons too, so only a command for one node may
+// leave NODE out, and only that node's names then count as NODE.
+func splitLossName(ctx context.Context, s *ncn.Site, hosts []string, name string) (node, id string, err error) {
+	node, id, hasColon := strings.Cut(name, ":")
+	if len(hosts) == 1 {
+		if !hasColon || inventoryName(ctx, s, node) != inventoryName(ctx, s, hosts[0]) {
+			return hosts[0], name, nil
+		}
+		return node, id, nil
+	}
+	named, err := lifecycle.ExpandHosts(node)
+	if err == nil {
+		_, err = s.Hosts(ctx, named...)
+	}
+	if !hasColon || errors.Is(err, lifecycle.NotFound) {
+		return "", "", lifecycle.Invalid.Errorf("--accept %s does not begin with a node; give NODE:ID=REASON", name)
+	}
+	return node, id, err
+}
+
+// inventoryName returns an unknown name unchanged, for the library to refuse.
+func inventoryName(ctx context.Context, s *ncn.Site, name string) string {
+	if hosts, err := s.Hosts(ctx, name); err == nil && len(hosts) == 1 {
+		return hosts[0].Name
+	}
+	return name
+}
+
+func withReason(reasons map[string]string, name, reason string) map[string]string {
+	if reasons == nil {
+		reasons = map[string]string{}
+	}
+	reasons[name] = reason
+	return reasons
+}
+
+// splitWaiverName reads [NODE:]CHECK. The only CHECK with a colon is test:TITLE.
+func splitWaiverName(name string) (node, check string, hasNode bool) {
+	node, check, hasColon := strings.Cut(name, ":")
+	return node, check, hasColon && node != "test"
+}
+
+// waiversWithoutNode returns the entries of --waive that name no node.
+func waiversWithoutNode(waive map[string]string) (rest ncn.Waivers) {
+	for name, reason := range waive {
+		if _, _, hasNode := splitWaiverName(name); !hasNode {
+			rest = withReason(rest, name, reason)
+		}
+	}
+	return rest
+}
+
+// reasonsFlag is the value of --accept or --waive: the reasons by name.
+type reasonsFlag map[string]string
+
+// nameAndReason splits at the first equals sign that has no backslash before it.
+var nameAndReason = regexp.MustCompile(`(?s)^(.*?[^\\])=(.+)$`)
+
+// Decode adds the reason of one flag. Package kong calls it.
+func (f *reasonsFlag) Decode(ctx *kong.DecodeContext) error {
+	var text string
+	if err := ctx.Scan.PopValueInto("name", &text); err != nil {
+		return err
+	}
+	parts := nameAndReason.FindStringSubmatch(text)
+	if parts == nil {
+		return errors.New("give NAME=REASON or NODE:NAME=REASON")
+	}
+	*f = withReason(*f, strings.ReplaceAll(parts[1], `\=`, "="), parts[2])
+	return nil
 }
 
 // nodesFlag is the value of a repeatable flag that takes a node or a range.
@@ -136,97 +272,7 @@ func (*rollbackCmd) Help() string {
 
 // Run rebuilds the nodes with their earlier images.
 func (c *rollbackCmd) Run(ctx context.Context, a *app) error {
-	spec := c.Recovery.toSpec(ncn.OpRollback)
-	spec.Configuration = c.Configuration
+	c.consent = c.Recovery
+	spec := ncn.Spec{Op: ncn.OpRollback, Configuration: c.Configuration}
 	return c.submitRollingSpec(ctx, a, spec)
-}
-
-// suggestRefusalOverrides returns the commands that answer a refusal which needs a person's
-// decision.
-func (a *app) suggestRefusalOverrides(err error) (next []string) {
-	if errors.Is(err, ncn.ErrNewBackupStore) {
-		return []string{a.suggestInitStore()}
-	}
-	if silent, ok := errors.AsType[*ncn.UnreachableError](err); ok {
-		harmless := a.suggestPowerOn(silent.Node)
-		switch {
-		case silent.NeedsAccessRepair():
-			return []string{a.formatNcnctlCommand("doctor") + "   # says how to repair the access to each node"}
-		case silent.MayBeInstalled:
-			harmless = a.formatNcnctlCommand("show", silent.Node) + "   # wait until it is up, then continue its job"
-		case silent.Alive:
-			harmless = a.formatNcnctlCommand("doctor")
-		}
-		return []string{harmless, formatWithConsent(a.args, "--unreachable", silent.Node) + lossRemark}
-	}
-	if risk, ok := errors.AsType[*ncn.OSDRiskError](err); ok {
-		if !risk.Destroyed {
-			next = append(next, a.formatNcnctlCommand("power", "on", risk.Node, "--force", "disks-checked")+
-				"   # only if its console shows both system disks")
-		}
-		if !risk.IsRestart {
-			next = append(next, formatWithConsent(a.args, "--destroy-osds", risk.Node)+
-				"   # destroys its OSDs, once Ceph can spare them")
-		}
-		return next
-	}
-	if choice, ok := errors.AsType[*ncn.DiskChoiceError](err); ok { // a person must choose among the candidates
-		return []string{formatWithConsent(withoutChoice(a.args, "--disk", choice.Node), "--disk", choice.Node+"=ID") +
-			"   # replace ID; each named disk loses all data"}
-	}
-	if errors.Is(err, ncn.ErrDisksNotEnforced) {
-		return []string{formatWithConsent(a.args, "--waive", "kept-disks=REASON") +
-			"   # only if the installer spares the other disks, or their data may be lost"}
-	}
-	choice, ok := errors.AsType[*ncn.BackupChoiceError](err)
-	if !ok {
-		return nil
-	}
-	args := withoutChoice(a.args, "--from", choice.Node)
-	for _, from := range choice.Candidates[:min(len(choice.Candidates), 2)] {
-		command := formatWithConsent(args, "--from", choice.Node+"="+from)
-		if from == ncn.NoFiles {
-			command += "   # the node gets none of its files back"
-		}
-		next = append(next, command)
-	}
-	return next
-}
-
-const lossRemark = "   # loses all changes since its last backup"
-
-func (a *app) suggestPowerOn(node string) string {
-	return a.formatNcnctlCommand("power", "on", node) + "   # try this first: a node that answers loses nothing"
-}
-
-// formatWithConsent returns a command line with further consent. The line has no --confirm, because
-// the user has confirmed less.
-func formatWithConsent(args []string, consent ...string) string {
-	words := []string{"ncnctl"}
-	for i := 0; i < len(args); i++ {
-		switch {
-		case args[i] == "--confirm":
-			i++
-		case !strings.HasPrefix(args[i], "--confirm="):
-			words = append(words, args[i])
-		}
-	}
-	return shellJoin(append(words, consent...))
-}
-
-// withoutChoice returns the arguments without each use of a flag, --from or --disk, that applies to
-// a node.
-func withoutChoice(args []string, flag, node string) (rest []string) {
-	isForNode := func(value string) bool { return !strings.Contains(value, "=") || strings.HasPrefix(value, node+"=") }
-	for i := 0; i < len(args); i++ {
-		value, isJoined := strings.CutPrefix(args[i], flag+"=")
-		switch {
-		case isJoined && isForNode(value):
-		case args[i] == flag && i+1 < len(args) && isForNode(args[i+1]):
-			i++
-		default:
-			rest = append(rest, args[i])
-		}
-	}
-	return rest
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"flag"
+	"io"
 	"os"
 	"os/signal"
 	"regexp"
@@ -42,15 +43,21 @@ var nextLine = regexp.MustCompile(`(?m)^next: ncnctl (.*?)(   #.*)?$`)
 
 // run runs a command line, and returns its exit code, stdout and stderr.
 func (o operator) run(args ...string) (code int, out, said string) {
+	return o.runOnTerminal(nil, args...)
+}
+
+// runOnTerminal is run with a person's answers. Without a keyboard, there is no terminal.
+func (o operator) runOnTerminal(keyboard io.Reader, args ...string) (code int, out, said string) {
 	var stdout, stderr syncBuffer
 	withSite := func(a *app) {
+		a.canAsk = keyboard != nil
 		own := *o.site // ncnctl sets the actor
 		a.site = &site.Site{File: site.File{Cluster: "lab"}, NCN: &own, Journal: own.Journal}
 		if own.Platform.Boot != nil {
 			a.site.CSM = o.CSM()
 		}
 	}
-	code = run(o.t.Context(), args, strings.NewReader(""), &stdout, &stderr, noEnv, withSite)
+	code = run(o.t.Context(), args, keyboard, &stdout, &stderr, noEnv, withSite)
 	o.t.Logf("$ ncnctl %s\n%s", strings.Join(args, " "), &stderr)
 	return code, stdout.String(), stderr.String()
 }
@@ -110,7 +117,7 @@ func TestAdviceBringsTheNodeBack(t *testing.T) {
 		host, flags string
 	}{
 		{fakes.CSM16, "ncn-w002", ""}, {fakes.CSM16, "ncn-m001", ""}, {fakes.CSM12, "ncn-s002", ""},
-		{fakes.CSM16, "ncn-s002", "--image " + image}, {fakes.CSM12, "ncn-s002", "--destroy-osds ncn-s002"},
+		{fakes.CSM16, "ncn-s002", "--image " + image}, {fakes.CSM12, "ncn-s002", "--accept osds=ticket-7"},
 	} {
 		command := "rebuild " + c.host + " " + c.flags
 		var steps []string // that call anything

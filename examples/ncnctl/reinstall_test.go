@@ -72,8 +72,13 @@ func TestOneCommandRebuildsANodeWithoutCSM(t *testing.T) {
 			for _, node := range []string{"worker1", "master2"} {
 				system, data := o.diskIDs(node)
 				shown := `(?s)Erased by the installer[^\n]*\n +` + system + `[^\n]*\n +Kept:\n +` + data
-				plan, _ := o.expectNoChange(exitOK, "rebuild --dry-run "+node)
-				out, said := o.expect(exitOK, "rebuild "+node+" --confirm "+node)
+				command := "rebuild " + node
+				if node == "master2" && !hasBMCs {
+					o.expectNoChange(exitRefused, command+" --confirm "+node)
+					command += " --accept restart=trusted"
+				}
+				plan, _ := o.expectNoChange(exitOK, command+" --dry-run")
+				out, said := o.expect(exitOK, command+" --confirm "+node)
 				require.Regexp(o.t, shown, plan)
 				require.Regexp(o.t, shown, said)
 				require.NotRegexp(o.t, csmWords+"|not enforced", plan+out+said)
@@ -96,8 +101,9 @@ func TestOneCommandRebuildsANodeWithoutCSM(t *testing.T) {
 func TestUpgradeAndRollbackWithoutCSM(t *testing.T) {
 	onStockSite(t, false, func(o operator) {
 		o.expect(exitOK, "rebuild worker1 --image debian:12 --confirm worker1")
-		o.expectNoChange(exitRefused, "upgrade --all --image debian/99 --confirm lab:6")
-		out, said := o.expect(exitOK, "upgrade --all --image debian/13 --confirm lab:6")
+		const upgrade = "upgrade --all --accept master[1-3]:restart=trusted --confirm lab:6"
+		o.expectNoChange(exitRefused, upgrade+" --image debian/99")
+		out, said := o.expect(exitOK, upgrade+" --image debian/13")
 		require.NotRegexp(o.t, csmWords, out+said)
 		require.Equal(o.t, "debian/13", o.runningImage("master3"))
 		require.Equal(o.t, "debian/13", o.runningImage("worker1"))
@@ -117,8 +123,8 @@ func TestDiskFlagNamesTheDisksOfOneNode(t *testing.T) {
 			o.expectNoChange(exitRefused, "rebuild --dry-run "+flags)
 		}
 		_, otherData := o.diskIDs("worker2")
-		_, said := o.expect(exitOK,
-			"rebuild worker1 worker2 --confirm lab:2 --disk worker1="+system+" --disk worker1="+data)
+		next := o.requireCode(exitRefused, "rebuild worker1 worker2 --disk worker1="+system+" --disk worker1="+data)
+		_, said := o.expect(exitOK, giveReasons(o.nextWith("--accept worker1:data:", next))+" --confirm lab:2")
 		require.NotRegexp(o.t, `Kept:\n +`+data, said)
 		require.Regexp(o.t, `Kept:\n +`+otherData, said)
 		require.Empty(o.t, o.Machine("worker1").BlockDevice("/dev/sdb").Children)
@@ -139,10 +145,8 @@ func TestAdviceAsksForTheDisksOfADeadNode(t *testing.T) {
 			}
 			o.turnOff("worker1")
 			_, next := o.runCommand(command)
-			code, next := o.runCommand(o.nextWith("--unreachable", next))
-			require.Equal(o.t, exitRefused, code)
-			command = o.nextWith("--disk worker1=ID", next)
-			code, _ = o.runCommand(command)
+			command = o.nextWith("--unreachable worker1 --disk worker1=ID", next)
+			code, _ := o.runCommand(command)
 			require.Equal(o.t, exitRefused, code)
 			require.Equal(o.t, 1, o.Machine("worker1").Generation())
 
@@ -202,11 +206,11 @@ func (b buildFlag) Status(ctx context.Context, n lifecycle.Node) (ncn.InstallSta
 func TestPlanSaysThatDisksAreNotEnforced(t *testing.T) {
 	onStockSite(t, true, func(o operator) {
 		o.site.Installer = buildFlag{o.Cluster}
-		system, _ := o.diskIDs("worker1")
-		o.expectNoChange(exitRefused, "rebuild worker1 --confirm worker1 --waive kept-disks=x --disk "+system)
+		system, data := o.diskIDs("worker1")
+		o.expectNoChange(exitRefused, "rebuild worker1 --confirm worker1 --accept disk:"+data+"=x --disk "+system)
 		code, next := o.runCommand("rebuild worker1")
 		require.Equal(o.t, exitRefused, code)
-		command := o.nextWith("--waive kept-disks=", next)
+		command := giveReasons(o.nextWith("--accept worker1:disk:"+data, next))
 		plan, _ := o.expectNoChange(exitOK, command+" --dry-run")
 		_, said := o.expect(exitOK, command+" --confirm worker1")
 		for _, text := range []string{plan, said} {

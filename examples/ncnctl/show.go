@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
@@ -175,6 +176,7 @@ func (a *app) printJob(s job.Status) {
 		if h.Blocker != "" {
 			printSanitizedLine(a.stdout, "%s waits for %s", h.Name, firstLine(h.Blocker))
 		}
+		printLosses(a.stdout, "", h.Name, advice.Losses(h))
 	}
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,6 +49,10 @@ func (a *app) runRequest(
 		return err
 	}
 	preview, err := jobs.Preview(ctx, spec)
+	if errors.As(err, new(*ncn.ConsentError)) { // the review has the same refusal, with advice
+		r, _ := inspect()
+		return cmp.Or(r.refusal, err)
+	}
 	if err != nil {
 		return err
 	}

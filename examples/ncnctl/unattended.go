@@ -96,6 +96,9 @@ func (c *unattendedCall) buildSpec() (ncn.Spec, error) {
 	if err := cmp.Or(c.checkFlags.addToSpec(&spec), c.restartFlags.addToSpec(&spec), spec.Policy.Check()); err != nil {
 		return spec, err
 	}
+	if len(spec.Waive) < len(c.Waive) {
+		return spec, lifecycle.Invalid.Errorf("a timer takes no decision about single nodes; give --waive CHECK=REASON")
+	}
 	if spec.Op == ncn.OpReboot {
 		spec.If = cmp.Or(spec.If, ncn.RebootRequired)
 	}

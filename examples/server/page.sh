@@ -36,7 +36,9 @@ sed 's/:8080$/:0/' "$dir/lab/server.yaml" >"$dir/lab/page.yaml"
 start "$dir/server.log" '"msg":"serving"' "$dir/bin/server" "$dir/lab/page.yaml"
 
 ctl() { "$dir/bin/ncnctl" --site "$dir/lab/site.yaml" "$@"; }
-ctl upgrade --all --max-concurrent 2 --detach --confirm lab:9 >"$dir/ncnctl.log" 2>&1 || { cat "$dir/ncnctl.log" >&2; exit 1; }
+images=(--image boot-images:c0ffee00-0000-4000-8000-000000000002
+  --storage-image boot-images:cef00000-0000-4000-8000-000000000002)
+ctl upgrade --all "${images[@]}" --max-concurrent 2 --detach --confirm lab:9 >"$dir/ncnctl.log" 2>&1 || { cat "$dir/ncnctl.log" >&2; exit 1; }
 job=$(ctl jobs | awk 'NR == 2 { print $1 }')
 
 client=$(grep -A2 '"token"' "$dir/lab/credentials.json")

@@ -27,6 +27,8 @@ type Archive struct {
 	Require    []string                    `json:"require,omitempty"`    // see [backup.RequirePaths]
 	LinksTo    []string                    `json:"linksTo,omitempty"`    // see [backup.AllowLinksTo]
 	AllowSetID []string                    `json:"allowSetID,omitempty"` // see [backup.AllowSetID]
+
+	AllowUnencryptedKeys bool `json:"allowUnencryptedKeys,omitempty"` // see ncn.Site.AllowUnencryptedKeys
 }
 
 // Retain selects the backups of a node that stay after a new one was verified. A backup stays if
@@ -80,6 +82,7 @@ func (s *Site) configureBackupStore(secrets lifecycle.Credentials) {
 	f, a := s.File, s.File.Archive
 	s.NCN.BackupStoreID = f.BackupStoreID
 	s.NCN.BackupPaths = a.Paths
+	s.NCN.AllowUnencryptedKeys = a.AllowUnencryptedKeys
 	s.NCN.BackupOptions = []backup.Option{
 		backup.RequirePaths(a.Require...), backup.AllowLinksTo(a.LinksTo...), backup.AllowSetID(a.AllowSetID...),
 	}

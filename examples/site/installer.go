@@ -1,7 +1,6 @@
 package site
 
 import (
-	"context"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -153,24 +152,8 @@ func (f *File) platformForJoin() (p ncn.Platform) {
 		}
 		p.Actions = []ncn.Action{kubeadm.Join(cfg)}
 		p.Note = kubeadm.Note
-	case JoinByAction:
-		for _, role := range []lifecycle.Role{lifecycle.Master, lifecycle.Worker} {
-			if !f.hasJoinActionFor(role) {
-				p.Checks = append(p.Checks, refuseRebuildsOf(role))
-			}
-		}
+	case JoinByItself:
+		p.Actions = []ncn.Action{ncn.JoinsByItself()}
 	}
 	return p
-}
-
-// refuseRebuildsOf returns a check that keeps a node from being erased if nothing would join it.
-func refuseRebuildsOf(role lifecycle.Role) ncn.Check {
-	return ncn.Check{
-		Name: "join-action-" + string(role), Before: ncn.Planning, Applies: ncn.Always,
-		Ops: []ncn.Op{ncn.OpRebuild}, Roles: []lifecycle.Role{role},
-		OpsReason: "only a new system must join",
-		Run: func(context.Context, ncn.Task) error {
-			return lifecycle.Invalid.Errorf("no action joins a %s; add one with the phase join to the site file", role)
-		},
-	}
 }

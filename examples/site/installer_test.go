@@ -272,6 +272,11 @@ func TestNodeThatNoActionJoinsIsNotErased(t *testing.T) {
 	require.ErrorContains(t, refusal(ncn.OpRebuild, "master1"), "no action joins")
 	require.NoError(t, refusal(ncn.OpRebuild, "worker1"))
 	require.NoError(t, refusal(ncn.OpReboot, "master1"))
+
+	s, err = loadInstallerSite(t, t.TempDir(), "installer: {join: self, "+commands+"}")
+	require.NoError(t, err)
+	n.Platform, n.Actions = s.NCN.Platform, s.NCN.Actions
+	require.NoError(t, refusal(ncn.OpRebuild, "master1"))
 }
 
 func TestMoveTakesTheBootFolder(t *testing.T) {

@@ -303,7 +303,8 @@ func TestUpgradeRunsActionsAndChecksInTheirOrder(t *testing.T) {
 	}
 	s := loadWith(t, l, "actions:\n"+note("drained", "phase")+note("restored", "phase")+note("booted", "phase")+
 		note("upgraded", "phase")+"checks:\n"+note("planning", "before")+note("shutdown", "before"))
-	require.NoError(t, ncn.Upgrade(t.Context(), s.NCN, []string{worker}))
+	image, _ := l.Cluster().Release().NextImages()
+	require.NoError(t, ncn.Upgrade(t.Context(), s.NCN, []string{worker}, ncn.Spec{Image: &image}))
 	text, err := l.Cluster().Machine("ncn-m002").ReadFile("/etc/seen")
 	require.NoError(t, err)
 	require.Equal(t, []string{"planning", "shutdown", "drained", "restored", "booted", "upgraded"},

@@ -23,6 +23,8 @@ type Device struct {
 	Held      bool   // opened exclusively by a process, or mounted in another namespace; not shown in any list
 	Children  []*Device
 	Tags      string // of a logical volume
+	// InactiveVolumes names further logical volumes of an LVM2_member. Only lvs shows them.
+	InactiveVolumes []string
 
 	// Owner is the volume group of an LVM2_member ("-" means none), or the array name of a
 	// linux_raid_member, such as "any:ROOT". If Owner is empty, only the active volumes tell the

@@ -163,12 +163,20 @@ func runHead(c *invocation) int {
 // runStat simulates `stat -c %f:%u:%g FILE`: the mode as inode(7) has it, in hex, and the owner.
 // The format %.9Y prints the modification time.
 func runStat(c *invocation) int {
-	if len(c.args) != 3 || c.args[0] != "-c" || !slices.Contains([]string{"%f:%u:%g", "%.9Y", "%.9W"}, c.args[1]) {
+	if len(c.args) < 3 || c.args[0] != "-c" || !slices.Contains([]string{"%f:%u:%g", "%.9Y", "%.9W"}, c.args[1]) {
 		return c.failUnsupportedArgs()
 	}
-	f, err := c.sh.m.Lstat(c.absPath(c.args[2]))
+	status := 0
+	for _, name := range c.args[2:] {
+		status = max(status, printStat(c, name))
+	}
+	return status
+}
+
+func printStat(c *invocation, name string) int {
+	f, err := c.sh.m.Lstat(c.absPath(name))
 	if err != nil {
-		return c.failWithMessage(1, "cannot statx '%s': %s", c.args[2], errnoText(err))
+		return c.failWithMessage(1, "cannot statx '%s': %s", name, errnoText(err))
 	}
 	if t, isTime := map[string]time.Time{"%.9Y": f.ModTime, "%.9W": f.BirthTime}[c.args[1]]; isTime {
 		c.printf("%d.%09d\n", max(0, t.Unix()), t.Nanosecond()) // 0 is an unknown time

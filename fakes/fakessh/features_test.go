@@ -47,6 +47,8 @@ func TestFeatureScriptsAgree(t *testing.T) {
 		{node: "ncn-s001", script: "ncn.ceph-pull", args: withCountPrefix("registry.local/ceph:v1")},
 		{node: "ncn-s001", script: "ncn.ceph-pull", args: withCountPrefix("no image"), status: 125},
 		{node: "ncn-s001", script: "ncn.ceph-status", args: []string{"ncn-s002"}},
+		{node: "ncn-s001", script: "ncn.ceph-starts", args: []string{"ncn-s002"}, prints: "osds up_from"},
+		{node: "ncn-s001", script: "ncn.ceph-starts", args: []string{"ncn-s009"}, prints: "osds up_from"},
 		{node: "ncn-s001", script: "ncn.ceph-archive"},
 	} {
 		wire := runNamedCommand(t, l.exec, l.lookupNode(t, c.node), c.script, "", c.args...)

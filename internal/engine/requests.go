@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/runenv"
@@ -129,7 +130,7 @@ func (d *driver) makeChange(parent, ctx context.Context, s lifecycle.Step) error
 	if err := d.appendRecord(parent, journal.Record{Type: journal.RecordIntent, Step: s.ID}); err != nil {
 		return stopError{err}
 	}
-	forget := d.noteIntent(s.ID)
+	forget := d.noteIntent(s.ID, d.Now().UTC())
 	if d.isInFinally() {
 		return s.Do(ctx)
 	}
@@ -199,7 +200,8 @@ func (d *driver) recordWithdrawal(ctx context.Context, step string) error {
 }
 
 // noteIntent applies a recorded intent to the driver's state. forget applies its withdrawal.
-func (d *driver) noteIntent(step string) (forget func()) {
+func (d *driver) noteIntent(step string, at time.Time) (forget func()) {
+	d.intentTimes[step] = at
 	hadBegun, hadChanged := d.begun[step], d.changed
 	d.intents[step], d.begun[step], d.changed = true, true, true
 	return func() {

@@ -154,7 +154,7 @@ func (d *driver) replayRecords(records []journal.Record) {
 		case journal.RecordWithdrawal:
 			forgetIntent()
 		case journal.RecordIntent:
-			forgetIntent = d.noteIntent(r.Step)
+			forgetIntent = d.noteIntent(r.Step, r.Time)
 			delete(d.results, r.Step)
 		case journal.RecordResult:
 			if r.Kind != lifecycle.Unknown { // an unknown outcome stays an open intent, so that the effect is checked

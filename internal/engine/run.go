@@ -75,6 +75,7 @@ type driver struct {
 	lease              journal.Lease
 	results            map[string]journal.Record // by step: the last result
 	intents            map[string]bool           // by step: an intent without a result
+	intentTimes        map[string]time.Time      // by step: of the last intent
 	begun              map[string]bool           // by step: any intent
 	inherited          map[string]bool           // by step: the result is from an earlier driver
 	resumed            bool                      // an earlier driver began the run
@@ -90,13 +91,14 @@ type driver struct {
 
 func newDriver(c Config, p *lifecycle.Plan) *driver {
 	return &driver{
-		Config:    c,
-		observers: guard.NewObservers[lifecycle.Event](c.Observers),
-		plan:      p,
-		results:   map[string]journal.Record{},
-		intents:   map[string]bool{},
-		begun:     map[string]bool{},
-		inherited: map[string]bool{},
+		Config:      c,
+		observers:   guard.NewObservers[lifecycle.Event](c.Observers),
+		plan:        p,
+		results:     map[string]journal.Record{},
+		intents:     map[string]bool{},
+		intentTimes: map[string]time.Time{},
+		begun:       map[string]bool{},
+		inherited:   map[string]bool{},
 	}
 }
 

@@ -25,7 +25,7 @@ func (d *driver) StepBegan(step string) bool { return d.begun[step] }
 
 func (d *driver) LastRecord(step string) journal.Record {
 	if d.intents[step] {
-		return journal.Record{Type: journal.RecordIntent, Run: d.plan.ID, Step: step}
+		return journal.Record{Type: journal.RecordIntent, Run: d.plan.ID, Step: step, Time: d.intentTimes[step]}
 	}
 	return d.results[step]
 }

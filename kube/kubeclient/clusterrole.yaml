@@ -37,7 +37,7 @@ rules:
   - apiGroups: [cray-nls.hpe.com]
     resources: [hooks]
     verbs: [list]
-  # volumes that are still attached after a drain
+  # volumes that are still attached after a drain, and local volumes that a rebuild would erase
   - apiGroups: [""]
     resources: [persistentvolumes]
     verbs: [list]

@@ -2,8 +2,8 @@
 // system such as Foreman or Cobbler.
 //
 // That system decides which disks it erases, so the disks of a plan are not enforced: a node with
-// other disks needs the waiver kept-disks. The system must also disarm the node when the
-// installation ends, or a node that boots from the network first is installed again and again.
+// other disks needs consent for each (see [ncn.Loss]). The system must also disarm the node when
+// the installation ends, or a node that boots from the network first is installed again and again.
 //
 // # The commands
 //

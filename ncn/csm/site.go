@@ -72,7 +72,9 @@ func Configure(site *ncn.Site, services Services) {
 	site.Installer = nil
 	site.Platform = ncn.Platform{
 		Tests: goss{p}, Layout: layoutOf, IdentityFile: "/etc/cray/xname",
-		CheckSpec: p.checkSpec, Note: p.note, Ping: p.ping,
+		// A rebuild is how a master gets new audit settings from BSS (docs-csm, Audit_Logs.md).
+		SuppliesStaticPods: true,
+		CheckSpec:          p.checkSpec, Note: p.note, Ping: p.ping,
 	}
 	if services.BSS != nil {
 		p.BSS = fencedBSS{services.BSS}
@@ -133,6 +135,8 @@ func (p *plugin) actions() (all []ncn.Action) {
 	phase = ncn.Restored
 	add(must, "site-network", work(reloadSiteNetwork), masters)
 	add(must, "api-server", work(restartAPIServer), masters)
+
+	all = append(all, ncn.JoinsByItself()) // by cloud-init
 
 	phase = ncn.Booted
 	add(must, "api-secrets", work(restartAPIServer), masters, ncn.OpPostRebuildKube)

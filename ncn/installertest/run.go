@@ -62,7 +62,7 @@ func Run(tb TB, h Harness) {
 	}{
 		{"reads", s.testReads}, {"arm", s.testArm}, {"disarm", s.testDisarm}, {"other-node", s.testOtherNode},
 		{"early-admit", s.testEarlyAdmit}, {"outage", s.testOutage}, {"boot", s.testBoot},
-		{"next-order", s.testNextOrder},
+		{"next-order", s.testNextOrder}, {"mirror", s.testMirror},
 	} {
 		if err := s.runWithNewOrder(tb.Context(), test.run); err != nil {
 			tb.Errorf("%s: %v", test.name, err)
@@ -140,6 +140,7 @@ func (s *suite) testReads(ctx context.Context) error {
 	planned, bare := s.Order, s.Order
 	planned.Planning = true
 	bare.ID, bare.UUID, bare.Erase, bare.Keep = "", "", nil, nil
+	bare.Mirror = 0
 	orders := []ncn.Order{s.Order, planned, bare}
 	errs := make([]error, len(orders))
 	var calls sync.WaitGroup
@@ -206,6 +207,20 @@ func (s *suite) testEarlyAdmit(ctx context.Context) error {
 	}
 	if s.Installer.Admit(ctx, s.Order) == nil {
 		return errors.New("the order is admitted before the node has asked")
+	}
+	return nil
+}
+
+// testMirror finds an asking installer that ignores Order.Mirror, by a mirror that lacks a disk.
+// Only an installation can show that an accepted mirror is built.
+func (s *suite) testMirror(ctx context.Context) error {
+	if !s.Installer.Asks() {
+		return nil
+	}
+	order := s.Order
+	order.Mirror = max(2, len(order.Erase)+1)
+	if err := s.Installer.Check(ctx, order); !errors.Is(err, ncn.ErrCannotMirror) {
+		return errors.Join(errors.New("a mirror that lacks a disk is not refused with ncn.ErrCannotMirror"), err)
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ type buggy struct {
 	status ncn.InstallStatus
 }
 
-func (b *buggy) Asks() bool { return b.bug == "asks without stages" }
+func (b *buggy) Asks() bool { return strings.HasPrefix(b.bug, "asks") }
 
 func (b *buggy) Check(ctx context.Context, o ncn.Order) error {
 	if b.bug == "Check arms" {
@@ -41,6 +41,8 @@ func (b *buggy) Arm(_ context.Context, o ncn.Order) error {
 	b.status = ncn.InstallStatus{Next: ncn.BootSettings{Armed: true, Image: *o.Image}, Order: o.ID}
 	b.status.Fetched = old.Fetched
 	switch b.bug {
+	case "asks, and ignores a mirror":
+		b.status.Stage = ncn.InstallArmed
 	case "Arm toggles":
 		b.status.Next.Armed = !old.Next.Armed
 	case "Arm ignores the image":
@@ -69,7 +71,7 @@ func (b *buggy) Disarm(context.Context, lifecycle.Node) error {
 }
 
 func (b *buggy) Admit(context.Context, ncn.Order) error {
-	if b.bug == "admits anything" {
+	if b.bug == "admits anything" || b.status.Stage == ncn.InstallAsking {
 		return nil
 	}
 	return errors.ErrUnsupported
@@ -112,6 +114,9 @@ func firstFailedTest(t *testing.T, bug string) string {
 		Order: ncn.Order{Node: lifecycle.Node{Name: "n1"}, Image: &ncn.ImageRef{Path: "el", Version: "9"}},
 		Boot: func(context.Context) error {
 			b.status.Fetched++
+			if b.Asks() {
+				b.status.Stage = ncn.InstallAsking
+			}
 			return nil
 		},
 		Fail: func(context.Context) error {
@@ -136,6 +141,7 @@ func TestSuiteCatchesBrokenInstallers(t *testing.T) {
 		"early-admit": {"admits anything"},
 		"outage":      {"Status hides errors", "Disarm hides errors"},
 		"boot":        {"misses boots", "Fetched begins at 0", "gives no reason", "Disarm clears a failure"},
+		"mirror":      {"asks, and ignores a mirror"},
 		"next-order":  {"Arm keeps a failure", "a failure without an order never ends"},
 	} {
 		for _, bug := range bugs {

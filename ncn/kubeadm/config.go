@@ -42,6 +42,10 @@ func (j join) configuration(inv invitation, hasSocket bool) []byte {
 		config["controlPlane"] = object{
 			"certificateKey": inv.certificateKey.Reveal(), "localAPIEndpoint": j.localAPIEndpoint(),
 		}
+		// By default, kubeadm gives up if the new member of etcd is not in sync after two minutes.
+		config["timeouts"] = object{
+			"etcdAPICall": "10m", "tlsBootstrap": "10m", "controlPlaneComponentHealthCheck": "10m",
+		}
 	}
 	line, _ := json.Marshal(config) // strings and numbers cannot fail
 	return append(line, '\n')

@@ -27,6 +27,10 @@
 // the backup such as /etc/default/kubelet. kubeadm's patches are not applied. A node that does not
 // answer gets the settings of its last backup, or else the address of its Node as --node-ip.
 //
+// The control plane gets its flags from the ConfigMap kubeadm-config. The plan refuses to erase a
+// master that serves and answers if its manifests have a further flag with an absolute path, such
+// as --encryption-provider-config. Other edits of the manifests are lost.
+//
 // # Interruptions
 //
 // The join goes on if the driver dies, and the next driver waits for it. A join that has failed is

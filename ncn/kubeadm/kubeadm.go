@@ -67,13 +67,18 @@ func (w work) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
 		return nil, lifecycle.Invalid.Errorf("a failed installation would lose the addresses of %s; "+
 			"set Platform.Note to kubeadm.Note", t.Node.Name)
 	}
-	err = onOtherMaster(ctx, t, func(_ ncn.Host, probe answer) error {
+	var probe answer
+	err = onOtherMaster(ctx, t, func(_ ncn.Host, a answer) error {
+		probe = a
 		if t.Node.Role != lifecycle.Master {
 			return nil
 		}
 		return checkEndpoints(ctx, t, s, probe)
 	})
 	if err != nil {
+		return nil, err
+	}
+	if err := checkFlags(ctx, t, probe); err != nil {
 		return nil, err
 	}
 	return json.Marshal(s)

@@ -50,6 +50,7 @@ func TestMasterJoinsAsTheSameNode(t *testing.T) {
 	require.JSONEq(t, fmt.Sprintf(`{"apiVersion": "kubeadm.k8s.io/v1beta4", "kind": "JoinConfiguration",
 		"controlPlane": {"certificateKey": "c0ffee%058d",
 			"localAPIEndpoint": {"advertiseAddress": "fd00::3", "bindPort": 8443}},
+		"timeouts": {"etcdAPICall": "10m", "tlsBootstrap": "10m", "controlPlaneComponentHealthCheck": "10m"},
 		"discovery": {"bootstrapToken": {"apiServerEndpoint": "api.lab:6443", "caCertHashes": ["sha256:%064d"],
 			"token": "%.6s.s3cr3ts3cr3ts3cr"}},
 		"nodeRegistration": {"name": "n", "ignorePreflightErrors": ["Swap"], "taints": [], "kubeletExtraArgs": [

@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -130,6 +131,7 @@ func templateNode(ctx context.Context, nodes bootsrv.Nodes, t terms) (*bootsrv.N
 	attributes["_order"] = t.ID
 	attributes["_image_path"] = t.Image.Path
 	attributes["_image_version"] = t.Image.Version
+	attributes["_mirror"] = strconv.Itoa(t.Mirror)
 	node.Attributes, node.Addrs, node.UUID = attributes, t.Addrs, cmp.Or(t.UUID, node.UUID)
 	return &node, nil
 }
@@ -231,7 +233,7 @@ func (d *director) answerBegin(ctx context.Context, o *order, m message) (_ stri
 	secret := m.secretHash()
 	if o.stage == ncn.InstallArmed {
 		asked := event{Type: eventAsked, Ticket: o.ticket, Secret: secret}
-		if asked.Devices, err = selectDevices(o.terms, m.only("uuid"), m["disk"]); err != nil {
+		if asked.Devices, err = judgeRequest(o.terms, m); err != nil {
 			asked.Reason = printable.SanitizeLine(err.Error(), maxReasonBytes)
 		}
 		if o, err = d.report(ctx, o.run, asked); err != nil {
@@ -260,6 +262,23 @@ func (d *director) answerBegin(ctx context.Context, o *order, m message) (_ stri
 		fmt.Fprintf(&b, "authorized-key %s\n", key)
 	}
 	return b.String(), nil
+}
+
+// judgeRequest returns the devices to erase. The error is the reason of a refusal.
+func judgeRequest(t terms, m message) ([]string, error) {
+	if problems := m["problem"]; len(problems) > 0 {
+		return nil, fmt.Errorf("the installation cannot begin: %s", problems[0])
+	}
+	devices, err := selectDevices(t, m.only("uuid"), m["disk"])
+	if err != nil {
+		return nil, err
+	}
+	for _, line := range m["obstacle"] {
+		if path, reason, _ := strings.Cut(line, " "); slices.Contains(devices, path) {
+			return nil, fmt.Errorf("%s cannot be erased: %s", path, reason)
+		}
+	}
+	return devices, nil
 }
 
 // beginIfAdmitted returns the order of a run. If the order has begun, the run's records are newer

@@ -26,6 +26,8 @@
 //	GET  /boot/guard.sh      the guard
 //	GET  /boot/fai/NAME.tar  the sections of kickstarts/NAME.fai, as an archive for FAI
 //	POST /boot/begin         ticket, secret, uuid, and "disk DEVICE SIZE WWN SERIAL" for each disk;
+//	                         "problem REASON" ends the order, as "obstacle DEVICE REASON" does
+//	                         for a disk to erase;
 //	                         the answer has order, image-path, image-version, erase and authorized-key
 //	POST /boot/done          ticket, secret, hostkey
 //	POST /boot/failed        ticket, secret, reason
@@ -33,7 +35,8 @@
 //
 // 503 means "ask again", and 403 is a refusal. The other endpoints of package bootsrv answer only a
 // node whose installation is ordered or under way. Templates see the order as .attr._order,
-// .attr._image_path and .attr._image_version. [Templates] has examples, and [Lint] checks them.
+// .attr._image_path, .attr._image_version and .attr._mirror. [Templates] has examples, and [Lint]
+// checks them.
 //
 // # Source files
 //

@@ -3,13 +3,13 @@
 #
 #   guard.sh fetch URL FILE   downloads a file; a refusal reboots the node
 #   guard.sh begin            prints the devices to install on, one a line; a refusal reboots the node
+#   guard.sh keys ROOT        makes the host keys before done, for a template that signs them
 #   guard.sh done ROOT        completes the system below ROOT and the boot order; reports its keys
-#   guard.sh failed REASON    reports a failure after begin
+#   guard.sh failed REASON    reports a failure; before begin, the node reboots into its old system
 #
-# Each command waits while the server is away. If begin fails after the server has admitted it, the
-# node halts. The guard needs curl, lsblk, blockdev and wipefs; for old arrays and volumes also
-# mdadm and dmsetup; with UEFI also od, dd and a mounted efivarfs; and ssh-keygen here or in the new
-# system.
+# Each command waits while the server is away. begin checks the needs of all commands before it
+# asks: see check_installer and list_obstacles. If begin fails after the server has admitted it, the
+# node halts.
 # shellcheck disable=SC2013,SC2046,SC2086 # lists of devices and parameters are split on purpose
 set -u
 set -f
@@ -39,6 +39,8 @@ values() { sed -n "s/^$1 //p" "$2"; }
 
 contains() { printf '%s\n' "$1" | grep -Fqx -e "$2"; }
 
+has() { command -v "$1" >/dev/null; }
+
 # identify writes the URL, the ticket and a new secret, once for each boot.
 identify() {
 	[ ! -s "$state/identity" ] || return 0
@@ -49,7 +51,7 @@ identify() {
 		lifecycle.ticket=*) ticket=${word#*=} ;;
 		esac
 	done
-	secret=$(cat "$top/proc/sys/kernel/random/uuid" "$top/proc/sys/kernel/random/uuid" | tr -d '\n')
+	secret=$(cat "$top/proc/sys/kernel/random/uuid")$(cat "$top/proc/sys/kernel/random/uuid")
 	[ -n "$url" ] && [ -n "$ticket" ] && [ -n "$secret" ] || return 1
 	mkdir -p "$state" && chmod 700 "$state" && echo "$url" >"$state/url" &&
 		printf 'ticket %s\nsecret %s\n' "$ticket" "$secret" >"$state/identity"
@@ -78,6 +80,19 @@ request() {
 post() {
 	cat "$state/identity" "$state/$1" >"$state/request" &&
 		request "$(cat "$state/url")/boot/$1" "$state/$1.answer" --data-binary "@$state/request"
+}
+
+# decline REASON ends the order in place of asking, so the run fails while the node is intact.
+decline() {
+	say "$*"
+	if identify && { printf '%s ' problem $1 && echo; } >"$state/begin"; then
+		if has curl; then
+			post begin
+		else
+			wget -qO- --post-data "$(cat "$state/identity" "$state/begin")" "$(cat "$state/url")/boot/begin" >&2
+		fi
+	fi
+	restart 'nothing was written'
 }
 
 # column NAME DEVICE prints a column of lsblk, or "-" if it is empty.
@@ -194,16 +209,59 @@ restore_boot_order() {
 	[ "$(read_boot_order)" = "$wanted" ]
 }
 
+has_efi_variables() (
+	set +f
+	set -- "$efivars"/*
+	[ -e "$1" ]
+)
+
+# check_installer declines unless all commands of the guard can work. udevadm and reboot are
+# optional.
+check_installer() {
+	tools='cat sed grep tr mkdir chmod rm sleep sync curl lsblk blockdev wipefs' missing=''
+	has chroot || tools="$tools ssh-keygen" # otherwise that of the new system serves
+	[ ! -d "$top/sys/firmware/efi" ] || tools="$tools od dd"
+	for tool in $tools; do has "$tool" || missing="$missing $tool"; done
+	[ -z "$missing" ] || decline "the installer lacks these programs:$missing"
+	lsblk -alnpbo NAME,TYPE,RO,SIZE,WWN,SERIAL,PARTUUID,MOUNTPOINT >/dev/null ||
+		decline "the installer's lsblk fails, or is not that of util-linux"
+
+	[ -d "$top/sys/firmware/efi" ] || return 0
+	has_efi_variables || mount -t efivarfs efivarfs "$efivars" || decline 'the installer cannot mount efivarfs'
+	[ -e "$efivars/BootOrder-$efi_global" ] || return 0
+	[ -n "$(read_boot_order)" ] || decline "the installer cannot read UEFI's boot order"
+	[ -w "$efivars/BootOrder-$efi_global" ] || decline "the installer's efivarfs is read-only"
+}
+
+# list_obstacles DISK prints why clear_disks would fail on the disk. Only the server knows whether
+# the disk is planned.
+list_obstacles() {
+	lsblk -alnpo NAME,MOUNTPOINT "$1" | while read -r device target; do
+		case $device in
+		/dev/md*) has mdadm || echo "obstacle $1 the installer lacks mdadm, to stop $device" ;;
+		/dev/mapper/* | /dev/dm-*) has dmsetup || echo "obstacle $1 the installer lacks dmsetup, to remove $device" ;;
+		esac
+		case $target in
+		/*) echo "obstacle $1 the installer has mounted $device at $target" ;;
+		?*) has swapoff || echo "obstacle $1 the installer lacks swapoff, to release $device" ;;
+		esac
+	done
+}
+
 begin() {
-	identify || restart 'the kernel command line has no lifecycle.url and lifecycle.ticket'
 	if [ -s "$state/devices" ]; then # a second call must not erase the new partitions
 		cat "$state/devices"
 		return
 	fi
+	[ -s "$state/begin" ] || check_installer >&2
+	identify || restart 'the kernel command line has no lifecycle.url and lifecycle.ticket'
 	udevadm settle >&2
 	[ -s "$state/begin" ] || {
 		echo "uuid $(cat "$top/sys/class/dmi/id/product_uuid")"
-		for disk in $(list_disks); do describe "$disk"; done
+		for disk in $(list_disks); do
+			describe "$disk"
+			list_obstacles "$disk"
+		done
 	} >"$state/begin"
 	post begin || restart 'nothing was written'
 
@@ -235,23 +293,28 @@ begin() {
 	echo "$planned"
 }
 
-# make_host_keys ROOT replaces the keys of the image. The private keys never leave the node. Clients
+# make_host_keys ROOT replaces the keys of the image once, and removes their certificates. sshd
+# starts without the file of a HostCertificate. The private keys never leave the node. Clients
 # prefer one of these two types to any that the first boot adds.
 make_host_keys() {
+	[ -n "$1" ] && [ ! -e "$state/keys" ] || return 0
 	for type in ed25519 ecdsa rsa dsa; do
-		rm -f "$1/etc/ssh/ssh_host_${type}_key" "$1/etc/ssh/ssh_host_${type}_key.pub" || return
+		key=$1/etc/ssh/ssh_host_${type}_key
+		rm -f "$key" "$key.pub" "$key-cert.pub" || return
 	done
 	for type in ed25519 ecdsa; do # FIPS mode has no ed25519
-		if command -v ssh-keygen >/dev/null; then
+		if has ssh-keygen; then
 			ssh-keygen -q -t $type -N '' -C '' -f "$1/etc/ssh/ssh_host_${type}_key"
 		else
 			chroot "$1" ssh-keygen -q -t $type -N '' -C '' -f "/etc/ssh/ssh_host_${type}_key"
 		fi
 	done
-	[ ! -d "$1/etc/cloud" ] || {
-		mkdir -p "$1/etc/cloud/cloud.cfg.d" &&
-			echo 'ssh_deletekeys: false' >"$1/etc/cloud/cloud.cfg.d/99-lifecycle.cfg"
-	}
+	[ -s "$1/etc/ssh/ssh_host_ed25519_key" ] || [ -s "$1/etc/ssh/ssh_host_ecdsa_key" ] || return
+	if [ -d "$1/etc/cloud" ]; then
+		mkdir -p "$1/etc/cloud/cloud.cfg.d" || return
+		echo 'ssh_deletekeys: false' >"$1/etc/cloud/cloud.cfg.d/99-lifecycle.cfg" || return
+	fi
+	: >"$state/keys"
 }
 
 # complete_system ROOT writes the keys and the stamp. With the ROOT /, the new system is running,
@@ -262,7 +325,7 @@ complete_system() {
 	mkdir -p "$root/var/lib/lifecycle" "$root/root/.ssh" && chmod 700 "$root/root/.ssh" || return
 	{ echo && values authorized-key "$answer"; } >>"$root/root/.ssh/authorized_keys" || return
 	chmod 600 "$root/root/.ssh/authorized_keys" || return
-	[ -z "$root" ] || make_host_keys "$root" >&2 || return
+	make_host_keys "$root" >&2 || return
 	keys=$(for type in ed25519 ecdsa rsa; do
 		sed 's/^/hostkey /' "$root/etc/ssh/ssh_host_${type}_key.pub" 2>/dev/null
 	done)
@@ -275,11 +338,13 @@ complete_system() {
 	sync && echo "$keys" >"$state/done"
 }
 
+check_begun() {
+	[ ! -s "$state/devices" ] || return 0
+	say 'begin has not succeeded'
+	return 1
+}
+
 report_done() {
-	if [ ! -s "$state/devices" ]; then
-		say 'begin has not succeeded'
-		return 1
-	fi
 	if ! restore_boot_order >&2; then
 		report_failure "the firmware does not take the boot order: unlock it, or let the template make no UEFI entry"
 		return 1
@@ -297,16 +362,21 @@ report_failure() {
 }
 
 case ${1-}:$# in
-fetch:3) request "$2" "$3" || restart "$2 is refused" ;;
+fetch:3)
+	has curl || check_installer >&2
+	request "$2" "$3" || restart "$2 is refused"
+	;;
 begin:1) begin ;;
-done:2) report_done "${2:?}" ;;
+keys:2) check_begun && make_host_keys "${2%/}" >&2 ;;
+done:2) check_begun && report_done "${2:?}" ;;
 failed:*)
 	shift
+	[ -s "$state/begin" ] || decline "$*"
 	restore_boot_order >&2 # the next attempt needs the network first, too
 	report_failure "$*"
 	;;
 *)
-	say 'usage: guard.sh fetch URL FILE | begin | done ROOT | failed REASON'
+	say 'usage: guard.sh fetch URL FILE | begin | keys ROOT | done ROOT | failed REASON'
 	exit 2
 	;;
 esac

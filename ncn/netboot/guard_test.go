@@ -35,7 +35,11 @@ type machine struct {
 
 // withMachine calls test inside a run, when the armed node has booted the installer.
 func withMachine(t *testing.T, devices string, test func(m *machine)) {
-	m, o := &machine{site: newSite(t), top: t.TempDir()}, newOrder("r1")
+	withOrder(t, newOrder("r1"), devices, test)
+}
+
+func withOrder(t *testing.T, o ncn.Order, devices string, test func(m *machine)) {
+	m := &machine{site: newSite(t), top: t.TempDir()}
 	server := httptest.NewServer(m)
 	defer server.Close()
 	m.url = server.URL
@@ -47,7 +51,7 @@ func withMachine(t *testing.T, devices string, test func(m *machine)) {
 		m.put(name, "")
 	}
 	m.put("target/etc/ssh/ssh_host_rsa_key.pub", "ssh-rsa AAAAOfTheImage\n")
-	for _, name := range strings.Fields("sh cat sed grep tr mkdir chmod rm curl od dd") {
+	for _, name := range strings.Fields("sh cat sed grep tr mkdir chmod rm curl od dd head tail") {
 		path, err := exec.LookPath(name)
 		if err != nil {
 			t.Skip("the guard is NOT checked:", err)
@@ -275,13 +279,19 @@ func (m *machine) runFAIHook(script string) (output string, log []string, err er
 	if err != nil {
 		m.t.Skip("FAI's hook is NOT checked:", err)
 	}
-	members, err := splitMembers(string(m.folder["kickstarts/debian.fai.tmpl"].Data))
+	members, err := splitMembers(m.render("debian.fai"))
 	must(m.t, err)
-	i := slices.IndexFunc(members, func(f member) bool { return f.name == "hooks/partition.DEFAULT.sh" })
-	hook := strings.NewReplacer("/var/tmp/", "var/", "/tmp/", "./", "/sys/", "sys/", "{{.base}}", m.url,
-		"{{.attr._image_version}}", "12").Replace(members[i].text)
+	for _, f := range members {
+		m.put(f.name, strings.Replace(f.text, "/bin/bash", bash, 1))
+	}
 	m.put("var/.keep", "")
-	return m.run(bash, "-c", "skiptask() { :; }\n"+hook+script)
+	return m.run(bash, "-c", "export FAI=. LOGDIR=.; skiptask() { :; }; . hooks/partition.DEFAULT.sh\n"+script)
+}
+
+// render returns a template as the node gets it, with paths below the machine's folder.
+func (m *machine) render(name string) string {
+	paths := strings.NewReplacer("/var/tmp/", "var/", "/tmp/", "./", "/sys/", "sys/", baseURL, m.url)
+	return paths.Replace(m.wantStatus(http.StatusOK, "/kickstart/"+name, ""))
 }
 
 // FAI's ftar takes the first of base.tgz, base.tar, base.tar.gz, ..., base.tar.xz and base.tar.zst.
@@ -309,6 +319,91 @@ func TestGuardReportsFailures(t *testing.T) {
 				t.Errorf("%s returns %v", args[0], err)
 			}
 			m.wantStage(ncn.InstallFailed)
+		})
+	}
+}
+
+// wantDeclined runs a command that must end the order with the reason, before any admission.
+func (m *machine) wantDeclined(reason string, args ...string) {
+	m.t.Helper()
+	m.wantEnd(rebooted, args...)
+	if got := m.wantStage(ncn.InstallRefused).Reason; !strings.Contains(got, reason) {
+		m.t.Errorf("got the reason %q, want %q in it", got, reason)
+	}
+	m.wantDiskBoot()
+}
+
+func TestGuardChecksItsToolsBeforeItAsks(t *testing.T) {
+	const stack = "/dev/md0 raid1 /dev/sdb 1999\n/dev/mapper/swap lvm /dev/sdb 9\n"
+	const tools = "sed grep tr rm sleep sync lsblk blockdev wipefs ssh-keygen od dd mdadm dmsetup swapoff"
+	for _, tool := range strings.Fields(tools) {
+		t.Run(tool, func(t *testing.T) {
+			withMachine(t, plainDisks+stack, func(m *machine) {
+				m.put("mounts", "/dev/mapper/swap [SWAP]\n")
+				m.put(efiVariable("BootOrder"), encodeBootOrder([]uint16{networkEntry}))
+				must(t, os.Remove(filepath.Join(m.top, "bin", tool)))
+				m.wantDeclined(" "+tool, "begin")
+			})
+		})
+	}
+}
+
+func TestGuardReportsAMissingCurlWithWget(t *testing.T) {
+	wget, err := exec.LookPath("wget")
+	if err != nil {
+		t.Skip("the report is NOT checked:", err)
+	}
+	withMachine(t, plainDisks, func(m *machine) {
+		must(t, os.Remove(m.top+"/bin/curl"))
+		must(t, os.Symlink(wget, m.top+"/bin/wget"))
+		m.wantDeclined("curl", "fetch", m.url+"/kickstart/debian-12.linux", "copy")
+	})
+}
+
+func TestGuardChecksTheMachineBeforeItAsks(t *testing.T) {
+	for reason, c := range map[string]struct{ file, text string }{
+		"efivarfs":   {"sys/firmware/efi/systab", ""},
+		"boot order": {efiVariable("BootOrder"), ""},
+		"/run/media": {"mounts", "/dev/sdb1 /run/media\n"},
+	} {
+		withMachine(t, plainDisks, func(m *machine) {
+			m.put(c.file, c.text)
+			m.wantDeclined(reason, "begin")
+		})
+	}
+	withMachine(t, plainDisks, func(m *machine) { m.wantDeclined("two ticket lines", "failed", "two\nticket lines") })
+}
+
+func TestGuardNeedsNoToolsForKeptDisksOrOtherFirmware(t *testing.T) {
+	withMachine(t, plainDisks+"/dev/md0 raid1 /dev/sda 59\n/dev/mapper/data lvm /dev/sda 9\n", func(m *machine) {
+		m.put("mounts", "/dev/mapper/data /mnt\n")
+		for _, tool := range strings.Fields("od dd mdadm dmsetup swapoff udevadm") {
+			must(t, os.Remove(filepath.Join(m.top, "bin", tool)))
+		}
+		for _, args := range [][]string{{"begin"}, {"done", "target"}} {
+			_, _, err := m.guard(args...)
+			must(t, err)
+		}
+		m.wantStage(ncn.InstallDone)
+	})
+}
+
+func TestGuardKeepsOnlyCertificatesOfItsOwnKeys(t *testing.T) {
+	const certificate = "target/etc/ssh/ssh_host_ed25519_key-cert.pub"
+	for _, want := range []string{"", "of the new key"} {
+		withMachine(t, plainDisks, func(m *machine) {
+			m.beginPlainly()
+			m.put(certificate, "of the image's key")
+			if want != "" {
+				_, _, err := m.guard("keys", "target")
+				must(t, err)
+				m.put(certificate, want)
+			}
+			_, log, err := m.guard("done", "target")
+			must(t, err)
+			if got := m.get(certificate); got != want || strings.HasPrefix(log[0], "ssh-keygen") != (want == "") {
+				t.Errorf("got the certificate %q after the commands %q, want %q", got, log, want)
+			}
 		})
 	}
 }

@@ -157,6 +157,9 @@ func (i *Installer) Close(ctx context.Context) error {
 
 // Check refuses an order whose templates fail [Lint] for the node, whose address is not the node's
 // alone, or that nobody would serve. An order without an ID needs no disks.
+//
+// An order with a mirror is refused with [ncn.ErrCannotMirror], unless the install template uses
+// .attr._mirror and names the level, as "raid1" or "--level=1". Comments do not count.
 func (i *Installer) Check(ctx context.Context, o ncn.Order) error {
 	_, err := i.checkOrder(ctx, o)
 	return lifecycle.Wrap(err, o.Node.Name)
@@ -165,7 +168,7 @@ func (i *Installer) Check(ctx context.Context, o ncn.Order) error {
 func (i *Installer) checkOrder(ctx context.Context, o ncn.Order) (terms, error) {
 	t := terms{
 		ID: o.ID, Node: o.Node.Name, Image: i.cfg.Image, UUID: o.UUID, Erase: o.Erase, Keep: o.Keep,
-		AuthorizedKeys: i.cfg.AuthorizedKeys,
+		Mirror: o.Mirror, AuthorizedKeys: i.cfg.AuthorizedKeys,
 	}
 	if o.Image != nil {
 		t.Image = *o.Image
@@ -199,6 +202,9 @@ func checkRequest(o ncn.Order) error {
 		return lifecycle.Invalid.Errorf("the order's ID %q is not one word: use the ID of the run", o.ID)
 	case len(o.Erase) == 0:
 		return lifecycle.Precondition.Errorf("no disk is chosen for the new system: name one by its WWN or serial")
+	case o.Mirror != 0 && (o.Mirror < 2 || o.Mirror > len(o.Erase)):
+		return lifecycle.Precondition.Errorf("%w on %d of %d disks: name each disk of the mirror",
+			ncn.ErrCannotMirror, o.Mirror, len(o.Erase))
 	}
 	seen := map[string]bool{}
 	for _, disk := range slices.Concat(o.Erase, o.Keep) {

@@ -55,11 +55,11 @@ func lintImages(ctx context.Context, cfg bootsrv.Config, images []ncn.ImageRef) 
 			return nil, err
 		}
 		for _, node := range nodes {
-			findings, err := lintOrder(ctx, cfg, terms{Node: node.Name, Addrs: node.Addrs, Image: image})
+			l, err := lintOrder(ctx, cfg, terms{Node: node.Name, Addrs: node.Addrs, Image: image})
 			if err != nil {
 				return nil, err
 			}
-			all = mergeFindings(all, findings, node.Name, cfg.Nodes != nil)
+			all = mergeFindings(all, l.findings, node.Name, cfg.Nodes != nil)
 		}
 	}
 	return all, nil
@@ -125,15 +125,37 @@ func findImages(ctx context.Context, content bootsrv.Content) ([]ncn.ImageRef, e
 
 // checkTemplates returns the findings for an order as one refusal.
 func checkTemplates(ctx context.Context, cfg bootsrv.Config, t terms) error {
-	findings, err := lintOrder(ctx, cfg, t)
-	if err != nil || len(findings) == 0 {
+	l, err := lintOrder(ctx, cfg, t)
+	if err != nil {
 		return err
 	}
+	if len(l.findings) == 0 {
+		return checkMirrors(ctx, cfg, t, l.installs)
+	}
 	var problems []string
-	for _, f := range findings {
+	for _, f := range l.findings {
 		problems = append(problems, f.File+": "+f.Text)
 	}
 	return lifecycle.Precondition.Errorf("the image %s cannot be installed: %s", t.Image, strings.Join(problems, "; "))
+}
+
+// checkMirrors refuses an order with a mirror, unless each of its install templates names RAID1,
+// and differs from the template of an order without a mirror. The level alone may be for data.
+func checkMirrors(ctx context.Context, cfg bootsrv.Config, t terms, installs []string) error {
+	if t.Mirror == 0 {
+		return nil
+	}
+	t.Mirror = 0
+	plain, err := lintOrder(ctx, cfg, t)
+	if err != nil {
+		return err
+	}
+	ignoresMirror := func(text string) bool { return !raid1.MatchString(text) || slices.Contains(plain.installs, text) }
+	if slices.ContainsFunc(installs, ignoresMirror) {
+		return lifecycle.Precondition.Errorf("%w with the image %s: let its install template make a RAID1 root on "+
+			"{{.attr._mirror}} disks, as the shipped templates do", ncn.ErrCannotMirror, t.Image)
+	}
+	return nil
 }
 
 const ticketVariable = "${lifecycle}"
@@ -154,6 +176,7 @@ var (
 	fixedDevice = regexp.MustCompile(`(?:/dev/|disk_config[ \t]+|install_dev=|` +
 		`--(?:drives|ondisk|ondrive|only-use|boot-drive|onpart|usepart|driveorder)[= ]["']?)` +
 		`(?:(?:[shv]d|xvd)[a-z*]{1,2}\d*\b|nvme\d\w*|mmcblk\d\w*|disk/by-(?:id|path)/[\w.:-]+)`)
+	raid1            = regexp.MustCompile(`(?i)\braid1\b|--level[= ](?:1|mirror)\b`)
 	comment          = regexp.MustCompile(`(?m)(?:^|[ \t])#.*$`)
 	kickstartSection = regexp.MustCompile(`(?ms)^%(?:pre|post)\b.*?^%end`)
 )
@@ -165,11 +188,12 @@ type linter struct {
 	reference *regexp.Regexp    // matches a URL of this server; the group is its path
 	texts     map[string]string // by path, as the node gets them; "" for a binary or broken file
 	settings  []setting         // of all iPXE scripts, which share their variables
+	installs  []string          // each install template with the files that it names, without comments
 	findings  []bootsrv.Finding
 	err       error // the first failure of the Content
 }
 
-func lintOrder(ctx context.Context, cfg bootsrv.Config, t terms) ([]bootsrv.Finding, error) {
+func lintOrder(ctx context.Context, cfg bootsrv.Config, t terms) (*linter, error) {
 	t.ID = cmp.Or(t.ID, "order")
 	node, err := templateNode(ctx, cfg.Nodes, t)
 	if err != nil {
@@ -201,7 +225,7 @@ func lintOrder(ctx context.Context, cfg bootsrv.Config, t terms) ([]bootsrv.Find
 	if kernels == 0 && len(l.findings) == 0 {
 		l.report(script, "boots no kernel: add a line \"kernel URL %s ...\"", ticketVariable)
 	}
-	return l.findings, l.err
+	return l, l.err
 }
 
 func withoutComments(text string) string {
@@ -383,6 +407,7 @@ func (l *linter) lintInstallTemplate(ctx context.Context, script string, paths [
 			l.lintGuardPlace(path, text)
 		}
 	}
+	l.installs = append(l.installs, all)
 	switch {
 	case template == "" && slices.ContainsFunc(paths, l.isReportedOrSkipped):
 	case template == "":

@@ -67,6 +67,7 @@ type terms struct {
 	UUID           string       `json:"uuid,omitempty"`
 	Erase          []ncn.Disk   `json:"erase"`
 	Keep           []ncn.Disk   `json:"keep,omitempty"`
+	Mirror         int          `json:"mirror,omitempty"`
 	AuthorizedKeys []string     `json:"authorizedKeys"`
 	Fetched        int64        `json:"fetched"` // number of the node's armed boots before this order
 }

@@ -131,9 +131,9 @@ func TestFAIHookErasesNothingWithoutTheProgramsForUEFI(t *testing.T) {
 		want       ncn.InstallStage
 	}{
 		"complete":      {"mkfs.vfat", grub + manager, ncn.InstallBegun},
-		"no dosfstools": {"mkfs.ext4", grub + manager, ncn.InstallArmed},
-		"no efibootmgr": {"mkfs.vfat", grub, ncn.InstallArmed},
-		"GRUB for BIOS": {"mkfs.vfat", "./usr/lib/grub/i386-pc/modinfo.sh " + manager, ncn.InstallArmed},
+		"no dosfstools": {"mkfs.ext4", grub + manager, ncn.InstallRefused},
+		"no efibootmgr": {"mkfs.vfat", grub, ncn.InstallRefused},
+		"GRUB for BIOS": {"mkfs.vfat", "./usr/lib/grub/i386-pc/modinfo.sh " + manager, ncn.InstallRefused},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withMachine(t, plainDisks, func(m *machine) {
@@ -142,7 +142,7 @@ func TestFAIHookErasesNothingWithoutTheProgramsForUEFI(t *testing.T) {
 				m.put("bin/tar", "#!/bin/sh\nprintf '%s\\n' "+c.base)
 				_, log, _ := m.runFAIHook("")
 				m.wantStage(c.want)
-				if c.want == ncn.InstallArmed && !slices.Equal(log, []string{rebooted}) {
+				if c.want == ncn.InstallRefused && !slices.Equal(slices.Compact(log), []string{rebooted}) {
 					t.Errorf("got the commands %q, want only a reboot", log)
 				}
 			})

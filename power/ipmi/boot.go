@@ -30,7 +30,8 @@ const (
 // BMC keeps the flags. Kinds as for Do.
 //
 // "No override" is written as flags that are not valid. Valid flags would select a firmware, also
-// without a device.
+// without a device. The flags repeat the firmware that the BMC shows, because OpenBMC stores that
+// bit in any case (phosphor-host-ipmid, ipmiChassisSetSysBootOptions).
 func (c *controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
 	flags, err := encodeBootFlags(b)
 	if err != nil {
@@ -46,6 +47,9 @@ func (c *controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) e
 			if _, answered := completionCodeOf(err); err != nil && !answered {
 				return wrapCommandError(bmc, "the boot override", false, err)
 			}
+		}
+		if b.Device == power.DeviceNone {
+			flags[0] = s.readFirmwareFlag(ctx)
 		}
 		sent, err := s.sendCommandOnce(ctx, s.newBootOptionSetter(paramFlags, flags))
 		code, refused := completionCodeOf(err)
@@ -98,6 +102,19 @@ func (s *session) readBootFlags(ctx context.Context) (kept power.Boot, err error
 		return err
 	})
 	return kept, err
+}
+
+// readFirmwareFlag returns flagEFI if the boot flags have it, also if they are not valid. Errors
+// are ignored, because an override must be cleared even if the BMC does not report it.
+func (s *session) readFirmwareFlag(ctx context.Context) (flag byte) {
+	_ = s.queryWithRetry(ctx, func(ctx context.Context) error {
+		r, err := s.client.GetSystemBootOptionsParam(ctx, paramFlags, 0, 0)
+		if err == nil && len(r.ParamData) > 0 {
+			flag = r.ParamData[0] & flagEFI
+		}
+		return err
+	})
+	return flag
 }
 
 // deviceNames are the boot device selectors of the standard's table 28-14.

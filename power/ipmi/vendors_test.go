@@ -24,7 +24,7 @@ func TestClearedOverrideDoesNotAskForALegacyBoot(t *testing.T) {
 		err    error
 		want   byte
 	}{
-		"standard":                         {true, nil, 0},
+		"standard":                         {true, nil, efi}, // OpenBMC stores the firmware all the same
 		"ignores flags that are not valid": {false, nil, valid | efi},
 		"refuses flags that are not valid": {false, lifecycle.Invalid, valid | efi},
 	} {

@@ -122,12 +122,13 @@ func bootPatchVariants(b power.Boot, shown jsonObject) []bootPatch {
 	all := bootPatch{"BootSourceOverrideEnabled": "Once", target: bootTargets[b.Device], mode: "Legacy"}
 	if b.Device == power.DeviceNone {
 		all["BootSourceOverrideEnabled"] = "Disabled"
-		all[mode] = shown.getString(mode) // clearing must not change the firmware
-		variants := []bootPatch{all.withoutField(mode), all.withoutField(mode).withoutField(target)}
-		if all[mode] != "" {
-			variants = append(variants, all)
+		// Some BMCs reset a mode that the PATCH leaves out (DMTF/Redfishtool, issue 106).
+		all[mode] = shown.getString(mode)
+		withoutMode := []bootPatch{all.withoutField(mode), all.withoutField(mode).withoutField(target)}
+		if all[mode] == "" {
+			return withoutMode
 		}
-		return variants
+		return append([]bootPatch{all, all.withoutField(target)}, withoutMode...)
 	}
 	if b.Persistent {
 		all["BootSourceOverrideEnabled"] = "Continuous"
@@ -190,7 +191,13 @@ func (t *session) tryBootPatches(ctx context.Context, m resource, b power.Boot) 
 	var refusals []string
 	accepted := false
 	for _, p := range t.bootPatchTargets(m) {
-		for _, o := range bootPatchVariants(b, m.jsonObject.getObject("Boot")) {
+		shown := m.jsonObject.getObject("Boot")
+		if p.settings && b.Device == power.DeviceNone {
+			if pending, err := t.readResource(ctx, p.path); err == nil { // else the System's mode stands
+				shown = applyPendingSettings(shown, pending.jsonObject.getObject("Boot"))
+			}
+		}
+		for _, o := range bootPatchVariants(b, shown) {
 			err := t.patchBootOverride(ctx, p.path, o)
 			switch {
 			case err == nil:

@@ -30,8 +30,8 @@
 //	follows the standard                      PATCH of the System with target, firmware and persistence
 //	refuses BootSourceOverrideMode (HPE)      without it; Boot shows the firmware that the BMC claims
 //	has no BootSourceOverrideMode             without it; Boot sets FirmwareUnknown
-//	refuses the target None (iLO)             clears the override by Disabled alone
-//	wants all three properties                clears the override with the mode that the BMC shows
+//	refuses the target None (iLO)             clears the override without the target
+//	wants the mode, or resets a missing one   clears the override with the mode that the BMC shows
 //	wants If-Match (428, 412)                 with the ETag, and without W/ where it takes that only
 //	keeps overrides in @Redfish.Settings      PATCH of that object, which Boot reads (ASRock)
 //	keeps Once as Continuous (sushy-emulator) nothing: see power.WithPersistenceAllowed, or power.Fallback goes on

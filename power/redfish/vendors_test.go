@@ -1,6 +1,10 @@
 package redfish_test
 
 import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -235,6 +239,51 @@ func TestOverrideThatBecomesContinuousIsUndoneAfterTheBoot(t *testing.T) {
 	for _, earlier := range []power.Boot{{Device: power.DeviceNone}, {Device: "cdrom", EFI: true, Persistent: true}} {
 		synctest.Test(t, func(t *testing.T) {
 			require.Equal(t, earlier, rebuildBehind(t, redfishserver.Personality{OnceIsContinuous: true}, earlier))
+		})
+	}
+}
+
+// modeResetter is a BMC that resets the mode when a PATCH leaves it out, as some of Supermicro do
+// (DMTF/Redfishtool, issue 106).
+type modeResetter struct {
+	*vendorBMC
+	mode string
+}
+
+func (m *modeResetter) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Method != http.MethodPatch {
+		return m.vendorBMC.RoundTrip(r)
+	}
+	var sent bytes.Buffer
+	r = r.Clone(r.Context())
+	r.Body = io.NopCloser(io.TeeReader(r.Body, &sent))
+	answer, err := m.vendorBMC.RoundTrip(r)
+	var patch struct{ Boot map[string]string }
+	if err == nil && answer.StatusCode == http.StatusNoContent && json.Unmarshal(sent.Bytes(), &patch) == nil {
+		m.mode = cmp.Or(patch.Boot["BootSourceOverrideMode"], "reset")
+	}
+	return answer, err
+}
+
+func TestClearingAnOverrideKeepsTheMode(t *testing.T) {
+	for name, p := range map[string]redfishserver.Personality{
+		"standard":                  {},
+		"refuses the target None":   {RejectsTargetNone: true},
+		"wants all properties":      {WantsAllProperties: true},
+		"wants the settings object": {WantsSettings: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withVendor(t, p, func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
+				bmc := &modeResetter{vendorBMC: v}
+				client := &http.Client{Transport: bmc}
+				ctl := redfish.New(redfish.Config{HTTP: client, Credentials: &countingCredentials{}})
+				for _, mode := range []string{"UEFI", "Legacy"} {
+					for _, b := range []power.Boot{{Device: power.PXE, EFI: mode == "UEFI"}, {Device: power.DeviceNone}} {
+						require.NoError(t, power.SetBoot(t.Context(), ctl, v.bmc, b))
+						require.Equal(t, mode, bmc.mode, "after %v", b)
+					}
+				}
+			})
 		})
 	}
 }

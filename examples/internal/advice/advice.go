@@ -1,5 +1,5 @@
 // Package advice prints the advice of a job as commands of ncnctl, for ncnctl and the server.
-// Decisions takes a person's answer back to the job.
+// UpdatedSpec takes a person's answer back to the job.
 package advice
 
 import (
@@ -45,7 +45,7 @@ func Render(s job.Status, moveTo string, format func(args ...string) string) (hi
 			old, oldErr := job.SpecOf[ncn.Spec](s)
 			spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: a.Kind, Spec: a.Spec})
 			if oldErr == nil && err == nil {
-				args = append([]string{"continue", s.ID}, decisionsAdded(old, spec).flags()...)
+				args = append([]string{"continue", s.ID}, listAddedFlags(old.WithConsent(nil), spec)...)
 			}
 		case job.RemedySubmit:
 			if spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: a.Kind, Spec: a.Spec}); err == nil {
@@ -110,7 +110,7 @@ func Arguments(spec ncn.Spec) []string {
 			add("--set", key+"="+formatValue(params[key]))
 		}
 	}
-	return append(args, Decisions{spec.Unreachable, spec.DestroyOSDs, spec.Backup, spec.Disks, spec.Waive}.flags()...)
+	return append(args, ConsentFlags(spec)...)
 }
 
 // describeOmissions names the settings of a spec for which [Arguments] has no flags.
@@ -146,4 +146,18 @@ func formatValue(value any) string {
 	}
 	text, _ := json.Marshal(value) // the value was read from JSON
 	return string(text)
+}
+
+// ShellJoin joins words to a command line for a shell. A node chooses the IDs of its losses, so
+// each command needs it.
+func ShellJoin(list []string) string {
+	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:=,@+"
+	var quoted []string
+	for _, w := range list {
+		if w == "" || strings.Trim(w, plain) != "" {
+			w = "'" + strings.ReplaceAll(w, "'", `'\''`) + "'"
+		}
+		quoted = append(quoted, w)
+	}
+	return strings.Join(quoted, " ")
 }

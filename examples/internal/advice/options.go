@@ -25,9 +25,9 @@ var optionNames = map[string]string{
 	"power.AllowUnlisted":     "bmcs.locks.allowUnlisted",
 	"Config.KeyFile":          "ssh.key",
 	"tls.Config.RootCAs":      "ca",
-	"Spec.DestroyOSDs":        "--destroy-osds NODE",
-	"Spec.Disks":              "--disk NODE=ID",
-	"Spec.Unreachable":        "--unreachable NODE",
+	"Consent.Accept":          "--accept NODE:ID=REASON",
+	"Consent.Disks":           "--disk NODE=ID",
+	"Consent.Unreachable":     "--unreachable NODE",
 	"NoDrain":                 "--no-drain",
 	"Rule.Unmanaged":          "--drain-unmanaged NAMESPACE (drain: --unmanaged)",
 }

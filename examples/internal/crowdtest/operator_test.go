@@ -77,7 +77,7 @@ func (o operator) repair(node string) {
 	}
 	spec := ncn.Spec{Op: problem.Repair, Hosts: []string{node}, Role: n.Role}
 	if problem.Unreachable {
-		spec.Unreachable = spec.Hosts
+		spec.Consent = map[string]ncn.Consent{n.Node: {Unreachable: true}}
 	}
 	if problem.Force {
 		spec.Force = "as advised"
@@ -109,7 +109,7 @@ func (o operator) submit(spec ncn.Spec) (id string, err error) {
 		o.count("forced requests")
 		o.count("forced requests: " + string(spec.Op))
 	}
-	if spec.Unreachable != nil {
+	if spec.Consent[spec.Hosts[0]].Unreachable {
 		o.count("repairs with consent for a silent node")
 	}
 	p := o.programs[0]

@@ -20,14 +20,18 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// newServerWithFailingAction has the action "flash", which copies its parameters to its step.
-func newServerWithFailingAction(t *testing.T) embeddedServer {
+// newServerWithAction has the action "flash", which copies its parameters to its step.
+func newServerWithAction(t *testing.T, flash func(context.Context) error) embeddedServer {
 	e := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3}, newFlashAction(func(t ncn.Task) []lifecycle.Step {
 		args, _ := json.Marshal(t.Params)
-		return []lifecycle.Step{{Effect: lifecycle.Idempotent, Args: args, Do: failToFlash}}
+		return []lifecycle.Step{{Effect: lifecycle.Idempotent, Args: args, Do: flash}}
 	}))
 	e.serveJobs(t)
 	return e
+}
+
+func newServerWithFailingAction(t *testing.T) embeddedServer {
+	return newServerWithAction(t, failToFlash)
 }
 
 func failToFlash(context.Context) error { return lifecycle.Internal.Errorf("bad checksum") }
@@ -41,29 +45,42 @@ func (e embeddedServer) sendAndWait(t *testing.T, method, path, body string) job
 	return status
 }
 
+// newServerWithFailingBoot has an action "flash" that works. The advice for a failed rebuild
+// is a new job with that action.
+func newServerWithFailingBoot(t *testing.T) embeddedServer {
+	e := newServerWithAction(t, func(context.Context) error { return nil })
+	e.world.OnCall(func(c fakes.Call) error {
+		if c.By.Step == "power-on" {
+			return lifecycle.Internal.Errorf("injected")
+		}
+		return nil
+	}, nil)
+	return e
+}
+
 func TestReaderSeesNoParametersOfAFailedJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := newServerWithFailingAction(t)
-		id := e.sendAndWait(t, "POST", "/ncn/reboot",
+		e := newServerWithFailingBoot(t)
+		id := e.sendAndWait(t, "POST", "/ncn/rebuild",
 			`{"hosts": ["ncn-w001"], "actions": [{"name": "flash", "params": {"a": "canary"}}]}`).ID
-		e.sendAndWait(t, "POST", "/jobs/"+id+"/continue", "") // the advice is now to plan anew
-		e.requireHiddenFromReaders(t, id, "/ncn/reboot/"+id)
+		e.sendAndWait(t, "POST", "/jobs/"+id+"/continue", "")
+		e.requireHiddenFromReaders(t, id, "/ncn/rebuild/"+id)
 	})
 }
 
 func TestReaderSeesNoMetadataOfAFailedSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := newServerWithFailingAction(t)
+		e := newServerWithFailingBoot(t)
 		id := e.sendAndWait(t, "POST", "/v1/maintenance", `{"hosts": ["ncn-w001"], "state": "MAINTENANCE",
-			"maintenance_at": "1999-01-01 00:00:00", "workflow": "default",
+			"maintenance_at": "1999-01-01 00:00:00", "workflow": "rebuild",
 			"actions": [{"plugin": "flash", "type": "host", "metadata": {"a": "canary"}}]}`).ID
 		e.sendAndWait(t, "PUT", "/v1/maintenance/"+id, "")
 		detail := "/v1/maintenance/" + id + "/detail"
 		e.requireHiddenFromReaders(t, id, detail)
 
 		e.sendAndWait(t, "PUT", "/v1/maintenance/"+id, `{"metadata": {"release": "Rocky"}}`)
-		assert.NotContains(t, e.sendRequest(api.Admin, "GET", "/lifecycle"+detail, "").Body.String(), "plan anew",
-			"a new job would lack the session's metadata")
+		assert.NotContains(t, e.sendRequest(api.Admin, "GET", "/lifecycle"+detail, "").Body.String(),
+			`"remedy":"submit"`, "a new job would lack the session's metadata")
 	})
 }
 

@@ -234,10 +234,12 @@ func setUpPageScenes(t *testing.T) (embeddedServer, scenes) {
 		"master boots": func() {
 			hosts, err := lifecycle.ExpandHosts("ncn-s[001-003]", "ncn-m[001-003]", "ncn-w[001-005]")
 			require.NoError(t, err)
+			image, storageImage := e.world.Release().NextImages()
 			submit(ncn.Spec{
 				Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.AnyRole, Policy: rollout.Policy{MaxConcurrent: 2},
+				Image: &image, StorageImage: &storageImage,
 			})
-			runUntilStep(5, "boot-script")
+			runUntilStep(4, "boot-script")
 		},
 		"upgrade ends": func() {
 			e.world.Fail(fakes.Exec.Command("ncn.wipe-start").On("ncn-w003"), lifecycle.Denied)

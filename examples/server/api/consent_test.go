@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
+	"github.com/ncnkit/lifecycle/examples/server/api"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -34,8 +35,8 @@ func TestContinueTakesConsentForOneNode(t *testing.T) {
 		})
 		require.Contains(t, strings.Join(commands, "\n"), "continue "+id+" --unreachable ncn-w002")
 
-		const consent = `{"unreachable": ["ncn-w002"]}`
-		e.expect(t, http.StatusBadRequest, "POST "+path+"/continue", `{"unreachable": ["ncn-w001"]}`)
+		const consent = `{"consent": {"ncn-w002": {"unreachable": true}}}`
+		e.expect(t, http.StatusBadRequest, "POST "+path+"/continue", `{"consent": {"ncn-w001": {"unreachable": true}}}`)
 		require.NotEqual(t, lifecycle.StateDone, e.sendAndWait(t, "POST", path+"/continue", "").State)
 		require.Equal(t, lifecycle.StateDone, e.sendAndWait(t, "POST", path+"/continue", consent).State)
 		require.Equal(t, 2, node.Generation())
@@ -48,7 +49,8 @@ func TestRebuildWithoutCSMTakesDisks(t *testing.T) {
 		e := embedServer(t, w, w.Site())
 		e.serveJobs(t)
 		diskOf := func(node, device string) string { return "wwn-" + w.Machine(node).BlockDevice(device).WWN }
-		request := fmt.Sprintf(`{"hosts": ["worker1"], "imageId": "debian/13", "disks": {"worker1": [%q, %q]}}`,
+		request := fmt.Sprintf(`{"hosts": ["worker1"], "imageId": "debian/13",
+			"consent": {"worker1": {"disks": [%q, %q], "accept": {"data:/srv/data": "a copy"}}}}`,
 			diskOf("worker1", "/dev/sda"), diskOf("worker1", "/dev/sdb"))
 		require.Equal(t, lifecycle.StateDone, e.sendAndWait(t, "POST", "/ncn/rebuild", request).State)
 		require.Empty(t, w.Machine("worker1").BlockDevice("/dev/sdb").Children)
@@ -57,16 +59,50 @@ func TestRebuildWithoutCSMTakesDisks(t *testing.T) {
 		require.NoError(t, ncn.Backup(t.Context(), e.Site.Host("worker2")))
 		require.NoError(t, power.TurnOff(t.Context(), e.Site.Power, power.BMC{Host: dead.BMC()}))
 		time.Sleep(time.Hour)
-		path := "/jobs/" +
-			e.sendAndWait(t, "POST", "/ncn/rebuild", `{"hosts": ["worker2"], "unreachable": ["worker2"]}`).ID
+		request = `{"hosts": ["worker2"], "consent": {"worker2": {"unreachable": true}}}`
+		path := "/jobs/" + e.sendAndWait(t, "POST", "/ncn/rebuild", request).ID
 		first := getJSON[job.Status](t, e, path+"/detail").Advice[0]
 		require.Equal(t, job.RemedyUpdate, first.Remedy)
 		require.Contains(t, string(first.Spec), `"disks"`)
 
-		consent := fmt.Sprintf(`{"unreachable": ["worker2"], "disks": {"worker2": [%q]}}`,
+		consent := fmt.Sprintf(`{"consent": {"worker2": {"unreachable": true, "disks": [%q]}}}`,
 			diskOf("worker2", "/dev/sda"))
 		require.Equal(t, lifecycle.StateDone, e.sendAndWait(t, "POST", path+"/continue", consent).State)
 		require.Equal(t, 2, dead.Generation())
 		require.NotEmpty(t, dead.BlockDevice("/dev/sdb").Children)
+	})
+}
+
+func TestLossesAreListedAndOnlyAnAdministratorAcceptsThem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.NewCluster(t, fakes.Layout{Stock: true, Masters: 1, Workers: 3})
+		e := embedServer(t, w, w.Site())
+		e.serveJobs(t)
+		node := w.Machine("worker1")
+		request := forNodes(fmt.Sprintf(`{"op": "rebuild", "role": "any", "hosts": ["worker1"],
+			"consent": {"worker1": {"disks": ["wwn-%s", "wwn-%s"]}}}`,
+			node.BlockDevice("/dev/sda").WWN, node.BlockDevice("/dev/sdb").WWN))
+		preview, pinned := e.preview(t, request)
+		losses := preview.Forecast.Nodes[0].Losses
+		require.Len(t, losses, 1)
+		advised := forNodes(string(preview.Forecast.Advice[0].Spec))
+		e.expect(t, http.StatusBadRequest, "POST /jobs", advised)
+		answered, _ := e.preview(t, strings.ReplaceAll(advised, "REASON", "a copy"))
+		require.Empty(t, answered.Refusal)
+
+		path := e.submit(t, pinned)
+		require.Equal(t, "failed: refused", e.settle(t, path), "a preview accepts nothing")
+		progress := getJSON[api.JobProgress](t, e, path)
+		require.Equal(t, map[string][]ncn.Loss{"worker1": losses}, progress.Losses)
+		require.Contains(t, strings.Join(progress.Next, "\n"), "--accept-shown")
+
+		const consent = `{"consent": {"worker1": {"accept": {"data:/srv/data": "a copy"}}}}`
+		asReader := e.sendRequest(api.Read, "POST", "/lifecycle"+path+"/continue", consent)
+		require.Equal(t, http.StatusForbidden, asReader.Code)
+		e.expect(t, http.StatusBadRequest, "POST "+path+"/continue", strings.Replace(consent, "/srv", "/other", 1))
+		require.Equal(t, 1, node.Generation())
+		e.expect(t, http.StatusOK, "POST "+path+"/continue", consent)
+		require.Equal(t, "done: done", e.settle(t, path))
+		require.Empty(t, node.BlockDevice("/dev/sdb").Children)
 	})
 }

@@ -143,31 +143,30 @@ func (s *Server) unpauseJob(c *apiCall, _ none) (string, error) {
 }
 
 // JobDecisions is the optional body of the route continue, for a job that has failed or was
-// canceled. The fields are those of [JobRequest]. A body with decisions ends the job's earlier
-// unreachable, and its choices of "current".
+// canceled. A body with decisions ends the job's earlier unreachable, and its choices of "current"
+// and "none": see [ncn.Spec.WithConsent].
 type JobDecisions struct {
-	Unreachable []string            `json:"unreachable,omitempty"`
-	DestroyOSDs []string            `json:"destroyOSDs,omitempty"`
-	Backup      map[string]string   `json:"backup,omitempty"`
-	Disks       map[string][]string `json:"disks,omitempty"`
-	Waive       map[string]string   `json:"waive,omitempty"`
+	// Consent adds, by host, to the job's consent.
+	Consent map[string]ncn.Consent `json:"consent,omitempty"`
+	// Waive is for the hosts that have failed. The waivers of further hosts go into their Consent.
+	Waive map[string]string `json:"waive,omitempty"`
 }
 
 func (s *Server) continueAnyJob(c *apiCall, in JobDecisions) (string, error) {
 	return s.advanceJob(c, func(jobs *job.Service, id string) error {
-		return continueJob(c.Context(), jobs, id, advice.Decisions(in))
+		return continueJob(c.Context(), jobs, id, in)
 	})
 }
 
-func continueJob(ctx context.Context, jobs *job.Service, id string, decisions advice.Decisions) error {
-	if decisions.IsEmpty() {
+func continueJob(ctx context.Context, jobs *job.Service, id string, decisions JobDecisions) error {
+	if len(decisions.Consent)+len(decisions.Waive) == 0 {
 		return jobs.Continue(ctx, id)
 	}
 	status, err := jobs.Get(ctx, id)
 	if err != nil {
 		return err
 	}
-	spec, err := decisions.AddTo(status)
+	spec, err := advice.UpdatedSpec(status, decisions.Consent, decisions.Waive)
 	if err != nil {
 		return err
 	}

@@ -97,7 +97,7 @@ func TestUpdateKeepsTheServersValuesOfTheJob(t *testing.T) {
 		require.Equal(t, "failed: refused", e.settle(t, path))
 
 		e.addDocs(t, "1.5.1")
-		e.expect(t, 200, "PUT "+path, forNodes(rebuildWorker+`, "unreachable": ["ncn-w002"]}`))
+		e.expect(t, 200, "PUT "+path, forNodes(rebuildWorker+`, "consent": {"ncn-w002": {"unreachable": true}}}`))
 		require.Equal(t, "done: done", e.settle(t, path))
 		require.Equal(t, docs, e.storedSpec(t, path).Docs)
 	})

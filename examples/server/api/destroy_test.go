@@ -29,13 +29,14 @@ func TestDestroyOSDs(t *testing.T) {
 		destroys     bool
 	}{
 		{"/ncn/rebuild", "", 200, false},
-		{"/ncn/rebuild", `,"destroyOSDs":[]`, 200, false},
+		{"/ncn/rebuild", `,"consent":{}`, 200, false},
 		{"/ncn/rebuild", `,"destroyOSDs":false`, 200, false},
 		{"/ncn/rebuild", `,"destroyOSDs":true`, 200, true},
 		{"/ncn/rebuild", `,"hosts":["ncn-s001","ncn-s002"],"destroyOSDs":true`, 400, false},
-		{"/ncn/rebuild", `,"destroyOSDs":["ncn-s002"]`, 400, false},
-		{"/ncn/rebuild", `,"destroyOSDs":["ncn-s001"]`, 200, true},
-		{"/ncn/reboot", `,"destroyOSDs":["ncn-s001"]`, 400, false},
+		{"/ncn/rebuild", `,"consent":{"ncn-s002":{"accept":{"osds":"new disks"}}}`, 400, false},
+		{"/ncn/rebuild", `,"consent":{"ncn-s001":{"accept":{"osds":"new disks"}}}`, 200, true},
+		{"/ncn/reboot", `,"destroyOSDs":true`, 400, false},
+		{"/ncn/reboot", `,"consent":{"ncn-s001":{"accept":{"osds":"new disks"}}}`, 400, false},
 	} {
 		req := httptest.NewRequest(http.MethodPost, c.path,
 			strings.NewReader(`{"hosts":["ncn-s001"],"dryRun":true`+c.option+`}`))

@@ -45,7 +45,9 @@ func newEmbeddedServer(t *testing.T, layout fakes.Layout, actions ...ncn.Action)
 }
 
 func embedServer(t *testing.T, world *fakes.Cluster, site *ncn.Site) embeddedServer {
-	jobs := job.New(site.Journal, ncn.Kind(site), maintenance.Kind(maintenance.Config{Site: site}),
+	workflows := map[string]ncn.Spec{"rebuild": {Op: ncn.OpRebuild, Role: ncn.Worker}}
+	jobs := job.New(site.Journal, ncn.Kind(site),
+		maintenance.Kind(maintenance.Config{Site: site, Workflows: workflows}),
 		crus.Kind(crus.Session{Groups: world.Groups(), Boot: world.BOS(), WLM: world.Slurm()}))
 	s := api.New(api.Config{Site: site, Jobs: jobs, Authorize: tokenIsScope, BasePath: "/lifecycle/"})
 	mux := http.NewServeMux()
@@ -125,7 +127,7 @@ func TestAPIImportsNoTransport(t *testing.T) {
 	out, err := exec.Command("go", "list", "-deps", "-f", "{{with .Module}}{{.Path}}{{end}}", ".").Output()
 	require.NoError(t, err)
 	require.Subset(t, []string{
-		"github.com/ncnkit/lifecycle", "github.com/ncnkit/lifecycle/examples",
+		"github.com/ncnkit/lifecycle", "github.com/ncnkit/lifecycle/examples", "go.yaml.in/yaml/v3",
 		"github.com/hashicorp/errwrap", "github.com/hashicorp/go-cleanhttp", "github.com/hashicorp/go-multierror",
 		"github.com/hashicorp/go-retryablehttp", "github.com/klauspost/compress", "github.com/google/renameio/v2",
 	}, strings.Fields(string(out)))

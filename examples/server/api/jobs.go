@@ -1,7 +1,6 @@
 package api
 
 import (
-	"encoding/json"
 	"errors"
 	"net/http"
 	"slices"
@@ -74,15 +73,10 @@ type JobRequest struct {
 
 	BootTimeout uint16 `json:"bootTimeoutInSeconds,omitempty"` // of each wait for a boot. Default: 1800
 
-	// Unreachable lists the hosts that are rebuilt from their last backups if they do not answer.
-	Unreachable []string `json:"unreachable,omitempty"`
-	// DestroyOSDs lists the storage nodes whose OSDs are destroyed, once Ceph can spare them.
-	DestroyOSDs HostsOrFlag `json:"destroyOSDs,omitzero"`
-	// Backup names, by host, the node's files: a backup's prefix, "current" or "none".
-	Backup map[string]string `json:"backup,omitempty"`
-	// Disks has, by host, the IDs of the disks that the installer netboot erases. Default: those
-	// under the node's root file system.
-	Disks map[string][]string `json:"disks,omitempty"`
+	// Consent has, by host, a person's decisions about that node.
+	Consent map[string]ncn.Consent `json:"consent,omitempty"`
+	// DestroyOSDs is the specification's way to accept [ncn.LossOSDs], for a request with one host.
+	DestroyOSDs bool `json:"destroyOSDs,omitempty"`
 
 	// Configuration is set in CFS together with the image. Default: each node keeps its own.
 	Configuration string `json:"desiredCfsConfig,omitempty"`
@@ -95,29 +89,16 @@ type JobRequest struct {
 	Waive map[string]string `json:"waive,omitempty"`
 }
 
-// HostsOrFlag is a list of hosts, or the specification's boolean. The value true stands for the
-// only host of a request.
-type HostsOrFlag struct {
-	hosts []string
-	isSet bool
-}
-
-// UnmarshalJSON reads a list or a boolean.
-func (h *HostsOrFlag) UnmarshalJSON(text []byte) error {
-	if json.Unmarshal(text, &h.isSet) == nil {
-		return nil
-	}
-	return json.Unmarshal(text, &h.hosts)
-}
-
-func (h HostsOrFlag) selectFrom(hosts []string) ([]string, error) {
+// toConsent returns Consent with the effect of DestroyOSDs.
+func (r JobRequest) toConsent() (map[string]ncn.Consent, error) {
 	switch {
-	case !h.isSet:
-		return h.hosts, nil
-	case len(hosts) != 1:
-		return nil, lifecycle.Invalid.Errorf("destroyOSDs is true for several hosts; list each storage node instead")
+	case !r.DestroyOSDs:
+		return r.Consent, nil
+	case len(r.Hosts) != 1:
+		return nil, lifecycle.Invalid.Errorf("destroyOSDs is for one host; accept osds in the consent of each node")
 	}
-	return hosts, nil
+	osds := ncn.Consent{Accept: map[string]string{ncn.LossOSDs: "the request has destroyOSDs"}}
+	return ncn.Spec{Consent: map[string]ncn.Consent{r.Hosts[0]: osds}}.WithConsent(r.Consent).Consent, nil
 }
 
 // oneNodeAtATime is the policy of the specification's jobs. Such jobs share the site's limit.
@@ -132,10 +113,9 @@ func (s *Server) newCreateJobHandler(op ncn.Op) handler {
 		spec := ncn.Spec{
 			Op: op, Hosts: in.Hosts, Role: ncn.AnyRole, Image: parseImage(in.Image),
 			BootTimeoutSeconds: int(in.BootTimeout), Policy: s.oneNodeAtATime(),
-			Configuration: in.Configuration, Actions: in.Actions, Checks: in.Checks, Waive: in.Waive,
-			Unreachable: in.Unreachable, Backup: in.Backup, Disks: in.Disks, If: in.If,
+			Configuration: in.Configuration, Actions: in.Actions, Checks: in.Checks, Waive: in.Waive, If: in.If,
 		}
-		if spec.DestroyOSDs, err = in.DestroyOSDs.selectFrom(in.Hosts); err != nil {
+		if spec.Consent, err = in.toConsent(); err != nil {
 			return job.Status{}, err
 		}
 		if spec, err = s.withServerValues(spec); err != nil {

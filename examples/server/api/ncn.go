@@ -18,8 +18,8 @@ import (
 //   - DELETE needs the scope admin.
 //   - Reboot and rebuild jobs, 501 in the document, work.
 //   - DELETE of a rebuild job that has erased a node leaves the node cordoned. A new rebuild job
-//     returns the node to service. If the node does not answer, that job must name the node
-//     in "unreachable".
+//     returns the node to service. If the node does not answer, that job needs "unreachable"
+//     in the node's consent.
 //   - Rollback jobs are new.
 func (s *Server) ncnContract() contract {
 	const ok, accepted = http.StatusOK, http.StatusAccepted

@@ -3,13 +3,13 @@ package api
 import (
 	"cmp"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 const (
@@ -52,6 +52,8 @@ type JobProgress struct {
 	// Hints and Next are the job's advice as things to check, and as commands of ncnctl or routes.
 	Hints []string `json:"hints,omitempty"`
 	Next  []string `json:"next,omitempty"`
+	// Losses has the complete list of each host that was refused for lack of consent.
+	Losses map[string][]ncn.Loss `json:"losses,omitempty"`
 }
 
 func (s *Server) listJobSummaries(c *apiCall, _ none) (JobSummaries, error) {
@@ -101,13 +103,27 @@ func (s *Server) getJobProgress(c *apiCall, _ none) (JobProgress, error) {
 		moveTo = "NODE"
 	}
 	p.Hints, p.Next = advice.Render(j, moveTo, func(args ...string) string {
-		return "ncnctl " + strings.Join(args, " ") // only IDs and names of hosts, which need no quotes
+		return "ncnctl " + advice.ShellJoin(args)
 	})
+	p.Losses = listLosses(j)
+	if len(p.Losses) > 0 && j.State != lifecycle.StateOpen && j.State != lifecycle.StateDone {
+		p.Next = append(p.Next, "ncnctl continue "+j.ID+" --accept-shown REASON   # lists the present losses, and asks")
+	}
 	p.Next = append(p.Next, s.listContinueRoutes(j)...)
 	if left, ok := estimateTimeLeft(j, p.Now); ok {
 		p.SecondsLeft = new(int(left.Round(time.Second).Seconds()))
 	}
 	return p, nil
+}
+
+func listLosses(j job.Status) map[string][]ncn.Loss {
+	all := map[string][]ncn.Loss{}
+	for _, h := range j.Hosts {
+		if losses := advice.Losses(h); losses != nil {
+			all[h.Name] = losses
+		}
+	}
+	return all
 }
 
 // listContinueRoutes returns the advice to continue a job as a request to this server, because

@@ -42,6 +42,8 @@ func TestTimeLeftOfAnUpgradeIsClose(t *testing.T) {
 		hosts, err := lifecycle.ExpandHosts("ncn-m[002-003]", "ncn-w[001-008]")
 		require.NoError(t, err)
 		spec := ncn.Spec{Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.AnyRole, Policy: rollout.Policy{MaxConcurrent: 2}}
+		image, _ := e.world.Release().NextImages()
+		spec.Image = &image
 		id, err := e.Jobs.Submit(t.Context(), spec)
 		require.NoError(t, err)
 		require.Nil(t, getJSON[api.JobProgress](t, e, "/jobs/"+id).SecondsLeft, "no host is done")

@@ -102,10 +102,7 @@ var fieldDescriptions = map[string]map[string]string{"NcnSpec": {
 	"storageConfiguration": "The configuration of storage nodes in an upgrade. Default: configuration.",
 	"globalData":           "Set by the server for boot-parameters; leave it out. Values that all nodes share.",
 	"paths":                "Further files and directories to back up, relative to /. Needs allow.paths.",
-	"destroyOSDs":          "The storage nodes whose OSDs are destroyed.",
-	"backup":               "By host, the files to restore: a backup's prefix, current or none. Default: the newest.",
-	"unreachable":          "The hosts that may be rebuilt from their last backups if they do not answer.",
-	"disks":                "By host, the IDs of the disks that the installer netboot erases. Default: those under /.",
+	"consent":              "By host, a person's decisions. Default: none, so a node with a loss is refused.",
 	"force":                "The reason for switching the power without the gates. Needs allow.force.",
 	"drain":                "The pods that are evicted, deleted or left. Needs allow.drain. Default: evict all.",
 	"docs":                 "Set by the server; leave it out. The documentation package that a rebuilt node gets.",
@@ -117,6 +114,19 @@ var fieldDescriptions = map[string]map[string]string{"NcnSpec": {
 	"waive":                "By the name of a check, the reason for going on without that check.",
 	"expectedDisks":        "By host, the IDs of the only disks that the job may erase. A preview fills it in.",
 	"policy":               "How the job goes through the hosts. Default: one at a time, and halt at a failure.",
+}, "NcnConsent": {
+	"unreachable": "Rebuild the node from its last backup if it does not answer.",
+	"backup":      "The files to restore: a backup's prefix, current or none. Default: the newest.",
+	"disks":       "The IDs of the disks that the installer netboot erases. Default: those under /.",
+	"accept":      "By the ID of a loss that a preview or a refusal lists, the reason for accepting that loss.",
+	"waive":       "By the name of a check, the reason for going on without that check on this node.",
+}, "NcnLoss": {
+	"id":       "The key for accept in the node's consent, such as osds or volume:NAME.",
+	"remedy":   "How to avoid the loss.",
+	"accepted": "The reason in the node's consent. Missing if the loss still needs consent.",
+}, "JobDecisions": {
+	"consent": "By host, decisions to add to the job's consent.",
+	"waive":   "By the name of a check, the reason for skipping it on the hosts that have failed.",
 }, "JobStatus": {
 	"driver":     "The process that drives the job now. Missing if none does.",
 	"lastDriver": "The process that has submitted or driven the open job last. It may have died.",
@@ -125,7 +135,7 @@ var fieldDescriptions = map[string]map[string]string{"NcnSpec": {
 	"waitsFor": "What the running host waits for, and why. Without steps, only waits outside its run.",
 	"causes":   "The typed errors of the failure, the outermost first.",
 }, "JournalCause": {
-	"type":   "The name of the error, such as ncn.UnreachableError.",
+	"type":   "The name of the error, such as ncn.ConsentError.",
 	"fields": "The fields of the error. lifecycle.Kind and lifecycle.Sentinel have only value.",
 	"err":    "The text of the error that this error wraps.",
 	"wraps":  "The number of following causes that belong to err.",
@@ -175,11 +185,6 @@ func (s schemaRegistry) schemaForType(t reflect.Type) object {
 		return object{"type": "string", "description": "2018-02-28 06:06:03, which is UTC, or RFC 3339."}
 	case reflect.TypeFor[rollout.IntOrPercent]():
 		return object{"type": "string", "description": "A number of hosts, a percentage, or both: 3,25%."}
-	case reflect.TypeFor[HostsOrFlag]():
-		return object{
-			"oneOf":       []object{s.schemaForValue([]string{}), s.schemaForValue(false)},
-			"description": "Names of hosts. true stands for the only host of the request.",
-		}
 	case reflect.TypeFor[json.RawMessage]():
 		return object{"type": "object", "additionalProperties": true}
 	}

@@ -1,6 +1,7 @@
 package disks
 
 import (
+	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -41,12 +42,27 @@ func HasData(d *blockdev.Device) bool {
 	return slices.ContainsFunc(d.Children, func(part *blockdev.Device) bool { return part.Label == dataLabel })
 }
 
-// InstallRoot creates a root file system on the disk. The new system mounts nothing else.
-func (s *Set) InstallRoot(disk *blockdev.Device, uuid string) {
+// InstallRoot creates a root file system on one disk, or on a RAID1 of several, as the template for
+// FAI in package netboot does. The new system mounts nothing else.
+func (s *Set) InstallRoot(disks []*blockdev.Device, uuid string) {
 	for _, other := range s.Disks {
 		other.WalkTree(func(d *blockdev.Device) { d.Mount = "" })
 	}
-	format(disk, blockdev.Device{Signature: "ext4", UUID: uuid, Mount: "/"})
+	root := blockdev.Device{Signature: "ext4", UUID: uuid, Mount: "/"}
+	if len(disks) == 1 {
+		format(disks[0], root)
+		return
+	}
+	for number := 127; root.Name == "" || s.FindDevice(root.Name) != nil; number-- { // as mdadm does
+		root.Name = fmt.Sprint("/dev/md", number)
+	}
+	root.Type, root.Size = "raid1", disks[0].Size
+	for _, d := range disks {
+		format(d, blockdev.Device{
+			Signature: "linux_raid_member", Owner: "any:root", Children: []*blockdev.Device{&root},
+		})
+		root.Size = min(root.Size, d.Children[0].Size)
+	}
 }
 
 // FindFileSystem returns the first disk that has the file system, or nil.

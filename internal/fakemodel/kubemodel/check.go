@@ -69,6 +69,16 @@ func (k *Cluster) handlePatch(call *simenv.Call, old, changed *kube.Node) {
 	}
 }
 
+// PeekObjects returns the objects of a resource other than nodes, pods and budgets, without a call.
+func (k *Cluster) PeekObjects(group, resource string) (objects []kube.Object) {
+	if t := k.findTable(group, resource); t != nil {
+		for _, it := range t.items {
+			objects = append(objects, *k.copyObject(it.rec).Object)
+		}
+	}
+	return objects
+}
+
 // PeekNode returns a Node, or the zero Node. Do not change its maps and slices.
 func (k *Cluster) PeekNode(name string) kube.Node {
 	if it := k.nodes.findItem("", name); it != nil {

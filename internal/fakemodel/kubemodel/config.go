@@ -53,6 +53,8 @@ type Machine struct {
 	OnNodeReady func() // called when the node becomes ready after a boot
 	// OnNodeChanged is called after each change of the Node. Required.
 	OnNodeChanged func()
+	// StaticPods reads the manifests. nil means none.
+	StaticPods func() []StaticPod
 }
 
 // MachineState is the current state of a [Machine].
@@ -76,4 +78,5 @@ type machine struct {
 	kubeletEpoch int  // counts the kubelet's stops and starts, so that an older timer does nothing
 	// isUnproven means that a run has joined the machine, and nobody has cordoned its Node since.
 	isUnproven bool
+	manifests  []StaticPod // as the kubelet has last read them
 }

@@ -221,6 +221,7 @@ func (k *Cluster) HandleMachineBoot(name string) {
 func (k *Cluster) markNodeReady(m *machine, n *item) {
 	m.kubelet = true
 	m.OnNodeReady()
+	k.syncMirrorPods(m)
 	k.syncStaticPods(m)
 	k.updateNode(n, func(n *kube.Node) {
 		n.BootID = m.State().BootID

@@ -119,7 +119,7 @@ func (k *Cluster) startPod(it *item) {
 
 func (k *Cluster) markPodReady(it *item) {
 	isEtcd := it.workload != nil && it.workload.Kind == staticPods && it.workload.Name == "etcd"
-	if isEtcd && k.machines[it.rec.Pod.Node].State().EtcdIsDown {
+	if isEtcd && k.machines[it.rec.Pod.Node].State().EtcdIsDown || k.isFailingMirrorPod(it) {
 		return
 	}
 	k.updatePod(it, func(p *kube.Pod) {

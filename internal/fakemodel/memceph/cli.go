@@ -149,7 +149,7 @@ func (c *Cluster) monitorOKToStop(node string) (stdout, stderr string, status in
 }
 
 func (c *Cluster) formatOSDDump() string {
-	out := "epoch 7\nfsid " + FSID + "\n"
+	out := fmt.Sprintf("epoch %d\nfsid %s\n", c.epoch, FSID)
 	for _, id := range slices.Sorted(maps.Keys(c.osds)) {
 		osd, state, use := c.osds[id], "up  ", "in  weight 1"
 		if !c.AreDaemonsRunning(osd.node) {
@@ -158,7 +158,7 @@ func (c *Cluster) formatOSDDump() string {
 		if osd.out {
 			use = "out weight 0"
 		}
-		out += fmt.Sprintf("osd.%d %s %s up_from 7\n", id, state, use)
+		out += fmt.Sprintf("osd.%d %s %s up_from %d up_thru %[4]d\n", id, state, use, osd.upFrom)
 	}
 	return out
 }

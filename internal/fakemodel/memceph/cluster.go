@@ -49,6 +49,7 @@ type Cluster struct {
 	config   map[string]string // options that were set
 	crashes  int               // reports that are not archived
 	lost     int               // OSDs that were purged with their data, and not yet replaced
+	epoch    int               // of the OSD map; only the starts of OSDs count
 }
 
 // cephOSD is an OSD in Ceph's list.
@@ -58,6 +59,7 @@ type cephOSD struct {
 	moved bool // the data were moved to other OSDs
 	// filling means that the OSD replaces a lost one, and its backfill has not ended.
 	filling bool
+	upFrom  int // the epoch in which the OSD last came up
 }
 
 // New returns a cluster without OSDs. Moving the data of an OSD to other nodes takes moveTime.
@@ -74,7 +76,8 @@ func (c *Cluster) AddOSD(node string) int {
 	if c.osds == nil {
 		c.osds = map[int]*cephOSD{}
 	}
-	osd := &cephOSD{node: node, filling: c.lost > 0}
+	c.epoch++
+	osd := &cephOSD{node: node, filling: c.lost > 0, upFrom: c.epoch}
 	c.osds[id] = osd
 	if osd.filling {
 		c.lost--
@@ -129,7 +132,22 @@ func (c *Cluster) SetDaemonsRunning(node string, runs bool) {
 	if c.down == nil {
 		c.down = map[string]bool{}
 	}
+	wasDown := c.down[node]
 	c.down[node] = !runs
+	if wasDown {
+		c.HandleDaemonStart(node)
+	}
+}
+
+// HandleDaemonStart gives the OSDs of a node a new up_from, if its daemons run. An OSD keeps that
+// epoch while it is down or out (fakes/testdata/ceph.txt, osd.4 and osd.0).
+func (c *Cluster) HandleDaemonStart(node string) {
+	for _, id := range c.OSDsOf(node) {
+		if c.AreDaemonsRunning(node) {
+			c.epoch++
+			c.osds[id].upFrom = c.epoch
+		}
+	}
 }
 
 // IsOSDDataMoved reports whether the data of an existing OSD were moved to other OSDs.

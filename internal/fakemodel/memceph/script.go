@@ -37,6 +37,8 @@ func (c *Cluster) RunScript(name string, args []string, stdout, stderr io.Writer
 			out, _ := ceph(strings.Fields(line)...)
 			_, _ = io.WriteString(stdout, out)
 		}
+	case "ncn.ceph-starts":
+		fmt.Fprintf(stdout, "osds %s\n%s", strings.Trim(fmt.Sprint(c.OSDsOf(args[0])), "[]"), c.formatOSDDump())
 	case "ncn.ceph-groups":
 		_, _ = io.WriteString(stdout, c.formatGroups()+groupSums)
 	case "ncn.ceph-empty":

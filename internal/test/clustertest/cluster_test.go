@@ -84,7 +84,7 @@ func startCluster(t *testing.T) *cluster {
 		User: "ops", KeyFile: c.filePath("id"), KnownHosts: c.filePath("known_hosts"), Timeout: time.Minute,
 	})
 	t.Cleanup(func() { c.ssh.Close() })
-	c.startControlPlane(t, nil, nil)
+	c.startControlPlane(t, c.startEtcd(t), nil)
 	for _, g := range c.guests {
 		c.waitUntilReady(t, g)
 		c.runOn(t, g, "until [ -e /run/cloud-init/result.json ]; do sleep 1; done")
@@ -145,6 +145,12 @@ write_files:
 	return g.Addr + " " + public + "\n"
 }
 
+// startEtcd returns the API server's flags for a new etcd of one member.
+func (c *cluster) startEtcd(t *testing.T) []string {
+	c.startProcess(t, *images+"/bin/etcd", "--unsafe-no-fsync")
+	return []string{"--etcd-servers=http://127.0.0.1:2379"}
+}
+
 // startControlPlane takes further flags for the API server and the controller manager.
 func (c *cluster) startControlPlane(t *testing.T, apiFlags, managerFlags []string) {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
@@ -156,14 +162,13 @@ func (c *cluster) startControlPlane(t *testing.T, apiFlags, managerFlags []strin
 	c.writeFile(t, "kubeconfig", renderKubeconfig("ncnctl"))
 	c.kube = kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: c.filePath("admin.conf")})
 	bin := *images + "/bin/"
-	etcd := c.startProcess(t, bin+"etcd", "--unsafe-no-fsync")
 	api := c.startProcess(t, bin+"kube-apiserver", append(apiFlags,
-		"--etcd-servers=http://127.0.0.1:2379", "--cert-dir=certs", "--advertise-address="+hostIP,
+		"--cert-dir=certs", "--advertise-address="+hostIP,
 		"--token-auth-file=tokens", "--authorization-mode=RBAC", "--service-cluster-ip-range=10.96.0.0/24",
 		"--service-account-key-file=sa.key", "--service-account-signing-key-file=sa.key",
 		"--service-account-issuer=https://localhost", "--disable-admission-plugins=ServiceAccount")...)
 	c.waitFor(t, "the API server", func() bool {
-		require.False(t, etcd.hasEnded() || api.hasEnded(), "the control plane has ended")
+		require.False(t, api.hasEnded(), "the control plane has ended")
 		return callAPI(t.Context(), http.MethodGet, "/readyz", "") == nil
 	})
 	common := []string{"--kubeconfig=admin.conf", "--leader-elect=false", "--secure-port=0"}
@@ -202,6 +207,9 @@ func callAPI(ctx context.Context, method, path, yaml string) error {
 		return err
 	}
 	req.Header.Set("Content-Type", "application/yaml")
+	if method == http.MethodPatch {
+		req.Header.Set("Content-Type", "application/apply-patch+yaml")
+	}
 	_, err = fetchBody(client, req)
 	return err
 }

@@ -11,11 +11,12 @@
 //	make reinstall
 //
 // reinstalls one worker with iPXE, dnsmasq, Debian's FAI and kubeadm, from the templates that
-// ncnctl writes. The master is an sshd with kubeadm beside the control plane, so no master is
-// reinstalled here. The firmware is a BIOS.
+// ncnctl writes. The master is an sshd with kubeadm beside the control plane. The firmware is a
+// BIOS. In the tests TestServer…, the guest has its root on a RAID1 of two NVMe disks. That guest
+// is a worker with UEFI, or a third master with kubeadm's own static pods.
 //
-// The tests need root, Debian 12, micromamba, 4 GiB of memory, and no KVM. cluster.sh and
-// reinstall.sh install the rest. A test is the first process of new network and PID namespaces, so
+// The tests need root, Debian 12, micromamba, 4 GiB of memory, and no KVM. The scripts in this
+// folder install the rest. A test is the first process of new network and PID namespaces, so
 // no process outlives it. A wait fails when consoles, controller manager and ncnctl have been
 // silent for five minutes.
 package clustertest

@@ -36,9 +36,7 @@ func TestReinstall(t *testing.T) {
 	l := startNetbootLab(t)
 	site := readFile(t, "testdata/reinstall-site.yaml")
 	require.LessOrEqual(t, strings.Count(site, "\n"), 25)
-	l.writeFile(t, "site.yaml", site)
-	l.makeBootFolder(t)
-	l.runNcnctl(t, "init-store")
+	l.setUpSite(t, site)
 
 	scene := func(name string, play func(t *testing.T)) {
 		require.True(t, t.Run(name, play), "later scenes need an intact cluster")
@@ -47,18 +45,21 @@ func TestReinstall(t *testing.T) {
 	scene("missing disk", l.refuseMissingDisk)
 	scene("swapped killed replayed", l.rebuildSwappedKilledAndReplayed)
 	scene("hang", l.rebuildAfterHang)
+	scene("boot disk", l.rebuildWithSeparateBootDisk) // uses up the data disk
 }
 
-// makeBootFolder does what the guide asks of a site.
-func (l *netbootLab) makeBootFolder(t *testing.T) {
+// setUpSite does what the guide asks of a site.
+func (l *netbootLab) setUpSite(t *testing.T, site string) {
+	l.writeFile(t, "site.yaml", site)
 	l.runNcnctl(t, "bootsrv init --installer fai boot")
 	for _, file := range []string{"linux", "initrd", "squashfs", "base.tar.zst"} {
-		l.runProgram(t, "", "cp", *images+"/"+file, "boot/kickstarts/debian-12."+file)
+		l.runProgram(t, "", "cp", l.images+"/"+file, "boot/kickstarts/debian-12."+file)
 	}
 	const script = "boot/kickstarts/debian.ipxe.tmpl"
 	before, after, found := strings.Cut(readFile(t, l.filePath(script)), "\nset extra")
 	require.True(t, found)
 	l.writeFile(t, script, before+"\nset extra "+readKernelParameters(t)+after)
+	l.runNcnctl(t, "init-store")
 }
 
 // The scene holds a check for the return, and reads every version of the new Node up to there.
@@ -154,12 +155,7 @@ func (l *netbootLab) refuseMissingDisk(t *testing.T) {
 	require.True(t, node.Unschedulable)
 
 	l.system = clone
-	boot := l.runOn(t, *l.n1, "cat /proc/sys/kernel/random/boot_id")
-	l.waitFor(t, "the old kubelet", func() bool {
-		node := l.readNode(t)
-		isReady, _ := node.Ready()
-		return isReady && node.BootID == boot
-	})
+	l.waitForKubelet(t)
 	l.runNcnctl(t, "uncordon n1 --confirm n1")
 	l.requireInService(t)
 }
@@ -217,6 +213,37 @@ func (l *netbootLab) rebuildAfterHang(t *testing.T) {
 	l.runNcnctl(t, rebuild+" --site bmc.yaml --unreachable n1")
 	require.Equal(t, 2, bmc.countNetworkBoots())
 	l.requireReinstalled(t, old)
+}
+
+// The BIOS boots only the disk with GRUB and /boot. The root is on another, as on servers that
+// cannot boot from NVMe.
+func (l *netbootLab) rebuildWithSeparateBootDisk(t *testing.T) {
+	l.changeWorker(t, `set -e; d=/dev/disk/by-id/wwn-`+l.data.wwn+`
+		mount $d-part1 /mnt; cp -a /boot/. /mnt; umount /mnt; echo $d-part1 /boot ext4 >>/etc/fstab; mount /boot
+		grub-install $d; update-grub; touch /var/old; sync`)
+	l.n1.qemu.kill()
+	l.runProgram(t, "", "truncate", "--reference", l.system.file, l.data.file)
+	l.system.isBootable, l.data.isBootable = false, true
+	l.powerOn(l.system, l.data, l.volume)
+	l.waitForConsole(t, nil, "n1 login:")
+	l.connect(t)
+	l.waitForKubelet(t)
+
+	l.runNcnctl(t, rebuild)
+	l.connect(t)
+	l.requireInService(t)
+	l.changeWorker(t, "test ! -e /var/old")
+	require.Equal(t, l.data.wwn, l.runOn(t, *l.n1, `lsblk -dno WWN "$(findmnt -no SOURCE /)"`))
+}
+
+// waitForKubelet returns when the Node is ready on the worker's present boot.
+func (l *netbootLab) waitForKubelet(t *testing.T) {
+	boot := l.runOn(t, *l.n1, "cat /proc/sys/kernel/random/boot_id")
+	l.waitFor(t, "the kubelet", func() bool {
+		node := l.readNode(t)
+		isReady, _ := node.Ready()
+		return isReady && node.BootID == boot
+	})
 }
 
 // workerState is what a scene knows of the worker before ncnctl runs.

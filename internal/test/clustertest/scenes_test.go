@@ -141,14 +141,14 @@ func (g guest) countBoots(t *testing.T) int {
 // requireInService checks that each kubelet is ready on its guest's present boot, and uncordoned.
 // The record of outages must have no entry.
 func (c *cluster) requireInService(t *testing.T) {
-	nodes, err := c.kube.Nodes(t.Context())
-	require.NoError(t, err)
-	for i, g := range c.guests {
-		ready, why := nodes[i].Ready()
+	for _, g := range c.guests {
+		node, err := c.kube.Node(t.Context(), g.Name)
+		require.NoError(t, err)
+		ready, why := node.Ready()
 		require.True(t, ready, "%s: %s", g.Name, why)
-		require.False(t, nodes[i].Unschedulable, "%s is cordoned", g.Name)
-		require.Equal(t, c.runOn(t, g, "cat /proc/sys/kernel/random/boot_id"), nodes[i].BootID)
-		require.False(t, slices.ContainsFunc(nodes[i].Taints, isUnprovenTaint), "%s is tainted", g.Name)
+		require.False(t, node.Unschedulable, "%s is cordoned", g.Name)
+		require.Equal(t, c.runOn(t, g, "cat /proc/sys/kernel/random/boot_id"), node.BootID)
+		require.False(t, slices.ContainsFunc(node.Taints, isUnprovenTaint), "%s is tainted", g.Name)
 	}
 	record, err := outage.Read(t.Context(), c.kube)
 	require.NoError(t, err)

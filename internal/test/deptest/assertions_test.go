@@ -89,8 +89,9 @@ func dataAssertions() map[string][]string {
 			"reflect(err)", "reflect(target)", "reflect(v)",
 		},
 		"ncn": {
-			"Spec", "lifecycle.Role", "optionFunc", "reflect(&o.spec)", "reflect(s)", "reflect(spec)",
+			"Spec", "lifecycle.Role", "optionFunc", "reflect(&o.spec)", "reflect(request)", "reflect(spec)",
 		},
+		"ncn/kubeadm":            {"object"},
 		"ncn/sshrun":             {"*ssh.Certificate"},
 		"power/internal/bmcpeer": {"*Peer[S]"},
 		"power/redfish":          {"*transportError", "jsonObject"},

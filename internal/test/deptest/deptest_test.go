@@ -63,12 +63,13 @@ func TestAllowedImports(t *testing.T) {
 		"etcd/etcdtest":       {"", "etcd"},
 		"etcd/etcdv3":         {"", "etcd", "internal/etcdconn"},
 		"ncn": {
+			"ncn/internal/staticpod",
 			"", "backup", "etcd", "internal/guard", "internal/printable", "internal/randid", "job", "job/rollout",
 			"journal", "kube", "power", "ncn/internal/script", "ncn/internal/boot", "ncn/internal/ceph",
 			"ncn/internal/controlplane", "ncn/internal/disk", "ncn/internal/fence", "ncn/internal/files",
 			"ncn/internal/gate", "ncn/internal/kubenode", "ncn/internal/machine", "ncn/internal/step",
 			"ncn/internal/permit", "internal/jobscope", "internal/runenv", "internal/workload", "ncn/internal/database",
-			"internal/outage",
+			"internal/outage", "ncn/internal/volume",
 		},
 		"ncn/internal/permit": {
 			"", "backup", "ncn/internal/boot", "ncn/internal/files", "ncn/internal/machine", "ncn/internal/step",
@@ -84,11 +85,13 @@ func TestAllowedImports(t *testing.T) {
 		},
 		"ncn/internal/database": {"", "kube", "internal/jobscope"},
 		"ncn/internal/disk":     {"", "ncn/internal/machine", "ncn/internal/step"},
+		"ncn/internal/volume":   {"", "kube", "ncn/internal/disk", "ncn/internal/machine"},
 		"ncn/internal/fence":    {"", "backup", "etcd", "kube", "power"},
 		"ncn/internal/files": {
 			"", "backup", "internal/guard", "kube", "ncn/internal/ceph", "ncn/internal/disk", "ncn/internal/fence",
-			"ncn/internal/machine", "ncn/internal/step", "journal",
+			"ncn/internal/machine", "ncn/internal/staticpod", "ncn/internal/step", "journal",
 		},
+		"ncn/internal/staticpod": {"", "ncn/internal/machine"},
 		"ncn/internal/gate": {
 			"", "etcd", "internal/jobscope", "kube", "ncn/internal/ceph", "ncn/internal/step", "internal/kubelease",
 			"internal/outage",

@@ -9,6 +9,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -284,7 +287,7 @@ func (n cephNodes) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Com
 	case "ncn.ceph-service":
 		n.l.stopDaemons(int(node.Name[len(node.Name)-1] - '0'))
 	case "ncn.ceph-status", "ncn.ceph-noout", "ncn.ceph-osds", "ncn.ceph-empty", "ncn.ceph-osd", "ncn.ceph-return",
-		"ncn.ceph-groups":
+		"ncn.ceph-groups", "ncn.ceph-starts":
 		out, err = n.l.Run(ctx, node, c)
 	}
 	if c.Name == "ncn.ceph-return" && err == nil { // what the orchestrator would do on the node
@@ -316,9 +319,13 @@ func TestCeph(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
 
+	restarted, other := l.readStarts("ncn-s002"), l.readStarts("ncn-s003")
+	require.Len(t, other, 2)
+	require.Empty(t, l.readStarts("ncn-s009"))
 	require.NoError(t, ncn.Rebuild(ctx, site.Host("ncn-s002"), ncn.Storage))
+	require.Greater(t, slices.Min(l.readStarts("ncn-s002")), slices.Max(restarted))
 	kept := readOSDUUID(l, "osd.2 ")
-	require.NoError(t, ncn.Rebuild(ctx, site.Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()))
+	require.NoError(t, ncn.Rebuild(ctx, site.Host("ncn-s001"), ncn.Storage, ncn.Accept(ncn.LossOSDs, "test")))
 	require.Equal(t, kept, readOSDUUID(l, "osd.2 "))
 	l.waitHealthy() // the manager reports the peering of the new OSDs seconds late
 	require.Empty(t, w.Check())
@@ -330,8 +337,24 @@ func TestCeph(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, fmt.Sprint(steps), "host ncn-s003 (root=default) (2 osds) is down")
 	l.mustRunCeph("osd", "out", "4", "5") // as Ceph does after ten minutes
-	err = ncn.Rebuild(ctx, site.Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs())
+	require.Equal(t, other, l.readStarts("ncn-s003"), "an OSD that is down and out keeps its epoch")
+	err = ncn.Rebuild(ctx, site.Host("ncn-s001"), ncn.Storage, ncn.Accept(ncn.LossOSDs, "test"))
 	require.ErrorContains(t, err, "has 3 copies on as many nodes, and 2 other nodes")
+}
+
+// readStarts returns the epochs in which the OSDs of a host came up, as ncn reads them.
+func (l *cephLab) readStarts(host string) (epochs []int) {
+	command := lifecycle.Command{Script: ncn.Scripts()["ncn.ceph-starts"], Args: []string{host}}
+	out, err := l.Run(l.t.Context(), lifecycle.Node{}, command)
+	require.NoError(l.t, err)
+	osds, osdMap, _ := strings.Cut(string(out.Stdout), "\n")
+	for _, osd := range strings.Fields(osds)[1:] {
+		match := regexp.MustCompile(`(?m)^osd\.` + osd + ` .* up_from (\d+) `).FindStringSubmatch(osdMap)
+		require.NotNil(l.t, match, osdMap)
+		epoch, _ := strconv.Atoi(match[1])
+		epochs = append(epochs, epoch)
+	}
+	return epochs
 }
 
 // readOSDUUID returns the UUID of an OSD.

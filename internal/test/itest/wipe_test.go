@@ -561,3 +561,17 @@ for name in wipefs sgdisk umount vgchange vgremove mdadm lsblk systemctl; do com
 	require.Equal(t, filepath.Dir(n.images)+"/bin\n", string(mustRun(t, n.exec, n.sshd, which).Stdout))
 	require.NoFileExists(t, "/etc/cray/xname", "what the node has stays its own")
 }
+
+// An empty mark would make the intact node look wiped.
+func TestWipeOnAFullRootNamesTheCauseAndLeavesNoMark(t *testing.T) {
+	logDuration(t)
+	n := startNode(t)
+	addDisksWithData(t, n)
+	n.runInNamespace(t, `mkdir -p "$1" && mount -t tmpfs -o size=4k full "$1" && head -c 4096 /dev/zero >"$1/log"`,
+		"/var/lib/lifecycle")
+	before := n.imageChecksums(t)
+	err := n.runWipe(t)
+	require.Equal(t, before, n.imageChecksums(t))
+	require.NotContains(t, n.runInNamespace(t, "ls /var/lib/lifecycle"), "wiped")
+	require.ErrorContains(t, err, "full or read-only")
+}

@@ -243,7 +243,7 @@ var knownBugs = []knownBug{
 				}
 				return nil
 			})
-			_ = ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs())
+			_ = ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.Accept(ncn.LossOSDs, "test"))
 		}},
 	{"unknown-action-dropped", "ncnctl continue erased the nodes without another program's failed step", "I19",
 		func(t *testing.T, w *fakes.Cluster) {
@@ -287,6 +287,13 @@ var knownBugs = []knownBug{
 				require.Error(t, ncn.Rebuild(t.Context(), site.Host(node), ncn.Worker, ncn.WithID(jobID)))
 			}
 		}},
+	{"volumes-unlisted", "on real guests, a StatefulSet restarted on an empty directory after a rebuild", "I24",
+		func(t *testing.T, w *fakes.Cluster) {
+			m := w.Machine(node)
+			require.NoError(t, m.AddLocalVolume("db", "/opt/db"))
+			require.NoError(t, m.PutFile("/opt/db/table", fakes.File{Mode: 0o600, Data: []byte("rows")}))
+			runPlainRebuild(t, w)
+		}},
 }
 
 func newAction(name string, do ncn.Func) ncn.Action {
@@ -328,26 +335,28 @@ func addSingleReplicaPod(w *fakes.Cluster) kube.Pod {
 // bugsTestedElsewhere lists the bugs whose tests need the internals of their own package, or
 // other evidence than a violation.
 var bugsTestedElsewhere = map[string]string{
-	"fsync-skipped":           "journal.TestMutantFsyncSkipped",
-	"torn-tail-accepted":      "journal.TestMutantTornTailAccepted",
-	"budget-counts-only-own":  "rollout.TestMutantsOfDecide",
-	"percent-before-minimum":  "rollout.TestMutantsOfDecide",
-	"window-end-starts":       "rollout.TestMutantsOfDecide",
-	"resume-loses-width":      "rollout.TestMutantResumeLosesWidth",
-	"edit-unnoticed":          "sim.TestMutantEditUnnoticed",
-	"permit-unchecked":        "sim.TestMutantPermitUnchecked",
-	"host-left-disabled":      "mutant.TestMutantsOfSessions",
-	"plug-in-run-twice":       "mutant.TestMutantsOfSessions",
-	"no-reservation":          "crowdtest.TestMutants",
-	"failed-node-untainted":   "crowdtest.TestMutants",
-	"proof-unwatched":         "crowdtest.TestMutants",
-	"debts-forgotten":         "crowdtest.TestMutants",
-	"claims-uncounted":        "mutant.TestMutantsOfTheRecord",
-	"failed-entry-uncounted":  "mutant.TestMutantsOfTheRecord",
-	"mount-unknown":           "vmtest.TestMutants",
-	"overlay-unseen":          "vmtest.TestMutants",
-	"inactive-group-accepted": "vmtest.TestMutants",
-	"array-stopped-first":     "vmtest.TestMutants",
+	"fsync-skipped":             "journal.TestMutantFsyncSkipped",
+	"torn-tail-accepted":        "journal.TestMutantTornTailAccepted",
+	"budget-counts-only-own":    "rollout.TestMutantsOfDecide",
+	"percent-before-minimum":    "rollout.TestMutantsOfDecide",
+	"window-end-starts":         "rollout.TestMutantsOfDecide",
+	"resume-loses-width":        "rollout.TestMutantResumeLosesWidth",
+	"edit-unnoticed":            "sim.TestMutantEditUnnoticed",
+	"permit-unchecked":          "sim.TestMutantPermitUnchecked",
+	"consent-outlasts-service":  "sim.TestMutantsOfLosses",
+	"vanished-backup-unnoticed": "sim.TestMutantsOfLosses",
+	"host-left-disabled":        "mutant.TestMutantsOfSessions",
+	"plug-in-run-twice":         "mutant.TestMutantsOfSessions",
+	"no-reservation":            "crowdtest.TestMutants",
+	"failed-node-untainted":     "crowdtest.TestMutants",
+	"proof-unwatched":           "crowdtest.TestMutants",
+	"debts-forgotten":           "crowdtest.TestMutants",
+	"claims-uncounted":          "mutant.TestMutantsOfTheRecord",
+	"failed-entry-uncounted":    "mutant.TestMutantsOfTheRecord",
+	"mount-unknown":             "vmtest.TestMutants",
+	"overlay-unseen":            "vmtest.TestMutants",
+	"inactive-group-accepted":   "vmtest.TestMutants",
+	"array-stopped-first":       "vmtest.TestMutants",
 }
 
 // runPlainRebuild is a rebuild; how it ends does not matter, only what it breaks.

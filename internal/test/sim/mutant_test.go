@@ -127,7 +127,7 @@ func TestMutantEditUnnoticed(t *testing.T) {
 	mutant.Set("edit-unnoticed")
 	defer mutant.Set("")
 	for seed := uint64(1); seed <= 300; seed++ {
-		if o := newSequence(seed).playActions(t); o.rule == "wrong files" {
+		if o := newBasicSequence(seed).playActions(t); o.rule == "wrong files" {
 			t.Log(o)
 			return
 		}
@@ -154,7 +154,7 @@ func TestMutantPermitUnchecked(t *testing.T) {
 		{"power-on", lifecycle.Storage, 38},
 	} {
 		t.Run(row.step+" of a "+string(row.role), func(t *testing.T) {
-			s := newSequence(row.seed)
+			s := newBasicSequence(row.seed)
 			s.losesRecord = true // the record would stop the overtaken run first
 			require.Equal(t, row.role, s.role)
 			sound := s.playActions(t)
@@ -163,6 +163,29 @@ func TestMutantPermitUnchecked(t *testing.T) {
 			defer mutant.Set("")
 			o := s.playActions(t)
 			require.Equal(t, "I21", o.rule, "%s", o)
+		})
+	}
+}
+
+// The oracle of TestRecovery notices each loss that nobody was asked about. A change of newSequence
+// gives the seeds another meaning.
+func TestMutantsOfLosses(t *testing.T) {
+	for _, row := range []struct {
+		bug, rule string
+		seed      uint64
+	}{
+		{"volumes-unlisted", "volume lost", stockSeeds + 5},
+		{"consent-outlasts-service", "file destroyed", 117},
+		{"vanished-backup-unnoticed", "wrong files", stockSeeds + 9},
+	} {
+		t.Run(row.bug, func(t *testing.T) {
+			s := newSequence(row.seed)
+			sound := s.playActions(t)
+			require.Empty(t, sound.rule, "without the bug: %s", sound)
+			mutant.Set(row.bug)
+			defer mutant.Set("")
+			o := s.playActions(t)
+			require.Equal(t, row.rule, o.rule, "%s", o)
 		})
 	}
 }

@@ -3,6 +3,7 @@ package sim_test
 import (
 	"context"
 	"errors"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -47,20 +48,7 @@ type request struct {
 	docs      string
 
 	hasRebuildOpenElsewhere bool // at the other controller
-}
-
-// decision has the operator's answers for one node, and the state of the node at that time.
-type decision struct {
-	unreachable  bool
-	destroysOSDs bool
-	disk         string // to erase
-	waivesBoard  bool
-	backup       string
-	chosen       [2]string // checksums of the files in backup
-
-	generation int  // of the machine
-	rebuilds   int  // see oracle.rebuiltBy
-	wasErased  bool // the node was wiped or armed
+	wasArmed                bool // the storage node, which the final steps of a failed run disarm
 }
 
 var verbOf = map[ncn.Op]func(context.Context, ncn.Host, ...ncn.Option) error{
@@ -85,14 +73,11 @@ func (w *recoveryModel) describe(r request) string {
 		if d.unreachable {
 			words = append(words, "--unreachable="+w.hosts[i])
 		}
-		if d.destroysOSDs {
-			words = append(words, "--destroy-osds="+w.hosts[i])
+		for _, loss := range slices.Sorted(maps.Keys(d.accepted)) {
+			words = append(words, "--accept="+w.hosts[i]+":"+loss+"="+d.accepted[loss].reason)
 		}
 		if d.disk != "" {
 			words = append(words, "--disk="+w.hosts[i]+"="+d.disk)
-		}
-		if d.waivesBoard {
-			words = append(words, "--waive=board")
 		}
 		if d.backup != "" {
 			words = append(words, "--backup="+w.hosts[i]+"="+d.backup)
@@ -118,23 +103,26 @@ func (w *nodeModel) sendUntilAnswered(r request) (request, error) {
 	return w.answerRefusals(w.submitJob(r))
 }
 
-// noteState records the state of the node for which the operator decides.
-func (w *nodeModel) noteState(d *decision) {
-	d.generation, d.rebuilds, d.wasErased = w.machine.Generation(), len(w.rebuiltBy), w.isBeingErased()
-}
-
 // submitJob sends a request as a new job, or as a verb.
 func (w *recoveryModel) submitJob(r request) (request, error) {
 	r.id, r.at = w.newName(map[bool]string{false: "run", true: "job"}[r.asJob]), w.at
 	for i, n := range w.nodes {
 		n.noteState(&r.decisions[i])
+		for _, loss := range slices.Sorted(maps.Keys(r.decisions[i].accepted)) { // a new job accepts anew
+			w.accept(&r.decisions[i], loss)
+		}
 	}
 	r.hasRebuildOpenElsewhere = r.op == ncn.OpPostRebuildKube && w.hasOpenRebuildAt(1-w.at)
+	r.wasArmed = w.isArmedStorageNode(r)
 	w.sent[r.id] = r
 	return r, w.runOperatorCommand(w.describe(r), r, func(p *operatorProcess) error {
 		if r.asJob {
 			spec := ncn.Spec{Op: r.op, Hosts: r.hosts, Role: w.role, Image: r.image, Docs: r.docs}
-			return p.jobs.Run(p.ctx, w.withDecisions(spec, r), job.WithID(r.id))
+			answers := map[string]ncn.Consent{}
+			for i, d := range r.decisions {
+				answers[w.hosts[i]] = d.consent()
+			}
+			return p.jobs.Run(p.ctx, spec.WithConsent(answers), job.WithID(r.id))
 		}
 		opts := w.verbOptions(r)
 		if open, _ := p.jobs.List(p.ctx, job.Filter{Open: true, Host: r.hosts[0]}); len(open) == 0 {
@@ -142,29 +130,6 @@ func (w *recoveryModel) submitJob(r request) (request, error) {
 		}
 		return verbOf[r.op](p.ctx, p.site.Host(r.hosts[0]), opts...)
 	})
-}
-
-func (w *recoveryModel) withDecisions(spec ncn.Spec, r request) ncn.Spec {
-	spec.Unreachable, spec.DestroyOSDs, spec.Backup = nil, nil, map[string]string{}
-	spec.Disks = map[string][]string{}
-	for i, d := range r.decisions {
-		if d.waivesBoard {
-			spec.Waive = ncn.Waivers{"board": "replaced"}
-		}
-		if d.disk != "" {
-			spec.Disks[w.hosts[i]] = []string{d.disk}
-		}
-		if d.unreachable {
-			spec.Unreachable = append(spec.Unreachable, w.hosts[i])
-		}
-		if d.destroysOSDs {
-			spec.DestroyOSDs = append(spec.DestroyOSDs, w.hosts[i])
-		}
-		if d.backup != "" {
-			spec.Backup[w.hosts[i]] = d.backup
-		}
-	}
-	return spec
 }
 
 func (w *recoveryModel) verbOptions(r request) []ncn.Option {
@@ -175,14 +140,11 @@ func (w *recoveryModel) verbOptions(r request) []ncn.Option {
 	if d.unreachable {
 		opts = append(opts, ncn.Unreachable())
 	}
-	if d.destroysOSDs {
-		opts = append(opts, ncn.DestroyOSDs())
+	for loss, a := range d.accepted {
+		opts = append(opts, ncn.Accept(loss, a.reason))
 	}
 	if d.disk != "" {
 		opts = append(opts, ncn.EraseDisks(d.disk))
-	}
-	if d.waivesBoard {
-		opts = append(opts, ncn.Waive("board", "replaced"))
 	}
 	if d.backup != "" {
 		opts = append(opts, ncn.FromBackup(d.backup))
@@ -195,28 +157,6 @@ func (w *recoveryModel) verbOptions(r request) []ncn.Option {
 
 func (w *recoveryModel) findNode(name string) *nodeModel {
 	return w.nodes[slices.Index(w.hosts[:], name)]
-}
-
-// sendDecision gives the job new consent for one node. The caller of a verb calls the verb again.
-func (w *nodeModel) sendDecision(r request) (request, error) {
-	old, other := w.readJob(r.id), &r.decisions[w.peer().index]
-	if other.unreachable = false; other.backup == ncn.CurrentFiles { // as Spec.WithoutConsent does
-		other.backup = ""
-	}
-	if !r.asJob || old.ID == "" {
-		return w.submitJob(r)
-	}
-	spec, err := job.SpecOf[ncn.Spec](old)
-	require.NoError(w.t, err)
-	w.noteState(&r.decisions[w.index])
-	w.sent[r.id] = r
-	w.counts["jobs that were updated with a decision"]++
-	return r, w.runOperatorCommand("update "+w.describe(r), r, func(p *operatorProcess) error {
-		if err := p.jobs.Update(p.ctx, r.id, w.withDecisions(spec, r)); err != nil {
-			return err
-		}
-		return p.jobs.Drive(p.ctx, r.id)
-	})
 }
 
 // tryAgain continues the request's job, or else submits the request again.
@@ -248,15 +188,14 @@ func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
 		return true
 	}
 	for err != nil && w.rule == "" {
-		silent, isSilent := errors.AsType[*ncn.UnreachableError](err)
-		risk, risksOSDs := errors.AsType[*ncn.OSDRiskError](err)
-		choice, needsChoice := errors.AsType[*ncn.BackupChoiceError](err)
-		disks, needsDisk := errors.AsType[*ncn.DiskChoiceError](err)
+		refusal, needsConsent := errors.AsType[*ncn.ConsentError](err)
+		seemsAlive := needsConsent && refusal.Unreachable != nil && refusal.Unreachable.Alive
+		atRisk := w.findNodeWithOSDsAtRisk(r, err)
 		locked, isLocked := errors.AsType[*lifecycle.LockedError](err)
 		interrupted := findInterruptedOutage(err)
 		overtaken, repaired := w.findRefusedRebuiltNode(r), w.findNodeWithUnnamedNewDisk(r)
 		unidentified := w.findNodeWithUnknownBoard(r)
-		if r.hesitates && (isSilent || risksOSDs || needsChoice) {
+		if r.hesitates && (needsConsent || atRisk != nil) {
 			r.hesitates = false
 			w.nodes[0].serveMonth()
 		}
@@ -264,43 +203,22 @@ func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
 		case w.otherStore != nil && isFirst("mount the site's store", ""):
 			w.otherStore = nil
 			r, err = w.tryAgain(r)
-		case isSilent && silent.Alive && r.repairs && isFirst("repair the access", silent.Node):
-			w.findNode(silent.Node).repairAccess()
+		case seemsAlive && r.repairs && isFirst("repair the access", refusal.Node):
+			w.findNode(refusal.Node).repairAccess()
 			r, err = w.tryAgain(r)
-		case isSilent && r.isReinstall() && r.consents && isFirst("consent for a silent node", silent.Node):
-			n := w.findNode(silent.Node)
-			r.decisions[n.index].unreachable = true
-			r, err = n.sendDecision(r)
-		case risksOSDs && !risk.Destroyed && r.repairs && !w.findNode(risk.Node).hasNewDisks &&
-			isFirst("turn the storage node on", risk.Node):
-			n := w.findNode(risk.Node)
-			n.actManually("press on", false, func() { n.pressPower(power.ActionOn) })
-			r.decisions[n.index] = decision{} // they were for a silent node
-			delete(answered, "consent for a silent node"+n.node)
-			r, err = n.sendDecision(r)
-		case risksOSDs && r.isReinstall() && r.consents && isFirst("give up the OSDs", risk.Node):
-			n := w.findNode(risk.Node)
-			r.decisions[n.index].unreachable, r.decisions[n.index].destroysOSDs = !risk.Destroyed, true
-			if r.decisions[n.index].backup == ncn.NoFiles {
-				r.decisions[n.index].backup = ""
-			}
-			r, err = n.sendDecision(r)
-		case needsChoice && len(choice.Candidates) > 0 && r.op != ncn.OpReboot &&
-			isFirst("choose the files", choice.Node+strings.Join(choice.Candidates, "")):
-			n := w.findNode(choice.Node)
-			d := &r.decisions[n.index]
-			d.backup, d.chosen = n.chooseBackup(choice.Candidates, r.guess)
-			r, err = n.sendDecision(r)
-		case needsDisk && isFirst("name the disk", disks.Node):
-			n := w.findNode(disks.Node)
-			r.decisions[n.index].disk = n.findSystemDisk()
-			r, err = n.sendDecision(r)
+		case atRisk != nil && r.repairs && !atRisk.hasNewDisks && isFirst("turn the storage node on", atRisk.node):
+			atRisk.actManually("press on", false, func() { atRisk.pressPower(power.ActionOn) })
+			r.decisions[atRisk.index] = decision{} // they were for a silent node
+			delete(answered, answerSilence+atRisk.node)
+			r, err = atRisk.sendDecision(r)
+		case needsConsent && w.findNode(refusal.Node).decide(&r, refusal, isFirst):
+			r, err = w.findNode(refusal.Node).sendDecision(r)
 		case repaired != nil && isUnmetCondition(err) && isFirst("name the new disk", repaired.node):
 			r.decisions[repaired.index].disk = repaired.findSystemDisk()
 			r, err = repaired.sendDecision(r)
 		case unidentified != nil && isUnmetCondition(err) &&
 			isFirst("accept the board", unidentified.node):
-			r.decisions[unidentified.index].waivesBoard = true
+			w.accept(&r.decisions[unidentified.index], "board")
 			r, err = unidentified.sendDecision(r)
 		case w.lacksDocs(r, err) && isFirst("give docs-csm", ""):
 			r.docs = filepath.Join(w.t.TempDir(), "docs-csm.rpm")
@@ -317,7 +235,7 @@ func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
 		case interrupted != "" && r.isLast && isFirst("finish the interrupted outage", interrupted):
 			w.nodes[0].finishAtItsController(interrupted, r.cancelsOpen)
 			r, err = w.submitJob(r)
-		case w.isArmedStorageNode(r) && r.consents && isUnmetCondition(err) && isFirst("disarm", ""):
+		case (r.wasArmed || w.isArmedStorageNode(r)) && r.consents && isUnmetCondition(err) && isFirst("disarm", ""):
 			_, _ = w.submitJob(request{op: ncn.OpDisarm, hosts: w.hosts[:1]})
 			r, err = w.tryAgain(r)
 		case isOfEqualJob(r, err) && isFirst("make a new plan", ""):
@@ -352,7 +270,7 @@ func (w *recoveryModel) findNodeWithUnknownBoard(r request) *nodeModel {
 	for i, n := range w.nodes {
 		isOfAnsweringNode := func(prefix string) bool { return len(n.sums[prefix]) > 0 }
 		isUnknown := n.hasNewBoard || !slices.ContainsFunc(n.usableBackups(), isOfAnsweringNode)
-		if d := r.decisions[i]; w.layout.NoBMC && isUnknown && d.unreachable && !d.waivesBoard {
+		if d := r.decisions[i]; w.layout.NoBMC && isUnknown && d.unreachable && !d.accepts("board") {
 			return n
 		}
 	}
@@ -440,6 +358,12 @@ func findInterruptedOutage(err error) string {
 	return refusal.Entries[0].Job
 }
 
+// isBlockingOutage reports whether a request was refused for the unfinished outage of this node.
+func (w *nodeModel) isBlockingOutage(err error) bool {
+	refusal, ok := errors.AsType[*ncn.OutageLimitError](err)
+	return ok && refusal.Entries[0].Node == w.node
+}
+
 // finishAtItsController is finishOpenRun for a job of either journal.
 func (w *nodeModel) finishAtItsController(id string, cancels bool) {
 	if w.sent[id].at != w.at {
@@ -497,26 +421,33 @@ func (w *nodeModel) recoverNode(r request) bool {
 	if err != nil && w.peer().continueCordoningJob() {
 		answered, err = w.sendUntilAnswered(r)
 	}
-	if err != nil && w.index == 0 && !w.peer().isServing() { // an open job has gone on, and has failed there
+	// A job has failed at the peer meanwhile, or has ended before its last steps there.
+	if err != nil && w.index == 0 && (!w.peer().isServing() || w.peer().isBlockingOutage(err)) {
 		if !w.peer().recoverNode(r) {
 			return false
 		}
 		answered, err = w.sendUntilAnswered(r)
 	}
 	d := answered.decisions[w.index]
-	choice, needsChoice := errors.AsType[*ncn.BackupChoiceError](err)
+	refusal, needsConsent := errors.AsType[*ncn.ConsentError](err)
+	hasNoChoice := needsConsent && refusal.Backup != nil && len(refusal.Backup.Candidates) == 0
+	lacksNetwork := w.node == "ncn-m001" && w.machine.IsUp() && w.readNodeFile(siteNetworkFile) == ""
 	switch hasNoBackup := w.role == lifecycle.Storage && len(w.usableBackups()) == 0; {
 	case err == nil && !w.isServing():
 		w.recordViolation("stuck", "the last rebuild left %s out of service", w.node)
-	case err == nil && d.destroysOSDs:
+	case err == nil && d.accepts(ncn.LossOSDs):
 		w.counts["last rebuilds: a storage node came back only without its OSDs"]++
 	case err == nil:
 		w.counts["last rebuilds: the node came back"]++
+	case hasNoBackup && w.hasLostBackups && hasNoChoice:
+		w.counts["stuck: the backups of a storage node have vanished"]++
 	case hasNoBackup && w.hasNewDisks:
 		w.counts["stuck: a storage node with new disks has no backup"]++
-	case hasNoBackup && d.destroysOSDs && needsChoice && len(choice.Candidates) == 0:
+	case hasNoBackup && d.accepts(ncn.LossOSDs) && hasNoChoice:
 		w.counts["stuck: a silent storage node with an image before CSM 1.5 has no backup"]++
-	case w.node == "ncn-m001" && w.hasNewDisks && w.machine.IsUp() && w.readNodeFile(siteNetworkFile) == "":
+	case lacksNetwork && w.hasLostBackups && len(w.listBackups()) == 0:
+		w.counts["stuck: the backups of ncn-m001 have vanished, and it lacks its site network"]++
+	case lacksNetwork && w.hasNewDisks:
 		w.counts["stuck: ncn-m001 was installed on new disks without a backup, and lacks its site network"]++
 	default:
 		w.recordViolation("stuck", "the last rebuild failed")
@@ -560,7 +491,7 @@ func (w *nodeModel) adaptToBlankDisks(r *request) {
 	case w.machine.IsUp():
 		r.image = &ncn.ImageRef{Path: "ncn-images/ceph", Version: "0.1.110"}
 	default:
-		r.decisions[w.index].destroysOSDs = true
+		w.accept(&r.decisions[w.index], ncn.LossOSDs)
 	}
 }
 

@@ -29,6 +29,10 @@ import (
 //   - A rebuild, rollback or restore that succeeds leaves the newest texts, or those that the
 //     operator asked for. A refusal that asks for a backup offers the right one.
 //   - A rebuild or rollback that succeeds leaves the node in service, with its label and taint.
+//   - A local volume keeps its data (I24), unless the operator has accepted its loss for this job
+//     and node, after the data were written.
+//   - If the backup of a node that we have erased vanishes, the node gets other texts only by the
+//     operator's choice.
 //   - A job leaves a healthy node alone that another job has rebuilt since.
 //   - With another store than the site's, no node is erased or restored, and nothing is stored.
 //   - etcd and Ceph never lose their quorum, and the last rebuild succeeds.
@@ -39,7 +43,8 @@ import (
 //   - A person replaces the disks.
 //   - A person writes to a node that is already wiped or armed, and the node goes down without us.
 //   - The node does not answer, and the operator has given the job consent for this node, while the
-//     node had this installation.
+//     node had this installation. No person has brought the node back into the cluster since.
+//   - The backup vanishes after a person has destroyed the text on the node.
 //
 // A text that the operator gives up by a choice must outlive that command. Later, retention may
 // remove it.
@@ -49,6 +54,8 @@ type oracle struct {
 	ran   []string                     // the images that the node has run
 	sums  map[string]map[string]string // checksums by backup and path
 
+	volumes   []*localVolume
+	returns   int      // how often a person has brought the dead node back into the cluster
 	rebuiltBy []string // the jobs that have rebuilt the node, and have returned it to service
 }
 
@@ -62,6 +69,8 @@ type fileVersion struct {
 	text         string // "" if the operator has chosen to do without the file
 	onErasedNode bool   // written to a node that was wiped or armed
 	isGivenUp    bool   // an earlier command has chosen another text
+	isOwed       bool   // a command has erased the node, and has relied on the backup of this text
+	hasVanished  bool   // that backup is gone
 }
 
 func (f *trackedFile) newestVersion() fileVersion { return f.versions[len(f.versions)-1] }
@@ -85,6 +94,9 @@ func newOracle(s sequence) oracle {
 	}[role] {
 		o.files[i] = &trackedFile{path: path, versions: []fileVersion{{}}}
 	}
+	if s.hasVolumes {
+		o.files[1].path = keptDir + "/log"
+	}
 	return o
 }
 
@@ -98,6 +110,10 @@ func (w *recoveryModel) recordViolation(rule, format string, args ...any) {
 func (w *nodeModel) readNodeFile(path string) string {
 	text, _ := w.machine.ReadFile(path)
 	return string(text)
+}
+
+func (w *nodeModel) isOnNode(path, text string) bool {
+	return w.readNodeFile(path) == text && !w.isBeingErased()
 }
 
 // readImage returns the address of the node's image, or its name in the stamp.
@@ -172,7 +188,7 @@ func (w *nodeModel) checkNothingDestroyed(isUnavoidable func(fileVersion) bool) 
 	for _, f := range w.files {
 		v := f.newestVersion()
 		isOnNode := w.readNodeFile(f.path) == v.text && (v.onErasedNode || !w.isBeingErased())
-		if isOnNode || w.isSaved(f, v) {
+		if isOnNode || v.hasVanished || w.isSaved(f, v) {
 			continue
 		}
 		if !isUnavoidable(v) {
@@ -193,6 +209,7 @@ func (w *nodeModel) checkNothingDestroyed(isUnavoidable func(fileVersion) bool) 
 type nodeView struct {
 	isUp, answers bool      // a node with an unknown host key is up, and does not answer
 	saved         [2]string // checksum of the newest saved text of each file
+	hasNewest     [2]bool   // the node has the newest text of each file
 	isHealthy     bool      // in service, with its newest files
 	generation    int
 }
@@ -205,7 +222,8 @@ func (w *nodeModel) observeNode() nodeView {
 		generation: w.machine.Generation(),
 	}
 	for i, f := range w.files {
-		view.isHealthy = view.isHealthy && w.readNodeFile(f.path) == f.newestVersion().text
+		view.hasNewest[i] = w.isOnNode(f.path, f.newestVersion().text)
+		view.isHealthy = view.isHealthy && view.hasNewest[i]
 		for _, v := range slices.Backward(f.versions) {
 			if w.isSaved(f, v) {
 				view.saved[i] = sha256Hex(v.text)
@@ -219,17 +237,21 @@ func (w *nodeModel) observeNode() nodeView {
 	return view
 }
 
-// isServing reports whether the node is in service, and is not about to be erased.
-func (w *nodeModel) isServing() bool {
-	if !w.machine.IsUp() || w.isBeingErased() {
-		return false
-	}
+// isInCluster reports whether the node runs Ceph, or has a ready kubelet.
+func (w *nodeModel) isInCluster() bool {
 	if w.role == lifecycle.Storage {
-		return fakeaccess.MachineOf(w.machine).RunsCeph()
+		return w.machine.IsUp() && fakeaccess.MachineOf(w.machine).RunsCeph()
 	}
 	n, _ := w.cluster.Kubernetes().Node(w.node)
 	isReady, _ := n.Ready()
-	return isReady && !n.Unschedulable && (w.role != lifecycle.Master || w.isEtcdMemberHealthy())
+	return w.machine.IsUp() && isReady
+}
+
+// isServing reports whether the node is in service, and is not about to be erased.
+func (w *nodeModel) isServing() bool {
+	n, _ := w.cluster.Kubernetes().Node(w.node)
+	return w.isInCluster() && !w.isBeingErased() && !n.Unschedulable &&
+		(w.role != lifecycle.Master || w.isEtcdMemberHealthy())
 }
 
 func (w *nodeModel) isEtcdMemberHealthy() bool {
@@ -312,6 +334,13 @@ func (w *nodeModel) checkLeftAloneByOldJob(r request, was job.Status, before nod
 func (w *nodeModel) checkCommand(r request, before nodeView, succeeded, wasRefused bool) {
 	d := r.decisions[w.index]
 	hasConsent := d.unreachable && d.generation == before.generation
+	if hasConsent && d.returns != w.returns {
+		hasConsent = false
+		if !before.answers {
+			w.counts["commands with consent for a silent node that has served since"]++
+		}
+	}
+	w.checkVolumes(d, succeeded && r.isReinstall())
 	w.checkNothingDestroyed(func(v fileVersion) bool {
 		return !before.answers && hasConsent || !before.isUp && v.onErasedNode || v.isGivenUp && d.backup == ""
 	})
@@ -337,6 +366,13 @@ func (w *nodeModel) checkCommand(r request, before nodeView, succeeded, wasRefus
 		if returnsFiles {
 			f.asked = nil
 		}
+		switch v := &f.versions[len(f.versions)-1]; {
+		case w.isOnNode(f.path, v.text):
+			v.isOwed = false
+			v.hasVanished = false
+		case before.hasNewest[i]:
+			v.isOwed = true
+		}
 	}
 	if succeeded && r.isReinstall() {
 		w.counts[string(r.op)+"s that succeeded"]++
@@ -356,6 +392,7 @@ func (w *nodeModel) checkInService(r request) {
 	if r.image != nil && !strings.Contains(image, r.image.Version) || r.op == ncn.OpRollback && !hasRun {
 		w.recordViolation("wrong image", "the node runs %s", image)
 	}
+	w.ran = append(w.ran, image)
 	if w.role == lifecycle.Storage {
 		return
 	}

@@ -176,6 +176,9 @@ func (w *recoveryModel) newProcess(ctx context.Context, kill func(), r request) 
 	if w.layout.Stock {
 		site.Installer = w.cluster.Netboot(w.audit.journals[w.at])
 	}
+	if w.hasVolumes {
+		site.BackupPaths = map[lifecycle.Role][]string{w.role: {keptDir}}
+	}
 	if w.pinsStore {
 		site.BackupStoreID = w.storeID
 	}

@@ -69,7 +69,7 @@ func testRecovery(t *testing.T, offset, count int) {
 	}
 }
 
-// These sequences have found bugs. A change of newSequence gives their seeds another meaning.
+// These sequences have found bugs. A change of newBasicSequence gives their seeds another meaning.
 func TestRecoveryOfEarlierBugs(t *testing.T) {
 	for bug, seed := range map[string]uint64{
 		"consent outlasts an installation by hand":                         37,
@@ -89,7 +89,7 @@ func TestRecoveryOfEarlierBugs(t *testing.T) {
 		"an admitted installer outlives the command":                       stockSeeds + 722,
 	} {
 		t.Run(bug, func(t *testing.T) {
-			s := newSequence(seed)
+			s := newBasicSequence(seed)
 			requireRecovered(t, s, s.playActions(t))
 		})
 	}
@@ -98,7 +98,7 @@ func TestRecoveryOfEarlierBugs(t *testing.T) {
 // In these sequences, an old run is resumed after another job has rebuilt its node.
 func TestOvertakenRunLeavesNodeAloneWithoutRecord(t *testing.T) {
 	for _, seed := range []uint64{3, 136} {
-		s := newSequence(seed)
+		s := newBasicSequence(seed)
 		s.losesRecord = true
 		requireRecovered(t, s, s.playActions(t))
 	}
@@ -141,6 +141,9 @@ func requireRecovered(t *testing.T, s sequence, o outcome) {
 			s, o = shorter, again
 		}
 	}
+	if s.isBasic {
+		t.Fatal(o)
+	}
 	t.Fatalf("%s\nreplay: go test ./internal/test/sim -v -run 'TestRecovery$' -sim.recovery=%d", o, s.seed)
 }
 
@@ -155,6 +158,8 @@ type sequence struct {
 	images       [3]ncn.ImageRef // the last one does not boot
 	retain       *backup.RetentionPolicy
 	pinsStore    bool
+	isBasic      bool // see newSequence
+	hasVolumes   bool
 	losesRecord  bool // of outages, before each continuation of an open job
 	actions      []action
 	last         request // the rebuild at the end
@@ -189,9 +194,10 @@ func (s sequence) playActions(t *testing.T) (o outcome) {
 
 func pickOne[T any](rng *rand.Rand, from ...T) T { return from[rng.IntN(len(from))] }
 
-func newSequence(seed uint64) sequence {
+func newBasicSequence(seed uint64) sequence {
 	rng := rand.New(rand.NewPCG(seed, 29))
 	s := sequence{seed: seed, role: []lifecycle.Role{lifecycle.Worker, lifecycle.Master, lifecycle.Storage}[seed%3]}
+	s.isBasic = true
 	s.layout = fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 4}
 	for i, number := range []int{pickOne(rng, 1, 2), 3} { // the first of a role has duties of its own
 		s.hosts[i] = fmt.Sprintf("ncn-%c00%d", s.role[0], number)
@@ -420,4 +426,10 @@ func drawManualAction(rng *rand.Rand) action {
 		(*nodeModel).breakLogin, onPeer((*nodeModel).breakLogin), onPeer(editFile(1)), (*nodeModel).repairAccess,
 		mountOtherStore(false), mountOtherStore(true), (*nodeModel).applyRetention, (*nodeModel).applyRetention,
 	)
+}
+
+// A run is killed before its first change, and resumed after another job has rebuilt its node.
+func TestOvertakenRunDoesNotReviveItsInheritedEntry(t *testing.T) {
+	s := newSequence(stockSeeds + 540)
+	requireRecovered(t, s, s.playActions(t))
 }

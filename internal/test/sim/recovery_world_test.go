@@ -50,10 +50,11 @@ type nodeModel struct {
 	node    string
 	machine *fakes.Machine
 
-	hasNewDisks  bool
-	hasNewBoard  bool
-	lockedOutOf  int             // the generation that refuses the login, or 0
-	finishedJobs map[string]bool // whose runs were killed in their final steps
+	hasNewDisks    bool
+	hasNewBoard    bool
+	hasLostBackups bool
+	lockedOutOf    int             // the generation that refuses the login, or 0
+	finishedJobs   map[string]bool // whose runs were killed in their final steps
 }
 
 func newRecoveryModel(t *testing.T, s sequence) *recoveryModel {
@@ -104,9 +105,16 @@ func onPeer(act action) action { return func(w *nodeModel) { act(w.peer()) } }
 // actManually does what a person does without this module.
 func (w *nodeModel) actManually(what string, destroysDisks bool, do func()) {
 	w.logf("%s: %s", w.node, what)
+	wasUp := w.machine.IsUp()
 	do()
 	time.Sleep(time.Minute)
 	w.cluster.RunDueTimers()
+	if !wasUp && w.isInCluster() {
+		w.returns++
+	}
+	if destroysDisks {
+		w.forgetDestroyedVolumes()
+	}
 	for _, n := range w.nodes {
 		n.checkNothingDestroyed(func(v fileVersion) bool { return destroysDisks && n == w || v.onErasedNode })
 	}
@@ -185,6 +193,8 @@ func (w *nodeModel) serveMonth() {
 	passTime(30 * day)(w)
 	editFile(0)(w)
 	editFile(0)(w.peer())
+	w.fillVolumes()
+	w.peer().fillVolumes()
 	w.counts["months of service"]++
 }
 
@@ -210,7 +220,7 @@ func (w *nodeModel) installByHand() {
 		w.cluster.AllowArmed(w.node)
 		w.machine.BreakInstaller("")
 		require.NoError(w.t, w.cluster.SetBuildFlag(w.ctx, w.node, w.images[0]))
-		w.pressPower(power.ActionOn)
+		w.pressPower(power.ActionOff, power.ActionOn)
 	})
 }
 
@@ -334,7 +344,11 @@ func (a *auditJournal) pruneRuns(ctx context.Context, at int) error {
 func (a *auditJournal) Find(ctx context.Context, q journal.Query) ([]journal.RunSummary, error) {
 	first, err := a.journals[0].Find(ctx, q)
 	second, err2 := a.journals[1].Find(ctx, q)
-	return slices.Concat(first, second, a.heads), errors.Join(err, err2)
+	all := slices.DeleteFunc(slices.Concat(first, second, a.heads), func(h journal.RunSummary) bool {
+		return q.Target != "" && h.Target != q.Target
+	})
+	slices.SortStableFunc(all, func(a, b journal.RunSummary) int { return b.Began.Compare(a.Began) })
+	return all, errors.Join(err, err2)
 }
 
 func (a *auditJournal) Records(ctx context.Context, run string) ([]journal.Record, error) {

@@ -5,6 +5,7 @@ package ceph
 import (
 	"cmp"
 	"context"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -24,6 +25,7 @@ type Client struct {
 const (
 	statusScript = "ncn.ceph-status"
 	groupsScript = "ncn.ceph-groups"
+	startsScript = "ncn.ceph-starts"
 )
 
 func (c Client) runOnOtherStorageNode(ctx context.Context, host, script string, args ...string) (string, error) {
@@ -43,7 +45,7 @@ func (c Client) runOnOtherStorageNode(ctx context.Context, host, script string, 
 			return machine.Machine{Node: n, Exec: c.Exec}.Run(ctx, machine.ScriptCommand(script, args...))
 		}
 		var out lifecycle.Result
-		if script == statusScript || script == groupsScript || script == "ncn.ceph-images" {
+		if script == statusScript || script == groupsScript || script == startsScript || script == "ncn.ceph-images" {
 			out, err = machine.QueryWithTimeout(ctx, ask)
 		} else {
 			out, err = ask(ctx)
@@ -98,4 +100,37 @@ func formatOSDIDs(osds []int) (args []string) {
 		args = append(args, strconv.Itoa(osd))
 	}
 	return args
+}
+
+// LastStart returns the newest epoch of the OSD map in which an OSD of the host came up, or 0 for a
+// host without OSDs. The epoch grows whenever the host serves again.
+func (c Client) LastStart(ctx context.Context, host string) (int, error) {
+	out, err := c.runOnOtherStorageNode(ctx, host, startsScript, host)
+	if err != nil {
+		return 0, err
+	}
+	return parseLastStart(out)
+}
+
+var osdStartPattern = regexp.MustCompile(`(?m)^osd\.(\d+) .* up_from (\d{1,9}) `)
+
+// parseLastStart reads the output of ceph-starts.sh.
+func parseLastStart(out string) (last int, err error) {
+	first, osdMap, _ := strings.Cut(out, "\n")
+	osds, ok := strings.CutPrefix(first, "osds ")
+	if !ok || osdMap == "" {
+		return 0, lifecycle.Unavailable.Errorf("Ceph has not listed the node's OSDs; see ceph osd dump")
+	}
+	starts := map[string]int{}
+	for _, match := range osdStartPattern.FindAllStringSubmatch(osdMap, -1) {
+		starts[match[1]], _ = strconv.Atoi(match[2]) // 9 digits fit
+	}
+	for osd := range strings.FieldsSeq(osds) {
+		start, ok := starts[osd]
+		if !ok {
+			return 0, lifecycle.Unavailable.Errorf("Ceph does not tell when osd.%.20s came up; see ceph osd dump", osd)
+		}
+		last = max(last, start)
+	}
+	return last, nil
 }

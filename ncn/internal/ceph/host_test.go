@@ -2,6 +2,8 @@ package ceph
 
 import (
 	"context"
+	"os"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -141,4 +143,25 @@ func TestNodeRejoinsOnlyWithAllDaemonsAndCopies(t *testing.T) {
 		{"recovering", group("active+recovering"), lifecycle.Timeout, ""},
 		{"the wait is canceled", canceled, lifecycle.Canceled, ""},
 	})
+}
+
+// The maps are those of a real Ceph: healthy, with ncn-s003 down, and after its return.
+func TestLastStartGrowsWhenTheHostServesAgain(t *testing.T) {
+	record, err := os.ReadFile("../../../fakes/testdata/ceph.txt")
+	require.NoError(t, err)
+	dumps := strings.Split(string(record), "$ ceph osd dump\n")[1:]
+	ask := func(out string) (int, error) {
+		return newWorld(t, silent, output("ceph-starts", out)).Host.Client.LastStart(t.Context(), "s0")
+	}
+	for i, want := range []int{15, 15, 32} {
+		for osds, want := range map[string]int{"4 0": want, "0": 13, "": 0} {
+			got, err := ask("osds " + osds + "\n" + dumps[i])
+			require.NoError(t, err)
+			require.Equal(t, want, got, "map %d, OSDs %q", i, osds)
+		}
+	}
+	for _, incomplete := range []string{"", "osds ", "osds 0 44\n" + dumps[0], "osds 0\nosd.0 up in up_from 1"} {
+		_, err := ask(incomplete)
+		require.ErrorIs(t, err, lifecycle.Unavailable, "%.30q", incomplete)
+	}
 }

@@ -1,7 +1,6 @@
 package disk
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -20,11 +19,10 @@ func (e *ChoiceError) Error() string { return e.Reason }
 
 // SelectForInstaller returns the disks to erase as System, those of the running system first, and
 // the other local disks that have a unique ID as Kept. Without named IDs, it selects the disks
-// under the root file system, unless they have other data. isSaved reports whether the backup has
-// the files at a mount point. The devices are those of ListDevicesWithMounts.
-func SelectForInstaller(devices []Device, named []string, isSaved func(string) bool) (Selection, error) {
+// of the system. The devices are those of ListDevicesWithMounts.
+func SelectForInstaller(devices []Device, named []string) (Selection, error) {
 	disks := physicalDisks(devices)
-	erased, err := chooseDisks(disks, named, isSaved)
+	erased, err := chooseDisks(disks, named)
 	if err != nil {
 		return Selection{}, err
 	}
@@ -61,14 +59,21 @@ func SelectForInstaller(devices []Device, named []string, isSaved func(string) b
 	return s, nil
 }
 
-func chooseDisks(disks []*Device, named []string, isSaved func(string) bool) ([]*Device, error) {
-	system := slices.DeleteFunc(slices.Clone(disks), func(d *Device) bool { return !d.holdsRoot() })
+func chooseDisks(disks []*Device, named []string) ([]*Device, error) {
+	system := listSystemDisks(disks)
+	for _, d := range system {
+		if _, err := d.StableIdentity(); err != nil { // no choice could name the disk
+			return nil, err
+		}
+	}
 	if len(named) == 0 {
 		if len(system) == 0 {
 			return nil, &ChoiceError{Reason: "lsblk shows no disk under the root file system", Candidates: idsOf(disks)}
 		}
-		if data := findOtherData(system, isSaved); data != "" {
-			return nil, &ChoiceError{Reason: data + ", and would be erased with the system", Candidates: idsOf(system)}
+		if boot := findBootDisk(disks); boot != system[0] {
+			return nil, &ChoiceError{Candidates: idsOf(system), Reason: fmt.Sprintf(
+				"the firmware boots %s (%s), which is too small for the new system, so check that it can boot %s too",
+				boot.Name, FormatSize(boot.Size), system[0].Name)}
 		}
 		return system, nil
 	}
@@ -81,7 +86,7 @@ func chooseDisks(disks []*Device, named []string, isSaved func(string) bool) ([]
 				Reason: fmt.Sprintf("%d disks have the ID %s, not one", len(found), id), Candidates: idsOf(disks),
 			}
 		}
-		if d := found[0]; !isNamed[d] && !d.holdsRoot() {
+		if d := found[0]; !isNamed[d] && !slices.Contains(system, d) {
 			further = append(further, d)
 		}
 		isNamed[found[0]] = true
@@ -97,23 +102,21 @@ func chooseDisks(disks []*Device, named []string, isSaved func(string) bool) ([]
 	return append(system, further...), nil
 }
 
-// SurveyForInstaller is SelectForInstaller for an installer that chooses the disks itself. A disk
-// without an ID gets its name. atRisk describes data besides the system, or is empty.
-func SurveyForInstaller(devices []Device, isSaved func(string) bool) (s Selection, atRisk string) {
-	var system []*Device
-	for _, d := range physicalDisks(devices) {
-		id, _ := d.StableIdentity()
-		listed := Disk{ID: cmp.Or(id.ID, d.Name), Size: d.Size, Model: d.Model, Name: d.Name}
+// PredictForInstaller is SelectForInstaller for an installer that chooses the disks itself. A disk
+// without an ID gets its name.
+func PredictForInstaller(devices []Device) (s Selection) {
+	disks := physicalDisks(devices)
+	system := listSystemDisks(disks)
+	for _, d := range appendNew(slices.Clone(system), disks...) {
+		listed := Disk{ID: d.stableName(""), Size: d.Size, Model: d.Model, Name: d.Name}
 		switch {
-		case d.holdsRoot():
-			system = append(system, d)
+		case slices.Contains(system, d):
 			s.System = append(s.System, listed)
 		case d.Tran != "iscsi": // the running system has logged in, usually for a pod
 			s.Kept = append(s.Kept, listed)
-			atRisk = cmp.Or(atRisk, "the node has the further disk "+d.Name)
 		}
 	}
-	return s, cmp.Or(atRisk, findOtherData(system, isSaved))
+	return s
 }
 
 // CheckSameSystemDisks refuses a later selection that would erase other disks.
@@ -171,60 +174,74 @@ func idsOf(disks []*Device) (ids []string) {
 	return ids
 }
 
-// holdsRoot reports whether the root file system is on the disk. ostree mounts it at /sysroot.
-func (d *Device) holdsRoot() (found bool) {
-	d.Walk(func(part *Device) {
-		targets := part.mountPoints()
-		found = found || slices.Contains(targets, "/") || slices.Contains(targets, "/sysroot")
-	})
+// listSystemDisks returns the disks with the root file system, /boot or the EFI partition. An
+// installer puts the whole system on the first one. That is the disk that the firmware boots, if it
+// is large enough, because the firmware may not see the others. The disks of the root follow.
+func listSystemDisks(disks []*Device) (system []*Device) {
+	root := filterDisks(disks, (*Device).holdsRoot)
+	if len(root) == 0 {
+		return nil
+	}
+	if boot := findBootDisk(disks); !boot.isTooSmallToReplace(root[0]) {
+		system = append(system, boot)
+	}
+	return appendNew(system, append(root, filterDisks(disks, (*Device).holdsSystem)...)...)
+}
+
+// findBootDisk returns the disk with the boot loader. At least one disk must hold the root.
+func findBootDisk(disks []*Device) *Device {
+	rootFirst := appendNew(filterDisks(disks, (*Device).holdsRoot), disks...)
+	for _, target := range bootMounts {
+		if at := slices.IndexFunc(rootFirst, func(d *Device) bool { return d.holdsMount(target) }); at >= 0 {
+			return rootFirst[at]
+		}
+	}
+	return rootFirst[0]
+}
+
+// isTooSmallToReplace reports whether a boot disk, such as an SD card, has no room for the root.
+func (d *Device) isTooSmallToReplace(root *Device) bool {
+	const ampleSize = 64 << 30
+	return !d.holdsRoot() && d.Size < min(root.Size, ampleSize)
+}
+
+func filterDisks(disks []*Device, keep func(*Device) bool) []*Device {
+	return slices.DeleteFunc(slices.Clone(disks), func(d *Device) bool { return !keep(d) })
+}
+
+var (
+	rootMounts = []string{"/", "/sysroot"}                                // the second is that of ostree
+	bootMounts = []string{"/boot/efi", "/efi", "/boot/firmware", "/boot"} // in the order of a boot
+)
+
+// swapMount is lsblk's mount point of swap space in use.
+const swapMount = "[SWAP]"
+
+func (d *Device) isRoot() bool { return d.isMountedAt(rootMounts) }
+
+func (d *Device) holdsRoot() bool { return d.holdsMount(rootMounts...) }
+
+func (d *Device) holdsSystem() bool { return d.holdsRoot() || d.holdsMount(bootMounts...) }
+
+func (d *Device) holdsMount(targets ...string) (found bool) {
+	d.Walk(func(part *Device) { found = found || part.isMountedAt(targets) })
 	return found
 }
 
-// mountPoints returns the oldest mount point first.
-func (d *Device) mountPoints() []string {
-	if len(d.mounts) == 0 && d.Mountpoint != "" {
-		return []string{d.Mountpoint}
-	}
-	return Targets(d.mounts)
+func (d *Device) isMountedAt(targets []string) bool {
+	return slices.ContainsFunc(d.mountPoints(), func(at string) bool { return slices.Contains(targets, at) })
 }
 
-// findOtherData describes the first volume on the disks that belongs neither to the system nor to
-// the backup, or returns "".
-func findOtherData(disks []*Device, isSaved func(string) bool) (found string) {
-	for _, d := range disks {
-		d.Walk(func(part *Device) { found = cmp.Or(found, part.describeData(isSaved)) })
+// listMounts returns the oldest mount first. lsblk stands in if findmnt has another name for the
+// device, such as /dev/root.
+func (d *Device) listMounts() []Mount {
+	if len(d.mounts) == 0 && d.Mountpoint != "" && d.Mountpoint != swapMount {
+		return []Mount{{Target: d.Mountpoint, root: "/"}}
 	}
-	return found
+	return slices.Clone(d.mounts)
 }
 
-// describeData returns "" for a device that has only the system, saved files, or other devices.
-func (d *Device) describeData(isSaved func(string) bool) string {
-	const maxBootPartition = 1 << 30
-	isDispensable := func(at string) bool {
-		m := Mount{Target: at}
-		isOfSystem := at == "/sysroot" || at == "[SWAP]" || !m.IsData()
-		return isOfSystem && !m.isTransient() || isSaved(at)
-	}
-	switch targets := d.mountPoints(); {
-	case slices.ContainsFunc(targets, isDispensable):
-		return ""
-	case len(targets) > 0:
-		return fmt.Sprintf("%s is mounted at %s", d.Name, targets[0])
-	case len(d.Children) > 0, d.isSpareEFIPartition():
-		return ""
-	case d.Signature == "" && d.Size > maxBootPartition:
-		return d.Name + " may be a raw volume"
-	case !slices.Contains([]string{"", "gpt", "dos", "gpt dos", "PMBR", "swap"}, d.Signature):
-		return fmt.Sprintf("%s carries %q", d.Name, d.Signature)
-	}
-	return ""
-}
-
-// isSpareEFIPartition reports whether an unmounted partition looks like the second one of a mirror.
-func (d *Device) isSpareEFIPartition() bool {
-	const maxSize = 2 << 30
-	return strings.HasPrefix(d.Signature, "vfat") && d.Size <= maxSize
-}
+func (d *Device) mountPoints() []string { return Targets(d.listMounts()) }
 
 // sharedWith returns a volume, volume group or array that is on the disk and on one of the others.
 func (d *Device) sharedWith(others []*Device) string {
@@ -243,6 +260,9 @@ func (d *Device) listHolders() map[string]bool {
 	holders := map[string]bool{}
 	d.Walk(func(part *Device) {
 		holders[part.Name] = true
+		if part.btrfs != "" {
+			holders["the btrfs "+part.btrfs] = true
+		}
 		if part.Signature == "LVM2_member" && len(part.Owner) > 0 && part.Owner[0] != "-" {
 			holders["the volume group "+part.Owner[0]] = true
 		}

@@ -48,6 +48,9 @@ func TestSelectForInstaller(t *testing.T) {
 	}
 	withoutID := func(d *Device) { d.WWN, d.Serial = "", "" }
 	withUnnamed := []Device{system, changed(data, withoutID)}
+	boot := sataDisk("sdb", partition("sdb1", "ext4", "/boot"))
+	twin := changed(data, func(d *Device) { d.WWN = system.WWN })
+	asPath := func(d *Device) { d.Children = []Device{{Name: "/dev/mapper/mpatha", Type: "mpath", Mountpoint: "/"}} }
 	const a, b = "wwn-0xsda", "wwn-0xsdb"
 	type ids = []string
 	for _, tt := range []struct {
@@ -67,23 +70,40 @@ func TestSelectForInstaller(t *testing.T) {
 			changed(sataDisk("sdd"), func(d *Device) { d.Tran = "usb" }), sataDisk("rbd0"), sataDisk("zram0"),
 		}},
 		{name: "a system disk without an ID", devices: []Device{changed(system, withoutID)}},
-		{name: "a clone of the system disk", devices: []Device{system, changed(data, func(d *Device) { d.WWN = "0xsda" })}},
+		{
+			name:    "a clone of the system disk",
+			devices: []Device{system, changed(twin, func(d *Device) { d.Serial = "S-sda" })},
+		},
 		{name: "no disk under /", devices: []Device{data}, choice: ids{b}},
+		{name: "the boot disk comes first", devices: []Device{system, boot}, erase: ids{b, a}},
+		{name: "the boot disk is named last", devices: []Device{system, boot}, named: ids{a, b}, erase: ids{b, a}},
+		{name: "the boot disk is not named", devices: []Device{system, boot}, named: ids{a}, choice: ids{b, a}},
+		{name: "the EFI partition precedes /boot", erase: ids{b, a}, devices: []Device{
+			sataDisk("sda", root, partition("sda2", "xfs", "/boot")),
+			sataDisk("sdb", partition("sdb1", "vfat", "/efi")),
+		}},
+		{name: "a small boot disk", devices: []Device{sized(boot, 2<<30), system}, choice: ids{a, b}},
 		{
-			name: "mounted data beside the system", choice: ids{a},
-			devices: []Device{sataDisk("sda", root, partition("sda2", "xfs", "/srv"))},
+			name:    "a small boot disk is named",
+			devices: []Device{sized(boot, 2<<30), system}, named: ids{b, a}, erase: ids{a, b},
+		},
+		{name: "only a boot disk", devices: []Device{boot}, choice: ids{b}},
+		{
+			name:    "one WWN, two serials",
+			devices: []Device{system, twin}, erase: ids{"serial-S-sda"}, keep: ids{"serial-S-sdb"},
 		},
 		{
-			name: "an OSD beside the system", choice: ids{a},
-			devices: []Device{sataDisk("sda", root, partition("sda2", "ceph_bluestore", ""))},
+			name:    "a shared WWN is named",
+			devices: []Device{system, twin}, named: ids{a}, choice: ids{"serial-S-sda", "serial-S-sdb"},
 		},
 		{
-			name: "a raw volume beside the system", choice: ids{a},
-			devices: []Device{sataDisk("sda", root, partition("sda2", "", ""))},
+			name:    "one WWN, one serial missing",
+			devices: []Device{system, changed(twin, func(d *Device) { d.Serial = "" })},
 		},
+		{name: "two paths with two serials", devices: []Device{changed(system, asPath), changed(twin, asPath)}},
 		{
-			name: "saved data beside the system", erase: ids{a},
-			devices: []Device{sataDisk("sda", root, partition("sda2", "xfs", "/home"), partition("sda3", "swap", ""))},
+			name:    "no name helps a disk without an ID",
+			devices: []Device{changed(system, withoutID), data}, named: ids{b},
 		},
 		{
 			name: "named data beside the system", named: ids{a}, erase: ids{a},
@@ -91,7 +111,10 @@ func TestSelectForInstaller(t *testing.T) {
 		},
 		{name: "a volume group on both disks", devices: oneGroup, choice: ids{a, b}},
 		{name: "half of a volume group is named", devices: oneGroup, named: ids{a}, choice: ids{a, b}},
-		{name: "the system comes first", devices: []Device{data, system}, named: ids{"serial-S-sdb", a}, erase: ids{a, "serial-S-sdb"}},
+		{
+			name:    "the system comes first",
+			devices: []Device{data, system}, named: ids{"serial-S-sdb", a}, erase: ids{a, "serial-S-sdb"},
+		},
 		{name: "the system is not named", devices: []Device{system, data}, named: ids{b}, choice: ids{a}},
 		{name: "a disk is named twice", devices: []Device{system, data}, named: ids{a, b, b}, erase: ids{a, b}},
 		{name: "a named disk has a clone", devices: []Device{system, data, data}, named: ids{a, b}, choice: ids{a, b}},
@@ -106,7 +129,8 @@ func TestSelectForInstaller(t *testing.T) {
 		{name: "a named disk is missing", devices: []Device{system, data}, named: ids{a, "wwn-0x1"}, choice: ids{a, b}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			s, err := SelectForInstaller(tt.devices, tt.named, func(at string) bool { return at == "/home" })
+			markSharedWWNs(tt.devices)
+			s, err := SelectForInstaller(tt.devices, tt.named)
 			choice, needsChoice := errors.AsType[*ChoiceError](err)
 			require.Equal(t, tt.choice != nil, needsChoice, "%v", err)
 			switch {
@@ -128,17 +152,4 @@ func listIDs(disks []Disk) (ids []string) {
 		ids = append(ids, d.ID)
 	}
 	return ids
-}
-
-func TestSurveyForInstallerReportsOtherData(t *testing.T) {
-	root := partition("sda1", "ext4", "/")
-	unnamed := changed(sataDisk("vda", root), func(d *Device) { d.WWN, d.Serial = "", "" })
-	isAtRisk := func(devices ...Device) bool {
-		_, atRisk := SurveyForInstaller(devices, func(string) bool { return false })
-		return atRisk != ""
-	}
-	require.False(t, isAtRisk(unnamed, sataDisk("zram0")))
-	require.True(t, isAtRisk(unnamed, sataDisk("sdb")))
-	require.True(t, isAtRisk(unnamed, changed(sataDisk("sdb"), func(d *Device) { d.Tran = "fc" })))
-	require.True(t, isAtRisk(sataDisk("sda", root, partition("sda2", "xfs", "/srv"))))
 }

@@ -24,8 +24,9 @@ type Mount struct {
 	Bind    string   `json:"bind,omitempty"`  // the source of a bind mount
 	Disks   []string `json:"disks,omitempty"` // every ID of the disks beneath it
 
-	root    string // the mounted directory of the file system
-	inFstab bool
+	root        string // the mounted directory of the file system
+	inFstab     bool
+	isSubvolume bool // root is a subvolume of btrfs
 }
 
 // IsOn reports whether a part of the file system lies on one of the disks.
@@ -64,8 +65,8 @@ func (m Mount) isTransient() bool {
 	return !m.inFstab && (isOfPod || isOfPlugin || isWithin(m.Target, "/run") || isWithin(m.Target, "/media"))
 }
 
-// ListDevicesWithMounts is ListBlockDevices with all mounts of each device. lsblk shows only the
-// newest one, which is often a pod's.
+// ListDevicesWithMounts is ListBlockDevices with the details and all mounts of each device. lsblk
+// shows only the newest mount, which is often a pod's.
 func ListDevicesWithMounts(ctx context.Context, m machine.Machine) ([]Device, error) {
 	devices, _, err := ListBlockDevices(ctx, m)
 	if err != nil {
@@ -84,19 +85,24 @@ func ListDevicesWithMounts(ctx context.Context, m machine.Machine) ([]Device, er
 
 // addMounts adds what mounts.sh has printed to the devices.
 func addMounts(devices []Device, listing string) {
+	more := parseDetails(listing)
+	// findmnt names only one device of a btrfs.
+	keyOf := func(device string) string { return cmp.Or(more.btrfs[more.devices[device].kernelName], device) }
 	byDevice, fstab := map[string][]Mount{}, map[string][]string{}
 	for line := range strings.Lines(listing) {
 		switch f := splitEscaped(line); {
 		case f[0] == "mounted" && len(f) == 7:
 			mount := Mount{Target: f[1], root: f[3], UUID: f[4], Type: f[5], Options: portableOptions(f[6])}
-			byDevice[f[2]] = append(byDevice[f[2]], mount)
+			mount.isSubvolume = slices.Contains(strings.Split(f[6], ","), "subvol="+mount.root)
+			byDevice[keyOf(f[2])] = append(byDevice[keyOf(f[2])], mount)
 		case f[0] == "fstab" && len(f) == 4:
 			fstab[f[1]] = f[2:]
 		}
 	}
 	for i := range devices {
 		devices[i].Walk(func(d *Device) {
-			for _, mount := range byDevice[d.Name] {
+			d.details = more.describe(d)
+			for _, mount := range byDevice[keyOf(d.Name)] {
 				if entry, ok := fstab[mount.Target]; ok {
 					mount.setFstabEntry(entry[0], entry[1])
 				}
@@ -148,11 +154,11 @@ func (d *Device) lastingMounts() []Mount {
 	return nil
 }
 
-// FindMountsOffRoot returns the lasting mounts of the disks that do not carry the root file system,
+// FindMountsOffRoot returns the lasting mounts of the disks that do not carry the system,
 // in an order in which they can be mounted. The devices are those of ListDevicesWithMounts.
 func FindMountsOffRoot(devices []Device) (mounts []Mount) {
 	for _, d := range physicalDisks(devices) {
-		if d.holdsRoot() {
+		if d.holdsSystem() {
 			continue
 		}
 		d.Walk(func(part *Device) {
@@ -176,6 +182,23 @@ func FindMountsOffRoot(devices []Device) (mounts []Mount) {
 	return mounts
 }
 
+// IDsBeneath returns every ID of the disks that carry a matching device. It returns none if one of
+// these disks has no ID.
+func IDsBeneath(devices []Device, matches func(*Device) bool) (ids []string) {
+	for _, d := range physicalDisks(devices) {
+		carries := false
+		d.Walk(func(part *Device) { carries = carries || matches(part) })
+		if !carries {
+			continue
+		}
+		if len(d.listIDs()) == 0 {
+			return nil
+		}
+		ids = append(ids, d.listIDs()...)
+	}
+	return ids
+}
+
 // Targets returns the mount points.
 func Targets(mounts []Mount) (targets []string) {
 	for _, m := range mounts {
@@ -195,37 +218,58 @@ func (m Mount) scriptArgs() []string {
 	return []string{m.Target, m.UUID, source, kind, m.Options, entry}
 }
 
-// MountWaiver lets a node return without the mounts that cannot be made.
-const MountWaiver = "kept-mounts"
+// MountsNotIn returns the mounts that the others lack, or have with another file system.
+func MountsNotIn(mounts, others []Mount) []Mount {
+	return slices.DeleteFunc(slices.Clone(mounts), func(m Mount) bool {
+		return slices.ContainsFunc(others, func(o Mount) bool {
+			return o.Target == m.Target && o.UUID == m.UUID && o.Bind == m.Bind
+		})
+	})
+}
 
-// MountSteps returns the step that mounts the file systems on a new system, or none. With
-// isWaived, the step passes over a file system that the node cannot mount.
-func MountSteps(m machine.Machine, mounts []Mount, isWaived bool) []lifecycle.Step {
+// MergeMounts returns the recorded mounts, with the present ones in their place or behind them.
+func MergeMounts(recorded, present []Mount) []Mount {
+	all := slices.Clone(recorded)
+	for _, m := range MountsNotIn(present, recorded) {
+		if at := slices.Index(Targets(all), m.Target); at >= 0 {
+			all[at] = m
+		} else {
+			all = append(all, m)
+		}
+	}
+	return all
+}
+
+// MountLoss is the kind of loss that lets a node return without a mount that cannot be made.
+const MountLoss = "mount"
+
+// MountSteps returns the step that mounts the file systems on a new system, or none. The step
+// passes over a file system that the node cannot mount, if its mount point is dispensable.
+func MountSteps(m machine.Machine, mounts []Mount, dispensable []string) []lifecycle.Step {
 	if len(mounts) == 0 {
 		return nil
 	}
 	targets := strings.Join(Targets(mounts), ", ")
 	return []lifecycle.Step{
 		{
-			ID:      "mounts",
-			Effect:  lifecycle.Idempotent,
-			Timeout: step.SettleTimeout,
-			Summary: "mount " + targets + " from the kept disks again, and add what fstab lacks",
-			Help: "Make the file system available, as by installing LVM or unlocking it, then continue the job " +
-				"(waiver: " + MountWaiver + ").",
+			ID:           "mounts",
+			Effect:       lifecycle.Idempotent,
+			Timeout:      step.SettleTimeout,
+			Summary:      "mount " + targets + " from the kept disks again, and add what fstab lacks",
+			Help:         "Make the file system available, as by installing LVM or unlocking it, then continue the job.",
 			Precondition: m.CheckIdentity,
 			Do: func(ctx context.Context) error {
 				var missing []Mount
 				for _, mount := range mounts {
 					switch err := m.RunScript(ctx, "ncn.mount", mount.scriptArgs()...); {
-					case isWaived && errors.As(err, new(*lifecycle.ExitError)):
+					case slices.Contains(dispensable, mount.Target) && errors.As(err, new(*lifecycle.ExitError)):
 						missing = append(missing, mount)
 					case err != nil:
-						return fmt.Errorf("%s is not mounted: %w", mount.Target, err)
+						return fmt.Errorf("%s is not mounted: %w (accept: %s:%[1]s)", mount.Target, err, MountLoss)
 					}
 				}
 				if len(missing) > 0 {
-					lifecycle.SetStepMessage(ctx, "waived, and not mounted: "+strings.Join(Targets(missing), ", "))
+					lifecycle.SetStepMessage(ctx, "accepted, and not mounted: "+strings.Join(Targets(missing), ", "))
 				}
 				return nil
 			},

@@ -46,7 +46,7 @@ fstab /srv/my\x20data /dev/md1 noatime
 	require.True(t, mounts[1].IsOn([]string{"wwn-0xSDB"}))
 	require.False(t, mounts[0].IsOn([]string{"serial-S-sdc"}))
 
-	s, err := SelectForInstaller(devices, nil, func(string) bool { return false })
+	s, err := SelectForInstaller(devices, nil)
 	require.NoError(t, err)
 	require.Equal(t, []string{"wwn-0xsda"}, listIDs(s.System))
 }
@@ -121,7 +121,11 @@ func TestOnlyAWaiverPassesOverAFailedMount(t *testing.T) {
 	} {
 		var run stub.Run
 		m := newNode(t, replies{"ncn.mount": {tt.reply}, "ncn.inspect": {"boot b\nuuid other\n"}}).Machine
-		mount := MountSteps(m, []Mount{{Target: "/srv"}}, tt.isWaived)[0]
+		dispensable := []string{"/other"}
+		if tt.isWaived {
+			dispensable = append(dispensable, "/srv")
+		}
+		mount := MountSteps(m, []Mount{{Target: "/srv"}}, dispensable)[0]
 		require.ErrorIs(t, mount.Do(run.Context(t.Context())), tt.want, name)
 		require.Equal(t, tt.hasRemark, run.Message != "", name)
 		require.ErrorIs(t, mount.Precondition(t.Context()), refused, "another machine")

@@ -90,7 +90,10 @@ func TestWipeJudgesAFurtherDisk(t *testing.T) {
 		{"local NVMe", attachedBy(blank, "nvme", "pcie pcie"), nil},
 		{"NVMe with a remote path", attachedBy(blank, "nvme", "pcie tcp"), refused},
 		{"NVMe with an unknown path", attachedBy(blank, "nvme", ""), refused},
-		{"second path to the system disk", changed(blank, func(d *Device) { d.WWN = "0xsda" }), refused},
+		{
+			"second path to the system disk",
+			changed(blank, func(d *Device) { d.WWN, d.Serial = "0xsda", "S-sda" }), refused,
+		},
 		{"mount beside a system mount", sataDisk("sdb", partition("sdb1", "xfs", "/metal/recovery2")), refused},
 		{"own volume", sataDisk("sdb", volume("metalvg0-A", "")), nil},
 		{"foreign volume", sataDisk("sdb", volume("data-A", "")), refused},
@@ -175,33 +178,6 @@ func TestParseDisksFindsTheDeviceOfAnOverlay(t *testing.T) {
 	}
 }
 
-func TestDataBesideTheSystemNeedAChoice(t *testing.T) {
-	mountedAt := func(at string) Device { return partition("sda1", "xfs", at) }
-	for name, tt := range map[string]struct {
-		part   Device
-		isData bool
-	}{
-		"ostree":               {mountedAt("/sysroot"), false},
-		"swap in use":          {mountedAt("[SWAP]"), false},
-		"state of the kubelet": {mountedAt("/var/lib/kubelet"), false},
-		"logs of pods":         {mountedAt("/var/log/pods/a"), false},
-		"state of containers":  {mountedAt("/var/lib/docker/volumes"), false},
-		"volume of a pod":      {mountedAt("/var/lib/kubelet/pods/1/volumes/a"), true},
-		"volume of a plug-in":  {mountedAt("/var/lib/kubelet/plugins/kubernetes.io/a"), true},
-		"BIOS boot partition":  {sized(partition("sda1", "", ""), 1<<30), false},
-		"small raw volume":     {sized(partition("sda1", "", ""), 1<<30+1), true},
-		"spare EFI partition":  {sized(partition("sda1", "vfat", ""), 2<<30), false},
-		"large vfat":           {sized(partition("sda1", "vfat", ""), 2<<30+1), true},
-		"small mounted vfat":   {sized(partition("sda1", "vfat", "/srv"), 1), true},
-		"small xfs":            {sized(mountedAt(""), 1), true},
-	} {
-		_, err := SelectForInstaller([]Device{systemDisk("sda", tt.part)}, nil, isNeverSaved)
-		require.Equal(t, tt.isData, err != nil, "%s: %v", name, err)
-	}
-}
-
-func isNeverSaved(string) bool { return false }
-
 func TestInstallerMustKeepEachLocalDisk(t *testing.T) {
 	blank := sataDisk("sdb")
 	array := Device{Name: "/dev/sda3", Signature: "linux_raid_member", Owner: []string{"MD_NAME=0"}}
@@ -221,15 +197,15 @@ func TestInstallerMustKeepEachLocalDisk(t *testing.T) {
 		"read-only":                {[]Device{changed(blank, func(d *Device) { d.RO = true })}, false},
 		"optical":                  {[]Device{changed(blank, func(d *Device) { d.Type = "rom" })}, false},
 	} {
-		s, err := SelectForInstaller(append(tt.disks, system), []string{"wwn-0xsda"}, isNeverSaved)
+		s, err := SelectForInstaller(append(tt.disks, system), []string{"wwn-0xsda"})
 		require.NoError(t, err, name)
 		require.Equal(t, tt.isKept, slices.ContainsFunc(s.Kept, func(d Disk) bool { return d.Serial == "S-sdb" }), name)
 	}
 }
 
-func TestSurveyForInstallerListsDisks(t *testing.T) {
+func TestPredictForInstallerListsDisks(t *testing.T) {
 	devices := []Device{systemDisk("sda"), sataDisk("sdb"), attachedBy(sataDisk("sdc"), "iscsi", "")}
-	s, _ := SurveyForInstaller(devices, isNeverSaved)
+	s := PredictForInstaller(devices)
 	require.Equal(t, []string{"wwn-0xsda"}, listIDs(s.System))
 	require.Equal(t, []string{"wwn-0xsdb"}, listIDs(s.Kept))
 }

@@ -17,7 +17,7 @@ import (
 
 // Disk identifies a disk by an ID that does not change when devices are renumbered.
 type Disk struct {
-	ID    string `json:"id"` // "wwn-…", or "serial-…" for a disk without a WWN
+	ID    string `json:"id"` // "wwn-…", or "serial-…" for a disk without a WWN of its own
 	Size  int64  `json:"size"`
 	Model string `json:"model,omitempty"`
 	// Serial is set for a disk that an installer must keep, and may know by another WWN.
@@ -60,6 +60,8 @@ type Device struct {
 	label     string
 	transport string // of an NVMe disk
 	overlay   string // mount point of an overlay whose upper directory is on this device
+	sharesWWN bool   // only the serial number tells the disk from another one
+	details
 }
 
 // ListBlockDevices returns the machine's block devices, and the digest of the listing.
@@ -114,7 +116,22 @@ func parseDisks(out []byte) ([]Device, error) {
 	if missing != "" {
 		return fail("no probe of %s", missing)
 	}
+	markSharedWWNs(list.Blockdevices)
 	return list.Blockdevices, nil
+}
+
+// markSharedWWNs finds disks with one WWN and different serial numbers, as some cheap SSDs have.
+// Paths to one disk keep their common ID, and are refused for it.
+func markSharedWWNs(devices []Device) {
+	disks := physicalDisks(devices)
+	isAmbiguous := func(d *Device) bool {
+		isPath := slices.ContainsFunc(d.Children, func(child Device) bool { return child.Type == "mpath" })
+		return isPath || len(findDisks(disks, "serial-"+d.Serial)) != 1
+	}
+	for _, d := range disks {
+		twins := findDisks(disks, "wwn-"+d.WWN)
+		d.sharesWWN = len(twins) > 1 && !slices.ContainsFunc(twins, isAmbiguous)
+	}
 }
 
 // Walk visits the device, and all devices on it.
@@ -129,12 +146,14 @@ func (d *Device) Walk(visit func(*Device)) {
 func (d *Device) StableIdentity() (Disk, error) {
 	var id string
 	switch {
-	case d.WWN != "":
+	case d.WWN != "" && !d.sharesWWN:
 		id = "wwn-" + d.WWN
 	case d.Serial != "":
 		id = "serial-" + d.Serial
 	default:
-		return Disk{}, newRefusal("%s has neither a WWN nor a serial number, so that it cannot be identified", d.Name)
+		return Disk{}, newRefusal("%s has neither a WWN nor a serial number, so that it cannot be identified; "+
+			"give a virtual disk a serial number in its hypervisor (VMware: disk.EnableUUID), power the node off "+
+			"and on, and check with lsblk -d -o NAME,WWN,SERIAL; replace a physical disk", d.Name)
 	}
 	return Disk{ID: id, Size: d.Size, Model: d.Model, Name: d.Name}, nil
 }

@@ -41,7 +41,7 @@ func (w Wiper) WipeStep(before step.Check) lifecycle.Step {
 	}
 	return lifecycle.Step{
 		ID: stepid.Wipe, Effect: lifecycle.OneShot, Timeout: wipeTimeout, Summary: summary, Disrupts: true,
-		Help: "If a disk is mounted, foreign or new: correct that, and make a new plan.",
+		Help: "Correct the cause that the error names, and make a new plan.",
 		Done: w.isWiped, Precondition: before, Do: w.wipeDisks,
 	}
 }

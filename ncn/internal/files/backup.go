@@ -11,13 +11,12 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/internal/stepid"
-	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
@@ -40,6 +39,12 @@ type Backup struct {
 	// Kept are the mount points of kept disks, relative to /. Their files are at least as new as
 	// those of any backup, and are not restored.
 	Kept []string
+	// Volatile are the absolute paths that may change after the backup.
+	Volatile []string
+	// RefusesKeys means that the store must not get the encryption keys of secrets.
+	RefusesKeys bool
+	// ReadExtract returns the record in the node's newest permit, or zero. nil is allowed.
+	ReadExtract func(context.Context) (Extract, error)
 	// Prune removes older backups, once the new one is verified.
 	Prune func(context.Context) error
 }
@@ -51,10 +56,10 @@ func (f Backup) Covers(name string) bool {
 	})
 }
 
-// backupPaths returns the paths to back up, those of the role and the caller's, relative to /.
+// backupPaths returns the paths to back up, those of the role and of the record, relative to /.
 func (f Backup) backupPaths() []string {
 	paths := slices.Clone(f.Paths)
-	for _, p := range f.Record.Paths {
+	for _, p := range slices.Concat(f.Record.Paths, f.Record.StaticPods.Paths(staticpod.Own, staticpod.Default)) {
 		if p = path.Join(".", strings.TrimLeft(p, "/")); !slices.Contains(paths, p) {
 			paths = append(paths, p)
 		}
@@ -78,29 +83,54 @@ func (f Backup) IsComplete(ctx context.Context) (bool, error) {
 	return err == nil, err
 }
 
-// staleAfter is the age at which the backup of a run is compared with the node again.
-const staleAfter = 10 * time.Minute
+// WritesLoss is the kind of loss whose acceptance makes a path Volatile.
+const WritesLoss = "writes"
 
-// CheckReadableAndCurrent refuses a wipe unless the new backup and the source can be read (I4). If
-// the run was interrupted since its backup, the node's files must be unchanged (I18). In an
-// uninterrupted run they may change, so that a log file among them does not prevent the rebuild.
+// CheckReadableAndCurrent refuses a wipe unless the new backup and the source can be read (I4), and
+// the node's files are unchanged (I18).
 func (f Backup) CheckReadableAndCurrent(ctx context.Context) error {
 	m, err := f.verifyWithSource(ctx)
-	now, _ := lifecycle.ExecutionFrom(ctx)
-	made := journal.LastRecord(ctx, stepid.Backup)
-	isFresh := made.Epoch == now.Epoch && made.Outcome == lifecycle.OutcomeDone &&
-		time.Since(made.Time).Abs() < staleAfter
-	if err != nil || isFresh || isEncryptedAndUnread(m) || f.Machine.BootID == "" {
+	if err != nil || isEncryptedAndUnread(m) || f.Machine.BootID == "" {
 		return err
 	}
 	unsaved, err := f.listUnsavedChanges(ctx, m, f.backupPaths())
 	if err != nil && step.Succeeded(ctx, stepid.Wipe) { // only a boot can recover a wiped node that hangs
 		return ctx.Err()
 	}
-	if len(unsaved) > 0 {
-		return lifecycle.Precondition.Errorf("/%s has changed since the backup; make a new plan", unsaved[0])
+	if unsaved = slices.DeleteFunc(unsaved, f.isVolatile); len(unsaved) > 0 {
+		return lifecycle.Precondition.Errorf("/%s has changed since the backup; continue the job for a new backup, "+
+			"or give up the last changes of a file or directory that never rests (accept: %s:/%[1]s)",
+			unsaved[0], WritesLoss)
 	}
 	return err
+}
+
+// isVolatile takes a name that is relative to /.
+func (f Backup) isVolatile(name string) bool {
+	return slices.ContainsFunc(f.Volatile, func(root string) bool {
+		return strings.HasPrefix("/"+name+"/", strings.TrimSuffix(root, "/")+"/")
+	})
+}
+
+// ListPaths returns the absolute paths of a backup's files, and of its directories that have files.
+// An empty directory may have got its data later, and the backup may lack the target of a link.
+func (f Backup) ListPaths(ctx context.Context, prefix string) (paths []string, err error) {
+	m, err := backup.Verify(ctx, f.Store, prefix, f.Options...)
+	hasFile := map[string]bool{}
+	for _, e := range m.Entries {
+		if e.Type != backup.File && e.Type != backup.Hardlink {
+			continue
+		}
+		for name := e.Path; !hasFile[name]; name = path.Dir(name) {
+			hasFile[name] = true
+		}
+	}
+	for _, e := range m.Entries {
+		if hasFile[e.Path] {
+			paths = append(paths, "/"+e.Path)
+		}
+	}
+	return paths, err
 }
 
 // CheckReadable is CheckReadableAndCurrent for a node that the run has shut down.
@@ -168,7 +198,7 @@ func (f Backup) createAndVerify(ctx context.Context, paths []string) (err error)
 		}
 		opts = append(slices.Clip(opts), backup.AllowMissing())
 	}
-	write := func(ctx context.Context, w io.Writer) ([]string, error) { return f.streamTarFromNode(ctx, paths, w) }
+	write := func(ctx context.Context, w io.Writer) ([]string, error) { return f.streamArchive(ctx, paths, w) }
 	_, err = backup.Create(ctx, f.Store, f.Prefix, f.Info, write, opts...)
 	if errors.Is(err, lifecycle.Precondition) && f.wasRestoredIncomplete(ctx) {
 		_, err = backup.Create(ctx, f.Store, f.Prefix, f.Info, write,

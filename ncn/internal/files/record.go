@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
 )
 
 // Sources of a node's files besides the prefix of a backup.
@@ -40,6 +41,8 @@ type Record struct {
 	// Installation is the last installation that was seen with the node's files.
 	Installation string   `json:"installation,omitempty"`
 	Paths        []string `json:"paths,omitempty"` // besides those of the role
+	// StaticPods are found anew for each backup of a node that answers.
+	StaticPods staticpod.Set `json:"staticPods,omitzero"`
 
 	UUID      string `json:"uuid,omitempty"`      // DMI UUID
 	HostKey   string `json:"hostKey,omitempty"`   // fingerprint
@@ -48,12 +51,27 @@ type Record struct {
 	Image *machine.Image `json:"image,omitempty"` // the image that the node last ran in service
 
 	Mounts []disk.Mount `json:"mounts,omitempty"` // of the disks beside the system, where no run wipes them
+	Survey disk.Survey  `json:"survey,omitzero"`  // of all disks, likewise
 
 	Kube kube.NodeSnapshot `json:"kube,omitzero"`
 	Note json.RawMessage   `json:"note,omitempty"` // of ncn.Platform.Note
 	// Runs are the run that last erased the node, and the run whose cordon it took over.
-	Runs []string   `json:"runs,omitempty"`
-	OSDs *ceph.OSDs `json:"osds,omitempty"` // the OSDs that the last rebuild destroyed
+	Runs   []string   `json:"runs,omitempty"`
+	OSDs   *ceph.OSDs `json:"osds,omitempty"`   // the OSDs that the last rebuild destroyed
+	Mirror int        `json:"mirror,omitempty"` // the number of disks in the mirror that it ordered
+}
+
+// Extract is the copy of a record that a permit keeps. Backups can vanish, as by the expiry rule of
+// a bucket. An older record must then not pass for the newest.
+type Extract struct {
+	Prefix string `json:"prefix"` // of the backup that has the record
+	Record
+}
+
+// Extract returns the record of the backup at prefix, without the annotations, which can be large.
+func (r Record) Extract(prefix string) Extract {
+	r.Kube.Annotations = nil
+	return Extract{prefix, r}
 }
 
 // State tells where the files of a node are (I18).
@@ -108,6 +126,11 @@ func (f Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s Sta
 	if err := f.readLatestRecord(ctx, id, &s); err != nil {
 		return s, err
 	}
+	hasVanished, err := f.recallVanishedRecord(ctx, id, &s)
+	if err != nil {
+		return s, err
+	}
+	wasNeverSaved := len(s.Backups) == 0 && !hasVanished
 	stage := id.Mark.Stage
 	s.Stage, s.Source, s.Overwrites = stage, s.Last.Source, true
 	switch {
@@ -116,15 +139,32 @@ func (f Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s Sta
 	case stage == Restoring:
 		s.Source, s.Ambiguity = id.Mark.Source, ""
 	default:
-		s.OnNode = stage != "" || len(s.Backups) == 0 || s.Source == None || id.Installed == s.Last.Installation
+		s.OnNode = stage != "" || wasNeverSaved || s.Source == None || id.Installed == s.Last.Installation
 	}
 	switch {
-	case len(s.Backups) == 0:
+	case wasNeverSaved:
 		s.Ambiguity = "the node has no backup"
+	case hasVanished && s.Source != "" && s.Source != None && !slices.Contains(s.BackupPrefixes(), s.Source):
+		s.Ambiguity = "the backup " + s.Source + " with the node's files is missing from the store, " +
+			"and should be put back"
 	case s.Source == "" && s.Ambiguity == "":
 		s.Ambiguity = "the newest backup is of an installation that was never restored, and has changed files"
 	}
 	return s, nil
+}
+
+// recallVanishedRecord takes the record of the node's permit, if no backup is as new.
+func (f Backup) recallVanishedRecord(ctx context.Context, id machine.Identity, s *State) (bool, error) {
+	isRecorded := id.Boot != "" && id.Wiped == "" && id.Installed == s.Last.Installation
+	if f.ReadExtract == nil || isRecorded {
+		return false, nil
+	}
+	kept, err := f.ReadExtract(ctx)
+	if err != nil || kept.Prefix <= s.NewestBackupPrefix() { // prefixes sort by time
+		return false, err
+	}
+	s.Last = kept.Record
+	return true, nil
 }
 
 func (f Backup) readLatestRecord(ctx context.Context, id machine.Identity, s *State) error {
@@ -169,6 +209,7 @@ func (f Backup) DetectSourceAmbiguity(ctx context.Context, s State) (State, erro
 		return s, err
 	}
 	f.Record.Paths = slices.Concat(f.Record.Paths, s.Last.Paths)
+	f.Record.StaticPods = staticPodsOf(m)
 	unsaved, err := f.listUnsavedChanges(ctx, m, f.backupPaths())
 	if len(unsaved) > 0 && s.Stage == Restoring && s.Last.Source == s.Source && s.NewestBackupPrefix() != s.Source {
 		// The interrupted restore has saved the files that it was going to replace.
@@ -201,6 +242,7 @@ func (f Backup) listUnsavedChanges(ctx context.Context, m backup.Manifest, roots
 			changed = append(changed, strings.TrimSuffix(name, "\n"))
 		}
 	}
+	changed = slices.DeleteFunc(changed, f.isWithheld)
 	if len(changed) == 0 {
 		return nil, nil
 	}

@@ -184,7 +184,9 @@ func (f Backup) isRestored(ctx context.Context) (bool, error) {
 	if err != nil || isEncryptedAndUnread(m) || !isMarked {
 		return false, err
 	}
-	m = withoutPaths(m, f.Kept)
+	if m, err = f.withoutNewDefaults(ctx, withoutPaths(m, f.Kept)); err != nil {
+		return false, err
+	}
 	now, err := f.statPaths(ctx, manifestPaths(m))
 	return err == nil && firstPathDifferingFromManifest(m, now) == "", err
 }
@@ -195,8 +197,12 @@ func (f Backup) restoreArchive(
 	ctx context.Context, keep []string, before func(context.Context, backup.Manifest) error,
 ) error {
 	m, err := backup.Restore(ctx, f.Store, f.Source, func(ctx context.Context, tar io.Reader, m backup.Manifest) error {
-		m = withoutPaths(m, keep)
-		if len(keep) > 0 && len(m.Entries) == 0 {
+		saved := len(m.Entries)
+		m, err := f.withoutNewDefaults(ctx, withoutPaths(m, keep))
+		if err != nil {
+			return err
+		}
+		if saved+len(keep) > 0 && len(m.Entries) == 0 {
 			_, err := io.Copy(io.Discard, tar)
 			return err
 		}
@@ -219,7 +225,9 @@ func (f Backup) restoreArchive(
 	if err != nil {
 		return err
 	}
-	m = withoutPaths(m, keep)
+	if m, err = f.withoutNewDefaults(ctx, withoutPaths(m, keep)); err != nil {
+		return err
+	}
 	now, err := f.statPaths(ctx, manifestPaths(m))
 	if path := firstPathDifferingFromManifest(m, now); err == nil && path != "" {
 		return lifecycle.Internal.Errorf("after the restore, %s differs from the backup; check the node's file system",

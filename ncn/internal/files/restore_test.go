@@ -535,3 +535,29 @@ func TestBackupOfPathWithBackslash(t *testing.T) {
 		require.ErrorIs(t, err, io.EOF, box.name)
 	}
 }
+
+// The kubelet gives the directories of a volume with an fsGroup the set-group-ID bit.
+func TestVolumeWithManyFilesIsRestored(t *testing.T) {
+	files := 3000
+	if testing.Short() {
+		files = 300
+	}
+	for _, box := range listToolboxes(t) {
+		r := newRestoreFixture(t, box)
+		for _, dir := range []string{"pv/", "pv/base/", "pv/empty/"} {
+			r.putEntry(t, dir, "", 0o2770, 999)
+		}
+		r.putEntry(t, "pv/plain/", "", 0o700, 70)
+		r.putEntry(t, `pv/back\slash *`, "odd", 0o660, 70)
+		for i := range files {
+			r.putEntry(t, fmt.Sprint("pv/base/", i), fmt.Sprint("row ", i), 0o660, 999)
+		}
+		was, _ := r.snapshotTree(t)
+		r.backup.Store = dirstore.New(dirstore.Config{Dir: t.TempDir()})
+		r.backUp(t)
+		require.NoError(t, os.RemoveAll(r.pathOf("pv")))
+		require.NoError(t, r.runRestore(t.Context(), r.newRunner(0)), box.name)
+		now, _ := r.snapshotTree(t)
+		require.Empty(t, cmp.Diff(was, now), box.name)
+	}
+}

@@ -37,6 +37,9 @@ type Guard struct {
 	Installation string
 	// IsHalfBuilt means that the plan finishes the rebuild of that installation.
 	IsHalfBuilt bool
+	// CheckHasNotServed refuses a node that has returned to the cluster since planning. It may be
+	// nil.
+	CheckHasNotServed step.Check
 
 	newest                       Permit
 	hasCheckedStore, hasSeenNode bool
@@ -194,6 +197,9 @@ func (g *Guard) checkNodeUnchanged(ctx context.Context, p Permit) error {
 	}
 	if g.isOutOfSight && g.Log.HasConsentExpired(p.Time) {
 		return lifecycle.Precondition.Errorf("the consent is hours old, and the node may have served since" + advice)
+	}
+	if err := step.ChainChecks(g.CheckHasNotServed)(ctx); err != nil {
+		return err
 	}
 	if e, _ := lifecycle.ExecutionFrom(ctx); !e.Resumed && p.Stage == Granted {
 		return nil

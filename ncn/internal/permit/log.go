@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
 )
 
 const (
@@ -76,6 +77,12 @@ func (l Log) Read(ctx context.Context) (State, error) {
 	}
 	hasBooted, err := l.HasBootedSince(ctx, p.LastFetch)
 	return State{p, hasBooted}, err
+}
+
+// ReadExtract returns the record in the newest permit, or zero.
+func (l Log) ReadExtract(ctx context.Context) (files.Extract, error) {
+	p, err := l.readNewest(ctx, Permit{})
+	return p.Record, err
 }
 
 // HasBootedSince reports whether the node has booted from the network since an earlier fetch of its

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
@@ -45,6 +46,8 @@ type Permit struct {
 	Disks        []string `json:"disks,omitempty"` // IDs; empty if the node could not list its disks
 	OSDs         []int    `json:"osds,omitempty"`  // that were given up
 	Backup       string   `json:"backup"`          // the files for the new installation
+	// Record tells what the new installation lacks, also if its backups vanish.
+	Record files.Extract `json:"record,omitzero"`
 
 	// Silent means that the node did not answer. Unless the installation was erased already,
 	// AcceptedBy has accepted the loss of its changes since Backup.

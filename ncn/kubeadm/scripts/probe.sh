@@ -1,6 +1,6 @@
 # Fails unless this master could let a node join. Changes nothing. Argument: worker or master.
 # Prints kubeadm's version. For a master, also prints the hosts by which the cluster finds its API
-# server, each with its addresses.
+# server, each with its addresses, and the ClusterConfiguration.
 set -euf
 IFS= read -r role
 conf=/etc/kubernetes/admin.conf
@@ -25,3 +25,4 @@ fi
 print_host controlPlaneEndpoint "$(printf '%s\n' "$cluster" | value controlPlaneEndpoint)"
 print_host cluster-info "$(printf '%s\n' "$info" | value server)"
 print_host admin.conf "$(value server <"$conf")"
+echo "configuration $(printf '%s\n' "$cluster" | base64 | tr -d '\n')"

@@ -4,7 +4,8 @@
 #
 # Each line of the file "devices" is a device as lsblk of util-linux lists it, parents first:
 # NAME TYPE DISK SIZE WWN SERIAL. A device on two disks has two lines. The file "read-only" lists
-# the devices that are so from the start, and "partitions" has lines NAME PARTUUID.
+# the devices that are so from the start. "partitions" has lines NAME PARTUUID, and "mounts" has
+# lines NAME MOUNTPOINT.
 cd "$LIFECYCLE_GUARD_TOP" || exit
 name=${0##*/}
 for last; do :; done
@@ -17,6 +18,7 @@ lsblk)
 		case "$1 $2 $last" in
 		"-dnpo NAME,TYPE "*) [ "$device" != "$disk" ] || printf '%-12s %s\n' "$device" "$type" ;;
 		"-alnpo NAME $disk") echo "$device" ;;
+		"-alnpo NAME,MOUNTPOINT $disk") echo "$device $(sed -n "s,^$device ,,p" mounts 2>/dev/null)" ;;
 		"-dnbo SIZE $device") printf '%8s\n' "$size" ;;
 		"-dnbo RO $device") if grep -Fqsx "$device" read-only; then echo ' 1'; else echo ' 0'; fi ;;
 		"-dnbo PARTUUID $device") sed -n "s,^$device ,,p" partitions 2>/dev/null ;;

@@ -201,7 +201,7 @@ function jobSummary({ cluster, job, operation, secondsLeft }, counts, now) {
     progressBar(counts));
 }
 
-function jobNotices({ job, hints = [], next }) {
+function jobNotices({ job, hints = [], losses = {}, next }) {
   const failures = job.hosts.filter(hasFailed).slice(0, 3).map((host) =>
     el('p', el('a', linkTo({ job: job.id, host: host.host }), host.host), ` ${host.state}: `, firstLine(host.message),
       describeCauses(host)));
@@ -211,9 +211,16 @@ function jobNotices({ job, hints = [], next }) {
     job.state !== 'open' && notice('warn', 'Canceled', job.canceled),
     job.state !== 'done' && notice('bad', 'Result', job.message),
     failures.length > 0 && el('div.notice.bad', failures),
+    Object.entries(losses).map(([host, list]) =>
+      el('div.notice.warn.losses', el('b', `Losses of ${host}`), el('ul', list.map(lossItem)))),
     hints.map((hint) => notice('warn', 'Hint', hint)),
     next && el('div.notice.busy.next', el('b', 'Next'), next.map((command) => el('code', command))),
   ];
+}
+
+function lossItem({ id, description, remedy, accepted }) {
+  const remark = accepted ? `accepted: ${accepted}` : remedy;
+  return el('li', el('b', id), `: ${description}`, remark && el('span.detail', ` (${remark})`));
 }
 
 function describeCauses({ causes = [] }) {

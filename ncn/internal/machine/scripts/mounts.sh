@@ -1,9 +1,37 @@
-# Lists the mounted file systems, and the entries of fstab. Changes nothing. findmnt escapes blanks as \x20.
+# Lists the mounted file systems, the entries of fstab, and the content that disks.sh does not show.
+# Changes nothing. findmnt escapes blanks as \x20.
 #   mounted TARGET DEVICE ROOT UUID TYPE OPTIONS     ROOT is the mounted directory of the file system
 #   fstab TARGET SOURCE OPTIONS
+#   device DEVICE KERNELNAME UUID PARTUUID PARTTYPE
+#   group GROUP COUNT                                a volume group, and the number of its volumes
+#   volume GROUP NAME UUID BYTES ROLE LAYOUT         a logical volume, active or not
+#   btrfs PATH                                       a device or the RAID level of a mounted btrfs, below /sys/fs/btrfs
+#   key CONTAINER DEVICE FILE                        a key or header of crypttab, and the device that stores it
 set -eu
 mounted=$(findmnt -rvno TARGET,SOURCE,FSROOT,UUID,FSTYPE,OPTIONS)
 printf '%s\n' "$mounted" | while IFS= read -r line; do
   case $line in *' /dev/'*) printf 'mounted %s\n' "$line" ;; esac
 done
 { findmnt --fstab -rno TARGET,SOURCE,OPTIONS || true; } | while IFS= read -r line; do printf 'fstab %s\n' "$line"; done
+lsblk -rnpo NAME,KNAME,UUID,PARTUUID,PARTTYPE | while IFS= read -r line; do printf 'device %s\n' "$line"; done
+# A group that LVM does not report counts as data, so a failure hides nothing.
+report() { "$@" --readonly --noheadings --separator ' ' --units b --nosuffix 2>/dev/null || true; }
+report vgs -o vg_name,lv_count | while read -r line; do printf 'group %s\n' "$line"; done
+report lvs --all -o vg_name,lv_name,lv_uuid,lv_size,lv_role,lv_layout | while read -r line; do printf 'volume %s\n' "$line"; done
+for entry in /sys/fs/btrfs/*/devices/* /sys/fs/btrfs/*/allocation/data/raid*; do
+  [ ! -e "$entry" ] || printf 'btrfs %s\n' "${entry#/sys/fs/btrfs/}"
+done
+[ -e /etc/crypttab ] || exit 0
+while read -r name source key options || [ -n "$name" ]; do
+  case $name in '' | '#'*) continue ;; esac
+  case ,$options, in *,swap,* | *,tmp,* | *,tmp=*) continue ;; esac
+  case $key in '' | - | none) key=/etc/cryptsetup-keys.d/$name.key ;; esac
+  header=
+  case ,$options in *,header=*) header=${options#*header=} ;; esac
+  container=$(findfs "$source" 2>/dev/null) && container=$(readlink -e "$container") || container=$source
+  for file in "$key" "${header%%,*}"; do
+    case $file in /*) file=$(printf '%s\n' "$file" | sed 's/\\040/ /g') ;; *) continue ;; esac
+    [ -f "$file" ] || continue
+    printf 'key %s %s %s\n' "$container" "$(findmnt -rvno SOURCE -T "$file" | tail -n 1)" "$(readlink -e "$file")"
+  done
+done </etc/crypttab

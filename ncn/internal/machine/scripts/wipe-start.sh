@@ -176,7 +176,10 @@ done
 
 # The mark by which a node is known that was not installed anew afterwards. It must survive a reset from the first write on.
 mark=/var/lib/lifecycle/wiped
-mkdir -p "${mark%/*}" && printf '%s\n' "${dir##*/}" >"$mark" && sync "$mark" "${mark%/*}" /var/lib || fail 'the mark is not written'
+mkdir -p "${mark%/*}" && printf '%s\n' "${dir##*/}" >"$mark" && sync "$mark" "${mark%/*}" /var/lib || {
+  [ -s "$mark" ] || rm -f "$mark" # an empty mark would make the intact node look wiped
+  fail "$mark cannot be written: its file system is full or read-only (see df /var/lib); free some space, or repair it"
+}
 
 erasing=yes
 say 'erasing'

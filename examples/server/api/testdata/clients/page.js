@@ -31,8 +31,8 @@ await withPage(ORIGIN, async (page) => {
   await open('upgrade');
   await see(`${row('ncn-m003')} .waits`, 'ncn-m003');
   await see('h1', /upgrade on lab.*running/);
-  await see('.image', 'set to boot');
-  await see('.figures', /5 of 13 done.*about .* left/);
+  await see('.image', 'boot-images');
+  await see('.figures', /4 of 11 done.*about .* left/);
   await see('#tolerance', /etcd can spare no master.*Ceph can spare 1/);
   assert.ok(await page.locator(`${row('ncn-m002')} .timeline rect`).count() > 20, 'a bar for each step');
   await shoot('running');

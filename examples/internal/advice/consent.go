@@ -1,0 +1,79 @@
+package advice
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// UpdatedSpec returns the spec with which [job.Service.Update] gives a job a person's answers: see
+// [ncn.Spec.WithConsent]. The job limits the new waivers to the nodes that have failed.
+func UpdatedSpec(s job.Status, answers map[string]ncn.Consent, waive ncn.Waivers) (ncn.Spec, error) {
+	spec, err := job.SpecOf[ncn.Spec](s)
+	if err != nil {
+		return spec, lifecycle.Invalid.Errorf("job %s takes no consent and no waiver; continue it without them", s.ID)
+	}
+	if spec.Waive == nil && len(waive) > 0 {
+		spec.Waive = ncn.Waivers{}
+	}
+	maps.Copy(spec.Waive, waive)
+	return spec.WithConsent(answers), nil
+}
+
+// Continue is [job.Service.Continue] with a spec from [UpdatedSpec].
+func Continue(ctx context.Context, jobs *job.Service, s job.Status, spec ncn.Spec) error {
+	if err := jobs.Update(ctx, s.ID, spec); err != nil {
+		return err
+	}
+	hasHeldHosts := slices.ContainsFunc(s.Hosts, func(h job.HostStatus) bool { return h.State == job.HostHeld })
+	if s.Paused == "" && !hasHeldHosts {
+		return nil
+	}
+	return jobs.Continue(ctx, s.ID)
+}
+
+// ConsentFlags returns the consent and the waivers of a spec as flags of ncnctl.
+func ConsentFlags(spec ncn.Spec) []string { return listAddedFlags(ncn.Spec{}, spec) }
+
+// listAddedFlags returns the flags for the consent and the waivers that spec has, and old lacks.
+func listAddedFlags(old, spec ncn.Spec) (args []string) {
+	addReasons := func(flag, prefix string, was, now map[string]string) {
+		for _, name := range slices.Sorted(maps.Keys(now)) {
+			if now[name] != was[name] {
+				args = append(args, flag, prefix+strings.ReplaceAll(name, "=", `\=`)+"="+now[name])
+			}
+		}
+	}
+	for _, host := range slices.Sorted(maps.Keys(spec.Consent)) {
+		was, now := old.Consent[host], spec.Consent[host]
+		if now.Unreachable && !was.Unreachable {
+			args = append(args, "--unreachable", host)
+		}
+		if now.Backup != "" && now.Backup != was.Backup {
+			args = append(args, "--from", host+"="+now.Backup)
+		}
+		if !slices.Equal(now.Disks, was.Disks) {
+			for _, id := range now.Disks {
+				args = append(args, "--disk", host+"="+id)
+			}
+		}
+		addReasons("--accept", host+":", was.Accept, now.Accept)
+		addReasons("--waive", host+":", was.Waive, now.Waive)
+	}
+	addReasons("--waive", "", old.Waive, spec.Waive)
+	return args
+}
+
+// Losses returns the complete list of a host that a job has refused for lack of consent, or nil.
+func Losses(h job.HostStatus) []ncn.Loss {
+	if refusal, ok := errors.AsType[*ncn.ConsentError](h.Err()); ok {
+		return refusal.Losses
+	}
+	return nil
+}

@@ -1,0 +1,195 @@
+package main
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// giveReasons replaces the placeholders of an advised command.
+func giveReasons(command string) string { return strings.ReplaceAll(command, "=REASON", "=ticket-7") }
+
+// nameAllDisks returns the flags with which the nodes lose /srv/data.
+func (o operator) nameAllDisks(nodes ...string) (flags string) {
+	for _, node := range nodes {
+		system, data := o.diskIDs(node)
+		flags += " --disk " + node + "=" + system + " --disk " + node + "=" + data
+	}
+	return flags
+}
+
+func (o operator) requireGenerations(worker1, worker2 int) {
+	o.t.Helper()
+	require.Equal(o.t, worker1, o.Machine("worker1").Generation())
+	require.Equal(o.t, worker2, o.Machine("worker2").Generation())
+}
+
+// typist answers each question.
+type typist func() string
+
+func (answer typist) Read(p []byte) (int, error) { return copy(p, answer()+"\n"), nil }
+
+func (o operator) answer(text string, want int, command string) (said string) {
+	o.t.Helper()
+	code, _, said := o.runOnTerminal(typist(func() string { return text }), strings.Fields(command)...)
+	require.Equal(o.t, want, code, command)
+	return said
+}
+
+const lossesOfBoth = `(?s)Losses of worker1:\n +data:/srv/data: .*Losses of worker2:\n +data:/srv/data: `
+
+func TestRefusalListsTheLossesOfAllNodesAndItsCommandWorks(t *testing.T) {
+	onStockSite(t, true, func(o operator) {
+		command := "rebuild worker1 worker2" + o.nameAllDisks("worker1", "worker2")
+		plan, _ := o.expectNoChange(exitRefused, command+" --dry-run")
+		require.Regexp(o.t, lossesOfBoth, plan)
+		for _, name := range []string{
+			"data:/srv/data", "worker1:data:/srv/data", "worker[1-3]:data:/srv/data", ":osds",
+		} {
+			o.expectNoChange(exitRefused, command+" --confirm lab:2 --accept "+name+"=x")
+		}
+		o.expectNoChange(exitOK, command+" --dry-run --accept worker[1-2]:data:/srv/data=x")
+
+		_, said := o.expectNoChange(exitRefused, command+" --confirm lab:2")
+		require.Regexp(o.t, lossesOfBoth, said)
+		advised := nextLine.FindStringSubmatch(said)[1] + " --confirm lab:2"
+		o.expectNoChange(exitRefused, advised)
+		_, said = o.expect(exitOK, giveReasons(advised))
+		require.Regexp(o.t, lossesOfBoth, said)
+		o.requireGenerations(2, 2)
+	})
+}
+
+func TestAcceptShownNeedsAPersonWhoSeesTheList(t *testing.T) {
+	for _, isContinued := range []bool{false, true} {
+		onStockSite(t, true, func(o operator) {
+			command := "rebuild worker1 worker2" + o.nameAllDisks("worker1", "worker2")
+			if isContinued {
+				o.failJobAt("worker1", "backup", "rebuild worker1 worker2")
+				o.expect(exitFailed, "continue worker1 --confirm lab:2"+o.nameAllDisks("worker1", "worker2"))
+				_, out, _ := o.run("show", "worker1")
+				require.Contains(o.t, out, "Losses of worker1:\n  data:/srv/data: ")
+				command = "continue worker1"
+			}
+			command += " --accept-shown copies"
+			o.expectNoChange(exitRefused, command)
+			o.expectNoChange(exitRefused, command+" --confirm lab:2")
+			o.answer("lab:2", exitRefused, command+" --confirm lab:2")
+			require.Regexp(o.t, lossesOfBoth, o.answer("no", exitRefused, command))
+			o.requireGenerations(1, 1)
+			o.answer("lab:2", exitOK, command)
+			o.requireGenerations(2, 2)
+		})
+	}
+}
+
+// rebindVolume gives the local volume db of worker1 to another claim.
+func (o operator) rebindVolume() {
+	require.NoError(o.t, o.Kubernetes().SetObject(kube.Object{JSON: []byte(`{
+		"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "db"}, "status": {"phase": "Bound"},
+		"spec": {"local": {"path": "/mnt/db"}, "claimRef": {"namespace": "shop", "name": "orders"},
+			"nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [
+				{"key": "kubernetes.io/hostname", "operator": "In", "values": ["worker1"]}]}]}}}}`)}))
+}
+
+func (o operator) addVolume(name string) {
+	m := o.Machine("worker1")
+	require.NoError(o.t, m.AddLocalVolume(name, "/mnt/"+name))
+	require.NoError(o.t, m.PutFile("/mnt/"+name+"/rows", fakes.File{Mode: 0o600, Data: []byte("rows")}))
+}
+
+func TestAcceptShownDoesNotCoverChangesDuringTheQuestion(t *testing.T) {
+	for _, change := range []func(operator){operator.rebindVolume, func(o operator) { o.addVolume("late") }} {
+		onStockSite(t, true, func(o operator) {
+			o.addVolume("db")
+			slow := typist(func() string {
+				change(o)
+				return "worker1"
+			})
+			code, _, said := o.runOnTerminal(slow, "rebuild", "worker1", "--accept-shown", "copies")
+			require.Regexp(o.t, `(?m)^ +volume:db: .*default/db.*accepted: copies`, said)
+			require.Equal(o.t, exitRefused, code)
+			o.requireGenerations(1, 1)
+		})
+	}
+}
+
+func TestContinueRenewsAnAcceptanceThatHasEnded(t *testing.T) {
+	for _, followsAdvice := range []bool{true, false} {
+		onStockSite(t, true, func(o operator) {
+			o.addVolume("db")
+			command := "continue " + o.detach("rebuild worker1 --confirm worker1 --accept volume:db=a-copy")
+			o.rebindVolume()
+			next := o.requireCode(exitRefused, command)
+			o.requireGenerations(1, 1)
+			command += " --accept-shown ticket-7"
+			if followsAdvice {
+				command = giveReasons(o.nextWith("--accept worker1:volume:db=", next))
+			}
+			require.Regexp(o.t, `volume:db: .*shop/orders.*accepted: ticket-7`, o.answer("worker1", exitOK, command))
+			o.requireGenerations(2, 1)
+		})
+	}
+}
+
+func TestUnattendedTakesNoConsent(t *testing.T) {
+	onStockSite(t, true, func(o operator) {
+		o.expectNoChange(exitUsage, "unattended reboot worker1 --accept outlet=x")
+		o.expectNoChange(exitUsage, "unattended reboot worker1 --accept-shown x")
+		o.expectNoChange(exitRefused, "unattended reboot worker1 --waive worker1:workloads=x")
+	})
+}
+
+func TestEachOperationWithLossesTakesAccept(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		for _, op := range ncn.Ops() {
+			if op.UsesField("accept") {
+				command := strings.Join(advice.Subcommand(op), " ")
+				_, said := o.expect(exitRefused, command+" ncn-w001 --accept outlet=REASON")
+				require.Contains(o.t, said, "needs a reason")
+			}
+		}
+	})
+}
+
+func TestAdvisedFlagsAreReadBackAsTheSameConsent(t *testing.T) {
+	onStockSite(t, true, func(o operator) {
+		spec := ncn.Spec{Op: ncn.OpRebuild, Waive: ncn.Waivers{"test:a: b": "x"}}
+		spec.Consent = map[string]ncn.Consent{"worker1": {
+			Unreachable: true, Backup: ncn.NoFiles, Disks: []string{"wwn-2", "wwn-1"},
+			Accept: map[string]string{"osds": "see https://t/?id=7", "data:/srv/a=b:c, d": "x"},
+			Waive:  ncn.Waivers{"test:c": "y"},
+		}}
+		for _, hosts := range [][]string{{"worker1"}, {"worker1", "worker2"}} {
+			spec.Hosts = hosts
+			c := parseArgs(o.t, advice.Arguments(spec)...).Rebuild
+			consent, err := c.Recovery.toConsent(o.t.Context(), o.site, hosts, c.Waive)
+			require.NoError(o.t, err)
+			require.Equal(o.t, spec.Consent, consent)
+			require.Equal(o.t, spec.Waive, waiversWithoutNode(c.Waive))
+		}
+	})
+}
+
+func TestWaiverAtContinueIsForFailedAndNamedNodes(t *testing.T) {
+	onStockSite(t, true, func(o operator) {
+		fail := func(context.Context, ncn.Task) error { return lifecycle.Precondition.Errorf("the link is down") }
+		o.site.Checks = []ncn.Check{{Name: "fabric", Timeout: time.Minute, Run: fail}}
+		o.runCommand("reboot worker1 worker2 worker3 --check fabric")
+		_, said := o.expect(exitPartial, "continue worker1 --confirm lab:3 --waive fabric=a --waive worker2:fabric=b")
+		require.Contains(o.t, said, "Waived for the nodes that have failed: fabric (a)")
+		require.Contains(o.t, said, "Waived for worker2: fabric (b)")
+		failed := listFailedHosts(o.newestJob())
+		require.Len(o.t, failed, 1)
+		require.Equal(o.t, "worker3", failed[0].Name)
+	})
+}

@@ -1,0 +1,224 @@
+package fakes
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// This file checks that data and redundancy are kept, unless their loss was accepted for the node
+// (I24). It looks at the machine, the store and the run's spec, and not at the plan's losses.
+
+// asset is a local volume, a data partition or a mirror, as it was before an erasing.
+type asset struct {
+	loss      string // the ID that gives it up
+	dir       string // empty if no backup can have it
+	keptMount string // its mount point, if its disk is not erased
+	files     []string
+	erasedBy  string // a run
+}
+
+const mirrorLoss = "mirror"
+
+// assetLedger is what a machine must have again when it returns to service.
+type assetLedger struct {
+	owed   []asset
+	erased int // the last generation whose erasing was checked
+}
+
+// consent returns what the run's spec has for the run's own node.
+func (r runRecords) consent() ncn.Consent {
+	var spec struct{ Consent map[string]ncn.Consent }
+	if plan := r.records[0].Plan; plan != nil {
+		_ = json.Unmarshal(plan.Args, &spec)
+	}
+	return spec.Consent[r.Target]
+}
+
+// accepts reports whether the run accepts a loss. "KIND:" stands for any loss of that kind.
+func (r runRecords) accepts(loss string) bool {
+	for id := range r.consent().Accept {
+		if id == loss || strings.HasSuffix(loss, ":") && strings.HasPrefix(id, loss) {
+			return true
+		}
+	}
+	return false
+}
+
+// checkLossesAccepted checks the first write to the disks. I21 covers an erasing without a permit.
+func (m *Machine) checkLossesAccepted(erased []*blockdev.Device) {
+	permit := append(m.c.readPermits(m.node.Name), storedPermit{})[0]
+	runs := m.c.loadRuns(m.node.Name)
+	at := slices.IndexFunc(runs, func(r runRecords) bool { return r.Run == permit.Run })
+	isAfterWipe := m.stock == nil && m.assets.erased == m.generation
+	m.assets.erased = m.generation
+	if at < 0 || isAfterWipe || permit.Stage == "spent" {
+		return
+	}
+	run := runs[at]
+	manifest := m.c.readBackupObject(permit.Backup + "/manifest.json")
+	isKnown := func(mark string) bool { return !permit.Silent || mark != "" && bytes.Contains(manifest, []byte(mark)) }
+	assets := m.listVolumeAssets(erased)
+	for _, disk := range erased {
+		if m.stock != nil && !run.accepts("disk:"+m.diskID(disk)) && !run.accepts("disk:unknown") {
+			assets = append(assets, listDataAssets(disk, isKnown)...)
+		}
+	}
+	if m.stock != nil && m.hasRedundantRoot() && isKnown("raid") {
+		assets = append(assets, asset{loss: mirrorLoss})
+	}
+	mayBeOlder := permit.Silent || run.consent().Backup != "" || run.accepts("writes:")
+	for _, a := range assets {
+		a.erasedBy = run.Run
+		switch {
+		case run.accepts(a.loss):
+		case a.loss == mirrorLoss, a.keptMount != "", m.isInBackup(a.dir, manifest, mayBeOlder):
+			a.files = m.listOwedFiles(a.dir, mayBeOlder)
+			m.assets.owed = append(m.assets.owed, a)
+		default:
+			m.c.addViolation("I24", "%s of %s is erased without a backup, and without consent", a.loss, m.node.Name)
+		}
+	}
+}
+
+// listVolumeAssets returns the bound volumes that name the machine or no node, and have data on it.
+func (m *Machine) listVolumeAssets(erased []*blockdev.Device) (assets []asset) {
+	if m.c.kube == nil {
+		return nil
+	}
+	for _, o := range m.c.kube.PeekObjects("", "persistentvolumes") {
+		var pv struct {
+			Spec struct {
+				Local, HostPath struct{ Path string }
+				NodeAffinity    json.RawMessage
+			}
+			Status struct{ Phase string }
+		}
+		_ = json.Unmarshal(o.JSON, &pv)
+		dir, _ := m.resolvePath(pv.Spec.Local.Path + pv.Spec.HostPath.Path)
+		isHere := bytes.Contains(pv.Spec.NodeAffinity, fmt.Appendf(nil, "%q", m.node.Name)) ||
+			pv.Spec.NodeAffinity == nil && !isSystemDir(dir)
+		if pv.Status.Phase != "Bound" || dir == "/" || !isHere || m.describeVolumePath(dir) != "data" {
+			continue
+		}
+		a := asset{loss: "volume:" + o.Name, dir: dir}
+		if device, at := m.findMountOf(dir); device != nil && !slices.Contains(erased, m.devices.DiskOf(device.Name)) {
+			a.keptMount = at
+		}
+		assets = append(assets, a)
+	}
+	return assets
+}
+
+// isSystemDir reports whether each installation makes its own directory of that name.
+func isSystemDir(dir string) bool {
+	return slices.ContainsFunc([]string{
+		"/boot", "/efi", "/etc", "/run", "/sys", "/tmp", "/usr", "/var/crash", "/var/log", "/var/tmp", "/var/lib/etcd",
+		"/var/lib/kubelet", "/var/lib/containerd", "/var/lib/containers", "/var/lib/docker",
+	}, func(own string) bool { return isPathUnder(own, dir) || isPathUnder(dir, own) })
+}
+
+// listDataAssets returns the mounted file systems of a disk that do not belong to the system.
+func listDataAssets(disk *blockdev.Device, isKnown func(uuid string) bool) (assets []asset) {
+	disk.WalkTree(func(d *blockdev.Device) {
+		if path.IsAbs(d.Mount) && !isSystemDir(d.Mount) && d.Bind != "/" && isKnown(d.UUID) {
+			assets = append(assets, asset{loss: "data:" + d.Mount, dir: d.Mount})
+		}
+	})
+	return assets
+}
+
+func (m *Machine) hasRedundantRoot() (found bool) {
+	for _, d := range m.devices.ListDevices("") {
+		if strings.HasPrefix(d.Type, "raid") && d.Type != "raid0" {
+			d.WalkTree(func(top *blockdev.Device) { found = found || top.Mount == "/" })
+		}
+	}
+	return found
+}
+
+// listOwedFiles returns the paths in dir. An older backup owes only the directory.
+func (m *Machine) listOwedFiles(dir string, mayBeOlder bool) []string {
+	if dir == "" {
+		return nil
+	}
+	names := m.filesUnder(dir)
+	if mayBeOlder {
+		return names[:min(1, len(names))]
+	}
+	return names
+}
+
+// isInBackup reports whether a manifest has the files in dir. The entries of a sealed backup are
+// unknown, so only the node's return tells.
+func (m *Machine) isInBackup(dir string, manifest []byte, mayBeOlder bool) bool {
+	var saved backup.Manifest
+	if json.Unmarshal(manifest, &saved) != nil || saved.Sealed != nil {
+		return saved.Sealed != nil
+	}
+	sums := map[string]string{}
+	for _, e := range saved.Entries {
+		sums["/"+e.Path] = e.SHA256
+	}
+	names := m.listOwedFiles(dir, mayBeOlder)
+	if len(names) == 0 { // a test has mounted a device without creating its mount point
+		_, hasParent := sums[path.Dir(dir)]
+		return hasParent || slices.ContainsFunc(saved.Absent, func(p string) bool { return isPathUnder("/"+p, dir) })
+	}
+	return !slices.ContainsFunc(names, func(name string) bool {
+		sum, found := sums[name]
+		f := m.files[name]
+		return !found || !mayBeOlder && f.Mode.IsRegular() && sum != fmt.Sprintf("%x", sha256.Sum256(f.Data))
+	})
+}
+
+// checkAssetsAreBack checks a machine that a run returns to service.
+func (m *Machine) checkAssetsAreBack() {
+	for _, a := range m.assets.owed {
+		isMissing := slices.ContainsFunc(a.files, func(name string) bool { return m.files[name] == nil })
+		if a.loss == mirrorLoss {
+			isMissing = !m.hasRedundantRoot()
+		}
+		if isMissing && !m.wasGivenUpLater(a) {
+			m.c.addViolation("I24", "%s returns to service without %s, and without consent", m.node.Name, a.loss)
+		}
+	}
+	m.assets.owed = nil
+}
+
+// wasGivenUpLater reports whether a run since the erasing has accepted the loss, or has chosen
+// other files than those that the erasing relied on.
+func (m *Machine) wasGivenUpLater(a asset) bool {
+	for _, r := range slices.Backward(m.c.loadRuns(m.node.Name)) {
+		if r.accepts(a.loss) || a.keptMount != "" && r.accepts("mount:"+a.keptMount) {
+			return true
+		}
+		if r.Run == a.erasedBy {
+			break
+		}
+		if a.dir != "" && a.keptMount == "" && r.consent().Backup != "" {
+			return true
+		}
+	}
+	return false
+}
+
+// checkLossOfOSDsAccepted checks a boot that erases the OSDs of a node during a run.
+func (c *Cluster) checkLossOfOSDsAccepted(node string) {
+	runs := c.loadRuns(node)
+	isOpen := func(r runRecords) bool { return r.State == lifecycle.StateOpen && !r.ReadOnly }
+	hasData := func(id int) bool { return !c.ceph.IsOSDDataMoved(id) }
+	if slices.ContainsFunc(runs, isOpen) && !slices.ContainsFunc(runs, givesUpOSDs) &&
+		slices.ContainsFunc(c.ceph.OSDsOf(node), hasData) {
+		c.addViolation("I24", "the OSDs of %s are erased without consent", node)
+	}
+}

@@ -1,0 +1,188 @@
+package fakes
+
+import (
+	"cmp"
+	"encoding/base64"
+	"fmt"
+	"io"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// This file simulates the static pods of a Stock site (kubernetes, pkg/kubelet/config/file.go).
+
+const (
+	kubeletConfig = "/var/lib/kubelet/config.yaml"
+	manifestDir   = "/etc/kubernetes/manifests"
+)
+
+// printPodFiles simulates pod-files.sh, on a system without packages.
+func (m *Machine) printPodFiles(identityFile string, paths []string, w io.Writer) {
+	if m.files[ncn.StampFile] != nil {
+		fmt.Fprintln(w, "stamped")
+	}
+	since := cmp.Or(m.files[ncn.StampFile], m.files[identityFile], m.files[machineIDFile], &File{})
+	for _, name := range paths {
+		switch f, err := m.statFile(name); {
+		case err != nil:
+		case f.Mode.IsDir():
+			fmt.Fprintln(w, "dir", name)
+			for _, child := range m.listDir(name) {
+				fmt.Fprintln(w, "child", path.Base(child))
+			}
+		case f.Mode.IsRegular():
+			fmt.Fprintf(w, "file %s\nreal %s\n", name, m.resolveSymlinks(name))
+			if link := m.files[path.Clean(name)].Link; link != "" {
+				fmt.Fprintln(w, "link", link)
+			}
+			if len(m.filesChangedAfter(name, since.ModTime)) == 0 {
+				fmt.Fprintln(w, "installed")
+			}
+			fmt.Fprintln(w, "data", base64.StdEncoding.EncodeToString(f.Data))
+		}
+	}
+	fmt.Fprintln(w, "end")
+}
+
+func (m *Machine) listDir(dir string) []string {
+	return slices.DeleteFunc(m.filesUnder(dir), func(name string) bool { return path.Dir(name) != dir })
+}
+
+// rememberClusterConfiguration stands in for kubeadm's ConfigMaps: a join writes the flags and the
+// staticPodPath that a test has given the machine. Other changes of these files are lost.
+func (m *Machine) rememberClusterConfiguration() {
+	for name := range m.stock.configured {
+		if data, err := m.readFile(name); err == nil {
+			m.stock.configured[name] = renderSettings(data)
+		}
+	}
+}
+
+// renderSettings returns a manifest or a KubeletConfiguration with only the simulated fields.
+func renderSettings(data []byte) string {
+	var settings struct {
+		Pod podManifest `yaml:",inline"`
+		Dir string      `yaml:"staticPodPath,omitempty"`
+	}
+	if yaml.Unmarshal(data, &settings) != nil || settings.Dir == "" && len(settings.Pod.Spec.Containers) == 0 {
+		return ""
+	}
+	data, _ = yaml.Marshal(settings)
+	return string(data)
+}
+
+func (m *Machine) writeConfiguredFile(name, byDefault string) {
+	if m.stock.configured == nil {
+		m.stock.configured = map[string]string{}
+	}
+	m.stock.configured[name] = cmp.Or(m.stock.configured[name], byDefault)
+	m.putFile(name, m.stock.configured[name], 0o600)
+}
+
+type podManifest struct {
+	Kind     string
+	Metadata struct{ Name, Namespace string }
+	Spec     struct {
+		Containers []struct {
+			Command, Args []string
+			Mounts        []struct {
+				Name    string
+				Path    string `yaml:"mountPath"`
+				SubPath string `yaml:"subPath"`
+			} `yaml:"volumeMounts"`
+		}
+		Volumes []struct {
+			Name     string
+			HostPath struct{ Path, Type string } `yaml:"hostPath"`
+		}
+	}
+}
+
+// listStaticPods reads the manifests. For short tests, a pod without a name is named after its
+// file, in kube-system.
+func (m *Machine) listStaticPods() (all []kubemodel.StaticPod) {
+	if m.stock == nil {
+		return nil
+	}
+	var config struct {
+		Dir string `yaml:"staticPodPath"`
+	}
+	data, _ := m.readFile(kubeletConfig)
+	_ = yaml.Unmarshal(data, &config)
+	for _, name := range m.listDir(path.Clean(cmp.Or(config.Dir, manifestDir))) {
+		var p podManifest
+		data, _ := m.readFile(name)
+		stem, _, _ := strings.Cut(path.Base(name), ".")
+		if stem == "" || yaml.Unmarshal(data, &p) != nil || p.Kind != "Pod" {
+			continue
+		}
+		namespace := "default"
+		if p.Metadata.Name == "" || slices.Contains(controlPlanePods(), stem) {
+			namespace = "kube-system"
+		}
+		all = append(all, kubemodel.StaticPod{
+			Namespace: cmp.Or(p.Metadata.Namespace, namespace), Name: cmp.Or(p.Metadata.Name, stem),
+			Fails: m.lacksFileOf(p),
+		})
+	}
+	return all
+}
+
+func controlPlanePods() []string {
+	return []string{"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"}
+}
+
+var (
+	inputFlag = regexp.MustCompile(`^--[a-z-]*(?:config|(?:config|policy|auth|ca)-file)=(/.*)`)
+	// unsimulatedFile matches the files of kubeadm and of the image that the machines lack.
+	unsimulatedFile = regexp.MustCompile(
+		`^/etc/(ssl/certs/ca-certificates\.crt|kubernetes/((scheduler|controller-manager)\.conf|` +
+			`pki/(etcd/|front-proxy-)?ca\.crt))$`)
+)
+
+// lacksFileOf reports whether a volume of the type File is missing, or a file that a flag names.
+func (m *Machine) lacksFileOf(p podManifest) bool {
+	var needed []string
+	sources := map[string]string{}
+	for _, v := range p.Spec.Volumes {
+		sources[v.Name] = v.HostPath.Path
+		if v.HostPath.Type == "File" {
+			needed = append(needed, v.HostPath.Path)
+		}
+	}
+	for _, c := range p.Spec.Containers {
+		for _, word := range slices.Concat(c.Command, c.Args) {
+			flag := inputFlag.FindStringSubmatch(word)
+			if flag == nil {
+				continue
+			}
+			name, innermost := flag[1], ""
+			for _, at := range c.Mounts {
+				if isPathUnder(at.Path, flag[1]) && len(at.Path) > len(innermost) {
+					name = path.Join(sources[at.Name], at.SubPath, strings.TrimPrefix(flag[1], at.Path))
+					innermost = at.Path
+				}
+			}
+			needed = append(needed, name)
+		}
+	}
+	return slices.ContainsFunc(needed, func(name string) bool {
+		_, err := m.statFile(name)
+		return err != nil && !unsimulatedFile.MatchString(name)
+	})
+}
+
+// notifyKubelet lets the kubelet see a test's change of files.
+func (m *Machine) notifyKubelet() {
+	if m.stock != nil && m.c.kube != nil {
+		m.rememberClusterConfiguration()
+		m.c.kube.HandleFileChange(m.node.Name)
+	}
+}

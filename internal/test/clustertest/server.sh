@@ -1,0 +1,104 @@
+#!/usr/bin/env bash
+# Turns the software of reinstall.sh into that of a server, and prints its folder. The files have the
+# same names, and add UEFI, NVMe and RAID. Further files:
+#   kubectl           for the other masters
+#   control-plane/    for a kept disk: the programs and the container image of kubeadm's static pods
+set -euo pipefail
+cd "$(dirname "$0")"
+plain=$(bash reinstall.sh)
+. ./common.sh
+
+host+=(ovmf ipxe mtools dosfstools)
+server=(grub-efi-amd64 grub-pc-bin efibootmgr mdadm initramfs-tools grub-pc- tiny-initramfs-)
+etcd=go.etcd.io/etcd/server/v3 # conda-forge's etcd is too old for kubeadm
+images=$cache/reinstall-server-$({ digest_files server.sh && echo "$plain" && grep $etcd ../itest/go.mod; } | digest)
+debian=$cache/reinstall-server-debian-$(digest <<<"$plain ${server[*]}")
+begin_build
+out=$work/images root=$work/root
+
+inside() { unshare -mpf sh -c 'mount -t proc proc "$0/proc" && mount --rbind /dev "$0/dev" && chroot "$0" "$@"; exit' "$@"; }
+
+if [ ! -e "$debian" ]; then
+  mkdir -p "$root/etc/initramfs-tools/conf.d"
+  tar -C "$root" -xf "$plain/base.tar.zst"
+  cp -L /etc/resolv.conf /etc/hosts "$root/etc/"
+  apt-config dump | sed -n '/^Acquire::http/Ip' >"$root/etc/apt/apt.conf.d/99host"
+  printf '#!/bin/sh\nexit 101\n' | install /dev/stdin "$root/usr/sbin/policy-rc.d"
+  printf '%s\n' MODULES=list COMPRESS=gzip COMPRESSLEVEL=1 RESUME=none >"$root/etc/initramfs-tools/conf.d/lab"
+  retry quietly inside "$root" "${apt[@]}" -o Acquire::Languages=none update
+  retry quietly inside "$root" "${apt[@]}" install --yes --no-install-recommends "${server[@]}"
+  rm -f "$root"/{usr/sbin/policy-rc.d,etc/apt/apt.conf.d/99host,var/lib/apt/lists/*_*,var/cache/apt/{*.bin,archives/*.deb}}
+  : >"$root/etc/resolv.conf"
+  echo '127.0.0.1 localhost' >"$root/etc/hosts"
+  mv "$root" "$debian"
+fi
+retry micromamba create --quiet --yes --prefix "$work/client" --override-channels --channel conda-forge \
+  "kubernetes-client=${conda[0]#*=}" >&2
+cp "$work/client/bin/kubectl" "$plain"/{linux,initrd,id,id.pub} "$out/"
+unsquashfs -quiet -no-progress -dest "$work/fai" "$plain/squashfs" >&2
+cp -L /sbin/mkfs.vfat "$work/fai/sbin/"
+mksquashfs "$work/fai" "$out/squashfs" -quiet -no-progress -no-xattrs -comp lz4 >&2
+
+cp -a "$debian" "$root"
+version=$(ls "$root/lib/modules")
+printf '%s\n' nvme virtio_pci virtio_scsi sd_mod >>"$root/etc/initramfs-tools/modules"
+quietly inside "$root" mkinitramfs -o "/boot/initrd.img-$version" "$version"
+tar -C "$root" -c . | zstd -q -1 -o "$out/base.tar.zst"
+
+# Only etcd is inside the container image, because unpacking is slow without KVM.
+mkdir -p "$out/control-plane/bin" "$work"/layer/{bin,tmp}
+cp -L "$kubernetes"/bin/kube-{apiserver,controller-manager,scheduler} "$out/control-plane/bin/"
+go -C ../itest build -ldflags=-s -o "$out/control-plane/bin/etcd" $etcd
+(
+  cd "$work"
+  cp "$out/control-plane/bin/etcd" layer/bin/
+  cp -L --parents /lib64/ld-linux-x86-64.so.2 /lib/x86_64-linux-gnu/lib{c.so.6,pthread.so.0,dl.so.2,resolv.so.2} layer
+  tar cf layer.tar -C layer .
+  cat >config.json <<END
+{"architecture": "amd64", "os": "linux", "config": {"Env": ["PATH=/bin:/srv/bin"]},
+ "rootfs": {"type": "layers", "diff_ids": ["sha256:$(sha256sum layer.tar | cut -c-64)"]}}
+END
+  tags=$("$kubernetes/bin/kubeadm" config images list --kubernetes-version "${conda[0]#*=}" | sed 's/.*/"&"/' | paste -sd,)
+  echo '[{"Config": "config.json", "RepoTags": ['"$tags"'], "Layers": ["layer.tar"]}]' >manifest.json
+  tar cf "$out/control-plane/images.tar" manifest.json config.json layer.tar
+)
+
+# The old system lies on two copies of old-disk. Its first boot makes them a mirror, because the
+# host's kernel may lack RAID. The metadata 1.0 lie behind the file system.
+uuid=01d00000-0000-4000-8000-000000000001
+install /dev/stdin "$root/etc/initramfs-tools/scripts/local-top/mirror" <<'END'
+#!/bin/sh
+[ "$1" != prereqs ] || exit 0
+until [ -e /dev/nvme0n1p2 ] && [ -e /dev/nvme1n1p2 ]; do sleep 1; done
+udevadm settle
+mdadm --examine /dev/nvme0n1p2 >/dev/null ||
+  mdadm --create /dev/md0 --run --level=1 --metadata=1.0 --assume-clean --homehost=any --raid-devices=2 /dev/nvme?n1p2
+udevadm trigger --settle --subsystem-match=block
+END
+quietly inside "$root" mkinitramfs -o "/boot/initrd.img-$version" "$version"
+echo n1 >"$root/etc/hostname"
+echo "${uuid//-/}" >"$root/etc/machine-id"
+echo "UUID=$uuid / ext4 defaults 0 0" >"$root/etc/fstab"
+install -D -m 600 "$out/id.pub" "$root/root/.ssh/authorized_keys"
+chroot "$root" ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/ssh_host_ed25519_key
+cp "$root/etc/ssh/ssh_host_ed25519_key.pub" "$out/old-host-key.pub"
+cat >"$root/tmp/grub.cfg" <<END
+search.fs_uuid $uuid root
+linux /boot/vmlinuz-$version root=/dev/md0 ro $(grep -v '^#' kernel-parameters | xargs)
+initrd /boot/initrd.img-$version
+boot
+END
+make_grub() { chroot "$root" grub-mkimage -p /boot/grub -c /tmp/grub.cfg "$@" ext2 linux search_fs_uuid; }
+make_grub -O i386-pc -o /tmp/core.img biosdisk part_msdos
+make_grub -O x86_64-efi -o /tmp/grub.efi part_gpt
+mkfs.vfat -C "$work/esp" 65536 >/dev/null
+mmd -i "$work/esp" ::EFI ::EFI/BOOT
+mcopy -i "$work/esp" "$root/tmp/grub.efi" ::EFI/BOOT/BOOTX64.EFI
+
+# The scene writes the partition table for its firmware: 64 MiB for EFI at 1 MiB, and then the root.
+truncate -s 3G "$out/old-disk"
+dd if="$root/usr/lib/grub/i386-pc/boot.img" of="$out/old-disk" bs=440 count=1 conv=notrunc status=none
+dd if="$root/tmp/core.img" of="$out/old-disk" bs=512 seek=1 conv=notrunc status=none
+dd if="$work/esp" of="$out/old-disk" bs=1M seek=1 conv=notrunc,sparse status=none
+mke2fs -qF -t ext4 -U $uuid -E offset=$((65 << 20)),nodiscard -d "$root" "$out/old-disk" 3000M >/dev/null
+end_build

@@ -1,0 +1,145 @@
+package sim_test
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// decision has the operator's answers for one node, and the state of the node at that time.
+type decision struct {
+	unreachable bool
+	disk        string // to erase
+	backup      string
+	chosen      [2]string             // checksums of the files in backup
+	accepted    map[string]acceptance // by the ID of the loss; copies of a request share the map
+
+	generation int  // of the machine
+	returns    int  // see oracle.returns
+	rebuilds   int  // see oracle.rebuiltBy
+	wasErased  bool // the node was wiped or armed
+}
+
+type acceptance struct {
+	reason string
+	serial int // of the model, which orders the acceptance and the data of a volume
+}
+
+func (d decision) accepts(loss string) bool { return d.accepted[loss].reason != "" }
+
+func (d decision) consent() ncn.Consent {
+	c := ncn.Consent{Unreachable: d.unreachable, Backup: d.backup, Accept: map[string]string{}}
+	if d.disk != "" {
+		c.Disks = []string{d.disk}
+	}
+	for loss, a := range d.accepted {
+		c.Accept[loss] = a.reason
+	}
+	return c
+}
+
+// accept gives a new reason each time, because a repeated reason renews nothing.
+func (w *recoveryModel) accept(d *decision, loss string) {
+	all := map[string]acceptance{}
+	maps.Copy(all, d.accepted)
+	reason := w.newName("reason")
+	all[loss] = acceptance{reason, w.serial}
+	d.accepted = all
+}
+
+// noteState records the state of the node for which the operator decides.
+func (w *nodeModel) noteState(d *decision) {
+	d.generation = w.machine.Generation()
+	d.returns = w.returns
+	d.rebuilds = len(w.rebuiltBy)
+	d.wasErased = w.isBeingErased()
+}
+
+// sendDecision replaces the job's consent for one node. The caller of a verb calls the verb again.
+func (w *nodeModel) sendDecision(r request) (request, error) {
+	old, other := w.readJob(r.id), &r.decisions[w.peer().index]
+	other.unreachable = false // as Spec.WithConsent does
+	if other.backup == ncn.CurrentFiles || other.backup == ncn.NoFiles {
+		other.backup = ""
+	}
+	if !r.asJob || old.ID == "" {
+		return w.submitJob(r)
+	}
+	spec, err := job.SpecOf[ncn.Spec](old)
+	require.NoError(w.t, err)
+	delete(spec.Consent, w.node)
+	spec = spec.WithConsent(map[string]ncn.Consent{w.node: r.decisions[w.index].consent()})
+	w.noteState(&r.decisions[w.index])
+	w.counts["jobs that were updated with a decision"]++
+	return r, w.runOperatorCommand("update "+w.describe(r), r, func(p *operatorProcess) error {
+		if err := p.jobs.Update(p.ctx, r.id, spec); err != nil {
+			return err
+		}
+		w.sent[r.id] = r
+		return p.jobs.Drive(p.ctx, r.id)
+	})
+}
+
+// decide answers all questions of a refusal at once, and reports whether any answer is new.
+func (w *nodeModel) decide(r *request, refusal *ncn.ConsentError, isFirst func(answer, subject string) bool) bool {
+	if !r.isWillingToAnswer(refusal) {
+		return false
+	}
+	d, isNew := &r.decisions[w.index], false
+	if refusal.Unreachable != nil && isFirst(answerSilence, w.node) {
+		d.unreachable = true
+		isNew = true
+	}
+	if refusal.Disks != nil && isFirst("name the disk", w.node) {
+		d.disk = w.findSystemDisk()
+		isNew = true
+	}
+	if c := refusal.Backup; c != nil && isFirst("choose the files", w.node+strings.Join(c.Candidates, "")) {
+		d.backup, d.chosen = w.chooseBackup(c.Candidates, r.guess)
+		isNew = true
+	}
+	for _, loss := range refusal.Losses {
+		kind, _, _ := strings.Cut(loss.ID, ":")
+		if loss.Accepted == "" && isFirst("accept the loss: "+kind, w.node+loss.ID) {
+			w.accept(d, loss.ID)
+			isNew = true
+		}
+	}
+	if d.accepts(ncn.LossOSDs) && d.backup == ncn.NoFiles {
+		d.backup = ""
+	}
+	return isNew
+}
+
+const answerSilence = "consent for a silent node"
+
+func (r request) isWillingToAnswer(refusal *ncn.ConsentError) bool {
+	losesData := slices.ContainsFunc(refusal.Losses, func(l ncn.Loss) bool {
+		return l.Accepted == "" && l.ID != "restart"
+	})
+	switch {
+	case refusal.Backup != nil && (len(refusal.Backup.Candidates) == 0 || r.op == ncn.OpReboot):
+		return false
+	case refusal.Unreachable != nil:
+		return r.consents && r.isReinstall()
+	}
+	return !losesData || r.consents || r.op == ncn.OpWipe
+}
+
+// findNodeWithOSDsAtRisk returns the storage node that the refusal advises to turn on, or nil.
+func (w *recoveryModel) findNodeWithOSDsAtRisk(r request, err error) *nodeModel {
+	isAvoidable := func(l ncn.Loss) bool { return l.ID == ncn.LossOSDs && l.Remedy != "" }
+	if refusal, ok := errors.AsType[*ncn.ConsentError](err); ok && slices.ContainsFunc(refusal.Losses, isAvoidable) {
+		return w.findNode(refusal.Node)
+	}
+	if errors.Is(err, ncn.ErrBootRisksOSDs) {
+		return w.findNode(r.hosts[0])
+	}
+	return nil
+}

@@ -1,0 +1,212 @@
+package sim_test
+
+import (
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// newSequence adds local volumes, repairs by hand and backups that vanish to a basic sequence. They
+// have a random source of their own, so that the seeds of basic sequences keep their meaning.
+func newSequence(seed uint64) sequence {
+	s, rng := newBasicSequence(seed), rand.New(rand.NewPCG(seed, 24))
+	s.isBasic = false
+	insert := func(actions ...action) {
+		at := pickOne(rng, 0, len(s.actions), rng.IntN(len(s.actions)+1))
+		s.actions = slices.Insert(s.actions, at, actions...)
+	}
+	switch rng.IntN(6) {
+	case 0:
+		insert(s.drawRepairAfterConsent(rng)...)
+	case 1:
+		insert(s.drawVanishingInRebuild(rng)...)
+	}
+	events := []action{(*nodeModel).repairByHand, loseBackups(rng.IntN(2) == 0)}
+	s.hasVolumes = s.role != lifecycle.Storage && rng.IntN(2) == 0
+	if s.hasVolumes {
+		events = append(events, addVolume(true), addVolume(false))
+	}
+	for _, event := range events {
+		if rng.IntN(4) == 0 {
+			s.actions = slices.Insert(s.actions, rng.IntN(len(s.actions)+1), event)
+		}
+	}
+	if s.hasVolumes {
+		s.actions = slices.Insert(s.actions, 0, addVolume(rng.IntN(2) == 0), onPeer(addVolume(rng.IntN(2) == 0)))
+	}
+	return s
+}
+
+// drawRepairAfterConsent returns a job that stops early, mostly with consent for a dead node. A
+// person repairs the node, which serves, and may die again before the job is continued.
+func (s sequence) drawRepairAfterConsent(rng *rand.Rand) []action {
+	r := request{op: ncn.OpRebuild, asJob: true, consents: true, fault: drawFault(rng)}
+	r.fault.at /= 2
+	die := powerAction(power.ActionOff)
+	return []action{
+		request{op: ncn.OpBackup}.sendTo, pickOne(rng, die, die, die, editFile(0)), r.sendTo,
+		(*nodeModel).repairByHand, passTime(pickOne(rng, time.Minute, time.Minute, 60*day)),
+		pickOne(rng, die, die, (*nodeModel).breakLogin, editFile(1)), (*nodeModel).continueLast,
+	}
+}
+
+// drawVanishingInRebuild returns a rebuild whose backup vanishes during an interruption.
+func (s sequence) drawVanishingInRebuild(rng *rand.Rand) []action {
+	r := request{op: ncn.OpRebuild, asJob: true, consents: true, fault: drawFault(rng), guess: rng.IntN(3)}
+	r.fault.step = pickOne(rng, "", "restore", pickOne(rng, s.stepsThatDestroy()...))
+	return []action{
+		request{op: ncn.OpBackup}.sendTo, editFile(0), r.sendTo,
+		loseBackups(rng.IntN(2) == 0), (*nodeModel).continueLast,
+	}
+}
+
+// repairByHand turns the node on, and repairs its access. A node that still has its files returns
+// to service, and gets newer ones.
+func (w *nodeModel) repairByHand() {
+	w.counts["repairs by hand"]++
+	wasServing := w.isServing()
+	if !w.machine.IsUp() {
+		w.takeDownManually("boot from the disk", false, func() { // the boot service does not see that boot
+			w.pressPower(power.ActionOff)
+			if !w.layout.NoBMC {
+				fromDisk := power.Boot{Device: power.Disk, EFI: true}
+				require.NoError(w.t, power.SetBoot(w.ctx, w.cluster.Power(), w.bmc(), fromDisk))
+			}
+			w.pressPower(power.ActionOn)
+		})
+	}
+	if !w.machine.IsUp() {
+		return
+	}
+	w.repairAccess()
+	if f := w.files[0]; !w.isInCluster() || !w.isOnNode(f.path, f.newestVersion().text) {
+		return
+	}
+	if n, _ := w.cluster.Kubernetes().Node(w.node); n.Unschedulable {
+		w.actManually("uncordon", false, func() {
+			w.cluster.Kubernetes().ChangeNode(w.node, func(n *kube.Node) { n.Unschedulable = false })
+		})
+	}
+	if !wasServing && w.isServing() {
+		w.counts["repairs by hand that returned a node to service"]++
+	}
+	editFile(0)(w)
+	w.fillVolumes()
+}
+
+// loseBackups deletes the newest backup, or all, as the expiry rule of a bucket or a person does.
+func loseBackups(all bool) action {
+	return func(w *nodeModel) {
+		prefixes, which := w.listBackups(), "all"
+		if len(prefixes) == 0 {
+			return
+		}
+		if !all {
+			prefixes = []string{slices.Max(prefixes)}
+			which = "the newest"
+		}
+		w.logf("%s: these backups vanish: %s", w.node, prefixes)
+		w.counts["vanished backups: "+which]++
+		w.hasLostBackups = true
+		for _, prefix := range prefixes {
+			objects, err := w.cluster.Backups().List(w.ctx, prefix+"/")
+			require.NoError(w.t, err)
+			for _, o := range objects {
+				require.NoError(w.t, w.cluster.Backups().Delete(w.ctx, o.Key))
+			}
+		}
+		for _, f := range w.files {
+			if v := &f.versions[len(f.versions)-1]; v.isOwed && !v.hasVanished && !w.isSaved(f, *v) {
+				v.hasVanished = true
+				w.counts["vanished backups: texts that an erased node was owed"]++
+			}
+		}
+		w.checkNothingDestroyed(func(fileVersion) bool { return true })
+		w.forgetDestroyedVolumes()
+	}
+}
+
+// keptDir is a path of the backup at a site with volumes.
+const keptDir = "/srv/kept"
+
+// localVolume is a bound PersistentVolume on the root file system. Its one file has its name.
+type localVolume struct {
+	name, dir string
+	isKept    bool // beneath keptDir
+	hasData   bool
+	filledAt  int // serial of the model
+}
+
+func (v *localVolume) file() string { return v.dir + "/table" }
+
+func addVolume(isKept bool) action {
+	return func(w *nodeModel) {
+		if !w.isServing() {
+			return
+		}
+		v, parent := &localVolume{name: w.newName("pv"), isKept: isKept}, "/srv/unsaved"
+		if isKept {
+			parent = keptDir
+		}
+		v.dir = parent + "/" + v.name
+		w.counts["volumes in "+parent]++
+		w.volumes = append(w.volumes, v)
+		require.NoError(w.t, w.machine.AddLocalVolume(v.name, v.dir))
+		w.fillVolumes()
+	}
+}
+
+// fillVolumes is the pods of a serving node, which write new data to empty volumes.
+func (w *nodeModel) fillVolumes() {
+	if !w.isServing() {
+		return
+	}
+	for _, v := range w.volumes {
+		v.hasData = true
+		if w.isOnNode(v.file(), v.name) {
+			continue
+		}
+		v.filledAt = w.serial
+		w.actManually("fill the volume "+v.dir, false, func() {
+			file := fakes.File{Mode: 0o600, Data: []byte(v.name), ModTime: time.Now()}
+			require.NoError(w.t, w.machine.PutFile(v.file(), file))
+		})
+	}
+}
+
+func (w *nodeModel) isVolumeSaved(v *localVolume) bool {
+	return w.isSaved(&trackedFile{path: v.file()}, fileVersion{text: v.name})
+}
+
+// forgetDestroyedVolumes follows a loss that no command has caused.
+func (w *nodeModel) forgetDestroyedVolumes() {
+	for _, v := range w.volumes {
+		v.hasData = v.hasData && (w.isOnNode(v.file(), v.name) || w.isVolumeSaved(v))
+	}
+}
+
+// checkVolumes applies the oracle to the volumes after a command.
+func (w *nodeModel) checkVolumes(d decision, isRebuilt bool) {
+	for _, v := range w.volumes {
+		switch {
+		case !v.hasData:
+		case w.isOnNode(v.file(), v.name):
+			if isRebuilt {
+				w.counts["volumes that a rebuild brought back"]++
+			}
+		case d.accepted["volume:"+v.name].serial > v.filledAt:
+			v.hasData = false
+			w.counts["volumes that were erased with consent"]++
+		case isRebuilt || !w.isVolumeSaved(v):
+			w.recordViolation("volume lost", "%s has lost %s or will, and nobody has accepted that", w.node, v.dir)
+		}
+	}
+}

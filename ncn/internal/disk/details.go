@@ -1,0 +1,118 @@
+package disk
+
+import (
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// This file reads the lines of mounts.sh that are not about mounts.
+
+// details are the properties of a device that only ListDevicesWithMounts reads.
+type details struct {
+	kernelName, uuid, partUUID, partType string
+
+	volumes         []logicalVolume // of the group of an LVM member
+	hasKnownVolumes bool            // volumes is complete
+	volume          logicalVolume   // of an active logical volume
+	btrfs           string          // UUID of the mounted btrfs that uses the device
+	btrfsProfile    string          // the RAID level of its data
+	keys            []keyFile       // in the file system
+}
+
+// logicalVolume is a line of lvs.
+type logicalVolume struct {
+	group, name, uuid string
+	size              int64
+	traits            []string // lv_role and lv_layout
+}
+
+// isInternal reports whether the volume only carries other volumes.
+func (v logicalVolume) isInternal() bool {
+	return slices.Contains(v.traits, "private") || slices.Contains(v.traits, "pool")
+}
+
+// fullName returns GROUP/VOLUME.
+func (v logicalVolume) fullName() string { return v.group + "/" + v.name }
+
+// volumeNameOf returns GROUP/VOLUME for a mapped device, and GROUP/VOLUME/LAYER for an inner one.
+func volumeNameOf(device string) string {
+	return strings.NewReplacer("--", "-", "-", "/").Replace(path.Base(device))
+}
+
+// keyFile is a key or a detached header that crypttab names.
+type keyFile struct {
+	path      string
+	container string // the kernel's name of the device; the entry's source if that is absent
+}
+
+// detailListing has the parsed lines.
+type detailListing struct {
+	devices  map[string]details         // by name
+	counts   map[string][]string        // the number of volumes in each group of a name
+	volumes  map[string][]logicalVolume // by group
+	btrfs    map[string]string          // UUIDs by the kernel's name of a device
+	profiles map[string]string          // by UUID
+	keys     map[string][]keyFile       // by the device that stores them
+}
+
+func parseDetails(listing string) detailListing {
+	l := detailListing{
+		devices: map[string]details{}, counts: map[string][]string{}, volumes: map[string][]logicalVolume{},
+		btrfs: map[string]string{}, profiles: map[string]string{}, keys: map[string][]keyFile{},
+	}
+	for line := range strings.Lines(listing) {
+		switch f := splitEscaped(line); {
+		case f[0] == "device" && len(f) == 6:
+			l.devices[f[1]] = details{kernelName: f[2], uuid: f[3], partUUID: f[4], partType: f[5]}
+		case f[0] == "group" && len(f) == 3:
+			l.counts[f[1]] = append(l.counts[f[1]], f[2])
+		case f[0] == "volume" && len(f) == 7:
+			v := logicalVolume{group: f[1], name: strings.Trim(f[2], "[]"), uuid: f[3]}
+			v.size, _ = strconv.ParseInt(f[4], 10, 64) // only for the description
+			v.traits = strings.Split(f[5]+","+f[6], ",")
+			l.volumes[v.group] = append(l.volumes[v.group], v)
+		case f[0] == "btrfs" && len(f) == 2:
+			if uuid, name, ok := strings.Cut(f[1], "/devices/"); ok {
+				l.btrfs["/dev/"+name] = uuid
+			} else if uuid, profile, ok := strings.Cut(f[1], "/allocation/data/"); ok {
+				l.profiles[uuid] = profile
+			}
+		case f[0] == "key" && len(f) >= 4:
+			l.keys[f[2]] = append(l.keys[f[2]], keyFile{container: f[1], path: strings.Join(f[3:], " ")})
+		}
+	}
+	return l
+}
+
+func (l detailListing) describe(d *Device) details {
+	found := l.devices[d.Name]
+	found.keys = l.keys[d.Name]
+	found.btrfs = l.btrfs[found.kernelName]
+	found.btrfsProfile = l.profiles[found.btrfs]
+	if d.isLVMMember() && len(d.Owner) > 0 {
+		group := d.Owner[0]
+		found.volumes = l.volumes[group]
+		found.hasKnownVolumes = group == "-" || l.hasAllVolumesOf(group, len(d.Children) > 0)
+	}
+	for _, v := range l.volumes[volumeGroupOf(d.Name)] {
+		if d.Type == "lvm" && isWithin(volumeNameOf(d.Name), v.fullName()) {
+			found.volume = v
+		}
+	}
+	return found
+}
+
+// hasAllVolumesOf compares lvs with vgs, because lvs passes over an exported group. Of two groups
+// with one name, the inactive one is unknown: its volumes could be taken for the active ones.
+func (l detailListing) hasAllVolumesOf(group string, isActive bool) bool {
+	counts := l.counts[group]
+	if len(counts) == 0 || len(counts) > 1 && !isActive {
+		return false
+	}
+	count, err := strconv.Atoi(counts[0])
+	return err == nil && len(l.volumes[group]) >= count
+}
+
+func (d *Device) isLVMMember() bool { return strings.HasPrefix(d.Signature, "LVM2_member") }

@@ -1,0 +1,159 @@
+package files
+
+import (
+	"archive/tar"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
+)
+
+// This file applies Record.StaticPods to a backup and to its restore.
+
+// ReadStaticPods returns the set of a source. A source that is no readable backup has none.
+func (f Backup) ReadStaticPods(ctx context.Context, source string) (staticpod.Set, error) {
+	if source == "" || source == None || source == Current {
+		return staticpod.Set{}, nil
+	}
+	m, err := backup.LoadManifest(ctx, f.Store, source, f.Options...)
+	if isMissingOrDamaged(err) {
+		return staticpod.Set{}, nil
+	}
+	return staticPodsOf(m), err
+}
+
+func staticPodsOf(m backup.Manifest) staticpod.Set {
+	var r Record
+	_ = json.Unmarshal(m.Meta, &r) // package backup alone makes no record
+	return r.StaticPods
+}
+
+// withoutNewDefaults leaves out the old image's files of which a new system has its own version.
+func (f Backup) withoutNewDefaults(ctx context.Context, m backup.Manifest) (backup.Manifest, error) {
+	defaults := staticPodsOf(m).Paths(staticpod.Default)
+	if !f.Installs || len(defaults) == 0 {
+		return m, nil
+	}
+	now, err := f.statPaths(ctx, defaults)
+	return withoutPaths(m, slices.DeleteFunc(defaults, func(name string) bool { return now[name] == fileStat{} })), err
+}
+
+// isWithheld takes a name that is relative to /.
+func (f Backup) isWithheld(name string) bool {
+	return f.Record.StaticPods.Files["/"+name] == staticpod.Keys
+}
+
+// streamArchive is streamTarFromNode with private directories, and without withheld keys.
+func (f Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) ([]string, error) {
+	if paths == nil || !f.RefusesKeys && len(f.Record.StaticPods.Files) == 0 {
+		return f.streamTarFromNode(ctx, paths, w)
+	}
+	out := tar.NewWriter(w)
+	if err := f.writePrivateDirs(ctx, out, paths); err != nil {
+		return nil, err
+	}
+	r, fromNode := io.Pipe()
+	var copyErr error
+	var wg sync.WaitGroup
+	defer func() { _ = fromNode.Close() }()
+	wg.Go(func() {
+		copyErr = guard.Call("the packing", func() error { return f.copyWithoutKeys(out, r) })
+		r.CloseWithError(copyErr)
+	})
+	absent, err := f.streamTarFromNode(ctx, paths, fromNode)
+	fromNode.CloseWithError(err)
+	wg.Wait()
+	if errors.Is(copyErr, tar.ErrHeader) || err == nil && errors.Is(copyErr, io.ErrUnexpectedEOF) {
+		return nil, lifecycle.Precondition.Errorf("the node has sent a damaged archive (%v); check its tar", copyErr)
+	}
+	if copyErr != nil {
+		return nil, copyErr
+	}
+	return absent, err
+}
+
+// writePrivateDirs writes the directories in /etc that hide a found file from other users. A
+// restore would otherwise create them open to all.
+func (f Backup) writePrivateDirs(ctx context.Context, out *tar.Writer, paths []string) error {
+	var dirs []string
+	for _, name := range paths {
+		for dir := path.Dir(name); strings.HasPrefix(dir, "etc/"); dir = path.Dir(dir) {
+			if f.Record.StaticPods.Files["/"+name].IsSaved() && !f.Covers("/"+dir) {
+				dirs = append(dirs, dir)
+			}
+		}
+	}
+	if len(dirs) == 0 {
+		return nil
+	}
+	dirs = slices.Compact(slices.Sorted(slices.Values(dirs)))
+	now, err := f.statPaths(ctx, dirs)
+	for _, dir := range dirs {
+		h := &tar.Header{Typeflag: tar.TypeDir, Name: dir + "/", ModTime: f.Info.Created, Format: tar.FormatGNU}
+		_, _ = fmt.Sscanf(now[dir].modeAndOwner, "%x:%d:%d", &h.Mode, &h.Uid, &h.Gid)
+		h.Mode &= 0o7777
+		if err == nil && now[dir].isDir() && h.Mode&0o001 == 0 {
+			err = out.WriteHeader(h)
+		}
+	}
+	return err
+}
+
+func (f Backup) copyWithoutKeys(out *tar.Writer, r io.Reader) error {
+	const trailerSize = 1024 // tar.Reader also accepts an archive that was cut off between entries
+	counted := &io.LimitedReader{R: r, N: math.MaxInt64}
+	for in := tar.NewReader(counted); ; {
+		before := counted.N
+		h, err := in.Next()
+		switch {
+		case err == nil:
+			if err := f.copyEntry(out, h, in); err != nil {
+				return err
+			}
+			continue
+		case !errors.Is(err, io.EOF):
+			return err
+		}
+		if _, err := io.Copy(io.Discard, r); err != nil {
+			return err
+		}
+		if before-counted.N < trailerSize {
+			return io.ErrUnexpectedEOF
+		}
+		return out.Close()
+	}
+}
+
+// copyEntry refuses keys that the plan does not know, such as a copy beneath a backup path.
+func (f Backup) copyEntry(out *tar.Writer, h *tar.Header, content io.Reader) error {
+	if f.isWithheld(path.Clean(h.Name)) {
+		_, err := io.Copy(io.Discard, content)
+		return err
+	}
+	head, err := io.ReadAll(io.LimitReader(content, 1<<16))
+	if err != nil {
+		return err
+	}
+	if f.RefusesKeys && staticpod.HasKeys(head) {
+		return lifecycle.Precondition.Errorf(
+			"/%s has encryption keys of secrets; move it out of the backup's paths, %s",
+			h.Name, staticpod.KeysRemedy)
+	}
+	if err := out.WriteHeader(h); err != nil {
+		return err
+	}
+	_, err = io.Copy(out, io.MultiReader(bytes.NewReader(head), content))
+	return err
+}

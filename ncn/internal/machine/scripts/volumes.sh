@@ -1,0 +1,45 @@
+# Tells where the named paths lead. Arguments: how many paths, then the absolute paths. Changes nothing.
+#   mount TARGET TYPE     of each file system, oldest first; findmnt escapes blanks as \x20
+# Then, for each path:
+#   link PATH             of each symbolic link on the way
+#   STATE PATH            absent, empty, data, device or special, and the path without links; a device has its name in lsblk
+set -eu
+mounted=$(findmnt -rno TARGET,FSTYPE)
+printf '%s\n' "$mounted" | while IFS= read -r line; do printf 'mount %s\n' "$line"; done
+resolve() { # sets real, as path_resolution(7) describes
+  real='' rest=$1/ hops=0
+  while [ -n "$rest" ]; do
+    name=${rest%%/*} rest=${rest#*/}
+    if [ "$name" = .. ]; then
+      real=${real%/*}
+    elif [ "${name:-.}" = . ]; then
+      continue
+    elif [ -L "$real/$name" ] && [ "$hops" -lt 40 ]; then
+      printf 'link %s\n' "$real/$name"
+      to=$(readlink "$real/$name")
+      rest=$to/$rest hops=$((hops + 1))
+      case $to in /*) real='' ;; esac
+    else
+      real=$real/$name
+    fi
+  done
+  real=${real:-/}
+}
+IFS= read -r count
+while [ "$count" -gt 0 ]; do
+  IFS= read -r path
+  count=$((count - 1))
+  resolve "$path"
+  state=data # also if the path cannot be read
+  if [ -b "$real" ]; then
+    state=device
+    real=$(lsblk --nodeps --noheadings --paths --output NAME "$real" || printf '%s' "$real")
+  elif [ -d "$real" ]; then
+    if first=$(find "$real" -mindepth 1 -maxdepth 1 ! -name lost+found -print -quit) && [ -z "$first" ]; then state=empty; fi
+  elif [ -e "$real" ]; then
+    [ -f "$real" ] || state=special
+  else
+    case $(LC_ALL=C ls -d "$real" 2>&1) in *'No such file or directory' | *'Not a directory') state=absent ;; esac
+  fi
+  printf '%s %s\n' "$state" "$real"
+done

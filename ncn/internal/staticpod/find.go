@@ -1,0 +1,348 @@
+// Package staticpod finds the files that a node's static pods need, and that neither kubeadm nor
+// the image gives to a new system: the site's own manifests, the configuration that they mount, and
+// the files that the flags of the control plane name.
+package staticpod
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+)
+
+// Class tells how a backup treats a file.
+type Class string
+
+// The classes of files that are saved.
+const (
+	Own     Class = "own"     // the site has made or changed the file
+	Default Class = "default" // the file came with the old system, so the new system's version wins
+)
+
+// The classes of files that are needed, and not saved.
+const (
+	Keys       Class = "keys"       // encryption keys of secrets, which the store must not get
+	SuperAdmin Class = "superAdmin" // kubeadm's kubeconfig that bypasses RBAC
+	Link       Class = "link"       // to a file that is not saved
+	Large      Class = "large"      // a directory that has too many files for a configuration
+	Unparsed   Class = "unparsed"   // a manifest whose files are unknown
+)
+
+// IsSaved reports whether a backup has the files of the class.
+func (c Class) IsSaved() bool { return c == Own || c == Default }
+
+// KeysRemedy tells how a backup gets the files of the class Keys.
+const KeysRemedy = "encrypt the backups, or set Site.AllowUnencryptedKeys (archive.allowUnencryptedKeys)"
+
+// DescribeLoss tells why a new system will lack a file, and how to avoid that.
+func (c Class) DescribeLoss(name string) (loss, remedy string) {
+	switch c {
+	case Keys:
+		return name + " has the encryption keys of secrets, which an unencrypted backup leaves out, " +
+				"and the API server cannot start without the file",
+			"before the backup, " + KeysRemedy + "; or let an action supply the file"
+	case SuperAdmin:
+		return "a static pod needs " + name + ", which kubeadm does not write at a join",
+			"let its manifest mount admin.conf"
+	case Link:
+		return "a static pod needs " + name + ", a link to a file that is not saved",
+			"let the pod use the link's target"
+	case Large:
+		return fmt.Sprintf("a static pod mounts %s, which is not saved because it has over %d files", name, maxFiles),
+			"add it to the paths of the backup"
+	case Unparsed:
+		return "the manifest " + name + " cannot be parsed, so its files are not saved", "correct or remove it"
+	case Own, Default:
+	}
+	return "a static pod needs " + name + ", which the files to restore lack", "choose a backup that has it"
+}
+
+// Set is the result of a search. The record of a backup keeps it.
+type Set struct {
+	Files map[string]Class `json:"files,omitempty"` // by absolute path
+	// Pods are the mirror pods of the saved manifests, as NAMESPACE/NAME, by the manifest's path.
+	Pods map[string]string `json:"pods,omitempty"`
+}
+
+// Paths returns the files of these classes, sorted, and relative to /.
+func (s Set) Paths(classes ...Class) (all []string) {
+	for _, name := range slices.Sorted(maps.Keys(s.Files)) {
+		if slices.Contains(classes, s.Files[name]) {
+			all = append(all, strings.TrimPrefix(name, "/"))
+		}
+	}
+	return all
+}
+
+// FirstDifference returns a file that the sets do not treat alike, or "".
+func (s Set) FirstDifference(other Set) string {
+	for _, files := range []map[string]Class{s.Files, other.Files} {
+		for _, name := range slices.Sorted(maps.Keys(files)) {
+			if s.Files[name] != other.Files[name] {
+				return name
+			}
+		}
+	}
+	return ""
+}
+
+// Query describes a search.
+type Query struct {
+	Machine     machine.Machine
+	MaySaveKeys bool
+	// Covers reports whether the site's own backup paths include an absolute path.
+	Covers func(string) bool
+	// Earlier is the set that the installation has had, or got by its restore. Its files stay
+	// while no manifest can name them, as before a join.
+	Earlier Set
+}
+
+// maxFiles limits the entries beneath one mounted directory.
+const maxFiles = 200
+
+type search struct {
+	Query
+	node
+	found        Set
+	controlPlane []string // kubeadm's manifests
+	pkiDirs      []string
+}
+
+// Find reads the node's manifests, and the files that they lead to.
+func Find(ctx context.Context, q Query) (Set, error) {
+	s := &search{
+		Query: q, pkiDirs: []string{defaultPKI},
+		node:  node{machine: q.Machine, entries: map[string]*entry{}, kubeletFlags: map[string]string{}},
+		found: Set{Files: map[string]Class{}, Pods: map[string]string{}},
+	}
+	manifests, isConfigured := s.listManifests(ctx)
+	s.fetch(ctx, manifests...)
+	pods := map[string]pod{}
+	for _, name := range manifests {
+		pods[name] = s.parseManifest(ctx, name)
+	}
+	for _, name := range s.controlPlane {
+		s.keepFilesOfFlags(ctx, pods[name])
+	}
+	for _, name := range manifests {
+		if !s.isSupplied(name) {
+			s.keepPod(ctx, name, pods[name])
+		}
+	}
+	if !isConfigured || s.lacksComponent() {
+		s.keepEarlierFiles(ctx)
+	}
+	if s.err != nil || len(s.found.Files) == 0 {
+		return Set{}, s.err
+	}
+	return s.found, nil
+}
+
+// listManifests follows the kubelet, which takes a file, or all files of a directory that do not
+// begin with a dot (kubernetes, pkg/kubelet/config/file.go).
+func (s *search) listManifests(ctx context.Context) (all []string, isConfigured bool) {
+	s.fetch(ctx, kubeletConfig, manifestDir)
+	dropIns := slices.DeleteFunc(slices.Clone(s.read(ctx, s.kubeletFlags["config-dir"]).children),
+		func(name string) bool { return path.Ext(name) != ".conf" })
+	at := ""
+	for _, config := range append([]string{cmp.Or(s.kubeletFlags["config"], kubeletConfig)}, dropIns...) {
+		walk(s.read(ctx, config).data, func(key, value string) {
+			if key == "staticPodPath" && value != "" {
+				at = resolve(config, value)
+			}
+		})
+	}
+	at = cmp.Or(s.kubeletFlags["pod-manifest-path"], at)
+	dir := path.Clean(cmp.Or(at, manifestDir))
+	if s.read(ctx, dir).isFile {
+		all = append(all, dir)
+	}
+	for _, name := range s.read(ctx, manifestDir).children { // kubeadm always writes there
+		if dir != manifestDir && s.isComponent(name, pod{}) {
+			all = append(all, name)
+		}
+	}
+	all = append(all, s.read(ctx, dir).children...)
+	return slices.DeleteFunc(all, func(name string) bool { return path.Base(name)[0] == '.' }), at != ""
+}
+
+// isComponent also knows a copy of kubeadm's manifest, which could displace the new one.
+func (s *search) isComponent(name string, p pod) bool {
+	stem, _, _ := strings.Cut(path.Base(name), ".")
+	isCopy := p.Metadata.Namespace == "kube-system" && component.MatchString(p.Metadata.Name)
+	return s.Machine.Node.Role == lifecycle.Master && (isCopy || component.MatchString(stem))
+}
+
+func (s *search) lacksComponent() bool {
+	isMissing := func(name string) bool { return !slices.Contains(s.controlPlane, manifestDir+"/kube-"+name+".yaml") }
+	return s.Machine.Node.Role == lifecycle.Master &&
+		slices.ContainsFunc([]string{"apiserver", "controller-manager", "scheduler"}, isMissing)
+}
+
+func (s *search) parseManifest(ctx context.Context, name string) (p pod) {
+	data := s.read(ctx, name).data
+	err := yaml.Unmarshal(data, &p)
+	if err != nil && (bytes.Contains(data, []byte("hostPath")) || bytes.Contains(data, []byte("=/"))) {
+		s.found.Files[name] = Unparsed
+	}
+	if !s.isComponent(name, p) {
+		return p
+	}
+	s.controlPlane = append(s.controlPlane, name)
+	for _, c := range p.containers() {
+		for _, arg := range c.arguments() {
+			if dir, ok := strings.CutSuffix(arg.path, "/apiserver-kubelet-client.key"); ok {
+				s.pkiDirs = append(s.pkiDirs, dir)
+			}
+		}
+	}
+	return p
+}
+
+func (s *search) keepFilesOfFlags(ctx context.Context, p pod) {
+	for _, c := range p.containers() {
+		seen := map[string]bool{}
+		for _, arg := range c.arguments() {
+			if name, _ := c.hostPath(arg.path); arg.flag == "encryption-provider-config" {
+				s.keep(ctx, name, !isKeyless(s.read(ctx, name).data))
+			} else if !ignoredFlag.MatchString(arg.flag) {
+				s.keepWithReferences(ctx, c, arg.path, seen)
+			}
+		}
+		for _, m := range c.Mounts { // a pod does not start without a file that it mounts
+			if m.ReadOnly && !sharedDir.MatchString(m.source) && !programOrLog.MatchString(m.source) {
+				s.keep(ctx, m.source, false)
+			}
+		}
+	}
+}
+
+// keepWithReferences takes a path in the container.
+func (s *search) keepWithReferences(ctx context.Context, c container, inside string, seen map[string]bool) {
+	name, _ := c.hostPath(inside)
+	if seen[name] || !s.keep(ctx, name, false).IsSaved() {
+		return
+	}
+	seen[name] = true
+	for _, reference := range listReferences(s.read(ctx, name).data) {
+		s.keepWithReferences(ctx, c, resolve(inside, reference), seen)
+	}
+}
+
+// keepPod keeps a pod that is not kubeadm's. Of the image's pod, only the site's changes are kept.
+func (s *search) keepPod(ctx context.Context, manifest string, p pod) {
+	isOfImage := s.isOfImage(ctx, manifest)
+	if !isOfImage && s.keep(ctx, manifest, false).IsSaved() && p.Metadata.Name != "" && len(p.Spec.Containers) > 0 {
+		namespace := cmp.Or(p.Metadata.Namespace, "default")
+		s.found.Pods[manifest] = namespace + "/" + p.Metadata.Name + "-" + s.Machine.Node.Name
+	}
+	var needed []string
+	for _, v := range p.Spec.Volumes {
+		needed = append(needed, s.listConfiguration(ctx, path.Clean(v.HostPath.Path), p.isReadOnly(v.Name))...)
+	}
+	for _, c := range p.containers() {
+		for _, m := range c.Mounts {
+			if m.SubPath != "" {
+				needed = append(needed, s.listConfiguration(ctx, m.source, m.ReadOnly)...)
+			}
+		}
+		for _, arg := range c.arguments() {
+			name, isMounted := c.hostPath(arg.path)
+			if isMounted && (looksLikeConfig(name) || strings.Contains(arg.flag, "config")) {
+				needed = append(needed, name)
+			}
+		}
+	}
+	for _, name := range slices.DeleteFunc(needed, s.isSupplied) {
+		if !isOfImage || !s.isOfImage(ctx, name) {
+			s.keep(ctx, name, false)
+		}
+	}
+}
+
+// isOfImage needs the stamp. On other systems, a file may be old and yet the site's.
+func (s *search) isOfImage(ctx context.Context, name string) bool {
+	e := s.read(ctx, name)
+	return s.isStamped && e.isInstalled && s.read(ctx, e.realPath).isInstalled && !s.wasOwn(name)
+}
+
+// wasOwn guards against an installer whose clock was ahead, so that restored files look old.
+func (s *search) wasOwn(name string) bool {
+	return s.Earlier.Files[name] == Own
+}
+
+// listConfiguration returns the files of a mount that are neither data nor the system's.
+func (s *search) listConfiguration(ctx context.Context, source string, isReadOnly bool) []string {
+	if s.isSupplied(source) || sharedDir.MatchString(source) || programOrLog.MatchString(source) {
+		return nil
+	}
+	switch e := s.read(ctx, source); {
+	case e.isFile && (isReadOnly || looksLikeConfig(source)):
+		return []string{source}
+	case configDir.MatchString(source):
+		return s.listTree(ctx, source)
+	case isReadOnly || !isUnder(source, "/var"):
+		return slices.DeleteFunc(slices.Clone(e.children), func(name string) bool { return !looksLikeConfig(name) })
+	}
+	return nil
+}
+
+func (s *search) listTree(ctx context.Context, dir string) []string {
+	all := []string{dir}
+	for i := 0; i < len(all); i++ {
+		children := slices.DeleteFunc(slices.Clone(s.read(ctx, all[i]).children), s.isSupplied)
+		if all = append(all, children...); len(all) > 1+maxFiles {
+			if !s.Covers(dir) {
+				s.found.Files[dir] = Large
+			}
+			return nil
+		}
+		s.fetch(ctx, children...)
+	}
+	return all
+}
+
+func (s *search) keepEarlierFiles(ctx context.Context) {
+	for _, name := range s.Earlier.Paths(Own, Default, Keys) {
+		name = "/" + name
+		class := s.keep(ctx, name, s.Earlier.Files[name] == Keys)
+		if pod := cmp.Or(s.found.Pods[name], s.Earlier.Pods[name]); pod != "" && class.IsSaved() {
+			s.found.Pods[name] = pod
+		}
+	}
+}
+
+// keep adds a file, and the target of a link. The class is empty if there is nothing to keep.
+func (s *search) keep(ctx context.Context, name string, hasKeys bool) Class {
+	if class := s.found.Files[name]; class != "" || s.isSupplied(name) || !s.read(ctx, name).isFile {
+		return class
+	}
+	e, class := s.read(ctx, name), Own
+	s.found.Files[name] = Link // ends a cycle
+	isDangling := e.target != "" && !s.keep(ctx, e.target, hasKeys).IsSaved()
+	switch {
+	case !s.MaySaveKeys && (hasKeys || HasKeys(e.data)):
+		class = Keys
+		if s.Covers(e.realPath) {
+			s.found.Files[e.realPath] = Keys
+		}
+	case s.Covers(name):
+	case name == superAdmin:
+		class = SuperAdmin
+	case isDangling:
+		class = Link
+	case e.isPackaged, e.isInstalled && !s.wasOwn(name):
+		class = Default
+	}
+	s.found.Files[name] = class
+	return class
+}

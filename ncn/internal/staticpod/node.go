@@ -1,0 +1,107 @@
+package staticpod
+
+import (
+	"context"
+	"encoding/base64"
+	"path"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+)
+
+// entry is the output of pod-files.sh for a path. Links are followed. The zero entry is a missing
+// path, a socket or a device.
+type entry struct {
+	isFile, isDir bool
+	children      []string // absolute paths
+	realPath      string   // without links
+	target        string   // absolute path, if the entry is a link to a file
+	isInstalled   bool     // unchanged since the installation
+	isPackaged    bool     // newer, and as a package has it
+	data          []byte
+}
+
+// node reads the files of a machine, each once. After an error, all further files are missing.
+type node struct {
+	machine      machine.Machine
+	entries      map[string]*entry
+	kubeletFlags map[string]string
+	isStamped    bool // the end of the installation is known
+	err          error
+}
+
+func (n *node) read(ctx context.Context, name string) entry {
+	n.fetch(ctx, name)
+	return *n.entries[name]
+}
+
+// fetch reads several paths with one command.
+func (n *node) fetch(ctx context.Context, names ...string) {
+	var unread []string
+	for _, name := range names {
+		if n.entries[name] == nil {
+			n.entries[name] = &entry{}
+			unread = append(unread, name)
+		}
+	}
+	unread = slices.DeleteFunc(unread, func(name string) bool {
+		return !path.IsAbs(name) || strings.ContainsFunc(name, unicode.IsControl)
+	})
+	if n.err != nil || len(unread) == 0 {
+		return
+	}
+	var out strings.Builder // the output is secret, and can exceed the limit of Result
+	args := append([]string{n.machine.IdentityFile}, machine.PrefixWithCount(unread)...)
+	cmd := machine.ScriptCommand("ncn.pod-files", args...)
+	cmd.Stdout = &out
+	if _, n.err = n.machine.Run(ctx, cmd); n.err == nil && !n.parse(out.String()) {
+		n.err = lifecycle.Precondition.Errorf("the list of the node's static pods is incomplete; try again")
+	}
+}
+
+// parse reports whether the output is complete.
+func (n *node) parse(out string) bool {
+	name, e := "", &entry{}
+	for line := range strings.SplitSeq(out, "\n") {
+		switch key, value, _ := strings.Cut(line, " "); key {
+		case "stamped":
+			n.isStamped = true
+		case "flag":
+			flag, value, _ := strings.Cut(value, "=")
+			n.kubeletFlags[flag] = value
+		case "file", "dir":
+			name = value
+			e = &entry{isFile: key == "file", isDir: key == "dir"}
+			n.entries[name] = e
+		case "child":
+			e.children = append(e.children, path.Join(name, value))
+		case "real":
+			e.realPath = value
+		case "link":
+			e.target = resolve(name, value)
+		case "installed":
+			e.isInstalled = true
+		case "packaged":
+			e.isPackaged = true
+		case "data":
+			var err error
+			if e.data, err = base64.StdEncoding.DecodeString(value); err != nil {
+				return false
+			}
+		case "end":
+			return true
+		}
+	}
+	return false
+}
+
+// resolve returns the absolute form of a path that a file names.
+func resolve(file, name string) string {
+	if path.IsAbs(name) {
+		return path.Clean(name)
+	}
+	return path.Join(path.Dir(file), name)
+}

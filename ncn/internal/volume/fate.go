@@ -1,0 +1,138 @@
+package volume
+
+import (
+	"cmp"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+)
+
+// Fate is what an installation does to the node's disks and files.
+type Fate struct {
+	ErasesAll bool                   // no disk is kept
+	Erased    []string               // IDs of disks
+	Mounts    []disk.Mount           // all mounts beside the system, as disk.FindMountsOffRoot has them
+	Returning []disk.Mount           // those that the new system gets
+	Data      []disk.Content         // of the node's newest survey
+	IsSaved   func(path string) bool // whether the new system gets the files at a path back
+}
+
+const remedyMove = "to keep the data, move them to another volume"
+
+// DescribeLoss returns a clause that names the claim and says what happens to its data, and an
+// imperative that tells how to keep them. Both are empty if the claim finds its data again.
+func (v Volume) DescribeLoss(f Fate) (loss, remedy string) {
+	if f.ErasesAll {
+		f = Fate{ErasesAll: true, IsSaved: f.IsSaved}
+	}
+	if v.state == stateDevice {
+		loss, remedy = v.describeLossOfDevice(f)
+	} else {
+		loss, remedy = v.describeLossOfFiles(f)
+	}
+	if loss == "" {
+		loss, remedy = v.describeLossOfLink(f)
+	}
+	switch {
+	case loss == "":
+		return "", ""
+	case v.isStore:
+		return v.Name + " " + loss, "check that other nodes have healthy copies"
+	case v.Claim == "":
+		return "the unclaimed volume " + loss, remedy
+	case !v.isBound:
+		return "the retained volume of the deleted claim " + v.Claim + " " + loss, remedy
+	}
+	return "the claim " + v.Claim + " " + loss, remedy
+}
+
+func (v Volume) describeLossOfFiles(f Fate) (loss, remedy string) {
+	if v.state == stateUnknown {
+		v.mounts = f.recordedMountPoints()
+		v.nested = slices.DeleteFunc(slices.Clone(v.mounts), func(at string) bool { return !isWithin(at, v.path) })
+	}
+	for _, name := range append([]string{v.path}, v.nested...) {
+		at := findInnermost(v.mounts, name)
+		if f.keeps(name, at) {
+			continue
+		}
+		loss = "loses its data at " + name
+		if at != "" && !f.ErasesAll {
+			loss += ", because the new system does not get the mount " + at
+		}
+		switch {
+		case v.state == stateUnknown && !v.isPinned:
+			return "may have data at " + name + ", which would be lost", "check on which node its pod ran"
+		case v.state == stateUnknown:
+			return loss, "to keep the data, repair the node, or choose a backup that has them"
+		case v.mount.isRemote():
+			return "does not find its data, because the network file system at " + at + " is not mounted again",
+				"check that the image or an action mounts it"
+		case f.isSkippedByRestore(name):
+			return loss, remedyMove
+		}
+		return loss, "to keep the data, add " + name + " to the paths of the backup"
+	}
+	return "", ""
+}
+
+func (v Volume) describeLossOfLink(f Fate) (loss, remedy string) {
+	for _, link := range v.links {
+		if !f.keeps(link, findInnermost(v.mounts, link)) {
+			return "does not find its data at " + v.path + ", because the symbolic link " + link + " is erased",
+				"to keep the link, add " + link + " to the paths of the backup, and allow links to its target"
+		}
+	}
+	return "", ""
+}
+
+func (v Volume) describeLossOfDevice(f Fate) (loss, remedy string) {
+	held := disk.Content{Disks: slices.Clone(v.disks)}
+	for _, c := range f.Data {
+		if v.isContent(c) {
+			held.Disks = append(held.Disks, c.Disks...)
+		}
+	}
+	place := cmp.Or(v.path, "a volume of "+v.driver)
+	switch {
+	case f.ErasesAll || held.IsOn(f.Erased):
+		return "loses its data on " + place, remedyMove
+	case len(held.Disks) == 0 || len(f.Erased) == 0:
+		return "may lose its data on " + place + ", which is not known to be on a kept disk",
+			"check which disk has the data"
+	}
+	return "", ""
+}
+
+// isContent finds a device by the names that stay when devices are renumbered.
+func (v Volume) isContent(c disk.Content) bool {
+	if v.driver != "" {
+		return !path.IsAbs(c.Name) && strings.HasSuffix(c.Name, "/"+v.handle)
+	}
+	id, _, _ := strings.Cut(strings.TrimPrefix(v.path, "/dev/disk/by-id/"), "-part")
+	return v.path == "/dev/"+c.Name || v.path == "/dev/disk/by-uuid/"+c.Identity || c.IsOn([]string{id})
+}
+
+// keeps reports whether the new system has a file, which lies on the given mount.
+func (f Fate) keeps(name, mountPoint string) bool {
+	return slices.Contains(disk.Targets(f.Returning), mountPoint) || f.IsSaved(name) && !f.isSkippedByRestore(name)
+}
+
+// isSkippedByRestore reports whether a path is beneath a data mount of a kept disk.
+func (f Fate) isSkippedByRestore(name string) bool {
+	return slices.ContainsFunc(f.Mounts, func(m disk.Mount) bool {
+		return isWithin(name, m.Target) && m.IsData() && !m.IsOn(f.Erased)
+	})
+}
+
+func (f Fate) recordedMountPoints() []string {
+	targets := disk.Targets(f.Mounts)
+	for _, c := range f.Data {
+		if path.IsAbs(c.Name) {
+			targets = append(targets, c.Name)
+		}
+	}
+	return targets
+}

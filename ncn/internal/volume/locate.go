@@ -1,0 +1,114 @@
+package volume
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+)
+
+// The states that volumes.sh prints.
+const (
+	stateUnknown = ""
+	stateAbsent  = "absent"
+	stateEmpty   = "empty"
+	stateData    = "data"
+	stateDevice  = "device"
+	stateSpecial = "special" // a socket, a pipe or a character device
+)
+
+// location is where the path of a volume leads. For a silent node, only the path is known.
+type location struct {
+	path   string // without links
+	state  string
+	links  []string // on the way, except those that udev makes
+	mount  mount    // that holds the path; zero for the root file system, and for a device
+	mounts []string // all mount points of the node
+	nested []string // mount points of local file systems beneath the path
+}
+
+type mount struct{ target, fsType string }
+
+// isVolatile reports whether each reboot empties the file system.
+func (m mount) isVolatile() bool {
+	return slices.Contains([]string{"tmpfs", "ramfs", "devtmpfs", "hugetlbfs", "proc", "sysfs"}, m.fsType)
+}
+
+func (m mount) isRemote() bool {
+	return slices.Contains([]string{
+		"nfs", "nfs4", "cifs", "smb3", "ceph", "lustre", "gpfs", "beegfs", "dvs", "wekafs", "panfs", "afs", "9p",
+		"virtiofs", "fuse.glusterfs", "fuse.ceph-fuse", "fuse.s3fs", "fuse.sshfs", "fuse.juicefs", "fuse.rclone",
+	}, m.fsType)
+}
+
+// locate asks the node for the location of each volume that has a path.
+func locate(ctx context.Context, m machine.Machine, volumes []Volume) error {
+	var paths []string
+	for _, v := range volumes {
+		if v.path != "" {
+			paths = append(paths, v.path)
+		}
+	}
+	if len(paths) == 0 {
+		return nil
+	}
+	var out strings.Builder // the output can exceed the limit of Result
+	cmd := machine.ScriptCommand("ncn.volumes", machine.PrefixWithCount(paths)...)
+	cmd.Stdout = &out
+	if _, err := m.Run(ctx, cmd); err != nil {
+		return fmt.Errorf("the paths of the node's volumes cannot be read: %w; check its file systems", err)
+	}
+	found := parseLocations(out.String())
+	if len(found) != len(paths) {
+		return lifecycle.Precondition.Errorf("the node has described %d of its %d volumes; check its file systems",
+			len(found), len(paths))
+	}
+	for i, v := range volumes {
+		if v.path != "" {
+			volumes[i].location = found[0]
+			found = found[1:]
+		}
+	}
+	return nil
+}
+
+func parseLocations(listing string) (found []location) {
+	var links, targets []string
+	mounts := map[string]mount{}
+	for line := range strings.Lines(listing) {
+		switch word, rest, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " "); word {
+		case "mount":
+			if m := parseMount(rest); m.target != "/" {
+				mounts[m.target] = m
+				targets = append(targets, m.target)
+			}
+		case "link":
+			if !isWithin(rest, "/dev") {
+				links = append(links, rest)
+			}
+		case stateAbsent, stateEmpty, stateData, stateDevice, stateSpecial:
+			l := location{path: rest, state: word, links: links, mounts: targets}
+			if word != stateDevice {
+				l.mount = mounts[findInnermost(targets, rest)]
+			}
+			l.nested = slices.DeleteFunc(slices.Clone(targets), func(at string) bool {
+				return at == rest || !isWithin(at, rest) || mounts[at].isVolatile() || mounts[at].isRemote()
+			})
+			found = append(found, l)
+			links = nil
+		}
+	}
+	return found
+}
+
+func parseMount(fields string) mount {
+	target, fsType, _ := strings.Cut(fields, " ")
+	if plain, err := strconv.Unquote(`"` + strings.ReplaceAll(target, `"`, `\"`) + `"`); err == nil {
+		target = plain
+	}
+	return mount{target, fsType}
+}

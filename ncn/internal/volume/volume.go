@@ -1,0 +1,228 @@
+// Package volume finds the PersistentVolumes whose data lie on one node (I24).
+package volume
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+)
+
+// readTimeout ends the wait for the API server, and for a file system that hangs.
+const readTimeout = 2 * time.Minute
+
+// Volume is a PersistentVolume with data on the node.
+type Volume struct {
+	Name  string
+	UID   string
+	Claim string // NAMESPACE/NAME; empty if the volume has none
+
+	location
+	driver, handle string   // of a CSI volume
+	disks          []string // every ID of the disks beneath a device that the node has listed
+	isStore        bool     // the directory of a storage system, and no PersistentVolume
+	isBound        bool
+	isPinned       bool // the volume is local, or its affinity names only this node
+}
+
+// Query names the node whose volumes Find returns.
+type Query struct {
+	API     kube.Objects
+	Machine machine.Machine   // without a BootID, the node does not answer
+	Labels  map[string]string // of the Node, as last known
+	Devices []disk.Device     // of disk.ListDevicesWithMounts; nil if they were not listed
+	// WasExamined means that a silent node has not served since a plan listed its volumes.
+	WasExamined bool
+}
+
+// persistentVolume has fields of PersistentVolume in k8s.io/api/core/v1.
+type persistentVolume struct {
+	Spec struct {
+		Local, HostPath               struct{ Path string }
+		CSI                           struct{ Driver, VolumeHandle string }
+		ClaimRef                      struct{ Namespace, Name string }
+		NodeAffinity                  struct{ Required selector }
+		VolumeMode                    string
+		PersistentVolumeReclaimPolicy string
+	}
+	Status struct{ Phase string }
+}
+
+// Find returns the volumes, sorted by name. The node is asked only if it may have some.
+func Find(ctx context.Context, q Query) ([]Volume, error) {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	volumes, err := q.listCandidates(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if q.Machine.BootID != "" {
+		if err := locate(ctx, q.Machine, volumes); err != nil {
+			return nil, err
+		}
+	}
+	for i, v := range volumes {
+		volumes[i].disks = disk.IDsBeneath(q.Devices, v.isDevice)
+	}
+	return slices.DeleteFunc(volumes, func(v Volume) bool { return !q.mayHaveData(v) }), nil
+}
+
+// FindUnrestored returns the bound volumes that a new system lacks, although the backup of the old
+// system has covered their paths. They are judged like the volumes of a silent node.
+func FindUnrestored(ctx context.Context, q Query, wasCovered func(path string) bool) (lacking []Volume, err error) {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	volumes, err := q.listCandidates(ctx)
+	if err != nil {
+		return nil, err
+	}
+	volumes = slices.DeleteFunc(volumes, func(v Volume) bool {
+		return !v.isBound || !v.isPinned || !wasCovered(v.path)
+	})
+	if err := locate(ctx, q.Machine, volumes); err != nil {
+		return nil, err
+	}
+	for _, v := range volumes {
+		if v.state == stateAbsent || v.state == stateEmpty {
+			v.location = location{path: v.path, state: stateUnknown}
+			lacking = append(lacking, v)
+		}
+	}
+	return lacking, nil
+}
+
+func (q Query) listCandidates(ctx context.Context) (volumes []Volume, err error) {
+	objects, err := q.API.Objects(ctx, kube.ObjectQuery{Version: "v1", Resource: "persistentvolumes"})
+	if err != nil {
+		return nil, fmt.Errorf("the node's volumes are unknown: %w; check the API server, "+
+			"and the right to list persistentvolumes", err)
+	}
+	for _, o := range objects {
+		var pv persistentVolume
+		if err := json.Unmarshal(o.JSON, &pv); err != nil {
+			return nil, lifecycle.Precondition.Errorf("cannot decode the PersistentVolume %s: %w", o.Name, err)
+		}
+		if n := (node{q.Machine.Node.Name, q.Labels}); pv.mayLieOn(n) && !pv.isDiscarded() {
+			volumes = append(volumes, newVolume(o.Meta, pv, n))
+		}
+		store, hasStore := storeOf(pv.Spec.CSI.Driver)
+		if hasStore && !slices.ContainsFunc(volumes, func(v Volume) bool { return v.Name == store.Name }) {
+			volumes = append(volumes, store)
+		}
+	}
+	slices.SortFunc(volumes, func(a, b Volume) int { return strings.Compare(a.Name, b.Name) })
+	return volumes, nil
+}
+
+// storeOf returns the default directory in which a driver's storage system keeps data on any node:
+// Longhorn's default-data-path, and Rook's dataDirHostPath.
+func storeOf(driver string) (Volume, bool) {
+	switch {
+	case driver == "driver.longhorn.io":
+		return Volume{Name: "Longhorn", isStore: true, location: location{path: "/var/lib/longhorn/replicas"}}, true
+	case strings.HasSuffix(driver, ".rbd.csi.ceph.com"), strings.HasSuffix(driver, ".cephfs.csi.ceph.com"):
+		return Volume{Name: "Rook", isStore: true, location: location{path: "/var/lib/rook"}}, true
+	}
+	return Volume{}, false
+}
+
+// isDiscarded reports whether the owner has deleted the claim, and has asked to delete the data.
+func (pv persistentVolume) isDiscarded() bool {
+	policy := pv.Spec.PersistentVolumeReclaimPolicy
+	return pv.isReleased() && (policy == "Delete" || policy == "Recycle")
+}
+
+func (pv persistentVolume) isReleased() bool {
+	return pv.Status.Phase == "Released" || pv.Status.Phase == "Failed"
+}
+
+func (pv persistentVolume) mayLieOn(n node) bool {
+	s, affinity := pv.Spec, pv.Spec.NodeAffinity.Required
+	switch {
+	case s.Local.Path != "":
+		return affinity.matches(n)
+	case s.HostPath.Path != "":
+		return affinity.namesOnly(n) || affinity.matches(n) && !isSystemPath(path.Clean(s.HostPath.Path))
+	}
+	return s.CSI.Driver != "" && affinity.namesOnly(n) && !isNetworkDriver(s.CSI.Driver)
+}
+
+// isSystemPath reports whether a hostPath shows the node's own system to a pod, as to a log agent.
+func isSystemPath(name string) bool {
+	trees := []string{
+		"/boot", "/dev", "/etc", "/lib", "/proc", "/run", "/sys", "/usr/bin", "/usr/lib", "/usr/share/zoneinfo",
+		"/usr/src", "/var/log", "/var/run", "/var/lib/containerd", "/var/lib/docker/containers",
+		"/var/lib/kubelet/pods", "/var/lib/kubelet/plugins",
+	}
+	dirs := []string{"/", "/usr", "/var", "/var/lib", "/var/lib/docker", "/var/lib/kubelet"}
+	return slices.Contains(dirs, name) || findInnermost(trees, name) != ""
+}
+
+// isNetworkDriver ignores the prefix that Rook gives to the names of Ceph's drivers.
+func isNetworkDriver(name string) bool {
+	return strings.HasSuffix(name, ".csi.ceph.com") || name == "nfs.csi.k8s.io" || name == "smb.csi.k8s.io"
+}
+
+func newVolume(meta kube.Meta, pv persistentVolume, n node) Volume {
+	s := pv.Spec
+	v := Volume{
+		Name: meta.Name, UID: meta.UID, driver: s.CSI.Driver, handle: s.CSI.VolumeHandle,
+		isPinned: s.Local.Path != "" || s.NodeAffinity.Required.namesOnly(n),
+		isBound:  pv.Status.Phase == "Bound" || s.ClaimRef.Name != "" && !pv.isReleased(),
+	}
+	if s.ClaimRef.Name != "" {
+		v.Claim = s.ClaimRef.Namespace + "/" + s.ClaimRef.Name
+	}
+	if v.driver == "" {
+		v.path = path.Join("/", cmp.Or(s.Local.Path, s.HostPath.Path))
+	}
+	if v.driver != "" || s.VolumeMode == "Block" || isWithin(v.path, "/dev") {
+		v.state = stateDevice
+	}
+	return v
+}
+
+func (q Query) mayHaveData(v Volume) bool {
+	switch {
+	case v.state == stateAbsent, v.state == stateSpecial, v.mount.isVolatile():
+		return false
+	case !v.isPinned && (v.mount.isRemote() || v.state == stateUnknown && q.WasExamined):
+		return false
+	case v.state == stateEmpty: // a pod can write until the drain, and needs the directory
+		return v.isBound && v.isPinned
+	}
+	return v.state == stateData || v.isBound || v.Claim != ""
+}
+
+// isDevice reports whether the device holds the volume. TopoLVM and OpenEBS name a logical volume
+// by its handle, and the device mapper doubles the hyphens of that name.
+func (v Volume) isDevice(d *disk.Device) bool {
+	if v.driver == "" {
+		return d.Name == v.path
+	}
+	group, found := strings.CutSuffix(d.Name, "-"+strings.ReplaceAll(v.handle, "-", "--"))
+	return d.Type == "lvm" && found && !strings.HasSuffix(group, "-")
+}
+
+func isWithin(name, dir string) bool {
+	return strings.HasPrefix(name+"/", strings.TrimSuffix(dir, "/")+"/")
+}
+
+// findInnermost returns the longest of the directories that contain name, or "".
+func findInnermost(dirs []string, name string) (found string) {
+	for _, dir := range dirs {
+		if isWithin(name, dir) && len(dir) > len(found) {
+			found = dir
+		}
+	}
+	return found
+}

@@ -1,0 +1,139 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// This file turns a ConsentError into advice. A placeholder that Spec.Check refuses stands for each
+// disk and reason, so that a person has to look.
+
+// planNextRun returns the consent that still holds, and the error with which the continued job
+// would refuse a node now. The recorded refusal may be out of date.
+func (b batch) planNextRun(ctx context.Context, host job.HostStatus) (Consent, error) {
+	at := slices.Index(hostsOf(b.members), host.Name)
+	if isNil(b.site.Journal) || at < 0 {
+		return Consent{}, nil
+	}
+	_, p, err := b.planMember(ctx, b.members[at], b.withoutUnbegunRun(ctx, runsOf(host)))
+	return p.spec.consent(), err
+}
+
+// adviseConsent answers the refusal of a rebuild that needs a person's decision. holds is the job's
+// unused consent for the node.
+func (b batch) adviseConsent(ctx context.Context, s job.Status, n NodeState, holds Consent, err error) []job.Advice {
+	refusal, needsConsent := errors.AsType[*ConsentError](err)
+	isDone := s.State == lifecycle.StateDone                          // within its failure budget, so it cannot be continued
+	if !needsConsent || isDone && b.hasEntryOnlyForUpgrades(n.Role) { // a rebuild would drop it
+		return nil
+	}
+	var all []job.Advice
+	switch silent := refusal.Unreachable; {
+	case silent != nil && silent.Alive && !silent.MayBeInstalled:
+		return []job.Advice{adviseCheck(n.Node, "the node seems to be alive; repair the access to it")}
+	case silent != nil:
+		all = append(all, b.adviseRevival(ctx, n, *silent))
+	case slices.Contains(refusal.Losses, riskToOSDs()):
+		all = append(all, adviseForcedPowerOn(n.Node))
+	}
+	for _, answer := range listAnswers(refusal, holds) {
+		if isDone {
+			spec := b.specForNode(n)
+			spec.setConsent(answer)
+			all = append(all, job.SubmitAdvice(spec, n.Node, describeAnswer(refusal, answer)))
+		} else {
+			all = append(all, b.adviseUpdate(refusal, answer))
+		}
+	}
+	return all
+}
+
+// adviseRecordedLosses is adviseConsent for the other operations, whose refusals stay true.
+func (b batch) adviseRecordedLosses(s job.Status) (all []job.Advice) {
+	if b.spec.Op.Rebuilds() || s.State == lifecycle.StateDone {
+		return nil
+	}
+	for _, h := range s.Hosts {
+		if refusal, ok := errors.AsType[*ConsentError](h.Err()); ok && !refusal.hasQuestion() {
+			all = append(all, b.adviseUpdate(refusal, acceptAll(refusal.Losses, reasonPlaceholder)))
+		}
+	}
+	return all
+}
+
+func (b batch) adviseUpdate(refusal *ConsentError, answer Consent) job.Advice {
+	spec := b.spec.WithConsent(map[string]Consent{refusal.Node: answer})
+	advice := job.SubmitAdvice(spec, refusal.Node, describeAnswer(refusal, answer))
+	advice.Remedy = job.RemedyUpdate
+	return advice
+}
+
+func adviseCheck(node, reason string) job.Advice {
+	return job.Advice{Remedy: job.RemedyCheck, Host: node, Reason: reason}
+}
+
+// adviseRevival tells how a silent node may answer again.
+func (b batch) adviseRevival(ctx context.Context, n NodeState, silent Silence) job.Advice {
+	const gain = ": a node that answers loses nothing"
+	switch {
+	case silent.MayBeInstalled:
+		return adviseCheck(n.Node, "if its console shows a boot under way, wait, then continue")
+	case n.BMC == "":
+		return adviseCheck(n.Node, "restart it by hand first"+gain)
+	case n.Power == power.On: // as an outlet stays after a halt
+		return adviseCheck(n.Node, "its power is on; if its console shows that it has halted or hangs, "+
+			"restart it first (operation power-cycle, with force)"+gain)
+	case b.needsForcedPowerOn(ctx, n.Node, n.Role):
+		return adviseForcedPowerOn(n.Node)
+	}
+	return job.SubmitAdvice(Spec{Op: OpPowerOn, Hosts: []string{n.Node}, Role: n.Role}, n.Node, "try this first"+gain)
+}
+
+// listAnswers returns a complete consent, or one for each of the two likeliest backups.
+func listAnswers(refusal *ConsentError, holds Consent) (all []Consent) {
+	answer := holds.merge(acceptAll(refusal.Losses, reasonPlaceholder))
+	if refusal.Unreachable != nil {
+		answer.Unreachable = true
+	}
+	if refusal.Disks != nil {
+		answer.Disks = []string{"ID"}
+	}
+	if refusal.Backup == nil {
+		return []Consent{answer}
+	}
+	for _, from := range refusal.Backup.Candidates[:min(len(refusal.Backup.Candidates), 2)] {
+		all = append(all, answer.merge(Consent{Backup: from}))
+	}
+	return all
+}
+
+// describeAnswer names all that the answer gives up.
+func describeAnswer(refusal *ConsentError, answer Consent) string {
+	var parts []string
+	if answer.Unreachable {
+		parts = append(parts, lossReason)
+	}
+	if answer.Backup == NoFiles {
+		parts = append(parts, "the node gets none of its files back")
+	}
+	if refusal.Disks != nil {
+		parts = append(parts, "replace ID; each named disk loses all data")
+		if len(refusal.Disks.Candidates) > 0 {
+			parts = append(parts, "candidates: "+strings.Join(refusal.Disks.Candidates, ", "))
+		}
+	}
+	for _, loss := range refusal.Losses {
+		if loss == riskToOSDs() {
+			loss.Description = "destroys its OSDs, once Ceph can spare them"
+		}
+		parts = append(parts, printable.SanitizeLine(loss.Description, 1000))
+	}
+	return strings.Join(parts, "; ")
+}

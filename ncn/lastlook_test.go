@@ -1,0 +1,125 @@
+package ncn_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// removeNewestBackups is the expiry rule of a bucket, or an incomplete copy of the store.
+func removeNewestBackups(t *testing.T, w *fakes.Cluster, node string, count int) {
+	all, err := backup.List(t.Context(), w.Backups(), node)
+	require.NoError(t, err)
+	for _, b := range all[:count] {
+		require.NoError(t, backup.Remove(t.Context(), w.Backups(), b.Prefix))
+	}
+}
+
+func TestMissingBackupIsNoProofThatTheNodeHasItsFiles(t *testing.T) {
+	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		n.failJobAt("restore", n.spec())
+		removeNewestBackups(n.T, n.w, n.name, 1)
+		requireAsks(n, n.continueJob(), "backup")
+		requireAsks(n, ncn.Restore(n.Context(), n.host()), "backup")
+		require.Error(n, ncn.Release(n.Context(), n.host()))
+
+		require.NoError(n, n.updateJob(n.spec().WithConsent(choosing(n.name, ncn.NoFiles))))
+		require.Equal(n, 2, n.m.Generation())
+		require.True(n, n.isMounted("/srv/data"), "the permit knows the mounts")
+	})
+	runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
+		jobs, id := p.failJobAt("restore", rebuildOf(p.name))
+		removeNewestBackups(t, p.Cluster, p.name, 1)
+		requireAsks(t, p.continueJob(jobs, id), "backup")
+	})
+}
+
+func TestOlderBackupThanThePermitsIsAChoice(t *testing.T) {
+	for _, dies := range []bool{false, true} {
+		runOnStockNode(t, "worker2", true, func(n *stockNode) {
+			require.NoError(n, ncn.Backup(n.Context(), n.host()))
+			older, err := n.site.FindBackup(n.Context(), n.name)
+			require.NoError(n, err)
+			n.writeOwnFile("newer")
+			n.failJobAt("restore", n.spec())
+			removeNewestBackups(n.T, n.w, n.name, 1)
+			if dies {
+				n.die()
+			}
+			require.Contains(n, requireAsks(n, n.continueJob(), "backup").Backup.Candidates, older)
+			answer := map[string]ncn.Consent{n.name: {Unreachable: dies, Backup: older}}
+			require.NoError(n, n.updateJob(n.spec().WithConsent(answer)))
+			require.Equal(n, "mine", n.readOwnFile())
+		})
+	}
+}
+
+func TestExpiredBackupsDoNotRefuseANodeInService(t *testing.T) {
+	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		require.NoError(n, n.rebuild())
+		removeNewestBackups(n.T, n.w, n.name, 1)
+		require.NoError(n, n.rebuild())
+		n.requireInService(3)
+	})
+}
+
+// The driver dies right before the shutdown. A person changes a file, and turns the node off.
+func TestResumedShutdownLosesNoFile(t *testing.T) {
+	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		ctx, kill := context.WithCancel(n.Context())
+		defer kill()
+		driver := n.w.Journal().Process("first")
+		n.site.Journal = driver
+		n.w.OnCall(func(c fakes.Call) error {
+			if c.Op == fakes.PowerSet {
+				driver.Kill()
+				kill()
+			}
+			return ctx.Err()
+		}, nil)
+		require.Error(n, newJobService(n.site).Run(ctx, n.spec(), job.WithID("job")))
+		n.w.OnCall(nil, nil)
+		time.Sleep(5 * time.Minute)
+		n.writeOwnFile("newer")
+		n.die()
+
+		n.site.Journal = n.w.Journal()
+		require.Error(n, n.continueJob())
+		require.Equal(n, 1, n.m.Generation())
+		require.NoError(n, n.continueJob())
+		require.Equal(n, "newer", n.readOwnFile())
+	})
+}
+
+func TestFileWrittenAfterTheBackupIsKeptOrGivenUp(t *testing.T) {
+	runOnStockNodes(t, func(n *stockNode) {
+		n.afterStep("backup", func(lifecycle.Event) { n.writeOwnFile("newer") })
+		require.Error(n, n.startJob())
+		require.NoError(n, n.continueJob())
+		require.Equal(n, "newer", n.readOwnFile())
+
+		n.afterStep("backup", func(lifecycle.Event) { n.writeOwnFile("a line of a log") })
+		require.NoError(n, n.rebuild(ncn.Accept("writes:"+ownFile, testReason)))
+	})
+}
+
+func TestMountMadeAfterPlanningComesBack(t *testing.T) {
+	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		mount := func(at string) { n.changeDataPartition(func(d *blockdev.Device) { d.Mount = at }) }
+		mount("")
+		n.afterStep("wait-capacity", func(lifecycle.Event) { mount("/srv/data") })
+		require.Error(n, n.startJob())
+		require.Equal(n, 1, n.m.Generation())
+		require.NoError(n, n.continueJob())
+		require.True(n, n.isMounted("/srv/data"))
+	})
+}

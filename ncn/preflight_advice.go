@@ -1,0 +1,63 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/ncnkit/lifecycle/job"
+)
+
+// adviseRequest answers the first refusal that needs a person's decision. The advised requests also
+// accept the losses of each other node that has no open question.
+func (b batch) adviseRequest(ctx context.Context, nodes []NodeForecast) (all []job.Advice) {
+	var first *ConsentError
+	var others Forecast
+	for _, n := range nodes {
+		switch refusal, needsConsent := errors.AsType[*ConsentError](n.Err); {
+		case errors.Is(n.Err, ErrBootRisksOSDs):
+			all = append(all, adviseForcedPowerOn(n.Node))
+		case !needsConsent:
+		case first == nil:
+			first = refusal
+		case !refusal.hasQuestion():
+			others.Nodes = append(others.Nodes, n)
+		}
+	}
+	if first == nil {
+		return all
+	}
+	all = append(all, b.adviseWayWithoutLoss(ctx, first)...)
+	if first.NeedsAccessRepair() {
+		return all
+	}
+	for _, answer := range listAnswers(first, b.spec.Consent[first.Node]) {
+		spec, reason := b.spec, describeAnswer(first, answer)
+		spec.Consent = maps.Clone(spec.Consent)
+		spec.addConsent(first.Node, answer)
+		if len(others.Nodes) > 0 {
+			spec = others.AcceptLosses(spec, reasonPlaceholder)
+			reason = fmt.Sprintf("%s: %s; also accepts the listed losses of other nodes", first.Node, reason)
+		}
+		all = append(all, job.SubmitAdvice(spec, first.Node, reason))
+	}
+	return all
+}
+
+func (b batch) adviseWayWithoutLoss(ctx context.Context, refusal *ConsentError) []job.Advice {
+	switch silent := refusal.Unreachable; {
+	case silent != nil && silent.Alive && !silent.MayBeInstalled:
+		return []job.Advice{adviseCheck(refusal.Node, "the node seems to be alive; repair the access to it")}
+	case silent != nil:
+		node, err := b.site.Inventory.Node(ctx, refusal.Node)
+		if err != nil { // the refusal itself suggests a repair
+			return nil
+		}
+		return []job.Advice{b.adviseRevival(ctx, NodeState{Node: node.Name, Role: node.Role, BMC: node.BMC}, *silent)}
+	case slices.Contains(refusal.Losses, riskToOSDs()):
+		return []job.Advice{adviseForcedPowerOn(refusal.Node)}
+	}
+	return nil
+}

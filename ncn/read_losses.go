@@ -1,0 +1,355 @@
+package ncn
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
+	"github.com/ncnkit/lifecycle/ncn/internal/volume"
+)
+
+// This file lists all that a node would lose (I24). The preview, the refusal, the advice and the
+// last look before the erasing use the same list.
+
+// lossKind is one row of the table of losses. find uses what the plan has read, and does no I/O.
+type lossKind struct {
+	name string
+	find func(*factReader) []finding
+}
+
+// lossTable has every kind of loss. The comment of [Loss] describes them to users.
+func lossTable() []lossKind {
+	return []lossKind{
+		{"volume", findLostVolumes},
+		{"data", findLostData},
+		{"file", findLostPodFiles},
+		{lossMirror, findLostRedundancy},
+		{"disk", findUnprotectedDisks},
+		{lossMount, findLostMounts},
+		{lossWrites, findLateWrites},
+		{LossOSDs, findLostOSDs},
+		{lossBoard, findUnverifiedBoard},
+		{lossOutlet, findUnverifiedOutlet},
+		{"restart", findUnprovenRestart},
+	}
+}
+
+// finding is one loss of a kind.
+type finding struct {
+	subject             string // empty if a node has at most one loss of the kind
+	description, remedy string
+	parts               []string // see listedLoss
+	// isAvoided means that the plan causes the loss only if it is accepted.
+	isAvoided bool
+}
+
+// listLosses returns the losses by the facts that were read so far.
+func (r *factReader) listLosses() (losses []listedLoss) {
+	for _, kind := range lossTable() {
+		for _, found := range kind.find(r) {
+			id := kind.name
+			if found.subject != "" {
+				id += ":" + found.subject
+			}
+			if !found.isAvoided || r.spec.consent().accepts(id) {
+				loss := Loss{ID: id, Description: found.description, Remedy: found.remedy}
+				losses = append(losses, listedLoss{loss, found.parts})
+			}
+		}
+	}
+	return losses
+}
+
+// erases reports whether the plan erases the node's installation.
+func (r *factReader) erases() bool {
+	return r.spec.Op.Erases() && !r.facts.Finishes && !r.facts.UpToDate
+}
+
+// readVolumes finds the node's PersistentVolumes. It follows readKubeNode.
+func (r *factReader) readVolumes(ctx context.Context) (err error) {
+	q := volume.Query{API: r.site.Kube, Machine: r.newMachine(), Labels: r.facts.Kube.Labels, Devices: r.devices}
+	q.WasExamined = r.isLastLook || r.permit.AwaitsInstallation()
+	r.volumes, err = volume.Find(ctx, q)
+	return err
+}
+
+// readUnrestoredVolumes finds the volumes that are only in the backup of a half-built node, if a
+// person has chosen other files for that node.
+func (r *factReader) readUnrestoredVolumes(ctx context.Context) (err error) {
+	f := r.facts
+	hasOtherFiles := f.SourceIsChosen && f.Source != r.files.Source
+	if !hasOtherFiles || f.Boot == "" || r.files.OnNode || f.Node.Role == lifecycle.Storage {
+		return nil
+	}
+	q := volume.Query{API: r.site.Kube, Machine: r.newMachine(), Labels: f.Kube.Labels}
+	r.unrestored, err = volume.FindUnrestored(ctx, q, r.plannedBackup().Covers)
+	r.volumes = slices.DeleteFunc(r.volumes, func(v volume.Volume) bool {
+		return slices.ContainsFunc(r.unrestored, func(u volume.Volume) bool { return u.Name == v.Name })
+	})
+	return err
+}
+
+// readVolumesLeftOut is readUnrestoredVolumes for a restore, which otherwise needs no Kubernetes.
+func (r *factReader) readVolumesLeftOut(ctx context.Context) error {
+	if r.site.Kube == nil || len(r.files.Last.Paths) == 0 {
+		return nil
+	}
+	r.facts.Kube.Labels = r.files.Last.Kube.Labels
+	return r.readUnrestoredVolumes(ctx)
+}
+
+// readVolumesAwaitingRestore finds the volumes that would be empty if a node returned to service
+// without its restore.
+func (r *factReader) readVolumesAwaitingRestore(ctx context.Context) error {
+	if len(r.files.Last.Paths) == 0 {
+		return nil
+	}
+	q := volume.Query{API: r.site.Kube, Machine: r.newMachine(), Labels: r.facts.Kube.Labels}
+	lacking, err := volume.FindUnrestored(ctx, q, r.plannedBackup().Covers)
+	if len(lacking) == 0 {
+		return err
+	}
+	id, err := q.Machine.Inspect(ctx)
+	if err != nil {
+		return err
+	}
+	state, err := r.newBackup().LocateNodeFiles(ctx, id)
+	if !state.OnNode {
+		r.unrestored = lacking
+	}
+	return err
+}
+
+// readSavedPaths finds out which data an older backup gives back to the node.
+func (r *factReader) readSavedPaths(ctx context.Context) (err error) {
+	f := r.facts
+	hasData := r.erases() && len(r.volumes)+len(r.survey.Data) > 0 || len(r.unrestored) > 0
+	if hasData && f.Source != f.Backup && f.Source != NoFiles && f.Source != CurrentFiles {
+		r.savedPaths, err = r.newBackup().ListPaths(ctx, f.Source)
+	}
+	return err
+}
+
+// isSaved reports whether the new system gets the files at an absolute path back.
+func (r *factReader) isSaved(name string) bool {
+	if f := r.facts; f.Source != "" && f.Source != f.Backup {
+		return f.LacksFiles && r.isInOlderBackup(name) // else the node has newer files
+	}
+	return r.plannedBackup().Covers(name)
+}
+
+func (r *factReader) isInOlderBackup(name string) bool {
+	return slices.Contains(r.savedPaths, path.Clean(name))
+}
+
+// plannedBackup returns the plan's backup, also before its record is complete.
+func (r *factReader) plannedBackup() files.Backup {
+	b := r.newBackup()
+	if r.facts.Source != "" {
+		b.Record = r.facts.Record
+	} else {
+		b.Record.Paths = slices.Concat(b.Record.Paths, r.files.Last.Paths)
+	}
+	return b
+}
+
+func findLostVolumes(r *factReader) (all []finding) {
+	f := r.facts
+	returning, _ := f.keptMounts()
+	fate := volume.Fate{
+		ErasesAll: !f.InstallerErases, Erased: diskIDs(f.System), Mounts: f.Mounts, Data: r.survey.Data,
+		Returning: slices.DeleteFunc(returning, func(m disk.Mount) bool { return m.UUID == "" }), IsSaved: r.isSaved,
+	}
+	all = describeLostVolumes(r.volumes, fate)
+	if f.SourceIsChosen && !f.LacksFiles {
+		for i := range all {
+			all[i].remedy += "; choose no other files than the current ones"
+		}
+	}
+	fate.IsSaved = r.isInOlderBackup
+	for _, found := range describeLostVolumes(r.unrestored, fate) {
+		found.remedy = "to keep the data, restore a backup that has them"
+		all = append(all, found)
+	}
+	return all
+}
+
+func describeLostVolumes(volumes []volume.Volume, fate volume.Fate) (all []finding) {
+	for _, v := range volumes {
+		if loss, remedy := v.DescribeLoss(fate); loss != "" {
+			all = append(
+				all,
+				finding{subject: v.Name, description: loss, remedy: remedy, parts: []string{v.UID, v.Claim}},
+			)
+		}
+	}
+	return all
+}
+
+func findLostData(r *factReader) (all []finding) {
+	kept, _ := r.facts.keptMounts()
+	for _, c := range r.survey.Data {
+		isAbove := func(m disk.Mount) bool { return strings.HasPrefix(c.Path, m.Target+"/") }
+		canRestore := c.Path != "" && !slices.ContainsFunc(kept, isAbove) // see files.Backup.Kept
+		if !r.erases() || !r.facts.erasesContent(r.survey, c) || canRestore && r.isSaved(c.Path) {
+			continue
+		}
+		found := finding{subject: c.Name, description: c.Description + " is erased", parts: []string{c.Identity}}
+		switch {
+		case r.facts.Unreachable:
+			found.remedy = "to keep it, repair the node, or spare that disk"
+		case canRestore:
+			found.remedy = "to keep its files, add " + c.Path + " to the paths of the backup"
+		default:
+			found.remedy = "to keep it, move it to another disk"
+		}
+		all = append(all, found)
+	}
+	return all
+}
+
+func findLostRedundancy(r *factReader) []finding {
+	f, s := r.facts, r.survey
+	if f.Finishes && r.files.Last.Mirror > 0 {
+		return []finding{{description: "the node may serve without the mirror of its root", isAvoided: true}}
+	}
+	if !r.erases() || s.Redundancy == "" {
+		return nil
+	}
+	found := finding{
+		description: "the root file system (" + s.Redundancy + ") may come back on a single disk",
+		isAvoided:   s.Mirror > 0 && f.Mirror == s.Mirror,
+	}
+	switch {
+	case !f.InstallerAsks || s.Mirror == 0:
+		found.remedy = "check which layout the installer makes"
+	case len(f.System) < s.Mirror:
+		found.remedy = fmt.Sprintf("to keep the mirror, name %d disks", s.Mirror)
+	default:
+		found.remedy = "to keep the mirror, let the installer build one, as the shipped templates do"
+	}
+	return []finding{found}
+}
+
+func findUnprotectedDisks(r *factReader) (all []finding) {
+	const risk, remedy = ", and the installer does not enforce disks", "check what the installer erases"
+	f := r.facts
+	if !r.erases() || !f.InstallerErases || f.InstallerAsks {
+		return nil
+	}
+	if f.Unreachable {
+		return []finding{{subject: "unknown", description: "the node cannot list its disks" + risk, remedy: remedy}}
+	}
+	for _, d := range f.Kept {
+		found := finding{subject: d.ID, description: "the node has the further disk " + d.Name, remedy: remedy}
+		for _, c := range r.survey.Data {
+			if c.IsOn([]string{d.ID}) {
+				found.description += ", with " + c.Description
+				found.parts = append(found.parts, c.Identity)
+			}
+		}
+		found.description += risk
+		all = append(all, found)
+	}
+	return all
+}
+
+func findLostMounts(r *factReader) (all []finding) {
+	data, state := r.facts.keptMounts()
+	for _, m := range state {
+		if r.erases() && m.HasStateAndData() {
+			all = append(all, finding{
+				subject:     m.Target,
+				description: m.Target + " is on a kept disk, and has state of the old system, so it is not mounted again",
+				remedy:      "to go on using its data, move them elsewhere",
+			})
+		}
+	}
+	for _, m := range data {
+		found := finding{subject: m.Target, description: "the node may serve without " + m.Target, isAvoided: true}
+		if r.erases() && m.UUID == "" {
+			found.description = "the file system at " + m.Target + " has no UUID, so the new system cannot mount it"
+			found.remedy = "unmount it, or let an action mount it"
+			found.isAvoided = false
+		}
+		all = append(all, found)
+	}
+	return all
+}
+
+func findLateWrites(r *factReader) (all []finding) {
+	if !r.facts.installsSystem(r.spec.Op) {
+		return nil
+	}
+	for _, name := range r.spec.consent().acceptedSubjects(lossWrites) {
+		if r.plannedBackup().Covers(name) {
+			description := "changes to " + name + " after its backup are lost"
+			all = append(all, finding{subject: name, description: description, isAvoided: true})
+		}
+	}
+	return all
+}
+
+func findLostOSDs(r *factReader) []finding {
+	f, p := r.facts, r.permit
+	isUnrestored := f.Boot != "" && f.Installed == p.Newest.ID && !r.files.OnNode
+	hasListedDisks := !f.Unreachable || p.AwaitsInstallation() && p.WasSeenRecently()
+	switch {
+	case f.OSDs != nil:
+		found := finding{description: "the installation destroys " + f.OSDs.String()}
+		for _, id := range f.OSDs.All {
+			found.parts = append(found.parts, strconv.Itoa(id))
+		}
+		return []finding{found}
+	case r.spec.Op != OpRebuild || !r.erases() || r.spec.destroysOSDs():
+	case isUnrestored && p.Stage == permit.Spent && len(p.OSDs) > 0:
+		return []finding{{description: "an unfinished rebuild has destroyed the OSDs, which must also leave Ceph"}}
+	case f.RisksOSDs && !hasListedDisks:
+		risk := riskToOSDs()
+		return []finding{{description: risk.Description, remedy: risk.Remedy}}
+	}
+	return nil
+}
+
+// findUnverifiedBoard is for I2. Without a BMC, only the DMI UUID of its last backup tells that
+// the machine at a silent node's address is the node.
+func findUnverifiedBoard(r *factReader) []finding {
+	if !r.facts.Unreachable || !r.facts.NoBMC {
+		return nil
+	}
+	return []finding{{
+		description: "the node has no BMC, and no backup vouches for its board, so another machine could be erased",
+		remedy:      "check which machine has its address and the named disks",
+		isAvoided:   r.files.Last.UUID != "",
+	}}
+}
+
+func findUnverifiedOutlet(r *factReader) []finding {
+	if r.facts.SwitchDoubt == "" {
+		return nil
+	}
+	return []finding{{
+		description: r.facts.SwitchDoubt + ", so a wrong entry in the inventory would cut the power of another machine",
+		remedy:      "check its address and its cable",
+		parts:       []string{r.facts.Node.BMC},
+	}}
+}
+
+// findUnprovenRestart is for masters, because a false request would cost them their etcd member.
+func findUnprovenRestart(r *factReader) []finding {
+	if !r.erases() || !r.facts.NoBMC || r.facts.Node.Role != lifecycle.Master {
+		return nil
+	}
+	return []finding{{
+		description: "no BMC proves the restart, so a pod of the old system could pose as the installer, " +
+			"and get the keys of the cluster",
+		remedy: "give the master a BMC, or check that you trust all of its pods",
+	}}
+}

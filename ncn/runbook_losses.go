@@ -1,0 +1,144 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// This file has the last look at a node before its erasing (I18, I24), and the proof of its mirror.
+
+// checkLossesUnchanged refuses a node that would now lose more than its plan has listed, or whose
+// new system would get other mounts than the node has.
+func (p *planner) checkLossesUnchanged(ctx context.Context) error {
+	f, spec := p.facts, p.spec
+	if !spec.Op.Erases() || f.Node.Role == lifecycle.Storage || step.MayHaveActed(ctx, stepid.Wipe) {
+		return nil
+	}
+	now := factReader{site: p.site, spec: &spec, facts: &f, files: files.State{Last: f.Record}, survey: f.Record.Survey}
+	now.isLastLook = true
+	now.member.Accepted = map[string]acceptance{}
+	for id := range spec.consent().Accept {
+		if at := indexOfLoss(f.Losses, id); at >= 0 {
+			now.member.Accepted[id] = acceptance{Parts: f.Losses[at].Parts}
+		} else {
+			now.member.Accepted[id] = acceptance{WasIdle: true}
+		}
+	}
+	if f.InstallerErases && !f.Unreachable {
+		if err := p.rereadDisks(ctx, &now); err != nil {
+			return err
+		}
+	}
+	if err := step.ChainChecks(now.readVolumes, now.readSavedPaths)(ctx); err != nil {
+		return err
+	}
+	return now.checkConsent(nil)
+}
+
+// rereadDisks gives now the node's present disks, and refuses other system disks or mounts.
+func (p *planner) rereadDisks(ctx context.Context, now *factReader) (err error) {
+	if now.devices, err = disk.ListDevicesWithMounts(ctx, now.newMachine()); err != nil {
+		return err
+	}
+	now.survey = disk.NewSurvey(now.devices)
+	if now.facts.Selection, err = now.selectAmongDevices(); err != nil {
+		return lifecycle.Precondition.Errorf(
+			"the disks have changed since the plan was made (%v); make a new plan",
+			err,
+		)
+	}
+	if err := p.facts.CheckSameSystemDisks(now.facts.Selection); err != nil {
+		return err
+	}
+	mounts := disk.FindMountsOffRoot(now.devices)
+	changed := disk.MountsNotIn(mounts, p.facts.Mounts)
+	if !p.facts.HalfBuilt { // such a node has yet to get its mounts
+		changed = append(changed, disk.MountsNotIn(p.facts.Mounts, mounts)...)
+	}
+	if len(changed) > 0 {
+		return lifecycle.Precondition.Errorf("the mount at %s has changed since the plan was made; make a new plan",
+			changed[0].Target)
+	}
+	return nil
+}
+
+// checkHasNotServed refuses a node that has returned to the cluster while the run could not see it.
+func (p *planner) checkHasNotServed(ctx context.Context) error {
+	f := p.facts
+	if e, _ := lifecycle.ExecutionFrom(ctx); f.Service.ReadAt.IsZero() || !e.Resumed && !f.Unreachable {
+		return nil
+	}
+	now, err := p.site.readServiceMark(ctx, f.Node)
+	isPlannedBoot := f.Boot != "" && now.Boot == f.Boot
+	if err != nil || isPlannedBoot || !f.Service.hasReturnedBy(now) {
+		return err
+	}
+	return lifecycle.Precondition.Errorf(
+		"the node has served since the plan was made; continue the job to look at the node again")
+}
+
+// wentDownAfterLastLook reports whether a node that is down has stopped when the run began the
+// step, right after it had compared the files. Otherwise a person may have used the node since.
+func (p *planner) wentDownAfterLastLook(ctx context.Context, id string) bool {
+	const timeToStop = 2 * time.Minute // until Kubernetes misses the kubelet
+	e, _ := lifecycle.ExecutionFrom(ctx)
+	intent := journal.LastRecord(ctx, id)
+	switch {
+	case !step.MayHaveActed(ctx, id):
+		return false
+	case step.Succeeded(ctx, id), !e.Resumed, time.Since(intent.Time).Abs() < timeToStop:
+		return true
+	}
+	now, err := p.site.readServiceMark(ctx, p.facts.Node)
+	return err == nil && now.Ready != "True" && now.Since.Sub(intent.Time).Abs() < timeToStop
+}
+
+// verifyMirrorSteps return the step that proves the mirror of a new system, or none.
+func (p *planner) verifyMirrorSteps(m machine.Machine) []lifecycle.Step {
+	wanted := p.facts.Mirror
+	if wanted == 0 {
+		return nil
+	}
+	return []lifecycle.Step{{
+		ID: "mirror", Effect: lifecycle.Read, Timeout: step.SettleTimeout,
+		Summary: fmt.Sprintf("check that the new root file system is mirrored on %d disks", wanted),
+		Help:    "Check the installer's template, and /proc/mdstat on the node.",
+		Do: step.ChainChecks(step.SkipRestInDryRun, func(ctx context.Context) error {
+			devices, err := disk.ListDevicesWithMounts(ctx, m)
+			if err != nil || disk.NewSurvey(devices).Mirror >= wanted {
+				return err
+			}
+			return lifecycle.Precondition.Errorf("the new root file system lacks its mirror; complete the array "+
+				"and continue the job, or let the node serve without it (accept: %s)", lossMirror)
+		}),
+	}}
+}
+
+// allowForLargeBackup gives the steps that read the backup again as much time for that as the
+// backup had. Only the paths of a site or a request can be large, as with a volume.
+func (r *runbook) allowForLargeBackup() {
+	if len(r.planner.facts.Record.Paths) == 0 {
+		return
+	}
+	var followsBackup bool
+	for i, s := range r.steps {
+		if s.ID == stepid.Boot {
+			return
+		}
+		if followsBackup && s.Effect != lifecycle.Read && !strings.HasPrefix(s.ID, stepid.ActionPrefix) {
+			r.steps[i].Timeout = cmp.Or(s.Timeout, lifecycle.DefaultStepTimeout) + step.BackupTimeout
+		}
+		followsBackup = followsBackup || s.ID == stepid.Backup
+	}
+}
