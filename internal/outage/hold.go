@@ -240,7 +240,7 @@ func (h *Hold) Leave(ctx context.Context, undo bool) {
 // IsRecorded reads the record, and reports whether this driver has the node.
 func (h *Hold) IsRecorded(ctx context.Context) bool {
 	defer h.lock()()
-	r, err := Read(ctx, h.api)
+	r, err := Read(context.WithValue(ctx, runenv.ClaimKey{}, h.claim.Node), h.api)
 	holder := r.Holder(h.claim.Node)
 	return err == nil && holder != nil && holder.Driver == h.claim.Driver && h.checkOwnsNode(r) == nil
 }

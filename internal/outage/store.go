@@ -14,6 +14,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/internal/runenv"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -83,7 +84,7 @@ func Decode(manifest []byte) (r Record, err error) {
 // Errors: those of change, of [Read] and of the API; Unavailable if no attempt has succeeded in
 // time.
 func Update(ctx context.Context, api kube.API, writer string, change func(*Record) error) (Record, error) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	ctx, cancel := context.WithTimeout(context.WithValue(ctx, runenv.ClaimKey{}, writer), callTimeout)
 	defer cancel()
 	for attempt := 0; ; attempt++ {
 		old, meta, err := read(ctx, api)

@@ -21,7 +21,8 @@ type blockedCall struct {
 	step   string
 	detail string
 	caller string
-	writes bool // to a target other than the journal
+	claim  string // see runenv.ClaimKey
+	writes bool   // to a target other than the journal
 	seq    int
 	open   chan callOutcome
 }
@@ -113,6 +114,7 @@ func (s *simulator) takeLastCallOutcome(ctx context.Context) callOutcome {
 // process dies.
 func (s *simulator) waitForRelease(ctx context.Context, g *blockedCall) (callOutcome, error) {
 	g.caller, _ = ctx.Value(callerNameKey{}).(string)
+	g.claim, _ = ctx.Value(runenv.ClaimKey{}).(string)
 	if ctx.Value(runenv.InterruptKey{}) == (runenv.BesideStep{}) { // the step may read the same Node
 		g.caller += " in the background"
 	}
@@ -193,7 +195,7 @@ func compareCalls(a, b *blockedCall) int {
 	}
 	for _, pair := range [...][2]string{
 		{a.caller, b.caller}, {a.host, b.host}, {a.run, b.run}, {a.op, b.op}, {a.step, b.step}, {a.name, b.name},
-		{a.detail, b.detail},
+		{a.detail, b.detail}, {a.claim, b.claim},
 	} {
 		if c := strings.Compare(pair[0], pair[1]); c != 0 {
 			return c
