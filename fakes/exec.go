@@ -122,7 +122,7 @@ func isWriteCommand(name string) bool {
 		"csm.public-keys", "ncn.reboot-required", "csm.iscsi-target", "csm.iscsi-status", "csm.ceph-images",
 		"kubeadm.settings", "kubeadm.state", "kubeadm.probe", "ncn.pod-files", "ncn.mounts",
 		"ncn.changed-files", "csm.features", "csm.cmdline", "csm.docs-fetch", "ncn.ceph-images",
-		"ncn.volumes", scontrolShow, squeueJobs:
+		"ncn.volumes", "kubeadm.manifests", "kubeadm.render", scontrolShow, squeueJobs:
 		return false
 	}
 	return true
@@ -231,7 +231,7 @@ func (c *Cluster) simulateScript(
 			return &exitError{status}
 		}
 	case "kubeadm.settings", "kubeadm.state", "kubeadm.probe", "kubeadm.token", "kubeadm.revoke", "kubeadm.join",
-		"kubeadm.finish":
+		"kubeadm.finish", "kubeadm.manifests", "kubeadm.render":
 		input, _ := io.ReadAll(stdin)
 		return m.runKubeadmScript(call, append(slices.Clone(cmd.Args), string(input)), stdout, stderr)
 	case "action-status":

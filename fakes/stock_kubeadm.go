@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -97,6 +98,8 @@ func (m *Machine) runKubeadmScript(call *Call, lines []string, stdout, stderr io
 		return m.mountByUUID(lines[0], lines[1], stderr)
 	case "kubeadm.settings":
 		m.printKubeletSettings(stdout)
+	case "kubeadm.manifests", "kubeadm.render": // see rememberClusterConfiguration
+		m.printControlPlane(stdout)
 	case "kubeadm.state":
 		fmt.Fprintf(stdout, "boot %s\nstage %s\n", m.bootID, m.joinStage())
 	case "kubeadm.probe":
@@ -131,6 +134,15 @@ func (m *Machine) printKubeletSettings(stdout io.Writer) {
 	if m.files[apiManifest] != nil {
 		fmt.Fprintf(stdout, "advertise %s:6443\n", cmp.Or(m.ipAddress(), "192.0.2.1"))
 	}
+}
+
+func (m *Machine) printControlPlane(stdout io.Writer) {
+	for _, pod := range controlPlanePods() {
+		if data, err := m.readFile(manifestDir + "/" + pod + ".yaml"); err == nil {
+			fmt.Fprintln(stdout, pod, base64.StdEncoding.EncodeToString(data))
+		}
+	}
+	fmt.Fprintln(stdout, "complete yes")
 }
 
 func (m *Machine) joinStage() string {

@@ -33,7 +33,7 @@ func (m *Machine) printPodFiles(identityFile string, paths []string, w io.Writer
 		switch f, err := m.statFile(name); {
 		case err != nil:
 		case f.Mode.IsDir():
-			fmt.Fprintln(w, "dir", name)
+			fmt.Fprintf(w, "dir %s\nreal %s\n", name, m.resolveSymlinks(name))
 			for _, child := range m.listDir(name) {
 				fmt.Fprintln(w, "child", path.Base(child))
 			}
@@ -93,9 +93,10 @@ type podManifest struct {
 		Containers []struct {
 			Command, Args []string
 			Mounts        []struct {
-				Name    string
-				Path    string `yaml:"mountPath"`
-				SubPath string `yaml:"subPath"`
+				Name     string
+				Path     string `yaml:"mountPath"`
+				SubPath  string `yaml:"subPath"`
+				ReadOnly bool   `yaml:"readOnly"`
 			} `yaml:"volumeMounts"`
 		}
 		Volumes []struct {
@@ -103,6 +104,20 @@ type podManifest struct {
 			HostPath struct{ Path, Type string } `yaml:"hostPath"`
 		}
 	}
+}
+
+func (p podManifest) listWritablePaths() (paths []string) {
+	for _, v := range p.Spec.Volumes {
+		for _, c := range p.Spec.Containers {
+			for _, at := range c.Mounts {
+				if at.Name == v.Name && v.HostPath.Path != "" && !at.ReadOnly {
+					paths = append(paths, path.Join(v.HostPath.Path, at.SubPath))
+				}
+			}
+		}
+	}
+	slices.Sort(paths)
+	return slices.Compact(paths)
 }
 
 // listStaticPods reads the manifests. For short tests, a pod without a name is named after its
@@ -129,7 +144,7 @@ func (m *Machine) listStaticPods() (all []kubemodel.StaticPod) {
 		}
 		all = append(all, kubemodel.StaticPod{
 			Namespace: cmp.Or(p.Metadata.Namespace, namespace), Name: cmp.Or(p.Metadata.Name, stem),
-			Fails: m.lacksFileOf(p),
+			Fails: m.lacksFileOf(p), HostPaths: p.listWritablePaths(),
 		})
 	}
 	return all
@@ -145,14 +160,25 @@ var (
 	unsimulatedFile = regexp.MustCompile(
 		`^/etc/(ssl/certs/ca-certificates\.crt|kubernetes/((scheduler|controller-manager)\.conf|` +
 			`pki/(etcd/|front-proxy-)?ca\.crt))$`)
+	// unsimulatedDir matches such directories.
+	unsimulatedDir = regexp.MustCompile(`^/((proc|sys|dev|(var/)?run)(/.*)?|boot|home|mnt|opt(/cni/bin)?|srv|tmp|` +
+		`usr|(usr/)?(local/)?(s?bin|lib(64|/modules)?|share(/ca-certificates|/zoneinfo)?)|` +
+		`etc/(ssl(/certs)?|ca-certificates|pki|cni/net\.d|kubernetes/pki(/etcd)?)|` +
+		`var/(tmp|log(/pods|/containers)?|lib/(etcd|containerd|kubelet/pods)))?$`)
 )
 
-// lacksFileOf reports whether a volume of the type File is missing, or a file that a flag names.
+// lacksFileOf reports whether a volume of the type File or Directory is missing (kubernetes,
+// pkg/volume/hostpath, checkType), or a file that a flag names.
 func (m *Machine) lacksFileOf(p podManifest) bool {
 	var needed []string
 	sources := map[string]string{}
 	for _, v := range p.Spec.Volumes {
 		sources[v.Name] = v.HostPath.Path
+		if v.HostPath.Type == "Directory" && !unsimulatedDir.MatchString(path.Clean(v.HostPath.Path)) {
+			if f, err := m.statFile(m.resolveSymlinks(v.HostPath.Path)); err != nil || !f.Mode.IsDir() {
+				return true
+			}
+		}
 		if v.HostPath.Type == "File" {
 			needed = append(needed, v.HostPath.Path)
 		}

@@ -191,6 +191,7 @@ type Pod struct {
 	Conditions  []Condition
 	EmptyDirs   []string // names of its emptyDir volumes
 	Claims      []string // names of its PersistentVolumeClaims
+	HostPaths   []string // the node's paths that its containers mount for writing, sorted
 	Containers  []Container
 	GracePeriod time.Duration // terminationGracePeriodSeconds
 	// ToleratesCordon reports whether the scheduler may bind the pod to a cordoned node (it
@@ -230,6 +231,7 @@ type PodQuery struct {
 	Namespace string
 	Node      string // name of the node that the pod is bound to
 	Labels    string // label selector, such as "app=etcd,tier!=test"
+	Phase     Phase
 }
 
 // PodList is a list of pods with its resource version.

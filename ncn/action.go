@@ -98,6 +98,11 @@ type Action struct {
 	Waiver WaiverRule
 	// Do is a [Func], a [Script], [Steps], or a type of your own. Required.
 	Do Work
+	// Losses lists what the node has, and the action would not give to its new system. A plan that
+	// erases the node calls Losses, and needs consent for each [Loss]. Their IDs become
+	// "action:NAME/ID", so they must be stable, and have no blank or "=". The journal keeps the
+	// texts. An error refuses the node. Default: no losses.
+	Losses func(ctx context.Context, t Task) ([]Loss, error)
 }
 
 // Work is what an [Action] does. Its methods are called concurrently for different nodes.
@@ -292,6 +297,8 @@ func (a Action) validate() error {
 		return lifecycle.Invalid.Errorf("it does nothing; set Do")
 	case a.Phase == Join && slices.Contains(a.Roles, lifecycle.Storage):
 		return lifecycle.Invalid.Errorf("storage nodes have no phase %s; leave that role out", Join)
+	case a.Losses != nil && (a.Phase.isOfJob() || a.Phase == Upgraded):
+		return lifecycle.Invalid.Errorf("no node is erased in the run of the phase %s; leave Losses out", a.Phase)
 	case a.Phase.isOfJob() && len(a.Roles) > 0:
 		return lifecycle.Invalid.Errorf("the phase %s has no node; leave the roles out", a.Phase)
 	}

@@ -274,6 +274,10 @@ func TestSealedBackups(t *testing.T) {
 		require.Equal(t, 1, m.Generation())
 
 		site.BackupOptions = []backup.Option{backup.AcceptSealed()}
+		exec := site.Exec
+		site.Exec = aclRunner{exec, "/root/.ssh"}
+		require.ErrorContains(t, planAndRunRebuild(t.Context(), w, site, nil), "has an ACL")
+		site.Exec = exec
 		require.NoError(t, ncn.Backup(t.Context(), host))
 		require.NoError(t, m.Remove("/root/.ssh/authorized_keys"))
 		err = ncn.Restore(t.Context(), host)

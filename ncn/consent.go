@@ -177,20 +177,23 @@ func (s Spec) allWaivers() Waivers {
 // Loss is one entry in the list of all that a node would lose, or risk (I24). [NodeForecast] and
 // [ConsentError] have the list, and [Consent].Accept answers it. The IDs are:
 //
-//	volume:NAME   the data of a PersistentVolume
-//	data:NAME     a file system, logical volume or raw partition on a disk that is erased
-//	file:PATH     a file that a static pod or the control plane needs, and the backup lacks
-//	mirror        the redundancy of the root file system
-//	disk:ID       a further disk, which an installer that does not ask may erase
-//	mount:PATH    the mount of a kept disk, if the new system cannot make it
-//	writes:PATH   the changes beneath a path after its backup, as to a log
-//	osds          the OSDs of a storage node: see [LossOSDs]
-//	board         the proof that the machine at a silent node's address is that node
-//	outlet        the proof that the power switch feeds the node, and no other machine
-//	restart       the proof that a master without a BMC runs its installer: see SECURITY.md
+//	volume:NAME      the data of a PersistentVolume
+//	volume:PATH      the data in a pod's hostPath, or in a directory of Longhorn or Rook
+//	data:NAME        a file system, logical volume or raw partition on a disk that is erased
+//	file:PATH        a file that a static pod or the control plane needs, and the backup lacks
+//	action:NAME/ID   what an [Action] does not bring back, such as a flag that was edited by hand
+//	mirror           the redundancy of the root file system
+//	disk:ID          a further disk, which an installer that does not ask may erase
+//	mount:PATH       the mount of a kept disk, if the new system cannot make it
+//	writes:PATH      the changes beneath a path after its backup, as to a log
+//	attributes:PATH  the ACLs, file capabilities and extended attributes beneath a backup path
+//	osds             the OSDs of a storage node: see [LossOSDs]
+//	board            the proof that the machine at a silent node's address is that node
+//	outlet           the proof that the power switch feeds the node, and no other machine
+//	restart          the proof that a master without a BMC runs its installer: see SECURITY.md
 //
-// A plan avoids mirror, mount, writes, osds and board where it can, and then lists them only once
-// they are accepted. A run that fails for one of them names it.
+// A plan avoids mirror, mount, writes, attributes, osds and board where it can, and then lists them
+// only once they are accepted. A run that fails for one of them names it.
 type Loss struct {
 	ID          string `json:"id"`
 	Description string `json:"description"`      // what happens
@@ -214,11 +217,12 @@ const LossOSDs = "osds"
 
 // The other losses that change a plan when they are accepted.
 const (
-	lossMirror = "mirror"
-	lossMount  = disk.MountLoss
-	lossWrites = files.WritesLoss
-	lossBoard  = "board"
-	lossOutlet = "outlet"
+	lossMirror     = "mirror"
+	lossMount      = disk.MountLoss
+	lossWrites     = files.WritesLoss
+	lossAttributes = files.AttributesLoss
+	lossBoard      = "board"
+	lossOutlet     = "outlet"
 )
 
 // acceptedSubjects returns the subjects of the accepted losses of a kind, such as their paths.

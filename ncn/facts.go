@@ -40,6 +40,8 @@ type planFacts struct {
 	Mirror int          `json:"mirror,omitempty"` // see Order.Mirror
 
 	Losses []listedLoss `json:"losses,omitempty"`
+	// ActionLosses are the results of Action.Losses, with the IDs NAME/ID.
+	ActionLosses []Loss `json:"actionLosses,omitempty"`
 	// Service is set if the node's installation stays intact while the run cannot see it.
 	Service serviceMark `json:"service,omitzero"`
 	restartState

@@ -2,6 +2,7 @@ package ncn_test
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"time"
 
@@ -109,6 +110,43 @@ func TestFileWrittenAfterTheBackupIsKeptOrGivenUp(t *testing.T) {
 
 		n.afterStep("backup", func(lifecycle.Event) { n.writeOwnFile("a line of a log") })
 		require.NoError(n, n.rebuild(ncn.Accept("writes:"+ownFile, testReason)))
+	})
+}
+
+// aclRunner reports an ACL on a file, as GNU tar 1.34 does in changed-files.sh.
+type aclRunner struct {
+	lifecycle.Runner
+	file string
+}
+
+func (r aclRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+	if cmd.Name == "ncn.changed-files" {
+		fmt.Fprintf(cmd.Stdout, "-rw-rw----* 0/0 4 2026-01-02 03:04 %q\n  x: 44 system.posix_acl_access\n", r.file[1:])
+	}
+	return r.Runner.Run(ctx, node, cmd)
+}
+
+func TestACLIsNotErasedUnasked(t *testing.T) {
+	accepting := func(node, path string) map[string]ncn.Consent {
+		return map[string]ncn.Consent{node: {Accept: map[string]string{"attributes:" + path: testReason}}}
+	}
+	runOnStockNodes(t, func(n *stockNode) {
+		n.site.Exec = aclRunner{n.site.Exec, ownFile}
+		require.NoError(n, ncn.Backup(n.Context(), n.host()))
+		require.ErrorContains(n, n.startJob(), "(accept: attributes:/root/.ssh)")
+		require.Error(n, n.continueJob())
+		require.Equal(n, 1, n.m.Generation())
+		require.NoError(n, n.updateJob(n.spec().WithConsent(accepting(n.name, "/root/.ssh"))))
+		n.requireInService(2)
+	})
+	runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
+		file := p.backedUpPath()
+		p.site.Exec = aclRunner{p.site.Exec, file}
+		err := p.runVerb(ncn.Rebuild)
+		require.ErrorIs(t, err, lifecycle.Incomplete)
+		require.ErrorContains(t, err, file+" has an ACL")
+		require.Equal(t, 1, p.machine.Generation())
+		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.Accept("attributes:"+file, testReason)))
 	})
 }
 

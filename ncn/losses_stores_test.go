@@ -13,15 +13,35 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
+func (n *stockNode) addVolumeOfDriver(driver string) {
+	require.NoError(n, n.w.Kubernetes().SetObject(kube.Object{JSON: fmt.Appendf(nil, `{
+		"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "pvc-1"},
+		"spec": {"csi": {"driver": %q}}}`, driver)}))
+}
+
+func TestReplicasOfLonghornAreALossInAnyDirectory(t *testing.T) {
+	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		n.addVolumeOfDriver("driver.longhorn.io")
+		for node, disk := range map[string]string{n.name: "/opt/disk/", "worker1": "/opt/other/"} {
+			require.NoError(n, n.w.Kubernetes().SetObject(kube.Object{JSON: fmt.Appendf(nil, `{
+				"apiVersion": "longhorn.io/v1beta2", "kind": "Replica", "spec": {"diskPath": %q},
+				"metadata": {"namespace": "longhorn-system", "name": %q, "labels": {"longhornnode": %[2]q}}}`,
+				disk, node)}))
+		}
+		writeTable(n, n.m, "/opt/disk/replicas/pvc-1", "rows")
+		const loss = "volume:/opt/disk/replicas"
+		requireAsks(n, n.rebuild(), loss)
+		require.Len(n, requireAsks(n, n.runAsJob(n.prepareDeadNode()), loss).Losses, 1)
+	})
+}
+
 func TestDataOfAStorageSystemOnTheRootAreALoss(t *testing.T) {
 	for loss, c := range map[string]struct{ driver, file string }{
-		"volume:Longhorn": {"driver.longhorn.io", "/var/lib/longhorn/replicas/pvc-1/volume.meta"},
-		"volume:Rook":     {"rook-ceph.rbd.csi.ceph.com", "/var/lib/rook/mon-a/data/keyring"},
+		"volume:/var/lib/longhorn/replicas": {"driver.longhorn.io", "/var/lib/longhorn/replicas/pvc-1/volume.meta"},
+		"volume:/var/lib/rook":              {"rook-ceph.rbd.csi.ceph.com", "/var/lib/rook/mon-a/data/keyring"},
 	} {
 		runOnStockNode(t, "worker2", true, func(n *stockNode) {
-			require.NoError(n, n.w.Kubernetes().SetObject(kube.Object{JSON: fmt.Appendf(nil, `{
-				"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "pvc-1"},
-				"spec": {"csi": {"driver": %q}}}`, c.driver)}))
+			n.addVolumeOfDriver(c.driver)
 			require.Empty(n, n.forecast(n.spec()).Losses)
 			require.NoError(n, n.m.PutFile(c.file, fakes.File{Mode: 0o600, Data: []byte("data")}))
 			requireAsks(n, n.rebuild(), loss)

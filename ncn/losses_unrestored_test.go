@@ -93,3 +93,31 @@ func TestBackupOfAnEmptyDirectoryDoesNotKeepALaterVolume(t *testing.T) {
 		n.requireRefusedFor(err, "volume:db")
 	})
 }
+
+func TestChoiceOfNoFilesNamesAllThatOnlyTheBackupHas(t *testing.T) {
+	for loss, prepare := range map[string]func(*stockNode){
+		"volume:db":      func(n *stockNode) { n.addVolumeWithoutAffinity("/srv/db") },
+		"volume:/srv/db": func(n *stockNode) { n.putRootOnLVM("db") },
+	} {
+		t.Run(loss, func(t *testing.T) {
+			runOnStockNode(t, "worker2", true, func(n *stockNode) {
+				prepare(n)
+				writeTable(n, n.m, "/srv/db", "rows")
+				backUpOnAllNodes(n.site, "/srv/db")
+				n.failJobAt("restore", n.spec())
+				choice := choosing(n.name, ncn.NoFiles)
+				requireAsks(n, n.updateJob(n.spec().WithConsent(choice)), loss)
+				require.NoError(n, n.updateJob(n.spec().WithConsent(accepting(n.name, loss)).WithConsent(choice)))
+			})
+		})
+	}
+}
+
+func TestChoiceOfNoFilesIgnoresTheVolumeOfAnotherNode(t *testing.T) {
+	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		n.addVolumeWithoutAffinity("/srv/db")
+		backUpOnAllNodes(n.site, "/srv/db")
+		n.failJobAt("restore", n.spec())
+		require.NoError(n, n.updateJob(n.spec().WithConsent(choosing(n.name, ncn.NoFiles))))
+	})
+}

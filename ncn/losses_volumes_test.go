@@ -220,3 +220,15 @@ func TestFailedInstallationDoesNotAskForAVolumeAgain(t *testing.T) {
 		require.Equal(n, "rows", readTable(n.m, "/opt/saved"))
 	})
 }
+
+func TestDeadNodeNamesTheClaimsThatGoBackToItsBackup(t *testing.T) {
+	runWithVolume(t, func(n *stockNode) {
+		addVolumeWithTable(n, n.m, "kept", "/srv/data/kept")
+		backUpOnAllNodes(n.site, provisionerDir, "/srv/data/kept")
+		n.prepareDeadNode()
+		refusal := requireAsks(n, n.rebuild(ncn.EraseDisks(wwnOf(n.system))), "unreachable")
+		require.Len(n, refusal.Unreachable.Reverted, 1)
+		require.Contains(n, refusal.Unreachable.Reverted[0], "db")
+		require.ErrorContains(n, refusal, refusal.Unreachable.Reverted[0])
+	})
+}

@@ -174,6 +174,9 @@ func (p *planner) readFacts(ctx context.Context, proc procedure) error {
 	if err := p.planOwnActionsAndChecks(ctx, proc); err != nil {
 		return err
 	}
+	if err := p.readLossesOfActions(ctx); err != nil {
+		return err
+	}
 	return p.planPowerSwitch(ctx, p.writeRunbook(proc.runbook))
 }
 

@@ -34,6 +34,39 @@ func (p *planner) planOwnActionsAndChecks(ctx context.Context, proc procedure) e
 	return p.planActions(ctx, wanted.Actions)
 }
 
+// readLossesOfActions asks the job's actions, and those of the platform.
+func (p *planner) readLossesOfActions(ctx context.Context) error {
+	if !p.reader.erases() {
+		return nil
+	}
+	wanted, err := p.selectForNode()
+	if err != nil {
+		return err
+	}
+	for _, a := range slices.Concat(p.site.selectPlatformParts(p.facts.JobOp, p.facts.Node.Role), wanted.Actions) {
+		action, _ := p.site.findAction(a)
+		if action.Losses == nil || a.isWaivedBy(p.spec.Waive) {
+			continue
+		}
+		var losses []Loss
+		err := guard.Call("the list of losses", func() (err error) {
+			losses, err = action.Losses(ctx, p.newTask(a))
+			return err
+		})
+		if err != nil {
+			return a.nameWaiver(fmt.Errorf("%s: %w", a, err))
+		}
+		for _, loss := range losses {
+			if loss.ID == "" || strings.ContainsAny(loss.ID, "= \t\n") {
+				return lifecycle.Invalid.Errorf("%s: %.100q cannot be the ID of a loss; use one word", a, loss.ID)
+			}
+			loss.ID = a.Name + "/" + loss.ID
+			p.facts.ActionLosses = append(p.facts.ActionLosses, loss)
+		}
+	}
+	return nil
+}
+
 // selectForNode returns the job's selection, and what always applies at this program's site: a job
 // from another program must not bypass that.
 func (p *planner) selectForNode() (selection, error) {

@@ -1,6 +1,7 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path"
@@ -30,10 +31,12 @@ func lossTable() []lossKind {
 		{"volume", findLostVolumes},
 		{"data", findLostData},
 		{"file", findLostPodFiles},
+		{"action", findLossesOfActions},
 		{lossMirror, findLostRedundancy},
 		{"disk", findUnprotectedDisks},
 		{lossMount, findLostMounts},
 		{lossWrites, findLateWrites},
+		{lossAttributes, findLostAttributes},
 		{LossOSDs, findLostOSDs},
 		{lossBoard, findUnverifiedBoard},
 		{lossOutlet, findUnverifiedOutlet},
@@ -72,7 +75,7 @@ func (r *factReader) erases() bool {
 	return r.spec.Op.Erases() && !r.facts.Finishes && !r.facts.UpToDate
 }
 
-// readVolumes finds the node's PersistentVolumes. It follows readKubeNode.
+// readVolumes finds the node's volumes. It follows readKubeNode.
 func (r *factReader) readVolumes(ctx context.Context) (err error) {
 	q := volume.Query{API: r.site.Kube, Machine: r.newMachine(), Labels: r.facts.Kube.Labels, Devices: r.devices}
 	q.WasExamined = r.isLastLook || r.permit.AwaitsInstallation()
@@ -82,14 +85,17 @@ func (r *factReader) readVolumes(ctx context.Context) (err error) {
 
 // readUnrestoredVolumes finds the volumes that are only in the backup of a half-built node, if a
 // person has chosen other files for that node.
-func (r *factReader) readUnrestoredVolumes(ctx context.Context) (err error) {
+func (r *factReader) readUnrestoredVolumes(ctx context.Context) error {
 	f := r.facts
 	hasOtherFiles := f.SourceIsChosen && f.Source != r.files.Source
 	if !hasOtherFiles || f.Boot == "" || r.files.OnNode || f.Node.Role == lifecycle.Storage {
 		return nil
 	}
-	q := volume.Query{API: r.site.Kube, Machine: r.newMachine(), Labels: f.Kube.Labels}
-	r.unrestored, err = volume.FindUnrestored(ctx, q, r.plannedBackup().Covers)
+	lacking, err := r.listLackingVolumes(ctx)
+	if len(lacking) == 0 {
+		return err
+	}
+	err = r.setUnrestored(ctx, lacking)
 	r.volumes = slices.DeleteFunc(r.volumes, func(v volume.Volume) bool {
 		return slices.ContainsFunc(r.unrestored, func(u volume.Volume) bool { return u.Name == v.Name })
 	})
@@ -111,18 +117,37 @@ func (r *factReader) readVolumesAwaitingRestore(ctx context.Context) error {
 	if len(r.files.Last.Paths) == 0 {
 		return nil
 	}
-	q := volume.Query{API: r.site.Kube, Machine: r.newMachine(), Labels: r.facts.Kube.Labels}
-	lacking, err := volume.FindUnrestored(ctx, q, r.plannedBackup().Covers)
+	lacking, err := r.listLackingVolumes(ctx)
 	if len(lacking) == 0 {
 		return err
 	}
-	id, err := q.Machine.Inspect(ctx)
+	id, err := r.newMachine().Inspect(ctx)
 	if err != nil {
 		return err
 	}
 	state, err := r.newBackup().LocateNodeFiles(ctx, id)
-	if !state.OnNode {
-		r.unrestored = lacking
+	if err != nil || state.OnNode {
+		return err
+	}
+	return r.setUnrestored(ctx, lacking)
+}
+
+func (r *factReader) listLackingVolumes(ctx context.Context) ([]volume.Volume, error) {
+	q := volume.Query{API: r.site.Kube, Machine: r.newMachine(), Labels: r.facts.Kube.Labels}
+	return volume.FindUnrestored(ctx, q, r.files.Last.Survey.Data, r.plannedBackup().Covers)
+}
+
+// setUnrestored leaves out the volumes of other nodes. A backup that is gone or damaged must not
+// prevent the choice of other files.
+func (r *factReader) setUnrestored(ctx context.Context, lacking []volume.Volume) (err error) {
+	var saved []string
+	if slices.Contains(r.files.BackupPrefixes(), r.files.Source) {
+		saved, err = r.newBackup().ListPaths(ctx, r.files.Source)
+	}
+	r.unrestored = volume.OfThisNode(lacking, saved)
+	unreadable := []lifecycle.Kind{lifecycle.NotFound, lifecycle.Precondition, lifecycle.Invalid}
+	if slices.Contains(unreadable, lifecycle.KindOf(err)) {
+		return nil
 	}
 	return err
 }
@@ -160,13 +185,27 @@ func (r *factReader) plannedBackup() files.Backup {
 	return b
 }
 
-func findLostVolumes(r *factReader) (all []finding) {
+func (r *factReader) fateOfVolumes() volume.Fate {
 	f := r.facts
 	returning, _ := f.keptMounts()
-	fate := volume.Fate{
+	return volume.Fate{
 		ErasesAll: !f.InstallerErases, Erased: diskIDs(f.System), Mounts: f.Mounts, Data: r.survey.Data,
 		Returning: slices.DeleteFunc(returning, func(m disk.Mount) bool { return m.UUID == "" }), IsSaved: r.isSaved,
 	}
+}
+
+// listRevertedVolumes returns [Silence].Reverted.
+func (r *factReader) listRevertedVolumes() (names []string) {
+	for _, v := range r.volumes {
+		if v.IsRestored(r.fateOfVolumes()) {
+			names = append(names, cmp.Or(v.Claim, v.Name))
+		}
+	}
+	return names
+}
+
+func findLostVolumes(r *factReader) (all []finding) {
+	f, fate := r.facts, r.fateOfVolumes()
 	all = describeLostVolumes(r.volumes, fate)
 	if f.SourceIsChosen && !f.LacksFiles {
 		for i := range all {
@@ -211,6 +250,13 @@ func findLostData(r *factReader) (all []finding) {
 			found.remedy = "to keep it, move it to another disk"
 		}
 		all = append(all, found)
+	}
+	return all
+}
+
+func findLossesOfActions(r *factReader) (all []finding) {
+	for _, loss := range r.facts.ActionLosses {
+		all = append(all, finding{subject: loss.ID, description: loss.Description, remedy: loss.Remedy})
 	}
 	return all
 }
@@ -284,13 +330,23 @@ func findLostMounts(r *factReader) (all []finding) {
 	return all
 }
 
-func findLateWrites(r *factReader) (all []finding) {
+func findLateWrites(r *factReader) []finding {
+	return findAcceptedPaths(r, lossWrites, "changes to %s after its backup are lost")
+}
+
+func findLostAttributes(r *factReader) []finding {
+	return findAcceptedPaths(r, lossAttributes,
+		"%s loses its ACLs, capabilities and extended attributes, and the mask of an ACL becomes the group's mode")
+}
+
+// findAcceptedPaths is for the losses in a backup that only the run can see. format takes the path.
+func findAcceptedPaths(r *factReader, kind, format string) (all []finding) {
 	if !r.facts.installsSystem(r.spec.Op) {
 		return nil
 	}
-	for _, name := range r.spec.consent().acceptedSubjects(lossWrites) {
+	for _, name := range r.spec.consent().acceptedSubjects(kind) {
 		if r.plannedBackup().Covers(name) {
-			description := "changes to " + name + " after its backup are lost"
+			description := fmt.Sprintf(format, name)
 			all = append(all, finding{subject: name, description: description, isAvoided: true})
 		}
 	}

@@ -76,9 +76,14 @@ func findLostPodFiles(r *factReader) (all []finding) {
 	maps.Copy(needed, f.Record.StaticPods.Files)
 	for _, name := range slices.Sorted(maps.Keys(needed)) {
 		class := cmp.Or(f.RestoredPods.Files[name], needed[name])
-		isKept := slices.ContainsFunc(mounts, func(m disk.Mount) bool { return strings.HasPrefix(name, m.Target+"/") })
+		isKept := slices.ContainsFunc(mounts, func(m disk.Mount) bool {
+			return strings.HasPrefix(name+"/", m.Target+"/")
+		})
 		// Keys that cannot be saved may be newer than those of a backup.
 		isRestored := f.RestoredPods.Files[name].IsSaved() && needed[name] != staticpod.Keys
+		if needed[name] == staticpod.Dir {
+			isRestored = f.RestoredPods.Restores(name)
+		}
 		if needed[name] == staticpod.Keys {
 			class = staticpod.Keys
 		}

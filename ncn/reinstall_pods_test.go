@@ -2,6 +2,7 @@ package ncn_test
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"io/fs"
 	"testing"
@@ -242,4 +243,69 @@ func TestPodFilesAreProvedByTheirPod(t *testing.T) {
 			})
 		}
 	}
+}
+
+const spoolDir = "/var/spool/site"
+
+func (n *stockNode) mountDirectory(manifest, dir string, f fakes.File) {
+	require.NoError(n, n.m.PutFile(dir, f))
+	n.putText(manifest, `{kind: Pod, spec: {containers: [{name: c}], volumes: [
+  {name: a, hostPath: {type: Directory, path: /var/log}}, {name: b, hostPath: {type: Directory, path: `+dir+`/}}]}}`)
+}
+
+func TestPodDirectoryReturnsWithModeAndOwner(t *testing.T) {
+	for manifest, dir := range map[string]string{proxyManifest: spoolDir, serverManifest: "/var/log/audit"} {
+		runOnStockNode(t, "master1", true, func(n *stockNode) {
+			want := fakes.File{Mode: fs.ModeDir | fs.ModeSetgid | 0o750, UID: 7, GID: 8}
+			n.mountDirectory(manifest, dir, want)
+			require.NoError(n, n.rebuild())
+			require.NoError(n, n.rebuild(n.backUpAndDie()...))
+			got, _ := n.m.Stat(dir)
+			require.Equal(n, want, fakes.File{Mode: got.Mode, UID: got.UID, GID: got.GID})
+		})
+	}
+}
+
+func TestPodDirectoryOfTheNewImageStays(t *testing.T) {
+	for _, want := range []fakes.File{{Mode: fs.ModeDir | 0o755}, {Mode: fs.ModeSymlink | 0o777, Link: "/etc"}} {
+		runOnStockNode(t, "worker2", true, func(n *stockNode) {
+			n.mountDirectory(proxyManifest, spoolDir, fakes.File{Mode: fs.ModeDir | 0o700, UID: 7})
+			n.afterStep("host-key", func(lifecycle.Event) { require.NoError(n, n.m.PutFile(spoolDir, want)) })
+			require.NoError(n, n.rebuild())
+			got, _ := n.m.Stat(spoolDir)
+			require.Zero(n, got.UID)
+		})
+	}
+}
+
+func TestPodDirectoryThatAnOlderBackupLacksIsALoss(t *testing.T) {
+	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		require.NoError(n, ncn.Backup(n.Context(), n.host()))
+		older, err := n.site.FindBackup(n.Context(), n.name)
+		require.NoError(n, err)
+		n.mountDirectory(proxyManifest, spoolDir, fakes.File{Mode: fs.ModeDir | 0o700})
+		requireAsks(n, n.rebuild(ncn.FromBackup(older)), "file:"+proxyManifest, "file:"+spoolDir)
+	})
+}
+
+func TestPodDirectoryInABackupDoesNotKeepAVolume(t *testing.T) {
+	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		n.mountDirectory(proxyManifest, "/opt/db", fakes.File{Mode: fs.ModeDir | 0o700})
+		n.putText("/opt/db/db.conf", "saved")
+		addVolumeWithTable(n, n.m, "db", "/opt/db")
+		requireAsks(n, n.rebuild(), "volume:db")
+		requireAsks(n, n.rebuild(n.backUpAndDie()...), "volume:db")
+	})
+}
+
+func TestLogThatMustExistIsALoss(t *testing.T) {
+	runOnStockNode(t, "master1", true, func(n *stockNode) {
+		const manifest = `{kind: Pod, spec: {containers: [{name: c, volumeMounts: [{name: a, mountPath: /log}]}],
+  volumes: [{name: a, hostPath: {type: %s, path: /var/log/audit.log}}]}}`
+		n.putText("/var/log/audit.log", "")
+		n.putText(serverManifest, fmt.Sprintf(manifest, "File"))
+		requireAsks(n, n.rebuild(), "file:/var/log/audit.log")
+		n.putText(serverManifest, fmt.Sprintf(manifest, "FileOrCreate"))
+		require.NoError(n, n.rebuild())
+	})
 }

@@ -106,6 +106,7 @@ func (p *planner) newBackup() files.Backup {
 	b.Installs = f.LacksFiles || p.spec.Op == OpRebuild
 	b.Info = backup.Info{Host: f.Node.Name, XName: f.Node.XName, Run: f.Plan, Created: f.Planned}
 	b.Volatile = p.spec.consent().acceptedSubjects(lossWrites)
+	b.MayLoseAttributes = p.spec.consent().acceptedSubjects(lossAttributes)
 	b.Prune = func(ctx context.Context) error { return s.removeOldBackups(ctx, f) }
 	if mounts, _ := f.keptMounts(); b.Installs {
 		for _, m := range mounts {

@@ -149,7 +149,7 @@ func PreRebuild(ctx context.Context, h Host, opts ...Option) error {
 //
 // Missing files are listed in the manifest; only the required ones are an error.
 // [Site.BackupOptions] changes which archives are accepted. Extended attributes, ACLs and sockets
-// are not saved.
+// are not saved; an erasing needs consent to the [Loss] of attributes and ACLs.
 //
 // Errors: Invalid, NotFound (unknown node), Precondition (another machine answers; a required file
 // is missing; the archive could not be restored, or was damaged in the store), Denied, Unavailable.

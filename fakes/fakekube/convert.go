@@ -152,6 +152,10 @@ func toAPIPod(p kube.Pod) *corev1.Pod {
 			Name: name, VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}},
 		})
 	}
+	for i, dir := range p.HostPaths {
+		source := corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: dir}}
+		pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: fmt.Sprint("host-", i), VolumeSource: source})
+	}
 	for _, name := range p.Claims {
 		pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{
 			Name: name, VolumeSource: corev1.VolumeSource{
@@ -197,6 +201,10 @@ func toAPIContainer(p kube.Pod, c kube.Container) corev1.Container {
 	for _, name := range p.EmptyDirs {
 		container.VolumeMounts = append(container.VolumeMounts,
 			corev1.VolumeMount{Name: name, MountPath: "/var/run/" + name})
+	}
+	for i, dir := range p.HostPaths {
+		container.VolumeMounts = append(container.VolumeMounts,
+			corev1.VolumeMount{Name: fmt.Sprint("host-", i), MountPath: "/host" + dir})
 	}
 	return container
 }

@@ -131,6 +131,12 @@ func runRebuildChecks(t *testing.T, world *fakes.Cluster, c kube.API) {
 	require.NoError(t, ncn.PreRebuild(ctx, site.Host("ncn-w001"), ncn.Worker))
 	_, err := c.Nodes(ctx)
 	require.NoError(t, err)
+	require.NoError(t, world.Kubernetes().SetObject(kube.Object{JSON: []byte(`{"apiVersion": "v1",
+		"kind": "PersistentVolume", "metadata": {"name": "a"}, "spec": {"csi": {"driver": "driver.longhorn.io"}}}`)}))
+	require.NoError(t, world.Kubernetes().SetObject(kube.Object{JSON: []byte(`{"apiVersion": "longhorn.io/v1beta2",
+		"kind": "Replica", "metadata": {"namespace": "longhorn-system", "name": "a"}}`)}))
+	_, err = site.Plan(ctx, ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{"ncn-w003"}})
+	require.NoError(t, err)
 }
 
 // drainAndRemoveNode drains and removes a node, with a pod that a budget blocks and that is

@@ -2,6 +2,7 @@ package kubeclient
 
 import (
 	"encoding/json"
+	"path"
 	"slices"
 	"time"
 
@@ -112,9 +113,25 @@ func convertPod(p corev1.Pod) kube.Pod {
 			out.Claims = append(out.Claims, p.Name+"-"+v.Name)
 		case v.EmptyDir != nil:
 			out.EmptyDirs = append(out.EmptyDirs, v.Name)
+		case v.HostPath != nil:
+			out.HostPaths = append(out.HostPaths, listWritablePaths(p.Spec, v)...)
 		}
 	}
+	slices.Sort(out.HostPaths)
+	out.HostPaths = slices.Compact(out.HostPaths)
 	return out
+}
+
+// listWritablePaths takes a hostPath volume. A subPathExpr counts as the whole volume.
+func listWritablePaths(spec corev1.PodSpec, v corev1.Volume) (paths []string) {
+	for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
+		for _, m := range c.VolumeMounts {
+			if m.Name == v.Name && !m.ReadOnly {
+				paths = append(paths, path.Join("/", v.HostPath.Path, m.SubPath))
+			}
+		}
+	}
+	return paths
 }
 
 // toleratesCordon reports whether t tolerates the taint of a cordoned node, which has no value.

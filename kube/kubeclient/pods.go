@@ -69,10 +69,15 @@ func newPodListRequest(about string, q kube.PodQuery) (request, error) {
 	}
 	r := request{host: q.Node, action: about, method: http.MethodGet, path: p}
 	r.params = map[string]string{"labelSelector": q.Labels}
+	var terms []fields.Selector
 	if q.Node != "" {
 		r.action += " of node " + q.Node
-		r.params["fieldSelector"] = fields.OneTermEqualSelector("spec.nodeName", q.Node).String()
+		terms = append(terms, fields.OneTermEqualSelector("spec.nodeName", q.Node))
 	}
+	if q.Phase != "" {
+		terms = append(terms, fields.OneTermEqualSelector("status.phase", string(q.Phase)))
+	}
+	r.params["fieldSelector"] = fields.AndSelectors(terms...).String()
 	return r, nil
 }
 

@@ -91,6 +91,8 @@ func testPodQueries(s *suite) {
 		{kube.PodQuery{Labels: "check=" + s.prefix + ",name in (a, c)"}, []string{a.Name}},
 		{kube.PodQuery{Labels: "check=" + s.prefix + ",name notin (a,c)"}, []string{b.Name}},
 		{kube.PodQuery{Node: s.Node, Namespace: s.Namespace, Labels: "check=" + s.prefix}, []string{a.Name, b.Name}},
+		{kube.PodQuery{Node: s.Node, Phase: kube.Running, Labels: "check=" + s.prefix}, []string{a.Name, b.Name}},
+		{kube.PodQuery{Phase: kube.Pending, Labels: "check=" + s.prefix}, nil},
 		{kube.PodQuery{Node: "absent", Labels: "check=" + s.prefix}, nil},
 		{kube.PodQuery{Namespace: "absent", Labels: "check=" + s.prefix}, nil},
 	} {
@@ -111,8 +113,12 @@ func testPodFields(s *suite) {
 		p.Annotations = map[string]string{"note": "some text"}
 		p.EmptyDirs = []string{"scratch"}
 		p.Claims = []string{"data"}
+		p.HostPaths = []string{"/srv/db"}
 		p.ToleratesCordon = true
 	})
+	if !slices.Equal(p.HostPaths, []string{"/srv/db"}) {
+		s.Errorf("host paths: %v", p.HostPaths)
+	}
 	if !slices.Equal(p.Claims, []string{"data"}) {
 		s.Errorf("claims: %v", p.Claims)
 	}

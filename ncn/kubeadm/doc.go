@@ -27,9 +27,9 @@
 // the backup such as /etc/default/kubelet. kubeadm's patches are not applied. A node that does not
 // answer gets the settings of its last backup, or else the address of its Node as --node-ip.
 //
-// The control plane gets its flags from the ConfigMap kubeadm-config. The plan refuses to erase a
-// master that serves and answers if its manifests have a further flag with an absolute path, such
-// as --encryption-provider-config. Other edits of the manifests are lost.
+// The control plane gets its flags from the ConfigMap kubeadm-config. On a master that serves and
+// answers, each flag, variable, mount or container of its manifests that a dry run of kubeadm would
+// drop or change is an [ncn.Loss]. Other edits of the manifests are lost.
 //
 // # Interruptions
 //

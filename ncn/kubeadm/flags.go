@@ -1,84 +1,106 @@
 package kubeadm
 
 import (
+	"bytes"
 	"context"
 	"encoding/base64"
+	"encoding/json"
+	"fmt"
 	"maps"
-	"regexp"
+	"path"
 	"slices"
 	"strings"
-
-	"go.yaml.in/yaml/v3"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// ownPathFlag matches the flags with a path that kubeadm sets by itself (kubernetes,
-// cmd/kubeadm/app/phases: controlplane/manifests.go and etcd/local.go).
-var ownPathFlag = regexp.MustCompile(`^((authentication-|authorization-)?kubeconfig|data-dir|` +
-	`etcd-(ca|cert|key)file|kubelet-client-(certificate|key)|(client|requestheader-client|root)-ca-file|` +
-	`(proxy-client|cluster-signing)-(cert|key)-file|service-account-(signing-|private-)?key-file|` +
-	`tls-(cert|private-key)-file|(peer-)?(cert|key|trusted-ca)-file)$`)
-
-// component is a section of the ClusterConfiguration.
-type component struct {
-	ExtraArgs any `yaml:"extraArgs"`
+// losesUnseenSettings reports whether the plan erases a master that cannot show its manifests.
+func losesUnseenSettings(t ncn.Task) bool {
+	return t.Node.Role == lifecycle.Master && t.Outline.Erases && (!t.Outline.Answers || !t.Outline.Serves)
 }
 
-func (c component) hasFlag(name string) bool {
-	byName, _ := c.ExtraArgs.(object) // v1beta3
-	list, _ := c.ExtraArgs.([]any)    // v1beta4
-	return byName[name] != nil || slices.ContainsFunc(list, func(item any) bool {
-		arg, _ := item.(object)
-		return arg["name"] == name
-	})
-}
-
-// parseComponents returns the sections in the output of probe.sh, by the names of their pods.
-func parseComponents(probe answer) (map[string]component, error) {
-	var config struct {
-		APIServer         component `yaml:"apiServer"`
-		ControllerManager component `yaml:"controllerManager"`
-		Scheduler         component
-		Etcd              struct{ Local component }
+// listLostSettings returns the settings in a master's manifests that a join would drop or change,
+// and the paths that it would add (I24). Their values may be secret.
+func listLostSettings(ctx context.Context, t ncn.Task) (losses []ncn.Loss, err error) {
+	if t.Node.Role != lifecycle.Master || losesUnseenSettings(t) {
+		return nil, nil
 	}
-	text, err := base64.StdEncoding.DecodeString(probe.last("configuration"))
-	if err == nil {
-		err = yaml.Unmarshal(text, &config)
+	files, err := askForFiles(ctx, t.Host, scripts.Command("kubeadm.manifests"))
+	old := parseControlPlane(files)
+	if err != nil || len(old) == 0 {
+		return nil, err
 	}
-	return map[string]component{
-		"kube-apiserver": config.APIServer, "kube-controller-manager": config.ControllerManager,
-		"kube-scheduler": config.Scheduler, "etcd": config.Etcd.Local,
-	}, err
-}
-
-// checkFlags refuses to erase an intact master whose manifests have flags that name a path, and
-// that a join would not write again (I24).
-func checkFlags(ctx context.Context, t ncn.Task, probe answer) error {
-	if t.Node.Role != lifecycle.Master || !t.Outline.Erases || !t.Outline.Answers || !t.Outline.Serves {
-		return nil
-	}
-	a, err := ask(ctx, t.Host, scripts.Command("kubeadm.settings")) // the note does not have the flags
+	joined, err := renderControlPlane(ctx, t)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	components, err := parseComponents(probe)
-	var lost []string
-	for _, pod := range slices.Sorted(maps.Keys(components)) {
-		for _, name := range a["path-flag:"+pod] {
-			if !ownPathFlag.MatchString(name) && !components[pod].hasFlag(name) {
-				lost = append(lost, pod+" --"+name)
-			}
+	for _, name := range slices.Sorted(maps.Keys(old)) {
+		if !maps.Equal(old[name], joined[name]) {
+			losses = append(losses, ncn.Loss{
+				ID:          path.Join(strings.Fields(name)...),
+				Description: "the join drops or changes " + name + " of the node's manifests",
+				Remedy:      "to keep it, put it into extraArgs, extraEnvs or extraVolumes of the ConfigMap kubeadm-config",
+			})
 		}
 	}
-	if len(lost) == 0 {
-		return nil
+	for _, name := range slices.Sorted(maps.Keys(joined)) {
+		pod, _, _ := strings.Cut(name, " ")
+		isAdded := old[name] == nil && old[pod+" command"] != nil
+		if isAdded && slices.ContainsFunc(slices.Collect(maps.Keys(joined[name])), path.IsAbs) {
+			losses = append(losses, ncn.Loss{
+				ID:          path.Join(strings.Fields(name)...),
+				Description: "the join adds " + name + ", whose files the backup may lack, so the pod may not start",
+				Remedy:      "add it to the node's manifest first, or check that the new system gets the files",
+			})
+		}
 	}
+	return losses, nil
+}
+
+// renderControlPlane prefers the node's kubeadm, which has most likely written the old manifests.
+func renderControlPlane(ctx context.Context, t ncn.Task) (controlPlane, error) {
+	s, err := readSettings(ctx, t)
 	if err != nil {
-		return lifecycle.Precondition.Errorf("the ConfigMap kubeadm-config cannot be parsed (%w); correct it", err)
+		return nil, err
 	}
-	return lifecycle.Precondition.Errorf("%s would lose flags that the ConfigMap kubeadm-config lacks (%s); "+
-		"add them to its extraArgs and their mounts to its extraVolumes, or remove them from the manifests",
-		t.Node.Name, strings.Join(lost, ", "))
+	node, _ := json.Marshal(object{ // strings and numbers cannot fail
+		"apiVersion": "kubeadm.k8s.io/v1beta4", "kind": "InitConfiguration", "localAPIEndpoint": s.localAPIEndpoint(),
+		// Without a socket, kubeadm fails on a machine that has two container runtimes.
+		"nodeRegistration": object{"name": t.Node.Name, "criSocket": "unix:///unused"},
+	})
+	var files map[string][]byte
+	err = onOtherMaster(ctx, t, func(master ncn.Host, probe answer) error {
+		cluster, err := base64.StdEncoding.DecodeString(probe.last("configuration"))
+		if err != nil {
+			return lifecycle.Unavailable.Errorf("the ConfigMap kubeadm-config has arrived damaged")
+		}
+		for _, host := range []ncn.Host{t.Host, master} {
+			cmd := scripts.Command("kubeadm.render")
+			cmd.Stdin = bytes.NewReader(fmt.Appendf(nil, "%s\n---\n%s\n", cluster, node))
+			if files, err = askForFiles(ctx, host, cmd); err == nil {
+				break
+			}
+		}
+		return err
+	})
+	return parseControlPlane(files), err
+}
+
+// askForFiles runs manifests.sh or render.sh, whose output no error may quote.
+func askForFiles(ctx context.Context, host ncn.Host, cmd lifecycle.Command) (map[string][]byte, error) {
+	a, err := ask(ctx, host, cmd)
+	if err != nil {
+		return nil, err
+	}
+	files := map[string][]byte{}
+	isComplete := a.last("complete") == "yes"
+	for _, name := range componentNames() {
+		files[name], err = base64.StdEncoding.DecodeString(a.last(name))
+		isComplete = isComplete && err == nil
+	}
+	if !isComplete {
+		return nil, lifecycle.Unavailable.Errorf("the manifests from %s are incomplete; try again", host.Name)
+	}
+	return files, nil
 }

@@ -1,6 +1,11 @@
 package kubeadm_test
 
 import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -10,56 +15,116 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/kubeadm"
 )
 
-func TestPlanRefusesFlagsThatAJoinWouldDrop(t *testing.T) {
-	const (
-		server = "kube-apiserver"
-		audit  = "--audit-policy-file"
-		edit   = audit + "=/hunter2"
-		args   = "{extraArgs: [{name: audit-policy-file, value: /hunter2}]}"
-	)
-	for name, c := range map[string]struct {
-		pod, flag, config, lost string
-		outline                 *ncn.Outline
-	}{
-		"a plain master":    {pod: server, flag: "--service-account-issuer=https://k\n- --etcd-cafile=/ca"},
-		"a plain etcd":      {pod: "etcd", flag: "--data-dir=/d\n- --peer-trusted-ca-file=/ca"},
-		"a comment":         {pod: server, flag: "--v=2\n#- " + edit},
-		"in v1beta4":        {pod: server, flag: edit, config: "apiServer: " + args},
-		"in v1beta3":        {pod: server, flag: edit, config: "apiServer: {extraArgs: {audit-policy-file: /hunter2}}"},
-		"in etcd's section": {pod: "etcd", flag: edit, config: "etcd: {local: " + args + "}"},
-		"nothing is erased": {pod: server, flag: edit, outline: &ncn.Outline{Answers: true, Serves: true}},
-		"half built":        {pod: server, flag: edit, outline: &ncn.Outline{Answers: true, Erases: true}},
-		"edited by hand":    {pod: server, flag: edit, lost: audit},
-		"in two words":      {pod: "kube-scheduler", flag: "'--config'\n- '/hunter2'", lost: "--config"},
-		"in another section": {
-			pod: "kube-controller-manager", flag: edit, config: "apiServer: " + args, lost: audit,
+const (
+	server    = "kube-apiserver"
+	scheduler = "kube-scheduler"
+	manifests = "n/etc/kubernetes/manifests/"
+)
+
+// newMasterLab has the manifests that kubeadm 1.34.3 writes for testdata/rendered/cluster.txt.
+// If LIFECYCLE_KUBEADM names a real kubeadm, that program renders the manifests of the join.
+func newMasterLab(t *testing.T) *lab {
+	l := newLab(t, lifecycle.Master)
+	l.serve()
+	l.task.Outline.Serves = true
+	require.NoError(t, os.CopyFS(l.dir+"/cluster/rendered", os.DirFS("testdata/rendered")))
+	for _, pod := range []string{"etcd", server, "kube-controller-manager", scheduler} {
+		text := l.read("cluster/rendered/" + pod + ".yaml")
+		text = strings.ReplaceAll(text, "/etc/kubernetes/pki", l.dir+"/m2/etc/kubernetes/pki")
+		l.write("cluster/rendered/"+pod+".yaml", text)
+		l.write(manifests+pod+".yaml", text)
+	}
+	l.write("cluster/kubeadm-config", l.read("cluster/kubeadm-config")+l.read("cluster/rendered/cluster.txt"))
+	l.write("cluster/real-kubeadm", os.Getenv("LIFECYCLE_KUBEADM"))
+	l.write("m2/run/empty", "")
+	return l
+}
+
+func (l *lab) editManifest(pod, from, to string) {
+	text := l.read(manifests + pod + ".yaml")
+	require.Contains(l.t, text, from)
+	l.write(manifests+pod+".yaml", strings.Replace(text, from, to, 1))
+}
+
+func (l *lab) listLosses() ([]ncn.Loss, error) {
+	return kubeadm.Join(l.cfg).Losses(l.t.Context(), l.task)
+}
+
+func TestSettingsThatAJoinWouldDropAreLosses(t *testing.T) {
+	const next, image = "\n    - ", "\n    image:"
+	for name, c := range map[string]struct{ pod, from, to, add, lost string }{
+		"a plain master": {},
+		"a comment":      {add: "\n#- --v=2"},
+		"other spelling": {from: "--secure-port=8443", to: "--secure_port" + next + "'8443'"},
+		"a bare switch":  {from: "--allow-privileged=true", to: "--allow-privileged"},
+		"a proxy":        {add: "\n    env: [{name: NO_PROXY, value: hunter2}]"},
+		"an older mount": {from: "mountPath: /etc/ssl/certs", to: "mountPath: /etc/pki"},
+		"a joined etcd": {
+			pod: "etcd", from: "--initial-cluster=",
+			to: "--initial-cluster-state=existing" + next + "--initial-cluster=m2=https://m2:2380,",
 		},
-		"one of two": {
-			pod: server, flag: edit + "\n- --encryption-provider-config=/e", config: "apiServer: " + args,
-			lost: "--encryption-provider-config",
-		},
+		"an older etcd":  {pod: "etcd", from: "--watch-progress", to: "--experimental-watch-progress"},
+		"a further flag": {from: next + "--oidc-client-id=hunter2"},
+
+		"a path":            {add: next + "--audit-policy-file=/hunter2", lost: "--audit-policy-file"},
+		"no path":           {add: next + "--oidc-issuer-url=https://hunter2", lost: "--oidc-issuer-url"},
+		"in args":           {pod: "etcd", add: "\n    args: [-quota-backend-bytes=8]", lost: "--quota-backend-bytes"},
+		"in two words":      {pod: scheduler, add: next + "--config" + next + "-hunter2", lost: "--config"},
+		"another section":   {pod: scheduler, add: next + "--oidc-client-id=hunter2", lost: "--oidc-client-id"},
+		"a repeated flag":   {pod: scheduler, add: next + "--bind-address=0.0.0.0", lost: "--bind-address"},
+		"a changed default": {from: "=NodeRestriction", to: "=hunter2", lost: "--enable-admission-plugins"},
+		"not as extraArgs":  {from: "=hunter2", to: "=hunter22", lost: "--oidc-client-id"},
+		"etcd's default":    {pod: "etcd", from: "count=10000", to: "count=100000", lost: "--snapshot-count"},
+		"a further path":    {pod: scheduler, from: next + "--kubeconfig=", to: "\n#", lost: "--kubeconfig"},
+		"a variable":        {add: "\n    env: [{name: GOGC, value: hunter2}]", lost: "env/GOGC"},
+		"a mount":           {from: "mountPath: /etc/ssl/certs", to: "mountPath: /audit", lost: "mount/audit"},
+		"a sidecar":         {from: "\n  hostNetwork", to: "\n  - name: kms\n  hostNetwork", lost: "container/kms"},
+		"a wrapper":         {from: next + server, to: next + "hunter2", lost: "command"},
+		"a syntax error":    {add: "\n    args: hunter2", lost: "unparsed/manifest"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newLab(t, lifecycle.Master)
-			l.serve()
-			l.task.Outline.Serves = true
-			if c.outline != nil {
-				l.task.Outline = *c.outline
-			}
-			l.write("n/etc/kubernetes/manifests/"+c.pod+".yaml", "command:\n- "+c.flag+"\n")
-			l.write("cluster/kubeadm-config", l.read("cluster/kubeadm-config")+c.config)
+			l, pod := newMasterLab(t), cmp.Or(c.pod, server)
+			l.editManifest(pod, c.from, c.to)
+			l.editManifest(pod, image, c.add+image)
 			var err error
 			l.task.Outline.Note, err = kubeadm.Note(t.Context(), l.task)
 			require.NoError(t, err)
-
-			_, err = l.plan()
+			losses, err := l.listLosses()
+			require.NoError(t, err)
 			if c.lost == "" {
-				require.NoError(t, err)
-				return
+				require.Empty(t, losses)
+			} else {
+				require.Len(t, losses, 1)
+				require.Equal(t, pod+"/"+c.lost, losses[0].ID)
 			}
-			require.ErrorIs(t, err, lifecycle.Precondition)
-			require.ErrorContains(t, err, "("+c.pod+" "+c.lost+")")
-			require.NotContains(t, err.Error(), "hunter2")
+			require.NotContains(t, fmt.Sprint(losses)+string(l.task.Outline.Note)+l.read("cluster/argv"), "hunter2")
+			left, _ := filepath.Glob(l.dir + "/n/run/lifecycle-render*")
+			require.Empty(t, left)
 		})
 	}
+}
+
+func TestPlanSaysWhenFlagsAreNotCompared(t *testing.T) {
+	for _, outline := range []ncn.Outline{
+		{Erases: true}, {Erases: true, Answers: true}, {Answers: true, Serves: true},
+	} {
+		l := newMasterLab(t)
+		l.editManifest(server, "=NodeRestriction", "=other")
+		l.task.Outline = outline
+		require.Equal(t, outline.Erases, strings.Contains(l.mustPlan().Summary, "not compared"))
+	}
+}
+
+func TestAnotherMasterRendersForABrokenKubeadm(t *testing.T) {
+	l := newMasterLab(t)
+	l.write("n/fail-render", "")
+	losses, err := l.listLosses()
+	require.NoError(t, err)
+	require.Empty(t, losses)
+
+	l.write("m2/fail-render", "")
+	_, err = l.listLosses()
+	require.ErrorIs(t, err, lifecycle.Precondition)
+	require.ErrorContains(t, err, "kubeadm config validate")
+	require.NotContains(t, err.Error(), "hunter2")
 }

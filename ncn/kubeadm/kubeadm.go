@@ -41,7 +41,7 @@ func Join(cfg Config) ncn.Action {
 	cfg.IgnorePreflightErrors = slices.Clone(cfg.IgnorePreflightErrors)
 	return ncn.Action{
 		Name: "kubeadm-join", Phase: ncn.Join, Applies: ncn.Always, Waiver: ncn.Mandatory,
-		Roles: []lifecycle.Role{lifecycle.Master, lifecycle.Worker}, Do: work{cfg},
+		Roles: []lifecycle.Role{lifecycle.Master, lifecycle.Worker}, Do: work{cfg}, Losses: listLostSettings,
 	}
 }
 
@@ -67,18 +67,13 @@ func (w work) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
 		return nil, lifecycle.Invalid.Errorf("a failed installation would lose the addresses of %s; "+
 			"set Platform.Note to kubeadm.Note", t.Node.Name)
 	}
-	var probe answer
-	err = onOtherMaster(ctx, t, func(_ ncn.Host, a answer) error {
-		probe = a
+	err = onOtherMaster(ctx, t, func(_ ncn.Host, probe answer) error {
 		if t.Node.Role != lifecycle.Master {
 			return nil
 		}
 		return checkEndpoints(ctx, t, s, probe)
 	})
 	if err != nil {
-		return nil, err
-	}
-	if err := checkFlags(ctx, t, probe); err != nil {
 		return nil, err
 	}
 	return json.Marshal(s)
@@ -103,6 +98,9 @@ func (w work) Steps(t ncn.Task, facts json.RawMessage) (steps, final []lifecycle
 	summary := "join " + t.Node.Name + " to Kubernetes with kubeadm and a new token"
 	if len(j.OtherFlags) > 0 {
 		summary += ", without the old kubelet's " + strings.Join(j.OtherFlags, ", ")
+	}
+	if losesUnseenSettings(t) {
+		summary += "; the old manifests are not compared, so flags that the ConfigMap kubeadm-config lacks are lost"
 	}
 	return []lifecycle.Step{{
 		Effect: lifecycle.Idempotent, Timeout: joinTimeout, Summary: summary, Done: j.isDone, Do: j.do,

@@ -294,11 +294,20 @@ func (m *machine) render(name string) string {
 	return paths.Replace(m.wantStatus(http.StatusOK, "/kickstart/"+name, ""))
 }
 
+func TestFAIHookErasesNothingWithoutGRUBForBIOS(t *testing.T) {
+	withMachine(t, plainDisks, func(m *machine) {
+		m.put("bin/tar", "#!/bin/sh\necho ./usr/lib/grub/x86_64-efi/modinfo.sh\n")
+		_, _, _ = m.runFAIHook("")
+		m.wantStage(ncn.InstallRefused)
+	})
+}
+
 // FAI's ftar takes the first of base.tgz, base.tar, base.tar.gz, ..., base.tar.xz and base.tar.zst.
 // fai-make-nfsroot leaves a base.tar.xz.
 func TestFAIHookLeavesOnlyTheImagesBaseFile(t *testing.T) {
 	withMachine(t, plainDisks, func(m *machine) {
 		m.put("var/base.tar.xz", "stock")
+		m.put("bin/tar", "#!/bin/sh\necho ./usr/lib/grub/i386-pc/modinfo.sh\n")
 		m.put("var/base.tgz", "stock")
 
 		output, _, err := m.runFAIHook("echo $disklist var/*")

@@ -110,6 +110,7 @@ func (f client) DeleteNode(ctx context.Context, name, uid string) error {
 // podFilter is a parsed [kube.PodQuery].
 type podFilter struct {
 	namespace, node string
+	phase           kube.Phase
 	labels          []kube.Requirement
 }
 
@@ -118,12 +119,12 @@ func newPodFilter(q kube.PodQuery) (podFilter, error) {
 	if err != nil {
 		return podFilter{}, lifecycle.Wrap(lifecycle.Invalid.Errorf("%w", err), q.Node)
 	}
-	return podFilter{q.Namespace, q.Node, labels}, nil
+	return podFilter{q.Namespace, q.Node, q.Phase, labels}, nil
 }
 
 func (f podFilter) matchesPod(p *kube.Pod) bool {
 	return (f.namespace == "" || p.Namespace == f.namespace) && (f.node == "" || p.Node == f.node) &&
-		labelsel.MatchesAll(f.labels, p.Labels)
+		(f.phase == "" || p.Phase == f.phase) && labelsel.MatchesAll(f.labels, p.Labels)
 }
 
 // Pods implements [kube.Pods].

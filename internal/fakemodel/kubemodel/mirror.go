@@ -9,7 +9,8 @@ import (
 // StaticPod is a manifest on a machine.
 type StaticPod struct {
 	Namespace, Name string
-	Fails           bool // its containers cannot start
+	HostPaths       []string // see kube.Pod
+	Fails           bool     // its containers cannot start
 }
 
 func (k *Cluster) findMirrorPod(m *machine, p StaticPod) *item {
@@ -51,7 +52,7 @@ func (k *Cluster) syncMirrorPods(m *machine) (starting []*item) {
 		if k.findMirrorPod(m, p) != nil || slices.ContainsFunc(k.workloads, isWorkload) {
 			continue
 		}
-		pod := kube.Pod{Node: m.Node.Name, Phase: kube.Pending, Meta: kube.Meta{
+		pod := kube.Pod{Node: m.Node.Name, Phase: kube.Pending, HostPaths: p.HostPaths, Meta: kube.Meta{
 			Namespace: p.Namespace, Name: p.Name + "-" + m.Node.Name,
 			Annotations: map[string]string{"kubernetes.io/config.mirror": k.nextPodSuffix()},
 		}}

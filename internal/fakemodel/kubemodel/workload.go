@@ -181,7 +181,7 @@ func (s *workload) createPod(name, node string) *item {
 			Owners: []kube.Owner{s.owner},
 		},
 		Node: node, Phase: kube.Pending, EmptyDirs: s.EmptyDirs, Containers: s.Containers, GracePeriod: s.Grace,
-		ToleratesCordon: s.ToleratesCordon || s.Kind == daemonSet,
+		HostPaths: s.HostPaths, ToleratesCordon: s.ToleratesCordon || s.Kind == daemonSet,
 		Conditions: []kube.Condition{
 			{
 				Type: "Ready", Status: "False", Reason: "ContainersNotReady", Message: "containers are not ready",

@@ -85,7 +85,7 @@ func TestAllowedImports(t *testing.T) {
 		},
 		"ncn/internal/database": {"", "kube", "internal/jobscope"},
 		"ncn/internal/disk":     {"", "ncn/internal/machine", "ncn/internal/step"},
-		"ncn/internal/volume":   {"", "kube", "ncn/internal/disk", "ncn/internal/machine"},
+		"ncn/internal/volume":   {"", "kube", "ncn/internal/disk", "ncn/internal/machine", "ncn/internal/staticpod"},
 		"ncn/internal/fence":    {"", "backup", "etcd", "kube", "power"},
 		"ncn/internal/files": {
 			"", "backup", "internal/guard", "kube", "ncn/internal/ceph", "ncn/internal/disk", "ncn/internal/fence",

@@ -246,6 +246,14 @@ func (s *apiServer) addPod(ctx context.Context, want kube.Pod) error {
 			Name: name, VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: claim},
 		})
 	}
+	for i, dir := range want.HostPaths {
+		name, main := fmt.Sprint("host-", i), &p.Spec.Containers[0]
+		parent := corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: filepath.Dir(dir)}}
+		p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{Name: name, VolumeSource: parent})
+		main.VolumeMounts = append(main.VolumeMounts,
+			corev1.VolumeMount{Name: name, MountPath: dir, SubPath: filepath.Base(dir)},
+			corev1.VolumeMount{Name: name, MountPath: "/" + name, ReadOnly: true})
+	}
 	if want.ToleratesCordon {
 		p.Spec.Tolerations = []corev1.Toleration{
 			{Key: corev1.TaintNodeUnschedulable, Operator: corev1.TolerationOpExists},

@@ -41,6 +41,8 @@ type Backup struct {
 	Kept []string
 	// Volatile are the absolute paths that may change after the backup.
 	Volatile []string
+	// MayLoseAttributes are the absolute paths that may come back without extended attributes.
+	MayLoseAttributes []string
 	// RefusesKeys means that the store must not get the encryption keys of secrets.
 	RefusesKeys bool
 	// ReadExtract returns the record in the node's newest permit, or zero. nil is allowed.
@@ -87,13 +89,17 @@ func (f Backup) IsComplete(ctx context.Context) (bool, error) {
 const WritesLoss = "writes"
 
 // CheckReadableAndCurrent refuses a wipe unless the new backup and the source can be read (I4), and
-// the node's files are unchanged (I18).
+// the node's files are unchanged (I18) and lose no attributes (I24).
 func (f Backup) CheckReadableAndCurrent(ctx context.Context) error {
 	m, err := f.verifyWithSource(ctx)
-	if err != nil || isEncryptedAndUnread(m) || f.Machine.BootID == "" {
+	if err != nil || f.Machine.BootID == "" {
 		return err
 	}
-	unsaved, err := f.listUnsavedChanges(ctx, m, f.backupPaths())
+	listing, err := f.scanPaths(ctx, f.backupPaths())
+	var unsaved []string
+	if err == nil && !isEncryptedAndUnread(m) {
+		unsaved, err = f.findUnsavedChanges(ctx, m, listing)
+	}
 	if err != nil && step.Succeeded(ctx, stepid.Wipe) { // only a boot can recover a wiped node that hangs
 		return ctx.Err()
 	}
@@ -102,13 +108,19 @@ func (f Backup) CheckReadableAndCurrent(ctx context.Context) error {
 			"or give up the last changes of a file or directory that never rests (accept: %s:/%[1]s)",
 			unsaved[0], WritesLoss)
 	}
-	return err
+	if err != nil || step.Succeeded(ctx, stepid.Wipe) {
+		return err
+	}
+	return f.checkLosesNoAttributes(listing)
 }
 
 // isVolatile takes a name that is relative to /.
-func (f Backup) isVolatile(name string) bool {
-	return slices.ContainsFunc(f.Volatile, func(root string) bool {
-		return strings.HasPrefix("/"+name+"/", strings.TrimSuffix(root, "/")+"/")
+func (f Backup) isVolatile(name string) bool { return isBeneath(name, f.Volatile...) }
+
+// isBeneath reports whether a name that is relative to / is in one of the roots, or is that root.
+func isBeneath(name string, roots ...string) bool {
+	return slices.ContainsFunc(roots, func(root string) bool {
+		return strings.HasPrefix("/"+name+"/", strings.TrimSuffix("/"+strings.TrimPrefix(root, "/"), "/")+"/")
 	})
 }
 
@@ -125,8 +137,10 @@ func (f Backup) ListPaths(ctx context.Context, prefix string) (paths []string, e
 			hasFile[name] = true
 		}
 	}
+	f.Record = recordOf(m)
 	for _, e := range m.Entries {
-		if hasFile[e.Path] {
+		hasOnlyPodFiles := e.Type == backup.Dir && f.Record.StaticPods.Restores("/"+e.Path) && !f.Covers("/"+e.Path)
+		if hasFile[e.Path] && !hasOnlyPodFiles {
 			paths = append(paths, "/"+e.Path)
 		}
 	}

@@ -31,23 +31,29 @@ func (f Backup) ReadStaticPods(ctx context.Context, source string) (staticpod.Se
 	if isMissingOrDamaged(err) {
 		return staticpod.Set{}, nil
 	}
-	return staticPodsOf(m), err
+	return recordOf(m).StaticPods, err
 }
 
-func staticPodsOf(m backup.Manifest) staticpod.Set {
-	var r Record
+func recordOf(m backup.Manifest) (r Record) {
 	_ = json.Unmarshal(m.Meta, &r) // package backup alone makes no record
-	return r.StaticPods
+	return r
 }
 
 // withoutNewDefaults leaves out the old image's files of which a new system has its own version.
+// The same holds for a pod's directory, unless its mode protects restored files.
 func (f Backup) withoutNewDefaults(ctx context.Context, m backup.Manifest) (backup.Manifest, error) {
-	defaults := staticPodsOf(m).Paths(staticpod.Default)
+	defaults := recordOf(m).StaticPods.Paths(staticpod.Default, staticpod.Dir)
 	if !f.Installs || len(defaults) == 0 {
 		return m, nil
 	}
 	now, err := f.statPaths(ctx, defaults)
-	return withoutPaths(m, slices.DeleteFunc(defaults, func(name string) bool { return now[name] == fileStat{} })), err
+	saved := m.Entries
+	m.Entries = slices.DeleteFunc(slices.Clone(saved), func(e backup.Entry) bool {
+		isInside := func(other backup.Entry) bool { return strings.HasPrefix(other.Path, e.Path+"/") }
+		stat, exists := now[e.Path]
+		return exists && (!stat.isDir() || !slices.ContainsFunc(saved, isInside))
+	})
+	return m, err
 }
 
 // isWithheld takes a name that is relative to /.
@@ -55,13 +61,13 @@ func (f Backup) isWithheld(name string) bool {
 	return f.Record.StaticPods.Files["/"+name] == staticpod.Keys
 }
 
-// streamArchive is streamTarFromNode with private directories, and without withheld keys.
+// streamArchive is streamTarFromNode with the pods' directories, and without withheld keys.
 func (f Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) ([]string, error) {
 	if paths == nil || !f.RefusesKeys && len(f.Record.StaticPods.Files) == 0 {
 		return f.streamTarFromNode(ctx, paths, w)
 	}
 	out := tar.NewWriter(w)
-	if err := f.writePrivateDirs(ctx, out, paths); err != nil {
+	if err := f.writeDirs(ctx, out, paths); err != nil {
 		return nil, err
 	}
 	r, fromNode := io.Pipe()
@@ -84,10 +90,11 @@ func (f Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) 
 	return absent, err
 }
 
-// writePrivateDirs writes the directories in /etc that hide a found file from other users. A
-// restore would otherwise create them open to all.
-func (f Backup) writePrivateDirs(ctx context.Context, out *tar.Writer, paths []string) error {
-	var dirs []string
+// writeDirs writes the directories that pods need, and those in /etc that hide a found file from
+// other users. A restore would otherwise create the latter open to all.
+func (f Backup) writeDirs(ctx context.Context, out *tar.Writer, paths []string) error {
+	needed := f.Record.StaticPods.Paths(staticpod.Dir)
+	dirs := slices.DeleteFunc(slices.Clone(needed), func(dir string) bool { return f.Covers("/" + dir) })
 	for _, name := range paths {
 		for dir := path.Dir(name); strings.HasPrefix(dir, "etc/"); dir = path.Dir(dir) {
 			if f.Record.StaticPods.Files["/"+name].IsSaved() && !f.Covers("/"+dir) {
@@ -104,7 +111,7 @@ func (f Backup) writePrivateDirs(ctx context.Context, out *tar.Writer, paths []s
 		h := &tar.Header{Typeflag: tar.TypeDir, Name: dir + "/", ModTime: f.Info.Created, Format: tar.FormatGNU}
 		_, _ = fmt.Sscanf(now[dir].modeAndOwner, "%x:%d:%d", &h.Mode, &h.Uid, &h.Gid)
 		h.Mode &= 0o7777
-		if err == nil && now[dir].isDir() && h.Mode&0o001 == 0 {
+		if err == nil && now[dir].isDir() && (h.Mode&0o001 == 0 || slices.Contains(needed, dir)) {
 			err = out.WriteHeader(h)
 		}
 	}

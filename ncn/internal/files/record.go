@@ -209,7 +209,7 @@ func (f Backup) DetectSourceAmbiguity(ctx context.Context, s State) (State, erro
 		return s, err
 	}
 	f.Record.Paths = slices.Concat(f.Record.Paths, s.Last.Paths)
-	f.Record.StaticPods = staticPodsOf(m)
+	f.Record.StaticPods = recordOf(m).StaticPods
 	unsaved, err := f.listUnsavedChanges(ctx, m, f.backupPaths())
 	if len(unsaved) > 0 && s.Stage == Restoring && s.Last.Source == s.Source && s.NewestBackupPrefix() != s.Source {
 		// The interrupted restore has saved the files that it was going to replace.
@@ -229,15 +229,28 @@ func (f Backup) DetectSourceAmbiguity(ctx context.Context, s State) (State, erro
 // listUnsavedChanges returns the files beneath roots that have changed since the node's first boot,
 // and that the backup lacks or has with other content.
 func (f Backup) listUnsavedChanges(ctx context.Context, m backup.Manifest, roots []string) ([]string, error) {
+	listing, err := f.scanPaths(ctx, roots)
+	if err != nil {
+		return nil, err
+	}
+	return f.findUnsavedChanges(ctx, m, listing)
+}
+
+// scanPaths returns the output of changed-files.sh.
+func (f Backup) scanPaths(ctx context.Context, roots []string) (string, error) {
 	var out strings.Builder // the output can exceed the limit of Result
 	cmd := machine.ScriptCommand("ncn.changed-files",
 		append([]string{f.Machine.IdentityFile}, machine.PrefixWithCount(roots)...)...)
 	cmd.Stdout = &out
 	if _, err := f.Machine.Run(ctx, cmd); err != nil {
-		return nil, err
+		return "", err
 	}
+	return out.String(), nil
+}
+
+func (f Backup) findUnsavedChanges(ctx context.Context, m backup.Manifest, listing string) ([]string, error) {
 	var changed []string
-	for line := range strings.Lines(out.String()) {
+	for line := range strings.Lines(listing) {
 		if name, ok := strings.CutPrefix(line, "/"); ok && !strings.Contains(name, unpackName) {
 			changed = append(changed, strings.TrimSuffix(name, "\n"))
 		}

@@ -28,12 +28,18 @@ const (
 	Default Class = "default" // the file came with the old system, so the new system's version wins
 )
 
+// Dir is a directory without which a pod does not start. A backup has its mode and owner, and only
+// those of its files that are saved for another reason.
+const Dir Class = "dir"
+
 // The classes of files that are needed, and not saved.
 const (
 	Keys       Class = "keys"       // encryption keys of secrets, which the store must not get
 	SuperAdmin Class = "superAdmin" // kubeadm's kubeconfig that bypasses RBAC
 	Link       Class = "link"       // to a file that is not saved
 	Large      Class = "large"      // a directory that has too many files for a configuration
+	Log        Class = "log"        // that must exist before its pod starts
+	Content    Class = "content"    // a directory whose files a pod reads
 	Unparsed   Class = "unparsed"   // a manifest whose files are unknown
 )
 
@@ -54,14 +60,19 @@ func (c Class) DescribeLoss(name string) (loss, remedy string) {
 		return "a static pod needs " + name + ", which kubeadm does not write at a join",
 			"let its manifest mount admin.conf"
 	case Link:
-		return "a static pod needs " + name + ", a link to a file that is not saved",
+		return "a static pod needs " + name + ", a link to a path that is not saved",
 			"let the pod use the link's target"
 	case Large:
 		return fmt.Sprintf("a static pod mounts %s, which is not saved because it has over %d files", name, maxFiles),
 			"add it to the paths of the backup"
+	case Content:
+		return "a static pod reads " + name + ", whose files are not all saved", "add it to the paths of the backup"
+	case Log:
+		return "a static pod does not start without " + name + ", a log that is not saved",
+			"give its hostPath the type FileOrCreate"
 	case Unparsed:
 		return "the manifest " + name + " cannot be parsed, so its files are not saved", "correct or remove it"
-	case Own, Default:
+	case Own, Default, Dir:
 	}
 	return "a static pod needs " + name + ", which the files to restore lack", "choose a backup that has it"
 }
@@ -81,6 +92,11 @@ func (s Set) Paths(classes ...Class) (all []string) {
 		}
 	}
 	return all
+}
+
+// Restores reports whether a restore of the set creates a file or a directory.
+func (s Set) Restores(name string) bool {
+	return slices.ContainsFunc(s.Paths(Own, Default, Dir), func(saved string) bool { return isUnder("/"+saved, name) })
 }
 
 // FirstDifference returns a file that the sets do not treat alike, or "".
@@ -136,6 +152,11 @@ func Find(ctx context.Context, q Query) (Set, error) {
 	for _, name := range manifests {
 		if !s.isSupplied(name) {
 			s.keepPod(ctx, name, pods[name])
+		}
+	}
+	for _, name := range manifests {
+		if s.isSupplied(name) || !s.isOfImage(ctx, name) {
+			s.keepRequiredPaths(ctx, pods[name])
 		}
 	}
 	if !isConfigured || s.lacksComponent() {
@@ -318,6 +339,47 @@ func (s *search) keepEarlierFiles(ctx context.Context) {
 		if pod := cmp.Or(s.found.Pods[name], s.Earlier.Pods[name]); pod != "" && class.IsSaved() {
 			s.found.Pods[name] = pod
 		}
+	}
+	for _, name := range s.Earlier.Paths(Dir) {
+		s.keepDir(ctx, "/"+name)
+	}
+}
+
+// keepRequiredPaths adds the volumes that must exist before the pod starts.
+func (s *search) keepRequiredPaths(ctx context.Context, p pod) {
+	for _, v := range p.Spec.Volumes {
+		name := path.Clean(v.HostPath.Path)
+		isOwnLog := (isUnder(name, "/var/log") || path.Ext(name) == ".log") && !p.isReadOnly(v.Name)
+		switch {
+		case v.HostPath.Type == "Directory":
+			s.keepDir(ctx, name)
+			if s.found.Files[name] == Dir && p.isReadOnly(v.Name) && s.hasUnsavedContent(ctx, name) {
+				s.found.Files[name] = Content // package volume judges the directories that pods write
+			}
+		case v.HostPath.Type == "File" && isOwnLog && !s.Covers(name) && s.found.Files[name] == "":
+			s.found.Files[name] = Log
+		}
+	}
+}
+
+func (s *search) hasUnsavedContent(ctx context.Context, dir string) bool {
+	return !programOrLog.MatchString(dir) && slices.ContainsFunc(s.read(ctx, dir).children, func(name string) bool {
+		isKnown := s.found.Files[name] != "" || s.found.Restores(name) || s.isSupplied(name) || s.Covers(name)
+		return !isKnown && !s.isOfImage(ctx, name)
+	})
+}
+
+// keepDir adds a directory that the kubelet does not create (kubernetes, pkg/volume/hostpath).
+func (s *search) keepDir(ctx context.Context, name string) {
+	if s.found.Files[name] != "" || s.isSupplied(name) || standardDir.MatchString(name) || s.Covers(name) {
+		return
+	}
+	switch e := s.read(ctx, name); {
+	case !e.isDir:
+	case e.realPath == name, e.realPath == "/usr"+name: // /lib is a link on most systems
+		s.found.Files[name] = Dir
+	case !s.found.Restores(name): // an empty directory must not take the place of the link
+		s.found.Files[name] = Link
 	}
 }
 

@@ -132,6 +132,14 @@ func TestFind(t *testing.T) {
 			"/etc/hosts": "", "/etc/x.conf": "", "/etc/lb/d/check": "", "/etc/lb/x.log": "", "/opt/lb/lb.cfg": "",
 			"/opt/lb/rows": "", "/var/lib/db/state.yaml": "", "/etc/kubernetes/admin.conf": "",
 		}, want: set{own: Own, "/etc/lb/d/check": Own, "/opt/lb/lb.cfg": Own}},
+		"directories": {files: tree{
+			own: strings.ReplaceAll(
+				mounting("/data/", "/link", "/etc/lb", "/gone", "/covered", "/", "/var/log", "/run/x", "/lib/modules"),
+				"{path:", "{type: Directory, path:"),
+			"/data/rows": "", "/link": "->data", "/etc/lb": "->../data", "/covered/a": "", "/var/log/a": "",
+			"/run/x/a": "", "/lib/modules/a": "",
+		}, want: set{own: Own, "/data": Dir, "/link": Link, "/etc/lb/rows": Own}},
+		"directory before the join": {files: tree{"/d/a": ""}, earlier: set{"/d": Dir}, want: set{"/d": Dir}},
 		"kube-vip": {
 			files: tree{own: mounting(superAdmin), superAdmin: ""}, want: set{own: Own, superAdmin: SuperAdmin},
 		},

@@ -18,7 +18,7 @@ type pod struct {
 		InitContainers []container `yaml:"initContainers"`
 		Volumes        []struct {
 			Name     string
-			HostPath struct{ Path string } `yaml:"hostPath"`
+			HostPath struct{ Path, Type string } `yaml:"hostPath"`
 		}
 	}
 }

@@ -36,6 +36,12 @@ var (
 	// sharedDir matches the directories that a pod mounts to see the system.
 	sharedDir = regexp.MustCompile(`^/(etc(/(kubernetes(/manifests)?|ssl(/certs)?|default|sysconfig|` +
 		`pki(/tls(/certs)?|/ca-trust)?|(ca-certificates|cni|systemd|udev|containerd)(/.*)?))?|root|home|usr)?$`)
+	// standardDir matches the directories that every node has.
+	standardDir = regexp.MustCompile(`^/(home|media|mnt|opt(/cni(/bin)?)?|root|srv|tmp|usr(/local)?|` +
+		`(usr/(local/)?)?(s?bin|etc|src|lib(64|exec|/firmware|/modules(/.*)?)?|share(/ca-certificates|/zoneinfo)?)|` +
+		`etc/(kubernetes(/manifests|/pki(/etcd)?)?|ssl(/certs)?|pki(/tls(/certs)?|/ca-trust)?|ca-certificates|` +
+		`cni(/net\.d)?|default|systemd(/system)?|udev)|` +
+		`var(/(cache|lock|spool|tmp|log(/pods|/containers)?|lib(/kubelet(/(device-)?plugins(_registry)?)?)?))?)?$`)
 	programOrLog = regexp.MustCompile(`^/((usr/)?(s?bin|lib(64|exec)?|share|src)|var/log|tmp)(/|$)`)
 
 	configDir  = regexp.MustCompile(`/(etc|\.?conf(igs?|\.d)?|certs)(/|$)`)
@@ -56,3 +62,12 @@ func (s *search) isSupplied(name string) bool {
 func looksLikeConfig(name string) bool {
 	return configDir.MatchString(path.Dir(name)) || configName.MatchString(name)
 }
+
+// IsConfiguration reports whether [Find] saves all files of a path that a static pod mounts.
+func IsConfiguration(name string) bool { return configDir.MatchString(name) }
+
+// IsOfSystem reports whether each installation makes its own version of a path.
+func IsOfSystem(name string) bool { return systemPath.MatchString(name) || sharedDir.MatchString(name) }
+
+// IsOfControlPlane reports whether kubeadm makes the static pod with that name.
+func IsOfControlPlane(pod string) bool { return component.MatchString(pod) }

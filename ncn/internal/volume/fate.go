@@ -38,14 +38,24 @@ func (v Volume) DescribeLoss(f Fate) (loss, remedy string) {
 	switch {
 	case loss == "":
 		return "", ""
-	case v.isStore:
-		return v.Name + " " + loss, "check that other nodes have healthy copies"
+	case v.isReplica:
+		return v.owner + " " + loss, "check that other nodes have healthy copies"
+	case v.owner != "":
+		return v.owner + " " + loss, remedy
 	case v.Claim == "":
 		return "the unclaimed volume " + loss, remedy
 	case !v.isBound:
 		return "the retained volume of the deleted claim " + v.Claim + " " + loss, remedy
 	}
 	return "the claim " + v.Claim + " " + loss, remedy
+}
+
+// IsRestored reports whether only the backup keeps the volume's data.
+func (v Volume) IsRestored(f Fate) bool {
+	withBackup, _ := v.DescribeLoss(f)
+	f.IsSaved = func(string) bool { return false }
+	without, _ := v.DescribeLoss(f)
+	return withBackup == "" && without != ""
 }
 
 func (v Volume) describeLossOfFiles(f Fate) (loss, remedy string) {
@@ -63,7 +73,7 @@ func (v Volume) describeLossOfFiles(f Fate) (loss, remedy string) {
 			loss += ", because the new system does not get the mount " + at
 		}
 		switch {
-		case v.state == stateUnknown && !v.isPinned:
+		case v.state == stateUnknown && !v.isPinned && v.owner == "":
 			return "may have data at " + name + ", which would be lost", "check on which node its pod ran"
 		case v.state == stateUnknown:
 			return loss, "to keep the data, repair the node, or choose a backup that has them"

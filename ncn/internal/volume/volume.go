@@ -1,4 +1,5 @@
-// Package volume finds the PersistentVolumes whose data lie on one node (I24).
+// Package volume finds the data that Kubernetes keeps on one node: PersistentVolumes, and the
+// directories of pods and storage systems (I24).
 package volume
 
 import (
@@ -20,23 +21,25 @@ import (
 // readTimeout ends the wait for the API server, and for a file system that hangs.
 const readTimeout = 2 * time.Minute
 
-// Volume is a PersistentVolume with data on the node.
+// Volume is a PersistentVolume or a directory with data on the node.
 type Volume struct {
-	Name  string
+	Name  string // for a directory, its path
 	UID   string
 	Claim string // NAMESPACE/NAME; empty if the volume has none
 
 	location
 	driver, handle string   // of a CSI volume
 	disks          []string // every ID of the disks beneath a device that the node has listed
-	isStore        bool     // the directory of a storage system, and no PersistentVolume
+	owner          string   // of a directory that is no PersistentVolume
+	isReplica      bool     // a storage system may have copies on other nodes
 	isBound        bool
-	isPinned       bool // the volume is local, or its affinity names only this node
+	isInUse        bool // by a pod on the node
+	isPinned       bool // the volume belongs to this node alone
 }
 
 // Query names the node whose volumes Find returns.
 type Query struct {
-	API     kube.Objects
+	API     kube.API
 	Machine machine.Machine   // without a BootID, the node does not answer
 	Labels  map[string]string // of the Node, as last known
 	Devices []disk.Device     // of disk.ListDevicesWithMounts; nil if they were not listed
@@ -76,18 +79,21 @@ func Find(ctx context.Context, q Query) ([]Volume, error) {
 	return slices.DeleteFunc(volumes, func(v Volume) bool { return !q.mayHaveData(v) }), nil
 }
 
-// FindUnrestored returns the bound volumes that a new system lacks, although the backup of the old
-// system has covered their paths. They are judged like the volumes of a silent node.
-func FindUnrestored(ctx context.Context, q Query, wasCovered func(path string) bool) (lacking []Volume, err error) {
+// FindUnrestored returns the bound volumes and the file systems of the old system that a new system
+// lacks, although the backup has covered their paths. They are judged as on a silent node.
+func FindUnrestored(
+	ctx context.Context, q Query, data []disk.Content, wasCovered func(path string) bool,
+) (lacking []Volume, err error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	volumes, err := q.listCandidates(ctx)
 	if err != nil {
 		return nil, err
 	}
-	volumes = slices.DeleteFunc(volumes, func(v Volume) bool {
-		return !v.isBound || !v.isPinned || !wasCovered(v.path)
-	})
+	for _, c := range data {
+		volumes = addDirectories(volumes, []Volume{newDirectory(c.Path, "a file system")})
+	}
+	volumes = slices.DeleteFunc(volumes, func(v Volume) bool { return !v.isBound || !wasCovered(v.path) })
 	if err := locate(ctx, q.Machine, volumes); err != nil {
 		return nil, err
 	}
@@ -100,12 +106,25 @@ func FindUnrestored(ctx context.Context, q Query, wasCovered func(path string) b
 	return lacking, nil
 }
 
+// OfThisNode narrows the result of FindUnrestored to the volumes that belong to the node, or whose
+// data the node has saved.
+func OfThisNode(lacking []Volume, saved []string) (own []Volume) {
+	for _, v := range lacking {
+		if v.isPinned || slices.Contains(saved, v.path) {
+			v.isPinned = true
+			own = append(own, v)
+		}
+	}
+	return own
+}
+
 func (q Query) listCandidates(ctx context.Context) (volumes []Volume, err error) {
 	objects, err := q.API.Objects(ctx, kube.ObjectQuery{Version: "v1", Resource: "persistentvolumes"})
 	if err != nil {
 		return nil, fmt.Errorf("the node's volumes are unknown: %w; check the API server, "+
 			"and the right to list persistentvolumes", err)
 	}
+	var drivers []string
 	for _, o := range objects {
 		var pv persistentVolume
 		if err := json.Unmarshal(o.JSON, &pv); err != nil {
@@ -114,25 +133,19 @@ func (q Query) listCandidates(ctx context.Context) (volumes []Volume, err error)
 		if n := (node{q.Machine.Node.Name, q.Labels}); pv.mayLieOn(n) && !pv.isDiscarded() {
 			volumes = append(volumes, newVolume(o.Meta, pv, n))
 		}
-		store, hasStore := storeOf(pv.Spec.CSI.Driver)
-		if hasStore && !slices.ContainsFunc(volumes, func(v Volume) bool { return v.Name == store.Name }) {
-			volumes = append(volumes, store)
-		}
+		drivers = append(drivers, pv.Spec.CSI.Driver)
 	}
+	ofStores, err := q.listStoreDirectories(ctx, drivers)
+	if err != nil {
+		return nil, err
+	}
+	ofPods, err := q.listPodDirectories(ctx)
+	if err != nil {
+		return nil, err
+	}
+	volumes = addDirectories(volumes, slices.Concat(ofStores, ofPods))
 	slices.SortFunc(volumes, func(a, b Volume) int { return strings.Compare(a.Name, b.Name) })
 	return volumes, nil
-}
-
-// storeOf returns the default directory in which a driver's storage system keeps data on any node:
-// Longhorn's default-data-path, and Rook's dataDirHostPath.
-func storeOf(driver string) (Volume, bool) {
-	switch {
-	case driver == "driver.longhorn.io":
-		return Volume{Name: "Longhorn", isStore: true, location: location{path: "/var/lib/longhorn/replicas"}}, true
-	case strings.HasSuffix(driver, ".rbd.csi.ceph.com"), strings.HasSuffix(driver, ".cephfs.csi.ceph.com"):
-		return Volume{Name: "Rook", isStore: true, location: location{path: "/var/lib/rook"}}, true
-	}
-	return Volume{}, false
 }
 
 // isDiscarded reports whether the owner has deleted the claim, and has asked to delete the data.
@@ -198,7 +211,7 @@ func (q Query) mayHaveData(v Volume) bool {
 	case !v.isPinned && (v.mount.isRemote() || v.state == stateUnknown && q.WasExamined):
 		return false
 	case v.state == stateEmpty: // a pod can write until the drain, and needs the directory
-		return v.isBound && v.isPinned
+		return v.isBound && v.isPinned || v.isInUse
 	}
 	return v.state == stateData || v.isBound || v.Claim != ""
 }

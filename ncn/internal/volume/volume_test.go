@@ -21,6 +21,7 @@ import (
 )
 
 type oneVolume struct {
+	kube.API
 	spec, phase string
 	err         error
 }
@@ -31,6 +32,10 @@ func (v oneVolume) Objects(context.Context, kube.ObjectQuery) ([]kube.Object, er
 	}
 	text := fmt.Appendf(nil, `{"spec": {%s}, "status": {"phase": %q}}`, v.spec, cmp.Or(v.phase, "Bound"))
 	return []kube.Object{{JSON: text}}, v.err
+}
+
+func (oneVolume) Pods(context.Context, kube.PodQuery) (kube.PodList, error) {
+	return kube.PodList{}, nil
 }
 
 func affinity(key, value string) string {

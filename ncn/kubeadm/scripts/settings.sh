@@ -24,11 +24,3 @@ if [ -e "$server" ]; then
   sed -n -e "s/[\"']//g" \
     -e 's|^ *kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint: *|advertise |p' "$server"
 fi
-# The names of the control plane's flags whose value, in the same or the next word, is a path.
-for pod in etcd kube-apiserver kube-controller-manager kube-scheduler; do
-  manifest=/etc/kubernetes/manifests/$pod.yaml
-  [ -e "$manifest" ] || continue
-  text=$(sed -e 's/^#.*//' -e 's/[[:space:]]#.*//' -e 's/^ *- / /' -e "s/[\"']//g" "$manifest")
-  printf '%s\n' "$text" | tr '\r\n,[' '    ' | grep -oE ' --[a-z0-9-]+(=| +)/' |
-    sed "s/^ --\([a-z0-9-]*\).*/path-flag:$pod \1/"
-done

@@ -34,7 +34,7 @@ while [ "$count" -gt 0 ]; do
   IFS= read -r path
   count=$((count - 1))
   if [ -d "$path" ]; then
-    printf 'dir %s\n' "$path"
+    printf 'dir %s\nreal %s\n' "$path" "$(readlink -f "$path")"
     for child in "$path"/* "$path"/.[!.]*; do
       case $child in *"$newline"*) continue ;; esac
       if [ -e "$child" ]; then printf 'child %s\n' "${child##*/}"; fi

@@ -1,0 +1,96 @@
+package files
+
+import (
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// This file finds the extended attributes of a node's files, which a backup lacks (I24). ACLs and
+// file capabilities are such attributes: see xattr(7).
+
+// AttributesLoss is the kind of loss whose acceptance adds a path to Backup.MayLoseAttributes.
+const AttributesLoss = "attributes"
+
+// systemAttributePattern matches the attributes that security modules, file systems, systemd and
+// download tools set by themselves.
+var systemAttributePattern = regexp.MustCompile(`^(security\.(selinux|sehash|restorecon_last|ima|evm|apparmor|SMACK)|` +
+	`(trusted|user)\.(overlay|fuseoverlayfs)\.|btrfs\.|bcachefs|trusted\.SGI_ACL_|system\.nfs4_|` +
+	`user\.(crtime_usec|random-seed-creditable|coredump\.|validatefs\.|xdg\.|mime_type|[Ll]ibrepo\.))`)
+
+// systemACLPattern matches the paths on which systemd and its tmpfiles.d set ACLs.
+var systemACLPattern = regexp.MustCompile(`^((var|run)/log/journal|var/lib/(systemd/coredump|tpm2-tss))(/|$)`)
+
+// attribute is one extended attribute of a file, whose path is relative to /.
+type attribute struct{ file, name string }
+
+func (a attribute) isACL() bool { return strings.HasPrefix(a.name, "system.posix_acl_") }
+
+func (a attribute) isSetBySystem() bool {
+	return systemAttributePattern.MatchString(a.name) || a.isACL() && systemACLPattern.MatchString(a.file)
+}
+
+func (a attribute) describe() string {
+	switch {
+	case a.name == "":
+		return "may have attributes that tar cannot list"
+	case a.isACL():
+		return "has an ACL"
+	case a.name == "security.capability":
+		return "has file capabilities"
+	}
+	return "has the extended attribute " + strconv.Quote(a.name)
+}
+
+// parseAttributes reads the output of changed-files.sh. A path that tar could not list gets an
+// attribute without a name.
+func parseAttributes(listing string) (all []attribute) {
+	var file string
+	for line := range strings.SplitSeq(listing, "\n") {
+		if sizeAndName, ok := strings.CutPrefix(line, "  x: "); ok {
+			_, name, _ := strings.Cut(sizeAndName, " ")
+			all = append(all, attribute{file, name})
+		} else if root, ok := strings.CutPrefix(line, "unlisted "); ok {
+			all = append(all, attribute{file: root})
+		} else if at := strings.IndexByte(line, '"'); at >= 0 {
+			quoted, _ := strconv.QuotedPrefix(line[at:]) // no consent covers a name that cannot be read
+			file, _ = strconv.Unquote(quoted)
+			file = path.Clean(file)
+		}
+	}
+	return all
+}
+
+// checkLosesNoAttributes refuses files that would come back without their attributes. The refusal
+// names one file for each path of the backup.
+func (f Backup) checkLosesNoAttributes(listing string) error {
+	if f.Source != f.Prefix { // the node's present files do not come back at all
+		return nil
+	}
+	var found, losses []string
+	roots := f.backupPaths()
+	for _, a := range parseAttributes(listing) {
+		if a.isSetBySystem() || isBeneath(a.file, f.Kept...) || isBeneath(a.file, f.MayLoseAttributes...) ||
+			f.isWithheld(a.file) {
+			continue
+		}
+		root := a.file
+		if at := slices.IndexFunc(roots, func(root string) bool { return isBeneath(a.file, root) }); at >= 0 {
+			root = roots[at]
+		}
+		if loss := AttributesLoss + ":/" + root; !slices.Contains(losses, loss) {
+			losses = append(losses, loss)
+			found = append(found, "/"+a.file+" "+a.describe())
+		}
+	}
+	if len(found) == 0 {
+		return nil
+	}
+	return lifecycle.Precondition.Errorf("%s; a backup keeps no ACLs, capabilities or extended attributes: "+
+		"move such files to a kept disk, or give up all attributes beneath a path (accept: %s)",
+		strings.Join(found, ", "), strings.Join(losses, ", "))
+}

@@ -1,0 +1,150 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
+)
+
+// This file finds the data that no PersistentVolume locates.
+
+// Longhorn's default-data-path, and Rook's default dataDirHostPath.
+const (
+	longhornDir = "/var/lib/longhorn"
+	rookDir     = "/var/lib/rook"
+)
+
+func newDirectory(name, owner string) Volume {
+	return Volume{Name: name, owner: owner, isBound: true, location: location{path: name}}
+}
+
+func newStoreDirectory(name, system string) Volume {
+	v := newDirectory(name, system)
+	v.isReplica = true
+	return v
+}
+
+// addDirectories leaves out a directory whose path a bound volume has already.
+func addDirectories(volumes, dirs []Volume) []Volume {
+	for _, dir := range dirs {
+		if !slices.ContainsFunc(volumes, func(v Volume) bool { return v.isBound && v.path == dir.path }) {
+			volumes = append(volumes, dir)
+		}
+	}
+	return volumes
+}
+
+// listStoreDirectories takes the CSI drivers in use. Rook's pods show its other directories.
+func (q Query) listStoreDirectories(ctx context.Context, drivers []string) (dirs []Volume, err error) {
+	answers := q.Machine.BootID != ""
+	if answers && slices.ContainsFunc(drivers, isRookDriver) {
+		dirs = append(dirs, newStoreDirectory(rookDir, "Rook"))
+	}
+	if !slices.Contains(drivers, "driver.longhorn.io") {
+		return dirs, nil
+	}
+	disks, err := q.listLonghornDisks(ctx)
+	if answers {
+		disks = append(disks, longhornDir)
+	}
+	for _, at := range disks {
+		dirs = append(dirs, newStoreDirectory(path.Join("/", at, "replicas"), "Longhorn"))
+	}
+	return dirs, err
+}
+
+func isRookDriver(name string) bool {
+	return strings.HasSuffix(name, ".rbd.csi.ceph.com") || strings.HasSuffix(name, ".cephfs.csi.ceph.com")
+}
+
+// listLonghornDisks returns the disk of each replica on the node (longhorn-manager,
+// k8s/pkg/apis/longhorn/v1beta2/replica.go).
+func (q Query) listLonghornDisks(ctx context.Context) (paths []string, err error) {
+	objects, err := q.API.Objects(ctx, kube.ObjectQuery{
+		Group: "longhorn.io", Version: "v1beta2", Resource: "replicas", Labels: "longhornnode=" + q.Machine.Node.Name,
+	})
+	if errors.Is(err, lifecycle.NotFound) { // before Longhorn 1.3
+		return []string{longhornDir}, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the node's replicas are unknown: %w; check the right to list replicas.longhorn.io", err)
+	}
+	for _, o := range objects {
+		var replica struct{ Spec struct{ DiskPath string } }
+		if err := json.Unmarshal(o.JSON, &replica); err != nil {
+			return nil, lifecycle.Precondition.Errorf("cannot decode Longhorn's replica %s: %w", o.Name, err)
+		}
+		paths = append(paths, cmp.Or(replica.Spec.DiskPath, longhornDir))
+	}
+	return paths, nil
+}
+
+// listPodDirectories returns the hostPath volumes in which pods may keep data.
+func (q Query) listPodDirectories(ctx context.Context) (dirs []Volume, err error) {
+	pods, err := q.listPods(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("the node's pods are unknown: %w; check the API server", err)
+	}
+	for _, p := range slices.DeleteFunc(pods, startsAfreshOnANewNode) {
+		for _, name := range p.HostPaths {
+			switch {
+			case isWithin(name, rookDir):
+				dirs = append(dirs, newStoreDirectory(rookDir, "Rook"))
+			case holdsNoData(name), p.IsMirror() && staticpod.IsConfiguration(name):
+			default:
+				dir := newDirectory(name, "the pod "+p.Namespace+"/"+p.Name)
+				dir.isInUse = p.Node != "" && !p.IsFinished()
+				dir.isPinned = p.IsMirror()
+				dirs = append(dirs, dir)
+			}
+		}
+	}
+	return dirs, nil
+}
+
+// listPods returns the node's pods. After a drain, a pod that depends on the node has none, so
+// such pods count too.
+func (q Query) listPods(ctx context.Context) ([]kube.Pod, error) {
+	bound, err := q.API.Pods(ctx, kube.PodQuery{Node: q.Machine.Node.Name})
+	if err != nil {
+		return nil, err
+	}
+	pending, err := q.API.Pods(ctx, kube.PodQuery{Phase: kube.Pending})
+	unbound := slices.DeleteFunc(pending.Pods, func(p kube.Pod) bool { return p.Node != "" })
+	return slices.Concat(bound.Pods, unbound), err
+}
+
+// startsAfreshOnANewNode holds for the agents of each node, and for kubeadm's control plane.
+func startsAfreshOnANewNode(p kube.Pod) bool {
+	if p.IsMirror() {
+		return staticpod.IsOfControlPlane(strings.TrimSuffix(p.Name, "-"+p.Node))
+	}
+	owner := p.ControlledBy()
+	return owner != nil && owner.Kind == "DaemonSet"
+}
+
+// holdsNoData matches the system, scratch space, and the programs, sockets and settings that pods
+// borrow from the node or its agents. CSM's workflows mount /root/.ssh.
+func holdsNoData(name string) bool {
+	trees := []string{
+		"/tmp", "/var/tmp", "/var/cache", "/opt/cni", "/usr/libexec", "/usr/sbin", "/usr/local/bin", "/root/.ssh",
+		"/var/lib/kubelet", longhornDir, "/etc/kubernetes", "/etc/ssl", "/etc/pki", "/etc/ceph",
+		"/etc/iscsi", "/etc/selinux", "/etc/containers", "/etc/docker",
+	}
+	switch {
+	case findInnermost(trees, name) != "", name == "/var/lib/etcd", name == "/var/lib/spire":
+		return true
+	case isWithin(name, "/etc"):
+		return staticpod.IsOfSystem(name)
+	}
+	return isSystemPath(name)
+}

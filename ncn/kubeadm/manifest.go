@@ -1,0 +1,125 @@
+package kubeadm
+
+import (
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+func componentNames() []string {
+	return []string{"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"}
+}
+
+// controlPlane has the secret values of each setting, by a name such as "etcd --data-dir".
+type controlPlane map[string]map[string]bool
+
+var (
+	// varyingSetting matches NAME=VALUE if kubeadm itself does not always write the same
+	// (kubernetes, cmd/kubeadm/app/phases: etcd/local.go and controlplane/volumes.go).
+	varyingSetting = regexp.MustCompile(strings.Join([]string{
+		// by the members at the time of the join
+		`^etcd --(name|initial-cluster(-state|-token)?)=`,
+		// by the versions of kubeadm and etcd
+		`^etcd --(experimental-initial-corrupt-check|feature-gates=InitialCorruptCheck)=true$`,
+		`^etcd --(experimental-)?watch-progress-notify-interval=5s$`,
+		// by kubeadm's environment, and the directories of its system
+		`^\S+ env \w*(?i:_proxy)=`,
+		`^\S+ mount /(etc/(ssl/certs|pki(/ca-trust|/tls/certs)?)|(etc|usr(/local)?/share)/ca-certificates)=`,
+		`^\S+ mount /usr/libexec/kubernetes/kubelet-plugins/volume/exec=`,
+	}, "|"))
+	flagWord     = regexp.MustCompile(`(?s)^--?([a-z][\w.-]*)(=.*)?$`)
+	unsafeInName = regexp.MustCompile(`[^\w ./-]`) // a refusal puts the names into a command
+)
+
+type manifest struct {
+	Spec struct {
+		Containers     []container
+		InitContainers []container `yaml:"initContainers"`
+		Volumes        []struct {
+			Name     string
+			HostPath struct{ Path string } `yaml:"hostPath"`
+		}
+	}
+}
+
+type container struct {
+	Name          string
+	Command, Args []string
+	Env           []struct {
+		Name, Value string
+		From        any `yaml:"valueFrom"`
+	}
+	Mounts []struct {
+		Name    string
+		Path    string `yaml:"mountPath"`
+		SubPath string `yaml:"subPath"`
+	} `yaml:"volumeMounts"`
+}
+
+func parseControlPlane(files map[string][]byte) controlPlane {
+	all := controlPlane{}
+	for _, pod := range componentNames() {
+		var m manifest
+		if yaml.Unmarshal(files[pod], &m) != nil { // the error can quote a value
+			all.add(pod+" unparsed manifest", "")
+			continue
+		}
+		for i, c := range slices.Concat(m.Spec.Containers, m.Spec.InitContainers) {
+			if c.Name == pod || i == 0 && len(m.Spec.Containers) == 1 {
+				all.addContainer(pod, m, c)
+			} else {
+				all.add(pod+" container "+c.Name, "")
+			}
+		}
+	}
+	return all
+}
+
+func (all controlPlane) addContainer(pod string, m manifest, c container) {
+	all.addFlags(pod, slices.Concat(c.Command, c.Args))
+	for _, v := range c.Env {
+		all.add(pod+" env "+v.Name, fmt.Sprint(v.Value, v.From))
+	}
+	sources := map[string]string{}
+	for _, v := range m.Spec.Volumes {
+		sources[v.Name] = v.HostPath.Path
+	}
+	for _, at := range c.Mounts {
+		all.add(pod+" mount "+path.Clean(at.Path), path.Join(sources[at.Name], at.SubPath))
+	}
+}
+
+func (all controlPlane) addFlags(pod string, words []string) {
+	for i := 0; i < len(words); i++ {
+		flag := flagWord.FindStringSubmatch(words[i])
+		if flag == nil {
+			all.add(pod+" command", words[i])
+			continue
+		}
+		value, hasValue := strings.CutPrefix(flag[2], "=")
+		switch {
+		case hasValue:
+		case i+1 < len(words) && !strings.HasPrefix(words[i+1], "--"):
+			i++
+			value = words[i]
+		default:
+			value = "true"
+		}
+		all.add(pod+" --"+strings.ReplaceAll(flag[1], "_", "-"), value)
+	}
+}
+
+func (all controlPlane) add(name, value string) {
+	name = unsafeInName.ReplaceAllString(name, "?")
+	if varyingSetting.MatchString(name + "=" + value) {
+		return
+	}
+	if all[name] == nil {
+		all[name] = map[string]bool{}
+	}
+	all[name][value] = true
+}
