@@ -231,7 +231,7 @@ type PodQuery struct {
 	Namespace string
 	Node      string // name of the node that the pod is bound to
 	Labels    string // label selector, such as "app=etcd,tier!=test"
-	Phase     Phase
+	Phase     Phase  // status.phase, such as Pending
 }
 
 // PodList is a list of pods with its resource version.

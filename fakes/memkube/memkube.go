@@ -114,7 +114,7 @@ type Workload struct {
 	Labels          map[string]string // of the pods; nil means app=Name
 	Annotations     map[string]string // of the pods
 	EmptyDirs       []string
-	HostPaths       []string
+	HostPaths       []string         // absolute paths that the pods mount for writing
 	Containers      []kube.Container // nil means one with the workload's name
 	Grace           time.Duration    // of the pods; 0 means 30 s
 	StopTime        time.Duration    // how long a pod takes to stop; 0 means 2 s

@@ -32,7 +32,7 @@ var (
 		`^\S+ mount /usr/libexec/kubernetes/kubelet-plugins/volume/exec=`,
 	}, "|"))
 	flagWord     = regexp.MustCompile(`(?s)^--?([a-z][\w.-]*)(=.*)?$`)
-	unsafeInName = regexp.MustCompile(`[^\w ./-]`) // a refusal puts the names into a command
+	unsafeInName = regexp.MustCompile(`[^\w ./-]`) // the names become IDs of losses
 )
 
 type manifest struct {
