@@ -30,7 +30,7 @@ export LIFECYCLE_SHARED
 # The compiler and the quick tests need a fifth less CPU with rarer collections. Some long tests bound their memory.
 demo test lint enumerations mutants schedules crowds: export GOGC ?= 400
 
-.PHONY: demo page test test-slow test-all release proxy rehearsal newest-kubernetes api seeds mutants schedules crowds enumerations large sim itest vm vm-mutants cluster reinstall fmt lint tidy tidy-check bench fuzz
+.PHONY: demo page test test-slow test-all release proxy rehearsal newest-kubernetes api seeds mutants schedules crowds enumerations large sim itest vm vm-mutants cluster reinstall fmt lint tidy tidy-check bench bench-scale fuzz
 
 ## demo: upgrade all nodes of a simulated cluster, kill ncnctl halfway, continue, and verify
 demo:
@@ -198,7 +198,12 @@ bench:
 	cd examples && $(GO) test -p 1 -run '^$$' -bench AgedJournal -benchtime 20x ./server ./ncnctl
 	$(GO) test -count=1 -v -run TestUpgradeOf26Nodes ./internal/test/scaletest | grep -E 'own time|FAIL|panic'
 	$(GO) test -count=1 -v -run TestCostOfParallelVerbs ./internal/test/scaletest -timeout 60m -scale.verbs=200 | grep -E 'reboots of|FAIL|panic'
-	$(GO) test -count=1 -v -run TestRebuildOfAThousandWorkers ./internal/test/scaletest -timeout 60m -scale.large | grep -E 'per host|FAIL|panic'
+	$(MAKE) bench-scale
+
+## bench-scale: the part of bench about clusters of up to NODES nodes; installs nothing
+NODES ?= 5000
+bench-scale:
+	$(GO) test -count=1 -v -run TestLargeCluster ./internal/test/scaletest -timeout 60m -scale.large=$(NODES) | grep -E 'scale:|FAIL|panic'
 
 ## fuzz: every fuzz target for a while (FUZZTIME=30s)
 FUZZTIME ?= 30s

@@ -26,6 +26,8 @@
 //     Steps wait with [Wait], and report with [SetStepMessage] and [SetStepWarning].
 //   - A run is one execution of a plan, and ends in a [State]. A job has a run for each of its
 //     hosts, and reports each [Event] to an [Observer]. An [Option] configures the runs.
+//   - A job defers a host that cannot go now and is unchanged. The job goes on with the other
+//     hosts, and ends with [Deferred].
 //   - The driver of a run is the process that has its lease. A target has at most one driver.
 //   - An intent is the record that a step is about to make its change.
 //   - A safe point is a moment at which a run can stop: between two steps, at [SafePoint], or
@@ -37,7 +39,7 @@
 // they talk to.
 //
 //	lifecycle   the vocabulary
-//	job/        admits, runs and shows every request; jobs outlive the program
+//	job/        previews, admits, runs and shows every request; jobs outlive the program
 //	    rollout/    policies for many hosts; the plans of a kind of job
 //	journal/    the records of runs, and the Journal interface; in a directory, in memory
 //	    etcdjournal/   in etcd, for several controllers

@@ -23,6 +23,7 @@ const (
 	NotFound        Kind = "not found"       // the host, run or object does not exist
 	Precondition    Kind = "precondition"    // a required condition does not hold; nothing was changed
 	Incomplete      Kind = "incomplete"      // something was changed, and the rest needs a person's attention
+	Deferred        Kind = "deferred"        // a job has left hosts as they were; continue it later
 	Conflict        Kind = "conflict"        // another party has locked the target, or changed it first
 	Unknown         Kind = "outcome unknown" // the effect may or may not have happened
 	Unavailable     Kind = "unavailable"     // a service or device is unreachable, or cannot answer now
@@ -59,7 +60,7 @@ func (k Kind) HTTPStatus() int {
 		return http.StatusNotFound
 	case Precondition:
 		return http.StatusUnprocessableEntity
-	case Conflict:
+	case Conflict, Deferred:
 		return http.StatusConflict
 	case Unavailable:
 		return http.StatusServiceUnavailable

@@ -48,8 +48,9 @@ type StaticInventory []Node
 
 // Node returns the named node, or a [NotFound] error.
 func (s StaticInventory) Node(_ context.Context, name string) (Node, error) {
-	for _, n := range s {
-		if n.Name == name {
+	for i := range s {
+		if s[i].Name == name {
+			n := s[i]
 			n.Transient = false
 			return n, nil
 		}

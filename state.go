@@ -16,12 +16,15 @@ const (
 	OutcomeFailed  Outcome = "failed"
 )
 
+// OutcomeDeferred is the outcome of a host that could not go now, and is as it was.
+const OutcomeDeferred Outcome = "deferred"
+
 // The outcomes of a step in a dry run.
 const (
-	OutcomeWouldRun    Outcome = "would do"
-	OutcomeAlreadyDone Outcome = "in place already"
-	OutcomeDeferred    Outcome = "checked when its turn comes"
-	OutcomeRefused     Outcome = "refused"
+	OutcomeWouldRun     Outcome = "would do"
+	OutcomeAlreadyDone  Outcome = "in place already"
+	OutcomeCheckedLater Outcome = "checked when its turn comes"
+	OutcomeRefused      Outcome = "refused"
 )
 
 // State is the state of a run.
@@ -32,6 +35,7 @@ const (
 	StateOpen       State = "open"        // running, or stopped and resumable
 	StateDone       State = "done"        // every step is done
 	StateRefused    State = "refused"     // a precondition failed before anything was changed
+	StateDeferred   State = "deferred"    // of a job: no failure has halted it, but some hosts could not go now
 	StateFailed     State = "failed"      // a step failed after something was changed
 	StateCanceled   State = "canceled"    // the run was canceled on request
 	StateUnknown    State = "unknown"     // an effect may or may not have happened, and no check could tell
@@ -53,6 +57,8 @@ func (e *StateError) Error() string {
 		return fmt.Sprintf("refused, nothing was changed: %v", e.Err)
 	case StateOpen:
 		return fmt.Sprintf("run %s stopped and can be resumed: %v", e.Run, e.Err)
+	case StateDeferred:
+		return fmt.Sprintf("deferred: %v", e.Err)
 	case StateNeedsHuman:
 		return fmt.Sprintf("run %s needs a person: %v", e.Run, e.Err)
 	case StateUnknown:

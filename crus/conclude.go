@@ -12,30 +12,27 @@ import (
 )
 
 // concludeNode is [rollout.Rollout.Conclude]: it reads a node's result from the records of its run.
-func (d *sessionDriver) concludeNode(all rollout.Progress, run journal.Status) rollout.Conclusion {
+func (s Session) concludeNode(all rollout.Progress, run journal.Status) rollout.Conclusion {
 	if left := stepResultOf[turn](run, stepDrain).Left; left != nil {
-		c := rollout.Conclusion{Skipped: true, Note: left.String()}
-		if !d.hasCurrentNode && areOthersSkipped(all, run.Target) {
-			c.Failure = "no node was upgraded: repair or wake the nodes, and start a new upgrade"
+		if left.Condition != Current {
+			return rollout.Conclusion{Deferred: left.reasonAndRemedy()}
 		}
-		return c
+		return rollout.Conclusion{Skipped: true, Note: left.String()}
 	}
 	var notes []string
 	if stepResultOf[provenBoot](run, stepBoot).WasInService {
 		notes = append(notes, raceWarning)
 	}
 	for _, step := range []string{stepResume, stepCleanUp} {
-		if reason := stepResultOf[finalState](run, step).Reason; reason != "" {
+		switch reason := stepResultOf[finalState](run, step).Reason; {
+		case reason == "":
+		case strings.Contains(run.Message, ": "+reason):
+			notes = append(notes, "stays out of service")
+		default:
 			notes = append(notes, "stays out of service: "+reason)
 		}
 	}
-	return rollout.Conclusion{Note: strings.Join(notes, "; "), Halt: d.haltReason(all, run)}
-}
-
-func areOthersSkipped(all rollout.Progress, node string) bool {
-	return !slices.ContainsFunc(all.Hosts, func(h rollout.HostProgress) bool {
-		return h.Host != node && h.Outcome != lifecycle.OutcomeSkipped
-	})
+	return rollout.Conclusion{Note: strings.Join(notes, "; "), Halt: s.haltReason(all, run)}
 }
 
 // haltReason returns why a session gives up its proof after this run, or "". A node that went down

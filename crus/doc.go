@@ -24,12 +24,12 @@
 //   - The session halts when MaxFailed nodes have failed. Nodes that boot then go on.
 //   - A node that fails after it was touched stays out of service, and its reboot is withdrawn. Any
 //     other node that is not upgraded returns to its earlier state.
-//   - A node that is dead before its turn, or runs the image already, is left alone. So is a
-//     sleeping node, unless the boot service can turn it on. Such a node is skipped, and uses
-//     neither a boot slot nor the failure budget. See [Preview].
+//   - A node that is dead before its turn is deferred. So is a sleeping node, unless the boot
+//     service can turn it on. A node that runs the image already is skipped. These nodes use
+//     neither a boot slot nor the failure budget. See [Selection].
 //   - A node that runs the image, but fails [Session.Health] when it is selected, is upgraded
 //     again, whoever has drained or resumed the node.
-//   - A session succeeds only if at least one node is upgraded, or runs the image already.
+//   - A session succeeds only if no node has failed or is deferred.
 //   - A node that was drained or down, and answers, is upgraded last. It stays drained with its
 //     reason, unless the reason is exactly that of a failed upgrade. Its state at its turn counts.
 //   - A node that another session has drained fails, and is not touched.
@@ -45,8 +45,8 @@
 // has given a new one, because Slurm itself drops and replaces reasons.
 //
 // Pause and cancel take effect until a node's reboot begins: a node that drains returns to service,
-// and a node that boots is finished. [job.Service.Continue] tries the failed nodes of a halted
-// session again. After a session that has completed, create a new one for them.
+// and a node that boots is finished. [job.Service.Continue] tries the failed and deferred nodes of
+// a halted or deferred session again. After a session that is done, create a new one for them.
 //
 // # Transports
 //

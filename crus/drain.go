@@ -3,10 +3,13 @@ package crus
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // unknownReason stands for the reason of a node that was out of service without one.
@@ -26,11 +29,17 @@ func (n *nodeRun) recordFirstState(ctx context.Context) error {
 
 // drainAndAwaitTurn waits until the node is idle and may boot, or must be left alone.
 func (n *nodeRun) drainAndAwaitTurn(ctx context.Context) error {
-	if left, ok := n.left[n.name]; ok {
+	if left, ok := n.leftBySelection(ctx); ok {
 		saveStepResult(ctx, turn{Left: &left})
 		return nil
 	}
-	// An earlier attempt may have broken the node. Skipping it as dead would hide the failure.
+	switch later, err := n.findLaterReboot(ctx); {
+	case err != nil:
+		return err
+	case later != "":
+		return deferUnlessTouched(ctx, Exception{Node: n.name, Condition: superseded, IsLeft: true, Detail: later})
+	}
+	// An earlier attempt may have broken the node. Deferring it as dead would hide the failure.
 	isRetry := lifecycle.StepBegan(ctx, stepReboot)
 	var busyFrom, silentFrom time.Duration
 	return n.pollUntil(ctx, "a turn to boot", func(ctx context.Context, waited time.Duration) (string, error) {
@@ -47,8 +56,7 @@ func (n *nodeRun) drainAndAwaitTurn(ctx context.Context) error {
 		}
 		e := n.classifyAtTurn(state, waited-silentFrom)
 		if e.IsLeft && !isPaused && (e.Condition != Dead || !isRetry) {
-			saveStepResult(ctx, turn{Left: &e})
-			return "", nil
+			return "", deferUnlessTouched(ctx, e)
 		}
 		switch {
 		case isPaused:
@@ -59,7 +67,7 @@ func (n *nodeRun) drainAndAwaitTurn(ctx context.Context) error {
 			busyFrom = waited
 			return "in service until it can boot soon", n.returnToService(ctx, state)
 		case state.isSilent() && !isRetry: // the workload manager soon knows whether the node is dead
-			return "no answer: " + state.State, nil
+			return "no answer: " + state.describe(), nil
 		}
 		if why, err := n.ensureDrainedAndIdle(ctx, state, waited-busyFrom); why != "" || err != nil {
 			return why, err
@@ -69,10 +77,46 @@ func (n *nodeRun) drainAndAwaitTurn(ctx context.Context) error {
 	})
 }
 
+// findLaterReboot returns the session that has rebooted the node since this one deferred it, or "".
+// A reboot into this session's image would undo that upgrade.
+func (n *nodeRun) findLaterReboot(ctx context.Context) (session string, _ error) {
+	first := rollout.RunID(n.ID, n.name)
+	execution, _ := lifecycle.ExecutionFrom(ctx)
+	if execution.Run == first || n.Journal == nil || lifecycle.StepBegan(ctx, stepReboot) {
+		return "", nil
+	}
+	newestFirst, err := n.Journal.Find(ctx, journal.Query{Target: n.name, Kind: nodeKind})
+	if err != nil {
+		return "", err
+	}
+	for _, head := range newestFirst {
+		if head.Run == first {
+			break
+		}
+		run, err := journal.ReadStatus(ctx, n.Journal, head.Run)
+		if err != nil {
+			return "", err
+		}
+		if id, _ := journal.JobOfRun(head.Run, n.name); id != n.ID && slices.ContainsFunc(run.Steps, isBegunReboot) {
+			return id, nil
+		}
+	}
+	return "", nil
+}
+
+// deferUnlessTouched ends the step drain for a node that cannot boot now.
+func deferUnlessTouched(ctx context.Context, e Exception) error {
+	if lifecycle.StepBegan(ctx, stepReboot) {
+		return permanentErrorf(lifecycle.Precondition, "failed before, and is now %s", e.reasonAndRemedy())
+	}
+	saveStepResult(ctx, turn{Left: &e})
+	return nil
+}
+
 // classifyAtTurn finds the nodes that have died or fallen asleep since the selection.
 func (n *nodeRun) classifyAtTurn(state Node, silentFor time.Duration) Exception {
 	if state.isSilent() && silentFor >= n.ReadyTimeout { // with SlurmdTimeout=0, Slurm sets no node down
-		return Exception{Node: n.name, Condition: Dead, IsLeft: true, Detail: state.State}
+		return Exception{Node: n.name, Condition: Dead, IsLeft: true, Detail: state.describe()}
 	}
 	return n.classify(state, nodeAnswer{})
 }
@@ -108,13 +152,14 @@ func (n *nodeRun) ensureDrainedAndIdle(ctx context.Context, state Node, waited t
 	} else if n.drainedSince.IsZero() {
 		n.drainedSince = time.Now()
 	}
+	isHung := n.trackCompletingJobs(state)
 	switch {
 	case state.IsDrainedBySession() && !n.hasOurDrain(ctx, state): // which may resume the node during our reboot
 		return "", permanentErrorf(lifecycle.Conflict, "not rebooted: another session has drained the node (%s); "+
 			"if that session is gone, resume the node and upgrade it again", state.Reason)
 	case (!state.Idle || !state.Drained) && waited >= n.DrainTimeout:
 		return "", permanentErrorf(lifecycle.Timeout, "not drained and idle within %v, and not rebooted: %s",
-			n.DrainTimeout, state.State)
+			n.DrainTimeout, state.describeWithJobs(true))
 	case state.PoweringUp && !state.Drained:
 		return "the node powers up for a job", nil
 	case !state.Drained:
@@ -127,7 +172,7 @@ func (n *nodeRun) ensureDrainedAndIdle(ctx context.Context, state Node, waited t
 		}
 		return "draining", permanentIfRefused(err)
 	case !state.Idle:
-		return "not idle: " + state.State, nil
+		return "not idle: " + state.describeWithJobs(isHung), nil
 	case time.Since(n.drainedSince) < n.SettleTime:
 		return "draining", nil
 	case time.Since(state.Booted) < 2*bootTimeJitter:

@@ -8,6 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
+	"github.com/ncnkit/lifecycle/job"
 )
 
 // exampleSession is a session on a cluster in memory, whose nodes boot within milliseconds.
@@ -36,10 +37,11 @@ func ExampleRun() {
 	// cos-2.5
 }
 
-func ExamplePreview() {
+func ExampleSelection() {
 	session, compute := exampleSession()
 	compute.Drain("x1000c0s0b0n0", "ticket 4711")
-	selection, err := crus.Preview(context.Background(), session)
+	preview, err := job.New(session.Journal, crus.Kind(session)).Preview(context.Background(), session.Spec)
+	selection, _ := preview.Forecast.(crus.Selection)
 	fmt.Println(err, len(selection.Nodes), selection.MaxUnavailable)
 	for _, e := range selection.Exceptions {
 		fmt.Printf("%s: %s\n", e.Node, e)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -78,6 +79,10 @@ type nodeRun struct {
 	wasInService bool      // the node was seen in service after its reboot was requested
 	wasWoken     bool
 	releaseStart func() // frees the slot of takeStartSlot; nil without one
+
+	replacedReason  string // the workload manager's reason, before drainAgain replaced it
+	completingJobs  string // see trackCompletingJobs
+	completingSince time.Time
 }
 
 func (d *sessionDriver) buildNodePlan(name string) *lifecycle.Plan {
@@ -119,9 +124,17 @@ func (d *sessionDriver) buildNodePlan(name string) *lifecycle.Plan {
 	}
 }
 
+// leftBySelection returns why the selection has left the node out. The selection counts only for
+// the first run: the next run of a deferred node reads the node's state.
+func (n *nodeRun) leftBySelection(ctx context.Context) (e Exception, isLeft bool) {
+	e, isLeft = n.left[n.name]
+	execution, _ := lifecycle.ExecutionFrom(ctx)
+	return e, isLeft && execution.Run == rollout.RunID(n.ID, n.name)
+}
+
 // isLeftAlone reports whether the node needs no reboot.
 func (n *nodeRun) isLeftAlone(ctx context.Context) (bool, error) {
-	_, isLeft := n.left[n.name]
+	_, isLeft := n.leftBySelection(ctx)
 	if !isLeft && loadStepResult[turn](ctx, stepDrain).Left == nil {
 		return false, nil
 	}

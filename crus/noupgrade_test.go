@@ -9,13 +9,14 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/job"
 )
 
 func TestSessionWithOnlyDeadNodesIsRefused(t *testing.T) {
 	runScenario(t, 3, 2, func(t *testing.T, c *scenario) {
 		c.killNodes(c.nodes...)
 		time.Sleep(time.Hour)
-		_, err := crus.Preview(t.Context(), c.s)
+		_, err := previewSelection(t.Context(), c.s)
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		err = c.runSession()
 		require.ErrorIs(t, err, lifecycle.Precondition)
@@ -32,12 +33,13 @@ func TestSessionWithOnlyDeadAndSleepingNodesIsRefused(t *testing.T) {
 		time.Sleep(time.Hour)
 		err := c.runSession()
 		require.ErrorIs(t, err, lifecycle.Precondition)
-		require.ErrorContains(t, err, "repair "+c.nodes[0]+", or wake "+c.nodes[1])
+		require.ErrorContains(t, err, "repair "+c.nodes[0]+" (DOWN+NOT_RESPONDING: Not responding)")
+		require.ErrorContains(t, err, "or wake "+c.nodes[1])
 	})
 }
 
 // The second node is dead at the selection, or Slurm notices that later.
-func TestSessionWithOneCurrentNodeSucceeds(t *testing.T) {
+func TestSessionWithOneCurrentNodeDefersTheDeadOne(t *testing.T) {
 	for _, deadFor := range []time.Duration{time.Hour, 0} {
 		runWithBMCs(t, 2, 2, func(t *testing.T, c *scenario) {
 			c.s.UpgradeTemplateID = "v2"
@@ -47,27 +49,27 @@ func TestSessionWithOneCurrentNodeSucceeds(t *testing.T) {
 			c.RunJobs(c.nodes[1], time.Minute)
 			c.killNodes(c.nodes[1])
 			time.Sleep(deadFor)
-			require.NoError(t, c.runSession())
+			requireDeferred(t, c.runSession(), c.nodes[1])
 		})
 	}
 }
 
-func TestSessionFailsIfAllNodesDieBeforeTheirTurn(t *testing.T) {
+func TestSessionIsDeferredIfAllNodesDieBeforeTheirTurn(t *testing.T) {
 	for _, step := range []int{1, 2} {
 		runScenario(t, 3, step, func(t *testing.T, c *scenario) {
 			c.killNodes(c.nodes...)
 			time.Sleep(2 * time.Minute) // Slurm has not set the nodes down yet
-			jobs, id := c.submitToService()
-			status, err := jobs.Wait(t.Context(), id)
-			require.NoError(t, err)
-			require.ErrorContains(t, status.Err(), "no node was upgraded")
-			requireUpgraded(t, c.Admin, c.nodes...)
-			if status.State != lifecycle.StateDone {
-				require.NoError(t, jobs.Continue(t.Context(), id))
-				status, err = jobs.Wait(t.Context(), id)
-				require.NoError(t, err)
-				require.ErrorContains(t, status.Err(), "no node was upgraded")
+			c.s.ID = "ticket-1"
+			for range 2 {
+				requireDeferred(t, c.runSession(), c.nodes...)
+				requireUpgraded(t, c.Admin, c.nodes...)
 			}
 		})
 	}
+}
+
+func previewSelection(ctx context.Context, s crus.Session) (crus.Selection, error) {
+	preview, err := job.New(s.Journal, crus.Kind(s)).Preview(ctx, s.Spec)
+	selection, _ := preview.Forecast.(crus.Selection)
+	return selection, err
 }

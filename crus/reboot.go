@@ -170,9 +170,11 @@ func (n *nodeRun) awaitBoot(ctx context.Context) error {
 		case err != nil:
 			return "", err
 		case status.State == BootFailed, status.State == BootSkipped:
-			return "", permanentErrorf(lifecycle.Precondition, "boot %s: %s", status.State, status.Message)
+			return "", permanentErrorf(lifecycle.Precondition, "boot %s: %s; the node is %s",
+				status.State, status.Message, n.describeBootingNode(state))
 		case status.State != BootDone && waited >= n.BootTimeout:
-			return "", permanentErrorf(lifecycle.Timeout, "not booted within %v: %s", n.BootTimeout, status.Message)
+			return "", permanentErrorf(lifecycle.Timeout, "not booted within %v: %s; the node is %s",
+				n.BootTimeout, status.Message, n.describeBootingNode(state))
 		case status.State == BootRunning && state.Busy: // also after a boot, BOS may turn the node off again
 			return "", jobStartedError()
 		case needsRebootRequest(status): // withdrawn together with another node
@@ -183,14 +185,13 @@ func (n *nodeRun) awaitBoot(ctx context.Context) error {
 			doneFrom = waited
 			return "boot service: " + status.Message, nil
 		case hasRebooted(ctx, state) && state.Invalid:
-			return "", permanentErrorf(lifecycle.Precondition,
-				"registered with less hardware than is configured: %s", state.State)
+			return "", invalidRegistrationError(state, n.reasonToKeep(ctx))
 		case hasRebooted(ctx, state) && state.Responding:
 			n.recordBoot(ctx, state)
 			return "", nil
 		case waited-doneFrom >= n.ReadyTimeout:
 			return "", permanentErrorf(lifecycle.Timeout, "not registered after a new boot within %v: %s",
-				n.ReadyTimeout, state.State)
+				n.ReadyTimeout, n.describeBootingNode(state))
 		}
 		return "not registered after a new boot yet", nil
 	})
@@ -228,6 +229,7 @@ func (n *nodeRun) keepDrainedAndAwake(ctx context.Context, state Node) error {
 func (n *nodeRun) drainAgain(ctx context.Context, state Node) error {
 	n.drainedSince = time.Time{}
 	if state.Down {
+		n.replacedReason = state.Reason
 		return n.drainInWLM(ctx, n.reasonOfDrain(ctx, state))
 	}
 	if !n.wasInService {

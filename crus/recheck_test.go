@@ -67,7 +67,7 @@ func TestUnhealthyNodesWithTheImageDoNotStopTheOthers(t *testing.T) {
 			for _, x := range c.nodes[1:] {
 				c.RunJobs(x, time.Hour)
 			}
-			selection, err := crus.Preview(t.Context(), c.s)
+			selection, err := previewSelection(t.Context(), c.s)
 			require.NoError(t, err)
 			require.Equal(t, []crus.Exception{
 				{Node: c.nodes[0], Condition: crus.Unhealthy, Detail: context.DeadlineExceeded.Error()},

@@ -50,6 +50,8 @@ func (n *nodeRun) resumeUnlessPreviouslyOut(ctx context.Context) error {
 			isRepaired := hadFailed && state.Drained && isFailureMark(reason)
 			isAsleepInService := state.Asleep && !state.Drained && !state.Down
 			switch {
+			case state.Invalid: // Slurm refuses to resume such a node
+				return "", invalidRegistrationError(state, n.reasonToKeep(ctx))
 			case n.hasOurDrain(ctx, state), isRepaired:
 				return "resuming", n.resumeIfBootIsConfirmed(ctx)
 			case !state.Drained && staysOut:
@@ -58,7 +60,7 @@ func (n *nodeRun) resumeUnlessPreviouslyOut(ctx context.Context) error {
 				saveStepResult(ctx, finalState{})
 				return "", nil
 			case !state.Drained || state.Booted.IsZero():
-				return state.State, nil
+				return state.describe(), nil
 			case !staysOut && reason != recorded && !state.ReasonTime.Before(state.Booted):
 				return "", permanentErrorf(lifecycle.Precondition, "drained after the boot: %s", reason)
 			case n.hasLostReason(ctx, state):
@@ -85,7 +87,7 @@ func (n *nodeRun) resumeIfBootIsConfirmed(ctx context.Context) error {
 // restoreStateAndGroups ends the run after any outcome. A node that was not touched returns to its
 // earlier state, and a node whose reboot failed stays out of service.
 func (n *nodeRun) restoreStateAndGroups(ctx context.Context) (err error) {
-	if left, ok := n.left[n.name]; ok {
+	if left, ok := n.leftBySelection(ctx); ok {
 		return n.addToFailedGroupUnlessCurrent(ctx, left)
 	}
 	if left := loadStepResult[turn](ctx, stepDrain).Left; left != nil {
@@ -116,7 +118,7 @@ func (n *nodeRun) restoreStateAndGroups(ctx context.Context) (err error) {
 // addToFailedGroupUnlessCurrent tells clients of the CRUS API of a node that keeps its old image:
 // they take each node outside the failed group for upgraded.
 func (n *nodeRun) addToFailedGroupUnlessCurrent(ctx context.Context, left Exception) error {
-	if left.Condition == Current {
+	if left.Condition == Current || left.Condition == superseded {
 		return nil
 	}
 	return n.setGroupMembership(ctx, n.FailedLabel, true)

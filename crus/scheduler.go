@@ -3,6 +3,7 @@ package crus
 import (
 	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -59,7 +60,7 @@ func (s Spec) peaks(nodes int) (unavailable, empty int) {
 type scheduler struct {
 	Session
 	index map[string]int
-	left  int // the first hosts are left alone, and need no admission
+	left  int // the first hosts are left alone in their first attempt
 
 	isUnhealthy []bool // by node, at the selection
 
@@ -91,23 +92,24 @@ func newScheduler(s Session, selection Selection) *scheduler {
 	return sc
 }
 
-// admitNodes is [rollout.Rollout.Admit]. In the order InSteps, the rollout's waves choose the
-// nodes.
+// admitNodes is [rollout.Rollout.Admit].
 func (sc *scheduler) admitNodes(ctx context.Context, s rollout.Progress) {
 	waiting := sc.syncWithRollout(s)
-	for i, h := range s.Hosts[sc.left:] {
-		if h.Held && sc.Order == AsFree {
-			s.Hosts[sc.left+i].Deferred = true
-		}
+	if sc.Order != AsFree {
+		sc.admitStep(s)
+		return
 	}
-	if len(waiting) == 0 || sc.Order != AsFree {
+	for i, h := range s.Hosts {
+		s.Hosts[i].NotYet = h.Held && !sc.isLeftAlone(i, h)
+	}
+	if len(waiting) == 0 {
 		return
 	}
 	sc.refreshStates(ctx, s, waiting)
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	for _, i := range waiting {
-		s.Hosts[i].Deferred = true
+		s.Hosts[i].NotYet = true
 	}
 	if !sc.isInWindow() {
 		return
@@ -122,12 +124,44 @@ func (sc *scheduler) admitNodes(ctx context.Context, s rollout.Progress) {
 	}
 	admit := func(nodes []int, room int, to phase) {
 		for _, i := range nodes[:max(0, min(room, len(nodes)))] {
-			s.Hosts[i].Deferred = false
+			s.Hosts[i].NotYet = false
 			sc.setPhaseLocked(i, to)
 		}
 	}
 	admit(idle, sc.maxBootingLocked()-sc.countEmptyLocked()-sc.count[unreported], emptying)
 	admit(busy, sc.roomToDrainLocked(), draining)
+}
+
+// isLeftAlone reports whether this attempt leaves node i alone, so that it needs no admission.
+func (sc *scheduler) isLeftAlone(i int, h rollout.HostProgress) bool {
+	isFirstAttempt := h.Attempts == 0 || h.Attempts == 1 && h.Started
+	return i < sc.left && isFirstAttempt
+}
+
+// stepOf returns the step of node i in the order InSteps. The nodes that the selection has left out
+// have a step of their own.
+func (sc *scheduler) stepOf(i int) int {
+	if i < sc.left {
+		return -1
+	}
+	return (i - sc.left) / sc.UpgradeStepSize
+}
+
+// admitStep admits the steps that have begun, or the next step when those have ended.
+func (sc *scheduler) admitStep(s rollout.Progress) {
+	last := -1
+	isNext := func(h rollout.HostProgress) bool { return h.Outcome == "" && (h.Started || !h.Held) }
+	if i := slices.IndexFunc(s.Hosts, isNext); i >= 0 {
+		last = sc.stepOf(i)
+	}
+	for i, h := range s.Hosts {
+		if h.Attempts > 0 {
+			last = max(last, sc.stepOf(i))
+		}
+	}
+	for i, h := range s.Hosts {
+		s.Hosts[i].NotYet = h.Held || sc.stepOf(i) > last
+	}
 }
 
 // selectNextLocked returns the waiting nodes that may be admitted. A node that takes no jobs, or
@@ -208,13 +242,14 @@ func (sc *scheduler) syncWithRollout(s rollout.Progress) (waiting []int) {
 	defer sc.mu.Unlock()
 	failed := 0
 	var notStarted []int
-	for i := sc.left; i < len(s.Hosts); i++ {
+	for i := range s.Hosts {
 		switch h := &s.Hosts[i]; {
 		case h.Outcome != "":
 			sc.setPhaseLocked(i, inactive)
 			if h.Outcome == lifecycle.OutcomeFailed {
 				failed++
 			}
+		case sc.isLeftAlone(i, *h):
 		case !h.Started:
 			sc.setPhaseLocked(i, inactive)
 			if !h.Held {

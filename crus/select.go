@@ -36,7 +36,7 @@ type Selection struct {
 type Exception struct {
 	Node      string    `json:"node"`
 	Condition Condition `json:"condition"`
-	IsLeft    bool      `json:"left,omitempty"`   // the node is not upgraded
+	IsLeft    bool      `json:"left,omitempty"`   // the node is skipped or deferred
 	Detail    string    `json:"detail,omitempty"` // WLM state and reason; error of Health
 }
 
@@ -45,24 +45,27 @@ type Condition string
 
 // The conditions.
 const (
-	Dead         Condition = "dead"           // does not answer; left alone
-	Asleep       Condition = "asleep"         // off to save power; left alone unless [BootTraits].PowersOn
+	Dead         Condition = "dead"           // does not answer; deferred
+	Asleep       Condition = "asleep"         // off to save power; deferred unless [BootTraits].PowersOn
 	Current      Condition = "current"        // runs the image already, and is healthy; left alone
 	Unhealthy    Condition = "unhealthy"      // runs the image, but fails [Session.Health]; upgraded last
 	OutOfService Condition = "out of service" // drained or down; upgraded last, and stays out
 	FailedBefore Condition = "failed before"  // in an upgrade; upgraded last, even if dead, and resumed
 )
 
+// superseded marks a deferred node that a later session has rebooted. No selection has such a node.
+const superseded Condition = "rebooted by a later upgrade"
+
 // Summary says what the session does with the node, and why. Nodes of one group have the same
 // Summary.
 func (e Exception) Summary() string {
 	switch {
 	case e.Condition == Dead:
-		return "not upgraded, dead"
+		return "deferred, dead"
 	case e.Condition == Current:
 		return "left alone, runs the image already"
 	case e.Condition == Asleep && e.IsLeft:
-		return "not upgraded, asleep; wake the node, and upgrade it later"
+		return "deferred, asleep"
 	case e.Condition == Asleep:
 		return "asleep; turned on by the upgrade"
 	case e.Condition == Unhealthy:
@@ -81,6 +84,19 @@ func (e Exception) String() string {
 	return e.Summary() + " (" + e.Detail + ")"
 }
 
+// reasonAndRemedy returns the message for a deferred node.
+func (e Exception) reasonAndRemedy() string {
+	remedy := "repair and resume"
+	switch e.Condition {
+	case Asleep:
+		remedy = "wake"
+	case superseded:
+		remedy = "skip"
+	default:
+	}
+	return fmt.Sprintf("%s (%s): %s the node, and continue the upgrade", e.Condition, e.Detail, remedy)
+}
+
 // Hosts returns all nodes of the selection, beginning with those that are left alone.
 func (s Selection) Hosts() (nodes []string) {
 	for _, e := range s.Exceptions {
@@ -89,13 +105,6 @@ func (s Selection) Hosts() (nodes []string) {
 		}
 	}
 	return append(nodes, s.Nodes...)
-}
-
-// Preview returns what a session would do with its nodes now, and changes nothing. Preview refuses
-// a session as [Kind] describes.
-func Preview(ctx context.Context, s Session) (Selection, error) {
-	selection, err := s.resolve(ctx)
-	return selection, lifecycle.Wrap(err, "")
 }
 
 // resolve checks the session against the site, and sorts its nodes.
@@ -156,7 +165,7 @@ func (s Selection) hasCurrentNode() bool {
 func (s Selection) nothingToUpgradeError() error {
 	nodes := map[Condition][]string{}
 	for _, e := range s.Exceptions {
-		nodes[e.Condition] = append(nodes[e.Condition], e.Node)
+		nodes[e.Condition] = append(nodes[e.Condition], e.Node+" ("+e.Detail+")")
 	}
 	var remedies []string
 	if dead := nodes[Dead]; len(dead) > 0 {
@@ -173,8 +182,8 @@ func (s Selection) nothingToUpgradeError() error {
 // of askNode, or empty.
 func (s Session) classify(state Node, answer nodeAnswer) Exception {
 	e := Exception{Node: state.Name}
-	if state.isOut() {
-		e.Detail = state.State + ": " + cmp.Or(state.Reason, "no reason")
+	if state.isOut() || state.Asleep {
+		e.Detail = state.describeWithJobs(false)
 	}
 	if answer.fault != nil {
 		e.Detail = strings.TrimPrefix(e.Detail+"; "+answer.fault.Error(), "; ")

@@ -56,7 +56,7 @@ type Session struct {
 	// Health checks a node after its boot, while the node is still drained. The text of its last
 	// error goes into the node's reason, which all users of Slurm can read. Default: no check.
 	//
-	// A new session and [Preview] also call Health, up to 3 times in 5 min, for each node that runs
+	// A new session and a preview also call Health, up to 3 times in 5 min, for each node that runs
 	// the image already. Such a node may run jobs, so Health must change nothing.
 	Health func(ctx context.Context, node string) error
 	// HealthGrace is how long errors of Image and Health are retried before they fail the node.
@@ -76,38 +76,49 @@ type Session struct {
 	PollInterval time.Duration
 }
 
-// NodesError lists the nodes that failed, in the error of [Run].
+// NodesError lists the nodes that failed or are deferred, in the error of [Run].
 type NodesError struct {
-	Failed []job.HostStatus
-	Err    error // why the session ended early, or else the failure of the first node
+	Failed   []job.HostStatus
+	Deferred []job.HostStatus // dead or asleep, and not upgraded
+	Err      error            // why the session ended early, or else the error of its status
 
 	isComplete bool // the session has tried all nodes
 }
 
 // Error names the first nodes and their failures.
 func (e *NodesError) Error() string {
-	failures := make([]string, len(e.Failed))
-	for i, h := range e.Failed {
-		failures[i] = h.Name + " (" + h.Message + ")"
+	var parts []string
+	if len(e.Failed) > 0 {
+		parts = append(parts, describeNodes(e.Failed, "failed"))
 	}
-	text := fmt.Sprintf("%d nodes failed: %s", len(e.Failed), abbreviateList(failures))
+	if len(e.Deferred) > 0 {
+		parts = append(parts, describeNodes(e.Deferred, "deferred"))
+	}
+	text := strings.Join(parts, "; ")
 	if !e.isComplete {
 		text += fmt.Sprintf("; the session has stopped early, in the state %s", lifecycle.StateOf(e.Err))
 	}
 	return text
 }
 
+func describeNodes(nodes []job.HostStatus, outcome string) string {
+	texts := make([]string, len(nodes))
+	for i, h := range nodes {
+		texts[i] = h.Name + " (" + h.Message + ")"
+	}
+	return fmt.Sprintf("%d nodes %s: %s", len(nodes), outcome, abbreviateList(texts))
+}
+
 // Unwrap returns Err.
 func (e *NodesError) Unwrap() error { return e.Err }
 
 // Run upgrades the nodes of a session, and returns when the session has ended. Without a journal
-// the session cannot be resumed. The error is nil only if no node failed; else it has a
-// [NodesError]. A wrong Spec is [lifecycle.Invalid] with [FieldErrors]. Other errors are those of
-// [Check] and [job.Service.Run].
+// the session cannot be resumed. The error is nil only if no node failed or is deferred; else it
+// has a [NodesError]. A wrong Spec is [lifecycle.Invalid] with [FieldErrors]. Other errors are
+// those of [Check] and [job.Service.Run].
 //
-// A node that is left alone is no error, even if it is dead. [Preview] lists such nodes beforehand,
-// and observers get a result with [lifecycle.OutcomeSkipped] for each. But one node must be
-// upgraded, or run the image already: otherwise the session is refused, or its last node fails.
+// Dead and sleeping nodes are deferred; a preview lists them beforehand. If no node has failed, the
+// error is then [lifecycle.Deferred]. A call with the same [Session.ID] tries those nodes again.
 func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 	jobs := job.New(s.Journal, Kind(s)).With(opts...)
 	jobs.PollInterval = s.PollInterval
@@ -124,11 +135,21 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 	}
 	err = jobs.Join(ctx, id)
 	status, unread := jobs.Get(ctx, id)
-	failed := slices.DeleteFunc(slices.Clone(status.Hosts), func(h job.HostStatus) bool {
-		return !h.State.IsFailure() || h.State == job.HostCanceled
-	})
-	if len(failed) > 0 {
-		err = &NodesError{Failed: failed, Err: cmp.Or(err, status.Err()), isComplete: err == nil}
+	hasEnded := err == nil || lifecycle.StateOf(err) == lifecycle.StateDeferred
+	listed := &NodesError{Err: err, isComplete: hasEnded}
+	if hasEnded {
+		listed.Err = cmp.Or(status.Err(), err)
+	}
+	for _, h := range status.Hosts {
+		switch {
+		case h.State == job.HostDeferred:
+			listed.Deferred = append(listed.Deferred, h)
+		case h.State.IsFailure() && h.State != job.HostCanceled:
+			listed.Failed = append(listed.Failed, h)
+		}
+	}
+	if len(listed.Failed) > 0 || len(listed.Deferred) > 0 && hasEnded {
+		err = listed
 		if s.ID == "" && lifecycle.KindOf(err).Temporary() { // a new session would take further nodes down
 			err = lifecycle.Incomplete.Errorf("%w", err)
 		}
@@ -141,8 +162,11 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 //
 // A job is refused as [lifecycle.Invalid] with [FieldErrors] unless the groups exist, the starting
 // group has nodes, the other two are empty, the workload manager knows all nodes, and the template
-// can boot them. [Check] must pass too. A job whose nodes would all be left alone as dead or asleep
+// can boot them. [Check] must pass too. A job whose nodes would all be deferred as dead or asleep
 // is refused as [lifecycle.Precondition].
+//
+// The Forecast of a [job.Preview] is a [Selection], and its Spec has ExpectedNodes. Its schedule
+// leaves out the time that nodes wait for their jobs.
 func Kind(template Session) job.Kind {
 	return job.Define(job.Definition[Spec, Selection]{
 		NewID: job.NewUUID,
@@ -151,6 +175,7 @@ func Kind(template Session) job.Kind {
 			s.Spec = *spec
 			return s.resolve(ctx)
 		},
+		Preview: template.preview,
 		Journal: template.Journal,
 		Rollout: func(id string, spec Spec, selection Selection) (*rollout.Rollout, error) {
 			s := template
@@ -204,8 +229,6 @@ type sessionDriver struct {
 	requestID string               // for Boot; new in each driver, so that a retried node gets a new reboot
 	firstBoot atomic.Int64         // duration of the first boot that this driver has seen
 
-	hasCurrentNode bool // a selected node runs the image already
-
 	starting sync.Map // by node: the context of the step that waits for Boot.Start
 }
 
@@ -230,7 +253,7 @@ func (s Session) newDriver(selection Selection) *sessionDriver {
 	s.SettleTime = cmp.Or(s.SettleTime, defaultSettle)
 	d := &sessionDriver{
 		Session: s, scheduler: newScheduler(s, selection), left: map[string]Exception{},
-		requestID: "crus-" + strings.ToLower(rand.Text()[:12]), hasCurrentNode: selection.hasCurrentNode(),
+		requestID: "crus-" + strings.ToLower(rand.Text()[:12]),
 	}
 	d.batcher = newBatcher(d.linger)
 	if s.Boot != nil {
@@ -248,11 +271,8 @@ func (s Session) buildRollout(selection Selection) *rollout.Rollout {
 	d := s.newDriver(selection)
 	policy := rollout.Policy{MaxConcurrent: s.UpgradeStepSize, Windows: s.Windows, NotBefore: s.NotBefore}
 	policy.Budget.Total.Count = s.maxFailed() - 1
-	policy.Canary = len(d.left) // a wave of their own, so that these nodes take no place in a step
 	if s.Order == AsFree {
 		policy.MaxConcurrent += len(selection.Nodes) // the scheduler has the limits
-	} else {
-		policy.Waves.First.Count = s.UpgradeStepSize
 	}
 	return &rollout.Rollout{
 		Hosts: selection.Hosts(), Policy: policy, PollInterval: s.PollInterval,

@@ -628,7 +628,7 @@ func testKillAtEachPoint(t *testing.T, order crus.Order) {
 				}
 			}
 			require.NoError(t, err)
-			require.Equal(t, lifecycle.StateDone, got.State, "killed at %d: %s", kill, got.Message)
+			require.Equal(t, lifecycle.StateDeferred, got.State, "killed at %d: %s", kill, got.Message)
 			require.Equal(t, []string{bad, dead}, c.GroupMembers("failed"), "killed at %d", kill)
 			require.Empty(t, c.GroupMembers("upgrading"))
 			require.Empty(t, c.KilledJobs())

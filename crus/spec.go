@@ -34,8 +34,9 @@ type Spec struct {
 	// RebootCurrent also reboots the nodes that run the image already. A Spec with only the six
 	// fields of the CRUS API always does, because a template can change under its name.
 	RebootCurrent bool `json:"reboot_current,omitempty"`
-	// ExpectedNodes are the Nodes of a [Preview] that a person has confirmed. A session that would
+	// ExpectedNodes are the Nodes of a confirmed [Selection]. A session that would
 	// boot another node is refused as [lifecycle.Conflict]. nil allows all, an empty list none.
+	// A session that is continued also boots the nodes that the preview has shown as deferred.
 	ExpectedNodes []string `json:"expected_nodes,omitzero"`
 }
 

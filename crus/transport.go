@@ -118,6 +118,8 @@ type Node struct {
 	PoweringUp bool // the node is started for a job, which a drain would requeue
 	Asleep     bool // the workload manager turns the node off to save power, or has done so
 
+	CompletingJobs string // IDs of the jobs that have ended, but still hold the node: "41,42"
+
 	Drained    bool      // the node gets no new jobs
 	Reason     string    // why the node is drained or down
 	ReasonTime time.Time // when Reason was set, by the clock of Booted

@@ -109,10 +109,10 @@ func TestNodesThatWereDeadBeforeDoNotStopTheUpgrade(t *testing.T) {
 		time.Sleep(time.Hour)
 		c.KeepAllNodesBusy(20 * time.Minute)
 		status := c.runJob()
-		require.NoError(t, status.Err())
+		require.ErrorIs(t, status.Err(), lifecycle.Deferred)
 		c.requireBoots(1, healthy...)
 		for _, x := range dead {
-			require.Equal(t, job.HostSkipped, hostNamed(status, x).State)
+			require.Equal(t, job.HostDeferred, hostNamed(status, x).State)
 			require.Contains(t, hostNamed(status, x).Message, "ticket 4711")
 			state, _ := c.SlurmState(x)
 			require.Equal(t, "DOWN+NOT_RESPONDING", state)
@@ -127,7 +127,7 @@ func TestDeadNodesJoinTheFailedGroupAndUseNoBudget(t *testing.T) {
 		c.killNodes(dead...)
 		time.Sleep(time.Hour)
 		status := c.runJob()
-		require.NoError(t, status.Err())
+		require.Equal(t, lifecycle.StateDeferred, status.State)
 		requireUpgraded(t, c.Admin, dead...)
 		require.Contains(t, hostNamed(status, dead[1]).Message, "dead")
 		if c.s.Order == crus.InSteps {
@@ -138,14 +138,14 @@ func TestDeadNodesJoinTheFailedGroupAndUseNoBudget(t *testing.T) {
 
 // Slurm needs five minutes to set a silent node down. The nodes die before the session begins, or
 // while they wait for their jobs.
-func TestNodesThatDieBeforeTheirTurnAreLeft(t *testing.T) {
+func TestNodesThatDieBeforeTheirTurnAreDeferred(t *testing.T) {
 	for _, at := range []time.Duration{0, 3 * time.Minute} {
 		runScenario(t, 6, 2, func(t *testing.T, c *scenario) {
 			c.KeepAllNodesBusy(time.Hour)
 			dead := []string{c.nodes[0], c.nodes[5]}
 			time.AfterFunc(at, func() { c.killNodes(dead...) })
 			time.Sleep(2 * time.Minute)
-			require.NoError(t, c.runSession())
+			requireDeferred(t, c.runSession(), dead...)
 			requireUpgraded(t, c.Admin, dead...)
 			require.ElementsMatch(t, dead, c.outOfServiceNodes())
 		})
@@ -169,7 +169,7 @@ func TestDrainedNodesThatFailDoNotStopTheHealthyOnes(t *testing.T) {
 func TestNodeThatStaysOutIsListedWithItsReason(t *testing.T) {
 	runWithBMCs(t, 2, 2, func(t *testing.T, c *scenario) {
 		c.Drain(c.nodes[0], "Kill task failed")
-		selection, err := crus.Preview(t.Context(), c.s)
+		selection, err := previewSelection(t.Context(), c.s)
 		require.NoError(t, err)
 		require.Equal(t, []crus.Exception{
 			{Node: c.nodes[0], Condition: crus.OutOfService, Detail: "IDLE+DRAIN: Kill task failed"},
@@ -220,7 +220,7 @@ func TestUnknownImageIsNoReasonToLeaveANode(t *testing.T) {
 	runWithBMCs(t, 1, 1, func(t *testing.T, c *scenario) {
 		c.s.UpgradeTemplateID = "v2"
 		c.s.Image = func(context.Context, string) (string, error) { return "v2", lifecycle.Unavailable }
-		selection, err := crus.Preview(t.Context(), c.s)
+		selection, err := previewSelection(t.Context(), c.s)
 		require.NoError(t, err)
 		require.Equal(t, c.nodes, selection.Nodes)
 		require.Len(t, selection.Warnings, 1)
@@ -253,7 +253,7 @@ func TestDrainDuringTheBootOfASleepingNodeIsKept(t *testing.T) {
 	})
 }
 
-// Whenever Slurm turns a node off, the node does not fail. It is upgraded, or listed as left.
+// Whenever Slurm turns a node off, the node does not fail. It is upgraded, or deferred.
 func TestNoNodeFailsForSleeping(t *testing.T) {
 	for _, usesScript := range []bool{false, true} {
 		for at := time.Duration(0); at < 16*time.Minute; at += 11 * time.Second {
@@ -276,8 +276,9 @@ func TestNoNodeFailsForSleeping(t *testing.T) {
 				timer := time.AfterFunc(at, func() { c.Suspend(x) })
 				defer timer.Stop()
 				status := c.runJob()
-				require.NoError(t, status.Err(), "script %t, at %v", usesScript, at)
-				isLeft := hostNamed(status, x).State == job.HostSkipped
+				isLeft := hostNamed(status, x).State == job.HostDeferred
+				want := map[bool]lifecycle.Kind{true: lifecycle.Deferred}[isLeft]
+				require.Equal(t, want, lifecycle.KindOf(status.Err()), "script %t, at %v", usesScript, at)
 				require.Equal(t, isLeft, c.BootCount(x) == 0, "script %t, at %v", usesScript, at)
 				require.True(t, usesScript || !isLeft, "at %v", at)
 				state, _ := c.SlurmState(x)
@@ -415,7 +416,7 @@ func TestEmptyNodesAreBoundedAsThePreviewSays(t *testing.T) {
 				c.RunJobs(x, 2*time.Hour)
 			}
 			time.AfterFunc(time.Hour, func() { c.KeepAllNodesBusy(20 * time.Minute) })
-			selection, err := crus.Preview(t.Context(), c.s)
+			selection, err := previewSelection(t.Context(), c.s)
 			require.NoError(t, err)
 			c.s.ID = "c926acf6-b5c6-411e-ba6c-ea0448cab2ee"
 			if isRestarted { // no process sees the end of the job
@@ -541,7 +542,7 @@ func TestSleepingNodeThatIsLeftJoinsTheFailedGroup(t *testing.T) {
 		c.useScontrolReboot(slurmForReboots)
 		c.s.Spec, c.s.Groups = spec, c.w.Groups()
 		c.Suspend(c.nodes[1])
-		require.NoError(t, c.runSession())
+		requireDeferred(t, c.runSession(), c.nodes[1])
 		c.requireBoots(0, c.nodes[1])
 		require.Equal(t, c.nodes[1:], c.GroupMembers("failed"))
 	})
@@ -558,6 +559,7 @@ func TestContinueDoesNotSkipANodeThatTheUpgradeBroke(t *testing.T) {
 			status, err := jobs.Wait(t.Context(), id)
 			require.NoError(t, err)
 			require.Error(t, status.Err(), "%+v", hostNamed(status, x))
+			require.NotEqual(t, job.HostDeferred, hostNamed(status, x).State)
 			require.NoError(t, jobs.Continue(t.Context(), id))
 		}
 	})

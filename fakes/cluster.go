@@ -73,6 +73,8 @@ type Cluster struct {
 
 	mu                 sync.Mutex
 	machines           map[string]*Machine // by node name
+	storage            []*Machine
+	guarded            []*Machine // may have a guard that waits
 	byXName            map[string]*Machine
 	byBMC              map[string]*Machine
 	routes             map[string]string // node name -> name of the machine that answers there

@@ -66,8 +66,8 @@ func (m machineInternals) Scontrol(args []string, stdout, stderr io.Writer) (sta
 	return m.c.compute.RunScontrol(args, stdout, stderr)
 }
 
-// Squeue simulates `squeue --format=%N --nodelist=LIST` for jobs in any state. SSH servers use
-// Squeue.
+// Squeue simulates `squeue --format=%N/%T/%i --nodelist=LIST` for jobs in any state. SSH servers
+// use Squeue.
 func (m machineInternals) Squeue(list string, stdout, stderr io.Writer) (status int) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()

@@ -79,7 +79,11 @@ func (c clusterInternals) ListCPSWorkers(ctx context.Context, nodes ...string) (
 		if c.cps.removed {
 			return cpsMissingError(call.Host)
 		}
-		for _, m := range c.sortedMachines() {
+		machines := []*Machine{c.machines[call.Host]}
+		if machines[0] == nil {
+			machines = c.sortedMachines()
+		}
+		for _, m := range machines {
 			if m.node.Role != lifecycle.Worker || len(nodes) > 0 && !slices.Contains(nodes, m.node.Name) {
 				continue
 			}

@@ -86,10 +86,7 @@ func (c *Cluster) hasBootImage(url string) bool {
 // elsewhere.
 func (c *Cluster) hasS3ServerExcept(without *Machine) bool {
 	elsewhere := true
-	for _, m := range c.machines {
-		if m.node.Role != lifecycle.Storage {
-			continue
-		}
+	for _, m := range c.storage {
 		if m != without && m.runsS3LoadBalancer() {
 			return true
 		}

@@ -88,6 +88,9 @@ func (c *Cluster) addMachine(n lifecycle.Node) {
 	m.kubeletVersion, m.apiServerVersion = c.kubeadmVersion, c.kubeadmVersion
 	m.knownHostKeys = []string{m.cachedPublicHostKey()}
 	c.machines[n.Name], c.byXName[n.XName], c.byBMC[n.BMC] = m, m, m
+	if n.Role == lifecycle.Storage {
+		c.storage = append(c.storage, m)
+	}
 	params := fmt.Sprintf(
 		"console=tty0 ip=mgmt0:dhcp ip=hsn0:auto6 rd.luks metal.server=%s metal.no-wipe=1 root=live:LABEL=SQFSRAID "+
 			"rd.live.overlay=LABEL=ROOTRAID hostname=%s append nosplash quiet", m.image, n.Name)

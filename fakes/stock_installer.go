@@ -256,6 +256,7 @@ func (g *guard) request(address, body string, then func(isAccepted bool, answer 
 			default:
 				sendOnce, boot := sync.OnceFunc(send), m.boots
 				m.scheduleInThisBoot(waited, sendOnce)
+				m.c.guarded = append(m.c.guarded, m)
 				m.stock.wakeGuard = func() {
 					if boot == m.boots {
 						began = m.c.clock.Now()
@@ -272,12 +273,13 @@ func (g *guard) request(address, body string, then func(isAccepted bool, answer 
 func (c *Cluster) wakeGuards() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, m := range c.machines {
+	for _, m := range c.guarded {
 		if m.stock != nil && m.stock.wakeGuard != nil {
 			m.stock.wakeGuard()
 			m.stock.wakeGuard = nil
 		}
 	}
+	c.guarded = nil
 }
 
 func (g *guard) askForDisks() {

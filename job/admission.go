@@ -30,7 +30,10 @@ func claimsOfNewJob(r *scheduler.Rollout) claimSet {
 	}
 	d := claimSet{id: r.ID, claims: r.Job.Claims, start: r.Policy.NotBefore}
 	if !r.Job.IgnoresOpenRuns {
-		d.hosts = withoutJobPhases(r.Hosts)
+		d.hosts = slices.DeleteFunc(
+			withoutJobPhases(r.Hosts),
+			func(host string) bool { return r.Deferred[host] != nil },
+		)
 	}
 	return d
 }

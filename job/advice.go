@@ -131,8 +131,16 @@ func (s *Service) adviseHowToGoOn(status Status) []Advice {
 		return []Advice{{Remedy: RemedyContinue, Reason: "the job is canceling, and has to end first"}}
 	case status.State == lifecycle.StateOpen:
 		return []Advice{{Remedy: RemedyContinue}}
+	case status.isTooLateToContinue(s.runConfig().Now()):
+		return []Advice{{Remedy: RemedyCheck, Reason: "the time for starts is over; submit a new job for the rest"}}
 	}
 	return []Advice{{Remedy: RemedyContinue, Reason: "once the cause is corrected"}}
+}
+
+// isTooLateToContinue reports whether a continued job would only defer its hosts again.
+func (s Status) isTooLateToContinue(now time.Time) bool {
+	end := s.Policy.NotAfter
+	return !end.IsZero() && !now.Before(end) && lifecycle.StateOf(s.Err()) == lifecycle.StateDeferred
 }
 
 func (s Status) recordedJob() scheduler.Job {

@@ -80,7 +80,7 @@ func (s *Service) checkHostsUnclaimed(ctx context.Context, id string, hosts ...s
 	return checkClaimConflicts(ctx, s.runConfig(), claimSet{id: id, claims: claims, start: job.Policy.NotBefore})
 }
 
-// Skip removes a host from a job's work. The host must be waiting, be held, or have failed. A
+// Skip removes a host from a job's work. The host must be waiting, held, deferred or failed. A
 // failed host stays as its run left it. If the job has ended, call [Service.Continue] for the
 // remaining hosts. A job that has left a skipped host out of service may still end failed: see
 // [rollout.Rollout.CheckLeftBehind].
@@ -114,12 +114,20 @@ func (s *Service) tellKindOfSkip(ctx context.Context, id, host string) {
 // ends the waits of those steps. If no process drives the job, the job ends at the next
 // [Service.Drive] or [Service.Serve].
 //
-// A job that has failed can be canceled too, so that no retry continues it.
+// A job that has ended failed or deferred can be canceled too, so that no retry continues it.
 //
 // Errors: Precondition (the job is done, or has ended canceled), Invalid (the reason is empty),
 // NotFound.
 func (s *Service) Cancel(ctx context.Context, id, reason string) error {
 	return lifecycle.Wrap(s.newRolloutControl(id).Cancel(ctx, reason), "")
+}
+
+// DeferWaiting ends a job without canceling any work: running hosts are finished, and the hosts
+// that have not begun are deferred. [Service.Continue] takes them up again once the job has ended.
+//
+// Errors: Precondition (the job has ended), Invalid (the reason is empty), NotFound.
+func (s *Service) DeferWaiting(ctx context.Context, id, reason string) error {
+	return lifecycle.Wrap(s.newRolloutControl(id).DeferWaiting(ctx, reason), "")
 }
 
 // Delete cancels a job, and hides the job once it has ended. Its records stay in the journal.
@@ -212,8 +220,8 @@ func (s *Service) reopenUnderLock(ctx context.Context, old scheduler.Status, r s
 // not blocked stays unchanged. Continue is a person's decision, and drives nothing. A program
 // repeats its [Service.Run] instead.
 //
-// Failed hosts start again, and the remaining hosts follow. The kind decides whether a failed host
-// gets a new plan, or continues at the step that failed: see [rollout.Rollout.Replan].
+// Failed and deferred hosts start again, and the rest follows. The kind decides whether a failed
+// host gets a new plan, or continues at the step that failed: see [rollout.Rollout.Replan].
 //
 // A job that is canceling or halted has to end before it can go on: drive it, or call
 // [Service.Wait], and then call Continue.

@@ -9,6 +9,16 @@
 // to add a kind of your own. All kinds have the same [Status] and the same controls. To drive a job
 // means to execute it: a job has at most one driver, which is a process.
 //
+// [Service.Preview] returns the schedule, the steps and the consequences of a spec, and changes
+// nothing.
+//
+// # Done, failed or deferred
+//
+// A host that cannot go now, and that the job has left as it was, is [HostDeferred]. Such a host
+// uses no failure budget, and the job goes on. The job then ends in [lifecycle.StateDeferred], with
+// an error of the kind [lifecycle.Deferred]. [Service.Continue] tries the deferred hosts again, and
+// a retry treats the job as one that has failed. The kind decides: see [rollout.Blame].
+//
 // # Retries
 //
 // Give each request an ID with [WithID]. [Service.Submit] and [Service.Run] then treat an equal,
@@ -27,9 +37,8 @@
 // retry never renews consent. A retry ends no pause and no hold either, and returns the stored
 // error of a job that has failed with [lifecycle.ErrNeedsPerson].
 //
-// The same ID with another
-// spec is a Conflict, and a new ID is always a new job. The first spec of a job still counts as
-// equal after [Service.Update].
+// The same ID with another spec is a Conflict, and a new ID is always a new job. The first spec of
+// a job still counts as equal after [Service.Update].
 //
 // An ID is remembered as long as the journal has its job: forever, unless [Service.Retention] or
 // [journal.Prune] removes the job. Keep jobs for longer than any caller retries.

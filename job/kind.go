@@ -29,6 +29,9 @@ type Definition[S Spec, F any] struct {
 	// Resolve checks a spec against the cluster, and returns the facts. Resolve may normalize the
 	// spec, for example replace aliases of hosts, and must change nothing else. Optional.
 	Resolve func(ctx context.Context, spec *S) (F, error)
+	// Preview takes the place of Resolve in [Service.Preview], and adds the kind's prediction. If
+	// Preview plans a host, it reports the plan; the service plans only the other hosts. Optional.
+	Preview func(ctx context.Context, spec *S, report ReportPlan) (F, Prediction, error)
 	// Rollout builds the job's rollout, including Plan and Planner, without I/O. The journal stores
 	// the Hosts, Policy and groups of the first call. Each process that drives the job calls
 	// Rollout again to get the functions. Return [lifecycle.NotFound] if only another process can
@@ -87,7 +90,7 @@ type Definition[S Spec, F any] struct {
 // [New].
 type Kind struct {
 	name        string
-	resolve     func(ctx context.Context, spec json.RawMessage, old *Status) (scheduler.Job, error)
+	resolve     func(ctx context.Context, req submitRequest) (scheduler.Job, error)
 	build       func(id string, j scheduler.Job) (*scheduler.Rollout, error)
 	cleanUp     func(context.Context, *Service) error
 	newID       func() string
@@ -107,9 +110,9 @@ type Kind struct {
 func Define[S Spec, F any](d Definition[S, F]) Kind {
 	var zero S
 	k := Kind{name: zero.JobKind(), cleanUp: d.CleanUp, newID: d.NewID, options: d.Options, journal: d.Journal}
-	k.resolve = func(ctx context.Context, spec json.RawMessage, old *Status) (j scheduler.Job, err error) {
+	k.resolve = func(ctx context.Context, req submitRequest) (j scheduler.Job, err error) {
 		err = guard.Call("Resolve", func() error {
-			j, err = d.resolveSpec(ctx, spec, old)
+			j, err = d.resolveSpec(ctx, req)
 			return err
 		})
 		return j, err
@@ -165,8 +168,9 @@ func isTrueOrPanics[T any](ask func(T) bool, subject T) (answer bool) {
 	return answer || panicked != nil
 }
 
-// readFacts returns the facts of a new job, or of the job old.
-func (d Definition[S, F]) readFacts(ctx context.Context, spec *S, old *Status) (facts F, err error) {
+// readFacts returns the facts of a new job, or of the job that the request replaces.
+func (d Definition[S, F]) readFacts(ctx context.Context, spec *S, req submitRequest) (facts F, err error) {
+	old := req.replaces
 	hasBegun := func(h HostStatus) bool { return h.Attempts > 0 }
 	switch {
 	case old != nil && d.Update != nil:
@@ -176,22 +180,21 @@ func (d Definition[S, F]) readFacts(ctx context.Context, spec *S, old *Status) (
 		return d.Update(ctx, *old, spec, facts)
 	case old != nil && slices.ContainsFunc(old.Hosts, hasBegun):
 		return facts, lifecycle.Precondition.Errorf("job %s has begun, and cannot be changed; submit a new one", old.ID)
+	case req.previewer != nil && d.Preview != nil:
+		facts, req.previewer.prediction, err = d.Preview(ctx, spec, req.previewer.newPlanReporter(ctx))
+		return facts, err
 	case d.Resolve != nil:
 		return d.Resolve(ctx, spec)
 	}
 	return facts, nil
 }
 
-func (d Definition[S, F]) resolveSpec(
-	ctx context.Context,
-	text json.RawMessage,
-	old *Status,
-) (j scheduler.Job, err error) {
-	spec, err := decodeStrictJSON[S](text)
+func (d Definition[S, F]) resolveSpec(ctx context.Context, req submitRequest) (j scheduler.Job, err error) {
+	spec, err := decodeStrictJSON[S](req.spec)
 	if err != nil {
 		return j, err
 	}
-	facts, err := d.readFacts(ctx, &spec, old)
+	facts, err := d.readFacts(ctx, &spec, req)
 	if err != nil {
 		return j, err
 	}

@@ -3,7 +3,9 @@ package job
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -16,43 +18,171 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// Preview returns the rollout that [Service.Submit] would record, or the error with which Submit
-// would refuse the spec. Preview records nothing. See also [EstimateSchedule] and
-// [Service.DryRun].
-func (s *Service) Preview(ctx context.Context, spec Spec) (*rollout.Rollout, error) {
-	r, err := s.previewRollout(ctx, spec)
-	if err != nil {
-		return nil, lifecycle.Wrap(err, "")
-	}
-	return &r.Rollout, nil
+// Preview tells what a job would do if it began now.
+type Preview struct {
+	// Spec is the request to submit. The kind has limited Spec to the findings of the preview, such
+	// as the disks to erase.
+	Spec Spec `json:"spec"`
+	// Forecast has the consequences in the kind's own type, or is nil.
+	Forecast any `json:"forecast,omitempty"`
+	// Schedule assumes that no host fails, and that hosts that are out of service stay so.
+	Schedule rollout.Schedule `json:"schedule"`
+	// Job is the dry run: each host is planned as if it started now. Each step has an outcome such
+	// as [lifecycle.OutcomeWouldRun]. A host that cannot be planned is [HostRefused], or
+	// [HostDeferred] if the job would go on without it.
+	Job Status `json:"job"`
+
+	refusal error
 }
 
-// EstimateSchedule returns the schedule of a rollout from [Service.Preview], if it began now, each
-// host took perHost, and none failed. The estimate makes the same decisions as a job, and changes
-// nothing. Hosts that are out of service now are assumed to stay so, and Health to pass.
+// Err returns the first reason why the request would be refused, or nil: the error of
+// [Service.Preview], a host that cannot be planned, a refused step, or a host that would not start.
+// Unlike Job.Err, Err ignores a refusal that the kind expects to end before the host's turn. A
+// deferred host refuses no request.
+func (p Preview) Err() error { return p.refusal }
+
+// Prediction is a kind's part of a [Preview]: see [Definition].Preview. All fields are optional.
+type Prediction struct {
+	Spec     Spec // Default: the caller's spec
+	Forecast any
+	// Judge returns the refusal that counts among those of the dry run. Default: [Status.Err].
+	Judge func(dryRun Status) error
+	// Deferred has the hosts that the job would defer, each with its reason.
+	Deferred map[string]error
+	// Blocker keeps a host from starting, and is unknown to the schedule.
+	Blocker error
+	// Schedule is for a kind that paces its hosts itself. Default: the schedule of the policy.
+	Schedule func(perHost time.Duration) (rollout.Schedule, error)
+}
+
+// ReportPlan adds a host's plan, or its refusal, to a preview. The function asks the steps, does
+// not keep the plan, and is safe for concurrent use.
+type ReportPlan func(host string, plan *lifecycle.Plan, refusal error)
+
+// PreviewOption configures [Service.Preview].
+type PreviewOption func(*previewer)
+
+// PerHost sets the time that each host takes in the schedule. Default: 1 hour.
+func PerHost(d time.Duration) PreviewOption { return func(v *previewer) { v.perHost = d } }
+
+// SkipSteps plans the hosts, but neither asks nor lists their steps.
+func SkipSteps() PreviewOption { return func(v *previewer) { v.skipsSteps = true } }
+
+// SkipSchedule leaves the schedule empty. [Preview.Err] then accepts a job that has to wait for
+// hosts that are out of service.
+func SkipSchedule() PreviewOption { return func(v *previewer) { v.skipsSchedule = true } }
+
+// Preview plans each host of a spec once, and changes nothing. Check [Preview.Err], show the
+// preview to a person, and submit its Spec. The job plans each host anew when its turn comes.
 //
-// Errors: Invalid (the policy, the list of hosts), and those of the rollout's Unavailable.
-func EstimateSchedule(ctx context.Context, r *rollout.Rollout, perHost time.Duration) (rollout.Schedule, error) {
-	var out []lifecycle.Outage
-	if r.Unavailable != nil {
-		var err error
-		if out, err = r.Unavailable(ctx); err != nil {
-			return rollout.Schedule{}, err
+// Errors: those with which [Service.Submit] would refuse the spec, and failures to read the
+// cluster. With an error, the preview has only its Forecast, if that is complete.
+func (s *Service) Preview(ctx context.Context, spec Spec, opts ...PreviewOption) (Preview, error) {
+	v := &previewer{service: s, perHost: time.Hour}
+	for _, o := range opts {
+		o(v)
+	}
+	p, err := v.buildPreview(jobscope.NewPreview(ctx), spec)
+	if err = lifecycle.Wrap(cmp.Or(err, ctx.Err()), ""); err != nil {
+		return Preview{Forecast: v.prediction.Forecast, refusal: err}, err
+	}
+	return p, nil
+}
+
+// previewer builds one preview.
+type previewer struct {
+	service       *Service
+	perHost       time.Duration
+	skipsSteps    bool
+	skipsSchedule bool
+
+	prediction Prediction
+	reported   sync.Map // a HostStatus for each host that the kind has planned
+}
+
+func (v *previewer) buildPreview(ctx context.Context, spec Spec) (Preview, error) {
+	r, err := v.admitRollout(ctx, spec)
+	if err != nil {
+		return Preview{}, err
+	}
+	if len(v.prediction.Deferred) > 0 {
+		r.Deferred = v.prediction.Deferred
+	}
+	p := Preview{Spec: spec, Forecast: v.prediction.Forecast, Job: v.dryRunJob(ctx, r)}
+	if v.prediction.Spec != nil {
+		p.Spec = v.prediction.Spec
+	}
+	err = guard.Call("the preview", func() (err error) {
+		p.Schedule, err = v.estimateSchedule(ctx, r)
+		if v.skipsSchedule {
+			p.markDeferredHosts(listTakenHosts(ctx, r))
+		}
+		p.markDeferredHosts(r.Deferred)
+		p.refusal = v.findRefusal(p)
+		return err
+	})
+	return p, err
+}
+
+// listTakenHosts returns the hosts that somebody else has taken out, each with its reason.
+func listTakenHosts(ctx context.Context, r *scheduler.Rollout) map[string]error {
+	if r.Unavailable == nil {
+		return nil
+	}
+	out, _ := r.Unavailable(ctx) // the job waits while this call fails
+	taken := map[string]error{}
+	for _, o := range out {
+		if o.By != "" {
+			taken[o.Host] = scheduler.TakenOutError(o)
 		}
 	}
-	start := time.Now()
-	if r.Policy.NotBefore.After(start) {
-		start = r.Policy.NotBefore
-	}
-	estimate := scheduler.Rollout{Rollout: *r}
-	return estimate.Preview(func(string) time.Duration { return perHost }, start.UTC(), out...)
+	return taken
 }
 
-func (s *Service) previewRollout(ctx context.Context, spec Spec) (*scheduler.Rollout, error) {
+// markDeferredHosts marks the hosts that the kind or the schedule defers.
+func (p *Preview) markDeferredHosts(byKind map[string]error) {
+	for i := range p.Job.Hosts {
+		h := &p.Job.Hosts[i]
+		reason := p.Schedule.Deferred[h.Name]
+		if err := byKind[h.Name]; err != nil {
+			reason = lifecycle.CauseText(err)
+		}
+		if reason != "" {
+			h.State, h.ErrorKind, h.Message = HostDeferred, lifecycle.Deferred, reason
+			h.Steps = nil
+		}
+	}
+}
+
+// findRefusal returns the value of [Preview.Err].
+func (v *previewer) findRefusal(p Preview) error {
+	judge := v.prediction.Judge
+	if judge == nil {
+		judge = Status.Err
+	}
+	if err := judge(p.Job); err != nil || v.skipsSchedule {
+		return err
+	}
+	left := p.Schedule.NotStarted
+	if len(left) == 0 {
+		return v.prediction.Blocker
+	}
+	const maxNames = 4
+	names := strings.Join(left[:min(len(left), maxNames)], ", ")
+	if len(left) > maxNames {
+		names += fmt.Sprintf(" and %d more", len(left)-maxNames)
+	}
+	return lifecycle.Precondition.Errorf("the job would not start %s: %s", names, p.Schedule.Reason)
+}
+
+// admitRollout returns the rollout that Submit would record, or the refusal of Submit.
+func (v *previewer) admitRollout(ctx context.Context, spec Spec) (*scheduler.Rollout, error) {
+	s := v.service
 	req, err := newSubmitRequest(spec, nil)
 	if err != nil {
 		return nil, err
 	}
+	req.previewer = v
 	r, err := s.buildRolloutForRequest(ctx, req)
 	if err == nil {
 		err = r.Check()
@@ -65,59 +195,98 @@ func (s *Service) previewRollout(ctx context.Context, spec Spec) (*scheduler.Rol
 	if err == nil && open.findEqualJob(req) == nil {
 		err = open.checkConflicts(claimsOfNewJob(r), s.runConfig().Now())
 	}
-	if err != nil {
-		return nil, err
-	}
-	return r, nil
+	return r, err
 }
 
-// maxPlanners is the number of hosts that a dry run plans at once.
+// estimateSchedule makes the same decisions as a job.
+func (v *previewer) estimateSchedule(ctx context.Context, r *scheduler.Rollout) (_ rollout.Schedule, err error) {
+	var out []lifecycle.Outage
+	switch {
+	case v.skipsSchedule:
+		return rollout.Schedule{}, nil
+	case v.prediction.Schedule != nil:
+		return v.prediction.Schedule(v.perHost)
+	case r.Unavailable != nil:
+		if out, err = r.Unavailable(ctx); err != nil {
+			return rollout.Schedule{}, err
+		}
+	}
+	start := time.Now()
+	if r.Policy.NotBefore.After(start) {
+		start = r.Policy.NotBefore
+	}
+	return r.Preview(func(string) time.Duration { return v.perHost }, start.UTC(), out...)
+}
+
+// maxPlanners is the number of hosts that a preview plans at once.
 const maxPlanners = 8
 
-// DryRun plans each host of a spec as if the host started now, and changes nothing. Each step has
-// an outcome such as [lifecycle.OutcomeWouldRun]. A host that cannot be planned is [HostRefused];
-// see [Status.Err]. The errors are those of [Service.Preview].
-func (s *Service) DryRun(ctx context.Context, spec Spec) (Status, error) {
-	r, err := s.previewRollout(ctx, spec)
-	if err != nil {
-		return Status{}, lifecycle.Wrap(err, "")
-	}
+func (v *previewer) dryRunJob(ctx context.Context, r *scheduler.Rollout) Status {
 	status := Status{
 		Kind: r.Job.Kind, Spec: r.Job.Args, Facts: r.Job.Facts, State: lifecycle.StateOpen, Policy: r.Policy,
 		Operation: cmp.Or(r.Job.Operation, r.Job.Kind), Hosts: make([]HostStatus, len(r.Hosts)),
 	}
-	ctx = jobscope.NewPreview(ctx)
 	var planners sync.WaitGroup
 	for first := range maxPlanners {
 		planners.Go(func() {
 			for i := first; i < len(r.Hosts) && ctx.Err() == nil; i += maxPlanners {
-				status.Hosts[i] = dryRunHost(ctx, r, r.Hosts[i])
+				status.Hosts[i] = v.dryRunHost(ctx, r, r.Hosts[i])
 			}
 		})
 	}
 	planners.Wait()
-	return status, lifecycle.Wrap(ctx.Err(), "")
+	return status
 }
 
-func dryRunHost(ctx context.Context, r *scheduler.Rollout, name string) HostStatus {
-	h := HostStatus{Name: name, State: HostWaiting}
-	var forecasts []engine.Forecast
-	err := guard.Call("the planning", func() error {
+// dryRunHost plans a host, unless the kind has done so.
+func (v *previewer) dryRunHost(ctx context.Context, r *scheduler.Rollout, name string) HostStatus {
+	reported, _ := v.reported.Load(name)
+	h, isPlanned := reported.(HostStatus)
+	var group string
+	var plan *lifecycle.Plan
+	err := guard.Call("the planning", func() (err error) {
 		if r.Group != nil {
-			h.Group = r.Group(name)
+			group = r.Group(name)
 		}
-		plan, err := r.Plan(ctx, name)
-		if err == nil {
-			forecasts, err = engine.DryRun(ctx, plan)
+		if !isPlanned {
+			plan, err = r.Plan(ctx, name)
 		}
 		return err
 	})
-	if err != nil {
-		h.State, h.ErrorKind, h.Message = HostRefused, lifecycle.KindOf(err), lifecycle.CauseText(err)
-		h.Causes = journal.CausesOf(err)
+	if !isPlanned || err != nil {
+		h = v.dryRunPlan(ctx, name, plan, err)
+	}
+	h.Group = group
+	return h
+}
+
+func (v *previewer) newPlanReporter(ctx context.Context) ReportPlan {
+	return func(host string, plan *lifecycle.Plan, refusal error) {
+		v.reported.Store(host, v.dryRunPlan(ctx, host, plan, refusal))
+	}
+}
+
+func (v *previewer) dryRunPlan(ctx context.Context, name string, plan *lifecycle.Plan, refusal error) HostStatus {
+	h := HostStatus{Name: name, State: HostWaiting}
+	var forecasts []engine.Forecast
+	if refusal == nil && !v.skipsSteps {
+		refusal = guard.Call("the planning", func() (err error) {
+			if plan == nil {
+				return lifecycle.Invalid.Errorf("Rollout.Plan returned no plan")
+			}
+			named := *plan
+			named.ID = cmp.Or(plan.ID, "preview") // a job names the run itself
+			forecasts, err = engine.DryRun(ctx, &named)
+			return err
+		})
+	}
+	if refusal != nil {
+		h.State, h.ErrorKind, h.Message = HostRefused, lifecycle.KindOf(refusal), lifecycle.CauseText(refusal)
+		h.Causes = journal.CausesOf(refusal)
 	} else if i := slices.IndexFunc(forecasts, func(f engine.Forecast) bool { return f.Err != nil }); i >= 0 {
 		h.Causes = journal.CausesOf(forecasts[i].Err)
 	}
+	h.Steps = slices.Grow(h.Steps, len(forecasts))
 	for _, f := range forecasts {
 		h.Steps = append(h.Steps, journal.StepStatus{
 			ID: f.Step, Summary: f.Summary, Effect: f.Effect,

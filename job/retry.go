@@ -23,7 +23,7 @@ func (r submitRequest) isEqualTo(j scheduler.Status) bool {
 }
 
 func isContinuedByRetry(j scheduler.Status) bool {
-	return j.State == lifecycle.StateFailed && j.Hosts.Canceled == "" && !needsPerson(statusFromRollout(j))
+	return scheduler.IsRetriable(j.State) && j.Hosts.Canceled == "" && !needsPerson(statusFromRollout(j))
 }
 
 func needsPerson(s Status) bool {
@@ -89,7 +89,7 @@ func (s *Service) reopenForRetry(ctx context.Context, id string) error {
 	config := s.runConfig()
 	guard.NewObservers[lifecycle.Event](config.Observers).Notify(lifecycle.Event{
 		Time: config.Now(), Type: lifecycle.EventRetry, Job: id, Operation: statusFromRollout(j).Operation,
-		Detail: "the request continues this failed job; a request with a new ID starts anew",
+		Detail: "the request continues this unfinished job; a request with a new ID starts anew",
 	})
 	return nil
 }
@@ -160,7 +160,7 @@ func (s *Service) findFailedJob(ctx context.Context, kind Kind, req submitReques
 		return nil, err
 	}
 	for _, head := range heads {
-		if head.State != lifecycle.StateFailed {
+		if !scheduler.IsRetriable(head.State) {
 			continue
 		}
 		j, err := scheduler.Load(ctx, s.journal, head.Run)

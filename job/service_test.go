@@ -80,7 +80,7 @@ func TestSubmitRefuses(t *testing.T) {
 	} {
 		_, err := jobs.Submit(t.Context(), spec)
 		require.ErrorIs(t, err, lifecycle.Invalid, "%v", spec)
-		_, err = jobs.DryRun(t.Context(), spec)
+		_, err = jobs.Preview(t.Context(), spec)
 		require.ErrorIs(t, err, lifecycle.Invalid, "%v", spec)
 	}
 	_, err = jobs.Submit(t.Context(), otherSpec{Explode: true})
@@ -157,12 +157,12 @@ func TestListNamesTheDriver(t *testing.T) {
 func TestDryRunChangesNothing(t *testing.T) {
 	s := newTestSite()
 	p := s.startClient(t)
-	status, err := p.DryRun(t.Context(), newFlashSpec("w1", "w2"))
+	status, err := p.Preview(t.Context(), newFlashSpec("w1", "w2"))
 	require.NoError(t, err)
 	require.NoError(t, status.Err())
-	require.Equal(t, lifecycle.OutcomeWouldRun, status.Hosts[1].Steps[0].Outcome)
+	require.Equal(t, lifecycle.OutcomeWouldRun, status.Job.Hosts[1].Steps[0].Outcome)
 	s.unplanned = true
-	status, err = p.DryRun(t.Context(), newFlashSpec("w1"))
+	status, err = p.Preview(t.Context(), newFlashSpec("w1"))
 	require.NoError(t, err)
 	require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(status.Err()))
 	heads, err := s.store.Find(t.Context(), journal.Query{})

@@ -69,7 +69,7 @@ type HostStatus struct {
 	Group     string         `json:"group,omitempty"`
 	Run       string         `json:"run,omitempty"` // ID of the host's last run, once the host was started
 	State     HostState      `json:"state"`
-	ErrorKind lifecycle.Kind `json:"errorKind,omitempty"` // set if the host has failed
+	ErrorKind lifecycle.Kind `json:"errorKind,omitempty"` // set if the host has failed or is deferred
 	Message   string         `json:"message,omitempty"`   // the failure, a note, or who held or skipped the host
 	Attempts  int            `json:"attempts,omitempty"`
 	Started   time.Time      `json:"started,omitzero"`
@@ -79,7 +79,7 @@ type HostStatus struct {
 	// FailedStep is the first step of Run that failed, also while the host is still running its
 	// final steps. Message then has the step's error. Only [WithSteps] sets FailedStep.
 	FailedStep string `json:"failedStep,omitempty"`
-	// Steps are those of the host's run. Only [WithSteps] and [Service.DryRun] set them.
+	// Steps are those of the host's run. Only [WithSteps] and [Service.Preview] set them.
 	Steps []journal.StepStatus `json:"steps,omitempty"`
 	// Step is the one among Steps that the run has reached, from 1: see [journal.Status].Step.
 	Step int `json:"step,omitempty"`
@@ -102,6 +102,7 @@ const (
 	HostHeld       HostState = "held"
 	HostRunning    HostState = "running" // started and not ended, even if no process drives the job
 	HostSkipped    HostState = "skipped"
+	HostDeferred   HostState = "deferred" // could not go now, and is as it was; Message has the reason
 	HostDone       HostState = "done"
 	HostRefused    HostState = "refused" // nothing was changed
 	HostFailed     HostState = "failed"
@@ -110,9 +111,9 @@ const (
 	HostNeedsHuman HostState = "needs-human"
 )
 
-// IsFailure reports whether the host has ended without being done or skipped.
+// IsFailure reports whether the host has ended without being done, skipped or deferred.
 func (s HostState) IsFailure() bool {
-	return !slices.Contains([]HostState{HostWaiting, HostHeld, HostRunning, HostSkipped, HostDone}, s)
+	return !slices.Contains([]HostState{HostWaiting, HostHeld, HostRunning, HostSkipped, HostDeferred, HostDone}, s)
 }
 
 // Err returns the error of the first failed host, even if the policy tolerates the failure. If no
@@ -141,7 +142,11 @@ func (s Status) Err() error {
 		return nil
 	}
 	cause := &lifecycle.StateError{Run: s.ID, State: s.stateOfRequest(s.State), Err: s.restoreEndError()}
-	return &lifecycle.Error{Kind: s.kindOfRequest(lifecycle.Precondition), Err: cause}
+	kind := lifecycle.Precondition
+	if s.State == lifecycle.StateDeferred {
+		kind = lifecycle.Deferred
+	}
+	return &lifecycle.Error{Kind: s.kindOfRequest(kind), Err: cause}
 }
 
 // kindOfRequest turns the kind of one failure into a kind that is true for the whole request.
@@ -159,7 +164,7 @@ func (s Status) kindOfRequest(cause lifecycle.Kind) lifecycle.Kind {
 // stateOfRequest is kindOfRequest for a state.
 func (s Status) stateOfRequest(state lifecycle.State) lifecycle.State {
 	switch {
-	case s.Canceled != "" && (state == lifecycle.StateFailed || state == lifecycle.StateRefused):
+	case s.Canceled != "" && (scheduler.IsRetriable(state) || state == lifecycle.StateRefused):
 		return lifecycle.StateCanceled
 	case state == lifecycle.StateRefused && s.MayHaveChanged:
 		return lifecycle.StateFailed

@@ -47,8 +47,9 @@ type submitRequest struct {
 	labels      map[string]string
 	isConfirmed bool
 	joinsLate   bool
-	replaces    *Status // the job that [Service.Update] changes
-	err         error   // of an option
+	replaces    *Status    // the job that [Service.Update] changes
+	previewer   *previewer // set in [Service.Preview]
+	err         error      // of an option
 }
 
 func newSubmitRequest(spec Spec, opts []Option) (r submitRequest, err error) {
@@ -172,7 +173,7 @@ func (s *Service) buildRolloutForRequest(ctx context.Context, req submitRequest)
 	if err != nil {
 		return nil, err
 	}
-	j, err := kind.resolve(ctx, req.spec, req.replaces)
+	j, err := kind.resolve(ctx, req)
 	if err != nil {
 		return nil, err
 	}

@@ -119,7 +119,7 @@ func TestOwnErrorKeepsItsTypeAfterACrashAtAnyRecord(t *testing.T) {
 				step.Precondition = func(context.Context) error { return lifecycle.Precondition.Errorf("%w", want) }
 			})
 			first, second := s.store.Process("first"), s.newChangedService(s.store.Process("second"), refuse)
-			dryRun, err := second.DryRun(ctx, newFlashSpec("w1"))
+			dryRun, err := second.Preview(ctx, newFlashSpec("w1"))
 			require.NoError(t, err)
 			require.ErrorIs(t, dryRun.Err(), want)
 			var records atomic.Int64

@@ -96,9 +96,14 @@ func TestMutantFsyncSkipped(t *testing.T) {
 				}
 				return nil
 			})
-			plans, err := w.Site().Plan(ctx, ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.Worker})
+			kind := ncn.Definition(w.Site())
+			spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.Worker}
+			resolved, err := kind.Resolve(t.Context(), &spec)
 			require.NoError(t, err)
-			p := plans[0]
+			r, err := kind.Rollout("", spec, resolved)
+			require.NoError(t, err)
+			p, err := r.Plan(ctx, "ncn-w001")
+			require.NoError(t, err)
 			require.Error(t, engine.Run(ctx, p, engine.WithJournal(j)))
 			j.Die()
 			disk.simulatePowerFailure(t, dir)

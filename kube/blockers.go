@@ -14,8 +14,8 @@ import (
 // extraGrace is added to a pod's grace period before the pod counts as a blocker.
 const extraGrace = 30 * time.Second
 
-// StuckError is the cause of a Timeout or Canceled error of [Drain]. It names the pods that were
-// left on the node, and why.
+// StuckError is the cause of a Timeout, Canceled or Precondition error of [Drain]. The error names
+// the pods that kept the node from being empty, and why.
 type StuckError struct {
 	Node     string    `json:"node"`
 	Blockers []Blocker `json:"blockers"`
@@ -45,11 +45,15 @@ func (e *StuckError) Error() string {
 func (d *drainer) remainingPodsError(ctx context.Context) error {
 	e := &StuckError{Node: d.node, Time: time.Now()}
 	for _, t := range d.order {
-		b, _ := d.describeBlocker(t)
-		e.Blockers = append(e.Blockers, b)
+		if b, stuck := d.describeBlocker(t); stuck || len(d.holds) == 0 {
+			e.Blockers = append(e.Blockers, b)
+		}
 	}
 	kind := lifecycle.KindOf(ctx.Err())
 	if kind == lifecycle.Timeout {
+		if err := d.checkNotBlocked(0); err != nil {
+			return err
+		}
 		return kind.Errorf("the node was not empty in time: %w", e)
 	}
 	return kind.Errorf("stopped before the node was empty (%w): %w", ctx.Err(), e)
@@ -61,6 +65,9 @@ func (d *drainer) describeBlocker(t *podEviction) (b Blocker, stuck bool) {
 	b = Blocker{Pod: t.pod.Ref(), Owner: controllerName(t.pod), Since: t.since}
 	blocked := (*BlockedError)(nil)
 	switch {
+	case d.holds[t] != nil:
+		b.Reason, b.Budgets = d.holds[t].explain()
+		stuck = true
 	case t.state == stateMaybeGone:
 		b.Reason = "the pod seems to be gone, but no live list has confirmed that"
 	case t.state == stateRefused:
@@ -142,6 +149,10 @@ type budgetList struct {
 	err  error
 }
 
+func (d *drainer) readBudgets(ctx context.Context, namespace string) ([]Budget, error) {
+	return callWithTimeout(ctx, func(ctx context.Context) ([]Budget, error) { return d.api.Budgets(ctx, namespace) })
+}
+
 // retryEvictionsBudgetsAllow reads the budgets of namespaces with blocked pods, and schedules as
 // many evictions as the budgets allow now.
 func (d *drainer) retryEvictionsBudgetsAllow(ctx context.Context) {
@@ -152,7 +163,7 @@ func (d *drainer) retryEvictionsBudgetsAllow(ctx context.Context) {
 		}
 	}
 	for _, ns := range sortedKeys(blocked) {
-		list, err := callWithTimeout(ctx, func(ctx context.Context) ([]Budget, error) { return d.api.Budgets(ctx, ns) })
+		list, err := d.readBudgets(ctx, ns)
 		if ctx.Err() != nil {
 			return
 		}

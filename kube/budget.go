@@ -1,8 +1,12 @@
 package kube
 
 import (
+	"context"
 	"fmt"
+	"slices"
 	"strings"
+
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 )
 
 // BudgetStatus is the current state of a PodDisruptionBudget.
@@ -83,4 +87,50 @@ func (b BudgetStatus) describeWithAdvice() string {
 		return b.String() + "; wait until its owner lifts it, or ask the owner"
 	}
 	return b.String()
+}
+
+// budgetIndex finds the budgets of a pod among the thousands that a namespace may have.
+type budgetIndex struct {
+	all     []Budget
+	byLabel map[[2]string][]int // by one label that the selector requires, or by the zero label
+}
+
+// readBudgetIndex reads a namespace once for all nodes of a job's preview.
+func readBudgetIndex(ctx context.Context, api Pods, namespace string, o options) (budgetIndex, error) {
+	return jobscope.ReadOnceForKey(ctx, namespace, func(ctx context.Context) (budgetIndex, error) {
+		all, err := retryRead(ctx, o, func(ctx context.Context) ([]Budget, error) {
+			return api.Budgets(ctx, namespace)
+		})
+		index := budgetIndex{all, map[[2]string][]int{}}
+		for i, b := range all {
+			label := index.findRarestLabel(b.Selector)
+			index.byLabel[label] = append(index.byLabel[label], i)
+		}
+		return index, err
+	})
+}
+
+func (x budgetIndex) findRarestLabel(s *Selector) (rarest [2]string) {
+	if s == nil {
+		return rarest
+	}
+	for key, value := range s.MatchLabels {
+		if label := [2]string{key, value}; rarest[0] == "" || len(x.byLabel[label]) < len(x.byLabel[rarest]) {
+			rarest = label
+		}
+	}
+	return rarest
+}
+
+// listCandidates returns the budgets that may cover the pod, in the server's order.
+func (x budgetIndex) listCandidates(pod Pod) (budgets []Budget) {
+	found := slices.Clone(x.byLabel[[2]string{}])
+	for key, value := range pod.Labels {
+		found = append(found, x.byLabel[[2]string{key, value}]...)
+	}
+	slices.Sort(found)
+	for _, i := range found {
+		budgets = append(budgets, x.all[i])
+	}
+	return budgets
 }

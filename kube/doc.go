@@ -19,6 +19,7 @@
 // The first matching row applies. Rows without (*) agree with kubectl drain --ignore-daemonsets.
 //
 //	pod                                  behavior
+//	in Policy.MustFinish, not finished   refused, unless the node is dead (*)
 //	DaemonSet (apps/v1), not finished    skipped
 //	DaemonSet, finished                  evicted
 //	mirror of a static pod               skipped
@@ -34,7 +35,8 @@
 //
 // When a pod is refused, the drain does not begin, and nothing is changed. When such a pod appears
 // during the drain, for example from kubectl debug, it blocks the drain until it has finished or
-// somebody has deleted it.
+// somebody has deleted it. A pod that must finish first ends the drain at once, also if the pod
+// gets its label during the drain. See also [HoldWhileBlocked].
 //
 // # How a drain handles responses to evictions
 //

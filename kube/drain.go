@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,11 +20,11 @@ import (
 // and at least every 5 polling intervals. While the server cannot be reached, Drain waits. If the
 // Node is deleted during the drain, Drain continues until the pods are gone.
 //
-// Options: all. Errors: Invalid for an invalid policy; Precondition when the policy refuses a pod,
-// and nothing was changed, or when somebody uncordoned the node during the drain; NotFound for an
-// unknown node; Conflict when a later driver of the run has cordoned the node; Denied and
-// Unauthenticated, at once; Timeout and Canceled with a [*StuckError] that names the pods that are
-// left, and why.
+// Options: all. Errors: Invalid for an invalid policy; Precondition with a [*StuckError] when the
+// policy refuses a pod, or [HoldWhileBlocked] gives up; Precondition without one when somebody
+// uncordoned the node during the drain; NotFound for an unknown node; Conflict when a later driver
+// of the run has cordoned the node; Denied and Unauthenticated, at once; Timeout and Canceled with
+// a [*StuckError] that names the pods that are left, and why.
 func Drain(ctx context.Context, api API, node string, opts ...Option) error {
 	if err := validateAPIAndNodeName(api, node); err != nil {
 		return err
@@ -56,6 +57,9 @@ type drainer struct {
 	total        int // number of pods to evict, including those that are gone
 	inFlight     int // number of calls in flight
 
+	holds      map[*podEviction]*hold // pods that delay all evictions
+	unfinished []Blocker              // pods that must finish first; they end the drain
+
 	watch      *podWatch
 	listedAt   time.Time // time of the last live list
 	nextListAt time.Time // earliest time of the next live list
@@ -73,6 +77,7 @@ func newDrainer(api API, node string, o options) *drainer {
 	d := &drainer{
 		options: o, api: api, node: node, results: make(chan evictionResult, maxEvictionsInFlight),
 		pods: map[string]*podEviction{}, skipped: map[string]bool{}, budgets: map[string]budgetList{},
+		holds: map[*podEviction]*hold{},
 	}
 	d.slots = api.EvictionSemaphore()
 	if d.slots == nil {
@@ -89,6 +94,9 @@ func (d *drainer) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := d.startHolds(ctx); err != nil {
+		return err
+	}
 	d.watch = d.startPodWatch(ctx, version)
 	err = d.evictUntilEmpty(ctx)
 	d.reportProgress(ctx)
@@ -103,19 +111,32 @@ func (d *drainer) run(ctx context.Context) error {
 // checkPodsAndCordon classifies the node's pods, and cordons the node unless the policy refuses a
 // pod. It returns the resource version of the pod list.
 func (d *drainer) checkPodsAndCordon(ctx context.Context) (version string, err error) {
+	if len(d.policy.MustFinish) > 0 {
+		n, err := retryRead(ctx, d.options, func(ctx context.Context) (Node, error) { return d.api.Node(ctx, d.node) })
+		if err != nil {
+			return "", err
+		}
+		d.policy = d.policy.forNode(n)
+	}
 	list, err := retryRead(ctx, d.options, d.listPods)
 	if err != nil {
 		return "", err
 	}
 	var bad []PodForecast
+	var blockers []Blocker
 	for _, p := range list.Pods {
 		d.trackPod(p)
 		if t := d.pods[p.UID]; t != nil && t.state == stateRefused {
 			bad = append(bad, PodForecast{Pod: p.Ref(), Owner: controllerName(p), Reason: t.lastErr.Error()})
+			b, _ := d.describeBlocker(t)
+			blockers = append(blockers, b)
 		}
 	}
-	if len(bad) > 0 {
-		return "", refusedPodsError(bad)
+	if len(d.unfinished) > 0 {
+		return "", d.blockedError(append(d.unfinished, blockers...))
+	}
+	if len(bad) > 0 { // %.0w adds a cause without its text
+		return "", fmt.Errorf("%w%.0w", refusedPodsError(bad), d.blockedError(blockers))
 	}
 	d.listedAt = time.Now()
 	d.cordonedNode, d.cordoned, err = cordonNode(ctx, d.api, d.node, d.options)
@@ -141,6 +162,9 @@ func (d *drainer) evictUntilEmpty(ctx context.Context) error {
 	for {
 		if ctx.Err() != nil {
 			return d.remainingPodsError(ctx)
+		}
+		if len(d.unfinished) > 0 {
+			return d.blockedError(d.unfinished)
 		}
 		if empty, err := d.relistIfDue(ctx); empty || err != nil {
 			return err
@@ -175,8 +199,11 @@ func (d *drainer) evictUntilEmpty(ctx context.Context) error {
 
 // handleTick rechecks the blockers, and the requests to the run.
 func (d *drainer) handleTick(ctx context.Context) error {
+	if err := d.updateHolds(ctx); err != nil {
+		return err
+	}
 	d.recheckBlockersAndReport(ctx)
-	return checkInterrupted(ctx)
+	return cmp.Or(checkInterrupted(ctx), d.checkNotBlocked(blockedTimeout))
 }
 
 // checkInterrupted lets a cancel or a stop of the run end a drain, which a budget may delay for an
@@ -224,7 +251,7 @@ func (d *drainer) nextPodToEvict() (*podEviction, chan struct{}) {
 	}
 	now := time.Now()
 	for _, t := range d.order {
-		if t.state == stateWaiting && !t.nextAttempt.After(now) {
+		if t.state == stateWaiting && !t.nextAttempt.After(now) && !d.isHeld(t) {
 			return t, d.slots
 		}
 	}

@@ -173,6 +173,8 @@ func TestInvalidBeforeAnyEffect(t *testing.T) {
 		"delete without a reason":   {Namespaces: map[string]kube.Rule{"shop": {Action: kube.Delete}}},
 		"default without a reason":  {Default: kube.Rule{Action: kube.Delete}},
 		"unknown action":            {Namespaces: map[string]kube.Rule{"shop": {Action: "force"}}},
+		"empty selector":            {MustFinish: []string{" "}},
+		"invalid selector":          {MustFinish: []string{"a=b", "a:b"}},
 		"negative grace":            {GraceSeconds: seconds(-1)},
 		"grace that frees the name": {GraceSeconds: seconds(0)},
 	} {

@@ -59,6 +59,11 @@ const maxFalseGone = 3
 
 // trackPod records the current state of a pod. A new pod is classified first.
 func (d *drainer) trackPod(p Pod) {
+	if why := d.policy.mustFinishReason(p); why != "" && p.Node == d.node {
+		b := Blocker{Pod: p.Ref(), Owner: controllerName(p), Reason: why, Since: time.Now()}
+		d.unfinished = append(d.unfinished, b)
+		return
+	}
 	if p.Node != d.node || d.skipped[p.UID] {
 		return
 	}
@@ -111,6 +116,7 @@ func (t *podEviction) applyPodChange(p Pod) {
 func (d *drainer) untrackPod(uid string) {
 	if t := d.pods[uid]; t != nil {
 		delete(d.pods, uid)
+		delete(d.holds, t)
 		d.order = slices.DeleteFunc(d.order, func(x *podEviction) bool { return x == t })
 	}
 }

@@ -23,8 +23,11 @@ const (
 
 // classifyPod returns the drain behavior for a pod, and the reason. The order is that of kubectl's
 // filters, with two exceptions: pods in a namespace that the policy skips, and pods that are
-// already being deleted, are never refused.
+// already being deleted, are refused only if they must finish first.
 func (p Policy) classifyPod(pod Pod) (DrainBehavior, string) {
+	if why := p.mustFinishReason(pod); why != "" {
+		return BehaviorRefuse, why
+	}
 	rule := p.ruleForNamespace(pod.Namespace)
 	switch {
 	case isDaemonSetPod(pod) && !pod.IsFinished():
@@ -110,7 +113,7 @@ func refusedPodsError(pods []PodForecast) error {
 	}
 	err := lifecycle.Precondition.Errorf("not drained (nothing was changed), because of %d of its pods: %s", len(pods),
 		strings.Join(text, "; "))
-	if slices.ContainsFunc(pods, func(f PodForecast) bool { return f.Owner == "" }) {
+	if slices.ContainsFunc(pods, func(f PodForecast) bool { return f.Owner == "" && !f.MustFinish }) {
 		return lifecycle.WrapOption(err, "Rule.Unmanaged")
 	}
 	return err

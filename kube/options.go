@@ -33,7 +33,8 @@ type options struct {
 	proof    func(context.Context) (bool, error)
 	anyOwner bool
 
-	skipStranded bool
+	skipStranded     bool
+	holdWhileBlocked bool
 }
 
 func applyOptions(opts []Option) options {
@@ -111,6 +112,17 @@ func WithPowerOffProof(off func(context.Context) (bool, error)) Option {
 // its grace period is over, and its kubelet has stopped reporting (Ready is Unknown, or the Node is
 // gone). The pod's object is kept, because its containers may still run. Default: wait.
 func SkipStrandedPods() Option { return func(o *options) { o.skipStranded = true } }
+
+// HoldWhileBlocked keeps [Drain] from half emptying a node. After the cordon, Drain holds the
+// evictions back until each pod's disruption budget has once allowed a disruption. Pods of
+// operators' own kinds hold nothing back, nor do the pods of a node that is not ready. Only
+// evictions that may free a budget are sent earlier: of its pods that are not ready, and those
+// that an operator's budget will refuse.
+//
+// Drain gives up after 2 minutes on a budget that never allows a disruption and has no operator,
+// and on a new pod that the policy refuses. The error is a Precondition with a [*StuckError].
+// Default: evict all pods that can go, and wait for the others until the timeout.
+func HoldWhileBlocked() Option { return func(o *options) { o.holdWhileBlocked = true } }
 
 // AnyOwner makes [Uncordon] undo, and [Cordon] replace, a cordon that Cordon has recorded for any
 // owner. Use AnyOwner when an operator requests the change. A cordon without a recorded owner

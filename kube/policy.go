@@ -2,6 +2,7 @@ package kube
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -17,6 +18,10 @@ type Policy struct {
 	EmptyDir   bool            `json:"emptyDir,omitempty"`
 	Default    Rule            `json:"default,omitzero"`     // for namespaces that are not in Namespaces
 	Namespaces map[string]Rule `json:"namespaces,omitempty"` // by namespace name
+	// MustFinish has label selectors; see [ParseSelector]. A pod that matches any of them is
+	// refused until it has finished, whatever its controller and its namespace's rule. The
+	// selectors are ignored on a node that has not been ready for 5 minutes.
+	MustFinish []string `json:"mustFinish,omitempty"`
 }
 
 // Rule is the part of a [Policy] for one namespace.
@@ -50,6 +55,33 @@ func (p Policy) ruleForNamespace(namespace string) Rule {
 	return p.Default
 }
 
+// deadNodeAge is the time after which Kubernetes evicts the pods of a node that is not ready
+// (admission plugin DefaultTolerationSeconds).
+const deadNodeAge = 5 * time.Minute
+
+// forNode drops MustFinish for a dead node, whose pods would never be reported as finished.
+func (p Policy) forNode(n Node) Policy {
+	if !slices.ContainsFunc(n.Conditions, func(c Condition) bool {
+		return c.Type == "Ready" && (c.Status == "True" || time.Since(c.Since) < deadNodeAge)
+	}) {
+		p.MustFinish = nil
+	}
+	return p
+}
+
+// mustFinishReason returns why the pod must finish first, or "".
+func (p Policy) mustFinishReason(pod Pod) string {
+	if pod.IsFinished() {
+		return ""
+	}
+	for _, text := range p.MustFinish {
+		if s, err := ParseSelector(text); err != nil || s.Matches(pod.Labels) {
+			return fmt.Sprintf("the pod matches %q, and must finish first: try again later", text)
+		}
+	}
+	return ""
+}
+
 // gracePeriodOverride returns the grace period for all pods, or nil if each pod keeps its own.
 func (p Policy) gracePeriodOverride() *time.Duration {
 	if p.GraceSeconds == nil {
@@ -60,7 +92,7 @@ func (p Policy) gracePeriodOverride() *time.Duration {
 }
 
 // Check returns an Invalid error if the policy has an unknown action, the action Delete without a
-// Reason, or a grace period below one second.
+// Reason, an invalid or empty selector, or a grace period below one second.
 func (p Policy) Check() error {
 	if p.GraceSeconds != nil && *p.GraceSeconds < 1 {
 		return lifecycle.Invalid.Errorf(
@@ -68,6 +100,11 @@ func (p Policy) Check() error {
 				"containers still run)",
 			*p.GraceSeconds,
 		)
+	}
+	for _, text := range p.MustFinish {
+		if _, err := ParseSelector(text); err != nil {
+			return err
+		}
 	}
 	if err := p.Default.validate("the default rule"); err != nil {
 		return lifecycle.Wrap(err, "")

@@ -28,6 +28,11 @@ type PodForecast struct {
 	Budgets     []BudgetStatus `json:"budgets,omitempty"`   // the budgets that cover the pod
 	LocalData   []string       `json:"localData,omitempty"` // emptyDir volumes, whose data would be lost
 	WouldReturn bool           `json:"returns,omitempty"`   // the pod tolerates the cordon, and would come back
+	// MustFinish reports that the pod is refused because of [Policy].MustFinish.
+	MustFinish bool `json:"mustFinish,omitempty"`
+	// NeedsPerson reports that the pod's budget never allows a disruption, and has no known
+	// operator. [HoldWhileBlocked] gives up on such a pod.
+	NeedsPerson bool `json:"needsPerson,omitempty"`
 }
 
 // BlockedPods returns the pods that have to wait for their budgets.
@@ -106,14 +111,15 @@ func predictDrain(ctx context.Context, api API, node string, o options) (*Predic
 	if n.Unschedulable {
 		p.CordonedBy = cordonOwnerName(n)
 	}
+	o.policy = o.policy.forNode(n)
 	for _, pod := range pods {
-		f := PodForecast{Pod: pod.Ref(), Owner: controllerName(pod)}
+		f := PodForecast{Pod: pod.Ref(), Owner: controllerName(pod), MustFinish: o.policy.mustFinishReason(pod) != ""}
 		f.Action, f.Reason = o.policy.classifyPod(pod)
 		if f.Action == BehaviorWait && o.shouldSkipStrandedPod(pod, n) {
 			f.Action, f.Reason = BehaviorSkip, "its grace period is over, and its kubelet has stopped reporting"
 		}
-		if f.WouldReturn = f.Action != BehaviorSkip && wouldReturnAfterEviction(pod, n); f.WouldReturn &&
-			f.Reason == "" {
+		f.WouldReturn = f.Action != BehaviorSkip && !f.MustFinish && wouldReturnAfterEviction(pod, n)
+		if f.WouldReturn && f.Reason == "" {
 			f.Reason = "the pod tolerates the cordon, and would come back"
 		}
 		if f.Action != BehaviorSkip && !pod.IsFinished() {
@@ -126,7 +132,7 @@ func predictDrain(ctx context.Context, api API, node string, o options) (*Predic
 
 // markBudgetBlockedPods marks the pods whose eviction the disruption budgets would block.
 func (p *Prediction) markBudgetBlockedPods(ctx context.Context, api Pods, pods []Pod, o options) error {
-	budgets := map[string][]Budget{} // by namespace
+	budgets := map[string]budgetIndex{} // by namespace
 	cover := make([][]Budget, len(pods))
 	wants := map[string]int{} // by namespace/name of the budget: disruptions
 	for i, pod := range pods {
@@ -135,13 +141,13 @@ func (p *Prediction) markBudgetBlockedPods(ctx context.Context, api Pods, pods [
 		}
 		ns := pod.Namespace
 		if _, ok := budgets[ns]; !ok {
-			list, err := retryRead(ctx, o, func(ctx context.Context) ([]Budget, error) { return api.Budgets(ctx, ns) })
+			index, err := readBudgetIndex(ctx, api, ns, o)
 			if err != nil {
 				return err
 			}
-			budgets[ns] = list
+			budgets[ns] = index
 		}
-		cover[i] = budgetsForPod(budgets[ns], pod)
+		cover[i] = budgetsForPod(budgets[ns].listCandidates(pod), pod)
 		for _, b := range cover[i] {
 			if b.evictionCountsAgainstBudget(pod) {
 				wants[ns+"/"+b.Name]++
@@ -174,4 +180,5 @@ func (f *PodForecast) markIfBudgetBlocked(pod Pod, cover []Budget, wants map[str
 		f.Action, f.Blocked = BehaviorDelete, false
 		f.Reason += "; the pod is deleted anyway, because: " + rule.Reason
 	}
+	f.NeedsPerson = f.Blocked && !hasCustomOwner(pod) && slices.ContainsFunc(cover, Budget.isFixed)
 }

@@ -93,7 +93,7 @@ func readVolumeAttachments(ctx context.Context, api Objects, node string) (map[s
 func (o options) claimsOfSkippedPods(pods []Pod, on Node) map[claimRef]bool {
 	claims := map[claimRef]bool{}
 	for _, p := range pods {
-		if fate, _ := o.policy.classifyPod(p); fate == BehaviorSkip || wouldReturnAfterEviction(p, on) ||
+		if fate, _ := o.policy.forNode(on).classifyPod(p); fate == BehaviorSkip || wouldReturnAfterEviction(p, on) ||
 			o.shouldSkipStrandedPod(p, on) {
 			for _, name := range p.Claims {
 				claims[claimRef{p.Namespace, name}] = true

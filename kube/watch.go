@@ -136,6 +136,9 @@ func (d *drainer) relistIfDue(ctx context.Context) (empty bool, err error) {
 	}
 	d.listWanted, d.listedAt = false, now
 	d.reconcilePodList(list.Pods)
+	if len(d.unfinished) > 0 {
+		return false, d.blockedError(d.unfinished)
+	}
 	if cordoned, err := d.checkStillCordoned(ctx); err != nil || !cordoned {
 		return false, err
 	}

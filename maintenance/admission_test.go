@@ -89,7 +89,11 @@ func TestRebuildJobAfterACanceledRebuild(t *testing.T) {
 		require.NoError(t, canceled)
 		require.True(t, isCordoned())
 
-		require.Equal(t, lifecycle.StateOpen, run(ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Policy: rolling}, "waits"))
+		require.Equal(
+			t,
+			lifecycle.StateDeferred,
+			run(ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Policy: rolling}, "waits"),
+		)
 		require.NoError(t, jobs.Cancel(ctx, "waits", "rebuild it"))
 		require.Equal(t, lifecycle.StateFailed, run(ncn.Spec{Op: ncn.OpReboot, Hosts: hosts}, "on"), "half built")
 		require.True(t, s.Machine(hosts[0]).IsUp())

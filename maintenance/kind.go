@@ -49,11 +49,13 @@ type sessionFacts struct {
 // Once a host or an action has begun, [job.Service.Update] can change the hosts and the metadata,
 // but not the workflow, the downloads or the names of the actions ([lifecycle.Precondition]).
 //
-// A session runs, and is continued, exactly as its [ncn.Spec]: see [ncn.Kind].
+// A session runs, and is continued, exactly as its [ncn.Spec]: see [ncn.Kind]. A [job.Preview] has
+// an [ncn.Forecast]. The preview's Spec names its hosts, and cannot name disks.
 func Kind(c Config) job.Kind {
 	nodes := ncn.Definition(c.Site)
 	return job.Define(job.Definition[Session, sessionFacts]{
 		Resolve: c.resolveSession,
+		Preview: c.previewSession,
 		Rollout: func(id string, m Session, f sessionFacts) (*rollout.Rollout, error) {
 			return ncn.Definition(c.siteForSession(id, m)).Rollout(id, f.Spec, f.Facts)
 		},
@@ -131,7 +133,7 @@ const (
 	StateStarted  = "START_MAINTENANCE"    // hosts are maintained
 	StateComplete = "MAINTENANCE_COMPLETE" // the post actions run
 	StateDone     = "MAINTENANCE_DONE"
-	StateFailed   = "MAINTENANCE_FAILED" // also after a cancellation
+	StateFailed   = "MAINTENANCE_FAILED" // also if canceled, or with deferred hosts
 )
 
 // StateOf returns the Fenix state of a session's job.
@@ -154,9 +156,32 @@ func StateOf(s job.Status) string {
 	return StateWaiting
 }
 
-// resolveSession validates a session, replaces its hosts by their names in the inventory, and
+func (c Config) resolveSession(ctx context.Context, m *Session) (sessionFacts, error) {
+	f, err := c.translateSession(ctx, m)
+	if err == nil {
+		f.Facts, err = ncn.Definition(c.siteForSession("", *m)).Resolve(ctx, &f.Spec)
+	}
+	return f, err
+}
+
+func (c Config) previewSession(
+	ctx context.Context, m *Session, report job.ReportPlan,
+) (f sessionFacts, p job.Prediction, err error) {
+	if f, err = c.translateSession(ctx, m); err != nil {
+		return f, p, err
+	}
+	site := c.siteForSession(job.NewUUID(), *m) // the steps must not see other sessions' downloads
+	f.Facts, p, err = ncn.Definition(site).Preview(ctx, &f.Spec, report)
+	p.Spec = *m
+	if forecast, ok := p.Forecast.(*ncn.Forecast); ok {
+		forecast.Advice = nil // its requests lack the session's metadata and downloads
+	}
+	return f, p, err
+}
+
+// translateSession validates a session, replaces its hosts by their names in the inventory, and
 // translates it.
-func (c Config) resolveSession(ctx context.Context, m *Session) (f sessionFacts, err error) {
+func (c Config) translateSession(ctx context.Context, m *Session) (f sessionFacts, err error) {
 	if c.Site == nil || c.Site.Inventory == nil {
 		return f, errNoSite()
 	}
@@ -177,6 +202,5 @@ func (c Config) resolveSession(ctx context.Context, m *Session) (f sessionFacts,
 		m.Hosts = append(m.Hosts, n.Name)
 	}
 	f.Spec = c.toSpec(*m, nodes)
-	f.Facts, err = ncn.Definition(c.siteForSession("", *m)).Resolve(ctx, &f.Spec)
-	return f, err
+	return f, nil
 }

@@ -353,6 +353,7 @@ func TestHostOutOfService(t *testing.T) {
 		require.Contains(t, d.WaitReason, "ncn-w002 (cordoned by")
 		require.Empty(t, s.clearFailures())
 		s.ReturnToService("ncn-w002")
+		require.NoError(t, m.jobs().Continue(ctx, id))
 		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id))
 	})
 }
@@ -385,11 +386,12 @@ func TestPostActionsWaitForAllHosts(t *testing.T) {
 		time.Sleep(5 * time.Hour)
 		d, err := m.jobs().Get(ctx, id, job.WithSteps)
 		require.NoError(t, err)
-		require.Equal(t, "START_MAINTENANCE", maintenance.StateOf(d), d.Message)
-		require.Contains(t, d.WaitReason, "ncn-w002 (cordoned by")
+		require.Equal(t, "MAINTENANCE_FAILED", maintenance.StateOf(d), d.Message)
+		require.ErrorIs(t, d.Err(), lifecycle.Deferred)
 		require.Equal(t, []string{"prepare", "os_upgrade ncn-w001", "os_upgrade ncn-w003", "os_upgrade ncn-w004"},
 			s.clearFailures())
 		s.ReturnToService("ncn-w002")
+		require.NoError(t, m.jobs().Continue(ctx, id))
 		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id))
 		require.Equal(t, []string{"os_upgrade ncn-w002", "finalize"}, s.clearFailures())
 	})

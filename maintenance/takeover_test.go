@@ -49,7 +49,7 @@ func TestDownloadsAfterATakeover(t *testing.T) {
 				session.Actions = []maintenance.Action{{Plugin: "flash", Type: maintenance.ActionHost}}
 				session.Download = []string{"https://example.org/firmware"}
 				first := newController("7.2")
-				preview, err := first.DryRun(ctx, session)
+				preview, err := first.Preview(ctx, session)
 				require.NoError(t, errors.Join(err, preview.Err()))
 				id, err := first.Submit(ctx, session)
 				require.NoError(t, err)

@@ -50,7 +50,8 @@ const (
 	// workers, when these have ended. The task's node is the first storage node or master, and no
 	// other run can take it down meanwhile. [PostUpgrade] runs the phase too.
 	Upgraded Phase = "upgraded"
-	// AfterJob runs once for a job, when all nodes have ended, unless the job has halted.
+	// AfterJob runs once for a job, when all nodes have ended, unless the job has halted. A [Timer]
+	// then runs the phase in its next job.
 	AfterJob Phase = "after-job"
 )
 
@@ -108,7 +109,7 @@ type Action struct {
 // Work is what an [Action] does. Its methods are called concurrently for different nodes.
 type Work interface {
 	// Plan reads what the steps need, and changes nothing. Plan may be called more than once, and
-	// also for a preflight. The journal keeps the facts, so they must contain no secrets. The error
+	// also for a preview. The journal keeps the facts, so they must contain no secrets. The error
 	// [NotNeeded] leaves the action out for this node. Any other error refuses the node before any
 	// change. Once a step has begun, a continued job keeps the facts, and does not call Plan.
 	Plan(ctx context.Context, t Task) (facts json.RawMessage, err error)
@@ -128,7 +129,7 @@ const NotNeeded = lifecycle.Kind("not needed")
 
 // Task is the input of an action or a check.
 type Task struct {
-	Job    string // ID of the job; empty in [Site.Plan], [Site.Preflight] and the gates
+	Job    string // ID of the job; empty in the gates, and for a node before the job exists
 	Op     Op
 	Name   string // of the action or check
 	Phase  Phase  // of the action; empty for a check

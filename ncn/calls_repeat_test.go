@@ -160,7 +160,7 @@ func TestRestartedProgramDoesNotEraseFinishedNodes(t *testing.T) {
 	playRetry(t, "worker3", func(s *retryScene) {
 		s.site.Checks[0].Before = ncn.Outage
 		spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{"worker1", "worker2", "worker3"}}
-		require.Equal(s, lifecycle.Incomplete, lifecycle.KindOf(s.jobs.Run(s.Context(), spec)))
+		require.Equal(s, lifecycle.Deferred, lifecycle.KindOf(s.jobs.Run(s.Context(), spec)))
 		s.alerting.Store("")
 		require.NoError(s, s.jobs.Run(s.Context(), spec))
 		s.requireReinstalls(1)
@@ -251,10 +251,10 @@ func TestParallelRetriesEraseOnce(t *testing.T) {
 func TestRetryDoesNotRenewConsent(t *testing.T) {
 	for _, id := range []ncn.Option{ncn.WithID("r"), nil} {
 		playRetry(t, "worker1", func(s *retryScene) {
-			forecast, err := s.site.Preflight(s.Context(),
+			preview, err := newJobService(s.site).Preview(s.Context(),
 				ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{"worker1"}})
 			require.NoError(s, err)
-			disks := ncn.EraseDisks(forecast.ExpectedDisks()["worker1"]...)
+			disks := ncn.EraseDisks(preview.Spec.(ncn.Spec).ExpectedDisks["worker1"]...)
 			require.NoError(s, ncn.Backup(s.Context(), s.site.Host("worker1")))
 			s.cluster.Machine("worker1").PowerOff()
 			time.Sleep(10 * time.Minute)

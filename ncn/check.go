@@ -58,6 +58,9 @@ type Check struct {
 	// OpsReason tells why the other operations need no such check. A check of a [Platform] that has
 	// Ops requires a reason.
 	OpsReason string
+	// ClusterWide means that a failure before an outage is no fault of the node, and ends the job.
+	// Default: the node is deferred; see [Kind].
+	ClusterWide bool
 	// Waiver tells whether [Waive] can name the check.
 	Waiver WaiverRule
 	// Timeout limits the wait until the check passes, and its single answer at planning, in a dry
@@ -245,6 +248,8 @@ func (c Check) wait(ctx context.Context, t Task) error {
 		err = last
 	case isUnfit(last):
 		err = Unfit(err)
+	case errors.Is(last, errDatabaseNeedsNode):
+		err = fmt.Errorf("%w%.0w", err, errDatabaseNeedsNode)
 	}
 	if err == nil || errors.Is(err, lifecycle.Canceled) {
 		return err

@@ -3,8 +3,10 @@ package ncn
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/database"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
@@ -44,18 +46,18 @@ func (s *Site) builtInChecks() (table []Check) {
 		}
 	}
 	add(hasKube, Check{
-		Name: "kured", Roles: inKubernetes, Waiver: Waivable, Timeout: services, Run: kuredIsAbsent,
+		Name: "kured", Roles: inKubernetes, Waiver: Waivable, Timeout: services, Run: kuredIsAbsent, ClusterWide: true,
 		Summary: "the cluster does not run kured",
 		Help:    "Remove kured, as docs/kubernetes.md describes. If kured cannot reboot a node now, waive this check.",
 	}, Outage)
 	add(hasKube, Check{
-		Name: checkEtcdPods, Roles: inKubernetes, Waiver: Mandatory, Timeout: services,
+		Name: checkEtcdPods, Roles: inKubernetes, Waiver: Mandatory, Timeout: services, ClusterWide: true,
 		Run:     databasesCanSpareNode(database.CheckEtcdPods),
 		Summary: "all etcd clusters in pods are complete",
 		Help:    "Repair the pod that the reason names. If its node is dead, repair or remove that node first.",
 	}, Outage)
 	add(hasKube, Check{
-		Name: checkPostgres, Roles: inKubernetes, Waiver: Waivable, Timeout: services,
+		Name: checkPostgres, Roles: inKubernetes, Waiver: Waivable, Timeout: services, ClusterWide: true,
 		Run:     databasesCanSpareNode(database.CheckPostgres),
 		Summary: "every Postgres is healthy: its leader, its members, their lag",
 		Help:    "Check the cluster that the reason names with patronictl list.",
@@ -108,16 +110,38 @@ func databasesCanSpareNode(
 		if isReady, _ := node.Ready(); !isReady { // the node serves no database
 			return err
 		}
-		switch ok, why, err := check(ctx, t.site.Kube, database.IgnoreFaultsOf(node.Name)); {
+		ok, why, err := check(ctx, t.site.Kube, database.IgnoreFaultsOf(node.Name), database.TolerateLostMember())
+		switch {
 		case lifecycle.KindOf(err).Temporary():
 			return err
 		case err != nil || ok:
 			return Permanent(err)
-		default:
-			return lifecycle.Precondition.Errorf("%s", why)
 		}
+		passes := func(opts ...database.Option) bool {
+			ok, _, _ := check(ctx, t.site.Kube, opts...) // after an error, the first reason stands
+			return ok
+		}
+		if passes(database.TolerateLostMember()) && !passes() { // else the fault may just have ended
+			err := lifecycle.Precondition.Errorf("%w: %s", errDatabaseNeedsNode, why)
+			if t.InRun && t.mayOtherNodeReturn(ctx) {
+				return err
+			}
+			return Permanent(err)
+		}
+		return lifecycle.Precondition.Errorf("%s", why)
 	}
 }
+
+// mayOtherNodeReturn reports whether a run is at work on the outage of another node.
+func (t Task) mayOtherNodeReturn(ctx context.Context) bool {
+	record, err := outage.Read(ctx, t.site.Kube)
+	return err != nil || slices.ContainsFunc(record.Entries, func(e outage.Entry) bool {
+		return e.Node != t.Node.Name && record.Holder(e.Node) != nil
+	})
+}
+
+// errDatabaseNeedsNode concerns only the nodes that have the other members.
+const errDatabaseNeedsNode = lifecycle.Sentinel("a database on this node has lost a member")
 
 // readKubeNode returns the zero Node for a node that is not in Kubernetes.
 func (t Task) readKubeNode(ctx context.Context) (kube.Node, error) {

@@ -198,7 +198,7 @@ func TestBrokenSubjectStopsEveryOperationAtTheFirstNode(t *testing.T) {
 func (f subjectFault) requireRefusal(t *testing.T, w *tableWorld, op ncn.Op) {
 	f.spoil(w)
 	first := f.nodes[0]
-	dryRun, err := w.jobs().DryRun(t.Context(), w.newSpec(op, first))
+	dryRun, err := w.jobs().Preview(t.Context(), w.newSpec(op, first))
 	require.NoError(t, err)
 	require.ErrorContains(t, dryRun.Err(), "the check "+f.check+" ")
 	if op == ncn.OpReboot {

@@ -59,7 +59,8 @@ func TestTestThatFailsBeforehandErasesNoNode(t *testing.T) {
 	playTable(t, "upgrade", smallestCSM(), func(t *testing.T, w *tableWorld) {
 		w.FailGossTest("ncn-w001", "bgp-neighbor")
 		require.ErrorContains(t, w.run(ncn.OpUpgrade, "ncn-w001", "ncn-w002"), "bgp-neighbor")
-		require.Empty(t, w.Calls())
+		require.False(t, slices.ContainsFunc(w.Calls(), func(c fakes.Call) bool { return c.By.Target == "ncn-w001" }))
+		require.Equal(t, 1, w.Machine("ncn-w001").Generation())
 	})
 }
 

@@ -90,7 +90,7 @@ func TestOnlyACheckBeforeTheNextNodeIgnoresTheBudget(t *testing.T) {
 			spec := ownSpec(ncn.OpReboot, "ncn-w001", "ncn-w002")
 			spec.Policy = ownPolicyWithBudget(5)
 			err := w.run(spec)
-			require.Equal(t, moment == ncn.NextNode, err != nil, "%v", err)
+			require.Equal(t, moment == ncn.NextNode, lifecycle.StateOf(err) == lifecycle.StateFailed, "%v", err)
 			status, err := w.jobs().Get(t.Context(), ownJob)
 			require.NoError(t, err)
 			require.Equal(t, want, status.Hosts[1].State)
@@ -161,7 +161,7 @@ func TestGatesAskTheChecks(t *testing.T) {
 		w.setFailing("quiet")
 		require.ErrorIs(t, ncn.MayGoDown(t.Context(), w.host(ownWorker)), lifecycle.Denied)
 		require.NoError(t, ncn.IsBack(t.Context(), w.host(ownWorker)))
-		dryRun, err := w.jobs().DryRun(t.Context(), ownSpec(ncn.OpReboot, ownWorker))
+		dryRun, err := w.jobs().Preview(t.Context(), ownSpec(ncn.OpReboot, ownWorker))
 		require.NoError(t, err)
 		require.ErrorContains(t, dryRun.Err(), "quiet")
 

@@ -169,7 +169,7 @@ func TestOneConfirmationAnswersManyNodes(t *testing.T) {
 		spec := rebuildOf("worker1", "worker2", "worker3")
 		putDataOnSystemDisk(n.w.Machine("worker1"), "/dev/sda2", "/srv/a")
 		putDataOnSystemDisk(n.m, "/dev/sda2", "/srv/b")
-		forecast, err := n.site.Preflight(n.Context(), spec)
+		forecast, err := readForecast(n.Context(), n.site, spec)
 		require.NoError(n, err)
 		putDataOnSystemDisk(n.w.Machine("worker3"), "/dev/sda2", "/srv/a")
 

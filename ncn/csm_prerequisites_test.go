@@ -249,7 +249,7 @@ func TestTwoISCSITargetsServeThroughoutARollout(t *testing.T) {
 		s, workers := w.Site(), []string{"ncn-w001", "ncn-w002", "ncn-w003", "ncn-w004"}
 		w.EnableISCSIProjection(workers...)
 		spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: workers, Policy: rollout.Policy{MaxConcurrent: 3}}
-		forecast, err := s.Preflight(t.Context(), spec)
+		forecast, err := readForecast(t.Context(), s, spec)
 		require.NoError(t, err)
 		require.ErrorIs(t, forecast.Nodes[0].Err, lifecycle.Precondition)
 

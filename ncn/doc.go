@@ -38,13 +38,26 @@
 // # Specs and jobs
 //
 // A [Spec] is a request as data. A verb is short for the job of a Spec of one node, and each
-// [Option] but [WithID] and [WithReport] sets fields of that Spec. A Spec can be planned, or run on
-// many nodes:
+// [Option] but [WithID] and [WithReport] sets fields of that Spec. A Spec can be previewed, and run
+// on many nodes:
 //
 //	spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.Worker}
-//	plans, err := site.Plan(ctx, spec)                         // the steps; changes nothing
-//	forecast, err := site.Preflight(ctx, spec)                 // disks, images, refusals; changes nothing
-//	err = job.New(site.Journal, ncn.Kind(site)).Run(ctx, spec) // under spec.Policy; outlives this program
+//	jobs := job.New(site.Journal, ncn.Kind(site))
+//	preview, err := jobs.Preview(ctx, spec) // schedule and steps; changes nothing
+//	forecast := ncn.ForecastOf(preview)     // disks, images, losses
+//	err = preview.Err()                     // why the request would be refused
+//	err = jobs.Run(ctx, preview.Spec)       // erases only those disks; outlives this program
+//
+// # Done, failed or deferred
+//
+// A node that a job has changed, and not proven, has failed, and by default halts the job. A node
+// that cannot go now, and is as it was, is deferred: the job goes on, and ends with
+// [lifecycle.Deferred]. A verb defers nothing. [Kind] has the rules.
+//
+// # Unattended reboots
+//
+// A [Timer] reboots or maintains the nodes that need the work. Each call plans a new job, and tries
+// the deferred nodes again. docs/kubernetes.md is the guide.
 //
 // # Failures and refusals
 //
@@ -172,6 +185,6 @@
 package ncn
 
 // The files form seven layers, which docs/architecture.md describes. From the top: the entry points
-// (verbs.go), job*, plan*, runbook*, read*, facts*, and the vocabulary (site.go, spec.go). Begin
-// with runbook_wipe.go, which lists the steps of a rebuild. The steps themselves are in the
-// packages beneath internal.
+// (verbs.go, timer.go), job*, plan*, runbook*, read*, facts*, and the vocabulary (site.go,
+// spec.go). Begin with runbook_wipe.go, which lists the steps of a rebuild. The steps themselves
+// are in the packages beneath internal.

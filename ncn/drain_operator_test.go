@@ -2,6 +2,7 @@ package ncn_test
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"time"
 
@@ -60,4 +61,29 @@ func TestLastingBudgetIsNamed(t *testing.T) {
 		require.ErrorContains(t, ncn.Drain(t.Context(), w.Site().Host("ncn-w001")), "budget db-never")
 		require.False(t, kubeNode(t, k, "ncn-w001").Unschedulable)
 	})
+}
+
+func TestJobGoesOnBesideABlockedDrain(t *testing.T) {
+	for name, mustFinish := range map[string][]string{"a budget": nil, "a pod must finish": {"app=db"}} {
+		t.Run(name, func(t *testing.T) {
+			runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
+				addBlockingBudget(k, "ncn-w001")
+				if mustFinish != nil {
+					k.RemoveBudget("user", "db-never")
+				}
+				pods, bootID := k.Pods(), kubeNode(t, k, "ncn-w002").BootID
+				err := newJobService(w.Site()).Run(t.Context(), ncn.Spec{
+					Op: ncn.OpReboot, Hosts: []string{"ncn-w001", "ncn-w002"},
+					Drain: &ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true, MustFinish: mustFinish}},
+				})
+				require.ErrorContains(t, err, "1 done, 1 deferred")
+				require.NotEqual(t, bootID, kubeNode(t, k, "ncn-w002").BootID)
+				require.False(t, kubeNode(t, k, "ncn-w001").Unschedulable)
+				for _, old := range pods {
+					isKept := slices.ContainsFunc(k.Pods(), func(p kube.Pod) bool { return p.UID == old.UID })
+					require.True(t, isKept || old.Node != "ncn-w001", old.Name)
+				}
+			})
+		})
+	}
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Plan the rebuild of a worker, print its steps, and run it. With fakes in place of a cluster this
-// is a unit test.
+// Preview the rebuild of a worker, print its steps, and run it. With fakes in place of a cluster
+// this is a unit test.
 func ExampleRebuild() {
 	ctx := context.Background()
 	w := newFastCluster(fakes.Layout{Workers: 1})
@@ -25,12 +25,12 @@ func ExampleRebuild() {
 
 	image, _ := w.Release().NextImages()
 	spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.Worker, Image: &image}
-	plans, err := site.Plan(ctx, spec)
+	preview, err := job.New(site.Journal, ncn.Kind(site)).Preview(ctx, spec)
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
-	for _, step := range plans[0].Steps {
+	for _, step := range preview.Job.Hosts[0].Steps {
 		fmt.Println(step.ID)
 	}
 	err = ncn.Rebuild(ctx, site.Host("ncn-w001"), ncn.Worker, ncn.Image(image.Path, image.Version))
@@ -90,6 +90,11 @@ func ExampleRebuild() {
 	// settle-workloads
 	// settle-validate
 	// settle-healthy
+	// final-disarm
+	// final-host-key
+	// bmc-cleanup
+	// cfs-enable
+	// release
 	// error: <nil>
 	// installations: 2
 }
@@ -252,4 +257,30 @@ func ExampleSite_Outages() {
 	// ncn-w001 failed owes [flash]
 	// held back: true
 	// release: <nil>
+}
+
+// Reboot the nodes that need it, beside one that a person has cordoned. Call Run from a ticker.
+func ExampleTimer() {
+	w := newFastCluster(fakes.Layout{Masters: 1, Workers: 4})
+	hosts := []string{"ncn-w001", "ncn-w002"}
+	for _, host := range hosts {
+		_ = w.Machine(host).PutFile("/run/reboot-required", fakes.File{Mode: 0o644})
+	}
+	w.Kubernetes().Cordon("ncn-w001", "ops")
+
+	timer := ncn.Timer{
+		Site: withShortWaits(w.Site()),
+		Spec: ncn.Spec{
+			Op: ncn.OpReboot, Hosts: hosts, Policy: rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Count: 2}},
+		},
+		Retention: 90 * 24 * time.Hour,
+	}
+	result, err := timer.Run(context.Background())
+	if err != nil && !errors.Is(err, lifecycle.Deferred) {
+		fmt.Println("tell a person:", err)
+	}
+	for _, waiting := range result.Waiting {
+		fmt.Println(waiting.Node, waiting.State)
+	}
+	// Output: ncn-w001 deferred
 }

@@ -23,6 +23,23 @@ func (h Host) Plan(ctx context.Context, op Op, opts ...Option) (*lifecycle.Plan,
 	return plans[0], nil
 }
 
+// Plan plans each host of a spec outside a job.
+func (s *Site) Plan(ctx context.Context, spec Spec) ([]*lifecycle.Plan, error) {
+	b, err := resolveBatch(ctx, s, spec)
+	if err != nil {
+		return nil, wrapRefusal(err, "")
+	}
+	var plans []*lifecycle.Plan
+	for _, m := range b.members {
+		p, _, err := b.planMember(ctx, m, nil)
+		if err != nil {
+			return nil, wrapRefusal(err, m.Host)
+		}
+		plans = append(plans, p)
+	}
+	return plans, nil
+}
+
 // Planner restores the plans of the site from the journal.
 func Planner(site *Site) lifecycle.Planner { return batch{site: site}.restorePlan }
 

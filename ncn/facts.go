@@ -65,7 +65,8 @@ type planFacts struct {
 
 	platformFacts
 
-	Width int `json:"width,omitempty"` // maximum number of nodes that the job takes out at once
+	Width    int  `json:"width,omitempty"`    // maximum number of nodes that the job takes out at once
+	MayDefer bool `json:"mayDefer,omitempty"` // the job goes on without a node that cannot go now
 	// The images of a post-upgrade: see Outline.
 	Replaced  []ImageRef `json:"replaced,omitempty"`
 	NewImages []ImageRef `json:"newImages,omitempty"`
@@ -301,9 +302,9 @@ type batchMember struct {
 func (m batchMember) isNode() bool { return m.Role != "" && !m.Post }
 
 // checkExpectedDisks refuses a plan that would erase other disks than the confirmed ones.
-func (s Spec) checkExpectedDisks(f planFacts) error {
+func (s Spec) checkExpectedDisks(f planFacts, earlier history) error {
 	expected := slices.Sorted(slices.Values(s.ExpectedDisks[f.Node.Name]))
-	if f.ReplacesRun != "" && (len(expected) == 0 || f.Unreachable || f.Finishes) {
+	if f.ReplacesRun != "" && (len(expected) == 0 && earlier.hasChangedNode() || f.Unreachable || f.Finishes) {
 		return nil // the job has erased the node already, and one of its plans could not list the disks
 	}
 	if erased := diskIDs(f.WipeTargets, f.disksErasedAtBoot()); len(s.ExpectedDisks) > 0 &&

@@ -49,10 +49,19 @@ import (
 //
 // Every limit counts the outages of all jobs, and a node waits for its turn: see [Site.Outages].
 // A job that rebuilds, upgrades, reboots, maintains or drains also counts the nodes of
-// [Site.UnavailableNodes] as unavailable, and waits for a node that somebody else has cordoned.
+// [Site.UnavailableNodes] as unavailable, and defers the nodes that cannot go now.
 // A job of one node without a policy does not, and so behaves like the verb. After each wave of a
 // job that takes nodes down and returns them, each finished node must pass its checks before the
 // [Return] once more.
+//
+// The job defers an unchanged node that somebody else has cordoned, that is refused, or whose wait
+// or drain fails. The job goes on, and ends with the kind [lifecycle.Deferred]. Continue the job to
+// try those nodes again. A deferred node holds back later groups only in an upgrade, and by
+// Policy.After. The actions of [AfterJob] wait for the node too.
+//
+// The job halts after three nodes in a row whose waits or drains have timed out. A fault of the
+// cluster halts the job at once: Kubernetes or Ceph fails, no node accepts the login, or a check
+// with [Check].ClusterWide fails.
 func Kind(site *Site) job.Kind { return job.Define(Definition(site)) }
 
 // Definition returns the parts of [Kind], for a kind whose specs are translated to a [Spec], as
@@ -67,8 +76,9 @@ func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobF
 				return JobFacts{}, wrapRefusal(err, "")
 			}
 			*spec = b.spec
-			return JobFacts{facts: jobFacts{b.members, b.store, b.isIdle, b.selection}}, nil
+			return b.exportFacts(), nil
 		},
+		Preview: site.previewJob,
 		Update: func(ctx context.Context, old job.Status, spec *Spec, f JobFacts) (JobFacts, error) {
 			updated, err := updateConsent(ctx, site, old, spec, f.facts)
 			return JobFacts{facts: updated}, wrapRefusal(err, "")
@@ -85,7 +95,10 @@ func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobF
 			if spec.Op.cleansUp() {
 				return nil
 			}
-			return slices.DeleteFunc(hostsOf(f.facts.Members), rollout.IsJobPhase)
+			isLeftAlone := f.facts.Timer.listDeferred()
+			return slices.DeleteFunc(hostsOf(f.facts.Members), func(host string) bool {
+				return rollout.IsJobPhase(host) || isLeftAlone[host] != nil
+			})
 		},
 		Operation:       func(spec Spec) string { return string(spec.Op) },
 		Image:           Spec.describeImages,
@@ -144,6 +157,7 @@ type jobFacts struct {
 	Members []batchMember `json:"members"`
 	Store   string        `json:"store,omitempty"` // ID of the backup store, if the operation needs one
 	Idle    bool          `json:"idle,omitempty"`
+	Timer   *timerFacts   `json:"timer,omitempty"`
 	selection
 }
 
@@ -157,7 +171,12 @@ func (f jobFacts) newBatch(site *Site, job string, spec Spec) batch {
 		job:       job,
 		inJob:     true,
 		isIdle:    f.Idle,
+		timer:     f.Timer,
 	}
+}
+
+func (b batch) exportFacts() JobFacts {
+	return JobFacts{facts: jobFacts{b.members, b.store, b.isIdle, b.timer, b.selection}}
 }
 
 func hostsOf(members []batchMember) []string {
@@ -176,11 +195,13 @@ type batch struct {
 	selection selection
 	store     string // ID of the backup store, or ""
 	report    []func(*Report)
-	job       string // ID; empty outside a job
-	inJob     bool   // the plans are for a job, which may not exist yet
-	isIdle    bool   // no node needed anything when the job was submitted
+	job       string      // ID; empty outside a job
+	inJob     bool        // the plans are for a job, which may not exist yet
+	isIdle    bool        // no node needed anything when the job was submitted
+	timer     *timerFacts // nil unless a Timer has submitted the job
 
-	onlyListsLosses bool // see planner
+	onlyListsLosses bool           // see planner
+	reportPlan      job.ReportPlan // gets the plans of forecastNode in a preview
 
 	claimant *claimant // in the copy for a host that has got its turn
 }
@@ -196,6 +217,7 @@ func (b batch) newPlanner(earlier history) *planner {
 	p := newPlanner(b.site, b.spec)
 	p.selection, p.earlier, p.report = b.selection, earlier, b.report
 	p.facts.Job = b.job
+	p.facts.MayDefer = b.countsOutages()
 	p.onlyListsLosses = b.onlyListsLosses
 	p.claimant = cmp.Or(b.claimant, p.claimant)
 	p.uptime = new(gate.Uptime)
@@ -250,6 +272,9 @@ func (b batch) planNode(ctx context.Context, p *planner, m batchMember, id strin
 		return p.draftPlan(ctx, m.Host, id)
 	}
 	plan, err := p.buildPlan(ctx, m.Host, id)
+	if b.timer != nil && err == nil && !p.facts.NotNeeded && !p.facts.Idle {
+		err = b.checkFitForTimer(ctx, p)
+	}
 	if err == nil {
 		err = b.checkLaterRolesPrerequisites(ctx, m, p.facts)
 	}
@@ -293,6 +318,11 @@ func (b batch) newRollout() *rollout.Rollout {
 	r.Policy = b.policyWithControlPlaneFirst(r.Policy)
 	if b.countsOutages() {
 		r.Unavailable = turns.listUnavailable
+		r.Needs, r.Deferred = b.neededGroups(), b.timer.listDeferred()
+		r.Blame = func(ctx context.Context, host string, runs []string, err error) rollout.Blame {
+			return b.blame(ctx, byHost[host], runs, err)
+		}
+		r.StillUnavailable = turns.listStillUnavailable
 	}
 	r.Policy = b.site.Limits.fillIn(r.Policy)
 	if b.checksHealthBetweenWaves() {
@@ -314,7 +344,7 @@ func (s *Site) planningTimeout() time.Duration {
 	return total
 }
 
-// countsOutages reports whether the job waits for nodes that are out of service. Other operations
+// countsOutages reports whether the job counts nodes that are out, and defers. Other operations
 // expect their nodes to be cordoned or off, and would wait for them forever.
 func (b batch) countsOutages() bool {
 	op := b.spec.Op
@@ -548,8 +578,11 @@ func (b batch) restorePlan(ctx context.Context, kind string, args, facts json.Ra
 // checkLaterRolesPrerequisites refuses the first node of an upgrade if the upgrade would halt at a
 // later role. A half-rebuilt node is exempt.
 func (b batch) checkLaterRolesPrerequisites(ctx context.Context, first batchMember, f planFacts) error {
-	if b.spec.Op != OpUpgrade || b.job == "" || first.Host != b.nodes()[0].Host || !f.serves() {
+	if b.spec.Op != OpUpgrade || b.job == "" || !f.serves() {
 		return nil
+	}
+	if isFirst, err := b.isFirstToGo(ctx, first); !isFirst {
+		return err
 	}
 	checked := []lifecycle.Role{first.Role}
 	for _, m := range b.nodes() {
@@ -562,7 +595,7 @@ func (b batch) checkLaterRolesPrerequisites(ctx context.Context, first batchMemb
 			continue
 		}
 		if isUpToDate, _ := b.isNodeWorkDone(ctx, m, nil); !isUpToDate {
-			return lifecycle.Precondition.Errorf("the upgrade would halt at %s: %s", m.Host, err.Error())
+			return lifecycle.Precondition.Errorf("%w at %s: %s", errUpgradeWouldHalt, m.Host, err.Error())
 		}
 	}
 	return nil

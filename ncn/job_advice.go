@@ -51,7 +51,7 @@ func (b batch) advise(ctx context.Context, s job.Status) []job.Advice {
 		}
 		var consent Consent
 		var refusal error
-		if host.State == job.HostRefused && b.spec.Op.Erases() {
+		if wasTurnedAway(host) && b.spec.Op.Erases() {
 			consent, refusal = b.planNextRun(ctx, host)
 		}
 		needsNewJob := errors.Is(refusal, errInstalledByThisJob) || errors.Is(refusal, errInstallFailed)
@@ -61,7 +61,7 @@ func (b batch) advise(ctx context.Context, s job.Status) []job.Advice {
 			if s.State != lifecycle.StateDone {
 				overrides = append(overrides, job.Advice{Remedy: job.RemedySkip, Host: n.Node, Reason: erased.Error()})
 			}
-		case host.State == job.HostRefused && b.spec.Op.Rebuilds() && !needsNewJob:
+		case wasTurnedAway(host) && b.spec.Op.Rebuilds() && !needsNewJob:
 			overrides = append(overrides, b.adviseConsent(ctx, s, n, consent, refusal)...)
 		case errors.Is(refusal, errInstallFailed) && b.spec.Op.Rebuilds():
 			again := job.SubmitAdvice(
@@ -123,6 +123,8 @@ func (b batch) readStatesOfLeftNodes(ctx context.Context, s job.Status) []NodeSt
 			isLeft = b.spec.Op.isOneOf(OpDrain, OpWipe)
 		case job.HostRefused:
 			isLeft = b.spec.Op.Rebuilds() || h.Attempts > 1
+		case job.HostDeferred:
+			isLeft = isLeft && b.spec.Op.Rebuilds()
 		case job.HostSkipped:
 			isLeft = isLeft && s.State != lifecycle.StateDone
 		}
@@ -130,7 +132,7 @@ func (b batch) readStatesOfLeftNodes(ctx context.Context, s job.Status) []NodeSt
 		case !slices.Contains(b.spec.Hosts, h.Name):
 		case isLeft:
 			hosts = append(hosts, h.Name)
-		case h.State == job.HostRefused && b.spec.Op.inheritsDebts(), h.State == job.HostDone && b.spec.Op == OpPowerOn:
+		case wasTurnedAway(h) && b.spec.Op.inheritsDebts(), h.State == job.HostDone && b.spec.Op == OpPowerOn:
 			suspects = append(suspects, h.Name)
 		}
 	}
@@ -261,7 +263,7 @@ func (b batch) adviseRefusedRestarts(ctx context.Context, s job.Status) (all []j
 		return nil
 	}
 	refused := slices.DeleteFunc(slices.Clone(b.nodes()), func(m batchMember) bool {
-		isRefused := func(h job.HostStatus) bool { return h.Name == m.Host && h.State == job.HostRefused }
+		isRefused := func(h job.HostStatus) bool { return h.Name == m.Host && wasTurnedAway(h) }
 		return !slices.ContainsFunc(s.Hosts, isRefused)
 	})
 	for _, m := range refused[:min(len(refused), maxAdvisedNodes)] {

@@ -230,22 +230,27 @@ func (b *batch) limitNewWaivers(was Spec, hosts []job.HostStatus) bool {
 	return len(added) > 0
 }
 
-// listAnsweredHosts returns the hosts that have failed. Without any, the job has halted at the
-// checks of the hosts that are done, or was canceled.
+// listAnsweredHosts returns the hosts that have failed, or else those that were tried and deferred.
+// Without any, the job has halted at the checks of the hosts that are done, or was canceled.
 func listAnsweredHosts(hosts []job.HostStatus) []string {
-	var failed, skipped, done []string
+	var failed, deferred, skipped, done []string
 	for _, h := range hosts {
 		switch {
 		case h.State == job.HostDone:
 			done = append(done, h.Name)
 		case isUnfinished(h) && h.State == job.HostSkipped:
 			skipped = append(skipped, h.Name)
+		case isUnfinished(h) && h.State == job.HostDeferred:
+			deferred = append(deferred, h.Name)
 		case isUnfinished(h):
 			failed = append(failed, h.Name)
 		}
 	}
 	if len(failed) > 0 {
 		return failed
+	}
+	if len(deferred) > 0 {
+		return deferred
 	}
 	return append(done, skipped...)
 }

@@ -156,10 +156,10 @@ func TestRepeatedUpgradeLeavesUpgradedNodesAlone(t *testing.T) {
 		hosts := []string{"ncn-s001", "ncn-m002", "ncn-w001", "ncn-w002"}
 		require.NoError(t, ncn.Upgrade(t.Context(), w.Site(), hosts[:3], newImages...))
 		spec := upgradeSpec(hosts...)
-		forecast, err := w.Site().Preflight(t.Context(), spec)
+		preview, err := newJobService(w.Site()).Preview(t.Context(), spec)
 		require.NoError(t, err)
-		spec.ExpectedDisks = forecast.ExpectedDisks()
-		require.True(t, forecast.Nodes[0].UpToDate)
+		spec = preview.Spec.(ncn.Spec)
+		require.True(t, ncn.ForecastOf(preview).Nodes[0].UpToDate)
 		require.Empty(t, spec.ExpectedDisks["ncn-s001"])
 		require.NoError(t, newJobService(w.Site()).Run(t.Context(), spec))
 		require.Equal(t, []int{2, 2, 2, 2}, listGenerations(w, hosts...))
@@ -171,7 +171,7 @@ func TestRebuildOfSeveralRolesHasTheOrderOfAnUpgrade(t *testing.T) {
 	hosts := []string{"ncn-m001", "ncn-w002", "ncn-w001", "ncn-m002", "ncn-s001"}
 	r, err := newJobService(w.Site()).Preview(t.Context(), ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.AnyRole})
 	require.NoError(t, err)
-	require.Equal(t, []string{"ncn-s001", "ncn-m002", "ncn-w002", "ncn-w001", "ncn-m001"}, r.Hosts)
+	require.Equal(t, []string{"ncn-s001", "ncn-m002", "ncn-w002", "ncn-w001", "ncn-m001"}, listPreviewedHosts(r))
 }
 
 func TestServiceWithAnotherJournalIsRefused(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/kube"
 )
 
 // NodeForecast predicts the effect of a [Spec] on a node if its run started now. Unknown values are
@@ -48,6 +49,11 @@ type NodeForecast struct {
 	Checks  []string `json:"checks,omitempty"`
 	// Drains reports that the plan evicts pods. [PredictDrain] lists them.
 	Drains bool `json:"drains,omitempty"`
+	// UnevictablePods have disruption budgets that need all their pods. The drain would wait.
+	UnevictablePods []kube.PodForecast `json:"unevictablePods,omitempty"`
+	// DrainBlocked reports that no known operator would lift such a budget, so the job is expected
+	// to defer the node.
+	DrainBlocked bool `json:"drainBlocked,omitempty"`
 	// PodsCannotMove reports that the drain finds no other node that takes ordinary
 	// pods. Evicted pods then wait for this node. See [NoDrain].
 	PodsCannotMove bool `json:"podsCannotMove,omitempty"`
@@ -63,6 +69,8 @@ type NodeForecast struct {
 	// Err is the reason why the node would be refused. Refused is its cause, as text.
 	Err     error  `json:"-"`
 	Refused string `json:"refused,omitempty"`
+	// Deferred reports that Err refuses only this node, and that the job would go on without it.
+	Deferred bool `json:"deferred,omitempty"`
 
 	// WaitsFor names the outages that come before the node's turn, and need no person. A job plans
 	// the node only then, so Err may no longer apply.
@@ -71,14 +79,24 @@ type NodeForecast struct {
 	Blocked *OutageLimitError `json:"blocked,omitempty"`
 }
 
+func (b batch) forecastNodes(ctx context.Context) []NodeForecast {
+	return mapParallel(b.nodes(), func(m batchMember) NodeForecast { return b.forecastNode(ctx, m) })
+}
+
 func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
 	var facts planFacts
 	var drains bool
-	err := guard.Call("the planning", func() error {
-		_, p, err := b.planMember(ctx, m, nil)
-		facts, drains = p.facts, p.drains
+	var unevictable []kube.PodForecast
+	var plan *lifecycle.Plan
+	err := guard.Call("the planning", func() (err error) {
+		var p *planner
+		plan, p, err = b.planMember(ctx, m, nil)
+		facts, drains, unevictable = p.facts, p.drains, p.unevictable
 		return err
 	})
+	if b.reportPlan != nil {
+		b.reportPlan(m.Host, plan, wrapRefusal(err, m.Host))
+	}
 	f := NodeForecast{
 		Node:         m.Host,
 		Role:         m.Role,
@@ -98,6 +116,9 @@ func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
 		PodsCannotMove: facts.PodsCannotMove,
 	}
 	f.DisksNotEnforced = facts.InstallerErases && !facts.InstallerAsks && !facts.UpToDate && !facts.NotNeeded
+	f.UnevictablePods = unevictable
+	needsPerson := func(p kube.PodForecast) bool { return p.NeedsPerson }
+	f.DrainBlocked = facts.MayDefer && slices.ContainsFunc(unevictable, needsPerson)
 	f.PowerNotVerified = facts.PowerNotVerified
 	for _, a := range facts.Actions {
 		if a.isPending() {

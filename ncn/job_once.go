@@ -117,6 +117,12 @@ func appendIfMissing(images []ImageRef, image ImageRef) []ImageRef {
 func (b batch) planJobPhase(ctx context.Context, phase Phase, id string, earlier history) (*lifecycle.Plan, error) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
+	for i, run := range slices.Backward(earlier) {
+		if run.State == lifecycle.StateDone { // the phase runs again for deferred nodes
+			earlier = earlier[i+1:]
+			break
+		}
+	}
 	p := b.newPlanner(earlier)
 	p.spec = Spec{Op: b.spec.Op, Waive: b.spec.Waive}
 	p.facts.Node.Name = string(phase)

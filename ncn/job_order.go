@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/nodelist"
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
@@ -126,7 +127,7 @@ func (b batch) groupByZone(ctx context.Context) error {
 	if err := b.site.requireTransports(viaKube); err != nil {
 		return err
 	}
-	nodes, err := b.site.Kube.Nodes(ctx)
+	nodes, err := nodelist.All(ctx, b.site.Kube)
 	if err != nil {
 		return err
 	}

@@ -35,7 +35,7 @@ func TestRolloutWaitsForOthers(t *testing.T) {
 		begun := map[string]time.Time{}
 		r := scheduler.Rollout{ID: "r1", Rollout: rollout.Rollout{
 			Policy: rollout.Policy{MaxConcurrent: 2, MaxUnavailable: rollout.IntOrPercent{Count: 3}},
-			Hosts:  hosts, Unavailable: fakeaccess.ClusterOf(w).UnavailableNodes, PollInterval: poll,
+			Hosts:  hosts[:7], Unavailable: fakeaccess.ClusterOf(w).UnavailableNodes, PollInterval: poll,
 			Plan: func(ctx context.Context, h string) (*lifecycle.Plan, error) {
 				mu.Lock()
 				begun[h] = time.Now()
@@ -46,7 +46,7 @@ func TestRolloutWaitsForOthers(t *testing.T) {
 		}}
 		time.AfterFunc(8*time.Minute, func() {
 			took = time.Now()
-			w.TakeOutOfService("ops", "a broken switch", hosts[3:]...)
+			w.TakeOutOfService("ops", "a broken switch", hosts[7:]...)
 		})
 		time.AfterFunc(3*time.Hour, func() {
 			returned = time.Now()
@@ -64,7 +64,7 @@ func TestRolloutWaitsForOthers(t *testing.T) {
 				h, at, took, returned)
 			require.Equal(t, 2, w.Machine(h).Generation(), h)
 		}
-		require.Len(t, begun, 10)
+		require.Len(t, begun, 7)
 		require.Contains(t, fmt.Sprint(why), "ops")
 	})
 }

@@ -16,8 +16,20 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// resolveJob is resolveBatch for a spec that is submitted.
+// resolveJob resolves a spec that is submitted. previewJob gets the same answers from its forecast.
 func resolveJob(ctx context.Context, site *Site, spec Spec) (batch, error) {
+	b, err := resolveAdmittedBatch(ctx, site, spec)
+	if err == nil {
+		err = b.recordAcceptedLosses(ctx, nil)
+	}
+	if ctx = jobscope.NewPreview(ctx); err == nil && b.shouldSortOutIdleNodes(ctx) {
+		b.members, b.isIdle = b.withoutIdleNodes(b.forecastNodes(ctx))
+	}
+	return b, err
+}
+
+// resolveAdmittedBatch is resolveBatch with the checks that only a new job needs.
+func resolveAdmittedBatch(ctx context.Context, site *Site, spec Spec) (batch, error) {
 	b, err := resolveBatch(ctx, site, spec)
 	if err == nil && (b.checksHealthBetweenWaves() || len(b.selection.Actions)+len(b.selection.Checks) > 0) {
 		err = site.requireTransports(viaJournal) // later plans read the job's runs
@@ -25,12 +37,7 @@ func resolveJob(ctx context.Context, site *Site, spec Spec) (batch, error) {
 	if err == nil && spec.Op == OpDisarm {
 		err = site.checkNoActiveRun(ctx, b.spec.Hosts)
 	}
-	if err == nil {
-		err = b.recordAcceptedLosses(ctx, nil)
-	}
-	if err == nil {
-		b.members, b.isIdle = b.withoutIdleNodes(jobscope.NewPreview(ctx))
-	}
+	b.inJob = true
 	return b, err
 }
 
@@ -254,23 +261,12 @@ func (b *batch) checkNoLaterAttempt(ctx context.Context, newest permit.ImageChan
 
 // withoutIdleNodes leaves out the nodes that need nothing. If that is all of them, they stay,
 // because a job has hosts.
-func (b batch) withoutIdleNodes(ctx context.Context) (members []batchMember, areAllIdle bool) {
-	if !b.shouldSortOutIdleNodes(ctx) {
-		return b.members, false
+func (b batch) withoutIdleNodes(nodes []NodeForecast) (members []batchMember, areAllIdle bool) {
+	isIdle := map[string]bool{}
+	for _, n := range nodes {
+		isIdle[n.Node] = n.Idle && n.Err == nil
 	}
-	b.inJob = true
-	isIdle := mapParallel(b.members, func(m batchMember) bool {
-		if !m.isNode() {
-			return false
-		}
-		f := b.forecastNode(ctx, m)
-		return f.Idle && f.Err == nil
-	})
-	for i, m := range b.members {
-		if !isIdle[i] {
-			members = append(members, m)
-		}
-	}
+	members = slices.DeleteFunc(slices.Clone(b.members), func(m batchMember) bool { return isIdle[m.Host] })
 	if !slices.ContainsFunc(members, batchMember.isNode) {
 		return b.members, true
 	}

@@ -48,13 +48,13 @@ func TestRefusalKeepsItsTypeWhoeverDrives(t *testing.T) {
 		cluster.Machine("worker1").PowerOff()
 		time.Sleep(time.Minute)
 		spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{"worker1"}}
-		dryRun, err := jobs.DryRun(ctx, spec)
+		dryRun, err := jobs.Preview(ctx, spec)
 		require.NoError(t, err)
 		var want *ncn.ConsentError
 		require.ErrorAs(t, jobs.Run(ctx, spec, job.WithID("j")), &want)
 		status, err := job.New(site.Journal).Get(ctx, "j")
 		require.NoError(t, err)
-		for _, err := range []error{dryRun.Err(), status.Err(), jobs.Drive(ctx, "j")} {
+		for _, err := range []error{dryRun.Err(), dryRun.Job.Err(), status.Err(), jobs.Drive(ctx, "j")} {
 			var got *ncn.ConsentError
 			require.ErrorAs(t, err, &got)
 			require.Equal(t, "worker1", got.Node)

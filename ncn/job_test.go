@@ -174,14 +174,14 @@ func TestNextWaveWaitsUntilFinishedNodesAreBack(t *testing.T) {
 func TestOtherDisksThanTheConfirmedOnesAreRefused(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001", "ncn-w002"}, Role: ncn.Worker}
-		forecast, err := w.Site().Preflight(t.Context(), spec)
+		preview, err := newJobService(w.Site()).Preview(t.Context(), spec)
 		require.NoError(t, err)
-		spec.ExpectedDisks = forecast.ExpectedDisks()
+		spec = preview.Spec.(ncn.Spec)
 		w.Machine("ncn-w002").ChangeDisks(func(d []*blockdev.Device) []*blockdev.Device {
 			return append(d, &blockdev.Device{Name: "/dev/sdx", Type: "disk", Size: 1 << 40, WWN: "0x5000000000000001"})
 		})
 		err = newJobService(w.Site()).Run(t.Context(), spec)
-		require.ErrorIs(t, err, lifecycle.Incomplete)
+		require.ErrorIs(t, err, lifecycle.Deferred)
 		require.ErrorContains(t, err, "wwn-0x5000000000000001")
 		require.Equal(t, 2, w.Machine("ncn-w001").Generation())
 		require.Equal(t, 1, w.Machine("ncn-w002").Generation())

@@ -83,6 +83,9 @@ func (ts *turns) reserve(ctx context.Context, in rollout.Turn) (blocker string, 
 		}
 	}
 	blocker, err = b.takeTurn(ctx, t, m, in)
+	if b.timer != nil && len(in.Runs) == 0 && blocker == "" && err == nil {
+		err = b.checkNoOtherJobHasFailed(ctx)
+	}
 	return blocker, wrapRefusal(err, in.Host)
 }
 
@@ -242,9 +245,22 @@ func (s *Site) recordSkip(ctx context.Context, node string) {
 // those of the job's own nodes that have an entry without a driver, so that they go first. The rest
 // of the record counts when a node takes its turn.
 func (ts *turns) listUnavailable(ctx context.Context) ([]lifecycle.Outage, error) {
+	return ts.mergeWithRecord(ctx, ts.batch.site.UnavailableNodes)
+}
+
+// listStillUnavailable is [rollout.Rollout.StillUnavailable].
+func (ts *turns) listStillUnavailable(ctx context.Context, hosts []string) ([]lifecycle.Outage, error) {
+	return ts.mergeWithRecord(ctx, func(ctx context.Context) ([]lifecycle.Outage, error) {
+		return ts.batch.site.listUnavailableAmong(ctx, hosts)
+	})
+}
+
+func (ts *turns) mergeWithRecord(
+	ctx context.Context, list func(context.Context) ([]lifecycle.Outage, error),
+) ([]lifecycle.Outage, error) {
 	site := ts.batch.site
 	before, _ := outage.Read(ctx, site.Kube) // reserve reports the error
-	out, err := site.UnavailableNodes(ctx)
+	out, err := list(ctx)
 	if err != nil {
 		return nil, err
 	}

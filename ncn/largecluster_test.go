@@ -81,24 +81,15 @@ func TestRebootReadsOnlyThePodsOfItsWorkloads(t *testing.T) {
 
 // A preview changes nothing, so its hosts can share what they know of the cluster.
 func TestPreflightDoesNotListAllNodesForEachHost(t *testing.T) {
-	previews := map[string]func(context.Context, *ncn.Site, []string) error{
-		"preflight": func(ctx context.Context, site *ncn.Site, names []string) error {
-			_, err := site.Preflight(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: names})
-			return err
-		},
-		"dry run": func(ctx context.Context, site *ncn.Site, names []string) error {
-			status, err := job.New(site.Journal, ncn.Kind(site)).DryRun(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: names})
-			return cmp.Or(err, status.Err())
-		},
+	preview := func(ctx context.Context, site *ncn.Site, names []string) error {
+		p, err := job.New(site.Journal, ncn.Kind(site)).Preview(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: names})
+		return cmp.Or(err, p.Err())
 	}
-	for name, preview := range previews {
-		for _, replicas := range []int{1, 10} {
-			t.Run(fmt.Sprintf("%s, %d replicas", name, replicas), func(t *testing.T) {
-				api := countLists(t, 100, replicas, preview)
-				// Each of the first 16 hosts may make four lists, before any answer is shared.
-				require.Less(t, api.nodeLists.Load(), int64(80), "lists of all Nodes for 100 hosts")
-			})
-		}
+	for _, replicas := range []int{1, 10} {
+		t.Run(fmt.Sprintf("%d replicas", replicas), func(t *testing.T) {
+			api := countLists(t, 100, replicas, preview)
+			require.LessOrEqual(t, api.nodeLists.Load(), int64(2), "lists of all Nodes for 100 hosts")
+		})
 	}
 }
 
@@ -110,5 +101,5 @@ func TestSoakDoesNotListAllNodes(t *testing.T) {
 		spec.Policy.Waves.Soak = time.Hour
 		return job.New(site.Journal, ncn.Kind(site)).Run(ctx, spec)
 	})
-	require.Less(t, api.nodeLists.Load(), int64(100), "lists of all Nodes for two hosts")
+	require.LessOrEqual(t, api.nodeLists.Load(), int64(2), "lists of all Nodes for two hosts")
 }

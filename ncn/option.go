@@ -185,10 +185,11 @@ func Waive(check, reason string) Option {
 
 // NoDrain makes [Reboot] and [Maintain] cordon the node, and evict nothing. The pods go down with
 // the node, whatever their disruption budgets. NoDrain is [Spec.Drain] with the default rule
-// [kube.Skip].
+// [kube.Skip]. NoDrain keeps the selectors of [kube.Policy].MustFinish from an earlier option.
 func NoDrain() Option {
 	return optionFunc(func(o *options) {
-		o.spec.Drain = &DrainArgs{Policy: kube.Policy{Default: kube.Rule{Action: kube.Skip}}}
+		mustFinish := o.spec.Drain.policyOrDefault().MustFinish
+		o.spec.Drain = &DrainArgs{Policy: kube.Policy{Default: kube.Rule{Action: kube.Skip}, MustFinish: mustFinish}}
 	})
 }
 

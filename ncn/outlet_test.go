@@ -27,7 +27,7 @@ func (n *stockNode) useOutlet(feeds string) *powerStrip {
 }
 
 func (n *stockNode) forecast(spec ncn.Spec) ncn.NodeForecast {
-	f, err := n.site.Preflight(n.Context(), spec)
+	f, err := readForecast(n.Context(), n.site, spec)
 	require.NoError(n, err)
 	return f.Nodes[0]
 }

@@ -301,7 +301,7 @@ func TestContinueLeavesANodeThatAnotherJobRebuilt(t *testing.T) {
 		requireNoWritesBy(p, func() {
 			require.ErrorIs(t, p.continueJob(p.newJobs(), id), lifecycle.Incomplete)
 			require.NoError(t, p.newJobs().Skip(t.Context(), id, p.name, "repaired"))
-			require.ErrorIs(t, p.continueJob(p.newJobs(), id), lifecycle.Incomplete, "a node that has not begun")
+			require.ErrorIs(t, p.continueJob(p.newJobs(), id), lifecycle.Deferred, "a node that has not begun")
 		})
 	})
 }

@@ -319,7 +319,7 @@ func TestLocalVolumesAndJobsDoNotHoldAJob(t *testing.T) {
 func TestOnlyNodeRebootsWithoutADrain(t *testing.T) {
 	onPlainKubernetes(t, fakes.Layout{Workers: 1}, func(t *testing.T, c plainCluster) {
 		node := c.site.Host("ncn-w001")
-		forecast, err := c.site.Preflight(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: workersUpTo(1)})
+		forecast, err := readForecast(t.Context(), c.site, ncn.Spec{Op: ncn.OpReboot, Hosts: workersUpTo(1)})
 		require.NoError(t, err)
 		require.True(t, forecast.Nodes[0].PodsCannotMove)
 		require.NoError(t, forecast.Nodes[0].Err)

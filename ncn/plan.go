@@ -8,12 +8,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
-	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/internal/nodelist"
 	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/internal/workload"
@@ -135,7 +134,7 @@ func (p *planner) draftPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 	if p.reader.member.HasLaterConsent && namesDisks {
 		p.spec.ExpectedDisks = nil
 	}
-	if err := p.spec.checkExpectedDisks(p.facts); err != nil {
+	if err := p.spec.checkExpectedDisks(p.facts, p.earlier); err != nil {
 		return nil, err
 	}
 	r := p.writeRunbook(proc.runbook)
@@ -292,18 +291,14 @@ func (p *planner) readWhetherPodsCanMove(ctx context.Context) error {
 	runsElsewhere := slices.ContainsFunc(f.Workloads, func(w workload.Workload) bool {
 		return slices.ContainsFunc(w.On, isOther)
 	})
-	if !hasPodsToMove || runsElsewhere || p.isLastTargetUntainted(ctx) { // saves a list of all nodes
+	if !hasPodsToMove || runsElsewhere || p.isLikelyTargetUntainted(ctx) { // saves a list of all nodes
 		return nil
 	}
-	nodes, err := p.site.Kube.Nodes(ctx)
+	nodes, err := nodelist.All(ctx, p.site.Kube)
 	if err != nil {
 		return err
 	}
-	target := slices.IndexFunc(nodes, func(n kube.Node) bool {
-		return isOther(n.Name) && !slices.ContainsFunc(n.Taints, gate.KeepsPodsAwayForGood)
-	})
-	if target >= 0 {
-		jobscope.SharedValue[lastPodTarget](ctx).name.Store(nodes[target].Name)
+	if slices.ContainsFunc(nodes, p.canTakePods) {
 		return nil
 	}
 	f.PodsCannotMove = true
@@ -322,17 +317,20 @@ func (p *planner) readWhetherPodsCanMove(ctx context.Context) error {
 	return nil
 }
 
-// lastPodTarget caches the name of the node to which the job last found that pods can move.
-type lastPodTarget struct{ name atomic.Value }
+func (p *planner) canTakePods(n kube.Node) bool {
+	return n.Name != p.facts.Node.Name && !slices.ContainsFunc(n.Taints, gate.KeepsPodsAwayForGood)
+}
 
-// isLastTargetUntainted reads that node again. If the result is false, the full list decides.
-func (p *planner) isLastTargetUntainted(ctx context.Context) bool {
-	name, _ := jobscope.SharedValue[lastPodTarget](ctx).name.Load().(string)
-	if name == "" || name == p.facts.Node.Name {
+// isLikelyTargetUntainted reads one node of the job's last list again. If the result is false, the
+// full list decides.
+func (p *planner) isLikelyTargetUntainted(ctx context.Context) bool {
+	hints := nodelist.Hints(ctx)
+	at := slices.IndexFunc(hints, p.canTakePods)
+	if at < 0 {
 		return false
 	}
-	n, err := p.site.Kube.Node(ctx, name)
-	return err == nil && !slices.ContainsFunc(n.Taints, gate.KeepsPodsAwayForGood)
+	n, err := p.site.Kube.Node(ctx, hints[at].Name)
+	return err == nil && p.canTakePods(n)
 }
 
 // planPowerSwitch refuses a BMC of another node, if the draft turns the node off. Nothing proves

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/internal/nodelist"
 	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
@@ -79,7 +80,7 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
-	cluster := s.viewCluster(ctx)
+	cluster := s.viewCluster(ctx, nodes)
 	checkStore := sync.OnceValue(func() error {
 		return callWithTimeout(ctx, func(ctx context.Context) error {
 			_, err := s.checkBackupStore(ctx, "")
@@ -118,7 +119,7 @@ func (s *Site) hasLeftPeers(ctx context.Context, node lifecycle.Node) bool {
 	return err == nil && !slices.ContainsFunc(members, func(m etcd.Member) bool { return m.Name == node.Name })
 }
 
-// clusterView is what Kubernetes knows of all nodes.
+// clusterView is what Kubernetes knows of the nodes.
 type clusterView struct {
 	nodes               map[string]kube.Node // nil at a site without Kubernetes
 	record              outage.Record
@@ -126,13 +127,19 @@ type clusterView struct {
 	nodesErr, recordErr error
 }
 
-func (s *Site) viewCluster(ctx context.Context) (v clusterView) {
+func (s *Site) viewCluster(ctx context.Context, nodes []lifecycle.Node) (v clusterView) {
 	if s.requireTransports(viaKube) != nil {
 		return v
 	}
 	v.nodes = map[string]kube.Node{}
 	v.nodesErr = callWithTimeout(ctx, func(ctx context.Context) error {
-		all, err := s.Kube.Nodes(ctx)
+		list := s.Kube.Nodes
+		if len(nodes) == 1 {
+			list = func(ctx context.Context) ([]kube.Node, error) {
+				return nodelist.Named(ctx, s.Kube, []string{nodes[0].Name})
+			}
+		}
+		all, err := list(ctx)
 		for _, n := range all {
 			v.nodes[n.Name] = n
 		}

@@ -625,7 +625,7 @@ func TestStockRollbackOfAnImageThatDoesNotBoot(t *testing.T) {
 func TestStockRebuildIsPredictedWithoutAChange(t *testing.T) {
 	runOnStockNodes(t, func(n *stockNode) {
 		spec := n.spec()
-		forecast, err := n.site.Preflight(n.Context(), spec)
+		forecast, err := readForecast(n.Context(), n.site, spec)
 		require.NoError(n, err)
 		node := forecast.Nodes[0]
 		require.NoError(n, node.Err)
@@ -639,7 +639,7 @@ func TestStockRebuildIsPredictedWithoutAChange(t *testing.T) {
 		require.Equal(n, []string{wwnOf(n.data)}, ids(node.KeptDisks))
 		require.False(n, node.DisksNotEnforced)
 		require.Equal(n, "debian/12", node.NextImage)
-		_, err = newJobService(n.site).DryRun(n.Context(), spec)
+		_, err = newJobService(n.site).Preview(n.Context(), spec)
 		require.NoError(n, err)
 
 		require.ErrorIs(n, n.rebuild(ncn.Image("debian", "99")), lifecycle.Precondition, "no such image")

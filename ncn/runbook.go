@@ -8,6 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -381,6 +382,8 @@ type planner struct {
 	reader *factReader // fills in facts
 	drains bool        // the plan evicts pods
 	need   outage.Need // of the plan's claim, or ""
+
+	unevictable []kube.PodForecast // see [NodeForecast].UnevictablePods
 
 	claimant  *claimant
 	selection selection // the job's actions and checks

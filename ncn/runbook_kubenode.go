@@ -39,7 +39,7 @@ func (p *planner) newKubeNodeRunbooks() kubeNodeRunbooks {
 // takeOutAndSave begins every rebuild of a master or worker, with or without a wipe.
 func (b kubeNodeRunbooks) takeOutAndSave(r *runbook, identify lifecycle.Step) {
 	n, outage := b.node, b.node.drain.Outage
-	r.addPlanningChecks(outage.PrecheckEviction, outage.PrecheckShutdown, n.install.canReinstall)
+	r.addPlanningChecks(r.precheckEviction(outage), outage.PrecheckShutdown, n.install.canReinstall)
 	r.addPlanningChecks(n.kube.CheckMayRecreate)
 	r.addSteps(identify)
 	if b.isMaster || !n.state.Unreachable {

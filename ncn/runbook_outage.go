@@ -2,8 +2,10 @@ package ncn
 
 import (
 	"context"
+	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
@@ -24,6 +26,18 @@ func prepareOutage(r *runbook) {
 func omitOutage(r *runbook) {
 	r.omitMoments(Planning, Outage, Shutdown)
 	r.omitPhases(BeforeOutage, Drained)
+}
+
+// precheckEviction returns the planning check of a drain, which also fills in the forecast.
+func (r *runbook) precheckEviction(outage gate.Outage) step.Check {
+	outage.Cluster.OnPrediction = func(p *kube.Prediction) {
+		for _, pod := range p.BlockedPods() {
+			if slices.ContainsFunc(pod.Budgets, func(b kube.BudgetStatus) bool { return b.NeverAllows }) {
+				r.planner.unevictable = append(r.planner.unevictable, pod)
+			}
+		}
+	}
+	return outage.PrecheckEviction
 }
 
 // takeOut drains a master or worker, waits until the cluster can spare it, and adds the phase

@@ -71,7 +71,7 @@ func (p *planner) newNodeComponents() nodeComponents {
 		Node: n.kube, Outage: n.outage.WithDrain(),
 		WaitForDatabases: p.waitForDatabases, WaivesPostgres: s.isWaived(checkPostgres),
 		Policy: p.spec.Drain.policyOrDefault(), Timeout: p.spec.Drain.timeoutOrDefault(s.Timeouts.Drain),
-		GoesDown: p.spec.Op.takesOutAndReturnsNode(), RemovesNode: reinstalls && !f.UpToDate,
+		GoesDown: p.spec.Op.takesOutAndReturnsNode(), RemovesNode: reinstalls && !f.UpToDate, MayDefer: f.MayDefer,
 	}
 	n.restart = &boot.Restart{
 		Machine: m, BMC: n.bmc, Installer: n.install, SettleTime: s.settleTime(), Timeout: bootTimeout,

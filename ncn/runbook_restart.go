@@ -75,6 +75,7 @@ func (s restartRunbooks) planMaintain(r *runbook) {
 	omitOutage(r)
 	r.addSteps(noOpStep("idle", n.machine.Node.Name+" needs no maintenance"))
 	if facts.ReplacesRun == "" && facts.Entry == nil {
+		r.addPlanningChecks(s.checkIsUp)
 		if slices.ContainsFunc(facts.Checks, func(c selected) bool { return c.Named && c.Before.followsOutage() }) {
 			r.checkBefore(Return)
 			r.checkBefore(NextNode)
@@ -84,6 +85,14 @@ func (s restartRunbooks) planMaintain(r *runbook) {
 		return
 	}
 	s.proveAndReturn(r)
+}
+
+// checkIsUp keeps a maintenance without work from reporting success for a node that is down.
+func (s restartRunbooks) checkIsUp(context.Context) error {
+	if s.state.Off || s.state.Silent || s.state.Wiped {
+		return lifecycle.Precondition.Errorf("the node is off, wiped or does not answer; bring it back first")
+	}
+	return nil
 }
 
 // planRebootInService drains the node first. A node without a BMC always gets this runbook,
@@ -276,7 +285,7 @@ func (s restartRunbooks) outageGate() gate.Outage {
 func (s restartRunbooks) takeOut(r *runbook, canReturn step.Check, beforeDrain ...step.Check) {
 	n, outage := s.node, s.outageGate()
 	if s.role != lifecycle.Storage {
-		r.addPlanningChecks(outage.PrecheckEviction)
+		r.addPlanningChecks(r.precheckEviction(outage))
 	}
 	r.addPlanningChecks(outage.PrecheckShutdown, canReturn)
 	r.addPlanningChecks(beforeDrain...)

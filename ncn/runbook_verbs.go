@@ -53,7 +53,7 @@ func (n nodeComponents) planPostRebuild(r *runbook) {
 }
 
 func (n nodeComponents) planDrain(r *runbook) {
-	r.addPlanningChecks(n.drain.Outage.PrecheckEviction, n.drain.Outage.PrecheckCapacity)
+	r.addPlanningChecks(r.precheckEviction(n.drain.Outage), n.drain.Outage.PrecheckCapacity)
 	r.checkBefore(Outage)
 	r.addDrain(n.drain.CordonAndEvictStep())
 }

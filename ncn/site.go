@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/internal/nodelist"
 	"github.com/ncnkit/lifecycle/internal/randid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
@@ -286,15 +287,29 @@ func (s *Site) UnavailableNodes(ctx context.Context) ([]lifecycle.Outage, error)
 const notInKubernetes = "not in Kubernetes"
 
 func (s *Site) listOutages(ctx context.Context) ([]lifecycle.Outage, error) {
-	all, err := s.Inventory.Nodes(ctx)
+	known, err := nodelist.All(ctx, s.Kube)
 	if err != nil {
 		return nil, err
 	}
-	known, err := s.Kube.Nodes(ctx)
+	all, err := nodelist.Inventory(ctx, s.Inventory, known)
 	if err != nil {
 		return nil, err
 	}
-	var out []lifecycle.Outage
+	return describeUnavailable(all, known), nil
+}
+
+// listUnavailableAmong is UnavailableNodes for some nodes.
+func (s *Site) listUnavailableAmong(ctx context.Context, hosts []string) ([]lifecycle.Outage, error) {
+	known, err := nodelist.Named(ctx, s.Kube, hosts)
+	if err != nil || len(known) == len(hosts) {
+		return describeUnavailable(nil, known), err
+	}
+	all, err := nodelist.Inventory(ctx, s.Inventory, known)
+	isOther := func(n lifecycle.Node) bool { return !slices.Contains(hosts, n.Name) }
+	return describeUnavailable(slices.DeleteFunc(slices.Clone(all), isOther), known), err
+}
+
+func describeUnavailable(all []lifecycle.Node, known []kube.Node) (out []lifecycle.Outage) {
 	inKube := make(map[string]bool, len(known))
 	for _, k := range known {
 		inKube[k.Name] = true
@@ -307,7 +322,7 @@ func (s *Site) listOutages(ctx context.Context) ([]lifecycle.Outage, error) {
 			out = append(out, lifecycle.Outage{Host: n.Name, Reason: notInKubernetes})
 		}
 	}
-	return out, nil
+	return out
 }
 
 func (s *Site) settleTime() time.Duration { return cmp.Or(max(s.SettleTime, 0), 5*time.Second) }

@@ -17,7 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
 )
 
-// Spec is a request as data. The same value is planned ([Site.Plan]), run as a job ([Kind]), kept
+// Spec is a request as data. The same value is previewed, run as a job ([Kind]), kept
 // in the journal and sent over HTTP. The Args of each run are the Spec of its node.
 //
 // A field that Op does not use is refused: see [Op.UsesField]. A Spec is also an [Option] of the
@@ -85,7 +85,7 @@ type Spec struct {
 	Waive Waivers `json:"waive,omitempty"`
 
 	// ExpectedDisks has, by host, the IDs of the disks that a person agreed to erase: see
-	// [Forecast.ExpectedDisks]. Unless the map is empty, a host is refused if its plan would erase
+	// [ForecastOf]. Unless the map is empty, a host is refused if its plan would erase
 	// other disks, or if it has no entry.
 	ExpectedDisks map[string][]string `json:"expectedDisks,omitempty"`
 	// Policy limits how a job goes through the hosts. Its groups are the nodes' cabinets, such as
@@ -157,7 +157,7 @@ func (s Spec) checkValues() error {
 	case s.Drain != nil && s.Drain.Seconds < 0:
 		return lifecycle.Invalid.Errorf("the drain has %d seconds; give a positive number", s.Drain.Seconds)
 	}
-	return checkBackupPaths(s.Paths)
+	return cmp.Or(s.Drain.policyOrDefault().Check(), checkBackupPaths(s.Paths))
 }
 
 func checkBackupPaths(paths []string) error {

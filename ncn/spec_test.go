@@ -28,7 +28,7 @@ func TestPlanNeverExecutes(t *testing.T) {
 			for _, host := range []string{"ncn-w002", "ncn-m002", "ncn-s002"} {
 				spec := ncn.Spec{Op: op, Hosts: []string{host}, Role: ncn.AnyRole}
 				plans, _ := w.Site().Plan(t.Context(), spec)
-				_, _ = w.Site().Preflight(t.Context(), spec)
+				_, _ = readForecast(t.Context(), w.Site(), spec)
 				planned += len(plans)
 			}
 		}
@@ -117,7 +117,6 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 			"Image in Reboot":         ncn.Reboot(ctx, worker, newImages[0]),
 			"WithReport in Drain":     ncn.Drain(ctx, worker, ncn.WithReport(func(*ncn.Report) {})),
 			"WithAction in Backup":    ncn.Backup(ctx, worker, ncn.WithAction("flash", nil)),
-			"Policy in Site.Plan":     second(site.Plan(ctx, later)),
 			"Image in MayGoDown":      ncn.MayGoDown(ctx, worker, newImages[0]),
 			"Image in PredictDrain":   second(ncn.PredictDrain(ctx, worker, newImages[0])),
 			"Force in CanReturn":      ncn.CanReturn(ctx, worker, ncn.Force("fire")),

@@ -47,7 +47,7 @@ func TestDeadStorageNodeWithNewDisksComesBackInAClusterOfThree(t *testing.T) {
 					if isOut {
 						p.RunCeph("osd", "out", "2", "3")
 					}
-					forecast, err := p.site.Preflight(t.Context(), p.specWithoutOSDs())
+					forecast, err := readForecast(t.Context(), p.site, p.specWithoutOSDs())
 					require.NoError(t, err)
 					require.Empty(t, forecast.Nodes[0].Refused)
 					require.True(t, forecast.Nodes[0].ReducesRedundancy)

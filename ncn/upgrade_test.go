@@ -89,7 +89,9 @@ func TestUpgradeWithANodeSetAside(t *testing.T) {
 				time.AfterFunc(10*time.Hour, func() { _ = jobs.Unhold(t.Context(), id, c.host) })
 			case "cordon":
 				w.TakeOutOfService("admin", "in use", c.host)
-				time.AfterFunc(10*time.Hour, func() { w.ReturnToService(c.host) })
+				require.ErrorIs(t, jobs.Drive(t.Context(), id), lifecycle.Deferred)
+				w.ReturnToService(c.host)
+				require.NoError(t, jobs.Continue(t.Context(), id))
 			case "skip":
 				require.NoError(t, jobs.Skip(t.Context(), id, c.host, "broken"))
 			}
@@ -124,10 +126,8 @@ func TestUpgrade(t *testing.T) {
 		r, err := jobs.Preview(t.Context(), spec)
 		require.NoError(t, err)
 		require.Equal(t, []string{"ncn-s001", "ncn-s002", "ncn-s003", "post-storage", "ncn-m002", "ncn-m003",
-			"ncn-w001", "ncn-w002", "ncn-w003", "ncn-m001", "post-kubernetes"}, r.Hosts)
-		forecast, err := jobs.DryRun(t.Context(), spec)
-		require.NoError(t, err)
-		require.NoError(t, forecast.Err(), "the upgrade corrects BSS itself")
+			"ncn-w001", "ncn-w002", "ncn-w003", "ncn-m001", "post-kubernetes"}, listPreviewedHosts(r))
+		require.NoError(t, r.Err(), "the upgrade corrects BSS itself")
 		require.NoError(t, jobs.Run(t.Context(), spec, job.WithID("upgrade")))
 		requireUpgraded(t, w)
 
@@ -170,12 +170,13 @@ func TestUpgradeInParts(t *testing.T) {
 		hosts := []string{"ncn-w001", "ncn-m001", "ncn-w002", "ncn-m002", "ncn-m003"}
 		r, err := newJobService(w.Site()).Preview(t.Context(), upgradeSpec(hosts[0]))
 		require.NoError(t, err)
-		require.Equal(t, []string{hosts[0], "post-kubernetes"}, r.Hosts)
+		require.Equal(t, []string{hosts[0], "post-kubernetes"}, listPreviewedHosts(r))
 		require.NoError(t, ncn.Upgrade(t.Context(), w.Site(), hosts[:1], newImages[0]))
 		require.False(t, hasUpgradedControlPlane(w))
 		r, err = newJobService(w.Site()).Preview(t.Context(), upgradeSpec(hosts[1:]...))
 		require.NoError(t, err)
-		require.Equal(t, []string{"ncn-m002", "ncn-m003", "ncn-w002", "ncn-m001", "post-kubernetes"}, r.Hosts)
+		require.Equal(t, []string{"ncn-m002", "ncn-m003", "ncn-w002", "ncn-m001", "post-kubernetes"},
+			listPreviewedHosts(r))
 	})
 }
 
@@ -221,10 +222,10 @@ func TestUpgradeRefused(t *testing.T) {
 
 // The forecast tells the versions, how many masters and storage nodes may fail, and which nodes
 // would be refused.
-func TestPreflight(t *testing.T) {
+func TestForecastOfUpgrade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 3})
-		f, err := w.Site().Preflight(t.Context(), upgradeSpec(nineNodes...))
+		f, err := readForecast(t.Context(), w.Site(), upgradeSpec(nineNodes...))
 		require.NoError(t, err)
 		require.Equal(t, &ncn.Tolerance{Now: 1, Worst: 0}, f.Etcd)
 		require.Equal(t, &ncn.Tolerance{Now: 1, Worst: 0}, f.Ceph)
@@ -256,7 +257,7 @@ func TestPreflight(t *testing.T) {
 			require.NoError(t, power.TurnOff(t.Context(), w.Power(), power.BMC{Host: w.Machine(host).BMC()}))
 		}
 		time.Sleep(time.Hour)
-		f, err = w.Site().Preflight(t.Context(), upgradeSpec(nineNodes...))
+		f, err = readForecast(t.Context(), w.Site(), upgradeSpec(nineNodes...))
 		require.NoError(t, err)
 		require.Equal(t, &ncn.Tolerance{Now: 0, Worst: -1}, f.Etcd)
 		require.Equal(t, &ncn.Tolerance{Now: 0, Worst: -1}, f.Ceph)

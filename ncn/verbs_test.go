@@ -301,9 +301,14 @@ func TestDryRun(t *testing.T) {
 			require.NotEqual(t, lifecycle.OutcomeRefused, f.Verdict, "%s: %s", f.Step, f.Detail)
 		}
 		require.Equal(t, lifecycle.OutcomeWouldRun, got["backup"])
-		require.Equal(t, lifecycle.OutcomeDeferred, got["wipe"], "its backup is not there yet")
-		require.Equal(t, lifecycle.OutcomeDeferred, got["power-on"], "the node is on, but an earlier step turns it off")
-		require.Equal(t, lifecycle.OutcomeDeferred, got["restore"])
+		require.Equal(t, lifecycle.OutcomeCheckedLater, got["wipe"], "its backup is not there yet")
+		require.Equal(
+			t,
+			lifecycle.OutcomeCheckedLater,
+			got["power-on"],
+			"the node is on, but an earlier step turns it off",
+		)
+		require.Equal(t, lifecycle.OutcomeCheckedLater, got["restore"])
 		require.Equal(t, lifecycle.OutcomeWouldRun, got["disarm"], "the node is armed before")
 		require.Empty(t, w.Calls())
 		runs, err := w.Journal().Find(t.Context(), journal.Query{})

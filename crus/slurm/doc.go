@@ -14,6 +14,7 @@
 // two from one registration to the next, and is unknown for a moment after a node was resumed.
 //
 // A node with a suspended job has the state IDLE, so the client asks squeue about every idle node.
+// The same call names the jobs of the nodes that are COMPLETING.
 //
 // After a slurmctld was killed, a job that ended meanwhile can stay "running", and an upgrade waits
 // for it. `scontrol reconfigure` ends such jobs in Slurm 22.05, but not in 26.05.

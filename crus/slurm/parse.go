@@ -39,7 +39,7 @@ func parseNodeLine(line string) (name string, n crus.Node, ok bool) {
 	has := func(states ...string) bool {
 		return slices.ContainsFunc(words, func(word string) bool { return slices.Contains(states, word) })
 	}
-	n.Busy = has("ALLOCATED", "MIXED", "COMPLETING")
+	n.Busy = has("ALLOCATED", "MIXED", completing)
 	n.Down = has("DOWN")
 	n.Drained = has("DRAIN", "FAIL")
 	n.Invalid = has("INVALID_REG")

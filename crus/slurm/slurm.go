@@ -114,15 +114,20 @@ func (c *wlm) readNodes(ctx context.Context, ids []string) ([]crus.Node, error) 
 			}
 		}
 	}
-	hasJobs, err := c.findNodesWithJobs(ctx,
-		slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !found[name].Idle }))
+	needsNoJobs := func(name string) bool {
+		return !found[name].Idle && !strings.Contains(found[name].State, completing)
+	}
+	jobs, err := c.readJobs(ctx, slices.DeleteFunc(slices.Clone(names), needsNoJobs))
 	if err != nil {
 		return nil, err
 	}
 	nodes := make([]crus.Node, len(ids))
 	for i, name := range names {
 		n := found[name]
-		n.Name, n.Busy, n.Idle = ids[i], n.Busy || hasJobs[name], n.Idle && !hasJobs[name]
+		n.Name = ids[i]
+		n.Busy = n.Busy || jobs[name].hasAny
+		n.Idle = n.Idle && !n.Busy
+		n.CompletingJobs = strings.Join(jobs[name].completing, ",")
 		nodes[i] = n
 	}
 	return nodes, nil
@@ -137,26 +142,43 @@ func (c *wlm) scontrolShowNodes(ctx context.Context, list ...string) (string, er
 	return c.runScontrolOrSqueue(ctx, showCommand, append([]string{"-a", "-o", "show", "node"}, list...)...)
 }
 
-// findNodesWithJobs returns which of the nodes have a job. A node with a suspended job has the
-// state IDLE.
-func (c *wlm) findNodesWithJobs(ctx context.Context, names []string) (map[string]bool, error) {
-	hasJobs := map[string]bool{}
+// completing is the state of a job that has ended but still has processes, and of its nodes.
+const completing = "COMPLETING"
+
+// nodeJobs describes the jobs on a node.
+type nodeJobs struct {
+	hasAny     bool
+	completing []string // IDs
+}
+
+// readJobs returns the jobs by node. A node with a suspended job has the state IDLE.
+func (c *wlm) readJobs(ctx context.Context, names []string) (map[string]nodeJobs, error) {
+	jobs := map[string]nodeJobs{}
 	for _, list := range chunkNodeLists(names) {
 		out, err := c.runScontrolOrSqueue(ctx, jobsCommand, list)
 		if err != nil {
 			return nil, err
 		}
-		for hosts := range strings.FieldsSeq(out) {
+		for line := range strings.FieldsSeq(out) {
+			hosts, job, _ := strings.Cut(line, "/")
+			state, id, _ := strings.Cut(job, "/")
+			if hosts == "" { // the job has left all its nodes
+				continue
+			}
 			busy, err := lifecycle.ExpandHosts(hosts)
 			if err != nil {
 				return nil, lifecycle.Internal.Errorf("the output of squeue: %w", err)
 			}
 			for _, name := range busy {
-				hasJobs[name] = true
+				ids := jobs[name].completing
+				if state == completing {
+					ids = append(ids, id)
+				}
+				jobs[name] = nodeJobs{hasAny: true, completing: ids}
 			}
 		}
 	}
-	return hasJobs, nil
+	return jobs, nil
 }
 
 // oldestVersion is the first release whose states this package can read.

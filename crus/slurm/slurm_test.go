@@ -97,11 +97,22 @@ func TestNodes(t *testing.T) {
 }
 
 func TestIdleNodeWithAJob(t *testing.T) {
-	s := &cannedRunner{out: "NodeName=n1 State=IDLE\nNodeName=n3 State=IDLE\n", jobs: "n[0-2]\n"}
+	s := &cannedRunner{out: "NodeName=n1 State=IDLE\nNodeName=n3 State=IDLE\n", jobs: "n[0-2]/SUSPENDED/7\n"}
 	nodes, err := slurm.New(slurm.Config{Runner: s}).NodeStates(t.Context(), []string{"n1", "n3"})
 	require.NoError(t, err)
 	require.True(t, nodes[0].Busy && !nodes[0].Idle, "%+v", nodes[0])
 	require.True(t, nodes[1].Idle)
+}
+
+func TestCompletingJobsAreNamed(t *testing.T) {
+	s := &cannedRunner{
+		out:  "NodeName=n1 State=MIXED+COMPLETING\nNodeName=n2 State=IDLE+COMPLETING+DRAIN\n",
+		jobs: "n1/RUNNING/40\nn[1-2]/COMPLETING/41\nn2/COMPLETING/42_7\n/COMPLETING/43\n",
+	}
+	nodes, err := slurm.New(slurm.Config{Runner: s}).NodeStates(t.Context(), []string{"n1", "n2"})
+	require.NoError(t, err)
+	require.Equal(t, "41", nodes[0].CompletingJobs)
+	require.Equal(t, "41,42_7", nodes[1].CompletingJobs)
 }
 
 func TestSettings(t *testing.T) {

@@ -83,20 +83,19 @@ func cancelRequest(ctx context.Context, site *ncn.Site, id string) error {
 
 func rebuildWorkers(ctx context.Context, site *ncn.Site, hosts []string) error {
 	spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.Worker}
-	plans, err := site.Plan(ctx, spec) // changes nothing
-	if err != nil {
-		return err
-	}
-	for _, plan := range plans {
-		fmt.Println(plan.Target, "has", len(plan.Steps), "steps")
-	}
-	forecast, err := site.Preflight(ctx, spec) // lists the disks to erase, and changes nothing
-	if err != nil {
-		return err
-	}
-	spec.ExpectedDisks = forecast.ExpectedDisks() // the job refuses to erase any other disk
 	spec.Policy = rollout.Policy{Canary: 1, MaxConcurrent: 2}
-	return job.New(site.Journal, ncn.Kind(site)).Run(ctx, spec)
+	jobs := job.New(site.Journal, ncn.Kind(site))
+	preview, err := jobs.Preview(ctx, spec) // plans each node once, and changes nothing
+	if err != nil {
+		return err
+	}
+	if err := preview.Err(); err != nil {
+		return err // a node would be refused, or would not start
+	}
+	for _, n := range ncn.ForecastOf(preview).Nodes {
+		fmt.Println(n.Node, "loses", len(n.Erases)+len(n.ErasesAtBoot), "disks")
+	}
+	return jobs.Run(ctx, preview.Spec) // the job refuses to erase any other disk
 }
 
 func upgradeCluster(ctx context.Context, site *ncn.Site, hosts []string, kubernetesID, cephID string) error {

@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -57,11 +58,13 @@ func TestLockedBMC(t *testing.T) {
 	const lock = `{"node":"ncn-w001","by":"alice","why":"firmware update"}`
 	require.Equal(t, http.StatusNoContent, callControlAPI(t, s, http.MethodPost, "/lab/lock", lock, nil))
 	spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.Worker}
-	_, err := s.NCN.Plan(t.Context(), spec)
-	require.ErrorIs(t, err, lifecycle.Conflict)
-	require.ErrorContains(t, err, "locked")
+	preview, err := s.Jobs().Preview(t.Context(), spec, job.SkipSteps())
+	require.NoError(t, err)
+	require.ErrorIs(t, preview.Err(), lifecycle.Conflict)
+	require.ErrorContains(t, preview.Err(), "locked")
 	require.Equal(t, http.StatusNoContent, callControlAPI(t, s, http.MethodDelete, "/lab/lock", lock, nil))
-	_, err = s.NCN.Plan(t.Context(), spec)
+	preview, err = s.Jobs().Preview(t.Context(), spec, job.SkipSteps())
+	require.NoError(t, preview.Err())
 	require.NoError(t, err)
 }
 

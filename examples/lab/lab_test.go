@@ -672,12 +672,13 @@ func TestViolationsUseTheJournal(t *testing.T) {
 func TestErasingWithoutBackupIsViolation(t *testing.T) {
 	const target = "ncn-w001"
 	_, s := startLab(t, lab.Config{Workers: 1, Speed: 1000})
-	preview, err := s.Jobs().Preview(
-		t.Context(),
-		ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{target}, Role: ncn.Worker},
-	)
+	kind := ncn.Definition(s.NCN)
+	spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{target}, Role: ncn.Worker}
+	resolved, err := kind.Resolve(t.Context(), &spec)
 	require.NoError(t, err)
-	plan, err := preview.Plan(t.Context(), target)
+	r, err := kind.Rollout("", spec, resolved)
+	require.NoError(t, err)
+	plan, err := r.Plan(t.Context(), target)
 	require.NoError(t, err)
 	plan.ID = "other-program"
 	storePlan(t, s.Journal, plan) // the checks compare a wipe with the plan of its run

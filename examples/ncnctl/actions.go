@@ -59,10 +59,15 @@ func (f restartFlags) addToSpec(spec *ncn.Spec) error {
 	if !f.NoDrain {
 		return nil
 	}
-	if spec.Drain != nil {
-		return lifecycle.Invalid.Errorf("--no-drain evicts nothing; leave the flags of the drain out")
+	policy := kube.Policy{Default: kube.Rule{Action: kube.Skip}}
+	if d := spec.Drain; d != nil {
+		if len(d.Namespaces) > 0 || d.Seconds != 0 || d.GraceSeconds != nil || !d.EmptyDir {
+			return lifecycle.Invalid.Errorf("--no-drain evicts nothing; of the drain's flags, give only " +
+				"--drain-must-finish")
+		}
+		policy.MustFinish = d.MustFinish
 	}
-	spec.Drain = &ncn.DrainArgs{Policy: kube.Policy{Default: kube.Rule{Action: kube.Skip}}}
+	spec.Drain = &ncn.DrainArgs{Policy: policy}
 	return nil
 }
 

@@ -39,11 +39,15 @@ func (a *app) jobErrorWithAdvice(ctx context.Context, s job.Status, driveErr err
 		f.code, f.result = exitFailed, "only another program can continue it"
 	case anyHostNeedsHuman(s):
 		f.code, f.result = exitNeedsHuman, "a person must check the node"
+	case exitCodeForError(f.err) == exitDeferred:
+		f.result += "; " + formatHostStateCounts(s)
 	case countHostsInState(s, job.HostDone) > 0:
 		f.code, f.result = exitPartial, f.result+"; "+formatHostStateCounts(s)
 	case s.State != lifecycle.StateOpen && countHostsInState(s, job.HostRefused) == len(listFailedHosts(s)) &&
 		exitCodeForError(f.err) != exitFailed:
 		f.result = "" // all hosts that were tried were refused: the error says so
+	case s.State == lifecycle.StateDeferred: // and canceled since, or with a tolerated failure
+		f.code, f.result = exitFailed, f.result+"; "+formatHostStateCounts(s)
 	default:
 		f.code = exitFailed
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -69,10 +70,11 @@ func TestProgramKnowsNoStepID(t *testing.T) {
 	isStep := map[string]bool{}
 	for _, op := range []ncn.Op{ncn.OpRebuild, ncn.OpReboot} {
 		spec := ncn.Spec{Op: op, Role: ncn.AnyRole, Hosts: []string{"ncn-w001", "ncn-m002", "ncn-s001"}}
-		plans, err := site.Plan(t.Context(), spec)
+		preview, err := job.New(site.Journal, ncn.Kind(site)).Preview(t.Context(), spec)
 		require.NoError(t, err)
-		for _, p := range plans {
-			for _, step := range slices.Concat(p.Steps, p.Finally) {
+		for _, h := range preview.Job.Hosts {
+			require.NotEmpty(t, h.Steps, h.Message)
+			for _, step := range h.Steps {
 				isStep[step.ID] = true
 			}
 		}

@@ -31,10 +31,10 @@ func (c *continueCmd) confirmDecisions(
 	if err != nil {
 		return nil, errorWithAdvice("", err, a.formatNcnctlCommand("continue", s.ID))
 	}
-	forecast, err := forecastRest(ctx, a.site.NCN, s, spec) // also refuses unknown nodes and checks
+	forecast, err := a.forecastRest(ctx, s, spec) // also refuses unknown nodes and checks
 	if err == nil && c.Recovery.AcceptShown != "" {
 		spec = forecast.AcceptLosses(spec, c.Recovery.AcceptShown)
-		forecast, err = forecastRest(ctx, a.site.NCN, s, spec) // an acceptance can change the plan
+		forecast, err = a.forecastRest(ctx, s, spec) // an acceptance can change the plan
 	}
 	if err != nil {
 		return nil, err
@@ -52,8 +52,8 @@ func (c *continueCmd) confirmDecisions(
 
 // forecastRest returns the forecast of the nodes that a job has not finished. A forecast is for a
 // new job, so the job's own refusals tell which acceptances have ended.
-func forecastRest(ctx context.Context, site *ncn.Site, s job.Status, spec ncn.Spec) (*ncn.Forecast, error) {
-	f, err := site.Preflight(ctx, spec)
+func (a *app) forecastRest(ctx context.Context, s job.Status, spec ncn.Spec) (*ncn.Forecast, error) {
+	f, err := a.readForecast(ctx, spec)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +65,8 @@ func forecastRest(ctx context.Context, site *ncn.Site, s job.Status, spec ncn.Sp
 			continue
 		}
 		n, refused := f.Nodes[at], advice.Losses(h)
-		if mayBeInstalled := h.Attempts > 0 && h.State != job.HostRefused && refused == nil; mayBeInstalled {
+		wasTurnedAway := h.State == job.HostRefused || h.State == job.HostDeferred
+		if mayBeInstalled := h.Attempts > 0 && !wasTurnedAway && refused == nil; mayBeInstalled {
 			n.Losses = slices.DeleteFunc(n.Losses, isUnaccepted) // those of a second installation
 		}
 		for i, loss := range n.Losses {
@@ -86,7 +87,7 @@ func (c *continueCmd) checkTakesDecisions(ctx context.Context, a *app, jobs *job
 	case len(c.Hosts) > 0:
 		return lifecycle.Invalid.Errorf("hosts after the job are only released; leave out the flags for recovery")
 	case s.State == lifecycle.StateOpen:
-		err = lifecycle.Conflict.Errorf("job %s is open, and takes consent and waivers only after it has failed; "+
+		err = lifecycle.Conflict.Errorf("job %s is open, and takes consent and waivers only after it has ended; "+
 			"continue it without them, or cancel it first", s.ID)
 	case s.State == lifecycle.StateDone:
 		err = lifecycle.Precondition.Errorf("job %s is done; submit a new one", s.ID)
@@ -140,7 +141,12 @@ func printUpdatedWaivers(w io.Writer, s job.Status, spec ncn.Spec) {
 	if len(added) == 0 {
 		return
 	}
-	printWaivers(w, "the nodes that have failed", added)
+	nodes := "the nodes that have failed"
+	wasTried := func(h job.HostStatus) bool { return h.Attempts > 0 }
+	if len(listFailedHosts(s)) == 0 && slices.ContainsFunc(advice.DeferredHosts(s), wasTried) {
+		nodes = "the nodes that were tried and deferred"
+	}
+	printWaivers(w, nodes, added)
 	printSanitizedLine(w, "  For further nodes, give --waive NODE:CHECK=REASON. A waiver is for all nodes only if "+
 		"none has begun, or if the site file lacks its check or action.")
 	for _, node := range slices.Sorted(maps.Keys(spec.Consent)) {

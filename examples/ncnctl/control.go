@@ -74,13 +74,15 @@ type continueCmd struct {
 
 // Help says what the command does in each state.
 func (*continueCmd) Help() string {
-	return "A failed or canceled job is reopened, a pause ends, and held hosts are released. With hosts, only " +
-		"these are released. A failed node is planned again; one that somebody has repaired is only validated. " +
+	return "A failed, deferred or canceled job is reopened, a pause ends, and held hosts are released. " +
+		"With hosts, only these are released. A failed or deferred node is planned again; " +
+		"one that somebody has repaired is only validated. " +
 		"The job then runs here, unless another process runs it. A job is refused if the site file lacks one of " +
-		"its actions or checks. The flags for recovery are for a job that has failed or was canceled. They replace " +
+		"its actions or checks. The flags for recovery are for a job that has ended. They replace " +
 		"its earlier --unreachable and --from NODE=current, and need a confirmation. So does reopening a job that " +
 		"erases nodes, or that a host stands for.\n\n" +
-		"--waive CHECK=REASON is only for the nodes that have failed. For further nodes, put a node or a range " +
+		"--waive CHECK=REASON is only for the nodes that have failed, or else were tried and deferred. " +
+		"For further nodes, put a node or a range " +
 		"before CHECK. --accept-shown is for the refused nodes, and for those that have not begun.\n\n" +
 		formatExamples(
 			"continue ncn-w001", "continue ID --detach", "continue ID --unreachable ncn-w001",
@@ -256,7 +258,7 @@ type skipCmd struct {
 
 // Help shows examples.
 func (*skipCmd) Help() string {
-	return "The hosts must not have begun, or must have failed. A failed host stays as it is.\n\n" +
+	return "The hosts must be waiting, held, deferred or failed. A failed host stays as it is.\n\n" +
 		formatExamples("skip ncn-w003 --reason 'a DIMM is broken'", "skip ID 'ncn-w[003-004]' --reason 'in use'")
 }
 

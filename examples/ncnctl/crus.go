@@ -9,13 +9,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
 // crusCmd has the flags of the original CRUS's command line, and those of sites without HSM.
@@ -57,38 +55,13 @@ func (c *crusCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		Order: crus.Order(c.Order), MaxDraining: c.MaxDraining, MaxFailed: c.MaxFailed,
 		RebootCurrent: c.RebootCurrent,
 	}
-	session := s.Compute
-	session.Spec = spec
-	err := a.runRequest(ctx, c.jobFlags, spec, func() (jobReview, error) {
-		selection, err := crus.Preview(ctx, session)
-		spec.ExpectedNodes = append([]string{}, selection.Nodes...) // nil would allow all nodes
-		return jobReview{
-			spec:     spec,
-			hosts:    selection.Hosts(),
-			forecast: selection,
-			describe: func(w io.Writer) { c.printUpgradePreview(w, selection) },
-			schedule: func(each time.Duration) (rollout.Schedule, error) { return c.scheduleBoots(ctx, selection, each) },
-		}, err
+	err := a.runRequest(ctx, c.jobFlags, func(jobs *job.Service) (jobReview, error) {
+		p, err := jobs.Preview(ctx, spec, c.previewOptions()...)
+		selection, _ := p.Forecast.(crus.Selection)
+		describe := func(w io.Writer) { c.printUpgradePreview(w, selection) }
+		return jobReview{Preview: p, hosts: selection.Hosts(), describe: describe}, err
 	})
 	return renameFieldErrorsToFlags(err)
-}
-
-// scheduleBoots returns the schedule of a machine without jobs. Its peak is that of a busy machine.
-func (c *crusCmd) scheduleBoots(
-	ctx context.Context,
-	selection crus.Selection,
-	each time.Duration,
-) (rollout.Schedule, error) {
-	if len(selection.Nodes) == 0 {
-		return rollout.Schedule{}, nil
-	}
-	boots := rollout.Rollout{Hosts: selection.Nodes, Policy: rollout.Policy{MaxConcurrent: c.MaxBooting}}
-	if crus.Order(c.Order) == crus.AsFree {
-		boots.Policy.Canary = 1
-	}
-	schedule, err := job.EstimateSchedule(ctx, &boots, each)
-	schedule.Peak.Hosts = selection.Nodes[len(selection.Nodes)-selection.MaxUnavailable:]
-	return schedule, err
 }
 
 // checkSlurm is the doctor's check of the user's rights and of slurm.conf.

@@ -85,8 +85,9 @@
 //
 // A drain waits for disruption budgets, except in the namespaces of --delete. After the time of
 // --time-limit, the drain fails and undoes its cordon. Pods without a controller are refused,
-// except in the namespaces of --unmanaged. An administrator's cordon is always kept. Other commands
-// have these flags with the prefix "drain-".
+// except in the namespaces of --unmanaged. A node is not drained while a pod of --must-finish runs.
+// An administrator's cordon is always kept. A job of several nodes defers a node that it cannot
+// drain. Other commands have these flags with the prefix "drain-".
 //
 // # Ctrl-C
 //
@@ -112,6 +113,7 @@
 //	4  the outcome is unknown, or a person is needed
 //	5  another process or an open job has the node
 //	6  partly done: some hosts succeeded; the table on standard output shows which
+//	7  deferred: no host has failed, but some could not go now; or a dry run foresees that
 //
 // "show --watch" ends with the exit code of the job.
 package main

@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/journal/etcdjournal"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -94,7 +95,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	nodes, inventoryErr := s.NCN.Inventory.Nodes(ctx)
 	if len(c.Waive) > 0 && len(nodes) > 0 { // only a job knows the names that can be waived
 		spec := ncn.Spec{Op: ncn.OpValidate, Hosts: []string{nodes[0].Name}, Waive: c.Waive}
-		if _, err := s.Jobs().Preview(ctx, spec); errors.Is(err, lifecycle.Invalid) {
+		if _, err := s.Jobs().Preview(ctx, spec, job.SkipSteps()); errors.Is(err, lifecycle.Invalid) {
 			return err
 		}
 	}

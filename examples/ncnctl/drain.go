@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -26,15 +25,16 @@ type drainFlags struct {
 	Skip         []string          `placeholder:"NAMESPACE" help:"Do not evict the pods of this namespace."`
 	Unmanaged    []string          `placeholder:"NAMESPACE" help:"Evict pods without a controller, which are lost."`
 	Delete       map[string]string `placeholder:"NAMESPACE=REASON" mapsep:"none" help:"Delete pods that budgets keep."`
+	MustFinish   []string          `placeholder:"SELECTOR" sep:"none" help:"Leave a node alone while such pods run."`
 }
 
-// suggestNoDrain returns the user's command with --no-drain in place of the flags of the drain,
-// which --no-drain refuses.
+// suggestNoDrain returns the user's command with --no-drain in place of the flags of the drain
+// that --no-drain refuses.
 func (a *app) suggestNoDrain() string {
 	command := []string{"ncnctl"}
 	for i := 0; i < len(a.args); i++ {
 		switch arg := a.args[i]; {
-		case !strings.HasPrefix(arg, "--drain-"):
+		case !strings.HasPrefix(arg, "--drain-"), strings.HasPrefix(arg, "--drain-must-finish"):
 			command = append(command, arg)
 		case !strings.Contains(arg, "=") && arg != "--drain-keep-empty-dir":
 			i++ // the flag's value
@@ -45,7 +45,8 @@ func (a *app) suggestNoDrain() string {
 
 // toDrainArgs returns the flags in the form of package ncn, or nil if none was given.
 func (d drainFlags) toDrainArgs() (*ncn.DrainArgs, error) {
-	if len(d.Skip)+len(d.Delete)+len(d.Unmanaged) == 0 && d.TimeLimit == 0 && d.GracePeriod == nil && !d.KeepEmptyDir {
+	if len(d.Skip)+len(d.Delete)+len(d.Unmanaged)+len(d.MustFinish) == 0 && d.TimeLimit == 0 &&
+		d.GracePeriod == nil && !d.KeepEmptyDir {
 		return nil, nil
 	}
 	if d.TimeLimit%time.Second != 0 {
@@ -66,7 +67,9 @@ func (d drainFlags) toDrainArgs() (*ncn.DrainArgs, error) {
 		rule.Unmanaged = true
 		rules[namespace] = rule
 	}
-	policy := kube.Policy{GraceSeconds: d.GracePeriod, EmptyDir: !d.KeepEmptyDir, Namespaces: rules}
+	policy := kube.Policy{
+		GraceSeconds: d.GracePeriod, EmptyDir: !d.KeepEmptyDir, Namespaces: rules, MustFinish: d.MustFinish,
+	}
 	return &ncn.DrainArgs{Policy: policy, Seconds: int(d.TimeLimit.Seconds())}, nil
 }
 
@@ -101,11 +104,11 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *
 	if err != nil {
 		return err
 	}
-	spec := ncn.Spec{Op: ncn.OpDrain, Hosts: hosts, Drain: args}
+	spec := ncn.Spec{Op: ncn.OpDrain, Hosts: hosts, Drain: args, Policy: c.Policy.toPolicy()}
 	if err := c.checkFlags.addToSpec(&spec); err != nil {
 		return err
 	}
-	forecast, err := s.NCN.Preflight(ctx, spec)
+	preview, err := s.Jobs().Preview(ctx, spec)
 	if err != nil {
 		return err
 	}
@@ -116,12 +119,12 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *
 		if err != nil {
 			return err
 		}
-		predictions, refusal = append(predictions, p), cmp.Or(refusal, p.RefusalError())
+		predictions = append(predictions, p)
+		if _, isDeferred := preview.Schedule.Deferred[host]; !isDeferred {
+			refusal = cmp.Or(refusal, p.RefusalError())
+		}
 	}
-	status, err := s.Jobs().DryRun(ctx, spec)
-	if err != nil {
-		return err
-	}
+	forecast := ncn.ForecastOf(preview)
 	data := map[string]any{"cluster": s.File.Cluster, "predictions": predictions, "forecast": forecast}
 	err = a.printInOutputFormat(data, func() {
 		for _, n := range forecast.Nodes {
@@ -130,9 +133,9 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *
 		for _, p := range predictions {
 			a.printDrainPrediction(p)
 		}
+		printDeferrals(a.stdout, preview.Job)
 	})
-	return cmp.Or(err, errorWithAdvice("", refusal, "ncnctl drain --help"), dryRunRefusalError(status, forecast),
-		advice.Blocker(forecast))
+	return cmp.Or(err, errorWithAdvice("", refusal, "ncnctl drain --help"), a.dryRunError(preview))
 }
 
 func (a *app) printDrainPrediction(p *kube.Prediction) {
@@ -177,6 +180,9 @@ func podForecastRow(f kube.PodForecast) []string {
 
 // printEvictionPolicy tells the user what a drain does to pods. args may be nil.
 func printEvictionPolicy(w io.Writer, args *ncn.DrainArgs) {
+	if args != nil && len(args.MustFinish) > 0 {
+		printSanitizedLine(w, "Must finish first: the pods that match %s", strings.Join(args.MustFinish, " or "))
+	}
 	if args != nil && args.Default.Action == kube.Skip {
 		printSanitizedLine(w, "WARNING: nothing is evicted. The pods go down with their node, whatever their budgets.")
 		return

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/examples/lab"
+	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -62,4 +63,27 @@ func TestDrainOfRefusedPods(t *testing.T) {
 	require.Equal(t, exitOK, code)
 	require.Regexp(t, `default/bare +- +evict +loses the data of cache`, out)
 	require.Empty(t, l.Cluster().Calls(), "nothing was changed")
+}
+
+func TestPodsThatMustFinishKeepTheirNodeUp(t *testing.T) {
+	onPlainCluster(t, fakes.Layout{Workers: 2}, func(o operator) {
+		o.addWebPods(4, kube.Budget{MinAvailable: "1"})
+		const reboot = "reboot ncn-w001 --confirm ncn-w001 --drain-must-finish "
+		for _, flags := range []string{"app=web", "app=web --no-drain", "app=web --drain-must-finish other"} {
+			_, said := o.expectNoChange(exitRefused, reboot+flags)
+			require.Contains(o.t, said, "must finish first")
+		}
+		o.expectNoChange(exitRefused, "reboot ncn-w001 --confirm ncn-w001 --drain-must-finish=")
+		o.expect(exitOK, reboot+"app=web,other")
+	})
+}
+
+func TestDryRunPredictsABlockedDrain(t *testing.T) {
+	onPlainCluster(t, fakes.Layout{Workers: 2}, func(o operator) {
+		o.addWebPods(4, kube.Budget{MaxUnavailable: "0"})
+		out, _ := o.expectNoChange(exitOK, "reboot --all --dry-run")
+		require.Contains(o.t, out, "ncn-w001 would be deferred because of")
+		out, _ = o.expectNoChange(exitOK, "reboot ncn-w001 --dry-run")
+		require.Contains(o.t, out, "the drain of ncn-w001 would wait for")
+	})
 }

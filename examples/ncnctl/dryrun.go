@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"strconv"
 	"time"
@@ -12,52 +11,33 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
-	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// runAndPrintDryRun prints the consequences of a request, its schedule, and the verdict on each
-// step. runAndPrintDryRun returns an error if a host or a step would be refused.
-func (a *app) runAndPrintDryRun(
-	ctx context.Context, jobs *job.Service, p *rollout.Rollout, r jobReview, each time.Duration,
-) error {
-	makeSchedule := r.schedule
-	if makeSchedule == nil {
-		makeSchedule = func(each time.Duration) (rollout.Schedule, error) { return job.EstimateSchedule(ctx, p, each) }
-	}
-	schedule, err := makeSchedule(each)
-	if err != nil {
-		return err
-	}
-	status, err := jobs.DryRun(ctx, r.spec)
-	if err != nil {
-		return cmp.Or(r.refusal, err)
-	}
-	data := map[string]any{"cluster": a.site.File.Cluster, "forecast": r.forecast, "schedule": schedule, "job": status}
-	err = a.printInOutputFormat(data, func() {
-		a.printJobPreview(a.stdout, p, r)
-		if len(schedule.Hosts) > 1 || len(schedule.NotStarted) > 0 {
-			a.printSchedule(schedule)
+// printDryRun prints the consequences of a request, its schedule, and the verdict on each step.
+// printDryRun returns an error if the request would be refused, or would defer a host.
+func (a *app) printDryRun(r jobReview) error {
+	data := struct {
+		Cluster string `json:"cluster"`
+		job.Preview
+	}{a.site.File.Cluster, r.Preview}
+	err := a.printInOutputFormat(data, func() {
+		a.printJobPreview(a.stdout, r)
+		if len(r.Schedule.Hosts) > 1 || len(r.Schedule.NotStarted) > 0 {
+			a.printSchedule(r.Schedule)
 		}
-		if len(schedule.NotStarted) == 0 || status.Err() != nil {
-			a.printDryRunVerdicts(status)
+		if len(r.Schedule.NotStarted) == 0 || r.Job.Err() != nil {
+			a.printDryRunVerdicts(r.Job)
 		}
 	})
-	f, _ := r.forecast.(*ncn.Forecast)
-	return cmp.Or(err, r.refusal, dryRunRefusalError(status, f), a.blockedScheduleError(schedule), advice.Blocker(f))
+	return cmp.Or(err, a.dryRunError(r.Preview))
 }
 
-// blockedScheduleError refuses a job that would wait for nodes that are out of service.
-func (a *app) blockedScheduleError(s rollout.Schedule) error {
-	if len(s.NotStarted) == 0 {
-		return nil
+func (a *app) dryRunError(p job.Preview) error {
+	deferral := advice.CheckNoneDeferred(p)
+	if p.Err() != nil || deferral == nil {
+		return a.refusalWithAdvice(p)
 	}
-	err := lifecycle.Precondition.Errorf("the job would not start %s: %s", joinFirstNames(s.NotStarted), s.Reason)
-	if a.name == "crus" {
-		return err
-	}
-	return &commandError{err: err, next: []string{a.formatNcnctlCommand("nodes")}, hints: []string{
-		"return the nodes that are out of service; or leave them out of the job, and count them in --max-unavailable",
-	}}
+	return &commandError{err: deferral, result: "would end deferred"}
 }
 
 func (a *app) printSchedule(s rollout.Schedule) {
@@ -76,7 +56,7 @@ func (a *app) printSchedule(s rollout.Schedule) {
 }
 
 // printDryRunVerdicts prints all steps of a single host. Of several hosts, it prints only the
-// refusals.
+// refusals and deferrals.
 func (a *app) printDryRunVerdicts(status job.Status) {
 	rows := [][]string{{"HOST", "STEP", "VERDICT", "WHAT"}}
 	for _, h := range status.Hosts {
@@ -99,12 +79,4 @@ func (a *app) printDryRunVerdicts(status job.Status) {
 
 func wouldBeRefused(step journal.StepStatus) bool {
 	return step.Outcome == lifecycle.OutcomeRefused
-}
-
-// dryRunRefusalError gives all refusals one kind, and so one exit code.
-func dryRunRefusalError(status job.Status, f *ncn.Forecast) error {
-	if err := advice.DryRunError(status, f); err != nil {
-		return lifecycle.Precondition.Errorf("%s", err.Error())
-	}
-	return nil
 }

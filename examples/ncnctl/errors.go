@@ -20,6 +20,7 @@ const (
 	exitNeedsHuman = 4
 	exitLocked     = 5
 	exitPartial    = 6
+	exitDeferred   = 7
 )
 
 // commandError is an error with what the user needs to go on.
@@ -116,6 +117,8 @@ func exitCodeForError(err error) int {
 		return exitOK
 	case state == lifecycle.StateUnknown, state == lifecycle.StateNeedsHuman:
 		return exitNeedsHuman
+	case state == lifecycle.StateDeferred, state == "" && lifecycle.KindOf(err) == lifecycle.Deferred:
+		return exitDeferred
 	case errors.As(err, new(*lifecycle.LockedError)):
 		return exitLocked
 	case state == lifecycle.StateRefused:
@@ -138,6 +141,8 @@ func describeErrorOutcome(err error) string {
 	switch code := exitCodeForError(err); {
 	case code == exitRefused, code == exitLocked:
 		return "refused, nothing was changed"
+	case code == exitDeferred:
+		return "deferred"
 	case code == exitNeedsHuman:
 		return "a person must check the node"
 	case lifecycle.KindOf(err) == lifecycle.Canceled:
@@ -167,7 +172,7 @@ func (a *app) suggestCommandForError(err error) string {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Invalid:
 		return fmt.Sprintf("ncnctl %s --help", a.name)
-	case lifecycle.NotFound, lifecycle.Conflict:
+	case lifecycle.NotFound, lifecycle.Conflict, lifecycle.Deferred:
 		return a.formatNcnctlCommand("nodes")
 	case lifecycle.Canceled:
 		return a.formatOriginalCommand()

@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"io"
 	"maps"
@@ -11,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -79,6 +77,7 @@ func groupNodes(nodes []ncn.NodeForecast, keepApart bool) (groups [][]ncn.NodeFo
 
 func withoutIdentity(n ncn.NodeForecast) ncn.NodeForecast {
 	n.Node, n.XName = "", ""
+	n.UnevictablePods = nil // with Longhorn, each node has its own
 	for _, disks := range []*[]ncn.Disk{&n.Erases, &n.ErasesAtBoot, &n.KeptDisks} {
 		var alike []ncn.Disk
 		for _, d := range *disks {
@@ -110,9 +109,9 @@ func printNodeForecast(w io.Writer, s *ncn.Site, spec ncn.Spec, n ncn.NodeForeca
 	if n.Armed && !spec.Op.Erases() {
 		printSanitizedLine(w, "  WARNING: %s is armed: its next boot erases its disks, unless it is disarmed.", n.Node)
 	}
-	if advice.MayEndWithTurn(n) {
+	if n.MayEndWithTurn() {
 		printFieldIfSet(w, "  Is planned at its turn; the obstacle now", n.Refused)
-	} else {
+	} else if !n.Deferred { // see printDeferrals
 		printFieldIfSet(w, "  Would be refused", n.Refused)
 	}
 }
@@ -253,17 +252,13 @@ func printFaultTolerance(w io.Writer, what string, t *ncn.Tolerance) {
 }
 
 // warnOfUnevictablePods warns of the pods whose disruption budgets need all their pods.
-func warnOfUnevictablePods(ctx context.Context, w io.Writer, s *ncn.Site, spec ncn.Spec, f *ncn.Forecast) {
+func warnOfUnevictablePods(w io.Writer, f *ncn.Forecast, inFull bool) {
 	for _, n := range f.Nodes {
-		if !n.Drains {
-			continue
-		}
-		prediction, err := ncn.PredictDrain(ctx, s.Host(n.Node), ncn.Spec{Drain: spec.Drain})
-		if err != nil {
-			continue // the dry run of the drain has the error
-		}
-		for _, pod := range prediction.BlockedPods() {
-			if slices.ContainsFunc(pod.Budgets, func(b kube.BudgetStatus) bool { return b.NeverAllows }) {
+		for _, pod := range n.UnevictablePods {
+			switch {
+			case n.DrainBlocked && pod.NeedsPerson:
+				printSanitizedLine(w, "WARNING: %s would be deferred because of %s: %s", n.Node, pod.Pod, pod.Reason)
+			case inFull:
 				printSanitizedLine(w, "WARNING: the drain of %s would wait for %s: %s", n.Node, pod.Pod, pod.Reason)
 			}
 		}

@@ -6,15 +6,12 @@ import (
 	"os/signal"
 	"regexp"
 	"slices"
-	"strings"
 	"syscall"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/job"
@@ -111,8 +108,15 @@ func TestPodWithoutAControllerIsEvictedWithinBudgets(t *testing.T) {
 
 func TestMaintainIsRefusedBeforeAnyChange(t *testing.T) {
 	onPlainCluster(t, fakes.Layout{Masters: 2, Workers: 1}, func(o operator) {
-		_, said := o.expectNoChange(exitRefused, "maintain --all --action p --confirm lab:3")
+		_, said := o.expectNoChange(exitRefused, "maintain --all --role master --action p --confirm lab:2")
 		require.Contains(o.t, said, "datastore: external")
+
+		out, said := o.expect(exitDeferred, "maintain --all --action p --confirm lab:3")
+		require.Contains(o.t, out, "2 deferred, 1 done")
+		require.Contains(o.t, said, "datastore: external")
+		for _, call := range o.Calls() {
+			require.NotContains(o.t, call.By.Target, "ncn-m")
+		}
 	})
 }
 
@@ -168,168 +172,5 @@ func TestSelectorSelectsNodes(t *testing.T) {
 		o.expectNoChange(exitUsage, "reboot --all -l pool=gpu --confirm lab:4")
 		o.expect(exitOK, "reboot -l pool=gpu --confirm ncn-w002")
 		require.Equal(o.t, []string{"ncn-w002"}, o.listRebooted())
-	})
-}
-
-const nightly = "unattended reboot --all --window 00:00-05:00"
-
-func TestUnattendedRebootsOnlyWhereNeeded(t *testing.T) {
-	onPlainCluster(t, fakes.Layout{Masters: 3, Workers: 3}, func(o operator) {
-		o.requestReboots("ncn-w002", "ncn-m003")
-		o.expectNoChange(exitOK, nightly+" --dry-run")
-		o.expect(exitOK, nightly)
-		require.Equal(o.t, []string{"ncn-m003", "ncn-w002"}, o.listRebooted())
-		o.expectNoChange(exitOK, nightly)
-
-		o.requestReboots("ncn-m001")
-		o.expect(exitOK, nightly+" --max-concurrent 2")
-
-		o.Kubernetes().Cordon("ncn-w003", "ops")
-		o.requestReboots("ncn-w003")
-		o.expectNoChange(exitOK, nightly)
-		o.requestReboots("ncn-w001")
-		o.expectNoChange(exitRefused, nightly)
-		o.expect(exitOK, nightly+" --max-unavailable 2")
-		require.Equal(o.t, []string{"ncn-m003", "ncn-w002", "ncn-m001", "ncn-w001"}, o.listRebooted())
-
-		o.expectNoChange(exitRefused, "unattended maintain --all")
-		o.expectNoChange(exitUsage, "unattended rebuild --all")
-	})
-}
-
-func TestUnattendedKeepsItsWindow(t *testing.T) {
-	onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3}, func(o operator) {
-		const command = "unattended reboot --all --window 01:00-01:02"
-		o.requestReboots("ncn-w001", "ncn-w002")
-		o.expectNoChange(exitOK, command)
-
-		time.Sleep(time.Hour)
-		opened := time.Now()
-		o.expect(exitOK, command)
-		require.Less(o.t, time.Since(opened), time.Hour, "the command has waited for the next window")
-		require.Equal(o.t, []string{"ncn-w001"}, o.listRebooted())
-		o.expectNoChange(exitOK, command)
-
-		time.Sleep(time.Until(opened.Add(24 * time.Hour)))
-		o.expect(exitOK, command)
-		require.Equal(o.t, []string{"ncn-w001", "ncn-w002"}, o.listRebooted())
-		require.Len(o.t, o.listJobs(), 1)
-		require.Equal(o.t, lifecycle.StateDone, o.listJobs()[0].State)
-	})
-}
-
-func TestUnattendedFailsAfterAWindowWithoutProgress(t *testing.T) {
-	onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3}, func(o operator) {
-		o.requestReboots("ncn-w001", "ncn-w002")
-		time.AfterFunc(2*time.Minute, func() { o.Kubernetes().Cordon("ncn-w003", "ops") })
-		began := time.Now()
-		o.expect(exitOK, nightly)
-		time.Sleep(time.Until(began.Add(24 * time.Hour)))
-		o.expectNoChange(exitNeedsHuman, nightly)
-	})
-}
-
-func TestUnattendedResumesItsInterruptedJob(t *testing.T) {
-	onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3}, func(o operator) {
-		o.requestReboots("ncn-w001", "ncn-w002")
-		o.expect(exitFailed, nightly+" --timeout 2m")
-		require.Equal(o.t, []string{"ncn-w001"}, o.listRebooted())
-		time.Sleep(12 * time.Hour)
-		o.expectNoChange(exitNeedsHuman, nightly)
-		time.Sleep(12 * time.Hour)
-		o.expect(exitOK, nightly)
-		require.Equal(o.t, []string{"ncn-w001", "ncn-w002"}, o.listRebooted())
-		require.Len(o.t, o.listJobs(), 1)
-	})
-}
-
-func TestUnattendedDoesNothingAfterAPauseOrAFailure(t *testing.T) {
-	for name, halt := range map[string]func(o operator){
-		"pause": func(o operator) {
-			time.AfterFunc(time.Minute, func() { o.expect(exitOK, "pause ncn-w001 --reason storm") })
-			o.expect(exitNeedsHuman, nightly)
-		},
-		"cancellation": func(o operator) {
-			time.AfterFunc(time.Minute, func() { o.expect(exitOK, "cancel ncn-w001 --reason storm") })
-			o.expect(exitFailed, nightly)
-		},
-		"failure": func(o operator) {
-			o.failAt("ncn-w001", "reboot")
-			o.expect(exitFailed, nightly)
-			o.OnCall(nil, nil)
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3}, func(o operator) {
-				o.requestReboots("ncn-w001", "ncn-w002")
-				halt(o)
-				time.Sleep(time.Hour) // the timer's next call
-				o.expectNoChange(exitNeedsHuman, nightly)
-				require.NotContains(o.t, o.listRebooted(), "ncn-w002")
-				o.expect(exitOK, "continue "+o.listJobs()[0].ID)
-				o.expectNoChange(exitOK, nightly)
-			})
-		})
-	}
-}
-
-func TestUnattendedDrivesNoJobThatCanErase(t *testing.T) {
-	asOperator(t, fakes.CSM16, func(o operator) {
-		o.detach("rebuild ncn-w001 --confirm ncn-w001 --label unattended=nightly")
-		o.expectNoChange(exitNeedsHuman, nightly)
-	})
-}
-
-func TestUnattendedLeavesItsOwnNodeOut(t *testing.T) {
-	onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3}, func(o operator) {
-		o.site.LocalNode = "ncn-m001"
-		o.requestReboots("ncn-m001", "ncn-w002")
-		o.expect(exitRefused, nightly)
-		require.Equal(o.t, []string{"ncn-w002"}, o.listRebooted())
-		require.Equal(o.t, lifecycle.StateDone, o.listJobs()[0].State)
-	})
-}
-
-func TestShippedUnitHasAValidCommand(t *testing.T) {
-	unit, err := os.ReadFile("deploy/ncnctl-nightly.service")
-	require.NoError(t, err)
-	line := regexp.MustCompile(`(?m)^ExecStart=\S+ (.*) "(.*)"$`).FindStringSubmatch(string(unit))
-	policy := parseArgs(t, append(strings.Fields(line[1]), line[2])...).Unattended.Policy.toPolicy()
-
-	timer, err := os.ReadFile("deploy/ncnctl-nightly.timer")
-	require.NoError(t, err)
-	hours := regexp.MustCompile(`(?m)^OnCalendar=\S+ ([\d,]+):00:00 UTC$`).FindStringSubmatch(string(timer))[1]
-	for hour := range strings.SplitSeq(hours, ",") {
-		at, err := time.Parse(time.DateTime, "2030-01-31 "+hour+":00:00")
-		require.NoError(t, err)
-		require.True(t, policy.MayStartAt(at), "the timer fires outside the window, at %s", hour)
-	}
-}
-
-func TestUnattendedReportsAHaltOutsideItsWindow(t *testing.T) {
-	for _, halt := range []string{"pause", "cancel"} {
-		t.Run(halt, func(t *testing.T) {
-			onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3}, func(o operator) {
-				const command = "unattended reboot --all --window 00:00-00:02"
-				o.requestReboots("ncn-w001", "ncn-w002")
-				began := time.Now()
-				o.expect(exitOK, command)
-				o.expect(exitOK, halt+" "+o.listJobs()[0].ID+" --reason storm")
-				o.expectNoChange(exitNeedsHuman, command)
-				time.Sleep(time.Until(began.Add(24 * time.Hour)))
-				o.expectNoChange(exitNeedsHuman, command)
-			})
-		})
-	}
-}
-
-// A person may be looking for the cause on that node.
-func TestUnattendedLeavesTheCordonOfAFailedJobAlone(t *testing.T) {
-	onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3}, func(o operator) {
-		o.failAt("ncn-w001", "uncordon")
-		o.expect(exitFailed, "reboot ncn-w001 --confirm ncn-w001")
-		o.OnCall(nil, nil)
-		o.requestReboots("ncn-w001")
-		o.expectNoChange(exitOK, nightly)
 	})
 }

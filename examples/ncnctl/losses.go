@@ -45,7 +45,7 @@ func (a *app) checkLossesAreAsShown(ctx context.Context, spec ncn.Spec, shown *n
 	if len(seen) == 0 || !a.canAsk {
 		return nil
 	}
-	now, err := a.site.NCN.Preflight(ctx, spec)
+	now, err := a.readForecast(ctx, spec)
 	if err != nil {
 		return err
 	}
@@ -60,12 +60,22 @@ func (a *app) checkLossesAreAsShown(ctx context.Context, spec ncn.Spec, shown *n
 	return nil
 }
 
-// refusalWithAdvice adds the losses and the advice of a forecast to its refusal, which may be nil.
-func (a *app) refusalWithAdvice(refusal error, f *ncn.Forecast) error {
-	if refusal == nil {
-		return nil
+// readForecast also answers for a spec that could not become a new job now.
+func (a *app) readForecast(ctx context.Context, spec ncn.Spec) (*ncn.Forecast, error) {
+	p, err := a.site.Jobs().Preview(ctx, spec, job.SkipSteps(), job.SkipSchedule())
+	if f := ncn.ForecastOf(p); f != nil {
+		return f, nil
 	}
-	e := &commandError{err: refusal, nodes: f.Nodes}
+	return nil, err
+}
+
+// refusalWithAdvice returns the refusal of a preview with its losses and advice, or nil.
+func (a *app) refusalWithAdvice(p job.Preview) error {
+	f := ncn.ForecastOf(p)
+	if p.Err() == nil || f == nil {
+		return p.Err()
+	}
+	e := &commandError{err: p.Err(), nodes: f.Nodes}
 	for _, entry := range f.Advice {
 		spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: entry.Kind, Spec: entry.Spec})
 		if isSameRequest := err == nil && len(spec.Consent) > 0; !isSameRequest {
@@ -80,6 +90,10 @@ func (a *app) refusalWithAdvice(refusal error, f *ncn.Forecast) error {
 	}
 	if countUnaccepted(f) > 1 {
 		e.hints = append(e.hints, "on a terminal, --accept-shown REASON accepts all listed losses in one confirmation")
+	}
+	if len(p.Schedule.NotStarted) > 0 {
+		e.next = append(e.next, a.formatNcnctlCommand("nodes"))
+		e.hints = append(e.hints, "return the nodes that are out of service, or count them in --max-unavailable")
 	}
 	return e
 }

@@ -2,12 +2,14 @@ package main
 
 import (
 	"context"
+	"errors"
 	"io"
 	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -41,43 +43,46 @@ func (c *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
 	if spec.Role = lifecycle.Role(c.Role); c.Role == "" && spec.Op.Erases() {
 		spec.Role = ncn.AnyRole // the user sees each node's role before confirming
 	}
-	return a.runRequest(ctx, c.jobFlags, spec, func() (jobReview, error) { return c.review(ctx, a, spec) })
+	review := func(jobs *job.Service) (jobReview, error) { return c.review(ctx, a, jobs, spec) }
+	return a.runRequest(ctx, c.jobFlags, review)
 }
 
 // review returns what the user has to see of a spec, and changes nothing.
-func (c *nodeJob) review(ctx context.Context, a *app, spec ncn.Spec) (jobReview, error) {
+func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec ncn.Spec) (jobReview, error) {
 	s, acceptsShown := a.site.NCN, c.consent.AcceptShown != ""
 	if !spec.Op.Disrupts() && !dropsDebts(spec) && !c.DryRun && !acceptsShown {
-		return jobReview{spec: spec}, nil
+		return jobReview{Preview: job.Preview{Spec: spec}}, nil
 	}
-	forecast, err := s.Preflight(ctx, spec)
+	preview := func() (job.Preview, error) { return jobs.Preview(ctx, spec, c.previewOptions()...) }
+	p, err := preview()
 	if err == nil && spec.Op.Erases() && !c.DryRun {
-		forecast, err = a.awaitFullForecast(ctx, spec, forecast)
+		p, err = a.awaitFullForecast(ctx, p, preview)
 	}
 	if err == nil && acceptsShown {
-		spec = forecast.AcceptLosses(spec, c.consent.AcceptShown)
-		forecast, err = s.Preflight(ctx, spec) // an acceptance can change the plan
+		spec = ncn.ForecastOf(p).AcceptLosses(spec, c.consent.AcceptShown)
+		p, err = preview() // an acceptance can change the plan
+	}
+	if errors.As(err, new(*ncn.ConsentError)) {
+		err = a.refusalWithAdvice(p)
 	}
 	if err != nil {
 		return jobReview{}, err
 	}
-	spec.ExpectedDisks = forecast.ExpectedDisks()
-	r := reviewForecast(ctx, s, spec, forecast, c.DryRun)
-	r.refusal = a.refusalWithAdvice(r.refusal, forecast)
+	r := newNodeReview(ctx, s, p, c.DryRun)
 	if dropsDebts(spec) {
 		return withDroppedDebts(ctx, s, r)
 	}
-	r.recheck = func() error { return a.checkLossesAreAsShown(ctx, spec, forecast) }
+	r.recheck = func() error { return a.checkLossesAreAsShown(ctx, spec, ncn.ForecastOf(p)) }
 	return r, nil
 }
 
-func reviewForecast(ctx context.Context, s *ncn.Site, spec ncn.Spec, forecast *ncn.Forecast, isDryRun bool) jobReview {
-	r := jobReview{spec: spec, forecast: forecast, refusal: advice.Refusal(forecast)}
+func newNodeReview(ctx context.Context, s *ncn.Site, p job.Preview, isDryRun bool) jobReview {
+	spec, _ := p.Spec.(ncn.Spec)
+	forecast := ncn.ForecastOf(p)
+	r := jobReview{Preview: p}
 	r.describe = func(w io.Writer) {
 		printForecast(w, s, spec, forecast, isDryRun)
-		if isDryRun {
-			warnOfUnevictablePods(ctx, w, s, spec, forecast)
-		}
+		warnOfUnevictablePods(w, forecast, isDryRun)
 	}
 	for _, n := range forecast.Nodes {
 		r.hosts = append(r.hosts, n.Node)

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/examples/internal/advice"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -115,16 +115,19 @@ func (a *app) printOutages(entries []ncn.OutageEntry) {
 
 // awaitFullForecast repeats a forecast while another job's outage keeps a node from being planned.
 // The question needs the disks of all nodes.
-func (a *app) awaitFullForecast(ctx context.Context, spec ncn.Spec, f *ncn.Forecast) (_ *ncn.Forecast, err error) {
+func (a *app) awaitFullForecast(
+	ctx context.Context, p job.Preview, preview func() (job.Preview, error),
+) (_ job.Preview, err error) {
 	s, shown := a.site.NCN, ""
 	deadline := time.Now().Add(cmp.Or(s.Limits.OutageDeadline, rollout.DefaultOutageDeadline))
 	for err == nil && time.Now().Before(deadline) {
-		at := slices.IndexFunc(f.Nodes, advice.MayEndWithTurn)
+		f := ncn.ForecastOf(p)
+		at := slices.IndexFunc(f.Nodes, ncn.NodeForecast.MayEndWithTurn)
 		if at < 0 {
 			break
 		}
 		if !hasLiveDriver(ctx, s) {
-			return s.Preflight(ctx, spec) // the outage may just have ended
+			return preview() // the outage may just have ended
 		}
 		if n := f.Nodes[at]; n.WaitsFor != shown {
 			shown = n.WaitsFor
@@ -132,12 +135,12 @@ func (a *app) awaitFullForecast(ctx context.Context, spec ncn.Spec, f *ncn.Forec
 		}
 		select {
 		case <-ctx.Done():
-			return nil, ctx.Err()
+			return p, ctx.Err()
 		case <-time.After(6 * cmp.Or(s.PollInterval, 5*time.Second)):
-			f, err = s.Preflight(ctx, spec)
+			p, err = preview()
 		}
 	}
-	return f, err
+	return p, err
 }
 
 func hasLiveDriver(ctx context.Context, s *ncn.Site) bool {

@@ -121,12 +121,12 @@ func TestCommandHealsTheEntryOfARepairedNode(t *testing.T) {
 	})
 }
 
-func TestUnattendedLeavesOutDrainedAndFailedNodes(t *testing.T) {
+func TestUnattendedRestsBesideTheFailedNodeOfAnotherJob(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
 		o.requireCode(exitOK, "drain ncn-w001")
 		id := o.failToFlash("ncn-s002")
 		code, _, _ := o.run("unattended", "maintain", "ncn-w001", "ncn-s002", "--action", "flash")
-		require.Equal(o.t, exitOK, code)
+		require.Equal(o.t, exitNeedsHuman, code)
 		require.Equal(o.t, id, o.newestJob().ID)
 	})
 }

@@ -62,7 +62,7 @@ func (a *app) colorizeState(row, _ int, cell string) string {
 	switch cell {
 	case "done", "found", "good":
 		code = "32"
-	case "open", "running", "paused", "held", "canceling", "canceled", "skipped", "begun", "warning":
+	case "open", "running", "paused", "held", "canceling", "canceled", "skipped", "deferred", "begun", "warning":
 		code = "33"
 	case "failed", "refused", "unknown", "needs-human", "damaged", "unusable":
 		code = "31"

@@ -22,11 +22,13 @@ type policyFlags struct {
 	FailureBudget  rollout.IntOrPercent `placeholder:"N|N%" help:"Nodes that may fail without a halt. Default: 0."`
 	Window         []windowFlag         `sep:"none" help:"When nodes may start: 'Mon-Fri 22:00-05:00 Europe/Zurich'."`
 	NotBefore      time.Time            `placeholder:"TIME" help:"Earliest start, such as 2030-01-31T18:00:00Z."`
+	NotAfter       time.Time            `placeholder:"TIME" help:"Defer the nodes that have not begun by then."`
 }
 
 func (f policyFlags) toPolicy() rollout.Policy {
 	p := rollout.Policy{
-		MaxConcurrent: f.MaxConcurrent, MaxUnavailable: f.MaxUnavailable, Canary: f.Canary, NotBefore: f.NotBefore,
+		MaxConcurrent: f.MaxConcurrent, MaxUnavailable: f.MaxUnavailable, Canary: f.Canary,
+		NotBefore: f.NotBefore, NotAfter: f.NotAfter,
 		Waves:  rollout.Waves{First: f.Wave, Growth: f.WaveGrowth, Soak: f.Soak},
 		Budget: rollout.Budget{Total: f.FailureBudget}, MaxPerGroup: f.MaxPerZone, Serial: f.ZoneByZone,
 	}
@@ -119,6 +121,7 @@ func describePolicy(p rollout.Policy, hosts int) string {
 		add(true, "starts only %s", formatWindow(w))
 	}
 	add(!p.NotBefore.IsZero(), "not before %s", formatTime(p.NotBefore))
+	add(!p.NotAfter.IsZero(), "no start after %s", formatTime(p.NotAfter))
 	return strings.Join(parts, "; ")
 }
 

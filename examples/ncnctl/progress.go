@@ -55,7 +55,7 @@ func (a *app) startProgressDisplay(ctx context.Context, jobs *job.Service) *prog
 	p.countEnded = func(id string) (n int) {
 		status, _ := jobs.Get(ctx, id) // after an error, the count begins at 0
 		for _, h := range status.Hosts {
-			if h.State == job.HostDone || h.State == job.HostSkipped {
+			if h.State == job.HostDone || h.State == job.HostSkipped || h.State == job.HostDeferred {
 				n++
 			}
 		}

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -25,47 +25,38 @@ type jobFlags struct {
 	Label    map[string]string `placeholder:"KEY=VALUE" help:"Label of the job. May be repeated."`
 }
 
-// jobReview is what the user sees of a request before the request becomes a job.
-type jobReview struct {
-	spec     job.Spec        // to submit; may have what the user saw, such as the disks
-	hosts    []string        // to confirm; none: the command asks nothing
-	describe func(io.Writer) // prints the consequences
-	forecast any             // the consequences as data, for --dry-run
-	refusal  error           // why a host would be refused now
-	recheck  func() error    // optional: called between the confirmation and the submission
-
-	// schedule returns the schedule for a time per host, if the job's policy does not tell it.
-	// describe then prints the order and the limits.
-	schedule func(each time.Duration) (rollout.Schedule, error)
+// previewOptions leaves the steps and the waits of a real run to its job.
+func (f jobFlags) previewOptions() []job.PreviewOption {
+	if f.DryRun {
+		return []job.PreviewOption{job.PerHost(f.Duration)}
+	}
+	return []job.PreviewOption{job.SkipSteps(), job.SkipSchedule()}
 }
 
-// runRequest is the way of every request: preview, confirm, submit, run. inspect is called
-// once the service has accepted the spec.
-func (a *app) runRequest(
-	ctx context.Context, flags jobFlags, spec job.Spec, inspect func() (jobReview, error),
-) error {
+// jobReview is what the user sees of a request before the request becomes a job.
+type jobReview struct {
+	job.Preview
+	hosts    []string        // to confirm; none: the command asks nothing
+	describe func(io.Writer) // prints the consequences
+	recheck  func() error    // optional: called between the confirmation and the submission
+}
+
+// runRequest is the way of every request: preview, confirm, submit, run.
+func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.Service) (jobReview, error)) error {
 	jobs, err := a.openJobService()
 	if err != nil {
 		return err
 	}
-	preview, err := jobs.Preview(ctx, spec)
-	if errors.As(err, new(*ncn.ConsentError)) { // the review has the same refusal, with advice
-		r, _ := inspect()
-		return cmp.Or(r.refusal, err)
-	}
-	if err != nil {
-		return err
-	}
-	r, err := inspect()
+	r, err := review(jobs)
 	switch {
 	case err != nil:
 		return err
 	case flags.DryRun:
-		return a.runAndPrintDryRun(ctx, jobs, preview, r, flags.Duration)
-	case r.refusal != nil:
-		return r.refusal
+		return a.printDryRun(r)
+	case r.Err() != nil:
+		return a.refusalWithAdvice(r.Preview)
 	case len(r.hosts) > 0:
-		a.printJobPreview(a.stderr, preview, r)
+		a.printJobPreview(a.stderr, r)
 		if err := a.askConfirmation(ctx, flags.confirmFlag, r.hosts); err != nil {
 			return err
 		}
@@ -75,7 +66,7 @@ func (a *app) runRequest(
 			return err
 		}
 	}
-	submit := func() (string, error) { return jobs.Submit(ctx, r.spec, job.WithLabels(flags.Label), job.Confirmed()) }
+	submit := func() (string, error) { return jobs.Submit(ctx, r.Spec, job.WithLabels(flags.Label), job.Confirmed()) }
 	return a.runOwnJob(ctx, jobs, submit, func(id string) jobEnding {
 		if flags.Detach {
 			return func() error { return a.printDetachedJobID(id) }
@@ -88,15 +79,24 @@ func (a *app) runRequest(
 	})
 }
 
-func (a *app) printJobPreview(w io.Writer, preview *rollout.Rollout, r jobReview) {
+func (a *app) printJobPreview(w io.Writer, r jobReview) {
 	printFieldIfSet(w, "Cluster", a.site.File.Cluster)
-	if r.describe(w); r.schedule != nil {
+	r.describe(w)
+	spec, isForNodes := r.Spec.(ncn.Spec)
+	if !isForNodes { // describe has printed the order and the limits
 		return
 	}
-	hosts := slices.DeleteFunc(slices.Clone(preview.Hosts), rollout.IsJobPhase)
+	var hosts []string
+	isInJob := map[string]bool{}
+	for _, h := range r.Job.Hosts {
+		if !rollout.IsJobPhase(h.Name) {
+			hosts = append(hosts, h.Name)
+			isInJob[h.Name] = true
+		}
+	}
 	if len(hosts) > 1 {
 		count := strconv.Itoa(len(r.hosts))
-		isLeftOut := func(node string) bool { return !slices.Contains(hosts, node) }
+		isLeftOut := func(node string) bool { return !isInJob[node] }
 		if inJob := slices.DeleteFunc(slices.Clone(r.hosts), isLeftOut); len(inJob) < len(r.hosts) {
 			count = fmt.Sprintf("%d of %d", len(inJob), len(r.hosts))
 		}
@@ -106,11 +106,21 @@ func (a *app) printJobPreview(w io.Writer, preview *rollout.Rollout, r jobReview
 		}
 		printSanitizedLine(w, "%s %s; order: %s", count, noun, joinFirstNames(hosts))
 	}
-	if len(hosts) > 1 || len(preview.Policy.Windows) > 0 || !preview.Policy.NotBefore.IsZero() {
-		printFieldIfSet(w, "Policy", describePolicy(preview.Policy, len(hosts)))
+	if p := r.Job.Policy; len(hosts) > 1 || len(p.Windows) > 0 || !p.NotBefore.IsZero() || !p.NotAfter.IsZero() {
+		printFieldIfSet(w, "Policy", describePolicy(p, len(hosts)))
 	}
-	if spec, ok := r.spec.(ncn.Spec); ok {
-		printFieldIfSet(w, "Zones or cabinets", describeZoneLimits(spec.Policy))
+	printFieldIfSet(w, "Zones or cabinets", describeZoneLimits(spec.Policy))
+	printDeferrals(w, r.Job)
+}
+
+// printDeferrals prints the hosts that a dry run would defer. A confirmation covers them too.
+func printDeferrals(w io.Writer, dryRun job.Status) {
+	deferred := advice.DeferredHosts(dryRun)
+	for _, h := range deferred {
+		printSanitizedLine(w, "Would be deferred: %s: %s", h.Name, describeHostProgress(h))
+	}
+	if len(deferred) > 0 {
+		printSanitizedLine(w, "  Such a node stays in the job, and goes if the cause has ended by its turn.")
 	}
 }
 

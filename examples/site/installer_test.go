@@ -22,6 +22,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/netboot"
 )
@@ -265,9 +266,10 @@ func TestNodeThatNoActionJoinsIsNotErased(t *testing.T) {
 	n := fakes.NewCluster(t, fakes.Layout{Stock: true, Masters: 3, Workers: 2}).Site()
 	n.Platform, n.Actions = s.NCN.Platform, s.NCN.Actions
 	refusal := func(op ncn.Op, node string) error {
-		forecast, err := n.Preflight(t.Context(), ncn.Spec{Op: op, Role: ncn.AnyRole, Hosts: []string{node}})
+		spec := ncn.Spec{Op: op, Role: ncn.AnyRole, Hosts: []string{node}}
+		preview, err := job.New(n.Journal, ncn.Kind(n)).Preview(t.Context(), spec, job.SkipSteps())
 		require.NoError(t, err)
-		return forecast.Nodes[0].Err
+		return preview.Err()
 	}
 	require.ErrorContains(t, refusal(ncn.OpRebuild, "master1"), "no action joins")
 	require.NoError(t, refusal(ncn.OpRebuild, "worker1"))

@@ -30,6 +30,7 @@ func NewJobService(n *ncn.Site, compute crus.Session, sessions maintenance.Confi
 	sessions.Site, sessions.Workflows = n, workflows
 	kinds := []job.Kind{ncn.Kind(n), maintenance.Kind(sessions)}
 	if compute.WLM != nil {
+		compute.Journal = n.Journal
 		kinds = append(kinds, crus.Kind(compute))
 	}
 	jobs := job.New(n.Journal, kinds...)

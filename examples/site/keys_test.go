@@ -376,3 +376,18 @@ func TestSiteFileNamesWorkflows(t *testing.T) {
 	require.NoError(t, s.Jobs().Run(t.Context(), session))
 	require.NotEqual(t, boot, l.Cluster().Machine(worker).BootID())
 }
+
+func TestCheckDefersItsNodeUnlessClusterWide(t *testing.T) {
+	l := startLab(t)
+	for isClusterWide, want := range map[bool]string{false: "deferred", true: "failed"} {
+		told := filepath.Join(t.TempDir(), "told")
+		s := loadWith(t, l, fmt.Sprintf("notify: {run: 'echo $EVENT $STATE >%s'}\n"+
+			"checks: [{name: idle, before: planning, run: 'exit 1', clusterWide: %t}]", told, isClusterWide))
+		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{worker}}
+		spec.Policy.MaxConcurrent = 1
+		require.ErrorAs(t, s.Jobs().Run(t.Context(), spec), new(*ncn.CheckError))
+		notice, err := os.ReadFile(told)
+		require.NoError(t, err)
+		require.Equal(t, "needs-person "+want+"\n", string(notice))
+	}
+}

@@ -16,14 +16,14 @@ import (
 // Notify is the site's command that is told when a job ends, or needs a person.
 type Notify struct {
 	// Run is a script for sh -e on the machine that drives the job. It has the program's
-	// environment, and the fields of a [Notice].
+	// environment, and the variables that docs/site-file.md lists.
 	Run     string   `json:"run"`
 	Timeout Duration `json:"timeout,omitzero"` // Default: 30s
 }
 
-// Notice is the input of [Notify]. The script gets the fields as the variables JOB, OPERATION,
+// notice is the input of [Notify]. The script gets the fields as the variables JOB, OPERATION,
 // STATE and MESSAGE, beside CLUSTER, and EVENT, which is "ended" or "needs-person".
-type Notice struct {
+type notice struct {
 	Job, Operation string // Job is empty if a request was refused before it became a job
 	State          lifecycle.State
 	Message        string
@@ -38,13 +38,9 @@ func (n *Notify) validate(wrong *fieldErrors) {
 	}
 }
 
-// Notify runs the site's command, if it has one. A failure goes to OnNotifyError, and changes no
-// job.
-func (s *Site) Notify(ctx context.Context, n Notice) {
+// notify runs the site's command, and reports whether it has succeeded. A failure changes no job.
+func (s *Site) notify(ctx context.Context, n notice) bool {
 	command := s.File.Notify
-	if command == nil {
-		return
-	}
 	event := "ended"
 	if n.NeedsPerson {
 		event = "needs-person"
@@ -60,12 +56,18 @@ func (s *Site) Notify(ctx context.Context, n Notice) {
 		"OPERATION="+n.Operation, "STATE="+string(n.State), fmt.Sprintf("MESSAGE=%.*s", maxText, withoutNUL(n.Message)))
 	cmd.WaitDelay = time.Second
 	if err := cmd.Run(); err != nil { // without the output, which may show the URL of a webhook
-		report := s.OnNotifyError
-		if report == nil {
-			report = func(err error) { log.Print(err) }
-		}
-		report(fmt.Errorf("notify.run failed, so nobody was told; try the script by hand: %w", err))
+		s.warn(fmt.Errorf("notify.run failed, so nobody was told; try the script by hand: %w", err))
+		return false
 	}
+	return true
+}
+
+func (s *Site) warn(err error) {
+	if s.OnNotifyError == nil {
+		log.Print(err)
+		return
+	}
+	s.OnNotifyError(err)
 }
 
 func withoutNUL(text string) string { return strings.ReplaceAll(text, "\x00", "") }
@@ -73,7 +75,7 @@ func withoutNUL(text string) string { return strings.ReplaceAll(text, "\x00", ""
 // notifyOfEvent is a [lifecycle.Observer]. A job that was stopped on request is not reported. A
 // host that has failed is reported at once, because its job may go on for hours.
 func (s *Site) notifyOfEvent(e lifecycle.Event) {
-	n := Notice{Job: e.Job, Operation: e.Operation, State: e.State, Message: e.Detail}
+	n := notice{Job: e.Job, Operation: e.Operation, State: e.State, Message: e.Detail}
 	switch {
 	case e.Type == lifecycle.EventHostEnd && e.Outcome == lifecycle.OutcomeFailed && e.ErrorKind != lifecycle.Canceled:
 		n.Message = e.Node + ": " + strings.TrimPrefix(e.Detail, e.Node+": ")
@@ -85,5 +87,5 @@ func (s *Site) notifyOfEvent(e lifecycle.Event) {
 	default:
 		n.NeedsPerson = e.State != lifecycle.StateDone && e.State != lifecycle.StateCanceled
 	}
-	s.Notify(context.Background(), n)
+	s.notify(context.Background(), n)
 }

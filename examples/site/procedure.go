@@ -67,6 +67,8 @@ type Check struct {
 	Run     string   `json:"run"`              // script; $NODE has the node's name
 	Host    string   `json:"host,omitempty"`   // node that runs the script, or "controller". Default: the node itself
 	Timeout Duration `json:"timeout,omitzero"` // Default: 10m
+
+	ClusterWide bool `json:"clusterWide,omitempty"` // a failure before an outage halts the job, and defers no node
 }
 
 // Condition tells whether a node needs a reboot or a maintenance: see [ncn.Condition].
@@ -107,7 +109,7 @@ func (f *File) ncnChecks() (all []ncn.Check) {
 	for _, c := range f.Checks {
 		all = append(all, ncn.Check{
 			Name: c.Name, Before: c.Before, Applies: c.Applies, Ops: c.Operations, Roles: c.Roles,
-			Waiver: c.Waiver, Script: c.Run, On: c.Host, Timeout: c.Timeout.Duration,
+			Waiver: c.Waiver, Script: c.Run, On: c.Host, Timeout: c.Timeout.Duration, ClusterWide: c.ClusterWide,
 		})
 	}
 	return all

@@ -68,7 +68,7 @@ type File struct {
 	Installer   *Installer      `json:"installer,omitempty"` // not with gateway. Default: no node is rebuilt
 	Settle      Duration        `json:"settle,omitzero"`     // see ncn.Site.SettleTime
 	Poll        Duration        `json:"poll,omitzero"`       // polling interval of waits
-	// how long servers of jobs keep the records of ended runs. Default: 2160h
+	// how long servers and timers keep the records of ended runs. Default: 2160h
 	Keep        Duration    `json:"keep,omitzero"`
 	Maintenance Maintenance `json:"maintenance,omitzero"`
 	Compute     Compute     `json:"compute,omitzero"`
@@ -82,6 +82,7 @@ type File struct {
 
 	Conditions []Condition `json:"conditions,omitempty"`
 	Notify     *Notify     `json:"notify,omitempty"`
+	MetricsDir string      `json:"metricsDir,omitempty"` // for the textfiles of timers
 
 	// A credential is looked up in Credentials, Secrets, Vault and SCSD, in this order. The next
 	// source is asked only if one lacks the name. The names are "token" (client and secret for the
@@ -145,7 +146,8 @@ type Site struct {
 	// OnOverride is called for each command that a BMC gets by one of the exceptions in [Locks].
 	// Set OnOverride before the first command to a BMC. OnOverride may be nil.
 	OnOverride func(o power.Override)
-	// OnNotifyError is called when the command of [Notify] fails. Default: the standard logger.
+	// OnNotifyError is called when the command of [Notify] fails, or when [Site.ReportTimer] cannot
+	// write a file. Default: the standard logger.
 	OnNotifyError func(error)
 
 	exec       *sshrun.Runner
@@ -180,7 +182,9 @@ func parseSite(text []byte, dir string) (*Site, error) {
 	if err := f.validate(); err != nil {
 		return nil, err
 	}
-	for _, p := range f.LocalPathFields() {
+	paths := f.LocalPathFields()
+	paths["metrics"] = &f.MetricsDir // belongs to an exporter, and is not moved
+	for _, p := range paths {
 		if rest, isInHome := strings.CutPrefix(*p, "~/"); isInHome {
 			home, err := os.UserHomeDir()
 			if err != nil {

@@ -28,7 +28,7 @@ type Admin interface {
 	BootCount(xname string) (boots int)
 
 	// SetBootFault sets the fault of a node's next boots: [NeverBoots], [NotConfigured],
-	// [NeverRegisters] or [IgnoresReboot]. An empty fault repairs the node.
+	// [NeverRegisters], [LowMemory] or [IgnoresReboot]. An empty fault repairs the node.
 	SetBootFault(xname, how string)
 
 	// SetBootTime sets how long a node takes from the boot script until the node is up. Default:
@@ -84,6 +84,10 @@ type Admin interface {
 	// is available.
 	RunJobs(xname string, lengths ...time.Duration)
 
+	// HangJob leaves a job in the state COMPLETING on a free node, until the node is set down
+	// ("Jobs and nodes are stuck in COMPLETING state" in Slurm's troubleshooting guide).
+	HangJob(xname, id string)
+
 	// SetDownInSlurm sets an idle node down on behalf of an administrator.
 	SetDownInSlurm(xname, reason string)
 
@@ -119,6 +123,7 @@ const (
 	NeverBoots     = "never boots"
 	NotConfigured  = "is not configured"  // the node boots, but BOS reports a failure
 	NeverRegisters = "never registers"    // the node boots, but does not register with Slurm
+	LowMemory      = "has low memory"     // the node registers with Slurm as INVALID_REG
 	IgnoresReboot  = "ignores the reboot" // BOS reports success, but the node did not reboot
 )
 
@@ -128,4 +133,7 @@ type SlurmConfig struct {
 	HasRebootProgram bool
 	ResumeTimeout    time.Duration // default: 60 s
 	IsUnprivileged   bool          // the user of scontrol may not change nodes
+	// ReplacesReason makes an invalid registration replace the reason of a drained node, as Slurm
+	// 24.11 does. Slurm 22.05 only logs the cause (validate_node_specs in node_mgr.c).
+	ReplacesReason bool
 }

@@ -39,7 +39,7 @@ func DryRun(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) ([
 			f.Detail = f.Err.Error()
 		}
 		if changes && f.Verdict == lifecycle.OutcomeAlreadyDone {
-			f.Verdict, f.Detail = lifecycle.OutcomeDeferred, "in place now, but earlier steps may undo it"
+			f.Verdict, f.Detail = lifecycle.OutcomeCheckedLater, "in place now, but earlier steps may undo it"
 		}
 		changes = changes || s.Effect != lifecycle.Read && f.Verdict != lifecycle.OutcomeAlreadyDone
 		out = append(out, f)
@@ -54,7 +54,7 @@ func (d *driver) dryRunStep(parent context.Context, s lifecycle.Step) (lifecycle
 		done, err := s.Done(ctx)
 		switch {
 		case errors.Is(err, lifecycle.NotYet):
-			return lifecycle.OutcomeDeferred, nil
+			return lifecycle.OutcomeCheckedLater, nil
 		case err != nil:
 			return lifecycle.OutcomeRefused, err
 		case done:
@@ -64,13 +64,13 @@ func (d *driver) dryRunStep(parent context.Context, s lifecycle.Step) (lifecycle
 	if s.Precondition != nil {
 		switch err := s.Precondition(ctx); {
 		case errors.Is(err, lifecycle.NotYet):
-			return lifecycle.OutcomeDeferred, nil
+			return lifecycle.OutcomeCheckedLater, nil
 		case err != nil:
 			return lifecycle.OutcomeRefused, err
 		}
 	}
 	if s.Effect == lifecycle.Read {
-		return lifecycle.OutcomeDeferred, nil
+		return lifecycle.OutcomeCheckedLater, nil
 	}
 	return lifecycle.OutcomeWouldRun, nil
 }

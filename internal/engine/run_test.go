@@ -447,7 +447,10 @@ func TestDryRun(t *testing.T) {
 		got = append(got, f.Verdict)
 	}
 	require.Equal(t, []lifecycle.Outcome{
-		lifecycle.OutcomeDeferred, lifecycle.OutcomeAlreadyDone, lifecycle.OutcomeDeferred, lifecycle.OutcomeRefused,
+		lifecycle.OutcomeCheckedLater,
+		lifecycle.OutcomeAlreadyDone,
+		lifecycle.OutcomeCheckedLater,
+		lifecycle.OutcomeRefused,
 	}, got)
 	for _, call := range s.calls {
 		require.NotContains(t, call, "do ")

@@ -35,19 +35,44 @@ func NewPreview(ctx context.Context) context.Context {
 	return context.WithValue(New(ctx), previewKey{}, true)
 }
 
+// IsPreview reports whether the scope comes from [NewPreview].
+func IsPreview(ctx context.Context) bool { return ctx.Value(previewKey{}) != nil }
+
 // ReadOnceInPreview shares the first successful answer of type T among the hosts of a preview.
 // Callers must not change the answer. Outside a preview, each call reads fresh state.
 func ReadOnceInPreview[T any](ctx context.Context, read func(context.Context) (T, error)) (T, error) {
-	if ctx.Value(previewKey{}) == nil {
+	return ReadOnceForKey(ctx, "", read)
+}
+
+// ReadOnceForKey is [ReadOnceInPreview] with an answer for each key. Callers wait for the first
+// read. If that read fails, they read by themselves, so that their timeouts do not add up.
+func ReadOnceForKey[T any](ctx context.Context, key string, read func(context.Context) (T, error)) (T, error) {
+	if !IsPreview(ctx) {
 		return read(ctx)
 	}
-	answer := SharedValue[atomic.Pointer[T]](ctx)
-	if known := answer.Load(); known != nil {
+	entry, hasReader := SharedValue[answers[T]](ctx).LoadOrStore(key, &answer[T]{tried: make(chan struct{})})
+	a := entry.(*answer[T])
+	if hasReader {
+		select {
+		case <-a.tried:
+		case <-ctx.Done():
+		}
+	} else {
+		defer close(a.tried)
+	}
+	if known := a.value.Load(); known != nil {
 		return *known, nil
 	}
 	value, err := read(ctx)
 	if err == nil {
-		answer.Store(&value)
+		a.value.Store(&value)
 	}
 	return value, err
+}
+
+type answers[T any] struct{ sync.Map } // of *answer[T], by key
+
+type answer[T any] struct {
+	tried chan struct{} // closed after the first read
+	value atomic.Pointer[T]
 }

@@ -38,7 +38,8 @@ func (d *driver) recordBlockReasons(why []BlockReason) {
 // RecordedBlockReasons is [Rollout.BlockReasons] for a rollout that has a driver, without I/O.
 func (s Status) RecordedBlockReasons(now time.Time) []BlockReason {
 	state := s.Hosts
-	state.Healthy = len(state.Hosts) // the driver records a closed health gate
+	state.Healthy = len(state.Hosts)    // the driver records a closed health gate
+	state.needs = map[string][]string{} // and each deferral
 	why := slices.DeleteFunc(Decide(s.Policy, state, now).Reasons, BlockReason.needsDriver)
 	if state.Blocker != "" && state.Paused == "" && state.Halted == "" {
 		why = slices.Insert(why, 0, BlockReason{Detail: state.Blocker})

@@ -37,8 +37,8 @@ func (d *driver) applyConclusion(ctx context.Context, run journal.Status, rec *j
 		d.stopRollout(err)
 		return false
 	}
-	if c.Failure != "" && rec.Outcome == lifecycle.OutcomeDone {
-		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeFailed, lifecycle.Precondition, c.Failure
+	if c.Deferred != "" && rec.Outcome == lifecycle.OutcomeDone {
+		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeDeferred, lifecycle.Deferred, c.Deferred
 	}
 	if c.Note != "" && rec.Message != "" {
 		rec.Message += "; "
@@ -47,24 +47,20 @@ func (d *driver) applyConclusion(ctx context.Context, run journal.Status, rec *j
 	if c.Skipped && rec.Outcome == lifecycle.OutcomeDone {
 		rec.Outcome = lifecycle.OutcomeSkipped
 	}
-	if c.Halt == "" || d.state.Halted != "" || d.state.Canceled != "" {
-		return true
-	}
-	d.recordHalt(ctx, c.Halt) // before the result, so that a crash cannot lose the halt
-	return d.state.Halted != ""
+	return c.Halt == "" || d.haltBeforeResult(ctx, c.Halt)
 }
 
 // progress returns the state for a hook. The result is valid until the next call.
 func (d *driver) progress() rollout.Progress {
 	d.hostProgress = d.hostProgress[:0]
 	failedGoFirst := d.state.isRepeatedCall && slices.ContainsFunc(d.state.Hosts, func(h HostState) bool {
-		return h.isWaiting() && h.Attempts > 0 && h.Held == "" || h.isRunning() && h.Attempts > 1
+		return h.hasFailedBefore && (h.isWaiting() && h.Held == "" || h.isRunning())
 	})
 	for i := range d.state.Hosts {
 		h := &d.state.Hosts[i]
 		d.hostProgress = append(d.hostProgress, rollout.HostProgress{
 			Host: h.Host, Attempts: h.Attempts, Outcome: h.Outcome, Started: !h.Started.IsZero(),
-			Held: h.Held != "" || failedGoFirst && h.Attempts == 0, Deferred: h.Deferred,
+			Held: h.Held != "" || failedGoFirst && h.isWaiting() && !h.hasFailedBefore, NotYet: h.NotYet,
 		})
 	}
 	return rollout.Progress{

@@ -16,10 +16,10 @@ import (
 func TestConclusionsAreRecorded(t *testing.T) {
 	conclusions := map[string]rollout.Conclusion{
 		"noted": {Note: "stays out"}, "left": {Skipped: true, Note: "asleep"},
-		"failed": {Skipped: true, Note: "dead", Failure: "none is left"},
-		"broken": {Skipped: true, Note: "stays out", Halt: "no proof"},
+		"deferred": {Skipped: true, Note: "dead", Deferred: "no answer"},
+		"broken":   {Skipped: true, Note: "stays out", Halt: "no proof"},
 	}
-	r := scheduler.Rollout{Rollout: rollout.Rollout{Hosts: []string{"noted", "left", "failed", "broken", "last"}}}
+	r := scheduler.Rollout{Rollout: rollout.Rollout{Hosts: []string{"noted", "left", "deferred", "broken", "last"}}}
 	r.Policy.Budget.Total.Count = 3
 	r.Conclude = func(_ rollout.Progress, run journal.Status) rollout.Conclusion { return conclusions[run.Target] }
 	r.Plan = func(_ context.Context, host string) (*lifecycle.Plan, error) {
@@ -43,10 +43,33 @@ func TestConclusionsAreRecorded(t *testing.T) {
 		message string
 	}{
 		{lifecycle.OutcomeDone, "^stays out$"}, {lifecycle.OutcomeSkipped, "^asleep$"},
-		{lifecycle.OutcomeFailed, "^none is left; dead$"},
+		{lifecycle.OutcomeDeferred, "^no answer; dead$"},
 		{lifecycle.OutcomeFailed, "no disk; stays out$"}, {"", "^$"},
 	} {
 		require.Equal(t, want.outcome, status.Hosts.Hosts[i].Outcome)
 		require.Regexp(t, want.message, status.Hosts.Hosts[i].Message)
 	}
+}
+
+// The usual ID of the second run of "gpu" is that of the first run of "gpu_2".
+func TestDeferredHostDoesNotTakeTheRunOfAnotherHost(t *testing.T) {
+	runs := map[string]int{}
+	r := scheduler.Rollout{Rollout: rollout.Rollout{Hosts: []string{"gpu", "gpu_2"}}}
+	r.Conclude = func(_ rollout.Progress, run journal.Status) rollout.Conclusion {
+		return rollout.Conclusion{Deferred: map[string]string{"gpu": "asleep"}[run.Target]}
+	}
+	r.Plan = func(_ context.Context, host string) (*lifecycle.Plan, error) {
+		work := func(context.Context) error { runs[host]++; return nil }
+		steps := []lifecycle.Step{{ID: "work", Effect: lifecycle.Idempotent, Do: work}}
+		return &lifecycle.Plan{Kind: "test", Target: host, Steps: steps}, nil
+	}
+	j := journal.NewMemory()
+	admit := func(scheduler.Status) error { return nil }
+	for range 3 {
+		require.ErrorIs(t, r.Run(t.Context(), engine.WithJournal(j)), lifecycle.Deferred)
+		old, err := scheduler.Load(t.Context(), j, r.ID)
+		require.NoError(t, err)
+		require.NoError(t, scheduler.Reopen(t.Context(), old, scheduler.Reopening{}, admit, engine.WithJournal(j)))
+	}
+	require.Equal(t, map[string]int{"gpu": 3, "gpu_2": 1}, runs)
 }

@@ -16,6 +16,7 @@ const (
 	ActionPause  = "pause"
 	ActionStop   = "stop"
 	ActionResume = "resume"
+	ActionDefer  = "defer"
 	ActionDelete = "forget"
 	ActionHold   = "hold"
 	ActionUnhold = "unhold"
@@ -58,6 +59,11 @@ func (c Control) Cancel(ctx context.Context, because string) error {
 	return c.recordRequestInJournal(ctx, journal.ActionCancel, "", because)
 }
 
+// DeferWaiting defers the hosts that have not begun, until the rollout is reopened.
+func (c Control) DeferWaiting(ctx context.Context, because string) error {
+	return c.recordRequestInJournal(ctx, ActionDefer, "", because)
+}
+
 // Delete cancels the rollout, and hides it from [Load] once it has ended. Its records stay. A
 // rollout that has ended can be deleted too.
 func (c Control) Delete(ctx context.Context, because string) error {
@@ -75,7 +81,7 @@ func (c Control) Unhold(ctx context.Context, host, because string) error {
 	return c.recordRequestInJournal(ctx, ActionUnhold, host, because)
 }
 
-// Skip leaves out a host that has not begun, or has failed. A host that runs or is done is
+// Skip leaves out a host that waits, is deferred or has failed. A host that runs or is done is
 // [lifecycle.Precondition]. Skip works after the rollout has failed or was canceled too, for
 // [Reopen].
 func (c Control) Skip(ctx context.Context, host, because string) error {
@@ -111,7 +117,7 @@ func (c Control) checkActionApplicable(ctx context.Context, action, host string)
 	}
 	i, known := s.Hosts.indexByHost()[host]
 	switch perHost := action == ActionHold || action == ActionUnhold || action == ActionSkip; {
-	case action == ActionDelete, action == journal.ActionCancel && s.State == lifecycle.StateFailed:
+	case action == ActionDelete, action == journal.ActionCancel && IsRetriable(s.State):
 	case s.State == lifecycle.StateDone, s.State != lifecycle.StateOpen && action != ActionSkip:
 		return lifecycle.Precondition.Errorf("job %s has ended %s", c.Rollout, s.State)
 	case perHost && !known:
@@ -132,4 +138,9 @@ func (c Control) checkActionApplicable(ctx context.Context, action, host string)
 // CancelingError refuses a request that would be lost, because a cancellation is ending the job.
 func CancelingError(id string) error {
 	return lifecycle.Conflict.Errorf("job %s is still canceling; continue it once it has ended", id)
+}
+
+// IsRetriable reports whether a repeated request may continue a rollout that has ended in a state.
+func IsRetriable(state lifecycle.State) bool {
+	return state == lifecycle.StateFailed || state == lifecycle.StateDeferred
 }

@@ -22,6 +22,7 @@ type State struct {
 	Paused       string             // by whom and why; empty when not paused
 	Stopped      bool               // the pause also stops running hosts
 	Canceled     string             // by whom and why; empty when not canceled
+	RestDeferred string             // by whom and why the hosts that have not begun are deferred
 	Halted       string             // why the rollout halted; empty when it has not
 	LastStarted  int                // index of the host that was started last, from 1; 0 means none
 	Healthy      int                // the last wave, from 0, that passed the health gate
@@ -30,7 +31,11 @@ type State struct {
 	BlockedSince time.Time          // since when outages keep every host from running; zero when they do not
 	Blocker      string             // recorded: the reasons to start no host that only the driver knows
 
-	isRepeatedCall bool // of the last reopening
+	isRepeatedCall bool                // of the last reopening
+	hasAdmitHook   bool                // the kind chooses the order of its hosts
+	lastWait       string              // the last reported reason why nothing is started
+	needs          map[string][]string // see [Rollout.Needs]
+	deferrals      map[string]error    // see [Rollout.Deferred]
 }
 
 // HostState is the state of one host of a rollout: waiting, running or ended.
@@ -51,7 +56,7 @@ type HostState struct {
 	Blocker      string            // recorded: why the run of a started host cannot begin or go on
 	Held         string            // by whom and why the host is held; empty when not held
 	Outage       *lifecycle.Outage // nil when the host is available
-	Deferred     bool              // [Rollout.Admit] does not let the host start now
+	NotYet       bool              // [Rollout.Admit] does not let the host start now
 
 	// EarlierRuns are the IDs of the host's runs before Run, oldest first: see [Rollout.Replan].
 	EarlierRuns []string
@@ -59,11 +64,19 @@ type HostState struct {
 	rev       int64 // the last record of its run when it was started
 	skips     int   // recorded skips whose requests were not yet read again
 	driverErr error // of [Rollout.CheckDriver]
+
+	isUnfinished bool // an attempt has failed after a change, so the host is never deferred
+	wasOvertaken bool // a later host was changed while this one was deferred
+	isDueAgain   bool // the next attempt needs a new run, even if the last run is done
+
+	hasFailedBefore bool // the result before the last reset was a failure, and no cancellation
 }
 
 func (h *HostState) isWaiting() bool { return h.Outcome == "" && h.Started.IsZero() }
 func (h *HostState) isRunning() bool { return h.Outcome == "" && !h.Started.IsZero() }
-func (h *HostState) canSkip() bool   { return h.isWaiting() || h.Outcome == lifecycle.OutcomeFailed }
+func (h *HostState) canSkip() bool {
+	return h.isWaiting() || h.isDeferred() || h.Outcome == lifecycle.OutcomeFailed
+}
 
 func (h *HostState) isBlockedFromStarting() bool {
 	return h.Held != "" || h.driverErr != nil || h.Outage != nil && h.Outage.By != ""
@@ -77,12 +90,13 @@ func (h *HostState) isRequiredButSkipped() bool {
 // Decision describes what a rollout does next.
 type Decision struct {
 	Start       []string        // start these hosts
+	Defer       []Deferral      // defer these hosts; the decision then has nothing else
 	CheckHealth bool            // call Health to learn whether the next wave may begin
 	WaitUntil   time.Time       // decide again at this time at the latest; zero means only after an event
 	Blocked     bool            // nothing runs, and outages keep every host from starting
 	Halt        string          // the rollout halts now, for this reason
 	Done        bool            // the rollout has ended
-	State       lifecycle.State // set with Done: [lifecycle.StateDone], StateFailed or StateCanceled
+	State       lifecycle.State // set with Done: StateDone, StateDeferred, StateFailed or StateCanceled
 	Reasons     []BlockReason   // reasons why waiting hosts are not started
 }
 
@@ -112,8 +126,8 @@ func (b BlockReason) String() string {
 }
 
 // Decide returns what a rollout does next, given its policy, its state and the time. Decide is a
-// pure function, and takes time in proportion to the number of hosts. After carrying out Start or
-// CheckHealth, update the state and call Decide again.
+// pure function, and takes time in proportion to the number of hosts. After carrying out Start,
+// Defer or CheckHealth, update the state and call Decide again.
 //
 // If the clock was set back, the state may contain times after now. Decide treats them as now; set
 // them to now in the state too.
@@ -137,6 +151,7 @@ type decider struct {
 	wave           []int // by host
 	group          []int // by host
 	waves          int
+	canaries       int // Canary, and the deferred hosts among them
 	windows        timewindow.Set
 	first, end     int // range of the hosts without BeforeJob and AfterJob
 
@@ -151,6 +166,7 @@ type decider struct {
 
 	after         [][]int // by group: the groups that must have ended before; nil when the policy has none
 	waitsForGroup []bool  // scratch, by group: an earlier group has not ended
+	awaitsRepair  []bool  // scratch, by host: see markHostsAwaitingRepairs
 }
 
 type attemptCount struct{ hosts, failed int }
@@ -164,6 +180,7 @@ type hostCounts struct {
 	lastOpenedWave int // the last wave with a host that was started
 	runningIndex   int // index of a running host, or -1
 	asideOut       int // waiting hosts that were taken out of service
+	deferred       int
 	canaryOpen     bool
 	canaryFail     int  // from 1; 0 when no canary failed
 	phaseFail      int  // from 1; 0 when neither BeforeJob nor AfterJob failed
@@ -181,7 +198,9 @@ func newDecider(p rollout.Policy, hosts []HostState) (*decider, error) {
 	r := &decider{
 		Policy: p, width: max(1, p.MaxConcurrent), windows: ws, group: make([]int, len(hosts)), end: len(hosts),
 	}
-	r.assignWavesAroundJobPhases(hosts)
+	r.awaitsRepair = make([]bool, len(hosts))
+	r.findJobPhases(hosts)
+	r.assignWavesAroundJobPhases(p.Canary)
 	r.maxUnavailable = r.width
 	if p.MaxUnavailable != (rollout.IntOrPercent{}) {
 		r.maxUnavailable = p.MaxUnavailable.HostCount(r.end - r.first)
@@ -198,7 +217,6 @@ func newDecider(p rollout.Policy, hosts []HostState) (*decider, error) {
 			r.groupWidth = append(r.groupWidth, width)
 		}
 		r.group[i] = groups[name]
-		r.waves = max(r.waves, r.wave[i]+1)
 	}
 	if len(p.After) > 0 {
 		r.after, r.waitsForGroup = make([][]int, len(groups)), make([]bool, len(groups))
@@ -215,27 +233,36 @@ func newDecider(p rollout.Policy, hosts []HostState) (*decider, error) {
 	return r, nil
 }
 
-// assignWavesAroundJobPhases puts BeforeJob into the first wave and AfterJob into the last one,
-// without counting either.
-func (r *decider) assignWavesAroundJobPhases(hosts []HostState) {
+func (r *decider) findJobPhases(hosts []HostState) {
 	if len(hosts) > 1 && hosts[0].Host == rollout.BeforeJob {
 		r.first++
 	}
 	if len(hosts) > r.first+1 && hosts[len(hosts)-1].Host == rollout.AfterJob {
 		r.end--
 	}
-	r.wave = append(make([]int, r.first), assignWaves(r.Policy, r.end-r.first)...)
-	if r.end < len(hosts) {
+}
+
+// assignWavesAroundJobPhases puts BeforeJob into the first wave and AfterJob into the last one,
+// without counting either.
+func (r *decider) assignWavesAroundJobPhases(canaries int) {
+	p := r.Policy
+	p.Canary, r.canaries = canaries, canaries
+	r.wave = append(make([]int, r.first), assignWaves(p, r.end-r.first)...)
+	if r.end < len(r.group) {
 		r.wave = append(r.wave, r.wave[r.end-1])
+	}
+	if r.end > 0 {
+		r.waves = r.wave[r.end-1] + 1
 	}
 }
 
-func (r *decider) isCanary(i int) bool { return i >= r.first && i < min(r.first+r.Canary, r.end) }
+func (r *decider) isCanary(i int) bool { return r.Canary > 0 && r.wave[i] == 0 && !r.isJobPhase(i) }
 
 func (r *decider) isJobPhase(i int) bool { return i < r.first || i >= r.end }
 
 func (r *decider) decideNext(s *State, now time.Time) Decision {
 	var d Decision
+	r.replaceDeferredCanaries(s.Hosts)
 	r.countHosts(s)
 	c := &r.counts
 	halted := s.Halted
@@ -254,6 +281,9 @@ func (r *decider) decideNext(s *State, now time.Time) Decision {
 	case s.Paused != "":
 		d.addBlockReason(BlockReason{Rule: "paused", Detail: "paused " + s.Paused})
 	default:
+		if d.Defer = r.listHopelessHosts(s, now); len(d.Defer) > 0 {
+			break
+		}
 		r.decideHostsToStart(s, now, &d)
 		r.haltIfBlockedTooLong(s, now, &d)
 	}
@@ -264,8 +294,10 @@ func (r *decider) finalState(s *State, halted string) lifecycle.State {
 	switch {
 	case halted != "":
 		return lifecycle.StateFailed
-	case s.Canceled != "" && (r.counts.waiting > 0 || r.counts.all.failed > 0 || r.counts.phaseFail > 0):
+	case s.Canceled != "" && r.counts.waiting+r.counts.deferred+r.counts.all.failed+r.counts.phaseFail > 0:
 		return lifecycle.StateCanceled
+	case r.counts.deferred > 0:
+		return lifecycle.StateDeferred
 	}
 	return lifecycle.StateDone
 }
@@ -274,7 +306,7 @@ func (r *decider) finalState(s *State, halted string) lifecycle.State {
 // which lists the whole cluster. A rollout that is full, paused or waiting for its start time
 // starts no host anyway. Between waves, only a host that an open wave has left behind can start.
 func (r *decider) dependsOnOutages(s *State, d Decision) bool {
-	if len(d.Start) > 0 || d.CheckHealth || d.Blocked || d.Halt != "" {
+	if len(d.Start)+len(d.Defer) > 0 || d.CheckHealth || d.Blocked || d.Halt != "" {
 		return true
 	}
 	return len(d.Reasons) > 0 && !slices.ContainsFunc(d.Reasons, func(b BlockReason) bool {
@@ -302,6 +334,7 @@ func (d *Decision) wakeNoLaterThan(t time.Time) { d.WaitUntil = timewindow.Earli
 func (r *decider) countHosts(s *State) {
 	r.counts = hostCounts{nextWave: r.waves, runningIndex: -1}
 	clear(r.perGroup)
+	r.markHostsAwaitingRepairs(s)
 	r.markGroupsAwaitingOthers(s)
 	c := &r.counts
 	c.awaitsFirst = r.first > 0 && s.Hosts[0].Outcome != lifecycle.OutcomeDone
@@ -313,6 +346,8 @@ func (r *decider) countHosts(s *State) {
 			c.unavailable++
 		}
 		switch {
+		case h.isDeferred():
+			c.deferred++
 		case h.Outcome != "":
 			r.countEndedHost(h, i)
 		case h.Started.IsZero():
@@ -331,7 +366,7 @@ func (r *decider) markGroupsAwaitingOthers(s *State) {
 	}
 	open := make([]bool, len(r.after))
 	for i := range s.Hosts {
-		open[r.group[i]] = open[r.group[i]] || s.Hosts[i].Outcome == ""
+		open[r.group[i]] = open[r.group[i]] || s.Hosts[i].Outcome == "" && !r.awaitsRepair[i]
 	}
 	for g, others := range r.after {
 		r.waitsForGroup[g] = slices.ContainsFunc(others, func(other int) bool { return open[other] })
@@ -340,7 +375,7 @@ func (r *decider) markGroupsAwaitingOthers(s *State) {
 
 func (r *decider) waitsForEarlierGroup(i int) bool {
 	switch {
-	case i >= r.first && r.counts.awaitsFirst, i >= r.end && r.counts.awaitsHosts:
+	case i >= r.first && r.counts.awaitsFirst, i >= r.end && r.counts.awaitsHosts, r.awaitsRepair[i]:
 		return true
 	}
 	return r.after != nil && r.waitsForGroup[r.group[i]]
@@ -378,7 +413,8 @@ func (r *decider) countSuccessOrFailure(i int, failed bool) {
 func (r *decider) countWaitingHost(h *HostState, i int) {
 	c := &r.counts
 	c.waiting++
-	c.canaryOpen = c.canaryOpen || r.isCanary(i)
+	// An earlier group may have a replaced canary, which waits for the next wave.
+	c.canaryOpen = c.canaryOpen || r.isCanary(i) && !r.waitsForEarlierGroup(i)
 	switch {
 	case !h.isBlockedFromStarting() && !r.waitsForEarlierGroup(i):
 		c.nextWave = min(c.nextWave, r.wave[i])
@@ -441,6 +477,9 @@ func formatFailedHosts(s *State) string {
 
 // decideHostsToStart chooses the hosts to start, and adds the reasons when there are none.
 func (r *decider) decideHostsToStart(s *State, now time.Time, d *Decision) {
+	if now.Before(r.NotAfter) {
+		d.wakeNoLaterThan(r.NotAfter)
+	}
 	if s.OutageError != "" {
 		d.addBlockReason(BlockReason{
 			Rule: "out-unknown", Detail: "cannot determine which hosts are out of service: " + s.OutageError,
@@ -460,6 +499,8 @@ func (r *decider) decideHostsToStart(s *State, now time.Time, d *Decision) {
 	}
 	if later { // the other rules are checked all the same, because their deadlines go on
 		d.Start = nil
+	} else if taken := r.listTakenHosts(s, d); len(taken) > 0 {
+		*d = Decision{Defer: taken}
 	}
 }
 
@@ -500,6 +541,8 @@ func (r *decider) lastStartableWave(s *State, now time.Time, d *Decision) (wave 
 	case c.nextWave == r.waves: // all waiting hosts are held or out, or wait for those
 		r.addBlockedHostReasons(s, d)
 		return 0, false
+	case c.waiting == 1 && c.deferred > 0 && r.end < len(s.Hosts) && s.Hosts[r.end].isWaiting(): // only AfterJob
+		return c.nextWave, true
 	case c.nextWave <= c.lastOpenedWave:
 		return c.lastOpenedWave, true
 	case c.running > 0:
@@ -556,11 +599,11 @@ func (r *decider) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 	var most int                     // width of the last full group
 	inGroup := nameList{}
 	for i := range s.Hosts {
-		if len(d.Start) == slots || r.wave[i] > wave {
+		if len(d.Start) == slots || r.wave[i] > wave && !s.Hosts[i].wasOvertaken {
 			break
 		}
 		h, group := &s.Hosts[i], r.group[i]
-		if !h.isWaiting() || h.Deferred || h.isBlockedFromStarting() || r.waitsForEarlierGroup(i) {
+		if !h.isWaiting() || r.wave[i] > wave || h.NotYet || h.isBlockedFromStarting() || r.waitsForEarlierGroup(i) {
 			continue
 		}
 		more := 1

@@ -31,6 +31,7 @@ const never = int64(-1)
 // modelHost is the past and the future of one host.
 type modelHost struct {
 	started, ended  int64
+	deferred        bool
 	failed, skipped bool
 	held            bool
 	out             bool   // others took it out
@@ -54,12 +55,13 @@ type modelEvent struct {
 // rolloutModel is a rollout without I/O. The seed determines all events; Decide determines which
 // hosts start when.
 type rolloutModel struct {
-	rng    *rand.Rand
-	policy rollout.Policy
-	zone   int // of the windows and the beginning; -1 for no windows
-	base   time.Time
-	hosts  []modelHost
-	others int
+	replacedCanaries int
+	rng              *rand.Rand
+	policy           rollout.Policy
+	zone             int // of the windows and the beginning; -1 for no windows
+	base             time.Time
+	hosts            []modelHost
+	others           int
 
 	events   []modelEvent
 	sick     [][2]int64 // Health fails from, until
@@ -335,6 +337,8 @@ func expectedHostCount(a rollout.IntOrPercent, n, none int) int {
 // ...
 func (w *rolloutModel) assignWaves() {
 	n, p := len(w.hosts), w.policy
+	p.Canary += w.replacedCanaries
+	w.waves = nil
 	if p.Waves.First == (rollout.IntOrPercent{}) && p.Canary == 0 && p.Waves.Soak > 0 {
 		p.Waves.First.Count = max(1, p.MaxConcurrent)
 	}
@@ -388,7 +392,7 @@ func (w *rolloutModel) summarizeHosts() modelSummary {
 		if f.ended == never && (f.isRunning() || !f.isSetAside()) {
 			s.openBelow = min(s.openBelow, w.waves[i])
 		}
-		if f.ended == never && i < w.policy.Canary {
+		if f.ended == never && i < w.policy.Canary+w.replacedCanaries {
 			s.canaryOpen = true
 		}
 	}
@@ -500,10 +504,10 @@ func (w *rolloutModel) ruleBlockingAllStarts() string {
 func (w *rolloutModel) isBudgetExceeded() bool {
 	tried, failed := 0, 0
 	for i, f := range w.hosts {
-		if f.failed && i < w.policy.Canary {
+		if f.failed && i < w.policy.Canary+w.replacedCanaries {
 			return true
 		}
-		if f.skipped {
+		if f.skipped || f.deferred {
 			continue
 		}
 		if f.ended != never {
@@ -580,7 +584,10 @@ func (w *rolloutModel) decideAll() scheduler.Decision {
 		for _, name := range d.Start {
 			w.startHost(name)
 		}
-		if len(d.Start) > 0 {
+		for _, deferral := range d.Defer {
+			w.deferHost(deferral.Host)
+		}
+		if len(d.Start)+len(d.Defer) > 0 {
 			continue
 		}
 		host, ask := w.firstStartableHost()
@@ -677,13 +684,16 @@ func (w *rolloutModel) checkEnd(d scheduler.Decision) {
 	}
 	want, waits := lifecycle.StateDone, w.hasWaitingHost()
 	failed := slices.ContainsFunc(w.hosts, func(f modelHost) bool { return f.failed })
+	deferred := slices.ContainsFunc(w.hosts, func(f modelHost) bool { return f.deferred })
 	switch {
 	case w.halted:
 		want = lifecycle.StateFailed
-	case w.canceled && (waits || failed):
+	case w.canceled && (waits || failed || deferred):
 		want = lifecycle.StateCanceled
 	case waits:
 		w.reportViolation("it ends while hosts wait")
+	case deferred:
+		want = lifecycle.StateDeferred
 	}
 	if d.State != want {
 		w.reportViolation("it ends %s, want %s", d.State, want)
@@ -826,4 +836,23 @@ func TestDecideOrder(t *testing.T) {
 		require.Equal(t, ended[0], ended[1], "seed %d", seed)
 		require.Empty(t, cmp.Diff(a.starts, b.starts), "seed %d", seed)
 	}
+}
+
+func (w *rolloutModel) deferHost(name string) {
+	i := slices.IndexFunc(w.state.Hosts, func(h scheduler.HostState) bool { return h.Host == name })
+	f := &w.hosts[i]
+	if !f.isWaiting() || f.held || !f.isSetAside() || w.halted || w.canceled || !w.isWindowOpen(w.now) {
+		w.reportViolation("%s is deferred for no reason", name)
+	}
+	f.deferred, f.ended = true, w.now
+	w.state.Hosts[i].Outcome, w.state.Hosts[i].Ended = lifecycle.OutcomeDeferred, w.timeAt(w.now)
+	w.replacedCanaries = 0
+	for k, canaries := 0, 0; k < len(w.hosts) && canaries < w.policy.Canary; k++ {
+		if w.hosts[k].deferred {
+			w.replacedCanaries++
+		} else {
+			canaries++
+		}
+	}
+	w.assignWaves()
 }

@@ -15,7 +15,7 @@ func (r *Rollout) CheckHandover(s Status, now time.Time) error {
 	}
 	state := s.Hosts
 	state.Hosts = slices.Clone(state.Hosts)
-	r.markHostsForOtherDriver(&state)
+	r.markHosts(&state)
 	rules, err := newDecider(s.Policy, state.Hosts)
 	if err != nil {
 		return nil //nolint:nilerr // any driver reports that
@@ -23,8 +23,11 @@ func (r *Rollout) CheckHandover(s Status, now time.Time) error {
 	return rules.checkNeedsOtherDriver(&state, rules.decideNext(&state, now))
 }
 
-// markHostsForOtherDriver marks the hosts that this process must not work on.
-func (r *Rollout) markHostsForOtherDriver(s *State) {
+// markHosts adds to a state what the journal lacks: the hosts to defer, and those that this process
+// must not work on.
+func (r *Rollout) markHosts(s *State) {
+	s.hasAdmitHook = r.Admit != nil
+	s.needs, s.deferrals = r.Needs, r.Deferred
 	if r.CheckDriver == nil {
 		return
 	}
@@ -36,7 +39,7 @@ func (r *Rollout) markHostsForOtherDriver(s *State) {
 // checkNeedsOtherDriver returns a host's CheckDriver error if this process has nothing left to do
 // or to wait for. next is the last decision.
 func (r *decider) checkNeedsOtherDriver(s *State, next Decision) (refusal error) {
-	if s.Canceled != "" || next.Done || len(next.Start) > 0 {
+	if s.Canceled != "" || next.Done || len(next.Start)+len(next.Defer) > 0 {
 		return nil
 	}
 	var othersWait, blocksOthers bool

@@ -45,7 +45,8 @@ type hostResult struct {
 	err  error
 	open bool // the run is open: it was stopped, or failed to continue when err is set
 
-	run journal.Status // for Rollout.Conclude
+	blame rollout.Blame
+	run   journal.Status // for Rollout.Conclude
 }
 
 // launchHostRun starts or resumes the run of a host.
@@ -62,7 +63,7 @@ func (d *driver) launchHostRun(ctx context.Context, i int, resume bool) {
 	go func() {
 		err, open := h.driveToEnd(ctx, resume)
 		d.unreserve(ctx, h.turn)
-		d.results <- h.attachRun(ctx, hostResult{host: i, err: err, open: open})
+		d.results <- h.attachRun(ctx, h.askBlame(ctx, hostResult{host: i, err: err, open: open}))
 	}()
 }
 

@@ -202,8 +202,8 @@ func TestPreviewOfImpossibleRollout(t *testing.T) {
 	schedule, err := r.Preview(hour, start, lifecycle.Outage{Host: "w002", By: "ops", Reason: "cordoned"},
 		lifecycle.Outage{Host: "far"})
 	require.NoError(t, err)
-	require.Equal(t, []string{"w002"}, schedule.NotStarted)
-	require.Contains(t, schedule.Reason, "w002 (cordoned by ops)")
+	require.Empty(t, schedule.NotStarted)
+	require.Equal(t, map[string]string{"w002": "cordoned by ops"}, schedule.Deferred)
 	require.Empty(t, cmp.Diff(rollout.Moment{Time: start, Hosts: []string{"w001", "w002", "w003", "far"}},
 		schedule.Peak))
 

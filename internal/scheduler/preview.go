@@ -38,6 +38,7 @@ func (r *Rollout) Preview(
 		return rollout.Schedule{}, lifecycle.Wrap(err, "")
 	}
 	p.index = p.state.indexByHost()
+	p.state.needs, p.state.deferrals = r.Needs, r.Deferred
 	p.state.Healthy = p.rules.waves
 	p.state.setOutages(out, p.index)
 	p.waves = make([]rollout.WaveSlot, p.rules.waves)
@@ -62,7 +63,7 @@ func (p *simulation) run() {
 		d := p.rules.decideNext(&p.state, p.now)
 		p.applyDecision(d)
 		switch {
-		case len(d.Start) > 0:
+		case len(d.Start)+len(d.Defer) > 0:
 			continue
 		case d.Done || !p.advanceClock(d.WaitUntil):
 			p.finishSchedule(d)
@@ -76,6 +77,9 @@ func (p *simulation) applyDecision(d Decision) {
 		p.state.Halted = d.Halt
 	}
 	p.state.updateDeadlineTimers(d, p.now)
+	for _, deferral := range d.Defer {
+		p.deferHost(deferral)
+	}
 	unavailable := p.rules.counts.unavailable
 	for _, host := range d.Start {
 		i := p.index[host]
@@ -86,6 +90,15 @@ func (p *simulation) applyDecision(d Decision) {
 	if unavailable > len(p.Peak.Hosts) {
 		p.recordPeakUnavailability()
 	}
+}
+
+func (p *simulation) deferHost(d Deferral) {
+	if p.Deferred == nil {
+		p.Deferred = map[string]string{}
+	}
+	rec := d.toRecord()
+	p.Deferred[d.Host] = rec.Message
+	p.state.Hosts[p.index[d.Host]].markEnded(rec, p.now)
 }
 
 func (p *simulation) startHost(i int) {

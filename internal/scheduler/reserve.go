@@ -14,13 +14,14 @@ import (
 type turn struct {
 	host    string // "" before the first call
 	refusal error
-	isTaken bool // Reserve has let the host start, or has refused it
+	isTaken bool     // Reserve has let the host start, or has refused it
+	counted []string // the unavailable hosts of the last call
 }
 
 // reserveNextHost narrows a decision to its first host, or blocks the decision. The result is false
-// if the decision is out of date, because Reserve has taken long.
+// if the decision is out of date, because Reserve has taken long, or has ended a wait.
 func (d *driver) reserveNextHost(ctx context.Context, next *Decision) (isCurrent bool) {
-	if len(next.Start) == 0 || next.Start[0] != d.turn.host {
+	if len(next.Start) == 0 || next.Start[0] != d.turn.host || d.hasTurnMissedOutage() {
 		d.giveUpTurn(ctx)
 	}
 	if len(next.Start) == 0 || d.rollout.Reserve == nil {
@@ -41,11 +42,18 @@ func (d *driver) reserveNextHost(ctx context.Context, next *Decision) (isCurrent
 		next.Blocked = len(d.running) == 0
 		next.addBlockReason(BlockReason{Rule: "reserved", Detail: d.turn.host + " waits for its turn: " + blocker})
 		d.rules.haltIfBlockedTooLong(&d.state, d.Now(), next)
-	case time.Since(began) > d.pollInterval():
+	case time.Since(began) > d.pollInterval(), d.outages.read == readUnavailableHosts:
 		d.drainHostResults(ctx)
 		return false
 	}
 	return true
+}
+
+// hasTurnMissedOutage reports whether Reserve has granted the turn without counting a host that is
+// unavailable now.
+func (d *driver) hasTurnMissedOutage() bool {
+	isNew := func(host string) bool { return !slices.Contains(d.turn.counted, host) }
+	return d.turn.isTaken && d.turn.refusal == nil && slices.ContainsFunc(d.state.listUnavailableHosts(), isNew)
 }
 
 func (d *driver) callReserve(ctx context.Context) (blocker string, hasAnswered bool) {
@@ -59,6 +67,7 @@ func (d *driver) callReserve(ctx context.Context) (blocker string, hasAnswered b
 		return "", false
 	}
 	d.turn.refusal = err
+	d.turn.counted = input.Unavailable
 	d.turn.isTaken = err != nil || blocker == ""
 	return blocker, true
 }
@@ -68,14 +77,7 @@ func (d *driver) describeTurn() rollout.Turn {
 	if h := &d.state.Hosts[d.index[t.Host]]; h.Attempts > 0 {
 		t.Runs = append(slices.Clone(h.EarlierRuns), h.Run)
 	}
-	for i := range d.state.Hosts {
-		if h := &d.state.Hosts[i]; h.Outage != nil && !h.isRunning() {
-			t.Unavailable = append(t.Unavailable, h.Host)
-		}
-	}
-	for _, o := range d.state.OtherOutages {
-		t.Unavailable = append(t.Unavailable, o.Host)
-	}
+	t.Unavailable = d.state.listUnavailableHosts()
 	return t
 }
 

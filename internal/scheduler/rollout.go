@@ -52,6 +52,7 @@ type Rollout struct {
 // The error is nil when the rollout is [lifecycle.StateDone]: every host succeeded, was skipped, or
 // failed within the budget; see also [Rollout.CheckLeftBehind]. Otherwise it carries a
 // [lifecycle.StateError] with the state:
+//   - [lifecycle.StateDeferred]: as StateDone, but some hosts could not go now;
 //   - [lifecycle.StateFailed]: the policy halted the rollout, and the error says why;
 //   - [lifecycle.StateCanceled]: the rollout was canceled;
 //   - [lifecycle.StateOpen]: the rollout was stopped, or lost its journal or its lease; run it
@@ -195,18 +196,19 @@ type driver struct {
 	observerMu sync.Mutex // one event at a time
 	observers  *guard.Observers[lifecycle.Event]
 
-	requests        *requestReader
-	running         map[int]*hostRun
-	failures        map[int]error // of the hosts whose run failed in this process
-	results         chan hostResult
-	stopHosts       chan struct{}    // closed: the runs of hosts stop at their next safe point, and stay open
-	windDownWake    <-chan struct{}  // WindDown, until it has ended a wait
-	stopCause       error            // why the rollout stopped; nil while it runs
-	blockers        *engine.Blockers // of the rollout itself
-	lastBlockReason string           // the last reported reason why nothing is started
-	healthAt        time.Time        // the last call of Health
-	submitter       string
-	turn            turn // of the host that would start next
+	requests     *requestReader
+	running      map[int]*hostRun
+	failures     map[int]error // of the hosts whose run failed in this process
+	results      chan hostResult
+	stopHosts    chan struct{}    // closed: the runs of hosts stop at their next safe point, and stay open
+	windDownWake <-chan struct{}  // WindDown, until it has ended a wait
+	stopCause    error            // why the rollout stopped; nil while it runs
+	blockers     *engine.Blockers // of the rollout itself
+	unexplained  nameList         // the hosts with BlameUnknown since the last success
+	healthAt     time.Time        // the last call of Health
+	submitter    string
+	turn         turn // of the host that would start next
+	outages      outageReads
 }
 
 // createRollout records a new rollout.
@@ -314,7 +316,7 @@ func (d *driver) initState(a planArgs, s State) (err error) {
 	if d.rollout.Health == nil {
 		s.Healthy = d.rules.waves
 	}
-	d.rollout.markHostsForOtherDriver(&s)
+	d.rollout.markHosts(&s)
 	d.state, d.running, d.index = s, map[int]*hostRun{}, s.indexByHost()
 	d.failures, d.requests = map[int]error{}, newRequestReader(d)
 	return nil
@@ -365,7 +367,7 @@ func (d *driver) runHosts(ctx context.Context) (lifecycle.State, error) {
 	for state == lifecycle.StateOpen && d.stopCause == nil {
 		state = d.decideAndWait(ctx)
 	}
-	if state == lifecycle.StateDone && d.stopCause == nil {
+	if (state == lifecycle.StateDone || state == lifecycle.StateDeferred) && d.stopCause == nil {
 		if why := cmp.Or(d.state.describeSkippedRequiredHosts(), d.describeHostsLeftBehind(ctx)); why != "" {
 			d.recordHalt(ctx, why)
 			state = lifecycle.StateFailed
@@ -385,7 +387,7 @@ func (d *driver) describeHostsLeftBehind(ctx context.Context) string {
 	var hosts nameList
 	for i := range d.state.Hosts {
 		h := &d.state.Hosts[i]
-		if h.Attempts == 0 || h.Outcome == lifecycle.OutcomeDone {
+		if h.Attempts == 0 || h.Outcome == lifecycle.OutcomeDone || h.isDeferred() {
 			continue
 		}
 		err := guard.Call("CheckLeftBehind", func() error {
@@ -411,16 +413,14 @@ func (d *driver) decideAndWait(ctx context.Context) lifecycle.State {
 	d.callAdmitHook(ctx)
 	d.state.clampFutureTimes(d.Now())
 	var next Decision
-	outIsFresh := d.rollout.Unavailable == nil
+	d.outages.read = readNoHosts
 	for again := true; again && d.stopCause == nil; {
 		if d.windDownCause() != nil {
 			return lifecycle.StateOpen
 		}
 		next = d.rules.decideNext(&d.state, d.Now())
-		if !outIsFresh && d.rules.dependsOnOutages(&d.state, next) {
-			d.refreshOutages(ctx)
+		if d.refreshOutages(ctx, next) {
 			d.pollControlRequests(ctx) // Unavailable may have taken long
-			outIsFresh = true
 			continue
 		}
 		if isCurrent := d.reserveNextHost(ctx, &next); !isCurrent {
@@ -459,7 +459,7 @@ func (d *driver) callAdmitHook(ctx context.Context) {
 		d.stopRollout(err)
 	}
 	for i := range progress.Hosts {
-		d.state.Hosts[i].Deferred = progress.Hosts[i].Deferred
+		d.state.Hosts[i].NotYet = progress.Hosts[i].NotYet
 	}
 }
 
@@ -469,6 +469,11 @@ func (d *driver) applyDecision(ctx context.Context, next Decision) bool {
 	if next.Halt != "" {
 		d.recordHalt(ctx, next.Halt)
 		return d.stopCause == nil
+	}
+	for _, deferral := range next.Defer {
+		if d.stopCause == nil {
+			d.recordHostResult(ctx, deferral.toRecord())
+		}
 	}
 	if len(next.Start) > 0 && !d.callConfirmHookOnce(ctx) {
 		return d.stopCause == nil
@@ -486,7 +491,7 @@ func (d *driver) applyDecision(ctx context.Context, next Decision) bool {
 			return d.stopCause == nil
 		}
 	}
-	return len(next.Start) > 0
+	return len(next.Start)+len(next.Defer) > 0
 }
 
 // callConfirmHookOnce calls Confirm if that is due, and reports whether hosts may start.
@@ -528,8 +533,8 @@ func (d *driver) startHost(ctx context.Context, i int) bool {
 			d.stopRollout(err)
 			return false
 		}
-		if d.rollout.needsNewPlan(records) {
-			intent.HostRun = rollout.RunID(d.rollout.ID, h.Host, append(slices.Clip(h.EarlierRuns), h.Run)...)
+		if d.rollout.needsNewPlan(h, records) {
+			intent.HostRun = d.nextRunID(h)
 		} else {
 			intent.HostRev = int64(len(records))
 		}
@@ -550,11 +555,24 @@ func (d *driver) startHost(ctx context.Context, i int) bool {
 	return true
 }
 
+// nextRunID passes over the IDs of other hosts: the second run of "gpu" would be that of "gpu_2".
+func (d *driver) nextRunID(h *HostState) string {
+	taken := append(slices.Clip(h.EarlierRuns), h.Run)
+	for {
+		id := rollout.RunID(d.rollout.ID, h.Host, taken...)
+		_, isOtherHost := d.index[strings.TrimPrefix(id, d.rollout.ID+"-")]
+		if !isOtherHost && !slices.Contains(taken, id) {
+			return id
+		}
+		taken = append(taken, id)
+	}
+}
+
 // needsNewPlan reports whether the host of a run gets a new run.
-func (r *Rollout) needsNewPlan(records []journal.Record) bool {
+func (r *Rollout) needsNewPlan(h *HostState, records []journal.Record) bool {
 	run := journal.StatusOf(records)
 	hasFailed := run.State != lifecycle.StateOpen && run.State != lifecycle.StateDone
-	return r.Replan != nil && hasFailed
+	return r.Replan != nil && hasFailed || h.isDueAgain && run.State == lifecycle.StateDone
 }
 
 // appendRecordOrStop writes a record of the rollout. If that fails, the rollout stops, and can be
@@ -575,19 +593,12 @@ func (d *driver) stopRollout(why error) {
 	}
 }
 
-// refreshOutages calls Unavailable if any host is waiting.
-func (d *driver) refreshOutages(ctx context.Context) {
-	if d.stopCause == nil && d.state.hasWaitingHost() {
-		d.rollout.fetchOutages(ctx, d.rules.Policy, &d.state, d.index)
-	}
-}
-
 // BlockReasons returns the reasons why a recorded rollout starts no further host now. BlockReasons
 // calls Unavailable.
 func (r *Rollout) BlockReasons(ctx context.Context, s Status, now time.Time) []BlockReason {
 	state := s.Hosts
 	state.Hosts = slices.Clone(state.Hosts)
-	r.markHostsForOtherDriver(&state)
+	r.markHosts(&state)
 	if state.hasWaitingHost() {
 		r.fetchOutages(ctx, s.Policy, &state, state.indexByHost())
 	}
@@ -720,9 +731,11 @@ func (d *driver) handleHostResult(ctx context.Context, res hostResult) {
 		if rec.State = lifecycle.StateOf(err); rec.State == "" && h.rev == 0 { // the host has no run
 			rec.State = lifecycle.StateRefused
 		}
-		if !d.haltIfFatal(ctx, h, rec.Message) {
+		if !d.applyBlame(ctx, h, res.blame, &rec) {
 			return
 		}
+	} else {
+		d.unexplained = nameList{}
 	}
 	if d.applyConclusion(ctx, res.run, &rec) {
 		d.recordHostResult(ctx, rec)
@@ -737,7 +750,7 @@ func (d *driver) restartHost(ctx context.Context, i int) {
 }
 
 // haltIfFatal halts the rollout if [Rollout.IsFatal] says so, and reports whether the host's result
-// may be recorded. The halt is recorded first, so that a crash cannot lose it.
+// may be recorded.
 func (d *driver) haltIfFatal(ctx context.Context, h *HostState, failure string) bool {
 	if d.rollout.IsFatal == nil || d.state.Halted != "" || d.state.Canceled != "" {
 		return true
@@ -752,14 +765,13 @@ func (d *driver) haltIfFatal(ctx context.Context, h *HostState, failure string) 
 	case !d.rollout.IsFatal(run):
 		return true
 	}
-	d.recordHalt(ctx, h.Host+" failed: "+failure)
-	return d.state.Halted != ""
+	return d.haltBeforeResult(ctx, h.Host+" failed: "+failure)
 }
 
 // recordHostResult records the result of a host.
 func (d *driver) recordHostResult(ctx context.Context, rec journal.Record) {
 	isLeftOut := rec.State == lifecycle.StateRefused || rec.Outcome == lifecycle.OutcomeSkipped
-	if isLeftOut && slices.Contains(d.rollout.Required, rec.Step) {
+	if isLeftOut && rec.Outcome != lifecycle.OutcomeDeferred && slices.Contains(d.rollout.Required, rec.Step) {
 		rec.Outcome, rec.State = lifecycle.OutcomeSkipped, lifecycle.StateRefused
 	}
 	i := d.index[rec.Step]
@@ -789,13 +801,16 @@ func (h *HostState) markStarted(intent journal.Record, now time.Time) {
 		h.EarlierRuns, h.Run = append(slices.Clip(h.EarlierRuns), h.Run), intent.HostRun
 	}
 	h.MayBeChanged = h.MayBeChanged || h.isRunning()
+	h.isUnfinished = h.isUnfinished || h.isRunning()
 	h.Started, h.rev = now, intent.HostRev
+	h.isDueAgain = false
 	h.Attempts++
 }
 
 func (h *HostState) markEnded(rec journal.Record, now time.Time) {
 	if rec.Outcome != lifecycle.OutcomeSkipped && rec.State != lifecycle.StateRefused {
 		h.MayBeChanged = true
+		h.isUnfinished = rec.Outcome == lifecycle.OutcomeFailed
 	}
 	h.Ended, h.Outcome, h.State, h.Kind, h.Message = now, rec.Outcome, rec.State, rec.Kind, rec.Message
 	h.Causes, h.Blocker = rec.Causes, ""
@@ -814,6 +829,8 @@ func (d *driver) finalError(state lifecycle.State) error {
 	switch state {
 	case lifecycle.StateDone:
 		return nil
+	case lifecycle.StateDeferred:
+		return &lifecycle.Error{Kind: lifecycle.Deferred, Err: d.newEndError(d.formatSummary())}
 	case lifecycle.StateCanceled:
 		text := fmt.Sprintf("canceled %s; %s", d.state.Canceled, d.formatSummary())
 		return &lifecycle.Error{Kind: lifecycle.Canceled, Err: d.newEndError(text)}
@@ -838,13 +855,16 @@ func (d *driver) newEndError(message string) *rollout.EndError {
 	return e
 }
 
-// Err returns the recorded error of a host that has failed or was refused, or nil.
+// Err returns the recorded error of a host that has failed, or was refused or deferred, or nil.
 func (h *HostState) Err() error {
 	if h.Kind == "" {
 		return nil
 	}
 	cause := journal.Record{Kind: h.Kind, Message: h.Message, Causes: h.Causes}.Err()
 	state := cmp.Or(h.State, lifecycle.StateFailed)
+	if h.isDeferred() {
+		state = lifecycle.StateDeferred
+	}
 	return lifecycle.Wrap(&lifecycle.StateError{Run: h.Run, State: state, Err: cause}, h.Host)
 }
 
@@ -876,7 +896,7 @@ func (d *driver) describeHalt() string {
 	return halt
 }
 
-// formatSummary describes the first failures, and counts the hosts by outcome.
+// formatSummary describes the first failures and deferrals, and counts the hosts by outcome.
 func (d *driver) formatSummary() string {
 	counts := map[string]int{}
 	var failures nameList
@@ -891,8 +911,13 @@ func (d *driver) formatSummary() string {
 			counts[cmp.Or(string(h.Outcome), "left")]++
 		}
 	}
+	for i := range d.state.Hosts {
+		if h := &d.state.Hosts[i]; h.isDeferred() {
+			failures.addName(h.describeFailure())
+		}
+	}
 	var parts []string
-	for _, outcome := range []string{"done", "failed", "canceled", "skipped", "left"} {
+	for _, outcome := range []string{"done", "failed", "canceled", "deferred", "skipped", "left"} {
 		if n := counts[outcome]; n > 0 {
 			parts = append(parts, fmt.Sprintf("%d %s", n, outcome))
 		}
@@ -921,10 +946,10 @@ func (h *HostState) describeFailure() string {
 func (d *driver) reportBlockReasons(why []BlockReason) {
 	why = slices.DeleteFunc(slices.Clone(why), func(b BlockReason) bool { return b.Rule == "max-concurrent" })
 	text := formatBlockReasons(why)
-	if text != "" && text != d.lastBlockReason {
+	if text != "" && text != d.state.lastWait {
 		d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: "no new start: " + text})
 	}
-	d.lastBlockReason = text
+	d.state.lastWait = text
 }
 
 func (d *driver) emitEvent(e lifecycle.Event) {
@@ -972,7 +997,7 @@ func (d *driver) pollControlRequests(ctx context.Context) {
 		return
 	}
 	for ; d.handledRequests < len(asked); d.handledRequests++ {
-		if !isCancelRequest(asked[d.handledRequests]) || d.handledRequests >= d.oldRequests {
+		if !endsWithRetry(asked[d.handledRequests]) || d.handledRequests >= d.oldRequests {
 			d.applyControlRequest(ctx, asked[d.handledRequests])
 		}
 	}

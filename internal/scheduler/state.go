@@ -94,7 +94,7 @@ func statusFromRecords(records []journal.Record, asked []journal.Request) (Statu
 	s.Hosts.replayRecords(records)
 	index := s.Hosts.indexByHost()
 	for i, req := range asked {
-		if isCancelRequest(req) && i < countRequestsBeforeRetry(records) || s.Hosts.consumeRecordedSkip(req, index) {
+		if endsWithRetry(req) && i < countRequestsBeforeRetry(records) || s.Hosts.consumeRecordedSkip(req, index) {
 			continue
 		}
 		s.Hosts.applyControlRequest(req, index)
@@ -170,6 +170,7 @@ func (s *State) replayRecords(records []journal.Record) {
 		i, ok := index[rec.Step]
 		switch {
 		case rec.Type == journal.RecordRetry:
+			s.resetDeferredHosts()
 			s.resetFailedHosts()
 			s.isRepeatedCall = rec.RepeatedCall
 		case rec.Type == journal.RecordResult && rec.Step == "":
@@ -211,11 +212,18 @@ func (s *State) resetFailedHosts() {
 	s.Halted = ""
 	for i := range s.Hosts {
 		if h := &s.Hosts[i]; h.Outcome == lifecycle.OutcomeFailed || h.isRequiredButSkipped() {
-			*h = HostState{
-				Host: h.Host, Group: h.Group, Attempts: h.Attempts, Run: h.Run, EarlierRuns: h.EarlierRuns,
-				skips: h.skips, MayBeChanged: h.MayBeChanged,
-			}
+			h.reset()
 		}
+	}
+}
+
+// reset lets a host that has ended wait for its next attempt.
+func (h *HostState) reset() {
+	*h = HostState{
+		Host: h.Host, Group: h.Group, Attempts: h.Attempts, Run: h.Run, EarlierRuns: h.EarlierRuns,
+		skips: h.skips, MayBeChanged: h.MayBeChanged, isUnfinished: h.isUnfinished, wasOvertaken: h.wasOvertaken,
+		isDueAgain:      h.isDeferred() || h.Outcome == lifecycle.OutcomeDone,
+		hasFailedBefore: h.Outcome == lifecycle.OutcomeFailed && h.Kind != lifecycle.Canceled,
 	}
 }
 
@@ -304,6 +312,8 @@ func (s *State) applyControlRequest(req journal.Request, index map[string]int) b
 	case action == ActionResume && host == "":
 		s.Paused = ""
 		s.Stopped = false
+	case req.Action == ActionDefer:
+		s.RestDeferred = formatActorAndReason(req)
 	case isCancelRequest(req):
 		s.Canceled = formatActorAndReason(req)
 	case action == ActionHold && waits:
@@ -326,6 +336,11 @@ func (s *State) CheckNotStopped() error {
 		return lifecycle.Canceled.Errorf("paused %s", s.Paused)
 	}
 	return nil
+}
+
+// endsWithRetry reports whether a request no longer holds once the rollout is reopened.
+func endsWithRetry(req journal.Request) bool {
+	return isCancelRequest(req) || req.Action == ActionDefer
 }
 
 // isCancelRequest reports whether a request ends the rollout.

@@ -5,13 +5,14 @@ package stepid
 
 // Before the outage.
 const (
-	BMCCheck   = "bmc-check"
-	BMCRecheck = "bmc-recheck"
-	Drain      = "drain"
-	SafeToStop = "safe-to-stop"
-	Taint      = "taint"
-	Backup     = "backup"
-	Permit     = "permit"
+	BMCCheck     = "bmc-check"
+	BMCRecheck   = "bmc-recheck"
+	Drain        = "drain"
+	WaitCapacity = "wait-capacity"
+	SafeToStop   = "safe-to-stop"
+	Taint        = "taint"
+	Backup       = "backup"
+	Permit       = "permit"
 )
 
 // The outage.

@@ -124,7 +124,19 @@ func (ws Set) IsOpenAt(now time.Time) (open bool, until time.Time) {
 	return false, opensNext
 }
 
-// Earlier returns the earlier of two times, and ignores zero times.
+// ClosesAfter returns the first time from now on at which all windows are closed. The result is
+// zero if they never close.
+func (ws Set) ClosesAfter(now time.Time) time.Time {
+	for at := now; !at.IsZero() && at.Before(now.AddDate(0, 0, maxSearchDays)); {
+		open, until := ws.IsOpenAt(at)
+		if !open {
+			return at
+		}
+		at = until
+	}
+	return time.Time{}
+}
+
 // Earlier returns the earlier of two times. The zero time means never.
 func Earlier(a, b time.Time) time.Time {
 	if a.IsZero() || !b.IsZero() && b.Before(a) {

@@ -8,9 +8,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -86,7 +88,8 @@ func (w Workload) owns(pod kube.Pod) bool {
 //
 //   - those of a workload that was deleted or scaled down, or no longer selects the node;
 //   - unscheduled pods in place of pods that have left nodes that are cordoned now, because a local
-//     volume may tie them to these nodes.
+//     volume may tie them to these nodes;
+//   - missing or unscheduled pods in place of those of another node that has died since.
 //
 // Only the size of a ReplicaSet, StatefulSet or DaemonSet is known. Another workload, such as a
 // custom resource, also passes if all pods that it has are ready.
@@ -165,26 +168,74 @@ func (c podCensus) readWorkloads(ctx context.Context) ([]Workload, error) {
 		return nil, err
 	}
 	all := listOwnersOfReadyPods(pods)
-	fillLabels(ctx, c.api, all)
-	c.workloads = slices.Clone(all)
-	for i := range all {
-		w := &all[i]
-		if w.IsDaemonSet() {
-			w.Ready = 1 // an update with maxSurge has two for a moment
-			continue
-		}
-		ready, unready, err := c.splitPods(ctx, *w)
+	counts := new(workloadCounts)
+	if jobscope.IsPreview(ctx) {
+		counts = jobscope.SharedValue[workloadCounts](ctx)
+	}
+	c.workloads = slices.DeleteFunc(slices.Clone(all), func(w Workload) bool {
+		_, isCounted := counts.Load(w.key())
+		return isCounted || w.IsDaemonSet()
+	})
+	fillLabels(ctx, c.api, c.workloads)
+	for _, w := range c.workloads {
+		counted, err := c.countWorkload(ctx, w)
 		if err != nil {
 			return nil, err
 		}
-		w.Ready = len(ready)
-		w.On = c.listNodesOf(ready)
-		if !w.isBuiltIn() {
-			w.Labels = findLabelsWithValue(slices.Concat(ready, unready), w.Name)
-			w.Pods = len(ready) + len(unready)
+		counts.Store(w.key(), counted)
+	}
+	for i, w := range all {
+		if w.IsDaemonSet() {
+			all[i].Ready = 1 // an update with maxSurge has two for a moment
+			continue
 		}
+		counted, _ := counts.Load(w.key())
+		all[i] = counted.(workloadCount).seenFrom(c.node)
 	}
 	return all, nil
+}
+
+// workloadCounts has a workloadCount for each key. The hosts of a preview share the counts.
+type workloadCounts struct{ sync.Map }
+
+func (w Workload) key() string { return w.String() + " " + w.UID }
+
+// workloadCount is a Workload whose On has the nodes of all ready pods.
+type workloadCount struct {
+	workload Workload
+	readyOn  map[string]int
+}
+
+func (c podCensus) countWorkload(ctx context.Context, w Workload) (workloadCount, error) {
+	ready, unready, err := c.splitPods(ctx, w)
+	w.Ready = len(ready)
+	if !w.isBuiltIn() {
+		w.Labels = findLabelsWithValue(slices.Concat(ready, unready), w.Name)
+		w.Pods = len(ready) + len(unready)
+	}
+	readyOn := map[string]int{}
+	for _, pod := range ready {
+		w.On = append(w.On, pod.Node)
+		readyOn[pod.Node]++
+	}
+	return workloadCount{w, readyOn}, err
+}
+
+func (c workloadCount) seenFrom(node string) Workload {
+	w, here := c.workload, c.readyOn[node]
+	w.On = nil
+	for range here {
+		w.On = append(w.On, node)
+	}
+	for _, other := range c.workload.On {
+		if len(w.On) == here+maxPodsElsewhere {
+			break
+		}
+		if other != node {
+			w.On = append(w.On, other)
+		}
+	}
+	return w
 }
 
 func listOwnersOfReadyPods(pods []kube.Pod) (all []Workload) {
@@ -212,18 +263,6 @@ func ownerOf(pod kube.Pod) Workload {
 	}
 }
 
-func (c podCensus) listNodesOf(pods []kube.Pod) []string {
-	var here, elsewhere []string
-	for _, pod := range pods {
-		if pod.Node == c.node {
-			here = append(here, pod.Node)
-		} else if len(elsewhere) < maxPodsElsewhere {
-			elsewhere = append(elsewhere, pod.Node)
-		}
-	}
-	return append(here, elsewhere...)
-}
-
 // explainMissingPods returns "" for a workload that is back.
 func (c podCensus) explainMissingPods(ctx context.Context, w Workload) (string, error) {
 	ready, unready, err := c.splitPods(ctx, w)
@@ -244,6 +283,12 @@ func (c podCensus) explainMissingPods(ctx context.Context, w Workload) (string, 
 	tied, err := c.countTiedToCordons(ctx, w, pods)
 	if err != nil || len(ready)+tied >= wanted {
 		return "", err
+	}
+	if !slices.ContainsFunc(unready, func(p kube.Pod) bool { return p.Node != "" }) {
+		lost, err := c.countLostToDeadNodes(ctx, w, pods)
+		if err != nil || len(ready)+tied+lost >= wanted {
+			return "", err
+		}
 	}
 	why := fmt.Sprintf("has %d of %d pods ready", len(ready), wanted)
 	switch {
@@ -326,4 +371,26 @@ func (c podCensus) countTiedToCordons(ctx context.Context, w Workload, pods []ku
 		}
 	}
 	return tied, nil
+}
+
+// countLostToDeadNodes returns the number of pods that were ready on other nodes, which have died
+// in service. A StatefulSet does not replace such a pod (Kubernetes, "Force Delete StatefulSet
+// Pods").
+func (c podCensus) countLostToDeadNodes(ctx context.Context, w Workload, pods []kube.Pod) (lost int, _ error) {
+	isDead := func(c kube.Condition) bool { return c.Type == "Ready" && c.Status != "True" }
+	for _, name := range w.On {
+		if name == c.node || slices.ContainsFunc(pods, func(p kube.Pod) bool { return p.Node == name }) {
+			continue
+		}
+		call, cancel := context.WithTimeout(ctx, callTimeout)
+		n, err := c.api.Node(call, name)
+		cancel()
+		if err != nil && lifecycle.KindOf(err) != lifecycle.NotFound {
+			return 0, err
+		}
+		if !n.Unschedulable && slices.ContainsFunc(n.Conditions, isDead) {
+			lost++
+		}
+	}
+	return lost, nil
 }

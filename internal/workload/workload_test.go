@@ -27,7 +27,11 @@ func (c stillCluster) Pods(_ context.Context, q kube.PodQuery) (kube.PodList, er
 }
 
 func (c stillCluster) Node(_ context.Context, name string) (kube.Node, error) {
-	return kube.Node{Meta: kube.Meta{Name: name}, Unschedulable: name == c.cordoned}, nil
+	n := kube.Node{Meta: kube.Meta{Name: name}, Unschedulable: name == c.cordoned}
+	if name == "dead" {
+		n.Conditions = []kube.Condition{{Type: "Ready", Status: "Unknown"}}
+	}
+	return n, nil
 }
 
 func (c stillCluster) Objects(_ context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
@@ -82,6 +86,17 @@ func TestWorkIsBackOnlyWithItsPods(t *testing.T) {
 		"a cordoned node has lost its pod": {
 			before: "StatefulSet/db@a StatefulSet/db@b", after: "StatefulSet/db@a StatefulSet/db@!",
 			owner: "db", size: two, cordoned: "b", isBack: true,
+		},
+		"another node has died with its pod": {
+			before: "StatefulSet/db@a StatefulSet/db@dead", after: "StatefulSet/db@a",
+			owner: "db", size: two, isBack: true,
+		},
+		"a dead node excuses only its own pod": {
+			before: "StatefulSet/db@a StatefulSet/db@dead", after: "StatefulSet/db@!", owner: "db", size: two,
+		},
+		"a dead node excuses no pod that fails elsewhere": {
+			before: "ReplicaSet/web-1@a ReplicaSet/web-1@dead", after: "ReplicaSet/web-1@a! ReplicaSet/web-1@b",
+			owner: "web-1", size: two,
 		},
 		"an update has replaced the pod with one that is not ready": {
 			before: "ReplicaSet/web-1@a", after: "ReplicaSet/web-2@a!", owner: "web-1", size: none,

@@ -25,7 +25,7 @@ type Policy struct {
 	MaxUnavailable IntOrPercent `json:"maxUnavailable,omitzero"`
 	// Canary is the number of hosts, from the first, that must all succeed or be skipped before any
 	// other host starts. The canaries are the first wave. When a canary fails, the rollout halts,
-	// whatever the budget.
+	// whatever the budget. The next host replaces a canary that is deferred.
 	Canary int `json:"canary,omitempty"`
 	// Waves divide the hosts after the canaries into groups that run one after the other.
 	Waves Waves `json:"waves,omitzero"`
@@ -36,17 +36,20 @@ type Policy struct {
 	MaxPerGroup int `json:"maxPerGroup,omitempty"`
 	// MaxByGroup overrides MaxPerGroup for the named groups, for example masters 1, workers 5.
 	MaxByGroup map[string]int `json:"maxByGroup,omitempty"`
-	// Serial finishes one group before the next begins. Hosts that are held or were taken out of
-	// service do not delay the next group.
+	// Serial finishes one group before the next begins. Hosts that are held or deferred
+	// do not delay the next group.
 	Serial bool `json:"serial,omitempty"`
 	// After maps a group to earlier groups that must end before the group starts. Unlike Serial,
-	// After also waits for hosts that are held or were taken out of service.
+	// After also waits for hosts that are held, and a deferred host defers the later group.
 	After map[string][]string `json:"after,omitempty"`
 	// Windows are the times at which hosts may be started. Default: always. Hosts that run when a
 	// window closes run to their end.
 	Windows []Window `json:"windows,omitempty"`
 	// NotBefore is the earliest start of the first host. Default: at once.
 	NotBefore time.Time `json:"notBefore,omitzero"`
+	// NotAfter is the time at which the hosts that have not begun are deferred. A host that has
+	// failed can still be continued. Default: never.
+	NotAfter time.Time `json:"notAfter,omitzero"`
 	// HealthDeadline limits the wait for [Rollout.Health] between two waves, from its first
 	// failure on; after that the rollout halts. Default: [DefaultHealthDeadline].
 	HealthDeadline time.Duration `json:"healthDeadline,omitempty"`
@@ -62,8 +65,8 @@ const (
 )
 
 // Waves divide a rollout into batches. A wave begins when the previous wave has ended, the soak
-// time is over, and [Rollout.Health] returns nil. Hosts that are held or were taken out of service
-// do not delay the next wave, and start once they are released.
+// time is over, and [Rollout.Health] returns nil. Hosts that are held do not delay the next wave,
+// and start once they are released.
 type Waves struct {
 	// size of the first wave; percentages are of all hosts. Zero means no waves; but with Soak and
 	// without canaries, it means MaxConcurrent.
@@ -75,7 +78,8 @@ type Waves struct {
 
 // Budget is the tolerated number of failed hosts. One more failure halts the rollout: no further
 // host is started, running hosts finish, and the rollout ends with [lifecycle.StateFailed].
-// Percentages refer to the hosts that were tried: those that have ended, without skipped hosts.
+// Percentages refer to the hosts that were tried: those that have ended, unless skipped or
+// deferred.
 type Budget struct {
 	Total IntOrPercent `json:"total,omitzero"` // limit for the whole rollout; default: no host may fail
 	// percentages apply only after this many hosts were tried
@@ -100,12 +104,13 @@ func (p Policy) Check() error {
 	return err
 }
 
-// MayStartAt reports whether NotBefore and the windows let a host start at that time. An invalid
-// policy lets no host start.
+// MayStartAt reports whether NotBefore, NotAfter and the windows let a host start at that time. An
+// invalid policy lets no host start.
 func (p Policy) MayStartAt(t time.Time) bool {
 	windows, err := p.validateAndParseWindows()
 	isOpen, _ := windows.IsOpenAt(t)
-	return err == nil && isOpen && !t.Before(p.NotBefore)
+	isTooLate := !p.NotAfter.IsZero() && !t.Before(p.NotAfter)
+	return err == nil && isOpen && !isTooLate && !t.Before(p.NotBefore)
 }
 
 func (p Policy) validate() error {
@@ -129,6 +134,9 @@ func (p Policy) validate() error {
 		if err := a.validate(what); err != nil {
 			return err
 		}
+	}
+	if !p.NotAfter.IsZero() && !p.NotAfter.After(p.NotBefore) {
+		return lifecycle.Invalid.Errorf("NotAfter is not later than NotBefore, so no host could start")
 	}
 	if g := p.Waves.Growth; g != 0 && (math.IsNaN(g) || math.IsInf(g, 0) || g < 1) {
 		return lifecycle.Invalid.Errorf("Waves.Growth is %v: want 1 or more, or 0 for 1", g)

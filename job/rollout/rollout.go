@@ -51,6 +51,16 @@ type Rollout struct {
 	// IsFatal reports whether the failure of a host's run halts the rollout, whatever its failure
 	// budget. Default: false.
 	IsFatal func(failed journal.Status) bool
+	// Blame is called for a host whose attempt has ended with err, unless the attempt was canceled.
+	// runs has the IDs of the host's runs; a run may not exist. Blame must limit its own time.
+	// Default: [BlameAttempt].
+	Blame func(ctx context.Context, host string, runs []string, err error) Blame
+	// Deferred has the hosts that are deferred without an attempt, each with its reason.
+	Deferred map[string]error
+	// Needs maps a group to the earlier groups without which it must not start: a deferred host in
+	// one of those defers the group. [AfterJob] is a group of its own. Default, if nil:
+	// Policy.After.
+	Needs map[string][]string
 	// CheckLeftBehind is called at the end for each host that was started, and has failed or was
 	// skipped since. runs has the IDs of the host's runs; a run may not exist. An error, which
 	// describes the host's state, makes the rollout end with [lifecycle.StateFailed]. Default: such
@@ -73,8 +83,12 @@ type Rollout struct {
 	// Unavailable returns the hosts that are out of service, and who took them out. A host that
 	// this rollout is running counts only once. Unavailable is called before every start, and at
 	// every poll unless the rollout is full, paused or waiting for its start time. While
-	// Unavailable fails, no host is started. Default: all hosts are available.
+	// Unavailable fails, no host is started. A host that somebody has taken out is deferred when
+	// its turn comes. Default: all hosts are available.
 	Unavailable func(ctx context.Context) ([]lifecycle.Outage, error)
+	// StillUnavailable replaces Unavailable at the polls of a rollout that can start no host. Only
+	// the given hosts, which were out of service, need to be read. Default: Unavailable.
+	StillUnavailable func(ctx context.Context, hosts []string) ([]lifecycle.Outage, error)
 	// Reserve is called for the host that would start next, once at each poll, until blocker is "".
 	// A blocker tells for whom the host waits, and counts for [Policy].OutageDeadline. An error
 	// refuses the host. Only a stop or a request ends the context. Unreserve follows when the
@@ -93,7 +107,7 @@ type Rollout struct {
 	// Default: no health check.
 	Health func(ctx context.Context) error
 	// Admit is called before every decision, and at least once per PollInterval. Admit may set
-	// Deferred on waiting hosts, so that later hosts start first. A schedule is estimated
+	// NotYet on waiting hosts, so that later hosts start first. A schedule is estimated
 	// without Admit. Default: hosts start in their order.
 	Admit func(ctx context.Context, p Progress)
 	// Conclude interprets the run of a host that has ended, before the result is recorded in p.
@@ -105,6 +119,21 @@ type Rollout struct {
 	// Default: [DefaultPollInterval].
 	PollInterval time.Duration
 }
+
+// Blame tells why an attempt has not succeeded, and so how the rollout goes on.
+//
+// A host may be deferred only if the rollout has left it as it was. A deferred host uses no failure
+// budget, and the next host replaces it as a canary. The rollout goes on, and ends with
+// [lifecycle.StateDeferred]. After a retry, the host is tried again.
+type Blame int
+
+// The results of [Rollout.Blame].
+const (
+	BlameAttempt Blame = iota // the host has failed, and counts for the failure budget
+	BlameHost                 // the host cannot go now, and is deferred
+	BlameUnknown              // as BlameHost, but three such hosts without a success between them halt the rollout
+	BlameCluster              // no host can go now: the rollout halts, whatever its budget
+)
 
 // Turn is the input of [Rollout.Reserve].
 type Turn struct {
@@ -131,18 +160,18 @@ type HostProgress struct {
 	Attempts int               // number of starts
 	Outcome  lifecycle.Outcome // empty until the host has ended
 	Started  bool              // false again once a failed host waits for its next attempt
-	// Held is also set for untried hosts while a repeated call tries the failed ones, so that each
+	// Held is also set for waiting hosts while a repeated call tries the failed ones, so that each
 	// retry does not spend the failure budget on further hosts.
-	Held     bool
-	Deferred bool // set by [Rollout.Admit]: the host must not start now
+	Held   bool
+	NotYet bool // set by [Rollout.Admit]: the host must not start now
 }
 
 // Conclusion is the result of [Rollout.Conclude]. The zero Conclusion changes nothing.
 type Conclusion struct {
-	Note    string // is added to the host's message
-	Skipped bool   // the run is done, but has left the host alone; ignored for a run that failed
-	Failure string // why the host fails although its run is done; overrides Skipped
-	Halt    string // why the rollout halts, whatever its budget
+	Note     string // is added to the host's message
+	Skipped  bool   // the run is done, but has left the host alone; ignored for a run that failed
+	Deferred string // why the host is deferred although its run is done
+	Halt     string // why the rollout halts, whatever its budget
 }
 
 // RunID returns the ID of a host's run in a rollout: the first, or the one after the earlier runs.
@@ -153,10 +182,10 @@ func RunID(rollout, host string, earlier ...string) string {
 	return rollout + "-" + host + "_" + strconv.Itoa(len(earlier)+1)
 }
 
-// EndError is the cause of a rollout that has failed or was canceled.
+// EndError is the cause of a rollout that has ended without being done.
 type EndError struct {
 	Message string
-	// Hosts has the error of each host that failed, in the order of the hosts. An error of another
+	// Hosts has the error of each failed or deferred host, in their order. An error of another
 	// process comes from the journal: see [lifecycle.DurableError].
 	Hosts []error
 }

@@ -12,6 +12,9 @@ type Schedule struct {
 	Peak       Moment     `json:"worst"`          // the first moment with the most unavailable hosts
 	NotStarted []string   `json:"left,omitempty"` // hosts that are not started
 	Reason     string     `json:"why,omitempty"`  // why hosts are not started; empty if all are
+
+	// Deferred has the hosts that the rollout defers, with the reasons. They are not in NotStarted.
+	Deferred map[string]string `json:"deferred,omitempty"`
 }
 
 // Slot is the time of one host's run. Waves count from 1.

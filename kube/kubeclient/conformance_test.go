@@ -19,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/fakekube"
 	"github.com/ncnkit/lifecycle/internal/kubelease"
 	"github.com/ncnkit/lifecycle/internal/workload"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 	"github.com/ncnkit/lifecycle/kube/kubetest"
@@ -135,8 +136,9 @@ func runRebuildChecks(t *testing.T, world *fakes.Cluster, c kube.API) {
 		"kind": "PersistentVolume", "metadata": {"name": "a"}, "spec": {"csi": {"driver": "driver.longhorn.io"}}}`)}))
 	require.NoError(t, world.Kubernetes().SetObject(kube.Object{JSON: []byte(`{"apiVersion": "longhorn.io/v1beta2",
 		"kind": "Replica", "metadata": {"namespace": "longhorn-system", "name": "a"}}`)}))
-	_, err = site.Plan(ctx, ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{"ncn-w003"}})
-	require.NoError(t, err)
+	spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{"ncn-w003"}}
+	preview, _ := job.New(site.Journal, ncn.Kind(site)).Preview(ctx, spec, job.SkipSteps())
+	require.NoError(t, preview.Err())
 }
 
 // drainAndRemoveNode drains and removes a node, with a pod that a budget blocks and that is

@@ -16,10 +16,15 @@ func (p *plugin) checks(site *ncn.Site) (table []ncn.Check) {
 		workers = []lifecycle.Role{lifecycle.Worker}
 		storage = []lifecycle.Role{lifecycle.Storage}
 	)
+	clusterWide := []string{ // these judge the request or the cluster, and not the node
+		"cfs-configuration", "image-role", "dvs-removal", "etcd-clusters", "hooks", "docs-package", "spire-script",
+		"ceph-images", "release-upgrade",
+	}
 	addFor := func(reason string, ops ...ncn.Op) func(ncn.Moment, []ncn.Check) {
 		return func(before ncn.Moment, rows []ncn.Check) {
 			for _, c := range rows {
 				c.Before, c.Ops, c.OpsReason = before, ops, reason
+				c.ClusterWide = slices.Contains(clusterWide, c.Name)
 				table = append(table, c)
 			}
 		}

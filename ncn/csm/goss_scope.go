@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/internal/nodelist"
 	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -87,6 +89,38 @@ func subjectOf(suite string, test ncn.Test) testSubject {
 // excuseTests reports failed tests of the cluster as skipped, if other nodes that are out explain
 // the failures, or their subject is waived. The gates judge those nodes.
 func excuseTests(ctx context.Context, t ncn.Task, suite string, tests []ncn.Test) {
+	if nodelist.Hints(ctx) != nil && !jobscope.IsPreview(ctx) {
+		excuseTestsBy(ctx, t, suite, tests, rereadLikelyOutNodes)
+	}
+	excuseTestsBy(ctx, t, suite, tests, func(ctx context.Context, m machine, _ []lifecycle.Node) ([]kube.Node, error) {
+		return nodelist.All(ctx, m.site.Kube)
+	})
+}
+
+// A nodeReader returns all Nodes. Each Node that it shows as out, or omits, was read just now.
+type nodeReader func(ctx context.Context, m machine, inventory []lifecycle.Node) ([]kube.Node, error)
+
+// rereadLikelyOutNodes reads the nodes that runs hold, and those that were out at the last start.
+func rereadLikelyOutNodes(ctx context.Context, m machine, inventory []lifecycle.Node) ([]kube.Node, error) {
+	held, err := m.site.Outages(ctx)
+	if err != nil {
+		return nil, err
+	}
+	hints, isLikelyOut := nodelist.Hints(ctx), map[string]bool{}
+	for _, n := range inventory {
+		isLikelyOut[n.Name] = n.Role != lifecycle.Storage
+	}
+	for _, n := range hints {
+		isLikelyOut[n.Name] = stateOfNode(n) != 0
+	}
+	for _, entry := range held {
+		isLikelyOut[entry.Node] = true
+	}
+	maps.DeleteFunc(isLikelyOut, func(_ string, isOut bool) bool { return !isOut })
+	return nodelist.Reread(ctx, m.site.Kube, hints, slices.Collect(maps.Keys(isLikelyOut)))
+}
+
+func excuseTestsBy(ctx context.Context, t ncn.Task, suite string, tests []ncn.Test, read nodeReader) {
 	m := machineOf(t)
 	var out outNodes
 	for i, test := range tests {
@@ -102,7 +136,7 @@ func excuseTests(ctx context.Context, t ncn.Task, suite string, tests []ncn.Test
 			continue
 		}
 		if out == nil {
-			out = readOutNodes(ctx, m)
+			out = readOutNodes(ctx, m, read)
 		}
 		if len(out) == 0 {
 			continue
@@ -165,18 +199,18 @@ func stateOfNode(n kube.Node) (state nodeState) {
 }
 
 // readOutNodes returns nil if m itself is out, or a request fails.
-func readOutNodes(ctx context.Context, m machine) outNodes {
+func readOutNodes(ctx context.Context, m machine, read nodeReader) outNodes {
 	if m.site.Kube == nil {
 		return nil
 	}
 	if self, err := m.site.Kube.Node(ctx, m.Name); err != nil || stateOfNode(self) != 0 {
 		return nil
 	}
-	registered, err := m.site.Kube.Nodes(ctx)
+	inventory, err := m.site.Inventory.Nodes(ctx)
 	if err != nil {
 		return nil
 	}
-	inventory, err := m.site.Inventory.Nodes(ctx)
+	registered, err := read(ctx, m, inventory)
 	if err != nil {
 		return nil
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -38,7 +39,10 @@ func mayHaveISCSIClients(ctx context.Context, t ncn.Task) (bool, error) {
 }
 
 func listLabeledTargets(ctx context.Context, site *ncn.Site) ([]kube.Object, error) {
-	return site.Kube.Objects(ctx, kube.ObjectQuery{Version: "v1", Resource: "nodes", Labels: "iscsi=sbps"})
+	q := kube.ObjectQuery{Version: "v1", Resource: "nodes", Labels: "iscsi=sbps"}
+	return jobscope.ReadOnceForKey(ctx, q.Labels, func(ctx context.Context) ([]kube.Object, error) {
+		return site.Kube.Objects(ctx, q)
+	})
 }
 
 // isISCSIUnused reports whether no target has a LUN or a session, as at a site of CSM 1.6 that
@@ -334,6 +338,11 @@ func (t iscsiTarget) isListFull() bool {
 
 // readTargets asks all workers. One that does not answer counts as no target.
 func readTargets(ctx context.Context, m machine) ([]iscsiTarget, error) {
+	targets, err := jobscope.ReadOnceInPreview(ctx, m.askAllTargets)
+	return slices.Clone(targets), err
+}
+
+func (m machine) askAllTargets(ctx context.Context) ([]iscsiTarget, error) {
 	workers, err := m.listRole(ctx, lifecycle.Worker)
 	if err != nil {
 		return nil, err

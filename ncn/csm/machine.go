@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/nodelist"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/internal/scriptdir"
 )
@@ -38,11 +39,9 @@ func (m machine) peer(node lifecycle.Node) machine { return machine{m.site, node
 
 // listRole returns the nodes of a role, m included.
 func (m machine) listRole(ctx context.Context, role lifecycle.Role) (all []machine, err error) {
-	nodes, err := m.site.Inventory.Nodes(ctx)
+	nodes, err := nodelist.OfRole(ctx, m.site.Inventory, m.site.Kube, role)
 	for _, n := range nodes {
-		if n.Role == role {
-			all = append(all, m.peer(n))
-		}
+		all = append(all, m.peer(n))
 	}
 	return all, err
 }

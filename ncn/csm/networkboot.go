@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -29,7 +30,7 @@ type networkBoot struct {
 
 func (p *plugin) readNetworkBoot(ctx context.Context, m machine) (b networkBoot, err error) {
 	b = networkBoot{plugin: p, node: m}
-	if b.nodes, err = m.site.Inventory.Nodes(ctx); err != nil {
+	if b.nodes, err = jobscope.ReadOnceInPreview(ctx, m.site.Inventory.Nodes); err != nil {
 		return b, err
 	}
 	b.entry, err = p.BSS.Get(ctx, m.XName)
@@ -108,11 +109,7 @@ func (b networkBoot) checkImage(ctx context.Context) error {
 func (b networkBoot) probeImageURLs(ctx context.Context, urls []string) ([]string, error) {
 	var why error
 	asked := 0
-	nodes := b.otherNodes()
-	if !b.isDown {
-		nodes = slices.Insert(nodes, 0, b.node.Node)
-	}
-	for _, from := range nodes {
+	for from := range b.yieldProbers {
 		answer, err := b.node.peer(from).ask(ctx, scripts.Command("csm.http-status", withCount(urls)...))
 		statuses := strings.Fields(answer)
 		if err != nil || len(statuses) != len(urls) {
@@ -138,6 +135,13 @@ func (b networkBoot) probeImageURLs(ctx context.Context, urls []string) ([]strin
 			"the S3 address does not serve the image (%s): check haproxy, keepalived and Ceph on the storage nodes",
 			why.Error()),
 	)
+}
+
+// yieldProbers yields the node unless it is down, and then the other nodes.
+func (b networkBoot) yieldProbers(yield func(lifecycle.Node) bool) {
+	if b.isDown || yield(b.node.Node) {
+		slices.Values(b.otherNodes())(yield)
+	}
 }
 
 func (b networkBoot) otherNodes() []lifecycle.Node {
@@ -266,9 +270,13 @@ func (b networkBoot) checkFirstBootFileSources(ctx context.Context) error {
 	if strings.HasPrefix(b.entry.Kernel, "s3://boot-images/") { // later images also wait for this master
 		sources["ncn-m002"] = adminConf
 	}
-	for _, n := range b.otherNodes() {
+	for i := range b.nodes {
+		if b.nodes[i].Role == lifecycle.Worker && b.nodes[i].Name != first {
+			continue
+		}
+		n := b.nodes[i]
 		file, needed := sources[n.Name]
-		if !needed {
+		if !needed || n.Name == b.node.Name {
 			continue
 		}
 		ok, err := b.node.peer(n).has(ctx, file)

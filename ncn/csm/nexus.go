@@ -17,6 +17,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/nodelist"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -172,7 +173,11 @@ func (w nexusPull) pullOnOtherWorkers(ctx context.Context, images []string) ([]e
 	if !isMoving && log.isRecent(images) {
 		return nil, nil
 	}
-	others, err := listOtherSchedulableWorkers(ctx, w)
+	nodes, err := w.readNodes(ctx, log, images, isMoving)
+	if err != nil {
+		return nil, err
+	}
+	others, err := listOtherSchedulableWorkers(ctx, w, nodes)
 	if err != nil {
 		return nil, err
 	}
@@ -279,12 +284,30 @@ func (w nexusPull) notifyProgress(ctx context.Context, text string) {
 	}
 }
 
-// listOtherSchedulableWorkers returns the workers that could take Nexus while the node is away.
-func listOtherSchedulableWorkers(ctx context.Context, w nexusPull) ([]kube.Node, error) {
-	nodes, err := w.site.Kube.Nodes(ctx)
-	if err != nil {
-		return nil, err
+// readNodes lists all Nodes only if Nexus is about to move. Otherwise the pulls are a precaution,
+// and only the workers that were out or lacked the images at the last start are read again.
+func (w nexusPull) readNodes(ctx context.Context, log *jobPulls, images []string, isMoving bool) ([]kube.Node, error) {
+	hints := nodelist.Hints(ctx)
+	var names []string
+	hasSpare := false
+	for _, n := range hints {
+		if n.Name == w.Name || n.IsControlPlane() {
+			continue
+		}
+		isFit := whyUnschedulable(n) == ""
+		hasSpare = hasSpare || isFit
+		if _, hasPulled := log.done.Load(newPullKey(n, images)); !hasPulled || !isFit {
+			names = append(names, n.Name)
+		}
 	}
+	if isMoving || !hasSpare {
+		return nodelist.All(ctx, w.site.Kube)
+	}
+	return nodelist.Reread(ctx, w.site.Kube, hints, names)
+}
+
+// listOtherSchedulableWorkers returns the workers that could take Nexus while the node is away.
+func listOtherSchedulableWorkers(ctx context.Context, w nexusPull, nodes []kube.Node) ([]kube.Node, error) {
 	var (
 		workers []kube.Node
 		unfit   []string

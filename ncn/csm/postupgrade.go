@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/internal/nodelist"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -83,7 +84,7 @@ func isControlPlaneBehind(ctx context.Context, site *ncn.Site) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	nodes, err := site.Kube.Nodes(ctx)
+	nodes, err := nodelist.All(ctx, site.Kube)
 	if err != nil {
 		return false, err
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/nodelist"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -17,14 +18,14 @@ import (
 // do gets the output of probe.sh. The error is Unavailable if no master has answered.
 func onOtherMaster(ctx context.Context, t ncn.Task, do func(master ncn.Host, probe answer) error) error {
 	site := t.Host.Site()
-	nodes, err := site.Inventory.Nodes(ctx)
+	nodes, err := nodelist.OfRole(ctx, site.Inventory, site.Kube, lifecycle.Master)
 	if err != nil {
 		return err
 	}
 	kind := lifecycle.Unavailable
 	var reasons []string
 	for _, node := range nodes {
-		if node.Role != lifecycle.Master || node.Name == t.Node.Name {
+		if node.Name == t.Node.Name {
 			continue
 		}
 		master := site.Host(node.Name)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -301,10 +302,23 @@ func (i *Installer) findAddrOwners(
 	if site == nil || site.Inventory == nil {
 		return owners, nil
 	}
-	nodes, err := site.Inventory.Nodes(ctx)
+	listed, err := jobscope.ReadOnceInPreview(ctx, func(ctx context.Context) (nodesByAddr, error) {
+		return i.indexInventory(ctx, site.Inventory)
+	})
+	for _, addr := range addrs {
+		owners[addr] = append(owners[addr], listed[addr]...)
+	}
+	return owners, err
+}
+
+type nodesByAddr map[netip.Addr][]string
+
+func (i *Installer) indexInventory(ctx context.Context, inventory lifecycle.Inventory) (nodesByAddr, error) {
+	nodes, err := inventory.Nodes(ctx)
 	if err != nil {
 		return nil, err
 	}
+	owners := nodesByAddr{}
 	for _, node := range nodes {
 		listed, err := listedNode(ctx, i.cfg.Server.Nodes, node.Name)
 		if err != nil {

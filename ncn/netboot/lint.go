@@ -177,7 +177,6 @@ var (
 		`--(?:drives|ondisk|ondrive|only-use|boot-drive|onpart|usepart|driveorder)[= ]["']?)` +
 		`(?:(?:[shv]d|xvd)[a-z*]{1,2}\d*\b|nvme\d\w*|mmcblk\d\w*|disk/by-(?:id|path)/[\w.:-]+)`)
 	raid1            = regexp.MustCompile(`(?i)\braid1\b|--level[= ](?:1|mirror)\b`)
-	comment          = regexp.MustCompile(`(?m)(?:^|[ \t])#.*$`)
 	kickstartSection = regexp.MustCompile(`(?ms)^%(?:pre|post)\b.*?^%end`)
 )
 
@@ -232,7 +231,15 @@ func withoutComments(text string) string {
 	if strings.HasPrefix(text, "{") { // JSON has none, and may be a single line
 		return text
 	}
-	return strings.ReplaceAll(comment.ReplaceAllString(text, ""), "\\\n", " ")
+	lines := strings.Split(text, "\n")
+	for i, line := range lines {
+		if strings.HasPrefix(line, "#") {
+			line = ""
+		}
+		line, _, _ = strings.Cut(line, " #")
+		lines[i], _, _ = strings.Cut(line, "\t#")
+	}
+	return strings.ReplaceAll(strings.Join(lines, "\n"), "\\\n", " ")
 }
 
 // fileOf returns the file of the Content behind a path, or "".

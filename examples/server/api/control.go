@@ -44,7 +44,7 @@ func (s *Server) jobsContract() contract {
 			{"previewJob", "POST", "/jobs/preview", adminScopes, ok, "Tell what a job would do, and change nothing",
 				s.newSpecHandler(handle(s.previewSpec)).withParameters(perHost)},
 			{"updateJob", "PUT", "/jobs/{id}", adminScopes, ok,
-				"Reopen a failed or canceled job with a changed spec", s.newSpecHandler(handle(s.updateJob))},
+				"Reopen a failed, deferred or canceled job with a changed spec", s.newSpecHandler(handle(s.updateJob))},
 			{"deleteJob", "DELETE", "/jobs/{id}", adminScopes, ok,
 				"Cancel a job, and hide it once it has ended", handle(s.deleteJob)},
 			{"pauseJob", "POST", "/jobs/{id}/pause", adminScopes, ok,
@@ -62,7 +62,7 @@ func (s *Server) jobsContract() contract {
 			{"releaseHost", "POST", "/jobs/{id}/hosts/{host}/release", adminScopes, ok,
 				"Let a job start a held host", handle(s.releaseHost)},
 			{"skipHost", "POST", "/jobs/{id}/hosts/{host}/skip", adminScopes, ok,
-				"Leave out a host that is waiting, is held, or has failed", handle(s.skipHost)},
+				"Leave out a host that is waiting, held, deferred or failed", handle(s.skipHost)},
 		},
 	}
 }

@@ -16,7 +16,8 @@ import (
 //   - A wrong field, an unknown group or template, and a group that another session uses are 422.
 //   - So is a Slurm whose settings or rights forbid the upgrade: see [crus.Check].
 //   - So is a starting group that has only dead nodes.
-//   - A dead node is named in the messages and joins the failed group, but does not halt a session.
+//   - A dead node is deferred: it joins the failed group, but does not halt a session. The
+//     messages have its reason, and end with "Upgrade session deferred".
 //   - A body that is missing or no JSON is 400.
 //   - GET needs the scope read or admin, everything else admin.
 func (s *Server) crusContract() contract {

@@ -53,6 +53,7 @@ func summarizeCRUSSession(j job.Status) CrusStatus {
 		if spec.Order == crus.AsFree {
 			s.addNodeSummaryMessages(j.Hosts)
 		} else {
+			s.addFailureMessages(j.Hosts[:len(j.Hosts)-len(upgraded)]) // deferred at first, and in no step
 			for i, nodes := range steps {
 				s.addStepMessages(i, nodes)
 			}
@@ -72,6 +73,9 @@ func summarizeCRUSSession(j job.Status) CrusStatus {
 			s.addMessage("No nodes in step %d: moving to CLEANUP", len(steps))
 		}
 		s.addMessage("Upgrade Session Completed")
+	case j.State == lifecycle.StateDeferred:
+		s.addMessage("Upgrade session deferred: %d of %d nodes are dead or asleep, and not upgraded",
+			len(filterHosts(j.Hosts, isHostDeferred)), len(j.Hosts))
 	case j.Canceled != "":
 		s.addMessage("Upgrade session canceled %s", j.Canceled)
 	default:
@@ -92,10 +96,13 @@ func (s *CrusStatus) addExceptionMessages(nodes []job.HostStatus, selection crus
 	}
 	for _, h := range nodes {
 		note := planned[h.Name]
-		if isHostDone(h) || h.State == job.HostSkipped {
+		if isHostDone(h) || h.State == job.HostSkipped || h.Attempts > 1 {
 			note = h.Message
 		}
-		if note != "" && !hasHostFailed(h) {
+		switch {
+		case isHostDeferred(h):
+			s.addMessage("Node %s deferred - %s", h.Name, h.Message)
+		case note != "" && !hasHostFailed(h):
 			s.addMessage("Node %s - %s", h.Name, note)
 		}
 	}
@@ -106,6 +113,10 @@ func (s *CrusStatus) addNodeSummaryMessages(nodes []job.HostStatus) {
 	booting := count(func(h job.HostStatus) bool { return isHostRunning(h) && crus.HasBegunReboot(h) })
 	s.addMessage("Of %d nodes, %d are upgraded, %d booting, %d draining, %d failed",
 		len(nodes), count(isHostDone), booting, count(isHostRunning)-booting, count(hasHostFailed))
+	s.addFailureMessages(nodes)
+}
+
+func (s *CrusStatus) addFailureMessages(nodes []job.HostStatus) {
 	for _, h := range filterHosts(nodes, hasHostFailed) {
 		s.addMessage("Node %s failed - %s", h.Name, h.Message)
 	}
@@ -136,6 +147,7 @@ func (s *CrusStatus) addStepMessages(i int, nodes []job.HostStatus) {
 
 func hasHostStarted(h job.HostStatus) bool { return h.Attempts > 0 }
 func isHostRunning(h job.HostStatus) bool  { return h.State == job.HostRunning }
+func isHostDeferred(h job.HostStatus) bool { return h.State == job.HostDeferred }
 func isHostDone(h job.HostStatus) bool     { return h.State == job.HostDone }
 
 func hasHostFailed(h job.HostStatus) bool { return h.State.IsFailure() && h.State != job.HostCanceled }

@@ -59,15 +59,16 @@ func TestCRUSMessagesAreCompleteAndNameNodes(t *testing.T) {
 		got = statusAfter(6 * time.Hour)
 		require.Equal(t, "READY", got.State)
 		require.True(t, got.Completed)
-		require.Len(t, got.Messages, 12*6-2+3, "%q", got.Messages)
+		require.Len(t, got.Messages, 12*6-2+2, "%q", got.Messages)
 		require.Equal(t, begun, got.Messages[:3])
 		require.Contains(t, got.Messages[9], "1 of 4 nodes failed: "+broken)
 		for _, step := range []int{0, 10, 11} {
 			message := fmt.Sprintf("Step %d boot session succeeded: moving to WLM_WAITING", step)
 			require.Contains(t, got.Messages, message)
 		}
-		require.Contains(t, strings.Join(got.Messages, "\n"), dead)
-		require.Equal(t, "Upgrade Session Completed", got.Messages[len(got.Messages)-1])
+		require.Regexp(t, "Node "+dead+" deferred - .*Not responding", strings.Join(got.Messages, "\n"))
+		require.Contains(t, got.Messages[len(got.Messages)-1], "Upgrade session deferred: 1 of 47")
+		require.NotContains(t, got.Messages, "Upgrade Session Completed")
 	})
 }
 
@@ -77,7 +78,8 @@ func TestCRUSRequestNamesWrongFields(t *testing.T) {
 		if err := request.UnmarshalJSON(text); err != nil {
 			return crus.Spec{}, err
 		}
-		if _, err := crus.Preview(t.Context(), crus.Session{Spec: request.Spec}); errors.As(err, &crus.FieldErrors{}) {
+		_, err := job.New(nil, crus.Kind(crus.Session{})).Preview(t.Context(), request.Spec)
+		if errors.As(err, &crus.FieldErrors{}) {
 			return crus.Spec{}, err
 		}
 		return request.Spec, nil

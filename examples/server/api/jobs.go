@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"errors"
 	"net/http"
 	"slices"
@@ -122,11 +123,11 @@ func (s *Server) newCreateJobHandler(op ncn.Op) handler {
 			return job.Status{}, err
 		}
 		if in.DryRun {
-			status, err := s.Jobs.DryRun(c.Context(), spec)
-			if err == nil && status.Err() != nil {
-				forecast, _ := s.Site.Preflight(c.Context(), spec) // without one, each refusal counts
-				err = maskAuthErrorAsInternal(advice.DryRunError(status, forecast))
+			preview, err := s.Jobs.Preview(c.Context(), spec, job.SkipSchedule())
+			if err == nil {
+				err = cmp.Or(maskAuthErrorAsInternal(preview.Err()), advice.CheckNoneDeferred(preview))
 			}
+			status := preview.Job
 			c.Code, status.State, status.Labels = http.StatusOK, dryRunState, in.Labels
 			return status, err
 		}

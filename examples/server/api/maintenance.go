@@ -14,6 +14,7 @@ import (
 // maintenanceContract is Fenix's maintenance API. Where its document is silent:
 //   - PUT continues a failed session, and repeats no action that has succeeded. Fields in the body
 //     replace those of the session before that. The body may be missing.
+//   - A session with deferred hosts ends as MAINTENANCE_FAILED, and PUT tries those hosts again.
 //   - A session that runs, or waits for its time, cannot be changed: 409. Errors in the body are
 //     422.
 //   - While a session has a host, another one for that host at the same time is 409. An equal one

@@ -27,7 +27,7 @@ func (s *Server) ncnContract() contract {
 	return contract{
 		Title: "NCN", Description: "The lifecycle of management nodes.", Prefix: "/apis/nls/v1",
 		Codes: map[lifecycle.Kind]int{
-			lifecycle.Invalid: 400, lifecycle.Precondition: 400, lifecycle.Conflict: 400,
+			lifecycle.Invalid: 400, lifecycle.Precondition: 400, lifecycle.Conflict: 400, lifecycle.Deferred: 400,
 			lifecycle.Unauthenticated: 401, lifecycle.Denied: 403, lifecycle.NotFound: 404,
 		},
 		Routes: []route{

@@ -26,24 +26,36 @@ const dryRunState lifecycle.State = "dry run"
 // enums are the values of string types.
 var enums = map[reflect.Type][]any{
 	reflect.TypeFor[lifecycle.State](): {
-		lifecycle.StateOpen, lifecycle.StateDone, lifecycle.StateRefused, lifecycle.StateFailed,
+		lifecycle.StateOpen,
+		lifecycle.StateDone,
+		lifecycle.StateRefused,
+		lifecycle.StateFailed,
+		lifecycle.StateDeferred,
 		lifecycle.StateCanceled,
-		lifecycle.StateUnknown, lifecycle.StateNeedsHuman, dryRunState,
+		lifecycle.StateUnknown,
+		lifecycle.StateNeedsHuman,
+		dryRunState,
 	},
 	reflect.TypeFor[lifecycle.Outcome](): {
-		lifecycle.OutcomeDone, lifecycle.OutcomeFound, lifecycle.OutcomeSkipped, lifecycle.OutcomeFailed,
-		lifecycle.OutcomeWouldRun, lifecycle.OutcomeAlreadyDone, lifecycle.OutcomeDeferred, lifecycle.OutcomeRefused,
+		lifecycle.OutcomeDone,
+		lifecycle.OutcomeFound,
+		lifecycle.OutcomeSkipped,
+		lifecycle.OutcomeFailed,
+		lifecycle.OutcomeWouldRun,
+		lifecycle.OutcomeAlreadyDone,
+		lifecycle.OutcomeCheckedLater,
+		lifecycle.OutcomeRefused,
+		lifecycle.OutcomeDeferred,
 	},
 	reflect.TypeFor[lifecycle.Effect](): {lifecycle.Read, lifecycle.Idempotent, lifecycle.OneShot},
 	reflect.TypeFor[lifecycle.Kind](): {
 		lifecycle.Invalid, lifecycle.Unauthenticated, lifecycle.Denied, lifecycle.NotFound, lifecycle.Precondition,
 		lifecycle.Conflict, lifecycle.Unknown, lifecycle.Unavailable, lifecycle.Timeout, lifecycle.Canceled,
-		lifecycle.Incomplete, lifecycle.Internal,
+		lifecycle.Incomplete, lifecycle.Deferred, lifecycle.Internal,
 	},
 	reflect.TypeFor[job.HostState](): {
 		job.HostWaiting, job.HostHeld, job.HostRunning, job.HostSkipped, job.HostDone, job.HostRefused, job.HostFailed,
-		job.HostCanceled,
-		job.HostUnknown, job.HostNeedsHuman,
+		job.HostDeferred, job.HostCanceled, job.HostUnknown, job.HostNeedsHuman,
 	},
 	reflect.TypeFor[job.Remedy](): {
 		job.RemedyCheck, job.RemedyDetail, job.RemedyReadRun, job.RemedyContinue, job.RemedyCancel,
@@ -72,7 +84,7 @@ var sessionStates = []any{
 
 var activities = []any{
 	"waiting", "running", "paused", "canceling", lifecycle.StateDone, lifecycle.StateRefused, lifecycle.StateFailed,
-	lifecycle.StateCanceled, lifecycle.StateUnknown, lifecycle.StateNeedsHuman,
+	lifecycle.StateDeferred, lifecycle.StateCanceled, lifecycle.StateUnknown, lifecycle.StateNeedsHuman,
 }
 
 // fieldEnums are the values of fields of the type string, by schema and field.
@@ -114,6 +126,8 @@ var fieldDescriptions = map[string]map[string]string{"NcnSpec": {
 	"waive":                "By the name of a check, the reason for going on without that check.",
 	"expectedDisks":        "By host, the IDs of the only disks that the job may erase. A preview fills it in.",
 	"policy":               "How the job goes through the hosts. Default: one at a time, and halt at a failure.",
+}, "NcnDrainArgs": {
+	"mustFinish": "Label selectors, as for kubectl. A node is left alone while a matching pod has not finished.",
 }, "NcnConsent": {
 	"unreachable": "Rebuild the node from its last backup if it does not answer.",
 	"backup":      "The files to restore: a backup's prefix, current or none. Default: the newest.",

@@ -12,8 +12,6 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/crus"
-	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/maintenance"
@@ -34,9 +32,10 @@ type JobPreview struct {
 	// expectedDisks, so that the job erases no others. A maintenance session names its hosts, and
 	// cannot name disks. A spec of the kind crus has the nodes to boot as expected_nodes.
 	Request SpecRequest `json:"request"`
-	// Refusal tells why the job would refuse a host, or would not start one.
+	// Refusal tells why the job would refuse a host, or would not start one. The hosts without
+	// which the job would go on are in Schedule.Deferred instead.
 	Refusal  string           `json:"refusal,omitempty"`
-	Forecast *ncn.Forecast    `json:"forecast,omitempty"` // only for the kind ncn
+	Forecast *ncn.Forecast    `json:"forecast,omitempty"` // for the kinds ncn and maintenance
 	Schedule rollout.Schedule `json:"schedule"`
 	Job      job.Status       `json:"job"` // the dry run, with a verdict on each step
 }
@@ -185,68 +184,24 @@ func (s *Server) previewSpec(c *apiCall, in SpecRequest) (JobPreview, error) {
 	if err != nil {
 		return JobPreview{}, err
 	}
-	p, err := s.buildPreview(c, spec, perHost)
+	preview, err := s.Jobs.Preview(c.Context(), spec, job.PerHost(perHost))
 	if err != nil {
 		return JobPreview{}, maskAuthErrorAsInternal(err)
 	}
-	p.Request = in
-	p.Request.Spec, err = p.pinSpec(requested)
-	return p, err
-}
-
-// pinSpec limits a caller's spec to the disks or the hosts of the preview.
-func (p JobPreview) pinSpec(requested job.Spec) (json.RawMessage, error) {
-	switch spec := requested.(type) {
-	case ncn.Spec:
-		if len(spec.ExpectedDisks) == 0 {
-			spec.ExpectedDisks = p.Forecast.ExpectedDisks()
-		}
-		return json.Marshal(spec)
-	case Session:
-		var selection crus.Selection
-		if err := json.Unmarshal(p.Job.Facts, &selection); err != nil {
-			return nil, err
-		}
-		spec.ExpectedNodes = append([]string{}, selection.Nodes...) // nil would allow all nodes
-		return json.Marshal(spec)
-	case maintenance.Session:
-		resolved, err := job.SpecOf[maintenance.Session](p.Job)
-		if err != nil {
-			return nil, err
-		}
-		spec.Hosts = resolved.Hosts
-		return json.Marshal(spec)
+	p := JobPreview{
+		Cluster: s.Cluster, Request: in, Forecast: ncn.ForecastOf(preview), Schedule: preview.Schedule,
+		Job: preview.Job,
 	}
-	return p.Request.Spec, nil
-}
-
-func (s *Server) buildPreview(c *apiCall, spec job.Spec, perHost time.Duration) (JobPreview, error) {
-	ctx, p := c.Context(), JobPreview{Cluster: s.Cluster}
-	r, err := s.Jobs.Preview(ctx, spec)
-	if err != nil {
-		return p, err
-	}
-	if p.Schedule, err = job.EstimateSchedule(ctx, r, perHost); err != nil {
-		return p, err
-	}
-	if p.Job, err = s.Jobs.DryRun(ctx, spec); err != nil {
-		return p, err
-	}
-	refusal := p.Job.Err()
-	if nodes, ok := spec.(ncn.Spec); ok {
-		if p.Forecast, err = s.Site.Preflight(ctx, nodes); err != nil {
-			return p, err
-		}
-		refusal = cmp.Or(advice.DryRunError(p.Job, p.Forecast), advice.Refusal(p.Forecast), advice.Blocker(p.Forecast))
-	}
-	if refusal != nil {
+	if refusal := preview.Err(); refusal != nil {
 		p.Refusal = refusal.Error()
-	} else if left := p.Schedule.NotStarted; len(left) > 0 {
-		p.Refusal = "the job would not start " + left[0] + ": " + p.Schedule.Reason
 	}
 	p.Job.State = dryRunState
 	redactJob(c, &p.Job)
-	return p, nil
+	if nodes, ok := preview.Spec.(ncn.Spec); ok {
+		preview.Spec = withoutServerValues(nodes)
+	}
+	p.Request.Spec, err = json.Marshal(preview.Spec)
+	return p, err
 }
 
 // newSpecHandler documents the spec of each kind in the request's schema.

@@ -6,7 +6,7 @@
 //
 // The gauges are read from the journal, Kubernetes and BSS, so all servers of a site report the
 // same values. The durations are those of the steps that this process has run. Only the gauges of
-// outages name nodes and jobs. No label names a person.
+// outages and timers name nodes and jobs. No label names a person.
 package metrics
 
 import (
@@ -43,7 +43,9 @@ var (
 		"Start of the outage of a node that a job holds.", []string{"node", "role", "state", "job_id", "op"}, nil)
 	owedDesc = prometheus.NewDesc("lifecycle_outage_owed",
 		"1 for each action or check that a node owes.", []string{"node", "type", "name"}, nil)
-	waitingDesc = prometheus.NewDesc("lifecycle_outages_waiting", "Requests that wait for their turn.", nil, nil)
+	waitingDesc   = prometheus.NewDesc("lifecycle_outages_waiting", "Requests that wait for their turn.", nil, nil)
+	timerWaitDesc = prometheus.NewDesc("lifecycle_timer_wait_start_time_seconds",
+		"Since when a node lacks the work of a timer.", []string{"timer", "node"}, nil)
 	successDesc = prometheus.NewDesc("lifecycle_collector_success",
 		"Whether a gauge could be read. A gauge that could not is missing.", []string{"collector"}, nil)
 )
@@ -55,9 +57,10 @@ type Collector struct {
 	log       *slog.Logger
 	durations *prometheus.HistogramVec
 
-	mu       sync.Mutex
-	gauges   []prometheus.Metric
-	lastRead time.Time
+	mu         sync.Mutex
+	gauges     []prometheus.Metric
+	lastRead   time.Time
+	timerOfJob map[string]string // "" for a job of no timer
 }
 
 // New returns a collector for a site with an inventory and a journal, and for that journal's jobs.
@@ -83,7 +86,7 @@ func (c *Collector) Observe(e lifecycle.Event) {
 func (c *Collector) Describe(out chan<- *prometheus.Desc) {
 	c.durations.Describe(out)
 	for _, d := range []*prometheus.Desc{
-		jobsDesc, armedDesc, needPersonDesc, outageDesc, owedDesc, waitingDesc, successDesc,
+		jobsDesc, armedDesc, needPersonDesc, outageDesc, owedDesc, waitingDesc, timerWaitDesc, successDesc,
 	} {
 		out <- d
 	}
@@ -123,6 +126,7 @@ func (c *Collector) readGauges() (all []prometheus.Metric) {
 	}
 	if c.site.Kube != nil {
 		readers["outages"] = c.listOutages
+		readers["timers"] = c.listWaitingNodes
 	}
 	results := make(chan []prometheus.Metric)
 	for name, read := range readers {
@@ -149,7 +153,7 @@ func (c *Collector) countJobs(ctx context.Context) (gauges []prometheus.Metric, 
 		kind := strings.TrimPrefix(h.Kind, journal.JobKindPrefix)
 		if counts[kind] == nil { // a series that appears only with its first failure defeats increase()
 			counts[kind] = map[lifecycle.State]int{
-				lifecycle.StateOpen: 0, lifecycle.StateDone: 0, lifecycle.StateFailed: 0,
+				lifecycle.StateOpen: 0, lifecycle.StateDone: 0, lifecycle.StateFailed: 0, lifecycle.StateDeferred: 0,
 			}
 		}
 		counts[kind][h.State]++
@@ -179,6 +183,37 @@ func (c *Collector) listOutages(ctx context.Context) (gauges []prometheus.Metric
 		}
 	}
 	return append(gauges, newGauge(waitingDesc, waiting)), err
+}
+
+// listWaitingNodes reads the newest job of each timer, and every other job only once.
+func (c *Collector) listWaitingNodes(ctx context.Context) (gauges []prometheus.Metric, err error) {
+	heads, err := c.site.Journal.Find(ctx, journal.Query{Kind: journal.JobKindPrefix + ncn.Spec{}.JobKind()})
+	if err != nil {
+		return nil, err
+	}
+	if c.timerOfJob == nil || len(c.timerOfJob) > 2*len(heads) { // most jobs were pruned
+		c.timerOfJob = map[string]string{}
+	}
+	isListed := map[string]bool{"": true}
+	for _, h := range heads {
+		if timer, isKnown := c.timerOfJob[h.Run]; isKnown && isListed[timer] {
+			continue
+		}
+		s, err := c.jobs.Get(ctx, h.Run)
+		if err != nil && !errors.Is(err, lifecycle.NotFound) { // else deleted
+			return nil, err
+		}
+		timer := s.Labels[ncn.TimerLabel]
+		c.timerOfJob[h.Run] = timer
+		if isListed[timer] {
+			continue
+		}
+		isListed[timer] = true
+		for _, w := range ncn.WaitingNodes(s) {
+			gauges = append(gauges, newGauge(timerWaitDesc, int(w.Since.Unix()), timer, w.Node))
+		}
+	}
+	return gauges, nil
 }
 
 func (c *Collector) countArmedNodes(ctx context.Context) ([]prometheus.Metric, error) {

@@ -85,8 +85,9 @@ func TestJobsAndStepsAreCounted(t *testing.T) {
 		_, err := jobs.Submit(t.Context(), flash{Host: "ncn-w003"})
 		require.NoError(t, err)
 		require.Equal(t, map[string]float64{
-			"jobs flash done": 2, "jobs flash open": 1, "jobs flash failed": 0, "step_duration_seconds done write": 180,
-			"nodes_armed": 0, "runs_needing_person": 0, "outages_waiting": 0, "collector_success outages": 1,
+			"jobs flash done": 2, "jobs flash open": 1, "jobs flash failed": 0, "jobs flash deferred": 0,
+			"step_duration_seconds done write": 180, "nodes_armed": 0, "runs_needing_person": 0, "outages_waiting": 0,
+			"collector_success outages": 1, "collector_success timers": 1,
 			"collector_success jobs": 1, "collector_success nodes_armed": 1, "collector_success runs_needing_person": 1,
 		}, scrapeMetrics(t, c))
 	})
@@ -141,5 +142,26 @@ func TestOutageNamesItsJobAndItsDebts(t *testing.T) {
 		values := scrapeMetrics(t, metrics.New(site, jobs, nil))
 		assert.InDelta(t, began.Unix(), values["outage_start_time_seconds "+id+" ncn-w001 reboot worker failed"], 60)
 		assert.InDelta(t, 1, values["outage_owed flash ncn-w001 action"], 0)
+	})
+}
+
+func TestWaitOfADeferredNodeIsMeasuredAcrossJobs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const gauge = "timer_wait_start_time_seconds ncn-w001 nightly"
+		world, _, c := setUp(t)
+		timer := ncn.Timer{Site: world.Site(), Spec: ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}}}
+		require.NoError(t, world.Machine("ncn-w001").PutFile("/run/reboot-required", fakes.File{Mode: 0o644}))
+		world.Kubernetes().Cordon("ncn-w001", "ops")
+		began := time.Now()
+		for range 2 {
+			_, err := timer.Run(t.Context())
+			require.ErrorIs(t, err, lifecycle.Deferred)
+			require.InDelta(t, began.Unix(), scrapeMetrics(t, c)[gauge], 60)
+			time.Sleep(time.Hour)
+		}
+		world.Kubernetes().Uncordon("ncn-w001")
+		_, err := timer.Run(t.Context())
+		require.NoError(t, err)
+		require.NotContains(t, scrapeMetrics(t, c), gauge)
 	})
 }

@@ -60,3 +60,6 @@ ssh:
 
 # Runs on this machine when a job ends or needs a person. docs/kubernetes.md has a chat message.
 #notify: {run: 'logger -t ncnctl "$CLUSTER: $EVENT: $OPERATION $STATE: $MESSAGE"'}
+
+# ncnctl unattended writes its metrics here, for the textfile collector of the node exporter.
+#metricsDir: /var/lib/prometheus/node-exporter

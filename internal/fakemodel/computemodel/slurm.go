@@ -26,11 +26,15 @@ type slurmNode struct {
 	booted        time.Time       // BootTime
 	power         string          // "POWERED_DOWN" or "POWERING_UP"
 	rebootIssued  bool            // REBOOT_ISSUED
+	invalid       bool            // INVALID_REG
+	hungJob       string          // the job of this ID stays COMPLETING
 	pings         int
 
 	changed       time.Time // last change of drained and reason
 	previousDrain [2]string // their values before that change
 }
+
+func (s *slurmNode) isCompleting() bool { return s.job != "" && s.job == s.hungJob }
 
 // formatState returns the State in `scontrol show node`.
 func (s *slurmNode) formatState() string {
@@ -40,11 +44,19 @@ func (s *slurmNode) formatState() string {
 		state = "UNKNOWN"
 	case s.down:
 		state = "DOWN"
+	case s.isCompleting():
+		state = "IDLE+COMPLETING"
 	case s.job != "":
 		state = "ALLOCATED"
 	}
-	if s.drained != "" {
-		state += "+" + s.drained
+	if s.drained == "DRAIN" { // the order is that of node_state_flags in slurm_protocol_defs.c
+		state += "+DRAIN"
+	}
+	if s.invalid {
+		state += "+INVALID_REG"
+	}
+	if s.drained == "FAIL" {
+		state += "+FAIL"
 	}
 	if s.power != "" {
 		state += "+" + s.power
@@ -96,7 +108,10 @@ func (n *computeNode) registerAfterBoot() {
 	if s.power == poweredDown {
 		n.setDrainState(s.drained, "")
 	}
+	s.invalid = n.fault == memcompute.LowMemory
 	switch {
+	case s.invalid:
+		n.rejectRegistration("Low RealMemory (reported:500 < 100.00% of configured:1000)")
 	case s.rebootIssued:
 		s.down = false
 	case s.power == poweringUp:
@@ -105,8 +120,19 @@ func (n *computeNode) registerAfterBoot() {
 	default:
 		s.down = true
 	}
-	s.power, s.rebootIssued = "", false
+	s.power = ""
+	s.rebootIssued = s.rebootIssued && s.invalid
 	n.registerWithSlurm()
+}
+
+// rejectRegistration follows validate_node_specs in src/slurmctld/node_mgr.c.
+func (n *computeNode) rejectRegistration(reason string) {
+	switch s := &n.slurm; {
+	case !s.down && s.drained == "":
+		n.setDrainState("DRAIN", n.c.reasonWithUserAndTime(reason))
+	case n.c.slurmConfig.ReplacesReason:
+		n.setDrainState(s.drained, n.c.reasonWithUserAndTime(reason))
+	}
 }
 
 // startNextJob starts the next job if there is one and the node is available.
@@ -157,6 +183,9 @@ func (s *slurmNode) isDrainedForUpgrade() bool {
 // error, or "".
 func (n *computeNode) applyScontrolUpdate(state, reason string) string {
 	s := &n.slurm
+	if s.invalid && (state == "RESUME" || state == "UNDRAIN") { // _valid_node_state_change in node_mgr.c
+		return "slurm_update error: Invalid node state specified"
+	}
 	switch state {
 	case "DRAIN", "FAIL", "DOWN":
 		if reason == "" {
@@ -314,8 +343,12 @@ func (c *Cluster) RunSqueue(list string, stdout, stderr io.Writer) (status int) 
 		return 1
 	}
 	for name := range strings.SplitSeq(list, ",") {
-		if n := c.byName[name]; n != nil && n.slurm.job != "" {
-			fmt.Fprintln(stdout, name)
+		switch n := c.byName[name]; {
+		case n == nil || n.slurm.job == "":
+		case n.slurm.isCompleting():
+			fmt.Fprintf(stdout, "%s/COMPLETING/%s\n", name, n.slurm.job)
+		default:
+			fmt.Fprintf(stdout, "%s/RUNNING/%s\n", name, n.slurm.job)
 		}
 	}
 	return 0
@@ -381,8 +414,11 @@ func (f slurmClient) NodeStates(ctx context.Context, xnames []string) ([]crus.No
 				Idle:       s.job == "" && !s.unknown && !s.rebootIssued,
 				Responding: !s.unknown && !s.notResponding && !s.rebootIssued && s.power == "",
 				Down:       s.down, Drained: s.drained != "", Booted: s.booted,
-				Rebooting: s.rebootIssued, Asleep: s.power == poweredDown,
+				Rebooting: s.rebootIssued, Asleep: s.power == poweredDown, Invalid: s.invalid,
 			}
+		}
+		if s.isCompleting() {
+			node.CompletingJobs = s.job
 		}
 		if reason, stamp, ok := strings.Cut(s.reason, " [root@"); ok {
 			node.Reason = reason
@@ -441,6 +477,11 @@ func (w *Admin) RunJobs(xname string, lengths ...time.Duration) {
 		n.slurm.queue = lengths
 		n.startNextJob()
 	})
+}
+
+// HangJob implements [memcompute.Admin].
+func (w *Admin) HangJob(xname, id string) {
+	w.withNode(xname, func(n *computeNode) { n.slurm.job, n.slurm.hungJob = id, id })
 }
 
 // SetDownInSlurm implements [memcompute.Admin].

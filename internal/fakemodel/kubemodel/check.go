@@ -144,7 +144,7 @@ func (k *Cluster) ActivePods(node string) (pods []*kube.Pod) {
 // AreAllNodesReady reports whether no node is cordoned, and all nodes besides the asking one are
 // ready.
 func (k *Cluster) AreAllNodesReady(asking string) bool {
-	return !slices.ContainsFunc(k.nodes.items, func(it *item) bool {
+	return !slices.ContainsFunc(k.outNodes, func(it *item) bool {
 		isReady, _ := it.rec.Node.Ready()
 		return it.rec.Node.Unschedulable || !isReady && it.name != asking
 	})
@@ -152,7 +152,7 @@ func (k *Cluster) AreAllNodesReady(asking string) bool {
 
 // HasNodeWithoutPods reports whether a registered node has no pod.
 func (k *Cluster) HasNodeWithoutPods() bool {
-	return slices.ContainsFunc(k.nodes.items, func(it *item) bool { return k.podsPerNode[it.name] == 0 })
+	return slices.ContainsFunc(k.nodes.items, func(it *item) bool { return len(k.podsByNode[it.name]) == 0 })
 }
 
 // HasControlPlaneTaint reports whether the node is registered with the taint of a master.

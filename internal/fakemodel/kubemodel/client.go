@@ -205,13 +205,16 @@ func (f client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object,
 		query.Group, query.Resource = q.Group+"/"+q.Version, q.Resource // an unknown resource makes the call fail
 	}
 	_, err = f.s.forEachObject(ctx, query, "", func(k *Cluster, r *record) {
+		if !labelsel.MatchesAll(labels, r.objectMeta().Labels) {
+			return
+		}
 		o := k.copyObject(r)
 		if o.Node != nil { // the JSON has only the name and the labels
 			meta := map[string]any{"name": o.Node.Name, "labels": o.Node.Labels}
 			text, _ := json.Marshal(map[string]any{"apiVersion": "v1", "kind": "Node", "metadata": meta})
 			o.Object = &kube.Object{Meta: o.Node.Meta, JSON: text}
 		}
-		if o.Object != nil && labelsel.MatchesAll(labels, o.Object.Labels) {
+		if o.Object != nil {
 			objects = append(objects, *o.Object)
 		}
 	})

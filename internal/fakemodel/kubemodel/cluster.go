@@ -1,6 +1,7 @@
 package kubemodel
 
 import (
+	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -37,11 +38,12 @@ type Cluster struct {
 	namespaces *table
 	endpoints  *table
 
-	workloads   []*workload // the workloads, in the order in which they were added
-	patroni     []*patroniCluster
-	unbound     []*item        // pods without a node, in the order of their creation
-	podsPerNode map[string]int // node -> pods on it
-	instant     bool           // new pods are ready at once
+	workloads  []*workload // the workloads, in the order in which they were added
+	patroni    []*patroniCluster
+	unbound    []*item            // pods without a node, in the order of their creation
+	podsByNode map[string][]*item // sorted; the API server's cache has an index of spec.nodeName too
+	outNodes   []*item            // cordoned, or not ready
+	instant    bool               // new pods are ready at once
 
 	dirty           bool // a controller has work to do
 	needsScheduling bool // the scheduler has work to do
@@ -54,7 +56,8 @@ type Cluster struct {
 // New returns a healthy cluster, with a node for each master and worker, and a few services.
 func New(env simenv.Env, cfg Config) *Cluster {
 	k := &Cluster{
-		env: env, cfg: cfg, podsPerNode: map[string]int{}, cordons: map[string]string{}, overrides: map[string]bool{},
+		env: env, cfg: cfg, podsByNode: map[string][]*item{}, cordons: map[string]string{},
+		overrides: map[string]bool{},
 	}
 	k.uptimes = map[string]kubeletUptime{}
 	k.namespaces = k.addTable(APIResource{"", "v1", "namespaces", "Namespace", false, []string{"ns"}})
@@ -135,6 +138,10 @@ func (k *Cluster) notifyControllers(it *item, old, rec *record) {
 	case k.pods:
 		k.updatePodIndexes(it, old, rec)
 	case k.nodes:
+		k.outNodes = slices.DeleteFunc(k.outNodes, func(other *item) bool { return other == it })
+		if rec != nil && k.isStored(it) && (rec.Node.Unschedulable || !hasReadyCondition(rec.Node.Conditions)) {
+			k.outNodes = append(k.outNodes, it)
+		}
 		k.dirty, k.needsScheduling = true, true
 		for _, s := range k.workloads {
 			s.dirty = s.dirty || s.isPerNode()
@@ -145,10 +152,13 @@ func (k *Cluster) notifyControllers(it *item, old, rec *record) {
 func (k *Cluster) updatePodIndexes(it *item, old, rec *record) {
 	k.dirty = true
 	if old != nil {
-		k.podsPerNode[old.Pod.Node]--
+		node := old.Pod.Node
+		k.podsByNode[node] = slices.DeleteFunc(k.podsByNode[node], func(other *item) bool { return other == it })
 	}
-	if rec != nil {
-		k.podsPerNode[rec.Pod.Node]++
+	if rec != nil && k.isStored(it) {
+		on := table{items: k.podsByNode[rec.Pod.Node]}
+		i, _ := on.searchIndex(it.namespace, it.name)
+		k.podsByNode[rec.Pod.Node] = slices.Insert(on.items, i, it)
 	}
 	if it.workload != nil {
 		it.workload.dirty = true

@@ -296,15 +296,7 @@ func (k *Cluster) deleteNode(n *item) {
 }
 
 // podsOn returns the pods assigned to a node.
-func (k *Cluster) podsOn(node string) []*item {
-	var all []*item
-	for _, it := range k.pods.items {
-		if it.rec.Pod.Node == node {
-			all = append(all, it)
-		}
-	}
-	return all
-}
+func (k *Cluster) podsOn(node string) []*item { return slices.Clone(k.podsByNode[node]) }
 
 // syncCordonTaints simulates the controller that adds a taint to cordoned nodes, and removes it
 // from others.
@@ -385,9 +377,13 @@ const (
 // kubeletUptime is the time in which a kubelet last reported. until is zero while the kubelet runs.
 type kubeletUptime struct{ from, until time.Time }
 
-// renewNodeLeases brings the kubelets' Leases up to date before a read.
-func (k *Cluster) renewNodeLeases(leases *table) {
-	for _, m := range k.sortedMachines {
+// renewNodeLeases brings the kubelets' Leases up to date before a read of one, or of all.
+func (k *Cluster) renewNodeLeases(leases *table, only string) {
+	machines := k.sortedMachines
+	if m := k.machines[only]; m != nil {
+		machines = []*machine{m}
+	}
+	for _, m := range machines {
 		name := m.Node.Name
 		lease := leases.findItem(heartbeatNamespace, name)
 		if k.nodes.findItem("", name) == nil || k.awaitsKubelet(name) {

@@ -74,7 +74,7 @@ func (k *Cluster) chooseLeastLoadedNode(it *item) string {
 			continue
 		}
 		if best == "" || siblings[n.name] < siblings[best] ||
-			siblings[n.name] == siblings[best] && k.podsPerNode[n.name] < k.podsPerNode[best] {
+			siblings[n.name] == siblings[best] && len(k.podsByNode[n.name]) < len(k.podsByNode[best]) {
 			best = n.name
 		}
 	}

@@ -109,7 +109,7 @@ func (s Store) forEachObject(
 				return unknownResourceError(q)
 			}
 			var recs []*record
-			recs, version = k.listRecords(t, q.Namespace, q.Name, call.Stale)
+			recs, version = k.listRecords(t, q, call.Stale)
 			for _, r := range recs {
 				if q.matchesNode(r) {
 					each(k, r)

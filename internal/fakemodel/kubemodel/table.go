@@ -211,14 +211,18 @@ func (k *Cluster) updateObject(it *item, change func(*record)) {
 
 // listRecords returns the matching records, sorted. If stale is set, listRecords returns the state
 // before the last change of the kind.
-func (k *Cluster) listRecords(t *table, namespace, name string, stale bool) ([]*record, int64) {
+func (k *Cluster) listRecords(t *table, q Query, stale bool) ([]*record, int64) {
+	namespace, name := q.Namespace, q.Name
 	if t == k.endpoints {
 		k.renewPatroniLeaderRecords()
 	}
 	if t.Resource == "leases" && (namespace == "" || namespace == heartbeatNamespace) {
-		k.renewNodeLeases(t)
+		k.renewNodeLeases(t, name)
 	}
 	items := t.inNamespace(namespace)
+	if t == k.pods && q.Node != "" {
+		items = (&table{items: k.podsByNode[q.Node]}).inNamespace(namespace)
+	}
 	if name != "" && (namespace != "" || !t.Namespaced) {
 		items = nil
 		if it := t.findItem(namespace, name); it != nil {

@@ -2,7 +2,6 @@
 package labelsel
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -36,66 +35,14 @@ func MatchesAll(expressions []kube.Requirement, labels map[string]string) bool {
 	return true
 }
 
-// Parse parses a label selector in text form: "a=b,c!=d,e in (f,g),h notin (i),j,!k".
+// Parse parses the label selector of a query, which may be empty.
 func Parse(text string) ([]kube.Requirement, error) {
-	var all []kube.Requirement
-	for _, part := range splitSelector(text) {
-		part = strings.TrimSpace(part)
-		r, err := parseRequirement(part)
-		if err != nil {
-			return nil, fmt.Errorf("label selector %q: %w", text, err)
-		}
-		all = append(all, r)
-	}
-	return all, nil
-}
-
-// splitSelector splits at the commas outside of parentheses.
-func splitSelector(text string) []string {
 	if strings.TrimSpace(text) == "" {
-		return nil
+		return nil, nil
 	}
-	var parts []string
-	depth, from := 0, 0
-	for i, r := range text {
-		switch {
-		case r == '(':
-			depth++
-		case r == ')':
-			depth--
-		case r == ',' && depth == 0:
-			parts = append(parts, text[from:i])
-			from = i + 1
-		}
+	s, err := kube.ParseSelector(text)
+	if err != nil {
+		return nil, err
 	}
-	return append(parts, text[from:])
-}
-
-func parseRequirement(part string) (kube.Requirement, error) {
-	r := kube.Requirement{Operator: "Exists", Key: part}
-	if key, values, ok := strings.Cut(part, "("); ok {
-		words := strings.Fields(key)
-		list, closed := strings.CutSuffix(strings.TrimSpace(values), ")")
-		if len(words) != 2 || !closed || words[1] != "in" && words[1] != "notin" {
-			return r, fmt.Errorf("cannot read %q", part)
-		}
-		r.Key, r.Operator = words[0], map[string]string{"in": "In", "notin": "NotIn"}[words[1]]
-		for _, v := range strings.Split(list, ",") {
-			r.Values = append(r.Values, strings.TrimSpace(v))
-		}
-	} else if key, value, ok := strings.Cut(part, "!="); ok {
-		r = kube.Requirement{Key: key, Operator: "NotIn", Values: []string{value}}
-	} else if key, value, ok := strings.Cut(part, "="); ok {
-		r = kube.Requirement{Key: key, Operator: "In", Values: []string{strings.TrimPrefix(value, "=")}}
-	} else if key, ok := strings.CutPrefix(part, "!"); ok {
-		r = kube.Requirement{Key: key, Operator: "DoesNotExist"}
-	}
-	r.Key = strings.TrimSpace(r.Key)
-	for i, v := range r.Values {
-		r.Values[i] = strings.TrimSpace(v)
-	}
-	if r.Key == "" || strings.ContainsAny(r.Key, " ()=!,") {
-		return r, fmt.Errorf("cannot read %q", part)
-	}
-	return r, nil
+	return s.MatchExpressions, nil
 }

@@ -11,9 +11,10 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// rebootNightly calls the timer's command on three nights: one guest needs a reboot, none, both.
+// rebootNightly calls the timer's command on four nights: one guest needs a reboot, none, a
+// cordoned one, both.
 func (c *cluster) rebootNightly(t *testing.T, web *probe) {
-	const command = "unattended reboot --all"
+	const command = "unattended reboot --all --max-unavailable 2"
 	n1, n2 := c.guests[0], c.guests[1]
 	require.NoError(t, callAPI(t.Context(), http.MethodPost, "/api/v1/namespaces", "metadata: {name: night}"))
 	c.createObject(t, "/apis/apps/v1/namespaces/night/deployments", "testdata/slow.yaml")
@@ -41,6 +42,9 @@ func (c *cluster) rebootNightly(t *testing.T, web *probe) {
 	require.Equal(t, pods, c.listReadyPods(t, kube.PodQuery{}))
 	require.Equal(t, jobs, c.runNcnctl(t, "jobs"))
 
+	c.deferCordonedGuest(t, command, n2)
+	require.Equal(t, []int{before[0] + 1, before[1]}, boots())
+
 	for _, g := range c.guests {
 		c.runOn(t, g, "sudo touch /run/reboot-required")
 	}
@@ -48,6 +52,16 @@ func (c *cluster) rebootNightly(t *testing.T, web *probe) {
 	require.Equal(t, []int{before[0] + 2, before[1] + 1}, boots())
 	c.requireInService(t)
 	require.NoError(t, endWatch())
+}
+
+func (c *cluster) deferCordonedGuest(t *testing.T, command string, g guest) {
+	const exitDeferred = 7
+	c.runOn(t, g, "sudo touch /run/reboot-required")
+	require.NoError(t, kube.Cordon(t.Context(), c.kube, g.Name, kube.WithOwner("ops")))
+	p := c.startNcnctl(t, command)
+	require.Regexp(t, `WAITING.*\n`+g.Name, c.waitForEnd(t, p))
+	require.Equal(t, exitDeferred, p.cmd.ProcessState.ExitCode())
+	require.NoError(t, kube.Uncordon(t.Context(), c.kube, g.Name, kube.WithOwner("ops")))
 }
 
 func isServing(p kube.Pod) bool {

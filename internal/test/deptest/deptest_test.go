@@ -56,7 +56,7 @@ func TestAllowedImports(t *testing.T) {
 		"backup/dirstore":     {"", "backup", "internal/atomicfile"},
 		"backup/s3store":      {"", "backup", "internal/s3client"},
 		"backup/agecrypt":     {"", "backup"},
-		"kube":                {"", "internal/guard", "internal/runenv"},
+		"kube":                {"", "internal/guard", "internal/runenv", "internal/jobscope"},
 		"kube/kubetest":       {"", "kube", "internal/conformance"},
 		"kube/kubeclient":     {"", "kube"},
 		"etcd":                {""},
@@ -69,7 +69,8 @@ func TestAllowedImports(t *testing.T) {
 			"ncn/internal/controlplane", "ncn/internal/disk", "ncn/internal/fence", "ncn/internal/files",
 			"ncn/internal/gate", "ncn/internal/kubenode", "ncn/internal/machine", "ncn/internal/step",
 			"ncn/internal/permit", "internal/jobscope", "internal/runenv", "internal/workload", "ncn/internal/database",
-			"internal/outage", "ncn/internal/volume",
+			"internal/outage", "ncn/internal/volume", "internal/timewindow",
+			"internal/nodelist",
 		},
 		"ncn/internal/permit": {
 			"", "backup", "ncn/internal/boot", "ncn/internal/files", "ncn/internal/machine", "ncn/internal/step",
@@ -77,6 +78,7 @@ func TestAllowedImports(t *testing.T) {
 		"internal/test/leasetest": {"", "journal", "internal/engine"},
 		"ncn/internal/boot": {
 			"", "power", "ncn/internal/machine", "ncn/internal/step", "journal", "internal/guard", "internal/jobscope",
+			"internal/nodelist",
 		},
 		"ncn/internal/ceph": {"", "ncn/internal/disk", "ncn/internal/machine", "ncn/internal/step"},
 		"ncn/internal/controlplane": {
@@ -85,8 +87,10 @@ func TestAllowedImports(t *testing.T) {
 		},
 		"ncn/internal/database": {"", "kube", "internal/jobscope"},
 		"ncn/internal/disk":     {"", "ncn/internal/machine", "ncn/internal/step"},
-		"ncn/internal/volume":   {"", "kube", "ncn/internal/disk", "ncn/internal/machine", "ncn/internal/staticpod"},
-		"ncn/internal/fence":    {"", "backup", "etcd", "kube", "power"},
+		"ncn/internal/volume": {
+			"", "kube", "ncn/internal/disk", "ncn/internal/machine", "ncn/internal/staticpod", "internal/jobscope",
+		},
+		"ncn/internal/fence": {"", "backup", "etcd", "kube", "power"},
 		"ncn/internal/files": {
 			"", "backup", "internal/guard", "kube", "ncn/internal/ceph", "ncn/internal/disk", "ncn/internal/fence",
 			"ncn/internal/machine", "ncn/internal/staticpod", "ncn/internal/step", "journal",
@@ -95,6 +99,7 @@ func TestAllowedImports(t *testing.T) {
 		"ncn/internal/gate": {
 			"", "etcd", "internal/jobscope", "kube", "ncn/internal/ceph", "ncn/internal/step", "internal/kubelease",
 			"internal/outage",
+			"internal/nodelist",
 		},
 		"ncn/internal/kubenode": {
 			"", "kube", "ncn/internal/database", "ncn/internal/gate", "ncn/internal/machine", "ncn/internal/step",
@@ -105,15 +110,20 @@ func TestAllowedImports(t *testing.T) {
 		"ncn/internal/script":  {"", "internal/process", "ncn/internal/shell"},
 		"ncn/internal/step":    {"", "journal"},
 		"ncn/sshrun":           {"", "ncn/internal/shell", "journal"},
-		"ncn/kubeadm":          {"", "kube", "ncn", "ncn/internal/scriptdir"},
-		"ncn/netboot":          {"", "bootsrv", "ncn", "internal/printable", "internal/scheduler", "journal"},
-		"ncn/installertest":    {"", "ncn", "journal", "internal/engine"},
-		"ncn/cmdinstall":       {"", "ncn", "internal/process"},
+		"ncn/kubeadm":          {"", "kube", "ncn", "ncn/internal/scriptdir", "internal/nodelist"},
+		"ncn/netboot": {
+			"", "bootsrv", "ncn", "internal/printable", "internal/scheduler", "journal", "internal/jobscope",
+		},
+		"ncn/installertest": {"", "ncn", "journal", "internal/engine"},
+		"ncn/cmdinstall":    {"", "ncn", "internal/process"},
 		"ncn/csm": {
 			"", "backup", "bss", "kube", "ncn", "power", "internal/cache", "internal/guard", "internal/httpx",
+			"internal/jobscope", "internal/nodelist",
 			"internal/printable", "internal/rpmfile", "ncn/internal/scriptdir", "journal",
 		},
-		"crus":                {"", "job", "job/rollout", "internal/guard", "journal", "crus/internal/slots"},
+		"crus": {
+			"", "job", "job/rollout", "internal/guard", "internal/scheduler", "journal", "crus/internal/slots",
+		},
 		"crus/internal/slots": {""},
 		"crus/crustest":       {"", "crus"},
 		"crus/slurm":          {"", "crus"},
@@ -231,6 +241,7 @@ func TestAllowedImports(t *testing.T) {
 		"bootsrv/internal/reload":   {""},
 		"internal/engine":           {"", "internal/guard", "internal/runenv", "journal"},
 		"internal/hostlock":         {""},
+		"internal/nodelist":         {"", "kube", "internal/jobscope"},
 		"internal/kubelease":        {"", "kube"},
 		"internal/outage":           {"", "kube", "internal/guard", "internal/runenv"},
 		"internal/runenv":           {},
@@ -241,7 +252,7 @@ func TestAllowedImports(t *testing.T) {
 		"ncn/internal/scriptdir": {""},
 		"internal/stepid":        {},
 		"internal/timewindow":    {""},
-		"internal/workload":      {"", "kube"},
+		"internal/workload":      {"", "kube", "internal/jobscope"},
 	}
 	for name, p := range listPackages(t) {
 		allowed, known := arrows[name]

@@ -21,7 +21,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -331,11 +331,10 @@ func TestCeph(t *testing.T) {
 	require.Empty(t, w.Check())
 
 	l.takeHostDown(3)
-	reboot, err := site.Plan(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-s001"}})
+	reboot := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-s001"}}
+	preview, err := job.New(site.Journal, ncn.Kind(site)).Preview(ctx, reboot)
 	require.NoError(t, err)
-	steps, err := engine.DryRun(ctx, reboot[0])
-	require.NoError(t, err)
-	require.Contains(t, fmt.Sprint(steps), "host ncn-s003 (root=default) (2 osds) is down")
+	require.Contains(t, fmt.Sprint(preview.Job.Hosts[0].Steps), "host ncn-s003 (root=default) (2 osds) is down")
 	l.mustRunCeph("osd", "out", "4", "5") // as Ceph does after ten minutes
 	require.Equal(t, other, l.readStarts("ncn-s003"), "an OSD that is down and out keeps its epoch")
 	err = ncn.Rebuild(ctx, site.Host("ncn-s001"), ncn.Storage, ncn.Accept(ncn.LossOSDs, "test"))

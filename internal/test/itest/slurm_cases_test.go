@@ -3,6 +3,7 @@ package itest_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"strings"
 	"sync"
@@ -37,13 +38,14 @@ func startCase(t *testing.T, conf ...string) *slurmCase {
 }
 
 // runUpgrade runs the session, and checks that exactly these nodes fail and that no job is killed.
-func (c *slurmCase) runUpgrade(wantFailed ...string) {
+func (c *slurmCase) runUpgrade(wantFailed ...string) (message string) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), 8*time.Minute)
 	defer cancel()
 	err := crus.Run(ctx, c.session)
 	var failed []string
 	if listed, ok := errors.AsType[*crus.NodesError](err); ok {
+		require.Empty(c.t, listed.Deferred)
 		for _, h := range listed.Failed {
 			failed = append(failed, h.Name)
 		}
@@ -54,6 +56,7 @@ func (c *slurmCase) runUpgrade(wantFailed ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	require.Empty(c.t, c.killed)
+	return fmt.Sprint(err)
 }
 
 func (c *slurmCase) updateNode(change string) {
@@ -239,7 +242,31 @@ func TestInvalidRegistration(t *testing.T) {
 		c.conf = strings.Replace(c.conf, "RealMemory=100", "RealMemory=90000000", 1)
 		c.restartController()
 	})
-	c.runUpgrade(nodeA)
+	message := c.runUpgrade(nodeA)
+	if strings.Contains(c.showNode(nodeA), "Reason=Low RealMemory") {
+		require.Regexp(t, `INVALID_REG\S*: Low RealMemory`, message)
+		return
+	}
+	require.Regexp(t, `INVALID_REG.*log of slurmctld for INVAL`, message)
+	log, err := os.ReadFile(c.filePath("slurmctld.log"))
+	require.NoError(t, err)
+	require.Contains(t, string(log), "INVAL with reason:Low RealMemory")
+}
+
+// The epilog hangs until the lab's folder is removed. The error's advice frees the node.
+func TestJobHangsInCompleting(t *testing.T) {
+	c := startCase(t, "Epilog=@/epilog")
+	c.writeFile("epilog", "#!/bin/sh\nwhile [ -e @/epilog ]; do sleep 1; done\n")
+	require.NoError(t, c.submitJob(t.Context(), forOneSecond, "-w", nodeA))
+	c.waitForNodeText(nodeA, "COMPLETING")
+	c.session.Spec = crus.Spec{Nodes: nodeA, UpgradeStepSize: 1, WorkloadManagerType: "slurm"}
+	c.session.DrainTimeout = 10 * time.Second
+	require.Regexp(t, `job 10000 is still COMPLETING.*State=DOWN Reason=hung_proc`, c.runUpgrade(nodeA))
+	require.Zero(t, c.countBoots())
+	c.updateNode("State=DOWN Reason=hung_proc")
+	c.runUpgrade()
+	require.Equal(t, 1, c.countBoots())
+	c.requireDrainedFor("hung_proc")
 }
 
 func TestRetryOfFailedNode(t *testing.T) {

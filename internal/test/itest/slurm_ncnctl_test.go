@@ -118,13 +118,15 @@ func TestNcnctlOnAMachineThatIsNotHealthy(t *testing.T) {
 	l.runShell("scontrol update NodeName=cn4 State=DRAIN Reason='Kill task failed'")
 	l.waitForNodeText("cn2", "DOWN+NOT_RESPONDING")
 
-	preview := l.requireSuccess(upgradeBatch + "--image v2 --dry-run")
+	preview, err := l.runProgram(upgradeBatch + "--image v2 --dry-run")
+	require.ErrorContains(t, err, "exit status 7", "%s", preview)
 	for _, line := range []string{`dead: cn1, cn2`, `cn1: .*mainboard`, `already: cn3`, `cn4: .*Kill task failed`} {
 		require.Regexp(t, line, preview)
 	}
-	table := l.requireSuccess(upgradeBatch + "--image v2 --confirm hpc:6")
+	table, err := l.runProgram(upgradeBatch + "--image v2 --confirm hpc:6")
+	require.Error(t, err, "%s", table)
 	for _, row := range []string{
-		`cn1 +skipped .*mainboard`, `cn2 +skipped .*mainboard`, `cn3 +skipped .*image`,
+		`cn1 +deferred .*mainboard`, `cn2 +deferred .*mainboard`, `cn3 +skipped .*image`,
 		`cn4 +done .*out of service: Kill task failed`, `cn5 +done`, `cn6 +done`,
 	} {
 		require.Regexp(t, row, table)

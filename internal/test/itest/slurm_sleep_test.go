@@ -7,6 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/crus/direct"
 )
 
@@ -55,7 +57,7 @@ func TestRecipeOnSleepingNode(t *testing.T) {
 	c := startCaseWithPowerSaving(t)
 	c.useRecipe()
 	c.suspendNodeA()
-	c.runUpgrade()
+	require.ErrorIs(t, crus.Run(t.Context(), c.session), lifecycle.Deferred)
 	c.requireInService()
 	require.Contains(t, c.showNode(nodeA), "POWERED_DOWN")
 	require.Equal(t, 1, c.countBoots())

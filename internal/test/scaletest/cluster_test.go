@@ -1,7 +1,6 @@
 package scaletest_test
 
 import (
-	"flag"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -16,19 +15,13 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-var large = flag.Bool("scale.large", false, "also rebuild 100 and 1,000 workers, which takes minutes")
-
 // hostCost is the cost of a job, divided by the number of its hosts.
 type hostCost struct {
-	Calls     float64 // to the cluster, of all transports
-	Commands  float64 // over SSH
-	Records   float64 // and heads, read from the journal
-	NodeLists float64
-	Nodes     float64 // in lists
-	Pods      float64 // in lists
+	Calls    float64 // to the cluster, of all transports
+	Commands float64 // over SSH
+	Records  float64 // and heads, read from the journal
+	Pods     float64 // in lists
 }
-
-func (c hostCost) objects() float64 { return c.Nodes + c.Pods }
 
 func measureRebuild(t *testing.T, workers, width int) (cost hostCost) {
 	synctest.Test(t, func(t *testing.T) {
@@ -48,8 +41,7 @@ func measureRebuild(t *testing.T, workers, width int) (cost hostCost) {
 		require.NoError(t, job.New(j, ncn.Kind(s)).Run(t.Context(), spec))
 		perHost := func(n *atomic.Int64) float64 { return float64(n.Load()*10/int64(workers)) / 10 }
 		cost = hostCost{
-			perHost(&calls), perHost(&commands), perHost(&j.items), perHost(&k.nodeLists),
-			perHost(&k.nodes), perHost(&k.pods),
+			perHost(&calls), perHost(&commands), perHost(&j.items), perHost(&k.pods),
 		}
 	})
 	return cost
@@ -61,21 +53,6 @@ func TestRebuildJobIsLinear(t *testing.T) {
 	assert.LessOrEqual(t, many.Commands, few.Commands*1.25, "SSH commands per host")
 	assert.LessOrEqual(t, many.Calls, few.Calls*1.25, "calls per host")
 	assert.LessOrEqual(t, many.Pods, few.Pods*1.25, "pods listed per host")
-	// The scheduler lists once, and Nexus at most once. The gate lists only if the worker that it
-	// asks first is out, which depends on the order of simultaneous runs.
-	assert.Less(t, many.NodeLists, 4.0, "lists of all Nodes per host")
-}
-
-func TestRebuildOfAThousandWorkers(t *testing.T) {
-	if !*large {
-		t.Skip("needs -scale.large")
-	}
-	few, many := measureRebuild(t, 100, 10), measureRebuild(t, 1000, 10)
-	t.Logf("per host of 100: %+v", few)
-	t.Logf("per host of 1,000: %+v", many)
-	t.Logf("objects listed per host: %.0f of 100, %.0f of 1,000, ratio %.2f (target: 1.5)",
-		few.objects(), many.objects(), many.objects()/few.objects())
-	require.LessOrEqual(t, many.Calls, few.Calls*1.5)
 }
 
 // A session that waits for its time can start no host, whatever Kubernetes says.

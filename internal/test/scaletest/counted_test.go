@@ -3,6 +3,9 @@ package scaletest_test
 import (
 	"context"
 	"fmt"
+	"path"
+	"runtime"
+	"sync"
 	"sync/atomic"
 
 	"github.com/ncnkit/lifecycle/journal"
@@ -27,17 +30,29 @@ func (c *countedJournal) Find(ctx context.Context, q journal.Query) ([]journal.R
 	return heads, err
 }
 
-// countedKube counts the lists of all Nodes, and the Nodes and pods in all lists.
+// countedKube counts the lists of all Nodes, and the pods in all lists.
 type countedKube struct {
 	kube.API
-	nodeLists, nodes, pods atomic.Int64
+	nodeLists, pods atomic.Int64
+
+	mu      sync.Mutex
+	listers map[string]int // the lists by their callers, for a failed test
 }
 
 func (c *countedKube) Nodes(ctx context.Context) ([]kube.Node, error) {
-	nodes, err := c.API.Nodes(ctx)
 	c.nodeLists.Add(1)
-	c.nodes.Add(int64(len(nodes)))
-	return nodes, err
+	callers := "\n"
+	for depth := range 6 {
+		_, file, line, _ := runtime.Caller(depth + 1)
+		callers += fmt.Sprintf("%s:%d ", path.Base(file), line)
+	}
+	c.mu.Lock()
+	if c.listers == nil {
+		c.listers = map[string]int{}
+	}
+	c.listers[callers]++
+	c.mu.Unlock()
+	return c.API.Nodes(ctx)
 }
 
 func (c *countedKube) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {

@@ -26,7 +26,7 @@ func rebuildOneWorker() ncn.Spec {
 func TestEndedRunsOfOtherHostsAreNotRead(t *testing.T) {
 	for name, do := range map[string]func(context.Context, *ncn.Site, *job.Service) error{
 		"plan a worker": func(ctx context.Context, s *ncn.Site, _ *job.Service) error {
-			return errOf(s.Plan(ctx, rebuildOneWorker()))
+			return planOneWorker(ctx, s)
 		},
 		"rebuild a master": func(ctx context.Context, s *ncn.Site, _ *job.Service) error {
 			return ncn.Rebuild(ctx, s.Host("ncn-m002"), ncn.Master)
@@ -99,7 +99,7 @@ func TestDirectoryIsNotScanned(t *testing.T) {
 	s := fakes.New(fakes.Layout{Workers: 3}).Site()
 	s.Journal = journal.NewDir(dir)
 	before := countBytesRead(t)
-	require.NoError(t, errOf(s.Plan(t.Context(), rebuildOneWorker())))
+	require.NoError(t, planOneWorker(t.Context(), s))
 	require.NoError(t, errOf(job.New(s.Journal, ncn.Kind(s)).Submit(t.Context(), rebuildOneWorker())))
 	require.Less(t, countBytesRead(t)-before, int64(20_000), "bytes read for a node without a past")
 }
@@ -113,7 +113,7 @@ func BenchmarkAgedJournal(b *testing.B) {
 		s.Journal = journal.NewDir(dir)
 		b.Run(fmt.Sprintf("plan/ended=%d", endedRuns), func(b *testing.B) {
 			for b.Loop() {
-				require.NoError(b, errOf(s.Plan(b.Context(), rebuildOneWorker())))
+				require.NoError(b, planOneWorker(b.Context(), s))
 			}
 		})
 		b.Run(fmt.Sprintf("idle-server/ended=%d", endedRuns), func(b *testing.B) {
@@ -131,4 +131,9 @@ func BenchmarkAgedJournal(b *testing.B) {
 			b.ReportMetric(float64(countBytesRead(b)-before)/float64(b.N), "read-B/op")
 		})
 	}
+}
+
+func planOneWorker(ctx context.Context, s *ncn.Site) error {
+	preview, _ := job.New(s.Journal, ncn.Kind(s)).Preview(ctx, rebuildOneWorker(), job.SkipSteps())
+	return preview.Err()
 }

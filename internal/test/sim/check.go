@@ -10,7 +10,6 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/scheduler"
-	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -102,16 +101,19 @@ func (s *simulator) checkRunsSurviveControllerFaults(done map[string]bool) {
 	}
 }
 
-// wasRefusedAtPlanning reports whether id is a job of one node that has no run, as for a node with
-// a foreign disk.
+// wasRefusedAtPlanning reports whether id is a job whose unfinished nodes have no run, as for nodes
+// with a foreign disk. A job of several nodes must have deferred them.
 func (s *simulator) wasRefusedAtPlanning(id string) bool {
-	ctx := context.Background()
-	job, err := scheduler.Load(ctx, s.cluster.Journal(), id)
-	if err != nil || len(job.Hosts.Hosts) != 1 {
+	ctx, j := context.Background(), s.cluster.Journal()
+	status, err := scheduler.Load(ctx, j, id)
+	if err != nil || len(status.Hosts.Hosts) != 1 && status.State != lifecycle.StateDeferred {
 		return false
 	}
-	_, err = s.cluster.Journal().Records(ctx, rollout.RunID(id, job.Hosts.Hosts[0].Host))
-	return errors.Is(err, lifecycle.NotFound)
+	return !slices.ContainsFunc(status.Hosts.Hosts, func(h scheduler.HostState) bool {
+		_, err := j.Records(ctx, h.Run)
+		wasRefused := h.Attempts > 0 && len(h.EarlierRuns) == 0 && errors.Is(err, lifecycle.NotFound)
+		return h.Outcome != lifecycle.OutcomeDone && !wasRefused
+	})
 }
 
 // hashFinalState adds the final state to the hash.

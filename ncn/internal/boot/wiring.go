@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/internal/nodelist"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -37,20 +38,20 @@ const (
 // ReadWiring refuses a BMC that also belongs to another node, or only to another node. known is the
 // node's UUID, or "". A BMC without a UUID must tell whether it has a boot override.
 func (b BMC) ReadWiring(ctx context.Context, inventory lifecycle.Inventory, known string) (Wiring, error) {
-	peers, err := b.listPeers(ctx, inventory)
+	nodes, err := readWiredNodes(ctx, inventory)
 	if err != nil {
 		return Unverified, err
 	}
 	uuid, unread := b.readUUID(ctx)
-	wiring, err := b.judgeWiring(ctx, peers, uuid, known)
+	wiring, err := b.judgeWiring(ctx, nodes, uuid, known)
 	if err == nil && unread != nil && wiring != Outlet {
 		return Unread, unread
 	}
 	return wiring, err
 }
 
-func (b BMC) judgeWiring(ctx context.Context, peers []lifecycle.Node, uuid, known string) (Wiring, error) {
-	if err := b.checkNotShared(ctx, peers, uuid); err != nil {
+func (b BMC) judgeWiring(ctx context.Context, nodes wiredNodes, uuid, known string) (Wiring, error) {
+	if err := b.checkNotShared(ctx, b.omitSelf(nodes.byBMC[b.Machine.Node.BMC]), uuid); err != nil {
 		return Unverified, err
 	}
 	switch {
@@ -61,6 +62,7 @@ func (b BMC) judgeWiring(ctx context.Context, peers []lifecycle.Node, uuid, know
 	case b.Machine.UUID == "": // see VerifyBelongsToNode
 		return Unverified, nil
 	}
+	peers := b.omitSelf(nodes.all)
 	for i, answer := range b.inspectAll(ctx, peers) {
 		if answer.err == nil && power.SameUUID(uuid, answer.id.UUID) {
 			return Unverified, lifecycle.Precondition.Errorf(
@@ -71,10 +73,30 @@ func (b BMC) judgeWiring(ctx context.Context, peers []lifecycle.Node, uuid, know
 	return Unverified, nil
 }
 
+// wiredNodes are all nodes of the inventory.
+type wiredNodes struct {
+	all   []lifecycle.Node
+	byBMC map[string][]lifecycle.Node
+}
+
+func readWiredNodes(ctx context.Context, inventory lifecycle.Inventory) (wiredNodes, error) {
+	return jobscope.ReadOnceInPreview(ctx, func(ctx context.Context) (wiredNodes, error) {
+		all, err := nodelist.InventoryAtStart(ctx, inventory)
+		byBMC := map[string][]lifecycle.Node{}
+		for _, n := range all {
+			byBMC[n.BMC] = append(byBMC[n.BMC], n)
+		}
+		return wiredNodes{all, byBMC}, err
+	})
+}
+
 func (b BMC) listPeers(ctx context.Context, inventory lifecycle.Inventory) ([]lifecycle.Node, error) {
 	all, err := jobscope.ReadOnceInPreview(ctx, inventory.Nodes)
-	isSelf := func(n lifecycle.Node) bool { return n.Name == b.Machine.Node.Name }
-	return slices.DeleteFunc(slices.Clone(all), isSelf), err
+	return b.omitSelf(all), err
+}
+
+func (b BMC) omitSelf(nodes []lifecycle.Node) []lifecycle.Node {
+	return slices.DeleteFunc(slices.Clone(nodes), func(n lifecycle.Node) bool { return n.Name == b.Machine.Node.Name })
 }
 
 // readUUID asks again after one temporary error.

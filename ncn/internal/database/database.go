@@ -20,6 +20,7 @@ type Option func(*options)
 type options struct {
 	timeout, poll time.Duration // 0 means the default
 	without       string
+	toleratesLost bool
 }
 
 // WithTimeout sets how long a check waits for its condition. Default: 15 minutes. Values of 0 or

@@ -1,6 +1,7 @@
 package database
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -45,8 +46,9 @@ func checkEtcdPods(ctx context.Context, api kube.API, o options) (ok bool, why s
 	if err != nil {
 		return false, "", err
 	}
-	pods, err := jobscope.ReadOnceInPreview(ctx, func(ctx context.Context) (possibleEtcdPods, error) {
-		return listPossibleEtcdPods(ctx, api)
+	members, err := jobscope.ReadOnceInPreview(ctx, func(ctx context.Context) (etcdPodsByCluster, error) {
+		pods, err := listPossibleEtcdPods(ctx, api)
+		return groupEtcdPods(pods), err
 	})
 	if err != nil {
 		return false, "", err
@@ -55,10 +57,13 @@ func checkEtcdPods(ctx context.Context, api kube.API, o options) (ok bool, why s
 	if err != nil {
 		return false, "", err
 	}
-	members := groupEtcdPods(pods)
 	var bad []string
+	lost := map[string]exemptNode{}
 	for _, name := range slices.Sorted(maps.Keys(members)) {
-		_, faults := countHealthyEtcdPods(members[name], exempt)
+		if lost[name], err = o.exemptLostEtcdMember(ctx, api, members[name]); err != nil {
+			return false, "", err
+		}
+		_, faults := countHealthyEtcdPods(members[name], cmp.Or(lost[name], exempt))
 		bad = append(bad, faults...)
 	}
 	for _, c := range clusters {
@@ -66,14 +71,21 @@ func checkEtcdPods(ctx context.Context, api kube.API, o options) (ok bool, why s
 		if err != nil {
 			return false, "", err
 		}
-		if n, _ := countHealthyEtcdPods(members[c.Name], exempt); n < size {
+		if n, _ := countHealthyEtcdPods(members[c.Name], cmp.Or(lost[c.Name], exempt)); n < size {
 			bad = append(bad, fmt.Sprintf("EtcdCluster %s has %d of %d pods running", c.Name, n, size))
 		}
 	}
 	return len(bad) == 0, joinReasons(bad), nil
 }
 
-type possibleEtcdPods []kube.Pod
+type etcdPodsByCluster map[string][]kube.Pod
+
+func (o options) exemptLostEtcdMember(ctx context.Context, api kube.Nodes, members []kube.Pod) (exemptNode, error) {
+	if serving, faults := countHealthyEtcdPods(members, exemptNode{}); len(faults) != 1 || serving < 2 {
+		return exemptNode{}, nil
+	}
+	return o.exemptLostMember(ctx, api, members)
+}
 
 // listPossibleEtcdPods lists each pod that may be a member once. A query cannot select by
 // annotation, but CSM's annotated members belong to StatefulSets (csm-testing,

@@ -3,6 +3,8 @@ package database
 import (
 	"context"
 	"errors"
+	"slices"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube"
@@ -15,6 +17,48 @@ import (
 //   - one missing or unscheduled member of each cluster, while the node is cordoned, not ready or
 //     deleted, and has no other member of that cluster.
 func IgnoreFaultsOf(node string) Option { return func(o *options) { o.without = node } }
+
+// TolerateLostMember accepts a cluster whose only fault is one lost member, unless the node of
+// [IgnoreFaultsOf] has a member of that cluster. An etcd cluster needs two members that serve.
+// A member is lost after 5 minutes on a node that is not ready, or without a node. A local volume
+// or an anti-affinity keeps the member of a drained or removed node from being scheduled.
+func TolerateLostMember() Option { return func(o *options) { o.toleratesLost = true } }
+
+// lostAfter is the time after which Kubernetes evicts the pods of a node that is not ready.
+const lostAfter = 5 * time.Minute
+
+// exemptLostMember returns the exemption of [TolerateLostMember] for one cluster, or zero.
+func (o options) exemptLostMember(ctx context.Context, api kube.Nodes, members []kube.Pod) (exemptNode, error) {
+	isOnOwnNode := func(p kube.Pod) bool { return p.Node != "" && p.Node == o.without }
+	if !o.toleratesLost || slices.ContainsFunc(members, isOnOwnNode) {
+		return exemptNode{}, nil
+	}
+	isDead := func(c kube.Condition) bool {
+		return c.Type == "Ready" && c.Status != "True" && time.Since(c.Since) >= lostAfter
+	}
+	var lost []exemptNode
+	for _, p := range members {
+		if p.Node == "" {
+			if time.Since(p.Created) < lostAfter {
+				return exemptNode{}, nil
+			}
+			lost = append(lost, exemptNode{out: true})
+			continue
+		}
+		switch n, err := api.Node(ctx, p.Node); {
+		case errors.Is(err, lifecycle.NotFound): // its pods are about to be replaced
+			return exemptNode{}, nil
+		case err != nil:
+			return exemptNode{}, err
+		case slices.ContainsFunc(n.Conditions, isDead):
+			lost = append(lost, exemptNode{name: p.Node})
+		}
+	}
+	if len(lost) != 1 {
+		return exemptNode{}, nil
+	}
+	return lost[0], nil
+}
 
 // exemptNode is the node of [IgnoreFaultsOf]. The zero exemptNode exempts nothing.
 type exemptNode struct {

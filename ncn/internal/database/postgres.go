@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -66,7 +67,15 @@ func checkPostgresHealthy(ctx context.Context, api kube.API, o options) (ok bool
 	}
 	var bad []string
 	for _, c := range clusters {
-		if why := c.whyUnhealthy(time.Now()); why != "" && !c.isHealthyIgnoringNode(exempt, time.Now()) {
+		why := c.whyUnhealthy(c.readAt)
+		if why == "" || c.isHealthyIgnoringNode(exempt, c.readAt) {
+			continue
+		}
+		lost, err := o.exemptLostMember(ctx, api, c.pods)
+		if err != nil {
+			return false, "", err
+		}
+		if len(c.pods) < 2 || !c.isHealthyIgnoringNode(lost, c.readAt) {
 			bad = append(bad, c.String()+": "+why)
 		}
 	}
@@ -74,6 +83,13 @@ func checkPostgresHealthy(ctx context.Context, api kube.API, o options) (ok bool
 }
 
 func listPostgresClusters(ctx context.Context, api kube.API) ([]pgCluster, error) {
+	clusters, err := jobscope.ReadOnceInPreview(ctx, func(ctx context.Context) ([]pgCluster, error) {
+		return readPostgresClusters(ctx, api)
+	})
+	return slices.Clone(clusters), err
+}
+
+func readPostgresClusters(ctx context.Context, api kube.API) ([]pgCluster, error) {
 	objects, err := listOptionalObjects(ctx, api,
 		kube.ObjectQuery{Group: "acid.zalan.do", Version: "v1", Resource: "postgresqls"})
 	if err != nil || len(objects) == 0 {
@@ -88,6 +104,7 @@ func listPostgresClusters(ctx context.Context, api kube.API) ([]pgCluster, error
 		if clusters[i], err = readPostgresCluster(ctx, api, o, pods.Pods); err != nil {
 			return nil, err
 		}
+		clusters[i].readAt = time.Now()
 	}
 	return clusters, nil
 }
@@ -102,6 +119,8 @@ type pgCluster struct {
 	resource  string            // of the leader record: endpoints or configmaps
 	labels    map[string]string // of the leader record
 	members   []pgMember
+	pods      []kube.Pod // of the members
+	readAt    time.Time  // a preview judges the same state for minutes
 }
 
 func (c pgCluster) String() string { return c.namespace + "/" + c.name }
@@ -142,6 +161,7 @@ func readPostgresCluster(ctx context.Context, api kube.Objects, o kube.Object, p
 	for _, p := range pods {
 		if p.Namespace == o.Namespace && p.Labels[spiloCluster] == o.Name && !p.IsFinished() {
 			c.members = append(c.members, pgMemberFromPod(p))
+			c.pods = append(c.pods, p)
 		}
 	}
 	record, resource, err := readPatroniLeaderRecord(ctx, api, o.Meta)

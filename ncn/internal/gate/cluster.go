@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/internal/nodelist"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -34,6 +36,8 @@ type Cluster struct {
 	KeepsControlPlane bool
 	// Drain tells which pods may stay on a node.
 	Drain []kube.Option
+	// OnPrediction gets the prediction of CheckEvictable, and may be nil.
+	OnPrediction func(*kube.Prediction)
 	// PollInterval is the polling interval of waits.
 	PollInterval time.Duration
 	Timeouts     step.Timeouts
@@ -103,12 +107,33 @@ func (c Cluster) WaitUntilUnblocked(
 
 // listSameRolePeers returns the other nodes of the node's role.
 func (c Cluster) listSameRolePeers(ctx context.Context, node lifecycle.Node) ([]lifecycle.Node, error) {
-	all, err := c.Inventory.Nodes(ctx)
-	var peers []lifecycle.Node
-	for _, n := range all {
-		if n.Role == node.Role && n.Name != node.Name {
-			peers = append(peers, n)
-		}
+	all, err := nodelist.OfRole(ctx, c.Inventory, c.Kube, node.Role)
+	return selectPeers(all, node), err
+}
+
+// selectPeers returns the other nodes of the node's role.
+func selectPeers(all []lifecycle.Node, node lifecycle.Node) []lifecycle.Node {
+	return slices.DeleteFunc(slices.Clone(all), func(n lifecycle.Node) bool {
+		return n.Role != node.Role || n.Name == node.Name
+	})
+}
+
+// readKubeNodes returns the Nodes of the masters, and those with the other names.
+func (c Cluster) readKubeNodes(
+	ctx context.Context, masters []lifecycle.Node, others []string,
+) (map[string]kube.Node, error) {
+	names := slices.Clone(others)
+	for _, m := range masters {
+		names = append(names, m.Name)
 	}
-	return peers, err
+	list, err := nodelist.Named(ctx, c.Kube, names)
+	return indexByName(list), err
+}
+
+func indexByName(list []kube.Node) map[string]kube.Node {
+	nodes := make(map[string]kube.Node, len(list))
+	for _, n := range list {
+		nodes[n.Name] = n
+	}
+	return nodes
 }

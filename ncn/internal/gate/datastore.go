@@ -18,17 +18,21 @@ type controlPlane struct {
 	pods  []kube.Pod // static pods; kubeadm and RKE2 label them tier=control-plane, and k3s has none
 }
 
-func (c Cluster) readControlPlane(ctx context.Context) (controlPlane, error) {
-	nodes, err := c.Kube.Nodes(ctx)
+// readControlPlane reads the Nodes of the masters, of the static pods, and of the other names.
+func (c Cluster) readControlPlane(
+	ctx context.Context, masters []lifecycle.Node, others ...string,
+) (controlPlane, error) {
+	pods, err := c.Kube.Pods(ctx, kube.PodQuery{Namespace: "kube-system", Labels: "tier=control-plane"})
 	if err != nil {
 		return controlPlane{}, err
 	}
-	pods, err := c.Kube.Pods(ctx, kube.PodQuery{Namespace: "kube-system", Labels: "tier=control-plane"})
-	plane := controlPlane{nodes: map[string]kube.Node{}, pods: pods.Pods}
-	for _, n := range nodes {
-		plane.nodes[n.Name] = n
+	for _, pod := range pods.Pods {
+		if pod.Node != "" {
+			others = append(others, pod.Node)
+		}
 	}
-	return plane, err
+	nodes, err := c.readKubeNodes(ctx, masters, others)
+	return controlPlane{nodes: nodes, pods: pods.Pods}, err
 }
 
 func (p controlPlane) hasComponent(node, component string) bool {
@@ -86,7 +90,7 @@ func (c Cluster) areMembersUnnamed(ctx context.Context, master lifecycle.Node, m
 func (c Cluster) canSpareMasterOfUnnamedEtcd(
 	ctx context.Context, node lifecycle.Node, peers []lifecycle.Node, members []etcd.Member,
 ) error {
-	plane, err := c.readControlPlane(ctx)
+	plane, err := c.readControlPlane(ctx, peers, node.Name)
 	if err != nil {
 		return err
 	}
@@ -175,7 +179,7 @@ func (c Cluster) checkUnnamedMembersHealthy(members []etcd.Member) error {
 
 // checkControlPlaneHealthy is for every master, whatever the site knows about etcd.
 func (c Cluster) checkControlPlaneHealthy(ctx context.Context, master lifecycle.Node) error {
-	plane, err := c.readControlPlane(ctx)
+	plane, err := c.readControlPlane(ctx, nil, master.Name)
 	if why := plane.whyUnhealthy(master.Name); err == nil && why != "" {
 		return newTemporaryBlocker("the control plane on %s is not healthy: %s", master.Name, why)
 	}
@@ -184,7 +188,7 @@ func (c Cluster) checkControlPlaneHealthy(ctx context.Context, master lifecycle.
 
 // checkOtherControlPlanes keeps a working control plane up while that of another master is broken.
 func (c Cluster) checkOtherControlPlanes(ctx context.Context, node lifecycle.Node, peers []lifecycle.Node) error {
-	plane, err := c.readControlPlane(ctx)
+	plane, err := c.readControlPlane(ctx, peers, node.Name)
 	if err != nil || plane.whyUnhealthy(node.Name) != "" {
 		return err
 	}

@@ -8,6 +8,8 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/internal/nodelist"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -84,7 +86,11 @@ func (c Cluster) listEtcdMembers(ctx context.Context, masters []lifecycle.Node) 
 	if c.ExternalEtcd {
 		return nil, nil
 	}
-	plane, err := c.readControlPlane(ctx)
+	labeled, err := nodelist.ControlPlane(ctx, c.Kube)
+	if err != nil {
+		return nil, err
+	}
+	plane, err := c.readControlPlane(ctx, masters, labeled...)
 	if err != nil {
 		return nil, err
 	}
@@ -147,7 +153,7 @@ func (c Cluster) checkMachineMatchesKubeNode(ctx context.Context, node lifecycle
 	if err != nil && !isMissing || err == nil && own.BootID == m.BootID {
 		return err
 	}
-	all, err := c.Kube.Nodes(ctx)
+	all, err := jobscope.ReadOnceInPreview(ctx, c.Kube.Nodes)
 	if err != nil {
 		return err
 	}

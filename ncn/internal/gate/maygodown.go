@@ -12,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/internal/nodelist"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -39,8 +40,8 @@ func (c Cluster) CanSpare(ctx context.Context, node lifecycle.Node) error {
 }
 
 func (c Cluster) canSpare(ctx context.Context, node lifecycle.Node) error {
-	if node.Role == lifecycle.Worker && c.isCachedSpareWorkerUp(ctx, node) {
-		return nil
+	if node.Role == lifecycle.Worker {
+		return c.findSpareWorker(ctx, node)
 	}
 	peers, err := c.listSameRolePeers(ctx, node)
 	if err != nil {
@@ -49,40 +50,90 @@ func (c Cluster) canSpare(ctx context.Context, node lifecycle.Node) error {
 	if node.Role == lifecycle.Storage {
 		return c.canSpareStorage(ctx, node, peers)
 	}
-	list, err := c.Kube.Nodes(ctx)
+	var labeled []string
+	if c.Etcd == nil {
+		if labeled, err = nodelist.ControlPlane(ctx, c.Kube); err != nil {
+			return err
+		}
+	}
+	nodes, err := c.readKubeNodes(ctx, peers, append(labeled, node.Name))
 	if err != nil {
 		return err
 	}
-	nodes := map[string]kube.Node{}
-	for _, n := range list {
-		nodes[n.Name] = n
+	return c.canSpareMaster(ctx, node, peers, nodes)
+}
+
+func (c Cluster) findSpareWorker(ctx context.Context, node lifecycle.Node) error {
+	if c.isLikelySpareUp(ctx, node) {
+		return nil
 	}
-	if node.Role == lifecycle.Master {
-		return c.canSpareMaster(ctx, node, peers, nodes)
+	list, err := nodelist.All(ctx, c.Kube)
+	if err != nil {
+		return err
 	}
-	return c.canSpareWorker(ctx, node, peers, nodes)
+	all, err := nodelist.Inventory(ctx, c.Inventory, list)
+	if err != nil {
+		return err
+	}
+	return c.canSpareWorker(ctx, node, selectPeers(all, node), indexByName(list))
 }
 
 // lastSpare caches the name of the worker that the job last found in service.
 type lastSpare struct{ name atomic.Value }
 
-// isCachedSpareWorkerUp passes the gate of a worker without listing all nodes. Only the name of the
-// other worker is cached; its state is read again. If the result is false, the full check decides.
-func (c Cluster) isCachedSpareWorkerUp(ctx context.Context, node lifecycle.Node) bool {
-	name, _ := jobscope.SharedValue[lastSpare](ctx).name.Load().(string)
-	if name == "" || name == node.Name {
+// isLikelySpareUp passes the gate of a worker without listing all nodes. Only the names of other
+// workers are cached; their state is read again. At most one machine is probed. If the result is
+// false, the full check decides.
+func (c Cluster) isLikelySpareUp(ctx context.Context, node lifecycle.Node) bool {
+	if len(nodelist.Hints(ctx)) == 0 {
 		return false
 	}
 	own, err := c.Kube.Node(ctx, node.Name)
 	if err != nil && !errors.Is(err, lifecycle.NotFound) || own.IsControlPlane() {
 		return false
 	}
-	peer, err := c.Inventory.Node(ctx, name)
-	if err != nil || peer.Role != lifecycle.Worker || peer.Name != name {
-		return false
+	for _, name := range c.listLikelySpares(ctx, node.Name, own) {
+		peer, err := c.Inventory.Node(ctx, name)
+		if err != nil && !errors.Is(err, lifecycle.NotFound) {
+			return false
+		}
+		if err != nil || peer.Role != lifecycle.Worker || peer.Name != name {
+			continue
+		}
+		n, err := c.Kube.Node(ctx, name)
+		if err != nil && !errors.Is(err, lifecycle.NotFound) {
+			return false
+		}
+		if err == nil && c.seemsSpare(ctx, n, own) {
+			jobscope.SharedValue[lastSpare](ctx).name.Store(name)
+			return c.whyNoSpare(ctx, peer, n) == ""
+		}
 	}
-	n, err := c.Kube.Node(ctx, name)
-	return err == nil && !isReservedAgainst(n, own) && c.whyNoSpare(ctx, peer, n) == ""
+	return false
+}
+
+// listLikelySpares returns the last spare, and then some spares of the job's last list.
+func (c Cluster) listLikelySpares(ctx context.Context, node string, own kube.Node) (names []string) {
+	const maxNames = 16
+	last, _ := jobscope.SharedValue[lastSpare](ctx).name.Load().(string)
+	if last != "" && last != node {
+		names = append(names, last)
+	}
+	for _, n := range nodelist.Hints(ctx) {
+		if len(names) == maxNames {
+			break
+		}
+		if n.Name != node && n.Name != last && !n.IsControlPlane() && c.seemsSpare(ctx, n, own) {
+			names = append(names, n.Name)
+		}
+	}
+	return names
+}
+
+// seemsSpare judges by Kubernetes alone whether n can take the pods of own.
+func (c Cluster) seemsSpare(ctx context.Context, n, own kube.Node) bool {
+	c.Inspect = nil
+	return !isReservedAgainst(n, own) && c.whyNoSpare(ctx, lifecycle.Node{Name: n.Name}, n) == ""
 }
 
 // canSpareWorker requires another worker in service that takes the same pods. The pods of the only
@@ -328,6 +379,9 @@ func (c Cluster) CheckEvictable(ctx context.Context, node lifecycle.Node) error 
 	}
 	if err != nil {
 		return err
+	}
+	if c.OnPrediction != nil {
+		c.OnPrediction(p)
 	}
 	if err := p.RefusalError(); err != nil {
 		return err

@@ -113,7 +113,7 @@ func (o Outage) WaitCanSpareStep() lifecycle.Step {
 		timeout = o.Cluster.Timeouts.ForCapacity()
 	}
 	return lifecycle.Step{
-		ID: "wait-capacity", Effect: lifecycle.Read, Timeout: timeout + time.Minute,
+		ID: stepid.WaitCapacity, Effect: lifecycle.Read, Timeout: timeout + time.Minute,
 		Summary: "wait until the cluster can do without " + o.Node.Name,
 		Help:    "Bring back the node that the reason names.",
 		Precondition: func(ctx context.Context) error {

@@ -358,6 +358,11 @@ func (k worldKube) Objects(_ context.Context, q kube.ObjectQuery) (found []kube.
 	if q == outage.Query() {
 		found = append(found, kube.Object{JSON: fmt.Appendf(nil, `{"data":{"record":%q}}`, k.record)})
 	}
+	for _, n := range k.nodes {
+		if _, hasLabel := n.Labels[q.Labels]; q.Resource == "nodes" && hasLabel {
+			found = append(found, kube.Object{Meta: n.Meta})
+		}
+	}
 	if q.Namespace == "kube-node-lease" && k.nodes[q.Name] != nil {
 		lease := fmt.Appendf(nil, `{"spec":{"renewTime":%q}}`, k.heartbeat().Format(time.RFC3339))
 		found = append(found, kube.Object{JSON: lease})

@@ -15,6 +15,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
+// ErrDrainBlocked is in the error of a drain that the pods of this node keep from finishing.
+const ErrDrainBlocked = lifecycle.Sentinel("the drain cannot finish")
+
 // Drain evicts the pods of a node.
 type Drain struct {
 	Node    Node
@@ -30,6 +33,8 @@ type Drain struct {
 	GoesDown bool
 	// RemovesNode means that the Node object is deleted afterwards, and its cordon with it.
 	RemovesNode bool
+	// MayDefer means that the job can go on without the node. A blocked drain then evicts nothing.
+	MayDefer bool
 }
 
 // CordonAndEvictStep cordons the node and evicts its pods, after the checks in before.
@@ -49,9 +54,8 @@ func (d Drain) CordonAndEvictStep(before ...step.Check) lifecycle.Step {
 			}
 			return done, err
 		},
-		Precondition: step.ChainChecks(step.ChainChecks(before...), d.Outage.PrecheckCapacity,
-			d.Outage.PrecheckEviction),
-		Do: d.cordonAndEvict,
+		Precondition: step.ChainChecks(step.ChainChecks(before...), d.Outage.PrecheckCapacity, d.precheckEviction),
+		Do:           d.cordonAndEvict,
 	}
 }
 
@@ -64,6 +68,9 @@ func (d Drain) drainOptions(ctx context.Context) []kube.Option {
 	opts := d.Node.kubeOptions(kube.WithPolicy(d.Policy), kube.WithTimeout(d.Timeout), kube.WithOwner(d.owner(ctx)))
 	if d.GoesDown {
 		opts = append(opts, kube.SkipStrandedPods())
+	}
+	if d.MayDefer {
+		opts = append(opts, kube.HoldWhileBlocked())
 	}
 	if d.Node.IsOff != nil {
 		opts = append(opts, kube.WithPowerOffProof(d.Node.IsOff))
@@ -81,7 +88,7 @@ func (d Drain) cordonAndEvict(ctx context.Context) error {
 		err = d.movePostgresLeaders(ctx)
 	}
 	if err == nil {
-		err = kube.Drain(ctx, d.Node.API, node, d.drainOptions(ctx)...)
+		err = d.evict(ctx)
 	}
 	if err == nil {
 		return nil
@@ -89,6 +96,26 @@ func (d Drain) cordonAndEvict(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
 	defer cancel()
 	return errors.Join(err, kube.Uncordon(ctx, d.Node.API, node, d.Node.kubeOptions(kube.WithOwner(d.owner(ctx)))...))
+}
+
+func (d Drain) precheckEviction(ctx context.Context) error {
+	return markBlocked(d.Outage.PrecheckEviction(ctx))
+}
+
+func (d Drain) evict(ctx context.Context) error {
+	err := kube.Drain(ctx, d.Node.API, d.Outage.Node.Name, d.drainOptions(ctx)...)
+	if errors.As(err, new(*kube.StuckError)) {
+		return markBlocked(err)
+	}
+	return err
+}
+
+// markBlocked adds ErrDrainBlocked to a refusal, and keeps the refusal's text.
+func markBlocked(err error) error {
+	if lifecycle.KindOf(err) != lifecycle.Precondition {
+		return err
+	}
+	return fmt.Errorf("%w%.0w", err, ErrDrainBlocked)
 }
 
 // waitForDatabases is skipped once the node's own drain has begun, which may make the checks fail.

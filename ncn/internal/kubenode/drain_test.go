@@ -2,8 +2,10 @@ package kubenode_test
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -14,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/internal/test/stub"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 )
 
 func drainStep(w *world) lifecycle.Step { return w.CordonAndEvictStep() }
@@ -125,4 +128,44 @@ func TestNodeMustStillHaveAKnownCordon(t *testing.T) {
 		{"the Node has appeared", missingAtPlanning, refused, ""},
 		{"the Node cannot be read", fault(fakes.KubeRead, 0), stub.Fault, ""},
 	})
+}
+
+func TestBlockedDrainIsMarkedAndUndone(t *testing.T) {
+	labels := map[string]string{"app": "db"}
+	budget := func(owners ...kube.Owner) change {
+		return func(w *world) {
+			w.cluster.Kubernetes().AddBudget(kube.Budget{
+				Meta:     kube.Meta{Namespace: "shop", Name: "db", Owners: owners},
+				Selector: &kube.Selector{MatchLabels: labels}, MaxUnavailable: "0",
+			})
+		}
+	}
+	lonePod := func(w *world) { w.cluster.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "lone"}, Node: node}) }
+	afterPrecheck := func(w *world) {
+		w.WaitForDatabases = func(context.Context) error { lonePod(w); return nil }
+	}
+	for _, r := range []row{
+		{"healthy", nil, passes, "cordoned evicted"},
+		{"a budget that never allows", budget(), refused, ""},
+		{"an operator's budget", budget(kube.Owner{Kind: "CephCluster"}), lifecycle.Timeout, ""},
+		{"no deferral", all(budget(), func(w *world) { w.MayDefer = false }), lifecycle.Timeout, "evicted"},
+		{"a pod must finish", func(w *world) { w.Policy.MustFinish = []string{"app=db"} }, refused, ""},
+		{"a refused pod", lonePod, refused, ""},
+		{"a refused pod after the precheck", afterPrecheck, refused, ""},
+	} {
+		t.Run(r.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t)
+				w.MayDefer = true
+				w.cluster.Kubernetes().AddWorkload(memkube.Workload{
+					Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{node},
+				})
+				all(r.change)(w)
+				err := stub.Step(w.run.Context(t.Context()), drainStep(w))
+				require.Equal(t, r.want, lifecycle.KindOf(err), "%v", err)
+				require.Equal(t, r.want == refused, errors.Is(err, kubenode.ErrDrainBlocked))
+				require.Equal(t, r.state, w.describe())
+			})
+		})
+	}
 }

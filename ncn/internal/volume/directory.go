@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
 )
@@ -118,9 +119,16 @@ func (q Query) listPods(ctx context.Context) ([]kube.Pod, error) {
 	if err != nil {
 		return nil, err
 	}
+	unbound, err := jobscope.ReadOnceInPreview(ctx, q.listUnboundPods)
+	return slices.Concat(bound.Pods, []kube.Pod(unbound)), err
+}
+
+// unboundPods have a hostPath, and no node.
+type unboundPods []kube.Pod
+
+func (q Query) listUnboundPods(ctx context.Context) (unboundPods, error) {
 	pending, err := q.API.Pods(ctx, kube.PodQuery{Phase: kube.Pending})
-	unbound := slices.DeleteFunc(pending.Pods, func(p kube.Pod) bool { return p.Node != "" })
-	return slices.Concat(bound.Pods, unbound), err
+	return slices.DeleteFunc(pending.Pods, func(p kube.Pod) bool { return p.Node != "" || len(p.HostPaths) == 0 }), err
 }
 
 // startsAfreshOnANewNode holds for the agents of each node, and for kubeadm's control plane.

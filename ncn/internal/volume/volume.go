@@ -5,14 +5,12 @@ package volume
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"fmt"
 	"path"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
@@ -119,23 +117,17 @@ func OfThisNode(lacking []Volume, saved []string) (own []Volume) {
 }
 
 func (q Query) listCandidates(ctx context.Context) (volumes []Volume, err error) {
-	objects, err := q.API.Objects(ctx, kube.ObjectQuery{Version: "v1", Resource: "persistentvolumes"})
+	all, err := jobscope.ReadOnceInPreview(ctx, q.readCatalog)
 	if err != nil {
-		return nil, fmt.Errorf("the node's volumes are unknown: %w; check the API server, "+
-			"and the right to list persistentvolumes", err)
+		return nil, err
 	}
-	var drivers []string
-	for _, o := range objects {
-		var pv persistentVolume
-		if err := json.Unmarshal(o.JSON, &pv); err != nil {
-			return nil, lifecycle.Precondition.Errorf("cannot decode the PersistentVolume %s: %w", o.Name, err)
+	n := node{q.Machine.Node.Name, q.Labels}
+	for _, pv := range all.listCandidates(n) {
+		if pv.mayLieOn(n) && !pv.isDiscarded() {
+			volumes = append(volumes, newVolume(pv.meta, pv.persistentVolume, n))
 		}
-		if n := (node{q.Machine.Node.Name, q.Labels}); pv.mayLieOn(n) && !pv.isDiscarded() {
-			volumes = append(volumes, newVolume(o.Meta, pv, n))
-		}
-		drivers = append(drivers, pv.Spec.CSI.Driver)
 	}
-	ofStores, err := q.listStoreDirectories(ctx, drivers)
+	ofStores, err := q.listStoreDirectories(ctx, all.drivers)
 	if err != nil {
 		return nil, err
 	}

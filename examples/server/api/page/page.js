@@ -10,7 +10,7 @@ const TOKEN_KEY = `token ${location.pathname}`;
 // The states of jobs, hosts, steps and outages, in the order of a progress bar.
 // All others are failures.
 const COLORS = {
-  done: 'good', found: 'good', warning: 'warn', skipped: 'warn', canceled: 'warn', running: 'busy',
+  done: 'good', found: 'good', warning: 'warn', skipped: 'warn', deferred: 'warn', canceled: 'warn', running: 'busy',
   canceling: 'warn', paused: 'warn', held: 'warn', 'handed-over': 'warn', waiting: 'idle',
 };
 const colorOf = (state) => COLORS[state] ?? 'bad';
@@ -196,6 +196,7 @@ function jobSummary({ cluster, job, operation, secondsLeft }, counts, now) {
     el('div.figures',
       figure(`${formatNumber(counts.done ?? 0)} of ${formatNumber(job.hosts.length)}`, 'done'),
       failed > 0 && figure(formatNumber(failed), 'failed'),
+      counts.deferred > 0 && figure(formatNumber(counts.deferred), 'deferred'),
       figure(formatDuration(now - Date.parse(job.began)), 'elapsed'),
       job.state === 'open' && timeLeft),
     progressBar(counts));
@@ -209,7 +210,7 @@ function jobNotices({ job, hints = [], losses = {}, next }) {
     lacksDriver(job) && notice('warn', 'No driver', `the last was ${job.lastDriver ?? 'not recorded'}`),
     notice('warn', 'No new node starts', job.waitsFor),
     job.state !== 'open' && notice('warn', 'Canceled', job.canceled),
-    job.state !== 'done' && notice('bad', 'Result', job.message),
+    job.state !== 'done' && notice(job.state === 'deferred' ? 'warn' : 'bad', 'Result', job.message),
     failures.length > 0 && el('div.notice.bad', failures),
     Object.entries(losses).map(([host, list]) =>
       el('div.notice.warn.losses', el('b', `Losses of ${host}`), el('ul', list.map(lossItem)))),

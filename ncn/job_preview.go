@@ -1,14 +1,14 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
 	"maps"
-	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
-	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/internal/nodelist"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/controlplane"
@@ -37,9 +37,16 @@ type Tolerance struct {
 	Worst int `json:"worst"`
 }
 
-// ExpectedDisks returns the value of [Spec.ExpectedDisks] that permits erasing exactly the disks of
+// ForecastOf returns the forecast of a preview of [Kind], or nil if the preview has none. The Spec
+// of such a preview has the forecast's disks as [Spec.ExpectedDisks], unless the caller set them.
+func ForecastOf(p job.Preview) *Forecast {
+	f, _ := p.Forecast.(*Forecast)
+	return f
+}
+
+// expectedDisks returns the value of [Spec.ExpectedDisks] that permits erasing exactly the disks of
 // this forecast. It is nil for an operation that erases nothing.
-func (f *Forecast) ExpectedDisks() map[string][]string {
+func (f *Forecast) expectedDisks() map[string][]string {
 	if !f.Op.Erases() {
 		return nil
 	}
@@ -61,26 +68,37 @@ func (f *Forecast) AcceptLosses(spec Spec, reason string) Spec {
 	return spec
 }
 
-// Preflight plans all nodes of a spec, and changes nothing.
-//
-// Errors: Invalid, NotFound and Precondition (the spec could never run), Unavailable and others of
-// the inventory, Kubernetes, etcd and Ceph. The refusal of a single node is in its forecast.
-func (s *Site) Preflight(ctx context.Context, spec Spec) (*Forecast, error) {
-	f, err := s.buildForecast(jobscope.NewPreview(ctx), spec)
-	return f, wrapRefusal(err, "")
+// previewJob is [job.Definition].Preview. The one plan of each node yields its forecast, its steps,
+// and the answers for which resolveJob plans.
+func (s *Site) previewJob(ctx context.Context, spec *Spec, report job.ReportPlan) (JobFacts, job.Prediction, error) {
+	b, err := resolveAdmittedBatch(ctx, s, *spec)
+	if err != nil {
+		return JobFacts{}, job.Prediction{}, wrapRefusal(err, "")
+	}
+	f, err := s.buildForecast(ctx, b, report)
+	if err = cmp.Or(err, ctx.Err()); err != nil {
+		return JobFacts{}, job.Prediction{}, wrapRefusal(err, "")
+	}
+	if b.shouldSortOutIdleNodes(ctx) {
+		b.members, b.isIdle = b.withoutIdleNodes(f.Nodes)
+	}
+	pinned := *spec
+	if len(pinned.ExpectedDisks) == 0 {
+		pinned.ExpectedDisks = f.expectedDisks()
+	}
+	*spec = b.spec
+	prediction := job.Prediction{
+		Spec: pinned, Forecast: f, Judge: f.judge, Blocker: f.findBlocker(), Deferred: f.listDeferred(),
+	}
+	return b.exportFacts(), prediction, f.checkAcceptedLosses(b.spec)
 }
 
-func (s *Site) buildForecast(ctx context.Context, spec Spec) (*Forecast, error) {
-	b, err := resolveBatch(ctx, s, spec)
-	if err != nil {
-		return nil, err
-	}
-	b.inJob = true
-	nodes := b.nodes()
-	f := &Forecast{
-		Op: spec.Op, Nodes: mapParallel(nodes, func(m batchMember) NodeForecast { return b.forecastNode(ctx, m) }),
-	}
-	f.Nodes = b.forecastTurns(ctx, f.Nodes)
+func (s *Site) buildForecast(ctx context.Context, b batch, report job.ReportPlan) (_ *Forecast, err error) {
+	spec, nodes := b.spec, b.nodes()
+	reporting := b // the advice plans other operations, which are no part of the preview
+	reporting.reportPlan = report
+	f := &Forecast{Op: spec.Op, Nodes: b.forecastTurns(ctx, reporting.forecastNodes(ctx))}
+	f.Nodes = b.forecastDeferrals(ctx, f.Nodes)
 	f.Advice = b.adviseRequest(ctx, f.Nodes)
 	for _, a := range b.selection.Actions {
 		if a.Phase.isOfJob() && !spec.Waive.hasWaiver(a.Name) {
@@ -109,7 +127,7 @@ func (s *Site) buildForecast(ctx context.Context, spec Spec) (*Forecast, error) 
 
 // fillKubeVersions fills in the versions of Kubernetes.
 func fillKubeVersions(ctx context.Context, api kube.API, nodes []NodeForecast) error {
-	all, err := api.Nodes(ctx)
+	all, err := nodelist.All(ctx, api)
 	if err != nil {
 		return err
 	}
@@ -117,11 +135,13 @@ func fillKubeVersions(ctx context.Context, api kube.API, nodes []NodeForecast) e
 	if err != nil {
 		return err
 	}
+	kubelets := make(map[string]string, len(all))
+	for _, n := range all {
+		kubelets[n.Name] = n.KubeletVersion
+	}
 	for i := range nodes {
 		f := &nodes[i]
-		if at := slices.IndexFunc(all, func(n kube.Node) bool { return n.Name == f.Node }); at >= 0 {
-			f.Kubelet = all[at].KubeletVersion
-		}
+		f.Kubelet = kubelets[f.Node]
 		for _, pod := range servers.Pods {
 			if pod.Node == f.Node && len(pod.Containers) > 0 {
 				image := pod.Containers[0].Image
@@ -165,30 +185,4 @@ func (s *Site) cephFailureTolerance(ctx context.Context, hosts []string) (*Toler
 		}
 	}
 	return &Tolerance{now, now - 1}, nil
-}
-
-// Plan returns the plan of each host of a spec, in the order of their runs, and changes nothing.
-// Show a plan to a person, or check it with [job.Service.DryRun]. To do the work, run the spec as a
-// job, which plans each node when its turn comes: see [Kind].
-//
-// A Policy is refused, because plans have none.
-//
-// Errors: Invalid, NotFound, and those of the operation's verb, for the first node that is refused.
-func (s *Site) Plan(ctx context.Context, spec Spec) ([]*lifecycle.Plan, error) {
-	if spec.hasPolicy() {
-		return nil, wrapRefusal(lifecycle.Invalid.Errorf("plans have no policy; leave it out, or submit a job"), "")
-	}
-	b, err := resolveBatch(ctx, s, spec)
-	if err != nil {
-		return nil, wrapRefusal(err, "")
-	}
-	var plans []*lifecycle.Plan
-	for _, m := range b.members {
-		p, _, err := b.planMember(ctx, m, nil)
-		if err != nil {
-			return nil, wrapRefusal(err, m.Host)
-		}
-		plans = append(plans, p)
-	}
-	return plans, nil
 }

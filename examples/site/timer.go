@@ -1,0 +1,248 @@
+package site
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// remindAfter is a week, less the time by which two calls at the same hour may differ.
+const remindAfter = 7*24*time.Hour - 30*time.Minute
+
+// Timer returns a timer whose jobs send no notices. Give each result to [Site.ReportTimer].
+func (s *Site) Timer(name string, spec ncn.Spec) ncn.Timer {
+	silent := *s.NCN
+	if s.File.Notify != nil {
+		silent.Observer = nil
+	}
+	return ncn.Timer{Site: &silent, Name: name, Spec: spec, Retention: cmp.Or(s.File.Keep.Duration, DefaultKeep)}
+}
+
+// TimerCall is one call of [ncn.Timer.Run], or the failure to make that call.
+type TimerCall struct {
+	Name, Operation string
+	Result          ncn.TimerResult
+	Err             error
+}
+
+// ReportTimer writes the timer's metrics, and sends a notice if the call has news. A call outside
+// the window, or beside a running one, has not looked at the cluster, and is ignored.
+func (s *Site) ReportTimer(ctx context.Context, c TimerCall) {
+	hasNotLooked := c.Result.WindowClosed && c.Err == nil || errors.As(c.Err, new(*lifecycle.LockedError))
+	if hasNotLooked && len(c.Result.Jobs) == 0 {
+		return
+	}
+	name := "ncnctl-" + url.QueryEscape(s.File.Cluster) + "@" + url.QueryEscape(c.Name)
+	if dir := s.File.MetricsDir; dir != "" {
+		if err := replaceFile(filepath.Join(dir, name+".prom"), c.formatMetrics(s.File.Cluster), 0o644); err != nil {
+			s.warn(fmt.Errorf("the metrics were not written; check metricsDir: %w", err))
+		}
+	}
+	if s.File.Notify != nil {
+		s.notifyOfNews(ctx, c, name+".json")
+	}
+}
+
+// FormatWait returns how long a node has waited, such as "3d4h" or "0h20m".
+func FormatWait(w ncn.WaitingNode) string {
+	wait := max(time.Since(w.Since), 0).Round(time.Minute)
+	hours := int(wait.Hours())
+	if hours >= 24 {
+		return fmt.Sprintf("%dd%dh", hours/24, hours%24)
+	}
+	return fmt.Sprintf("%dh%dm", hours, int(wait.Minutes())%60)
+}
+
+// hasFailed is false for a call that has only deferred nodes.
+func (c TimerCall) hasFailed() bool {
+	return c.Err != nil && lifecycle.KindOf(c.Err) != lifecycle.Deferred
+}
+
+// formatMetrics follows https://prometheus.io/docs/instrumenting/exposition_formats/.
+func (c TimerCall) formatMetrics(cluster string) (text []byte) {
+	escape := strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`).Replace
+	labels := `cluster="` + escape(cluster) + `",timer="` + escape(c.Name) + `"`
+	describe := func(name, help string) {
+		text = fmt.Appendf(text, "# HELP %s %s\n# TYPE %s gauge\n", name, help, name)
+	}
+	add := func(name, help string, value int64) {
+		describe(name, help)
+		text = fmt.Appendf(text, "%s{%s} %d\n", name, labels, value)
+	}
+	oneIf := map[bool]int64{true: 1}
+	add("lifecycle_timer_last_call_time_seconds", "End of the last call.", time.Now().Unix())
+	add("lifecycle_timer_last_call_failed", "1 after an error other than deferred nodes.", oneIf[c.hasFailed()])
+	add("lifecycle_timer_resting", "1 while the timer starts no node.", oneIf[errors.As(c.Err, new(*ncn.RestError))])
+	const wait = "lifecycle_timer_wait_start_time_seconds"
+	describe(wait, "Since when a node lacks the work of a timer.")
+	for _, w := range c.Result.Waiting {
+		text = fmt.Appendf(text, "%s{%s,node=\"%s\"} %d\n", wait, labels, escape(w.Node), w.Since.Unix())
+	}
+	return text
+}
+
+// noticeState is what people know of a timer.
+type noticeState struct {
+	Sent     time.Time `json:"sent,omitzero"`
+	Troubles []string  `json:"troubles,omitempty"` // of the last notice
+	Done     []string  `json:"done,omitempty"`     // nodes that no notice has named yet
+}
+
+func (s *Site) notifyOfNews(ctx context.Context, c TimerCall, file string) {
+	var state noticeState
+	path, err := s.File.prepareStatePath(file)
+	if text, unread := os.ReadFile(path); unread == nil && json.Unmarshal(text, &state) != nil {
+		state = noticeState{}
+	}
+	state.Done = slices.Compact(slices.Sorted(slices.Values(append(state.Done, c.listDoneNodes()...))))
+	if err == nil {
+		err = state.save(path) // a state that cannot be replaced may be stale
+	}
+	troubles, age := c.listTroubles(), time.Since(state.Sent)
+	isNews := len(state.Done) > 0 || !slices.Equal(troubles, state.Troubles)
+	isDue := len(troubles) > 0 && (err != nil || age < 0 || age >= remindAfter)
+	if !isNews && !isDue {
+		return
+	}
+	if isSent := s.notify(ctx, c.newNotice(state.Done)); isSent && err == nil {
+		err = noticeState{Sent: time.Now(), Troubles: troubles}.save(path)
+	}
+	if err != nil {
+		s.warn(fmt.Errorf("the notice cannot be remembered, and will be repeated: %w", err))
+	}
+}
+
+// prepareStatePath uses this machine also for a journal in etcd, which may be down.
+func (f *File) prepareStatePath(file string) (string, error) {
+	dir := f.Journal
+	if dir == "" {
+		cache, err := os.UserCacheDir()
+		if err != nil {
+			return "", err
+		}
+		dir = filepath.Join(cache, "ncnctl")
+	}
+	return filepath.Join(dir, file), os.MkdirAll(dir, 0o700)
+}
+
+func (n noticeState) save(path string) error {
+	text, err := json.Marshal(n)
+	if err != nil {
+		return err
+	}
+	return replaceFile(path, text, 0o600)
+}
+
+// replaceFile never lets a reader see a part of the text.
+func replaceFile(path string, text []byte, perm fs.FileMode) error {
+	f, err := os.CreateTemp(filepath.Dir(path), ".ncnctl-")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.Remove(f.Name()) }()
+	_, err = f.Write(text)
+	if err := cmp.Or(err, f.Chmod(perm), f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	return os.Rename(f.Name(), path)
+}
+
+func (c TimerCall) lastJob() job.Status {
+	if len(c.Result.Jobs) == 0 {
+		return job.Status{}
+	}
+	return c.Result.Jobs[len(c.Result.Jobs)-1]
+}
+
+func (c TimerCall) listDoneNodes() (nodes []string) {
+	for _, s := range c.Result.Jobs {
+		for _, h := range s.Hosts {
+			if h.State == job.HostDone && !rollout.IsJobPhase(h.Name) {
+				nodes = append(nodes, h.Name)
+			}
+		}
+	}
+	return nodes
+}
+
+// listTroubles identifies each trouble without its text, which has times and the IDs of new jobs.
+func (c TimerCall) listTroubles() (troubles []string) {
+	if rest, ok := errors.AsType[*ncn.RestError](c.Err); ok {
+		return []string{"rest " + rest.Job + " " + rest.Node}
+	}
+	if c.hasFailed() {
+		troubles = append(troubles, string(lifecycle.KindOf(c.Err))+" "+identifyCauses(journal.CausesOf(c.Err)))
+	}
+	causes := map[string]string{}
+	if last := c.lastJob(); last.Halted == "" { // else each call may reach other nodes
+		for _, h := range last.Hosts {
+			causes[h.Name] = identifyCauses(h.Causes)
+		}
+	}
+	for _, w := range c.Result.Waiting {
+		troubles = append(troubles, w.Node+" "+causes[w.Node])
+	}
+	slices.Sort(troubles)
+	return troubles
+}
+
+func identifyCauses(causes []journal.Cause) string {
+	var names []string
+	for _, c := range causes {
+		switch c.Type {
+		case lifecycle.Sentinel("").ErrorType(), lifecycle.Kind("").ErrorType(), new(ncn.CheckError).ErrorType():
+			names = append(names, string(c.Fields))
+		default:
+			names = append(names, c.Type)
+		}
+	}
+	slices.Sort(names)
+	return strings.Join(slices.Compact(names), " ")
+}
+
+// newNotice puts the most urgent part first, because a long message is cut.
+func (c TimerCall) newNotice(done []string) notice {
+	n := notice{Job: c.lastJob().ID, Operation: c.Operation, State: lifecycle.StateDone, NeedsPerson: c.Err != nil}
+	if rest, ok := errors.AsType[*ncn.RestError](c.Err); ok {
+		n.Job = rest.Job
+	}
+	var parts []string
+	switch {
+	case c.Err == nil:
+	case len(c.Result.Jobs) > 0, len(done) > 0:
+		n.State = cmp.Or(lifecycle.StateOf(c.Err), lifecycle.StateFailed)
+	default:
+		n.State = cmp.Or(lifecycle.StateOf(c.Err), lifecycle.StateRefused)
+	}
+	if c.hasFailed() {
+		parts = append(parts, c.Err.Error())
+	}
+	byAge := func(a, b ncn.WaitingNode) int { return a.Since.Compare(b.Since) }
+	for _, w := range slices.SortedStableFunc(slices.Values(c.Result.Waiting), byAge) {
+		parts = append(parts, fmt.Sprintf("%s has waited %s (%.300s)", w.Node, FormatWait(w),
+			cmp.Or(w.Reason, string(w.State))))
+	}
+	if len(parts) == 0 {
+		parts = append(parts, "no node waits")
+	}
+	if len(done) > 0 {
+		parts = append(parts, "up to date: "+strings.Join(done, ", "))
+	}
+	n.Message = strings.Join(parts, "; ")
+	return n
+}

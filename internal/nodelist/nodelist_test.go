@@ -1,0 +1,50 @@
+package nodelist_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/internal/nodelist"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+func TestMastersAreReadAfreshByEachLabelAndOverride(t *testing.T) {
+	w, ctx := fakes.New(fakes.Layout{Stock: true, Masters: 2, Workers: 4}), jobscope.New(t.Context())
+	_, err := nodelist.All(ctx, w.Kube())
+	require.NoError(t, err)
+	for name, role := range map[string]string{"worker1": "etcd", "worker2": "master"} {
+		w.Kubernetes().ChangeNode(name, func(n *kube.Node) { n.Labels["node-role.kubernetes.io/"+role] = "" })
+	}
+	inventory := kube.Inventory{API: w.Kube(), Overrides: map[string]lifecycle.Node{
+		"master2": {Role: lifecycle.Worker}, "worker3": {Role: lifecycle.Master}, "gone": {Role: lifecycle.Master},
+	}}
+	masters, err := nodelist.OfRole(ctx, inventory, w.Kube(), lifecycle.Master)
+	require.NoError(t, err)
+	var names []string
+	for _, n := range masters {
+		names = append(names, n.Name)
+	}
+	require.Equal(t, []string{"master1", "worker1", "worker2", "worker3"}, names)
+}
+
+func TestNamedNodesAreFreshWhetherFewOrMany(t *testing.T) {
+	for _, count := range []int{2, 25} {
+		w, ctx := fakes.New(fakes.Layout{Stock: true, Workers: 30}), jobscope.New(t.Context())
+		all, err := nodelist.All(ctx, w.Kube())
+		require.NoError(t, err)
+		var names []string
+		for _, n := range all[:count] {
+			names = append(names, n.Name)
+		}
+		w.Kubernetes().RemoveNode(names[0])
+		w.Kubernetes().Cordon(names[1], "ops")
+		nodes, err := nodelist.Named(ctx, w.Kube(), names)
+		require.NoError(t, err)
+		require.Len(t, nodes, count-1)
+		require.True(t, nodes[0].Unschedulable)
+	}
+}

@@ -1,0 +1,246 @@
+package scheduler
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// maxUnexplainedDeferrals is the number of hosts in a row with [rollout.BlameUnknown] that halt a
+// rollout.
+const maxUnexplainedDeferrals = 3
+
+// Deferral is the decision to defer a host without an attempt.
+type Deferral struct {
+	Host   string
+	Reason error
+}
+
+func (d Deferral) toRecord() journal.Record {
+	return journal.Record{
+		Type: journal.RecordResult, Step: d.Host, Outcome: lifecycle.OutcomeDeferred, State: lifecycle.StateRefused,
+		Kind: lifecycle.Deferred, Message: lifecycle.CauseText(d.Reason), Causes: journal.CausesOf(d.Reason),
+	}
+}
+
+func (h *HostState) isDeferred() bool { return h.Outcome == lifecycle.OutcomeDeferred }
+
+// mayDefer is false for a host that a person holds, or that an earlier attempt has left changed.
+func (h *HostState) mayDefer() bool { return h.isWaiting() && h.Held == "" && !h.isUnfinished }
+
+// replaceDeferredCanaries widens the first wave by one host for each deferred canary.
+func (r *decider) replaceDeferredCanaries(hosts []HostState) {
+	canaries := r.Canary
+	for i := r.first; i < min(r.first+canaries, r.end); i++ {
+		if hosts[i].isDeferred() || hosts[i].wasOvertaken {
+			canaries++
+		}
+	}
+	if canaries != r.canaries {
+		r.assignWavesAroundJobPhases(canaries)
+	}
+	for i := r.first; i < min(r.first+canaries, r.end); i++ {
+		if hosts[i].wasOvertaken { // the host waits for the gate after its replacement
+			r.wave[i] = 1
+			r.waves = max(r.waves, 2)
+		}
+	}
+}
+
+// markHostsAwaitingRepairs lets the failed hosts of a continued rollout go first. Otherwise a host
+// that was deferred before them would get the same bad update.
+func (r *decider) markHostsAwaitingRepairs(s *State) {
+	clear(r.awaitsRepair)
+	var hasDeferred, hasRepair bool
+	for i := r.first; i < r.end; i++ {
+		h := &s.Hosts[i]
+		hasDeferred = hasDeferred || h.isWaiting() && h.isDueAgain
+		hasRepair = hasRepair || h.isUnfinished && h.Outcome == ""
+	}
+	if !hasDeferred || !hasRepair || s.hasAdmitHook {
+		return
+	}
+	for i := r.first; i < r.end; i++ {
+		r.awaitsRepair[i] = s.Hosts[i].isWaiting() && !s.Hosts[i].isUnfinished
+	}
+}
+
+// listHopelessHosts returns the waiting hosts for which no wait can help.
+func (r *decider) listHopelessHosts(s *State, now time.Time) (hopeless []Deferral) {
+	closed := r.checkNotClosed(s, now)
+	deferredIn := r.findDeferredByGroup(s)
+	if closed == nil && len(deferredIn) == 0 && len(s.deferrals) == 0 {
+		return nil
+	}
+	for i := range s.Hosts {
+		h := &s.Hosts[i]
+		if !h.mayDefer() {
+			continue
+		}
+		reason := cmp.Or(s.deferrals[h.Host], r.checkNeededGroups(s, h.Group, deferredIn))
+		if !r.isJobPhase(i) || !r.needsJobPhases(s) {
+			reason = cmp.Or(reason, closed)
+		}
+		if reason != nil {
+			hopeless = append(hopeless, Deferral{h.Host, reason})
+		}
+	}
+	return hopeless
+}
+
+// needsJobPhases reports whether the job has work that BeforeJob and AfterJob must enclose.
+func (r *decider) needsJobPhases(s *State) bool {
+	return r.first == 0 || !s.Hosts[0].Started.IsZero() ||
+		slices.ContainsFunc(s.Hosts, func(h HostState) bool { return h.isWaiting() && !h.mayDefer() })
+}
+
+// checkNotClosed returns the reason why the rollout begins no further host, or nil.
+func (r *decider) checkNotClosed(s *State, now time.Time) error {
+	switch {
+	case s.RestDeferred != "":
+		return errors.New("deferred " + s.RestDeferred)
+	case r.NotAfter.IsZero() || now.Before(r.NotAfter):
+		return nil
+	case s.lastWait != "":
+		return fmt.Errorf(
+			"the time for starts ended at %s; until then: %s",
+			r.NotAfter.Format(time.RFC3339),
+			s.lastWait,
+		)
+	}
+	return fmt.Errorf("the time for starts ended at %s", r.NotAfter.Format(time.RFC3339))
+}
+
+// findDeferredByGroup returns the first deferred host of each group, if any group needs another.
+func (r *decider) findDeferredByGroup(s *State) map[string]string {
+	if r.counts.deferred == 0 || len(r.neededGroups(s)) == 0 {
+		return nil
+	}
+	first := map[string]string{}
+	for i := range s.Hosts {
+		if h := &s.Hosts[i]; h.isDeferred() && first[h.Group] == "" {
+			first[h.Group] = h.Host
+		}
+	}
+	return first
+}
+
+func (r *decider) neededGroups(s *State) map[string][]string {
+	if s.needs == nil {
+		return r.After
+	}
+	return s.needs
+}
+
+func (r *decider) checkNeededGroups(s *State, group string, deferredIn map[string]string) error {
+	for _, needed := range r.neededGroups(s)[group] {
+		if host := deferredIn[needed]; host != "" && needed != group {
+			return fmt.Errorf("%s has to go first, and is deferred", host)
+		}
+	}
+	return nil
+}
+
+// listTakenHosts returns the hosts that somebody else has taken out, and whose turn has come: the
+// decision passes them over, or waits only for them.
+func (r *decider) listTakenHosts(s *State, d *Decision) (taken []Deferral) {
+	waitsForThem := slices.ContainsFunc(d.Reasons, func(b BlockReason) bool { return b.Rule == "out" })
+	if r.counts.asideOut == 0 || len(d.Start) == 0 && !waitsForThem {
+		return nil
+	}
+	for i := range s.Hosts {
+		h := &s.Hosts[i]
+		if len(d.Start) > 0 && h.Host == d.Start[len(d.Start)-1] {
+			break
+		}
+		if h.mayDefer() && h.Outage != nil && h.Outage.By != "" && !r.waitsForEarlierGroup(i) {
+			taken = append(taken, Deferral{h.Host, TakenOutError(*h.Outage)})
+		}
+	}
+	return taken
+}
+
+// TakenOutError returns the reason to defer a host that somebody else has taken out.
+func TakenOutError(o lifecycle.Outage) error {
+	return fmt.Errorf("%s by %s", cmp.Or(o.Reason, "taken out"), o.By)
+}
+
+// askBlame calls [Rollout.Blame] for an attempt that has failed. An interrupted call has no answer,
+// so the next driver asks again.
+func (h *hostRun) askBlame(ctx context.Context, res hostResult) hostResult {
+	blame := h.d.rollout.Blame
+	isCanceled := lifecycle.KindOf(res.err) == lifecycle.Canceled
+	if res.err == nil || res.open || blame == nil || isCanceled || rollout.IsJobPhase(h.name) {
+		return res
+	}
+	_ = guard.Call("Blame", func() error { // after a panic, the host has failed
+		res.blame = blame(ctx, h.name, append(slices.Clone(h.earlier), h.id), res.err)
+		return nil
+	})
+	if ctx.Err() != nil {
+		return hostResult{host: res.host, open: true}
+	}
+	return res
+}
+
+// applyBlame completes the result record of a failed attempt, and reports whether to write it.
+func (d *driver) applyBlame(ctx context.Context, h *HostState, blame rollout.Blame, rec *journal.Record) bool {
+	switch {
+	case blame == rollout.BlameCluster:
+		return d.haltBeforeResult(ctx, "the cause concerns all hosts: "+rec.Message)
+	case blame == rollout.BlameAttempt, h.isUnfinished:
+		return d.haltIfFatal(ctx, h, rec.Message)
+	}
+	rec.Outcome, rec.Kind = lifecycle.OutcomeDeferred, lifecycle.Deferred
+	if blame == rollout.BlameUnknown {
+		d.unexplained.addName(h.Host)
+	}
+	hasMoreHosts := slices.ContainsFunc(d.state.Hosts[:d.rules.end], func(h HostState) bool { return h.isWaiting() })
+	if d.unexplained.n < maxUnexplainedDeferrals || !hasMoreHosts {
+		return true
+	}
+	return d.haltBeforeResult(ctx, fmt.Sprintf("%d hosts in a row could not go, so the cause may concern all: %s",
+		d.unexplained.n, d.unexplained.String()))
+}
+
+// haltBeforeResult reports whether the host's result may be recorded. The halt is recorded first,
+// so that a crash cannot lose it.
+func (d *driver) haltBeforeResult(ctx context.Context, why string) bool {
+	if d.state.Halted != "" || d.state.Canceled != "" {
+		return true
+	}
+	d.recordHalt(ctx, why)
+	return d.state.Halted != ""
+}
+
+// resetDeferredHosts lets the deferred hosts start again. If AfterJob has ended the work of
+// BeforeJob, both run again around these hosts.
+func (s *State) resetDeferredHosts() {
+	var hasLaterChange, hasReset bool
+	for i := range slices.Backward(s.Hosts) {
+		h := &s.Hosts[i]
+		isChanged := h.Outcome == lifecycle.OutcomeDone || h.isUnfinished && h.Outcome != lifecycle.OutcomeSkipped
+		hasLaterChange = hasLaterChange || isChanged && !rollout.IsJobPhase(h.Host)
+		if h.isDeferred() {
+			h.reset()
+			h.wasOvertaken = hasLaterChange
+			hasReset = true
+		}
+	}
+	first, last := &s.Hosts[0], &s.Hosts[len(s.Hosts)-1]
+	if !hasReset || last.Host != rollout.AfterJob || last.Started.IsZero() {
+		return
+	}
+	last.reset()
+	if first.Host == rollout.BeforeJob {
+		first.reset()
+	}
+}

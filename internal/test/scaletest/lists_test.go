@@ -1,0 +1,251 @@
+package scaletest_test
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// The kinds of site. A bare site has its inventory from Kubernetes, and no client of etcd.
+const (
+	csmSite   = "CSM"
+	stockSite = "stock"
+	bareSite  = "bare"
+)
+
+type scene struct {
+	site string
+	op   ncn.Op
+}
+
+func (s scene) String() string { return fmt.Sprintf("%s on a %s site", s.op, s.site) }
+
+// countedSite is a cluster whose lists are counted.
+type countedSite struct {
+	scene
+	cluster          *fakes.Cluster
+	api              *countedKube
+	ncn              *ncn.Site
+	jobs             *job.Service
+	masters, workers []string
+}
+
+func newCountedSite(t *testing.T, s scene, workers int) *countedSite {
+	f := &countedSite{scene: s}
+	f.cluster = fakes.NewCluster(t, fakes.Layout{Stock: s.site != csmSite, Masters: 3, Workers: workers})
+	nodes, err := f.cluster.Nodes(t.Context())
+	require.NoError(t, err)
+	byName := map[string]lifecycle.Node{}
+	for _, n := range nodes {
+		if byName[n.Name] = n; n.Role == lifecycle.Master {
+			f.masters = append(f.masters, n.Name)
+		} else {
+			f.workers = append(f.workers, n.Name)
+		}
+	}
+	site := f.cluster.Site()
+	f.api = &countedKube{API: site.Kube}
+	site.Kube, site.Inventory = f.api, lifecycle.StaticInventory(nodes)
+	if s.site == bareSite {
+		site = &ncn.Site{
+			Inventory: kube.Inventory{API: f.api, Overrides: byName},
+			Kube:      f.api, Exec: site.Exec, Power: site.Power, Journal: site.Journal,
+		}
+	}
+	if s.op == ncn.OpMaintain {
+		patch := ncn.Func(func(context.Context, ncn.Task) error { return nil })
+		site.Actions = []ncn.Action{{Name: "patch", Phase: ncn.Drained, Applies: ncn.Always, Do: patch}}
+	}
+	f.ncn, f.jobs = site, job.New(site.Journal, ncn.Kind(site))
+	return f
+}
+
+// addPods adds 30 pods to each worker: 5 of DaemonSets, and 25 of Deployments that have 10 replicas
+// and a budget. A namespace has 50 Deployments. Each worker also gets a volume of a network store.
+func (f *countedSite) addPods(t *testing.T) {
+	k := f.cluster.Kubernetes()
+	for i := range 5 {
+		k.AddWorkload(memkube.Workload{Kind: "DaemonSet", Namespace: "monitoring", Name: fmt.Sprint("agent-", i)})
+	}
+	for i := range len(f.workers) * 25 / 10 {
+		app := memkube.Workload{
+			Kind: "Deployment", Namespace: fmt.Sprintf("team-%03d", i/50), Name: fmt.Sprint("app-", i), Replicas: 10,
+		}
+		for j := range app.Replicas {
+			app.On = append(app.On, f.workers[(i*app.Replicas+j)%len(f.workers)])
+		}
+		k.AddWorkload(app)
+		k.AddBudget(kube.Budget{
+			Meta: kube.Meta{Namespace: app.Namespace, Name: app.Name}, MaxUnavailable: "30%",
+			Selector: &kube.Selector{MatchLabels: map[string]string{"app": app.Name}},
+		})
+	}
+	for i := range f.workers {
+		require.NoError(t, k.SetObject(kube.Object{JSON: fmt.Appendf(nil, `{"apiVersion": "v1",
+			"kind": "PersistentVolume", "metadata": {"name": "pv-%d"},
+			"spec": {"csi": {"driver": "nfs.csi.k8s.io"}}, "status": {"phase": "Bound"}}`, i)}))
+	}
+}
+
+func (f *countedSite) newSpec(hosts []string) ncn.Spec {
+	spec := ncn.Spec{Op: f.op, Hosts: hosts, Role: "any"}
+	switch {
+	case f.op == ncn.OpUpgrade && f.site == csmSite:
+		image, _ := fakes.CSM16.NextImages()
+		spec.Image = &ncn.ImageRef{Path: image.Path, Version: image.Version}
+	case f.op == ncn.OpUpgrade:
+		spec.Image = &ncn.ImageRef{Path: "debian", Version: "13"}
+	}
+	return spec
+}
+
+func (f *countedSite) preview(t *testing.T) {
+	p, err := f.jobs.Preview(t.Context(), f.newSpec(f.workers))
+	require.NoError(t, cmp.Or(err, p.Err()))
+}
+
+// drive counts only the lists after the job's submission.
+func (f *countedSite) drive(t *testing.T, spec ncn.Spec) {
+	_, err := f.jobs.Submit(t.Context(), spec, job.WithID("counted"))
+	require.NoError(t, err)
+	f.api.nodeLists.Store(0)
+	require.NoError(t, f.jobs.Drive(t.Context(), "counted"))
+}
+
+func (f *countedSite) assertLists(t *testing.T, most int) {
+	t.Helper()
+	assert.LessOrEqual(t, int(f.api.nodeLists.Load()), most, "lists of all Nodes: %v", f.api.listers)
+}
+
+func forEachScene(t *testing.T, test func(*testing.T, scene)) {
+	for _, s := range []scene{
+		{bareSite, ncn.OpReboot}, {bareSite, ncn.OpMaintain},
+		{stockSite, ncn.OpReboot}, {stockSite, ncn.OpRebuild}, {stockSite, ncn.OpUpgrade},
+		{csmSite, ncn.OpReboot}, {csmSite, ncn.OpMaintain}, {csmSite, ncn.OpRebuild}, {csmSite, ncn.OpUpgrade},
+	} {
+		t.Run(s.String(), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, s) }) })
+	}
+}
+
+func TestJobListsAllNodesOnceForEachStart(t *testing.T) {
+	forEachScene(t, func(t *testing.T, s scene) {
+		f := newCountedSite(t, s, 6)
+		spec := f.newSpec(append(f.masters[1:2], f.workers[:4]...))
+		spec.Policy.Canary, spec.Policy.Waves.Soak = 1, 10*time.Minute
+		if s.site == bareSite || s.op == ncn.OpUpgrade { // a slot is free while the master runs
+			spec.Policy.MaxConcurrent = 2
+		}
+		f.drive(t, spec)
+		most := len(spec.Hosts)
+		if s.site == csmSite && s.op.Erases() {
+			most++ // all workers pull the images of Nexus before it moves
+		}
+		f.assertLists(t, most)
+	})
+}
+
+func TestHostsOfAPreviewShareOneListOfNodes(t *testing.T) {
+	forEachScene(t, func(t *testing.T, s scene) {
+		f := newCountedSite(t, s, 20)
+		f.preview(t)
+		f.assertLists(t, 1)
+	})
+}
+
+// The hosts share a read of the leader records of Postgres, which last only a minute.
+func TestSlowPreviewRefusesNoHealthyNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newCountedSite(t, scene{csmSite, ncn.OpRebuild}, 20)
+		f.cluster.OnCall(func(fakes.Call) error { time.Sleep(time.Second); return nil }, nil)
+		began := time.Now()
+		f.preview(t)
+		assert.Greater(t, time.Since(began), 2*time.Minute)
+		f.cluster.OnCall(nil, nil)
+	})
+}
+
+// One list finds the obstacle. The list before the start finds the cordon that came meanwhile.
+func TestWaitingJobReadsOnlyTheUnavailableNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newCountedSite(t, scene{bareSite, ncn.OpReboot}, 6)
+		k := f.cluster.Kubernetes()
+		k.Cordon(f.workers[4], "ops")
+		time.AfterFunc(5*time.Minute, func() { k.Cordon(f.workers[5], "ops") })
+		time.AfterFunc(10*time.Minute, func() { k.Uncordon(f.workers[4]) })
+		time.AfterFunc(15*time.Minute, func() {
+			assert.Empty(t, f.cluster.Calls(), "changes beside a cordoned node")
+			k.Uncordon(f.workers[5])
+		})
+		began := time.Now()
+		f.drive(t, f.newSpec(f.workers[:2]))
+		assert.Greater(t, time.Since(began), 15*time.Minute)
+		f.assertLists(t, 2+2)
+	})
+}
+
+// The list before the start finds a cordon that came during the wait, and fills the limit.
+func TestTurnAfterAWaitCountsNewCordons(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newCountedSite(t, scene{bareSite, ncn.OpMaintain}, 6)
+		f.ncn.Limits.MaxUnavailable = 2
+		takes := map[string]time.Duration{f.workers[0]: 5 * time.Minute, f.workers[1]: 15 * time.Minute}
+		began := time.Now()
+		f.ncn.Actions[0].Do = ncn.Steps(func(task ncn.Task) []lifecycle.Step {
+			return []lifecycle.Step{{
+				ID: "patch", Summary: "patch", Effect: lifecycle.Idempotent, Timeout: time.Hour,
+				Do: func(context.Context) error {
+					if task.Node.Name == f.workers[2] {
+						assert.Greater(t, time.Since(began), 15*time.Minute, "a third node is out")
+					}
+					time.Sleep(takes[task.Node.Name])
+					return nil
+				},
+			}}
+		})
+		var others sync.WaitGroup
+		defer others.Wait()
+		for host := range takes {
+			others.Go(func() { assert.NoError(t, f.jobs.Run(t.Context(), f.newSpec([]string{host}))) })
+		}
+		time.AfterFunc(3*time.Minute, func() { f.cluster.Kubernetes().Cordon(f.workers[5], "ops") })
+		time.Sleep(time.Minute)
+		f.drive(t, f.newSpec(f.workers[2:4]))
+		f.assertLists(t, 2+2)
+	})
+}
+
+// countPods returns the pods listed per host: by a preview of all workers, and by a job of some.
+func countPods(t *testing.T, s scene, workers, hosts int) (inPreview, inJob float64) {
+	f := newCountedSite(t, s, workers)
+	f.addPods(t)
+	f.preview(t)
+	inPreview = float64(f.api.pods.Swap(0)) / float64(workers)
+	f.drive(t, f.newSpec(f.workers[:hosts]))
+	return inPreview, float64(f.api.pods.Load()) / float64(hosts)
+}
+
+func TestPodsListedPerHostDoNotGrowWithTheCluster(t *testing.T) {
+	forEachScene(t, func(t *testing.T, s scene) {
+		if s.op == ncn.OpMaintain || s.op == ncn.OpUpgrade {
+			return
+		}
+		fewInPreview, fewInJob := countPods(t, s, 10, 1)
+		manyInPreview, manyInJob := countPods(t, s, 50, 1)
+		assert.LessOrEqual(t, manyInPreview, 1.5*fewInPreview, "in a preview")
+		assert.LessOrEqual(t, manyInJob, 1.5*fewInJob, "in a job")
+	})
+}

@@ -1,0 +1,159 @@
+package kube
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// This file implements [HoldWhileBlocked].
+
+// blockedTimeout is the time that an unknown operator gets to react to the cordon.
+const blockedTimeout = 2 * time.Minute
+
+// A hold is the reason why a pod delays the evictions of its node.
+type hold struct {
+	budgets    []Budget  // that cover the pod; nil before the first read
+	readErr    error     // of the last read
+	fixedSince time.Time // since when only a person can lift the budget, or zero
+}
+
+// hasCustomOwner reports whether an operator's own kind owns the pod. The budgets of such pods
+// predict nothing. Longhorn removes its budget only after the other pods have left
+// (instance_manager_controller.go), and CloudNativePG may wait for the node's replicas to leave.
+// KubeVirt and Strimzi move a pod only after a refused eviction.
+func hasCustomOwner(pod Pod) bool {
+	return slices.ContainsFunc(pod.Owners, func(o Owner) bool {
+		return !slices.Contains([]string{"v1", "apps/v1", "batch/v1"}, o.APIVersion)
+	})
+}
+
+// isFixed reports whether the budget never allows a disruption, and no operator manages the budget.
+// Rook owns its budgets (clusterdisruption/osd.go). By default, Zalando's Postgres operator sets no
+// owner, and can take 5 minutes to move a leader (its pull request 1510).
+func (b Budget) isFixed() bool {
+	return b.toStatus().NeverAllows && len(b.Owners) == 0 && b.Selector.MatchLabels["spilo-role"] == ""
+}
+
+// startHolds lets each pod hold the drain until its budgets are read. A node that is not ready has
+// no service to preserve.
+func (d *drainer) startHolds(ctx context.Context) error {
+	if ready, _ := d.cordonedNode.Ready(); !d.holdWhileBlocked || !ready {
+		return nil
+	}
+	for _, t := range d.order {
+		if !hasCustomOwner(t.pod) && d.policy.ruleForNamespace(t.pod.Namespace).Action != Delete {
+			d.holds[t] = &hold{}
+		}
+	}
+	return d.updateHolds(ctx)
+}
+
+// updateHolds reads the budgets, and releases holds. A released pod never holds again, so the
+// budgets need not allow their disruptions at the same moment.
+func (d *drainer) updateHolds(ctx context.Context) error {
+	read := map[string]budgetList{}
+	for _, t := range d.order {
+		h, ns := d.holds[t], t.pod.Namespace
+		if h == nil || t.terminating {
+			delete(d.holds, t)
+			continue
+		}
+		budgets, ok := read[ns]
+		if !ok {
+			budgets.list, budgets.err = d.readBudgets(ctx, ns)
+			read[ns] = budgets
+		}
+		if ctx.Err() != nil {
+			return nil //nolint:nilerr // the drain reports the end of ctx
+		}
+		if h.readErr = budgets.err; h.readErr != nil {
+			h.fixedSince = time.Time{}
+			return keepOnlyPermanentError(ctx, h.readErr)
+		}
+		cover := budgetsForPod(budgets.list, t.pod)
+		if h.isReleasedBy(cover, t.pod) {
+			delete(d.holds, t)
+			continue
+		}
+		h.budgets = cover
+		if !slices.ContainsFunc(cover, Budget.isFixed) {
+			h.fixedSince = time.Time{}
+		} else if h.fixedSince.IsZero() {
+			h.fixedSince = time.Now()
+		}
+	}
+	return nil
+}
+
+// isReleasedBy reports whether the pod's current budgets show that the pod can leave.
+func (h *hold) isReleasedBy(cover []Budget, pod Pod) bool {
+	if len(cover) != 1 {
+		return len(cover) == 0
+	}
+	b := cover[0]
+	// A parallel drain may use each disruption between two reads. Only the version shows that.
+	isInUse := len(h.budgets) == 1 && h.budgets[0].Version != b.Version &&
+		min(h.budgets[0].Healthy, b.Healthy) >= b.Desired && !b.toStatus().NeverAllows
+	return b.Allowed > 0 || !b.evictionCountsAgainstBudget(pod) || isInUse
+}
+
+// isHeld reports whether the pod's eviction must wait. An eviction that may end a hold is sent.
+func (d *drainer) isHeld(t *podEviction) bool {
+	ready, _ := t.pod.Ready()
+	mayEndHold := false
+	for holder, h := range d.holds {
+		if h.budgets == nil || !h.fixedSince.IsZero() {
+			return true
+		}
+		b := h.budgets[0]
+		if b.toStatus().NeverAllows {
+			// The server refuses, but a webhook such as Strimzi's Drain Cleaner tells the operator.
+			mayEndHold = mayEndHold || holder == t
+		} else if !ready && b.Namespace == t.pod.Namespace && b.Selector.Matches(t.pod.Labels) {
+			mayEndHold = true // the replacement may become ready on another node
+		}
+	}
+	return len(d.holds) > 0 && !mayEndHold
+}
+
+func (h *hold) explain() (string, []BudgetStatus) {
+	list := toBudgetStatuses(h.budgets)
+	switch {
+	case h.readErr != nil:
+		return "the budgets cannot be read: " + h.readErr.Error(), list
+	case len(list) == 0:
+		return "the budgets have not been read yet", nil
+	case len(list) > 1:
+		return describeOverlappingBudgets(list), list
+	}
+	return list[0].describeWithAdvice(), list
+}
+
+// checkNotBlocked ends a drain whose pods have needed a person for the given time.
+func (d *drainer) checkNotBlocked(limit time.Duration) error {
+	if !d.holdWhileBlocked {
+		return nil
+	}
+	var blockers []Blocker
+	for _, t := range d.order {
+		h := d.holds[t]
+		if h != nil && !h.fixedSince.IsZero() && time.Since(h.fixedSince) >= limit ||
+			t.state == stateRefused && time.Since(t.since) >= limit {
+			b, _ := d.describeBlocker(t)
+			blockers = append(blockers, b)
+		}
+	}
+	return d.blockedError(blockers)
+}
+
+// blockedError returns nil if there are no blockers.
+func (d *drainer) blockedError(blockers []Blocker) error {
+	if len(blockers) == 0 {
+		return nil
+	}
+	return lifecycle.Precondition.Errorf("the drain is blocked: %w",
+		&StuckError{Node: d.node, Blockers: blockers, Time: time.Now()})
+}

@@ -1,0 +1,209 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/stepid"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
+)
+
+// This file decides whether a node is deferred or has failed, or the cluster is at fault.
+
+// errUpgradeWouldHalt refuses an upgrade as a whole.
+const errUpgradeWouldHalt = lifecycle.Sentinel("the upgrade would halt")
+
+// blame is [rollout.Rollout.Blame]. Without evidence that the node is as it was, the node has
+// failed.
+func (b batch) blame(ctx context.Context, m batchMember, runIDs []string, cause error) rollout.Blame {
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
+	runs, err := b.site.loadRuns(ctx, runIDs...)
+	var failed journal.StepStatus
+	switch {
+	case err != nil, !m.isNode(), runs.hasChangedNode(), lifecycle.KindOf(cause) == lifecycle.Invalid:
+		return rollout.BlameAttempt
+	case b.site.isClusterWide(cause):
+		return rollout.BlameCluster
+	case len(runs) > 0 && runs[len(runs)-1].Run == runIDs[len(runIDs)-1]:
+		if failed = runs[len(runs)-1].findObstacle(); failed.ID == "" {
+			return rollout.BlameAttempt
+		}
+	case lifecycle.StateOf(cause) != lifecycle.StateRefused:
+		return rollout.BlameAttempt
+	}
+	switch isUnproven, err := b.site.isLeftOutOfService(ctx, m); {
+	case err != nil, failed.ID == stepid.WaitCapacity && m.Role == lifecycle.Storage: // Kubernetes, Ceph
+		return rollout.BlameCluster
+	case isUnproven:
+		return rollout.BlameAttempt
+	case runs.hasBegunAnyAction() && b.checkIsBack(ctx, m.Host, runs) != nil: // the action may be the cause
+		return rollout.BlameAttempt
+	case errors.Is(cause, kubenode.ErrDrainBlocked), lifecycle.KindOf(cause) == lifecycle.Precondition:
+		return rollout.BlameHost // nothing was evicted or waited for
+	case failed.ID != "":
+		return rollout.BlameUnknown
+	}
+	return b.site.blameMissingAnswer(ctx, m.Host)
+}
+
+// findObstacle returns the step that has kept the run from taking its node down. The result is zero
+// if the run's own work has failed, such as an action or a proof.
+func (r pastRun) findObstacle() journal.StepStatus {
+	at := slices.IndexFunc(r.Steps, func(s journal.StepStatus) bool { return s.Outcome == lifecycle.OutcomeFailed })
+	isSettled := r.State == lifecycle.StateRefused || r.State == lifecycle.StateFailed
+	if at < 0 || !isSettled || r.facts.Idle || r.facts.UpToDate {
+		return journal.StepStatus{}
+	}
+	s := r.Steps[at]
+	isWait := s.Effect == lifecycle.Read && !strings.HasPrefix(s.ID, stepid.ActionPrefix)
+	if isWait || s.ID == stepid.Drain || r.State == lifecycle.StateRefused {
+		return s
+	}
+	return journal.StepStatus{}
+}
+
+// isClusterWide reports whether a refusal would be the same for the next node.
+func (s *Site) isClusterWide(cause error) bool {
+	if errors.Is(cause, errDatabaseNeedsNode) {
+		return false
+	}
+	failure, isOfCheck := errors.AsType[*CheckError](cause)
+	return errors.Is(cause, errUpgradeWouldHalt) ||
+		isOfCheck &&
+			slices.ContainsFunc(s.allChecks(), func(c Check) bool { return c.Name == failure.Check && c.ClusterWide })
+}
+
+// isLeftOutOfService reports whether any run has left the node unproven, and no person has skipped
+// the node since.
+func (s *Site) isLeftOutOfService(ctx context.Context, m batchMember) (bool, error) {
+	record, err := outage.Read(ctx, s.Kube)
+	if entry := record.Entry(m.Host); entry != nil {
+		return entry.Counts(), nil
+	}
+	if err != nil || m.Role == lifecycle.Storage {
+		return false, err
+	}
+	known, err := s.Kube.Node(ctx, m.Host)
+	if errors.Is(err, lifecycle.NotFound) {
+		return false, nil
+	}
+	return kubenode.IsLeftByRun(known), err
+}
+
+// blameMissingAnswer tells a node that is dead or new from a login that fails everywhere.
+func (s *Site) blameMissingAnswer(ctx context.Context, host string) rollout.Blame {
+	own, err := s.findNode(ctx, host)
+	switch {
+	case errors.Is(err, lifecycle.NotFound):
+		return rollout.BlameHost
+	case err != nil, isNil(s.Exec), s.acceptsLogin(ctx, own):
+		return rollout.BlameUnknown
+	case s.anyNodeAcceptsLogin(ctx):
+		return rollout.BlameHost
+	}
+	return rollout.BlameCluster
+}
+
+// anyNodeAcceptsLogin tries a few nodes, which are spread over the inventory.
+func (s *Site) anyNodeAcceptsLogin(ctx context.Context) bool {
+	const maxTries = 5
+	nodes, _ := s.Inventory.Nodes(ctx) // that failure concerns all nodes too
+	tries := min(len(nodes), maxTries)
+	for i := range tries {
+		if s.acceptsLogin(ctx, nodes[i*len(nodes)/tries]) {
+			return true
+		}
+	}
+	return false
+}
+
+func (s *Site) acceptsLogin(ctx context.Context, node lifecycle.Node) bool {
+	return nil == guard.Call("the request", func() error {
+		return callWithTimeout(ctx, func(ctx context.Context) error {
+			_, err := s.newMachine(node).Inspect(ctx)
+			return err
+		})
+	})
+}
+
+// neededGroups returns [rollout.Rollout.Needs]. The masters of a reboot go first, but the workers
+// do not depend on them. AfterJob may rely on the work on all nodes, except in a timer's job, which
+// nobody continues.
+func (b batch) neededGroups() map[string][]string {
+	needs := map[string][]string{}
+	maps.Copy(needs, b.spec.Policy.After)
+	if b.spec.Op == OpUpgrade {
+		order := upgradeOrder()
+		for i, group := range order {
+			needs[group] = order[:i]
+		}
+	}
+	for _, m := range b.members {
+		if b.timer == nil && b.selection.hasPhase(AfterJob) && !slices.Contains(needs[rollout.AfterJob], m.Group) {
+			needs[rollout.AfterJob] = append(needs[rollout.AfterJob], m.Group)
+		}
+	}
+	return needs
+}
+
+// isFirstToGo reports whether all nodes before this one in an upgrade are deferred.
+func (b batch) isFirstToGo(ctx context.Context, m batchMember) (bool, error) {
+	first := b.members[slices.IndexFunc(b.members, batchMember.isNode)]
+	if m.Host == first.Host || m.Group != first.Group || m.Group == workerGroup || isNil(b.site.Journal) {
+		return m.Host == first.Host, nil
+	}
+	status, err := job.New(b.site.Journal).Get(ctx, b.job)
+	for _, h := range status.Hosts {
+		if h.State != job.HostDeferred && !rollout.IsJobPhase(h.Name) {
+			return h.Name == m.Host, nil
+		}
+	}
+	return false, err
+}
+
+// wasTurnedAway reports whether the last attempt on a host has left it as it was.
+func wasTurnedAway(h job.HostStatus) bool {
+	return h.State == job.HostRefused || h.State == job.HostDeferred && h.Attempts > 0
+}
+
+// forecastDeferrals sets NodeForecast.Deferred, unless no node could go.
+func (b batch) forecastDeferrals(ctx context.Context, nodes []NodeForecast) []NodeForecast {
+	if !b.countsOutages() || !slices.ContainsFunc(nodes, func(n NodeForecast) bool { return n.Err == nil }) {
+		return nodes
+	}
+	return mapParallel(nodes, func(n NodeForecast) NodeForecast {
+		// A person has to see the disks and the losses first.
+		isUnseen := b.spec.Op.Erases() && len(n.ErasesAtBoot) == 0 || errors.As(n.Err, new(*ConsentError))
+		holdsBackOthers := b.spec.Op == OpUpgrade && (n.Role != lifecycle.Worker || errors.As(n.Err, new(*CheckError)))
+		if n.Err == nil || n.MayEndWithTurn() || isUnseen || holdsBackOthers {
+			return n
+		}
+		_ = guard.Call("the planning", func() error { // after a panic, the node stays refused
+			blame := b.blame(ctx, batchMember{Host: n.Node, Role: n.Role}, nil, n.Err)
+			n.Deferred = blame == rollout.BlameHost || blame == rollout.BlameUnknown
+			return nil
+		})
+		return n
+	})
+}
+
+// listDeferred returns [job.Prediction].Deferred.
+func (f *Forecast) listDeferred() map[string]error {
+	reasons := map[string]error{}
+	for _, n := range f.Nodes {
+		if n.Deferred {
+			reasons[n.Node] = n.Err
+		}
+	}
+	return reasons
+}

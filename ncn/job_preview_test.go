@@ -1,0 +1,122 @@
+package ncn_test
+
+import (
+	"context"
+	"encoding/json"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/maintenance"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+func readForecast(ctx context.Context, site *ncn.Site, spec ncn.Spec) (*ncn.Forecast, error) {
+	preview, err := newJobService(site).Preview(ctx, spec)
+	return ncn.ForecastOf(preview), err
+}
+
+func listPreviewedHosts(p job.Preview) (hosts []string) {
+	for _, h := range p.Job.Hosts {
+		hosts = append(hosts, h.Name)
+	}
+	return hosts
+}
+
+// planCounter counts the plans of each host, and has nothing to do on one host.
+type planCounter struct {
+	idle  string
+	mu    sync.Mutex
+	plans map[string]int
+}
+
+func (c *planCounter) Plan(_ context.Context, t ncn.Task) (json.RawMessage, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.plans[t.Node.Name]++
+	if t.Node.Name == c.idle {
+		return nil, ncn.NotNeeded
+	}
+	return nil, nil
+}
+
+func (*planCounter) Steps(ncn.Task, json.RawMessage) (steps, final []lifecycle.Step) {
+	return []lifecycle.Step{{Effect: lifecycle.Idempotent, Do: func(context.Context) error { return nil }}}, nil
+}
+
+func TestPreviewPlansEachNodeOnce(t *testing.T) {
+	hosts := []string{"worker1", "worker2", "worker3"}
+	accepted := map[string]ncn.Consent{"worker2": {Accept: map[string]string{"data:/srv/b": testReason}}}
+	session := maintenance.Session{Workflow: "reboot", Hosts: hosts, State: maintenance.StateWaiting}
+	require.NoError(t, json.Unmarshal([]byte(`"1999-01-01 00:00:00"`), &session.StartAt))
+	for name, c := range map[string]struct {
+		spec  job.Spec
+		inJob []string
+	}{
+		"reboot":        {ncn.Spec{Op: ncn.OpReboot, Hosts: hosts}, hosts},
+		"accepted loss": {rebuildOf(hosts...).WithConsent(accepted), hosts},
+		"idle node":     {ncn.Spec{Op: ncn.OpMaintain, Hosts: hosts, Policy: rollout.Policy{Canary: 1}}, hosts[1:]},
+		"session":       {session, hosts},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runOnStockNode(t, "worker2", true, func(n *stockNode) {
+				putDataOnSystemDisk(n.m, "/dev/sda2", "/srv/b")
+				counter := &planCounter{idle: "worker1", plans: map[string]int{}}
+				n.site.Actions = append(n.site.Actions,
+					ncn.Action{Name: "count", Phase: ncn.Drained, Applies: ncn.Always, Do: counter})
+				sessions := maintenance.Config{Site: n.site}
+				sessions.Workflows = map[string]ncn.Spec{"reboot": {Op: ncn.OpReboot}}
+				jobs := job.New(n.site.Journal, ncn.Kind(n.site), maintenance.Kind(sessions))
+
+				p, err := jobs.Preview(n.Context(), c.spec)
+				require.NoError(n, err)
+				require.NoError(n, p.Err())
+				calls := 1
+				if ncn.ForecastOf(p).Op == ncn.OpMaintain { // one plan first asks whether there is any work
+					calls = 2
+				}
+				require.Equal(n, map[string]int{"worker1": 1, "worker2": calls, "worker3": calls}, counter.plans)
+				require.Equal(n, c.inJob, listPreviewedHosts(p))
+				require.Len(n, p.Schedule.Hosts, len(c.inJob))
+				require.Len(n, ncn.ForecastOf(p).Nodes, len(hosts))
+				require.NotEmpty(n, p.Job.Hosts[0].Steps)
+				require.Empty(n, n.w.Calls())
+
+				id, err := jobs.Submit(n.Context(), p.Spec)
+				require.NoError(n, err)
+				submitted, err := jobs.Get(n.Context(), id)
+				require.NoError(n, err)
+				require.Len(n, submitted.Hosts, len(c.inJob))
+			})
+		})
+	}
+}
+
+func TestPreviewRefusesAnUnlistedLossLikeSubmit(t *testing.T) {
+	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		accepted := map[string]ncn.Consent{"worker2": {Accept: map[string]string{"data:/srv/b": testReason}}}
+		jobs, spec := newJobService(n.site), rebuildOf("worker1", "worker2").WithConsent(accepted)
+		p, previewed := jobs.Preview(n.Context(), spec)
+		_, submitted := jobs.Submit(n.Context(), spec)
+		for _, err := range []error{previewed, p.Err(), submitted} {
+			require.ErrorIs(n, err, lifecycle.Invalid)
+		}
+		require.Nil(n, p.Spec)
+		require.Len(n, ncn.ForecastOf(p).Nodes, 2)
+	})
+}
+
+func TestPreviewKeepsTheCallersDisks(t *testing.T) {
+	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		spec := rebuildOf("worker2")
+		spec.ExpectedDisks = map[string][]string{"worker2": {"wwn-0x5000000000000001"}}
+		p, err := newJobService(n.site).Preview(n.Context(), spec)
+		require.NoError(n, err)
+		require.ErrorIs(n, p.Err(), lifecycle.Precondition)
+		require.Equal(n, spec, p.Spec)
+	})
+}

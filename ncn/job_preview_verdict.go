@@ -1,0 +1,62 @@
+package ncn
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+)
+
+// This file decides which refusals of a forecast count for [job.Preview.Err].
+
+// MayEndWithTurn reports whether Err may come from the outages before the node's turn.
+func (n NodeForecast) MayEndWithTurn() bool {
+	kind := lifecycle.KindOf(n.Err)
+	return n.WaitsFor != "" && (kind == lifecycle.Precondition || kind.Temporary())
+}
+
+// judge is [job.Prediction].Judge. A refusal that may end with the node's turn counts only if the
+// request erases, because a person has to see the disks first.
+func (f *Forecast) judge(dryRun job.Status) error {
+	isEarly := map[string]bool{} // the node cannot be judged before its turn
+	for _, n := range f.Nodes {
+		switch {
+		case n.Deferred:
+		case n.Err == nil: // the gates of a master or a storage node are closed while a peer is out
+			isEarly[n.Node] = n.WaitsFor != "" && n.Role != lifecycle.Worker
+		case !n.MayEndWithTurn():
+			return n.Err
+		case f.Op.Erases():
+			return fmt.Errorf("%w; ask again after the outage has ended, or was released (%s)", n.Err, n.WaitsFor)
+		default:
+			isEarly[n.Node] = true
+		}
+	}
+	dryRun.Hosts = slices.DeleteFunc(slices.Clone(dryRun.Hosts), func(h job.HostStatus) bool { return isEarly[h.Name] })
+	return dryRun.Err()
+}
+
+// findBlocker returns the outages that a person has to end first, or nil.
+func (f *Forecast) findBlocker() error {
+	for _, n := range f.Nodes {
+		if n.Blocked != nil {
+			return lifecycle.Wrap(n.Blocked, n.Node)
+		}
+	}
+	return nil
+}
+
+// checkAcceptedLosses returns the error of recordAcceptedLosses. Submit refuses the whole request
+// for an accepted loss that its node does not list.
+func (f *Forecast) checkAcceptedLosses(spec Spec) error {
+	for _, n := range f.Nodes {
+		for id := range spec.Consent[n.Node].Accept {
+			isListed := slices.ContainsFunc(n.Losses, func(l Loss) bool { return l.ID == id })
+			if n.Err != nil && !isListed && !n.UpToDate {
+				return n.Err
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,308 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
+)
+
+// This file chooses the nodes of a job that a Timer submits.
+
+// These causes let a caller tell one reason for a deferral from another without comparing texts.
+const (
+	errNotReturned     = lifecycle.Sentinel("has not returned the node")
+	errNodeIsDown      = lifecycle.Sentinel("the node is down")
+	errCordonedByOther = lifecycle.Sentinel("cordoned")
+	errOutOfService    = lifecycle.Sentinel("the node is out of service")
+	errLimitIsUsedUp   = lifecycle.Sentinel("the limit of unavailable nodes")
+)
+
+// timerFacts are the facts of a timer's job, by node.
+type timerFacts struct {
+	Since    map[string]time.Time `json:"since,omitempty"`    // see WaitingNode.Since
+	Deferred map[string]deferral  `json:"deferred,omitempty"` // the nodes that get no attempt
+}
+
+type deferral struct {
+	Reason string          `json:"reason"`
+	Causes []journal.Cause `json:"causes,omitempty"`
+}
+
+// listDeferred returns [rollout.Rollout.Deferred]. f may be nil.
+func (f *timerFacts) listDeferred() map[string]error {
+	if f == nil {
+		return nil
+	}
+	reasons := map[string]error{}
+	for host, d := range f.Deferred {
+		reasons[host] = journal.Record{Kind: lifecycle.Deferred, Message: d.Reason, Causes: d.Causes}.Err()
+	}
+	return reasons
+}
+
+// checkFitForTimer refuses a node that is out of service, unless this job has taken the node
+// out. A failed repair would halt the timer for all nodes.
+func (b batch) checkFitForTimer(ctx context.Context, p *planner) error {
+	f := p.facts
+	switch {
+	case f.Entry != nil && f.Entry.Job == b.job, p.earlier.hasChangedNode():
+		return nil
+	case f.Entry != nil:
+		return lifecycle.Precondition.Errorf("job %s %w; release it once it is fit", f.Entry.Job, errNotReturned)
+	case f.Off || f.isBroken():
+		return lifecycle.Precondition.Errorf("%w; bring it back", errNodeIsDown)
+	case f.Node.Role == lifecycle.Storage:
+		return b.checkNotLocal(f.Node.Name)
+	}
+	return callWithTimeout(ctx, func(ctx context.Context) error {
+		known, err := b.site.Kube.Node(ctx, f.Node.Name)
+		switch out, isOut := kubenode.DescribeOutage(known); {
+		case errors.Is(err, lifecycle.NotFound):
+			return lifecycle.Precondition.Errorf("the node is %s; join it, or remove it from the inventory",
+				notInKubernetes)
+		case err != nil:
+			return err
+		case out.By != "":
+			return lifecycle.Precondition.Errorf("%w by %s", errCordonedByOther, out.By)
+		case isOut:
+			return lifecycle.Precondition.Errorf("%w: %s", errOutOfService, out.Reason)
+		}
+		return b.checkNotLocal(f.Node.Name)
+	})
+}
+
+// checkNoOtherJobHasFailed covers the time since checkNodesAreProven. The next call of the timer
+// asks the failed node's checks.
+func (b batch) checkNoOtherJobHasFailed(ctx context.Context) error {
+	record, err := outage.Read(ctx, b.site.Kube)
+	for _, e := range record.Entries {
+		if e.Job != b.job && b.site.isLeftUnproven(ctx, record, e) {
+			return lifecycle.Precondition.Errorf("%s is not proven since job %s; repair that node", e.Node, e.Job)
+		}
+	}
+	return err
+}
+
+// isLeftUnproven reports whether a job has changed the node, and nobody drives or has skipped it.
+func (s *Site) isLeftUnproven(ctx context.Context, record outage.Record, e outage.Entry) bool {
+	isIntact := e.Stage == outage.Unchanged && len(e.Owes) == 0
+	if holder := record.Holder(e.Node); isIntact || holder != nil && !outage.SeemsDead(holder.Renewed) {
+		return false
+	}
+	if s.isSkippedInJob(ctx, e) {
+		e.End = outage.Skipped
+	}
+	return e.Counts()
+}
+
+// resolveTimerJob plans each node once, and keeps those that may need the work. last is the timer's
+// last job, or zero. Without work, the batch is idle, and may have no node.
+func resolveTimerJob(
+	ctx context.Context, site *Site, spec Spec, last job.Status, report job.ReportPlan,
+) (batch, *Forecast, error) {
+	b, err := resolveAdmittedBatch(ctx, site, spec)
+	if err != nil {
+		return b, nil, err
+	}
+	b.timer = &timerFacts{Since: map[string]time.Time{}, Deferred: map[string]deferral{}}
+	reporting := b
+	reporting.reportPlan = report
+	nodes := reporting.forecastNodes(ctx)
+	if err := cmp.Or(ctx.Err(), site.findFaultOfCluster(ctx, nodes)); err != nil {
+		return b, nil, err
+	}
+	nodes = slices.DeleteFunc(nodes, func(n NodeForecast) bool { return n.Idle && n.Err == nil })
+	if err := b.deferRefusedNodes(ctx, nodes); err != nil {
+		return b, nil, err
+	}
+	b.keepWaitingNodes(nodes, last)
+	b.putTroubledNodesLast(last)
+	return b, &Forecast{Op: spec.Op, Nodes: nodes}, nil
+}
+
+// findFaultOfCluster returns a refusal that is no reason to defer single nodes.
+func (s *Site) findFaultOfCluster(ctx context.Context, nodes []NodeForecast) error {
+	for _, n := range nodes {
+		if s.isClusterWide(n.Err) {
+			return n.Err
+		}
+	}
+	if slices.ContainsFunc(nodes, func(n NodeForecast) bool { return n.Err == nil }) {
+		return nil
+	}
+	if lifecycle.KindOf(nodes[0].Err) == lifecycle.Invalid || !s.anyNodeAcceptsLogin(ctx) {
+		return nodes[0].Err
+	}
+	return nil
+}
+
+// deferRefusedNodes defers all nodes if those that are out for other reasons use up the limit. The
+// next call looks again, so nothing has to wait for them.
+func (b batch) deferRefusedNodes(ctx context.Context, nodes []NodeForecast) error {
+	claimed, err := b.site.listClaimedNodes(ctx)
+	if err != nil {
+		return err
+	}
+	var full error
+	if slices.ContainsFunc(nodes, func(n NodeForecast) bool { return n.Err == nil }) {
+		ctx, cancel := context.WithTimeout(ctx, planTimeout)
+		defer cancel()
+		out, err := (&turns{batch: b}).listUnavailable(ctx)
+		if err != nil {
+			return err
+		}
+		if limit := b.site.limitsOf(b.spec, "").Total; len(out) >= limit {
+			full = lifecycle.Precondition.Errorf(
+				"%w (%d) is used up by %v; return those nodes, or raise maxUnavailable",
+				errLimitIsUsedUp,
+				limit,
+				out[:min(len(out), maxAdvisedNodes)],
+			)
+		}
+	}
+	for i := range nodes {
+		n := &nodes[i]
+		if n.Err = cmp.Or(n.Err, claimed[n.Node], full); n.Err != nil {
+			n.Deferred, n.Refused = true, cmp.Or(n.Refused, n.Err.Error())
+			b.timer.Deferred[n.Node] = deferral{Reason: n.Refused, Causes: journal.CausesOf(n.Err)}
+		}
+	}
+	return nil
+}
+
+// listClaimedNodes returns a refusal for each node that an open job has yet to finish.
+func (s *Site) listClaimedNodes(ctx context.Context) (map[string]error, error) {
+	open, err := job.New(s.Journal).List(ctx, job.Filter{Open: true})
+	claimed := map[string]error{}
+	for _, other := range open {
+		for _, h := range other.Hosts {
+			isDue := h.State == job.HostWaiting && !other.Policy.NotBefore.After(s.currentTime())
+			if isDue || h.State == job.HostRunning || h.State == job.HostHeld {
+				claimed[h.Name] = lifecycle.Conflict.Errorf("job %s has the node; finish that job, or cancel it",
+					other.ID)
+			}
+		}
+	}
+	return claimed, err
+}
+
+// keepWaitingNodes narrows the batch to the nodes that need the work. If there are none, the
+// nodes that waited in the last job get runs that change nothing, and so end their waits.
+func (b *batch) keepWaitingNodes(needy []NodeForecast, last job.Status) {
+	now, earlier := b.site.currentTime().UTC(), map[string]time.Time{}
+	for _, w := range WaitingNodes(last) {
+		earlier[w.Node] = w.Since
+	}
+	for _, n := range needy {
+		b.timer.Since[n.Node] = cmp.Or(earlier[n.Node], now)
+	}
+	isOwed := owesAfterJob(last)
+	if b.isIdle = len(needy) == 0; b.isIdle && (len(earlier) > 0 || isOwed) {
+		for _, h := range last.Hosts {
+			isMember := func(m batchMember) bool { return m.Host == h.Name && m.isNode() }
+			if (isOwed || h.State != job.HostDone) && slices.ContainsFunc(b.members, isMember) {
+				b.timer.Since[h.Name] = cmp.Or(earlier[h.Name], now)
+			}
+		}
+		if len(b.timer.Since) == 0 { // those nodes have left the selection
+			b.timer.Since[b.nodes()[0].Host] = now
+		}
+	}
+	b.members = slices.DeleteFunc(b.members, func(m batchMember) bool {
+		return m.isNode() && b.timer.Since[m.Host].IsZero()
+	})
+	b.spec.Hosts = hostsOf(b.nodes())
+	if canGo := len(needy) > len(b.timer.Deferred); !canGo {
+		b.dropJobPhase(BeforeJob)
+		if !isOwed {
+			b.dropJobPhase(AfterJob)
+		}
+	}
+}
+
+// owesAfterJob reports whether a job has begun its work, and has halted before the end of AfterJob.
+func owesAfterJob(s job.Status) bool {
+	hasBegun := func(h job.HostStatus) bool { return h.Attempts > 0 }
+	return slices.ContainsFunc(s.Hosts, hasBegun) && slices.ContainsFunc(s.Hosts, func(h job.HostStatus) bool {
+		return h.Name == rollout.AfterJob && h.State != job.HostDone && h.State != job.HostSkipped
+	})
+}
+
+func (b *batch) dropJobPhase(phase Phase) {
+	b.members = slices.DeleteFunc(b.members, func(m batchMember) bool { return m.Host == string(phase) })
+	b.selection.Actions = slices.DeleteFunc(slices.Clone(b.selection.Actions), func(a selected) bool {
+		return a.Phase == phase
+	})
+}
+
+// putTroubledNodesLast keeps nodes that halt a job, or use up its window, from doing so at each
+// call before the others have had their turn.
+func (b *batch) putTroubledNodesLast(last job.Status) {
+	if len(b.spec.Policy.After) > 0 { // that order follows the order of the hosts
+		return
+	}
+	rank, hasFailed := map[string]int{}, map[string]bool{}
+	for i, h := range last.Hosts {
+		hasFailed[h.Name] = h.State.IsFailure() && h.State != job.HostCanceled && h.State != job.HostRefused
+		switch {
+		case h.State == job.HostDone:
+		case h.Attempts > 0:
+			rank[h.Name] = len(last.Hosts) + i
+		default:
+			rank[h.Name] = i
+		}
+	}
+	for i, m := range b.members {
+		if m.Group == controlPlaneGroup && hasFailed[m.Host] { // as for a deferred master, the workers do not wait
+			b.members[i].Group = ""
+		}
+	}
+	part := func(m batchMember) int {
+		switch {
+		case m.Host == rollout.BeforeJob:
+			return 0
+		case m.Group == controlPlaneGroup:
+			return 1
+		case m.isNode():
+			return 2
+		}
+		return 3
+	}
+	slices.SortStableFunc(b.members, func(x, y batchMember) int {
+		return cmp.Or(part(x)-part(y), rank[x.Host]-rank[y.Host])
+	})
+}
+
+// WaitingNode is a node that a [Timer] has not finished.
+type WaitingNode struct {
+	Node string `json:"node"`
+	// Since is the first of the calls in a row at which the node needed the work, or could not be
+	// asked.
+	Since  time.Time     `json:"since"`
+	State  job.HostState `json:"state"`
+	Reason string        `json:"reason,omitempty"`
+}
+
+// WaitingNodes returns the nodes that a job of a [Timer] has not finished, and nil for other jobs.
+// Only the newest job of a timer is current: see [TimerLabel].
+func WaitingNodes(s job.Status) (waiting []WaitingNode) {
+	var f jobFacts
+	if decodeKeepingNumbers(s.Facts, &f) != nil || f.Timer == nil {
+		return nil
+	}
+	for _, h := range s.Hosts {
+		if since, isNode := f.Timer.Since[h.Name]; isNode && h.State != job.HostDone {
+			waiting = append(waiting, WaitingNode{h.Name, since, h.State, cmp.Or(h.Message, s.Halted)})
+		}
+	}
+	return waiting
+}

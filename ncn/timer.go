@@ -1,0 +1,374 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/runenv"
+	"github.com/ncnkit/lifecycle/internal/timewindow"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// TimerLabel marks the jobs of a [Timer]. Its value is the timer's Name.
+const TimerLabel = "unattended"
+
+// Timer keeps nodes up to date without a person. Call [Timer.Run] a few times in each window, from
+// cron, systemd or a ticker. A Timer has no state of its own, and never erases.
+type Timer struct {
+	// Site needs a Journal.
+	Site *Site
+	// Name tells this timer's jobs from those of other timers. Default: "nightly".
+	Name string
+	// Spec is a reboot, whose If defaults to [RebootRequired], or a maintenance with If or Actions.
+	// Set Policy.MaxUnavailable to 2 in order to go on beside one node that is dead or cordoned. A
+	// percentage refers to all Hosts. A soak must fit into a window.
+	Spec Spec
+	// Retention is how long the journal keeps ended jobs and runs, also those of other callers: see
+	// [journal.Prune]. Default: forever.
+	Retention time.Duration
+}
+
+// TimerResult tells what one call of [Timer.Run] has done, also after an error.
+type TimerResult struct {
+	// WindowClosed means that the policy lets no node start now.
+	WindowClosed bool `json:"windowClosed,omitempty"`
+	// Jobs are those that the call has driven: an interrupted one, and then a new one.
+	Jobs []job.Status `json:"jobs,omitempty"`
+	// Waiting has the nodes that still lack the work, as of the timer's newest job.
+	Waiting []WaitingNode `json:"waiting,omitempty"`
+}
+
+// Run makes one call of the timer. Outside the policy's windows, Run changes no node. Otherwise Run
+// finishes the nodes of an interrupted call, releases failed nodes that pass their checks by now,
+// and runs one new job for the nodes that need the work. That job ends with the window, once its
+// running nodes are back. Run then prunes the journal. The options apply to the jobs.
+//
+// Run defers each node that is refused, out of service, or this program's own; see also [Kind]. The
+// next call tries these nodes again.
+//
+// Errors: Deferred (see [TimerResult].Waiting), a [RestError], Conflict with a
+// [lifecycle.LockedError] (another call is running), Invalid, and those of [job.Service.Run].
+func (t Timer) Run(ctx context.Context, opts ...lifecycle.Option) (TimerResult, error) {
+	c, err := t.newCall(ctx, opts)
+	if err != nil {
+		return TimerResult{}, wrapRefusal(err, "")
+	}
+	err = c.run(ctx)
+	c.result.Waiting = WaitingNodes(c.last)
+	if t.Retention > 0 && ctx.Err() == nil {
+		before := t.Site.currentTime().Add(-t.Retention)
+		if len(c.result.Waiting) > 0 { // the next call needs the job that tells so
+			before = timewindow.Earlier(before, c.last.Began)
+		}
+		_, unpruned := journal.Prune(ctx, t.Site.Journal, before)
+		err = joinFailures(err, unpruned)
+	}
+	return c.result, lifecycle.Wrap(c.incompleteIfChanged(err), "")
+}
+
+// incompleteIfChanged replaces a refusal, which promises that nothing was changed.
+func (c *timerCall) incompleteIfChanged(err error) error {
+	hasChanged := c.hasReleased ||
+		slices.ContainsFunc(c.result.Jobs, func(s job.Status) bool { return s.MayHaveChanged })
+	switch state, kind := lifecycle.StateOf(err), lifecycle.KindOf(err); {
+	case err == nil, !hasChanged, state != "" && state != lifecycle.StateRefused:
+		return err
+	case kind == lifecycle.Incomplete, kind == lifecycle.Deferred, kind == lifecycle.Canceled:
+		return err
+	}
+	return lifecycle.Incomplete.Errorf("the call has done a part of its work: %s", lifecycle.CauseText(err))
+}
+
+// Preview returns the preview of the new job of [Timer.Run], as if the window were open, and
+// changes nothing. The preview has no hosts if no node needs the work. Do not submit its Spec.
+//
+// Errors: a [RestError], Conflict (Run would finish an open job first), and those of
+// [job.Service.Preview].
+func (t Timer) Preview(ctx context.Context, opts ...job.PreviewOption) (job.Preview, error) {
+	c, err := t.newCall(ctx, nil)
+	if err == nil {
+		err = cmp.Or(c.checkNotPaused(), c.checkNoOpenJob())
+	}
+	if err == nil {
+		err = c.checkNodesAreProven(ctx, t.Site.checkCanHeal)
+	}
+	if err != nil {
+		return job.Preview{}, wrapRefusal(err, "")
+	}
+	p, err := c.jobs.Preview(ctx, c.Spec, opts...)
+	if errors.Is(err, errNothingToDo) {
+		return job.Preview{}, nil
+	}
+	return p, err
+}
+
+const errNothingToDo = lifecycle.Sentinel("no node needs the work")
+
+// timerCall is one call of a Timer, whose Spec has become that of a job for the present window.
+type timerCall struct {
+	Timer
+	jobs   *job.Service
+	open   []job.Status // of this timer
+	last   job.Status   // the timer's newest job, or zero
+	result TimerResult
+
+	settings    runenv.Settings
+	hasReleased bool
+}
+
+func (t Timer) newCall(ctx context.Context, opts []lifecycle.Option) (*timerCall, error) {
+	t.Name = cmp.Or(t.Name, "nightly")
+	if t.Spec.Op == OpReboot {
+		t.Spec.If = cmp.Or(t.Spec.If, RebootRequired)
+	}
+	if err := cmp.Or(t.Site.requireTransports(viaInventory, viaExec, viaKube, viaJournal), t.check()); err != nil {
+		return nil, err
+	}
+	c := &timerCall{Timer: t}
+	for _, o := range opts {
+		if o != nil {
+			o(&c.settings)
+		}
+	}
+	if err := c.fitPolicyToWindow(); err != nil {
+		return nil, err
+	}
+	definition := Definition(t.Site)
+	definition.Resolve, definition.Preview = c.resolve, c.preview
+	c.jobs = job.New(t.Site.Journal, job.Define(definition)).With(opts...)
+	c.jobs.PollInterval = t.Site.PollInterval
+	return c, c.readJobs(ctx)
+}
+
+func (t Timer) check() error {
+	switch spec := t.Spec; {
+	case !spec.Op.isRebootOrMaintain():
+		return lifecycle.Invalid.Errorf("a timer cannot do %.50q; use reboot or maintain", spec.Op)
+	case len(spec.Actions) == 0 && spec.If == "":
+		return lifecycle.Invalid.Errorf("the timer would drain every node at every call; give an action or a condition")
+	case len(spec.Consent) > 0:
+		return lifecycle.Invalid.Errorf("a timer takes no decision about single nodes; leave consent out")
+	case t.Retention < 0:
+		return lifecycle.Invalid.Errorf("the retention is %v; give a positive one", t.Retention)
+	}
+	return t.Spec.Check()
+}
+
+// fitPolicyToWindow replaces the windows by the end of the present one, so that no job spans two.
+func (c *timerCall) fitPolicyToWindow() error {
+	p, now := &c.Spec.Policy, c.Site.currentTime()
+	c.result.WindowClosed = !p.MayStartAt(now)
+	var windows timewindow.Set
+	for _, w := range p.Windows {
+		if err := windows.Add(timewindow.Window(w)); err != nil {
+			return err
+		}
+	}
+	if _, opens := windows.IsOpenAt(windows.ClosesAfter(now)); p.Waves.Soak > 0 && !opens.IsZero() {
+		if length := windows.ClosesAfter(opens).Sub(opens); length > 0 && p.Waves.Soak >= length {
+			return lifecycle.Invalid.Errorf("the soak of %v does not fit into a window of %v; shorten it",
+				p.Waves.Soak, length)
+		}
+	}
+	if !c.result.WindowClosed {
+		p.NotAfter = timewindow.Earlier(p.NotAfter, windows.ClosesAfter(now)).UTC()
+	}
+	p.Windows = nil
+	p.MaxUnavailable = rollout.IntOrPercent{Count: c.Site.limitsOf(c.Spec, "").Total}
+	return nil
+}
+
+func (c *timerCall) labels() map[string]string { return map[string]string{TimerLabel: c.Name} }
+
+// readJobs fails for an unreadable job, which may be the one that a person has paused.
+func (c *timerCall) readJobs(ctx context.Context) (err error) {
+	if c.open, err = c.jobs.List(ctx, job.Filter{Labels: c.labels(), Open: true}); err != nil {
+		return err
+	}
+	for _, s := range c.open {
+		var f jobFacts
+		if decodeKeepingNumbers(s.Facts, &f) != nil || f.Timer == nil {
+			return lifecycle.Conflict.Errorf("job %s has the label %s=%s, but no timer made it; rename the timer",
+				s.ID, TimerLabel, c.Name)
+		}
+	}
+	newest, err := c.jobs.List(ctx, job.Filter{Labels: c.labels(), Limit: 1})
+	if len(newest) > 0 {
+		c.last = newest[0]
+	}
+	return err
+}
+
+func (c *timerCall) checkNoOpenJob() error {
+	if len(c.open) > 0 {
+		return lifecycle.Conflict.Errorf("job %s is open, and the next call finishes it first", c.open[0].ID)
+	}
+	return nil
+}
+
+func (c *timerCall) run(ctx context.Context) error {
+	if err := c.checkNotPaused(); err != nil {
+		return err
+	}
+	for _, s := range c.open {
+		if err := c.finishInterruptedJob(ctx, s); err != nil {
+			return err
+		}
+	}
+	if !c.mayStartNow() {
+		return c.errOfLastJob()
+	}
+	if err := c.checkNotStopped(); err != nil {
+		return err
+	}
+	if err := c.checkNodesAreProven(ctx, c.release); err != nil {
+		return err
+	}
+	id, err := c.jobs.Submit(ctx, c.Spec, job.WithLabels(c.labels()), job.WithID(c.Site.newRunID()))
+	switch {
+	case errors.Is(err, errNothingToDo):
+		return nil
+	case id == "" && errors.Is(err, lifecycle.Conflict):
+		return cmp.Or(c.checkNotOvertaken(ctx), err)
+	case err != nil:
+		return err
+	}
+	return c.drive(ctx, id)
+}
+
+func (c *timerCall) release(ctx context.Context, e outage.Entry) error {
+	err := c.Site.heal(ctx, e)
+	c.hasReleased = c.hasReleased || err == nil
+	return err
+}
+
+func (c *timerCall) checkNotStopped() error {
+	select {
+	case <-c.settings.Stop:
+	case <-c.settings.WindDown:
+	default:
+		return nil
+	}
+	return lifecycle.Canceled.Errorf("stopped before a new job")
+}
+
+// checkNotOvertaken fails if another call has submitted a job since this one has read the last job.
+func (c *timerCall) checkNotOvertaken(ctx context.Context) error {
+	newest, err := c.jobs.List(ctx, job.Filter{Labels: c.labels(), Limit: 1})
+	if len(newest) > 0 && (newest[0].State == lifecycle.StateOpen || newest[0].Began.After(c.last.Began)) {
+		return newOtherCallError(newest[0])
+	}
+	return err
+}
+
+func newOtherCallError(s job.Status) error {
+	locked := &lifecycle.LockedError{Resource: "job " + s.ID, Run: s.ID, Owner: cmp.Or(s.Driver, "another call")}
+	return lifecycle.Conflict.Errorf("%w; wait for its end", locked)
+}
+
+func (c *timerCall) mayStartNow() bool {
+	return !c.result.WindowClosed && c.Spec.Policy.MayStartAt(c.Site.currentTime())
+}
+
+func (c *timerCall) errOfLastJob() error {
+	if len(c.result.Jobs) == 0 {
+		return nil
+	}
+	return c.result.Jobs[len(c.result.Jobs)-1].Err()
+}
+
+// finishInterruptedJob leaves the nodes that the job has not begun to the new plan.
+func (c *timerCall) finishInterruptedJob(ctx context.Context, s job.Status) error {
+	at := slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.State == job.HostRunning })
+	switch {
+	case s.Driver != "":
+		return newOtherCallError(s)
+	case c.mayStartNow():
+	case at >= 0:
+		return &RestError{s.ID, s.Hosts[at].Name, "is unfinished, and the window is closed; continue the job, or wait"}
+	default:
+		return nil
+	}
+	if err := c.jobs.DeferWaiting(ctx, s.ID, "the timer plans afresh"); err != nil {
+		return err
+	}
+	err := c.drive(ctx, s.ID)
+	at = slices.IndexFunc(c.result.Jobs, func(now job.Status) bool { return now.ID == s.ID })
+	if at < 0 || c.result.Jobs[at].State == lifecycle.StateOpen {
+		return err
+	}
+	// The job also fails for a skipped node. The record of outages decides about that node.
+	hasFailed := func(h job.HostStatus) bool { return h.State.IsFailure() }
+	ended := c.result.Jobs[at]
+	if s.Canceled == "" && (ended.Canceled != "" || slices.ContainsFunc(ended.Hosts, hasFailed)) {
+		return err
+	}
+	return nil
+}
+
+// drive runs a job until it ends, or until only a person can let it go on.
+func (c *timerCall) drive(ctx context.Context, id string) error {
+	driving, detach := context.WithCancel(ctx)
+	defer detach()
+	detachIfPaused := func(e lifecycle.Event) {
+		if e.Type == lifecycle.EventWait && e.Node == "" || e.Type == lifecycle.EventHostEnd && e.Duration > 0 {
+			if s, err := c.jobs.Get(ctx, id); err == nil && waitsOnlyForPerson(s) {
+				detach()
+			}
+		}
+	}
+	err := c.jobs.With(lifecycle.WithObserver(detachIfPaused)).Drive(driving, id)
+	if errors.As(err, new(*lifecycle.LockedError)) && lifecycle.StateOf(err) == "" { // another driver was quicker
+		return err
+	}
+
+	reading, cancel := context.WithTimeout(context.WithoutCancel(ctx), stateTimeout)
+	defer cancel()
+	s, unread := c.jobs.Get(reading, id)
+	if unread != nil {
+		return cmp.Or(err, unread)
+	}
+	c.result.Jobs = append(c.result.Jobs, s)
+	if !s.Began.Before(c.last.Began) {
+		c.last = s
+	}
+	if s.State == lifecycle.StateOpen {
+		return cmp.Or(checkJobNotPaused(s), err)
+	}
+	return cmp.Or(s.Err(), err) // also for a failure within the budget
+}
+
+// resolve is [job.Definition].Resolve.
+func (c *timerCall) resolve(ctx context.Context, spec *Spec) (JobFacts, error) {
+	b, _, err := resolveTimerJob(jobscope.NewPreview(ctx), c.Site, *spec, c.last, nil)
+	err = cmp.Or(c.checkNotStopped(), c.checkNotOvertaken(ctx), err)
+	if err == nil && len(b.members) == 0 {
+		err = errNothingToDo
+	}
+	*spec = b.spec
+	return b.exportFacts(), wrapRefusal(err, "")
+}
+
+// preview is [job.Definition].Preview.
+func (c *timerCall) preview(ctx context.Context, spec *Spec, report job.ReportPlan) (JobFacts, job.Prediction, error) {
+	spec.Policy.NotAfter = time.Time{} // the schedule only guesses how long a node takes
+	b, forecast, err := resolveTimerJob(ctx, c.Site, *spec, c.last, report)
+	if err == nil && b.isIdle {
+		err = errNothingToDo
+	}
+	if err != nil {
+		return JobFacts{}, job.Prediction{}, wrapRefusal(err, "")
+	}
+	*spec = b.spec
+	return b.exportFacts(), job.Prediction{
+		Spec: b.spec, Forecast: forecast, Judge: forecast.judge, Deferred: forecast.listDeferred(),
+	}, nil
+}

@@ -1,0 +1,205 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
+)
+
+// RestError tells why a [Timer] starts no node. Either a person has paused its job or holds a node
+// of it, or a node that a job has changed fails its checks now. The timer goes on by itself once
+// that node passes. To go on without the node, skip it in Job, or release it by force: see
+// [Release]. The kind is Incomplete.
+type RestError struct {
+	Job    string `json:"job,omitempty"`
+	Node   string `json:"node,omitempty"` // empty for a pause or a hold
+	Reason string `json:"reason"`
+}
+
+func (e *RestError) Error() string {
+	return "the timer rests: " + cmp.Or(e.Node, "job "+e.Job) + " " + e.Reason
+}
+
+// Unwrap returns Incomplete.
+func (*RestError) Unwrap() error { return lifecycle.Incomplete }
+
+func newUnprovenError(job, node string, cause error) error {
+	return &RestError{job, node, "is not proven since job " + job + ": " + lifecycle.CauseText(cause)}
+}
+
+func (c *timerCall) checkNotPaused() (err error) {
+	for _, s := range c.open {
+		err = cmp.Or(err, checkJobNotPaused(s))
+	}
+	return err
+}
+
+func checkJobNotPaused(s job.Status) error {
+	switch {
+	case s.Canceled != "": // driving ends the job
+	case s.Paused != "":
+		return &RestError{Job: s.ID, Reason: "is paused " + s.Paused + "; continue it, or cancel it"}
+	case hasHostIn(s, job.HostHeld):
+		return &RestError{Job: s.ID, Reason: "has held nodes; continue it, or skip them"}
+	}
+	return nil
+}
+
+func waitsOnlyForPerson(s job.Status) bool {
+	hasRest := hasHostIn(s, job.HostWaiting) || hasHostIn(s, job.HostHeld)
+	return hasRest && s.Halted == "" && !hasHostIn(s, job.HostRunning) && checkJobNotPaused(s) != nil
+}
+
+func hasHostIn(s job.Status, state job.HostState) bool {
+	return slices.ContainsFunc(s.Hosts, func(h job.HostStatus) bool { return h.State == state })
+}
+
+// checkNodesAreProven keeps a bad update at its first node, whatever the limits tolerate. heal is
+// called for each entry that nobody seems to drive, and takes no node from a live driver.
+func (c *timerCall) checkNodesAreProven(ctx context.Context, heal func(context.Context, outage.Entry) error) error {
+	record, err := outage.Read(ctx, c.Site.Kube)
+	if err != nil {
+		return err
+	}
+	for _, e := range record.Entries {
+		if !c.Site.isLeftUnproven(ctx, record, e) {
+			continue
+		}
+		if err = c.checkConditionHasEnded(ctx, e); err == nil {
+			err = heal(ctx, e)
+		}
+		if err != nil {
+			return cmp.Or(ctx.Err(), newUnprovenError(e.Job, e.Node, err))
+		}
+	}
+	if err := c.checkNoEntryIsLost(ctx, record); err != nil {
+		return err
+	}
+	return c.checkNodesWithoutEntry(ctx)
+}
+
+// checkConditionHasEnded repeats the one check that no entry owes. Otherwise each call would
+// release the node, and reboot it again.
+func (c *timerCall) checkConditionHasEnded(ctx context.Context, e outage.Entry) error {
+	runs, err := c.Site.loadRuns(ctx, e.Runs...)
+	hasFailed := runs.lastAttempt(checkStepID(checkCondition, NextNode)).Outcome == lifecycle.OutcomeFailed
+	if !hasFailed || c.Spec.If == "" {
+		return err
+	}
+	return conditionHasEnded(ctx, Task{site: c.Site, Spec: c.Spec, Node: runs[len(runs)-1].facts.Node})
+}
+
+// checkNoEntryIsLost finds a failed node by its cordon or taint, if somebody has deleted the
+// record.
+func (c *timerCall) checkNoEntryIsLost(ctx context.Context, before outage.Record) error {
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
+	nodes, err := c.Site.Kube.Nodes(ctx)
+	for _, n := range nodes {
+		if !kubenode.IsLeftByRun(n) || before.Entry(n.Name) != nil {
+			continue
+		}
+		switch now, err := outage.Read(ctx, c.Site.Kube); {
+		case err != nil:
+			return err
+		case now.Entry(n.Name) == nil:
+			return &RestError{Node: n.Name, Reason: "has the cordon or taint of a run, and no entry in the record"}
+		}
+	}
+	return err
+}
+
+// checkNodesWithoutEntry asks the nodes that the last job may have broken outside an outage: by an
+// action before it, or during a soak. A later release or repair takes the place of the checks.
+func (c *timerCall) checkNodesWithoutEntry(ctx context.Context) error {
+	var f jobFacts
+	spec, err := job.SpecOf[Spec](c.last)
+	if isOurs := err == nil && decodeKeepingNumbers(c.last.Facts, &f) == nil && f.Timer != nil; !isOurs {
+		return nil
+	}
+	b := f.newBatch(c.Site, c.last.ID, spec)
+	for _, h := range c.last.Hosts {
+		if h.State == job.HostFailed && !rollout.IsJobPhase(h.Name) {
+			if err := b.checkSurvivedActions(ctx, h); err != nil {
+				return err
+			}
+		}
+	}
+	return c.checkLastWave(ctx, b)
+}
+
+// checkSurvivedActions leaves a node to the record of outages once its outage has begun.
+func (b batch) checkSurvivedActions(ctx context.Context, h job.HostStatus) error {
+	runs, err := b.site.loadRuns(ctx, h.Run)
+	if err != nil || runs.hasChangedNode() || !runs.hasBegunAnyAction() {
+		return err
+	}
+	return b.checkIsStillBack(ctx, h)
+}
+
+// checkLastWave asks the checks between two waves, if the last job has ended before a wave.
+func (c *timerCall) checkLastWave(ctx context.Context, b batch) error {
+	wasNotReached := func(h job.HostStatus) bool { return h.Attempts == 0 && b.timer.Deferred[h.Name].Reason == "" }
+	if !b.checksHealthBetweenWaves() || !slices.ContainsFunc(c.last.Hosts, wasNotReached) {
+		return nil
+	}
+	if err := c.checkSoakIsOver(); err != nil {
+		return err
+	}
+	return cmp.Or(mapParallel(c.last.Hosts, func(h job.HostStatus) error {
+		if _, isNode := b.timer.Since[h.Name]; !isNode || h.State != job.HostDone {
+			return nil
+		}
+		return guard.Call("a check", func() error { return b.checkIsStillBack(ctx, h) })
+	})...)
+}
+
+// checkSoakIsOver keeps a new job from cutting the soak of the last one short.
+func (c *timerCall) checkSoakIsOver() error {
+	if c.Spec.Policy.Waves.Soak == 0 {
+		return nil
+	}
+	for _, h := range slices.Backward(c.last.Hosts) {
+		end := h.Ended.Add(c.Spec.Policy.Waves.Soak)
+		if h.State == job.HostDone && !rollout.IsJobPhase(h.Name) && c.Site.currentTime().Before(end) {
+			return lifecycle.Deferred.Errorf(
+				"%s soaks until %s; a later call goes on",
+				h.Name,
+				end.Format(time.RFC3339),
+			)
+		}
+	}
+	return nil
+}
+
+func (b batch) checkIsStillBack(ctx context.Context, h job.HostStatus) error {
+	heads, err := b.site.Journal.Find(ctx, journal.Query{Target: h.Name})
+	isLaterReturn := func(r journal.RunSummary) bool {
+		return r.Run != h.Run && !r.Began.Before(h.Ended) && r.State == lifecycle.StateDone &&
+			opOfKind(r.Kind).returnsNode()
+	}
+	if err != nil || slices.ContainsFunc(heads, isLaterReturn) {
+		return err
+	}
+	if _, err := b.site.findNode(ctx, h.Name); errors.Is(err, lifecycle.NotFound) { // a person has retired it
+		return nil
+	}
+	runs, err := b.site.loadRuns(ctx, h.Run)
+	if err != nil {
+		return err
+	}
+	if err := b.checkIsBack(ctx, h.Name, runs); err != nil {
+		return cmp.Or(ctx.Err(), newUnprovenError(b.job, h.Name, err))
+	}
+	return nil
+}
