@@ -207,8 +207,12 @@ func (f subjectFault) requireRefusal(t *testing.T, w *tableWorld, op ncn.Op) {
 	if op == ncn.OpRebuild {
 		requireFailedCheck(t, ncn.CheckPrerequisites(t.Context(), w.site.Host(first), w.spec), f.check)
 	}
+	untouched := f.nodes
+	if slices.Contains([]string{"validate-before", "cfs-failed", "cfs-idle"}, f.check) {
+		untouched = f.nodes[:1] // the node's own fault defers only that node
+	}
 	describe := func() (states []string) {
-		for _, node := range f.nodes {
+		for _, node := range untouched {
 			states = append(states, w.DescribeNodeState(node), w.Machine(node).BootID(), fmt.Sprint(w.isCordoned(node)))
 		}
 		return states
