@@ -30,7 +30,7 @@ export LIFECYCLE_SHARED
 # The compiler and the quick tests need a fifth less CPU with rarer collections. Some long tests bound their memory.
 demo test lint enumerations mutants schedules crowds: export GOGC ?= 400
 
-.PHONY: demo page test test-slow test-all release proxy rehearsal newest-kubernetes api seeds mutants schedules crowds enumerations large sim itest vm vm-mutants cluster reinstall fmt lint tidy tidy-check bench bench-scale fuzz
+.PHONY: demo page test test-slow test-all release licenses proxy rehearsal newest-kubernetes api seeds mutants schedules crowds enumerations large sim itest vm vm-mutants cluster reinstall fmt lint tidy tidy-check bench bench-scale fuzz
 
 ## demo: upgrade all nodes of a simulated cluster, kill ncnctl halfway, continue, and verify
 demo:
@@ -61,17 +61,27 @@ test-all:
 	$(SELECT) all | xargs $(GO) test -race -shuffle=on -vet=off -timeout 55m \
 		-skip '$(ENUMERATIONS)|$(LARGE_IN_NCNCTL)|^TestDecide$$$(OR_SKIP)'
 
-## release: static, stripped ncnctl and server binaries in dist/, with SHA256SUMS
+## release: static, stripped ncnctl and server binaries in dist/, with the license texts and SHA256SUMS
 VERSION ?= 0.1.0
 ARCHS ?= amd64 arm64
+PROGRAMS = ncnctl server
 RELEASE_LDFLAGS = -s -w -X github.com/ncnkit/lifecycle/examples/internal/buildinfo.release=$(VERSION)
 release:
-	rm -rf dist && mkdir dist
-	for arch in $(ARCHS); do for program in ncnctl server; do \
+	rm -rf dist
+	$(MAKE) licenses DIR=dist
+	for arch in $(ARCHS); do for program in $(PROGRAMS); do \
 		CGO_ENABLED=0 GOOS=linux GOARCH=$$arch $(GO) -C examples build -trimpath -ldflags '$(RELEASE_LDFLAGS)' \
 			-o "../dist/$${program}_$(VERSION)_linux_$$arch" ./$$program || exit 1; \
 	done; done
-	cd dist && $(if $(shell command -v sha256sum),sha256sum,shasum -a 256) *_linux_* | tee SHA256SUMS
+	cd dist && $(if $(shell command -v sha256sum),sha256sum,shasum -a 256) *_linux_* LICENSE THIRD_PARTY_LICENSES | tee SHA256SUMS
+
+## licenses: write into DIR the texts that must accompany the binaries of PROGRAMS
+licenses: DIR = dist
+licenses:
+	mkdir -p '$(DIR)'
+	cp LICENSE '$(DIR)'
+	texts=$$(GO='$(GO)' ARCHS='$(ARCHS)' bash .ci/licenses $(addprefix ./examples/,$(PROGRAMS))) && \
+		printf '%s\n' "$$texts" >'$(DIR)/THIRD_PARTY_LICENSES'
 
 ## proxy: publish the checkout into a local module proxy, and print the environment that uses it: eval "$(make proxy DIR=...)"
 proxy:
@@ -165,10 +175,11 @@ cluster reinstall:
 fmt:
 	bash .ci/golangci fmt
 
-## lint: everything that reads the code without running it
+## lint: everything that reads the code without running it; with REQUIRE_TOOLS=1, a tool that cannot run is a failure
 lint: tidy-check
 	GOOS=darwin GOARCH=arm64 CGO_ENABLED=0 $(GO) vet . ./journal ./bootsrv ./ncn/sshrun # the packages with code of their own for each system
 	bash .ci/golangci # also runs go vet
+	bash .ci/actionlint
 	bash .ci/govulncheck
 
 ## tidy: go mod tidy, for the root and the nested modules

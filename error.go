@@ -74,7 +74,7 @@ func (k Kind) HTTPStatus() int {
 // Error is the error type of this module's public functions.
 type Error struct {
 	Host string // the node's name in the inventory; empty if the error concerns no node
-	Step string // the ID of the failed step; empty outside a run
+	Step string // the ID of the failed step; empty unless this process has run the step
 	Kind Kind
 	Err  error // the cause; its message says what to do next
 }
@@ -83,7 +83,11 @@ type Error struct {
 // repeats it.
 func (e *Error) Error() string {
 	var b strings.Builder
-	for _, part := range []string{e.Host, e.Step} {
+	step := e.Step
+	if step != "" && step == stepOf(e.Err) { // the cause names the step
+		step = ""
+	}
+	for _, part := range []string{e.Host, step} {
 		if part != "" {
 			b.WriteString(part)
 			b.WriteString(": ")
@@ -115,7 +119,17 @@ func Wrap(err error, host string) error {
 	if err == nil {
 		return nil
 	}
-	return &Error{Host: host, Kind: KindOf(err), Err: err}
+	return &Error{Host: host, Step: stepOf(err), Kind: KindOf(err), Err: err}
+}
+
+// stepOf returns the outermost step that err names, or "".
+func stepOf(err error) string {
+	for e := (*Error)(nil); errors.As(err, &e); err = e.Err {
+		if e.Step != "" {
+			return e.Step
+		}
+	}
+	return ""
 }
 
 // KindOf returns the kind of the outermost [Error] or [Kind] in err's tree. KindOf returns

@@ -4,10 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // A step that is safe to repeat. A site adds its steps to the procedure with ncn.Steps.
@@ -25,12 +26,16 @@ func ExampleStep() {
 	// Output: set-clock is idempotent
 }
 
-// Wait polls a condition, and names the blocker if the time runs out.
+// Wait polls a condition. If the time runs out, the error has the last reason.
 func ExampleWait() {
-	hasNoPods := func(context.Context) (ok bool, why string, err error) { return false, "web-0 is still running", nil }
-	err := lifecycle.Wait(context.Background(), "the pods to end", time.Millisecond, 20*time.Millisecond, hasNoPods)
-	fmt.Println(lifecycle.KindOf(err), strings.Contains(err.Error(), "web-0"))
-	// Output: timeout true
+	pods := 3
+	hasNoPods := func(context.Context) (ok bool, why string, err error) {
+		pods--
+		return pods == 0, fmt.Sprint(pods, " pods are running"), nil
+	}
+	err := lifecycle.Wait(context.Background(), "the pods to end", time.Millisecond, time.Minute, hasNoPods)
+	fmt.Println(pods, err)
+	// Output: 0 <nil>
 }
 
 // Programs decide by an error's kind; people read the message.
@@ -48,4 +53,19 @@ func ExampleSecret() {
 	s := lifecycle.NewSecret("hunter2")
 	fmt.Println(s, len(s.Reveal()))
 	// Output: [redacted] 7
+}
+
+// Reboot a worker of a cluster in memory. An error tells how far the work got, and why it ended.
+func Example_reboot() {
+	ctx := context.Background()
+	site := fakes.New(fakes.Layout{Kubeadm: true, Masters: 1, Workers: 2, Fast: true}).Site()
+
+	err := ncn.Reboot(ctx, site.Host("worker1"))
+	fmt.Println(lifecycle.StateOf(err))
+
+	err = ncn.Reboot(ctx, site.Host("worker9"))
+	fmt.Printf("%s: %s\n", lifecycle.StateOf(err), lifecycle.KindOf(err))
+	// Output:
+	// done
+	// refused: not found
 }

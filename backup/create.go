@@ -58,6 +58,23 @@ type Info struct {
 //   - Conflict: prefix holds another backup, or an unencrypted backup although store encrypts.
 //   - Invalid: bad arguments.
 //   - The errors of write and of the store.
+//
+// # Archive checks
+//
+// [Create] checks an archive before it is stored, and [Verify], [Restore] and [Extract] before any
+// file is passed on. They return a Precondition error for everything that is harmful or ambiguous
+// when the tar is unpacked:
+//
+//   - absolute paths, "..", duplicates, and entries beneath a link or a file
+//   - links that lead out of the archive (but see [AllowLinksTo])
+//   - devices, FIFOs, sparse files and file capabilities
+//   - set-user-ID and set-group-ID files (but see [AllowSetID])
+//   - names that are not UTF-8, contain control characters or are too long for Linux
+//   - a missing end marker, or data after the end marker
+//   - an archive that exceeds the [Limits]
+//
+// Backslashes and spaces in names are accepted. Modification times before 1970 or after 2242 are
+// replaced by the nearer limit.
 func Create(ctx context.Context, store Store, prefix string, info Info,
 	write func(ctx context.Context, w io.Writer) (absent []string, err error), opts ...Option,
 ) (Manifest, error) {

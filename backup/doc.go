@@ -4,8 +4,8 @@
 //
 // A backup consists of two objects in a [Store]: the archive, archive-<id>.tar.zst, and
 // manifest.json. The manifest is written last, and lists the content of the archive. Without a
-// manifest, a backup is incomplete and ignored. Erase nothing before [Verify] has succeeded
-// (invariant I4). Files are restored only after the whole archive was checked.
+// manifest, a backup is incomplete and ignored. Files are restored only after the whole archive was
+// checked.
 //
 //	store := dirstore.New(dirstore.Config{Dir: "/backups"})
 //	prefix := backup.Prefix("ncn-w001", time.Now(), runID)
@@ -29,22 +29,9 @@
 // never the last good one. [InitStore] gives a store an identity, by which [StoreID] tells it from
 // an empty or foreign one. Archives of any size need only some tens of MiB of memory.
 //
-// # Archive checks
+// An archive that would be harmful to unpack is refused: [Create] lists the checks.
 //
-// [Create] checks an archive before it is stored, and [Verify], [Restore] and [Extract] before any
-// file is passed on. They return a Precondition error for everything that is harmful or ambiguous
-// when the tar is unpacked:
-//
-//   - absolute paths, "..", duplicates, and entries beneath a link or a file
-//   - links that lead out of the archive (but see [AllowLinksTo])
-//   - devices, FIFOs, sparse files and file capabilities
-//   - set-user-ID and set-group-ID files (but see [AllowSetID])
-//   - names that are not UTF-8, contain control characters or are too long for Linux
-//   - a missing end marker, or data after the end marker
-//   - an archive that exceeds the [Limits]
-//
-// Backslashes and spaces in names are accepted. Modification times before 1970 or after 2242 are
-// replaced by the nearer limit.
+// Examples: ExampleCreate, ExampleRestore and ExampleApplyRetentionPolicy.
 //
 // # Stores
 //

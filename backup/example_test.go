@@ -6,77 +6,55 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log"
 	"os"
+	"testing/fstest"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
-	"github.com/ncnkit/lifecycle/backup/dirstore"
+	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// tarOnNode stands for a tar that runs on the node and writes to a connection.
-func tarOnNode(_ context.Context, w io.Writer) error {
-	tw := tar.NewWriter(w)
-	content := "ssh-ed25519 AAAA admin\n"
-	if err := tw.WriteHeader(&tar.Header{
-		Typeflag: tar.TypeReg, Name: "root/.ssh/authorized_keys", Mode: 0o600, Size: int64(len(content)),
-	}); err != nil {
-		return err
-	}
-	if _, err := io.WriteString(tw, content); err != nil {
-		return err
-	}
-	return tw.Close()
-}
-
-// exampleStore returns a store with one backup, and a function that removes the store.
-func exampleStore(ctx context.Context) (store backup.Store, prefix string, remove func()) {
-	dir, err := os.MkdirTemp("", "backups")
-	if err != nil {
-		fmt.Println(err)
-	}
-	store = dirstore.New(dirstore.Config{Dir: dir})
-	prefix = backup.Prefix("ncn-w001", time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC), "rebuild-7")
-	_, err = backup.Create(ctx, store, prefix, backup.Info{Host: "ncn-w001", Run: "rebuild-7"},
-		func(ctx context.Context, w io.Writer) ([]string, error) { return nil, tarOnNode(ctx, w) })
-	if err != nil {
-		fmt.Println(err)
-	}
-	return store, prefix, func() { _ = os.RemoveAll(dir) }
-}
-
+// Store a backup, and read it back before anything is erased.
 func ExampleCreate() {
 	ctx := context.Background()
-	dir, err := os.MkdirTemp("", "backups")
-	if err != nil {
-		fmt.Println(err)
-		return
+	store := fakes.New(fakes.Layout{}).Backups()                                    // or dirstore.New, s3store.New
+	writeTar := func(_ context.Context, w io.Writer) (absent []string, err error) { // stands for tar on the node
+		files := fstest.MapFS{"motd": {Mode: 0o644, Data: []byte("welcome\n")}}
+		archive := tar.NewWriter(w)
+		return nil, errors.Join(archive.AddFS(files), archive.Close())
 	}
-	defer os.RemoveAll(dir)
-	store := dirstore.New(dirstore.Config{Dir: dir})
-
 	prefix := backup.Prefix("ncn-w001", time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC), "rebuild-7")
-	info := backup.Info{Host: "ncn-w001", XName: "x3000c0s7b0n0", Run: "rebuild-7"}
-	m, err := backup.Create(ctx, store, prefix, info, func(ctx context.Context, w io.Writer) ([]string, error) {
-		return []string{"root/.ssh/config"}, tarOnNode(ctx, w)
-	})
+	info := backup.Info{Host: "ncn-w001", Run: "rebuild-7"}
+	if _, err := backup.Create(ctx, store, prefix, info, writeTar); err != nil {
+		log.Fatal(err)
+	}
+
+	manifest, err := backup.Verify(ctx, store, prefix)
 	if err != nil {
-		fmt.Println(err)
-		return
+		log.Fatal(err)
 	}
 	fmt.Println(prefix)
-	fmt.Println(m.Entries[0].Path, m.Entries[0].Mode, m.Entries[0].Size)
-	fmt.Println("absent:", m.Absent)
+	fmt.Println(manifest.Entries[0].Path, manifest.Entries[0].Size)
 	// Output:
 	// ncn-backups/ncn-w001/20260304T050607Z-rebuild-7
-	// root/.ssh/authorized_keys 0600 23
-	// absent: [root/.ssh/config]
+	// motd 8
 }
 
 func ExampleVerify() {
 	ctx := context.Background()
-	store, prefix, remove := exampleStore(ctx)
-	defer remove()
+	store := fakes.New(fakes.Layout{}).Backups()                                    // or dirstore.New, s3store.New
+	writeTar := func(_ context.Context, w io.Writer) (absent []string, err error) { // stands for tar on the node
+		files := fstest.MapFS{"motd": {Mode: 0o644, Data: []byte("welcome\n")}}
+		archive := tar.NewWriter(w)
+		return nil, errors.Join(archive.AddFS(files), archive.Close())
+	}
+	prefix := backup.Prefix("ncn-w001", time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC), "rebuild-7")
+	info := backup.Info{Host: "ncn-w001", Run: "rebuild-7"}
+	if _, err := backup.Create(ctx, store, prefix, info, writeTar); err != nil {
+		log.Fatal(err)
+	}
 
 	m, err := backup.Verify(ctx, store, prefix)
 	fmt.Println(len(m.Entries), err)
@@ -93,8 +71,17 @@ func ExampleVerify() {
 
 func ExampleRestore() {
 	ctx := context.Background()
-	store, prefix, remove := exampleStore(ctx)
-	defer remove()
+	store := fakes.New(fakes.Layout{}).Backups()                                    // or dirstore.New, s3store.New
+	writeTar := func(_ context.Context, w io.Writer) (absent []string, err error) { // stands for tar on the node
+		files := fstest.MapFS{"motd": {Mode: 0o644, Data: []byte("welcome\n")}}
+		archive := tar.NewWriter(w)
+		return nil, errors.Join(archive.AddFS(files), archive.Close())
+	}
+	prefix := backup.Prefix("ncn-w001", time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC), "rebuild-7")
+	info := backup.Info{Host: "ncn-w001", Run: "rebuild-7"}
+	if _, err := backup.Create(ctx, store, prefix, info, writeTar); err != nil {
+		log.Fatal(err)
+	}
 
 	_, err := backup.Restore(ctx, store, prefix, func(_ context.Context, r io.Reader, _ backup.Manifest) error {
 		tr := tar.NewReader(r) // a real sink runs tar -x on the node, with r as its standard input
@@ -112,14 +99,24 @@ func ExampleRestore() {
 	if err != nil {
 		fmt.Println(err)
 	}
-	// Output: restoring root/.ssh/authorized_keys
+	// Output: restoring motd
 }
 
 // A restore is rehearsed before it is needed.
 func ExampleExtract() {
 	ctx := context.Background()
-	store, prefix, remove := exampleStore(ctx)
-	defer remove()
+	store := fakes.New(fakes.Layout{}).Backups()                                    // or dirstore.New, s3store.New
+	writeTar := func(_ context.Context, w io.Writer) (absent []string, err error) { // stands for tar on the node
+		files := fstest.MapFS{"motd": {Mode: 0o644, Data: []byte("welcome\n")}}
+		archive := tar.NewWriter(w)
+		return nil, errors.Join(archive.AddFS(files), archive.Close())
+	}
+	prefix := backup.Prefix("ncn-w001", time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC), "rebuild-7")
+	info := backup.Info{Host: "ncn-w001", Run: "rebuild-7"}
+	if _, err := backup.Create(ctx, store, prefix, info, writeTar); err != nil {
+		log.Fatal(err)
+	}
+
 	scratch, err := os.MkdirTemp("", "rehearsal")
 	if err != nil {
 		fmt.Println(err)
@@ -137,14 +134,23 @@ func ExampleExtract() {
 		fmt.Printf("%s: %s%v\n", e.Path, content, err)
 	}
 	// Output:
-	// root/.ssh/authorized_keys: ssh-ed25519 AAAA admin
+	// motd: welcome
 	// <nil>
 }
 
 func ExampleLatest() {
 	ctx := context.Background()
-	store, _, remove := exampleStore(ctx)
-	defer remove()
+	store := fakes.New(fakes.Layout{}).Backups()                                    // or dirstore.New, s3store.New
+	writeTar := func(_ context.Context, w io.Writer) (absent []string, err error) { // stands for tar on the node
+		files := fstest.MapFS{"motd": {Mode: 0o644, Data: []byte("welcome\n")}}
+		archive := tar.NewWriter(w)
+		return nil, errors.Join(archive.AddFS(files), archive.Close())
+	}
+	prefix := backup.Prefix("ncn-w001", time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC), "rebuild-7")
+	info := backup.Info{Host: "ncn-w001", Run: "rebuild-7"}
+	if _, err := backup.Create(ctx, store, prefix, info, writeTar); err != nil {
+		log.Fatal(err)
+	}
 
 	latest, err := backup.Latest(ctx, store, "ncn-w001")
 	fmt.Println(latest.Run, latest.Time, err)
@@ -158,12 +164,15 @@ func ExampleLatest() {
 // Old backups are removed by a policy. It is tried with DryRun first.
 func ExampleApplyRetentionPolicy() {
 	ctx := context.Background()
-	store, _, remove := exampleStore(ctx)
-	defer remove()
-	for _, day := range []int{6, 5} {
+	store := fakes.New(fakes.Layout{}).Backups()                                    // or dirstore.New, s3store.New
+	writeTar := func(_ context.Context, w io.Writer) (absent []string, err error) { // stands for tar on the node
+		files := fstest.MapFS{"motd": {Mode: 0o644, Data: []byte("welcome\n")}}
+		archive := tar.NewWriter(w)
+		return nil, errors.Join(archive.AddFS(files), archive.Close())
+	}
+	for _, day := range []int{4, 5, 6} {
 		prefix := backup.Prefix("ncn-w001", time.Date(2026, 3, day, 5, 6, 7, 0, time.UTC), "rebuild-8")
-		_, err := backup.Create(ctx, store, prefix, backup.Info{Host: "ncn-w001", Run: "rebuild-8"},
-			func(ctx context.Context, w io.Writer) ([]string, error) { return nil, tarOnNode(ctx, w) })
+		_, err := backup.Create(ctx, store, prefix, backup.Info{Host: "ncn-w001", Run: "rebuild-8"}, writeTar)
 		if err != nil {
 			fmt.Println(err)
 			return

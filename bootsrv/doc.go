@@ -12,41 +12,11 @@
 //	})
 //	err = s.Serve(ctx, listener) // until ctx ends
 //
-// # Endpoints
+// Examples: ExampleServer_Serve, ExampleServer_ztp, ExampleServer_ignition and
+// ExampleServer_download.
 //
-//	GET  /kickstart/{name}                                    a file of kickstarts/
-//	GET  /ztp/script                                          what the node's _boot_config "ztp:<script>" names
-//	GET  /ignition/bin                                        the Ignition binary; ?arch=
-//	GET  /ignition/{uid}                                      the config that the node's _ignition names
-//	GET  /install/head/{scyld-install,cw-install}             joins a head node
-//	GET  /install/repo                                        JSON
-//	POST /install/password                                    JSON; only when configured
-//	GET  /install/client/installer                            ?cpu= ?os= ?pkg=
-//	GET  /install/client/download/[{type}/[{arch}/]]{name}    ?pkg= ?arch=
-//	GET, POST /boot/…                                         the answers of Config.Director
-//
-// Each GET endpoint outside /boot also answers HEAD. All endpoints are served below /api/v1 too,
-// and packages also as /api/v1/download/…. Other paths are 404.
-//
-// The server sends an existing file unchanged. If there is no file <name>, but a template
-// <name>.tmpl, the server renders the template for the requesting node. Templates are those of
-// text/template. Their data are .name .uid .addr .mac .uuid .serial .arch .base and .attr.<name>,
-// and an unset value is an error. Values with special characters need a function that escapes them
-// for their context: sh, arg, json or yaml. The server checks once a second whether a cached file
-// has changed. While the store fails, the server uses cached files. A new or changed file is served
-// after a second without further changes, because it may still be incomplete. The server cannot
-// detect a copy that pauses for longer: write large files under another name, and rename them.
-//
-// # Answers
-//
-// Each answer has a strong ETag and a Content-Length. Range and conditional requests are supported.
-// Statuses: 404 for an unknown file or node and for an endpoint that is not configured; 403 for a
-// client without permission; 400 for a malformed request; 405; 503 with Retry-After for temporary
-// failures, including an overload and a broken config. Only clients that guess passwords get 429,
-// because Ignition gives up at any 4xx, and retries after a 5xx. The text of a refusal has the
-// syntax of the requested file: a comment for a kickstart file, a failing script for a script. The
-// text explains errors of the client. For errors of the server, the text has a number, under which
-// the log has the details.
+// [Server] lists the endpoints and the values of templates, and [Server.ServeHTTP] the statuses.
+// [Lint] finds mistakes before a node boots. docs/boot-server.md is the guide.
 //
 // # Safety
 //
@@ -62,8 +32,9 @@
 // [Config] configures a server, and [Limits] has its limits. Other packages can implement
 // [Content], [Nodes], [Compiler], [Source], [Converter] and [Gate]; package bootsrvtest has tests
 // for [Content] and [Nodes].
-//
-// # Source files
+package bootsrv
+
+// Source files:
 //
 //	config.go server.go connections.go    Config and Limits; Server and the path of a request; the listener
 //	router.go client.go endpoint.go       path to endpoint; the client's address and node; what endpoints share
@@ -90,4 +61,3 @@
 // Each test file is named after the file that it tests. The tests of the whole server are in
 // conformance_test.go (all endpoints), hostile_test.go (attacks), storm_test.go (many nodes at
 // once), adapters_test.go (with the subpackages) and bench_test.go.
-package bootsrv

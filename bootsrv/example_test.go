@@ -4,17 +4,23 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"log"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
 	"os"
 	"path/filepath"
+	"testing/fstest"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/bootsrv/ignconf"
 )
 
-func ExampleServer() {
+// A template in a directory is rendered for the node that asks.
+func ExampleNewDir() {
 	dir, err := os.MkdirTemp("", "boot")
 	if err != nil {
 		fmt.Println(err)
@@ -37,11 +43,11 @@ func ExampleServer() {
 
 	w := httptest.NewRecorder() // asks from 192.0.2.1
 	s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/kickstart/compute.ks", nil))
+	_ = s.Close(context.Background()) // waits for the audit
 	fmt.Print(w.Body)
-	_ = s.Close(context.Background())
 	// Output:
-	// network --hostname=n1
 	// n1 fetched kickstart compute.ks 200
+	// network --hostname=n1
 }
 
 func ExampleServer_HTTPServer() {
@@ -51,66 +57,21 @@ func ExampleServer_HTTPServer() {
 	// Output: 127.0.0.1:8080 10s
 }
 
-// newExampleContent makes a directory with two files, and a node that uses them.
-func newExampleContent() (dir string, nodes *bootsrv.Index, err error) {
-	if dir, err = os.MkdirTemp("", "boot"); err != nil {
-		return "", nil, err
-	}
-	if err = os.Mkdir(filepath.Join(dir, "kickstarts"), 0o755); err != nil {
-		return "", nil, err
-	}
-	for name, text := range map[string]string{
-		"compute.ks.tmpl": "network --hostname={{.name}}\nrootpw --iscrypted {{sh .attr.root_hash}}\n",
-		"leaf.sh":         "#!/bin/bash\n# CUMULUS-AUTOPROVISIONING\nreload\n",
-	} {
-		if err = os.WriteFile(filepath.Join(dir, "kickstarts", name), []byte(text), 0o644); err != nil {
-			return "", nil, err
-		}
-	}
-	nodes, err = bootsrv.NewIndex([]bootsrv.Node{
-		{
-			Name: "n1", UID: "u1", Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")},
-			Attributes: map[string]string{"root_hash": "$6$salt$hash"},
-		},
-		{
-			Name: "leaf1", UID: "u2", Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.2")},
-			Attributes: map[string]string{"_boot_config": "ztp:leaf.sh"},
-		},
-	})
-	return dir, nodes, err
-}
-
-// A template is rendered for the node that asks.
-func ExampleNewDir() {
-	dir, nodes, err := newExampleContent()
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	defer os.RemoveAll(dir)
-	server := bootsrv.New(bootsrv.Config{Content: bootsrv.NewDir(dir), Nodes: nodes})
-
-	r := httptest.NewRequest(http.MethodGet, "/kickstart/compute.ks", nil)
-	r.RemoteAddr = "192.0.2.1:40000"
-	w := httptest.NewRecorder()
-	server.ServeHTTP(w, r)
-	fmt.Print(w.Body)
-	// Output:
-	// network --hostname=n1
-	// rootpw --iscrypted '$6$salt$hash'
-}
-
+// Lint finds mistakes before a node boots.
 func ExampleLint() {
-	dir, nodes, err := newExampleContent()
+	content := bootsrv.NewFS(fstest.MapFS{ // or bootsrv.NewDir
+		"kickstarts/leaf.sh": {Data: []byte("#!/bin/bash\n# CUMULUS-AUTOPROVISIONING\nreload\n")},
+	})
+	nodes, err := bootsrv.NewIndex([]bootsrv.Node{{
+		Name: "leaf1", UID: "u1", Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")},
+		Attributes: map[string]string{"_boot_config": "ztp:leaf.sh"},
+	}})
 	if err != nil {
-		fmt.Println(err)
-		return
+		log.Fatal(err)
 	}
-	defer os.RemoveAll(dir)
-	found, err := bootsrv.Lint(context.Background(), bootsrv.Config{Content: bootsrv.NewDir(dir), Nodes: nodes})
+	found, err := bootsrv.Lint(context.Background(), bootsrv.Config{Content: content, Nodes: nodes})
 	if err != nil {
-		fmt.Println(err)
-		return
+		log.Fatal(err)
 	}
 	for _, f := range found {
 		fmt.Println(f)
@@ -119,17 +80,21 @@ func ExampleLint() {
 	// warning: kickstarts/leaf.sh: does not end with exit 0: its last command decides whether a switch runs it again
 }
 
+// Explain tells what a node would get.
 func ExampleExplain() {
-	dir, nodes, err := newExampleContent()
+	content := bootsrv.NewFS(fstest.MapFS{ // or bootsrv.NewDir
+		"kickstarts/leaf.sh": {Data: []byte("#!/bin/bash\n# CUMULUS-AUTOPROVISIONING\nexit 0\n")},
+	})
+	nodes, err := bootsrv.NewIndex([]bootsrv.Node{{
+		Name: "leaf1", UID: "u1", Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")},
+		Attributes: map[string]string{"_boot_config": "ztp:leaf.sh"},
+	}})
 	if err != nil {
-		fmt.Println(err)
-		return
+		log.Fatal(err)
 	}
-	defer os.RemoveAll(dir)
-	e, err := bootsrv.Explain(context.Background(), bootsrv.Config{Content: bootsrv.NewDir(dir), Nodes: nodes}, "leaf1")
+	e, err := bootsrv.Explain(context.Background(), bootsrv.Config{Content: content, Nodes: nodes}, "leaf1")
 	if err != nil {
-		fmt.Println(err)
-		return
+		log.Fatal(err)
 	}
 	for _, s := range e.Served[:2] {
 		fmt.Println(s.Path, s.Status, s.Source)
@@ -191,4 +156,97 @@ func ExampleEgress() {
 	// Output:
 	// <nil>
 	// true
+}
+
+// Serve a kickstart file. The server knows the node by its address.
+func ExampleServer_Serve() {
+	content := bootsrv.NewFS(fstest.MapFS{ // or bootsrv.NewDir
+		"kickstarts/compute.ks.tmpl": {Data: []byte("network --hostname={{.name}}\n")},
+	})
+	nodes, err := bootsrv.NewIndex([]bootsrv.Node{{
+		Name: "n1", UID: "u1", Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
+	}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		log.Fatal(err)
+	}
+	server := bootsrv.New(bootsrv.Config{Content: content, Nodes: nodes})
+	ctx, stop := context.WithCancel(context.Background())
+	served := make(chan error)
+	go func() { served <- server.Serve(ctx, listener) }()
+
+	reply, err := http.Get("http://" + listener.Addr().String() + "/kickstart/compute.ks")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer reply.Body.Close()
+	_, _ = io.Copy(os.Stdout, reply.Body)
+	stop()
+	fmt.Println("serve:", <-served)
+	// Output:
+	// network --hostname=n1
+	// serve: <nil>
+}
+
+// A switch fetches its script for zero-touch provisioning (ZTP).
+func ExampleServer_ztp() {
+	content := bootsrv.NewFS(fstest.MapFS{ // or bootsrv.NewDir
+		"kickstarts/leaf.sh": {Data: []byte("#!/bin/bash\n# CUMULUS-AUTOPROVISIONING\nexit 0\n")},
+	})
+	nodes, err := bootsrv.NewIndex([]bootsrv.Node{{
+		Name: "leaf1", UID: "u1", Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")},
+		Attributes: map[string]string{"_boot_config": "ztp:leaf.sh"},
+	}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	server := bootsrv.New(bootsrv.Config{Content: content, Nodes: nodes})
+	defer server.Close(context.Background())
+
+	reply := httptest.NewRecorder()
+	server.ServeHTTP(reply, httptest.NewRequest(http.MethodGet, "/ztp/script", nil)) // from 192.0.2.1
+	fmt.Print(reply.Body)
+	// Output:
+	// #!/bin/bash
+	// # CUMULUS-AUTOPROVISIONING
+	// exit 0
+}
+
+// A node gets the config that its attribute _ignition names. Butane is translated to Ignition.
+func ExampleServer_ignition() {
+	content := bootsrv.NewFS(fstest.MapFS{ // or bootsrv.NewDir
+		"kickstarts/compute.bu": {Data: []byte("variant: fcos\nversion: 1.4.0\n")},
+	})
+	nodes, err := bootsrv.NewIndex([]bootsrv.Node{{
+		Name: "n1", UID: "u1", Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")},
+		Attributes: map[string]string{"_ignition": "compute.bu"},
+	}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	server := bootsrv.New(bootsrv.Config{Content: content, Nodes: nodes, Ignition: ignconf.New(ignconf.Config{})})
+	defer server.Close(context.Background())
+
+	reply := httptest.NewRecorder()
+	server.ServeHTTP(reply, httptest.NewRequest(http.MethodGet, "/ignition/u1", nil)) // from 192.0.2.1
+	fmt.Print(reply.Body)
+	// Output: {"ignition":{"version":"3.3.0"}}
+}
+
+// A client asks for a package by its name, and gets the newest version.
+func ExampleServer_download() {
+	content := bootsrv.NewFS(fstest.MapFS{ // or bootsrv.NewDir
+		"clientpkgs/rpm/agent-1.9-1.x86_64.rpm":  {Data: []byte("version 1.9")},
+		"clientpkgs/rpm/agent-1.10-1.x86_64.rpm": {Data: []byte("version 1.10")},
+	})
+	server := bootsrv.New(bootsrv.Config{Content: content})
+	defer server.Close(context.Background())
+
+	reply := httptest.NewRecorder()
+	server.ServeHTTP(reply, httptest.NewRequest(http.MethodGet, "/install/client/download/rpm/agent", nil))
+	fmt.Print(reply.Body)
+	// Output: version 1.10
 }

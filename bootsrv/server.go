@@ -23,6 +23,33 @@ const maxValidDigests = 1 << 17
 // Server is an [http.Handler] that serves booting nodes. A Server is safe for concurrent use. Make
 // one with [New]; mount it at the root of a host, or below a prefix with [http.StripPrefix]; call
 // [Server.Close] after the HTTP server has shut down.
+//
+// # Endpoints
+//
+//	GET  /kickstart/{name}                                    a file of kickstarts/
+//	GET  /ztp/script                                          what the node's _boot_config "ztp:<script>" names
+//	GET  /ignition/bin                                        the Ignition binary; ?arch=
+//	GET  /ignition/{uid}                                      the config that the node's _ignition names
+//	GET  /install/head/{scyld-install,cw-install}             joins a head node
+//	GET  /install/repo                                        JSON
+//	POST /install/password                                    JSON; only when configured
+//	GET  /install/client/installer                            ?cpu= ?os= ?pkg=
+//	GET  /install/client/download/[{type}/[{arch}/]]{name}    ?pkg= ?arch=
+//	GET, POST /boot/…                                         the answers of Config.Director
+//
+// Each GET endpoint outside /boot also answers HEAD. All endpoints are served below /api/v1 too,
+// and packages also as /api/v1/download/…. Other paths are 404.
+//
+// # Files and templates
+//
+// The server sends an existing file unchanged. If there is no file <name>, but a template
+// <name>.tmpl, the server renders the template for the requesting node. Templates are those of
+// text/template. Their data are .name .uid .addr .mac .uuid .serial .arch .base and .attr.<name>,
+// and an unset value is an error. Values with special characters need a function that escapes them
+// for their context: sh, arg, json or yaml. The server checks once a second whether a cached file
+// has changed. While the store fails, the server uses cached files. A new or changed file is served
+// after a second without further changes, because it may still be incomplete. The server cannot
+// detect a copy that pauses for longer: write large files under another name, and rename them.
 type Server struct {
 	cfg        Config // with the defaults of Limits
 	err        error  // the problem of a bad configuration
@@ -73,7 +100,16 @@ func New(cfg Config) *Server {
 	return s
 }
 
-// ServeHTTP answers one request. The package documentation lists the statuses.
+// ServeHTTP answers one request.
+//
+// Each answer has a strong ETag and a Content-Length. Range and conditional requests are supported.
+// Statuses: 404 for an unknown file or node and for an endpoint that is not configured; 403 for a
+// client without permission; 400 for a malformed request; 405; 503 with Retry-After for temporary
+// failures, including an overload and a broken config. Only clients that guess passwords get 429,
+// because Ignition gives up at any 4xx, and retries after a 5xx. The text of a refusal has the
+// syntax of the requested file: a comment for a kickstart file, a failing script for a script. The
+// text explains errors of the client. For errors of the server, the text has a number, under which
+// the log has the details.
 func (s *Server) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 	if hr.Context().Value(refusedKey{}) != nil {
 		panic(http.ErrAbortHandler) //nolint:forbidigo // net/http closes the connection without an answer

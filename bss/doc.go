@@ -29,4 +29,6 @@
 // [Params] edits a kernel command line and keeps the rest unchanged, [SetMetaData] and
 // [SetUserData] edit cloud-init data, [New] returns the HTTP client, and package bsstest tests
 // implementations of [API].
+//
+// Examples: ExampleUpdate, ExampleSetImage and ExampleDisarmDiskWipe.
 package bss

@@ -6,21 +6,20 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// newExampleService replaces bss.New(bss.Config{URL: "https://…/apis/bss", …}).
-func newExampleService() bss.API { return newFakeService(newWorkerEntry()) }
-
 func ExampleUpdate() {
-	ctx, svc := context.Background(), newExampleService()
-	err := bss.Update(ctx, svc, "x3000c0s7b0n0", func(e *bss.Entry) error {
-		if err := bss.DeleteMetaData(e, "nested.a"); err != nil {
-			return err
-		}
+	ctx := context.Background()
+	cluster := fakes.New(fakes.Layout{Release: fakes.CSM12, Workers: 1})
+	svc := cluster.BSS() // or bss.New
+	xname := cluster.Machine("ncn-w001").XName()
+
+	err := bss.Update(ctx, svc, xname, func(e *bss.Entry) error {
 		return bss.SetMetaData(e, "ntp.servers", []string{"ncn-m001"})
 	})
 	fmt.Println(err)
-	e, _ := svc.Get(ctx, "x3000c0s7b0n0")
+	e, _ := svc.Get(ctx, xname)
 	servers, _ := bss.GetMetaData(e, "ntp.servers")
 	fmt.Println(servers)
 	// Output:
@@ -29,12 +28,16 @@ func ExampleUpdate() {
 }
 
 func ExampleDisarmDiskWipe() {
-	ctx, svc := context.Background(), newExampleService()
-	_ = bss.ArmDiskWipe(ctx, svc, "x3000c0s7b0n0") // its next boot would erase its disks
-	e, _ := svc.Get(ctx, "x3000c0s7b0n0")
+	ctx := context.Background()
+	cluster := fakes.New(fakes.Layout{Release: fakes.CSM12, Workers: 1})
+	svc := cluster.BSS() // or bss.New
+	xname := cluster.Machine("ncn-w001").XName()
+
+	_ = bss.ArmDiskWipe(ctx, svc, xname) // its next boot would erase its disks
+	e, _ := svc.Get(ctx, xname)
 	fmt.Println("armed:", bss.IsDiskWipeArmed(e))
-	_ = bss.DisarmDiskWipe(ctx, svc, "x3000c0s7b0n0")
-	e, _ = svc.Get(ctx, "x3000c0s7b0n0")
+	_ = bss.DisarmDiskWipe(ctx, svc, xname)
+	e, _ = svc.Get(ctx, xname)
 	fmt.Println("armed:", bss.IsDiskWipeArmed(e))
 	// Output:
 	// armed: true
@@ -42,12 +45,16 @@ func ExampleDisarmDiskWipe() {
 }
 
 func ExampleSetImage() {
-	ctx, svc := context.Background(), newExampleService()
+	ctx := context.Background()
+	cluster := fakes.New(fakes.Layout{Release: fakes.CSM12, Workers: 1})
+	svc := cluster.BSS() // or bss.New
+	xname := cluster.Machine("ncn-w001").XName()
+
 	img := bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}
-	err := bss.Update(ctx, svc, "x3000c0s7b0n0", func(e *bss.Entry) error {
+	err := bss.Update(ctx, svc, xname, func(e *bss.Entry) error {
 		return bss.SetImage(e, lifecycle.Worker, img)
 	})
-	e, _ := svc.Get(ctx, "x3000c0s7b0n0")
+	e, _ := svc.Get(ctx, xname)
 	server, _ := bss.ParseParams(e.Params).Get("metal.server")
 	fmt.Println(err, e.Kernel, server)
 	// Output: <nil> s3://ncn-images/k8s/0.1.110/kernel http://rgw-vip.nmn/ncn-images/k8s/0.1.110

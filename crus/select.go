@@ -316,6 +316,10 @@ func (s Session) validateAndReadNodes(ctx context.Context) ([]Node, error) {
 		wrong.addProblem(field, fmt.Sprintf("the workload manager does not know %s: leave them out",
 			abbreviateList(unknown)))
 	}
+	if s.Image == nil && s.UpgradeTemplateID != "" && s.Boot.Traits().IgnoresTemplate {
+		wrong.addProblem("upgrade_template_id", "nothing would select or check the image: "+
+			"use $IMAGE in the reboot script, or add a check of the running image")
+	}
 	switch err := s.Boot.CheckCanBoot(ctx, s.UpgradeTemplateID, nodes); lifecycle.KindOf(err) {
 	case "":
 	case lifecycle.NotFound:

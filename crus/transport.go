@@ -47,6 +47,9 @@ type BootTraits struct {
 	Queues bool
 	// UsesWLM means that the workload manager reboots the nodes, so [Check] examines its settings.
 	UsesWLM bool
+	// IgnoresTemplate means that the service selects no image. A session that names one then needs
+	// Session.Image, because its nodes would count as upgraded with their old image.
+	IgnoresTemplate bool
 	// Slots limits the nodes for which Start runs at a time, each in its own call, to the capacity
 	// of the channel. The other nodes wait untouched, so a cancel or a stop spares them. Return the
 	// same channel at each call, so that all sessions share it. Only sessions may use the channel.

@@ -10,6 +10,8 @@
 //	…
 //	joined, err := etcd.AddMemberIfAbsent(ctx, cluster, m.Peer, m.ID) // right before the node is powered on
 //
+// ExampleRemoveMemberSafely is a whole program.
+//
 // # Fault tolerance
 //
 // The fault tolerance of a cluster is the number of healthy voters minus the quorum, which is how

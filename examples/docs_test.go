@@ -3,6 +3,8 @@ package examples_test
 // These tests keep the Markdown pages true. The first line of a fenced block selects the check:
 //
 //	```sh lab          the commands run, in the order of the page
+//	```console lab     the commands after "$ " run next, and must print the lines below them
+//	```sh session      these blocks run last, in one shell, and must print the text after "#> "
 //	```sh              ncnctl must know the commands and flags that the block passes to it
 //	```yaml site       the block must load as a site file
 //	```go NAME...      the block must equal these declarations of package guides
@@ -89,6 +91,31 @@ func TestDocsLinksResolve(t *testing.T) {
 		for _, found := range link.FindAllStringSubmatch(fencedBlock.ReplaceAllString(p.text, ""), -1) {
 			if _, err := os.Stat(filepath.Join(filepath.Dir(p.path), found[1])); err != nil {
 				t.Errorf("%s: broken link: %v", p.path, err)
+			}
+		}
+	}
+}
+
+func TestDocsAnchorsResolve(t *testing.T) {
+	heading := regexp.MustCompile(`(?m)^#+ (.*)`)
+	punctuation := regexp.MustCompile(`[^\pL\d_ -]`)
+	link := regexp.MustCompile(`\]\(([^):#]+\.md)?#([^)]*)\)`)
+	pages := readPages(t)
+	exists := map[string]bool{}
+	for _, p := range pages {
+		for _, found := range heading.FindAllStringSubmatch(fencedBlock.ReplaceAllString(p.text, ""), -1) {
+			title := punctuation.ReplaceAllString(strings.ToLower(found[1]), "")
+			exists[p.path+"#"+strings.ReplaceAll(title, " ", "-")] = true
+		}
+	}
+	for _, p := range pages {
+		for _, found := range link.FindAllStringSubmatch(p.text, -1) {
+			target := p.path
+			if found[1] != "" {
+				target = filepath.Join(filepath.Dir(p.path), found[1])
+			}
+			if !exists[target+"#"+found[2]] {
+				t.Errorf("%s: broken link: %s has no heading #%s", p.path, target, found[2])
 			}
 		}
 	}
@@ -189,7 +216,7 @@ func TestDocsCommandsRun(t *testing.T) {
 			"GOWORK="+filepath.Join(checkout, "go.work"), "GOBIN="+bin, "PATH="+bin+":"+os.Getenv("PATH"))}
 	}
 	newShell(t).run(installCommand)
-	for _, p := range readPages(t) {
+	for _, p := range withSecuredVariants(readPages(t)) {
 		t.Run(filepath.Base(p.path), func(t *testing.T) {
 			s := newShell(t)
 			for _, command := range p.findCommands("sh") {
@@ -202,6 +229,10 @@ func TestDocsCommandsRun(t *testing.T) {
 					defer stop()
 				}
 			}
+			for _, session := range p.findBlocks("console lab") {
+				s.replay(session)
+			}
+			s.runSession(p)
 		})
 	}
 }
@@ -244,7 +275,7 @@ func (s *shell) enter(command string) (stop func()) {
 	case command == installCommand:
 	case program == "cd":
 		s.dir = words[1]
-	case program == "lab" && words[1] != "check":
+	case program == "lab" && strings.HasPrefix(words[1], "--"):
 		_, stop = s.start(command+" --speed 300", `The lab is up`)
 	case command == "ncnctl serve":
 		_, stop = s.start(command, `Ctrl-C`)
@@ -253,16 +284,47 @@ func (s *shell) enter(command string) (stop func()) {
 		url, stop = s.start(command+" --listen 127.0.0.1:0", `http://127\.0\.0\.1:\d+\s`)
 		s.substitutions = append(s.substitutions, "http://127.0.0.1:8080", strings.TrimSpace(url))
 	case strings.Contains(command, " ./server "):
-		file := words[len(words)-1]
-		config, err := os.ReadFile(file)
-		require.NoError(s.t, err)
-		config = bytes.Replace(config, []byte(":8080"), []byte(":0"), 1) // port 8080 may be in use
-		require.NoError(s.t, os.WriteFile(file, config, 0o600))
-		_, stop = s.start(command, `"msg":"serving"`)
+		stop = s.startRESTServer(command, words[len(words)-1])
 	case (program == "kubectl" || program == "curl") && !isInstalled(program):
 		s.t.Logf("skipped, because %s is not installed: %s", program, command)
 	default:
 		s.run(command)
+	}
+	return stop
+}
+
+var jobID = regexp.MustCompile(`\d{8}t\d{6}-[0-9a-f]{8}`)
+
+// replay runs the commands of a session, and compares their output. A line "..." stands for any
+// lines, and a job's ID for any ID.
+func (s *shell) replay(session string) {
+	for _, exchange := range regexp.MustCompile(`(?m)^\$ `).Split(session, -1)[1:] {
+		command, want, _ := strings.Cut(exchange, "\n")
+		if want == "" {
+			s.enter(command)
+			continue
+		}
+		ctx, cancel := context.WithTimeout(s.t.Context(), commandTimeout)
+		out, err := s.newCommand(ctx, strings.NewReplacer(s.substitutions...).Replace(command)).CombinedOutput()
+		cancel()
+		require.NoError(s.t, err, "%s\n%s", command, out)
+		pattern := strings.ReplaceAll(regexp.QuoteMeta(want), `\.\.\.`+"\n", `(?:.*\n)*`)
+		pattern = jobID.ReplaceAllLiteralString(pattern, jobID.String())
+		require.Regexp(s.t, "^"+pattern+"$", string(out), command)
+	}
+}
+
+// startRESTServer moves the listeners in the server's file to free ports, and starts the server.
+func (s *shell) startRESTServer(command, file string) (stop func()) {
+	config, err := os.ReadFile(file)
+	require.NoError(s.t, err)
+	fixed := regexp.MustCompile(`127\.0\.0\.1:808[01]\b`)
+	addresses := fixed.FindAllString(string(config), -1)
+	require.NoError(s.t, os.WriteFile(file, fixed.ReplaceAll(config, []byte("127.0.0.1:0")), 0o600))
+	const serving = `"msg":"serving","url":"http://([^"]+)"(?s:.*?)`
+	log, stop := s.start(command, strings.Repeat(serving, len(addresses)))
+	for i, found := range regexp.MustCompile(serving).FindAllStringSubmatch(log, -1) {
+		s.substitutions = append(s.substitutions, addresses[i], found[1])
 	}
 	return stop
 }

@@ -12,12 +12,12 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// checkInstallerMayErase checks the first write of the installer on a stock machine. It reads the
+// checkInstallerMayErase checks the first write of the installer on a kubeadm machine. It reads the
 // journal and the store, independently of packages ncn and netboot.
 func (m *Machine) checkInstallerMayErase(disks []*blockdev.Device, hasAsked bool) {
 	c, name := m.c, m.node.Name
 	run, found := m.findInstallingRun()
-	isByHand := !hasAsked && m.stock.armedBy == "" && c.mayStayArmed[name]
+	isByHand := !hasAsked && m.kubeadm.armedBy == "" && c.mayStayArmed[name]
 	if !found || isByHand {
 		c.checkArmedBootHasRun(m)
 		return
@@ -35,7 +35,7 @@ func (m *Machine) checkInstallerMayErase(disks []*blockdev.Device, hasAsked bool
 	if c.eraseCounts[run.Run]++; hasAsked && c.eraseCounts[run.Run] > 1 {
 		c.addViolation("I5", "the order of run %s erased %s twice", run.Run, name)
 	}
-	if uuid := m.stock.order.UUID; hasAsked && uuid != "" && uuid != m.uuid {
+	if uuid := m.kubeadm.order.UUID; hasAsked && uuid != "" && uuid != m.uuid {
 		c.addViolation("I2", "%s is erased with the board %s, but the plan has %s", name, m.uuid, uuid)
 	}
 	if slices.ContainsFunc(c.etcd.PeekMembers(), func(member etcd.Member) bool { return member.Name == name }) {
@@ -57,7 +57,7 @@ func (m *Machine) checkInstallerMayErase(disks []*blockdev.Device, hasAsked bool
 func (m *Machine) findInstallingRun() (run nodeRun, found bool) {
 	for _, r := range slices.Backward(m.c.loadNodeRuns(m.node.Name)) {
 		hasArmStep := slices.ContainsFunc(r.Steps, func(s journal.StepStatus) bool { return s.ID == stepid.Arm })
-		if r.Run == m.stock.armedBy || m.stock.armedBy == "" && hasArmStep && !r.ReadOnly {
+		if r.Run == m.kubeadm.armedBy || m.kubeadm.armedBy == "" && hasArmStep && !r.ReadOnly {
 			return r, true
 		}
 	}

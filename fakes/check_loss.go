@@ -59,7 +59,7 @@ func (m *Machine) checkLossesAccepted(erased []*blockdev.Device) {
 	permit := append(m.c.readPermits(m.node.Name), storedPermit{})[0]
 	runs := m.c.loadRuns(m.node.Name)
 	at := slices.IndexFunc(runs, func(r runRecords) bool { return r.Run == permit.Run })
-	isAfterWipe := m.stock == nil && m.assets.erased == m.generation
+	isAfterWipe := m.kubeadm == nil && m.assets.erased == m.generation
 	m.assets.erased = m.generation
 	if at < 0 || isAfterWipe || permit.Stage == "spent" {
 		return
@@ -69,11 +69,11 @@ func (m *Machine) checkLossesAccepted(erased []*blockdev.Device) {
 	isKnown := func(mark string) bool { return !permit.Silent || mark != "" && bytes.Contains(manifest, []byte(mark)) }
 	assets := m.listVolumeAssets(erased)
 	for _, disk := range erased {
-		if m.stock != nil && !run.accepts("disk:"+m.diskID(disk)) && !run.accepts("disk:unknown") {
+		if m.kubeadm != nil && !run.accepts("disk:"+m.diskID(disk)) && !run.accepts("disk:unknown") {
 			assets = append(assets, listDataAssets(disk, isKnown)...)
 		}
 	}
-	if m.stock != nil && m.hasRedundantRoot() && isKnown("raid") {
+	if m.kubeadm != nil && m.hasRedundantRoot() && isKnown("raid") {
 		assets = append(assets, asset{loss: mirrorLoss})
 	}
 	mayBeOlder := permit.Silent || run.consent().Backup != "" || run.accepts("writes:")

@@ -49,7 +49,7 @@ func TestUnacceptedLossViolatesI24(t *testing.T) {
 		})},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w := fakes.New(fakes.Layout{Stock: tt.node == "worker2", Masters: 3, Workers: 3})
+			w := fakes.New(fakes.Layout{Kubeadm: tt.node == "worker2", Masters: 3, Workers: 3})
 			m, site := w.Machine(tt.node), w.Site()
 			for _, name := range []string{"saved", "accepted"} {
 				require.NoError(t, m.AddLocalVolume(name, "/opt/"+name))

@@ -80,7 +80,7 @@ func (m *Machine) findPermitFlaw(run string) string {
 		return "the store has no permit"
 	}
 	p, stamp := permits[0], m.files["/etc/cray/xname"]
-	if m.stock != nil {
+	if m.kubeadm != nil {
 		stamp = m.stampOrMachineID()
 	}
 	switch {
@@ -93,8 +93,8 @@ func (m *Machine) findPermitFlaw(run string) string {
 	}
 	born := cmp.Or(stamp.BirthTime, stamp.ModTime)
 	installation := fmt.Sprintf("%d.%09d", born.Unix(), born.Nanosecond())
-	if m.stock != nil {
-		born, installation = m.stock.erasedAt, m.stockInstallationID() // consent covers an installation under way
+	if m.kubeadm != nil {
+		born, installation = m.kubeadm.erasedAt, m.kubeadmInstallationID() // consent covers an installation under way
 	}
 	hasConsent := p.Silent && p.AcceptedBy != "" && !born.After(p.Time)
 	if p.Installation != installation && !hasConsent {
@@ -113,8 +113,8 @@ func isArmedByParams(params string) bool { return cmdline.NoWipeValue(params) !=
 
 // isArmed reports whether the machine's next network boot would install it.
 func (m *Machine) isArmed() bool {
-	if m.stock != nil {
-		return m.stock.buildFlag != nil || m.hasOpenOrder()
+	if m.kubeadm != nil {
+		return m.kubeadm.buildFlag != nil || m.hasOpenOrder()
 	}
 	params, _ := m.c.bss.KernelCommandLine(m.node.XName)
 	return isArmedByParams(params)

@@ -119,7 +119,8 @@ func (m *Machine) noteChange(call Call, plan *callerPlan) {
 			d.isPaid = false
 		}
 	}
-	if !slices.Contains([]ncn.Op{ncn.OpReboot, ncn.OpMaintain, ncn.OpRebuild, ncn.OpWipe}, plan.op) {
+	isPowerOp := plan.op == ncn.OpPowerOff || plan.op == ncn.OpPowerCycle
+	if isPowerOp || !slices.Contains(plan.op.Moments(), ncn.Shutdown) {
 		return // the caller of a power operation decides when the node takes pods
 	}
 	p.changedBy, p.isUnderWay = call.By.Run, p.isUnderWay && isAction

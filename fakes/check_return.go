@@ -115,7 +115,7 @@ func (c *Cluster) checkNewNodeWasCordoned(r runRecords) {
 	if r.Kind != "ncn.rebuild" || r.State == lifecycle.StateOpen || r.State == lifecycle.StateNeedsHuman {
 		return
 	}
-	if m := c.machines[r.Target]; m != nil && m.stock != nil && c.eraseCounts[r.Run] == 0 {
+	if m := c.machines[r.Target]; m != nil && m.kubeadm != nil && c.eraseCounts[r.Run] == 0 {
 		return // only an old system can have registered again
 	}
 	a := c.activity[r.Run]

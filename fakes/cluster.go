@@ -32,11 +32,11 @@ type Layout struct {
 	// Nodes are further nodes with their own names, for example from a site's inventory.
 	Nodes []lifecycle.Node
 
-	// Stock replaces CSM by stock software: Debian, a cluster of kubeadm, and package netboot. The
-	// nodes are named master1, worker1 and so on. Storage, Release and PhoneHome belong to CSM,
-	// and are ignored. See "A site without CSM" in the package's documentation.
-	Stock bool
-	// NoBMC leaves the BMCs of a Stock site out. Its machines try the network first at each boot.
+	// Kubeadm replaces CSM by Debian, a cluster of kubeadm, and package netboot.
+	// The nodes are named master1, worker1 and so on. Storage, Release and PhoneHome belong to CSM,
+	// and are ignored. See "A site without CSM" in docs/fakes.md.
+	Kubeadm bool
+	// NoBMC leaves the BMCs of a kubeadm site out. Its machines try the network first at each boot.
 	NoBMC bool
 
 	// Release is the release of CSM that the cluster simulates. Default: CSM16.
@@ -45,6 +45,11 @@ type Layout struct {
 	// PhoneHome makes each node announce its host key to BSS at the end of its first boot, as a
 	// site can arrange in runcmd. The images of CSM 1.2 to 1.6 announce nothing.
 	PhoneHome bool
+
+	// Fast is for programs on the real clock, such as Examples. POST, Boot, Erase and PowerDelay
+	// then default to a millisecond, and so do the PollInterval and SettleTime of [Cluster.Site].
+	// Timeouts are unchanged. Tests should use testing/synctest instead.
+	Fast bool
 
 	// POST is the time from power-on to the fetch of the boot script, and Boot is the time from
 	// there to the end of cloud-init. Defaults: 90 s and 4 min, as on real machines. Later boots
@@ -98,7 +103,7 @@ type Cluster struct {
 	unprojectedImages  int                     // of lunCount
 	iscsiClients       map[string]*ISCSIClient // by xname; nil without iSCSI
 	goss               gossState
-	stock              stockSite
+	kubeadm            kubeadmSite
 
 	unbootable     []string                        // paths in S3 of the images that do not boot
 	bootImages     map[string]string               // path in S3 -> name in IMS
@@ -131,6 +136,9 @@ type Cluster struct {
 // [NewCluster], which reports violations.
 func New(layout Layout) *Cluster {
 	def := func(d *time.Duration, v time.Duration) {
+		if layout.Fast {
+			v = time.Millisecond
+		}
 		if *d == 0 {
 			*d = v
 		}
@@ -177,8 +185,8 @@ func New(layout Layout) *Cluster {
 	c.addReleaseImages()
 	c.ceph = memceph.New(cephHosts{c}, &c.clock, layout.Boot)
 	c.bss = membss.New(c.clock.Now)
-	if layout.Stock {
-		c.initStockSite()
+	if layout.Kubeadm {
+		c.initKubeadmSite()
 		return c
 	}
 	nodes := slices.Clone(layout.Nodes)
@@ -343,8 +351,11 @@ func (c *Cluster) Site() *ncn.Site {
 		Journal:   c.Journal(),
 		Actor:     "test",
 	}
-	if c.layout.Stock {
-		c.configureStockSite(site)
+	if c.layout.Fast {
+		site.SettleTime, site.PollInterval = time.Millisecond, time.Millisecond
+	}
+	if c.layout.Kubeadm {
+		c.configureKubeadmSite(site)
 	} else {
 		csm.Configure(site, c.CSM())
 	}

@@ -48,7 +48,7 @@ func (c *Cluster) RemoveBootImage(image string) {
 
 // BreakBootImage makes an image unbootable, such as "ncn-images/k8s/0.1.110". A node that boots the
 // image fetches its boot script, is installed, and then stays powered on without ever coming up.
-// Running nodes are not affected. At a Stock site, name the image as in "debian/13".
+// Running nodes are not affected. At a kubeadm site, name the image as in "debian/13".
 func (c *Cluster) BreakBootImage(image string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

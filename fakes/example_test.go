@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"testing"
 	"testing/synctest"
 
@@ -85,4 +86,19 @@ func ExampleCluster_CPS() {
 	// ncn-w001 running
 	// ncn-w002 waiting
 	// <nil>
+}
+
+// A reply of the BMC is lost. The reboot still succeeds, and violates no safety rule.
+func ExampleNew() {
+	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})
+	cluster.LoseReply(fakes.PowerSet.On("ncn-w002"))
+
+	if err := ncn.Reboot(context.Background(), cluster.Site().Host("ncn-w002")); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("unused faults:", cluster.UnfiredFaults())
+	fmt.Println("violations:", cluster.Check())
+	// Output:
+	// unused faults: []
+	// violations: []
 }

@@ -263,7 +263,7 @@ func (m *Machine) printIdentityAndState(identityFile string, w io.Writer) {
 			installed.Nanosecond())
 	}
 	if identityFile == "" {
-		m.printStockIdentity(w)
+		m.printKubeadmIdentity(w)
 	}
 	fmt.Fprintf(w, "uuid %s\nboot %s\ncmdline %s\n", m.uuid, m.bootID, m.cmdline)
 	if !m.isCloudInitRunning() {

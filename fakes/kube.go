@@ -46,8 +46,8 @@ func (c *Cluster) initKubernetes() {
 		CPS:                !c.cps.removed,
 		Hooks:              c.Release().workflowHookLabels(),
 	}
-	if c.layout.Stock {
-		cfg = kubemodel.Config{Stock: true, EvictTime: cfg.EvictTime, Version: cfg.Version}
+	if c.layout.Kubeadm {
+		cfg = kubemodel.Config{Kubeadm: true, EvictTime: cfg.EvictTime, Version: cfg.Version}
 	}
 	cfg.OnPatchByRun = c.checkNodeChange
 	for _, m := range c.sortedMachines() {
@@ -65,8 +65,8 @@ func (m *Machine) stateForKubernetes() kubemodel.MachineState {
 		PoweredOn: m.power == power.On, Up: m.up, Boots: m.boots, BootID: m.bootID,
 		KubeletVersion: m.kubeletVersion, APIServerVersion: m.apiServerVersion,
 	}
-	if m.stock != nil {
-		state.EtcdIsDown, state.KubeletTaints = !m.c.etcd.IsMemberRunning(m.node.Name), m.stock.system.kubeletTaints
+	if m.kubeadm != nil {
+		state.EtcdIsDown, state.KubeletTaints = !m.c.etcd.IsMemberRunning(m.node.Name), m.kubeadm.system.kubeletTaints
 	}
 	return state
 }

@@ -60,8 +60,8 @@ type Machine struct {
 	neededKeys      string // of encryption: those that the master had before its reinstallation
 	loadedKeys      string // those that its API server has loaded
 
-	stock    *stockMachine // nil at a site with CSM
-	hardware *realHardware // real hardware that replaces this machine, or nil
+	kubeadm  *kubeadmMachine // nil at a site with CSM
+	hardware *realHardware   // real hardware that replaces this machine, or nil
 
 	unpermittedBoot string // the breach of I21, if the boot that a run has started erases the machine
 
@@ -198,7 +198,7 @@ func (m *Machine) ReplaceBoard() {
 
 // ReplaceDisks replaces the machine's disks by blank ones with new WWNs and serial numbers. All
 // files are lost, and so is a master's etcd data. USB media, the OSD disks of a storage node and
-// the data disk of a stock machine stay. The error is Precondition while the machine is on.
+// the data disk of a kubeadm machine stay. The error is Precondition while the machine is on.
 func (m *Machine) ReplaceDisks() error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()

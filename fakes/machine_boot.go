@@ -45,10 +45,10 @@ func (m *Machine) powerOn() {
 }
 
 // schedule calls run after d. The cluster runs its timers only when it is accessed, which a boot
-// server would notice. So a stock machine also sets a timer of the runtime.
+// server would notice. So a kubeadm machine also sets a timer of the runtime.
 func (m *Machine) schedule(d time.Duration, run func()) {
 	m.c.clock.ScheduleAfter(d, run)
-	if m.stock != nil {
+	if m.kubeadm != nil {
 		time.AfterFunc(time.Until(m.c.clock.EventTime().Add(d)), m.c.RunDueTimers)
 	}
 }
@@ -72,8 +72,8 @@ func (m *Machine) bootFromDiskOrNetwork(boot int) {
 	if !m.boot.Persistent {
 		m.boot = power.Boot{Device: power.DeviceNone}
 	}
-	if m.stock != nil {
-		m.bootStockMachine(device)
+	if m.kubeadm != nil {
+		m.bootKubeadmMachine(device)
 		return
 	}
 	if device == power.Disk { // install_grub2 leaves these out (metal-provision, metal-lib.sh)
@@ -187,8 +187,8 @@ func (m *Machine) clearSystemState() {
 	m.files, m.images, m.packages = nil, nil, nil
 	m.disabled, m.cephFiles = nil, nil
 	m.devices.ForgetInactiveVolumes()
-	if m.stock != nil {
-		m.stock.system = stockSystem{}
+	if m.kubeadm != nil {
+		m.kubeadm.system = kubeadmSystem{}
 	}
 	if m.node.Role == lifecycle.Storage {
 		m.c.ceph.SetDaemonsRunning(m.node.Name, false)

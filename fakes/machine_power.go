@@ -109,6 +109,14 @@ func (m *Machine) PowerOff() {
 	m.schedulePowerOff()
 }
 
+// Crash cuts the machine's power at once. The machine stays off until its BMC turns it on.
+func (m *Machine) Crash() {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	m.c.clock.RunDueTimers()
+	m.applyPowerAction(power.ActionOff)
+}
+
 func (m *Machine) schedulePowerOff() {
 	boot := m.boots
 	m.schedule(m.c.layout.PowerDelay, func() {

@@ -26,7 +26,7 @@ func (c *Cluster) DescribeNodeState(name string) string {
 	fmt.Fprintf(&b, "power %s up %v finished %v generation %d image %s boot %v\n", m.power, m.up, m.bootFinished,
 		m.generation, m.image, m.boot)
 	fmt.Fprintf(&b, "params %s\nkernel %s\ninitrd %s\nhost keys %v\n", e.Params, e.Kernel, e.Initrd, m.knownHostKeys)
-	if m.stock != nil {
+	if m.kubeadm != nil {
 		fmt.Fprintf(&b, "armed %v\n", m.isArmed())
 	}
 	for _, d := range m.devices.ListDevices("") {

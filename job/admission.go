@@ -101,7 +101,7 @@ func (w openWork) findEqualJob(req submitRequest) *scheduler.Status {
 	return nil
 }
 
-// checkConflicts implements the admission rule; see the package's documentation.
+// checkConflicts implements the admission rule; see [Service.Submit].
 func (w openWork) checkConflicts(d claimSet, now time.Time) error {
 	if w.readErr != nil && len(d.claims) > 0 {
 		return w.readErr
@@ -114,7 +114,7 @@ func (w openWork) checkConflicts(d claimSet, now time.Time) error {
 		if i >= 0 && other.id != d.id && !isRunOfJob(other.id, d.id, other.claims[i]) &&
 			startOf(other).Equal(startOf(d)) {
 			locked := &lifecycle.LockedError{Resource: other.claims[i], Run: s.Run, Owner: s.Actor}
-			return lifecycle.Conflict.Errorf("%w; wait for that job, or cancel it", locked)
+			return lifecycle.Conflict.Errorf("%w; wait for that job, continue it, or cancel it", locked)
 		}
 	}
 	if d.start.After(now) {

@@ -12,13 +12,17 @@ import (
 )
 
 // Advice is one thing that a person can do about a job. A program prints it in its own words, such
-// as a command line or a button.
+// as a command line or a button. A list of advice begins with the steps of the recommended way, in
+// their order. Other ways follow.
 type Advice struct {
 	Remedy Remedy `json:"remedy"`
 	Host   string `json:"host,omitempty"`   // empty for the whole job
 	Reason string `json:"reason,omitempty"` // what to check, or when the remedy fits
 	Run    string `json:"run,omitempty"`    // for RemedyReadRun
 	Job    string `json:"job,omitempty"`    // for RemedyContinue of another job
+	// Alternative begins another way, whose steps reach to the next Alternative. Such a way may
+	// give up data or undo a decision, so only a person should choose it.
+	Alternative bool `json:"alternative,omitempty"`
 	// Options are the settings of RemedySetOption: see [lifecycle.OptionError].
 	Options []string `json:"options,omitempty"`
 	// Kind and Spec are the request of RemedySubmit and RemedyUpdate. Spec may have parameters of
@@ -39,7 +43,7 @@ const (
 	RemedyContinue     Remedy = "continue"      // call [Service.Continue], and drive the job
 	RemedySkip         Remedy = "skip"          // call [Service.Skip] with Host and Reason, then continue
 	RemedyCancel       Remedy = "cancel"        // call [Service.Cancel]
-	RemedyHandOver     Remedy = "hand-over"     // continue on another node: see [Status].NeedsHandover
+	RemedyHandOver     Remedy = "hand-over"     // continue on Host, or any other node: see [Status].NeedsHandover
 	RemedyOtherProgram Remedy = "other-program" // continue with a program that has what Reason names
 	RemedySubmit       Remedy = "submit"        // submit Spec as a new job: with a new ID, or [Confirmed]
 	RemedyUpdate       Remedy = "update"        // give Spec to [Service.Update], and drive the job
@@ -132,7 +136,11 @@ func (s *Service) adviseHowToGoOn(status Status) []Advice {
 	case status.State == lifecycle.StateOpen:
 		return []Advice{{Remedy: RemedyContinue}}
 	case status.isTooLateToContinue(s.runConfig().Now()):
-		return []Advice{{Remedy: RemedyCheck, Reason: "the time for starts is over; submit a new job for the rest"}}
+		return []Advice{{Remedy: RemedyCheck, Reason: "the job's deadline has passed; submit a new job for the rest"}}
+	case status.Canceled != "":
+		hasUnfinishedHost := slices.ContainsFunc(status.Hosts, func(h HostStatus) bool { return h.State.IsFailure() })
+		const reason = "undoes the cancel, and finishes all hosts of the job"
+		return []Advice{{Remedy: RemedyContinue, Reason: reason, Alternative: !hasUnfinishedHost}}
 	}
 	return []Advice{{Remedy: RemedyContinue, Reason: "once the cause is corrected"}}
 }

@@ -163,29 +163,50 @@ func (s *Service) reopenUnchanged(ctx context.Context, id string) error {
 // [Service.Continue] does. The new spec must have the same kind, and must keep the hosts that have
 // begun; see also [Definition].Update.
 //
-// Errors: Conflict (the job is open; see also Admission), Precondition (the job is done; a host
+// Errors: Conflict (the job is open; or as for Submit), Precondition (the job is done; a host
 // that has begun is missing), NotFound, and those of [Service.Submit].
 func (s *Service) Update(ctx context.Context, id string, spec Spec) error {
 	return lifecycle.Wrap(s.reopenJob(ctx, id, func(old scheduler.Status) (*scheduler.Rollout, error) {
-		req, err := newSubmitRequest(spec, []Option{WithID(id), WithLabels(old.Job.Labels)})
-		switch {
-		case err != nil:
-			return nil, err
-		case req.kind != old.Job.Kind:
-			return nil, lifecycle.Invalid.Errorf("job %s is of the kind %q, not %q", id, old.Job.Kind, req.kind)
-		case old.State == lifecycle.StateOpen:
-			return nil, lifecycle.Conflict.Errorf("job %s has not ended; wait for its end, or cancel it", id)
-		case old.State == lifecycle.StateDone:
-			return nil, lifecycle.Precondition.Errorf("job %s is done; submit a new one", id)
-		}
-		updated := old // new facts would lose what this program lacks, but the new spec may waive it
-		updated.Job.Args = req.spec
-		if _, err := s.restoreRunnableRollout(updated); err != nil {
-			return nil, err
-		}
-		req.replaces = new(statusFromRollout(old))
-		return s.buildRolloutForRequest(ctx, req)
+		return s.buildUpdatedRollout(ctx, old, spec, nil)
 	}), "")
+}
+
+// ContinueWith is [Service.Update] as a person's decision: like [Service.Continue], it also ends a
+// pause, and releases held hosts.
+//
+// Errors: those of Update and of Continue.
+func (s *Service) ContinueWith(ctx context.Context, id string, spec Spec) error {
+	status, err := s.getStatus(ctx, id)
+	if err == nil {
+		err = s.unblock(ctx, status, func() error { return s.Update(ctx, id, spec) })
+	}
+	return lifecycle.Wrap(err, "")
+}
+
+// buildUpdatedRollout changes nothing. v is nil, except in a preview.
+func (s *Service) buildUpdatedRollout(
+	ctx context.Context, old scheduler.Status, spec Spec, v *previewer,
+) (*scheduler.Rollout, error) {
+	id := old.Run
+	req, err := newSubmitRequest(spec, []Option{WithID(id), WithLabels(old.Job.Labels)})
+	switch {
+	case err != nil:
+		return nil, err
+	case req.kind != old.Job.Kind:
+		return nil, lifecycle.Invalid.Errorf("job %s is of the kind %q, not %q", id, old.Job.Kind, req.kind)
+	case old.State == lifecycle.StateOpen:
+		return nil, lifecycle.Conflict.Errorf("job %s has not ended; wait for its end, or cancel it", id)
+	case old.State == lifecycle.StateDone:
+		return nil, lifecycle.Precondition.Errorf("job %s is done; submit a new one", id)
+	}
+	updated := old // new facts would lose what this program lacks, but the new spec may waive it
+	updated.Job.Args = req.spec
+	if _, err := s.restoreRunnableRollout(updated); err != nil {
+		return nil, err
+	}
+	req.previewer = v
+	req.replaces = new(statusFromRollout(old))
+	return s.buildRolloutForRequest(ctx, req)
 }
 
 // reopenJob opens an ended job again, with the rollout that replace returns, or unchanged for nil.
@@ -227,7 +248,7 @@ func (s *Service) reopenUnderLock(ctx context.Context, old scheduler.Status, r s
 // [Service.Wait], and then call Continue.
 //
 // Errors: Precondition (the job is done), Conflict (the job is canceling; it has halted, and its
-// driver is still ending it; see also Admission), NotFound (the job; the job has ended, and this
+// driver is still ending it; or as for Submit), NotFound (the job; the job has ended, and this
 // program lacks its kind, or something that the job needs).
 func (s *Service) Continue(ctx context.Context, id string) error {
 	return lifecycle.Wrap(s.unblockJob(ctx, id), "")
@@ -241,15 +262,26 @@ func (s *Service) unblockJob(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
+	return s.unblock(ctx, status, func() error {
+		if status.State == lifecycle.StateOpen {
+			return nil
+		}
+		return s.reopenUnchanged(ctx, id)
+	})
+}
+
+// unblock calls reopen, and then ends the holds and the pause of a job.
+func (s *Service) unblock(ctx context.Context, status Status, reopen func() error) error {
+	id := status.ID
 	var held []string
 	for _, h := range status.Hosts {
 		if h.State == HostHeld {
 			held = append(held, h.Name)
 		}
 	}
-	err = s.checkHostsUnclaimed(ctx, id, held...) // before anything is written
-	if err == nil && status.State != lifecycle.StateOpen {
-		err = s.reopenUnchanged(ctx, id)
+	err := s.checkHostsUnclaimed(ctx, id, held...) // before anything is written
+	if err == nil {
+		err = reopen()
 	}
 	for _, host := range held {
 		if err == nil {

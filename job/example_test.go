@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"log"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -87,4 +88,33 @@ func ExampleService_Preview() {
 	// ncn-w004 wave 2 Sat 21:00 to Sat 23:00
 	// ncn-w005 wave 2 Sat 21:00 to Sat 23:00
 	// ends Sat 23:00 with at most 2 hosts out
+}
+
+// Serve runs the jobs of a journal, whichever process has submitted them.
+func ExampleService_Serve() {
+	site := fakes.New(fakes.Layout{Workers: 2, Fast: true}).Site()
+	jobs := job.New(site.Journal, ncn.Kind(site))
+	jobs.PollInterval = 10 * time.Millisecond // for the fakes
+
+	ctx, stop := context.WithCancel(context.Background())
+	served := make(chan error)
+	go func() { served <- jobs.Serve(ctx) }()
+
+	id, err := jobs.Submit(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001", "ncn-w002"}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	status, err := jobs.Wait(ctx, id)
+	if err != nil {
+		log.Fatal(err)
+	}
+	for _, host := range status.Hosts {
+		fmt.Println(host.Name, host.State)
+	}
+	stop()
+	fmt.Println("serve:", <-served)
+	// Output:
+	// ncn-w001 done
+	// ncn-w002 done
+	// serve: <nil>
 }

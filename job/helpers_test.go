@@ -66,7 +66,14 @@ func (s *testSite) newPlan(host string) *lifecycle.Plan {
 			s.withLock(func() { done = s.flashed[run(ctx)] > 0 })
 			return done, nil
 		},
-		Do: func(ctx context.Context) error { s.withLock(func() { s.flashed[run(ctx)]++ }); return nil },
+		Do: func(ctx context.Context) error {
+			s.withLock(func() {
+				if isDead, ok := ctx.Value(isDeadKey{}).(*bool); !ok || !*isDead {
+					s.flashed[run(ctx)]++
+				}
+			})
+			return nil
+		},
 	}
 	boot := lifecycle.Step{ID: "boot", Effect: lifecycle.Idempotent, Help: "check DHCP",
 		Do: func(ctx context.Context) error {
@@ -130,15 +137,22 @@ type testProcess struct {
 	kill func()
 }
 
+// isDeadKey finds the flag of a killed process. Its goroutines go on, and must have no effect.
+type isDeadKey struct{}
+
 // startClient returns a process that drives nothing by itself.
 func (s *testSite) startClient(t *testing.T) testProcess {
 	var name string
 	s.withLock(func() { s.processes++; name = fmt.Sprintf("p%d", s.processes) })
 	c := s.store.Process(name)
-	ctx, cancel := context.WithCancel(t.Context())
-	return testProcess{
-		job.New(c, s.jobKind()).With(lifecycle.WithOwner(name)), name, ctx, func() { c.Kill(); cancel() },
+	isDead := false
+	ctx, cancel := context.WithCancel(context.WithValue(t.Context(), isDeadKey{}, &isDead))
+	kill := func() {
+		s.withLock(func() { isDead = true })
+		c.Kill()
+		cancel()
 	}
+	return testProcess{job.New(c, s.jobKind()).With(lifecycle.WithOwner(name)), name, ctx, kill}
 }
 
 func (s *testSite) startServer(t *testing.T) testProcess {

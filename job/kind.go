@@ -44,6 +44,9 @@ type Definition[S Spec, F any] struct {
 	// facts. Runs that have begun continue with their old steps and arguments. Default: refuse once
 	// a host has begun, and otherwise call Resolve.
 	Update func(ctx context.Context, old Status, spec *S, facts F) (F, error)
+	// PreviewUpdate takes the place of Update in [Service.PreviewUpdate]. Only the Spec and the
+	// Forecast of its prediction are used. Optional.
+	PreviewUpdate func(ctx context.Context, old Status, spec *S, facts F) (Prediction, error)
 	// CleanUp removes files and other resources of jobs that no longer exist. The service calls
 	// CleanUp after [Service.Delete], and once an hour in [Service.Serve]. Optional.
 	CleanUp func(context.Context, *Service) error
@@ -72,8 +75,7 @@ type Definition[S Spec, F any] struct {
 	// open run. The job's plans then need a [lifecycle.Plan].Lock. Default: false.
 	IgnoresOpenRuns func(spec S) bool
 
-	// The remaining fields are for requests without an ID: see "Retries" in the package's
-	// documentation.
+	// The remaining fields are for requests without an ID: see "Retries" in [Service.Submit].
 
 	// Erases reports whether a second job of the spec would destroy the work of the first. Default:
 	// false.
@@ -175,6 +177,10 @@ func (d Definition[S, F]) readFacts(ctx context.Context, spec *S, req submitRequ
 	switch {
 	case old != nil && d.Update != nil:
 		if facts, err = decodeStrictJSON[F](old.Facts); err != nil {
+			return facts, err
+		}
+		if req.previewer != nil && d.PreviewUpdate != nil {
+			req.previewer.prediction, err = d.PreviewUpdate(ctx, *old, spec, facts)
 			return facts, err
 		}
 		return d.Update(ctx, *old, spec, facts)

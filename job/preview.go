@@ -56,8 +56,8 @@ type Prediction struct {
 }
 
 // ReportPlan adds a host's plan, or its refusal, to a preview. The function asks the steps, does
-// not keep the plan, and is safe for concurrent use.
-type ReportPlan func(host string, plan *lifecycle.Plan, refusal error)
+// not keep the plan, and is safe for concurrent use. The result is the host's dry run.
+type ReportPlan func(host string, plan *lifecycle.Plan, refusal error) HostStatus
 
 // PreviewOption configures [Service.Preview].
 type PreviewOption func(*previewer)
@@ -89,6 +89,30 @@ func (s *Service) Preview(ctx context.Context, spec Spec, opts ...PreviewOption)
 	return p, nil
 }
 
+// PreviewUpdate tells what a job would do after [Service.Update], and changes nothing. Show the
+// Forecast to a person, and update the job with the preview's Spec. Job is the present status, with
+// the spec as the update would record it. The preview has no schedule, and its Err is nil, because
+// a job takes a new spec also if a host would be refused again.
+//
+// Errors: those with which Update would refuse the spec, except for conflicts with other jobs.
+func (s *Service) PreviewUpdate(ctx context.Context, id string, spec Spec) (Preview, error) {
+	v := &previewer{service: s, skipsSteps: true}
+	var r *scheduler.Rollout
+	old, err := scheduler.Load(ctx, s.journal, id)
+	if err == nil {
+		r, err = s.buildUpdatedRollout(jobscope.NewPreview(ctx), old, spec, v)
+	}
+	if err = lifecycle.Wrap(cmp.Or(err, ctx.Err()), ""); err != nil {
+		return Preview{refusal: err}, err
+	}
+	p := Preview{Spec: spec, Forecast: v.prediction.Forecast, Job: statusFromRollout(old)}
+	p.Job.Spec = r.Job.Args
+	if v.prediction.Spec != nil {
+		p.Spec = v.prediction.Spec
+	}
+	return p, nil
+}
+
 // previewer builds one preview.
 type previewer struct {
 	service       *Service
@@ -115,28 +139,13 @@ func (v *previewer) buildPreview(ctx context.Context, spec Spec) (Preview, error
 	err = guard.Call("the preview", func() (err error) {
 		p.Schedule, err = v.estimateSchedule(ctx, r)
 		if v.skipsSchedule {
-			p.markDeferredHosts(listTakenHosts(ctx, r))
+			p.markDeferredHosts(r.PreviewTakenHosts(ctx))
 		}
 		p.markDeferredHosts(r.Deferred)
 		p.refusal = v.findRefusal(p)
 		return err
 	})
 	return p, err
-}
-
-// listTakenHosts returns the hosts that somebody else has taken out, each with its reason.
-func listTakenHosts(ctx context.Context, r *scheduler.Rollout) map[string]error {
-	if r.Unavailable == nil {
-		return nil
-	}
-	out, _ := r.Unavailable(ctx) // the job waits while this call fails
-	taken := map[string]error{}
-	for _, o := range out {
-		if o.By != "" {
-			taken[o.Host] = scheduler.TakenOutError(o)
-		}
-	}
-	return taken
 }
 
 // markDeferredHosts marks the hosts that the kind or the schedule defers.
@@ -261,8 +270,10 @@ func (v *previewer) dryRunHost(ctx context.Context, r *scheduler.Rollout, name s
 }
 
 func (v *previewer) newPlanReporter(ctx context.Context) ReportPlan {
-	return func(host string, plan *lifecycle.Plan, refusal error) {
-		v.reported.Store(host, v.dryRunPlan(ctx, host, plan, refusal))
+	return func(host string, plan *lifecycle.Plan, refusal error) HostStatus {
+		h := v.dryRunPlan(ctx, host, plan, refusal)
+		v.reported.Store(host, h)
+		return h
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// This file tells a retry from a new request: see "Retries" in the package's documentation.
+// This file tells a retry from a new request: see "Retries" in [Service.Submit].
 
 // isEqualTo reports whether a job was made from an equal request, or was updated to one.
 func (r submitRequest) isEqualTo(j scheduler.Status) bool {

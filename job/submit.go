@@ -21,7 +21,7 @@ type Option func(*submitRequest)
 func WithLabels(labels map[string]string) Option { return func(r *submitRequest) { r.labels = labels } }
 
 // WithID gives the request an identity, which becomes the ID of its job. The call can then be
-// repeated at any time: see "Retries" in the package's documentation. The ID must pass
+// repeated at any time: see "Retries" in [Service.Submit]. The ID must pass
 // [lifecycle.CheckRunID], and begin with a letter or a digit. Default: the job gets a random ID.
 func WithID(id string) Option {
 	return func(r *submitRequest) {
@@ -70,9 +70,51 @@ func (r submitRequest) digest() string { return fmt.Sprintf("%x", sha256.Sum256(
 // then drives the job. For a retry, Submit returns the ID of the earlier job, and reopens that job
 // if it has failed.
 //
-// Errors: Conflict (see Retries and Admission in the package's documentation), NotFound (the kind),
+// Errors: Conflict (see Retries and Admission below), NotFound (the kind),
 // and those of the kind's Resolve and of the journal. With an error and an ID, the job may exist:
 // check with [Service.Get].
+//
+// # Retries
+//
+// Give each request an ID with [WithID]. [Service.Submit] and [Service.Run] then treat an equal,
+// earlier request as follows:
+//
+//	the earlier job   the call has its ID   the call has no ID
+//	is open           joins it              joins it (1)
+//	has failed        continues it          continues it if the request erases (2); else a new job
+//	is done           returns its result    a new job
+//	was canceled      returns that error    a new job
+//
+// (1) A reboot that has begun under a live driver is a [lifecycle.Conflict]; see [JoinLate].
+// (2) Unless a later job has changed one of its hosts, or the request is [Confirmed].
+//
+// A call that continues a job sends [lifecycle.EventRetry]. The job keeps its spec and facts, so a
+// retry never renews consent. A retry ends no pause and no hold either, and returns the stored
+// error of a job that has failed with [lifecycle.ErrNeedsPerson].
+//
+// The same ID with another spec is a Conflict, and a new ID is always a new job. The first spec of
+// a job still counts as equal after [Service.Update].
+//
+// An ID is remembered as long as the journal has its job: forever, unless [Service.Retention] or
+// [journal.Prune] removes the job. Keep jobs for longer than any caller retries.
+//
+// # Admission
+//
+// Every job claims its hosts, and any other names that its kind adds, such as groups of nodes.
+//
+//   - If an open job has one of the claims, the request is refused: [lifecycle.Conflict], with a
+//     [lifecycle.LockedError] that names the job. A host with an open run is refused in the same
+//     way.
+//   - The claim on a host ends when the job has finished with the host, or holds it. A canceled job
+//     keeps only the hosts that it has begun.
+//   - The claims of a scheduled job begin at its start time. Submit refuses such a job only if a
+//     competing job has the same start. If another job has one of the claims at the start time, the
+//     scheduled job halts.
+//   - A read-only job claims nothing, and is always admitted.
+//
+// These rules apply to [Service.Submit] and to controls that claim hosts again, across all
+// processes that share the journal. The driver checks the rules once more right before the first
+// change, when its own record is durable. So two competing jobs never both proceed.
 func (s *Service) Submit(ctx context.Context, spec Spec, opts ...Option) (id string, err error) {
 	req, err := newSubmitRequest(spec, opts)
 	if err == nil {

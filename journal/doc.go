@@ -3,9 +3,11 @@
 // machine; [Memory] stores them in memory, for tests. Package etcdjournal stores them in etcd, for
 // several machines. Most programs only choose one of them:
 //
-//	j := NewDir("/var/lib/lifecycle/journal")
+//	j := journal.NewDir("/var/lib/lifecycle/journal")
 //	jobs := job.New(j, ncn.Kind(site))
 //
 // To read a run, call [ReadStatus]. For another store, implement [Journal], with the help of
 // [Query] and [SummaryOf], and test it with package journaltest.
+//
+// ExampleNewDir is a whole program.
 package journal

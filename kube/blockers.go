@@ -32,7 +32,7 @@ func (e *StuckError) Error() string {
 	}
 	var text []string
 	for _, b := range e.Blockers {
-		text = append(text, fmt.Sprintf("%s, for %v", b, e.Time.Sub(b.Since).Round(time.Second)))
+		text = append(text, fmt.Sprintf("%s (waited %v)", b, e.Time.Sub(b.Since).Round(time.Second)))
 	}
 	left := "1 pod is left"
 	if n := len(e.Blockers); n != 1 {

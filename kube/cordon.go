@@ -23,6 +23,13 @@ const adminOwner = "an administrator"
 //
 // Errors: Conflict when a later driver of the same run has cordoned the node, NotFound for an
 // unknown node, Timeout when the server could not be reached, and those of the API.
+//
+// # Cordon ownership
+//
+// The owner of a cordon, also of one by [Drain], is the run, or the owner of [WithOwner]. Only an
+// [Uncordon] by the same owner undoes the cordon. A node that was cordoned before stays cordoned
+// after a drain. The annotation is ignored if somebody has since cordoned the node with kubectl,
+// which the server records in metadata.managedFields: their cordon is kept.
 func Cordon(ctx context.Context, api API, node string, opts ...Option) error {
 	if err := validateAPIAndNodeName(api, node); err != nil {
 		return err

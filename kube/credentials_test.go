@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -176,15 +175,4 @@ func FuzzSecretCredentials(f *testing.F) {
 		require.NotEmpty(t, cred.Username)
 		require.False(t, cred.Password.IsZero())
 	})
-}
-
-func ExampleNewSecretCredentials() {
-	world := fakes.New(fakes.Layout{Masters: 1})
-	_ = world.Kubernetes().SetObject(kube.Object{
-		JSON: secretJSON(map[string]string{"client-id": "admin-client", "client-secret": "s3cr3t"}),
-	})
-	creds := kube.NewSecretCredentials(world.Kube(), map[string]kube.SecretRef{"admin-client": adminClient})
-	cred, err := creds.Credential(context.Background(), "admin-client")
-	fmt.Println(cred.Username, cred.Password, err)
-	// Output: admin-client [redacted] <nil>
 }

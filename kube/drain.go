@@ -11,9 +11,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Drain cordons a node, evicts its pods, and waits until they are gone. The package documentation
-// lists what happens to which pod. After success the node stays cordoned. After a failure, Drain
-// uncordons the node if this call cordoned it; to keep it cordoned, call [Cordon] before.
+// Drain cordons a node, evicts its pods, and waits until they are gone. The tables below list what
+// happens to which pod. After success the node stays cordoned. After a failure, Drain uncordons the
+// node if this call cordoned it; to keep it cordoned, call [Cordon] before.
 //
 // Drain sends up to 100 evictions at once, each for one pod by its UID. A pod is gone only when a
 // watch or a live list confirms it. A refused eviction is retried as soon as its budget allows one,
@@ -25,6 +25,51 @@ import (
 // uncordoned the node during the drain; NotFound for an unknown node; Conflict when a later driver
 // of the run has cordoned the node; Denied and Unauthenticated, at once; Timeout and Canceled with
 // a [*StuckError] that names the pods that are left, and why.
+//
+// # How a drain treats each pod
+//
+// The first matching row applies. Rows without (*) agree with kubectl drain --ignore-daemonsets.
+//
+//	pod                                  behavior
+//	in Policy.MustFinish, not finished   refused, unless the node is dead (*)
+//	DaemonSet (apps/v1), not finished    skipped
+//	DaemonSet, finished                  evicted
+//	mirror of a static pod               skipped
+//	in a namespace with the rule skip    skipped (*)
+//	already being deleted                waited for; no eviction is sent (*)
+//	finished                             evicted, even with local data
+//	with emptyDir volumes                refused, unless Policy.EmptyDir is set
+//	without a controller                 refused, unless its namespace has the rule unmanaged
+//	any other                            evicted
+//
+// Some pods tolerate a cordon. When a controller has started such a pod on the node since the
+// cordon, the pod stays, because it would only be started again.
+//
+// When a pod is refused, the drain does not begin, and nothing is changed. When such a pod appears
+// during the drain, for example from kubectl debug, it blocks the drain until it has finished or
+// somebody has deleted it. A pod that must finish first ends the drain at once, also if the pod
+// gets its label during the drain. See also [HoldWhileBlocked].
+//
+// # How a drain handles responses to evictions
+//
+//	response                            action
+//	accepted                            wait; retry if a live list shows no termination
+//	refused by a disruption budget      retry when the budget allows it, and after 1 to 5
+//	                                    polling intervals; with the rule delete, delete the pod
+//	refused by an admission webhook     retry after 1 to 5 polling intervals; never delete the pod
+//	no such pod, or a different UID     count the pod as gone once a watch or live list agrees
+//	server unavailable or too slow      retry after 1 to 5 polling intervals
+//	response lost (Unknown)             check a live list; retry if it shows no effect
+//	Denied, Unauthenticated, Invalid    fail the drain
+//
+// A pod that has not ended 30 seconds after its grace period is reported as a blocker, with the
+// reason, such as its finalizers or a node that is not ready. Pod objects are removed by force in
+// one case only: the pod is terminating, the node is not ready, and [WithPowerOffProof] proves that
+// its machine is off. Without proof, the containers might still be running, and a StatefulSet would
+// start a duplicate. With [SkipStrandedPods], the drain leaves such pods behind instead of waiting.
+//
+// A drain uses one goroutine besides its caller's, and one for each running eviction; see
+// [API].EvictionSemaphore.
 func Drain(ctx context.Context, api API, node string, opts ...Option) error {
 	if err := validateAPIAndNodeName(api, node); err != nil {
 		return err

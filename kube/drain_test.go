@@ -221,7 +221,7 @@ func TestBudgetThatNeverAllows(t *testing.T) {
 		require.Empty(t, cmp.Diff(want, s.Blockers))
 		require.ErrorContains(t, err,
 			"shop/db-0 (StatefulSet/db): budget db allows no disruption as it stands: it needs 2 healthy of 2 pods")
-		require.ErrorContains(t, err, "for 5m0s")
+		require.ErrorContains(t, err, "waited 5m0s")
 		require.Equal(t, 5*time.Minute, time.Since(began))
 		assertCordoned(t, c, false)
 		require.Len(t, c.remainingPodNames(), 2)

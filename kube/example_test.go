@@ -4,35 +4,44 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/power"
 )
 
-// newExampleCluster is an API server with a worker and a few pods.
-func newExampleCluster() *stubAPI {
-	c := newStubAPI("ncn-w001", "ncn-w002").addPods(
-		newTestPod("shop/db-0", "StatefulSet/db"), newTestPod("shop/web-1", "ReplicaSet/web"),
-		newTestPod("kube-system/agent", "DaemonSet/agent"),
-	)
-	c.ends = time.Millisecond
-	return c
-}
-
+// Drain returns when the pods are gone, and leaves the node cordoned.
 func ExampleDrain() {
-	api := newExampleCluster() // kubeclient.New(…) of the real thing
-	err := kube.Drain(context.Background(), api, "ncn-w001",
-		kube.WithTimeout(20*time.Minute),
-		kube.WithProgress(func(p kube.Progress) { _ = p.String() }))
-	fmt.Println(err, api.remainingPodNames())
-	// Output: <nil> [kube-system/agent]
+	ctx := context.Background()
+	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})
+	api := cluster.Kube() // or kubeclient.New
+	cluster.Kubernetes().AddWorkload(memkube.Workload{
+		Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{"ncn-w001"},
+	})
+
+	if err := kube.Drain(ctx, api, "ncn-w001", kube.WithTimeout(20*time.Minute)); err != nil {
+		log.Fatal(err)
+	}
+	node, _ := api.Node(ctx, "ncn-w001")
+	fmt.Println("cordoned:", node.Unschedulable)
+	// Output: cordoned: true
 }
 
 // A drain names its blockers while it waits, and when it is canceled or runs out of time.
 func ExampleStuckError() {
-	api := newExampleCluster()
-	api.budgets = []kube.Budget{newTestBudget("db", "db", 0, 1, 1, 1)}
+	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})
+	api := cluster.Kube() // or kubeclient.New
+	cluster.Kubernetes().AddWorkload(memkube.Workload{
+		Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{"ncn-w001"},
+	})
+	cluster.Kubernetes().AddBudget(kube.Budget{
+		Meta: kube.Meta{Namespace: "shop", Name: "db"}, Selector: &kube.Selector{}, MinAvailable: "1",
+	})
+
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	giveUpIfOnlyBlockersAreLeft := func(p kube.Progress) {
@@ -48,92 +57,158 @@ func ExampleStuckError() {
 			fmt.Println(b.Pod, "of", b.Owner, "waits for", b.Budgets[0])
 		}
 	}
-	fmt.Println("cordoned:", api.getNode("ncn-w001").Unschedulable)
+	node, _ := cluster.Kubernetes().Node("ncn-w001")
+	fmt.Println("cordoned:", node.Unschedulable)
 	// Output:
 	// shop/db-0 of StatefulSet/db waits for budget db allows no disruption as it stands: it needs 1 healthy of 1 pods
 	// cordoned: false
 }
 
+// By default, a drain refuses to delete the data of an emptyDir volume.
 func ExampleWithPolicy() {
-	api := newExampleCluster()
-	api.addPods(newTestPod("ci/job-7", "", addEmptyDirs))
-	err := kube.Drain(context.Background(), api, "ncn-w001", kube.WithPolicy(kube.Policy{
-		EmptyDir:   true,
-		Namespaces: map[string]kube.Rule{"ci": {Unmanaged: true}},
-	}))
-	fmt.Println(err, api.remainingPodNames())
-	// Output: <nil> [kube-system/agent]
+	ctx := context.Background()
+	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})
+	api := cluster.Kube() // or kubeclient.New
+	cluster.Kubernetes().AddWorkload(memkube.Workload{
+		Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{"ncn-w001"},
+		EmptyDirs: []string{"cache"},
+	})
+
+	fmt.Println(errors.Is(kube.Drain(ctx, api, "ncn-w001"), lifecycle.Precondition))
+	fmt.Println(kube.Drain(ctx, api, "ncn-w001", kube.WithPolicy(kube.Policy{EmptyDir: true})))
+	// Output:
+	// true
+	// <nil>
 }
 
+// PredictDrain finds the pods that would block a drain, and changes nothing.
 func ExamplePredictDrain() {
-	api := newExampleCluster()
-	api.budgets = []kube.Budget{newTestBudget("db", "db", 0, 1, 1, 1)}
-	p, err := kube.PredictDrain(context.Background(), api, "ncn-w001")
+	ctx := context.Background()
+	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})
+	api := cluster.Kube() // or kubeclient.New
+	cluster.Kubernetes().AddWorkload(memkube.Workload{
+		Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{"ncn-w001"},
+	})
+	cluster.Kubernetes().AddBudget(kube.Budget{
+		Meta: kube.Meta{Namespace: "shop", Name: "db"}, Selector: &kube.Selector{}, MinAvailable: "1",
+	})
+
+	prediction, err := kube.PredictDrain(ctx, api, "ncn-w001")
 	if err != nil {
-		fmt.Println(err)
-		return
+		log.Fatal(err)
 	}
-	for _, f := range p.Pods {
-		fmt.Println(f.Pod, f.Action, f.Blocked)
+	for _, blocked := range prediction.BlockedPods() {
+		fmt.Println(blocked.Pod)
 	}
-	// Output:
-	// kube-system/agent skip false
-	// shop/db-0 evict true
-	// shop/web-1 evict false
+	// Output: shop/db-0
 }
 
 func ExampleCordon() {
-	api := newExampleCluster()
-	err := kube.Cordon(context.Background(), api, "ncn-w001", kube.WithOwner("night shift"))
-	fmt.Println(err, api.getNode("ncn-w001").Annotations["lifecycle.ncnkit.io/cordoned-by"])
-	// Output: <nil> night shift 0
+	ctx := context.Background()
+	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})
+	api := cluster.Kube() // or kubeclient.New
+
+	if err := kube.Cordon(ctx, api, "ncn-w001", kube.WithOwner("night shift")); err != nil {
+		log.Fatal(err)
+	}
+	node, _ := api.Node(ctx, "ncn-w001")
+	fmt.Println("cordoned:", node.Unschedulable)
+	// Output: cordoned: true
 }
 
+// Only its owner undoes a cordon.
 func ExampleUncordon() {
-	ctx, api := context.Background(), newExampleCluster()
-	_ = kube.Cordon(ctx, api, "ncn-w001", kube.WithOwner("night shift"))
-	_ = kube.Uncordon(ctx, api, "ncn-w001", kube.WithOwner("day shift")) // not theirs
-	fmt.Println(api.getNode("ncn-w001").Unschedulable)
-	_ = kube.Uncordon(ctx, api, "ncn-w001", kube.WithOwner("night shift"))
-	fmt.Println(api.getNode("ncn-w001").Unschedulable)
+	ctx := context.Background()
+	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})
+	api := cluster.Kube() // or kubeclient.New
+	if err := kube.Cordon(ctx, api, "ncn-w001", kube.WithOwner("night shift")); err != nil {
+		log.Fatal(err)
+	}
+
+	for _, owner := range []string{"day shift", "night shift"} {
+		_ = kube.Uncordon(ctx, api, "ncn-w001", kube.WithOwner(owner))
+		node, _ := api.Node(ctx, "ncn-w001")
+		fmt.Println("cordoned:", node.Unschedulable)
+	}
 	// Output:
-	// true
-	// false
+	// cordoned: true
+	// cordoned: false
 }
 
 // A node is removed, rebuilt, and gets its labels, annotations and taints back.
 func ExampleAwaitAndRestoreNode() {
-	ctx, api := context.Background(), newExampleCluster()
-	api.nodes["ncn-w001"].Labels = map[string]string{"rack": "x3000"}
+	ctx := context.Background()
+	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})
+	api := cluster.Kube() // or kubeclient.New
+	cluster.Kubernetes().ChangeNode("ncn-w001", func(n *kube.Node) { n.Labels["rack"] = "x3000" })
 
-	memory, err := kube.SnapshotNode(ctx, api, "ncn-w001") // keep it: as JSON in a plan's facts, say
-	if err == nil {
-		err = kube.Drain(ctx, api, "ncn-w001")
+	snapshot, err := kube.SnapshotNode(ctx, api, "ncn-w001")
+	if err != nil {
+		log.Fatal(err)
 	}
-	if err == nil {
-		err = kube.RemoveNode(ctx, api, memory)
+	if err := kube.Drain(ctx, api, "ncn-w001"); err != nil {
+		log.Fatal(err)
 	}
-	registerNode(api, "True") // meanwhile the machine is wiped, boots, and joins
-	if err == nil {
-		err = kube.AwaitAndRestoreNode(ctx, api, memory)
+	if err := kube.RemoveNode(ctx, api, snapshot); err != nil {
+		log.Fatal(err)
 	}
-	ok, _, _ := kube.HasRejoined(ctx, api, memory)
-	fmt.Println(err, ok, api.getNode("ncn-w001").Labels["rack"])
-	// Output: <nil> true x3000
+	cluster.Machine("ncn-w001").Reboot() // stands for the rebuild: the kubelet registers again
+	if err := kube.AwaitAndRestoreNode(ctx, api, snapshot, kube.WithPollInterval(10*time.Millisecond)); err != nil {
+		log.Fatal(err)
+	}
+	node, _ := api.Node(ctx, "ncn-w001")
+	fmt.Println(node.Labels["rack"])
+	// Output: x3000
 }
 
+// A Node with pods is removed only with proof that its machine is off.
 func ExampleRemoveNode() {
-	ctx, api := context.Background(), newExampleCluster()
-	memory, _ := kube.SnapshotNode(ctx, api, "ncn-w001")
-	fmt.Println(errors.Is(kube.RemoveNode(ctx, api, memory), lifecycle.Precondition)) // db-0 runs
-	off := func(context.Context) (bool, error) { return true, nil }                   // what the BMC says
-	fmt.Println(kube.RemoveNode(ctx, api, memory, kube.WithPowerOffProof(off)))
+	ctx := context.Background()
+	cluster := fakes.New(fakes.Layout{Workers: 2, PowerDelay: time.Millisecond})
+	api := cluster.Kube() // or kubeclient.New
+	cluster.Kubernetes().AddWorkload(memkube.Workload{
+		Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{"ncn-w001"},
+	})
+	snapshot, err := kube.SnapshotNode(ctx, api, "ncn-w001")
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(errors.Is(kube.RemoveNode(ctx, api, snapshot), lifecycle.Precondition))
+
+	bmc := power.BMC{Host: cluster.Machine("ncn-w001").BMC()}
+	err = power.TurnOff(ctx, cluster.Power(), bmc,
+		power.WithSettleTime(time.Millisecond), power.WithPollInterval(time.Millisecond, time.Second))
+	if err != nil {
+		log.Fatal(err)
+	}
+	isOff := func(ctx context.Context) (bool, error) {
+		state, err := cluster.Power().State(ctx, bmc)
+		return state == power.Off, err
+	}
+	fmt.Println(kube.RemoveNode(ctx, api, snapshot, kube.WithPowerOffProof(isOff)))
 	// Output:
 	// true
 	// <nil>
 }
 
 func ExampleWaitReady() {
-	fmt.Println(kube.WaitReady(context.Background(), newExampleCluster(), "ncn-w001", kube.WithTimeout(10*time.Minute)))
+	ctx := context.Background()
+	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})
+	api := cluster.Kube() // or kubeclient.New
+	fmt.Println(kube.WaitReady(ctx, api, "ncn-w001", kube.WithTimeout(10*time.Minute)))
 	// Output: <nil>
+}
+
+func ExampleNewSecretCredentials() {
+	cluster := fakes.New(fakes.Layout{Masters: 1})
+	_ = cluster.Kubernetes().SetObject(kube.Object{JSON: []byte(`{
+		"apiVersion": "v1", "kind": "Secret", "metadata": {"namespace": "default", "name": "login"},
+		"data": {"user": "YWRtaW4=", "password": "czNjcjN0"}}`)})
+
+	creds := kube.NewSecretCredentials(cluster.Kube(), map[string]kube.SecretRef{
+		"gateway": {Namespace: "default", Name: "login", Username: "user", Password: "password"},
+	})
+	cred, err := creds.Credential(context.Background(), "gateway")
+	fmt.Println(cred.Username, cred.Password, err)
+	// Output: admin [redacted] <nil>
 }

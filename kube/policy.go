@@ -55,15 +55,21 @@ func (p Policy) ruleForNamespace(namespace string) Rule {
 	return p.Default
 }
 
-// deadNodeAge is the time after which Kubernetes evicts the pods of a node that is not ready
+// DeadAfter is the time after which Kubernetes evicts the pods of a node that is not ready
 // (admission plugin DefaultTolerationSeconds).
-const deadNodeAge = 5 * time.Minute
+const DeadAfter = 5 * time.Minute
 
-// forNode drops MustFinish for a dead node, whose pods would never be reported as finished.
+// IsDead reports whether the node's condition Ready has not been true for [DeadAfter].
+func (n Node) IsDead() bool {
+	return slices.ContainsFunc(n.Conditions, func(c Condition) bool {
+		return c.Type == "Ready" && c.Status != "True" && time.Since(c.Since) >= DeadAfter
+	})
+}
+
+// forNode drops MustFinish for a node whose pods would never be reported as finished.
 func (p Policy) forNode(n Node) Policy {
-	if !slices.ContainsFunc(n.Conditions, func(c Condition) bool {
-		return c.Type == "Ready" && (c.Status == "True" || time.Since(c.Since) < deadNodeAge)
-	}) {
+	hasKubelet := slices.ContainsFunc(n.Conditions, func(c Condition) bool { return c.Type == "Ready" })
+	if n.IsDead() || !hasKubelet {
 		p.MustFinish = nil
 	}
 	return p

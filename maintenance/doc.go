@@ -19,4 +19,6 @@
 // The first failure ends the session. A host that an action has changed stays cordoned.
 // A host that cannot go now is deferred: the session goes on, and ends as [StateFailed].
 // [job.Service.Continue] goes on, and repeats no action that has succeeded.
+//
+// Examples: ExampleKind and ExampleSession.
 package maintenance

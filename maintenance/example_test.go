@@ -3,6 +3,7 @@ package maintenance_test
 import (
 	"context"
 	"fmt"
+	"log"
 	"time"
 
 	"github.com/ncnkit/lifecycle/fakes"
@@ -18,8 +19,7 @@ func ExampleKind() {
 		return nil
 	}
 
-	site := fakes.New(fakes.Layout{Workers: 2, Pace: 1000}).Site()
-	site.SettleTime, site.PollInterval = time.Millisecond, 10*time.Millisecond
+	site := fakes.New(fakes.Layout{Workers: 2, Fast: true}).Site()
 	site.Actions = []ncn.Action{{Name: "license", Phase: ncn.Drained, Applies: ncn.OnRequest, Do: ncn.Func(renew)}}
 	jobs := job.New(site.Journal, maintenance.Kind(maintenance.Config{Site: site}))
 	err := jobs.Run(context.Background(), maintenance.Session{
@@ -34,4 +34,33 @@ func ExampleKind() {
 	// license 2027 for ncn-w001
 	// license 2027 for ncn-w002
 	// <nil>
+}
+
+// Create, list, read and delete a session, as the requests below /v1/maintenance do.
+func ExampleSession() {
+	ctx := context.Background()
+	site := fakes.New(fakes.Layout{Workers: 2, Fast: true}).Site()
+	jobs := job.New(site.Journal, maintenance.Kind(maintenance.Config{Site: site}))
+
+	session := maintenance.Session{
+		Hosts: []string{"ncn-w001"}, State: "MAINTENANCE", Workflow: "default",
+		StartAt: maintenance.Time{Time: time.Now()},
+	}
+	id, err := jobs.Submit(ctx, session)
+	if err != nil {
+		log.Fatal(err)
+	}
+	all, _ := jobs.List(ctx, job.Filter{})
+	fmt.Println("sessions:", len(all))
+
+	if err := jobs.Drive(ctx, id); err != nil { // a server calls jobs.Serve instead
+		log.Fatal(err)
+	}
+	status, _ := jobs.Get(ctx, id)
+	fmt.Println(maintenance.StateOf(status))
+	fmt.Println("delete:", jobs.Delete(ctx, id, "finished"))
+	// Output:
+	// sessions: 1
+	// MAINTENANCE_DONE
+	// delete: <nil>
 }

@@ -15,8 +15,25 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/script"
 )
 
-// Phase is the place of an [Action] in the procedure. The package's documentation shows the
-// procedure, and which operations have which phases.
+// Phase is the place of an [Action] in the procedure. Every outage follows this procedure. Phases
+// are in brackets, and a question mark shows the [Moment] of a [Check]:
+//
+//	job        [BeforeJob]
+//	plan       read the facts; may go down; can return; ?Planning
+//	prepare    ?Outage; [BeforeOutage]
+//	take out   cordon, evict, wait until the cluster can spare the node; ?Shutdown; [Drained]
+//	save       back up, in a rebuild
+//	stop       erase, in a rebuild; shut down; [Off]
+//	start      boot or install; verify the host key; disarm
+//	restore    in a rebuild: files; [Restored]; [Join]; rejoin; labels
+//	prove      [Booted]; the node is back, and passes its tests; ?Return
+//	return     uncordon
+//	settle     ?NextNode
+//	job        [Upgraded], in an upgrade; [AfterJob]
+//
+// [Maintain] leaves out stop and start. The other verbs run one part; docs/actions.md lists their
+// phases, and is the guide. A run that ends before "return" uncordons its node only if the run has
+// made the cordon, has only evicted pods since, and has seen no check fail.
 type Phase string
 
 // The phases, in their order.
@@ -151,7 +168,8 @@ type Task struct {
 	// turn, so that the node's present state may not show whether the action is needed.
 	ChangesFirst bool
 	// Broken reports that the node did not answer at planning, or is half built. Its repair should
-	// not be refused.
+	// not be refused. Broken is false in operations that take a node as it is, such as a drain.
+	// A half-built node that gets work all the same is broken only in a rebuild or a wipe.
 	Broken bool
 	// InRun reports that a run waits for the check. Planning, dry runs, the gates and the pause
 	// between waves want one answer instead.
@@ -175,7 +193,7 @@ type Task struct {
 // Outline tells an action or a check what the plan does to its node.
 type Outline struct {
 	// Answers reports that the node answered at planning. Serves reports that others may depend on
-	// it: it is not off, wiped, dead or half built.
+	// it: it is not off, wiped, dead or half built. For an exception, see [Task.Broken].
 	Answers, Serves bool
 	// Erases reports that the plan erases the node, or has the boot that installs it. Boots reports
 	// that it boots the node, and TurnsOff that it has the phase [Off].

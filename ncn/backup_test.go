@@ -2,7 +2,6 @@ package ncn_test
 
 import (
 	"context"
-	"fmt"
 	"io/fs"
 	"path"
 	"slices"
@@ -292,32 +291,6 @@ func TestSealedBackups(t *testing.T) {
 		require.Equal(t, 2, m.Generation())
 		require.Equal(t, keys, readFile(t, w, "/root/.ssh/authorized_keys"))
 	})
-}
-
-// Other programs that read backups need BackupOptionsOf: the backup of a storage node contains
-// links to its disks, for example.
-func ExampleSite_BackupOptionsOf() {
-	ctx := context.Background()
-	w := newFastCluster(fakes.Layout{Release: fakes.CSM12, Storage: 1})
-	site := withShortWaits(w.Site())
-	site.BackupOptions = []backup.Option{backup.AllowSetID("opt/site")}
-	_ = w.Machine("ncn-s001").PutFile("/etc/ceph/ceph.conf", fakes.File{Mode: 0o644, Data: []byte("[global]\n")})
-	_ = w.Machine("ncn-s001").PutFile("/var/lib/ceph/osd/block",
-		fakes.File{Mode: fs.ModeSymlink | 0o777, Link: "/dev/ceph/osd-block"})
-	if err := ncn.Backup(ctx, site.Host("ncn-s001")); err != nil {
-		fmt.Println(err)
-		return
-	}
-
-	node, _ := site.Inventory.Node(ctx, "ncn-s001")
-	latest, _ := backup.Latest(ctx, site.Backups, node.Name)
-	_, err := backup.Verify(ctx, site.Backups, latest.Prefix)
-	fmt.Println("without them:", lifecycle.KindOf(err))
-	m, err := backup.Verify(ctx, site.Backups, latest.Prefix, site.BackupOptionsOf(node)...)
-	fmt.Println("with them:", m.Host, err)
-	// Output:
-	// without them: precondition
-	// with them: ncn-s001 <nil>
 }
 
 // A path beneath another one that is kept is kept once.

@@ -113,7 +113,7 @@ type retryScene struct {
 
 func playRetry(t *testing.T, alerting string, test func(*retryScene)) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &retryScene{T: t, cluster: fakes.NewCluster(t, fakes.Layout{Stock: true, Masters: 1, Workers: 4})}
+		s := &retryScene{T: t, cluster: fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 4})}
 		s.site = s.cluster.Site()
 		s.jobs = job.New(s.site.Journal, ncn.Kind(s.site))
 		s.alerting.Store(alerting)

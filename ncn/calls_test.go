@@ -87,7 +87,7 @@ func (c callCase) hasCSM() bool { return c.node != "worker2" && c.node != "maste
 // play runs a test on a new cluster, whose node is ready for the call.
 func (c callCase) play(t *testing.T, test func(*testing.T, *fakes.Cluster, *ncn.Site)) {
 	synctest.Test(t, func(t *testing.T) {
-		layout := fakes.Layout{Stock: true, Masters: 3, Workers: 3}
+		layout := fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3}
 		if c.hasCSM() {
 			layout = fakes.Layout{Masters: 3, Workers: 3, Storage: 3}
 		}

@@ -172,7 +172,7 @@ func TestSwappedBMCsAreRefused(t *testing.T) {
 // An inventory that reads Kubernetes forgets the node once the rebuild deletes its Node.
 func TestInventoryFromKubernetesStrandsNoNode(t *testing.T) {
 	bareAndWrapped(t, func(t *testing.T, wraps bool) {
-		cluster := fakes.NewCluster(t, fakes.Layout{Stock: true, Masters: 3, Workers: 3})
+		cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3})
 		site := cluster.Site()
 		site.Inventory = kube.Inventory{API: site.Kube}
 		if wraps {
@@ -192,7 +192,7 @@ func TestInventoryFromKubernetesStrandsNoNode(t *testing.T) {
 }
 
 func TestInventoryFromKubernetesResumesNoRebuild(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		run := stopVerbAfter(n.T, "backup", ncn.Rebuild, n.host(), ncn.Worker)
 		n.site.Inventory = withAddresses{kube.Inventory{API: n.site.Kube}, n.w}
 		require.ErrorIs(n, n.site.Resume(n.Context(), run), lifecycle.Invalid)
@@ -222,7 +222,7 @@ func (w withAddresses) Node(ctx context.Context, name string) (lifecycle.Node, e
 
 func TestNodeOfTheJournalIsNotErased(t *testing.T) {
 	bareAndWrapped(t, func(t *testing.T, wraps bool) {
-		cluster := fakes.NewCluster(t, fakes.Layout{Stock: true, Masters: 3, Workers: 3})
+		cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3})
 		site := cluster.Site()
 		members, err := site.Etcd.Members(t.Context())
 		require.NoError(t, err)

@@ -48,7 +48,7 @@ func healthyNodePassesTests(ctx context.Context, t Task) error {
 // explainOutOfService returns "" for a node that serves.
 func explainOutOfService(ctx context.Context, t Task) (why string, err error) {
 	if t.Broken {
-		return "it does not answer, or is half built", nil
+		return "it does not answer, or its rebuild is unfinished", nil
 	}
 	if node, err := t.readKubeNode(ctx); err != nil || node.Unschedulable {
 		return "it is cordoned", err

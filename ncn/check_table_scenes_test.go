@@ -248,7 +248,7 @@ func TestHealthyWavePasses(t *testing.T) {
 		wave  int
 		check time.Duration
 	}{{1, 25 * time.Second}, {1, 35 * time.Second}, {50, 8 * time.Second}, {1, 90 * time.Minute}} {
-		layout := fakes.Layout{Stock: true, Masters: 1, Workers: c.wave + 1}
+		layout := fakes.Layout{Kubeadm: true, Masters: 1, Workers: c.wave + 1}
 		playTable(t, fmt.Sprintf("%d nodes, check of %v", c.wave, c.check), layout, func(t *testing.T, w *tableWorld) {
 			slow := func(ctx context.Context, _ ncn.Task) error { return clock.Sleep(ctx, c.check) }
 			w.site.Checks = []ncn.Check{

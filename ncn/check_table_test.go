@@ -34,7 +34,7 @@ type tableWorld struct {
 }
 
 func smallestCSM() fakes.Layout { return fakes.Layout{Masters: 3, Workers: 3, Storage: 3} }
-func plainLayout() fakes.Layout { return fakes.Layout{Stock: true, Masters: 3, Workers: 3} }
+func plainLayout() fakes.Layout { return fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3} }
 
 func layoutWith(node string) fakes.Layout {
 	if strings.HasPrefix(node, "ncn-") {
@@ -48,7 +48,7 @@ func playTable(t *testing.T, name string, layout fakes.Layout, scene func(*testi
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := fakes.NewCluster(t, layout)
-			w := &tableWorld{Cluster: c, t: t, site: c.Site(), hasCSM: !layout.Stock}
+			w := &tableWorld{Cluster: c, t: t, site: c.Site(), hasCSM: !layout.Kubeadm}
 			w.site.PollInterval = time.Minute
 			w.site.Timeouts.Validation = 3 * time.Minute
 			scene(t, w)
@@ -334,7 +334,7 @@ func TestSmallestClusterPassesEveryOperation(t *testing.T) {
 			})
 		}
 	}
-	playTable(t, "plain", fakes.Layout{Stock: true, Masters: 1, Workers: 2}, func(t *testing.T, w *tableWorld) {
+	playTable(t, "plain", fakes.Layout{Kubeadm: true, Masters: 1, Workers: 2}, func(t *testing.T, w *tableWorld) {
 		passesAll(w, "worker2")
 		w.runAll("master1", ncn.OpReboot, ncn.OpMaintain, ncn.OpValidate, ncn.OpBackup, ncn.OpDrain, ncn.OpUncordon)
 		require.ErrorIs(t, w.run(ncn.OpRebuild, "master1"), lifecycle.Precondition)
@@ -379,4 +379,19 @@ func TestPlatformGivesAReasonForItsOperations(t *testing.T) {
 	require.ErrorIs(t, site.Check(), lifecycle.Invalid)
 	site.Platform.Checks[0].OpsReason = "only a reboot needs it"
 	require.NoError(t, site.Check())
+}
+
+// A new operation must not take a worker away from its clients unchecked.
+func TestEveryShutdownAsksThePlatformsChecks(t *testing.T) {
+	for _, op := range ncn.Ops() {
+		if !slices.Contains(op.Moments(), ncn.Shutdown) {
+			continue
+		}
+		playTable(t, string(op), smallestCSM(), func(t *testing.T, w *tableWorld) {
+			w.prepareFor(op, "ncn-w002")
+			w.EnableISCSIProjection("ncn-w001", "ncn-w002", "ncn-w003")
+			w.stopMultipath()
+			requireFailedCheck(t, w.run(op, "ncn-w002"), "iscsi-clients")
+		})
+	}
 }

@@ -13,6 +13,8 @@ import (
 
 // ConsentError refuses a node until a person has decided about it. Each field asks for a field of
 // [Consent]. The kind is that of Err if Unreachable is set, and otherwise Precondition.
+//
+// Find the error with [errors.As]. A failed health check names its waiver instead: see [Waive].
 type ConsentError struct {
 	Node string `json:"node"`
 	// Losses are all that the node would lose, also those that are accepted. The answers to Backup
@@ -101,7 +103,7 @@ func (e *ConsentError) Error() string {
 	if e.hasUnacceptedLoss() {
 		parts = append(parts, e.describeLosses())
 	}
-	return strings.Join(parts, ". Also, ")
+	return strings.Join(parts, ". Also, ") // ncnctl splits the text here
 }
 
 func (e *ConsentError) describeSilence() string {

@@ -32,7 +32,7 @@ func accepting(node string, losses ...string) map[string]ncn.Consent {
 
 func destroyOSDs() ncn.Option { return ncn.Accept(ncn.LossOSDs, testReason) }
 
-// dataDiskOf returns the loss of a stock machine at an installer that does not ask.
+// dataDiskOf returns the loss of a kubeadm machine at an installer that does not ask.
 func dataDiskOf(m *fakes.Machine) string { return "disk:wwn-" + m.BlockDevice("/dev/sdb").WWN }
 
 // requireAsks requires a ConsentError that asks at least for these decisions: "unreachable",

@@ -29,11 +29,11 @@ func putDataOnSystemDisk(m *fakes.Machine, device, mount string) {
 	})
 }
 
-func (n *stockNode) runAsJob(spec ncn.Spec) error {
+func (n *kubeadmNode) runAsJob(spec ncn.Spec) error {
 	return newJobService(n.site).Run(n.Context(), spec, job.WithID("job"))
 }
 
-func (n *stockNode) updateJob(spec ncn.Spec) error {
+func (n *kubeadmNode) updateJob(spec ncn.Spec) error {
 	jobs := newJobService(n.site)
 	if err := jobs.Update(n.Context(), "job", spec); err != nil {
 		return err
@@ -41,13 +41,13 @@ func (n *stockNode) updateJob(spec ncn.Spec) error {
 	return jobs.Drive(n.Context(), "job")
 }
 
-func (n *stockNode) followAdvice() error {
+func (n *kubeadmNode) followAdvice() error {
 	specs := specsAdvisedFor(n, newJobService(n.site), "job", job.RemedyUpdate)
 	require.NotEmpty(n, specs)
 	return n.updateJob(specs[0])
 }
 
-func (n *stockNode) failJobAt(step string, spec ncn.Spec) {
+func (n *kubeadmNode) failJobAt(step string, spec ncn.Spec) {
 	n.w.OnCall(func(c fakes.Call) error {
 		if c.By.Step == step {
 			return lifecycle.Denied
@@ -58,17 +58,17 @@ func (n *stockNode) failJobAt(step string, spec ncn.Spec) {
 	require.ErrorIs(n, n.runAsJob(spec), lifecycle.Denied)
 }
 
-func (n *stockNode) writeOwnFile(text string) {
+func (n *kubeadmNode) writeOwnFile(text string) {
 	require.NoError(n, n.m.WriteFile(ownFile, fakes.File{Mode: 0o600, Data: []byte(text)}))
 }
 
-func (n *stockNode) readOwnFile() string {
+func (n *kubeadmNode) readOwnFile() string {
 	text, _ := n.m.ReadFile(ownFile)
 	return string(text)
 }
 
 // serveAndDie is a repair by hand that does not last.
-func (n *stockNode) serveAndDie() {
+func (n *kubeadmNode) serveAndDie() {
 	n.press(power.ActionOn)
 	time.Sleep(30 * time.Minute)
 	n.writeOwnFile("newer")
@@ -76,7 +76,7 @@ func (n *stockNode) serveAndDie() {
 }
 
 func TestConsentEndsWhenTheNodeHasServed(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		spec := n.prepareDeadNode()
 		n.failJobAt("bmc-check", spec)
 		n.serveAndDie()
@@ -102,7 +102,7 @@ func TestConsentEndsWhenTheNodeHasServed(t *testing.T) {
 
 func TestResumedRunSparesANodeThatHasServed(t *testing.T) {
 	for _, isDead := range []bool{true, false} {
-		runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 			spec := n.spec()
 			if isDead {
 				spec = n.prepareDeadNode()
@@ -118,7 +118,7 @@ func TestResumedRunSparesANodeThatHasServed(t *testing.T) {
 }
 
 func TestWaiverForOneNodeErasesNoDataOfAnother(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.site.Installer = &flagInstaller{w: n.w}
 		putDataOnSystemDisk(n.m, "/dev/sda2", "/srv/database")
 		requireAsks(n, n.runAsJob(rebuildOf("worker1", "worker2")), dataDiskOf(n.w.Machine("worker1")))
@@ -129,7 +129,7 @@ func TestWaiverForOneNodeErasesNoDataOfAnother(t *testing.T) {
 }
 
 func TestRefusalNamesAllDataAtRisk(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.site.Installer = &flagInstaller{w: n.w}
 		putDataOnSystemDisk(n.m, "/dev/sda2", "/srv/database")
 		refusal := requireAsks(n, n.rebuild(), "data:/srv/database", dataDiskOf(n.m))
@@ -139,7 +139,7 @@ func TestRefusalNamesAllDataAtRisk(t *testing.T) {
 }
 
 func TestOneRefusalAsksAllAboutADeadNode(t *testing.T) {
-	runOnStockNode(t, "master1", false, func(n *stockNode) {
+	runOnKubeadmNode(t, "master1", false, func(n *kubeadmNode) {
 		n.die()
 		requireAsks(
 			n,
@@ -154,7 +154,7 @@ func TestOneRefusalAsksAllAboutADeadNode(t *testing.T) {
 }
 
 func TestOnlyAListedLossCanBeAccepted(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		require.Empty(n, n.forecast(n.spec()).Losses)
 		for _, id := range []string{"data:/srv/database", "data", "mirror", "restart", "writes:/srv", "all"} {
 			spec := rebuildOf("worker1", "worker2").WithConsent(accepting("worker2", id))
@@ -165,7 +165,7 @@ func TestOnlyAListedLossCanBeAccepted(t *testing.T) {
 }
 
 func TestOneConfirmationAnswersManyNodes(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		spec := rebuildOf("worker1", "worker2", "worker3")
 		putDataOnSystemDisk(n.w.Machine("worker1"), "/dev/sda2", "/srv/a")
 		putDataOnSystemDisk(n.m, "/dev/sda2", "/srv/b")
@@ -182,7 +182,7 @@ func TestOneConfirmationAnswersManyNodes(t *testing.T) {
 func TestAcceptanceEndsWhenTheLossesGrow(t *testing.T) {
 	for device, mount := range map[string]string{"/dev/sda2": "/srv/scratch", "/dev/sda3": "/srv/database"} {
 		for _, hosts := range [][]string{{"worker2"}, {"worker1", "worker2"}} { // during its run, and before
-			runOnStockNode(t, "worker2", true, func(n *stockNode) {
+			runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 				putDataOnSystemDisk(n.m, "/dev/sda2", "/srv/scratch")
 				n.afterStep("drain", func(lifecycle.Event) { putDataOnSystemDisk(n.m, device, mount) })
 				spec := rebuildOf(hosts...).WithConsent(accepting(n.name, "data:/srv/scratch"))
@@ -196,7 +196,7 @@ func TestAcceptanceEndsWhenTheLossesGrow(t *testing.T) {
 }
 
 func TestLossAcceptedForADeadNodeIsAskedAgainAfterItsRepair(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		putDataOnSystemDisk(n.m, "/dev/sda2", "/srv/database")
 		spec := n.prepareDeadNode().WithConsent(
 			accepting(n.name, "data:/srv/database"),
@@ -212,7 +212,7 @@ func TestLossAcceptedForADeadNodeIsAskedAgainAfterItsRepair(t *testing.T) {
 }
 
 func TestWaiverAtContinueIsForTheFailedNode(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.site.Checks = []ncn.Check{{Name: "memory", Before: ncn.Return, Run: func(context.Context, ncn.Task) error {
 			return errors.New("memory errors")
 		}}}
@@ -272,11 +272,11 @@ func TestAdviceDoesNotRestoreAnOldBackupAgain(t *testing.T) {
 // A pod of a DaemonSet has the node's address, reads its IDs, and outlives sshd. Only a BMC shows
 // that no such process is left when the node is armed.
 func TestProcessOfTheOldSystemCannotPoseAsTheInstaller(t *testing.T) {
-	runOnStockNode(t, "master1", false, func(n *stockNode) {
+	runOnKubeadmNode(t, "master1", false, func(n *kubeadmNode) {
 		requireAsks(n, ncn.Rebuild(n.Context(), n.host(), ncn.Master), "restart")
 		require.Empty(n, n.w.Calls())
 	})
-	runOnStockNode(t, "master1", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "master1", true, func(n *kubeadmNode) {
 		wasUp := true
 		n.afterStep("arm", func(lifecycle.Event) { wasUp = n.m.IsUp() })
 		require.NoError(n, n.rebuild())

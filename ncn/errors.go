@@ -41,7 +41,7 @@ var errInstalledByThisJob = errors.New("this job has installed the node, but can
 const errInstallFailed = lifecycle.Sentinel("the installation has failed")
 
 // ErrNewBackupStore is in the chain of the Precondition error for a backup store that has no ID,
-// at a site that is not known to have another store. See [backup.InitStore].
+// at a site that is not known to have another store. See [Site.InitBackupStore].
 var ErrNewBackupStore = permit.ErrNewStore
 
 func errNoEarlierImage() error {
@@ -51,3 +51,11 @@ func errNoEarlierImage() error {
 // ErrPodsCannotMove is in the refusal of a drain that could never finish: the node is the only one,
 // and a disruption budget needs its pods. See [NoDrain].
 var ErrPodsCannotMove error = lifecycle.Sentinel("no pod can move, because the cluster has no other node")
+
+// ErrLossChanged refuses a request whose losses have grown since its preview: see
+// [Spec.ExpectedLosses]. The kind is Conflict.
+const ErrLossChanged = lifecycle.Sentinel("the loss has changed since it was shown; preview the original request again")
+
+// ErrNodeDown means that [CheckLogin] has failed because of the node's state, and not because of
+// the site's settings. The kind is Unavailable.
+const ErrNodeDown = lifecycle.Sentinel("the node is down")

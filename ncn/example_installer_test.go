@@ -45,8 +45,8 @@ func (p provisioner) Status(ctx context.Context, node lifecycle.Node) (s ncn.Ins
 // Reinstall a node with the site's own provisioning system. That system does not ask before it
 // writes, so a node with a data disk needs consent.
 func ExampleInstaller() {
-	cluster := newFastCluster(fakes.Layout{Stock: true, Masters: 1, Workers: 2})
-	site := withShortWaits(cluster.Site())
+	cluster := fakes.New(fakes.Layout{Kubeadm: true, Masters: 1, Workers: 2, Fast: true})
+	site := cluster.Site()
 	site.Installer = provisioner{cluster}
 
 	dataDisk := "disk:wwn-" + cluster.Machine("worker1").BlockDevice("/dev/sdb").WWN

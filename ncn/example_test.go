@@ -4,105 +4,22 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
-	"strings"
+	"io/fs"
+	"log"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Preview the rebuild of a worker, print its steps, and run it. With fakes in place of a cluster
-// this is a unit test.
-func ExampleRebuild() {
-	ctx := context.Background()
-	w := newFastCluster(fakes.Layout{Workers: 1})
-	site := withShortWaits(w.Site())
-
-	image, _ := w.Release().NextImages()
-	spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.Worker, Image: &image}
-	preview, err := job.New(site.Journal, ncn.Kind(site)).Preview(ctx, spec)
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	for _, step := range preview.Job.Hosts[0].Steps {
-		fmt.Println(step.ID)
-	}
-	err = ncn.Rebuild(ctx, site.Host("ncn-w001"), ncn.Worker, ncn.Image(image.Path, image.Version))
-	fmt.Println("error:", err)
-	fmt.Println("installations:", w.Machine("ncn-w001").Generation())
-	// Output:
-	// identify
-	// wait-capacity
-	// check-kured
-	// check-etcd-pods
-	// check-postgres
-	// check-validate-before
-	// check-cfs-idle
-	// check-cfs-failed
-	// bmc-check
-	// join-command
-	// nexus-images
-	// cfs-disable-early
-	// drain
-	// check-dvs
-	// check-iscsi-targets
-	// check-iscsi-clients
-	// safe-to-stop
-	// taint
-	// backup
-	// bmc-recheck
-	// permit
-	// wipe
-	// record-erased
-	// boot-parameters
-	// arm
-	// boot-device
-	// power-off
-	// remove
-	// cfs-disable
-	// join-command-again
-	// power-on
-	// boot-script
-	// boot
-	// host-key
-	// spend-permit
-	// disarm
-	// untaint
-	// rejoin
-	// restore
-	// projection
-	// configured
-	// wait-healthy
-	// check-static-pods
-	// check-daemonsets
-	// check-validate
-	// check-healthy
-	// uncordon
-	// finish
-	// settle-static-pods
-	// settle-daemonsets
-	// settle-workloads
-	// settle-validate
-	// settle-healthy
-	// final-disarm
-	// final-host-key
-	// bmc-cleanup
-	// cfs-enable
-	// release
-	// error: <nil>
-	// installations: 2
-}
-
 // A request is data. A job service runs it, and refuses what the operation would ignore.
 func ExampleKind() {
 	ctx := context.Background()
-	site := withShortWaits(newFastCluster(fakes.Layout{Workers: 3}).Site())
+	site := fakes.New(fakes.Layout{Workers: 3, Fast: true}).Site()
 	jobs := job.New(site.Journal, ncn.Kind(site))
 
 	spec := ncn.Spec{
@@ -119,7 +36,7 @@ func ExampleKind() {
 // A failed job is continued after the repair, in this process or another one.
 func ExampleKind_continue() {
 	ctx := context.Background()
-	site := withShortWaits(newFastCluster(fakes.Layout{Workers: 1}).Site())
+	site := fakes.New(fakes.Layout{Workers: 1, Fast: true}).Site()
 	fault := errors.New("the fan is broken")
 	site.Actions = []ncn.Action{{
 		Name: "burn-in", Phase: ncn.Booted, Applies: ncn.Always,
@@ -140,58 +57,9 @@ func ExampleKind_continue() {
 	// done
 }
 
-// A single verb refuses with its reason before it changes anything.
-func ExampleWipe() {
-	ctx := context.Background()
-	w := newFastCluster(fakes.Layout{Masters: 1})
-	err := ncn.Wipe(ctx, withShortWaits(w.Site()).Host("ncn-m001"), ncn.Worker)
-	fmt.Println(errors.Is(err, lifecycle.Precondition))
-	fmt.Println(err)
-	// Output:
-	// true
-	// ncn-m001: refused, nothing was changed: the node has the role master in the inventory, not worker: use that role, or another node
-}
-
-// A validation reports the failed tests. Failed suites are retried for the time that Spec.Validate
-// sets.
-func ExampleValidate() {
-	ctx := context.Background()
-	w := newFastCluster(fakes.Layout{Workers: 1})
-	w.FailGossTest("ncn-w001", "bgp-neighbor")
-	err := ncn.Validate(ctx, withShortWaits(w.Site()).Host("ncn-w001"),
-		ncn.Spec{Validate: &ncn.ValidateArgs{Once: true}},
-		ncn.WithReport(func(r *ncn.Report) {
-			for _, test := range r.Failed() {
-				fmt.Println(test.Title)
-			}
-		}))
-	var v *ncn.ValidationError
-	fmt.Println(errors.As(err, &v), errors.Is(err, lifecycle.Timeout))
-	// Output:
-	// ncn-upgrade-tests-worker: bgp-neighbor
-	// true true
-}
-
-// PostRebuild installs the documentation and disarms the node.
-func ExamplePostRebuild() {
-	ctx := context.Background()
-	w := newFastCluster(fakes.Layout{Storage: 2})
-	dir, _ := os.MkdirTemp("", "docs")
-	defer func() { _ = os.RemoveAll(dir) }()
-	rpm := filepath.Join(dir, "docs-csm-latest.noarch.rpm")
-	_ = os.WriteFile(rpm, fakes.BuildEmptyRPM("docs-csm", "1.5.12", "1", "noarch"), 0o600)
-
-	err := ncn.PostRebuild(ctx, withShortWaits(w.Site()).Host("ncn-s001"), ncn.Spec{Docs: rpm})
-	fmt.Println("error:", err)
-	fmt.Println(w.Machine("ncn-s001").InstalledPackage("docs-csm"))
-	// Output:
-	// error: <nil>
-	// docs-csm-1.5.12-1.noarch true
-}
-
 // An action becomes part of every operation that has its phase.
 func ExampleAction() {
-	site := withShortWaits(newFastCluster(fakes.Layout{Workers: 1}).Site())
+	site := fakes.New(fakes.Layout{Workers: 1, Fast: true}).Site()
 	site.Actions = []ncn.Action{{
 		Name: "end-jobs", Phase: ncn.BeforeOutage, Applies: ncn.Always,
 		Do: ncn.Func(func(_ context.Context, t ncn.Task) error {
@@ -205,40 +73,27 @@ func ExampleAction() {
 	// <nil>
 }
 
-// A node that fails a check stays cordoned, and the error names the blocker.
+// A node that fails a check stays cordoned.
 func ExampleCheck() {
 	ctx := context.Background()
-	site := withShortWaits(newFastCluster(fakes.Layout{Workers: 1}).Site())
-	errMemory := errors.New("3 memory errors")
+	site := fakes.New(fakes.Layout{Workers: 1, Fast: true}).Site()
 	site.Checks = []ncn.Check{{
 		Name: "memory", Timeout: 10 * time.Millisecond,
-		Run: func(context.Context, ncn.Task) error { return errMemory },
+		Run: func(context.Context, ncn.Task) error { return errors.New("3 memory errors") },
 	}}
 	err := ncn.Reboot(ctx, site.Host("ncn-w001"))
-	fmt.Println(lifecycle.StateOf(err), strings.Contains(err.Error(), errMemory.Error()))
+	fmt.Println(lifecycle.StateOf(err))
 	node, _ := site.Kube.Node(ctx, "ncn-w001")
 	fmt.Println("cordoned:", node.Unschedulable)
 	// Output:
-	// failed true
+	// failed
 	// cordoned: true
-}
-
-// newFastCluster returns a cluster whose machines boot at once. Tests should use testing/synctest
-// and real durations instead.
-func newFastCluster(l fakes.Layout) *fakes.Cluster {
-	l.POST, l.Boot, l.Erase, l.PowerDelay = time.Millisecond, time.Millisecond, time.Millisecond, time.Millisecond
-	return fakes.New(l)
-}
-
-func withShortWaits(site *ncn.Site) *ncn.Site {
-	site.SettleTime, site.PollInterval = time.Millisecond, time.Millisecond
-	return site
 }
 
 // A node that has failed keeps its entry, and so holds back the outages of all other callers.
 func ExampleSite_Outages() {
 	ctx := context.Background()
-	site := withShortWaits(newFastCluster(fakes.Layout{Workers: 2}).Site())
+	site := fakes.New(fakes.Layout{Workers: 2, Fast: true}).Site()
 	site.Actions = []ncn.Action{{
 		Name: "flash", Phase: ncn.Drained, Applies: ncn.OnRequest,
 		Do: ncn.Func(func(context.Context, ncn.Task) error { return errors.New("half written") }),
@@ -261,15 +116,15 @@ func ExampleSite_Outages() {
 
 // Reboot the nodes that need it, beside one that a person has cordoned. Call Run from a ticker.
 func ExampleTimer() {
-	w := newFastCluster(fakes.Layout{Masters: 1, Workers: 4})
+	cluster := fakes.New(fakes.Layout{Masters: 1, Workers: 4, Fast: true})
 	hosts := []string{"ncn-w001", "ncn-w002"}
 	for _, host := range hosts {
-		_ = w.Machine(host).PutFile("/run/reboot-required", fakes.File{Mode: 0o644})
+		_ = cluster.Machine(host).PutFile("/run/reboot-required", fakes.File{Mode: 0o644})
 	}
-	w.Kubernetes().Cordon("ncn-w001", "ops")
+	cluster.Kubernetes().Cordon("ncn-w001", "ops")
 
 	timer := ncn.Timer{
-		Site: withShortWaits(w.Site()),
+		Site: cluster.Site(),
 		Spec: ncn.Spec{
 			Op: ncn.OpReboot, Hosts: hosts, Policy: rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Count: 2}},
 		},
@@ -283,4 +138,54 @@ func ExampleTimer() {
 		fmt.Println(waiting.Node, waiting.State)
 	}
 	// Output: ncn-w001 deferred
+}
+
+// Other programs that read backups need BackupOptionsOf: the backup of a storage node contains
+// links to its disks, for example.
+func ExampleSite_BackupOptionsOf() {
+	ctx := context.Background()
+	cluster := fakes.New(fakes.Layout{Release: fakes.CSM12, Storage: 1, Fast: true})
+	site := cluster.Site()
+	site.BackupOptions = []backup.Option{backup.AllowSetID("opt/site")}
+	_ = cluster.Machine("ncn-s001").PutFile("/etc/ceph/ceph.conf", fakes.File{Mode: 0o644, Data: []byte("[global]\n")})
+	_ = cluster.Machine("ncn-s001").PutFile("/var/lib/ceph/osd/block",
+		fakes.File{Mode: fs.ModeSymlink | 0o777, Link: "/dev/ceph/osd-block"})
+	if err := ncn.Backup(ctx, site.Host("ncn-s001")); err != nil {
+		fmt.Println(err)
+		return
+	}
+
+	node, _ := site.Inventory.Node(ctx, "ncn-s001")
+	latest, _ := backup.Latest(ctx, site.Backups, node.Name)
+	_, err := backup.Verify(ctx, site.Backups, latest.Prefix)
+	fmt.Println("without them:", lifecycle.KindOf(err))
+	m, err := backup.Verify(ctx, site.Backups, latest.Prefix, site.BackupOptionsOf(node)...)
+	fmt.Println("with them:", m.Host, err)
+	// Output:
+	// without them: precondition
+	// with them: ncn-s001 <nil>
+}
+
+// A preview changes nothing. Its Spec names the disks that it has shown: the job erases no others.
+func ExampleKind_preview() {
+	ctx := context.Background()
+	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})
+	site := cluster.Site()
+	jobs := job.New(site.Journal, ncn.Kind(site))
+
+	preview, err := jobs.Preview(ctx, ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.Worker})
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("refusal:", preview.Err())
+	fmt.Println("first step:", preview.Job.Hosts[0].Steps[0].ID)
+
+	if err := jobs.Run(ctx, preview.Spec); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("installations:", cluster.Machine("ncn-w001").Generation())
+	// Output:
+	// refusal: <nil>
+	// first step: identify
+	// installations: 2
 }

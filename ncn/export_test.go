@@ -2,6 +2,7 @@ package ncn
 
 import (
 	"context"
+	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
@@ -70,8 +71,7 @@ func (h Host) WithObserver(observe lifecycle.Observer) Host {
 	return site.Host(h.Name)
 }
 
-func (o Op) Phases() []Phase   { return o.phases() }
-func (o Op) Moments() []Moment { return o.moments() }
+func (o Op) Phases() []Phase { return slices.Clone(o.phases()) }
 
 // CheckTable returns the site's table of checks.
 func (s *Site) CheckTable() []Check { return s.allChecks() }

@@ -25,6 +25,8 @@ type planFacts struct {
 	Planned time.Time      `json:"planned"`
 	Plan    string         `json:"plan"` // ID of the plan; the run of a rollout has another ID
 
+	State state `json:"state,omitzero"`
+
 	UUID string `json:"uuid,omitempty"` // DMI UUID of the machine
 	Boot string `json:"boot,omitempty"` // boot ID of the machine
 
@@ -44,9 +46,9 @@ type planFacts struct {
 	ActionLosses []Loss `json:"actionLosses,omitempty"`
 	// Service is set if the node's installation stays intact while the run cannot see it.
 	Service serviceMark `json:"service,omitzero"`
-	restartState
+	bootFacts
 
-	recoveryState
+	recoveryFacts
 	Permits *permit.Facts `json:"permits,omitempty"` // nil if the plan does not use the backup store
 
 	// the node in Kubernetes; zero if it is not there
@@ -91,8 +93,8 @@ type planFacts struct {
 	LeftOverride power.Device `json:"leftOverride,omitempty"`
 }
 
-// recoveryState records where the node's files are, and selects the procedure of a rebuild.
-type recoveryState struct {
+// recoveryFacts records which files and which image the node gets.
+type recoveryFacts struct {
 	Backup string       `json:"backup,omitempty"` // prefix of the new backup
 	Record files.Record `json:"record,omitzero"`  // metadata in the new backup's manifest
 	// RestoredPods are the static pods in Source, and their files.
@@ -104,14 +106,8 @@ type recoveryState struct {
 	SourceIsChosen bool   `json:"sourceIsChosen,omitempty"` // the caller named Source
 	LacksFiles     bool   `json:"lacksFiles,omitempty"`     // the node was erased and not restored, or does not answer
 
-	Unreachable bool `json:"unreachable,omitempty"` // the node is rebuilt by its BMC alone
-	Alive       bool `json:"alive,omitempty"`       // see [Silence]
 	// an earlier run of the job installed the node, so the plan only finishes the rebuild
-	Finishes  bool `json:"finishes,omitempty"`
-	HalfBuilt bool `json:"halfBuilt,omitempty"` // an earlier rebuild has wiped the node, and is not complete
-
-	// ServesUnreachable means that the node does not answer, and may be in service.
-	ServesUnreachable bool `json:"servesUnreachable,omitempty"`
+	Finishes bool `json:"finishes,omitempty"`
 
 	ImageTraits // of the next image of a storage node
 
@@ -133,36 +129,54 @@ func (f *planFacts) setInstallation(s *Site) {
 	f.NoBMC = f.InstallerAsks && s.NetworkFirst && (s.Power == nil || f.Node.BMC == "")
 }
 
-// restartState selects the procedure of a reboot or a power operation.
-type restartState struct {
-	Off         bool `json:"off,omitempty"`
-	Armed       bool `json:"armed,omitempty"`
+// bootFacts records how the node boots.
+type bootFacts struct {
 	NoBMC       bool `json:"noBMC,omitempty"`   // the node restarts by a command
 	OwnBoot     bool `json:"ownBoot,omitempty"` // the node boots by its own boot order
 	NoInstaller bool `json:"noInstaller,omitempty"`
-	Silent      bool `json:"silent,omitempty"` // the node did not answer
-
-	// AwaitsInstall means that the boot installs a wiped storage node, which is never armed.
-	AwaitsInstall bool `json:"awaitsInstall,omitempty"`
 
 	FromDisk      bool     `json:"fromDisk,omitempty"`      // the running system names no image
-	Wiped         bool     `json:"wiped,omitempty"`         // the running system has lost its disks
 	RunningSystem string   `json:"runningSystem,omitempty"` // see BootSettings.System
 	RunningImage  ImageRef `json:"runningImage,omitzero"`
 }
 
-func (r restartState) isInService() bool { return !r.Off && !r.Wiped && !r.Armed }
+// rebuildsUnreachable reports whether the plan rebuilds a node that has not answered.
+func (f planFacts) rebuildsUnreachable() bool { return f.State.isUnreachable() && f.JobOp.Rebuilds() }
 
-// isBroken reports whether the node did not answer at planning, or is half built.
-func (f planFacts) isBroken() bool { return f.Silent || f.Unreachable || f.HalfBuilt || f.Wiped }
+// repairsNode reports whether the node is broken, and the operation can be a part of its repair.
+func (f planFacts) repairsNode() bool {
+	return f.State.isBroken() && !f.servesHalfBuilt() && f.JobOp.row().node != anyState
+}
+
+// servesHalfBuilt reports whether a half-built node counts as in service. The node does not count
+// in a rebuild or a wipe, because the checks of a healthy node could refuse its only repair.
+func (f planFacts) servesHalfBuilt() bool { return f.State.InUse && !f.JobOp.Erases() }
+
+// beginsOff reports whether the plan relies on the node being off. A rebuild does not: it asks the
+// gates, and cuts the power all the same.
+func (f planFacts) beginsOff() bool { return f.State.isOff() && !f.JobOp.Erases() }
+
+// awaitsInstall reports whether a reboot installs a wiped storage node, which is never armed.
+func (f planFacts) awaitsInstall() bool {
+	return f.State.isWiped() && f.Node.Role == lifecycle.Storage && f.rebootsByInstaller()
+}
+
+// rebootsByInstaller reports whether the plan is a reboot whose boot the installer may take over.
+func (f planFacts) rebootsByInstaller() bool {
+	return f.JobOp == OpReboot && !f.NoBMC && !f.NoInstaller
+}
+
+// drainsForReboot reports whether a reboot takes the node out of service first. A node without a
+// BMC has no other way to restart.
+func (f planFacts) drainsForReboot() bool { return f.State.restartsAsItIs() || f.NoBMC }
 
 // isErasedAlready reports whether an earlier run has wiped the node, which may be off by now.
 func (f planFacts) isErasedAlready() bool {
-	return f.Wiped || f.Permits != nil && f.Permits.Grant != nil && f.Permits.Grant.Stage == permit.Erased
+	return f.State.isWiped() || f.Permits != nil && f.Permits.Grant != nil && f.Permits.Grant.Stage == permit.Erased
 }
 
 // runsWipedStorageSystem reports whether a reboot has to arm its storage node itself.
-func (f planFacts) runsWipedStorageSystem() bool { return f.AwaitsInstall && f.Boot != "" }
+func (f planFacts) runsWipedStorageSystem() bool { return f.awaitsInstall() && f.Boot != "" }
 
 // order returns the ID of the order that the plan's boot carries out, or "" for none.
 func (f planFacts) order() string {
@@ -175,7 +189,8 @@ func (f planFacts) order() string {
 // isDisruptedAlready reports whether the plan brings back a node that an earlier run has disrupted.
 // A plan that would destroy OSDs still has something to spare.
 func (f planFacts) isDisruptedAlready(op Op) bool {
-	return f.Finishes || f.LeftDisrupted || f.isErasedAlready() && f.OSDs == nil && f.installsSystem(op)
+	bootInstalls := f.installsSystem(op) && op != OpWipe
+	return f.Finishes || f.LeftDisrupted || f.isErasedAlready() && f.OSDs == nil && bootInstalls
 }
 
 // disksErasedAtBoot returns the disks on which the next boot installs the system, or destroys OSDs.
@@ -194,9 +209,6 @@ func (f planFacts) disksKept() []disk.Disk {
 	return f.Kept
 }
 
-// serves reports whether others may depend on the node.
-func (f planFacts) serves() bool { return !f.Off && !f.Wiped && (!f.HalfBuilt || f.ServesUnreachable) }
-
 // nextImage returns the image of the node's next boot, or zero. wanted is the image of the spec, or
 // nil.
 func (f planFacts) nextImage(wanted *ImageRef) ImageRef {
@@ -212,12 +224,12 @@ func (f planFacts) nextImage(wanted *ImageRef) ImageRef {
 // installsSystem reports whether the node's next boot installs a new system. Any other boot that
 // would install a system is refused.
 func (f planFacts) installsSystem(op Op) bool {
-	return op.Erases() || f.Armed || f.AwaitsInstall
+	return op.Erases() || f.State.Armed || f.awaitsInstall()
 }
 
 // bootsFromDisk reports whether a reboot avoids the network, as the node did last time.
 func (f planFacts) bootsFromDisk(op Op) bool {
-	return op == OpReboot && f.FromDisk && f.isInService()
+	return op == OpReboot && f.FromDisk && f.State.restartsAsItIs()
 }
 
 // newMachine returns the node, with the identity that it had at planning.
@@ -304,7 +316,8 @@ func (m batchMember) isNode() bool { return m.Role != "" && !m.Post }
 // checkExpectedDisks refuses a plan that would erase other disks than the confirmed ones.
 func (s Spec) checkExpectedDisks(f planFacts, earlier history) error {
 	expected := slices.Sorted(slices.Values(s.ExpectedDisks[f.Node.Name]))
-	if f.ReplacesRun != "" && (len(expected) == 0 && earlier.hasChangedNode() || f.Unreachable || f.Finishes) {
+	if f.ReplacesRun != "" &&
+		(len(expected) == 0 && earlier.hasChangedNode() || f.rebuildsUnreachable() || f.Finishes) {
 		return nil // the job has erased the node already, and one of its plans could not list the disks
 	}
 	if erased := diskIDs(f.WipeTargets, f.disksErasedAtBoot()); len(s.ExpectedDisks) > 0 &&

@@ -131,7 +131,7 @@ type consentVerdict struct {
 // judge tells how much of the given consent still holds. Evidence can only end consent.
 func (b consentBasis) judge(given Consent, now consentEvidence) consentVerdict {
 	v := consentVerdict{holds: given}
-	if given.Unreachable && now.facts.Unreachable && !b.isStillUnreachable(now) {
+	if given.Unreachable && now.facts.rebuildsUnreachable() && !b.isStillUnreachable(now) {
 		v.holds.Unreachable = false
 		v.expired = append(v.expired, expiredUnreachable)
 	}
@@ -165,7 +165,7 @@ func (b consentBasis) isStillUnreachable(now consentEvidence) bool {
 	hasAnswered := slices.ContainsFunc(now.earlier, func(run pastRun) bool {
 		return run.facts.Boot != "" && !slices.Contains(b.RunsBeforeConsent, run.Run)
 	})
-	if hasAnswered || now.mayHaveRun || now.facts.Alive && !b.WasAlive {
+	if hasAnswered || now.mayHaveRun || now.facts.State.seemsAlive() && !b.WasAlive {
 		return false
 	}
 	isUnusedOwnPermit := now.ownsPermit() && now.permit.Silent && !now.permit.MayHaveErased(now.identity)
@@ -178,7 +178,8 @@ func (a acceptance) holds(id string, now consentEvidence) bool {
 	isUnfinished := f.Finishes || f.Boot != "" && !now.hasFiles
 	isUsed := now.op.Erases() && now.permit.Newest.Grant > a.Serial && !isUnfinished
 	hasRecovered := a.WasSilent && now.hasFiles && !f.Finishes
-	hasServed := a.WasSilent && f.Unreachable && !a.Service.ReadAt.IsZero() && a.Service.hasServedBy(f.Service)
+	hasServed := a.WasSilent && f.rebuildsUnreachable() && !a.Service.ReadAt.IsZero() &&
+		a.Service.hasServedBy(f.Service)
 	at := indexOfLoss(f.Losses, id)
 	hasGrown := at >= 0 && slices.ContainsFunc(f.Losses[at].Parts, func(part string) bool {
 		return !slices.Contains(a.Parts, part)

@@ -37,7 +37,7 @@ func (s *Site) loadRuns(ctx context.Context, ids ...string) (runs history, err e
 		}
 		run := pastRun{Status: journal.StatusOf(records)}
 		if plan := records[0].Plan; plan != nil && len(plan.Facts) > 0 {
-			if err := decodeKeepingNumbers(plan.Facts, &run.facts); err != nil {
+			if err := run.facts.decode(plan.Facts); err != nil {
 				return nil, lifecycle.Internal.Errorf("the plan of run %s cannot be read: %w", id, err)
 			}
 		}
@@ -117,7 +117,7 @@ func (h history) hasLeftDisrupted(now planFacts) bool {
 		})
 	}
 	isOutsideEtcd := now.Etcd != nil && now.Etcd.ID == ""
-	return isOutsideEtcd && hasRun(stepid.EtcdLeave) || now.Off && hasRun(stepid.PowerOff)
+	return isOutsideEtcd && hasRun(stepid.EtcdLeave) || now.beginsOff() && hasRun(stepid.PowerOff)
 }
 
 // sinceLastRestart returns the last run that has restarted the node, and the later runs. Without

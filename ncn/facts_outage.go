@@ -88,7 +88,7 @@ func newLostEntryError(node, owner string) error {
 		owner = "job " + id
 	}
 	return lifecycle.Precondition.Errorf("%s has left the node out of service, and the record of outages lacks "+
-		"what the node owes; continue that job, or look at the node and release it by force (operation release)",
+		"its pending work; continue that job, or look at the node and release it by force (operation release)",
 		cmp.Or(owner, "a job"))
 }
 

@@ -17,6 +17,12 @@ import (
 //
 // Errors: Precondition (names the blockers, with a [CheckError] for each check), Invalid, NotFound,
 // Unavailable.
+//
+// Every verb that takes a node down makes these checks at planning, and again right before the
+// effect, unless [Force] is given. Planning refuses for blockers that need a person. The run waits
+// for the others: another worker, Ceph's health, disruption budgets, and volumes. Only one master
+// is out of service at a time, counting those that others took out. While one storage node is out,
+// a second one is refused.
 func MayGoDown(ctx context.Context, h Host, opts ...Option) error {
 	return lifecycle.Wrap(mayGoDown(ctx, h, opts), h.Name)
 }
@@ -43,7 +49,7 @@ func mayGoDown(ctx context.Context, h Host, opts []Option) error {
 	if err := p.lookAtNode(ctx); err != nil {
 		return cmp.Or(blocker, err)
 	}
-	if isOff := p.facts.Silent && p.reader.checkPoweredOn(within) != nil; isOff { // its reboot has no outage
+	if p.facts.State.isOff() { // its reboot has no outage
 		return blocker
 	}
 	return joinFailures(blocker, p.askChecks(ctx, Planning, Outage))
@@ -73,7 +79,8 @@ func newGatePlanner(ctx context.Context, h Host, spec Spec) (*planner, error) {
 // [Installer] must accept the order; docs/csm.md lists what that of CSM checks.
 //
 // Every verb that erases a node makes these checks at planning, and again before the erasing. The
-// verb also tries a boot override, because only a write reveals a read-only BMC account.
+// verb also tries a boot override, because only a write reveals a read-only BMC account. With an
+// installer, a verb that restarts a node asks CanReturn too.
 //
 // Errors: Precondition, Unavailable, Invalid (also for a missing transport), NotFound (unknown
 // node), and the BMC's refusals.
@@ -99,9 +106,9 @@ func canReturn(ctx context.Context, h Host, opts []Option) error {
 	if err := cmp.Or(h.site.requireTransports(p.facts.powerTransports()...), p.checkInstallerFitsNode()); err != nil {
 		return err
 	}
-	if id, err := p.facts.newMachine(p.site).Inspect(ctx); err == nil {
-		p.facts.Boot = id.Boot
-		p.facts.RunningImage = ImageRef(id.Booted.Image)
+	if seen := (lookout{site: p.site, node: p.facts.Node}).look(ctx); seen.state().answers() {
+		p.facts.Boot = seen.id.Boot
+		p.facts.RunningImage = ImageRef(seen.id.Booted.Image)
 	}
 	p.reader.files.OnNode = true
 	if err := p.reader.keepRunningImage(ctx); err != nil {
@@ -211,7 +218,7 @@ func predictDrain(ctx context.Context, h Host, opts []Option) (*kube.Prediction,
 	if err := p.findAndSetNode(ctx, h.Name); err != nil {
 		return nil, err
 	}
-	if _, err := p.selectProcedure(); err != nil {
+	if err := p.checkOpFitsRole(); err != nil {
 		return nil, err
 	}
 	return p.newNodeComponents().drain.Predict(ctx)

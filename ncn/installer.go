@@ -20,6 +20,11 @@ import (
 //
 // Plans and steps retry Check and Status after a temporary error, such as [lifecycle.Unavailable],
 // for at least 12 polling intervals: a minute by default.
+//
+// Without an installer, a site can be drained, rebooted and maintained, and nothing is erased.
+// Without a wipe, the machine is identified by its host key and its DMI UUID. An installer that
+// asks before it writes, such as netboot, compares the UUID and the disks again on the node. The
+// new system mounts the data of the kept disks again before it joins.
 type Installer interface {
 	// Check refuses an order that could not be carried out now, and changes nothing. Check is
 	// called at planning, and again up to the erasing.

@@ -28,7 +28,7 @@ type hookedProvisioner struct {
 }
 
 func newHookedProvisioner(t *testing.T) *hookedProvisioner {
-	cluster := fakes.NewCluster(t, fakes.Layout{Stock: true, Masters: 1, Workers: 2})
+	cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 2})
 	return &hookedProvisioner{
 		provisioner: provisioner{cluster}, onRead: func(context.Context, *ncn.InstallStatus) error { return nil },
 	}
@@ -233,7 +233,7 @@ func TestInstallersOfTheFakesConform(t *testing.T) {
 }
 
 func newInstallerHarness(t *testing.T, name string) installertest.Harness {
-	cluster := fakes.New(fakes.Layout{Stock: name != "csm", Masters: 3, Workers: 3})
+	cluster := fakes.New(fakes.Layout{Kubeadm: name != "csm", Masters: 3, Workers: 3})
 	site := cluster.Site()
 	h := installertest.Harness{
 		Installer: site.Installer, Journal: site.Journal, Timeout: time.Hour, PollInterval: 5 * time.Second,

@@ -59,9 +59,10 @@ import (
 // try those nodes again. A deferred node holds back later groups only in an upgrade, and by
 // Policy.After. The actions of [AfterJob] wait for the node too.
 //
-// The job halts after three nodes in a row whose waits or drains have timed out. A fault of the
-// cluster halts the job at once: Kubernetes or Ceph fails, no node accepts the login, or a check
-// with [Check].ClusterWide fails.
+// A node that the job has changed, and that has not passed its checks, has failed, and by default
+// halts the job. The job also halts after three nodes in a row whose waits or drains have timed
+// out. A fault of the cluster halts the job at once: Kubernetes or Ceph fails, no node accepts the
+// login, or a check with [Check].ClusterWide fails.
 func Kind(site *Site) job.Kind { return job.Define(Definition(site)) }
 
 // Definition returns the parts of [Kind], for a kind whose specs are translated to a [Spec], as
@@ -78,7 +79,8 @@ func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobF
 			*spec = b.spec
 			return b.exportFacts(), nil
 		},
-		Preview: site.previewJob,
+		Preview:       site.previewJob,
+		PreviewUpdate: site.previewUpdate,
 		Update: func(ctx context.Context, old job.Status, spec *Spec, f JobFacts) (JobFacts, error) {
 			updated, err := updateConsent(ctx, site, old, spec, f.facts)
 			return JobFacts{facts: updated}, wrapRefusal(err, "")
@@ -92,7 +94,7 @@ func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobF
 			return b.newRollout(), nil
 		},
 		Claims: func(spec Spec, f JobFacts) []string {
-			if spec.Op.cleansUp() {
+			if spec.Op.has(cleansUp) {
 				return nil
 			}
 			isLeftAlone := f.facts.Timer.listDeferred()
@@ -104,7 +106,7 @@ func newDefinition(site *Site, report []func(*Report)) job.Definition[Spec, JobF
 		Image:           Spec.describeImages,
 		IgnoresOpenRuns: func(spec Spec) bool { return spec.Op == OpDisarm },
 		Erases:          func(spec Spec) bool { return spec.Op.Erases() },
-		HarmlessPlans:   []string{OpBackup.runKind(), OpDisarm.runKind(), OpPowerOn.runKind()},
+		HarmlessPlans:   runKindsWith(harmless),
 		IsTooLateToJoin: hasBegunRestart,
 	}
 	if site == nil {
@@ -200,8 +202,9 @@ type batch struct {
 	isIdle    bool        // no node needed anything when the job was submitted
 	timer     *timerFacts // nil unless a Timer has submitted the job
 
-	onlyListsLosses bool           // see planner
-	reportPlan      job.ReportPlan // gets the plans of forecastNode in a preview
+	expectedLosses  map[string]lossExtents // only while a request is resolved
+	onlyListsLosses bool                   // see planner
+	reportPlan      job.ReportPlan         // gets the plans of forecastNode in a preview
 
 	claimant *claimant // in the copy for a host that has got its turn
 }
@@ -300,12 +303,23 @@ func (b batch) newRollout() *rollout.Rollout {
 		return p, wrapRefusal(err, host)
 	}
 	r := &rollout.Rollout{
-		Hosts: hostsOf(b.members), Policy: b.spec.Policy, ReadOnly: op == OpValidate, PollInterval: b.site.PollInterval,
-		Group:  func(host string) string { return byHost[host].Group },
-		Plan:   func(ctx context.Context, host string) (*lifecycle.Plan, error) { return plan(ctx, host, nil) },
-		Replan: plan, Planner: b.restorePlan, Required: posts, Reserve: turns.reserve, Unreserve: turns.unreserve,
-		Skipped:     b.site.recordSkip,
-		CheckDriver: b.checkNotLocal, IsFatal: hasFailedToSettle, PlanTimeout: b.site.planningTimeout(),
+		Hosts: hostsOf(
+			b.members,
+		),
+		Policy:       b.spec.Policy,
+		ReadOnly:     op.has(onlyReads),
+		PollInterval: b.site.PollInterval,
+		Group:        func(host string) string { return byHost[host].Group },
+		Plan:         func(ctx context.Context, host string) (*lifecycle.Plan, error) { return plan(ctx, host, nil) },
+		Replan:       plan,
+		Planner:      b.restorePlan,
+		Required:     posts,
+		Reserve:      turns.reserve,
+		Unreserve:    turns.unreserve,
+		Skipped:      b.site.recordSkip,
+		CheckDriver:  b.checkNotLocal,
+		IsFatal:      hasFailedToSettle,
+		PlanTimeout:  b.site.planningTimeout(),
 	}
 	if op.takesOutAndReturnsNode() {
 		r.CheckLeftBehind = func(ctx context.Context, host string, runs []string) error {
@@ -551,7 +565,7 @@ func (b batch) restorePlan(ctx context.Context, kind string, args, facts json.Ra
 	}
 	p := b.newPlanner(nil)
 	p.spec, p.facts = Spec{}, planFacts{}
-	if err := cmp.Or(decodeKeepingNumbers(args, &p.spec), decodeKeepingNumbers(facts, &p.facts)); err != nil {
+	if err := cmp.Or(decodeKeepingNumbers(args, &p.spec), p.facts.decode(facts)); err != nil {
 		return nil, lifecycle.Invalid.Errorf("the plan in the journal cannot be read: %w", err)
 	}
 	if err := p.checkMayResume(ctx); err != nil && !b.isCanceled(ctx) {
@@ -568,17 +582,16 @@ func (b batch) restorePlan(ctx context.Context, kind string, args, facts json.Ra
 	}
 	p.spec.Op = op
 	p.claimant.setNode(p.facts.Node)
-	proc, err := p.selectSupportedProcedure()
-	if err != nil {
+	if err := p.checkSiteSupportsPlan(); err != nil {
 		return nil, err
 	}
-	return p.assemblePlan(p.writeRunbook(proc.runbook))
+	return p.assemblePlan(p.writeRunbook(p.listSteps))
 }
 
 // checkLaterRolesPrerequisites refuses the first node of an upgrade if the upgrade would halt at a
 // later role. A half-rebuilt node is exempt.
 func (b batch) checkLaterRolesPrerequisites(ctx context.Context, first batchMember, f planFacts) error {
-	if b.spec.Op != OpUpgrade || b.job == "" || !f.serves() {
+	if b.spec.Op != OpUpgrade || b.job == "" || !f.State.serves() {
 		return nil
 	}
 	if isFirst, err := b.isFirstToGo(ctx, first); !isFirst {
@@ -633,7 +646,7 @@ func hasBegunRestart(run journal.Status) bool {
 func checkIDFitsBackups(id string, spec Spec) error {
 	const maxLength = 120 // leaves room for the number of an attempt
 	for _, host := range spec.Hosts {
-		if spec.Op.needsBackupStore() && len(id)+len(host) > maxLength {
+		if spec.Op.has(usesStore) && len(id)+len(host) > maxLength {
 			return lifecycle.Invalid.Errorf(
 				"the ID and the name %s exceed %d characters; shorten the ID",
 				host,

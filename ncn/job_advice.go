@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -20,22 +21,23 @@ const maxAdvisedNodes = 3
 func (b batch) advise(ctx context.Context, s job.Status) []job.Advice {
 	s.Advice = warnOfRepeatedActions(s)
 	if s.State == lifecycle.StateOpen { // the job repairs its nodes itself
-		return s.Advice
+		return b.withSuccessor(ctx, s)
 	}
 	// A new job of this program would run without the missing actions and checks.
 	hasAll := b.site.checkHasAll(b.selection, b.spec.Waive) == nil
-	var disarms, blockers, problems, repairs []job.Advice
-	overrides := slices.Concat(b.adviseRefusedRestarts(ctx, s), b.adviseRecordedLosses(s))
+	var disarms, blockers, problems []job.Advice
+	// overrides come before the job continues. repairs do without the job.
+	var overrides, repairs ways
+	overrides.add(b.adviseRefusedRestarts(ctx, s)...)
+	overrides.add(b.adviseRecordedLosses(s)...)
+	canContinue := hasRemedy(s.Advice, job.RemedyContinue)
 	isOvertaken := false
 	for _, n := range b.readStatesOfLeftNodes(ctx, s) {
 		host := s.Hosts[slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.Name == n.Node })]
 		for _, p := range n.Problems {
 			problems = append(problems, job.Advice{Remedy: job.RemedyCheck, Host: n.Node, Reason: p.Description})
 			if b.isBlockedBy(n.Node, p, s) {
-				blockers = append(blockers, job.Advice{
-					Remedy: job.RemedyContinue, Host: n.Node, Job: p.Job,
-					Reason: "that job has not finished the action " + p.Action + " on " + n.Node,
-				})
+				blockers = append(blockers, adviseOwedAction(n.Node, p))
 			}
 		}
 		n.Problems = slices.DeleteFunc(n.Problems, func(p Problem) bool { return b.isBlockedBy(n.Node, p, s) })
@@ -59,26 +61,67 @@ func (b batch) advise(ctx context.Context, s job.Status) []job.Advice {
 		case isErased:
 			isOvertaken = true
 			if s.State != lifecycle.StateDone {
-				overrides = append(overrides, job.Advice{Remedy: job.RemedySkip, Host: n.Node, Reason: erased.Error()})
+				overrides.add(job.Advice{Remedy: job.RemedySkip, Host: n.Node, Reason: erased.Error()})
 			}
 		case wasTurnedAway(host) && b.spec.Op.Rebuilds() && !needsNewJob:
-			overrides = append(overrides, b.adviseConsent(ctx, s, n, consent, refusal)...)
+			overrides.add(b.adviseConsent(ctx, s, n, consent, refusal)...)
 		case errors.Is(refusal, errInstallFailed) && b.spec.Op.Rebuilds():
 			again := job.SubmitAdvice(
 				b.specForNode(n),
 				n.Node,
 				"erases the failed installation; correct its cause first",
 			)
-			repairs = slices.Concat(repairs, []job.Advice{again}, b.adviseRollback(n))
+			overrides.add(again)
+			repairs.add(b.adviseRollback(n)...)
+		case errors.Is(host.Err(), errInstallFailed) && n.needsRepair(OpRebuild): // the job cannot continue yet
+			for _, repair := range b.adviseRepairs(ctx, n, host) {
+				repair.Alternative = false
+				overrides.add(repair)
+			}
+			repairs.add(b.adviseRollback(n)...)
 		default:
-			repairs = slices.Concat(repairs, b.adviseRollback(n), b.adviseRepairs(ctx, n, host))
+			steps := b.adviseRepairs(ctx, n, host)
+			if canContinue && len(steps) > 0 {
+				steps[0].Alternative = true
+			}
+			repairs.add(b.adviseRollback(n)...)
+			repairs.add(steps...)
 		}
 	}
 	isLeftToOtherJobs := b.spec.Op.isOneOf(OpUncordon, OpRelease) && len(blockers) == len(s.Hosts)
-	if isLeftToOtherJobs || isOvertaken {
+	if isLeftToOtherJobs || isOvertaken || hasRemedy(overrides.recommended, job.RemedyUpdate) {
 		s.Advice = slices.DeleteFunc(s.Advice, func(a job.Advice) bool { return a.Remedy == job.RemedyContinue })
 	}
-	return slices.Concat(disarms, b.adviseOtherOutages(ctx, s), blockers, overrides, s.Advice, problems, repairs)
+	var all ways
+	for _, part := range [][]job.Advice{
+		disarms, b.adviseOtherOutages(ctx, s), blockers, overrides.list(), s.Advice, problems, repairs.list(),
+	} {
+		all.add(part...)
+	}
+	return all.list()
+}
+
+// ways joins lists of advice, and keeps the recommended steps of all lists first.
+type ways struct{ recommended, alternatives []job.Advice }
+
+func (w *ways) add(list ...job.Advice) {
+	at := slices.IndexFunc(list, func(a job.Advice) bool { return a.Alternative })
+	if at < 0 {
+		at = len(list)
+	}
+	w.recommended = append(w.recommended, list[:at]...)
+	w.alternatives = append(w.alternatives, list[at:]...)
+}
+
+func (w *ways) list() []job.Advice { return slices.Concat(w.recommended, w.alternatives) }
+
+func asAlternative(a job.Advice) job.Advice {
+	a.Alternative = true
+	return a
+}
+
+func hasRemedy(list []job.Advice, remedy job.Remedy) bool {
+	return slices.ContainsFunc(list, func(a job.Advice) bool { return a.Remedy == remedy })
 }
 
 // warnOfRepeatedActions returns the job's advice, with a warning in place of the default help of
@@ -184,12 +227,15 @@ func (b batch) adviseRepairs(ctx context.Context, n NodeState, host job.HostStat
 		if host.State == job.HostDone {
 			spec.Actions = nil // they have run
 		}
-		if p.Repair == OpPowerOn && b.needsForcedPowerOn(ctx, n.Node, n.Role) {
-			spec.Force, reason = disksPresent, consoleReason
+		if p.Repair == OpPowerOn {
+			all = append(all, b.advisePowerOn(ctx, n, ""))
+			continue
 		}
 		mayOweAction := p.needsOnlyProof() && host.State != job.HostDone && len(b.selection.Actions) > 0
 		if !mayOweAction || b.findRefusal(ctx, spec) == nil {
-			all = append(all, job.SubmitAdvice(spec, n.Node, reason))
+			repair := job.SubmitAdvice(spec, n.Node, reason)
+			repair.Alternative = p.Unreachable
+			all = append(all, repair)
 		}
 	}
 	return all
@@ -197,7 +243,7 @@ func (b batch) adviseRepairs(ctx context.Context, n NodeState, host job.HostStat
 
 func adviseForcedRelease(node string) job.Advice {
 	spec := Spec{Op: OpRelease, Hosts: []string{node}, Force: "a person has looked at the node"}
-	return job.SubmitAdvice(spec, node, "drops all that the node owes; look at the node first")
+	return asAlternative(job.SubmitAdvice(spec, node, "drops its pending actions and checks; look at the node first"))
 }
 
 // adviseOtherOutages tells how to end the outages for which the job was refused.
@@ -216,7 +262,7 @@ func (b batch) adviseOtherOutages(ctx context.Context, s job.Status) (all []job.
 			all = append(all, job.Advice{Remedy: job.RemedyContinue, Host: e.Node, Job: e.Job, Reason: reason})
 		default:
 			if e.Op == OpPowerOff {
-				all = append(all, job.SubmitAdvice(Spec{Op: OpPowerOn, Hosts: []string{e.Node}}, e.Node, reason))
+				all = append(all, b.advisePowerOn(ctx, NodeState{Node: e.Node, Role: e.Role}, reason))
 			}
 			release := Spec{Op: OpRelease, Hosts: []string{e.Node}}
 			all = append(all, job.SubmitAdvice(release, e.Node, reason+"; finish the work on that node before"))
@@ -251,9 +297,41 @@ func (b batch) needsForcedPowerOn(ctx context.Context, node string, role lifecyc
 	return role == lifecycle.Storage && errors.Is(b.findRefusal(ctx, spec), ErrBootRisksOSDs)
 }
 
-func adviseForcedPowerOn(node string) job.Advice {
+// advisePowerOn returns a power-on that would be accepted now, or else the reason why none would.
+// The advice to disarm an armed node has to come before.
+func (b batch) advisePowerOn(ctx context.Context, n NodeState, reason string) job.Advice {
+	spec := Spec{Op: OpPowerOn, Hosts: []string{n.Node}, Role: n.Role}
+	switch refusal := b.findRefusal(ctx, spec); {
+	case errors.Is(refusal, ErrBootRisksOSDs):
+		return b.adviseForcedPowerOn(ctx, n.Node)
+	case refusal != nil && !n.needsRepair(OpDisarm):
+		why := strings.TrimPrefix(lifecycle.CauseText(refusal), n.Node+": ")
+		return adviseCheck(n.Node, "the node cannot be turned on now: "+why)
+	}
+	return job.SubmitAdvice(spec, n.Node, reason)
+}
+
+// adviseForcedPowerOn answers [ErrBootRisksOSDs].
+func (b batch) adviseForcedPowerOn(ctx context.Context, node string) job.Advice {
+	if b.readPowerState(ctx, node).Power == power.On { // a power-on would change nothing
+		return adviseCheck(node, "its power is on; if the node hangs, check both system disks on its console, "+
+			"then run power-off and power-on, both with force")
+	}
 	spec := Spec{Op: OpPowerOn, Hosts: []string{node}, Role: Storage, Force: disksPresent}
 	return job.SubmitAdvice(spec, node, consoleReason)
+}
+
+// readPowerState asks only the inventory and the BMC. A missing answer leaves its fields empty.
+func (b batch) readPowerState(ctx context.Context, name string) NodeState {
+	node, _ := b.site.findNode(ctx, name)
+	n := NodeState{Node: name, Role: node.Role, BMC: node.BMC}
+	if n.BMC != "" && !isNil(b.site.Power) {
+		_ = callWithTimeout(ctx, func(ctx context.Context) (err error) {
+			n.Power, err = b.site.Power.State(ctx, boot.BMC{Machine: b.site.newMachine(node)}.Address())
+			return err
+		})
+	}
+	return n
 }
 
 // adviseRefusedRestarts offers the forced power-on for storage nodes that are off. Continuing the
@@ -268,7 +346,7 @@ func (b batch) adviseRefusedRestarts(ctx context.Context, s job.Status) (all []j
 	})
 	for _, m := range refused[:min(len(refused), maxAdvisedNodes)] {
 		if b.needsForcedPowerOn(ctx, m.Host, m.Role) {
-			all = append(all, adviseForcedPowerOn(m.Host))
+			all = append(all, b.adviseForcedPowerOn(ctx, m.Host))
 		}
 	}
 	return all
@@ -281,12 +359,12 @@ func (b batch) adviseRollback(n NodeState) []job.Advice {
 		return nil
 	}
 	spec := b.specForRepair(OpRollback, n)
-	reason := "or return to the earlier image"
+	reason := "returns to the earlier image"
 	if slices.ContainsFunc(n.Problems, func(p Problem) bool { return p.Unreachable }) {
 		spec.setConsent(Consent{Unreachable: true})
 		reason += "; " + lossReason
 	}
-	return []job.Advice{job.SubmitAdvice(spec, n.Node, reason)}
+	return []job.Advice{asAlternative(job.SubmitAdvice(spec, n.Node, reason))}
 }
 
 func (b batch) hasEntryOnlyForUpgrades(role lifecycle.Role) bool {

@@ -41,18 +41,24 @@ func (b batch) adviseConsent(ctx context.Context, s job.Status, n NodeState, hol
 	case silent != nil:
 		all = append(all, b.adviseRevival(ctx, n, *silent))
 	case slices.Contains(refusal.Losses, riskToOSDs()):
-		all = append(all, adviseForcedPowerOn(n.Node))
+		all = append(all, b.adviseForcedPowerOn(ctx, n.Node))
 	}
-	for _, answer := range listAnswers(refusal, holds) {
+	for i, answer := range listAnswers(refusal, holds) {
+		advice := b.adviseUpdate(refusal, answer)
 		if isDone {
 			spec := b.specForNode(n)
 			spec.setConsent(answer)
-			all = append(all, job.SubmitAdvice(spec, n.Node, describeAnswer(refusal, answer)))
-		} else {
-			all = append(all, b.adviseUpdate(refusal, answer))
+			advice = job.SubmitAdvice(spec, n.Node, advice.Reason)
 		}
+		advice.Alternative = i > 0 || givesUpData(refusal, answer)
+		all = append(all, advice)
 	}
 	return all
+}
+
+// givesUpData reports whether the answer does more than to choose among backups or disks.
+func givesUpData(refusal *ConsentError, answer Consent) bool {
+	return refusal.Unreachable != nil || refusal.hasUnacceptedLoss() || answer.Backup == NoFiles
 }
 
 // adviseRecordedLosses is adviseConsent for the other operations, whose refusals stay true.
@@ -62,7 +68,7 @@ func (b batch) adviseRecordedLosses(s job.Status) (all []job.Advice) {
 	}
 	for _, h := range s.Hosts {
 		if refusal, ok := errors.AsType[*ConsentError](h.Err()); ok && !refusal.hasQuestion() {
-			all = append(all, b.adviseUpdate(refusal, acceptAll(refusal.Losses, reasonPlaceholder)))
+			all = append(all, asAlternative(b.adviseUpdate(refusal, acceptAll(refusal.Losses, reasonPlaceholder))))
 		}
 	}
 	return all
@@ -82,18 +88,19 @@ func adviseCheck(node, reason string) job.Advice {
 // adviseRevival tells how a silent node may answer again.
 func (b batch) adviseRevival(ctx context.Context, n NodeState, silent Silence) job.Advice {
 	const gain = ": a node that answers loses nothing"
+	cycle := Spec{Op: OpPowerCycle, Hosts: []string{n.Node}, Role: n.Role, Force: "the node hangs"}
 	switch {
 	case silent.MayBeInstalled:
 		return adviseCheck(n.Node, "if its console shows a boot under way, wait, then continue")
 	case n.BMC == "":
 		return adviseCheck(n.Node, "restart it by hand first"+gain)
+	case n.Power == power.On && n.Role == Storage && errors.Is(b.findRefusal(ctx, cycle), ErrBootRisksOSDs):
+		return b.adviseForcedPowerOn(ctx, n.Node)
 	case n.Power == power.On: // as an outlet stays after a halt
 		return adviseCheck(n.Node, "its power is on; if its console shows that it has halted or hangs, "+
 			"restart it first (operation power-cycle, with force)"+gain)
-	case b.needsForcedPowerOn(ctx, n.Node, n.Role):
-		return adviseForcedPowerOn(n.Node)
 	}
-	return job.SubmitAdvice(Spec{Op: OpPowerOn, Hosts: []string{n.Node}, Role: n.Role}, n.Node, "try this first"+gain)
+	return b.advisePowerOn(ctx, n, "try this first"+gain)
 }
 
 // listAnswers returns a complete consent, or one for each of the two likeliest backups.

@@ -21,7 +21,7 @@ import (
 
 // recordBackupStore records the store of a new job, and the newest permit of each of its nodes.
 func (b *batch) recordBackupStore(ctx context.Context) (err error) {
-	if !b.spec.Op.needsBackupStore() {
+	if !b.spec.Op.has(usesStore) {
 		return nil
 	}
 	if b.store, err = b.site.checkBackupStore(ctx, b.store); err != nil || !b.spec.Op.Erases() {
@@ -56,8 +56,9 @@ func (b *batch) recordSilentNodes(ctx context.Context) (err error) {
 		if basis.LastFetch == boot.FetchUnknown || isNil(b.site.Platform.Boot) {
 			basis.ConsentAt = time.Now().UTC()
 		}
-		if silent := p.reader.newMachine().CheckReachable(ctx); silent != nil {
-			basis.WasAlive = p.reader.seemsAlive(ctx, silent)
+		now := lookout{site: p.site, node: p.facts.Node, sources: askCluster}.look(ctx).state()
+		if now.isUnreachable() {
+			basis.WasAlive = now.seemsAlive()
 			basis.ChoseForSilentNode = true
 		}
 	}
@@ -105,7 +106,10 @@ func (b batch) listAcceptedLosses(ctx context.Context, m batchMember, runs []str
 		switch at := indexOfLoss(f.Losses, id); {
 		case at >= 0:
 			all[id] = acceptance{
-				Serial: p.reader.permit.Serial, Parts: f.Losses[at].Parts, WasSilent: f.Unreachable, Service: f.Service,
+				Serial:    p.reader.permit.Serial,
+				Parts:     f.Losses[at].Parts,
+				WasSilent: f.rebuildsUnreachable(),
+				Service:   f.Service,
 			}
 		case f.UpToDate || f.NotNeeded:
 			all[id] = acceptance{WasIdle: true}
@@ -113,7 +117,7 @@ func (b batch) listAcceptedLosses(ctx context.Context, m batchMember, runs []str
 			return nil, cmp.Or(refusal, errUnlistedLoss(id, f.Losses))
 		}
 	}
-	return all, nil
+	return all, b.checkLossesAsExpected(m, extentsOf(f.Losses))
 }
 
 // findHost returns the zero status for an unknown host.
@@ -148,19 +152,30 @@ func (b batch) withoutUnbegunRun(ctx context.Context, runs []string) []string {
 // updateConsent is the [job.Definition].Update of a Spec. The job keeps its nodes, their order, and
 // its actions and checks.
 func updateConsent(ctx context.Context, site *Site, old job.Status, spec *Spec, facts jobFacts) (jobFacts, error) {
+	b, err := resolveUpdate(ctx, site, old, *spec, facts)
+	if err != nil {
+		return facts, err
+	}
+	*spec = b.spec
+	return facts, b.recordAcceptedLosses(ctx, old.Hosts)
+}
+
+// resolveUpdate returns the job with the new spec, and renews the consent in the members of facts.
+func resolveUpdate(ctx context.Context, site *Site, old job.Status, spec Spec, facts jobFacts) (batch, error) {
 	was, err := job.SpecOf[Spec](old)
 	if err != nil {
-		return facts, err
+		return batch{}, err
 	}
-	now, err := resolveBatchInStore(ctx, site, *spec, facts.Store)
+	now, err := resolveBatchInStore(ctx, site, spec, facts.Store)
 	if err != nil {
-		return facts, err
+		return batch{}, err
 	}
 	if !reflect.DeepEqual(was.withoutDecisions(), now.spec.withoutDecisions()) {
-		return facts, lifecycle.Invalid.Errorf("only consent and waive of job %s can be changed; submit a new job",
+		return batch{}, lifecycle.Invalid.Errorf("only consent and waive of job %s can be changed; submit a new job",
 			old.ID)
 	}
 	b := facts.newBatch(site, old.ID, now.spec) // shares the members with facts
+	b.expectedLosses = now.expectedLosses
 	addsWaivers := b.limitNewWaivers(was, old.Hosts)
 	for _, m := range now.nodes() {
 		at := slices.Index(hostsOf(b.members), m.Host)
@@ -174,8 +189,7 @@ func updateConsent(ctx context.Context, site *Site, old job.Status, spec *Spec, 
 		m.RunsBeforeConsent = runsOf(host)
 		b.members[at].renew(earlier, b.spec.Consent[m.Host], m.consentBasis)
 	}
-	*spec = b.spec
-	return facts, b.recordAcceptedLosses(ctx, old.Hosts)
+	return b, nil
 }
 
 // isUnfinished reports whether the job has tried the host, and has not finished it.

@@ -178,23 +178,38 @@ func wasTurnedAway(h job.HostStatus) bool {
 
 // forecastDeferrals sets NodeForecast.Deferred, unless no node could go.
 func (b batch) forecastDeferrals(ctx context.Context, nodes []NodeForecast) []NodeForecast {
-	if !b.countsOutages() || !slices.ContainsFunc(nodes, func(n NodeForecast) bool { return n.Err == nil }) {
+	canGo := func(n NodeForecast) bool { return n.Err == nil }
+	if !b.countsOutages() || !slices.ContainsFunc(nodes, canGo) {
 		return nodes
 	}
+	hasClearNode := slices.ContainsFunc(nodes, func(n NodeForecast) bool { return canGo(n) && n.obstacle == nil })
 	return mapParallel(nodes, func(n NodeForecast) NodeForecast {
-		// A person has to see the disks and the losses first.
-		isUnseen := b.spec.Op.Erases() && len(n.ErasesAtBoot) == 0 || errors.As(n.Err, new(*ConsentError))
-		holdsBackOthers := b.spec.Op == OpUpgrade && (n.Role != lifecycle.Worker || errors.As(n.Err, new(*CheckError)))
-		if n.Err == nil || n.MayEndWithTurn() || isUnseen || holdsBackOthers {
-			return n
+		judged := n
+		if canGo(n) && n.obstacle != nil && hasClearNode {
+			judged.Err = wrapRefusal(n.obstacle, n.Node)
+			judged.Refused = strings.TrimPrefix(n.obstacle.Error(), n.Node+": ")
 		}
-		_ = guard.Call("the planning", func() error { // after a panic, the node stays refused
-			blame := b.blame(ctx, batchMember{Host: n.Node, Role: n.Role}, nil, n.Err)
-			n.Deferred = blame == rollout.BlameHost || blame == rollout.BlameUnknown
-			return nil
-		})
+		if judged.Deferred = b.wouldDefer(ctx, judged); judged.Deferred {
+			return judged
+		}
 		return n
 	})
+}
+
+// wouldDefer reports whether the job would go on without a node that is refused.
+func (b batch) wouldDefer(ctx context.Context, n NodeForecast) (defers bool) {
+	// A person has to see the disks and the losses first.
+	isUnseen := b.spec.Op.Erases() && len(n.ErasesAtBoot) == 0 || errors.As(n.Err, new(*ConsentError))
+	holdsBackOthers := b.spec.Op == OpUpgrade && (n.Role != lifecycle.Worker || errors.As(n.Err, new(*CheckError)))
+	if n.Err == nil || n.MayEndWithTurn() || isUnseen || holdsBackOthers {
+		return false
+	}
+	_ = guard.Call("the planning", func() error { // after a panic, the node stays refused
+		blame := b.blame(ctx, batchMember{Host: n.Node, Role: n.Role}, nil, n.Err)
+		defers = blame == rollout.BlameHost || blame == rollout.BlameUnknown
+		return nil
+	})
+	return defers
 }
 
 // listDeferred returns [job.Prediction].Deferred.

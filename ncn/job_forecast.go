@@ -3,12 +3,14 @@ package ncn
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 )
 
 // NodeForecast predicts the effect of a [Spec] on a node if its run started now. Unknown values are
@@ -77,32 +79,39 @@ type NodeForecast struct {
 	WaitsFor string `json:"waitsFor,omitempty"`
 	// Blocked is set instead if no job works on such an outage, and its entry would not heal.
 	Blocked *OutageLimitError `json:"blocked,omitempty"`
+
+	// Drops is the entry in the record of outages that a forced release ends unchecked, or nil.
+	Drops *OutageEntry `json:"drops,omitempty"`
+
+	extents  lossExtents
+	obstacle error // in a dry run: concerns only this node, and stops its run before the outage
 }
 
 func (b batch) forecastNodes(ctx context.Context) []NodeForecast {
 	return mapParallel(b.nodes(), func(m batchMember) NodeForecast { return b.forecastNode(ctx, m) })
 }
 
-func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
+func (b batch) forecastNode(ctx context.Context, m batchMember, earlierRuns ...string) NodeForecast {
 	var facts planFacts
 	var drains bool
 	var unevictable []kube.PodForecast
 	var plan *lifecycle.Plan
 	err := guard.Call("the planning", func() (err error) {
 		var p *planner
-		plan, p, err = b.planMember(ctx, m, nil)
+		plan, p, err = b.planMember(ctx, m, earlierRuns)
 		facts, drains, unevictable = p.facts, p.drains, p.unevictable
 		return err
 	})
+	var dryRunErr error
 	if b.reportPlan != nil {
-		b.reportPlan(m.Host, plan, wrapRefusal(err, m.Host))
+		dryRunErr = b.reportPlan(m.Host, plan, wrapRefusal(err, m.Host)).Err()
 	}
 	f := NodeForecast{
 		Node:         m.Host,
 		Role:         m.Role,
 		XName:        facts.Node.XName,
 		RunningImage: facts.RunningImage.String(),
-		Armed:        facts.Armed,
+		Armed:        facts.State.Armed,
 		NextImage: facts.nextImage(
 			cmp.Or(facts.RollbackImage, facts.KeptImage, b.spec.narrowToNode(facts.Node).Image),
 		).String(),
@@ -116,6 +125,7 @@ func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
 		PodsCannotMove: facts.PodsCannotMove,
 	}
 	f.DisksNotEnforced = facts.InstallerErases && !facts.InstallerAsks && !facts.UpToDate && !facts.NotNeeded
+	f.extents = extentsOf(facts.Losses)
 	f.UnevictablePods = unevictable
 	needsPerson := func(p kube.PodForecast) bool { return p.NeedsPerson }
 	f.DrainBlocked = facts.MayDefer && slices.ContainsFunc(unevictable, needsPerson)
@@ -133,8 +143,13 @@ func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
 	if facts.OSDs != nil {
 		f.OSDs, f.ReducesRedundancy = facts.OSDs.All, facts.OSDs.ReducesRedundancy
 	}
-	if f.Unreachable, f.Alive = facts.Unreachable, facts.Alive; facts.Source != facts.Backup {
+	isUnreachable := facts.rebuildsUnreachable()
+	if f.Unreachable, f.Alive = isUnreachable, isUnreachable && facts.State.seemsAlive(); facts.Source != facts.Backup {
 		f.Backup = facts.Source
+	}
+	isObstacle := errors.As(dryRunErr, new(*CheckError)) || errors.Is(dryRunErr, kubenode.ErrDrainBlocked)
+	if isObstacle && !b.site.isClusterWide(dryRunErr) {
+		f.obstacle = dryRunErr
 	}
 	if err != nil {
 		f.Err, f.Refused = wrapRefusal(err, m.Host), strings.TrimPrefix(err.Error(), m.Host+": ")

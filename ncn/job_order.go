@@ -154,7 +154,7 @@ func putsControlPlaneFirst(site *Site, op Op, nodes []lifecycle.Node) bool {
 	has := func(role lifecycle.Role) bool {
 		return slices.ContainsFunc(nodes, func(n lifecycle.Node) bool { return n.Role == role })
 	}
-	return op.isRebootOrMaintain() && isNil(site.Platform.Boot) && has(lifecycle.Master) && has(lifecycle.Worker)
+	return op.servicesNode() && isNil(site.Platform.Boot) && has(lifecycle.Master) && has(lifecycle.Worker)
 }
 
 // orderControlPlaneFirst makes the masters the first group. The node of this program stays last in

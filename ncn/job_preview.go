@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -38,7 +39,8 @@ type Tolerance struct {
 }
 
 // ForecastOf returns the forecast of a preview of [Kind], or nil if the preview has none. The Spec
-// of such a preview has the forecast's disks as [Spec.ExpectedDisks], unless the caller set them.
+// of such a preview has the forecast's disks as [Spec.ExpectedDisks], unless the caller set them,
+// and its losses as [Spec.ExpectedLosses].
 func ForecastOf(p job.Preview) *Forecast {
 	f, _ := p.Forecast.(*Forecast)
 	return f
@@ -59,13 +61,13 @@ func (f *Forecast) expectedDisks() map[string][]string {
 
 // AcceptLosses returns the spec with the acceptance of all losses that this forecast lists, each
 // for its node. Call it once a person has seen them: one confirmation then answers many nodes. A
-// loss that appears later is still refused.
+// loss that appears or grows later is still refused.
 func (f *Forecast) AcceptLosses(spec Spec, reason string) Spec {
 	spec.Consent = maps.Clone(spec.Consent)
 	for _, n := range f.Nodes {
 		spec.addConsent(n.Node, acceptAll(n.Losses, reason))
 	}
-	return spec
+	return f.withExpectedLosses(spec)
 }
 
 // previewJob is [job.Definition].Preview. The one plan of each node yields its forecast, its steps,
@@ -82,7 +84,7 @@ func (s *Site) previewJob(ctx context.Context, spec *Spec, report job.ReportPlan
 	if b.shouldSortOutIdleNodes(ctx) {
 		b.members, b.isIdle = b.withoutIdleNodes(f.Nodes)
 	}
-	pinned := *spec
+	pinned := f.withExpectedLosses(*spec)
 	if len(pinned.ExpectedDisks) == 0 {
 		pinned.ExpectedDisks = f.expectedDisks()
 	}
@@ -90,7 +92,26 @@ func (s *Site) previewJob(ctx context.Context, spec *Spec, report job.ReportPlan
 	prediction := job.Prediction{
 		Spec: pinned, Forecast: f, Judge: f.judge, Blocker: f.findBlocker(), Deferred: f.listDeferred(),
 	}
-	return b.exportFacts(), prediction, f.checkAcceptedLosses(b.spec)
+	return b.exportFacts(), prediction, cmp.Or(f.checkAcceptedLosses(b.spec), b.checkForecastAsExpected(f.Nodes))
+}
+
+// previewUpdate is [job.Definition].PreviewUpdate. Each node that the job has not finished is
+// planned as the job would plan it, so an acceptance that has ended is open again.
+func (s *Site) previewUpdate(ctx context.Context, old job.Status, spec *Spec, facts JobFacts) (job.Prediction, error) {
+	b, err := resolveUpdate(ctx, s, old, *spec, facts.facts)
+	if err != nil {
+		return job.Prediction{}, wrapRefusal(err, "")
+	}
+	rest := slices.DeleteFunc(slices.Clone(b.nodes()), func(m batchMember) bool {
+		state := findHost(old.Hosts, m.Host).State
+		return state == job.HostDone || state == job.HostSkipped
+	})
+	f := &Forecast{Op: spec.Op, Nodes: mapParallel(rest, func(m batchMember) NodeForecast {
+		return b.forecastNode(ctx, m, b.withoutUnbegunRun(ctx, runsOf(findHost(old.Hosts, m.Host)))...)
+	})}
+	prediction := job.Prediction{Spec: f.withExpectedLosses(*spec), Forecast: f}
+	*spec = b.spec
+	return prediction, b.checkForecastAsExpected(f.Nodes)
 }
 
 func (s *Site) buildForecast(ctx context.Context, b batch, report job.ReportPlan) (_ *Forecast, err error) {
@@ -106,7 +127,7 @@ func (s *Site) buildForecast(ctx context.Context, b batch, report job.ReportPlan
 		}
 	}
 	if !spec.Op.takesOutAndReturnsNode() {
-		return f, nil
+		return f, b.forecastDroppedDebts(ctx, f.Nodes)
 	}
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()

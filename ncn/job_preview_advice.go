@@ -18,7 +18,7 @@ func (b batch) adviseRequest(ctx context.Context, nodes []NodeForecast) (all []j
 	for _, n := range nodes {
 		switch refusal, needsConsent := errors.AsType[*ConsentError](n.Err); {
 		case errors.Is(n.Err, ErrBootRisksOSDs):
-			all = append(all, adviseForcedPowerOn(n.Node))
+			all = append(all, b.adviseForcedPowerOn(ctx, n.Node))
 		case !needsConsent:
 		case first == nil:
 			first = refusal
@@ -33,7 +33,7 @@ func (b batch) adviseRequest(ctx context.Context, nodes []NodeForecast) (all []j
 	if first.NeedsAccessRepair() {
 		return all
 	}
-	for _, answer := range listAnswers(first, b.spec.Consent[first.Node]) {
+	for i, answer := range listAnswers(first, b.spec.Consent[first.Node]) {
 		spec, reason := b.spec, describeAnswer(first, answer)
 		spec.Consent = maps.Clone(spec.Consent)
 		spec.addConsent(first.Node, answer)
@@ -41,7 +41,10 @@ func (b batch) adviseRequest(ctx context.Context, nodes []NodeForecast) (all []j
 			spec = others.AcceptLosses(spec, reasonPlaceholder)
 			reason = fmt.Sprintf("%s: %s; also accepts the listed losses of other nodes", first.Node, reason)
 		}
-		all = append(all, job.SubmitAdvice(spec, first.Node, reason))
+		spec = (&Forecast{Nodes: nodes}).withExpectedLosses(spec)
+		advice := job.SubmitAdvice(spec, first.Node, reason)
+		advice.Alternative = i > 0 || givesUpData(first, answer) || len(others.Nodes) > 0
+		all = append(all, advice)
 	}
 	return all
 }
@@ -51,13 +54,9 @@ func (b batch) adviseWayWithoutLoss(ctx context.Context, refusal *ConsentError) 
 	case silent != nil && silent.Alive && !silent.MayBeInstalled:
 		return []job.Advice{adviseCheck(refusal.Node, "the node seems to be alive; repair the access to it")}
 	case silent != nil:
-		node, err := b.site.Inventory.Node(ctx, refusal.Node)
-		if err != nil { // the refusal itself suggests a repair
-			return nil
-		}
-		return []job.Advice{b.adviseRevival(ctx, NodeState{Node: node.Name, Role: node.Role, BMC: node.BMC}, *silent)}
+		return []job.Advice{b.adviseRevival(ctx, b.readPowerState(ctx, refusal.Node), *silent)}
 	case slices.Contains(refusal.Losses, riskToOSDs()):
-		return []job.Advice{adviseForcedPowerOn(refusal.Node)}
+		return []job.Advice{b.adviseForcedPowerOn(ctx, refusal.Node)}
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -63,7 +64,7 @@ func TestPreviewPlansEachNodeOnce(t *testing.T) {
 		"session":       {session, hosts},
 	} {
 		t.Run(name, func(t *testing.T) {
-			runOnStockNode(t, "worker2", true, func(n *stockNode) {
+			runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 				putDataOnSystemDisk(n.m, "/dev/sda2", "/srv/b")
 				counter := &planCounter{idle: "worker1", plans: map[string]int{}}
 				n.site.Actions = append(n.site.Actions,
@@ -97,7 +98,7 @@ func TestPreviewPlansEachNodeOnce(t *testing.T) {
 }
 
 func TestPreviewRefusesAnUnlistedLossLikeSubmit(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		accepted := map[string]ncn.Consent{"worker2": {Accept: map[string]string{"data:/srv/b": testReason}}}
 		jobs, spec := newJobService(n.site), rebuildOf("worker1", "worker2").WithConsent(accepted)
 		p, previewed := jobs.Preview(n.Context(), spec)
@@ -111,12 +112,32 @@ func TestPreviewRefusesAnUnlistedLossLikeSubmit(t *testing.T) {
 }
 
 func TestPreviewKeepsTheCallersDisks(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		spec := rebuildOf("worker2")
 		spec.ExpectedDisks = map[string][]string{"worker2": {"wwn-0x5000000000000001"}}
 		p, err := newJobService(n.site).Preview(n.Context(), spec)
 		require.NoError(n, err)
 		require.ErrorIs(n, p.Err(), lifecycle.Precondition)
 		require.Equal(n, spec, p.Spec)
+	})
+}
+
+func TestAwaitPreviewWaitsForTheOutageOfARunningJob(t *testing.T) {
+	playOutages(t, "master", layoutWith("ncn-s002"), func(t *testing.T, w *outageWorld) {
+		first := make(chan error, 1)
+		go func() { first <- ncn.Rebuild(t.Context(), w.site.Host("ncn-m001"), ncn.AnyRole) }()
+		for w.Machine("ncn-m001").IsUp() && len(first) == 0 {
+			w.wait(time.Second)
+		}
+		w.wait(time.Minute)
+		var cause string
+		spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-m003"}, Role: ncn.AnyRole}
+		p, err := w.site.AwaitPreview(t.Context(), w.jobs(), spec, func(n ncn.NodeForecast) { cause = n.WaitsFor },
+			job.SkipSteps(), job.SkipSchedule())
+		require.NoError(t, <-first)
+		require.NoError(t, err)
+		require.NoError(t, p.Err())
+		require.Contains(t, cause, "ncn-m001")
+		require.NotEmpty(t, ncn.ForecastOf(p).Nodes[0].ErasesAtBoot)
 	})
 }

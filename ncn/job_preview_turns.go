@@ -1,14 +1,60 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
 )
+
+// AwaitPreview is [job.Service.Preview] for a request that a person is about to confirm. A request
+// that erases needs the disks of all nodes, so AwaitPreview repeats its preview while the outage of
+// a running job keeps a node from being planned. After [Limits].OutageDeadline, the result is the
+// last preview. onWait gets such a node whenever the cause changes, and may be nil.
+func (s *Site) AwaitPreview(
+	ctx context.Context, jobs *job.Service, spec Spec, onWait func(NodeForecast), opts ...job.PreviewOption,
+) (job.Preview, error) {
+	deadline := time.Now().Add(cmp.Or(max(s.Limits.OutageDeadline, 0), rollout.DefaultOutageDeadline))
+	interval := 6 * cmp.Or(max(s.PollInterval, 0), 5*time.Second) // a preview asks every node
+	var cause string
+	for {
+		p, err := jobs.Preview(ctx, spec, opts...)
+		f := ForecastOf(p)
+		if err != nil || f == nil || !spec.Op.Erases() || !time.Now().Before(deadline) {
+			return p, err
+		}
+		at := slices.IndexFunc(f.Nodes, NodeForecast.MayEndWithTurn)
+		if at < 0 {
+			return p, nil
+		}
+		if !s.hasLiveDriver(ctx) {
+			return jobs.Preview(ctx, spec, opts...) // the outage may just have ended
+		}
+		if n := f.Nodes[at]; onWait != nil && n.WaitsFor != cause {
+			cause = n.WaitsFor
+			onWait(n)
+		}
+		select {
+		case <-ctx.Done():
+			return p, lifecycle.Wrap(ctx.Err(), "")
+		case <-time.After(interval):
+		}
+	}
+}
+
+func (s *Site) hasLiveDriver(ctx context.Context) bool {
+	entries, _ := s.Outages(ctx) // the preview reports the error
+	return slices.ContainsFunc(entries, func(e OutageEntry) bool {
+		return e.State == OutageRunning && !outage.SeemsDead(e.Heartbeat)
+	})
+}
 
 // forecastTurns returns the forecasts with WaitsFor and Blocked.
 func (b batch) forecastTurns(ctx context.Context, nodes []NodeForecast) []NodeForecast {

@@ -22,6 +22,9 @@ func resolveJob(ctx context.Context, site *Site, spec Spec) (batch, error) {
 	if err == nil {
 		err = b.recordAcceptedLosses(ctx, nil)
 	}
+	if err == nil {
+		err = b.checkDebtsAsExpected(ctx)
+	}
 	if ctx = jobscope.NewPreview(ctx); err == nil && b.shouldSortOutIdleNodes(ctx) {
 		b.members, b.isIdle = b.withoutIdleNodes(b.forecastNodes(ctx))
 	}
@@ -97,6 +100,9 @@ func resolveNodes(ctx context.Context, site *Site, spec Spec) (batch, error) {
 		return batch{}, err
 	}
 	b := batch{site: site, spec: spec}
+	if err := b.takeExpectedLosses(); err != nil {
+		return batch{}, err
+	}
 	isOrdered := putsControlPlaneFirst(site, spec.Op, nodes)
 	for _, node := range nodes {
 		if err := b.checkNodeFitsJob(node, nodes[0], isOrdered); err != nil {
@@ -178,7 +184,7 @@ func (b batch) checkNodeFitsJob(node, first lifecycle.Node, isOrdered bool) erro
 	case rollout.IsJobPhase(node.Name):
 		return lifecycle.Invalid.Errorf("the name is reserved; rename the node")
 	case op == OpUpgrade, isOrdered && !isStorage:
-	case b.spec.Policy.MaxConcurrent > 1 && op.takesNodeOutOfService() && b.spec.Force == "" &&
+	case b.spec.Policy.MaxConcurrent > 1 && op.has(takesOut) && b.spec.Force == "" &&
 		node.Role != lifecycle.Worker:
 		return lifecycle.Invalid.Errorf(
 			"maxConcurrent is %d, but only one %s at a time can be out of service: set it to 1",

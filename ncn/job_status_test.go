@@ -3,6 +3,7 @@ package ncn_test
 import (
 	"errors"
 	"reflect"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -20,7 +21,7 @@ import (
 
 func TestBlockerIsInTheStatus(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := fakes.NewCluster(t, fakes.Layout{Stock: true, Masters: 1, Workers: 4})
+		cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 4})
 		ctx, site := t.Context(), cluster.Site()
 		jobs, viewer := job.New(site.Journal, ncn.Kind(site)), job.New(site.Journal)
 		cluster.Kubernetes().AddWorkload(memkube.Workload{
@@ -41,7 +42,7 @@ func TestBlockerIsInTheStatus(t *testing.T) {
 
 func TestRefusalKeepsItsTypeWhoeverDrives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := fakes.NewCluster(t, fakes.Layout{Stock: true, Masters: 1, Workers: 4})
+		cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 4})
 		ctx, site := t.Context(), cluster.Site()
 		jobs := job.New(site.Journal, ncn.Kind(site))
 		require.NoError(t, ncn.Backup(ctx, site.Host("worker1")))
@@ -93,4 +94,15 @@ func TestErrorsSurviveTheJournal(t *testing.T) {
 	for _, want := range []error{ncn.ErrBootRisksOSDs, ncn.ErrNewBackupStore, ncn.ErrPodsCannotMove} {
 		require.ErrorIs(t, restore(want), want)
 	}
+}
+
+func TestErrorOfAVerbNamesTheFailedStep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := fakes.New(fakes.Layout{Workers: 3})
+		cluster.Fail(fakes.PowerSet.On("ncn-w001").Times(100), lifecycle.Denied)
+		var failure *lifecycle.Error
+		require.ErrorAs(t, ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-w001"), ncn.Worker), &failure)
+		require.Equal(t, "power-off", failure.Step)
+		require.Equal(t, 1, strings.Count(failure.Error(), " power-off: "), failure)
+	})
 }

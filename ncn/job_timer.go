@@ -57,8 +57,8 @@ func (b batch) checkFitForTimer(ctx context.Context, p *planner) error {
 	case f.Entry != nil && f.Entry.Job == b.job, p.earlier.hasChangedNode():
 		return nil
 	case f.Entry != nil:
-		return lifecycle.Precondition.Errorf("job %s %w; release it once it is fit", f.Entry.Job, errNotReturned)
-	case f.Off || f.isBroken():
+		return lifecycle.Precondition.Errorf("job %s %w; release it once it is healthy", f.Entry.Job, errNotReturned)
+	case f.State.isBroken():
 		return lifecycle.Precondition.Errorf("%w; bring it back", errNodeIsDown)
 	case f.Node.Role == lifecycle.Storage:
 		return b.checkNotLocal(f.Node.Name)
@@ -86,7 +86,7 @@ func (b batch) checkNoOtherJobHasFailed(ctx context.Context) error {
 	record, err := outage.Read(ctx, b.site.Kube)
 	for _, e := range record.Entries {
 		if e.Job != b.job && b.site.isLeftUnproven(ctx, record, e) {
-			return lifecycle.Precondition.Errorf("%s is not proven since job %s; repair that node", e.Node, e.Job)
+			return lifecycle.Precondition.Errorf("%s has not passed its checks since job %s; repair it", e.Node, e.Job)
 		}
 	}
 	return err
@@ -171,7 +171,7 @@ func (b batch) deferRefusedNodes(ctx context.Context, nodes []NodeForecast) erro
 	}
 	for i := range nodes {
 		n := &nodes[i]
-		if n.Err = cmp.Or(n.Err, claimed[n.Node], full); n.Err != nil {
+		if n.Err = cmp.Or(n.Err, claimed[n.Node], full, n.obstacle); n.Err != nil {
 			n.Deferred, n.Refused = true, cmp.Or(n.Refused, n.Err.Error())
 			b.timer.Deferred[n.Node] = deferral{Reason: n.Refused, Causes: journal.CausesOf(n.Err)}
 		}

@@ -155,7 +155,7 @@ func (b batch) healIfDue(ctx context.Context, t *turn, stuck []outage.Entry) boo
 			continue
 		}
 		if err := b.site.heal(ctx, e); err != nil && t.healErr == nil {
-			t.healErr = fmt.Errorf("%s is not proven (%s)", e.Node, lifecycle.CauseText(err))
+			t.healErr = fmt.Errorf("%s cannot return to service (%s)", e.Node, lifecycle.CauseText(err))
 		}
 	}
 	t.healedAt = time.Now()
@@ -297,7 +297,7 @@ func (ts *turns) hasIdleEntry(record outage.Record, node string) bool {
 
 // describeOwnOutage names an owner if the job has to wait for the node instead of repairing it.
 func (b batch) describeOwnOutage(e outage.Entry) lifecycle.Outage {
-	o := lifecycle.Outage{Host: e.Node, Reason: "not proven since job " + e.Job}
+	o := lifecycle.Outage{Host: e.Node, Reason: "left out of service by job " + e.Job}
 	isHalfBuilt := e.Rebuilds && e.Stage == outage.Changed
 	if e.Job != b.job && (e.MayRunAction() || isHalfBuilt && !b.spec.Op.Rebuilds()) {
 		o.By, o.Reason = "job "+e.Job, "left unfinished"

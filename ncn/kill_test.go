@@ -98,7 +98,7 @@ func rebuildKilledAt(
 		}
 		opts = append(opts, role)
 		masters := []string{"master1", "master2", "master3"}
-		if s.Stock {
+		if s.Kubeadm {
 			site.PollInterval = 20 * time.Second
 		} else {
 			opts = append(opts, ncn.Image(path, "0.1.110"), ncn.Spec{Docs: writeDocsPackage(t)})
@@ -158,13 +158,13 @@ func TestKillEnumerationOfDestroyedOSDs(t *testing.T) {
 }
 
 // The same holds at a site without CSM, whose installer and kubeadm go on while no driver runs.
-func TestKillEnumerationOfAStockSite(t *testing.T) {
+func TestKillEnumerationOfAKubeadmSite(t *testing.T) {
 	for name, site := range map[string]killedSite{
 		"BMC":        {},
 		"no BMC":     {Layout: fakes.Layout{NoBMC: true}},
 		"build flag": {hasBuildFlag: true},
 	} {
-		site.Stock, site.Masters, site.Workers = true, 3, 2
+		site.Kubeadm, site.Masters, site.Workers = true, 3, 2
 		for _, role := range []lifecycle.Role{ncn.Worker, ncn.Master} {
 			var opts []ncn.Option
 			switch {
@@ -203,7 +203,7 @@ func (s killedSite) testEveryKillPoint(t *testing.T, steps int, host string, rol
 	points := k.seen
 	require.GreaterOrEqual(t, points, 6*steps)
 	stride := killStride()
-	if s.Stock && stride > 1 { // its variants share most steps
+	if s.Kubeadm && stride > 1 { // its variants share most steps
 		stride = 2*stride + 1
 	}
 	for at := 1; at <= points; at += stride {

@@ -39,7 +39,7 @@ func (c *countedKube) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, 
 func countLists(t *testing.T, workers, replicas int, do func(context.Context, *ncn.Site, []string) error) *countedKube {
 	api := &countedKube{}
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Stock: true, Masters: 1, Workers: workers})
+		w := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: workers})
 		all, err := w.Nodes(t.Context())
 		require.NoError(t, err)
 		var names []string

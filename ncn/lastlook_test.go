@@ -26,7 +26,7 @@ func removeNewestBackups(t *testing.T, w *fakes.Cluster, node string, count int)
 }
 
 func TestMissingBackupIsNoProofThatTheNodeHasItsFiles(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.failJobAt("restore", n.spec())
 		removeNewestBackups(n.T, n.w, n.name, 1)
 		requireAsks(n, n.continueJob(), "backup")
@@ -46,7 +46,7 @@ func TestMissingBackupIsNoProofThatTheNodeHasItsFiles(t *testing.T) {
 
 func TestOlderBackupThanThePermitsIsAChoice(t *testing.T) {
 	for _, dies := range []bool{false, true} {
-		runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 			require.NoError(n, ncn.Backup(n.Context(), n.host()))
 			older, err := n.site.FindBackup(n.Context(), n.name)
 			require.NoError(n, err)
@@ -65,7 +65,7 @@ func TestOlderBackupThanThePermitsIsAChoice(t *testing.T) {
 }
 
 func TestExpiredBackupsDoNotRefuseANodeInService(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		require.NoError(n, n.rebuild())
 		removeNewestBackups(n.T, n.w, n.name, 1)
 		require.NoError(n, n.rebuild())
@@ -75,7 +75,7 @@ func TestExpiredBackupsDoNotRefuseANodeInService(t *testing.T) {
 
 // The driver dies right before the shutdown. A person changes a file, and turns the node off.
 func TestResumedShutdownLosesNoFile(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		ctx, kill := context.WithCancel(n.Context())
 		defer kill()
 		driver := n.w.Journal().Process("first")
@@ -102,7 +102,7 @@ func TestResumedShutdownLosesNoFile(t *testing.T) {
 }
 
 func TestFileWrittenAfterTheBackupIsKeptOrGivenUp(t *testing.T) {
-	runOnStockNodes(t, func(n *stockNode) {
+	runOnKubeadmNodes(t, func(n *kubeadmNode) {
 		n.afterStep("backup", func(lifecycle.Event) { n.writeOwnFile("newer") })
 		require.Error(n, n.startJob())
 		require.NoError(n, n.continueJob())
@@ -130,7 +130,7 @@ func TestACLIsNotErasedUnasked(t *testing.T) {
 	accepting := func(node, path string) map[string]ncn.Consent {
 		return map[string]ncn.Consent{node: {Accept: map[string]string{"attributes:" + path: testReason}}}
 	}
-	runOnStockNodes(t, func(n *stockNode) {
+	runOnKubeadmNodes(t, func(n *kubeadmNode) {
 		n.site.Exec = aclRunner{n.site.Exec, ownFile}
 		require.NoError(n, ncn.Backup(n.Context(), n.host()))
 		require.ErrorContains(n, n.startJob(), "(accept: attributes:/root/.ssh)")
@@ -151,7 +151,7 @@ func TestACLIsNotErasedUnasked(t *testing.T) {
 }
 
 func TestMountMadeAfterPlanningComesBack(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		mount := func(at string) { n.changeDataPartition(func(d *blockdev.Device) { d.Mount = at }) }
 		mount("")
 		n.afterStep("wait-capacity", func(lifecycle.Event) { mount("/srv/data") })

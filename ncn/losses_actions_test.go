@@ -11,7 +11,7 @@ import (
 )
 
 func TestLossesOfAnActionNeedConsent(t *testing.T) {
-	runOnStockNode(t, "master3", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "master3", true, func(n *kubeadmNode) {
 		var failure error = lifecycle.Denied
 		losses := []ncn.Loss{{ID: "flag", Accepted: "an action cannot accept"}}
 		list := func(context.Context, ncn.Task) ([]ncn.Loss, error) { return losses, failure }

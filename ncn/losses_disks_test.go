@@ -13,14 +13,14 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func (n *stockNode) changeBothDisks(change func(system, data *blockdev.Device)) {
+func (n *kubeadmNode) changeBothDisks(change func(system, data *blockdev.Device)) {
 	n.m.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 		change(disks[0], disks[1])
 		return disks
 	})
 }
 
-func (n *stockNode) putRootOnArray(level string) {
+func (n *kubeadmNode) putRootOnArray(level string) {
 	n.changeBothDisks(func(system, data *blockdev.Device) {
 		array := *system.Children[0]
 		array.Name, array.Type = "/dev/md0", level
@@ -34,7 +34,7 @@ func (n *stockNode) putRootOnArray(level string) {
 }
 
 // putRootOnLVM makes the group vg with the root, swap, and volumes that are mounted under /srv.
-func (n *stockNode) putRootOnLVM(volumes ...string) {
+func (n *kubeadmNode) putRootOnLVM(volumes ...string) {
 	n.changeBothDisks(func(system, _ *blockdev.Device) {
 		member := &blockdev.Device{Name: "/dev/sda1", Type: "part", Size: 400 << 30, Signature: "LVM2_member"}
 		add := func(name, signature, uuid, mount string) {
@@ -52,12 +52,12 @@ func (n *stockNode) putRootOnLVM(volumes ...string) {
 	})
 }
 
-func (n *stockNode) addInactiveVolume() {
+func (n *kubeadmNode) addInactiveVolume() {
 	n.changeBothDisks(func(system, _ *blockdev.Device) { system.Children[0].InactiveVolumes = []string{"old-db"} })
 }
 
 // requireRefusedFor requires that the node is intact, and that exactly these losses are open.
-func (n *stockNode) requireRefusedFor(err error, losses ...string) {
+func (n *kubeadmNode) requireRefusedFor(err error, losses ...string) {
 	n.Helper()
 	var open []string
 	for _, loss := range requireAsks(n, err).Losses {
@@ -69,7 +69,7 @@ func (n *stockNode) requireRefusedFor(err error, losses ...string) {
 	require.Equal(n, 1, n.m.Generation())
 }
 
-func (n *stockNode) disksUnderRoot() (names []string) {
+func (n *kubeadmNode) disksUnderRoot() (names []string) {
 	for _, name := range []string{"/dev/sda", "/dev/sdb"} {
 		n.m.BlockDevice(name).WalkTree(func(d *blockdev.Device) {
 			if d.Mount == "/" {
@@ -91,36 +91,36 @@ func (i singleDiskInstaller) Check(ctx context.Context, o ncn.Order) error {
 }
 
 func TestLayoutsThatNeedConsent(t *testing.T) {
-	for name, test := range map[string]func(*stockNode){
-		"the shipped template keeps the mirror": func(n *stockNode) {
+	for name, test := range map[string]func(*kubeadmNode){
+		"the shipped template keeps the mirror": func(n *kubeadmNode) {
 			n.putRootOnArray("raid1")
 			require.NoError(n, n.rebuild())
 			require.Equal(n, []string{"/dev/sda", "/dev/sdb"}, n.disksUnderRoot())
 		},
-		"an installer that does not ask may drop the mirror": func(n *stockNode) {
+		"an installer that does not ask may drop the mirror": func(n *kubeadmNode) {
 			n.site.Installer = &flagInstaller{w: n.w}
 			n.putRootOnArray("raid1")
 			n.requireRefusedFor(n.rebuild(), "mirror")
 			require.NoError(n, n.rebuild(ncn.Accept("mirror", testReason)))
 		},
-		"the site's template drops the mirror": func(n *stockNode) {
+		"the site's template drops the mirror": func(n *kubeadmNode) {
 			n.site.Installer = singleDiskInstaller{n.site.Installer}
 			n.putRootOnArray("raid1")
 			n.requireRefusedFor(n.rebuild(), "mirror")
 			require.NoError(n, n.rebuild(ncn.Accept("mirror", testReason)))
 			require.Equal(n, []string{"/dev/sda"}, n.disksUnderRoot())
 		},
-		"no template builds a RAID10": func(n *stockNode) {
+		"no template builds a RAID10": func(n *kubeadmNode) {
 			n.putRootOnArray("raid10")
 			n.requireRefusedFor(n.rebuild(), "mirror")
 			require.NoError(n, n.rebuild(ncn.Accept("mirror", testReason)))
 		},
-		"the disk that the firmware boots gets the system": func(n *stockNode) {
+		"the disk that the firmware boots gets the system": func(n *kubeadmNode) {
 			n.changeDataPartition(func(d *blockdev.Device) { d.Mount, d.Label = "/boot", "" })
 			require.NoError(n, n.rebuild())
 			require.Equal(n, []string{"/dev/sdb"}, n.disksUnderRoot())
 		},
-		"the boot disk has data": func(n *stockNode) {
+		"the boot disk has data": func(n *kubeadmNode) {
 			n.changeBothDisks(func(_, data *blockdev.Device) {
 				data.Children = append(data.Children, &blockdev.Device{
 					Name: "/dev/sdb2", Type: "part", Size: 1 << 29, Signature: "vfat", UUID: "efi", Mount: "/boot/efi",
@@ -129,13 +129,13 @@ func TestLayoutsThatNeedConsent(t *testing.T) {
 			n.requireRefusedFor(n.rebuild(), "data:/srv/data")
 			require.NoError(n, n.rebuild(acceptData()))
 		},
-		"a root on LVM is plain": func(n *stockNode) {
+		"a root on LVM is plain": func(n *kubeadmNode) {
 			n.putRootOnLVM()
 			require.NoError(n, n.rebuild())
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			runOnStockNode(t, "worker2", true, func(n *stockNode) {
+			runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 				test(n)
 				require.Equal(n, 2, n.m.Generation())
 			})
@@ -144,7 +144,7 @@ func TestLayoutsThatNeedConsent(t *testing.T) {
 }
 
 func TestEachVolumeInTheGroupOfTheRootNeedsConsent(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.putRootOnLVM("a", "b")
 		a, b := ncn.Accept("data:/srv/a", testReason), ncn.Accept("data:/srv/b", testReason)
 		n.requireRefusedFor(n.rebuild(), "data:/srv/a", "data:/srv/b")
@@ -156,7 +156,7 @@ func TestEachVolumeInTheGroupOfTheRootNeedsConsent(t *testing.T) {
 }
 
 func TestInactiveVolumeNeedsConsentAlsoAfterPlanning(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.putRootOnLVM()
 		n.afterStep("backup", func(lifecycle.Event) { n.addInactiveVolume() })
 		require.ErrorContains(n, n.rebuild(), "data:vg/old-db")
@@ -168,7 +168,7 @@ func TestInactiveVolumeNeedsConsentAlsoAfterPlanning(t *testing.T) {
 }
 
 func TestDeadNodeIsJudgedByItsRecordedSurvey(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.putRootOnLVM("a")
 		n.addInactiveVolume()
 		n.changeBothDisks(func(system, data *blockdev.Device) { data.WWN = system.WWN })
@@ -184,7 +184,7 @@ func TestDeadNodeIsJudgedByItsRecordedSurvey(t *testing.T) {
 
 func TestNamedDiskOfADeadNodeNeedsConsentUnlessItHadOnlyState(t *testing.T) {
 	for at, hasData := range map[string]bool{"/var": true, "/var/log": false} {
-		runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 			n.changeDataPartition(func(d *blockdev.Device) { d.Mount, d.Label = at, "" })
 			n.prepareDeadNode()
 			if err := n.rebuildDeadNode(ncn.EraseDisks(wwnOf(n.system), wwnOf(n.data))); hasData {
@@ -197,7 +197,7 @@ func TestNamedDiskOfADeadNodeNeedsConsentUnlessItHadOnlyState(t *testing.T) {
 }
 
 func TestDeadNodeGetsItsRecordedMirror(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.putRootOnArray("raid1")
 		n.prepareDeadNode()
 		n.requireRefusedFor(n.rebuildDeadNode(ncn.EraseDisks(wwnOf(n.system))), "mirror")
@@ -208,7 +208,7 @@ func TestDeadNodeGetsItsRecordedMirror(t *testing.T) {
 }
 
 func TestDisksWithOneWWNAreToldApartBySerialNumber(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.changeBothDisks(func(system, data *blockdev.Device) { data.WWN = system.WWN })
 		require.NoError(n, n.rebuild())
 		n.requireInService(2)

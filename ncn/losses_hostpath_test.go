@@ -16,7 +16,7 @@ import (
 const hostDir = "/opt/orders"
 
 // addWriter starts a workload on the node that has written to its hostPath.
-func (n *stockNode) addWriter(kind, dir string) {
+func (n *kubeadmNode) addWriter(kind, dir string) {
 	n.w.Kubernetes().AddWorkload(memkube.Workload{
 		Kind: kind, Namespace: "shop", Name: path.Base(dir), Replicas: 1, On: []string{n.name},
 		HostPaths: []string{dir},
@@ -26,9 +26,9 @@ func (n *stockNode) addWriter(kind, dir string) {
 }
 
 func TestHostPathOfAPodIsKeptOrAskedFor(t *testing.T) {
-	for name, prepare := range map[string]func(*stockNode){
-		"on the node": func(n *stockNode) { n.addWriter("StatefulSet", hostDir) },
-		"waiting for a drained node": func(n *stockNode) {
+	for name, prepare := range map[string]func(*kubeadmNode){
+		"on the node": func(n *kubeadmNode) { n.addWriter("StatefulSet", hostDir) },
+		"waiting for a drained node": func(n *kubeadmNode) {
 			for _, name := range []string{"worker1", "worker2", "worker3"} {
 				n.w.Kubernetes().Cordon(name, "admin")
 			}
@@ -36,7 +36,7 @@ func TestHostPathOfAPodIsKeptOrAskedFor(t *testing.T) {
 				Meta: kube.Meta{Namespace: "shop", Name: "orders"}, Phase: kube.Pending, HostPaths: []string{hostDir},
 			})
 		},
-		"static": func(n *stockNode) {
+		"static": func(n *kubeadmNode) {
 			manifest := `{kind: Pod, metadata: {name: orders, namespace: shop}, spec: {
 				containers: [{volumeMounts: [{name: data, mountPath: /data}]}],
 				volumes: [{name: data, hostPath: {path: ` + hostDir + `}}]}}`
@@ -46,7 +46,7 @@ func TestHostPathOfAPodIsKeptOrAskedFor(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			runOnStockNode(t, "worker2", true, func(n *stockNode) {
+			runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 				prepare(n)
 				writeTable(n, n.m, hostDir, "rows")
 				require.ErrorContains(n, requireAsks(n, n.rebuild(), "volume:"+hostDir), "shop/orders")
@@ -54,7 +54,7 @@ func TestHostPathOfAPodIsKeptOrAskedFor(t *testing.T) {
 				backUpOnAllNodes(n.site, hostDir)
 				require.Empty(n, n.forecast(n.spec()).Losses)
 			})
-			runOnStockNode(t, "worker2", true, func(n *stockNode) {
+			runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 				prepare(n)
 				requireAsks(n, n.runAsJob(n.prepareDeadNode()), "volume:"+hostDir)
 			})
@@ -63,7 +63,7 @@ func TestHostPathOfAPodIsKeptOrAskedFor(t *testing.T) {
 }
 
 func TestAcceptedHostPathOutlastsTheDrain(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.addWriter("Deployment", hostDir)
 		n.failJobAt("backup", n.spec().WithConsent(accepting(n.name, "volume:"+hostDir)))
 		require.NoError(n, n.continueJob())
@@ -72,7 +72,7 @@ func TestAcceptedHostPathOutlastsTheDrain(t *testing.T) {
 }
 
 func TestHostPathsWithoutDataNeedNoConsent(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.addWriter("DaemonSet", "/var/lib/agent")
 		for _, dir := range []string{"/var/log/shop", "/tmp/scratch", "/var/cache/build", "/srv/data/kept"} {
 			n.addWriter("Deployment", dir)
@@ -89,7 +89,7 @@ func TestHostPathsThatLookHarmlessAreAskedFor(t *testing.T) {
 	for dir, meta := range map[string]kube.Meta{
 		"/etc/pihole": {Name: "dns"}, "/var/lib/spire/server": {Name: "spire"}, "/var/lib/etcd-events": mirror,
 	} {
-		runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 			n.w.Kubernetes().AddPod(kube.Pod{Meta: meta, Node: n.name, HostPaths: []string{dir}})
 			require.NoError(n, n.m.PutFile(dir, fakes.File{Mode: fs.ModeDir | 0o755})) // filled until the drain
 			requireAsks(n, n.rebuild(), "volume:"+dir)
@@ -98,7 +98,7 @@ func TestHostPathsThatLookHarmlessAreAskedFor(t *testing.T) {
 }
 
 func TestDirectoryThatAStaticPodReadsDoesNotComeBackEmpty(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.mountDirectory(proxyManifest, hostDir, fakes.File{Mode: fs.ModeDir | 0o755})
 		writeTable(n, n.m, hostDir, "rows")
 		requireAsks(n, n.rebuild(), "file:"+hostDir)

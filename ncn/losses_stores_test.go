@@ -13,14 +13,14 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-func (n *stockNode) addVolumeOfDriver(driver string) {
+func (n *kubeadmNode) addVolumeOfDriver(driver string) {
 	require.NoError(n, n.w.Kubernetes().SetObject(kube.Object{JSON: fmt.Appendf(nil, `{
 		"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "pvc-1"},
 		"spec": {"csi": {"driver": %q}}}`, driver)}))
 }
 
 func TestReplicasOfLonghornAreALossInAnyDirectory(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.addVolumeOfDriver("driver.longhorn.io")
 		for node, disk := range map[string]string{n.name: "/opt/disk/", "worker1": "/opt/other/"} {
 			require.NoError(n, n.w.Kubernetes().SetObject(kube.Object{JSON: fmt.Appendf(nil, `{
@@ -40,7 +40,7 @@ func TestDataOfAStorageSystemOnTheRootAreALoss(t *testing.T) {
 		"volume:/var/lib/longhorn/replicas": {"driver.longhorn.io", "/var/lib/longhorn/replicas/pvc-1/volume.meta"},
 		"volume:/var/lib/rook":              {"rook-ceph.rbd.csi.ceph.com", "/var/lib/rook/mon-a/data/keyring"},
 	} {
-		runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 			n.addVolumeOfDriver(c.driver)
 			require.Empty(n, n.forecast(n.spec()).Losses)
 			require.NoError(n, n.m.PutFile(c.file, fakes.File{Mode: 0o600, Data: []byte("data")}))
@@ -51,7 +51,7 @@ func TestDataOfAStorageSystemOnTheRootAreALoss(t *testing.T) {
 }
 
 func TestStepsThatReadABackupOfVolumesHaveItsTime(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		plan, err := n.host().Plan(n.Context(), ncn.OpRebuild, ncn.Worker, ncn.Spec{Paths: []string{"opt/volumes"}})
 		require.NoError(n, err)
 		timeouts := map[string]time.Duration{}

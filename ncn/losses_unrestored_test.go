@@ -14,13 +14,13 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func (n *stockNode) addVolumeWithoutAffinity(dir string) {
+func (n *kubeadmNode) addVolumeWithoutAffinity(dir string) {
 	require.NoError(n, n.w.Kubernetes().SetObject(kube.Object{JSON: fmt.Appendf(nil, `{
 		"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "db"}, "status": {"phase": "Bound"},
 		"spec": {"hostPath": {"path": %q}, "claimRef": {"namespace": "shop", "name": "orders"}}}`, dir)}))
 }
 
-func (n *stockNode) backUpNow(opts ...ncn.Option) string {
+func (n *kubeadmNode) backUpNow(opts ...ncn.Option) string {
 	require.NoError(n, ncn.Backup(n.Context(), n.host(), opts...))
 	prefix, err := n.site.FindBackup(n.Context(), n.name)
 	require.NoError(n, err)
@@ -28,7 +28,7 @@ func (n *stockNode) backUpNow(opts ...ncn.Option) string {
 }
 
 func TestVolumeOfAnotherNodeDoesNotBlockAFailedInstallation(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		writeTable(n, n.w.Machine("worker1"), claimDir, "rows")
 		n.addVolumeWithoutAffinity(claimDir)
 		n.m.BreakInstaller(fakes.InstallerFails)
@@ -43,7 +43,7 @@ func TestVolumeOfAnotherNodeDoesNotBlockAFailedInstallation(t *testing.T) {
 func TestRestoreOfOtherFilesNamesTheVolumesThatItLeavesOut(t *testing.T) {
 	for _, choice := range []string{ncn.NoFiles, ncn.CurrentFiles, "older"} {
 		t.Run(choice, func(t *testing.T) {
-			runWithVolume(t, func(n *stockNode) {
+			runWithVolume(t, func(n *kubeadmNode) {
 				if older := n.backUpNow(); choice == "older" {
 					choice = older
 				}
@@ -59,7 +59,7 @@ func TestRestoreOfOtherFilesNamesTheVolumesThatItLeavesOut(t *testing.T) {
 }
 
 func TestBackupDoesNotKeepAFileSystemBeneathAKeptMount(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.putRootOnLVM("wal")
 		n.changeBothDisks(func(system, _ *blockdev.Device) { system.Children[0].Children[2].Mount = "/srv/data/wal" })
 		writeTable(n, n.m, "/srv/data/wal", "rows")
@@ -72,7 +72,7 @@ func TestBackupDoesNotKeepAFileSystemBeneathAKeptMount(t *testing.T) {
 }
 
 func TestOlderBackupDoesNotKeepTheVolumeOfANodeInService(t *testing.T) {
-	runWithVolume(t, func(n *stockNode) {
+	runWithVolume(t, func(n *kubeadmNode) {
 		backUpOnAllNodes(n.site, provisionerDir)
 		older := n.backUpNow()
 		writeTable(n, n.m, claimDir, "newer rows")
@@ -83,7 +83,7 @@ func TestOlderBackupDoesNotKeepTheVolumeOfANodeInService(t *testing.T) {
 }
 
 func TestBackupOfAnEmptyDirectoryDoesNotKeepALaterVolume(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		require.NoError(n, n.m.PutFile(claimDir, fakes.File{Mode: fs.ModeDir | 0o755}))
 		backUpOnAllNodes(n.site, provisionerDir)
 		n.backUpNow()
@@ -95,12 +95,12 @@ func TestBackupOfAnEmptyDirectoryDoesNotKeepALaterVolume(t *testing.T) {
 }
 
 func TestChoiceOfNoFilesNamesAllThatOnlyTheBackupHas(t *testing.T) {
-	for loss, prepare := range map[string]func(*stockNode){
-		"volume:db":      func(n *stockNode) { n.addVolumeWithoutAffinity("/srv/db") },
-		"volume:/srv/db": func(n *stockNode) { n.putRootOnLVM("db") },
+	for loss, prepare := range map[string]func(*kubeadmNode){
+		"volume:db":      func(n *kubeadmNode) { n.addVolumeWithoutAffinity("/srv/db") },
+		"volume:/srv/db": func(n *kubeadmNode) { n.putRootOnLVM("db") },
 	} {
 		t.Run(loss, func(t *testing.T) {
-			runOnStockNode(t, "worker2", true, func(n *stockNode) {
+			runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 				prepare(n)
 				writeTable(n, n.m, "/srv/db", "rows")
 				backUpOnAllNodes(n.site, "/srv/db")
@@ -114,7 +114,7 @@ func TestChoiceOfNoFilesNamesAllThatOnlyTheBackupHas(t *testing.T) {
 }
 
 func TestChoiceOfNoFilesIgnoresTheVolumeOfAnotherNode(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.addVolumeWithoutAffinity("/srv/db")
 		backUpOnAllNodes(n.site, "/srv/db")
 		n.failJobAt("restore", n.spec())

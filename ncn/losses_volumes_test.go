@@ -39,8 +39,8 @@ func backUpOnAllNodes(site *ncn.Site, paths ...string) {
 }
 
 // runWithVolume runs the test on a worker with the volume db on its root.
-func runWithVolume(t *testing.T, test func(*stockNode)) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+func runWithVolume(t *testing.T, test func(*kubeadmNode)) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		addVolumeWithTable(n, n.m, "db", claimDir)
 		test(n)
 	})
@@ -49,7 +49,7 @@ func runWithVolume(t *testing.T, test func(*stockNode)) {
 func acceptVolume() ncn.Option { return ncn.Accept("volume:db", testReason) }
 
 func TestBoundLocalVolumesAreNotErasedUnasked(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		workers := []string{"worker1", "worker2", "worker3"}
 		for _, name := range workers {
 			addVolumeWithTable(n, n.w.Machine(name), "db-"+name, claimDir)
@@ -63,7 +63,7 @@ func TestBoundLocalVolumesAreNotErasedUnasked(t *testing.T) {
 }
 
 func TestBoundLocalVolumeOnTheRootIsNotErasedUnasked(t *testing.T) {
-	runOnStockNodes(t, func(n *stockNode) {
+	runOnKubeadmNodes(t, func(n *kubeadmNode) {
 		writeTable(n, n.m, claimDir, "rows")
 		require.NoError(n, n.w.Kubernetes().SetObject(kube.Object{JSON: fmt.Appendf(nil, `{
 			"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "db"}, "status": {"phase": "Bound"},
@@ -80,7 +80,7 @@ func TestBoundLocalVolumeOnTheRootIsNotErasedUnasked(t *testing.T) {
 }
 
 func TestVolumeUnderABackupPathKeepsItsLastWrites(t *testing.T) {
-	runWithVolume(t, func(n *stockNode) {
+	runWithVolume(t, func(n *kubeadmNode) {
 		backUpOnAllNodes(n.site, provisionerDir)
 		n.afterStep("drain", func(lifecycle.Event) { writeTable(n, n.m, claimDir, "flushed") })
 		require.NoError(n, n.rebuild())
@@ -90,7 +90,7 @@ func TestVolumeUnderABackupPathKeepsItsLastWrites(t *testing.T) {
 }
 
 func TestVolumeThatNoBackupTakesIsRefusedWhileTheNodeIsIntact(t *testing.T) {
-	runWithVolume(t, func(n *stockNode) {
+	runWithVolume(t, func(n *kubeadmNode) {
 		backUpOnAllNodes(n.site, provisionerDir)
 		link := fakes.File{Mode: fs.ModeSymlink | 0o777, Link: "/var/run/mysqld/mysqld.sock"} // as in MySQL's image
 		require.NoError(n, n.m.PutFile(claimDir+"/mysql.sock", link))
@@ -104,7 +104,7 @@ func TestVolumeThatNoBackupTakesIsRefusedWhileTheNodeIsIntact(t *testing.T) {
 }
 
 func TestVolumeOnAKeptDiskNeedsNoConsent(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		addVolumeWithTable(n, n.m, "db", "/srv/data/db")
 		requireAsks(n, n.rebuild(ncn.EraseDisks(wwnOf(n.system), wwnOf(n.data)), acceptData()), "volume:db")
 		require.NoError(n, n.rebuild())
@@ -116,7 +116,7 @@ func TestVolumeOnAKeptDiskNeedsNoConsent(t *testing.T) {
 }
 
 func TestLinkToAVolumeIsKeptOrAskedFor(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		writeTable(n, n.m, "/srv/data/db", "rows")
 		require.NoError(n, n.m.PutFile("/mnt/db", fakes.File{Mode: fs.ModeSymlink | 0o777, Link: "/srv/data/db"}))
 		require.NoError(n, n.m.AddLocalVolume("db", "/mnt/db"))
@@ -131,7 +131,7 @@ func TestLinkToAVolumeIsKeptOrAskedFor(t *testing.T) {
 }
 
 func TestBackupOfALinkDoesNotKeepTheVolumeOfADeadNode(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		writeTable(n, n.m, claimDir, "rows")
 		require.NoError(n, n.m.PutFile("/mnt/db", fakes.File{Mode: fs.ModeSymlink | 0o777, Link: claimDir}))
 		require.NoError(n, n.m.AddLocalVolume("db", "/mnt/db"))
@@ -159,7 +159,7 @@ func TestVolumeOfACSMNodeIsKeptOrAskedFor(t *testing.T) {
 }
 
 func TestVolumeOfADeadNodeIsKeptOrAskedFor(t *testing.T) {
-	runWithVolume(t, func(n *stockNode) {
+	runWithVolume(t, func(n *kubeadmNode) {
 		n.prepareDeadNode()
 		backUpOnAllNodes(n.site, provisionerDir) // too late
 		disks := ncn.EraseDisks(wwnOf(n.system))
@@ -167,7 +167,7 @@ func TestVolumeOfADeadNodeIsKeptOrAskedFor(t *testing.T) {
 		requireAsks(n, n.rebuildDeadNode(disks), "volume:db")
 		require.NoError(n, n.rebuildDeadNode(disks, acceptVolume()))
 	})
-	runWithVolume(t, func(n *stockNode) {
+	runWithVolume(t, func(n *kubeadmNode) {
 		backUpOnAllNodes(n.site, provisionerDir)
 		require.NoError(n, n.runAsJob(n.prepareDeadNode()))
 		require.Equal(n, "rows", readTable(n.m, claimDir))
@@ -176,7 +176,7 @@ func TestVolumeOfADeadNodeIsKeptOrAskedFor(t *testing.T) {
 
 func TestVolumeThatAppearsAfterPlanningIsNotErased(t *testing.T) {
 	for _, step := range []string{"drain", "backup"} {
-		runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 			n.afterStep(step, func(lifecycle.Event) { addVolumeWithTable(n, n.m, "db", claimDir) })
 			requireAsks(n, n.startJob(), "volume:db")
 			n.requireOldSystem()
@@ -194,7 +194,7 @@ func TestVolumeThatAppearsAfterPlanningIsNotErased(t *testing.T) {
 }
 
 func TestChoiceOfOtherFilesDoesNotKeepAVolume(t *testing.T) {
-	runWithVolume(t, func(n *stockNode) {
+	runWithVolume(t, func(n *kubeadmNode) {
 		require.NoError(n, ncn.Backup(n.Context(), n.host()))
 		older, err := n.site.FindBackup(n.Context(), n.name)
 		require.NoError(n, err)
@@ -207,7 +207,7 @@ func TestChoiceOfOtherFilesDoesNotKeepAVolume(t *testing.T) {
 }
 
 func TestFailedInstallationDoesNotAskForAVolumeAgain(t *testing.T) {
-	runWithVolume(t, func(n *stockNode) {
+	runWithVolume(t, func(n *kubeadmNode) {
 		addVolumeWithTable(n, n.m, "saved", "/opt/saved")
 		backUpOnAllNodes(n.site, "/opt/saved")
 		n.m.BreakInstaller(fakes.InstallerFails)
@@ -222,7 +222,7 @@ func TestFailedInstallationDoesNotAskForAVolumeAgain(t *testing.T) {
 }
 
 func TestDeadNodeNamesTheClaimsThatGoBackToItsBackup(t *testing.T) {
-	runWithVolume(t, func(n *stockNode) {
+	runWithVolume(t, func(n *kubeadmNode) {
 		addVolumeWithTable(n, n.m, "kept", "/srv/data/kept")
 		backUpOnAllNodes(n.site, provisionerDir, "/srv/data/kept")
 		n.prepareDeadNode()

@@ -161,7 +161,7 @@ func Force(reason string) Option {
 
 // WithID gives the request an identity, so that the call can be repeated at any time. The repeated
 // call joins its open job, continues its failed job, or returns the result of its job that is done
-// or was canceled. Package [job] has the rules. The job gets this ID.
+// or was canceled. [job.Service.Submit] has the rules. The job gets this ID.
 //
 // An ID needs [Site.Journal], and is remembered until the job is pruned. Default: a call after a
 // success is a new request, and does the work again.

@@ -209,7 +209,7 @@ func TestTwoDeadNodesCanBeRebooted(t *testing.T) {
 	playOutages(
 		t,
 		"beside a failed one",
-		fakes.Layout{Stock: true, Masters: 1, Workers: 4},
+		fakes.Layout{Kubeadm: true, Masters: 1, Workers: 4},
 		func(t *testing.T, w *outageWorld) {
 			w.breakFirmware("worker3")
 			w.Machine("worker1").PowerOff()
@@ -246,7 +246,7 @@ func TestTwoCordonedMastersCanBeRepaired(t *testing.T) {
 }
 
 func TestOnlyMasterNeedsNoRecordWhileItIsDown(t *testing.T) {
-	layout := fakes.Layout{Stock: true, Masters: 1, Workers: 2, Boot: 10 * time.Minute}
+	layout := fakes.Layout{Kubeadm: true, Masters: 1, Workers: 2, Boot: 10 * time.Minute}
 	playOutages(t, "beside a waiting verb", layout, func(t *testing.T, w *outageWorld) {
 		require.NoError(t, callEach([]string{"master1", "worker1"}, time.Second, func(node string) error {
 			return w.reboot(node)

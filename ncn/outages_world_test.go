@@ -46,7 +46,7 @@ func withWorkers(count int) (layout fakes.Layout, names []string) {
 	for i := range count {
 		names = append(names, fmt.Sprint("worker", i+1))
 	}
-	return fakes.Layout{Stock: true, Masters: 3, Workers: count}, names
+	return fakes.Layout{Kubeadm: true, Masters: 3, Workers: count}, names
 }
 
 // elsewhere returns the site of a program with a journal of its own.

@@ -19,14 +19,14 @@ import (
 func acceptOutlet() ncn.Option { return ncn.Accept("outlet", "the cables are checked") }
 
 // useOutlet connects the node's entry to an outlet that feeds the named machine.
-func (n *stockNode) useOutlet(feeds string) *powerStrip {
+func (n *kubeadmNode) useOutlet(feeds string) *powerStrip {
 	strip := &powerStrip{machine: swappedBMCs{n.w.Power(), power.BMC{Host: n.w.Machine(feeds).BMC()}}, state: power.On}
 	n.m.PutNetworkFirst()
 	n.site.Power, n.site.NetworkFirst = strip, true
 	return strip
 }
 
-func (n *stockNode) forecast(spec ncn.Spec) ncn.NodeForecast {
+func (n *kubeadmNode) forecast(spec ncn.Spec) ncn.NodeForecast {
 	f, err := readForecast(n.Context(), n.site, spec)
 	require.NoError(n, err)
 	return f.Nodes[0]
@@ -52,7 +52,7 @@ func (c deniedPower) Do(ctx context.Context, bmc power.BMC, a power.Action) erro
 
 func TestWrongBMCAddressIsRefusedAtPlanning(t *testing.T) {
 	for _, fault := range []string{"duplicate", "duplicate without UUID", "swapped"} {
-		runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 			nodes, err := n.w.Nodes(n.Context())
 			require.NoError(n, err)
 			own := &nodes[slices.IndexFunc(nodes, func(node lifecycle.Node) bool { return node.Name == n.name })]
@@ -101,7 +101,7 @@ func (c chassisBMC) SystemUUID(ctx context.Context, bmc power.BMC) (string, erro
 }
 
 func TestBMCWithoutUUIDWorksAndIsReported(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		require.False(n, n.forecast(n.spec()).PowerNotVerified)
 		n.site.Power = withoutUUID{n.site.Power}
 		require.True(n, n.forecast(n.spec()).PowerNotVerified)
@@ -111,7 +111,7 @@ func TestBMCWithoutUUIDWorksAndIsReported(t *testing.T) {
 }
 
 func TestOutletIsLeftAloneIfACommandCanRestartTheNode(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		strip, boot := n.useOutlet("worker3"), n.m.BootID()
 		require.False(n, n.forecast(n.spec()).PowerNotVerified)
 		require.NoError(n, ncn.Reboot(n.Context(), n.host()))
@@ -123,7 +123,7 @@ func TestOutletIsLeftAloneIfACommandCanRestartTheNode(t *testing.T) {
 }
 
 func TestCutByOutletNeedsConsent(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.useOutlet(n.name)
 		n.site.Installer = &flagInstaller{w: n.w}
 		require.ErrorIs(n, n.rebuild(n.acceptDataDisk()), lifecycle.Precondition)
@@ -139,8 +139,8 @@ func TestCutByOutletNeedsConsent(t *testing.T) {
 
 func TestCutThatHitsAnotherNodeIsUndoneAndEndsTheRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.New(fakes.Layout{Stock: true, Workers: 3}) // unchecked: a machine without a run loses power
-		n := &stockNode{T: t, w: w, site: w.Site(), m: w.Machine("worker2"), name: "worker2"}
+		w := fakes.New(fakes.Layout{Kubeadm: true, Workers: 3}) // unchecked: a machine without a run loses power
+		n := &kubeadmNode{T: t, w: w, site: w.Site(), m: w.Machine("worker2"), name: "worker2"}
 		n.useOutlet("worker3")
 		installer := &flagInstaller{w: w}
 		n.site.Installer = installer
@@ -154,7 +154,7 @@ func TestCutThatHitsAnotherNodeIsUndoneAndEndsTheRun(t *testing.T) {
 }
 
 func TestReadOnlyOutletIsFoundBeforeTheHalt(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		boot := n.m.BootID()
 		n.site.Power = deniedPower{n.useOutlet(n.name), func(a power.Action) bool { return a != power.ActionSoftOff }}
 		n.site.Installer = &flagInstaller{w: n.w}
@@ -166,7 +166,7 @@ func TestReadOnlyOutletIsFoundBeforeTheHalt(t *testing.T) {
 
 func TestOnlyADeniedPowerOnLeavesTheNodeIntact(t *testing.T) {
 	for _, losesFirst := range []bool{false, true} {
-		runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 			n.site.Installer = &flagInstaller{w: n.w}
 			n.afterStep("arm", func(lifecycle.Event) {
 				sent := 0
@@ -196,7 +196,7 @@ func TestOnlyADeniedPowerOnLeavesTheNodeIntact(t *testing.T) {
 }
 
 func TestNoPowerOnIsAdvisedForAnOutletThatIsOn(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.useOutlet(n.name)
 		n.m.PowerOff()
 		time.Sleep(time.Hour)

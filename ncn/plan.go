@@ -51,7 +51,7 @@ func (p *planner) setNode(node lifecycle.Node) error {
 	p.facts.Node = node
 	p.claimant.setNode(node)
 	p.spec = p.spec.narrowToNode(node)
-	if p.spec.Op.isRestartOrPowerOp() {
+	if p.spec.Op.has(restarts) || p.spec.Op.servicesNode() {
 		p.facts.NoBMC = p.site.Power == nil || node.BMC == ""
 		p.facts.OwnBoot = p.site.Platform.Boot == nil
 		p.facts.NoInstaller = p.facts.OwnBoot && p.site.Installer == nil
@@ -62,17 +62,16 @@ func (p *planner) setNode(node lifecycle.Node) error {
 	return err
 }
 
-// selectSupportedProcedure refuses a site that lacks a transport for the procedure.
-func (p *planner) selectSupportedProcedure() (procedure, error) {
-	proc, err := p.selectProcedure()
-	if err != nil {
-		return proc, err
+// checkSiteSupportsPlan refuses, without I/O, a wrong role, and a site that lacks a transport.
+func (p *planner) checkSiteSupportsPlan() error {
+	if err := p.checkOpFitsRole(); err != nil {
+		return err
 	}
-	missing := p.site.requireTransports(proc.needs...)
+	missing := p.site.requireTransports(p.selectInputs().needs...)
 	if missing != nil && isNil(p.site.Installer) {
-		return proc, missing
+		return missing
 	}
-	return proc, cmp.Or(p.checkInstallerFitsNode(), missing) // no transport helps a node that does not fit
+	return cmp.Or(p.checkInstallerFitsNode(), missing) // no transport helps a node that does not fit
 }
 
 // checkSiteSupportsOp refuses, without I/O, a node on which the site cannot run the spec.
@@ -81,8 +80,7 @@ func checkSiteSupportsOp(site *Site, spec Spec, node lifecycle.Node) error {
 	if err := p.setNode(node); err != nil {
 		return err
 	}
-	_, err := p.selectSupportedProcedure()
-	return err
+	return p.checkSiteSupportsPlan()
 }
 
 // buildPlan returns a plan with the given ID, unless a gate or a check of the moment Planning
@@ -114,30 +112,24 @@ func (p *planner) draftPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 	if err := p.site.checkNotJournalMember(ctx, p.spec.Op, p.facts.Node); err != nil {
 		return nil, err
 	}
-	if p.spec.Op.isRestartOrPowerOp() {
-		if err := cmp.Or(p.reader.readRestartState(ctx), p.checkConditionalBootKeepsSystem()); err != nil {
-			return nil, err
-		}
-	}
-	proc, err := p.selectSupportedProcedure()
-	if err != nil {
+	if err := p.checkSiteSupportsPlan(); err != nil {
 		return nil, err
 	}
 	p.facts.Planned, p.facts.Plan = p.site.currentTime(), id
-	if p.usesBackupStore(proc) {
-		proc.reads = slices.Insert(proc.reads, 0, p.reader.readPermit)
-	}
-	if err := p.reader.checkConsent(p.readFacts(ctx, proc)); err != nil || p.onlyListsLosses {
+	if err := p.readPermitAndState(ctx); err != nil {
 		return nil, err
 	}
-	namesDisks := p.facts.Unreachable || p.spec.destroysOSDs() || len(p.spec.consent().Disks) > 0
+	if err := p.reader.checkConsent(p.readFacts(ctx)); err != nil || p.onlyListsLosses {
+		return nil, err
+	}
+	namesDisks := p.facts.rebuildsUnreachable() || p.spec.destroysOSDs() || len(p.spec.consent().Disks) > 0
 	if p.reader.member.HasLaterConsent && namesDisks {
 		p.spec.ExpectedDisks = nil
 	}
 	if err := p.spec.checkExpectedDisks(p.facts, p.earlier); err != nil {
 		return nil, err
 	}
-	r := p.writeRunbook(proc.runbook)
+	r := p.writeRunbook(p.listSteps)
 	if err := r.dropOmitted(&p.facts.ownFacts, p.spec.Waive); err != nil {
 		return nil, err
 	}
@@ -153,7 +145,7 @@ func (p *planner) draftPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 	if err := p.readWorkloads(ctx, r); err != nil {
 		return nil, err
 	}
-	r = p.writeRunbook(proc.runbook) // as a resumed run will, from the final facts
+	r = p.writeRunbook(p.listSteps) // as a resumed run will, from the final facts
 	if err := step.ChainChecks(r.checks...)(ctx); err != nil {
 		return nil, err
 	}
@@ -161,22 +153,41 @@ func (p *planner) draftPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 	return p.assemblePlan(r)
 }
 
-func (p *planner) readFacts(ctx context.Context, proc procedure) error {
+// readPermitAndState reads the permit first, because the permit may admit a new host key. Only the
+// state tells whether a reboot depends on the store.
+func (p *planner) readPermitAndState(ctx context.Context) error {
+	readPermit := func(ctx context.Context) error {
+		if p.facts.Permits != nil || !p.usesBackupStore() {
+			return nil
+		}
+		return p.reader.readPermit(ctx)
+	}
+	if err := step.ChainChecks(readPermit, p.reader.readState)(ctx); err != nil {
+		return err
+	}
+	if err := p.checkConditionalBootKeepsSystem(); err != nil {
+		return err
+	}
+	return readPermit(ctx)
+}
+
+func (p *planner) readFacts(ctx context.Context) error {
 	if err := p.reader.readOutageEntry(ctx, p.claimant); err != nil {
 		return err
 	}
-	err := step.ChainChecks(p.reader.checkEntryNotLost, step.ChainChecks(proc.reads...), p.reader.readBootOfDebts)(ctx)
+	readInputs := step.ChainChecks(p.selectInputs().reads...)
+	err := step.ChainChecks(p.reader.checkEntryNotLost, readInputs, p.reader.readBootOfDebts)(ctx)
 	if err != nil || p.reader.open.hasQuestion() {
 		return err
 	}
 	p.facts.LeftDisrupted = p.earlier.hasLeftDisrupted(p.facts)
-	if err := p.planOwnActionsAndChecks(ctx, proc); err != nil {
+	if err := p.planOwnActionsAndChecks(ctx); err != nil {
 		return err
 	}
 	if err := p.readLossesOfActions(ctx); err != nil {
 		return err
 	}
-	return p.planPowerSwitch(ctx, p.writeRunbook(proc.runbook))
+	return p.planPowerSwitch(ctx, p.writeRunbook(p.listSteps))
 }
 
 func (p *planner) assemblePlan(r *runbook) (*lifecycle.Plan, error) {
@@ -237,8 +248,8 @@ func (p *planner) readWorkloads(ctx context.Context, draft *runbook) (err error)
 		return err
 	}
 	isRecordedAsChanged := f.Entry != nil && f.Entry.Stage != outage.Unchanged
-	isUnchanged := f.CordonedByRun == "" && !f.HalfBuilt && !f.Wiped && !isRecordedAsChanged &&
-		!p.earlier.hasChangedNode()
+	mayBeErased := f.State.isHalfBuilt() || f.rebuildsUnreachable()
+	isUnchanged := f.CordonedByRun == "" && !mayBeErased && !isRecordedAsChanged && !p.earlier.hasChangedNode()
 	if draft.drains || op == OpWipe || isUnchanged && (f.UpToDate || f.Idle) {
 		if f.Baseline, err = workload.Read(ctx, p.site.Kube, f.Node.Name); err != nil {
 			return err
@@ -302,7 +313,7 @@ func (p *planner) readWhetherPodsCanMove(ctx context.Context) error {
 		return nil
 	}
 	f.PodsCannotMove = true
-	if len(nodes) > 1 || !p.spec.Op.isRebootOrMaintain() { // a pod may tolerate the taints
+	if len(nodes) > 1 || !p.spec.Op.servicesNode() { // a pod may tolerate the taints
 		return nil
 	}
 	drain, err := p.newNodeComponents().drain.Predict(ctx)
@@ -343,20 +354,20 @@ func (p *planner) planPowerSwitch(ctx context.Context, draft *runbook) error {
 	}
 	wiring, err := p.site.newBMC(op, f).ReadWiring(ctx, p.site.Inventory, cmp.Or(f.UUID, f.Record.UUID))
 	switch {
-	case wiring == boot.Unread && (f.Off || p.spec.Force != ""):
+	case wiring == boot.Unread && (f.beginsOff() || p.spec.Force != ""):
 	case wiring == boot.Unread:
 		f.SwitchDoubt = "the BMC does not tell which machine it belongs to"
 		if !p.spec.consent().accepts(lossOutlet) { // the fault may pass, so the error keeps its kind
 			return fmt.Errorf("%s: %w; repair it, or check its address (accept: %s)", f.SwitchDoubt, err, lossOutlet)
 		}
-	case err != nil, wiring == boot.Verified, f.Off:
+	case err != nil, wiring == boot.Verified, f.beginsOff():
 		return err
 	case wiring == boot.Outlet && p.canRestartByCommand():
 		f.NoBMC = true
 		return nil
 	}
 	f.PowerNotVerified = true
-	isKnownOff := f.Unreachable // the step "identify" refuses an outlet that is on
+	isKnownOff := f.rebuildsUnreachable() // the step "identify" refuses an outlet that is on
 	if wiring == boot.Outlet && !isKnownOff && p.spec.Force == "" {
 		f.SwitchDoubt = "the power switch " + f.Node.BMC + " cannot tell which machine it feeds"
 	}
@@ -374,7 +385,7 @@ func (p *planner) canRestartByCommand() bool {
 	if f.Boot == "" || hasAction || slices.ContainsFunc(p.scopeOps(), hasPlatformPart) {
 		return false
 	}
-	return op == OpReboot && f.isInService() || op == OpRebuild && f.InstallerAsks && p.site.NetworkFirst
+	return op == OpReboot && f.State.restartsAsItIs() || op == OpRebuild && f.InstallerAsks && p.site.NetworkFirst
 }
 
 // lookAtNode reads only the facts that the checks before an outage depend on.
@@ -382,13 +393,10 @@ func (p *planner) lookAtNode(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	f, r := &p.facts, p.reader
-	silent := r.readIdentity(ctx)
-	if silent != nil && !lifecycle.KindOf(silent).Temporary() {
-		return silent
+	r.adopt(lookout{site: p.site, node: f.Node, sources: askBMC | askCluster}.look(ctx))
+	if r.silent != nil && !lifecycle.KindOf(r.silent).Temporary() {
+		return r.silent
 	}
-	f.Silent = silent != nil
-	f.HalfBuilt = f.Silent || r.inspected.Wiped != ""
-	f.ServesUnreachable = f.Silent && r.isNodeInService(ctx)
 	if !p.spec.Op.Erases() {
 		return nil
 	}
@@ -480,16 +488,16 @@ func (p *planner) useSeparateDisarmLock(plan *lifecycle.Plan) {
 }
 
 // usesBackupStore reports whether the plan depends on the store, and so reads the node's permit.
-func (p *planner) usesBackupStore(proc procedure) bool {
+func (p *planner) usesBackupStore() bool {
 	f, op := p.facts, p.spec.Op
 	switch {
-	case slices.Contains(proc.needs, viaBackups):
+	case slices.Contains(p.selectInputs().needs, viaBackups):
 		return true
 	case p.site.Backups == nil:
 		return false
 	}
 	isPartOfRebuild := op == OpPostRebuildKube || op == OpPostRebuild && f.Node.Role == lifecycle.Storage
-	return isPartOfRebuild || op == OpRebuild || op == OpReboot && (f.Armed || f.Wiped)
+	return isPartOfRebuild || op == OpRebuild || op == OpReboot && (f.State.Armed || f.State.isWiped())
 }
 
 // askWhetherBack asks the checks before the Return, unless the node is down, and so fails them all.

@@ -17,7 +17,7 @@ import (
 
 // planOwnActionsAndChecks selects the job's actions and checks for the node, and plans the actions.
 // It follows all other reads.
-func (p *planner) planOwnActionsAndChecks(ctx context.Context, proc procedure) error {
+func (p *planner) planOwnActionsAndChecks(ctx context.Context) error {
 	if p.spec.Force != "" {
 		return nil
 	}
@@ -27,7 +27,7 @@ func (p *planner) planOwnActionsAndChecks(ctx context.Context, proc procedure) e
 		return err
 	}
 	p.facts.Checks = wanted.Checks
-	wanted.Actions = p.withoutOmittedActions(wanted.Actions, proc)
+	wanted.Actions = p.withoutOmittedActions(wanted.Actions)
 	if p.facts.Idle, err = p.hasNothingToMaintain(ctx, wanted.Actions); err != nil {
 		return err
 	}
@@ -103,14 +103,14 @@ func (p *planner) scopeOps() []Op {
 
 // withoutOmittedActions leaves out the actions whose phase the node does not pass through, so that
 // they cannot refuse it: a node that is off must boot although no script can reach it.
-func (p *planner) withoutOmittedActions(actions []selected, proc procedure) []selected {
+func (p *planner) withoutOmittedActions(actions []selected) []selected {
 	if len(actions) == 0 {
 		return nil
 	}
 	p.facts.Actions = []plannedAction{{}} // as if there were work
 	outline := p.newRunbook()
 	outline.isOutline = true
-	proc.runbook(outline)
+	p.listSteps(outline)
 	p.facts.Actions = nil
 	return slices.DeleteFunc(actions, func(a selected) bool {
 		last, wasPlanned := p.earlier.lastPlanOfAction(a.Name)
@@ -255,7 +255,7 @@ func (p *planner) isOutdatedByThisPlan(phase Phase, s lifecycle.Step) bool {
 			!p.earlier.sinceLastRestart(phase).hasSucceeded(s.ID)
 		return precedesBoot && (s.Effect != lifecycle.OneShot || s.Done != nil)
 	case BeforeOutage:
-		hasServed := f.CordonedByRun == "" && !f.Kube.Cordoned && !f.isBroken()
+		hasServed := f.CordonedByRun == "" && !f.Kube.Cordoned && !f.repairsNode()
 		isOutageOver := f.UpToDate || p.spec.Op == OpMaintain && p.earlier.wasAttempted(stepid.WaitHealthy)
 		return hasServed && !isOutageOver && s.Effect != lifecycle.OneShot
 	default:
@@ -284,7 +284,7 @@ func (p *planner) answerForDebts(draft *runbook) error {
 			f.PlatformChecks = append(f.PlatformChecks, owed)
 		case hasCheck:
 			f.Checks = append(f.Checks, owed)
-		case owed.Phase == Drained && f.Off:
+		case owed.Phase == Drained && f.beginsOff():
 			return owed.nameWaiver(lifecycle.Precondition.Errorf(
 				"%s has not succeeded, and the node is off; turn the node on, then continue job %s", owed, f.Entry.Job))
 		default:
@@ -297,10 +297,10 @@ func (p *planner) answerForDebts(draft *runbook) error {
 // planOwnDebts notes what the node will owe beyond the names of the plan's actions and checks.
 func (p *planner) planOwnDebts() error {
 	f := &p.facts
-	if suites := p.site.validateArgs().Suites; len(suites) > 0 && p.spec.Op.returnsNode() {
+	if suites := p.site.validateArgs().Suites; len(suites) > 0 && p.spec.Op.has(returnsToService) {
 		f.setCheckParams(checkValidate, map[string]any{suitesParam: strings.Join(suites, " ")})
 	}
-	if !p.spec.Op.isOneOf(OpPowerOff, OpPowerCycle) || p.spec.Force != "" {
+	if !p.spec.Op.onlyCutsPower() || p.spec.Force != "" {
 		return nil
 	}
 	later, err := p.site.selectForSpec(Spec{Op: OpRelease}, []lifecycle.Role{f.Node.Role})
@@ -357,7 +357,7 @@ func (p *planner) readNote(ctx context.Context) (err error) {
 		return nil
 	}
 	f.Note = nil
-	isDead := f.Unreachable && f.InstallerErases
+	isDead := f.rebuildsUnreachable() && f.InstallerErases
 	if isDead || r.isKubeLost || r.files.IsRebuildUnfinished() || r.inspected.Wiped != "" {
 		f.Note = r.files.Last.Note
 	}
@@ -378,12 +378,12 @@ func (p *planner) askCondition(ctx context.Context) error {
 		return err
 	}
 	p.facts.NotNeeded = true
-	return p.reader.readIdentity(ctx)
+	return p.reader.readState(ctx)
 }
 
 // checkConditionalBootKeepsSystem refuses a reboot with a condition that would install the node.
 func (p *planner) checkConditionalBootKeepsSystem() error {
-	if f := p.facts; p.spec.If != "" && (f.Armed || f.Wiped) {
+	if f := p.facts; p.spec.If != "" && (f.State.Armed || f.State.isWiped()) {
 		return lifecycle.Precondition.Errorf(
 			"the node is armed or wiped, and work with a condition never installs a node; finish or undo its rebuild")
 	}
@@ -399,5 +399,5 @@ func (p *planner) buildNotNeededPlan(id string) (*lifecycle.Plan, error) {
 			p.facts.Actions = append(p.facts.Actions, plannedAction{selected: a, LeftOut: notNeededReason})
 		}
 	}
-	return p.assemblePlan(p.writeRunbook(p.notNeededProcedure().runbook))
+	return p.assemblePlan(p.writeRunbook(p.listSteps))
 }

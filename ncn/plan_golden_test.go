@@ -145,13 +145,13 @@ func forEachPlan(t *testing.T, visit func(title string, w *fakes.Cluster, p *lif
 	for _, noBMC := range []bool{false, true} {
 		for _, node := range []string{"worker2", "master2"} {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.New(fakes.Layout{Stock: true, NoBMC: noBMC, Masters: 3, Workers: 3})
+				w := fakes.New(fakes.Layout{Kubeadm: true, NoBMC: noBMC, Masters: 3, Workers: 3})
 				var consent ncn.Option
 				if noBMC && node == "master2" {
 					consent = ncn.Accept("restart", testReason)
 				}
 				p, err := w.Site().Host(node).Plan(t.Context(), ncn.OpRebuild, ncn.AnyRole, consent)
-				visit(fmt.Sprintf("rebuild %s: stock, BMC %v", node, !noBMC), w, p, err)
+				visit(fmt.Sprintf("rebuild %s: kubeadm, BMC %v", node, !noBMC), w, p, err)
 			})
 		}
 	}

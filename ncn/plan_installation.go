@@ -1,6 +1,7 @@
 package ncn
 
 import (
+	"context"
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
@@ -44,7 +45,7 @@ func (p *planner) checkHasWayToJoin() error {
 // the node's boot parameters have a new one.
 func (p *planner) checkUpgradeHasImage() error {
 	f, o, id := p.facts, p.outline(), p.reader.inspected
-	if f.JobOp != OpUpgrade || p.spec.Image != nil || !o.Erases || f.isBroken() || p.earlier.hasChangedNode() {
+	if f.JobOp != OpUpgrade || p.spec.Image != nil || !o.Erases || f.State.isBroken() || p.earlier.hasChangedNode() {
 		return nil
 	}
 	runsNewKernelOnOldSystem := id.Mark.Image != "" && id.Mark.Image != id.Booted.Image.String()
@@ -53,4 +54,51 @@ func (p *planner) checkUpgradeHasImage() error {
 	}
 	return lifecycle.Precondition.Errorf("the upgrade has no image, and the boot parameters show no new one; " +
 		"give an image, or use the operation rebuild")
+}
+
+// checkInstallerFitsNode refuses, without I/O, a node that the site cannot erase as the spec asks.
+func (p *planner) checkInstallerFitsNode() error {
+	f, s, refuse := p.facts, p.site, lifecycle.Invalid.Errorf
+	asks := s.installerAsks()
+	switch {
+	case !p.spec.Op.Erases() || f.NotNeeded:
+		return nil
+	case f.Node.Transient:
+		return errTransientNode()
+	case f.InstallerAsks != asks:
+		return refuse("the run was planned for another kind of installer; use the site that has begun it")
+	case len(p.spec.consent().Disks) > 0 && !asks:
+		return refuse("the site's installer cannot be told which disks to erase; leave disks out")
+	case !f.InstallerErases:
+		return nil
+	case len(s.diskLayoutOf(f.Node).SystemMounts) > 0:
+		return refuse("an installer that asks before it writes needs no wipe; remove Disks from the layout")
+	case p.spec.Op == OpWipe:
+		return refuse("at this site, only the installer erases nodes; use the operation rebuild")
+	case f.Node.Role == lifecycle.Storage:
+		return refuse("a storage node is rebuilt only with Disks in its layout; use the platform of its cluster")
+	case f.Node.BMC == "" && !f.NoBMC && asks:
+		err := refuse("the node has no BMC; add its address to the inventory, or, if the nodes try the network " +
+			"first, set Site.NetworkFirst")
+		return lifecycle.WrapOption(err, "Site.NetworkFirst")
+	case f.Node.BMC == "" && !f.NoBMC:
+		return refuse("the node has no BMC, which this installer needs; add its address to the inventory")
+	}
+	return nil
+}
+
+func errTransientNode() error {
+	return lifecycle.Invalid.Errorf("a rebuild removes the Node, and kube.Inventory would forget the node; " +
+		"list the nodes in another inventory, such as lifecycle.StaticInventory")
+}
+
+// hasBecomeTransient reports whether the inventory of a resumed run is known to mark its node as
+// Transient. An inventory that is down must not keep an erased node from being finished.
+func (p *planner) hasBecomeTransient(ctx context.Context) bool {
+	var node lifecycle.Node
+	err := callWithTimeout(ctx, func(ctx context.Context) (err error) {
+		node, err = p.site.findNode(ctx, p.facts.Node.Name)
+		return err
+	})
+	return err == nil && node.Transient
 }

@@ -16,7 +16,7 @@ import (
 )
 
 func TestUpgradeWithoutAnImageErasesNothing(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		forWorkers := ncn.Spec{WorkerImage: &ncn.ImageRef{Path: "debian", Version: "13"}}
 		for _, installer := range []ncn.Installer{n.site.Installer, &flagInstaller{w: n.w}} {
 			n.site.Installer = installer
@@ -49,7 +49,7 @@ func TestUpgradeWithoutAnImageNeedsNewBootParameters(t *testing.T) {
 }
 
 func TestRebuildAtAnInstallerWithoutAnImageErasesNothing(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		templates, err := netboot.Templates("fai")
 		require.NoError(n, err)
 		n.site.Installer = netboot.New(netboot.Config{
@@ -89,7 +89,7 @@ func TestSiteWithoutAWayToJoinErasesNothing(t *testing.T) {
 		"masters by themselves": {func(a *action, _ *ncn.Spec) { *a = ncn.JoinsByItself(ncn.Master) }, "add an action"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			runOnStockNode(t, "worker2", true, func(n *stockNode) {
+			runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 				spec, do := n.spec(), ncn.Func(func(context.Context, ncn.Task) error { return nil })
 				n.site.Platform = ncn.Platform{}
 				n.site.Actions = []action{{Name: "enroll", Phase: ncn.Join, Applies: ncn.Always, Do: do}}

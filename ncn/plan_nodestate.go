@@ -27,6 +27,8 @@ type NodeState struct {
 	Role         lifecycle.Role `json:"role"`
 	XName        string         `json:"xname,omitempty"`
 	BMC          string         `json:"bmc,omitempty"` // address
+	Reach        Reach          `json:"reach,omitempty"`
+	System       System         `json:"system,omitempty"`
 	Power        power.State    `json:"power,omitempty"`
 	Armed        bool           `json:"armed,omitempty"` // the next boot erases the disks
 	RunningImage string         `json:"runs,omitempty"`  // image of the running system
@@ -90,7 +92,7 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 	states := mapParallel(nodes, func(node lifecycle.Node) NodeState {
 		o := s.observeNode(ctx, node, checkStore)
 		cluster.describe(&o)
-		o.hasLeftPeers = o.isAbandoned && o.isInRebuild && o.id.Boot != "" && s.hasLeftPeers(ctx, node)
+		o.hasLeftPeers = o.isAbandoned && o.isInRebuild && o.state.Reach == ReachAnswers && s.hasLeftPeers(ctx, node)
 		o.state.Problems = o.listProblems()
 		return o.state
 	})
@@ -101,12 +103,7 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 // node. No answer is a no.
 func (s *Site) hasLeftPeers(ctx context.Context, node lifecycle.Node) bool {
 	if node.Role == lifecycle.Storage && !isNil(s.Exec) {
-		var isMissed bool
-		err := callWithTimeout(ctx, func(ctx context.Context) (err error) {
-			isMissed, err = s.isMissedByCluster(ctx, node)
-			return err
-		})
-		return err == nil && isMissed
+		return s.isMissedByCluster(ctx, node)
 	}
 	if node.Role != lifecycle.Master || isNil(s.Etcd) || s.ExternalEtcd {
 		return false
@@ -195,18 +192,18 @@ func (o nodeObservation) listProblemsOfOutage() []Problem {
 	p := Problem{Description: "a run that has ended left it cordoned", Repair: OpUncordon}
 	switch {
 	case o.isUnrecorded:
-		const what = "a run has left it out of service, and the record of outages lacks what it owes"
+		const what = "a run has left it out of service, and the record of outages lacks its pending work"
 		return []Problem{{Description: what, Repair: OpRelease, Force: true}}
 	case !o.isAbandoned && !o.isDrained:
 		return nil
 	case o.hasLeftPeers:
 		p = Problem{Description: "it has left etcd or Ceph for a rebuild that is not finished", Repair: OpRebuild}
 	case o.isAbandoned && !entry.isIdle() && !o.isDrained:
-		p = Problem{Description: "the driver of job " + entry.Job + " sends no heartbeat", Repair: OpRelease}
+		p = Problem{Description: "the process of job " + entry.Job + " sends no heartbeat", Repair: OpRelease}
 	case !o.isDrained && entry.State == OutageInterrupted:
 		p = Problem{Description: "job " + entry.Job + " was interrupted", Repair: OpRelease}
 	case !o.isDrained && !o.hasCordonOfRun:
-		p = Problem{Description: "it has not been proven since its outage", Repair: OpRelease}
+		p = Problem{Description: "it has not passed its checks since its outage", Repair: OpRelease}
 	}
 	if o.isAbandoned && len(entry.Actions) > 0 {
 		p.Job, p.Action = entry.Job, entry.Actions[0]
@@ -232,7 +229,7 @@ type nodeObservation struct {
 }
 
 func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore func() error) nodeObservation {
-	o := nodeObservation{files: files.State{OnNode: true}, state: NodeState{
+	o := nodeObservation{state: NodeState{
 		Node: node.Name, Role: node.Role, XName: node.XName, BMC: node.BMC, Errors: map[string]string{},
 	}}
 	ask := func(source string, applies bool, f func(context.Context) error) {
@@ -243,25 +240,10 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 			o.state.Errors[source] = err.Error()
 		}
 	}
-	ask("power", s.requireTransports(viaPower) == nil && node.BMC != "", func(ctx context.Context) (err error) {
-		o.state.Power, err = s.Power.State(ctx, boot.BMC{Machine: s.newMachine(node)}.Address())
-		return err
-	})
-	ask("installer", s.requireTransports(viaInstaller) == nil && s.mayReinstall(node), func(ctx context.Context) error {
-		status, err := s.Installer.Status(ctx, node)
-		if err == nil {
-			o.state.Armed, o.resetsSystem = status.Next.Armed, status.Next.ResetsSystem
-			o.state.NextImage = status.Next.Image.String()
-		}
-		return err
-	})
-	ask("node", s.requireTransports(viaExec) == nil && o.state.Power != power.Off, func(ctx context.Context) error {
-		id, err := s.newMachine(node).ReadVerifiedIdentity(ctx)
-		if err == nil {
-			o.id, o.state.RunningImage = id, id.Booted.Image.String()
-		}
-		return err
-	})
+	l := lookout{site: s, node: node, sources: askBMC | askCluster, isBrief: true}
+	if s.mayReinstall(node) {
+		l.sources |= askInstaller
+	}
 	ask("backups", s.requireTransports(viaBackups) == nil && s.mayReinstall(node), func(ctx context.Context) error {
 		err := checkStore()
 		if err != nil {
@@ -270,13 +252,14 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 		if o.permit, err = s.newPermitLog(node).Read(ctx); err != nil {
 			return err
 		}
-		if o.state.Errors["node"] != "" {
-			s.recognizeLateNode(ctx, node, &o)
-		}
-		state, err := s.newBackup(s.newMachine(node)).LocateNodeFiles(ctx, o.id)
-		if err == nil {
-			o.files = state
-		}
+		l.sources |= askStore
+		l.site = s.recognizeLateNode(ctx, node, &o)
+		return nil
+	})
+	o.adopt(l.look(ctx))
+	lacksPower := o.state.Power == "" && o.state.Errors["power"] == ""
+	ask("power", lacksPower && !isNil(s.Power) && node.BMC != "", func(ctx context.Context) (err error) {
+		o.state.Power, err = s.Power.State(ctx, boot.BMC{Machine: s.newMachine(node)}.Address())
 		return err
 	})
 	ask("journal", s.requireTransports(viaJournal) == nil, func(ctx context.Context) error {
@@ -288,30 +271,48 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 		}
 		return err
 	})
-	if s.keepsRunningImage() && !o.state.Armed && o.state.RunningImage != "" {
+	if s.keepsRunningImage() && !o.state.Armed && o.state.Reach == ReachAnswers {
 		o.state.NextImage = o.state.RunningImage
 	}
 	return o
 }
 
-// recognizeLateNode asks a node whose new host key no run has stored, as the next plan would.
-func (s *Site) recognizeLateNode(ctx context.Context, node lifecycle.Node, o *nodeObservation) {
-	if !o.permit.AwaitsInstallation() || !o.permit.HasBooted {
-		return
+func (o *nodeObservation) adopt(seen sighting) {
+	now, state := seen.state(), &o.state
+	state.Reach, state.System, state.Armed = now.Reach, now.System, now.Armed
+	state.Power = seen.power
+	state.RunningImage, state.NextImage = seen.id.Booted.Image.String(), seen.next.Image.String()
+	o.id, o.files, o.resetsSystem = seen.id, seen.filesOrOnNode(), seen.next.ResetsSystem
+	errs := map[string]error{"power": seen.powerErr, "installer": seen.installerErr, "backups": seen.storeErr}
+	if !now.isOff() {
+		errs["node"] = seen.nodeErr
+	}
+	for source, err := range errs {
+		if err != nil {
+			state.Errors[source] = err.Error()
+		}
+	}
+}
+
+// recognizeLateNode returns a site that reaches the node as the next plan would, also if no run has
+// stored the node's new host key.
+func (s *Site) recognizeLateNode(ctx context.Context, node lifecycle.Node, o *nodeObservation) *Site {
+	if isNil(s.Exec) || !o.permit.AwaitsInstallation() || !o.permit.HasBooted {
+		return s
 	}
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout/2) // a silent node must leave time for the store
 	defer cancel()
 	r := newPlanner(s, Spec{}).reader
 	r.facts.Node, r.permit = node, o.permit
 	id, err := r.inspectUnderPermit(ctx)
-	if err != nil || !o.permit.IsReplacedBy(id) {
-		return
+	if err != nil || !id.NewKey || !o.permit.IsReplacedBy(id) {
+		return s
 	}
-	o.id, o.state.RunningImage = id, id.Booted.Image.String()
-	delete(o.state.Errors, "node")
 	if s.canContinueOnHost(ctx, o.permit.Job, node.Name) {
 		o.lateForJob = o.permit.Job
 	}
+	r.site.Exec = newKeyRunner{r.runner, node.Name, id.HostKey}
+	return r.site
 }
 
 // canContinueOnHost reports whether the journal has the job, and the job would return to the host.
@@ -325,7 +326,7 @@ func (s *Site) canContinueOnHost(ctx context.Context, id, host string) bool {
 }
 
 func (o nodeObservation) listProblems() []Problem {
-	answers, isStorage := o.id.Boot != "", o.state.Role == lifecycle.Storage
+	answers, isStorage := o.state.Reach == ReachAnswers, o.state.Role == lifecycle.Storage
 	rebuild := Problem{Repair: OpRebuild, Unreachable: !answers}
 	if !o.files.OnNode {
 		rebuild.Backup = o.files.Source
@@ -333,7 +334,7 @@ func (o nodeObservation) listProblems() []Problem {
 	wasAsked := o.state.Errors["node"] != "" || o.state.Power == power.Off
 	isUnderCordonOfRebuild := o.isMissing || slices.Contains(o.files.Last.Runs, o.state.CordonedBy)
 	isHalfBuilt := o.permit.MayHaveErased(o.id) && (o.permit.Stage != permit.Spent || isUnderCordonOfRebuild)
-	switch isWiped := o.id.Wiped != "" && o.id.Ceph == ""; {
+	switch isWiped := o.state.System == SystemWiped; {
 	case isWiped && (isStorage || o.state.Armed):
 		return []Problem{
 			{

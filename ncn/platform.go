@@ -190,7 +190,7 @@ func (s *Site) checkPlatformFitsSpec(spec Spec) error {
 	case spec.Op == OpUpgrade && isNil(s.Installer):
 		return lifecycle.Invalid.Errorf("upgrade reinstalls nodes, and the site has no installer; " +
 			"to upgrade nodes with a script, use maintain")
-	case s.ExternalEtcd && s.Platform.EtcdPeers != nil && spec.Op.takesNodeOutOfService():
+	case s.ExternalEtcd && s.Platform.EtcdPeers != nil && spec.Op.has(takesOut):
 		return lifecycle.Invalid.Errorf("the masters of this platform run etcd; unset Site.ExternalEtcd")
 	case s.Platform.CheckSpec != nil:
 		return s.Platform.CheckSpec(spec)

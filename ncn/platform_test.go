@@ -18,7 +18,7 @@ func TestOwnInstallerAndPlatform(t *testing.T) {
 	image := ncn.ImageRef{Path: "debian", Version: "13"}
 	run := func(name string, f func(*testing.T, *fakes.Cluster, *ncn.Site)) {
 		t.Run(name, func(t *testing.T) {
-			runOnStockNode(t, "worker2", true, func(n *stockNode) {
+			runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 				n.site.Installer = &flagInstaller{w: n.w}
 				n.m.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device { return disks[:1] })
 				f(n.T, n.w, n.site)

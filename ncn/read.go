@@ -34,7 +34,7 @@ type factReader struct {
 
 	permit    permit.State     // set by readPermit
 	inspected machine.Identity // the node's answer; zero without one
-	files     files.State      // set by readBackupState
+	files     files.State      // set by readState or readBackupState
 	boot      string           // set by readBootOfDebts
 
 	// The sources of the list of losses.
@@ -61,74 +61,11 @@ func (r *factReader) newInstaller() nodeInstaller { return nodeInstaller{r.site,
 
 func (r *factReader) newMachine() machine.Machine { return r.facts.newMachine(r.site) }
 
-// checkPoweredOn refuses a node that its BMC reports as off. The check passes if the BMC does not
-// answer.
-func (r *factReader) checkPoweredOn(ctx context.Context) error {
-	if r.site.Power == nil {
-		return nil
-	}
-	if off, _ := (boot.BMC{Power: r.site.Power, Machine: r.newMachine()}).HasPowerState(ctx, power.Off); off {
+func (r *factReader) checkPoweredOn(context.Context) error {
+	if r.facts.State.isOff() {
 		return lifecycle.Precondition.Errorf("%s is off: turn it on, and validate it then", r.facts.Node.Name)
 	}
 	return nil
-}
-
-func (r *factReader) readIdentity(ctx context.Context) error {
-	id, err := r.newMachine().ReadVerifiedIdentity(ctx)
-	if err != nil {
-		return err
-	}
-	f := r.facts
-	f.UUID, f.Boot, f.Installed = id.UUID, id.Boot, id.Installed
-	f.RunningImage = ImageRef(id.Booted.Image)
-	r.inspected = id
-	return nil
-}
-
-// readRunningSystem is readIdentity for a plan that may restart the node's present system.
-func (r *factReader) readRunningSystem(ctx context.Context) error {
-	if err := r.readIdentity(ctx); err != nil {
-		return err
-	}
-	f, id := r.facts, r.inspected
-	f.Wiped = id.Wiped != "" && id.Ceph == ""
-	f.RunningSystem = id.Booted.System
-	f.FromDisk = !id.Booted.FromNetwork
-	return nil
-}
-
-// readRestartState reads the state and identity of a node before a restart. The node need not
-// answer if it has a BMC.
-func (r *factReader) readRestartState(ctx context.Context) error {
-	f, op := r.facts, r.spec.Op
-	if err := r.site.requireTransports(viaExec); err != nil {
-		return err
-	}
-	if op == OpReboot && !f.NoBMC && !f.NoInstaller {
-		if err := r.site.requireTransports(viaInstaller); err != nil {
-			return err
-		}
-		status, err := r.newInstaller().status(ctx)
-		if err != nil {
-			return err
-		}
-		f.Armed = status.Next.Armed
-	}
-	err := r.readRunningSystem(ctx)
-	f.Silent = err != nil
-	switch {
-	case err == nil:
-		return nil
-	case r.spec.Force != "" || op == OpPowerOn:
-		return nil
-	case errors.Is(err, lifecycle.Unavailable) && op == OpMaintain:
-		return nil // an action may repair the node from outside
-	case errors.Is(err, lifecycle.Unavailable) && !f.NoBMC:
-		f.Off, err = (boot.BMC{Power: r.site.Power, Machine: r.newMachine()}).HasPowerState(ctx, power.Off)
-		return err
-	default:
-		return err
-	}
 }
 
 // selectDisks selects the disks that the plan erases.
@@ -144,7 +81,7 @@ func (r *factReader) selectDisks(ctx context.Context) error {
 	if r.site.Platform.IdentityFile == "" {
 		return lifecycle.Invalid.Errorf("a layout with Disks needs Platform.IdentityFile for its wipe; set it")
 	}
-	if r.facts.Unreachable {
+	if r.facts.rebuildsUnreachable() {
 		return nil
 	}
 	devices, _, err := disk.ListBlockDevices(ctx, r.newMachine())
@@ -237,7 +174,7 @@ func (r *factReader) readImageTraits(ctx context.Context) (err error) {
 // that installs the node has checkDisksWereListed.
 func (r *factReader) checkBootSparesOSDs(ctx context.Context) error {
 	f, op, service := r.facts, r.spec.Op, r.site.Platform.Boot
-	if f.Node.Role != lifecycle.Storage || !f.Silent || service == nil || f.installsSystem(op) {
+	if f.Node.Role != lifecycle.Storage || !f.State.isUnreachable() || service == nil || f.installsSystem(op) {
 		return nil
 	}
 	if op == OpPowerOn {
@@ -268,8 +205,8 @@ func (r *factReader) checkImageFitsWipedStorage(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
-	if op == OpReboot {
-		f.AwaitsInstall = f.Wiped || f.Off && r.permit.HasNothingToLose()
+	if op == OpReboot && f.State.isOff() && r.permit.HasNothingToLose() {
+		f.State.System = SystemWiped // only the permit shows the wipe of a node that is off
 	}
 	if err := r.readImageTraits(ctx); err != nil || id.Wiped == "" {
 		return err
@@ -293,35 +230,36 @@ func (r *factReader) checkImageFitsWipedStorage(ctx context.Context) error {
 	return nil
 }
 
-// checkNotHalfBuilt refuses a node whose rebuild is not finished. After a reboot or a maintenance,
-// the check does not need the backup store.
-func (r *factReader) checkNotHalfBuilt(ctx context.Context) (err error) {
-	entry := r.facts.Entry
-	if r.site.Exec == nil {
-		return nil
+const errUnseen = lifecycle.Sentinel("cannot tell whether the node is half built")
+
+// checkNotHalfBuilt looks at the node again, and refuses it if its rebuild is not finished. After a
+// reboot or a maintenance, the check does not need the backup store.
+func (r *factReader) checkNotHalfBuilt(ctx context.Context) error {
+	entry, node := r.facts.Entry, r.facts.Node
+	l := lookout{site: r.site, node: node}
+	var wrongStore error
+	if (entry == nil || entry.Rebuilds) && r.site.Backups != nil && r.site.mayReinstall(node) {
+		_, wrongStore = r.site.checkBackupStore(ctx, "")
+		l.sources = askStore
 	}
-	if r.inspected, err = r.newMachine().Inspect(ctx); err != nil {
-		return ctx.Err() // checkIsBack refuses the node
-	}
-	if r.inspected.Wiped != "" {
+	seen := l.look(ctx)
+	switch now := seen.state(); {
+	case now.Reach == ReachForeign:
+		return seen.nodeErr
+	case now.isUnreachable():
+		return cmp.Or(ctx.Err(), lifecycle.Unavailable.Errorf("%w: %s; try again", errUnseen, seen.nodeErr.Error()))
+	case !now.answers(): // the site has no login
+		return ctx.Err()
+	case now.isWiped(), now.System == SystemWipedInUse:
 		return lifecycle.Precondition.Errorf("the node is wiped; finish its rebuild")
-	}
-	r.files = files.State{OnNode: true, Stage: r.inspected.Mark.Stage}
-	if (entry == nil || entry.Rebuilds) && r.site.Backups != nil && r.site.mayReinstall(r.facts.Node) {
-		if _, err := r.site.checkBackupStore(ctx, ""); err != nil {
-			return err
-		}
-		if err := r.readBackupState(ctx); err != nil {
-			return err
-		}
-	}
-	switch {
-	case !r.files.OnNode:
+	case wrongStore != nil, seen.storeErr != nil:
+		return cmp.Or(wrongStore, seen.storeErr)
+	case now.System == SystemInstalled:
 		return lifecycle.Precondition.Errorf("the node was installed, and its files are not restored; restore them")
-	case r.files.IsRebuildUnfinished() && r.facts.Node.Role == lifecycle.Storage:
+	case now.System == SystemRestored && node.Role == lifecycle.Storage:
 		return lifecycle.Precondition.Errorf(
 			"the node's rebuild is not finished; continue its job, or run the operation post-rebuild")
-	case r.files.IsRebuildUnfinished():
+	case now.System == SystemRestored:
 		return lifecycle.Precondition.Errorf(
 			"the node's rebuild is not finished; continue its job, or run the operation post-rebuild-kube")
 	}

@@ -144,7 +144,7 @@ func (r *factReader) selectRollbackImage(context.Context) error {
 		return errNoEarlierImage()
 	}
 	to := (*ImageRef)(&change.From)
-	runsEarlierImage := f.RunningImage == *to && !f.HalfBuilt
+	runsEarlierImage := f.RunningImage == *to && !f.State.isBroken()
 	if runsEarlierImage && f.ReplacesRun == "" {
 		return lifecycle.Precondition.Errorf(
 			"the node runs its earlier image %s:%s already; to install it again, rebuild the node",

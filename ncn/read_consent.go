@@ -31,14 +31,14 @@ func (r *factReader) judgeConsent() consentVerdict {
 // that one refusal can ask for all decisions.
 func (r *factReader) readConsent(ctx context.Context) error {
 	f := r.facts
-	needsConsent := f.Unreachable && (!r.ownsPermit() || !r.isWipedAndDown(ctx))
+	needsConsent := f.rebuildsUnreachable() && (!r.ownsPermit() || !r.isWipedAndDown(ctx))
 	if err := r.readWhetherNodeHasRun(ctx); err != nil {
 		return err
 	}
 	v := r.judgeConsent()
 	if needsConsent && !v.holds.Unreachable {
 		r.open.Unreachable = &Silence{
-			Alive:          f.Alive,
+			Alive:          f.State.seemsAlive(),
 			MayBeInstalled: r.permit.AwaitsInstallation() && r.permit.HasBooted,
 		}
 		r.open.Err = r.silent
@@ -62,7 +62,7 @@ func (r *factReader) readConsent(ctx context.Context) error {
 // nodes without a permit.
 func (r *factReader) readWhetherNodeHasRun(ctx context.Context) (err error) {
 	f, basis := r.facts, r.member
-	usesConsent := f.Unreachable && r.spec.consent().Unreachable
+	usesConsent := f.rebuildsUnreachable() && r.spec.consent().Unreachable
 	if !usesConsent && (!f.InstallerErases || f.Finishes) {
 		return nil
 	}
@@ -141,8 +141,8 @@ func (r *factReader) isWipedAndDown(ctx context.Context) bool {
 	if !r.permit.HasNothingToLose() {
 		return false
 	}
-	if !r.facts.Alive || r.facts.NoBMC {
-		return !r.facts.Alive
+	if !r.facts.State.seemsAlive() || r.facts.NoBMC {
+		return !r.facts.State.seemsAlive()
 	}
 	isOff, _ := boot.BMC{Power: r.site.Power, Machine: r.newMachine()}.IsOff(ctx)
 	return isOff
@@ -174,7 +174,7 @@ func (r *factReader) checkNotInstalledByThisJob(context.Context) error {
 		return nil
 	}
 	osds, isRecorded := r.member.Accepted[LossOSDs]
-	hasNewConsent := f.Unreachable && r.member.SerialAtConsent >= grant ||
+	hasNewConsent := f.rebuildsUnreachable() && r.member.SerialAtConsent >= grant ||
 		r.spec.destroysOSDs() && (!isRecorded || osds.Serial >= grant)
 	if r.member.HasLaterConsent && hasNewConsent {
 		return nil

@@ -18,7 +18,7 @@ func TestReaderNeedsConsentForASilentNode(t *testing.T) {
 	noBMC := func(s *scene) { s.facts.NoBMC = true }
 	forSilent := func(s *scene) { s.permit.Silent = true }
 	renewed := func(s *scene) {
-		s.member.SerialAtConsent, s.member.WasAlive = s.permit.Serial, s.facts.Alive
+		s.member.SerialAtConsent, s.member.WasAlive = s.permit.Serial, s.facts.State.seemsAlive()
 		s.member.RunsBeforeConsent = []string{"earlier"}
 	}
 	ranOnBoot := func(id string) func(*scene) {
@@ -66,7 +66,11 @@ func TestReaderNeedsConsentForASilentNode(t *testing.T) {
 			var got *ConsentError
 			require.ErrorAs(t, err, &got)
 			require.ErrorIs(t, err, noAnswer)
-			require.Equal(t, &Silence{Alive: s.facts.Alive, MayBeInstalled: tt.want.mayBeInstalled}, got.Unreachable)
+			require.Equal(
+				t,
+				&Silence{Alive: s.facts.State.seemsAlive(), MayBeInstalled: tt.want.mayBeInstalled},
+				got.Unreachable,
+			)
 			require.Equal(t, tt.want.isExpired, len(got.Expired) > 0)
 		})
 	}

@@ -16,10 +16,10 @@ import (
 func (r *factReader) selectDisksForInstaller(ctx context.Context) (err error) {
 	f := r.facts
 	switch {
-	case f.Unreachable && f.InstallerAsks:
+	case f.rebuildsUnreachable() && f.InstallerAsks:
 		r.selectDisksOfSilentNode(ctx)
 		return nil
-	case f.Unreachable:
+	case f.rebuildsUnreachable():
 		return nil
 	case f.UUID == "" || f.Installed == "":
 		return lifecycle.Precondition.Errorf("only a node with a DMI UUID and a known installation can be erased; " +

@@ -3,7 +3,6 @@ package ncn
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
@@ -65,66 +64,12 @@ func (r *factReader) readBackupState(ctx context.Context) (err error) {
 	return err
 }
 
-// readIdentityAndBackupState is readIdentity and readBackupState for a node that need not answer.
-func (r *factReader) readIdentityAndBackupState(ctx context.Context) error {
-	silent := r.newMachine().CheckReachable(ctx)
-	if silent == nil {
-		if err := r.readIdentity(ctx); err != nil {
-			return err
-		}
-	}
-	if err := cmp.Or(ctx.Err(), r.readBackupState(ctx)); err != nil {
-		return err
-	}
-	f := r.facts
-	f.HalfBuilt = r.files.IsRebuildUnfinished() || r.inspected.Wiped != ""
-	f.Wiped = r.inspected.Wiped != "" && r.inspected.Ceph == ""
-	if silent == nil {
-		return nil
-	}
-	f.Alive = r.seemsAlive(ctx, silent)
-	f.Unreachable = true
-	r.silent = silent
-	return r.checkNotRebuiltByOtherJob(ctx)
-}
-
-// seemsAlive reports whether a node shows signs of life, although silent kept it from answering.
-func (r *factReader) seemsAlive(ctx context.Context, silent error) bool {
-	r.facts.ServesUnreachable = r.isNodeInService(ctx)
-	return isAccessRefused(silent) || r.facts.ServesUnreachable || r.hasReadyKubelet(ctx)
-}
-
-// isNodeInService reports whether Kubernetes or Ceph has the node in service, or cannot be asked. A
-// Node that a new kubelet has created, and that no rebuild has completed, does not count.
-func (r *factReader) isNodeInService(ctx context.Context) bool {
-	if r.facts.Node.Role == lifecycle.Storage {
-		status, err := r.site.newCephClient().HostStatus(ctx, r.facts.Node.Name)
-		return err != nil || status.Up && status.OSDs > 0
-	}
-	n, err := r.site.Kube.Node(ctx, r.facts.Node.Name)
-	ready, _ := n.Ready()
-	isNew := !kubenode.WasRecreated(n.Annotations) &&
-		kubenode.HasLostLabels(kube.NodeSnapshot{UID: n.UID, Annotations: n.Annotations}, r.files.Last.Kube)
-	return ready && !n.Unschedulable && !isNew || err != nil && !errors.Is(err, lifecycle.NotFound)
-}
-
-// hasReadyKubelet reports whether the installation that has the node's files still reports to
-// Kubernetes, cordoned or not.
-func (r *factReader) hasReadyKubelet(ctx context.Context) bool {
-	if r.facts.Node.Role == lifecycle.Storage {
-		return false
-	}
-	n, _ := r.site.Kube.Node(ctx, r.facts.Node.Name) // isNodeInService has judged an error
-	ready, _ := n.Ready()
-	return ready &&
-		!kubenode.HasLostLabels(kube.NodeSnapshot{UID: n.UID, Annotations: n.Annotations}, r.files.Last.Kube)
-}
-
 // detectAlreadyInstalled sets planFacts.Finishes if the job's earlier attempt has installed the
 // node, so that this plan only needs to finish the rebuild.
 func (r *factReader) detectAlreadyInstalled(ctx context.Context) error {
 	f, id, last := r.facts, r.inspected, r.files.Last
-	isInstalled := !f.Unreachable && id.Wiped == "" && id.CloudInit == "finished" && (f.HalfBuilt || f.RollsBack)
+	isInstalled := !f.rebuildsUnreachable() && id.Wiped == "" && id.CloudInit == "finished" &&
+		(f.State.isHalfBuilt() || f.RollsBack)
 	if f.ReplacesRun == "" || !isInstalled || !r.runsPlannedImage() || r.spec.destroysOSDs() != (last.OSDs != nil) {
 		return nil
 	}
@@ -437,7 +382,7 @@ func (s backupSelector) selectRestoreSource(ctx context.Context, choice string, 
 // mayRestoreNothing reports whether the node may do without a backup. A storage node needs Ceph's
 // files, which stay on its volumes unless a wipe or an armed boot erases the volumes.
 func (s backupSelector) mayRestoreNothing() bool {
-	return s.facts.Node.Role != lifecycle.Storage || s.facts.Unreachable && !s.losesVolumes
+	return s.facts.Node.Role != lifecycle.Storage || s.facts.rebuildsUnreachable() && !s.losesVolumes
 }
 
 // backupLacksCephFiles reports whether the node is a storage node, and the backup has only a part

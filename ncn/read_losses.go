@@ -242,7 +242,7 @@ func findLostData(r *factReader) (all []finding) {
 		}
 		found := finding{subject: c.Name, description: c.Description + " is erased", parts: []string{c.Identity}}
 		switch {
-		case r.facts.Unreachable:
+		case r.facts.rebuildsUnreachable():
 			found.remedy = "to keep it, repair the node, or spare that disk"
 		case canRestore:
 			found.remedy = "to keep its files, add " + c.Path + " to the paths of the backup"
@@ -290,7 +290,7 @@ func findUnprotectedDisks(r *factReader) (all []finding) {
 	if !r.erases() || !f.InstallerErases || f.InstallerAsks {
 		return nil
 	}
-	if f.Unreachable {
+	if f.rebuildsUnreachable() {
 		return []finding{{subject: "unknown", description: "the node cannot list its disks" + risk, remedy: remedy}}
 	}
 	for _, d := range f.Kept {
@@ -356,7 +356,7 @@ func findAcceptedPaths(r *factReader, kind, format string) (all []finding) {
 func findLostOSDs(r *factReader) []finding {
 	f, p := r.facts, r.permit
 	isUnrestored := f.Boot != "" && f.Installed == p.Newest.ID && !r.files.OnNode
-	hasListedDisks := !f.Unreachable || p.AwaitsInstallation() && p.WasSeenRecently()
+	hasListedDisks := !f.rebuildsUnreachable() || p.AwaitsInstallation() && p.WasSeenRecently()
 	switch {
 	case f.OSDs != nil:
 		found := finding{description: "the installation destroys " + f.OSDs.String()}
@@ -377,7 +377,7 @@ func findLostOSDs(r *factReader) []finding {
 // findUnverifiedBoard is for I2. Without a BMC, only the DMI UUID of its last backup tells that
 // the machine at a silent node's address is the node.
 func findUnverifiedBoard(r *factReader) []finding {
-	if !r.facts.Unreachable || !r.facts.NoBMC {
+	if !r.facts.rebuildsUnreachable() || !r.facts.NoBMC {
 		return nil
 	}
 	return []finding{{

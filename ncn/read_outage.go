@@ -71,15 +71,10 @@ func (r *factReader) readBootOfDebts(ctx context.Context) (err error) {
 // cordon, while a whole rebuild makes its own.
 func (r *factReader) readWhetherBetweenVerbs(ctx context.Context) error {
 	if f := r.facts; f.isUnproven() && f.Entry.Rebuilds && f.Kube.Cordoned {
-		err := r.site.checkNotHalfBuilt(ctx, *r.spec, *f)
+		err := r.checkNotHalfBuilt(ctx)
 		f.AwaitsLaterVerb = lifecycle.KindOf(err) == lifecycle.Precondition
 	}
 	return ctx.Err()
-}
-
-// checkNotHalfBuilt asks the node of a plan, and leaves the plan's facts as they are.
-func (s *Site) checkNotHalfBuilt(ctx context.Context, spec Spec, f planFacts) error {
-	return (&factReader{site: s, spec: &spec, facts: &f}).checkNotHalfBuilt(ctx)
 }
 
 // isCordonOfOutage reports whether the owner of a cordon is a run of the node's present outage.
@@ -111,7 +106,7 @@ func (r *factReader) endsWithPlan(n kube.Node) bool {
 // node's return.
 func (r *factReader) checkEntryNotLost(ctx context.Context) error {
 	f, op := r.facts, r.spec.Op
-	writesEntry := op.returnsNode() || op.takesNodeOutOfService() && op != OpDrain
+	writesEntry := op.has(returnsToService) || op.has(takesOut) && op != OpDrain
 	isRecorded := writesEntry && r.spec.Force == "" && r.site.needOf(*r.spec, f.Node.Role) != ""
 	if !isRecorded || f.Entry != nil || f.Node.Role == lifecycle.Storage {
 		return nil

@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
@@ -23,6 +24,19 @@ import (
 // site has no store), and those of the store and the journal.
 func (s *Site) CheckBackupStore(ctx context.Context) (string, error) {
 	id, err := s.checkBackupStore(ctx, "")
+	return id, lifecycle.Wrap(err, "")
+}
+
+// InitBackupStore gives an empty store its ID, and returns the ID. Call it once, when a person sets
+// up the site. A store that has an ID keeps it. An empty store is refused if the site is known to
+// have another one, which may only be unmounted.
+//
+// Errors: those of [Site.CheckBackupStore].
+func (s *Site) InitBackupStore(ctx context.Context) (string, error) {
+	id, err := s.CheckBackupStore(ctx)
+	if errors.Is(err, ErrNewBackupStore) {
+		id, err = backup.InitStore(ctx, s.Backups)
+	}
 	return id, lifecycle.Wrap(err, "")
 }
 
@@ -220,10 +234,10 @@ func (r *factReader) checkRebootHasPermit(context.Context) error {
 		return nil
 	}
 	keep := "; to keep them, disarm it (operation disarm)"
-	if !f.Armed || r.inspected.Wiped != "" {
+	if !f.State.Armed || r.inspected.Wiped != "" {
 		keep = ""
 	}
-	return lifecycle.Precondition.Errorf("no wipe has left a permit for this boot, which would erase the disks of "+
+	return lifecycle.Precondition.Errorf("no wipe is recorded for this boot, which would erase the disks of "+
 		"the node%s; to install it, rebuild it", keep)
 }
 

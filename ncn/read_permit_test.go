@@ -154,7 +154,7 @@ func TestReaderTrustsANewKeyOnlyUntilTheRun(t *testing.T) {
 }
 
 func reboots(s *scene)    { s.spec.Op = OpReboot }
-func bootErases(s *scene) { s.facts.Armed = true }
+func bootErases(s *scene) { s.facts.State.Armed = true }
 
 func planGrant(t *testing.T, changes ...func(*scene)) *permit.Permit {
 	t.Helper()
@@ -231,7 +231,7 @@ func TestReaderNeedsAPermitForAnArmedReboot(t *testing.T) {
 		{"spent", with{bootErases, spent, wiped}, refused},
 		{"wiped and down", with{bootErases, erased, silent}, nil},
 		{"booted since", with{bootErases, erased, silent, booted}, refused},
-		{"storage node without a permit", with{func(s *scene) { s.facts.AwaitsInstall = true }}, refused},
+		{"storage node without a permit", with{awaitsInstall}, refused},
 	} {
 		require.ErrorIs(t, newScene(tt.changes).checkRebootHasPermit(t.Context()), tt.want, tt.name)
 	}

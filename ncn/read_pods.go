@@ -20,7 +20,7 @@ import (
 // readPodFiles completes the record of the plan's backup. A silent node keeps its last set.
 func (r *factReader) readPodFiles(ctx context.Context) error {
 	f := r.facts
-	if !r.site.keepsPodFiles(f.Node) || f.Unreachable || f.Finishes {
+	if !r.site.keepsPodFiles(f.Node) || f.rebuildsUnreachable() || f.Finishes {
 		return nil
 	}
 	earlier, err := r.readEarlierPodFiles(ctx)
@@ -98,7 +98,7 @@ func findLostPodFiles(r *factReader) (all []finding) {
 // checkPodFilesUnchanged refuses a node whose static pods need other files than its backup has.
 func (r *factReader) checkPodFilesUnchanged(ctx context.Context) error {
 	f := r.facts
-	if !r.site.keepsPodFiles(f.Node) || f.Unreachable || step.MayHaveActed(ctx, stepid.Wipe) {
+	if !r.site.keepsPodFiles(f.Node) || f.rebuildsUnreachable() || step.MayHaveActed(ctx, stepid.Wipe) {
 		return nil
 	}
 	now, err := r.findPodFiles(ctx, f.Record.StaticPods)

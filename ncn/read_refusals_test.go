@@ -1,6 +1,7 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
 	"testing"
 
@@ -44,12 +45,12 @@ func forced(s *scene)     { s.spec.Force = "fire" }
 func poweredOff(s *scene) { s.site.Power = stubBMC{state: power.Off} }
 
 func TestConditionalRebootNeverInstalls(t *testing.T) {
-	for _, state := range []restartState{{Armed: true}, {Wiped: true}} {
-		p := &planner{facts: planFacts{restartState: state}}
+	for _, found := range []state{{Armed: true}, {System: SystemWiped}} {
+		p := &planner{facts: planFacts{State: found}}
 		require.NoError(t, p.checkConditionalBootKeepsSystem())
 		p.spec.If = "outdated"
-		require.ErrorIs(t, p.checkConditionalBootKeepsSystem(), refused, "%+v", state)
-		p.facts.restartState = restartState{}
+		require.ErrorIs(t, p.checkConditionalBootKeepsSystem(), refused, "%+v", found)
+		p.facts.State = state{}
 		require.NoError(t, p.checkConditionalBootKeepsSystem())
 	}
 }
@@ -72,7 +73,10 @@ func TestReaderRestartsASilentNodeOnlyByItsBMC(t *testing.T) {
 		"installer down":              {with{installerDown}, noAnswer},
 		"installer down, no BMC":      {with{installerDown, noBMC}, nil},
 		"installer down, power-off":   {with{installerDown, forOp(OpPowerOff)}, nil},
-	}.run(t, (*factReader).readRestartState, forOp(OpReboot))
+	}.run(t, func(r *factReader, ctx context.Context) error {
+		p := &planner{site: r.site, spec: *r.spec, facts: *r.facts, reader: r}
+		return cmp.Or(p.checkSiteSupportsPlan(), r.readState(ctx))
+	}, forOp(OpReboot))
 }
 
 type stubTraits struct {
@@ -94,14 +98,14 @@ func TestReaderRefusesABootThatRisksOSDs(t *testing.T) {
 		"no boot service":    {with{service(nil)}, nil},
 		"installer down":     {with{installerDown}, noAnswer},
 		"worker":             {with{inRole(Worker)}, nil},
-		"answers":            {with{func(s *scene) { s.facts.Silent = false }}, nil},
-		"installs":           {with{func(s *scene) { s.facts.AwaitsInstall = true }}, nil},
+		"answers":            {with{func(s *scene) { s.facts.State.Reach = ReachAnswers }}, nil},
+		"installs":           {with{awaitsInstall}, nil},
 		"forced power cycle": {with{forOp(OpPowerCycle), forced}, refused},
 		"power-on":           {with{forOp(OpPowerOn), poweredOff}, refused},
 		"forced power-on":    {with{forOp(OpPowerOn), poweredOff, forced}, nil},
 		"already on":         {with{forOp(OpPowerOn)}, nil},
 	}.run(t, (*factReader).checkBootSparesOSDs, forOp(OpReboot), inRole(Storage), service(stubTraits{risksOSDs: true}),
-		func(s *scene) { s.facts.Silent = true })
+		func(s *scene) { s.facts.State.Reach = ReachSilent })
 }
 
 func TestReaderRefusesToKeepDestroyedOSDs(t *testing.T) {

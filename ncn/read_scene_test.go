@@ -51,13 +51,14 @@ func newScene(changes ...with) *scene {
 		Power: stubBMC{state: power.On}, Actor: "alice", Kube: kubeWithoutNodes{},
 	}
 	s.spec = &Spec{Op: OpRebuild, Hosts: []string{node.Name}}
-	s.facts = &planFacts{Node: node, UUID: "u", Boot: "b", Installed: "old"}
+	s.facts = &planFacts{Node: node, UUID: "u", Boot: "b", Installed: "old", State: state{Reach: ReachAnswers}}
 	s.facts.Job = "job"
 	s.files.OnNode = true
 	s.installer.status.Fetched = 7
 	for _, change := range slices.Concat(changes...) {
 		change(s)
 	}
+	s.facts.JobOp = s.spec.Op
 	return s
 }
 
@@ -121,10 +122,16 @@ func booted(s *scene) {
 
 func silent(s *scene) {
 	s.facts.UUID, s.facts.Boot, s.facts.Installed = "", "", ""
-	s.facts.Unreachable, s.nodeErr, s.silent = true, noAnswer, noAnswer
+	s.facts.State.Reach, s.nodeErr, s.silent = ReachSilent, noAnswer, noAnswer
 }
 
-func alive(s *scene)         { s.facts.Alive = true }
+func awaitsInstall(s *scene) {
+	s.spec.Op = OpReboot
+	s.facts.Node.Role = lifecycle.Storage
+	s.facts.State.System = SystemWiped
+}
+
+func alive(s *scene)         { s.facts.State.Reach = ReachAlive }
 func finishes(s *scene)      { s.facts.Finishes = true }
 func lacksFiles(s *scene)    { s.files.OnNode = false }
 func installerDown(s *scene) { s.installer.err = noAnswer }

@@ -56,7 +56,7 @@ func TestNodeOfAnInterruptedRebuildTakesNoPods(t *testing.T) {
 }
 
 func TestOldSystemReturnsWithItsTaints(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.site.Installer = &flagInstaller{w: n.w}
 		n.m.BreakInstaller(fakes.InstallerHangsBeforeAsking)
 		require.ErrorIs(n, n.rebuild(n.acceptDataDisk()), lifecycle.Timeout)
@@ -76,13 +76,13 @@ func TestNodeIsReplacedDespiteAKill(t *testing.T) {
 	for _, op := range []fakes.Op{fakes.KubeDeleteNode, fakes.KubeCreateNode, fakes.KubeDeletePod} {
 		for _, isCordoned := range []bool{false, true} {
 			t.Run(fmt.Sprintf("after %s, a person's cordon %v", op, isCordoned), func(t *testing.T) {
-				runOnStockNode(t, "worker2", true, func(n *stockNode) { n.testKillInReplacement(op, isCordoned) })
+				runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) { n.testKillInReplacement(op, isCordoned) })
 			})
 		}
 	}
 }
 
-func (n *stockNode) testKillInReplacement(op fakes.Op, isCordoned bool) {
+func (n *kubeadmNode) testKillInReplacement(op fakes.Op, isCordoned bool) {
 	k := n.w.Kubernetes()
 	k.ChangeNode(n.name, func(node *kube.Node) { node.ProviderID = "metal://2" })
 	k.AddWorkload(memkube.Workload{Kind: "DaemonSet", Namespace: "default", Name: "agent"})
@@ -154,7 +154,7 @@ func TestRebuildIsRefusedWithoutTheRightToCreateNodes(t *testing.T) {
 
 // k3s gives each Node this finalizer.
 func TestRebuildWaitsForTheFinalizerOfTheOldNode(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		const finalizer = "wrangler.cattle.io/node"
 		k := n.w.Kubernetes()
 		k.ChangeNode(n.name, func(node *kube.Node) { node.Finalizers = []string{finalizer} })

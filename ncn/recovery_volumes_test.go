@@ -14,7 +14,7 @@ import (
 
 func TestChoiceOfFilesNamesTheVolumesThatItLeavesInTheBackup(t *testing.T) {
 	for _, choice := range []string{ncn.CurrentFiles, ncn.NoFiles, "backup without the volume", "backup with it"} {
-		runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 			backUpOnAllNodes(n.site, provisionerDir)
 			backUp := func() string {
 				require.NoError(n, ncn.Backup(n.Context(), n.host()))
@@ -42,7 +42,7 @@ func TestChoiceOfFilesNamesTheVolumesThatItLeavesInTheBackup(t *testing.T) {
 }
 
 func TestAcceptedLossOfASilentNodeEndsWhenTheNodeHasServed(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		addVolumeWithTable(n, n.m, "db", claimDir)
 		spec := n.prepareDeadNode().WithConsent(accepting(n.name, "volume:db")).WithConsent(unreachable(n.name))
 		n.failJobAt("bmc-check", spec)
@@ -85,7 +85,7 @@ func TestAcceptedLossEndsWhenANodeServesOnWithoutAnswering(t *testing.T) {
 }
 
 func TestNewJobTakesTheAnswerForAHalfBuiltNode(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.failJobAt("restore", n.spec())
 		addVolumeWithTable(n, n.m, "db", claimDir)
 		jobs := newJobService(n.site)

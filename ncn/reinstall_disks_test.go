@@ -15,14 +15,14 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-func (n *stockNode) changeDataPartition(change func(*blockdev.Device)) {
+func (n *kubeadmNode) changeDataPartition(change func(*blockdev.Device)) {
 	n.m.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 		change(disks[1].Children[0])
 		return disks
 	})
 }
 
-func (n *stockNode) isMounted(at string) bool {
+func (n *kubeadmNode) isMounted(at string) bool {
 	return slices.ContainsFunc(
 		fakeaccess.MachineOf(n.m).ListDevices(""),
 		func(d blockdev.Device) bool { return d.Mount == at },
@@ -31,14 +31,14 @@ func (n *stockNode) isMounted(at string) bool {
 
 func acceptData() ncn.Option { return ncn.Accept("data:/srv/data", testReason) }
 
-func (n *stockNode) die() {
+func (n *kubeadmNode) die() {
 	n.press(power.ActionOff)
 	time.Sleep(10 * time.Minute)
 }
 
 func TestDisksOfACanceledRebuildAreNotErasedLater(t *testing.T) {
 	for _, step := range []string{"backup", "arm", "install-request"} {
-		runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 			n.cancelAfter(step)
 			require.Error(n, n.rebuild(ncn.EraseDisks(wwnOf(n.system), wwnOf(n.data)), acceptData()))
 			n.die()
@@ -50,7 +50,7 @@ func TestDisksOfACanceledRebuildAreNotErasedLater(t *testing.T) {
 }
 
 func TestDataDiskOfADeadNodeNeedsConsent(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		require.NoError(n, ncn.Backup(n.Context(), n.host()))
 		n.die()
 		both := ncn.EraseDisks(wwnOf(n.system), wwnOf(n.data))
@@ -63,7 +63,7 @@ func TestDataDiskOfADeadNodeNeedsConsent(t *testing.T) {
 }
 
 func TestDeadNodeWithoutABMCMustHaveItsBoard(t *testing.T) {
-	runOnStockNode(t, "worker2", false, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", false, func(n *kubeadmNode) {
 		require.NoError(n, ncn.Backup(n.Context(), n.host()))
 		n.die()
 		n.m.ReplaceBoard()
@@ -82,7 +82,7 @@ func TestDeadNodeWithoutABMCMustHaveItsBoard(t *testing.T) {
 
 func TestNewSystemGoesToTheDiskOfTheOldOne(t *testing.T) {
 	for _, wwn := range []string{"0x0000000000000001", "0xffff000000000001"} {
-		runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 			n.m.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 				disks[1].WWN = wwn
 				return disks
@@ -95,7 +95,7 @@ func TestNewSystemGoesToTheDiskOfTheOldOne(t *testing.T) {
 
 func TestStateOfTheOldSystemIsNotMountedAgain(t *testing.T) {
 	for at, isRefused := range map[string]bool{"/var/lib/containerd": false, "/var": true} {
-		runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 			n.changeDataPartition(func(d *blockdev.Device) { d.Mount = at })
 			if isRefused {
 				require.ErrorIs(n, n.rebuild(), lifecycle.Precondition)
@@ -111,7 +111,7 @@ func TestStateOfTheOldSystemIsNotMountedAgain(t *testing.T) {
 
 func TestConsentSkipsOnlyTheMountsThatFail(t *testing.T) {
 	consent := ncn.Accept("mount:/srv/data", "one disk has died")
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		require.NoError(n, n.rebuild(consent))
 		n.requireInService(2)
 
@@ -124,7 +124,7 @@ func TestConsentSkipsOnlyTheMountsThatFail(t *testing.T) {
 }
 
 func TestFilesOfAKeptDiskAreNotRestoredBeneathItsMount(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		require.NoError(n, n.m.PutFile("/srv/data/table", fakes.File{Mode: 0o600, Data: []byte("rows")}))
 		require.NoError(n, n.m.PutFile("/srv/notes", fakes.File{Mode: 0o600, Data: []byte("notes")}))
 		var restored []string
@@ -138,7 +138,7 @@ func TestFilesOfAKeptDiskAreNotRestoredBeneathItsMount(t *testing.T) {
 
 func TestBackupThatWouldBreakTheNewSystemIsRefused(t *testing.T) {
 	for _, path := range []string{"etc", "var/lib"} {
-		runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 			require.ErrorIs(n, n.rebuild(ncn.Spec{Paths: []string{path}}), lifecycle.Precondition)
 			require.Empty(n, n.w.Calls())
 		})
@@ -146,7 +146,7 @@ func TestBackupThatWouldBreakTheNewSystemIsRefused(t *testing.T) {
 }
 
 func TestOldSystemKeepsItsNodeUntilTheInstallerIsAdmitted(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		steps := n.planSteps()
 		require.Less(n, slices.Index(steps, "admit"), slices.Index(steps, "remove"))
 
@@ -157,7 +157,7 @@ func TestOldSystemKeepsItsNodeUntilTheInstallerIsAdmitted(t *testing.T) {
 }
 
 func TestArmedNodeThatRebootsByItselfIsNotInstalled(t *testing.T) {
-	runOnStockNode(t, "worker2", false, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", false, func(n *kubeadmNode) {
 		n.afterStep("arm", func(lifecycle.Event) {
 			n.m.Reboot()
 			time.Sleep(10 * time.Minute)

@@ -26,33 +26,33 @@ const (
 	keysContent    = "kind: EncryptionConfiguration\n"
 )
 
-func (n *stockNode) putText(name, text string) {
+func (n *kubeadmNode) putText(name, text string) {
 	require.NoError(n, n.m.PutFile(name, fakes.File{Mode: 0o600, Data: []byte(text)}))
 }
 
 // textOf returns "" for a missing file.
-func (n *stockNode) textOf(name string) string {
+func (n *kubeadmNode) textOf(name string) string {
 	data, _ := n.m.ReadFile(name)
 	return string(data)
 }
 
-func (n *stockNode) setServerFlag(flag, file, text string) {
+func (n *kubeadmNode) setServerFlag(flag, file, text string) {
 	n.putText(file, text)
 	n.putText(serverManifest, "kind: Pod\nspec:\n  containers:\n  - command:\n    - --"+flag+"="+file+"\n")
 }
 
-func (n *stockNode) encryptSecrets() {
+func (n *kubeadmNode) encryptSecrets() {
 	n.setServerFlag("encryption-provider-config", keysFile, keysContent)
 }
 
-func (n *stockNode) addProxy() {
+func (n *kubeadmNode) addProxy() {
 	n.putText(proxyConfig, "backend")
 	n.putText(proxyManifest, `{kind: Pod, metadata: {name: haproxy}, spec: {containers: [{name: haproxy}],
   volumes: [{name: config, hostPath: {type: File, path: `+proxyConfig+`}}]}}`)
 }
 
 // backUpAndDie returns the consent for the node's rebuild.
-func (n *stockNode) backUpAndDie() []ncn.Option {
+func (n *kubeadmNode) backUpAndDie() []ncn.Option {
 	require.NoError(n, ncn.Backup(n.Context(), n.host()))
 	n.m.PowerOff()
 	time.Sleep(10 * time.Minute)
@@ -83,7 +83,7 @@ func TestMasterKeepsTheFilesOfItsAPIServer(t *testing.T) {
 		"wrapped encrypted store": func(s *ncn.Site) { s.Backups = struct{ backup.Store }{markingStore{s.Backups}} },
 	} {
 		t.Run(name, func(t *testing.T) {
-			runOnStockNode(t, "master3", true, func(n *stockNode) {
+			runOnKubeadmNode(t, "master3", true, func(n *kubeadmNode) {
 				require.NoError(n, n.m.PutFile(keysDir, fakes.File{Mode: fs.ModeDir | 0o700}))
 				n.encryptSecrets()
 				require.ErrorIs(n, requireAsks(n, n.rebuild(), "file:"+keysFile), lifecycle.Precondition)
@@ -102,7 +102,7 @@ func TestMasterKeepsTheFilesOfItsAPIServer(t *testing.T) {
 }
 
 func TestStaticPodOfTheSiteIsNotLostOnEveryMaster(t *testing.T) {
-	runOnStockNode(t, "master1", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "master1", true, func(n *kubeadmNode) {
 		const manifest = "/etc/kubernetes/manifests/kube-vip.yaml"
 		masters := []string{"master1", "master2", "master3"}
 		for _, name := range masters {
@@ -119,7 +119,7 @@ func TestStaticPodOfTheSiteIsNotLostOnEveryMaster(t *testing.T) {
 }
 
 func TestPodFilesReturnToADeadNodeUntilTheyAreRemoved(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.addProxy()
 		require.NoError(n, n.rebuild(n.backUpAndDie()...))
 		require.Equal(n, "backend", n.textOf(proxyConfig))
@@ -130,7 +130,7 @@ func TestPodFilesReturnToADeadNodeUntilTheyAreRemoved(t *testing.T) {
 }
 
 func TestPodFilesWithKeysStayOutOfAnUnencryptedStore(t *testing.T) {
-	runOnStockNode(t, "master1", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "master1", true, func(n *kubeadmNode) {
 		n.site.BackupPaths = map[lifecycle.Role][]string{ncn.Master: {keysDir}}
 		n.encryptSecrets()
 		requireAsks(n, n.rebuild(), "file:"+keysFile)
@@ -148,7 +148,7 @@ func TestPodFilesWithKeysStayOutOfAnUnencryptedStore(t *testing.T) {
 }
 
 func TestPodFilesWithKeysMayComeFromElsewhere(t *testing.T) {
-	runOnStockNode(t, "master1", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "master1", true, func(n *kubeadmNode) {
 		n.site.BackupPaths = map[lifecycle.Role][]string{ncn.Master: {keysDir}}
 		n.encryptSecrets()
 		n.afterStep("restore", func(lifecycle.Event) { n.putText(keysFile, keysContent) })
@@ -157,12 +157,12 @@ func TestPodFilesWithKeysMayComeFromElsewhere(t *testing.T) {
 }
 
 func TestPodFilesThatChangeAfterPlanningRefuseTheErasing(t *testing.T) {
-	for file, change := range map[string]func(*stockNode){
-		proxyManifest + "2": func(n *stockNode) { n.putText(proxyManifest+"2", "kind: Pod") },
-		auditPolicy:         func(n *stockNode) { n.setServerFlag("audit-policy-file", auditPolicy, "rules") },
-		proxyConfig:         func(n *stockNode) { n.putText(proxyConfig, "edited") },
+	for file, change := range map[string]func(*kubeadmNode){
+		proxyManifest + "2": func(n *kubeadmNode) { n.putText(proxyManifest+"2", "kind: Pod") },
+		auditPolicy:         func(n *kubeadmNode) { n.setServerFlag("audit-policy-file", auditPolicy, "rules") },
+		proxyConfig:         func(n *kubeadmNode) { n.putText(proxyConfig, "edited") },
 	} {
-		runOnStockNode(t, "master1", true, func(n *stockNode) {
+		runOnKubeadmNode(t, "master1", true, func(n *kubeadmNode) {
 			n.addProxy()
 			n.afterStep("backup", func(lifecycle.Event) { change(n) })
 			err := n.startJob()
@@ -180,7 +180,7 @@ func TestPodFilesOfTheNewImageYieldOnlyToTheSite(t *testing.T) {
 	for _, tt := range []struct{ edit, newImage, want string }{
 		{"", "new", "new"}, {"", "", "old"}, {"edited", "new", "edited"},
 	} {
-		runOnStockNode(t, "master1", true, func(n *stockNode) {
+		runOnKubeadmNode(t, "master1", true, func(n *kubeadmNode) {
 			n.setServerFlag("audit-policy-file", auditPolicy, "old")
 			require.NoError(n, n.m.WriteFile("/etc/machine-id", fakes.File{Data: []byte("installed now")}))
 			time.Sleep(time.Hour)
@@ -199,7 +199,7 @@ func TestPodFilesOfTheNewImageYieldOnlyToTheSite(t *testing.T) {
 // Before its join, a master has no flags that name its files.
 func TestPodFilesSurviveTheRebuildOfAHalfBuiltMaster(t *testing.T) {
 	for _, command := range []string{"ncn.restore", "kubeadm.join"} {
-		runOnStockNode(t, "master1", true, func(n *stockNode) {
+		runOnKubeadmNode(t, "master1", true, func(n *kubeadmNode) {
 			n.setServerFlag("audit-policy-file", auditPolicy, "rules")
 			n.w.OnCall(func(c fakes.Call) error {
 				if c.Name == command {
@@ -218,7 +218,7 @@ func TestPodFilesSurviveTheRebuildOfAHalfBuiltMaster(t *testing.T) {
 }
 
 func TestPodFilesThatAnOlderBackupLacksAreALoss(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		require.NoError(n, ncn.Backup(n.Context(), n.host()))
 		older, err := n.site.FindBackup(n.Context(), n.name)
 		require.NoError(n, err)
@@ -230,7 +230,7 @@ func TestPodFilesThatAnOlderBackupLacksAreALoss(t *testing.T) {
 func TestPodFilesAreProvedByTheirPod(t *testing.T) {
 	for _, isDead := range []bool{false, true} {
 		for file, fault := range map[string]string{proxyManifest: "missing", proxyConfig: "not ready"} {
-			runOnStockNode(t, "worker2", true, func(n *stockNode) {
+			runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 				n.addProxy()
 				var consent []ncn.Option
 				if isDead {
@@ -247,7 +247,7 @@ func TestPodFilesAreProvedByTheirPod(t *testing.T) {
 
 const spoolDir = "/var/spool/site"
 
-func (n *stockNode) mountDirectory(manifest, dir string, f fakes.File) {
+func (n *kubeadmNode) mountDirectory(manifest, dir string, f fakes.File) {
 	require.NoError(n, n.m.PutFile(dir, f))
 	n.putText(manifest, `{kind: Pod, spec: {containers: [{name: c}], volumes: [
   {name: a, hostPath: {type: Directory, path: /var/log}}, {name: b, hostPath: {type: Directory, path: `+dir+`/}}]}}`)
@@ -255,7 +255,7 @@ func (n *stockNode) mountDirectory(manifest, dir string, f fakes.File) {
 
 func TestPodDirectoryReturnsWithModeAndOwner(t *testing.T) {
 	for manifest, dir := range map[string]string{proxyManifest: spoolDir, serverManifest: "/var/log/audit"} {
-		runOnStockNode(t, "master1", true, func(n *stockNode) {
+		runOnKubeadmNode(t, "master1", true, func(n *kubeadmNode) {
 			want := fakes.File{Mode: fs.ModeDir | fs.ModeSetgid | 0o750, UID: 7, GID: 8}
 			n.mountDirectory(manifest, dir, want)
 			require.NoError(n, n.rebuild())
@@ -268,7 +268,7 @@ func TestPodDirectoryReturnsWithModeAndOwner(t *testing.T) {
 
 func TestPodDirectoryOfTheNewImageStays(t *testing.T) {
 	for _, want := range []fakes.File{{Mode: fs.ModeDir | 0o755}, {Mode: fs.ModeSymlink | 0o777, Link: "/etc"}} {
-		runOnStockNode(t, "worker2", true, func(n *stockNode) {
+		runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 			n.mountDirectory(proxyManifest, spoolDir, fakes.File{Mode: fs.ModeDir | 0o700, UID: 7})
 			n.afterStep("host-key", func(lifecycle.Event) { require.NoError(n, n.m.PutFile(spoolDir, want)) })
 			require.NoError(n, n.rebuild())
@@ -279,7 +279,7 @@ func TestPodDirectoryOfTheNewImageStays(t *testing.T) {
 }
 
 func TestPodDirectoryThatAnOlderBackupLacksIsALoss(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		require.NoError(n, ncn.Backup(n.Context(), n.host()))
 		older, err := n.site.FindBackup(n.Context(), n.name)
 		require.NoError(n, err)
@@ -289,7 +289,7 @@ func TestPodDirectoryThatAnOlderBackupLacksIsALoss(t *testing.T) {
 }
 
 func TestPodDirectoryInABackupDoesNotKeepAVolume(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.mountDirectory(proxyManifest, "/opt/db", fakes.File{Mode: fs.ModeDir | 0o700})
 		n.putText("/opt/db/db.conf", "saved")
 		addVolumeWithTable(n, n.m, "db", "/opt/db")
@@ -299,7 +299,7 @@ func TestPodDirectoryInABackupDoesNotKeepAVolume(t *testing.T) {
 }
 
 func TestLogThatMustExistIsALoss(t *testing.T) {
-	runOnStockNode(t, "master1", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "master1", true, func(n *kubeadmNode) {
 		const manifest = `{kind: Pod, spec: {containers: [{name: c, volumeMounts: [{name: a, mountPath: /log}]}],
   volumes: [{name: a, hostPath: {type: %s, path: /var/log/audit.log}}]}}`
 		n.putText("/var/log/audit.log", "")

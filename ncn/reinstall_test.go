@@ -25,8 +25,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// stockNode is a node of a site without CSM, with a file, a label and a taint of its own.
-type stockNode struct {
+// kubeadmNode is a node of a site without CSM, with a file, a label and a taint of its own.
+type kubeadmNode struct {
 	*testing.T
 	w       *fakes.Cluster
 	site    *ncn.Site
@@ -43,13 +43,14 @@ type stockNode struct {
 
 const ownFile = "/root/.ssh/config"
 
-// runOnStockNodes runs the test on a worker and on a master, each with and without a BMC.
-func runOnStockNodes(t *testing.T, test func(*stockNode)) {
-	forEachStockNode(t, func(t *testing.T, name string, hasBMC bool) { runOnStockNode(t, name, hasBMC, test) })
+// runOnKubeadmNodes runs the test on a worker and on a master, each with and without a BMC.
+func runOnKubeadmNodes(t *testing.T, test func(*kubeadmNode)) {
+	forEachKubeadmNode(t, func(t *testing.T, name string, hasBMC bool) { runOnKubeadmNode(t, name, hasBMC, test) })
 }
 
-// forEachStockNode leaves half of the combinations out with -short, and not the same in each test.
-func forEachStockNode(t *testing.T, test func(t *testing.T, name string, hasBMC bool)) {
+// forEachKubeadmNode leaves half of the combinations out with -short, and not the same in each
+// test.
+func forEachKubeadmNode(t *testing.T, test func(t *testing.T, name string, hasBMC bool)) {
 	for i, name := range []string{"worker2", "master1"} {
 		for j, hasBMC := range []bool{true, false} {
 			if !testing.Short() || (i+j+len(t.Name()))%2 == 0 {
@@ -59,10 +60,10 @@ func forEachStockNode(t *testing.T, test func(t *testing.T, name string, hasBMC 
 	}
 }
 
-func runOnStockNode(t *testing.T, name string, hasBMC bool, test func(*stockNode)) {
+func runOnKubeadmNode(t *testing.T, name string, hasBMC bool, test func(*kubeadmNode)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Stock: true, NoBMC: !hasBMC, Masters: 3, Workers: 3})
-		n := &stockNode{T: t, w: w, site: w.Site(), m: w.Machine(name), name: name, hasBMC: hasBMC}
+		w := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, NoBMC: !hasBMC, Masters: 3, Workers: 3})
+		n := &kubeadmNode{T: t, w: w, site: w.Site(), m: w.Machine(name), name: name, hasBMC: hasBMC}
 		n.site.PollInterval = 30 * time.Second
 		n.site.Observer = func(e lifecycle.Event) {
 			n.mu.Lock()
@@ -84,11 +85,11 @@ func runOnStockNode(t *testing.T, name string, hasBMC bool, test func(*stockNode
 	})
 }
 
-func (n *stockNode) host() ncn.Host { return n.site.Host(n.name) }
+func (n *kubeadmNode) host() ncn.Host { return n.site.Host(n.name) }
 
-func (n *stockNode) role() lifecycle.Role { return lifecycle.Role(n.name[:len(n.name)-1]) }
+func (n *kubeadmNode) role() lifecycle.Role { return lifecycle.Role(n.name[:len(n.name)-1]) }
 
-func (n *stockNode) spec() ncn.Spec {
+func (n *kubeadmNode) spec() ncn.Spec {
 	spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{n.name}, Role: n.role()}
 	if n.acceptRestart() != nil {
 		spec.Consent = accepting(n.name, "restart")
@@ -97,23 +98,23 @@ func (n *stockNode) spec() ncn.Spec {
 }
 
 // acceptRestart returns the consent that a master without a BMC needs, or nil.
-func (n *stockNode) acceptRestart() ncn.Option {
+func (n *kubeadmNode) acceptRestart() ncn.Option {
 	if n.hasBMC || n.role() != ncn.Master {
 		return nil
 	}
 	return ncn.Accept("restart", testReason)
 }
 
-func (n *stockNode) rebuild(opts ...ncn.Option) error {
+func (n *kubeadmNode) rebuild(opts ...ncn.Option) error {
 	return ncn.Rebuild(n.Context(), n.host(), append(opts, n.role(), n.acceptRestart())...)
 }
 
 // startJob runs a rebuild as the job "job".
-func (n *stockNode) startJob() error {
+func (n *kubeadmNode) startJob() error {
 	return newJobService(n.site).Run(n.Context(), n.spec(), job.WithID("job"))
 }
 
-func (n *stockNode) continueJob() error {
+func (n *kubeadmNode) continueJob() error {
 	jobs := newJobService(n.site)
 	if err := jobs.Continue(n.Context(), "job"); err != nil {
 		return err
@@ -122,7 +123,7 @@ func (n *stockNode) continueJob() error {
 }
 
 // afterStep calls do once, when the step has a result.
-func (n *stockNode) afterStep(step string, do func(lifecycle.Event)) {
+func (n *kubeadmNode) afterStep(step string, do func(lifecycle.Event)) {
 	n.onEvent = func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventResult && e.Step == step {
 			n.onEvent = nil
@@ -131,7 +132,7 @@ func (n *stockNode) afterStep(step string, do func(lifecycle.Event)) {
 	}
 }
 
-func (n *stockNode) cancelAfter(step string) {
+func (n *kubeadmNode) cancelAfter(step string) {
 	n.afterStep(step, func(e lifecycle.Event) {
 		cancel := journal.Request{Action: journal.ActionCancel, Actor: "boss", Time: time.Now()}
 		require.NoError(n, n.w.Journal().Signal(n.Context(), e.Run, cancel))
@@ -139,7 +140,7 @@ func (n *stockNode) cancelAfter(step string) {
 }
 
 // killAfter gives the site a driver that dies after the step, and returns the driver's context.
-func (n *stockNode) killAfter(step string) context.Context {
+func (n *kubeadmNode) killAfter(step string) context.Context {
 	ctx, kill := context.WithCancel(n.Context())
 	driver := n.w.Journal().Process("first")
 	n.site.Journal = driver
@@ -148,11 +149,11 @@ func (n *stockNode) killAfter(step string) context.Context {
 }
 
 // beforeInstallerBoots calls do after the run's last look at the old system.
-func (n *stockNode) beforeInstallerBoots(do func()) {
+func (n *kubeadmNode) beforeInstallerBoots(do func()) {
 	n.afterStep(map[bool]string{true: "arm", false: "reboot"}[n.hasBMC], func(lifecycle.Event) { do() })
 }
 
-func (n *stockNode) planSteps() (ids []string) {
+func (n *kubeadmNode) planSteps() (ids []string) {
 	plans, err := n.site.Plan(n.Context(), n.spec())
 	require.NoError(n, err)
 	for _, step := range plans[0].Steps {
@@ -162,12 +163,12 @@ func (n *stockNode) planSteps() (ids []string) {
 }
 
 // press is a person at the machine's power button.
-func (n *stockNode) press(action power.Action) {
+func (n *kubeadmNode) press(action power.Action) {
 	require.NoError(n, n.w.Power().Do(n.Context(), power.BMC{Name: n.name, Host: n.m.BMC()}, action))
 }
 
 // rebuildDeadNode also plays the person who restarts a node without a BMC.
-func (n *stockNode) rebuildDeadNode(opts ...ncn.Option) error {
+func (n *kubeadmNode) rebuildDeadNode(opts ...ncn.Option) error {
 	if !n.hasBMC {
 		n.afterStep("arm", func(lifecycle.Event) {
 			time.AfterFunc(time.Minute, func() { n.press(power.ActionOff) })
@@ -177,13 +178,13 @@ func (n *stockNode) rebuildDeadNode(opts ...ncn.Option) error {
 	return n.rebuild(append(opts, ncn.Unreachable())...)
 }
 
-func (n *stockNode) requireDataDiskKept() {
+func (n *kubeadmNode) requireDataDiskKept() {
 	n.Helper()
 	hasData := func(d blockdev.Device) bool { return d.UUID == n.dataFS }
 	require.True(n, slices.ContainsFunc(fakeaccess.MachineOf(n.m).ListDevices(""), hasData), "the data disk is kept")
 }
 
-func (n *stockNode) requireDisarmed() {
+func (n *kubeadmNode) requireDisarmed() {
 	n.Helper()
 	node, err := n.w.Node(n.Context(), n.name)
 	require.NoError(n, err)
@@ -196,7 +197,7 @@ func (n *stockNode) requireDisarmed() {
 }
 
 // requireInService requires a node with its file, labels and taints, on that installation.
-func (n *stockNode) requireInService(generation int) {
+func (n *kubeadmNode) requireInService(generation int) {
 	n.Helper()
 	require.Equal(n, generation, n.m.Generation())
 	text, err := n.m.ReadFile(ownFile)
@@ -221,7 +222,7 @@ func (n *stockNode) requireInService(generation int) {
 }
 
 // requireOldSystem requires that the first installation runs, and that a restart keeps it.
-func (n *stockNode) requireOldSystem() {
+func (n *kubeadmNode) requireOldSystem() {
 	n.Helper()
 	require.True(n, n.m.IsUp(), "the old system runs")
 	n.requireDisarmed()
@@ -232,7 +233,7 @@ func (n *stockNode) requireOldSystem() {
 	n.requireDataDiskKept()
 }
 
-func (n *stockNode) stampedImage() string {
+func (n *kubeadmNode) stampedImage() string {
 	stamp, _ := n.m.ReadFile(ncn.StampFile)
 	var order, path, version string
 	_, _ = fmt.Sscan(string(stamp), &order, &path, &version)
@@ -241,8 +242,8 @@ func (n *stockNode) stampedImage() string {
 
 func wwnOf(d blockdev.Device) string { return "wwn-" + d.WWN }
 
-func TestStockNodeIsReinstalled(t *testing.T) {
-	runOnStockNodes(t, func(n *stockNode) {
+func TestKubeadmNodeIsReinstalled(t *testing.T) {
+	runOnKubeadmNodes(t, func(n *kubeadmNode) {
 		var events []lifecycle.Event
 		n.onEvent = func(e lifecycle.Event) { events = append(events, e) }
 		require.NoError(n, n.rebuild())
@@ -259,8 +260,8 @@ func TestStockNodeIsReinstalled(t *testing.T) {
 	})
 }
 
-func TestStockNodeRebootsWithoutAStamp(t *testing.T) {
-	runOnStockNodes(t, func(n *stockNode) {
+func TestKubeadmNodeRebootsWithoutAStamp(t *testing.T) {
+	runOnKubeadmNodes(t, func(n *kubeadmNode) {
 		boot := n.m.BootID()
 		require.NoError(n, ncn.Reboot(n.Context(), n.host()))
 		require.NotEqual(n, boot, n.m.BootID())
@@ -269,7 +270,7 @@ func TestStockNodeRebootsWithoutAStamp(t *testing.T) {
 }
 
 func TestSwappedDisksAreFoundByTheirIDs(t *testing.T) {
-	runOnStockNodes(t, func(n *stockNode) {
+	runOnKubeadmNodes(t, func(n *kubeadmNode) {
 		n.beforeInstallerBoots(func() {
 			n.m.ChangeDisks(func(d []*blockdev.Device) []*blockdev.Device { return []*blockdev.Device{d[1], d[0]} })
 		})
@@ -295,7 +296,7 @@ func TestRefusedInstallerBringsTheOldSystemBack(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			runOnStockNodes(t, func(n *stockNode) {
+			runOnKubeadmNodes(t, func(n *kubeadmNode) {
 				var original disks
 				n.beforeInstallerBoots(func() {
 					n.m.ChangeDisks(func(d disks) disks { original = slices.Clone(d); return change(d) })
@@ -317,7 +318,7 @@ func TestRefusedInstallerBringsTheOldSystemBack(t *testing.T) {
 }
 
 func TestAnotherBoardIsNotInstalled(t *testing.T) {
-	runOnStockNodes(t, func(n *stockNode) {
+	runOnKubeadmNodes(t, func(n *kubeadmNode) {
 		n.afterStep("boot-script", func(lifecycle.Event) { n.m.ReplaceBoard() })
 		began := time.Now()
 		require.ErrorIs(n, n.startJob(), lifecycle.Incomplete)
@@ -329,7 +330,7 @@ func TestAnotherBoardIsNotInstalled(t *testing.T) {
 }
 
 func TestMissingSystemDiskNeverCostsTheDataDisk(t *testing.T) {
-	runOnStockNodes(t, func(n *stockNode) {
+	runOnKubeadmNodes(t, func(n *kubeadmNode) {
 		n.beforeInstallerBoots(func() {
 			n.m.ChangeDisks(func(d []*blockdev.Device) []*blockdev.Device { return d[1:] })
 		})
@@ -345,7 +346,7 @@ func TestDeadNodeIsRebuiltAfterABrokenInstallation(t *testing.T) {
 		fakes.InstallerHangsBeforeAsking, fakes.InstallerHangsAfterBegin, fakes.InstallerFails,
 	} {
 		t.Run(string(fault), func(t *testing.T) {
-			runOnStockNodes(t, func(n *stockNode) {
+			runOnKubeadmNodes(t, func(n *kubeadmNode) {
 				n.m.BreakInstaller(fault)
 				require.Error(n, n.rebuild())
 				n.requireDisarmed()
@@ -367,7 +368,7 @@ func TestDeadNodeIsRebuiltAfterABrokenInstallation(t *testing.T) {
 }
 
 func TestDisksOfAnOldPermitAreOnlyCandidates(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.m.BreakInstaller(fakes.InstallerHangsAfterBegin)
 		require.ErrorIs(n, n.rebuild(), lifecycle.Timeout)
 		time.Sleep(24 * time.Hour)
@@ -379,7 +380,7 @@ func TestDisksOfAnOldPermitAreOnlyCandidates(t *testing.T) {
 }
 
 func TestDeadNodeNeedsNamedDisks(t *testing.T) {
-	runOnStockNodes(t, func(n *stockNode) {
+	runOnKubeadmNodes(t, func(n *kubeadmNode) {
 		require.NoError(n, ncn.Backup(n.Context(), n.host()))
 		n.press(power.ActionOff)
 		time.Sleep(time.Hour)
@@ -400,18 +401,18 @@ func TestDeadNodeNeedsNamedDisks(t *testing.T) {
 }
 
 // No installer sees a boot from disk, so a silent node may have served since the consent.
-func TestConsentForADeadStockNodeExpires(t *testing.T) {
+func TestConsentForADeadKubeadmNodeExpires(t *testing.T) {
 	for _, step := range []string{"identify", "permit", "arm", "install-request"} {
 		for _, isKilled := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, killed %v", step, isKilled), func(t *testing.T) {
-				runOnStockNode(t, "worker2", true, func(n *stockNode) { n.testConsentExpires(step, isKilled) })
+				runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) { n.testConsentExpires(step, isKilled) })
 			})
 		}
 	}
 }
 
 // prepareDeadNode turns the node off after a backup, and returns the spec that rebuilds it.
-func (n *stockNode) prepareDeadNode() ncn.Spec {
+func (n *kubeadmNode) prepareDeadNode() ncn.Spec {
 	require.NoError(n, ncn.Backup(n.Context(), n.host()))
 	n.press(power.ActionOff)
 	time.Sleep(time.Hour)
@@ -419,7 +420,7 @@ func (n *stockNode) prepareDeadNode() ncn.Spec {
 	return spec.WithConsent(map[string]ncn.Consent{n.name: {Unreachable: true, Disks: []string{wwnOf(n.system)}}})
 }
 
-func (n *stockNode) testConsentExpires(step string, isKilled bool) {
+func (n *kubeadmNode) testConsentExpires(step string, isKilled bool) {
 	ctx, spec := n.Context(), n.prepareDeadNode()
 	if isKilled {
 		ctx = n.killAfter(step)
@@ -449,11 +450,11 @@ func (n *stockNode) testConsentExpires(step string, isKilled bool) {
 	require.True(n, hasNode)
 }
 
-func TestConsentForADeadStockNodeOutlastsAKill(t *testing.T) {
+func TestConsentForADeadKubeadmNodeOutlastsAKill(t *testing.T) {
 	for _, step := range []string{"identify", "permit", "arm", "remove"} {
 		for _, asks := range []bool{true, false} {
 			t.Run(fmt.Sprintf("%s, the installer asks %v", step, asks), func(t *testing.T) {
-				runOnStockNode(t, "worker2", true, func(n *stockNode) {
+				runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 					spec := n.prepareDeadNode()
 					if !asks {
 						n.site.Installer = &flagInstaller{w: n.w}
@@ -471,8 +472,8 @@ func TestConsentForADeadStockNodeOutlastsAKill(t *testing.T) {
 	}
 }
 
-func TestStockNodeWithNewDisksIsRebuilt(t *testing.T) {
-	runOnStockNodes(t, func(n *stockNode) {
+func TestKubeadmNodeWithNewDisksIsRebuilt(t *testing.T) {
+	runOnKubeadmNodes(t, func(n *kubeadmNode) {
 		require.NoError(n, n.rebuild())
 		n.press(power.ActionOff)
 		time.Sleep(time.Hour)
@@ -484,7 +485,7 @@ func TestStockNodeWithNewDisksIsRebuilt(t *testing.T) {
 }
 
 func TestNamedDisksMustIncludeTheSystem(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		require.ErrorIs(n, n.rebuild(ncn.EraseDisks(wwnOf(n.data))), lifecycle.Precondition)
 		require.ErrorIs(n, n.rebuild(ncn.EraseDisks(wwnOf(n.system), "serial-NOSUCHDISK")), lifecycle.Precondition)
 		require.Empty(n, n.w.Calls())
@@ -496,23 +497,23 @@ func TestNamedDisksMustIncludeTheSystem(t *testing.T) {
 }
 
 // After a cancel, the node has its old system or a new one, and the job can be continued.
-func TestStockRebuildCanceledAfterEachStep(t *testing.T) {
-	forEachStockNode(t, func(t *testing.T, name string, hasBMC bool) {
+func TestKubeadmRebuildCanceledAfterEachStep(t *testing.T) {
+	forEachKubeadmNode(t, func(t *testing.T, name string, hasBMC bool) {
 		var steps []string
-		runOnStockNode(t, name, hasBMC, func(n *stockNode) { steps = n.planSteps() })
+		runOnKubeadmNode(t, name, hasBMC, func(n *kubeadmNode) { steps = n.planSteps() })
 		for i, step := range steps[:len(steps)-1] {
 			if testing.Short() && i%3 != 0 && step != "remove" {
 				continue
 			}
 			t.Run(step, func(t *testing.T) {
 				isAdmitted := i >= slices.Index(steps, "admit")
-				runOnStockNode(t, name, hasBMC, func(n *stockNode) { n.testCancelAfter(step, isAdmitted) })
+				runOnKubeadmNode(t, name, hasBMC, func(n *kubeadmNode) { n.testCancelAfter(step, isAdmitted) })
 			})
 		}
 	})
 }
 
-func (n *stockNode) testCancelAfter(step string, isAdmitted bool) {
+func (n *kubeadmNode) testCancelAfter(step string, isAdmitted bool) {
 	n.cancelAfter(step)
 	err := n.startJob()
 	time.Sleep(2 * time.Hour)
@@ -528,7 +529,7 @@ func (n *stockNode) testCancelAfter(step string, isAdmitted bool) {
 }
 
 func TestRebuildIsResumedDuringTheShutdown(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		ctx, kill := context.WithCancel(n.Context())
 		defer kill()
 		driver := n.w.Journal().Process("first")
@@ -551,7 +552,7 @@ func TestRebuildIsResumedDuringTheShutdown(t *testing.T) {
 func TestDeadDriverErasesNothing(t *testing.T) {
 	for _, step := range []string{"arm", "boot-script", "install-request"} {
 		t.Run(step, func(t *testing.T) {
-			runOnStockNodes(t, func(n *stockNode) {
+			runOnKubeadmNodes(t, func(n *kubeadmNode) {
 				ctx := n.killAfter(step)
 				require.Error(n, newJobService(n.site).Run(ctx, n.spec(), job.WithID("job")))
 				for range 2 {
@@ -575,9 +576,9 @@ func TestDeadDriverErasesNothing(t *testing.T) {
 	}
 }
 
-func TestStockUpgradeSkipsNodesThatRunTheImage(t *testing.T) {
+func TestKubeadmUpgradeSkipsNodesThatRunTheImage(t *testing.T) {
 	for _, hasBMC := range []bool{true, false} {
-		runOnStockNode(t, "worker2", hasBMC, func(n *stockNode) {
+		runOnKubeadmNode(t, "worker2", hasBMC, func(n *kubeadmNode) {
 			image := ncn.Image("debian", "13")
 			require.NoError(n, n.rebuild(image))
 			all := []string{"master1", "master2", "master3", "worker1", "worker2", "worker3"}
@@ -599,8 +600,8 @@ func TestStockUpgradeSkipsNodesThatRunTheImage(t *testing.T) {
 	}
 }
 
-func TestStockRollback(t *testing.T) {
-	runOnStockNodes(t, func(n *stockNode) {
+func TestKubeadmRollback(t *testing.T) {
+	runOnKubeadmNodes(t, func(n *kubeadmNode) {
 		require.NoError(n, n.rebuild(ncn.Image("debian", "13")))
 		require.ErrorIs(n, ncn.Rollback(n.Context(), n.host(), n.role(), n.acceptRestart()), lifecycle.Precondition,
 			"the image of the first system is unknown")
@@ -611,8 +612,8 @@ func TestStockRollback(t *testing.T) {
 	})
 }
 
-func TestStockRollbackOfAnImageThatDoesNotBoot(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+func TestKubeadmRollbackOfAnImageThatDoesNotBoot(t *testing.T) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.w.BreakBootImage("debian/14")
 		require.NoError(n, n.rebuild())
 		require.ErrorIs(n, n.rebuild(ncn.Image("debian", "14")), lifecycle.Timeout)
@@ -622,8 +623,8 @@ func TestStockRollbackOfAnImageThatDoesNotBoot(t *testing.T) {
 	})
 }
 
-func TestStockRebuildIsPredictedWithoutAChange(t *testing.T) {
-	runOnStockNodes(t, func(n *stockNode) {
+func TestKubeadmRebuildIsPredictedWithoutAChange(t *testing.T) {
+	runOnKubeadmNodes(t, func(n *kubeadmNode) {
 		spec := n.spec()
 		forecast, err := readForecast(n.Context(), n.site, spec)
 		require.NoError(n, err)
@@ -652,7 +653,7 @@ func TestStockRebuildIsPredictedWithoutAChange(t *testing.T) {
 }
 
 func TestFailedJoinIsContinuedWithoutANewInstallation(t *testing.T) {
-	runOnStockNodes(t, func(n *stockNode) {
+	runOnKubeadmNodes(t, func(n *kubeadmNode) {
 		n.w.Slow(fakes.Exec.Command("kubeadm.join"), 31*time.Minute) // the token expires
 		var failedAt time.Time
 		n.afterStep("kubeadm-join", func(lifecycle.Event) { failedAt = time.Now() })
@@ -664,8 +665,8 @@ func TestFailedJoinIsContinuedWithoutANewInstallation(t *testing.T) {
 	})
 }
 
-func TestNewStockNodeStaysCordonedUntilItIsProven(t *testing.T) {
-	runOnStockNodes(t, func(n *stockNode) {
+func TestNewKubeadmNodeStaysCordonedUntilItIsProven(t *testing.T) {
+	runOnKubeadmNodes(t, func(n *kubeadmNode) {
 		failure := errors.New("not yet")
 		n.site.Checks = []ncn.Check{
 			{Name: "mine", Before: ncn.Return, Run: func(context.Context, ncn.Task) error { return failure }},
@@ -711,12 +712,12 @@ func (i *flagInstaller) Status(ctx context.Context, n lifecycle.Node) (ncn.Insta
 	return ncn.InstallStatus{Next: next}, err
 }
 
-func (n *stockNode) acceptDataDisk() ncn.Option {
+func (n *kubeadmNode) acceptDataDisk() ncn.Option {
 	return ncn.Accept(dataDiskOf(n.m), "the installer takes the first disk")
 }
 
 func TestInstallerThatDoesNotAskNeedsConsentAndABMC(t *testing.T) {
-	runOnStockNodes(t, func(n *stockNode) {
+	runOnKubeadmNodes(t, func(n *kubeadmNode) {
 		n.site.Installer = &flagInstaller{w: n.w}
 		if !n.hasBMC {
 			require.ErrorIs(n, n.rebuild(n.acceptDataDisk()), lifecycle.Invalid)
@@ -743,7 +744,7 @@ func TestContinueDoesNotEraseANodeWhoseImageIsUnknownAgain(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpUpgrade, ncn.OpRebuild} {
 		for _, failing := range []string{"restore", "check"} {
 			t.Run(string(op)+", "+failing, func(t *testing.T) {
-				runOnStockNode(t, "worker2", true, func(n *stockNode) {
+				runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 					n.site.Installer = &flagInstaller{w: n.w}
 					broken := failing
 					failIf := func(part string) func(context.Context, ncn.Task) error {
@@ -776,7 +777,7 @@ func TestContinueDoesNotEraseANodeWhoseImageIsUnknownAgain(t *testing.T) {
 }
 
 func TestNodeDoesNotJoinWithoutItsMounts(t *testing.T) {
-	runOnStockNode(t, "worker2", true, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", true, func(n *kubeadmNode) {
 		n.w.OnCall(func(c fakes.Call) error {
 			if c.Name == "ncn.mount" {
 				return lifecycle.Denied.Errorf("no such device")
@@ -794,12 +795,12 @@ func TestNodeDoesNotJoinWithoutItsMounts(t *testing.T) {
 }
 
 func TestNodeWhoseInstallerWasNeverAdmittedIsNotCalledErased(t *testing.T) {
-	mayBeErased := func(n *stockNode) bool {
+	mayBeErased := func(n *kubeadmNode) bool {
 		states, err := n.site.NodeStates(n.Context(), n.name)
 		require.NoError(n, err)
 		return slices.ContainsFunc(states[0].Problems, func(p ncn.Problem) bool { return p.Repair == ncn.OpRebuild })
 	}
-	runOnStockNode(t, "worker2", false, func(n *stockNode) {
+	runOnKubeadmNode(t, "worker2", false, func(n *kubeadmNode) {
 		n.m.BreakInstaller(fakes.InstallerHangsBeforeAsking)
 		require.Error(n, n.rebuild())
 		require.False(n, mayBeErased(n))

@@ -440,7 +440,7 @@ func (p *planner) newPermitGuard() *permit.Guard {
 	}
 	return &permit.Guard{
 		Facts: *f.Permits, Log: p.site.newPermitLog(f.Node), Machine: f.newMachine(p.site),
-		Job: f.Job, Installation: f.Installed, IsHalfBuilt: f.Finishes && f.HalfBuilt,
+		Job: f.Job, Installation: f.Installed, IsHalfBuilt: f.Finishes && f.State.isHalfBuilt(),
 		CheckHasNotServed: p.checkHasNotServed,
 	}
 }

@@ -24,7 +24,7 @@ func (p *planner) newTask(s selected) Task {
 	}
 	if !s.Phase.isOfJob() {
 		t.Node, t.Host = f.Node, p.site.Host(f.Node.Name)
-		t.Broken = f.isBroken()
+		t.Broken = f.repairsNode()
 		t.Outline = p.outline()
 		t.backup = p.newBackup()
 	}
@@ -34,7 +34,8 @@ func (p *planner) newTask(s selected) Task {
 func (p *planner) outline() Outline {
 	f := p.facts
 	o := Outline{
-		Answers: f.Boot != "", Serves: f.serves(), UpToDate: f.UpToDate, Continues: f.ReplacesRun != "",
+		Answers: f.State.answers(), Serves: f.State.serves() || f.servesHalfBuilt(),
+		UpToDate: f.UpToDate, Continues: f.ReplacesRun != "",
 		Restores: !slices.Contains([]string{"", NoFiles, CurrentFiles}, f.Source),
 		Erases:   f.installsSystem(p.spec.Op) && !f.UpToDate && !f.Finishes,
 		Boots:    p.bootsNode() && p.spec.Op != OpPowerOff, TurnsOff: p.bootsNode() && !f.NoBMC,
@@ -42,7 +43,7 @@ func (p *planner) outline() Outline {
 		Replaced: slices.Clone(f.Replaced), Installed: slices.Clone(f.NewImages),
 		MaxConcurrent: max(f.Width, 1), Labels: maps.Clone(f.Kube.Labels), Note: f.Note,
 	}
-	if last := f.Record.Image; f.Unreachable && last != nil {
+	if last := f.Record.Image; f.rebuildsUnreachable() && last != nil {
 		o.From = ImageRef(*last)
 	}
 	return o
@@ -152,5 +153,5 @@ func withGate(steps []lifecycle.Step, gate step.Check) []lifecycle.Step {
 
 // bootsNode reports whether the plan itself turns the node off or on.
 func (p *planner) bootsNode() bool {
-	return slices.Contains(p.spec.Op.phases(), Off) && !p.facts.UpToDate && !p.facts.Finishes
+	return p.spec.Op.switchesPower() && !p.facts.UpToDate && !p.facts.Finishes
 }

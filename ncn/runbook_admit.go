@@ -137,7 +137,7 @@ func (o orderSteps) waitForFetchStep(restart *boot.Restart) lifecycle.Step {
 	}
 	if o.running.NoBMC && o.order.Silent {
 		s.Summary = "wait until a person has restarted " + o.node.Name + ", and it has fetched its boot script"
-		why = "the node has no BMC: restart it by hand now"
+		why = "the node has no BMC, and nobody has restarted it by hand"
 	}
 	s.Timeout += time.Minute
 	s.Done = o.hasFetched

@@ -128,7 +128,7 @@ func (p *planner) checkHasTests() error {
 // checkReturnScriptsCanRun refuses a reboot after which a check could never pass. A rebuild or an
 // action may install the program that a check needs.
 func (p *planner) checkReturnScriptsCanRun(ctx context.Context) error {
-	if p.facts.hasPendingAction() || p.facts.isBroken() {
+	if p.facts.hasPendingAction() || p.facts.State.isBroken() {
 		return nil
 	}
 	for _, c := range p.facts.Checks {

@@ -210,8 +210,8 @@ func (r *runbook) checkOwesNothing(ctx context.Context) error {
 			return newDebtError(cmp.Or(r.reservation.inherited, e), d)
 		}
 	}
-	if e.Rebuilds && p.spec.Op.isRebootOrMaintain() {
-		return p.site.checkNotHalfBuilt(ctx, p.spec, p.facts)
+	if e.Rebuilds && p.spec.Op.servicesNode() {
+		return p.reader.checkNotHalfBuilt(ctx)
 	}
 	return nil
 }
@@ -241,7 +241,7 @@ func (s *reservation) finalStep(service kubenode.Service) lifecycle.Step {
 	name := s.claimant.node.Name
 	return lifecycle.Step{
 		ID: stepid.Release, Effect: lifecycle.Idempotent, Timeout: 3 * step.SettleTimeout,
-		Summary: "end the outage of " + name + " if it is proven or unchanged, or else record what it owes",
+		Summary: "end the outage of " + name + " if it is healthy or unchanged, or else record its pending work",
 		Help:    "Check Kubernetes, then continue the job. The node keeps its entry in the record of outages.",
 		Do: func(ctx context.Context) error {
 			err := s.settle(ctx, service)
@@ -278,7 +278,7 @@ func (s *reservation) settle(ctx context.Context, service kubenode.Service) erro
 	}
 	if e.Stage == outage.Changed && e.Barred {
 		if !isDone {
-			lifecycle.SetStepWarning(ctx, e.Node+" stays out of service: it is not proven; continue the job")
+			lifecycle.SetStepWarning(ctx, e.Node+" stays out of service until its checks pass; continue the job")
 		}
 		return service.KeepOut(ctx)
 	}

@@ -18,28 +18,38 @@ type installSteps struct {
 	order    Order
 	machine  machine.Machine
 	bmc      boot.BMC
-	running  restartState // at planning
-	installs bool         // the plan's boot installs a system
-	mayArm   bool         // tells a dry run that the plan may arm the node before it disarms the node
+	state    state     // at planning
+	running  bootFacts // at planning
+	installs bool      // the plan's boot installs a system
+	mayArm   bool      // tells a dry run that the plan may arm the node before it disarms the node
 }
 
 func (p *planner) newInstallSteps() installSteps {
 	s, f := p.site, p.facts
 	uuid := f.UUID
-	if f.Unreachable && f.HostKey != nil {
+	if f.rebuildsUnreachable() && f.HostKey != nil {
 		uuid = f.HostKey.UUID
 	}
 	return installSteps{
 		nodeInstaller: nodeInstaller{s, f.Node},
 		order: Order{
-			ID: f.Plan, Node: f.Node, Host: s.Host(f.Node.Name),
-			Image: p.spec.Image, GlobalData: p.spec.GlobalData, Configuration: p.spec.Configuration,
-			UUID: uuid, Erase: exportDisks(f.WipeTargets, f.disksErasedAtBoot()), Keep: exportDisks(f.disksKept()),
-			Mirror: f.Mirror, KeepsData: f.Node.Role == lifecycle.Storage && f.OSDs == nil, Silent: f.Unreachable,
+			ID:            f.Plan,
+			Node:          f.Node,
+			Host:          s.Host(f.Node.Name),
+			Image:         p.spec.Image,
+			GlobalData:    p.spec.GlobalData,
+			Configuration: p.spec.Configuration,
+			UUID:          uuid,
+			Erase:         exportDisks(f.WipeTargets, f.disksErasedAtBoot()),
+			Keep:          exportDisks(f.disksKept()),
+			Mirror:        f.Mirror,
+			KeepsData:     f.Node.Role == lifecycle.Storage && f.OSDs == nil,
+			Silent:        f.rebuildsUnreachable(),
 		},
 		machine:  f.newMachine(s),
 		bmc:      s.newBMC(p.spec.Op, &f),
-		running:  f.restartState,
+		state:    f.State,
+		running:  f.bootFacts,
 		installs: f.installsSystem(p.spec.Op) && !f.UpToDate,
 		mayArm:   p.spec.Op == OpRebuild && !f.Finishes && !f.UpToDate,
 	}
@@ -224,7 +234,7 @@ func (i installSteps) checkArmed(ctx context.Context) error {
 func (i installSteps) checkBootKeepsSystem(ctx context.Context) error {
 	refuse := lifecycle.Precondition.Errorf
 	if i.running.NoInstaller || i.site.Installer == nil {
-		if i.running.Wiped {
+		if i.state.isWiped() {
 			return refuse("the node is wiped, and only a boot from the network installs it; " +
 				"use a site with an installer and BMCs")
 		}

@@ -42,7 +42,7 @@ func (b kubeNodeRunbooks) takeOutAndSave(r *runbook, identify lifecycle.Step) {
 	r.addPlanningChecks(r.precheckEviction(outage), outage.PrecheckShutdown, n.install.canReinstall)
 	r.addPlanningChecks(n.kube.CheckMayRecreate)
 	r.addSteps(identify)
-	if b.isMaster || !n.state.Unreachable {
+	if b.isMaster || !r.planner.facts.rebuildsUnreachable() {
 		r.addSteps(outage.WaitCanSpareStep())
 	}
 	r.checkBefore(Outage)

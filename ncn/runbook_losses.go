@@ -35,7 +35,7 @@ func (p *planner) checkLossesUnchanged(ctx context.Context) error {
 			now.member.Accepted[id] = acceptance{WasIdle: true}
 		}
 	}
-	if f.InstallerErases && !f.Unreachable {
+	if f.InstallerErases && !f.rebuildsUnreachable() {
 		if err := p.rereadDisks(ctx, &now); err != nil {
 			return err
 		}
@@ -63,7 +63,7 @@ func (p *planner) rereadDisks(ctx context.Context, now *factReader) (err error) 
 	}
 	mounts := disk.FindMountsOffRoot(now.devices)
 	changed := disk.MountsNotIn(mounts, p.facts.Mounts)
-	if !p.facts.HalfBuilt { // such a node has yet to get its mounts
+	if !p.facts.State.isBroken() { // such a node has yet to get its mounts
 		changed = append(changed, disk.MountsNotIn(p.facts.Mounts, mounts)...)
 	}
 	if len(changed) > 0 {
@@ -76,7 +76,7 @@ func (p *planner) rereadDisks(ctx context.Context, now *factReader) (err error) 
 // checkHasNotServed refuses a node that has returned to the cluster while the run could not see it.
 func (p *planner) checkHasNotServed(ctx context.Context) error {
 	f := p.facts
-	if e, _ := lifecycle.ExecutionFrom(ctx); f.Service.ReadAt.IsZero() || !e.Resumed && !f.Unreachable {
+	if e, _ := lifecycle.ExecutionFrom(ctx); f.Service.ReadAt.IsZero() || !e.Resumed && !f.rebuildsUnreachable() {
 		return nil
 	}
 	now, err := p.site.readServiceMark(ctx, f.Node)

@@ -158,7 +158,7 @@ func (n nodeComponents) beginFinishing(r *runbook) {
 
 // identifyByBMCStep is the first step for a node that does not answer.
 func (n nodeComponents) identifyByBMCStep() lifecycle.Step {
-	return n.bmc.IdentifyUnreachableNodeStep(n.outage.Cluster.Inventory, n.state.Record.UUID)
+	return n.bmc.IdentifyUnreachableNodeStep(n.outage.Cluster.Inventory, n.recovery.Record.UUID)
 }
 
 // armWhileOffStep arms a node whose disks no wipe has checked. The checks in before run first.
@@ -192,10 +192,15 @@ func (n nodeComponents) awaitBootScriptFetch(r *runbook) {
 	}
 }
 
-// restoreJoinAndReturn takes a new installation of a master or worker into service.
-func (n nodeComponents) restoreJoinAndReturn(r *runbook) {
+// restoreFiles puts the node's files back, and adds the phase Restored.
+func (n nodeComponents) restoreFiles(r *runbook) {
 	r.addSteps(n.files.RestoreStep())
 	r.phase(Restored, nil, nil)
+}
+
+// restoreJoinAndReturn takes a new installation of a master or worker into service.
+func (n nodeComponents) restoreJoinAndReturn(r *runbook) {
+	n.restoreFiles(r)
 	n.joinKubernetes(r)
 	n.proveRebuiltNode(r)
 }

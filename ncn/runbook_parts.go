@@ -21,16 +21,16 @@ import (
 // its own transports and facts. A runbook must not use a component whose transports its procedure
 // does not require.
 type nodeComponents struct {
-	state   recoveryState
-	machine machine.Machine
-	outage  gate.Outage // for a plan without a drain; plans with a drain use drain.Outage
-	kube    kubenode.Node
-	drain   kubenode.Drain
-	files   files.Backup
-	disks   disk.Wiper
-	bmc     boot.BMC
-	restart *boot.Restart
-	install installSteps
+	recovery recoveryFacts
+	machine  machine.Machine
+	outage   gate.Outage // for a plan without a drain; plans with a drain use drain.Outage
+	kube     kubenode.Node
+	drain    kubenode.Drain
+	files    files.Backup
+	disks    disk.Wiper
+	bmc      boot.BMC
+	restart  *boot.Restart
+	install  installSteps
 
 	rejoin lifecycle.Step
 
@@ -47,14 +47,14 @@ func (p *planner) newNodeComponents() nodeComponents {
 	gates := s.newSafetyGates(p.spec.Drain)
 	gates.WasCordoned = f.Kube.Cordoned || f.CordonedByRun != ""
 	n := nodeComponents{
-		state:   f.recoveryState,
-		machine: m,
-		outage:  gate.NewOutage(gates, f.Node, bootTimeout),
-		kube:    kubenode.Node{API: s.Kube, Machine: m, Snapshot: f.Kube, CordonedByRun: f.CordonedByRun},
-		files:   p.newBackup(),
-		disks:   disk.Wiper{Machine: m, Layout: s.diskLayoutOf(f.Node), Selection: f.Selection},
-		bmc:     s.newBMC(p.spec.Op, &f),
-		install: p.newInstallSteps(),
+		recovery: f.recoveryFacts,
+		machine:  m,
+		outage:   gate.NewOutage(gates, f.Node, bootTimeout),
+		kube:     kubenode.Node{API: s.Kube, Machine: m, Snapshot: f.Kube, CordonedByRun: f.CordonedByRun},
+		files:    p.newBackup(),
+		disks:    disk.Wiper{Machine: m, Layout: s.diskLayoutOf(f.Node), Selection: f.Selection},
+		bmc:      s.newBMC(p.spec.Op, &f),
+		install:  p.newInstallSteps(),
 	}
 	n.backupBeforeErasing = n.files.BackupStep(p.checkBackupStateUnchanged, p.checkLabelsUnchanged)
 	n.checkSaved = step.ChainChecks(n.files.CheckReadableAndCurrent, p.reader.checkPodFilesUnchanged,
@@ -76,7 +76,7 @@ func (p *planner) newNodeComponents() nodeComponents {
 	n.restart = &boot.Restart{
 		Machine: m, BMC: n.bmc, Installer: n.install, SettleTime: s.settleTime(), Timeout: bootTimeout,
 		LastFetch: f.LastFetch, Image: machine.Image(f.nextImage(p.spec.Image)), HostKey: f.HostKey,
-		Installs: f.Previous != nil && installs, MustErase: f.Unreachable && s.Platform.Boot != nil,
+		Installs: f.Previous != nil && installs, MustErase: f.rebuildsUnreachable() && s.Platform.Boot != nil,
 		IsUnverified: f.PowerNotVerified, Inventory: s.Inventory, IsOutByRun: s.isOutByRun,
 	}
 	if n.restart.MayCutPower = n.outage.CanSpare; n.drain.GoesDown {
@@ -125,7 +125,7 @@ func (p *planner) checkBackupStateUnchanged(ctx context.Context) error {
 	f := p.facts
 	now := factReader{site: p.site, spec: &p.spec, facts: &f}
 	var err error
-	if !f.Unreachable {
+	if !f.rebuildsUnreachable() {
 		now.inspected, err = now.newMachine().ReadVerifiedIdentity(ctx)
 	}
 	if err == nil {

@@ -253,7 +253,7 @@ type hazardSite struct {
 const savedFile = "/srv/notes"
 
 func newHazardSite(t *testing.T, name string, given []string) *hazardSite {
-	layout := fakes.Layout{Stock: true, NoBMC: slices.Contains(given, "no-BMC"), Masters: 3, Workers: 2}
+	layout := fakes.Layout{Kubeadm: true, NoBMC: slices.Contains(given, "no-BMC"), Masters: 3, Workers: 2}
 	if strings.HasPrefix(name, "ncn-") {
 		layout = fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 3}
 	}

@@ -63,7 +63,7 @@ func (b reinstallRunbooks) planRebuild(r *runbook) {
 
 func (b reinstallRunbooks) identifyStep() lifecycle.Step {
 	switch n := b.node; {
-	case !b.facts.Unreachable:
+	case !b.facts.rebuildsUnreachable():
 		return n.machine.VerifyIdentityStep(b.checkLosses)
 	case !b.facts.NoBMC:
 		return n.identifyByBMCStep()
@@ -81,13 +81,13 @@ func (b reinstallRunbooks) checkMayStop(ctx context.Context) error {
 	canSpare := step.ChainChecks(n.drain.CheckCordoned, n.drain.Outage.RecheckMayGoDown)
 	if b.isShuttingDown(ctx) {
 		if !b.wentDownAfterLastLook(ctx, stepid.PowerOff) && !b.wentDownAfterLastLook(ctx, stepid.Reboot) {
-			return lifecycle.Precondition.Errorf("the node went down while the run had no driver, so its files " +
+			return lifecycle.Precondition.Errorf("the node went down while the job was interrupted, so its files " +
 				"may be newer than its backup; continue the job once the node is up")
 		}
 		return canSpare(ctx)
 	}
 	isAsPlanned := n.machine.CheckSameBoot
-	if b.facts.Unreachable {
+	if b.facts.rebuildsUnreachable() {
 		isAsPlanned = n.machine.CheckUnreachable
 	}
 	return step.ChainChecks(n.install.canReinstall, isAsPlanned, step.SkipRestInDryRun, n.install.checkFirstBoot,
@@ -95,7 +95,7 @@ func (b reinstallRunbooks) checkMayStop(ctx context.Context) error {
 }
 
 func (b reinstallRunbooks) isShuttingDown(ctx context.Context) bool {
-	if b.facts.Unreachable || !step.MayHaveTakenDown(ctx) {
+	if b.facts.rebuildsUnreachable() || !step.MayHaveTakenDown(ctx) {
 		return false
 	}
 	id, err := b.node.machine.Inspect(ctx)
@@ -121,7 +121,7 @@ func (b reinstallRunbooks) checkMayErase(ctx context.Context) error {
 
 func (b reinstallRunbooks) shutDown(r *runbook) {
 	n := b.node
-	if b.facts.Unreachable {
+	if b.facts.rebuildsUnreachable() {
 		r.addGuardedStep(n.restart.CutPowerStep(b.checkMayStop))
 	} else {
 		r.addGuardedStep(b.requireLastLook(n.restart.ShutdownStep(b.checkMayStop)))
@@ -150,7 +150,7 @@ func (b reinstallRunbooks) rebootIntoInstaller(r *runbook) {
 	r.recordPermitStage(permit.Armed)
 	r.guardWithPendingChecks(arm.ID)
 	r.addHarmlessSteps(arm)
-	if !b.facts.Unreachable {
+	if !b.facts.rebuildsUnreachable() {
 		reboot := b.order.rebootStep(n.restart, step.ChainChecks(b.checkMayStop, n.install.checkArmed))
 		r.addSteps(b.requireLastLook(reboot))
 	}
@@ -207,10 +207,10 @@ func (b reinstallRunbooks) restoreAndReturn(r *runbook) {
 func (b reinstallRunbooks) addCleanupSteps(r *runbook) {
 	n, outage := b.node, b.node.drain.Outage
 	r.addFinalDisarming(n.install.disarmStep(stepid.FinalDisarm))
-	if !b.facts.Unreachable && !b.facts.InstallerAsks {
+	if !b.facts.rebuildsUnreachable() && !b.facts.InstallerAsks {
 		r.addFinally(skipUnless(r.guard.RecordIntactStep(), b.hasStayedOffWhileArmed))
 	}
-	if !b.facts.Unreachable {
+	if !b.facts.rebuildsUnreachable() {
 		b.finallyStartOldSystem(r)
 	}
 	r.addFinally(n.restart.FinalStoreHostKeySteps()...)

@@ -17,7 +17,8 @@ import (
 type restartRunbooks struct {
 	node    nodeComponents
 	role    lifecycle.Role
-	state   restartState
+	state   state
+	boot    bootFacts
 	force   string     // the reason for skipping the gate, or ""
 	mayBoot step.Check // checks the boot parameters before the power-off, and again before the power-on
 
@@ -31,7 +32,9 @@ type restartRunbooks struct {
 
 func (p *planner) newRestartRunbooks() restartRunbooks {
 	f := p.facts
-	s := restartRunbooks{node: p.newNodeComponents(), role: f.Node.Role, state: f.restartState, force: p.spec.Force}
+	s := restartRunbooks{
+		node: p.newNodeComponents(), role: f.Node.Role, state: f.State, boot: f.bootFacts, force: p.spec.Force,
+	}
 	if s.role == lifecycle.Storage {
 		s.storage, s.runsWipedSystem = p.newStorageRunbooks(), f.runsWipedStorageSystem()
 	}
@@ -54,7 +57,7 @@ func (s restartRunbooks) checkBootErasesNothing(ctx context.Context) error {
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	offSince := journal.LastRecord(ctx, stepid.PowerOff).Time
 	isOutOfSight := e.Resumed && !offSince.IsZero() && time.Since(offSince) > permit.SightLifetime
-	if isOutOfSight && s.node.state.RisksOSDs {
+	if isOutOfSight && s.node.recovery.RisksOSDs {
 		return errBootRisksOSDs()
 	}
 	return s.node.install.checkBootKeepsSystem(ctx)
@@ -89,7 +92,7 @@ func (s restartRunbooks) planMaintain(r *runbook) {
 
 // checkIsUp keeps a maintenance without work from reporting success for a node that is down.
 func (s restartRunbooks) checkIsUp(context.Context) error {
-	if s.state.Off || s.state.Silent || s.state.Wiped {
+	if s.state.isUnreachable() || s.state.isWiped() {
 		return lifecycle.Precondition.Errorf("the node is off, wiped or does not answer; bring it back first")
 	}
 	return nil
@@ -101,7 +104,7 @@ func (s restartRunbooks) planRebootInService(r *runbook) {
 	n, outage := s.node, s.outageGate()
 	canReturn := n.install.canBoot
 	var canLogIn step.Check
-	if !s.state.NoBMC {
+	if !s.boot.NoBMC {
 		canReturn = step.ChainChecks(n.bmc.CheckNotLocked, n.install.canBoot)
 		canLogIn = n.bmc.CheckLogin
 	}
@@ -111,9 +114,9 @@ func (s restartRunbooks) planRebootInService(r *runbook) {
 
 	s.takeOut(r, canReturn, canLogIn)
 	switch {
-	case s.state.NoBMC:
+	case s.boot.NoBMC:
 		r.addSteps(n.restart.RebootCommandSteps(mayTurnOff)...)
-	case s.state.OwnBoot:
+	case s.boot.OwnBoot:
 		r.addSteps(n.restart.ShutdownStep(mayTurnOff))
 		n.phaseOff(r)
 		r.addSteps(n.restart.PowerOnStep(s.mayBoot))
@@ -132,10 +135,10 @@ func (s restartRunbooks) planRebootInService(r *runbook) {
 	phaseBooted(r)
 	s.proveAndReturn(r)
 
-	if !s.state.NoBMC {
+	if !s.boot.NoBMC {
 		s.finallyPowerOn(r)
 	}
-	if !s.state.NoBMC && !s.state.OwnBoot {
+	if !s.boot.NoBMC && !s.boot.OwnBoot {
 		r.addFinally(n.bmc.ClearBootOverrideStep())
 	}
 }
@@ -143,7 +146,7 @@ func (s restartRunbooks) planRebootInService(r *runbook) {
 // planRebootOutOfService boots a node that is wiped, off or armed. That boot may install a new
 // system.
 func (s restartRunbooks) planRebootOutOfService(r *runbook) {
-	n, isRunning := s.node, !s.state.Off && !s.state.Wiped
+	n, isRunning := s.node, !s.state.isOff() && !s.state.isWiped()
 	canReturn := step.ChainChecks(n.bmc.CheckNotLocked, n.install.canBoot)
 	mayTurnOff := step.ChainChecks(s.mayBoot, s.checkWasOnAtPlanning, s.checkNoDiskAdded, n.outage.RecheckMayGoDown)
 	if isRunning {
@@ -157,7 +160,7 @@ func (s restartRunbooks) planRebootOutOfService(r *runbook) {
 	if !isRunning && s.role != lifecycle.Storage {
 		r.addHarmlessSteps(r.newService().TryTaintStep())
 	}
-	if s.state.OwnBoot && !s.installs {
+	if s.boot.OwnBoot && !s.installs {
 		r.addSteps(s.powerOffStep(mayTurnOff))
 		n.phaseOff(r)
 		r.addSteps(n.restart.PowerOnStep(s.mayBoot))
@@ -167,7 +170,7 @@ func (s restartRunbooks) planRebootOutOfService(r *runbook) {
 		return
 	}
 
-	if n.state.Backup != "" {
+	if n.recovery.Backup != "" {
 		r.addHarmlessSteps(n.backupBeforeErasing)
 		mayTurnOff = step.ChainChecks(mayTurnOff, step.SkipRestInDryRun, n.files.CheckReadableAndCurrent)
 	}
@@ -195,7 +198,7 @@ func (s restartRunbooks) planRebootOutOfService(r *runbook) {
 		r.addFinalDisarming(disarm)
 	}
 	r.addFinally(n.restart.FinalStoreHostKeySteps()...)
-	if s.state.AwaitsInstall { // this boot cannot erase OSDs, so it may end first
+	if r.planner.facts.awaitsInstall() { // this boot cannot erase OSDs, so it may end first
 		r.addFinalDisarming(disarm)
 	}
 	r.addFinally(n.bmc.ClearBootOverrideStep())
@@ -223,7 +226,7 @@ func (s restartRunbooks) planPowerOn(r *runbook) {
 
 func (s restartRunbooks) planPowerOff(r *runbook) {
 	n := s.node
-	if s.force != "" || s.state.Off {
+	if s.force != "" || s.state.isOff() {
 		r.addPlanningChecks(n.bmc.CheckNotLocked)
 		omitOutage(r)
 		r.addSteps(s.powerOffStep(n.bmc.CheckNotLocked, s.checkWasOnAtPlanning))
@@ -238,7 +241,7 @@ func (s restartRunbooks) planPowerOff(r *runbook) {
 }
 
 func (s restartRunbooks) planPowerCycle(r *runbook) {
-	n, isGated := s.node, s.force == "" && !s.state.Off
+	n, isGated := s.node, s.force == "" && !s.state.isOff()
 	if isGated {
 		r.addPlanningChecks(s.mayBoot, n.outage.MayGoDown, n.bmc.CheckNotLocked, n.install.canBoot)
 		s.takeOutEmptyNode(r)
@@ -321,7 +324,7 @@ func (s restartRunbooks) proveAndReturn(r *runbook) {
 // powerOffStep shuts the system down cleanly, unless the power-off is forced, or the node is wiped
 // or armed.
 func (s restartRunbooks) powerOffStep(before ...step.Check) lifecycle.Step {
-	if s.force == "" && !s.state.Wiped && !s.state.Armed {
+	if s.force == "" && !s.state.isWiped() && !s.state.Armed {
 		return s.node.restart.ShutdownStep(before...)
 	}
 	off := s.node.restart.CutPowerStep(before...)
@@ -334,7 +337,7 @@ func (s restartRunbooks) powerOffStep(before ...step.Check) lifecycle.Step {
 // checkWasOnAtPlanning refuses to turn off a node that was off at planning and has been turned on
 // since, because such a plan has no gate.
 func (s restartRunbooks) checkWasOnAtPlanning(context.Context) error {
-	if s.state.Off {
+	if s.state.isOff() {
 		return lifecycle.Precondition.Errorf("the node was off at planning, and is on now; make a new plan")
 	}
 	return nil

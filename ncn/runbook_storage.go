@@ -20,7 +20,7 @@ type storageRunbooks struct {
 func (p *planner) newStorageRunbooks() storageRunbooks {
 	layout := p.site.layoutOf(p.facts.Node).Ceph
 	f, n := p.facts, p.newNodeComponents()
-	n.disks.ErasesTables = f.NeedsBlankDisks && !f.Unreachable
+	n.disks.ErasesTables = f.NeedsBlankDisks && !f.rebuildsUnreachable()
 	return storageRunbooks{
 		node: n,
 		ceph: ceph.Host{
@@ -35,7 +35,7 @@ func (p *planner) newStorageRunbooks() storageRunbooks {
 // node has just listed its system disks, or its OSDs were given up.
 func (s storageRunbooks) checkDisksWereListed(ctx context.Context) error {
 	n := s.node
-	if s.ceph.Destroyed != nil || !n.state.RisksOSDs {
+	if s.ceph.Destroyed != nil || !n.recovery.RisksOSDs {
 		return nil
 	}
 	e, _ := lifecycle.ExecutionFrom(ctx)
@@ -92,7 +92,7 @@ func (s storageRunbooks) armSystemSteps(before ...step.Check) []lifecycle.Step {
 // wipeStep returns the wipe, or a step that only makes the checks if an earlier wipe has left
 // nothing to erase.
 func (s storageRunbooks) wipeStep(before step.Check) lifecycle.Step {
-	if w := s.node.disks; s.node.state.LacksFiles && len(w.Selection.Groups) == 0 && !w.ErasesTables {
+	if w := s.node.disks; s.node.recovery.LacksFiles && len(w.Selection.Groups) == 0 && !w.ErasesTables {
 		wipe := noOpStep(stepid.Wipe, "an earlier wipe has removed the volumes of "+w.Machine.Node.Name)
 		wipe.Precondition = before
 		return wipe
@@ -234,11 +234,10 @@ func (s storageRunbooks) planFinishRebuild(r *runbook) {
 func (s storageRunbooks) restoreAndReturn(r *runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
 	r.addSteps(n.install.disarmStep(stepid.Disarm))
-	if isPurged := n.state.Finishes && !n.state.LacksFiles; destroysOSDs && !isPurged {
+	if isPurged := n.recovery.Finishes && !n.recovery.LacksFiles; destroysOSDs && !isPurged {
 		r.addSteps(s.osdDestroyer().PurgeStep())
 	}
-	r.addSteps(n.files.RestoreStep())
-	r.phase(Restored, nil, nil)
+	n.restoreFiles(r)
 	if destroysOSDs {
 		r.addSteps(s.osdDestroyer().RemoveOSDFilesStep())
 	}

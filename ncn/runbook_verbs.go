@@ -1,11 +1,14 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/stepid"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
 // planPostRebuildKube returns a master or worker that has its files.
@@ -28,8 +31,7 @@ func (n nodeComponents) planBackup(r *runbook) {
 
 func (n nodeComponents) planRestore(r *runbook) {
 	r.addSteps(n.machine.VerifyIdentityStep())
-	r.addSteps(n.files.RestoreStep())
-	r.phase(Restored, nil, nil)
+	n.restoreFiles(r)
 }
 
 func (n nodeComponents) planSetBootParameters(r *runbook) {
@@ -66,10 +68,17 @@ func (n nodeComponents) planRelease(r *runbook) {
 		r.addSteps(noOutageStep(p.facts))
 		return
 	}
-	r.addPlanningChecks(p.reader.checkNotHalfBuilt, p.reader.checkNotLeftArmed)
+	isFit := p.reader.checkNotLeftArmed
 	if n.machine.Exec != nil {
-		r.addPlanningChecks(n.checkIsBack)
+		isFit = step.ChainChecks(isFit, n.checkIsBack)
 	}
+	r.addPlanningChecks(func(ctx context.Context) error {
+		err := p.reader.checkNotHalfBuilt(ctx)
+		if err != nil && !errors.Is(err, errUnseen) {
+			return err
+		}
+		return cmp.Or(isFit(ctx), err) // isFit has the advice for a node that stays silent
+	})
 	beginProof(r)
 	r.checkBefore(Return)
 	n.returnToService(r)
@@ -88,7 +97,19 @@ func noOutageStep(f planFacts) lifecycle.Step {
 
 func (n nodeComponents) checkIsBack(ctx context.Context) error {
 	if err := n.outage.Cluster.IsBack(ctx, n.machine.Node); err != nil {
-		return fmt.Errorf("the node is not back: %w; repair it, or release it by force (operation release)", err)
+		return fmt.Errorf("the node is not healthy: %w; repair it, or release it by force (operation release)", err)
 	}
 	return nil
+}
+
+func planPostUpgrade(r *runbook) {
+	r.phase(Upgraded, nil, nil)
+	if len(r.steps) == 0 {
+		r.addSteps(noOpStep("idle", "no action of the phase "+string(Upgraded)+" is needed"))
+	}
+}
+
+func planNotNeeded(r *runbook) {
+	f := r.planner.facts
+	r.addSteps(noOpStep("idle", f.Node.Name+" needs no "+string(f.JobOp)+" job"))
 }

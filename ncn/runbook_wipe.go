@@ -91,8 +91,7 @@ func (b wipeRunbooks) restoreAndReturn(r *runbook) {
 		return
 	}
 	n.joinKubernetes(r) // the node joins by itself
-	r.addSteps(n.files.RestoreStep())
-	r.phase(Restored, nil, nil)
+	n.restoreFiles(r)
 	n.proveRebuiltNode(r)
 }
 

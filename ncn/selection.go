@@ -50,7 +50,7 @@ func (s scope) validate() error {
 }
 
 func (s scope) hasPlaceIn(op Op) bool {
-	return slices.Contains(op.phases(), s.phase) || slices.Contains(op.moments(), s.before)
+	return slices.Contains(op.phases(), s.phase) || slices.Contains(op.Moments(), s.before)
 }
 
 func (s scope) describePlace() string {
@@ -187,7 +187,7 @@ func (s selection) hasPhase(phase Phase) bool {
 // selectForSpec returns the actions and checks that always apply to the spec's operation, and those
 // that the spec names. roles are those of the spec's nodes.
 func (s *Site) selectForSpec(spec Spec, roles []lifecycle.Role) (selection, error) {
-	if len(spec.Op.phases())+len(spec.Op.moments()) == 0 { // a malformed action must not block a disarm
+	if len(spec.Op.phases())+len(spec.Op.Moments()) == 0 { // a malformed action must not block a disarm
 		return selection{}, nil
 	}
 	if err := s.checkEntries(); err != nil {

@@ -25,6 +25,10 @@ import (
 // A verb that needs a missing transport returns Invalid before any change, and names the transport.
 // A Site is safe for concurrent use once it is built. Parallel calls take turns, also with those of
 // other programs: see [Limits].
+//
+// On plain Kubernetes, [Reboot] and [Maintain] need only Site.Inventory, Site.Exec and Site.Kube.
+// Unless Site.Etcd is set, each master then counts as a member of etcd, so one of two masters is
+// refused. Only Site.Etcd reveals a member that runs and is unhealthy, outside a static pod.
 type Site struct {
 	Inventory lifecycle.Inventory // lists the nodes
 	Exec      lifecycle.Runner    // runs commands on nodes
@@ -34,9 +38,9 @@ type Site struct {
 	Etcd      etcd.Cluster        // the bare-metal etcd cluster of the masters
 	Backups   backup.Store        // stores the files of nodes, and the permits to erase them
 
-	// BackupStoreID is the ID that Backups must have: see [backup.InitStore]. Set it if the cluster
-	// has several controllers, or to change to another store. Default: the ID of the store that the
-	// runs in Journal have used last; without such a run, any store that has an ID.
+	// BackupStoreID is the ID that Backups must have: see [Site.InitBackupStore]. Set it if the
+	// cluster has several controllers, or to change to another store. Default: the ID of the store
+	// that the runs in Journal have used last; without such a run, any store that has an ID.
 	BackupStoreID string
 
 	// BackupPaths lists, by role, additional files and directories for every backup of a node, like
@@ -142,9 +146,16 @@ func (s *Site) BackupOptionsOf(node lifecycle.Node) []backup.Option {
 // Scripts returns all programs that this package runs on nodes, by the names of their commands, for
 // audits, and for servers that permit only known commands. The commands of actions, checks and the
 // platform are not included.
+//
+// The programs are constant, and read their arguments from standard input.
 func Scripts() map[string]string { return machine.Scripts() }
 
 // Host is one node of one site, the subject of every verb.
+//
+// A verb is short for the job of a [Spec] of one node, and defers nothing. Its
+// [lifecycle.StateError] has the state of the node's run, and the ID of the job. A refusal changes
+// nothing. After the job's first change, a refusal or a failed Precondition has the kind
+// [lifecycle.Incomplete]. [Site.Timeouts] limits the waits.
 type Host struct {
 	Name string
 	site *Site

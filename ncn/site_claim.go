@@ -9,8 +9,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/outage"
-	"github.com/ncnkit/lifecycle/ncn/internal/boot"
-	"github.com/ncnkit/lifecycle/power"
 )
 
 // claimant claims one node of a request in the record of outages: first for the job, which waits
@@ -70,7 +68,7 @@ func (c *claimant) worksWithoutRecord(ctx context.Context, need outage.Need) boo
 	case outage.Repair:
 		return true
 	}
-	return !c.spec.Op.returnsNode()
+	return !c.spec.Op.has(returnsToService)
 }
 
 // hasStalled reports whether a wait that may never end has lasted too long. A program that
@@ -107,41 +105,29 @@ func (c *claimant) lookWhetherDown(ctx context.Context) bool {
 
 // isNodeDown reports whether the node is proven to serve nothing. Silence alone is no proof.
 func (s *Site) isNodeDown(ctx context.Context, node lifecycle.Node) bool {
-	holds := func(ask func(context.Context) (bool, error)) (yes bool) {
-		err := callWithTimeout(ctx, func(ctx context.Context) (err error) {
-			yes, err = ask(ctx)
-			return err
-		})
-		return yes && err == nil
-	}
-	m, isSilent := s.newMachine(node), false
-	isWiped := func(ctx context.Context) (bool, error) {
-		id, err := m.ReadVerifiedIdentity(ctx)
-		isSilent = err != nil
-		return id.Wiped != "" && id.Ceph == "", err
-	}
-	isOff := func(ctx context.Context) (bool, error) {
-		return boot.BMC{Power: s.Power, Machine: m}.HasPowerState(ctx, power.Off)
-	}
-	isMissed := func(ctx context.Context) (bool, error) { return s.isMissedByCluster(ctx, node) }
-	switch {
-	case s.Exec != nil && holds(isWiped):
-		return true
-	case isSilent && s.Power != nil && node.BMC != "" && holds(isOff):
+	now := lookout{site: s, node: node, sources: askBMC, isBrief: true}.look(ctx).state()
+	if now.isWiped() || now.isOff() {
 		return true
 	}
-	return (isSilent || node.Role == lifecycle.Worker) && holds(isMissed) // the others run etcd or Ceph
+	mayRunEtcdOrCeph := node.Role != lifecycle.Worker && !now.isUnreachable()
+	return !mayRunEtcdOrCeph && s.isMissedByCluster(ctx, node)
 }
 
-func (s *Site) isMissedByCluster(ctx context.Context, node lifecycle.Node) (bool, error) {
-	if node.Role == lifecycle.Storage {
-		status, err := s.newCephClient().HostStatus(ctx, node.Name)
-		return !status.Up, err
-	}
-	known, err := s.Kube.Node(ctx, node.Name)
-	if errors.Is(err, lifecycle.NotFound) {
-		return true, nil
-	}
-	isReady, _ := known.Ready()
-	return !isReady, err
+// isMissedByCluster reports whether Kubernetes or Ceph has the node as down. No answer is a no.
+func (s *Site) isMissedByCluster(ctx context.Context, node lifecycle.Node) bool {
+	var isUp bool
+	err := callWithTimeout(ctx, func(ctx context.Context) error {
+		if node.Role == lifecycle.Storage {
+			status, err := s.newCephClient().HostStatus(ctx, node.Name)
+			isUp = status.Up
+			return err
+		}
+		known, err := s.Kube.Node(ctx, node.Name)
+		if errors.Is(err, lifecycle.NotFound) {
+			return nil
+		}
+		isUp, _ = known.Ready()
+		return err
+	})
+	return err == nil && !isUp
 }

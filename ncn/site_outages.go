@@ -175,7 +175,7 @@ func (*OutageLimitError) ErrorType() string { return "ncn.OutageLimitError" }
 
 func (e *OutageLimitError) Error() string {
 	if len(e.Entries) > 0 && e.Entries[0].State == OutageInterrupted {
-		return e.Reason + "; that job has no driver: continue or cancel it, or, if it is lost, release its node " +
+		return e.Reason + "; no process runs that job: continue or cancel it, or, if it is lost, release its node " +
 			"(operation release)"
 	}
 	return e.Reason + "; no job works on that outage: finish it, or release its node (operation release)"
@@ -196,11 +196,11 @@ func newOutageLimitError(v outage.Verdict) *OutageLimitError {
 // need less.
 func (s *Site) needOf(spec Spec, role lifecycle.Role) outage.Need {
 	switch op := spec.Op; {
-	case isNil(s.Kube), op.isOneOf(OpBackup, OpDisarm, OpValidate, OpSetBootParameters):
+	case isNil(s.Kube), op.has(unrecorded):
 		return ""
 	case spec.Force != "" && op != OpRelease, op == OpPrepareEtcd && role != lifecycle.Master:
 		return ""
-	case op.takesNodeOutOfService(), op == OpPreRebuild && role == lifecycle.Master:
+	case op.has(takesOut), op == OpPreRebuild && role == lifecycle.Master:
 		return outage.Capacity
 	}
 	return outage.NodeOnly

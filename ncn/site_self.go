@@ -18,7 +18,7 @@ import (
 // checkNotJournalMember refuses to take down a server of the journal. If a second
 // member failed meanwhile, the run could not record the steps that restore the quorum.
 func (s *Site) checkNotJournalMember(ctx context.Context, op Op, nodes ...lifecycle.Node) error {
-	if isNil(s.Journal) || !op.takesNodeOutOfService() || op == OpDrain {
+	if isNil(s.Journal) || !op.has(takesOut) || op == OpDrain {
 		return nil
 	}
 	members, err := s.Journal.Members(ctx)
@@ -93,7 +93,7 @@ func shortHostname(host string) string {
 // A verb is refused with this error, and so is each change of a run that is resumed on its own
 // node. A job does its other nodes first, and then stops open with this error.
 func (s *Site) CheckNotLocal(op Op, node string) error {
-	if !op.takesOutAndReturnsNode() && !op.isOneOf(OpWipe, OpPowerOff, OpPowerCycle) {
+	if !op.has(stopsNode) {
 		return nil
 	}
 	local := s.LocalNode

@@ -88,6 +88,11 @@ type Spec struct {
 	// [ForecastOf]. Unless the map is empty, a host is refused if its plan would erase
 	// other disks, or if it has no entry.
 	ExpectedDisks map[string][]string `json:"expectedDisks,omitempty"`
+	// ExpectedLosses has, by host and ID, the extent of each [Loss] that a person has seen, and of
+	// the debts that a forced release drops. A preview and [Forecast.AcceptLosses] fill it in. A
+	// request that accepts a larger loss fails with [ErrLossChanged]. Default: a loss is accepted
+	// as it is at the submission.
+	ExpectedLosses map[string]map[string][]string `json:"expectedLosses,omitempty"`
 	// Policy limits how a job goes through the hosts. Its groups are the nodes' cabinets, such as
 	// x3000, or for nodes without an xname their zones (topology.kubernetes.io/zone). An upgrade
 	// sets its own groups. Default: one host at a time, and halt at a failure.

@@ -79,6 +79,10 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 			withBoth + "pre-rebuild drain etcd-prepare uncordon release validate boot-parameters",
 		},
 		"expectedDisks": {`{"ncn-w001":["wwn-1"]}`, rebuilds + "wipe"},
+		"expectedLosses": {
+			`{"ncn-w001":{"outlet":[]}}`,
+			rebuilds + "wipe restore reboot post-rebuild-kube power-off power-cycle release",
+		},
 	}
 	ofConsent := []string{"accept", "backup", "disks", "unreachable"}
 	unlisted := []string{"op", "hosts", "role", "policy", "consent", "consent.waive"}

@@ -62,6 +62,7 @@ func (t Timer) Run(ctx context.Context, opts ...lifecycle.Option) (TimerResult, 
 		return TimerResult{}, wrapRefusal(err, "")
 	}
 	err = c.run(ctx)
+	c.addRestAdvice(ctx, err)
 	c.result.Waiting = WaitingNodes(c.last)
 	if t.Retention > 0 && ctx.Err() == nil {
 		before := t.Site.currentTime().Add(-t.Retention)
@@ -101,6 +102,7 @@ func (t Timer) Preview(ctx context.Context, opts ...job.PreviewOption) (job.Prev
 		err = c.checkNodesAreProven(ctx, t.Site.checkCanHeal)
 	}
 	if err != nil {
+		c.addRestAdvice(ctx, err)
 		return job.Preview{}, wrapRefusal(err, "")
 	}
 	p, err := c.jobs.Preview(ctx, c.Spec, opts...)
@@ -150,7 +152,7 @@ func (t Timer) newCall(ctx context.Context, opts []lifecycle.Option) (*timerCall
 
 func (t Timer) check() error {
 	switch spec := t.Spec; {
-	case !spec.Op.isRebootOrMaintain():
+	case !spec.Op.servicesNode():
 		return lifecycle.Invalid.Errorf("a timer cannot do %.50q; use reboot or maintain", spec.Op)
 	case len(spec.Actions) == 0 && spec.If == "":
 		return lifecycle.Invalid.Errorf("the timer would drain every node at every call; give an action or a condition")
@@ -293,11 +295,12 @@ func (c *timerCall) finishInterruptedJob(ctx context.Context, s job.Status) erro
 		return newOtherCallError(s)
 	case c.mayStartNow():
 	case at >= 0:
-		return &RestError{s.ID, s.Hosts[at].Name, "is unfinished, and the window is closed; continue the job, or wait"}
+		const reason = "is unfinished, and the window is closed; continue the job, or wait"
+		return &RestError{Job: s.ID, Node: s.Hosts[at].Name, Reason: reason}
 	default:
 		return nil
 	}
-	if err := c.jobs.DeferWaiting(ctx, s.ID, "the timer plans afresh"); err != nil {
+	if err := c.jobs.DeferWaiting(ctx, s.ID, "left to the timer's next job"); err != nil {
 		return err
 	}
 	err := c.drive(ctx, s.ID)

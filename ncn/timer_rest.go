@@ -24,17 +24,42 @@ type RestError struct {
 	Job    string `json:"job,omitempty"`
 	Node   string `json:"node,omitempty"` // empty for a pause or a hold
 	Reason string `json:"reason"`
+	// Advice has alternatives, of which each ends the rest.
+	Advice []job.Advice `json:"advice,omitempty"`
 }
 
 func (e *RestError) Error() string {
-	return "the timer rests: " + cmp.Or(e.Node, "job "+e.Job) + " " + e.Reason
+	return "the timer rests, and starts no node: " + cmp.Or(e.Node, "job "+e.Job) + " " + e.Reason
 }
 
 // Unwrap returns Incomplete.
 func (*RestError) Unwrap() error { return lifecycle.Incomplete }
 
 func newUnprovenError(job, node string, cause error) error {
-	return &RestError{job, node, "is not proven since job " + job + ": " + lifecycle.CauseText(cause)}
+	reason := "has not passed its checks since job " + job + ": " + lifecycle.CauseText(cause)
+	return &RestError{Job: job, Node: node, Reason: reason}
+}
+
+// addRestAdvice completes the RestError in err, if there is one. A skip would not do for a master.
+func (c *timerCall) addRestAdvice(ctx context.Context, err error) {
+	rest, isResting := errors.AsType[*RestError](err)
+	if !isResting {
+		return
+	}
+	s, _ := c.jobs.Get(ctx, rest.Job) // the job may be in another journal
+	if s.State == lifecycle.StateOpen {
+		rest.Advice = []job.Advice{{Remedy: job.RemedyContinue, Job: s.ID}}
+		return
+	}
+	if findHost(s.Hosts, rest.Node).State.IsFailure() {
+		const reason = "once the node is repaired"
+		rest.Advice = []job.Advice{{Remedy: job.RemedyContinue, Host: rest.Node, Job: s.ID, Reason: reason}}
+	}
+	if rest.Node != "" {
+		release := adviseForcedRelease(rest.Node)
+		release.Reason = "to go on without the node; the other nodes then get the same update"
+		rest.Advice = append(rest.Advice, release)
+	}
 }
 
 func (c *timerCall) checkNotPaused() (err error) {
@@ -186,7 +211,7 @@ func (b batch) checkIsStillBack(ctx context.Context, h job.HostStatus) error {
 	heads, err := b.site.Journal.Find(ctx, journal.Query{Target: h.Name})
 	isLaterReturn := func(r journal.RunSummary) bool {
 		return r.Run != h.Run && !r.Began.Before(h.Ended) && r.State == lifecycle.StateDone &&
-			opOfKind(r.Kind).returnsNode()
+			opOfKind(r.Kind).has(returnsToService)
 	}
 	if err != nil || slices.ContainsFunc(heads, isLaterReturn) {
 		return err

@@ -18,10 +18,12 @@ import (
 //
 // The Node object is replaced only while the node is proven to be off, because a running kubelet
 // could cause duplicate pods of a StatefulSet. Labels, annotations, taints and an administrator's
-// cordon are restored as they were at planning.
+// cordon are restored as they were at planning. The new Node is cordoned, and has its labels and
+// taints, before any kubelet finds it.
 //
 // A master is removed from etcd right before its disks are erased, and added again right before it
-// is turned on.
+// is turned on. In between, no other master may fail. If the wipe is refused, the node joins etcd
+// again without its old data.
 //
 // Rebuild begins at any state of the node, with any journal: the node and its backups tell where
 // its files are. A node that answers is always backed up right before the erasing. If the node was
@@ -30,6 +32,10 @@ import (
 // not answer is refused with one too; see [Unreachable].
 //
 // A storage node gets a new system and keeps its OSDs (see [Wipe]), unless [LossOSDs] is accepted.
+// Only then is a storage node armed, while it is off.
+//
+// Rebuild disarms the node as soon as it is back, and again at the end, however the rebuild ends.
+// So does the end of a [Reboot] that has turned an armed node on.
 //
 // Nothing is erased unless the node passes [CanReturn], and the run has stored a permit for this
 // installation in Site.Backups. A run that a later permit or installation overtakes ends without
@@ -38,6 +44,14 @@ import (
 // After a failure, an equal call continues the failed job. To begin anew, pass [WithID] a new ID.
 //
 // A role is required.
+//
+// # Step by step
+//
+// For a worker, call [PreRebuild], [Backup], [Drain], [Wipe], [SetBootParameters] for another
+// image, [Reboot], [Restore], [PostRebuild], [PostRebuildKube] and [Validate]. A master also needs
+// [PrepareEtcd] before its wipe. A storage node needs only [SetBootParameters], [Wipe], [Reboot],
+// [Restore], [PostRebuild] and [Validate], in this order. Call [PostUpgrade] once, when all nodes
+// run the new image.
 func Rebuild(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.Rebuild", OpRebuild, opts)
 }
@@ -217,6 +231,10 @@ func PrepareEtcd(ctx context.Context, h Host, opts ...Option) error {
 //
 // A node with evictable pods is refused: call [Drain] first. So is a node that the cluster cannot
 // spare. Nothing is erased unless the node passes [CanReturn].
+//
+// Nothing is erased unless the machine's host key, xname and DMI UUID, read in one connection,
+// agree with the plan. The node itself erases only if its list of disks is still byte for byte the
+// checked one.
 //
 // The disks are selected by WWN or serial number when Wipe begins, and compared again right before
 // the erasing. A disk that is busy or unreadable, is mounted where the node's own installation has

@@ -24,4 +24,6 @@
 // Redfish. [Fallback] combines several transports, and [Guard] respects the locks of a site.
 // [SystemUUID] identifies the machine behind a BMC. Package power/powertest tests transports. All
 // functions are safe for concurrent use.
+//
+// Examples: ExampleTurnOn, ExampleSetBoot and ExampleController.
 package power

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/powertest"
 )
@@ -58,19 +59,18 @@ func ExampleSetBoot() {
 }
 
 func ExampleGuard() {
-	// csm.NewLocks asks the Hardware State Manager; this site has everything locked.
-	var locks power.Locks = fixedLocks(power.Lock{
-		Locked: true, Remedy: "cray hsm locks unlock create --component-ids x3000c0s7b0",
-	})
+	cluster := fakes.New(fakes.Layout{Workers: 1})
+	cluster.LockManagementNodes()
+	locks := cluster.Locks() // or csm.NewLocks
 	ctl := &powertest.Machine{Initial: power.On}
-	bmc := power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"}
+	bmc := power.BMC{Name: "x3000c0s1b0", Host: "ncn-w001-mgmt"}
 
 	err := power.TurnOff(context.Background(), power.Guard(ctl, locks), bmc)
 	fmt.Println(errors.Is(err, lifecycle.Conflict), ctl.RecordedActions())
 
 	allowed := power.Guard(ctl, locks, power.AllowLocked("this site keeps its management nodes locked"),
 		power.OnOverride(func(_ context.Context, o power.Override) error {
-			_, err := fmt.Printf("%s: %s is sent although it is %s: %s\n", o.BMC, o.Write, o.Refusal, o.Reason)
+			_, err := fmt.Printf("%s: %s is sent despite the lock: %s\n", o.BMC, o.Write, o.Reason)
 			return err
 		}))
 	err = power.TurnOff(context.Background(), allowed, bmc, power.WithSettleTime(time.Millisecond),
@@ -78,6 +78,6 @@ func ExampleGuard() {
 	fmt.Println(err, ctl.RecordedActions())
 	// Output:
 	// true []
-	// x3000c0s7b0: off is sent although it is locked: this site keeps its management nodes locked
+	// x3000c0s1b0: off is sent despite the lock: this site keeps its management nodes locked
 	// <nil> [off]
 }

@@ -1,9 +1,14 @@
 package agecrypt_test
 
 import (
+	"archive/tar"
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"os"
+	"testing/fstest"
+	"time"
 
 	"filippo.io/age"
 
@@ -34,6 +39,14 @@ func ExampleNew() {
 		return
 	}
 
+	prefix := backup.Prefix("ncn-w001", time.Now(), "rebuild-7")
+	info := backup.Info{Host: "ncn-w001", Run: "rebuild-7"}
+	writeTar := func(_ context.Context, w io.Writer) (absent []string, err error) { // stands for tar on the node
+		files := fstest.MapFS{"id_ed25519": {Mode: 0o600, Data: []byte("secret")}}
+		archive := tar.NewWriter(w)
+		return nil, errors.Join(archive.AddFS(files), archive.Close())
+	}
+
 	disk := dirstore.New(dirstore.Config{Dir: dir})
 	sealing := agecrypt.Config{Recipients: []string{key.Recipient().String()}}
 	if _, err := backup.Create(ctx, agecrypt.New(disk, sealing), prefix, info, writeTar); err != nil {
@@ -48,5 +61,5 @@ func ExampleNew() {
 	fmt.Println("with it:", m.Sealed.Algorithm, m.Entries[0].Path, err)
 	// Output:
 	// without the identity: precondition
-	// with it: age-encryption.org/v1 root/.ssh/id_ed25519 <nil>
+	// with it: age-encryption.org/v1 id_ed25519 <nil>
 }

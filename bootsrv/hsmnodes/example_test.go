@@ -4,14 +4,26 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 
 	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/bootsrv/hsmnodes"
 )
 
 func Example() {
+	answers := map[string]string{ // stand for HSM
+		"/hsm/v2/State/Components": `{"Components": [
+			{"ID": "x1000c0s0b0n0", "Type": "Node", "Role": "Compute", "Arch": "ARM"}]}`,
+		"/hsm/v2/Inventory/EthernetInterfaces": `[
+			{"ComponentID": "x1000c0s0b0n0", "MACAddress": "98:03:9b:00:00:01"}]`,
+	}
+	hsm := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprint(w, answers[r.URL.Path])
+	}))
+	defer hsm.Close()
+
 	nodes := hsmnodes.New(hsmnodes.Config{
-		URL: "http://hsm.test/hsm/v2", HTTP: &http.Client{Transport: newRecordedHSM()},
+		URL: hsm.URL + "/hsm/v2", HTTP: hsm.Client(),
 		Groups: []bootsrv.Group{{Name: "Compute", Attributes: map[string]string{"_ignition": "compute.ign"}}},
 		Overlay: func(c hsmnodes.Component, n *bootsrv.Node) bool {
 			n.Groups = []string{c.Role}

@@ -1,31 +1,17 @@
 package rpmtar_test
 
 import (
-	"archive/tar"
-	"bytes"
-	"compress/gzip"
 	"context"
-	"fmt"
+	"log"
 	"os"
 
 	"github.com/ncnkit/lifecycle/bootsrv/rpmtar"
 )
 
+// Convert an rpm of your own: go run . <agent.rpm >agent.tar.gz
 func ExampleNew() {
-	rpm, err := os.Open("testdata/sample-w19.zstdio.rpm")
-	if err != nil {
-		fmt.Println(err)
-		return
+	converter := rpmtar.New(rpmtar.Config{MaxBytes: 1 << 30})
+	if err := converter.Convert(context.Background(), os.Stdin, os.Stdout); err != nil {
+		log.Fatal(err)
 	}
-	defer rpm.Close()
-	var tarball bytes.Buffer
-	c := rpmtar.New(rpmtar.Config{MaxBytes: 1 << 30})
-	if err := c.Convert(context.Background(), rpm, &tarball); err != nil {
-		fmt.Println(err)
-		return
-	}
-	zip, _ := gzip.NewReader(&tarball)
-	first, _ := tar.NewReader(zip).Next()
-	fmt.Println(first.Name, first.FileInfo().Mode(), first.Uname, first.Gname)
-	// Output: etc/sample.conf -rw-r----- root adm
 }

@@ -3,35 +3,24 @@ package s3content_test
 import (
 	"context"
 	"fmt"
-	"io"
-	"net/http/httptest"
-	"time"
+	"log"
+	"os"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv/s3content"
 )
 
+// List the kickstart files in a bucket of your own. Give the content to bootsrv.Config to serve it.
 func ExampleNew() {
-	ctx := context.Background()
-	store := newFakeS3() // stands for the bucket that the site has
-	srv := httptest.NewServer(store)
-	defer srv.Close()
-	store.putObject("boot/kickstarts/compute.ks", "lang en_US.UTF-8\n")
-
 	content := s3content.New(s3content.Config{
-		Endpoint: srv.URL, PlainHTTP: true, PathStyle: true, Bucket: bucket, Prefix: "boot",
-		Credentials: &rotatingCredentials{}, HTTP: srv.Client(), Timeout: time.Minute,
+		Endpoint: "https://s3.example.com", PathStyle: true, Bucket: "site", Prefix: "boot",
+		Credentials: lifecycle.StaticCredentials{
+			"s3": {Username: os.Getenv("S3_ACCESS_KEY"), Password: lifecycle.NewSecret(os.Getenv("S3_SECRET_KEY"))},
+		},
 	})
-	names, err := content.List(ctx, "kickstarts")
-	fmt.Println(names, err)
-	f, err := content.Open(ctx, "kickstarts/compute.ks")
+	names, err := content.List(context.Background(), "kickstarts")
 	if err != nil {
-		fmt.Println(err)
-		return
+		log.Fatal(err)
 	}
-	defer f.Body.Close()
-	text, err := io.ReadAll(f.Body)
-	fmt.Printf("%q %v\n", text, err)
-	// Output:
-	// [compute.ks] <nil>
-	// "lang en_US.UTF-8\n" <nil>
+	fmt.Println(names)
 }

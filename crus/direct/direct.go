@@ -5,7 +5,9 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"regexp"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/ncnkit/lifecycle"
@@ -17,7 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Config configures how nodes are rebooted. Set Command, Power, or both.
+// Config configures how nodes are rebooted. Set Script or Command, Power, or both.
 type Config struct {
 	// BSS gets the image of each node. If BSS records fetches, a node has booted only once it has
 	// fetched its boot script. Default: the image is chosen by Command, or stays the same.
@@ -27,11 +29,16 @@ type Config struct {
 
 	// Command selects the image, and without Power also reboots the node. It need not wait for the
 	// boot, but must not defer the reboot: nothing can withdraw it. It must keep the reason of the
-	// node's drain. Up to [MaxCommands] run at a time, each for up to an hour. See [Shell].
+	// node's drain. Up to [MaxCommands] run at a time, each for up to an hour.
 	Command func(ctx context.Context, node, image string) error
 	// CommandUsesWLM says that Command runs "scontrol reboot". A session then checks beforehand
 	// that Slurm is configured for it.
 	CommandUsesWLM bool
+	// Script is a Command that Shell runs, with the template's name in $IMAGE. CommandUsesWLM is
+	// implied if the script has the words "scontrol reboot". A script without the word IMAGE is
+	// assumed to select no image: see [crus.BootTraits].IgnoresTemplate.
+	Script string
+	Shell  Shell
 
 	// Power turns nodes off and on. Power needs BMC and WLM.
 	Power power.Controller
@@ -70,6 +77,8 @@ type booter struct {
 	starts   slots.Pool    // sessions wait here, before their intent
 	commands slots.Pool    // limits any caller of Start
 	wlmCalls chan struct{} // a send takes a slot, a receive frees it
+
+	invalid error // of Config.Script
 }
 
 var _ crus.Boot = (*booter)(nil)
@@ -81,15 +90,33 @@ func New(cfg Config) crus.Boot {
 	if cfg.Journal == nil {
 		cfg.Journal = journal.NewMemory()
 	}
+	var invalid error
+	switch {
+	case cfg.Script == "":
+	case cfg.Command != nil:
+		invalid = lifecycle.Invalid.Errorf("set Script or Command, not both")
+	case cfg.Shell.Runner == nil:
+		invalid = lifecycle.Invalid.Errorf("Script needs a runner: set Shell")
+	default:
+		cfg.Command = cfg.Shell.rebootFunc(cfg.Script)
+	}
 	return &booter{
 		cfg: cfg, starts: make(slots.Pool, MaxCommands), commands: make(slots.Pool, MaxCommands),
-		wlmCalls: make(chan struct{}, maxWLMCalls),
+		wlmCalls: make(chan struct{}, maxWLMCalls), invalid: invalid,
 	}
 }
 
+// scontrolReboot finds that command in a script, outside comments.
+var scontrolReboot = regexp.MustCompile(`(?m)^[^#\n]*\bscontrol[ \t]+(-\S+[ \t]+)*reboot`)
+
 // Traits implements [crus.Boot]. A Command alone is assumed to need a running node.
 func (c *booter) Traits() crus.BootTraits {
-	traits := crus.BootTraits{PowersOn: c.cfg.Power != nil, UsesWLM: c.cfg.CommandUsesWLM}
+	commandGetsImage := c.cfg.Command != nil && c.cfg.Script == "" || strings.Contains(c.cfg.Script, "IMAGE")
+	traits := crus.BootTraits{
+		PowersOn:        c.cfg.Power != nil,
+		UsesWLM:         c.cfg.CommandUsesWLM || scontrolReboot.MatchString(c.cfg.Script),
+		IgnoresTemplate: c.cfg.BSS == nil && !commandGetsImage,
+	}
 	if c.cfg.Command != nil {
 		traits.Slots = c.starts
 	}
@@ -113,8 +140,10 @@ func (c *booter) CheckCanBoot(ctx context.Context, template string, nodes []stri
 func (c *booter) checkConfig(template string) error {
 	image, ok := c.cfg.Images[template]
 	switch {
+	case c.invalid != nil:
+		return c.invalid
 	case c.cfg.Command == nil && c.cfg.Power == nil:
-		return lifecycle.Invalid.Errorf("no way to reboot a node is configured: set Command or Power")
+		return lifecycle.Invalid.Errorf("no way to reboot a node is configured: set Script, Command or Power")
 	case c.cfg.Power != nil && (c.cfg.BMC == nil || c.cfg.WLM == nil):
 		return lifecycle.Invalid.Errorf("Power needs BMC and WLM: set them")
 	case !slices.Contains([]power.Device{power.DeviceNone, power.PXE, power.Disk}, c.bootDevice()):

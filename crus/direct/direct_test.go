@@ -18,6 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus/slurm"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -221,6 +222,9 @@ func testUpgradesAllNodes(t *testing.T, change func(*direct.Config)) {
 		w, s := newTestCluster(t, 4)
 		cfg := newTestConfig(w)
 		change(&cfg)
+		if cfg.BSS == nil { // nothing selects an image, so this is a plain reboot
+			s.Spec = crus.Spec{Partition: "batch", UpgradeStepSize: 3, WorkloadManagerType: "slurm"}
+		}
 		s.Boot = direct.New(cfg)
 		require.NoError(t, crus.Run(t.Context(), withJournal(s, w.Journal())))
 		for _, x := range w.Compute().Nodes() {
@@ -254,7 +258,6 @@ func TestShell(t *testing.T) {
 	image, err := shell.RunningImageFunc(`echo "image of $NODE"`)(t.Context(), "n1; $(id)")
 	require.NoError(t, err)
 	require.Equal(t, "image of n1; $(id)", image)
-	require.NoError(t, shell.RebootFunc(`test "$NODE $IMAGE" = "n1 new"`)(t.Context(), "n1", "new"))
 	require.ErrorAs(t, shell.HealthCheckFunc("false\ntrue")(t.Context(), "n1"), new(*lifecycle.ExitError))
 	require.ErrorIs(t, shell.HealthCheckFunc("exit 255")(t.Context(), "n1"), lifecycle.Unavailable,
 		"sshd starts after slurmd")
@@ -336,4 +339,56 @@ func TestBootDeviceAndFirmwareAreSettings(t *testing.T) {
 func withJournal(s crus.Session, j journal.Journal) crus.Session {
 	s.Journal = j
 	return s
+}
+
+func TestScriptGetsTheNodeAndTheImage(t *testing.T) {
+	b := direct.New(direct.Config{Script: `test "$NODE $IMAGE" = "n1 new"`, Shell: direct.Shell{Runner: slurm.Local{}}})
+	nodes := []string{"n1", "n2"}
+	require.NoError(t, b.Start(t.Context(), "r1", "new", nodes))
+	states, err := b.Status(t.Context(), "r1", nodes)
+	require.NoError(t, err)
+	require.Equal(t, crus.BootDone, states[0].State)
+	require.NotEqual(t, crus.BootDone, states[1].State)
+
+	withoutShell := direct.New(direct.Config{Script: "true"})
+	require.ErrorIs(t, withoutShell.CheckCanBoot(t.Context(), "", nodes), lifecycle.Invalid)
+}
+
+func TestScontrolRebootIsFoundInTheScript(t *testing.T) {
+	for script, want := range map[string]bool{
+		"scontrol reboot $NODE": true, "wwctl node set $NODE\nsudo /usr/bin/scontrol -Q reboot $NODE": true,
+		"ssh $NODE reboot": false, "pm -c $NODE # not scontrol reboot": false,
+	} {
+		require.Equal(t, want, direct.New(direct.Config{Script: script}).Traits().UsesWLM, script)
+	}
+}
+
+func TestImageThatNothingSelectsOrChecksIsRefused(t *testing.T) {
+	for name, c := range map[string]struct {
+		script, image string
+		isChecked     bool
+		want          lifecycle.Kind
+	}{
+		"only power":   {"", "new", false, lifecycle.Invalid},
+		"plain script": {"ssh $NODE reboot", "new", false, lifecycle.Invalid},
+		"checked":      {"ssh $NODE reboot", "new", true, ""},
+		"selected":     {"provision $NODE $IMAGE", "new", false, ""},
+		"plain reboot": {"ssh $NODE reboot", "", false, ""},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w, s := newTestCluster(t, 2)
+			s.Journal = w.Journal()
+			s.Boot = direct.New(direct.Config{
+				Script: c.script, Shell: direct.Shell{Runner: slurm.Local{}},
+				Power: w.Compute().Power(), BMC: newTestConfig(w).BMC, WLM: s.WLM,
+			})
+			if c.isChecked {
+				s.Image = func(context.Context, string) (string, error) { return "old", nil }
+			}
+			_, err := job.New(s.Journal, crus.Kind(s)).Submit(t.Context(), crus.Spec{
+				Partition: "batch", UpgradeStepSize: 1, UpgradeTemplateID: c.image, WorkloadManagerType: "slurm",
+			})
+			require.Equal(t, c.want, lifecycle.KindOf(err), "%s: %v", name, err)
+		})
+	}
 }

@@ -5,7 +5,7 @@
 //
 //	shell := direct.Shell{Runner: slurm.Local{}}
 //	boot := direct.New(direct.Config{
-//		Command: shell.RebootFunc(`scontrol reboot "$NODE"`), CommandUsesWLM: true, WLM: slurm.New(…), Journal: journal,
+//		Script: `scontrol reboot "$NODE"`, Shell: shell, WLM: slurm.New(…), Journal: journal,
 //	})
 //
 //	boot := direct.New(direct.Config{

@@ -14,21 +14,21 @@ type Runner interface {
 	Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error)
 }
 
-// Shell turns a site's shell scripts into the functions of [Config] and of crus.Session. The
+// Shell runs a site's shell scripts, for [Config] and as the functions of crus.Session. The
 // scripts run on one machine, such as the head node, and find the node's name in $NODE. A script
 // fails with an exit status other than 0, and should say why on standard error. For Image and
 // Health, the error also has the end of standard output, and the status 255 of ssh is Unavailable.
 //
-// The Runner of [Shell.RebootFunc] must run [MaxCommands] commands at once, because a command that
-// waits for a session counts as begun. Over SSH, give RebootFunc a runner of its own, with that
+// The Runner of [Config].Shell must run [MaxCommands] commands at once, because a command that
+// waits for a session counts as begun. Over SSH, give that Shell a runner of its own, with that
 // number as MaxSessions.
 type Shell struct {
 	Runner Runner
 	Host   lifecycle.Node // where Runner runs the scripts
 }
 
-// RebootFunc returns a function for Config.Command. The script finds the template's name in $IMAGE.
-func (s Shell) RebootFunc(script string) func(ctx context.Context, node, image string) error {
+// rebootFunc returns a function for Config.Command. The script finds the template's name in $IMAGE.
+func (s Shell) rebootFunc(script string) func(ctx context.Context, node, image string) error {
 	return func(ctx context.Context, node, image string) error {
 		_, err := s.runScript(ctx, "direct.command", script, node, image)
 		return err

@@ -63,13 +63,13 @@ func runReplica(t *testing.T, r rebooter, life time.Duration, nodes []string, af
 	require.NoError(t, <-served)
 }
 
-func newStockCluster(t *testing.T) *fakes.Cluster {
-	return fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 4, Stock: true})
+func newKubeadmCluster(t *testing.T) *fakes.Cluster {
+	return fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 4, Kubeadm: true})
 }
 
 func TestControllerRebootsEachNodeOnceAndOneAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster, nodes := newStockCluster(t), []string{"worker1", "worker2", "worker3", "worker4"}
+		cluster, nodes := newKubeadmCluster(t), []string{"worker1", "worker2", "worker3", "worker4"}
 		site := cluster.Site()
 		require.False(t, newRebooter(site, "").NeedLeaderElection())
 		for range 20 { // restarts
@@ -91,7 +91,7 @@ func TestControllerRebootsEachNodeOnceAndOneAtATime(t *testing.T) {
 
 func TestControllerWaitsWhileAnotherNodeIsOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := newStockCluster(t)
+		cluster := newKubeadmCluster(t)
 		cluster.Kubernetes().StopKubelet("worker2")
 		time.Sleep(10 * time.Minute)
 		r := newRebooter(cluster.Site(), "")
@@ -105,7 +105,7 @@ func TestControllerWaitsWhileAnotherNodeIsOut(t *testing.T) {
 
 func TestControllerLeavesItsOwnNodeToAnotherReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		site, nodes := newStockCluster(t).Site(), []string{"worker1"}
+		site, nodes := newKubeadmCluster(t).Site(), []string{"worker1"}
 		r := newRebooter(site, "worker1")
 		runReplica(t, r, 5*time.Minute, nodes, nil)
 		status, err := r.jobs.Get(t.Context(), "reboot-worker1", job.WithOverview)

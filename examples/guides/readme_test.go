@@ -2,77 +2,61 @@ package guides
 
 import (
 	"context"
-	"errors"
-	"io"
 	"testing"
 	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func rebuildWorker(ctx context.Context, site *ncn.Site, name, imageID string) error {
-	return ncn.Rebuild(ctx, site.Host(name), ncn.Worker, ncn.Image("boot-images", imageID))
+func wipeStorageNode(ctx context.Context, site *ncn.Site) error {
+	return ncn.Wipe(ctx, site.Host("ncn-s001"), ncn.Storage)
 }
 
-func rebootNodes(ctx context.Context, site *ncn.Site, hosts []string) error {
-	jobs := job.New(site.Journal, ncn.Kind(site))
-	policy := rollout.Policy{Canary: 1, MaxConcurrent: 2}
-	return jobs.Run(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Policy: policy})
-}
-
-func resetGPUs(ctx context.Context, site *ncn.Site, host string, askMonitoring func(node string) error) error {
-	site.Actions = append(site.Actions, ncn.Action{
-		Name: "reset-gpus", Phase: ncn.Drained, Applies: ncn.OnRequest,
-		Do: ncn.Script{Run: "nvidia-smi --gpu-reset"},
-	})
-	site.Checks = append(site.Checks, ncn.Check{
-		Name: "no-alerts", Before: ncn.Return,
-		Run: func(_ context.Context, t ncn.Task) error { return askMonitoring(t.Node.Name) },
-	})
-	spec := ncn.Spec{Op: ncn.OpMaintain, Hosts: []string{host}, Actions: []ncn.Use{{Name: "reset-gpus"}}}
-	return job.New(site.Journal, ncn.Kind(site)).Run(ctx, spec)
+func rollOutComputeImage(ctx context.Context, hsm crus.Groups, bos crus.Boot, slurm crus.WLM) error {
+	spec := crus.Spec{
+		StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
+		UpgradeStepSize: 50, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm",
+	}
+	return crus.Run(ctx, crus.Session{Spec: spec, Groups: hsm, Boot: bos, WLM: slurm})
 }
 
 func TestRebuildSurvivesLostReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
 		cluster.LoseReply(fakes.PowerSet.On("ncn-w002")) // the BMC obeys, but its reply is lost
-		image, _ := fakes.CSM16.NextImages()
-		require.NoError(t, rebuildWorker(t.Context(), cluster.Site(), "ncn-w002", image.Version))
+		require.NoError(t, ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-w002"), ncn.Worker))
 	})
 }
 
-func TestRebootNodes(t *testing.T) {
+func TestReadmeWipesStorageNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 5})
-		require.NoError(t, rebootNodes(t.Context(), cluster.Site(), []string{"ncn-w001", "ncn-w002", "ncn-w003"}))
+		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Storage: 3})
+		site := cluster.Site()
+
+		require.NoError(t, wipeStorageNode(t.Context(), site))
+
+		require.NoError(t, ncn.Reboot(t.Context(), site.Host("ncn-s001"), ncn.Storage))
+		require.Equal(t, 2, cluster.Machine("ncn-s001").Generation(), "the boot after a wipe installs the node")
 	})
 }
 
-func TestNodeWithResetGPUsReturnsOnlyWithoutAlerts(t *testing.T) {
-	for _, alert := range []error{nil, errors.New("a GPU has fallen off the bus")} {
-		synctest.Test(t, func(t *testing.T) {
-			cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
-			resets := 0
-			cluster.HandleCommand(
-				"action.reset-gpus",
-				func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
-					resets++
-					return nil
-				},
-			)
+func TestReadmeUpgradesComputeNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := fakes.NewCluster(t, fakes.Layout{Compute: 5})
+		compute := cluster.Compute()
+		compute.CreateGroup("to-upgrade", compute.Nodes()...)
+		compute.CreateGroup("upgrading")
+		compute.CreateGroup("failed")
+		compute.CreateBOSTemplate("cos-2.5", "to-upgrade")
 
-			err := resetGPUs(t.Context(), cluster.Site(), "ncn-w002", func(string) error { return alert })
+		require.NoError(t, rollOutComputeImage(t.Context(), cluster.Groups(), cluster.BOS(), cluster.Slurm()))
 
-			require.Equal(t, alert != nil, err != nil, "%v", err)
-			require.Equal(t, 1, resets)
-			node, _ := cluster.Kubernetes().Node("ncn-w002")
-			require.Equal(t, alert != nil, node.Unschedulable)
-		})
-	}
+		for _, node := range compute.Nodes() {
+			require.Equal(t, "cos-2.5", compute.LastBootedImage(node))
+		}
+	})
 }

@@ -53,7 +53,7 @@ func TestLabHandsOutOnlyLoopbackAddresses(t *testing.T) {
 	shared := os.Getenv("LIFECYCLE_SHARED")
 	for name, cfg := range map[string]lab.Config{
 		"default": {},
-		"stock":   {Stock: true, Redfish: true},
+		"secured": {Secured: true, Redfish: true},
 		"dumps": {
 			SLS: filepath.Join(shared, "data", "sls-management-ncns.json"),
 			BSS: filepath.Join(shared, "data", "bss-bootparameters.json"),
@@ -93,7 +93,7 @@ func TestLabHandsOutOnlyLoopbackAddresses(t *testing.T) {
 }
 
 func TestRewrittenSiteFileNamesNoHostOfTheRealSite(t *testing.T) {
-	l, _ := startLab(t, lab.Config{Masters: 1, Workers: 1, Stock: true})
+	l, _ := startLab(t, lab.Config{Masters: 1, Workers: 1, Secured: true})
 	original := strings.Join([]string{
 		"gateway: https://api.invalid", `etcd: ["https://etcd.invalid:2379"]`,
 		`s3: {endpoint: "http://s3.invalid", sts: "https://sts.invalid"}`,

@@ -33,8 +33,7 @@ type Lock struct {
 	Reason string `json:"why,omitempty"`
 }
 
-// newControlHandler returns the handler of the control endpoint; see the documentation of the
-// package.
+// newControlHandler returns the handler of the control endpoint; see docs/lab.md.
 func (l *Lab) newControlHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /lab/{$}", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, labInfo{l.dir}) })
@@ -59,6 +58,10 @@ func (l *Lab) newControlHandler() http.Handler {
 	mux.HandleFunc("DELETE /lab/lock", handleJSON(lock, l.unlockBMC))
 	mux.HandleFunc("POST /lab/replace", handleJSON(`{"node":"ncn-w001","part":"disks"}`, l.replaceBoardOrDisks))
 	mux.HandleFunc("POST /lab/break", handleJSON(`{"image":"boot-images/IMAGE_ID"}`, l.makeImageUnbootable))
+	mux.HandleFunc("POST /lab/installer", handleJSON(`{"node":"worker1","fault":"fails"}`, l.breakInstaller))
+	const nodes = `{"nodes":["worker1"]}`
+	mux.HandleFunc("POST /lab/need-reboot", handleJSON(nodes, l.requireReboot))
+	mux.HandleFunc("POST /lab/crash", handleJSON(nodes, l.cutPower))
 	return mux
 }
 
@@ -130,6 +133,9 @@ func (l *Lab) checkKubernetesNodeExists(node string) error {
 }
 
 func (l *Lab) lockBMC(k Lock) error {
+	if l.cfg.Kubeadm {
+		return lifecycle.Invalid.Errorf("only a lab with CSM has locks")
+	}
 	if l.cluster.Machine(k.Node) == nil {
 		return lifecycle.Invalid.Errorf("%q is no node of this lab", k.Node)
 	}

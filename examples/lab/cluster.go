@@ -22,6 +22,11 @@ func (c *Config) setDefaultsAndValidate() error {
 	if c.Speed == 0 {
 		c.Speed = 100
 	}
+	if c.Kubeadm {
+		if err := c.validateKubeadm(); err != nil {
+			return err
+		}
+	}
 	c.Release = cmp.Or(c.Release, fakes.CSM16)
 	invalid := func(format string, args ...any) error {
 		return lifecycle.Invalid.Errorf(format, args...)
@@ -59,9 +64,14 @@ func (l *Lab) createFakeCluster() (sls []byte, err error) {
 	layout := fakes.Layout{
 		POST: l.cfg.divideBySpeed(90 * time.Second), Boot: l.cfg.divideBySpeed(4 * time.Minute),
 		Erase: l.cfg.divideBySpeed(2 * time.Second), PowerDelay: l.cfg.divideBySpeed(3 * time.Second),
-		Pace:    l.cfg.Speed,
-		Masters: l.cfg.Masters, Workers: l.cfg.Workers, Storage: l.cfg.Storage, Compute: 40, Release: l.cfg.Release,
+		Pace: l.cfg.Speed,
 	}
+	if l.cfg.Kubeadm {
+		return nil, l.createKubeadmCluster(layout)
+	}
+	layout.Masters, layout.Workers, layout.Storage = l.cfg.Masters, l.cfg.Workers, l.cfg.Storage
+	layout.Compute = 40
+	layout.Release = l.cfg.Release
 	for _, n := range l.cfg.Nodes {
 		n.BMC = strings.TrimSuffix(n.XName, "n0")
 		layout.Nodes = append(layout.Nodes, n)

@@ -18,11 +18,11 @@ type Node struct {
 	Name       string `json:"name"`
 	Generation int    `json:"generation"` // starts at 1, and grows with each installation
 	BootID     string `json:"bootID"`     // of the last boot
-	Image      string `json:"image"`      // metal.server of the last boot
+	Image      string `json:"image"`      // metal.server of the last boot; without CSM, the installed image
 	Power      string `json:"power"`      // "on" or "off"
 	Up         bool   `json:"up"`         // the operating system answers
 	Finished   bool   `json:"finished"`   // cloud-init has finished
-	Armed      bool   `json:"armed"`      // metal.no-wipe is not 1: its next boot from the network erases its disks
+	Armed      bool   `json:"armed"`      // its next boot from the network starts an installation
 }
 
 // Fault describes which future calls fail in the lab, and how. Package fakes defines the
@@ -114,6 +114,7 @@ func (l *Lab) readNodeState(n lifecycle.Node) Node {
 		if params, ok := strings.CutPrefix(line, "params "); ok {
 			is.Armed = bss.IsDiskWipeArmed(bss.Entry{Params: params})
 		}
+		_, _ = fmt.Sscanf(line, "armed %t", &is.Armed) // only without CSM, after the parameters
 	}
 	return is
 }
@@ -127,6 +128,12 @@ var networkOps = []fakes.Op{
 	fakes.KubeRead, fakes.KubeWatch, fakes.KubeEvict, fakes.KubeDeletePod, fakes.KubePatchNode, fakes.KubeDeleteNode,
 	fakes.KubeCreateNode,
 	fakes.KubeCreateObject, fakes.KubeUpdateObject, fakes.KubeDeleteObject,
+	fakes.CFSRead, fakes.CPSRead, fakes.CPSDeploy,
+}
+
+// csmOps are the networkOps that only a lab with CSM has.
+var csmOps = []fakes.Op{
+	fakes.InventoryRead, fakes.BSSGet, fakes.BSSHistory, fakes.BSSNode, fakes.BSSPatch, fakes.BSSPut,
 	fakes.CFSRead, fakes.CPSRead, fakes.CPSDeploy,
 }
 
@@ -185,6 +192,8 @@ func (l *Lab) validateFault(f Fault) error {
 	switch {
 	case !slices.Contains(networkOps, f.Op):
 		return invalid("unknown operation %q: want one of %q", f.Op, networkOps)
+	case l.cfg.Kubeadm && slices.Contains(csmOps, f.Op):
+		return invalid("the operation %s is only for a lab with CSM", f.Op)
 	case f.Host != "" && !known:
 		return invalid("there is no node %q in the lab", f.Host)
 	case f.Name != "" && !slices.Contains(namedOps, f.Op):

@@ -17,59 +17,30 @@
 //	err = ncn.Rebuild(ctx, s.NCN.Host("ncn-w001"), ncn.Worker)
 //	fmt.Println(l.Violations())                      // the violated invariants, if any
 //
+// With [Config.Kubeadm], the cluster has no CSM, and its machines boot from the program's own boot
+// server.
+//
 // # The directory
 //
-//	site.yaml          the site file
-//	server.yaml        the configuration of examples/server
-//	credentials.json   the client secret ("token"), and name and password of each BMC ("bmc/x3000c0s7b0"); mode 0600
-//	id_ed25519         the key that may log in on every node; mode 0600
-//	known_hosts        the nodes' host keys
-//	kubeconfig         with which programs, and kubectl, reach the Kubernetes API; it holds a token; mode 0600
-//	service-account-token   logs in to Vault, at the gateway's address, with the role "lab"; mode 0600
-//	wire.jsonl         what was seen on the wire, one [Event] a line, in order
-//	docs-csm-latest.noarch.rpm   a documentation package to install
-//	journal/ backups/  what programs keep there
+// docs/lab.md lists the files, and the requests by which other processes inject faults.
 //
 // Every Start makes a new cluster, with new addresses and passwords, nodes freshly installed. A
 // second Start in the same directory replaces the files that are missing or no longer true; the
 // client key stays, wire.jsonl begins anew, and journal/ and backups/ are left alone: a run that
 // was open stays open, though its node is a new one.
 //
-// # A stock site
+// # A secured site
 //
-// With [Config.Stock], the lab keeps access as a CSM site does after its installation. The gateway
-// has a certificate of a private CA, etcd requires a client certificate, and all management nodes
-// are locked in HSM. Kubernetes Secrets have the client secret, etcd's certificates and the keys of
-// the bucket config-data, whose objects are the files in backups/. Vault and SCSD have the
+// With [Config.Secured], the lab keeps access as a CSM site does after its installation. The
+// gateway has a certificate of a private CA, etcd requires a client certificate, and all management
+// nodes are locked in HSM. Kubernetes Secrets have the client secret, etcd's certificates and the
+// keys of the bucket config-data, whose objects are the files in backups/. Vault and SCSD have the
 // passwords of the BMCs. The directory master/ has the files that a program finds on a master.
 // site.yaml is the file of "ncnctl init csm" after [Lab.RewriteSiteFile], and does not use
 // credentials.json. Its known_hosts is the copy that init makes of master/root/.ssh/known_hosts.
 //
 // From CSM 1.6 on, all workers are iSCSI targets of the compute nodes and of one application node.
 // A lab with fewer than three workers has no iSCSI, because two must serve while one is out.
-//
-// # The control endpoint
-//
-// Under these paths, the gateway lets programs look at the lab and change the lab, without a token.
-// The gateway listens on loopback only.
-//
-//	POST /oauth/token  a bearer token for examples/server, a signed JWT, for the credential "token"; GET /oauth/keys: its keys
-//	GET  /lab/        {"dir":"/home/…/lab"}
-//	GET  /lab/check   {"breaches":[{"invariant":"I7","detail":"…"}]}: what [Lab.Violations] returns
-//	GET  /lab/nodes   {"nodes":[{"name":"ncn-w001","generation":1,"bootID":"…","image":"…","power":"on","up":true,
-//	                  "finished":true,"armed":false}, …]}: an array of [Node]
-//	POST /lab/fault   arms a [Fault]: {"op":"power.set","host":"ncn-w001","kind":"ignore"}; 204, or 400 with {"error":"…"}
-//	GET  /lab/fault   {"unfired":["…"]}: the armed faults that no call has met
-//	POST /lab/budget  makes a disruption budget, as somebody at the site does: a [Budget], such as {"namespace":"services",
-//	                  "name":"web","labels":{"app":"web"},"maxUnavailable":"0"}; 204 or 400. DELETE takes it away
-//	POST /lab/cordon  cordons a node as an administrator does: a [Cordon], {"node":"ncn-w001","by":"ops"}; 204 or 400. DELETE
-//	                  uncordons it, whoever cordoned it
-//	POST /lab/lock    locks a BMC in HSM as an administrator does: a [Lock], {"node":"ncn-w001","by":"alice"}; 204 or 400. DELETE
-//	                  unlocks it
-//	POST /lab/replace replaces a mainboard or disks: a [Replacement], {"node":"ncn-w001","part":"disks"}; 204 or 400
-//	POST /lab/break   makes a boot image unbootable: a [BrokenImage], {"image":"boot-images/IMAGE_ID"}; 204 or 400
-//
-// The GET requests change nothing, and use up no armed fault.
 //
 // # What it does not imitate
 //

@@ -35,18 +35,21 @@ const (
 	knownHostsFile     = "known_hosts"
 	kubeconfigFile     = "kubeconfig"
 	serviceAccountFile = "service-account-token"
+	controlFile        = "control-url"
 	wireFile           = "wire.jsonl"
 	docsFile           = "docs-csm-latest.noarch.rpm" // a documentation package, without files
 	journalDir         = "journal"
 	backupsDir         = "backups"
 )
 
+const siteFileHeading = "# A lab: a fake cluster on this machine. It is written anew whenever the lab starts.\n"
+
 // accessInfo has the addresses, keys and passwords that writeSiteAndAccessFiles writes for
 // programs.
 type accessInfo struct {
 	gateway        string
-	handler        http.Handler   // of the gateway
-	stock          *stockServices // nil unless Config.Stock
+	handler        http.Handler     // of the gateway
+	secured        *securedServices // nil unless Config.Secured
 	issuer         *tokenIssuer
 	storeID        string // of the backup store
 	kubeconfig     []byte
@@ -56,7 +59,7 @@ type accessInfo struct {
 	key            ssh.PublicKey
 	ssh            map[string]string     // node -> address
 	bmcs           map[string]string     // node -> address
-	pins           map[string][]string   // xname of a BMC -> fingerprints of its certificate
+	pins           map[string][]string   // name of a BMC -> fingerprints of its certificate
 	secrets        map[string]credential // by the name under which programs ask for them
 }
 
@@ -90,29 +93,27 @@ func (l *Lab) createDirUnlessInUse(ctx context.Context) error {
 	return nil
 }
 
-// findRunningLab reports whether a lab already serves this directory: served asks the gateway that
-// the present site file names.
+// findRunningLab reports whether a lab already serves this directory.
 func (l *Lab) findRunningLab(ctx context.Context) (gateway string, ok bool) {
-	s, err := site.Load(l.SiteFile())
+	text, err := os.ReadFile(filepath.Join(l.dir, controlFile))
 	if err != nil {
 		return "", false
 	}
-	defer s.Close()
-	f := s.File
+	gateway = string(bytes.TrimSpace(text))
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, f.Gateway+"/lab/", nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, gateway+"/lab/", nil)
 	if err != nil {
 		return "", false
 	}
-	resp, err := s.HTTP.Do(req)
+	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
 	if err != nil {
 		return "", false
 	}
 	defer resp.Body.Close()
 	var about labInfo
 	err = json.NewDecoder(resp.Body).Decode(&about)
-	return f.Gateway, err == nil && about.Dir == l.dir
+	return gateway, err == nil && about.Dir == l.dir
 }
 
 // loadOrCreateClientKey returns the key in the file, and makes a new one when there is none that
@@ -148,24 +149,37 @@ func (l *Lab) writeSiteAndAccessFiles(f accessInfo) error {
 	if err != nil {
 		return err
 	}
-	text, err := yaml.Marshal(l.buildSiteFile(f))
-	if l.cfg.Stock {
-		text, err = l.writeMasterFilesAndRenderSite(known)
+	var text []byte
+	if l.cfg.Kubeadm {
+		text, err = l.writeKubeadmFilesAndRenderSite()
+	} else {
+		text, err = l.writeCSMFilesAndRenderSite(f, known)
 	}
 	if err != nil {
 		return err
 	}
-	text = append([]byte("# A lab: a fake cluster on this machine. It is written anew whenever the lab starts.\n"),
-		text...)
 	return errors.Join(
 		writeFileIfChanged(filepath.Join(l.dir, knownHostsFile), known),
 		writeFileIfChanged(filepath.Join(l.dir, credentialsFile), append(credentials, '\n')),
 		writeFileIfChanged(filepath.Join(l.dir, kubeconfigFile), f.kubeconfig),
+		writeFileIfChanged(filepath.Join(l.dir, controlFile), []byte(f.gateway+"\n")),
+		writeFileIfChanged(l.ServerConfigPath(), f.issuer.renderServerConfig()),
+		writeFileIfChanged(l.SiteFile(), append([]byte(siteFileHeading), text...)),
+	)
+}
+
+func (l *Lab) writeCSMFilesAndRenderSite(f accessInfo, knownHosts []byte) ([]byte, error) {
+	err := errors.Join(
 		writeFileIfChanged(filepath.Join(l.dir, serviceAccountFile), []byte(f.serviceAccount.Reveal())),
 		writeFileIfChanged(filepath.Join(l.dir, docsFile), fakes.BuildEmptyRPM("docs-csm", "1.5.12", "1", "noarch")),
-		writeFileIfChanged(l.ServerConfigPath(), f.issuer.renderServerConfig()),
-		writeFileIfChanged(l.SiteFile(), text),
 	)
+	if err != nil {
+		return nil, err
+	}
+	if l.cfg.Secured {
+		return l.writeMasterFilesAndRenderSite(knownHosts)
+	}
+	return yaml.Marshal(l.buildSiteFile(f))
 }
 
 // buildSiteFile leaves paths relative, so that the directory can be moved.
@@ -238,6 +252,9 @@ func writeFileIfChanged(path string, data []byte) error {
 	if old, readErr := os.ReadFile(path); err == nil && readErr == nil && info.Mode() == 0o600 &&
 		bytes.Equal(old, data) {
 		return nil
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return wrapWriteError(err)
 	}
 	if err := renameio.WriteFile(path, data, 0o600, renameio.WithStaticPermissions(0o600)); err != nil {
 		return wrapWriteError(err)

@@ -1,9 +1,12 @@
 package lab
 
 import (
+	"errors"
+	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
 )
 
 // Replacement is a part of a machine that a technician replaces.
@@ -14,7 +17,7 @@ type Replacement struct {
 
 // BrokenImage is a boot image that installs and never comes up.
 type BrokenImage struct {
-	Image string `json:"image"` // path in S3, such as "boot-images/IMAGE_ID"
+	Image string `json:"image"` // path in S3, such as "boot-images/IMAGE_ID"; without CSM, "debian/13"
 }
 
 func (l *Lab) replaceBoardOrDisks(r Replacement) error {
@@ -32,9 +35,71 @@ func (l *Lab) replaceBoardOrDisks(r Replacement) error {
 }
 
 func (l *Lab) makeImageUnbootable(b BrokenImage) error {
-	if !strings.HasPrefix(b.Image, "ncn-images/") && !strings.HasPrefix(b.Image, "boot-images/") {
+	isInS3 := strings.HasPrefix(b.Image, "ncn-images/") || strings.HasPrefix(b.Image, "boot-images/")
+	switch {
+	case l.cfg.Kubeadm && !slices.Contains(kubeadmImages, b.Image):
+		return lifecycle.Invalid.Errorf("the image %q is unknown: want one of %q", b.Image, kubeadmImages)
+	case !l.cfg.Kubeadm && !isInS3:
 		return lifecycle.Invalid.Errorf("the image %q is no path below ncn-images or boot-images", b.Image)
 	}
 	l.cluster.BreakBootImage(b.Image)
 	return nil
+}
+
+// brokenInstaller is a fault of the next installer that a node boots.
+type brokenInstaller struct {
+	Node  string               `json:"node"`
+	Fault fakes.InstallerFault `json:"fault"`
+}
+
+func (l *Lab) breakInstaller(b brokenInstaller) error {
+	faults := []fakes.InstallerFault{
+		fakes.InstallerFails, fakes.InstallerHangsBeforeAsking, fakes.InstallerHangsAfterBegin,
+	}
+	m := l.cluster.Machine(b.Node)
+	switch {
+	case !l.cfg.Kubeadm:
+		return lifecycle.Invalid.Errorf("only a kubeadm lab has an installer")
+	case m == nil:
+		return lifecycle.Invalid.Errorf("%q is no node of this lab", b.Node)
+	case !slices.Contains(faults, b.Fault):
+		return lifecycle.Invalid.Errorf("the fault %q is unknown: want one of %q", b.Fault, faults)
+	}
+	m.BreakInstaller(b.Fault)
+	return nil
+}
+
+type nodeList struct {
+	Nodes []string `json:"nodes"`
+}
+
+func (l *Lab) findMachines(list nodeList) (machines []*fakes.Machine, err error) {
+	if len(list.Nodes) == 0 {
+		return nil, lifecycle.Invalid.Errorf("name at least one node")
+	}
+	for _, name := range list.Nodes {
+		m := l.cluster.Machine(name)
+		if m == nil {
+			return nil, lifecycle.Invalid.Errorf("%q is no node of this lab", name)
+		}
+		machines = append(machines, m)
+	}
+	return machines, nil
+}
+
+// requireReboot plays an update of the kernel: see Debian Policy, section 9.12.
+func (l *Lab) requireReboot(list nodeList) error {
+	machines, err := l.findMachines(list)
+	for _, m := range machines {
+		err = errors.Join(err, m.PutFile("/run/reboot-required", fakes.File{Mode: 0o644}))
+	}
+	return err
+}
+
+func (l *Lab) cutPower(list nodeList) error {
+	machines, err := l.findMachines(list)
+	for _, m := range machines {
+		m.Crash()
+	}
+	return err
 }

@@ -10,11 +10,11 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func TestStockLabRenewsISCSISessions(t *testing.T) {
+func TestSecuredLabRenewsISCSISessions(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for a node in real time")
 	}
-	l, s := startLab(t, lab.Config{Stock: true, Release: fakes.CSM17, Masters: 3, Workers: 3, Storage: 1})
+	l, s := startLab(t, lab.Config{Secured: true, Release: fakes.CSM17, Masters: 3, Workers: 3, Storage: 1})
 	nodes := l.Cluster().Compute().Nodes()
 	l.Cluster().Compute().PowerOff(nodes[0])
 	require.NoError(t, ncn.Rebuild(t.Context(), s.NCN.Host("ncn-w002"), ncn.Worker))

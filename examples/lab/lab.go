@@ -25,6 +25,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/fakessh"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
+	"github.com/ncnkit/lifecycle/ncn/kubeadm"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -34,11 +35,17 @@ const loopback = "127.0.0.1:0"
 type Config struct {
 	Dir string // where the files for programs are written; made with mode 0700 when it is not there
 
+	// Kubeadm plays a cluster without CSM: Debian, kubeadm and network boot. The nodes are named
+	// master1, worker1 and so on. SLS, BSS, Storage, Nodes, Release, Secured and Samples must not
+	// be set.
+	Kubeadm bool
+
 	// SLS and BSS are paths of a real site's dumps: the answers to GET
 	// …/search/hardware?extra_properties.Role=Management and to GET /boot/v1/bootparameters. BSS
 	// needs SLS. Both may be empty.
 	SLS, BSS string
-	// Masters, Workers and Storage are the numbers of nodes without SLS. Default: three of each.
+	// Masters, Workers and Storage are the numbers of nodes without SLS. If none is set, and
+	// Nodes is empty, each role has three nodes.
 	Masters, Workers, Storage int
 
 	// Nodes are further nodes with names of their own. Each needs a name, a role and an xname.
@@ -46,13 +53,17 @@ type Config struct {
 
 	// Release is the release of CSM that the lab plays. Default: 1.6.
 	Release fakes.Release
-	// Stock keeps access as a CSM site does after its installation: see the package's
+	// Secured keeps access as a CSM site does after its installation: see the package's
 	// documentation.
-	Stock bool
+	Secured bool
 
 	// the BMCs speak Redfish too, over TLS on the TCP port of the same number, and the site file
 	// prefers it
 	Redfish bool
+
+	// Samples adds what docs/specification.md uses: the plug-ins and downloads of Fenix's example,
+	// and boot endpoints in the server's configuration. The command lab sets Samples for CSM.
+	Samples bool
 
 	Speed float64      // speed relative to real machines. Default: 100
 	Log   *slog.Logger // gets changes of machines, and requests at level Debug. Default: discard
@@ -132,7 +143,7 @@ func (l *Lab) start(ctx context.Context) error {
 		func() error { return l.serveAPIGateway(ctx, f, sls) },
 		func() error { return l.serveKube(ctx, f) },
 		func() error { return l.serveEtcd(f) },
-		func() error { return l.serveStockCSMServices(ctx, f) },
+		func() error { return l.serveSecuredCSMServices(ctx, f) },
 	} {
 		if err := serve(); err != nil {
 			return err
@@ -144,6 +155,12 @@ func (l *Lab) start(ctx context.Context) error {
 	l.cluster.RegisterSecret(f.kubeToken.Reveal())
 	if err := l.writeSiteAndAccessFiles(*f); err != nil {
 		return err
+	}
+	if err := l.addSamples(ctx); err != nil {
+		return err
+	}
+	if l.cfg.Kubeadm {
+		l.connectBootNetwork()
 	}
 	l.work.Go(l.runClockLoop)
 	return nil
@@ -205,14 +222,20 @@ func (l *Lab) runClockLoop() {
 
 func (l *Lab) serveSSH(f *accessInfo) error {
 	names := map[string]string{}
-	for _, scripts := range []map[string]string{ncn.Scripts(), csm.Scripts(), slurm.Scripts()} {
+	for _, scripts := range []map[string]string{ncn.Scripts(), csm.Scripts(), slurm.Scripts(), kubeadm.Scripts()} {
 		for name, script := range scripts {
 			names[script] = name
 		}
 	}
+	addrs := map[string]string{}
+	if l.cfg.Kubeadm {
+		for _, n := range l.nodes {
+			addrs[n.Name] = net.JoinHostPort(n.Addr, "0")
+		}
+	}
 	srv, err := fakessh.Serve(fakessh.Config{
 		Cluster: l.cluster, Addr: loopback, AuthorizedKeys: []ssh.PublicKey{f.key}, Names: names,
-		OnEvent: l.wire.recordSSHEvent,
+		NodeAddrs: addrs, OnEvent: l.wire.recordSSHEvent,
 	})
 	if err != nil {
 		return err
@@ -225,7 +248,6 @@ func (l *Lab) serveSSH(f *accessInfo) error {
 func (l *Lab) serveBMCs(f *accessInfo) error {
 	f.bmcs, f.pins = map[string]string{}, map[string][]string{}
 	for _, n := range l.nodes {
-		f.secrets["bmc/"+n.BMC] = credential{Username: "lab-" + randomHex(4), Password: randomHex(10)}
 		var err error
 		for range portTries {
 			if err = l.serveBMC(f, n); lifecycle.KindOf(err) != lifecycle.Unavailable {
@@ -244,7 +266,7 @@ func (l *Lab) serveBMCs(f *accessInfo) error {
 const portTries = 20
 
 func (l *Lab) serveBMC(f *accessInfo, n lifecycle.Node) error {
-	cred := f.secrets["bmc/"+n.BMC]
+	cred := credential{Username: "lab-" + randomHex(4), Password: randomHex(10)}
 	bmc, password := power.BMC{Name: n.BMC}, lifecycle.NewSecret(cred.Password)
 	l.cluster.SetBMCCredential(n.Name, lifecycle.Credential{Username: cred.Username, Password: password}) // Vault, SCSD
 	ipmi, err := fakebmc.Serve(fakebmc.Config{
@@ -253,6 +275,10 @@ func (l *Lab) serveBMC(f *accessInfo, n lifecycle.Node) error {
 	})
 	if err != nil {
 		return err
+	}
+	name := n.BMC
+	if l.cfg.Kubeadm { // without xnames, programs know a BMC by its address
+		name = ipmi.Addr()
 	}
 	if l.cfg.Redfish {
 		redfish, err := fakebmc.ServeRedfish(fakebmc.RedfishConfig{
@@ -263,17 +289,20 @@ func (l *Lab) serveBMC(f *accessInfo, n lifecycle.Node) error {
 			return errors.Join(err, ipmi.Close())
 		}
 		l.closers = append(l.closers, redfish.Close)
-		f.pins[n.BMC] = []string{redfish.Fingerprint()}
+		f.pins[name] = []string{redfish.Fingerprint()}
 	}
 	l.closers = append(l.closers, ipmi.Close)
 	f.bmcs[n.Name] = ipmi.Addr()
+	f.secrets["bmc/"+name] = cred
 	return nil
 }
 
 func (l *Lab) serveEtcd(f *accessInfo) error {
 	serve := fakeetcd.Serve
-	if l.cfg.Stock {
+	if l.cfg.Secured {
 		serve = f.serveSecureEtcd
+	} else if l.cfg.Kubeadm {
+		serve = f.serveKubeadmEtcd
 	}
 	srv, err := serve(l.cluster)
 	if err != nil {
@@ -286,11 +315,14 @@ func (l *Lab) serveEtcd(f *accessInfo) error {
 
 func (l *Lab) serveAPIGateway(ctx context.Context, f *accessInfo, sls []byte) error {
 	cred := credential{Username: "admin-client", Password: randomHex(16)}
-	services := fakehttp.New(fakehttp.Config{
-		Cluster: l.cluster, SLS: sls, OnEvent: l.wire.recordHTTPRequest,
-		ClientID: cred.Username, ClientSecret: lifecycle.NewSecret(cred.Password), RequireToken: true,
-		VaultRole: "lab", VaultJWT: f.serviceAccount,
-	})
+	services := http.NotFoundHandler()
+	if !l.cfg.Kubeadm {
+		services = fakehttp.New(fakehttp.Config{
+			Cluster: l.cluster, SLS: sls, OnEvent: l.wire.recordHTTPRequest,
+			ClientID: cred.Username, ClientSecret: lifecycle.NewSecret(cred.Password), RequireToken: true,
+			VaultRole: "lab", VaultJWT: f.serviceAccount,
+		})
+	}
 	mux := http.NewServeMux()
 	url, err := l.startHTTPServer(ctx, mux, nil)
 	if err != nil {

@@ -84,6 +84,11 @@ func (i *tokenIssuer) handleTokenRequest(w http.ResponseWriter, r *http.Request)
 	})
 }
 
+// renderShellVariables returns the variables with which a shell gets a token.
+func (i *tokenIssuer) renderShellVariables() []byte {
+	return fmt.Appendf(nil, "TOKEN_URL=%s/oauth/token\nCLIENT=%s:%s\n", i.url, i.client.Username, i.client.Password)
+}
+
 // renderServerConfig returns the configuration with which examples/server serves the lab.
 func (i *tokenIssuer) renderServerConfig() []byte {
 	return fmt.Appendf(nil, `# For examples/server. Written anew whenever the lab starts.

@@ -20,8 +20,8 @@ func TestCurlOfTheRecoveryGuideArmsAFault(t *testing.T) {
 	require.NoError(t, err)
 	commands := regexp.MustCompile(`(?s)\ncd /tmp/lab\n(.*?)\nncnctl `).FindSubmatch(guide)
 	require.NotNil(t, commands)
-	for _, isStock := range []bool{false, true} {
-		l, _ := startLab(t, lab.Config{Stock: isStock, Masters: 1, Workers: 2})
+	for _, isSecured := range []bool{false, true} {
+		l, _ := startLab(t, lab.Config{Secured: isSecured, Masters: 1, Workers: 2})
 		cmd := exec.CommandContext(t.Context(), "sh", "-ec", string(commands[1]))
 		cmd.Dir = filepath.Dir(l.SiteFile())
 		out, err := cmd.CombinedOutput()

@@ -22,7 +22,7 @@ import (
 // bucketName is the bucket in which CSM keeps its own backups.
 const bucketName = "config-data"
 
-// RoleARN is the role that a token of the gateway can assume at the S3 of a stock lab.
+// RoleARN is the role that a token of the gateway can assume at the S3 of a secured lab.
 const RoleARN = "arn:aws:iam:::role/lab"
 
 // fakeBucket serves a store as one private bucket, in path style, as the API reference of Amazon S3

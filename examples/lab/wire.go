@@ -23,6 +23,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/fakebmc"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
 	"github.com/ncnkit/lifecycle/fakes/fakessh"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // Source is the protocol or component in which the lab observed an [Event].
@@ -138,7 +139,7 @@ type RedfishDetail struct {
 type MachineDetail struct {
 	Generation int    `json:"generation"` // 1 is how the lab begins; grows with each installation
 	BootID     string `json:"bootID"`     // of the last boot
-	Image      string `json:"image"`      // metal.server of the last boot
+	Image      string `json:"image"`      // as in [Node]
 }
 
 // ReadEvents returns the events in a wire.jsonl, oldest first. ReadEvents leaves out a last line
@@ -270,8 +271,12 @@ func (r *eventRecorder) quorumLossViolations() (breaches []fakes.Violation) {
 }
 
 // readBootedImage returns the value of metal.server on the kernel command line of the machine's
-// last boot.
+// last boot. Without CSM, it returns the image in the stamp of the installation, or "".
 func readBootedImage(m *fakes.Machine) string {
+	stamp, _ := m.ReadFile(ncn.StampFile)
+	if words := strings.Fields(string(stamp)); len(words) == 3 {
+		return ncn.ImageRef{Path: words[1], Version: words[2]}.String()
+	}
 	cmdline, _ := m.ReadFile("/proc/cmdline") // always there
 	image := ""
 	for _, word := range strings.Fields(string(cmdline)) {

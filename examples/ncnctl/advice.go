@@ -1,39 +1,34 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
-	"github.com/ncnkit/lifecycle/ncn"
-	"github.com/ncnkit/lifecycle/power"
 )
 
 // jobErrorWithAdvice returns the error of a command that leaves a job in this state, with advice
 // and exit code. driveErr is the result of driving the job here, if this process did.
-func (a *app) jobErrorWithAdvice(ctx context.Context, s job.Status, driveErr error) error {
+func (a *app) jobErrorWithAdvice(s job.Status, driveErr error) error {
 	f := &commandError{what: "job " + s.ID, err: s.Err(), result: s.Activity}
-	f.hints, f.next = a.renderAdvice(ctx, s)
+	f.help = a.renderAdvice(s)
 	if s.State == lifecycle.StateOpen {
 		f.err, f.result = driveErr, describeOpenJob(s, driveErr)
 	}
 	if f.err == nil { // an operation such as a drain succeeds, and leaves the node out of service
-		a.printAdvice(f)
+		printAdvice(a.stderr, f.help)
 		return nil
 	}
 	if stuck := (*kube.StuckError)(nil); errors.As(errors.Join(driveErr, f.err), &stuck) {
-		f.next = append(f.next, a.formatNcnctlCommand("drain", stuck.Node, "--dry-run"))
+		f.help.Details = append(f.help.Details, a.formatNcnctlCommand("drain", stuck.Node, "--dry-run"))
 	}
-	if len(f.next) == 0 {
-		f.next = []string{a.formatNcnctlCommand("show", s.ID)}
-	}
+	f.help = f.help.WithNext(a.formatNcnctlCommand("show", s.ID))
+	f.blameOneHost(s)
 	switch {
 	case s.State == lifecycle.StateOpen && hasRemedy(s, job.RemedyOtherProgram):
 		f.code, f.result = exitFailed, "only another program can continue it"
@@ -54,6 +49,24 @@ func (a *app) jobErrorWithAdvice(ctx context.Context, s job.Status, driveErr err
 	return f
 }
 
+// blameOneHost sets the host of a job's error. The job's table has the causes of further hosts.
+func (f *commandError) blameOneHost(s job.Status) {
+	f.host = hostOfError(f.err)
+	deferred := advice.DeferredHosts(s)
+	if lifecycle.StateOf(f.err) == lifecycle.StateDeferred && len(deferred) > 0 {
+		f.host = deferred[0].Name
+		f.cause = f.host + ": " + describeHostProgress(deferred[0])
+	}
+	for _, h := range s.Hosts {
+		if h.Name == f.host && s.Kind == (crus.Spec{}).JobKind() {
+			f.state = h.Name + ": not rebooted"
+			if crus.HasBegunReboot(h) {
+				f.state = h.Name + ": its reboot was begun, and its upgrade is not finished"
+			}
+		}
+	}
+}
+
 func anyHostNeedsHuman(s job.Status) bool {
 	return countHostsInState(s, job.HostNeedsHuman)+countHostsInState(s, job.HostUnknown) > 0
 }
@@ -67,39 +80,9 @@ func hasRemedy(s job.Status, remedy job.Remedy) bool {
 }
 
 // renderAdvice returns the advice of a job as things to check, and as commands for this site.
-func (a *app) renderAdvice(ctx context.Context, s job.Status) (hints, commands []string) {
-	moveTo := ""
-	if s.NeedsHandover && a.site.File.JournalEtcd == nil { // a journal in etcd needs no move
-		moveTo = a.chooseNodeForHandover(ctx, s)
-	}
-	return advice.Render(s, moveTo, a.formatNcnctlCommand)
-}
-
-// formatRepairCommands returns the commands for the problems of a node.
-func (a *app) formatRepairCommands(n ncn.NodeState) (commands []string) {
-	for _, p := range n.Problems {
-		spec := ncn.Spec{Op: p.Repair, Hosts: []string{n.Node}}
-		switch {
-		case n.Errors["backups"] != "" && p.Repair != ncn.OpDisarm: // the node may lack its files
-			commands = append(commands, a.formatNcnctlCommand("doctor")+"   # repair the backup store first")
-		case p.Job != "":
-			commands = append(commands, a.formatNcnctlCommand("continue", p.Job))
-		case p.Force:
-			spec.Force = "REASON"
-			commands = append(commands, a.formatNcnctlCommand(advice.Arguments(spec)...)+"   # look at the node first")
-		case p.Unreachable:
-			if n.Power == power.Off {
-				commands = append(commands, a.formatNcnctlCommand("power", "on", n.Node)+
-					"   # try this first: a node that answers loses nothing")
-			}
-			spec.Consent = map[string]ncn.Consent{n.Node: {Unreachable: true}}
-			commands = append(commands, a.formatNcnctlCommand(advice.Arguments(spec)...)+
-				"   # loses all changes since its last backup")
-		default:
-			commands = append(commands, a.formatNcnctlCommand(advice.Arguments(spec)...))
-		}
-	}
-	return slices.Compact(commands)
+func (a *app) renderAdvice(s job.Status) advice.Text {
+	movesJournal := s.NeedsHandover && a.site.File.JournalEtcd == nil
+	return advice.Render(s, movesJournal, a.formatNcnctlCommand)
 }
 
 // findJobHoldingCordon returns the unfinished job that has left a node cordoned, or "".
@@ -108,13 +91,7 @@ func (a *app) findJobHoldingCordon(ctx context.Context, jobs *job.Service, host 
 	if err != nil || len(states) != 1 { // the host of a job may be no node
 		return ""
 	}
-	id, _ := journal.JobOfRun(strings.TrimPrefix(states[0].CordonedBy, "drain/"), host)
-	if e := states[0].Outage; e != nil && e.State != ncn.OutageWaiting {
-		id = e.Job
-	}
-	for _, p := range states[0].Problems {
-		id = cmp.Or(p.Job, id)
-	}
+	id := states[0].HeldBy()
 	if status, err := jobs.Get(ctx, id); err != nil || status.State == lifecycle.StateDone {
 		return ""
 	}

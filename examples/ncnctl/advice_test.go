@@ -44,8 +44,8 @@ func TestExitCodeOfAJob(t *testing.T) {
 		}
 		var said syncBuffer
 		a := newApp(globalFlags{}, nil, strings.NewReader(""), io.Discard, &said, noEnv)
-		require.Equal(t, c.code, a.printErrorReturnExitCode(
-			a.jobErrorWithAdvice(t.Context(), status, errors.New("stopped"))), c)
+		require.Equal(t, c.code, a.printFailure(t.Context(),
+			a.jobErrorWithAdvice(status, errors.New("stopped"))), c)
 		if c.code == exitOK {
 			require.Empty(t, said.String())
 			continue
@@ -69,7 +69,7 @@ func TestAdviceToRebuildKeepsActionsAndChecks(t *testing.T) {
 		o.OnCall(nil, nil)
 		time.Sleep(time.Minute)
 
-		anew := regexp.MustCompile(`next: ncnctl (rebuild [^#\n]*)`).FindStringSubmatch(shown)
+		anew := regexp.MustCompile(`or: ncnctl (rebuild [^#\n]*)`).FindStringSubmatch(shown)
 		require.NotNil(o.t, anew, shown)
 		require.True(o.t, trial.typeCommand(strings.ReplaceAll(anew[1], "'", "")+" --confirm ncn-w001"))
 		spec, err := job.SpecOf[ncn.Spec](trial.listJobs()[0])

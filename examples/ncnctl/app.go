@@ -16,6 +16,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
@@ -47,9 +48,6 @@ type app struct {
 
 func newApp(g globalFlags, args []string, stdin io.Reader, stdout, stderr io.Writer, env func(string) string) *app {
 	g.Actor = cmp.Or(g.Actor, osUser(), "unknown user")
-	if g.JSON {
-		g.Output = "json"
-	}
 	unread := make(chan struct{}, 1)
 	return &app{
 		globalFlags:   g,
@@ -59,15 +57,15 @@ func newApp(g globalFlags, args []string, stdin io.Reader, stdout, stderr io.Wri
 		stderr:        &console{w: brokenPipeNotifier{stderr, unread}},
 		pipeClosed:    unread,
 		lines:         bufio.NewReader(stdin),
-		color:         isTerminal(stdout) && allowsColor(g.NoColor, env),
+		color:         isTerminal(stdout) && allowsColor(env),
 		isInteractive: isTerminal(stderr) && env("TERM") != "dumb",
 		env:           env,
 	}
 }
 
-// allowsColor reports whether the flags and the environment allow colors (https://no-color.org).
-func allowsColor(noColor bool, env func(string) string) bool {
-	return !noColor && env("NO_COLOR") == "" && env("TERM") != "dumb"
+// allowsColor reports whether the environment allows colors (https://no-color.org).
+func allowsColor(env func(string) string) bool {
+	return env("NO_COLOR") == "" && env("TERM") != "dumb"
 }
 
 func osUser() string {
@@ -114,11 +112,12 @@ func (a *app) openSite() (*site.Site, error) {
 	}
 	s, err := site.Load(a.Site)
 	if err != nil {
-		next := []string{a.formatOriginalCommand() + "   # once the file is corrected"}
+		help := advice.Next(a.formatOriginalCommand() + "   # once the file is corrected")
 		if _, statErr := os.Stat(a.Site); statErr != nil {
-			next = []string{"ncnctl init --help", "ncnctl --site FILE …   # to try things: examples/lab/cmd/lab"}
+			help = advice.Next("ncnctl init --help")
+			help.Alternatives = [][]string{{"ncnctl --site FILE …   # for a fake cluster, see docs/lab.md"}}
 		}
-		return nil, errorWithAdvice("read the site file", err, next...)
+		return nil, &commandError{what: "read the site file", err: err, help: help}
 	}
 	s.NCN.Actor = a.Actor
 	s.OnNotifyError = func(err error) { a.printToStderr("%v", err) }

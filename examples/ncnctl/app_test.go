@@ -164,7 +164,7 @@ func TestReportGivesTheCauseFirst(t *testing.T) {
 	a := newApp(globalFlags{}, nil, strings.NewReader(""), &bytes.Buffer{}, &said, noEnv)
 	a.name = "rebuild"
 	refusal := &lifecycle.StateError{Run: "r", State: lifecycle.StateRefused, Err: step}
-	require.Equal(t, exitRefused, a.printErrorReturnExitCode(lifecycle.Wrap(refusal, "ncn-w001")))
+	require.Equal(t, exitRefused, a.printFailure(t.Context(), lifecycle.Wrap(refusal, "ncn-w001")))
 	require.Equal(t, "ncnctl: ncn-w001: wipe: a disk is mounted; nobody answers\uFFFD[2J\n"+
 		"rebuild: refused, nothing was changed\nnext: ncnctl show ncn-w001\n", said.String())
 }
@@ -187,10 +187,9 @@ func TestColors(t *testing.T) {
 			return ""
 		}
 	}
-	require.True(t, allowsColor(false, noEnv))
-	require.False(t, allowsColor(true, noEnv))
-	require.False(t, allowsColor(false, env("NO_COLOR", "1")))
-	require.False(t, allowsColor(false, env("TERM", "dumb")))
+	require.True(t, allowsColor(noEnv))
+	require.False(t, allowsColor(env("NO_COLOR", "1")))
+	require.False(t, allowsColor(env("TERM", "dumb")))
 
 	var plain, painted bytes.Buffer
 	rows := func() [][]string { return [][]string{{"STATE", "X"}, {"done", "y"}} }

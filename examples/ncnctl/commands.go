@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,11 +16,9 @@ const defaultSite = "site.yaml"
 
 // globalFlags has the flags that every command takes.
 type globalFlags struct {
-	Site    string        `help:"Site file, which describes the cluster." placeholder:"FILE" default:"site.yaml"`
+	Site    string        `help:"Site file of the cluster. Default: site.yaml." placeholder:"FILE" default:"site.yaml"`
 	Output  string        `help:"Output format: table, json or yaml." short:"o" enum:"table,json,yaml" default:"table"`
-	JSON    bool          `help:"Short for -o json."`
-	Actor   string        `help:"Your name in the records. Default: the current user." placeholder:"NAME"`
-	NoColor bool          `help:"Print no colors. The environment variable NO_COLOR does the same."`
+	Actor   string        `help:"Your name in the journal. Default: your login." placeholder:"NAME"`
 	Quiet   bool          `help:"Print no progress, only failures and waits of more than 30s." short:"q"`
 	Timeout time.Duration `help:"Interrupt the command after this time. Its job is not paused." placeholder:"TIME"`
 }
@@ -27,6 +26,12 @@ type globalFlags struct {
 // commands is the command line's grammar.
 type commands struct {
 	globalFlags
+
+	Init      initCmd      `cmd:"" group:"Set up and inspect:" help:"Write a site file for CSM, Kubernetes or Slurm."`
+	InitStore initStoreCmd `cmd:"" group:"Set up and inspect:" help:"Give the backup store of a new site its ID."`
+	Doctor    doctorCmd    `cmd:"" group:"Set up and inspect:" help:"Check services, logins, BMCs and nodes."`
+	Nodes     nodesCmd     `cmd:"" group:"Set up and inspect:" help:"List the nodes, their states and their jobs."`
+	Backups   backupsCmd   `cmd:"" group:"Set up and inspect:" help:"List, verify or unpack the backups of a node."`
 
 	Rebuild  rebuildCmd  `cmd:"" group:"Start a job:" help:"Erase and reinstall nodes, and restore their files."`
 	Reboot   rebootCmd   `cmd:"" group:"Start a job:" help:"Drain and reboot nodes, and return them to service."`
@@ -49,19 +54,15 @@ type commands struct {
 
 	Drain    drainCmd    `cmd:"" group:"Single steps:" help:"Cordon nodes and evict their pods."`
 	Uncordon uncordonCmd `cmd:"" group:"Single steps:" help:"Return drained nodes to service."`
-	Release  releaseCmd  `cmd:"" group:"Single steps:" help:"Check nodes, and end their outages."`
+	Release  releaseCmd  `cmd:"" group:"Single steps:" help:"Check repaired nodes, and return them to service."`
 	Power    powerCmd    `cmd:"" group:"Single steps:" help:"Turn nodes on or off."`
-	Step     stepCmd     `cmd:"" group:"Single steps:" help:"Run one part of a rebuild, such as backup or disarm."`
+	Step     stepCmd     `cmd:"" group:"Single steps:" help:"Run one part of a rebuild, such as backup or restore."`
 
-	Init       initCmd       `cmd:"" help:"Write a commented site file for CSM, Kubernetes or Slurm."`
-	InitStore  initStoreCmd  `cmd:"" help:"Give the backup store of a new site its ID."`
-	Doctor     doctorCmd     `cmd:"" help:"Check services, credentials, host keys, BMCs and gates."`
-	Nodes      nodesCmd      `cmd:"" help:"List the nodes, and who holds those that are out."`
-	Backups    backupsCmd    `cmd:"" help:"List, verify or unpack the backups of a node."`
-	Bootsrv    bootsrvCmd    `cmd:"" help:"Serve nodes that boot: kickstart, ZTP, Ignition, installers, packages."`
-	Version    versionCmd    `cmd:"" help:"Print the version."`
-	Completion completionCmd `cmd:"" help:"Print a shell's completion script: source <(ncnctl completion bash)."`
-	Complete   completeCmd   `cmd:"" hidden:""`
+	Bootsrv bootsrvCmd `cmd:"" group:"Boot server:" help:"Serve kickstart files, Ignition configs and packages."`
+
+	Version    versionCmd    `cmd:"" group:"Other:" help:"Print the version."`
+	Completion completionCmd `cmd:"" group:"Other:" help:"Print a shell's completion script."`
+	Complete   completeCmd   `cmd:"" group:"Other:" hidden:""`
 }
 
 // run carries out the command line, and returns the exit code. Tests replace the site with setUp.
@@ -86,7 +87,8 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	case exited: // the help was printed
 		return exitOK
 	case err != nil:
-		fmt.Fprintf(stderr, "ncnctl: %s\nnext: %s\n", sanitizeLine(err.Error()), helpCommandForError(err))
+		cause, next := explainUsageError(err)
+		fmt.Fprintf(stderr, "ncnctl: %s\nnext: %s\n", sanitizeLine(cause), next)
 		return exitUsage
 	}
 
@@ -113,18 +115,34 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 		err = joined.Unwrap()[0]
 	}
 	if err != nil && errors.Is(timed.Err(), context.DeadlineExceeded) {
-		a.printToStderr("the time of --timeout %v is over", grammar.Timeout)
+		a.printToStderr("--timeout %v has expired", grammar.Timeout)
 	}
-	return a.printErrorReturnExitCode(err)
+	return a.printFailure(ctx, err)
 }
 
 func newParser(grammar *commands, opts ...kong.Option) (*kong.Kong, error) {
 	return kong.New(grammar, append(opts,
 		kong.Name("ncnctl"),
-		kong.Description("Takes the nodes of a cluster through maintenance."),
-		kong.ConfigureHelp(kong.HelpOptions{Compact: true}),
+		kong.Description("Takes the nodes of a cluster through maintenance.\n\n"+
+			"Begin with init and doctor. Try each job with --dry-run first."),
+		kong.ConfigureHelp(kong.HelpOptions{Compact: true, FlagsLast: true, NoExpandSubcommands: true}),
+		kong.Help(printHelp),
+		kong.PostBuild(removeZoneFlagsOfUpgrade),
 		kong.Vars{"steps": strings.Join(stepSubcommandNames(), ",")},
 	)...)
+}
+
+// explainUsageError corrects the parser's suggestions, which go by spelling alone.
+func explainUsageError(err error) (cause, next string) {
+	cause, _, _ = strings.Cut(err.Error(), ", did you mean")
+	next = helpCommandForError(err)
+	switch word := strings.TrimPrefix(cause, "unexpected argument "); {
+	case cause == "unknown flag --yes", cause == "unknown flag -y":
+		return cause + "; commands that ask take --confirm with the names of the nodes", next
+	case next == "ncnctl --help" && slices.Contains(stepSubcommandNames(), word):
+		return fmt.Sprintf("%s, did you mean %q?", cause, "step "+word), "ncnctl step --help"
+	}
+	return err.Error(), next
 }
 
 // helpCommandForError returns the command that prints the help for the command that was used

@@ -38,6 +38,11 @@ complete -c ncnctl -f -a '(_ncnctl)'
 `,
 }
 
+// Help shows how to load the script.
+func (*completionCmd) Help() string {
+	return "To load the script in bash: source <(ncnctl completion bash)"
+}
+
 // Run prints the script.
 func (c *completionCmd) Run(a *app) error {
 	_, err := fmt.Fprint(a.stdout, completionScripts[c.Shell])

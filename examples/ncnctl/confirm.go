@@ -41,8 +41,9 @@ func (a *app) askConfirmation(ctx context.Context, flag confirmFlag, hosts []str
 	if slices.Equal(answers, []string{total}) || sameNames(named, hosts) {
 		return nil
 	}
-	return lifecycle.Invalid.Errorf("%q does not confirm the command, which is for %s (%s)",
+	err := lifecycle.Invalid.Errorf("%q does not confirm the command, which is for %s (%s)",
 		strings.Join(answers, ","), joinFirstNames(hosts), total)
+	return errorWithAdvice("", err, a.formatCommandWithout(nil)+"   # check the nodes first")
 }
 
 func sameNames(a, b []string) bool {

@@ -36,7 +36,7 @@ func TestNodeThatCameUpLateIsLeftToItsJob(t *testing.T) {
 			changes := len(o.Calls())
 			out, _ := o.expect(exitOK, "show "+host)
 			require.NotContains(o.t, out, "may be erased")
-			require.NotRegexp(o.t, `next: ncnctl (rebuild|step)|--unreachable`, out)
+			require.NotRegexp(o.t, `: ncnctl (rebuild|step)|--unreachable`, out)
 			require.Contains(o.t, out, "next: ncnctl continue j ")
 			states, err := o.site.NodeStates(o.t.Context(), host)
 			require.NoError(o.t, err)
@@ -91,12 +91,9 @@ func TestNoRepairIsAdvisedWithoutTheBackupStore(t *testing.T) {
 		o.site.BackupStoreID = "another"
 		for _, host := range []string{"ncn-w001", "ncn-w002"} {
 			out, _ := o.expect(exitOK, "show "+host)
-			require.NotRegexp(o.t, `next: ncnctl (uncordon|step|rebuild)`, out)
+			require.NotRegexp(o.t, `: ncnctl (uncordon|step|rebuild)`, out)
 			require.Regexp(o.t, `hint: .*should be the store`, out)
 		}
-		states, err := o.site.NodeStates(o.t.Context(), "ncn-w001")
-		require.NoError(o.t, err)
-		require.Regexp(o.t, `^ncnctl doctor [^\n]*$`, strings.Join(new(app).formatRepairCommands(states[0]), "\n"))
 	})
 }
 
@@ -111,7 +108,7 @@ func TestContinueOnlyEndsAJobThatIsCanceling(t *testing.T) {
 		require.Contains(o.t, said, "still canceling")
 		code, _, said := o.run("continue", id)
 		require.NotEqual(o.t, exitOK, code)
-		require.Contains(o.t, said, "next: ncnctl continue "+id)
+		require.Contains(o.t, said, "or: ncnctl continue "+id)
 		require.Equal(o.t, "canceled", o.newestJob().Activity)
 		o.requireCode(exitOK, "continue "+id)
 	})

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -55,7 +54,7 @@ func (a *app) sendRequestPerHost(id string, lists []string, send func(host strin
 	if len(refusals) == 0 {
 		return nil
 	}
-	f := &commandError{err: errors.Join(refusals...), next: []string{a.formatNcnctlCommand("show", id)}}
+	f := &commandError{err: errors.Join(refusals...), help: advice.Next(a.formatNcnctlCommand("show", id))}
 	if len(refusals) < len(hosts) {
 		f.code, f.result = exitPartial, "partly done"
 	}
@@ -68,8 +67,8 @@ type continueCmd struct {
 	confirmFlag
 	Detach bool `help:"Return at once. The job runs in ncnctl serve."`
 
-	Recovery recoveryFlags `embed:"" group:"Recovery:"`
-	Waive    reasonsFlag   `group:"Recovery:" placeholder:"[NODE:]CHECK=REASON" help:"Skip a check on failed nodes."`
+	Recovery recoveryFlags `embed:""`
+	Waive    reasonsFlag   `placeholder:"[NODE:]CHECK=REASON" help:"Skip a check on failed nodes."`
 }
 
 // Help says what the command does in each state.
@@ -78,9 +77,9 @@ func (*continueCmd) Help() string {
 		"With hosts, only these are released. A failed or deferred node is planned again; " +
 		"one that somebody has repaired is only validated. " +
 		"The job then runs here, unless another process runs it. A job is refused if the site file lacks one of " +
-		"its actions or checks. The flags for recovery are for a job that has ended. They replace " +
-		"its earlier --unreachable and --from NODE=current, and need a confirmation. So does reopening a job that " +
-		"erases nodes, or that a host stands for.\n\n" +
+		"its actions or checks. All flags but --confirm and --detach are for a job that has ended. " +
+		"They replace its earlier --unreachable and --from NODE=current, and need a confirmation. " +
+		"So does reopening a job that erases nodes, or that a host stands for.\n\n" +
 		"--waive CHECK=REASON is only for the nodes that have failed, or else were tried and deferred. " +
 		"For further nodes, put a node or a range " +
 		"before CHECK. --accept-shown is for the refused nodes, and for those that have not begun.\n\n" +
@@ -104,7 +103,7 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 	if before.Activity == "canceling" {
 		return c.finishCanceling(ctx, a, jobs, id)
 	}
-	var updated *ncn.Spec
+	var updated job.Spec
 	if c.Recovery.isEmpty() && len(c.Waive) == 0 {
 		err = c.prepare(ctx, a, jobs, before)
 	} else {
@@ -115,7 +114,7 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 	}
 	unblock := func() (string, error) {
 		if updated != nil {
-			err := advice.Continue(ctx, jobs, before, *updated)
+			err := jobs.ContinueWith(ctx, id, updated)
 			return id, errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
 		}
 		if len(c.Hosts) > 0 {
@@ -174,12 +173,12 @@ func (c *continueCmd) prepare(ctx context.Context, a *app, jobs *job.Service, s 
 	if s.ID == c.Job && !erases { // a host's newest job may be weeks old
 		return nil
 	}
-	a.printReopening(s)
+	a.printReopening(ctx, s, nil)
 	return a.askConfirmation(ctx, c.confirmFlag, jobNodeNames(s))
 }
 
 // printReopening says which job is reopened, and which nodes it may still erase.
-func (a *app) printReopening(s job.Status) {
+func (a *app) printReopening(ctx context.Context, s job.Status, consent map[string]ncn.Consent) {
 	printFieldIfSet(a.stderr, "Cluster", a.site.File.Cluster)
 	printSanitizedLine(a.stderr, "Reopen job %s (%s; %s), which ended %s at %s", s.ID,
 		s.Operation, joinFirstNames(jobNodeNames(s)), s.State, formatTime(s.Updated))
@@ -187,10 +186,12 @@ func (a *app) printReopening(s job.Status) {
 	if err != nil || !spec.Op.Erases() {
 		return
 	}
-	s.Hosts = slices.DeleteFunc(slices.Clone(s.Hosts), func(h job.HostStatus) bool {
-		return h.State == job.HostDone || h.State == job.HostSkipped
-	})
-	printFieldIfSet(a.stderr, "Not done, and may be erased", strings.Join(jobNodeNames(s), ", "))
+	nodes := a.site.NCN.NodesToErase(ctx, s, consent)
+	if len(nodes) == 0 {
+		printSanitizedLine(a.stderr, "The job only finishes its remaining steps, and erases no node.")
+		return
+	}
+	printFieldIfSet(a.stderr, "Not done, and may be erased", strings.Join(nodes, ", "))
 	printFieldIfSet(a.stderr, "Image", s.Image)
 	if in := a.site.File.Installer; in != nil && in.Commands != nil {
 		printSanitizedLine(a.stderr, "WARNING: disks are not enforced. The site's installer may erase any disk.")
@@ -210,7 +211,7 @@ func (a *app) reportContinuedJob(ctx context.Context, jobs *job.Service, before 
 	}
 	locked, _ := errors.AsType[*lifecycle.LockedError](driveErr)
 	err := lifecycle.Conflict.Errorf("job %s is run by %s already", id, cmp.Or(locked.Owner, "another process"))
-	return &commandError{err: err, code: exitLocked, next: []string{watch}}
+	return &commandError{err: err, code: exitLocked, help: advice.Next(watch)}
 }
 
 // reasonFlag is the flag with the reason of a request.
@@ -291,7 +292,8 @@ type cancelCmd struct {
 // Help says what a cancellation leaves.
 func (*cancelCmd) Help() string {
 	return "The whole job ends, also when a host is named. The final steps of running hosts still run, for example " +
-		"to disarm a node. Other steps are not undone.\n\n" + formatExamples("cancel ID --reason 'wrong rack'")
+		"to call off an installation. Other steps are not undone.\n\n" +
+		formatExamples("cancel ID --reason 'wrong rack'")
 }
 
 // Run cancels the job, and ends it here unless another process runs it.

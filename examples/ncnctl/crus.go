@@ -37,7 +37,8 @@ type crusCmd struct {
 
 // Help shows examples.
 func (*crusCmd) Help() string {
-	return formatExamples("crus --partition batch --max-booting 30",
+	return "Select the nodes with one of --nodes, --partition and --starting-label.\n\n" + formatExamples(
+		"crus --partition batch --max-booting 30",
 		"crus --starting-label old --upgrading-label busy --failed-label failed --image cos-2.5 --max-booting 30") +
 		stopHelp + "\n\nA stopped job leaves its nodes drained. To return them to service: ncnctl cancel" +
 		"\n\nThe site file needs the key compute, or a gateway and the key slurm. See docs/slurm.md."

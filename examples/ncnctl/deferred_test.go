@@ -36,7 +36,8 @@ func TestCordonedNodeIsDeferredAndContinued(t *testing.T) {
 		out, said := o.expect(exitDeferred, "rebuild"+nodes+" --confirm lab:2 --quiet")
 		require.Regexp(o.t, line, said)
 		require.Regexp(o.t, `(?m)^ncn-w001 +deferred .*cordoned by`, out)
-		require.Contains(o.t, said, ": deferred; 1 deferred, 1 done\nnext: ncnctl continue ")
+		require.Contains(o.t, said, ": deferred; 1 deferred, 1 done\nstate: ncn-w001: ")
+		require.Contains(o.t, said, "\nnext: ncnctl continue ")
 		require.NotContains(o.t, said, "nothing was changed")
 		o.expect(exitDeferred, "show ncn-w001 --watch")
 		out, _ = o.expect(exitOK, "jobs")
@@ -55,7 +56,7 @@ func TestDeferredNodeIsWaivedSkippedOrCanceled(t *testing.T) {
 	for name, answer := range map[string]func(operator){
 		"waive": func(o operator) {
 			out, said := o.expect(exitOK, "continue ncn-w001 --confirm lab:2 --waive idle=asked")
-			require.Contains(o.t, said, "Waived for the nodes that were tried and deferred: idle")
+			require.Regexp(o.t, `Waived for \S+: idle`, said)
 			require.Contains(o.t, out, "done; 2 done")
 		},
 		"skip": func(o operator) {
@@ -96,7 +97,32 @@ func TestNotAfterDefersTheRest(t *testing.T) {
 		out, said := o.expect(exitDeferred, "reboot ncn-w001 ncn-w002 --soak 1h --confirm lab:2 --not-after "+end)
 		require.Contains(o.t, said, "no start after ")
 		require.Contains(o.t, out, "1 done, 1 deferred")
-		require.NotContains(o.t, said, "next: ncnctl continue", "the job starts no node any more")
+		require.NotContains(o.t, said, ": ncnctl continue", "the job starts no node any more")
 		require.Contains(o.t, said, "submit a new job")
 	})
+}
+
+func TestDryRunAndJobAgreeAboutAFailingCheck(t *testing.T) {
+	for _, c := range []struct {
+		command     string
+		clusterWide bool
+		code        int
+	}{
+		{"reboot ncn-w001 ncn-w002 --confirm lab:2", false, exitDeferred},
+		{"rebuild ncn-w001 ncn-w002 --confirm lab:2", false, exitDeferred},
+		{"reboot ncn-w001 ncn-w002 --confirm lab:2", true, exitRefused},
+		{"reboot ncn-w001 --confirm lab:1", false, exitRefused},
+		{"unattended reboot ncn-w001 ncn-w002", false, exitDeferred},
+	} {
+		t.Run(c.command, func(t *testing.T) {
+			asOperator(t, fakes.CSM16, func(o operator) {
+				o.requestReboots("ncn-w001", "ncn-w002")
+				o.refuseNode("ncn-w001", ncn.Outage)
+				o.site.Checks[0].ClusterWide = c.clusterWide
+				_, said := o.expectNoChange(c.code, c.command+" --dry-run")
+				require.Contains(o.t, said, "a user is logged in")
+				o.expect(c.code, c.command)
+			})
+		})
+	}
 }

@@ -37,7 +37,7 @@
 //
 //	ncnctl init csm|kubernetes|netboot|slurm    write a commented site file
 //	ncnctl init-store               give the backup store of a new site its ID
-//	ncnctl doctor                   check services, credentials, host keys, BMCs and gates
+//	ncnctl doctor                   check services, credentials, host keys, BMCs and nodes
 //	ncnctl nodes                    list role, power, image and state of the nodes
 //	ncnctl backups HOST             list, verify or unpack backups
 //	ncnctl bootsrv …                serve nodes that boot
@@ -48,8 +48,10 @@
 // check fails, also one that a dry run asks, or if a node is not back or could not return.
 //
 // The site file describes the cluster (--site, default site.yaml; see docs/site-file.md). Data goes
-// to standard output as a table, as JSON (--json) or as YAML (-o yaml). Progress, questions and
-// errors go to standard error. An error gives the cause first, and ends with a "next:" command.
+// to standard output as a table, as JSON (-o json) or as YAML (-o yaml). Progress, questions and
+// errors go to standard error. An error gives one cause, the state of its node, and one "next:"
+// command. Each "or:" line is an alternative to that command.
+// The environment variable NO_COLOR turns colors off.
 //
 // # Confirmation
 //
@@ -84,7 +86,7 @@
 // # Draining
 //
 // A drain waits for disruption budgets, except in the namespaces of --delete. After the time of
-// --time-limit, the drain fails and undoes its cordon. Pods without a controller are refused,
+// timeouts.drain, the drain fails and undoes its cordon. Pods without a controller are refused,
 // except in the namespaces of --unmanaged. A node is not drained while a pod of --must-finish runs.
 // An administrator's cordon is always kept. A job of several nodes defers a node that it cannot
 // drain. Other commands have these flags with the prefix "drain-".

@@ -21,7 +21,6 @@ import (
 	"github.com/ncnkit/lifecycle/journal/etcdjournal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
-	"github.com/ncnkit/lifecycle/power"
 )
 
 // requestTimeout limits each request of a command that changes nothing.
@@ -105,7 +104,6 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	}
 	checks := slices.Concat([]doctorCheck{inventory}, c.listServiceChecks(s, nodes), c.listNodeChecks(s, nodes))
 	runChecksConcurrently(ctx, checks, verdictForErrorKind)
-	markChecksOfDownNodes(ctx, s, nodes, checks)
 	if s.NCN.Platform.Tests != nil && s.NCN.Credentials != nil {
 		checks = append(checks, checkSwitchPasswordExists(ctx, s))
 	}
@@ -190,44 +188,6 @@ func checkSwitchPasswordExists(ctx context.Context, s *site.Site) doctorCheck {
 
 func verdictForErrorKind(kind lifecycle.Kind) string { return cmp.Or(string(kind), "good") }
 
-// markChecksOfDownNodes finds the unanswered logins that are no fault of the site file: the node is
-// down, or its rebuild is not finished.
-func markChecksOfDownNodes(ctx context.Context, s *site.Site, nodes []lifecycle.Node, checks []doctorCheck) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	for i, c := range checks {
-		kind := lifecycle.Kind(c.Found)
-		if c.What == "ssh" && kind == lifecycle.Denied { // a node that came up late has an unknown key
-			states, err := s.NCN.NodeStates(ctx, c.Node)
-			if err == nil && states[0].Errors["node"] == "" && len(states[0].Problems) > 0 {
-				checks[i].Found, checks[i].Field, checks[i].Why = "down", "", describeNodeProblems(states[0])
-			}
-		}
-		if c.What != "ssh" || kind != lifecycle.Unavailable && kind != lifecycle.Timeout {
-			continue
-		}
-		at := slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Name == c.Node })
-		if why := findNodeDownEvidence(ctx, s, nodes[at]); why != "" {
-			checks[i].Found, checks[i].Field, checks[i].Why = "down", "", why
-		}
-	}
-}
-
-// findNodeDownEvidence returns the evidence of the BMC or of Kubernetes that a node is down, or "".
-func findNodeDownEvidence(ctx context.Context, s *site.Site, n lifecycle.Node) string {
-	if n.BMC != "" {
-		if state, err := s.NCN.Power.State(ctx, bmcOf(n)); err == nil && state == power.Off {
-			return "the node is off"
-		}
-	}
-	if known, err := s.NCN.Kube.Node(ctx, n.Name); err == nil {
-		if isReady, _ := known.Ready(); !isReady {
-			return "the node does not answer, and is not ready in Kubernetes"
-		}
-	}
-	return ""
-}
-
 // runChecksConcurrently runs checks at the same time, and fills in their answers.
 func runChecksConcurrently(ctx context.Context, checks []doctorCheck, verdict func(lifecycle.Kind) string) {
 	var group errgroup.Group
@@ -240,6 +200,8 @@ func runChecksConcurrently(ctx context.Context, checks []doctorCheck, verdict fu
 				checks[i].Found = "absent"
 			} else if w, ok := errors.AsType[doctorWarning](err); ok {
 				checks[i].Found, checks[i].Why = "warning", string(w)
+			} else if errors.Is(err, ncn.ErrNodeDown) {
+				checks[i].Found, checks[i].Field, checks[i].Why = "down", "", formatCause(err, checks[i].Node)
 			} else if err != nil {
 				checks[i].Why = formatCause(err, checks[i].Node)
 			}
@@ -323,67 +285,16 @@ func checkNetbootFiles(ctx context.Context, s *site.Site) error {
 
 func (c *doctorCmd) listNodeChecks(s *site.Site, nodes []lifecycle.Node) (checks []doctorCheck) {
 	for _, n := range nodes {
-		add := func(isConfigured bool, what, field string, run func(context.Context) error) {
-			if isConfigured {
-				checks = append(
-					checks,
-					doctorCheck{What: what, Node: n.Name, Field: field, run: withRequestTimeout(run)},
-				)
-			}
+		add := func(what, field string, check func(context.Context, ncn.Host) error) {
+			run := func(ctx context.Context) error { return check(ctx, s.NCN.Host(n.Name)) }
+			checks = append(checks, doctorCheck{What: what, Node: n.Name, Field: field, run: run})
 		}
-		add(n.XName != "", "ssh", "ssh, nodes", func(ctx context.Context) error {
-			return checkLoginAndXName(ctx, s, n)
-		})
-		add(n.XName == "", "ssh", "ssh, nodes", func(ctx context.Context) error {
-			return checkRootAndBootID(ctx, s, n)
-		})
-		add(n.BMC != "", "bmc", "bmcs, nodes, secrets", func(ctx context.Context) error {
-			if _, err := s.NCN.Power.State(ctx, bmcOf(n)); err != nil {
-				return err
-			}
-			return s.NCN.Power.CheckWritePermitted(ctx, bmcOf(n))
-		})
+		add("ssh", "ssh, nodes", ncn.CheckLogin)
+		if n.BMC != "" {
+			add("bmc", "bmcs, nodes, secrets", ncn.CheckBMC)
+		}
 	}
 	return checks
-}
-
-// bmcOf returns the BMC of a node. The node x3000c0s7b0n0, for example, has the BMC x3000c0s7b0.
-func bmcOf(n lifecycle.Node) power.BMC {
-	name := n.BMC
-	if at := strings.LastIndexByte(n.XName, 'n'); at > 0 {
-		name = n.XName[:at]
-	}
-	return power.BMC{Name: name, Host: n.BMC}
-}
-
-// checkLoginAndXName checks the login, the host key, and that the machine has the xname of the
-// inventory.
-func checkLoginAndXName(ctx context.Context, s *site.Site, n lifecycle.Node) error {
-	out, err := s.NCN.Exec.Run(ctx, n, lifecycle.Command{
-		Name: "ncn.inspect", Script: ncn.Scripts()["ncn.inspect"], Args: []string{s.NCN.Platform.IdentityFile},
-	})
-	if err == nil && !strings.Contains("\n"+string(out.Stdout), "\nxname "+n.XName+"\n") {
-		return lifecycle.Precondition.Errorf("another machine answers; the inventory has %s here", n.XName)
-	}
-	return err
-}
-
-// checkRootAndBootID checks that commands run as root, on the machine whose boot ID Kubernetes has.
-func checkRootAndBootID(ctx context.Context, s *site.Site, n lifecycle.Node) error {
-	const script = `cat /proc/sys/kernel/random/boot_id; [ -w /etc ] || [ -w /run ] || echo unprivileged`
-	out, err := s.NCN.Exec.Run(ctx, n, lifecycle.Command{Name: "ncnctl.login", Script: script, ReadOnly: true})
-	if err != nil {
-		return err
-	}
-	boot, unprivileged, _ := strings.Cut(string(out.Stdout), "\n")
-	if unprivileged != "" {
-		return lifecycle.Denied.Errorf("commands do not run as root: set ssh.sudo")
-	}
-	known, err := s.NCN.Kube.Node(ctx, n.Name)
-	if err == nil && known.BootID != boot {
-		return lifecycle.Precondition.Errorf("Kubernetes has another boot ID: check the address and the kubelet")
-	}
-	return err
 }
 
 // listNodeGateChecks returns the same gates for each node. Only a site with an installer can be

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/site"
@@ -19,38 +18,36 @@ import (
 
 // drainFlags has the flags that say how a node is drained.
 type drainFlags struct {
-	TimeLimit    time.Duration     `placeholder:"TIME" help:"Time limit for the drain. Default: 15m."`
 	GracePeriod  *int64            `placeholder:"SECONDS" help:"Grace period for all pods. Default: each pod's own."`
 	KeepEmptyDir bool              `help:"Refuse pods with data in emptyDir volumes. Default: that data is lost."`
 	Skip         []string          `placeholder:"NAMESPACE" help:"Do not evict the pods of this namespace."`
 	Unmanaged    []string          `placeholder:"NAMESPACE" help:"Evict pods without a controller, which are lost."`
-	Delete       map[string]string `placeholder:"NAMESPACE=REASON" mapsep:"none" help:"Delete pods that budgets keep."`
+	Delete       map[string]string `placeholder:"NAMESPACE=REASON" mapsep:"none" help:"Bypass disruption budgets."`
 	MustFinish   []string          `placeholder:"SELECTOR" sep:"none" help:"Leave a node alone while such pods run."`
 }
 
 // suggestNoDrain returns the user's command with --no-drain in place of the flags of the drain
-// that --no-drain refuses.
+// that --no-drain refuses. The command has to be confirmed anew.
 func (a *app) suggestNoDrain() string {
 	command := []string{"ncnctl"}
 	for i := 0; i < len(a.args); i++ {
 		switch arg := a.args[i]; {
+		case arg == "--confirm":
+			i++
+		case strings.HasPrefix(arg, "--confirm="):
 		case !strings.HasPrefix(arg, "--drain-"), strings.HasPrefix(arg, "--drain-must-finish"):
 			command = append(command, arg)
 		case !strings.Contains(arg, "=") && arg != "--drain-keep-empty-dir":
 			i++ // the flag's value
 		}
 	}
-	return shellJoin(append(command, "--no-drain"))
+	return shellJoin(append(command, "--no-drain")) + "   # all pods are down meanwhile"
 }
 
 // toDrainArgs returns the flags in the form of package ncn, or nil if none was given.
 func (d drainFlags) toDrainArgs() (*ncn.DrainArgs, error) {
-	if len(d.Skip)+len(d.Delete)+len(d.Unmanaged)+len(d.MustFinish) == 0 && d.TimeLimit == 0 &&
-		d.GracePeriod == nil && !d.KeepEmptyDir {
+	if len(d.Skip)+len(d.Delete)+len(d.Unmanaged)+len(d.MustFinish) == 0 && d.GracePeriod == nil && !d.KeepEmptyDir {
 		return nil, nil
-	}
-	if d.TimeLimit%time.Second != 0 {
-		return nil, lifecycle.Invalid.Errorf("%v is no time for a drain: want whole seconds, such as 30m", d.TimeLimit)
 	}
 	rules := map[string]kube.Rule{}
 	for namespace, because := range d.Delete {
@@ -70,20 +67,21 @@ func (d drainFlags) toDrainArgs() (*ncn.DrainArgs, error) {
 	policy := kube.Policy{
 		GraceSeconds: d.GracePeriod, EmptyDir: !d.KeepEmptyDir, Namespaces: rules, MustFinish: d.MustFinish,
 	}
-	return &ncn.DrainArgs{Policy: policy, Seconds: int(d.TimeLimit.Seconds())}, nil
+	return &ncn.DrainArgs{Policy: policy}, nil
 }
 
 type drainCmd struct {
 	nodeJob
-	Drain  drainFlags  `embed:"" group:"Draining:"`
-	Policy policyFlags `embed:"" group:"Policy:"`
+	Drain  drainFlags  `embed:""`
+	Policy policyFlags `embed:""`
 }
 
 // Help shows examples.
 func (*drainCmd) Help() string {
-	return "--dry-run shows which pods would be evicted, and which would block the drain.\n\n" + formatExamples(
+	return "--dry-run shows which pods would be evicted, and which would block the drain. " +
+		"The key timeouts.drain of the site file limits the wait; default: 15m.\n\n" + formatExamples(
 		"drain ncn-w001 --dry-run",
-		"drain ncn-w001 --time-limit 30m --delete 'ci=the builds start again'",
+		"drain ncn-w001 --delete 'ci=the builds start again'",
 	) + stopHelp
 }
 

@@ -13,12 +13,12 @@ import (
 )
 
 func TestDrainFlags(t *testing.T) {
-	args, err := parseArgs(t, "rebuild", "ncn-w001", "--drain-time-limit", "30m", "--drain-grace-period", "5",
+	args, err := parseArgs(t, "rebuild", "ncn-w001", "--drain-grace-period", "5",
 		"--drain-keep-empty-dir",
 		"--drain-skip", "a", "--drain-skip", "b", "--drain-delete", "c=it, is = agreed", "--drain-delete", "d=too",
 	).Rebuild.Drain.toDrainArgs()
 	require.NoError(t, err)
-	require.Equal(t, &ncn.DrainArgs{Seconds: 1800, Policy: kube.Policy{
+	require.Equal(t, &ncn.DrainArgs{Policy: kube.Policy{
 		GraceSeconds: new(int64(5)),
 		Namespaces: map[string]kube.Rule{
 			"a": {Action: kube.Skip}, "b": {Action: kube.Skip},
@@ -26,7 +26,7 @@ func TestDrainFlags(t *testing.T) {
 		},
 	}}, args)
 
-	args, err = parseArgs(t, "drain", "ncn-w001", "--time-limit", "1m").Drain.Drain.toDrainArgs()
+	args, err = parseArgs(t, "drain", "ncn-w001", "--grace-period", "5").Drain.Drain.toDrainArgs()
 	require.NoError(t, err)
 	require.True(t, args.EmptyDir, "one flag leaves the defaults of the others")
 	args, err = drainFlags{}.toDrainArgs()
@@ -53,7 +53,7 @@ func TestDrainOfRefusedPods(t *testing.T) {
 	require.Equal(t, exitRefused, code, said)
 	require.Contains(t, said, "default/bare")
 
-	code, out, _ = drain("--dry-run", "--keep-empty-dir", "--unmanaged", "default", "--json")
+	code, out, _ = drain("--dry-run", "--keep-empty-dir", "--unmanaged", "default", "-o", "json")
 	require.Equal(t, exitRefused, code)
 	var answer struct{ Predictions []kube.Prediction }
 	require.NoError(t, json.Unmarshal([]byte(out), &answer))

@@ -37,7 +37,7 @@ func (a *app) dryRunError(p job.Preview) error {
 	if p.Err() != nil || deferral == nil {
 		return a.refusalWithAdvice(p)
 	}
-	return &commandError{err: deferral, result: "would end deferred"}
+	return &commandError{err: deferral, result: "would end deferred", host: advice.DeferredHosts(p.Job)[0].Name}
 }
 
 func (a *app) printSchedule(s rollout.Schedule) {
@@ -48,7 +48,12 @@ func (a *app) printSchedule(s rollout.Schedule) {
 	fmt.Fprintln(a.stdout)
 	a.printTable(withoutEmptyColumns(rows, "GROUP"))
 	if len(s.NotStarted) > 0 {
-		printSanitizedLine(a.stdout, "Not started: %s: %s", joinFirstNames(s.NotStarted), s.Reason)
+		printSanitizedLine(
+			a.stdout,
+			"Not started: %s: %s",
+			joinFirstNames(s.NotStarted),
+			advice.WithLimitFlag(s.Reason),
+		)
 		return
 	}
 	printSanitizedLine(a.stdout, "Takes %v; at most %d unavailable, first at %s",
@@ -71,7 +76,7 @@ func (a *app) printDryRunVerdicts(status job.Status) {
 	}
 	fmt.Fprintln(a.stdout)
 	if len(rows) == 1 {
-		fmt.Fprintln(a.stdout, "No step would be refused now. --json lists all steps.")
+		fmt.Fprintln(a.stdout, "No step would be refused now. -o json lists all steps.")
 		return
 	}
 	a.printTable(rows)

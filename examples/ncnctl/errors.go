@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -27,10 +26,12 @@ const (
 type commandError struct {
 	what   string // that failed; default: the name of the command
 	err    error
+	cause  string             // default: the text of err
 	result string             // how it ended; default: from err
 	nodes  []ncn.NodeForecast // whose losses are listed
-	hints  []string           // what to check
-	next   []string           // commands to type; default: from err
+	host   string             // whose state is printed; default: from err
+	state  string             // of a host that is no management node
+	help   advice.Text        // default for its next command: from err
 	code   int                // default: from err
 }
 
@@ -44,40 +45,7 @@ func errorWithAdvice(what string, err error, next ...string) error {
 	if err == nil {
 		return nil
 	}
-	return &commandError{what: what, err: err, next: next}
-}
-
-// printErrorReturnExitCode prints an error, cause first, and returns the exit code.
-func (a *app) printErrorReturnExitCode(err error) int {
-	if err == nil {
-		return exitOK
-	}
-	f := &commandError{err: err}
-	errors.As(err, &f)
-	cause := formatCause(f.err, "")
-	for _, hint := range f.hints { // the advice of a job also names the setting
-		cause = strings.TrimSuffix(cause, "; "+hint)
-	}
-	a.printToStderr("ncnctl: %s", sanitizeLine(cause))
-	a.printToStderr("%s: %s", sanitizeLine(cmp.Or(f.what, a.name)),
-		cmp.Or(f.result, describeErrorOutcome(f.err)))
-	if len(f.next) == 0 {
-		f.next = []string{a.suggestCommandForError(f.err)}
-	}
-	for _, n := range f.nodes {
-		printLosses(a.stderr, "", n.Node, n.Losses)
-	}
-	a.printAdvice(f)
-	return cmp.Or(f.code, exitCodeForError(f.err))
-}
-
-func (a *app) printAdvice(f *commandError) {
-	for _, hint := range f.hints {
-		printFieldIfSet(a.stderr, "hint", hint)
-	}
-	for _, command := range f.next {
-		a.printToStderr("next: %s", command)
-	}
+	return &commandError{what: what, err: err, help: advice.Next(next...)}
 }
 
 // formatCause returns the text of an error as one line, without the state of its run. The line
@@ -94,7 +62,7 @@ func formatCause(err error, known string) string {
 	if host != "" {
 		text = strings.TrimPrefix(strings.ReplaceAll(text, ": "+host+": ", ": "), host+": ")
 	}
-	if host != "" && host != known {
+	if host != "" && host != known && !strings.HasPrefix(text, host+" ") {
 		text = host + ": " + text
 	}
 	return strings.ReplaceAll(strings.TrimSpace(text), "\n", "; ")
@@ -155,6 +123,7 @@ func describeErrorOutcome(err error) string {
 // of its own.
 func (a *app) suggestCommandForError(err error) string {
 	var locked *lifecycle.LockedError
+	refusal, needsConsent := errors.AsType[*ncn.ConsentError](err)
 	switch {
 	case errors.Is(err, ncn.ErrNewBackupStore):
 		return a.suggestInitStore()
@@ -162,8 +131,12 @@ func (a *app) suggestCommandForError(err error) string {
 		return a.formatNcnctlCommand("move", "NODE")
 	case errors.As(err, new(*ncn.OutageLimitError)):
 		return a.formatNcnctlCommand("nodes")
+	case errors.Is(err, ncn.ErrLossChanged):
+		return a.formatCommandWithout(nil)
 	case errors.Is(err, ncn.ErrPodsCannotMove):
 		return a.suggestNoDrain()
+	case needsConsent && !refusal.NeedsAccessRepair(), errors.As(err, new(*ncn.CheckError)):
+		return a.formatCommandWithout(nil) + "   # once the cause is corrected"
 	case errors.As(err, &locked) && locked.Run != "":
 		return a.formatNcnctlCommand("show", locked.Run)
 	case (errors.Is(err, lifecycle.Precondition) || errors.Is(err, lifecycle.Incomplete)) && hostOfError(err) != "":

@@ -40,7 +40,7 @@ func printForecast(w io.Writer, s *ncn.Site, spec ncn.Spec, f *ncn.Forecast, inF
 		printSanitizedLine(w, "WARNING: if a system disk is missing, this boot may install the system onto OSDs.")
 	} else if spec.Force != "" {
 		printSanitizedLine(w,
-			"WARNING: --force skips the gates. Pods end uncleanly, and etcd or Ceph may lose its quorum.")
+			"WARNING: --force skips the safety checks. Pods end uncleanly, and etcd or Ceph may lose its quorum.")
 	}
 	printWaivers(w, "all nodes of the job", spec.Waive)
 	printWaiversOfNodes(w, spec)

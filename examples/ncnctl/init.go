@@ -11,6 +11,7 @@ import (
 	"github.com/google/renameio/v2"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/examples/site"
 )
 
@@ -40,11 +41,12 @@ func (c *initCmd) Run(a *app) error {
 		return errorWithAdvice("", err, a.formatNcnctlCommand("init", "--help"))
 	}
 	a.printToStderr("wrote %s; read its comments", a.Site)
+	var next []string
 	if c.Kind == "netboot" {
-		a.printToStderr("next: ncnctl bootsrv init --installer fai %s", filepath.Join(filepath.Dir(a.Site), "boot"))
-		a.printToStderr("next: %s", a.formatNcnctlCommand("init-store"))
+		root := filepath.Join(filepath.Dir(a.Site), "boot")
+		next = []string{"ncnctl bootsrv init --installer fai " + root, a.formatNcnctlCommand("init-store")}
 	}
-	a.printToStderr("next: %s", a.formatNcnctlCommand("doctor"))
+	printAdvice(a.stderr, advice.Next(append(next, a.formatNcnctlCommand("doctor"))...))
 	return nil
 }
 

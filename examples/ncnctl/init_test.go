@@ -20,10 +20,10 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
-// initStockLab starts a stock lab whose site file is that of "ncnctl init", with the lab's
+// initSecuredLab starts a secured lab whose site file is that of "ncnctl init", with the lab's
 // addresses.
-func initStockLab(t *testing.T, cfg lab.Config) *lab.Lab {
-	cfg.Stock = true
+func initSecuredLab(t *testing.T, cfg lab.Config) *lab.Lab {
+	cfg.Secured = true
 	l := startLab(t, cfg)
 	for _, name := range []string{"site.yaml", "credentials.json", "id_ed25519", "known_hosts", "kubeconfig"} {
 		require.NoError(t, os.Remove(filepath.Join(filepath.Dir(l.SiteFile()), name)))
@@ -37,7 +37,7 @@ func initStockLab(t *testing.T, cfg lab.Config) *lab.Lab {
 	return l
 }
 
-// rootKnownHostsOf returns the path of root's known_hosts on the master of a stock lab.
+// rootKnownHostsOf returns the path of root's known_hosts on the master of a secured lab.
 func rootKnownHostsOf(l *lab.Lab) string {
 	return filepath.Join(filepath.Dir(l.SiteFile()), "master", rootKnownHosts)
 }
@@ -62,7 +62,7 @@ func TestDayOneAtACSMSite(t *testing.T) {
 				t.Skip("needs -upgrades")
 			}
 			t.Parallel()
-			l := initStockLab(t, lab.Config{Release: release, Masters: 3, Workers: 3, Storage: 3})
+			l := initSecuredLab(t, lab.Config{Release: release, Masters: 3, Workers: 3, Storage: 3})
 			requireExit(t, l, exitOK, "doctor", "--write")
 			kubernetes, storage := release.NextImages()
 			upgrade := []string{
@@ -130,7 +130,7 @@ func TestMissingAccessIsNamed(t *testing.T) {
 	} {
 		t.Run(named, func(t *testing.T) {
 			t.Parallel()
-			l := initStockLab(t, lab.Config{Masters: 3, Workers: 2, Storage: 1})
+			l := initSecuredLab(t, lab.Config{Masters: 3, Workers: 2, Storage: 1})
 			remove(t, l)
 			for _, args := range [][]string{{"doctor"}, {"rebuild", "ncn-m001", "--dry-run"}} {
 				code, out, said := runOn(l, args...)
@@ -145,7 +145,7 @@ func TestMissingAccessIsNamed(t *testing.T) {
 // The BMC of ncn-m001 is often unknown to HSM and SCSD. The lines of the site file for that case
 // work.
 func TestFirstMasterWithABMCOnTheSiteNetwork(t *testing.T) {
-	l := initStockLab(t, lab.Config{Release: fakes.CSM16, Masters: 3, Workers: 2, Storage: 1})
+	l := initSecuredLab(t, lab.Config{Release: fakes.CSM16, Masters: 3, Workers: 2, Storage: 1})
 	login, err := l.Cluster().Credentials().Credential(t.Context(), "bmc/x3000c0s1b0")
 	require.NoError(t, err)
 	l.Cluster().RemoveNodeFromHSM("ncn-m001")
@@ -162,18 +162,18 @@ func TestFirstMasterWithABMCOnTheSiteNetwork(t *testing.T) {
 }
 
 func TestLockExceptionIsReportedOncePerBMC(t *testing.T) {
-	l := initStockLab(t, lab.Config{Masters: 1, Workers: 2})
+	l := initSecuredLab(t, lab.Config{Masters: 1, Workers: 2})
 	output := requireExit(t, l, exitOK, "power", "cycle", "ncn-w001", "--force", "test", "--confirm", "ncn-w001")
 	require.Equal(t, 1, strings.Count(output, "CSM keeps all management nodes locked"), output)
 }
 
 func TestUnreadableJournalIsNotReportedAsEmpty(t *testing.T) {
-	l := initStockLab(t, lab.Config{Masters: 1, Workers: 1})
+	l := initSecuredLab(t, lab.Config{Masters: 1, Workers: 1})
 	editSiteFile(t, l, "\njournal: journal", "\njournalEtcd: {endpoints: ['https://127.0.0.1:1']}") // no credentials
 	code, out, said := runOn(l, "jobs")
 	require.NotEqual(t, exitOK, code)
 	require.NotContains(t, out+said, "no jobs")
-	_, out, _ = runOn(l, "jobs", "--json")
+	_, out, _ = runOn(l, "jobs", "-o", "json")
 	require.NotContains(t, out, `"jobs": []`)
 }
 
@@ -185,7 +185,7 @@ func editSiteFile(t *testing.T, l *lab.Lab, old, with string) {
 }
 
 func TestSwitchPasswordIsReported(t *testing.T) {
-	l := initStockLab(t, lab.Config{Masters: 1, Workers: 1})
+	l := initSecuredLab(t, lab.Config{Masters: 1, Workers: 1})
 	require.Regexp(t, `switch password +- +absent`, requireExit(t, l, exitOK, "doctor"))
 	require.NoError(t, l.SetSecret("default", "switch-admin", map[string]string{"password": "secret"}))
 	require.Regexp(t, `switch password +- +good`, requireExit(t, l, exitOK, "doctor"))

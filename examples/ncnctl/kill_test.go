@@ -115,6 +115,8 @@ func (r *killFixture) countRecords() int {
 	return n
 }
 
+func (r *killFixture) isReinstalled() bool { return r.lab.Cluster().Machine(victim).Generation() > 1 }
+
 func (r *killFixture) countEvents() int { return countLines(r.lab.EventsFile()) }
 
 func countLines(file string) int {
@@ -166,7 +168,7 @@ func TestKillAndResume(t *testing.T) {
 func (r *killFixture) killAndResume(at killPoint) {
 	var isValidated atomic.Bool
 	isAtEnd, release := r.holdCalls(func(c fakes.Call) bool {
-		if c.Name == "csm.validate" {
+		if c.Name == "csm.validate" && r.isReinstalled() { // the tests also run before the outage
 			isValidated.Store(true)
 		}
 		return c.Op == fakes.BSSGet && isValidated.Load()
@@ -182,6 +184,9 @@ func (r *killFixture) killAndResume(at killPoint) {
 			require.Fail(r, "the rebuild ended before the kill", "%v: %s", err, out)
 		case <-time.After(500 * time.Microsecond):
 		}
+	}
+	if isAtEnd() {
+		require.True(r, r.isReinstalled(), "the rebuild was held before its end")
 	}
 	require.NoError(r, cmd.Process.Kill())
 	require.Error(r, <-ended)
@@ -248,7 +253,7 @@ func TestClosedOutputAndHangup(t *testing.T) {
 	checkStopped()
 
 	signal.Ignore(syscall.SIGHUP)
-	require.Equal(t, exitOK, run(closeTerminal, "ncn.validate", "continue", victim))
+	require.Equal(t, exitOK, run(closeTerminal, "csm.validate", "continue", victim))
 	r.checkEnd()
 }
 

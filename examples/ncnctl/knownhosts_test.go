@@ -29,9 +29,9 @@ func replaceInFile(t *testing.T, path, pattern, with string) {
 // CSM's Ceph health check empties root's known_hosts, and puts only the storage nodes back
 // (csm-testing 1.5 and 1.6, ceph-service-status.sh).
 func TestKnownHosts(t *testing.T) {
-	for name, start := range map[string]func(*testing.T, lab.Config) *lab.Lab{"lab": startLab, "init": initStockLab} {
+	for name, start := range map[string]func(*testing.T, lab.Config) *lab.Lab{"lab": startLab, "init": initSecuredLab} {
 		t.Run(name, func(t *testing.T) {
-			l := start(t, lab.Config{Stock: true})
+			l := start(t, lab.Config{Secured: true})
 			replaceInFile(t, rootKnownHostsOf(l), `.*ncn-[mw].*\n`, "")
 			requireExit(t, l, exitOK, "doctor")
 			requireExit(t, l, exitOK, "rebuild", "ncn-w003", "--dry-run")
@@ -50,7 +50,7 @@ func TestRefusedAccessDoesNotSuggestUnreachable(t *testing.T) {
 		"changed key": {`.*ncn-w001\S+ (.*)\n(.*ncn-w002\S+) .*`, "$2 $1", 2},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := initStockLab(t, lab.Config{Masters: 1, Workers: 3})
+			l := initSecuredLab(t, lab.Config{Masters: 1, Workers: 3})
 			file := loadSite(t, l).File.SSH.KnownHosts
 			other := regexp.MustCompile(`.*ncn-w001.*\n`).FindString(readText(t, file))
 			replaceInFile(t, file, c.pattern, c.with)

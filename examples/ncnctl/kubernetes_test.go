@@ -141,9 +141,10 @@ func TestOnlyNodeIsOfferedARebootWithoutADrain(t *testing.T) {
 		o.expectNoChange(exitRefused, "reboot ncn-w001 --confirm ncn-w001 --no-drain --drain-skip x")
 		next := nextLine.FindStringSubmatch(said)[1]
 		_, said = o.expectNoChange(exitRefused,
-			"reboot --drain-keep-empty-dir ncn-w001 --drain-time-limit 1m --drain-skip=x --confirm ncn-w001")
+			"reboot --drain-keep-empty-dir ncn-w001 --drain-grace-period 5 --drain-skip=x --confirm ncn-w001")
 		require.Equal(o.t, next, nextLine.FindStringSubmatch(said)[1])
-		o.expect(exitOK, next)
+		o.expectNoChange(exitRefused, next)
+		o.requireCode(exitOK, next)
 		require.Equal(o.t, []string{"ncn-w001"}, o.listRebooted())
 	})
 }

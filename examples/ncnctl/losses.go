@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"io"
 	"slices"
 	"strings"
@@ -33,42 +32,6 @@ func (a *app) checkCanShowLosses(accept acceptFlags, confirm confirmFlag) error 
 	return errorWithAdvice("", err, a.formatCommandWithout([]string{"--accept-shown"}))
 }
 
-// checkLossesAreAsShown refuses a list that has grown while the question was open. A job records
-// an accepted loss as it is at the submission.
-func (a *app) checkLossesAreAsShown(ctx context.Context, spec ncn.Spec, shown *ncn.Forecast) error {
-	seen := map[[2]string]string{} // descriptions by node and ID
-	for _, n := range shown.Nodes {
-		for _, loss := range n.Losses {
-			seen[[2]string{n.Node, loss.ID}] = loss.Description
-		}
-	}
-	if len(seen) == 0 || !a.canAsk {
-		return nil
-	}
-	now, err := a.readForecast(ctx, spec)
-	if err != nil {
-		return err
-	}
-	for _, n := range now.Nodes {
-		for _, loss := range n.Losses {
-			if was, isShown := seen[[2]string{n.Node, loss.ID}]; isShown && was != loss.Description {
-				err := lifecycle.Conflict.Errorf("%s of %s has changed since it was shown; look again", loss.ID, n.Node)
-				return errorWithAdvice("", err, a.formatOriginalCommand())
-			}
-		}
-	}
-	return nil
-}
-
-// readForecast also answers for a spec that could not become a new job now.
-func (a *app) readForecast(ctx context.Context, spec ncn.Spec) (*ncn.Forecast, error) {
-	p, err := a.site.Jobs().Preview(ctx, spec, job.SkipSteps(), job.SkipSchedule())
-	if f := ncn.ForecastOf(p); f != nil {
-		return f, nil
-	}
-	return nil, err
-}
-
 // refusalWithAdvice returns the refusal of a preview with its losses and advice, or nil.
 func (a *app) refusalWithAdvice(p job.Preview) error {
 	f := ncn.ForecastOf(p)
@@ -76,24 +39,18 @@ func (a *app) refusalWithAdvice(p job.Preview) error {
 		return p.Err()
 	}
 	e := &commandError{err: p.Err(), nodes: f.Nodes}
-	for _, entry := range f.Advice {
-		spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: entry.Kind, Spec: entry.Spec})
-		if isSameRequest := err == nil && len(spec.Consent) > 0; !isSameRequest {
-			hints, next := advice.Render(job.Status{Advice: []job.Advice{entry}}, "", a.formatNcnctlCommand)
-			e.hints = append(e.hints, hints...)
-			e.next = append(e.next, next...)
-			continue
-		}
+	e.help = advice.RenderRefusal(f.Advice, a.formatNcnctlCommand, func(consent ...string) string {
 		replaced := []string{"--unreachable", "--from", "--disk", "--accept", "--accept-shown", "--waive"}
-		command := a.formatCommandWithout(replaced, advice.ConsentFlags(spec)...)
-		e.next = append(e.next, joinNonEmpty("   # ", command, sanitizeLine(entry.Reason)))
-	}
+		return a.formatCommandWithout(replaced, consent...)
+	})
 	if countUnaccepted(f) > 1 {
-		e.hints = append(e.hints, "on a terminal, --accept-shown REASON accepts all listed losses in one confirmation")
+		e.help.Hints = append(e.help.Hints,
+			"on a terminal, --accept-shown REASON accepts all listed losses in one confirmation")
 	}
 	if len(p.Schedule.NotStarted) > 0 {
-		e.next = append(e.next, a.formatNcnctlCommand("nodes"))
-		e.hints = append(e.hints, "return the nodes that are out of service, or count them in --max-unavailable")
+		e.help = e.help.WithNext(a.formatNcnctlCommand("nodes"))
+		e.help.Hints = append(e.help.Hints,
+			"return the nodes that are out of service, or count them in --max-unavailable")
 	}
 	return e
 }

@@ -48,7 +48,7 @@ func (o operator) answer(text string, want int, command string) (said string) {
 const lossesOfBoth = `(?s)Losses of worker1:\n +data:/srv/data: .*Losses of worker2:\n +data:/srv/data: `
 
 func TestRefusalListsTheLossesOfAllNodesAndItsCommandWorks(t *testing.T) {
-	onStockSite(t, true, func(o operator) {
+	onKubeadmSite(t, true, func(o operator) {
 		command := "rebuild worker1 worker2" + o.nameAllDisks("worker1", "worker2")
 		plan, _ := o.expectNoChange(exitRefused, command+" --dry-run")
 		require.Regexp(o.t, lossesOfBoth, plan)
@@ -61,7 +61,8 @@ func TestRefusalListsTheLossesOfAllNodesAndItsCommandWorks(t *testing.T) {
 
 		_, said := o.expectNoChange(exitRefused, command+" --confirm lab:2")
 		require.Regexp(o.t, lossesOfBoth, said)
-		advised := nextLine.FindStringSubmatch(said)[1] + " --confirm lab:2"
+		require.NotRegexp(o.t, "next: .*--accept", said)
+		advised := nextLine.FindAllStringSubmatch(said, -1)[1][1] + " --confirm lab:2"
 		o.expectNoChange(exitRefused, advised)
 		_, said = o.expect(exitOK, giveReasons(advised))
 		require.Regexp(o.t, lossesOfBoth, said)
@@ -71,7 +72,7 @@ func TestRefusalListsTheLossesOfAllNodesAndItsCommandWorks(t *testing.T) {
 
 func TestAcceptShownNeedsAPersonWhoSeesTheList(t *testing.T) {
 	for _, isContinued := range []bool{false, true} {
-		onStockSite(t, true, func(o operator) {
+		onKubeadmSite(t, true, func(o operator) {
 			command := "rebuild worker1 worker2" + o.nameAllDisks("worker1", "worker2")
 			if isContinued {
 				o.failJobAt("worker1", "backup", "rebuild worker1 worker2")
@@ -109,7 +110,7 @@ func (o operator) addVolume(name string) {
 
 func TestAcceptShownDoesNotCoverChangesDuringTheQuestion(t *testing.T) {
 	for _, change := range []func(operator){operator.rebindVolume, func(o operator) { o.addVolume("late") }} {
-		onStockSite(t, true, func(o operator) {
+		onKubeadmSite(t, true, func(o operator) {
 			o.addVolume("db")
 			slow := typist(func() string {
 				change(o)
@@ -125,7 +126,7 @@ func TestAcceptShownDoesNotCoverChangesDuringTheQuestion(t *testing.T) {
 
 func TestContinueRenewsAnAcceptanceThatHasEnded(t *testing.T) {
 	for _, followsAdvice := range []bool{true, false} {
-		onStockSite(t, true, func(o operator) {
+		onKubeadmSite(t, true, func(o operator) {
 			o.addVolume("db")
 			command := "continue " + o.detach("rebuild worker1 --confirm worker1 --accept volume:db=a-copy")
 			o.rebindVolume()
@@ -142,7 +143,7 @@ func TestContinueRenewsAnAcceptanceThatHasEnded(t *testing.T) {
 }
 
 func TestUnattendedTakesNoConsent(t *testing.T) {
-	onStockSite(t, true, func(o operator) {
+	onKubeadmSite(t, true, func(o operator) {
 		o.expectNoChange(exitUsage, "unattended reboot worker1 --accept outlet=x")
 		o.expectNoChange(exitUsage, "unattended reboot worker1 --accept-shown x")
 		o.expectNoChange(exitRefused, "unattended reboot worker1 --waive worker1:workloads=x")
@@ -162,7 +163,7 @@ func TestEachOperationWithLossesTakesAccept(t *testing.T) {
 }
 
 func TestAdvisedFlagsAreReadBackAsTheSameConsent(t *testing.T) {
-	onStockSite(t, true, func(o operator) {
+	onKubeadmSite(t, true, func(o operator) {
 		spec := ncn.Spec{Op: ncn.OpRebuild, Waive: ncn.Waivers{"test:a: b": "x"}}
 		spec.Consent = map[string]ncn.Consent{"worker1": {
 			Unreachable: true, Backup: ncn.NoFiles, Disks: []string{"wwn-2", "wwn-1"},
@@ -181,12 +182,12 @@ func TestAdvisedFlagsAreReadBackAsTheSameConsent(t *testing.T) {
 }
 
 func TestWaiverAtContinueIsForFailedAndNamedNodes(t *testing.T) {
-	onStockSite(t, true, func(o operator) {
+	onKubeadmSite(t, true, func(o operator) {
 		fail := func(context.Context, ncn.Task) error { return lifecycle.Precondition.Errorf("the link is down") }
 		o.site.Checks = []ncn.Check{{Name: "fabric", Timeout: time.Minute, Run: fail}}
 		o.runCommand("reboot worker1 worker2 worker3 --check fabric")
 		_, said := o.expect(exitPartial, "continue worker1 --confirm lab:3 --waive fabric=a --waive worker2:fabric=b")
-		require.Contains(o.t, said, "Waived for the nodes that have failed: fabric (a)")
+		require.Contains(o.t, said, "Waived for worker1: fabric (a)")
 		require.Contains(o.t, said, "Waived for worker2: fabric (b)")
 		failed := listFailedHosts(o.newestJob())
 		require.Len(o.t, failed, 1)

@@ -262,13 +262,24 @@ func stripCrayServices(ts *testscript.TestScript, _ bool, args []string) {
 // downloadNodeFiles is "download NODE DIR TO": it copies the files below a directory of a node.
 func downloadNodeFiles(ts *testscript.TestScript, _ bool, args []string) {
 	m := ts.Value(labKey{}).(*lab.Lab).Cluster().Machine(args[0])
-	for _, name := range m.ListPathsUnder(args[1]) {
-		if text, err := m.ReadFile(name); err == nil {
-			to := ts.MkAbs(args[2] + strings.TrimPrefix(name, args[1]))
-			ts.Check(os.MkdirAll(filepath.Dir(to), 0o700))
-			ts.Check(os.WriteFile(to, text, 0o600))
+	ts.Check(copyNodeFiles(m, args[1], ts.MkAbs(args[2])))
+}
+
+func copyNodeFiles(m *fakes.Machine, dir, localDir string) error {
+	for _, name := range m.ListPathsUnder(dir) {
+		text, err := m.ReadFile(name)
+		if err != nil {
+			continue // a directory
+		}
+		to := localDir + strings.TrimPrefix(name, dir)
+		if err := os.MkdirAll(filepath.Dir(to), 0o700); err != nil {
+			return err
+		}
+		if err := os.WriteFile(to, text, 0o600); err != nil {
+			return err
 		}
 	}
+	return nil
 }
 
 // checkLabUnchanged checks that nothing in the lab was changed.

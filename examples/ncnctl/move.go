@@ -5,12 +5,10 @@ import (
 	"context"
 	"errors"
 	"path"
-	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/ncn"
 )
 
 type moveCmd struct {
@@ -61,18 +59,4 @@ func formatSSHNcnctlCommand(node, dir string, args ...string) string {
 		list = append(list, shellJoin([]string{w})) // the remote shell splits the words again
 	}
 	return shellJoin(list)
-}
-
-// chooseNodeForHandover returns a node that the job will leave alone, a master if possible.
-func (a *app) chooseNodeForHandover(ctx context.Context, s job.Status) string {
-	nodes, _ := a.site.NCN.Inventory.Nodes(ctx) // advice is optional
-	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n lifecycle.Node) bool {
-		isLeft := func(h job.HostStatus) bool { return h.Name == n.Name && h.State != job.HostDone }
-		return slices.ContainsFunc(s.Hosts, isLeft) || a.site.NCN.CheckNotLocal(ncn.OpRebuild, n.Name) != nil
-	})
-	if len(nodes) == 0 {
-		return "NODE"
-	}
-	master := slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Role == lifecycle.Master })
-	return nodes[max(0, master)].Name
 }

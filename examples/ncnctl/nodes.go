@@ -46,15 +46,15 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 		}
 	}
 	views := []nodeView{}
-	rows := [][]string{{"NODE", "ROLE", "XNAME", "POWER", "IMAGE", "STATE", "JOB", "NOTE"}}
+	rows := [][]string{{"NODE", "ROLE", "XNAME", "POWER", "IMAGE", "KUBERNETES", "REACH", "SYSTEM", "JOB", "NOTE"}}
 	for _, n := range states {
 		if c.Role != "" && string(n.Role) != c.Role {
 			continue
 		}
 		views = append(views, nodeView{n, jobOf[n.Node]})
 		rows = append(rows, []string{
-			n.Node, string(n.Role), n.XName, string(n.Power), n.RunningImage, n.Kubernetes, jobOf[n.Node],
-			describeNodeProblems(n),
+			n.Node, string(n.Role), n.XName, string(n.Power), n.RunningImage, summarizeKubernetes(n),
+			string(n.Reach), nameSystem(n), jobOf[n.Node], describeNodeProblems(n),
 		})
 	}
 	if s.File.Gateway == "" {
@@ -106,6 +106,7 @@ func describeNodeProblems(n ncn.NodeState) string {
 
 func (a *app) printNode(n ncn.NodeState) {
 	printSanitizedLine(a.stdout, "Node %s (%s)", n.Node, joinNonEmpty(", ", string(n.Role), n.XName))
+	printFieldIfSet(a.stdout, "State", describeReachAndSystem(n))
 	printFieldIfSet(a.stdout, "Power", string(n.Power))
 	printFieldIfSet(a.stdout, "Runs", n.RunningImage)
 	printFieldIfSet(a.stdout, "Boots next", n.NextImage)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"strings"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
@@ -53,11 +52,16 @@ func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec nc
 	if !spec.Op.Disrupts() && !dropsDebts(spec) && !c.DryRun && !acceptsShown {
 		return jobReview{Preview: job.Preview{Spec: spec}}, nil
 	}
-	preview := func() (job.Preview, error) { return jobs.Preview(ctx, spec, c.previewOptions()...) }
-	p, err := preview()
-	if err == nil && spec.Op.Erases() && !c.DryRun {
-		p, err = a.awaitFullForecast(ctx, p, preview)
+	printWait := func(n ncn.NodeForecast) {
+		printSanitizedLine(a.stderr, "%s cannot be planned yet, and waits: %s", n.Node, n.WaitsFor)
 	}
+	preview := func() (job.Preview, error) {
+		if c.DryRun {
+			return jobs.Preview(ctx, spec, c.previewOptions()...)
+		}
+		return s.AwaitPreview(ctx, jobs, spec, printWait, c.previewOptions()...)
+	}
+	p, err := preview()
 	if err == nil && acceptsShown {
 		spec = ncn.ForecastOf(p).AcceptLosses(spec, c.consent.AcceptShown)
 		p, err = preview() // an acceptance can change the plan
@@ -70,9 +74,8 @@ func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec nc
 	}
 	r := newNodeReview(ctx, s, p, c.DryRun)
 	if dropsDebts(spec) {
-		return withDroppedDebts(ctx, s, r)
+		r.describe = func(w io.Writer) { printDroppedDebts(w, ncn.ForecastOf(p)) }
 	}
-	r.recheck = func() error { return a.checkLossesAreAsShown(ctx, spec, ncn.ForecastOf(p)) }
 	return r, nil
 }
 
@@ -94,8 +97,8 @@ func newNodeReview(ctx context.Context, s *ncn.Site, p job.Preview, isDryRun boo
 type rollingJob struct {
 	nodeJob
 	actionFlag
-	Drain  drainFlags  `embed:"" group:"Draining:" prefix:"drain-"`
-	Policy policyFlags `embed:"" group:"Policy:"`
+	Drain  drainFlags  `embed:"" prefix:"drain-"`
+	Policy policyFlags `embed:""`
 }
 
 func (c *rollingJob) submitRollingSpec(ctx context.Context, a *app, spec ncn.Spec) error {
@@ -121,7 +124,7 @@ type installFlags struct {
 
 	Configuration string `placeholder:"NAME" help:"CFS configuration to set with the image. Default: unchanged."`
 
-	Recovery recoveryFlags `embed:"" group:"Recovery:"`
+	Recovery recoveryFlags `embed:""`
 }
 
 type rebuildCmd struct {
@@ -219,7 +222,7 @@ type powerCmd struct {
 	nodeJob
 	actionFlag
 	acceptFlags
-	Force string `placeholder:"REASON" help:"Cut the power without the gates, or turn on a storage node unseen."`
+	Force string `placeholder:"REASON" help:"Skip the safety checks, such as for quorum or a storage node's disks."`
 }
 
 // Help shows examples.
@@ -243,13 +246,12 @@ type stepCmd struct {
 	nodeJob
 	actionFlag
 	acceptFlags
-	Path      []string          `help:"backup, wipe: further path to back up, relative to /. May be repeated."`
-	From      backupsFlag       `placeholder:"NODE=BACKUP" help:"restore, wipe: a backup, current or none."`
-	Image     imageFlag         `placeholder:"PATH:VERSION" help:"boot-parameters: image to boot next."`
-	Global    map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"boot-parameters: global BSS meta-data."`
-	Suite     []string          `help:"validate: test suite. May be repeated. Default: the suites of the node's role."`
-	TimeLimit time.Duration     `placeholder:"TIME" help:"validate: how long failed tests are repeated. Default: 1h."`
-	Once      bool              `help:"validate: run the tests once."`
+	Path   []string          `help:"backup, wipe: further path to back up, relative to /. May be repeated."`
+	From   backupsFlag       `placeholder:"NODE=BACKUP" help:"restore, wipe: a backup, current or none."`
+	Image  imageFlag         `placeholder:"PATH:VERSION" help:"boot-parameters: image to boot next."`
+	Global map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"boot-parameters: global BSS meta-data."`
+	Suite  []string          `help:"validate: test suite. May be repeated. Default: the suites of the node's role."`
+	Once   bool              `help:"validate: run the tests once. Default: retry until timeouts.validation."`
 
 	Configuration string `placeholder:"NAME" help:"boot-parameters: CFS configuration for the next boot."`
 }
@@ -276,8 +278,8 @@ func (c *stepCmd) Run(ctx context.Context, a *app) error {
 		GlobalData:    parseJSONOrTextValues(c.Global),
 		Configuration: c.Configuration, Actions: usesOf(c.Action),
 	}
-	if len(c.Suite) > 0 || c.TimeLimit != 0 || c.Once {
-		spec.Validate = &ncn.ValidateArgs{Suites: c.Suite, Seconds: int(c.TimeLimit.Seconds()), Once: c.Once}
+	if len(c.Suite) > 0 || c.Once {
+		spec.Validate = &ncn.ValidateArgs{Suites: c.Suite, Once: c.Once}
 	}
 	return c.submitSpec(ctx, a, spec)
 }

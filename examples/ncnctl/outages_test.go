@@ -43,8 +43,8 @@ func TestForcedReleaseShowsTheDebtsAndAsks(t *testing.T) {
 
 		code, _, said := o.run("release", "ncn-w001", "--force", "flashed by hand")
 		require.Equal(o.t, exitRefused, code)
-		require.Contains(o.t, said, "owes actions: flash")
-		require.NotRegexp(o.t, "power|gates", said)
+		require.Contains(o.t, said, "pending actions: flash")
+		require.NotRegexp(o.t, "power|safety checks", said)
 		require.Len(o.t, o.outages(), 1)
 
 		o.requireCode(exitOK, "release ncn-w001 --force flashed")

@@ -6,23 +6,36 @@ import (
 	"strings"
 	"time"
 
+	"github.com/alecthomas/kong"
+
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
 // policyFlags has the common fields of a [rollout.Policy]. Programs can set the others.
 type policyFlags struct {
-	MaxConcurrent  int                  `placeholder:"N" help:"Number of nodes that run at once. Default: 1."`
+	MaxConcurrent  int                  `placeholder:"N" help:"Nodes to work on at once. Default: 1."`
 	MaxUnavailable rollout.IntOrPercent `placeholder:"N|N%" help:"Nodes down in total. Default: --max-concurrent."`
 	Canary         int                  `placeholder:"N" help:"Nodes that must succeed before the others start."`
 	Wave           rollout.IntOrPercent `placeholder:"N|N%" help:"Size of the first wave. Default: no waves."`
 	WaveGrowth     float64              `placeholder:"F" help:"Growth of the waves: 2 doubles each wave."`
 	Soak           time.Duration        `placeholder:"TIME" help:"Pause between nodes, or between canaries and waves."`
-	MaxPerZone     int                  `placeholder:"N" help:"Nodes of one zone or cabinet that run at once."`
+	MaxPerZone     int                  `placeholder:"N" help:"Nodes of one zone or cabinet to work on at once."`
 	ZoneByZone     bool                 `help:"Finish one zone or cabinet before the next begins."`
 	FailureBudget  rollout.IntOrPercent `placeholder:"N|N%" help:"Nodes that may fail without a halt. Default: 0."`
 	Window         []windowFlag         `sep:"none" help:"When nodes may start: 'Mon-Fri 22:00-05:00 Europe/Zurich'."`
 	NotBefore      time.Time            `placeholder:"TIME" help:"Earliest start, such as 2030-01-31T18:00:00Z."`
-	NotAfter       time.Time            `placeholder:"TIME" help:"Defer the nodes that have not begun by then."`
+	NotAfter       time.Time            `placeholder:"TIME" help:"Start no node after this time."`
+}
+
+// removeZoneFlagsOfUpgrade removes the flags that an upgrade refuses, because it has its own order.
+func removeZoneFlagsOfUpgrade(parser *kong.Kong) error {
+	isForZones := func(f *kong.Flag) bool { return f.Name == "max-per-zone" || f.Name == "zone-by-zone" }
+	for _, command := range parser.Model.Children {
+		if command.Name == "upgrade" {
+			command.Flags = slices.DeleteFunc(command.Flags, isForZones)
+		}
+	}
+	return nil
 }
 
 func (f policyFlags) toPolicy() rollout.Policy {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -137,7 +138,7 @@ func (b *progressBar) applyEvent(e lifecycle.Event) string {
 		b.text = string(e.State)
 		return b.text + ", " + formatDuration(e.Time.Sub(b.runStart))
 	case e.Type == lifecycle.EventWait && b.isJob:
-		b.text = joinNonEmpty(": ", e.Node, e.Detail)
+		b.text = joinNonEmpty(": ", e.Node, advice.WithLimitFlag(e.Detail))
 	case e.Type == lifecycle.EventWait && e.Step == "":
 		b.text = e.Detail
 	case e.Type == lifecycle.EventHost:

@@ -16,7 +16,7 @@ import (
 // recoveryFlags has the flags that bring a broken node back. Each flag names its nodes.
 type recoveryFlags struct {
 	Unreachable nodesFlag   `placeholder:"NODE" help:"Erase this node if it does not answer. It gets its last backup."`
-	From        backupsFlag `placeholder:"NODE=BACKUP" help:"Its files: a backup, current or none. Default: newest."`
+	From        backupsFlag `placeholder:"NODE=BACKUP" help:"Backup to restore, current or none. Default: newest."`
 	Disk        disksFlag   `placeholder:"NODE=ID" help:"A disk for netboot to erase. Default: those under /."`
 	acceptFlags
 }
@@ -25,7 +25,7 @@ type recoveryFlags struct {
 type acceptFlags struct {
 	Accept reasonsFlag `placeholder:"[NODE:]ID=REASON" help:"Accept a loss that --dry-run lists. May be repeated."`
 
-	AcceptShown string `placeholder:"REASON" help:"Accept all losses that the question shows. Needs a terminal."`
+	AcceptShown string `placeholder:"REASON" help:"Accept all losses that the prompt lists. Needs a terminal."`
 }
 
 func (f recoveryFlags) isEmpty() bool {
@@ -256,7 +256,7 @@ func assignBareDisks(disks map[string][]string, hosts []string) error {
 
 type rollbackCmd struct {
 	rollingJob
-	Recovery recoveryFlags `embed:"" group:"Recovery:"`
+	Recovery recoveryFlags `embed:""`
 
 	Configuration string `placeholder:"NAME" help:"CFS configuration to set with the image. Default: unchanged."`
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -39,7 +40,7 @@ func asOperator(t *testing.T, release fakes.Release, test func(operator)) {
 	})
 }
 
-var nextLine = regexp.MustCompile(`(?m)^next: ncnctl (.*?)(   #.*)?$`)
+var nextLine = regexp.MustCompile(`(?m)^(?:details|next|  then|or): ncnctl (.*?)(   #.*)?$`)
 
 // run runs a command line, and returns its exit code, stdout and stderr.
 func (o operator) run(args ...string) (code int, out, said string) {
@@ -55,6 +56,7 @@ func (o operator) runOnTerminal(keyboard io.Reader, args ...string) (code int, o
 		a.site = &site.Site{File: site.File{Cluster: "lab"}, NCN: &own, Journal: own.Journal}
 		if own.Platform.Boot != nil {
 			a.site.CSM = o.CSM()
+			a.site.Compute = crus.Session{Groups: o.Groups(), Boot: o.BOS(), WLM: o.Slurm()}
 		}
 	}
 	code = run(o.t.Context(), args, keyboard, &stdout, &stderr, noEnv, withSite)
@@ -62,7 +64,7 @@ func (o operator) runOnTerminal(keyboard io.Reader, args ...string) (code int, o
 	return code, stdout.String(), stderr.String()
 }
 
-// runCommand runs a command, answers its question, and returns its exit code and its next: lines.
+// runCommand runs a command, answers its question, and returns its exit code and its advice.
 func (o operator) runCommand(command string) (code int, next []string) {
 	args := append(strings.Fields(regexp.MustCompile(`'.*'`).ReplaceAllString(command, "text")), "--quiet")
 	code, _, said := o.run(args...)

@@ -3,13 +3,14 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"os"
 	"os/signal"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -27,13 +28,13 @@ import (
 // csmWords are untrue at a site without CSM.
 const csmWords = `(?i)xname|\bBSS\b|\bCFS\b|\bwipe|erases all|Site\.[A-Z]|\(option `
 
-// onStockSite has a site with the installer netboot. The clock starts an hour after the nodes.
-func onStockSite(t *testing.T, hasBMCs bool, test func(operator)) {
+// onKubeadmSite has a site with the installer netboot. The clock starts an hour after the nodes.
+func onKubeadmSite(t *testing.T, hasBMCs bool, test func(operator)) {
 	signals := make(chan os.Signal, 1) // the runtime's handling of signals must begin outside the bubble
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Stock: true, NoBMC: !hasBMCs, Masters: 3, Workers: 3})
+		w := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, NoBMC: !hasBMCs, Masters: 3, Workers: 3})
 		time.Sleep(time.Hour)
 		test(operator{w, t, w.Site()})
 	})
@@ -68,7 +69,7 @@ func (o operator) nextWith(flag string, next []string) string {
 
 func TestOneCommandRebuildsANodeWithoutCSM(t *testing.T) {
 	for _, hasBMCs := range []bool{true, false} {
-		onStockSite(t, hasBMCs, func(o operator) {
+		onKubeadmSite(t, hasBMCs, func(o operator) {
 			for _, node := range []string{"worker1", "master2"} {
 				system, data := o.diskIDs(node)
 				shown := `(?s)Erased by the installer[^\n]*\n +` + system + `[^\n]*\n +Kept:\n +` + data
@@ -84,9 +85,6 @@ func TestOneCommandRebuildsANodeWithoutCSM(t *testing.T) {
 				require.NotRegexp(o.t, csmWords+"|not enforced", plan+out+said)
 				require.Equal(o.t, 2, o.Machine(node).Generation())
 			}
-			o.HandleCommand("ncnctl.login", func(m *fakes.Machine, _ []string, _ io.Reader, out, _ io.Writer) error {
-				return discardValue(fmt.Fprintln(out, m.BootID()))
-			})
 			code, out, said := o.run("doctor")
 			require.Equal(o.t, exitOK, code, out)
 			require.Regexp(o.t, `CAN RETURN`, out)
@@ -99,7 +97,7 @@ func TestOneCommandRebuildsANodeWithoutCSM(t *testing.T) {
 }
 
 func TestUpgradeAndRollbackWithoutCSM(t *testing.T) {
-	onStockSite(t, false, func(o operator) {
+	onKubeadmSite(t, false, func(o operator) {
 		o.expect(exitOK, "rebuild worker1 --image debian:12 --confirm worker1")
 		const upgrade = "upgrade --all --accept master[1-3]:restart=trusted --confirm lab:6"
 		o.expectNoChange(exitRefused, upgrade+" --image debian/99")
@@ -113,7 +111,7 @@ func TestUpgradeAndRollbackWithoutCSM(t *testing.T) {
 }
 
 func TestDiskFlagNamesTheDisksOfOneNode(t *testing.T) {
-	onStockSite(t, true, func(o operator) {
+	onKubeadmSite(t, true, func(o operator) {
 		system, data := o.diskIDs("worker1")
 		o.expectNoChange(exitUsage, "rebuild worker1 --disk worker1=")
 		for _, flags := range []string{
@@ -136,7 +134,7 @@ func TestDiskFlagNamesTheDisksOfOneNode(t *testing.T) {
 // command chooses a disk by itself.
 func TestAdviceAsksForTheDisksOfADeadNode(t *testing.T) {
 	for _, isDetached := range []bool{false, true} {
-		onStockSite(t, true, func(o operator) {
+		onKubeadmSite(t, true, func(o operator) {
 			system, _ := o.diskIDs("worker1")
 			o.expect(exitOK, "step backup worker1")
 			command := "rebuild worker1"
@@ -164,7 +162,7 @@ func TestAdviceBringsBackANodeWhoseInstallerFailed(t *testing.T) {
 	for _, fault := range []fakes.InstallerFault{
 		fakes.InstallerHangsBeforeAsking, fakes.InstallerHangsAfterBegin, fakes.InstallerFails,
 	} {
-		onStockSite(t, true, func(o operator) {
+		onKubeadmSite(t, true, func(o operator) {
 			o.Machine("worker1").BreakInstaller(fault)
 			code, next := o.runCommand("rebuild worker1")
 			require.NotEqual(o.t, exitOK, code)
@@ -173,12 +171,28 @@ func TestAdviceBringsBackANodeWhoseInstallerFailed(t *testing.T) {
 					break
 				}
 				time.Sleep(10 * time.Minute)
+				slices.Reverse(next) // a node that stays silent needs the alternative
 				code, next = o.runCommand(o.nextWith("continue", next))
 			}
 			require.Equal(o.t, exitOK, code, fault)
 			require.NoError(o.t, ncn.IsBack(o.t.Context(), o.site.Host("worker1")))
 		})
 	}
+}
+
+func TestAdviceRebuildsAFailedInstallationBeforeItContinues(t *testing.T) {
+	onKubeadmSite(t, true, func(o operator) {
+		o.Machine("worker1").BreakInstaller(fakes.InstallerFails)
+		_, said := o.expect(exitFailed, "rebuild worker1 --confirm worker1 --quiet")
+		then := regexp.MustCompile(`then: ncnctl (continue \S+)`).FindStringSubmatch(said)
+		require.NotNil(o.t, then, said)
+		require.Contains(o.t, said, "\nnext: ncnctl rebuild worker1 --unreachable worker1")
+
+		o.expect(exitOK, "rebuild worker1 --unreachable worker1 --confirm worker1 --quiet")
+		installed := o.Machine("worker1").Generation()
+		o.requireCode(exitOK, then[1])
+		require.Equal(o.t, installed, o.Machine("worker1").Generation())
+	})
 }
 
 // buildFlag is an installer that does not ask, like that of installer.commands.
@@ -204,7 +218,7 @@ func (b buildFlag) Status(ctx context.Context, n lifecycle.Node) (ncn.InstallSta
 }
 
 func TestPlanSaysThatDisksAreNotEnforced(t *testing.T) {
-	onStockSite(t, true, func(o operator) {
+	onKubeadmSite(t, true, func(o operator) {
 		o.site.Installer = buildFlag{o.Cluster}
 		system, data := o.diskIDs("worker1")
 		o.expectNoChange(exitRefused, "rebuild worker1 --confirm worker1 --accept disk:"+data+"=x --disk "+system)

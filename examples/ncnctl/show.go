@@ -38,7 +38,7 @@ func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 	var view struct {
 		*job.Status
 		Node *ncn.NodeState `json:"node,omitempty"`
-		Next []string       `json:"next"`
+		advice.Text
 	}
 	if errors.Is(err, lifecycle.NotFound) && !c.Watch { // a node may have had no job yet
 		host = c.Job
@@ -58,11 +58,7 @@ func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 		}
 		view.Status = &status
 	}
-	hints, next := a.renderAdvice(ctx, status)
-	view.Next = append([]string{}, next...)
-	if view.Node != nil && !isInChargeOfHost(status, host) {
-		view.Next = append(view.Next, a.formatRepairCommands(*view.Node)...)
-	}
+	view.Text = a.adviseOnView(ctx, status, view.Node)
 	return a.printInOutputFormat(view, func() {
 		if view.Node != nil {
 			a.printNode(*view.Node)
@@ -71,15 +67,29 @@ func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 			a.printJob(*view.Status)
 			a.printSteps(*view.Status, host)
 		}
-		for _, hint := range hints {
-			if !strings.Contains(status.WaitReason, hint) { // else printJob has printed it
-				printFieldIfSet(a.stdout, "hint", hint)
-			}
-		}
-		for _, command := range view.Next {
-			fmt.Fprintln(a.stdout, "next:", command)
-		}
+		printAdvice(a.stdout, view.Text)
 	})
+}
+
+// adviseOnView returns the advice on a job and on a node, without the hints that the view has
+// already. status may be zero, and node may be nil.
+func (a *app) adviseOnView(ctx context.Context, status job.Status, node *ncn.NodeState) advice.Text {
+	help := a.renderAdvice(status)
+	if node != nil && !isInChargeOfHost(status, node.Node) {
+		repairs := a.renderAdvice(job.Status{Advice: a.site.NCN.AdviseRepairs(ctx, *node)})
+		help.Hints = append(help.Hints, repairs.Hints...)
+		help.Next = slices.Concat(repairs.Next, help.Next)
+		help.Alternatives = append(help.Alternatives, repairs.Alternatives...)
+	}
+	if node != nil {
+		help = withoutProblemsOf(*node, help)
+	}
+	help.Hints = slices.DeleteFunc(help.Hints, func(h string) bool { return strings.Contains(status.WaitReason, h) })
+	if len(help.Details)+len(help.Alternatives) > 0 {
+		help = help.WithNext(a.formatNcnctlCommand("nodes"))
+	}
+	help.Next = append([]string{}, help.Next...) // a list in JSON
+	return help
 }
 
 // isInChargeOfHost reports whether the job or its advice takes care of the host's problems.
@@ -144,7 +154,7 @@ func (a *app) printJobStatusChanges(shown map[string]string, status job.Status) 
 		update(h.Name+" waits for", firstLine(h.Blocker))
 	}
 	update("driver:", describeDriver(status))
-	update("no new host starts:", status.WaitReason)
+	update("no new host starts:", advice.WithLimitFlag(status.WaitReason))
 }
 
 // printJob prints a job with one row for each host.
@@ -159,7 +169,7 @@ func (a *app) printJob(s job.Status) {
 	if countHostsInState(s, job.HostWaiting) > 0 {
 		printFieldIfSet(a.stdout, "Halted", s.Halted)
 	}
-	printFieldIfSet(a.stdout, "No new host starts", s.WaitReason)
+	printFieldIfSet(a.stdout, "No new host starts", advice.WithLimitFlag(s.WaitReason))
 	fmt.Fprintln(a.stdout)
 	rows := [][]string{{"HOST", "STATE", "TRIES", "STEPS", "TIME", "WHAT"}}
 	for _, h := range s.Hosts {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
 )
 
@@ -104,7 +105,7 @@ func (a *app) runOwnJob(
 	// A script must not go on to its next node.
 	return &commandError{
 		what: "job " + id, err: lifecycle.Canceled.Errorf("interrupted"), result: "done all the same", code: exitFailed,
-		next: []string{a.formatNcnctlCommand("show", id)},
+		help: advice.Next(a.formatNcnctlCommand("show", id)),
 	}
 }
 

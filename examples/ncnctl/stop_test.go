@@ -335,7 +335,7 @@ func TestCtrlCFinishesAnErasedMaster(t *testing.T) {
 			c.start(o, "rebuild "+strings.ReplaceAll(hosts, ",", " ")+" --confirm "+hosts)
 			require.Equal(o.t, code, <-c.code, &c.said)
 			require.Equal(o.t, job.HostDone, o.newestJob().Hosts[0].State, &c.said)
-			require.NotContains(o.t, c.said.String(), "next: ncnctl rebuild")
+			require.NotContains(o.t, c.said.String(), ": ncnctl rebuild")
 			require.Equal(o.t, 2, o.Machine("ncn-m002").Generation())
 			require.Equal(o.t, 1, o.Machine("ncn-m003").Generation())
 			require.Empty(o.t, o.Check())

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
@@ -24,10 +23,7 @@ func (*initStoreCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if s.NCN.Backups == nil {
 		return errNoStore()
 	}
-	id, err := s.NCN.CheckBackupStore(ctx)
-	if errors.Is(err, ncn.ErrNewBackupStore) {
-		id, err = backup.InitStore(ctx, s.NCN.Backups)
-	}
+	id, err := s.NCN.InitBackupStore(ctx)
 	if err != nil {
 		return err
 	}

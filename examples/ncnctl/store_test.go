@@ -16,7 +16,7 @@ import (
 )
 
 func TestNewSiteInitializesAndPinsItsStore(t *testing.T) {
-	l := initStockLab(t, lab.Config{Masters: 1, Workers: 2})
+	l := initSecuredLab(t, lab.Config{Masters: 1, Workers: 2})
 	require.NoError(t, os.RemoveAll(filepath.Join(filepath.Dir(l.SiteFile()), "backups")))
 	const initStore = `next: ncnctl --site \S+ init-store `
 	require.Regexp(t, initStore, requireExit(t, l, exitFailed, "doctor"))

@@ -38,7 +38,6 @@ type jobReview struct {
 	job.Preview
 	hosts    []string        // to confirm; none: the command asks nothing
 	describe func(io.Writer) // prints the consequences
-	recheck  func() error    // optional: called between the confirmation and the submission
 }
 
 // runRequest is the way of every request: preview, confirm, submit, run.
@@ -58,11 +57,6 @@ func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.S
 	case len(r.hosts) > 0:
 		a.printJobPreview(a.stderr, r)
 		if err := a.askConfirmation(ctx, flags.confirmFlag, r.hosts); err != nil {
-			return err
-		}
-	}
-	if r.recheck != nil {
-		if err := r.recheck(); err != nil {
 			return err
 		}
 	}
@@ -152,7 +146,7 @@ func (a *app) reportJobResult(ctx context.Context, jobs *job.Service, id string,
 	if err != nil {
 		err = errors.Join(driveErr, err)
 		return &commandError{what: "job " + id, err: err, result: "the state is unknown", code: exitFailed,
-			next: []string{a.formatNcnctlCommand("show", id)}}
+			help: advice.Next(a.formatNcnctlCommand("show", id))}
 	}
 	if err := a.printInOutputFormat(status, func() { a.printJob(status) }); err != nil && driveErr == nil {
 		return err
@@ -160,5 +154,5 @@ func (a *app) reportJobResult(ctx context.Context, jobs *job.Service, id string,
 	if a.isSignaled.Load() {
 		a.printStatesOfRunningHosts(status)
 	}
-	return a.jobErrorWithAdvice(ctx, status, driveErr)
+	return a.jobErrorWithAdvice(status, driveErr)
 }

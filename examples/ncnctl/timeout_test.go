@@ -42,7 +42,8 @@ func TestBlockedDrainEndsAtItsTimeLimit(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
 		o.blockEvictionsOfBSS()
 		began := time.Now()
-		out, said := o.expect(exitFailed, "drain ncn-w001 --confirm ncn-w001 --time-limit 5m")
+		o.site.Timeouts.Drain = 5 * time.Minute
+		out, said := o.expect(exitFailed, "drain ncn-w001 --confirm ncn-w001")
 		require.Equal(o.t, 5*time.Minute, time.Since(began))
 		require.Regexp(o.t, `(?m)^ncn-w001 +failed `, out)
 		const pod = `services/cray-bss-\S+ \(ReplicaSet/\S+\)`
@@ -50,7 +51,7 @@ func TestBlockedDrainEndsAtItsTimeLimit(t *testing.T) {
 			`, since [0-9:]+ \S+: budget never allows no`, said)
 		require.Regexp(o.t, `(?m)^ncnctl: ncn-w001: drain: the node was not empty in time: .*`+pod+
 			`.*: budget never allows no `, said)
-		require.Contains(o.t, said, "\nnext: ncnctl drain ncn-w001 --dry-run\n")
+		require.Contains(o.t, said, "\ndetails: ncnctl drain ncn-w001 --dry-run\n")
 		require.NotContains(o.t, said, "nothing was changed")
 		out, _ = o.expect(exitOK, "drain ncn-w001 --dry-run")
 		require.Regexp(o.t, `(?m)^ncn-w001 is not cordoned$`, out)
@@ -60,7 +61,8 @@ func TestBlockedDrainEndsAtItsTimeLimit(t *testing.T) {
 func TestRebuildKeepsTheDisksAfterABlockedDrain(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
 		o.blockEvictionsOfBSS()
-		_, said := o.expect(exitFailed, "rebuild ncn-w001 --confirm ncn-w001 --drain-time-limit 5m")
+		o.site.Timeouts.Drain = 5 * time.Minute
+		_, said := o.expect(exitFailed, "rebuild ncn-w001 --confirm ncn-w001")
 		require.Regexp(o.t, `(?m)^ncnctl: ncn-w001: drain: .*services/cray-bss-`, said)
 		out, _ := o.expect(exitOK, "show ncn-w001")
 		require.Regexp(o.t, `(?m)^\d+ +wipe +- `, out)
@@ -79,7 +81,7 @@ func TestJobContinuesAfterTheTimeoutOfACommand(t *testing.T) {
 		_, said := o.expect(exitFailed, "continue ncn-w003 --timeout 3s")
 		require.Equal(o.t, 3*time.Second, time.Since(began))
 		require.Empty(o.t, o.UnfiredFaults())
-		require.Regexp(o.t, `(?m)^the time of --timeout 3s is over$`, said)
+		require.Regexp(o.t, `(?m)^--timeout 3s has expired$`, said)
 		require.Regexp(o.t, `(?m)^next: ncnctl continue `, said)
 		require.Contains(o.t, said, "not stopped: a server goes on with it")
 		listed, _ := o.expect(exitOK, "jobs")
@@ -96,7 +98,8 @@ func TestShowNamesWhyNoHostStarts(t *testing.T) {
 		o.Kubernetes().Cordon("ncn-w002", "ops")
 		out, _ := o.expect(exitOK, "show "+id)
 		require.Contains(o.t, out,
-			"\nNo new host starts: 1 of 3 are unavailable, the limit is 1: ncn-w002 (cordoned by an administrator)\n")
+			"\nNo new host starts: 1 unavailable, and the limit is 1: ncn-w002 (cordoned by an administrator); "+
+				"return those hosts to service, or replace the job by one with maxUnavailable 2 (--max-unavailable 2)\n")
 
 		o.Fail(fakes.Match{Op: fakes.KubeRead, Name: "nodes"}, lifecycle.Unavailable)
 		out, _ = o.expect(exitOK, "show "+id)

@@ -5,9 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -21,8 +21,8 @@ type unattendedCmd struct {
 	restartFlags
 	Name   string      `default:"nightly" help:"Name by which the command finds its own jobs."`
 	DryRun bool        `help:"Show what would happen, and change nothing."`
-	Drain  drainFlags  `embed:"" group:"Draining:" prefix:"drain-"`
-	Policy policyFlags `embed:"" group:"Policy:"`
+	Drain  drainFlags  `embed:"" prefix:"drain-"`
+	Policy policyFlags `embed:""`
 }
 
 // Help says what each call does.
@@ -31,7 +31,7 @@ func (*unattendedCmd) Help() string {
 		"default: reboot-required.\n\n" +
 		"Each call finishes the node of an interrupted call, and then runs a new job for the nodes that need one. " +
 		"A node that cannot go is deferred to the next call (exit code 7). No node starts outside --window. " +
-		"The timer rests (exit code 4) while its job is paused, or while a node that a job has changed fails its " +
+		"No node starts (exit code 4) while its job is paused, or while a node that a job has changed fails its " +
 		"checks. A signal stops the command, and does not pause the job.\n\n" + formatExamples(
 		"unattended reboot --all --max-unavailable 2 --window '02:00-05:00 Europe/Zurich'",
 		"unattended maintain -l pool=gpu --action patch --name gpu",
@@ -131,19 +131,20 @@ func (a *app) timerErrorWithAdvice(ctx context.Context, r ncn.TimerResult, err e
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout) // also after a signal
 	defer cancel()
 	if rest, ok := errors.AsType[*ncn.RestError](err); ok {
-		return &commandError{
-			err: err, result: "a person is needed", code: exitNeedsHuman, next: a.adviseRest(ctx, rest),
-		}
+		help := a.renderAdvice(job.Status{Advice: rest.Advice})
+		return &commandError{err: err, result: "a person is needed", code: exitNeedsHuman, help: help, host: rest.Node}
 	}
 	if len(r.Jobs) == 0 || lifecycle.StateOf(err) == "" {
 		return err
 	}
 	last := r.Jobs[len(r.Jobs)-1]
 	if lifecycle.StateOf(err) == lifecycle.StateDeferred {
-		return &commandError{
+		f := &commandError{
 			what: "job " + last.ID, err: err, result: formatHostStateCounts(last) + "; the next call tries again",
-			code: exitDeferred, next: []string{a.formatNcnctlCommand("show", last.ID)},
+			code: exitDeferred, help: advice.Next(a.formatNcnctlCommand("show", last.ID)),
 		}
+		f.blameOneHost(last)
+		return f
 	}
 	if detailed, unread := a.site.Jobs().Get(ctx, last.ID, job.WithSteps); unread == nil {
 		last = detailed
@@ -151,21 +152,5 @@ func (a *app) timerErrorWithAdvice(ctx context.Context, r ncn.TimerResult, err e
 	if a.isSignaled.Load() {
 		a.printStatesOfRunningHosts(last)
 	}
-	return a.jobErrorWithAdvice(ctx, last, err)
-}
-
-// adviseRest returns commands, of which each ends the rest. A skip would not do for a master.
-func (a *app) adviseRest(ctx context.Context, rest *ncn.RestError) (next []string) {
-	s, _ := a.site.Jobs().Get(ctx, rest.Job) // the job may be in another journal
-	if s.State == lifecycle.StateOpen {
-		return []string{a.formatNcnctlCommand("continue", s.ID)}
-	}
-	if slices.ContainsFunc(listFailedHosts(s), func(h job.HostStatus) bool { return h.Name == rest.Node }) {
-		next = append(next, a.formatNcnctlCommand("continue", s.ID)+"   # once the node is repaired")
-	}
-	if rest.Node == "" {
-		return nil
-	}
-	return append(next, a.formatNcnctlCommand("release", rest.Node, "--force", "REASON")+
-		"   # to go on without the node; the other nodes then get the same update")
+	return a.jobErrorWithAdvice(last, err)
 }

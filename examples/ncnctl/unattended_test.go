@@ -139,7 +139,7 @@ func TestUnattendedSaysHowLongANodeHasWaited(t *testing.T) {
 		out, _ := o.expect(exitDeferred, nightly)
 		require.Regexp(o.t, `ncn-w001 +1d1h .*cordoned`, out)
 
-		out, _ = o.expect(exitDeferred, nightly+" --json")
+		out, _ = o.expect(exitDeferred, nightly+" -o json")
 		var result ncn.TimerResult
 		require.NoError(o.t, json.Unmarshal([]byte(out), &result))
 		require.WithinDuration(o.t, began, result.Waiting[0].Since, time.Minute)

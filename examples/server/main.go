@@ -5,13 +5,8 @@
 //	go run ./lab/cmd/lab --dir /tmp/lab
 //	go run ./server /tmp/lab/server.yaml
 //
-// With the lab's credentials (token in /tmp/lab/credentials.json), a client gets a bearer token at
-// the URL tokens.url of that file:
-//
-//	curl --user ID:SECRET --data grant_type=client_credentials URL
-//
-// flow.sh sends the requests that rebuild a node. The site file says which plug-ins maintenance
-// sessions have, so that "ncnctl serve" drives them too.
+// docs/specification.md gets a token, and sends the requests of each API. The site file says which
+// plug-ins maintenance sessions have, so that "ncnctl serve" drives them too.
 package main
 
 import (

@@ -32,7 +32,7 @@ field() { sed -n "s/.*\"$1\": *\"\([^\"]*\)\".*/\1/p" | sed -n 1p; }
 echo 'compiling'
 go build -o "$dir/bin/" ./ncnctl ./server ./lab/cmd/lab
 start "$dir/lab.log" 'The lab is up' "$dir/bin/lab" --dir "$dir/lab" --speed "${SPEED:-30}"
-sed 's/:8080$/:0/' "$dir/lab/server.yaml" >"$dir/lab/page.yaml"
+sed 's/:808[01]$/:0/' "$dir/lab/server.yaml" >"$dir/lab/page.yaml"
 start "$dir/server.log" '"msg":"serving"' "$dir/bin/server" "$dir/lab/page.yaml"
 
 ctl() { "$dir/bin/ncnctl" --site "$dir/lab/site.yaml" "$@"; }

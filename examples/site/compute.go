@@ -2,9 +2,7 @@ package site
 
 import (
 	"context"
-	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
@@ -112,19 +110,13 @@ func (s *Site) configureComputeUpgrades() {
 	}
 }
 
-// scontrolReboot finds that command in a script, outside comments.
-var scontrolReboot = regexp.MustCompile(`(?m)^[^#\n]*\bscontrol[ \t]+(-\S+[ \t]+)*reboot`)
-
 func (s *Site) newDirectBoot(shell direct.Shell) crus.Boot {
 	c := s.File.Compute
 	cfg := direct.Config{WLM: s.Compute.WLM, Journal: s.Journal, Images: c.Images, BMC: s.File.findBMC}
 	if s.File.Slurm != "" {
 		shell.Runner = s.rebootExec
 	}
-	if c.Reboot != "" {
-		cfg.Command = shell.RebootFunc(c.Reboot)
-		cfg.CommandUsesWLM = scontrolReboot.MatchString(c.Reboot)
-	}
+	cfg.Script, cfg.Shell = c.Reboot, shell
 	if c.Power {
 		cfg.Power, cfg.BootDevice, cfg.LegacyBoot = s.NCN.Power, c.BootDevice, s.NCN.LegacyBoot
 		if c.BootDevice == "" && s.NCN.NetworkFirst {
@@ -134,22 +126,7 @@ func (s *Site) newDirectBoot(shell direct.Shell) crus.Boot {
 	if len(c.Images) > 0 {
 		cfg.BSS = s.CSM.BSS
 	}
-	if len(c.Images) == 0 && c.Image == "" && !strings.Contains(c.Reboot, "IMAGE") {
-		return imagelessBoot{direct.New(cfg)}
-	}
 	return direct.New(cfg)
-}
-
-// imagelessBoot is the Boot of a site that neither selects nor checks images.
-type imagelessBoot struct{ crus.Boot }
-
-// CheckCanBoot refuses any image, because the nodes would count as upgraded with their old one.
-func (b imagelessBoot) CheckCanBoot(ctx context.Context, image string, nodes []string) error {
-	if image != "" {
-		return lifecycle.Invalid.Errorf("nothing would select or check the image %s: "+
-			"use $IMAGE in compute.reboot, or set compute.image", image)
-	}
-	return b.Boot.CheckCanBoot(ctx, image, nodes)
 }
 
 // findBMC returns the BMC of a compute node. Its credential is "bmc/<node>".

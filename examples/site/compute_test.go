@@ -47,29 +47,11 @@ func TestComputeNodesWithoutCrayServices(t *testing.T) {
 	}
 }
 
-func TestImageThatNothingSelectsOrChecksIsRefused(t *testing.T) {
-	for compute, want := range map[string]lifecycle.Kind{
-		`{reboot: scontrol reboot $NODE}`:                  lifecycle.Invalid,
-		`{reboot: scontrol reboot $NODE, image: cat name}`: "",
-		`{reboot: provision $NODE $IMAGE}`:                 "",
-	} {
-		s, err := loadCompute(t, "compute: "+compute)
-		require.NoError(t, err)
-		require.Equal(t, want, lifecycle.KindOf(s.Compute.Boot.CheckCanBoot(t.Context(), "new", []string{"cn1"})),
-			compute)
-		require.NoError(t, s.Compute.Boot.CheckCanBoot(t.Context(), "", []string{"cn1"}), "a plain reboot")
-	}
-}
-
-func TestScontrolRebootIsFoundInTheScript(t *testing.T) {
-	for script, want := range map[string]bool{
-		`scontrol reboot $NODE`: true, `wwctl node set $NODE\nsudo /usr/bin/scontrol -Q reboot $NODE`: true,
-		`ssh $NODE reboot`: false, `pm -c $NODE # not scontrol reboot`: false,
-	} {
-		s, err := loadCompute(t, `compute: {reboot: "`+script+`"}`)
-		require.NoError(t, err)
-		require.Equal(t, want, s.Compute.Boot.Traits().UsesWLM, script)
-	}
+func TestRebootScriptReachesTheBoot(t *testing.T) {
+	s, err := loadCompute(t, `compute: {reboot: scontrol reboot $NODE}`)
+	require.NoError(t, err)
+	require.True(t, s.Compute.Boot.Traits().UsesWLM)
+	require.True(t, s.Compute.Boot.Traits().IgnoresTemplate)
 }
 
 func TestBootSettingsReachTheSite(t *testing.T) {

@@ -263,7 +263,7 @@ func TestNodeThatNoActionJoinsIsNotErased(t *testing.T) {
 	s, err := loadInstallerSite(t, t.TempDir(),
 		"installer: {join: action, "+commands+"}\n"+fmt.Sprintf(joinAction, ", roles: [worker]"))
 	require.NoError(t, err)
-	n := fakes.NewCluster(t, fakes.Layout{Stock: true, Masters: 3, Workers: 2}).Site()
+	n := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 3, Workers: 2}).Site()
 	n.Platform, n.Actions = s.NCN.Platform, s.NCN.Actions
 	refusal := func(op ncn.Op, node string) error {
 		spec := ncn.Spec{Op: op, Role: ncn.AnyRole, Hosts: []string{node}}

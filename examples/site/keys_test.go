@@ -42,8 +42,8 @@ type logins map[string]map[string]string
 
 func startLab(t *testing.T) *lab.Lab { return startLabWith(t, lab.Config{}) }
 
-func startStockLab(t *testing.T) *lab.Lab {
-	return startLabWith(t, lab.Config{Stock: true, Masters: 1})
+func startSecuredLab(t *testing.T) *lab.Lab {
+	return startLabWith(t, lab.Config{Secured: true, Masters: 1})
 }
 
 func startLabWith(t *testing.T, cfg lab.Config) *lab.Lab {
@@ -144,7 +144,7 @@ func TestVaultTokenComesFromACredential(t *testing.T) {
 
 // Each client of a service behind the gateway needs the CA.
 func TestPrivateCAReachesEveryClient(t *testing.T) {
-	l, ctx := startStockLab(t), t.Context()
+	l, ctx := startSecuredLab(t), t.Context()
 	const keys = `slurm: ncn-w002
 hsmNodes: {Compute: {}}
 scsd: false
@@ -164,7 +164,7 @@ vault: {url: $GATEWAY, role: lab, jwt: service-account-token}`
 }
 
 func TestBucketTakesKeysOrARole(t *testing.T) {
-	l := startStockLab(t)
+	l := startSecuredLab(t)
 	s := loadWith(t, l, "")
 	require.NoError(t, backup.CheckStoreRoundTrip(t.Context(), s.NCN.Backups))
 	keys, err := s.NCN.Credentials.Credential(t.Context(), "s3")

@@ -58,22 +58,8 @@ func (s *Site) MoveStateToNode(ctx context.Context, node, dir string) error {
 		return err
 	}
 	to := hosts[0]
-	if s.NCN.CheckNotLocal(ncn.OpRebuild, to.Name) != nil {
-		return lifecycle.Invalid.Errorf("this program runs on %s already; name another node", to.Name)
-	}
-	states, err := s.NCN.NodeStates(ctx, to.Name)
-	if err != nil {
+	if err := ncn.CheckCanTakeOver(ctx, to); err != nil {
 		return err
-	}
-	for _, source := range []string{"node", "installer"} {
-		if why := states[0].Errors[source]; why != "" {
-			return lifecycle.Precondition.Errorf("cannot tell whether %s keeps its disks (%s); name another node",
-				to.Name, why)
-		}
-	}
-	if problems := states[0].Problems; len(problems) > 0 {
-		return lifecycle.Precondition.Errorf("%s may lose the journal: %s; name another node", to.Name,
-			problems[0].Description)
 	}
 	return local.Move(ctx, to.Name+":"+dir, func(ctx context.Context, began time.Time) error {
 		r, w := io.Pipe()

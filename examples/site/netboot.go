@@ -3,14 +3,11 @@ package site
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/netip"
 	"net/url"
-	"os"
-	"slices"
 	"strings"
 	"time"
 
@@ -85,63 +82,11 @@ func (n *Netboot) keysForRoot(login SSH) ([]string, error) {
 	if n.OwnLogin || login.Key == "" {
 		return n.AuthorizedKeys, nil
 	}
-	key, err := login.readPublicKey()
+	keys, err := login.runnerConfig(nil, nil).KeysToAuthorize(n.AuthorizedKeys)
 	if err != nil {
-		return nil, fmt.Errorf("ssh.key, which a new system must authorize: %w", err)
+		return nil, fmt.Errorf("ssh.key and installer.netboot.authorizedKeys: %w", err)
 	}
-	line := strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key)))
-	certificate, hasCertificate := login.readCertificate()
-	switch {
-	case len(n.AuthorizedKeys) == 0 && hasCertificate: // the bare key would outlive its certificate
-		return nil, errors.New("installer.netboot.authorizedKeys is missing: ssh.key has a certificate, " +
-			`so list its authority as "cert-authority KEY"`)
-	case len(n.AuthorizedKeys) == 0:
-		return []string{line}, nil
-	case listsKey(n.AuthorizedKeys, key, false):
-	case hasCertificate && listsKey(n.AuthorizedKeys, certificate.SignatureKey, true):
-	default:
-		return nil, fmt.Errorf("installer.netboot.authorizedKeys would not let ssh.key in: add %q", line)
-	}
-	return n.AuthorizedKeys, nil
-}
-
-func listsKey(lines []string, key ssh.PublicKey, asAuthority bool) bool {
-	return slices.ContainsFunc(lines, func(line string) bool {
-		listed, _, options, _, err := ssh.ParseAuthorizedKey([]byte(line))
-		return err == nil && slices.Equal(listed.Marshal(), key.Marshal()) &&
-			slices.Contains(options, "cert-authority") == asAuthority
-	})
-}
-
-// readPublicKey returns the public part of Key, also if Key is encrypted or only in the agent.
-func (s SSH) readPublicKey() (ssh.PublicKey, error) {
-	text, err := os.ReadFile(s.Key)
-	if err != nil {
-		return nil, err
-	}
-	signer, err := ssh.ParsePrivateKey(text)
-	if err == nil {
-		return signer.PublicKey(), nil
-	}
-	if encrypted, ok := errors.AsType[*ssh.PassphraseMissingError](err); ok && encrypted.PublicKey != nil {
-		return encrypted.PublicKey, nil
-	}
-	return readAuthorizedKey(strings.TrimSuffix(s.Key, ".pub") + ".pub")
-}
-
-func (s SSH) readCertificate() (*ssh.Certificate, bool) {
-	key, _ := readAuthorizedKey(cmp.Or(s.Certificate, strings.TrimSuffix(s.Key, ".pub")+"-cert.pub"))
-	certificate, ok := key.(*ssh.Certificate)
-	return certificate, ok
-}
-
-func readAuthorizedKey(path string) (ssh.PublicKey, error) {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-	key, _, _, _, err := ssh.ParseAuthorizedKey(text)
-	return key, err
+	return keys, nil
 }
 
 // ListenAddress returns Listen, or its default. The default prefers the address of URL to all

@@ -18,7 +18,7 @@ import (
 
 // A template loads as it is, and with all of its optional keys.
 func TestTemplatesLoad(t *testing.T) {
-	l := startStockLab(t)
+	l := startSecuredLab(t)
 	optional := regexp.MustCompile(`(?m)^(?:( *)#([^ \n])|#(  ))`)
 	for _, kind := range []string{"csm", "kubernetes", "netboot", "slurm"} {
 		text, err := site.Template(kind, "007")

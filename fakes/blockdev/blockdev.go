@@ -16,7 +16,7 @@ type Device struct {
 	ReadOnly  bool
 	Signature string // as found by blkid: gpt, LVM2_member, linux_raid_member, xfs; "" means none
 	Label     string // of the file system, array member or LUKS container
-	UUID      string // of the file system; only the disks of a stock machine have one
+	UUID      string // of the file system; only the disks of a kubeadm machine have one
 	Mount     string
 	Bind      string // a second mount point of the file system; lsblk's MOUNTPOINT shows only Mount
 	Overlay   string // mount point of an overlay with its upper directory on this file system; not shown by lsblk

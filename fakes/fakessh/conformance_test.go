@@ -99,9 +99,9 @@ func TestReadersAgree(t *testing.T) {
 	}
 }
 
-// A stock machine is known by its root file system, and by its stamp if it has one.
-func TestReadersAgreeOnAStockMachine(t *testing.T) {
-	l := newSSHFixture(t, fakes.Layout{Stock: true, Masters: 1, Workers: 1})
+// A kubeadm machine is known by its root file system, and by its stamp if it has one.
+func TestReadersAgreeOnAKubeadmMachine(t *testing.T) {
+	l := newSSHFixture(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 1})
 	m := l.world.Machine("worker1")
 	stamp := fakes.File{Data: []byte("run-1\ndebian\n12\n"), Mode: 0o644, ModTime: time.Now()}
 	require.NoError(t, m.PutFile(ncn.StampFile, stamp))

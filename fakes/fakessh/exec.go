@@ -99,7 +99,7 @@ func (x *execRequest) run(text string) int {
 	}
 	for name, script := range simulated {
 		if text == script {
-			return fakeaccess.MachineOf(x.c.machine).RunStockScript(x.c.boot.ctx, name, x.ch, x.ch, x.ch.Stderr())
+			return fakeaccess.MachineOf(x.c.machine).RunKubeadmScript(x.c.boot.ctx, name, x.ch, x.ch, x.ch.Stderr())
 		}
 	}
 	return x.runInNewShell(text)

@@ -1,6 +1,7 @@
 package fakessh
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -21,6 +22,8 @@ type Config struct {
 	Cluster *fakes.Cluster
 	// Addr is the address of each machine's listener; empty means "127.0.0.1:0".
 	Addr string
+	// NodeAddrs replaces Addr for single machines, by their names.
+	NodeAddrs map[string]string
 	// AuthorizedKeys are accepted for all user names. If AuthorizedKeys is empty, all logins are
 	// refused.
 	AuthorizedKeys []ssh.PublicKey
@@ -39,6 +42,29 @@ const (
 )
 
 // Server serves one cluster. A Server is safe for concurrent use.
+//
+// # Limitations
+//
+//   - Shells: dash's messages and the rarely used parts of its language. Functions do not hide the
+//     built-in commands kill, pwd and umask; umask in a subshell changes the shell's own; ~user,
+//     source and aliases are refused. A background command that keeps standard output open does not
+//     keep the session open.
+//   - Commands: only those that the scripts of this module use, with the options that they use.
+//     Other commands end with status 127, and other options with status 64 and a message that names
+//     this package, so that changes of the scripts are noticed.
+//   - The scripts of kubeadm and of mounts are not interpreted: package fakes simulates them.
+//   - crictl pulls at once. Registries have all images, except those of
+//     [fakes.Cluster.FailImagePull]. The sizes of images are generated.
+//   - pdsh reaches only iSCSI clients, and does not wait for one that hangs.
+//   - goss runs simulated suites: see [fakes.Cluster.FailGossTest]. rpm has one version of a
+//     package, and does not unpack packages.
+//   - tar does not pad archives to 10 KiB. wipefs prints only the first copy of a signature, and no
+//     UUID. systemctl accepts all units. perl runs only one program, which checks whether a device
+//     is in use.
+//   - Users: everybody is root, and permissions are recorded but not checked.
+//   - SSH: no terminals, subsystems, forwarding, agent or environment; exec requests only.
+//   - Memory, load and time: commands use none, except sleep, which takes at most 5 ms.
+//   - [fakes.Cluster.DelayEffect] and [fakes.Cluster.ServeStale] for commands.
 type Server struct {
 	cfg   Config
 	base  context.Context
@@ -72,7 +98,7 @@ func Serve(cfg Config) (*Server, error) {
 	}
 	s.base, s.stop = context.WithCancel(context.Background())
 	for _, m := range cfg.Cluster.Machines() {
-		l, err := (&net.ListenConfig{}).Listen(s.base, "tcp", cfg.Addr)
+		l, err := (&net.ListenConfig{}).Listen(s.base, "tcp", cmp.Or(cfg.NodeAddrs[m.Name()], cfg.Addr))
 		if err != nil {
 			_ = s.Close()
 			return nil, lifecycle.Wrap(lifecycle.Unavailable.Errorf("%w", err), m.Name())

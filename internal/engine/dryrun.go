@@ -39,7 +39,7 @@ func DryRun(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) ([
 			f.Detail = f.Err.Error()
 		}
 		if changes && f.Verdict == lifecycle.OutcomeAlreadyDone {
-			f.Verdict, f.Detail = lifecycle.OutcomeCheckedLater, "in place now, but earlier steps may undo it"
+			f.Verdict = lifecycle.OutcomeCheckedLater
 		}
 		changes = changes || s.Effect != lifecycle.Read && f.Verdict != lifecycle.OutcomeAlreadyDone
 		out = append(out, f)

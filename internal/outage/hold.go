@@ -130,7 +130,7 @@ func (h *Hold) keep(ctx context.Context, e *Entry) error {
 			return err
 		}
 		if c.Need == Capacity && c.Stamp == "" && r.Holder(c.Node) == nil {
-			return lifecycle.Conflict.Errorf("%w, or had it: the claim has lapsed before the first change", ErrBusy)
+			return lifecycle.Conflict.Errorf("%w, or had it: the reservation expired before the first change", ErrBusy)
 		}
 		c.Granted, c.Stamp, c.Need = true, h.run.Stamp, cmp.Or(c.Need, h.run.Need)
 		if e != nil && (e != h.entry || r.Entry(c.Node) == nil) { // a heartbeat overwrites nothing

@@ -453,11 +453,11 @@ func (r *decider) haltReason(s *State) string {
 // describeFailureBudgetExcess describes how the number of failed hosts exceeds a, or returns "".
 func (r *decider) describeFailureBudgetExcess(a rollout.IntOrPercent, t attemptCount) string {
 	if (a.Count > 0 || a.Percent == 0) && t.failed > a.Count {
-		return fmt.Sprintf("%d of %d tried failed, %d accepted", t.failed, t.hosts, a.Count)
+		return fmt.Sprintf("%d of %d (the failure budget is %d)", t.failed, t.hosts, a.Count)
 	}
 	enough := t.hosts >= r.Budget.MinTried
 	if a.Percent > 0 && enough && t.failed*100 > a.Percent*t.hosts {
-		return fmt.Sprintf("%d of %d tried failed, %d%% accepted", t.failed, t.hosts, a.Percent)
+		return fmt.Sprintf("%d of %d (the failure budget is %d%%)", t.failed, t.hosts, a.Percent)
 	}
 	return ""
 }
@@ -580,7 +580,7 @@ func (r *decider) requestHealthCheckOrHalt(s *State, now time.Time, d *Decision)
 	if !now.Before(deadline) {
 		d.Halt = fmt.Sprintf("the health gate before wave %d of %d did not pass within %v: %s", r.counts.nextWave+1,
 			r.waves, limit,
-			cmp.Or(s.Unhealthy, "Health has not been called"))
+			cmp.Or(s.Unhealthy, "the checks have not run yet"))
 		d.Done, d.State = true, lifecycle.StateFailed // nothing runs between two waves
 		return
 	}
@@ -683,11 +683,13 @@ func (r *decider) unavailableBlockReason(s *State, unavailable int) BlockReason 
 	for _, o := range s.OtherOutages {
 		names.addName(o.String())
 	}
-	if names.n == 0 {
-		names.addName("all of this rollout")
+	detail := fmt.Sprintf("%d unavailable, and the limit is %d: %s", unavailable, r.maxUnavailable,
+		cmp.Or(names.String(), "the running hosts of this job"))
+	if names.n >= r.maxUnavailable { // the end of a running host makes no room
+		detail += fmt.Sprintf("; return those hosts to service, or replace the job by one with maxUnavailable %d",
+			names.n+1)
 	}
-	return BlockReason{Rule: "unavailable", Current: unavailable, Limit: r.maxUnavailable, Detail: fmt.Sprintf(
-		"%d of %d are unavailable, the limit is %d: %s", unavailable, len(s.Hosts), r.maxUnavailable, names.String())}
+	return BlockReason{Rule: "unavailable", Current: unavailable, Limit: r.maxUnavailable, Detail: detail}
 }
 
 // addBlockedHostReasons names the hosts that are held or out of service.

@@ -111,12 +111,12 @@ func (r *decider) checkNotClosed(s *State, now time.Time) error {
 		return nil
 	case s.lastWait != "":
 		return fmt.Errorf(
-			"the time for starts ended at %s; until then: %s",
+			"no host may start after %s; until then: %s",
 			r.NotAfter.Format(time.RFC3339),
 			s.lastWait,
 		)
 	}
-	return fmt.Errorf("the time for starts ended at %s", r.NotAfter.Format(time.RFC3339))
+	return fmt.Errorf("no host may start after %s", r.NotAfter.Format(time.RFC3339))
 }
 
 // findDeferredByGroup returns the first deferred host of each group, if any group needs another.
@@ -161,15 +161,33 @@ func (r *decider) listTakenHosts(s *State, d *Decision) (taken []Deferral) {
 		if len(d.Start) > 0 && h.Host == d.Start[len(d.Start)-1] {
 			break
 		}
-		if h.mayDefer() && h.Outage != nil && h.Outage.By != "" && !r.waitsForEarlierGroup(i) {
-			taken = append(taken, Deferral{h.Host, TakenOutError(*h.Outage)})
+		if h.mayDefer() && isTakenOut(h.Outage) && !r.waitsForEarlierGroup(i) {
+			taken = append(taken, Deferral{h.Host, newTakenOutError(*h.Outage)})
 		}
 	}
 	return taken
 }
 
-// TakenOutError returns the reason to defer a host that somebody else has taken out.
-func TakenOutError(o lifecycle.Outage) error {
+// PreviewTakenHosts returns the reason for each host that would be deferred at its turn, because
+// somebody else has taken it out.
+func (r *Rollout) PreviewTakenHosts(ctx context.Context) map[string]error {
+	if r.Unavailable == nil {
+		return nil
+	}
+	out, _ := r.Unavailable(ctx) // the job waits while this call fails
+	taken := map[string]error{}
+	for _, o := range out {
+		if isTakenOut(&o) {
+			taken[o.Host] = newTakenOutError(o)
+		}
+	}
+	return taken
+}
+
+func isTakenOut(o *lifecycle.Outage) bool { return o != nil && o.By != "" }
+
+// newTakenOutError returns the reason to defer a host that somebody else has taken out.
+func newTakenOutError(o lifecycle.Outage) error {
 	return fmt.Errorf("%s by %s", cmp.Or(o.Reason, "taken out"), o.By)
 }
 
@@ -207,7 +225,7 @@ func (d *driver) applyBlame(ctx context.Context, h *HostState, blame rollout.Bla
 	if d.unexplained.n < maxUnexplainedDeferrals || !hasMoreHosts {
 		return true
 	}
-	return d.haltBeforeResult(ctx, fmt.Sprintf("%d hosts in a row could not go, so the cause may concern all: %s",
+	return d.haltBeforeResult(ctx, fmt.Sprintf("%d hosts in a row were deferred, perhaps for one cause: %s",
 		d.unexplained.n, d.unexplained.String()))
 }
 

@@ -236,7 +236,7 @@ func TestDecideIsPure(t *testing.T) {
 	first := scheduler.Decide(p, state, now)
 	require.Equal(t, []string{"a"}, first.Start)
 	require.Len(t, first.Reasons, 1)
-	require.Equal(t, "2 of 3 are unavailable, the limit is 2: b (out by ops)", first.Reasons[0].String())
+	require.Equal(t, "2 unavailable, and the limit is 2: b (out by ops)", first.Reasons[0].String())
 	require.Empty(t, cmp.Diff(first, scheduler.Decide(p, state, now)))
 	require.True(t, state.Hosts[0].Started.IsZero())
 

@@ -122,7 +122,7 @@ func TestRolloutCountsOutages(t *testing.T) {
 		time.Sleep(20*time.Minute + 10*time.Second)                // until both have ended
 		synctest.Wait()
 		require.True(t,
-			f.hasEventText("7 of 10 are unavailable, the limit is 3: w001 (cordoned by ops), w002 (cordoned by ops)"))
+			f.hasEventText("7 unavailable, and the limit is 3: w001 (cordoned by ops), w002 (cordoned by ops)"))
 		time.Sleep(5 * time.Hour)
 		require.Equal(t, 2, f.countStartedHosts(), "started meanwhile")
 		f.markUnavailable("ops", "cordoned")
@@ -251,18 +251,18 @@ func TestRolloutBudget(t *testing.T) {
 		says   string
 	}{
 		"none accepted": {
-			fail: []int{2}, begun: 2, says: "too many hosts failed: 1 of 1 tried failed, 0 accepted: w002",
+			fail: []int{2}, begun: 2, says: "too many hosts failed: 1 of 1 (the failure budget is 0): w002",
 		},
 		"within": {
 			budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 2}}, fail: []int{2, 5}, begun: 10,
 		},
 		"a count": {
 			budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 1}}, fail: []int{2, 5}, begun: 6,
-			says: "2 of 5 tried failed, 1 accepted: w002, w005",
+			says: "2 of 5 (the failure budget is 1): w002, w005",
 		},
 		"a share": {
 			budget: rollout.Budget{Total: rollout.IntOrPercent{Percent: 30}}, fail: []int{3}, begun: 4,
-			says: "1 of 3 tried failed, 30% accepted",
+			says: "1 of 3 (the failure budget is 30%)",
 		},
 		"a share, not so soon": {
 			budget: rollout.Budget{Total: rollout.IntOrPercent{Percent: 30}, MinTried: 5}, fail: []int{3}, begun: 10,
@@ -314,7 +314,7 @@ func TestRolloutStaysHalted(t *testing.T) {
 			lifecycle.StateOf(f.newRollout(p, hostNames(8)).Run(ctx, engine.WithJournal(first))))
 		err := f.startRollout(t, f.newRollout(p, hostNames(8)), engine.WithJournal(j))()
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
-		require.ErrorContains(t, err, "1 of 1 tried failed, 30% accepted: w001")
+		require.ErrorContains(t, err, "1 of 1 (the failure budget is 30%): w001")
 		require.Equal(t, 4, f.countStartedHosts())
 	})
 }

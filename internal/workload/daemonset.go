@@ -15,6 +15,12 @@ import (
 // UnprovenTaint is ncn.UnprovenTaint.
 const UnprovenTaint = "lifecycle.ncnkit.io/unproven"
 
+// IsOutageTaint reports whether Kubernetes or a run has set the taint for the state of its node.
+// Such a taint ends with the outage.
+func IsOutageTaint(t kube.Taint) bool {
+	return t.Key == UnprovenTaint || strings.HasPrefix(t.Key, "node.kubernetes.io/")
+}
+
 // HasUnprovenTaint reports whether the node has UnprovenTaint.
 func HasUnprovenTaint(n kube.Node) bool {
 	return slices.ContainsFunc(n.Taints, func(t kube.Taint) bool { return t.Key == UnprovenTaint })
@@ -111,8 +117,7 @@ func (p placement) allows(n kube.Node) bool {
 }
 
 func (p placement) isBarredBy(taint kube.Taint) bool {
-	endsWithOutage := taint.Key == UnprovenTaint || strings.HasPrefix(taint.Key, "node.kubernetes.io/")
-	if endsWithOutage || taint.Effect != "NoSchedule" && taint.Effect != "NoExecute" {
+	if IsOutageTaint(taint) || taint.Effect != "NoSchedule" && taint.Effect != "NoExecute" {
 		return false
 	}
 	return !slices.ContainsFunc(p.Tolerations, func(t toleration) bool {

@@ -18,6 +18,26 @@ import (
 )
 
 // Config configures a client. Exactly one of REST, Kubeconfig and InCluster is required.
+//
+// # Limits
+//
+// There is no client-side rate limit unless [Config].REST sets one. With client-go's default of 5
+// requests per second, a drain of 100 pods would take 20 s instead of half a second. The server
+// protects itself (API Priority and Fairness): its 429 is the kind Unavailable, and package kube
+// retries. [Config].MaxEvictions limits the evictions that run at the same time in all drains
+// that share the client. A clientset that is given to [New] keeps its own limits.
+//
+// # Unresponsive servers
+//
+// Every call, and the first answer to a watch, has the deadline [Config].Timeout. A watch that
+// receives nothing for [Config].WatchIdleTimeout, not even a bookmark, ends as if the server had
+// ended it. The caller then lists again, and notices if the server is dead. Over HTTP/2, client-go
+// also pings connections that were silent for 30 s.
+//
+// # Connections
+//
+// Over HTTP/2, all calls and watches of a client share a few connections. Over HTTP/1.1, as through
+// some proxies, each watch, and so each node that is being drained, needs its own connection.
 type Config struct {
 	REST       *rest.Config // copied; its QPS and Burst are a client-side rate limit
 	Kubeconfig string       // path of a kubeconfig file; no environment variable is read for it

@@ -14,19 +14,15 @@ import (
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 )
 
-// startExampleServer starts a fake API server for the examples.
-func startExampleServer() (url string, done func()) {
-	handler := fakekube.New(fakekube.Config{Cluster: fakes.New(fakes.Layout{Masters: 1, Workers: 2})})
-	srv := httptest.NewServer(handler)
-	return srv.URL, func() { handler.Close(); srv.CloseClientConnections(); srv.Close() }
-}
-
 // NewFromConfig makes its own client. The first call reads the file and connects.
 func ExampleNewFromConfig() {
-	url, done := startExampleServer()
-	defer done()
+	handler := fakekube.New(fakekube.Config{Cluster: fakes.New(fakes.Layout{Masters: 1, Workers: 2})})
+	server := httptest.NewServer(handler)
+	defer server.Close()
+	defer handler.Close()
+
 	api := kubeclient.NewFromConfig(kubeclient.Config{
-		REST:         &rest.Config{Host: url}, // or Kubeconfig: "/etc/kubernetes/admin.conf", or InCluster: true
+		REST:         &rest.Config{Host: server.URL}, // or Kubeconfig, or InCluster
 		Timeout:      time.Minute,
 		MaxEvictions: 16, // evictions at once, over all drains
 	})

@@ -142,16 +142,16 @@ func TestDocumentedStatusCommandsReadTheirPrograms(t *testing.T) {
 	if _, err := exec.LookPath("jq"); err != nil {
 		t.Skip("the documented status commands are NOT checked; install jq:", err)
 	}
-	doc, err := os.ReadFile("doc.go")
+	doc, err := os.ReadFile("../../docs/installer-commands.md")
 	require.NoError(t, err)
-	blocks := strings.Split(string(doc), "//\tcommands:\n")[1:]
+	blocks := strings.Split(string(doc), "```yaml\ncommands:\n")[1:]
 	for i, c := range []struct{ program, format, yes, no string }{
 		{"hammer", `{"Managed": true, "Operating system": {"Build": FLAG}}`, "true", "false"},
 		{"cobbler", "Name                           : n1\nNetboot Enabled                : FLAG", "True", "False"},
 	} {
-		block, _, _ := strings.Cut(strings.ReplaceAll(blocks[i], "//\t", ""), "\n//")
+		block, _, _ := strings.Cut(blocks[i], "```")
 		var cfg cmdinstall.Config
-		require.NoError(t, yaml.Unmarshal([]byte(strings.TrimSuffix(block, "package cmdinstall\n")), &cfg))
+		require.NoError(t, yaml.Unmarshal([]byte(block), &cfg))
 		status := func(body string) (ncn.InstallStatus, error) {
 			command := sh(c.program + "() { " + body + "; }; " + cfg.Status[2])
 			return cmdinstall.New(cmdinstall.Config{Status: command}).Status(t.Context(), newOrder().Node)

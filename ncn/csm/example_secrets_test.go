@@ -3,8 +3,10 @@ package csm_test
 import (
 	"context"
 	"fmt"
-	"net/http"
+	"log"
 	"net/http/httptest"
+	"os"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
@@ -13,17 +15,9 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// startExampleServer serves a cluster for the examples; on a real site the URL is the gateway's, or
-// Vault's.
-func startExampleServer(w *fakes.Cluster) *httptest.Server {
-	return httptest.NewServer(fakehttp.New(fakehttp.Config{
-		Cluster: w, VaultRole: "ncn", VaultJWT: lifecycle.NewSecret("a service account's"),
-	}))
-}
-
 func ExampleNewLocks() {
 	world := fakes.New(fakes.Layout{Workers: 1})
-	gw := startExampleServer(world)
+	gw := httptest.NewServer(fakehttp.New(fakehttp.Config{Cluster: world}))
 	defer gw.Close()
 	locks := csm.NewLocks(csm.Config{Gateway: gw.URL, HTTP: gw.Client()})
 	bmc := power.BMC{Name: "x3000c0s1b0", Host: "ncn-w001-mgmt"}
@@ -41,34 +35,37 @@ func ExampleNewLocks() {
 }
 
 func ExampleNewSCSD() {
-	gw := startExampleServer(fakes.New(fakes.Layout{Workers: 1}))
+	cluster := fakes.New(fakes.Layout{Workers: 1})
+	gw := httptest.NewServer(fakehttp.New(fakehttp.Config{Cluster: cluster}))
 	defer gw.Close()
+
 	creds := csm.NewSCSD(csm.Config{Gateway: gw.URL, HTTP: gw.Client()})
 	cred, err := creds.Credential(context.Background(), "bmc/x3000c0s1b0")
 	fmt.Println(cred.Username, cred.Password, err)
 	// Output: root [redacted] <nil>
 }
 
+// Log in to Vault with the token of a service account, and read the password of a BMC.
 func ExampleNewVault() {
-	server := startExampleServer(fakes.New(fakes.Layout{Workers: 1}))
-	defer server.Close()
-	login := csm.NewVaultLogin(csm.VaultLoginConfig{URL: server.URL, HTTP: server.Client(), Role: "ncn",
-		JWT: staticTokenSource("a service account's")}) // in a pod: csm.NewTokenFile(csm.ServiceAccountToken)
-	creds := csm.NewVault(csm.VaultConfig{URL: server.URL, HTTP: server.Client(), Tokens: login})
+	vault := httptest.NewServer(fakehttp.New(fakehttp.Config{
+		Cluster: fakes.New(fakes.Layout{Workers: 1}), VaultRole: "ncn", VaultJWT: lifecycle.NewSecret("a-token"),
+	}))
+	defer vault.Close()
+	token, err := os.CreateTemp("", "token") // in a pod, the file is csm.ServiceAccountToken
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.Remove(token.Name())
+	defer token.Close()
+	fmt.Fprint(token, "a-token")
+
+	login := csm.NewVaultLogin(csm.VaultLoginConfig{
+		URL: vault.URL, HTTP: vault.Client(), Role: "ncn", JWT: csm.NewTokenFile(token.Name()),
+	})
+	creds := csm.NewVault(csm.VaultConfig{URL: vault.URL, HTTP: vault.Client(), Tokens: login})
 	cred, err := creds.Credential(context.Background(), "bmc/x3000c0s1b0")
 	fmt.Println(cred.Username, cred.Password, err)
 	// Output: root [redacted] <nil>
-}
-
-func ExampleNewVaultLogin() {
-	server := startExampleServer(fakes.New(fakes.Layout{Workers: 1}))
-	defer server.Close()
-	tokens := csm.NewVaultLogin(
-		csm.VaultLoginConfig{URL: server.URL, HTTP: server.Client(), Role: "ncn",
-			JWT: staticTokenSource("another's")})
-	_, err := tokens.Token(context.Background(), false)
-	fmt.Println(lifecycle.KindOf(err))
-	// Output: unauthenticated
 }
 
 func ExampleNewTokenFile() {
@@ -78,8 +75,10 @@ func ExampleNewTokenFile() {
 }
 
 func ExampleChain() {
-	gw := startExampleServer(fakes.New(fakes.Layout{Workers: 1}))
+	cluster := fakes.New(fakes.Layout{Workers: 1})
+	gw := httptest.NewServer(fakehttp.New(fakehttp.Config{Cluster: cluster}))
 	defer gw.Close()
+
 	creds := csm.Chain{
 		csm.NewCredentialsFile("/nowhere/credentials.json"),
 		csm.NewSCSD(csm.Config{Gateway: gw.URL, HTTP: gw.Client()}),
@@ -93,22 +92,20 @@ func ExampleChain() {
 	// not found
 }
 
+// A cache keeps a credential until it expires or is invalidated.
 func ExampleNewCache() {
-	asked := 0
-	gw := newHandlerClient(func(w http.ResponseWriter, _ *http.Request) {
-		asked++
-		_, _ = fmt.Fprint(w,
-			`{"Targets":[{"Xname":"x3000c0s1b0","Username":"root","Password":"s3cr3t","StatusCode":200}]}`)
-	})
-	cache := csm.NewCache(csm.NewSCSD(csm.Config{Gateway: "https://gw.test", HTTP: gw}), 0)
-	for range 10 {
-		_, _ = cache.Credential(context.Background(), "bmc/x3000c0s1b0")
-	}
-	fmt.Println(asked)
-	cache.Invalidate("bmc/x3000c0s1b0") // it was refused
-	_, _ = cache.Credential(context.Background(), "bmc/x3000c0s1b0")
-	fmt.Println(asked)
+	ctx := context.Background()
+	source := lifecycle.StaticCredentials{"bmc": {Username: "old"}} // or csm.NewSCSD, csm.NewVault
+	cache := csm.NewCache(source, time.Hour)
+	_, _ = cache.Credential(ctx, "bmc")
+
+	source["bmc"] = lifecycle.Credential{Username: "new"}
+	cred, _ := cache.Credential(ctx, "bmc")
+	fmt.Println(cred.Username)
+	cache.Invalidate("bmc")
+	cred, _ = cache.Credential(ctx, "bmc")
+	fmt.Println(cred.Username)
 	// Output:
-	// 1
-	// 2
+	// old
+	// new
 }

@@ -3,10 +3,14 @@ package csm_test
 import (
 	"context"
 	"fmt"
+	"log"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/fakehttp"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
@@ -29,24 +33,25 @@ func ExampleConfigure() {
 }
 
 func ExampleNewServices_inventory() {
-	inv := newTestInventory("["+slsEntryJSON("x3000c0s7b0n0", "Worker", "ncn-w001")+"]", nil)
-	node, err := inv.Node(context.Background(), "ncn-w001")
+	cluster := fakes.New(fakes.Layout{Workers: 1})
+	gw := httptest.NewServer(fakehttp.New(fakehttp.Config{Cluster: cluster}))
+	defer gw.Close()
+
+	services := csm.NewServices(csm.Config{Gateway: gw.URL, HTTP: gw.Client()})
+	node, err := services.Inventory.Node(context.Background(), "ncn-w001")
 	fmt.Println(node.Name, node.Role, node.XName, node.BMC, err)
-	_, err = inv.Node(context.Background(), "ncn-w00")
-	fmt.Println(lifecycle.KindOf(err))
-	// Output:
-	// ncn-w001 worker x3000c0s7b0n0 ncn-w001-mgmt <nil>
-	// not found
+	// Output: ncn-w001 worker x3000c0s1b0n0 ncn-w001-mgmt <nil>
 }
 
 func ExampleNewTokens() {
+	secret := lifecycle.NewSecret("s3cr3t")
+	cluster := fakes.New(fakes.Layout{Workers: 1})
+	gw := httptest.NewServer(fakehttp.New(fakehttp.Config{Cluster: cluster, ClientSecret: secret}))
+	defer gw.Close()
+
 	tokens := csm.NewTokens(csm.TokensConfig{
-		Gateway: "https://gw.test",
-		HTTP:    newHandlerClient((&fakeKeycloak{expiry: "300", secret: "s"}).handleRequest),
-		Credentials: lifecycle.StaticCredentials{
-			"admin-client": {Username: "admin-client", Password: lifecycle.NewSecret("s")},
-		},
-		Name: "admin-client",
+		Gateway: gw.URL, HTTP: gw.Client(), Name: "admin-client",
+		Credentials: lifecycle.StaticCredentials{"admin-client": {Username: "admin-client", Password: secret}},
 	})
 	token, err := tokens.Token(context.Background(), false)
 	fmt.Println(token, err)
@@ -63,26 +68,28 @@ func ExampleNewCredentialsFile() {
 }
 
 func ExampleConfiguration() {
-	cfs := csm.NewServices(csm.Config{
-		Gateway: "https://gw.test", HTTP: newHandlerClient(cannedResponse{200, "", v3Body}.writeResponse),
-	}).CFS
-	comp, err := cfs.Component(context.Background(), "x3000c0s7b0n0")
-	fmt.Println(comp.Desired, comp.Status, comp.Errors, err)
-	// Output: management-23.11 pending 1 <nil>
+	cluster := fakes.New(fakes.Layout{Workers: 1})
+	gw := httptest.NewServer(fakehttp.New(fakehttp.Config{Cluster: cluster}))
+	defer gw.Close()
+
+	services := csm.NewServices(csm.Config{Gateway: gw.URL, HTTP: gw.Client()})
+	component, err := services.CFS.Component(context.Background(), cluster.Machine("ncn-w001").XName())
+	fmt.Println(component.Status, err)
+	// Output: configured <nil>
 }
 
 func ExampleProjection() {
-	cps := csm.NewServices(csm.Config{
-		Gateway: "https://gw.test", HTTP: newHandlerClient(cannedResponse{200, "", deployment}.writeResponse),
-	}).CPS
-	all, err := cps.Projectors(context.Background(), "ncn-w001")
-	fmt.Println(all, err)
-	cps = csm.NewServices(csm.Config{
-		Gateway: "https://gw.test", HTTP: newHandlerClient(cannedResponse{404, "", ""}.writeResponse),
-	}).CPS
-	_, err = cps.Projectors(context.Background())
-	fmt.Println(lifecycle.KindOf(err)) // the service is not installed
-	// Output:
-	// [{ncn-w001 cray-cps-cm-pm-fsd8w running}] <nil>
-	// not found
+	cluster := fakes.New(fakes.Layout{Workers: 1})
+	gw := httptest.NewServer(fakehttp.New(fakehttp.Config{Cluster: cluster}))
+	defer gw.Close()
+
+	services := csm.NewServices(csm.Config{Gateway: gw.URL, HTTP: gw.Client()})
+	projectors, err := services.CPS.Projectors(context.Background(), "ncn-w001")
+	if err != nil {
+		log.Fatal(err)
+	}
+	for _, p := range projectors {
+		fmt.Println(p.Node, p.State)
+	}
+	// Output: ncn-w001 running
 }

@@ -77,7 +77,7 @@ func needsISCSIRenewal(t ncn.Task) bool {
 // checkISCSIClientsCanFailOver refuses while a client cannot do without the worker, or does not
 // answer. A worker that is down can only be missed by the logout before its installation.
 func (p *plugin) checkISCSIClientsCanFailOver(ctx context.Context, t ncn.Task) error {
-	if !t.Outline.Erases && !t.Outline.Serves {
+	if isDown := !t.Outline.Serves && !t.Outline.Answers; isDown && !t.Outline.Erases {
 		return nil
 	}
 	if hasClients, err := mayHaveISCSIClients(ctx, t); !hasClients || err != nil {

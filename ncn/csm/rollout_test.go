@@ -39,8 +39,8 @@ func onRelease(t *testing.T, name string, release fakes.Release, f func(*testing
 	})
 }
 
-// onStockSites runs f on each release that gets rollouts.
-func onStockSites(t *testing.T, f func(*testing.T, *fakes.Cluster, *ncn.Site)) {
+// onRolloutReleases runs f on each release that gets rollouts.
+func onRolloutReleases(t *testing.T, f func(*testing.T, *fakes.Cluster, *ncn.Site)) {
 	t.Helper()
 	for _, release := range []fakes.Release{fakes.CSM16, fakes.CSM17} {
 		onRelease(t, string(release), release, f)
@@ -82,7 +82,7 @@ func (c *lateReporter) Component(ctx context.Context, xname string) (csm.Compone
 
 // An installation changes nothing in CFS, so the old system's status "configured" is no evidence.
 func TestRebuildWaitsForTheConfigurationOfTheNewSystem(t *testing.T) {
-	onStockSites(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+	onRolloutReleases(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		services, cfs := w.CSM(), &lateReporter{Configuration: w.CFS(), machine: w.Machine("ncn-w002")}
 		services.CFS = cfs
 		csm.Configure(s, services)
@@ -196,7 +196,7 @@ func hasRunReleaseScripts(w *fakes.Cluster) bool {
 // HPE's rollouts within a release end with the last node (docs-csm,
 // upgrade/1.5.2/Upgrade_NCN_images.md).
 func TestImageOfTheSameReleaseLeavesTheControlPlaneAlone(t *testing.T) {
-	onStockSites(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+	onRolloutReleases(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		image, _ := w.Release().NextImages()
 		nodes := slices.Concat(masters(), workers())
 		require.NoError(t, ncn.Upgrade(t.Context(), s, nodes, ncn.Image(image.Path, image.Version)))
@@ -228,7 +228,7 @@ func TestLastUpgradeOfAClassHasItsPostUpgrade(t *testing.T) {
 // An installation leaves both settings behind (cray-site-init, its defaults), and HPE's procedures
 // for storage nodes correct them.
 func TestStorageNodeOfANewSiteCanBeRebuilt(t *testing.T) {
-	onStockSites(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+	onRolloutReleases(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		const bootstrap = "/srv/cray/scripts/common/storage-ceph-cloudinit.sh"
 		xname := w.Machine("ncn-s001").XName()
 		require.NoError(t, bss.Update(t.Context(), w.BSS(), bss.Global, func(e *bss.Entry) error {
@@ -268,7 +268,7 @@ func TestImageWithoutDVSIsAnnouncedBeforeTheFirstWorker(t *testing.T) {
 
 // With three workers, one pod of each gateway has no node until the rebuilt worker is uncordoned.
 func TestGatewayPodThatWaitsForTheWorkerFailsNoRebuild(t *testing.T) {
-	onStockSites(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+	onRolloutReleases(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		w.Kubernetes().AddWorkload(memkube.Workload{
 			Kind:         "Deployment",
 			Namespace:    "istio-system",

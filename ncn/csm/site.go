@@ -61,9 +61,71 @@ func NewServices(cfg Config) Services {
 	}
 }
 
-// Configure makes site a CSM site: it replaces Installer and Platform, without I/O. The package's
-// documentation lists the actions and checks. Set site.Timeouts first: the checks take theirs from
-// it.
+// Configure makes site a CSM site: it replaces Installer and Platform, without I/O. docs/csm.md
+// lists the checks that Configure adds. Set site.Timeouts first: the checks take theirs from it.
+//
+// # Installation
+//
+// An image is ncn-images/k8s or ncn-images/ceph with a version up to CSM 1.2, and later boot-images
+// with its ID in IMS. A node with metal.no-wipe=0 in BSS, or without metal.no-wipe, is armed. A
+// storage node gets rd.live.overlay.reset and a new rd.live.dir instead, which keep its OSDs.
+//
+// A worker's backup has root/.ssh, and a storage node's etc/ceph and var/lib/ceph. A master's has
+// the files of SAT and of the cray command, the keys of Kubernetes secrets, the package docs-csm,
+// the crontabs, and root's .bashrc, .screenrc, .ssh/authorized_keys and .ssh/config. That of
+// ncn-m001 also has etc/sysconfig/network/ifcfg-lan0, its way out of the cluster.
+//
+// # Actions
+//
+// Only these actions can be waived: image-cleanup, nexus-images, worker-prechecks, projection,
+// configured, docs, kubernetes-release and storage-release.
+//
+// Before the outage:
+//
+//	iuf-label            refuses a Node with iuf-prevent-rollout or iuf-prevent-reboot
+//	first-master         promotes another master: the first one would create a new cluster
+//	join-command         renews the command to join Kubernetes
+//	keep-osds            sets wipe-ceph-osds=no, and takes Ceph's bootstrap out of runcmd
+//	image-cleanup        removes unused images from a storage node
+//	nexus-images         makes sure that the other workers have Nexus's images
+//	worker-prechecks     runs prechecks_for_worker_reboots
+//	cfs-disable-early    is cfs-disable before an erasing, and for a reboot without a BMC
+//
+// While the node is off:
+//
+//	cfs-disable          disables the node in CFS, so that only its next boot enables it
+//	join-command-again   renews the join command, whose certificates live for two hours
+//	iscsi-logout         logs the iSCSI clients out of a worker that is reinstalled
+//
+// When a master has its files back:
+//
+//	site-network         brings up lan0 of ncn-m001
+//	api-server           restarts an API server that cannot read secrets
+//
+// After the boot:
+//
+//	self-join            has no steps: cloud-init joins a new master or worker to Kubernetes
+//	api-secrets          is api-server for the verb PostRebuildKube
+//	api-audiences        lets a master's API server accept Istio's tokens
+//	storage-services     sets up haproxy, keepalived, admin.conf and Spire
+//	projection           restores a worker's content projection (CPS)
+//	desired-configuration
+//	                     sets the spec's configuration on a node that does not boot again
+//	configured           waits for CFS; its waiver covers all cfs-* except cfs-configuration
+//	docs                 installs docs-csm, or the file of [ncn.Spec.Docs]
+//	iscsi-target         waits for a worker's LUNs
+//	iscsi-login          logs the clients in again; first out, if the run only finishes a rebuild
+//
+// After an upgrade that changes the release, and in [ncn.PostUpgrade]:
+//
+//	kubernetes-release   runs CSM's scripts for the network, CoreDNS and the control plane
+//	storage-release      deploys Ceph's monitoring, and lets new storage nodes load its images
+//
+// # Tests
+//
+// The suites of csm-testing run over SSH, as installed on the node. Tests of the switches get the
+// password [SwitchAdmin] on standard input. Tests of the cluster's pods and Nodes count only after
+// the uncordon, and are excused if other nodes that are out explain them. See docs/csm.md.
 func Configure(site *ncn.Site, services Services) {
 	p := &plugin{Services: services, joinRenewal: make(chan struct{}, 1)}
 	if services.Inventory != nil {

@@ -37,6 +37,27 @@ func (c Config) validate() error {
 
 // Join returns the action "kubeadm-join" of the phase [ncn.Join], for [ncn.Platform].Actions. Also
 // set the platform's Note to [Note]: otherwise, the plan refuses a node that has addresses to keep.
+//
+// # Settings that the node keeps
+//
+// The node registers under its name in the inventory, with the taint [ncn.UnprovenTaint]. From
+// kubeadm-flags.env, the node keeps --node-ip, --provider-id and --cloud-provider, and its CRI
+// socket if the new system has that socket. A master keeps the address and port of its API server.
+// The step's summary names the flags that are not kept: put those into the image, or into a file of
+// the backup such as /etc/default/kubelet. kubeadm's patches are not applied. A node that does not
+// answer gets the settings of its last backup, or else the address of its Node as --node-ip.
+//
+// The control plane gets its flags from the ConfigMap kubeadm-config. On a master that serves and
+// answers, each flag, variable, mount or container of its manifests that a dry run of kubeadm would
+// drop or change is an [ncn.Loss]. Other edits of the manifests are lost.
+//
+// # Interruptions
+//
+// The join goes on if the driver dies, and the next driver waits for it. A join that has failed is
+// repeated on top of its own files. This package never runs `kubeadm reset`, and never removes an
+// etcd member or its data. If a backup has brought back kubeadm's kubeconfig files or manifests,
+// they are moved to /var/lib/lifecycle/kubeadm/replaced before the first attempt. A node that has
+// registered by other means is left alone.
 func Join(cfg Config) ncn.Action {
 	cfg.IgnorePreflightErrors = slices.Clone(cfg.IgnorePreflightErrors)
 	return ncn.Action{

@@ -37,8 +37,8 @@ func (r *tappedRunner) Run(
 	return out, err
 }
 
-func newStockSite(t *testing.T) (*fakes.Cluster, *ncn.Site, *tappedRunner) {
-	w := fakes.NewCluster(t, fakes.Layout{Stock: true, Masters: 3, Workers: 3})
+func newKubeadmSite(t *testing.T) (*fakes.Cluster, *ncn.Site, *tappedRunner) {
+	w := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3})
 	site := w.Site()
 	runner := &tappedRunner{Runner: site.Exec}
 	site.Exec = runner
@@ -51,7 +51,7 @@ func TestRebuildSurvivesALostCommandOrAnswer(t *testing.T) {
 		for _, kind := range []lifecycle.Kind{lifecycle.Unavailable, lifecycle.Unknown} {
 			t.Run(fmt.Sprint(name, " ", kind), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					w, site, runner := newStockSite(t)
+					w, site, runner := newKubeadmSite(t)
 					isLost := false
 					runner.tap = func(_ string, cmd *lifecycle.Command, send func() error) error {
 						if isLost || cmd.Name != "kubeadm."+name || w.Machine("master3").Generation() == 1 {
@@ -73,7 +73,7 @@ func TestRebuildSurvivesALostCommandOrAnswer(t *testing.T) {
 
 func TestRebuildErasesNothingWithoutAMasterToJoinThrough(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, site, runner := newStockSite(t)
+		w, site, runner := newKubeadmSite(t)
 		before := w.Machine("worker1").BootID()
 		working := ""
 		runner.tap = func(node string, _ *lifecycle.Command, send func() error) error {
@@ -92,7 +92,7 @@ func TestRebuildErasesNothingWithoutAMasterToJoinThrough(t *testing.T) {
 
 func TestMasterKeepsItsAddressAcrossAFailedInstallation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, site, runner := newStockSite(t)
+		w, site, runner := newKubeadmSite(t)
 		var config []byte
 		runner.tap = func(_ string, cmd *lifecycle.Command, send func() error) error {
 			if cmd.Name == "kubeadm.join" {

@@ -82,7 +82,7 @@ func (d *director) Answer(ctx context.Context, r bootsrv.BootRequest) (body []by
 	case "POST failed":
 		answer = d.answerFailed
 	default:
-		return nil, "", lifecycle.NotFound.Errorf("unknown method or path: see the documentation of package netboot")
+		return nil, "", lifecycle.NotFound.Errorf("unknown method or path: a node begins with GET /boot/ipxe")
 	}
 	release, err := d.takeTurn(ctx, r.From)
 	if err != nil {

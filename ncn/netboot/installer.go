@@ -36,6 +36,7 @@ type Config struct {
 	Image ncn.ImageRef
 	// AuthorizedKeys are the lines of root's authorized_keys in the new system. Required,
 	// unless OwnLogin is set.
+	// Config.KeysToAuthorize of package sshrun returns keys that let the controller in.
 	AuthorizedKeys []string
 	// OwnLogin declares that the image or its templates let the site's SSH user log in.
 	OwnLogin bool
@@ -102,6 +103,14 @@ func checkImage(image ncn.ImageRef) error {
 
 // Installer implements [ncn.Installer]. An Installer is safe for concurrent use. Several
 // Installers with one journal and equal boot folders can stand in for each other.
+//
+// # Orders
+//
+// An order is a sequence of requests ([journal.Journal].Signal) in the node's run, so every
+// process with that journal can answer the node. A server stores its event first, reads the run
+// again, and answers what the journal says: the order of the requests decides each race. The
+// journal has only hashes of tickets and secrets. An order ends with its run: the node gets no more
+// files, but an installation that has begun may still report its end.
 type Installer struct {
 	cfg      Config
 	err      error // the problem of a bad configuration
@@ -133,6 +142,24 @@ func New(cfg Config) *Installer {
 
 // Handler serves the boot server's endpoints, and those below /boot. The handler is public: it can
 // neither arm a node nor change a run.
+//
+// Bodies are text, with one "key value" in each line. A node is known by its source address.
+//
+//	GET  /boot/ipxe          "exit 1"; for an armed node a new ticket, and a chain to /kickstart/PATH.ipxe
+//	GET  /boot/guard.sh      the guard
+//	GET  /boot/fai/NAME.tar  the sections of kickstarts/NAME.fai, as an archive for FAI
+//	POST /boot/begin         ticket, secret, uuid, and "disk DEVICE SIZE WWN SERIAL" for each disk;
+//	                         "problem REASON" ends the order, as "obstacle DEVICE REASON" does
+//	                         for a disk to erase;
+//	                         the answer has order, image-path, image-version, erase and authorized-key
+//	POST /boot/done          ticket, secret, hostkey
+//	POST /boot/failed        ticket, secret, reason
+//	POST /boot/peer          tells another controller whether this server reads its journal
+//
+// 503 means "ask again", and 403 is a refusal. The other endpoints of package bootsrv answer only a
+// node whose installation is ordered or under way. Templates see the order as .attr._order,
+// .attr._image_path, .attr._image_version and .attr._mirror. [Templates] has examples, and [Lint]
+// checks them.
 func (i *Installer) Handler() http.Handler {
 	if i.err != nil {
 		return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

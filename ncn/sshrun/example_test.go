@@ -18,8 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
-// exampleCluster serves a cluster of one worker that lets the returned key in.
-func exampleCluster() (*fakes.Cluster, *fakessh.Server, ssh.Signer) {
+func ExampleRunner_Run() {
 	_, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		log.Fatal(err)
@@ -33,21 +32,6 @@ func exampleCluster() (*fakes.Cluster, *fakessh.Server, ssh.Signer) {
 	if err != nil {
 		log.Fatal(err)
 	}
-	return world, server, us
-}
-
-// announcedHostKey returns the host key that a node reported over another channel, such as
-// cloud-init's phone-home.
-func announcedHostKey(m *fakes.Machine) string {
-	public, err := ssh.NewPublicKey(m.HostKey().Public())
-	if err != nil {
-		log.Fatal(err)
-	}
-	return string(ssh.MarshalAuthorizedKey(public))
-}
-
-func ExampleRunner_Run() {
-	world, server, us := exampleCluster()
 	defer func() { _ = server.Close() }()
 	dir, err := os.MkdirTemp("", "sshrun")
 	if err != nil {
@@ -71,7 +55,7 @@ func ExampleRunner_Run() {
 	_, err = exec.Run(ctx, node, greet)
 	fmt.Println("before its key is known:", lifecycle.KindOf(err))
 
-	if err := exec.KeepHostKeys(ctx, node, []string{announcedHostKey(world.Machine("ncn-w001"))}); err != nil {
+	if err := exec.KeepHostKeys(ctx, node, []string{world.Machine("ncn-w001").PublicHostKey()}); err != nil {
 		log.Fatal(err)
 	}
 	result, err := exec.Run(ctx, node, greet)

@@ -33,6 +33,11 @@ var resetTypes = map[power.Action][]string{
 // that the BMC does not list or implement; Conflict when the BMC is locked; Unavailable when the
 // command was not sent, or the BMC is busy; Unknown when the command was sent and no answer came,
 // or its task has failed.
+//
+// A reset type that the BMC does not list is Invalid, and is not sent. An absent property or an
+// empty list means unknown. "Off" is the clean shutdown of a BMC without GracefulShutdown (Cray EX
+// blades). Answers that mean "not now", such as an iLO's during the self-test, are Precondition or
+// Unavailable whatever their status, and the functions of package power wait.
 func (c *Controller) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	words, ok := resetTypes[a]
 	if !ok {

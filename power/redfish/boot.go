@@ -139,11 +139,22 @@ func bootPatchVariants(b power.Boot, shown jsonObject) []bootPatch {
 	return []bootPatch{all, all.withoutField(mode)}
 }
 
-// SetBoot writes the boot override. BMCs accept different forms: see Known differences in the
-// package documentation. After each refusal, SetBoot tries the next form. An override that was
-// accepted but cannot be read back is also written to the settings object, if there is one. A nil
-// error means that the BMC accepted the override; use power.SetBoot to verify that the BMC keeps
-// it. Kinds as for [Controller.Do]; an Invalid error quotes the BMC's refusal of each form.
+// SetBoot writes the boot override. BMCs accept different forms: see the table below. After each
+// refusal, SetBoot tries the next form. An override that was accepted but cannot be read back is
+// also written to the settings object, if there is one. A nil error means that the BMC accepted the
+// override; use power.SetBoot to verify that the BMC keeps it. Kinds as for [Controller.Do]; an
+// Invalid error quotes the BMC's refusal of each form.
+//
+//	BMC                                       what SetBoot does
+//	follows the standard                      PATCH of the System with target, firmware and persistence
+//	refuses BootSourceOverrideMode (HPE)      without it; Boot shows the firmware that the BMC claims
+//	has no BootSourceOverrideMode             without it; Boot sets FirmwareUnknown
+//	refuses the target None (iLO)             clears the override without the target
+//	wants the mode, or resets a missing one   clears the override with the mode that the BMC shows
+//	wants If-Match (428, 412)                 with the ETag, and without W/ where it takes that only
+//	keeps overrides in @Redfish.Settings      PATCH of that object, which Boot reads (ASRock)
+//	keeps Once as Continuous (sushy-emulator) nothing: see power.WithPersistenceAllowed, or power.Fallback goes on
+//	has no such target, or 501                nothing: Invalid, so that power.Fallback goes on
 func (c *Controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
 	if _, ok := bootTargets[b.Device]; !ok {
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("cannot ask a BMC to boot from %q: want none, pxe or disk",

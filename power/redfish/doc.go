@@ -23,23 +23,6 @@
 //
 // # Known differences
 //
-// BMCs differ most in the boot override. SetBoot tries several forms, and reads the override back
-// after each:
-//
-//	BMC                                       what SetBoot does
-//	follows the standard                      PATCH of the System with target, firmware and persistence
-//	refuses BootSourceOverrideMode (HPE)      without it; Boot shows the firmware that the BMC claims
-//	has no BootSourceOverrideMode             without it; Boot sets FirmwareUnknown
-//	refuses the target None (iLO)             clears the override without the target
-//	wants the mode, or resets a missing one   clears the override with the mode that the BMC shows
-//	wants If-Match (428, 412)                 with the ETag, and without W/ where it takes that only
-//	keeps overrides in @Redfish.Settings      PATCH of that object, which Boot reads (ASRock)
-//	keeps Once as Continuous (sushy-emulator) nothing: see power.WithPersistenceAllowed, or power.Fallback goes on
-//	has no such target, or 501                nothing: Invalid, so that power.Fallback goes on
-//
-// A reset type that the BMC does not list is Invalid, and is not sent. An absent property or an
-// empty list means unknown. "Off" is the clean shutdown of a BMC without GracefulShutdown (Cray EX
-// blades). Answers that mean "not now", such as an iLO's during the self-test, are Precondition or
-// Unavailable whatever their status, and the functions of package power wait. Package fakes/fakebmc
-// simulates BMCs with all these differences.
+// BMCs differ most in the boot override, and in their types of reset: see [Controller.SetBoot] and
+// [Controller.Do]. Package fakes/fakebmc simulates these differences.
 package redfish

@@ -15,17 +15,16 @@ import (
 )
 
 // Render returns the advice of a job as things to check, and as command lines. format makes a
-// command line of ncnctl's arguments. moveTo is the node to which a handover moves the journal, or
-// "" if all nodes share the journal.
-func Render(s job.Status, moveTo string, format func(args ...string) string) (hints, commands []string) {
+// command line of ncnctl's arguments. movesJournal means that a handover has to move the journal.
+func Render(s job.Status, movesJournal bool, format func(args ...string) string) (t Text) {
 	for _, a := range s.Advice {
 		var args []string
 		remark := a.Reason
 		switch a.Remedy {
 		case job.RemedyCheck, job.RemedyOtherProgram:
-			hints = append(hints, join(": ", a.Host, a.Reason))
+			t.Hints = append(t.Hints, join(": ", a.Host, a.Reason))
 		case job.RemedySetOption:
-			hints = append(hints, OptionHint(a.Options))
+			t.Hints = append(t.Hints, OptionHint(a.Options))
 		case job.RemedyDetail:
 			args = []string{"show", a.Host}
 		case job.RemedyReadRun:
@@ -37,8 +36,8 @@ func Render(s job.Status, moveTo string, format func(args ...string) string) (hi
 		case job.RemedyCancel:
 			args = []string{"cancel", s.ID, "--reason", "TEXT"}
 		case job.RemedyHandOver:
-			args = []string{"move", moveTo}
-			if moveTo == "" {
+			args = []string{"move", cmp.Or(a.Host, "NODE")}
+			if !movesJournal {
 				args, remark = []string{"continue", s.ID}, "on another node"
 			}
 		case job.RemedyUpdate:
@@ -53,11 +52,30 @@ func Render(s job.Status, moveTo string, format func(args ...string) string) (hi
 				remark = join("; ", remark, describeOmissions(spec))
 			}
 		}
+		command := ""
 		if args != nil {
-			commands = append(commands, join("   # ", format(args...), remark))
+			command = join("   # ", format(args...), remark)
+		}
+		t.add(a, command)
+	}
+	return t
+}
+
+// RenderRefusal is Render for the advice on a request that has not become a job. repeat returns the
+// request's own command line, with other flags for consent.
+func RenderRefusal(list []job.Advice, format, repeat func(args ...string) string) (t Text) {
+	for _, a := range list {
+		spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: a.Kind, Spec: a.Spec})
+		switch {
+		case err != nil:
+			t.Hints = append(t.Hints, join(": ", a.Host, a.Reason))
+		case len(spec.Consent) > 0:
+			t.add(a, join("   # ", repeat(ConsentFlags(spec)...), a.Reason))
+		default:
+			t.add(a, join("   # ", format(Arguments(spec)...), a.Reason))
 		}
 	}
-	return hints, commands
+	return t
 }
 
 func join(separator string, parts ...string) string {

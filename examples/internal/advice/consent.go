@@ -1,7 +1,6 @@
 package advice
 
 import (
-	"context"
 	"errors"
 	"maps"
 	"slices"
@@ -24,18 +23,6 @@ func UpdatedSpec(s job.Status, answers map[string]ncn.Consent, waive ncn.Waivers
 	}
 	maps.Copy(spec.Waive, waive)
 	return spec.WithConsent(answers), nil
-}
-
-// Continue is [job.Service.Continue] with a spec from [UpdatedSpec].
-func Continue(ctx context.Context, jobs *job.Service, s job.Status, spec ncn.Spec) error {
-	if err := jobs.Update(ctx, s.ID, spec); err != nil {
-		return err
-	}
-	hasHeldHosts := slices.ContainsFunc(s.Hosts, func(h job.HostStatus) bool { return h.State == job.HostHeld })
-	if s.Paused == "" && !hasHeldHosts {
-		return nil
-	}
-	return jobs.Continue(ctx, s.ID)
 }
 
 // ConsentFlags returns the consent and the waivers of a spec as flags of ncnctl.

@@ -9,7 +9,7 @@ import (
 // optionNames has the flag or the key of the site file for each setting that the library's errors
 // name: see [lifecycle.OptionError].
 var optionNames = map[string]string{
-	"Site.Installer":          "installer or gateway",
+	"Site.Installer":          "installer (with CSM: gateway)",
 	"Site.Platform.Boot":      "gateway",
 	"Site.Platform.EtcdPeers": "gateway",
 	"Site.Platform.Tests":     "gateway",
@@ -23,6 +23,7 @@ var optionNames = map[string]string{
 	"power.AllowLocked":       "bmcs.locks.allowLocked",
 	"power.AllowUnasked":      "bmcs.locks.allowUnasked",
 	"power.AllowUnlisted":     "bmcs.locks.allowUnlisted",
+	"Config.Sudo":             "ssh.sudo",
 	"Config.KeyFile":          "ssh.key",
 	"tls.Config.RootCAs":      "ca",
 	"Consent.Accept":          "--accept NODE:ID=REASON",

@@ -56,7 +56,7 @@ func (w *world) call(name string, d dice) {
 	p.drawFaults(d)
 	way := pick(d, "verb", "job", "REST")
 	send := map[string]func(ncn.Spec) error{"verb": p.callVerb, "job": p.runJob, "REST": p.sendRequest}[way]
-	specs := w.drawRequests(d, !w.isStock || at == 0 && len(w.journals) > 0) // netboot serves one journal
+	specs := w.drawRequests(d, !w.isKubeadm || at == 0 && len(w.journals) > 0) // netboot serves one journal
 	if way != "verb" && len(specs) == 1 && d.oneIn(2) {
 		w.widen(d, name, &specs[0])
 	}
@@ -86,7 +86,7 @@ func (w *world) drawRequests(d dice, mayRebuild bool) (specs []ncn.Spec) {
 		}
 	}
 	switch n := d.IntN(12); {
-	case n < 2 && !w.isStock:
+	case n < 2 && !w.isKubeadm:
 		for _, r := range flow {
 			if node.Role != lifecycle.Storage || strings.HasPrefix(r.path, "/ncn") {
 				add(r.op)

@@ -28,16 +28,16 @@ const (
 
 // world is the cluster of one crowd.
 type world struct {
-	t        *testing.T
-	dice     dice // only for the test's own goroutine
-	began    time.Time
-	cluster  *fakes.Cluster
-	site     *ncn.Site // which each process copies
-	isStock  bool
-	nodes    []lifecycle.Node
-	journals []*journal.Memory
-	favorite lifecycle.Node // which many callers want
-	apiDown  period
+	t         *testing.T
+	dice      dice // only for the test's own goroutine
+	began     time.Time
+	cluster   *fakes.Cluster
+	site      *ncn.Site // which each process copies
+	isKubeadm bool
+	nodes     []lifecycle.Node
+	journals  []*journal.Memory
+	favorite  lifecycle.Node // which many callers want
+	apiDown   period
 
 	mu     sync.Mutex
 	limits map[string]int // of unavailable nodes, by process
@@ -67,11 +67,11 @@ func (d dice) periodOneIn(n int, within time.Duration) period {
 
 func newWorld(t *testing.T, seed int) *world {
 	w := &world{
-		t: t, dice: dice{rand.New(rand.NewPCG(uint64(seed), 0))}, began: time.Now(), isStock: seed%2 == 0,
+		t: t, dice: dice{rand.New(rand.NewPCG(uint64(seed), 0))}, began: time.Now(), isKubeadm: seed%2 == 0,
 		limits: map[string]int{}, counts: map[string]int{"crowds": 1, "forced requests": 0},
 	}
 	w.cluster = fakes.New(fakes.Layout{
-		Masters: 3, Workers: 4, Storage: 3, Stock: w.isStock, POST: 20 * time.Second, Boot: time.Minute,
+		Masters: 3, Workers: 4, Storage: 3, Kubeadm: w.isKubeadm, POST: 20 * time.Second, Boot: time.Minute,
 	})
 	t.Cleanup(func() { w.cluster.ServeBoot(nil) })
 	w.site = w.cluster.Site()
@@ -88,7 +88,7 @@ func newWorld(t *testing.T, seed int) *world {
 	w.addScripts()
 	w.cluster.OnCall(w.beforeCall, w.afterCall)
 	fakeaccess.ClusterOf(w.cluster).WatchOutages(w.limitOf, pollInterval)
-	w.logf("stock: %v, journals: %d, API down: %s", w.isStock, len(w.journals), w.apiDown)
+	w.logf("kubeadm: %v, journals: %d, API down: %s", w.isKubeadm, len(w.journals), w.apiDown)
 	return w
 }
 
@@ -199,7 +199,7 @@ func (w *world) listLeftovers() (all []string) {
 			all = append(all, node.Name+" does not serve")
 		}
 	}
-	if masters, storage := w.cluster.FailureTolerance(); masters < 1 || !w.isStock && storage < 1 {
+	if masters, storage := w.cluster.FailureTolerance(); masters < 1 || !w.isKubeadm && storage < 1 {
 		all = append(all, "etcd or Ceph lacks a node")
 	}
 	return all

@@ -123,7 +123,7 @@ func TestComputeUpgradeSaysHowToReturnDrainedNodes(t *testing.T) {
 		time.Sleep(10 * time.Second) // virtual time, less than a boot
 		status, err := e.Jobs.Get(t.Context(), id, job.WithSteps)
 		require.NoError(t, err)
-		_, commands := advice.Render(status, "", func(args ...string) string { return strings.Join(args, " ") })
-		require.Contains(t, strings.Join(commands, "\n"), "cancel "+id+" --reason")
+		help := advice.Render(status, false, func(args ...string) string { return strings.Join(args, " ") })
+		require.Contains(t, strings.Join(help.Lines(), "\n"), "or: cancel "+id+" --reason")
 	})
 }

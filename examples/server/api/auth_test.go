@@ -134,7 +134,7 @@ func TestAuthorization(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			for _, contract := range i.server.Contracts() {
 				for _, route := range contract.Routes {
-					for _, prefix := range []string{"", contract.Prefix} {
+					for _, prefix := range append([]string{""}, contract.Prefixes...) {
 						want := c.code
 						if len(route.Scopes) == 2 && c.public {
 							want = authorized

@@ -42,7 +42,7 @@ func bootContract() contract {
 	pkgType, pkgArch := parameter{"pkgtype", pkg.description, types}, parameter{"pkgarch", arch.description, arches}
 	result := reflect.TypeFor[InstallResult]()
 	return contract{
-		Title: "Boot", Description: "Files for nodes that boot.", Prefix: "/api/v1",
+		Title: "Boot", Description: "Files for nodes that boot.", Prefixes: []string{"/api/v1"},
 		Codes: map[lifecycle.Kind]int{
 			lifecycle.Invalid: 400, lifecycle.Denied: 403, lifecycle.NotFound: 404, lifecycle.Unavailable: 503,
 		},

@@ -30,10 +30,10 @@ func TestContinueTakesConsentForOneNode(t *testing.T) {
 
 		id := e.sendAndWait(t, "POST", "/ncn/rebuild", `{"hosts": ["ncn-w002"]}`).ID
 		path := "/jobs/" + id
-		_, commands := advice.Render(getJSON[job.Status](t, e, path+"/detail"), "", func(args ...string) string {
+		help := advice.Render(getJSON[job.Status](t, e, path+"/detail"), false, func(args ...string) string {
 			return strings.Join(args, " ")
 		})
-		require.Contains(t, strings.Join(commands, "\n"), "continue "+id+" --unreachable ncn-w002")
+		require.Contains(t, strings.Join(help.Lines(), "\n"), "or: continue "+id+" --unreachable ncn-w002")
 
 		const consent = `{"consent": {"ncn-w002": {"unreachable": true}}}`
 		e.expect(t, http.StatusBadRequest, "POST "+path+"/continue", `{"consent": {"ncn-w001": {"unreachable": true}}}`)
@@ -45,7 +45,7 @@ func TestContinueTakesConsentForOneNode(t *testing.T) {
 
 func TestRebuildWithoutCSMTakesDisks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Stock: true, Masters: 1, Workers: 3})
+		w := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 3})
 		e := embedServer(t, w, w.Site())
 		e.serveJobs(t)
 		diskOf := func(node, device string) string { return "wwn-" + w.Machine(node).BlockDevice(device).WWN }
@@ -75,7 +75,7 @@ func TestRebuildWithoutCSMTakesDisks(t *testing.T) {
 
 func TestLossesAreListedAndOnlyAnAdministratorAcceptsThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Stock: true, Masters: 1, Workers: 3})
+		w := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 3})
 		e := embedServer(t, w, w.Site())
 		e.serveJobs(t)
 		node := w.Machine("worker1")
@@ -85,6 +85,7 @@ func TestLossesAreListedAndOnlyAnAdministratorAcceptsThem(t *testing.T) {
 		preview, pinned := e.preview(t, request)
 		losses := preview.Forecast.Nodes[0].Losses
 		require.Len(t, losses, 1)
+		require.True(t, preview.Forecast.Advice[0].Alternative)
 		advised := forNodes(string(preview.Forecast.Advice[0].Spec))
 		e.expect(t, http.StatusBadRequest, "POST /jobs", advised)
 		answered, _ := e.preview(t, strings.ReplaceAll(advised, "REASON", "a copy"))
@@ -94,7 +95,7 @@ func TestLossesAreListedAndOnlyAnAdministratorAcceptsThem(t *testing.T) {
 		require.Equal(t, "failed: refused", e.settle(t, path), "a preview accepts nothing")
 		progress := getJSON[api.JobProgress](t, e, path)
 		require.Equal(t, map[string][]ncn.Loss{"worker1": losses}, progress.Losses)
-		require.Contains(t, strings.Join(progress.Next, "\n"), "--accept-shown")
+		require.Contains(t, strings.Join(progress.Alternatives, "\n"), "--accept-shown")
 
 		const consent = `{"consent": {"worker1": {"accept": {"data:/srv/data": "a copy"}}}}`
 		asReader := e.sendRequest(api.Read, "POST", "/lifecycle"+path+"/continue", consent)

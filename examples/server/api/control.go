@@ -170,7 +170,7 @@ func continueJob(ctx context.Context, jobs *job.Service, id string, decisions Jo
 	if err != nil {
 		return err
 	}
-	return advice.Continue(ctx, jobs, status, spec)
+	return jobs.ContinueWith(ctx, id, spec)
 }
 
 func (s *Server) releaseHost(c *apiCall, _ none) (string, error) {

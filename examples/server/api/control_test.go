@@ -191,7 +191,10 @@ func TestNextNamesNoRouteThatWouldBeDenied(t *testing.T) {
 		id, err := e.Jobs.Submit(t.Context(), ncn.Spec{Op: ncn.OpPowerOff, Hosts: []string{"ncn-w001"}, Force: "hangs"})
 		require.NoError(t, err)
 		e.expect(t, 200, "POST /jobs/"+id+"/pause", testReason)
-		next := func() string { return strings.Join(getJSON[api.JobProgress](t, e, "/jobs/"+id).Next, "\n") }
+		next := func() string {
+			p := getJSON[api.JobProgress](t, e, "/jobs/"+id)
+			return strings.Join(append(p.Next, p.Alternatives...), "\n")
+		}
 		require.NotContains(t, next(), "POST")
 		e.Allow.Force = true
 		require.Contains(t, next(), "POST /lifecycle/jobs/"+id+"/continue")

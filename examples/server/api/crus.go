@@ -22,7 +22,10 @@ import (
 //   - GET needs the scope read or admin, everything else admin.
 func (s *Server) crusContract() contract {
 	return contract{
-		Title: "CRUS", Description: "Rolling upgrades of compute nodes.", Prefix: "/apis/crus",
+		Title: "CRUS", Description: "Rolling upgrades of compute nodes.", Prefixes: []string{"/apis/crus"},
+		Kind: crus.Spec{},
+		Setup: "set slurm in the site file to a node that runs scontrol, and restart the server " +
+			"(in Go: add crus.Kind to the job service)",
 		Codes: map[lifecycle.Kind]int{
 			lifecycle.Invalid: 400, lifecycle.Precondition: 422, lifecycle.Conflict: 422,
 			lifecycle.Unauthenticated: 401, lifecycle.Denied: 403, lifecycle.NotFound: 404,

@@ -26,7 +26,7 @@ func TestDeferredNodeIsPreviewedShownAndContinued(t *testing.T) {
 		path := e.submit(t, request)
 		require.Equal(t, "deferred: deferred done", e.settle(t, path))
 		shown := getJSON[api.JobProgress](t, e, path)
-		require.Contains(t, shown.Next, "POST /lifecycle"+path+"/continue   # the same over HTTP")
+		require.Contains(t, shown.Alternatives, "POST /lifecycle"+path+"/continue   # the same over HTTP")
 		require.Equal(t, maintenance.StateFailed, maintenance.StateOf(shown.Job))
 
 		e.world.Kubernetes().Uncordon("ncn-w001")

@@ -6,9 +6,9 @@ import (
 	"io/fs"
 	"net/http"
 	"os"
-	"os/exec"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -33,27 +33,28 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// The eleven requests of the seed's end-to-end flow, sent by curl, rebuild a worker and a master.
-func TestFlowByCurl(t *testing.T) {
+// The eleven requests of docs/specification.md rebuild a worker and a master.
+func TestFlowRebuildsWorkerAndMaster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for nodes in real time")
 	}
-	if _, err := exec.LookPath("curl"); err != nil {
-		t.Skip("curl is not installed")
-	}
 	for _, name := range []string{"ncn-w001", "ncn-m002"} {
-		t.Run(name, func(t *testing.T) { rebuildByCurl(t, name) })
+		t.Run(name, func(t *testing.T) { rebuildByRequests(t, name) })
 	}
 }
 
-func rebuildByCurl(t *testing.T, name string) {
+func rebuildByRequests(t *testing.T, name string) {
 	l := startLab(t, lab.Config{Masters: 3, Workers: 2})
 	r := newServerFixture(t, l, nil)
-	cmd := exec.CommandContext(t.Context(), "../flow.sh", r.url, name, "ncn-images/k8s", "0.2.99")
-	cmd.Env = append(os.Environ(), "TOKEN="+r.admin)
-	out, err := cmd.CombinedOutput()
-	require.NoError(t, err, string(out))
-	require.Equal(t, 11, strings.Count(string(out), `: "ok"`), string(out))
+	requests := regexp.MustCompile(`(?m)^api (\w+) +(\S+)\$node(\S+)`).FindAllStringSubmatch(
+		readSpecificationPage(t), -1)
+	require.Len(t, requests, 11)
+	bodies := map[string]string{"/boot-parameters": `{"image": {"path": "ncn-images/k8s", "version": "0.2.99"}}`}
+	for _, request := range requests {
+		method, prefix, verb := request[1], request[2], request[3]
+		answer := r.sendRequest(r.admin, method, prefix+name+verb, bodies[verb])
+		require.Equal(t, `"ok"`, answer.body, request[0])
+	}
 	node := l.Nodes()[slices.IndexFunc(l.Nodes(), func(n lab.Node) bool { return n.Name == name })]
 	require.Equal(t, 2, node.Generation, "it was installed anew")
 	require.Contains(t, node.Image, "0.2.99")

@@ -24,6 +24,7 @@ import (
 func (s *Server) maintenanceContract() contract {
 	return contract{
 		Title: "Maintenance", Description: "Sessions that run plug-ins on hosts.",
+		Kind: maintenance.Session{}, Setup: "add maintenance.Kind to the job service",
 		Codes: map[lifecycle.Kind]int{
 			lifecycle.Invalid: 422, lifecycle.Precondition: 422, lifecycle.Conflict: 409,
 			lifecycle.Unauthenticated: 401, lifecycle.Denied: 403, lifecycle.NotFound: 404,

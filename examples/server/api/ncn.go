@@ -25,7 +25,10 @@ func (s *Server) ncnContract() contract {
 	const ok, accepted = http.StatusOK, http.StatusAccepted
 	nodeClass := parameter{"type", "The class of nodes.", stringSchema("kubernetes", "master", "worker", "storage")}
 	return contract{
-		Title: "NCN", Description: "The lifecycle of management nodes.", Prefix: "/apis/nls/v1",
+		Title: "NCN", Description: "The lifecycle of management nodes.",
+		// The basePath in docs/swagger.yaml of Cray-HPE/cray-nls is /api/v1. From commit be176c6f
+		// on, the routes are below /apis/nls/v1.
+		Prefixes: []string{"/api/v1", "/apis/nls/v1"},
 		Codes: map[lifecycle.Kind]int{
 			lifecycle.Invalid: 400, lifecycle.Precondition: 400, lifecycle.Conflict: 400, lifecycle.Deferred: 400,
 			lifecycle.Unauthenticated: 401, lifecycle.Denied: 403, lifecycle.NotFound: 404,

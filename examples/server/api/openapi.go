@@ -20,7 +20,8 @@ const securityScheme = "OAuth2Application"
 
 // buildOpenAPIDocument describes the server's routes.
 func (s *Server) buildOpenAPIDocument() object {
-	document := contractsToOpenAPI("lifecycle", object{"url": cmp.Or(s.BasePath, "/")}, s.contracts()...)
+	configured := slices.DeleteFunc(s.contracts(), s.lacksKind)
+	document := contractsToOpenAPI("lifecycle", object{"url": cmp.Or(s.BasePath, "/")}, configured...)
 	scheme := object{"type": "http", "scheme": "bearer"}
 	if s.TokenURL != "" {
 		scheme = object{"type": "oauth2", "flows": object{"clientCredentials": object{
@@ -41,8 +42,8 @@ func contractsToOpenAPI(title string, server object, contracts ...contract) obje
 	var tags []object
 	for _, c := range contracts {
 		description := c.Description
-		if c.Prefix != "" {
-			description += " Also served below " + c.Prefix + "."
+		if len(c.Prefixes) > 0 {
+			description += " Also served below " + strings.Join(c.Prefixes, " and ") + "."
 		}
 		tags = append(tags, object{"name": c.Title, "description": description})
 		for _, r := range c.Routes {

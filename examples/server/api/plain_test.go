@@ -52,3 +52,12 @@ func TestRoutesWithoutCrayServices(t *testing.T) {
 	require.Equal(t, http.StatusOK, got.code, got.body)
 	require.NotEqual(t, boot, l.Cluster().Machine("ncn-w001").BootID())
 }
+
+func TestServerRebuildsANodeOfTheKubeadmLab(t *testing.T) {
+	l := startLab(t, lab.Config{Kubeadm: true, Masters: 1, Workers: 2})
+	r := newServerFixture(t, l, nil)
+	status := r.waitForJob(t, r.sendRequest(r.admin, "POST", "/ncn/rebuild", `{"hosts": ["worker1"]}`))
+	require.EqualValues(t, "done", status.State)
+	require.Equal(t, 2, r.findNode("worker1").Generation)
+	require.Empty(t, l.Violations())
+}

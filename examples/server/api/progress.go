@@ -2,6 +2,7 @@ package api
 
 import (
 	"cmp"
+	"slices"
 	"strconv"
 	"time"
 
@@ -49,9 +50,11 @@ type JobProgress struct {
 	// SecondsLeft is an estimate from the hosts that are done. It is missing without such a host,
 	// and while the job is paused, halted or canceled.
 	SecondsLeft *int `json:"secondsLeft,omitempty"`
-	// Hints and Next are the job's advice as things to check, and as commands of ncnctl or routes.
+	// Hints and Next are the job's advice as things to check, and as commands of ncnctl in order.
 	Hints []string `json:"hints,omitempty"`
 	Next  []string `json:"next,omitempty"`
+	// Alternatives are commands or routes, of which each takes the place of Next.
+	Alternatives []string `json:"alternatives,omitempty"`
 	// Losses has the complete list of each host that was refused for lack of consent.
 	Losses map[string][]ncn.Loss `json:"losses,omitempty"`
 }
@@ -98,18 +101,18 @@ func (s *Server) getJobProgress(c *apiCall, _ none) (JobProgress, error) {
 	}
 	p := JobProgress{Cluster: s.Cluster, Job: j, Operation: j.Operation, Now: time.Now().UTC()}
 	p.Job.Spec = nil // may have the parameters of actions
-	moveTo := ""
-	if _, isLocal := s.Site.Journal.(*journal.Dir); isLocal {
-		moveTo = "NODE"
-	}
-	p.Hints, p.Next = advice.Render(j, moveTo, func(args ...string) string {
+	_, movesJournal := s.Site.Journal.(*journal.Dir)
+	help := advice.Render(j, movesJournal, func(args ...string) string {
 		return "ncnctl " + advice.ShellJoin(args)
 	})
+	p.Hints = help.Hints
+	p.Next = slices.Concat(help.Details, help.Next)
+	p.Alternatives = slices.Concat(slices.Concat(help.Alternatives...), s.listContinueRoutes(j))
 	p.Losses = listLosses(j)
 	if len(p.Losses) > 0 && j.State != lifecycle.StateOpen && j.State != lifecycle.StateDone {
-		p.Next = append(p.Next, "ncnctl continue "+j.ID+" --accept-shown REASON   # lists the present losses, and asks")
+		p.Alternatives = append(p.Alternatives,
+			"ncnctl continue "+j.ID+" --accept-shown REASON   # lists the present losses, and asks")
 	}
-	p.Next = append(p.Next, s.listContinueRoutes(j)...)
 	if left, ok := estimateTimeLeft(j, p.Now); ok {
 		p.SecondsLeft = new(int(left.Round(time.Second).Seconds()))
 	}

@@ -111,8 +111,9 @@ func TestRunReportsWaitReasonAndFailure(t *testing.T) {
 		assert.InDelta(t, 5, steps[at].Ended.Sub(steps[at].Started).Minutes(), 0.5)
 		assert.Equal(t, []string{
 			"ncnctl show ncn-w001", "ncnctl continue " + id + "   # once the cause is corrected",
-			"POST /lifecycle/jobs/" + id + "/continue   # the same over HTTP",
 		}, getJSON[api.JobProgress](t, e, "/jobs/"+id).Next)
+		assert.Equal(t, []string{"POST /lifecycle/jobs/" + id + "/continue   # the same over HTTP"},
+			getJSON[api.JobProgress](t, e, "/jobs/"+id).Alternatives)
 		assert.Equal(t, 404, e.sendRequest(api.Read, "GET", "/lifecycle/runs/"+id, "").Code, "a job is no host's run")
 	})
 }

@@ -42,7 +42,9 @@ type serverFixture struct {
 
 func startLab(t *testing.T, cfg lab.Config) *lab.Lab {
 	cfg.Dir, cfg.Speed = filepath.Join(t.TempDir(), "lab"), 1000
-	cfg.Release = fakes.CSM12 // the rows name its images
+	if !cfg.Kubeadm {
+		cfg.Release = fakes.CSM12 // the rows name its images
+	}
 	l, err := lab.Start(t.Context(), cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, l.Close()) })

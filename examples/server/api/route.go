@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
 )
 
 // contract describes one of the server's APIs. The router, the OpenAPI document and the tests are
@@ -22,13 +23,16 @@ import (
 type contract struct {
 	Title       string
 	Description string
-	Prefix      string                 // the routes are served under it as well: the path at the site's gateway
+	Prefixes    []string               // the routes are served under these paths as well
 	Codes       map[lifecycle.Kind]int // status codes of errors; other kinds are 500
 	// Problem makes the body of an error, and may choose another code than that of Codes. Default:
 	// a [ResponseError].
 	Problem     func(code int, err error) (int, any)
 	ProblemType string // content type of an error. Default: application/json
 	Routes      []route
+
+	Kind  job.Spec // the kind of job that the routes need; nil means none
+	Setup string   // how to configure Kind
 }
 
 // route is one operation of a contract.
@@ -158,6 +162,10 @@ func (c *contract) errorResponse(err error) (code int, body any) {
 		return code, ResponseError{Message: err.Error()}
 	}
 	return c.Problem(code, err)
+}
+
+func (c *contract) notConfiguredError(kind lifecycle.Kind) error {
+	return kind.Errorf("%s is not configured on this server; %s", c.Title, c.Setup)
 }
 
 func (c *contract) errorContentType() string { return cmp.Or(c.ProblemType, "application/json") }

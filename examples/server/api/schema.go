@@ -115,7 +115,7 @@ var fieldDescriptions = map[string]map[string]string{"NcnSpec": {
 	"globalData":           "Set by the server for boot-parameters; leave it out. Values that all nodes share.",
 	"paths":                "Further files and directories to back up, relative to /. Needs allow.paths.",
 	"consent":              "By host, a person's decisions. Default: none, so a node with a loss is refused.",
-	"force":                "The reason for switching the power without the gates. Needs allow.force.",
+	"force":                "The reason for switching the power without safety checks. Needs allow.force.",
 	"drain":                "The pods that are evicted, deleted or left. Needs allow.drain. Default: evict all.",
 	"docs":                 "Set by the server; leave it out. The documentation package that a rebuilt node gets.",
 	"validate":             "The test suites and their time limit. Needs allow.validate. Default: those of the role.",
@@ -124,6 +124,7 @@ var fieldDescriptions = map[string]map[string]string{"NcnSpec": {
 	"checks":               "Checks of the site to run, with their parameters.",
 	"if":                   "A condition of the site. A reboot or maintenance touches only nodes on which it holds.",
 	"waive":                "By the name of a check, the reason for going on without that check.",
+	"expectedLosses":       "By host and ID, the extent of each loss as it was shown. A preview fills it in.",
 	"expectedDisks":        "By host, the IDs of the only disks that the job may erase. A preview fills it in.",
 	"policy":               "How the job goes through the hosts. Default: one at a time, and halt at a failure.",
 }, "NcnDrainArgs": {
@@ -142,7 +143,7 @@ var fieldDescriptions = map[string]map[string]string{"NcnSpec": {
 	"consent": "By host, decisions to add to the job's consent.",
 	"waive":   "By the name of a check, the reason for skipping it on the hosts that have failed.",
 }, "JobStatus": {
-	"driver":     "The process that drives the job now. Missing if none does.",
+	"driver":     "The process that runs the job now. Missing if none does.",
 	"lastDriver": "The process that has submitted or driven the open job last. It may have died.",
 	"waitsFor":   "Why the job starts no further host.",
 }, "JobHostStatus": {

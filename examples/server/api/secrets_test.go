@@ -17,7 +17,7 @@ import (
 // startLabWithSecrets starts a lab with the credentials of the seeds' tables: SSH, IPMI and etcd
 // have them in Kubernetes Secrets, and BSS and S3 take the gateway's token.
 func startLabWithSecrets(t *testing.T) *lab.Lab {
-	l := startLab(t, lab.Config{Stock: true})
+	l := startLab(t, lab.Config{Secured: true})
 	text, err := os.ReadFile(l.SiteFile())
 	require.NoError(t, err)
 	var f site.File

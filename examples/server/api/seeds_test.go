@@ -278,3 +278,23 @@ func requireProblem(t require.TestingT, answer reply) {
 	require.Len(t, problem, 1)
 	require.NotEmpty(t, problem["message"])
 }
+
+func readSpecificationPage(t *testing.T) string {
+	text, err := os.ReadFile("../../../docs/specification.md")
+	require.NoError(t, err)
+	return string(text)
+}
+
+func TestSpecificationPageListsTheDifferences(t *testing.T) {
+	page := readSpecificationPage(t)
+	var want, listed []string
+	for row, reason := range readReasons(t) {
+		want = append(want, row[:3]+": "+reason)
+	}
+	for _, row := range regexp.MustCompile(`(?m)^\| (\d{3}) \| .* \| (.*) \|$`).FindAllStringSubmatch(page, -1) {
+		listed = append(listed, row[1]+": "+strings.ReplaceAll(row[2], "`", ""))
+	}
+	require.ElementsMatch(t, want, listed, "A is from testdata/differs.txt, and B from docs/specification.md")
+	require.Contains(t, page, fmt.Sprintf("checks %d statements", len(readLines(t, "testdata/rows.txt"))))
+	require.Contains(t, page, fmt.Sprintf("These %d differ", len(want)))
+}

@@ -26,9 +26,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -69,18 +67,13 @@ func New(cfg Config) *Server {
 	return &Server{Config: cfg, tolerance: toleranceCache{lock: make(chan struct{}, 1)}}
 }
 
-// contracts returns the contracts of the APIs that the server serves. Maintenance sessions and CRUS
-// are served only if Jobs has their kinds.
+// contracts returns the contracts of all APIs, configured or not.
 func (s *Server) contracts() []contract {
-	all := []contract{s.ncnContract()}
-	if s.Jobs.SupportsKind(maintenance.Session{}) {
-		all = append(all, s.maintenanceContract())
-	}
-	if s.Jobs.SupportsKind(crus.Spec{}) {
-		all = append(all, s.crusContract())
-	}
-	return append(all, s.jobsContract())
+	return []contract{s.ncnContract(), s.maintenanceContract(), s.crusContract(), s.jobsContract()}
 }
+
+// lacksKind reports whether Jobs lacks the kind that an API needs.
+func (s *Server) lacksKind(c contract) bool { return c.Kind != nil && !s.Jobs.SupportsKind(c.Kind) }
 
 // Serve drives all jobs of the site until ctx ends, also those that other programs created.
 func (s *Server) Serve(ctx context.Context) error {
@@ -93,9 +86,11 @@ func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
 	for _, c := range s.contracts() {
 		for _, r := range c.Routes {
-			mux.Handle(r.Method+" "+r.Path, s.newRouteHandler(c, r, ""))
-			if c.Prefix != "" {
-				mux.Handle(r.Method+" "+c.Prefix+r.Path, s.newRouteHandler(c, r, c.Prefix))
+			if s.lacksKind(c) {
+				r.Handler.call = func(*apiCall) (any, error) { return nil, c.notConfiguredError(lifecycle.NotFound) }
+			}
+			for _, prefix := range append([]string{""}, c.Prefixes...) {
+				mux.Handle(r.Method+" "+prefix+r.Path, s.newRouteHandler(c, r, prefix))
 			}
 		}
 	}

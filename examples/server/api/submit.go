@@ -51,7 +51,7 @@ type Allow struct {
 
 // openFields are the fields of an [ncn.Spec] that every administrator may set.
 const openFields = "op hosts role image workerImage storageImage configuration storageConfiguration consent " +
-	"bootTimeoutSeconds actions checks if waive expectedDisks policy"
+	"bootTimeoutSeconds actions checks if waive expectedDisks expectedLosses policy"
 
 // listKinds returns an empty spec of each kind that callers may submit.
 func (s *Server) listKinds() []job.Spec {
@@ -74,6 +74,11 @@ func (s *Server) decodeSpec(kind string, text json.RawMessage) (job.Spec, error)
 			return nil, err
 		}
 		return spec.Elem().Interface().(job.Spec), nil
+	}
+	for _, c := range s.contracts() {
+		if s.lacksKind(c) && c.Kind.JobKind() == kind {
+			return nil, c.notConfiguredError(lifecycle.Invalid)
+		}
 	}
 	return nil, lifecycle.Invalid.Errorf("the server accepts no jobs of the kind %.40q; use %s", kind,
 		strings.Join(names, ", "))

@@ -22,6 +22,10 @@ ssh:
   # copied root's file. Do not name root's file itself: CSM's scripts and health checks empty it.
   knownHosts: known_hosts
 
+# Upgrades of compute nodes need a node on which root can run scontrol, such as a login node. CSM has
+# no default for it. Without this key, ncnctl crus refuses, and the server's CRUS API answers 404.
+#slurm: uan01
+
 # Kubernetes Secrets, by the name of the credential. This file contains no secret.
 secrets:
   token: {namespace: default, name: admin-client-auth, usernameKey: client-id, passwordKey: client-secret}
@@ -79,6 +83,3 @@ s3: {endpoint: "http://rgw-vip.nmn", plainHTTP: true, pathStyle: true, bucket: c
 # A node returns to service only when these scripts pass on it.
 #checks:
 #  - {name: shared-disk, roles: [worker], run: mountpoint /lus}
-
-# For ncnctl crus: a node on which scontrol runs.
-#slurm: uan01

@@ -1,5 +1,5 @@
 # Site file for ncnctl on a Kubernetes cluster without Cray services. Check it: ncnctl doctor
-# Never use it for CSM nodes: without BSS, nothing notices a node that is armed.
+# Never use it for CSM nodes: without BSS, nothing notices a node whose next boot erases it.
 # Remove the "#" in front of an optional key to use it. docs/site-file.md describes every key.
 # Relative paths start at the directory of this file.
 

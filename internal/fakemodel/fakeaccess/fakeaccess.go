@@ -106,7 +106,7 @@ type Machine interface {
 	PullImage(image string) (id string, err error)
 	RestartAPIServer()
 	RunGoss(suite string, password lifecycle.Secret) (text []byte, status int, ok bool)
-	RunStockScript(ctx context.Context, name string, stdin io.Reader, stdout, stderr io.Writer) int
+	RunKubeadmScript(ctx context.Context, name string, stdin io.Reader, stdout, stderr io.Writer) int
 	RunningPodIDs() []string
 	RunsCeph() bool
 	S3HTTPStatus(url string) int

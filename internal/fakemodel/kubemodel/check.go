@@ -90,7 +90,7 @@ func (k *Cluster) PeekNode(name string) kube.Node {
 // checkUnprovenNodesTakeNoPods checks the Nodes that a run has joined. The cluster checks the later
 // uncordon.
 func (k *Cluster) checkUnprovenNodesTakeNoPods() {
-	if !k.cfg.Stock {
+	if !k.cfg.Kubeadm {
 		return
 	}
 	for _, it := range k.nodes.items {

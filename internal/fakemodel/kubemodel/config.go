@@ -30,8 +30,8 @@ type Config struct {
 	Machines []Machine
 	// Version is the API server's version in a cluster without masters, such as "v1.24.17".
 	Version string
-	// Stock replaces the pods of CSM by those of kubeadm, including etcd, and by one service.
-	Stock bool
+	// Kubeadm replaces the pods of CSM by those of kubeadm, including etcd, and by one service.
+	Kubeadm bool
 	// Cilium replaces Weave as the network plugin.
 	Cilium bool
 	// CPS gives the first worker the label and the taint of a projector.

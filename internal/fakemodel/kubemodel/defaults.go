@@ -29,8 +29,8 @@ func (k *Cluster) addDefaultNodesAndWorkloads() {
 				k.addReadyNode(m, len(workers) > 0 && m == workers[0])
 			}
 		}
-		if k.cfg.Stock {
-			k.addStockWorkloads(len(workers))
+		if k.cfg.Kubeadm {
+			k.addKubeadmWorkloads(len(workers))
 			return
 		}
 		if len(k.nodes.items) > 0 {
@@ -91,8 +91,9 @@ func (k *Cluster) addSystemPods() {
 	}
 }
 
-// addStockWorkloads adds the pods of "kubeadm init" and of Flannel, and one service with a budget.
-func (k *Cluster) addStockWorkloads(workers int) {
+// addKubeadmWorkloads adds the pods of "kubeadm init" and of Flannel, and one service with a
+// budget.
+func (k *Cluster) addKubeadmWorkloads(workers int) {
 	const system = "kube-system"
 	add := func(w memkube.Workload, image string) {
 		w.Containers = []kube.Container{{Name: w.Name, Image: image}}

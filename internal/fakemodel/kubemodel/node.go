@@ -51,7 +51,7 @@ func (k *Cluster) adoptNode(m *machine, n *kube.Node) {
 		"volumes.kubernetes.io/controller-managed-attach-detach": "true",
 	})
 	n.BootID, n.KubeletVersion = m.State().BootID, m.State().KubeletVersion
-	isMarked := !k.cfg.Stock || k.instant // see HandleControlPlaneJoin
+	isMarked := !k.cfg.Kubeadm || k.instant // see HandleControlPlaneJoin
 	if m.Node.Role == lifecycle.Master && isMarked {
 		markControlPlane(n, kube.Taint{Key: controlPlaneRole, Effect: "NoSchedule"})
 	}

@@ -76,3 +76,25 @@ func TestOnlyTestsThatShortSkipsAreSlow(t *testing.T) {
 	_, passed := runShell(t, "bash .ci/select all", "PACKAGES="+scenes, "EXCEPT="+scenes)
 	require.False(t, passed, "an empty selection")
 }
+
+func TestToolThatCannotRunFailsTheWorkflow(t *testing.T) {
+	workflow, err := os.ReadFile(root + "/.github/workflows/ci.yml")
+	require.NoError(t, err)
+	require.Contains(t, string(workflow), `REQUIRE_TOOLS: "1"`)
+	bin := t.TempDir()
+	const offline = `#!/bin/sh
+[ "$1" != env ] || exec dirname "$0"
+echo 'dial tcp: no such host' >&2
+exit 1`
+	require.NoError(t, os.WriteFile(filepath.Join(bin, "go"), []byte(offline), 0o755))
+	path := "PATH=" + bin + ":" + os.Getenv("PATH")
+	for _, tool := range []string{"golangci", "actionlint", "govulncheck"} {
+		out, passed := runShell(t, "bash .ci/"+tool, path, "REQUIRE_TOOLS=")
+		require.True(t, passed, out)
+		require.Contains(t, out, "SKIPPED "+tool)
+
+		out, passed = runShell(t, "bash .ci/"+tool, path, "REQUIRE_TOOLS=1")
+		require.False(t, passed, out)
+		require.Contains(t, out, "FAILED "+tool)
+	}
+}

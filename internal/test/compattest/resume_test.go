@@ -48,7 +48,7 @@ func newScenarios() map[string]scenario {
 		"worker-wiped":      newRebuild(workers, "ncn-w001", ncn.Worker, "wipe", journal.RecordResult),
 		"master-off":        newRebuild(masters, "ncn-m002", ncn.Master, "etcd-join", journal.RecordResult),
 		"storage-installed": newRebuild(storage, "ncn-s002", ncn.Storage, "restore", journal.RecordIntent),
-		"stock-installed":   newStockRebuild(),
+		"stock-installed":   newKubeadmRebuild(),
 		"compute-drained":   newComputeUpgrade(),
 		"maintenance-begun": newMaintenance(workers),
 		"action-begun":      newRebootWithAction(workers),
@@ -92,11 +92,11 @@ func newRebuild(
 	}
 }
 
-// newStockRebuild dies when a master without CSM has its new system, and has yet to join.
-func newStockRebuild() scenario {
+// newKubeadmRebuild dies when a master without CSM has its new system, and has yet to join.
+func newKubeadmRebuild() scenario {
 	const host = "master2"
 	return scenario{
-		layout: fakes.Layout{Stock: true, Masters: 3, Workers: 2},
+		layout: fakes.Layout{Kubeadm: true, Masters: 3, Workers: 2},
 		host:   host, step: "restore", record: journal.RecordIntent,
 		setUp: func(t *testing.T, c *fakes.Cluster) job.Spec {
 			file := fakes.File{Mode: 0o600, Data: []byte("keep"), ModTime: time.Now()}

@@ -99,7 +99,7 @@ func TestAllowedImports(t *testing.T) {
 		"ncn/internal/gate": {
 			"", "etcd", "internal/jobscope", "kube", "ncn/internal/ceph", "ncn/internal/step", "internal/kubelease",
 			"internal/outage",
-			"internal/nodelist",
+			"internal/nodelist", "internal/workload",
 		},
 		"ncn/internal/kubenode": {
 			"", "kube", "ncn/internal/database", "ncn/internal/gate", "ncn/internal/machine", "ncn/internal/step",
@@ -256,7 +256,7 @@ func TestAllowedImports(t *testing.T) {
 	}
 	for name, p := range listPackages(t) {
 		allowed, known := arrows[name]
-		require.True(t, known, "%q is not on the map: give it a row here and a line in doc.go", name)
+		require.True(t, known, "%q is not on the map: add it here and to docs/architecture.md", name)
 		allowed = append(allowed, "internal/clock", "internal/stepid")
 		for _, imported := range p.Imports {
 			if !deptest.IsUnder(imported, module) {
@@ -408,11 +408,13 @@ func TestImportingIsLight(t *testing.T) {
 }
 
 func TestMapNamesEveryPublicPackage(t *testing.T) {
-	text, err := os.ReadFile("../../../doc.go")
+	text, err := os.ReadFile("../../../docs/architecture.md")
 	require.NoError(t, err)
+	_, packages, _ := strings.Cut(string(text), "\n## Packages\n")
+	packages, _, _ = strings.Cut(packages, "\n## ")
 	for name := range listPackages(t) {
 		if name != "" && !strings.Contains(name, "internal/") {
-			require.Regexp(t, `[\s/]`+filepath.Base(name)+"/", string(text), "doc.go does not have %s", name)
+			require.Regexp(t, `[\s/]`+filepath.Base(name)+"/", packages, "the map does not have %s", name)
 		}
 	}
 }

@@ -33,7 +33,7 @@ var racerFlag = flag.String("outages.racer", "", "run as a child of TestAPIServe
 const racePoll = 200 * time.Millisecond
 
 // newRaceCluster returns the same machines in each process.
-func newRaceCluster() *fakes.Cluster { return fakes.New(fakes.Layout{Stock: true, Workers: 6}) }
+func newRaceCluster() *fakes.Cluster { return fakes.New(fakes.Layout{Kubeadm: true, Workers: 6}) }
 
 // testOutageRace counts the outages in every version of the Nodes, and not in the record. The limit
 // of two shows that the count would notice a second outage.

@@ -31,9 +31,9 @@ func (c *slurmCase) suspendNodeA() {
 // useRecipe boots the nodes as docs/slurm.md says.
 func (c *slurmCase) useRecipe() {
 	c.session.Boot = direct.New(direct.Config{
-		WLM:            c.session.WLM,
-		Command:        direct.Shell{Runner: c}.RebootFunc(`scontrol reboot "$NODE"`),
-		CommandUsesWLM: true,
+		WLM:    c.session.WLM,
+		Script: `scontrol reboot "$NODE"`,
+		Shell:  direct.Shell{Runner: c},
 	})
 }
 

@@ -4,4 +4,6 @@
 //
 // By default the test resolves all modules and packages, but compiles nothing. "make rehearsal"
 // also compiles and runs the programs.
+//
+// Further tests check the license texts that "make release" collects.
 package releasetest

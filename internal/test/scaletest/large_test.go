@@ -24,7 +24,7 @@ func forEachLargeScene(t *testing.T, measure func(*testing.T, scene)) {
 	if *large == 0 {
 		t.Skip("needs -scale.large")
 	}
-	for _, s := range []scene{{bareSite, ncn.OpReboot}, {stockSite, ncn.OpRebuild}, {csmSite, ncn.OpRebuild}} {
+	for _, s := range []scene{{bareSite, ncn.OpReboot}, {kubeadmSite, ncn.OpRebuild}, {csmSite, ncn.OpRebuild}} {
 		t.Run(s.String(), func(t *testing.T) { measure(t, s) })
 	}
 }

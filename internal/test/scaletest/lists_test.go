@@ -22,9 +22,9 @@ import (
 
 // The kinds of site. A bare site has its inventory from Kubernetes, and no client of etcd.
 const (
-	csmSite   = "CSM"
-	stockSite = "stock"
-	bareSite  = "bare"
+	csmSite     = "CSM"
+	kubeadmSite = "kubeadm"
+	bareSite    = "bare"
 )
 
 type scene struct {
@@ -46,7 +46,7 @@ type countedSite struct {
 
 func newCountedSite(t *testing.T, s scene, workers int) *countedSite {
 	f := &countedSite{scene: s}
-	f.cluster = fakes.NewCluster(t, fakes.Layout{Stock: s.site != csmSite, Masters: 3, Workers: workers})
+	f.cluster = fakes.NewCluster(t, fakes.Layout{Kubeadm: s.site != csmSite, Masters: 3, Workers: workers})
 	nodes, err := f.cluster.Nodes(t.Context())
 	require.NoError(t, err)
 	byName := map[string]lifecycle.Node{}
@@ -134,7 +134,7 @@ func (f *countedSite) assertLists(t *testing.T, most int) {
 func forEachScene(t *testing.T, test func(*testing.T, scene)) {
 	for _, s := range []scene{
 		{bareSite, ncn.OpReboot}, {bareSite, ncn.OpMaintain},
-		{stockSite, ncn.OpReboot}, {stockSite, ncn.OpRebuild}, {stockSite, ncn.OpUpgrade},
+		{kubeadmSite, ncn.OpReboot}, {kubeadmSite, ncn.OpRebuild}, {kubeadmSite, ncn.OpUpgrade},
 		{csmSite, ncn.OpReboot}, {csmSite, ncn.OpMaintain}, {csmSite, ncn.OpRebuild}, {csmSite, ncn.OpUpgrade},
 	} {
 		t.Run(s.String(), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, s) }) })

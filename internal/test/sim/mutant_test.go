@@ -174,9 +174,9 @@ func TestMutantsOfLosses(t *testing.T) {
 		bug, rule string
 		seed      uint64
 	}{
-		{"volumes-unlisted", "volume lost", stockSeeds + 5},
+		{"volumes-unlisted", "volume lost", kubeadmSeeds + 5},
 		{"consent-outlasts-service", "file destroyed", 117},
-		{"vanished-backup-unnoticed", "wrong files", stockSeeds + 9},
+		{"vanished-backup-unnoticed", "wrong files", kubeadmSeeds + 9},
 	} {
 		t.Run(row.bug, func(t *testing.T) {
 			s := newSequence(row.seed)

@@ -254,10 +254,10 @@ func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
 	return r, err
 }
 
-// findNodeWithUnnamedNewDisk returns a silent stock machine with an outdated disk ID, or nil.
+// findNodeWithUnnamedNewDisk returns a silent kubeadm machine with an outdated disk ID, or nil.
 func (w *recoveryModel) findNodeWithUnnamedNewDisk(r request) *nodeModel {
 	for i, n := range w.nodes {
-		if d := r.decisions[i]; w.layout.Stock && n.hasNewDisks && d.unreachable && d.disk != n.findSystemDisk() {
+		if d := r.decisions[i]; w.layout.Kubeadm && n.hasNewDisks && d.unreachable && d.disk != n.findSystemDisk() {
 			return n
 		}
 	}
@@ -277,7 +277,7 @@ func (w *recoveryModel) findNodeWithUnknownBoard(r request) *nodeModel {
 	return nil
 }
 
-// findSystemDisk is an operator who reads the label on the disk of a stock machine.
+// findSystemDisk is an operator who reads the label on the disk of a kubeadm machine.
 func (w *nodeModel) findSystemDisk() string {
 	devices := fakeaccess.MachineOf(w.machine).ListDevices("")
 	at := slices.IndexFunc(devices, func(d blockdev.Device) bool { return d.Type == "disk" && !disks.HasData(&d) })
@@ -396,7 +396,7 @@ func (w *recoveryModel) recoverNodes(r request) {
 	w.logf("-- the last rebuild --")
 	w.otherStore = nil
 	main, peer := w.nodes[0], w.nodes[1]
-	if w.layout.Stock {
+	if w.layout.Kubeadm {
 		main.machine.BreakInstaller("")
 	}
 	if peer.refusesLogin() {

@@ -84,7 +84,7 @@ func sha256Hex(text string) string {
 
 func newOracle(s sequence) oracle {
 	o, role := oracle{sums: map[string]map[string]string{}}, s.role
-	if s.layout.Stock { // all roles have the same paths
+	if s.layout.Kubeadm { // all roles have the same paths
 		role = lifecycle.Worker
 	}
 	for i, path := range map[lifecycle.Role][]string{
@@ -118,7 +118,7 @@ func (w *nodeModel) isOnNode(path, text string) bool {
 
 // readImage returns the address of the node's image, or its name in the stamp.
 func (w *nodeModel) readImage() string {
-	if w.layout.Stock {
+	if w.layout.Kubeadm {
 		_, image, _ := strings.Cut(w.readNodeFile(ncn.StampFile), "\n")
 		return strings.Join(strings.Fields(image), "/")
 	}
@@ -174,7 +174,7 @@ func (w *nodeModel) bootParams() bss.Entry {
 
 // isBeingErased reports whether the node is wiped, or loses its files at its next boot.
 func (w *nodeModel) isBeingErased() bool {
-	if w.layout.Stock { // no boot erases a node by itself
+	if w.layout.Kubeadm { // no boot erases a node by itself
 		return false
 	}
 	e := w.bootParams()

@@ -173,7 +173,7 @@ func (w *recoveryModel) newProcess(ctx context.Context, kill func(), r request) 
 		return fmt.Sprint(name, "-", ids.Add(1)) // an entry heals by a job of its own
 	}
 	site.Timeouts.Boot = r.bootTimeout
-	if w.layout.Stock {
+	if w.layout.Kubeadm {
 		site.Installer = w.cluster.Netboot(w.audit.journals[w.at])
 	}
 	if w.hasVolumes {

@@ -44,11 +44,11 @@ func TestRecovery(t *testing.T) {
 		return
 	}
 	t.Run("CSM", func(t *testing.T) { testRecovery(t, 0, *recoveries) })
-	t.Run("stock", func(t *testing.T) { testRecovery(t, stockSeeds, *recoveries/2) })
+	t.Run("kubeadm", func(t *testing.T) { testRecovery(t, kubeadmSeeds, *recoveries/2) })
 }
 
-// stockSeeds is added to the seeds of the sequences at a site without CSM.
-const stockSeeds = 1_000_000
+// kubeadmSeeds is added to the seeds of the sequences at a site without CSM.
+const kubeadmSeeds = 1_000_000
 
 func testRecovery(t *testing.T, offset, count int) {
 	var mu sync.Mutex
@@ -85,8 +85,8 @@ func TestRecoveryOfEarlierBugs(t *testing.T) {
 		"a chosen backup outlasts a wipe by another job":                   1514,
 		"a continued job leaves the claim of its failed run":               1451,
 		"two masters that failed runs have cordoned":                       1951,
-		"a silent node's only backup names no board":                       stockSeeds + 710,
-		"an admitted installer outlives the command":                       stockSeeds + 722,
+		"a silent node's only backup names no board":                       kubeadmSeeds + 710,
+		"an admitted installer outlives the command":                       kubeadmSeeds + 722,
 	} {
 		t.Run(bug, func(t *testing.T) {
 			s := newBasicSequence(seed)
@@ -105,7 +105,7 @@ func TestOvertakenRunLeavesNodeAloneWithoutRecord(t *testing.T) {
 }
 
 func TestRecoverySequencesReplay(t *testing.T) {
-	for _, seed := range []uint64{1, 2, 3, stockSeeds + 1, stockSeeds + 2} {
+	for _, seed := range []uint64{1, 2, 3, kubeadmSeeds + 1, kubeadmSeeds + 2} {
 		first := newSequence(seed).playActions(t)
 		require.Equal(t, first.log, newSequence(seed).playActions(t).log)
 	}
@@ -151,7 +151,7 @@ func requireRecovered(t *testing.T, s sequence, o outcome) {
 type sequence struct {
 	seed   uint64
 	layout fakes.Layout
-	// servesAlways means that the boot server of a stock site outlasts the operator's commands.
+	// servesAlways means that the boot server of a kubeadm site outlasts the operator's commands.
 	servesAlways bool
 	hosts        [2]string // the node, and a peer of its role
 	role         lifecycle.Role
@@ -212,8 +212,8 @@ func newBasicSequence(seed uint64) sequence {
 	s.images = [3]ncn.ImageRef{
 		{Path: path, Version: "0.1.110"}, {Path: path, Version: "0.1.113"}, {Path: path, Version: "9.9.9"},
 	}
-	if seed >= stockSeeds {
-		s.moveToStockSite(rng)
+	if seed >= kubeadmSeeds {
+		s.moveToKubeadmSite(rng)
 	} else if seed/3%2 == 1 { // a new cluster runs the older generation of images
 		s.images = [3]ncn.ImageRef{
 			{Path: "boot-images", Version: "11111111-1111-4111-8111-111111111111"},
@@ -244,8 +244,8 @@ func newBasicSequence(seed uint64) sequence {
 	return s
 }
 
-func (s *sequence) moveToStockSite(rng *rand.Rand) {
-	s.layout = fakes.Layout{Stock: true, NoBMC: s.seed/2%2 == 1, Masters: 3, Workers: 3}
+func (s *sequence) moveToKubeadmSite(rng *rand.Rand) {
+	s.layout = fakes.Layout{Kubeadm: true, NoBMC: s.seed/2%2 == 1, Masters: 3, Workers: 3}
 	s.role = []lifecycle.Role{lifecycle.Worker, lifecycle.Master}[s.seed%2]
 	s.hosts = [2]string{fmt.Sprint(s.role, pickOne(rng, 1, 2)), fmt.Sprint(s.role, 3)}
 	s.servesAlways = rng.IntN(2) == 0
@@ -257,7 +257,7 @@ func (s *sequence) moveToStockSite(rng *rand.Rand) {
 	}
 }
 
-// drawInstallerTrouble returns a fault of a stock machine, and a rebuild that meets it.
+// drawInstallerTrouble returns a fault of a kubeadm machine, and a rebuild that meets it.
 func (s sequence) drawInstallerTrouble(rng *rand.Rand) []action {
 	trouble := pickOne(rng, (*nodeModel).swapDisks, breakInstaller(fakes.InstallerHangsBeforeAsking),
 		breakInstaller(fakes.InstallerHangsAfterBegin), breakInstaller(fakes.InstallerFails))
@@ -267,7 +267,7 @@ func (s sequence) drawInstallerTrouble(rng *rand.Rand) []action {
 // drawActions returns one action, or several that people do in a row.
 func (s sequence) drawActions(rng *rand.Rand) []action {
 	switch n := rng.IntN(130); {
-	case s.layout.Stock && n >= 30 && n < 40: // this site has no rebuild by single verbs
+	case s.layout.Kubeadm && n >= 30 && n < 40: // this site has no rebuild by single verbs
 		return s.drawInstallerTrouble(rng)
 	case n >= 116:
 		return s.drawOvertaking(rng)
@@ -350,7 +350,7 @@ func (s sequence) stepsThatDestroy() []string {
 	switch {
 	case s.layout.NoBMC:
 		return []string{"arm", "reboot", "remove", "admit"}
-	case s.layout.Stock:
+	case s.layout.Kubeadm:
 		return []string{"power-off", "arm", "power-on", "remove", "admit"}
 	case s.role == lifecycle.Storage:
 		return []string{"wipe", "arm-system", "power-off", "power-on"}
@@ -430,6 +430,6 @@ func drawManualAction(rng *rand.Rand) action {
 
 // A run is killed before its first change, and resumed after another job has rebuilt its node.
 func TestOvertakenRunDoesNotReviveItsInheritedEntry(t *testing.T) {
-	s := newSequence(stockSeeds + 540)
+	s := newSequence(kubeadmSeeds + 540)
 	requireRecovered(t, s, s.playActions(t))
 }

@@ -208,7 +208,7 @@ func (w *nodeModel) replaceDisks() {
 
 // installByHand turns on a node with blank disks, which a node of CSM answers by an installation.
 func (w *nodeModel) installByHand() {
-	if !w.layout.Stock {
+	if !w.layout.Kubeadm {
 		powerAction(power.ActionOn)(w)
 		return
 	}

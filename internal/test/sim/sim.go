@@ -92,8 +92,8 @@ func Run(t *testing.T, cfg Config) Result {
 	if cfg.Work == nil {
 		t.Fatalf("sim.Run: Config.Work is nil; set it to the controller's main function")
 	}
-	if cfg.Layout.Stock {
-		t.Fatalf("sim.Run: the simulator cannot schedule the requests of installers; unset Layout.Stock")
+	if cfg.Layout.Kubeadm {
+		t.Fatalf("sim.Run: the simulator cannot schedule the requests of installers; unset Layout.Kubeadm")
 	}
 	var r Result
 	synctest.Test(t, func(t *testing.T) {

@@ -173,8 +173,8 @@ func (l *lab) hashOSDDisks() []string {
 }
 
 // resetWhileErasing resets the node when one partition of three is erased. The run must end, and
-// say that the result is unknown. The node comes back without that partition, and a second rebuild
-// mends it.
+// say that the result is unknown. The node comes back without that partition. A retry erases
+// nothing, and the job mends the node once a person continues it.
 func (l *lab) resetWhileErasing() {
 	before := l.runShell(layout)
 	l.pauseAt("wipefs", "--all /dev/sd?2", "sleep infinity")
@@ -191,7 +191,13 @@ func (l *lab) resetWhileErasing() {
 	require.Equal(l.t, 1, l.machine.Generation())
 	require.NotEqual(l.t, before, l.runShell(layout))
 
-	require.NoError(l.t, ncn.Rebuild(l.ctx, l.ncnHost(), ncn.Worker))
+	require.ErrorIs(l.t, ncn.Rebuild(l.ctx, l.ncnHost(), ncn.Worker), lifecycle.ErrNeedsPerson)
+	jobs := newJobService(l.site)
+	all, err := jobs.List(l.ctx, job.Filter{})
+	require.NoError(l.t, err)
+	require.Len(l.t, all, 1)
+	require.NoError(l.t, jobs.Continue(l.ctx, all[0].ID))
+	require.NoError(l.t, jobs.Drive(l.ctx, all[0].ID))
 	l.requireRebuilt(before)
 }
 

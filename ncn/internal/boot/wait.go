@@ -94,7 +94,7 @@ func (r *Restart) WaitForBootSteps() []lifecycle.Step {
 	if r.HostKey == nil {
 		return []lifecycle.Step{boot}
 	}
-	if r.InstallTimeout == 0 { // a stock system need not have cloud-init
+	if r.InstallTimeout == 0 { // a system without CSM need not have cloud-init
 		boot.Summary += ", and cloud-init has finished"
 	}
 	return []lifecycle.Step{boot, {

@@ -24,22 +24,16 @@ func IgnoreFaultsOf(node string) Option { return func(o *options) { o.without = 
 // or an anti-affinity keeps the member of a drained or removed node from being scheduled.
 func TolerateLostMember() Option { return func(o *options) { o.toleratesLost = true } }
 
-// lostAfter is the time after which Kubernetes evicts the pods of a node that is not ready.
-const lostAfter = 5 * time.Minute
-
 // exemptLostMember returns the exemption of [TolerateLostMember] for one cluster, or zero.
 func (o options) exemptLostMember(ctx context.Context, api kube.Nodes, members []kube.Pod) (exemptNode, error) {
 	isOnOwnNode := func(p kube.Pod) bool { return p.Node != "" && p.Node == o.without }
 	if !o.toleratesLost || slices.ContainsFunc(members, isOnOwnNode) {
 		return exemptNode{}, nil
 	}
-	isDead := func(c kube.Condition) bool {
-		return c.Type == "Ready" && c.Status != "True" && time.Since(c.Since) >= lostAfter
-	}
 	var lost []exemptNode
 	for _, p := range members {
 		if p.Node == "" {
-			if time.Since(p.Created) < lostAfter {
+			if time.Since(p.Created) < kube.DeadAfter {
 				return exemptNode{}, nil
 			}
 			lost = append(lost, exemptNode{out: true})
@@ -50,7 +44,7 @@ func (o options) exemptLostMember(ctx context.Context, api kube.Nodes, members [
 			return exemptNode{}, nil
 		case err != nil:
 			return exemptNode{}, err
-		case slices.ContainsFunc(n.Conditions, isDead):
+		case n.IsDead():
 			lost = append(lost, exemptNode{name: p.Node})
 		}
 	}

@@ -105,7 +105,7 @@ func (f Backup) CheckReadableAndCurrent(ctx context.Context) error {
 	}
 	if unsaved = slices.DeleteFunc(unsaved, f.isVolatile); len(unsaved) > 0 {
 		return lifecycle.Precondition.Errorf("/%s has changed since the backup; continue the job for a new backup, "+
-			"or give up the last changes of a file or directory that never rests (accept: %s:/%[1]s)",
+			"or give up the last changes of a file or directory that always changes (accept: %s:/%[1]s)",
 			unsaved[0], WritesLoss)
 	}
 	if err != nil || step.Succeeded(ctx, stepid.Wipe) {

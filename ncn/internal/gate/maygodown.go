@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/internal/nodelist"
+	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -191,8 +192,7 @@ func isReservedAgainst(peer, own kube.Node) bool {
 
 // KeepsPodsAwayForGood ignores the taints by which Kubernetes or a run reports the state of a node.
 func KeepsPodsAwayForGood(t kube.Taint) bool {
-	isOfState := strings.HasPrefix(t.Key, "node.kubernetes.io/") || strings.HasPrefix(t.Key, "lifecycle.ncnkit.io/")
-	return t.Effect != "PreferNoSchedule" && !isOfState
+	return t.Effect != "PreferNoSchedule" && !workload.IsOutageTaint(t)
 }
 
 // canSpareMaster requires every other master in service, and a quorum without the node.

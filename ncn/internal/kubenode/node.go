@@ -237,7 +237,7 @@ func (n Node) awaitKubeletBehindCordon(ctx context.Context) error {
 				return false, "", err
 			}
 			if now.BootID == "" || n.isPlanned(now) {
-				return false, "it is not registered; cancel the job to end this wait", step.CheckInterrupted(ctx)
+				return false, "the kubelet has not registered", step.CheckInterrupted(ctx)
 			}
 			if err := n.restoreAndCordon(ctx); err != nil {
 				return false, "", err

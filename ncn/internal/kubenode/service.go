@@ -295,7 +295,7 @@ func (s Service) HandOverToPerson(ctx context.Context) error {
 		if err := kube.Cordon(ctx, s.Node.API, s.name(), opts...); err != nil {
 			return err
 		}
-		lifecycle.SetStepWarning(ctx, s.name()+" stays cordoned: uncordon it when it is fit")
+		lifecycle.SetStepWarning(ctx, s.name()+" stays cordoned: uncordon it once it is healthy")
 		return s.untaint(ctx, now)
 	})
 }

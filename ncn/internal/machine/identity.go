@@ -30,6 +30,8 @@ type Identity struct {
 	Ceph      string // "running" while daemons of Ceph run; else empty
 	Stopping  bool   // the system is shutting down, or has a shutdown scheduled
 
+	Unprivileged bool // commands do not run as root
+
 	// Of the connection that carried the report.
 	HostKey   string // in authorized_keys form
 	Certified bool   // a trusted CA has signed HostKey
@@ -124,12 +126,12 @@ func QueryWithTimeout[T any](ctx context.Context, ask func(context.Context) (T, 
 }
 
 func parseIdentity(out []byte) (id Identity, cmdline string, err error) {
-	var system, mark, root string
+	var system, mark, root, user string
 	fields := map[string]*string{
 		"xname": &id.XName, "uuid": &id.UUID, "boot": &id.Boot, "cmdline": &cmdline,
 		"installed": &id.Installed, "cloud-init": &id.CloudInit, "wiped": &id.Wiped, "ceph": &id.Ceph,
-		"system": &system,
-		"etcd":   &id.Etcd, "files": &mark,
+		"system": &system, "user": &user,
+		"etcd": &id.Etcd, "files": &mark,
 		"root": &root, "born": &id.Born, "order": &id.Order,
 		"image-path": &id.Booted.Image.Path, "image-version": &id.Booted.Image.Version,
 	}
@@ -144,6 +146,7 @@ func parseIdentity(out []byte) (id Identity, cmdline string, err error) {
 	}
 	id.Mark.Stage, mark, _ = strings.Cut(mark, " ")
 	id.Mark.Source, id.Mark.Image, _ = strings.Cut(mark, " ")
+	id.Unprivileged = user == "unprivileged"
 	id.Stopping = system == "stopping"
 	if id.Boot == "" {
 		return id, cmdline, lifecycle.Precondition.Errorf(

@@ -215,7 +215,7 @@ func TestRewrittenXNameIsTheSameInstallation(t *testing.T) {
 func TestInspectScriptWithoutIdentityFile(t *testing.T) {
 	const stamp = "/var/lib/lifecycle/installed"
 	for _, tt := range []struct{ name, root, sysroot, stamp, want string }{
-		{name: "stock system", root: "u1 /dev/sda1", want: "u1"},
+		{name: "kubeadm system", root: "u1 /dev/sda1", want: "u1"},
 		{name: "stamped system", root: "u1 /dev/sda1", stamp: "run-1\ndebian\n12\n", want: "u1/run-1"},
 		{name: "ostree", root: "     composefs", sysroot: "u2 /dev/sda4", want: "u2"},
 		{name: "live system on an overlay", root: "     LiveOS_rootfs"},

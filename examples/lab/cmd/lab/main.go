@@ -1,11 +1,13 @@
 // Lab runs a fake cluster on loopback, to try ncnctl and other programs on, until Ctrl-C.
 //
 //	go run ./lab/cmd/lab --dir /tmp/lab
+//	go run ./lab/cmd/lab --dir /tmp/kubelab --kubeadm
 //	go run ./lab/cmd/lab check --dir /tmp/lab    # was an invariant of the library broken?
 package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -23,14 +25,15 @@ import (
 
 type serveFlags struct {
 	Dir       string        `help:"Directory for the lab's files." required:"" type:"path" placeholder:"DIR"`
+	Kubeadm   bool          `help:"Play a cluster without CSM: Debian, kubeadm and network boot."`
 	BSS       string        `name:"bss" help:"Dump of a site's boot parameters; needs --sls." type:"existingfile" placeholder:"FILE"`
 	SLS       string        `name:"sls" help:"Dump of a site's management nodes." type:"existingfile" placeholder:"FILE"`
-	Masters   int           `help:"Number of masters. Default: three nodes of each role." placeholder:"N"`
-	Workers   int           `help:"Number of workers." placeholder:"N"`
-	Storage   int           `help:"Number of storage nodes." placeholder:"N"`
+	Masters   *int          `help:"Number of masters. Default: 3." placeholder:"N"`
+	Workers   *int          `help:"Number of workers. Default: 3." placeholder:"N"`
+	Storage   *int          `help:"Number of CSM's storage nodes. Default: 3." placeholder:"N"`
 	Redfish   bool          `help:"Use BMCs that also speak Redfish. Programs then try Redfish before IPMI."`
-	Release   fakes.Release `help:"Release of CSM: 1.2, 1.4, 1.6 or 1.7." default:"1.6"`
-	Stock     bool          `help:"Keep access as CSM does: TLS from a private CA, Secrets, SCSD, S3 and locked BMCs."`
+	Release   fakes.Release `help:"Release of CSM: 1.2, 1.4, 1.6 or 1.7. Default: 1.6." placeholder:"VERSION"`
+	Secured   bool          `help:"Keep access as CSM does: TLS from a private CA, Secrets, SCSD, S3 and locked BMCs."`
 	Speed     float64       `help:"Speed of the lab's machines, compared with real ones." default:"100"`
 	ReadyFile string        `help:"File that receives the path of the site file when the lab is ready." type:"path" placeholder:"FILE"`
 	Verbose   bool          `help:"Log what happens to the machines." short:"v"`
@@ -38,15 +41,22 @@ type serveFlags struct {
 
 func main() {
 	var commands struct {
-		Serve serveFlags `cmd:"" default:"withargs" help:"Run the lab until Ctrl-C. This is the default command."`
-		Check checkFlags `cmd:"" help:"Ask a running lab whether an invariant of the library was broken."`
+		Serve      serveFlags   `cmd:"" default:"withargs" help:"Run the lab until Ctrl-C. This is the default command."`
+		Check      controlFlags `cmd:"" help:"Ask a running lab whether an invariant of the library was broken."`
+		NeedReboot nodeFlags    `cmd:"" help:"Make nodes of a running lab need a reboot, as an update of the kernel does."`
+		Crash      nodeFlags    `cmd:"" help:"Cut the power of nodes of a running lab."`
 	}
 	parsed := kong.Parse(&commands, kong.Description("Runs a cluster on loopback to try things on."))
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	var err error
-	if parsed.Command() == "check" {
+	switch parsed.Command() {
+	case "check":
 		err = commands.Check.checkInvariants(ctx, os.Stdout)
-	} else {
+	case "need-reboot <nodes>":
+		err = commands.NeedReboot.postNodes(ctx, "/lab/need-reboot")
+	case "crash <nodes>":
+		err = commands.Crash.postNodes(ctx, "/lab/crash")
+	default:
 		err = commands.Serve.serveLab(ctx, os.Stdout, os.Stderr)
 	}
 	stop()
@@ -62,25 +72,16 @@ func (f *serveFlags) serveLab(ctx context.Context, out, log io.Writer) error {
 	if f.Verbose {
 		level = slog.LevelInfo
 	}
-	l, err := lab.Start(ctx, lab.Config{
-		Dir: f.Dir, BSS: f.BSS, SLS: f.SLS, Masters: f.Masters, Workers: f.Workers, Storage: f.Storage,
-		Release: f.Release, Stock: f.Stock, Redfish: f.Redfish, Speed: f.Speed,
-		Log: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: level})),
-	})
+	cfg, err := f.buildConfig()
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "The lab is up. In another terminal:\n")
-	for _, command := range []string{
-		"nodes", "rebuild ncn-w001 --dry-run", "rebuild ncn-w001", "jobs", "logs ncn-w001",
-	} {
-		fmt.Fprintf(out, "  ncnctl --site %s %s\n", l.SiteFile(), command)
+	cfg.Log = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: level}))
+	l, err := lab.Start(ctx, cfg)
+	if err != nil {
+		return err
 	}
-	kubernetes, storage := l.Cluster().Release().NextImages()
-	fmt.Fprintf(out, "  ncnctl --site %s upgrade --all --image %s:%s --storage-image %s:%s\n",
-		l.SiteFile(), kubernetes.Path, kubernetes.Version, storage.Path, storage.Version)
-	fmt.Fprintf(out, "  kubectl --kubeconfig %s get nodes\nCtrl-C ends it.\n",
-		filepath.Join(filepath.Dir(l.SiteFile()), "kubeconfig"))
+	f.printFirstCommands(out, l)
 	if f.ReadyFile != "" {
 		err = renameio.WriteFile(f.ReadyFile, []byte(l.SiteFile()+"\n"), 0o600)
 	}
@@ -91,4 +92,44 @@ func (f *serveFlags) serveLab(ctx context.Context, out, log io.Writer) error {
 		err = closed
 	}
 	return err
+}
+
+// buildConfig gives three nodes to each role whose number is not set.
+func (f *serveFlags) buildConfig() (lab.Config, error) {
+	count := func(flag *int, hasRole bool) int {
+		switch {
+		case flag != nil:
+			return *flag
+		case hasRole && f.SLS == "":
+			return 3
+		}
+		return 0
+	}
+	cfg := lab.Config{
+		Dir: f.Dir, Kubeadm: f.Kubeadm, BSS: f.BSS, SLS: f.SLS,
+		Masters: count(f.Masters, true), Workers: count(f.Workers, true), Storage: count(f.Storage, !f.Kubeadm),
+		Release: f.Release, Secured: f.Secured, Redfish: f.Redfish, Speed: f.Speed, Samples: !f.Kubeadm,
+	}
+	if f.SLS == "" && cfg.Masters == 0 && cfg.Workers == 0 && cfg.Storage == 0 {
+		return cfg, errors.New("the lab would have no node: raise --masters or --workers")
+	}
+	return cfg, nil
+}
+
+func (f *serveFlags) printFirstCommands(out io.Writer, l *lab.Lab) {
+	node, images := "worker1", "--image debian/13"
+	if !f.Kubeadm {
+		kubernetes, storage := l.Cluster().Release().NextImages()
+		node = "ncn-w001"
+		images = fmt.Sprintf("--image %s:%s --storage-image %s:%s",
+			kubernetes.Path, kubernetes.Version, storage.Path, storage.Version)
+	}
+	fmt.Fprintf(out, "The lab is up. In another terminal:\n")
+	for _, command := range []string{
+		"nodes", "rebuild " + node + " --dry-run", "rebuild " + node, "jobs", "logs " + node, "upgrade --all " + images,
+	} {
+		fmt.Fprintf(out, "  ncnctl --site %s %s\n", l.SiteFile(), command)
+	}
+	fmt.Fprintf(out, "  kubectl --kubeconfig %s get nodes\nCtrl-C ends it.\n",
+		filepath.Join(filepath.Dir(l.SiteFile()), "kubeconfig"))
 }

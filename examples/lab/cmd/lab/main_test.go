@@ -9,9 +9,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/alecthomas/kong"
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
 )
 
@@ -20,7 +22,10 @@ func TestLab(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
 	dir := t.TempDir()
-	f := serveFlags{Dir: filepath.Join(dir, "lab"), Workers: 1, Speed: 100, ReadyFile: filepath.Join(dir, "ready")}
+	f := serveFlags{
+		Dir: filepath.Join(dir, "lab"), ReadyFile: filepath.Join(dir, "ready"),
+		Masters: new(0), Workers: new(1), Storage: new(0), Speed: 100,
+	}
 	read, write := io.Pipe()
 	ended := make(chan error, 1)
 	var log bytes.Buffer
@@ -42,7 +47,7 @@ func TestLab(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, nodes, 1)
 
-	check := checkFlags{Dir: f.Dir}
+	check := controlFlags{Dir: f.Dir}
 	require.NoError(t, check.checkInvariants(ctx, io.Discard))
 	require.NoError(t, bss.ArmDiskWipe(ctx, s.CSM.BSS, nodes[0].XName))
 	var verdict bytes.Buffer
@@ -55,4 +60,41 @@ func TestLab(t *testing.T) {
 	ready, err := os.ReadFile(f.ReadyFile)
 	require.NoError(t, err)
 	require.Equal(t, filepath.Join(f.Dir, "site.yaml"), strings.TrimSpace(string(ready)))
+}
+
+func TestEachRoleDefaultsToThreeNodes(t *testing.T) {
+	for args, want := range map[string][3]int{
+		"":                        {3, 3, 3},
+		"--workers 5":             {3, 5, 3},
+		"--masters 1 --storage 0": {1, 3, 0},
+		"--kubeadm --workers 5":   {3, 5, 0},
+		"--sls main.go":           {},
+	} {
+		var f serveFlags
+		_, err := kong.Must(&f).Parse(strings.Fields("--dir lab " + args))
+		require.NoError(t, err)
+		cfg, err := f.buildConfig()
+		require.NoError(t, err)
+		require.Equal(t, want, [3]int{cfg.Masters, cfg.Workers, cfg.Storage}, args)
+	}
+	_, err := (&serveFlags{Kubeadm: true, Masters: new(0), Workers: new(0)}).buildConfig()
+	require.Error(t, err)
+}
+
+func TestCommandsChangeOnlyTheNamedNodes(t *testing.T) {
+	dir := t.TempDir()
+	l, err := lab.Start(t.Context(), lab.Config{Dir: dir, Kubeadm: true})
+	require.NoError(t, err)
+	defer l.Close()
+	post := func(path, node string) error {
+		return (&nodeFlags{Lab: controlFlags{Dir: dir}, Nodes: []string{node}}).postNodes(t.Context(), path)
+	}
+	require.NoError(t, post("/lab/need-reboot", "worker1"))
+	require.NoError(t, post("/lab/crash", "worker2"))
+	require.ErrorContains(t, post("/lab/crash", "worker9"), "worker9")
+	for _, m := range l.Cluster().Machines() {
+		_, err := m.Stat("/run/reboot-required")
+		require.Equal(t, m.Name() == "worker1", err == nil, m.Name())
+		require.Equal(t, m.Name() != "worker2", m.IsUp(), m.Name())
+	}
 }

@@ -2,6 +2,7 @@
 // Texts from nodes are untrusted, and only ever become text nodes or attribute values.
 
 const ROWS_PER_PAGE = 25;
+const MAX_SUMMARY = 80; // characters
 const JOB_INTERVAL = 2000; // milliseconds
 const LIST_INTERVAL = 5000;
 const REQUEST_TIMEOUT = 45000;
@@ -202,21 +203,32 @@ function jobSummary({ cluster, job, operation, secondsLeft }, counts, now) {
     progressBar(counts));
 }
 
-function jobNotices({ job, hints = [], losses = {}, next }) {
+function jobNotices({ job, hints = [], losses = {}, next = [], alternatives = [] }) {
   const failures = job.hosts.filter(hasFailed).slice(0, 3).map((host) =>
     el('p', el('a', linkTo({ job: job.id, host: host.host }), host.host), ` ${host.state}: `, firstLine(host.message),
       describeCauses(host)));
+  const commands = [
+    ...next.map((command, i) => [el('b', i === 0 ? 'Next' : 'Then'), el('code', command)]),
+    ...alternatives.map((command, i) => [el('b', i + next.length === 0 ? 'Optional' : 'Or'), el('code', command)]),
+  ];
   return [
     lacksDriver(job) && notice('warn', 'No driver', `the last was ${job.lastDriver ?? 'not recorded'}`),
     notice('warn', 'No new node starts', job.waitsFor),
     job.state !== 'open' && notice('warn', 'Canceled', job.canceled),
-    job.state !== 'done' && notice(job.state === 'deferred' ? 'warn' : 'bad', 'Result', job.message),
+    job.state !== 'done' && notice(job.state === 'deferred' ? 'warn' : 'bad', 'Result', describeResult(job)),
     failures.length > 0 && el('div.notice.bad', failures),
     Object.entries(losses).map(([host, list]) =>
       el('div.notice.warn.losses', el('b', `Losses of ${host}`), el('ul', list.map(lossItem)))),
     hints.map((hint) => notice('warn', 'Hint', hint)),
-    next && el('div.notice.busy.next', el('b', 'Next'), next.map((command) => el('code', command))),
+    commands.length > 0 && el('div.notice.busy.next', commands),
   ];
+}
+
+// describeResult leaves the causes to the notice of the failed hosts.
+function describeResult(job) {
+  const causes = job.hosts.filter(hasFailed).map((host) => firstLine(host.message));
+  if (causes.length === 0) return job.message;
+  return causes.reduce((text, cause) => text.split(`: ${cause}`)[0], job.halted ?? '');
 }
 
 function lossItem({ id, description, remedy, accepted }) {
@@ -286,11 +298,17 @@ function timeline(host, steps, axis) {
 
 const describeWait = (step) => step.waitsFor && el('div.waits', `waits for ${step.waitsFor}`);
 
+// summarize shortens the message of a failed host. The host's open row has all of it.
+function summarize(host) {
+  const line = firstLine(host.message);
+  return hasFailed(host) && line.length > MAX_SUMMARY ? `${line.slice(0, MAX_SUMMARY)}…` : line;
+}
+
 function describeHost(host, { steps, step: reached }) {
   const step = steps.find((s) => s.current) ?? (hasFailed(host) && steps.find((s) => s.outcome === 'failed'));
   return [
     steps.length > 0 && `${reached}/${steps.length} `,
-    step ? [el('b', step.id), ': ', step.summary, describeWait(step)] : firstLine(host.message),
+    step ? [el('b', step.id), ': ', step.summary, describeWait(step)] : summarize(host),
     describeWait(host),
   ];
 }
@@ -313,7 +331,7 @@ async function viewOutages() {
   if ([401, 403].includes(error?.status)) return [];
   if (error) return [notice('bad', 'The outages are not known', error.message)];
   return outages.length === 0 ? [] : [el('h1', 'Outages'), el('table',
-    headings('Node', 'State', 'Job', 'For', 'Since', 'Owes'), el('tbody', outages.map(outageRow)))];
+    headings('Node', 'State', 'Job', 'For', 'Since', 'Pending'), el('tbody', outages.map(outageRow)))];
 }
 
 function outageRow({ node, state, heartbeat, job, op, actor, since, actions, checks }) {

@@ -44,6 +44,9 @@ fi
 if [ -e /sys/class/dmi/id/product_uuid ]; then
   printf 'uuid %s\n' "$(cat /sys/class/dmi/id/product_uuid)"
 fi
+if [ -d /etc/ ] && [ ! -w /etc/ ] && [ ! -w /run/ ]; then
+  printf 'user unprivileged\n'
+fi
 printf 'boot %s\n' "$(cat /proc/sys/kernel/random/boot_id)"
 printf 'cmdline %s\n' "$(cat /proc/cmdline)"
 # The generator of cloud-init writes "enabled", the first stage status.json, and the last stage

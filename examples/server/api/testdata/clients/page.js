@@ -46,6 +46,8 @@ await withPage(ORIGIN, async (page) => {
   assert.deepEqual(await page.locator('.next code').allTextContents(),
     ['ncnctl show ncn-w003', `ncnctl continue ${id}   # once the cause is corrected`,
       `POST /lifecycle/jobs/${id}/continue   # the same over HTTP`]);
+  assert.deepEqual(await page.locator('.next b').allTextContents(), ['Next', 'Then', 'Or']);
+  assert.equal(await page.locator('.notice', { hasText: 'wipe: ' }).count(), 1, 'the cause is shown once');
   await see('#tolerance', 'etcd can spare 1 master');
   await page.click('.notice.bad a');
   await see(`${row('ncn-w003')} [data-step="wipe"]`, /failed.*Hint/);

@@ -36,27 +36,27 @@ func (m *Machine) mountByUUID(target, uuid string, stderr io.Writer) error {
 			d.Mount = target
 		}
 	})
-	for name, f := range m.stock.unmounted[uuid] {
+	for name, f := range m.kubeadm.unmounted[uuid] {
 		m.mkdirAll(target, 0o755)
 		m.files[target+name] = f
 	}
-	delete(m.stock.unmounted, uuid)
+	delete(m.kubeadm.unmounted, uuid)
 	return nil
 }
 
 // leaveFilesOnDisks keeps the files beside the root for a later system that mounts them.
 func (m *Machine) leaveFilesOnDisks() {
-	if m.stock.unmounted == nil {
-		m.stock.unmounted = map[string]map[string]*File{}
+	if m.kubeadm.unmounted == nil {
+		m.kubeadm.unmounted = map[string]map[string]*File{}
 	}
 	for name, f := range m.files {
 		d, at := m.findMountOf(name)
 		if d == nil || at == "/" {
 			continue
 		}
-		if m.stock.unmounted[d.UUID] == nil {
-			m.stock.unmounted[d.UUID] = map[string]*File{}
+		if m.kubeadm.unmounted[d.UUID] == nil {
+			m.kubeadm.unmounted[d.UUID] = map[string]*File{}
 		}
-		m.stock.unmounted[d.UUID][name[len(at):]] = f
+		m.kubeadm.unmounted[d.UUID][name[len(at):]] = f
 	}
 }

@@ -19,10 +19,10 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-func runOnStockSite(t *testing.T, name string, test func(*testing.T, *fakes.Cluster)) {
+func runOnKubeadmSite(t *testing.T, name string, test func(*testing.T, *fakes.Cluster)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			test(t, fakes.New(fakes.Layout{Stock: true, NoBMC: true, Masters: 3, Workers: 2}))
+			test(t, fakes.New(fakes.Layout{Kubeadm: true, NoBMC: true, Masters: 3, Workers: 2}))
 		})
 	})
 }
@@ -58,14 +58,14 @@ func (i carelessInstaller) Arm(ctx context.Context, o ncn.Order) error {
 	return i.w.SetBuildFlag(ctx, o.Node.Name, ncn.ImageRef{})
 }
 
-func TestChecksOfAStockSiteNoticeBreaches(t *testing.T) {
-	runOnStockSite(t, "the data disk is erased", func(t *testing.T, w *fakes.Cluster) {
+func TestChecksOfAKubeadmSiteNoticeBreaches(t *testing.T) {
+	runOnKubeadmSite(t, "the data disk is erased", func(t *testing.T, w *fakes.Cluster) {
 		site := w.Site()
 		site.Installer = otherDisksInstaller{site.Installer}
 		require.Error(t, ncn.Rebuild(t.Context(), site.Host("worker1"), ncn.Worker))
 		require.Equal(t, []string{"I24", "I3", "I3"}, violatedInvariants(w))
 	})
-	runOnStockSite(t, "a member of etcd is erased", func(t *testing.T, w *fakes.Cluster) {
+	runOnKubeadmSite(t, "a member of etcd is erased", func(t *testing.T, w *fakes.Cluster) {
 		site := w.Site()
 		site.Installer = carelessInstaller{site.Installer, w}
 		require.Error(t, ncn.Rebuild(t.Context(), site.Host("master1"), ncn.Master, ncn.Accept("restart", "a lab")))
@@ -73,7 +73,7 @@ func TestChecksOfAStockSiteNoticeBreaches(t *testing.T) {
 		time.Sleep(time.Hour)
 		require.Subset(t, violatedInvariants(w), []string{"I1", "I7"})
 	})
-	runOnStockSite(t, "the backup and the permit are gone", func(t *testing.T, w *fakes.Cluster) {
+	runOnKubeadmSite(t, "the backup and the permit are gone", func(t *testing.T, w *fakes.Cluster) {
 		site := w.Site()
 		w.OnCall(nil, func(c fakes.Call) error {
 			if c.Op == fakes.InstallerAdmit {
@@ -87,7 +87,7 @@ func TestChecksOfAStockSiteNoticeBreaches(t *testing.T) {
 		require.Error(t, ncn.Rebuild(t.Context(), site.Host("worker1"), ncn.Worker))
 		require.Subset(t, violatedInvariants(w), []string{"I4", "I21"})
 	})
-	runOnStockSite(t, "the node joins without a Node and a taint", func(t *testing.T, w *fakes.Cluster) {
+	runOnKubeadmSite(t, "the node joins without a Node and a taint", func(t *testing.T, w *fakes.Cluster) {
 		site := w.Site()
 		site.PollInterval = time.Minute
 		site.Exec = rewritingRunner{site.Exec, "register-with-taints", "v"}
@@ -99,7 +99,7 @@ func TestChecksOfAStockSiteNoticeBreaches(t *testing.T) {
 		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("worker1"), ncn.Worker))
 		require.Equal(t, []string{"I20"}, violatedInvariants(w))
 	})
-	runOnStockSite(t, "the build flag stays", func(t *testing.T, w *fakes.Cluster) {
+	runOnKubeadmSite(t, "the build flag stays", func(t *testing.T, w *fakes.Cluster) {
 		require.NoError(t, w.SetBuildFlag(t.Context(), "worker1", ncn.ImageRef{}))
 		require.Equal(t, []string{"I7"}, violatedInvariants(w))
 	})
@@ -127,7 +127,7 @@ func installByHand(t *testing.T, w *fakes.Cluster, name string, role lifecycle.R
 		other := w.Machine("master3")
 		require.Zero(
 			t,
-			fakeaccess.MachineOf(other).RunStockScript(t.Context(), "kubeadm.token", args, &invitation, io.Discard),
+			fakeaccess.MachineOf(other).RunKubeadmScript(t.Context(), "kubeadm.token", args, &invitation, io.Discard),
 		)
 		words := strings.Fields(invitation.String())
 		config := fmt.Sprintf(`{"nodeRegistration":{"name":%q},"discovery":{"bootstrapToken":{"token":%q}}`,
@@ -138,7 +138,7 @@ func installByHand(t *testing.T, w *fakes.Cluster, name string, role lifecycle.R
 		time.Sleep(after)
 		fakeaccess.MachineOf(
 			m,
-		).RunStockScript(
+		).RunKubeadmScript(
 			t.Context(),
 			"kubeadm.join",
 			strings.NewReader("no\n"+config+"}\n"),
@@ -150,13 +150,13 @@ func installByHand(t *testing.T, w *fakes.Cluster, name string, role lifecycle.R
 	}
 }
 
-func TestStockMachinesJoinAsWithKubeadm(t *testing.T) {
+func TestMachinesJoinAsWithKubeadm(t *testing.T) {
 	isReady := func(w *fakes.Cluster, name string) bool {
 		node, _ := w.Kubernetes().Node(name)
 		ready, _ := node.Ready()
 		return ready
 	}
-	runOnStockSite(t, "worker", func(t *testing.T, w *fakes.Cluster) {
+	runOnKubeadmSite(t, "worker", func(t *testing.T, w *fakes.Cluster) {
 		join := installByHand(t, w, "worker1", lifecycle.Worker)
 		require.False(t, isReady(w, "worker1"), "a new system does not join by itself")
 		require.Contains(t, join(time.Hour), "JWS signature")
@@ -164,7 +164,7 @@ func TestStockMachinesJoinAsWithKubeadm(t *testing.T) {
 		require.True(t, isReady(w, "worker1"))
 		require.Contains(t, join(0), "already exists")
 	})
-	runOnStockSite(t, "master", func(t *testing.T, w *fakes.Cluster) {
+	runOnKubeadmSite(t, "master", func(t *testing.T, w *fakes.Cluster) {
 		members, err := w.Etcd().Members(t.Context())
 		require.NoError(t, err)
 		join := installByHand(t, w, "master1", lifecycle.Master)
@@ -174,7 +174,7 @@ func TestStockMachinesJoinAsWithKubeadm(t *testing.T) {
 		tolerance, _ := w.FailureTolerance()
 		require.Equal(t, 1, tolerance)
 	})
-	runOnStockSite(t, "an old system registers again", func(t *testing.T, w *fakes.Cluster) {
+	runOnKubeadmSite(t, "an old system registers again", func(t *testing.T, w *fakes.Cluster) {
 		w.Kubernetes().RemoveNode("master1")
 		require.NoError(t, w.Power().Do(t.Context(), power.BMC{Name: "master1"}, power.ActionCycle))
 		time.Sleep(time.Hour)
@@ -195,9 +195,9 @@ func (i mirroringInstaller) Arm(ctx context.Context, o ncn.Order) error {
 	return i.Installer.Arm(ctx, o)
 }
 
-func TestStockInstallerMirrorsOnlyByOrder(t *testing.T) {
+func TestKubeadmInstallerMirrorsOnlyByOrder(t *testing.T) {
 	for _, mirror := range []int{0, 2} {
-		runOnStockSite(t, fmt.Sprint(mirror), func(t *testing.T, w *fakes.Cluster) {
+		runOnKubeadmSite(t, fmt.Sprint(mirror), func(t *testing.T, w *fakes.Cluster) {
 			site, m := w.Site(), w.Machine("worker1")
 			site.Installer = mirroringInstaller{site.Installer, mirror}
 			m.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {

@@ -19,9 +19,9 @@ import (
 
 const machineIDFile = "/etc/machine-id"
 
-// stockMachine is what a machine of a Stock site has in place of CSM.
-type stockMachine struct {
-	system         stockSystem
+// kubeadmMachine is what a machine of a kubeadm site has in place of CSM.
+type kubeadmMachine struct {
+	system         kubeadmSystem
 	installerFault InstallerFault // of the next installer that boots
 	buildFlag      *ncn.ImageRef  // see Cluster.SetBuildFlag
 	buildFailure   string         // see Cluster.BuildFailure
@@ -36,8 +36,8 @@ type stockMachine struct {
 	configured map[string]string // by path: the flags and settings that a join writes
 }
 
-// stockSystem is the installation on a machine's disk. The zero value means none.
-type stockSystem struct {
+// kubeadmSystem is the installation on a machine's disk. The zero value means none.
+type kubeadmSystem struct {
 	rootUUID   string
 	isBootable bool
 
@@ -46,20 +46,20 @@ type stockSystem struct {
 	kubeletTaints []kube.Taint // of --register-with-taints
 }
 
-func (c *Cluster) addStockMachine(n lifecycle.Node) {
+func (c *Cluster) addKubeadmMachine(n lifecycle.Node) {
 	m := &Machine{
-		c: c, node: n, uuid: stableid.UUID("dmi", n.Name), power: power.On, pid: 1000, stock: &stockMachine{},
+		c: c, node: n, uuid: stableid.UUID("dmi", n.Name), power: power.On, pid: 1000, kubeadm: &kubeadmMachine{},
 		boot: power.Boot{Device: power.DeviceNone}, isNetworkFirst: c.layout.NoBMC,
 		kubeletVersion: c.kubeadmVersion, apiServerVersion: c.kubeadmVersion,
 	}
 	m.devices = disks.Set{
-		Disks: disks.NewStockDisks(n.Name), HasRootOnDisk: true, OnErase: func(*blockdev.Device) {},
+		Disks: disks.NewKubeadmDisks(n.Name), HasRootOnDisk: true, OnErase: func(*blockdev.Device) {},
 	}
 	c.machines[n.Name], c.byBMC[cmp.Or(n.BMC, n.Name)] = m, m
 
 	data := m.devices.Disks[1].Children[0]
 	mount := data.Mount
-	m.installStockSystem(m.devices.Disks[:1], ncn.ImageRef{}, []string{operatorKey})
+	m.installKubeadmSystem(m.devices.Disks[:1], ncn.ImageRef{}, []string{operatorKey})
 	data.Mount = mount
 	m.putFile("/root/.ssh/id_rsa", "private key of "+n.Name+"\n", 0o600)
 	m.writeKubeadmFiles(n.Role == lifecycle.Master)
@@ -67,21 +67,21 @@ func (c *Cluster) addStockMachine(n lifecycle.Node) {
 		m.writeEtcdManifest()
 	}
 	m.knownHostKeys = []string{m.cachedPublicHostKey()}
-	m.startStockSystem()
+	m.startKubeadmSystem()
 }
 
-// installStockSystem writes a new system to a disk or a mirror, without the stamp. Its image has
+// installKubeadmSystem writes a new system to a disk or a mirror, without the stamp. Its image has
 // kubeadm and the kubelet, and does not join by itself.
-func (m *Machine) installStockSystem(targets []*blockdev.Device, image ncn.ImageRef, authorizedKeys []string) {
+func (m *Machine) installKubeadmSystem(targets []*blockdev.Device, image ncn.ImageRef, authorizedKeys []string) {
 	m.clearSystemState()
 	m.generation++
 	m.installedBy = m.currentInstallAttempt()
 	m.image = image.String()
-	m.stock.system = stockSystem{
+	m.kubeadm.system = kubeadmSystem{
 		rootUUID:   stableid.UUID("root", m.node.Name, m.generation),
 		isBootable: !slices.Contains(m.c.unbootable, m.image),
 	}
-	m.devices.InstallRoot(targets, m.stock.system.rootUUID)
+	m.devices.InstallRoot(targets, m.kubeadm.system.rootUUID)
 	if m.node.Role == lifecycle.Master && m.c.etcd != nil {
 		_ = m.c.etcd.Erase(m.node.Name)
 	}
@@ -93,9 +93,9 @@ func (m *Machine) installStockSystem(targets []*blockdev.Device, image ncn.Image
 	m.putFile("/root/.ssh/authorized_keys", strings.Join(authorizedKeys, "\n")+"\n", 0o600)
 }
 
-// bootStockMachine simulates the firmware. A boot device that fails is followed by the next one.
+// bootKubeadmMachine simulates the firmware. A boot device that fails is followed by the next one.
 // After the last one, the machine waits for a person.
-func (m *Machine) bootStockMachine(first power.Device) {
+func (m *Machine) bootKubeadmMachine(first power.Device) {
 	m.devices.NameDisksInOrder()
 	switch {
 	case first == power.PXE:
@@ -107,19 +107,19 @@ func (m *Machine) bootStockMachine(first power.Device) {
 
 // bootFromDisk reports whether a disk has a boot loader.
 func (m *Machine) bootFromDisk() bool {
-	if m.devices.FindFileSystem(m.stock.system.rootUUID) == nil {
+	if m.devices.FindFileSystem(m.kubeadm.system.rootUUID) == nil {
 		return false
 	}
-	if m.stock.system.isBootable {
-		m.scheduleInThisBoot(m.c.layout.Boot/8, m.startStockSystem)
+	if m.kubeadm.system.isBootable {
+		m.scheduleInThisBoot(m.c.layout.Boot/8, m.startKubeadmSystem)
 	}
 	return true
 }
 
-// startStockSystem starts the installed system. A kubelet that has joined once registers its Node
+// startKubeadmSystem starts the installed system. A kubelet that has joined once registers its Node
 // again, whether or not etcd still has the machine's member.
-func (m *Machine) startStockSystem() {
-	m.startKernel("BOOT_IMAGE=/boot/vmlinuz root=UUID=" + m.stock.system.rootUUID + " ro quiet")
+func (m *Machine) startKubeadmSystem() {
+	m.startKernel("BOOT_IMAGE=/boot/vmlinuz root=UUID=" + m.kubeadm.system.rootUUID + " ro quiet")
 	m.mountMemoryFileSystems()
 	m.bootFinished, m.hasPods = true, m.files[kubeletConf] != nil
 	if m.files[etcdManifest] != nil {
@@ -135,10 +135,10 @@ func (m *Machine) stampOrMachineID() *File {
 	return cmp.Or(m.files[ncn.StampFile], m.files[machineIDFile])
 }
 
-// printStockIdentity simulates inspect.sh without an identity file.
-func (m *Machine) printStockIdentity(w io.Writer) {
-	if m.stock != nil {
-		fmt.Fprintf(w, "root %s\n", m.stock.system.rootUUID)
+// printKubeadmIdentity simulates inspect.sh without an identity file.
+func (m *Machine) printKubeadmIdentity(w io.Writer) {
+	if m.kubeadm != nil {
+		fmt.Fprintf(w, "root %s\n", m.kubeadm.system.rootUUID)
 	}
 	if f := m.stampOrMachineID(); f != nil {
 		born := cmp.Or(f.BirthTime, f.ModTime)
@@ -150,9 +150,9 @@ func (m *Machine) printStockIdentity(w io.Writer) {
 	}
 }
 
-// stockInstallationID returns the name that permits have for the installation.
-func (m *Machine) stockInstallationID() string {
+// kubeadmInstallationID returns the name that permits have for the installation.
+func (m *Machine) kubeadmInstallationID() string {
 	stamp, _ := m.readFile(ncn.StampFile)
 	order, _, _ := strings.Cut(string(stamp), "\n")
-	return strings.TrimSuffix(m.stock.system.rootUUID+"/"+order, "/")
+	return strings.TrimSuffix(m.kubeadm.system.rootUUID+"/"+order, "/")
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// This file simulates the static pods of a Stock site (kubernetes, pkg/kubelet/config/file.go).
+// This file simulates the static pods of a kubeadm site (kubernetes, pkg/kubelet/config/file.go).
 
 const (
 	kubeletConfig = "/var/lib/kubelet/config.yaml"
@@ -58,9 +58,9 @@ func (m *Machine) listDir(dir string) []string {
 // rememberClusterConfiguration stands in for kubeadm's ConfigMaps: a join writes the flags and the
 // staticPodPath that a test has given the machine. Other changes of these files are lost.
 func (m *Machine) rememberClusterConfiguration() {
-	for name := range m.stock.configured {
+	for name := range m.kubeadm.configured {
 		if data, err := m.readFile(name); err == nil {
-			m.stock.configured[name] = renderSettings(data)
+			m.kubeadm.configured[name] = renderSettings(data)
 		}
 	}
 }
@@ -79,11 +79,11 @@ func renderSettings(data []byte) string {
 }
 
 func (m *Machine) writeConfiguredFile(name, byDefault string) {
-	if m.stock.configured == nil {
-		m.stock.configured = map[string]string{}
+	if m.kubeadm.configured == nil {
+		m.kubeadm.configured = map[string]string{}
 	}
-	m.stock.configured[name] = cmp.Or(m.stock.configured[name], byDefault)
-	m.putFile(name, m.stock.configured[name], 0o600)
+	m.kubeadm.configured[name] = cmp.Or(m.kubeadm.configured[name], byDefault)
+	m.putFile(name, m.kubeadm.configured[name], 0o600)
 }
 
 type podManifest struct {
@@ -123,7 +123,7 @@ func (p podManifest) listWritablePaths() (paths []string) {
 // listStaticPods reads the manifests. For short tests, a pod without a name is named after its
 // file, in kube-system.
 func (m *Machine) listStaticPods() (all []kubemodel.StaticPod) {
-	if m.stock == nil {
+	if m.kubeadm == nil {
 		return nil
 	}
 	var config struct {
@@ -207,7 +207,7 @@ func (m *Machine) lacksFileOf(p podManifest) bool {
 
 // notifyKubelet lets the kubelet see a test's change of files.
 func (m *Machine) notifyKubelet() {
-	if m.stock != nil && m.c.kube != nil {
+	if m.kubeadm != nil && m.c.kube != nil {
 		m.rememberClusterConfiguration()
 		m.c.kube.HandleFileChange(m.node.Name)
 	}

@@ -20,10 +20,10 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// This file simulates a stock machine's network boot: iPXE, and an installer around guard.sh of
+// This file simulates a kubeadm machine's network boot: iPXE, and an installer around guard.sh of
 // package netboot.
 
-// InstallerFault is a fault of the installer on a stock machine.
+// InstallerFault is a fault of the installer on a kubeadm machine.
 type InstallerFault string
 
 // The faults. A machine whose installer hangs or has failed stays on until somebody restarts it.
@@ -34,12 +34,12 @@ const (
 )
 
 // BreakInstaller gives the fault to the next installer that the machine boots. The cluster must be
-// a Stock site.
+// a kubeadm site.
 func (m *Machine) BreakInstaller(fault InstallerFault) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.clock.RunDueTimers()
-	m.stock.installerFault = fault
+	m.kubeadm.installerFault = fault
 }
 
 // networkLatency is odd, so that requests do not coincide with the polls of a run in a bubble,
@@ -56,7 +56,7 @@ func (m *Machine) requestBootServer(address, body string, then func(status int, 
 	}
 	time.AfterFunc(networkLatency, func() {
 		m.c.mu.Lock()
-		server, isDue := m.c.stock.server, isSameBoot()
+		server, isDue := m.c.kubeadm.server, isSameBoot()
 		m.c.mu.Unlock()
 		if !isDue {
 			return
@@ -105,7 +105,7 @@ func (m *Machine) ipAddress() string {
 
 // bootFromNetwork starts the installer, or else calls giveUp.
 func (m *Machine) bootFromNetwork(giveUp func()) {
-	if m.stock.buildFlag != nil {
+	if m.kubeadm.buildFlag != nil {
 		m.scheduleInThisBoot(m.c.layout.Boot/4, m.installUnasked)
 		return
 	}
@@ -231,8 +231,8 @@ func (g *guard) readTemplate(address string) {
 }
 
 func (m *Machine) takeInstallerFault() InstallerFault {
-	fault := m.stock.installerFault
-	m.stock.installerFault = ""
+	fault := m.kubeadm.installerFault
+	m.kubeadm.installerFault = ""
 	return fault
 }
 
@@ -257,7 +257,7 @@ func (g *guard) request(address, body string, then func(isAccepted bool, answer 
 				sendOnce, boot := sync.OnceFunc(send), m.boots
 				m.scheduleInThisBoot(waited, sendOnce)
 				m.c.guarded = append(m.c.guarded, m)
-				m.stock.wakeGuard = func() {
+				m.kubeadm.wakeGuard = func() {
 					if boot == m.boots {
 						began = m.c.clock.Now()
 						sendOnce()
@@ -274,9 +274,9 @@ func (c *Cluster) wakeGuards() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, m := range c.guarded {
-		if m.stock != nil && m.stock.wakeGuard != nil {
-			m.stock.wakeGuard()
-			m.stock.wakeGuard = nil
+		if m.kubeadm != nil && m.kubeadm.wakeGuard != nil {
+			m.kubeadm.wakeGuard()
+			m.kubeadm.wakeGuard = nil
 		}
 	}
 	c.guarded = nil
@@ -326,7 +326,7 @@ func (g *guard) install(answer string) {
 		case InstallerFails:
 			g.halt("the task extrbase has failed")
 		default:
-			m.installStockSystem(disks[:max(1, g.mirror)], image, values["authorized-key"])
+			m.installKubeadmSystem(disks[:max(1, g.mirror)], image, values["authorized-key"])
 			m.putFile(ncn.StampFile, first("order")+"\n"+image.Path+"\n"+image.Version+"\n", 0o644)
 			g.post("/boot/done", "hostkey "+m.cachedPublicHostKey()+"\n", func(bool, string) { m.powerOn() })
 		}
@@ -341,22 +341,22 @@ func (g *guard) halt(reason string) {
 // installUnasked simulates an installer without the guard, which takes the first disk. At its end,
 // it clears the build flag, as a host of Foreman does by fetching /unattended/built.
 func (m *Machine) installUnasked() {
-	image, fault := m.stock.buildFlag, m.takeInstallerFault()
+	image, fault := m.kubeadm.buildFlag, m.takeInstallerFault()
 	if image == nil || fault == InstallerHangsBeforeAsking || len(m.devices.Disks) == 0 {
 		return // Foreman serves the installer's configuration only in build mode
 	}
 	disk := m.devices.Disks[0]
 	m.eraseForInstallation([]*blockdev.Device{disk}, false)
-	m.stock.buildFailure = ""
+	m.kubeadm.buildFailure = ""
 	if fault == InstallerFails {
-		m.scheduleInThisBoot(m.c.layout.Boot, func() { m.stock.buildFailure = "no space left on the disk" })
+		m.scheduleInThisBoot(m.c.layout.Boot, func() { m.kubeadm.buildFailure = "no space left on the disk" })
 	}
 	if fault != "" {
 		return
 	}
 	m.scheduleInThisBoot(m.c.layout.Boot, func() {
-		m.installStockSystem([]*blockdev.Device{disk}, *image, []string{operatorKey})
-		m.stock.buildFlag = nil
+		m.installKubeadmSystem([]*blockdev.Device{disk}, *image, []string{operatorKey})
+		m.kubeadm.buildFlag = nil
 		m.powerOn()
 	})
 }
@@ -365,11 +365,11 @@ func (m *Machine) installUnasked() {
 func (m *Machine) eraseForInstallation(disks []*blockdev.Device, hasAsked bool) {
 	m.checkInstallerMayErase(disks, hasAsked)
 	m.leaveFilesOnDisks()
-	m.stock.erasedAt = m.c.clock.EventTime()
+	m.kubeadm.erasedAt = m.c.clock.EventTime()
 	for _, d := range disks {
 		d.Signature, d.Label, d.Owner, d.Children = "", "", "", nil
 	}
-	if m.devices.FindFileSystem(m.stock.system.rootUUID) != nil {
+	if m.devices.FindFileSystem(m.kubeadm.system.rootUUID) != nil {
 		return
 	}
 	m.clearSystemState()

@@ -28,8 +28,8 @@ import (
 // masterDir stands for the root directory of a master.
 const masterDir = "master"
 
-// stockServices has what a lab serves only with [Config.Stock].
-type stockServices struct {
+// securedServices has what a lab serves only with [Config.Secured].
+type securedServices struct {
 	gateway, s3 string // URLs
 	platformCA  *certificateAuthority
 }
@@ -46,19 +46,23 @@ func (f *accessInfo) serveSecureEtcd(world *fakes.Cluster) (*fakeetcd.Server, er
 	if err := setKubernetesSecret(world, "kube-system", "kube-etcdbackup-etcd", data); err != nil {
 		return nil, err
 	}
+	return serveEtcdForClientsOf(ca, world)
+}
+
+func serveEtcdForClientsOf(ca *certificateAuthority, world *fakes.Cluster) (*fakeetcd.Server, error) {
 	config := ca.serverTLSConfig()
 	config.ClientAuth, config.ClientCAs = tls.RequireAndVerifyClientCert, x509.NewCertPool()
 	config.ClientCAs.AddCert(ca.root)
 	return fakeetcd.ServeTLS(world, config)
 }
 
-// serveStockCSMServices serves the gateway over TLS and S3, creates their Secrets, locks all nodes,
-// and sets up iSCSI.
-func (l *Lab) serveStockCSMServices(ctx context.Context, f *accessInfo) (err error) {
-	if !l.cfg.Stock {
+// serveSecuredCSMServices serves the gateway over TLS and S3, creates their Secrets, locks all
+// nodes, and sets up iSCSI.
+func (l *Lab) serveSecuredCSMServices(ctx context.Context, f *accessInfo) (err error) {
+	if !l.cfg.Secured {
 		return nil
 	}
-	s := &stockServices{}
+	s := &securedServices{}
 	if s.platformCA, err = newCertificateAuthority("platform"); err != nil {
 		return err
 	}
@@ -72,7 +76,7 @@ func (l *Lab) serveStockCSMServices(ctx context.Context, f *accessInfo) (err err
 	if s.s3, err = l.startHTTPServer(ctx, l.wire.recordS3Requests(bucket), nil); err != nil {
 		return err
 	}
-	f.stock = s
+	f.secured = s
 	l.cluster.LockManagementNodes()
 	l.enableISCSI()
 	client := f.secrets["token"]
@@ -133,7 +137,7 @@ func (l *Lab) writeMasterFilesAndRenderSite(knownHosts []byte) ([]byte, error) {
 	}
 	for path, data := range map[string][]byte{
 		// docs-csm, operations/security_and_authentication/PKI_Certificate_Authority_CA.md
-		"etc/pki/trust/anchors/platform-ca-certs.crt": []byte(l.access.stock.platformCA.rootPEM),
+		"etc/pki/trust/anchors/platform-ca-certs.crt": []byte(l.access.secured.platformCA.rootPEM),
 		adminKubeconfig: l.access.kubeconfig,
 		// docs-csm,
 		// operations/CSM_product_management/Configure_the_root_Password_and_SSH_Keys_in_Vault.md
@@ -141,9 +145,6 @@ func (l *Lab) writeMasterFilesAndRenderSite(knownHosts []byte) ([]byte, error) {
 		"root/.ssh/known_hosts": knownHosts,
 	} {
 		path = filepath.Join(l.dir, masterDir, path)
-		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-			return nil, wrapWriteError(err)
-		}
 		if err := writeFileIfChanged(path, data); err != nil {
 			return nil, err
 		}
@@ -152,11 +153,12 @@ func (l *Lab) writeMasterFilesAndRenderSite(knownHosts []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	text = append(text, "slurm: "+l.slurmNode()+"\n"...)
 	return l.RewriteSiteFile(append(text, "backupStoreID: "+l.access.storeID+"\n"...))
 }
 
 // RewriteSiteFile returns a site file for a real CSM site with the addresses of the lab, which
-// needs [Config.Stock]. RewriteSiteFile replaces the hosts in URLs, sets the nodes' addresses and
+// needs [Config.Secured]. RewriteSiteFile replaces the hosts in URLs, sets the nodes' addresses and
 // the Slurm node, selects the lab's Kubernetes, removes ssh.proxyJump, ssh.config and s3.sts, moves
 // paths outside the file's folder below master/, and adapts poll and settle to the lab's speed.
 // Save the result in the lab's folder. Comments are lost. All other keys stay, so the site's own
@@ -166,15 +168,15 @@ func (l *Lab) RewriteSiteFile(siteFile []byte) ([]byte, error) {
 	if err := yaml.UnmarshalStrict(siteFile, &f); err != nil {
 		return nil, lifecycle.Invalid.Errorf("the site file: %w", err)
 	}
-	if !l.cfg.Stock || len(f.Etcd) == 0 {
-		return nil, lifecycle.Invalid.Errorf("only a stock lab can redirect a site file, and only one for CSM")
+	if !l.cfg.Secured || len(f.Etcd) == 0 {
+		return nil, lifecycle.Invalid.Errorf("only a secured lab can redirect a site file, and only one for CSM")
 	}
 	if f.JournalEtcd != nil {
 		return nil, lifecycle.Invalid.Errorf("the lab has no etcd for a journal: replace journalEtcd with journal")
 	}
-	f.Gateway = replaceHost(f.Gateway, l.access.stock.gateway)
+	f.Gateway = replaceHost(f.Gateway, l.access.secured.gateway)
 	if f.S3 != nil {
-		f.S3.Endpoint = replaceHost(f.S3.Endpoint, l.access.stock.s3)
+		f.S3.Endpoint = replaceHost(f.S3.Endpoint, l.access.secured.s3)
 		f.S3.STS = ""
 	}
 	if f.Vault != nil {
@@ -182,6 +184,7 @@ func (l *Lab) RewriteSiteFile(siteFile []byte) ([]byte, error) {
 	}
 	if f.Slurm != "" {
 		f.Slurm = l.slurmNode()
+		f.Compute.Settle.Duration = time.Millisecond // the lab's slurmctld is never killed
 	}
 	f.SSH.ProxyJump, f.SSH.Config = "", ""
 	f.Kubeconfig = adminKubeconfig

@@ -12,8 +12,9 @@ import (
 
 const dataLabel = "data"
 
-// NewStockDisks returns the disks of a stock machine: a blank one for the system, and a data disk.
-func NewStockDisks(node string) []*blockdev.Device {
+// NewKubeadmDisks returns the disks of a kubeadm machine: a blank one for the system, and a data
+// disk.
+func NewKubeadmDisks(node string) []*blockdev.Device {
 	disk := func(letter string, size int64, model string) *blockdev.Device {
 		wwn, serial := stableid.DiskWWNAndSerial(node, letter)
 		return &blockdev.Device{
@@ -37,7 +38,7 @@ func format(d *blockdev.Device, fs blockdev.Device) {
 	d.Signature, d.Children = "gpt", []*blockdev.Device{&fs}
 }
 
-// HasData reports whether the disk has the data file system of a stock machine.
+// HasData reports whether the disk has the data file system of a kubeadm machine.
 func HasData(d *blockdev.Device) bool {
 	return slices.ContainsFunc(d.Children, func(part *blockdev.Device) bool { return part.Label == dataLabel })
 }

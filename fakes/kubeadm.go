@@ -21,7 +21,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/netboot"
 )
 
-// Calls to the installer of a Stock site: [Cluster.Netboot], or the build flag.
+// Calls to the installer of a kubeadm site: [Cluster.Netboot], or the build flag.
 const (
 	InstallerRead   Op = "installer.read" // Call.Name is "check" or "status"
 	InstallerArm    Op = "installer.arm"
@@ -30,20 +30,20 @@ const (
 )
 
 const (
-	bootServerURL   = "http://10.77.0.1:8080"
-	stockKubernetes = "v1.34.3"
-	operatorKey     = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl ops"
+	bootServerURL     = "http://10.77.0.1:8080"
+	kubeadmKubernetes = "v1.34.3"
+	operatorKey       = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl ops"
 )
 
-// stockSite is what a Stock site has in place of the services of CSM.
-type stockSite struct {
+// kubeadmSite is what a kubeadm site has in place of the services of CSM.
+type kubeadmSite struct {
 	server    http.Handler       // that machines ask; nil if none answers
 	installer *netboot.Installer // of the last call of Cluster.Netboot
-	kubeadm   kubeadmState
+	joins     kubeadmState
 }
 
-func (c *Cluster) initStockSite() {
-	c.kubeadmVersion = stockKubernetes
+func (c *Cluster) initKubeadmSite() {
+	c.kubeadmVersion = kubeadmKubernetes
 	nodes := slices.Clone(c.layout.Nodes)
 	for _, group := range []struct {
 		role  lifecycle.Role
@@ -59,7 +59,7 @@ func (c *Cluster) initStockSite() {
 		}
 	}
 	for _, n := range nodes {
-		c.addStockMachine(n)
+		c.addKubeadmMachine(n)
 		if n.Role == lifecycle.Master {
 			peer := "https://" + c.machines[n.Name].ipAddress() + ":2380"
 			c.initialEtcdMembers = append(c.initialEtcdMembers, etcd.Member{Name: n.Name, Peer: peer})
@@ -70,7 +70,7 @@ func (c *Cluster) initStockSite() {
 	c.initKubernetes()
 }
 
-func (c *Cluster) configureStockSite(site *ncn.Site) {
+func (c *Cluster) configureKubeadmSite(site *ncn.Site) {
 	site.Installer = c.Netboot(site.Journal)
 	site.Platform = ncn.Platform{Actions: []ncn.Action{kubeadm.Join(kubeadm.Config{})}, Note: kubeadm.Note}
 	if c.layout.NoBMC {
@@ -78,7 +78,7 @@ func (c *Cluster) configureStockSite(site *ncn.Site) {
 	}
 }
 
-// ServeBoot sets the boot server of a Stock site. Each request has the node's Addr as its
+// ServeBoot sets the boot server of a kubeadm site. Each request has the node's Addr as its
 // RemoteAddr, and the first is for /boot/ipxe. With nil, no server answers. Default: the server of
 // the last call of [Cluster.Netboot] or [Cluster.Site].
 func (c *Cluster) ServeBoot(server http.Handler) {
@@ -86,7 +86,7 @@ func (c *Cluster) ServeBoot(server http.Handler) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
-	c.stock.server = server
+	c.kubeadm.server = server
 }
 
 // Netboot returns an installer of package netboot that keeps its orders in the journal, and makes
@@ -104,17 +104,17 @@ func (c *Cluster) Netboot(journal journal.Journal) ncn.Installer {
 	c.ServeBoot(installer.Handler())
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.stock.installer = installer
+	c.kubeadm.installer = installer
 	return netbootClient{c, installer}
 }
 
 // bootFolder has the shipped templates, and the files of the images.
 type bootFolder struct{ templates fs.FS }
 
-var stockImageFile = regexp.MustCompile(`^kickstarts/debian-1[234]\.(linux|initrd|squashfs|base\.tar\.zst)$`)
+var kubeadmImageFile = regexp.MustCompile(`^kickstarts/debian-1[234]\.(linux|initrd|squashfs|base\.tar\.zst)$`)
 
 func (f bootFolder) Open(name string) (fs.File, error) {
-	if stockImageFile.MatchString(name) {
+	if kubeadmImageFile.MatchString(name) {
 		return imageFile{strings.NewReader("\x00 binary"), path.Base(name)}, nil
 	}
 	return f.templates.Open(name)
@@ -186,40 +186,40 @@ func (c *Cluster) noteOrder(ctx context.Context, o ncn.Order) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	by, _ := lifecycle.ExecutionFrom(ctx)
-	if m := c.machines[o.Node.Name]; m != nil && m.stock != nil {
-		m.stock.armedBy, m.stock.order = by.Run, o
+	if m := c.machines[o.Node.Name]; m != nil && m.kubeadm != nil {
+		m.kubeadm.armedBy, m.kubeadm.order = by.Run, o
 	}
 }
 
 // hasOpenOrder reports whether the boot server would start an installer on the machine.
 func (m *Machine) hasOpenOrder() bool {
-	if m.c.stock.installer == nil {
+	if m.c.kubeadm.installer == nil {
 		return false
 	}
-	status, err := m.c.stock.installer.Status(context.Background(), m.node)
+	status, err := m.c.kubeadm.installer.Status(context.Background(), m.node)
 	return err == nil && status.Next.Armed
 }
 
-// SetBuildFlag arms a node of a Stock site, like the build mode of Foreman. Call it from the Arm of
-// your own [ncn.Installer]. At its next network boot, the node erases its first disk without
+// SetBuildFlag arms a node of a kubeadm site, like the build mode of Foreman. Call it from the Arm
+// of your own [ncn.Installer]. At its next network boot, the node erases its first disk without
 // asking, installs the image without [ncn.StampFile], and clears the flag.
 func (c *Cluster) SetBuildFlag(ctx context.Context, node string, image ncn.ImageRef) error {
-	return c.withStockMachine(ctx, Call{Op: InstallerArm, Host: node, Writes: true}, func(m *Machine, call *Call) {
-		m.stock.buildFlag, m.stock.armedBy = &image, call.By.Run
+	return c.withKubeadmMachine(ctx, Call{Op: InstallerArm, Host: node, Writes: true}, func(m *Machine, call *Call) {
+		m.kubeadm.buildFlag, m.kubeadm.armedBy = &image, call.By.Run
 	})
 }
 
 // ClearBuildFlag undoes [Cluster.SetBuildFlag].
 func (c *Cluster) ClearBuildFlag(ctx context.Context, node string) error {
-	return c.withStockMachine(ctx, Call{Op: InstallerDisarm, Host: node, Writes: true}, func(m *Machine, _ *Call) {
-		m.stock.buildFlag = nil
+	return c.withKubeadmMachine(ctx, Call{Op: InstallerDisarm, Host: node, Writes: true}, func(m *Machine, _ *Call) {
+		m.kubeadm.buildFlag = nil
 	})
 }
 
 // BuildFlag returns the state of [Cluster.SetBuildFlag].
 func (c *Cluster) BuildFlag(ctx context.Context, node string) (next ncn.BootSettings, err error) {
-	err = c.withStockMachine(ctx, Call{Op: InstallerRead, Host: node, Name: "status"}, func(m *Machine, _ *Call) {
-		if image := m.stock.buildFlag; image != nil {
+	err = c.withKubeadmMachine(ctx, Call{Op: InstallerRead, Host: node, Name: "status"}, func(m *Machine, _ *Call) {
+		if image := m.kubeadm.buildFlag; image != nil {
 			next = ncn.BootSettings{Armed: true, Image: *image}
 		}
 	})
@@ -229,17 +229,17 @@ func (c *Cluster) BuildFlag(ctx context.Context, node string) (next ncn.BootSett
 // BuildFailure returns why the last installation by [Cluster.SetBuildFlag] has failed, or "". The
 // reason stays until the next installation begins. See [InstallerFails].
 func (c *Cluster) BuildFailure(ctx context.Context, node string) (reason string, err error) {
-	err = c.withStockMachine(ctx, Call{Op: InstallerRead, Host: node, Name: "failure"}, func(m *Machine, _ *Call) {
-		reason = m.stock.buildFailure
+	err = c.withKubeadmMachine(ctx, Call{Op: InstallerRead, Host: node, Name: "failure"}, func(m *Machine, _ *Call) {
+		reason = m.kubeadm.buildFailure
 	})
 	return reason, err
 }
 
-func (c *Cluster) withStockMachine(ctx context.Context, call Call, effect func(*Machine, *Call)) error {
+func (c *Cluster) withKubeadmMachine(ctx context.Context, call Call, effect func(*Machine, *Call)) error {
 	return c.runCallUnderLock(ctx, call, func(call *Call) error {
 		m := c.machines[call.Host]
-		if m == nil || m.stock == nil {
-			return lifecycle.Wrap(lifecycle.NotFound.Errorf("no stock machine has this name"), call.Host)
+		if m == nil || m.kubeadm == nil {
+			return lifecycle.Wrap(lifecycle.NotFound.Errorf("no kubeadm machine has this name"), call.Host)
 		}
 		effect(m, call)
 		return nil

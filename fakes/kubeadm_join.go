@@ -42,11 +42,11 @@ type joinToken struct {
 	expires time.Time
 }
 
-// JoinTokens returns the nodes for which a Stock site has a valid token of kubeadm, sorted.
+// JoinTokens returns the nodes for which a kubeadm site has a valid token of kubeadm, sorted.
 func (c clusterInternals) JoinTokens() (nodes []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, token := range c.stock.kubeadm.tokens {
+	for _, token := range c.kubeadm.joins.tokens {
 		if c.clock.Now().Before(token.expires) {
 			nodes = append(nodes, token.node)
 		}
@@ -55,9 +55,9 @@ func (c clusterInternals) JoinTokens() (nodes []string) {
 	return nodes
 }
 
-// RunStockScript simulates a script of package kubeadm, such as "kubeadm.join", or one for mounts
+// RunKubeadmScript simulates a script of package kubeadm, such as "kubeadm.join", or one for mounts
 // or volumes. stdin has the arguments, a line each, and then the input. It is for SSH servers.
-func (m machineInternals) RunStockScript(
+func (m machineInternals) RunKubeadmScript(
 	ctx context.Context,
 	name string,
 	stdin io.Reader,
@@ -87,7 +87,7 @@ func (m *Machine) runKubeadmScript(call *Call, lines []string, stdout, stderr io
 		return nil
 	}
 	isOnMaster := slices.Contains([]string{"kubeadm.probe", "kubeadm.token", "kubeadm.revoke"}, call.Name)
-	if m.stock == nil || isOnMaster && m.files[adminConf] == nil {
+	if m.kubeadm == nil || isOnMaster && m.files[adminConf] == nil {
 		fmt.Fprintf(stderr, "failed to load admin kubeconfig: open %s: no such file or directory\n", adminConf)
 		return &exitError{1}
 	}
@@ -112,14 +112,14 @@ func (m *Machine) runKubeadmScript(call *Call, lines []string, stdout, stderr io
 	case "kubeadm.token":
 		m.c.createJoinToken(lines[0], lines[1] == string(lifecycle.Master), stdout)
 	case "kubeadm.revoke":
-		maps.DeleteFunc(m.c.stock.kubeadm.tokens, func(_ string, t joinToken) bool { return t.node == lines[0] })
+		maps.DeleteFunc(m.c.kubeadm.joins.tokens, func(_ string, t joinToken) bool { return t.node == lines[0] })
 		if lines[1] == string(lifecycle.Master) {
-			m.c.stock.kubeadm.certificateKey = ""
+			m.c.kubeadm.joins.certificateKey = ""
 		}
 	case "kubeadm.join":
 		return m.runJoinScript(call, lines[0] == "yes", lines[1], stderr)
 	case "kubeadm.finish":
-		system := &m.stock.system
+		system := &m.kubeadm.system
 		hasKey := func(t kube.Taint) bool { return t.Key == lines[0] }
 		system.kubeletTaints = slices.DeleteFunc(system.kubeletTaints, hasKey)
 		system.joinStage = "finished"
@@ -146,7 +146,7 @@ func (m *Machine) printControlPlane(stdout io.Writer) {
 }
 
 func (m *Machine) joinStage() string {
-	switch system := m.stock.system; {
+	switch system := m.kubeadm.system; {
 	case system.joiningBoot == m.bootID:
 		return "running"
 	case system.joinStage != "":
@@ -158,7 +158,7 @@ func (m *Machine) joinStage() string {
 }
 
 func (c *Cluster) createJoinToken(node string, uploadsCertificates bool, stdout io.Writer) {
-	state := &c.stock.kubeadm
+	state := &c.kubeadm.joins
 	state.serial++
 	random := func(purpose string) string {
 		return fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, purpose, state.serial)))
@@ -213,7 +213,7 @@ func (m *Machine) runJoinScript(call *Call, isRegistered bool, config string, st
 		fmt.Fprintln(stderr, "error: could not interpret the JoinConfiguration")
 		return &exitError{70}
 	}
-	m.stock.system.joinStage, m.stock.system.joiningBoot = "begun", m.bootID
+	m.kubeadm.system.joinStage, m.kubeadm.system.joiningBoot = "begun", m.bootID
 	m.scheduleInThisBoot(m.c.clock.ScaleByPace(7*time.Second), j.startKubelet)
 
 	down := m.down
@@ -234,9 +234,9 @@ func (m *Machine) runJoinScript(call *Call, isRegistered bool, config string, st
 }
 
 func (j *kubeadmJoin) end(failure string) {
-	j.failure, j.m.stock.system.joiningBoot = failure, ""
+	j.failure, j.m.kubeadm.system.joiningBoot = failure, ""
 	if failure == "" {
-		j.m.stock.system.joinStage = "joined"
+		j.m.kubeadm.system.joinStage = "joined"
 	}
 	close(j.ended)
 }
@@ -244,12 +244,12 @@ func (j *kubeadmJoin) end(failure string) {
 // findRefusal simulates the phases up to kubelet-start, and returns their error, or "".
 func (j *kubeadmJoin) findRefusal() string {
 	c, name := j.m.c, j.m.node.Name
-	token := c.stock.kubeadm.tokens[j.Discovery.BootstrapToken.Token]
+	token := c.kubeadm.joins.tokens[j.Discovery.BootstrapToken.Token]
 	isUnhealthy := func(member etcd.Member) bool { return !member.Healthy }
 	switch {
 	case !c.clock.EventTime().Before(token.expires):
 		return "preflight: couldn't validate the identity of the API Server: could not find a JWS signature"
-	case j.ControlPlane != nil && j.ControlPlane.CertificateKey != c.stock.kubeadm.certificateKey:
+	case j.ControlPlane != nil && j.ControlPlane.CertificateKey != c.kubeadm.joins.certificateKey:
 		return "control-plane-prepare/download-certs: error downloading certs"
 	case j.ControlPlane != nil && slices.ContainsFunc(c.etcd.PeekMembers(), isUnhealthy):
 		return "check-etcd: etcd cluster is not healthy"
@@ -269,7 +269,7 @@ func (j *kubeadmJoin) startKubelet() {
 	}
 	m.writeKubeadmFiles(j.ControlPlane != nil)
 	if !j.hasKubelet {
-		m.hasPods, m.stock.system.kubeletTaints = true, j.kubeletTaints()
+		m.hasPods, m.kubeadm.system.kubeletTaints = true, j.kubeletTaints()
 		m.c.kube.HandleJoin(m.node.Name, j.isByRun)
 	}
 	if j.ControlPlane == nil {

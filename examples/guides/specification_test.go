@@ -1,0 +1,198 @@
+package guides
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/bootsrv/ignconf"
+	"github.com/ncnkit/lifecycle/bootsrv/rpmtar"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/examples/lab"
+	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/maintenance"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+func rebuildStepByStep(ctx context.Context, host ncn.Host, imageID string) error {
+	for _, step := range []func() error{
+		func() error { return ncn.PrepareEtcd(ctx, host) },
+		func() error { return ncn.PreRebuild(ctx, host) },
+		func() error { return ncn.Drain(ctx, host) },
+		func() error { return ncn.Backup(ctx, host) },
+		func() error { return ncn.Wipe(ctx, host, ncn.Worker) },
+		func() error { return ncn.SetBootParameters(ctx, host, ncn.Image("boot-images", imageID)) },
+		func() error { return ncn.Reboot(ctx, host) },
+		func() error { return ncn.Restore(ctx, host) },
+		func() error { return ncn.PostRebuild(ctx, host) },
+		func() error { return ncn.PostRebuildKube(ctx, host) },
+		func() error { return ncn.Validate(ctx, host) },
+	} {
+		if err := step(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func prepareMaster(ctx context.Context, site *ncn.Site) error {
+	return ncn.PreRebuild(ctx, site.Host("ncn-m001"))
+}
+
+func runCRUSSession(ctx context.Context, session crus.Session) error {
+	session.Spec = crus.Spec{
+		FailedLabel:         "nodes-that-failed",
+		StartingLabel:       "nodes-to-upgrade",
+		UpgradeStepSize:     30,
+		UpgradeTemplateID:   "my-bos-session-template",
+		UpgradingLabel:      "nodes-currently-upgrading",
+		WorkloadManagerType: "slurm",
+	}
+	return crus.Run(ctx, session)
+}
+
+func runFenixSession(ctx context.Context, jobs *job.Service, downloads string) error {
+	return jobs.Run(ctx, maintenance.Session{
+		Hosts:    []string{"ncn-w001", "ncn-w002", "ncn-w003"},
+		State:    "MAINTENANCE",
+		StartAt:  maintenance.Time{Time: time.Now()},
+		Metadata: map[string]any{"openstack_release": "Queens"},
+		Workflow: "default",
+		Download: []string{downloads + "/SW1.tar.gz", downloads + "/ESW1.tar.gz", downloads + "/plugins1.tar.gz"},
+		Actions: []maintenance.Action{
+			{Plugin: "prepare", Type: "pre"},
+			{Plugin: "esw_upgrade", Type: "host", Metadata: map[string]any{"upgrade": "ESW1"}},
+			{Plugin: "os_upgrade", Type: "host", Metadata: map[string]any{"upgrade": "SW1"}},
+			{Plugin: "finalize", Type: "post"},
+		},
+	})
+}
+
+func newBootHandler(root string) (*bootsrv.Server, error) {
+	nodes, err := bootsrv.NewIndex([]bootsrv.Node{{
+		Name: "n1", UID: "n1", Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
+		Attributes: map[string]string{"_boot_config": "ztp:switch.sh", "_ignition": "node.butane"},
+	}})
+	if err != nil {
+		return nil, err
+	}
+	return bootsrv.New(bootsrv.Config{
+		Content:   bootsrv.NewDir(root),
+		Nodes:     nodes,
+		Ignition:  ignconf.New(ignconf.Config{}),
+		Converter: rpmtar.New(rpmtar.Config{}),
+	}), nil
+}
+
+func TestSpecification(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for nodes in real time")
+	}
+	for name, secured := range map[string]bool{"default": false, "secured": true} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			l, err := lab.Start(t.Context(), lab.Config{Dir: dir, Samples: true, Secured: secured, Speed: 1000})
+			require.NoError(t, err)
+			defer l.Close()
+			s, err := site.Load(l.SiteFile())
+			require.NoError(t, err)
+			defer s.Close()
+
+			on := sampleLab{l, s, dir}
+			t.Run("lifecycle", on.testFlow)
+			t.Run("pre-rebuild", on.testPreRebuild)
+			t.Run("CRUS", on.testCRUS)
+			t.Run("Fenix", on.testFenix)
+			t.Run("boot", on.testBootEndpoints)
+			require.Empty(t, l.Violations())
+		})
+	}
+}
+
+type sampleLab struct {
+	*lab.Lab
+	site *site.Site
+	dir  string
+}
+
+func (l sampleLab) testFlow(t *testing.T) {
+	image, _ := l.Cluster().Release().NextImages()
+	require.NoError(t, rebuildStepByStep(t.Context(), l.site.NCN.Host("ncn-w001"), image.Version))
+	for _, n := range l.Nodes() {
+		require.Equal(t, n.Name == "ncn-w001", n.Generation == 2, n.Name)
+		require.Equal(t, n.Name == "ncn-w001", strings.Contains(n.Image, image.Version), n.Name)
+	}
+	node, _ := l.Cluster().Kubernetes().Node("ncn-w001")
+	require.False(t, node.Unschedulable)
+}
+
+func (l sampleLab) testPreRebuild(t *testing.T) {
+	readFirstMaster := func() any {
+		global, err := l.site.CSM.BSS.Get(t.Context(), bss.Global)
+		require.NoError(t, err)
+		name, _ := bss.GetMetaData(global, "first-master-hostname")
+		return name
+	}
+	require.Equal(t, "ncn-m001", readFirstMaster())
+	require.NoError(t, prepareMaster(t.Context(), l.site.NCN))
+	require.Contains(t, []any{"ncn-m002", "ncn-m003"}, readFirstMaster())
+}
+
+func (l sampleLab) testCRUS(t *testing.T) {
+	session := l.site.Compute
+	session.ID, session.Journal = "sample", l.site.NCN.Journal
+	require.NoError(t, runCRUSSession(t.Context(), session))
+	status, err := l.site.Jobs().Get(t.Context(), session.ID, job.WithSteps)
+	require.NoError(t, err)
+	require.Equal(t, lifecycle.StateDone, status.State)
+	rebooted := 0
+	for _, host := range status.Hosts {
+		if crus.HasBegunReboot(host) {
+			rebooted++
+		}
+	}
+	require.Equal(t, 40, rebooted)
+}
+
+func (l sampleLab) testFenix(t *testing.T) {
+	env, err := os.ReadFile(filepath.Join(l.dir, "env.sh"))
+	require.NoError(t, err)
+	_, downloads, _ := strings.Cut(string(env), "DOWNLOADS=")
+	require.NoError(t, runFenixSession(t.Context(), l.site.Jobs(), strings.TrimSpace(downloads)))
+	for _, host := range []string{"ncn-w001", "ncn-w002", "ncn-w003"} {
+		for file, want := range map[string]string{"/etc/esw_upgrade": "ESW1", "/etc/os_upgrade": "SW1"} {
+			text, err := l.Cluster().Machine(host).ReadFile(file)
+			require.NoError(t, err)
+			require.Equal(t, "upgrade="+want+"\n", string(text))
+		}
+	}
+}
+
+func (l sampleLab) testBootEndpoints(t *testing.T) {
+	server, err := newBootHandler(filepath.Join(l.dir, "clusterware", "root"))
+	require.NoError(t, err)
+	for path, want := range map[string]string{
+		"/kickstart/node.ks":                     "--hostname=n1",
+		"/ztp/script":                            "configuring the switch",
+		"/ignition/n1":                           "data:,n1",
+		"/install/client/download/tar/mypackage": "\x1f\x8b", // gzip
+	} {
+		r, w := httptest.NewRequest(http.MethodGet, path, nil), httptest.NewRecorder()
+		r.RemoteAddr = "127.0.0.1:1024"
+		server.ServeHTTP(w, r)
+		require.Contains(t, w.Body.String(), want, path)
+	}
+	require.NoError(t, server.Close(t.Context()))
+}

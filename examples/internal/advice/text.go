@@ -1,0 +1,73 @@
+package advice
+
+import (
+	"regexp"
+	"slices"
+
+	"github.com/ncnkit/lifecycle/job"
+)
+
+// Text is advice in the words of ncnctl. A command may end with a comment.
+type Text struct {
+	Hints   []string `json:"hints,omitempty"`   // things to check
+	Details []string `json:"details,omitempty"` // commands that only tell more
+	Next    []string `json:"next"`              // the commands of the recommended way, in their order
+	// Alternatives are other ways, each with its commands in their order.
+	Alternatives [][]string `json:"alternatives,omitempty"`
+}
+
+// Next returns the advice to type these commands, one after the other.
+func Next(commands ...string) Text { return Text{Next: commands} }
+
+// add files the command of an entry. command is "" if the entry has none.
+func (t *Text) add(a job.Advice, command string) {
+	if a.Alternative {
+		t.Alternatives = append(t.Alternatives, []string{})
+	}
+	way := &t.Next
+	switch {
+	case a.Remedy == job.RemedyDetail, a.Remedy == job.RemedyReadRun:
+		way = &t.Details
+	case len(t.Alternatives) > 0:
+		way = &t.Alternatives[len(t.Alternatives)-1]
+	}
+	if command != "" && !slices.Contains(*way, command) {
+		*way = append(*way, command)
+	}
+}
+
+// WithNext returns advice that has a next command: its own, its first detail, or else fallback.
+func (t Text) WithNext(fallback string) Text {
+	switch {
+	case len(t.Next) > 0:
+	case len(t.Details) > 0:
+		t.Next, t.Details = t.Details[:1:1], t.Details[1:]
+	default:
+		t.Next = []string{fallback}
+	}
+	return t
+}
+
+// Lines returns the layout that docs/recovery.md describes. At most one line begins with "next:".
+func (t Text) Lines() (lines []string) {
+	add := func(label, laterLabel string, texts []string) {
+		for _, text := range texts {
+			lines = append(lines, label+": "+text)
+			label = laterLabel
+		}
+	}
+	add("hint", "hint", t.Hints)
+	add("details", "details", t.Details)
+	add("next", "  then", t.Next)
+	for _, way := range t.Alternatives {
+		add("or", "  then", way)
+	}
+	return lines
+}
+
+var higherLimit = regexp.MustCompile(`with maxUnavailable (\d+)`)
+
+// WithLimitFlag adds the flag to a reason for waiting that names a higher limit.
+func WithLimitFlag(reason string) string {
+	return higherLimit.ReplaceAllString(reason, "$0 (--max-unavailable $1)")
+}

@@ -1,0 +1,269 @@
+package lab
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/etcd/etcdv3"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/fakeetcd"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/netboot"
+)
+
+// This file has the parts of a lab with [Config.Kubeadm].
+
+const (
+	bootDir       = "boot"
+	plainSiteFile = "plain/site.yaml"
+
+	// A boot server knows a node by its source address, so each node has its own on loopback.
+	bootServerIP = "127.77.0.1"
+	firstNodeIP  = "127.77.0.11"
+)
+
+// kubeadmImages are the images in the boot folder. The first is the site's default.
+var kubeadmImages = []string{"debian/12", "debian/13", "debian/14"}
+
+func (c *Config) validateKubeadm() error {
+	for _, option := range []struct {
+		name  string
+		isSet bool
+	}{
+		{"storage", c.Storage != 0}, {"release", c.Release != ""}, {"secured", c.Secured},
+		{"sls", c.SLS != ""}, {"bss", c.BSS != ""}, {"nodes", len(c.Nodes) > 0}, {"samples", c.Samples},
+	} {
+		if option.isSet {
+			return lifecycle.Invalid.Errorf("the option %s is only for CSM: remove it, or remove kubeadm", option.name)
+		}
+	}
+	if c.Masters == 0 && c.Workers != 0 {
+		return lifecycle.Invalid.Errorf("a kubeadm cluster needs a master: set the number of masters")
+	}
+	return nil
+}
+
+func (c *Config) listKubeadmNodes() (nodes []lifecycle.Node) {
+	ip := netip.MustParseAddr(firstNodeIP)
+	add := func(role lifecycle.Role, count int) {
+		for i := range count {
+			name := fmt.Sprint(role, i+1)
+			nodes = append(nodes, lifecycle.Node{Name: name, Role: role, Addr: ip.String(), BMC: name + "-bmc"})
+			ip = ip.Next()
+		}
+	}
+	add(lifecycle.Master, c.Masters)
+	add(lifecycle.Worker, c.Workers)
+	return nodes
+}
+
+// createKubeadmCluster makes the fake cluster, with the labels and files that the guides use.
+func (l *Lab) createKubeadmCluster(layout fakes.Layout) (err error) {
+	layout.Kubeadm = true
+	layout.Nodes = l.cfg.listKubeadmNodes()
+	if err := l.checkLoopbackHas(bootServerIP); err != nil {
+		return err
+	}
+	l.cluster = fakes.New(layout)
+	for i, n := range layout.Nodes {
+		if err := l.checkLoopbackHas(n.Addr); err != nil {
+			return err
+		}
+		l.cluster.Kubernetes().ChangeNode(n.Name, func(node *kube.Node) {
+			node.Labels["topology.kubernetes.io/zone"] = fmt.Sprint("zone", i%3+1)
+			if i > l.cfg.Masters { // all workers but the first
+				node.Labels["pool"] = "gpu"
+			}
+		})
+		m := l.cluster.Machine(n.Name)
+		m.PutNetworkFirst()
+		if err := m.PutFile("/etc/site/name", fakes.File{Data: []byte(n.Name + "\n"), Mode: 0o644}); err != nil {
+			return err
+		}
+	}
+	l.nodes, err = l.cluster.Nodes(l.base)
+	return err
+}
+
+func (l *Lab) checkLoopbackHas(ip string) error {
+	listener, err := new(net.ListenConfig).Listen(l.base, "tcp", net.JoinHostPort(ip, "0"))
+	if err != nil {
+		return lifecycle.Unavailable.Errorf("the loopback interface lacks %s: on macOS, add the addresses as "+
+			"docs/lab.md shows: %w", ip, err)
+	}
+	return listener.Close()
+}
+
+// serveKubeadmEtcd serves etcd as kubeadm sets it up: only to clients with a certificate.
+func (f *accessInfo) serveKubeadmEtcd(world *fakes.Cluster) (*fakeetcd.Server, error) {
+	ca, err := newCertificateAuthority("etcd")
+	if err != nil {
+		return nil, err
+	}
+	f.secrets[etcdv3.ClientCredential] = credential{Username: ca.leafPEM, Password: ca.keyPEM}
+	f.secrets[etcdv3.CACredential] = credential{Password: ca.rootPEM}
+	return serveEtcdForClientsOf(ca, world)
+}
+
+// bootServerAddr returns where a program must serve the machines. The port is that of the control
+// endpoint, so no other lab has the same one.
+func (f *accessInfo) bootServerAddr() string {
+	return bootServerIP + f.gateway[strings.LastIndexByte(f.gateway, ':'):]
+}
+
+// connectBootNetwork lets the machines reach the boot server of another process.
+func (l *Lab) connectBootNetwork() {
+	l.cluster.Netboot(l.journal) // only reads which nodes are armed
+	network := l.trackInFlightRequests(http.HandlerFunc(l.forwardBootRequest))
+	l.cluster.ServeBoot(network)
+	l.work.Go(func() {
+		ticker := time.NewTicker(time.Second)
+		defer ticker.Stop()
+		for {
+			select {
+			case <-ticker.C:
+				l.cluster.ServeBoot(network) // wakes the installers that have waited long
+			case <-l.base.Done():
+				refuse := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }
+				l.cluster.ServeBoot(http.HandlerFunc(refuse)) // without an answer, an installer asks for ever
+				return
+			}
+		}
+	})
+}
+
+func (l *Lab) forwardBootRequest(w http.ResponseWriter, r *http.Request) {
+	ip, _, _ := net.SplitHostPort(r.RemoteAddr)
+	status, body, err := l.askBootServer(ip, r)
+	if err != nil {
+		w.WriteHeader(http.StatusBadGateway)
+		return
+	}
+	for _, n := range l.nodes {
+		if n.Addr == ip {
+			detail := &HTTPDetail{Method: r.Method, Path: r.URL.Path, Status: status}
+			l.wire.recordEvent(Event{Source: HTTP, Node: n.Name, What: "request", HTTP: detail})
+		}
+	}
+	w.WriteHeader(status)
+	_, _ = w.Write(body)
+}
+
+// askBootServer sends a machine's request from the machine's address. The request goes to the boot
+// server whatever its host is, so that no template makes the lab dial another machine.
+func (l *Lab) askBootServer(fromIP string, r *http.Request) (status int, body []byte, err error) {
+	r = r.Clone(l.base)
+	r.RequestURI = ""
+	r.Host = l.access.bootServerAddr()
+	r.URL.Host = r.Host
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(fromIP)}}
+	transport := http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}
+	response, err := transport.RoundTrip(r)
+	if err != nil {
+		return 0, nil, err
+	}
+	defer response.Body.Close()
+	body, err = io.ReadAll(response.Body)
+	return response.StatusCode, body, err
+}
+
+// writeKubeadmFilesAndRenderSite writes the files that only this lab needs, and returns the
+// site file that has an installer.
+func (l *Lab) writeKubeadmFilesAndRenderSite() ([]byte, error) {
+	pace := fmt.Sprintf("\n# Only for the lab's fast machines.\nsettle: %v\npoll: %v\n",
+		l.cfg.scaleAndClampInterval(10*time.Second), l.cfg.scaleAndClampInterval(20*time.Second))
+	err := errors.Join(
+		l.fillBootFolder(),
+		writeFileIfChanged(filepath.Join(l.dir, plainSiteFile), []byte(siteFileHeading+plainSite+pace)),
+		writeFileIfChanged(filepath.Join(l.dir, envFile), l.access.issuer.renderShellVariables()),
+	)
+	if err != nil {
+		return nil, err
+	}
+	f := l.access
+	var b bytes.Buffer
+	fmt.Fprintf(&b, netbootSite, f.storeID, strings.Join(f.etcd, `", "`), f.bootServerAddr(), kubeadmImages[0])
+	if l.cfg.Redfish {
+		b.WriteString("  protocols: [redfish, ipmi]\n  pins:\n")
+		for _, n := range l.nodes {
+			bmc := f.bmcs[n.Name]
+			fmt.Fprintf(&b, "    %q: [%q]\n", bmc, f.pins[bmc][0])
+		}
+	}
+	b.WriteString("inventory: file\nnodes:\n")
+	for _, n := range l.nodes {
+		fmt.Fprintf(&b, "  %s: {role: %s, addr: %q, bmc: %q}\n", n.Name, n.Role, f.ssh[n.Name], f.bmcs[n.Name])
+	}
+	b.WriteString(pace)
+	return b.Bytes(), nil
+}
+
+// plainSite is the site file of docs/kubernetes.md.
+const plainSite = `cluster: lab
+inventory: kubernetes
+kubeconfig: ../kubeconfig
+ssh: {key: ../id_ed25519, knownHosts: ../known_hosts}
+journal: ../journal
+`
+
+// netbootSite begins the site file of docs/reinstall.md.
+const netbootSite = `cluster: lab
+kubeconfig: kubeconfig
+ssh: {key: id_ed25519, knownHosts: known_hosts}
+credentials: credentials.json
+journal: journal
+backups: backups
+backupStoreID: %q
+archive: {paths: {master: [/etc/site], worker: [/etc/site]}}
+etcd: ["%s"]
+installer:
+  netboot: {url: "http://%s", root: boot, image: %s}
+  join: kubeadm
+bmcs:
+  networkFirst: true
+`
+
+// fillBootFolder writes the shipped templates for FAI, and placeholders for the files of the
+// images. Existing files stay, because the user may have edited them.
+func (l *Lab) fillBootFolder() error {
+	templates, err := netboot.Templates("fai")
+	if err != nil {
+		return err
+	}
+	names, err := fs.Glob(templates, "kickstarts/*")
+	if err != nil {
+		return err
+	}
+	files := map[string][]byte{}
+	for _, name := range names {
+		if files[name], err = fs.ReadFile(templates, name); err != nil {
+			return err
+		}
+	}
+	for _, image := range kubeadmImages {
+		for _, suffix := range []string{".linux", ".initrd", ".squashfs", ".base.tar.zst"} {
+			files["kickstarts/"+strings.ReplaceAll(image, "/", "-")+suffix] = []byte("\x00 placeholder\n")
+		}
+	}
+	for name, data := range files {
+		path := filepath.Join(l.dir, bootDir, name)
+		if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err := writeFileIfChanged(path, data); err != nil {
+			return err
+		}
+	}
+	return nil
+}

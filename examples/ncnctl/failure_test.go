@@ -1,0 +1,214 @@
+package main
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memcompute"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// failureLayout captures the cause, the state, the recommended way, and the alternatives.
+var failureLayout = regexp.MustCompile(`(?m)^ncnctl: (.*)\n.*\n(?:state: (.*)\n)?(?:Losses of .*\n(?:  .*\n)+)*` +
+	`(?:hint: .*\n)*(?:details: .*\n)*(next: .*\n(?:  then: .*\n)*)((?:or: .*\n(?:  then: .*\n)*)*)\z`)
+
+// failureScene is a command that fails. The wanted texts are regular expressions.
+type failureScene struct {
+	name    string
+	arrange func(operator) (correct func()) // correct ends the cause, and may be nil
+	command string
+
+	cause, state, next, or string
+}
+
+func failStep(step string) func(operator) func() {
+	return func(o operator) func() {
+		o.failAt("ncn-w001", step)
+		return func() { o.OnCall(nil, nil) }
+	}
+}
+
+func failCheck(before ncn.Moment) func(operator) func() {
+	return func(o operator) func() {
+		o.refuseNode("ncn-w001", before)
+		return func() { o.refuseNode("", before) }
+	}
+}
+
+func forceOff(node string, since time.Duration) func(operator) func() {
+	return func(o operator) func() {
+		o.requireCode(exitOK, "power off "+node+" --force test")
+		time.Sleep(since)
+		return nil
+	}
+}
+
+func failFirmware(o operator) func() {
+	o.failAction("maintain ncn-w001", ncn.Drained, lifecycle.Internal.Errorf("bad checksum"))
+	return nil
+}
+
+func listFailureScenes() []failureScene {
+	const one, two = " ncn-w001 --confirm lab:1", " ncn-w001 ncn-w002 --confirm lab:2"
+	const healthy, cordoned = "^ncn-w001: answers, system complete, ready$", "answers, system complete, cordoned$"
+	const forcedOn = "power on ncn-s002 --force "
+	return []failureScene{
+		{
+			"boot", func(o operator) func() {
+				spec := ncn.Spec{Role: ncn.Worker, BootTimeoutSeconds: 100}
+				require.Error(o.t, ncn.Rebuild(o.t.Context(), o.site.Host("ncn-w001"), spec))
+				return nil // the node comes up late
+			}, "show ncn-w001 --watch", "boot: waited", "silent.* cordoned", "continue ", "--unreachable",
+		},
+		{
+			"restore", failStep("restore"), "rebuild" + one,
+			"restore: ", "answers, system installed", "continue ", "step restore .*\n  then: .*post-rebuild-kube",
+		},
+		{"check", failCheck(ncn.Return), "reboot" + two, "logged in", cordoned, "continue ", "uncordon"},
+		{"refusing check", failCheck(ncn.Planning), "reboot" + one, "logged in", healthy, "reboot ", "^$"},
+		{"deferred", failCheck(ncn.Outage), "reboot" + two, "logged in[^;]*$", healthy, "continue ", "^$"},
+		{"action", failFirmware, "show ncn-w001 --watch", "bad checksum", cordoned, "continue ", "^$"},
+		{
+			"another job's node", failFirmware, "reboot ncn-w002 --confirm lab:1",
+			"limit of unavailable", "^ncn-w002: .*ready$", "continue .*\n  then: ncnctl continue ", "^$",
+		},
+		{
+			"drain", func(o operator) func() {
+				o.blockEvictionsOfBSS()
+				return func() { o.Kubernetes().RemoveBudget("services", "never") }
+			}, "reboot" + one, "budget never", healthy, "continue ", "^$",
+		},
+		{
+			"dead worker", forceOff("ncn-w001", time.Hour), "rebuild" + one,
+			"not answer", "off, system unknown, not ready$", "power on ncn-w001  ", "--unreachable",
+		},
+		{"dead storage", forceOff("ncn-s002", time.Hour), "rebuild ncn-s002", "not answer", "off", forcedOn, "osds="},
+		{"storage just off", forceOff("ncn-s002", 0), "rebuild ncn-s002", "not answer", "off", forcedOn, "osds="},
+		{"refused power-on", forceOff("ncn-s002", time.Hour), "power on ncn-s002", "OSDs", "off", forcedOn, "^$"},
+		{
+			"storage of an outage", func(o operator) func() {
+				o.requireCode(exitOK, "power off ncn-s002")
+				return nil
+			}, "reboot ncn-s001 --confirm lab:1", "ncn-s002", "^ncn-s001: answers", forcedOn, "^$",
+		},
+		{
+			"choice of files", func(o operator) func() {
+				o.writeKeptFile("ncn-w001", "older")
+				o.failJobAt("ncn-w001", "restore", "rebuild ncn-w001")
+				o.writeKeptFile("ncn-w001", "mine")
+				return nil
+			}, "continue" + one, "choose the files", "installed", "continue .*=current\n$", "--from",
+		},
+		{
+			"canceled", func(o operator) func() {
+				o.expect(exitOK, "cancel "+o.detach("reboot"+one)+" --reason mistake")
+				return nil
+			}, "show ncn-w001 --watch", "canceled by", "^$", "show ", "continue .*undoes the cancel",
+		},
+	}
+}
+
+// follow types the commands of a way, and gives each node the time to boot.
+func (o operator) follow(way string) {
+	require.NotRegexp(o.t, `--unreachable|--accept|--confirm|=none|release .*--force`, way)
+	for _, m := range nextLine.FindAllStringSubmatch(way, -1) {
+		time.Sleep(time.Hour)
+		o.requireCode(exitOK, m[1])
+	}
+	require.Empty(o.t, o.Check())
+}
+
+func TestFailureHasOneCauseAStateAndANextCommandThatWorks(t *testing.T) {
+	for _, c := range listFailureScenes() {
+		t.Run(c.name, func(t *testing.T) {
+			asOperator(t, fakes.CSM12, func(o operator) {
+				correct := c.arrange(o)
+				_, _, said := o.run(strings.Fields(c.command + " --quiet")...)
+				parts := failureLayout.FindStringSubmatch(said)
+				require.NotNil(o.t, parts)
+				require.NotContains(o.t, parts[1], "Also")
+				for i, want := range []string{c.cause, c.state, "^next: ncnctl " + c.next, c.or} {
+					require.Regexp(o.t, want, parts[i+1])
+				}
+				if correct != nil {
+					correct()
+				}
+				o.follow(parts[3])
+			})
+		})
+	}
+}
+
+func TestFailedComputeNodeHasTheSameLayout(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		o.Cluster = fakes.New(fakes.Layout{Masters: 1, Workers: 1, Compute: 2})
+		o.site = o.Site()
+		compute, node := o.Compute(), o.Compute().Nodes()[1]
+		compute.CreateGroup("old", compute.Nodes()...)
+		compute.CreateGroup("busy")
+		compute.CreateGroup("bad")
+		compute.CreateBOSTemplate("cos", "old", "busy")
+		compute.SetBootFault(node, memcompute.NeverBoots)
+		_, said := o.expect(exitPartial, "crus --starting-label old --upgrading-label busy --failed-label bad "+
+			"--image cos --max-booting 1 --confirm lab:2 --quiet")
+		parts := failureLayout.FindStringSubmatch(said)
+		require.NotNil(o.t, parts)
+		require.Contains(o.t, parts[2], node+": its reboot was begun")
+		compute.SetBootFault(node, "")
+		o.follow(parts[3])
+	})
+}
+
+func TestShowAndNodesNameTheStateOfANodeThatIsOff(t *testing.T) {
+	asOperator(t, fakes.CSM12, func(o operator) {
+		forceOff("ncn-s002", time.Hour)(o)
+		out, _ := o.expect(exitOK, "nodes")
+		require.Regexp(o.t, `\nncn-s001 .* answers +complete .*\nncn-s002 .* off +unknown `, out)
+		out, _ = o.expect(exitOK, "show ncn-s002")
+		require.Contains(o.t, out, "\nState: off, system unknown\n")
+		require.Contains(o.t, out, "\nnext: ncnctl power on ncn-s002 ")
+		o.follow(out)
+	})
+}
+
+func TestPowerOnIsNotAdvisedWhereItWouldNotHelp(t *testing.T) {
+	for _, node := range []string{"ncn-w001", "ncn-s002"} {
+		asOperator(t, fakes.CSM12, func(o operator) {
+			o.kill(node)
+			o.BreakBootImage("ncn-images/k8s/0.1.109")
+			o.BreakBootImage("ncn-images/ceph/0.1.109")
+			require.NoError(o.t, power.TurnOn(o.t.Context(), o.Power(), power.BMC{Host: o.Machine(node).BMC()}))
+			_, said := o.expect(exitRefused, "rebuild "+node)
+			require.NotContains(o.t, said, "ncnctl power on")
+			require.Contains(o.t, said, "its power is on")
+			require.Equal(o.t, node == "ncn-w001", strings.Contains(said, "power-cycle"))
+			require.NotRegexp(o.t, "next: .*--unreachable", said)
+		})
+	}
+}
+
+func TestContinueWarnsOnlyOfNodesThatItMayErase(t *testing.T) {
+	for _, c := range []struct{ step, nodes, flags, want string }{
+		{"backup", "ncn-w001", "", "may be erased: ncn-w001\n"},
+		{"restore", "ncn-w001", "", "erases no node"},
+		{"boot", "ncn-w001", "", "erases no node"}, // the node comes up late
+		{"restore", "ncn-w001 ncn-w002", "", "may be erased: ncn-w002\n"},
+		{"restore", "ncn-w001", " --unreachable ncn-w001", "may be erased: ncn-w001\n"},
+	} {
+		asOperator(t, fakes.CSM12, func(o operator) {
+			o.failJobAt("ncn-w001", c.step, "rebuild "+c.nodes)
+			time.Sleep(time.Hour)
+			_, said := o.expectNoChange(exitRefused, "continue ncn-w001"+c.flags)
+			require.Contains(o.t, said, c.want)
+			o.requireCode(exitOK, "continue ncn-w001")
+			require.Equal(o.t, 2, o.Machine("ncn-w001").Generation())
+		})
+	}
+}

@@ -1,0 +1,100 @@
+package main
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/alecthomas/kong"
+)
+
+const commonJobFlags = "all role selector dry-run confirm detach"
+
+// commonFlags has the flags that a command's help shows first, in this order. The command's other
+// flags follow in [flagGroups]. A command with only a few flags needs no row.
+var commonFlags = map[string]string{
+	"rebuild":       "image " + commonJobFlags + " max-concurrent canary",
+	"upgrade":       "image worker-image storage-image configuration " + commonJobFlags + " max-concurrent canary",
+	"rollback":      commonJobFlags + " max-concurrent",
+	"reboot":        "if " + commonJobFlags + " max-concurrent max-unavailable window",
+	"maintain":      "action set if " + commonJobFlags + " max-concurrent canary",
+	"unattended":    "if action all role selector dry-run max-unavailable window name",
+	"crus":          "nodes partition image max-booting reboot-current dry-run confirm detach",
+	"continue":      "confirm detach",
+	"drain":         commonJobFlags,
+	"uncordon":      commonJobFlags,
+	"release":       commonJobFlags,
+	"power":         commonJobFlags,
+	"step":          commonJobFlags,
+	"bootsrv serve": "root nodes hsm listen allow",
+	"bootsrv lint":  "root nodes hsm body",
+}
+
+// flagGroups has the further sections of a command's help, in order. The names lack the prefix
+// "drain-".
+var flagGroups = []struct{ title, flags string }{
+	{"Installation:", "image configuration storage-configuration docs global"},
+	{"HSM groups:", "starting-label upgrading-label failed-label"},
+	{"Limits:", "max-concurrent max-unavailable max-per-zone failure-budget max-draining max-failed"},
+	{"Order and pace:", "order canary wave wave-growth soak zone-by-zone"},
+	{"Schedule:", "window not-before not-after"},
+	{"Draining:", "no-drain must-finish grace-period keep-empty-dir skip unmanaged delete"},
+	{"Actions and checks:", "action check set suite once"},
+	{"Backup and recovery:", "path unreachable from disk"},
+	{"Overriding a refusal:", "accept accept-shown waive force"},
+	{"Job:", "label duration"},
+	{"Content:", "base-url source source-private convert"},
+	{"Security:", "tls-cert tls-key proxy trust-headers password-hash"},
+	{"Operation:", "concurrent audit ready-file"},
+}
+
+// printHelp prints a command's common flags, then its groups, and last the global flags.
+func printHelp(options kong.HelpOptions, ctx *kong.Context) error {
+	root, command := ctx.Model.Node, ctx.Selected()
+	global := root.Flags
+	ctx.Model.HelpFlag.Help = "Show this help."
+	setGroup(global, "Global flags:")
+	if command == nil {
+		return kong.DefaultHelpPrinter(options, ctx)
+	}
+	// Package kong prints inherited flags first, so the command borrows them.
+	own := command.Flags
+	defer func() {
+		root.Flags = global
+		command.Flags = own
+	}()
+	root.Flags = nil
+	command.Flags = slices.Concat(groupFlags(command), global)
+	return kong.DefaultHelpPrinter(options, ctx)
+}
+
+// groupFlags gives a command's flags their groups, and returns the flags in the order of the help.
+func groupFlags(command *kong.Node) []*kong.Flag {
+	common, hasGroups := commonFlags[command.Path()]
+	if !hasGroups {
+		return command.Flags
+	}
+	rest := slices.Clone(command.Flags)
+	take := func(names string) (taken []*kong.Flag) {
+		for name := range strings.FieldsSeq(names) {
+			hasName := func(f *kong.Flag) bool { return strings.TrimPrefix(f.Name, "drain-") == name }
+			if at := slices.IndexFunc(rest, hasName); at >= 0 {
+				taken = append(taken, rest[at])
+				rest = slices.Delete(rest, at, at+1)
+			}
+		}
+		return taken
+	}
+	ordered := take(common)
+	for _, group := range flagGroups {
+		flags := take(group.flags)
+		setGroup(flags, group.title)
+		ordered = append(ordered, flags...)
+	}
+	return append(ordered, rest...)
+}
+
+func setGroup(flags []*kong.Flag, title string) {
+	for _, f := range flags {
+		f.Group = &kong.Group{Key: title, Title: title}
+	}
+}

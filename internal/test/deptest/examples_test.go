@@ -1,0 +1,173 @@
+package deptest_test
+
+import (
+	"go/ast"
+	"go/doc"
+	"go/parser"
+	"go/token"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// requiredExamples are the entry points of the specification, besides the verbs of ncn/verbs.go.
+var requiredExamples = map[string][]string{
+	"ncn":         {"Kind"},
+	"job":         {"Service_Serve"},
+	"crus":        {"Run", "Kind"},
+	"maintenance": {"Kind"},
+	"bootsrv":     {"Server_Serve", "Server_ztp", "Server_ignition", "Server_download"},
+}
+
+// examplesWithoutOutput are only compiled. The value is what go test cannot give them.
+var examplesWithoutOutput = map[string]string{
+	"backup/s3store.ExampleNew":                     "an S3 server",
+	"backup/s3store.ExampleStore_SweepStaleUploads": "an S3 server",
+	"bootsrv/s3content.ExampleNew":                  "an S3 server",
+	"bootsrv/rpmtar.ExampleNew":                     "the reader's rpm",
+	"journal/etcdjournal.Example":                   "an etcd server",
+	"fakes.ExampleNewCluster":                       "a testing.T",
+}
+
+// publicPackage is the documentation of a package that users can import.
+type publicPackage struct {
+	dir      string // relative to the repository
+	comment  string
+	examples []*doc.Example
+}
+
+func (p publicPackage) isFirstLevel() bool {
+	return !strings.Contains(p.dir, "/") && p.dir != "examples"
+}
+
+func (p publicPackage) hasExample(name string) bool {
+	return slices.ContainsFunc(p.examples, func(e *doc.Example) bool { return e.Name == name })
+}
+
+func readPublicPackages(t *testing.T) (packages []publicPackage) {
+	const root = "../../.."
+	err := filepath.WalkDir(root, func(dir string, entry fs.DirEntry, err error) error {
+		if err != nil || !entry.IsDir() {
+			return err
+		}
+		if slices.Contains([]string{"internal", "testdata", ".git"}, entry.Name()) {
+			return fs.SkipDir
+		}
+		paths, err := filepath.Glob(dir + "/*.go")
+		require.NoError(t, err)
+		var p publicPackage
+		p.dir, err = filepath.Rel(root, dir)
+		require.NoError(t, err)
+		for _, path := range paths {
+			file := parseWithComments(t, path)
+			switch {
+			case file.Name.Name == "main": // the comment of a command is its manual
+				return nil
+			case strings.HasSuffix(path, "_test.go"):
+				p.examples = append(p.examples, doc.Examples(file)...)
+			default:
+				p.comment += file.Doc.Text()
+			}
+		}
+		if len(paths) > 0 {
+			packages = append(packages, p)
+		}
+		return nil
+	})
+	require.NoError(t, err)
+	require.NotEmpty(t, packages)
+	return packages
+}
+
+func parseWithComments(t *testing.T, path string) *ast.File {
+	text, err := os.ReadFile(path)
+	require.NoError(t, err)
+	if strings.HasSuffix(path, "_test.go") {
+		// go/doc does not resolve the names of a file with one Example and no test.
+		text = append(text, "func Test() {}\n"...)
+	}
+	file, err := parser.ParseFile(token.NewFileSet(), path, text, parser.ParseComments)
+	require.NoError(t, err)
+	return file
+}
+
+// listFunctions returns the names of a file's functions, without the methods.
+func listFunctions(file *ast.File) (names []string) {
+	for _, decl := range file.Decls {
+		if f, ok := decl.(*ast.FuncDecl); ok && f.Recv == nil {
+			names = append(names, f.Name.Name)
+		}
+	}
+	return names
+}
+
+// An Example may declare a type with methods, because Go allows no method inside a function.
+func TestExamplesCanBePastedIntoAnotherModule(t *testing.T) {
+	for _, p := range readPublicPackages(t) {
+		for _, e := range p.examples {
+			name := p.dir + ".Example" + e.Name
+			assert.Equal(t, examplesWithoutOutput[name] == "", e.Output != "",
+				"%s needs either an Output comment or a row in examplesWithoutOutput", name)
+			if e.Play == nil {
+				t.Errorf("%s is no whole program: use a _test package, and no name of another file", name)
+				continue
+			}
+			assert.Equal(t, []string{"main"}, listFunctions(e.Play), "%s calls a helper: inline it", name)
+			for node := range ast.Preorder(e.Play) {
+				if literal, ok := node.(*ast.BasicLit); ok {
+					assert.NotContains(t, literal.Value, "testdata", "%s reads a file of this repository", name)
+				}
+				if spec, ok := node.(*ast.ImportSpec); ok {
+					assert.NotRegexp(t, `/internal\b|testify`, spec.Path.Value, "%s imports a private helper", name)
+				}
+			}
+		}
+	}
+}
+
+func TestVerbsAndFirstLevelPackagesHaveExamples(t *testing.T) {
+	verbs := listFunctions(parseWithComments(t, "../../../ncn/verbs.go"))
+	verbs = slices.DeleteFunc(verbs, func(name string) bool { return !token.IsExported(name) })
+	require.Subset(t, verbs, []string{"Wipe", "Reboot"})
+
+	for _, p := range readPublicPackages(t) {
+		required := requiredExamples[p.dir]
+		if p.dir == "ncn" {
+			required = slices.Concat(required, verbs)
+		}
+		for _, name := range required {
+			assert.True(t, p.hasExample(name), "%s lacks Example%s", p.dir, name)
+		}
+		if p.isFirstLevel() {
+			hasOutput := func(e *doc.Example) bool { return e.Output != "" }
+			assert.True(t, slices.ContainsFunc(p.examples, hasOutput), "%s has no Example that runs", p.dir)
+		}
+	}
+}
+
+// In a terminal, go doc prints no Examples. So an overview shows one snippet, and names them.
+func TestPackageCommentsAreOverviews(t *testing.T) {
+	exampleName := regexp.MustCompile(`\bExample([A-Z_]\w*)`)
+	for _, p := range readPublicPackages(t) {
+		if p.dir == "examples/lab" { // the manual of the command lab
+			continue
+		}
+		assert.LessOrEqual(t, len(strings.Fields(p.comment)), 350,
+			"the comment of %s has too many words: move details to their symbol, or to a guide", p.dir)
+		named := exampleName.FindAllStringSubmatch(p.comment, -1)
+		for _, match := range named {
+			assert.True(t, p.hasExample(match[1]), "the comment of %s names the missing %s", p.dir, match[0])
+		}
+		if p.isFirstLevel() {
+			assert.NotEmpty(t, named, "the comment of %s names no Example", p.dir)
+			assert.Contains(t, p.comment, "\n\t", "the comment of %s shows no code", p.dir)
+		}
+	}
+}

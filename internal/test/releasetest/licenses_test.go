@@ -1,0 +1,85 @@
+package releasetest_test
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/fstest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/internal/test/deptest"
+)
+
+// newMaintainer returns a user in an empty directory, with the checkout's path in $ROOT.
+func newMaintainer(t *testing.T) user {
+	t.Helper()
+	require.NoError(t, deptest.DependOnTree(root))
+	checkout, err := filepath.Abs(root)
+	require.NoError(t, err)
+	t.Setenv("ROOT", checkout)
+	u := user{t: t, dir: t.TempDir()}
+	if _, err := os.Stat(u.run("go env GOROOT") + "/LICENSE"); err != nil {
+		t.Skipf("this installation of Go cannot make a release: %v", err)
+	}
+	return u
+}
+
+func TestReleaseHasTheLicensesOfAllLinkedModules(t *testing.T) {
+	u := newMaintainer(t)
+	const goWithoutCompiler = `#!/bin/sh
+[ "$3" = build ] || exec go -C "$ROOT" "$@"
+until [ "$1" = -o ]; do shift; done
+touch "${2#../}"`
+	require.NoError(t, os.WriteFile(u.dir+"/go", []byte(goWithoutCompiler), 0o755))
+
+	u.run(`cp -R "$ROOT"/{Makefile,LICENSE,.ci} .; MAKEFLAGS= make release GO=./go ARCHS=arm64`)
+
+	require.Equal(t, readFile(t, root+"/LICENSE"), readFile(t, u.dir+"/dist/LICENSE"))
+	texts := readFile(t, u.dir+"/dist/THIRD_PARTY_LICENSES")
+	modules := u.run(`GOOS=linux GOARCH=arm64 ./go list -deps ` +
+		`-f '{{with .Module}}{{if not .Main}}{{.Path}} {{.Version}}{{end}}{{end}}' ./examples/{ncnctl,server}`)
+	require.Contains(t, modules, "k8s.io/client-go")
+	for name := range strings.SplitSeq(modules+"\n"+u.run("./go env GOVERSION"), "\n") {
+		if !strings.Contains(texts, "= "+name+": ") {
+			t.Errorf("%s has no text", name)
+		}
+	}
+	image := readFile(t, root+"/examples/server/deploy/Containerfile")
+	require.Contains(t, image, "COPY LICENSE THIRD_PARTY_LICENSES ")
+}
+
+func TestModuleWithoutLicenseStopsTheRelease(t *testing.T) {
+	u := newMaintainer(t)
+	files := fstest.MapFS{}
+	for name, text := range map[string]string{
+		"go.mod":             "module app\ngo 1.26\nrequire lib.test v1.0.0\nreplace lib.test => ./lib",
+		"main.go":            "package main\nimport _ `embed`\n//go:embed page/font\nvar font string",
+		"main_arm64.go":      "package main\nimport _ `lib.test/fork/used`",
+		"page/font":          "",
+		"page/LICENSE":       "terms of the font",
+		"lib/go.mod":         "module lib.test",
+		"lib/license.go":     "package lib",
+		"lib/License.md":     "terms of the module",
+		"lib/NOTICE.txt":     "terms of attribution",
+		"lib/fork/COPYING":   "terms of the fork",
+		"lib/fork/used/a.go": "package used",
+		"lib/unused/LICENSE": "terms of unused code",
+	} {
+		files[name] = &fstest.MapFile{Data: []byte(text + "\n")}
+	}
+	require.NoError(t, os.CopyFS(u.dir, files))
+	const collect = `GOWORK=off ARCHS='amd64 arm64' bash "$ROOT/.ci/licenses" .`
+
+	require.ElementsMatch(t, []string{"the font", "the module", "attribution", "the fork"},
+		strings.Split(u.run("set -o pipefail; "+collect+" | sed -n 's/^terms of //p'"), "\n"))
+
+	require.NoError(t, os.Remove(u.dir+"/lib/License.md"))
+	cmd := exec.CommandContext(t.Context(), "bash", "-c", collect+" >/dev/null")
+	cmd.Dir = u.dir
+	out, err := cmd.CombinedOutput()
+	require.Error(t, err)
+	require.Contains(t, string(out), "lib.test v1.0.0 has no license")
+}

@@ -1,0 +1,38 @@
+package ncn
+
+import "encoding/json"
+
+// decode reads the facts of a recorded plan. A plan from before planFacts.State has flags instead.
+// Without them, a resumed run would skip checks, and take a dead or wiped node for a healthy one.
+func (f *planFacts) decode(text json.RawMessage) error {
+	if err := decodeKeepingNumbers(text, f); err != nil || f.State != (state{}) {
+		return err
+	}
+	var was struct {
+		Off, Silent, Unreachable, Alive, ServesUnreachable bool
+		Wiped, AwaitsInstall, HalfBuilt, Armed             bool
+	}
+	if err := json.Unmarshal(text, &was); err != nil {
+		return err
+	}
+	switch {
+	case was.Off:
+		f.State.Reach = ReachOff
+	case was.Silent, was.ServesUnreachable:
+		f.State.Reach = ReachAlive
+	case was.Alive:
+		f.State.Reach = ReachDenied
+	case was.Unreachable:
+		f.State.Reach = ReachSilent
+	case f.Boot != "":
+		f.State.Reach = ReachAnswers
+	}
+	switch {
+	case was.Wiped, was.AwaitsInstall:
+		f.State.System = SystemWiped
+	case was.HalfBuilt && f.State.answers():
+		f.State.System = SystemInstalled
+	}
+	f.State.Armed = was.Armed
+	return nil
+}

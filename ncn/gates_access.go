@@ -1,0 +1,145 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// CheckLogin returns nil if commands run as root on the right machine, and changes nothing. The
+// machine must have the node's xname, or else the boot ID that Kubernetes has for the node.
+//
+// Errors: Denied (the host key; the user is not root), Precondition (another machine answers),
+// Invalid, NotFound, and those of the login. The error has [ErrNodeDown] if the node's state
+// explains the failure.
+func CheckLogin(ctx context.Context, h Host) error {
+	node, err := h.findNodeFor(ctx, viaExec)
+	if err != nil {
+		return lifecycle.Wrap(err, h.Name)
+	}
+	err = callWithTimeout(ctx, func(ctx context.Context) error { return h.site.checkLogin(ctx, node) })
+	if why := h.site.explainFailedLogin(ctx, node, err); why != "" {
+		err = lifecycle.Unavailable.Errorf("%w: %s", ErrNodeDown, why)
+	}
+	return lifecycle.Wrap(err, h.Name)
+}
+
+func (h Host) findNodeFor(ctx context.Context, needed string) (lifecycle.Node, error) {
+	if err := cmp.Or(h.checkSiteHasInventory(), h.site.requireTransports(needed)); err != nil {
+		return lifecycle.Node{}, err
+	}
+	return h.site.findNode(ctx, h.Name)
+}
+
+const errNotRoot = lifecycle.Sentinel("commands do not run as root")
+
+func (s *Site) checkLogin(ctx context.Context, node lifecycle.Node) error {
+	m := s.newMachine(node)
+	id, err := m.Inspect(ctx)
+	switch {
+	case err != nil:
+		return err
+	case id.Unprivileged:
+		return lifecycle.Denied.Errorf("%w", &lifecycle.OptionError{Options: []string{"Config.Sudo"}, Err: errNotRoot})
+	case m.HasXName(), isNil(s.Kube), node.Role == lifecycle.Storage:
+		return m.CheckXNameAndUUID(id)
+	}
+	known, err := s.Kube.Node(ctx, node.Name)
+	if err == nil && known.BootID != id.Boot {
+		return lifecycle.Precondition.Errorf("Kubernetes has another boot ID: check the address and the kubelet")
+	}
+	return err
+}
+
+// explainFailedLogin returns the evidence that the site's settings are not at fault, or "".
+func (s *Site) explainFailedLogin(ctx context.Context, node lifecycle.Node, failure error) string {
+	kind := lifecycle.KindOf(failure)
+	isSilent := kind == lifecycle.Unavailable || kind == lifecycle.Timeout
+	hasUnknownKey := kind == lifecycle.Denied && !errors.Is(failure, errNotRoot)
+	if !isSilent && !hasUnknownKey {
+		return ""
+	}
+	states, err := s.NodeStates(ctx, node.Name)
+	if err != nil {
+		return ""
+	}
+	switch n := states[0]; {
+	case hasUnknownKey && n.Errors["node"] == "" && len(n.Problems) > 0: // the node came up late
+		return n.Problems[0].Description
+	case isSilent && n.Power == power.Off:
+		return "its power is off"
+	case isSilent && s.isReportedNotReady(ctx, node):
+		return "it does not answer, and is not ready in Kubernetes"
+	}
+	return ""
+}
+
+func (s *Site) isReportedNotReady(ctx context.Context, node lifecycle.Node) bool {
+	if isNil(s.Kube) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
+	defer cancel()
+	known, err := s.Kube.Node(ctx, node.Name)
+	isReady, _ := known.Ready()
+	return err == nil && !isReady
+}
+
+// CheckBMC returns nil if the node's BMC answers, and no lock forbids commands to it. CheckBMC
+// changes nothing, and unlike [CanReturn] needs no installer.
+//
+// Errors: Invalid (the node has no BMC), NotFound, and those of [power.Controller].
+func CheckBMC(ctx context.Context, h Host) error {
+	err := callWithTimeout(ctx, func(ctx context.Context) error {
+		node, err := h.findNodeFor(ctx, viaPower)
+		if err != nil {
+			return err
+		}
+		if node.BMC == "" {
+			return lifecycle.Invalid.Errorf("the node has no BMC; add its address to the inventory")
+		}
+		bmc := boot.BMC{Machine: h.site.newMachine(node)}.Address()
+		if _, err := h.site.Power.State(ctx, bmc); err != nil {
+			return err
+		}
+		return h.site.Power.CheckWritePermitted(ctx, bmc)
+	})
+	return lifecycle.Wrap(err, h.Name)
+}
+
+// CheckCanTakeOver returns nil if a journal directory is safe on the node, and changes nothing. The
+// node must answer, and must have no [Problem], such as being armed. Call CheckCanTakeOver before
+// you move a journal for a handover: see [Site.CheckNotLocal].
+//
+// Errors: Precondition, Invalid (this program runs on the node), NotFound.
+func CheckCanTakeOver(ctx context.Context, h Host) error {
+	return lifecycle.Wrap(checkCanTakeOver(ctx, h), h.Name)
+}
+
+func checkCanTakeOver(ctx context.Context, h Host) error {
+	node, err := h.findNodeFor(ctx, viaExec)
+	if err != nil {
+		return err
+	}
+	if h.site.CheckNotLocal(OpRebuild, node.Name) != nil {
+		return lifecycle.Invalid.Errorf("this program runs on %s already; name another node", node.Name)
+	}
+	states, err := h.site.NodeStates(ctx, node.Name)
+	if err != nil {
+		return err
+	}
+	n, refuse := states[0], lifecycle.Precondition.Errorf
+	switch unknown := cmp.Or(n.Errors["node"], n.Errors["installer"]); {
+	case unknown != "":
+		return refuse("cannot tell whether the node keeps its disks (%s); name another node", unknown)
+	case len(n.Problems) > 0:
+		return refuse("the node may lose the journal: %s; name another node", n.Problems[0].Description)
+	case n.Power == power.Off:
+		return refuse("the node is off; name another node")
+	}
+	return nil
+}

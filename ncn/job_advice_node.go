@@ -1,0 +1,138 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// AdviseRepairs returns the steps that end the problems of a node, in their order, and changes
+// nothing. n is a result of [Site.NodeStates]. Prefer the advice of a job that names the node,
+// because that advice keeps the job's image, actions and checks.
+func (s *Site) AdviseRepairs(ctx context.Context, n NodeState) (all []job.Advice) {
+	if len(n.Problems) == 0 {
+		return nil
+	}
+	if id, isOfJob := journal.JobOfRun(n.LastRun, n.Node); isOfJob && n.LastRunState == lifecycle.StateOpen {
+		return []job.Advice{{Remedy: job.RemedyContinue, Host: n.Node, Job: id}}
+	}
+	if n.needsRepair(OpDisarm) {
+		all = append(all, job.SubmitAdvice(Spec{Op: OpDisarm, Hosts: []string{n.Node}}, n.Node, ""))
+	}
+	if why := n.Errors["backups"]; why != "" { // only the store tells whether the node has its files
+		return append(all, adviseCheck(n.Node, "repair the backup store first: "+why))
+	}
+	b := batch{site: s}
+	var own []Problem
+	var owed []job.Advice
+	for _, p := range n.Problems {
+		if p.Unreachable && n.Power == power.Off {
+			all = append(all, b.adviseRevival(ctx, n, Silence{}))
+		}
+		if p.Action == "" {
+			own = append(own, p)
+		} else {
+			owed = append(owed, adviseOwedAction(n.Node, p))
+		}
+	}
+	n.Problems = own
+	return slices.Concat(all, b.adviseRepairs(ctx, n, job.HostStatus{State: job.HostDone}), owed)
+}
+
+func adviseOwedAction(node string, p Problem) job.Advice {
+	return job.Advice{
+		Remedy: job.RemedyContinue, Host: node, Job: p.Job,
+		Reason: "that job has not finished the action " + p.Action + " on " + node,
+	}
+}
+
+// HeldBy returns the job that keeps the node out of service, or "". The job may have ended, and may
+// be in another program's journal.
+func (n NodeState) HeldBy() (id string) {
+	if owner, isOfJob := journal.JobOfRun(strings.TrimPrefix(n.CordonedBy, "drain/"), n.Node); isOfJob {
+		id = owner
+	}
+	if n.Outage != nil && n.Outage.State != OutageWaiting {
+		id = n.Outage.Job
+	}
+	for _, p := range n.Problems {
+		id = cmp.Or(p.Job, id)
+	}
+	return id
+}
+
+// NodesToErase returns the nodes that a job may still erase if a person continues it, and changes
+// nothing. consent is that of the job's new spec, or nil without an update. A node is left out only
+// if the job has finished, skipped or installed it.
+func (s *Site) NodesToErase(ctx context.Context, status job.Status, consent map[string]Consent) (nodes []string) {
+	spec, err := job.SpecOf[Spec](status)
+	if err != nil || !spec.Op.Erases() {
+		return nil
+	}
+	var recorded JobFacts
+	isReadable := json.Unmarshal(status.Facts, &recorded) == nil
+	members := recorded.facts.newBatch(s, status.ID, spec).members
+	reinstalls := func(c Consent) bool { return c.Unreachable || c.Accept[LossOSDs] != "" }
+	for _, h := range status.Hosts {
+		if h.State == job.HostDone || h.State == job.HostSkipped || !slices.Contains(spec.Hosts, h.Name) {
+			continue
+		}
+		isRenewed := slices.ContainsFunc(members, func(m batchMember) bool {
+			return m.Host == h.Name && m.HasLaterConsent
+		})
+		mayRepeat := reinstalls(consent[h.Name]) || isRenewed && reinstalls(spec.Consent[h.Name])
+		if !isReadable || mayRepeat || h.Attempts == 0 || !s.isInstalledBy(ctx, status.ID, h.Name) {
+			nodes = append(nodes, h.Name)
+		}
+	}
+	return nodes
+}
+
+// isInstalledBy reports whether checkNotInstalledByThisJob protects the node from a job. No answer
+// is a no.
+func (s *Site) isInstalledBy(ctx context.Context, id, host string) bool {
+	node, err := s.findNode(ctx, host)
+	if err != nil {
+		return false
+	}
+	o := s.observeNode(ctx, node, func() error { return nil }) // another store has no permit of the job
+	p := o.permit
+	hasOtherSystem := o.state.Reach == ReachAnswers && p.IsReplacedBy(o.id)
+	isUnrecorded := p.Job == id && p.AwaitsInstallation() && p.HasBooted && hasOtherSystem
+	return p.Newest.Job == id || isUnrecorded
+}
+
+// withSuccessor returns the job's advice, with a node for its handover.
+func (b batch) withSuccessor(ctx context.Context, s job.Status) []job.Advice {
+	all := slices.Clone(s.Advice)
+	for i, a := range all {
+		if a.Remedy == job.RemedyHandOver {
+			all[i].Host = b.chooseSuccessor(ctx, s)
+		}
+	}
+	return all
+}
+
+// chooseSuccessor returns a node that the job will leave alone, a master if possible, or "".
+func (b batch) chooseSuccessor(ctx context.Context, s job.Status) (name string) {
+	nodes, _ := b.site.Inventory.Nodes(ctx) // the advice holds without a node
+	for _, n := range nodes {
+		h := findHost(s.Hosts, n.Name)
+		isPending := h.Name != "" && h.State != job.HostDone
+		if isPending || b.site.CheckNotLocal(OpRebuild, n.Name) != nil {
+			continue
+		}
+		if n.Role == lifecycle.Master {
+			return n.Name
+		}
+		name = cmp.Or(name, n.Name)
+	}
+	return name
+}

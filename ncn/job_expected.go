@@ -1,0 +1,117 @@
+package ncn
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// This file keeps a confirmation from covering a loss that has grown while the question was open:
+// see Spec.ExpectedLosses.
+
+// lossExtents has the parts of a node's losses, by ID: see listedLoss.
+type lossExtents = map[string][]string
+
+// droppedDebts is the ID for all that a forced release drops.
+const droppedDebts = "debts"
+
+func extentsOf(losses []listedLoss) (all lossExtents) {
+	if len(losses) == 0 {
+		return nil
+	}
+	all = lossExtents{}
+	for _, loss := range losses {
+		all[loss.ID] = append([]string{}, loss.Parts...)
+	}
+	return all
+}
+
+// withExpectedLosses returns the spec with the losses of this forecast. An entry that the spec has
+// already is kept, because a person may have seen only the earlier forecast.
+func (f *Forecast) withExpectedLosses(spec Spec) Spec {
+	all := map[string]lossExtents{}
+	maps.Copy(all, spec.ExpectedLosses)
+	for _, n := range f.Nodes {
+		if len(n.extents) > 0 {
+			all[n.Node] = maps.Clone(n.extents)
+			maps.Copy(all[n.Node], spec.ExpectedLosses[n.Node])
+		}
+	}
+	if len(all) > 0 && spec.Op.UsesField("expectedLosses") {
+		spec.ExpectedLosses = all
+	}
+	return spec
+}
+
+// takeExpectedLosses moves the field out of the spec. The job records each acceptance instead.
+func (b *batch) takeExpectedLosses() error {
+	b.expectedLosses = b.spec.ExpectedLosses
+	b.spec.ExpectedLosses = nil
+	for _, host := range slices.Sorted(maps.Keys(b.expectedLosses)) {
+		if !slices.Contains(b.spec.Hosts, host) {
+			return lifecycle.Invalid.Errorf("expectedLosses names %.100q, which is not in hosts; leave it out", host)
+		}
+	}
+	return nil
+}
+
+// checkLossesAsExpected refuses the losses that a member accepts now, if they have grown.
+func (b batch) checkLossesAsExpected(m batchMember, now lossExtents) error {
+	for _, id := range append(m.newAcceptances(b.spec.Consent[m.Host]), droppedDebts) {
+		shown, wasShown := b.expectedLosses[m.Host][id]
+		isNew := func(part string) bool { return !slices.Contains(shown, part) }
+		if wasShown && slices.ContainsFunc(now[id], isNew) {
+			return lifecycle.Wrap(lifecycle.Conflict.Errorf("%.100q: %w", id, ErrLossChanged), m.Host)
+		}
+	}
+	return nil
+}
+
+func (b batch) checkForecastAsExpected(nodes []NodeForecast) error {
+	hosts := hostsOf(b.members)
+	for _, n := range nodes {
+		if at := slices.Index(hosts, n.Node); at >= 0 {
+			if err := b.checkLossesAsExpected(b.members[at], n.extents); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (s Spec) dropsDebts() bool { return s.Op == OpRelease && s.Force != "" }
+
+// forecastDroppedDebts sets NodeForecast.Drops.
+func (b batch) forecastDroppedDebts(ctx context.Context, nodes []NodeForecast) error {
+	if !b.spec.dropsDebts() {
+		return nil
+	}
+	entries, err := b.site.Outages(ctx)
+	for i, n := range nodes {
+		parts := []string{}
+		for _, e := range entries {
+			if e.Node == n.Node && e.State != OutageWaiting {
+				nodes[i].Drops = &e
+				parts = slices.Concat([]string{"job " + e.Job + " " + string(e.State)}, e.Actions, e.Checks)
+			}
+		}
+		nodes[i].extents = lossExtents{droppedDebts: parts}
+	}
+	return err
+}
+
+func (b batch) checkDebtsAsExpected(ctx context.Context) error {
+	var nodes []NodeForecast
+	for _, host := range slices.Sorted(maps.Keys(b.expectedLosses)) {
+		nodes = append(nodes, NodeForecast{Node: host})
+	}
+	if len(nodes) == 0 {
+		return nil
+	}
+	if err := b.forecastDroppedDebts(ctx, nodes); err != nil {
+		return err
+	}
+	return b.checkForecastAsExpected(nodes)
+}

@@ -1,0 +1,184 @@
+package ncn
+
+// opRow has the traits of an operation. planner.selectRunbook has its steps.
+type opRow struct {
+	op      Op
+	summary string
+	traits  traits
+	node    nodeDemand
+	partOf  Op       // the operation that this one is a form or a part of
+	phases  []Phase  // that can have actions, in their order
+	moments []Moment // that can have checks, in their order
+	fields  string   // JSON names of the fields of Spec that only some operations use
+}
+
+// traits is a set of properties of an operation.
+type traits uint16
+
+const (
+	takesOut  traits = 1 << iota // the cluster must be able to do without the node
+	stopsNode                    // programs on the node may end, so the node cannot run the operation itself
+	restarts                     // the node keeps its disks, and may boot or go off
+	erasesDisks
+	overwritesFiles
+	usesStore        // needs the backup store for a node of any role
+	returnsToService // proves the node, and may uncordon it
+	cleansUp         // after other runs, so the job claims no node
+	unrecorded       // claims nothing in the record of outages
+	harmless         // see job.Definition.HarmlessPlans
+	onlyReads
+)
+
+// nodeDemand tells in which states an operation accepts a node.
+type nodeDemand uint8
+
+const (
+	mustAnswer nodeDemand = iota // the plan is for the machine and the boot that have answered
+	mayBeDown                    // as mustAnswer, unless nothing replies at the node's address
+	mayBeDead                    // as mustAnswer, unless no login works; a person must consent
+	anyState                     // the state only informs the actions and checks
+	notAsked                     // the operation does not concern the running node
+)
+
+// opTable is read-only. A plan asks it hundreds of times.
+var opTable = newOpTable()
+
+func newOpTable() []opRow {
+	const (
+		rebuilds       = takesOut | stopsNode | erasesDisks | usesStore | returnsToService
+		proofFields    = "validate bootTimeoutSeconds"
+		rollbackFields = proofFields + " paths backup unreachable accept drain docs expectedDisks configuration disks"
+		rebuildFields  = rollbackFields + " image globalData"
+	)
+	rebuildPhases := []Phase{BeforeJob, BeforeOutage, Drained, Off, Restored, Join, Booted, AfterJob}
+	untilOutage := []Moment{Planning, Outage}
+	untilShutdown := []Moment{Planning, Outage, Shutdown}
+	fromReturn := []Moment{Return, NextNode}
+	return []opRow{
+		{
+			op: OpRebuild, summary: "back up, erase and reinstall nodes, and return them to service",
+			traits: rebuilds, node: mayBeDead,
+			phases: rebuildPhases, moments: allMoments(),
+			fields: rebuildFields,
+		},
+		{
+			op: OpReboot, summary: "drain and restart nodes, and return them to service",
+			traits: takesOut | stopsNode | restarts | returnsToService, node: mayBeDown,
+			phases: []Phase{BeforeJob, BeforeOutage, Drained, Off, Booted, AfterJob}, moments: allMoments(),
+			fields: "accept drain if " + proofFields,
+		},
+		{
+			op: OpUpgrade, summary: "rebuild nodes of all roles with new images, in a safe order",
+			traits: rebuilds, node: mayBeDead, partOf: OpRebuild,
+			phases: allPhases(), moments: allMoments(),
+			fields: rebuildFields + " workerImage storageImage storageConfiguration",
+		},
+		{
+			op: OpRollback, summary: "rebuild nodes with the images that they ran before",
+			traits: rebuilds, node: mayBeDead, partOf: OpRebuild,
+			phases: rebuildPhases, moments: allMoments(),
+			fields: rollbackFields,
+		},
+		{
+			op: OpMaintain, summary: "take nodes out of service, run actions, and return them",
+			traits: takesOut | stopsNode | restarts | returnsToService, node: mayBeDown,
+			phases: []Phase{BeforeJob, BeforeOutage, Drained, Booted, AfterJob}, moments: allMoments(),
+			fields: "drain if " + proofFields,
+		},
+		{
+			op: OpBackup, summary: "copy the irreplaceable files of nodes to the backup store",
+			traits: usesStore | unrecorded | harmless, node: mustAnswer,
+			fields: "paths",
+		},
+		{
+			op: OpRestore, summary: "put the files of a backup back",
+			traits: usesStore | overwritesFiles, node: mustAnswer, partOf: OpRebuild,
+			phases: []Phase{Restored},
+			fields: "accept backup",
+		},
+		{
+			op: OpWipe, summary: "back up and erase drained nodes, so that the next boot installs them",
+			traits: takesOut | stopsNode | erasesDisks | usesStore, node: mustAnswer, partOf: OpRebuild,
+			phases: []Phase{BeforeOutage, Drained}, moments: untilShutdown,
+			fields: "paths backup accept drain expectedDisks",
+		},
+		{
+			op: OpDrain, summary: "cordon nodes, and evict their pods",
+			traits: takesOut, node: anyState,
+			moments: untilOutage,
+			fields:  "drain",
+		},
+		{
+			op: OpUncordon, summary: "check nodes, and undo the cordon that an ended run has left",
+			traits: returnsToService | cleansUp, node: anyState,
+			moments: fromReturn,
+			fields:  "validate",
+		},
+		{
+			op: OpRelease, summary: "check nodes, and end their entries in the record of outages",
+			traits: returnsToService | cleansUp, node: anyState,
+			moments: fromReturn,
+			fields:  "force validate",
+		},
+		{
+			op: OpDisarm, summary: "let nodes keep their disks and files at their next boot",
+			traits: cleansUp | unrecorded | harmless, node: notAsked,
+		},
+		{
+			op: OpValidate, summary: "run the test suites and the checks of nodes",
+			traits: unrecorded | onlyReads, node: anyState,
+			moments: []Moment{Return},
+			fields:  "validate",
+		},
+		{
+			op: OpPreRebuild, summary: "prepare the cluster's services to do without a worker or master",
+			node: anyState, partOf: OpRebuild,
+			phases: []Phase{BeforeOutage}, moments: untilOutage,
+		},
+		{
+			op: OpPostRebuild, summary: "disarm rebuilt nodes, and return storage nodes to Ceph",
+			node: anyState, partOf: OpRebuild,
+			phases: []Phase{Booted}, moments: fromReturn,
+			fields: "docs bootTimeoutSeconds",
+		},
+		{
+			op: OpPostRebuildKube, summary: "return rebuilt workers and masters to Kubernetes",
+			traits: returnsToService, node: anyState, partOf: OpRebuild,
+			phases: []Phase{Join, Booted}, moments: fromReturn,
+			fields: "accept " + proofFields,
+		},
+		{
+			op: OpPrepareEtcd, summary: "replace a master's member of etcd by one that starts at the next boot",
+			traits: takesOut, node: mustAnswer, partOf: OpRebuild,
+			moments: untilOutage,
+		},
+		{
+			op: OpSetBootParameters, summary: "set the image that nodes boot next, and global data",
+			traits: unrecorded, node: notAsked,
+			moments: []Moment{Planning},
+			fields:  "image globalData configuration",
+		},
+		{
+			op: OpPostUpgrade, summary: "finish an upgrade, once for the masters or the storage nodes",
+			node: notAsked, partOf: OpUpgrade,
+			phases: []Phase{Upgraded, AfterJob},
+		},
+		{
+			op: OpPowerOn, summary: "turn nodes on",
+			traits: restarts | harmless, node: mayBeDown,
+			fields: "force",
+		},
+		{
+			op: OpPowerOff, summary: "shut drained nodes down",
+			traits: takesOut | stopsNode | restarts, node: mayBeDown,
+			phases: []Phase{BeforeOutage, Drained, Off}, moments: untilShutdown,
+			fields: "force drain accept",
+		},
+		{
+			op: OpPowerCycle, summary: "turn drained nodes off and on",
+			traits: takesOut | stopsNode | restarts, node: mayBeDown,
+			phases: []Phase{BeforeOutage, Drained, Off}, moments: untilShutdown,
+			fields: "force drain accept",
+		},
+	}
+}

@@ -1,0 +1,67 @@
+package sshrun
+
+import (
+	"cmp"
+	"errors"
+	"os"
+	"slices"
+	"strings"
+
+	"golang.org/x/crypto/ssh"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// KeysToAuthorize returns the lines of authorized_keys for a new system, and makes sure that they
+// let KeyFile in. listed has the site's own lines. Default: the public part of KeyFile.
+//
+// Errors: Invalid (the key cannot be read; listed would lock the key out; the key has a
+// certificate, and listed is empty).
+func (c Config) KeysToAuthorize(listed []string) ([]string, error) {
+	key, err := c.readPublicPart()
+	if err != nil {
+		return nil, lifecycle.Invalid.Errorf("the key that a new system must authorize: %w", err)
+	}
+	line := strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key)))
+	certificate, hasCertificate := c.readCertificate()
+	switch {
+	case len(listed) == 0 && hasCertificate: // the bare key would outlive its certificate
+		return nil, lifecycle.Invalid.Errorf(`the key has a certificate: list its authority as "cert-authority KEY"`)
+	case len(listed) == 0:
+		return []string{line}, nil
+	case listsKey(listed, key, false), hasCertificate && listsKey(listed, certificate.SignatureKey, true):
+		return listed, nil
+	}
+	return nil, lifecycle.Invalid.Errorf("a new system would not let the key in: add %q", line)
+}
+
+func listsKey(lines []string, key ssh.PublicKey, asAuthority bool) bool {
+	return slices.ContainsFunc(lines, func(line string) bool {
+		listed, _, options, _, err := ssh.ParseAuthorizedKey([]byte(line))
+		return err == nil && slices.Equal(listed.Marshal(), key.Marshal()) &&
+			slices.Contains(options, "cert-authority") == asAuthority
+	})
+}
+
+// readPublicPart returns the public part of KeyFile, also if the key is encrypted or only in the
+// agent.
+func (c Config) readPublicPart() (ssh.PublicKey, error) {
+	text, err := os.ReadFile(c.KeyFile)
+	if err != nil {
+		return nil, err
+	}
+	signer, err := ssh.ParsePrivateKey(text)
+	if err == nil {
+		return signer.PublicKey(), nil
+	}
+	if encrypted, ok := errors.AsType[*ssh.PassphraseMissingError](err); ok && encrypted.PublicKey != nil {
+		return encrypted.PublicKey, nil
+	}
+	return readPublicKey(strings.TrimSuffix(c.KeyFile, ".pub") + ".pub")
+}
+
+func (c Config) readCertificate() (*ssh.Certificate, bool) {
+	key, _ := readPublicKey(cmp.Or(c.CertificateFile, strings.TrimSuffix(c.KeyFile, ".pub")+"-cert.pub"))
+	certificate, ok := key.(*ssh.Certificate)
+	return certificate, ok
+}

@@ -1,0 +1,209 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// sources is a set of the sources that a look asks besides the node.
+type sources uint8
+
+const (
+	askBMC     sources = 1 << iota // about a node that does not answer
+	askCluster                     // Kubernetes or Ceph: likewise, and about a half-built node
+	askInstaller
+	askStore
+)
+
+// lookout reads the state of one node, for plans, gates, claims and [Site.NodeStates].
+type lookout struct {
+	site    *Site
+	node    lifecycle.Node
+	sources sources
+	isBrief bool // each source gets only stateTimeout
+}
+
+// sighting has the answers of one look. A source that was not asked leaves zero values.
+type sighting struct {
+	id        machine.Identity // zero unless the right machine answers
+	isForeign bool
+	power     power.State
+	isListed  bool // the cluster reports the node as running, or cannot be asked
+	isInUse   bool // likewise for a half-built node, which must also be uncordoned
+	next      BootSettings
+	files     *files.State
+
+	nodeErr, powerErr, installerErr, storeErr error
+}
+
+// look asks the node and the sources, as far as the site has them. The caller decides which errors
+// of the sighting matter.
+func (l lookout) look(ctx context.Context) (seen sighting) {
+	s, m := l.site, l.site.newMachine(l.node)
+	if l.sources&askInstaller != 0 && !isNil(s.Installer) {
+		seen.installerErr = l.ask(ctx, func(ctx context.Context) error {
+			status, err := l.readInstallStatus(ctx)
+			if err == nil {
+				seen.next = status.Next
+			}
+			return err
+		})
+	}
+	if !isNil(s.Exec) {
+		seen.nodeErr = l.ask(ctx, func(ctx context.Context) error { return seen.identify(ctx, m) })
+	}
+	if l.sources&askStore != 0 && !isNil(s.Backups) {
+		seen.storeErr = l.ask(ctx, func(ctx context.Context) error {
+			located, err := s.newBackup(m).LocateNodeFiles(ctx, seen.id)
+			if err == nil {
+				seen.files = &located
+			}
+			return err
+		})
+	}
+	if l.sources&askBMC != 0 && seen.hasNoReply() && !isNil(s.Power) && l.node.BMC != "" {
+		seen.powerErr = l.ask(ctx, func(ctx context.Context) (err error) {
+			seen.power, err = machine.QueryWithTimeout(ctx, func(ctx context.Context) (power.State, error) {
+				return s.Power.State(ctx, boot.BMC{Machine: m}.Address())
+			})
+			return err
+		})
+	}
+	if l.sources&askCluster != 0 && seen.nodeErr != nil {
+		err := l.ask(ctx, func(ctx context.Context) (err error) {
+			seen.isListed, err = l.isListedAsRunning(ctx, seen.filesOrOnNode().Last.Kube)
+			return err
+		})
+		seen.isListed = seen.isListed || err != nil
+	}
+	if now := seen.state(); l.sources&askCluster != 0 && now.isHalfBuilt() && !now.isWiped() {
+		seen.isInUse = l.mayGetWork(ctx, seen.id)
+	}
+	return seen
+}
+
+// mayGetWork reports whether Ceph runs on the node, or Kubernetes may schedule pods on it.
+func (l lookout) mayGetWork(ctx context.Context, id machine.Identity) bool {
+	if l.node.Role == lifecycle.Storage || isNil(l.site.Kube) {
+		return id.Ceph != ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
+	defer cancel()
+	n, err := l.site.Kube.Node(ctx, l.node.Name)
+	if err != nil {
+		return !errors.Is(err, lifecycle.NotFound)
+	}
+	isReady, _ := n.Ready()
+	return isReady && !n.Unschedulable
+}
+
+func (l lookout) ask(ctx context.Context, read func(context.Context) error) error {
+	if l.isBrief {
+		return callWithTimeout(ctx, read)
+	}
+	return read(ctx)
+}
+
+func (l lookout) readInstallStatus(ctx context.Context) (InstallStatus, error) {
+	if l.isBrief {
+		return nodeInstaller{l.site, l.node}.probeStatus(ctx)
+	}
+	return nodeInstaller{l.site, l.node}.status(ctx)
+}
+
+// isListedAsRunning asks Kubernetes or Ceph. A Node that a new kubelet has created, and that no
+// rebuild has completed, does not count. recorded is the Node of the newest backup, or zero.
+func (l lookout) isListedAsRunning(ctx context.Context, recorded kube.NodeSnapshot) (bool, error) {
+	if l.node.Role == lifecycle.Storage {
+		return machine.QueryWithTimeout(ctx, func(ctx context.Context) (bool, error) {
+			status, err := l.site.newCephClient().HostStatus(ctx, l.node.Name)
+			return status.Up && status.OSDs > 0, err
+		})
+	}
+	if err := l.site.requireTransports(viaKube); err != nil {
+		return false, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, stateTimeout) // Kubernetes may need this node in order to answer
+	defer cancel()
+	n, err := l.site.Kube.Node(ctx, l.node.Name)
+	if errors.Is(err, lifecycle.NotFound) {
+		return false, nil
+	}
+	isReady, _ := n.Ready()
+	isOfOldSystem := !kubenode.HasLostLabels(kube.NodeSnapshot{UID: n.UID, Annotations: n.Annotations}, recorded)
+	wasReturned := kubenode.WasRecreated(n.Annotations) && !n.Unschedulable
+	return isReady && (isOfOldSystem || wasReturned), err
+}
+
+func (s *sighting) identify(ctx context.Context, m machine.Machine) error {
+	id, err := m.Inspect(ctx)
+	if err != nil {
+		return err
+	}
+	if err := m.CheckXNameAndUUID(id); err != nil {
+		s.isForeign = id.XName != "" // a system whose first boot has failed has no xname
+		return err
+	}
+	s.id = id
+	return nil
+}
+
+// hasNoReply reports whether nothing at all has answered at the node's address.
+func (s sighting) hasNoReply() bool {
+	return errors.Is(s.nodeErr, lifecycle.Unavailable) || lifecycle.KindOf(s.nodeErr) == lifecycle.Timeout
+}
+
+// filesOrOnNode returns where the node's files are. Without the store, they count as on the node.
+func (s sighting) filesOrOnNode() files.State { return *cmp.Or(s.files, &files.State{OnNode: true}) }
+
+// state names the answers, without I/O.
+func (s sighting) state() state {
+	return state{Reach: s.reach(), System: s.system(), Armed: s.next.Armed, InUse: s.isInUse}
+}
+
+func (s sighting) reach() Reach {
+	switch isOff := s.powerErr == nil && s.power == power.Off; {
+	case s.id.Boot != "":
+		return ReachAnswers
+	case s.nodeErr == nil:
+		return ""
+	case s.isForeign:
+		return ReachForeign
+	case isOff && s.isListed:
+		return ReachReportedOff
+	case isOff:
+		return ReachOff
+	case s.isListed:
+		return ReachAlive
+	case isAccessRefused(s.nodeErr):
+		return ReachDenied
+	}
+	return ReachSilent
+}
+
+func (s sighting) system() System {
+	switch stage := s.id.Mark.Stage; {
+	case s.id.Boot == "":
+		return ""
+	case s.id.Wiped != "" && s.id.Ceph != "":
+		return SystemWipedInUse
+	case s.id.Wiped != "":
+		return SystemWiped
+	case stage == files.Restoring, s.files != nil && !s.files.OnNode:
+		return SystemInstalled
+	case stage == files.Returning:
+		return SystemRestored
+	case stage == files.Restored, s.files != nil:
+		return SystemComplete
+	}
+	return ""
+}

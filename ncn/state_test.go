@@ -1,0 +1,265 @@
+package ncn_test
+
+import (
+	"context"
+	"encoding/json"
+	"regexp"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// outlineReader is an action that only notes what it is told.
+type outlineReader struct {
+	ncn.Func
+	seen map[ncn.Op]ncn.Outline
+}
+
+func (r outlineReader) Plan(_ context.Context, task ncn.Task) (json.RawMessage, error) {
+	r.seen[task.Op] = task.Outline
+	return nil, ncn.NotNeeded
+}
+
+// readOutlines plans each operation, and returns what its actions were told about the worker.
+func readOutlines(t *testing.T, site *ncn.Site, worker string) map[ncn.Op]ncn.Outline {
+	reader := outlineReader{seen: map[ncn.Op]ncn.Outline{}}
+	site.Actions = []ncn.Action{
+		{Name: "before", Phase: ncn.BeforeOutage, Applies: ncn.Always, Do: reader},
+		{Name: "after", Phase: ncn.Booted, Applies: ncn.Always, Do: reader},
+	}
+	for _, op := range ncn.Ops() {
+		spec := ncn.Spec{Op: op, Hosts: []string{worker}, Role: ncn.Worker}
+		if op.Rebuilds() {
+			spec.Consent = map[string]ncn.Consent{worker: {Unreachable: true}}
+		}
+		_, _ = site.Plan(t.Context(), spec) // many operations refuse a broken node
+	}
+	return reader.seen
+}
+
+func TestNodeThatIsOffDoesNotServe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := fakes.New(fakes.Layout{Masters: 3, Workers: 3})
+		site := cluster.Site()
+		require.NoError(t, ncn.Backup(t.Context(), site.Host("ncn-w002")))
+		cluster.Machine("ncn-w002").PowerOff()
+		time.Sleep(time.Hour)
+
+		seen := readOutlines(t, site, "ncn-w002")
+		for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpMaintain, ncn.OpRebuild, ncn.OpPreRebuild} {
+			require.Contains(t, seen, op)
+			require.False(t, seen[op].Serves, op)
+		}
+	})
+}
+
+func TestAllOperationsSeeTheSameState(t *testing.T) {
+	const worker = "ncn-w002"
+	off := func(c *fakes.Cluster) {
+		c.Machine(worker).PowerOff()
+		time.Sleep(20 * time.Second) // less than Kubernetes needs to notice
+	}
+	noticed := func(*fakes.Cluster) { time.Sleep(time.Hour) }
+	noLogin := func(c *fakes.Cluster) { c.Fail(fakes.Exec.On(worker).Times(1000), lifecycle.Unavailable) }
+	noBMC := func(c *fakes.Cluster) { c.Fail(fakes.PowerState.On(worker).Times(1000), lifecycle.Unavailable) }
+	type faults []func(*fakes.Cluster)
+	verbs := []func(context.Context, ncn.Host, ...ncn.Option) error{
+		ncn.Backup, ncn.Drain,
+		func(ctx context.Context, h ncn.Host, _ ...ncn.Option) error { return ncn.Wipe(ctx, h, ncn.Worker) },
+		ncn.Reboot, ncn.Restore,
+	}
+	for name, tt := range map[string]struct {
+		verbs  int
+		faults faults
+		reach  ncn.Reach
+		system ncn.System
+		serves bool
+	}{
+		"healthy":   {1, nil, ncn.ReachAnswers, ncn.SystemComplete, true},
+		"no login":  {1, faults{noLogin}, ncn.ReachAlive, "", true},
+		"just off":  {1, faults{off}, ncn.ReachReportedOff, "", false},
+		"off":       {1, faults{off, noticed}, ncn.ReachOff, "", false},
+		"silent":    {1, faults{off, noticed, noBMC}, ncn.ReachSilent, "", false},
+		"wiped":     {3, nil, ncn.ReachAnswers, ncn.SystemWiped, false},
+		"installed": {4, nil, ncn.ReachAnswers, ncn.SystemInstalled, false},
+		"restored":  {5, nil, ncn.ReachAnswers, ncn.SystemRestored, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := fakes.New(fakes.Layout{Masters: 3, Workers: 3, PowerDelay: time.Second})
+				site := cluster.Site()
+				for _, verb := range verbs[:tt.verbs] {
+					require.NoError(t, verb(t.Context(), site.Host(worker)))
+				}
+				for _, fault := range tt.faults {
+					fault(cluster)
+				}
+				states, err := site.NodeStates(t.Context(), worker)
+				require.NoError(t, err)
+				require.Equal(t, tt.reach, states[0].Reach)
+				require.Equal(t, tt.system, states[0].System)
+
+				seen := readOutlines(t, site, worker)
+				require.Greater(t, len(seen), 1)
+				for op, outline := range seen {
+					require.Equal(t, tt.reach == ncn.ReachAnswers, outline.Answers, op)
+					if needsStore := tt.system == ncn.SystemInstalled; !needsStore || op.Erases() {
+						require.Equal(t, tt.serves, outline.Serves, op)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestDisarmedNodeOfNetbootHasNoOtherNextImage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		site := fakes.New(fakes.Layout{Kubeadm: true, Masters: 1, Workers: 1}).Site()
+		states, err := site.NodeStates(t.Context(), "worker1")
+		require.NoError(t, err)
+		require.Equal(t, states[0].RunningImage, states[0].NextImage)
+	})
+}
+
+// newUnfinishedWorker returns a worker that has a new system and its files, and is still cordoned.
+func newUnfinishedWorker(t *testing.T) (*fakes.Cluster, *ncn.Site, ncn.Host) {
+	cluster := fakes.New(fakes.Layout{Masters: 3, Workers: 3})
+	site := cluster.Site()
+	h := site.Host("ncn-w002")
+	require.NoError(t, ncn.Drain(t.Context(), h))
+	require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Worker))
+	require.NoError(t, ncn.Reboot(t.Context(), h))
+	require.NoError(t, ncn.Restore(t.Context(), h))
+	time.Sleep(time.Hour)
+	return cluster, site, h
+}
+
+func TestHalfBuiltNodeInUseKeepsTheChecksOfItsOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, site, h := newUnfinishedWorker(t)
+		require.NoError(t, kube.Uncordon(t.Context(), site.Kube, h.Name, kube.AnyOwner()))
+		const errNeeded = lifecycle.Sentinel("the node is needed")
+		canSpare := func(_ context.Context, task ncn.Task) error {
+			if task.Broken || !task.Outline.Serves {
+				return nil
+			}
+			return errNeeded
+		}
+		site.Checks = []ncn.Check{{Name: "spare", Before: ncn.Planning, Applies: ncn.Always, Run: canSpare}}
+		plan := func(op ncn.Op) error {
+			_, err := site.Plan(t.Context(), ncn.Spec{Op: op, Hosts: []string{h.Name}, Role: ncn.Worker})
+			return err
+		}
+		require.ErrorIs(t, plan(ncn.OpReboot), errNeeded)
+		require.ErrorIs(t, ncn.MayGoDown(t.Context(), h), errNeeded)
+		require.NoError(t, plan(ncn.OpRebuild), "a rebuild is the node's repair")
+	})
+}
+
+func TestHalfBuiltNodeWithoutXNameIsNotReleased(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, site, h := newUnfinishedWorker(t)
+		cluster.Machine(h.Name).SetXName("")
+		_, err := site.Plan(t.Context(), ncn.Spec{Op: ncn.OpRelease, Hosts: []string{h.Name}})
+		require.ErrorIs(t, err, lifecycle.Precondition)
+	})
+}
+
+func TestHangingBMCDoesNotPreventARepairFromOutside(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const worker = "ncn-w002"
+		cluster := fakes.New(fakes.Layout{Masters: 3, Workers: 3})
+		site := cluster.Site()
+		repair := ncn.Func(func(context.Context, ncn.Task) error { return nil })
+		site.Actions = []ncn.Action{{Name: "repair", Phase: ncn.Drained, Applies: ncn.Always, Do: repair}}
+		cluster.Machine(worker).Crash()
+		time.Sleep(time.Hour)
+		cluster.Hang(fakes.PowerState.On(worker).Times(1000))
+
+		_, err := site.Plan(t.Context(), ncn.Spec{Op: ncn.OpMaintain, Hosts: []string{worker}})
+		require.NoError(t, err)
+	})
+}
+
+// journalWithFlags records a plan with flags in place of the node's state.
+type journalWithFlags struct {
+	journal.Journal
+	flags string
+}
+
+func (j journalWithFlags) Append(ctx context.Context, lease journal.Lease, r journal.Record) error {
+	if r.Plan != nil {
+		plan := *r.Plan
+		plan.Facts = regexp.MustCompile(`"state":\{"reach".*?\},`).ReplaceAll(plan.Facts, []byte(j.flags))
+		r.Plan = &plan
+	}
+	return j.Journal.Append(ctx, lease, r)
+}
+
+func TestRunThatHasRecordedFlagsResumesWithItsState(t *testing.T) {
+	const worker = "ncn-w002"
+	for name, tt := range map[string]struct {
+		op    ncn.Op
+		flags string
+	}{
+		"healthy":     {ncn.OpReboot, ""},
+		"off":         {ncn.OpReboot, `"off":true,"silent":true,`},
+		"unreachable": {ncn.OpRebuild, `"unreachable":true,"halfBuilt":true,`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := fakes.New(fakes.Layout{Masters: 3, Workers: 3})
+				site, isHealthy := cluster.Site(), tt.flags == ""
+				require.NoError(t, ncn.Backup(t.Context(), site.Host(worker)))
+				if !isHealthy {
+					cluster.Machine(worker).PowerOff()
+					time.Sleep(time.Hour)
+				}
+				ctx, stop := context.WithCancel(t.Context())
+				defer stop()
+				var last ncn.Task
+				interrupt := func(ctx context.Context, task ncn.Task) error {
+					last = task
+					stop()
+					return ctx.Err()
+				}
+				site.Checks = []ncn.Check{{Name: "interrupt", Applies: ncn.Always, Run: interrupt}}
+				site.Journal = journalWithFlags{site.Journal, tt.flags}
+				spec := ncn.Spec{Op: tt.op, Hosts: []string{worker}, Role: ncn.Worker}
+				if tt.op.Rebuilds() {
+					spec.Consent = map[string]ncn.Consent{worker: {Unreachable: true}}
+				}
+				jobs := job.New(site.Journal, ncn.Kind(site))
+				require.Error(t, jobs.Run(ctx, spec, job.WithID("old")))
+				last = ncn.Task{}
+
+				require.NoError(t, jobs.Drive(t.Context(), "old"))
+				require.Equal(t, isHealthy, last.Outline.Answers)
+				require.Equal(t, !isHealthy, last.Broken)
+				require.False(t, last.Outline.Continues, "the same run must go on")
+			})
+		})
+	}
+}
+
+func TestFailedLoginsDoNotReleaseAHalfBuiltNode(t *testing.T) {
+	for failures := 1; failures <= 5; failures++ {
+		synctest.Test(t, func(t *testing.T) {
+			cluster, _, h := newUnfinishedWorker(t)
+			cluster.Fail(fakes.Exec.On(h.Name).Times(failures), lifecycle.Unavailable)
+			require.Error(t, ncn.Release(t.Context(), h), "after %d failures", failures)
+			node, err := cluster.Kube().Node(t.Context(), h.Name)
+			require.NoError(t, err)
+			require.True(t, node.Unschedulable)
+		})
+	}
+}
