@@ -83,11 +83,7 @@ type Error struct {
 // repeats it.
 func (e *Error) Error() string {
 	var b strings.Builder
-	step := e.Step
-	if step != "" && step == stepOf(e.Err) { // the cause names the step
-		step = ""
-	}
-	for _, part := range []string{e.Host, step} {
+	for _, part := range []string{e.Host, e.ownStep()} {
 		if part != "" {
 			b.WriteString(part)
 			b.WriteString(": ")
@@ -120,6 +116,14 @@ func Wrap(err error, host string) error {
 		return nil
 	}
 	return &Error{Host: host, Step: stepOf(err), Kind: KindOf(err), Err: err}
+}
+
+// ownStep returns e.Step, or "" if the cause already names that step.
+func (e *Error) ownStep() string {
+	if e.Step == stepOf(e.Err) {
+		return ""
+	}
+	return e.Step
 }
 
 // stepOf returns the outermost step that err names, or "".

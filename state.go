@@ -90,7 +90,7 @@ func CauseText(err error) string {
 	for e := err; ; {
 		switch outer := e.(type) { //nolint:errorlint // only the outer layers are taken off
 		case *Error:
-			if e = outer.Err; outer.Step != "" || e == nil {
+			if e = outer.Err; outer.ownStep() != "" || e == nil {
 				return outer.Error()
 			}
 		case *StateError:

@@ -1,0 +1,22 @@
+package lifecycle_test
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+func TestWrapKeepsStepAndCause(t *testing.T) {
+	step := &lifecycle.Error{Step: "wipe", Kind: lifecycle.Precondition, Err: errors.New("a disk is mounted")}
+	refusal := &lifecycle.StateError{Run: "r", State: lifecycle.StateRefused, Err: step}
+
+	var wrapped *lifecycle.Error
+	require.ErrorAs(t, lifecycle.Wrap(refusal, "ncn-w001"), &wrapped)
+
+	require.Equal(t, step.Step, wrapped.Step)
+	require.Equal(t, "ncn-w001: "+refusal.Error(), wrapped.Error())
+	require.Equal(t, step.Error(), lifecycle.CauseText(wrapped))
+}
