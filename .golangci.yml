@@ -1,6 +1,6 @@
 version: "2"
 run:
-  timeout: 10m
+  timeout: 40m # .ci/run gives the linter the lowest priority
   build-tags: [mutant]
 linters:
   default: none

@@ -23,17 +23,44 @@ func runShell(t *testing.T, script string, env ...string) (out string, passed bo
 	return strings.TrimSpace(string(text)), err == nil
 }
 
-func TestLastLineNamesAllThatWasSkipped(t *testing.T) {
+// stubPrograms returns a setting of PATH in which make does nothing, and fails for the given target.
+func stubPrograms(t *testing.T, failing string) string {
+	t.Helper()
 	bin := t.TempDir()
-	const program = `#!/bin/sh
+	program := `#!/bin/sh
 case $1 in
 lint) echo 'SKIPPED govulncheck: offline' >&2 ;;
-large) exit 1 ;;
+` + failing + `) exit 1 ;;
 -u) echo 0 ;;
 esac`
 	for _, name := range []string{"make", "go", "apt-get", "id"} {
 		require.NoError(t, os.WriteFile(filepath.Join(bin, name), []byte(program), 0o755))
 	}
+	return "PATH=" + bin + ":" + os.Getenv("PATH")
+}
+
+func TestFailureInAnyLaneFailsTheRun(t *testing.T) {
+	for _, part := range []string{"demo", "vm", "crowds"} {
+		out, passed := runShell(t, "bash .ci/run", stubPrograms(t, part), "LIFECYCLE_SHARED=/")
+		require.False(t, passed, out)
+		require.Contains(t, out, part+" FAILED")
+	}
+}
+
+func TestEachListedPartRunsOnce(t *testing.T) {
+	for _, command := range []string{"bash .ci/run", "bash .ci/run --all"} {
+		list, _ := runShell(t, command+" --list")
+		require.NotEmpty(t, list)
+		out, passed := runShell(t, command, stubPrograms(t, "none"), "LIFECYCLE_SHARED=/")
+		require.True(t, passed, out)
+		for line := range strings.Lines(list) {
+			require.Equal(t, 1, strings.Count(out, "=== "+strings.Fields(line)[0]+" took"), line)
+		}
+	}
+}
+
+func TestLastLineNamesAllThatWasSkipped(t *testing.T) {
+	path := stubPrograms(t, "large")
 	for args, want := range map[string]struct {
 		end    string
 		passed bool
@@ -43,7 +70,7 @@ esac`
 		"--all lint large vm": {"skipped: govulncheck, vm", false},
 		"demo misspelled":     {"make demo", false}, // the list of parts
 	} {
-		out, passed := runShell(t, "bash .ci/run "+args, "PATH="+bin+":"+os.Getenv("PATH"), "LIFECYCLE_SHARED=/")
+		out, passed := runShell(t, "bash .ci/run "+args, path, "LIFECYCLE_SHARED=/")
 		require.Equal(t, want.passed, passed, out)
 		require.True(t, strings.HasSuffix(out, want.end), out)
 	}
