@@ -23,7 +23,7 @@ func runShell(t *testing.T, script string, env ...string) (out string, passed bo
 	return strings.TrimSpace(string(text)), err == nil
 }
 
-// stubPrograms returns a setting of PATH in which make does nothing, and fails for the given target.
+// stubPrograms returns a setting of PATH whose make does nothing, and fails for the given target.
 func stubPrograms(t *testing.T, failing string) string {
 	t.Helper()
 	bin := t.TempDir()
