@@ -220,10 +220,14 @@ func (c *Process) storeRecord(lease Lease, rec Record) (Record, error) {
 	if err := decodeVersionedJSON(line[checksumLen:len(line)-1], &kept); err != nil {
 		return rec, err
 	}
+	kept.Run = lease.Run // one string for all records
 	r := m.runs[lease.Run]
 	r.rev = rec.Rev
 	wasOpen := !isFinished(r.records)
 	r.records = append(r.records, kept)
+	if isFinished(r.records) {
+		r.records = slices.Clone(r.records) // frees the spare capacity, which may be half of the memory
+	}
 	m.wakeWaiters(lease.Run)
 	if !wasOpen {
 		m.wakeWaiters("")
