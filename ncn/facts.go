@@ -106,7 +106,7 @@ type recoveryFacts struct {
 	SourceIsChosen bool   `json:"sourceIsChosen,omitempty"` // the caller named Source
 	LacksFiles     bool   `json:"lacksFiles,omitempty"`     // the node was erased and not restored, or does not answer
 
-	// an earlier run of the job installed the node, so the plan only finishes the rebuild
+	// an earlier run of the job installed the node, so the plan has only the later steps
 	Finishes bool `json:"finishes,omitempty"`
 
 	ImageTraits // of the next image of a storage node

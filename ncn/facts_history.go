@@ -141,6 +141,15 @@ func (h history) lastOrder() string {
 	return ""
 }
 
+// endsWithInstallation reports whether the last run was to install the node, or to finish that.
+func (h history) endsWithInstallation() bool {
+	if len(h) == 0 {
+		return false
+	}
+	last := h[len(h)-1].facts
+	return last.order() != "" || last.Finishes
+}
+
 // lastPlanOfAction returns an action as the last run that had steps for it has planned it.
 func (h history) lastPlanOfAction(name string) (plannedAction, bool) {
 	for _, run := range slices.Backward(h) {

@@ -2,6 +2,7 @@ package ncn_test
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -153,6 +154,153 @@ func TestLateHostKeyNeedsTheSitesSource(t *testing.T) {
 		p.site.HostKeys = ncn.HostKeyCA
 		requireNoWritesBy(p, func() { require.ErrorIs(t, p.continueJob(p.newJobs(), id), lifecycle.Denied) })
 	})
+}
+
+func (p *nodeFixture) wipeWithVerbs() {
+	p.writeFileNow("mine")
+	if !p.isStorage() {
+		p.mustRunVerbs(ncn.PreRebuild, ncn.Backup, ncn.Drain, ncn.PrepareEtcd)
+	}
+	p.mustRunVerbs(ncn.Wipe)
+}
+
+// timeOutAtRebootAfterWipe returns a job that has not seen the node's new system and its host key.
+func (p *nodeFixture) timeOutAtRebootAfterWipe() string {
+	p.wipeWithVerbs()
+	id := p.submitFailingJob(ncn.Spec{Op: ncn.OpReboot, Hosts: []string{p.name}, BootTimeoutSeconds: 100})
+	time.Sleep(time.Hour)
+	p.RunDueTimers()
+	require.True(p.t, p.machine.IsUp())
+	require.Equal(p.t, 2, p.machine.Generation())
+	return id
+}
+
+func (p *nodeFixture) requireLaterVerbsFinishRebuild() {
+	p.t.Helper()
+	p.mustRunVerbs(ncn.Restore, ncn.PostRebuild)
+	if !p.isStorage() {
+		p.mustRunVerbs(ncn.PostRebuildKube)
+	}
+	require.Equal(p.t, 2, p.machine.Generation())
+	p.requireInService("mine")
+}
+
+// failToDisarmAfterWipe returns a reboot that has installed the node, and has left it armed.
+func (p *nodeFixture) failToDisarmAfterWipe() string {
+	p.wipeWithVerbs()
+	heal := p.failStep("final-disarm")
+	defer heal()
+	return p.submitFailingJob(ncn.Spec{Op: ncn.OpReboot, Hosts: []string{p.name}})
+}
+
+func TestContinuedRebootDoesNotBootItsNewSystemAgain(t *testing.T) {
+	for name, fail := range map[string]func(*nodeFixture) string{
+		"the node came up late":   (*nodeFixture).timeOutAtRebootAfterWipe,
+		"the node was left armed": (*nodeFixture).failToDisarmAfterWipe,
+	} {
+		t.Run(name, func(t *testing.T) {
+			runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
+				id := fail(p)
+				boot := p.machine.BootID()
+				require.NoError(t, p.continueJob(p.newJobs(), id))
+				require.Equal(t, boot, p.machine.BootID())
+				require.False(t, bss.IsDiskWipeArmed(p.bootParams()))
+				require.True(t, p.isStorage() || isCordoned(p.Cluster, p.name))
+				p.requireLaterVerbsFinishRebuild()
+			})
+		})
+	}
+}
+
+// failingOnce fails its first call, and notes whether its last call has succeeded.
+type failingOnce struct{ wasCalled, hasSucceeded bool }
+
+func (f *failingOnce) do(context.Context) error {
+	f.hasSucceeded = f.wasCalled
+	f.wasCalled = true
+	if !f.hasSucceeded {
+		return lifecycle.Denied.Errorf("injected")
+	}
+	return nil
+}
+
+func TestContinuedRebootRepeatsTheFailedActionOfItsSecondBoot(t *testing.T) {
+	runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
+		var tune failingOnce
+		work := ncn.Func(func(ctx context.Context, _ ncn.Task) error { return tune.do(ctx) })
+		action := alwaysAction("tune", ncn.Booted, work)
+		action.Ops = []ncn.Op{ncn.OpReboot}
+		p.site.Actions = []ncn.Action{action}
+		id := p.failToDisarmAfterWipe()
+		p.mustRunVerbs(ncn.Restore, ncn.PostRebuild)
+		p.crashNode()
+
+		require.Error(t, p.continueJob(p.newJobs(), id))
+		require.NoError(t, p.continueJob(p.newJobs(), id))
+		require.True(t, tune.hasSucceeded)
+		p.mustRunVerbs(ncn.PostRebuildKube)
+	})
+}
+
+// workWithCleanup has a step that does nothing, and a final step.
+type workWithCleanup struct{ cleanUp func(context.Context) error }
+
+func (workWithCleanup) Plan(context.Context, ncn.Task) (json.RawMessage, error) { return nil, nil }
+
+func (w workWithCleanup) Steps(ncn.Task, json.RawMessage) (steps, finally []lifecycle.Step) {
+	return []lifecycle.Step{{ID: "do", Effect: lifecycle.Idempotent, Do: func(context.Context) error { return nil }}},
+		[]lifecycle.Step{{ID: "undo", Effect: lifecycle.Idempotent, Do: w.cleanUp}}
+}
+
+func TestContinuedRebootRepeatsTheFailedCleanupOfARebuildsAction(t *testing.T) {
+	runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
+		var cleanup failingOnce
+		action := alwaysAction("firmware", ncn.Off, workWithCleanup{cleanup.do})
+		action.Ops = []ncn.Op{ncn.OpRebuild}
+		p.site.Actions = []ncn.Action{action}
+		p.wipeWithVerbs()
+		id := p.submitFailingJob(ncn.Spec{Op: ncn.OpReboot, Hosts: []string{p.name}})
+
+		require.NoError(t, p.continueJob(p.newJobs(), id))
+		require.True(t, cleanup.hasSucceeded)
+		p.requireLaterVerbsFinishRebuild()
+	})
+}
+
+func TestRestartAcceptsTheHostKeyOfANodeThatCameUpLate(t *testing.T) {
+	restartWith := func(restart verb) func(*testing.T, *nodeFixture) {
+		return func(t *testing.T, p *nodeFixture) {
+			p.timeOutAtRebootAfterWipe()
+			require.NoError(t, p.runVerb(restart))
+			time.Sleep(time.Hour)
+			p.requireLaterVerbsFinishRebuild()
+		}
+	}
+	t.Run("power-cycle", func(t *testing.T) { runOnEachRoleOfCSM16(t, restartWith(ncn.PowerCycle)) })
+	// A storage node does not pass the checks of a reboot before post-rebuild.
+	t.Run("reboot", func(t *testing.T) { runOnKubeRoles(t, restartWith(ncn.Reboot)) })
+}
+
+func TestRebootRefusesAHostKeyThatNoPermitAdmits(t *testing.T) {
+	for name, spoil := range map[string]func(*nodeFixture){
+		"the site has another source of keys": func(p *nodeFixture) { p.site.HostKeys = ncn.HostKeyCA },
+		"the store is another one":            func(p *nodeFixture) { p.site.BackupStoreID = "other" },
+		"the site has no store":               func(p *nodeFixture) { p.site.Backups = nil },
+		"another machine answers":             func(p *nodeFixture) { p.Misroute(p.name, "ncn-w003") },
+		"the permit is spent": func(p *nodeFixture) {
+			p.mustRunVerbs(ncn.Restore)
+			other := []string{p.Machine("ncn-m001").PublicHostKey()}
+			require.NoError(p.t, p.Exec().KeepHostKeys(p.t.Context(), lifecycle.Node{Name: p.name}, other))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
+				p.timeOutAtRebootAfterWipe()
+				spoil(p)
+				require.ErrorIs(t, p.requireRefused(ncn.Reboot), lifecycle.Denied)
+			})
+		})
+	}
 }
 
 func TestNewRebuildBacksUpANodeThatCameUpLate(t *testing.T) {

@@ -497,7 +497,8 @@ func (p *planner) usesBackupStore() bool {
 		return false
 	}
 	isPartOfRebuild := op == OpPostRebuildKube || op == OpPostRebuild && f.Node.Role == lifecycle.Storage
-	return isPartOfRebuild || op == OpRebuild || op == OpReboot && (f.State.Armed || f.State.isWiped())
+	bootInstalls := f.State.Armed || f.State.isWiped() || p.earlier.endsWithInstallation()
+	return isPartOfRebuild || op == OpRebuild || op == OpReboot && bootInstalls
 }
 
 // askWhetherBack asks the checks before the Return, unless the node is down, and so fails them all.

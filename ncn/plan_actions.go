@@ -92,7 +92,7 @@ func (p *planner) selectForNode() (selection, error) {
 // scopeOps returns the operations whose actions and checks apply to the plan.
 func (p *planner) scopeOps() []Op {
 	switch op := p.facts.JobOp; {
-	case op == OpReboot && p.facts.installsSystem(op): // the boot is a part of a rebuild
+	case op == OpReboot && (p.facts.installsSystem(op) || p.facts.Finishes): // the boot is a part of a rebuild
 		return []Op{op, OpRebuild}
 	case p.spec.Op == OpPostUpgrade:
 		return []Op{op, OpPostUpgrade}

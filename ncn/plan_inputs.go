@@ -152,11 +152,12 @@ func (p *planner) inputsOfRestart() (in inputs) {
 	}
 	if f.rebootsByInstaller() {
 		if f.State.isOff() && f.Node.Role == lifecycle.Storage && p.spec.If == "" {
-			in.read(r.tryReadPermit)
+			in.read(r.tryReadPermitOfWipe)
 		}
 		in.read(r.readBootSettings, r.newInstaller().checkOSDsNotArmed, r.checkImageFitsWipedStorage)
-		in.read(r.checkEarlierBootNotFailed, r.checkRebootHasPermit)
-		in.read(r.planBackupBeforeErasingBoot, r.planHostKeyChange, r.planPermit)
+		beforeBoot := r.skipIfAlreadyInstalled
+		in.read(r.detectInstalledByEarlierBoot, r.checkEarlierBootNotFailed, beforeBoot(r.checkRebootHasPermit))
+		in.read(beforeBoot(r.planBackupBeforeErasingBoot), r.planHostKeyChange, r.planPermit)
 		if !f.OwnBoot || f.State.Armed || f.State.isWiped() {
 			in.read(r.readBootOverride)
 		}

@@ -41,6 +41,8 @@ func (p *planner) selectRunbook(role lifecycle.Role) func(*runbook) {
 	case op == OpRebuild:
 		return wipe(wipeRunbooks.planRebuild)
 
+	case op == OpReboot && f.Finishes:
+		return restart(restartRunbooks.planFinishReboot)
 	case op == OpReboot && f.drainsForReboot():
 		return restart(restartRunbooks.planRebootInService)
 	case op == OpReboot:

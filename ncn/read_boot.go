@@ -85,10 +85,24 @@ func (r *factReader) checkInstallationNotFailed(ctx context.Context, order strin
 	return nil
 }
 
+// detectInstalledByEarlierBoot is detectAlreadyInstalled for the reboot after a wipe. The permit
+// tells whether the node runs the system that this job has booted. A job that has begun an ordinary
+// reboot since then owes the actions of that reboot.
+func (r *factReader) detectInstalledByEarlierBoot(context.Context) error {
+	if !r.earlier.endsWithInstallation() {
+		return nil
+	}
+	f, p := r.facts, r.permit
+	isOwnSystem := f.owns(p) && p.ProvesImage(r.inspected, nil) && r.inspected.Wiped == ""
+	f.Finishes = isOwnSystem && f.isUnproven() && r.runsPlannedImage()
+	return nil
+}
+
 // checkEarlierBootNotFailed is checkInstallationNotFailed for the reboot after a wipe.
 func (r *factReader) checkEarlierBootNotFailed(ctx context.Context) error {
 	order := r.earlier.lastOrder()
-	if order == "" || r.facts.installsSystem(OpReboot) {
+	installsAgain := r.facts.installsSystem(OpReboot) && !r.facts.Finishes
+	if order == "" || installsAgain {
 		return nil
 	}
 	return r.checkInstallationNotFailed(ctx, order)

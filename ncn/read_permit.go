@@ -241,14 +241,26 @@ func (r *factReader) checkRebootHasPermit(context.Context) error {
 		"the node%s; to install it, rebuild it", keep)
 }
 
-// tryReadPermit is readPermit for the reboot of a storage node that is off. Such a node is never
-// armed, so only its permit shows a wipe. Any other reboot must work without the store.
-func (r *factReader) tryReadPermit(ctx context.Context) error {
-	if r.site.Backups != nil && r.facts.Permits == nil {
-		if err := callWithTimeout(ctx, r.readPermit); err != nil || !r.permit.HasNothingToLose() {
-			r.facts.Permits = nil
-			r.permit = permit.State{}
-		}
+// tryReadPermit is readPermit for a plan that must work without the store. The result tells whether
+// the plan has gained a permit. A permit that is not relevant is dropped.
+func (r *factReader) tryReadPermit(ctx context.Context, isRelevant func() bool) bool {
+	if r.site.Backups == nil || r.facts.Permits != nil {
+		return false
 	}
+	if err := callWithTimeout(ctx, r.readPermit); err == nil && isRelevant() {
+		return true
+	}
+	r.facts.Permits = nil
+	r.permit = permit.State{}
+	return false
+}
+
+// admitsNewKey reports whether the permit vouches for a host key that no run has stored.
+func (r *factReader) admitsNewKey() bool { return r.facts.Permits.NewKey != "" }
+
+// tryReadPermitOfWipe is for the reboot of a storage node that is off. Such a node is never armed,
+// so only its permit shows a wipe.
+func (r *factReader) tryReadPermitOfWipe(ctx context.Context) error {
+	r.tryReadPermit(ctx, func() bool { return r.permit.HasNothingToLose() })
 	return ctx.Err()
 }

@@ -3,6 +3,7 @@ package ncn
 import (
 	"cmp"
 	"context"
+	"errors"
 
 	"github.com/ncnkit/lifecycle"
 )
@@ -18,10 +19,14 @@ func (r *factReader) readState(ctx context.Context) error {
 			return err
 		}
 	}
-	seen := lookout{site: r.site, node: r.facts.Node, sources: asked, isBrief: demand == anyState}.look(ctx)
+	l := lookout{site: r.site, node: r.facts.Node, sources: asked, isBrief: demand == anyState}
+	seen := l.look(ctx)
 	if demand == anyState {
 		r.facts.State = seen.state()
 		return ctx.Err()
+	}
+	if errors.Is(r.checkReach(demand, seen), lifecycle.Denied) && r.tryReadPermit(ctx, r.admitsNewKey) {
+		seen = l.look(ctx)
 	}
 	r.adopt(seen)
 	return cmp.Or(seen.installerErr, r.checkReach(demand, seen), ctx.Err(), seen.storeErr)

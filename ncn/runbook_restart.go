@@ -204,6 +204,17 @@ func (s restartRunbooks) planRebootOutOfService(r *runbook) {
 	r.addFinally(n.bmc.ClearBootOverrideStep())
 }
 
+// planFinishReboot has the steps after a boot that has installed the node in an earlier run.
+func (s restartRunbooks) planFinishReboot(r *runbook) {
+	n := s.node
+	n.beginFinishing(r)
+	r.addSteps(n.install.disarmStep(stepid.Disarm))
+	if s.role == lifecycle.Master {
+		r.addSteps(n.outage.WaitEtcdMemberHealthyStep())
+	}
+	r.leaveReturnToLaterVerb()
+}
+
 // returnUnlessInstalled ends the reboot of a node that was out of service. A new installation needs
 // the later verbs of a rebuild, which have the actions and checks.
 func (s restartRunbooks) returnUnlessInstalled(r *runbook) {

@@ -136,13 +136,9 @@ func listRequests() []request {
 		}, {
 			host: worker, before: wiped, verb: ncn.Reboot, spec: step(ncn.OpReboot),
 			route: "POST /ncn/HOST/reboot", command: "reboot", installs: 1, state: cordoned,
-			// A failed run disarms the node, and only a rebuild arms it again. A node that has been
-			// installed gets an ordinary reboot.
+			// A failed run disarms the node, and only a rebuild arms it again.
 			detours: map[string]detour{
 				"power-on": {ncn.OpRebuild, "any", ready}, "boot-script": {ncn.OpRebuild, "any", ready},
-				"boot": {"", "any", cordoned}, "host-key": {"", "any", cordoned}, "bmc-cleanup": {"", "any", cordoned},
-				"spend-permit": {"", "any", cordoned}, "final-disarm": {ncn.OpDisarm, "any", cordoned},
-				"release": {"", "any", cordoned},
 			},
 		}, {
 			host: worker, before: installed, verb: ncn.Restore, spec: step(ncn.OpRestore),
