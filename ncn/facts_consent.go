@@ -177,7 +177,7 @@ func (a acceptance) holds(id string, now consentEvidence) bool {
 	// The rest of an installation still needs its consent, as to purge the destroyed OSDs.
 	isUnfinished := f.Finishes || f.Boot != "" && !now.hasFiles
 	isUsed := now.op.Erases() && now.permit.Newest.Grant > a.Serial && !isUnfinished
-	hasRecovered := a.WasSilent && now.hasFiles && !f.Finishes
+	hasRecovered := a.WasSilent && f.Boot != "" && !f.Finishes
 	hasServed := a.WasSilent && f.rebuildsUnreachable() && !a.Service.ReadAt.IsZero() &&
 		a.Service.hasServedBy(f.Service)
 	at := indexOfLoss(f.Losses, id)
@@ -192,11 +192,11 @@ func (e consentEvidence) ownsPermit() bool { return e.facts.owns(e.permit) }
 func (f planFacts) owns(p permit.State) bool { return f.Job != "" && p.Job == f.Job }
 
 // hasJobErasedSince reports whether the job has replaced the node's installation since the entry
-// with that serial, or may have.
+// with that serial, or may have. A wiped node that still answers with its files is not replaced.
 func (e consentEvidence) hasJobErasedSince(serial int) bool {
 	p := e.permit
 	hasInstalled := e.facts.Job != "" && p.Newest.Job == e.facts.Job && p.Newest.Grant > serial
-	return hasInstalled || e.ownsPermit() && p.Grant > serial && p.MayHaveErased(e.identity)
+	return hasInstalled || e.ownsPermit() && p.Grant > serial && p.MayHaveErased(e.identity) && !e.hasFiles
 }
 
 // wasRebuiltByOtherJob reports whether another job has installed the node since this job was

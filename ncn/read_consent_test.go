@@ -94,7 +94,8 @@ func TestReaderAppliesADecisionToOneInstallation(t *testing.T) {
 		want                      error
 	}{
 		{"unused", with{granted}, true, true, nil},
-		{"erased", with{erased}, false, true, nil},
+		{"erased, and still has its files", with{erased}, true, true, nil},
+		{"erased", with{erased, lacksFiles}, false, true, nil},
 		{"installed", with{spent}, false, false, nil},
 		{"installed under an earlier permit", with{spent, grantedAgain}, false, false, nil},
 		{"files chosen after the installation", with{spent, choseLater}, true, false, nil},

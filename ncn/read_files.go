@@ -230,6 +230,13 @@ func (r *factReader) updateBackupRecord(source string) {
 	if r.files.OnNode || source == f.Backup {
 		record.Installation = id.Installed
 	}
+	switch {
+	case id.Boot == "":
+	case !r.files.OnNode:
+		record.Unrestored = id.Installed
+	case id.Installed != record.Unrestored, r.files.Stage != "":
+		record.Unrestored = ""
+	}
 	var next *machine.Image
 	if f.Previous != nil {
 		next = machine.Image(f.Previous.Image).OrNil()
@@ -325,7 +332,7 @@ type backupSelector struct {
 }
 
 func (r *factReader) newBackupSelector() backupSelector {
-	losesVolumes := r.spec.destroysOSDs() || r.permit.Stage == permit.Erased
+	losesVolumes := r.spec.destroysOSDs() || r.permit.HasWiped()
 	return backupSelector{r.facts, &r.files, r.newBackup(), r.inspected, losesVolumes, &r.open}
 }
 

@@ -166,7 +166,7 @@ func (r *factReader) planPermit(ctx context.Context) (err error) {
 		Disks: diskIDs(f.WipeTargets, f.disksErasedAtBoot()), Silent: f.Boot == "", HostKey: f.HostKey,
 		Before: record.Image, After: machine.Image(f.nextImage(r.spec.Image)).OrNil(), RollsBack: f.RollsBack,
 		Record: record.Extract(cmp.Or(f.Backup, r.files.NewestBackupPrefix())),
-		Newest: earlier.Newest, EarlierChange: earlier.LastImageChange(r.inspected),
+		Newest: earlier.Newest, EarlierChange: earlier.LastImageChange(r.inspected), FollowsWipe: earlier.HasWiped(),
 	}
 	if p.Silent { // until the step "permit" sets the time of the grant
 		p.Time = r.member.ConsentAt

@@ -49,6 +49,53 @@ func TestChoiceOfTheCurrentFilesRemovesNoBackup(t *testing.T) {
 	})
 }
 
+func TestSecondAttemptAfterAChoiceOfFilesRemovesNoBackup(t *testing.T) {
+	for _, choice := range []string{ncn.CurrentFiles, ncn.NoFiles} {
+		for _, step := range []string{"permit", "power-off"} {
+			runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
+				p.site.Retention = &backup.RetentionPolicy{KeepLast: 1}
+				p.writeFile("old")
+				p.reinstallWithoutRestore()
+				p.writeFile("new")
+				p.failJobAt(step, ncn.Spec{Op: ncn.OpRebuild, Consent: choosing(p.name, choice)})
+				require.NoError(t, p.runVerb(ncn.Rebuild, ncn.WithID("second")))
+				require.Contains(t, p.readBackedUpFiles(), "old", "%s, failed at %s", choice, step)
+
+				p.writeFile("newer")
+				p.mustRunVerbs(ncn.Backup)
+				require.Equal(t, []string{"newer"}, p.readBackedUpFiles())
+			})
+		}
+	}
+}
+
+func TestContinuedRebuildRestoresTheChosenBackup(t *testing.T) {
+	for _, step := range []string{"permit", "wipe", "record-erased", "power-off", "power-on", "restore"} {
+		runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
+			p.writeFile("wanted")
+			p.mustRunVerbs(ncn.Backup)
+			wanted, err := p.site.FindBackup(t.Context(), p.name)
+			require.NoError(t, err)
+			p.writeFile("bad")
+			jobs, id := p.failJobAt(step, ncn.Spec{Op: ncn.OpRebuild, Consent: choosing(p.name, wanted)})
+			require.NoError(t, p.continueJob(jobs, id), step)
+			require.Equal(t, "wanted", p.readFile(), step)
+		})
+	}
+}
+
+func TestWipedStorageNodeIsNeverOfferedARebuildWithoutFiles(t *testing.T) {
+	runOnNode(t, fakes.CSM16, "ncn-s002", func(t *testing.T, p *nodeFixture) {
+		p.failJobAt("power-on", ncn.Spec{Op: ncn.OpRebuild})
+		for _, step := range []string{"power-off", "power-on"} {
+			time.Sleep(24 * time.Hour)
+			p.failJobAt(step, ncn.Spec{Op: ncn.OpRebuild, Consent: unreachable(p.name)})
+			err := p.requireRefused(ncn.Rebuild, ncn.Unreachable(), ncn.FromBackup(ncn.NoFiles))
+			require.ErrorIs(t, err, lifecycle.Invalid)
+		}
+	})
+}
+
 // The backup of ncn-m001 requires ifcfg-lan0, which a new installation lacks.
 func TestChoiceOfIncompleteFilesForbidsNoLaterRebuild(t *testing.T) {
 	for _, choice := range []string{ncn.CurrentFiles, ncn.NoFiles} {

@@ -54,6 +54,25 @@ func TestAcceptedLossOfASilentNodeEndsWhenTheNodeHasServed(t *testing.T) {
 	})
 }
 
+func TestAcceptedLossOfASilentNodeEndsWhenTheNodeAnswersHalfBuilt(t *testing.T) {
+	runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
+		p.reinstallWithoutRestore()
+		addVolumeWithTable(t, p.machine, "db", claimDir)
+		p.crashNode()
+		spec := rebuildOf(p.name).WithConsent(accepting(p.name, "volume:db")).WithConsent(unreachable(p.name))
+		spec.Image = &ncn.ImageRef{Path: "boot-images", Version: goodImageID} // else the job only finishes the node
+		jobs, id := p.failJobAt("bmc-check", spec)
+		p.mustRunVerbs(ncn.PowerOn)
+		time.Sleep(time.Hour)
+		generation := p.machine.Generation()
+
+		requireAsks(t, p.continueJob(jobs, id), "volume:db")
+		require.Equal(t, generation, p.machine.Generation())
+		require.NoError(t, jobs.Update(t.Context(), id, specsAdvisedFor(t, jobs, id, job.RemedyUpdate)[0]))
+		require.NoError(t, jobs.Drive(t.Context(), id))
+	})
+}
+
 func TestNodeDoesNotReturnWhileItsVolumeIsOnlyInTheBackup(t *testing.T) {
 	for _, restores := range []bool{true, false} {
 		runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {

@@ -162,7 +162,7 @@ func (p *planner) checkLabelsUnchanged(ctx context.Context) error {
 // backup of a node that was never restored causes no removal, even if the caller has chosen its
 // files.
 func (s *Site) removeOldBackups(ctx context.Context, f planFacts) error {
-	if s.Retention == nil || f.Record.Source != f.Backup || f.LacksFiles {
+	if s.Retention == nil || f.Record.Source != f.Backup || f.LacksFiles || f.Record.Unrestored != "" {
 		return nil
 	}
 	node, keep := f.Node, *s.Retention

@@ -240,6 +240,10 @@ func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
 			r, err = w.tryAgain(r)
 		case isOfEqualJob(r, err) && isFirst("make a new plan", ""):
 			r, err = w.submitJob(r)
+		case errors.Is(err, lifecycle.ErrNeedsPerson) && !r.asJob && w.readJob(r.id).ID == "" &&
+			isFirst("give the request an ID", ""): // the verb has met an equal job that has failed
+			r.asJob = true
+			r, err = w.submitJob(r)
 		case overtaken != nil && isFirst("skip a node that another job has rebuilt", overtaken.node):
 			w.logf("skip %s", overtaken.node)
 			require.NoError(w.t, job.New(w.audit.journals[w.at]).Skip(w.ctx, r.id, overtaken.node, "test"))

@@ -95,6 +95,20 @@ func TestRecoveryOfEarlierBugs(t *testing.T) {
 	}
 }
 
+// These sequences have found bugs, with the events that newSequence adds.
+func TestRecoveryOfEarlierLosses(t *testing.T) {
+	for bug, seed := range map[string]uint64{
+		"a loss that was accepted for a silent node outlasts its repair":      1479,
+		"a second attempt removes the backup that a choice has passed over":   1845,
+		"a second attempt forgets that the wipe has erased the files of Ceph": 1880,
+	} {
+		t.Run(bug, func(t *testing.T) {
+			s := newSequence(seed)
+			requireRecovered(t, s, s.playActions(t))
+		})
+	}
+}
+
 // In these sequences, an old run is resumed after another job has rebuilt its node.
 func TestOvertakenRunLeavesNodeAloneWithoutRecord(t *testing.T) {
 	for _, seed := range []uint64{3, 136} {

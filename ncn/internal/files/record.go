@@ -39,8 +39,11 @@ type Record struct {
 	// Source means that the choice between the older backup and this one is still open.
 	Source string `json:"source"`
 	// Installation is the last installation that was seen with the node's files.
-	Installation string   `json:"installation,omitempty"`
-	Paths        []string `json:"paths,omitempty"` // besides those of the role
+	Installation string `json:"installation,omitempty"`
+	// Unrestored is the node's installation, if that never got the files of its predecessor. A
+	// choice of Current or None does not change that.
+	Unrestored string   `json:"unrestored,omitempty"`
+	Paths      []string `json:"paths,omitempty"` // besides those of the role
 	// StaticPods are found anew for each backup of a node that answers.
 	StaticPods staticpod.Set `json:"staticPods,omitzero"`
 

@@ -41,6 +41,8 @@ type Permit struct {
 	Job    string    `json:"job,omitempty"`
 	// ArmedBy is the earlier Run that has armed the node, if this Run only boots the node.
 	ArmedBy string `json:"armedBy,omitempty"`
+	// FollowsWipe means that the earlier permit [Permit.HasWiped] the node.
+	FollowsWipe bool `json:"followsWipe,omitempty"`
 
 	Installation string   `json:"installation"`
 	Disks        []string `json:"disks,omitempty"` // IDs; empty if the node could not list its disks
@@ -95,6 +97,10 @@ func (p Permit) Order() string { return cmp.Or(p.ArmedBy, p.Run) }
 
 // AwaitsInstallation reports whether the next system of the node is the one that the permit allows.
 func (p Permit) AwaitsInstallation() bool { return p.Stage == Erased || p.Stage == Armed }
+
+// HasWiped reports whether the node was wiped under this permit or an earlier one, and no new
+// installation was seen since.
+func (p Permit) HasWiped() bool { return p.Stage == Erased || p.FollowsWipe && p.Stage != Spent }
 
 // SightLifetime is how long a node that is off is taken to be as it was last seen. Nothing records
 // a boot from disk, or a disk that is pulled.
