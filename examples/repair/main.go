@@ -1,5 +1,6 @@
 // Command repair is a team's own service, which embeds packages kube and power: technicians tell it
-// which node they open. It empties the node and turns it off, and later puts it back into service.
+// which worker they open. It empties the node and turns it off, and later puts it back into
+// service. These packages know no quorum, so masters and storage nodes need ncn.PowerOff.
 //
 //	go run ./repair /tmp/lab/site.yaml
 //	curl -X PUT http://127.0.0.1:8090/repair/ncn-w001
@@ -40,6 +41,9 @@ func newRepairHandler(nodes lifecycle.Inventory, api kube.API, bmcs power.Contro
 	serve := func(method string, do func(ctx context.Context, node string, bmc power.BMC) error) {
 		mux.HandleFunc(method+" /repair/{node}", func(w http.ResponseWriter, r *http.Request) {
 			node, err := nodes.Node(r.Context(), r.PathValue("node"))
+			if err == nil && node.Role != lifecycle.Worker {
+				err = lifecycle.Invalid.Errorf("%s is no worker, and a quorum may need it; use ncnctl power", node.Name)
+			}
 			if err == nil {
 				name, _, _ := strings.Cut(node.XName, "n") // a BMC is named as its nodes are, without the last part
 				err = do(r.Context(), node.Name, power.BMC{Name: name, Host: node.BMC})

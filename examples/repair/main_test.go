@@ -1,6 +1,7 @@
 package main
 
 import (
+	"net/http"
 	"net/http/httptest"
 	"testing"
 	"testing/synctest"
@@ -10,6 +11,19 @@ import (
 
 	"github.com/ncnkit/lifecycle/fakes"
 )
+
+func TestNodeWithAQuorumIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 2, Storage: 3})
+		h := newRepairHandler(w, w.Kube(), w.Power())
+		for _, node := range []string{"ncn-m002", "ncn-s002"} {
+			reply := httptest.NewRecorder()
+			h.ServeHTTP(reply, httptest.NewRequest(http.MethodPut, "/repair/"+node, nil))
+			require.Equal(t, 400, reply.Code, reply.Body)
+			require.True(t, w.Machine(node).IsUp())
+		}
+	})
+}
 
 func TestRepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
