@@ -1,8 +1,0 @@
-//go:build race
-
-package ncn_test
-
-const (
-	workers   = 50
-	killEvery = 7 // points
-)
