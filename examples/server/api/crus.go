@@ -33,13 +33,13 @@ func (s *Server) crusContract() contract {
 		Problem: crusErrorResponse, ProblemType: "application/problem+json",
 		Routes: []route{
 			{"createCrusSession", "POST", "/session", adminScopes, http.StatusCreated,
-				"Create a session", handle(s.createCRUSSession).withIdempotencyKey()},
+				"Start a rolling upgrade", handle(s.createCRUSSession).withIdempotencyKey()},
 			{"listCrusSessions", "GET", "/session", readScopes, http.StatusOK,
-				"List sessions", handle(s.listCRUSSessions)},
+				"List rolling upgrades", handle(s.listCRUSSessions)},
 			{"getCrusSession", "GET", "/session/{upgrade_id}", readScopes, http.StatusOK,
-				"Retrieve session details by id", handle(s.getCRUSSession)},
+				"Get the status of a rolling upgrade", handle(s.getCRUSSession)},
 			{"deleteCrusSession", "DELETE", "/session/{upgrade_id}", adminScopes, http.StatusOK,
-				"Delete session by id", handle(s.deleteCRUSSession)},
+				"Cancel and delete a rolling upgrade", handle(s.deleteCRUSSession)},
 		},
 	}
 }

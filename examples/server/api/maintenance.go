@@ -31,17 +31,17 @@ func (s *Server) maintenanceContract() contract {
 		},
 		Routes: []route{
 			{"createMaintenance", "POST", "/v1/maintenance", adminScopes, 200,
-				"Create maintenance session", handle(s.createMaintenanceSession).withIdempotencyKey()},
+				"Schedule the maintenance of hosts", handle(s.createMaintenanceSession).withIdempotencyKey()},
 			{"listMaintenances", "GET", "/v1/maintenance", readScopes, 200,
-				"Get maintenance sessions", handle(s.listMaintenanceSessionIDs)},
+				"List the IDs of maintenance sessions", handle(s.listMaintenanceSessionIDs)},
 			{"getMaintenance", "GET", "/v1/maintenance/{session_id}", readScopes, 200,
-				"Get maintenance session", handle(s.getMaintenanceState)},
+				"Get the state of a maintenance session", handle(s.getMaintenanceState)},
 			{"getMaintenanceDetail", "GET", "/v1/maintenance/{session_id}/detail", readScopes, 200,
 				"Get the steps of a maintenance session", handle(s.getMaintenanceDetail)},
 			{"updateMaintenance", "PUT", "/v1/maintenance/{session_id}", adminScopes, 200,
 				"Update and continue a failed maintenance session", newOptionalBodyHandler(s.updateMaintenanceSession)},
 			{"deleteMaintenance", "DELETE", "/v1/maintenance/{session_id}", adminScopes, 200,
-				"Delete maintenance session", handle(s.deleteMaintenanceSession)},
+				"Cancel and delete a maintenance session", handle(s.deleteMaintenanceSession)},
 		},
 	}
 }

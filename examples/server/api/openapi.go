@@ -27,7 +27,8 @@ func (s *Server) buildOpenAPIDocument() object {
 		scheme = object{"type": "oauth2", "flows": object{"clientCredentials": object{
 			"tokenUrl": s.TokenURL,
 			"scopes": object{
-				Admin: "Grants read and write access to administrative information", Read: "Grants read access",
+				Admin: "Call every route, including those that change nodes and jobs",
+				Read:  "View jobs and sessions, and validate nodes",
 			},
 		}}}
 	}
