@@ -272,7 +272,7 @@ func jobRows(kind, host string) map[string]rowCheck {
 		},
 		where + "code 501": func(t require.TestingT, r *serverFixture) { // decisions: the jobs work
 			r.runJob(t, kind, host)
-			require.Equal(t, []string{"501"}, readSeedOperations(t)["POST "+path].codes)
+			require.Equal(t, []string{"501"}, seedOperations()["POST "+path].codes)
 			require.NotContains(t, r.findOperation(t, "POST "+path).Responses, "501")
 		},
 	}
@@ -525,7 +525,7 @@ func ncnRows() map[string]rowCheck {
 			require.Equal(t, 200, r.sendRequest(fresh, "GET", "/ncn/reboot", "").code)
 		},
 		"all | scopes admin, read per route": func(t require.TestingT, r *serverFixture) {
-			for name, want := range readSeedOperations(t) {
+			for name, want := range seedOperations() {
 				var scopes []string
 				for _, s := range r.findOperation(t, name).Security {
 					scopes = append(scopes, s["OAuth2Application"]...)
@@ -546,7 +546,7 @@ func ncnRows() map[string]rowCheck {
 			require.Equal(t, "hostname", r.findOperation(t, name).Parameters[0].Name)
 			f(t, r)
 		}
-		rows[name+" | codes "+strings.Join(expectedCodes(name), " ")] = f
+		rows[name+" | codes "+strings.Join(seedOperations()[name].codes, " ")] = f
 	}
 	for name, f := range preRebuildRows() {
 		_, name, _ = strings.Cut(name, " | ")
@@ -566,16 +566,6 @@ func ncnRows() map[string]rowCheck {
 
 // expectedCodes are in the names of the rows. Decisions: 401 and 403 also where a table forgot
 // them.
-func expectedCodes(name string) []string {
-	switch {
-	case strings.Contains(name, "/etcd/"):
-		return []string{"200", "400", "401", "403", "404", "500"}
-	case strings.Contains(name, "/kubernetes/"):
-		return []string{"400", "404", "500"}
-	}
-	return []string{"400", "401", "403", "404", "500"}
-}
-
 // preRebuildRows are those of the seed 003, which the seed 000 has once more.
 func preRebuildRows() map[string]rowCheck {
 	const name, where = "POST /kubernetes/{hostname}/pre-rebuild", "K8s Pre Rebuild | "

@@ -20,7 +20,7 @@ var lifecyclePrefixes = []string{"/api/v1", "/apis/nls/v1", ""}
 
 func TestEveryLifecycleRouteHasAllPrefixes(t *testing.T) {
 	e := newEmbeddedServer(t, fakes.Layout{Workers: 1})
-	for name := range readSeedOperations(t) {
+	for name := range seedOperations() {
 		method, path, _ := strings.Cut(pathValue.ReplaceAllString(name, "ncn-w001"), " ")
 		for _, prefix := range lifecyclePrefixes {
 			reply := e.sendRequest("no-scope", method, "/lifecycle"+prefix+path, "")

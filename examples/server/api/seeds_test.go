@@ -45,8 +45,9 @@ const (
 	missing = "missing"
 )
 
-// TestSeeds checks each row of the seeds' tables against the server. testdata/missing.txt lists the
-// rows that do not work yet, and testdata/differs.txt those that differ on purpose.
+// TestSeeds checks each row of testdata/rows.txt against the server. The seeds are the five
+// documents that docs/specification.md cites. testdata/missing.txt lists the rows that do not work
+// yet, and testdata/differs.txt those that differ on purpose.
 func TestSeeds(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for nodes in real time")
@@ -158,47 +159,32 @@ type seedOperation struct {
 	scopes []string
 }
 
-var (
-	section  = regexp.MustCompile(`(?m)^### (/\S+)$`)
-	method   = regexp.MustCompile(`(?m)^#### (GET|PUT|POST|DELETE)$`)
-	codeRow  = regexp.MustCompile(`(?m)^\| (\d{3}) \|`)
-	scopeRow = regexp.MustCompile(`(?m)^\| OAuth2Application \|(.*)\|$`)
-)
-
-// readSeedOperations reads the operations of the NCN lifecycle API from its document, by method and
-// path.
-func readSeedOperations(t require.TestingT) map[string]seedOperation {
-	text, err := os.ReadFile("testdata/seeds/000.txt")
-	require.NoError(t, err)
-	all := map[string]seedOperation{}
-	for path, body := range splitByHeading(section, string(text)) {
-		for verb, body := range splitByHeading(method, body) {
-			var s seedOperation
-			for _, m := range codeRow.FindAllStringSubmatch(body, -1) {
-				s.codes = append(s.codes, m[1])
-			}
-			for _, m := range scopeRow.FindAllStringSubmatch(body, -1) {
-				s.scopes = strings.FieldsFunc(m[1], func(r rune) bool { return r == '|' || r == ' ' })
-			}
-			all[verb+" "+path] = s
-		}
+// seedOperations returns the status codes and scopes that "NCN Lifecycle Management API" 1.0
+// specifies, by method and path. The table describes that document, even where the server differs.
+func seedOperations() map[string]seedOperation {
+	op := func(codes, scopes string) seedOperation {
+		return seedOperation{codes: strings.Fields(codes), scopes: strings.Fields(scopes)}
 	}
-	require.Len(t, all, 18, "operations in the document")
-	return all
-}
-
-// splitByHeading cuts a text at its headings.
-func splitByHeading(heading *regexp.Regexp, text string) map[string]string {
-	all := map[string]string{}
-	found := heading.FindAllStringSubmatchIndex(text, -1)
-	for i, at := range found {
-		end := len(text)
-		if i+1 < len(found) {
-			end = found[i+1][0]
-		}
-		all[text[at[2]:at[3]]] = text[at[1]:end]
+	return map[string]seedOperation{
+		"PUT /etcd/{hostname}/prepare":             op("200 400 401 403 404 500", "admin"),
+		"POST /kubernetes/{hostname}/pre-rebuild":  op("400 401 403 404 500", "admin"),
+		"POST /kubernetes/{hostname}/drain":        op("400 404 500", "admin"),
+		"POST /kubernetes/{hostname}/post-rebuild": op("400 404 500", "admin"),
+		"POST /ncn/{hostname}/backup":              op("400 401 403 404 500", "admin"),
+		"POST /ncn/{hostname}/wipe":                op("400 401 403 404 500", "admin"),
+		"PUT /ncn/{hostname}/boot-parameters":      op("400 401 403 404 500", "admin"),
+		"POST /ncn/{hostname}/reboot":              op("400 401 403 404 500", "admin"),
+		"POST /ncn/{hostname}/restore":             op("400 401 403 404 500", "admin"),
+		"POST /ncn/{hostname}/post-rebuild":        op("400 401 403 404 500", "admin"),
+		"POST /ncn/{hostname}/validate":            op("400 401 403 404 500", "admin read"),
+		"POST /ncn/{type}/post-upgrade":            op("400 401 403 404 500", "admin"),
+		"POST /ncn/reboot":                         op("501", "admin"),
+		"GET /ncn/reboot/{reboot_job_id}":          op("501", "admin read"),
+		"DELETE /ncn/reboot/{reboot_job_id}":       op("501", "admin read"),
+		"POST /ncn/rebuild":                        op("501", "admin"),
+		"GET /ncn/rebuild/{rebuild_job_id}":        op("501", "admin read"),
+		"DELETE /ncn/rebuild/{rebuild_job_id}":     op("501", "admin read"),
 	}
-	return all
 }
 
 // operation is what the server's own document says about an operation.
@@ -244,7 +230,7 @@ func (r *serverFixture) findOperation(t require.TestingT, name string) operation
 // no others.
 func expectStatusCodes(name, body string) rowCheck {
 	return func(t require.TestingT, r *serverFixture) {
-		op, want := r.findOperation(t, name), readSeedOperations(t)[name]
+		op, want := r.findOperation(t, name), seedOperations()[name]
 		require.NotEmpty(t, want.codes)
 		for _, code := range want.codes {
 			require.Contains(t, op.Responses, code)
