@@ -22,7 +22,7 @@ import (
 func TestKilledAnywhere(t *testing.T) {
 	scene := func(kill int, before bool) (writes int) {
 		runInSynctest(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *testCluster) {
-			s.broken["os_upgrade ncn-w001"] = true
+			s.broken["patch_os ncn-w001"] = true
 			var mu sync.Mutex
 			alive := map[string]func(){} // by the name of the process
 			started := 0
@@ -85,7 +85,7 @@ func TestKilledAnywhere(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, "MAINTENANCE_DONE", state, "killed at %d, before: %v: %s", kill, before, d.Message)
 			s.assertNoHostCordoned(t)
-			require.Equal(t, []string{"prepare", "os_upgrade ncn-w001", "os_upgrade ncn-w002", "finalize"},
+			require.Equal(t, []string{"prepare", "patch_os ncn-w001", "patch_os ncn-w002", "finalize"},
 				slices.Concat(did, s.clearFailures()),
 				"killed at %d, before: %v", kill, before)
 		})

@@ -213,7 +213,7 @@ func TestPluginFromAnArchive(t *testing.T) {
 				session := mustParseSession(t, twoHosts)
 				session.Hosts = []string{"ncn-w001"}
 				session.Actions = []maintenance.Action{{Plugin: "flash", Type: maintenance.ActionHost}}
-				session.Download = []string{"https://example.org/plugins1.tar.gz"}
+				session.Download = []string{"https://example.org/tools.tar.gz"}
 				if tt.pin {
 					session.Download[0] += fmt.Sprintf("#sha256=%x", sha256.Sum256(content))
 				}
@@ -249,7 +249,7 @@ func TestPluginNamedLikeAStep(t *testing.T) {
 					{Plugin: name, Type: maintenance.ActionPre}, {Plugin: name, Type: maintenance.ActionHost},
 				}
 				session.Download = []string{
-					fmt.Sprintf("https://example.org/plugins1.tar.gz#sha256=%x", sha256.Sum256(content)),
+					fmt.Sprintf("https://example.org/tools.tar.gz#sha256=%x", sha256.Sum256(content)),
 				}
 				id, err := m.jobs().Submit(ctx, session)
 				require.NoError(t, err)

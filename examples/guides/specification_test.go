@@ -53,11 +53,11 @@ func prepareMaster(ctx context.Context, site *ncn.Site) error {
 
 func runCRUSSession(ctx context.Context, session crus.Session) error {
 	session.Spec = crus.Spec{
-		FailedLabel:         "nodes-that-failed",
-		StartingLabel:       "nodes-to-upgrade",
+		FailedLabel:         "compute-failed",
+		StartingLabel:       "compute-all",
 		UpgradeStepSize:     30,
-		UpgradeTemplateID:   "my-bos-session-template",
-		UpgradingLabel:      "nodes-currently-upgrading",
+		UpgradeTemplateID:   "compute-v2",
+		UpgradingLabel:      "compute-booting",
 		WorkloadManagerType: "slurm",
 	}
 	return crus.Run(ctx, session)
@@ -68,13 +68,13 @@ func runFenixSession(ctx context.Context, jobs *job.Service, downloads string) e
 		Hosts:    []string{"ncn-w001", "ncn-w002", "ncn-w003"},
 		State:    "MAINTENANCE",
 		StartAt:  maintenance.Time{Time: time.Now()},
-		Metadata: map[string]any{"openstack_release": "Queens"},
+		Metadata: map[string]any{"campaign": "spring"},
 		Workflow: "default",
-		Download: []string{downloads + "/SW1.tar.gz", downloads + "/ESW1.tar.gz", downloads + "/plugins1.tar.gz"},
+		Download: []string{downloads + "/kernel.tar.gz", downloads + "/bios.tar.gz", downloads + "/tools.tar.gz"},
 		Actions: []maintenance.Action{
 			{Plugin: "prepare", Type: "pre"},
-			{Plugin: "esw_upgrade", Type: "host", Metadata: map[string]any{"upgrade": "ESW1"}},
-			{Plugin: "os_upgrade", Type: "host", Metadata: map[string]any{"upgrade": "SW1"}},
+			{Plugin: "flash_bios", Type: "host", Metadata: map[string]any{"bundle": "bios"}},
+			{Plugin: "patch_os", Type: "host", Metadata: map[string]any{"bundle": "kernel"}},
 			{Plugin: "finalize", Type: "post"},
 		},
 	})
@@ -172,10 +172,10 @@ func (l sampleLab) testFenix(t *testing.T) {
 	_, downloads, _ := strings.Cut(string(env), "DOWNLOADS=")
 	require.NoError(t, runFenixSession(t.Context(), l.site.Jobs(), strings.TrimSpace(downloads)))
 	for _, host := range []string{"ncn-w001", "ncn-w002", "ncn-w003"} {
-		for file, want := range map[string]string{"/etc/esw_upgrade": "ESW1", "/etc/os_upgrade": "SW1"} {
+		for file, want := range map[string]string{"/etc/flash_bios": "bios", "/etc/patch_os": "kernel"} {
 			text, err := l.Cluster().Machine(host).ReadFile(file)
 			require.NoError(t, err)
-			require.Equal(t, "upgrade="+want+"\n", string(text))
+			require.Equal(t, "bundle="+want+"\n", string(text))
 		}
 	}
 }

@@ -85,11 +85,11 @@ func (l *Lab) createFakeCluster() (sls []byte, err error) {
 		}
 	}
 	l.cluster = fakes.New(layout)
-	compute := l.cluster.Compute() // with the names of the CRUS document's sample
-	compute.CreateGroup("nodes-to-upgrade", compute.Nodes()...)
-	compute.CreateGroup("nodes-currently-upgrading")
-	compute.CreateGroup("nodes-that-failed")
-	compute.CreateBOSTemplate("my-bos-session-template", "nodes-to-upgrade")
+	compute := l.cluster.Compute() // with the names that docs/specification.md uses
+	compute.CreateGroup("compute-all", compute.Nodes()...)
+	compute.CreateGroup("compute-booting")
+	compute.CreateGroup("compute-failed")
+	compute.CreateBOSTemplate("compute-v2", "compute-all")
 	if l.nodes, err = l.cluster.Nodes(context.Background()); err != nil {
 		return nil, err
 	}

@@ -61,7 +61,7 @@ type Config struct {
 	// prefers it
 	Redfish bool
 
-	// Samples adds what docs/specification.md uses: the plug-ins and downloads of Fenix's example,
+	// Samples adds what docs/specification.md uses: the plug-ins and downloads of a Fenix session,
 	// and boot endpoints in the server's configuration. The command lab sets Samples for CSM.
 	Samples bool
 

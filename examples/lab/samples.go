@@ -24,14 +24,14 @@ const (
 	downloadsCAFile = "downloads-ca.pem"
 )
 
-// sampleSiteKeys has the plug-ins of the example in Fenix's doc/source/api/admin.rst, and permits
+// sampleSiteKeys has the plug-ins of the Fenix session in docs/specification.md, and permits
 // downloads from the lab.
 const sampleSiteKeys = `
 maintenance: {folder: downloads, from: [127.0.0.1], private: [127.0.0.1/32]}
 actions:
   - {name: prepare, phase: before-job, applies: on-request, host: controller, run: echo prepared}
-  - {name: esw_upgrade, phase: drained, applies: on-request, run: cat >/etc/esw_upgrade}
-  - {name: os_upgrade, phase: drained, applies: on-request, run: cat >/etc/os_upgrade}
+  - {name: flash_bios, phase: drained, applies: on-request, run: cat >/etc/flash_bios}
+  - {name: patch_os, phase: drained, applies: on-request, run: cat >/etc/patch_os}
   - {name: finalize, phase: after-job, applies: on-request, host: controller, run: echo finalized}
 `
 
@@ -93,7 +93,7 @@ func (l *Lab) addSampleSiteKeys() error {
 	return writeFileIfChanged(l.SiteFile(), append([]byte(siteFileHeading), text...))
 }
 
-// serveSampleDownloads serves the archives of Fenix's example, which are empty here. Sessions
+// serveSampleDownloads serves the archives of the Fenix session, which are empty here. Sessions
 // download only over TLS.
 func (l *Lab) serveSampleDownloads(ctx context.Context) (url string, err error) {
 	var ca *certificateAuthority
@@ -106,7 +106,7 @@ func (l *Lab) serveSampleDownloads(ctx context.Context) (url string, err error) 
 		return "", err
 	}
 	mux := http.NewServeMux()
-	for _, name := range []string{"SW1.tar.gz", "ESW1.tar.gz", "plugins1.tar.gz"} {
+	for _, name := range []string{"kernel.tar.gz", "bios.tar.gz", "tools.tar.gz"} {
 		mux.HandleFunc("GET /"+name, func(w http.ResponseWriter, _ *http.Request) {
 			zipped := gzip.NewWriter(w)
 			_ = tar.NewWriter(zipped).Close() // the client may be gone

@@ -52,8 +52,8 @@ func TestJobsOfOtherPrograms(t *testing.T) {
 	add(server.Submit(ctx, ncn.Spec{Op: ncn.OpBackup, Hosts: []string{"ncn-w002"}}))
 	add(server.Submit(ctx, maintenance.Session{Hosts: []string{"ncn-w003"}, State: "MAINTENANCE", Workflow: "reboot",
 		StartAt: maintenance.Time{Time: time.Now()}}))
-	add(server.Submit(ctx, crus.Spec{StartingLabel: "nodes-to-upgrade", UpgradingLabel: "nodes-currently-upgrading",
-		FailedLabel: "nodes-that-failed", UpgradeStepSize: 40, UpgradeTemplateID: "my-bos-session-template",
+	add(server.Submit(ctx, crus.Spec{StartingLabel: "compute-all", UpgradingLabel: "compute-booting",
+		FailedLabel: "compute-failed", UpgradeStepSize: 40, UpgradeTemplateID: "compute-v2",
 		WorkloadManagerType: "slurm"}))
 
 	third := load().Jobs()

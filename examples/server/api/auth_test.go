@@ -171,7 +171,7 @@ func TestSessionsRecordTheCaller(t *testing.T) {
 	compute.CreateBOSTemplate("cos", "a")
 	for path, body := range map[string]string{
 		"/session":        `{"starting_label":"a","upgrading_label":"b","failed_label":"c","upgrade_step_size":1,"upgrade_template_id":"cos","workload_manager_type":"slurm"}`,
-		"/v1/maintenance": `{"hosts":["ncn-w001"],"state":"MAINTENANCE","maintenance_at":"2018-02-28 06:06:03","workflow":"default","metadata":{},"download":[],"actions":[]}`,
+		"/v1/maintenance": `{"hosts":["ncn-w001"],"state":"MAINTENANCE","maintenance_at":"2020-05-17 22:30:15","workflow":"default","metadata":{},"download":[],"actions":[]}`,
 	} {
 		req := httptest.NewRequest(http.MethodPost, path, strings.NewReader(body))
 		req.Header.Set("Authorization", "Bearer "+i.adminToken(t))
@@ -249,7 +249,7 @@ func FuzzRequest(f *testing.F) {
 	f.Add(admin[:len(admin)-3], "none", ``, uint8(0))
 	f.Add("e30.e30.", "%2e%2e", ``, uint8(13))
 	f.Add("", "none",
-		`{"hosts":[],"state":"MAINTENANCE","maintenance_at":"2018-02-28 06:06:03","workflow":"default","actions":[]}`,
+		`{"hosts":[],"state":"MAINTENANCE","maintenance_at":"2020-05-17 22:30:15","workflow":"default","actions":[]}`,
 		uint8(24))
 	f.Add(
 		"",

@@ -167,7 +167,7 @@ func TestGeneratedClientSendsTheFlows(t *testing.T) {
 	w.runAgainstBubble(t, "flows.js", func(t *testing.T) (embeddedServer, scenes) {
 		var notes recordingPlugins
 		layout := fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Compute: 4}
-		e := newEmbeddedServer(t, layout, notes.newAction("os_upgrade", ncn.Drained))
+		e := newEmbeddedServer(t, layout, notes.newAction("patch_os", ncn.Drained))
 		e.createComputeGroups()
 		t.Cleanup(func() {
 			states, err := e.Site.NodeStates(context.Background(), "ncn-m002", "ncn-w001", "ncn-w002")
@@ -179,7 +179,7 @@ func TestGeneratedClientSendsTheFlows(t *testing.T) {
 			for _, node := range e.world.Compute().Nodes() {
 				assert.Equal(t, "cos", e.world.Compute().LastBootedImage(node))
 			}
-			assert.Equal(t, []string{"os_upgrade ncn-w003 Queens SW1"}, notes.did)
+			assert.Equal(t, []string{"patch_os ncn-w003 spring kernel"}, notes.did)
 		})
 		return e, scenes{"minute": func() { time.Sleep(time.Minute) }}
 	})

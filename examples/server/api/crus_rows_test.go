@@ -3,8 +3,6 @@ package api_test
 import (
 	"encoding/json"
 	"maps"
-	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -15,19 +13,32 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
 )
 
-var (
-	sampleBody   = regexp.MustCompile("(?s)> Body parameter\n\n```json\n(.*?)```")
-	sampleStatus = regexp.MustCompile("(?s)> 201 Response\n\n```json\n(.*?)```")
+// These bodies have all fields of the Session and SessionStatus schemas in "Compute Rolling Upgrade
+// Service v1".
+const (
+	crusRequestBody = `{
+		"starting_label": "compute-all",
+		"upgrading_label": "compute-booting",
+		"failed_label": "compute-failed",
+		"upgrade_template_id": "compute-v2",
+		"upgrade_step_size": 30,
+		"workload_manager_type": "slurm"
+	}`
+	crusStatusBody = `{
+		"kind": "ComputeUpgradeSession",
+		"api_version": "1.0.0",
+		"upgrade_id": "5d1e7a42-93bc-4f08-a6d7-21c84be09f63",
+		"state": "CREATED",
+		"completed": false,
+		"messages": [],
+		"starting_label": "compute-all",
+		"upgrading_label": "compute-booting",
+		"failed_label": "compute-failed",
+		"upgrade_template_id": "compute-v2",
+		"upgrade_step_size": 30,
+		"workload_manager_type": "slurm"
+	}`
 )
-
-// readCRUSSample returns JSON that the document of CRUS prints.
-func readCRUSSample(t require.TestingT, which *regexp.Regexp) string {
-	text, err := os.ReadFile("testdata/seeds/001.txt")
-	require.NoError(t, err)
-	found := which.FindSubmatch(text)
-	require.NotNil(t, found)
-	return string(found[1])
-}
 
 func decodeCRUSStatus(t require.TestingT, answer reply, code int) (s api.CrusStatus) {
 	require.Equal(t, code, answer.code, answer.body)
@@ -35,15 +46,15 @@ func decodeCRUSStatus(t require.TestingT, answer reply, code int) (s api.CrusSta
 	return s
 }
 
-// runCRUSUpgrade sends the document's own request, once, and returns the reply and the session when
-// it has ended. One node fails.
+// runCRUSUpgrade sends crusRequestBody once, and returns the reply and the session when it has
+// ended. One node fails.
 func (r *serverFixture) runCRUSUpgrade(t require.TestingT) (created reply, ended api.CrusStatus) {
 	nodes := r.lab.Cluster().Compute()
 	const key = "upgrade"
 	c, ok := r.changes[key]
 	if !ok {
 		nodes.SetBootFault(nodes.Nodes()[3], memcompute.NotConfigured)
-		c.reply = r.sendRequest(r.admin, "POST", "/apis/crus/session", readCRUSSample(t, sampleBody))
+		c.reply = r.sendRequest(r.admin, "POST", "/apis/crus/session", crusRequestBody)
 		if r.changes == nil {
 			r.changes = map[string]nodeChange{}
 		}
@@ -54,7 +65,7 @@ func (r *serverFixture) runCRUSUpgrade(t require.TestingT) (created reply, ended
 		ended = decodeCRUSStatus(t, r.sendRequest(r.read, "GET", "/session/"+id, ""), 200)
 		require.True(t, time.Now().Before(end), "the session did not end: %q", ended.Messages)
 	}
-	require.Equal(t, nodes.Nodes()[3:4], nodes.GroupMembers("nodes-that-failed"), "%q", ended.Messages)
+	require.Equal(t, nodes.Nodes()[3:4], nodes.GroupMembers("compute-failed"), "%q", ended.Messages)
 	return c.reply, ended
 }
 
@@ -91,7 +102,7 @@ func crusRows() map[string]rowCheck {
 		return func(t require.TestingT, r *serverFixture) {
 			_, ended := r.runCRUSUpgrade(t)
 			for _, id := range []string{
-				"c926acf6-b5c6-411e-ba6c-ea0448cab2ee", "x", ended.UpgradeID + "-nodes-to-upgrade.0",
+				"5d1e7a42-93bc-4f08-a6d7-21c84be09f63", "x", ended.UpgradeID + "-compute-all.0",
 			} {
 				requireCRUSProblem(t, r.sendRequest(r.admin, method, "/session/"+id, ""), 404, "")
 			}
@@ -105,7 +116,7 @@ func crusRows() map[string]rowCheck {
 		r.lab.Cluster().Compute().CreateGroup("three")
 		one := decodeCRUSStatus(t, r.sendRequest(r.admin, "POST", "/session",
 			`{"starting_label":"one","upgrading_label":"two","failed_label":"three","upgrade_step_size":1,`+
-				`"upgrade_template_id":"my-bos-session-template","workload_manager_type":"slurm"}`), 201)
+				`"upgrade_template_id":"compute-v2","workload_manager_type":"slurm"}`), 201)
 		gone := decodeCRUSStatus(t, r.sendRequest(r.admin, "DELETE", "/apis/crus/session/"+one.UpgradeID, ""), 200)
 		require.Equal(t, "DELETING", gone.State)
 		for end := time.Now().Add(time.Minute); r.sendRequest(r.read, "GET", "/session/"+one.UpgradeID,
@@ -129,13 +140,13 @@ func crusRows() map[string]rowCheck {
 		"procedure | BOS reboot with the template": all(
 			func(t require.TestingT, _ *serverFixture, c memcompute.Admin, _ api.CrusStatus) {
 				for _, x := range c.Nodes() {
-					require.Equal(t, "my-bos-session-template", c.LastBootedImage(x))
+					require.Equal(t, "compute-v2", c.LastBootedImage(x))
 				}
 			}),
 		"procedure | put back into service": all(
 			func(t require.TestingT, _ *serverFixture, c memcompute.Admin, _ api.CrusStatus) {
 				for _, x := range c.Nodes() {
-					if state, _ := c.SlurmState(x); !slices.Contains(c.GroupMembers("nodes-that-failed"), x) {
+					if state, _ := c.SlurmState(x); !slices.Contains(c.GroupMembers("compute-failed"), x) {
 						require.NotContains(t, state, "+", x)
 					}
 				}
@@ -152,14 +163,14 @@ func crusRows() map[string]rowCheck {
 			}),
 		"procedure | HSM groups viewed and modified": all(
 			func(t require.TestingT, _ *serverFixture, c memcompute.Admin, _ api.CrusStatus) {
-				require.Len(t, c.GroupMembers("nodes-that-failed"), 1)
-				require.Empty(t, c.GroupMembers("nodes-currently-upgrading"))
+				require.Len(t, c.GroupMembers("compute-failed"), 1)
+				require.Empty(t, c.GroupMembers("compute-booting"))
 			}),
 
 		"endpoints | POST /session": func(t require.TestingT, r *serverFixture) {
 			created, _ := r.runCRUSUpgrade(t)
 			var want, got map[string]any // as JSON values; what differs from one session to another is set apart
-			require.NoError(t, json.Unmarshal([]byte(readCRUSSample(t, sampleStatus)), &want))
+			require.NoError(t, json.Unmarshal([]byte(crusStatusBody), &want))
 			require.NoError(t, json.Unmarshal([]byte(created.body), &got))
 			for _, field := range []string{"api_version", "completed", "messages", "state", "upgrade_id"} {
 				require.IsType(t, want[field], got[field], field)
@@ -181,14 +192,14 @@ func crusRows() map[string]rowCheck {
 		"endpoints | DELETE /session/{upgrade_id}": deleted,
 		"endpoints | codes 201 400 422": func(t require.TestingT, r *serverFixture) {
 			r.runCRUSUpgrade(t)
-			good := readCRUSSample(t, sampleBody)
+			good := crusRequestBody
 			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session", "{"), 400, "")
 			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session", strings.Replace(good, "30", `"30"`, 1)),
 				422, "upgrade_step_size")
 			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session",
 				strings.Replace(good, "{", `{"limit":1,`, 1)), 422, "limit")
 			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session",
-				strings.Replace(good, "my-bos", "no-bos", 1)), 422, "")
+				strings.Replace(good, "compute-v2", "no-such-template", 1)), 422, "")
 			// it is not empty any more
 			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session", good), 422, "failed_label")
 		},
@@ -201,19 +212,19 @@ func crusRows() map[string]rowCheck {
 		"endpoints | bearerAuth": func(t require.TestingT, r *serverFixture) {
 			r.runCRUSUpgrade(t)
 			requireCRUSProblem(t, r.sendRequest("", "GET", "/session", ""), 401, "")
-			requireCRUSProblem(t, r.sendRequest(r.read, "POST", "/session", readCRUSSample(t, sampleBody)), 403, "")
+			requireCRUSProblem(t, r.sendRequest(r.read, "POST", "/session", crusRequestBody), 403, "")
 		},
 		"endpoints | samples: curl, Python, Go": func(t require.TestingT, r *serverFixture) {
-			// with the document's body: 201
+			// with a body: 201
 			r.runCRUSUpgrade(t)
 			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session", ""), 400, "") // the samples send none
 		},
 	}
 	const where = "parameters and schema | "
 	for name, value := range map[string]string{
-		"failed_label": `"nodes-that-failed"`, "starting_label": `"nodes-to-upgrade"`, "upgrade_step_size": `30`,
-		"upgrade_template_id":           `"my-bos-session-template"`,
-		"workload_manager_type (slurm)": `"slurm"`, "upgrading_label": `"nodes-currently-upgrading"`,
+		"failed_label": `"compute-failed"`, "starting_label": `"compute-all"`, "upgrade_step_size": `30`,
+		"upgrade_template_id":           `"compute-v2"`,
+		"workload_manager_type (slurm)": `"slurm"`, "upgrading_label": `"compute-booting"`,
 		"api_version": `"1.0.0"`, "completed": `true`,
 		"kind": `"ComputeUpgradeSession"`, "upgrade_id (uuid)": "", "messages": "",
 		"state CREATED READY DELETING UPDATING": `"READY"`,

@@ -84,15 +84,15 @@ func TestCRUSRequestNamesWrongFields(t *testing.T) {
 		}
 		return request.Spec, nil
 	}
-	const good = `{"failed_label":"nodes-that-failed","starting_label":"nodes-to-upgrade","upgrade_step_size":30,` +
-		`"upgrade_template_id":"my-bos-session-template","upgrading_label":"nodes-currently-upgrading",` +
+	const good = `{"failed_label":"compute-failed","starting_label":"compute-all","upgrade_step_size":30,` +
+		`"upgrade_template_id":"compute-v2","upgrading_label":"compute-booting",` +
 		`"workload_manager_type":"slurm"}`
 	s, err := parse([]byte(good))
 	require.NoError(t, err)
 	require.Equal(t, crus.Spec{
-		FailedLabel: "nodes-that-failed", StartingLabel: "nodes-to-upgrade",
-		UpgradingLabel:  "nodes-currently-upgrading",
-		UpgradeStepSize: 30, UpgradeTemplateID: "my-bos-session-template", WorkloadManagerType: "slurm",
+		FailedLabel: "compute-failed", StartingLabel: "compute-all",
+		UpgradingLabel:  "compute-booting",
+		UpgradeStepSize: 30, UpgradeTemplateID: "compute-v2", WorkloadManagerType: "slurm",
 	}, s)
 	s, err = parse([]byte(
 		strings.Replace(good, "{", `{"order":"as-free","max_draining":90,"max_failed":5,"reboot_current":true,`, 1)))
@@ -103,8 +103,8 @@ func TestCRUSRequestNamesWrongFields(t *testing.T) {
 		{`30`, `1.5`, "upgrade_step_size"},
 		{`"slurm"`, `"pbs"`, "workload_manager_type"},
 		{`,"workload_manager_type":"slurm"`, ``, "workload_manager_type"},
-		{`"my-bos-session-template"`, `""`, "upgrade_template_id"}, {`nodes-that-failed`, `a/b`, "failed_label"},
-		{`nodes-that-failed`, `nodes-to-upgrade`, "failed_label"}, {`{`, `{"more":1,`, "more"},
+		{`"compute-v2"`, `""`, "upgrade_template_id"}, {`compute-failed`, `a/b`, "failed_label"},
+		{`compute-failed`, `compute-all`, "failed_label"}, {`{`, `{"more":1,`, "more"},
 		{`{`, `{"order":"random",`, "order"}, {`{`, `{"max_draining":5,`, "max_draining"},
 		{`{`, `{"max_failed":-1,`, "max_failed"},
 		{``, `[]`, ""}, {``, ``, ""}, {``, `null`, ""}, {`}`, ``, ""},

@@ -207,8 +207,8 @@ func TestJobThatIsSubmittedAgain(t *testing.T) {
 // without a body.
 func TestRepeatedSession(t *testing.T) {
 	r := newServerFixture(t, startLab(t, lab.Config{Masters: 1, Workers: 2}), nil)
-	const body = `{"hosts":["ncn-w001"],"state":"MAINTENANCE","maintenance_at":"2018-02-28 06:06:03","workflow":"default","actions":[{"plugin":"os_upgrade","type":"host"}]}`
-	r.notes.failOn("os_upgrade ncn-w001")
+	const body = `{"hosts":["ncn-w001"],"state":"MAINTENANCE","maintenance_at":"2020-05-17 22:30:15","workflow":"default","actions":[{"plugin":"patch_os","type":"host"}]}`
+	r.notes.failOn("patch_os ncn-w001")
 	r.lab.Cluster().TakeOutOfService("ops", "a broken DIMM", "ncn-w002") // the session waits for it
 	first := r.sendRequest(r.admin, "POST", "/v1/maintenance/", body)
 	require.Equal(t, 200, first.code, first.body)
@@ -218,7 +218,7 @@ func TestRepeatedSession(t *testing.T) {
 	require.NoError(t, json.Unmarshal([]byte(first.body), &s))
 	second := r.sendRequest(r.admin, "POST", "/v1/maintenance/", body)
 	require.Equal(t, first.body, second.body)
-	other := r.sendRequest(r.admin, "POST", "/v1/maintenance/", strings.Replace(body, "os_upgrade", "esw_upgrade", 1))
+	other := r.sendRequest(r.admin, "POST", "/v1/maintenance/", strings.Replace(body, "patch_os", "flash_bios", 1))
 	require.Equal(t, 409, other.code, other.body)
 	require.Contains(t, other.body, s.ID)
 

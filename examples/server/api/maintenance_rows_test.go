@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -45,7 +44,7 @@ func (n *recordingPlugins) newAction(name string, phase ncn.Phase) ncn.Action {
 		if n.broken == text {
 			return lifecycle.Precondition.Errorf("%s is broken", text)
 		}
-		n.did = append(n.did, fmt.Sprint(text, " ", t.Metadata["openstack_release"], " ", t.Params["upgrade"]))
+		n.did = append(n.did, fmt.Sprint(text, " ", t.Metadata["campaign"], " ", t.Params["bundle"]))
 		return nil
 	}
 	return ncn.Action{Name: name, Phase: phase, Applies: ncn.OnRequest, Do: ncn.Func(record)}
@@ -57,25 +56,25 @@ func (n *recordingPlugins) failOn(what string) {
 	n.broken = what
 }
 
-// fenixActions returns the plug-ins in Fenix's document.
+// fenixActions returns the plug-ins in fenixRequestBody.
 func (n *recordingPlugins) fenixActions() []ncn.Action {
 	return []ncn.Action{
-		n.newAction("prepare", ncn.BeforeJob), n.newAction("os_upgrade", ncn.Drained),
-		n.newAction("esw_upgrade", ncn.Drained), n.newAction("finalize", ncn.AfterJob),
+		n.newAction("prepare", ncn.BeforeJob), n.newAction("patch_os", ncn.Drained),
+		n.newAction("flash_bios", ncn.Drained), n.newAction("finalize", ncn.AfterJob),
 	}
 }
 
-// The hosts in Fenix's document.
+// The hosts in fenixRequestBody.
 const (
-	nova1 = "overcloud-novacompute-1.opnfvlf.org"
-	nova2 = "overcloud-novacompute-2.opnfvlf.org"
-	nova3 = "overcloud-novacompute-3.opnfvlf.org"
+	host1 = "host-1.lab.example"
+	host2 = "host-2.lab.example"
+	host3 = "host-3.lab.example"
 )
 
-// startFenixLab starts a cluster whose workers are the hosts in Fenix's document.
+// startFenixLab starts a cluster whose workers are the hosts in fenixRequestBody.
 func startFenixLab(t *testing.T) *lab.Lab {
 	cfg := lab.Config{Masters: 1}
-	for i, name := range []string{nova1, nova2, nova3} {
+	for i, name := range []string{host1, host2, host3} {
 		cfg.Nodes = append(cfg.Nodes, lifecycle.Node{
 			Name: name, Role: lifecycle.Worker, XName: fmt.Sprintf("x3001c0s%db0n0", i+1),
 		})
@@ -83,7 +82,7 @@ func startFenixLab(t *testing.T) *lab.Lab {
 	return startLab(t, cfg)
 }
 
-// session is the life of the session in Fenix's document: it fails twice, is updated, continued,
+// session is the life of the session in fenixRequestBody: it fails twice, is updated, continued,
 // and deleted.
 type session struct {
 	id                       string
@@ -96,7 +95,25 @@ type session struct {
 	files                    []string
 }
 
-var example = regexp.MustCompile(`(?s)\{\s+"hosts".*?\n\}`)
+// fenixRequestBody has all request fields that the "Admin" page of Fenix's API reference lists.
+const fenixRequestBody = `{
+	"workflow": "default",
+	"state": "MAINTENANCE",
+	"maintenance_at": "2020-05-17 22:30:15",
+	"hosts": ["host-1.lab.example", "host-2.lab.example", "host-3.lab.example"],
+	"metadata": {"campaign": "spring"},
+	"download": [
+		"https://files.example.org/kernel.tar.gz",
+		"https://files.example.org/bios.tar.gz",
+		"https://files.example.org/tools.tar.gz"
+	],
+	"actions": [
+		{"type": "pre", "plugin": "prepare"},
+		{"type": "host", "plugin": "flash_bios", "metadata": {"bundle": "bios"}},
+		{"type": "host", "plugin": "patch_os", "metadata": {"bundle": "kernel"}},
+		{"type": "post", "plugin": "finalize"}
+	]
+}`
 
 func (r *serverFixture) runSessionLifecycle(t require.TestingT) session {
 	if r.lived != nil {
@@ -105,10 +122,8 @@ func (r *serverFixture) runSessionLifecycle(t require.TestingT) session {
 	}
 	s := &session{}
 	r.lived = s
-	text, err := os.ReadFile("testdata/seeds/002.txt")
-	require.NoError(t, err)
-	r.notes.failOn("os_upgrade " + nova2)
-	s.created = r.sendRequest(r.admin, "POST", "/v1/maintenance/", example.FindString(string(text)))
+	r.notes.failOn("patch_os " + host2)
+	s.created = r.sendRequest(r.admin, "POST", "/v1/maintenance/", fenixRequestBody)
 	var answer struct {
 		ID string `json:"session_id"`
 	}
@@ -118,7 +133,7 @@ func (r *serverFixture) runSessionLifecycle(t require.TestingT) session {
 	s.failed = r.waitForSession(t, s)
 	s.listed = r.sendRequest(r.read, "GET", "/v1/maintenance/", "")
 	r.notes.failOn("finalize")
-	s.updated = r.sendRequest(r.admin, "PUT", path, `{"metadata": {"openstack_release": "Rocky", "version": 1.10}}`)
+	s.updated = r.sendRequest(r.admin, "PUT", path, `{"metadata": {"campaign": "autumn", "version": 1.10}}`)
 	r.waitForSession(t, s)
 	r.notes.failOn("")
 	s.continued = r.sendRequest(r.admin, "PUT", path, `{}`)
@@ -196,9 +211,9 @@ func maintenanceRows() map[string]rowCheck {
 			plugins = append(plugins, strings.Join(strings.Fields(d)[:2], " "))
 		}
 		require.Equal(t, []string{
-			"prepare Queens", "esw_upgrade " + nova1, "os_upgrade " + nova1, "esw_upgrade " + nova2,
-			"os_upgrade " + nova2,
-			"esw_upgrade " + nova3, "os_upgrade " + nova3, "finalize Rocky",
+			"prepare spring", "flash_bios " + host1, "patch_os " + host1, "flash_bios " + host2,
+			"patch_os " + host2,
+			"flash_bios " + host3, "patch_os " + host3, "finalize autumn",
 		}, plugins)
 	}
 	return map[string]rowCheck{
@@ -206,7 +221,7 @@ func maintenanceRows() map[string]rowCheck {
 			require.Equal(t, "MAINTENANCE_DONE", s.done.State)
 		}),
 		"endpoints | PUT /v1/maintenance/<id>/: update": expectSession(func(t require.TestingT, s session) {
-			require.Equal(t, "Rocky", s.done.Session.Metadata["openstack_release"])
+			require.Equal(t, "autumn", s.done.Session.Metadata["campaign"])
 			require.Contains(t, s.detail, `"version":1.10`)
 		}),
 		"endpoints | PUT: continue a failed session": expectSession(func(t require.TestingT, s session) {
@@ -228,11 +243,11 @@ func maintenanceRows() map[string]rowCheck {
 			}
 		}),
 		"request | hosts": expectSession(func(t require.TestingT, s session) {
-			require.Equal(t, []string{nova1, nova2, nova3}, s.done.Session.Hosts)
+			require.Equal(t, []string{host1, host2, host3}, s.done.Session.Hosts)
 		}),
 		"request | hosts empty: discovered": func(t require.TestingT, r *serverFixture) {
 			_, d := newAsyncCapableHandler(t, r, `{}`)
-			require.Equal(t, []string{nova1, nova2, nova3}, d.Session.Hosts)
+			require.Equal(t, []string{host1, host2, host3}, d.Session.Hosts)
 		},
 		"request | state": refused(`{"state": "SCALE_IN"}`),
 		"request | maintenance_at": func(t require.TestingT, r *serverFixture) {
@@ -241,16 +256,16 @@ func maintenanceRows() map[string]rowCheck {
 			require.Contains(t, d.Job.WaitReason, "2999")
 		},
 		"request | workflow": refused(`{"workflow": "vnf"}`),
-		"request | metadata": did("prepare Queens <nil>"),
+		"request | metadata": did("prepare spring <nil>"),
 		"request | download": expectSession(func(t require.TestingT, s session) {
-			require.Equal(t, []string{"ESW1.tar.gz", "SW1.tar.gz", "plugins1.tar.gz"}, s.files)
+			require.Equal(t, []string{"bios.tar.gz", "kernel.tar.gz", "tools.tar.gz"}, s.files)
 		}),
 		"request | actions":                      expectSession(order),
 		"request | actions.plugin, alphabetical": expectSession(order),
-		"request | type pre":                     did("prepare Queens <nil>"),
-		"request | type host":                    did("esw_upgrade " + nova3 + " Rocky ESW1"),
-		"request | type post":                    did("finalize Rocky <nil>"),
-		"request | actions.metadata":             did("os_upgrade " + nova1 + " Queens SW1"),
+		"request | type pre":                     did("prepare spring <nil>"),
+		"request | type host":                    did("flash_bios " + host3 + " autumn bios"),
+		"request | type post":                    did("finalize autumn <nil>"),
+		"request | actions.metadata":             did("patch_os " + host1 + " spring kernel"),
 		"responses and future | session_id": expectSession(func(t require.TestingT, s session) {
 			require.Regexp(t, `^\{"session_id":"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"\}$`, s.created.body)
 		}),
@@ -261,9 +276,9 @@ func maintenanceRows() map[string]rowCheck {
 			require.Equal(t, "MAINTENANCE_DONE", s.states[2])
 		}),
 		"responses and future | detail of the steps run": expectSession(func(t require.TestingT, s session) {
-			at := slices.IndexFunc(s.failed.Job.Hosts, func(h job.HostStatus) bool { return h.Name == nova2 })
+			at := slices.IndexFunc(s.failed.Job.Hosts, func(h job.HostStatus) bool { return h.Name == host2 })
 			require.Equal(t, job.HostFailed, s.failed.Job.Hosts[at].State)
-			require.Contains(t, s.failed.Job.Hosts[at].Message, "os_upgrade "+nova2+" is broken")
+			require.Contains(t, s.failed.Job.Hosts[at].Message, "patch_os "+host2+" is broken")
 			require.Equal(t, lifecycle.OutcomeDone, s.failed.Job.Hosts[at].Steps[0].Outcome)
 		}),
 		"responses and future | kept in a database": func(t require.TestingT, r *serverFixture) {

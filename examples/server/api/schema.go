@@ -197,7 +197,7 @@ func (s schemaRegistry) schemaForType(t reflect.Type) object {
 	case reflect.TypeFor[time.Duration]():
 		return object{"type": "integer", "format": "int64", "description": "Nanoseconds."}
 	case reflect.TypeFor[maintenance.Time]():
-		return object{"type": "string", "description": "2018-02-28 06:06:03, which is UTC, or RFC 3339."}
+		return object{"type": "string", "description": "2020-05-17 22:30:15, which is UTC, or RFC 3339."}
 	case reflect.TypeFor[rollout.IntOrPercent]():
 		return object{"type": "string", "description": "A number of hosts, a percentage, or both: 3,25%."}
 	case reflect.TypeFor[json.RawMessage]():

@@ -82,9 +82,9 @@ await expect(200, api.DELETE('/session/{upgrade_id}', { params: { path: { upgrad
 // A maintenance session, without the optional field download.
 const { session_id } = await expect(200, api.POST('/v1/maintenance', {
   body: {
-    hosts: ['ncn-w003'], state: 'MAINTENANCE', maintenance_at: '2018-02-28 06:06:03', workflow: 'default',
-    metadata: { openstack_release: 'Queens' },
-    actions: [{ plugin: 'os_upgrade', type: 'host', metadata: { upgrade: 'SW1' } }],
+    hosts: ['ncn-w003'], state: 'MAINTENANCE', maintenance_at: '2020-05-17 22:30:15', workflow: 'default',
+    metadata: { campaign: 'spring' },
+    actions: [{ plugin: 'patch_os', type: 'host', metadata: { bundle: 'kernel' } }],
   },
 }));
 const maintenance = { params: { path: { session_id } } };
