@@ -116,12 +116,41 @@ exit 1`
 	require.NoError(t, os.WriteFile(filepath.Join(bin, "go"), []byte(offline), 0o755))
 	path := "PATH=" + bin + ":" + os.Getenv("PATH")
 	for _, tool := range []string{"golangci", "actionlint", "govulncheck"} {
-		out, passed := runShell(t, "bash .ci/"+tool, path, "REQUIRE_TOOLS=")
+		out, passed := runShell(t, "bash .ci/"+tool, path, "REQUIRE_TOOLS=", "LIFECYCLE_SHARED=")
 		require.True(t, passed, out)
 		require.Contains(t, out, "SKIPPED "+tool)
 
-		out, passed = runShell(t, "bash .ci/"+tool, path, "REQUIRE_TOOLS=1")
+		out, passed = runShell(t, "bash .ci/"+tool, path, "REQUIRE_TOOLS=1", "LIFECYCLE_SHARED=")
 		require.False(t, passed, out)
 		require.Contains(t, out, "FAILED "+tool)
+	}
+}
+
+func TestVulnerabilityScanFallsBackToTheSnapshot(t *testing.T) {
+	shared, bin := t.TempDir(), t.TempDir()
+	index := filepath.Join(shared, "data/vulndb/index")
+	require.NoError(t, os.MkdirAll(index, 0o755))
+	require.NoError(t, os.WriteFile(index+"/db.json", []byte(`{"modified": "2026-01-02T03:04:05Z"}`), 0o644))
+	const scanner = `#!/bin/sh
+case "$*" in
+*"-db file://$LIFECYCLE_SHARED/data/vulndb "*) eval "$SNAPSHOT" ;;
+*) eval "$ONLINE" ;;
+esac`
+	require.NoError(t, os.WriteFile(filepath.Join(bin, "go"), []byte(scanner), 0o755))
+
+	const clean, vulnerable, unreachable = "exit 0", "exit 3", "echo 'dial tcp: no such host'; exit 1"
+	for name, tt := range map[string]struct {
+		online, snapshot   string
+		passes, printsDate bool
+	}{
+		"clean online":               {clean, vulnerable, true, false},
+		"vulnerable online":          {vulnerable, clean, false, false},
+		"clean in the snapshot":      {unreachable, clean, true, true},
+		"vulnerable in the snapshot": {unreachable, vulnerable, false, true},
+	} {
+		out, passed := runShell(t, "bash .ci/govulncheck", "PATH="+bin+":"+os.Getenv("PATH"),
+			"LIFECYCLE_SHARED="+shared, "ONLINE="+tt.online, "SNAPSHOT="+tt.snapshot)
+		require.Equal(t, tt.passes, passed, "%s: %s", name, out)
+		require.Equal(t, tt.printsDate, strings.Contains(out, "2026-01-02"), "%s: %s", name, out)
 	}
 }
