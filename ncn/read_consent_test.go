@@ -1,12 +1,16 @@
 package ncn
 
 import (
+	"context"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -45,6 +49,7 @@ func TestReaderNeedsConsentForASilentNode(t *testing.T) {
 		{"consent", with{named}, nil},
 		{"old consent", with{named, func(s *scene) { s.member.ConsentAt = longAgo() }}, expired},
 		{"booted since", with{named, booted}, expired},
+		{"served since", with{named, kubeletReported("new", "Unknown", time.Now())}, expired},
 		{"alive since", with{named, alive}, expired},
 		{"alive before", with{named, alive, renewed}, nil},
 		{"answered a run since", with{named, ranOnBoot("b")}, expired},
@@ -96,6 +101,10 @@ func TestReaderAppliesADecisionToOneInstallation(t *testing.T) {
 		{"unused", with{granted}, true, true, nil},
 		{"erased, and still has its files", with{erased}, true, true, nil},
 		{"erased", with{erased, lacksFiles}, false, true, nil},
+		{"unused, without files", with{granted, lacksFiles}, true, true, nil},
+		{"files chosen after the erase", with{erased, lacksFiles, choseLater}, true, true, nil},
+		{"erased by another job", with{erased, lacksFiles, byOtherJob}, true, true, refused},
+		{"erased by a wipe job", with{erased, lacksFiles, forOp(OpWipe)}, true, true, nil},
 		{"installed", with{spent}, false, false, nil},
 		{"installed under an earlier permit", with{spent, grantedAgain}, false, false, nil},
 		{"files chosen after the installation", with{spent, choseLater}, true, false, nil},
@@ -134,5 +143,112 @@ func TestReaderLeavesTheInstallationOfAnotherJob(t *testing.T) {
 		s.permit.Newest.Job, s.permit.Newest.SeenBy = tt.installedBy, tt.seenBy
 		s.member.SerialAtConsent = tt.serialAtConsent
 		require.ErrorIs(t, s.checkNotRebuiltByOtherJob(t.Context()), tt.want, tt.name)
+	}
+}
+
+func TestReaderNeedsNewConsentForASecondErase(t *testing.T) {
+	updated := func(s *scene) { s.member.HasLaterConsent = true }
+	renewed := func(s *scene) { s.member.SerialAtConsent = s.permit.Grant }
+	asksForConsent := func(s *scene) { s.open.Unreachable = &Silence{} }
+	runs := func(installed string) func(*scene) { return func(s *scene) { s.inspected.Installed = installed } }
+	osds := accepted(LossOSDs)
+	recordedAt := func(serial int) func(*scene) { // the grant has serial 1
+		return func(s *scene) { s.member.Accepted = map[string]acceptance{LossOSDs: {Serial: serial}} }
+	}
+	grantedAgain := func(s *scene) { s.permit.Stage, s.permit.Grant = permit.Granted, 4 }
+	stops := errInstalledByThisJob
+	readerRows{
+		"first erase":              {nil, nil},
+		"installed":                {with{spent}, stops},
+		"installed by another job": {with{spent, byOtherJob}, nil},
+		"installed outside a job":  {with{spent, withoutJobs}, nil},
+		"only to be finished":      {with{spent, finishes}, nil},
+
+		"silent, asks for consent":         {with{spent, silent, asksForConsent}, nil},
+		"silent, consent after the grant":  {with{spent, silent, updated, renewed}, nil},
+		"silent, consent before the grant": {with{spent, silent, updated}, stops},
+		"silent, second attempt":           {with{spent, silent, updated, renewed, grantedAgain}, nil},
+		"silent, request only repeated":    {with{spent, silent, renewed}, stops},
+		"answers after the consent":        {with{spent, updated, renewed}, stops},
+
+		"OSDs given up now":              {with{spent, updated, osds}, nil},
+		"OSDs given up after the grant":  {with{spent, updated, osds, recordedAt(1)}, nil},
+		"OSDs given up before the grant": {with{spent, updated, osds, recordedAt(0)}, stops},
+		"OSDs given up in the request":   {with{spent, osds}, stops},
+
+		"first boot":                {with{armed, booted}, stops},
+		"first boot, old consent":   {with{armed, booted, updated, osds, recordedAt(0)}, stops},
+		"first boot, new consent":   {with{armed, booted, updated, osds, recordedAt(1)}, nil},
+		"first boot of another job": {with{armed, booted, byOtherJob}, nil},
+		"booted the old system":     {with{armed, booted, runs("old")}, nil},
+		"booted, and silent":        {with{armed, booted, silent}, nil},
+		"booted before the arming":  {with{granted, booted}, nil},
+		"armed, and not booted":     {with{armed}, nil},
+	}.run(t, (*factReader).checkNotInstalledByThisJob, runs("new"))
+}
+
+func TestReaderGivesNoConsentToEraseANewInstallation(t *testing.T) {
+	readerRows{
+		"not installed":            {nil, nil},
+		"installed by the job":     {with{spent}, errInstalledByThisJob},
+		"installed by another job": {with{spent, byOtherJob}, refused},
+	}.run(t, func(r *factReader, ctx context.Context) error {
+		_, err := r.readConsentToErase(ctx)
+		return err
+	})
+}
+
+// kubeletReport is an API server that has one Node.
+type kubeletReport struct {
+	kube.API
+	node kube.Node
+}
+
+func (k kubeletReport) Node(context.Context, string) (kube.Node, error) { return k.node, nil }
+
+func kubeletReported(boot, ready string, since time.Time) func(*scene) {
+	node := kube.Node{BootID: boot, Conditions: []kube.Condition{{Type: "Ready", Status: ready, Since: since}}}
+	return func(s *scene) { s.site.Kube = kubeletReport{node: node} }
+}
+
+func TestReaderAppliesAChoiceOfCurrentFilesUntilTheyAreErased(t *testing.T) {
+	chosenAt := func(serial int) func(*scene) { return func(s *scene) { s.member.SerialAtChoice = serial } }
+	for name, tt := range map[string]struct {
+		changes with
+		holds   bool
+	}{
+		"nothing erased":         {with{granted, chosenAt(1)}, true},
+		"chosen before the wipe": {with{erased, chosenAt(1)}, false},
+		"chosen after the wipe":  {with{erased, chosenAt(2)}, true},
+		"chosen for a restore":   {with{erased, chosenAt(1), forOp(OpRestore)}, true},
+	} {
+		s := newScene(with{chosen(CurrentFiles)}, tt.changes)
+		s.facts.Permits = &permit.Facts{Serial: s.permit.Serial}
+		require.NoError(t, s.readConsent(t.Context()), name)
+		require.Equal(t, tt.holds, s.spec.consent().Backup == CurrentFiles, name)
+	}
+}
+
+func TestReaderRefusesTheAcceptanceOfAnUnlistedLoss(t *testing.T) {
+	readerRows{
+		"listed":     {with{func(s *scene) { s.facts.Contents.Survey.Redundancy = "raid5" }}, nil},
+		"not listed": {nil, lifecycle.Invalid},
+		"up to date": {with{func(s *scene) { s.facts.UpToDate = true }}, nil},
+	}.run(t, thenCheckConsent(), accepted(lossMirror))
+}
+
+func TestReaderRecordsAServiceMarkWhileTheInstallationIsIntact(t *testing.T) {
+	byInstaller := func(s *scene) { s.facts.InstallerErases = true }
+	since := longAgo()
+	s := newScene(with{byInstaller, kubeletReported("b", "True", since)})
+	require.NoError(t, s.readConsent(t.Context()))
+	require.NotZero(t, s.facts.Service.ReadAt)
+	want := serviceMark{ReadAt: s.facts.Service.ReadAt, Boot: "b", Ready: "True", Since: since}
+	require.Equal(t, want, s.facts.Service)
+
+	for name, changes := range map[string]with{"the run wipes": nil, "installed already": {byInstaller, finishes}} {
+		s := newScene(changes)
+		require.NoError(t, s.readConsent(t.Context()), name)
+		require.Zero(t, s.facts.Service, name)
 	}
 }
