@@ -1,0 +1,41 @@
+package ncn
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+)
+
+func TestAdviceThatLosesDataIsOnlyAnAlternative(t *testing.T) {
+	type offer struct {
+		remedy        job.Remedy
+		isAlternative bool
+	}
+	check, update, alternative := offer{job.RemedyCheck, false}, offer{job.RemedyUpdate, false},
+		offer{job.RemedyUpdate, true}
+	backups := func(candidates ...string) error { return &ConsentError{Backup: &Choice{Candidates: candidates}} }
+	unreachable := func(s Silence) error { return &ConsentError{Unreachable: &s} }
+	for name, tt := range map[string]struct {
+		refusal error
+		want    []offer
+	}{
+		"needs no consent": {refused, nil},
+		"two backups":      {backups("first", "second"), []offer{update, alternative}},
+		"no backup":        {backups(NoFiles), []offer{alternative}},
+		"loss":             {&ConsentError{Losses: []Loss{{ID: lossMirror}}}, []offer{alternative}},
+		"dead":             {unreachable(Silence{}), []offer{check, alternative}},
+		"alive":            {unreachable(Silence{Alive: true}), []offer{check}},
+		"maybe installed":  {unreachable(Silence{Alive: true, MayBeInstalled: true}), []offer{check, alternative}},
+	} {
+		s := newScene()
+		b, status := batch{site: s.site, spec: *s.spec}, job.Status{State: lifecycle.StateFailed}
+		var got []offer
+		for _, advice := range b.adviseConsent(t.Context(), status, NodeState{Node: "w1"}, Consent{}, tt.refusal) {
+			got = append(got, offer{advice.Remedy, advice.Alternative})
+		}
+		require.Equal(t, tt.want, got, name)
+	}
+}
