@@ -101,6 +101,7 @@ func TestGuardUnderPermit(t *testing.T) {
 		{"no permit in a dry run", with{dryRun}, passes},
 		{"spent", with{spent}, refused},
 		{"installed by hand", with{granted, resumed, reinstalled}, refused},
+		{"has served since planning", with{granted, served}, refused},
 		{"off", with{off}, passes},
 		{"off for hours", with{seenLongAgo, off}, refused},
 		{"answers after hours", with{seenLongAgo, granted, resumed}, passes},

@@ -113,3 +113,10 @@ func TestLastImageChange(t *testing.T) {
 		require.Equal(t, tt.want, State{Permit: tt.permit}.LastImageChange(machine.Identity{}), name)
 	}
 }
+
+func TestHasWiped(t *testing.T) {
+	require.True(t, Permit{Stage: Erased}.HasWiped())
+	require.True(t, Permit{Stage: Granted, FollowsWipe: true}.HasWiped())
+	require.False(t, Permit{Stage: Armed}.HasWiped())
+	require.False(t, Permit{Stage: Spent, FollowsWipe: true}.HasWiped())
+}

@@ -133,3 +133,5 @@ func reinstalled(s *scene)   { s.node.Installed = "new" }
 func restored(s *scene)      { s.node.Mark.Stage = files.Restored }
 func fetched(s *scene)       { s.fetch++ }
 func installerDown(s *scene) { s.fetchErr = lifecycle.Unavailable }
+
+func served(s *scene) { s.CheckHasNotServed = func(context.Context) error { return refused } }
