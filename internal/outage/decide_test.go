@@ -77,6 +77,8 @@ func describe(v outage.Verdict) string {
 
 func TestDecide(t *testing.T) {
 	script := outage.Debt{Name: "flash", MayRun: true}
+	barred, halfBuilt, returned := failed("wa2"), failed("wa2"), failed("wa2")
+	barred.Barred, halfBuilt.Rebuilds, returned.Stage = true, true, outage.Returned
 	for _, tt := range []struct {
 		name   string
 		claim  outage.Claim
@@ -100,6 +102,7 @@ func TestDecide(t *testing.T) {
 		{"a look at a failed node", claim("wa1", 1), with(held("wa2", nodeOnly), failed("wa2")), "waits"},
 		{"a repair needs no room", claim("ma1", 1, repair), with(held("mb1")), "granted"},
 		{"a repair takes room", claim("wa1", 1), with(held("wa2", repair)), "waits"},
+		{"a repair erases beside a failed master", claim("ma1", 1, repair, erases), with(failed("mb1")), "granted"},
 		{"a repair erases beside a master", claim("ma1", 9, repair, erases), with(held("mb1")), "waits"},
 
 		{"a failed node", claim("wa1", 1), with(failed("wa2"), held("wa3")), "stuck wa2"},
@@ -112,6 +115,11 @@ func TestDecide(t *testing.T) {
 		{"an heir beside a peer's script", claim("ma1", 1), with(failed("ma1"), failed("mb1", script)), "stuck mb1"},
 		{"an heir beside another script", claim("ma1", 1), with(failed("ma1"), failed("sa1", script)), "granted"},
 		{"a worker's heir beside a script", claim("wa1", 1), with(failed("wa1"), failed("wa2", script)), "granted"},
+		{"an heir beside a barred node", claim("wa1", 1), with(failed("wa1"), barred), "stuck wa2"},
+		{"an heir beside a half-built node", claim("wa1", 1), with(failed("wa1"), halfBuilt), "stuck wa2"},
+		{"the heir of a half-built node", claim("wa2", 1), with(failed("wa1"), halfBuilt), "granted"},
+		{"the heir of a node in service", claim("wa2", 1), with(failed("wa1"), returned), "stuck wa1"},
+		{"a skipped worker has no heir", claim("wa1", 1), with(skipped("wa1"), failed("wa2")), "stuck wa2"},
 		{"two scripts", claim("ma1", 1), with(failed("ma1", script), failed("mb1", script)), "granted"},
 
 		{"the last in the queue", claim("wa1", 1), with(claim("wa2", 1)), "waits"},
@@ -123,6 +131,7 @@ func TestDecide(t *testing.T) {
 		{"behind a stuck job", claim("wa1", 9), with(failed("wa3"), claim("wa2", 1)), "granted"},
 		{"behind a wait for a node", claim("wa1", 9), with(held("wa2"), claim("wa2", 1)), "granted"},
 		{"behind a second master", claim("wa1", 9), with(held("ma1"), claim("mb1", 9)), "granted"},
+		{"behind a wider job that takes the room", claim("wa1", 1), with(claim("wa2", 9)), "waits"},
 		{"an heir does not queue", claim("wa1", 1), with(failed("wa1"), claim("wa2", 2)), "granted"},
 	} {
 		t.Run(tt.name, func(t *testing.T) { require.Equal(t, tt.want, describe(tt.record.Decide(tt.claim))) })

@@ -36,6 +36,15 @@ func (w world) read() outage.Record {
 	return r
 }
 
+// change edits the record as another program would.
+func (w world) change(edit func(*outage.Record)) {
+	_, err := outage.Update(w.t.Context(), w.Kube(), "other", func(r *outage.Record) error {
+		edit(r)
+		return nil
+	})
+	require.NoError(w.t, err)
+}
+
 // link is one driver's connection to the API.
 type link struct {
 	kube.API
@@ -229,7 +238,7 @@ func TestLostAnswersLeaveOneClaim(t *testing.T) {
 func TestUnwrittenClaimIsNotGranted(t *testing.T) {
 	for fault, want := range map[lifecycle.Kind]lifecycle.Kind{
 		lifecycle.Denied: lifecycle.Denied, lifecycle.Unknown: lifecycle.Unavailable,
-		lifecycle.Conflict: lifecycle.Unavailable,
+		lifecycle.Conflict: lifecycle.Unavailable, lifecycle.NotFound: lifecycle.Unavailable,
 	} {
 		withWorld(t, func(t *testing.T, w world) {
 			w.Fail(fakes.KubeCreateObject.On("").Times(999), fault)
@@ -260,6 +269,152 @@ func TestUnavailableNodeCountsOnce(t *testing.T) {
 		require.Equal(t, "waits", d.try())
 		d.request.Unavailable = []string{"wa1", "wa2"}
 		require.Equal(t, "granted", d.try())
+	})
+}
+
+func TestOnlyACapacityGrantCoversTakingTheNodeDown(t *testing.T) {
+	for _, need := range []outage.Need{outage.NodeOnly, outage.Repair} {
+		withWorld(t, func(t *testing.T, w world) {
+			first, second := w.newDriver("1", "wa1").takeOut(), w.newDriver("2", "wa2")
+			first.request.Need, second.request.Need = need, need
+			require.Equal(t, "granted", first.try())
+			require.Equal(t, outage.Capacity, w.read().Holder("wa1").Need, "a smaller need keeps the larger grant")
+			require.Equal(t, "granted", second.try())
+
+			second.request.Need = outage.Capacity
+			require.Equal(t, "waits", second.try(), need)
+			require.False(t, second.IsFresh())
+		})
+	}
+}
+
+func TestStaleGrantIsNotTrusted(t *testing.T) {
+	withWorld(t, func(t *testing.T, w world) {
+		d := w.newDriver("1", "wa1").takeOut()
+		d.link.isCut.Store(true)
+		require.Equal(t, "granted", d.try())
+		require.NoError(t, d.Keep(t.Context(), nil))
+
+		time.Sleep(outage.LapseAfter / 2)
+		require.Equal(t, string(lifecycle.Unavailable), d.try())
+		require.ErrorIs(t, d.Keep(t.Context(), nil), lifecycle.Unavailable)
+	})
+}
+
+func TestCheckRereadsTheRecordAfterAStall(t *testing.T) {
+	withWorld(t, func(t *testing.T, w world) {
+		d := w.newDriver("1", "wa1")
+		d.Bind(d.request.Subject, outage.Run{Stamp: "1", Need: outage.Repair}, nil)
+		w.newDriver("2", "wa2").takeOut()
+		d.link.latency = outage.LapseAfter
+		_ = d.Keep(t.Context(), nil) // the heartbeats begin only after this call
+		d.link.latency = 0
+
+		w.change(func(r *outage.Record) { r.SetEntry("wa1", new(failed("wa1"))) })
+		require.ErrorIs(t, d.Check(t.Context()), outage.ErrDisplaced)
+	})
+}
+
+func TestIsRecordedOnlyWhileTheDriverOwnsTheNode(t *testing.T) {
+	for name, change := range map[string]func(*outage.Record){
+		"the claim has lapsed":         func(r *outage.Record) { r.Claims = nil },
+		"another driver has the claim": func(r *outage.Record) { r.Claims[0].Driver = "other" },
+		"another run has the entry":    func(r *outage.Record) { r.Entries[0].Stamp = "other" },
+		"the node was released":        func(r *outage.Record) { r.Entries = nil },
+	} {
+		withWorld(t, func(t *testing.T, w world) {
+			d := w.newDriver("1", "wa1").takeOut()
+			require.True(t, d.IsRecorded(t.Context()))
+			w.change(change)
+			require.False(t, d.IsRecorded(t.Context()), name)
+		})
+	}
+}
+
+func TestResumedRunRestoresItsEntryOnlyIfTheRecordWasDeleted(t *testing.T) {
+	for name, tt := range map[string]struct {
+		run  outage.Run
+		want error
+	}{
+		"the record was recreated":        {outage.Run{RecordUID: "deleted"}, nil},
+		"the outage is known to be over":  {outage.Run{RecordUID: "deleted", IsOver: true}, outage.ErrEnded},
+		"there was no record at planning": {outage.Run{}, outage.ErrEnded},
+	} {
+		withWorld(t, func(t *testing.T, w world) {
+			w.newDriver("2", "wa2").takeOut()
+			d := w.newDriver("1", "wa1")
+			tt.run.Stamp, tt.run.Need = d.entry.Stamp, outage.Capacity
+			d.Bind(d.request.Subject, tt.run, d.entry)
+			require.ErrorIs(t, d.Keep(t.Context(), nil), tt.want, name)
+			require.Equal(t, tt.want == nil, w.read().Entry("wa1") != nil, name)
+		})
+	}
+}
+
+func TestDeletedRecordDoesNotLetAWaiterPassTheLimit(t *testing.T) {
+	withWorld(t, func(t *testing.T, w world) {
+		w.newDriver("1", "wa1").takeOut()
+		d := w.newDriver("2", "wa2")
+		require.Equal(t, "waits", d.try())
+		require.NoError(t, w.Kube().DeleteObject(t.Context(), outage.Query(), w.read().UID))
+		require.Equal(t, outage.LapseAfter, d.wait(outage.LapseAfter))
+	})
+}
+
+func TestHeartbeatDoesNotOverwriteTheEntry(t *testing.T) {
+	withWorld(t, func(t *testing.T, w world) {
+		d := w.newDriver("1", "wa1").takeOut()
+		w.change(func(r *outage.Record) { r.Entries[0].End = outage.Skipped })
+		time.Sleep(2 * outage.BeatInterval)
+		require.Equal(t, outage.Skipped, w.read().Entries[0].End)
+
+		barred := *d.entry
+		barred.Barred = true
+		require.NoError(t, d.Keep(t.Context(), &barred))
+		require.Equal(t, []outage.Entry{barred}, w.read().Entries)
+	})
+}
+
+func TestRunInheritsOnlyTheEntryThatItWasPlannedWith(t *testing.T) {
+	withWorld(t, func(t *testing.T, w world) {
+		w.newDriver("1", "wa1").takeOut().Leave(t.Context(), false)
+		late := w.newDriver("2", "wa1")
+		w.newDriver("3", "wa1").takeOut().Leave(t.Context(), false)
+		require.Equal(t, "granted", late.try())
+		require.ErrorIs(t, late.Keep(t.Context(), nil), outage.ErrDisplaced)
+		require.False(t, late.IsFresh())
+	})
+}
+
+func TestDriverTakesOverOnlyTheClaimOfItsJobAndNode(t *testing.T) {
+	withWorld(t, func(t *testing.T, w world) {
+		require.Equal(t, "granted", w.newDriver("1", "wa1").try())
+		require.Equal(t, "held", w.newDriver("2", "wa1").try())
+		require.Equal(t, "waits", w.newDriver("1", "wa2").try())
+		require.Equal(t, "granted", w.newDriver("1", "wa1").try())
+	})
+}
+
+func TestHeartbeatDoesNotGrantAWaitingClaim(t *testing.T) {
+	withWorld(t, func(t *testing.T, w world) {
+		w.newDriver("1", "wa1").takeOut()
+		d := w.newDriver("2", "wa2")
+		require.Equal(t, "waits", d.try())
+		time.Sleep(2 * outage.BeatInterval)
+		require.NoError(t, d.Check(t.Context()))
+		require.Equal(t, "waits", d.try())
+	})
+}
+
+func TestGrantRemovesOnlyDeadWaitersForItsNode(t *testing.T) {
+	withWorld(t, func(t *testing.T, w world) {
+		alive := func(c *outage.Claim) { c.Driver, c.Renewed = "alive", time.Now().UTC() }
+		kept := []outage.Claim{claim("wa1", 1, alive), claim("wa2", 1), held("wa3")}
+		w.change(func(r *outage.Record) { r.Claims = append([]outage.Claim{claim("wa1", 1)}, kept...) })
+		d := w.newDriver("1", "wa1")
+		d.request.Need = outage.Repair
+		require.Equal(t, "granted", d.try())
+		require.Equal(t, append(kept, *w.read().Holder("wa1")), w.read().Claims)
 	})
 }
 

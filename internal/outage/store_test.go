@@ -1,6 +1,7 @@
 package outage_test
 
 import (
+	"context"
 	"encoding/json"
 	"testing"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/kube"
 )
 
 var damagedRecords = []string{"", "{", "[]", `{"newer":1}`, `{"entries":[{"newer":1}]}`, `{},"entries":[{}]}`}
@@ -37,6 +39,15 @@ func TestDamagedRecordIsNotOverwritten(t *testing.T) {
 			require.ErrorContains(t, err, "delete configmap", record)
 		})
 	}
+}
+
+type emptyReply struct{ kube.API }
+
+func (emptyReply) Objects(context.Context, kube.ObjectQuery) ([]kube.Object, error) { return nil, nil }
+
+func TestEmptyReplyIsNotAnEmptyRecord(t *testing.T) {
+	_, err := outage.Read(t.Context(), emptyReply{})
+	require.ErrorIs(t, err, lifecycle.Unavailable)
 }
 
 // FuzzDecode checks that any text is refused, or gives a record that can be written back.

@@ -84,6 +84,7 @@ type world struct {
 	pods      []kube.Pod
 	budgets   []kube.Budget
 	record    string // of outages
+	recordErr error
 	heartbeat func() time.Time
 	members   []etcd.Member
 	ceph      map[string]*ceph.HostStatus
@@ -356,6 +357,9 @@ func (k worldKube) Budgets(context.Context, string) ([]kube.Budget, error) {
 
 func (k worldKube) Objects(_ context.Context, q kube.ObjectQuery) (found []kube.Object, err error) {
 	if q == outage.Query() {
+		if k.recordErr != nil {
+			return nil, k.recordErr
+		}
 		found = append(found, kube.Object{JSON: fmt.Appendf(nil, `{"data":{"record":%q}}`, k.record)})
 	}
 	for _, n := range k.nodes {
