@@ -2,6 +2,7 @@ package job_test
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -11,13 +12,29 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// newErasingService has a kind whose specs erase, unless their version is "harmless".
-func (s *testSite) newErasingService() *job.Service {
+// erasingDefinition has specs that erase, unless their version is "harmless".
+func (s *testSite) erasingDefinition() job.Definition[flashSpec, struct{}] {
 	d := s.jobDefinition()
 	d.Erases = func(spec flashSpec) bool { return spec.Version != "harmless" }
+	d.IsTooLateToJoin = func(journal.Status) bool { return true }
+	return d
+}
+
+func (s *testSite) newErasingService() *job.Service {
+	return job.New(s.store, job.Define(s.erasingDefinition()))
+}
+
+// newServiceWithPlan returns a service that runs the given plan on one host at a time.
+func (s *testSite) newServiceWithPlan(newPlan func(host string) *lifecycle.Plan) *job.Service {
+	plan := func(_ context.Context, host string) (*lifecycle.Plan, error) { return newPlan(host), nil }
+	d := s.jobDefinition()
+	d.Rollout = func(_ string, spec flashSpec, _ struct{}) (*rollout.Rollout, error) {
+		return &rollout.Rollout{Hosts: spec.Hosts, Plan: plan, Planner: s.restorePlan}, nil
+	}
 	return job.New(s.store, job.Define(d))
 }
 
@@ -32,6 +49,7 @@ func TestRetryRules(t *testing.T) {
 		{"open", "", sameID, 1, 0, ""},
 		{"open", "", nil, 1, 0, ""},
 		{"open", "", newID, 1, 0, lifecycle.Conflict},
+		{"open, interrupted", "", nil, 1, 0, ""},
 		{"failed", "harmless", sameID, 1, 1, ""},
 		{"failed", "", nil, 1, 1, ""},
 		{"failed", "harmless", nil, 2, 0, ""},
@@ -41,6 +59,8 @@ func TestRetryRules(t *testing.T) {
 		{"failed, canceled", "", sameID, 1, 0, lifecycle.Canceled},
 		{"failed, canceled", "", nil, 2, 0, ""},
 		{"failed, skipped", "", nil, 2, 0, ""},
+		{"failed, overtaken", "", nil, 3, 0, ""},
+		{"failed, unrelated job", "", nil, 2, 1, ""},
 		{"done", "", sameID, 1, 0, ""},
 		{"done", "", nil, 2, 0, ""},
 		{"done, deleted", "", sameID, 0, 0, lifecycle.Conflict},
@@ -82,6 +102,14 @@ func (s *testSite) leaveFirstJob(t *testing.T, jobs *job.Service, spec flashSpec
 			s.repairHosts()
 		case "done":
 			err = jobs.Drive(ctx, id)
+		case "interrupted":
+			brief, cancel := context.WithTimeout(ctx, time.Minute)
+			require.Error(t, jobs.Drive(brief, id))
+			cancel()
+		case "overtaken":
+			err = jobs.Run(ctx, flashSpec{Hosts: spec.Hosts, Version: "2"}, job.WithID("later"))
+		case "unrelated job":
+			err = jobs.Run(ctx, newFlashSpec("n9"))
 		case "updated":
 			err = jobs.Update(ctx, id, flashSpec{Hosts: spec.Hosts, Version: "2"})
 		case "canceled":
@@ -136,6 +164,224 @@ func TestJobThatHasChangedAHostIsNoPrecondition(t *testing.T) {
 					require.ErrorIs(t, err, lifecycle.Precondition)
 				}
 			}
+		})
+	}
+}
+
+// unreadableRunJournal fails to read the records of one run or job.
+type unreadableRunJournal struct {
+	journal.Journal
+	run string
+}
+
+func (j unreadableRunJournal) Records(ctx context.Context, id string) ([]journal.Record, error) {
+	if id == j.run {
+		return nil, lifecycle.Unavailable
+	}
+	return j.Journal.Records(ctx, id)
+}
+
+func TestUnreadableJournalNeitherStartsNorContinuesAJob(t *testing.T) {
+	firstRun := rollout.RunID("first", "n1")
+	for _, tt := range []struct {
+		earlier, unreadable string
+		opts                []job.Option
+	}{
+		{"open, interrupted", firstRun, nil},
+		{"failed", "first", nil},
+		{"failed, overtaken", rollout.RunID("later", "n1"), nil},
+		{"done, pruned", firstRun, []job.Option{job.WithID("first")}},
+	} {
+		t.Run(tt.earlier, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				site, spec := newTestSite(), newFlashSpec("n1")
+				site.leaveFirstJob(t, site.newErasingService(), spec, tt.earlier)
+				jobs := job.New(unreadableRunJournal{site.store, tt.unreadable}, job.Define(site.erasingDefinition()))
+				id, err := jobs.Submit(t.Context(), spec, tt.opts...)
+				require.ErrorIs(t, err, lifecycle.Unavailable)
+				require.Empty(t, id)
+			})
+		})
+	}
+}
+
+func TestOnlyALaterChangeOfItsHostEndsAFailedRequest(t *testing.T) {
+	for name, tt := range map[string]struct {
+		effect               lifecycle.Effect
+		kind                 string
+		isEarlier, isRetried bool
+	}{
+		"a later change":    {effect: lifecycle.Idempotent, kind: "repair"},
+		"an earlier change": {effect: lifecycle.Idempotent, kind: "repair", isEarlier: true, isRetried: true},
+		"a later read":      {effect: lifecycle.Read, kind: "repair", isRetried: true},
+		"a harmless plan":   {effect: lifecycle.Idempotent, kind: "backup", isRetried: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				site, spec := newTestSite(), newFlashSpec("n1")
+				d := site.erasingDefinition()
+				d.HarmlessPlans = []string{"backup"}
+				jobs := job.New(site.store, job.Define(d))
+				step := lifecycle.Step{ID: "work", Effect: tt.effect, Do: func(context.Context) error { return nil }}
+				other := site.newServiceWithPlan(func(host string) *lifecycle.Plan {
+					return &lifecycle.Plan{Kind: tt.kind, Target: host, Steps: []lifecycle.Step{step}}
+				})
+				if tt.isEarlier {
+					require.NoError(t, other.Run(t.Context(), spec))
+				}
+				site.leaveFirstJob(t, jobs, spec, "failed")
+				time.Sleep(time.Minute)
+				if !tt.isEarlier {
+					require.NoError(t, other.Run(t.Context(), spec))
+				}
+
+				id, err := jobs.Submit(t.Context(), spec)
+				require.NoError(t, err)
+				require.Equal(t, tt.isRetried, id == "first")
+			})
+		})
+	}
+}
+
+func TestRequestThatEqualsAnUpdatedJobIsARetry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		site := newTestSite()
+		jobs := site.newErasingService()
+		site.leaveFirstJob(t, jobs, newFlashSpec("n1"), "failed, updated")
+		id, err := jobs.Submit(t.Context(), flashSpec{Hosts: []string{"n1"}, Version: "2"})
+		require.NoError(t, err)
+		require.Equal(t, "first", id)
+	})
+}
+
+func TestDifferentRequestDoesNotContinueAFailedJob(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		site := newTestSite()
+		jobs := site.newErasingService()
+		site.leaveFirstJob(t, jobs, newFlashSpec("n1"), "failed")
+		id, err := jobs.Submit(t.Context(), newFlashSpec("n2"))
+		require.NoError(t, err)
+		require.NotEqual(t, "first", id)
+	})
+}
+
+func TestRetryDoesNotContinueAJobThatNeedsAPerson(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		site, spec := newTestSite(), newFlashSpec("n1")
+		site.runUntilStep(t, spec, "prepare", lifecycle.ErrNeedsPerson)
+		jobs := site.newErasingService()
+		id, err := jobs.Submit(t.Context(), spec, job.WithID("first"))
+		require.NoError(t, err)
+		status, err := jobs.Get(t.Context(), id)
+		require.NoError(t, err)
+		require.ErrorIs(t, status.Err(), lifecycle.ErrNeedsPerson)
+	})
+}
+
+func TestSkippedHostsEndARequestThatHasAJobPhase(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		site, spec := newTestSite(), newFlashSpec(rollout.BeforeJob, "n1")
+		jobs := site.newErasingService()
+		site.leaveFirstJob(t, jobs, spec, "failed, skipped")
+		id, err := jobs.Submit(t.Context(), spec)
+		require.NoError(t, err)
+		require.NotEqual(t, "first", id)
+	})
+}
+
+// otherKindSpec has the same JSON as a flashSpec.
+type otherKindSpec struct{ flashSpec }
+
+func (otherKindSpec) JobKind() string { return "other" }
+
+func TestEqualSpecOfAnotherKindIsNotARetry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		site, spec := newTestSite(), newFlashSpec("n1")
+		jobs := job.New(site.store, site.jobKind(), job.Define(job.Definition[otherKindSpec, struct{}]{
+			Rollout: func(id string, spec otherKindSpec, facts struct{}) (*rollout.Rollout, error) {
+				return site.jobDefinition().Rollout(id, spec.flashSpec, facts)
+			},
+		}))
+		site.leaveFirstJob(t, jobs, spec, "failed")
+		_, err := jobs.Submit(t.Context(), otherKindSpec{spec}, job.WithID("first"))
+		require.ErrorIs(t, err, lifecycle.Conflict)
+	})
+}
+
+func TestRetryDoesNotReopenAJobThatAParallelRetryHasLeftToAPerson(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		site, spec := newTestSite(), newFlashSpec("n1")
+		site.unplanned = true
+		site.leaveFirstJob(t, site.newErasingService(), spec, "failed")
+		parallelRetry := func() { site.runUntilStep(t, spec, "prepare", lifecycle.ErrNeedsPerson) }
+		jobs := job.New(&hookedJournal{Journal: site.store, afterRecords: parallelRetry}, site.jobKind())
+		id, err := jobs.Submit(t.Context(), spec, job.WithID("first"))
+		require.NoError(t, err)
+		status, err := jobs.Get(t.Context(), id)
+		require.NoError(t, err)
+		require.ErrorIs(t, status.Err(), lifecycle.ErrNeedsPerson)
+	})
+}
+
+// runUntilStep runs the job "first", and returns its state. The given step of n1 fails with err. If
+// err is nil, the driver stops during that step instead.
+func (s *testSite) runUntilStep(t *testing.T, spec flashSpec, step string, err error) lifecycle.State {
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	jobs := s.newServiceWithPlan(func(host string) *lifecycle.Plan {
+		p := s.newPlan(host)
+		prepare := lifecycle.Step{ID: "prepare", Effect: lifecycle.Idempotent, Do: p.Finally[0].Do}
+		p.Steps = slices.Insert(p.Steps, 0, prepare)
+		at := slices.IndexFunc(p.Steps, func(s lifecycle.Step) bool { return s.ID == step })
+		if host == "n1" {
+			p.Steps[at].Do = func(context.Context) error {
+				if err != nil {
+					return err
+				}
+				stop()
+				return ctx.Err()
+			}
+		}
+		return p
+	})
+	return lifecycle.StateOf(jobs.Run(ctx, spec, job.WithID("first")))
+}
+
+func TestErrorStaysTemporaryOnlyIfARetryIsSafe(t *testing.T) {
+	const fault = lifecycle.Denied
+	erases, harmless := newFlashSpec("n1"), flashSpec{Hosts: []string{"n1", "n2"}, Version: "harmless"}
+	halfDone, afterPhase := newFlashSpec("n0", "n1"), newFlashSpec(rollout.BeforeJob, "n1")
+	id, run := []job.Option{job.WithID("first")}, rollout.RunID("first", "n1")
+	for name, tt := range map[string]struct {
+		spec       flashSpec
+		opts       []job.Option
+		step       string
+		err        error
+		unreadable string
+		isSafe     bool
+	}{
+		"no host is done":         {spec: erases, step: "boot", err: fault, isSafe: true},
+		"a job phase is done":     {spec: afterPhase, step: "boot", err: fault, isSafe: true},
+		"a host is done":          {spec: halfDone, step: "boot", err: fault},
+		"a host is done, with ID": {spec: halfDone, opts: id, step: "boot", err: fault, isSafe: true},
+		"the job is still open":   {spec: erases, step: "boot"},
+		"the job is unreadable":   {spec: erases, step: "boot", err: fault, unreadable: "first"},
+		"needs a person":          {spec: erases, step: "boot", err: lifecycle.ErrNeedsPerson},
+		"needs a person, with ID": {spec: erases, opts: id, step: "boot", err: lifecycle.ErrNeedsPerson},
+		"before a one-shot step":  {spec: harmless, step: "prepare", err: fault, isSafe: true},
+		"during a one-shot step":  {spec: harmless, step: "flash"},
+		"after a one-shot step":   {spec: harmless, step: "boot", err: fault},
+		"the run is unreadable":   {spec: harmless, step: "prepare", err: fault, unreadable: run},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				site := newTestSite()
+				state := site.runUntilStep(t, tt.spec, tt.step, tt.err)
+				ended := &lifecycle.StateError{Run: "first", State: state, Err: lifecycle.Timeout}
+				jobs := job.New(unreadableRunJournal{site.store, tt.unreadable}, job.Define(site.erasingDefinition()))
+				err := jobs.ForbidUnsafeRetry(t.Context(), ended, tt.spec, tt.opts...)
+				require.Equal(t, tt.isSafe, lifecycle.KindOf(err).Temporary(), "%v", err)
+			})
 		})
 	}
 }
