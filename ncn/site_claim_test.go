@@ -1,0 +1,126 @@
+package ncn
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/outage"
+)
+
+func (s *scene) newClaimant() *claimant {
+	c := newClaimant(s.site, *s.spec, "job")
+	c.setNode(s.facts.Node)
+	return c
+}
+
+// outageEntryFor records an outage of the node, without a driver.
+func outageEntryFor(node string) func(*scene) {
+	return func(s *scene) {
+		s.singleNodeKube().record.SetEntry(node, &outage.Entry{Subject: outage.Subject{Node: node}})
+	}
+}
+
+// outageGrantFor gives a node of the scene's role to another driver.
+func outageGrantFor(node string) func(*scene) {
+	return func(s *scene) {
+		subject := outage.Subject{Node: node, Role: s.facts.Node.Role}
+		s.singleNodeKube().record.Claims = []outage.Claim{{Subject: subject, Need: outage.Capacity, Granted: true}}
+	}
+}
+
+func TestOnlyANodeThatIsProvenDownBypassesTheLimit(t *testing.T) {
+	master, isWiped := inRole(lifecycle.Master), inspectPrints("wiped run")
+	noBootID := func(s *scene) { s.outputs["ncn.inspect"] = "" }
+	for name, tt := range map[string]struct {
+		changes with
+		isDown  bool
+	}{
+		"healthy":                    {nil, false},
+		"silent, but ready":          {with{silent}, false},
+		"off":                        {with{silent, bmcReportsOff}, true},
+		"wiped":                      {with{isWiped}, true},
+		"not ready":                  {with{kubeNodeNotReady}, true},
+		"no Node":                    {with{kubeNodeDeleted}, true},
+		"silent, unreadable Node":    {with{silent, kubeNodeUnreadable}, false},
+		"master that may run etcd":   {with{master, kubeNodeNotReady}, false},
+		"dead master":                {with{master, kubeNodeNotReady, silent}, true},
+		"unreachable, OSDs are up":   {with{noBootID, cephPrints("osds 1\nup")}, false},
+		"unreachable, OSDs are down": {with{noBootID, cephPrints("osds 1")}, true},
+		"reachable, OSDs are down":   {with{cephPrints("osds 1")}, false},
+		"Ceph is unreachable too":    {with{silent, cephPrints("osds 1")}, false},
+		"wiped, but running Ceph":    {with{inRole(lifecycle.Storage), isWiped, inspectPrints("ceph osd")}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newReadyScene(tt.changes, with{outageEntryFor("w2")})
+			require.Equal(t, tt.isDown, s.isGrantedCapacity(t))
+			require.Equal(t, tt.isDown, s.newClaimant().worksWithoutRecord(t.Context(), outage.Capacity))
+		})
+	}
+}
+
+func (s *scene) isGrantedCapacity(t *testing.T, unavailable ...string) bool {
+	c := s.newClaimant()
+	defer c.hold.Leave(t.Context(), false)
+	v, err := c.try(t.Context(), outage.Capacity, unavailable)
+	return err == nil && v.Reason == ""
+}
+
+func TestDeadMasterIsNotErasedWhileAnotherMasterIsOut(t *testing.T) {
+	dead := with{inRole(lifecycle.Master), silent, bmcReportsOff, outageGrantFor("m2")}
+	require.True(t, newReadyScene(dead, with{forOp(OpReboot)}).isGrantedCapacity(t))
+	require.False(t, newReadyScene(dead, with{forOp(OpRebuild)}).isGrantedCapacity(t))
+}
+
+func TestUnavailableNodesCountAgainstAClaim(t *testing.T) {
+	s := newReadyScene(with{outageGrantFor("w2")})
+	s.site.Limits.MaxUnavailable = 2
+	require.True(t, s.isGrantedCapacity(t))
+	require.False(t, s.isGrantedCapacity(t, "w3"))
+}
+
+func TestClaimFailsWhileTheZoneIsUnknown(t *testing.T) {
+	c := newReadyScene(with{kubeNodeUnreadable}).newClaimant()
+	defer c.hold.Leave(t.Context(), false)
+	for range 2 {
+		_, err := c.try(t.Context(), outage.Capacity, nil)
+		require.ErrorIs(t, err, noAnswer)
+	}
+}
+
+func TestOnlyARepairReturnsANodeWithoutTheRecord(t *testing.T) {
+	works := func(op Op, need outage.Need) bool {
+		return newReadyScene(with{forOp(op)}).newClaimant().worksWithoutRecord(t.Context(), need)
+	}
+	require.True(t, works(OpReboot, outage.Repair))
+	require.True(t, works(OpRestore, outage.NodeOnly))
+	require.False(t, works(OpUncordon, outage.NodeOnly))
+}
+
+func TestRecoveredNodeNeedsCapacityAtTheNextPoll(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newReadyScene(with{silent, bmcReportsOff})
+		c := s.newClaimant()
+		require.True(t, c.lookWhetherDown(t.Context()))
+		s.nodeErr = nil
+		time.Sleep(s.site.PollInterval)
+		require.False(t, c.lookWhetherDown(t.Context()))
+	})
+}
+
+func TestClaimDoesNotWaitForAnAbandonedOutage(t *testing.T) {
+	for end, waits := range map[outage.End]bool{
+		"": true, outage.HandedOver: true, outage.Failed: false, outage.Skipped: false,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c, stuck := newScene().newClaimant(), outage.Verdict{Stuck: []outage.Entry{{End: end}}}
+			require.Equal(t, waits, c.checkMayWait(stuck) == nil, end)
+			time.Sleep(time.Hour)
+			require.ErrorAs(t, c.checkMayWait(stuck), new(*OutageLimitError))
+			require.NoError(t, c.checkMayWait(outage.Verdict{Reason: "a driver has taken over"}))
+		})
+	}
+}
