@@ -371,6 +371,8 @@ func TestErrorStaysTemporaryOnlyIfARetryIsSafe(t *testing.T) {
 		"before a one-shot step":  {spec: harmless, step: "prepare", err: fault, isSafe: true},
 		"during a one-shot step":  {spec: harmless, step: "flash"},
 		"after a one-shot step":   {spec: harmless, step: "boot", err: fault},
+		"unreadable failed job":   {spec: harmless, step: "boot", err: fault, unreadable: "first"},
+		"unreadable open job":     {spec: harmless, step: "prepare", unreadable: "first", isSafe: true},
 		"the run is unreadable":   {spec: harmless, step: "prepare", err: fault, unreadable: run},
 	} {
 		t.Run(name, func(t *testing.T) {
