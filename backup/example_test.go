@@ -13,13 +13,19 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
-	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/backup/dirstore"
 )
 
 // Store a backup, and read it back before anything is erased.
 func ExampleCreate() {
 	ctx := context.Background()
-	store := fakes.New(fakes.Layout{}).Backups()                                    // or dirstore.New, s3store.New
+	storeDir, err := os.MkdirTemp("", "backups")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(storeDir)
+	store := dirstore.New(dirstore.Config{Dir: storeDir}) // or s3store.New
+
 	writeTar := func(_ context.Context, w io.Writer) (absent []string, err error) { // stands for tar on the node
 		files := fstest.MapFS{"motd": {Mode: 0o644, Data: []byte("welcome\n")}}
 		archive := tar.NewWriter(w)
@@ -44,7 +50,13 @@ func ExampleCreate() {
 
 func ExampleVerify() {
 	ctx := context.Background()
-	store := fakes.New(fakes.Layout{}).Backups()                                    // or dirstore.New, s3store.New
+	storeDir, err := os.MkdirTemp("", "backups")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(storeDir)
+	store := dirstore.New(dirstore.Config{Dir: storeDir}) // or s3store.New
+
 	writeTar := func(_ context.Context, w io.Writer) (absent []string, err error) { // stands for tar on the node
 		files := fstest.MapFS{"motd": {Mode: 0o644, Data: []byte("welcome\n")}}
 		archive := tar.NewWriter(w)
@@ -71,7 +83,13 @@ func ExampleVerify() {
 
 func ExampleRestore() {
 	ctx := context.Background()
-	store := fakes.New(fakes.Layout{}).Backups()                                    // or dirstore.New, s3store.New
+	storeDir, err := os.MkdirTemp("", "backups")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(storeDir)
+	store := dirstore.New(dirstore.Config{Dir: storeDir}) // or s3store.New
+
 	writeTar := func(_ context.Context, w io.Writer) (absent []string, err error) { // stands for tar on the node
 		files := fstest.MapFS{"motd": {Mode: 0o644, Data: []byte("welcome\n")}}
 		archive := tar.NewWriter(w)
@@ -83,7 +101,7 @@ func ExampleRestore() {
 		log.Fatal(err)
 	}
 
-	_, err := backup.Restore(ctx, store, prefix, func(_ context.Context, r io.Reader, _ backup.Manifest) error {
+	_, err = backup.Restore(ctx, store, prefix, func(_ context.Context, r io.Reader, _ backup.Manifest) error {
 		tr := tar.NewReader(r) // a real sink runs tar -x on the node, with r as its standard input
 		for {
 			h, err := tr.Next()
@@ -105,7 +123,13 @@ func ExampleRestore() {
 // A restore is rehearsed before it is needed.
 func ExampleExtract() {
 	ctx := context.Background()
-	store := fakes.New(fakes.Layout{}).Backups()                                    // or dirstore.New, s3store.New
+	storeDir, err := os.MkdirTemp("", "backups")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(storeDir)
+	store := dirstore.New(dirstore.Config{Dir: storeDir}) // or s3store.New
+
 	writeTar := func(_ context.Context, w io.Writer) (absent []string, err error) { // stands for tar on the node
 		files := fstest.MapFS{"motd": {Mode: 0o644, Data: []byte("welcome\n")}}
 		archive := tar.NewWriter(w)
@@ -140,7 +164,13 @@ func ExampleExtract() {
 
 func ExampleLatest() {
 	ctx := context.Background()
-	store := fakes.New(fakes.Layout{}).Backups()                                    // or dirstore.New, s3store.New
+	storeDir, err := os.MkdirTemp("", "backups")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(storeDir)
+	store := dirstore.New(dirstore.Config{Dir: storeDir}) // or s3store.New
+
 	writeTar := func(_ context.Context, w io.Writer) (absent []string, err error) { // stands for tar on the node
 		files := fstest.MapFS{"motd": {Mode: 0o644, Data: []byte("welcome\n")}}
 		archive := tar.NewWriter(w)
@@ -164,7 +194,13 @@ func ExampleLatest() {
 // Old backups are removed by a policy. It is tried with DryRun first.
 func ExampleApplyRetentionPolicy() {
 	ctx := context.Background()
-	store := fakes.New(fakes.Layout{}).Backups()                                    // or dirstore.New, s3store.New
+	storeDir, err := os.MkdirTemp("", "backups")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(storeDir)
+	store := dirstore.New(dirstore.Config{Dir: storeDir}) // or s3store.New
+
 	writeTar := func(_ context.Context, w io.Writer) (absent []string, err error) { // stands for tar on the node
 		files := fstest.MapFS{"motd": {Mode: 0o644, Data: []byte("welcome\n")}}
 		archive := tar.NewWriter(w)
@@ -179,7 +215,7 @@ func ExampleApplyRetentionPolicy() {
 		}
 	}
 
-	_, err := backup.ApplyRetentionPolicy(ctx, store, "ncn-w001", backup.RetentionPolicy{})
+	_, err = backup.ApplyRetentionPolicy(ctx, store, "ncn-w001", backup.RetentionPolicy{})
 	fmt.Println(err)
 	all, err := backup.ApplyRetentionPolicy(ctx, store, "ncn-w001", backup.RetentionPolicy{KeepLast: 2},
 		backup.DryRun())

@@ -3,6 +3,7 @@ package power_test
 import (
 	"context"
 	"fmt"
+	"reflect"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -324,7 +325,8 @@ func TestFallbackMemoryIsBounded(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	require.LessOrEqual(t, power.PreferenceCount(c), 4096)
+	// An export_test.go would make go test recompile ncn and the fakes for this one line.
+	require.LessOrEqual(t, reflect.ValueOf(c).Elem().FieldByName("preferences").Len(), 4096)
 }
 
 func ExampleFallback() {

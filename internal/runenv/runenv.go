@@ -1,5 +1,5 @@
 // Package runenv connects the public vocabulary to the engine, which imports that vocabulary: it
-// has the values that options set, and the keys of a step's context.
+// has the values that options set, the keys of a step's context, and the signal handler.
 package runenv
 
 import (

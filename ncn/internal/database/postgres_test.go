@@ -271,15 +271,13 @@ func FuzzPublishedMember(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		state, role, at, timeline, err := database.PublishedMember(text)
+		status, err := database.ParsePatroniStatus(text)
 		if err != nil {
-			require.Empty(t, state+role)
-			require.Nil(t, at)
-			require.Zero(t, timeline)
+			require.Zero(t, status)
 			return
 		}
 		require.True(t, json.Valid([]byte(text)))
-		require.True(t, at == nil || *at >= 0)
-		require.GreaterOrEqual(t, timeline, int64(0))
+		require.True(t, status.Location == nil || *status.Location >= 0)
+		require.GreaterOrEqual(t, status.Timeline, int64(0))
 	})
 }

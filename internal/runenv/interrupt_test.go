@@ -1,4 +1,4 @@
-package lifecycle
+package runenv
 
 import (
 	"context"
@@ -17,7 +17,7 @@ func TestSecondInterruptCancelsOnlyAfterASecond(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		signals := make(chan os.Signal)
 		windDown, stop := make(chan struct{}), make(chan struct{})
-		go handleInterrupts(ctx, signals, windDown, stop, cancel)
+		go HandleInterrupts(ctx, signals, windDown, stop, cancel)
 		sendAfter := func(d time.Duration, s os.Signal) {
 			time.Sleep(d)
 			signals <- s

@@ -1,0 +1,36 @@
+package runenv
+
+import (
+	"context"
+	"os"
+	"syscall"
+	"time"
+)
+
+// HandleInterrupts closes windDown at the first signal and stop at the first SIGTERM, and calls
+// cancel at a later signal. It returns when ctx ends.
+func HandleInterrupts(ctx context.Context, signals <-chan os.Signal, windDown, stop chan<- struct{}, cancel func()) {
+	var first time.Time
+	for {
+		var s os.Signal
+		select {
+		case s = <-signals:
+		case <-ctx.Done():
+			return
+		}
+		if s == syscall.SIGTERM && stop != nil {
+			close(stop)
+			stop = nil
+		}
+
+		// Programs such as timeout(1) signal both the process and its group, which counts as one.
+		switch {
+		case first.IsZero():
+			first = time.Now()
+			close(windDown)
+		case s == syscall.SIGTERM && time.Since(first) > time.Second,
+			s == os.Interrupt && time.Since(first) > time.Second/5:
+			cancel()
+		}
+	}
+}
