@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
+	"github.com/ncnkit/lifecycle/internal/test/sample"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -253,6 +254,9 @@ func TestSlurmKilled(t *testing.T) {
 	for i, delay := range []time.Duration{
 		0, time.Second, 4 * time.Second, 9 * time.Second, 14 * time.Second, time.Second, 4 * time.Second,
 	} {
+		if sample.Enabled() && i > 1 {
+			continue
+		}
 		for change := 1; change <= 4; change++ { // drain, resume, of two steps
 			synctest.Test(t, func(t *testing.T) {
 				w, c := newTestCluster(t, 8)

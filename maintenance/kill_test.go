@@ -13,6 +13,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/sample"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -95,7 +96,7 @@ func TestKilledAnywhere(t *testing.T) {
 	require.Greater(t, total, 40)
 	stride := killEvery
 	if testing.Short() {
-		stride = 9
+		stride = sample.Pick(45, 9)
 	}
 	for kill := 1; kill <= total; kill += stride {
 		scene(kill, true)
@@ -115,14 +116,15 @@ var hosts = flag.Int("hosts", 100, "how many hosts the large session has")
 // A session over many hosts, fifty at a time. 1,000 take some 10 seconds of one core, most of them
 // in the cluster that is simulated.
 func TestLargeSession(t *testing.T) {
+	size := sample.Pick(10, *hosts)
 	began := time.Now()
-	runInSynctest(t, fakes.Layout{Workers: *hosts}, func(ctx context.Context, t *testing.T, s *testCluster) {
+	runInSynctest(t, fakes.Layout{Workers: size}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		m := s.newSessionService(ctx, s.Journal())
 		m.MaxConcurrent = 50
 		id, err := m.jobs().Submit(ctx, mustParseSession(t, twoHosts))
 		require.NoError(t, err)
 		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id))
-		require.Len(t, s.clearFailures(), *hosts+2)
+		require.Len(t, s.clearFailures(), size+2)
 	})
-	t.Logf("%d hosts: %v of real time", *hosts, time.Since(began))
+	t.Logf("%d hosts: %v of real time", size, time.Since(began))
 }

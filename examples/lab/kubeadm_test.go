@@ -68,6 +68,9 @@ func TestKubeadmLabRebuildsAWorkerAndAMaster(t *testing.T) {
 }
 
 func TestKubeadmLabInjectsFaults(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for nodes in real time")
+	}
 	for name, fault := range map[string]struct {
 		body       string
 		generation int

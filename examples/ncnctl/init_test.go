@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/sample"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
@@ -128,6 +129,9 @@ func TestMissingAccessIsNamed(t *testing.T) {
 			editSiteFile(t, l, "\nca: ", "\n#ca: ")
 		},
 	} {
+		if sample.Enabled() && named != "admin-client-auth" {
+			continue
+		}
 		t.Run(named, func(t *testing.T) {
 			t.Parallel()
 			l := initSecuredLab(t, lab.Config{Masters: 3, Workers: 2, Storage: 1})

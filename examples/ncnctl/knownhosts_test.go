@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/examples/lab"
+	"github.com/ncnkit/lifecycle/internal/test/sample"
 )
 
 func readText(t *testing.T, path string) string {
@@ -29,6 +30,9 @@ func replaceInFile(t *testing.T, path, pattern, with string) {
 // CSM's Ceph health check empties root's known_hosts, and puts only the storage nodes back
 // (csm-testing 1.5 and 1.6, ceph-service-status.sh).
 func TestKnownHosts(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for nodes in real time")
+	}
 	for name, start := range map[string]func(*testing.T, lab.Config) *lab.Lab{"lab": startLab, "init": initSecuredLab} {
 		t.Run(name, func(t *testing.T) {
 			l := start(t, lab.Config{Secured: true})
@@ -49,6 +53,9 @@ func TestRefusedAccessDoesNotSuggestUnreachable(t *testing.T) {
 		"unknown key": {`.*ncn-w002.*\n`, "", 1},
 		"changed key": {`.*ncn-w001\S+ (.*)\n(.*ncn-w002\S+) .*`, "$2 $1", 2},
 	} {
+		if sample.Enabled() && name != "changed key" {
+			continue
+		}
 		t.Run(name, func(t *testing.T) {
 			l := initSecuredLab(t, lab.Config{Masters: 1, Workers: 3})
 			file := loadSite(t, l).File.SSH.KnownHosts

@@ -25,6 +25,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/sample"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -65,8 +66,11 @@ type (
 // there. A file "speed" in a script is the lab's speed. BSS keeps in whole seconds when a node has
 // fetched its boot script: at the speed of a thousand, a script must not boot the same node twice.
 func TestScripts(t *testing.T) {
+	all, err := filepath.Glob("testdata/script/*.txtar")
+	require.NoError(t, err)
+	quick := []string{"testdata/script/help.txtar", "testdata/script/refuse.txtar", "testdata/script/storage.txtar"}
 	testscript.Run(t, testscript.Params{
-		Dir:                 "testdata/script",
+		Files:               sample.Pick(quick, all),
 		UpdateScripts:       *update,
 		RequireExplicitExec: true,
 		RequireUniqueNames:  true,

@@ -21,6 +21,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/server/api"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/sample"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -450,10 +451,13 @@ func compareEntries(t *testing.T, r request, faultyStep string) (want effects, s
 func TestAllEntriesHaveEqualEffects(t *testing.T) {
 	untested, stride := ncn.Ops(), 1
 	if testing.Short() {
-		stride = 6
+		stride = sample.Pick(18, 6)
 	}
 	for n, r := range listRequests() {
 		untested = slices.DeleteFunc(untested, func(op ncn.Op) bool { return op == r.spec.Op })
+		if sample.Enabled() && n%12 != 0 {
+			continue
+		}
 		t.Run(fmt.Sprint(r.spec.Op, " ", r.host), func(t *testing.T) {
 			t.Parallel()
 			clean, steps := compareEntries(t, r, "")

@@ -19,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/sample"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -121,6 +122,9 @@ func TestAdviceBringsTheNodeBack(t *testing.T) {
 		{fakes.CSM16, "ncn-w002", ""}, {fakes.CSM16, "ncn-m001", ""}, {fakes.CSM12, "ncn-s002", ""},
 		{fakes.CSM16, "ncn-s002", "--image " + image}, {fakes.CSM12, "ncn-s002", "--accept osds=ticket-7"},
 	} {
+		if sample.Enabled() && c.host != "ncn-w002" {
+			continue
+		}
 		command := "rebuild " + c.host + " " + c.flags
 		var steps []string // that call anything
 		asOperator(t, c.release, func(o operator) {

@@ -41,6 +41,9 @@ func holdFirstCordon(t *testing.T, c *fakes.Cluster) (held <-chan struct{}, rele
 
 // A server shares the journal, and would take the job over as soon as ncnctl lets go.
 func TestCtrlCIsAPauseForAServerToo(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for nodes in real time")
+	}
 	l := startLab(t, lab.Config{Workers: 3})
 	held, release := holdFirstCordon(t, l.Cluster())
 	var said syncBuffer

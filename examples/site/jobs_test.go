@@ -25,6 +25,9 @@ import (
 // A program that serves a site's jobs also drives those of other programs: of the library, of the
 // server, and both kinds of sessions.
 func TestJobsOfOtherPrograms(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for nodes in real time")
+	}
 	l, err := lab.Start(t.Context(), lab.Config{
 		Dir: filepath.Join(t.TempDir(), "lab"), Masters: 1, Workers: 4, Speed: 1000,
 	})

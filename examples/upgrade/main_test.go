@@ -128,7 +128,7 @@ func (h *hardware) upgradeAndDie(t *testing.T, point int64) (isKilled bool) {
 func TestEachNodeIsFlashedOnceAcrossKills(t *testing.T) {
 	stride := int64(1)
 	if testing.Short() {
-		stride = 7
+		stride = 29
 	}
 	point := int64(1)
 	for isKilled := true; isKilled; point += stride {

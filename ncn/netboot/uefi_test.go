@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ncnkit/lifecycle/internal/test/sample"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -88,6 +89,9 @@ func TestGuardKeepsTheBootOrder(t *testing.T) {
 		},
 		"failed installation": {usual, order{fresh}, order{fresh, network, old, kept}, want, true},
 	} {
+		if sample.Enabled() && name != "entry put first" && !c.fails {
+			continue
+		}
 		t.Run(name, func(t *testing.T) {
 			withMachine(t, plainDisks, func(m *machine) {
 				m.beginWithUEFI(c.before...)

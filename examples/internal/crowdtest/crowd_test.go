@@ -23,7 +23,7 @@ func listSeeds() (seeds []int) {
 	case *onlySeed != 0:
 		return []int{*onlySeed}
 	case testing.Short():
-		count = 15
+		count = 3
 	}
 	for i := range count {
 		seeds = append(seeds, i+1)

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/sample"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -48,8 +49,9 @@ func measureRebuild(t *testing.T, workers, width int) (cost hostCost) {
 }
 
 func TestRebuildJobIsLinear(t *testing.T) {
-	few, many := measureRebuild(t, 15, 3), measureRebuild(t, 60, 3)
-	assert.LessOrEqual(t, many.Records, few.Records*1.25+10, "records read per host, of 60 and of 15 hosts")
+	hosts := sample.Pick(5, 15)
+	few, many := measureRebuild(t, hosts, 3), measureRebuild(t, 4*hosts, 3)
+	assert.LessOrEqual(t, many.Records, few.Records*1.25+10, "records read per host")
 	assert.LessOrEqual(t, many.Commands, few.Commands*1.25, "SSH commands per host")
 	assert.LessOrEqual(t, many.Calls, few.Calls*1.25, "calls per host")
 	assert.LessOrEqual(t, many.Pods, few.Pods*1.25, "pods listed per host")

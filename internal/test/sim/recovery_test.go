@@ -19,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/sample"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -88,6 +89,9 @@ func TestRecoveryOfEarlierBugs(t *testing.T) {
 		"a silent node's only backup names no board":                       kubeadmSeeds + 710,
 		"an admitted installer outlives the command":                       kubeadmSeeds + 722,
 	} {
+		if sample.Enabled() && seed != 853 {
+			continue
+		}
 		t.Run(bug, func(t *testing.T) {
 			s := newBasicSequence(seed)
 			requireRecovered(t, s, s.playActions(t))
@@ -119,7 +123,8 @@ func TestOvertakenRunLeavesNodeAloneWithoutRecord(t *testing.T) {
 }
 
 func TestRecoverySequencesReplay(t *testing.T) {
-	for _, seed := range []uint64{1, 2, 3, kubeadmSeeds + 1, kubeadmSeeds + 2} {
+	seeds := []uint64{1, 2, 3, kubeadmSeeds + 1, kubeadmSeeds + 2}
+	for _, seed := range sample.Pick(seeds[:1], seeds) {
 		first := newSequence(seed).playActions(t)
 		require.Equal(t, first.log, newSequence(seed).playActions(t).log)
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/test/sample"
 	"github.com/ncnkit/lifecycle/internal/test/sim"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -335,7 +336,7 @@ func readRegressionSeeds(t *testing.T, file string) []uint64 {
 			list = append(list, n)
 		}
 	}
-	return list
+	return sample.Pick(list[:1], list)
 }
 
 func parseInts(t *testing.T, text string) []int {

@@ -25,6 +25,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/backup/dirstore"
+	"github.com/ncnkit/lifecycle/internal/test/sample"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
@@ -438,7 +439,7 @@ func TestRestoreOfAPartChangesNothing(t *testing.T) {
 			require.NoError(t, r.runRestore(t.Context(), counting))
 			r.damage(t)
 			const blocks = 4 // of the end marker and the list of steps, which are there or not
-			for at := counting.args + 512; at < counting.n-blocks*512; at += 512 {
+			for at := counting.args + 512; at < counting.n-blocks*512; at += sample.Pick(5*512, 512) {
 				runner := r.newRunner(0)
 				runner.end = at
 				require.Error(t, r.runRestore(t.Context(), runner))
