@@ -64,7 +64,7 @@ func TestResumeByHandBeforeTheRebootCounts(t *testing.T) {
 // An administrator appends text to the session's drain reason.
 func TestExtendedReasonIsTheAdministrators(t *testing.T) {
 	runScenario(t, 2, 2, func(t *testing.T, c *scenario) {
-		c.s.ID = "c926acf6-b5c6-411e-ba6c-ea0448cab2ee"
+		c.s.ID = "5d1f7e0a-3c42-4b8e-9a67-2e81c0d4f5b3"
 		c.KeepAllNodesBusy(time.Hour)
 		c.Drain(c.nodes[0], "upgrading-boot-session-failed 0b0e7c4e-52c1-4a0c-9d57-3f1f3c1f7a11, bad DIMM: keep out")
 		time.AfterFunc(time.Minute, func() { c.Drain(c.nodes[1], "rolling-upgrade "+c.s.ID+" and bad DIMM") })

@@ -158,7 +158,7 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 		},
 		"09 two controllers drive one session": func(t *testing.T, w *fakes.Cluster, c memcompute.Admin, _ []string) {
 			s := newTestSession(w)
-			s.ID = "c926acf6-b5c6-411e-ba6c-ea0448cab2ee"
+			s.ID = "5d1f7e0a-3c42-4b8e-9a67-2e81c0d4f5b3"
 			second := make(chan error)
 			go func() {
 				time.Sleep(5 * time.Minute)
@@ -366,7 +366,7 @@ func TestStoppedWhileJobsRun(t *testing.T) {
 		w, c := newTestCluster(t, 4)
 		c.RunJobs(c.Nodes()[0], 10*time.Hour)
 		s := newTestSession(w)
-		s.ID = "c926acf6-b5c6-411e-ba6c-ea0448cab2ee"
+		s.ID = "5d1f7e0a-3c42-4b8e-9a67-2e81c0d4f5b3"
 		stop, start := make(chan struct{}), time.Now()
 		time.AfterFunc(time.Hour, func() { close(stop) })
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(runSession(t, w, s, lifecycle.WithStop(stop))))

@@ -418,7 +418,7 @@ func TestEmptyNodesAreBoundedAsThePreviewSays(t *testing.T) {
 			time.AfterFunc(time.Hour, func() { c.KeepAllNodesBusy(20 * time.Minute) })
 			selection, err := previewSelection(t.Context(), c.s)
 			require.NoError(t, err)
-			c.s.ID = "c926acf6-b5c6-411e-ba6c-ea0448cab2ee"
+			c.s.ID = "5d1f7e0a-3c42-4b8e-9a67-2e81c0d4f5b3"
 			if isRestarted { // no process sees the end of the job
 				stop := make(chan struct{})
 				time.AfterFunc(100*time.Minute, func() { close(stop) })

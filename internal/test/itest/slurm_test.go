@@ -65,7 +65,7 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 	finishedBefore := l.countFinishedJobs()
 	broken := xnames[4]
 	l.broken = names[4]
-	session := crus.Session{ID: "c926acf6-b5c6-411e-ba6c-ea0448cab2ee", Groups: groups, Boot: l, WLM: wlm,
+	session := crus.Session{ID: "5d1f7e0a-3c42-4b8e-9a67-2e81c0d4f5b3", Groups: groups, Boot: l, WLM: wlm,
 		PollInterval: 500 * time.Millisecond, ReadyTimeout: 40 * time.Second,
 		Spec: crus.Spec{
 			StartingLabel: "all", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 3, MaxFailed: 6,
