@@ -147,6 +147,18 @@ func TestTimeWithoutTheAPIDoesNotCount(t *testing.T) {
 	})
 }
 
+// The API may have been down while nobody looked, so missing heartbeats prove nothing.
+func TestTimeWithoutPollingDoesNotCount(t *testing.T) {
+	withWorld(t, func(t *testing.T, w world) {
+		w.newDriver("1", "wa1").takeOut().link.isCut.Store(true)
+		heir := w.newDriver("2", "wa1")
+		heir.wait(poll)
+		heir.Leave(t.Context(), false) // stops its heartbeats, which also read the record
+		time.Sleep(time.Hour)
+		require.Equal(t, outage.LapseAfter, heir.wait(time.Hour))
+	})
+}
+
 func TestDriverLearnsThatItHasLostItsNode(t *testing.T) {
 	for name, tt := range map[string]struct {
 		writes, ends, leaves, undoes bool

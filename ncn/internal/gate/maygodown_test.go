@@ -89,6 +89,7 @@ func TestRememberedWorkerMustStillBeASpare(t *testing.T) {
 		"has become an alias": {"w1", all(unlisted("w2"), noExec, func(w *world) {
 			w.gates.Inventory = aliasInventory{w.inventory}
 		}), waits},
+		"is cordoned and unreadable":     {"w1", all(cordoned("w2"), noExec, failCall(3)), waits},
 		"an unread Node may be a master": {"w1", all(inPlane("w1"), noExec, failCall(1)), refused},
 	} {
 		t.Run(name, func(t *testing.T) {
