@@ -23,7 +23,8 @@ func HandleInterrupts(ctx context.Context, signals <-chan os.Signal, windDown, s
 			stop = nil
 		}
 
-		// Programs such as timeout(1) signal both the process and its group, which counts as one.
+		// Programs such as timeout(1) signal both the process and its group, so ignore a second
+		// signal that follows immediately.
 		switch {
 		case first.IsZero():
 			first = time.Now()
