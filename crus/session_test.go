@@ -254,7 +254,7 @@ func TestSlurmKilled(t *testing.T) {
 	for i, delay := range []time.Duration{
 		0, time.Second, 4 * time.Second, 9 * time.Second, 14 * time.Second, time.Second, 4 * time.Second,
 	} {
-		if sample.Enabled() && i > 1 {
+		if sample.Enabled() && i%5 != 0 { // one delay for each polling interval
 			continue
 		}
 		for change := 1; change <= 4; change++ { // drain, resume, of two steps

@@ -120,7 +120,7 @@ func TestLargeSession(t *testing.T) {
 	began := time.Now()
 	runInSynctest(t, fakes.Layout{Workers: size}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		m := s.newSessionService(ctx, s.Journal())
-		m.MaxConcurrent = 50
+		m.MaxConcurrent = sample.Pick(5, 50)
 		id, err := m.jobs().Submit(ctx, mustParseSession(t, twoHosts))
 		require.NoError(t, err)
 		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id))

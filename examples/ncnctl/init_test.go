@@ -114,7 +114,7 @@ func TestMissingAccessIsNamed(t *testing.T) {
 			l.Cluster().Kubernetes().RemoveObjects(query)
 		}
 	}
-	for named, remove := range map[string]func(*testing.T, *lab.Lab){
+	cases := map[string]func(*testing.T, *lab.Lab){
 		"admin-client-auth":          removeSecret("default", "admin-client-auth"),
 		"config-data-s3-credentials": removeSecret("default", "config-data-s3-credentials"),
 		"kube-etcdbackup-etcd":       removeSecret("kube-system", "kube-etcdbackup-etcd"),
@@ -128,10 +128,8 @@ func TestMissingAccessIsNamed(t *testing.T) {
 		"is ca in the site file": func(t *testing.T, l *lab.Lab) {
 			editSiteFile(t, l, "\nca: ", "\n#ca: ")
 		},
-	} {
-		if sample.Enabled() && named != "admin-client-auth" {
-			continue
-		}
+	}
+	for named, remove := range sample.Named(t, cases, "admin-client-auth") {
 		t.Run(named, func(t *testing.T) {
 			t.Parallel()
 			l := initSecuredLab(t, lab.Config{Masters: 3, Workers: 2, Storage: 1})

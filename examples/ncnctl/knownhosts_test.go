@@ -46,16 +46,14 @@ func TestKnownHosts(t *testing.T) {
 // A rebuild is no remedy for a refused login. For a host key, the advised commands are one.
 func TestRefusedAccessDoesNotSuggestUnreachable(t *testing.T) {
 	advisedCommand := regexp.MustCompile("`(ssh-keyscan [^`]+|ssh-keygen -R [^`]+)`")
-	for name, c := range map[string]struct {
+	cases := map[string]struct {
 		pattern, with string
 		repairs       int
 	}{
 		"unknown key": {`.*ncn-w002.*\n`, "", 1},
 		"changed key": {`.*ncn-w001\S+ (.*)\n(.*ncn-w002\S+) .*`, "$2 $1", 2},
-	} {
-		if sample.Enabled() && name != "changed key" {
-			continue
-		}
+	}
+	for name, c := range sample.Named(t, cases, "changed key") {
 		t.Run(name, func(t *testing.T) {
 			l := initSecuredLab(t, lab.Config{Masters: 1, Workers: 3})
 			file := loadSite(t, l).File.SSH.KnownHosts

@@ -455,7 +455,7 @@ func TestAllEntriesHaveEqualEffects(t *testing.T) {
 	}
 	for n, r := range listRequests() {
 		untested = slices.DeleteFunc(untested, func(op ncn.Op) bool { return op == r.spec.Op })
-		if sample.Enabled() && n%12 != 0 {
+		if sample.Enabled() && r.spec.Op != ncn.OpReboot {
 			continue
 		}
 		t.Run(fmt.Sprint(r.spec.Op, " ", r.host), func(t *testing.T) {

@@ -70,7 +70,7 @@ func TestGuardKeepsTheBootOrder(t *testing.T) {
 	type order = []uint16
 	const network, old, kept, other, fresh = networkEntry, oldEntry, keptEntry, otherEntry, newEntry
 	usual, want := order{network, old, kept}, order{network, fresh, kept}
-	for name, c := range map[string]struct {
+	cases := map[string]struct {
 		before, created, installed, want order
 		fails                            bool
 	}{
@@ -88,10 +88,8 @@ func TestGuardKeepsTheBootOrder(t *testing.T) {
 			usual, order{fresh, 0x20}, order{other, 0x20, fresh}, order{network, fresh, 0x20, kept, other}, false,
 		},
 		"failed installation": {usual, order{fresh}, order{fresh, network, old, kept}, want, true},
-	} {
-		if sample.Enabled() && name != "entry put first" && !c.fails {
-			continue
-		}
+	}
+	for name, c := range sample.Named(t, cases, "entry put first", "disk first") {
 		t.Run(name, func(t *testing.T) {
 			withMachine(t, plainDisks, func(m *machine) {
 				m.beginWithUEFI(c.before...)

@@ -30,3 +30,18 @@ func Every[T any](n int, rows []T) []T {
 	}
 	return kept
 }
+
+// Named returns only the named rows of a table if sampling is enabled, and all rows otherwise. An
+// unknown name fails the test, so that renaming a row cannot leave the sample empty.
+func Named[T any](t *testing.T, table map[string]T, names ...string) map[string]T {
+	t.Helper()
+	kept := map[string]T{}
+	for _, name := range names {
+		row, ok := table[name]
+		if !ok {
+			t.Fatalf("the table has no row named %q", name)
+		}
+		kept[name] = row
+	}
+	return Pick(kept, table)
+}
