@@ -25,8 +25,18 @@ type Disk struct {
 	Name   string `json:"name"` // the kernel's name at the time, for people only: it may change
 }
 
-// FormatSize returns "480.1 GB".
-func FormatSize(bytes int64) string { return fmt.Sprintf("%.1f GB", float64(bytes)/1e9) }
+// FormatSize returns a size in decimal units, such as "88 MB" or "480.1 GB".
+func FormatSize(bytes int64) string {
+	switch {
+	case bytes < 1e3:
+		return fmt.Sprintf("%d B", bytes)
+	case bytes < 1e6:
+		return fmt.Sprintf("%d kB", bytes/1e3)
+	case bytes < 1e9:
+		return fmt.Sprintf("%d MB", bytes/1e6)
+	}
+	return fmt.Sprintf("%.1f GB", float64(bytes)/1e9)
+}
 
 // Selection lists the devices that a wipe would erase, release or keep.
 type Selection struct {
