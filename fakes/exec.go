@@ -122,7 +122,7 @@ func isWriteCommand(name string) bool {
 		"csm.public-keys", "ncn.reboot-required", "csm.iscsi-target", "csm.iscsi-status", "csm.ceph-images",
 		"kubeadm.settings", "kubeadm.state", "kubeadm.probe", "ncn.pod-files", "ncn.mounts",
 		"ncn.changed-files", "csm.features", "csm.cmdline", "csm.docs-fetch", "ncn.ceph-images",
-		"ncn.volumes", "kubeadm.manifests", "kubeadm.render", scontrolShow, squeueJobs:
+		"ncn.volumes", "ncn.unsaved", "kubeadm.manifests", "kubeadm.render", scontrolShow, squeueJobs:
 		return false
 	}
 	return true
@@ -157,6 +157,8 @@ func (c *Cluster) simulateScript(
 		m.printMounts(stdout)
 	case "ncn.volumes":
 		m.printVolumes(cmd.Args[1:], stdout)
+	case "ncn.unsaved":
+		m.printUnsavedFiles(cmd.Args[1:], stdout)
 	case "ncn.mount":
 		return m.mountByUUID(cmd.Args[0], cmd.Args[1], stderr)
 	case "ncn.mark-files":

@@ -67,8 +67,13 @@ func (m machineInternals) RunKubeadmScript(
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.clock.RunDueTimers()
-	if name == "ncn.volumes" { // also on a node of CSM
-		m.printVolumes(strings.Split(strings.TrimSuffix(string(input), "\n"), "\n")[1:], stdout)
+	list := strings.Split(strings.TrimSuffix(string(input), "\n"), "\n")[1:]
+	switch name { // these also run on CSM nodes
+	case "ncn.volumes":
+		m.printVolumes(list, stdout)
+		return 0
+	case "ncn.unsaved":
+		m.printUnsavedFiles(list, stdout)
 		return 0
 	}
 	err := m.runKubeadmScript(&Call{Name: name, ctx: ctx}, strings.Split(string(input), "\n"), stdout, stderr)

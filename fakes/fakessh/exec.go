@@ -91,10 +91,10 @@ type execRequest struct {
 	in, out, err atomic.Int64
 }
 
-// run simulates the scripts of kubeadm, pods, mounts and volumes, and interprets all others.
+// run simulates the scripts of kubeadm, pods, mounts, volumes and scans, and interprets all others.
 func (x *execRequest) run(text string) int {
 	simulated, core := kubeadm.Scripts(), ncn.Scripts()
-	for _, name := range []string{"ncn.pod-files", "ncn.mounts", "ncn.mount", "ncn.volumes"} {
+	for _, name := range []string{"ncn.pod-files", "ncn.mounts", "ncn.mount", "ncn.volumes", "ncn.unsaved"} {
 		simulated[name] = core[name]
 	}
 	for name, script := range simulated {
