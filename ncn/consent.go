@@ -180,6 +180,8 @@ func (s Spec) allWaivers() Waivers {
 //	volume:NAME      the data of a PersistentVolume
 //	volume:PATH      the data in a pod's hostPath, or in a directory of Longhorn or Rook
 //	data:NAME        a file system, logical volume or raw partition on a disk that is erased
+//	data:PATH        files that are neither backed up nor in [Site].DisposablePaths
+//	data:unknown     the files that an incomplete or missing disk scan may have missed
 //	file:PATH        a file that a static pod or the control plane needs, and the backup lacks
 //	action:NAME/ID   what an [Action] does not bring back, such as a flag that was edited by hand
 //	mirror           the redundancy of the root file system
@@ -217,6 +219,7 @@ const LossOSDs = "osds"
 
 // The other losses that change a plan when they are accepted.
 const (
+	lossData       = "data"
 	lossMirror     = "mirror"
 	lossMount      = disk.MountLoss
 	lossWrites     = files.WritesLoss

@@ -163,6 +163,9 @@ func (p *planner) readForErasing(ctx context.Context, t target, consent Consent,
 	if err := r.planFilesOfNewSystem(ctx); err != nil {
 		return err
 	}
+	if err := r.readUnsavedFiles(ctx); err != nil {
+		return err
+	}
 	if f.HostKey, err = t.planHostKeyChange(ctx, consent); err != nil {
 		return err
 	}
@@ -319,7 +322,11 @@ func (p *planner) readForBackup(ctx context.Context, t target) (err error) {
 	if err := p.reader.planBackup(ctx); err != nil {
 		return err
 	}
-	return p.reader.readPodFiles(ctx)
+	if err := p.reader.readPodFiles(ctx); err != nil {
+		return err
+	}
+	p.facts.Record.Unsaved.Scope = p.reader.readScanScopeOfBackup(ctx)
+	return ctx.Err()
 }
 
 func (p *planner) readForRestore(ctx context.Context, t target) error {

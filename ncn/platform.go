@@ -9,6 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 )
 
 // Platform is what the nodes' distribution adds to the procedure. Package csm has that of HPE's
@@ -44,6 +45,9 @@ type Platform struct {
 	// SuppliesStaticPods means that each new system makes its static pods and their files, apart
 	// from those in Layout. Default: each [Backup] finds and saves the site's own.
 	SuppliesStaticPods bool
+	// DisposableRoot means that nodes keep no data on their root file system, so a rebuild scans
+	// for unsaved files only if [Site].DisposablePaths is not nil.
+	DisposableRoot bool
 	// IdentityFile is the absolute path of a file that has the node's XName, and that each
 	// installation creates anew. A wipe needs it. Without it, XNames are not compared, and an
 	// installation is known by [StampFile] and its root file system.
@@ -183,8 +187,11 @@ func (s *Site) readCmdline(node lifecycle.Node, cmdline string) machine.Booted {
 	}
 }
 
-// checkPlatformFitsSpec refuses, without I/O, what the site's platform would not apply.
+// checkPlatformFitsSpec refuses, without I/O, what the site or its platform would not apply.
 func (s *Site) checkPlatformFitsSpec(spec Spec) error {
+	if err := unsaved.CheckPatterns(s.DisposablePaths); err != nil && spec.Op.has(usesStore) {
+		return err
+	}
 	hasPlatformField := spec.Configuration+spec.StorageConfiguration+spec.Docs != "" || len(spec.GlobalData) > 0
 	switch {
 	case spec.Op == OpUpgrade && isNil(s.Installer):

@@ -48,6 +48,14 @@ type Site struct {
 	// previous backup.
 	BackupPaths map[lifecycle.Role][]string
 
+	// DisposablePaths lists the files and directories that a rebuild may erase without consent, in
+	// addition to the operating system's programs, /etc, logs and caches. Any other file must be
+	// backed up, or its [Loss] accepted. Entries are absolute [path.Match] patterns, and may start
+	// with "~/" for all home directories. "/" turns the scan for unsaved files off. No entry hides
+	// the loss of a volume or a partition. Default (nil): none, or "/" with
+	// [Platform].DisposableRoot.
+	DisposablePaths []string
+
 	// AllowUnencryptedKeys lets the API server's EncryptionConfiguration enter a store without a
 	// [backup.Sealer]. The store also has snapshots of etcd, so its readers can then decrypt all
 	// secrets. Default: backups leave that file out, even beneath BackupPaths, and a rebuild of the

@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
+	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 )
 
 // bootTimeout is that of the request, or else of the site.
@@ -158,11 +159,22 @@ func (s *Site) keepsPodFiles(node lifecycle.Node) bool {
 	return !s.Platform.SuppliesStaticPods && node.Role != lifecycle.Storage
 }
 
+// newScanScope returns the site's part of a scan for unsaved files. A site without an installer
+// erases nothing, so its backups do not scan.
+func (s *Site) newScanScope() unsaved.Scope {
+	isRootDisposable := s.DisposablePaths == nil && s.Platform.DisposableRoot
+	if isRootDisposable || isNil(s.Installer) {
+		return unsaved.Scope{Disposable: []string{"/"}}
+	}
+	return unsaved.Scope{Disposable: s.DisposablePaths}
+}
+
 func (s *Site) newBackup(m machine.Machine) files.Backup {
 	layout := s.layoutOf(m.Node)
 	return files.Backup{
 		Machine: m, Store: s.Backups, Options: s.BackupOptionsOf(m.Node),
 		Paths: layout.Paths, Required: layout.RequiredPaths, ReadExtract: s.newPermitLog(m.Node).ReadExtract,
+		Disposable: s.newScanScope().Disposable,
 		RefusesKeys: s.keepsPodFiles(m.Node) && !s.AllowUnencryptedKeys &&
 			(isNil(s.Backups) || s.Backups.Sealer() == nil),
 	}

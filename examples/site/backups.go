@@ -82,6 +82,7 @@ func (s *Site) configureBackupStore(secrets lifecycle.Credentials) {
 	f, a := s.File, s.File.Archive
 	s.NCN.BackupStoreID = f.BackupStoreID
 	s.NCN.BackupPaths = a.Paths
+	s.NCN.DisposablePaths = f.Disposable
 	s.NCN.AllowUnencryptedKeys = a.AllowUnencryptedKeys
 	s.NCN.BackupOptions = []backup.Option{
 		backup.RequirePaths(a.Require...), backup.AllowLinksTo(a.LinksTo...), backup.AllowSetID(a.AllowSetID...),

@@ -210,6 +210,8 @@ func TestRebuildKeepsThePathsOfTheSite(t *testing.T) {
 
 	s := loadWith(t, l, "archive: {paths: {worker: [/opt/typo]}, require: [/opt/typo]}")
 	require.Error(t, ncn.Backup(t.Context(), s.NCN.Host(worker)))
+	require.Nil(t, s.NCN.DisposablePaths)
+	require.Equal(t, []string{}, loadWith(t, l, "disposable: []").NCN.DisposablePaths, "turns the scan on for CSM")
 	s = loadWith(t, l, "archive: {paths: {worker: [/]}}")
 	require.ErrorIs(t, ncn.Backup(t.Context(), s.NCN.Host(worker)), lifecycle.Invalid)
 

@@ -136,6 +136,7 @@ func Configure(site *ncn.Site, services Services) {
 		Tests: goss{p}, Layout: layoutOf, IdentityFile: "/etc/cray/xname",
 		// A rebuild is how a master gets new audit settings from BSS (docs-csm, Audit_Logs.md).
 		SuppliesStaticPods: true,
+		DisposableRoot:     true, // as in HPE's rebuild procedure
 		CheckSpec:          p.checkSpec, Note: p.note, Ping: p.ping,
 	}
 	if services.BSS != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
+	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 )
 
 // Backup makes the backup of a plan, and restores the node's files.
@@ -43,6 +44,8 @@ type Backup struct {
 	Volatile []string
 	// MayLoseAttributes are the absolute paths that may come back without extended attributes.
 	MayLoseAttributes []string
+	// Disposable are the patterns that the scan for unsaved files skips.
+	Disposable []string
 	// RefusesKeys means that the store must not get the encryption keys of secrets.
 	RefusesKeys bool
 	// ReadExtract returns the record in the node's newest permit, or zero. nil is allowed.
@@ -201,6 +204,9 @@ func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
 // createAndVerify makes the backup, and reads it back. The required paths may be missing unless the
 // backup is the source of the node's files.
 func (f Backup) createAndVerify(ctx context.Context, paths []string) (err error) {
+	if paths != nil { // a dead node keeps its last report
+		f.Record.Unsaved = f.scanUnsavedFiles(ctx)
+	}
 	if f.Info.Meta, err = json.Marshal(f.Record); err != nil {
 		return err
 	}
@@ -222,6 +228,15 @@ func (f Backup) createAndVerify(ctx context.Context, paths []string) (err error)
 		return err
 	}
 	return f.Verify(ctx)
+}
+
+// scanUnsavedFiles never fails the backup. An incomplete report makes a later rebuild of the dead
+// node ask for consent.
+func (f Backup) scanUnsavedFiles(ctx context.Context) unsaved.Report {
+	scope := unsaved.Scope{Covered: f.Record.Unsaved.Covered, Disposable: f.Disposable}
+	report, _ := unsaved.Scan(ctx, f.Machine, scope)
+	report.Backup = f.Prefix
+	return report
 }
 
 // wasRestoredIncomplete reports whether the caller has chosen files for the node that lack a

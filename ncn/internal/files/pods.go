@@ -24,14 +24,8 @@ import (
 
 // ReadStaticPods returns the set of a source. A source that is no readable backup has none.
 func (f Backup) ReadStaticPods(ctx context.Context, source string) (staticpod.Set, error) {
-	if source == "" || source == None || source == Current {
-		return staticpod.Set{}, nil
-	}
-	m, err := backup.LoadManifest(ctx, f.Store, source, f.Options...)
-	if isMissingOrDamaged(err) {
-		return staticpod.Set{}, nil
-	}
-	return recordOf(m).StaticPods, err
+	record, err := f.ReadRecord(ctx, source)
+	return record.StaticPods, err
 }
 
 func recordOf(m backup.Manifest) (r Record) {

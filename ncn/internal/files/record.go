@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
+	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 )
 
 // Sources of a node's files besides the prefix of a backup.
@@ -55,6 +56,8 @@ type Record struct {
 
 	Mounts []disk.Mount `json:"mounts,omitempty"` // of the disks beside the system, where no run wipes them
 	Survey disk.Survey  `json:"survey,omitzero"`  // of all disks, likewise
+	// Unsaved lists the files that the backup lacks. A plan only sets the scope: the backup scans.
+	Unsaved unsaved.Report `json:"unsaved,omitzero"`
 
 	Kube kube.NodeSnapshot `json:"kube,omitzero"`
 	Note json.RawMessage   `json:"note,omitempty"` // of ncn.Platform.Note
@@ -71,10 +74,23 @@ type Extract struct {
 	Record
 }
 
-// Extract returns the record of the backup at prefix, without the annotations, which can be large.
+// Extract returns the record of the backup at prefix, without the parts that can be large.
 func (r Record) Extract(prefix string) Extract {
 	r.Kube.Annotations = nil
+	r.Unsaved = unsaved.Report{}
 	return Extract{prefix, r}
+}
+
+// ReadRecord returns the record of a source, or zero if the source is not a readable backup.
+func (f Backup) ReadRecord(ctx context.Context, source string) (Record, error) {
+	if source == "" || source == None || source == Current {
+		return Record{}, nil
+	}
+	m, err := backup.LoadManifest(ctx, f.Store, source, f.Options...)
+	if isMissingOrDamaged(err) {
+		return Record{}, nil
+	}
+	return recordOf(m), err
 }
 
 // State tells where the files of a node are (I18).

@@ -82,6 +82,8 @@ type Set struct {
 	Files map[string]Class `json:"files,omitempty"` // by absolute path
 	// Pods are the mirror pods of the saved manifests, as NAMESPACE/NAME, by the manifest's path.
 	Pods map[string]string `json:"pods,omitempty"`
+	// EtcdData is the directory with the database of kubeadm's etcd, if its manifest names one.
+	EtcdData string `json:"etcdData,omitempty"`
 }
 
 // Paths returns the files of these classes, sorted, and relative to /.
@@ -162,8 +164,11 @@ func Find(ctx context.Context, q Query) (Set, error) {
 	if !isConfigured || s.lacksComponent() {
 		s.keepEarlierFiles(ctx)
 	}
-	if s.err != nil || len(s.found.Files) == 0 {
+	if s.err != nil {
 		return Set{}, s.err
+	}
+	if len(s.found.Files) == 0 {
+		return Set{EtcdData: s.found.EtcdData}, nil
 	}
 	return s.found, nil
 }
@@ -223,6 +228,9 @@ func (s *search) parseManifest(ctx context.Context, name string) (p pod) {
 		for _, arg := range c.arguments() {
 			if dir, ok := strings.CutSuffix(arg.path, "/apiserver-kubelet-client.key"); ok {
 				s.pkiDirs = append(s.pkiDirs, dir)
+			}
+			if arg.flag == "data-dir" {
+				s.found.EtcdData, _ = c.hostPath(arg.path + "/member")
 			}
 		}
 	}

@@ -35,6 +35,10 @@ type Volume struct {
 	isPinned       bool // the volume belongs to this node alone
 }
 
+// Path returns the volume's path on the node, or "" for a CSI volume. Symbolic links are resolved
+// if the node is reachable.
+func (v Volume) Path() string { return v.path }
+
 // Query names the node whose volumes Find returns.
 type Query struct {
 	API     kube.API

@@ -74,7 +74,7 @@ func TestAcceptedHostPathOutlastsTheDrain(t *testing.T) {
 
 func TestHostPathsWithoutDataNeedNoConsent(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
-		addWriter(n, "DaemonSet", "/var/lib/agent")
+		addWriter(n, "DaemonSet", "/var/lib/calico")
 		for _, dir := range []string{"/var/log/shop", "/tmp/scratch", "/var/cache/build", "/srv/data/kept"} {
 			addWriter(n, "Deployment", dir)
 		}

@@ -1,0 +1,196 @@
+package ncn
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
+	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
+	"github.com/ncnkit/lifecycle/ncn/internal/volume"
+)
+
+// This file finds the files that are neither backed up, nor disposable, nor part of another loss
+// (I24).
+
+// unknownData is the subject of the loss for an incomplete or missing scan.
+const unknownData = "unknown"
+
+// readUnsavedFiles scans a node that the plan erases. A dead node is judged by its last backup.
+func (r *factReader) readUnsavedFiles(ctx context.Context) error {
+	f, t := r.facts, r.target()
+	if !t.answers() && t.wasErasedSinceLastScan(ctx) {
+		f.Record.Unsaved = unsaved.Report{Complete: true}
+	}
+	scope := r.site.newScanScope()
+	if scope.SkipsEverything() {
+		return nil
+	}
+
+	restored, err := r.listRestoredPaths(ctx)
+	if err != nil {
+		return err
+	}
+	scope.Covered = r.listCoveredPaths(restored, r.volumes)
+	if !t.answers() {
+		f.Unsaved = new(f.Record.Unsaved.Rescope(scope))
+		return nil
+	}
+
+	report, err := unsaved.Scan(ctx, t.machine, scope)
+	if err != nil {
+		return err
+	}
+	f.Unsaved = &report
+	f.Record.Unsaved = unsaved.Report{Scope: scope}
+	return nil
+}
+
+// listRestoredPaths returns the site's backup paths that the new system gets back. An older backup
+// lacks the paths that were configured later.
+func (r *factReader) listRestoredPaths(ctx context.Context) ([]string, error) {
+	f := r.facts
+	if f.Source == f.Backup || len(f.Record.Paths) == 0 {
+		return f.Record.Paths, nil
+	}
+	record, err := r.newBackup().ReadRecord(ctx, f.Source)
+	if err != nil {
+		return nil, err
+	}
+	older, current := files.Backup{Record: record}, r.plannedBackup()
+	return slices.DeleteFunc(slices.Concat(record.Paths, f.Record.Paths), func(name string) bool {
+		name = path.Join("/", name)
+		return !older.Covers(name) || !current.Covers(name)
+	}), nil
+}
+
+// readScanScopeOfBackup returns what the scan of a routine backup skips. A backup must work while
+// Kubernetes is down. Volumes then count as unsaved files, which only costs a question.
+func (r *factReader) readScanScopeOfBackup(ctx context.Context) unsaved.Scope {
+	scope := r.site.newScanScope()
+	if scope.SkipsEverything() {
+		return unsaved.Scope{}
+	}
+	var volumes []volume.Volume
+	if r.facts.Kube.WasRead {
+		_ = callWithTimeout(ctx, func(ctx context.Context) (err error) {
+			volumes, err = r.target().findVolumes(ctx, r.facts.Kube.Labels, nil)
+			return err
+		})
+	}
+	scope.Covered = r.listCoveredPaths(r.facts.Record.Paths, volumes)
+	return scope
+}
+
+// listCoveredPaths returns the restored paths, and those that another rule is responsible for.
+func (r *factReader) listCoveredPaths(restored []string, volumes []volume.Volume) []string {
+	f := r.facts
+	covered := map[string]bool{}
+	add := func(names ...string) {
+		for _, name := range names {
+			covered[path.Join("/", name)] = true
+		}
+	}
+	add(r.site.layoutOf(f.Node).Paths...)
+	add(restored...)
+
+	for _, v := range volumes {
+		add(v.Path())
+	}
+	for _, name := range r.spec.consent().acceptedSubjects("volume") {
+		if path.IsAbs(name) { // a hostPath, whose pod may have left the node by now
+			add(name)
+		}
+	}
+
+	data, state := f.keptMounts()
+	add(disk.Targets(slices.Concat(data, state))...)
+	for _, c := range f.Contents.Survey.Data {
+		if path.IsAbs(c.Name) {
+			add(c.Name)
+		}
+	}
+
+	for name, class := range f.Record.StaticPods.Files {
+		if class != staticpod.Dir {
+			add(name)
+		}
+	}
+	if f.Node.Role == lifecycle.Master && !r.site.ExternalEtcd { // the other members have the data
+		add("/var/lib/etcd", f.Record.StaticPods.EtcdData)
+	}
+
+	delete(covered, "/") // the result of an empty name
+	return slices.Sorted(maps.Keys(covered))
+}
+
+// wasErasedSinceLastScan reports whether a rebuild has already dealt with the files in the newest
+// scan. Backup prefixes sort by time.
+func (t target) wasErasedSinceLastScan(ctx context.Context) bool {
+	p := t.permit
+	return t.files.Last.Unsaved.Backup <= p.Record.Prefix && p.MayHaveErased(t.id) &&
+		!t.installer().isRefused(ctx, p.Run)
+}
+
+// findUnsavedFiles returns one loss per location. These losses have no parts, so an acceptance
+// also covers the files that are added to its location later.
+func findUnsavedFiles(r *factReader) (all []finding) {
+	report := r.facts.Unsaved
+	if report == nil {
+		return nil
+	}
+	isDead := r.facts.rebuildsUnreachable()
+	for _, l := range report.Locations {
+		all = append(all, describeLocation(l, isDead))
+	}
+
+	switch {
+	case report.Complete:
+	case isDead:
+		all = append(all, finding{
+			subject:     unknownData,
+			description: "the node may have unsaved files, because its last backup has no complete scan of its disk",
+			remedy:      "repair the node, or accept the loss",
+		})
+	default:
+		all = append(all, finding{
+			subject:     unknownData,
+			description: "the node may have more unsaved files, because the scan of its disk failed or timed out",
+			remedy:      "check for I/O errors and hung mounts, or declare very large directories disposable",
+		})
+	}
+
+	// Files come and go, so accepting a location that has become empty is not an error.
+	for _, name := range r.spec.consent().acceptedSubjects(lossData) {
+		isLocation := path.IsAbs(name) && name == unsaved.LocationOf(name)
+		if isLocation || name == unknownData {
+			all = append(all, finding{subject: name, description: "no unsaved files were found", isAvoided: true})
+		}
+	}
+	return all
+}
+
+func describeLocation(l unsaved.Location, isDead bool) finding {
+	found := finding{subject: l.Path, remedy: "back up the path, declare it disposable, or accept the loss"}
+	size := disk.FormatSize(l.Bytes)
+	switch {
+	case l.Files == 0:
+		found.description = "may hold files that are not restored"
+	case l.Largest == "":
+		found.description = fmt.Sprintf("this file (%s) is erased", size)
+	case l.Files == 1:
+		found.description = fmt.Sprintf("the file %s (%s) is erased", l.Largest, size)
+	default:
+		found.description = fmt.Sprintf("%d files (%s) are erased, such as %s", l.Files, size, l.Largest)
+	}
+	if isDead {
+		found.description += ", according to the last backup"
+		found.remedy = "repair the node, declare the path disposable, or accept the loss"
+	}
+	return found
+}

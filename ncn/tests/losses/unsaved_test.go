@@ -1,0 +1,222 @@
+package losses_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+const (
+	databaseDir  = "/var/lib/postgresql"
+	databaseLoss = "data:" + databaseDir
+)
+
+// onNodeWithDatabase runs the test on a worker with a database that Kubernetes knows nothing about.
+func onNodeWithDatabase(t *testing.T, test func(*rig.KubeadmNode)) {
+	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+		rig.WriteTable(n, n.Machine, databaseDir, "rows")
+		test(n)
+	})
+}
+
+func TestUnsavedFilesAreBackedUpDisposableOrAccepted(t *testing.T) {
+	onNodeWithDatabase(t, func(n *rig.KubeadmNode) {
+		n.PutText("/home/ann/.npm/index", "cache")
+		n.PutText("/srv/www[1]/page", "text")
+		n.PutText("/srv/data/kept", "on another disk")
+		n.PutText("/opt/lock", "")
+		requireRefusedFor(n, n.Rebuild(), databaseLoss, "data:/home/ann", "data:/srv/www[1]")
+		require.Equal(n, []string{"/home/ann", `/srv/www\[1]`, databaseDir}, n.Forecast(n.Spec()).UnsavedPaths)
+
+		rig.BackUpOnAllNodes(n.Site, databaseDir)
+		n.Site.DisposablePaths = []string{"~/.npm"}
+		require.NoError(n, n.Rebuild(ncn.Accept("data:/srv/www[1]", rig.Reason)))
+		require.Equal(n, "rows", rig.ReadTable(n.Machine, databaseDir))
+		require.Empty(n, listLossIDs(n))
+	})
+}
+
+func TestUpgradeKeepsTheDataOfADaemonSet(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+		addWriter(n, "DaemonSet", hostDir)
+		err := ncn.Upgrade(n.Context(), n.Site, []string{"worker1", "worker2"}, ncn.Image("debian", "13"))
+		requireRefusedFor(n, err, "data:"+hostDir)
+	})
+}
+
+func TestVolumeThatTheNodeExportsByNFSIsNotErasedUnasked(t *testing.T) {
+	for _, source := range []map[string]any{
+		{"nfs": map[string]string{"server": "worker2", "path": "/srv/nfs/shop"}},
+		{"csi": map[string]string{"driver": "nfs.csi.k8s.io", "volumeHandle": "shop"}},
+	} {
+		rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+			addVolumeOfSource(n, source)
+			rig.WriteTable(n, n.Machine, "/srv/nfs/shop", "rows")
+			requireRefusedFor(n, n.Rebuild(), "data:/srv/nfs")
+		})
+	}
+}
+
+func TestAcceptedLocationMayGrowButANewOneStopsTheRun(t *testing.T) {
+	onNodeWithDatabase(t, func(n *rig.KubeadmNode) {
+		n.AfterStep("backup", func(lifecycle.Event) {
+			n.PutText(databaseDir+"/wal/1", "more rows")
+			n.PutText("/opt/late/table", "rows")
+		})
+		spec := n.Spec().WithConsent(rig.Accepting(n.Node, databaseLoss))
+		requireRefusedFor(n, n.RunAsJob(spec), "data:/opt/late")
+
+		require.NoError(n, n.UpdateJob(spec.WithConsent(rig.Accepting(n.Node, "data:/opt/late", "data:/srv/empty"))))
+		n.RequireInService(2)
+	})
+}
+
+func TestDisposablePathHidesNoVolume(t *testing.T) {
+	onNodeWithDatabase(t, func(n *rig.KubeadmNode) {
+		rig.AddVolumeWithTable(n, n.Machine, "db", rig.ClaimDir)
+		addWriter(n, "Deployment", hostDir)
+		requireRefusedFor(n, n.Rebuild(), "volume:db", "volume:"+hostDir, databaseLoss)
+		n.Site.DisposablePaths = []string{"/"}
+		requireRefusedFor(n, n.Rebuild(), "volume:db", "volume:"+hostDir)
+	})
+}
+
+func TestInvalidDisposablePathIsRejected(t *testing.T) {
+	onNodeWithDatabase(t, func(n *rig.KubeadmNode) {
+		n.Site.DisposablePaths = []string{"/srv/.."}
+		require.ErrorIs(n, n.Rebuild(), lifecycle.Invalid)
+		require.ErrorIs(n, ncn.Backup(n.Context(), n.Host()), lifecycle.Invalid)
+	})
+}
+
+func TestEtcdDataIsDisposableOnlyOnAMember(t *testing.T) {
+	for node, want := range map[string][]string{
+		"master2": {"data:/opt/etcd"}, "worker2": {"data:/opt/etcd", "data:/var/lib/etcd"},
+	} {
+		rig.RunOnKubeadmNode(t, node, true, func(n *rig.KubeadmNode) {
+			n.PutText("/var/lib/etcd/member/snap/db", "keys")
+			n.PutText("/opt/etcd/member/snap/db", "keys")
+			require.Equal(n, want, listLossIDs(n))
+			if n.Role() == ncn.Master {
+				n.PutText("/etc/kubernetes/manifests/etcd.yaml",
+					"{metadata: {name: etcd}, spec: {containers: [{command: [etcd, --data-dir=/opt/etcd]}]}}")
+				require.NotContains(n, listLossIDs(n), "data:/opt/etcd")
+			}
+		})
+	}
+}
+
+func TestOlderBackupDoesNotCoverAPathThatWasAddedLater(t *testing.T) {
+	onNodeWithDatabase(t, func(n *rig.KubeadmNode) {
+		n.PutText("/srv/www/page", "text")
+		rig.BackUpOnAllNodes(n.Site, "/srv/www")
+		require.NoError(n, ncn.Backup(n.Context(), n.Host()))
+		older, err := n.Site.FindBackup(n.Context(), n.Node)
+		require.NoError(n, err)
+
+		rig.BackUpOnAllNodes(n.Site, databaseDir)
+		requireRefusedFor(n, n.Rebuild(ncn.FromBackup(older)), databaseLoss)
+		dead := n.PrepareDeadNode()
+		require.Empty(n, n.Forecast(dead).Losses)
+		requireRefusedFor(n, n.RunAsJob(dead.WithConsent(rig.Choosing(n.Node, older))), databaseLoss)
+	})
+}
+
+// brokenScan ends each scan with the result of fail.
+type brokenScan struct {
+	lifecycle.Runner
+	fail func(context.Context) error
+}
+
+func (r brokenScan) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+	out, err := r.Runner.Run(ctx, node, cmd)
+	if cmd.Name == "ncn.unsaved" {
+		return out, r.fail(ctx)
+	}
+	return out, err
+}
+
+func TestIncompleteScanIsALoss(t *testing.T) {
+	exit := func(context.Context) error { return &lifecycle.ExitError{Status: 1} }
+	hang := func(ctx context.Context) error {
+		<-ctx.Done()
+		return ctx.Err()
+	}
+	for _, fail := range []func(context.Context) error{exit, hang} {
+		onNodeWithDatabase(t, func(n *rig.KubeadmNode) {
+			n.Site.Exec = brokenScan{n.Site.Exec, fail}
+			requireRefusedFor(n, n.Rebuild(), databaseLoss, "data:unknown")
+			require.NoError(n, n.RunAsJob(n.Spec().WithConsent(rig.Accepting(n.Node, databaseLoss, "data:unknown"))))
+
+			rig.RequireAsks(n, n.Forecast(n.PrepareDeadNode()).Err, "data:unknown")
+		})
+	}
+}
+
+func TestLostConnectionDuringTheScanIsNotALoss(t *testing.T) {
+	onNodeWithDatabase(t, func(n *rig.KubeadmNode) {
+		n.Site.Exec = brokenScan{n.Site.Exec, func(context.Context) error { return lifecycle.Unavailable }}
+		require.ErrorIs(n, n.Rebuild(), lifecycle.Unavailable)
+	})
+}
+
+func TestDeadNodeIsJudgedByItsLastScanAndTheCurrentSettings(t *testing.T) {
+	onNodeWithDatabase(t, func(n *rig.KubeadmNode) {
+		rig.AddVolumeWithTable(n, n.Machine, "db", rig.ClaimDir)
+		n.PutText("/srv/www/page", "text")
+		n.Site.DisposablePaths = []string{"/srv/www"}
+		spec := n.PrepareDeadNode()
+		rig.BackUpOnAllNodes(n.Site, databaseDir) // too late
+		requireRefusedFor(n, n.Forecast(spec).Err, databaseLoss, "volume:db")
+
+		n.Site.DisposablePaths = []string{"/var/lib/postgres*"}
+		n.Cluster.Kubernetes().RemoveObjects(kube.ObjectQuery{Version: "v1", Resource: "persistentvolumes"})
+		requireRefusedFor(n, n.Forecast(spec).Err, "data:/srv/www", "data:"+rig.ProvisionerDir)
+	})
+}
+
+func TestDeadNodeAsksOnlyUntilItsFilesAreErased(t *testing.T) {
+	for step, isErased := range map[string]bool{"power-on": false, "restore": true} {
+		onNodeWithDatabase(t, func(n *rig.KubeadmNode) {
+			n.FailJobAt(step, n.Spec().WithConsent(rig.Accepting(n.Node, databaseLoss)))
+			n.Die()
+			if err := n.RebuildDeadNode(ncn.EraseDisks(rig.WWNOf(n.System))); isErased {
+				require.NoError(n, err)
+			} else {
+				requireRefusedFor(n, err, databaseLoss)
+			}
+		})
+	}
+}
+
+func TestPartiallyRebuiltNodeIsScannedBeforeASecondErase(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+		n.FailJobAt("restore", n.Spec())
+		time.Sleep(time.Hour)
+		rig.WriteTable(n, n.Machine, databaseDir, "copied by hand")
+		rig.RequireAsks(n, n.Rebuild(ncn.Image("debian", "13")), databaseLoss)
+	})
+}
+
+func TestCSMScansOnlyIfTheSiteHasAList(t *testing.T) {
+	rig.RunOnEachRole(t, func(t *testing.T, p *rig.NodeFixture) {
+		p.Site.DisposablePaths = []string{"/root", "/srv/cray", "/opt/cray"}
+		p.Site.Observer = func(e lifecycle.Event) {
+			if e.Step == "backup" {
+				rig.WriteTable(t, p.Machine, databaseDir, "rows")
+			}
+		}
+		rig.RequireAsks(t, p.RunVerb(ncn.Rebuild), databaseLoss)
+		require.Equal(t, 1, p.Machine.Generation())
+
+		p.Site.DisposablePaths = nil
+		require.NoError(t, p.RunVerb(ncn.Rebuild))
+	})
+}
