@@ -36,6 +36,9 @@ func printForecast(w io.Writer, s *ncn.Site, spec ncn.Spec, f *ncn.Forecast, inF
 	if slices.ContainsFunc(f.Nodes, func(n ncn.NodeForecast) bool { return n.Drains }) {
 		printEvictionPolicy(w, spec.Drain)
 	}
+	if spec.Op.Erases() {
+		printSanitizedLine(w, "Settings that are not in the backup, including those in /etc, are lost.")
+	}
 	if spec.Force != "" && spec.Op == ncn.OpPowerOn {
 		printSanitizedLine(w, "WARNING: if a system disk is missing, this boot may install the system onto OSDs.")
 	} else if spec.Force != "" {

@@ -21,6 +21,26 @@ func printLosses(w io.Writer, indent, node string, losses []ncn.Loss) {
 	}
 }
 
+// printDisposableSuggestions prints site file entries for the unsaved files of all nodes. They are
+// commented out, so that pasting them gives up no data until a person has chosen each one.
+func printDisposableSuggestions(w io.Writer, nodes []ncn.NodeForecast) {
+	var paths []string
+	for _, n := range nodes {
+		paths = append(paths, n.UnsavedPaths...)
+	}
+	if len(paths) == 0 {
+		return
+	}
+	slices.Sort(paths)
+
+	printSanitizedLine(w, "# To erase a path on every node without asking, add it to the site file.")
+	printSanitizedLine(w, "# Check each one first: it may hold an NFS export or a database's replicas.")
+	printSanitizedLine(w, "# disposable:")
+	for _, p := range slices.Compact(paths) {
+		printSanitizedLine(w, "#   - %q", p)
+	}
+}
+
 func isUnaccepted(loss ncn.Loss) bool { return loss.Accepted == "" }
 
 // checkCanShowLosses refuses --accept-shown unless a person reads the list before confirming.

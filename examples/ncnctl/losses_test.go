@@ -2,14 +2,17 @@ package main
 
 import (
 	"context"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"sigs.k8s.io/yaml"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
+	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -192,5 +195,22 @@ func TestWaiverAtContinueIsForFailedAndNamedNodes(t *testing.T) {
 		failed := listFailedHosts(o.newestJob())
 		require.Len(o.t, failed, 1)
 		require.Equal(o.t, "worker3", failed[0].Name)
+	})
+}
+
+func TestDryRunSuggestsDisposablePathsThatWork(t *testing.T) {
+	onKubeadmSite(t, true, func(o operator) {
+		for _, node := range []string{"worker1", "worker2"} {
+			require.NoError(o.t, o.Machine(node).PutFile("/opt/agent: [1]/state", fakes.File{Data: []byte("x")}))
+		}
+		const command = "rebuild worker1 worker2 --dry-run"
+		plan, _ := o.expectNoChange(exitRefused, command)
+		lines := regexp.MustCompile(`# disposable:\n(#.*\n)+`).FindString(plan)
+		require.Equal(o.t, 1, strings.Count(lines, "/opt/agent"))
+
+		var file site.File
+		require.NoError(o.t, yaml.Unmarshal([]byte(strings.ReplaceAll(lines, "# ", "")), &file))
+		o.site.DisposablePaths = file.Disposable
+		o.expectNoChange(exitOK, command)
 	})
 }

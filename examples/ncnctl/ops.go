@@ -86,6 +86,9 @@ func newNodeReview(ctx context.Context, s *ncn.Site, p job.Preview, isDryRun boo
 	r.describe = func(w io.Writer) {
 		printForecast(w, s, spec, forecast, isDryRun)
 		warnOfUnevictablePods(w, forecast, isDryRun)
+		if isDryRun {
+			printDisposableSuggestions(w, forecast.Nodes)
+		}
 	}
 	for _, n := range forecast.Nodes {
 		r.hosts = append(r.hosts, n.Node)
