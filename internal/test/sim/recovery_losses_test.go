@@ -42,6 +42,9 @@ func newSequence(seed uint64) sequence {
 	if s.hasVolumes {
 		s.actions = slices.Insert(s.actions, 0, addVolume(rng.IntN(2) == 0), onPeer(addVolume(rng.IntN(2) == 0)))
 	}
+	if s.layout.Kubeadm {
+		s.addUnsavedFiles()
+	}
 	return s
 }
 

@@ -31,6 +31,8 @@ import (
 //   - A rebuild or rollback that succeeds leaves the node in service, with its label and taint.
 //   - A local volume keeps its data (I24), unless the operator has accepted its loss for this job
 //     and node, after the data were written.
+//   - Without CSM, a file outside the backup is erased only if the operator has accepted its
+//     location (I24), or if it was written after the last backup of a node that then died.
 //   - If the backup of a node that we have erased vanishes, the node gets other texts only by the
 //     operator's choice.
 //   - A job leaves a healthy node alone that another job has rebuilt since.
@@ -54,6 +56,7 @@ type oracle struct {
 	ran   []string                     // the images that the node has run
 	sums  map[string]map[string]string // checksums by backup and path
 
+	unsaved   []unsavedFile
 	volumes   []*localVolume
 	returns   int      // how often a person has brought the dead node back into the cluster
 	rebuiltBy []string // the jobs that have rebuilt the node, and have returned it to service
@@ -340,6 +343,7 @@ func (w *nodeModel) checkCommand(r request, before nodeView, succeeded, wasRefus
 			w.counts["commands with consent for a silent node that has served since"]++
 		}
 	}
+	w.checkUnsavedFiles(d, hasConsent && !before.answers)
 	w.checkVolumes(d, succeeded && r.isReinstall())
 	w.checkNothingDestroyed(func(v fileVersion) bool {
 		return !before.answers && hasConsent || !before.isUp && v.onErasedNode || v.isGivenUp && d.backup == ""

@@ -114,6 +114,7 @@ func (w *nodeModel) actManually(what string, destroysDisks bool, do func()) {
 	}
 	if destroysDisks {
 		w.forgetDestroyedVolumes()
+		w.forgetErasedFiles()
 	}
 	for _, n := range w.nodes {
 		n.checkNothingDestroyed(func(v fileVersion) bool { return destroysDisks && n == w || v.onErasedNode })
