@@ -73,7 +73,7 @@ func startNetbootLab(t *testing.T) *netbootLab {
 	l.powerOn(l.system, l.data, l.volume)
 	l.startMaster(t, "m1", hostIP, readFile(t, "testdata/kubeadm.yaml"))
 	l.initCluster(t, l.startEtcd(t))
-	l.waitForOldSystem(t)
+	l.waitForOldSystem(t, "/data")
 	l.changeWorker(t, l.makeJoinCommand(t))
 	l.waitUntilReady(t, *l.n1)
 	labels := map[string]*string{"example.com/rack": new("r7"), "node-role.kubernetes.io/worker": new("")}
@@ -84,11 +84,12 @@ func startNetbootLab(t *testing.T) *netbootLab {
 }
 
 // waitForOldSystem returns when n1 has booted, and has mounted its volume.
-func (l *netbootLab) waitForOldSystem(t *testing.T) {
+func (l *netbootLab) waitForOldSystem(t *testing.T, mountPoint string) {
 	l.connect(t)
 	l.waitForConsole(t, nil, "n1 login:")
 	l.runOn(t, *l.n1, "true")
-	l.changeWorker(t, "echo /dev/disk/by-id/wwn-"+l.volume.wwn+"-part1 /srv ext4 >>/etc/fstab && mount /srv")
+	l.changeWorker(t, "echo /dev/disk/by-id/wwn-"+l.volume.wwn+"-part1 "+mountPoint+" ext4 >>/etc/fstab && "+
+		"mount --mkdir "+mountPoint)
 }
 
 func (l *netbootLab) makeJoinCommand(t *testing.T) string {

@@ -65,14 +65,16 @@ func (l *netbootLab) setUpSite(t *testing.T, site string) {
 // The scene holds a check for the return, and reads every version of the new Node up to there.
 func (l *netbootLab) rebuildInOneCommand(t *testing.T) {
 	old := l.prepareWorker(t)
+	staticPod := l.startStaticPod(t)
+	site := l.requireRefusalOfUnsavedFiles(t, old)
 	check := fmt.Sprintf("checks: [{name: held, host: controller, run: 'touch %s; test -e %s'}]\n",
 		l.filePath("asked"), l.filePath("passes"))
-	l.writeFile(t, "held.yaml", readFile(t, l.filePath("site.yaml"))+check)
+	l.writeFile(t, "held.yaml", site+check)
 	versionsUpTo := l.watchNode(t)
 	p := l.startNcnctl(t, rebuild+" --site held.yaml")
 	l.waitForRestart(t, p)
 	require.True(t, l.readNode(t).Unschedulable)
-	pods, err := l.kube.Pods(t.Context(), kube.PodQuery{Node: "n1"})
+	pods, err := l.kube.Pods(t.Context(), kube.PodQuery{Node: "n1", Namespace: "default"})
 	require.NoError(t, err)
 	require.Empty(t, pods.Pods, "the worker was not drained")
 
@@ -93,7 +95,7 @@ func (l *netbootLab) rebuildInOneCommand(t *testing.T) {
 		require.True(t, n.Spec.Unschedulable, "version %s is schedulable", n.ResourceVersion)
 		require.Equal(t, old.node.Labels, n.Labels)
 	}
-	pods, err = l.kube.Pods(t.Context(), kube.PodQuery{Node: "n1"})
+	pods, err = l.kube.Pods(t.Context(), kube.PodQuery{Node: "n1", Namespace: "default"})
 	require.NoError(t, err)
 	require.Empty(t, pods.Pods, "the worker has a pod before its checks")
 
@@ -101,6 +103,41 @@ func (l *netbootLab) rebuildInOneCommand(t *testing.T) {
 	l.waitForSuccess(t, p)
 	l.requireReinstalled(t, old)
 	require.Equal(t, 2, l.n1.countBoots(t)-old.boots, "boots: the installer, and the new system")
+	l.changeWorker(t, "grep rows /var/lib/postgresql/15/table && test ! -e /srv/scratch")
+	pod := l.listReadyPods(t, staticPodQuery)
+	require.Len(t, pod, 1)
+	require.NotEqual(t, staticPod, pod)
+	l.runNcnctl(t, "rebuild n1 --dry-run") // a freshly installed node asks nothing
+}
+
+var staticPodQuery = kube.PodQuery{Node: "n1", Namespace: "kube-public"}
+
+// startStaticPod returns the UID of the mirror pod. The pod is not critical and requests resources,
+// so the kubelet admits it only if the Node has capacity.
+func (l *netbootLab) startStaticPod(t *testing.T) (uids []string) {
+	l.changeWorker(t, "install -D -m 600 /dev/stdin /etc/kubernetes/manifests/agent.yaml <<END\n"+
+		readFile(t, "testdata/static-pod.yaml")+"END\n")
+	l.waitFor(t, "the static pod", func() bool {
+		uids = l.listReadyPods(t, staticPodQuery)
+		return len(uids) > 0
+	})
+	return uids
+}
+
+// requireRefusalOfUnsavedFiles writes files that no pod mentions, and returns a site file that
+// backs up one directory and declares the other disposable.
+func (l *netbootLab) requireRefusalOfUnsavedFiles(t *testing.T, old workerState) (site string) {
+	l.changeWorker(t, `set -e; mkdir -p /srv/scratch /var/lib/postgresql/15
+		echo rows | tee /srv/scratch/table /var/lib/postgresql/15/table`)
+	refusal := l.waitForFailure(t, l.startNcnctl(t, rebuild))
+	require.Contains(t, refusal, "data:/srv/scratch")
+	require.Contains(t, refusal, "data:/var/lib/postgresql")
+	require.Equal(t, old.pod, l.waitForPod(t))
+	require.Equal(t, old.boots, l.n1.countBoots(t))
+	l.requireInService(t)
+
+	site = strings.Replace(readFile(t, l.filePath("site.yaml")), "/etc/site", "/etc/site, /var/lib/postgresql", 1)
+	return site + "disposable: [/srv/scratch]\n"
 }
 
 // watchNode returns a function that lists the versions of the worker's Node, from now up to last.
@@ -283,7 +320,7 @@ func (l *netbootLab) requireReinstalled(t *testing.T, old workerState) {
 	require.Regexp(t, `^\S+\ndebian\n12$`, stamp)
 	require.Equal(t, l.system.wwn, l.runOn(t, *l.n1, `lsblk -dno WWN "$(findmnt -no SOURCE /)"`))
 	require.Equal(t, old.data, l.fingerprintDisk(t, l.data))
-	l.changeWorker(t, "umount /srv && mount /srv && grep "+l.volume.serial+" /srv/precious") // as the next boot would
+	l.changeWorker(t, "umount /data && mount /data && grep "+l.volume.serial+" /data/precious") // as at the next boot
 	require.NotEqual(t, old.pod, l.waitForPod(t))
 	require.Empty(t, l.readNode(t).Taints)
 }
@@ -300,7 +337,7 @@ func (l *netbootLab) waitForRestart(t *testing.T, driver *process) {
 
 func (l *netbootLab) waitForPod(t *testing.T) (uid string) {
 	l.waitFor(t, "the pod", func() bool {
-		uid = strings.Join(l.listReadyPods(t, kube.PodQuery{Node: "n1"}), " ")
+		uid = strings.Join(l.listReadyPods(t, kube.PodQuery{Node: "n1", Namespace: "default"}), " ")
 		return uid != ""
 	})
 	return uid

@@ -20,7 +20,7 @@ func TestServerWorker(t *testing.T) {
 	l.powerOnWithUEFI(t)
 	l.startMaster(t, "m1", hostIP, readFile(t, "testdata/kubeadm.yaml"))
 	l.initCluster(t, l.startEtcd(t))
-	l.waitForOldSystem(t)
+	l.waitForOldSystem(t, "/srv")
 	l.changeWorker(t, `set -e; mkdir -p /boot/efi; mount /dev/nvme0n1p1 /boot/efi
 		efibootmgr --create --disk /dev/nvme0n1 --label old --loader /EFI/BOOT/BOOTX64.EFI
 		number() { efibootmgr | grep -m 1 "$1" | cut -c 5-8; }
@@ -59,7 +59,7 @@ func TestServerMaster(t *testing.T) {
 	l.hardware = []string{"-m", "3072", "-smp", "2"} // as kubeadm requires
 	l.powerOnServer(t, "dos")
 	members := l.startTwoMasters(t)
-	l.waitForOldSystem(t)
+	l.waitForOldSystem(t, "/srv")
 	words := strings.Fields(l.runPhase(t, "m1", "upload-certs --upload-certs"))
 	token := l.runProgram(t, "", "chroot", "m1", "kubeadm", "token", "create")
 	l.changeWorker(t, "key="+words[len(words)-1]+" token="+token+readFile(t, "testdata/master-join.sh"))
