@@ -20,6 +20,8 @@ import (
 // and at least every 5 polling intervals. While the server cannot be reached, Drain waits. If the
 // Node is deleted during the drain, Drain continues until the pods are gone.
 //
+// Before it evicts a pod, Drain records the pod's hostPath volumes: see [EvictedHostPaths].
+//
 // Options: all. Errors: Invalid for an invalid policy; Precondition with a [*StuckError] when the
 // policy refuses a pod, or [HoldWhileBlocked] gives up; Precondition without one when somebody
 // uncordoned the node during the drain; NotFound for an unknown node; Conflict when a later driver
@@ -101,6 +103,8 @@ type drainer struct {
 	skipped      map[string]bool
 	total        int // number of pods to evict, including those that are gone
 	inFlight     int // number of calls in flight
+
+	unrecorded []Pod // pods whose hostPath volumes are not yet recorded on the Node
 
 	holds      map[*podEviction]*hold // pods that delay all evictions
 	unfinished []Blocker              // pods that must finish first; they end the drain
@@ -212,6 +216,9 @@ func (d *drainer) evictUntilEmpty(ctx context.Context) error {
 			return d.blockedError(d.unfinished)
 		}
 		if empty, err := d.relistIfDue(ctx); empty || err != nil {
+			return err
+		}
+		if err := d.recordHostPaths(ctx); err != nil {
 			return err
 		}
 		heard, err := d.handlePendingEvent(ctx, ticker.C)

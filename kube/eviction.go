@@ -85,6 +85,9 @@ func (d *drainer) trackPod(p Pod) {
 	}
 	t.applyPodChange(p)
 	d.pods[p.UID], d.order, d.total = t, append(d.order, t), d.total+1
+	if leavesHostPathsBehind(p) {
+		d.unrecorded = append(d.unrecorded, p)
+	}
 }
 
 // applyPodChange records a change. A waiting pod is tried again at once, because the change may

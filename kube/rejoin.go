@@ -169,6 +169,7 @@ func (m NodeSnapshot) restorableAnnotations() map[string]string {
 	maps.DeleteFunc(own, func(key, _ string) bool {
 		return slices.ContainsFunc(theirs, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
 	})
+	delete(own, hostPathsAnnotation)
 	return own
 }
 

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -89,12 +90,14 @@ func (q Query) listLonghornDisks(ctx context.Context) (paths []string, err error
 	return paths, nil
 }
 
-// listPodDirectories returns the hostPath volumes in which pods may keep data.
-func (q Query) listPodDirectories(ctx context.Context) (dirs []Volume, err error) {
+// listPodDirectories returns the hostPath volumes in which pods, including evicted ones, may keep
+// data. annotations are those of the Node.
+func (q Query) listPodDirectories(ctx context.Context, annotations map[string]string) (dirs []Volume, err error) {
 	pods, err := q.listPods(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("the node's pods are unknown: %w; check the API server", err)
 	}
+	pods = append(pods, listEvictedPods(annotations)...)
 	for _, p := range slices.DeleteFunc(pods, startsAfreshOnANewNode) {
 		for _, name := range p.HostPaths {
 			switch {
@@ -121,6 +124,16 @@ func (q Query) listPods(ctx context.Context) ([]kube.Pod, error) {
 	}
 	unbound, err := jobscope.ReadOnceInPreview(ctx, q.listUnboundPods)
 	return slices.Concat(bound.Pods, []kube.Pod(unbound)), err
+}
+
+// listEvictedPods returns a pod without a node for each hostPath that a drain has recorded.
+func listEvictedPods(annotations map[string]string) (pods []kube.Pod) {
+	evicted := kube.EvictedHostPaths(annotations)
+	for _, dir := range slices.Sorted(maps.Keys(evicted)) {
+		namespace, name, _ := strings.Cut(evicted[dir], "/")
+		pods = append(pods, kube.Pod{Meta: kube.Meta{Namespace: namespace, Name: name}, HostPaths: []string{dir}})
+	}
+	return pods
 }
 
 // unboundPods have a hostPath, and no node.

@@ -5,11 +5,14 @@ package volume
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"path"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
@@ -47,6 +50,8 @@ type Query struct {
 	Devices []disk.Device     // of disk.ListDevicesWithMounts; nil if they were not listed
 	// WasExamined means that a silent node has not served since a plan listed its volumes.
 	WasExamined bool
+	// RecordedAnnotations are those in the last backup. They are used if the Node is missing.
+	RecordedAnnotations map[string]string
 }
 
 // persistentVolume has fields of PersistentVolume in k8s.io/api/core/v1.
@@ -125,6 +130,10 @@ func (q Query) listCandidates(ctx context.Context) (volumes []Volume, err error)
 	if err != nil {
 		return nil, err
 	}
+	object, err := q.readNodeMeta(ctx)
+	if err != nil {
+		return nil, err
+	}
 	n := node{q.Machine.Node.Name, q.Labels}
 	for _, pv := range all.listCandidates(n) {
 		if pv.mayLieOn(n) && !pv.isDiscarded() {
@@ -135,13 +144,24 @@ func (q Query) listCandidates(ctx context.Context) (volumes []Volume, err error)
 	if err != nil {
 		return nil, err
 	}
-	ofPods, err := q.listPodDirectories(ctx)
+	ofPods, err := q.listPodDirectories(ctx, object.Annotations)
 	if err != nil {
 		return nil, err
 	}
 	volumes = addDirectories(volumes, slices.Concat(ofStores, ofPods))
 	slices.SortFunc(volumes, func(a, b Volume) int { return strings.Compare(a.Name, b.Name) })
 	return volumes, nil
+}
+
+func (q Query) readNodeMeta(ctx context.Context) (kube.Meta, error) {
+	n, err := q.API.Node(ctx, q.Machine.Node.Name)
+	if errors.Is(err, lifecycle.NotFound) {
+		return kube.Meta{Annotations: q.RecordedAnnotations}, nil
+	}
+	if err != nil {
+		return kube.Meta{}, fmt.Errorf("cannot read the Node: %w; check the API server", err)
+	}
+	return n.Meta, nil
 }
 
 // isDiscarded reports whether the owner has deleted the claim, and has asked to delete the data.

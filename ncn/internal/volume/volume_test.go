@@ -38,6 +38,8 @@ func (oneVolume) Pods(context.Context, kube.PodQuery) (kube.PodList, error) {
 	return kube.PodList{}, nil
 }
 
+func (oneVolume) Node(context.Context, string) (kube.Node, error) { return kube.Node{}, nil }
+
 func affinity(key, value string) string {
 	return fmt.Sprintf(`, "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [
 		{"key": %q, "operator": "In", "values": [%q]}]}]}}`, key, value)

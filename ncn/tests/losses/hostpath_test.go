@@ -8,10 +8,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 const hostDir = "/opt/orders"
@@ -61,6 +63,83 @@ func TestHostPathOfAPodIsKeptOrAskedFor(t *testing.T) {
 			})
 		})
 	}
+}
+
+// runWithWriter runs the test on a CSM worker with a pod that has written to hostDir.
+func runWithWriter(t *testing.T, test func(*testing.T, *rig.NodeFixture)) {
+	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
+		p.Kubernetes().AddWorkload(memkube.Workload{
+			Kind: "StatefulSet", Namespace: "shop", Name: "orders", Replicas: 1, On: []string{p.Name},
+			HostPaths: []string{hostDir, "/opt/unused", "/var/log/shop"},
+		})
+		rig.WriteTable(t, p.Machine, hostDir, "rows")
+		rig.WriteTable(t, p.Machine, "/var/log/shop", "lines")
+		test(t, p)
+	})
+}
+
+func TestDrainDoesNotHideALoss(t *testing.T) {
+	runWithWriter(t, func(t *testing.T, p *rig.NodeFixture) {
+		p.MustRunVerbs(ncn.Drain, ncn.Drain)
+		refusal := rig.RequireAsks(t, p.WithOtherJournal().RunVerb(ncn.Wipe), "volume:"+hostDir)
+		require.Len(t, refusal.Losses, 1)
+		require.ErrorContains(t, refusal, "shop/orders")
+
+		rig.BackUpOnAllNodes(p.Site, hostDir)
+		p.MustRunVerbs(ncn.Wipe, ncn.Reboot, ncn.Restore)
+		require.Equal(t, "rows", rig.ReadTable(p.Machine, hostDir))
+	})
+}
+
+func TestEvictedHostPathIsRememberedUntilTheRebuild(t *testing.T) {
+	runWithWriter(t, func(t *testing.T, p *rig.NodeFixture) {
+		require.NoError(t, kube.Drain(t.Context(), p.Kube(), p.Name, kube.WithPolicy(kube.Policy{EmptyDir: true})))
+		p.MustRunVerbs(ncn.Uncordon)
+		rig.RequireAsks(t, p.RunVerb(ncn.Rebuild), "volume:"+hostDir)
+		require.NoError(t, p.RunVerb(ncn.Rebuild, ncn.Accept("volume:"+hostDir, rig.Reason)))
+
+		p.CrashNode()
+		require.Empty(t, rig.RequireAsks(t, p.RunVerb(ncn.Rebuild), "unreachable").Losses)
+	})
+}
+
+func TestBackupRemembersTheEvictedHostPathsOfADeletedNode(t *testing.T) {
+	runWithWriter(t, func(t *testing.T, p *rig.NodeFixture) {
+		p.MustRunVerbs(ncn.Drain, ncn.Backup)
+		p.CrashNode()
+		p.Kubernetes().RemoveNode(p.Name)
+		rig.RequireAsks(t, p.RunVerb(ncn.Rebuild, ncn.Unreachable()), "volume:"+hostDir)
+	})
+}
+
+func TestDrainEvictsNothingUntilHostPathsAreRecorded(t *testing.T) {
+	runWithWriter(t, func(t *testing.T, p *rig.NodeFixture) {
+		p.Kubernetes().Cordon(p.Name, "admin")
+		p.OnCall(func(c fakes.Call) error {
+			if c.Op == fakes.KubePatchNode {
+				return lifecycle.Denied
+			}
+			return nil
+		}, nil)
+		require.ErrorIs(t, p.RunVerb(ncn.Drain), lifecycle.Denied)
+
+		p.OnCall(nil, nil)
+		time.Sleep(10 * time.Minute)
+		rig.RequireAsks(t, p.RunVerb(ncn.Rebuild), "volume:"+hostDir)
+	})
+}
+
+func TestHostPathThatAppearsBeforeTheDrainIsNotErased(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+		n.AfterStep("bmc-check", func(lifecycle.Event) { addWriter(n, "Deployment", hostDir) })
+		rig.RequireAsks(n, n.StartJob(), "volume:"+hostDir)
+		n.RequireOldSystem()
+
+		n.AfterStep("bmc-check", func(lifecycle.Event) {})
+		addWriter(n, "Deployment", "/opt/invoices")
+		require.NoError(n, ncn.Drain(n.Context(), n.Host()))
+		rig.RequireAsks(n, n.Rebuild(), "volume:"+hostDir, "volume:/opt/invoices")
+	})
 }
 
 func TestAcceptedHostPathOutlastsTheDrain(t *testing.T) {
