@@ -35,6 +35,9 @@ func (v Volume) DescribeLoss(f Fate) (loss, remedy string) {
 	if loss == "" {
 		loss, remedy = v.describeLossOfLink(f)
 	}
+	if loss == "" {
+		loss, remedy = v.describeLossByFinalizer()
+	}
 	switch {
 	case loss == "":
 		return "", ""
@@ -114,6 +117,21 @@ func (v Volume) describeLossOfDevice(f Fate) (loss, remedy string) {
 			"check which disk has the data"
 	}
 	return "", ""
+}
+
+// describeLossByFinalizer applies even on a kept disk, because a rebuild deletes the Node. TopoLVM
+// then deletes the node's claims (topolvm, internal/controller/node_controller.go). It sets its
+// finalizer even with --skip-node-finalize, so the Node does not show whether the volume is safe.
+func (v Volume) describeLossByFinalizer() (loss, remedy string) {
+	if len(v.finalizers) == 0 {
+		return "", ""
+	}
+	names := strings.Join(v.finalizers, ", ")
+	loss = "may be deleted by a finalizer when the Node is replaced: " + names
+	if strings.Contains(names, "topolvm") {
+		return loss, "to keep the data, run topolvm-controller with --skip-node-finalize, and then accept this loss"
+	}
+	return loss, "check that the finalizer's controller keeps the volumes of a deleted Node"
 }
 
 // isContent finds a device by the names that stay when devices are renumbered.

@@ -30,6 +30,7 @@ type Volume struct {
 
 	location
 	driver, handle string   // of a CSI volume
+	finalizers     []string // of the Node, if they may delete this CSI volume
 	disks          []string // every ID of the disks beneath a device that the node has listed
 	owner          string   // of a directory that is no PersistentVolume
 	isReplica      bool     // a storage system may have copies on other nodes
@@ -137,7 +138,11 @@ func (q Query) listCandidates(ctx context.Context) (volumes []Volume, err error)
 	n := node{q.Machine.Node.Name, q.Labels}
 	for _, pv := range all.listCandidates(n) {
 		if pv.mayLieOn(n) && !pv.isDiscarded() {
-			volumes = append(volumes, newVolume(pv.meta, pv.persistentVolume, n))
+			v := newVolume(pv.meta, pv.persistentVolume, n)
+			if v.driver != "" {
+				v.finalizers = slices.DeleteFunc(slices.Clone(object.Finalizers), isHarmlessFinalizer)
+			}
+			volumes = append(volumes, v)
 		}
 	}
 	ofStores, err := q.listStoreDirectories(ctx, all.drivers)
@@ -162,6 +167,11 @@ func (q Query) readNodeMeta(ctx context.Context) (kube.Meta, error) {
 		return kube.Meta{}, fmt.Errorf("cannot read the Node: %w; check the API server", err)
 	}
 	return n.Meta, nil
+}
+
+// isHarmlessFinalizer matches the Node finalizers of Kubernetes' garbage collector and of k3s.
+func isHarmlessFinalizer(name string) bool {
+	return name == "orphan" || name == "foregroundDeletion" || name == "wrangler.cattle.io/node"
 }
 
 // isDiscarded reports whether the owner has deleted the claim, and has asked to delete the data.

@@ -1,0 +1,81 @@
+package losses_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+const topoLVMFinalizer = "topolvm.io/node"
+
+// runWithTopoLVM runs the test on a worker whose kept disk has the CSI volume db, and a local one.
+func runWithTopoLVM(t *testing.T, test func(*rig.KubeadmNode)) {
+	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+		rig.AddVolumeWithTable(n, n.Machine, "local", "/srv/data/local")
+		n.Machine.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+			disks[1].Children = append(disks[1].Children, &blockdev.Device{
+				Name: "/dev/sdb2", Type: "part", Size: 60 << 30, Signature: "LVM2_member",
+				Children: []*blockdev.Device{
+					{Name: "/dev/mapper/vg-ab--12", Type: "lvm", Size: 50 << 30, Signature: "xfs", UUID: "db"},
+				},
+			})
+			return disks
+		})
+		require.NoError(n, n.Cluster.Kubernetes().SetObject(kube.Object{JSON: []byte(`{
+			"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "db"}, "status": {"phase": "Bound"},
+			"spec": {"csi": {"driver": "topolvm.io", "volumeHandle": "ab-12"},
+			"claimRef": {"namespace": "shop", "name": "orders"},
+			"nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [
+			{"key": "topology.topolvm.io/node", "operator": "In", "values": ["worker2"]}]}]}}}}`)}))
+		test(n)
+	})
+}
+
+func setFinalizers(n *rig.KubeadmNode, names ...string) {
+	n.Cluster.Kubernetes().ChangeNode(n.Node, func(node *kube.Node) { node.Finalizers = names })
+}
+
+func TestVolumeOfTopoLVMSurvivesARebuild(t *testing.T) {
+	runWithTopoLVM(t, func(n *rig.KubeadmNode) {
+		setFinalizers(n, "wrangler.cattle.io/node")
+		require.Empty(n, n.Forecast(n.Spec()).Losses)
+
+		setFinalizers(n, "wrangler.cattle.io/node", topoLVMFinalizer)
+		refusal := rig.RequireAsks(n, n.StartJob(), "volume:db")
+		require.Len(n, refusal.Losses, 1)
+		require.ErrorContains(n, refusal, "--skip-node-finalize")
+		n.RequireInService(1)
+
+		n.Cluster.OnCall(func(c fakes.Call) error {
+			if c.Op == fakes.KubeDeleteNode {
+				setFinalizers(n)
+			}
+			return nil
+		}, nil)
+		require.NoError(n, n.FollowAdvice())
+		n.RequireInService(2)
+	})
+}
+
+func TestFinalizerOfADeadNodeIsAskedFor(t *testing.T) {
+	runWithTopoLVM(t, func(n *rig.KubeadmNode) {
+		spec := n.PrepareDeadNode()
+		require.Empty(n, n.Forecast(spec).Losses)
+		setFinalizers(n, "example.com/cleanup")
+		rig.RequireAsks(n, n.RunAsJob(spec), "volume:db")
+	})
+}
+
+func TestFinalizerThatAppearsAfterPlanningStopsTheRebuild(t *testing.T) {
+	runWithTopoLVM(t, func(n *rig.KubeadmNode) {
+		n.AfterStep("backup", func(lifecycle.Event) { setFinalizers(n, topoLVMFinalizer) })
+		rig.RequireAsks(n, n.StartJob(), "volume:db")
+		n.RequireOldSystem()
+	})
+}
