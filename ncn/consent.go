@@ -177,7 +177,7 @@ func (s Spec) allWaivers() Waivers {
 // Loss is one entry in the list of all that a node would lose, or risk (I24). [NodeForecast] and
 // [ConsentError] have the list, and [Consent].Accept answers it. The IDs are:
 //
-//	volume:NAME      the data of a PersistentVolume
+//	volume:NAME      the data of a PersistentVolume, or its writes since a dead node's backup
 //	volume:PATH      the data in a pod's hostPath, or in a directory of Longhorn or Rook
 //	data:NAME        a file system, logical volume or raw partition on a disk that is erased
 //	data:PATH        files that are neither backed up nor in [Site].DisposablePaths

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
 // ConsentError refuses a node until a person has decided about it. Each field asks for a field of
@@ -47,9 +46,6 @@ type Silence struct {
 	// MayBeInstalled reports that a run has booted the node for an installation that nobody has
 	// seen yet. Once that system is up, it is recognized without consent.
 	MayBeInstalled bool `json:"mayBeInstalled"`
-	// Reverted names the volumes that go back to their state in the backup: by their claims, as
-	// NAMESPACE/NAME, or else by their paths.
-	Reverted []string `json:"reverted,omitempty"`
 }
 
 // Choice is a decision between candidates that only a person can make.
@@ -117,12 +113,8 @@ func (e *ConsentError) describeSilence() string {
 	if slices.Contains(e.Expired, expiredUnreachable) {
 		advice = "the job's consent was for an earlier state of the node, and a retry does not renew it; " + advice
 	}
-	text := fmt.Sprintf("%v; %s, or rebuild it from its last backup (option unreachable), which loses later changes",
+	return fmt.Sprintf("%v; %s, or rebuild it from its last backup (option unreachable), which loses later changes",
 		e.Err, advice)
-	if reverted := e.Unreachable.Reverted; len(reverted) > 0 {
-		text += ", also in the volumes of " + printable.SanitizeLine(strings.Join(reverted, ", "), 2000)
-	}
-	return text
 }
 
 func (e *ConsentError) describeDisks() string {

@@ -131,6 +131,8 @@ func consentOption(c Consent) Option {
 // the installer enforces those of [EraseDisks]. A node that does answer is backed up as usual.
 // Without [Platform].Boot, a node can run without a trace, so consent lasts at most 4 hours.
 //
+// Each volume that reverts to the backup is a [Loss], and also needs [Accept].
+//
 // For several nodes, use [Spec.Consent].
 func Unreachable() Option { return consentOption(Consent{Unreachable: true}) }
 

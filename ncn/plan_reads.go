@@ -166,6 +166,7 @@ func (p *planner) readForErasing(ctx context.Context, t target, consent Consent,
 	if err := r.readUnsavedFiles(ctx); err != nil {
 		return err
 	}
+	f.RevertsTo = r.findRevertTime()
 	if f.HostKey, err = t.planHostKeyChange(ctx, consent); err != nil {
 		return err
 	}

@@ -42,15 +42,22 @@ func (v Volume) DescribeLoss(f Fate) (loss, remedy string) {
 	case loss == "":
 		return "", ""
 	case v.isReplica:
-		return v.owner + " " + loss, "check that other nodes have healthy copies"
-	case v.owner != "":
-		return v.owner + " " + loss, remedy
-	case v.Claim == "":
-		return "the unclaimed volume " + loss, remedy
-	case !v.isBound:
-		return "the retained volume of the deleted claim " + v.Claim + " " + loss, remedy
+		remedy = "check that other nodes have healthy copies"
 	}
-	return "the claim " + v.Claim + " " + loss, remedy
+	return v.DescribeOwner() + " " + loss, remedy
+}
+
+// DescribeOwner returns the subject for a sentence about the volume, such as "the claim shop/db".
+func (v Volume) DescribeOwner() string {
+	switch {
+	case v.owner != "":
+		return v.owner
+	case v.Claim == "":
+		return "the unclaimed volume"
+	case !v.isBound:
+		return "the retained volume of the deleted claim " + v.Claim
+	}
+	return "the claim " + v.Claim
 }
 
 // IsRestored reports whether only the backup keeps the volume's data.

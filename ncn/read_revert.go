@@ -1,0 +1,76 @@
+package ncn
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle/backup"
+)
+
+// This file lists the volumes of an unreachable node that lose their writes since a backup (I24).
+
+// findRevertTime returns planFacts.RevertsTo.
+func (r *factReader) findRevertTime() time.Time {
+	at := slices.Index(r.files.BackupPrefixes(), r.facts.Source)
+	if !r.facts.rebuildsUnreachable() || at < 0 || r.hasNewestVolumeData(r.files.Backups[at]) {
+		return time.Time{}
+	}
+	return r.files.Backups[at].Time
+}
+
+// hasNewestVolumeData reports whether an unfinished rebuild took the backup after its drain, or has
+// already erased any newer data. The node must also have stayed out of service since.
+func (r *factReader) hasNewestVolumeData(source backup.Summary) bool {
+	node, entry, p, runs := r.facts.Kube, r.facts.Entry, r.permit, r.files.Last.Runs
+	isSchedulable := node.UID != "" && !node.Cordoned && node.CordonOwner == ""
+	if isSchedulable || entry == nil || entry.Unfit { // an unfit node has run pods between two cordons
+		return false
+	}
+	if slices.Contains(runs, node.CordonOwner) && slices.Contains(runs, source.Run) {
+		return true
+	}
+
+	// Another cordon may have followed months of service, so the permit must be from this outage.
+	isUnfinished := r.facts.isUnproven() && entry.Rebuilds && !p.Time.Before(entry.Since)
+	mayHaveNewerData := p.Silent && !p.MayHaveErased(r.inspected)
+	return isUnfinished && p.Backup == source.Prefix && !mayHaveNewerData
+}
+
+func findRevertedVolumes(r *factReader) (all []finding) {
+	f, fate := r.facts, r.fateOfVolumes()
+	if !f.rebuildsUnreachable() {
+		return nil
+	}
+
+	effect := " is restored from its backup"
+	if !f.RevertsTo.IsZero() {
+		effect = fmt.Sprintf(" reverts to a backup that is %s old (%s), and loses all later writes",
+			formatAge(f.Planned.Sub(f.RevertsTo)), f.RevertsTo.Format("2006-01-02 15:04 MST"))
+	}
+	for _, v := range r.volumes {
+		if !v.IsRestored(fate) {
+			continue
+		}
+		all = append(all, finding{
+			subject: v.Name, description: v.DescribeOwner() + effect, remedy: "to keep them, repair the node",
+			// A single part, so that an acceptance covers neither another backup nor a total loss.
+			parts: []string{v.UID + " " + v.Claim + " " + f.Source},
+			// The command that left a node half rebuilt stays valid, including its acceptance.
+			isAvoided: f.RevertsTo.IsZero(),
+		})
+	}
+	return all
+}
+
+func formatAge(age time.Duration) string {
+	switch {
+	case age >= 48*time.Hour:
+		return fmt.Sprintf("%.0f days", age.Hours()/24)
+	case age >= 2*time.Hour:
+		return fmt.Sprintf("%.0f hours", age.Hours())
+	case age >= 2*time.Minute:
+		return fmt.Sprintf("%.0f minutes", age.Minutes())
+	}
+	return "less than 2 minutes"
+}

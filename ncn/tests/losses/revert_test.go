@@ -1,0 +1,131 @@
+package losses_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// runWithSavedVolume runs the test on a CSM worker whose backups include the volume db.
+func runWithSavedVolume(t *testing.T, test func(*testing.T, *rig.NodeFixture)) {
+	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
+		rig.BackUpOnAllNodes(p.Site, rig.ProvisionerDir)
+		rig.AddVolumeWithTable(t, p.Machine, "db", rig.ClaimDir)
+		test(t, p)
+	})
+}
+
+func TestPreviewNamesTheVolumeThatGoesBackToItsBackup(t *testing.T) {
+	runWithVolume(t, func(n *rig.KubeadmNode) {
+		rig.AddVolumeWithTable(n, n.Machine, "kept", "/srv/data/kept")
+		rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir, "/srv/data/kept")
+		spec := n.PrepareDeadNode()
+		time.Sleep(3 * 24 * time.Hour)
+
+		losses := n.Forecast(spec).Losses
+		require.Len(n, losses, 1)
+		require.Regexp(n, "default/db.* 3 days", losses[0].Description)
+
+		rig.RequireAsks(n, n.Rebuild(), "unreachable", "volume:db")
+		rig.RequireAsks(n, n.RunAsJob(spec), "volume:db")
+		require.NoError(n, n.FollowAdvice())
+		require.Equal(n, "rows", rig.ReadTable(n.Machine, rig.ClaimDir))
+	})
+}
+
+func TestHalfRebuiltNodeRevertsNoVolume(t *testing.T) {
+	failAt := func(step string) func(*rig.NodeFixture) {
+		return func(p *rig.NodeFixture) { p.FailJobAt(step, rig.RebuildOf(p.Name)) }
+	}
+	for name, prepare := range map[string]func(*rig.NodeFixture){
+		"wiped":                   failAt("power-off"),
+		"installed":               failAt("restore"),
+		"wiped with the verbs":    (*rig.NodeFixture).WipeWithVerbs,
+		"rebooted with the verbs": (*rig.NodeFixture).ReinstallWithoutRestore,
+		"cordoned by an administrator": func(p *rig.NodeFixture) {
+			p.Kubernetes().Cordon(p.Name, "admin")
+			failAt("restore")(p)
+		},
+		"reverted already": func(p *rig.NodeFixture) {
+			p.MustRunVerbs(ncn.Backup)
+			p.CrashNode()
+			p.FailJobAt("restore", acceptRevert(p))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runWithSavedVolume(t, func(t *testing.T, p *rig.NodeFixture) {
+				prepare(p)
+				p.CrashNode()
+				require.NoError(t, p.RunVerb(ncn.Rebuild, ncn.Unreachable()))
+				require.Equal(t, "rows", rig.ReadTable(p.Machine, rig.ClaimDir))
+			})
+		})
+	}
+}
+
+func acceptRevert(p *rig.NodeFixture) ncn.Spec {
+	return rig.RebuildOf(p.Name).WithConsent(rig.Accepting(p.Name, "volume:db")).WithConsent(rig.Unreachable(p.Name))
+}
+
+func TestRepeatedRebuildMayAcceptTheRevertAgain(t *testing.T) {
+	runWithSavedVolume(t, func(t *testing.T, p *rig.NodeFixture) {
+		p.MustRunVerbs(ncn.Backup)
+		p.CrashNode()
+		p.FailJobAt("restore", acceptRevert(p))
+		p.CrashNode()
+		require.NoError(t, p.RunVerb(ncn.Rebuild, ncn.Unreachable(), rig.AcceptVolume()))
+	})
+}
+
+func TestNodeThatServedAfterItsRebuildRevertsItsVolume(t *testing.T) {
+	runWithSavedVolume(t, func(t *testing.T, p *rig.NodeFixture) {
+		requireAsks := func() { rig.RequireAsks(t, p.RunVerb(ncn.Rebuild, ncn.Unreachable()), "volume:db") }
+		p.MustRunVerbs(ncn.Rebuild)
+		p.CrashNode()
+		requireAsks()
+
+		p.Kubernetes().Cordon(p.Name, "admin")
+		requireAsks()
+
+		p.Kubernetes().ChangeNode(p.Name, func(n *kube.Node) { n.Unschedulable = false })
+		for _, step := range []string{"permit", "remove"} { // these attempts erase nothing
+			p.FailJobAt(step, acceptRevert(p))
+			requireAsks()
+		}
+
+		p.Kubernetes().RemoveNode(p.Name)
+		requireAsks()
+	})
+}
+
+func TestNodeThatFailedAfterItsUncordonRevertsItsVolume(t *testing.T) {
+	runWithVolume(t, func(n *rig.KubeadmNode) {
+		rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir)
+		n.AfterStep("finish", func(lifecycle.Event) { n.Die() })
+		require.Error(n, n.StartJob())
+		rig.RequireAsks(n, n.Rebuild(), "unreachable", "volume:db")
+	})
+}
+
+func TestAcceptedRevertDoesNotCoverOtherFiles(t *testing.T) {
+	runWithVolume(t, func(n *rig.KubeadmNode) {
+		rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir)
+		require.NoError(n, ncn.Backup(n.Context(), n.Host()))
+		older, err := n.Site.FindBackup(n.Context(), n.Node)
+		require.NoError(n, err)
+		spec := n.PrepareDeadNode().WithConsent(rig.Accepting(n.Node, "volume:db"))
+		n.FailJobAt("bmc-check", spec.WithConsent(rig.Unreachable(n.Node)))
+
+		for _, from := range []string{older, ncn.NoFiles} {
+			choice := map[string]ncn.Consent{n.Node: {Unreachable: true, Backup: from}}
+			rig.RequireAsks(n, n.UpdateJob(spec.WithConsent(choice)), "volume:db")
+		}
+	})
+}
