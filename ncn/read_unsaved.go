@@ -102,11 +102,6 @@ func (r *factReader) listCoveredPaths(restored []string, volumes []volume.Volume
 	for _, v := range volumes {
 		add(v.Path())
 	}
-	for _, name := range r.spec.consent().acceptedSubjects("volume") {
-		if path.IsAbs(name) { // a hostPath, whose pod may have left the node by now
-			add(name)
-		}
-	}
 
 	data, state := f.keptMounts()
 	add(disk.Targets(slices.Concat(data, state))...)
