@@ -63,7 +63,7 @@ func TestLintRefusesUnsafeTemplates(t *testing.T) {
 		"failure ignored":         {ks, "%pre --erroronfail", "%pre"},
 		"guard after partitions":  {ks, "%pre --erroronfail", "%pre-install --erroronfail"},
 		"clearpart with a device": {ks, "--drives=$drives", "--drives=sda"},
-		"part on a device":        {ks, "autopart", "part / --ondisk nvme0n1\nautopart"},
+		"part on a device":        {ks, "reqpart", "part / --ondisk nvme0n1\nreqpart"},
 		"command on a device":     {ks, "set -e", "wipefs -a /dev/vdb1"},
 		"device by path":          {ks, "set -e", "wipefs -a /dev/disk/by-path/pci-0000:00:1f.2-ata-1"},
 	} {

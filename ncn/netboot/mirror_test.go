@@ -92,7 +92,7 @@ func TestKickstartLaysOutThePlannedDisks(t *testing.T) {
 		mirror int
 		want   []string
 	}{
-		"plain": {0, []string{"--only-use=sdb\n", "autopart"}},
+		"plain": {0, []string{"--only-use=sdb\n"}},
 		"BIOS":  {2, []string{"--only-use=sdb,nvme0n1\n", root, "biosboot --size=1 --ondisk=nvme0n1\n"}},
 		"UEFI":  {2, []string{"--boot-drive=sdb ", root, "=efi --level=1 raid.efi.sdb raid.efi.nvme0n1\n"}},
 	} {
@@ -111,4 +111,17 @@ func TestKickstartLaysOutThePlannedDisks(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Anaconda's automatic layout limits the root file system to 70 GiB, even without /home.
+func TestRootFillsASingleDisk(t *testing.T) {
+	withOrder(t, newMirrorOrder(0), mirrorDisks, func(m *machine) {
+		_, script, _ := strings.Cut(kickstartSection.FindString(m.render("el.ks")), "\n")
+		_, _, err := m.run(m.top+"/bin/sh", "-c", strings.TrimSuffix(script, "%end"))
+		must(t, err)
+		const want = "reqpart --add-boot\npart / --fstype=xfs --size=1024 --grow\n"
+		if got := m.get("disks.ks"); !strings.HasSuffix(got, want) {
+			t.Errorf("want %q at the end of\n%s", want, got)
+		}
+	})
 }
