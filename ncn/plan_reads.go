@@ -140,6 +140,9 @@ func (p *planner) readForWipe(ctx context.Context, t target) (err error) {
 // backup, and the permit.
 func (p *planner) readForErasing(ctx context.Context, t target, consent Consent, devices []disk.Device) (err error) {
 	f, r := &p.facts, p.reader
+	if f.MissingPaths, err = r.findMissingPaths(ctx); err != nil {
+		return err
+	}
 	if t.node.Role == lifecycle.Storage {
 		if err := p.readStorageImage(ctx, t); err != nil {
 			return err
@@ -314,6 +317,9 @@ func (p *planner) readForInstallingBoot(ctx context.Context) (err error) {
 }
 
 func (p *planner) readForBackup(ctx context.Context, t target) (err error) {
+	if p.facts.MissingPaths, err = p.reader.findMissingPaths(ctx); err != nil {
+		return err
+	}
 	if err := p.tryReadKubeAndNote(ctx, t); err != nil {
 		return err
 	}

@@ -15,7 +15,7 @@ func (r *factReader) readState(ctx context.Context) error {
 		return nil
 	}
 	if asked&askStore != 0 {
-		if err := checkBackupPaths(r.spec.extraBackupPaths(r.site, r.facts.Node)); err != nil {
+		if err := r.checkConfiguredPaths(); err != nil {
 			return err
 		}
 	}

@@ -73,9 +73,17 @@ func (s scope) selected() selected {
 	}
 }
 
-// Check refuses a malformed entry of [Site.Actions], [Site.Checks] or [Site.Conditions], and an
-// unknown [Site.HostKeys], as Invalid. Check does no I/O. Every operation checks what it uses.
-func (s *Site) Check() error { return cmp.Or(s.checkEntries(), s.HostKeys.validate()) }
+// Check refuses a malformed entry of [Site.Actions], [Site.Checks], [Site.Conditions] or
+// [Site.BackupPaths], and an unknown [Site.HostKeys], as Invalid. Check does no I/O. Every
+// operation checks what it uses.
+func (s *Site) Check() error {
+	for _, role := range allRoles() {
+		if err := checkBackupPaths(s.BackupPaths[role]); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(s.checkEntries(), s.HostKeys.validate())
+}
 
 // checkEntries checks the actions, checks and conditions.
 func (s *Site) checkEntries() error {

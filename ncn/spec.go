@@ -45,7 +45,8 @@ type Spec struct {
 	// GlobalData are values that all nodes share, by dotted key. They are set together with the
 	// boot parameters: at a CSM site, as the meta-data of Global in BSS.
 	GlobalData map[string]any `json:"globalData,omitempty"`
-	// Paths are further files and directories to back up, relative to /.
+	// Paths are further files and directories to back up, relative to /. Glob patterns (*, ? and [)
+	// are Invalid. See also [NodeForecast].MissingBackupPaths.
 	Paths []string `json:"paths,omitempty"`
 
 	// Consent has, by host, a person's decisions about that node: see [ConsentError]. Default:
@@ -169,6 +170,10 @@ func checkBackupPaths(paths []string) error {
 	for _, p := range paths {
 		if clean := path.Join(".", strings.TrimLeft(p, "/")); clean == "." || !fs.ValidPath(clean) {
 			return lifecycle.Invalid.Errorf("invalid backup path %q; name a file or directory beneath /", clean)
+		}
+		if strings.ContainsAny(p, "*?[") {
+			return lifecycle.Invalid.Errorf(
+				"backup path %.200q is a glob pattern, which is not supported; name the parent directory", p)
 		}
 	}
 	return nil

@@ -179,6 +179,9 @@ func printWork(w io.Writer, spec ncn.Spec, n ncn.NodeForecast) {
 		printSanitizedLine(w, "  WARNING: the power switch of %s is not verified. "+
 			"A wrong BMC address turns another machine off.", n.Node)
 	}
+	for _, path := range n.MissingBackupPaths {
+		printSanitizedLine(w, "  WARNING: backup path %s is missing on %s. Check it for typos.", path, n.Node)
+	}
 	printFieldIfSet(w, "  Waits for its turn", n.WaitsFor)
 	if n.Blocked != nil {
 		printFieldIfSet(w, "  Cannot start", n.Blocked.Error())

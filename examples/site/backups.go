@@ -1,6 +1,8 @@
 package site
 
 import (
+	"strings"
+
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/backup/agecrypt"
@@ -58,15 +60,27 @@ func (f *File) validateBackupSettings(wrong *fieldErrors) {
 	case f.S3 != nil && f.S3.RoleARN == "" && f.S3.STS != "":
 		wrong.add("s3.sts is used only with s3.roleARN: remove it")
 	}
-	for role := range f.Archive.Paths {
+	for role, paths := range f.Archive.Paths {
 		validateRoleName(wrong, "archive.paths", role)
+		validateLiteralPaths(wrong, "archive.paths", paths)
 	}
+	validateLiteralPaths(wrong, "archive.require", f.Archive.Require)
+	validateLiteralPaths(wrong, "archive.linksTo", f.Archive.LinksTo)
+	validateLiteralPaths(wrong, "archive.allowSetID", f.Archive.AllowSetID)
 	if r := f.Retain; r != nil && (r.Last < 0 || r.Within.Duration < 0 || *r == Retain{}) {
 		wrong.add("retain needs a positive last or within, such as {last: 5, within: 720h}")
 	}
 	if e := f.Encrypt; e != nil {
 		if err := agecrypt.CheckRecipients(e.Recipients); err != nil {
 			wrong.add("encrypt.recipients: %v", err)
+		}
+	}
+}
+
+func validateLiteralPaths(wrong *fieldErrors, key string, paths []string) {
+	for _, p := range paths {
+		if strings.ContainsAny(p, "*?[") {
+			wrong.add("%s has the glob pattern %q: want a file or directory", key, p)
 		}
 	}
 }

@@ -103,6 +103,8 @@ func TestFieldErrors(t *testing.T) {
 		"paths of no role":   {"poll: 5s", "archive: {paths: {workers: [/etc]}}", `the role "workers"`},
 		"vault, unused JWT":  {"poll: 5s", "vault: {url: 'http://v', token: a, jwt: b}", "vault.jwt"},
 		"scsd, no gateway":   {cray, "inventory: kubernetes\nscsd: true\n", "scsd needs"},
+		"glob in paths":      {"poll: 5s", "archive: {paths: {worker: ['/etc/*.key']}}", "archive.paths"},
+		"glob in require":    {"poll: 5s", "archive: {require: ['/etc/*.key']}", "archive.require"},
 		"retains nothing":    {"poll: 5s", "retain: {last: 0}", "retain needs"},
 		"retain, negative":   {"poll: 5s", "retain: {last: 2, within: -1h}", "retain needs"},
 		"no recipients":      {"poll: 5s", "encrypt: {}", "encrypt.recipients"},

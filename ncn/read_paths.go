@@ -1,0 +1,33 @@
+package ncn
+
+import (
+	"context"
+	"path"
+	"slices"
+
+	"github.com/ncnkit/lifecycle/ncn/internal/volume"
+)
+
+// checkConfiguredPaths validates the backup paths of the platform, the site and the request.
+func (r *factReader) checkConfiguredPaths() error {
+	node := r.facts.Node
+	return checkBackupPaths(slices.Concat(r.site.layoutOf(node).Paths, r.spec.extraBackupPaths(r.site, node)))
+}
+
+// findMissingPaths returns [NodeForecast].MissingBackupPaths. It skips the paths inherited from
+// earlier backups, so that correcting a typo ends the warning.
+func (r *factReader) findMissingPaths(ctx context.Context) ([]string, error) {
+	var paths []string
+	for _, p := range r.spec.extraBackupPaths(r.site, r.facts.Node) {
+		paths = append(paths, path.Join("/", p))
+	}
+	if len(paths) == 0 {
+		return nil, nil
+	}
+	paths = slices.Compact(slices.Sorted(slices.Values(paths)))
+
+	if r.files.OnNode {
+		return volume.FindAbsent(ctx, r.newMachine(), paths)
+	}
+	return r.newBackup().FindAbsent(ctx, r.files.Source, paths)
+}

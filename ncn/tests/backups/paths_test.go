@@ -1,0 +1,44 @@
+package backups_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+func TestGlobPatternInABackupPathIsRejected(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+		for _, pattern := range []string{"/etc/*.key", "/etc/key?", "/srv/[ab]/data"} {
+			spec := n.Spec()
+			spec.Paths = []string{pattern}
+			rig.BackUpOnAllNodes(n.Site)
+			require.ErrorIs(n, rig.NewJobService(n.Site).Run(n.Context(), spec), lifecycle.Invalid)
+
+			rig.BackUpOnAllNodes(n.Site, pattern)
+			require.ErrorIs(n, n.Site.Check(), lifecycle.Invalid)
+			require.ErrorIs(n, ncn.Backup(n.Context(), n.Host()), lifecycle.Invalid)
+			require.ErrorIs(n, n.Rebuild(), lifecycle.Invalid)
+		}
+		n.RequireOldSystem()
+	})
+}
+
+func TestBackupPathThatNamesNoFileIsNoticedBeforeTheErasing(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+		n.PutText("/etc/site/key", "secret")
+		rig.BackUpOnAllNodes(n.Site, "/etc/site/", "/etc/site/key", "/etc/typo")
+		for _, op := range []ncn.Op{ncn.OpBackup, ncn.OpRebuild} {
+			spec := ncn.Spec{Op: op, Hosts: []string{n.Node}, Role: ncn.Worker, Paths: []string{"opt/x/", "etc/typo"}}
+			forecast := n.Forecast(spec)
+			require.NoError(n, forecast.Err)
+			require.Equal(n, []string{"/etc/typo", "/opt/x"}, forecast.MissingBackupPaths)
+		}
+
+		require.NoError(n, ncn.Backup(n.Context(), n.Host()))
+		require.Equal(n, []string{"/etc/typo"}, n.Forecast(n.PrepareDeadNode()).MissingBackupPaths)
+	})
+}
