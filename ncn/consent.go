@@ -193,9 +193,10 @@ func (s Spec) allWaivers() Waivers {
 //	board            the proof that the machine at a silent node's address is that node
 //	outlet           the proof that the power switch feeds the node, and no other machine
 //	restart          the proof that a master without a BMC runs its installer: see SECURITY.md
+//	in-use           the consistency of volumes that [Restore] overwrites while pods use them
 //
-// A plan avoids mirror, mount, writes, attributes, osds and board where it can, and then lists them
-// only once they are accepted. A run that fails for one of them names it.
+// A plan avoids mirror, mount, writes, attributes, osds, board and in-use where it can, and then
+// lists them only once they are accepted. A run that fails for one of them names it.
 type Loss struct {
 	ID          string `json:"id"`
 	Description string `json:"description"`      // what happens
@@ -226,6 +227,7 @@ const (
 	lossAttributes = files.AttributesLoss
 	lossBoard      = "board"
 	lossOutlet     = "outlet"
+	lossInUse      = "in-use"
 )
 
 // acceptedSubjects returns the subjects of the accepted losses of a kind, such as their paths.

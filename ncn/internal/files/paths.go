@@ -2,6 +2,7 @@ package files
 
 import (
 	"context"
+	"path"
 	"slices"
 	"strings"
 
@@ -21,4 +22,22 @@ func (f Backup) FindAbsent(ctx context.Context, source string, paths []string) (
 	return slices.DeleteFunc(slices.Clone(paths), func(name string) bool {
 		return !slices.Contains(m.Absent, strings.TrimPrefix(name, "/"))
 	}), nil
+}
+
+// ReadExtraPaths returns the absolute paths that the plan restores besides those of the node's role
+// and of its static pods.
+func (f Backup) ReadExtraPaths(ctx context.Context) (paths []string, err error) {
+	if !f.restoresFromArchive() {
+		return nil, nil
+	}
+	m, err := backup.LoadManifest(ctx, f.Store, f.Source, f.Options...)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range recordOf(m).Paths {
+		if name = path.Join("/", name); !isBeneath(name[1:], m.Absent...) {
+			paths = append(paths, name)
+		}
+	}
+	return paths, nil
 }

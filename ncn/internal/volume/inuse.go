@@ -1,0 +1,63 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
+)
+
+// CheckUnused returns a Precondition error if a pod on the node uses a volume that overlaps one of
+// the absolute paths. With needsCordon, any bound volume counts, because its pod may start at any
+// moment.
+func CheckUnused(ctx context.Context, q Query, paths []string, needsCordon bool) error {
+	overlaps := func(dir string) bool {
+		isNested := func(name string) bool { return isWithin(name, dir) || isWithin(dir, name) }
+		return dir != "" && slices.ContainsFunc(paths, isNested)
+	}
+	volumes, err := Find(ctx, q)
+	if err != nil {
+		return err
+	}
+	volumes = slices.DeleteFunc(volumes, func(v Volume) bool {
+		isAffected := overlaps(v.path) || slices.ContainsFunc(v.links, overlaps)
+		return !v.isBound || !isAffected
+	})
+	if needsCordon && len(volumes) > 0 {
+		return lifecycle.Precondition.Errorf("volume %s is in service; drain the node first",
+			cmp.Or(volumes[0].Claim, volumes[0].Name))
+	}
+
+	list, err := q.API.Pods(ctx, kube.PodQuery{Node: q.Machine.Node.Name})
+	if err != nil {
+		return err
+	}
+	for _, p := range slices.DeleteFunc(list.Pods, kube.Pod.IsFinished) {
+		if name := findMounted(p, volumes, overlaps); name != "" {
+			return lifecycle.Precondition.Errorf("pod %s is using volume %s; drain the node or stop that pod first",
+				p.Ref(), name)
+		}
+	}
+	return nil
+}
+
+// findMounted returns a claim or hostPath of the pod that is among the volumes or overlaps, or "".
+// The volumes alone would miss the directories of DaemonSet pods.
+func findMounted(p kube.Pod, volumes []Volume, overlaps func(dir string) bool) string {
+	for _, claim := range p.Claims {
+		if slices.ContainsFunc(volumes, func(v Volume) bool { return v.Claim == p.Namespace+"/"+claim }) {
+			return claim
+		}
+	}
+	for _, dir := range p.HostPaths {
+		switch {
+		case holdsNoData(dir), p.IsMirror() && staticpod.IsConfiguration(dir):
+		case overlaps(dir), slices.ContainsFunc(volumes, func(v Volume) bool { return v.Name == dir }):
+			return dir
+		}
+	}
+	return ""
+}

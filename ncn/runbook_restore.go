@@ -1,0 +1,55 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/volume"
+)
+
+// checkRestoreSparesPods keeps [Restore] from replacing files under a running application. A
+// rebuild needs no such check, because it has drained the node.
+func (p *procedure) checkRestoreSparesPods(ctx context.Context) error {
+	mayHavePods := !isNil(p.site.Kube) && p.facts.Node.Role != lifecycle.Storage
+	if p.spec.Op != OpRestore || !mayHavePods || p.spec.consent().accepts(lossInUse) {
+		return nil
+	}
+	paths, err := p.newBackup().ReadExtraPaths(ctx)
+	if err != nil {
+		return err
+	}
+	if len(paths) == 0 {
+		return nil
+	}
+	if err := p.checkPathsUnused(ctx, paths); err != nil {
+		return fmt.Errorf("the restore could overwrite data in use: %w, or restore anyway (accept: %s)", err, lossInUse)
+	}
+	return nil
+}
+
+func (p *procedure) checkPathsUnused(ctx context.Context, paths []string) error {
+	f := p.facts
+	node, err := machine.QueryWithTimeout(ctx, func(ctx context.Context) (kube.Node, error) {
+		return p.site.Kube.Node(ctx, f.Node.Name)
+	})
+	if errors.Is(err, lifecycle.NotFound) {
+		return nil
+	}
+	// A new installation must get its files although its DaemonSet pods have started, or the API
+	// server is down. Planning has already asked about any files that were changed there.
+	isReady, _ := node.Ready()
+	isInService := isReady && !node.Unschedulable
+	if f.LacksFiles && !isInService {
+		return ctx.Err()
+	}
+	if err != nil {
+		return fmt.Errorf("%w; check the API server", err)
+	}
+
+	q := volume.Query{API: p.site.Kube, Machine: f.newMachine(p.site), Labels: node.Labels}
+	return volume.CheckUnused(ctx, q, paths, !node.Unschedulable && !f.LacksFiles)
+}

@@ -1,0 +1,102 @@
+package backups_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+const volumeDir = "/opt/volumes/db"
+
+// runWithNewerRows runs a test on a node whose table has changed since its backup.
+func runWithNewerRows(t *testing.T, test func(*rig.KubeadmNode)) {
+	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+		rig.BackUpOnAllNodes(n.Site, "/opt/volumes")
+		rig.WriteTable(n, n.Machine, volumeDir, "rows")
+		require.NoError(n, ncn.Backup(n.Context(), n.Host()))
+		time.Sleep(time.Minute)
+		rig.WriteTable(n, n.Machine, volumeDir, "newer rows")
+		test(n)
+	})
+}
+
+func requireRestoreRefused(n *rig.KubeadmNode, kind lifecycle.Kind) {
+	n.Helper()
+	err := ncn.Restore(n.Context(), n.Host())
+	require.ErrorIs(n, err, kind)
+	require.Equal(n, lifecycle.StateRefused, lifecycle.StateOf(err))
+	require.Equal(n, "newer rows", rig.ReadTable(n.Machine, volumeDir))
+}
+
+func requireRestored(n *rig.KubeadmNode, opts ...ncn.Option) {
+	n.Helper()
+	require.NoError(n, ncn.Restore(n.Context(), n.Host(), opts...))
+	require.Equal(n, "rows", rig.ReadTable(n.Machine, volumeDir))
+}
+
+func TestRestoreLeavesAVolumeInServiceAlone(t *testing.T) {
+	runWithNewerRows(t, func(n *rig.KubeadmNode) {
+		require.NoError(n, n.Machine.AddLocalVolume("db", volumeDir))
+		requireRestoreRefused(n, lifecycle.Precondition)
+
+		require.NoError(n, ncn.Drain(n.Context(), n.Host()))
+		requireRestored(n)
+		require.NoError(n, ncn.Uncordon(n.Context(), n.Host()))
+		requireRestored(n) // a restore that changes nothing needs no drain
+	})
+}
+
+func TestCordonDoesNotFreeAMountedVolume(t *testing.T) {
+	runWithNewerRows(t, func(n *rig.KubeadmNode) {
+		require.NoError(n, n.Machine.AddLocalVolume("db", volumeDir))
+		k := n.Cluster.Kubernetes()
+		k.AddPod(kube.Pod{Meta: kube.Meta{Namespace: "default", Name: "db"}, Node: n.Node, Claims: []string{"db"}})
+		k.Cordon(n.Node, "admin")
+		requireRestoreRefused(n, lifecycle.Precondition)
+	})
+}
+
+func TestRestoreUnderADaemonSetNeedsConsent(t *testing.T) {
+	runWithNewerRows(t, func(n *rig.KubeadmNode) {
+		n.Cluster.Kubernetes().AddWorkload(memkube.Workload{
+			Kind: "DaemonSet", Namespace: "shop", Name: "db", HostPaths: []string{volumeDir},
+		})
+		time.Sleep(time.Minute)
+		require.NoError(n, ncn.Drain(n.Context(), n.Host()))
+		requireRestoreRefused(n, lifecycle.Precondition)
+		requireRestored(n, ncn.Accept("in-use", rig.Reason))
+	})
+}
+
+func TestRestoreOutsideVolumesNeedsNoDrain(t *testing.T) {
+	runWithNewerRows(t, func(n *rig.KubeadmNode) {
+		rig.AddVolumeWithTable(n, n.Machine, "other", "/opt/volumes2")
+		n.Cluster.Kubernetes().AddPod(kube.Pod{
+			Meta: kube.Meta{Namespace: "default", Name: "agent"}, Node: n.Node,
+			Claims: []string{"other"}, HostPaths: []string{"/"},
+		})
+		requireRestored(n)
+	})
+}
+
+type hiddenPods struct{ kube.API }
+
+func (hiddenPods) Pods(context.Context, kube.PodQuery) (kube.PodList, error) {
+	return kube.PodList{}, lifecycle.Denied
+}
+
+func TestRestoreNeedsConsentIfPodsCannotBeListed(t *testing.T) {
+	runWithNewerRows(t, func(n *rig.KubeadmNode) {
+		n.Site.Kube = hiddenPods{n.Site.Kube}
+		requireRestoreRefused(n, lifecycle.Denied)
+		requireRestored(n, ncn.Accept("in-use", rig.Reason))
+	})
+}
