@@ -7,6 +7,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 	"github.com/ncnkit/lifecycle/ncn/internal/fence"
@@ -177,5 +178,22 @@ func (s *Site) newBackup(m machine.Machine) files.Backup {
 		Disposable: s.newScanScope().Disposable,
 		RefusesKeys: s.keepsPodFiles(m.Node) && !s.AllowUnencryptedKeys &&
 			(isNil(s.Backups) || s.Backups.Sealer() == nil),
+		ReadBackedUp: func(ctx context.Context) string { return s.tryReadBackedUp(ctx, m) },
 	}
+}
+
+// tryReadBackedUp returns outage.Entry.BackedUp, or "". It ignores errors, because a node's first
+// backup must work while the API server is down. checkBackupNotLost guards the return to service.
+func (s *Site) tryReadBackedUp(ctx context.Context, m machine.Machine) (installation string) {
+	if isNil(s.Kube) {
+		return ""
+	}
+	_ = callWithTimeout(ctx, func(ctx context.Context) error {
+		record, err := outage.Read(ctx, s.Kube)
+		if entry := record.Entry(m.Node.Name); entry != nil {
+			installation = entry.BackedUp
+		}
+		return err
+	})
+	return installation
 }

@@ -72,6 +72,10 @@ type Entry struct {
 	Unfit    bool `json:"unfit,omitempty"`    // the node has failed a check after its uncordon
 	Rebuilds bool `json:"rebuilds,omitempty"` // the node may be half built
 
+	// BackedUp is the installation whose files a rebuild has put into the backup store. It shows
+	// that a later installation needs a restore, even if the store is lost.
+	BackedUp string `json:"backedUp,omitempty"`
+
 	Work []byte `json:"work,omitempty"` // the pods from before the outage: see workload.Baseline.Pack
 }
 

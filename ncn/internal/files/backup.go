@@ -50,6 +50,8 @@ type Backup struct {
 	RefusesKeys bool
 	// ReadExtract returns the record in the node's newest permit, or zero. nil is allowed.
 	ReadExtract func(context.Context) (Extract, error)
+	// ReadBackedUp returns outage.Entry.BackedUp of the node, or "". nil is allowed.
+	ReadBackedUp func(context.Context) string
 	// Prune removes older backups, once the new one is verified.
 	Prune func(context.Context) error
 }

@@ -149,7 +149,9 @@ func (f Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s Sta
 	if err != nil {
 		return s, err
 	}
-	wasNeverSaved := len(s.Backups) == 0 && !hasVanished
+	hasNoRecord := len(s.Backups) == 0 && !hasVanished
+	isLost := hasNoRecord && f.ReadBackedUp != nil && AwaitsRestore(id, f.ReadBackedUp(ctx))
+	wasNeverSaved := hasNoRecord && !isLost
 	stage := id.Mark.Stage
 	s.Stage, s.Source, s.Overwrites = stage, s.Last.Source, true
 	switch {
@@ -161,6 +163,8 @@ func (f Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s Sta
 		s.OnNode = stage != "" || wasNeverSaved || s.Source == None || id.Installed == s.Last.Installation
 	}
 	switch {
+	case isLost:
+		s.Ambiguity = "the node was reinstalled and never restored, and its backup is missing from the store"
 	case wasNeverSaved:
 		s.Ambiguity = "the node has no backup"
 	case hasVanished && s.Source != "" && s.Source != None && !slices.Contains(s.BackupPrefixes(), s.Source):
@@ -170,6 +174,13 @@ func (f Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s Sta
 		s.Ambiguity = "the newest backup is of an installation that was never restored, and has changed files"
 	}
 	return s, nil
+}
+
+// AwaitsRestore reports whether the node runs a successor of the installation backedUp, and no
+// restore has finished there.
+func AwaitsRestore(id machine.Identity, backedUp string) bool {
+	isRestored := id.Mark.Stage == Returning || id.Mark.Stage == Restored
+	return backedUp != "" && id.Boot != "" && id.Installed != backedUp && !isRestored
 }
 
 // recallVanishedRecord takes the record of the node's permit, if no backup is as new.
