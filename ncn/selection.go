@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
+	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 )
 
 // This file selects the actions and checks of a job. plan_actions.go plans them for a node, and
@@ -73,16 +74,16 @@ func (s scope) selected() selected {
 	}
 }
 
-// Check refuses a malformed entry of [Site.Actions], [Site.Checks], [Site.Conditions] or
-// [Site.BackupPaths], and an unknown [Site.HostKeys], as Invalid. Check does no I/O. Every
-// operation checks what it uses.
+// Check refuses a malformed entry of [Site.Actions], [Site.Checks], [Site.Conditions],
+// [Site.BackupPaths] or [Site.DisposablePaths], and an unknown [Site.HostKeys], as Invalid. Check
+// does no I/O. Every operation checks what it uses.
 func (s *Site) Check() error {
 	for _, role := range allRoles() {
 		if err := checkBackupPaths(s.BackupPaths[role]); err != nil {
 			return err
 		}
 	}
-	return cmp.Or(s.checkEntries(), s.HostKeys.validate())
+	return cmp.Or(s.checkEntries(), s.HostKeys.validate(), unsaved.CheckPatterns(s.DisposablePaths))
 }
 
 // checkEntries checks the actions, checks and conditions.

@@ -91,6 +91,7 @@ func TestDisposablePathHidesNoVolume(t *testing.T) {
 func TestInvalidDisposablePathIsRejected(t *testing.T) {
 	onNodeWithDatabase(t, func(n *rig.KubeadmNode) {
 		n.Site.DisposablePaths = []string{"/srv/.."}
+		require.ErrorIs(n, n.Site.Check(), lifecycle.Invalid)
 		require.ErrorIs(n, n.Rebuild(), lifecycle.Invalid)
 		require.ErrorIs(n, ncn.Backup(n.Context(), n.Host()), lifecycle.Invalid)
 	})
