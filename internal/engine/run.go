@@ -8,11 +8,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/deadline"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/runenv"
 	"github.com/ncnkit/lifecycle/journal"
@@ -78,6 +81,7 @@ type driver struct {
 	intentTimes        map[string]time.Time      // by step: of the last intent
 	begun              map[string]bool           // by step: any intent
 	inherited          map[string]bool           // by step: the result is from an earlier driver
+	cache              sync.Map                  // see runenv.CacheKey
 	resumed            bool                      // an earlier driver began the run
 	changed            bool                      // the target was changed, or may have been
 	divergence         *divergence               // nil unless the recorded steps differ from the program's
@@ -447,12 +451,13 @@ func (d *driver) runCheckWithRetry(
 	ctx context.Context, s lifecycle.Step, check func(context.Context) (bool, error),
 ) (bool, error) {
 	found, err := check(ctx)
-	deadline, hasDeadline := ctx.Deadline() // ctx.Err may lag behind the check's own timer
-	hasUsedUpTimeout := hasDeadline && !time.Now().Before(deadline)
+	end, hasDeadline := ctx.Deadline() // ctx.Err may lag behind the check's own timer
+	hasUsedUpTimeout := hasDeadline && !time.Now().Before(end)
 	if err == nil || !d.changed || !lifecycle.KindOf(err).Temporary() || hasUsedUpTimeout {
 		return found, err
 	}
-	err = lifecycle.Wait(ctx, "an answer to "+s.ID, checkInterval, cmp.Or(s.Timeout, lifecycle.DefaultStepTimeout),
+	const unlimited = math.MaxInt64 // ctx has the step's timeout, which a transfer can extend
+	err = lifecycle.Wait(ctx, "an answer to "+s.ID, checkInterval, unlimited,
 		func(ctx context.Context) (bool, string, error) {
 			var err error
 			found, err = check(ctx)
@@ -465,11 +470,12 @@ func (d *driver) stepContextWithTimeout(
 	parent context.Context,
 	s lifecycle.Step,
 ) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(d.stepContext(parent, s), cmp.Or(s.Timeout, lifecycle.DefaultStepTimeout))
+	return deadline.WithTimeout(d.stepContext(parent, s), cmp.Or(s.Timeout, lifecycle.DefaultStepTimeout))
 }
 
 func (d *driver) stepContext(parent context.Context, s lifecycle.Step) context.Context {
 	ctx := context.WithValue(parent, runenv.DriverKey{}, d)
+	ctx = context.WithValue(ctx, runenv.CacheKey{}, &d.cache)
 	ctx = context.WithValue(ctx, runenv.EffectsKey{}, nil) // hides those of an enclosing run
 	ctx = context.WithValue(ctx, runenv.InterruptKey{}, nil)
 	return context.WithValue(ctx, runenv.ExecutionKey{}, lifecycle.Execution{

@@ -27,6 +27,10 @@ type Settings struct {
 // DriverKey is the key of the Driver in a step's context.
 type DriverKey struct{}
 
+// CacheKey is the key of a *sync.Map that the steps of a run share. It is not journaled, so a
+// resumed run starts with an empty one.
+type CacheKey struct{}
+
 // ExecutionKey is the key of the lifecycle.Execution in a step's context.
 type ExecutionKey struct{}
 
@@ -81,7 +85,7 @@ type Blockers interface {
 
 // OutsideRun hides the run of ctx, for a goroutine that outlives its step.
 func OutsideRun(ctx context.Context) context.Context {
-	for _, key := range []any{DriverKey{}, ExecutionKey{}, EffectsKey{}, InterruptKey{}, BlockersKey{}} {
+	for _, key := range []any{DriverKey{}, ExecutionKey{}, EffectsKey{}, InterruptKey{}, BlockersKey{}, CacheKey{}} {
 		ctx = context.WithValue(ctx, key, nil)
 	}
 	return ctx

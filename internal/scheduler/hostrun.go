@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/deadline"
 	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/job/rollout"
@@ -121,7 +122,7 @@ func (h *hostRun) planAndRun(ctx context.Context) (again bool, err error) {
 	if err := h.checkMayStart(ctx); err != nil {
 		return false, err
 	}
-	planning, cancel := context.WithTimeout(ctx, orDefault(h.d.rollout.PlanTimeout, lifecycle.DefaultStepTimeout))
+	planning, cancel := deadline.WithTimeout(ctx, orDefault(h.d.rollout.PlanTimeout, lifecycle.DefaultStepTimeout))
 	defer cancel()
 	p, err := h.makePlan(h.blockers.Attach(planning))
 	if outage, ok := errors.AsType[*journal.OutageError](err); ok { // without StateRefused

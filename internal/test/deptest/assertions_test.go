@@ -75,6 +75,8 @@ func dataAssertions() map[string][]string {
 		},
 		"examples/site":      {"*http.Transport", "*ssh.Certificate"},
 		"internal/runenv":    {"func() error"},
+		"internal/deadline":  {"*timeout"},
+		"ncn/internal/files": {"*sync.Map", "verifiedBackup"},
 		"internal/cache":     {"*item[K, V]"},
 		"internal/engine":    {"JobRequestReader", "journal.Journal", "lifecycle.Observer", "stepMessage"},
 		"internal/jobscope":  {"*answer[T]", "*T", "*sync.Map"},
