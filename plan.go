@@ -42,7 +42,8 @@ type Step struct {
 	// calls Do.
 	Do func(ctx context.Context) error
 	// Timeout limits Done, Precondition and Do together. The check after a failed Do gets the same
-	// time again. Default: [DefaultStepTimeout].
+	// time again. The time that package ncn spends transferring a backup does not count.
+	// Default: [DefaultStepTimeout].
 	Timeout time.Duration
 	// Temporary marks an effect that a Finally step undoes, such as a drain. A run that is
 	// continued after a failure repeats such a step, unless all other steps are done.

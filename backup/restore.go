@@ -52,6 +52,11 @@ func restoreBackup(ctx context.Context, store Store, prefix string, at parsedPre
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		sent = guard.Call("the reading of the store", func() error {
+			// An empty write blocks until sink reads. Sink may take long to prepare, and servers
+			// drop idle downloads.
+			if _, err := w.Write(nil); err != nil && len(m.Entries) > 0 {
+				return err
+			}
 			j, err := readAndCompareArchive(ctx, store, prefix, m, o, w)
 			if err == nil {
 				_ = j.writeEndMarker() // all files were passed on; sink may ignore the end marker

@@ -8,6 +8,7 @@ import (
 	"io"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/deadline"
 )
 
 // hashingContextReader reads from a store until the context ends, and keeps the store's own error,
@@ -29,6 +30,9 @@ func (s *hashingContextReader) Read(p []byte) (int, error) {
 	}
 	n, err := s.r.Read(p)
 	s.n += int64(n)
+	if n > 0 || err == io.EOF {
+		deadline.ReportProgress(s.ctx)
+	}
 	if s.hash != nil {
 		s.hash.Write(p[:n])
 	}

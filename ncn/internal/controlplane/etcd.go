@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
@@ -172,7 +171,7 @@ func (e Etcd) SnapshotStep(to files.Backup) lifecycle.Step {
 			write := func(ctx context.Context, out io.Writer) ([]string, error) {
 				return nil, e.writeSnapshot(ctx, out, to.Info.Created)
 			}
-			if _, err := backup.Create(ctx, to.Store, to.Prefix, to.Info, write, to.Options...); err != nil {
+			if err := to.Upload(ctx, write); err != nil {
 				return err
 			}
 			return to.Verify(ctx)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/deadline"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
@@ -77,7 +78,7 @@ func (f Backup) backupPaths() []string {
 
 // Verify reads the backup back.
 func (f Backup) Verify(ctx context.Context) error {
-	_, err := backup.Verify(ctx, f.Store, f.Prefix, f.Options...)
+	_, err := f.ReadBack(ctx, f.Prefix)
 	return err
 }
 
@@ -132,7 +133,7 @@ func isBeneath(name string, roots ...string) bool {
 // ListPaths returns the absolute paths of a backup's files, and of its directories that have files.
 // An empty directory may have got its data later, and the backup may lack the target of a link.
 func (f Backup) ListPaths(ctx context.Context, prefix string) (paths []string, err error) {
-	m, err := backup.Verify(ctx, f.Store, prefix, f.Options...)
+	m, err := f.loadEntries(ctx, prefix)
 	hasFile := map[string]bool{}
 	for _, e := range m.Entries {
 		if e.Type != backup.File && e.Type != backup.Hardlink {
@@ -159,11 +160,21 @@ func (f Backup) CheckReadable(ctx context.Context) error {
 }
 
 func (f Backup) verifyWithSource(ctx context.Context) (backup.Manifest, error) {
-	m, err := backup.Verify(ctx, f.Store, f.Prefix, f.Options...)
-	if err == nil && f.Source != f.Prefix && f.Source != None {
-		_, err = backup.Verify(ctx, f.Store, f.Source, f.Options...)
+	m, err := f.ReadBack(ctx, f.Prefix)
+	if err != nil {
+		return m, err
 	}
-	return m, err
+	return m, f.checkOlderSource(ctx)
+}
+
+// checkOlderSource reads back the earlier backup that the plan restores, if there is one. Planning
+// has only read its manifest.
+func (f Backup) checkOlderSource(ctx context.Context) error {
+	if f.Source == "" || f.Source == f.Prefix || !f.restoresFromArchive() || lifecycle.InDryRun(ctx) {
+		return nil
+	}
+	_, err := f.ReadBack(ctx, f.Source)
+	return err
 }
 
 // isEncryptedAndUnread reports whether a backup is sealed, and its content unknown.
@@ -189,7 +200,7 @@ func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.Backup, Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout, Summary: summary,
 		Help: "Check the backup store. No disk is erased before this step has succeeded.",
-		Done: f.IsComplete, Precondition: step.ChainChecks(check, step.ChainChecks(before...)),
+		Done: f.IsComplete, Precondition: step.ChainChecks(check, step.ChainChecks(before...), f.checkOlderSource),
 		Do: func(ctx context.Context) error {
 			paths := f.backupPaths()
 			if f.Machine.BootID == "" {
@@ -198,7 +209,7 @@ func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
 			if err := f.createAndVerify(ctx, paths); err != nil {
 				return err
 			}
-			return f.Prune(ctx)
+			return deadline.Transfer(ctx, "applying the retention policy", step.BackupTimeout, f.Prune)
 		},
 	}
 }
@@ -212,19 +223,18 @@ func (f Backup) createAndVerify(ctx context.Context, paths []string) (err error)
 	if f.Info.Meta, err = json.Marshal(f.Record); err != nil {
 		return err
 	}
-	opts := f.Options
+	var opts []backup.Option
 	f.Info.Partial = f.Record.Source != f.Prefix
 	if f.Info.Partial {
 		if f.Record.Source != None {
 			f.Info.Base = f.Record.Source
 		}
-		opts = append(slices.Clip(opts), backup.AllowMissing())
+		opts = append(opts, backup.AllowMissing())
 	}
 	write := func(ctx context.Context, w io.Writer) ([]string, error) { return f.streamArchive(ctx, paths, w) }
-	_, err = backup.Create(ctx, f.Store, f.Prefix, f.Info, write, opts...)
+	err = f.Upload(ctx, write, opts...)
 	if errors.Is(err, lifecycle.Precondition) && f.wasRestoredIncomplete(ctx) {
-		_, err = backup.Create(ctx, f.Store, f.Prefix, f.Info, write,
-			append(slices.Clip(opts), backup.AllowMissing())...)
+		err = f.Upload(ctx, write, backup.AllowMissing())
 	}
 	if err != nil {
 		return err
@@ -282,7 +292,7 @@ func (f Backup) streamTarFromNode(ctx context.Context, paths []string, w io.Writ
 	if paths == nil {
 		return nil, tar.NewWriter(w).Close()
 	}
-	out, err := f.Machine.Run(ctx, backupCommand(paths, w))
+	out, err := f.Machine.Run(ctx, backupCommand(paths, progressWriter{ctx, w}))
 	if err != nil && tarFileChangedPattern.Match(out.Stderr) {
 		err = lifecycle.Precondition.Errorf("files changed while they were read; "+
 			"stop what writes them first (on a storage node: systemctl stop ceph.target): %w", err)

@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 )
 
@@ -137,7 +138,7 @@ func NextBackupTime(all []backup.Summary, now time.Time) time.Time {
 }
 
 // LocateNodeFiles reads the newest record, and compares it with the node's answer. id is zero for a
-// node that does not answer. LocateNodeFiles reads no archive: see [Backup.DetectSourceAmbiguity].
+// node that does not answer. It compares no files: see [Backup.DetectSourceAmbiguity].
 func (f Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s State, err error) {
 	if s.Backups, err = backup.List(ctx, f.Store, f.Machine.Node.Name); err != nil {
 		return s, err
@@ -223,19 +224,24 @@ func isMissingOrDamaged(err error) bool {
 	return errors.Is(err, lifecycle.NotFound) || errors.Is(err, lifecycle.Precondition)
 }
 
-// DetectSourceAmbiguity sets the ambiguities that only the archive and the node's files reveal: the
-// source is damaged, or files have changed since the first boot of an installation that was never
-// restored.
+// DetectSourceAmbiguity sets the ambiguities that the source's manifest and the node's files
+// reveal: the source is incomplete, or files have changed since the first boot of an installation
+// that was never restored.
 func (f Backup) DetectSourceAmbiguity(ctx context.Context, s State) (State, error) {
 	if s.Ambiguity != "" || s.Source == None {
 		return s, nil
 	}
-	m, err := backup.Verify(ctx, f.Store, s.Source, f.Options...)
+	comparesFiles := !s.OnNode && f.Machine.BootID != ""
+	m, err := backup.LoadManifest(ctx, f.Store, s.Source, f.Options...)
+	needsEntries := comparesFiles && isEncryptedAndUnread(m)
+	if err == nil && (needsEntries || !slices.Contains(s.BackupPrefixes(), s.Source)) { // unlisted without its archive
+		m, err = f.ReadBack(ctx, s.Source)
+	}
 	if isMissingOrDamaged(err) || errors.Is(err, lifecycle.Invalid) {
 		s.Ambiguity = fmt.Sprintf("the backup %s with the node's files cannot be read (%v)", s.Source, err)
 		return s, nil
 	}
-	if err != nil || s.OnNode || f.Machine.BootID == "" {
+	if err != nil || !comparesFiles {
 		return s, err
 	}
 	f.Record.Paths = slices.Concat(f.Record.Paths, s.Last.Paths)
@@ -243,7 +249,7 @@ func (f Backup) DetectSourceAmbiguity(ctx context.Context, s State) (State, erro
 	unsaved, err := f.listUnsavedChanges(ctx, m, f.backupPaths())
 	if len(unsaved) > 0 && s.Stage == Restoring && s.Last.Source == s.Source && s.NewestBackupPrefix() != s.Source {
 		// The interrupted restore has saved the files that it was going to replace.
-		if saved, unread := backup.Verify(ctx, f.Store, s.NewestBackupPrefix(), f.Options...); unread == nil {
+		if saved, unread := f.loadEntries(ctx, s.NewestBackupPrefix()); unread == nil {
 			unsaved, err = f.listUnsavedChanges(ctx, saved, unsaved)
 		}
 	}
@@ -272,7 +278,7 @@ func (f Backup) scanPaths(ctx context.Context, roots []string) (string, error) {
 	cmd := machine.ScriptCommand("ncn.changed-files",
 		append([]string{f.Machine.IdentityFile}, machine.PrefixWithCount(roots)...)...)
 	cmd.Stdout = &out
-	if _, err := f.Machine.Run(ctx, cmd); err != nil {
+	if err := f.examineFiles(ctx, step.BackupTimeout, cmd); err != nil {
 		return "", err
 	}
 	return out.String(), nil
@@ -290,7 +296,7 @@ func (f Backup) findUnsavedChanges(ctx context.Context, m backup.Manifest, listi
 		return nil, nil
 	}
 	slices.Sort(changed)
-	now, err := f.statPaths(ctx, changed)
+	now, err := f.statEntries(ctx, m, changed)
 	saved := expectedStats(m)
 	isSaved := func(name string) bool { return now[name].sum == "" || now[name].sum == saved[name].sum }
 	return slices.DeleteFunc(slices.Compact(changed), isSaved), err

@@ -29,7 +29,11 @@ func (f Backup) ReadFile(ctx context.Context, name string) (data []byte, err err
 	if !f.restoresFromArchive() {
 		return nil, lifecycle.NotFound.Errorf("the plan restores no backup")
 	}
-	_, err = backup.Restore(ctx, f.Store, f.Source, func(_ context.Context, r io.Reader, _ backup.Manifest) error {
+	m, err := backup.LoadManifest(ctx, f.Store, f.Source, f.Options...)
+	if err == nil && !isEncryptedAndUnread(m) && !slices.Contains(manifestPaths(m), name) {
+		return nil, lifecycle.NotFound.Errorf("%s lacks /%s", f.Source, name)
+	}
+	_, err = f.download(ctx, func(_ context.Context, r io.Reader, _ backup.Manifest) error {
 		for archive := tar.NewReader(r); ; {
 			h, err := archive.Next()
 			if errors.Is(err, io.EOF) {
@@ -42,7 +46,7 @@ func (f Backup) ReadFile(ctx context.Context, name string) (data []byte, err err
 				return err
 			}
 		}
-	}, f.Options...)
+	})
 	if err == nil && data == nil {
 		err = lifecycle.NotFound.Errorf("%s lacks /%s", f.Source, name)
 	}
@@ -151,7 +155,7 @@ func (f Backup) HasUnsavedCephFiles(ctx context.Context, s State, id machine.Ide
 
 // hasCephKeyringsOf reports whether the node has the keyring of a daemon that is in the backup.
 func (f Backup) hasCephKeyringsOf(ctx context.Context, prefix string) (bool, error) {
-	m, err := backup.Verify(ctx, f.Store, prefix, f.Options...)
+	m, err := f.loadEntries(ctx, prefix)
 	keyrings := slices.DeleteFunc(manifestPaths(m), func(name string) bool {
 		isOfDaemon, _ := path.Match("var/lib/ceph/*/*/keyring", name)
 		return !isOfDaemon
@@ -180,14 +184,17 @@ func (f Backup) isRestored(ctx context.Context) (bool, error) {
 	if err != nil || !f.restoresFromArchive() || f.prefersSurvivingCephFiles() && id.Mark.Source == Current {
 		return err == nil && isMarked, err
 	}
-	m, err := backup.Verify(ctx, f.Store, f.Source, f.Options...)
-	if err != nil || isEncryptedAndUnread(m) || !isMarked {
+	if !isMarked {
+		return false, nil
+	}
+	m, err := f.loadEntries(ctx, f.Source)
+	if err != nil || isEncryptedAndUnread(m) {
 		return false, err
 	}
 	if m, err = f.withoutNewDefaults(ctx, withoutPaths(m, f.Kept)); err != nil {
 		return false, err
 	}
-	now, err := f.statPaths(ctx, manifestPaths(m))
+	now, err := f.statEntries(ctx, m, manifestPaths(m))
 	return err == nil && firstPathDifferingFromManifest(m, now) == "", err
 }
 
@@ -196,7 +203,7 @@ func (f Backup) isRestored(ctx context.Context) (bool, error) {
 func (f Backup) restoreArchive(
 	ctx context.Context, keep []string, before func(context.Context, backup.Manifest) error,
 ) error {
-	m, err := backup.Restore(ctx, f.Store, f.Source, func(ctx context.Context, tar io.Reader, m backup.Manifest) error {
+	m, err := f.download(ctx, func(ctx context.Context, tar io.Reader, m backup.Manifest) error {
 		saved := len(m.Entries)
 		m, err := f.withoutNewDefaults(ctx, withoutPaths(m, keep))
 		if err != nil {
@@ -206,7 +213,7 @@ func (f Backup) restoreArchive(
 			_, err := io.Copy(io.Discard, tar)
 			return err
 		}
-		had, err := f.statPaths(ctx, manifestPaths(m))
+		had, err := f.statEntries(ctx, m, manifestPaths(m))
 		if err := cmp.Or(err, lifecycle.CheckLease(ctx), f.checkNoDirectoryConflict(m, had)); err != nil {
 			return err
 		}
@@ -215,20 +222,20 @@ func (f Backup) restoreArchive(
 		}
 		lifecycle.NotifyWaiting(ctx, "the files of "+f.Machine.Node.Name, summarizeRestoreChanges(m, had))
 		if err = f.unpackOnNode(ctx, tar, m); errors.Is(err, lifecycle.Unknown) { // I9
-			if now, unseen := f.statPaths(ctx, manifestPaths(m)); unseen == nil &&
+			if now, unseen := f.statEntries(ctx, m, manifestPaths(m)); unseen == nil &&
 				firstPathDifferingFromManifest(m, now) == "" {
 				return nil
 			}
 		}
 		return err
-	}, f.Options...)
+	})
 	if err != nil {
 		return err
 	}
 	if m, err = f.withoutNewDefaults(ctx, withoutPaths(m, keep)); err != nil {
 		return err
 	}
-	now, err := f.statPaths(ctx, manifestPaths(m))
+	now, err := f.statEntries(ctx, m, manifestPaths(m))
 	if path := firstPathDifferingFromManifest(m, now); err == nil && path != "" {
 		return lifecycle.Internal.Errorf("after the restore, %s differs from the backup; check the node's file system",
 			path)
@@ -243,7 +250,7 @@ func (f Backup) backUpFilesToOverwrite(ctx context.Context, m backup.Manifest) e
 	if unsaved = filesOverwrittenByRestore(m, unsaved); err != nil || len(unsaved) == 0 {
 		return err
 	}
-	now, err := f.statPaths(ctx, unsaved)
+	now, err := f.statEntries(ctx, m, unsaved)
 	if unsaved = slices.DeleteFunc(unsaved, func(name string) bool { return !now[name].isFile() }); len(unsaved) == 0 {
 		return err
 	}
@@ -308,7 +315,7 @@ func (f Backup) checkUnchangedSinceInstall(ctx context.Context) error {
 	if !now.Resumed || saved.IsZero() || time.Since(saved) < 2*step.BootTimeout || !f.restoresFromArchive() {
 		return nil
 	}
-	m, err := backup.Verify(ctx, f.Store, f.Source, f.Options...)
+	m, err := f.loadEntries(ctx, f.Source)
 	if err != nil {
 		return err
 	}
@@ -342,10 +349,15 @@ func manifestPaths(m backup.Manifest) []string {
 
 // statPaths reads the state of these paths on the node. Missing paths are left out.
 func (f Backup) statPaths(ctx context.Context, paths []string) (map[string]fileStat, error) {
+	return f.statEntries(ctx, backup.Manifest{}, paths)
+}
+
+// statEntries is statPaths for files that may be as large as those of m.
+func (f Backup) statEntries(ctx context.Context, m backup.Manifest, paths []string) (map[string]fileStat, error) {
 	var out bytes.Buffer // the output can exceed the limit of Result
 	cmd := machine.ScriptCommand("ncn.checksums", machine.PrefixWithCount(paths)...)
 	cmd.Stdout = &out
-	if _, err := f.Machine.Run(ctx, cmd); err != nil {
+	if err := f.examineFiles(ctx, stallTimeout(m), cmd); err != nil {
 		return nil, err
 	}
 	all := map[string]fileStat{}

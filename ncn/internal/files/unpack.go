@@ -40,7 +40,7 @@ func (f Backup) unpackOnNode(ctx context.Context, files io.Reader, m backup.Mani
 	})
 	defer wg.Wait()
 	defer func() { _ = r.Close() }()
-	_, err = f.Machine.Run(ctx, restoreCommand(u.scriptArgs(), r))
+	_, err = f.Machine.Run(ctx, restoreCommand(u.scriptArgs(), withProgress(ctx, r)))
 	return err
 }
 

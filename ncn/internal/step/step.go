@@ -15,7 +15,7 @@ import (
 
 // Timeouts of steps, and the default polling interval.
 const (
-	BackupTimeout   = 30 * time.Minute
+	BackupTimeout   = 30 * time.Minute // also limits a transfer that makes no progress
 	PowerTimeout    = 10 * time.Minute
 	BootTimeout     = 30 * time.Minute
 	SettleTimeout   = 20 * time.Minute

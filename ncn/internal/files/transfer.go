@@ -1,0 +1,131 @@
+package files
+
+import (
+	"context"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/deadline"
+	"github.com/ncnkit/lifecycle/internal/runenv"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// This file has the calls whose duration depends on the size of a backup. They time out when they
+// stall, and do not count against the timeout of their step.
+
+// stallTimeout returns how long a node may work on the files of m without any sign of progress: it
+// prints nothing while it hashes a large file, or syncs and renames the restored ones.
+func stallTimeout(m backup.Manifest) time.Duration {
+	const bytesPerSecond, perEntry = 10 << 20, 10 * time.Millisecond
+	entries := int64(len(m.Entries))
+	if isEncryptedAndUnread(m) {
+		entries = min(m.Bytes/512, 1_000_000) // the size of a tar header, and the default limit
+	}
+	return step.BackupTimeout + time.Duration(m.Bytes/bytesPerSecond)*time.Second + time.Duration(entries)*perEntry
+}
+
+// progressWriter reports each write as progress.
+type progressWriter struct {
+	ctx context.Context
+	w   io.Writer
+}
+
+func (p progressWriter) Write(data []byte) (int, error) {
+	defer deadline.ReportProgress(p.ctx)
+	return p.w.Write(data)
+}
+
+// withProgress returns a reader that reports each read as progress.
+func withProgress(ctx context.Context, r io.Reader) io.Reader {
+	return io.TeeReader(r, progressWriter{ctx, io.Discard})
+}
+
+// examineFiles runs a script that reads files on the node, and writes its output to cmd.Stdout.
+func (f Backup) examineFiles(ctx context.Context, stall time.Duration, cmd lifecycle.Command) error {
+	return deadline.Transfer(ctx, "reading the node's files", stall, func(ctx context.Context) error {
+		cmd.Stdout = progressWriter{ctx, cmd.Stdout}
+		_, err := f.Machine.Run(ctx, cmd)
+		return err
+	})
+}
+
+// Upload stores the archive that write produces as the new backup.
+func (f Backup) Upload(
+	ctx context.Context, write func(context.Context, io.Writer) ([]string, error), opts ...backup.Option,
+) error {
+	return deadline.Transfer(ctx, "uploading "+f.Prefix, step.BackupTimeout, func(ctx context.Context) error {
+		_, err := backup.Create(ctx, f.Store, f.Prefix, f.Info, write, slices.Concat(f.Options, opts)...)
+		return err
+	})
+}
+
+// download verifies the source, and then passes its files to sink.
+func (f Backup) download(
+	ctx context.Context, sink func(context.Context, io.Reader, backup.Manifest) error,
+) (m backup.Manifest, err error) {
+	m, err = backup.LoadManifest(ctx, f.Store, f.Source, f.Options...)
+	if err != nil && !isMissingOrDamaged(err) { // Restore explains those
+		return m, err
+	}
+	err = deadline.Transfer(ctx, "restoring "+f.Source, stallTimeout(m), func(ctx context.Context) (err error) {
+		m, err = backup.Restore(ctx, f.Store, f.Source, sink, f.Options...)
+		return err
+	})
+	return m, err
+}
+
+// verifiedKey is the prefix of a verifiedBackup in the cache of a run.
+type verifiedKey string
+
+type verifiedBackup struct {
+	manifest backup.Manifest
+	objects  []backup.Object // as listed before the archive was read
+}
+
+// ReadBack verifies the backup at prefix (I4), and returns its manifest with all entries. A run
+// reads the archive only once, unless the run is resumed or the backup changes in the store.
+func (f Backup) ReadBack(ctx context.Context, prefix string) (m backup.Manifest, err error) {
+	objects, err := f.Store.List(ctx, prefix+"/")
+	if err != nil {
+		return m, err
+	}
+	cache, inRun := ctx.Value(runenv.CacheKey{}).(*sync.Map)
+	if !inRun {
+		cache = new(sync.Map)
+	}
+	cached, _ := cache.Load(verifiedKey(prefix))
+	if known, ok := cached.(verifiedBackup); ok && slices.EqualFunc(known.objects, objects, isSameObject) {
+		_, err := backup.LoadManifest(ctx, f.Store, prefix, f.Options...) // the store must still allow reads
+		return known.manifest, err
+	}
+
+	err = deadline.Transfer(ctx, "verifying "+prefix, step.BackupTimeout, func(ctx context.Context) (err error) {
+		m, err = backup.Verify(ctx, f.Store, prefix, f.Options...)
+		return err
+	})
+	if err == nil {
+		cache.Store(verifiedKey(prefix), verifiedBackup{m, objects})
+	}
+	return m, err
+}
+
+func isSameObject(a, b backup.Object) bool {
+	return a.Key == b.Key && a.Size == b.Size && a.Modified.Equal(b.Modified)
+}
+
+// loadEntries returns a manifest with its entries. It reads the archive only if that is encrypted,
+// because the stored manifest then lists no files.
+func (f Backup) loadEntries(ctx context.Context, prefix string) (backup.Manifest, error) {
+	m, err := backup.LoadManifest(ctx, f.Store, prefix, f.Options...)
+	if lifecycle.KindOf(err) == lifecycle.NotFound {
+		return m, lifecycle.Precondition.Errorf("the backup %s is missing: %w; name another one", prefix, err)
+	}
+	if isEncryptedAndUnread(m) {
+		return f.ReadBack(ctx, prefix)
+	}
+	return m, err
+}
