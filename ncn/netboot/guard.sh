@@ -331,6 +331,13 @@ complete_system() {
 	done)
 	[ -n "$keys" ] || return
 
+	# With SELinux, sshd cannot read mislabeled keys. A failure is not fatal, because Anaconda
+	# relabels the new system too. The stamp inherits the label of its directory.
+	if [ -x "$root/usr/sbin/restorecon" ]; then
+		chroot "$root/" /usr/sbin/restorecon -i -R /root/.ssh /etc/ssh /etc/cloud /var/lib/lifecycle >&2 ||
+			say 'restorecon failed: the SSH keys may have the wrong SELinux labels'
+	fi
+
 	# The stamp is born last: a newer file counts as changed since the installation.
 	rm -f "$root/var/lib/lifecycle/installed" || return
 	printf '%s\n' "$(values order "$answer")" "$(values image-path "$answer")" "$(values image-version "$answer")" \

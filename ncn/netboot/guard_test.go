@@ -416,3 +416,18 @@ func TestGuardKeepsOnlyCertificatesOfItsOwnKeys(t *testing.T) {
 		})
 	}
 }
+
+func TestGuardSetsSELinuxLabels(t *testing.T) {
+	withMachine(t, plainDisks, func(m *machine) {
+		m.beginPlainly()
+		m.put("target/usr/sbin/restorecon", "")
+		must(t, os.Symlink("../machine.sh", filepath.Join(m.top, "bin/chroot")))
+		_, log, err := m.guard("done", "target")
+		must(t, err)
+		if !slices.ContainsFunc(log, func(line string) bool {
+			return strings.Contains(line, "restorecon") && strings.Contains(line, "/root/.ssh")
+		}) {
+			t.Errorf("got the commands %q, want restorecon in the new system", log)
+		}
+	})
+}

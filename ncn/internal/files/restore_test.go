@@ -562,3 +562,30 @@ func TestVolumeWithManyFilesIsRestored(t *testing.T) {
 		require.Empty(t, cmp.Diff(was, now), box.name)
 	}
 }
+
+// The stub lists the paths that restorecon(8) would visit.
+func TestRestoreSetsSELinuxLabels(t *testing.T) {
+	bin := tree{t.TempDir()}
+	r := newRestoreFixture(t, toolbox{"sh", []string{"/bin/sh"}, bin.dir + ":" + os.Getenv("PATH")})
+	r.damage(t)
+	stub := bin.pathOf("restorecon")
+	require.NoError(t, os.WriteFile(stub, []byte("#!/bin/sh\nexit 255\n"), 0o700))
+	require.Error(t, r.runRestore(t.Context(), r.newRunner(0)))
+
+	require.NoError(t, os.WriteFile(stub, []byte(`#!/bin/sh
+case " $* " in *" -F "*) exit 1 ;; *" -R "*) depth= ;; *) depth="-maxdepth 0" ;; esac
+while IFS= read -r path; do find "$path" $depth; done >>"$0.log"
+`), 0o700))
+	for _, attempt := range []string{"after the failure", "with missing directories"} {
+		require.NoError(t, r.runRestore(t.Context(), r.newRunner(0)))
+		log, err := os.ReadFile(stub + ".log")
+		require.NoError(t, err)
+		labeled := strings.Split(string(log), "\n")
+		for _, name := range []string{"ssh", "ssh/authorized_keys", "ssh/-rf", "new", "new/deep", "new/deep/file"} {
+			require.Contains(t, labeled, r.pathOf(name), attempt)
+		}
+		require.NotContains(t, labeled, r.pathOf("ssh/came later"), attempt)
+		require.NoError(t, os.Remove(stub+".log"))
+		r.damage(t)
+	}
+}

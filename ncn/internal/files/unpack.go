@@ -118,6 +118,9 @@ func newUnpackPlan(m backup.Manifest, there map[string]fileStat) *unpackPlan {
 		}
 		moves = append(moves, "move", "/"+top)
 	}
+	for _, dir := range u.stay[1:] { // an interrupted restore may have created it without its SELinux label
+		last = append(last, "label", "/"+dir)
+	}
 	u.steps = slices.Concat(u.steps, moves, last)
 	if len(u.uses) == 0 { // the list of steps needs a directory too
 		u.uses = []string{u.stay[len(u.stay)-1]}

@@ -240,3 +240,11 @@ func TestInspectScriptWithoutIdentityFile(t *testing.T) {
 		})
 	}
 }
+
+func TestAuthorizeScriptSetsSELinuxLabels(t *testing.T) {
+	root := t.TempDir()
+	writeFilesUnderRoot(t, root, map[string]string{"/bin/restorecon": "#!/bin/sh\nls -d \"$@\"\n"})
+	for range 2 {
+		require.Contains(t, runScriptUnderRoot(t, root, "ncn.authorize", "ssh-rsa KEY\n"), "/.ssh/authorized_keys")
+	}
+}

@@ -4,11 +4,13 @@ umask 077
 IFS= read -r key
 file=/root/.ssh/authorized_keys
 mkdir -p /root/.ssh
-end=
-if [ -f "$file" ]; then
-  while IFS= read -r line || { [ -n "$line" ] && end='
-'; }; do # no newline ends the last line
-    [ "$line" != "$key" ] || exit 0
-  done <"$file"
+: >>"$file"
+if command -v restorecon >/dev/null; then # with SELinux, sshd cannot read a mislabeled file
+  restorecon /root/.ssh "$file"
 fi
+end=
+while IFS= read -r line || { [ -n "$line" ] && end='
+'; }; do # no newline ends the last line
+  [ "$line" != "$key" ] || exit 0
+done <"$file"
 printf '%s%s\n' "$end" "$key" >>"$file"

@@ -56,4 +56,15 @@ while IFS= read -r step && IFS= read -r path; do
   owner*) chown "${step#* }" "$path" ;;
   esac
 done <"$list"
+paths_of() {
+  while IFS= read -r step && IFS= read -r path; do
+    [ "$step" != "$1" ] || printf '%s\n' "$path"
+  done <"$list"
+}
+# A renamed file keeps the SELinux label of the place where it was unpacked. restorecon does nothing if SELinux is disabled.
+# Without -F, it preserves customizable types, such as the container_file_t that a file inherits from its volume.
+if command -v restorecon >/dev/null; then
+  paths_of label | restorecon -i -f -
+  paths_of move | restorecon -i -R -f -
+fi
 all sync -f
