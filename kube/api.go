@@ -36,7 +36,7 @@ type Nodes interface {
 	// node's version is no longer p.Version.
 	PatchNode(ctx context.Context, name string, p NodePatch) (Node, error)
 	// CreateNode creates a Node, as [FieldManager], with the name, labels, annotations, cordon,
-	// taints and provider ID of n. Conflict: the name is taken.
+	// taints, provider ID and capacity of n. Conflict: the name is taken.
 	CreateNode(ctx context.Context, n Node) error
 	// DeleteNode removes the Node object with that name and UID. NotFound: there is no node of that
 	// name. Conflict: the node has another UID.
@@ -133,6 +133,8 @@ type Node struct {
 	Address        string   // the first InternalIP of the status, else the first ExternalIP, else ""
 	KubeletVersion string   // version of the kubelet: "v1.32.9"
 	Volumes        []string // status.volumesAttached: "kubernetes.io/csi/<driver>^<handle>"
+	// Capacity is status.capacity: quantities by resource name, such as "memory": "16Gi".
+	Capacity map[string]string
 }
 
 // FieldManager is the name of this module as a client of the API server (Kubernetes concepts,

@@ -14,6 +14,8 @@ const (
 	shortTimeout   = time.Minute      // for functions that only need answers from the server
 	defaultPoll    = 2 * time.Second
 	defaultOwner   = "lifecycle"
+
+	defaultRecreateDelay = 2 * time.Second
 )
 
 // maxEvictionsInFlight is for one drain. A real server needs about 100 ms for each eviction.
@@ -32,6 +34,8 @@ type options struct {
 	progress func(Progress)
 	proof    func(context.Context) (bool, error)
 	anyOwner bool
+
+	recreateDelay time.Duration
 
 	skipStranded     bool
 	holdWhileBlocked bool
@@ -56,6 +60,7 @@ func newOptions(ctx context.Context, opts []Option, timeout time.Duration) optio
 	o.owner = cmp.Or(o.owner, owner)
 	o.timeout = cmp.Or(o.timeout, timeout)
 	o.poll = cmp.Or(o.poll, defaultPoll)
+	o.recreateDelay = cmp.Or(o.recreateDelay, defaultRecreateDelay)
 	return o
 }
 
@@ -80,6 +85,16 @@ func WithPollInterval(d time.Duration) Option {
 	return func(o *options) {
 		if d > 0 {
 			o.poll = d
+		}
+	}
+}
+
+// WithRecreateDelay sets how long [RecreateNode] leaves a Node missing before creating it. Default:
+// 2 seconds. Values of 0 or less are ignored.
+func WithRecreateDelay(d time.Duration) Option {
+	return func(o *options) {
+		if d > 0 {
+			o.recreateDelay = d
 		}
 	}
 }

@@ -3,9 +3,12 @@ package kube
 import (
 	"context"
 	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 // RecreateNode creates the Node that [RemoveNode] has deleted, cordoned, and with the labels,
@@ -13,7 +16,11 @@ import (
 // kubelet of that name adopts the Node, and so gets no ordinary pods. The cordon belongs to the
 // caller, unless m has the cordon of somebody else. An existing Node is not changed. If that Node
 // is being deleted, RecreateNode waits until it is gone. Options: [WithOwner], [WithPowerOffProof],
-// [WithTimeout], [WithPollInterval].
+// [WithRecreateDelay], [WithTimeout], [WithPollInterval].
+//
+// The new Node gets the capacity of m, because a kubelet admits its static pods only once, against
+// the Node that it finds at startup (kubernetes#142234). Extended resources, such as GPUs, are left
+// for the new system to report. The control plane assigns a new pod CIDR.
 //
 // A kubelet that adopts a Node sets only its well-known labels, such as kubernetes.io/arch. It
 // ignores its other --node-labels, --register-with-taints and --provider-id (kubernetes,
@@ -39,9 +46,7 @@ func RecreateNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) 
 				n.Finalizers)
 		}
 		if err == nil && !found {
-			err = writeWithTimeout(ctx, func(ctx context.Context) error {
-				return api.CreateNode(ctx, m.newCordonedNode(o))
-			})
+			err = createAfterDelay(ctx, api, m.newCordonedNode(o), o.recreateDelay)
 		}
 		if err != nil || n.BootID != "" || o.proof == nil {
 			return err
@@ -51,10 +56,29 @@ func RecreateNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) 
 	return lifecycle.Wrap(err, m.Node)
 }
 
+// createAfterDelay gives controllers time to clean up after the old Node. k3s and RKE2 keep a
+// node's password if a new Node appears first, and then reject the reinstalled system.
+func createAfterDelay(ctx context.Context, api Nodes, n Node, delay time.Duration) error {
+	if err := clock.Sleep(ctx, delay); err != nil {
+		return err
+	}
+	return writeWithTimeout(ctx, func(ctx context.Context) error { return api.CreateNode(ctx, n) })
+}
+
+// standardCapacity returns the resources that the kubelet itself measures, and therefore corrects.
+func (m NodeSnapshot) standardCapacity() map[string]string {
+	capacity := maps.Clone(m.Capacity)
+	maps.DeleteFunc(capacity, func(name, _ string) bool {
+		return !slices.Contains([]string{"cpu", "memory", "ephemeral-storage", "pods"}, name) &&
+			!strings.HasPrefix(name, "hugepages-")
+	})
+	return capacity
+}
+
 func (m NodeSnapshot) newCordonedNode(o options) Node {
 	n := Node{
 		Meta: Meta{Name: m.Node, Labels: m.Labels, Annotations: map[string]string{}}, Unschedulable: true,
-		Taints: m.missingTaints(Node{}), ProviderID: m.ProviderID,
+		Taints: m.missingTaints(Node{}), ProviderID: m.ProviderID, Capacity: m.standardCapacity(),
 	}
 	maps.Copy(n.Annotations, m.restorableAnnotations())
 	mark := cordonMark{o.owner, o.epoch}.String()

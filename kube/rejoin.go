@@ -167,7 +167,8 @@ func (m NodeSnapshot) restorableAnnotations() map[string]string {
 	}
 	own := maps.Clone(m.Annotations)
 	maps.DeleteFunc(own, func(key, _ string) bool {
-		return slices.ContainsFunc(theirs, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
+		isTheirs := slices.ContainsFunc(theirs, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
+		return isTheirs && !isNetworkSetting(key)
 	})
 	delete(own, hostPathsAnnotation)
 	return own

@@ -19,6 +19,7 @@ type NodeSnapshot struct {
 	Labels      map[string]string `json:"labels,omitempty"`
 	Annotations map[string]string `json:"annotations,omitempty"` // without the annotation of [Cordon]
 	Taints      []Taint           `json:"taints,omitempty"`
+	Capacity    map[string]string `json:"capacity,omitempty"`
 	Cordoned    bool              `json:"cordoned,omitempty"` // by somebody other than the caller
 	// annotation of that cordon; empty for an administrator's cordon
 	CordonedBy string `json:"cordonedBy,omitempty"`
@@ -46,7 +47,7 @@ func SnapshotNode(ctx context.Context, api Nodes, node string, opts ...Option) (
 
 func newNodeSnapshot(n Node, o options) NodeSnapshot {
 	m := NodeSnapshot{
-		Node: n.Name, UID: n.UID, BootID: n.BootID, ProviderID: n.ProviderID,
+		Node: n.Name, UID: n.UID, BootID: n.BootID, ProviderID: n.ProviderID, Capacity: maps.Clone(n.Capacity),
 		Labels: maps.Clone(n.Labels), Annotations: maps.Clone(n.Annotations), Taints: slices.Clone(n.Taints),
 	}
 	delete(m.Annotations, cordonAnnotation)
@@ -64,4 +65,26 @@ func newNodeSnapshot(n Node, o options) NodeSnapshot {
 func (m NodeSnapshot) SameLabelsAndTaints(other NodeSnapshot) bool {
 	own := func(taints []Taint) []Taint { return slices.DeleteFunc(slices.Clone(taints), isSystemManagedTaint) }
 	return maps.Equal(m.Labels, other.Labels) && slices.Equal(own(m.Taints), own(other.Taints))
+}
+
+// NetworkSettings returns the annotations with which administrators configure Calico and flannel
+// for the node, in a new map. A new Node needs them before these plugins start (Calico,
+// libcalico-go/lib/backend/k8s/resources; flannel, pkg/subnet/kube/annotations.go).
+func (m NodeSnapshot) NetworkSettings() map[string]string {
+	settings := map[string]string{}
+	for key, value := range m.Annotations {
+		if isNetworkSetting(key) {
+			settings[key] = value
+		}
+	}
+	return settings
+}
+
+func isNetworkSetting(annotation string) bool {
+	return slices.Contains([]string{
+		"projectcalico.org/ASNumber", "projectcalico.org/RouteReflectorClusterID",
+		"projectcalico.org/labels", "projectcalico.org/annotations",
+		"flannel.alpha.coreos.com/public-ip-overwrite", "flannel.alpha.coreos.com/public-ipv6-overwrite",
+		"flannel.alpha.coreos.com/node-public-ip", "flannel.alpha.coreos.com/node-public-ipv6",
+	}, annotation)
 }

@@ -131,6 +131,9 @@ type Site struct {
 	// time, and counts as back only after it has stayed up for 6 times as long since its
 	// boot, and since the last action. Default: 5 s.
 	// PollInterval is the polling interval of waits for a node. Default: 5 s for most waits.
+	//
+	// A SettleTime below 2 seconds also shortens the gap before a rebuild creates the new Node,
+	// which k3s and RKE2 need.
 	SettleTime, PollInterval time.Duration
 
 	// NewID returns a new job ID. Default: the time and a random part. Now is the wall clock.

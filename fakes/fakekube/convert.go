@@ -64,8 +64,8 @@ func toAPINode(n kube.Node, address string) *corev1.Node {
 			ProviderID: n.ProviderID,
 		},
 		Status: corev1.NodeStatus{
-			Capacity:    newResourceList("64", "528Gi", "200Gi"),
-			Allocatable: newResourceList("63", "510Gi", "180Gi"),
+			Capacity:    toAPIResources(n.Capacity),
+			Allocatable: toAPIResources(n.Capacity),
 			Addresses: []corev1.NodeAddress{
 				{Type: corev1.NodeInternalIP, Address: cmp.Or(address, undialableAddress)},
 				{Type: corev1.NodeHostName, Address: n.Name},
@@ -119,11 +119,14 @@ func copyWritableNodeFields(node *corev1.Node, n *kube.Node) {
 	}
 }
 
-func newResourceList(cpu, memory, disk string) corev1.ResourceList {
-	return corev1.ResourceList{
-		corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory),
-		corev1.ResourceEphemeralStorage: resource.MustParse(disk), corev1.ResourcePods: resource.MustParse("250"),
+func toAPIResources(quantities map[string]string) corev1.ResourceList {
+	list := corev1.ResourceList{}
+	for name, text := range quantities {
+		if quantity, err := resource.ParseQuantity(text); err == nil {
+			list[corev1.ResourceName(name)] = quantity
+		}
 	}
+	return list
 }
 
 // toAPIPod converts a pod. Fields that the cluster does not have get the values of a small service.

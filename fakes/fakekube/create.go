@@ -51,7 +51,7 @@ func (h *Handler) handleUpdate(w http.ResponseWriter, q *request) error {
 	return nil
 }
 
-// handleNodeCreate creates a node, and ignores its status.
+// handleNodeCreate creates a node. Of its status, only the capacity is stored.
 func (h *Handler) handleNodeCreate(w http.ResponseWriter, q *request) error {
 	if q.name != "" || q.isDryRun() {
 		return methodNotSupportedError(q)
@@ -66,7 +66,10 @@ func (h *Handler) handleNodeCreate(w http.ResponseWriter, q *request) error {
 	if errs := validateNode(&node); len(errs) > 0 {
 		return apierrors.NewInvalid(schema.GroupKind{Kind: "Node"}, node.Name, errs)
 	}
-	n := kube.Node{Meta: kube.Meta{Name: node.Name}}
+	n := kube.Node{Meta: kube.Meta{Name: node.Name}, Capacity: map[string]string{}}
+	for name, quantity := range node.Status.Capacity {
+		n.Capacity[string(name)] = quantity.String()
+	}
 	copyWritableNodeFields(&node, &n)
 	n, err := h.store.CreateNode(q.http.Context(), n, fieldManagerOf(q.http))
 	if lifecycle.KindOf(err) == lifecycle.Conflict {

@@ -27,7 +27,7 @@
 //
 // Clients can change only the labels, annotations, taints and spec.unschedulable of nodes; other
 // changes in a patch are ignored. Nodes and pods can be deleted only one at a time. Fields that the
-// cluster does not have (pod IPs, capacity, host software, requests) get generated values, which
+// cluster does not have (pod IPs, host software, requests) get generated values, which
 // are the same each time. Objects in lists have kind and apiVersion. A deletion answers with a
 // Status, never with the object. There is one user, and no audit, admission, server-side apply,
 // field management, logs, exec or proxy. Answers are JSON (otherwise 406), and bodies JSON or

@@ -50,6 +50,12 @@ func convertNode(n corev1.Node) kube.Node {
 	if n.Spec.Unschedulable {
 		out.CordonManager, out.CordonedAt = findCordonFieldManager(n.ManagedFields)
 	}
+	if len(n.Status.Capacity) > 0 {
+		out.Capacity = make(map[string]string, len(n.Status.Capacity))
+	}
+	for name, quantity := range n.Status.Capacity {
+		out.Capacity[string(name)] = quantity.String()
+	}
 	for _, v := range n.Status.VolumesAttached {
 		out.Volumes = append(out.Volumes, string(v.Name))
 	}

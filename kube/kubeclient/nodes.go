@@ -40,7 +40,8 @@ func (c *client) Nodes(ctx context.Context) ([]kube.Node, error) {
 	return all, nil
 }
 
-// CreateNode creates a Node without a status. Conflict: the name is taken.
+// CreateNode creates a Node whose status has only the capacity, which the API server also uses as
+// the allocatable resources. Conflict: the name is taken.
 func (c *client) CreateNode(ctx context.Context, n kube.Node) error {
 	if _, err := nodePath(n.Name); err != nil {
 		return invalidError(n.Name, "%w", err)
@@ -51,6 +52,7 @@ func (c *client) CreateNode(ctx context.Context, n kube.Node) error {
 		"spec": corev1.NodeSpec{
 			Unschedulable: n.Unschedulable, Taints: toAPITaints(n.Taints), ProviderID: n.ProviderID,
 		},
+		"status": map[string]any{"capacity": n.Capacity},
 	}
 	return c.doRequest(ctx, request{
 		host: n.Name, action: "create node " + n.Name,

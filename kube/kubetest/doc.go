@@ -11,6 +11,6 @@
 //	}
 //
 // The suite changes the node's cordon, labels, annotations and taints, and restores them. Objects
-// that the suite adds stay in its namespace.
+// that the suite adds stay in its namespace. It also creates and deletes a Node of its own.
 // Each effect must be visible within [Harness.Timeout].
 package kubetest

@@ -83,6 +83,7 @@ func listChecks() []check {
 		{"a watch ends with its caller's error", testWatchReturnsCallerError},
 		{"a forgotten version is gone", testWatchExpiredVersion},
 		{"a node is patched key by key", testPatchNode},
+		{"a node is created with its capacity", testCreateNode},
 		{"a stale patch is a Conflict", testStalePatchConflicts},
 		{"a patch of taints needs a version", testPatchTaints},
 		{"another UID is a Conflict", testWrongUIDConflicts},

@@ -51,6 +51,9 @@ func (k *Cluster) adoptNode(m *machine, n *kube.Node) {
 		"volumes.kubernetes.io/controller-managed-attach-detach": "true",
 	})
 	n.BootID, n.KubeletVersion = m.State().BootID, m.State().KubeletVersion
+	n.Capacity = withEntries(n.Capacity, map[string]string{ // pkg/kubelet/nodestatus, MachineInfo
+		"cpu": "64", "memory": "528Gi", "ephemeral-storage": "200Gi", "pods": "250",
+	})
 	isMarked := !k.cfg.Kubeadm || k.instant // see HandleControlPlaneJoin
 	if m.Node.Role == lifecycle.Master && isMarked {
 		markControlPlane(n, kube.Taint{Key: controlPlaneRole, Effect: "NoSchedule"})
@@ -71,6 +74,7 @@ func (k *Cluster) createNode(from kube.Node, manager string) *item {
 		Meta:       kube.Meta{Name: from.Name, Labels: from.Labels, Annotations: from.Annotations},
 		Taints:     withTaints(from.Taints, kube.Taint{Key: notReadyTaint, Effect: "NoSchedule"}),
 		ProviderID: from.ProviderID,
+		Capacity:   from.Capacity,
 	}
 	if from.Unschedulable {
 		n.Unschedulable, n.CordonManager, n.CordonedAt = true, manager, k.now()

@@ -176,7 +176,7 @@ func cloneNode(n kube.Node) kube.Node {
 	n.Labels, n.Annotations = maps.Clone(n.Labels), maps.Clone(n.Annotations)
 	n.Finalizers, n.Owners = slices.Clone(n.Finalizers), slices.Clone(n.Owners)
 	n.Taints, n.Conditions = slices.Clone(n.Taints), slices.Clone(n.Conditions)
-	n.Volumes = slices.Clone(n.Volumes)
+	n.Volumes, n.Capacity = slices.Clone(n.Volumes), maps.Clone(n.Capacity)
 	return n
 }
 

@@ -18,7 +18,10 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-const undoTimeout = 30 * time.Second
+const (
+	undoTimeout      = 30 * time.Second
+	maxRecreateDelay = 2 * time.Second
+)
 
 // Node is a node in Kubernetes.
 type Node struct {
@@ -30,9 +33,12 @@ type Node struct {
 	MayRemove step.Check
 	// IsOff proves that the node is off. nil means that no proof is possible.
 	IsOff func(context.Context) (bool, error)
+	// SettleTime shortens the gap between the old and the new Node, for simulated clusters.
+	SettleTime time.Duration
 }
 
 func (n Node) kubeOptions(more ...kube.Option) []kube.Option {
+	more = append(more, kube.WithRecreateDelay(min(n.SettleTime, maxRecreateDelay)))
 	if n.Machine.SitePollInterval > 0 {
 		return append(more, kube.WithPollInterval(n.Machine.SitePollInterval))
 	}
@@ -155,9 +161,10 @@ func (n Node) replace(ctx context.Context) error {
 func (n Node) successorOf(old kube.Node) kube.NodeSnapshot {
 	m := n.Snapshot
 	m.Node = n.Machine.Node.Name
-	m.Annotations = nil // they follow when the node's agents have written their own
+	m.Capacity = mergeMaps(m.Capacity, old.Capacity)
+	m.Annotations = m.NetworkSettings() // the others follow when the node's agents have written their own
 	if len(m.Labels) > 0 {
-		m.Annotations = map[string]string{recreatedKey: "true"}
+		m.Annotations[recreatedKey] = "true"
 	}
 	if old.UID == "" || workload.HasUnprovenTaint(old) {
 		m.Taints = append(slices.Clip(m.Taints), kube.Taint{Key: workload.UnprovenTaint, Effect: "NoSchedule"})
