@@ -21,9 +21,22 @@ type API interface {
 	Pods
 	Objects
 	ObjectWriter
+	// DryRun returns a client whose writes are server-side dry runs.
+	DryRun() DryRunner
 	// EvictionSemaphore limits the running evictions of all drains that share this client. A send
 	// takes a slot, a receive frees it. With a nil channel, each drain has only its own limit.
 	EvictionSemaphore() chan struct{}
+}
+
+// DryRunner sends writes that the API server authorizes, validates and passes through admission
+// control, but does not store (Kubernetes API concepts, "Dry-run"). Each method returns the errors
+// of the [API] method with the same name. If an admission webhook does not support dry runs, the
+// error wraps [errors.ErrUnsupported].
+type DryRunner interface {
+	CreateNode(ctx context.Context, n Node) error
+	PatchNode(ctx context.Context, name string, p NodePatch) (Node, error)
+	DeleteNode(ctx context.Context, name, uid string) error
+	DeletePod(ctx context.Context, p PodRef, grace *time.Duration) error
 }
 
 // Nodes is the part of [API] for nodes.

@@ -415,6 +415,8 @@ func (c *stubAPI) DeletePod(ctx context.Context, r kube.PodRef, grace *time.Dura
 	return c.endCall("delete", r.String())
 }
 
+func (*stubAPI) DryRun() kube.DryRunner { return nil }
+
 func (*stubAPI) EvictionSemaphore() chan struct{} { return nil }
 
 func (c *stubAPI) findPod(r kube.PodRef) (*kube.Pod, error) {

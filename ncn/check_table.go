@@ -14,11 +14,13 @@ import (
 
 // The names of the built-in checks to which other code refers.
 const (
-	checkEtcdPods  = "etcd-pods"
-	checkPostgres  = "postgres"
-	checkValidate  = "validate"
-	checkCondition = "condition"
-	checkHealthy   = "healthy"
+	checkEtcdPods   = "etcd-pods"
+	checkPostgres   = "postgres"
+	checkDaemonSets = "daemonsets"
+	checkWorkloads  = "workloads"
+	checkValidate   = "validate"
+	checkCondition  = "condition"
+	checkHealthy    = "healthy"
 )
 
 // builtInChecks returns the built-in part of the table of checks, as far as the site has the
@@ -72,11 +74,11 @@ func (s *Site) builtInChecks() (table []Check) {
 		Summary: "the node's static pods are ready", Help: helpForPods,
 	}, Return, NextNode)
 	add(hasKube, Check{
-		Name: "daemonsets", Roles: inKubernetes, Waiver: Waivable, Timeout: services, Run: daemonSetsAreBack,
+		Name: checkDaemonSets, Roles: inKubernetes, Waiver: Waivable, Timeout: services, Run: daemonSetsAreBack,
 		Summary: "the node's pods of DaemonSets are ready", Help: helpForPods,
 	}, Return, NextNode)
 	add(hasKube, Check{
-		Name: "workloads", Roles: inKubernetes, Waiver: Waivable, Timeout: services, Run: workloadsAreBack,
+		Name: checkWorkloads, Roles: inKubernetes, Waiver: Waivable, Timeout: services, Run: workloadsAreBack,
 		Summary: "the pods that ran on the node are replaced, and ready", Help: helpForPods,
 	}, NextNode)
 	add(hasTests, Check{

@@ -53,7 +53,7 @@ func (h *Handler) handleUpdate(w http.ResponseWriter, q *request) error {
 
 // handleNodeCreate creates a node. Of its status, only the capacity is stored.
 func (h *Handler) handleNodeCreate(w http.ResponseWriter, q *request) error {
-	if q.name != "" || q.isDryRun() {
+	if q.name != "" {
 		return methodNotSupportedError(q)
 	}
 	var node corev1.Node
@@ -71,7 +71,7 @@ func (h *Handler) handleNodeCreate(w http.ResponseWriter, q *request) error {
 		n.Capacity[string(name)] = quantity.String()
 	}
 	copyWritableNodeFields(&node, &n)
-	n, err := h.store.CreateNode(q.http.Context(), n, fieldManagerOf(q.http))
+	n, err := h.storeFor(q.isDryRun()).CreateNode(q.http.Context(), n, fieldManagerOf(q.http))
 	if lifecycle.KindOf(err) == lifecycle.Conflict {
 		return apierrors.NewAlreadyExists(q.groupResource(), node.Name)
 	}

@@ -32,7 +32,10 @@ func (h *Handler) handleDelete(w http.ResponseWriter, q *request) error {
 		options.GracePeriodSeconds = &grace
 	}
 	uid, version := deletePreconditions(options)
-	dry := q.isDryRun() || slices.Contains(options.DryRun, metav1.DryRunAll)
+	dry := slices.Contains(options.DryRun, metav1.DryRunAll)
+	if len(q.body) == 0 { // a body overrides the query (k8s.io/apiserver, handlers.DeleteResource)
+		dry = q.isDryRun()
+	}
 	deleted := uid
 	if dry || version != "" || uid == "" { // the answer has the object's UID
 		object, err := h.getIfPreconditionsMet(q, uid, version)
@@ -41,25 +44,26 @@ func (h *Handler) handleDelete(w http.ResponseWriter, q *request) error {
 		}
 		deleted = object.Meta().UID
 	}
-	if !dry {
-		if err := h.deleteFromStore(q, deleted, gracePeriodOf(options)); err != nil {
-			return err
-		}
+	if err := h.deleteFromStore(q, deleted, gracePeriodOf(options), dry); err != nil {
+		return err
 	}
 	writeSuccessStatus(w, q, http.StatusOK, deleted)
 	return nil
 }
 
 // deleteFromStore deletes the object that has that UID.
-func (h *Handler) deleteFromStore(q *request, uid string, grace *time.Duration) error {
+func (h *Handler) deleteFromStore(q *request, uid string, grace *time.Duration, isDryRun bool) error {
+	store := h.storeFor(isDryRun)
 	var err error
 	switch {
+	case q.kind.Writable() && isDryRun:
+		return nil
 	case q.kind.Writable():
-		err = h.store.DeleteObject(q.http.Context(), q.objectQuery(), uid)
+		err = store.DeleteObject(q.http.Context(), q.objectQuery(), uid)
 	case q.kind.Resource == "nodes":
-		err = h.store.DeleteNode(q.http.Context(), q.name, uid)
+		err = store.DeleteNode(q.http.Context(), q.name, uid)
 	default:
-		err = h.store.DeletePod(q.http.Context(), kube.PodRef{Namespace: q.namespace, Name: q.name, UID: uid}, grace)
+		err = store.DeletePod(q.http.Context(), kube.PodRef{Namespace: q.namespace, Name: q.name, UID: uid}, grace)
 	}
 	return h.toPreconditionConflict(q, uid, err)
 }

@@ -61,23 +61,11 @@ func (h *Handler) applyNodeEdit(w http.ResponseWriter, q *request, edit func([]b
 		}
 		return nil
 	}
-	var node kube.Node
-	if q.isDryRun() {
-		object, err := h.getObject(q)
-		if err != nil {
-			return err
-		}
-		node = *object.Node
-		if err := change(&node); err != nil {
-			return err
-		}
-		return h.respondWithNode(w, node, false)
-	}
-	node, err := h.store.UpdateNode(q.http.Context(), q.name, "", change)
+	node, err := h.storeFor(q.isDryRun()).UpdateNode(q.http.Context(), q.name, "", change)
 	if err != nil {
 		return err
 	}
-	return h.respondWithNode(w, node, true)
+	return h.respondWithNode(w, node, !q.isDryRun())
 }
 
 // fieldManagerOf returns the client's field manager: the parameter fieldManager, or else the name

@@ -191,6 +191,13 @@ func (h *Handler) serveResource(w http.ResponseWriter, q *request) error {
 	return methodNotSupportedError(q)
 }
 
+func (h *Handler) storeFor(isDryRun bool) kubemodel.Store {
+	if isDryRun {
+		return h.store.DryRun()
+	}
+	return h.store
+}
+
 // serverShutdownContext returns a context that ends when the handler is closed or the request's
 // server shut down.
 func (h *Handler) serverShutdownContext(r *http.Request) context.Context {

@@ -22,10 +22,17 @@ func CheckRights(ctx context.Context, api kube.API) error {
 		return err
 	}
 	absent := kube.Meta{Labels: invalidLabels()}
-	stale := kube.Meta{Labels: invalidLabels(), UID: "none", Version: "1"}
 	return errors.Join(
 		checkAuthorized("create the record of outages", write(ctx, api, absent, Record{})),
-		checkAuthorized("update the record of outages", write(ctx, api, stale, Record{}), lifecycle.NotFound))
+		CheckMayUpdate(ctx, api))
+}
+
+// CheckMayUpdate returns an error unless the client can update the record.
+func CheckMayUpdate(ctx context.Context, api kube.API) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	stale := kube.Meta{Labels: invalidLabels(), UID: "none", Version: "1"}
+	return checkAuthorized("update the record of outages", write(ctx, api, stale, Record{}), lifecycle.NotFound)
 }
 
 // CheckMayCreateNodes returns an error unless the client can create the Node of a rebuilt node.
@@ -43,6 +50,8 @@ func checkAuthorized(action string, answer error, more ...lifecycle.Kind) error 
 		return lifecycle.Internal.Errorf("the API has accepted an invalid request to %s", action)
 	case kind == lifecycle.Invalid, kind == lifecycle.Conflict, slices.Contains(more, kind):
 		return nil
+	case kind == lifecycle.Unknown: // an invalid write cannot have had an effect
+		return lifecycle.Unavailable.Errorf("cannot %s: %s", action, answer.Error())
 	}
 	return fmt.Errorf("cannot %s: %w", action, answer)
 }

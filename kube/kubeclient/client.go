@@ -55,6 +55,12 @@ type Config struct {
 
 // client is the API of [New] and [NewFromConfig].
 type client struct {
+	*connection
+	isDryRun bool
+}
+
+// connection is the state that a client shares with its dry-run client.
+type connection struct {
 	cfg Config
 
 	mu    sync.Mutex
@@ -106,12 +112,15 @@ func NewFromConfig(cfg Config) kube.API {
 	if cfg.MaxEvictions <= 0 {
 		cfg.MaxEvictions = 128
 	}
-	return &client{cfg: cfg, slots: make(chan struct{}, cfg.MaxEvictions)}
+	return &client{connection: &connection{cfg: cfg, slots: make(chan struct{}, cfg.MaxEvictions)}}
 }
 
 // EvictionSemaphore limits the evictions that run at the same time: a send takes a slot, a receive
 // frees it.
 func (c *client) EvictionSemaphore() chan struct{} { return c.slots }
+
+// DryRun returns a client that sends its writes with dryRun=All.
+func (c *client) DryRun() kube.DryRunner { return &client{connection: c.connection, isDryRun: true} }
 
 // restClient returns the REST client, and makes it at the first call. After a failure, the next
 // call tries again, because the kubeconfig may have been repaired.

@@ -24,7 +24,7 @@ func (c *client) DeleteNode(ctx context.Context, name, uid string) error {
 	}
 	r := request{
 		host: name, action: "delete node " + name,
-		method: http.MethodDelete, path: p, body: newDeleteOptions(uid, nil),
+		method: http.MethodDelete, path: p, body: c.newDeleteOptions(uid, nil),
 	}
 	return c.doRequest(ctx, r, nil)
 }
@@ -39,13 +39,16 @@ func (c *client) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Durat
 	}
 	r := request{
 		action: "delete pod " + p.String(),
-		method: http.MethodDelete, path: where, body: newDeleteOptions(p.UID, grace),
+		method: http.MethodDelete, path: where, body: c.newDeleteOptions(p.UID, grace),
 	}
 	return c.doRequest(ctx, r, nil)
 }
 
-func newDeleteOptions(uid string, grace *time.Duration) *metav1.DeleteOptions {
+func (c *client) newDeleteOptions(uid string, grace *time.Duration) *metav1.DeleteOptions {
 	o := &metav1.DeleteOptions{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "DeleteOptions"}}
+	if c.isDryRun { // the server ignores the query parameters of a deletion that has a body
+		o.DryRun = []string{metav1.DryRunAll}
+	}
 	if uid != "" {
 		id := types.UID(uid)
 		o.Preconditions = &metav1.Preconditions{UID: &id}

@@ -25,8 +25,9 @@ const multipleBudgetsText = "more than one PodDisruptionBudget"
 // The API server marks the results of admission webhooks only in its message; code and reason of a
 // denial are the webhook's own (k8s.io/apiserver, pkg/admission/plugin/webhook/errors).
 var (
-	webhookDenied = regexp.MustCompile(`admission webhook "[^"]*" denied the request`)
-	webhookFailed = regexp.MustCompile(`failed calling (admission )?webhook "`)
+	webhookDenied      = regexp.MustCompile(`admission webhook "[^"]*" denied the request`)
+	webhookLacksDryRun = regexp.MustCompile(`admission webhook "[^"]*" does not support dry run`)
+	webhookFailed      = regexp.MustCompile(`failed calling (admission )?webhook "`)
 )
 
 // classifyError converts the server's refusal or the connection's failure into an error with a
@@ -66,6 +67,10 @@ func (r request) statusError(s metav1.Status) error {
 		// Operators deny an eviction while they move the pod themselves. This is not a
 		// BlockedError, because a drain may bypass a pod's budgets, but never its operator.
 		return r.errorf(lifecycle.Unavailable, "a webhook keeps the pod for now: %w", err)
+	case r.isDryRun && webhookDenied.MatchString(s.Message):
+		return r.errorf(lifecycle.Denied, "%w; exempt this account from the webhook", err)
+	case r.isDryRun && webhookLacksDryRun.MatchString(s.Message):
+		return r.errorf(lifecycle.Invalid, "%w: %w", errors.ErrUnsupported, err)
 	case code == http.StatusInternalServerError && webhookFailed.MatchString(s.Message):
 		return r.errorf(lifecycle.Unavailable, "a webhook does not answer, and nothing was changed: %w", err)
 	case code == http.StatusUnauthorized:

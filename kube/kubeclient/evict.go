@@ -33,7 +33,7 @@ func (c *client) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration)
 	body := &policyv1.Eviction{
 		TypeMeta:      metav1.TypeMeta{APIVersion: form, Kind: "Eviction"},
 		ObjectMeta:    metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name},
-		DeleteOptions: newDeleteOptions(p.UID, grace),
+		DeleteOptions: c.newDeleteOptions(p.UID, grace),
 	}
 	r := request{
 		action: "evict pod " + p.String(), evictedPod: &p, method: http.MethodPost, path: where, body: body,

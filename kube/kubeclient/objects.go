@@ -87,7 +87,7 @@ func (c *client) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid strin
 	}
 	return c.doRequest(ctx, request{
 		action: "delete " + q.Resource + " " + q.Namespace + "/" + q.Name,
-		method: http.MethodDelete, path: p, body: newDeleteOptions(uid, nil),
+		method: http.MethodDelete, path: p, body: c.newDeleteOptions(uid, nil),
 	}, nil)
 }
 

@@ -31,6 +31,7 @@ type request struct {
 	body        any    // nil means no body
 	contentType string // content type of body; "" is application/json
 
+	isDryRun      bool
 	evictedPod    *kube.PodRef // set for an eviction, whose refusals are special
 	mayBeUnserved bool         // report an unserved resource as NotFound, not as a wrong server address
 }
@@ -52,6 +53,7 @@ func (c *client) doRequest(ctx context.Context, r request, into any) error {
 	if err != nil {
 		return invalidError(r.host, "%w", err)
 	}
+	r.isDryRun = c.isDryRun
 	limited, cancel := context.WithTimeoutCause(ctx, c.cfg.Timeout, fmt.Errorf("%w (%s)", errNoAnswer, c.cfg.Timeout))
 	defer cancel()
 	t := newRequestTrace()
@@ -119,6 +121,9 @@ func (r request) sendOnce(ctx context.Context, core rest.Interface) (io.ReadClos
 		if value != "" {
 			req.Param(name, value)
 		}
+	}
+	if r.isDryRun {
+		req.Param("dryRun", metav1.DryRunAll)
 	}
 	if r.body != nil {
 		raw, err := json.Marshal(r.body)

@@ -2,7 +2,9 @@ package kubetest
 
 import (
 	"maps"
+	"time"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -18,4 +20,29 @@ func testCreateNode(s *suite) {
 		s.Errorf("want a cordoned Node with the capacity %v, got %+v", want.Capacity, got)
 	}
 	s.assertNoError("DeleteNode", s.API.DeleteNode(s.Context(), got.Name, got.UID))
+}
+
+func testDryRun(s *suite) {
+	ctx, dry := s.Context(), s.API.DryRun()
+	node, pod := s.getNode(), s.createPod("a")
+
+	other := kube.Node{Meta: kube.Meta{Name: s.uniqueName("node")}}
+	s.assertNoError("CreateNode", dry.CreateNode(ctx, other))
+	_, err := s.API.Node(ctx, other.Name)
+	s.assertErrorKind("Node after a dry run of its creation", err, lifecycle.NotFound)
+	s.assertErrorKind("CreateNode with a taken name", dry.CreateNode(ctx, node), lifecycle.Conflict)
+	invalid := kube.Node{Meta: kube.Meta{Name: node.Name, Labels: map[string]string{"": "no-key"}}}
+	s.assertErrorKind("CreateNode with a taken name and a bad label", dry.CreateNode(ctx, invalid), lifecycle.Invalid)
+
+	_, err = dry.PatchNode(ctx, node.Name, kube.NodePatch{Unschedulable: new(true)})
+	s.assertNoError("PatchNode", err)
+	s.assertNoError("DeleteNode", dry.DeleteNode(ctx, node.Name, node.UID))
+	if now := s.getNode(); now.UID != node.UID || now.Unschedulable || !now.Deleting.IsZero() {
+		s.Errorf("a dry run changed the node: %+v", now)
+	}
+
+	s.assertNoError("DeletePod", dry.DeletePod(ctx, pod.Ref(), new(time.Duration)))
+	if pods := s.listPods(s.ownPodsQuery()).Pods; len(pods) != 1 || !pods[0].Deleting.IsZero() {
+		s.Errorf("a dry run deleted the pod: %+v", pods)
+	}
 }

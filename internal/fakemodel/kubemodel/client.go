@@ -179,6 +179,9 @@ func (f client) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Durati
 	return f.s.DeletePod(ctx, p, grace)
 }
 
+// DryRun implements [kube.API].
+func (f client) DryRun() kube.DryRunner { return client{f.s.DryRun()} }
+
 // EvictionSemaphore sets no limit.
 func (client) EvictionSemaphore() chan struct{} { return nil }
 

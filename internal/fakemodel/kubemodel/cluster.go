@@ -97,7 +97,7 @@ func New(env simenv.Env, cfg Config) *Cluster {
 func (k *Cluster) Admin() Admin { return Admin{k} }
 
 // Store returns the objects, for HTTP servers.
-func (k *Cluster) Store() Store { return Store{k} }
+func (k *Cluster) Store() Store { return Store{k: k} }
 
 // API returns a client of the cluster.
 func (k *Cluster) API() kube.API { return client{k.Store()} }

@@ -51,7 +51,14 @@ func (q Query) matchesNode(r *record) bool {
 
 // Store is the store of the cluster's API server, for HTTP servers. Callers may change returned
 // objects, but not the maps and slices in them. A Store is safe for concurrent use.
-type Store struct{ k *Cluster }
+type Store struct {
+	k        *Cluster
+	isDryRun bool
+}
+
+// DryRun returns a store that checks writes of nodes and deletions of pods without applying them,
+// like DryRunnableStorage in k8s.io/apiserver, pkg/registry/generic/registry.
+func (s Store) DryRun() Store { return Store{k: s.k, isDryRun: true} }
 
 // ServerVersion returns the version of the API server on the first master that is up, such as
 // "v1.24.17".
@@ -135,7 +142,8 @@ func (s Store) updateNode(
 ) (kube.Node, error) {
 	var node kube.Node
 	k := s.k
-	err := s.k.env.RunCall(ctx, simenv.Call{Op: OpPatchNode, Host: name, Name: "nodes", Writes: true, Detail: detail},
+	patch := simenv.Call{Op: OpPatchNode, Host: name, Name: "nodes", Writes: !s.isDryRun, Detail: detail}
+	err := s.k.env.RunCall(ctx, patch,
 		func(call *simenv.Call) error {
 			it, err := k.getNode(name)
 			if err != nil {
@@ -160,6 +168,10 @@ func (s Store) updateNode(
 			}
 			n.Namespace, n.Name, n.UID, n.Version, n.Created = "", old.Name, old.UID, old.Version, old.Created
 			if reflect.DeepEqual(n, cloneNode(*old)) {
+				return nil
+			}
+			if s.isDryRun {
+				node = n
 				return nil
 			}
 			k.handlePatch(call, old, &n)
@@ -196,13 +208,17 @@ func (k *Cluster) getNode(name string) (*item, error) {
 func (s Store) CreateNode(ctx context.Context, n kube.Node, manager string) (created kube.Node, err error) {
 	k := s.k
 	isValid := validateLabels(n.Labels) == nil
-	err = k.env.RunCall(ctx, simenv.Call{Op: OpCreateNode, Host: n.Name, Name: "nodes", Writes: isValid},
+	err = k.env.RunCall(ctx, simenv.Call{Op: OpCreateNode, Host: n.Name, Name: "nodes", Writes: isValid && !s.isDryRun},
 		func(*simenv.Call) error {
 			if err := validateLabels(n.Labels); err != nil {
 				return lifecycle.Wrap(err, n.Name)
 			}
 			if k.nodes.findItem("", n.Name) != nil {
 				return lifecycle.Wrap(lifecycle.Conflict.Errorf("nodes %q already exists", n.Name), n.Name)
+			}
+			if s.isDryRun {
+				created = n
+				return nil
 			}
 			created = *k.createNode(cloneNode(n), manager).rec.Node
 			k.runControllers()
@@ -214,7 +230,7 @@ func (s Store) CreateNode(ctx context.Context, n kube.Node, manager string) (cre
 // DeleteNode deletes a node. uid must be the node's UID, or "".
 func (s Store) DeleteNode(ctx context.Context, name, uid string) error {
 	k := s.k
-	return s.k.env.RunCall(ctx, simenv.Call{Op: OpDeleteNode, Host: name, Name: "nodes", Writes: true},
+	return s.k.env.RunCall(ctx, simenv.Call{Op: OpDeleteNode, Host: name, Name: "nodes", Writes: !s.isDryRun},
 		func(*simenv.Call) error {
 			it, err := k.getNode(name)
 			if err != nil {
@@ -222,6 +238,9 @@ func (s Store) DeleteNode(ctx context.Context, name, uid string) error {
 			}
 			if err := checkUIDPrecondition(uid, it.rec.Node.UID, "nodes", name, name); err != nil {
 				return err
+			}
+			if s.isDryRun {
+				return nil
 			}
 			k.deleteNode(it)
 			k.runControllers()
@@ -275,11 +294,14 @@ func (s Store) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration, d
 // DeletePod deletes a pod. A grace of 0 removes the pod at once, unless it has finalizers.
 func (s Store) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
 	k := s.k
-	call := simenv.Call{Op: OpDeletePod, Host: s.nodeOfPod(p), Name: p.String(), Writes: true}
+	call := simenv.Call{Op: OpDeletePod, Host: s.nodeOfPod(p), Name: p.String(), Writes: !s.isDryRun}
 	return s.k.env.RunCall(ctx, call, func(call *simenv.Call) error {
 		it, err := k.getPod(p, call.Host)
 		if err != nil {
 			return err
+		}
+		if s.isDryRun {
+			return nil
 		}
 		k.checkPodDeletion(call, it, grace)
 		k.checkDeletionRespectsBudget(call, it)

@@ -48,6 +48,7 @@ func TestAPIServer(t *testing.T) {
 			}
 			t.Run("conformance", func(t *testing.T) { kubetest.Run(t, harness) })
 			t.Run("volumes and heartbeats", s.testNodeState)
+			t.Run("dry runs", s.testDryRuns)
 			t.Run("a drain", s.testDrain)
 			t.Run("two processes race for outages", s.testOutageRace)
 			t.Run("the manifest of the server", s.applyServerManifest)
@@ -76,7 +77,8 @@ func startAPIServer(t *testing.T, etcdmember, version string) *apiServer {
 	_, key := newAuthority(t).issueCertificate("service-accounts", false)
 	accounts, tokens := filepath.Join(dir, "accounts.key"), filepath.Join(dir, "tokens.csv")
 	require.NoError(t, os.WriteFile(accounts, []byte(key), 0o600))
-	require.NoError(t, os.WriteFile(tokens, []byte("admin,admin,1,system:masters\nrestricted,restricted,2\n"), 0o600))
+	require.NoError(t, os.WriteFile(tokens,
+		[]byte("admin,admin,1,system:masters\nrestricted,restricted,2\nnobody,nobody,3\n"), 0o600))
 	server := startProcess(t, filepath.Join(dir, "apiserver.log"), filepath.Join(bin, "kube-apiserver"),
 		"--etcd-servers", etcd,
 		"--bind-address", "127.0.0.1", "--advertise-address", "127.0.0.1", "--secure-port", port, "--cert-dir",

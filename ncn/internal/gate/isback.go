@@ -50,6 +50,14 @@ func (c Cluster) IsStillBack(ctx context.Context, node lifecycle.Node, up *Uptim
 	return c.isBackOnBoot(ctx, node, up)
 }
 
+// CheckMayReadHeartbeat returns an error unless the client can read the Lease for IsStillBack.
+func (c Cluster) CheckMayReadHeartbeat(ctx context.Context, node string) error {
+	if _, err := kubelease.LastHeartbeat(ctx, c.Kube, node); err != nil && !errors.Is(err, lifecycle.NotFound) {
+		return err
+	}
+	return nil
+}
+
 // heartbeatInterval is the default time between two renewals of a kubelet's Lease.
 const heartbeatInterval = 10 * time.Second
 

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/kube"
@@ -119,13 +118,16 @@ func (n Node) readIfPresent(ctx context.Context) (kube.Node, error) {
 
 func (n Node) isPlanned(now kube.Node) bool { return now.UID != "" && now.UID == n.Snapshot.UID }
 
-// CheckMayRecreate refuses a client that could not create the new Node. The check changes nothing.
+// CheckMayReplace refuses a client that could not delete the Node and its pods, create the new
+// Node, or uncordon it.
+func (n Node) CheckMayReplace(ctx context.Context) error {
+	return kube.CheckMayReplaceNode(ctx, n.API, n.successorOf(kube.Node{}), n.kubeOptions()...)
+}
+
+// CheckMayRecreate is CheckMayReplace without the deletions.
 func (n Node) CheckMayRecreate(ctx context.Context) error {
-	err := outage.CheckMayCreateNodes(ctx, n.API)
-	if lifecycle.KindOf(err) == lifecycle.Unknown {
-		return lifecycle.Unavailable.Errorf("%s", err.Error())
-	}
-	return err
+	n.Snapshot.UID = ""
+	return n.CheckMayReplace(ctx)
 }
 
 func (n Node) replace(ctx context.Context) error {

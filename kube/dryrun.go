@@ -1,0 +1,103 @@
+package kube
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// CheckMayReplaceNode returns nil if RBAC and admission control would allow [RemoveNode],
+// [RecreateNode] and [Uncordon] for m. It sends server-side dry runs, and changes nothing. If m has
+// no UID, no deletion is checked. Until the node is cordoned, the check skips the uncordon and the
+// pods that a drain evicts. If an admission webhook does not support dry runs, only RBAC is
+// verified. Options: [WithOwner], [WithTimeout], [WithPollInterval].
+//
+// Errors: Denied, Timeout when the server or a webhook could not be reached, and those of the API.
+func CheckMayReplaceNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {
+	if err := validateAPIAndNodeName(api, m.Node); err != nil {
+		return err
+	}
+	o := newOptions(ctx, opts, shortTimeout)
+	ctx, cancel := context.WithTimeout(ctx, o.timeout)
+	defer cancel()
+	return lifecycle.Wrap(retryChange(ctx, o, func() error { return dryRunReplacement(ctx, api, m, o) }), m.Node)
+}
+
+func dryRunReplacement(ctx context.Context, api API, m NodeSnapshot, o options) error {
+	err := sendDryRun(ctx, "creating the Node", func(ctx context.Context) error {
+		return api.DryRun().CreateNode(ctx, m.newCordonedNode(o))
+	})
+	if err != nil {
+		return err
+	}
+
+	n, _, err := lookupNode(ctx, api, m.Node)
+	if err != nil {
+		return err
+	}
+	if n.Unschedulable {
+		err := sendDryRun(ctx, "patching the Node", func(ctx context.Context) error {
+			_, err := api.DryRun().PatchNode(ctx, m.Node, NodePatch{Unschedulable: &m.Cordoned})
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	if m.UID == "" {
+		return nil
+	}
+
+	err = sendDryRun(ctx, "deleting the Node", func(ctx context.Context) error {
+		return api.DryRun().DeleteNode(ctx, m.Node, m.UID)
+	})
+	if err != nil {
+		return err
+	}
+	return dryRunPodDeletions(ctx, api, m.Node, n.Unschedulable)
+}
+
+func dryRunPodDeletions(ctx context.Context, api API, node string, isCordoned bool) error {
+	list, err := callWithTimeout(ctx, func(ctx context.Context) (PodList, error) {
+		return api.Pods(ctx, PodQuery{Node: node})
+	})
+	if err != nil {
+		return err
+	}
+
+	for _, p := range list.Pods {
+		owner := p.ControlledBy()
+		isDaemonSetPod := owner != nil && owner.Kind == "DaemonSet"
+		if !isCordoned && !isDaemonSetPod && !p.IsMirror() {
+			continue
+		}
+		err := sendDryRun(ctx, "deleting pod "+p.Ref().String(), func(ctx context.Context) error {
+			return api.DryRun().DeletePod(ctx, p.Ref(), new(time.Duration))
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// sendDryRun returns nil if the server has allowed the request.
+func sendDryRun(ctx context.Context, action string, send func(context.Context) error) error {
+	err := writeWithTimeout(ctx, send)
+	if err == nil || errors.Is(err, errors.ErrUnsupported) {
+		return nil
+	}
+	switch lifecycle.KindOf(err) {
+	case lifecycle.Conflict, lifecycle.NotFound:
+		// These come from the storage layer: a taken name is detected only after admission.
+		return nil
+	case lifecycle.Invalid: // the default status of a ValidatingAdmissionPolicy
+		return lifecycle.Denied.Errorf("dry run of %s: %s; exempt this account from the policy", action, err.Error())
+	case lifecycle.Unknown: // a dry run has no outcome to be uncertain about
+		return lifecycle.Unavailable.Errorf("dry run of %s: %s", action, err.Error())
+	}
+	return fmt.Errorf("dry run of %s: %w", action, err)
+}

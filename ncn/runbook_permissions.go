@@ -1,0 +1,55 @@
+package ncn
+
+import (
+	"context"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/workload"
+)
+
+// checkKubePermissions refuses to erase a node that the account could not return to service. It
+// tries the requests that a run would otherwise send for the first time after the erase.
+// TestMissingPermissionIsFoundBeforeTheErase fails if one is missing here.
+func (p *procedure) checkKubePermissions(ctx context.Context) error {
+	if isNil(p.site.Kube) {
+		return nil
+	}
+	if err := outage.CheckMayUpdate(ctx, p.site.Kube); err != nil {
+		return err
+	}
+	if p.facts.Node.Role == lifecycle.Storage {
+		return nil
+	}
+	if err := p.checkMayReadHealth(ctx); err != nil {
+		return err
+	}
+
+	node := p.newNodeComponents().kube
+	if p.spec.Op == OpRebuild {
+		return node.CheckMayReplace(ctx)
+	}
+	return node.CheckMayRecreate(ctx) // the separate verbs leave the deletion to the operator
+}
+
+// checkMayReadHealth tries the reads of the built-in checks that follow the boot.
+func (p *procedure) checkMayReadHealth(ctx context.Context) error {
+	s, f := p.site, p.facts
+	if err := s.newSafetyGates(p.spec.Drain).CheckMayReadHeartbeat(ctx, f.Node.Name); err != nil {
+		return err
+	}
+
+	if !f.IsComplete && !s.isWaived(checkDaemonSets) {
+		if err := workload.CheckMayListDaemonSets(ctx, s.Kube); err != nil {
+			return err
+		}
+	}
+	awaited := slices.DeleteFunc(slices.Clone(f.Workloads), func(w workload.Workload) bool {
+		if w.IsDaemonSet() {
+			return s.isWaived(checkDaemonSets)
+		}
+		return s.isWaived(checkWorkloads)
+	})
+	return workload.CheckMayGet(ctx, s.Kube, awaited)
+}
