@@ -334,7 +334,8 @@ func TestDrainOfManyNodesAtOnce(t *testing.T) {
 		t.Logf("%d nodes: at most %d goroutines, %d MiB of heap (client and server)", nodes,
 			peak.goroutines, peak.heap>>20)
 		require.Zero(t, failed.Load())
-		require.Less(t, peak.goroutines, 8*nodes+cap(c.EvictionSemaphore())+200)
+		const perEviction = 3 // the caller, its HTTP/2 stream, and the server's handler
+		require.Less(t, peak.goroutines, 8*nodes+perEviction*cap(c.EvictionSemaphore())+200)
 		require.Less(t, peak.heap>>20, uint64(1024))
 	})
 }
