@@ -56,6 +56,7 @@ func TestUnacceptedLossViolatesI24(t *testing.T) {
 				require.NoError(t, write(m, "/opt/"+name, "rows"))
 			}
 			require.NoError(t, write(m, "/opt/late", "rows"))
+			site.DisposablePaths = []string{"/opt/late"}
 			site.PollInterval = 30 * time.Second
 			site.BackupPaths = map[lifecycle.Role][]string{ncn.Worker: {"/opt/saved"}}
 			site.Observer = func(e lifecycle.Event) {

@@ -95,7 +95,7 @@ type File struct {
 	// BackupStoreID pins the store that "ncnctl init-store" has initialized: see ncn.Site.
 	BackupStoreID string `json:"backupStoreID,omitempty"`
 
-	// Disposable lists the paths that a rebuild erases without asking: see ncn.Site.DisposablePaths.
+	// Disposable lists what a rebuild erases without asking: see ncn.Site.DisposablePaths.
 	Disposable []string `json:"disposable,omitzero"`
 
 	Archive Archive  `json:"archive,omitzero"`
