@@ -3,6 +3,7 @@ package fakes
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -109,6 +110,9 @@ func (c *Cluster) takeMatchingFault(call Call) fault {
 			f.Name != "" && f.Name != call.Name {
 			continue
 		}
+		if f.concernsEffect() && isKubeDryRun(call) {
+			continue
+		}
 		if f.Skip > 0 {
 			f.Skip--
 			continue
@@ -118,6 +122,12 @@ func (c *Cluster) takeMatchingFault(call Call) fault {
 		return *f
 	}
 	return fault{}
+}
+
+func (f fault) concernsEffect() bool { return f.loseReply || f.ignore || f.late > 0 || f.crash }
+
+func isKubeDryRun(call Call) bool {
+	return !call.Writes && slices.Contains([]Op{KubeCreateNode, KubePatchNode, KubeDeleteNode, KubeDeletePod}, call.Op)
 }
 
 func (f fault) waitForDelay(ctx context.Context, call Call) error {

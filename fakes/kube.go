@@ -9,8 +9,8 @@ import (
 )
 
 // Operations on the Kubernetes API. Call.Host is the node, if any. Call.Name is namespace/pod, or
-// the resource of a read. A server-side dry run has the operation of its write, so the same faults
-// apply to it, but its Call.Writes is false.
+// the resource of a read. A server-side dry run has the operation of its write, but Call.Writes is
+// false. Of the injected faults, only [Cluster.Fail], [Cluster.Slow] and [Cluster.Hang] affect it.
 const (
 	KubeRead  Op = kubemodel.OpRead
 	KubeWatch Op = kubemodel.OpWatch

@@ -811,3 +811,11 @@ func TestKubeVersionsMoveWithTheContent(t *testing.T) {
 		)
 	})
 }
+
+func TestLostReplySkipsADryRun(t *testing.T) {
+	w := fakes.New(fakes.Layout{Masters: 1, Workers: 1})
+	node, _ := w.Kubernetes().Node("ncn-w001")
+	w.LoseReply(fakes.KubeDeleteNode.On(node.Name))
+	require.NoError(t, w.Kube().DryRun().DeleteNode(t.Context(), node.Name, node.UID))
+	require.ErrorIs(t, w.Kube().DeleteNode(t.Context(), node.Name, node.UID), lifecycle.Unknown)
+}
