@@ -108,6 +108,9 @@ func (w *nodeModel) decide(r *request, refusal *ncn.ConsentError, isFirst func(a
 		kind, _, _ := strings.Cut(loss.ID, ":")
 		if loss.Accepted == "" && isFirst("accept the loss: "+kind, w.node+loss.ID) {
 			w.accept(d, loss.ID)
+			if strings.Contains(loss.Description, "reverts to") { // no consent to lose the saved data too
+				d.accepted[loss.ID] = acceptance{reason: d.accepted[loss.ID].reason}
+			}
 			isNew = true
 		}
 	}
