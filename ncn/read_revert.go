@@ -34,7 +34,18 @@ func (r *factReader) hasNewestVolumeData(source backup.Summary) bool {
 	// Another cordon may have followed months of service, so the permit must be from this outage.
 	isUnfinished := r.facts.isUnproven() && entry.Rebuilds && !p.Time.Before(entry.Since)
 	mayHaveNewerData := p.Silent && !p.MayHaveErased(r.inspected)
-	return isUnfinished && p.Backup == source.Prefix && !mayHaveNewerData
+	return isUnfinished && p.Backup == source.Prefix && !mayHaveNewerData && r.hasCordonOfPermit()
+}
+
+// hasCordonOfPermit reports whether the node still has the cordon under which its permit was
+// granted. The outage alone does not show that, because it outlasts a manual uncordon.
+func (r *factReader) hasCordonOfPermit() bool {
+	node, then := r.facts.Kube, r.permit.Record
+	if node.UID == "" { // the rebuild may have stopped while replacing the Node
+		return r.permit.AwaitsInstallation()
+	}
+	isSameOwner := then.Kube.Cordoned && then.Kube.CordonedBy == node.CordonOwner
+	return isSameOwner || slices.Contains(then.Runs, node.CordonOwner)
 }
 
 func findRevertedVolumes(r *factReader) (all []finding) {

@@ -129,3 +129,24 @@ func TestAcceptedRevertDoesNotCoverOtherFiles(t *testing.T) {
 		}
 	})
 }
+
+func TestNodeThatWasUncordonedByHandRevertsItsVolume(t *testing.T) {
+	for name, takeOut := range map[string]func(*rig.NodeFixture){
+		"cordoned":       func(p *rig.NodeFixture) { p.Kubernetes().Cordon(p.Name, "admin") },
+		"drained":        func(p *rig.NodeFixture) { p.MustRunVerbs(ncn.Drain) },
+		"deleted":        func(p *rig.NodeFixture) { p.Kubernetes().RemoveNode(p.Name) },
+		"failed attempt": func(p *rig.NodeFixture) { p.FailJobAt("permit", acceptRevert(p)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runWithSavedVolume(t, func(t *testing.T, p *rig.NodeFixture) {
+				p.FailJobAt("uncordon", rig.RebuildOf(p.Name))
+				p.Kubernetes().ChangeNode(p.Name, func(n *kube.Node) { n.Unschedulable = false })
+				time.Sleep(24 * time.Hour)
+				p.CrashNode()
+
+				takeOut(p)
+				rig.RequireAsks(t, p.RunVerb(ncn.Rebuild, ncn.Unreachable()), "volume:db")
+			})
+		})
+	}
+}
