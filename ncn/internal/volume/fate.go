@@ -120,10 +120,14 @@ func (v Volume) describeLossOfDevice(f Fate) (loss, remedy string) {
 	case f.ErasesAll || held.IsOn(f.Erased):
 		return "loses its data on " + place, remedyMove
 	case len(held.Disks) == 0 || len(f.Erased) == 0:
-		return "may lose its data on " + place + ", which is not known to be on a kept disk",
-			"check which disk has the data"
+		loss = "may lose its data on " + place + ", which is not known to be on a kept disk"
+		remedy = "check which disk has the data"
+		// Otherwise a person who finds the data on a kept disk would take the volume for safe.
+		if deletion, advice := v.describeLossByFinalizer(); deletion != "" {
+			return loss + ", and " + deletion, remedy + "; " + advice
+		}
 	}
-	return "", ""
+	return loss, remedy
 }
 
 // describeLossByFinalizer applies even on a kept disk, because a rebuild deletes the Node. TopoLVM

@@ -79,3 +79,16 @@ func TestFinalizerThatAppearsAfterPlanningStopsTheRebuild(t *testing.T) {
 		n.RequireOldSystem()
 	})
 }
+
+func TestFinalizerIsNamedForAVolumeOnAnUnknownDisk(t *testing.T) {
+	runWithTopoLVM(t, func(n *rig.KubeadmNode) {
+		setFinalizers(n, topoLVMFinalizer)
+		n.Machine.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+			disks[1].Children[1].Children = nil // the volume is newer than the last backup
+			return disks
+		})
+		refusal := rig.RequireAsks(n, n.RunAsJob(n.PrepareDeadNode()), "volume:db")
+		require.ErrorContains(n, refusal, "not known to be on a kept disk")
+		require.ErrorContains(n, refusal, "--skip-node-finalize")
+	})
+}
