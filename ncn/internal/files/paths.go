@@ -9,18 +9,23 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// FindAbsent returns those of the absolute paths that a backup looked for and did not find. A
-// missing or damaged backup has none, so that the caller can still choose another one.
+// FindAbsent returns those of the absolute paths that a backup did not find, or did not look for.
+// A missing or damaged backup has none, so that the caller can still choose another one.
 func (f Backup) FindAbsent(ctx context.Context, source string, paths []string) ([]string, error) {
 	if source == "" || source == None || source == Current {
 		return nil, nil
 	}
 	m, err := backup.LoadManifest(ctx, f.Store, source, f.Options...)
-	if err != nil && !isMissingOrDamaged(err) {
+	if isMissingOrDamaged(err) {
+		return nil, nil
+	}
+	if err != nil {
 		return nil, err
 	}
+
+	f.Record = recordOf(m)
 	return slices.DeleteFunc(slices.Clone(paths), func(name string) bool {
-		return !slices.Contains(m.Absent, strings.TrimPrefix(name, "/"))
+		return f.Covers(name) && !isBeneath(strings.TrimPrefix(name, "/"), m.Absent...)
 	}), nil
 }
 

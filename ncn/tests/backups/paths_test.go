@@ -42,3 +42,15 @@ func TestBackupPathThatNamesNoFileIsNoticedBeforeTheErasing(t *testing.T) {
 		require.Equal(n, []string{"/etc/typo"}, n.Forecast(n.PrepareDeadNode()).MissingBackupPaths)
 	})
 }
+
+func TestPathThatADeadNodeNeverBackedUpIsMissing(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+		n.PutText("/etc/site/key", "secret")
+		n.PutText("/etc/wireguard/key", "secret")
+		rig.BackUpOnAllNodes(n.Site, "/etc/site", "/etc/wiregaurd")
+		spec := n.PrepareDeadNode()
+
+		rig.BackUpOnAllNodes(n.Site, "/etc/site/key", "/etc/wireguard", rig.OwnFile)
+		require.Equal(n, []string{"/etc/wireguard"}, n.Forecast(spec).MissingBackupPaths)
+	})
+}
