@@ -12,10 +12,11 @@ import (
 )
 
 // checkRestoreSparesPods keeps [Restore] from replacing files under a running application. A
-// rebuild needs no such check, because it has drained the node.
+// continued rebuild needs the check too, because somebody may have uncordoned the node meanwhile.
 func (p *procedure) checkRestoreSparesPods(ctx context.Context) error {
 	mayHavePods := !isNil(p.site.Kube) && p.facts.Node.Role != lifecycle.Storage
-	if p.spec.Op != OpRestore || !mayHavePods || p.spec.consent().accepts(lossInUse) {
+	isDrainedByPlan := p.spec.Op != OpRestore && !p.facts.Finishes
+	if isDrainedByPlan || !mayHavePods || p.spec.consent().accepts(lossInUse) {
 		return nil
 	}
 	paths, err := p.newBackup().ReadExtraPaths(ctx)
@@ -39,11 +40,10 @@ func (p *procedure) checkPathsUnused(ctx context.Context, paths []string) error 
 	if errors.Is(err, lifecycle.NotFound) {
 		return nil
 	}
-	// A new installation must get its files although its DaemonSet pods have started, or the API
-	// server is down. Planning has already asked about any files that were changed there.
+	// A new installation must get its files although the API server is down, or its DaemonSet pods
+	// have started. Planning has already asked about any files that were changed there.
 	isReady, _ := node.Ready()
-	isInService := isReady && !node.Unschedulable
-	if f.LacksFiles && !isInService {
+	if f.LacksFiles && !isReady {
 		return ctx.Err()
 	}
 	if err != nil {
@@ -51,5 +51,6 @@ func (p *procedure) checkPathsUnused(ctx context.Context, paths []string) error 
 	}
 
 	q := volume.Query{API: p.site.Kube, Machine: f.newMachine(p.site), Labels: node.Labels}
+	q.IgnoresAgents = f.LacksFiles && node.Unschedulable
 	return volume.CheckUnused(ctx, q, paths, !node.Unschedulable && !f.LacksFiles)
 }

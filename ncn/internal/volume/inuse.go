@@ -36,6 +36,10 @@ func CheckUnused(ctx context.Context, q Query, paths []string, needsCordon bool)
 		return err
 	}
 	for _, p := range slices.DeleteFunc(list.Pods, kube.Pod.IsFinished) {
+		isAgent := p.IsMirror() || startsAfreshOnANewNode(p)
+		if isAgent && q.IgnoresAgents {
+			continue
+		}
 		if name := findMounted(p, volumes, overlaps); name != "" {
 			return lifecycle.Precondition.Errorf("pod %s is using volume %s; drain the node or stop that pod first",
 				p.Ref(), name)

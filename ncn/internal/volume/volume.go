@@ -53,6 +53,8 @@ type Query struct {
 	WasExamined bool
 	// RecordedAnnotations are those in the last backup. They are used if the Node is missing.
 	RecordedAnnotations map[string]string
+	// IgnoresAgents makes CheckUnused skip DaemonSet pods and static pods, which a drain leaves running.
+	IgnoresAgents bool
 }
 
 // persistentVolume has fields of PersistentVolume in k8s.io/api/core/v1.

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/kube"
@@ -99,4 +100,39 @@ func TestRestoreNeedsConsentIfPodsCannotBeListed(t *testing.T) {
 		requireRestoreRefused(n, lifecycle.Denied)
 		requireRestored(n, ncn.Accept("in-use", rig.Reason))
 	})
+}
+
+func TestContinuedRebuildLeavesAVolumeInServiceAlone(t *testing.T) {
+	for name, resolve := range map[string]func(p *rig.NodeFixture, id string) error{
+		"drain": func(p *rig.NodeFixture, id string) error {
+			p.MustRunVerbs(ncn.Drain)
+			return p.ContinueJob(p.NewJobs(), id)
+		},
+		"accept": func(p *rig.NodeFixture, id string) error {
+			spec := rig.RebuildOf(p.Name).WithConsent(rig.Accepting(p.Name, "in-use"))
+			require.NoError(p.T, p.NewJobs().Update(p.T.Context(), id, spec))
+			return p.NewJobs().Drive(p.T.Context(), id)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
+				rig.BackUpOnAllNodes(p.Site, volumeDir)
+				rig.WriteTable(t, p.Machine, volumeDir, "rows")
+				jobs, id := p.FailJobAt("restore", rig.RebuildOf(p.Name))
+				time.Sleep(time.Hour)
+				p.Kubernetes().ChangeNode(p.Name, func(n *kube.Node) { n.Unschedulable = false })
+				p.Kubernetes().AddWorkload(memkube.Workload{
+					Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{p.Name},
+					HostPaths: []string{volumeDir},
+				})
+				time.Sleep(time.Minute)
+
+				require.ErrorContains(t, p.ContinueJob(jobs, id), "shop/db")
+				require.Empty(t, rig.ReadTable(p.Machine, volumeDir))
+
+				require.NoError(t, resolve(p, id))
+				require.Equal(t, "rows", rig.ReadTable(p.Machine, volumeDir))
+			})
+		})
+	}
 }
