@@ -20,7 +20,7 @@
 // recreated. [Drain] lists what happens to each pod. Only its owner undoes a cordon: see [Cordon].
 //
 // [SnapshotNode], [RemoveNode], [RecreateNode], [AwaitAndRestoreNode] and [HasRejoined] are for
-// nodes that are rebuilt.
+// nodes that are rebuilt. [CheckMayReplaceNode] verifies the permissions for that in advance.
 //
 // [WaitReady] waits for a node, and [AttachedVolumes] tells whether a drained node still
 // holds volumes. [API] is the interface to the cluster: package kube/kubeclient implements it for

@@ -35,8 +35,9 @@ func HasRejoined(ctx context.Context, api Nodes, m NodeSnapshot) (ok bool, why s
 // the node registers, so that no pod starts on a node that should not run it. Missing annotations
 // are restored once the node is ready. AwaitAndRestoreNode does not restore taints that the control
 // plane sets (node.kubernetes.io/…, node.cloudprovider.kubernetes.io/…), or annotations in which
-// network plugins, volume plugins and kubeadm record their own state. The new Node keeps its own
-// labels, annotations and taints.
+// network plugins, volume plugins and kubeadm record their own state, or the [EvictedHostPaths]. It
+// does restore [NodeSnapshot.NetworkSettings]. The new Node keeps its own labels, annotations and
+// taints.
 //
 // If m has no UID, no Node was removed, and AwaitAndRestoreNode accepts any registration.
 //

@@ -113,7 +113,8 @@ type Rollout struct {
 	// Conclude interprets the run of a host that has ended, before the result is recorded in p.
 	// Conclude does no I/O. Default: the state of the run is the result.
 	Conclude func(p Progress, run journal.Status) Conclusion
-	// PlanTimeout limits one call of Plan or Replan. Default: [lifecycle.DefaultStepTimeout].
+	// PlanTimeout limits one call of Plan or Replan. The time that package ncn spends transferring
+	// a backup does not count. Default: [lifecycle.DefaultStepTimeout].
 	PlanTimeout time.Duration
 	// PollInterval is the polling interval for Unavailable, Health and the journal's requests.
 	// Default: [DefaultPollInterval].

@@ -70,6 +70,10 @@ s3: {endpoint: "http://rgw-vip.nmn", plainHTTP: true, pathStyle: true, bucket: c
 #archive:
 #  paths: {master: [/root/bin], worker: [/etc/motd]}
 
+# By default, a rebuild erases the root file system without scanning it. With this key, it asks about files
+# that are not backed up, except in these paths, /etc and the system's programs, logs and caches.
+#disposable: [/opt/agent]
+
 # Nodes that all jobs together may take out, and the wait for a turn; these are the defaults.
 #limits: {maxUnavailable: 1, wait: 24h}
 

@@ -11,6 +11,9 @@ journal: journal
 backups: backups
 #archive: {paths: {worker: [/etc/site]}}
 
+# Paths that a rebuild erases without asking, in addition to /etc and the system's programs, logs and caches.
+#disposable: [/opt/agent]
+
 # Rights: kube/kubeclient/clusterrole.yaml
 kubeconfig: ~/.kube/config
 
