@@ -28,7 +28,8 @@ func EvictedHostPaths(annotations map[string]string) map[string]string {
 	return pods
 }
 
-// leavesHostPathsBehind is false for DaemonSet pods of any API group, which return to their node.
+// leavesHostPathsBehind reports whether evicting the pod may strand hostPath data. DaemonSet pods
+// of any API group do not count, because they return to their node.
 func leavesHostPathsBehind(p Pod) bool {
 	owner := p.ControlledBy()
 	isNodeAgent := owner != nil && owner.Kind == "DaemonSet"

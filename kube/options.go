@@ -89,8 +89,8 @@ func WithPollInterval(d time.Duration) Option {
 	}
 }
 
-// WithRecreateDelay sets how long [RecreateNode] leaves a Node missing before creating it. Default:
-// 2 seconds. Values of 0 or less are ignored.
+// WithRecreateDelay sets how long [RecreateNode] waits before creating the Node, so that k3s and
+// RKE2 can delete the old node's password. Default: 2 seconds. Values of 0 or less are ignored.
 func WithRecreateDelay(d time.Duration) Option {
 	return func(o *options) {
 		if d > 0 {

@@ -10,7 +10,8 @@ import (
 
 // This file lists the volumes of an unreachable node that lose their writes since a backup (I24).
 
-// findRevertTime returns planFacts.RevertsTo.
+// findRevertTime returns the time of the backup that a dead node's volumes revert to, or zero if
+// they lose no writes.
 func (r *factReader) findRevertTime() time.Time {
 	at := slices.Index(r.files.BackupPrefixes(), r.facts.Source)
 	if !r.facts.rebuildsUnreachable() || at < 0 || r.hasNewestVolumeData(r.files.Backups[at]) {
@@ -67,7 +68,7 @@ func findRevertedVolumes(r *factReader) (all []finding) {
 			subject: v.Name, description: v.DescribeOwner() + effect, remedy: "to keep them, repair the node",
 			// A single part, so that an acceptance covers neither another backup nor a total loss.
 			parts: []string{v.UID + " " + v.Claim + " " + f.Source},
-			// The command that left a node half rebuilt stays valid, including its acceptance.
+			// Repeating an interrupted rebuild must not fail because it still accepts this loss.
 			isAvoided: f.RevertsTo.IsZero(),
 		})
 	}

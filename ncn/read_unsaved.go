@@ -21,7 +21,8 @@ import (
 // unknownData is the subject of the loss for an incomplete or missing scan.
 const unknownData = "unknown"
 
-// readUnsavedFiles scans a node that the plan erases. A dead node is judged by its last backup.
+// readUnsavedFiles scans a node that the plan erases. For a dead node, it uses the scan result in
+// the last backup.
 func (r *factReader) readUnsavedFiles(ctx context.Context) error {
 	f, t := r.facts, r.target()
 	if !t.answers() && t.wasErasedSinceLastScan(ctx) {
@@ -70,7 +71,7 @@ func (r *factReader) listRestoredPaths(ctx context.Context) ([]string, error) {
 }
 
 // readScanScopeOfBackup returns what the scan of a routine backup skips. A backup must work while
-// Kubernetes is down. Volumes then count as unsaved files, which only costs a question.
+// Kubernetes is down. Volumes then count as unsaved files, so at worst a rebuild asks about them.
 func (r *factReader) readScanScopeOfBackup(ctx context.Context) unsaved.Scope {
 	scope := r.site.newScanScope()
 	if scope.SkipsEverything() {

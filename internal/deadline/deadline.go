@@ -34,8 +34,9 @@ func WithTimeout(parent context.Context, limit time.Duration) (context.Context, 
 	return newTimeout(parent, limit, false)
 }
 
-// Transfer calls move with a context that times out after stall without [ReportProgress], and
-// pauses the enclosing timeouts of this package meanwhile. Other deadlines still apply.
+// Transfer calls move with a context that times out if [ReportProgress] is not called for the
+// duration stall. It pauses each enclosing [WithTimeout]. A [context.WithTimeout] keeps running, so
+// do not put one around a transfer.
 //
 // A transfer that fails with a temporary error does count against the enclosing timeouts, because
 // they are what ends the caller's retries.

@@ -51,7 +51,8 @@ type Backup struct {
 	RefusesKeys bool
 	// ReadExtract returns the record in the node's newest permit, or zero. nil is allowed.
 	ReadExtract func(context.Context) (Extract, error)
-	// ReadBackedUp returns outage.Entry.BackedUp of the node, or "". nil is allowed.
+	// ReadBackedUp returns the installation that an unfinished rebuild backed up, according to the
+	// record of outages, or "". nil is allowed.
 	ReadBackedUp func(context.Context) string
 	// Prune removes older backups, once the new one is verified.
 	Prune func(context.Context) error
@@ -242,8 +243,8 @@ func (f Backup) createAndVerify(ctx context.Context, paths []string) (err error)
 	return f.Verify(ctx)
 }
 
-// scanUnsavedFiles never fails the backup. An incomplete report makes a later rebuild of the dead
-// node ask for consent.
+// scanUnsavedFiles returns the report to store with the backup. It ignores errors, because an
+// incomplete report already makes a later rebuild of the dead node ask for consent.
 func (f Backup) scanUnsavedFiles(ctx context.Context) unsaved.Report {
 	scope := unsaved.Scope{Covered: f.Record.Unsaved.Covered, Disposable: f.Disposable}
 	report, _ := unsaved.Scan(ctx, f.Machine, scope)

@@ -57,7 +57,8 @@ type Record struct {
 
 	Mounts []disk.Mount `json:"mounts,omitempty"` // of the disks beside the system, where no run wipes them
 	Survey disk.Survey  `json:"survey,omitzero"`  // of all disks, likewise
-	// Unsaved lists the files that the backup lacks. A plan only sets the scope: the backup scans.
+	// Unsaved lists the files that the backup lacks. Planning sets only the scope, and the backup
+	// step runs the scan.
 	Unsaved unsaved.Report `json:"unsaved,omitzero"`
 
 	Kube kube.NodeSnapshot `json:"kube,omitzero"`
@@ -177,8 +178,8 @@ func (f Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s Sta
 	return s, nil
 }
 
-// AwaitsRestore reports whether the node runs a successor of the installation backedUp, and no
-// restore has finished there.
+// AwaitsRestore reports whether the node was reinstalled after the installation backedUp, and has
+// not been restored since.
 func AwaitsRestore(id machine.Identity, backedUp string) bool {
 	isRestored := id.Mark.Stage == Returning || id.Mark.Stage == Restored
 	return backedUp != "" && id.Boot != "" && id.Installed != backedUp && !isRestored

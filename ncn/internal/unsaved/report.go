@@ -24,13 +24,14 @@ type Location struct {
 	Largest string `json:"largest,omitempty"` // relative to Path; empty if Path is a file
 }
 
-// sharedDirs matches the directories that unrelated programs share. unsaved.sh has a copy.
+// sharedDirs matches the directories that unrelated programs share. Keep the copies in unsaved.sh
+// and fakes/machine_unsaved.go in sync.
 const sharedDirs = `(/(home|media|mnt|opt|srv|usr(/local)?|var(/(lib(/private)?|local|opt|snap|spool))?))?`
 
 var locationPattern = regexp.MustCompile(`^` + sharedDirs + `/[^/]+`)
 
-// LocationOf shortens an absolute path to its first name beneath a shared directory, such as /srv
-// or /var/lib. Consent covers a whole location, so a growing database does not invalidate it.
+// LocationOf shortens an absolute path to the direct child of a shared directory: /var/lib/db/a/b
+// becomes /var/lib/db. Consent covers a whole location, so it stays valid as a database grows.
 func LocationOf(name string) string { return locationPattern.FindString(name) }
 
 // Rescope applies the current scope to the report of an earlier scan. A path that was skipped then

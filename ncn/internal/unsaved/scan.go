@@ -22,7 +22,7 @@ const (
 )
 
 // Scan lists the node's files outside the scope. The report is incomplete if the script fails or
-// times out on the node, and after an error, which means that the node could not be asked.
+// times out on the node. An error means that the script could not be run, or that ctx has ended.
 func Scan(ctx context.Context, m machine.Machine, scope Scope) (Report, error) {
 	if scope.SkipsEverything() {
 		return Report{}, nil

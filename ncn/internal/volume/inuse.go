@@ -48,8 +48,8 @@ func CheckUnused(ctx context.Context, q Query, paths []string, needsCordon bool)
 	return nil
 }
 
-// findMounted returns a claim or hostPath of the pod that is among the volumes or overlaps, or "".
-// The volumes alone would miss the directories of DaemonSet pods.
+// findMounted returns the pod's first claim or hostPath that a restore would write to, or "". It
+// also tests each hostPath with overlaps, because volumes omits the directories of DaemonSet pods.
 func findMounted(p kube.Pod, volumes []Volume, overlaps func(dir string) bool) string {
 	for _, claim := range p.Claims {
 		if slices.ContainsFunc(volumes, func(v Volume) bool { return v.Claim == p.Namespace+"/"+claim }) {
