@@ -171,7 +171,7 @@ func (f Backup) verifyWithSource(ctx context.Context) (backup.Manifest, error) {
 // checkOlderSource reads back the earlier backup that the plan restores, if there is one. Planning
 // has only read its manifest.
 func (f Backup) checkOlderSource(ctx context.Context) error {
-	if f.Source == "" || f.Source == f.Prefix || !f.restoresFromArchive() || lifecycle.InDryRun(ctx) {
+	if !namesBackup(f.Source) || f.Source == f.Prefix || lifecycle.InDryRun(ctx) {
 		return nil
 	}
 	_, err := f.ReadBack(ctx, f.Source)

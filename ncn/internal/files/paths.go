@@ -12,7 +12,7 @@ import (
 // FindAbsent returns those of the absolute paths that a backup did not find, or did not look for.
 // A missing or damaged backup has none, so that the caller can still choose another one.
 func (f Backup) FindAbsent(ctx context.Context, source string, paths []string) ([]string, error) {
-	if source == "" || source == None || source == Current {
+	if !namesBackup(source) {
 		return nil, nil
 	}
 	m, err := backup.LoadManifest(ctx, f.Store, source, f.Options...)

@@ -83,9 +83,12 @@ func (r Record) Extract(prefix string) Extract {
 	return Extract{prefix, r}
 }
 
+// namesBackup reports whether a source is the prefix of a backup.
+func namesBackup(source string) bool { return source != "" && source != None && source != Current }
+
 // ReadRecord returns the record of a source, or zero if the source is not a readable backup.
 func (f Backup) ReadRecord(ctx context.Context, source string) (Record, error) {
-	if source == "" || source == None || source == Current {
+	if !namesBackup(source) {
 		return Record{}, nil
 	}
 	m, err := backup.LoadManifest(ctx, f.Store, source, f.Options...)
@@ -235,7 +238,8 @@ func (f Backup) DetectSourceAmbiguity(ctx context.Context, s State) (State, erro
 	comparesFiles := !s.OnNode && f.Machine.BootID != ""
 	m, err := backup.LoadManifest(ctx, f.Store, s.Source, f.Options...)
 	needsEntries := comparesFiles && isEncryptedAndUnread(m)
-	if err == nil && (needsEntries || !slices.Contains(s.BackupPrefixes(), s.Source)) { // unlisted without its archive
+	mayLackArchive := !slices.Contains(s.BackupPrefixes(), s.Source) // List omits such a backup
+	if err == nil && (needsEntries || mayLackArchive) {
 		m, err = f.ReadBack(ctx, s.Source)
 	}
 	if isMissingOrDamaged(err) || errors.Is(err, lifecycle.Invalid) {

@@ -38,10 +38,10 @@ func (v Volume) DescribeLoss(f Fate) (loss, remedy string) {
 	if loss == "" {
 		loss, remedy = v.describeLossByFinalizer()
 	}
-	switch {
-	case loss == "":
+	if loss == "" {
 		return "", ""
-	case v.isReplica:
+	}
+	if v.isReplica {
 		remedy = "check that other nodes have healthy copies"
 	}
 	return v.DescribeOwner() + " " + loss, remedy
