@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
 	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
 	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 	"github.com/ncnkit/lifecycle/ncn/internal/volume"
@@ -25,8 +26,8 @@ const unknownData = "unknown"
 // the last backup.
 func (r *factReader) readUnsavedFiles(ctx context.Context) error {
 	f, t := r.facts, r.target()
-	if !t.answers() && t.wasErasedSinceLastScan(ctx) {
-		f.Record.Unsaved = unsaved.Report{Complete: true}
+	if !t.answers() {
+		f.Record.Unsaved = t.recordedScan(ctx, f.Entry != nil && f.Entry.Rebuilds)
 	}
 	scope := r.site.newScanScope()
 	if scope.SkipsEverything() {
@@ -125,12 +126,22 @@ func (r *factReader) listCoveredPaths(restored []string, volumes []volume.Volume
 	return slices.Sorted(maps.Keys(covered))
 }
 
-// wasErasedSinceLastScan reports whether a rebuild has already dealt with the files in the newest
-// scan. Backup prefixes sort by time.
-func (t target) wasErasedSinceLastScan(ctx context.Context) bool {
-	p := t.permit
-	return t.files.Last.Unsaved.Backup <= p.Record.Prefix && p.MayHaveErased(t.id) &&
-		!t.installer().isRefused(ctx, p.Run)
+// recordedScan returns what still applies of the scan in a dead node's last backup.
+func (t target) recordedScan(ctx context.Context, isRebuildUnfinished bool) unsaved.Report {
+	p, report := t.permit, t.files.Last.Unsaved
+	isNewerThanPermit := report.Backup > p.Record.Prefix // prefixes sort by time
+	if isNewerThanPermit || !p.MayHaveErased(t.id) || t.installer().isRefused(ctx, p.Run) {
+		return report
+	}
+	isErased := p.Stage == permit.Spent || p.HasWiped()
+	if isErased && isRebuildUnfinished {
+		return unsaved.Report{Complete: true}
+	}
+
+	// The locations may be intact, or the new system may have filled them again. The skipped
+	// volumes and partitions have their own rules for that.
+	report.Scope = unsaved.Scope{}
+	return report
 }
 
 // findUnsavedFiles returns one loss per location. These losses have no parts, so an acceptance
@@ -156,7 +167,7 @@ func findUnsavedFiles(r *factReader) (all []finding) {
 	default:
 		all = append(all, finding{
 			subject:     unknownData,
-			description: "the node may have more unsaved files, because the scan of its disk failed or timed out",
+			description: "the node may have more unsaved files, because its disk scan failed or exceeded a limit",
 			remedy:      "check for I/O errors and hung mounts, or declare very large directories disposable",
 		})
 	}

@@ -105,6 +105,7 @@ func TestRecoveryOfEarlierLosses(t *testing.T) {
 		"a loss that was accepted for a silent node outlasts its repair":      1479,
 		"a second attempt removes the backup that a choice has passed over":   1845,
 		"a second attempt forgets that the wipe has erased the files of Ceph": 1880,
+		"another job's unused permit passes for consent to erase files":       kubeadmSeeds + 233,
 	} {
 		t.Run(bug, func(t *testing.T) {
 			s := newSequence(seed)

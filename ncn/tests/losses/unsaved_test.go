@@ -197,6 +197,14 @@ func TestDeadNodeAsksOnlyUntilItsFilesAreErased(t *testing.T) {
 	}
 }
 
+func TestDeadNodeMayHaveRefilledAnErasedLocation(t *testing.T) {
+	onNodeWithDatabase(t, func(n *rig.KubeadmNode) {
+		require.NoError(n, n.Rebuild(ncn.Accept(databaseLoss, rig.Reason)))
+		n.Die()
+		rig.RequireAsks(n, n.RebuildDeadNode(ncn.EraseDisks(rig.WWNOf(n.System))), databaseLoss)
+	})
+}
+
 func TestPartiallyRebuiltNodeIsScannedBeforeASecondErase(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
 		n.FailJobAt("restore", n.Spec())
