@@ -78,7 +78,7 @@ type Extract struct {
 
 // Extract returns the record of the backup at prefix, without the parts that can be large.
 func (r Record) Extract(prefix string) Extract {
-	r.Kube.Annotations = nil
+	r.Kube.Annotations = r.Kube.NetworkSettings()
 	r.Unsaved = unsaved.Report{}
 	return Extract{prefix, r}
 }
