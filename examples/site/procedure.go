@@ -155,7 +155,9 @@ func (f *File) validateProcedure(wrong *fieldErrors) {
 			wrong.add("the action %q has a program: leave run, check, host and timeout out", a.Name)
 		}
 	}
-	own := &ncn.Site{Actions: f.ncnActions(), Checks: f.ncnChecks(), Conditions: f.ncnConditions()}
+	own := &ncn.Site{
+		Actions: f.ncnActions(), Checks: f.ncnChecks(), Conditions: f.ncnConditions(), DisposablePaths: f.Disposable,
+	}
 	if err := own.Check(); err != nil {
 		wrong.add("%s", lifecycle.CauseText(err))
 	}
