@@ -178,22 +178,22 @@ func (s *Site) newBackup(m machine.Machine) files.Backup {
 		Disposable: s.newScanScope().Disposable,
 		RefusesKeys: s.keepsPodFiles(m.Node) && !s.AllowUnencryptedKeys &&
 			(isNil(s.Backups) || s.Backups.Sealer() == nil),
-		ReadBackedUp: func(ctx context.Context) string { return s.tryReadBackedUp(ctx, m) },
+		ReadRebuild: func(ctx context.Context) (string, string) { return s.tryReadRebuild(ctx, m) },
 	}
 }
 
-// tryReadBackedUp returns outage.Entry.BackedUp, or "". It ignores errors, because a node's first
+// tryReadRebuild implements files.Backup.ReadRebuild. It ignores errors, because a node's first
 // backup must work while the API server is down. checkBackupNotLost guards the return to service.
-func (s *Site) tryReadBackedUp(ctx context.Context, m machine.Machine) (installation string) {
+func (s *Site) tryReadRebuild(ctx context.Context, m machine.Machine) (installation, source string) {
 	if isNil(s.Kube) {
-		return ""
+		return "", ""
 	}
 	_ = callWithTimeout(ctx, func(ctx context.Context) error {
 		record, err := outage.Read(ctx, s.Kube)
 		if entry := record.Entry(m.Node.Name); entry != nil {
-			installation = entry.BackedUp
+			installation, source = entry.OldInstallation, entry.Backup
 		}
 		return err
 	})
-	return installation
+	return installation, source
 }

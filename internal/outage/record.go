@@ -72,9 +72,10 @@ type Entry struct {
 	Unfit    bool `json:"unfit,omitempty"`    // the node has failed a check after its uncordon
 	Rebuilds bool `json:"rebuilds,omitempty"` // the node may be half built
 
-	// BackedUp is the installation whose files a rebuild has put into the backup store. It shows
-	// that a later installation needs a restore, even if the store is lost.
-	BackedUp string `json:"backedUp,omitempty"`
+	// OldInstallation is the installation that a rebuild replaces, and Backup the prefix of the
+	// backup with its files. They show what the node needs, even if the backup store is lost.
+	OldInstallation string `json:"oldInstallation,omitempty"`
+	Backup          string `json:"backup,omitempty"`
 
 	Work []byte `json:"work,omitempty"` // the pods from before the outage: see workload.Baseline.Pack
 }

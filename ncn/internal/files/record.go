@@ -154,9 +154,8 @@ func (f Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s Sta
 	if err != nil {
 		return s, err
 	}
-	hasNoRecord := len(s.Backups) == 0 && !hasVanished
-	isLost := hasNoRecord && f.ReadBackedUp != nil && AwaitsRestore(id, f.ReadBackedUp(ctx))
-	wasNeverSaved := hasNoRecord && !isLost
+	isLost := !hasVanished && f.isRebuildUnknownToStore(ctx, id, s)
+	wasNeverSaved := len(s.Backups) == 0 && !hasVanished && !isLost
 	stage := id.Mark.Stage
 	s.Stage, s.Source, s.Overwrites = stage, s.Last.Source, true
 	switch {
@@ -179,6 +178,18 @@ func (f Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s Sta
 		s.Ambiguity = "the newest backup is of an installation that was never restored, and has changed files"
 	}
 	return s, nil
+}
+
+// isRebuildUnknownToStore reports whether the node awaits its restore, and the store has been
+// replaced by an empty one or by an outdated copy.
+func (f Backup) isRebuildUnknownToStore(ctx context.Context, id machine.Identity, s State) bool {
+	if f.ReadRebuild == nil || id.Boot == "" || id.Installed == s.Last.Installation {
+		return false
+	}
+	installation, source := f.ReadRebuild(ctx)
+	isOutdated := namesBackup(source) && s.NewestBackupPrefix() < source // prefixes sort by time
+	lacksBackup := len(s.Backups) == 0 || isOutdated
+	return lacksBackup && AwaitsRestore(id, installation)
 }
 
 // AwaitsRestore reports whether the node was reinstalled after the installation backedUp, and has

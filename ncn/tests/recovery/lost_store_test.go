@@ -1,6 +1,7 @@
 package recovery_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -108,5 +109,29 @@ func TestNewBackupStoreDoesNotHoldAnIntactNode(t *testing.T) {
 		replaceStore(t, p.Site)
 		p.MustRunVerbs(ncn.Rebuild)
 		p.RequireInService("mine")
+	})
+}
+
+func TestOutdatedCopyOfTheStoreIsNotRestoredSilently(t *testing.T) {
+	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
+		p.WriteFileNow("older")
+		p.MustRunVerbs(ncn.Backup)
+		older, err := p.Site.FindBackup(t.Context(), p.Name)
+		require.NoError(t, err)
+		p.WriteFileNow("newer")
+		failRebuildAt(p, "restore")
+
+		objects, err := p.Site.Backups.List(t.Context(), "ncn-")
+		require.NoError(t, err)
+		for _, o := range objects {
+			if !strings.HasPrefix(o.Key, older) {
+				require.NoError(t, p.Site.Backups.Delete(t.Context(), o.Key))
+			}
+		}
+
+		rig.RequireAsks(t, p.RunVerb(ncn.Rebuild), "backup")
+		require.Contains(t, p.RequireBackupChoice(ncn.Restore), older)
+		require.NoError(t, p.RunVerb(ncn.Rebuild, ncn.FromBackup(older)))
+		p.RequireInService("older")
 	})
 }
