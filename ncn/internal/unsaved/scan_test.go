@@ -44,3 +44,12 @@ func FuzzParseReport(f *testing.F) {
 		require.Equal(t, parseReport(output), stored)
 	})
 }
+
+func TestNFSExportsAreNotDisposable(t *testing.T) {
+	for name, isState := range map[string]bool{
+		"state": true, "etab": true, "sm.bak/filer": true, "statd/state": true, "nfsdcld/main.sqlite": true,
+		"exports/pv2/table": false, "default-db-pvc-1/table": false,
+	} {
+		require.Equal(t, isState, isSkipped(Scope{}.patterns(), "/var/lib/nfs/"+name), name)
+	}
+}
