@@ -28,7 +28,7 @@ type Settings struct {
 type DriverKey struct{}
 
 // CacheKey is the key of a *sync.Map that the steps of a run share. It is not journaled, so a
-// resumed run starts with an empty one.
+// resumed run starts with an empty one. Planning has its own.
 type CacheKey struct{}
 
 // ExecutionKey is the key of the lifecycle.Execution in a step's context.

@@ -275,3 +275,16 @@ func TestRestoreOpensTheDownloadOnlyWhenItIsRead(t *testing.T) {
 		require.NoError(n, err)
 	})
 }
+
+func TestPlanningReadsAnEncryptedArchiveOnce(t *testing.T) {
+	runWithSavedVolume(t, "unrestored node", func(n *rig.KubeadmNode) {
+		store := wrapStore(n.Site, n.Node)
+		encryptBackups(n)
+		n.CancelAfter("boot")
+		require.Error(n, n.Rebuild())
+
+		store.transfers = 0
+		n.PlanSteps()
+		require.Equal(n, 1, store.transfers)
+	})
+}
