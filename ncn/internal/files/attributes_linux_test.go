@@ -42,6 +42,7 @@ func backUpWithAttribute(t *testing.T, box toolbox, file, name, value string) (t
 	require.NoError(t, err)
 	prefix := backup.Prefix("n1", time.Now(), "run-1")
 	b := Backup{
+		Disposable: []string{"/"}, // the scan would read this machine's disk
 		Machine: machine.Machine{
 			Node: lifecycle.Node{Name: "n1"}, BootID: "b1", IdentityFile: tr.dir,
 			Exec: shellRunner{shell: box.shell, path: box.path},
