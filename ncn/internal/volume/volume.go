@@ -53,7 +53,7 @@ type Query struct {
 	WasExamined bool
 	// RecordedAnnotations are those in the last backup. They are used if the Node is missing.
 	RecordedAnnotations map[string]string
-	// IgnoresAgents makes CheckUnused skip DaemonSet pods and static pods, which a drain leaves running.
+	// IgnoresAgents makes CheckUnused skip DaemonSet and static pods, which outlast a drain.
 	IgnoresAgents bool
 }
 
