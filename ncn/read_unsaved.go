@@ -184,16 +184,14 @@ func findUnsavedFiles(r *factReader) (all []finding) {
 
 func describeLocation(l unsaved.Location, isDead bool) finding {
 	found := finding{subject: l.Path, remedy: "back up the path, declare it disposable, or accept the loss"}
-	size := disk.FormatSize(l.Bytes)
+	size, largest := disk.FormatSize(l.Bytes), path.Join(l.Path, l.Largest)
 	switch {
 	case l.Files == 0:
-		found.description = "may hold files that are not restored"
-	case l.Largest == "":
-		found.description = fmt.Sprintf("this file (%s) is erased", size)
+		found.description = l.Path + " may hold files that are not restored"
 	case l.Files == 1:
-		found.description = fmt.Sprintf("the file %s (%s) is erased", l.Largest, size)
+		found.description = fmt.Sprintf("the file %s (%s) is erased", largest, size)
 	default:
-		found.description = fmt.Sprintf("%d files (%s) are erased, such as %s", l.Files, size, l.Largest)
+		found.description = fmt.Sprintf("%d files (%s) are erased, such as %s", l.Files, size, largest)
 	}
 	if isDead {
 		found.description += ", according to the last backup"
