@@ -96,6 +96,6 @@ make_node() {
  "rootfs": {"type": "layers", "diff_ids": ["sha256:$(sha256sum layer.tar | cut -c-64)"]}}
 END
     echo '[{"Config": "config.json", "RepoTags": ["localhost/busybox:1"], "Layers": ["layer.tar"]}]' >manifest.json
-    tar cf "$root/opt/busybox.tar" manifest.json config.json layer.tar
+    tar cf "$root/usr/share/busybox.tar" manifest.json config.json layer.tar
   )
 }
