@@ -250,16 +250,21 @@ func (f Backup) DetectSourceAmbiguity(ctx context.Context, s State) (State, erro
 	m, err := backup.LoadManifest(ctx, f.Store, s.Source, f.Options...)
 	needsEntries := comparesFiles && isEncryptedAndUnread(m)
 	mayLackArchive := !slices.Contains(s.BackupPrefixes(), s.Source) // List omits such a backup
-	if err == nil && (needsEntries || mayLackArchive) {
+	needsArchive := needsEntries || mayLackArchive
+	if err == nil && needsArchive {
 		m, err = f.ReadBack(ctx, s.Source)
 	}
 	if isMissingOrDamaged(err) || errors.Is(err, lifecycle.Invalid) {
 		s.Ambiguity = fmt.Sprintf("the backup %s with the node's files cannot be read (%v)", s.Source, err)
 		return s, nil
 	}
-	if err != nil || !comparesFiles {
+	if err != nil {
 		return s, err
 	}
+	if !comparesFiles {
+		return s, nil
+	}
+
 	f.Record.Paths = slices.Concat(f.Record.Paths, s.Last.Paths)
 	f.Record.StaticPods = recordOf(m).StaticPods
 	unsaved, err := f.listUnsavedChanges(ctx, m, f.backupPaths())
