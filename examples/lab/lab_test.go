@@ -171,6 +171,9 @@ func testRebuild(t *testing.T, cfg lab.Config, nodes int) {
 	require.NoError(t, l.Close())
 	events, err := lab.ReadEvents(l.EventsFile())
 	require.NoError(t, err)
+	events = slices.DeleteFunc(events, func(e lab.Event) bool { // dry runs change nothing
+		return e.Source == lab.Kubernetes && strings.Contains(e.HTTP.Path, "dryRun=All")
+	})
 	w := wireLog{events, node}
 	w.checkOrder(t)
 	w.checkKubernetes(t, was, l.Cluster())
@@ -205,8 +208,7 @@ func (w wireLog) checkOrder(t *testing.T) {
 		isRecord := e.Source == lab.Kubernetes && strings.Contains(e.HTTP.Path, "/kube-system/configmaps") &&
 			strings.Contains(string(e.HTTP.Body), `"name":"lifecycle-outages"`)
 		isOwnNode := e.What == "create nodes" && strings.Contains(string(e.HTTP.Body), `"name":"`+w.node.Name+`"`)
-		isProbe := e.What == "create nodes" && strings.Contains(string(e.HTTP.Body), `"name":"lifecycle-probe"`)
-		if isRecord || isOwnNode || isProbe {
+		if isRecord || isOwnNode {
 			continue
 		}
 		require.True(t, pulls || renewsJoin || e.Source == lab.HTTP || e.Source == lab.Kubernetes &&

@@ -54,7 +54,7 @@ func TestScriptAndFakeFindTheSameFiles(t *testing.T) {
 	for name, text := range map[string]string{
 		"/var/lib/postgresql/15/base": "rows", "/var/lib/postgresql/version": "15", "/var/lib/private/vault/a": "x",
 		"/key": "x", "/opt/a\nb\xff/c\td": "x", "/usr/local/pgsql/a": "x", "/var/library/a": "x",
-		"/home/ann/work/.cache/a": "x", "/srv/a/b/cache/a": "x", "/srv/v1/a": "x", "/srv/saved2/a": "x",
+		"/home/ann/src/.cache/a": "x", "/srv/a/b/cache/a": "x", "/srv/v1/a": "x", "/srv/saved2/a": "x",
 		// These are skipped.
 		"/etc/motd": "x", "/home/bob/.cache/a": "x", "/root/.bash_history": "x", "/srv/c/cache/a": "x",
 		"/srv/v[1]/a": "x", "/srv/saved/a": "x", "/mnt/empty": "", "/srv/.lifecycle-restore-1/a": "x",
@@ -72,7 +72,7 @@ func TestScriptAndFakeFindTheSameFiles(t *testing.T) {
 		return unsaved.Location{Path: path, Files: 1, Bytes: 1, Largest: largest}
 	}
 	want := unsaved.Report{Scope: scope, Complete: true, Locations: []unsaved.Location{
-		oneFile("/home/ann", "work/.cache/a"), oneFile("/key", ""), oneFile("/opt/a?b?", "c?d"),
+		oneFile("/home/ann", "src/.cache/a"), oneFile("/key", ""), oneFile("/opt/a?b?", "c?d"),
 		oneFile("/srv/a", "b/cache/a"), oneFile("/srv/saved2", "a"), oneFile("/srv/v1", "a"),
 		oneFile("/usr/local/pgsql", "a"), {Path: "/var/lib/postgresql", Files: 2, Bytes: 6, Largest: "15/base"},
 		oneFile("/var/lib/private/vault", "a"), oneFile("/var/library", "a"),

@@ -47,7 +47,7 @@ func (*planCounter) Steps(ncn.Task, json.RawMessage) (steps, final []lifecycle.S
 
 func TestPreviewPlansEachNodeOnce(t *testing.T) {
 	hosts := []string{"worker1", "worker2", "worker3"}
-	accepted := map[string]ncn.Consent{"worker2": {Accept: map[string]string{"volume:db": rig.Reason}}}
+	accepted := map[string]ncn.Consent{"worker2": {Accept: map[string]string{"data:/srv/b": rig.Reason}}}
 	session := maintenance.Session{Workflow: "reboot", Hosts: hosts, State: maintenance.StateWaiting}
 	require.NoError(t, json.Unmarshal([]byte(`"1999-01-01 00:00:00"`), &session.StartAt))
 	for name, c := range map[string]struct {
@@ -95,7 +95,7 @@ func TestPreviewPlansEachNodeOnce(t *testing.T) {
 
 func TestPreviewRefusesAnUnlistedLossLikeSubmit(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
-		accepted := map[string]ncn.Consent{"worker2": {Accept: map[string]string{"data:/srv/b": rig.Reason}}}
+		accepted := map[string]ncn.Consent{"worker2": {Accept: map[string]string{"volume:db": rig.Reason}}}
 		jobs, spec := rig.NewJobService(n.Site), rig.RebuildOf("worker1", "worker2").WithConsent(accepted)
 		p, previewed := jobs.Preview(n.Context(), spec)
 		_, submitted := jobs.Submit(n.Context(), spec)
