@@ -185,10 +185,10 @@ func findUnsavedFiles(r *factReader) (all []finding) {
 func describeLocation(l unsaved.Location, isDead bool) finding {
 	found := finding{subject: l.Path, remedy: "back up the path, declare it disposable, or accept the loss"}
 	size, largest := disk.FormatSize(l.Bytes), path.Join(l.Path, l.Largest)
-	switch {
-	case l.Files == 0:
+	switch l.Files {
+	case 0:
 		found.description = l.Path + " may hold files that are not restored"
-	case l.Files == 1:
+	case 1:
 		found.description = fmt.Sprintf("the file %s (%s) is erased", largest, size)
 	default:
 		found.description = fmt.Sprintf("%d files (%s) are erased, such as %s", l.Files, size, largest)
