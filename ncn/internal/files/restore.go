@@ -188,8 +188,11 @@ func (f Backup) isRestored(ctx context.Context) (bool, error) {
 		return false, nil
 	}
 	m, err := f.loadEntries(ctx, f.Source)
-	if err != nil || isEncryptedAndUnread(m) {
+	if err != nil {
 		return false, err
+	}
+	if isEncryptedAndUnread(m) {
+		return false, nil
 	}
 	if m, err = f.withoutNewDefaults(ctx, withoutPaths(m, f.Kept)); err != nil {
 		return false, err
