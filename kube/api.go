@@ -209,6 +209,9 @@ type Pod struct {
 	HostPaths   []string // the node's paths that its containers mount for writing, sorted
 	Containers  []Container
 	GracePeriod time.Duration // terminationGracePeriodSeconds
+	// Restarts is the sum of the restart counts of all containers, including init containers and
+	// sidecars. A reboot of the node counts as a restart.
+	Restarts int
 	// ToleratesCordon reports whether the scheduler may bind the pod to a cordoned node (it
 	// tolerates node.kubernetes.io/unschedulable).
 	ToleratesCordon bool

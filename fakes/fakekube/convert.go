@@ -183,6 +183,9 @@ func toAPIPod(p kube.Pod) *corev1.Pod {
 		pod.Spec.Containers = append(pod.Spec.Containers, toAPIContainer(p, c))
 		pod.Status.ContainerStatuses = append(pod.Status.ContainerStatuses, toContainerStatus(p, c))
 	}
+	if len(p.Containers) > 0 {
+		pod.Status.ContainerStatuses[0].RestartCount = int32(p.Restarts)
+	}
 	return pod
 }
 

@@ -117,7 +117,8 @@ func (c *codec) tableCells(o kubemodel.AnyObject) []any {
 			ip, node = generatePodIP(*o.Pod), o.Pod.Node
 		}
 		return []any{
-			m.Name, fmt.Sprintf("%d/%d", ready, len(o.Pod.Containers)), formatPodStatus(*o.Pod), "0",
+			m.Name, fmt.Sprintf("%d/%d", ready, len(o.Pod.Containers)), formatPodStatus(*o.Pod),
+			fmt.Sprint(o.Pod.Restarts),
 			formatAge(m.Created), ip, node, "<none>", "<none>",
 		}
 	case o.Budget != nil:

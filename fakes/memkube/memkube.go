@@ -10,11 +10,11 @@
 //
 // # What is not simulated
 //
-// Pods have no resource requests, affinities or node-bound volumes. Pods tolerate no taints, except
-// that of a cordon if their [Workload] sets it. DaemonSets have a pod on every node. Controllers
-// react at once. Kubelets write no heartbeats, so resource versions change only with relevant
-// updates. Objects other than nodes, pods and budgets never change by themselves, except the leader
-// records of Postgres clusters. The checks do not know a drain's policy: use
+// Pods have no resource requests, and no placement rules beyond those of [Workload]. Pods tolerate
+// no taints, except that of a cordon if their Workload sets it. DaemonSets have a pod on every
+// node. Controllers react at once. Kubelets write no heartbeats, so resource versions change only
+// with relevant updates. Objects other than nodes, pods and budgets never change by themselves,
+// except the leader records of Postgres clusters. The checks do not know a drain's policy: use
 // [Admin.AllowBudgetOverride].
 package memkube
 
@@ -35,7 +35,7 @@ type Admin interface {
 	// name exists, AddPod returns the existing pod unchanged.
 	AddPod(p kube.Pod) kube.Pod
 
-	// AddWorkload adds a workload with its pods, which are running and ready at once.
+	// AddWorkload adds a workload with its pods, which have been running and ready for an hour.
 	AddWorkload(w Workload)
 
 	// AddBudget adds a disruption budget. Its status is counted from the pods.
@@ -85,6 +85,11 @@ type Admin interface {
 	// period. Default: 2 s.
 	SetPodStopTime(p kube.PodRef, takes time.Duration)
 
+	// SetCrashLoop makes a pod crash after each lifetime, also after a reboot of its node. Like a
+	// pod without a readiness probe, it is ready between its crashes. The kubelet's back-off doubles
+	// from 10 s to 5 minutes. A lifetime of 0 ends the crash loop.
+	SetCrashLoop(p kube.PodRef, lifetime time.Duration)
+
 	// CompactWatchHistory ends all watches, and drops all resource versions so far, like a
 	// compaction of etcd.
 	CompactWatchHistory()
@@ -121,6 +126,7 @@ type Workload struct {
 	On              []string         // the nodes of the first pods; the scheduler assigns the others
 	ToleratesCordon bool             // of the pods; always true for a DaemonSet
 	AntiAffinity    bool             // no two of the pods may share a node
+	Pinned          bool             // as with local volumes, only the nodes of On take a pod, one each
 
 	// ToleratesAllTaints is for a DaemonSet. Default: the taints of masters and of conditions.
 	ToleratesAllTaints bool

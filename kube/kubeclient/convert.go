@@ -111,6 +111,9 @@ func convertPod(p corev1.Pod) kube.Pod {
 			Since: c.LastTransitionTime.UTC(),
 		})
 	}
+	for _, s := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {
+		out.Restarts += int(s.RestartCount)
+	}
 	for _, v := range p.Spec.Volumes {
 		switch {
 		case v.PersistentVolumeClaim != nil:

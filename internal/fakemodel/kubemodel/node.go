@@ -237,6 +237,7 @@ func (k *Cluster) markNodeReady(m *machine, n *item) {
 		it.started++
 		k.markPodNotReady(it, "ContainersNotReady", "containers are not ready")
 		if it.rec.Pod.Deleting.IsZero() {
+			k.noteRebootOfNode(it)
 			k.startPod(it)
 		} else {
 			k.stopPodAfter(it, k.scaleByPace(podStopTime))

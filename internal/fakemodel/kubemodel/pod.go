@@ -10,6 +10,9 @@ import (
 const (
 	podStartTime = 10 * time.Second // from the assignment to a node until the pod is ready
 	podStopTime  = 2 * time.Second  // from a pod's deletion to its end, unless the test says otherwise
+
+	// initialPodAge is how long the pods of a new cluster or workload have been ready.
+	initialPodAge = time.Hour
 )
 
 // addPod adds a pod. If the pod has a node, the kubelet starts the pod. Otherwise, the pod waits
@@ -70,7 +73,7 @@ func (k *Cluster) chooseLeastLoadedNode(it *item) string {
 	}
 	best := ""
 	for _, n := range k.nodes.items {
-		if !canScheduleOnNode(n.rec.Node, it.rec.Pod) || siblings[n.name] > 0 && it.workload.AntiAffinity {
+		if !canScheduleOnNode(n.rec.Node, it.rec.Pod) || !it.workload.allowsNode(n.name, siblings[n.name]) {
 			continue
 		}
 		if best == "" || siblings[n.name] < siblings[best] ||
@@ -122,14 +125,19 @@ func (k *Cluster) markPodReady(it *item) {
 	if isEtcd && k.machines[it.rec.Pod.Node].State().EtcdIsDown || k.isFailingMirrorPod(it) {
 		return
 	}
+	since := k.now()
+	if k.instant {
+		since = since.Add(-initialPodAge)
+	}
 	k.updatePod(it, func(p *kube.Pod) {
 		p.Phase = kube.Running
-		p.Conditions = setCondition(p.Conditions, kube.Condition{Type: "Ready", Status: "True", Since: k.now()})
+		p.Conditions = setCondition(p.Conditions, kube.Condition{Type: "Ready", Status: "True", Since: since})
 		p.Containers = slices.Clone(p.Containers)
 		for i := range p.Containers {
 			p.Containers[i].Ready = true
 		}
 	})
+	k.scheduleCrash(it)
 }
 
 func (k *Cluster) markPodNotReady(it *item, reason, message string) {

@@ -30,7 +30,8 @@ type item struct {
 	ended    bool          // a pod's containers have ended, but the pod has finalizers
 	joining  bool          // a Patroni member that will publish its state soon
 
-	wasCordoned bool // a node was cordoned at some time
+	crashLoop   *crashLoop // nil unless the pod keeps crashing
+	wasCordoned bool       // a node was cordoned at some time
 }
 
 // table has all objects of one kind, sorted by namespace and name.

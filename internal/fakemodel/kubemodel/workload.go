@@ -35,6 +35,18 @@ type workload struct {
 
 func (s *workload) isPerNode() bool { return s.Kind == daemonSet || s.Kind == staticPods }
 
+// allowsNode reports whether a new pod may run on a node that has some of the workload's pods
+// already. s is nil for a pod without a workload.
+func (s *workload) allowsNode(node string, siblings int) bool {
+	switch {
+	case s == nil:
+		return true
+	case s.Pinned:
+		return siblings == 0 && slices.Contains(s.On, node)
+	}
+	return siblings == 0 || !s.AntiAffinity
+}
+
 // addWorkload adds a workload and its objects. The next run of the controllers creates the pods.
 func (k *Cluster) addWorkload(w memkube.Workload) *workload {
 	w.Labels, w.Annotations = maps.Clone(w.Labels), maps.Clone(w.Annotations)

@@ -1,0 +1,71 @@
+package kubemodel
+
+import (
+	"time"
+
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// The kubelet restarts a crashed container at once, and then backs off exponentially (Kubernetes,
+// "Pod Lifecycle", container restart policy).
+const (
+	initialBackOff = 10 * time.Second
+	maxBackOff     = 5 * time.Minute
+)
+
+// crashLoop is the state of a pod that keeps crashing. The pod has no readiness probe, so it is
+// ready from each start until the next crash.
+type crashLoop struct {
+	lifetime time.Duration
+	backOff  time.Duration // before the next restart
+}
+
+// SetCrashLoop implements [memkube.Admin].
+func (d Admin) SetCrashLoop(p kube.PodRef, lifetime time.Duration) {
+	d.withPod(p, func(k *Cluster, it *item) {
+		it.crashLoop = nil
+		if lifetime > 0 {
+			it.crashLoop = &crashLoop{lifetime: lifetime}
+		}
+		if hasReadyCondition(it.rec.Pod.Conditions) {
+			k.scheduleCrash(it)
+		}
+	})
+}
+
+// scheduleCrash lets a pod that has just started crash, if it is in a crash loop.
+func (k *Cluster) scheduleCrash(it *item) {
+	loop, start := it.crashLoop, it.started
+	if loop == nil {
+		return
+	}
+	isRunning := func() bool {
+		return k.isStored(it) && it.started == start && k.podHasRunningKubelet(it) && it.rec.Pod.Deleting.IsZero()
+	}
+	restart := func() {
+		if isRunning() {
+			k.updatePod(it, func(p *kube.Pod) { p.Restarts++ })
+			k.markPodReady(it)
+		}
+	}
+
+	k.scheduleAfter(loop.lifetime, func() {
+		if !isRunning() || it.crashLoop != loop {
+			return
+		}
+		k.markPodNotReady(it, "ContainersNotReady", "containers are not ready")
+		k.scheduleAfter(k.scaleByPace(loop.backOff), restart)
+		loop.backOff = min(max(2*loop.backOff, initialBackOff), maxBackOff)
+	})
+}
+
+// noteRebootOfNode counts the restart of a pod's containers. The kubelet keeps its back-off only in
+// memory.
+func (k *Cluster) noteRebootOfNode(it *item) {
+	if it.rec.Pod.Phase == kube.Running {
+		k.updatePod(it, func(p *kube.Pod) { p.Restarts++ })
+	}
+	if it.crashLoop != nil {
+		it.crashLoop.backOff = 0
+	}
+}
