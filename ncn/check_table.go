@@ -7,6 +7,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/database"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
@@ -30,6 +31,7 @@ func (s *Site) builtInChecks() (table []Check) {
 	var (
 		inKubernetes = []lifecycle.Role{lifecycle.Master, lifecycle.Worker}
 		services     = s.Timeouts.stepTimeouts().ForServices()
+		pods         = services + s.minReady()
 		hasKube      = !isNil(s.Kube)
 		hasGates     = hasKube && !isNil(s.Exec)
 		hasTests     = !isNil(s.Platform.Tests)
@@ -70,15 +72,15 @@ func (s *Site) builtInChecks() (table []Check) {
 		Help:    "The node is intact. " + helpForTests + " If the job is that repair, waive this check.",
 	}, Outage)
 	add(hasKube, Check{
-		Name: "static-pods", Roles: inKubernetes, Waiver: Waivable, Timeout: services, Run: staticPodsAreBack,
+		Name: "static-pods", Roles: inKubernetes, Waiver: Waivable, Timeout: pods, Run: staticPodsAreBack,
 		Summary: "the node's static pods are ready", Help: helpForPods,
 	}, Return, NextNode)
 	add(hasKube, Check{
-		Name: checkDaemonSets, Roles: inKubernetes, Waiver: Waivable, Timeout: services, Run: daemonSetsAreBack,
+		Name: checkDaemonSets, Roles: inKubernetes, Waiver: Waivable, Timeout: pods, Run: daemonSetsAreBack,
 		Summary: "the node's pods of DaemonSets are ready", Help: helpForPods,
 	}, Return, NextNode)
 	add(hasKube, Check{
-		Name: checkWorkloads, Roles: inKubernetes, Waiver: Waivable, Timeout: services, Run: workloadsAreBack,
+		Name: checkWorkloads, Roles: inKubernetes, Waiver: Waivable, Timeout: pods, Run: workloadsAreBack,
 		Summary: "the pods that ran on the node are replaced, and ready", Help: helpForPods,
 	}, NextNode)
 	add(hasTests, Check{
@@ -168,19 +170,26 @@ func daemonSetsAreBack(ctx context.Context, t Task) error {
 // checkResidentPods checks pods that run on a cordoned node, and so can prove it. But they may need
 // evicted pods, such as those of DNS: if these cannot move, only the check after the uncordon
 // counts.
-func (t Task) checkResidentPods(ctx context.Context, check func(context.Context, kube.API, string) error) error {
+func (t Task) checkResidentPods(
+	ctx context.Context, check func(context.Context, kube.API, string, *workload.Stability) error,
+) error {
+	if !t.InRun {
+		if err := t.stability.CatchUp(ctx, t.site.Kube, t.Node.Name); err != nil {
+			return err
+		}
+	}
 	switch {
 	case !t.work.PodsCannotMove:
-		return blameNode(check(ctx, t.site.Kube, t.Node.Name))
+		return blameNode(check(ctx, t.site.Kube, t.Node.Name, t.stability))
 	case t.Before == Return && t.InRun:
 		lifecycle.SetStepMessage(ctx, "asked after the uncordon, because no other node takes pods")
 		return nil
 	}
-	return check(ctx, t.site.Kube, t.Node.Name)
+	return check(ctx, t.site.Kube, t.Node.Name, t.stability)
 }
 
 func workloadsAreBack(ctx context.Context, t Task) error {
-	return t.work.CheckEvicted(ctx, t.site.Kube, t.Node.Name)
+	return t.work.CheckEvicted(ctx, t.site.Kube, t.Node.Name, t.stability)
 }
 
 // nodeIsHealthy waits for a new heartbeat in a job, because a Node stays Ready for up to 50 s after

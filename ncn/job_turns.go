@@ -170,7 +170,8 @@ func (s *Site) heal(ctx context.Context, e outage.Entry) error {
 		return err
 	}
 	const timeToSettle = 3 * time.Minute
-	within, cancel := context.WithTimeout(ctx, timeToSettle+3*time.Since(began)) // the job repeats the checks
+	timeout := timeToSettle + s.minReady() + 3*time.Since(began) // the job repeats the checks
+	within, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	jobs, id := s.newJobService(nil), s.newRunID()
 	err := jobs.Run(within, Spec{Op: OpRelease, Hosts: []string{e.Node}}, job.WithID(id))

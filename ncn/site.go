@@ -349,6 +349,10 @@ func describeUnavailable(all []lifecycle.Node, known []kube.Node) (out []lifecyc
 
 func (s *Site) settleTime() time.Duration { return cmp.Or(max(s.SettleTime, 0), 5*time.Second) }
 
+func (s *Site) minReady() time.Duration {
+	return cmp.Or(max(s.Timeouts.MinReady, 0), 12*s.settleTime())
+}
+
 func (s *Site) pollInterval() time.Duration { return cmp.Or(max(s.PollInterval, 0), step.DefaultPoll) }
 
 func (s *Site) currentTime() time.Time {
@@ -435,6 +439,11 @@ type Timeouts struct {
 	// retries of tests on a node that serves. Default: 20 minutes, and 15 for the platform's
 	// services and the move of Postgres leaders.
 	Services time.Duration
+	// MinReady is how long the node's DaemonSet pods and static pods must stay ready without a
+	// restart before they pass their checks. It is a minimum, is measured by the controller's clock,
+	// and overlaps with the other waits after a boot. Default: 12 times [Site].SettleTime, which is
+	// 60 seconds.
+	MinReady time.Duration
 	// Configuration limits each wait for the platform's configuration management, such as CFS.
 	// Default: 4 hours.
 	Configuration time.Duration

@@ -2,6 +2,7 @@ package site
 
 import (
 	"encoding/json"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,6 +18,7 @@ type Timeouts struct {
 	Drain         Duration `json:"drain,omitzero"`
 	Capacity      Duration `json:"capacity,omitzero"`
 	Services      Duration `json:"services,omitzero"`
+	MinReady      Duration `json:"minReady,omitzero"`
 	Configuration Duration `json:"configuration,omitzero"`
 	Validation    Duration `json:"validation,omitzero"`
 	Outage        Duration `json:"outage,omitzero"`
@@ -26,7 +28,7 @@ func (t Timeouts) toNCNTimeouts() ncn.Timeouts {
 	return ncn.Timeouts{
 		Boot: t.Boot.Duration, Drain: t.Drain.Duration, Capacity: t.Capacity.Duration, Services: t.Services.Duration,
 		Configuration: t.Configuration.Duration, Validation: t.Validation.Duration, Outage: t.Outage.Duration,
-		Install: t.Install.Duration,
+		Install: t.Install.Duration, MinReady: t.MinReady.Duration,
 	}
 }
 
@@ -140,10 +142,13 @@ const maxTimeout = 8760 * time.Hour
 
 func (f *File) validateProcedure(wrong *fieldErrors) {
 	t := f.Timeouts.toNCNTimeouts()
-	if min(t.Boot, t.Install, t.Drain, t.Capacity, t.Services, t.Configuration, t.Validation, t.Outage) < 0 {
+	times := []time.Duration{
+		t.Boot, t.Install, t.Drain, t.Capacity, t.Services, t.MinReady, t.Configuration, t.Validation, t.Outage,
+	}
+	if slices.Min(times) < 0 {
 		wrong.add("timeouts has a negative time: want one such as 30m")
 	}
-	if max(t.Boot, t.Install, t.Drain, t.Capacity, t.Services, t.Configuration, t.Validation, t.Outage) > maxTimeout {
+	if slices.Max(times) > maxTimeout {
 		wrong.add("timeouts has a time above a year: want at most 8760h")
 	}
 	if f.isComputeOnly() && (len(f.Actions)+len(f.Checks)+len(f.Conditions) > 0 || f.Timeouts != Timeouts{}) {

@@ -30,15 +30,23 @@ type Baseline struct {
 	PodsCannotMove bool `json:"podsCannotMove,omitempty"`
 }
 
-// Read returns the present work of a node, without PodsCannotMove.
+// Read returns the present work of a node, without PodsCannotMove. Pods that are crash-looping are
+// left out, so that they do not fail the node later. To tell them from pods that have just started,
+// Read may wait for up to minReady: see [Stability.CatchUp].
 //
-// Errors: Timeout when the server could not be reached for a minute, and those of the API.
-func Read(ctx context.Context, api kube.API, node string) (b Baseline, err error) {
+// Errors: Timeout when the server could not be reached in time, and those of the API.
+func Read(ctx context.Context, api kube.API, node string, minReady time.Duration) (b Baseline, err error) {
 	read := func(ctx context.Context) (_ bool, _ string, err error) {
-		b, err = newPodCensus(api, node).readBaseline(ctx)
+		stability := &Stability{MinReady: minReady}
+		if minReady > 0 {
+			if err := stability.CatchUp(ctx, api, node); err != nil {
+				return false, "", err
+			}
+		}
+		b, err = newPodCensus(api, node, stability).readBaseline(ctx)
 		return err == nil, "", err
 	}
-	err = lifecycle.Wait(ctx, "the Kubernetes API to answer", 2*time.Second, time.Minute, read)
+	err = lifecycle.Wait(ctx, "the Kubernetes API to answer", 2*time.Second, time.Minute+minReady, read)
 	return b, lifecycle.Wrap(err, node)
 }
 
@@ -48,7 +56,7 @@ func (c podCensus) readBaseline(ctx context.Context) (b Baseline, err error) {
 		return b, err
 	}
 	for _, pod := range pods {
-		if pod.IsMirror() && isReady(pod) {
+		if pod.IsMirror() && c.isWorking(pod) {
 			b.StaticPods = append(b.StaticPods, nameOf(pod))
 		}
 	}
@@ -63,11 +71,6 @@ func (c podCensus) readBaseline(ctx context.Context) (b Baseline, err error) {
 }
 
 func nameOf(pod kube.Pod) string { return pod.Namespace + "/" + pod.Name }
-
-func isReady(pod kube.Pod) bool {
-	ready, _ := pod.Ready()
-	return ready
-}
 
 // Inherit adds the work that an earlier run of the same outage has seen.
 func (b *Baseline) Inherit(earlier Baseline) {
@@ -89,16 +92,20 @@ func (b *Baseline) Inherit(earlier Baseline) {
 }
 
 // CheckEvicted is [Check] for the workloads that are no DaemonSets.
-func (b Baseline) CheckEvicted(ctx context.Context, api kube.API, node string) error {
-	return Check(ctx, api, node, slices.DeleteFunc(slices.Clone(b.Workloads), Workload.IsDaemonSet))
+func (b Baseline) CheckEvicted(ctx context.Context, api kube.API, node string, s *Stability) error {
+	return Check(ctx, api, node, b.evictable(), s)
+}
+
+func (b Baseline) evictable() []Workload {
+	return slices.DeleteFunc(slices.Clone(b.Workloads), Workload.IsDaemonSet)
 }
 
 // CheckDaemonSets is [Check] for the DaemonSets. Unless the baseline is complete, each DaemonSet
 // that works on another node, and selects this one, must work here.
-func (b Baseline) CheckDaemonSets(ctx context.Context, api kube.API, node string) error {
-	census := newPodCensus(api, node)
+func (b Baseline) CheckDaemonSets(ctx context.Context, api kube.API, node string, s *Stability) error {
+	census := newPodCensus(api, node, s)
 	known := slices.DeleteFunc(slices.Clone(b.Workloads), func(w Workload) bool { return !w.IsDaemonSet() })
-	err := Check(ctx, api, node, known)
+	err := Check(ctx, api, node, known, s)
 	if err == nil && !b.IsComplete {
 		err = census.checkAllDaemonSets(ctx)
 	}
@@ -112,12 +119,13 @@ func (b Baseline) CheckDaemonSets(ctx context.Context, api kube.API, node string
 	return err
 }
 
-// CheckStaticPods returns Precondition unless the node's static pods are ready again.
-func (b Baseline) CheckStaticPods(ctx context.Context, api kube.API, node string) error {
+// CheckStaticPods returns Precondition unless the node's static pods are stable again.
+func (b Baseline) CheckStaticPods(ctx context.Context, api kube.API, node string, s *Stability) error {
 	if b.IsComplete && len(b.StaticPods) == 0 {
 		return nil
 	}
-	pods, err := newPodCensus(api, node).listLivePods(ctx, kube.PodQuery{Node: node})
+	census := newPodCensus(api, node, s)
+	pods, err := census.listLivePods(ctx, kube.PodQuery{Node: node})
 	if err != nil {
 		return err
 	}
@@ -128,9 +136,9 @@ func (b Baseline) CheckStaticPods(ctx context.Context, api kube.API, node string
 		}
 	}
 	for _, pod := range pods {
-		counts := pod.IsMirror() && (!b.IsComplete || slices.Contains(b.StaticPods, nameOf(pod)))
-		if counts && !isReady(pod) {
-			faults = append(faults, "the static pod "+nameOf(pod)+" is not ready")
+		wasBroken := b.IsComplete && !slices.Contains(b.StaticPods, nameOf(pod))
+		if why := census.whyNotWorking(pod); why != "" && pod.IsMirror() && !wasBroken {
+			faults = append(faults, "the static pod "+nameOf(pod)+" "+why)
 		}
 	}
 	if len(faults) > 0 {

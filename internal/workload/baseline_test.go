@@ -48,8 +48,8 @@ func TestResidentPodsThatCount(t *testing.T) {
 	} {
 		api := stillCluster{pods: tt.pods}
 		err := errors.Join(
-			tt.before.CheckStaticPods(t.Context(), api, "a"),
-			tt.before.CheckDaemonSets(t.Context(), api, "a"),
+			tt.before.CheckStaticPods(t.Context(), api, "a", new(workload.Stability)),
+			tt.before.CheckDaemonSets(t.Context(), api, "a", new(workload.Stability)),
 		)
 		require.Equal(t, tt.isBack, err == nil, "%s: %v", name, err)
 	}

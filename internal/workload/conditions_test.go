@@ -19,9 +19,9 @@ func TestTerminatingPodIsNotReady(t *testing.T) {
 	c := stillCluster{pods: podsOf("StatefulSet/db@a"), owners: map[string]string{"db": `{"spec":{"replicas":1}}`}}
 	before, err := readWorkloads(t.Context(), c, "a")
 	require.NoError(t, err)
-	require.NoError(t, workload.Check(t.Context(), c, "a", before))
+	require.NoError(t, workload.Check(t.Context(), c, "a", before, new(workload.Stability)))
 	c.pods[0].Deleting = time.Now()
-	require.ErrorIs(t, workload.Check(t.Context(), c, "a", before), lifecycle.Precondition)
+	require.ErrorIs(t, workload.Check(t.Context(), c, "a", before, new(workload.Stability)), lifecycle.Precondition)
 }
 
 // faultyCluster has one controller, lacks the Node "deleted", and can fail one call.
@@ -112,11 +112,11 @@ func TestEachExcuseForAMissingPodNeedsItsEvidence(t *testing.T) {
 			if tt.change != nil {
 				tt.change(now)
 			}
-			err = workload.Check(t.Context(), now, "a", before)
+			err = workload.Check(t.Context(), now, "a", before, new(workload.Stability))
 			require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
 			for call := range now.Count {
 				now.Calls = stub.Calls{FailAt: call + 1}
-				require.ErrorIs(t, workload.Check(t.Context(), now, "a", before), stub.Fault, "call %d", now.FailAt)
+				require.ErrorIs(t, workload.Check(t.Context(), now, "a", before, new(workload.Stability)), stub.Fault, "call %d", now.FailAt)
 			}
 		})
 	}
@@ -144,7 +144,7 @@ func TestKindOfAnotherGroupIsACustomResource(t *testing.T) {
 	before, err := readWorkloads(t.Context(), stillCluster{pods: pods}, "a")
 	require.NoError(t, err)
 	pods[0].Node, pods[0].Conditions = "b", nil
-	require.ErrorIs(t, workload.Check(t.Context(), stillCluster{pods: pods}, "a", before), lifecycle.Precondition)
+	require.ErrorIs(t, workload.Check(t.Context(), stillCluster{pods: pods}, "a", before, new(workload.Stability)), lifecycle.Precondition)
 }
 
 // A selector that is too narrow would hide pods, and lower the number that must come back.

@@ -26,15 +26,15 @@ func HasUnprovenTaint(n kube.Node) bool {
 	return slices.ContainsFunc(n.Taints, func(t kube.Taint) bool { return t.Key == UnprovenTaint })
 }
 
-// checkAllDaemonSets refuses a missing or unready pod, unless its DaemonSet works nowhere.
+// checkAllDaemonSets refuses a missing or unstable pod, unless its DaemonSet works nowhere.
 func (c podCensus) checkAllDaemonSets(ctx context.Context) error {
 	pods, err := c.listLivePods(ctx, kube.PodQuery{Node: c.node})
 	if err != nil {
 		return err
 	}
 	for _, pod := range pods {
-		if w := ownerOf(pod); w.IsDaemonSet() && !isReady(pod) {
-			if err := c.checkWorksNowhere(ctx, w, pod.Name+" is not ready"); err != nil {
+		if w, why := ownerOf(pod), c.whyNotWorking(pod); w.IsDaemonSet() && why != "" {
+			if err := c.checkWorksNowhere(ctx, w, pod.Name+" "+why); err != nil {
 				return err
 			}
 		}
@@ -63,7 +63,8 @@ func (c podCensus) checkAllDaemonSets(ctx context.Context) error {
 
 func (c podCensus) checkWorksNowhere(ctx context.Context, w Workload, fault string) error {
 	pods, err := c.listLivePods(ctx, kube.PodQuery{Namespace: w.Namespace})
-	if slices.ContainsFunc(pods, func(p kube.Pod) bool { return w.owns(p) && isReady(p) }) {
+	worksElsewhere := func(p kube.Pod) bool { return w.owns(p) && p.Node != c.node && c.isWorking(p) }
+	if slices.ContainsFunc(pods, worksElsewhere) {
 		return lifecycle.Precondition.Errorf("%s works on other nodes, and %s", w, fault)
 	}
 	return err

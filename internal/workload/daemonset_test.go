@@ -66,10 +66,10 @@ func TestOnlyTheTemplateExcusesAMissingDaemonPod(t *testing.T) {
 		seen, err := readWorkloads(t.Context(), stillCluster{pods: podsOf("DaemonSet/csi@a")}, "a")
 		require.NoError(t, err)
 		now := daemonCluster{stillCluster{pods: podsOf("DaemonSet/csi@b")}, tt.podSpec, tt.taint}
-		underTaint, err := workload.Read(t.Context(), now, "a")
+		underTaint, err := workload.Read(t.Context(), now, "a", 0)
 		require.NoError(t, err)
 		for _, before := range []workload.Baseline{{Workloads: seen, IsComplete: true}, {}, underTaint} {
-			if err := before.CheckDaemonSets(t.Context(), now, "a"); tt.isWanted {
+			if err := before.CheckDaemonSets(t.Context(), now, "a", new(workload.Stability)); tt.isWanted {
 				require.ErrorIs(t, err, lifecycle.Precondition, "%v", tt)
 			} else {
 				require.NoError(t, err, "%v", tt)

@@ -84,7 +84,7 @@ func TestLabelsShortenListsAndHideNoPod(t *testing.T) {
 			now.owners = old.owners
 			before, err := readWorkloads(t.Context(), old, "a")
 			require.NoError(t, err)
-			if err := workload.Check(t.Context(), now, "a", before); tt.isBack {
+			if err := workload.Check(t.Context(), now, "a", before, new(workload.Stability)); tt.isBack {
 				require.NoError(t, err)
 			} else {
 				require.ErrorIs(t, err, lifecycle.Precondition)

@@ -95,8 +95,8 @@ func (w Workload) owns(pod kube.Pod) bool {
 // custom resource, also passes if all pods that it has are ready.
 //
 // Errors: Precondition (names the workloads), and those of the API; no read is retried.
-func Check(ctx context.Context, api kube.API, node string, before []Workload) error {
-	census := newPodCensus(api, node)
+func Check(ctx context.Context, api kube.API, node string, before []Workload, s *Stability) error {
+	census := newPodCensus(api, node, s)
 	census.workloads = before
 	var lacking []string
 	for _, w := range before {
@@ -118,12 +118,13 @@ func Check(ctx context.Context, api kube.API, node string, before []Workload) er
 type podCensus struct {
 	api       kube.API
 	node      string
+	stability *Stability
 	workloads []Workload // whose selectors are merged
 	lists     map[kube.PodQuery][]kube.Pod
 }
 
-func newPodCensus(api kube.API, node string) podCensus {
-	return podCensus{api: api, node: node, lists: map[kube.PodQuery][]kube.Pod{}}
+func newPodCensus(api kube.API, node string, s *Stability) podCensus {
+	return podCensus{api: api, node: node, stability: s, lists: map[kube.PodQuery][]kube.Pod{}}
 }
 
 // listLivePods leaves out the pods that are ending or have ended.
@@ -140,10 +141,13 @@ func (c podCensus) listLivePods(ctx context.Context, q kube.PodQuery) ([]kube.Po
 	c.lists[q] = slices.DeleteFunc(slices.Clone(list.Pods), func(p kube.Pod) bool {
 		return p.IsFinished() || !p.Deleting.IsZero()
 	})
+	if q == (kube.PodQuery{Node: c.node}) {
+		c.stability.record(c.lists[q])
+	}
 	return c.lists[q], nil
 }
 
-// splitPods returns the workload's pods that are ready, and its other pods.
+// splitPods returns the workload's pods that are ready and stable, and its other pods.
 func (c podCensus) splitPods(ctx context.Context, w Workload) (ready, unready []kube.Pod, err error) {
 	q := kube.PodQuery{Namespace: w.Namespace, Labels: sharedSelector(w, c.workloads)}
 	if w.IsDaemonSet() {
@@ -153,7 +157,7 @@ func (c podCensus) splitPods(ctx context.Context, w Workload) (ready, unready []
 	for _, pod := range pods {
 		switch {
 		case !w.includes(pod):
-		case isReady(pod):
+		case c.isWorking(pod):
 			ready = append(ready, pod)
 		default:
 			unready = append(unready, pod)
@@ -167,7 +171,7 @@ func (c podCensus) readWorkloads(ctx context.Context) ([]Workload, error) {
 	if err != nil {
 		return nil, err
 	}
-	all := listOwnersOfReadyPods(pods)
+	all := c.listOwnersOfWorkingPods(pods)
 	counts := new(workloadCounts)
 	if jobscope.IsPreview(ctx) {
 		counts = jobscope.SharedValue[workloadCounts](ctx)
@@ -238,10 +242,10 @@ func (c workloadCount) seenFrom(node string) Workload {
 	return w
 }
 
-func listOwnersOfReadyPods(pods []kube.Pod) (all []Workload) {
+func (c podCensus) listOwnersOfWorkingPods(pods []kube.Pod) (all []Workload) {
 	for _, pod := range pods {
 		owner := ownerOf(pod)
-		if !isReady(pod) || owner.Kind == "" || owner.Kind == "Job" || pod.IsMirror() {
+		if !c.isWorking(pod) || owner.Kind == "" || owner.Kind == "Job" || pod.IsMirror() {
 			continue
 		}
 		if !slices.ContainsFunc(all, func(w Workload) bool { return w.owns(pod) }) {
@@ -297,7 +301,7 @@ func (c podCensus) explainMissingPods(ctx context.Context, w Workload) (string, 
 	case unready[0].Node == "":
 		return why + ", and " + unready[0].Name + " is not scheduled", nil
 	}
-	return why + ", and " + unready[0].Name + " on " + unready[0].Node + " is not ready", nil
+	return why + ", and " + unready[0].Name + " on " + unready[0].Node + " " + c.whyNotWorking(unready[0]), nil
 }
 
 // readSize returns the number of pods that the workload wants now. existing is the number that it

@@ -142,7 +142,7 @@ func TestWorkIsBackOnlyWithItsPods(t *testing.T) {
 			now := stillCluster{
 				pods: podsOf(tt.after), owners: map[string]string{tt.owner: tt.size}, cordoned: tt.cordoned,
 			}
-			if err := workload.Check(t.Context(), now, "a", before); tt.isBack {
+			if err := workload.Check(t.Context(), now, "a", before, new(workload.Stability)); tt.isBack {
 				require.NoError(t, err)
 			} else {
 				require.ErrorIs(t, err, lifecycle.Precondition)
@@ -152,6 +152,6 @@ func TestWorkIsBackOnlyWithItsPods(t *testing.T) {
 }
 
 func readWorkloads(ctx context.Context, api kube.API, node string) ([]workload.Workload, error) {
-	baseline, err := workload.Read(ctx, api, node)
+	baseline, err := workload.Read(ctx, api, node, 0)
 	return baseline.Workloads, err
 }

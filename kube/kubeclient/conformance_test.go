@@ -108,7 +108,7 @@ func TestClusterRole(t *testing.T) {
 			{Namespace: "gone", APIVersion: "apps/v1", Kind: "DaemonSet", Name: "a", Ready: 1},
 			{Namespace: "gone", APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "a", Ready: 1},
 			{Namespace: "gone", APIVersion: "apps/v1", Kind: "StatefulSet", Name: "a", Ready: 1},
-		}))
+		}, new(workload.Stability)))
 		drainAndRemoveNode(t, world, c)
 
 		mu.Lock()

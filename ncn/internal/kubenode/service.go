@@ -59,6 +59,8 @@ type Service struct {
 	OwnsCordon func(ctx context.Context, owner string) bool
 	// ConfirmClaim returns an error if another job may have taken the node over.
 	ConfirmClaim step.Check
+	// Stability observes the node's pods during KeepCordonedDuring, and may be nil.
+	Stability *workload.Stability
 }
 
 func (s Service) name() string { return s.Node.Machine.Node.Name }
@@ -177,13 +179,14 @@ func (s Service) tryStep(id, summary string, apply func(context.Context, kube.No
 }
 
 // KeepCordonedDuring makes the steps of a proof cordon the node again, at the next poll, if
-// somebody uncordons it.
+// somebody uncordons it. Each poll also observes the pods, so that the time for which they must stay
+// ready overlaps with these steps.
 func (s Service) KeepCordonedDuring(steps []lifecycle.Step) {
 	var lookedAt time.Time
 	interval := s.Node.Machine.PollInterval()
 	interval -= interval / 101 // out of step with the polls of the checks
 	look := func(ctx context.Context) {
-		_ = guard.Call("the watch", func() error { return s.tryChange(ctx, s.keepCordoned) }) // repeated soon
+		_ = guard.Call("the watch", func() error { return s.tryChange(ctx, s.watchProof) }) // repeated soon
 		lookedAt = time.Now()
 	}
 	for i, watched := range steps {
@@ -203,6 +206,16 @@ func (s Service) KeepCordonedDuring(steps []lifecycle.Step) {
 			return watched.Do(ctx)
 		}
 	}
+}
+
+func (s Service) watchProof(ctx context.Context, now kube.Node) error {
+	if err := s.keepCordoned(ctx, now); err != nil {
+		return err
+	}
+	if s.Stability == nil {
+		return nil
+	}
+	return s.Stability.Observe(ctx, s.Node.API, s.name())
 }
 
 // keepCordoned may be the first call after a time without the API, in which another job has

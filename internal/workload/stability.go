@@ -1,0 +1,131 @@
+package workload
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// Stability tracks how long the DaemonSet pods and static pods of one node have stayed ready
+// without a restart. Readiness alone proves little, because a crash-looping pod without a readiness
+// probe is ready between its crashes.
+//
+// A Stability lives in memory, and is safe for concurrent use.
+type Stability struct {
+	// MinReady is how long a pod must stay ready. With 0, every ready pod is stable.
+	MinReady time.Duration
+
+	mu   sync.Mutex
+	seen map[kube.PodRef]observation
+}
+
+// observation is one period in which a pod is ready. The kubelet changes restarts or readySince at
+// each crash, so a crash between two polls is noticed too.
+type observation struct {
+	restarts   int
+	readySince time.Time // by the node's clock
+	firstSeen  time.Time // by our clock
+}
+
+// Observe reads the node's pods, so that their minimum time can overlap with other waits.
+func (s *Stability) Observe(ctx context.Context, api kube.API, node string) error {
+	_, err := newPodCensus(api, node, s).listLivePods(ctx, kube.PodQuery{Node: node})
+	return err
+}
+
+// CatchUp prepares a single check, for a caller that has not been observing the pods. It trusts
+// their timestamps, and waits until those that have just become ready could be stable. That takes
+// at most MinReady, and usually no time at all.
+func (s *Stability) CatchUp(ctx context.Context, api kube.API, node string) error {
+	if err := s.Observe(ctx, api, node); err != nil {
+		return err
+	}
+	if remaining := s.trustTimestamps(); remaining > 0 {
+		return clock.Sleep(ctx, remaining)
+	}
+	return nil
+}
+
+// trustTimestamps backdates the observations, and returns the time until all pods can be stable.
+func (s *Stability) trustTimestamps() (remaining time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for pod, o := range s.seen {
+		if o.readySince.Before(o.firstSeen) {
+			o.firstSeen = o.readySince
+			s.seen[pod] = o
+		}
+		remaining = max(remaining, s.MinReady-time.Since(o.firstSeen))
+	}
+	return remaining
+}
+
+// record takes all live pods of the node.
+func (s *Stability) record(pods []kube.Pod) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	seen := map[kube.PodRef]observation{}
+	for _, pod := range pods {
+		if !isResident(pod) || !isReady(pod) {
+			continue
+		}
+		o, isKnown := s.seen[pod.Ref()]
+		if !isKnown || o.restarts != pod.Restarts || !o.readySince.Equal(readySince(pod)) {
+			o = observation{restarts: pod.Restarts, readySince: readySince(pod), firstSeen: time.Now()}
+		}
+		seen[pod.Ref()] = o
+	}
+	s.seen = seen
+}
+
+func (s *Stability) isStable(pod kube.Pod) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	o, isKnown := s.seen[pod.Ref()]
+	return isKnown && time.Since(o.firstSeen) >= s.MinReady
+}
+
+// becameReadyRecently judges a pod that we do not observe. It has to compare our clock with that of
+// the pod's node, so skew can change the answer, but for no longer than twice MinReady.
+func (s *Stability) becameReadyRecently(pod kube.Pod) bool {
+	return time.Since(readySince(pod)).Abs() < s.MinReady
+}
+
+// whyNotWorking completes a sentence about the pod, or returns "" for a pod that works. Evicted pods
+// may count as soon as they are ready, unless they have crashed before.
+func (c podCensus) whyNotWorking(pod kube.Pod) string {
+	isObserved := isResident(pod) && pod.Node == c.node
+	switch {
+	case !isReady(pod):
+		return "is not ready"
+	case isObserved && !c.stability.isStable(pod):
+		return fmt.Sprintf("must stay ready for %v without a restart", c.stability.MinReady)
+	case !isObserved && pod.Restarts > 0 && c.stability.becameReadyRecently(pod):
+		return "has just restarted"
+	}
+	return ""
+}
+
+func (c podCensus) isWorking(pod kube.Pod) bool { return c.whyNotWorking(pod) == "" }
+
+// isResident reports whether the pod stays on its node during a drain.
+func isResident(pod kube.Pod) bool { return pod.IsMirror() || ownerOf(pod).IsDaemonSet() }
+
+func isReady(pod kube.Pod) bool {
+	ready, _ := pod.Ready()
+	return ready
+}
+
+// readySince returns the last transition of the pod's Ready condition.
+func readySince(pod kube.Pod) time.Time {
+	for _, c := range pod.Conditions {
+		if c.Type == "Ready" {
+			return c.Since
+		}
+	}
+	return time.Time{}
+}
