@@ -54,16 +54,22 @@ func (s *Site) builtInChecks() (table []Check) {
 		Summary: "the cluster does not run kured",
 		Help:    "Remove kured, as docs/kubernetes.md describes. If kured cannot reboot a node now, waive this check.",
 	}, Outage)
+	etcdWaiver := Waivable
+	if s.ownsAllDatabases() {
+		etcdWaiver = Mandatory
+	}
 	add(hasKube, Check{
-		Name: checkEtcdPods, Roles: inKubernetes, Waiver: Mandatory, Timeout: services, ClusterWide: true,
+		Name: checkEtcdPods, Roles: inKubernetes, Waiver: etcdWaiver, Timeout: services,
+		ClusterWide: s.ownsAllDatabases(),
 		Run:     databasesCanSpareNode(database.CheckEtcdPods),
-		Summary: "all etcd clusters in pods are complete",
+		Summary: "the etcd clusters in pods are complete",
 		Help:    "Repair the pod that the reason names. If its node is dead, repair or remove that node first.",
 	}, Outage)
 	add(hasKube, Check{
-		Name: checkPostgres, Roles: inKubernetes, Waiver: Waivable, Timeout: services, ClusterWide: true,
+		Name: checkPostgres, Roles: inKubernetes, Waiver: Waivable, Timeout: services,
+		ClusterWide: s.ownsAllDatabases(),
 		Run:     databasesCanSpareNode(database.CheckPostgres),
-		Summary: "every Postgres is healthy: its leader, its members, their lag",
+		Summary: "the Postgres clusters are healthy: their leaders, members and lag",
 		Help:    "Check the cluster that the reason names with patronictl list.",
 	}, Outage)
 	add(hasTests && hasGates, Check{
@@ -105,6 +111,11 @@ func (s *Site) builtInChecks() (table []Check) {
 	return table
 }
 
+// ownsAllDatabases reports whether the databases in pods belong to the platform, as on CSM, where
+// each node needs them to boot. Elsewhere they belong to tenants, and concern only the nodes that run
+// their members.
+func (s *Site) ownsAllDatabases() bool { return !isNil(s.Platform.Boot) }
+
 // databasesCanSpareNode ignores the faults that the node itself causes, so that it can be repaired.
 func databasesCanSpareNode(
 	check func(context.Context, kube.API, ...database.Option) (ok bool, why string, err error),
@@ -114,7 +125,13 @@ func databasesCanSpareNode(
 		if isReady, _ := node.Ready(); !isReady { // the node serves no database
 			return err
 		}
-		ok, why, err := check(ctx, t.site.Kube, database.IgnoreFaultsOf(node.Name), database.TolerateLostMember())
+		ask := func(opts ...database.Option) (bool, string, error) {
+			if !t.site.ownsAllDatabases() {
+				opts = append(opts, database.OnlyClustersOn(node.Name))
+			}
+			return check(ctx, t.site.Kube, opts...)
+		}
+		ok, why, err := ask(database.IgnoreFaultsOf(node.Name), database.TolerateLostMember())
 		switch {
 		case lifecycle.KindOf(err).Temporary():
 			return err
@@ -122,7 +139,7 @@ func databasesCanSpareNode(
 			return Permanent(err)
 		}
 		passes := func(opts ...database.Option) bool {
-			ok, _, _ := check(ctx, t.site.Kube, opts...) // after an error, the first reason stands
+			ok, _, _ := ask(opts...) // after an error, the first reason stands
 			return ok
 		}
 		if passes(database.TolerateLostMember()) && !passes() { // else the fault may just have ended

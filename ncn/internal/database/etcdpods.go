@@ -29,8 +29,8 @@ const (
 //   - every EtcdCluster (etcd.database.coreos.com/v1beta2) in the namespace services
 //     has as many such pods, labelled etcd_cluster=<its name>, as its spec.size (default: 3).
 //
-// A Kubernetes cluster without such pods and EtcdClusters passes. Option: [IgnoreFaultsOf].
-// Errors: Invalid (nil api), and the errors of api.
+// A Kubernetes cluster without such pods and EtcdClusters passes. Options: [IgnoreFaultsOf],
+// [TolerateLostMember], [OnlyClustersOn]. Errors: Invalid (nil api), and the errors of api.
 func CheckEtcdPods(ctx context.Context, api kube.API, opts ...Option) (ok bool, why string, err error) {
 	if err := checkKubeAPINotNil(api == nil); err != nil {
 		return false, "", err
@@ -46,12 +46,12 @@ func checkEtcdPods(ctx context.Context, api kube.API, o options) (ok bool, why s
 	if err != nil {
 		return false, "", err
 	}
-	members, err := jobscope.ReadOnceInPreview(ctx, func(ctx context.Context) (etcdPodsByCluster, error) {
-		pods, err := listPossibleEtcdPods(ctx, api)
-		return groupEtcdPods(pods), err
-	})
+	members, err := listEtcdMembers(ctx, api, o.onlyOn)
 	if err != nil {
 		return false, "", err
+	}
+	if o.onlyOn != "" {
+		clusters = slices.DeleteFunc(clusters, func(c kube.Object) bool { return members[c.Name] == nil })
 	}
 	exempt, err := readExemptNode(ctx, api, o.without)
 	if err != nil {
@@ -79,6 +79,34 @@ func checkEtcdPods(ctx context.Context, api kube.API, o options) (ok bool, why s
 }
 
 type etcdPodsByCluster map[string][]kube.Pod
+
+// listEtcdMembers returns the clusters that have a member on the node, or all clusters for "".
+func listEtcdMembers(ctx context.Context, api kube.API, node string) (etcdPodsByCluster, error) {
+	if node == "" {
+		return jobscope.ReadOnceInPreview(ctx, func(ctx context.Context) (etcdPodsByCluster, error) {
+			pods, err := listPossibleEtcdPods(ctx, api)
+			return groupEtcdPods(pods), err
+		})
+	}
+
+	onNode, err := api.Pods(ctx, kube.PodQuery{Node: node})
+	if err != nil {
+		return nil, err
+	}
+	clusters := etcdPodsByCluster(groupEtcdPods(onNode.Pods))
+	for _, name := range slices.Sorted(maps.Keys(clusters)) {
+		namespace := clusters[name][0].Namespace
+		inNamespace, err := jobscope.ReadOnceForKey(ctx, namespace, func(ctx context.Context) (etcdPodsByCluster, error) {
+			list, err := api.Pods(ctx, kube.PodQuery{Namespace: namespace})
+			return groupEtcdPods(list.Pods), err
+		})
+		if err != nil {
+			return nil, err
+		}
+		clusters[name] = inNamespace[name]
+	}
+	return clusters, nil
+}
 
 func (o options) exemptLostEtcdMember(ctx context.Context, api kube.Nodes, members []kube.Pod) (exemptNode, error) {
 	if serving, faults := countHealthyEtcdPods(members, exemptNode{}); len(faults) != 1 || serving < 2 {

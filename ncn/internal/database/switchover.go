@@ -19,7 +19,7 @@ func PostgresLeadersOn(ctx context.Context, api kube.API, node string) ([]string
 	if err := cmp.Or(checkKubeAPINotNil(api == nil), lifecycle.CheckName(node)); err != nil {
 		return nil, err
 	}
-	clusters, nodes, err := listPostgresAndNodes(ctx, api)
+	clusters, nodes, err := listPostgresAndNodes(ctx, api, node)
 	var names []string
 	for _, c := range clusters {
 		if c.needsSwitchover(nodes[node]) {
@@ -62,7 +62,7 @@ type switchover struct {
 // requestAndCheckSwitchovers requests the missing switchovers, and reports whether all are
 // complete.
 func (s switchover) requestAndCheckSwitchovers(ctx context.Context) (bool, string, error) {
-	clusters, nodes, err := listPostgresAndNodes(ctx, s.api)
+	clusters, nodes, err := listPostgresAndNodes(ctx, s.api, s.node)
 	if err != nil {
 		return false, "", err
 	}
@@ -155,9 +155,10 @@ func (c pgCluster) switchoverCandidates(nodes map[string]kube.Node) []pgMember {
 	return all // an administrator's cordon may last for weeks
 }
 
-// listPostgresAndNodes returns the clusters, and the nodes of their members.
-func listPostgresAndNodes(ctx context.Context, api kube.API) ([]pgCluster, map[string]kube.Node, error) {
-	clusters, err := listPostgresClusters(ctx, api)
+// listPostgresAndNodes returns the clusters with a member on the node, and the nodes of all their
+// members.
+func listPostgresAndNodes(ctx context.Context, api kube.API, node string) ([]pgCluster, map[string]kube.Node, error) {
+	clusters, err := listPostgresClusters(ctx, api, node)
 	if err != nil || len(clusters) == 0 {
 		return nil, nil, err
 	}
