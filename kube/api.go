@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -157,6 +158,16 @@ const FieldManager = "lifecycle"
 // Taint is a taint of a node.
 type Taint struct {
 	Key, Value, Effect string
+}
+
+// IsTransient reports whether a controller sets and removes the taint to report the state of its
+// node, as opposed to a taint that reserves the node. Kubernetes and cloud providers have such
+// taints, and by default Cilium taints each node whose agent is not ready (Cilium, "Considerations
+// on Node Pool Taints and Unmanaged Pods").
+func (t Taint) IsTransient() bool {
+	return strings.HasPrefix(t.Key, "node.kubernetes.io/") ||
+		strings.HasPrefix(t.Key, "node.cloudprovider.kubernetes.io/") ||
+		t.Key == "node.cilium.io/agent-not-ready"
 }
 
 // Condition is a condition of a node or a pod. Status is "True", "False" or "Unknown".

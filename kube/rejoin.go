@@ -33,11 +33,10 @@ func HasRejoined(ctx context.Context, api Nodes, m NodeSnapshot) (ok bool, why s
 //
 // AwaitAndRestoreNode restores missing labels and taints, and another owner's cordon, as soon as
 // the node registers, so that no pod starts on a node that should not run it. Missing annotations
-// are restored once the node is ready. AwaitAndRestoreNode does not restore taints that the control
-// plane sets (node.kubernetes.io/…, node.cloudprovider.kubernetes.io/…), or annotations in which
-// network plugins, volume plugins and kubeadm record their own state, or the [EvictedHostPaths]. It
-// does restore [NodeSnapshot.NetworkSettings]. The new Node keeps its own labels, annotations and
-// taints.
+// are restored once the node is ready. AwaitAndRestoreNode does not restore transient taints (see
+// [Taint.IsTransient]), or annotations in which network plugins, volume plugins and kubeadm record
+// their own state, or the [EvictedHostPaths]. It does restore [NodeSnapshot.NetworkSettings]. The
+// new Node keeps its own labels, annotations and taints.
 //
 // If m has no UID, no Node was removed, and AwaitAndRestoreNode accepts any registration.
 //
@@ -179,14 +178,9 @@ func (m NodeSnapshot) missingTaints(n Node) []Taint {
 	var list []Taint
 	for _, t := range m.Taints {
 		has := slices.ContainsFunc(n.Taints, func(x Taint) bool { return x.Key == t.Key && x.Effect == t.Effect })
-		if !has && !isSystemManagedTaint(t) {
+		if !has && !t.IsTransient() {
 			list = append(list, t)
 		}
 	}
 	return list
-}
-
-func isSystemManagedTaint(t Taint) bool {
-	return strings.HasPrefix(t.Key, "node.kubernetes.io/") ||
-		strings.HasPrefix(t.Key, "node.cloudprovider.kubernetes.io/")
 }

@@ -63,7 +63,7 @@ func newNodeSnapshot(n Node, o options) NodeSnapshot {
 // SameLabelsAndTaints reports whether [AwaitAndRestoreNode] would restore the same labels and
 // taints for both.
 func (m NodeSnapshot) SameLabelsAndTaints(other NodeSnapshot) bool {
-	own := func(taints []Taint) []Taint { return slices.DeleteFunc(slices.Clone(taints), isSystemManagedTaint) }
+	own := func(taints []Taint) []Taint { return slices.DeleteFunc(slices.Clone(taints), Taint.IsTransient) }
 	return maps.Equal(m.Labels, other.Labels) && slices.Equal(own(m.Taints), own(other.Taints))
 }
 

@@ -15,11 +15,9 @@ import (
 // UnprovenTaint is ncn.UnprovenTaint.
 const UnprovenTaint = "lifecycle.ncnkit.io/unproven"
 
-// IsOutageTaint reports whether Kubernetes or a run has set the taint for the state of its node.
+// IsOutageTaint reports whether a controller or a run has set the taint for the state of its node.
 // Such a taint ends with the outage.
-func IsOutageTaint(t kube.Taint) bool {
-	return t.Key == UnprovenTaint || strings.HasPrefix(t.Key, "node.kubernetes.io/")
-}
+func IsOutageTaint(t kube.Taint) bool { return t.Key == UnprovenTaint || t.IsTransient() }
 
 // HasUnprovenTaint reports whether the node has UnprovenTaint.
 func HasUnprovenTaint(n kube.Node) bool {
