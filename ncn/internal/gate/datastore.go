@@ -60,6 +60,10 @@ func (p controlPlane) whyUnhealthy(node string) string {
 	if ready, why := p.nodes[node].Ready(); !ready {
 		return why
 	}
+	hasPods := slices.ContainsFunc(p.pods, func(pod kube.Pod) bool { return pod.Node == node })
+	if !hasPods && !p.nodes[node].IsControlPlane() { // Kubespray may run etcd.service on a worker
+		return ""
+	}
 	components := []string{"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"}
 	for _, pod := range p.pods {
 		if ready, _ := pod.Ready(); pod.Node == node && !ready {
