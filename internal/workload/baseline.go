@@ -91,15 +91,6 @@ func (b *Baseline) Inherit(earlier Baseline) {
 	}
 }
 
-// CheckEvicted is [Check] for the workloads that are no DaemonSets.
-func (b Baseline) CheckEvicted(ctx context.Context, api kube.API, node string, s *Stability) error {
-	return Check(ctx, api, node, b.evictable(), s)
-}
-
-func (b Baseline) evictable() []Workload {
-	return slices.DeleteFunc(slices.Clone(b.Workloads), Workload.IsDaemonSet)
-}
-
 // CheckDaemonSets is [Check] for the DaemonSets. Unless the baseline is complete, each DaemonSet
 // that works on another node, and selects this one, must work here.
 func (b Baseline) CheckDaemonSets(ctx context.Context, api kube.API, node string, s *Stability) error {

@@ -64,13 +64,13 @@ func (s *Stability) trustTimestamps() (remaining time.Duration) {
 	return remaining
 }
 
-// record takes all live pods of the node.
+// record takes all pods of the node.
 func (s *Stability) record(pods []kube.Pod) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	seen := map[kube.PodRef]observation{}
 	for _, pod := range pods {
-		if !isResident(pod) || !isReady(pod) {
+		if !isResident(pod) || !isReady(pod) || isTerminating(pod) {
 			continue
 		}
 		o, isKnown := s.seen[pod.Ref()]
@@ -95,8 +95,8 @@ func (s *Stability) becameReadyRecently(pod kube.Pod) bool {
 	return time.Since(readySince(pod)).Abs() < s.MinReady
 }
 
-// whyNotWorking completes a sentence about the pod, or returns "" for a pod that works. Evicted pods
-// may count as soon as they are ready, unless they have crashed before.
+// whyNotWorking completes a sentence about the pod, or returns "" for a pod that works. Evicted
+// pods may count as soon as they are ready, unless they have crashed before.
 func (c podCensus) whyNotWorking(pod kube.Pod) string {
 	isObserved := isResident(pod) && pod.Node == c.node
 	switch {

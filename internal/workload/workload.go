@@ -78,9 +78,14 @@ func deploymentOf(pod kube.Pod) string {
 	return ""
 }
 
+// owns ignores the UID of a custom resource, because KubeVirt restarts a virtual machine as a new
+// VirtualMachineInstance of the same name.
 func (w Workload) owns(pod kube.Pod) bool {
 	o := pod.ControlledBy()
-	return o != nil && pod.Namespace == w.Namespace && o.UID == w.UID && o.Kind == w.Kind && o.Name == w.Name
+	if o == nil || pod.Namespace != w.Namespace || o.Kind != w.Kind || o.Name != w.Name {
+		return false
+	}
+	return o.UID == w.UID || !w.isBuiltIn()
 }
 
 // Check returns nil if the workloads that [Read] has found on the node have as
@@ -92,7 +97,8 @@ func (w Workload) owns(pod kube.Pod) bool {
 //   - missing or unscheduled pods in place of those of another node that has died since.
 //
 // Only the size of a ReplicaSet, StatefulSet or DaemonSet is known. Another workload, such as a
-// custom resource, also passes if all pods that it has are ready.
+// custom resource, also passes if all pods that it has are ready, and none is terminating on the
+// node.
 //
 // Errors: Precondition (names the workloads), and those of the API; no read is retried.
 func Check(ctx context.Context, api kube.API, node string, before []Workload, s *Stability) error {
@@ -119,16 +125,16 @@ type podCensus struct {
 	api       kube.API
 	node      string
 	stability *Stability
-	workloads []Workload // whose selectors are merged
-	lists     map[kube.PodQuery][]kube.Pod
+	workloads []Workload                   // whose selectors are merged
+	lists     map[kube.PodQuery][]kube.Pod // without the pods that have ended
 }
 
 func newPodCensus(api kube.API, node string, s *Stability) podCensus {
 	return podCensus{api: api, node: node, stability: s, lists: map[kube.PodQuery][]kube.Pod{}}
 }
 
-// listLivePods leaves out the pods that are ending or have ended.
-func (c podCensus) listLivePods(ctx context.Context, q kube.PodQuery) ([]kube.Pod, error) {
+// listPods leaves out the pods that have ended.
+func (c podCensus) listPods(ctx context.Context, q kube.PodQuery) ([]kube.Pod, error) {
 	if pods, ok := c.lists[q]; ok {
 		return pods, nil
 	}
@@ -138,14 +144,20 @@ func (c podCensus) listLivePods(ctx context.Context, q kube.PodQuery) ([]kube.Po
 	if err != nil {
 		return nil, err
 	}
-	c.lists[q] = slices.DeleteFunc(slices.Clone(list.Pods), func(p kube.Pod) bool {
-		return p.IsFinished() || !p.Deleting.IsZero()
-	})
+	c.lists[q] = slices.DeleteFunc(slices.Clone(list.Pods), kube.Pod.IsFinished)
 	if q == (kube.PodQuery{Node: c.node}) {
 		c.stability.record(c.lists[q])
 	}
 	return c.lists[q], nil
 }
+
+// listLivePods also leaves out the pods that are terminating.
+func (c podCensus) listLivePods(ctx context.Context, q kube.PodQuery) ([]kube.Pod, error) {
+	pods, err := c.listPods(ctx, q)
+	return slices.DeleteFunc(slices.Clone(pods), isTerminating), err
+}
+
+func isTerminating(p kube.Pod) bool { return !p.Deleting.IsZero() }
 
 // splitPods returns the workload's pods that are ready and stable, and its other pods.
 func (c podCensus) splitPods(ctx context.Context, w Workload) (ready, unready []kube.Pod, err error) {
@@ -307,8 +319,9 @@ func (c podCensus) explainMissingPods(ctx context.Context, w Workload) (string, 
 // readSize returns the number of pods that the workload wants now. existing is the number that it
 // has.
 func (c podCensus) readSize(ctx context.Context, w Workload, existing int) (int, error) {
-	if !w.isBuiltIn() {
-		return existing, nil
+	if !w.isBuiltIn() { // an operator replaces an evicted pod only after that pod has ended
+		onNode, err := c.listPods(ctx, kube.PodQuery{Node: c.node})
+		return existing + countPods(onNode, func(p kube.Pod) bool { return w.owns(p) && isTerminating(p) }), err
 	}
 	call, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

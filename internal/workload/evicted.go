@@ -1,0 +1,121 @@
+package workload
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// CheckEvicted is [Check] for the workloads that are no DaemonSets.
+func (b Baseline) CheckEvicted(ctx context.Context, api kube.API, node string, s *Stability) error {
+	return Check(ctx, api, node, b.evictable(), s)
+}
+
+func (b Baseline) evictable() []Workload {
+	return slices.DeleteFunc(slices.Clone(b.Workloads), Workload.IsDaemonSet)
+}
+
+// CheckDisrupted is CheckEvicted after a drain that was abandoned. It skips the workloads whose
+// pods on the node were all created before the drain began, and still work.
+func (b Baseline) CheckDisrupted(ctx context.Context, api kube.API, node string, began time.Time, s *Stability) error {
+	census := newPodCensus(api, node, s)
+	pods, err := census.listLivePods(ctx, kube.PodQuery{Node: node})
+	if err != nil {
+		return err
+	}
+	wasSpared := func(w Workload) bool {
+		remaining := countPods(pods, func(p kube.Pod) bool {
+			return w.includes(p) && !p.Created.After(began) && census.isWorking(p)
+		})
+		return remaining >= w.countOn(node)
+	}
+	return Check(ctx, api, node, slices.DeleteFunc(b.evictable(), wasSpared), s)
+}
+
+// countOn returns the number of pods that were ready on the node.
+func (w Workload) countOn(node string) (count int) {
+	for _, name := range w.On {
+		if name == node {
+			count++
+		}
+	}
+	return count
+}
+
+// HasPinnedPod reports whether an evicted pod has found no other node, and so is probably waiting
+// for the uncordon, as a pod with a local volume does.
+func (b Baseline) HasPinnedPod(ctx context.Context, api kube.API, node string, s *Stability) (bool, error) {
+	census := newPodCensus(api, node, s)
+	census.workloads = b.evictable()
+	for _, w := range census.workloads {
+		ready, unready, err := census.splitPods(ctx, w)
+		if err != nil {
+			return false, err
+		}
+		if len(ready) < w.Ready && slices.ContainsFunc(unready, func(p kube.Pod) bool { return p.Node == "" }) {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// ListUnrecovered returns the workloads that fail CheckEvicted.
+func (b Baseline) ListUnrecovered(ctx context.Context, api kube.API, node string, s *Stability) ([]Workload, error) {
+	census := newPodCensus(api, node, s)
+	census.workloads = b.evictable()
+	var unrecovered []Workload
+	for _, w := range census.workloads {
+		why, err := census.explainMissingPods(ctx, w)
+		if err != nil {
+			return nil, err
+		}
+		if why != "" {
+			unrecovered = append(unrecovered, w)
+		}
+	}
+	return unrecovered, nil
+}
+
+// startupTime is how long a new pod may take to start before it counts as failing.
+const startupTime = 5 * time.Minute
+
+// Placement tells where the pods of a workload are.
+type Placement struct {
+	// Ready has the nodes of the pods that work.
+	Ready []string
+	// Failing has the nodes of the pods that do not work, although they have had time to start and
+	// their node is ready. Unscheduled pods are in neither list.
+	Failing []string
+}
+
+// Locate returns the present placement of a workload that is no DaemonSet.
+func (w Workload) Locate(ctx context.Context, api kube.API, s *Stability) (p Placement, _ error) {
+	census := newPodCensus(api, "", s)
+	census.workloads = []Workload{w}
+	ready, unready, err := census.splitPods(ctx, w)
+	if err != nil {
+		return p, err
+	}
+	for _, pod := range ready {
+		p.Ready = append(p.Ready, pod.Node)
+	}
+
+	for _, pod := range unready {
+		if pod.Node == "" || time.Since(pod.Created) < startupTime {
+			continue
+		}
+		census.node = pod.Node
+		node, err := census.readNode(ctx)
+		if err != nil && !errors.Is(err, lifecycle.NotFound) {
+			return p, err
+		}
+		if isUp, _ := node.Ready(); isUp {
+			p.Failing = append(p.Failing, pod.Node)
+		}
+	}
+	return p, nil
+}
