@@ -185,10 +185,11 @@ type Task struct {
 	laterBoots int          // see ownFacts.LaterBoots
 
 	// For the built-in checks.
-	work      workload.Baseline
-	stability *workload.Stability
-	uptime    *gate.Uptime // nil in the gates
-	report    []func(*Report)
+	work         workload.Baseline
+	stability    *workload.Stability
+	waitingSince time.Time    // start of the wait for the check, if InRun
+	uptime       *gate.Uptime // nil in the gates
+	report       []func(*Report)
 }
 
 // Outline tells an action or a check what the plan does to its node.

@@ -229,7 +229,7 @@ func (c Check) checkScriptCanRun(ctx context.Context, t Task) error {
 
 // wait asks the check until it passes.
 func (c Check) wait(ctx context.Context, t Task) error {
-	t.InRun = true
+	t.InRun, t.waitingSince = true, time.Now()
 	var last error
 	err := lifecycle.Wait(ctx, "the check "+c.Name, t.site.pollInterval(), c.timeoutAt(t.site),
 		func(ctx context.Context) (isOver bool, why string, _ error) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/outage"
@@ -61,16 +62,16 @@ func (s *Site) builtInChecks() (table []Check) {
 	add(hasKube, Check{
 		Name: checkEtcdPods, Roles: inKubernetes, Waiver: etcdWaiver, Timeout: services,
 		ClusterWide: s.ownsAllDatabases(),
-		Run:     databasesCanSpareNode(database.CheckEtcdPods),
-		Summary: "the etcd clusters in pods are complete",
-		Help:    "Repair the pod that the reason names. If its node is dead, repair or remove that node first.",
+		Run:         databasesCanSpareNode(database.CheckEtcdPods),
+		Summary:     "the etcd clusters in pods are complete",
+		Help:        "Repair the pod that the reason names. If its node is dead, repair or remove that node first.",
 	}, Outage)
 	add(hasKube, Check{
 		Name: checkPostgres, Roles: inKubernetes, Waiver: Waivable, Timeout: services,
 		ClusterWide: s.ownsAllDatabases(),
-		Run:     databasesCanSpareNode(database.CheckPostgres),
-		Summary: "the Postgres clusters are healthy: their leaders, members and lag",
-		Help:    "Check the cluster that the reason names with patronictl list.",
+		Run:         databasesCanSpareNode(database.CheckPostgres),
+		Summary:     "the Postgres clusters are healthy: their leaders, members and lag",
+		Help:        "Check the cluster that the reason names with patronictl list.",
 	}, Outage)
 	add(hasTests && hasGates, Check{
 		Name: "validate-before", Waiver: Waivable, Timeout: s.testTimeout(), Run: healthyNodePassesTests,
@@ -112,8 +113,8 @@ func (s *Site) builtInChecks() (table []Check) {
 }
 
 // ownsAllDatabases reports whether the databases in pods belong to the platform, as on CSM, where
-// each node needs them to boot. Elsewhere they belong to tenants, and concern only the nodes that run
-// their members.
+// each node needs them to boot. Elsewhere they belong to tenants, and concern only the nodes that
+// run their members.
 func (s *Site) ownsAllDatabases() bool { return !isNil(s.Platform.Boot) }
 
 // databasesCanSpareNode ignores the faults that the node itself causes, so that it can be repaired.
@@ -180,8 +181,25 @@ func staticPodsAreBack(ctx context.Context, t Task) error {
 	return t.checkResidentPods(ctx, t.work.CheckStaticPods)
 }
 
+// daemonSetsAreBack makes the one exception to I20. A DaemonSet may need a pod that is pinned to
+// the node, as SPIRE's agent needs its server, and that pod needs the uncordon. The same check
+// follows the uncordon, and cordons the node again if it fails.
 func daemonSetsAreBack(ctx context.Context, t Task) error {
-	return t.checkResidentPods(ctx, t.work.CheckDaemonSets)
+	err := t.checkResidentPods(ctx, t.work.CheckDaemonSets)
+	if !isUnfit(err) || !t.InRun || t.Before != Return {
+		return err
+	}
+
+	const maxStartTime = 5 * time.Minute // of a DaemonSet pod that needs no other pod
+	patience := min(maxStartTime, t.site.Timeouts.stepTimeouts().ForServices()/2) + t.site.minReady()
+	if time.Since(t.waitingSince) < patience {
+		return err
+	}
+	if isPinned, _ := t.work.HasPinnedPod(ctx, t.site.Kube, t.Node.Name, t.stability); !isPinned {
+		return err
+	}
+	lifecycle.SetStepMessage(ctx, "postponed until after the uncordon, because an evicted pod is pinned to the node")
+	return nil
 }
 
 // checkResidentPods checks pods that run on a cordoned node, and so can prove it. But they may need
