@@ -66,10 +66,11 @@ const (
 
 // Final steps.
 const (
-	FinalDisarm  = "final-disarm"
-	FinalPowerOn = "final-power-on"
-	BMCCleanup   = "bmc-cleanup"
-	Release      = "release"
+	FinalDisarm    = "final-disarm"
+	FinalPowerOn   = "final-power-on"
+	BMCCleanup     = "bmc-cleanup"
+	FinalWorkloads = "final-workloads"
+	Release        = "release"
 )
 
 // Prefixes, which the name of an action or a check follows.

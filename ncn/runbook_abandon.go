@@ -1,0 +1,57 @@
+package ncn
+
+import (
+	"context"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// awaitEvictedStep returns the final step for a run that drains its node, and then gives up before
+// it changes the node. The evictions were a disruption all the same, so the next node must not be
+// drained until the workloads have recovered.
+func (r *runbook) awaitEvictedStep() lifecycle.Step {
+	timeout := r.site.Timeouts.stepTimeouts().ForServices() + r.site.minReady()
+	return skipUnless(lifecycle.Step{
+		ID: stepid.FinalWorkloads, Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout + timeout + time.Minute,
+		Summary: "if the drain was abandoned, uncordon " + r.facts.Node.Name + " and wait for the evicted workloads",
+		Help:    "Look at the pods that the reason names with kubectl describe. Repair them, then continue the job.",
+		Do: func(ctx context.Context) error {
+			if r.writesEntry() { // otherwise the drain is the last step, and has undone its own cordon
+				if err := r.newService().Undo(ctx); err != nil {
+					return err
+				}
+			}
+			return r.waitForEvicted(ctx, timeout)
+		},
+	}, r.hasAbandonedDrain)
+}
+
+// hasAbandonedDrain reports whether the run of ctx ends early with a node that it has only drained.
+func (r *runbook) hasAbandonedDrain(ctx context.Context) bool {
+	hasFinished := step.Succeeded(ctx, r.steps[len(r.steps)-1].ID)
+	if hasFinished || !step.MayHaveActed(ctx, stepid.Drain) || r.spec.Waive.hasWaiver(checkWorkloads) {
+		return false
+	}
+	staysOut := r.facts.isUnproven() || r.needsProof(ctx)
+	return !staysOut && r.reservation.checkMayCleanUp(ctx) == nil
+}
+
+func (r *runbook) waitForEvicted(ctx context.Context, timeout time.Duration) error {
+	f := r.facts
+	return lifecycle.Wait(ctx, "the evicted workloads to recover", r.site.pollInterval(), timeout,
+		func(ctx context.Context) (bool, string, error) {
+			err := f.CheckDisrupted(ctx, r.site.Kube, f.Node.Name, f.Planned, r.stability)
+			if kind := lifecycle.KindOf(err); kind == lifecycle.Precondition || kind.Temporary() {
+				return false, err.Error(), step.CheckInterrupted(ctx)
+			}
+			return err == nil, "", err
+		})
+}
+
+// hasUnrecoveredWorkloads reports whether the wait after an abandoned drain has failed.
+func hasUnrecoveredWorkloads(ctx context.Context) bool {
+	return step.WasAttempted(ctx, stepid.FinalWorkloads) && !step.Succeeded(ctx, stepid.FinalWorkloads)
+}
