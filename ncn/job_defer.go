@@ -30,7 +30,9 @@ func (b batch) blame(ctx context.Context, m batchMember, runIDs []string, cause 
 	runs, err := b.site.loadRuns(ctx, runIDs...)
 	var failed journal.StepStatus
 	switch {
-	case err != nil, !m.isNode(), runs.hasChangedNode(), lifecycle.KindOf(cause) == lifecycle.Invalid:
+	case err != nil, !m.isNode(), runs.hasChangedNode():
+		return rollout.BlameAttempt
+	case lifecycle.KindOf(cause) == lifecycle.Invalid && !b.spec.Op.servicesNode(): // such as a wrong consent
 		return rollout.BlameAttempt
 	case b.site.isClusterWide(cause):
 		return rollout.BlameCluster
@@ -95,7 +97,7 @@ func isOfDatabaseCheck(cause error) bool {
 func (s *Site) isLeftOutOfService(ctx context.Context, m batchMember) (bool, error) {
 	record, err := outage.Read(ctx, s.Kube)
 	if entry := record.Entry(m.Host); entry != nil {
-		return entry.Counts(), nil
+		return entry.Counts() && !isPoweredOffWorker(*entry), nil
 	}
 	if err != nil || m.Role == lifecycle.Storage {
 		return false, err

@@ -140,8 +140,8 @@ func (b batch) groupByZone(ctx context.Context) error {
 			continue
 		}
 		if zones[m.Host] == "" {
-			return lifecycle.Precondition.Errorf("the policy has limits by zone, and %s has no zone; "+
-				"give the node the label %s", m.Host, zoneLabel)
+			return lifecycle.Wrap(lifecycle.Precondition.Errorf("the policy has limits by zone, and the node has no "+
+				"zone; give it the label %s", zoneLabel), m.Host)
 		}
 		b.members[i].Group = zones[m.Host]
 	}

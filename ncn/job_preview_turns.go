@@ -115,7 +115,7 @@ func (b batch) wouldEndEntry(ctx context.Context, e outage.Entry) bool {
 	if b.site.isSkippedInJob(ctx, e) {
 		e.End = outage.Skipped
 	}
-	return !e.Counts() || slices.Contains(hostsOf(b.members), e.Node) || b.site.checkCanHeal(ctx, e) == nil
+	return !e.Counts() || slices.Contains(hostsOf(b.members), e.Node) || b.site.checkCanHeal(ctx, e, nil) == nil
 }
 
 // checkHasRoom returns Precondition if the reboot of a node would wait for a job, or be refused for

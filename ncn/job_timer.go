@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -19,17 +20,21 @@ import (
 
 // These causes let a caller tell one reason for a deferral from another without comparing texts.
 const (
-	errNotReturned     = lifecycle.Sentinel("has not returned the node")
-	errNodeIsDown      = lifecycle.Sentinel("the node is down")
-	errCordonedByOther = lifecycle.Sentinel("cordoned")
-	errOutOfService    = lifecycle.Sentinel("the node is out of service")
-	errLimitIsUsedUp   = lifecycle.Sentinel("the limit of unavailable nodes")
+	errNotReturned       = lifecycle.Sentinel("has not returned the node")
+	errNodeIsDown        = lifecycle.Sentinel("the node is down")
+	errCordonedByOther   = lifecycle.Sentinel("cordoned")
+	errOutOfService      = lifecycle.Sentinel("the node is out of service")
+	errLimitIsUsedUp     = lifecycle.Sentinel("the limit of unavailable nodes")
+	errDrainStillBlocked = lifecycle.Sentinel("the drain is still blocked")
+	errHasLastReplicas   = lifecycle.Sentinel("the node runs a pod that might not start again")
 )
 
 // timerFacts are the facts of a timer's job, by node.
 type timerFacts struct {
 	Since    map[string]time.Time `json:"since,omitempty"`    // see WaitingNode.Since
 	Deferred map[string]deferral  `json:"deferred,omitempty"` // the nodes that get no attempt
+
+	BlockedDrains map[string]blockedDrain `json:"blockedDrains,omitempty"` // of earlier jobs
 }
 
 type deferral struct {
@@ -76,7 +81,10 @@ func (b batch) checkFitForTimer(ctx context.Context, p *planner) error {
 		case isOut:
 			return lifecycle.Precondition.Errorf("%w: %s", errOutOfService, out.Reason)
 		}
-		return b.checkNotLocal(f.Node.Name)
+		if err := b.checkNotLocal(f.Node.Name); err != nil {
+			return err
+		}
+		return b.checkDrainIsWorthRetrying(ctx, p)
 	})
 }
 
@@ -95,7 +103,9 @@ func (b batch) checkNoOtherJobHasFailed(ctx context.Context) error {
 // isLeftUnproven reports whether a job has changed the node, and nobody drives or has skipped it.
 func (s *Site) isLeftUnproven(ctx context.Context, record outage.Record, e outage.Entry) bool {
 	isIntact := e.Stage == outage.Unchanged && len(e.Owes) == 0
-	if holder := record.Holder(e.Node); isIntact || holder != nil && !outage.SeemsDead(holder.Renewed) {
+	holder := record.Holder(e.Node)
+	isDriven := holder != nil && !outage.SeemsDead(holder.Renewed)
+	if isIntact || isDriven || isPoweredOffWorker(e) {
 		return false
 	}
 	if s.isSkippedInJob(ctx, e) {
@@ -104,16 +114,30 @@ func (s *Site) isLeftUnproven(ctx context.Context, record outage.Record, e outag
 	return e.Counts()
 }
 
-// resolveTimerJob plans each node once, and keeps those that may need the work. last is the timer's
-// last job, or zero. Without work, the batch is idle, and may have no node.
-func resolveTimerJob(
-	ctx context.Context, site *Site, spec Spec, last job.Status, report job.ReportPlan,
-) (batch, *Forecast, error) {
-	b, err := resolveAdmittedBatch(ctx, site, spec)
+// isPoweredOffWorker reports whether a person has turned a worker off, and nothing else has changed
+// it. Such a node is unavailable, but has not failed.
+func isPoweredOffWorker(e outage.Entry) bool {
+	return e.Role == lifecycle.Worker && Op(e.Op) == OpPowerOff && e.End == outage.HandedOver && !e.Barred
+}
+
+// resolveJob plans each node once, and keeps those that may need the work. Without work, the batch
+// is idle, and may have no node.
+func (c *timerCall) resolveJob(ctx context.Context, spec Spec, report job.ReportPlan) (batch, *Forecast, error) {
+	site, last := c.Site, c.last
+	b, refusals, err := c.resolveHosts(ctx, spec)
 	if err != nil {
 		return b, nil, err
 	}
-	b.timer = &timerFacts{Since: map[string]time.Time{}, Deferred: map[string]deferral{}}
+	lastReplicas, err := c.listLastReplicaNodes(ctx)
+	if err != nil {
+		return b, nil, err
+	}
+	maps.Copy(refusals, lastReplicas)
+
+	b.timer = &timerFacts{
+		Since: map[string]time.Time{}, Deferred: map[string]deferral{},
+		BlockedDrains: listRecentBlockedDrains(last, site.currentTime()),
+	}
 	reporting := b
 	reporting.reportPlan = report
 	nodes := reporting.forecastNodes(ctx)
@@ -121,12 +145,49 @@ func resolveTimerJob(
 		return b, nil, err
 	}
 	nodes = slices.DeleteFunc(nodes, func(n NodeForecast) bool { return n.Idle && n.Err == nil })
-	if err := b.deferRefusedNodes(ctx, nodes); err != nil {
+	if err := b.deferRefusedNodes(ctx, nodes, refusals); err != nil {
 		return b, nil, err
 	}
 	b.keepWaitingNodes(nodes, last)
 	b.putTroubledNodesLast(last)
 	return b, &Forecast{Op: spec.Op, Nodes: nodes}, nil
+}
+
+// resolveHosts is resolveAdmittedBatch, except that a few unfit hosts, such as a retired node or
+// one without a zone, do not refuse the request. They become members, and refusals has their
+// errors.
+func (c *timerCall) resolveHosts(ctx context.Context, spec Spec) (b batch, refusals map[string]error, err error) {
+	const maxUnfitHosts = 10 // beyond that, the request is at fault
+	refusals = map[string]error{}
+	for {
+		if b, err = resolveAdmittedBatch(ctx, c.Site, spec); err == nil {
+			break
+		}
+		at := indexOfUnfitHost(spec.Hosts, err)
+		if at < 0 || len(spec.Hosts) == 1 || len(refusals) == maxUnfitHosts {
+			return b, nil, err
+		}
+		refusals[spec.Hosts[at]] = err
+		spec.Hosts = slices.Delete(slices.Clone(spec.Hosts), at, at+1)
+	}
+
+	for _, host := range slices.Sorted(maps.Keys(refusals)) {
+		node, _ := c.Site.findNode(ctx, host) // a retired node has no role
+		member := batchMember{Host: host, Role: cmp.Or(node.Role, lifecycle.Worker)}
+		b.members = slices.Insert(b.members, slices.IndexFunc(b.members, batchMember.isNode), member)
+	}
+	return b, refusals, nil
+}
+
+// indexOfUnfitHost returns the position of the one host that err refuses, or -1.
+func indexOfUnfitHost(hosts []string, err error) int {
+	refusal, isOurs := errors.AsType[*lifecycle.Error](err)
+	kind := lifecycle.KindOf(err)
+	isUnfit := kind == lifecycle.NotFound || kind == lifecycle.Precondition
+	if !isOurs || !isUnfit {
+		return -1
+	}
+	return slices.Index(hosts, refusal.Host)
 }
 
 // findFaultOfCluster returns a refusal that is no reason to defer single nodes.
@@ -147,7 +208,7 @@ func (s *Site) findFaultOfCluster(ctx context.Context, nodes []NodeForecast) err
 
 // deferRefusedNodes defers all nodes if those that are out for other reasons use up the limit. The
 // next call looks again, so nothing has to wait for them.
-func (b batch) deferRefusedNodes(ctx context.Context, nodes []NodeForecast) error {
+func (b batch) deferRefusedNodes(ctx context.Context, nodes []NodeForecast, refusals map[string]error) error {
 	claimed, err := b.site.listClaimedNodes(ctx)
 	if err != nil {
 		return err
@@ -156,7 +217,7 @@ func (b batch) deferRefusedNodes(ctx context.Context, nodes []NodeForecast) erro
 	if slices.ContainsFunc(nodes, func(n NodeForecast) bool { return n.Err == nil }) {
 		ctx, cancel := context.WithTimeout(ctx, planTimeout)
 		defer cancel()
-		out, err := (&turns{batch: b}).listUnavailable(ctx)
+		out, err := b.listLastingOutages(ctx)
 		if err != nil {
 			return err
 		}
@@ -171,12 +232,27 @@ func (b batch) deferRefusedNodes(ctx context.Context, nodes []NodeForecast) erro
 	}
 	for i := range nodes {
 		n := &nodes[i]
-		if n.Err = cmp.Or(n.Err, claimed[n.Node], full, n.obstacle); n.Err != nil {
+		if n.Err = cmp.Or(n.Err, claimed[n.Node], refusals[n.Node], full, n.obstacle); n.Err != nil {
 			n.Deferred, n.Refused = true, cmp.Or(n.Refused, n.Err.Error())
 			b.timer.Deferred[n.Node] = deferral{Reason: n.Refused, Causes: journal.CausesOf(n.Err)}
 		}
 	}
 	return nil
+}
+
+// listLastingOutages returns the unavailable nodes that no job is going to return.
+func (b batch) listLastingOutages(ctx context.Context) ([]lifecycle.Outage, error) {
+	out, err := (&turns{batch: b}).listUnavailable(ctx)
+	if err != nil {
+		return nil, err
+	}
+	record, err := outage.Read(ctx, b.site.Kube)
+	for _, e := range record.Entries {
+		if isPoweredOffWorker(e) && record.Holder(e.Node) == nil {
+			out = append(out, lifecycle.Outage{Host: e.Node, Reason: "powered off"})
+		}
+	}
+	return out, err
 }
 
 // listClaimedNodes returns a refusal for each node that an open job has yet to finish.

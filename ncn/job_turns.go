@@ -154,7 +154,7 @@ func (b batch) healIfDue(ctx context.Context, t *turn, stuck []outage.Entry) boo
 		if e = b.site.noteIfSkipped(ctx, e); !e.Counts() {
 			continue
 		}
-		if err := b.site.heal(ctx, e); err != nil && t.healErr == nil {
+		if err := b.site.heal(ctx, e, nil); err != nil && t.healErr == nil {
 			t.healErr = fmt.Errorf("%s cannot return to service (%s)", e.Node, lifecycle.CauseText(err))
 		}
 	}
@@ -164,9 +164,9 @@ func (b batch) healIfDue(ctx context.Context, t *turn, stuck []outage.Entry) boo
 
 // heal runs the operation release on a node whose checks pass now. Each check is asked once before,
 // because that operation would wait for it.
-func (s *Site) heal(ctx context.Context, e outage.Entry) error {
+func (s *Site) heal(ctx context.Context, e outage.Entry, waive Waivers) error {
 	began := time.Now()
-	if err := s.checkCanHeal(ctx, e); err != nil {
+	if err := s.checkCanHeal(ctx, e, waive); err != nil {
 		return err
 	}
 	const timeToSettle = 3 * time.Minute
@@ -174,7 +174,7 @@ func (s *Site) heal(ctx context.Context, e outage.Entry) error {
 	within, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	jobs, id := s.newJobService(nil), s.newRunID()
-	err := jobs.Run(within, Spec{Op: OpRelease, Hosts: []string{e.Node}}, job.WithID(id))
+	err := jobs.Run(within, Spec{Op: OpRelease, Hosts: []string{e.Node}, Waive: waive}, job.WithID(id))
 	if lifecycle.StateOf(err) == lifecycle.StateOpen { // nobody else would end the job
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stateTimeout)
 		defer cancel()
@@ -183,11 +183,11 @@ func (s *Site) heal(ctx context.Context, e outage.Entry) error {
 	return err
 }
 
-func (s *Site) checkCanHeal(ctx context.Context, e outage.Entry) error {
+func (s *Site) checkCanHeal(ctx context.Context, e outage.Entry, waive Waivers) error {
 	if e.Unfinished != "" {
 		return fmt.Errorf("%s is not finished", e.Unfinished)
 	}
-	spec := Spec{Op: OpRelease, Hosts: []string{e.Node}}
+	spec := Spec{Op: OpRelease, Hosts: []string{e.Node}, Waive: waive}
 	b, err := resolveBatch(ctx, s, spec)
 	if err != nil {
 		return err

@@ -440,9 +440,9 @@ type Timeouts struct {
 	// services and the move of Postgres leaders.
 	Services time.Duration
 	// MinReady is how long the node's DaemonSet pods and static pods must stay ready without a
-	// restart before they pass their checks. It is a minimum, is measured by the controller's clock,
-	// and overlaps with the other waits after a boot. Default: 12 times [Site].SettleTime, which is
-	// 60 seconds.
+	// restart before they pass their checks. It is a minimum, is measured by the controller's
+	// clock, and overlaps with the other waits after a boot. Default: 12 times [Site].SettleTime,
+	// which is 60 seconds.
 	MinReady time.Duration
 	// Configuration limits each wait for the platform's configuration management, such as CFS.
 	// Default: 4 hours.

@@ -8,6 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 	"github.com/ncnkit/lifecycle/ncn/internal/fence"
@@ -197,3 +198,5 @@ func (s *Site) tryReadRebuild(ctx context.Context, m machine.Machine) (installat
 	})
 	return installation, source
 }
+
+func (s *Site) newStability() *workload.Stability { return &workload.Stability{MinReady: s.minReady()} }

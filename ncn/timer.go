@@ -52,7 +52,12 @@ type TimerResult struct {
 // running nodes are back. Run then prunes the journal. The options apply to the jobs.
 //
 // Run defers each node that is refused, out of service, or this program's own; see also [Kind]. The
-// next call tries these nodes again.
+// next call tries these nodes again. A drain that the same PodDisruptionBudget still blocks is
+// retried only once a day.
+//
+// A workload that does not recover from a drain halts the job, and blocks later calls. After 12
+// hours they go on if one of its pods has also failed on a node that still needs the work. They
+// then defer the nodes that run its ready pods, until it has recovered.
 //
 // Errors: Deferred (see [TimerResult].Waiting), a [RestError], Conflict with a
 // [lifecycle.LockedError] (another call is running), Invalid, and those of [job.Service.Run].
@@ -99,7 +104,7 @@ func (t Timer) Preview(ctx context.Context, opts ...job.PreviewOption) (job.Prev
 		err = cmp.Or(c.checkNotPaused(), c.checkNoOpenJob())
 	}
 	if err == nil {
-		err = c.checkNodesAreProven(ctx, t.Site.checkCanHeal)
+		err = c.previewReleases(ctx)
 	}
 	if err != nil {
 		c.addRestAdvice(ctx, err)
@@ -112,6 +117,18 @@ func (t Timer) Preview(ctx context.Context, opts ...job.PreviewOption) (job.Prev
 	return p, err
 }
 
+// previewReleases returns a [RestError] unless Run could release all failed nodes.
+func (c *timerCall) previewReleases(ctx context.Context) error {
+	record, err := outage.Read(ctx, c.Site.Kube)
+	if err != nil {
+		return err
+	}
+	if err := c.findBrokenWorkloads(ctx, record); err != nil {
+		return err
+	}
+	return c.checkNodesAreProven(ctx, c.Site.checkCanHeal)
+}
+
 const errNothingToDo = lifecycle.Sentinel("no node needs the work")
 
 // timerCall is one call of a Timer, whose Spec has become that of a job for the present window.
@@ -121,6 +138,7 @@ type timerCall struct {
 	open   []job.Status // of this timer
 	last   job.Status   // the timer's newest job, or zero
 	result TimerResult
+	broken []outage.BrokenWorkload
 
 	settings    runenv.Settings
 	hasReleased bool
@@ -231,6 +249,9 @@ func (c *timerCall) run(ctx context.Context) error {
 	if err := c.checkNotStopped(); err != nil {
 		return err
 	}
+	if err := c.recordBrokenWorkloads(ctx); err != nil {
+		return err
+	}
 	if err := c.checkNodesAreProven(ctx, c.release); err != nil {
 		return err
 	}
@@ -246,8 +267,8 @@ func (c *timerCall) run(ctx context.Context) error {
 	return c.drive(ctx, id)
 }
 
-func (c *timerCall) release(ctx context.Context, e outage.Entry) error {
-	err := c.Site.heal(ctx, e)
+func (c *timerCall) release(ctx context.Context, e outage.Entry, waive Waivers) error {
+	err := c.Site.heal(ctx, e, waive)
 	c.hasReleased = c.hasReleased || err == nil
 	return err
 }
@@ -346,12 +367,15 @@ func (c *timerCall) drive(ctx context.Context, id string) error {
 	if s.State == lifecycle.StateOpen {
 		return cmp.Or(checkJobNotPaused(s), err)
 	}
+	if s.Halted != "" {
+		_ = c.recordBrokenWorkloads(ctx) // the next call tries again, and reports the error
+	}
 	return cmp.Or(s.Err(), err) // also for a failure within the budget
 }
 
 // resolve is [job.Definition].Resolve.
 func (c *timerCall) resolve(ctx context.Context, spec *Spec) (JobFacts, error) {
-	b, _, err := resolveTimerJob(jobscope.NewPreview(ctx), c.Site, *spec, c.last, nil)
+	b, _, err := c.resolveJob(jobscope.NewPreview(ctx), *spec, nil)
 	err = cmp.Or(c.checkNotStopped(), c.checkNotOvertaken(ctx), err)
 	if err == nil && len(b.members) == 0 {
 		err = errNothingToDo
@@ -363,7 +387,7 @@ func (c *timerCall) resolve(ctx context.Context, spec *Spec) (JobFacts, error) {
 // preview is [job.Definition].Preview.
 func (c *timerCall) preview(ctx context.Context, spec *Spec, report job.ReportPlan) (JobFacts, job.Prediction, error) {
 	spec.Policy.NotAfter = time.Time{} // the schedule only guesses how long a node takes
-	b, forecast, err := resolveTimerJob(ctx, c.Site, *spec, c.last, report)
+	b, forecast, err := c.resolveJob(ctx, *spec, report)
 	if err == nil && b.isIdle {
 		err = errNothingToDo
 	}

@@ -91,17 +91,26 @@ func hasHostIn(s job.Status, state job.HostState) bool {
 
 // checkNodesAreProven keeps a bad update at its first node, whatever the limits tolerate. heal is
 // called for each entry that nobody seems to drive, and takes no node from a live driver.
-func (c *timerCall) checkNodesAreProven(ctx context.Context, heal func(context.Context, outage.Entry) error) error {
+func (c *timerCall) checkNodesAreProven(
+	ctx context.Context, heal func(context.Context, outage.Entry, Waivers) error,
+) error {
 	record, err := outage.Read(ctx, c.Site.Kube)
 	if err != nil {
 		return err
 	}
 	for _, e := range record.Entries {
+		if isPoweredOffWorker(e) && record.Holder(e.Node) == nil {
+			_ = heal(ctx, e, nil) // until it is back, it only counts against the limit
+		}
 		if !c.Site.isLeftUnproven(ctx, record, e) {
 			continue
 		}
+		waive, err := c.waiveBrokenWorkloads(ctx, e)
+		if err != nil {
+			return err
+		}
 		if err = c.checkConditionHasEnded(ctx, e); err == nil {
-			err = heal(ctx, e)
+			err = heal(ctx, e, waive)
 		}
 		if err != nil {
 			return cmp.Or(ctx.Err(), newUnprovenError(e.Job, e.Node, err))

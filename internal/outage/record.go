@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/workload"
 )
 
 // Record is the record at one moment.
@@ -19,9 +20,20 @@ type Record struct {
 	Entries []Entry `json:"entries,omitempty"`
 	// Claims that wait are in the order of their arrival, the others in that of their grants.
 	Claims []Claim `json:"claims,omitempty"`
+	// BrokenWorkloads are kept by timers, until they recover.
+	BrokenWorkloads []BrokenWorkload `json:"brokenWorkloads,omitempty"`
 
 	// UID identifies the ConfigMap, and is empty while there is none.
 	UID string `json:"-"`
+}
+
+// BrokenWorkload is a workload that has not recovered from a drain, and whose pods also fail on a
+// node without the update. So the update is not the cause, but each further eviction would cost a
+// replica.
+type BrokenWorkload struct {
+	Workload workload.Workload `json:"workload"`
+	Node     string            `json:"node"`     // that was drained
+	FailedOn string            `json:"failedOn"` // the node without the update
 }
 
 // Subject tells who wants which node.

@@ -49,7 +49,7 @@ func TestTimerGoesOnBesideAnUnscheduledDatabaseMember(t *testing.T) {
 				}
 				for _, node := range workersUpTo(6) {
 					c.requestReboot(node)
-					if len(lost) == 1 && !slices.Contains(members, node) {
+					if !slices.Contains(members, node) {
 						others = append(others, node)
 					}
 				}
@@ -60,7 +60,7 @@ func TestTimerGoesOnBesideAnUnscheduledDatabaseMember(t *testing.T) {
 					Policy: rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Count: 3}},
 				}}.Run(t.Context())
 				require.Equal(t, others, c.listRebooted(), err)
-				require.Equal(t, len(lost) == 1, lifecycle.KindOf(err) == lifecycle.Deferred, err)
+				require.Equal(t, lifecycle.Deferred, lifecycle.KindOf(err), err)
 			})
 		}
 	}

@@ -167,8 +167,10 @@ func TestTimerGoesOnOnceAnEvictedPodHasStarted(t *testing.T) {
 		c.k.AddWorkload(memkube.Workload{
 			Kind: "Deployment", Namespace: "shop", Name: "web", Replicas: 1, On: workersUpTo(1),
 		})
-		require.Error(t, c.passNight(atStepOfTimer("uncordon", func(string) { c.setReady("shop", "", "False") })))
-		c.requireRest("ncn-w001")
+		_, err := c.timer.Run(t.Context(), atStepOfTimer("uncordon", func(string) { c.setReady("shop", "", "False") }))
+		require.Error(t, err)
+		_, err = c.timer.Run(t.Context())
+		require.ErrorAs(t, err, new(*ncn.RestError))
 		c.setReady("shop", "", "True")
 		c.requireCompletion()
 	})
@@ -424,7 +426,7 @@ func TestTimerSparesTheOtherMembersOfADeadNodesDatabase(t *testing.T) {
 				}
 				for _, node := range workersUpTo(9) {
 					c.requestReboot(node)
-					if deaths == 1 && !slices.Contains(members, node) {
+					if !slices.Contains(members, node) {
 						others = append(others, node)
 					}
 				}
@@ -436,7 +438,7 @@ func TestTimerSparesTheOtherMembersOfADeadNodesDatabase(t *testing.T) {
 					Op: ncn.OpReboot, Hosts: workersUpTo(9),
 					Policy: rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Count: 3}},
 				}}.Run(t.Context())
-				require.Equal(t, deaths == 1, lifecycle.KindOf(err) == lifecycle.Deferred, err)
+				require.Equal(t, lifecycle.Deferred, lifecycle.KindOf(err), err)
 				require.Equal(t, others, c.listRebooted(), err)
 			})
 		}

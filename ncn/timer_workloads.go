@@ -1,0 +1,179 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/workload"
+)
+
+// This file lets a Timer go on beside a workload that cannot restart for reasons of its own, such
+// as a deleted image.
+
+// brokenWorkloadDelay gives people a working day to react before the timer goes on.
+const brokenWorkloadDelay = 12 * time.Hour
+
+// findBrokenWorkloads sets c.broken to the recorded workloads that have still not recovered, and to
+// those that are failing on a node without the update now.
+func (c *timerCall) findBrokenWorkloads(ctx context.Context, record outage.Record) error {
+	c.broken = nil
+	for _, known := range record.BrokenWorkloads {
+		unrecovered, err := c.listUnrecovered(ctx, known.Node, known.Workload)
+		if err != nil {
+			return err
+		}
+		if len(unrecovered) > 0 {
+			c.broken = append(c.broken, known)
+		}
+	}
+
+	for _, e := range record.Entries {
+		if e.Stage != outage.Returned || !c.Site.isLeftUnproven(ctx, record, e) {
+			continue
+		}
+		unrecovered, err := c.listUnrecoveredOfEntry(ctx, e)
+		if err != nil {
+			return err
+		}
+		for _, w := range slices.DeleteFunc(unrecovered, c.isKnownAsBroken) {
+			failedOn, err := c.findFailureWithoutUpdate(ctx, e, w)
+			if err != nil {
+				return err
+			}
+			if failedOn != "" {
+				c.broken = append(c.broken, outage.BrokenWorkload{Workload: w, Node: e.Node, FailedOn: failedOn})
+			}
+		}
+	}
+	return nil
+}
+
+// recordBrokenWorkloads is findBrokenWorkloads, and stores the result, because a failing pod may
+// move before the next call. Changes by other timers are kept.
+func (c *timerCall) recordBrokenWorkloads(ctx context.Context) error {
+	before, err := outage.Read(ctx, c.Site.Kube)
+	if err != nil {
+		return err
+	}
+	if err := c.findBrokenWorkloads(ctx, before); err != nil {
+		return err
+	}
+	if len(before.BrokenWorkloads)+len(c.broken) == 0 {
+		return nil
+	}
+
+	_, err = outage.Update(ctx, c.Site.Kube, c.Name, func(r *outage.Record) error {
+		wasChecked := func(b outage.BrokenWorkload) bool {
+			return containsWorkload(before.BrokenWorkloads, b.Workload) || c.isKnownAsBroken(b.Workload)
+		}
+		r.BrokenWorkloads = append(slices.DeleteFunc(r.BrokenWorkloads, wasChecked), c.broken...)
+		return nil
+	})
+	return err
+}
+
+func (c *timerCall) isKnownAsBroken(w workload.Workload) bool { return containsWorkload(c.broken, w) }
+
+func containsWorkload(list []outage.BrokenWorkload, w workload.Workload) bool {
+	return slices.ContainsFunc(list, func(b outage.BrokenWorkload) bool { return b.Workload.String() == w.String() })
+}
+
+func (c *timerCall) listUnrecovered(
+	ctx context.Context, node string, workloads ...workload.Workload,
+) ([]workload.Workload, error) {
+	return workload.Baseline{Workloads: workloads}.ListUnrecovered(ctx, c.Site.Kube, node, c.Site.newStability())
+}
+
+func (c *timerCall) listUnrecoveredOfEntry(ctx context.Context, e outage.Entry) ([]workload.Workload, error) {
+	baseline, _ := workload.Unpack(e.Work) // the attempt to release the node reports a damaged entry
+	return c.listUnrecovered(ctx, e.Node, baseline.Workloads...)
+}
+
+// findFailureWithoutUpdate returns a node without the update on which a pod of w is failing, or "".
+func (c *timerCall) findFailureWithoutUpdate(ctx context.Context, e outage.Entry, w workload.Workload) (string, error) {
+	placement, err := w.Locate(ctx, c.Site.Kube, c.Site.newStability())
+	if err != nil {
+		return "", err
+	}
+	for _, node := range placement.Failing {
+		if slices.Contains(c.Spec.Hosts, node) && c.lacksUpdate(ctx, e, node) {
+			return node, nil
+		}
+	}
+	return "", nil
+}
+
+// lacksUpdate reports whether a node still needs the timer's work, and has not had that of the
+// failed job. A node can need the work again because of a newer update. In doubt, the answer is no.
+func (c *timerCall) lacksUpdate(ctx context.Context, e outage.Entry, node string) bool {
+	failedJob, err := c.jobs.Get(ctx, e.Job)
+	if err != nil { // a job of another journal tells only of the node that has failed
+		return errors.Is(err, lifecycle.NotFound) && node != e.Node && c.needsWork(ctx, node)
+	}
+	runs, err := c.Site.loadRuns(ctx, runsOf(findHost(failedJob.Hosts, node))...)
+	return err == nil && !runs.hasChangedNode() && !runs.hasBegunAnyAction() && c.needsWork(ctx, node)
+}
+
+func (c *timerCall) needsWork(ctx context.Context, node string) bool {
+	spec := c.Spec
+	spec.Hosts = []string{node}
+	b, err := resolveBatch(ctx, c.Site, spec)
+	if err != nil {
+		return false
+	}
+	forecast := b.forecastNodes(jobscope.NewPreview(ctx))[0]
+	return forecast.Err == nil && !forecast.Idle
+}
+
+// waiveBrokenWorkloads returns the waiver with which the node of an entry may be released, or nil.
+// All of its unrecovered workloads must be known as broken, and the delay must be over.
+func (c *timerCall) waiveBrokenWorkloads(ctx context.Context, e outage.Entry) (Waivers, error) {
+	if e.Stage != outage.Returned || len(c.broken) == 0 {
+		return nil, nil
+	}
+	runs, err := c.Site.loadRuns(ctx, e.Runs...)
+	if err != nil {
+		return nil, err
+	}
+	failedAt := e.Since
+	if len(runs) > 0 {
+		failedAt = runs[len(runs)-1].Updated
+	}
+	if c.Site.currentTime().Sub(failedAt) < brokenWorkloadDelay {
+		return nil, nil
+	}
+
+	unrecovered, err := c.listUnrecoveredOfEntry(ctx, e)
+	if err != nil {
+		return nil, err
+	}
+	isUnexplained := func(w workload.Workload) bool { return !c.isKnownAsBroken(w) }
+	if len(unrecovered) == 0 || slices.ContainsFunc(unrecovered, isUnexplained) {
+		return nil, nil
+	}
+	return Waivers{checkWorkloads: unrecovered[0].String() + " also fails on a node without the update"}, nil
+}
+
+// listLastReplicaNodes returns a refusal for each node that runs a ready pod of a broken workload.
+func (c *timerCall) listLastReplicaNodes(ctx context.Context) (map[string]error, error) {
+	refusals := map[string]error{}
+	if c.Spec.Waive.hasWaiver(checkWorkloads) {
+		return refusals, nil
+	}
+	for _, b := range c.broken {
+		placement, err := b.Workload.Locate(ctx, c.Site.Kube, c.Site.newStability())
+		if err != nil {
+			return nil, err
+		}
+		for _, node := range placement.Ready {
+			refusals[node] = lifecycle.Precondition.Errorf("%w: %s has not recovered from the drain of %s; "+
+				"repair that workload, or do this node by hand", errHasLastReplicas, b.Workload, b.Node)
+		}
+	}
+	return refusals, nil
+}
