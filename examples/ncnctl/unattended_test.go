@@ -16,6 +16,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -99,6 +101,14 @@ func TestAdviceEndsTheRestOfTheTimer(t *testing.T) {
 					return lifecycle.Internal.Errorf("no space")
 				}
 				return nil
+			})
+		}},
+		"unschedulable workload": {"ncn-w001", "release", func(o operator, node string) {
+			o.Kubernetes().AddWorkload(memkube.Workload{
+				Kind: "StatefulSet", Namespace: "ml", Name: "train", Replicas: 1, On: []string{node}, Pinned: true,
+			})
+			o.Kubernetes().ChangeNode(node, func(n *kube.Node) {
+				n.Taints = append(n.Taints, kube.Taint{Key: "no-gpu", Effect: "NoSchedule"})
 			})
 		}},
 		"lost worker": {"ncn-w001", "release", lose},

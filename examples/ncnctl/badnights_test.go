@@ -1,0 +1,90 @@
+package main
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// withShippedTimer runs a test with the policy of the shipped unit, at the start of its window. All
+// nodes need a reboot.
+func withShippedTimer(t *testing.T, test func(*testing.T, *fakes.Cluster, ncn.Timer)) {
+	args, calls := readShippedUnit(t)
+	spec := ncn.Spec{Op: ncn.OpReboot, Policy: parseArgs(t, args...).Unattended.Policy.toPolicy()}
+	synctest.Test(t, func(t *testing.T) {
+		c := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 3, Workers: 4})
+		for _, m := range c.Machines() {
+			spec.Hosts = append(spec.Hosts, m.Name())
+			require.NoError(t, m.PutFile("/run/reboot-required", fakes.File{Mode: 0o644}))
+		}
+		time.Sleep(calls[0])
+		test(t, c, ncn.Timer{Site: c.Site(), Spec: spec})
+	})
+}
+
+func countPatched(c *fakes.Cluster) (count int) {
+	for _, m := range c.Machines() {
+		if _, err := m.Stat("/run/reboot-required"); err != nil && m.IsUp() {
+			count++
+		}
+	}
+	return count
+}
+
+// A new kernel kills each node some minutes after its boot, and the masters go first.
+func TestBadKernelDoesNotCostTheControlPlane(t *testing.T) {
+	for _, lifetime := range []time.Duration{time.Minute, 5 * time.Minute, 25 * time.Minute} {
+		withShippedTimer(t, func(t *testing.T, c *fakes.Cluster, timer ncn.Timer) {
+			var booted []string
+			timer.Site.Observer = func(e lifecycle.Event) {
+				if e.Type == lifecycle.EventResult && e.Step == "boot" {
+					booted = append(booted, e.Node)
+					time.AfterFunc(lifetime, c.Machine(e.Node).Crash)
+				}
+			}
+			for range 2 {
+				tomorrow := time.After(24 * time.Hour)
+				_, err := timer.Run(t.Context())
+				require.Error(t, err)
+				<-tomorrow
+			}
+			require.Equal(t, []string{"master1"}, booted, lifetime)
+		})
+	}
+}
+
+// A worker was drained and turned off, and waits for a spare part.
+func TestWorkerThatWasTurnedOffDoesNotStopTheTimer(t *testing.T) {
+	withShippedTimer(t, func(t *testing.T, c *fakes.Cluster, timer ncn.Timer) {
+		worker := timer.Site.Host("worker4")
+		require.NoError(t, ncn.Drain(t.Context(), worker))
+		require.NoError(t, ncn.PowerOff(t.Context(), worker))
+
+		strict := timer
+		strict.Spec.Policy.MaxUnavailable.Count = 1
+		began := time.Now()
+		_, err := strict.Run(t.Context())
+		require.Equal(t, lifecycle.Deferred, lifecycle.KindOf(err), err)
+		require.Zero(t, countPatched(c), "the worker counts against the limit")
+		require.Less(t, time.Since(began), 10*time.Minute, "nothing waits for the worker")
+
+		_, err = timer.Run(t.Context())
+		require.Equal(t, lifecycle.Deferred, lifecycle.KindOf(err), err)
+		require.Equal(t, 6, countPatched(c))
+		require.False(t, c.Machine("worker4").IsUp())
+
+		require.NoError(t, ncn.PowerOn(t.Context(), worker))
+		time.Sleep(time.Until(began.Add(24 * time.Hour)))
+		_, err = timer.Run(t.Context())
+		require.NoError(t, err)
+		outages, err := timer.Site.Outages(t.Context())
+		require.NoError(t, err)
+		require.Empty(t, outages)
+	})
+}
