@@ -50,12 +50,14 @@ func TestUpgradeOf26Nodes(t *testing.T) {
 }
 
 // A worker of the fakes needs 405 s by itself: drain 2, erase 2, off 3, on 3, self-test 90, boot
-// 240, configuration 65. The last heartbeat of its kubelet follows the uncordon, by 10 s.
+// 240, configuration 65. The last heartbeat of its kubelet follows the uncordon, by 10 s. The
+// minute for which its pods must stay ready overlaps with the configuration, except for a few
+// seconds.
 func TestRebuildAddsATenthToTheMachinesTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		site := fakes.NewCluster(t, fakes.Layout{Workers: 3}).Site()
 		began := time.Now()
 		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("ncn-w001"), ncn.Worker))
-		require.LessOrEqual(t, time.Since(began).Seconds(), 1.1*405+10)
+		require.LessOrEqual(t, time.Since(began).Seconds(), 1.1*405+10+5)
 	})
 }

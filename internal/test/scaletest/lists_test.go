@@ -77,6 +77,7 @@ func newCountedSite(t *testing.T, s scene, workers int) *countedSite {
 
 // addPods adds 30 pods to each worker: 5 of DaemonSets, and 25 of Deployments that have 10 replicas
 // and a budget. A namespace has 50 Deployments. Each worker also gets a volume of a network store.
+// Without CSM, which checks all databases, each worker also gets 3 pods of StatefulSets.
 func (f *countedSite) addPods(t *testing.T) {
 	k := f.cluster.Kubernetes()
 	for i := range 5 {
@@ -96,6 +97,13 @@ func (f *countedSite) addPods(t *testing.T) {
 		})
 	}
 	for i := range f.workers {
+		if f.site != csmSite {
+			members := []string{f.workers[i], f.workers[(i+1)%len(f.workers)], f.workers[(i+2)%len(f.workers)]}
+			k.AddWorkload(memkube.Workload{
+				Kind: "StatefulSet", Namespace: fmt.Sprintf("data-%03d", i/50), Name: fmt.Sprint("store-", i),
+				Replicas: len(members), On: members,
+			})
+		}
 		require.NoError(t, k.SetObject(kube.Object{JSON: fmt.Appendf(nil, `{"apiVersion": "v1",
 			"kind": "PersistentVolume", "metadata": {"name": "pv-%d"},
 			"spec": {"csi": {"driver": "nfs.csi.k8s.io"}}, "status": {"phase": "Bound"}}`, i)}))
