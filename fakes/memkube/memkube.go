@@ -86,8 +86,8 @@ type Admin interface {
 	SetPodStopTime(p kube.PodRef, takes time.Duration)
 
 	// SetCrashLoop makes a pod crash after each lifetime, also after a reboot of its node. Like a
-	// pod without a readiness probe, it is ready between its crashes. The kubelet's back-off doubles
-	// from 10 s to 5 minutes. A lifetime of 0 ends the crash loop.
+	// pod without a readiness probe, it is ready between its crashes. The kubelet's back-off
+	// doubles from 10 s to 5 minutes. A lifetime of 0 ends the crash loop.
 	SetCrashLoop(p kube.PodRef, lifetime time.Duration)
 
 	// CompactWatchHistory ends all watches, and drops all resource versions so far, like a

@@ -179,8 +179,8 @@ func (s Service) tryStep(id, summary string, apply func(context.Context, kube.No
 }
 
 // KeepCordonedDuring makes the steps of a proof cordon the node again, at the next poll, if
-// somebody uncordons it. Each poll also observes the pods, so that the time for which they must stay
-// ready overlaps with these steps.
+// somebody uncordons it. Each poll also observes the pods, so that the time for which they must
+// stay ready overlaps with these steps.
 func (s Service) KeepCordonedDuring(steps []lifecycle.Step) {
 	var lookedAt time.Time
 	interval := s.Node.Machine.PollInterval()
