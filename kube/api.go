@@ -46,7 +46,8 @@ type Nodes interface {
 	Node(ctx context.Context, name string) (Node, error)
 	// Nodes returns all nodes, in the order of their names.
 	Nodes(ctx context.Context) ([]Node, error)
-	// PatchNode changes a node, as [FieldManager], and returns the changed node. Conflict: the
+	// PatchNode changes a node, and returns the changed node. A patch that sets p.Unschedulable is
+	// made as [FieldManager]. Any other patch must leave [Node.CordonedAt] unchanged. Conflict: the
 	// node's version is no longer p.Version.
 	PatchNode(ctx context.Context, name string, p NodePatch) (Node, error)
 	// CreateNode creates a Node, as [FieldManager], with the name, labels, annotations, cordon,
@@ -138,8 +139,10 @@ type Node struct {
 	// CordonManager is the client that cordoned the node (metadata.managedFields, of
 	// spec.unschedulable). This module is [FieldManager]. "" means that the node is not cordoned,
 	// or the client is unknown.
-	CordonManager  string
-	CordonedAt     time.Time // when CordonManager cordoned the node
+	CordonManager string
+	// CordonedAt is when CordonManager cordoned the node. For another client, the time may be
+	// later: the API server records only a field manager's last write.
+	CordonedAt     time.Time
 	Taints         []Taint
 	ProviderID     string // spec.providerID
 	Conditions     []Condition

@@ -52,9 +52,15 @@ func cordonNode(ctx context.Context, api Nodes, node string, o options) (now Nod
 		if n.Unschedulable && !replaces && (!marked || !o.ownsCordon(m) || m.epoch >= o.epoch) {
 			return nil, nil
 		}
-		did = did || !n.Unschedulable
+
 		text := cordonMark{o.owner, o.epoch}.String()
-		return &NodePatch{Unschedulable: ptrTo(true), Annotations: map[string]*string{cordonAnnotation: &text}}, nil
+		patch := &NodePatch{Annotations: map[string]*string{cordonAnnotation: &text}}
+		// A takeover changes only the annotation, because cordoning again would move CordonedAt.
+		if !n.Unschedulable {
+			patch.Unschedulable = ptrTo(true)
+			did = true
+		}
+		return patch, nil
 	})
 	return now, did, err
 }

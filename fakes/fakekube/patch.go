@@ -61,7 +61,7 @@ func (h *Handler) applyNodeEdit(w http.ResponseWriter, q *request, edit func([]b
 		}
 		return nil
 	}
-	node, err := h.storeFor(q.isDryRun()).UpdateNode(q.http.Context(), q.name, "", change)
+	node, err := h.storeFor(q.isDryRun()).UpdateNode(q.http.Context(), q.name, "", fieldManagerOf(q.http), change)
 	if err != nil {
 		return err
 	}

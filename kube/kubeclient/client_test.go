@@ -82,14 +82,14 @@ func TestRequests(t *testing.T) {
 				Taints:      &[]kube.Taint{{Key: "k", Value: "v", Effect: "NoSchedule"}},
 			})
 			return err
-		}, recordedRequest{"PATCH /api/v1/nodes/w1?fieldManager=lifecycle", "application/merge-patch+json",
+		}, recordedRequest{"PATCH /api/v1/nodes/w1?fieldManager=lifecycle-settings", "application/merge-patch+json",
 			`{"metadata":{"resourceVersion":"12","labels":{"a":"b","c":null},"annotations":{"d":null}},` +
 				`"spec":{"taints":[{"key":"k","value":"v","effect":"NoSchedule"}]}}`}},
 		{"no taints", func() error {
 			_, err := c.PatchNode(ctx, "w1", kube.NodePatch{Version: "12", Taints: &[]kube.Taint{}})
 			return err
 		}, recordedRequest{
-			"PATCH /api/v1/nodes/w1?fieldManager=lifecycle", "application/merge-patch+json",
+			"PATCH /api/v1/nodes/w1?fieldManager=lifecycle-settings", "application/merge-patch+json",
 			`{"metadata":{"resourceVersion":"12"},"spec":{"taints":[]}}`,
 		}},
 		{"delete a node", func() error { return c.DeleteNode(ctx, "w1", "u-9") },

@@ -46,13 +46,22 @@ func (c *client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (
 	r := request{
 		host: name, action: "change node " + name,
 		method: http.MethodPatch, path: where, body: body, contentType: string(types.MergePatchType),
-		params: map[string]string{"fieldManager": kube.FieldManager},
+		params: map[string]string{"fieldManager": chooseFieldManager(p)},
 	}
 	var n corev1.Node
 	if err := c.doRequest(ctx, r, &n); err != nil {
 		return kube.Node{}, err
 	}
 	return convertNode(n), nil
+}
+
+// chooseFieldManager keeps [kube.Node.CordonedAt] stable. That time comes from managedFields, which
+// has one timestamp for each manager: that of its last write to any field.
+func chooseFieldManager(p kube.NodePatch) string {
+	if p.Unschedulable == nil {
+		return kube.FieldManager + "-settings"
+	}
+	return kube.FieldManager
 }
 
 // toAPITaints never returns nil: in a patch, no taints are [], not null.

@@ -84,6 +84,7 @@ func listChecks() []check {
 		{"a forgotten version is gone", testWatchExpiredVersion},
 		{"a node is patched key by key", testPatchNode},
 		{"a node is created with its capacity", testCreateNode},
+		{"later patches keep the time of a cordon", testPatchesKeepCordonTime},
 		{"a dry run changes nothing", testDryRun},
 		{"a stale patch is a Conflict", testStalePatchConflicts},
 		{"a patch of taints needs a version", testPatchTaints},

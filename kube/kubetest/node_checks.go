@@ -22,6 +22,39 @@ func testCreateNode(s *suite) {
 	s.assertNoError("DeleteNode", s.API.DeleteNode(s.Context(), got.Name, got.UID))
 }
 
+// A drain compares the creation time of pods with CordonedAt, to recognize those that tolerate the
+// cordon and have returned to the node.
+func testPatchesKeepCordonTime(s *suite) {
+	ctx, key := s.Context(), "kubetest.ncnkit.io/"+s.prefix
+	s.assertNoError("Cordon", kube.Cordon(ctx, s.API, s.Node, kube.WithOwner("first")))
+	cordonedAt := s.getNode().CordonedAt
+	assertTimeKept := func(change string, err error) {
+		s.Helper()
+		s.assertNoError(change, err)
+		now := s.getNode().CordonedAt
+		if !now.Equal(cordonedAt) {
+			s.Errorf("%s moved CordonedAt from %v to %v", change, cordonedAt, now)
+		}
+	}
+	time.Sleep(time.Second) // the resolution of the API server's timestamps
+
+	_, err := s.API.PatchNode(ctx, s.Node, kube.NodePatch{Labels: map[string]*string{key: new("x")}})
+	assertTimeKept("adding a label", err)
+	_, err = s.API.PatchNode(ctx, s.Node, kube.NodePatch{Annotations: map[string]*string{key: new("x")}})
+	assertTimeKept("adding an annotation", err)
+	assertTimeKept("adding a taint", kube.AddTaint(ctx, s.API, s.Node, kube.Taint{Key: key, Effect: "NoSchedule"}))
+	assertTimeKept("taking over the cordon", kube.Cordon(ctx, s.API, s.Node, kube.WithOwner("second"), kube.AnyOwner()))
+	if owner := kube.CordonedBy(s.getNode()); owner != "second" {
+		s.Errorf("after the takeover, the cordon's owner is %q, want second", owner)
+	}
+
+	assertTimeKept("removing a taint", kube.RemoveTaint(ctx, s.API, s.Node, key))
+	removal := map[string]*string{key: nil}
+	_, err = s.API.PatchNode(ctx, s.Node, kube.NodePatch{Labels: removal, Annotations: removal})
+	assertTimeKept("removing a label and an annotation", err)
+	s.assertNoError("Uncordon", kube.Uncordon(ctx, s.API, s.Node, kube.AnyOwner()))
+}
+
 func testDryRun(s *suite) {
 	ctx, dry := s.Context(), s.API.DryRun()
 	node, pod := s.getNode(), s.createPod("a")

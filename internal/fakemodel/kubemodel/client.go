@@ -46,7 +46,12 @@ func (f client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (k
 		return kube.Node{}, lifecycle.Wrap(lifecycle.Invalid.Errorf(
 			"a patch that replaces the taints needs a resource version"), name)
 	}
-	return f.s.updateNode(ctx, name, p.Version, describePatch(p), func(n *kube.Node) error {
+	// Like kubeclient, use the cordon's field manager only for a patch of the cordon.
+	manager := kube.FieldManager
+	if p.Unschedulable == nil {
+		manager += "-settings"
+	}
+	return f.s.updateNode(ctx, name, p.Version, manager, describePatch(p), func(n *kube.Node) error {
 		if p.Unschedulable != nil {
 			n.Unschedulable, n.CordonManager = *p.Unschedulable, ""
 			if n.Unschedulable {

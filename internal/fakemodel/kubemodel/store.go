@@ -131,14 +131,16 @@ func unknownResourceError(q Query) error {
 	return lifecycle.NotFound.Errorf("the server could not find the requested resource (%s %s)", q.Group, q.Resource)
 }
 
-// UpdateNode applies change to the node, and returns the changed node, or the error of change.
-// version must be the node's current version, or "".
-func (s Store) UpdateNode(ctx context.Context, name, version string, change func(*kube.Node) error) (kube.Node, error) {
-	return s.updateNode(ctx, name, version, "", change)
+// UpdateNode applies change to the node for the field manager, and returns the changed node, or the
+// error of change. version must be the node's current version, or "".
+func (s Store) UpdateNode(
+	ctx context.Context, name, version, manager string, change func(*kube.Node) error,
+) (kube.Node, error) {
+	return s.updateNode(ctx, name, version, manager, "", change)
 }
 
 func (s Store) updateNode(
-	ctx context.Context, name, version, detail string, change func(*kube.Node) error,
+	ctx context.Context, name, version, manager, detail string, change func(*kube.Node) error,
 ) (kube.Node, error) {
 	var node kube.Node
 	k := s.k
@@ -174,6 +176,9 @@ func (s Store) updateNode(
 				node = n
 				return nil
 			}
+			if n.Unschedulable && n.CordonManager == manager && setsAField(*old, n) {
+				n.CordonedAt = k.now()
+			}
 			k.handlePatch(call, old, &n)
 			k.updateNode(it, func(to *kube.Node) { *to = n })
 			node = *it.rec.Node
@@ -181,6 +186,23 @@ func (s Store) updateNode(
 			return nil
 		})
 	return node, err
+}
+
+// setsAField reports whether a write adds or changes a label, an annotation or the taints. The API
+// server then updates the only timestamp that it keeps for all fields of the writer's field manager
+// (apimachinery, pkg/util/managedfields/internal/managedfieldsupdater.go).
+func setsAField(old, n kube.Node) bool {
+	setsTaints := len(n.Taints) > 0 && !slices.Equal(old.Taints, n.Taints)
+	return setsTaints || setsAKey(old.Labels, n.Labels) || setsAKey(old.Annotations, n.Annotations)
+}
+
+func setsAKey(before, after map[string]string) bool {
+	for key, value := range after {
+		if old, ok := before[key]; !ok || old != value {
+			return true
+		}
+	}
+	return false
 }
 
 // cloneNode returns a copy of the node whose maps and slices may be changed.
