@@ -746,7 +746,7 @@ type blockingReader struct{ ctx context.Context }
 
 func (b blockingReader) Read([]byte) (int, error) { <-b.ctx.Done(); return 0, io.EOF }
 
-// The real sudo is tested by `make cluster`.
+// The real sudo is tested by `make kubelets`.
 func TestSudoRunsTheWholeScriptWithItsInput(t *testing.T) {
 	s := (&testServer{session: func(ch ssh.Channel, script string, r *sessionControl) {
 		sh := exec.Command("sh", "-c", `sudo() { [ "$1" = -n ] && shift 2 && AS=root "$@"; }; `+script)

@@ -48,7 +48,7 @@ func (c *chassis) SystemUUID(context.Context, power.BMC) (string, error) { retur
 func (c *chassis) State(context.Context, power.BMC) (power.State, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.lab.n1.qemu.hasEnded() {
+	if c.lab.n1.machine.hasEnded() {
 		return power.Off, nil
 	}
 	return power.On, nil
@@ -59,10 +59,10 @@ func (c *chassis) Do(_ context.Context, _ power.BMC, a power.Action) error {
 	defer c.mu.Unlock()
 	switch l := c.lab; {
 	case a == power.ActionOff:
-		l.n1.qemu.kill()
+		l.n1.machine.kill()
 	case a != power.ActionOn:
 		return lifecycle.Invalid.Errorf("this chassis knows no %s", a)
-	case l.n1.qemu.hasEnded():
+	case l.n1.machine.hasEnded():
 		l.powerOn(l.system, l.data, l.volume)
 		if c.boot.Device == power.PXE {
 			c.networkBoots++

@@ -31,7 +31,7 @@ import (
 )
 
 var (
-	images = flag.String("images", "", "the folder that cluster.sh or reinstall.sh prints")
+	images = flag.String("images", "", "the folder that kubelets.sh, cluster.sh or reinstall.sh prints")
 	ncnctl = flag.String("ncnctl", "", "the program under test")
 )
 
@@ -40,9 +40,11 @@ const (
 	apiServer = "https://" + hostIP + ":6443"
 )
 
+// guest is a node in a virtual machine or in a container.
 type guest struct {
 	lifecycle.Node
-	qemu *process
+	machine    *process // its log is the console
+	bootBanner string   // appears on the console once per boot
 }
 
 // cluster has the test's own access to guests and control plane.
@@ -61,10 +63,10 @@ func newCluster(t *testing.T, target string) *cluster {
 	}
 	require.Equal(t, 1, os.Getpid(), "the test needs namespaces of its own: run `make %s`", target)
 	c := &cluster{dir: t.TempDir()}
-	// QEMU logs the consoles, and the controller manager logs changes of nodes and pods. The disks
-	// tell nothing, because a stuck kubelet goes on writing its log.
-	c.ctx = stall.Watch(t.Context(),
-		c.filePath("qemu-*.log"), c.filePath("kube-controller-manager-*.log"), c.filePath("ncnctl-*.log"))
+	// QEMU and worker.sh log the consoles, and the controller manager logs changes of nodes and
+	// pods. The disks tell nothing, because a stuck kubelet goes on writing its log.
+	c.ctx = stall.Watch(t.Context(), c.filePath("qemu-*.log"), c.filePath("worker.sh-*.log"),
+		c.filePath("kube-controller-manager-*.log"), c.filePath("ncnctl-*.log"))
 	runIP(t, "link set lo up\nlink add br0 address 52:54:00:00:00:ff type bridge\naddress add %s/24 dev br0\n"+
 		"link set br0 up", hostIP)
 	return c
@@ -80,32 +82,42 @@ func startCluster(t *testing.T) *cluster {
 	private, public := newSSHKey(t)
 	c.writeFile(t, "id", private)
 	c.writeFile(t, "known_hosts", c.startGuest(t, 1, public)+c.startGuest(t, 2, public))
-	c.ssh = sshrun.New(sshrun.Config{
-		User: "ops", KeyFile: c.filePath("id"), KnownHosts: c.filePath("known_hosts"), Timeout: time.Minute,
-	})
-	t.Cleanup(func() { c.ssh.Close() })
+	c.connectAsOps(t)
 	c.startControlPlane(t, c.startEtcd(t), nil)
 	for _, g := range c.guests {
 		c.waitUntilReady(t, g)
 		c.runOn(t, g, "until [ -e /run/cloud-init/result.json ]; do sleep 1; done")
 	}
-	c.createObject(t, "/apis/apps/v1/namespaces/default/deployments", "testdata/deployment.yaml")
-	c.createObject(t, "/apis/policy/v1/namespaces/default/poddisruptionbudgets", "testdata/budget.yaml")
 	return c
+}
+
+// connectAsOps makes the test log in as the ordinary user that the site file names.
+func (c *cluster) connectAsOps(t *testing.T) {
+	c.ssh = sshrun.New(sshrun.Config{
+		User: "ops", KeyFile: c.filePath("id"), KnownHosts: c.filePath("known_hosts"), Timeout: time.Minute,
+	})
+	t.Cleanup(func() { c.ssh.Close() })
 }
 
 func (c *cluster) waitUntilReady(t *testing.T, g guest) {
 	c.waitFor(t, g.Name+" to be ready", func() bool {
-		require.False(t, g.qemu.hasEnded(), "QEMU has ended")
+		require.False(t, g.machine.hasEnded(), "%s has powered off", g.Name)
 		n, _ := c.kube.Node(t.Context(), g.Name)
 		ready, _ := n.Ready()
 		return ready && len(n.Taints) == 0
 	})
 }
 
+func newGuest(n int, bootBanner string) guest {
+	return guest{
+		Node:       lifecycle.Node{Name: fmt.Sprint("n", n), Addr: fmt.Sprint("10.77.0.1", n)},
+		bootBanner: bootBanner,
+	}
+}
+
 // plugGuest adds the network port of guest number n, and the route to its pods.
 func plugGuest(t *testing.T, n int) (g guest, pods string) {
-	g = guest{Node: lifecycle.Node{Name: fmt.Sprint("n", n), Addr: fmt.Sprint("10.77.0.1", n)}}
+	g = newGuest(n, "] Linux version ")
 	pods = fmt.Sprintf("10.88.%d.0/24", n)
 	runIP(t, "tuntap add dev %[1]s mode tap\nlink set %[1]s master br0 up\nroute add %s via %s", g.Name, pods, g.Addr)
 	return g, pods
@@ -133,7 +145,7 @@ write_files:
   content: '{"cniVersion": "0.4.0", "name": "pods", "type": "ptp",
     "ipam": {"type": "host-local", "subnet": %q, "routes": [{"dst": "0.0.0.0/0"}]}}'
 `, loginKey, private, public, renderKubeconfig("admin"), pods))
-	g.qemu = c.startProcess(t, "qemu-system-x86_64", "-name", g.Name, "-m", "768", "-nodefaults", "-display", "none",
+	g.machine = c.startProcess(t, "qemu-system-x86_64", "-name", g.Name, "-m", "768", "-nodefaults", "-display", "none",
 		"-serial", "stdio",
 		"-uuid", fmt.Sprint("11111111-0000-0000-0000-00000000000", n), "-device", "virtio-rng-pci",
 		"-drive", "file="+*images+"/disk,format=raw,if=virtio,snapshot=on",
@@ -157,7 +169,11 @@ func (c *cluster) startControlPlane(t *testing.T, apiFlags, managerFlags []strin
 	require.NoError(t, err)
 	c.writeFile(t, "sa.key",
 		string(pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)})))
-	c.writeFile(t, "tokens", "admin,admin,1,system:masters\nncnctl,ncnctl,2\n")
+	tokens := "admin,admin,1,system:masters\nncnctl,ncnctl,2\n"
+	for _, g := range c.guests { // a kubelet's token is the name of its node
+		tokens += fmt.Sprintf("%[1]s,system:node:%[1]s,%[1]s,system:nodes\n", g.Name)
+	}
+	c.writeFile(t, "tokens", tokens)
 	c.writeFile(t, "admin.conf", renderKubeconfig("admin"))
 	c.writeFile(t, "kubeconfig", renderKubeconfig("ncnctl"))
 	c.kube = kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: c.filePath("admin.conf")})
@@ -255,6 +271,16 @@ func (c *cluster) startProcess(t *testing.T, program string, args ...string) *pr
 		}
 	})
 	return p
+}
+
+// runProgram runs a program in the test's folder, and returns its output.
+func (c *cluster) runProgram(t *testing.T, input, program string, args ...string) string {
+	var stderr strings.Builder
+	cmd := exec.CommandContext(c.ctx, program, args...)
+	cmd.Dir, cmd.Stdin, cmd.Stderr = c.dir, strings.NewReader(input), &stderr
+	out, err := cmd.Output()
+	require.NoError(t, err, "%s: %s%s", cmd, out, &stderr)
+	return string(out)
 }
 
 func (p *process) kill() {

@@ -1,12 +1,17 @@
 // Package clustertest runs ncnctl against a Kubernetes cluster of stock software. etcd and the
-// control plane run beside the guests, which are Debian 12 in QEMU with systemd, sshd, containerd
-// and kubelet. No program in a guest is ours: cluster-etc and reinstall-etc have only settings.
-// ncnctl has only the rights of kube/kubeclient/clusterrole.yaml.
+// control plane run beside the guests, which are Debian 12 with systemd, sshd, containerd and
+// kubelet. The folders named …-etc configure that software. ncnctl has only the rights of
+// kube/kubeclient/clusterrole.yaml.
+//
+//	make kubelets
+//
+// reboots three workers in systemd-nspawn containers, and has every scene that needs no kernel of
+// its own. ncnctl logs in as an ordinary user with sudo. A container gets a new boot ID at each
+// start, but shares the host's kernel and uptime, and has no disks or resource limits.
 //
 //	make cluster
 //
-// reboots two guests with cloud-init. ncnctl logs in as an ordinary user with sudo. The control
-// plane stays up when a guest with the control-plane label reboots.
+// reboots two guests in QEMU, with real kernels and cloud-init.
 //
 //	make reinstall
 //
@@ -17,6 +22,6 @@
 //
 // The tests need root, Debian 12, micromamba, 4 GiB of memory, and no KVM. The scripts in this
 // folder install the rest. A test is the first process of new network and PID namespaces, so
-// no process outlives it. A wait fails when consoles, controller manager and ncnctl have been
-// silent for five minutes.
+// no process outlives it. The containers also need cgroup v2, alone or beside v1. A wait fails when
+// consoles, controller manager and ncnctl have been silent for five minutes.
 package clustertest

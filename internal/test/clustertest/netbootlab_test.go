@@ -5,7 +5,6 @@ package clustertest
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -176,40 +175,23 @@ func (l *netbootLab) powerOn(disks ...disk) {
 		drive := fmt.Sprintf("if=none,id=disk%d,format=raw,cache=unsafe,file=%s", port, d.file)
 		args = append(args, "-drive", drive, "-device", device)
 	}
-	l.n1.qemu = l.startProcess(l.test, "qemu-system-x86_64", append(args, l.hardware...)...)
+	l.n1.machine = l.startProcess(l.test, "qemu-system-x86_64", append(args, l.hardware...)...)
 }
 
 // waitForConsole fails if the driver ends first. The driver may be nil.
 func (l *netbootLab) waitForConsole(t *testing.T, driver *process, text string) {
 	t.Helper()
 	l.waitFor(t, text, func() bool {
-		require.False(t, l.n1.qemu.hasEnded(), "QEMU has ended")
+		require.False(t, l.n1.machine.hasEnded(), "QEMU has ended")
 		require.False(t, driver != nil && driver.hasEnded(), "ncnctl has ended")
-		return strings.Contains(readFile(t, l.n1.qemu.log), text)
+		return strings.Contains(readFile(t, l.n1.machine.log), text)
 	})
 }
 
 func (p *process) signal(t *testing.T, s os.Signal) { require.NoError(t, p.cmd.Process.Signal(s)) }
 
-// waitForFailure returns the output of an ncnctl that must fail.
-func (l *netbootLab) waitForFailure(t *testing.T, p *process) string {
-	out := l.waitForEnd(t, p)
-	require.Positive(t, p.cmd.ProcessState.ExitCode(), "exit code")
-	return out
-}
-
 // changeWorker runs a script once.
 func (l *netbootLab) changeWorker(t *testing.T, script string) {
 	out, err := l.ssh.Run(l.ctx, l.n1.Node, lifecycle.Command{Name: "test", Script: script})
 	require.NoError(t, err, "%s%s", out.Stdout, out.Stderr)
-}
-
-// runProgram runs a program in the test's folder, and returns its output.
-func (l *netbootLab) runProgram(t *testing.T, input, program string, args ...string) string {
-	var stderr strings.Builder
-	cmd := exec.CommandContext(l.ctx, program, args...)
-	cmd.Dir, cmd.Stdin, cmd.Stderr = l.dir, strings.NewReader(input), &stderr
-	out, err := cmd.Output()
-	require.NoError(t, err, "%s: %s%s", cmd, out, &stderr)
-	return string(out)
 }

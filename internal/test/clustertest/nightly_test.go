@@ -3,7 +3,7 @@ package clustertest
 import (
 	"context"
 	"errors"
-	"net/http"
+	"regexp"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -11,57 +11,95 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// rebootNightly calls the timer's command on four nights: one guest needs a reboot, none, a
-// cordoned one, both.
-func (c *cluster) rebootNightly(t *testing.T, web *probe) {
-	const command = "unattended reboot --all --max-unavailable 2"
-	n1, n2 := c.guests[0], c.guests[1]
-	require.NoError(t, callAPI(t.Context(), http.MethodPost, "/api/v1/namespaces", "metadata: {name: night}"))
-	c.createObject(t, "/apis/apps/v1/namespaces/night/deployments", "testdata/slow.yaml")
-	c.createObject(t, "/apis/apps/v1/namespaces/night/daemonsets", "testdata/daemonset.yaml")
-	c.waitFor(t, "the slow pods and the DaemonSet", func() bool {
-		return len(c.listReadyPods(t, kube.PodQuery{Namespace: "night"})) == 4
-	})
-	c.waitForPods(t, web)
-	slow := kube.PodQuery{Namespace: "night", Labels: "app=slow"}
-	endWatch := c.watchForAReadyPod(t, slow)
-	boots := func() []int { return []int{n1.countBoots(t), n2.countBoots(t)} }
-	before := boots()
+const exitDeferred = 7
 
-	podsOfN2 := c.listReadyPods(t, kube.PodQuery{Node: "n2"})
-	c.runOn(t, n1, "sudo touch /run/reboot-required")
-	out := c.runNcnctl(t, command)
-	require.Contains(t, out, "check-daemonsets")
-	require.Equal(t, []int{before[0] + 1, before[1]}, boots())
-	require.Subset(t, c.listReadyPods(t, kube.PodQuery{Node: "n2"}), podsOfN2)
+// readNightlyCommand returns the arguments of the shipped unit, adapted to a test: they use the
+// test's site file, have no window, and soak for only a second.
+func readNightlyCommand(t *testing.T) string {
+	unit := readFile(t, "../../../examples/ncnctl/deploy/ncnctl-nightly.service")
+	match := regexp.MustCompile(`(?m)^ExecStart=\S+ --site \S+ (.*)$`).FindStringSubmatch(unit)
+	require.NotNil(t, match, "the unit's ExecStart")
+	args := regexp.MustCompile(`--window "[^"]*"`).ReplaceAllString(match[1], "")
+	return regexp.MustCompile(`--soak \S+`).ReplaceAllString(args, "--soak 1s")
+}
+
+func (c *cluster) markRebootRequired(t *testing.T, guests ...guest) {
+	for _, g := range guests {
+		c.runOn(t, g, "sudo touch /run/reboot-required")
+	}
+}
+
+// rebootNightly runs the timer's command on three nights: two guests need a reboot, then none, then
+// a cordoned one.
+func (c *cluster) rebootNightly(t *testing.T) {
+	command := readNightlyCommand(t)
+	c.deployApp(t, "slow", "deployments", "testdata/slow.yaml", 2)
+	slow := kube.PodQuery{Namespace: "slow"}
+	endWatch := c.watchForAReadyPod(t, slow)
+
+	podsOfN1 := c.listReadyPods(t, kube.PodQuery{Node: "n1"})
+	c.markRebootRequired(t, c.guests[1:]...)
+	require.Contains(t, c.runNcnctl(t, command), "check-daemonsets")
+	require.Subset(t, c.listReadyPods(t, kube.PodQuery{Node: "n1"}), podsOfN1)
 	require.Len(t, c.listReadyPods(t, slow), 2, "the job has ended before the pod was back")
+	listReboots := c.trackReboots(t)
 
 	pods, jobs := c.listReadyPods(t, kube.PodQuery{}), c.runNcnctl(t, "jobs")
-	c.runNcnctl(t, command)
-	require.Equal(t, []int{before[0] + 1, before[1]}, boots())
+	c.runNcnctl(t, "unattended reboot -l kubernetes.io/os=linux")
 	require.Equal(t, pods, c.listReadyPods(t, kube.PodQuery{}))
 	require.Equal(t, jobs, c.runNcnctl(t, "jobs"))
 
-	c.deferCordonedGuest(t, command, n2)
-	require.Equal(t, []int{before[0] + 1, before[1]}, boots())
-
-	for _, g := range c.guests {
-		c.runOn(t, g, "sudo touch /run/reboot-required")
-	}
-	c.runNcnctl(t, "unattended reboot -l kubernetes.io/os=linux")
-	require.Equal(t, []int{before[0] + 2, before[1] + 1}, boots())
-	c.requireInService(t)
+	c.deferCordonedGuest(t, command, c.guests[1])
+	require.Empty(t, listReboots())
 	require.NoError(t, endWatch())
+	c.removeApp(t, "slow")
 }
 
 func (c *cluster) deferCordonedGuest(t *testing.T, command string, g guest) {
-	const exitDeferred = 7
-	c.runOn(t, g, "sudo touch /run/reboot-required")
+	c.markRebootRequired(t, g)
 	require.NoError(t, kube.Cordon(t.Context(), c.kube, g.Name, kube.WithOwner("ops")))
 	p := c.startNcnctl(t, command)
 	require.Regexp(t, `WAITING.*\n`+g.Name, c.waitForEnd(t, p))
 	require.Equal(t, exitDeferred, p.cmd.ProcessState.ExitCode())
 	require.NoError(t, kube.Uncordon(t.Context(), c.kube, g.Name, kube.WithOwner("ops")))
+}
+
+// The blocked node is the first of the job, so the job has to continue past it.
+func (c *cluster) deferNodeWithABlockingBudget(t *testing.T) {
+	c.deployApp(t, "singleton", "deployments", "testdata/singleton.yaml", 1)
+	c.createObject(t, "/apis/policy/v1/namespaces/singleton/poddisruptionbudgets", "testdata/singleton-budget.yaml")
+	c.waitFor(t, "the PodDisruptionBudget's status", func() bool { return c.countHealthyPods(t, "singleton") == 1 })
+	podsOfN1 := c.listReadyPods(t, kube.PodQuery{Node: "n1"})
+	c.markRebootRequired(t, c.guests...)
+
+	p := c.startNcnctl(t, readNightlyCommand(t))
+	c.waitForEnd(t, p)
+
+	require.Equal(t, exitDeferred, p.cmd.ProcessState.ExitCode())
+	require.Subset(t, c.listReadyPods(t, kube.PodQuery{Node: "n1"}), podsOfN1, "a blocked drain evicts nothing")
+	c.removeApp(t, "singleton")
+}
+
+// The update reaches every node, but takes effect only at the reboot.
+func (c *cluster) stopAtACrashLoopingDaemonSet(t *testing.T) {
+	c.writeSite(t, "{minReady: 20s, services: 30s}")
+	for _, g := range c.guests {
+		c.runOn(t, g, "sudo touch /etc/agent/broken /run/reboot-required")
+	}
+	listReboots := c.trackReboots(t)
+
+	out := c.waitForFailure(t, c.startNcnctl(t, readNightlyCommand(t)))
+
+	require.Contains(t, out, "check-daemonsets: failed", "the step that stopped the job")
+	rebooted := listReboots()
+	require.Len(t, rebooted, 1)
+	for _, g := range c.guests {
+		isBroken := g.Name == rebooted[0]
+		require.Equal(t, isBroken, c.isCordoned(t, g.Name), "the cordon of %s", g.Name)
+		if !isBroken {
+			require.Len(t, c.listReadyPods(t, kube.PodQuery{Namespace: "agent", Node: g.Name}), 1)
+		}
+	}
 }
 
 func isServing(p kube.Pod) bool {
@@ -71,9 +109,7 @@ func isServing(p kube.Pod) bool {
 
 // listReadyPods returns UIDs.
 func (c *cluster) listReadyPods(t *testing.T, q kube.PodQuery) (uids []string) {
-	list, err := c.kube.Pods(t.Context(), q)
-	require.NoError(t, err)
-	for _, p := range list.Pods {
+	for _, p := range c.listPods(t, q) {
 		if isServing(p) {
 			uids = append(uids, p.UID)
 		}

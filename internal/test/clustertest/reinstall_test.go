@@ -171,16 +171,16 @@ func (l *netbootLab) refuseMissingDisk(t *testing.T) {
 	old := l.prepareWorker(t)
 	p := l.startNcnctl(t, rebuild)
 	l.waitForRestart(t, p)
-	l.n1.qemu.kill()
+	l.n1.machine.kill()
 	clone := l.system
 	clone.serial, clone.wwn = "CLONE-1", "0x5000c50000000004"
 	written := l.lastWrite(t, clone)
 	l.powerOn(clone, l.data, l.volume)
 	l.waitForConsole(t, p, faiStarts)
 	l.waitForConsole(t, p, restarting)
-	l.n1.qemu.signal(t, syscall.SIGSTOP)
+	l.n1.machine.signal(t, syscall.SIGSTOP)
 	require.Equal(t, written, l.lastWrite(t, clone), "the installer has written to the clone")
-	l.n1.qemu.signal(t, syscall.SIGCONT)
+	l.n1.machine.signal(t, syscall.SIGCONT)
 
 	require.Contains(t, l.waitForFailure(t, p), l.system.wwn, "the refusal names the disk")
 	require.Equal(t, old.hostKey, l.readHostKey(t))
@@ -206,7 +206,7 @@ func (l *netbootLab) rebuildSwappedKilledAndReplayed(t *testing.T) {
 	wire := startEavesdropper(t)
 	p := l.startNcnctl(t, rebuild)
 	l.waitForRestart(t, p)
-	l.n1.qemu.kill()
+	l.n1.machine.kill()
 	l.powerOn(slices.Insert([]disk{l.system, l.volume}, port, l.data)...) // data takes the system disk's name
 
 	l.waitForConsole(t, p, faiUnpacks)
@@ -237,7 +237,7 @@ func (l *netbootLab) rebuildAfterHang(t *testing.T) {
 	p := l.startNcnctl(t, rebuild+" --site bmc.yaml")
 	l.waitFor(t, "the power-on", func() bool { return p.hasEnded() || bmc.countNetworkBoots() == 1 })
 	l.waitForConsole(t, p, faiUnpacks)
-	l.n1.qemu.signal(t, syscall.SIGSTOP)
+	l.n1.machine.signal(t, syscall.SIGSTOP)
 
 	// A short limit from the start would also end a sound installation on a slow host.
 	l.killNcnctl(t, p)
@@ -258,7 +258,7 @@ func (l *netbootLab) rebuildWithSeparateBootDisk(t *testing.T) {
 	l.changeWorker(t, `set -e; d=/dev/disk/by-id/wwn-`+l.data.wwn+`
 		mount $d-part1 /mnt; cp -a /boot/. /mnt; umount /mnt; echo $d-part1 /boot ext4 >>/etc/fstab; mount /boot
 		grub-install $d; update-grub; touch /var/old; sync`)
-	l.n1.qemu.kill()
+	l.n1.machine.kill()
 	l.runProgram(t, "", "truncate", "--reference", l.system.file, l.data.file)
 	l.system.isBootable, l.data.isBootable = false, true
 	l.powerOn(l.system, l.data, l.volume)
@@ -327,7 +327,7 @@ func (l *netbootLab) requireReinstalled(t *testing.T, old workerState) {
 
 // waitForRestart returns between the old system and the installer.
 func (l *netbootLab) waitForRestart(t *testing.T, driver *process) {
-	count := func() int { return strings.Count(readFile(t, l.n1.qemu.log), restarting) }
+	count := func() int { return strings.Count(readFile(t, l.n1.machine.log), restarting) }
 	before := count()
 	l.waitFor(t, "the restart", func() bool {
 		require.False(t, driver.hasEnded(), "ncnctl has ended")

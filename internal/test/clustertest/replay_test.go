@@ -63,8 +63,8 @@ func (e *eavesdropper) lastBody(t *testing.T, key string) (last string) {
 
 // whileImpersonating freezes the worker, and gives its address to the host.
 func (l *netbootLab) whileImpersonating(t *testing.T, attack func()) {
-	l.n1.qemu.signal(t, syscall.SIGSTOP)
-	defer l.n1.qemu.signal(t, syscall.SIGCONT)
+	l.n1.machine.signal(t, syscall.SIGSTOP)
+	defer l.n1.machine.signal(t, syscall.SIGCONT)
 	runIP(t, "address add %s/32 dev lo", workerIP)
 	defer runIP(t, "address del %s/32 dev lo", workerIP)
 	attack()

@@ -1,7 +1,6 @@
 package clustertest
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -16,84 +15,52 @@ import (
 
 const confirm = " --confirm n1 --confirm n2"
 
+// TestCluster covers what containers cannot show: a kernel that restarts, and cloud-init. All other
+// scenes belong in TestKubelets.
 func TestCluster(t *testing.T) {
 	c := startCluster(t)
-	site := readFile(t, "testdata/site.yaml")
-	require.LessOrEqual(t, strings.Count(site, "\n"), 15)
-	c.writeFile(t, "site.yaml", site)
-	pods := startProbe(t, c.kube)
+	c.writeFile(t, "site.yaml", readFile(t, "testdata/site.yaml"))
+	web := c.deployWebServers(t)
 
-	// In each scene, both guests reboot once and return to service, and a pod runs at every moment.
-	scene := func(name string, play func(t *testing.T)) {
-		passed := t.Run(name, func(t *testing.T) {
-			began := c.waitForPods(t, pods)
-			before := []int{c.guests[0].countBoots(t), c.guests[1].countBoots(t)}
-			play(t)
-			for i, g := range c.guests {
-				require.Equal(t, before[i]+1, g.countBoots(t), "boots of %s", g.Name)
-			}
-			c.requireInService(t)
-			ended := time.Now()
-			c.waitForPods(t, pods)
-			require.NoError(t, pods.checkCovered(began, ended))
-		})
-		require.True(t, passed, "later scenes need an intact cluster")
-	}
-	scene("script", c.runScriptThatReboots)
-	scene("killed", c.rebootKilledAndResumed)
-	scene("reboot", c.rebootWithControlPlaneLabel)
-	require.True(t, t.Run("nightly", func(t *testing.T) { c.rebootNightly(t, pods) }))
-
-	t.Run("the probe notices a power cut", func(t *testing.T) {
-		began := c.waitForPods(t, pods)
-		for _, g := range c.guests {
-			g.qemu.kill()
-		}
-		cut := time.Now()
-		pods.askAllPods(c.ctx) // the API has not noticed yet, and still lists them
-		require.Error(t, pods.checkCovered(began, cut))
-	})
+	c.runScene(t, "reboot", web, []string{"n1", "n2"}, func(t *testing.T) { c.runNcnctl(t, "reboot n1 n2"+confirm) })
 }
 
-func (c *cluster) rebootWithControlPlaneLabel(t *testing.T) {
-	setLabel := func(value *string) {
-		_, err := c.kube.PatchNode(t.Context(), "n1", kube.NodePatch{
-			Labels: map[string]*string{"node-role.kubernetes.io/control-plane": value},
-		})
-		require.NoError(t, err)
-	}
-	setLabel(new(""))
-	defer setLabel(nil)
-	require.Regexp(t, `n1 +master +ready .*\nn2 +worker +ready`, c.runNcnctl(t, "nodes"))
-	c.runNcnctl(t, "doctor")
-	c.runNcnctl(t, "reboot n1 n2"+confirm)
+// deployWebServers creates two pods with a PodDisruptionBudget, and returns their probe.
+func (c *cluster) deployWebServers(t *testing.T) *probe {
+	c.createObject(t, "/apis/apps/v1/namespaces/default/deployments", "testdata/deployment.yaml")
+	c.createObject(t, "/apis/policy/v1/namespaces/default/poddisruptionbudgets", "testdata/budget.yaml")
+	return startProbe(t, c.kube)
 }
 
-func (c *cluster) rebootKilledAndResumed(t *testing.T) {
-	n1 := c.guests[0]
-	boots := n1.countBoots(t)
-	c.killNcnctlWhen(t, "reboot n1 n2"+confirm, "n1 to boot", func() bool { return n1.countBoots(t) > boots })
-	const resume = "continue n2" // a host stands for its open job
-	c.killNcnctlWhen(t, resume, "the drain of n2", func() bool {
-		n, _ := c.kube.Node(t.Context(), "n2")
-		return n.Unschedulable
+// runScene runs a subtest in which exactly the named guests reboot, once each. A web server must
+// run at every moment, and all guests must be in service at the end.
+func (c *cluster) runScene(t *testing.T, name string, web *probe, rebooted []string, play func(t *testing.T)) {
+	passed := t.Run(name, func(t *testing.T) {
+		began := c.waitForPods(t, web)
+		listReboots := c.trackReboots(t)
+
+		play(t)
+
+		require.Equal(t, rebooted, listReboots())
+		c.requireInService(t)
+		ended := time.Now()
+		c.waitForPods(t, web)
+		require.NoError(t, web.checkCovered(began, ended))
 	})
-	c.runNcnctl(t, resume)
+	require.True(t, passed, "later scenes need an intact cluster")
 }
 
-// The script calls reboot and returns. ncnctl is killed while the script runs on the second guest.
-func (c *cluster) runScriptThatReboots(t *testing.T) {
-	id := regexp.MustCompile(`(?m)^\d{8}t\d{6}-[0-9a-f]{8}$`).FindString(
-		c.runNcnctl(t, "maintain n1 n2 --action patch --detach"+confirm))
-	c.killNcnctlWhen(t, "continue "+id, "the script on n2", func() bool {
-		return strings.Contains(readFile(t, c.guests[1].qemu.log), "patched by root")
-	})
-	c.runNcnctl(t, "continue "+id)
-	require.Contains(t, c.runNcnctl(t, "show "+id), "maintain, done; 2 done")
-	logs := c.runNcnctl(t, "logs "+id)
+// trackReboots returns a function that lists a guest's name once for each of its boots from now on.
+func (c *cluster) trackReboots(t *testing.T) (list func() []string) {
+	before := map[string]int{}
 	for _, g := range c.guests {
-		require.Equal(t, g.Name+" patched by root", c.runOn(t, g, "cat /etc/patched"), "the script ran once")
-		require.Contains(t, logs, g.Name+" patched by root")
+		before[g.Name] = g.countBoots(t)
+	}
+	return func() (names []string) {
+		for _, g := range c.guests {
+			names = append(names, slices.Repeat([]string{g.Name}, g.countBoots(t)-before[g.Name])...)
+		}
+		return names
 	}
 }
 
@@ -109,6 +76,13 @@ func (c *cluster) startNcnctl(t *testing.T, args string) *process {
 func (c *cluster) waitForSuccess(t *testing.T, p *process) string {
 	out := c.waitForEnd(t, p)
 	require.Zero(t, p.cmd.ProcessState.ExitCode(), "exit code")
+	return out
+}
+
+// waitForFailure returns the output of an ncnctl that must fail.
+func (c *cluster) waitForFailure(t *testing.T, p *process) string {
+	out := c.waitForEnd(t, p)
+	require.Positive(t, p.cmd.ProcessState.ExitCode(), "exit code")
 	return out
 }
 
@@ -133,9 +107,8 @@ func (c *cluster) killNcnctl(t *testing.T, p *process) {
 	require.False(t, p.cmd.ProcessState.Exited(), "ncnctl ended before the kill")
 }
 
-// countBoots counts the kernel's greetings on the serial console.
 func (g guest) countBoots(t *testing.T) int {
-	return strings.Count(readFile(t, g.qemu.log), "] Linux version ")
+	return strings.Count(readFile(t, g.machine.log), g.bootBanner)
 }
 
 // requireInService checks that each kubelet is ready on its guest's present boot, and uncordoned.
@@ -157,14 +130,17 @@ func (c *cluster) requireInService(t *testing.T) {
 
 func isUnprovenTaint(taint kube.Taint) bool { return taint.Key == ncn.UnprovenTaint }
 
-func (c *cluster) countHealthyPods(t *testing.T) int {
-	budgets, err := c.kube.Budgets(t.Context(), "default")
+// countHealthyPods reads the status of the namespace's only PodDisruptionBudget.
+func (c *cluster) countHealthyPods(t *testing.T, namespace string) int {
+	budgets, err := c.kube.Budgets(t.Context(), namespace)
 	require.NoError(t, err)
 	return budgets[0].Healthy
 }
 
 // waitForPods returns a moment at which the Deployment is complete, and both pods have answered.
 func (c *cluster) waitForPods(t *testing.T, pods *probe) time.Time {
-	c.waitFor(t, "two pods", func() bool { return c.countHealthyPods(t) == 2 && pods.askAllPods(c.ctx) >= 2 })
+	c.waitFor(t, "two pods", func() bool {
+		return c.countHealthyPods(t, "default") == 2 && pods.askAllPods(c.ctx) >= 2
+	})
 	return time.Now()
 }

@@ -126,7 +126,7 @@ func (l *serverLab) requireNewMirroredSystem(t *testing.T, old kube.Node) {
 func (l *serverLab) requireBootsFromEachDisk(t *testing.T) {
 	l.changeWorker(t, "systemctl disable kubelet containerd; mdadm --wait /dev/md/*; sync")
 	for _, d := range l.mirror {
-		l.n1.qemu.kill()
+		l.n1.machine.kill()
 		l.powerOn(d, l.volume)
 		l.waitForConsole(t, nil, "n1 login:")
 		l.connect(t)

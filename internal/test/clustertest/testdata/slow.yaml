@@ -1,5 +1,5 @@
-# A Deployment without a budget, whose pods need a minute. Each guest has one, so a replacement
-# waits for the uncordon, as it would for a local volume.
+# A Deployment without a PodDisruptionBudget, whose pods take 15 seconds to start. n2 and n3 have
+# one each, so a replacement waits for the uncordon, as it would for a local volume.
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: slow}
@@ -11,11 +11,14 @@ spec:
     spec:
       terminationGracePeriodSeconds: 3
       affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [n2, n3]}]}]
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: slow}}}
       containers:
         - name: slow
           image: localhost/busybox:1
-          command: [/bin/busybox, sh, -c, "busybox sleep 60 && exec busybox httpd -f -p 8080"]
-          readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 5, timeoutSeconds: 30}
+          command: [/bin/busybox, sh, -c, "busybox sleep 15 && exec busybox httpd -f -p 8080"]
+          readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 2, timeoutSeconds: 30}

@@ -1,0 +1,112 @@
+package clustertest
+
+import (
+	"encoding/json"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// startKubelets starts a control plane and three workers in containers. Each kubelet has only the
+// rights of its own node.
+func startKubelets(t *testing.T) *cluster {
+	c := newCluster(t, "kubelets")
+	private, public := newSSHKey(t)
+	c.writeFile(t, "id", private)
+	c.writeFile(t, "known_hosts", c.startWorker(t, 1, public)+c.startWorker(t, 2, public)+c.startWorker(t, 3, public))
+	c.connectAsOps(t)
+
+	c.writeFile(t, "audit-policy.yaml", readFile(t, "testdata/audit-policy.yaml"))
+	c.startControlPlane(t, append(c.startEtcd(t),
+		"--authorization-mode=Node", "--enable-admission-plugins=NodeRestriction",
+		"--audit-policy-file=audit-policy.yaml", "--audit-log-path=audit.log",
+	), []string{"--allocate-node-cidrs", "--cluster-cidr=10.88.0.0/16"})
+
+	for _, g := range c.guests {
+		c.waitUntilReady(t, g)
+		runIP(t, "route add %s via %s", c.readPodCIDR(t, g), g.Addr)
+	}
+	return c
+}
+
+// startWorker boots worker number n, and returns its line for known_hosts.
+func (c *cluster) startWorker(t *testing.T, n int, loginKey string) string {
+	g := newGuest(n, " running in system mode ")
+	c.runProgram(t, "", "cp", "--archive", *images+"/root", g.Name)
+
+	private, public := newSSHKey(t)
+	c.writeFile(t, g.Name+"/etc/ssh/ssh_host_ed25519_key", private)
+	network := fmt.Sprintf("[Match]\nName=host0\n[Network]\nAddress=%s/24\nGateway=%s\n", g.Addr, hostIP)
+	for name, text := range map[string]string{
+		"etc/hostname":                         g.Name + "\n",
+		"etc/hosts":                            "127.0.0.1 localhost\n" + g.Addr + " " + g.Name + "\n",
+		"etc/machine-id":                       fmt.Sprintf("%032x\n", n),
+		"etc/systemd/network/10-host0.network": network,
+		"etc/kubeconfig":                       renderKubeconfig(g.Name),
+		"etc/kubernetes/manifests/agent.yaml":  readFile(t, "testdata/static-pod.yaml"),
+		"home/ops/.ssh/authorized_keys":        loginKey + "\n",
+	} {
+		// Unlike writeFile, this lets systemd-networkd and the user read the files.
+		path := c.filePath(g.Name + "/" + name)
+		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
+		require.NoError(t, os.WriteFile(path, []byte(text), 0o644))
+	}
+
+	script, err := filepath.Abs("worker.sh")
+	require.NoError(t, err)
+	g.machine = c.startProcess(t, script, g.Name)
+	t.Cleanup(func() {
+		if t.Failed() {
+			log, _ := os.ReadFile(c.filePath(g.Name + "/var/log/kubelet.log")) // is missing if the boot has failed
+			t.Logf("kubelet of %s:\n%s", g.Name, log[max(0, len(log)-3000):])
+		}
+	})
+	c.guests = append(c.guests, g)
+	return g.Addr + " " + public + "\n"
+}
+
+// cutPower returns when the kernel has removed the worker's network port, which it does only after
+// the worker's processes have ended.
+func (c *cluster) cutPower(t *testing.T, g guest) {
+	g.machine.kill()
+	c.waitFor(t, g.Name+" to lose its network port", func() bool {
+		_, err := net.InterfaceByName("vb-" + g.Name)
+		return err != nil
+	})
+}
+
+func (c *cluster) readPodCIDR(t *testing.T, g guest) string {
+	objects, err := c.kube.Objects(t.Context(), kube.ObjectQuery{Version: "v1", Resource: "nodes", Name: g.Name})
+	require.NoError(t, err)
+	var node struct{ Spec struct{ PodCIDR string } }
+	require.NoError(t, json.Unmarshal(objects[0].JSON, &node))
+	return node.Spec.PodCIDR
+}
+
+// writeSite writes a site file with quick polling, and the given value for the key timeouts.
+func (c *cluster) writeSite(t *testing.T, timeouts string) {
+	site := readFile(t, "testdata/kubelets-site.yaml")
+	require.LessOrEqual(t, strings.Count(site, "\n"), 15, "a stock cluster needs only a short site file")
+	c.writeFile(t, "site.yaml", site+"poll: 500ms\ntimeouts: "+timeouts+"\n")
+}
+
+// requireNoDeniedRequest reads the API server's audit log. ncnctl tolerates some denials, so a
+// missing RBAC rule could otherwise disable a check unnoticed.
+func (c *cluster) requireNoDeniedRequest(t *testing.T) {
+	allowed := 0
+	for line := range strings.Lines(readFile(t, c.filePath("audit.log"))) {
+		require.NotContains(t, line, `"authorization.k8s.io/decision":"forbid"`)
+		if strings.Contains(line, `"authorization.k8s.io/decision":"allow"`) {
+			allowed++
+		}
+	}
+	require.Positive(t, allowed, "the audit log has no request of ncnctl")
+	t.Logf("RBAC allowed all %d requests of ncnctl", allowed)
+}

@@ -1,0 +1,36 @@
+#!/usr/bin/env bash
+# Builds the software of `make kubelets` and prints its folder: the root file system of a worker in
+# root/, and the control plane in bin/.
+set -euo pipefail
+cd "$(dirname "$0")"
+. ./common.sh
+
+# A container needs neither a kernel nor QEMU.
+pins=("${pins[@]/linux-image-*/sudo=1.9.13}")
+guest=(systemd-sysv dbus libpam-systemd mount containernetworking-plugins iptables iproute2 busybox-static)
+host=(systemd-container mmdebstrap iproute2)
+images=$cache/kubelets-$(digest_files kubelets.sh containerd.toml kubelets-etc)
+debian=$cache/kubelets-debian-$(digest <<<"${pins[*]} ${guest[*]}")
+begin_build
+
+if [ ! -e "$debian" ]; then
+  retry bootstrap_debian "$work/debian" --dpkgopt='path-exclude=/usr/share/'{doc,man,locale}'/*'
+  check_versions "$work/debian" "${pins[@]}"
+  mv "$work/debian" "$debian"
+fi
+
+root=$work/images/root
+cp -a "$debian" "$root"
+make_node "$root" kubelets-etc
+chroot "$root" useradd --create-home ops
+chmod 755 "$root/etc/containerd/runc"
+chmod 440 "$root/etc/sudoers.d/ops"
+# A worker may not limit resources or lower OOM scores. The template gets the Node's pod CIDR.
+cat >>"$root/etc/containerd/config.toml" <<END
+disable_cgroup = true
+disable_apparmor = true
+restrict_oom_score_adj = true
+cni.conf_template = "/etc/containerd/cni.tmpl"
+containerd.runtimes.runc = {runtime_type = "io.containerd.runc.v2", options = {BinaryName = "/etc/containerd/runc"}}
+END
+end_build

@@ -1,0 +1,133 @@
+package clustertest
+
+import (
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+func TestKubelets(t *testing.T) {
+	c := startKubelets(t)
+	c.writeSite(t, "{minReady: 3s}")
+	web := c.deployWebServers(t)
+	c.deployApp(t, "agent", "daemonsets", "testdata/daemonset.yaml", len(c.guests))
+	c.waitForReadyPods(t, "kube-public", len(c.guests)) // the static pods
+
+	c.runScene(t, "rolling", web, []string{"n1", "n2", "n3"}, c.rebootAllWithATolerantPod)
+	c.runScene(t, "script", web, []string{"n1", "n2"}, c.runScriptThatReboots)
+	c.runScene(t, "killed", web, []string{"n1", "n2"}, c.rebootKilledAndResumed)
+	c.runScene(t, "nightly", web, []string{"n2", "n3"}, c.rebootNightly)
+	c.runScene(t, "budget", web, []string{"n2", "n3"}, c.deferNodeWithABlockingBudget)
+
+	// These scenes leave the cluster broken.
+	t.Run("crashloop", c.stopAtACrashLoopingDaemonSet)
+	t.Run("the probe notices a power cut", func(t *testing.T) {
+		began := c.waitForPods(t, web)
+		for _, g := range c.guests {
+			c.cutPower(t, g)
+		}
+		cut := time.Now()
+		web.askAllPods(c.ctx) // the API has not noticed yet, and still lists them
+		require.Error(t, web.checkCovered(began, cut))
+	})
+
+	c.requireNoDeniedRequest(t)
+}
+
+// The control plane stays up when n1 reboots: that node has only the label.
+func (c *cluster) rebootAllWithATolerantPod(t *testing.T) {
+	setLabel := func(value *string) {
+		_, err := c.kube.PatchNode(t.Context(), "n1", kube.NodePatch{
+			Labels: map[string]*string{"node-role.kubernetes.io/control-plane": value},
+		})
+		require.NoError(t, err)
+	}
+	setLabel(new(""))
+	defer setLabel(nil)
+	require.Regexp(t, `n1 +master +ready .*\nn2 +worker +ready`, c.runNcnctl(t, "nodes"))
+	c.runNcnctl(t, "doctor")
+
+	c.deployApp(t, "operator", "deployments", "testdata/operator.yaml", 1)
+	operator := kube.PodQuery{Namespace: "operator", Node: "n2"}
+	original := c.listReadyPods(t, operator)
+
+	p := c.startNcnctl(t, "reboot n1 n2 n3 --confirm n3"+confirm)
+	returnedWhileCordoned := false
+	c.waitFor(t, "the end of the reboots", func() bool {
+		pods := c.listPods(t, operator)
+		hasReturned := slices.ContainsFunc(pods, func(p kube.Pod) bool { return p.UID != original[0] })
+		if hasReturned && c.isCordoned(t, "n2") {
+			returnedWhileCordoned = true
+		}
+		return p.hasEnded()
+	})
+	c.waitForSuccess(t, p)
+
+	require.True(t, returnedWhileCordoned, "the scheduler did not put the operator back on the drained node")
+	require.Len(t, c.listReadyPods(t, operator), 1)
+	c.removeApp(t, "operator")
+}
+
+func (c *cluster) rebootKilledAndResumed(t *testing.T) {
+	n1 := c.guests[0]
+	boots := n1.countBoots(t)
+	c.killNcnctlWhen(t, "reboot n1 n2"+confirm, "n1 to boot", func() bool { return n1.countBoots(t) > boots })
+	const resume = "continue n2" // a host stands for its open job
+	c.killNcnctlWhen(t, resume, "the drain of n2", func() bool { return c.isCordoned(t, "n2") })
+	c.runNcnctl(t, resume)
+}
+
+// The script calls reboot and returns. ncnctl is killed while the script runs on the second guest.
+func (c *cluster) runScriptThatReboots(t *testing.T) {
+	id := regexp.MustCompile(`(?m)^\d{8}t\d{6}-[0-9a-f]{8}$`).FindString(
+		c.runNcnctl(t, "maintain n1 n2 --action patch --detach"+confirm))
+	c.killNcnctlWhen(t, "continue "+id, "the script on n2", func() bool {
+		return strings.Contains(readFile(t, c.guests[1].machine.log), "patched by root")
+	})
+	c.runNcnctl(t, "continue "+id)
+	require.Contains(t, c.runNcnctl(t, "show "+id), "maintain, done; 2 done")
+	logs := c.runNcnctl(t, "logs "+id)
+	for _, g := range c.guests[:2] {
+		require.Equal(t, g.Name+" patched by root", c.runOn(t, g, "cat /etc/patched"), "the script ran once")
+		require.Contains(t, logs, g.Name+" patched by root")
+	}
+}
+
+func (c *cluster) isCordoned(t *testing.T, name string) bool {
+	node, err := c.kube.Node(t.Context(), name)
+	require.NoError(t, err)
+	return node.Unschedulable
+}
+
+// deployApp creates a workload in a new namespace, and waits until that many pods are ready.
+func (c *cluster) deployApp(t *testing.T, namespace, resource, file string, pods int) {
+	require.NoError(t, callAPI(t.Context(), http.MethodPost, "/api/v1/namespaces", "metadata: {name: "+namespace+"}"))
+	c.createObject(t, "/apis/apps/v1/namespaces/"+namespace+"/"+resource, file)
+	c.waitForReadyPods(t, namespace, pods)
+}
+
+func (c *cluster) removeApp(t *testing.T, namespace string) {
+	require.NoError(t, callAPI(t.Context(), http.MethodDelete, "/api/v1/namespaces/"+namespace, ""))
+	c.waitFor(t, "the deletion of the pods in "+namespace, func() bool {
+		return len(c.listPods(t, kube.PodQuery{Namespace: namespace})) == 0
+	})
+}
+
+func (c *cluster) waitForReadyPods(t *testing.T, namespace string, count int) {
+	c.waitFor(t, "ready pods in "+namespace, func() bool {
+		return len(c.listReadyPods(t, kube.PodQuery{Namespace: namespace})) == count
+	})
+}
+
+func (c *cluster) listPods(t *testing.T, q kube.PodQuery) []kube.Pod {
+	list, err := c.kube.Pods(t.Context(), q)
+	require.NoError(t, err)
+	return list.Pods
+}
