@@ -20,7 +20,7 @@ type Command struct {
 	// Stdin is sent after the arguments. Default: nothing.
 	Stdin io.Reader
 	// Stdout receives the output while the script runs. Default: the output is returned in
-	// [Result].
+	// [Result], and more than 64 MiB is an error.
 	Stdout io.Writer
 	// ReadOnly declares that the script changes nothing. Package fakes then accepts the command
 	// outside a step's Do.
@@ -89,7 +89,10 @@ func (e *ExitError) Error() string {
 //   - An [ExitError] in the chain: the command ran and failed.
 //   - [Denied]: the host key or the login was rejected, and nothing ran.
 //   - [Unavailable]: the node was not reached, and nothing ran.
-//   - [Unknown]: the connection ended after the command was sent.
+//   - [Unknown]: the connection ended after the command was sent, or its output was too large.
+//
+// A node may be compromised, so Run must keep the limits of [Result], and must end the command when
+// a write to Command.Stdout fails.
 type Runner interface {
 	Run(ctx context.Context, node Node, cmd Command) (Result, error)
 	// KeepHostKeys durably replaces the accepted host keys of node: afterwards, no other key is

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/output"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -67,7 +68,8 @@ func (f commandRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecyc
 				cmd.Name, err), node.Name)
 		}
 	}
-	var stdout, stderr bytes.Buffer
+	var stdout bytes.Buffer
+	var stderr output.Tail
 	var hostKey string
 	call := Call{Op: Exec, Host: node.Name, Name: cmd.Name, Writes: !cmd.ReadOnly && isWriteCommand(cmd.Name)}
 	err := f.c.runCallUnderLock(ctx, call, func(call *Call) error {
@@ -89,10 +91,14 @@ func (f commandRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecyc
 		result.Stdout = nil
 		_, err = cmd.Stdout.Write(stdout.Bytes())
 	}
+	if len(result.Stdout) > output.MaxResult {
+		result.Stdout = nil
+		err = lifecycle.Wrap(lifecycle.Unknown.Errorf("%s: %w", cmd.Name, output.ErrTooLarge), node.Name)
+	}
 	var exit *exitError
 	if errors.As(err, &exit) {
 		err = &lifecycle.Error{Host: node.Name, Kind: lifecycle.Internal,
-			Err: &lifecycle.ExitError{Command: cmd.Name, Status: exit.status, Stderr: stderr.String()}}
+			Err: &lifecycle.ExitError{Command: cmd.Name, Status: exit.status, Stderr: string(result.Stderr)}}
 	}
 	return result, err
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/output"
 )
 
 // Runner runs commands. Every [lifecycle.Runner] is one, and its errors are the same.
@@ -74,6 +75,7 @@ const maxCheckOutput = 1000
 
 // lastBytes returns the end of a check's output, on one line.
 func lastBytes(text string) string {
+	text = text[max(0, len(text)-64*maxCheckOutput):] // Fields needs 16 bytes for each word
 	text = strings.Join(strings.Fields(text), " ")
 	if len(text) <= maxCheckOutput {
 		return text
@@ -83,9 +85,11 @@ func lastBytes(text string) string {
 
 func (s Shell) runScript(ctx context.Context, name, script, node, image string) (string, error) {
 	const preamble = "IFS= read -r NODE\nIFS= read -r IMAGE\nexport NODE IMAGE\nset -e\n"
-	var out bytes.Buffer
-	_, err := s.Runner.Run(ctx, s.Host, lifecycle.Command{
-		Name: name, Script: preamble + script, Args: []string{node, image}, Stdout: &out, Fenced: true,
+	run := func(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
+		return s.Runner.Run(ctx, s.Host, cmd)
+	}
+	out, err := output.Collect(ctx, run, lifecycle.Command{
+		Name: name, Script: preamble + script, Args: []string{node, image}, Fenced: true,
 	})
-	return strings.TrimSpace(out.String()), err
+	return string(bytes.TrimSpace(out.Stdout)), err
 }

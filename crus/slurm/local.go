@@ -1,7 +1,6 @@
 package slurm
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"os/exec"
@@ -9,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/output"
 )
 
 // Local is a [Runner] that runs every command on this machine, whatever the node. It
@@ -20,7 +20,7 @@ func (Local) Run(ctx context.Context, _ lifecycle.Node, cmd lifecycle.Command) (
 	if err := cmd.Check(); err != nil {
 		return lifecycle.Result{}, err
 	}
-	var stderr bytes.Buffer
+	var stderr output.Tail
 	sh := exec.CommandContext(ctx, "sh", "-c", cmd.Script)
 	sh.Stdin = strings.NewReader(strings.Join(cmd.Args, "\n") + "\n")
 	sh.Stdout, sh.Stderr = cmd.Stdout, &stderr
@@ -32,7 +32,7 @@ func (Local) Run(ctx context.Context, _ lifecycle.Node, cmd lifecycle.Command) (
 	case err == nil:
 		return lifecycle.Result{Stderr: stderr.Bytes()}, nil
 	case errors.As(err, &exit) && exit.Exited():
-		err = &lifecycle.ExitError{Command: cmd.Name, Status: exit.ExitCode(), Stderr: stderr.String()}
+		err = &lifecycle.ExitError{Command: cmd.Name, Status: exit.ExitCode(), Stderr: string(stderr.Bytes())}
 		return lifecycle.Result{Stderr: stderr.Bytes()}, &lifecycle.Error{Kind: lifecycle.Internal, Err: err}
 	}
 	return lifecycle.Result{}, lifecycle.Unknown.Errorf("%s was interrupted: %w", cmd.Name, err)

@@ -1,7 +1,6 @@
 package slurm
 
 import (
-	"bytes"
 	"context"
 	_ "embed"
 	"errors"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/internal/output"
 )
 
 //go:embed scontrol.sh
@@ -321,15 +321,17 @@ func (c *wlm) scontrolUpdateNodes(ctx context.Context, xnames []string, change .
 func (c *wlm) runScontrolOrSqueue(ctx context.Context, name string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	var out bytes.Buffer
-	_, err := c.cfg.Runner.Run(ctx, c.cfg.Node, lifecycle.Command{
-		Name: name, Script: Scripts()[name], Args: args, Stdout: &out, ReadOnly: name != updateCommand,
+	run := func(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
+		return c.cfg.Runner.Run(ctx, c.cfg.Node, cmd)
+	}
+	out, err := output.Collect(ctx, run, lifecycle.Command{
+		Name: name, Script: Scripts()[name], Args: args, ReadOnly: name != updateCommand,
 	})
 	var exit *lifecycle.ExitError
 	if errors.As(err, &exit) {
 		err = &lifecycle.Error{Kind: classifyExitError(exit, name), Err: err}
 	}
-	return out.String(), err
+	return string(out.Stdout), err
 }
 
 // classifyExitError returns the kind of error that the message of scontrol indicates.

@@ -12,14 +12,15 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/output"
 )
 
 // Run runs a program to completion, with no environment but PATH and env. name names the program in
 // errors. The program is killed when ctx ends, when this process dies, and when the run of ctx
 // loses its lease, because another controller may then run the program again.
 //
-// Errors: Internal with a [lifecycle.ExitError], Unknown (the program was killed, and may have had
-// its effect), Invalid (it cannot be run).
+// Errors: Internal with a [lifecycle.ExitError], Unknown (the program was killed or has printed too
+// much, and may have had its effect), Invalid (it cannot be run).
 func Run(ctx context.Context, name string, command []string, input []byte, env ...string) (lifecycle.Result, error) {
 	ctx, stop := cancelOnLeaseLoss(ctx)
 	defer stop()
@@ -34,17 +35,19 @@ func Run(ctx context.Context, name string, command []string, input []byte, env .
 }
 
 func runOnce(ctx context.Context, name string, command []string, input []byte, env []string) (lifecycle.Result, error) {
-	var stdout, stderr limitedBuffer
+	stdout, stderr := output.NewBuffer(output.MaxResult), new(output.Tail)
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
 	cmd.Env = append([]string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}, env...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(input), &stdout, &stderr
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(input), stdout, stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // the program's children end with it
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = 5 * time.Second
 	err := runKillingOnParentDeath(ctx, cmd)
-	out := lifecycle.Result{Stdout: stdout.kept, Stderr: stderr.kept}
+	out := lifecycle.Result{Stdout: stdout.Bytes(), Stderr: stderr.Bytes()}
 	exit, hasExited := errors.AsType[*exec.ExitError](err)
 	switch {
+	case stdout.Err() != nil:
+		return out, output.NewTooLargeError(name, stdout)
 	case err == nil, errors.Is(err, exec.ErrWaitDelay): // status 0, and a child still has the output open
 		return out, nil
 	case ctx.Err() != nil:
@@ -65,9 +68,9 @@ func exitStatus(exit *exec.ExitError) int {
 }
 
 // Tail returns the last 500 bytes of a program's output, for a message.
-func Tail(output []byte) string {
+func Tail(text []byte) string {
 	const most = 500
-	return string(bytes.TrimSpace(bytes.ToValidUTF8(output[max(0, len(output)-most):], []byte("?"))))
+	return string(bytes.TrimSpace(bytes.ToValidUTF8(text[max(0, len(text)-most):], []byte("?"))))
 }
 
 // cancelOnLeaseLoss returns a context that ends when a check of the run's lease fails. The lease is
@@ -115,12 +118,4 @@ func runKillingOnParentDeath(ctx context.Context, cmd *exec.Cmd) error {
 	err = cmd.Wait()
 	_, _ = fmt.Fprintln(lines, "ended")
 	return err
-}
-
-// limitedBuffer keeps the first MiB that is written to it.
-type limitedBuffer struct{ kept []byte }
-
-func (l *limitedBuffer) Write(p []byte) (int, error) {
-	l.kept = append(l.kept, p[:min(1<<20-len(l.kept), len(p))]...)
-	return len(p), nil
 }

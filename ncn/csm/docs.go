@@ -18,6 +18,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/internal/output"
 	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/internal/rpmfile"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -168,12 +169,10 @@ func fetchDocs(ctx context.Context, t ncn.Task, needy machine) (data []byte, fro
 		}
 		return nil, "", cmp.Or(err, lifecycle.Precondition.Errorf("%s lacks docs-csm, and %s", needy.Name, docsMissing))
 	}
-	var rpm bytes.Buffer
 	fetch := scripts.Command("csm.docs-fetch")
 	fetch.ReadOnly = true
-	fetch.Stdout = &limitedWriter{&rpm, maxRPMSize}
-	_, err = source.run(ctx, fetch)
-	return rpm.Bytes(), source.Name, err
+	rpm, err := output.Collect(ctx, source.run, fetch)
+	return rpm.Stdout, source.Name, err
 }
 
 // rpmInstaller installs a package on a node.

@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/output"
 	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -48,9 +48,7 @@ func (g goss) Run(ctx context.Context, t ncn.Task, suite string) ([]ncn.Test, er
 	cmd := scripts.Command("csm.validate", suite)
 	cmd.ReadOnly = true
 	cmd.Stdin = strings.NewReader(password.Reveal() + "\n")
-	var output strings.Builder // the output can exceed the limit of Result
-	cmd.Stdout = &limitedWriter{&output, maxOutputSize}
-	out, err := m.run(ctx, cmd)
+	out, err := output.Collect(ctx, m.run, cmd)
 	if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok {
 		clean := *exit
 		clean.Stderr = password.Redact(clean.Stderr)
@@ -63,7 +61,7 @@ func (g goss) Run(ctx context.Context, t ncn.Task, suite string) ([]ncn.Test, er
 	if err != nil {
 		return nil, err
 	}
-	tests, err := parseGoss([]byte(output.String()), password)
+	tests, err := parseGoss(out.Stdout, password)
 	if err != nil {
 		return nil, fmt.Errorf("%w; it wrote %q", err,
 			printable.SanitizeLine(password.Redact(string(out.Stderr)), maxMessage))
@@ -88,17 +86,4 @@ func readSwitchPassword(ctx context.Context, m machine) (lifecycle.Secret, error
 		err = lifecycle.Invalid.Errorf("the password of %s contains a newline or NUL; correct it", SwitchAdmin)
 	}
 	return c.Password, err
-}
-
-// limitedWriter passes on at most left bytes.
-type limitedWriter struct {
-	to   io.Writer
-	left int
-}
-
-func (w *limitedWriter) Write(p []byte) (int, error) {
-	if w.left -= len(p); w.left < 0 {
-		return 0, lifecycle.Internal.Errorf("the output is too large")
-	}
-	return w.to.Write(p)
 }

@@ -1,38 +1,39 @@
 package sshrun
 
 import (
-	"bytes"
 	"errors"
-	"fmt"
 	"io"
 	"sync"
+
+	"github.com/ncnkit/lifecycle/internal/output"
 )
 
 var errCallReturned = errors.New("the call has returned")
 
-// outputWriter forwards output to w until rejectFurtherWrites is called. If w is nil, the output is
-// buffered.
+// outputWriter forwards output until rejectFurtherWrites is called.
 type outputWriter struct {
 	mu       sync.Mutex
-	w        io.Writer // nil: buffer the output
-	buffered bytes.Buffer
+	w        io.Writer
+	buffered *output.Buffer // is w, unless the caller streams the output
 	stopped  bool
 }
 
-func newOutputWriter(w io.Writer) *outputWriter { return &outputWriter{w: w} }
+// newOutputWriter buffers the output if w is nil.
+func newOutputWriter(w io.Writer) *outputWriter {
+	s := &outputWriter{w: w, buffered: output.NewBuffer(output.MaxResult)}
+	if w == nil {
+		s.w = s.buffered
+	}
+	return s
+}
 
 func (s *outputWriter) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch {
-	case s.stopped:
+	if s.stopped {
 		return 0, errCallReturned
-	case s.w != nil:
-		return s.w.Write(p)
-	case s.buffered.Len()+len(p) > maxStdout:
-		return 0, fmt.Errorf("more than %d MiB; set Command.Stdout to stream it", maxStdout>>20)
 	}
-	return s.buffered.Write(p)
+	return s.w.Write(p)
 }
 
 // rejectFurtherWrites makes later Writes fail, and waits for a Write in progress.
@@ -45,34 +46,5 @@ func (s *outputWriter) rejectFurtherWrites() {
 func (s *outputWriter) bufferedBytes() []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.buffered.Len() == 0 {
-		return nil
-	}
-	return bytes.Clone(s.buffered.Bytes())
-}
-
-// tailBuffer keeps the last max bytes.
-type tailBuffer struct {
-	mu  sync.Mutex
-	max int
-	buf []byte
-}
-
-func (t *tailBuffer) Write(p []byte) (int, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.buf = append(t.buf, p...)
-	if len(t.buf) > 2*t.max {
-		t.buf = append(t.buf[:0], t.buf[len(t.buf)-t.max:]...)
-	}
-	return len(p), nil
-}
-
-func (t *tailBuffer) lastBytes() []byte {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if len(t.buf) == 0 {
-		return nil
-	}
-	return bytes.Clone(t.buf[max(0, len(t.buf)-t.max):])
+	return s.buffered.Bytes()
 }

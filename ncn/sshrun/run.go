@@ -15,7 +15,7 @@ import (
 
 // Run implements [lifecycle.Runner]. Run sends cmd.Script unchanged as the exec request (RFC 4254,
 // section 6.5), and the node's login shell runs the script. Standard input is cmd.Args, one per
-// line, followed by cmd.Stdin. Without cmd.Stdout, Run returns up to 64 MiB of output.
+// line, followed by cmd.Stdin. Without cmd.Stdout, Run fails if the output exceeds 64 MiB.
 // [Config.Sudo] wraps the script.
 //
 // The kinds of errors:

@@ -11,12 +11,10 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/output"
 )
 
 const (
-	maxStdout = 64 << 20 // bytes of output that are returned rather than streamed
-	maxStderr = 64 << 10 // bytes that are kept from the end of standard error
-
 	streamBuffer = 256 << 10 // bytes that are read at once from a connection, and from streamed output
 
 	// gracePeriod limits two waits: for the peer to acknowledge the end of an abandoned session,
@@ -47,7 +45,7 @@ type commandOutcome struct {
 
 // runCommand sends the command and follows it to its end, or to the end of ctx.
 func (s *session) runCommand(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
-	stdout, stderr := newOutputWriter(cmd.Stdout), &tailBuffer{max: maxStderr}
+	stdout, stderr := newOutputWriter(cmd.Stdout), new(output.Tail)
 	if ctx.Err() != nil {
 		s.closeUnused()
 		return lifecycle.Result{}, s.p.contextError(ctx, "before sending the command")
@@ -62,13 +60,13 @@ func (s *session) runCommand(ctx context.Context, cmd lifecycle.Command) (lifecy
 	case o := <-done:
 		s.releaseSlot()
 		return lifecycle.Result{
-			Stdout: stdout.bufferedBytes(), Stderr: stderr.lastBytes(),
+			Stdout: stdout.bufferedBytes(), Stderr: stderr.Bytes(),
 		}, s.outcomeError(cmd, o, stderr)
 	case <-ctx.Done():
 		stdout.rejectFurtherWrites()
 		s.closeInBackground(finished)
 		return lifecycle.Result{
-				Stdout: stdout.bufferedBytes(), Stderr: stderr.lastBytes(),
+				Stdout: stdout.bufferedBytes(), Stderr: stderr.Bytes(),
 			}, s.p.errorf(lifecycle.Unknown,
 				"%s: %w; it was sent and may still be running: look at the node before doing it again", cmd.Name,
 				context.Cause(ctx))
@@ -106,7 +104,7 @@ func (s *session) closeInBackground(finished <-chan struct{}) {
 }
 
 // execAndWait speaks the session protocol (RFC 4254, section 6) until the channel is closed.
-func (s *session) execAndWait(cmd lifecycle.Command, stdout *outputWriter, stderr *tailBuffer) commandOutcome {
+func (s *session) execAndWait(cmd lifecycle.Command, stdout *outputWriter, stderr *output.Tail) commandOutcome {
 	var o commandOutcome
 	var outputs sync.WaitGroup
 	outputs.Go(func() {
@@ -172,7 +170,7 @@ func (o *commandOutcome) recordExitRequest(req *ssh.Request) {
 }
 
 // outcomeError returns the error for an outcome, or nil.
-func (s *session) outcomeError(cmd lifecycle.Command, o commandOutcome, stderr *tailBuffer) error {
+func (s *session) outcomeError(cmd lifecycle.Command, o commandOutcome, stderr *output.Tail) error {
 	const look = "it was sent and may still be running: look at the node before doing it again"
 	switch {
 	case o.refused:
@@ -185,7 +183,7 @@ func (s *session) outcomeError(cmd lifecycle.Command, o commandOutcome, stderr *
 		return s.p.errorf(lifecycle.Unknown, "%s: no exit status came (%w): %w; %s", cmd.Name, s.c.closeCause(),
 			&ssh.ExitMissingError{}, look)
 	case o.status != 0:
-		text := string(stderr.lastBytes())
+		text := string(stderr.Bytes())
 		if o.signal != "" {
 			text = strings.TrimSuffix(text, "\n") + "\nended by signal " + o.signal
 		}

@@ -84,11 +84,19 @@ func ListBlockDevices(ctx context.Context, m machine.Machine) (devices []Device,
 	return devices, fmt.Sprintf("%x", sha256.Sum256(out.Stdout)), err
 }
 
+// maxListedValues fits about 40,000 block devices. A Device takes a hundred times the memory of
+// its shortest JSON, so the limit of the output alone would not protect the controller.
+const maxListedValues = 500_000
+
 // parseDisks parses the output of disks.sh: lsblk's JSON, and lines with more properties.
 func parseDisks(out []byte) ([]Device, error) {
 	fail := func(format string, args ...any) ([]Device, error) {
 		return nil, lifecycle.Precondition.Errorf("the list of disks cannot be read: "+format, args...)
 	}
+	if bytes.Count(out, []byte(","))+bytes.Count(out, []byte("{")) > maxListedValues {
+		return fail("it has more than %d values", maxListedValues)
+	}
+
 	dec := json.NewDecoder(bytes.NewReader(out))
 	var list struct {
 		Blockdevices []Device `json:"blockdevices"`
@@ -103,7 +111,7 @@ func parseDisks(out []byte) ([]Device, error) {
 			continue
 		}
 		if len(fields) < 2 || told[fields[0]] == nil {
-			return fail("unexpected line %q", line)
+			return fail("unexpected line %.200q", line)
 		}
 		told[fields[0]][fields[1]] = strings.Join(fields[2:], " ")
 	}

@@ -295,14 +295,9 @@ func (f Backup) listUnsavedChanges(ctx context.Context, m backup.Manifest, roots
 
 // scanPaths returns the output of changed-files.sh.
 func (f Backup) scanPaths(ctx context.Context, roots []string) (string, error) {
-	var out strings.Builder // the output can exceed the limit of Result
 	cmd := machine.ScriptCommand("ncn.changed-files",
 		append([]string{f.Machine.IdentityFile}, machine.PrefixWithCount(roots)...)...)
-	cmd.Stdout = &out
-	if err := f.examineFiles(ctx, step.BackupTimeout, cmd); err != nil {
-		return "", err
-	}
-	return out.String(), nil
+	return f.examineFiles(ctx, step.BackupTimeout, cmd)
 }
 
 func (f Backup) findUnsavedChanges(ctx context.Context, m backup.Manifest, listing string) ([]string, error) {

@@ -2,7 +2,6 @@ package files
 
 import (
 	"archive/tar"
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/output"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
@@ -40,7 +40,9 @@ func (f Backup) ReadFile(ctx context.Context, name string) (data []byte, err err
 				return nil
 			}
 			if err == nil && h.Typeflag == tar.TypeReg && path.Clean(h.Name) == name {
-				data, err = io.ReadAll(archive)
+				content := output.NewBuffer(output.MaxCollected)
+				_, err = io.Copy(content, archive)
+				data = append([]byte{}, content.Bytes()...) // nil means that the file is missing
 			}
 			if err != nil {
 				return err
@@ -355,23 +357,47 @@ func (f Backup) statPaths(ctx context.Context, paths []string) (map[string]fileS
 	return f.statEntries(ctx, backup.Manifest{}, paths)
 }
 
+// statBatch is the number of paths for one run of checksums.sh. With the longest paths, the output
+// still fits its limit, so a backup of any size can be restored.
+const statBatch = 20_000
+
 // statEntries is statPaths for files that may be as large as those of m.
 func (f Backup) statEntries(ctx context.Context, m backup.Manifest, paths []string) (map[string]fileStat, error) {
-	var out bytes.Buffer // the output can exceed the limit of Result
-	cmd := machine.ScriptCommand("ncn.checksums", machine.PrefixWithCount(paths)...)
-	cmd.Stdout = &out
-	if err := f.examineFiles(ctx, stallTimeout(m), cmd); err != nil {
-		return nil, err
-	}
 	all := map[string]fileStat{}
-	for line := range strings.Lines(out.String()) {
-		what, rest, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
-		sum, path, _ := strings.Cut(rest, " ")
-		if what != "absent" {
-			all[path] = fileStat{what, sum}
+	for batch := range slices.Chunk(paths, statBatch) {
+		cmd := machine.ScriptCommand("ncn.checksums", machine.PrefixWithCount(batch)...)
+		listing, err := f.examineFiles(ctx, stallTimeout(m), cmd)
+		if err != nil {
+			return nil, err
+		}
+		if err := addStats(all, batch, listing); err != nil {
+			return nil, err
 		}
 	}
 	return all, nil
+}
+
+// addStats adds the output of checksums.sh for these paths. It keeps nothing else of the listing,
+// so that a node cannot fill the memory batch by batch.
+func addStats(all map[string]fileStat, paths []string, listing string) error {
+	const maxStatLength = 128 // a mode, two IDs and a SHA-256 sum
+	isRequested := map[string]bool{}
+	for _, name := range paths {
+		isRequested[name] = true
+	}
+
+	for line := range strings.Lines(listing) {
+		what, rest, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
+		sum, name, _ := strings.Cut(rest, " ")
+		if what == "absent" || !isRequested[name] {
+			continue
+		}
+		if len(what)+len(sum) > maxStatLength {
+			return lifecycle.Precondition.Errorf("the checksum of /%s is malformed; check sha256sum on the node", name)
+		}
+		all[strings.Clone(name)] = fileStat{strings.Clone(what), strings.Clone(sum)}
+	}
+	return nil
 }
 
 // firstPathDifferingFromManifest returns the first path that differs from the manifest, or "".

@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/internal/deadline"
+	"github.com/ncnkit/lifecycle/internal/output"
 	"github.com/ncnkit/lifecycle/internal/runenv"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -44,13 +45,21 @@ func withProgress(ctx context.Context, r io.Reader) io.Reader {
 	return io.TeeReader(r, progressWriter{ctx, io.Discard})
 }
 
-// examineFiles runs a script that reads files on the node, and writes its output to cmd.Stdout.
-func (f Backup) examineFiles(ctx context.Context, stall time.Duration, cmd lifecycle.Command) error {
-	return deadline.Transfer(ctx, "reading the node's files", stall, func(ctx context.Context) error {
+// examineFiles runs a script that reads files on the node, and returns its output.
+func (f Backup) examineFiles(ctx context.Context, stall time.Duration, cmd lifecycle.Command) (string, error) {
+	run := func(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 		cmd.Stdout = progressWriter{ctx, cmd.Stdout}
-		_, err := f.Machine.Run(ctx, cmd)
+		return f.Machine.Run(ctx, cmd)
+	}
+	var out lifecycle.Result
+	err := deadline.Transfer(ctx, "reading the node's files", stall, func(ctx context.Context) (err error) {
+		out, err = output.Collect(ctx, run, cmd)
 		return err
 	})
+	if err != nil {
+		return "", err
+	}
+	return string(out.Stdout), nil
 }
 
 // Upload stores the archive that write produces as the new backup.

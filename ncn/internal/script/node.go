@@ -112,6 +112,10 @@ func (c OnNode) Do(ctx context.Context) error {
 	return c.verifyScriptSucceeded(ctx, scriptAttempt{number: before.number + 1, restarted: true})
 }
 
+// maxOutputTail is the number of bytes that status.sh prints of a script's output. They go into the
+// journal, so the limit must not depend on the node.
+const maxOutputTail = 4096
+
 // waitForScriptExit waits until the script is not running on the node, and returns the last
 // attempt. A restarting node may refuse logins and kill commands.
 func (c OnNode) waitForScriptExit(ctx context.Context, mayRestart bool) (a scriptAttempt, err error) {
@@ -132,6 +136,7 @@ func (c OnNode) waitForScriptExit(ctx context.Context, mayRestart bool) (a scrip
 				return false, "", lifecycle.Unknown.Errorf("the record %.80q is damaged: look at %s", head,
 					c.actionRecordsDir())
 			}
+			output = output[max(0, len(output)-maxOutputTail):]
 			a.output = strings.TrimSpace(strings.ToValidUTF8(output, "?"))
 			return !running, "the script still runs", nil
 		})

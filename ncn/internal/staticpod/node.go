@@ -9,6 +9,7 @@ import (
 	"unicode"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/output"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
@@ -30,6 +31,7 @@ type node struct {
 	entries      map[string]*entry
 	kubeletFlags map[string]string
 	isStamped    bool // the end of the installation is known
+	size         int  // of all answers, and of the paths made from them, in bytes
 	err          error
 }
 
@@ -53,19 +55,40 @@ func (n *node) fetch(ctx context.Context, names ...string) {
 	if n.err != nil || len(unread) == 0 {
 		return
 	}
-	var out strings.Builder // the output is secret, and can exceed the limit of Result
+
 	args := append([]string{n.machine.IdentityFile}, machine.PrefixWithCount(unread)...)
-	cmd := machine.ScriptCommand("ncn.pod-files", args...)
-	cmd.Stdout = &out
-	if _, n.err = n.machine.Run(ctx, cmd); n.err == nil && !n.parse(out.String()) {
+	out, err := output.Collect(ctx, n.machine.Run, machine.ScriptCommand("ncn.pod-files", args...))
+	if err != nil {
+		n.err = err
+		return
+	}
+
+	n.size += len(out.Stdout)
+	isComplete := n.parse(string(out.Stdout)) // the output is secret
+	switch {
+	case n.isTooLarge():
+		n.err = lifecycle.Precondition.Errorf("the node's static pods lead to too many files: %w; "+
+			"check their manifests", output.ErrTooLarge)
+	case !isComplete:
 		n.err = lifecycle.Precondition.Errorf("the list of the node's static pods is incomplete; try again")
 	}
 }
+
+const (
+	maxEntries  = 100_000 // paths that one search reads
+	maxFileSize = 2 << 20 // bytes; pod-files.sh leaves out the content of files over 1 MiB
+)
+
+// isTooLarge limits the whole search, because each answer of a node can lead to further files.
+func (n *node) isTooLarge() bool { return n.size > output.MaxCollected || len(n.entries) > maxEntries }
 
 // parse reports whether the output is complete.
 func (n *node) parse(out string) bool {
 	name, e := "", &entry{}
 	for line := range strings.SplitSeq(out, "\n") {
+		if n.isTooLarge() {
+			return false
+		}
 		switch key, value, _ := strings.Cut(line, " "); key {
 		case "stamped":
 			n.isStamped = true
@@ -78,10 +101,12 @@ func (n *node) parse(out string) bool {
 			n.entries[name] = e
 		case "child":
 			e.children = append(e.children, path.Join(name, value))
+			n.size += len(name)
 		case "real":
 			e.realPath = value
 		case "link":
 			e.target = resolve(name, value)
+			n.size += len(name)
 		case "installed":
 			e.isInstalled = true
 		case "packaged":
@@ -89,6 +114,9 @@ func (n *node) parse(out string) bool {
 		case "data":
 			var err error
 			if e.data, err = base64.StdEncoding.DecodeString(value); err != nil {
+				return false
+			}
+			if len(e.data) > maxFileSize {
 				return false
 			}
 		case "end":

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/output"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
@@ -19,6 +20,8 @@ const (
 	scanTimeout = 3 * time.Minute
 	// maxLocations keeps a report small enough for the journal.
 	maxLocations = 1000
+	// maxLocationLength is PATH_MAX of Linux.
+	maxLocationLength = 4096
 )
 
 // Scan lists the node's files outside the scope. The report is incomplete if the script fails or
@@ -30,12 +33,10 @@ func Scan(ctx context.Context, m machine.Machine, scope Scope) (Report, error) {
 	limited, cancel := context.WithTimeout(ctx, scanTimeout)
 	defer cancel()
 
-	var out strings.Builder // the output can exceed the limit of Result
 	cmd := machine.ScriptCommand("ncn.unsaved", machine.PrefixWithCount(scope.patterns())...)
-	cmd.Stdout = &out
-	_, err := m.Run(limited, cmd)
+	out, err := output.Collect(limited, m.Run, cmd)
 
-	report := parseReport(out.String())
+	report := parseReport(string(out.Stdout))
 	report.Scope = scope
 	if err == nil {
 		return report, nil
@@ -50,16 +51,16 @@ func Scan(ctx context.Context, m machine.Machine, scope Scope) (Report, error) {
 var locationLine = regexp.MustCompile(`^(\d+) (\d+) (/[^\t]+)\t(/.+)\n$`)
 
 // parseReport parses the output of unsaved.sh.
-func parseReport(output string) (r Report) {
+func parseReport(listing string) (r Report) {
 	// JSON would change invalid UTF-8, and the ID of an accepted loss would then never match.
-	lines := slices.Collect(strings.Lines(strings.ToValidUTF8(output, "?")))
+	lines := slices.Collect(strings.Lines(strings.ToValidUTF8(listing, "?")))
 	if last := len(lines) - 1; last >= 0 && lines[last] == "complete\n" {
 		lines, r.Complete = lines[:last], true
 	}
 
 	for _, line := range lines {
 		fields := locationLine.FindStringSubmatch(line)
-		if fields == nil {
+		if fields == nil || len(fields[3]) > maxLocationLength {
 			r.Complete = false
 			continue
 		}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/output"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
@@ -56,13 +57,12 @@ func locate(ctx context.Context, m machine.Machine, volumes []Volume) error {
 	if len(paths) == 0 {
 		return nil
 	}
-	var out strings.Builder // the output can exceed the limit of Result
 	cmd := machine.ScriptCommand("ncn.volumes", machine.PrefixWithCount(paths)...)
-	cmd.Stdout = &out
-	if _, err := m.Run(ctx, cmd); err != nil {
+	out, err := output.Collect(ctx, m.Run, cmd)
+	if err != nil {
 		return fmt.Errorf("the paths of the node's volumes cannot be read: %w; check its file systems", err)
 	}
-	found := parseLocations(out.String())
+	found := parseLocations(string(out.Stdout), len(paths))
 	if len(found) != len(paths) {
 		return lifecycle.Precondition.Errorf("the node has described %d of its %d volumes; check its file systems",
 			len(found), len(paths))
@@ -76,7 +76,12 @@ func locate(ctx context.Context, m machine.Machine, volumes []Volume) error {
 	return nil
 }
 
-func parseLocations(listing string) (found []location) {
+// maxMounts is the default of fs.mount-max in Linux.
+const maxMounts = 100_000
+
+// parseLocations returns nil if the listing has more mounts than a node can have, or more locations
+// than expected. Each location copies the mounts, so a small listing could fill the memory.
+func parseLocations(listing string, expected int) (found []location) {
 	var links, targets []string
 	mounts := map[string]mount{}
 	for line := range strings.Lines(listing) {
@@ -100,6 +105,9 @@ func parseLocations(listing string) (found []location) {
 			})
 			found = append(found, l)
 			links = nil
+		}
+		if len(targets) > maxMounts || len(found) > expected {
+			return nil
 		}
 	}
 	return found
