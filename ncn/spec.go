@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
 // Spec is a request as data. The same value is previewed, run as a job ([Kind]), kept
@@ -183,6 +184,9 @@ func (s Spec) checkImages() error {
 	for _, image := range []*ImageRef{s.Image, s.WorkerImage, s.StorageImage} {
 		if image != nil && (image.Path == "" || image.Version == "") {
 			return lifecycle.Invalid.Errorf("the image %.200q lacks its path or its version; give both", image)
+		}
+		if image != nil && !machine.Image(*image).IsPlain() { // a node could not report it
+			return lifecycle.Invalid.Errorf("the image %.200q has special characters of a shell; rename it", image)
 		}
 	}
 	return nil

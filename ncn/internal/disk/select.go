@@ -122,6 +122,7 @@ func parseDisks(out []byte) ([]Device, error) {
 			if d.Signature, ok = told["signature"][d.Name]; !ok {
 				missing = d.Name
 			}
+			d.dropUnsafeIDs()
 			d.label, d.transport = told["label"][d.Name], told["transport"][d.Name]
 			d.Owner = strings.Fields(told["owner"][d.Name])
 			for at, upper := range told["overlay"] {
@@ -136,6 +137,17 @@ func parseDisks(out []byte) ([]Device, error) {
 	}
 	markSharedWWNs(list.Blockdevices)
 	return list.Blockdevices, nil
+}
+
+// dropUnsafeIDs keeps a forged ID from the installer's commands. Refusing the whole list would let
+// the odd serial number of a virtual CD prevent a rebuild.
+func (d *Device) dropUnsafeIDs() {
+	if !machine.IsPlain("wwn-" + d.WWN) {
+		d.WWN = ""
+	}
+	if !machine.IsPlain("serial-" + d.Serial) {
+		d.Serial = ""
+	}
 }
 
 // markSharedWWNs finds disks with one WWN and different serial numbers, as some cheap SSDs have.

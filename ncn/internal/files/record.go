@@ -161,6 +161,8 @@ func (f Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s Sta
 	switch {
 	case id.Boot == "":
 	case f.Machine.Node.Role == lifecycle.Storage && id.Wiped != "" && id.Ceph == "": // its volumes are gone
+	case stage == Restoring && !namesBackup(id.Mark.Source):
+		s.Ambiguity = "the node reports an interrupted restore, but names none of its own backups"
 	case stage == Restoring:
 		s.Source, s.Ambiguity = id.Mark.Source, ""
 	default:

@@ -12,7 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// Identity is a machine's own report of its identity.
+// Identity is a machine's own report of its identity. The machine may be compromised, so all
+// reported values are plain (see [IsPlain]), and Mark.Source never names another node's backup.
 type Identity struct {
 	XName  string // content of the identity file; empty without one
 	UUID   string // DMI product UUID; empty on a machine without DMI
@@ -107,7 +108,37 @@ func (m Machine) ReadIdentityWithCommand(ctx context.Context, cmd lifecycle.Comm
 		id.Booted = m.ReadCmdline(m.Node, cmdline)
 	}
 	id.HostKey, id.Certified = out.HostKey, out.HostCertified
-	return id, err
+	return id.withoutUnsafeClaims(m.Node.Name), err
+}
+
+// withoutUnsafeClaims treats an unsafe image or backup as unknown. Unlike a refusal, that leaves
+// the node able to be rebooted and rebuilt.
+func (id Identity) withoutUnsafeClaims(node string) Identity {
+	if !id.Booted.Image.IsPlain() || !IsPlain(id.Booted.System) {
+		id.Booted.Image, id.Booted.System = Image{}, ""
+	}
+	if !IsPlain(id.Mark.Image) {
+		id.Mark.Image = ""
+	}
+	if !isOwnSource(id.Mark.Source, node) {
+		id.Mark.Source = ""
+	}
+	return id
+}
+
+// isOwnSource reports whether source is a word such as "current", or the prefix of a backup of the
+// node: "ncn-backups/NODE/NAME".
+func isOwnSource(source, node string) bool {
+	if !IsPlain(source) {
+		return false
+	}
+	switch parts := strings.Split(source, "/"); len(parts) {
+	case 1:
+		return true
+	case 3:
+		return parts[1] == node
+	}
+	return false
 }
 
 // ProbeTimeout limits one question to a node.
@@ -148,6 +179,16 @@ func parseIdentity(out []byte) (id Identity, cmdline string, err error) {
 	id.Mark.Source, id.Mark.Image, _ = strings.Cut(mark, " ")
 	id.Unprivileged = user == "unprivileged"
 	id.Stopping = system == "stopping"
+
+	for _, value := range []string{
+		id.XName, id.UUID, id.Boot, id.Installed, id.Born, id.Order,
+		id.CloudInit, id.Wiped, id.Ceph, id.Etcd, id.Mark.Stage,
+	} {
+		if !IsPlain(value) {
+			return Identity{}, "", lifecycle.Precondition.Errorf("the machine reports the malformed ID %.100q; "+
+				"correct its identity file or its files in /var/lib/lifecycle, unless it is compromised", value)
+		}
+	}
 	if id.Boot == "" {
 		return id, cmdline, lifecycle.Precondition.Errorf(
 			"the machine does not report its boot ID; check /proc/sys/kernel/random/boot_id on it")

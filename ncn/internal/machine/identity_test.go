@@ -2,6 +2,8 @@ package machine
 
 import (
 	"context"
+	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -126,4 +128,41 @@ func TestInspectReportsHostKeyAndCommandLine(t *testing.T) {
 	id, err := m.Inspect(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, Identity{XName: "x", UUID: "u", Boot: "b", Booted: Booted{System: "c"}, HostKey: stub.HostKey}, id)
+}
+
+func TestMarkNamesOnlyOwnBackups(t *testing.T) {
+	for source, isKept := range map[string]bool{
+		"current":                    true,
+		"ncn-backups/w1/time-run":    true,
+		"ncn-backups/w10/time-run":   false,
+		"ncn-backups/w1/../m1/a":     false,
+		"ncn-backups/m1/../w1/a":     false,
+		"ncn-backups/w1/$(poweroff)": false,
+	} {
+		m := plannedMachine("files restoring "+source+" debian/12", nil)
+		m.Node.Name = "w1"
+		id, err := m.Inspect(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, isKept, id.Mark.Source != "", source)
+	}
+}
+
+func FuzzIdentityIsHarmless(f *testing.F) {
+	for _, tag := range []string{
+		"xname", "uuid", "boot", "installed", "root", "born", "order", "cloud-init", "wiped", "ceph", "etcd",
+		"image-path", "image-version", "cmdline", "files", "files restored", "files restored none",
+	} {
+		for _, value := range []string{"$(id)", "a;id", "\x1b[2J", "\xff", strings.Repeat("x", 10_000)} {
+			f.Add(tag + " " + value)
+		}
+	}
+	f.Fuzz(func(t *testing.T, lines string) {
+		m := plannedMachine(lines, nil)
+		m.ReadCmdline = func(_ lifecycle.Node, cmdline string) Booted { return Booted{System: cmdline} }
+		id, _ := m.Inspect(t.Context())
+
+		all := fmt.Sprint(id)
+		require.NotRegexp(t, "[$`;&|'\"\\x00-\\x1f\\x{fffd}]", all)
+		require.Less(t, len(all), 10_000)
+	})
 }

@@ -36,6 +36,7 @@ func TestEndlessOutputOfAWorkerIsCutOff(t *testing.T) {
 	} {
 		t.Run(command, func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+				t := n.T
 				n.PutText("/etc/kubernetes/manifests/proxy.yaml", "kind: Pod")
 				if command == "ncn.volumes" {
 					require.NoError(t, n.Machine.AddLocalVolume("data", "/srv/data"))
@@ -59,6 +60,7 @@ func TestEndlessOutputOfAWorkerIsCutOff(t *testing.T) {
 // Each answer is small, but leads to a further file.
 func TestEndlessChainOfLinksIsCutOff(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+		t := n.T
 		padding, links := strings.Repeat("x", 1<<20), 0
 		answerWith(n, "ncn.pod-files", func(cmd lifecycle.Command) error {
 			if links++; links > 512 {
@@ -76,6 +78,7 @@ func TestEndlessChainOfLinksIsCutOff(t *testing.T) {
 // The controller joins the directory's name with each child.
 func TestShortListingOfLongPathsIsCutOff(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+		t := n.T
 		listing := "dir /" + strings.Repeat("x", 1<<20) + "\n" + strings.Repeat("child a\n", 300) + "end\n"
 		answerWith(n, "ncn.pod-files", func(cmd lifecycle.Command) error {
 			_, err := io.WriteString(cmd.Stdout, listing)

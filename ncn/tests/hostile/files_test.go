@@ -1,0 +1,105 @@
+package hostile_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// Root on a worker writes the name of a master's backup into the mark of an interrupted restore.
+func TestWorkerDoesNotGetTheBackupOfAMaster(t *testing.T) {
+	for _, tt := range []struct{ master, worker, file string }{
+		{"ncn-m002", "ncn-w002", "/etc/cray/kubernetes/encryption/keys.yaml"},
+		{"master2", "worker2", "/etc/kubernetes/manifests/kube-vip.yaml"},
+	} {
+		t.Run(tt.worker, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := fakes.New(fakes.Layout{Kubeadm: tt.worker == "worker2", Masters: 3, Workers: 3})
+				ctx, site, worker := t.Context(), w.Site(), w.Machine(tt.worker)
+				host := site.Host(tt.worker)
+				time.Sleep(time.Hour)
+				rig.PutFile(t, w, tt.master, tt.file, "kind: Pod # only for masters")
+				require.NoError(t, ncn.Backup(ctx, site.Host(tt.master)))
+				require.NoError(t, ncn.Backup(ctx, host))
+				ofMaster, err := site.FindBackup(ctx, tt.master)
+				require.NoError(t, err)
+				ofWorker, err := site.FindBackup(ctx, tt.worker)
+				require.NoError(t, err)
+
+				for _, name := range worker.ListPathsUnder("/root/.ssh") { // changed files would raise a question
+					_ = worker.Remove(name)
+				}
+				rig.PutFile(t, w, tt.worker, "/var/lib/lifecycle/files", "restoring "+ofMaster+" \n")
+				for _, err := range []error{ncn.Rebuild(ctx, host, ncn.Worker), ncn.Restore(ctx, host)} {
+					var refusal *ncn.ConsentError
+					require.ErrorAs(t, err, &refusal)
+					require.NotContains(t, refusal.Backup.Candidates, ofMaster)
+				}
+				require.NoError(t, ncn.Backup(ctx, host))
+				found, _ := site.FindBackup(ctx, tt.worker)
+				require.NotEqual(t, ofMaster, found)
+
+				require.NoError(t, ncn.Restore(ctx, host, ncn.FromBackup(ofWorker)))
+				got, _ := worker.ReadFile(tt.file)
+				require.NotContains(t, string(got), "only for masters")
+			})
+		})
+	}
+}
+
+// orderRecorder records the IDs that ncn/cmdinstall would pass to a site's commands.
+type orderRecorder struct {
+	ncn.Installer
+	values *[]string
+}
+
+func (r orderRecorder) Check(ctx context.Context, o ncn.Order) error {
+	*r.values = append(*r.values, o.UUID)
+	if o.Image != nil {
+		*r.values = append(*r.values, o.Image.String())
+	}
+	for _, disk := range append(o.Erase, o.Keep...) {
+		*r.values = append(*r.values, disk.ID)
+	}
+	return r.Installer.Check(ctx, o)
+}
+
+func TestWorkerPutsNoCodeIntoAnOrder(t *testing.T) {
+	for name, tt := range map[string]struct{ command, before string }{
+		"UUID":  {"ncn.inspect", "\nuuid "},
+		"image": {"ncn.inspect", "\nimage-version "},
+		"disks": {"ncn.disks", `"0x`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+				t := n.T
+				n.PutText(ncn.StampFile, "order\ndebian\n12\n")
+				var values []string
+				n.Site.Installer = orderRecorder{n.Site.Installer, &values}
+				honest, hasForged := n.Site.Exec, false
+				n.Site.Exec = rig.ExecFunc(
+					func(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+						out, err := honest.Run(ctx, node, cmd)
+						text := string(out.Stdout)
+						if node.Name == n.Node && cmd.Name == tt.command && strings.Contains(text, tt.before) {
+							out.Stdout, hasForged = []byte(strings.ReplaceAll(text, tt.before, tt.before+"$(id)")), true
+						}
+						return out, err
+					})
+
+				_, _ = rig.PlanHost(n.Context(), n.Host(), ncn.OpRebuild, ncn.Worker)
+				require.True(t, hasForged)
+				require.NotContains(t, strings.Join(values, " "), "$(id)")
+			})
+		})
+	}
+}
