@@ -30,7 +30,8 @@ type Node struct {
 	Addr  string // address for SSH, "host" or "host:port"; default: Name
 
 	// Transient means that the inventory forgets the node when its Node in Kubernetes is deleted,
-	// as kube.Inventory does. Package ncn refuses to erase such a node.
+	// as kube.Inventory does. Package ncn refuses to erase such a node. Its Addr may come from its
+	// own kubelet, so package ncn first asks the machine at a worker's address who it is.
 	Transient bool `json:",omitempty"`
 }
 

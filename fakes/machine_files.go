@@ -52,6 +52,8 @@ func (m *Machine) readFile(name string) ([]byte, error) {
 		return []byte(m.cmdline + "\n"), nil
 	case "/proc/sys/kernel/random/boot_id":
 		return []byte(m.bootID + "\n"), nil
+	case "/proc/sys/kernel/hostname":
+		return []byte(m.node.Name + "\n"), nil
 	case "/sys/class/dmi/id/product_uuid":
 		return []byte(m.uuid + "\n"), nil
 	case "/proc/mounts":
@@ -80,7 +82,8 @@ func (m *Machine) Stat(name string) (File, error) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	switch name {
-	case "/proc/cmdline", "/proc/sys/kernel/random/boot_id", "/sys/class/dmi/id/product_uuid":
+	case "/proc/cmdline", "/proc/sys/kernel/random/boot_id", "/proc/sys/kernel/hostname",
+		"/sys/class/dmi/id/product_uuid":
 		return File{Mode: 0o444}, nil
 	case "/":
 		return File{Mode: fs.ModeDir | 0o755}, nil

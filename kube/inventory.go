@@ -3,6 +3,10 @@ package kube
 import (
 	"cmp"
 	"context"
+	"net/netip"
+	"regexp"
+	"strconv"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 )
@@ -11,7 +15,9 @@ import (
 // Every call asks the API server, and returns its errors.
 //
 // A node for which [Node.IsControlPlane] holds is a master. Other nodes are workers. The address
-// for SSH is [Node.Address].
+// for SSH is [Node.Address]. A kubelet can report any text there, so anything but an IP address or
+// a DNS name is ignored, and the node is then reached by its name. A kubelet can also report the
+// address of another machine. Package ncn detects that; your own use of the address does not.
 //
 // An Inventory cannot serve a rebuild, which replaces the Node by one without an address.
 // So its nodes are Transient. For rebuilds, use a [lifecycle.StaticInventory].
@@ -56,10 +62,31 @@ func (i Inventory) convertNode(n Node) lifecycle.Node {
 		role = lifecycle.Master
 	}
 	node := i.Overrides[n.Name]
-	node.Name, node.Role, node.Addr = n.Name, cmp.Or(node.Role, role), cmp.Or(node.Addr, n.Address)
-	node.Transient = true
+	node.Name, node.Role, node.Transient = n.Name, cmp.Or(node.Role, role), true
+	if node.Addr == "" && isValidAddress(n.Address) {
+		node.Addr = n.Address
+	}
 	return node
 }
+
+// isValidAddress accepts an IP address or a DNS name, with an optional port. The zone of an IPv6
+// address may be any text, and would name an interface of the controller, so it is not accepted.
+func isValidAddress(address string) bool {
+	if parsed, err := netip.ParseAddrPort(address); err == nil {
+		return parsed.Addr().Zone() == ""
+	}
+	if parsed, err := netip.ParseAddr(address); err == nil {
+		return parsed.Zone() == ""
+	}
+
+	host, port, hasPort := strings.Cut(address, ":")
+	if _, err := strconv.ParseUint(port, 10, 16); hasPort && err != nil {
+		return false
+	}
+	return dnsNamePattern.MatchString(host)
+}
+
+var dnsNamePattern = regexp.MustCompile(`^[A-Za-z0-9]([-A-Za-z0-9.]{0,251}[A-Za-z0-9])?$`)
 
 // IsControlPlane reports whether the node has the label node-role.kubernetes.io/control-plane, that
 // label's name before 1.24 (master), or [Node.HasEtcdRole].

@@ -59,3 +59,28 @@ func TestInventoryHasRolesAddressesAndOverrides(t *testing.T) {
 		require.ErrorIs(t, err, lifecycle.NotFound, "a first label is no alias")
 	}
 }
+
+func addressInInventory(t *testing.T, reported string) string {
+	nodes := []kube.Node{{Meta: kube.Meta{Name: "a"}, Address: reported}, {Meta: kube.Meta{Name: "b"}}}
+	all, err := kube.Inventory{API: fixedNodes{nodes: nodes}}.Nodes(t.Context())
+	require.NoError(t, err, "one Node must not break the inventory")
+	require.Len(t, all, 2)
+	return all[0].Addr
+}
+
+func TestInventoryKeepsValidAddresses(t *testing.T) {
+	for _, address := range []string{"10.0.0.1", "10.0.0.1:2201", "fd00::1", "[fd00::1]:22", "A.example", "a:22"} {
+		require.Equal(t, address, addressInInventory(t, address))
+	}
+}
+
+func FuzzInventoryAddressIsOneWord(f *testing.F) {
+	for _, address := range []string{
+		"fe80::1%$(id)", "[fe80::1%;id]:22", "-oProxyCommand", "a b", "a\n", "a:$(id)", "a:", "*", "\x1b[2J",
+	} {
+		f.Add(address)
+	}
+	f.Fuzz(func(t *testing.T, address string) {
+		require.Regexp(t, `^([\w:\[][-\w.:\]]*[\w:]|\w)?$`, addressInInventory(t, address))
+	})
+}

@@ -72,7 +72,7 @@ func (s *Site) runCondition(ctx context.Context, name string, node lifecycle.Nod
 	}
 	cmd.ReadOnly = true
 	_, err = machine.QueryWithTimeout(ctx, func(ctx context.Context) (lifecycle.Result, error) {
-		return s.Exec.Run(ctx, node, cmd)
+		return s.runner().Run(ctx, node, cmd)
 	})
 	holds = err == nil
 	if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok && exit.Status == 1 {

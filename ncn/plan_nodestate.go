@@ -7,6 +7,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/internal/nodelist"
 	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/job"
@@ -82,6 +83,7 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
+	ctx = jobscope.New(ctx) // the checks of the addresses share one list of Nodes
 	cluster := s.viewCluster(ctx, nodes)
 	checkStore := sync.OnceValue(func() error {
 		return callWithTimeout(ctx, func(ctx context.Context) error {

@@ -191,7 +191,7 @@ func (h Host) Exec(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result
 	if err != nil {
 		return lifecycle.Result{}, lifecycle.Wrap(err, h.Name)
 	}
-	out, err := h.site.Exec.Run(ctx, node, cmd)
+	out, err := h.site.runner().Run(ctx, node, cmd)
 	return out, lifecycle.Wrap(err, node.Name)
 }
 

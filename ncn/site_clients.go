@@ -88,8 +88,8 @@ func wrapTransportIfSet[T any](transport T, wrapper func(T) T) (wrapped T) {
 
 func (s *Site) newMachine(node lifecycle.Node) machine.Machine {
 	m := machine.Machine{
-		Node: node, Exec: s.Exec, SitePollInterval: max(s.PollInterval, 0), Timeouts: s.Timeouts.stepTimeouts(),
-		IdentityFile: s.Platform.IdentityFile,
+		Node: node, Exec: s.runner(), IdentityFile: s.Platform.IdentityFile,
+		SitePollInterval: max(s.PollInterval, 0), Timeouts: s.Timeouts.stepTimeouts(),
 	}
 	if !isNil(s.Platform.Boot) {
 		m.ReadCmdline = s.readCmdline

@@ -47,6 +47,15 @@ func Hints(ctx context.Context) []kube.Node {
 	return nil
 }
 
+// Recent returns the job's last result of [All] if that is at most a minute old, or else a fresh
+// list.
+func Recent(ctx context.Context, api kube.Nodes) ([]kube.Node, error) {
+	if last := newest(ctx).Load(); last != nil && time.Since(last.time) <= maxAge {
+		return last.nodes, nil
+	}
+	return All(ctx, api)
+}
+
 // Named returns the fresh state of those of the named Nodes that exist, sorted by name.
 func Named(ctx context.Context, api kube.Nodes, names []string) (nodes []kube.Node, err error) {
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
@@ -109,9 +118,7 @@ func Inventory(ctx context.Context, inventory lifecycle.Inventory, known []kube.
 func InventoryAtStart(ctx context.Context, inventory lifecycle.Inventory) (_ []lifecycle.Node, err error) {
 	var known []kube.Node
 	if ofKube, ok := inventory.(kube.Inventory); ok {
-		if last := newest(ctx).Load(); last != nil && time.Since(last.time) <= maxAge {
-			known = last.nodes
-		} else if known, err = All(ctx, ofKube.API); err != nil {
+		if known, err = Recent(ctx, ofKube.API); err != nil {
 			return nil, err
 		}
 	}

@@ -179,7 +179,7 @@ func (t *hostKeyVerifier) checkKeyIsKnown(key ssh.PublicKey) error {
 	remedy := "add a host certificate"
 	if t.file != "" {
 		remedy = fmt.Sprintf("add it to %s, as with `ssh-keyscan -t %s -p %s %s >>%s`",
-			t.file, shortKeyType(key), t.peer.port, t.peer.host, quoteIfNeeded(t.file))
+			t.file, shortKeyType(key), t.peer.port, quoteIfNeeded(t.peer.host), quoteIfNeeded(t.file))
 	}
 	return t.newDeniedError(key, "the host is unknown; %s, then %s", adviseComparison(key), remedy)
 }

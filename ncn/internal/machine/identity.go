@@ -19,6 +19,8 @@ type Identity struct {
 	UUID   string // DMI product UUID; empty on a machine without DMI
 	Boot   string // the kernel's boot ID
 	Booted Booted
+	// Hostname is the kernel's. It is the default name of the machine's Node in Kubernetes.
+	Hostname string
 	// Installed differs for each installation. It is the birth time of the identity file, or else
 	// has the UUID of the root file system and Order. Empty means unknown, as for a live system.
 	Installed string
@@ -161,7 +163,7 @@ func parseIdentity(out []byte) (id Identity, cmdline string, err error) {
 	fields := map[string]*string{
 		"xname": &id.XName, "uuid": &id.UUID, "boot": &id.Boot, "cmdline": &cmdline,
 		"installed": &id.Installed, "cloud-init": &id.CloudInit, "wiped": &id.Wiped, "ceph": &id.Ceph,
-		"system": &system, "user": &user,
+		"system": &system, "user": &user, "hostname": &id.Hostname,
 		"etcd": &id.Etcd, "files": &mark,
 		"root": &root, "born": &id.Born, "order": &id.Order,
 		"image-path": &id.Booted.Image.Path, "image-version": &id.Booted.Image.Version,
@@ -181,7 +183,7 @@ func parseIdentity(out []byte) (id Identity, cmdline string, err error) {
 	id.Stopping = system == "stopping"
 
 	for _, value := range []string{
-		id.XName, id.UUID, id.Boot, id.Installed, id.Born, id.Order,
+		id.XName, id.UUID, id.Boot, id.Installed, id.Born, id.Order, id.Hostname,
 		id.CloudInit, id.Wiped, id.Ceph, id.Etcd, id.Mark.Stage,
 	} {
 		if !IsPlain(value) {

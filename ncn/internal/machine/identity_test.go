@@ -149,7 +149,7 @@ func TestMarkNamesOnlyOwnBackups(t *testing.T) {
 
 func FuzzIdentityIsHarmless(f *testing.F) {
 	for _, tag := range []string{
-		"xname", "uuid", "boot", "installed", "root", "born", "order", "cloud-init", "wiped", "ceph", "etcd",
+		"xname", "uuid", "boot", "installed", "root", "born", "order", "cloud-init", "wiped", "ceph", "etcd", "hostname",
 		"image-path", "image-version", "cmdline", "files", "files restored", "files restored none",
 	} {
 		for _, value := range []string{"$(id)", "a;id", "\x1b[2J", "\xff", strings.Repeat("x", 10_000)} {

@@ -77,7 +77,7 @@ func TestWorkerPutsNoCodeIntoAnOrder(t *testing.T) {
 	for name, tt := range map[string]struct{ command, before string }{
 		"UUID":  {"ncn.inspect", "\nuuid "},
 		"image": {"ncn.inspect", "\nimage-version "},
-		"disks": {"ncn.disks", `"0x`},
+		"disks": {"ncn.disks", `"wwn":"`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {

@@ -48,6 +48,9 @@ if [ -d /etc/ ] && [ ! -w /etc/ ] && [ ! -w /run/ ]; then
   printf 'user unprivileged\n'
 fi
 printf 'boot %s\n' "$(cat /proc/sys/kernel/random/boot_id)"
+if [ -e /proc/sys/kernel/hostname ]; then
+  printf 'hostname %s\n' "$(cat /proc/sys/kernel/hostname)"
+fi
 printf 'cmdline %s\n' "$(cat /proc/cmdline)"
 # The generator of cloud-init writes "enabled", the first stage status.json, and the last stage
 # result.json (cloudinit/cmd/status.py). "cloud-init status" would say "disabled" too early, because
