@@ -183,8 +183,8 @@ func parseIdentity(out []byte) (id Identity, cmdline string, err error) {
 	id.Stopping = system == "stopping"
 
 	for _, value := range []string{
-		id.XName, id.UUID, id.Boot, id.Installed, id.Born, id.Order, id.Hostname,
-		id.CloudInit, id.Wiped, id.Ceph, id.Etcd, id.Mark.Stage,
+		id.XName, id.UUID, id.Boot, id.Order, id.Hostname, id.CloudInit, id.Wiped, id.Ceph, id.Etcd, id.Mark.Stage,
+		strings.TrimPrefix(id.Installed, "-"), strings.TrimPrefix(id.Born, "-"), // a file's time may be before 1970
 	} {
 		if !IsPlain(value) {
 			return Identity{}, "", lifecycle.Precondition.Errorf("the machine reports the malformed ID %.100q; "+

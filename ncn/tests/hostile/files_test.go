@@ -2,6 +2,7 @@ package hostile_test
 
 import (
 	"context"
+	"io/fs"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -77,7 +78,7 @@ func TestWorkerPutsNoCodeIntoAnOrder(t *testing.T) {
 	for name, tt := range map[string]struct{ command, before string }{
 		"UUID":  {"ncn.inspect", "\nuuid "},
 		"image": {"ncn.inspect", "\nimage-version "},
-		"disks": {"ncn.disks", `"wwn":"`},
+		"disks": {"ncn.disks", `"wwn": "`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
@@ -96,10 +97,27 @@ func TestWorkerPutsNoCodeIntoAnOrder(t *testing.T) {
 						return out, err
 					})
 
-				_, _ = rig.PlanHost(n.Context(), n.Host(), ncn.OpRebuild, ncn.Worker)
+				_, err := rig.PlanHost(n.Context(), n.Host(), ncn.OpRebuild, ncn.Worker)
+				if name != "UUID" { // the others are dropped, so the node can still be rebuilt
+					require.NoError(t, err)
+				}
 				require.True(t, hasForged)
 				require.NotContains(t, strings.Join(values, " "), "$(id)")
 			})
 		})
 	}
+}
+
+// SECURITY.md has this recipe.
+func TestRebuildWithoutFilesRemovesTheStaticPodsOfAnAttacker(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
+		const manifest = "/etc/kubernetes/manifests/backdoor.yaml"
+		n.PutText(manifest, "{kind: Pod, metadata: {name: backdoor}, spec: {containers: [{name: sh}]}}")
+		time.Sleep(time.Hour)
+
+		require.NoError(n, n.Rebuild(ncn.FromBackup(ncn.NoFiles), ncn.Waive("static-pods", "compromised"),
+			ncn.Accept("file:"+manifest, "compromised")))
+		_, err := n.Machine.ReadFile(manifest)
+		require.ErrorIs(n, err, fs.ErrNotExist)
+	})
 }
