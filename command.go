@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"strings"
+
+	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
 // Command is a shell script to run on a node. The script must be a constant, and variable values go
@@ -77,9 +79,10 @@ type ExitError struct {
 // ErrorType implements [DurableError].
 func (*ExitError) ErrorType() string { return "lifecycle.ExitError" }
 
-// Error names the command, its exit status and its standard error.
+// Error names the command, its exit status and its standard error, without control characters.
 func (e *ExitError) Error() string {
-	return fmt.Sprintf("%s: exit status %d: %s", e.Command, e.Status, strings.TrimSpace(e.Stderr))
+	stderr := printable.ReplaceControls(strings.TrimSpace(e.Stderr))
+	return fmt.Sprintf("%s: exit status %d: %s", e.Command, e.Status, stderr)
 }
 
 // Runner runs commands on nodes. Implementations are safe for concurrent use.

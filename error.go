@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+
+	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
 // Kind is the class of an error. Programs should decide by an error's Kind, not by its message:
@@ -80,7 +82,7 @@ type Error struct {
 }
 
 // Error formats the error as one line: host, step, cause. The host appears once, even if the cause
-// repeats it.
+// repeats it. The cause may quote a node, so characters that could control a terminal are replaced.
 func (e *Error) Error() string {
 	var b strings.Builder
 	for _, part := range []string{e.Host, e.ownStep()} {
@@ -98,7 +100,7 @@ func (e *Error) Error() string {
 	} else {
 		b.WriteString(string(e.Kind))
 	}
-	return b.String()
+	return printable.ReplaceControls(b.String())
 }
 
 // Unwrap returns the cause and the kind, so that [errors.Is] and [errors.As] find both.

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
 // EventType is the kind of an event.
@@ -51,7 +53,7 @@ type Event struct {
 }
 
 // String formats the event as one line, without the time: "ncn-w001 8/28 wipe: erase the disks of
-// ncn-w001".
+// ncn-w001". Summary and Detail may quote a node, so String replaces control characters.
 func (e Event) String() string {
 	texts := []string{cmp.Or(e.Node, "job "+e.Job)}
 	if e.Step != "" {
@@ -78,7 +80,7 @@ func (e Event) String() string {
 			texts = append(texts, text)
 		}
 	}
-	return strings.Join(texts, ": ")
+	return printable.ReplaceControls(strings.Join(texts, ": "))
 }
 
 // Observer receives events, one at a time per job, and must not block for long.

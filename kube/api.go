@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
 // API is the part of the Kubernetes API that this package uses. Package kube/kubeclient implements
@@ -185,7 +186,8 @@ func (n Node) Ready() (ok bool, why string) { return isReadyConditionTrue(n.Cond
 func isReadyConditionTrue(conditions []Condition) (ok bool, why string) {
 	for _, c := range conditions {
 		if c.Type == "Ready" {
-			return c.Status == "True", fmt.Sprintf("Ready is %s: %s %s", c.Status, c.Reason, c.Message)
+			why = fmt.Sprintf("Ready is %s: %s %s", c.Status, c.Reason, c.Message) // a kubelet may write any text
+			return c.Status == "True", printable.SanitizeLine(why, 1000)
 		}
 	}
 	return false, "the Ready condition is missing"

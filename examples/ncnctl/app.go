@@ -120,7 +120,7 @@ func (a *app) openSite() (*site.Site, error) {
 		return nil, &commandError{what: "read the site file", err: err, help: help}
 	}
 	s.NCN.Actor = a.Actor
-	s.OnNotifyError = func(err error) { a.printToStderr("%v", err) }
+	s.OnNotifyError = func(err error) { a.printToStderr("%s", sanitizeLine(err.Error())) }
 	var reported sync.Map // a rebuild sends seven commands, and CSM locks every node
 	s.OnOverride = func(o power.Override) {
 		line := fmt.Sprintf("%s: %s; bmcs.locks permits commands anyway: %s", o.BMC,

@@ -25,4 +25,15 @@ func SanitizeLine(text string, limit int) string {
 	return string(line)
 }
 
+// ReplaceControls returns text with U+FFFD in place of each character that could control a
+// terminal. Newlines and tabs stay, and the carriage return of a CRLF is dropped.
+func ReplaceControls(text string) string {
+	return strings.Map(func(r rune) rune {
+		if r == '\n' || r == '\t' || unicode.IsGraphic(r) {
+			return r
+		}
+		return unicode.ReplacementChar
+	}, strings.ReplaceAll(text, "\r\n", "\n"))
+}
+
 func isSeparator(r rune) bool { return r == ' ' || r == unicode.ReplacementChar || !unicode.IsPrint(r) }

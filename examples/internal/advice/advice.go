@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -54,7 +55,7 @@ func Render(s job.Status, movesJournal bool, format func(args ...string) string)
 		}
 		command := ""
 		if args != nil {
-			command = join("   # ", format(args...), remark)
+			command = withComment(format(args...), remark)
 		}
 		t.add(a, command)
 	}
@@ -70,12 +71,27 @@ func RenderRefusal(list []job.Advice, format, repeat func(args ...string) string
 		case err != nil:
 			t.Hints = append(t.Hints, join(": ", a.Host, a.Reason))
 		case len(spec.Consent) > 0:
-			t.add(a, join("   # ", repeat(ConsentFlags(spec)...), a.Reason))
+			t.add(a, withComment(repeat(ConsentFlags(spec)...), a.Reason))
 		default:
-			t.add(a, join("   # ", format(Arguments(spec)...), a.Reason))
+			t.add(a, withComment(format(Arguments(spec)...), a.Reason))
 		}
 	}
 	return t
+}
+
+// withComment appends a remark to a command. The remark may have a node's file names. A newline
+// would end the comment, and an interactive zsh expands the text after a "#" by default.
+func withComment(command, remark string) string {
+	defuse := func(r rune) rune {
+		switch {
+		case unicode.IsSpace(r):
+			return ' '
+		case !unicode.IsPrint(r), strings.ContainsRune("$`|&<>", r):
+			return '?'
+		}
+		return r
+	}
+	return join("   # ", command, strings.Map(defuse, remark))
 }
 
 func join(separator string, parts ...string) string {

@@ -1,0 +1,21 @@
+package advice_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/examples/internal/advice"
+	"github.com/ncnkit/lifecycle/job"
+)
+
+// The reason may name a file of a compromised node.
+func TestCommentAddsNoCommand(t *testing.T) {
+	status := job.Status{ID: "j", Advice: []job.Advice{{Remedy: job.RemedyContinue, Reason: "/a\nid $(id) `id`"}}}
+	next := advice.Render(status, false, func(args ...string) string { return advice.ShellJoin(args) }).Next
+
+	require.Len(t, next, 1)
+	require.True(t, strings.HasPrefix(next[0], "continue j "))
+	require.False(t, strings.ContainsAny(next[0], "\n$`"), next[0])
+}
