@@ -123,7 +123,16 @@ spec:
       # A server whose node the other server drains is killed after this time. The other server then takes
       # its jobs over.
       terminationGracePeriodSeconds: 60
+      # The pods have root's SSH key for all nodes, which a compromised worker must not be able to read.
+      tolerations:
+        - {key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}
+        - {key: node-role.kubernetes.io/master, operator: Exists, effect: NoSchedule}
       affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+              - matchExpressions: [{key: node-role.kubernetes.io/control-plane, operator: Exists}]
+              - matchExpressions: [{key: node-role.kubernetes.io/master, operator: Exists}]
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: lifecycle}}}
