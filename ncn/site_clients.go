@@ -50,7 +50,7 @@ func (s *Site) newSafetyGates(drain *DrainArgs) gate.Cluster {
 			id, err := s.newMachine(node).ReadVerifiedIdentity(ctx)
 			return gate.Machine{
 				BootID: id.Boot, Stopping: id.Stopping, Wiped: id.Wiped != "", RunsCeph: id.Ceph != "",
-				EtcdRuns: id.Etcd == "running", EtcdStopped: id.Etcd == "stopped",
+				EtcdRuns: id.Etcd == "running", EtcdStopped: id.Etcd == "stopped", Hostname: id.Hostname,
 			}, err
 		}
 	}

@@ -51,6 +51,7 @@ type Cluster struct {
 // Machine is a node's own report of its state.
 type Machine struct {
 	BootID      string
+	Hostname    string
 	Stopping    bool // a shutdown has begun, or is scheduled
 	Wiped       bool // the running system has lost its disks
 	RunsCeph    bool

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
@@ -150,8 +151,11 @@ func (c Cluster) checkMachineMatchesKubeNode(ctx context.Context, node lifecycle
 	}
 	own, err := c.Kube.Node(ctx, node.Name)
 	isMissing := errors.Is(err, lifecycle.NotFound)
-	if err != nil && !isMissing || err == nil && own.BootID == m.BootID {
+	if err != nil && !isMissing {
 		return err
+	}
+	if !isMissing && own.BootID == m.BootID {
+		return c.checkBootIDNotCopied(ctx, node, m)
 	}
 	all, err := jobscope.ReadOnceInPreview(ctx, c.Kube.Nodes)
 	if err != nil {
@@ -159,13 +163,38 @@ func (c Cluster) checkMachineMatchesKubeNode(ctx context.Context, node lifecycle
 	}
 	if i := slices.IndexFunc(all, func(n kube.Node) bool { return n.BootID == m.BootID }); i >= 0 &&
 		all[i].Name != node.Name {
-		return newBlocker("the machine that answers is the Node %s; correct the name or the address in the inventory",
-			all[i].Name)
+		return newOtherNodeBlocker(all[i])
 	}
 	if ready, _ := own.Ready(); ready {
 		return newTemporaryBlocker("%s; if that lasts, the address or the kubeconfig is wrong", staleKubelet)
 	}
 	return c.checkKubeMatchesInventory(ctx, all)
+}
+
+// checkBootIDNotCopied refuses a worker whose kubelet reports the boot ID of another Node, unless
+// the machine has the worker's name. A static inventory may have been copied from Kubernetes,
+// together with a forged address.
+func (c Cluster) checkBootIDNotCopied(ctx context.Context, node lifecycle.Node, m Machine) error {
+	hasOtherName := m.Hostname != "" && !strings.EqualFold(m.Hostname, node.Name)
+	if node.Role != lifecycle.Worker || !hasOtherName {
+		return nil
+	}
+
+	all, err := nodelist.Recent(ctx, c.Kube)
+	if err != nil {
+		return err
+	}
+	for _, n := range all {
+		if n.BootID == m.BootID && n.Name != node.Name {
+			return newOtherNodeBlocker(n)
+		}
+	}
+	return nil
+}
+
+func newOtherNodeBlocker(n kube.Node) error {
+	return newBlocker("the machine that answers is the Node %s; correct the name or the address in the inventory",
+		n.Name)
 }
 
 // checkKubeMatchesInventory requires that one machine of the inventory is behind one of the Nodes.

@@ -176,21 +176,46 @@ func TestAddressThatChangesDuringARunIsCheckedAgain(t *testing.T) {
 	})
 }
 
-func TestForgedAddressDefersOnlyItsOwnNode(t *testing.T) {
+func TestForgedAddressInAStaticInventoryClosesTheGate(t *testing.T) {
 	forEachNaming(t, func(t *testing.T, c *routedCluster) {
-		boots := map[string]string{}
-		hosts := []string{"worker1", "worker2", "worker3", "master1"}
-		for _, name := range hosts {
-			boots[name] = c.Machine(name).BootID()
-		}
 		c.impersonate("master1")
+		nodes, err := c.site.Inventory.Nodes(t.Context())
+		require.NoError(t, err)
+		c.site.Inventory = lifecycle.StaticInventory(nodes)
 
-		jobs := job.New(c.site.Journal, ncn.Kind(c.site))
-		err := jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Role: ncn.AnyRole})
-		require.ErrorIs(t, err, lifecycle.Deferred)
-		for _, name := range hosts {
-			require.Equal(t, name == "worker2", c.Machine(name).BootID() == boots[name], name)
-		}
-		require.Empty(t, c.misrouted)
+		require.ErrorIs(t, ncn.MayGoDown(t.Context(), c.site.Host("worker2")), lifecycle.Precondition)
+		require.NoError(t, ncn.MayGoDown(t.Context(), c.site.Host("master1")))
 	})
+}
+
+func TestForgedAddressDefersOnlyItsOwnNode(t *testing.T) {
+	hosts := []string{"worker1", "worker2", "worker3", "master1"}
+	spec := ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Role: ncn.AnyRole}
+	for name, run := range map[string]func(context.Context, *ncn.Site) error{
+		"job": func(ctx context.Context, site *ncn.Site) error {
+			return job.New(site.Journal, ncn.Kind(site)).Run(ctx, spec)
+		},
+		"timer": func(ctx context.Context, site *ncn.Site) error {
+			timer := ncn.Timer{Site: site, Spec: spec}
+			_, err := timer.Run(ctx)
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			forEachNaming(t, func(t *testing.T, c *routedCluster) {
+				boots := map[string]string{}
+				for _, name := range hosts {
+					boots[name] = c.Machine(name).BootID()
+					rig.PutFile(t, c.Cluster, name, "/run/reboot-required", "")
+				}
+				c.impersonate("master1")
+
+				require.ErrorIs(t, run(t.Context(), c.site), lifecycle.Deferred)
+				for _, name := range hosts {
+					require.Equal(t, name == "worker2", c.Machine(name).BootID() == boots[name], name)
+				}
+				require.Empty(t, c.misrouted)
+			})
+		})
+	}
 }
