@@ -182,11 +182,16 @@ func checkBackupPaths(paths []string) error {
 
 func (s Spec) checkImages() error {
 	for _, image := range []*ImageRef{s.Image, s.WorkerImage, s.StorageImage} {
-		if image != nil && (image.Path == "" || image.Version == "") {
+		if image == nil {
+			continue
+		}
+		if image.Path == "" || image.Version == "" {
 			return lifecycle.Invalid.Errorf("the image %.200q lacks its path or its version; give both", image)
 		}
-		if image != nil && !machine.Image(*image).IsPlain() { // a node could not report it
-			return lifecycle.Invalid.Errorf("the image %.200q has special characters of a shell; rename it", image)
+		for _, part := range []string{image.Path, image.Version} {
+			if !machine.IsPlain(part) { // no node could report the image as installed
+				return lifecycle.Invalid.Errorf("%.200q has special characters of a shell; rename the image", part)
+			}
 		}
 	}
 	return nil

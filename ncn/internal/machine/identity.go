@@ -116,7 +116,7 @@ func (m Machine) ReadIdentityWithCommand(ctx context.Context, cmd lifecycle.Comm
 // withoutUnsafeClaims treats an unsafe image or backup as unknown. Unlike a refusal, that leaves
 // the node able to be rebooted and rebuilt.
 func (id Identity) withoutUnsafeClaims(node string) Identity {
-	if !id.Booted.Image.IsPlain() || !IsPlain(id.Booted.System) {
+	if !IsPlain(id.Booted.Image.Path) || !IsPlain(id.Booted.Image.Version) || !IsPlain(id.Booted.System) {
 		id.Booted.Image, id.Booted.System = Image{}, ""
 	}
 	if !IsPlain(id.Mark.Image) {

@@ -11,9 +11,6 @@ type Image struct {
 // String returns "PATH/VERSION", or "" for the zero Image.
 func (i Image) String() string { return strings.TrimSuffix(i.Path+"/"+i.Version, "/") }
 
-// IsPlain reports whether the path and the version are plain: see [IsPlain].
-func (i Image) IsPlain() bool { return IsPlain(i.Path) && IsPlain(i.Version) }
-
 // OrNil returns nil for an image that no request could name.
 func (i Image) OrNil() *Image {
 	if i.Version == "" {
