@@ -120,15 +120,16 @@ func isPoweredOffWorker(e outage.Entry) bool {
 	return e.Role == lifecycle.Worker && Op(e.Op) == OpPowerOff && e.End == outage.HandedOver && !e.Barred
 }
 
-// resolveJob plans each node once, and keeps those that may need the work. Without work, the batch
-// is idle, and may have no node.
-func (c *timerCall) resolveJob(ctx context.Context, spec Spec, report job.ReportPlan) (batch, *Forecast, error) {
-	site, last := c.Site, c.last
-	b, refusals, err := c.resolveHosts(ctx, spec)
+// resolveTimerJob plans each node once, and keeps those that may need the work. last is the timer's
+// last job, or zero. Without work, the batch is idle, and may have no node.
+func resolveTimerJob(
+	ctx context.Context, site *Site, spec Spec, last job.Status, broken []outage.BrokenWorkload, report job.ReportPlan,
+) (batch, *Forecast, error) {
+	b, refusals, err := resolveTimerHosts(ctx, site, spec)
 	if err != nil {
 		return b, nil, err
 	}
-	lastReplicas, err := c.listLastReplicaNodes(ctx)
+	lastReplicas, err := b.listLastReplicaNodes(ctx, broken)
 	if err != nil {
 		return b, nil, err
 	}
@@ -153,14 +154,14 @@ func (c *timerCall) resolveJob(ctx context.Context, spec Spec, report job.Report
 	return b, &Forecast{Op: spec.Op, Nodes: nodes}, nil
 }
 
-// resolveHosts is resolveAdmittedBatch, except that a few unfit hosts, such as a retired node or
+// resolveTimerHosts is resolveAdmittedBatch, except that a few unfit hosts, such as a retired node or
 // one without a zone, do not refuse the request. They become members, and refusals has their
 // errors.
-func (c *timerCall) resolveHosts(ctx context.Context, spec Spec) (b batch, refusals map[string]error, err error) {
+func resolveTimerHosts(ctx context.Context, site *Site, spec Spec) (b batch, refusals map[string]error, err error) {
 	const maxUnfitHosts = 10 // beyond that, the request is at fault
 	refusals = map[string]error{}
 	for {
-		if b, err = resolveAdmittedBatch(ctx, c.Site, spec); err == nil {
+		if b, err = resolveAdmittedBatch(ctx, site, spec); err == nil {
 			break
 		}
 		at := indexOfUnfitHost(spec.Hosts, err)
@@ -172,7 +173,7 @@ func (c *timerCall) resolveHosts(ctx context.Context, spec Spec) (b batch, refus
 	}
 
 	for _, host := range slices.Sorted(maps.Keys(refusals)) {
-		node, _ := c.Site.findNode(ctx, host) // a retired node has no role
+		node, _ := site.findNode(ctx, host) // a retired node has no role
 		member := batchMember{Host: host, Role: cmp.Or(node.Role, lifecycle.Worker)}
 		b.members = slices.Insert(b.members, slices.IndexFunc(b.members, batchMember.isNode), member)
 	}
@@ -188,6 +189,25 @@ func indexOfUnfitHost(hosts []string, err error) int {
 		return -1
 	}
 	return slices.Index(hosts, refusal.Host)
+}
+
+// listLastReplicaNodes returns a refusal for each node that runs a ready pod of a broken workload.
+func (b batch) listLastReplicaNodes(ctx context.Context, workloads []outage.BrokenWorkload) (map[string]error, error) {
+	refusals := map[string]error{}
+	if b.spec.Waive.hasWaiver(checkWorkloads) {
+		return refusals, nil
+	}
+	for _, broken := range workloads {
+		placement, err := broken.Workload.Locate(ctx, b.site.Kube, b.site.newStability())
+		if err != nil {
+			return nil, err
+		}
+		for _, node := range placement.Ready {
+			refusals[node] = lifecycle.Precondition.Errorf("%w: %s has not recovered from the drain of %s; "+
+				"repair that workload, or do this node by hand", errHasLastReplicas, broken.Workload, broken.Node)
+		}
+	}
+	return refusals, nil
 }
 
 // findFaultOfCluster returns a refusal that is no reason to defer single nodes.

@@ -375,7 +375,7 @@ func (c *timerCall) drive(ctx context.Context, id string) error {
 
 // resolve is [job.Definition].Resolve.
 func (c *timerCall) resolve(ctx context.Context, spec *Spec) (JobFacts, error) {
-	b, _, err := c.resolveJob(jobscope.NewPreview(ctx), *spec, nil)
+	b, _, err := resolveTimerJob(jobscope.NewPreview(ctx), c.Site, *spec, c.last, c.broken, nil)
 	err = cmp.Or(c.checkNotStopped(), c.checkNotOvertaken(ctx), err)
 	if err == nil && len(b.members) == 0 {
 		err = errNothingToDo
@@ -387,7 +387,7 @@ func (c *timerCall) resolve(ctx context.Context, spec *Spec) (JobFacts, error) {
 // preview is [job.Definition].Preview.
 func (c *timerCall) preview(ctx context.Context, spec *Spec, report job.ReportPlan) (JobFacts, job.Prediction, error) {
 	spec.Policy.NotAfter = time.Time{} // the schedule only guesses how long a node takes
-	b, forecast, err := c.resolveJob(ctx, *spec, report)
+	b, forecast, err := resolveTimerJob(ctx, c.Site, *spec, c.last, c.broken, report)
 	if err == nil && b.isIdle {
 		err = errNothingToDo
 	}

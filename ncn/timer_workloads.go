@@ -158,22 +158,3 @@ func (c *timerCall) waiveBrokenWorkloads(ctx context.Context, e outage.Entry) (W
 	}
 	return Waivers{checkWorkloads: unrecovered[0].String() + " also fails on a node without the update"}, nil
 }
-
-// listLastReplicaNodes returns a refusal for each node that runs a ready pod of a broken workload.
-func (c *timerCall) listLastReplicaNodes(ctx context.Context) (map[string]error, error) {
-	refusals := map[string]error{}
-	if c.Spec.Waive.hasWaiver(checkWorkloads) {
-		return refusals, nil
-	}
-	for _, b := range c.broken {
-		placement, err := b.Workload.Locate(ctx, c.Site.Kube, c.Site.newStability())
-		if err != nil {
-			return nil, err
-		}
-		for _, node := range placement.Ready {
-			refusals[node] = lifecycle.Precondition.Errorf("%w: %s has not recovered from the drain of %s; "+
-				"repair that workload, or do this node by hand", errHasLastReplicas, b.Workload, b.Node)
-		}
-	}
-	return refusals, nil
-}
