@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -28,16 +27,6 @@ type options struct {
 // OnlyClustersOn makes [CheckEtcdPods] and [CheckPostgres] ignore the clusters that have no member
 // on the node. They then read only the namespaces of that node's members.
 func OnlyClustersOn(node string) Option { return func(o *options) { o.onlyOn = node } }
-
-// listNamespaces returns the namespaces of the pods, sorted.
-func listNamespaces(pods []kube.Pod) []string {
-	var namespaces []string
-	for _, p := range pods {
-		namespaces = append(namespaces, p.Namespace)
-	}
-	slices.Sort(namespaces)
-	return slices.Compact(namespaces)
-}
 
 // WithTimeout sets how long a check waits for its condition. Default: 15 minutes. Values of 0 or
 // less are ignored.
