@@ -60,12 +60,12 @@ func (k *Cluster) scheduleCrash(it *item) {
 }
 
 // noteRebootOfNode counts the restart of a pod's containers. The kubelet keeps its back-off only in
-// memory.
+// memory, and that restart is its first (observed with Kubernetes 1.34).
 func (k *Cluster) noteRebootOfNode(it *item) {
 	if it.rec.Pod.Phase == kube.Running {
 		k.updatePod(it, func(p *kube.Pod) { p.Restarts++ })
 	}
 	if it.crashLoop != nil {
-		it.crashLoop.backOff = 0
+		it.crashLoop.backOff = initialBackOff
 	}
 }

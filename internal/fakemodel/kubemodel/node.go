@@ -205,6 +205,11 @@ func (k *Cluster) HandleMachineBoot(name string) {
 				k.adoptNode(m, n)
 			}
 			n.BootID, n.KubeletVersion = m.State().BootID, m.State().KubeletVersion
+			// After a quick reboot, only the boot ID changes, and the pods keep their old status for a
+			// moment (observed with Kubernetes 1.34).
+			if hasReadyCondition(n.Conditions) {
+				return
+			}
 			n.Conditions = setCondition(n.Conditions,
 				kube.Condition{Type: "Ready", Status: "False", Reason: "KubeletNotReady",
 					Message: "container runtime network not ready: NetworkReady=false reason:NetworkPluginNotReady " +

@@ -176,7 +176,7 @@ func TestSlowDaemonSetIsAwaitedBeforeTheUncordon(t *testing.T) {
 		takes    time.Duration // from the reboot
 	}{
 		"beside a pinned pod":  {true, 6 * time.Minute},
-		"without a pinned pod": {false, 18 * time.Minute},
+		"without a pinned pod": {false, 14 * time.Minute},
 	} {
 		onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
 			if tt.isPinned {

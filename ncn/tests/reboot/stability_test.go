@@ -57,6 +57,20 @@ func TestDaemonSetInACrashLoopFailsTheReboot(t *testing.T) {
 	}
 }
 
+// The Node stays Ready throughout a quick reboot, and its pods at first show their old status.
+func TestStaleStatusAfterAQuickRebootProvesNothing(t *testing.T) {
+	layout := fakes.Layout{Kubeadm: true, Masters: 1, Workers: 2, POST: time.Second, Boot: 10 * time.Second, Pace: 1}
+	onPlainKubernetes(t, layout, func(t *testing.T, c plainCluster) {
+		c.addAgent()
+		c.afterStep("reboot", func(node string) { c.setCrashLoop("network", node, 40*time.Second) })
+		before, _ := c.k.Node("worker1")
+
+		require.ErrorContains(t, ncn.Reboot(t.Context(), c.site.Host("worker1")), "network/agent")
+		after, _ := c.k.Node("worker1")
+		require.Equal(t, before.Conditions, after.Conditions)
+	})
+}
+
 func TestStaticPodInACrashLoopFailsTheReboot(t *testing.T) {
 	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
 		scheduler := kube.PodRef{Namespace: "kube-system", Name: "kube-scheduler-master1"}
