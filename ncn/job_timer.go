@@ -154,8 +154,8 @@ func resolveTimerJob(
 	return b, &Forecast{Op: spec.Op, Nodes: nodes}, nil
 }
 
-// resolveTimerHosts is resolveAdmittedBatch, except that a few unfit hosts, such as a retired node or
-// one without a zone, do not refuse the request. They become members, and refusals has their
+// resolveTimerHosts is resolveAdmittedBatch, except that a few unfit hosts, such as a retired node
+// or one without a zone, do not refuse the request. They become members, and refusals has their
 // errors.
 func resolveTimerHosts(ctx context.Context, site *Site, spec Spec) (b batch, refusals map[string]error, err error) {
 	const maxUnfitHosts = 10 // beyond that, the request is at fault

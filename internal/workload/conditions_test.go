@@ -116,7 +116,13 @@ func TestEachExcuseForAMissingPodNeedsItsEvidence(t *testing.T) {
 			require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
 			for call := range now.Count {
 				now.Calls = stub.Calls{FailAt: call + 1}
-				require.ErrorIs(t, workload.Check(t.Context(), now, "a", before, new(workload.Stability)), stub.Fault, "call %d", now.FailAt)
+				require.ErrorIs(
+					t,
+					workload.Check(t.Context(), now, "a", before, new(workload.Stability)),
+					stub.Fault,
+					"call %d",
+					now.FailAt,
+				)
 			}
 		})
 	}
@@ -144,7 +150,11 @@ func TestKindOfAnotherGroupIsACustomResource(t *testing.T) {
 	before, err := readWorkloads(t.Context(), stillCluster{pods: pods}, "a")
 	require.NoError(t, err)
 	pods[0].Node, pods[0].Conditions = "b", nil
-	require.ErrorIs(t, workload.Check(t.Context(), stillCluster{pods: pods}, "a", before, new(workload.Stability)), lifecycle.Precondition)
+	require.ErrorIs(
+		t,
+		workload.Check(t.Context(), stillCluster{pods: pods}, "a", before, new(workload.Stability)),
+		lifecycle.Precondition,
+	)
 }
 
 // A selector that is too narrow would hide pods, and lower the number that must come back.

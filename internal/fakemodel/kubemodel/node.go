@@ -205,8 +205,8 @@ func (k *Cluster) HandleMachineBoot(name string) {
 				k.adoptNode(m, n)
 			}
 			n.BootID, n.KubeletVersion = m.State().BootID, m.State().KubeletVersion
-			// After a quick reboot, only the boot ID changes, and the pods keep their old status for a
-			// moment (observed with Kubernetes 1.34).
+			// After a quick reboot, only the boot ID changes, and the pods keep their old status
+			// for a moment (observed with Kubernetes 1.34).
 			if hasReadyCondition(n.Conditions) {
 				return
 			}

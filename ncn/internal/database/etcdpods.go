@@ -96,10 +96,14 @@ func listEtcdMembers(ctx context.Context, api kube.API, node string) (etcdPodsBy
 	clusters := etcdPodsByCluster(groupEtcdPods(onNode.Pods))
 	for _, name := range slices.Sorted(maps.Keys(clusters)) {
 		namespace := clusters[name][0].Namespace
-		inNamespace, err := jobscope.ReadOnceForKey(ctx, namespace, func(ctx context.Context) (etcdPodsByCluster, error) {
-			list, err := api.Pods(ctx, kube.PodQuery{Namespace: namespace})
-			return groupEtcdPods(list.Pods), err
-		})
+		inNamespace, err := jobscope.ReadOnceForKey(
+			ctx,
+			namespace,
+			func(ctx context.Context) (etcdPodsByCluster, error) {
+				list, err := api.Pods(ctx, kube.PodQuery{Namespace: namespace})
+				return groupEtcdPods(list.Pods), err
+			},
+		)
 		if err != nil {
 			return nil, err
 		}

@@ -210,7 +210,12 @@ func TestBlockedDrainDoesNotWaitForPodsThatItHasSpared(t *testing.T) {
 
 func TestOperatorsPodMustEndBeforeTheNextDrain(t *testing.T) {
 	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-		owner := kube.Owner{APIVersion: "core.strimzi.io/v1beta2", Kind: "StrimziPodSet", Name: "kafka", Controller: true}
+		owner := kube.Owner{
+			APIVersion: "core.strimzi.io/v1beta2",
+			Kind:       "StrimziPodSet",
+			Name:       "kafka",
+			Controller: true,
+		}
 		pod := c.k.AddPod(kube.Pod{
 			Node: "worker1", GracePeriod: 2 * time.Hour, Meta: kube.Meta{Name: "kafka-0", Owners: []kube.Owner{owner}},
 		})

@@ -250,7 +250,11 @@ func TestVirtualMachineThatDoesNotStartAgainStopsTheJob(t *testing.T) {
 		onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
 			start := func(node, uid, ready string) {
 				owner := kube.Owner{
-					APIVersion: "kubevirt.io/v1", Kind: "VirtualMachineInstance", Name: "vm", UID: uid, Controller: true,
+					APIVersion: "kubevirt.io/v1",
+					Kind:       "VirtualMachineInstance",
+					Name:       "vm",
+					UID:        uid,
+					Controller: true,
 				}
 				c.k.AddPod(kube.Pod{
 					Node: node, Meta: kube.Meta{Name: "launcher-" + uid, Owners: []kube.Owner{owner}},
