@@ -57,7 +57,7 @@ func (c Command) Check() error {
 
 // Result is the output of a command.
 type Result struct {
-	Stdout []byte // empty when Command.Stdout was set
+	Stdout []byte // at most 64 MiB and 8 million lines; empty when Command.Stdout was set
 	Stderr []byte // at most the last 64 KiB
 
 	// HostKey is the key of the host that ran the command, in authorized_keys form, without its

@@ -91,9 +91,10 @@ func (f commandRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecyc
 		result.Stdout = nil
 		_, err = cmd.Stdout.Write(stdout.Bytes())
 	}
-	if len(result.Stdout) > output.MaxResult {
+	limited := output.NewBuffer(output.MaxResult)
+	if _, tooLarge := limited.Write(result.Stdout); tooLarge != nil {
 		result.Stdout = nil
-		err = lifecycle.Wrap(lifecycle.Unknown.Errorf("%s: %w", cmd.Name, output.ErrTooLarge), node.Name)
+		err = lifecycle.Wrap(output.NewTooLargeError(cmd.Name, limited), node.Name)
 	}
 	var exit *exitError
 	if errors.As(err, &exit) {

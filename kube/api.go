@@ -156,7 +156,8 @@ type Node struct {
 }
 
 // FieldManager is the name of this module as a client of the API server (Kubernetes concepts,
-// "Server-Side Apply", field management).
+// "Server-Side Apply", field management). Node patches that leave the cordon alone use
+// FieldManager + "-settings".
 const FieldManager = "lifecycle"
 
 // Taint is a taint of a node.

@@ -17,8 +17,8 @@ import (
 // A node for which [Node.IsControlPlane] holds is a master. Other nodes are workers. The address
 // for SSH is [Node.Address]. A kubelet can report any text there, so anything but an IP address or
 // a DNS name is ignored, and the node is then reached by its name. A kubelet can also report the
-// address of another machine. Package ncn detects that before it sends a command to a Transient
-// node. Review the addresses before you copy the nodes into a static inventory.
+// address of another machine. Package ncn detects that before it sends a command to a worker.
+// Review the addresses before you copy the nodes into a static inventory.
 //
 // An Inventory cannot serve a rebuild, which replaces the Node by one without an address.
 // So its nodes are Transient. For rebuilds, use a [lifecycle.StaticInventory].

@@ -56,19 +56,19 @@ func (s *Site) builtInChecks() (table []Check) {
 		Help:    "Remove kured, as docs/kubernetes.md describes. If kured cannot reboot a node now, waive this check.",
 	}, Outage)
 	etcdWaiver := Waivable
-	if s.ownsAllDatabases() {
+	if s.databasesAreClusterWide() {
 		etcdWaiver = Mandatory
 	}
 	add(hasKube, Check{
 		Name: checkEtcdPods, Roles: inKubernetes, Waiver: etcdWaiver, Timeout: services,
-		ClusterWide: s.ownsAllDatabases(),
+		ClusterWide: s.databasesAreClusterWide(),
 		Run:         databasesCanSpareNode(database.CheckEtcdPods),
 		Summary:     "the etcd clusters in pods are complete",
 		Help:        "Repair the pod that the reason names. If its node is dead, repair or remove that node first.",
 	}, Outage)
 	add(hasKube, Check{
 		Name: checkPostgres, Roles: inKubernetes, Waiver: Waivable, Timeout: services,
-		ClusterWide: s.ownsAllDatabases(),
+		ClusterWide: s.databasesAreClusterWide(),
 		Run:         databasesCanSpareNode(database.CheckPostgres),
 		Summary:     "the Postgres clusters are healthy: their leaders, members and lag",
 		Help:        "Check the cluster that the reason names with patronictl list.",
@@ -80,11 +80,11 @@ func (s *Site) builtInChecks() (table []Check) {
 	}, Outage)
 	add(hasKube, Check{
 		Name: "static-pods", Roles: inKubernetes, Waiver: Waivable, Timeout: pods, Run: staticPodsAreBack,
-		Summary: "the node's static pods are ready", Help: helpForPods,
+		Summary: "the node's static pods are stable", Help: helpForPods,
 	}, Return, NextNode)
 	add(hasKube, Check{
 		Name: checkDaemonSets, Roles: inKubernetes, Waiver: Waivable, Timeout: pods, Run: daemonSetsAreBack,
-		Summary: "the node's pods of DaemonSets are ready", Help: helpForPods,
+		Summary: "the node's DaemonSet pods are stable", Help: helpForPods,
 	}, Return, NextNode)
 	add(hasKube, Check{
 		Name: checkWorkloads, Roles: inKubernetes, Waiver: Waivable, Timeout: pods, Run: workloadsAreBack,
@@ -112,10 +112,10 @@ func (s *Site) builtInChecks() (table []Check) {
 	return table
 }
 
-// ownsAllDatabases reports whether the databases in pods belong to the platform, as on CSM, where
-// each node needs them to boot. Elsewhere they belong to tenants, and concern only the nodes that
-// run their members.
-func (s *Site) ownsAllDatabases() bool { return !isNil(s.Platform.Boot) }
+// databasesAreClusterWide reports whether the databases in pods belong to the platform, as on CSM,
+// where each node needs them to boot. Elsewhere they belong to tenants, and concern only the nodes
+// that run their members.
+func (s *Site) databasesAreClusterWide() bool { return !isNil(s.Platform.Boot) }
 
 // databasesCanSpareNode ignores the faults that the node itself causes, so that it can be repaired.
 func databasesCanSpareNode(
@@ -127,7 +127,7 @@ func databasesCanSpareNode(
 			return err
 		}
 		ask := func(opts ...database.Option) (bool, string, error) {
-			if !t.site.ownsAllDatabases() {
+			if !t.site.databasesAreClusterWide() {
 				opts = append(opts, database.OnlyClustersOn(node.Name))
 			}
 			return check(ctx, t.site.Kube, opts...)
@@ -181,9 +181,10 @@ func staticPodsAreBack(ctx context.Context, t Task) error {
 	return t.checkResidentPods(ctx, t.work.CheckStaticPods)
 }
 
-// daemonSetsAreBack makes the one exception to I20. A DaemonSet may need a pod that is pinned to
-// the node, as SPIRE's agent needs its server, and that pod needs the uncordon. The same check
-// follows the uncordon, and cordons the node again if it fails.
+// daemonSetsAreBack may let a node be uncordoned before its DaemonSet pods are stable, which is the
+// one exception to invariant I20. A DaemonSet may need a pod that is pinned to the node, as SPIRE's
+// agent needs its server, and that pod needs the uncordon. The same check follows the uncordon, and
+// cordons the node again if it fails.
 func daemonSetsAreBack(ctx context.Context, t Task) error {
 	err := t.checkResidentPods(ctx, t.work.CheckDaemonSets)
 	if !isUnfit(err) || !t.InRun || t.Before != Return {

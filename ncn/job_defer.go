@@ -52,7 +52,7 @@ func (b batch) blame(ctx context.Context, m batchMember, runIDs []string, cause 
 		return rollout.BlameAttempt
 	case errors.Is(cause, kubenode.ErrDrainBlocked), lifecycle.KindOf(cause) == lifecycle.Precondition:
 		return rollout.BlameHost // nothing was evicted or waited for
-	case isOfDatabaseCheck(cause):
+	case isDatabaseCheckError(cause):
 		return rollout.BlameHost // a database has only a few members, so the other nodes may well pass
 	case failed.ID != "":
 		return rollout.BlameUnknown
@@ -87,7 +87,7 @@ func (s *Site) isClusterWide(cause error) bool {
 			slices.ContainsFunc(s.allChecks(), func(c Check) bool { return c.Name == failure.Check && c.ClusterWide })
 }
 
-func isOfDatabaseCheck(cause error) bool {
+func isDatabaseCheckError(cause error) bool {
 	failure, isOfCheck := errors.AsType[*CheckError](cause)
 	return isOfCheck && slices.Contains([]string{checkEtcdPods, checkPostgres}, failure.Check)
 }

@@ -20,13 +20,13 @@ import (
 
 // These causes let a caller tell one reason for a deferral from another without comparing texts.
 const (
-	errNotReturned       = lifecycle.Sentinel("has not returned the node")
-	errNodeIsDown        = lifecycle.Sentinel("the node is down")
-	errCordonedByOther   = lifecycle.Sentinel("cordoned")
-	errOutOfService      = lifecycle.Sentinel("the node is out of service")
-	errLimitIsUsedUp     = lifecycle.Sentinel("the limit of unavailable nodes")
-	errDrainStillBlocked = lifecycle.Sentinel("the drain is still blocked")
-	errHasLastReplicas   = lifecycle.Sentinel("the node runs a pod that might not start again")
+	errNotReturned        = lifecycle.Sentinel("has not returned the node")
+	errNodeIsDown         = lifecycle.Sentinel("the node is down")
+	errCordonedByOther    = lifecycle.Sentinel("cordoned")
+	errOutOfService       = lifecycle.Sentinel("the node is out of service")
+	errLimitIsUsedUp      = lifecycle.Sentinel("the limit of unavailable nodes")
+	errDrainStillBlocked  = lifecycle.Sentinel("the drain is still blocked")
+	errRunsBrokenWorkload = lifecycle.Sentinel("the node runs a pod that might not start again")
 )
 
 // timerFacts are the facts of a timer's job, by node.
@@ -129,7 +129,7 @@ func resolveTimerJob(
 	if err != nil {
 		return b, nil, err
 	}
-	lastReplicas, err := b.listLastReplicaNodes(ctx, broken)
+	lastReplicas, err := b.refuseNodesOfBrokenWorkloads(ctx, broken)
 	if err != nil {
 		return b, nil, err
 	}
@@ -154,18 +154,18 @@ func resolveTimerJob(
 	return b, &Forecast{Op: spec.Op, Nodes: nodes}, nil
 }
 
-// resolveTimerHosts is resolveAdmittedBatch, except that a few unfit hosts, such as a retired node
-// or one without a zone, do not refuse the request. They become members, and refusals has their
-// errors.
+// resolveTimerHosts is resolveAdmittedBatch, except that a few rejected hosts, such as a retired
+// node or one without a zone, do not refuse the request. They become members, and refusals has
+// their errors.
 func resolveTimerHosts(ctx context.Context, site *Site, spec Spec) (b batch, refusals map[string]error, err error) {
-	const maxUnfitHosts = 10 // beyond that, the request is at fault
+	const maxRejectedHosts = 10 // beyond that, the request is at fault
 	refusals = map[string]error{}
 	for {
 		if b, err = resolveAdmittedBatch(ctx, site, spec); err == nil {
 			break
 		}
-		at := indexOfUnfitHost(spec.Hosts, err)
-		if at < 0 || len(spec.Hosts) == 1 || len(refusals) == maxUnfitHosts {
+		at := indexOfRejectedHost(spec.Hosts, err)
+		if at < 0 || len(spec.Hosts) == 1 || len(refusals) == maxRejectedHosts {
 			return b, nil, err
 		}
 		refusals[spec.Hosts[at]] = err
@@ -180,19 +180,23 @@ func resolveTimerHosts(ctx context.Context, site *Site, spec Spec) (b batch, ref
 	return b, refusals, nil
 }
 
-// indexOfUnfitHost returns the position of the one host that err refuses, or -1.
-func indexOfUnfitHost(hosts []string, err error) int {
+// indexOfRejectedHost returns the position of the one host that err refuses, or -1.
+func indexOfRejectedHost(hosts []string, err error) int {
 	refusal, isOurs := errors.AsType[*lifecycle.Error](err)
 	kind := lifecycle.KindOf(err)
-	isUnfit := kind == lifecycle.NotFound || kind == lifecycle.Precondition
-	if !isOurs || !isUnfit {
+	isOfOneHost := kind == lifecycle.NotFound || kind == lifecycle.Precondition
+	if !isOurs || !isOfOneHost {
 		return -1
 	}
 	return slices.Index(hosts, refusal.Host)
 }
 
-// listLastReplicaNodes returns a refusal for each node that runs a ready pod of a broken workload.
-func (b batch) listLastReplicaNodes(ctx context.Context, workloads []outage.BrokenWorkload) (map[string]error, error) {
+// refuseNodesOfBrokenWorkloads returns a refusal for each node that runs a ready pod of a broken
+// workload.
+func (b batch) refuseNodesOfBrokenWorkloads(
+	ctx context.Context,
+	workloads []outage.BrokenWorkload,
+) (map[string]error, error) {
 	refusals := map[string]error{}
 	if b.spec.Waive.hasWaiver(checkWorkloads) {
 		return refusals, nil
@@ -203,8 +207,8 @@ func (b batch) listLastReplicaNodes(ctx context.Context, workloads []outage.Brok
 			return nil, err
 		}
 		for _, node := range placement.Ready {
-			refusals[node] = lifecycle.Precondition.Errorf("%w: %s has not recovered from the drain of %s; "+
-				"repair that workload, or do this node by hand", errHasLastReplicas, broken.Workload, broken.Node)
+			refusals[node] = lifecycle.Precondition.Errorf("%w: a pod of %s has failed on %s; "+
+				"repair that workload, or run a job on this node that waives the check workloads", errRunsBrokenWorkload, broken.Workload, broken.FailedOn)
 		}
 	}
 	return refusals, nil

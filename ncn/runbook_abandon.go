@@ -17,7 +17,7 @@ func (r *runbook) awaitEvictedStep() lifecycle.Step {
 	return skipUnless(lifecycle.Step{
 		ID: stepid.FinalWorkloads, Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout + timeout + time.Minute,
 		Summary: "if the drain was abandoned, uncordon " + r.facts.Node.Name + " and wait for the evicted workloads",
-		Help:    "Look at the pods that the reason names with kubectl describe. Repair them, then continue the job.",
+		Help:    "Run kubectl describe on the pods named in the error. Repair them, then continue the job.",
 		Do: func(ctx context.Context) error {
 			if r.writesEntry() { // otherwise the drain is the last step, and has undone its own cordon
 				if err := r.newService().Undo(ctx); err != nil {

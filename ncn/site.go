@@ -129,8 +129,8 @@ type Site struct {
 
 	// SettleTime is the time that a machine needs to change its state. A node stays off for this
 	// time, and counts as back only after it has stayed up for 6 times as long since its
-	// boot, and since the last action. Default: 5 s.
-	// PollInterval is the polling interval of waits for a node. Default: 5 s for most waits.
+	// boot, and since the last action. It also sets the default of [Timeouts].MinReady. Default: 5
+	// s. PollInterval is the polling interval of waits for a node. Default: 5 s for most waits.
 	//
 	// A SettleTime below 2 seconds also shortens the gap before a rebuild creates the new Node,
 	// which k3s and RKE2 need.

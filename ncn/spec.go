@@ -189,8 +189,12 @@ func (s Spec) checkImages() error {
 			return lifecycle.Invalid.Errorf("the image %.200q lacks its path or its version; give both", image)
 		}
 		for _, part := range []string{image.Path, image.Version} {
-			if !machine.IsPlain(part) { // no node could report the image as installed
-				return lifecycle.Invalid.Errorf("%.200q has special characters of a shell; rename the image", part)
+			if !machine.IsSafeValue(part) { // no node could report the image as installed
+				return lifecycle.Invalid.Errorf(
+					"%.200q contains shell metacharacters, starts with a dash, or is too long; "+
+						"rename the image",
+					part,
+				)
 			}
 		}
 	}

@@ -56,8 +56,8 @@ type TimerResult struct {
 // retried only once a day.
 //
 // A workload that does not recover from a drain halts the job, and blocks later calls. After 12
-// hours they go on if one of its pods has also failed on a node that still needs the work. They
-// then defer the nodes that run its ready pods, until it has recovered.
+// hours, Run resumes patching if the workload has also failed on a node that still needs the
+// update. Until the workload recovers, Run defers the nodes that host its ready pods.
 //
 // Errors: Deferred (see [TimerResult].Waiting), a [RestError], Conflict with a
 // [lifecycle.LockedError] (another call is running), Invalid, and those of [job.Service.Run].
@@ -123,7 +123,7 @@ func (c *timerCall) previewReleases(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := c.findBrokenWorkloads(ctx, record); err != nil {
+	if c.broken, err = c.findBrokenWorkloads(ctx, record); err != nil {
 		return err
 	}
 	return c.checkNodesAreProven(ctx, c.Site.checkCanHeal)

@@ -105,7 +105,7 @@ func (c *timerCall) checkNodesAreProven(
 		if !c.Site.isLeftUnproven(ctx, record, e) {
 			continue
 		}
-		waive, err := c.waiveBrokenWorkloads(ctx, e)
+		waive, err := c.findWorkloadWaiver(ctx, e)
 		if err != nil {
 			return err
 		}

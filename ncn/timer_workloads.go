@@ -18,17 +18,17 @@ import (
 // brokenWorkloadDelay gives people a working day to react before the timer goes on.
 const brokenWorkloadDelay = 12 * time.Hour
 
-// findBrokenWorkloads sets c.broken to the recorded workloads that have still not recovered, and to
-// those that are failing on a node without the update now.
-func (c *timerCall) findBrokenWorkloads(ctx context.Context, record outage.Record) error {
-	c.broken = nil
+// findBrokenWorkloads returns the recorded workloads that have still not recovered, and those that
+// are failing on a node without the update now.
+func (c *timerCall) findBrokenWorkloads(ctx context.Context, record outage.Record) ([]outage.BrokenWorkload, error) {
+	var broken []outage.BrokenWorkload
 	for _, known := range record.BrokenWorkloads {
 		unrecovered, err := c.listUnrecovered(ctx, known.Node, known.Workload)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		if len(unrecovered) > 0 {
-			c.broken = append(c.broken, known)
+			broken = append(broken, known)
 		}
 	}
 
@@ -38,29 +38,32 @@ func (c *timerCall) findBrokenWorkloads(ctx context.Context, record outage.Recor
 		}
 		unrecovered, err := c.listUnrecoveredOfEntry(ctx, e)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		for _, w := range slices.DeleteFunc(unrecovered, c.isKnownAsBroken) {
+		for _, w := range unrecovered {
+			if containsWorkload(broken, w) {
+				continue
+			}
 			failedOn, err := c.findFailureWithoutUpdate(ctx, e, w)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			if failedOn != "" {
-				c.broken = append(c.broken, outage.BrokenWorkload{Workload: w, Node: e.Node, FailedOn: failedOn})
+				broken = append(broken, outage.BrokenWorkload{Workload: w, Node: e.Node, FailedOn: failedOn})
 			}
 		}
 	}
-	return nil
+	return broken, nil
 }
 
-// recordBrokenWorkloads is findBrokenWorkloads, and stores the result, because a failing pod may
+// recordBrokenWorkloads sets c.broken, and stores it in the cluster, because a failing pod may
 // move before the next call. Changes by other timers are kept.
 func (c *timerCall) recordBrokenWorkloads(ctx context.Context) error {
 	before, err := outage.Read(ctx, c.Site.Kube)
 	if err != nil {
 		return err
 	}
-	if err := c.findBrokenWorkloads(ctx, before); err != nil {
+	if c.broken, err = c.findBrokenWorkloads(ctx, before); err != nil {
 		return err
 	}
 	if len(before.BrokenWorkloads)+len(c.broken) == 0 {
@@ -69,15 +72,13 @@ func (c *timerCall) recordBrokenWorkloads(ctx context.Context) error {
 
 	_, err = outage.Update(ctx, c.Site.Kube, c.Name, func(r *outage.Record) error {
 		wasChecked := func(b outage.BrokenWorkload) bool {
-			return containsWorkload(before.BrokenWorkloads, b.Workload) || c.isKnownAsBroken(b.Workload)
+			return containsWorkload(before.BrokenWorkloads, b.Workload) || containsWorkload(c.broken, b.Workload)
 		}
 		r.BrokenWorkloads = append(slices.DeleteFunc(r.BrokenWorkloads, wasChecked), c.broken...)
 		return nil
 	})
 	return err
 }
-
-func (c *timerCall) isKnownAsBroken(w workload.Workload) bool { return containsWorkload(c.broken, w) }
 
 func containsWorkload(list []outage.BrokenWorkload, w workload.Workload) bool {
 	return slices.ContainsFunc(list, func(b outage.BrokenWorkload) bool { return b.Workload.String() == w.String() })
@@ -112,7 +113,7 @@ func (c *timerCall) findFailureWithoutUpdate(ctx context.Context, e outage.Entry
 // failed job. A node can need the work again because of a newer update. In doubt, the answer is no.
 func (c *timerCall) lacksUpdate(ctx context.Context, e outage.Entry, node string) bool {
 	failedJob, err := c.jobs.Get(ctx, e.Job)
-	if err != nil { // a job of another journal tells only of the node that has failed
+	if err != nil { // if the job is pruned or in another journal, assume that it changed only e.Node
 		return errors.Is(err, lifecycle.NotFound) && node != e.Node && c.needsWork(ctx, node)
 	}
 	runs, err := c.Site.loadRuns(ctx, runsOf(findHost(failedJob.Hosts, node))...)
@@ -130,9 +131,9 @@ func (c *timerCall) needsWork(ctx context.Context, node string) bool {
 	return forecast.Err == nil && !forecast.Idle
 }
 
-// waiveBrokenWorkloads returns the waiver with which the node of an entry may be released, or nil.
+// findWorkloadWaiver returns the waiver with which the node of an entry may be released, or nil.
 // All of its unrecovered workloads must be known as broken, and the delay must be over.
-func (c *timerCall) waiveBrokenWorkloads(ctx context.Context, e outage.Entry) (Waivers, error) {
+func (c *timerCall) findWorkloadWaiver(ctx context.Context, e outage.Entry) (Waivers, error) {
 	if e.Stage != outage.Returned || len(c.broken) == 0 {
 		return nil, nil
 	}
@@ -152,7 +153,7 @@ func (c *timerCall) waiveBrokenWorkloads(ctx context.Context, e outage.Entry) (W
 	if err != nil {
 		return nil, err
 	}
-	isUnexplained := func(w workload.Workload) bool { return !c.isKnownAsBroken(w) }
+	isUnexplained := func(w workload.Workload) bool { return !containsWorkload(c.broken, w) }
 	if len(unrecovered) == 0 || slices.ContainsFunc(unrecovered, isUnexplained) {
 		return nil, nil
 	}

@@ -22,7 +22,7 @@ const (
 )
 
 const (
-	// maxLines limits the memory of parsers, which need more for a short line than the line has.
+	// maxLines bounds the memory of parsers, because each line has a fixed overhead.
 	maxLines = 8_000_000
 	// maxStderr is the number of bytes that a Tail keeps.
 	maxStderr = 64 << 10

@@ -19,9 +19,15 @@ func (b Baseline) evictable() []Workload {
 	return slices.DeleteFunc(slices.Clone(b.Workloads), Workload.IsDaemonSet)
 }
 
-// CheckDisrupted is CheckEvicted after a drain that was abandoned. It skips the workloads whose
-// pods on the node were all created before the drain began, and still work.
-func (b Baseline) CheckDisrupted(ctx context.Context, api kube.API, node string, began time.Time, s *Stability) error {
+// CheckDisrupted is CheckEvicted after an abandoned drain. It skips the workloads that the drain
+// has spared: all their pods on the node are older than the plan, and are still ready.
+func (b Baseline) CheckDisrupted(
+	ctx context.Context,
+	api kube.API,
+	node string,
+	planned time.Time,
+	s *Stability,
+) error {
 	census := newPodCensus(api, node, s)
 	pods, err := census.listLivePods(ctx, kube.PodQuery{Node: node})
 	if err != nil {
@@ -29,7 +35,7 @@ func (b Baseline) CheckDisrupted(ctx context.Context, api kube.API, node string,
 	}
 	wasSpared := func(w Workload) bool {
 		remaining := countPods(pods, func(p kube.Pod) bool {
-			return w.includes(p) && !p.Created.After(began) && census.isWorking(p)
+			return w.includes(p) && !p.Created.After(planned) && census.isWorking(p)
 		})
 		return remaining >= w.countOn(node)
 	}
@@ -105,7 +111,9 @@ func (w Workload) Locate(ctx context.Context, api kube.API, s *Stability) (p Pla
 	}
 
 	for _, pod := range unready {
-		if pod.Node == "" || time.Since(pod.Created) < startupTime {
+		isStarting := time.Since(pod.Created) < startupTime
+		hasCrashedOnce := isReady(pod) && pod.Restarts == 1
+		if pod.Node == "" || isStarting || hasCrashedOnce {
 			continue
 		}
 		census.node = pod.Node

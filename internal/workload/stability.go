@@ -64,7 +64,7 @@ func (s *Stability) trustTimestamps() (remaining time.Duration) {
 	return remaining
 }
 
-// record takes all pods of the node.
+// record updates the observations from a complete list of the node's pods.
 func (s *Stability) record(pods []kube.Pod) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

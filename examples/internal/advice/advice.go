@@ -86,6 +86,12 @@ func withComment(command, remark string) string {
 		switch {
 		case unicode.IsSpace(r):
 			return ' '
+		case r == ';':
+			return ','
+		case r == '(': // a glob qualifier can run a command
+			return '['
+		case r == ')':
+			return ']'
 		case !unicode.IsPrint(r), strings.ContainsRune("$`|&<>", r):
 			return '?'
 		}

@@ -12,10 +12,11 @@ import (
 
 // The reason may name a file of a compromised node.
 func TestCommentAddsNoCommand(t *testing.T) {
-	status := job.Status{ID: "j", Advice: []job.Advice{{Remedy: job.RemedyContinue, Reason: "/a\nid $(id) `id`"}}}
+	const fileNames = "/a\nid $(id) `id` ;id /(e:id:)"
+	status := job.Status{ID: "j", Advice: []job.Advice{{Remedy: job.RemedyContinue, Reason: fileNames}}}
 	next := advice.Render(status, false, func(args ...string) string { return advice.ShellJoin(args) }).Next
 
 	require.Len(t, next, 1)
 	require.True(t, strings.HasPrefix(next[0], "continue j "))
-	require.False(t, strings.ContainsAny(next[0], "\n$`"), next[0])
+	require.False(t, strings.ContainsAny(next[0], "\n$`;("), next[0])
 }

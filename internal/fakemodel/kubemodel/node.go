@@ -374,7 +374,8 @@ func (k *Cluster) UncordonAsAdmin(name string) {
 	k.runControllers()
 }
 
-// isTransientTaint reports whether a taint depends on the state of its node.
+// isTransientTaint reports whether Kubernetes sets a taint for the state of its node. Unlike
+// Cilium's taint, DaemonSets tolerate these by default.
 func isTransientTaint(t kube.Taint) bool { return strings.HasPrefix(t.Key, "node.kubernetes.io/") }
 
 // A kubelet renews its Lease every 10 s. The Node owns the Lease, so both are deleted together

@@ -139,13 +139,13 @@ func parseDisks(out []byte) ([]Device, error) {
 	return list.Blockdevices, nil
 }
 
-// dropUnsafeIDs keeps a forged ID from the installer's commands. Refusing the whole list would let
-// the odd serial number of a virtual CD prevent a rebuild.
+// dropUnsafeIDs stops a forged ID from reaching the installer's commands. Refusing the whole list
+// would let the odd serial number of a virtual CD prevent a rebuild.
 func (d *Device) dropUnsafeIDs() {
-	if !machine.IsPlain("wwn-" + d.WWN) {
+	if !machine.IsSafeValue("wwn-" + d.WWN) {
 		d.WWN = ""
 	}
-	if !machine.IsPlain("serial-" + d.Serial) {
+	if !machine.IsSafeValue("serial-" + d.Serial) {
 		d.Serial = ""
 	}
 }

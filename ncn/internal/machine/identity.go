@@ -13,7 +13,8 @@ import (
 )
 
 // Identity is a machine's own report of its identity. The machine may be compromised, so all
-// reported values are plain (see [IsPlain]), and Mark.Source never names another node's backup.
+// reported values are validated (see [IsSafeValue]), and Mark.Source never names another node's
+// backup.
 type Identity struct {
 	XName  string // content of the identity file; empty without one
 	UUID   string // DMI product UUID; empty on a machine without DMI
@@ -116,10 +117,10 @@ func (m Machine) ReadIdentityWithCommand(ctx context.Context, cmd lifecycle.Comm
 // withoutUnsafeClaims treats an unsafe image or backup as unknown. Unlike a refusal, that leaves
 // the node able to be rebooted and rebuilt.
 func (id Identity) withoutUnsafeClaims(node string) Identity {
-	if !IsPlain(id.Booted.Image.Path) || !IsPlain(id.Booted.Image.Version) || !IsPlain(id.Booted.System) {
+	if !IsSafeValue(id.Booted.Image.Path) || !IsSafeValue(id.Booted.Image.Version) || !IsSafeValue(id.Booted.System) {
 		id.Booted.Image, id.Booted.System = Image{}, ""
 	}
-	if !IsPlain(id.Mark.Image) {
+	if !IsSafeValue(id.Mark.Image) {
 		id.Mark.Image = ""
 	}
 	if !isOwnSource(id.Mark.Source, node) {
@@ -131,7 +132,7 @@ func (id Identity) withoutUnsafeClaims(node string) Identity {
 // isOwnSource reports whether source is a word such as "current", or the prefix of a backup of the
 // node: "ncn-backups/NODE/NAME".
 func isOwnSource(source, node string) bool {
-	if !IsPlain(source) {
+	if !IsSafeValue(source) {
 		return false
 	}
 	switch parts := strings.Split(source, "/"); len(parts) {
@@ -186,7 +187,7 @@ func parseIdentity(out []byte) (id Identity, cmdline string, err error) {
 		id.XName, id.UUID, id.Boot, id.Order, id.Hostname, id.CloudInit, id.Wiped, id.Ceph, id.Etcd, id.Mark.Stage,
 		strings.TrimPrefix(id.Installed, "-"), strings.TrimPrefix(id.Born, "-"), // a file's time may be before 1970
 	} {
-		if !IsPlain(value) {
+		if !IsSafeValue(value) {
 			return Identity{}, "", lifecycle.Precondition.Errorf("the machine reports the malformed ID %.100q; "+
 				"correct its identity file or its files in /var/lib/lifecycle, unless it is compromised", value)
 		}
