@@ -172,6 +172,10 @@ type Taint struct {
 func (t Taint) IsTransient() bool {
 	return strings.HasPrefix(t.Key, "node.kubernetes.io/") ||
 		strings.HasPrefix(t.Key, "node.cloudprovider.kubernetes.io/") ||
+		strings.HasPrefix(
+			t.Key,
+			"ignore-taint.cluster-autoscaler.kubernetes.io/",
+		) || // Cilium's key under an autoscaler
 		t.Key == "node.cilium.io/agent-not-ready"
 }
 
