@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -32,22 +33,38 @@ type Baseline struct {
 
 // Read returns the present work of a node, without PodsCannotMove. Pods that are crash-looping are
 // left out, so that they do not fail the node later. To tell them from pods that have just started,
-// Read may wait for up to minReady: see [Stability.CatchUp].
+// Read may wait for up to twice minReady.
 //
 // Errors: Timeout when the server could not be reached in time, and those of the API.
 func Read(ctx context.Context, api kube.API, node string, minReady time.Duration) (b Baseline, err error) {
 	read := func(ctx context.Context) (_ bool, _ string, err error) {
-		stability := &Stability{MinReady: minReady}
-		if minReady > 0 {
-			if err := stability.CatchUp(ctx, api, node); err != nil {
-				return false, "", err
-			}
-		}
-		b, err = newPodCensus(api, node, stability).readBaseline(ctx)
+		b, err = readStableBaseline(ctx, api, node, &Stability{MinReady: minReady})
 		return err == nil, "", err
 	}
-	err = lifecycle.Wait(ctx, "the Kubernetes API to answer", 2*time.Second, time.Minute+minReady, read)
+	err = lifecycle.Wait(ctx, "the Kubernetes API to answer", 2*time.Second, time.Minute+2*minReady, read)
 	return b, lifecycle.Wrap(err, node)
+}
+
+// readStableBaseline gives pods that have just started or restarted the time to prove stable.
+func readStableBaseline(ctx context.Context, api kube.API, node string, s *Stability) (Baseline, error) {
+	if s.MinReady > 0 {
+		if err := s.CatchUp(ctx, api, node); err != nil {
+			return Baseline{}, err
+		}
+	}
+	census := newPodCensus(api, node, s)
+	b, err := census.readBaseline(ctx)
+	if err != nil {
+		return b, err
+	}
+	if !census.hasSeenRestartOfEvictable() {
+		return b, nil
+	}
+
+	if err := clock.Sleep(ctx, s.MinReady); err != nil {
+		return b, err
+	}
+	return newPodCensus(api, node, s).readBaseline(ctx)
 }
 
 func (c podCensus) readBaseline(ctx context.Context) (b Baseline, err error) {

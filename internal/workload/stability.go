@@ -3,6 +3,7 @@ package workload
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -95,19 +96,39 @@ func (s *Stability) becameReadyRecently(pod kube.Pod) bool {
 	return time.Since(readySince(pod)).Abs() < s.MinReady
 }
 
-// whyNotWorking completes a sentence about the pod, or returns "" for a pod that works. Evicted
-// pods may count as soon as they are ready, unless they have crashed before.
+// whyNotWorking completes a sentence about the pod, or returns "" for a pod that is ready and
+// stable. A replacement on another node has had the whole outage to crash, so it counts unless it
+// has just restarted.
 func (c podCensus) whyNotWorking(pod kube.Pod) string {
 	isObserved := isResident(pod) && pod.Node == c.node
+	isStable := !c.hasJustRestarted(pod)
 	switch {
 	case !isReady(pod):
 		return "is not ready"
-	case isObserved && !c.stability.isStable(pod):
+	case isObserved:
+		isStable = c.stability.isStable(pod)
+	case c.isAfterOutage && pod.Node == c.node: // a pinned pod has started only after the uncordon
+		isStable = !c.stability.becameReadyRecently(pod)
+	}
+	if !isStable {
 		return fmt.Sprintf("must stay ready for %v without a restart", c.stability.MinReady)
-	case !isObserved && pod.Restarts > 0 && c.stability.becameReadyRecently(pod):
-		return "has just restarted"
 	}
 	return ""
+}
+
+func (c podCensus) hasJustRestarted(pod kube.Pod) bool {
+	return isReady(pod) && pod.Restarts > 0 && c.stability.becameReadyRecently(pod)
+}
+
+// hasSeenRestartOfEvictable reports whether a listed pod that a drain could evict has just
+// restarted.
+func (c podCensus) hasSeenRestartOfEvictable() bool {
+	for _, pods := range c.lists {
+		if slices.ContainsFunc(pods, func(p kube.Pod) bool { return !isResident(p) && c.hasJustRestarted(p) }) {
+			return true
+		}
+	}
+	return false
 }
 
 func (c podCensus) isWorking(pod kube.Pod) bool { return c.whyNotWorking(pod) == "" }

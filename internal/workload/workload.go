@@ -52,6 +52,10 @@ func (w Workload) isBuiltIn() bool {
 	return w.APIVersion == "apps/v1" && slices.Contains([]string{"ReplicaSet", "StatefulSet", "DaemonSet"}, w.Kind)
 }
 
+func (w Workload) isVirtualMachine() bool {
+	return w.Kind == "VirtualMachineInstance" && strings.HasPrefix(w.APIVersion, "kubevirt.io/")
+}
+
 func (w Workload) objectQuery() kube.ObjectQuery {
 	return kube.ObjectQuery{
 		Group: "apps", Version: "v1", Resource: strings.ToLower(w.Kind) + "s", Namespace: w.Namespace, Name: w.Name,
@@ -98,12 +102,12 @@ func (w Workload) owns(pod kube.Pod) bool {
 //
 // Only the size of a ReplicaSet, StatefulSet or DaemonSet is known. Another workload, such as a
 // custom resource, also passes if all pods that it has are ready, and none is terminating on the
-// node.
+// node. A KubeVirt machine must have a ready pod again.
 //
 // Errors: Precondition (names the workloads), and those of the API; no read is retried.
 func Check(ctx context.Context, api kube.API, node string, before []Workload, s *Stability) error {
 	census := newPodCensus(api, node, s)
-	census.workloads = before
+	census.workloads, census.isAfterOutage = before, true
 	var lacking []string
 	for _, w := range before {
 		why, err := census.explainMissingPods(ctx, w)
@@ -127,6 +131,8 @@ type podCensus struct {
 	stability *Stability
 	workloads []Workload                   // whose selectors are merged
 	lists     map[kube.PodQuery][]kube.Pod // without the pods that have ended
+
+	isAfterOutage bool // else the census reads a baseline
 }
 
 func newPodCensus(api kube.API, node string, s *Stability) podCensus {
@@ -319,6 +325,9 @@ func (c podCensus) explainMissingPods(ctx context.Context, w Workload) (string, 
 // readSize returns the number of pods that the workload wants now. existing is the number that it
 // has.
 func (c podCensus) readSize(ctx context.Context, w Workload, existing int) (int, error) {
+	if w.isVirtualMachine() { // unless it migrates or restarts, the eviction has stopped it for good
+		return w.Ready, nil
+	}
 	if !w.isBuiltIn() { // an operator replaces an evicted pod only after that pod has ended
 		onNode, err := c.listPods(ctx, kube.PodQuery{Node: c.node})
 		return existing + countPods(onNode, func(p kube.Pod) bool { return w.owns(p) && isTerminating(p) }), err

@@ -198,7 +198,11 @@ func TestSlowDaemonSetIsAwaitedBeforeTheUncordon(t *testing.T) {
 // By default, Cilium taints each node whose agent is not ready, and so each dead node. That taint
 // must not make the last live worker look like a pool of its own.
 func TestLastWorkerStaysBesideADeadWorkerThatCiliumHasTainted(t *testing.T) {
-	for _, taints := range [][]kube.Taint{nil, {{Key: "node.cilium.io/agent-not-ready", Effect: "NoSchedule"}}} {
+	for _, taints := range [][]kube.Taint{
+		nil,
+		{{Key: "node.cilium.io/agent-not-ready", Effect: "NoSchedule"}},
+		{{Key: "ignore-taint.cluster-autoscaler.kubernetes.io/cilium-agent-not-ready", Effect: "NoSchedule"}},
+	} {
 		onKubeadm(t, 2, func(t *testing.T, c plainCluster) {
 			timer := c.newTimer("worker1")
 			c.k.RemoveBudget("default", "web")
@@ -246,7 +250,9 @@ func TestThirdMemberOfEtcdOnAWorkerCounts(t *testing.T) {
 
 // KubeVirt restarts an evicted machine that does not migrate as a new object of the same name.
 func TestVirtualMachineThatDoesNotStartAgainStopsTheJob(t *testing.T) {
-	for ready, want := range map[string][]string{"False": {"worker1"}, "True": {"worker1", "worker2"}} {
+	for ready, want := range map[string][]string{
+		"True": {"worker1", "worker2"}, "False": {"worker1"}, "no pod": {"worker1"},
+	} {
 		onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
 			start := func(node, uid, ready string) {
 				owner := kube.Owner{
@@ -262,7 +268,11 @@ func TestVirtualMachineThatDoesNotStartAgainStopsTheJob(t *testing.T) {
 				})
 			}
 			start("worker1", "first", "True")
-			c.afterStep("drain", func(string) { start("worker3", "second", ready) })
+			c.afterStep("drain", func(string) {
+				if ready != "no pod" {
+					start("worker3", "second", ready)
+				}
+			})
 
 			_, _ = c.newTimer("worker1", "worker2").Run(t.Context())
 			require.Equal(t, want, c.listRebooted())

@@ -216,3 +216,29 @@ func TestEvictedPodInACrashLoopStopsTheJob(t *testing.T) {
 		require.Equal(t, []string{"worker1"}, c.listRebooted())
 	})
 }
+
+// A pinned pod can start only after the uncordon, and is ready until its first crash.
+func TestPinnedPodInACrashLoopStopsTheJob(t *testing.T) {
+	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+		c.addQueue(0)
+		c.afterStep("uncordon", func(node string) { c.setCrashLoop("queue", node, 30*time.Second) })
+
+		require.Error(t, c.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers}))
+		require.Equal(t, threeWorkers[:1], c.listRebooted())
+	})
+}
+
+func TestMemberThatHasJustRestartedIsStillAwaited(t *testing.T) {
+	for _, restarted := range []string{"queue-0", "queue-2"} {
+		onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+			c.addQueue(0)
+			c.breakReplacements("queue")
+			c.k.ChangePod(kube.PodRef{Namespace: "queue", Name: restarted}, func(p *kube.Pod) {
+				p.Restarts, p.Conditions[0].Since = 1, time.Now()
+			})
+
+			require.Error(t, c.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers}))
+			require.Equal(t, threeWorkers[:1], c.listRebooted(), restarted)
+		})
+	}
+}
