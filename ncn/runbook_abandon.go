@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -19,10 +20,11 @@ func (r *runbook) awaitEvictedStep() lifecycle.Step {
 		Summary: "if the drain was abandoned, uncordon " + r.facts.Node.Name + " and wait for the evicted workloads",
 		Help:    "Run kubectl describe on the pods named in the error. Repair them, then continue the job.",
 		Do: func(ctx context.Context) error {
-			if r.writesEntry() { // otherwise the drain is the last step, and has undone its own cordon
-				if err := r.newService().Undo(ctx); err != nil {
-					return err
-				}
+			if !r.writesEntry() { // a plain drain, which has undone its own cordon
+				return r.recordIfUnrecovered(ctx, r.waitForEvicted(ctx, timeout))
+			}
+			if err := r.newService().Undo(ctx); err != nil {
+				return err
 			}
 			return r.waitForEvicted(ctx, timeout)
 		},
@@ -49,6 +51,18 @@ func (r *runbook) waitForEvicted(ctx context.Context, timeout time.Duration) err
 			}
 			return err == nil, "", err
 		})
+}
+
+// recordIfUnrecovered gives the node of a plain drain an entry after a failed wait, so that it
+// holds back later jobs. Other runs write that entry in their last final step.
+func (r *runbook) recordIfUnrecovered(ctx context.Context, failure error) error {
+	if failure == nil || r.facts.Entry != nil {
+		return failure
+	}
+	e := r.reservation.firstEntry(ctx)
+	e.Stage, e.End = outage.Returned, outage.Failed
+	e.Owes = []outage.Debt{{Name: checkWorkloads, Before: string(NextNode), Platform: true}}
+	return joinFailures(failure, r.reservation.claimant.hold.Keep(ctx, &e))
 }
 
 // hasUnrecoveredWorkloads reports whether the wait after an abandoned drain has failed.
