@@ -39,7 +39,7 @@ func listRecentBlockedDrains(last job.Status, now time.Time) map[string]blockedD
 		}
 		drain := blockedDrain{Ended: h.Ended}
 		for _, blocker := range stuck.Blockers {
-			drain.Budgets = append(drain.Budgets, listExhaustedBudgets(blocker.Pod, blocker.Budgets)...)
+			drain.Budgets = append(drain.Budgets, listBudgetNames(blocker.Pod, blocker.Budgets)...)
 		}
 		drain.Budgets = slices.Compact(slices.Sorted(slices.Values(drain.Budgets)))
 		drains[h.Name] = drain
@@ -51,11 +51,9 @@ func listRecentBlockedDrains(last job.Status, now time.Time) map[string]blockedD
 	return drains
 }
 
-func listExhaustedBudgets(pod kube.PodRef, budgets []kube.BudgetStatus) (names []string) {
+func listBudgetNames(pod kube.PodRef, budgets []kube.BudgetStatus) (names []string) {
 	for _, b := range budgets {
-		if b.Allowed == 0 {
-			names = append(names, pod.Namespace+"/"+b.Name)
-		}
+		names = append(names, pod.Namespace+"/"+b.Name)
 	}
 	return names
 }
@@ -72,9 +70,9 @@ func (b batch) checkDrainIsWorthRetrying(ctx context.Context, p *planner) error 
 		return err
 	}
 	for _, pod := range prediction.BlockedPods() {
-		for _, budget := range listExhaustedBudgets(pod.Pod, pod.Budgets) {
+		for _, budget := range listBudgetNames(pod.Pod, pod.Budgets) {
 			if slices.Contains(earlier.Budgets, budget) {
-				return lifecycle.Precondition.Errorf("%w: PodDisruptionBudget %s allows no eviction of %s; "+
+				return lifecycle.Precondition.Errorf("%w: PodDisruptionBudget %s does not allow the eviction of %s; "+
 					"the next attempt is after %s, or as soon as the budget allows it", errDrainStillBlocked,
 					budget, pod.Pod, earlier.Ended.Add(drainRetryDelay).Format(time.RFC3339))
 			}

@@ -194,8 +194,22 @@ func (c *timerCall) checkLastWave(ctx context.Context, b batch) error {
 		if _, isNode := b.timer.Since[h.Name]; !isNode || h.State != job.HostDone {
 			return nil
 		}
-		return guard.Call("a check", func() error { return b.checkIsStillBack(ctx, h) })
+		return guard.Call("a check", func() error {
+			if c.last.Halted == "" && c.isWorkerTakenOut(ctx, h.Name) { // after a halt, the update may be why
+				return nil
+			}
+			return b.checkIsStillBack(ctx, h)
+		})
 	})...)
+}
+
+// isWorkerTakenOut reports whether a person has cordoned or drained a worker, for example to power
+// it off. In doubt, the answer is no.
+func (c *timerCall) isWorkerTakenOut(ctx context.Context, name string) bool {
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
+	node, err := c.Site.Kube.Node(ctx, name)
+	return err == nil && node.Unschedulable && !node.IsControlPlane() && !kubenode.IsLeftByRun(node)
 }
 
 // checkSoakIsOver keeps a new job from cutting the soak of the last one short.

@@ -2,14 +2,13 @@ package ncn
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
-	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/internal/workload"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // This file lets a Timer go on beside a workload that cannot restart for reasons of its own, such
@@ -102,21 +101,42 @@ func (c *timerCall) findFailureWithoutUpdate(ctx context.Context, e outage.Entry
 		return "", err
 	}
 	for _, node := range placement.Failing {
-		if slices.Contains(c.Spec.Hosts, node) && c.lacksUpdate(ctx, e, node) {
+		if c.lacksUpdate(ctx, e, node) {
 			return node, nil
 		}
 	}
 	return "", nil
 }
 
-// lacksUpdate reports whether a node still needs the timer's work, and has not had that of the
-// failed job. A node can need the work again because of a newer update. In doubt, the answer is no.
+// lacksUpdate reports whether a node still needs the timer's work, and has not been changed since
+// the failed node began to need it. A node may have the update, and need the work for a newer one.
+// In doubt, the answer is no.
 func (c *timerCall) lacksUpdate(ctx context.Context, e outage.Entry, node string) bool {
+	since := e.Since
 	failedJob, err := c.jobs.Get(ctx, e.Job)
-	if err != nil { // if the job is pruned or in another journal, assume that it changed only e.Node
-		return errors.Is(err, lifecycle.NotFound) && node != e.Node && c.needsWork(ctx, node)
+	switch {
+	case err == nil:
+		since = failedJob.Began
+	case node == e.Node: // its run is pruned, or in another journal
+		return false
 	}
-	runs, err := c.Site.loadRuns(ctx, runsOf(findHost(failedJob.Hosts, node))...)
+	for _, waiting := range WaitingNodes(failedJob) {
+		if waiting.Node == e.Node {
+			since = waiting.Since
+		}
+	}
+
+	heads, err := c.Site.Journal.Find(ctx, journal.Query{Target: node})
+	if err != nil {
+		return false
+	}
+	var ids []string
+	for _, head := range heads {
+		if !head.Began.Before(since) && opOfKind(head.Kind).takesOutAndReturnsNode() {
+			ids = append(ids, head.Run)
+		}
+	}
+	runs, err := c.Site.loadRuns(ctx, ids...)
 	return err == nil && !runs.hasChangedNode() && !runs.hasBegunAnyAction() && c.needsWork(ctx, node)
 }
 
@@ -142,8 +162,10 @@ func (c *timerCall) findWorkloadWaiver(ctx context.Context, e outage.Entry) (Wai
 		return nil, err
 	}
 	failedAt := e.Since
-	if len(runs) > 0 {
-		failedAt = runs[len(runs)-1].Updated
+	for _, run := range runs {
+		if opOfKind(run.Kind) != OpRelease { // the timer's own attempts do not restart the delay
+			failedAt = run.Updated
+		}
 	}
 	if c.Site.currentTime().Sub(failedAt) < brokenWorkloadDelay {
 		return nil, nil

@@ -88,3 +88,46 @@ func TestWorkerThatWasTurnedOffDoesNotStopTheTimer(t *testing.T) {
 		require.Empty(t, outages)
 	})
 }
+
+// The window has closed with nodes left, so the next call checks the nodes that were patched.
+func TestPatchedWorkerThatWasTakenOutDoesNotStopTheTimer(t *testing.T) {
+	for name, takeOut := range map[string]func(*testing.T, *fakes.Cluster, ncn.Host){
+		"with ncnctl": func(t *testing.T, _ *fakes.Cluster, worker ncn.Host) {
+			require.NoError(t, ncn.Drain(t.Context(), worker))
+			require.NoError(t, ncn.PowerOff(t.Context(), worker))
+		},
+		"by hand": func(_ *testing.T, c *fakes.Cluster, worker ncn.Host) {
+			c.Kubernetes().Cordon(worker.Name, "ops")
+			c.Machine(worker.Name).PowerOff()
+		},
+	} {
+		withShippedTimer(t, func(t *testing.T, c *fakes.Cluster, timer ncn.Timer) {
+			timer.Spec.Hosts = []string{"worker1", "worker2", "worker3"}
+			shortNight, tomorrow := timer, time.After(24*time.Hour)
+			shortNight.Spec.Policy.NotAfter = time.Now().Add(38 * time.Minute)
+			_, err := shortNight.Run(t.Context())
+			require.Equal(t, lifecycle.Deferred, lifecycle.KindOf(err), err)
+			takeOut(t, c, timer.Site.Host("worker1"))
+			<-tomorrow
+
+			_, err = timer.Run(t.Context())
+			require.Equal(t, lifecycle.Deferred, lifecycle.KindOf(err), "%s: %v", name, err)
+			require.Equal(t, 2, countPatched(c), name)
+		})
+	}
+}
+
+func TestCordonOfAFailedCanaryDoesNotUnblockTheTimer(t *testing.T) {
+	withShippedTimer(t, func(t *testing.T, c *fakes.Cluster, timer ncn.Timer) {
+		timer.Spec.Hosts = []string{"worker1", "worker2"}
+		tomorrow := time.After(24 * time.Hour)
+		time.AfterFunc(20*time.Minute, c.Machine("worker1").Crash)
+		_, err := timer.Run(t.Context())
+		require.Error(t, err)
+		c.Kubernetes().Cordon("worker1", "ops")
+		<-tomorrow
+
+		_, err = timer.Run(t.Context())
+		require.ErrorAs(t, err, new(*ncn.RestError))
+	})
+}

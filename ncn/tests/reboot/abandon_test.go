@@ -243,3 +243,47 @@ func TestTimerDoesNotRepeatAHopelessDrainEveryHour(t *testing.T) {
 		require.NoError(t, err, "the same night, once the budget is gone")
 	})
 }
+
+// Two pinned pods share a budget. It allows one eviction again after each abandoned drain.
+func TestBudgetThatBlocksTheSecondPodIsRetriedOnceADay(t *testing.T) {
+	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+		labels := map[string]string{"tier": "db"}
+		for _, name := range []string{"orders", "users"} {
+			c.k.AddWorkload(memkube.Workload{
+				Kind: "StatefulSet", Namespace: "tenant", Name: name, Labels: labels,
+				Replicas: 1, On: threeWorkers[:1], Pinned: true,
+			})
+		}
+		c.k.AddBudget(kube.Budget{
+			Meta:     kube.Meta{Namespace: "tenant", Name: "db"},
+			Selector: &kube.Selector{MatchLabels: labels}, MaxUnavailable: "1",
+		})
+		c.addQueue(0)
+
+		require.ErrorIs(t, c.runNight(c.newTimer("worker1")), lifecycle.Deferred)
+		require.Equal(t, 1, c.countEvictions("queue/queue-0"), "evictions of a bystander")
+	})
+}
+
+func TestAbandonedDrainHoldsBackLaterJobs(t *testing.T) {
+	for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpDrain} {
+		for _, isCanceled := range []bool{false, true} {
+			onKubeadm(t, 4, func(t *testing.T, c plainCluster) {
+				c.addQueue(0)
+				c.addSingleDatabase("worker1")
+				repair := c.breakReplacements("queue")
+				if isCanceled {
+					time.AfterFunc(time.Minute, func() { _ = c.jobs.Cancel(t.Context(), c.lastJob().ID, "test") })
+				}
+				require.Error(t, c.jobs.Run(t.Context(), ncn.Spec{Op: op, Hosts: threeWorkers[:1]}))
+
+				timer := c.newTimer("worker2")
+				_, err := timer.Run(t.Context())
+				require.ErrorAs(t, err, new(*ncn.RestError), op)
+
+				repair()
+				require.NoError(t, c.runNight(timer), op)
+			})
+		}
+	}
+}

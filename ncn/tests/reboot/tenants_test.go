@@ -223,3 +223,22 @@ func TestTimerDefersAHostThatHasLeftTheInventory(t *testing.T) {
 		require.Equal(t, lifecycle.NotFound, lifecycle.KindOf(err), err)
 	})
 }
+
+func TestNodeUpdatedByAnEarlierJobIsNoEvidence(t *testing.T) {
+	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+		c.addTenant("Deployment", "web", "worker2")
+		timer := c.newTimer(threeWorkers...)
+		shortNight := timer
+		shortNight.Spec.Policy.NotAfter = time.Now().Add(time.Minute)
+		_ = c.runNight(shortNight)
+		require.Equal(t, threeWorkers[:1], c.listRebooted())
+
+		c.breakReplacements("tenant")
+		c.afterStep("uncordon", func(string) { c.moveTenantPod("worker1") })
+		require.ErrorAs(t, c.runNight(timer), new(*ncn.RestError))
+
+		c.requestReboot("worker1") // a newer update
+		require.ErrorAs(t, c.runNight(timer), new(*ncn.RestError))
+		require.Equal(t, threeWorkers[:2], c.listRebooted())
+	})
+}
