@@ -227,8 +227,9 @@ var knownBugs = []knownBug{
 			site.Actions = []ncn.Action{newAction("restart", func(ctx context.Context, _ ncn.Task) error {
 				return power.Cycle(ctx, w.Power(), power.BMC{Host: w.Machine(node).BMC()})
 			})}
-			// The tests of goss, or the wait after an action of the phase Drained, would hide the
-			// bug.
+			// The tests of goss, the wait for stable pods, or the wait after an action of the phase
+			// Drained would hide the bug.
+			site.Timeouts.MinReady = time.Nanosecond
 			site.Actions[0].Phase = ncn.Booted
 			site.Platform.Tests = nil
 			_ = ncn.Maintain(t.Context(), site.Host(node))
