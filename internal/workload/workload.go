@@ -319,7 +319,11 @@ func (c podCensus) explainMissingPods(ctx context.Context, w Workload) (string, 
 	case unready[0].Node == "":
 		return why + ", and " + unready[0].Name + " is not scheduled", nil
 	}
-	return why + ", and " + unready[0].Name + " on " + unready[0].Node + " " + c.whyNotWorking(unready[0]), nil
+	fault := unready[0].Name + " on " + unready[0].Node + " " + c.whyNotWorking(unready[0])
+	if isReady(unready[0]) {
+		return "is not stable yet: " + fault, nil
+	}
+	return why + ", and " + fault, nil
 }
 
 // readSize returns the number of pods that the workload wants now. existing is the number that it
