@@ -170,7 +170,11 @@ func TestS3Conformance(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
 		backuptest.Run(ctx, t, g.newStore(t), backuptest.Config{ListedObjects: 1100, PartSize: 8 << 20})
-		require.Empty(t, g.listFiles(t))
+
+		// The suite interrupts uploads, and a part in flight may still be stored after the abort
+		// (S3 API reference, AbortMultipartUpload). TestS3Precondition checks that aborts work.
+		isPart := func(name string) bool { return strings.HasPrefix(name, ".sgwtmp/multipart/") }
+		require.Empty(t, slices.DeleteFunc(g.listFiles(t), isPart))
 	}
 }
 
