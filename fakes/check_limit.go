@@ -50,7 +50,7 @@ func (m *Machine) isTakenOut() bool {
 	}
 	n := m.c.kube.PeekNode(m.node.Name)
 	return isDown || m.proof.changedBy != "" || len(m.proof.listUnpaid(ncn.NextNode)) > 0 ||
-		kube.CordonedInRun(n) && !isRequestedCordon(n)
+		kube.CordonedInRun(n) && !strings.HasPrefix(kube.CordonedBy(n), "release/")
 }
 
 // checkMayTakeOut checks a run that cordons or changes its machine. Runs need not act in the order

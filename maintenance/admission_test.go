@@ -69,7 +69,8 @@ func TestOneAdmissionRule(t *testing.T) {
 // uncordon.
 func TestRebuildJobAfterACanceledRebuild(t *testing.T) {
 	runInSynctest(t, fakes.Layout{Masters: 3, Workers: 3}, func(ctx context.Context, t *testing.T, s *testCluster) {
-		jobs, hosts, rolling := newJobs(s.Site()), []string{"ncn-w001"}, rollout.Policy{MaxConcurrent: 1}
+		jobs, hosts := newJobs(s.Site()), []string{"ncn-w001"}
+		rolling := rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Count: 1}}
 		isCordoned := func() bool { node, _ := s.Kubernetes().Node(hosts[0]); return node.Unschedulable }
 		run := func(spec ncn.Spec, id string) lifecycle.State {
 			ctx, stop := context.WithTimeout(ctx, 10*time.Hour)

@@ -64,8 +64,8 @@ func (b batch) forecastTurns(ctx context.Context, nodes []NodeForecast) []NodeFo
 	if !slices.ContainsFunc(nodes, needsTurn) {
 		return nodes
 	}
-	record, _ := outage.Read(ctx, b.site.Kube) // planning reports the error
-	if len(record.Entries)+len(record.Claims) == 0 {
+	record, _ := b.site.readCurrentRecord(ctx) // planning reports the error
+	if len(record.Entries)+len(record.Claims)+len(record.Drains) == 0 {
 		return nodes
 	}
 	ends := map[string]func() bool{}
@@ -78,7 +78,8 @@ func (b batch) forecastTurns(ctx context.Context, nodes []NodeForecast) []NodeFo
 		}
 		_ = guard.Call("the planning", func() error { // after a panic, the forecast stays as planned
 			v := b.forecastVerdict(ctx, record, n.Node)
-			if slices.ContainsFunc(v.Stuck, func(e outage.Entry) bool { return !ends[e.Node]() }) {
+			stays := func(e outage.Entry) bool { return e.End == outage.Drained || !ends[e.Node]() }
+			if slices.ContainsFunc(v.Stuck, stays) {
 				n.Blocked = newOutageLimitError(v)
 			} else {
 				n.WaitsFor = v.Reason
@@ -103,15 +104,37 @@ func (b batch) forecastVerdict(ctx context.Context, record outage.Record, host s
 	c := newClaimant(b.site, b.spec, "")
 	c.setNode(node)
 	req, err := c.newRequest(ctx, outage.Capacity)
-	v := record.Decide(outage.Claim{Subject: req.Subject, Need: req.Need, Limits: req.Limits})
-	if err != nil || v.Reason == "" || v.Holder != nil || c.lookWhetherDown(ctx) {
+	if err != nil {
 		return outage.Verdict{}
 	}
-	return v
+	claim := outage.Claim{Subject: req.Subject, Need: req.Need, Limits: req.Limits}
+	if v := record.Decide(claim); v.Reason == "" || v.Holder != nil {
+		return outage.Verdict{}
+	}
+
+	health := c.probeHealth(ctx)
+	if health == nodeDown {
+		return outage.Verdict{}
+	}
+	claim.Degraded = health == nodeDegraded
+	return record.Decide(claim)
+}
+
+// readCurrentRecord returns the record without the drains that have ended.
+func (s *Site) readCurrentRecord(ctx context.Context) (outage.Record, error) {
+	record, err := outage.Read(ctx, s.Kube)
+	if err != nil {
+		return record, err
+	}
+	err = callWithTimeout(ctx, func(ctx context.Context) error { return record.RemoveEndedDrains(ctx, s.Kube) })
+	return record, err
 }
 
 // wouldEndEntry reports whether the job would get past an entry that nobody drives.
 func (b batch) wouldEndEntry(ctx context.Context, e outage.Entry) bool {
+	if e.End == outage.Drained {
+		return false
+	}
 	if b.site.isSkippedInJob(ctx, e) {
 		e.End = outage.Skipped
 	}
@@ -122,12 +145,12 @@ func (b batch) wouldEndEntry(ctx context.Context, e outage.Entry) bool {
 // an entry that does not heal.
 func checkHasRoom(ctx context.Context, site *Site, node lifecycle.Node) error {
 	b := batch{site: site, spec: Spec{Op: OpReboot, Hosts: []string{node.Name}}}
-	record, err := outage.Read(ctx, site.Kube)
+	record, err := site.readCurrentRecord(ctx)
 	if holder := record.Holder(node.Name); holder != nil {
 		return lifecycle.Precondition.Errorf("job %s is at work on the node", holder.Job)
 	}
 	switch v := b.forecastVerdict(ctx, record, node.Name); {
-	case err != nil && !newFencedSite(site).isNodeDown(ctx, node):
+	case err != nil && newFencedSite(site).readNodeHealth(ctx, node) != nodeDown:
 		return err
 	case v.Stuck == nil && v.Reason != "":
 		return lifecycle.Precondition.Errorf("%s", v.Reason)

@@ -151,7 +151,7 @@ func (b batch) healIfDue(ctx context.Context, t *turn, stuck []outage.Entry) boo
 	}
 	t.healErr = nil
 	for _, e := range stuck {
-		if e = b.site.noteIfSkipped(ctx, e); !e.Counts() {
+		if e = b.site.noteIfSkipped(ctx, e); !e.Counts() || e.End == outage.Drained {
 			continue
 		}
 		if err := b.site.heal(ctx, e, nil); err != nil && t.healErr == nil {
@@ -280,6 +280,9 @@ func (ts *turns) mergeWithRecord(
 		if isOwn && slices.Contains(entry.Runs, o.By) {
 			o = ts.batch.describeOwnOutage(*entry)
 		}
+		if ts.batch.isRequestFor(o.Host) && record.Drain(o.Host) != nil {
+			o.By = "" // the caller has drained the node for this request, so it is not deferred
+		}
 		listed, isListed[o.Host] = append(listed, o), true
 	}
 	for _, e := range record.Entries {
@@ -288,6 +291,11 @@ func (ts *turns) mergeWithRecord(
 		}
 	}
 	return listed, nil
+}
+
+// isRequestFor reports whether a caller has asked for this node alone.
+func (b batch) isRequestFor(node string) bool {
+	return b.timer == nil && slices.Equal(b.spec.Hosts, []string{node})
 }
 
 // hasIdleEntry reports whether a node of the job has an entry that no other job drives.

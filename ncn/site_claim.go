@@ -21,8 +21,8 @@ type claimant struct {
 	subject outage.Subject
 
 	hasGroup     bool
-	isDown       bool
-	lookedAt     time.Time // for isDown
+	health       nodeHealth
+	lookedAt     time.Time // for health
 	stalledSince time.Time // zero while the wait can end by itself
 }
 
@@ -35,19 +35,33 @@ func (c *claimant) setNode(node lifecycle.Node) {
 	c.node, c.subject.Node, c.subject.Role = node, node.Name, node.Role
 }
 
-// try makes one attempt. A node that is down needs no capacity.
+// try makes one attempt. The node is only probed if it has to wait: one that is down needs no
+// capacity, and one that is degraded only waits for work in progress.
 func (c *claimant) try(ctx context.Context, need outage.Need, unavailable []string) (outage.Verdict, error) {
 	req, err := c.newRequest(ctx, need)
 	if err != nil {
 		return outage.Verdict{}, err
 	}
 	req.Unavailable = unavailable
+	req.Degraded = c.health == nodeDegraded && c.probeHealth(ctx) == nodeDegraded
 	v, err := c.hold.Try(ctx, req)
-	if err == nil && v.Reason != "" && v.Holder == nil && need == outage.Capacity && c.lookWhetherDown(ctx) {
-		req.Need = outage.Repair
-		return c.hold.Try(ctx, req)
+	if err != nil {
+		return v, err
 	}
-	return v, err
+	waitsForOtherNodes := need == outage.Capacity && v.Reason != "" && v.Holder == nil
+	if !waitsForOtherNodes || req.Degraded {
+		return v, nil
+	}
+
+	switch c.probeHealth(ctx) {
+	case nodeDown:
+		req.Need = outage.Repair
+	case nodeDegraded:
+		req.Degraded = true
+	default:
+		return v, nil
+	}
+	return c.hold.Try(ctx, req)
 }
 
 func (c *claimant) newRequest(ctx context.Context, need outage.Need) (_ outage.Request, err error) {
@@ -64,7 +78,7 @@ func (c *claimant) newRequest(ctx context.Context, need outage.Need) (_ outage.R
 func (c *claimant) worksWithoutRecord(ctx context.Context, need outage.Need) bool {
 	switch need {
 	case outage.Capacity:
-		return c.lookWhetherDown(ctx)
+		return c.probeHealth(ctx) == nodeDown
 	case outage.Repair:
 		return true
 	}
@@ -90,27 +104,41 @@ func (c *claimant) checkMayWait(v outage.Verdict) error {
 	return nil
 }
 
-// lookWhetherDown keeps a no for some minutes, and a yes only for the steps of one moment.
-func (c *claimant) lookWhetherDown(ctx context.Context) bool {
-	lifetime := 60 * c.site.pollInterval()
-	if c.isDown {
-		lifetime = c.site.pollInterval()
+// nodeHealth tells how much the cluster would lose by taking a node out.
+type nodeHealth int
+
+const (
+	nodeInService nodeHealth = iota // or not proven otherwise
+	nodeDegraded                    // down for Kubernetes or Ceph, but reachable, so it may still run containers
+	nodeDown                        // proven to serve nothing
+)
+
+// probeHealth caches nodeInService for some minutes, and the other results for one polling
+// interval.
+func (c *claimant) probeHealth(ctx context.Context) nodeHealth {
+	lifetime := c.site.pollInterval()
+	if c.health == nodeInService {
+		lifetime *= 60
 	}
 	if time.Since(c.lookedAt) >= lifetime {
-		c.isDown = newFencedSite(c.site).isNodeDown(ctx, c.node)
+		c.health = newFencedSite(c.site).readNodeHealth(ctx, c.node)
 		c.lookedAt = time.Now()
 	}
-	return c.isDown
+	return c.health
 }
 
-// isNodeDown reports whether the node is proven to serve nothing. Silence alone is no proof.
-func (s *Site) isNodeDown(ctx context.Context, node lifecycle.Node) bool {
+// readNodeHealth asks the node, its BMC and the cluster. An unreachable node may still be serving.
+func (s *Site) readNodeHealth(ctx context.Context, node lifecycle.Node) nodeHealth {
 	now := lookout{site: s, node: node, sources: askBMC, isBrief: true}.look(ctx).state()
-	if now.isWiped() || now.isOff() {
-		return true
+	switch {
+	case now.isWiped(), now.isOff():
+		return nodeDown
+	case !s.isMissedByCluster(ctx, node):
+		return nodeInService
+	case now.isUnreachable():
+		return nodeDown
 	}
-	mayRunEtcdOrCeph := node.Role != lifecycle.Worker && !now.isUnreachable()
-	return !mayRunEtcdOrCeph && s.isMissedByCluster(ctx, node)
+	return nodeDegraded
 }
 
 // isMissedByCluster reports whether Kubernetes or Ceph has the node as down. No answer is a no.

@@ -37,27 +37,29 @@ func TestOnlyANodeThatIsProvenDownBypassesTheLimit(t *testing.T) {
 	noBootID := func(s *scene) { s.outputs["ncn.inspect"] = "" }
 	for name, tt := range map[string]struct {
 		changes with
-		isDown  bool
+		want    nodeHealth
 	}{
-		"healthy":                    {nil, false},
-		"silent, but ready":          {with{silent}, false},
-		"off":                        {with{silent, bmcReportsOff}, true},
-		"wiped":                      {with{isWiped}, true},
-		"not ready":                  {with{kubeNodeNotReady}, true},
-		"no Node":                    {with{kubeNodeDeleted}, true},
-		"silent, unreadable Node":    {with{silent, kubeNodeUnreadable}, false},
-		"master that may run etcd":   {with{master, kubeNodeNotReady}, false},
-		"dead master":                {with{master, kubeNodeNotReady, silent}, true},
-		"unreachable, OSDs are up":   {with{noBootID, cephPrints("osds 1\nup")}, false},
-		"unreachable, OSDs are down": {with{noBootID, cephPrints("osds 1")}, true},
-		"reachable, OSDs are down":   {with{cephPrints("osds 1")}, false},
-		"Ceph is unreachable too":    {with{silent, cephPrints("osds 1")}, false},
-		"wiped, but running Ceph":    {with{inRole(lifecycle.Storage), isWiped, inspectPrints("ceph osd")}, false},
+		"healthy":                    {nil, nodeInService},
+		"silent, but ready":          {with{silent}, nodeInService},
+		"off":                        {with{silent, bmcReportsOff}, nodeDown},
+		"wiped":                      {with{isWiped}, nodeDown},
+		"not ready":                  {with{kubeNodeNotReady}, nodeDegraded},
+		"no Node":                    {with{kubeNodeDeleted}, nodeDegraded},
+		"silent, unreadable Node":    {with{silent, kubeNodeUnreadable}, nodeInService},
+		"master that may run etcd":   {with{master, kubeNodeNotReady}, nodeDegraded},
+		"dead master":                {with{master, kubeNodeNotReady, silent}, nodeDown},
+		"unreachable, OSDs are up":   {with{noBootID, cephPrints("osds 1\nup")}, nodeInService},
+		"unreachable, OSDs are down": {with{noBootID, cephPrints("osds 1")}, nodeDown},
+		"reachable, OSDs are down":   {with{cephPrints("osds 1")}, nodeDegraded},
+		"Ceph is unreachable too":    {with{silent, cephPrints("osds 1")}, nodeInService},
+		"wiped, but running Ceph":    {with{inRole(lifecycle.Storage), isWiped, inspectPrints("ceph osd")}, nodeInService},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newReadyScene(tt.changes, with{outageEntryFor("w2")})
-			require.Equal(t, tt.isDown, s.isGrantedCapacity(t))
-			require.Equal(t, tt.isDown, s.newClaimant().worksWithoutRecord(t.Context(), outage.Capacity))
+			require.Equal(t, tt.want != nodeInService, s.isGrantedCapacity(t), "beside an idle entry")
+			busy := newReadyScene(tt.changes, with{outageGrantFor("w2"), forOp(OpReboot)})
+			require.Equal(t, tt.want == nodeDown, busy.isGrantedCapacity(t), "beside a running job")
+			require.Equal(t, tt.want == nodeDown, s.newClaimant().worksWithoutRecord(t.Context(), outage.Capacity))
 		})
 	}
 }
@@ -104,10 +106,10 @@ func TestRecoveredNodeNeedsCapacityAtTheNextPoll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newReadyScene(with{silent, bmcReportsOff})
 		c := s.newClaimant()
-		require.True(t, c.lookWhetherDown(t.Context()))
+		require.Equal(t, nodeDown, c.probeHealth(t.Context()))
 		s.nodeErr = nil
 		time.Sleep(s.site.PollInterval)
-		require.False(t, c.lookWhetherDown(t.Context()))
+		require.Equal(t, nodeInService, c.probeHealth(t.Context()))
 	})
 }
 

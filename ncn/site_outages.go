@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"regexp"
 	"slices"
 	"time"
@@ -26,7 +27,8 @@ const UnprovenTaint = workload.UnprovenTaint
 // and journals: see [Site.Outages]. One master and one storage node are always the maximum. Values
 // of 0 or less select the default.
 type Limits struct {
-	// MaxUnavailable is the number of nodes that may be out at once. Default: 1.
+	// MaxUnavailable is the number of nodes that may be out at once, including those that [Drain] has
+	// cordoned. Default: 1.
 	MaxUnavailable int
 	// MaxPerGroup is that number for one cabinet or zone. Default: no limit.
 	MaxPerGroup int
@@ -55,6 +57,7 @@ const (
 	OutageHandedOver  OutageState = "handed-over" // the run is done, and a later operation returns the node
 	OutageFailed      OutageState = "failed"      // the run has failed, or was canceled
 	OutageSkipped     OutageState = "skipped"     // a person has skipped the failed node
+	OutageDrained     OutageState = "drained"     // see [Drain]; only in an [OutageLimitError]
 )
 
 // OutageEntry is a node in the cluster's record of outages.
@@ -168,15 +171,29 @@ func describeEntry(e outage.Entry, holder *outage.Claim) OutageEntry {
 type OutageLimitError struct {
 	Reason  string        `json:"reason"` // the limit, and why the nodes cannot be released
 	Entries []OutageEntry `json:"entries"`
+	// Setting names the limit: "MaxUnavailable" or "MaxPerGroup", which both [Limits] and
+	// [rollout.Policy] have. It is empty for a rule that cannot be relaxed, such as one master at a
+	// time.
+	Setting string `json:"setting,omitempty"`
 }
 
 // ErrorType implements [lifecycle.DurableError].
 func (*OutageLimitError) ErrorType() string { return "ncn.OutageLimitError" }
 
 func (e *OutageLimitError) Error() string {
-	if len(e.Entries) > 0 && e.Entries[0].State == OutageInterrupted {
+	var first OutageEntry
+	if len(e.Entries) > 0 {
+		first = e.Entries[0]
+	}
+	switch {
+	case first.State == OutageInterrupted:
 		return e.Reason + "; no process runs that job: continue or cancel it, or, if it is lost, release its node " +
 			"(operation release)"
+	case first.State == OutageDrained && e.Setting != "":
+		return fmt.Sprintf("%s; uncordon %s, or raise the limit with %s in the job's policy or the site's limits",
+			e.Reason, first.Node, e.Setting)
+	case first.State == OutageDrained:
+		return fmt.Sprintf("%s; uncordon %s first", e.Reason, first.Node)
 	}
 	return e.Reason + "; no job works on that outage: finish it, or release its node (operation release)"
 }
@@ -185,7 +202,7 @@ func (e *OutageLimitError) Error() string {
 func (*OutageLimitError) Unwrap() error { return lifecycle.Precondition }
 
 func newOutageLimitError(v outage.Verdict) *OutageLimitError {
-	refusal := &OutageLimitError{Reason: v.Reason}
+	refusal := &OutageLimitError{Reason: v.Reason, Setting: v.Setting}
 	for _, e := range v.Stuck {
 		refusal.Entries = append(refusal.Entries, describeEntry(e, nil))
 	}

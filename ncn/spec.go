@@ -142,8 +142,6 @@ func isFieldSet(field reflect.Value) bool {
 	return !field.IsZero()
 }
 
-func (s Spec) hasPolicy() bool { return !reflect.ValueOf(s.Policy).IsZero() }
-
 func (s Spec) checkValues() error {
 	switch {
 	case !slices.Contains([]lifecycle.Role{"", AnyRole, Master, Worker, Storage}, s.Role):

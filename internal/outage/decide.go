@@ -2,6 +2,7 @@ package outage
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -21,8 +22,11 @@ type Verdict struct {
 	Reason string
 	// Holder is the claim of another driver on the same node, if that is the reason.
 	Holder *Claim
-	// Stuck has the entries without a driver, if these alone keep the claim waiting.
+	// Stuck has the entries without a driver, if these alone keep the claim waiting. A drained node
+	// appears as an entry with the End [Drained].
 	Stuck []Entry
+	// Setting is the public name of the limit that Stuck uses up, or "" if no setting can raise it.
+	Setting string
 }
 
 // Decide tells whether a claim may be granted now. A claim that the record lacks is the last in the
@@ -43,7 +47,8 @@ func (r Record) Decide(c Claim) Verdict {
 		switch v := t.judge(earlier); {
 		case v.Reason == "":
 			// That claim is granted only when its driver asks again, and must still fit then.
-			if rule, _ := earlier.findBrokenRule(append(t.all(), c.Subject)); rule != "" {
+			out := slices.Concat(t.driven, subjectsOf(t.idleEntriesAgainst(earlier)), []Subject{c.Subject})
+			if earlier.findBrokenRule(out) != nil {
 				yields = yieldTo(earlier)
 			}
 			t.grant(earlier)
@@ -82,22 +87,29 @@ func (r Record) tallyWithout(driver string) *tally {
 			t.idle = append(t.idle, e)
 		}
 	}
+	for _, d := range r.Drains {
+		if _, isDriven := t.holders[d.Node]; !isDriven && !t.hasCountedEntry(d.Node) {
+			t.idle = append(t.idle, Entry{Subject: d.Subject, Stage: Unchanged, End: Drained})
+		}
+	}
 	return t
 }
 
 func (t *tally) grant(c Claim) {
 	t.holders[c.Node] = c
-	if c.Need != NodeOnly || t.record.Entry(c.Node) != nil {
+	if c.Need != NodeOnly || t.record.Entry(c.Node) != nil || t.record.Drain(c.Node) != nil {
 		t.driven = append(t.driven, c.Subject)
 	}
 }
 
-// queues reports whether a claim waits for earlier ones. An heir does not, because those claims may
-// wait for its entry.
-func (t *tally) queues(c Claim) bool { return c.Need == Capacity && !t.isHeir(c) }
+// queues reports whether a claim waits for earlier ones. The claim on a node that already counts
+// does not, because those claims may wait for that node.
+func (t *tally) queues(c Claim) bool {
+	return c.Need == Capacity && !t.hasCountedEntry(c.Node) && t.record.Drain(c.Node) == nil
+}
 
-func (t *tally) isHeir(c Claim) bool {
-	entry := t.record.Entry(c.Node)
+func (t *tally) hasCountedEntry(node string) bool {
+	entry := t.record.Entry(node)
 	return entry != nil && entry.Counts()
 }
 
@@ -109,36 +121,61 @@ func (t *tally) judge(c Claim) Verdict {
 		return Verdict{Reason: "another job has the node: " + holder.String(), Holder: &holder}
 	}
 	idle := t.idleEntriesAgainst(c)
-	if rule, nodes := c.findBrokenRule(subjectsOf(idle)); rule != "" {
-		isHarmless := func(e Entry) bool { return !slices.Contains(nodes, e.Subject) }
-		return Verdict{Reason: rule + ": " + describe(nodes), Stuck: slices.DeleteFunc(idle, isHarmless)}
+	if drain := t.record.Drain(c.Node); drain != nil && drain.HasSlot {
+		c.Limits = Limits{Total: math.MaxInt} // only the rule for its role remains
 	}
-	if rule, nodes := c.findBrokenRule(slices.Concat(t.driven, subjectsOf(idle))); rule != "" {
-		return Verdict{Reason: rule + ": " + describe(nodes)}
+
+	if broken := c.findBrokenRule(subjectsOf(idle)); broken != nil {
+		isHarmless := func(e Entry) bool { return !slices.Contains(broken.nodes, e.Subject) }
+		return Verdict{Reason: broken.String(), Stuck: slices.DeleteFunc(idle, isHarmless), Setting: broken.setting}
+	}
+	if broken := c.findBrokenRule(slices.Concat(t.driven, subjectsOf(idle))); broken != nil {
+		return Verdict{Reason: broken.String()}
 	}
 	return Verdict{}
 }
 
-// idleEntriesAgainst returns the entries without a driver that count against a claim. Two failed
-// nodes must not keep each other from being repaired. So an heir yields only to a node in a worse
-// state, and to a peer that an action may take down at any moment.
+// idleEntriesAgainst returns the entries without a driver that count against a claim.
 func (t *tally) idleEntriesAgainst(c Claim) []Entry {
-	switch {
-	case t.queues(c):
-		return slices.Clone(t.idle)
-	case c.Need != Capacity:
+	if c.Need != Capacity {
 		return nil
 	}
-	own := t.record.Entry(c.Node)
-	return slices.DeleteFunc(slices.Clone(t.idle), func(e Entry) bool {
-		isPeerAtRisk := e.Role == c.Role && e.Role != lifecycle.Worker && e.MayRunAction() && !own.MayRunAction()
-		return e.severity() <= own.severity() && !isPeerAtRisk
-	})
+	return slices.DeleteFunc(slices.Clone(t.idle), func(e Entry) bool { return !t.countsAgainst(e, c) })
 }
 
+// countsAgainst lets every node that is already out be repaired, whatever else is out.
+func (t *tally) countsAgainst(e Entry, c Claim) bool {
+	isPeer := e.Role == c.Role && e.Role != lifecycle.Worker
+	isBetweenVerbs := e.Rebuilds && e.End == HandedOver
+	isAlreadyOut := c.Degraded || !t.queues(c)
+	switch {
+	case e.End == Drained:
+		return !isAlreadyOut
+	case c.Degraded && !isPeer && !isBetweenVerbs:
+		return false
+	case !t.hasCountedEntry(c.Node):
+		return true
+	}
+
+	// Of two nodes with entries, the one in the worse state goes first. So does a peer that an
+	// action may take down at any moment.
+	own := t.record.Entry(c.Node)
+	isPeerAtRisk := isPeer && e.MayRunAction() && !own.MayRunAction()
+	return e.severity() > own.severity() || isPeerAtRisk
+}
+
+// brokenRule is a rule that a claim would break, with the nodes that count for it.
+type brokenRule struct {
+	text    string
+	nodes   []Subject
+	setting string // see Verdict.Setting
+}
+
+func (r *brokenRule) String() string { return r.text + ": " + describe(r.nodes) }
+
 // findBrokenRule returns the first rule that the claim would break beside some nodes that are out,
-// and the nodes that count for the rule. The rule is "" if there is none.
-func (c Claim) findBrokenRule(out []Subject) (rule string, nodes []Subject) {
+// or nil.
+func (c Claim) findBrokenRule(out []Subject) *brokenRule {
 	var ofRole, inZone, elsewhere []Subject
 	for _, s := range out {
 		if s.Role == c.Role && s.Role != lifecycle.Worker {
@@ -152,16 +189,18 @@ func (c Claim) findBrokenRule(out []Subject) (rule string, nodes []Subject) {
 	}
 	switch limits := c.Limits; {
 	case len(ofRole) > 0 && (c.Need == Capacity || c.Need == Repair && c.Erases):
-		return fmt.Sprintf("only one %s node may be out", c.Role), ofRole
+		return &brokenRule{text: fmt.Sprintf("only one %s node may be out", c.Role), nodes: ofRole}
 	case c.Need != Capacity:
 	case len(out) >= limits.total():
-		return fmt.Sprintf("the limit of unavailable nodes (%d) is used up", limits.total()), out
+		text := fmt.Sprintf("the limit of unavailable nodes (%d) is used up", limits.total())
+		return &brokenRule{text: text, nodes: out, setting: "MaxUnavailable"}
 	case limits.InZone > 0 && len(inZone) >= limits.InZone:
-		return fmt.Sprintf("the limit for the group %q is %d", c.Zone, limits.InZone), inZone
+		text := fmt.Sprintf("the limit for the group %q is %d", c.Zone, limits.InZone)
+		return &brokenRule{text: text, nodes: inZone, setting: "MaxPerGroup"}
 	case limits.OneZone && len(elsewhere) > 0:
-		return "only nodes of one group may be out", elsewhere
+		return &brokenRule{text: "only nodes of one group may be out", nodes: elsewhere}
 	}
-	return "", nil
+	return nil
 }
 
 func (l Limits) total() int { return max(l.Total, 1) }

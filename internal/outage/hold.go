@@ -68,9 +68,10 @@ func (h *Hold) Bind(subject Subject, run Run, written *Entry) {
 // Request is the input of [Hold.Try].
 type Request struct {
 	Subject
-	Need   Need
-	Erases bool
-	Limits Limits
+	Need     Need
+	Erases   bool
+	Degraded bool // see [Claim]
+	Limits   Limits
 	// Unavailable nodes reduce Limits.Total, unless the record counts them itself.
 	Unavailable []string
 }
@@ -88,12 +89,16 @@ func (h *Hold) Try(ctx context.Context, req Request) (v Verdict, err error) {
 			v, *c = Verdict{}, *recorded
 			return nil
 		}
-		c.Need, c.Erases, c.Limits = req.Need, req.Erases, req.Limits
-		for _, node := range req.Unavailable {
-			if node != c.Node && !r.Counts(node) {
-				c.Limits.Total--
+		c.Need, c.Erases, c.Degraded, c.Limits = req.Need, req.Erases, req.Degraded, req.Limits
+		if c.Need == Capacity {
+			if err := r.RemoveEndedDrains(ctx, h.api); err != nil {
+				return err
 			}
 		}
+		if !c.Degraded {
+			c.Limits.Total -= r.countUnrecorded(req.Unavailable, c.Node)
+		}
+
 		v = r.Decide(*c)
 		if c.Need == Capacity && isRecent(h.deletedAt) {
 			v = Verdict{Reason: "the record was deleted, and other drivers may not have entered their nodes again"}
@@ -105,6 +110,16 @@ func (h *Hold) Try(ctx context.Context, req Request) (v Verdict, err error) {
 		return nil
 	})
 	return v, err
+}
+
+// countUnrecorded returns the number of nodes, apart from own, that [Record.Decide] does not count.
+func (r Record) countUnrecorded(nodes []string, own string) (count int) {
+	for _, node := range nodes {
+		if node != own && !r.Counts(node) && r.Drain(node) == nil {
+			count++
+		}
+	}
+	return count
 }
 
 // Keep confirms that the node belongs to the run, which is about to change it or has done so, and

@@ -3,7 +3,8 @@
 //
 // An [Entry] belongs to a node that a run has taken out, and never expires. A [Claim] belongs to a
 // driver that works on a node or waits for its turn, and lapses without heartbeats. A [Hold] is a
-// driver's side of its claim, and [Record.Decide] has the rules for granting one.
+// driver's side of its claim, and [Record.Decide] has the rules for granting one. A [Drain] marks a
+// node that stays cordoned after its run.
 package outage
 
 import (
@@ -20,6 +21,8 @@ type Record struct {
 	Entries []Entry `json:"entries,omitempty"`
 	// Claims that wait are in the order of their arrival, the others in that of their grants.
 	Claims []Claim `json:"claims,omitempty"`
+	// Drains may include nodes that were uncordoned since: see [Record.RemoveEndedDrains].
+	Drains []Drain `json:"drains,omitempty"`
 	// BrokenWorkloads are kept by timers, until they recover.
 	BrokenWorkloads []BrokenWorkload `json:"brokenWorkloads,omitempty"`
 
@@ -65,6 +68,7 @@ const (
 	Failed     End = "failed"      // or canceled
 	HandedOver End = "handed-over" // the run is done, and a later operation returns the node
 	Skipped    End = "skipped"     // a person has skipped the node in its failed job
+	Drained    End = "drained"     // only in a [Verdict]: the node has a [Drain] instead of an entry
 )
 
 // Entry is the outage of one node.
@@ -153,6 +157,9 @@ type Claim struct {
 	Erases  bool   `json:"erases,omitempty"`
 	Limits  Limits `json:"limits,omitzero"`
 	Granted bool   `json:"granted,omitempty"`
+	// Degraded means that the cluster already lists the node as down, although the machine is
+	// reachable and may still run containers.
+	Degraded bool `json:"degraded,omitempty"`
 
 	Driver  string    `json:"driver"`          // random
 	Stamp   string    `json:"stamp,omitempty"` // of the run, from its first change on

@@ -92,6 +92,7 @@ func Update(ctx context.Context, api kube.API, writer string, change func(*Recor
 			return old, err
 		}
 		r := Record{Entries: slices.Clone(old.Entries), Claims: slices.Clone(old.Claims), UID: old.UID}
+		r.Drains = slices.Clone(old.Drains)
 		r.BrokenWorkloads = slices.Clone(old.BrokenWorkloads)
 		if err := change(&r); err != nil || reflect.DeepEqual(r, old) {
 			return r, err

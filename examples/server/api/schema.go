@@ -64,7 +64,7 @@ var enums = map[reflect.Type][]any{
 	},
 	reflect.TypeFor[ncn.OutageState](): {
 		ncn.OutageWaiting, ncn.OutageRunning, ncn.OutageInterrupted, ncn.OutageHandedOver, ncn.OutageFailed,
-		ncn.OutageSkipped,
+		ncn.OutageSkipped, ncn.OutageDrained,
 	},
 	reflect.TypeFor[ncn.Op]():     toValues(ncn.Ops()),
 	reflect.TypeFor[crus.Order](): {crus.InSteps, crus.AsFree},

@@ -192,6 +192,7 @@ func TestServingNodeWithAnEntryKeepsTheLimit(t *testing.T) {
 	rig.PlayOutages(t, "failed uncordon", layout, func(t *testing.T, w *rig.OutageWorld) {
 		w.RunAll("worker1", ncn.OpDrain)
 		repair := w.AddFailingCheck(ncn.NextNode, "worker1")
+		w.Site.Limits.MaxUnavailable = 2
 		w.RunAll("worker2", ncn.OpDrain, ncn.OpPowerOff)
 		require.Error(t, w.Run(ncn.OpUncordon, "worker1"))
 		repair()
