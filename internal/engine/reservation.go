@@ -23,8 +23,10 @@ func (d *driver) enterReservation(ctx context.Context, s lifecycle.Step) error {
 		return nil
 	case ctx.Err() != nil:
 		return stopError{lifecycle.Canceled.Errorf("interrupted before step %s: %w", s.ID, err)}
-	case d.journalUnreachable.Load(), d.changed && lifecycle.KindOf(err).Temporary():
+	case d.journalUnreachable.Load():
 		return stopError{err}
+	case d.changed && lifecycle.KindOf(err).Temporary():
+		return stopError{markIfTimedOut(err)}
 	}
 	return err
 }

@@ -111,6 +111,19 @@ type stopError struct{ error }
 
 func (s stopError) Unwrap() error { return s.error }
 
+// ErrWaitedEnough is in the error of a run that has stopped because a wait for a service has timed
+// out. Resuming the run at once would multiply that timeout.
+const ErrWaitedEnough = lifecycle.Sentinel("the run has used up its time to wait")
+
+// markIfTimedOut adds ErrWaitedEnough to the timeout of a wait, and keeps the error's text.
+func markIfTimedOut(err error) error {
+	isOfJournal := errors.As(err, new(stopError))
+	if lifecycle.KindOf(err) != lifecycle.Timeout || isOfJournal {
+		return err
+	}
+	return fmt.Errorf("%w%.0w", err, ErrWaitedEnough)
+}
+
 // drivePlan executes the remaining steps, and releases the target.
 func (d *driver) drivePlan(ctx context.Context) error {
 	start := d.Now()
@@ -346,7 +359,7 @@ func (d *driver) attemptAndRecover(ctx context.Context, s lifecycle.Step) (lifec
 		case lifecycle.KindOf(gaveUp) == lifecycle.Canceled && !errors.As(gaveUp, new(stopError)):
 			return "", chainErrors(err, gaveUp) // the step has failed by itself
 		case gaveUp != nil:
-			return "", stopError{gaveUp}
+			return "", stopError{markIfTimedOut(gaveUp)}
 		case !again:
 			return "", err
 		}
