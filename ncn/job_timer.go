@@ -102,10 +102,9 @@ func (b batch) checkNoOtherJobHasFailed(ctx context.Context) error {
 
 // isLeftUnproven reports whether a job has changed the node, and nobody drives or has skipped it.
 func (s *Site) isLeftUnproven(ctx context.Context, record outage.Record, e outage.Entry) bool {
-	isIntact := e.Stage == outage.Unchanged && len(e.Owes) == 0
 	holder := record.Holder(e.Node)
 	isDriven := holder != nil && !outage.SeemsDead(holder.Renewed)
-	if isIntact || isDriven || isPoweredOffWorker(e) {
+	if e.IsIntact() || isDriven || isPoweredOffWorker(e) {
 		return false
 	}
 	if s.isSkippedInJob(ctx, e) {

@@ -99,6 +99,8 @@ func (b batch) takeTurn(ctx context.Context, t *turn, m batchMember, in rollout.
 		return "", nil
 	case lifecycle.KindOf(err).Temporary() && (t.isPreviewed || b.outwaitsFailures() || !t.hasStalled()):
 		return err.Error(), nil // the API may be on the node for which the host waits
+	case err != nil && t.mayUncordonUnclaimed(ctx):
+		return "", nil
 	case err != nil:
 		return "", err
 	case v.Holder != nil && b.spec.Op == OpRelease:

@@ -34,7 +34,7 @@ func (r *runbook) awaitEvictedStep() lifecycle.Step {
 // hasAbandonedDrain reports whether the run of ctx ends early with a node that it has only drained.
 func (r *runbook) hasAbandonedDrain(ctx context.Context) bool {
 	hasFinished := step.Succeeded(ctx, r.steps[len(r.steps)-1].ID)
-	if hasFinished || !step.MayHaveActed(ctx, stepid.Drain) || r.spec.Waive.hasWaiver(checkWorkloads) {
+	if hasFinished || !step.MayHaveActed(ctx, stepid.Drain) {
 		return false
 	}
 	staysOut := r.facts.isUnproven() || r.needsProof(ctx)
@@ -42,6 +42,9 @@ func (r *runbook) hasAbandonedDrain(ctx context.Context) bool {
 }
 
 func (r *runbook) waitForEvicted(ctx context.Context, timeout time.Duration) error {
+	if r.spec.Waive.hasWaiver(checkWorkloads) {
+		return nil
+	}
 	f := r.facts
 	return lifecycle.Wait(ctx, "the evicted workloads to recover", r.site.pollInterval(), timeout,
 		func(ctx context.Context) (bool, string, error) {

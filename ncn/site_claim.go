@@ -85,11 +85,30 @@ func (c *claimant) worksWithoutRecord(ctx context.Context, need outage.Need) boo
 	return !c.spec.Op.has(returnsToService)
 }
 
+// mayUncordonUnclaimed reports whether an uncordon may go on although the record can only be read,
+// as when a webhook for ConfigMaps needs the node. A run writes its entry before each change, so a
+// node that the record shows as unchanged is safe to return.
+func (c *claimant) mayUncordonUnclaimed(ctx context.Context) bool {
+	if !c.spec.Op.isOneOf(OpUncordon, OpRelease) || c.spec.Force != "" {
+		return false
+	}
+	record, err := outage.Read(ctx, c.site.Kube)
+	if err != nil {
+		return false
+	}
+	entry, holder := record.Entry(c.node.Name), record.Holder(c.node.Name)
+	isIntact := entry == nil || entry.IsIntact()
+	isFree := holder == nil || holder.Job == c.subject.Job || outage.SeemsDead(holder.Renewed)
+	return isIntact && isFree
+}
+
 // hasStalled reports whether a wait that may never end has lasted too long. A program that
 // restarts, or the next verb of a rebuild, needs a moment to take its node again.
-func (c *claimant) hasStalled() bool {
+func (c *claimant) hasStalled() bool { return c.hasStalledFor(24 * c.site.pollInterval()) }
+
+func (c *claimant) hasStalledFor(limit time.Duration) bool {
 	c.stalledSince = cmp.Or(c.stalledSince, time.Now())
-	return time.Since(c.stalledSince) >= 24*c.site.pollInterval()
+	return time.Since(c.stalledSince) >= limit
 }
 
 // checkMayWait refuses to wait for entries that nobody drives.

@@ -124,6 +124,9 @@ func (e Entry) MayRunAction() bool {
 	return slices.ContainsFunc(e.Owes, func(d Debt) bool { return d.MayRun })
 }
 
+// IsIntact reports whether the node is at most drained, and has no pending actions or checks.
+func (e Entry) IsIntact() bool { return e.Stage == Unchanged && len(e.Owes) == 0 }
+
 // severity ranks an entry by how surely its node is out.
 func (e Entry) severity() int {
 	switch {
