@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -170,3 +171,19 @@ func (a *app) formatOriginalCommand(more ...string) string {
 
 // shellJoin joins words to one printable line that can be copied into a shell.
 func shellJoin(list []string) string { return sanitizeLine(advice.ShellJoin(list)) }
+
+// hintAtLimitFlag names the flag that admits a node beside a drained one.
+func hintAtLimitFlag(err error) []string {
+	refusal, isRefused := errors.AsType[*ncn.OutageLimitError](err)
+	isDrained := func(e ncn.OutageEntry) bool { return e.State == ncn.OutageDrained }
+	if !isRefused || !slices.ContainsFunc(refusal.Entries, isDrained) {
+		return nil
+	}
+	switch refusal.Setting {
+	case "MaxUnavailable":
+		return []string{fmt.Sprintf("to raise the limit, add --max-unavailable %d", len(refusal.Entries)+1)}
+	case "MaxPerGroup":
+		return []string{fmt.Sprintf("to raise the limit, add --max-per-zone %d", len(refusal.Entries)+1)}
+	}
+	return nil
+}

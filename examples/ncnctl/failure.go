@@ -26,7 +26,7 @@ func (a *app) printFailure(ctx context.Context, err error) int {
 	printSanitizedLine(a.stderr, "%s: %s", cmp.Or(f.what, a.name), cmp.Or(f.result, describeErrorOutcome(f.err)))
 
 	help := f.help.WithNext(a.suggestCommandForError(f.err))
-	help.Hints = append(furtherCauses, help.Hints...)
+	help.Hints = slices.Concat(furtherCauses, help.Hints, hintAtLimitFlag(f.err))
 	if n, ok := a.readStateOfFailedNode(ctx, f); ok {
 		f.state = n.Node + ": " + describeNodeState(n)
 		help = withoutProblemsOf(n, help)
