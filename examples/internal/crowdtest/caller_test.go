@@ -57,7 +57,7 @@ func (w *world) call(name string, d dice) {
 	way := pick(d, "verb", "job", "REST")
 	send := map[string]func(ncn.Spec) error{"verb": p.callVerb, "job": p.runJob, "REST": p.sendRequest}[way]
 	specs := w.drawRequests(d, !w.isKubeadm || at == 0 && len(w.journals) > 0) // netboot serves one journal
-	if way != "verb" && len(specs) == 1 && d.oneIn(2) {
+	if way != "verb" && len(specs) == 1 && specs[0].Op != ncn.OpDrain && d.oneIn(2) {
 		w.widen(d, name, &specs[0])
 	}
 	for _, spec := range specs {
@@ -98,6 +98,9 @@ func (w *world) drawRequests(d dice, mayRebuild bool) (specs []ncn.Spec) {
 		add(ncn.OpDrain, pick(d, ncn.OpReboot, ncn.OpPowerCycle), ncn.OpUncordon)
 	case n == 4:
 		add(ncn.OpRelease)
+		return specs
+	case n == 5 && node.Role != lifecycle.Storage:
+		add(ncn.OpDrain) // which only the operator undoes
 		return specs
 	default:
 		add(pick(d, ncn.OpReboot, ncn.OpReboot, ncn.OpMaintain))

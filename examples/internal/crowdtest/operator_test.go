@@ -30,6 +30,7 @@ func (w *world) followAdvice() {
 	o.endOpenJobs()
 	const maxRounds = 8
 	for range maxRounds {
+		o.rebootNotReadyWorkers()
 		states, err := o.programs[0].site.NodeStates(w.t.Context())
 		require.NoError(w.t, err)
 		states = slices.DeleteFunc(states, func(n ncn.NodeState) bool { return len(n.Problems) == 0 })
@@ -57,6 +58,24 @@ func (o operator) endOpenJobs() {
 			}
 			drivers.Go(func() { _ = p.tell("drive "+s.ID, func() error { return p.jobs.Drive(p.ctx, s.ID) }) })
 			time.Sleep(o.dice.upTo(time.Second))
+		}
+	}
+}
+
+// rebootNotReadyWorkers repairs the workers whose kubelets are still stopped.
+func (o operator) rebootNotReadyWorkers() {
+	for _, node := range o.nodes {
+		if !o.hasStoppedKubelet(node.Name) {
+			continue
+		}
+		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{node.Name}, Role: node.Role}
+		states, err := o.programs[0].site.NodeStates(o.t.Context(), node.Name)
+		require.NoError(o.t, err)
+		if states[0].Outage != nil { // the node may owe them after another boot
+			spec = withOwedActions(spec, []string{"flash", "tune"})
+		}
+		if id, err := o.submit(spec); err != nil {
+			o.followAdviceOfJob(id, spec)
 		}
 	}
 }

@@ -45,6 +45,7 @@ func (w *world) start(name string, at int) *process {
 	site.Actor, site.Kube = name, &lossyAPI{API: site.Kube, w: w}
 	site.NewID = func() string { return fmt.Sprint(name, "-", p.ids.Add(1)) }
 	site.Observer = func(e lifecycle.Event) {
+		p.checkRepairsTakeTurns(e)
 		if *showSteps && e.Type == lifecycle.EventResult {
 			w.logf("  %s %s: %s", e.Run, e.Step, e.Outcome)
 		}

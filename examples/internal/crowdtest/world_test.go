@@ -39,10 +39,12 @@ type world struct {
 	favorite  lifecycle.Node // which many callers want
 	apiDown   period
 
-	mu     sync.Mutex
-	limits map[string]int // of unavailable nodes, by process
-	story  []string
-	counts map[string]int
+	mu       sync.Mutex
+	limits   map[string]int // of unavailable nodes, by process
+	notReady notReadyWorkers
+	breaches []string // that package fakes does not look for
+	story    []string
+	counts   map[string]int
 }
 
 type dice struct{ *rand.Rand }
@@ -70,6 +72,7 @@ func newWorld(t *testing.T, seed int) *world {
 		t: t, dice: dice{rand.New(rand.NewPCG(uint64(seed), 0))}, began: time.Now(), isKubeadm: seed%2 == 0,
 		limits: map[string]int{}, counts: map[string]int{"crowds": 1, "forced requests": 0},
 	}
+	w.notReady = notReadyWorkers{boots: map[string]string{}, repairs: map[string]*process{}, seen: map[string]bool{}}
 	w.cluster = fakes.New(fakes.Layout{
 		Masters: 3, Workers: 4, Storage: 3, Kubeadm: w.isKubeadm, POST: 20 * time.Second, Boot: time.Minute,
 	})
@@ -155,6 +158,9 @@ func (w *world) runCrowd() {
 	if d := w.dice.fork(); d.oneIn(2) {
 		crowd.Go(func() { w.uncordonAtRandom(d) })
 	}
+	if d := w.dice.fork(); d.oneIn(3) {
+		crowd.Go(func() { w.stopKubelets(d, crowd.Go) })
+	}
 	crowd.Wait()
 	time.Sleep(max(faultyTime-time.Since(w.began), 0) + 10*time.Minute)
 }
@@ -180,7 +186,14 @@ func (w *world) listBreaches() (all []string) {
 			all = append(all, v.String())
 		}
 	}
-	return all
+	return append(all, w.breaches...)
+}
+
+func (w *world) takesPods(node string) bool {
+	n, _ := w.cluster.Kubernetes().Node(node)
+	isReady, _ := n.Ready()
+	isTainted := slices.ContainsFunc(n.Taints, func(t kube.Taint) bool { return t.Key == ncn.UnprovenTaint })
+	return isReady && !n.Unschedulable && !isTainted
 }
 
 // listLeftovers returns the nodes that do not serve, and the contents of the record.
@@ -191,10 +204,7 @@ func (w *world) listLeftovers() (all []string) {
 		all = append(all, fmt.Sprintf("the record has %s: %s, job %s", e.Node, e.State, e.Job))
 	}
 	for _, node := range w.nodes {
-		n, _ := w.cluster.Kubernetes().Node(node.Name)
-		isReady, _ := n.Ready()
-		isTainted := slices.ContainsFunc(n.Taints, func(t kube.Taint) bool { return t.Key == ncn.UnprovenTaint })
-		takesPods := isReady && !n.Unschedulable && !isTainted
+		takesPods := w.takesPods(node.Name)
 		if !w.cluster.Machine(node.Name).IsUp() || node.Role != lifecycle.Storage && !takesPods {
 			all = append(all, node.Name+" does not serve")
 		}
