@@ -207,6 +207,16 @@ func (c *Cluster) runModelCall(ctx context.Context, in simenv.Call, effect func(
 	call := Call{Op: Op(in.Op), Host: in.Host, Name: in.Name, Detail: in.Detail, Writes: in.Writes}
 	return c.runCallUnderLock(ctx, call, func(call *Call) error {
 		in.By, in.Stale = call.By, call.fault.stale
-		return effect(&in)
+		m := c.machines[call.Host]
+		if m == nil || call.Op != KubePatchNode {
+			return effect(&in)
+		}
+
+		wasCordoned := c.kube.PeekNode(call.Host).Unschedulable
+		err := effect(&in)
+		if wasCordoned && !c.kube.PeekNode(call.Host).Unschedulable && call.By.Run == "" {
+			m.checkUncordonOutsideRun(ctx)
+		}
+		return err
 	})
 }

@@ -100,9 +100,8 @@ func (c *Cluster) checkPowerStateVerified(m *Machine, records []journal.Record) 
 }
 
 func (c *Cluster) checkAndTrackPowerCommand(m *Machine, call Call) {
-	if call.Detail != string(power.ActionOn) && m.power == power.On && call.By.Run != "" {
-		c.checkMasterMayStop(m, "is turned off")
-		c.checkNoEvictablePods(m, call.By.Run, "is turned off")
+	if call.Detail != string(power.ActionOn) && m.power == power.On {
+		m.checkMayStop(call.ctx, "is turned off")
 	}
 	switch call.Detail {
 	case "on", "off":

@@ -73,7 +73,7 @@ func (c *Cluster) checkDiskEraseInvariants(m *Machine, d *blockdev.Device) {
 	m.checkHasPermit(p.by.Run, "erases")
 	m.checkNotErasedByRetry()
 	c.checkMasterMayStop(m, "is erased")
-	c.checkNoEvictablePods(m, p.by.Run, "is erased")
+	m.checkNoEvictablePods(parseStopRequest(plan.Args).Drain, "is erased")
 	c.checkCanBootAgain(m, plan)
 	c.checkNothingDroppedBeforeErasing(m, p.by.Run)
 	m.checkLossesAccepted(m.devices.Disks)

@@ -2,51 +2,25 @@ package fakes
 
 import (
 	"context"
-	"encoding/json"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
-	"github.com/ncnkit/lifecycle/etcd"
-	"github.com/ncnkit/lifecycle/internal/fakemodel/cmdline"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
-	"github.com/ncnkit/lifecycle/kube"
 )
 
-// outageTracker records which run has taken a machine down, for I17.
+// outageTracker records who has taken a machine down, for I1 and I17.
 type outageTracker struct {
 	actor   string    // the last run whose command may take the machine down
 	actedAt time.Time // of that command
 	downBy  string    // the run that took the machine down, until the machine works again
-}
 
-// checkNoEvictablePods checks that a run takes no machine down under evictable pods (I15).
-func (c *Cluster) checkNoEvictablePods(m *Machine, run, what string) {
-	records, err := c.watchedJournal.Records(context.Background(), run)
-	if err != nil || len(records) == 0 || records[0].Plan == nil || !c.kube.IsKubeletRunning(m.node.Name) {
-		return
-	}
-	var args struct {
-		Force string
-		Drain kube.Policy
-	}
-	_ = json.Unmarshal(records[0].Plan.Args, &args) // other plans permit nothing
-	for _, p := range c.kube.ActivePods(m.node.Name) {
-		rule, named := args.Drain.Namespaces[p.Namespace]
-		if !named {
-			rule = args.Drain.Default
-		}
-		owner := p.ControlledBy()
-		stays := p.IsMirror() || p.ToleratesCordon || owner != nil && owner.Kind == "DaemonSet" ||
-			rule.Action == kube.Skip
-		if !stays && !p.IsFinished() && args.Force == "" {
-			c.addViolation("I15", "%s %s while the pod %s runs on it", m.node.Name, what, p.Ref())
-			return
-		}
-	}
+	bootEndedByCall string // ID of the last boot that a call has ended, rather than a fault
+
+	stoppingBoot int       // the value of Machine.boots when the machine last accepted a stop
+	stopsAt      time.Time // when that stop takes effect
 }
 
 // endsBoot reports whether a call is a script of package ncn that shuts the system down.
@@ -96,34 +70,25 @@ func (c *Cluster) checkUpBeforeUncordon(node, run string) {
 	}
 }
 
-// checkMasterMayStop checks that a run may take a master out of service.
-func (c *Cluster) checkMasterMayStop(m *Machine, what string) {
-	if m.node.Role != lifecycle.Master {
+// checkUncordonOutsideRun is checkUpBeforeUncordon for a program without runs. Such a program may
+// uncordon a node that has failed by itself, for example to undo its drain.
+func (m *Machine) checkUncordonOutsideRun(ctx context.Context) {
+	isDown := !m.up || m.isStopping()
+	if !isDown || m.outage.bootEndedByCall != m.bootID || allowsUnsafe(ctx) {
 		return
 	}
-	// Only a new installation runs cloud-init, and so creates a new cluster (docs-csm,
-	// Reboot_NCNs.md).
-	params, _ := c.bss.KernelCommandLine(m.node.XName)
-	installs := what == "is erased" || cmdline.NoWipeValue(params) != "1"
-	if global, ok := c.bss.BootData(bss.Global); ok && installs &&
-		global.CloudInit.MetaData["first-master-hostname"] == m.node.Name {
-		c.addViolation("I1", "%s %s, which is the first master", m.node.Name, what)
+	if m.planOfOpenRun() == nil { // otherwise, the call may be a network call of that run
+		m.c.addViolation("I17", "the program uncordons %s, which it has taken down, and which is still down",
+			m.node.Name)
 	}
-	var out []string
-	members, votes := c.etcd.PeekMembers(), false
-	for i, member := range members {
-		switch {
-		case member.Name == m.node.Name:
-			votes, members[i].Healthy = member.Healthy, false
-		case !member.Healthy:
-			out = append(out, member.Name)
+}
+
+// planOfOpenRun returns the plan of the newest open run that may change the machine, or nil.
+func (m *Machine) planOfOpenRun() *journal.PlanRecord {
+	for _, r := range slices.Backward(m.c.loadRuns(m.node.Name)) {
+		if r.State == lifecycle.StateOpen && !r.ReadOnly {
+			return r.records[0].Plan
 		}
 	}
-	if votes && len(members) > 1 && etcd.FaultTolerance(members) < 0 {
-		c.addViolation("I1", "the master %s %s, and etcd loses its quorum: %s is out", m.node.Name, what,
-			strings.Join(out, ", "))
-	}
-	if votes && what == "is erased" {
-		c.addViolation("I1", "the master %s is erased while it is a member of etcd", m.node.Name)
-	}
+	return nil
 }

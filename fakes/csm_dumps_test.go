@@ -70,7 +70,7 @@ func TestRealSystem(t *testing.T) {
 		require.NoError(t, api.Put(t.Context(), e))
 		bmc := power.BMC{Host: "x3000c0s11b0"}
 		require.NoError(t, power.SetBoot(t.Context(), c.Power(), bmc, power.Boot{Device: power.PXE, EFI: true}))
-		require.NoError(t, power.Cycle(t.Context(), c.Power(), bmc))
+		require.NoError(t, power.Cycle(fakes.AllowUnsafe(t.Context()), c.Power(), bmc))
 		time.Sleep(10 * time.Minute)
 		require.NotEqual(t, boot, m.BootID())
 		require.Contains(t, cmdline(), "metal.server=http://rgw-vip.nmn/ncn-images/k8s/0.1.110")

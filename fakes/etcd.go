@@ -54,7 +54,12 @@ func (f etcdClient) Remove(ctx context.Context, id uint64) error {
 	return f.c.runCallUnderLock(ctx, Call{
 		Op: EtcdChange, Host: host, Name: "remove", Detail: fmt.Sprintf("%x", id), Writes: true,
 	}, func(*Call) error {
-		return f.c.etcd.Remove(ctx, id)
+		before := f.c.etcdMembersAfterPendingStops()
+		if err := f.c.etcd.Remove(ctx, id); err != nil {
+			return err
+		}
+		f.c.checkEtcdRemoval(ctx, before, id)
+		return nil
 	})
 }
 

@@ -34,14 +34,14 @@ func ExampleNewCluster() {
 
 // Check names the invariant that a program has broken.
 func ExampleCluster_Check() {
-	w := fakes.New(fakes.Layout{Workers: 1})
-	w.RestrictWritesTo() // no node may be changed
-	m := w.Machine("ncn-w001")
-	_ = w.Power().Do(context.Background(), power.BMC{Host: m.BMC()}, power.ActionOff)
+	w := fakes.New(fakes.Layout{Masters: 3})
+	for _, name := range []string{"ncn-m002", "ncn-m003"} {
+		_ = w.Power().Do(context.Background(), power.BMC{Host: w.Machine(name).BMC()}, power.ActionOff)
+	}
 	for _, breach := range w.Check() {
 		fmt.Println(breach)
 	}
-	// Output: I10 broken: power.set on ncn-w001, which was not selected
+	// Output: I1 broken: the master ncn-m003 is turned off, and etcd loses its quorum: ncn-m002 is out
 }
 
 // A disruption budget blocks an eviction. The error has the API server's message.

@@ -21,6 +21,8 @@ import (
 func (c *Cluster) Exec() lifecycle.Runner { return commandRunner{c} }
 
 // CommandFunc implements a test's own command on a machine. A CommandFunc is called without a lock.
+// While it runs, [Machine.Reboot], [Machine.PowerOff] and [Machine.SetServiceEnabled] on m count as
+// effects of the command, and are checked like any other call of the program.
 type CommandFunc func(m *Machine, args []string, stdin io.Reader, stdout, stderr io.Writer) error
 
 // HandleCommand sets the function for commands of that name. The commands of an ncn.Script are
@@ -185,19 +187,18 @@ func (c *Cluster) simulateScript(
 	case "csm.api-audiences":
 		m.addAPIAudiences()
 	case "ncn.etcd-stop":
+		m.checkServiceMayStop(call.ctx, etcdUnit)
 		m.setServiceEnabled(etcdUnit, false)
 	case "ncn.etcd-restart":
 		return m.restartEtcdWithoutData(cmd.Args, stderr)
 	case "ncn.reboot":
 		if cmd.Args[0] == m.bootID {
-			c.checkMasterMayStop(m, "is rebooted")
-			c.checkNoEvictablePods(m, call.By.Run, "is rebooted")
+			m.checkMayStop(call.ctx, "is rebooted")
 			m.scheduleReboot()
 		}
 	case "ncn.poweroff":
 		if cmd.Args[0] == m.bootID {
-			c.checkMasterMayStop(m, "is shut down")
-			c.checkNoEvictablePods(m, call.By.Run, "is shut down")
+			m.checkMayStop(call.ctx, "is shut down")
 			m.schedulePowerOff()
 		}
 	case "ncn.reboot-required":
@@ -228,7 +229,11 @@ func (c *Cluster) simulateScript(
 	case "ncn.osds-remove-files":
 		m.removeOSDFiles(cmd.Args[0], cmd.Args[1:])
 	case "ncn.ceph-service":
-		m.setServiceEnabled(cephTarget, cmd.Args[0] == "enable")
+		enable := cmd.Args[0] == "enable"
+		if !enable {
+			m.checkServiceMayStop(call.ctx, cephTarget)
+		}
+		m.setServiceEnabled(cephTarget, enable)
 	case "ncn.authorize":
 		m.addAuthorizedKey(cmd.Args[0])
 	case squeueJobs:
@@ -255,6 +260,10 @@ func (c *Cluster) simulateScript(
 			return &exitError{127}
 		}
 		defer m.recordRestartCommand(*call) // the command may take long
+		m.runningCommands = append(m.runningCommands, call)
+		defer func() {
+			m.runningCommands = slices.DeleteFunc(m.runningCommands, func(other *Call) bool { return other == call })
+		}()
 		if strings.HasPrefix(cmd.Name, "action.") && cmd.Stdin != nil {
 			return m.runActionScript(f, cmd.Args, stdin)
 		}

@@ -20,7 +20,7 @@ var fastLayout = fakes.Layout{
 func sendPowerAction(t *testing.T, w *fakes.Cluster, node string, a power.Action) {
 	t.Helper()
 	bmc := power.BMC{Host: w.Machine(node).BMC()}
-	require.NoError(t, w.Power().Do(t.Context(), bmc, a))
+	require.NoError(t, w.Power().Do(fakes.AllowUnsafe(t.Context()), bmc, a))
 	time.Sleep(time.Second)
 	w.RunDueTimers()
 }

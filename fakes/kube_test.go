@@ -86,7 +86,7 @@ func podRef(namespace, name string) kube.PodRef { return kube.PodRef{Namespace: 
 
 func setPower(t *testing.T, w *fakes.Cluster, node string, a power.Action) {
 	t.Helper()
-	require.NoError(t, w.Power().Do(t.Context(), power.BMC{Host: w.Machine(node).BMC()}, a))
+	require.NoError(t, w.Power().Do(fakes.AllowUnsafe(t.Context()), power.BMC{Host: w.Machine(node).BMC()}, a))
 }
 
 func getNode(t *testing.T, w *fakes.Cluster, name string) kube.Node {

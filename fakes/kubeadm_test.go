@@ -176,7 +176,7 @@ func TestMachinesJoinAsWithKubeadm(t *testing.T) {
 	})
 	runOnKubeadmSite(t, "an old system registers again", func(t *testing.T, w *fakes.Cluster) {
 		w.Kubernetes().RemoveNode("master1")
-		require.NoError(t, w.Power().Do(t.Context(), power.BMC{Name: "master1"}, power.ActionCycle))
+		require.NoError(t, w.Power().Do(fakes.AllowUnsafe(t.Context()), power.BMC{Name: "master1"}, power.ActionCycle))
 		time.Sleep(time.Hour)
 		require.True(t, isReady(w, "master1"))
 		node, _ := w.Kubernetes().Node("master1")

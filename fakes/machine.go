@@ -47,6 +47,8 @@ type Machine struct {
 	pid           int
 	wipes         map[string]*wipeProcess // wipes run by a shell, by run and boot
 
+	runningCommands []*Call // whose CommandFunc has not returned yet
+
 	outage    outageTracker
 	proof     proof
 	share     share

@@ -76,6 +76,9 @@ func (f powerController) Do(ctx context.Context, b power.BMC, a power.Action) er
 		if m.power == power.Off && (a == power.ActionCycle || a == power.ActionReset) {
 			return lifecycle.Wrap(lifecycle.Precondition.Errorf("the chassis is off (completion code 0xd5)"), b.Name)
 		}
+		if a != power.ActionOn {
+			m.noteStopAccepted()
+		}
 		m.schedule(f.c.layout.PowerDelay, func() { m.applyPowerAction(a) })
 		return nil
 	})
@@ -87,10 +90,12 @@ func (m *Machine) Reboot() {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.clock.RunDueTimers()
+	m.checkRunningCommand(func(ctx context.Context) { m.checkMayStop(ctx, "is rebooted") })
 	m.scheduleReboot()
 }
 
 func (m *Machine) scheduleReboot() {
+	m.noteStopAccepted()
 	boot := m.boots
 	m.schedule(m.c.layout.PowerDelay, func() {
 		if boot == m.boots && m.up && !m.ignoresShutdown {
@@ -106,6 +111,7 @@ func (m *Machine) PowerOff() {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.clock.RunDueTimers()
+	m.checkRunningCommand(func(ctx context.Context) { m.checkMayStop(ctx, "is shut down") })
 	m.schedulePowerOff()
 }
 
@@ -118,6 +124,7 @@ func (m *Machine) Crash() {
 }
 
 func (m *Machine) schedulePowerOff() {
+	m.noteStopAccepted()
 	boot := m.boots
 	m.schedule(m.c.layout.PowerDelay, func() {
 		if boot == m.boots {

@@ -1,6 +1,7 @@
 package fakes
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"io/fs"
@@ -189,6 +190,9 @@ func (m *Machine) runServiceScript(name string, args []string, stdin io.Reader, 
 func (m *Machine) SetServiceEnabled(unit string, on bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
+	if !on {
+		m.checkRunningCommand(func(ctx context.Context) { m.checkServiceMayStop(ctx, unit) })
+	}
 	m.setServiceEnabled(unit, on)
 }
 

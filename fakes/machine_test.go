@@ -33,7 +33,7 @@ func TestReplacedDisksAreBlankAndOSDsStay(t *testing.T) {
 		m := w.Machine("ncn-s002")
 		system, osd := *m.BlockDevice("/dev/sde"), fakeaccess.MachineOf(m).ListDevices("/dev/sdg")
 		require.ErrorIs(t, m.ReplaceDisks(), lifecycle.Precondition)
-		require.NoError(t, power.TurnOff(t.Context(), w.Power(), power.BMC{Host: m.BMC()}))
+		require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), w.Power(), power.BMC{Host: m.BMC()}))
 		require.NoError(t, m.ReplaceDisks())
 
 		require.NotEqual(t, system.WWN, m.BlockDevice("/dev/sde").WWN)
@@ -52,7 +52,7 @@ func TestBrokenImageNeverComesUp(t *testing.T) {
 			bmc := power.BMC{Host: m.BMC()}
 			boot := func() bool {
 				require.NoError(t, power.SetBoot(t.Context(), w.Power(), bmc, power.Boot{Device: device}))
-				require.NoError(t, power.Cycle(t.Context(), w.Power(), bmc))
+				require.NoError(t, power.Cycle(fakes.AllowUnsafe(t.Context()), w.Power(), bmc))
 				time.Sleep(time.Hour)
 				return m.IsUp()
 			}

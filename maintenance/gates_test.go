@@ -124,7 +124,8 @@ func TestSessionChecksGateBeforeEachAction(t *testing.T) {
 	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
 		ran := false
 		first := pluginFromFunc("first", func(context.Context, string) error {
-			return power.TurnOff(t.Context(), w.Power(), power.BMC{Host: w.Machine("ncn-m003").BMC()})
+			w.Machine("ncn-m003").Crash()
+			return nil
 		})
 		second := pluginFromFunc("second", func(context.Context, string) error { ran = true; return nil })
 		_, err := runSession(t, w, siteWithPlugins(w, first, second), "default", "ncn-m002")

@@ -326,6 +326,7 @@ func TestGuardOfACluster(t *testing.T) {
 		bmc := power.BMC{Name: "x3000c0s2b0", Host: w.Machine("ncn-w001").BMC()}
 		neighbour := power.BMC{Name: "x3000c0s3b0", Host: w.Machine("ncn-w002").BMC()}
 		ctl := power.Guard(w.Power(), w.Locks())
+		undrained := fakes.AllowUnsafe(t.Context())
 		refuses := func(kind lifecycle.Kind, part string) {
 			t.Helper()
 			before := len(w.Calls())
@@ -340,12 +341,12 @@ func TestGuardOfACluster(t *testing.T) {
 		}
 		w.LockBMC("ncn-w001", "alice", "firmware")
 		refuses(lifecycle.Conflict, "locked by alice (firmware)")
-		require.NoError(t, power.TurnOff(t.Context(), ctl, neighbour), "its neighbour is not locked")
+		require.NoError(t, power.TurnOff(undrained, ctl, neighbour), "its neighbour is not locked")
 		require.NoError(t, power.TurnOn(t.Context(), ctl, neighbour))
 
 		key := fakeaccess.ClusterOf(w).ReserveBMC("ncn-w001", "us", "rebuild", time.Hour)
 		refuses(lifecycle.Conflict, "reserved by us (rebuild)")
-		require.NoError(t, power.TurnOff(t.Context(), power.Guard(w.Power(), w.Locks(key)), bmc))
+		require.NoError(t, power.TurnOff(undrained, power.Guard(w.Power(), w.Locks(key)), bmc))
 		require.NoError(t, power.TurnOn(t.Context(), power.Guard(w.Power(), w.Locks(key)), bmc))
 		fakeaccess.ClusterOf(w).DisableBMCReservations("ncn-w001")
 		w.UnlockBMC("ncn-w001")
@@ -356,6 +357,6 @@ func TestGuardOfACluster(t *testing.T) {
 		w.RemoveNodeFromHSM("ncn-w001")
 		refuses(lifecycle.NotFound, "AllowUnlisted")
 		w.Fail(fakes.HSMLocks.On("ncn-w002").Times(2), lifecycle.Unavailable)
-		require.NoError(t, power.TurnOff(t.Context(), ctl, neighbour), "HSM was away for a moment")
+		require.NoError(t, power.TurnOff(undrained, ctl, neighbour), "HSM was away for a moment")
 	})
 }

@@ -20,7 +20,8 @@ func (o operator) backUp(host string) {
 }
 
 func (o operator) kill(host string) {
-	require.NoError(o.t, power.TurnOff(o.t.Context(), o.Power(), power.BMC{Host: o.Machine(host).BMC()}))
+	bmc := power.BMC{Host: o.Machine(host).BMC()}
+	require.NoError(o.t, power.TurnOff(fakes.AllowUnsafe(o.t.Context()), o.Power(), bmc))
 	time.Sleep(time.Hour)
 }
 

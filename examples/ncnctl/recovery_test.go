@@ -188,7 +188,8 @@ func TestRecoveryGuide(t *testing.T) {
 	}
 	die := func(o operator, host string) {
 		require.NoError(o.t, ncn.Backup(o.t.Context(), o.Site().Host(host)))
-		require.NoError(o.t, power.TurnOff(o.t.Context(), o.Power(), power.BMC{Host: o.Machine(host).BMC()}))
+		bmc := power.BMC{Host: o.Machine(host).BMC()}
+		require.NoError(o.t, power.TurnOff(fakes.AllowUnsafe(o.t.Context()), o.Power(), bmc))
 		require.NoError(o.t, o.Machine(host).ReplaceDisks())
 		time.Sleep(time.Hour)
 	}

@@ -52,7 +52,8 @@ func (o operator) runningImage(node string) string {
 }
 
 func (o operator) turnOff(node string) {
-	require.NoError(o.t, power.TurnOff(o.t.Context(), o.site.Power, power.BMC{Host: o.Machine(node).BMC()}))
+	bmc := power.BMC{Host: o.Machine(node).BMC()}
+	require.NoError(o.t, power.TurnOff(fakes.AllowUnsafe(o.t.Context()), o.site.Power, bmc))
 	time.Sleep(time.Hour)
 }
 

@@ -30,7 +30,7 @@ func TestServer(t *testing.T) {
 	require.NotEqual(t, members[1].ID, joined.ID)
 
 	bmc := power.BMC{Host: world.Machine("ncn-m003").BMC()}
-	require.NoError(t, power.TurnOff(t.Context(), world.Power(), bmc,
+	require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), world.Power(), bmc,
 		power.WithPollInterval(time.Millisecond, time.Millisecond)))
 	_, err = etcdv3.New(etcdv3.Config{Endpoints: server.Endpoints(), Timeout: 2 * time.Second}).Members(t.Context())
 	require.Error(t, err, "one of three is left")

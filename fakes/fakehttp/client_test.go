@@ -130,7 +130,7 @@ func TestDisarmBesidePhoneHome(t *testing.T) {
 		"memory": func(t *testing.T, w *fakes.Cluster) {
 			bmc := power.BMC{Host: w.Machine("ncn-w001").BMC()}
 			require.NoError(t, w.Power().SetBoot(t.Context(), bmc, power.Boot{Device: power.PXE}))
-			require.NoError(t, w.Power().Do(t.Context(), bmc, power.ActionOff))
+			require.NoError(t, w.Power().Do(fakes.AllowUnsafe(t.Context()), bmc, power.ActionOff))
 			time.Sleep(time.Minute)
 			require.NoError(t, w.Power().Do(t.Context(), bmc, power.ActionOn))
 		},

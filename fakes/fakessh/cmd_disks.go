@@ -387,10 +387,12 @@ func runSystemctl(c *invocation) int {
 		return 3
 	}
 	if c.argsEqual("reboot") {
+		c.sh.system.CheckShutdownCommand("is rebooted")
 		c.sh.m.Reboot()
 		return 0
 	}
 	if c.argsEqual("poweroff") {
+		c.sh.system.CheckShutdownCommand("is shut down")
 		c.sh.m.PowerOff()
 		return 0
 	}
@@ -416,6 +418,10 @@ func runSystemctl(c *invocation) int {
 		strings.HasPrefix(c.args[2], "-") {
 		return c.failUnsupportedArgs()
 	}
-	c.sh.m.SetServiceEnabled(c.args[2], c.args[0] == "enable")
+	enable := c.args[0] == "enable"
+	if !enable {
+		c.sh.system.CheckServiceStopCommand(c.args[2])
+	}
+	c.sh.m.SetServiceEnabled(c.args[2], enable)
 	return 0
 }

@@ -160,13 +160,14 @@ func TestPowerLoss(t *testing.T) {
 		"/tmp/daemon </dev/null >/tmp/log 2>&1 &")
 	require.NoError(t, err)
 
-	require.NoError(t, l.world.Power().Do(t.Context(), power.BMC{Name: "x", Host: "x3000c0s1b0"}, power.ActionOff))
+	bmc := power.BMC{Name: "x", Host: "x3000c0s1b0"}
+	require.NoError(t, l.world.Power().Do(fakes.AllowUnsafe(t.Context()), bmc, power.ActionOff))
 	require.ErrorIs(t, <-kept, lifecycle.Unknown)
 	_, err = l.runScript(t, "echo x")
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 	require.Contains(t, eventTypes(l), fakessh.Refused)
 
-	require.NoError(t, l.world.Power().Do(t.Context(), power.BMC{Name: "x", Host: "x3000c0s1b0"}, power.ActionOn))
+	require.NoError(t, l.world.Power().Do(t.Context(), bmc, power.ActionOn))
 	require.Eventually(t, m.IsUp, time.Minute, time.Millisecond)
 	res, err := l.runScript(t, "[ -e /tmp/after ] || echo clean")
 	require.NoError(t, err)

@@ -77,7 +77,8 @@ func (s *iscsiSite) requireAllLoggedIn(except ...string) {
 }
 
 func (s *iscsiSite) cutPower(node string) {
-	require.NoError(s.t, power.TurnOff(s.t.Context(), s.Power(), power.BMC{Host: s.Machine(node).BMC()}))
+	bmc := power.BMC{Host: s.Machine(node).BMC()}
+	require.NoError(s.t, power.TurnOff(fakes.AllowUnsafe(s.t.Context()), s.Power(), bmc))
 }
 
 func (s *iscsiSite) jobs() *job.Service { return job.New(s.site.Journal, ncn.Kind(s.site)) }

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -84,7 +85,8 @@ func TestListOfNexusImages(t *testing.T) {
 func TestOnlyWorkersThatCanTakeNexusPull(t *testing.T) {
 	cordon := func(f *workerFixture) { f.Kubernetes().Cordon("ncn-w002", "alice") }
 	turnOff := func(f *workerFixture) {
-		require.NoError(f.t, f.Power().Do(f.t.Context(), power.BMC{Host: f.Machine("ncn-w002").BMC()}, power.ActionOff))
+		bmc := power.BMC{Host: f.Machine("ncn-w002").BMC()}
+		require.NoError(f.t, f.Power().Do(fakes.AllowUnsafe(f.t.Context()), bmc, power.ActionOff))
 		time.Sleep(2 * time.Minute)
 	}
 	for name, c := range map[string]struct {
@@ -193,7 +195,7 @@ func TestWorkerPullsOncePerJob(t *testing.T) {
 
 		bmc := power.BMC{Host: f.Machine("ncn-w002").BMC()}
 		for _, action := range []power.Action{power.ActionOff, power.ActionOn} {
-			require.NoError(t, f.Power().Do(t.Context(), bmc, action))
+			require.NoError(t, f.Power().Do(fakes.AllowUnsafe(t.Context()), bmc, action))
 			time.Sleep(20 * time.Minute)
 		}
 		require.Equal(t, []string{"ncn-w002"}, pull(), "after a boot")

@@ -25,7 +25,7 @@ func TestContinueTakesConsentForOneNode(t *testing.T) {
 		e.serveJobs(t)
 		node := e.world.Machine("ncn-w002")
 		require.NoError(t, ncn.Backup(t.Context(), e.Site.Host("ncn-w002")))
-		require.NoError(t, power.TurnOff(t.Context(), e.Site.Power, power.BMC{Host: node.BMC()}))
+		require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), e.Site.Power, power.BMC{Host: node.BMC()}))
 		time.Sleep(time.Hour)
 
 		id := e.sendAndWait(t, "POST", "/ncn/rebuild", `{"hosts": ["ncn-w002"]}`).ID
@@ -57,7 +57,7 @@ func TestRebuildWithoutCSMTakesDisks(t *testing.T) {
 
 		dead := w.Machine("worker2")
 		require.NoError(t, ncn.Backup(t.Context(), e.Site.Host("worker2")))
-		require.NoError(t, power.TurnOff(t.Context(), e.Site.Power, power.BMC{Host: dead.BMC()}))
+		require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), e.Site.Power, power.BMC{Host: dead.BMC()}))
 		time.Sleep(time.Hour)
 		request = `{"hosts": ["worker2"], "consent": {"worker2": {"unreachable": true}}}`
 		path := "/jobs/" + e.sendAndWait(t, "POST", "/ncn/rebuild", request).ID

@@ -91,7 +91,8 @@ func TestUpdateKeepsTheServersValuesOfTheJob(t *testing.T) {
 		docs := e.addDocs(t, "1.5.0")
 		e.serveJobs(t)
 		require.NoError(t, ncn.Backup(t.Context(), e.Site.Host("ncn-w002")))
-		require.NoError(t, power.TurnOff(t.Context(), e.Site.Power, power.BMC{Host: e.world.Machine("ncn-w002").BMC()}))
+		bmc := power.BMC{Host: e.world.Machine("ncn-w002").BMC()}
+		require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), e.Site.Power, bmc))
 		time.Sleep(time.Hour)
 		path := e.submit(t, forNodes(rebuildWorker+"}"))
 		require.Equal(t, "failed: refused", e.settle(t, path))

@@ -197,7 +197,7 @@ func TestSpecNeedsARoleAndConsentToErase(t *testing.T) {
 		e.serveJobs(t)
 		node := e.world.Machine("ncn-w002")
 		require.NoError(t, ncn.Backup(t.Context(), e.Site.Host("ncn-w002")))
-		require.NoError(t, power.TurnOff(t.Context(), e.Site.Power, power.BMC{Host: node.BMC()}))
+		require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), e.Site.Power, power.BMC{Host: node.BMC()}))
 		time.Sleep(time.Hour)
 		for _, bad := range []string{
 			forNodes(`{"op": "rebuild", "hosts": ["ncn-w002"]}`), forNodes(`{"op": "rebuild", "role": "any"}`),

@@ -101,6 +101,8 @@ type Machine interface {
 
 	CanDecryptSecrets() bool
 	CephUnits() (units []string)
+	CheckServiceStopCommand(unit string)
+	CheckShutdownCommand(what string)
 	InstallPackage(data []byte) error
 	Iscsiadm(args []string, stderr io.Writer) (status int)
 	PullImage(image string) (id string, err error)

@@ -111,6 +111,23 @@ func (c *Cluster) monitorQuorum() (quorum []string, all int) {
 	return quorum, len(nodes)
 }
 
+// LossIfStopped returns what Ceph loses if a node stops while the nodes of out are down, or "" if
+// Ceph stays available. The rules are those of `ceph mon ok-to-stop` and `ceph osd ok-to-stop`.
+func (c *Cluster) LossIfStopped(node string, out []string) string {
+	monitors := c.monitorNodes()
+	isDown := func(n string) bool { return n == node || slices.Contains(out, n) }
+	left := slices.DeleteFunc(slices.Clone(monitors), isDown)
+	if slices.Contains(monitors, node) && 2*len(left) <= len(monitors) {
+		return "its monitor quorum"
+	}
+
+	hasData := func(n string) bool { return len(slices.DeleteFunc(c.OSDsOf(n), c.IsOSDDataMoved)) > 0 }
+	if i := slices.IndexFunc(out, hasData); i >= 0 && hasData(node) {
+		return "access to data, because the OSDs of " + out[i] + " are down too"
+	}
+	return ""
+}
+
 // OSDsOf returns the OSDs of a node, according to Ceph.
 func (c *Cluster) OSDsOf(node string) (ids []int) {
 	for _, id := range slices.Sorted(maps.Keys(c.osds)) {

@@ -52,7 +52,7 @@ func KubeNode(t *testing.T, k memkube.Admin, name string) kube.Node {
 }
 
 func TurnOff(t *testing.T, w *fakes.Cluster, node string) {
-	require.NoError(t, power.TurnOff(t.Context(), w.Power(), power.BMC{Host: w.Machine(node).BMC()}))
+	require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), w.Power(), power.BMC{Host: w.Machine(node).BMC()}))
 }
 
 // TurnOn turns a node on, and waits until it is up.

@@ -48,7 +48,7 @@ func RequireNotErased(t *testing.T, w *fakes.Cluster, node string) {
 }
 
 func CutPower(w *fakes.Cluster, node string) {
-	_ = power.TurnOff(context.Background(), w.Power(), power.BMC{Host: w.Machine(node).BMC()})
+	_ = power.TurnOff(fakes.AllowUnsafe(context.Background()), w.Power(), power.BMC{Host: w.Machine(node).BMC()})
 }
 
 const (

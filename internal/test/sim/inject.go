@@ -201,7 +201,7 @@ func (s *simulator) injectAdminAction(k Kind, f *Fault, host string) {
 func bmcOf(m *fakes.Machine) power.BMC { return power.BMC{Name: m.BMC(), Host: m.BMC()} }
 
 func (s *simulator) powerOff(m *fakes.Machine) string {
-	_ = s.cluster.Power().Do(context.Background(), bmcOf(m), power.ActionOff)
+	_ = s.cluster.Power().Do(fakes.AllowUnsafe(context.Background()), bmcOf(m), power.ActionOff)
 	return "off"
 }
 

@@ -110,7 +110,8 @@ func (p *operatorProcess) restartByHand(node string) {
 	p.restarted[node] = true
 	for i, action := range []power.Action{power.ActionOff, power.ActionOn} {
 		time.AfterFunc(time.Duration(i+1)*7*time.Second, func() {
-			_ = p.w.cluster.Power().Do(p.ctx, p.w.findNode(node).bmc(), action) // fails after the command's end
+			// This fails after the command's end.
+			_ = p.w.cluster.Power().Do(fakes.AllowUnsafe(p.ctx), p.w.findNode(node).bmc(), action)
 		})
 	}
 }

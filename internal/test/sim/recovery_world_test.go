@@ -173,7 +173,7 @@ func (w *nodeModel) bmc() power.BMC { return power.BMC{Name: w.node, Host: w.mac
 
 func (w *nodeModel) pressPower(actions ...power.Action) {
 	for _, a := range actions {
-		require.NoError(w.t, w.cluster.Power().Do(w.ctx, w.bmc(), a))
+		require.NoError(w.t, w.cluster.Power().Do(fakes.AllowUnsafe(w.ctx), w.bmc(), a))
 		time.Sleep(10 * time.Minute)
 		w.cluster.RunDueTimers()
 	}

@@ -101,6 +101,7 @@ func powerVerbsWork(width int) sim.Work {
 			hosts = append(hosts, m.Name())
 		}
 		return p.ForEachHost(ctx, hosts, width, func(ctx context.Context, host string) error {
+			ctx = fakes.AllowUnsafe(ctx) // the nodes are not drained
 			bmc := power.BMC{Host: p.Cluster.Machine(host).BMC()}
 			rng := p.Rand(host)
 			for range 3 {

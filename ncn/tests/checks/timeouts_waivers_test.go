@@ -135,7 +135,8 @@ func TestSafetyChecksCannotBeWaived(t *testing.T) {
 		}
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), h, ncn.Storage, ncn.Waive("ceph-health", " ")), lifecycle.Invalid)
 
-		require.NoError(t, power.TurnOff(t.Context(), w.Power(), power.BMC{Host: w.Machine("ncn-s003").BMC()}))
+		bmc := power.BMC{Host: w.Machine("ncn-s003").BMC()}
+		require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), w.Power(), bmc))
 		require.Error(t, ncn.Rebuild(t.Context(), h, ncn.Storage, ncn.Waive("ceph-health", "haste")))
 		require.True(t, fakeaccess.MachineOf(w.Machine("ncn-s002")).RunsCeph())
 	})

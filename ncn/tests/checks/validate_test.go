@@ -584,7 +584,8 @@ func validateWithReport(ctx context.Context, h ncn.Host, opts ...ncn.Option) (re
 func TestValidateOfANodeThatIsOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		require.NoError(t, w.Power().Do(t.Context(), power.BMC{Host: w.Machine("ncn-w001").BMC()}, power.ActionOff))
+		bmc := power.BMC{Host: w.Machine("ncn-w001").BMC()}
+		require.NoError(t, w.Power().Do(fakes.AllowUnsafe(t.Context()), bmc, power.ActionOff))
 		time.Sleep(time.Minute)
 		began := time.Now()
 		_, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"))

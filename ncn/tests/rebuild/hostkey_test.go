@@ -256,7 +256,8 @@ func TestHostKeyAfterASeparateWipe(t *testing.T) {
 			require.NoError(t, ncn.Drain(t.Context(), s.host))
 			require.NoError(t, ncn.Wipe(t.Context(), s.host, ncn.Worker))
 			if state != "on" {
-				require.NoError(t, power.TurnOff(t.Context(), s.Power(), power.BMC{Host: s.machine.BMC()}))
+				bmc := power.BMC{Host: s.machine.BMC()}
+				require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), s.Power(), bmc))
 			}
 			if state == "off, another UUID" {
 				s.forgeInspectLine("uuid 1")
