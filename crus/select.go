@@ -320,7 +320,7 @@ func (s Session) validateAndReadNodes(ctx context.Context) ([]Node, error) {
 		wrong.addProblem("upgrade_template_id", "nothing would select or check the image: "+
 			"use $IMAGE in the reboot script, or add a check of the running image")
 	}
-	switch err := s.Boot.CheckCanBoot(ctx, s.UpgradeTemplateID, nodes); lifecycle.KindOf(err) {
+	switch err := s.checkTemplateCanBoot(ctx, nodes); lifecycle.KindOf(err) {
 	case "":
 	case lifecycle.NotFound:
 		wrong.addProblem("upgrade_template_id",
@@ -331,6 +331,18 @@ func (s Session) validateAndReadNodes(ctx context.Context) ([]Node, error) {
 		return nil, err
 	}
 	return states, wrong.errOrNil()
+}
+
+// checkTemplateCanBoot checks that the template can boot each node at its turn. BOS resolves a
+// template's groups anew for each request (session_setup.py), and the upgrading group has the node
+// by then.
+func (s Session) checkTemplateCanBoot(ctx context.Context, nodes []string) error {
+	err := s.Boot.CheckCanBoot(ctx, s.UpgradeTemplateID, nodes)
+	uncovered, ok := errors.AsType[*UncoveredError](err)
+	if ok && s.usesGroups() && slices.Contains(uncovered.Groups, s.UpgradingLabel) {
+		return nil
+	}
+	return err
 }
 
 // selectNodes returns the nodes of the Spec, and the field that selects them.

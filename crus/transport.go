@@ -2,6 +2,7 @@ package crus
 
 import (
 	"context"
+	"fmt"
 	"time"
 )
 
@@ -22,7 +23,8 @@ type Groups interface {
 // share an id. A node is identified with its request, so that another process finds it again.
 type Boot interface {
 	// CheckCanBoot returns nil if the template can boot all of these nodes, and changes nothing. An
-	// unknown template is NotFound, and an unusable one is Invalid.
+	// unknown template is NotFound, and an unusable one is Invalid. If the template's only problem
+	// is that it does not select some of the nodes, the Invalid error wraps an [UncoveredError].
 	CheckCanBoot(ctx context.Context, template string, nodes []string) error
 	// Start requests the reboot of exactly these nodes, whose status is [BootNone] or
 	// [BootPartial].
@@ -35,6 +37,18 @@ type Boot interface {
 	Cancel(ctx context.Context, id string, nodes []string) error
 	// Traits describes the service, without I/O.
 	Traits() BootTraits
+}
+
+// UncoveredError reports the nodes that a boot template does not select at present. A session
+// accepts such a template if it names the upgrading group, which gets each node before its boot.
+type UncoveredError struct {
+	Template string
+	Nodes    []string // the nodes that the template does not select; at least one
+	Groups   []string // the groups that the template names
+}
+
+func (e *UncoveredError) Error() string {
+	return fmt.Sprintf("the template %s does not cover %s: add them to a boot set", e.Template, abbreviateList(e.Nodes))
 }
 
 // BootTraits describes a [Boot].

@@ -120,8 +120,10 @@ func (c *client) checkTemplateCoversNodes(ctx context.Context, name string, xnam
 			return lifecycle.Invalid.Errorf("BOS reports the template %s as invalid: %.500q", name, verdict)
 		}
 	}
+	var groups []string
 	covered := map[string]bool{}
 	for _, set := range template.Sets {
+		groups = append(groups, set.Groups...)
 		if c.cfg.Inventory == nil && len(set.Groups)+len(set.Roles) > 0 {
 			return nil
 		}
@@ -134,9 +136,7 @@ func (c *client) checkTemplateCoversNodes(ctx context.Context, name string, xnam
 		}
 	}
 	if missing := slices.DeleteFunc(slices.Clone(xnames), func(x string) bool { return covered[x] }); len(missing) > 0 {
-		return lifecycle.Invalid.Errorf(
-			"the template %s does not cover %d of the nodes, such as %s: add them to a boot set",
-			name, len(missing), missing[0])
+		return lifecycle.Invalid.Errorf("%w", &crus.UncoveredError{Template: name, Nodes: missing, Groups: groups})
 	}
 	return nil
 }

@@ -87,3 +87,46 @@ func TestSessionOverTheWire(t *testing.T) {
 		}
 	})
 }
+
+// The upgrading group is empty until the session fills it, so a template that names the group
+// covers each node at its turn.
+func TestTemplateMayNameTheUpgradingGroup(t *testing.T) {
+	for name, row := range map[string]struct {
+		groups    []string
+		isRefused bool
+	}{
+		"alone":                {groups: []string{"upgrading"}},
+		"beside another group": {groups: []string{"first", "upgrading"}},
+		"another empty group":  {groups: []string{"first", "empty"}, isRefused: true},
+		"the failed group":     {groups: []string{"failed"}, isRefused: true},
+	} {
+		for _, face := range []string{"memory", "wire"} {
+			t.Run(name+"/"+face, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					w, site := newComputeSite(t)
+					c := w.Compute()
+					c.CreateGroup("first", site.Nodes[0])
+					c.CreateBOSTemplate("new", row.groups...)
+					s := crusTransportVariants(w)[face]
+					s.Spec = crus.Spec{
+						StartingLabel: "all", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 3,
+						UpgradeTemplateID: "new", WorkloadManagerType: "slurm",
+					}
+
+					err := crus.Run(t.Context(), s)
+
+					if row.isRefused {
+						require.ErrorIs(t, err, lifecycle.Invalid)
+						require.Empty(t, w.Calls())
+						return
+					}
+					require.NoError(t, err)
+					for _, x := range site.Nodes {
+						require.Equal(t, "new", c.LastBootedImage(x), x)
+						require.Equal(t, 1, c.BootCount(x), x)
+					}
+				})
+			})
+		}
+	}
+}

@@ -279,8 +279,8 @@ func (f bosClient) CheckCanBoot(ctx context.Context, template string, xnames []s
 			covered[x] = true
 		}
 	}
-	if i := slices.IndexFunc(xnames, func(x string) bool { return !covered[x] }); i >= 0 {
-		return lifecycle.Invalid.Errorf("the template %s does not cover %s", template, xnames[i])
+	if missing := slices.DeleteFunc(slices.Clone(xnames), func(x string) bool { return covered[x] }); len(missing) > 0 {
+		return lifecycle.Invalid.Errorf("%w", &crus.UncoveredError{Template: template, Nodes: missing, Groups: groups})
 	}
 	return nil
 }
