@@ -55,7 +55,11 @@ func (c *Cluster) Check() []Violation {
 		m.checkOutageRunStillOpen()
 		m.checkTakesNoPodsUnproven()
 		if !c.mayStayArmed[m.node.Name] && !hasResponsibleRun(runs, m.node.Name) && m.isArmed() {
-			c.addViolation("I7", "%s is armed, and no run is responsible for it", m.node.Name)
+			hint := ""
+			if c.wasChangedFromUnknownJournal(m) {
+				hint = "; if the test has its own journal, pass it to Cluster.SetStoresForChecks"
+			}
+			c.addViolation("I7", "%s is armed, and no run is responsible for it%s", m.node.Name, hint)
 		}
 	}
 	rebuilt := map[string]bool{} // nodes that a run may have removed temporarily from Kubernetes
@@ -74,14 +78,31 @@ func (c *Cluster) Check() []Violation {
 }
 
 // SetStoresForChecks sets the journal and the backup store that the checks read. Call
-// SetStoresForChecks if other processes change the cluster over the network, because these do not
-// use the cluster's own journal and store. Network calls do not name their run, so I6, I9, I10,
-// I14 and I20 are not checked for them, and I21 only for wipes, which are identified by their
-// tokens.
+// SetStoresForChecks if the program under test has its own journal or store, or changes the cluster
+// over the network. Otherwise, the checks that need a run's records are skipped. Network calls do
+// not name their run, so I6, I9, I10, I14 and I20 are not checked for them, and I21 only for wipes,
+// which are identified by their tokens.
 func (c *Cluster) SetStoresForChecks(journal journal.Journal, backups backup.Store) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.watchedJournal, c.watchedBackups = journal, backups
+}
+
+// wasChangedFromUnknownJournal reports whether a run has changed the machine, although the
+// cluster's journal lacks that run, and the test has named no other journal.
+func (c *Cluster) wasChangedFromUnknownJournal(m *Machine) bool {
+	if c.watchedJournal != journal.Journal(c.journal) {
+		return false
+	}
+	for run, a := range c.activity {
+		if a.lastWriter.Target != m.node.Name {
+			continue
+		}
+		if records, _ := c.journal.Records(context.Background(), run); len(records) == 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // runRecords is a run's state when the checks last read the journal.

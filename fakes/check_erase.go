@@ -115,6 +115,9 @@ func (c *Cluster) checkDisksAndBackupBeforeWipe(
 
 // checkArmedBootHasRun checks a node that erased itself because it booted while armed.
 func (c *Cluster) checkArmedBootHasRun(m *Machine) {
+	if c.wasChangedFromUnknownJournal(m) {
+		return // that run may be responsible
+	}
 	if !c.mayStayArmed[m.node.Name] && !hasResponsibleRun(c.loadRuns(m.node.Name), m.node.Name) {
 		c.addViolation("I7", "%s booted while armed and erased itself, and no run is responsible for it", m.node.Name)
 	}
