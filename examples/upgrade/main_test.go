@@ -21,6 +21,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 const jobID, version = "firmware-2.1", "2.1"
@@ -37,15 +38,13 @@ type hardware struct {
 	stagedAt map[string]string // by node: the boot ID at the last flash
 }
 
-func newHardware(t *testing.T) *hardware {
-	h := &hardware{
-		Cluster: fakes.NewCluster(
-			t,
-			fakes.Layout{Workers: 5},
-		),
-		flashes:  map[string]int{},
-		stagedAt: map[string]string{},
-	}
+var layout = fakes.Layout{Workers: 5}
+
+// newHardware returns a cluster that fails the test for each violated invariant.
+func newHardware(t *testing.T) *hardware { return addFirmware(fakes.NewCluster(t, layout)) }
+
+func addFirmware(cluster *fakes.Cluster) *hardware {
+	h := &hardware{Cluster: cluster, flashes: map[string]int{}, stagedAt: map[string]string{}}
 	h.HandleCommand("action.firmware", func(m *fakes.Machine, _ []string, _ io.Reader, _, _ io.Writer) error {
 		h.mu.Lock()
 		defer h.mu.Unlock()
@@ -174,6 +173,39 @@ func TestNodesWithTheVersionAreLeftAlone(t *testing.T) {
 		require.NoError(t, upgrade(t.Context(), jobs, "another-job", version, nodes))
 		require.Len(t, h.Calls(), changes)
 	})
+}
+
+// Both variants flash every node and report success, but they reboot nodes that still run pods.
+func TestFakesCatchAnUnsafeVariant(t *testing.T) {
+	for name, unsafeUpgrade := range map[string]func(context.Context, *ncn.Site) error{
+		"the action runs before the drain": func(ctx context.Context, s *ncn.Site) error {
+			early := flash
+			early.Phase = ncn.BeforeOutage
+			s.Actions = append(s.Actions, early)
+			return upgrade(ctx, job.New(s.Journal, ncn.Kind(s)), jobID, version, nodes)
+		},
+		"a loop runs the script without a job": func(ctx context.Context, s *ncn.Site) error {
+			cmd := lifecycle.Command{Name: "action.firmware", Script: "/opt/firmware/fwtool flash 2.1 && reboot"}
+			for _, name := range nodes {
+				if _, err := s.Host(name).Exec(ctx, cmd); err != nil {
+					return err
+				}
+			}
+			return nil
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				h := addFirmware(fakes.New(layout)) // unlike NewCluster, New leaves the verdict to the test
+
+				require.NoError(t, unsafeUpgrade(t.Context(), h.Site()))
+
+				violations := h.Check()
+				require.NotEmpty(t, violations)
+				require.Equal(t, "I15", violations[0].Invariant, violations)
+			})
+		})
+	}
 }
 
 // fwtool stands in for the vendor's tool. A new version runs from the next boot on.
