@@ -8,7 +8,7 @@
 // success.
 //
 //	ctl := ipmi.New(ipmi.Config{Credentials: creds})          // or power/redfish, or a fake
-//	bmc := power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"}
+//	bmc := power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"}   // or power.BMCOf(node)
 //
 //	err := power.SetBoot(ctx, ctl, bmc, power.Boot{Device: power.PXE, EFI: true})
 //	err = power.Cycle(ctx, ctl, bmc, power.WithProgress(func(waitingFor, why string) {

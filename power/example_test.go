@@ -58,6 +58,20 @@ func ExampleSetBoot() {
 	// Output: <nil> pxe, UEFI, next boot only
 }
 
+// The name selects the BMC's credential, so the address alone is not enough.
+func ExampleBMCOf() {
+	for _, node := range []lifecycle.Node{
+		{Name: "ncn-w001", XName: "x3000c0s7b0n0", BMC: "10.1.0.7"},
+		{Name: "worker1", BMC: "10.1.0.8"},
+	} {
+		bmc := power.BMCOf(node)
+		fmt.Println(bmc.Name, "at", bmc.Host)
+	}
+	// Output:
+	// x3000c0s7b0 at 10.1.0.7
+	// 10.1.0.8 at 10.1.0.8
+}
+
 func ExampleGuard() {
 	cluster := fakes.New(fakes.Layout{Workers: 1})
 	cluster.LockManagementNodes()

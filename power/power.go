@@ -3,6 +3,7 @@ package power
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 )
@@ -75,10 +76,20 @@ func (b Boot) Matches(want Boot) bool {
 		(b.Device == DeviceNone || b.Persistent == want.Persistent && (b.FirmwareUnknown || b.EFI == want.EFI))
 }
 
-// BMC identifies a baseboard management controller.
+// BMC identifies a baseboard management controller. For a node of an inventory, call [BMCOf].
 type BMC struct {
 	Name string // xname, used to look up credentials and in messages: "x3000c0s7b0"; empty means Host
 	Host string // "host" or "host:port"; for your own Controller, any address, such as an outlet
+}
+
+// BMCOf returns the BMC of a node, as package ncn addresses it. Its Name selects the credential and
+// the locks: x3000c0s7b0 for the node x3000c0s7b0n0, and node.BMC for a node without an xname. Its
+// Host is node.BMC, which is empty if the node has no BMC.
+func BMCOf(node lifecycle.Node) BMC {
+	if i := strings.LastIndexByte(node.XName, 'n'); i > 0 {
+		return BMC{Name: node.XName[:i], Host: node.BMC}
+	}
+	return BMC{Name: node.BMC, Host: node.BMC}
 }
 
 // String returns the name, or the host where there is no name.

@@ -12,7 +12,6 @@ import (
 	"log"
 	"net/http"
 	"os"
-	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -45,8 +44,7 @@ func newRepairHandler(nodes lifecycle.Inventory, api kube.API, bmcs power.Contro
 				err = lifecycle.Invalid.Errorf("%s is no worker, and a quorum may need it; use ncnctl power", node.Name)
 			}
 			if err == nil {
-				name, _, _ := strings.Cut(node.XName, "n") // a BMC is named as its nodes are, without the last part
-				err = do(r.Context(), node.Name, power.BMC{Name: name, Host: node.BMC})
+				err = do(r.Context(), node.Name, power.BMCOf(node))
 			}
 			if err != nil {
 				http.Error(w, err.Error(), lifecycle.KindOf(err).HTTPStatus())

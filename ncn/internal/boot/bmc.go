@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
@@ -31,14 +30,8 @@ type BMC struct {
 	IsLeftByFailedRun bool
 }
 
-// Address returns the BMC's address, and its xname: x3000c0s7b0 for the node x3000c0s7b0n0.
-func (b BMC) Address() power.BMC {
-	node := b.Machine.Node
-	if i := strings.LastIndexByte(node.XName, 'n'); i > 0 {
-		return power.BMC{Name: node.XName[:i], Host: node.BMC}
-	}
-	return power.BMC{Name: node.BMC, Host: node.BMC}
-}
+// Address returns the BMC of the machine's node.
+func (b BMC) Address() power.BMC { return power.BMCOf(b.Machine.Node) }
 
 // powerOptions returns options that report the progress of a power operation to the run's
 // observers.
