@@ -50,18 +50,28 @@ func ExampleRebuild() {
 	// installations: 2
 }
 
-// The parts of a worker's rebuild, each as a call of its own.
+// The parts of a worker's rebuild, each as a call of its own. This flow needs CSM; at a kubeadm
+// site, call Rebuild. Each call has a request ID of the form TICKET-NODE-VERB, so the program can
+// start over after a crash without installing the node twice.
 func ExampleRebuild_stepByStep() {
 	ctx := context.Background()
 	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})
 	host := cluster.Site().Host("ncn-w001")
 
-	for _, verb := range []func(context.Context, ncn.Host, ...ncn.Option) error{
-		ncn.PreRebuild, ncn.Backup, ncn.Drain, ncn.Wipe, ncn.Reboot,
-		ncn.Restore, ncn.PostRebuild, ncn.PostRebuildKube, ncn.Validate,
-	} {
-		if err := verb(ctx, host, ncn.Worker); err != nil {
-			log.Fatal(err)
+	verbs := []struct {
+		name string
+		call func(context.Context, ncn.Host, ...ncn.Option) error
+	}{
+		{"pre-rebuild", ncn.PreRebuild}, {"backup", ncn.Backup}, {"drain", ncn.Drain},
+		{"wipe", ncn.Wipe}, {"reboot", ncn.Reboot}, {"restore", ncn.Restore},
+		{"post-rebuild", ncn.PostRebuild}, {"post-rebuild-kube", ncn.PostRebuildKube}, {"validate", ncn.Validate},
+	}
+	for range 2 { // the second pass only returns the results of the first
+		for _, verb := range verbs {
+			id := ncn.WithID("ticket42-" + host.Name + "-" + verb.name)
+			if err := verb.call(ctx, host, ncn.Worker, id); err != nil {
+				log.Fatal(err)
+			}
 		}
 	}
 	fmt.Println("installations:", cluster.Machine("ncn-w001").Generation())

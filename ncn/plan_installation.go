@@ -60,7 +60,11 @@ func (p *planner) checkUpgradeHasImage() error {
 func (p *planner) checkInstallerFitsNode() error {
 	f, s, refuse := p.facts, p.site, lifecycle.Invalid.Errorf
 	asks := s.installerAsks()
+	lacksEtcdPeers := p.spec.Op == OpPrepareEtcd && f.Node.Role == lifecycle.Master && s.Platform.EtcdPeers == nil
 	switch {
+	case lacksEtcdPeers && s.bootMethodOf(OpRebuild, f.Node).InstallerErases:
+		return refuse("at this site, only the installer erases nodes, and etcd cannot be prepared separately; " +
+			"use the operation rebuild, which replaces the etcd member")
 	case !p.spec.Op.Erases() || f.NotNeeded:
 		return nil
 	case f.Node.Transient:
@@ -74,7 +78,8 @@ func (p *planner) checkInstallerFitsNode() error {
 	case len(s.diskLayoutOf(f.Node).SystemMounts) > 0:
 		return refuse("an installer that asks before it writes needs no wipe; remove Disks from the layout")
 	case p.spec.Op == OpWipe:
-		return refuse("at this site, only the installer erases nodes; use the operation rebuild")
+		return refuse("at this site, only the installer erases nodes; use the operation rebuild, " +
+			"which also returns a drained node to service")
 	case f.Node.Role == lifecycle.Storage:
 		return refuse("a storage node is rebuilt only with Disks in its layout; use the platform of its cluster")
 	case f.Node.BMC == "" && !f.NoBMC && asks:

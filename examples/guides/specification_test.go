@@ -26,19 +26,21 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func rebuildStepByStep(ctx context.Context, host ncn.Host, imageID string) error {
+func rebuildStepByStep(ctx context.Context, host ncn.Host, ticket, imageID string) error {
+	id := func(verb string) ncn.Option { return ncn.WithID(ticket + "-" + host.Name + "-" + verb) }
+	image := ncn.Image("boot-images", imageID)
 	for _, step := range []func() error{
-		func() error { return ncn.PrepareEtcd(ctx, host) },
-		func() error { return ncn.PreRebuild(ctx, host) },
-		func() error { return ncn.Drain(ctx, host) },
-		func() error { return ncn.Backup(ctx, host) },
-		func() error { return ncn.Wipe(ctx, host, ncn.Worker) },
-		func() error { return ncn.SetBootParameters(ctx, host, ncn.Image("boot-images", imageID)) },
-		func() error { return ncn.Reboot(ctx, host) },
-		func() error { return ncn.Restore(ctx, host) },
-		func() error { return ncn.PostRebuild(ctx, host) },
-		func() error { return ncn.PostRebuildKube(ctx, host) },
-		func() error { return ncn.Validate(ctx, host) },
+		func() error { return ncn.PrepareEtcd(ctx, host, id("prepare-etcd")) },
+		func() error { return ncn.PreRebuild(ctx, host, id("pre-rebuild")) },
+		func() error { return ncn.Drain(ctx, host, id("drain")) },
+		func() error { return ncn.Backup(ctx, host, id("backup")) },
+		func() error { return ncn.Wipe(ctx, host, ncn.Worker, id("wipe")) },
+		func() error { return ncn.SetBootParameters(ctx, host, image, id("boot-parameters")) },
+		func() error { return ncn.Reboot(ctx, host, id("reboot")) },
+		func() error { return ncn.Restore(ctx, host, id("restore")) },
+		func() error { return ncn.PostRebuild(ctx, host, id("post-rebuild")) },
+		func() error { return ncn.PostRebuildKube(ctx, host, id("post-rebuild-kube")) },
+		func() error { return ncn.Validate(ctx, host, id("validate")) },
 	} {
 		if err := step(); err != nil {
 			return err
@@ -129,7 +131,9 @@ type sampleLab struct {
 
 func (l sampleLab) testFlow(t *testing.T) {
 	image, _ := l.Cluster().Release().NextImages()
-	require.NoError(t, rebuildStepByStep(t.Context(), l.site.NCN.Host("ncn-w001"), image.Version))
+	for range 2 { // the repeated call installs nothing
+		require.NoError(t, rebuildStepByStep(t.Context(), l.site.NCN.Host("ncn-w001"), "ticket-1", image.Version))
+	}
 	for _, n := range l.Nodes() {
 		require.Equal(t, n.Name == "ncn-w001", n.Generation == 2, n.Name)
 		require.Equal(t, n.Name == "ncn-w001", strings.Contains(n.Image, image.Version), n.Name)
