@@ -327,3 +327,16 @@ func TestALongStreamArrivesWhole(t *testing.T) {
 type repeatingReader struct{ block []byte }
 
 func (r repeatingReader) Read(p []byte) (int, error) { return copy(p, r.block), nil }
+
+func TestShutdownOfAnUndrainedNodeIsReported(t *testing.T) {
+	for _, script := range []string{"systemctl reboot", "systemctl poweroff"} {
+		l := newSSHFixture(t, fakes.Layout{Workers: 3})
+
+		_, err := l.runScript(t, script)
+
+		require.NoError(t, err)
+		violations := l.world.Check()
+		require.Len(t, violations, 1, script)
+		require.Equal(t, "I15", violations[0].Invariant)
+	}
+}
