@@ -186,3 +186,30 @@ func TestCanceledRequestLeavesNothingArmed(t *testing.T) {
 		})
 	}
 }
+
+func upgradeDrivers(ctx context.Context, site *ncn.Site, hosts []string, ticket string, install ncn.Func) error {
+	site.Actions = append(site.Actions, ncn.Action{
+		Name: "driver", Phase: ncn.Drained, Applies: ncn.OnRequest, Do: install,
+	})
+	spec := ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Actions: []ncn.Use{{Name: "driver"}}}
+	spec.Policy = rollout.Policy{Canary: 1, MaxConcurrent: 2}
+	return job.New(site.Journal, ncn.Kind(site)).Run(ctx, spec, job.WithID(ticket))
+}
+
+func TestUpgradeDrivers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 4})
+		boot := cluster.Machine("worker1").BootID()
+		var installed []string
+		install := func(_ context.Context, task ncn.Task) error {
+			installed = append(installed, task.Node.Name)
+			return nil
+		}
+
+		hosts := []string{"worker1", "worker2"}
+		require.NoError(t, upgradeDrivers(t.Context(), cluster.Site(), hosts, "ticket-1", install))
+
+		require.Equal(t, hosts, installed)
+		require.NotEqual(t, boot, cluster.Machine("worker1").BootID())
+	})
+}
