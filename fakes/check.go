@@ -46,6 +46,25 @@ func (c *Cluster) RestrictWritesTo(names ...string) {
 
 // Check returns the violations so far, without duplicates. The checks that need a run's records use
 // [Cluster.Journal], or the journal of [Cluster.SetStoresForChecks].
+//
+// These rules apply to every call through the cluster's transports, inside a job or not:
+//
+//   - I1: stopping a master or its etcd service must not cost etcd its quorum, and removing members
+//     must leave a majority of the masters in service. Stopping a storage node or its Ceph daemons
+//     must not cost Ceph its monitor quorum, or leave the OSDs of two nodes down.
+//   - I15: a node must not be stopped while it runs pods that a drain would evict.
+//   - I17: a node that the program has stopped must not be uncordoned before it has booted again.
+//
+// A node is stopped by any power command except "on", and by a reboot or shutdown command. The
+// fakes do not read scripts: your own command counts if its [CommandFunc] calls [Machine.Reboot],
+// [Machine.PowerOff] or [Machine.SetServiceEnabled] on its machine before returning.
+//
+// All other calls to the methods of [Machine] and of the administrator's handles inject faults, and
+// are exempt. So is a request with [ncn.Force]. A test that breaks one of these rules on purpose
+// passes a context from [AllowUnsafe].
+//
+// Outside a job, Check does not detect that too many workers are drained at once, or that a node
+// returns without a health check.
 func (c *Cluster) Check() []Violation {
 	c.mu.Lock()
 	defer c.mu.Unlock()

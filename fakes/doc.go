@@ -36,26 +36,8 @@
 // [NewCluster] fails the test for each violated invariant ([Cluster.Check]), and for each fault
 // that no call has triggered.
 //
-// # What the fakes detect
-//
-// An invariant is a safety rule, such as "etcd keeps its quorum". These rules apply to every call
-// through the cluster's transports, inside a job or not:
-//
-//   - I1: stopping a master or its etcd service must not cost etcd its quorum, and removing members
-//     must leave a majority of the masters in service. Stopping a storage node or its Ceph daemons
-//     must not cost Ceph its monitor quorum, or leave the OSDs of two nodes down.
-//   - I15: a node must not be stopped while it runs pods that a drain would evict.
-//   - I17: a node that the program has stopped must not be uncordoned before it has booted again.
-//
-// A node is stopped by any power command except "on", and by a reboot or shutdown command. The
-// fakes do not read scripts: your own command counts if its [CommandFunc] calls [Machine.Reboot],
-// [Machine.PowerOff] or [Machine.SetServiceEnabled] on its machine before returning.
-//
-// All other calls to the methods of [Machine] and of the administrator's handles inject faults, and
-// are exempt. So is a request with [ncn.Force]. A test that breaks one of these rules on purpose
-// passes a context from [AllowUnsafe].
-//
-// Outside a job, the fakes do not detect that too many workers are drained at once, or that a node
-// returns without a health check. docs/fakes.md lists all invariants and their limits, what is not
-// simulated, and the known differences from real systems.
+// Inside a job or not, the fakes report a call that costs etcd its quorum, makes Ceph unavailable,
+// or stops an undrained node; [AllowUnsafe] exempts a call. [Cluster.Check] has the rules.
+// docs/fakes.md lists all invariants, what is not detected or simulated, and the known differences
+// from real systems.
 package fakes
