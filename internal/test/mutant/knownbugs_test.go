@@ -62,7 +62,7 @@ var knownBugs = []knownBug{
 		func(t *testing.T, w *fakes.Cluster) {
 			w.LoseReply(fakes.PowerSet.On(node))
 			ctl := power.Fallback(w.Power(), w.Power())
-			_ = ctl.Do(t.Context(), power.BMC{Host: w.Machine(node).BMC()}, power.ActionCycle)
+			_ = ctl.Do(fakes.AllowUnsafe(t.Context()), power.BMC{Host: w.Machine(node).BMC()}, power.ActionCycle)
 		}},
 	{
 		"power-done-on-accept", "docs-csm: off, sleep 20, on; an off that the BMC ignored makes on a no-op", "I9",
@@ -240,7 +240,7 @@ var knownBugs = []knownBug{
 				if c.Name == "ncn.ceph-osd" { // somebody boots the node from the network meanwhile
 					bmc := power.BMC{Host: w.Machine("ncn-s001").BMC()}
 					return errors.Join(power.SetBoot(t.Context(), w.Power(), bmc, power.Boot{Device: power.PXE}),
-						power.Cycle(t.Context(), w.Power(), bmc))
+						power.Cycle(fakes.AllowUnsafe(t.Context()), w.Power(), bmc))
 				}
 				return nil
 			})
