@@ -44,3 +44,12 @@ func TestRunRepeatedAfterFailureAndSuccess(t *testing.T) {
 		require.Len(t, c.w.Calls(), writes)
 	})
 }
+
+func TestFailureAfterARebootIsNotTemporary(t *testing.T) {
+	runScenario(t, 9, 3, func(t *testing.T, c *scenario) {
+		c.s.Health = func(context.Context, string) error { return lifecycle.Unavailable.Errorf("no answer") }
+		c.s.ID, c.s.Journal = "ticket-1", c.w.Journal()
+
+		require.Equal(t, lifecycle.Incomplete, lifecycle.KindOf(crus.Run(t.Context(), c.s)))
+	})
+}

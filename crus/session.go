@@ -175,11 +175,26 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 	}
 	if len(listed.Failed) > 0 || len(listed.Deferred) > 0 && hasEnded {
 		err = listed
-		if s.ID == "" && lifecycle.KindOf(err).Temporary() { // a new session would take further nodes down
-			err = lifecycle.Incomplete.Errorf("%w", err)
-		}
+	}
+	if lifecycle.KindOf(err).Temporary() && !s.isRetrySafe(ctx, jobs, id) {
+		err = lifecycle.Incomplete.Errorf("%w", err)
 	}
 	return lifecycle.Wrap(cmp.Or(err, unread, status.Err()), "")
+}
+
+// isRetrySafe reports whether repeating [Run] reboots no node again. Without an ID, the call may
+// start a new session, which would also take further nodes down.
+func (s Session) isRetrySafe(ctx context.Context, jobs *job.Service, id string) bool {
+	status, err := jobs.Get(ctx, id, job.WithSteps)
+	if err != nil {
+		return s.ID != ""
+	}
+	return !slices.ContainsFunc(status.Hosts, func(h job.HostStatus) bool {
+		if s.ID == "" {
+			return h.State.IsFailure() || HasBegunReboot(h)
+		}
+		return h.State.IsFailure() && HasBegunReboot(h)
+	})
 }
 
 // Kind returns the kind of job whose specs are [Spec], with the transports and times of template.

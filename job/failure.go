@@ -23,6 +23,10 @@ func (h HostStatus) Err() error {
 	return recorded.Err()
 }
 
+func (h HostStatus) needsPerson() bool {
+	return scheduler.NeedsPerson(lifecycle.State(h.State), h.restoreCause())
+}
+
 func (h HostStatus) restoreCause() error {
 	return journal.Record{Kind: h.ErrorKind, Message: h.Message, Causes: h.Causes}.Err()
 }

@@ -176,12 +176,16 @@ func (v *previewer) findRefusal(p Preview) error {
 	if len(left) == 0 {
 		return v.prediction.Blocker
 	}
+	return lifecycle.Precondition.Errorf("the job would not start %s: %s", abbreviateNames(left), p.Schedule.Reason)
+}
+
+func abbreviateNames(all []string) string {
 	const maxNames = 4
-	names := strings.Join(left[:min(len(left), maxNames)], ", ")
-	if len(left) > maxNames {
-		names += fmt.Sprintf(" and %d more", len(left)-maxNames)
+	names := strings.Join(all[:min(len(all), maxNames)], ", ")
+	if len(all) > maxNames {
+		names += fmt.Sprintf(" and %d more", len(all)-maxNames)
 	}
-	return lifecycle.Precondition.Errorf("the job would not start %s: %s", names, p.Schedule.Reason)
+	return names
 }
 
 // admitRollout returns the rollout that Submit would record, or the refusal of Submit.

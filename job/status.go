@@ -155,7 +155,8 @@ func (s Status) kindOfRequest(cause lifecycle.Kind) lifecycle.Kind {
 	case s.Canceled != "" && cause != lifecycle.Unknown:
 		return lifecycle.Canceled
 	case cause == lifecycle.Precondition && s.MayHaveChanged,
-		cause.Temporary() && s.State == lifecycle.StateDone: // within the failure budget; a retry changes nothing
+		cause.Temporary() && s.State == lifecycle.StateDone, // within the failure budget; a retry changes nothing
+		cause.Temporary() && slices.ContainsFunc(s.Hosts, HostStatus.needsPerson):
 		return lifecycle.Incomplete
 	}
 	return cmp.Or(cause, lifecycle.Internal)
@@ -200,10 +201,14 @@ func (s Status) describeActivity() string {
 		return "canceling"
 	case s.Paused != "":
 		return "paused"
-	case slices.ContainsFunc(s.Hosts, func(h HostStatus) bool { return h.State == HostRunning }):
+	case s.hasHostInState(HostRunning):
 		return "running"
 	}
 	return "waiting"
+}
+
+func (s Status) hasHostInState(state HostState) bool {
+	return slices.ContainsFunc(s.Hosts, func(h HostStatus) bool { return h.State == state })
 }
 
 // describeImage returns "" for a job whose kind this program lacks.

@@ -88,6 +88,13 @@ func (r submitRequest) digest() string { return fmt.Sprintf("%x", sha256.Sum256(
 // (1) A reboot that has begun under a live driver is a [lifecycle.Conflict]; see [JoinLate].
 // (2) Unless a later job has changed one of its hosts, or the request is [Confirmed].
 //
+// Without an ID, a job that has been idle for over a day may be last month's request. An erasing
+// request is then a Conflict: continue the job, cancel it, or use an ID. Any other request resumes
+// an open job, and Run returns [lifecycle.Incomplete] if that job had finished hosts before.
+//
+// Once a host was disrupted (see [lifecycle.Step.Disrupts]), an error is temporary only with an ID,
+// and only until three retries have made no progress. An error that needs a person never is.
+//
 // A call that continues a job sends [lifecycle.EventRetry]. The job keeps its spec and facts, so a
 // retry never renews consent. A retry ends no pause and no hold either, and returns the stored
 // error of a job that has failed with [lifecycle.ErrNeedsPerson].
@@ -125,13 +132,28 @@ func (s *Service) Submit(ctx context.Context, spec Spec, opts ...Option) (id str
 
 // Run calls [Service.Submit] and then [Service.Join]. With [WithID], the same call takes the job up
 // again after a crash, a deadline or a failure.
+//
+// Run returns nil for a job that is done, even if hosts have failed within its failure budget:
+// [Status.Err] reports those.
 func (s *Service) Run(ctx context.Context, spec Spec, opts ...Option) error {
 	id, err := s.Submit(ctx, spec, opts...)
 	if err != nil {
 		return err
 	}
 	req, _ := newSubmitRequest(spec, opts) // Submit has accepted both
-	return s.forbidUnsafeRetry(ctx, req, s.Join(ctx, id))
+	var oldHosts []string
+	if req.id == "" {
+		oldHosts = s.listOldHosts(ctx, id)
+	}
+
+	if err := s.Join(ctx, id); err != nil {
+		return s.forbidUnsafeRetry(ctx, req, err)
+	}
+	if len(oldHosts) > 0 {
+		return lifecycle.Incomplete.Errorf("the request has finished the interrupted job %s, whose work on %s "+
+			"is more than a day old; repeat the request to start a new job", id, abbreviateNames(oldHosts))
+	}
+	return nil
 }
 
 // submitJob looks for an earlier job before it asks the cluster, because that job may have made the

@@ -11,7 +11,7 @@ import (
 )
 
 // ConsentError refuses a node until a person has decided about it. Each field asks for a field of
-// [Consent]. The kind is that of Err if Unreachable is set, and otherwise Precondition.
+// [Consent]. The kind is Precondition, or that of Err if that is not temporary, such as Denied.
 //
 // Find the error with [errors.As]. A failed health check names its waiver instead: see [Waive].
 type ConsentError struct {
@@ -60,8 +60,21 @@ func (*ConsentError) ErrorType() string { return "ncn.ConsentError" }
 // Unwrap returns Err, or else the kind.
 func (e *ConsentError) Unwrap() error { return cmp.Or[error](e.Err, lifecycle.Precondition) }
 
-// withKind returns the refusal as the planner and the steps return it.
-func (e *ConsentError) withKind() error { return lifecycle.KindOf(e.Unwrap()).Errorf("%w", e) }
+// withKind returns the refusal as the planner and the steps return it. No retry gives consent, so
+// the kind is never temporary.
+func (e *ConsentError) withKind() error {
+	kind := lifecycle.KindOf(e.Unwrap())
+	if kind.Temporary() {
+		kind = lifecycle.Precondition
+	}
+	return kind.Errorf("%w", e)
+}
+
+// isOfUnreachableNode reports whether err asks for consent to rebuild a node that does not answer.
+func isOfUnreachableNode(err error) bool {
+	refusal, ok := errors.AsType[*ConsentError](err)
+	return ok && refusal.Unreachable != nil
+}
 
 // NeedsAccessRepair reports that an SSH server has refused the login or shown an unknown key, and
 // no installation explains that. A rebuild is then no remedy, and should not be suggested.

@@ -80,12 +80,18 @@ func (t Timer) Run(ctx context.Context, opts ...lifecycle.Option) (TimerResult, 
 	return c.result, lifecycle.Wrap(c.incompleteIfChanged(err), "")
 }
 
-// incompleteIfChanged replaces a refusal, which promises that nothing was changed.
+// incompleteIfChanged replaces a refusal, which promises that nothing was changed, and a temporary
+// error, which promises that the same call is harmless.
 func (c *timerCall) incompleteIfChanged(err error) error {
 	hasChanged := c.hasReleased ||
 		slices.ContainsFunc(c.result.Jobs, func(s job.Status) bool { return s.MayHaveChanged })
 	switch state, kind := lifecycle.StateOf(err), lifecycle.KindOf(err); {
-	case err == nil, !hasChanged, state != "" && state != lifecycle.StateRefused:
+	case err == nil, !hasChanged:
+		return err
+	case state != "" && state != lifecycle.StateRefused:
+		if kind.Temporary() {
+			return lifecycle.Incomplete.Errorf("%w", err)
+		}
 		return err
 	case kind == lifecycle.Incomplete, kind == lifecycle.Deferred, kind == lifecycle.Canceled:
 		return err

@@ -44,6 +44,9 @@ func (d *driver) applyConclusion(ctx context.Context, run journal.Status, rec *j
 		rec.Message += "; "
 	}
 	rec.Message += c.Note
+	if c.Permanent {
+		ruleOutRetry(rec)
+	}
 	if c.Skipped && rec.Outcome == lifecycle.OutcomeDone {
 		rec.Outcome = lifecycle.OutcomeSkipped
 	}

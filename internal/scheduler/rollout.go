@@ -779,6 +779,9 @@ func (d *driver) recordHostResult(ctx context.Context, rec journal.Record) {
 	if rec.Kind == lifecycle.Precondition && (h.MayBeChanged || rec.State != lifecycle.StateRefused) {
 		rec.Kind = lifecycle.Incomplete
 	}
+	if NeedsPerson(rec.State, rec.Err()) {
+		ruleOutRetry(&rec)
+	}
 	if err := d.appendRecord(ctx, rec); err != nil {
 		d.stopRollout(err)
 		return
@@ -792,6 +795,13 @@ func (d *driver) recordHostResult(ctx context.Context, rec journal.Record) {
 	}
 	h.markEnded(rec, d.Now())
 	d.emitEvent(end)
+}
+
+// ruleOutRetry replaces a temporary kind of failure, which [errors.Is] still finds.
+func ruleOutRetry(rec *journal.Record) {
+	if rec.Kind.Temporary() {
+		rec.Kind, rec.Causes = lifecycle.Incomplete, journal.CausesOf(lifecycle.Incomplete.Errorf("%w", rec.Err()))
+	}
 }
 
 // markStarted applies the intent with which the rollout starts the host.

@@ -201,10 +201,20 @@ func (s *State) MayHaveChanged() bool {
 
 // KindOfFailure returns the kind of the rollout's error, for the kind of its cause.
 func (s *State) KindOfFailure(cause lifecycle.Kind) lifecycle.Kind {
-	if cause == lifecycle.Precondition && s.MayHaveChanged() {
+	needsPerson := func(h HostState) bool { return NeedsPerson(h.State, h.Err()) }
+	switch {
+	case cause == lifecycle.Precondition && s.MayHaveChanged(),
+		cause.Temporary() && slices.ContainsFunc(s.Hosts, needsPerson):
 		return lifecycle.Incomplete
 	}
 	return cause
+}
+
+// NeedsPerson reports whether a person must check a host that has ended in this state, with this
+// error. Such an error is never temporary.
+func NeedsPerson(state lifecycle.State, err error) bool {
+	return state == lifecycle.StateNeedsHuman || state == lifecycle.StateUnknown ||
+		errors.Is(err, lifecycle.ErrNeedsPerson)
 }
 
 // resetFailedHosts resets the hosts that failed or were left out, so that they start again.

@@ -173,6 +173,8 @@ type Conclusion struct {
 	Skipped  bool   // the run is done, but has left the host alone; ignored for a run that failed
 	Deferred string // why the host is deferred although its run is done
 	Halt     string // why the rollout halts, whatever its budget
+	// Permanent means that no retry can repair the run's failure, so its error is not temporary.
+	Permanent bool
 }
 
 // RunID returns the ID of a host's run in a rollout: the first, or the one after the earlier runs.

@@ -101,8 +101,12 @@ func (c Cluster) WaitNodeStablyUp(ctx context.Context, node lifecycle.Node, time
 // WaitBackInService waits until IsBack holds, and the node has stayed on one boot for MinUptime.
 func (c Cluster) WaitBackInService(ctx context.Context, node lifecycle.Node, up *Uptime, timeout time.Duration) error {
 	boot := up.take(ctx)
-	return c.WaitUntilUnblocked(ctx, node.Name+" to be back in service", timeout, func(ctx context.Context) error {
+	var isWiped bool
+	err := c.WaitUntilUnblocked(ctx, node.Name+" to be back in service", timeout, func(ctx context.Context) error {
 		m, err := boot.observeBoot(ctx, c, node)
+		if ctx.Err() == nil {
+			isWiped = m.Wiped && !m.RunsCeph
+		}
 		if err == nil {
 			err = boot.checkMinUptime(c.MinUptime)
 		}
@@ -112,6 +116,10 @@ func (c Cluster) WaitBackInService(ctx context.Context, node lifecycle.Node, up 
 		up.setCheckedBoot(m.BootID)
 		return c.checkNodeHealthy(ctx, node, m)
 	})
+	if isWiped && lifecycle.KindOf(err).Temporary() { // no retry of this wait can succeed
+		return lifecycle.Precondition.Errorf("%w; rebuild the node", err)
+	}
+	return err
 }
 
 // bootWatch has the first observations of one boot of a node.
