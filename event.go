@@ -13,10 +13,14 @@ import (
 type EventType string
 
 // The event types. A job's events enclose those of its hosts, and a host's events those of its run.
+//
+// Within each process, every job, host, run and step that begins also ends, and none ends without
+// having begun. A process that stops ends its steps and hosts with [OutcomeInterrupted], and its
+// runs and jobs with [StateOpen]. The process that resumes them sends their begin events again.
 const (
 	EventRetry   EventType = "retry"    // a repeated request continues its failed job
 	EventJob     EventType = "job"      // this process begins to drive a job
-	EventHost    EventType = "host"     // the job starts a host, and plans it
+	EventHost    EventType = "host"     // the job starts, resumes, defers or skips a host
 	EventPlan    EventType = "plan"     // a run is about to begin, or to be resumed
 	EventStep    EventType = "step"     // a step begins
 	EventWait    EventType = "wait"     // a step, a host or the job is waiting; Detail says for what, and why
@@ -33,6 +37,7 @@ type Event struct {
 	Type      EventType `json:"type"`
 	Job       string    `json:"job,omitempty"`       // ID of the job
 	Operation string    `json:"operation,omitempty"` // of the job, such as "reboot"
+	Request   string    `json:"request,omitempty"`   // see [WithRequestID]
 	Run       string    `json:"run,omitempty"`       // ID of the host's run
 	Node      string    `json:"node,omitempty"`      // the host, or the target of the run
 	Step      string    `json:"step,omitempty"`

@@ -19,6 +19,10 @@ const (
 // OutcomeDeferred is the outcome of a host that could not go now, and is as it was.
 const OutcomeDeferred Outcome = "deferred"
 
+// OutcomeInterrupted ends a step or a host that this process leaves without a result. Only events
+// have it.
+const OutcomeInterrupted Outcome = "interrupted"
+
 // The outcomes of a step in a dry run.
 const (
 	OutcomeWouldRun     Outcome = "would do"

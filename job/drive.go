@@ -97,10 +97,9 @@ func (s *Service) driveJob(ctx context.Context, j scheduler.Status) error {
 		}
 		return checkClaimConflicts(ctx, s.runConfig(), remainingClaims(now))
 	}
-	opts := s.runOptions()
-	if engine.NewConfig(s.options...).Actor == "" { // a server acts on behalf of the submitter
-		opts = append(opts, lifecycle.WithActor(j.Actor), lifecycle.WithRequestID(j.Request))
-	}
+	own := engine.NewConfig(s.options...) // a server acts on behalf of the submitter
+	opts := append(s.runOptions(), lifecycle.WithActor(cmp.Or(own.Actor, j.Actor)),
+		lifecycle.WithRequestID(cmp.Or(own.Request, j.Request)))
 	return r.Run(ctx, opts...)
 }
 

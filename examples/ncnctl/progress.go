@@ -141,6 +141,8 @@ func (b *progressBar) applyEvent(e lifecycle.Event) string {
 		b.text = joinNonEmpty(": ", e.Node, advice.WithLimitFlag(e.Detail))
 	case e.Type == lifecycle.EventWait && e.Step == "":
 		b.text = e.Detail
+	case e.Outcome == lifecycle.OutcomeInterrupted:
+		return "" // the end of the run says so, and the host is no progress
 	case e.Type == lifecycle.EventHost:
 		b.text = e.Node + " begins"
 		return "" // the host's run says so

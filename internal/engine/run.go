@@ -88,6 +88,7 @@ type driver struct {
 	endingCause        error                     // after a resume: why the run was ending early
 	oldRequests        int                       // number of requests before the last retry, or before the Finally steps
 	stepStart          time.Time                 // of the current step
+	isStepAnnounced    bool                      // the observers have seen the current step begin, and not end
 	currentStep        int                       // position of the current step, from 1
 	journalUnreachable atomic.Bool               // CheckLease failed during this step, because the journal did not answer
 	stepMessage        atomic.Value              // the last stepMessage of the current step
@@ -181,7 +182,7 @@ func (d *driver) runSteps(ctx context.Context) error {
 		if err != nil {
 			var stop stopError
 			if d.intents[s.ID] && !errors.As(err, &stop) {
-				return d.recordInterruptedStepOutcome(ctx, s, err)
+				return d.announceStep(s, func() error { return d.recordInterruptedStepOutcome(ctx, s, err) })
 			}
 			return err
 		}
@@ -233,8 +234,29 @@ func (d *driver) SafePoint(ctx context.Context) error {
 
 // runStep executes one step and records its result.
 func (d *driver) runStep(ctx context.Context, s lifecycle.Step) error {
-	d.stepStart = d.Now()
+	return d.announceStep(s, func() error { return d.attemptAndRecordResult(ctx, s) })
+}
+
+// announceStep encloses work in the events of a step, also if work records no result.
+func (d *driver) announceStep(s lifecycle.Step, work func() error) error {
+	d.stepStart, d.isStepAnnounced = d.Now(), true
 	d.emitEvent(lifecycle.Event{Type: lifecycle.EventStep, Step: s.ID, Summary: s.Summary})
+	err := work()
+	if d.isStepAnnounced {
+		d.announceResult(s, journal.Record{Outcome: lifecycle.OutcomeInterrupted, Kind: lifecycle.KindOf(err)})
+	}
+	return err
+}
+
+func (d *driver) announceResult(s lifecycle.Step, rec journal.Record) {
+	d.isStepAnnounced = false
+	d.emitEvent(lifecycle.Event{
+		Type: lifecycle.EventResult, Step: s.ID, Summary: s.Summary, Outcome: rec.Outcome, Detail: rec.Message,
+		Duration: d.Now().Sub(d.stepStart), ErrorKind: rec.Kind, Warning: rec.Warning,
+	})
+}
+
+func (d *driver) attemptAndRecordResult(ctx context.Context, s lifecycle.Step) error {
 	d.journalUnreachable.Store(false)
 	d.stepMessage.Store(stepMessage{})
 	var outcome lifecycle.Outcome
@@ -287,10 +309,7 @@ func (d *driver) recordResult(ctx context.Context, s lifecycle.Step, rec journal
 	d.results[s.ID] = rec
 	delete(d.intents, s.ID)
 	delete(d.inherited, s.ID)
-	d.emitEvent(lifecycle.Event{
-		Type: lifecycle.EventResult, Step: s.ID, Summary: s.Summary, Outcome: rec.Outcome, Detail: rec.Message,
-		Duration: d.Now().Sub(d.stepStart), ErrorKind: rec.Kind, Warning: rec.Warning,
-	})
+	d.announceResult(s, rec)
 	return nil
 }
 
@@ -301,7 +320,6 @@ const maxEffectChecks = 10
 // recordInterruptedStepOutcome checks whether an interrupted step took effect, before its run is
 // canceled. The target may have completed the change by itself.
 func (d *driver) recordInterruptedStepOutcome(ctx context.Context, s lifecycle.Step, cause error) error {
-	d.stepStart = d.Now()
 	rec := journal.Record{
 		Type:    journal.RecordResult,
 		Step:    s.ID,
@@ -605,7 +623,7 @@ func (d *driver) releaseLease(ctx context.Context) error {
 
 func (d *driver) emitEvent(e lifecycle.Event) {
 	e.Time = d.Now()
-	e.Run, e.Node = d.plan.ID, d.plan.Target
+	e.Run, e.Node, e.Request = d.plan.ID, d.plan.Target, d.Request
 	e.Total = len(d.plan.Steps) + len(d.plan.Finally)
 	if e.Step != "" {
 		e.Index = d.currentStep

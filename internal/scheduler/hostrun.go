@@ -61,6 +61,7 @@ func (d *driver) launchHostRun(ctx context.Context, i int, resume bool) {
 		h.turn, d.turn = d.turn, turn{}
 	}
 	d.running[i] = h
+	d.announceHost(i)
 	go func() {
 		err, open := h.driveToEnd(ctx, resume)
 		d.unreserve(ctx, h.turn)

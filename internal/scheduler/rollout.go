@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -92,7 +93,8 @@ func (r *Rollout) newDriver(opts []lifecycle.Option) *driver {
 		r.ID = "rollout-" + randid.New(c.Now())
 	}
 	return &driver{Config: c, observers: guard.NewObservers[lifecycle.Event](c.Observers), rollout: r,
-		results: make(chan hostResult), stopHosts: make(chan struct{}), windDownWake: c.WindDown}
+		results: make(chan hostResult), stopHosts: make(chan struct{}), windDownWake: c.WindDown,
+		announced: map[int]bool{}}
 }
 
 // planArgs is the part of a rollout that the journal stores. A resumed rollout uses the stored
@@ -195,6 +197,7 @@ type driver struct {
 
 	observerMu sync.Mutex // one event at a time
 	observers  *guard.Observers[lifecycle.Event]
+	announced  map[int]bool // the hosts that the observers have seen begin, and not end
 
 	requests     *requestReader
 	running      map[int]*hostRun
@@ -333,6 +336,9 @@ func (d *driver) driveRollout(ctx context.Context) error {
 	if d.stopCause != nil {
 		d.waitForRunningHosts(ctx)
 		state, err = lifecycle.StateOpen, d.stopCause
+	}
+	for _, i := range slices.Sorted(maps.Keys(d.announced)) { // their results could not be recorded
+		d.announceInterruption(i)
 	}
 	if released := d.releaseLease(ctx); released != nil && err == nil {
 		err = released
@@ -550,7 +556,6 @@ func (d *driver) startHost(ctx context.Context, i int) bool {
 	}
 	h.markStarted(intent, d.Now())
 	d.state.LastStarted = i + 1
-	d.emitEvent(lifecycle.Event{Type: lifecycle.EventHost, Node: h.Host, Run: h.Run, Index: i + 1})
 	d.launchHostRun(ctx, i, h.Attempts > 1)
 	return true
 }
@@ -713,6 +718,7 @@ func (d *driver) handleHostResult(ctx context.Context, res hostResult) {
 			d.stopRollout(lifecycle.Wrap(res.err, h.Host))
 		}
 		d.open = append(d.open, res.host)
+		d.announceInterruption(res.host)
 		return
 	}
 	if errors.Is(res.err, lifecycle.Canceled) && d.state.Canceled == "" { // the run has seen the request first
@@ -744,6 +750,7 @@ func (d *driver) handleHostResult(ctx context.Context, res hostResult) {
 
 // restartHost gives a running host its next attempt. The host keeps its slot, and has not failed.
 func (d *driver) restartHost(ctx context.Context, i int) {
+	d.announceInterruption(i)
 	if d.stopCause == nil && !d.startHost(ctx, i) {
 		d.stopRollout(lifecycle.Unavailable.Errorf("the journal does not answer"))
 	}
@@ -786,6 +793,21 @@ func (d *driver) recordHostResult(ctx context.Context, rec journal.Record) {
 		d.stopRollout(err)
 		return
 	}
+	if !d.announced[i] { // deferred or skipped without an attempt
+		d.announceHost(i)
+	}
+	d.announceHostEnd(i, rec)
+	h.markEnded(rec, d.Now())
+}
+
+func (d *driver) announceHost(i int) {
+	h := &d.state.Hosts[i]
+	d.announced[i] = true
+	d.emitEvent(lifecycle.Event{Type: lifecycle.EventHost, Node: h.Host, Run: h.Run, Index: i + 1})
+}
+
+func (d *driver) announceHostEnd(i int, rec journal.Record) {
+	h := &d.state.Hosts[i]
 	end := lifecycle.Event{
 		Type: lifecycle.EventHostEnd, Node: h.Host, Run: h.Run, Index: i + 1, Outcome: rec.Outcome, State: rec.State,
 		ErrorKind: rec.Kind, Detail: rec.Message,
@@ -793,8 +815,13 @@ func (d *driver) recordHostResult(ctx context.Context, rec journal.Record) {
 	if h.isRunning() {
 		end.Duration = d.Now().Sub(h.Started)
 	}
-	h.markEnded(rec, d.Now())
+	delete(d.announced, i)
 	d.emitEvent(end)
+}
+
+// announceInterruption ends the events of a host that has no result yet.
+func (d *driver) announceInterruption(i int) {
+	d.announceHostEnd(i, journal.Record{Outcome: lifecycle.OutcomeInterrupted, State: lifecycle.StateOpen})
 }
 
 // ruleOutRetry replaces a temporary kind of failure, which [errors.Is] still finds.
@@ -972,7 +999,7 @@ func (d *driver) emitEvent(e lifecycle.Event) {
 func (d *driver) notifyObservers(e lifecycle.Event) {
 	d.observerMu.Lock()
 	defer d.observerMu.Unlock()
-	e.Job = d.rollout.ID
+	e.Job, e.Request = d.rollout.ID, d.Request
 	e.Operation = cmp.Or(d.rollout.Job.Operation, d.rollout.Job.Kind, "rollout")
 	d.observers.Notify(e)
 }
