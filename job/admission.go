@@ -62,13 +62,14 @@ func withoutJobPhases(hosts []string) []string {
 
 // openWork is the open jobs and runs of a journal at one moment.
 type openWork struct {
+	journal journal.Journal
 	jobs    []scheduler.Status
 	runs    []journal.RunSummary
 	readErr error // set if a job cannot be read: its claims are unknown, and its driver may still be running
 }
 
 func readOpenJobsAndRuns(ctx context.Context, j journal.Journal) (openWork, error) {
-	var w openWork
+	w := openWork{journal: j}
 	heads, err := j.Find(ctx, journal.Query{Open: true})
 	if err != nil {
 		return w, err
@@ -102,7 +103,7 @@ func (w openWork) findEqualJob(req submitRequest) *scheduler.Status {
 }
 
 // checkConflicts implements the admission rule; see [Service.Submit].
-func (w openWork) checkConflicts(d claimSet, now time.Time) error {
+func (w openWork) checkConflicts(ctx context.Context, d claimSet, now time.Time) error {
 	if w.readErr != nil && len(d.claims) > 0 {
 		return w.readErr
 	}
@@ -114,7 +115,7 @@ func (w openWork) checkConflicts(d claimSet, now time.Time) error {
 		if i >= 0 && other.id != d.id && !isRunOfJob(other.id, d.id, other.claims[i]) &&
 			startOf(other).Equal(startOf(d)) {
 			locked := &lifecycle.LockedError{Resource: other.claims[i], Run: s.Run, Owner: s.Actor}
-			return lifecycle.Conflict.Errorf("%w; wait for that job, continue it, or cancel it", locked)
+			return w.newConflict(ctx, locked, "job")
 		}
 	}
 	if d.start.After(now) {
@@ -127,9 +128,18 @@ func (w openWork) checkConflicts(d claimSet, now time.Time) error {
 			continue
 		}
 		locked := &lifecycle.LockedError{Resource: run.Target, Run: run.Run, Owner: run.Owner}
-		return lifecycle.Conflict.Errorf("%w; wait for that run, or continue or cancel it", locked)
+		return w.newConflict(ctx, locked, "run")
 	}
 	return nil
+}
+
+// newConflict advises waiting only if a process may be driving the holder, a "job" or a "run".
+func (w openWork) newConflict(ctx context.Context, locked *lifecycle.LockedError, holder string) error {
+	if driver, err := w.journal.Driver(ctx, locked.Run); err == nil && driver == "" {
+		return lifecycle.Conflict.Errorf("%w, which no process is running; continue that %s, or cancel it",
+			locked, holder)
+	}
+	return lifecycle.Conflict.Errorf("%w; wait for that %s, or cancel it", locked, holder)
 }
 
 // isRunOfJob reports whether a run on host belongs to the job.
@@ -152,7 +162,7 @@ func checkClaimConflicts(ctx context.Context, c engine.Config, d claimSet) error
 		func(ctx context.Context) (bool, string, error) {
 			open, err := readOpenJobsAndRuns(ctx, c.Journal)
 			if err == nil {
-				err = open.checkConflicts(d, c.Now())
+				err = open.checkConflicts(ctx, d, c.Now())
 			}
 			return err == nil, "", err
 		})

@@ -71,7 +71,7 @@ func (s *Service) adviseBriefly(status Status) (all []Advice) {
 		}
 	}
 	all = append(all, adviseOptions(status)...)
-	isUnderWay := status.State == lifecycle.StateOpen && status.Paused == ""
+	isUnderWay := status.State == lifecycle.StateOpen && status.Paused == "" && status.Activity != ActivityInterrupted
 	return slices.DeleteFunc(append(all, s.adviseHowToGoOn(status)...), func(a Advice) bool {
 		return isUnderWay && a.Remedy == RemedyContinue
 	})

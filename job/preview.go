@@ -206,7 +206,7 @@ func (v *previewer) admitRollout(ctx context.Context, spec Spec) (*scheduler.Rol
 	open, err := readOpenJobsAndRuns(ctx, s.journal)
 	req.spec = r.Job.Args
 	if err == nil && open.findEqualJob(req) == nil {
-		err = open.checkConflicts(claimsOfNewJob(r), s.runConfig().Now())
+		err = open.checkConflicts(ctx, claimsOfNewJob(r), s.runConfig().Now())
 	}
 	return r, err
 }

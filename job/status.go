@@ -32,8 +32,8 @@ type Status struct {
 
 	// MayHaveChanged is false if no attempt of the job has changed a host.
 	MayHaveChanged bool `json:"mayHaveChanged,omitempty"`
-	// Activity is State for display. An open job is "canceling", "paused", "running" while a host
-	// is [HostRunning], and otherwise "waiting".
+	// Activity is State for display. An open job is "canceling", "paused", [ActivityInterrupted],
+	// "running" while a host is [HostRunning], and otherwise "waiting".
 	Activity string `json:"activity,omitempty"`
 	// Image is what the job installs or boots; see [Definition].Image. [Service.Get] sets the field
 	// only with a [Detail], and [Service.List] never does.
@@ -46,7 +46,7 @@ type Status struct {
 
 	// Driver is the process that drives an open job now, and is empty if none does: see
 	// [journal.Journal.Driver]. LastDriver has submitted or driven the open job last, and may have
-	// died. [Service.List] sets both fields, and so does [Service.Get] with a [Detail].
+	// died. [Service.Get] sets LastDriver only with a [Detail].
 	Driver     string `json:"driver,omitempty"`
 	LastDriver string `json:"lastDriver,omitempty"`
 	// WaitReason explains why an open job starts no further host, and is empty if the job only
@@ -62,6 +62,10 @@ type Status struct {
 
 	Hosts []HostStatus `json:"hosts"` // in the order in which they start
 }
+
+// ActivityInterrupted is the [Status].Activity of an open job whose process has died or stopped.
+// The job goes on with [Service.Drive], [Service.Serve] or a retry of its request.
+const ActivityInterrupted = "interrupted"
 
 // HostStatus is the state of a job on one host.
 type HostStatus struct {
@@ -239,10 +243,10 @@ type Detail int
 
 // The details of [Service.Get]. Each includes the one before.
 const (
-	// WithOverview adds the drivers, WaitReason, NeedsHandover and brief Advice, and suits polling.
+	// WithOverview adds LastDriver, WaitReason, NeedsHandover and brief Advice, and suits polling.
 	// For an open job without a driver, Get then spends at most 5 seconds asking the cluster which
 	// hosts are out of service. The advice asks no host, and has [RemedyContinue] for an open job
-	// only in a pause.
+	// only if that is paused or interrupted.
 	WithOverview Detail = iota + 1
 	// WithSteps adds the steps of each host, and all Advice. Get then reads one run for each
 	// started host. The kind's advice may take a minute: see [Definition].Advise.
@@ -258,24 +262,58 @@ func (s *Service) Get(ctx context.Context, id string, details ...Detail) (status
 	case slices.Contains(details, WithOverview):
 		status, err = s.getWithOverview(ctx, id)
 	default:
-		status, err = s.getStatus(ctx, id)
+		status, err = s.getWithDriver(ctx, id)
 	}
 	return status, lifecycle.Wrap(err, "")
 }
 
-func (s *Service) getStatus(ctx context.Context, id string) (Status, error) {
+func (s *Service) loadJob(ctx context.Context, id string) (scheduler.Status, error) {
 	if lifecycle.CheckRunID(id) != nil {
-		return Status{}, lifecycle.NotFound.Errorf("there is no job %.80q", id)
+		return scheduler.Status{}, lifecycle.NotFound.Errorf("there is no job %.80q", id)
 	}
 	j, err := scheduler.Load(ctx, s.journal, id)
 	if errors.Is(err, lifecycle.Invalid) {
-		return Status{}, lifecycle.NotFound.Errorf("%s is a run, and not a job", id)
+		return scheduler.Status{}, lifecycle.NotFound.Errorf("%s is a run, and not a job", id)
 	}
-	return statusFromRollout(j), err
+	return j, err
+}
+
+// getStatus returns what the job's records say, which is not whether a process drives the job.
+func (s *Service) getStatus(ctx context.Context, id string) (Status, error) {
+	j, err := s.loadJob(ctx, id)
+	if err != nil {
+		return Status{}, err
+	}
+	return statusFromRollout(j), nil
+}
+
+// getWithDriver is getStatus with Driver, and with an Activity that accounts for the driver.
+func (s *Service) getWithDriver(ctx context.Context, id string) (Status, error) {
+	j, err := s.loadJob(ctx, id)
+	if err != nil {
+		return Status{}, err
+	}
+	status := statusFromRollout(j)
+	if status.State != lifecycle.StateOpen {
+		return status, nil
+	}
+	if status.Driver, err = s.journal.Driver(ctx, id); err != nil {
+		return status, err
+	}
+	isMeantToRun := j.Hosts.WasDriven && status.Paused == "" && status.Canceled == ""
+	if status.Driver != "" || !isMeantToRun {
+		return status, nil
+	}
+
+	// The driver may have ended the job between the two reads.
+	if status, err = s.getStatus(ctx, id); status.State == lifecycle.StateOpen {
+		status.Activity = ActivityInterrupted
+	}
+	return status, err
 }
 
 func (s *Service) getWithSteps(ctx context.Context, id string) (Status, error) {
-	status, err := s.getStatus(ctx, id)
+	status, err := s.getWithDriver(ctx, id)
 	if err != nil {
 		return status, err
 	}
@@ -293,18 +331,24 @@ func (s *Service) getWithSteps(ctx context.Context, id string) (Status, error) {
 			status.Hosts[i].Message = "is being planned"
 		}
 	}
-	status, err = s.addDriverAndWaitReason(ctx, status)
+	status, err = s.addLastDriverAndWaitReason(ctx, status)
 	if err == nil {
 		status.Image = s.describeImage(status)
-		status.Advice = s.adviseFully(ctx, status)
+		status.Advice = slices.DeleteFunc(s.adviseFully(ctx, status), status.isNeedlessContinue)
 	}
 	return status, err
 }
 
+// isNeedlessContinue reports whether the advice is to continue this job while it goes on by itself.
+func (s Status) isNeedlessContinue(a Advice) bool {
+	isUnderWay := s.Driver != "" && s.Paused == "" && !s.hasHostInState(HostHeld)
+	return isUnderWay && a.Remedy == RemedyContinue && cmp.Or(a.Job, s.ID) == s.ID
+}
+
 func (s *Service) getWithOverview(ctx context.Context, id string) (Status, error) {
-	status, err := s.getStatus(ctx, id)
+	status, err := s.getWithDriver(ctx, id)
 	if err == nil {
-		status, err = s.addDriverAndWaitReason(ctx, status)
+		status, err = s.addLastDriverAndWaitReason(ctx, status)
 	}
 	if err == nil {
 		status.Image = s.describeImage(status)
@@ -313,7 +357,7 @@ func (s *Service) getWithOverview(ctx context.Context, id string) (Status, error
 	return status, err
 }
 
-func (s *Service) addDriverAndWaitReason(ctx context.Context, status Status) (Status, error) {
+func (s *Service) addLastDriverAndWaitReason(ctx context.Context, status Status) (Status, error) {
 	id := status.ID
 	if status.State != lifecycle.StateOpen {
 		return status, nil
@@ -321,9 +365,6 @@ func (s *Service) addDriverAndWaitReason(ctx context.Context, status Status) (St
 	heads, err := s.journal.Find(ctx, journal.Query{Open: true})
 	if i := slices.IndexFunc(heads, func(h journal.RunSummary) bool { return h.Run == id }); i >= 0 {
 		status.LastDriver = heads[i].Owner
-	}
-	if err == nil {
-		status.Driver, err = s.journal.Driver(ctx, id)
 	}
 	if err == nil {
 		err = s.fillWaitReasonAndHandover(ctx, &status)
@@ -404,14 +445,14 @@ func (s *Service) Watch(ctx context.Context, id string, f func(Status) error) er
 	var last Status
 	var seen int64
 	for {
-		status, err := s.getStatus(ctx, id)
+		status, err := s.getWithDriver(ctx, id)
 		if err == nil && !isSameJobStatus(last, status) {
 			if last, err = status, f(status); err != nil || status.State != lifecycle.StateOpen {
 				return lifecycle.Wrap(err, "")
 			}
 		}
 		if err == nil {
-			seen, err = s.journal.Wait(ctx, id, seen)
+			seen, err = s.waitForChange(ctx, status, seen)
 		}
 		if lifecycle.KindOf(err).Temporary() && ctx.Err() == nil {
 			err = s.sleepPollInterval(ctx)
@@ -422,9 +463,27 @@ func (s *Service) Watch(ctx context.Context, id string, f func(Status) error) er
 	}
 }
 
+// driverCheckInterval is how soon Watch notices that a driver has died, which writes no record.
+const driverCheckInterval = 30 * time.Second
+
+// waitForChange is [journal.Journal.Wait], but returns after driverCheckInterval if the job has a
+// driver.
+func (s *Service) waitForChange(ctx context.Context, status Status, seen int64) (int64, error) {
+	if status.Driver == "" {
+		return s.journal.Wait(ctx, status.ID, seen)
+	}
+	within, cancel := context.WithTimeout(ctx, driverCheckInterval)
+	defer cancel()
+	now, err := s.journal.Wait(within, status.ID, seen)
+	if within.Err() != nil {
+		return seen, ctx.Err()
+	}
+	return now, err
+}
+
 func isSameJobStatus(a, b Status) bool {
 	isSameHost := func(x, y HostStatus) bool { return x.State == y.State }
-	return a.State == b.State && a.Updated.Equal(b.Updated) && a.Paused == b.Paused && a.Canceled == b.Canceled &&
+	return a.Activity == b.Activity && a.Updated.Equal(b.Updated) && a.Paused == b.Paused && a.Canceled == b.Canceled &&
 		slices.EqualFunc(a.Hosts, b.Hosts, isSameHost)
 }
 

@@ -219,7 +219,7 @@ func (s *Service) createJob(ctx context.Context, r *scheduler.Rollout) (string, 
 	if err != nil {
 		return "", err
 	}
-	if err := open.checkConflicts(claimsOfNewJob(r), s.runConfig().Now()); err != nil {
+	if err := open.checkConflicts(ctx, claimsOfNewJob(r), s.runConfig().Now()); err != nil {
 		return "", err
 	}
 	defer s.wakeServeLoop()

@@ -75,6 +75,9 @@ func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 // already. status may be zero, and node may be nil.
 func (a *app) adviseOnView(ctx context.Context, status job.Status, node *ncn.NodeState) advice.Text {
 	help := a.renderAdvice(status)
+	if status.Driver != "" && status.Paused == "" {
+		help.Next = slices.Insert(help.Next, 0, a.formatNcnctlCommand("show", status.ID, "--watch"))
+	}
 	if node != nil && !isInChargeOfHost(status, node.Node) {
 		repairs := a.renderAdvice(job.Status{Advice: a.site.NCN.AdviseRepairs(ctx, *node)})
 		help.Hints = append(help.Hints, repairs.Hints...)
@@ -149,7 +152,7 @@ func (a *app) printJobStatusChanges(shown map[string]string, status job.Status) 
 		shown[name] = text
 	}
 	for _, h := range status.Hosts {
-		update(h.Name, joinNonEmpty(": ", joinNonEmpty(" ", string(h.State), formatStepProgress(h)),
+		update(h.Name, joinNonEmpty(": ", joinNonEmpty(" ", labelHostState(status, h.State), formatStepProgress(h)),
 			describeHostProgress(h)))
 		update(h.Name+" waits for", firstLine(h.Blocker))
 	}
@@ -178,7 +181,8 @@ func (a *app) printJob(s job.Status) {
 			elapsed = formatDuration(h.Ended.Sub(h.Started))
 		}
 		rows = append(rows, []string{
-			h.Name, string(h.State), strconv.Itoa(h.Attempts), formatStepProgress(h), elapsed, describeHostProgress(h),
+			h.Name, labelHostState(s, h.State), strconv.Itoa(h.Attempts), formatStepProgress(h), elapsed,
+			describeHostProgress(h),
 		})
 	}
 	a.printTable(rows)
@@ -188,6 +192,14 @@ func (a *app) printJob(s job.Status) {
 		}
 		printLosses(a.stdout, "", h.Name, advice.Losses(h))
 	}
+}
+
+// labelHostState does not call a host running while its job is interrupted.
+func labelHostState(s job.Status, state job.HostState) string {
+	if state == job.HostRunning && s.Activity == job.ActivityInterrupted {
+		return s.Activity
+	}
+	return string(state)
 }
 
 // describeDriver returns "" for a job that has ended.
@@ -207,7 +219,11 @@ func (a *app) printSteps(s job.Status, host string) {
 		rows := [][]string{{"#", "STEP", "STATE", "WHAT"}}
 		for i, step := range h.Steps {
 			what := firstLine(cmp.Or(step.Message, step.Summary))
-			rows = append(rows, []string{strconv.Itoa(i + 1), step.ID, step.Label(), what})
+			label := step.Label()
+			if step.Running {
+				label = labelHostState(s, job.HostRunning)
+			}
+			rows = append(rows, []string{strconv.Itoa(i + 1), step.ID, label, what})
 		}
 		fmt.Fprintln(a.stdout)
 		a.printTable(rows)
@@ -251,7 +267,7 @@ func formatHostStateCounts(s job.Status) string {
 	for _, h := range s.Hosts {
 		if !slices.Contains(states, h.State) {
 			states, parts = append(states, h.State),
-				append(parts, fmt.Sprint(countHostsInState(s, h.State), " ", h.State))
+				append(parts, fmt.Sprint(countHostsInState(s, h.State), " ", labelHostState(s, h.State)))
 		}
 	}
 	return strings.Join(parts, ", ")

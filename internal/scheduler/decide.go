@@ -30,6 +30,7 @@ type State struct {
 	GateSince    time.Time          // when the current health gate began; zero when there is none
 	BlockedSince time.Time          // since when outages keep every host from running; zero when they do not
 	Blocker      string             // recorded: the reasons to start no host that only the driver knows
+	WasDriven    bool               // recorded: a process has driven the open rollout since it was created or reopened
 
 	isRepeatedCall bool                // of the last reopening
 	hasAdmitHook   bool                // the kind chooses the order of its hosts

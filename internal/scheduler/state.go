@@ -176,6 +176,7 @@ func (s *State) replayRecords(records []journal.Record) {
 		case rec.Type == journal.RecordResult && rec.Step == "":
 			s.Halted = rec.Message
 		case rec.Type == journal.RecordResume, rec.Type == journal.RecordEnd:
+			s.WasDriven = rec.Type == journal.RecordResume
 			s.clearBlockers()
 		case rec.Type == journal.RecordWait && rec.Step == "":
 			s.Blocker = rec.Message

@@ -83,7 +83,8 @@ var sessionStates = []any{
 }
 
 var activities = []any{
-	"waiting", "running", "paused", "canceling", lifecycle.StateDone, lifecycle.StateRefused, lifecycle.StateFailed,
+	"waiting", "running", job.ActivityInterrupted, "paused", "canceling",
+	lifecycle.StateDone, lifecycle.StateRefused, lifecycle.StateFailed,
 	lifecycle.StateDeferred, lifecycle.StateCanceled, lifecycle.StateUnknown, lifecycle.StateNeedsHuman,
 }
 
