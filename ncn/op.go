@@ -102,6 +102,10 @@ func (o Op) UsesField(field string) bool {
 // only an armed node: see [NodeForecast.Armed].
 func (o Op) Erases() bool { return o.has(erasesDisks) }
 
+// KeepsGoing reports whether a job of the operation tries all nodes even if some fail, as a backup
+// or a validation does. The job still ends failed. An explicit failure budget takes precedence.
+func (o Op) KeepsGoing() bool { return o.has(harmless) || o.has(onlyReads) || o.has(cleansUp) }
+
 // Disrupts reports whether the operation erases disks, overwrites files, evicts pods, removes a
 // member of etcd or cuts power. Interactive programs should ask a person first.
 func (o Op) Disrupts() bool { return o.has(overwritesFiles) || o.has(takesOut) }

@@ -34,6 +34,7 @@ type State struct {
 
 	isRepeatedCall bool                // of the last reopening
 	hasAdmitHook   bool                // the kind chooses the order of its hosts
+	keepsGoing     bool                // see [Rollout.KeepGoing]
 	lastWait       string              // the last reported reason why nothing is started
 	needs          map[string][]string // see [Rollout.Needs]
 	deferrals      map[string]error    // see [Rollout.Deferred]
@@ -444,6 +445,9 @@ func (r *decider) haltReason(s *State) string {
 	if c.canaryFail > 0 {
 		h := &s.Hosts[c.canaryFail-1]
 		return fmt.Sprintf("the canary %s failed: %s", h.Host, h.Message)
+	}
+	if s.keepsGoing && c.waiting+c.running > 0 {
+		return ""
 	}
 	if over := r.describeFailureBudgetExcess(r.Budget.Total, c.all); over != "" {
 		return "too many hosts failed: " + over + formatFailedHosts(s)

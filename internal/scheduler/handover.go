@@ -26,7 +26,7 @@ func (r *Rollout) CheckHandover(s Status, now time.Time) error {
 // markHosts adds to a state what the journal lacks: the hosts to defer, and those that this process
 // must not work on.
 func (r *Rollout) markHosts(s *State) {
-	s.hasAdmitHook = r.Admit != nil
+	s.hasAdmitHook, s.keepsGoing = r.Admit != nil, r.KeepGoing
 	s.needs, s.deferrals = r.Needs, r.Deferred
 	if r.CheckDriver == nil {
 		return

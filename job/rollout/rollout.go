@@ -70,6 +70,10 @@ type Rollout struct {
 	// host is refused or skipped, the other hosts continue, and the rollout then ends with
 	// [lifecycle.StateFailed]. After a retry, the host is tried again.
 	Required []string
+	// KeepGoing starts the remaining hosts even after the failure budget is exceeded. The rollout
+	// then ends with [lifecycle.StateFailed]. Use it for work that a failure cannot spread, such as
+	// a backup. A failed canary still halts the rollout.
+	KeepGoing bool
 	// CheckDriver returns an error for a host that this process must not work on, such as its own
 	// machine, and does no I/O. The rollout finishes all hosts that need not wait for that host. It
 	// then stops with that error, and stays open for another process. Default: this process may
