@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
@@ -187,40 +188,63 @@ func wasTurnedAway(h job.HostStatus) bool {
 	return h.State == job.HostRefused || h.State == job.HostDeferred && h.Attempts > 0
 }
 
-// forecastDeferrals sets NodeForecast.Deferred, unless no node could go.
-func (b batch) forecastDeferrals(ctx context.Context, nodes []NodeForecast) []NodeForecast {
-	canGo := func(n NodeForecast) bool { return n.Err == nil }
-	if !b.countsOutages() || !slices.ContainsFunc(nodes, canGo) {
-		return nodes
+// forecastDeferrals sets NodeForecast.Deferred, unless no node can be planned. halt is set if the
+// deferrals would halt the job, which then leaves the later nodes alone.
+func (b batch) forecastDeferrals(ctx context.Context, nodes []NodeForecast) (_ []NodeForecast, halt error) {
+	isPlanned := func(n NodeForecast) bool { return n.Err == nil }
+	if !b.countsOutages() || !slices.ContainsFunc(nodes, isPlanned) {
+		return nodes, nil
 	}
-	hasClearNode := slices.ContainsFunc(nodes, func(n NodeForecast) bool { return canGo(n) && n.obstacle == nil })
-	return mapParallel(nodes, func(n NodeForecast) NodeForecast {
-		judged := n
-		if canGo(n) && n.obstacle != nil && hasClearNode {
-			judged.Err = wrapRefusal(n.obstacle, n.Node)
-			judged.Refused = strings.TrimPrefix(n.obstacle.Error(), n.Node+": ")
+	blames := mapParallel(nodes, func(n NodeForecast) rollout.Blame { return b.forecastBlame(ctx, n) })
+
+	unexplained := 0
+	for i, blame := range blames {
+		n := &nodes[i]
+		if blame != rollout.BlameHost && blame != rollout.BlameUnknown {
+			unexplained = 0
+			continue
 		}
-		if judged.Deferred = b.wouldDefer(ctx, judged); judged.Deferred {
-			return judged
+		n.Deferred = true
+		if isPlanned(*n) {
+			n.Err = wrapRefusal(n.obstacle, n.Node)
+			n.Refused = strings.TrimPrefix(n.obstacle.Error(), n.Node+": ")
 		}
-		return n
-	})
+		if blame == rollout.BlameUnknown {
+			unexplained++
+		}
+		if unexplained == scheduler.MaxUnexplainedDeferrals && i < len(nodes)-1 {
+			return nodes, lifecycle.Precondition.Errorf("the job would halt after %d deferred nodes in a row: %w",
+				unexplained, n.Err)
+		}
+	}
+	return nodes, nil
 }
 
-// wouldDefer reports whether the job would go on without a node that is refused.
-func (b batch) wouldDefer(ctx context.Context, n NodeForecast) (defers bool) {
+// forecastBlame returns what blame would say at the node's turn. The result is BlameAttempt for a
+// node that can go, and for a refusal of the whole request.
+func (b batch) forecastBlame(ctx context.Context, n NodeForecast) (blame rollout.Blame) {
+	cause := n.Err
+	if cause == nil {
+		n.Err = wrapRefusal(n.obstacle, n.Node)
+	}
 	// A person has to see the disks and the losses first.
-	isUnseen := b.spec.Op.Erases() && len(n.ErasesAtBoot) == 0 || errors.As(n.Err, new(*ConsentError))
-	holdsBackOthers := b.spec.Op == OpUpgrade && (n.Role != lifecycle.Worker || errors.As(n.Err, new(*CheckError)))
-	if n.Err == nil || n.MayEndWithTurn() || isUnseen || holdsBackOthers {
-		return false
+	isUnseen := b.spec.Op.Erases() && len(n.ErasesAtBoot) == 0 || errors.As(cause, new(*ConsentError))
+	holdsBackOthers := b.spec.Op == OpUpgrade && (n.Role != lifecycle.Worker || errors.As(cause, new(*CheckError)))
+	refusesRequest := cause != nil && (isUnseen || holdsBackOthers)
+	if n.Err == nil || n.MayEndWithTurn() || refusesRequest {
+		return rollout.BlameAttempt
 	}
 	_ = guard.Call("the planning", func() error { // after a panic, the node stays refused
-		blame := b.blame(ctx, batchMember{Host: n.Node, Role: n.Role}, nil, n.Err)
-		defers = blame == rollout.BlameHost || blame == rollout.BlameUnknown
+		blame = b.blame(ctx, batchMember{Host: n.Node, Role: n.Role}, nil, n.Err)
 		return nil
 	})
-	return defers
+
+	// A dry run asks a check once, whereas the run waits for it until it times out.
+	waitsForCheck := cause == nil && errors.As(n.obstacle, new(*CheckError)) && !isDatabaseCheckError(n.obstacle)
+	if blame == rollout.BlameHost && waitsForCheck {
+		return rollout.BlameUnknown
+	}
+	return blame
 }
 
 // listDeferred returns [job.Prediction].Deferred.

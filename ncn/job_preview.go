@@ -28,6 +28,8 @@ type Forecast struct {
 	// Advice answers a refusal that needs a person's decision: first without a loss, then by the
 	// request with more consent. A person has to replace the placeholders ID and REASON in it.
 	Advice []job.Advice `json:"advice,omitempty"`
+
+	halt error // why deferrals would halt the job
 }
 
 // Tolerance is the minimum number of further masters or storage nodes that may fail: now, and at
@@ -119,7 +121,7 @@ func (s *Site) buildForecast(ctx context.Context, b batch, report job.ReportPlan
 	reporting := b // the advice plans other operations, which are no part of the preview
 	reporting.reportPlan = report
 	f := &Forecast{Op: spec.Op, Nodes: b.forecastTurns(ctx, reporting.forecastNodes(ctx))}
-	f.Nodes = b.forecastDeferrals(ctx, f.Nodes)
+	f.Nodes, f.halt = b.forecastDeferrals(ctx, f.Nodes)
 	f.Advice = b.adviseRequest(ctx, f.Nodes)
 	for _, a := range b.selection.Actions {
 		if a.Phase.isOfJob() && !spec.Waive.hasWaiver(a.Name) {

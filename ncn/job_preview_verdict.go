@@ -37,14 +37,18 @@ func (f *Forecast) judge(dryRun job.Status) error {
 	return dryRun.Err()
 }
 
-// findBlocker returns the outages that a person has to end first, or nil.
+// findBlocker returns why the job would wait in vain, or nil: an outage that a person has to end
+// first, a drain that cannot finish and is not deferred, or too many deferrals.
 func (f *Forecast) findBlocker() error {
 	for _, n := range f.Nodes {
 		if n.Blocked != nil {
 			return lifecycle.Wrap(n.Blocked, n.Node)
 		}
+		if n.stuckDrain != nil && !n.DrainBlocked {
+			return lifecycle.Wrap(lifecycle.Timeout.Errorf("the job would time out: %w", n.stuckDrain), n.Node)
+		}
 	}
-	return nil
+	return f.halt
 }
 
 // checkAcceptedLosses returns the error of recordAcceptedLosses. Submit refuses the whole request

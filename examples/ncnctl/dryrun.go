@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // printDryRun prints the consequences of a request, its schedule, and the verdict on each step.
@@ -33,6 +35,12 @@ func (a *app) printDryRun(r jobReview) error {
 }
 
 func (a *app) dryRunError(p job.Preview) error {
+	if spec, ok := p.Spec.(ncn.Spec); ok && spec.Op.KeepsGoing() && p.Err() != nil {
+		wouldSucceed := func(h job.HostStatus) bool { return h.Err() == nil }
+		if slices.ContainsFunc(p.Job.Hosts, wouldSucceed) {
+			return &commandError{err: p.Err(), code: exitPartial, result: "would fail on some nodes"}
+		}
+	}
 	deferral := advice.CheckNoneDeferred(p)
 	if p.Err() != nil || deferral == nil {
 		return a.refusalWithAdvice(p)

@@ -14,9 +14,9 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// maxUnexplainedDeferrals is the number of hosts in a row with [rollout.BlameUnknown] that halt a
+// MaxUnexplainedDeferrals is the number of hosts in a row with [rollout.BlameUnknown] that halt a
 // rollout.
-const maxUnexplainedDeferrals = 3
+const MaxUnexplainedDeferrals = 3
 
 // Deferral is the decision to defer a host without an attempt.
 type Deferral struct {
@@ -222,7 +222,7 @@ func (d *driver) applyBlame(ctx context.Context, h *HostState, blame rollout.Bla
 		d.unexplained.addName(h.Host)
 	}
 	hasMoreHosts := slices.ContainsFunc(d.state.Hosts[:d.rules.end], func(h HostState) bool { return h.isWaiting() })
-	if d.unexplained.n < maxUnexplainedDeferrals || !hasMoreHosts {
+	if d.unexplained.n < MaxUnexplainedDeferrals || !hasMoreHosts {
 		return true
 	}
 	return d.haltBeforeResult(ctx, fmt.Sprintf("%d hosts in a row were deferred, perhaps for one cause: %s",
