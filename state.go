@@ -52,23 +52,29 @@ type StateError struct {
 	Run   string // the ID of the job; in the error of a single run, the ID of that run
 	State State
 	Err   error
+	// IsHostRun reports that Run is the ID of a single run, and not of a job.
+	IsHostRun bool
 }
 
 // Error describes the state, its consequence for the caller, and the cause.
 func (e *StateError) Error() string {
+	subject := "job " + e.Run
+	if e.IsHostRun {
+		subject = "run " + e.Run
+	}
 	switch e.State {
 	case StateRefused:
 		return fmt.Sprintf("refused, nothing was changed: %v", e.Err)
 	case StateOpen:
-		return fmt.Sprintf("run %s stopped and can be resumed: %v", e.Run, e.Err)
+		return fmt.Sprintf("%s stopped and can be resumed: %v", subject, e.Err)
 	case StateDeferred:
 		return fmt.Sprintf("deferred: %v", e.Err)
 	case StateNeedsHuman:
-		return fmt.Sprintf("run %s needs a person: %v", e.Run, e.Err)
+		return fmt.Sprintf("%s needs a person: %v", subject, e.Err)
 	case StateUnknown:
-		return fmt.Sprintf("run %s: the outcome is unknown, look at the target: %v", e.Run, e.Err)
+		return fmt.Sprintf("%s: the outcome is unknown, look at the target: %v", subject, e.Err)
 	default:
-		return fmt.Sprintf("run %s %s: %v", e.Run, e.State, e.Err)
+		return fmt.Sprintf("%s %s: %v", subject, e.State, e.Err)
 	}
 }
 

@@ -45,7 +45,7 @@ func TestErrorNamesTheNodeOnce(t *testing.T) {
 	err = lifecycle.Wrap(&lifecycle.StateError{Run: "r1", State: lifecycle.StateFailed, Err: err},
 		"ncn-w001")
 	err = lifecycle.Wrap(err, "ncn-w001")
-	require.EqualError(t, err, "ncn-w001: run r1 failed: one pod is left")
+	require.EqualError(t, err, "ncn-w001: job r1 failed: one pod is left")
 	err = lifecycle.Wrap(lifecycle.Wrap(lifecycle.Timeout.Errorf("b"), "ncn-w002"), "ncn-w001")
 	require.EqualError(t, err, "ncn-w001: ncn-w002: b", "another node is still named")
 }

@@ -106,7 +106,11 @@ func describeNodes(nodes []job.HostStatus, outcome string) string {
 	for i, h := range nodes {
 		texts[i] = h.Name + " (" + h.Message + ")"
 	}
-	return fmt.Sprintf("%d nodes %s: %s", len(nodes), outcome, abbreviateList(texts))
+	noun := "nodes"
+	if len(nodes) == 1 {
+		noun = "node"
+	}
+	return fmt.Sprintf("%d %s %s: %s", len(nodes), noun, outcome, abbreviateList(texts))
 }
 
 // Unwrap returns Err.

@@ -33,7 +33,7 @@ func TestErrorOfAHaltedJobHasTheCauseOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		jobs := newTestSite("w1").serviceWith(func(r *rollout.Rollout) { r.Policy.Canary = 1 })
 		require.EqualError(t, jobs.Run(t.Context(), newFlashSpec("w1", "w2"), job.WithID("j")),
-			"run j failed: w1: boot: no DHCP; hosts: 1 failed, 1 left; halted: the canary w1 failed")
+			"job j failed: w1: boot: no DHCP; hosts: 1 failed, 1 left; halted: the canary w1 failed")
 	})
 }
 

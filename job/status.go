@@ -88,8 +88,8 @@ type HostStatus struct {
 	// Step is the one among Steps that the run has reached, from 1: see [journal.Status].Step.
 	Step int `json:"step,omitempty"`
 	// Blocker is what a running host waits for, and why. It is empty while the job has no driver.
-	// [WithOverview] reports only waits outside the host's run, as for another run; [WithSteps]
-	// also reports the blocker of the running step.
+	// [WithOverview] reports the blocker of a step for the first 20 running hosts, and [WithSteps]
+	// for all.
 	Blocker string `json:"waitsFor,omitempty"`
 	// Causes are the types and fields of the failure, or of the first refusal in a dry run. In Go,
 	// use [errors.As] on [HostStatus.Err].
@@ -350,11 +350,37 @@ func (s *Service) getWithOverview(ctx context.Context, id string) (Status, error
 	if err == nil {
 		status, err = s.addLastDriverAndWaitReason(ctx, status)
 	}
+	if err == nil && status.Driver != "" {
+		err = s.fillStepBlockers(ctx, status.Hosts)
+	}
 	if err == nil {
 		status.Image = s.describeImage(status)
 		status.Advice = s.adviseBriefly(status)
 	}
 	return status, err
+}
+
+// maxOverviewRuns keeps an overview cheap for a job with thousands of running hosts.
+const maxOverviewRuns = 20
+
+// fillStepBlockers sets the Blocker of the first running hosts from their runs.
+func (s *Service) fillStepBlockers(ctx context.Context, hosts []HostStatus) error {
+	reads := 0
+	for i := range hosts {
+		h := &hosts[i]
+		if h.State != HostRunning || h.Blocker != "" || reads == maxOverviewRuns {
+			continue
+		}
+		reads++
+		run, err := journal.ReadStatus(ctx, s.journal, h.Run)
+		if ignoreNotFound(err) != nil { // a host that is being planned has no run yet
+			return lifecycle.Wrap(err, h.Name)
+		}
+		for _, step := range run.Steps {
+			h.Blocker = cmp.Or(h.Blocker, step.Blocker)
+		}
+	}
+	return nil
 }
 
 func (s *Service) addLastDriverAndWaitReason(ctx context.Context, status Status) (Status, error) {

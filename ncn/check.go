@@ -243,15 +243,14 @@ func (c Check) wait(ctx context.Context, t Task) error {
 			}
 			return false, printable.SanitizeLine(answer.Error(), 1000), nil
 		})
+	isCanceled := errors.Is(err, lifecycle.Canceled)
 	switch {
 	case err == nil:
 		err = last
-	case isUnfit(last):
-		err = Unfit(err)
-	case errors.Is(last, errDatabaseNeedsNode):
-		err = fmt.Errorf("%w%.0w", err, errDatabaseNeedsNode)
+	case last != nil:
+		err = fmt.Errorf("%w%.0w", err, last) // the wait's message quotes the last answer already
 	}
-	if err == nil || errors.Is(err, lifecycle.Canceled) {
+	if err == nil || isCanceled {
 		return err
 	}
 	return c.failure(err)

@@ -55,7 +55,7 @@ func Cancel(ctx context.Context, id string, planner lifecycle.Planner, because s
 		}
 		recorded := fmt.Errorf("the cancellation is recorded, and takes effect when the run is resumed by a program "+
 			"that has its steps: %w", err)
-		open := &lifecycle.StateError{Run: id, State: lifecycle.StateOpen, Err: recorded}
+		open := &lifecycle.StateError{Run: id, IsHostRun: true, State: lifecycle.StateOpen, Err: recorded}
 		return lifecycle.Wrap(lifecycle.KindOf(err).Errorf("%w", open), status.Target)
 	}
 	return err

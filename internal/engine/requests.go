@@ -67,7 +67,7 @@ func (d *driver) hasBegunAny(steps []lifecycle.Step, except string, isOfClass fu
 
 // CancelError returns the error of a run that the request has canceled.
 func CancelError(r journal.Request) error {
-	return lifecycle.Canceled.Errorf("canceled by %s: %s", r.Actor, r.Reason)
+	return lifecycle.Canceled.Errorf("canceled by %s: %s", cmp.Or(r.Actor, "somebody"), r.Reason)
 }
 
 // readRequests returns the job's requests, with the run's own cancellations first.

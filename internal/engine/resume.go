@@ -101,7 +101,7 @@ func resumeOrRetryRun(
 			&lifecycle.Error{
 				Host: was.Target,
 				Kind: lifecycle.KindOf(err),
-				Err:  &lifecycle.StateError{Run: id, State: lifecycle.StateOpen, Err: err},
+				Err:  &lifecycle.StateError{Run: id, IsHostRun: true, State: lifecycle.StateOpen, Err: err},
 			},
 			d.releaseLease(ctx),
 		)

@@ -62,7 +62,7 @@ func Run(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) error
 		return errors.Join(
 			&lifecycle.Error{
 				Host: p.Target, Kind: lifecycle.KindOf(err),
-				Err: &lifecycle.StateError{Run: p.ID, State: state, Err: err},
+				Err: &lifecycle.StateError{Run: p.ID, IsHostRun: true, State: state, Err: err},
 			},
 			d.releaseLease(ctx),
 		)
@@ -158,7 +158,7 @@ func (d *driver) drivePlan(ctx context.Context) error {
 	return &lifecycle.Error{
 		Host: d.plan.Target,
 		Kind: lifecycle.KindOf(err),
-		Err:  &lifecycle.StateError{Run: d.plan.ID, State: state, Err: err},
+		Err:  &lifecycle.StateError{Run: d.plan.ID, IsHostRun: true, State: state, Err: err},
 	}
 }
 

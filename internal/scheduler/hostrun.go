@@ -173,7 +173,7 @@ func (h *hostRun) resumeRetryOrStart(ctx context.Context) (again bool, err error
 		take = engine.Retry
 	case status.State != lifecycle.StateOpen:
 		return false, lifecycle.Wrap(&lifecycle.StateError{
-			Run: h.id, State: status.State, Err: records[len(records)-1].Err(),
+			Run: h.id, IsHostRun: true, State: status.State, Err: records[len(records)-1].Err(),
 		}, h.name)
 	}
 	if h.d.rollout.Planner == nil {

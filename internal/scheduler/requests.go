@@ -96,9 +96,10 @@ func (h *hostRun) checkMayStart(ctx context.Context) error {
 	}
 	switch {
 	case err == nil && asked.Excluded != nil:
-		return &lifecycle.StateError{Run: h.id, State: lifecycle.StateCanceled, Err: asked.Excluded}
+		return &lifecycle.StateError{Run: h.id, IsHostRun: true, State: lifecycle.StateCanceled, Err: asked.Excluded}
 	case err != nil || asked.Stopped != nil:
-		return &lifecycle.StateError{Run: h.id, State: lifecycle.StateOpen, Err: cmp.Or(err, asked.Stopped)}
+		cause := cmp.Or(err, asked.Stopped)
+		return &lifecycle.StateError{Run: h.id, IsHostRun: true, State: lifecycle.StateOpen, Err: cause}
 	}
 	return lifecycle.Wrap(h.turn.refusal, h.name)
 }

@@ -902,7 +902,7 @@ func (h *HostState) Err() error {
 	if h.isDeferred() {
 		state = lifecycle.StateDeferred
 	}
-	return lifecycle.Wrap(&lifecycle.StateError{Run: h.Run, State: state, Err: cause}, h.Host)
+	return lifecycle.Wrap(&lifecycle.StateError{Run: h.Run, IsHostRun: true, State: state, Err: cause}, h.Host)
 }
 
 // firstHostErrorKind returns the kind of the first host's failure, or [lifecycle.Precondition] when

@@ -75,7 +75,8 @@ func TestEventsComeInPairsAcrossARestart(t *testing.T) {
 					ctx, cancel := context.WithTimeout(t.Context(), lifetime)
 					defer cancel()
 					s := spans{t, map[string]bool{}}
-					err := jobs.With(lifecycle.WithActor("server"), lifecycle.WithObserver(s.observe)).Drive(ctx, "ticket")
+					server := jobs.With(lifecycle.WithActor("server"), lifecycle.WithObserver(s.observe))
+					err := server.Drive(ctx, "ticket")
 					require.Empty(t, s.open)
 					return lifecycle.StateOf(err)
 				}

@@ -26,14 +26,33 @@ func listDeferredHosts(s job.Status) (names []string) {
 	return names
 }
 
+func blockDNS(cluster *fakes.Cluster, _ *ncn.Site) {
+	cluster.Kubernetes().AddBudget(kube.Budget{
+		Meta:           kube.Meta{Namespace: "kube-system", Name: "dns"},
+		Selector:       &kube.Selector{MatchLabels: map[string]string{"k8s-app": "kube-dns"}},
+		MaxUnavailable: "0",
+	})
+}
+
+func TestTimerPreviewDefersTheNodesWhoseDrainIsBlocked(t *testing.T) {
+	runWithWorkers(t, 3, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site, _ *job.Service) {
+		blockDNS(cluster, site)
+		workers := []string{"worker1", "worker2", "worker3"}
+		for _, name := range workers {
+			require.NoError(t, cluster.Machine(name).WriteFile("/run/reboot-required", fakes.File{}))
+		}
+		timer := ncn.Timer{Site: site, Spec: ncn.Spec{Op: ncn.OpReboot, Hosts: workers}}
+		preview, err := timer.Preview(t.Context())
+		require.NoError(t, err)
+
+		result, err := timer.Run(t.Context())
+
+		require.ErrorIs(t, err, lifecycle.Deferred)
+		require.Equal(t, listDeferredHosts(result.Jobs[0]), listDeferredHosts(preview.Job))
+	})
+}
+
 func TestPreviewDefersTheNodesWhoseDrainIsBlocked(t *testing.T) {
-	blockDNS := func(cluster *fakes.Cluster, _ *ncn.Site) {
-		cluster.Kubernetes().AddBudget(kube.Budget{
-			Meta:           kube.Meta{Namespace: "kube-system", Name: "dns"},
-			Selector:       &kube.Selector{MatchLabels: map[string]string{"k8s-app": "kube-dns"}},
-			MaxUnavailable: "0",
-		})
-	}
 	addBarePods := func(cluster *fakes.Cluster, _ *ncn.Site) {
 		for _, node := range []string{"worker1", "worker2"} {
 			cluster.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "debug-" + node}, Node: node})
@@ -68,10 +87,10 @@ func TestPreviewDefersTheNodesWhoseDrainIsBlocked(t *testing.T) {
 				err = jobs.Run(t.Context(), spec, job.WithID("real"))
 
 				require.Equal(t, tt.want, lifecycle.StateOf(err), err)
-				real, err := jobs.Get(t.Context(), "real")
+				status, err := jobs.Get(t.Context(), "real")
 				require.NoError(t, err)
-				require.Equal(t, listDeferredHosts(real), listDeferredHosts(preview.Job))
-				require.Len(t, preview.Schedule.Deferred, len(listDeferredHosts(real)))
+				require.Equal(t, listDeferredHosts(status), listDeferredHosts(preview.Job))
+				require.Len(t, preview.Schedule.Deferred, len(listDeferredHosts(status)))
 				require.Equal(t, tt.want == lifecycle.StateFailed, preview.Err() != nil, preview.Err())
 			})
 		})
@@ -90,8 +109,9 @@ func TestBackupOfAllNodesGoesOnPastADeadNode(t *testing.T) {
 				time.Sleep(10 * time.Minute)
 				spec := ncn.Spec{Op: op, Hosts: []string{"worker1", "worker2", "worker3"}}
 
-				require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(jobs.Run(t.Context(), spec, job.WithID("all"))))
+				err := jobs.Run(t.Context(), spec, job.WithID("all"))
 
+				require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 				status, err := jobs.Get(t.Context(), "all")
 				require.NoError(t, err)
 				for _, host := range status.Hosts {

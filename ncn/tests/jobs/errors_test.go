@@ -1,0 +1,51 @@
+package jobs_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+func TestErrorOfAFailedCheckIsInTheChain(t *testing.T) {
+	runWithWorkers(t, 3, func(t *testing.T, _ *fakes.Cluster, site *ncn.Site, _ *job.Service) {
+		errFan := errors.New("a fan has failed")
+		site.Checks = []ncn.Check{{Name: "fans", Run: func(context.Context, ncn.Task) error { return errFan }}}
+
+		require.ErrorIs(t, ncn.Reboot(t.Context(), site.Host("worker1")), errFan)
+	})
+}
+
+func TestIDOfARunIsAConflict(t *testing.T) {
+	runWithWorkers(t, 3, func(t *testing.T, _ *fakes.Cluster, site *ncn.Site, _ *job.Service) {
+		backUp := func(id string) error { return ncn.Backup(t.Context(), site.Host("worker1"), ncn.WithID(id)) }
+		require.NoError(t, backUp("T"))
+
+		require.Equal(t, lifecycle.Conflict, lifecycle.KindOf(backUp("T-worker1")))
+		require.NoError(t, backUp("T.worker1"))
+	})
+}
+
+func TestOverviewHasTheBlockerOfAStep(t *testing.T) {
+	runWithWorkers(t, 3, func(t *testing.T, _ *fakes.Cluster, site *ncn.Site, jobs *job.Service) {
+		site.Checks = []ncn.Check{{
+			Name: "quiet", Before: ncn.Outage, Run: func(context.Context, ncn.Task) error { return errors.New("busy") },
+		}}
+		ended := make(chan error)
+		go func() { ended <- ncn.Reboot(t.Context(), site.Host("worker1"), ncn.WithID("T")) }()
+		time.Sleep(5 * time.Minute)
+
+		status, err := jobs.Get(t.Context(), "T", job.WithOverview)
+
+		require.Error(t, <-ended)
+		require.NoError(t, err)
+		require.Contains(t, status.Hosts[0].Blocker, "busy")
+	})
+}
