@@ -273,7 +273,7 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 		}
 		return err
 	})
-	if s.keepsRunningImage() && !o.state.Armed && o.state.Reach == ReachAnswers {
+	if s.keepsRunningImage() && !o.state.Armed { // the node boots from its disks, whatever the installer's default
 		o.state.NextImage = o.state.RunningImage
 	}
 	return o
