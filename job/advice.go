@@ -19,10 +19,13 @@ type Advice struct {
 	Host   string `json:"host,omitempty"`   // empty for the whole job
 	Reason string `json:"reason,omitempty"` // what to check, or when the remedy fits
 	Run    string `json:"run,omitempty"`    // for RemedyReadRun
-	Job    string `json:"job,omitempty"`    // for RemedyContinue of another job
+	Job    string `json:"job,omitempty"`    // for RemedyContinue and RemedyDetail of another job
 	// Alternative begins another way, whose steps reach to the next Alternative. Such a way may
 	// give up data or undo a decision, so only a person should choose it.
 	Alternative bool `json:"alternative,omitempty"`
+	// Conditional reports that Reason states a condition, which a person has to meet or verify
+	// before this step. The step may fail or do harm otherwise.
+	Conditional bool `json:"conditional,omitempty"`
 	// Options are the settings of RemedySetOption: see [lifecycle.OptionError].
 	Options []string `json:"options,omitempty"`
 	// Kind and Spec are the request of RemedySubmit and RemedyUpdate. Spec may have parameters of
@@ -42,7 +45,7 @@ const (
 	RemedyReadRun      Remedy = "read-run"      // read the records of Run
 	RemedyContinue     Remedy = "continue"      // call [Service.Continue], and drive the job
 	RemedySkip         Remedy = "skip"          // call [Service.Skip] with Host and Reason, then continue
-	RemedyCancel       Remedy = "cancel"        // call [Service.Cancel]
+	RemedyCancel       Remedy = "cancel"        // call [Service.Cancel], and drive the job if it is open
 	RemedyHandOver     Remedy = "hand-over"     // continue on Host, or any other node: see [Status].NeedsHandover
 	RemedyOtherProgram Remedy = "other-program" // continue with a program that has what Reason names
 	RemedySubmit       Remedy = "submit"        // submit Spec as a new job: with a new ID, or [Confirmed]
@@ -80,13 +83,18 @@ func (s *Service) adviseBriefly(status Status) (all []Advice) {
 // adviseFully returns the advice of [WithSteps].
 func (s *Service) adviseFully(ctx context.Context, status Status) []Advice {
 	status.Advice = slices.Concat(adviseOptions(status), adviseOnFailedHosts(status), s.adviseHowToGoOn(status))
+	return s.addAdviceOfKind(ctx, status, WithSteps)
+}
+
+// addAdviceOfKind returns the advice of status, as the job's kind completes it.
+func (s *Service) addAdviceOfKind(ctx context.Context, status Status, detail Detail) []Advice {
 	kind, err := s.findKind(status.Kind)
 	if err != nil {
 		return status.Advice
 	}
 	ctx, cancel := context.WithTimeout(ctx, adviceTimeout)
 	defer cancel()
-	return kind.advise(ctx, status)
+	return kind.advise(ctx, status, detail)
 }
 
 // adviseOptions returns the settings that the failures of the hosts name, each once.
@@ -139,10 +147,10 @@ func (s *Service) adviseHowToGoOn(status Status) []Advice {
 		return []Advice{{Remedy: RemedyCheck, Reason: "the job's deadline has passed; submit a new job for the rest"}}
 	case status.Canceled != "":
 		hasUnfinishedHost := slices.ContainsFunc(status.Hosts, func(h HostStatus) bool { return h.State.IsFailure() })
-		const reason = "undoes the cancel, and finishes all hosts of the job"
-		return []Advice{{Remedy: RemedyContinue, Reason: reason, Alternative: !hasUnfinishedHost}}
+		const reason = "undoes the cancel, and finishes all hosts of the job; only if the cancel is obsolete"
+		return []Advice{{Remedy: RemedyContinue, Reason: reason, Conditional: true, Alternative: !hasUnfinishedHost}}
 	}
-	return []Advice{{Remedy: RemedyContinue, Reason: "once the cause is corrected"}}
+	return []Advice{{Remedy: RemedyContinue, Reason: "once the cause is corrected", Conditional: true}}
 }
 
 // isTooLateToContinue reports whether a continued job would only defer its hosts again.

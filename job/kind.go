@@ -65,6 +65,8 @@ type Definition[S Spec, F any] struct {
 	// for every kind, and the kind's own. Advise may ask a few hosts, within a minute, and must
 	// change nothing. Programs poll WithSteps while a job is open. Optional.
 	Advise func(ctx context.Context, s Status, spec S, facts F) []Advice
+	// AdviseOverview is Advise for [WithOverview], and must not contact any host. Optional.
+	AdviseOverview func(ctx context.Context, s Status, spec S, facts F) []Advice
 	// Options returns the observer and the default actor for all jobs of the service, also for
 	// those of other kinds. If several kinds have Options, the first wins. Optional.
 	Options func() []lifecycle.Option
@@ -97,7 +99,7 @@ type Kind struct {
 	cleanUp     func(context.Context, *Service) error
 	newID       func() string
 	checkDriver func(j scheduler.Job) error
-	advise      func(ctx context.Context, s Status) []Advice
+	advise      func(ctx context.Context, s Status, detail Detail) []Advice
 	image       func(spec json.RawMessage) string
 	options     func() []lifecycle.Option
 	journal     journal.Journal
@@ -133,11 +135,15 @@ func Define[S Spec, F any](d Definition[S, F]) Kind {
 		}
 		return guard.Call("CheckDriver", func() error { return d.CheckDriver(spec, facts) })
 	}
-	k.advise = func(ctx context.Context, s Status) []Advice {
+	k.advise = func(ctx context.Context, s Status, detail Detail) []Advice {
+		advise := d.Advise
+		if detail == WithOverview {
+			advise = d.AdviseOverview
+		}
 		spec, facts, err := decodeJob[S, F](s.recordedJob())
-		if err == nil && d.Advise != nil {
+		if err == nil && advise != nil {
 			_ = guard.Call("Advise", func() error { // after a panic, the service's advice remains
-				s.Advice = d.Advise(ctx, s, spec, facts)
+				s.Advice = advise(ctx, s, spec, facts)
 				return nil
 			})
 		}

@@ -356,6 +356,7 @@ func (s *Service) getWithOverview(ctx context.Context, id string) (Status, error
 	if err == nil {
 		status.Image = s.describeImage(status)
 		status.Advice = s.adviseBriefly(status)
+		status.Advice = s.addAdviceOfKind(ctx, status, WithOverview)
 	}
 	return status, err
 }
