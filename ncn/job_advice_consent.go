@@ -15,15 +15,16 @@ import (
 // This file turns a ConsentError into advice. A placeholder that Spec.Check refuses stands for each
 // disk and reason, so that a person has to look.
 
-// planNextRun returns the consent that still holds, and the error with which the continued job
-// would refuse a node now. The recorded refusal may be out of date.
-func (b batch) planNextRun(ctx context.Context, host job.HostStatus) (Consent, error) {
+// planNextRun returns the planner of a node's next run, with the consent that still holds, and the
+// error with which the continued job would refuse the node now. The recorded refusal may be out of
+// date.
+func (b batch) planNextRun(ctx context.Context, host job.HostStatus) (*planner, error) {
 	at := slices.Index(hostsOf(b.members), host.Name)
 	if isNil(b.site.Journal) || at < 0 {
-		return Consent{}, nil
+		return b.newPlanner(nil), nil
 	}
 	_, p, err := b.planMember(ctx, b.members[at], b.withoutUnbegunRun(ctx, runsOf(host)))
-	return p.spec.consent(), err
+	return p, err
 }
 
 // adviseConsent answers the refusal of a rebuild that needs a person's decision. holds is the job's
@@ -35,8 +36,11 @@ func (b batch) adviseConsent(ctx context.Context, s job.Status, n NodeState, hol
 		return nil
 	}
 	var all []job.Advice
-	switch silent := refusal.Unreachable; {
-	case silent != nil && silent.Alive && !silent.MayBeInstalled:
+	silent := refusal.Unreachable
+	switch seemsAlive := silent != nil && silent.Alive && !silent.MayBeInstalled; {
+	case seemsAlive && n.Power == power.Off: // the cluster has not noticed yet
+		return []job.Advice{b.adviseRevival(ctx, n, *silent)}
+	case seemsAlive:
 		return []job.Advice{adviseCheck(n.Node, "the node seems to be alive; repair the access to it")}
 	case silent != nil:
 		all = append(all, b.adviseRevival(ctx, n, *silent))

@@ -30,6 +30,10 @@ func (s *Site) AdviseRepairs(ctx context.Context, n NodeState) (all []job.Advice
 		return append(all, adviseCheck(n.Node, "repair the backup store first: "+why))
 	}
 	b := batch{site: s}
+	rollback := b.planRollback(ctx, n)
+	if rollback.isUnbooted {
+		return append(all, rollback.steps...)
+	}
 	var own []Problem
 	var owed []job.Advice
 	for _, p := range n.Problems {
@@ -39,18 +43,33 @@ func (s *Site) AdviseRepairs(ctx context.Context, n NodeState) (all []job.Advice
 		if p.Action == "" {
 			own = append(own, p)
 		} else {
-			owed = append(owed, adviseOwedAction(n.Node, p))
+			owed = append(owed, s.adviseOwedAction(ctx, n.Node, p)...)
 		}
 	}
 	n.Problems = own
 	return slices.Concat(all, b.adviseRepairs(ctx, n, job.HostStatus{State: job.HostDone}), owed)
 }
 
-func adviseOwedAction(node string, p Problem) job.Advice {
-	return job.Advice{
-		Remedy: job.RemedyContinue, Host: node, Job: p.Job,
-		Reason: "that job has not finished the action " + p.Action + " on " + node,
+// adviseOwedAction leaves an unfinished action to its job, unless that job would not return to the
+// node.
+func (s *Site) adviseOwedAction(ctx context.Context, node string, p Problem) []job.Advice {
+	isGivenUp := s.hasJob(ctx, p.Job) && !s.canContinueOnHost(ctx, p.Job, node)
+	if p.Job == "" || isGivenUp {
+		why := "no job will finish the action " + p.Action + "; maintain the node with that action"
+		return []job.Advice{adviseCheck(node, why), adviseForcedRelease(node)}
 	}
+	return []job.Advice{{
+		Remedy: job.RemedyContinue, Host: node, Job: p.Job, Conditional: true,
+		Reason: "that job has not finished the action " + p.Action + " on " + node + "; correct the cause first",
+	}}
+}
+
+func (s *Site) hasJob(ctx context.Context, id string) bool {
+	if isNil(s.Journal) {
+		return false
+	}
+	_, err := job.New(s.Journal).Get(ctx, id)
+	return err == nil
 }
 
 // HeldBy returns the job that keeps the node out of service, or "". The job may have ended, and may

@@ -46,18 +46,24 @@ func (c *timerCall) addRestAdvice(ctx context.Context, err error) {
 	if !isResting {
 		return
 	}
+	if rest.Node != "" && c.Site.isRetired(ctx, rest.Node) {
+		rest.Advice = []job.Advice{adviseReleaseOfRetiredNode(rest.Node)}
+		return
+	}
 	s, _ := c.jobs.Get(ctx, rest.Job) // the job may be in another journal
 	if s.State == lifecycle.StateOpen {
 		rest.Advice = []job.Advice{{Remedy: job.RemedyContinue, Job: s.ID}}
 		return
 	}
-	if findHost(s.Hosts, rest.Node).State.IsFailure() {
-		const reason = "once the node is repaired"
-		rest.Advice = []job.Advice{{Remedy: job.RemedyContinue, Host: rest.Node, Job: s.ID, Reason: reason}}
+	host := findHost(s.Hosts, rest.Node)
+	if host.Name != "" && host.State.IsFailure() && s.State != lifecycle.StateDone {
+		resume := job.Advice{Remedy: job.RemedyContinue, Host: rest.Node, Job: s.ID}
+		rest.Advice = []job.Advice{withCondition(resume, "once the node is repaired")}
 	}
 	if rest.Node != "" {
 		release := adviseForcedRelease(rest.Node)
 		release.Reason = "to go on without the node; the other nodes then get the same update"
+		release.Conditional = false
 		rest.Advice = append(rest.Advice, release)
 	}
 }
@@ -83,10 +89,6 @@ func checkJobNotPaused(s job.Status) error {
 func waitsOnlyForPerson(s job.Status) bool {
 	hasRest := hasHostIn(s, job.HostWaiting) || hasHostIn(s, job.HostHeld)
 	return hasRest && s.Halted == "" && !hasHostIn(s, job.HostRunning) && checkJobNotPaused(s) != nil
-}
-
-func hasHostIn(s job.Status, state job.HostState) bool {
-	return slices.ContainsFunc(s.Hosts, func(h job.HostStatus) bool { return h.State == state })
 }
 
 // checkNodesAreProven keeps a bad update at its first node, whatever the limits tolerate. heal is
@@ -239,7 +241,7 @@ func (b batch) checkIsStillBack(ctx context.Context, h job.HostStatus) error {
 	if err != nil || slices.ContainsFunc(heads, isLaterReturn) {
 		return err
 	}
-	if _, err := b.site.findNode(ctx, h.Name); errors.Is(err, lifecycle.NotFound) { // a person has retired it
+	if b.site.isRetired(ctx, h.Name) {
 		return nil
 	}
 	runs, err := b.site.loadRuns(ctx, h.Run)

@@ -69,17 +69,18 @@ func TestLinesThatAddConsentAskAgain(t *testing.T) {
 	})
 }
 
-func TestJobThatAnotherHasOvertakenAdvisesToSkip(t *testing.T) {
+func TestJobThatARollbackHasOvertakenOffersASkipOnlyAsAnAlternative(t *testing.T) {
 	asOperator(t, fakes.CSM12, func(o operator) {
 		o.failJobAt("ncn-w002", "restore", "rebuild ncn-w002 ncn-w003 --image ncn-images/k8s:0.1.110")
 		id := o.newestJob().ID
 		time.Sleep(time.Minute)
 		o.requireCode(exitOK, "rollback ncn-w002")
 		next := o.requireCode(exitFailed, "continue "+id)
-		require.Len(o.t, next, 1)
-		require.True(o.t, strings.HasPrefix(next[0], "skip "+id+" ncn-w002 --reason "), next)
-		next = o.requireCode(exitOK, next[0])
-		o.requireCode(exitOK, next[0])
+		require.Len(o.t, next, 3)
+		require.True(o.t, strings.HasPrefix(next[0], "cancel "+id), next)
+		require.True(o.t, strings.HasPrefix(next[1], "skip "+id+" ncn-w002 --reason "), next)
+		o.requireCode(exitOK, next[1])
+		o.requireCode(exitOK, next[2])
 		require.Equal(o.t, 3, o.Machine("ncn-w002").Generation())
 	})
 }

@@ -27,11 +27,13 @@ func Render(s job.Status, movesJournal bool, format func(args ...string) string)
 		case job.RemedySetOption:
 			t.Hints = append(t.Hints, OptionHint(a.Options))
 		case job.RemedyDetail:
-			args = []string{"show", a.Host}
+			args = []string{"show", cmp.Or(a.Job, a.Host)}
 		case job.RemedyReadRun:
 			args = []string{"logs", a.Run}
 		case job.RemedyContinue:
-			args = []string{"continue", cmp.Or(a.Job, s.ID)}
+			if id := cmp.Or(a.Job, s.ID); id != "" {
+				args = []string{"continue", id}
+			}
 		case job.RemedySkip:
 			args, remark = []string{"skip", s.ID, a.Host, "--reason", a.Reason}, ""
 		case job.RemedyCancel:

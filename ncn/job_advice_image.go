@@ -1,0 +1,217 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/permit"
+)
+
+// This file has the advice on a bad image: roll its nodes back, and keep it from the other nodes.
+// The evidence is in the permits, which all programs share.
+
+// rollbackPlan is the way back from the image that a job has given a node. The zero value means
+// that there is no such way.
+type rollbackPlan struct {
+	steps []job.Advice
+	// isUnbooted means that the node has begun to install a new image, and has not answered since.
+	isUnbooted bool
+	// losesNothing means that the node answers, or that its new system was never seen.
+	losesNothing bool
+}
+
+func (p rollbackPlan) offer() []job.Advice { return asAlternatives(slices.Clone(p.steps)) }
+
+// planRollback returns the way back for a node that has problems. Outside a job, any change of
+// image counts.
+func (b batch) planRollback(ctx context.Context, n NodeState) rollbackPlan {
+	isOtherOperation := b.job != "" && !b.mayChangeImages()
+	if isOtherOperation || len(n.Problems) == 0 {
+		return rollbackPlan{}
+	}
+	node, p, err := b.site.readPermit(ctx, n.Node)
+	if err != nil {
+		return rollbackPlan{}
+	}
+	spec, reason, ok := b.specForRollback(ctx, node, p)
+	if !ok {
+		return rollbackPlan{}
+	}
+
+	isSilent := slices.ContainsFunc(n.Problems, func(p Problem) bool { return p.Unreachable })
+	isDown := n.Reach == ReachSilent || n.Reach == ReachOff
+	isNewImage := !p.RollsBack && p.After != nil && (p.Before == nil || *p.Before != *p.After)
+	isUnbooted := isSilent && isDown && isNewImage && p.AwaitsInstallation() && p.HasBooted
+	if isSilent {
+		spec.setConsent(Consent{Unreachable: true})
+	}
+	step := job.SubmitAdvice(spec, n.Node, reason)
+	switch {
+	case isUnbooted:
+		step = withCondition(b.completeConsent(ctx, spec, p.Disks, reason), "only if its console shows no boot under way")
+	case isSilent:
+		step.Reason += "; " + lossReason
+	}
+	return rollbackPlan{steps: []job.Advice{step}, isUnbooted: isUnbooted, losesNothing: isUnbooted || !isSilent}
+}
+
+// readPermit returns a node and its newest permit, which is zero at a site without a backup store.
+func (s *Site) readPermit(ctx context.Context, name string) (lifecycle.Node, permit.State, error) {
+	node, err := s.findNode(ctx, name)
+	if err != nil || isNil(s.Backups) {
+		return node, permit.State{}, err
+	}
+	p, err := s.newPermitLog(node).Read(ctx)
+	return node, p, err
+}
+
+func (b batch) mayChangeImages() bool { return b.spec.Op.isOneOf(OpRebuild, OpUpgrade) }
+
+// specForRollback returns a request that undoes the job's change of the node's image. If the old
+// system did not name its image, the installer's default takes its place.
+func (b batch) specForRollback(
+	ctx context.Context, node lifecycle.Node, p permit.State,
+) (_ Spec, reason string, ok bool) {
+	n, wanted := NodeState{Node: node.Name, Role: node.Role}, b.spec.ImageFor(node.Role)
+	isOfJob := func(id string, image machine.Image) bool {
+		isWanted := wanted != nil && *wanted == ImageRef(image)
+		return b.job == "" || b.job == id || isWanted
+	}
+	if change := p.LastImageChange(machine.Identity{}); change != nil {
+		reason = "returns to the earlier image " + change.From.String()
+		return b.specForRepair(OpRollback, n), reason, isOfJob(change.Job, change.To)
+	}
+
+	if p.Before != nil || p.After == nil || !p.MayHaveErased(machine.Identity{}) || !isOfJob(p.Job, *p.After) {
+		return Spec{}, "", false
+	}
+	status, err := nodeInstaller{b.site, node}.probeStatus(ctx)
+	fallback := status.Next.Image
+	if err != nil || fallback == (ImageRef{}) || fallback == ImageRef(*p.After) {
+		return Spec{}, "", false
+	}
+	spec := b.specForRepair(OpRebuild, n)
+	spec.Image = &fallback
+	return spec, "installs the installer's default image, because the earlier one is not recorded", true
+}
+
+// completeConsent returns the advice to submit spec, with the further consent that its node needs.
+// erased are the disks of the failed installation, so only the node's OSDs could be a new loss.
+func (b batch) completeConsent(ctx context.Context, spec Spec, erased []string, reason string) job.Advice {
+	node := spec.Hosts[0]
+	refusal, needsMore := errors.AsType[*ConsentError](b.findRefusal(ctx, spec))
+	if needsMore && !slices.Contains(refusal.Losses, riskToOSDs()) {
+		consent, open := spec.Consent[node], *refusal
+		if open.Disks != nil && len(erased) > 0 {
+			consent.Disks, open.Disks = erased, nil
+		}
+		if answers := listAnswers(&open, consent); len(answers) > 0 {
+			spec.setConsent(answers[0])
+			reason += "; " + describeAnswer(&open, answers[0])
+		}
+	}
+	return job.SubmitAdvice(spec, node, reason)
+}
+
+// revertedNode is a node that a later job has taken off this job's image, or has begun to.
+type revertedNode struct {
+	name string
+	job  string // the later job
+}
+
+func (n revertedNode) describe() string {
+	return "job " + n.job + " has replaced the image of " + n.name
+}
+
+// listRevertedNodes returns the nodes of an unfinished job whose image a person has rejected since.
+func (b batch) listRevertedNodes(ctx context.Context, s job.Status) []revertedNode {
+	if !b.mayChangeImages() || s.State == lifecycle.StateDone || isNil(b.site.Backups) {
+		return nil
+	}
+	serials, _ := permit.NewestSerials(ctx, b.site.Backups) // the state of a node reports a broken store
+	rebuilt := slices.DeleteFunc(b.nodes(), func(m batchMember) bool { return serials[m.Host] <= m.SerialAtConsent })
+	found := mapParallel(rebuilt, func(m batchMember) revertedNode {
+		log := permit.Log{Store: b.site.Backups, Node: lifecycle.Node{Name: m.Host}}
+		p, err := log.Read(ctx)
+		if err != nil || !b.isRevertedBy(ctx, p.Permit, m, findHost(s.Hosts, m.Host)) {
+			return revertedNode{}
+		}
+		return revertedNode{name: m.Host, job: p.Job}
+	})
+	return slices.DeleteFunc(found, func(n revertedNode) bool { return n.name == "" })
+}
+
+// isRevertedBy reports whether p, the newest permit of a member, is for another image than the
+// job's. The repair of a node that never had the job's image says nothing about that image.
+func (b batch) isRevertedBy(ctx context.Context, p permit.Permit, m batchMember, host job.HostStatus) bool {
+	if p.Job == b.job || p.Stage == permit.Damaged {
+		return false
+	}
+	image, change := (*machine.Image)(b.spec.ImageFor(m.Role)), p.EarlierChange
+	if image == nil && change != nil && change.Job == b.job {
+		image = &change.To
+	}
+	switch {
+	case image == nil:
+		return false
+	case p.After != nil && *p.After == *image:
+		return false
+	case change != nil && change.To == *image:
+		return true
+	}
+	runs, err := b.site.loadRuns(ctx, runsOf(host)...)
+	return err != nil || runs.hasChangedNode()
+}
+
+// adviseOverview recommends canceling a job after a rollback of one of its nodes, and contacts no
+// node.
+func (b batch) adviseOverview(ctx context.Context, s job.Status) []job.Advice {
+	isUnderWay := s.Driver != "" && s.Paused == "" // programs poll such a job all the time
+	isCanceling := s.State == lifecycle.StateOpen && s.Canceled != ""
+	if isUnderWay || isCanceling {
+		return s.Advice
+	}
+	reverted := b.listRevertedNodes(ctx, s)
+	if len(reverted) == 0 {
+		return s.Advice
+	}
+	rest := withContinueAsAlternative(s.Advice, adviseSkips(s, reverted))
+	return append(adviseCancel(s, reverted[0].describe()), rest...)
+}
+
+// adviseCancel returns nothing for a job that is canceled already.
+func adviseCancel(s job.Status, why string) []job.Advice {
+	if s.Canceled != "" {
+		return nil
+	}
+	return []job.Advice{{Remedy: job.RemedyCancel, Reason: why + ", so no further node should get the job's image"}}
+}
+
+// adviseSkips returns a skip for each reverted node at which the continued job would halt.
+func adviseSkips(s job.Status, reverted []revertedNode) (all []job.Advice) {
+	for _, n := range reverted {
+		state := findHost(s.Hosts, n.name).State
+		if !slices.Contains([]job.HostState{job.HostDone, job.HostSkipped, job.HostRunning}, state) {
+			all = append(all, job.Advice{Remedy: job.RemedySkip, Host: n.name, Reason: n.describe()})
+		}
+	}
+	return all
+}
+
+// withContinueAsAlternative leaves it to a person to go on with a doubtful image. skips have to
+// come first.
+func withContinueAsAlternative(list, skips []job.Advice) []job.Advice {
+	goesOn := func(a job.Advice) bool { return a.Remedy == job.RemedyContinue || a.Remedy == job.RemedyHandOver }
+	at := slices.IndexFunc(list, goesOn)
+	if at < 0 {
+		return list
+	}
+	resume := list[at]
+	resume.Reason, resume.Alternative = "installs the image on the remaining nodes", false
+	way := append(slices.Clone(skips), withCondition(resume, "only if the image is good, and the cause is corrected"))
+	return append(slices.DeleteFunc(slices.Clone(list), goesOn), asAlternatives(way)...)
+}

@@ -1,0 +1,198 @@
+package ncn
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+)
+
+// This file has the advice on retired nodes, and on the outages of other jobs.
+
+// isRetired reports whether the node has left the inventory. No answer is a no.
+func (s *Site) isRetired(ctx context.Context, name string) bool {
+	return errors.Is(callWithTimeout(ctx, func(ctx context.Context) error {
+		_, err := s.findNode(ctx, name)
+		return err
+	}), lifecycle.NotFound)
+}
+
+// listIdleEntries returns the outage entries on which no driver works.
+func (s *Site) listIdleEntries(ctx context.Context) ([]OutageEntry, error) {
+	entries, err := s.Outages(ctx)
+	return slices.DeleteFunc(entries, func(e OutageEntry) bool { return !e.isIdle() }), err
+}
+
+// checkHasNoEntry returns an error while a retired node has an outage entry.
+func (s *Site) checkHasNoEntry(ctx context.Context, node string) error {
+	entries, err := s.listIdleEntries(ctx)
+	if slices.ContainsFunc(entries, func(e OutageEntry) bool { return e.Node == node }) {
+		return lifecycle.Precondition.Errorf("it has left the inventory; release it by force, then continue the job")
+	}
+	return err
+}
+
+func adviseReleaseOfRetiredNode(node string) job.Advice {
+	spec := Spec{Op: OpRelease, Hosts: []string{node}, Force: "the node is retired"}
+	release := job.SubmitAdvice(spec, node, node+" has left the inventory")
+	return withCondition(release, "only if it will not come back")
+}
+
+// listRetiredNodes returns the nodes that the job has tried and not finished, and that have left
+// the inventory since.
+func (b batch) listRetiredNodes(ctx context.Context, s job.Status) (retired []string) {
+	var tried []string
+	for _, m := range b.nodes() {
+		if isUnfinished(findHost(s.Hosts, m.Host)) {
+			tried = append(tried, m.Host)
+		}
+	}
+	for i, isRetired := range mapParallel(tried, func(name string) bool { return b.site.isRetired(ctx, name) }) {
+		if isRetired {
+			retired = append(retired, tried[i])
+		}
+	}
+	return retired
+}
+
+// addRetiredNode ends the node's outage entry, and takes the node out of the job.
+func (r *recovery) addRetiredNode(ctx context.Context, host job.HostStatus) {
+	if errors.Is(r.site.checkHasNoEntry(ctx, host.Name), lifecycle.Precondition) {
+		r.overrides.add(adviseReleaseOfRetiredNode(host.Name))
+	}
+	if host.State == job.HostSkipped {
+		return
+	}
+	r.skips = append(r.skips, job.Advice{Remedy: job.RemedySkip, Host: host.Name, Reason: "it has left the inventory"})
+	role := r.members[slices.Index(hostsOf(r.members), host.Name)].Role
+	namesImage := r.mayChangeImages() && r.spec.ImageFor(role) != nil
+	if namesImage || r.spec.Op == OpUpgrade { // the image may be why the node was retired
+		r.imageDoubt = host.Name + " has not come back"
+	}
+}
+
+// withRetiredNodesOfOpenJob returns the advice on an open job, for the case that the job would wait
+// in vain for a retired node.
+func (b batch) withRetiredNodesOfOpenJob(ctx context.Context, s job.Status) []job.Advice {
+	isRunning := func(name string) bool { return findHost(s.Hosts, name).State == job.HostRunning }
+	if s.Driver == "" && s.Canceled == "" && !hasRemedy(s.Advice, job.RemedyCancel) {
+		retired := b.listRetiredNodes(ctx, s)
+		if at := slices.IndexFunc(retired, isRunning); at >= 0 {
+			reason := retired[at] + " has left the inventory, so its run cannot finish"
+			return append(withoutContinue(s.Advice), job.Advice{Remedy: job.RemedyCancel, Reason: reason})
+		}
+	}
+	if !b.mayWaitForOtherOutages(s) {
+		return s.Advice
+	}
+
+	var releases []job.Advice
+	entries, _ := b.site.listIdleEntries(ctx) // the job's blocker names the nodes
+	for _, e := range entries {
+		if b.site.isRetired(ctx, e.Node) {
+			releases = append(releases, adviseReleaseOfRetiredNode(e.Node))
+		}
+	}
+	return append(releases, s.Advice...)
+}
+
+// mayWaitForOtherOutages reports whether the job has nodes left, and neither works on a node nor
+// has failed at one.
+func (b batch) mayWaitForOtherOutages(s job.Status) bool {
+	isBusyOrFailed := func(h job.HostStatus) bool { return h.State == job.HostRunning || h.State.IsFailure() }
+	isActive := s.State != lifecycle.StateDone && s.Canceled == "" && s.Paused == ""
+	return b.outwaitsFailures() && isActive && hasHostIn(s, job.HostWaiting) &&
+		!slices.ContainsFunc(s.Hosts, isBusyOrFailed)
+}
+
+// adviseOtherOutages tells how to end the outages for which an ended job was refused, or has waited
+// in vain.
+func (b batch) adviseOtherOutages(ctx context.Context, s job.Status) []job.Advice {
+	isInTheWay := func(e OutageEntry) bool { return e.Job != s.ID && e.State != OutageSkipped }
+	if refusal, isRefused := errors.AsType[*OutageLimitError](s.Err()); isRefused {
+		isInTheWay = func(e OutageEntry) bool {
+			return slices.ContainsFunc(refusal.Entries, func(old OutageEntry) bool { return old.Node == e.Node })
+		}
+	} else if !b.mayWaitForOtherOutages(s) {
+		return nil
+	}
+
+	var all ways
+	record, _ := b.site.readCurrentRecord(ctx) // the job's error names the nodes
+	for _, e := range describeRecord(record) {
+		if e.isIdle() && isInTheWay(e) {
+			all.add(b.adviseEndOfOutage(ctx, e)...)
+		}
+	}
+	for _, d := range record.Drains {
+		isOnlyDrained := record.Entry(d.Node) == nil && record.Holder(d.Node) == nil
+		if isOnlyDrained && isInTheWay(describeSubject(d.Subject, OutageDrained)) {
+			uncordon := job.SubmitAdvice(Spec{Op: OpUncordon, Hosts: []string{d.Node}}, d.Node, d.Node+" is drained")
+			all.add(withCondition(uncordon, "only once the work on it is finished"))
+		}
+	}
+	return all.list()
+}
+
+func (b batch) adviseEndOfOutage(ctx context.Context, e OutageEntry) (all []job.Advice) {
+	reason := "the outage of " + e.Node + " has to end first"
+	switch {
+	case b.site.isRetired(ctx, e.Node):
+		return []job.Advice{adviseReleaseOfRetiredNode(e.Node)}
+	case b.site.canContinueOnHost(ctx, e.Job, e.Node):
+		all = b.site.borrowAdvice(ctx, e.Job, e.Node)
+		for i, a := range all {
+			all[i].Reason = joinReasons(reason, a.Reason)
+		}
+		return all
+	case e.Op == OpPowerOff:
+		all = append(all, b.advisePowerOn(ctx, NodeState{Node: e.Node, Role: e.Role}, reason))
+	}
+	release := job.SubmitAdvice(Spec{Op: OpRelease, Hosts: []string{e.Node}}, e.Node, reason)
+	return append(all, withCondition(release, "finish the work on that node before"))
+}
+
+// adviseOnNodeOfOtherJob returns the repairs of a node on which the job id has worked last.
+func (s *Site) adviseOnNodeOfOtherJob(ctx context.Context, id string, n NodeState) []job.Advice {
+	if s.canContinueOnHost(ctx, id, n.Node) {
+		return s.borrowAdvice(ctx, id, n.Node)
+	}
+	return s.AdviseRepairs(ctx, n)
+}
+
+type borrowingKey struct{}
+
+// borrowAdvice returns the steps that another job recommends for its node, as part of the advice on
+// this job. Only new jobs and the advice to continue can be passed on, because all other remedies
+// would apply to the wrong job.
+func (s *Site) borrowAdvice(ctx context.Context, id, node string) (steps []job.Advice) {
+	resume := job.Advice{Remedy: job.RemedyContinue, Host: node, Job: id}
+	status, err := job.New(s.Journal).Get(ctx, id)
+	if err == nil && status.State == lifecycle.StateOpen {
+		return []job.Advice{resume}
+	}
+	status.Advice = []job.Advice{withCondition(resume, "once the cause of that job's failure is corrected")}
+
+	var facts JobFacts
+	spec, err := job.SpecOf[Spec](status)
+	isReadable := err == nil && json.Unmarshal(status.Facts, &facts) == nil
+	if isNested := ctx.Value(borrowingKey{}) != nil; isNested || !isReadable { // two jobs may refer to each other
+		return status.Advice
+	}
+	ctx = context.WithValue(ctx, borrowingKey{}, true)
+
+	var own ways
+	own.add(facts.facts.newBatch(s, id, spec).adviseOnEndedJob(ctx, status, nil)...)
+	for _, a := range own.recommended {
+		if a.Host == node && (a.Remedy == job.RemedySubmit || a.Remedy == job.RemedyContinue) {
+			steps = append(steps, a)
+		}
+	}
+	if len(steps) == 0 {
+		return []job.Advice{{Remedy: job.RemedyDetail, Host: node, Job: id}}
+	}
+	return steps
+}
