@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -177,5 +178,23 @@ func TestAdviceWarnsThatContinueRepeatsAnActionWithAnUnknownOutcome(t *testing.T
 		out, _ := o.expect(exitOK, "show ncn-w001")
 		require.NotRegexp(o.t, warning, out)
 		require.Contains(o.t, out, "then continue the job")
+	})
+}
+
+// The operator types the printed commands, after an image that does not boot and one continue.
+func TestAdviceRollsBackABadImageAndCancelsTheUpgrade(t *testing.T) {
+	onKubeadmSite(t, true, func(o operator) {
+		o.requireCode(exitOK, "rebuild worker1") // records the old image
+		o.BreakBootImage("debian/14")
+		o.requireCode(exitFailed, "upgrade worker1 worker2 --image debian/14")
+		_, next := o.runCommand("continue worker1")
+		next = slices.DeleteFunc(next, func(line string) bool { return strings.HasPrefix(line, "logs ") })
+
+		require.Equal(o.t, "rollback worker1 --unreachable worker1", next[0])
+		require.Regexp(o.t, "^cancel ", next[1])
+		o.requireCode(exitOK, next[0])
+		o.requireCode(exitOK, next[1])
+		require.NoError(o.t, ncn.IsBack(o.t.Context(), o.site.Host("worker1")))
+		require.Equal(o.t, 1, o.Machine("worker2").Generation())
 	})
 }

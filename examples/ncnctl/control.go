@@ -103,6 +103,9 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 	if before.Activity == "canceling" {
 		return c.finishCanceling(ctx, a, jobs, id)
 	}
+	if len(before.Advice) > 0 && before.Advice[0].Remedy == job.RemedyCancel {
+		printSanitizedLine(a.stderr, "WARNING: %s.", before.Advice[0].Reason)
+	}
 	var updated job.Spec
 	if c.Recovery.isEmpty() && len(c.Waive) == 0 {
 		err = c.prepare(ctx, a, jobs, before)
@@ -278,8 +281,9 @@ func (c *skipCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	}); err != nil {
 		return err
 	}
-	if status, err := jobs.Get(ctx, id); err == nil && status.State != lifecycle.StateOpen {
-		a.printToStderr("next: %s", a.formatNcnctlCommand("continue", id))
+	if status, err := jobs.Get(ctx, id, job.WithSteps); err == nil && status.State != lifecycle.StateOpen {
+		help := a.renderAdvice(status) // continuing may be unsafe, as after a rollback
+		printAdvice(a.stderr, advice.Text{Next: help.Next, Alternatives: help.Alternatives})
 	}
 	return nil
 }
