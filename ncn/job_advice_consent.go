@@ -31,7 +31,8 @@ func (b batch) planNextRun(ctx context.Context, host job.HostStatus) (*planner, 
 // unused consent for the node.
 func (b batch) adviseConsent(ctx context.Context, s job.Status, n NodeState, holds Consent, err error) []job.Advice {
 	refusal, needsConsent := errors.AsType[*ConsentError](err)
-	isDone := s.State == lifecycle.StateDone                          // within its failure budget, so it cannot be continued
+	isDone := s.State == lifecycle.StateDone // within its failure budget, so it cannot be continued
+
 	if !needsConsent || isDone && b.hasEntryOnlyForUpgrades(n.Role) { // a rebuild would drop it
 		return nil
 	}

@@ -52,7 +52,8 @@ func (b batch) planRollback(ctx context.Context, n NodeState) rollbackPlan {
 	step := job.SubmitAdvice(spec, n.Node, reason)
 	switch {
 	case isUnbooted:
-		step = withCondition(b.completeConsent(ctx, spec, p.Disks, reason), "only if its console shows no boot under way")
+		step = b.completeConsent(ctx, spec, p.Disks, reason)
+		step = withCondition(step, "only if its console shows no boot under way")
 	case isSilent:
 		step.Reason += "; " + lossReason
 	}
