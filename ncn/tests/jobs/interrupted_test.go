@@ -42,7 +42,11 @@ func TestJobWithoutAProcessIsNotShownAsRunning(t *testing.T) {
 		requireActivity("running", false)
 		var watched []string
 		go func() {
-			_ = jobs.Watch(ctx, "reboot", func(s job.Status) error { watched = append(watched, s.Activity); return nil })
+			_ = jobs.Watch(
+				ctx,
+				"reboot",
+				func(s job.Status) error { watched = append(watched, s.Activity); return nil },
+			)
 		}()
 		synctest.Wait()
 

@@ -102,9 +102,12 @@ func TestBackupOfAllNodesGoesOnPastADeadNode(t *testing.T) {
 		t.Run(string(op), func(t *testing.T) {
 			runWithWorkers(t, 3, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site, jobs *job.Service) {
 				site.Checks = []ncn.Check{{Name: "up", Ops: []ncn.Op{ncn.OpValidate}, Script: "true"}}
-				cluster.HandleCommand("check.up", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
-					return nil
-				})
+				cluster.HandleCommand(
+					"check.up",
+					func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
+						return nil
+					},
+				)
 				cluster.Machine("worker1").Crash()
 				time.Sleep(10 * time.Minute)
 				spec := ncn.Spec{Op: op, Hosts: []string{"worker1", "worker2", "worker3"}}

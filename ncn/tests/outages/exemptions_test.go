@@ -179,17 +179,22 @@ func TestWorkersThatAreOnlyNotReadyTakeTurns(t *testing.T) {
 }
 
 func TestNotReadyWorkersAreWipedOneAtATime(t *testing.T) {
-	rig.PlayOutages(t, "wipe", fakes.Layout{Masters: 3, Workers: 5, Storage: 3}, func(t *testing.T, w *rig.OutageWorld) {
-		for _, node := range []string{"ncn-w001", "ncn-w002"} { // no pod can end without a kubelet
-			require.NoError(t, kube.Drain(t.Context(), w.Kube(), node))
-		}
-		stopKubelets(w, "ncn-w001", "ncn-w002")
-		w.RunAll("ncn-w001", ncn.OpDrain)
-		w.RunAll("ncn-w002", ncn.OpDrain)
-		w.RunAll("ncn-w001", ncn.OpWipe)
+	rig.PlayOutages(
+		t,
+		"wipe",
+		fakes.Layout{Masters: 3, Workers: 5, Storage: 3},
+		func(t *testing.T, w *rig.OutageWorld) {
+			for _, node := range []string{"ncn-w001", "ncn-w002"} { // no pod can end without a kubelet
+				require.NoError(t, kube.Drain(t.Context(), w.Kube(), node))
+			}
+			stopKubelets(w, "ncn-w001", "ncn-w002")
+			w.RunAll("ncn-w001", ncn.OpDrain)
+			w.RunAll("ncn-w002", ncn.OpDrain)
+			w.RunAll("ncn-w001", ncn.OpWipe)
 
-		require.ErrorAs(t, w.Run(ncn.OpWipe, "ncn-w002"), new(*ncn.OutageLimitError))
-	})
+			require.ErrorAs(t, w.Run(ncn.OpWipe, "ncn-w002"), new(*ncn.OutageLimitError))
+		},
+	)
 }
 
 func TestFailedRepairDoesNotBlockANotReadyWorker(t *testing.T) {
