@@ -301,7 +301,7 @@ func (s *Service) getWithDriver(ctx context.Context, id string) (Status, error) 
 		return status, err
 	}
 	isMeantToRun := j.Hosts.WasDriven && status.Paused == "" && status.Canceled == ""
-	if status.Driver != "" || !isMeantToRun {
+	if status.Driver != "" || !isMeantToRun || s.awaitsHandover(j) {
 		return status, nil
 	}
 
@@ -310,6 +310,12 @@ func (s *Service) getWithDriver(ctx context.Context, id string) (Status, error) 
 		status.Activity = ActivityInterrupted
 	}
 	return status, err
+}
+
+// awaitsHandover reports whether this program has left the job to another process on purpose.
+func (s *Service) awaitsHandover(j scheduler.Status) bool {
+	r, err := s.restoreRunnableRollout(j)
+	return err == nil && r.CheckHandover(j, s.runConfig().Now()) != nil
 }
 
 func (s *Service) getWithSteps(ctx context.Context, id string) (Status, error) {

@@ -81,9 +81,17 @@ func TestPodsThatMustFinishKeepTheirNodeUp(t *testing.T) {
 func TestDryRunPredictsABlockedDrain(t *testing.T) {
 	onPlainCluster(t, fakes.Layout{Workers: 2}, func(o operator) {
 		o.addWebPods(4, kube.Budget{MaxUnavailable: "0"})
-		out, _ := o.expectNoChange(exitOK, "reboot --all --dry-run")
+		out, _ := o.expectNoChange(exitDeferred, "reboot --all --dry-run")
 		require.Contains(o.t, out, "ncn-w001 would be deferred because of")
-		out, _ = o.expectNoChange(exitOK, "reboot ncn-w001 --dry-run")
+		out, _ = o.expectNoChange(exitFailed, "reboot ncn-w001 --dry-run")
 		require.Contains(o.t, out, "the drain of ncn-w001 would wait for")
+	})
+}
+
+func TestDryRunOfABackupPredictsAPartialResult(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		o.Machine("ncn-w001").Crash()
+		o.expectNoChange(exitPartial, "step backup ncn-w001 ncn-w002 --dry-run")
+		o.expect(exitPartial, "step backup ncn-w001 ncn-w002")
 	})
 }

@@ -53,7 +53,7 @@ func TestBlockedDrainEndsAtItsTimeLimit(t *testing.T) {
 			`.*: budget never allows no `, said)
 		require.Contains(o.t, said, "\ndetails: ncnctl drain ncn-w001 --dry-run\n")
 		require.NotContains(o.t, said, "nothing was changed")
-		out, _ = o.expect(exitOK, "drain ncn-w001 --dry-run")
+		out, _ = o.expect(exitFailed, "drain ncn-w001 --dry-run")
 		require.Regexp(o.t, `(?m)^ncn-w001 is not cordoned$`, out)
 	})
 }

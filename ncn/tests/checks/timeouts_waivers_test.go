@@ -37,7 +37,7 @@ func (a reinstalledCFS) Component(ctx context.Context, xname string) (csm.Compon
 }
 
 func TestSlowConfiguration(t *testing.T) {
-	for limit, want := range map[time.Duration]lifecycle.Kind{0: "", 10 * time.Minute: lifecycle.Timeout} {
+	for limit, want := range map[time.Duration]lifecycle.Kind{0: "", 10 * time.Minute: lifecycle.Incomplete} {
 		rig.RunOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 			until := time.Now().Add(time.Hour)
 			s.Timeouts.Configuration = limit
@@ -46,7 +46,11 @@ func TestSlowConfiguration(t *testing.T) {
 					c.Status = csm.Configuring
 				}
 			}})
-			require.Equal(t, want, lifecycle.KindOf(ncn.Rebuild(t.Context(), s.Host("ncn-w002"), ncn.Worker)))
+			err := ncn.Rebuild(t.Context(), s.Host("ncn-w002"), ncn.Worker)
+			require.Equal(t, want, lifecycle.KindOf(err))
+			if want != "" {
+				require.ErrorIs(t, err, lifecycle.Timeout)
+			}
 		})
 	}
 }
