@@ -12,7 +12,8 @@ import (
 
 // This file has the advice on retired nodes, and on the outages of other jobs.
 
-// isRetired reports whether the node has left the inventory. No answer is a no.
+// isRetired reports whether the node has left the inventory. It returns false if the inventory is
+// unreachable.
 func (s *Site) isRetired(ctx context.Context, name string) bool {
 	return errors.Is(callWithTimeout(ctx, func(ctx context.Context) error {
 		_, err := s.findNode(ctx, name)
@@ -171,9 +172,7 @@ type borrowingKey struct{}
 func (s *Site) borrowAdvice(ctx context.Context, id, node string) (steps []job.Advice) {
 	resume := job.Advice{Remedy: job.RemedyContinue, Host: node, Job: id}
 	status, err := job.New(s.Journal).Get(ctx, id)
-	if err == nil && status.State == lifecycle.StateOpen {
-		return []job.Advice{resume}
-	}
+	isOpen := err == nil && status.State == lifecycle.StateOpen
 	status.Advice = []job.Advice{withCondition(resume, "once the cause of that job's failure is corrected")}
 
 	var facts JobFacts
@@ -184,15 +183,23 @@ func (s *Site) borrowAdvice(ctx context.Context, id, node string) (steps []job.A
 	}
 	ctx = context.WithValue(ctx, borrowingKey{}, true)
 
+	other, showJob := facts.facts.newBatch(s, id, spec), job.Advice{Remedy: job.RemedyDetail, Host: node, Job: id}
+	switch {
+	case isOpen && len(other.listRevertedNodes(ctx, status)) > 0: // it would install a rejected image
+		return []job.Advice{showJob}
+	case isOpen:
+		return []job.Advice{resume}
+	}
+
 	var own ways
-	own.add(facts.facts.newBatch(s, id, spec).adviseOnEndedJob(ctx, status, nil)...)
+	own.add(other.adviseOnEndedJob(ctx, status, nil)...)
 	for _, a := range own.recommended {
 		if a.Host == node && (a.Remedy == job.RemedySubmit || a.Remedy == job.RemedyContinue) {
 			steps = append(steps, a)
 		}
 	}
 	if len(steps) == 0 {
-		return []job.Advice{{Remedy: job.RemedyDetail, Host: node, Job: id}}
+		return []job.Advice{showJob}
 	}
 	return steps
 }

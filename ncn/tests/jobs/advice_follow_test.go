@@ -18,6 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/internal/test/sample"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -485,6 +486,25 @@ func TestAdviceAfterARollbackSparesTheOtherNodes(t *testing.T) {
 			require.False(in.T, hasStep, "nothing undoes the cancel")
 		})
 	}
+}
+
+func TestAdviceOfABlockedJobDoesNotContinueAnUpgradeThatWasRolledBack(t *testing.T) {
+	playIncident(t, "interrupted", "worker1", func(in *incident) {
+		spec := in.upgradeSpec()
+		ctx, stop := context.WithCancel(in.T.Context())
+		in.Site.Observer = func(e lifecycle.Event) {
+			if e.Type == lifecycle.EventResult && e.Step == "drain" && e.Node == "worker2" {
+				stop()
+			}
+		}
+		require.Error(in.T, in.Jobs().Run(ctx, spec, job.WithID("j")))
+		in.rollBack(ncn.Spec{Policy: rollout.Policy{MaxConcurrent: 2}})
+		require.Error(in.T, in.Reboot("master1", ncn.WithID("next")))
+
+		in.follow("next")
+
+		require.Equal(in.T, 1, in.Machine("worker2").Generation())
+	})
 }
 
 func TestAdviceOffersARollbackOfAnImageThatDoesNotBoot(t *testing.T) {
