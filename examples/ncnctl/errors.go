@@ -181,7 +181,8 @@ func hintAtLimitFlag(err error) []string {
 	}
 	switch refusal.Setting {
 	case "MaxUnavailable":
-		return []string{fmt.Sprintf("to raise the limit, add --max-unavailable %d", len(refusal.Entries)+1)}
+		const hint = "to raise the limit, add --max-unavailable %d, plus one for each other cordoned or NotReady node"
+		return []string{fmt.Sprintf(hint, len(refusal.Entries)+1)}
 	case "MaxPerGroup":
 		return []string{fmt.Sprintf("to raise the limit, add --max-per-zone %d", len(refusal.Entries)+1)}
 	}

@@ -114,7 +114,7 @@ func formatWindow(w rollout.Window) string {
 }
 
 // describePolicy says what a policy means for this number of hosts.
-func describePolicy(p rollout.Policy, hosts int) string {
+func describePolicy(p rollout.Policy, hosts int, keepsGoing bool) string {
 	parts := []string{fmt.Sprintf("%d at once", max(1, p.MaxConcurrent))}
 	add := func(isSet bool, format string, args ...any) {
 		if isSet {
@@ -123,7 +123,8 @@ func describePolicy(p rollout.Policy, hosts int) string {
 	}
 	var unset rollout.IntOrPercent
 	add(p.MaxUnavailable != unset, "at most %d unavailable", p.MaxUnavailable.HostCount(hosts))
-	add(p.Budget.Total == unset, "halts at the first failure")
+	add(p.Budget.Total == unset && !keepsGoing, "halts at the first failure")
+	add(p.Budget.Total == unset && keepsGoing, "continues after a failure")
 	add(p.Budget.Total != unset, "%s may fail", p.Budget.Total)
 	add(p.Canary > 0, "canaries: %d", p.Canary)
 	add(p.Waves.First != unset, "first wave: %s", p.Waves.First)

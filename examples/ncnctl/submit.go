@@ -101,7 +101,8 @@ func (a *app) printJobPreview(w io.Writer, r jobReview) {
 		printSanitizedLine(w, "%s %s; order: %s", count, noun, joinFirstNames(hosts))
 	}
 	if p := r.Job.Policy; len(hosts) > 1 || len(p.Windows) > 0 || !p.NotBefore.IsZero() || !p.NotAfter.IsZero() {
-		printFieldIfSet(w, "Policy", describePolicy(p, len(hosts)))
+		spec, _ := r.Spec.(ncn.Spec) // no other kind of job keeps going
+		printFieldIfSet(w, "Policy", describePolicy(p, len(hosts), spec.Op.KeepsGoing()))
 	}
 	printFieldIfSet(w, "Zones or cabinets", describeZoneLimits(spec.Policy))
 	printDeferrals(w, r.Job)
