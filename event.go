@@ -37,7 +37,7 @@ type Event struct {
 	Type      EventType `json:"type"`
 	Job       string    `json:"job,omitempty"`       // ID of the job
 	Operation string    `json:"operation,omitempty"` // of the job, such as "reboot"
-	Request   string    `json:"request,omitempty"`   // see [WithRequestID]
+	Request   string    `json:"request,omitempty"`   // from [WithRequestID]; the ID of job.WithID is in Job
 	Run       string    `json:"run,omitempty"`       // ID of the host's run
 	Node      string    `json:"node,omitempty"`      // the host, or the target of the run
 	Step      string    `json:"step,omitempty"`

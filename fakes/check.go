@@ -60,8 +60,8 @@ func (c *Cluster) RestrictWritesTo(names ...string) {
 // [Machine.PowerOff] or [Machine.SetServiceEnabled] on its machine before returning.
 //
 // All other calls to the methods of [Machine] and of the administrator's handles inject faults, and
-// are exempt. So is a request with [ncn.Force]. A test that breaks one of these rules on purpose
-// passes a context from [AllowUnsafe].
+// are exempt. So is a power operation with [ncn.Force]. A test that breaks one of these rules on
+// purpose passes a context from [AllowUnsafe].
 //
 // Outside a job, Check does not detect that too many workers are drained at once, or that a node
 // returns without a health check.

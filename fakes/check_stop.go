@@ -133,8 +133,8 @@ func (m *Machine) checkNoEvictablePods(drain kube.Policy, what string) {
 			rule = drain.Default
 		}
 		owner := p.ControlledBy()
-		isOfDaemonSet := owner != nil && owner.Kind == "DaemonSet"
-		stays := p.IsMirror() || p.ToleratesCordon || isOfDaemonSet || rule.Action == kube.Skip
+		isDaemonSetPod := owner != nil && owner.Kind == "DaemonSet"
+		stays := p.IsMirror() || p.ToleratesCordon || isDaemonSetPod || rule.Action == kube.Skip
 		if !stays && !p.IsFinished() {
 			m.c.addViolation("I15", "%s %s while the pod %s runs on it", m.node.Name, what, p.Ref())
 			return

@@ -246,7 +246,8 @@ const (
 	// WithOverview adds LastDriver, WaitReason, NeedsHandover and brief Advice, and suits polling.
 	// For an open job without a driver, Get then spends at most 5 seconds asking the cluster which
 	// hosts are out of service. The advice asks no host, and has [RemedyContinue] for an open job
-	// only if that is paused or interrupted.
+	// only if that is paused or interrupted. For an unfinished rebuild or upgrade that nobody is
+	// working on, it also reads the backup store, which can take up to a minute.
 	WithOverview Detail = iota + 1
 	// WithSteps adds the steps of each host, and all Advice. Get then reads one run for each
 	// started host. The kind's advice may take a minute: see [Definition].Advise.

@@ -89,8 +89,9 @@ func (r submitRequest) digest() string { return fmt.Sprintf("%x", sha256.Sum256(
 // (2) Unless a later job has changed one of its hosts, or the request is [Confirmed].
 //
 // Without an ID, a job that has been idle for over a day may be last month's request. An erasing
-// request is then a Conflict: continue the job, cancel it, or use an ID. Any other request resumes
-// an open job, and Run returns [lifecycle.Incomplete] if that job had finished hosts before.
+// request is then a Conflict: continue or cancel that job, or use an ID if it has failed. Any other
+// request resumes an open job, and Run returns [lifecycle.Incomplete] if that job had finished
+// hosts before.
 //
 // Once a host was disrupted (see [lifecycle.Step.Disrupts]), an error is temporary only with an ID,
 // and only until three retries have made no progress. An error that needs a person never is.

@@ -70,8 +70,9 @@ func (e *ConsentError) withKind() error {
 	return kind.Errorf("%w", e)
 }
 
-// isOfUnreachableNode reports whether err asks for consent to rebuild a node that does not answer.
-func isOfUnreachableNode(err error) bool {
+// needsUnreachableConsent reports whether err asks for consent to rebuild a node that does not
+// answer.
+func needsUnreachableConsent(err error) bool {
 	refusal, ok := errors.AsType[*ConsentError](err)
 	return ok && refusal.Unreachable != nil
 }

@@ -51,7 +51,7 @@ func (b batch) blame(ctx context.Context, m batchMember, runIDs []string, cause 
 		return rollout.BlameAttempt
 	case runs.hasBegunAnyAction() && b.checkIsBack(ctx, m.Host, runs) != nil: // the action may be the cause
 		return rollout.BlameAttempt
-	case isOfUnreachableNode(cause):
+	case needsUnreachableConsent(cause):
 		return b.site.blameMissingAnswer(ctx, m.Host)
 	case errors.Is(cause, kubenode.ErrDrainBlocked), lifecycle.KindOf(cause) == lifecycle.Precondition:
 		return rollout.BlameHost // nothing was evicted or waited for

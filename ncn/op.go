@@ -102,8 +102,9 @@ func (o Op) UsesField(field string) bool {
 // only an armed node: see [NodeForecast.Armed].
 func (o Op) Erases() bool { return o.has(erasesDisks) }
 
-// KeepsGoing reports whether a job of the operation tries all nodes even if some fail, as a backup
-// or a validation does. The job still ends failed. An explicit failure budget takes precedence.
+// KeepsGoing reports whether a job of the operation tries all nodes even if some fail. This holds
+// for backup, validate, power-on, disarm, uncordon and release. The job still ends failed. An
+// explicit failure budget takes precedence.
 func (o Op) KeepsGoing() bool { return o.has(harmless) || o.has(onlyReads) || o.has(cleansUp) }
 
 // Disrupts reports whether the operation erases disks, overwrites files, evicts pods, removes a

@@ -27,8 +27,8 @@ const UnprovenTaint = workload.UnprovenTaint
 // and journals: see [Site.Outages]. One master and one storage node are always the maximum. Values
 // of 0 or less select the default.
 type Limits struct {
-	// MaxUnavailable is the number of nodes that may be out at once, including those that [Drain] has
-	// cordoned. Default: 1.
+	// MaxUnavailable is the number of nodes that may be out at once, including those that [Drain]
+	// has cordoned. Default: 1.
 	MaxUnavailable int
 	// MaxPerGroup is that number for one cabinet or zone. Default: no limit.
 	MaxPerGroup int
@@ -89,7 +89,8 @@ func (e OutageEntry) isIdle() bool { return e.State != OutageRunning && e.State 
 // A run enters its node before the first change, once its limits allow one more outage: see
 // [Limits]. A node that is down needs no such room. An entry never expires. The entry ends when the
 // node owes nothing, when the run ends with the node unchanged, or by [Release]. A later job on the
-// node inherits the entry. docs/outages.md has all rules.
+// node inherits the entry. Drained nodes count against the limits, but are not listed: see
+// [Site.UnavailableNodes]. docs/outages.md has all rules.
 //
 // Errors: Invalid, Precondition (the record is damaged), and those of Kubernetes.
 func (s *Site) Outages(ctx context.Context) ([]OutageEntry, error) {

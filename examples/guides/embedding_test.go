@@ -188,9 +188,7 @@ func TestCanceledRequestLeavesNothingArmed(t *testing.T) {
 }
 
 func upgradeDrivers(ctx context.Context, site *ncn.Site, hosts []string, ticket string, install ncn.Func) error {
-	site.Actions = append(site.Actions, ncn.Action{
-		Name: "driver", Phase: ncn.Drained, Applies: ncn.OnRequest, Do: install,
-	})
+	site.Actions = []ncn.Action{{Name: "driver", Phase: ncn.Drained, Applies: ncn.OnRequest, Do: install}}
 	spec := ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Actions: []ncn.Use{{Name: "driver"}}}
 	spec.Policy = rollout.Policy{Canary: 1, MaxConcurrent: 2}
 	return job.New(site.Journal, ncn.Kind(site)).Run(ctx, spec, job.WithID(ticket))
@@ -206,8 +204,10 @@ func TestUpgradeDrivers(t *testing.T) {
 			return nil
 		}
 
-		hosts := []string{"worker1", "worker2"}
-		require.NoError(t, upgradeDrivers(t.Context(), cluster.Site(), hosts, "ticket-1", install))
+		site, hosts := cluster.Site(), []string{"worker1", "worker2"}
+		for range 2 {
+			require.NoError(t, upgradeDrivers(t.Context(), site, hosts, "ticket-1", install))
+		}
 
 		require.Equal(t, hosts, installed)
 		require.NotEqual(t, boot, cluster.Machine("worker1").BootID())

@@ -112,17 +112,17 @@ type stopError struct{ error }
 
 func (s stopError) Unwrap() error { return s.error }
 
-// ErrWaitedEnough is in the error of a run that has stopped because a wait for a service has timed
+// ErrWaitTimedOut is in the error of a run that has stopped because a wait for a service has timed
 // out. Resuming the run at once would multiply that timeout.
-const ErrWaitedEnough = lifecycle.Sentinel("the run has used up its time to wait")
+const ErrWaitTimedOut = lifecycle.Sentinel("the run has used up its time to wait")
 
-// markIfTimedOut adds ErrWaitedEnough to the timeout of a wait, and keeps the error's text.
+// markIfTimedOut adds ErrWaitTimedOut to the timeout of a wait, and keeps the error's text.
 func markIfTimedOut(err error) error {
-	isOfJournal := errors.As(err, new(stopError))
-	if lifecycle.KindOf(err) != lifecycle.Timeout || isOfJournal {
+	isJournalError := errors.As(err, new(stopError))
+	if lifecycle.KindOf(err) != lifecycle.Timeout || isJournalError {
 		return err
 	}
-	return fmt.Errorf("%w%.0w", err, ErrWaitedEnough)
+	return fmt.Errorf("%w%.0w", err, ErrWaitTimedOut)
 }
 
 // drivePlan executes the remaining steps, and releases the target.

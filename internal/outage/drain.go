@@ -11,8 +11,8 @@ import (
 // Drain marks a node that a drain has cordoned. The node counts against the limits until anyone
 // uncordons it or deletes its Node. Unlike an [Entry], it has not failed, and needs no checks.
 //
-// The Node is the truth. The record only tells which Nodes to read, so that a claim needs no list of
-// all Nodes, and cannot miss a drain that ends at the same moment.
+// The Node is the truth. The record only tells which Nodes to read, so that a claim needs no list
+// of all Nodes, and cannot miss a drain that ends at the same moment.
 type Drain struct {
 	Subject
 	// HasSlot is false if the node was down or degraded, so that the drain has bypassed the limits.

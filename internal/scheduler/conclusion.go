@@ -45,7 +45,7 @@ func (d *driver) applyConclusion(ctx context.Context, run journal.Status, rec *j
 	}
 	rec.Message += c.Note
 	if c.Permanent {
-		ruleOutRetry(rec)
+		markPermanent(rec)
 	}
 	if c.Skipped && rec.Outcome == lifecycle.OutcomeDone {
 		rec.Outcome = lifecycle.OutcomeSkipped

@@ -97,7 +97,7 @@ func (h *hostRun) driveToEnd(ctx context.Context, resume bool) (err error, open 
 			return nil, true
 		case h.isLockedError(err) && (!h.isUnfinishedAndLockedElsewhere(err) || time.Since(free) < hostReleaseTimeout):
 			attempt-- // another run on the target is no failure of the host
-		case h.isLockedError(err), errors.Is(err, engine.ErrWaitedEnough):
+		case h.isLockedError(err), errors.Is(err, engine.ErrWaitTimedOut):
 			return err, true
 		case !again && lifecycle.StateOf(err) != lifecycle.StateOpen, attempt == maxHostAttempts:
 			return err, h.mayBeUnfinished(ctx)

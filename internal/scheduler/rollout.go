@@ -787,7 +787,7 @@ func (d *driver) recordHostResult(ctx context.Context, rec journal.Record) {
 		rec.Kind = lifecycle.Incomplete
 	}
 	if NeedsPerson(rec.State, rec.Err()) {
-		ruleOutRetry(&rec)
+		markPermanent(&rec)
 	}
 	if err := d.appendRecord(ctx, rec); err != nil {
 		d.stopRollout(err)
@@ -824,8 +824,8 @@ func (d *driver) announceInterruption(i int) {
 	d.announceHostEnd(i, journal.Record{Outcome: lifecycle.OutcomeInterrupted, State: lifecycle.StateOpen})
 }
 
-// ruleOutRetry replaces a temporary kind of failure, which [errors.Is] still finds.
-func ruleOutRetry(rec *journal.Record) {
+// markPermanent replaces a temporary kind of failure, which [errors.Is] still finds.
+func markPermanent(rec *journal.Record) {
 	if rec.Kind.Temporary() {
 		rec.Kind, rec.Causes = lifecycle.Incomplete, journal.CausesOf(lifecycle.Incomplete.Errorf("%w", rec.Err()))
 	}

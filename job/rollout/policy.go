@@ -79,7 +79,7 @@ type Waves struct {
 // Budget is the tolerated number of failed hosts. One more failure halts the rollout: no further
 // host is started, running hosts finish, and the rollout ends with [lifecycle.StateFailed].
 // Percentages refer to the hosts that were tried: those that have ended, unless skipped or
-// deferred.
+// deferred. See also [Rollout.KeepGoing].
 type Budget struct {
 	Total IntOrPercent `json:"total,omitzero"` // limit for the whole rollout; default: no host may fail
 	// percentages apply only after this many hosts were tried
