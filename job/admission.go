@@ -115,6 +115,9 @@ func (w openWork) checkConflicts(ctx context.Context, d claimSet, now time.Time)
 		if i >= 0 && other.id != d.id && !isRunOfJob(other.id, d.id, other.claims[i]) &&
 			startOf(other).Equal(startOf(d)) {
 			locked := &lifecycle.LockedError{Resource: other.claims[i], Run: s.Run, Owner: s.Actor}
+			if s.Hosts.Canceled != "" {
+				return lifecycle.Conflict.Errorf("%w, which is being canceled; drive that job to its end", locked)
+			}
 			return w.newConflict(ctx, locked, "job")
 		}
 	}

@@ -29,12 +29,17 @@ func (p rollbackPlan) offer() []job.Advice { return asAlternatives(slices.Clone(
 // planRollback returns the way back for a node that has problems. Outside a job, any change of
 // image counts.
 func (b batch) planRollback(ctx context.Context, n NodeState) rollbackPlan {
-	isOtherOperation := b.job != "" && !b.mayChangeImages()
-	if isOtherOperation || len(n.Problems) == 0 {
+	if len(n.Problems) == 0 {
 		return rollbackPlan{}
 	}
 	node, p, err := b.site.readPermit(ctx, n.Node)
 	if err != nil {
+		return rollbackPlan{}
+	}
+	switch {
+	case b.spec.Op == OpReboot && awaitsNewImage(p):
+		b.job = "" // in a step-by-step rebuild, earlier jobs have chosen the image
+	case b.job != "" && !b.mayChangeImages():
 		return rollbackPlan{}
 	}
 	spec, reason, ok := b.specForRollback(ctx, node, p)
@@ -44,8 +49,7 @@ func (b batch) planRollback(ctx context.Context, n NodeState) rollbackPlan {
 
 	isSilent := slices.ContainsFunc(n.Problems, func(p Problem) bool { return p.Unreachable })
 	isDown := n.Reach == ReachSilent || n.Reach == ReachOff
-	isNewImage := !p.RollsBack && p.After != nil && (p.Before == nil || *p.Before != *p.After)
-	isUnbooted := isSilent && isDown && isNewImage && p.AwaitsInstallation() && p.HasBooted
+	isUnbooted := isSilent && isDown && awaitsNewImage(p)
 	if isSilent {
 		spec.setConsent(Consent{Unreachable: true})
 	}
@@ -168,16 +172,72 @@ func (b batch) isRevertedBy(ctx context.Context, p permit.Permit, m batchMember,
 	return err != nil || runs.hasChangedNode()
 }
 
-// adviseOverview recommends canceling a job after a rollback of one of its nodes, and contacts no
-// node.
+// adviseOverview corrects the advice to continue a job, and contacts no node.
 func (b batch) adviseOverview(ctx context.Context, s job.Status) []job.Advice {
-	isUnderWay := s.Driver != "" && s.Paused == "" // programs poll such a job all the time
-	isCanceling := s.State == lifecycle.StateOpen && s.Canceled != ""
-	if isUnderWay || isCanceling {
+	if isUnderWay := s.Driver != "" && s.Paused == ""; isUnderWay { // programs poll such a job all the time
 		return s.Advice
 	}
-	reverted := b.listRevertedNodes(ctx, s)
-	if len(reverted) == 0 {
+	if reverted := b.listRevertedNodes(ctx, s); len(reverted) > 0 {
+		return withCancelAfterRollback(s, reverted)
+	}
+	if s.State != lifecycle.StateOpen && b.hasNodeThatCannotContinue(ctx, s) {
+		return withoutContinue(s.Advice) // the detail has the repair
+	}
+	return s.Advice
+}
+
+// hasNodeThatCannotContinue reports whether a failed node is retired, or has not booted its new
+// image.
+func (b batch) hasNodeThatCannotContinue(ctx context.Context, s job.Status) bool {
+	failed := slices.DeleteFunc(slices.Clone(s.Hosts), func(h job.HostStatus) bool {
+		return !h.State.IsFailure() || !slices.Contains(b.spec.Hosts, h.Name)
+	})
+	return slices.ContainsFunc(failed[:min(len(failed), maxAdvisedNodes)], func(h job.HostStatus) bool {
+		_, p, err := b.site.readPermit(ctx, h.Name)
+		return errors.Is(err, lifecycle.NotFound) || p.Job == b.job && awaitsNewImage(p)
+	})
+}
+
+// awaitsNewImage reports whether a node has begun to install a new image, and no run has seen that
+// installation.
+func awaitsNewImage(p permit.State) bool {
+	isNewImage := !p.RollsBack && p.After != nil && (p.Before == nil || *p.Before != *p.After)
+	return isNewImage && p.AwaitsInstallation() && p.HasBooted
+}
+
+// withCancelOfBadImage returns the advice on an open job. It recommends a cancel if a node was
+// rolled back, or if the job was interrupted at a node that should have booted long ago.
+func (b batch) withCancelOfBadImage(ctx context.Context, s job.Status) []job.Advice {
+	if reverted := b.listRevertedNodes(ctx, s); len(reverted) > 0 {
+		return withCancelAfterRollback(s, reverted)
+	}
+	if s.Activity != job.ActivityInterrupted || !b.mayChangeImages() {
+		return s.Advice
+	}
+
+	timeouts := b.site.Timeouts
+	for _, h := range s.Hosts {
+		isOverdue := b.site.currentTime().Sub(h.Started) > timeouts.installTimeout()+timeouts.bootTimeout()
+		if h.State != job.HostRunning || !isOverdue {
+			continue
+		}
+		node, p, err := b.site.readPermit(ctx, h.Name)
+		if err == nil && awaitsNewImage(p) && b.site.isOnButUnreachable(ctx, node) {
+			cancel := adviseCancel(s, h.Name+" has not come back")[0]
+			cancel = withCondition(cancel, "only if its console shows no boot under way")
+			return append([]job.Advice{cancel}, withContinueAsAlternative(s.Advice, nil)...)
+		}
+	}
+	return s.Advice
+}
+
+func (s *Site) isOnButUnreachable(ctx context.Context, node lifecycle.Node) bool {
+	now := lookout{site: s, node: node, sources: askBMC, isBrief: true}.look(ctx).state()
+	return now.isUnreachable() && !now.isOff()
+}
+
+func withCancelAfterRollback(s job.Status, reverted []revertedNode) []job.Advice {
+	if isCanceling := s.State == lifecycle.StateOpen && s.Canceled != ""; isCanceling {
 		return s.Advice
 	}
 	rest := withContinueAsAlternative(s.Advice, adviseSkips(s, reverted))

@@ -4,10 +4,12 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/power"
 )
 
 // This file has the advice on retired nodes, and on the outages of other jobs.
@@ -125,20 +127,30 @@ func (b batch) adviseOtherOutages(ctx context.Context, s job.Status) []job.Advic
 	record, _ := b.site.readCurrentRecord(ctx) // the job's error names the nodes
 	for _, e := range describeRecord(record) {
 		if e.isIdle() && isInTheWay(e) {
-			all.add(b.adviseEndOfOutage(ctx, e)...)
+			all.add(b.adviseEndOfOutage(ctx, e, record.Drain(e.Node) != nil)...)
 		}
 	}
 	for _, d := range record.Drains {
 		isOnlyDrained := record.Entry(d.Node) == nil && record.Holder(d.Node) == nil
 		if isOnlyDrained && isInTheWay(describeSubject(d.Subject, OutageDrained)) {
-			uncordon := job.SubmitAdvice(Spec{Op: OpUncordon, Hosts: []string{d.Node}}, d.Node, d.Node+" is drained")
-			all.add(withCondition(uncordon, "only once the work on it is finished"))
+			all.add(b.adviseEndOfDrain(ctx, d.Node))
 		}
 	}
 	return all.list()
 }
 
-func (b batch) adviseEndOfOutage(ctx context.Context, e OutageEntry) (all []job.Advice) {
+// adviseEndOfDrain names kubectl for a node that this program cannot uncordon, such as a retired
+// one.
+func (b batch) adviseEndOfDrain(ctx context.Context, node string) job.Advice {
+	spec := Spec{Op: OpUncordon, Hosts: []string{node}}
+	if refusal := b.findRefusal(ctx, spec); refusal != nil {
+		return adviseCheck(node, fmt.Sprintf("it is drained, and counts until kubectl uncordons it or deletes its "+
+			"Node; this program cannot uncordon it: %s", lifecycle.CauseText(refusal)))
+	}
+	return withCondition(job.SubmitAdvice(spec, node, node+" is drained"), "only once the work on it is finished")
+}
+
+func (b batch) adviseEndOfOutage(ctx context.Context, e OutageEntry, isDrained bool) (all []job.Advice) {
 	reason := "the outage of " + e.Node + " has to end first"
 	switch {
 	case b.site.isRetired(ctx, e.Node):
@@ -149,10 +161,15 @@ func (b batch) adviseEndOfOutage(ctx context.Context, e OutageEntry) (all []job.
 			all[i].Reason = joinReasons(reason, a.Reason)
 		}
 		return all
-	case e.Op == OpPowerOff:
+	case e.Op == OpPowerOff && b.readPowerState(ctx, e.Node).Power != power.On:
 		all = append(all, b.advisePowerOn(ctx, NodeState{Node: e.Node, Role: e.Role}, reason))
 	}
-	release := job.SubmitAdvice(Spec{Op: OpRelease, Hosts: []string{e.Node}}, e.Node, reason)
+
+	spec := Spec{Op: OpRelease, Hosts: []string{e.Node}}
+	if isDrained { // a release keeps the cordon of a drain
+		spec.Op = OpUncordon
+	}
+	release := job.SubmitAdvice(spec, e.Node, reason)
 	return append(all, withCondition(release, "finish the work on that node before"))
 }
 
@@ -185,7 +202,7 @@ func (s *Site) borrowAdvice(ctx context.Context, id, node string) (steps []job.A
 
 	other, showJob := facts.facts.newBatch(s, id, spec), job.Advice{Remedy: job.RemedyDetail, Host: node, Job: id}
 	switch {
-	case isOpen && len(other.listRevertedNodes(ctx, status)) > 0: // it would install a rejected image
+	case isOpen && hasRemedy(other.withCancelOfBadImage(ctx, status), job.RemedyCancel):
 		return []job.Advice{showJob}
 	case isOpen:
 		return []job.Advice{resume}

@@ -189,6 +189,18 @@ func (in *incident) failWithBadImage(spec ncn.Spec) {
 	require.False(in.T, in.Machine(in.node).IsUp())
 }
 
+// interruptAtBadImage stops the job "j" while it waits for a node whose new image does not boot.
+func (in *incident) interruptAtBadImage() {
+	spec := in.upgradeSpec()
+	in.BreakBootImage(spec.ImageFor(in.RoleOf(in.node)).String())
+	ctx, stop := context.WithCancel(in.T.Context())
+	defer stop()
+	in.After("power-on", sync.OnceFunc(func() { time.AfterFunc(20*time.Minute, stop) }))
+	err := in.Jobs().Run(ctx, spec, job.WithID("j"))
+	require.Equal(in.T, lifecycle.StateOpen, lifecycle.StateOf(err), err)
+	in.Wait(2 * time.Hour)
+}
+
 func (in *incident) continueInVain() {
 	require.Error(in.T, in.take("j", job.Advice{Remedy: job.RemedyContinue}))
 }
@@ -271,6 +283,33 @@ func TestFirstRecommendationLeadsToAUsableCluster(t *testing.T) {
 		{"bad image", allRoles, func(in *incident) string {
 			in.failWithBadImage(in.upgradeSpec())
 			return "j"
+		}},
+		{"bad image, interrupted", workers, func(in *incident) string {
+			in.interruptAtBadImage()
+			return "j"
+		}},
+		{"bad image, interrupted, blocks another job", workers, func(in *incident) string {
+			in.interruptAtBadImage()
+			master := map[bool]string{true: "ncn-m003", false: "master3"}[in.HasCSM]
+			require.Error(in.T, in.Reboot(master, ncn.WithID("next")))
+			return "next"
+		}},
+		{"bad image, step by step", []string{"ncn-w001"}, func(in *incident) string {
+			in.BreakBootImage(in.NewSpec(ncn.OpSetBootParameters, in.node).Image.String())
+			flow := in.FlowOf(in.node)
+			in.RunAll(in.node, flow[:slices.Index(flow, ncn.OpReboot)]...)
+			require.Error(in.T, in.run("j", in.NewSpec(ncn.OpReboot, in.node)))
+			return "j"
+		}},
+		{"drained node blocks a job", workers, func(in *incident) string {
+			in.RunAll(in.node, ncn.OpDrain)
+			require.Error(in.T, in.run("next", in.NewSpec(ncn.OpReboot, in.peers...)))
+			return "next"
+		}},
+		{"powered-off node blocks a reboot", workers, func(in *incident) string {
+			in.RunAll(in.node, ncn.OpDrain, ncn.OpPowerOff)
+			require.Error(in.T, in.Reboot(in.otherWorker(), ncn.WithID("next")))
+			return "next"
 		}},
 		{"bad image, continued twice", kubeNodes, func(in *incident) string {
 			in.failWithBadImage(in.upgradeSpec())
@@ -505,6 +544,58 @@ func TestAdviceOfABlockedJobDoesNotContinueAnUpgradeThatWasRolledBack(t *testing
 
 		require.Equal(in.T, 1, in.Machine("worker2").Generation())
 	})
+}
+
+func TestRollbackDuringARunningUpgradeRecommendsACancel(t *testing.T) {
+	playIncident(t, "waiting", "ncn-w001", func(in *incident) {
+		spec := in.upgradeSpec()
+		in.After("uncordon", sync.OnceFunc(func() { in.Kubernetes().Cordon("ncn-m003", "operator") }))
+		ended := make(chan error)
+		go func() { ended <- in.run("j", spec) }()
+		in.Wait(2 * time.Hour)
+		in.rollBack()
+
+		first, _ := firstRecommendation(in.adviceOn("j"))
+
+		require.NoError(in.T, in.Jobs().Cancel(in.T.Context(), "j", "the image is bad"))
+		require.ErrorIs(in.T, <-ended, lifecycle.Canceled)
+		require.Equal(in.T, job.RemedyCancel, first.Remedy)
+	})
+}
+
+func TestOverviewDoesNotRecommendAContinueThatMustFail(t *testing.T) {
+	for name, arrange := range map[string]func(*incident){
+		"bad image": func(in *incident) { in.failWithBadImage(in.upgradeSpec()) },
+		"retired":   func(in *incident) { in.failAndRetire(in.NewSpec(ncn.OpReboot, in.node)) },
+	} {
+		playIncident(t, name, "ncn-w001", func(in *incident) {
+			arrange(in)
+
+			status, err := in.Jobs().Get(in.T.Context(), "j", job.WithOverview)
+
+			require.NoError(in.T, err)
+			require.Equal(in.T, job.RemedyDetail, status.Advice[0].Remedy)
+			_, hasStep := firstRecommendation(status.Advice)
+			require.False(in.T, hasStep)
+		})
+	}
+}
+
+func TestRetriesDoNotEvictPodsForever(t *testing.T) {
+	for name, tt := range map[string]struct {
+		opts  []ncn.Option
+		calls int
+	}{"without an ID": {nil, 1}, "with an ID": {[]ncn.Option{ncn.WithID("j")}, 4}} {
+		playIncident(t, name, "worker1", func(in *incident) {
+			in.blockDrainAfterAnEviction()
+			calls := 1
+			for calls < 10 && lifecycle.KindOf(in.Reboot(in.node, tt.opts...)).Temporary() {
+				calls++
+				in.Wait(5 * time.Minute)
+			}
+			require.Equal(in.T, tt.calls, calls)
+		})
+	}
 }
 
 func TestAdviceOffersARollbackOfAnImageThatDoesNotBoot(t *testing.T) {
