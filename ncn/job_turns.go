@@ -282,8 +282,8 @@ func (ts *turns) mergeWithRecord(
 		if isOwn && slices.Contains(entry.Runs, o.By) {
 			o = ts.batch.describeOwnOutage(*entry)
 		}
-		if ts.batch.isRequestFor(o.Host) && record.Drain(o.Host) != nil {
-			o.By = "" // the caller has drained the node for this request, so it is not deferred
+		if record.Drain(o.Host) != nil && ts.batch.expectsDrainedNodes(record) {
+			o.By = "" // so that the job does not defer the node
 		}
 		listed, isListed[o.Host] = append(listed, o), true
 	}
@@ -295,9 +295,11 @@ func (ts *turns) mergeWithRecord(
 	return listed, nil
 }
 
-// isRequestFor reports whether a caller has asked for this node alone.
-func (b batch) isRequestFor(node string) bool {
-	return b.timer == nil && slices.Equal(b.spec.Hosts, []string{node})
+// expectsDrainedNodes reports whether the request repeats a drain, or names only drained nodes.
+// Other jobs leave a drained node alone, because somebody may be working on it.
+func (b batch) expectsDrainedNodes(record outage.Record) bool {
+	isInService := func(host string) bool { return record.Drain(host) == nil }
+	return b.timer == nil && (b.spec.Op == OpDrain || !slices.ContainsFunc(b.spec.Hosts, isInService))
 }
 
 // hasIdleEntry reports whether a node of the job has an entry that no other job drives.

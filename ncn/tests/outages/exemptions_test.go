@@ -232,3 +232,34 @@ func TestPolicyWithoutEffectChangesNothing(t *testing.T) {
 		})
 	}
 }
+
+func TestJobOfDrainedNodesDoesNotDeferThem(t *testing.T) {
+	layout, workers := withWorkers(4)
+	rig.PlayOutages(t, "reboot", layout, func(t *testing.T, w *rig.OutageWorld) {
+		w.Site.Limits.MaxUnavailable = 2
+		for _, op := range []ncn.Op{ncn.OpDrain, ncn.OpDrain, ncn.OpReboot} {
+			require.NoError(t, w.Run(op, workers[:2]...), op)
+		}
+
+		w.RunAll("worker2", ncn.OpUncordon)
+		require.ErrorIs(t, w.Run(ncn.OpReboot, workers[:2]...), lifecycle.Deferred, "beside a node in service")
+	})
+}
+
+func TestPreviewCountsNodesAsTheJobLeavesThem(t *testing.T) {
+	layout, workers := withWorkers(4)
+	for op, succeeds := range map[ncn.Op]bool{ncn.OpReboot: true, ncn.OpDrain: false} {
+		rig.PlayOutages(t, string(op), layout, func(t *testing.T, w *rig.OutageWorld) {
+			w.Site.Limits.OutageDeadline = time.Minute
+			if op == ncn.OpReboot {
+				stopKubelets(w, "worker2")
+			}
+
+			preview, err := w.Jobs().Preview(t.Context(), w.NewSpec(op, workers[:3]...))
+
+			require.NoError(t, err)
+			require.Equal(t, succeeds, preview.Err() == nil, preview.Err())
+			require.Equal(t, succeeds, w.Run(op, workers[:3]...) == nil)
+		})
+	}
+}
