@@ -143,6 +143,7 @@ func TestSettingThatAFailureNamesIsShownAsItsKey(t *testing.T) {
 
 func TestFinalStepWarnsOnlyIfTheNodeStaysCordoned(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
+		o.site.Limits.MaxUnavailable = 2
 		o.requireCode(exitOK, "drain ncn-w002")
 		for host, label := range map[string]string{"ncn-w001": "done", "ncn-w002": "warning"} {
 			o.failAt(host, "backup")

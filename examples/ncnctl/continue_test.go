@@ -87,6 +87,7 @@ func TestJobThatARollbackHasOvertakenOffersASkipOnlyAsAnAlternative(t *testing.T
 
 func TestNoRepairIsAdvisedWithoutTheBackupStore(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
+		o.site.Limits.MaxUnavailable = 2
 		o.requireCode(exitOK, "drain ncn-w001")
 		o.failJobAt("ncn-w002", "restore", "rebuild ncn-w002")
 		o.site.BackupStoreID = "another"

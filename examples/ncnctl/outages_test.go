@@ -123,6 +123,7 @@ func TestCommandHealsTheEntryOfARepairedNode(t *testing.T) {
 
 func TestUnattendedRestsBesideTheFailedNodeOfAnotherJob(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
+		o.site.Limits.MaxUnavailable = 2
 		o.requireCode(exitOK, "drain ncn-w001")
 		id := o.failToFlash("ncn-s002")
 		code, _, _ := o.run("unattended", "maintain", "ncn-w001", "ncn-s002", "--action", "flash")

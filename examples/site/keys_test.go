@@ -386,7 +386,7 @@ func TestCheckDefersItsNodeUnlessClusterWide(t *testing.T) {
 		s := loadWith(t, l, fmt.Sprintf("notify: {run: 'echo $EVENT $STATE >%s'}\n"+
 			"checks: [{name: idle, before: planning, run: 'exit 1', clusterWide: %t}]", told, isClusterWide))
 		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{worker}}
-		spec.Policy.MaxConcurrent = 1
+		spec.Policy.MaxUnavailable.Count = 1
 		require.ErrorAs(t, s.Jobs().Run(t.Context(), spec), new(*ncn.CheckError))
 		notice, err := os.ReadFile(told)
 		require.NoError(t, err)
