@@ -93,9 +93,9 @@ func (r submitRequest) digest() string { return fmt.Sprintf("%x", sha256.Sum256(
 // request resumes an open job, and Run returns [lifecycle.Incomplete] if that job had finished
 // hosts before.
 //
-// Once a host was drained or disrupted (see [lifecycle.Step.Disrupts]), an error is temporary only
-// with an ID, and only until three retries have made no progress. An error that needs a person
-// never is.
+// Once a job has disrupted a host, or drained it in order to do so (see [lifecycle.Step.Disrupts]),
+// an error is temporary only with an ID, and only until three retries have made no progress. An
+// error that needs a person never is.
 //
 // A call that continues a job sends [lifecycle.EventRetry]. The job keeps its spec and facts, so a
 // retry never renews consent. A retry ends no pause and no hold either, and returns the stored
