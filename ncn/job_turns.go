@@ -271,6 +271,7 @@ func (ts *turns) mergeWithRecord(
 	if slices.ContainsFunc(out, func(o lifecycle.Outage) bool { return !before.Counts(o.Host) }) {
 		record, _ = outage.Read(ctx, site.Kube)
 	}
+	expectsDrains := ts.batch.expectsDrainedNodes(record, out)
 	var listed []lifecycle.Outage
 	isListed := map[string]bool{}
 	for _, o := range out {
@@ -282,7 +283,7 @@ func (ts *turns) mergeWithRecord(
 		if isOwn && slices.Contains(entry.Runs, o.By) {
 			o = ts.batch.describeOwnOutage(*entry)
 		}
-		if record.Drain(o.Host) != nil && ts.batch.expectsDrainedNodes(record) {
+		if expectsDrains && record.Drain(o.Host) != nil {
 			o.By = "" // so that the job does not defer the node
 		}
 		listed, isListed[o.Host] = append(listed, o), true
@@ -297,9 +298,15 @@ func (ts *turns) mergeWithRecord(
 
 // expectsDrainedNodes reports whether the request repeats a drain, or names only drained nodes.
 // Other jobs leave a drained node alone, because somebody may be working on it.
-func (b batch) expectsDrainedNodes(record outage.Record) bool {
-	isInService := func(host string) bool { return record.Drain(host) == nil }
-	return b.timer == nil && (b.spec.Op == OpDrain || !slices.ContainsFunc(b.spec.Hosts, isInService))
+func (b batch) expectsDrainedNodes(record outage.Record, unavailable []lifecycle.Outage) bool {
+	if b.timer != nil {
+		return false
+	}
+	isUndrained := func(host string) bool {
+		isOut := slices.ContainsFunc(unavailable, func(o lifecycle.Outage) bool { return o.Host == host })
+		return !isOut || record.Drain(host) == nil
+	}
+	return b.spec.Op == OpDrain || !slices.ContainsFunc(b.spec.Hosts, isUndrained)
 }
 
 // hasIdleEntry reports whether a node of the job has an entry that no other job drives.

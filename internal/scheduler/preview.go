@@ -12,8 +12,8 @@ import (
 
 // Preview computes the schedule of [Rollout.Run] with the same decisions, and changes nothing.
 // durations returns the expected time of each host, and out lists hosts that stay out of service
-// until the rollout has finished them. Health is assumed to pass. A zero start means now. Hosts
-// that cannot be started because of out are in the schedule's NotStarted.
+// throughout, unless IsOutAfterRun says otherwise. Health is assumed to pass. A zero start means
+// now. Hosts that cannot be started because of out are in the schedule's NotStarted.
 //
 // An invalid policy or list of hosts is [lifecycle.Invalid].
 func (r *Rollout) Preview(
@@ -37,7 +37,7 @@ func (r *Rollout) Preview(
 	if p.rules, err = newDecider(a.Policy, p.state.Hosts); err != nil {
 		return rollout.Schedule{}, lifecycle.Wrap(err, "")
 	}
-	p.index, p.leavesHostsOut = p.state.indexByHost(), r.LeavesHostsOut
+	p.index, p.isOutAfterRun = p.state.indexByHost(), r.IsOutAfterRun
 	p.state.needs, p.state.deferrals = r.Needs, r.Deferred
 	p.state.Healthy = p.rules.waves
 	p.state.setOutages(out, p.index)
@@ -57,7 +57,7 @@ type simulation struct {
 	ends      hostEndHeap
 	waves     []rollout.WaveSlot
 
-	leavesHostsOut bool
+	isOutAfterRun func(host string) bool // may be nil
 }
 
 func (p *simulation) run() {
@@ -145,9 +145,12 @@ func (p *simulation) advanceClock(until time.Time) bool {
 	for len(p.ends) > 0 && !p.ends[0].time.After(p.now) {
 		h := &p.state.Hosts[heap.Pop(&p.ends).(hostEnd).host]
 		h.markEnded(journal.Record{Outcome: lifecycle.OutcomeDone}, p.now)
-		h.Outage = nil
-		if p.leavesHostsOut {
+		switch {
+		case p.isOutAfterRun == nil:
+		case p.isOutAfterRun(h.Host):
 			h.Outage = &lifecycle.Outage{Host: h.Host, Reason: "left out of service by this job"}
+		default:
+			h.Outage = nil
 		}
 		p.End = p.now
 	}

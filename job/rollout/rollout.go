@@ -74,9 +74,9 @@ type Rollout struct {
 	// then ends with [lifecycle.StateFailed]. Use it for work that a failure cannot spread, such as
 	// a backup. A failed canary still halts the rollout.
 	KeepGoing bool
-	// LeavesHostsOut tells a preview that each finished host stays unavailable, as after a drain.
-	// Default: a finished host is available, even if it was not before.
-	LeavesHostsOut bool
+	// IsOutAfterRun tells a preview whether a host is unavailable once its run has succeeded, as it
+	// is after a drain, and is not after a repair. Default: the host stays as it was.
+	IsOutAfterRun func(host string) bool
 	// CheckDriver returns an error for a host that this process must not work on, such as its own
 	// machine, and does no I/O. The rollout finishes all hosts that need not wait for that host. It
 	// then stops with that error, and stays open for another process. Default: this process may
