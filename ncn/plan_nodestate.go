@@ -105,7 +105,8 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 // node. No answer is a no.
 func (s *Site) hasLeftPeers(ctx context.Context, node lifecycle.Node) bool {
 	if node.Role == lifecycle.Storage && !isNil(s.Exec) {
-		return s.isMissedByCluster(ctx, node)
+		isUp, err := s.isUpInCluster(ctx, node)
+		return err == nil && !isUp
 	}
 	if node.Role != lifecycle.Master || isNil(s.Etcd) || s.ExternalEtcd {
 		return false

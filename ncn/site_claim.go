@@ -53,6 +53,9 @@ func (c *claimant) try(ctx context.Context, need outage.Need, unavailable []stri
 		return v, nil
 	}
 
+	if c.health == nodeUnknown { // the API is back, and a refusal may follow
+		c.lookedAt = time.Time{}
+	}
 	switch c.probeHealth(ctx) {
 	case nodeDown:
 		req.Need = outage.Repair
@@ -127,16 +130,17 @@ func (c *claimant) checkMayWait(v outage.Verdict) error {
 type nodeHealth int
 
 const (
-	nodeInService nodeHealth = iota // or not proven otherwise
-	nodeDegraded                    // down for Kubernetes or Ceph, but reachable, so it may still run containers
-	nodeDown                        // proven to serve nothing
+	nodeInService nodeHealth = iota
+	nodeUnknown              // Kubernetes or Ceph cannot be asked, so the node is treated as in service
+	nodeDegraded             // down for Kubernetes or Ceph, but reachable, so it may still run containers
+	nodeDown                 // proven to serve nothing
 )
 
-// probeHealth caches nodeInService for some minutes, and the other results for one polling
-// interval.
+// probeHealth caches a result that waives a limit for one polling interval, and the other results
+// for some minutes.
 func (c *claimant) probeHealth(ctx context.Context) nodeHealth {
 	lifetime := c.site.pollInterval()
-	if c.health == nodeInService {
+	if c.health == nodeInService || c.health == nodeUnknown {
 		lifetime *= 60
 	}
 	if time.Since(c.lookedAt) >= lifetime {
@@ -149,10 +153,13 @@ func (c *claimant) probeHealth(ctx context.Context) nodeHealth {
 // readNodeHealth asks the node, its BMC and the cluster. An unreachable node may still be serving.
 func (s *Site) readNodeHealth(ctx context.Context, node lifecycle.Node) nodeHealth {
 	now := lookout{site: s, node: node, sources: askBMC, isBrief: true}.look(ctx).state()
-	switch {
-	case now.isWiped(), now.isOff():
+	if now.isWiped() || now.isOff() {
 		return nodeDown
-	case !s.isMissedByCluster(ctx, node):
+	}
+	switch isUp, err := s.isUpInCluster(ctx, node); {
+	case err != nil:
+		return nodeUnknown
+	case isUp:
 		return nodeInService
 	case now.isUnreachable():
 		return nodeDown
@@ -160,10 +167,9 @@ func (s *Site) readNodeHealth(ctx context.Context, node lifecycle.Node) nodeHeal
 	return nodeDegraded
 }
 
-// isMissedByCluster reports whether Kubernetes or Ceph has the node as down. No answer is a no.
-func (s *Site) isMissedByCluster(ctx context.Context, node lifecycle.Node) bool {
-	var isUp bool
-	err := callWithTimeout(ctx, func(ctx context.Context) error {
+// isUpInCluster reports whether Kubernetes or Ceph lists the node as up.
+func (s *Site) isUpInCluster(ctx context.Context, node lifecycle.Node) (isUp bool, err error) {
+	err = callWithTimeout(ctx, func(ctx context.Context) error {
 		if node.Role == lifecycle.Storage {
 			status, err := s.newCephClient().HostStatus(ctx, node.Name)
 			isUp = status.Up
@@ -176,5 +182,5 @@ func (s *Site) isMissedByCluster(ctx context.Context, node lifecycle.Node) bool 
 		isUp, _ = known.Ready()
 		return err
 	})
-	return err == nil && !isUp
+	return isUp, err
 }

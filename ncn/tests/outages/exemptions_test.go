@@ -3,6 +3,7 @@ package outages_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -207,6 +208,23 @@ func TestFailedRepairDoesNotBlockANotReadyWorker(t *testing.T) {
 		require.NoError(t, w.Reboot("worker2"))
 
 		require.ErrorIs(t, w.Reboot("worker3"), lifecycle.Precondition, "a healthy node")
+	})
+}
+
+func TestBriefAPIOutageDoesNotCostANotReadyWorkerItsRepair(t *testing.T) {
+	layout, _ := withWorkers(4)
+	rig.PlayOutages(t, "reboot", layout, func(t *testing.T, w *rig.OutageWorld) {
+		require.NoError(t, drain(w, "worker1"))
+		stopKubelets(w, "worker2")
+		began := time.Now()
+		w.OnCall(func(call fakes.Call) error {
+			if strings.HasPrefix(string(call.Op), "kube.") && time.Since(began) < 30*time.Second {
+				return lifecycle.Unavailable.Errorf("connection refused")
+			}
+			return nil
+		}, nil)
+
+		require.NoError(t, w.Reboot("worker2"))
 	})
 }
 
