@@ -49,14 +49,20 @@ func (m *Machine) isTakenOut() bool {
 		return m.share.takenBy != "" && isDown
 	}
 	n := m.c.kube.PeekNode(m.node.Name)
-	return isDown || m.proof.changedBy != "" || len(m.proof.listUnpaid(ncn.NextNode)) > 0 ||
-		kube.CordonedInRun(n) && !strings.HasPrefix(kube.CordonedBy(n), "release/")
+	isDrained := kube.CordonedInRun(n) && !strings.HasPrefix(kube.CordonedBy(n), "release/")
+	return isDown || m.isUnproven() || isDrained
+}
+
+// isUnproven reports whether a run has changed the machine, and some of its checks have not passed.
+func (m *Machine) isUnproven() bool {
+	return m.proof.changedBy != "" || len(m.proof.listUnpaid(ncn.NextNode)) > 0
 }
 
 // checkMayTakeOut checks a run that cordons or changes its machine. Runs need not act in the order
 // in which they got their turns, so the widest limit among the nodes that are out applies.
 func (m *Machine) checkMayTakeOut(run string, plan *callerPlan) {
-	if m.isTakenOut() {
+	isUnderRepair := m.c.limitOf != nil && m.share.takenBy == "" && m.isUnproven()
+	if m.isTakenOut() || isUnderRepair {
 		return
 	}
 	if !m.up || plan.spec.Force != "" || m.isKubernetesNode() && !m.c.kube.IsNodeReady(m.node.Name) {

@@ -28,7 +28,7 @@ func listSeeds() (seeds []int) {
 	for i := range count {
 		seeds = append(seeds, i+1)
 	}
-	for _, hasFailedOnce := range []int{73, 266, 687, 702, 829} {
+	for _, hasFailedOnce := range []int{67, 73, 156, 199, 266, 577, 668, 687, 702, 756, 786, 829} {
 		if hasFailedOnce > count {
 			seeds = append(seeds, hasFailedOnce)
 		}

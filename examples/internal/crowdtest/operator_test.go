@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -104,7 +105,11 @@ func (o operator) repair(node string) {
 	if n.Outage != nil && len(n.Outage.Actions) > 0 {
 		spec = withOwedActions(spec, n.Outage.Actions)
 	}
-	if id, err := o.submit(spec); err != nil {
+	id, err := o.submit(spec)
+	if err != nil && strings.Contains(err.Error(), "(waiver: tune)") && spec.Op == ncn.OpRebuild {
+		id, err = o.submit(withOwedActions(spec, []string{"tune"})) // it is due again after the boot
+	}
+	if err != nil {
 		o.followAdviceOfJob(id, spec)
 	}
 }
