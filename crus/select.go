@@ -334,7 +334,7 @@ func (s Session) validateAndReadNodes(ctx context.Context) ([]Node, error) {
 }
 
 // checkTemplateCanBoot checks that the template can boot each node at its turn. BOS resolves a
-// template's groups anew for each request (session_setup.py), and the upgrading group has the node
+// template's groups again for each request (session_setup.py), and the upgrading group has the node
 // by then.
 func (s Session) checkTemplateCanBoot(ctx context.Context, nodes []string) error {
 	err := s.Boot.CheckCanBoot(ctx, s.UpgradeTemplateID, nodes)

@@ -67,8 +67,11 @@ func (b batch) planRollback(ctx context.Context, n NodeState) rollbackPlan {
 // readPermit returns a node and its newest permit, which is zero at a site without a backup store.
 func (s *Site) readPermit(ctx context.Context, name string) (lifecycle.Node, permit.State, error) {
 	node, err := s.findNode(ctx, name)
-	if err != nil || isNil(s.Backups) {
+	if err != nil {
 		return node, permit.State{}, err
+	}
+	if isNil(s.Backups) {
+		return node, permit.State{}, nil
 	}
 	p, err := s.newPermitLog(node).Read(ctx)
 	return node, p, err
@@ -194,14 +197,19 @@ func (b batch) hasNodeThatCannotContinue(ctx context.Context, s job.Status) bool
 	})
 	return slices.ContainsFunc(failed[:min(len(failed), maxAdvisedNodes)], func(h job.HostStatus) bool {
 		_, p, err := b.site.readPermit(ctx, h.Name)
-		return errors.Is(err, lifecycle.NotFound) || p.Job == b.job && awaitsNewImage(p)
+		isRetired := errors.Is(err, lifecycle.NotFound)
+		isUnbooted := p.Job == b.job && awaitsNewImage(p)
+		return isRetired || isUnbooted
 	})
 }
 
 // awaitsNewImage reports whether a node has begun to install a new image, and no run has seen that
 // installation.
 func awaitsNewImage(p permit.State) bool {
-	isNewImage := !p.RollsBack && p.After != nil && (p.Before == nil || *p.Before != *p.After)
+	if p.RollsBack || p.After == nil {
+		return false
+	}
+	isNewImage := p.Before == nil || *p.Before != *p.After
 	return isNewImage && p.AwaitsInstallation() && p.HasBooted
 }
 

@@ -211,7 +211,8 @@ func (s *Site) borrowAdvice(ctx context.Context, id, node string) (steps []job.A
 	var own ways
 	own.add(other.adviseOnEndedJob(ctx, status, nil)...)
 	for _, a := range own.recommended {
-		if a.Host == node && (a.Remedy == job.RemedySubmit || a.Remedy == job.RemedyContinue) {
+		canBePassedOn := a.Remedy == job.RemedySubmit || a.Remedy == job.RemedyContinue
+		if a.Host == node && canBePassedOn {
 			steps = append(steps, a)
 		}
 	}

@@ -237,7 +237,7 @@ func (d *driver) runStep(ctx context.Context, s lifecycle.Step) error {
 	return d.announceStep(s, func() error { return d.attemptAndRecordResult(ctx, s) })
 }
 
-// announceStep encloses work in the events of a step, also if work records no result.
+// announceStep encloses work in the events of a step, even if work records no result.
 func (d *driver) announceStep(s lifecycle.Step, work func() error) error {
 	d.stepStart, d.isStepAnnounced = d.Now(), true
 	d.emitEvent(lifecycle.Event{Type: lifecycle.EventStep, Step: s.ID, Summary: s.Summary})
