@@ -42,7 +42,7 @@ type Call struct {
 	By     lifecycle.Execution // the run and step that made the call, if known
 	Detail string              // depends on Op: a power action, an object's key, boot parameters
 	Time   time.Time
-	Writes bool // false for the record of outages, which is bookkeeping like the journal
+	Writes bool // false for the lock table, which is bookkeeping like the journal
 
 	ctx   context.Context
 	fault fault

@@ -85,9 +85,9 @@ func TestCheckInAProofMustNotPatchItsNode(t *testing.T) {
 func TestFaultsReachWritesOfTheRecord(t *testing.T) {
 	runInBubble(t, fakes.Layout{Workers: 1}, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		enter := func(node string) (attempts int) {
-			_, err := outage.Update(t.Context(), w.Kube(), node, func(r *outage.Record) error {
+			_, err := outage.Update(t.Context(), w.Kube(), node, func(r *outage.Table) error {
 				attempts++
-				r.SetEntry(node, &outage.Entry{Subject: outage.Subject{Node: node}})
+				r.SetLock(node, &outage.Lock{Subject: outage.Subject{Node: node}})
 				return nil
 			})
 			require.NoError(t, err)
@@ -96,7 +96,7 @@ func TestFaultsReachWritesOfTheRecord(t *testing.T) {
 		requireEntries := func(count int) {
 			r, err := outage.Read(t.Context(), w.Kube())
 			require.NoError(t, err)
-			require.Len(t, r.Entries, count)
+			require.Len(t, r.Locks, count)
 		}
 		enter("a")
 		w.LoseReply(fakes.KubeUpdateObject.On(""))

@@ -10,14 +10,14 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// This file checks I22 from the machines and their Nodes. It reads neither a journal nor the record
-// of outages.
+// This file checks I22 from the machines and their Nodes. It reads neither a journal nor the lock
+// table.
 
 // WatchOutages tells the checks what only the programs know: the limit of unavailable nodes for
 // each run, and the polling interval. The checks then count all roles and all unproven nodes (I22),
 // and follow each uncordon by a person (I20). Nobody may skip a failed node, remove a taint, or
-// delete a Node or the record. No function may have the name of a script. limitOf must not call the
-// cluster.
+// delete a Node or the lock table. No function may have the name of a script. limitOf must not call
+// the cluster.
 func (c clusterInternals) WatchOutages(limitOf func(lifecycle.Execution) int, pollInterval time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

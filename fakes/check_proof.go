@@ -19,7 +19,7 @@ import (
 )
 
 // This file checks I20 from the calls that reach the cluster, and from the plans of their runs. It
-// reads neither a journal nor the record of outages. Of a site's actions and checks, it sees only
+// reads neither a journal nor the lock table. Of a site's actions and checks, it sees only
 // the scripts. check_return.go covers the others, within one journal.
 
 // callerPlan is the plan of the run that makes a call.

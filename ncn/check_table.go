@@ -156,9 +156,9 @@ func databasesCanSpareNode(
 
 // mayOtherNodeReturn reports whether a run is at work on the outage of another node.
 func (t Task) mayOtherNodeReturn(ctx context.Context) bool {
-	record, err := outage.Read(ctx, t.site.Kube)
-	return err != nil || slices.ContainsFunc(record.Entries, func(e outage.Entry) bool {
-		return e.Node != t.Node.Name && record.Holder(e.Node) != nil
+	table, err := outage.Read(ctx, t.site.Kube)
+	return err != nil || slices.ContainsFunc(table.Locks, func(e outage.Lock) bool {
+		return e.Node != t.Node.Name && table.Holder(e.Node) != nil
 	})
 }
 

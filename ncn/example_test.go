@@ -90,8 +90,8 @@ func ExampleCheck() {
 	// cordoned: true
 }
 
-// A node that has failed keeps its entry, and so holds back the outages of all other callers.
-func ExampleSite_Outages() {
+// A node that has failed keeps its lock, and so holds back the outages of all other callers.
+func ExampleSite_MaintenanceLocks() {
 	ctx := context.Background()
 	site := fakes.New(fakes.Layout{Workers: 2, Fast: true}).Site()
 	site.Actions = []ncn.Action{{
@@ -100,8 +100,8 @@ func ExampleSite_Outages() {
 	}}
 	_ = ncn.Maintain(ctx, site.Host("ncn-w001"), ncn.WithAction("flash", nil))
 
-	entries, _ := site.Outages(ctx)
-	for _, e := range entries {
+	locks, _ := site.MaintenanceLocks(ctx)
+	for _, e := range locks {
 		fmt.Println(e.Node, e.State, "owes", e.Actions)
 	}
 	_, isHeldBack := errors.AsType[*ncn.OutageLimitError](ncn.Reboot(ctx, site.Host("ncn-w002")))

@@ -10,13 +10,13 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// outageFacts are what the record of outages had on the node at planning.
+// outageFacts are what the lock table had on the node at planning.
 type outageFacts struct {
-	Entry     *outage.Entry `json:"entry,omitempty"` // which the run inherits
-	RecordUID string        `json:"recordUID,omitempty"`
-	// RecordUnread means that the plan is a repair, and was made without the record.
-	RecordUnread bool `json:"recordUnread,omitempty"`
-	// HasUnknownDebts means that the record was unread, and that a run has left the node out.
+	Lock         *outage.Lock `json:"lock,omitempty"` // which the run inherits
+	LockTableUID string       `json:"lockTableUID,omitempty"`
+	// LockTableUnread means that the plan is a repair, and was made without the lock table.
+	LockTableUnread bool `json:"lockTableUnread,omitempty"`
+	// HasUnknownDebts means that the lock table was unread, and that a run has left the node out.
 	HasUnknownDebts bool `json:"hasUnknownDebts,omitempty"`
 	// LaterChecks are owed after a power operation, which does not ask them itself.
 	LaterChecks []selected `json:"laterChecks,omitempty"`
@@ -30,14 +30,14 @@ type outageFacts struct {
 
 // debts returns what the node owes.
 func (f outageFacts) debts() []outage.Debt {
-	if f.Entry == nil {
+	if f.Lock == nil {
 		return nil
 	}
-	return f.Entry.Owes
+	return f.Lock.Owes
 }
 
 // isUnproven reports whether a run has changed the node, and has not returned it.
-func (f outageFacts) isUnproven() bool { return f.Entry != nil && f.Entry.Stage == outage.Changed }
+func (f outageFacts) isUnproven() bool { return f.Lock != nil && f.Lock.Stage == outage.Changed }
 
 func (s selected) asDebt() outage.Debt {
 	d := outage.Debt{
@@ -71,7 +71,7 @@ func (f planFacts) covers(d outage.Debt) bool {
 }
 
 // newDebtError refuses a plan that lacks what the node owes.
-func newDebtError(e *outage.Entry, d outage.Debt) error {
+func newDebtError(e *outage.Lock, d outage.Debt) error {
 	owed := selectedOf(d)
 	problem := "has not succeeded since"
 	if d.Paid {
@@ -82,12 +82,12 @@ func newDebtError(e *outage.Entry, d outage.Debt) error {
 		e.Job, owed, problem))
 }
 
-// newLostEntryError takes the owner of the node's cordon, or "".
-func newLostEntryError(node, owner string) error {
+// newLostLockError takes the owner of the node's cordon, or "".
+func newLostLockError(node, owner string) error {
 	if id, ok := journal.JobOfRun(owner, node); ok {
 		owner = "job " + id
 	}
-	return lifecycle.Precondition.Errorf("%s has left the node out of service, and the record of outages lacks "+
+	return lifecycle.Precondition.Errorf("%s has left the node out of service, and the lock table lacks "+
 		"its pending work; continue that job, or look at the node and release it by force (operation release)",
 		cmp.Or(owner, "a job"))
 }

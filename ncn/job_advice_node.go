@@ -78,8 +78,8 @@ func (n NodeState) HeldBy() (id string) {
 	if owner, isOfJob := journal.JobOfRun(strings.TrimPrefix(n.CordonedBy, "drain/"), n.Node); isOfJob {
 		id = owner
 	}
-	if n.Outage != nil && n.Outage.State != OutageWaiting {
-		id = n.Outage.Job
+	if n.Lock != nil && n.Lock.State != LockWaiting {
+		id = n.Lock.Job
 	}
 	for _, p := range n.Problems {
 		id = cmp.Or(p.Job, id)

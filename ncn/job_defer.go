@@ -98,9 +98,9 @@ func isDatabaseCheckError(cause error) bool {
 // isLeftOutOfService reports whether any run has left the node unproven, and no person has skipped
 // the node since.
 func (s *Site) isLeftOutOfService(ctx context.Context, m batchMember) (bool, error) {
-	record, err := outage.Read(ctx, s.Kube)
-	if entry := record.Entry(m.Host); entry != nil {
-		return entry.Counts() && !isPoweredOffWorker(*entry), nil
+	table, err := outage.Read(ctx, s.Kube)
+	if lock := table.Lock(m.Host); lock != nil {
+		return lock.Counts() && !isPoweredOffWorker(*lock), nil
 	}
 	if err != nil || m.Role == lifecycle.Storage {
 		return false, err

@@ -28,7 +28,7 @@ func extentsOf(losses []listedLoss) (all lossExtents) {
 	return all
 }
 
-// withExpectedLosses returns the spec with the losses of this forecast. An entry that the spec has
+// withExpectedLosses returns the spec with the losses of this forecast. A lock that the spec has
 // already is kept, because a person may have seen only the earlier forecast.
 func (f *Forecast) withExpectedLosses(spec Spec) Spec {
 	all := map[string]lossExtents{}
@@ -88,11 +88,11 @@ func (b batch) forecastDroppedDebts(ctx context.Context, nodes []NodeForecast) e
 	if !b.spec.dropsDebts() {
 		return nil
 	}
-	entries, err := b.site.Outages(ctx)
+	locks, err := b.site.MaintenanceLocks(ctx)
 	for i, n := range nodes {
 		parts := []string{}
-		for _, e := range entries {
-			if e.Node == n.Node && e.State != OutageWaiting {
+		for _, e := range locks {
+			if e.Node == n.Node && e.State != LockWaiting {
 				nodes[i].Drops = &e
 				parts = slices.Concat([]string{"job " + e.Job + " " + string(e.State)}, e.Actions, e.Checks)
 			}

@@ -50,9 +50,9 @@ func (s *Site) AwaitPreview(
 }
 
 func (s *Site) hasLiveDriver(ctx context.Context) bool {
-	entries, _ := s.Outages(ctx) // the preview reports the error
-	return slices.ContainsFunc(entries, func(e OutageEntry) bool {
-		return e.State == OutageRunning && !outage.SeemsDead(e.Heartbeat)
+	locks, _ := s.MaintenanceLocks(ctx) // the preview reports the error
+	return slices.ContainsFunc(locks, func(e MaintenanceLock) bool {
+		return e.State == LockRunning && !outage.SeemsDead(e.Heartbeat)
 	})
 }
 
@@ -64,21 +64,21 @@ func (b batch) forecastTurns(ctx context.Context, nodes []NodeForecast) []NodeFo
 	if !slices.ContainsFunc(nodes, needsTurn) {
 		return nodes
 	}
-	record, _ := b.site.readCurrentRecord(ctx) // planning reports the error
-	if len(record.Entries)+len(record.Claims)+len(record.Drains) == 0 {
+	table, _ := b.site.readCurrentLockTable(ctx) // planning reports the error
+	if len(table.Locks)+len(table.Claims)+len(table.Drains) == 0 {
 		return nodes
 	}
 	ends := map[string]func() bool{}
-	for _, e := range record.Entries {
-		ends[e.Node] = sync.OnceValue(func() bool { return b.wouldEndEntry(ctx, e) })
+	for _, e := range table.Locks {
+		ends[e.Node] = sync.OnceValue(func() bool { return b.wouldEndLock(ctx, e) })
 	}
 	return mapParallel(nodes, func(n NodeForecast) NodeForecast {
 		if !needsTurn(n) {
 			return n
 		}
 		_ = guard.Call("the planning", func() error { // after a panic, the forecast stays as planned
-			v := b.forecastVerdict(ctx, record, n.Node)
-			stays := func(e outage.Entry) bool { return e.End == outage.Drained || !ends[e.Node]() }
+			v := b.forecastVerdict(ctx, table, n.Node)
+			stays := func(e outage.Lock) bool { return e.End == outage.Drained || !ends[e.Node]() }
 			if slices.ContainsFunc(v.Stuck, stays) {
 				n.Blocked = newOutageLimitError(v)
 			} else {
@@ -94,7 +94,7 @@ func (b batch) forecastTurns(ctx context.Context, nodes []NodeForecast) []NodeFo
 }
 
 // forecastVerdict returns the zero Verdict unless other nodes are known to keep the node waiting.
-func (b batch) forecastVerdict(ctx context.Context, record outage.Record, host string) outage.Verdict {
+func (b batch) forecastVerdict(ctx context.Context, table outage.Table, host string) outage.Verdict {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	node, err := b.site.findNode(ctx, host)
@@ -108,7 +108,7 @@ func (b batch) forecastVerdict(ctx context.Context, record outage.Record, host s
 		return outage.Verdict{}
 	}
 	claim := outage.Claim{Subject: req.Subject, Need: req.Need, Limits: req.Limits}
-	if v := record.Decide(claim); v.Reason == "" || v.Holder != nil {
+	if v := table.Decide(claim); v.Reason == "" || v.Holder != nil {
 		return outage.Verdict{}
 	}
 
@@ -117,21 +117,21 @@ func (b batch) forecastVerdict(ctx context.Context, record outage.Record, host s
 		return outage.Verdict{}
 	}
 	claim.Degraded = health == nodeDegraded
-	return record.Decide(claim)
+	return table.Decide(claim)
 }
 
-// readCurrentRecord returns the record without the drains that have ended.
-func (s *Site) readCurrentRecord(ctx context.Context) (outage.Record, error) {
-	record, err := outage.Read(ctx, s.Kube)
+// readCurrentLockTable returns the lock table without the drains that have ended.
+func (s *Site) readCurrentLockTable(ctx context.Context) (outage.Table, error) {
+	table, err := outage.Read(ctx, s.Kube)
 	if err != nil {
-		return record, err
+		return table, err
 	}
-	err = callWithTimeout(ctx, func(ctx context.Context) error { return record.RemoveEndedDrains(ctx, s.Kube) })
-	return record, err
+	err = callWithTimeout(ctx, func(ctx context.Context) error { return table.RemoveEndedDrains(ctx, s.Kube) })
+	return table, err
 }
 
-// wouldEndEntry reports whether the job would get past an entry that nobody drives.
-func (b batch) wouldEndEntry(ctx context.Context, e outage.Entry) bool {
+// wouldEndLock reports whether the job would get past a lock that nobody drives.
+func (b batch) wouldEndLock(ctx context.Context, e outage.Lock) bool {
 	if e.End == outage.Drained {
 		return false
 	}
@@ -142,19 +142,19 @@ func (b batch) wouldEndEntry(ctx context.Context, e outage.Entry) bool {
 }
 
 // checkHasRoom returns Precondition if the reboot of a node would wait for a job, or be refused for
-// an entry that does not heal.
+// a lock that does not heal.
 func checkHasRoom(ctx context.Context, site *Site, node lifecycle.Node) error {
 	b := batch{site: site, spec: Spec{Op: OpReboot, Hosts: []string{node.Name}}}
-	record, err := site.readCurrentRecord(ctx)
-	if holder := record.Holder(node.Name); holder != nil {
+	table, err := site.readCurrentLockTable(ctx)
+	if holder := table.Holder(node.Name); holder != nil {
 		return lifecycle.Precondition.Errorf("job %s is at work on the node", holder.Job)
 	}
-	switch v := b.forecastVerdict(ctx, record, node.Name); {
+	switch v := b.forecastVerdict(ctx, table, node.Name); {
 	case err != nil && newFencedSite(site).readNodeHealth(ctx, node) != nodeDown:
 		return err
 	case v.Stuck == nil && v.Reason != "":
 		return lifecycle.Precondition.Errorf("%s", v.Reason)
-	case slices.ContainsFunc(v.Stuck, func(e outage.Entry) bool { return !b.wouldEndEntry(ctx, e) }):
+	case slices.ContainsFunc(v.Stuck, func(e outage.Lock) bool { return !b.wouldEndLock(ctx, e) }):
 		return newOutageLimitError(v)
 	}
 	return nil

@@ -59,10 +59,10 @@ func (f *timerFacts) listDeferred() map[string]error {
 func (b batch) checkFitForTimer(ctx context.Context, p *planner) error {
 	f := p.facts
 	switch {
-	case f.Entry != nil && f.Entry.Job == b.job, p.earlier.hasChangedNode():
+	case f.Lock != nil && f.Lock.Job == b.job, p.earlier.hasChangedNode():
 		return nil
-	case f.Entry != nil:
-		return lifecycle.Precondition.Errorf("job %s %w; release it once it is healthy", f.Entry.Job, errNotReturned)
+	case f.Lock != nil:
+		return lifecycle.Precondition.Errorf("job %s %w; release it once it is healthy", f.Lock.Job, errNotReturned)
 	case f.State.isBroken():
 		return lifecycle.Precondition.Errorf("%w; bring it back", errNodeIsDown)
 	case f.Node.Role == lifecycle.Storage:
@@ -91,9 +91,9 @@ func (b batch) checkFitForTimer(ctx context.Context, p *planner) error {
 // checkNoOtherJobHasFailed covers the time since checkNodesAreProven. The next call of the timer
 // asks the failed node's checks.
 func (b batch) checkNoOtherJobHasFailed(ctx context.Context) error {
-	record, err := outage.Read(ctx, b.site.Kube)
-	for _, e := range record.Entries {
-		if e.Job != b.job && b.site.isLeftUnproven(ctx, record, e) {
+	table, err := outage.Read(ctx, b.site.Kube)
+	for _, e := range table.Locks {
+		if e.Job != b.job && b.site.isLeftUnproven(ctx, table, e) {
 			return lifecycle.Precondition.Errorf("%s has not passed its checks since job %s; repair it", e.Node, e.Job)
 		}
 	}
@@ -101,8 +101,8 @@ func (b batch) checkNoOtherJobHasFailed(ctx context.Context) error {
 }
 
 // isLeftUnproven reports whether a job has changed the node, and nobody drives or has skipped it.
-func (s *Site) isLeftUnproven(ctx context.Context, record outage.Record, e outage.Entry) bool {
-	holder := record.Holder(e.Node)
+func (s *Site) isLeftUnproven(ctx context.Context, table outage.Table, e outage.Lock) bool {
+	holder := table.Holder(e.Node)
 	isDriven := holder != nil && !outage.SeemsDead(holder.Renewed)
 	if e.IsIntact() || isDriven || isPoweredOffWorker(e) {
 		return false
@@ -115,7 +115,7 @@ func (s *Site) isLeftUnproven(ctx context.Context, record outage.Record, e outag
 
 // isPoweredOffWorker reports whether a person has turned a worker off, and nothing else has changed
 // it. Such a node is unavailable, but has not failed.
-func isPoweredOffWorker(e outage.Entry) bool {
+func isPoweredOffWorker(e outage.Lock) bool {
 	return e.Role == lifecycle.Worker && Op(e.Op) == OpPowerOff && e.End == outage.HandedOver && !e.Barred
 }
 
@@ -269,9 +269,9 @@ func (b batch) listLastingOutages(ctx context.Context) ([]lifecycle.Outage, erro
 	if err != nil {
 		return nil, err
 	}
-	record, err := outage.Read(ctx, b.site.Kube)
-	for _, e := range record.Entries {
-		if isPoweredOffWorker(e) && record.Holder(e.Node) == nil {
+	table, err := outage.Read(ctx, b.site.Kube)
+	for _, e := range table.Locks {
+		if isPoweredOffWorker(e) && table.Holder(e.Node) == nil {
 			out = append(out, lifecycle.Outage{Host: e.Node, Reason: "powered off"})
 		}
 	}

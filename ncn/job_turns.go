@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// turns claims the nodes of a job in the record of outages. A node is planned only once its turn
+// turns claims the nodes of a job in the lock table. A node is planned only once its turn
 // has come, so that its facts are not as old as its wait.
 type turns struct {
 	batch  batch
@@ -95,7 +95,7 @@ func (b batch) takeTurn(ctx context.Context, t *turn, m batchMember, in rollout.
 		v, err = t.try(ctx, t.need, in.Unavailable)
 	}
 	switch {
-	case err != nil && t.worksWithoutRecord(ctx, t.need):
+	case err != nil && t.worksWithoutLock(ctx, t.need):
 		return "", nil
 	case lifecycle.KindOf(err).Temporary() && (t.isPreviewed || b.outwaitsFailures() || !t.hasStalled()):
 		return err.Error(), nil // the API may be on the node for which the host waits
@@ -115,8 +115,8 @@ func (b batch) takeTurn(ctx context.Context, t *turn, m batchMember, in rollout.
 	return v.Reason, t.checkMayWait(v)
 }
 
-// outwaitsFailures reports whether the job also waits for entries that nobody drives. A power cycle
-// leaves such an entry while its last node boots.
+// outwaitsFailures reports whether the job also waits for locks that nobody drives. A power cycle
+// leaves such a lock while its last node boots.
 func (b batch) outwaitsFailures() bool {
 	return b.countsOutages() || b.spec.Op == OpPowerCycle && len(b.spec.Hosts) > 1
 }
@@ -146,8 +146,8 @@ func (t *turn) checkHolderNotAlive(holder outage.Claim) error {
 	return lifecycle.Conflict.Errorf("job %s is at work on the node; wait for that job, or cancel it", holder.Job)
 }
 
-// healIfDue tries to end entries that nobody drives, and reports whether it has tried.
-func (b batch) healIfDue(ctx context.Context, t *turn, stuck []outage.Entry) bool {
+// healIfDue tries to end locks that nobody drives, and reports whether it has tried.
+func (b batch) healIfDue(ctx context.Context, t *turn, stuck []outage.Lock) bool {
 	if len(stuck) == 0 || time.Since(t.healedAt) < 12*b.site.pollInterval() {
 		return false
 	}
@@ -166,7 +166,7 @@ func (b batch) healIfDue(ctx context.Context, t *turn, stuck []outage.Entry) boo
 
 // heal runs the operation release on a node whose checks pass now. Each check is asked once before,
 // because that operation would wait for it.
-func (s *Site) heal(ctx context.Context, e outage.Entry, waive Waivers) error {
+func (s *Site) heal(ctx context.Context, e outage.Lock, waive Waivers) error {
 	began := time.Now()
 	if err := s.checkCanHeal(ctx, e, waive); err != nil {
 		return err
@@ -185,7 +185,7 @@ func (s *Site) heal(ctx context.Context, e outage.Entry, waive Waivers) error {
 	return err
 }
 
-func (s *Site) checkCanHeal(ctx context.Context, e outage.Entry, waive Waivers) error {
+func (s *Site) checkCanHeal(ctx context.Context, e outage.Lock, waive Waivers) error {
 	if e.Unfinished != "" {
 		return fmt.Errorf("%s is not finished", e.Unfinished)
 	}
@@ -207,13 +207,13 @@ func (s *Site) checkCanHeal(ctx context.Context, e outage.Entry, waive Waivers) 
 }
 
 // noteIfSkipped tells other programs that a person has skipped the node in its job, and returns the
-// entry as it is then.
-func (s *Site) noteIfSkipped(ctx context.Context, e outage.Entry) outage.Entry {
+// lock as it is then.
+func (s *Site) noteIfSkipped(ctx context.Context, e outage.Lock) outage.Lock {
 	if !s.isSkippedInJob(ctx, e) {
 		return e
 	}
-	if _, err := outage.Update(ctx, s.Kube, e.Node, func(r *outage.Record) error {
-		if now := r.Entry(e.Node); now != nil && now.Stamp == e.Stamp {
+	if _, err := outage.Update(ctx, s.Kube, e.Node, func(r *outage.Table) error {
+		if now := r.Lock(e.Node); now != nil && now.Stamp == e.Stamp {
 			now.End = outage.Skipped
 		}
 		return nil
@@ -223,7 +223,7 @@ func (s *Site) noteIfSkipped(ctx context.Context, e outage.Entry) outage.Entry {
 	return e
 }
 
-func (s *Site) isSkippedInJob(ctx context.Context, e outage.Entry) bool {
+func (s *Site) isSkippedInJob(ctx context.Context, e outage.Lock) bool {
 	if e.End != outage.Failed || isNil(s.Journal) {
 		return false
 	}
@@ -238,27 +238,27 @@ func (s *Site) recordSkip(ctx context.Context, node string) {
 	if isNil(s.Kube) {
 		return
 	}
-	record, _ := outage.Read(ctx, s.Kube) // the next caller with this journal catches up
-	if e := record.Entry(node); e != nil && record.Holder(node) == nil {
+	table, _ := outage.Read(ctx, s.Kube) // the next caller with this journal catches up
+	if e := table.Lock(node); e != nil && table.Holder(node) == nil {
 		s.noteIfSkipped(ctx, *e)
 	}
 }
 
 // listUnavailable is [rollout.Rollout.Unavailable]: the nodes that are out for other reasons, and
-// those of the job's own nodes that have an entry without a driver, so that they go first. The rest
-// of the record counts when a node takes its turn.
+// those of the job's own nodes that have a lock without a driver, so that they go first. The rest
+// of the lock table counts when a node takes its turn.
 func (ts *turns) listUnavailable(ctx context.Context) ([]lifecycle.Outage, error) {
-	return ts.mergeWithRecord(ctx, ts.batch.site.UnavailableNodes)
+	return ts.mergeWithLockTable(ctx, ts.batch.site.UnavailableNodes)
 }
 
 // listStillUnavailable is [rollout.Rollout.StillUnavailable].
 func (ts *turns) listStillUnavailable(ctx context.Context, hosts []string) ([]lifecycle.Outage, error) {
-	return ts.mergeWithRecord(ctx, func(ctx context.Context) ([]lifecycle.Outage, error) {
+	return ts.mergeWithLockTable(ctx, func(ctx context.Context) ([]lifecycle.Outage, error) {
 		return ts.batch.site.listUnavailableAmong(ctx, hosts)
 	})
 }
 
-func (ts *turns) mergeWithRecord(
+func (ts *turns) mergeWithLockTable(
 	ctx context.Context, list func(context.Context) ([]lifecycle.Outage, error),
 ) ([]lifecycle.Outage, error) {
 	site := ts.batch.site
@@ -267,30 +267,30 @@ func (ts *turns) mergeWithRecord(
 	if err != nil {
 		return nil, err
 	}
-	record := before
+	table := before
 	if slices.ContainsFunc(out, func(o lifecycle.Outage) bool { return !before.Counts(o.Host) }) {
-		record, _ = outage.Read(ctx, site.Kube)
+		table, _ = outage.Read(ctx, site.Kube)
 	}
-	expectsDrains := ts.batch.expectsDrainedNodes(record, out)
+	expectsDrains := ts.batch.expectsDrainedNodes(table, out)
 	var listed []lifecycle.Outage
 	isListed := map[string]bool{}
 	for _, o := range out {
-		entry, isOwn := record.Entry(o.Host), ts.hasIdleEntry(record, o.Host)
-		isRemoved := entry != nil && !entry.Counts() && o.Reason == notInKubernetes
-		if isRemoved || !isOwn && (before.Counts(o.Host) || record.Counts(o.Host)) {
+		lock, isOwn := table.Lock(o.Host), ts.hasIdleLock(table, o.Host)
+		isRemoved := lock != nil && !lock.Counts() && o.Reason == notInKubernetes
+		if isRemoved || !isOwn && (before.Counts(o.Host) || table.Counts(o.Host)) {
 			continue
 		}
-		if isOwn && slices.Contains(entry.Runs, o.By) {
-			o = ts.batch.describeOwnOutage(*entry)
+		if isOwn && slices.Contains(lock.Runs, o.By) {
+			o = ts.batch.describeOwnLock(*lock)
 		}
-		if expectsDrains && record.Drain(o.Host) != nil {
+		if expectsDrains && table.Drain(o.Host) != nil {
 			o.By = "" // so that the job does not defer the node
 		}
 		listed, isListed[o.Host] = append(listed, o), true
 	}
-	for _, e := range record.Entries {
-		if ts.hasIdleEntry(record, e.Node) && e.Counts() && !isListed[e.Node] {
-			listed = append(listed, ts.batch.describeOwnOutage(e))
+	for _, e := range table.Locks {
+		if ts.hasIdleLock(table, e.Node) && e.Counts() && !isListed[e.Node] {
+			listed = append(listed, ts.batch.describeOwnLock(e))
 		}
 	}
 	return listed, nil
@@ -298,25 +298,25 @@ func (ts *turns) mergeWithRecord(
 
 // expectsDrainedNodes reports whether the request repeats a drain, or names only drained nodes.
 // Other jobs leave a drained node alone, because somebody may be working on it.
-func (b batch) expectsDrainedNodes(record outage.Record, unavailable []lifecycle.Outage) bool {
+func (b batch) expectsDrainedNodes(table outage.Table, unavailable []lifecycle.Outage) bool {
 	if b.timer != nil {
 		return false
 	}
 	isUndrained := func(host string) bool {
 		isOut := slices.ContainsFunc(unavailable, func(o lifecycle.Outage) bool { return o.Host == host })
-		return !isOut || record.Drain(host) == nil
+		return !isOut || table.Drain(host) == nil
 	}
 	return b.spec.Op == OpDrain || !slices.ContainsFunc(b.spec.Hosts, isUndrained)
 }
 
-// hasIdleEntry reports whether a node of the job has an entry that no other job drives.
-func (ts *turns) hasIdleEntry(record outage.Record, node string) bool {
-	holder := record.Holder(node)
-	return ts.byHost[node].isNode() && record.Entry(node) != nil && (holder == nil || holder.Job == ts.batch.job)
+// hasIdleLock reports whether a node of the job has a lock that no other job drives.
+func (ts *turns) hasIdleLock(table outage.Table, node string) bool {
+	holder := table.Holder(node)
+	return ts.byHost[node].isNode() && table.Lock(node) != nil && (holder == nil || holder.Job == ts.batch.job)
 }
 
-// describeOwnOutage names an owner if the job has to wait for the node instead of repairing it.
-func (b batch) describeOwnOutage(e outage.Entry) lifecycle.Outage {
+// describeOwnLock names an owner if the job has to wait for the node instead of repairing it.
+func (b batch) describeOwnLock(e outage.Lock) lifecycle.Outage {
 	o := lifecycle.Outage{Host: e.Node, Reason: "left out of service by job " + e.Job}
 	isHalfBuilt := e.Rebuilds && e.Stage == outage.Changed
 	if e.Job != b.job && (e.MayRunAction() || isHalfBuilt && !b.spec.Op.Rebuilds()) {

@@ -37,8 +37,8 @@ type NodeState struct {
 	// Kubernetes is "ready", or tells why the node takes no pods. Storage nodes have no such state.
 	Kubernetes string `json:"kubernetes,omitempty"`
 	CordonedBy string `json:"cordonedBy,omitempty"` // a run, "drain/RUN", or "an administrator"
-	// Outage is the node's entry in the record of outages, or nil.
-	Outage *OutageEntry `json:"outage,omitempty"`
+	// Lock is the node's lock in the lock table, or nil.
+	Lock *MaintenanceLock `json:"lock,omitempty"`
 
 	// LastRun is the newest run of this package that locked the node.
 	LastRun      string          `json:"lastRun,omitempty"`
@@ -121,10 +121,10 @@ func (s *Site) hasLeftPeers(ctx context.Context, node lifecycle.Node) bool {
 
 // clusterView is what Kubernetes knows of the nodes.
 type clusterView struct {
-	nodes               map[string]kube.Node // nil at a site without Kubernetes
-	record              outage.Record
-	entries             []OutageEntry
-	nodesErr, recordErr error
+	nodes              map[string]kube.Node // nil at a site without Kubernetes
+	table              outage.Table
+	locks              []MaintenanceLock
+	nodesErr, tableErr error
 }
 
 func (s *Site) viewCluster(ctx context.Context, nodes []lifecycle.Node) (v clusterView) {
@@ -145,9 +145,9 @@ func (s *Site) viewCluster(ctx context.Context, nodes []lifecycle.Node) (v clust
 		}
 		return err
 	})
-	v.recordErr = callWithTimeout(ctx, func(ctx context.Context) (err error) {
-		v.record, err = outage.Read(ctx, s.Kube)
-		v.entries = describeRecord(v.record)
+	v.tableErr = callWithTimeout(ctx, func(ctx context.Context) (err error) {
+		v.table, err = outage.Read(ctx, s.Kube)
+		v.locks = describeLockTable(v.table)
 		return err
 	})
 	return v
@@ -155,18 +155,18 @@ func (s *Site) viewCluster(ctx context.Context, nodes []lifecycle.Node) (v clust
 
 func (v clusterView) describe(o *nodeObservation) {
 	state := &o.state
-	if v.recordErr != nil {
-		state.Errors["outages"] = v.recordErr.Error()
+	if v.tableErr != nil {
+		state.Errors["locks"] = v.tableErr.Error()
 	}
-	if at := slices.IndexFunc(v.entries, func(e OutageEntry) bool { return e.Node == state.Node }); at >= 0 {
-		entry := v.entries[at]
-		state.Outage = &entry
-		o.isAbandoned = entry.isIdle() || outage.SeemsDead(entry.Heartbeat)
+	if at := slices.IndexFunc(v.locks, func(e MaintenanceLock) bool { return e.Node == state.Node }); at >= 0 {
+		lock := v.locks[at]
+		state.Lock = &lock
+		o.isAbandoned = lock.isIdle() || outage.SeemsDead(lock.Heartbeat)
 	}
-	if e := v.record.Entry(state.Node); e != nil {
+	if e := v.table.Lock(state.Node); e != nil {
 		for _, d := range e.Owes {
 			if d.Paid && d.IsDueOn(o.id.Boot) {
-				state.Outage.Actions = append(slices.Clip(state.Outage.Actions), d.Name)
+				state.Lock.Actions = append(slices.Clip(state.Lock.Actions), d.Name)
 			}
 		}
 		o.isInRebuild = e.Rebuilds
@@ -185,31 +185,31 @@ func (v clusterView) describe(o *nodeObservation) {
 		o.isMissing = known.BootID == ""
 		o.hasCordonOfRun = kubenode.HasCordonOfRun(known)
 		o.isDrained = kubenode.HasRequestedCordon(known)
-		o.isUnrecorded = kubenode.IsLeftByRun(known) && state.Outage == nil && v.recordErr == nil
+		o.isUnrecorded = kubenode.IsLeftByRun(known) && state.Lock == nil && v.tableErr == nil
 	}
 }
 
 // listProblemsOfOutage returns what keeps a node that is otherwise complete out of service.
 func (o nodeObservation) listProblemsOfOutage() []Problem {
-	entry := o.state.Outage
+	lock := o.state.Lock
 	p := Problem{Description: "a run that has ended left it cordoned", Repair: OpUncordon}
 	switch {
 	case o.isUnrecorded:
-		const what = "a run has left it out of service, and the record of outages lacks its pending work"
+		const what = "a run has left it out of service, and the lock table lacks its pending work"
 		return []Problem{{Description: what, Repair: OpRelease, Force: true}}
 	case !o.isAbandoned && !o.isDrained:
 		return nil
 	case o.hasLeftPeers:
 		p = Problem{Description: "it has left etcd or Ceph for a rebuild that is not finished", Repair: OpRebuild}
-	case o.isAbandoned && !entry.isIdle() && !o.isDrained:
-		p = Problem{Description: "the process of job " + entry.Job + " sends no heartbeat", Repair: OpRelease}
-	case !o.isDrained && entry.State == OutageInterrupted:
-		p = Problem{Description: "job " + entry.Job + " was interrupted", Repair: OpRelease}
+	case o.isAbandoned && !lock.isIdle() && !o.isDrained:
+		p = Problem{Description: "the process of job " + lock.Job + " sends no heartbeat", Repair: OpRelease}
+	case !o.isDrained && lock.State == LockInterrupted:
+		p = Problem{Description: "job " + lock.Job + " was interrupted", Repair: OpRelease}
 	case !o.isDrained && !o.hasCordonOfRun:
 		p = Problem{Description: "it has not passed its checks since its outage", Repair: OpRelease}
 	}
-	if o.isAbandoned && len(entry.Actions) > 0 {
-		p.Job, p.Action = entry.Job, entry.Actions[0]
+	if o.isAbandoned && len(lock.Actions) > 0 {
+		p.Job, p.Action = lock.Job, lock.Actions[0]
 	}
 	return []Problem{p}
 }
@@ -221,10 +221,10 @@ type nodeObservation struct {
 	resetsSystem   bool
 	hasCordonOfRun bool
 	isDrained      bool // cordoned at the request of a person
-	isAbandoned    bool // the record has the node, and no driver seems to be alive
-	isInRebuild    bool // according to the record
+	isAbandoned    bool // the lock table has the node, and no driver seems to be alive
+	isInRebuild    bool // according to the lock table
 	hasLeftPeers   bool
-	isUnrecorded   bool // a run has left the node out of service, and the record has no entry
+	isUnrecorded   bool // a run has left the node out of service, and the lock table has no lock
 	isMissing      bool // no kubelet has registered in Kubernetes
 	files          files.State
 	permit         permit.State

@@ -23,9 +23,9 @@ func (r *factReader) findRevertTime() time.Time {
 // hasNewestVolumeData reports whether an unfinished rebuild took the backup after its drain, or has
 // already erased any newer data. The node must also have stayed out of service since.
 func (r *factReader) hasNewestVolumeData(source backup.Summary) bool {
-	node, entry, p, runs := r.facts.Kube, r.facts.Entry, r.permit, r.files.Last.Runs
+	node, lock, p, runs := r.facts.Kube, r.facts.Lock, r.permit, r.files.Last.Runs
 	isSchedulable := node.UID != "" && !node.Cordoned && node.CordonOwner == ""
-	if isSchedulable || entry == nil || entry.Unfit { // an unfit node has run pods between two cordons
+	if isSchedulable || lock == nil || lock.Unfit { // an unfit node has run pods between two cordons
 		return false
 	}
 	if slices.Contains(runs, node.CordonOwner) && slices.Contains(runs, source.Run) {
@@ -33,7 +33,7 @@ func (r *factReader) hasNewestVolumeData(source backup.Summary) bool {
 	}
 
 	// Another cordon may have followed months of service, so the permit must be from this outage.
-	isUnfinished := r.facts.isUnproven() && entry.Rebuilds && !p.Time.Before(entry.Since)
+	isUnfinished := r.facts.isUnproven() && lock.Rebuilds && !p.Time.Before(lock.Since)
 	mayHaveNewerData := p.Silent && !p.MayHaveErased(r.inspected)
 	return isUnfinished && p.Backup == source.Prefix && !mayHaveNewerData && r.hasCordonOfPermit()
 }

@@ -27,7 +27,7 @@ const unknownData = "unknown"
 func (r *factReader) readUnsavedFiles(ctx context.Context) error {
 	f, t := r.facts, r.target()
 	if !t.answers() {
-		f.Record.Unsaved = t.recordedScan(ctx, f.Entry != nil && f.Entry.Rebuilds)
+		f.Record.Unsaved = t.recordedScan(ctx, f.Lock != nil && f.Lock.Rebuilds)
 	}
 	scope := r.site.newScanScope()
 	if scope.SkipsEverything() {

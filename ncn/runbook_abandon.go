@@ -20,7 +20,7 @@ func (r *runbook) awaitEvictedStep() lifecycle.Step {
 		Summary: "if the drain was abandoned, uncordon " + r.facts.Node.Name + " and wait for the evicted workloads",
 		Help:    "Run kubectl describe on the pods named in the error. Repair them, then continue the job.",
 		Do: func(ctx context.Context) error {
-			if !r.writesEntry() { // a plain drain, which has undone its own cordon
+			if !r.writesLock() { // a plain drain, which has undone its own cordon
 				return r.recordIfUnrecovered(ctx, r.waitForEvicted(ctx, timeout))
 			}
 			if err := r.newService().Undo(ctx); err != nil {
@@ -56,13 +56,13 @@ func (r *runbook) waitForEvicted(ctx context.Context, timeout time.Duration) err
 		})
 }
 
-// recordIfUnrecovered gives the node of a plain drain an entry after a failed wait, so that it
-// holds back later jobs. Other runs write that entry in their last final step.
+// recordIfUnrecovered gives the node of a plain drain a lock after a failed wait, so that it
+// holds back later jobs. Other runs write that lock in their last final step.
 func (r *runbook) recordIfUnrecovered(ctx context.Context, failure error) error {
-	if failure == nil || r.facts.Entry != nil {
+	if failure == nil || r.facts.Lock != nil {
 		return failure
 	}
-	e := r.reservation.firstEntry(ctx)
+	e := r.reservation.firstLock(ctx)
 	e.Stage, e.End = outage.Returned, outage.Failed
 	e.Owes = []outage.Debt{{Name: checkWorkloads, Before: string(NextNode), Platform: true}}
 	return joinFailures(failure, r.reservation.claimant.hold.Keep(ctx, &e))

@@ -114,7 +114,7 @@ type Site struct {
 	Credentials lifecycle.Credentials
 
 	// Journal records the jobs, also those of the verbs, so that they can be continued. With nil,
-	// only the record of outages remembers a node: see [Site.Outages].
+	// only the lock table remembers a node: see [Site.MaintenanceLocks].
 	Journal journal.Journal
 	// Observer receives the events of every verb, and of every job of a service that has [Kind],
 	// also of other kinds. Several jobs may call it concurrently. nil is allowed.
@@ -297,7 +297,7 @@ func (s *Site) findNode(ctx context.Context, name string) (lifecycle.Node, error
 }
 
 // UnavailableNodes returns the masters and workers that are cordoned, not ready or not in
-// Kubernetes, whoever has caused that. See also [Site.Outages].
+// Kubernetes, whoever has caused that. See also [Site.MaintenanceLocks].
 func (s *Site) UnavailableNodes(ctx context.Context) ([]lifecycle.Outage, error) {
 	if err := s.requireTransports(viaInventory, viaKube); err != nil {
 		return nil, lifecycle.Wrap(err, "")

@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/outage"
 )
 
-// claimant claims one node of a request in the record of outages: first for the job, which waits
+// claimant claims one node of a request in the lock table: first for the job, which waits
 // for the node's turn, and then for the run.
 type claimant struct {
 	site    *Site // without fences, which ask the claimant
@@ -76,9 +76,9 @@ func (c *claimant) newRequest(ctx context.Context, need outage.Need) (_ outage.R
 	return outage.Request{Subject: c.subject, Need: need, Erases: c.spec.Op.Erases(), Limits: limits}, err
 }
 
-// worksWithoutRecord reports whether the work may begin although the record cannot be used.
+// worksWithoutLock reports whether the work may begin although the lock table cannot be used.
 // Kubernetes may need the node in order to answer.
-func (c *claimant) worksWithoutRecord(ctx context.Context, need outage.Need) bool {
+func (c *claimant) worksWithoutLock(ctx context.Context, need outage.Need) bool {
 	switch need {
 	case outage.Capacity:
 		return c.probeHealth(ctx) == nodeDown
@@ -88,19 +88,19 @@ func (c *claimant) worksWithoutRecord(ctx context.Context, need outage.Need) boo
 	return !c.spec.Op.has(returnsToService)
 }
 
-// mayUncordonUnclaimed reports whether an uncordon may go on although the record can only be read,
-// as when a webhook for ConfigMaps needs the node. A run writes its entry before each change, so a
-// node that the record shows as unchanged is safe to return.
+// mayUncordonUnclaimed reports whether an uncordon may go on although the lock table can only be
+// read, as when a webhook for ConfigMaps needs the node. A run writes its lock before each change,
+// so a node that the lock table shows as unchanged is safe to return.
 func (c *claimant) mayUncordonUnclaimed(ctx context.Context) bool {
 	if !c.spec.Op.isOneOf(OpUncordon, OpRelease) || c.spec.Force != "" {
 		return false
 	}
-	record, err := outage.Read(ctx, c.site.Kube)
+	table, err := outage.Read(ctx, c.site.Kube)
 	if err != nil {
 		return false
 	}
-	entry, holder := record.Entry(c.node.Name), record.Holder(c.node.Name)
-	isIntact := entry == nil || entry.IsIntact()
+	lock, holder := table.Lock(c.node.Name), table.Holder(c.node.Name)
+	isIntact := lock == nil || lock.IsIntact()
 	isFree := holder == nil || holder.Job == c.subject.Job || outage.SeemsDead(holder.Renewed)
 	return isIntact && isFree
 }
@@ -114,9 +114,9 @@ func (c *claimant) hasStalledFor(limit time.Duration) bool {
 	return time.Since(c.stalledSince) >= limit
 }
 
-// checkMayWait refuses to wait for entries that nobody drives.
+// checkMayWait refuses to wait for locks that nobody drives.
 func (c *claimant) checkMayWait(v outage.Verdict) error {
-	hasFailed := func(e outage.Entry) bool { return e.End == outage.Failed || e.End == outage.Skipped }
+	hasFailed := func(e outage.Lock) bool { return e.End == outage.Failed || e.End == outage.Skipped }
 	switch {
 	case v.Stuck == nil:
 		c.stalledSince = time.Time{}

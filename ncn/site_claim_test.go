@@ -17,10 +17,10 @@ func (s *scene) newClaimant() *claimant {
 	return c
 }
 
-// outageEntryFor records an outage of the node, without a driver.
-func outageEntryFor(node string) func(*scene) {
+// lockFor records an outage of the node, without a driver.
+func lockFor(node string) func(*scene) {
 	return func(s *scene) {
-		s.singleNodeKube().record.SetEntry(node, &outage.Entry{Subject: outage.Subject{Node: node}})
+		s.singleNodeKube().table.SetLock(node, &outage.Lock{Subject: outage.Subject{Node: node}})
 	}
 }
 
@@ -28,7 +28,7 @@ func outageEntryFor(node string) func(*scene) {
 func outageGrantFor(node string) func(*scene) {
 	return func(s *scene) {
 		subject := outage.Subject{Node: node, Role: s.facts.Node.Role}
-		s.singleNodeKube().record.Claims = []outage.Claim{{Subject: subject, Need: outage.Capacity, Granted: true}}
+		s.singleNodeKube().table.Claims = []outage.Claim{{Subject: subject, Need: outage.Capacity, Granted: true}}
 	}
 }
 
@@ -55,11 +55,11 @@ func TestOnlyANodeThatIsProvenDownBypassesTheLimit(t *testing.T) {
 		"wiped, but running Ceph":    {with{inRole(lifecycle.Storage), isWiped, inspectPrints("ceph osd")}, nodeInService},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newReadyScene(tt.changes, with{outageEntryFor("w2")})
-			require.Equal(t, tt.want != nodeInService, s.isGrantedCapacity(t), "beside an idle entry")
+			s := newReadyScene(tt.changes, with{lockFor("w2")})
+			require.Equal(t, tt.want != nodeInService, s.isGrantedCapacity(t), "beside an idle lock")
 			busy := newReadyScene(tt.changes, with{outageGrantFor("w2"), forOp(OpReboot)})
 			require.Equal(t, tt.want == nodeDown, busy.isGrantedCapacity(t), "beside a running job")
-			require.Equal(t, tt.want == nodeDown, s.newClaimant().worksWithoutRecord(t.Context(), outage.Capacity))
+			require.Equal(t, tt.want == nodeDown, s.newClaimant().worksWithoutLock(t.Context(), outage.Capacity))
 		})
 	}
 }
@@ -93,9 +93,9 @@ func TestClaimFailsWhileTheZoneIsUnknown(t *testing.T) {
 	}
 }
 
-func TestOnlyARepairReturnsANodeWithoutTheRecord(t *testing.T) {
+func TestOnlyARepairReturnsANodeWithoutTheLockTable(t *testing.T) {
 	works := func(op Op, need outage.Need) bool {
-		return newReadyScene(with{forOp(op)}).newClaimant().worksWithoutRecord(t.Context(), need)
+		return newReadyScene(with{forOp(op)}).newClaimant().worksWithoutLock(t.Context(), need)
 	}
 	require.True(t, works(OpReboot, outage.Repair))
 	require.True(t, works(OpRestore, outage.NodeOnly))
@@ -118,7 +118,7 @@ func TestClaimDoesNotWaitForAnAbandonedOutage(t *testing.T) {
 		"": true, outage.HandedOver: true, outage.Failed: false, outage.Skipped: false,
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c, stuck := newScene().newClaimant(), outage.Verdict{Stuck: []outage.Entry{{End: end}}}
+			c, stuck := newScene().newClaimant(), outage.Verdict{Stuck: []outage.Lock{{End: end}}}
 			require.Equal(t, waits, c.checkMayWait(stuck) == nil, end)
 			time.Sleep(time.Hour)
 			require.ErrorAs(t, c.checkMayWait(stuck), new(*OutageLimitError))

@@ -190,9 +190,9 @@ func (s *Site) tryReadRebuild(ctx context.Context, m machine.Machine) (installat
 		return "", ""
 	}
 	_ = callWithTimeout(ctx, func(ctx context.Context) error {
-		record, err := outage.Read(ctx, s.Kube)
-		if entry := record.Entry(m.Node.Name); entry != nil {
-			installation, source = entry.OldInstallation, entry.Backup
+		table, err := outage.Read(ctx, s.Kube)
+		if lock := table.Lock(m.Node.Name); lock != nil {
+			installation, source = lock.OldInstallation, lock.Backup
 		}
 		return err
 	})

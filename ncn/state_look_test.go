@@ -16,11 +16,11 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// singleNodeKube has the scene's Node and the outage record. It accepts writes, and drops them.
+// singleNodeKube has the scene's Node and the lock table. It accepts writes, and drops them.
 type singleNodeKube struct {
 	kube.API
 	node               kube.Node
-	record             outage.Record
+	table              outage.Table
 	nodeErr, recordErr error
 }
 
@@ -32,8 +32,8 @@ func (k singleNodeKube) Node(context.Context, string) (kube.Node, error) {
 }
 
 func (k singleNodeKube) Objects(context.Context, kube.ObjectQuery) ([]kube.Object, error) {
-	record, _ := json.Marshal(k.record)
-	manifest := fmt.Appendf(nil, `{"data":{"record":%q}}`, record)
+	record, _ := json.Marshal(k.table)
+	manifest := fmt.Appendf(nil, `{"data":{"locks.json":%q}}`, record)
 	return []kube.Object{{Meta: kube.Meta{UID: "record"}, JSON: manifest}}, k.recordErr
 }
 

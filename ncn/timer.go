@@ -125,11 +125,11 @@ func (t Timer) Preview(ctx context.Context, opts ...job.PreviewOption) (job.Prev
 
 // previewReleases returns a [RestError] unless Run could release all failed nodes.
 func (c *timerCall) previewReleases(ctx context.Context) error {
-	record, err := outage.Read(ctx, c.Site.Kube)
+	table, err := outage.Read(ctx, c.Site.Kube)
 	if err != nil {
 		return err
 	}
-	if c.broken, err = c.findBrokenWorkloads(ctx, record); err != nil {
+	if c.broken, err = c.findBrokenWorkloads(ctx, table); err != nil {
 		return err
 	}
 	return c.checkNodesAreProven(ctx, c.Site.checkCanHeal)
@@ -273,7 +273,7 @@ func (c *timerCall) run(ctx context.Context) error {
 	return c.drive(ctx, id)
 }
 
-func (c *timerCall) release(ctx context.Context, e outage.Entry, waive Waivers) error {
+func (c *timerCall) release(ctx context.Context, e outage.Lock, waive Waivers) error {
 	err := c.Site.heal(ctx, e, waive)
 	c.hasReleased = c.hasReleased || err == nil
 	return err
@@ -335,7 +335,7 @@ func (c *timerCall) finishInterruptedJob(ctx context.Context, s job.Status) erro
 	if at < 0 || c.result.Jobs[at].State == lifecycle.StateOpen {
 		return err
 	}
-	// The job also fails for a skipped node. The record of outages decides about that node.
+	// The job also fails for a skipped node. The lock table decides about that node.
 	hasFailed := func(h job.HostStatus) bool { return h.State.IsFailure() }
 	ended := c.result.Jobs[at]
 	if s.Canceled == "" && (ended.Canceled != "" || slices.ContainsFunc(ended.Hosts, hasFailed)) {

@@ -92,19 +92,19 @@ func waitsOnlyForPerson(s job.Status) bool {
 }
 
 // checkNodesAreProven keeps a bad update at its first node, whatever the limits tolerate. heal is
-// called for each entry that nobody seems to drive, and takes no node from a live driver.
+// called for each lock that nobody seems to drive, and takes no node from a live driver.
 func (c *timerCall) checkNodesAreProven(
-	ctx context.Context, heal func(context.Context, outage.Entry, Waivers) error,
+	ctx context.Context, heal func(context.Context, outage.Lock, Waivers) error,
 ) error {
-	record, err := outage.Read(ctx, c.Site.Kube)
+	table, err := outage.Read(ctx, c.Site.Kube)
 	if err != nil {
 		return err
 	}
-	for _, e := range record.Entries {
-		if isPoweredOffWorker(e) && record.Holder(e.Node) == nil {
+	for _, e := range table.Locks {
+		if isPoweredOffWorker(e) && table.Holder(e.Node) == nil {
 			_ = heal(ctx, e, nil) // until it is back, it only counts against the limit
 		}
-		if !c.Site.isLeftUnproven(ctx, record, e) {
+		if !c.Site.isLeftUnproven(ctx, table, e) {
 			continue
 		}
 		waive, err := c.findWorkloadWaiver(ctx, e)
@@ -118,15 +118,15 @@ func (c *timerCall) checkNodesAreProven(
 			return cmp.Or(ctx.Err(), newUnprovenError(e.Job, e.Node, err))
 		}
 	}
-	if err := c.checkNoEntryIsLost(ctx, record); err != nil {
+	if err := c.checkNoLockIsLost(ctx, table); err != nil {
 		return err
 	}
-	return c.checkNodesWithoutEntry(ctx)
+	return c.checkNodesWithoutLock(ctx)
 }
 
-// checkConditionHasEnded repeats the one check that no entry owes. Otherwise each call would
+// checkConditionHasEnded repeats the one check that no lock owes. Otherwise each call would
 // release the node, and reboot it again.
-func (c *timerCall) checkConditionHasEnded(ctx context.Context, e outage.Entry) error {
+func (c *timerCall) checkConditionHasEnded(ctx context.Context, e outage.Lock) error {
 	runs, err := c.Site.loadRuns(ctx, e.Runs...)
 	hasFailed := runs.lastAttempt(checkStepID(checkCondition, NextNode)).Outcome == lifecycle.OutcomeFailed
 	if !hasFailed || c.Spec.If == "" {
@@ -135,29 +135,29 @@ func (c *timerCall) checkConditionHasEnded(ctx context.Context, e outage.Entry) 
 	return conditionHasEnded(ctx, Task{site: c.Site, Spec: c.Spec, Node: runs[len(runs)-1].facts.Node})
 }
 
-// checkNoEntryIsLost finds a failed node by its cordon or taint, if somebody has deleted the
-// record.
-func (c *timerCall) checkNoEntryIsLost(ctx context.Context, before outage.Record) error {
+// checkNoLockIsLost finds a failed node by its cordon or taint, if somebody has deleted the lock
+// table.
+func (c *timerCall) checkNoLockIsLost(ctx context.Context, before outage.Table) error {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	nodes, err := c.Site.Kube.Nodes(ctx)
 	for _, n := range nodes {
-		if !kubenode.IsLeftByRun(n) || before.Entry(n.Name) != nil {
+		if !kubenode.IsLeftByRun(n) || before.Lock(n.Name) != nil {
 			continue
 		}
 		switch now, err := outage.Read(ctx, c.Site.Kube); {
 		case err != nil:
 			return err
-		case now.Entry(n.Name) == nil:
-			return &RestError{Node: n.Name, Reason: "has the cordon or taint of a run, and no entry in the record"}
+		case now.Lock(n.Name) == nil:
+			return &RestError{Node: n.Name, Reason: "has the cordon or taint of a run, and no lock in the lock table"}
 		}
 	}
 	return err
 }
 
-// checkNodesWithoutEntry asks the nodes that the last job may have broken outside an outage: by an
+// checkNodesWithoutLock asks the nodes that the last job may have broken outside an outage: by an
 // action before it, or during a soak. A later release or repair takes the place of the checks.
-func (c *timerCall) checkNodesWithoutEntry(ctx context.Context) error {
+func (c *timerCall) checkNodesWithoutLock(ctx context.Context) error {
 	var f jobFacts
 	spec, err := job.SpecOf[Spec](c.last)
 	if isOurs := err == nil && decodeKeepingNumbers(c.last.Facts, &f) == nil && f.Timer != nil; !isOurs {
@@ -174,7 +174,7 @@ func (c *timerCall) checkNodesWithoutEntry(ctx context.Context) error {
 	return c.checkLastWave(ctx, b)
 }
 
-// checkSurvivedActions leaves a node to the record of outages once its outage has begun.
+// checkSurvivedActions leaves a node to the lock table once its outage has begun.
 func (b batch) checkSurvivedActions(ctx context.Context, h job.HostStatus) error {
 	runs, err := b.site.loadRuns(ctx, h.Run)
 	if err != nil || runs.hasChangedNode() || !runs.hasBegunAnyAction() {

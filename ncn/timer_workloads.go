@@ -19,9 +19,9 @@ const brokenWorkloadDelay = 12 * time.Hour
 
 // findBrokenWorkloads returns the recorded workloads that have still not recovered, and those that
 // are failing on a node without the update now.
-func (c *timerCall) findBrokenWorkloads(ctx context.Context, record outage.Record) ([]outage.BrokenWorkload, error) {
+func (c *timerCall) findBrokenWorkloads(ctx context.Context, table outage.Table) ([]outage.BrokenWorkload, error) {
 	var broken []outage.BrokenWorkload
-	for _, known := range record.BrokenWorkloads {
+	for _, known := range table.BrokenWorkloads {
 		unrecovered, err := c.listUnrecovered(ctx, known.Node, known.Workload)
 		if err != nil {
 			return nil, err
@@ -31,11 +31,11 @@ func (c *timerCall) findBrokenWorkloads(ctx context.Context, record outage.Recor
 		}
 	}
 
-	for _, e := range record.Entries {
-		if e.Stage != outage.Returned || !c.Site.isLeftUnproven(ctx, record, e) {
+	for _, e := range table.Locks {
+		if e.Stage != outage.Returned || !c.Site.isLeftUnproven(ctx, table, e) {
 			continue
 		}
-		unrecovered, err := c.listUnrecoveredOfEntry(ctx, e)
+		unrecovered, err := c.listUnrecoveredOfLock(ctx, e)
 		if err != nil {
 			return nil, err
 		}
@@ -69,7 +69,7 @@ func (c *timerCall) recordBrokenWorkloads(ctx context.Context) error {
 		return nil
 	}
 
-	_, err = outage.Update(ctx, c.Site.Kube, c.Name, func(r *outage.Record) error {
+	_, err = outage.Update(ctx, c.Site.Kube, c.Name, func(r *outage.Table) error {
 		wasChecked := func(b outage.BrokenWorkload) bool {
 			return containsWorkload(before.BrokenWorkloads, b.Workload) || containsWorkload(c.broken, b.Workload)
 		}
@@ -89,13 +89,13 @@ func (c *timerCall) listUnrecovered(
 	return workload.Baseline{Workloads: workloads}.ListUnrecovered(ctx, c.Site.Kube, node, c.Site.newStability())
 }
 
-func (c *timerCall) listUnrecoveredOfEntry(ctx context.Context, e outage.Entry) ([]workload.Workload, error) {
-	baseline, _ := workload.Unpack(e.Work) // the attempt to release the node reports a damaged entry
+func (c *timerCall) listUnrecoveredOfLock(ctx context.Context, e outage.Lock) ([]workload.Workload, error) {
+	baseline, _ := workload.Unpack(e.Work) // the attempt to release the node reports a damaged lock
 	return c.listUnrecovered(ctx, e.Node, baseline.Workloads...)
 }
 
 // findFailureWithoutUpdate returns a node without the update on which a pod of w is failing, or "".
-func (c *timerCall) findFailureWithoutUpdate(ctx context.Context, e outage.Entry, w workload.Workload) (string, error) {
+func (c *timerCall) findFailureWithoutUpdate(ctx context.Context, e outage.Lock, w workload.Workload) (string, error) {
 	placement, err := w.Locate(ctx, c.Site.Kube, c.Site.newStability())
 	if err != nil {
 		return "", err
@@ -111,7 +111,7 @@ func (c *timerCall) findFailureWithoutUpdate(ctx context.Context, e outage.Entry
 // lacksUpdate reports whether a node still needs the timer's work, and has not been changed since
 // the failed node began to need it. A node may have the update, and need the work for a newer one.
 // In doubt, the answer is no.
-func (c *timerCall) lacksUpdate(ctx context.Context, e outage.Entry, node string) bool {
+func (c *timerCall) lacksUpdate(ctx context.Context, e outage.Lock, node string) bool {
 	since := e.Since
 	failedJob, err := c.jobs.Get(ctx, e.Job)
 	switch {
@@ -151,9 +151,9 @@ func (c *timerCall) needsWork(ctx context.Context, node string) bool {
 	return forecast.Err == nil && !forecast.Idle
 }
 
-// findWorkloadWaiver returns the waiver with which the node of an entry may be released, or nil.
+// findWorkloadWaiver returns the waiver with which the node of a lock may be released, or nil.
 // All of its unrecovered workloads must be known as broken, and the delay must be over.
-func (c *timerCall) findWorkloadWaiver(ctx context.Context, e outage.Entry) (Waivers, error) {
+func (c *timerCall) findWorkloadWaiver(ctx context.Context, e outage.Lock) (Waivers, error) {
 	if e.Stage != outage.Returned || len(c.broken) == 0 {
 		return nil, nil
 	}
@@ -171,7 +171,7 @@ func (c *timerCall) findWorkloadWaiver(ctx context.Context, e outage.Entry) (Wai
 		return nil, nil
 	}
 
-	unrecovered, err := c.listUnrecoveredOfEntry(ctx, e)
+	unrecovered, err := c.listUnrecoveredOfLock(ctx, e)
 	if err != nil {
 		return nil, err
 	}

@@ -206,7 +206,7 @@ func (w wireLog) checkOrder(t *testing.T) {
 			slices.Contains([]string{"", "csm.pull-image", "ncn.inspect", "csm.has-resource"}, e.SSH.Command)
 		renewsJoin := e.Source == lab.SSH && strings.HasPrefix(e.Node, "ncn-m") && e.SSH.Command == "csm.renew-join"
 		isRecord := e.Source == lab.Kubernetes && strings.Contains(e.HTTP.Path, "/kube-system/configmaps") &&
-			strings.Contains(string(e.HTTP.Body), `"name":"lifecycle-outages"`)
+			strings.Contains(string(e.HTTP.Body), `"name":"lifecycle-maintenance-locks"`)
 		isOwnNode := e.What == "create nodes" && strings.Contains(string(e.HTTP.Body), `"name":"`+w.node.Name+`"`)
 		if isRecord || isOwnNode {
 			continue

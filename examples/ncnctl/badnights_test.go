@@ -83,9 +83,9 @@ func TestWorkerThatWasTurnedOffDoesNotStopTheTimer(t *testing.T) {
 		time.Sleep(time.Until(began.Add(24 * time.Hour)))
 		_, err = timer.Run(t.Context())
 		require.NoError(t, err)
-		outages, err := timer.Site.Outages(t.Context())
+		locks, err := timer.Site.MaintenanceLocks(t.Context())
 		require.NoError(t, err)
-		require.Empty(t, outages)
+		require.Empty(t, locks)
 	})
 }
 

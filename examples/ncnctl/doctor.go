@@ -244,7 +244,7 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 	add(s.File.HasKubernetes(), "kubernetes", "kubeconfig", func(ctx context.Context) error {
 		return discardValue(n.Kube.Nodes(ctx))
 	})
-	add(n.Kube != nil, "outages", "kubeconfig", n.CheckOutageRights)
+	add(n.Kube != nil, "locks", "kubeconfig", n.CheckLockPermissions)
 	add(s.Compute.WLM != nil, "slurm", "slurm, compute", func(ctx context.Context) error { return checkSlurm(ctx, s) })
 	add(n.Etcd != nil, "etcd", "etcd, secrets", func(ctx context.Context) error {
 		return discardValue(n.Etcd.Members(ctx))

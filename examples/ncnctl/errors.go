@@ -175,16 +175,16 @@ func shellJoin(list []string) string { return sanitizeLine(advice.ShellJoin(list
 // hintAtLimitFlag names the flag that admits a node beside a drained one.
 func hintAtLimitFlag(err error) []string {
 	refusal, isRefused := errors.AsType[*ncn.OutageLimitError](err)
-	isDrained := func(e ncn.OutageEntry) bool { return e.State == ncn.OutageDrained }
-	if !isRefused || !slices.ContainsFunc(refusal.Entries, isDrained) {
+	isDrained := func(e ncn.MaintenanceLock) bool { return e.State == ncn.LockDrained }
+	if !isRefused || !slices.ContainsFunc(refusal.Locks, isDrained) {
 		return nil
 	}
 	switch refusal.Setting {
 	case "MaxUnavailable":
 		const hint = "to raise the limit, add --max-unavailable %d, plus one for each other cordoned or NotReady node"
-		return []string{fmt.Sprintf(hint, len(refusal.Entries)+1)}
+		return []string{fmt.Sprintf(hint, len(refusal.Locks)+1)}
 	case "MaxPerGroup":
-		return []string{fmt.Sprintf("to raise the limit, add --max-per-zone %d", len(refusal.Entries)+1)}
+		return []string{fmt.Sprintf("to raise the limit, add --max-per-zone %d", len(refusal.Locks)+1)}
 	}
 	return nil
 }

@@ -60,27 +60,27 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 	if s.File.Gateway == "" {
 		rows = withoutEmptyColumns(rows, "XNAME", "POWER", "IMAGE")
 	}
-	outages, err := c.listOutages(ctx, s.NCN, states)
+	locks, err := c.listLocks(ctx, s.NCN, states)
 	if err != nil {
-		printSanitizedLine(a.stderr, "the outages are not known: %s", formatCause(err, ""))
+		printSanitizedLine(a.stderr, "the locks are not known: %s", formatCause(err, ""))
 	}
-	return a.printInOutputFormat(map[string]any{"cluster": s.File.Cluster, "nodes": views, "outages": outages}, func() {
+	return a.printInOutputFormat(map[string]any{"cluster": s.File.Cluster, "nodes": views, "locks": locks}, func() {
 		a.printTable(rows)
-		a.printOutages(outages)
+		a.printLocks(locks)
 	})
 }
 
-// listOutages also returns nodes that have left the inventory, unless nodes are named.
-func (c *nodesCmd) listOutages(ctx context.Context, s *ncn.Site, states []ncn.NodeState) ([]ncn.OutageEntry, error) {
-	selected := []ncn.OutageEntry{}
+// listLocks also returns nodes that have left the inventory, unless nodes are named.
+func (c *nodesCmd) listLocks(ctx context.Context, s *ncn.Site, states []ncn.NodeState) ([]ncn.MaintenanceLock, error) {
+	selected := []ncn.MaintenanceLock{}
 	if s.Kube == nil {
 		return selected, nil
 	}
-	entries, err := s.Outages(ctx)
+	locks, err := s.MaintenanceLocks(ctx)
 	if err != nil {
 		return nil, err
 	}
-	for _, e := range entries {
+	for _, e := range locks {
 		isNamed := slices.ContainsFunc(states, func(n ncn.NodeState) bool { return n.Node == e.Node })
 		if (len(c.Hosts) == 0 || isNamed) && (c.Role == "" || c.Role == string(e.Role)) {
 			selected = append(selected, e)
@@ -112,8 +112,8 @@ func (a *app) printNode(n ncn.NodeState) {
 	printFieldIfSet(a.stdout, "Boots next", n.NextImage)
 	printFieldIfSet(a.stdout, "Kubernetes", n.Kubernetes)
 	printFieldIfSet(a.stdout, "Cordoned by", n.CordonedBy)
-	if n.Outage != nil {
-		printFieldIfSet(a.stdout, "Outage", describeOutage(*n.Outage))
+	if n.Lock != nil {
+		printFieldIfSet(a.stdout, "Lock", describeLock(*n.Lock))
 	}
 	for _, p := range n.Problems {
 		printFieldIfSet(a.stdout, "Problem", p.Description)

@@ -344,7 +344,7 @@ func (t *trial) perform(e entry, r request, faultyStep string) (got effects, ste
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		readsStore := c.Op == fakes.StoreGet || c.Op == fakes.StoreList // a final step does without the permit
-		// A check does without the record of outages.
+		// A check does without the lock table.
 		isBeforeCheck := c.Name == "configmaps" && strings.HasPrefix(c.By.Step, "settle-")
 		if c.By.Step != "" && !readsStore && !isBeforeCheck && !slices.Contains(steps, c.By.Step) {
 			steps = append(steps, c.By.Step)

@@ -224,7 +224,7 @@ func TestInterruptOfUnattendedFinishesItsNodeAndPausesNothing(t *testing.T) {
 			time.AfterFunc(time.Minute, func() { a.pipeClosed <- struct{}{} })
 		})
 		require.Equal(o.t, exitPartial, code)
-		require.Empty(o.t, o.outages())
+		require.Empty(o.t, o.locks())
 		require.Equal(o.t, []string{"ncn-w001"}, o.listRebooted())
 		o.expect(exitOK, nightly)
 		require.Equal(o.t, []string{"ncn-w001", "ncn-w002"}, o.listRebooted())
@@ -237,7 +237,7 @@ func TestUnattendedGoesOnBesideAWorkerThatDiesDuringAReboot(t *testing.T) {
 		time.AfterFunc(time.Minute, o.Machine("ncn-w002").PowerOff) // shares a StatefulSet with ncn-w001
 		o.expect(exitDeferred, nightly+" --max-unavailable 2")
 		require.Equal(o.t, []string{"ncn-w001", "ncn-w006"}, o.listRebooted())
-		require.Empty(o.t, o.outages())
+		require.Empty(o.t, o.locks())
 	})
 }
 

@@ -22,16 +22,16 @@ type Verdict struct {
 	Reason string
 	// Holder is the claim of another driver on the same node, if that is the reason.
 	Holder *Claim
-	// Stuck has the entries without a driver, if these alone keep the claim waiting. A drained node
-	// appears as an entry with the End [Drained].
-	Stuck []Entry
+	// Stuck has the locks without a driver, if these alone keep the claim waiting. A drained node
+	// appears as a lock with the End [Drained].
+	Stuck []Lock
 	// Setting is the public name of the limit that Stuck uses up, or "" if no setting can raise it.
 	Setting string
 }
 
-// Decide tells whether a claim may be granted now. A claim that the record lacks is the last in the
-// queue. Decide is a pure function.
-func (r Record) Decide(c Claim) Verdict {
+// Decide tells whether a claim may be granted now. A claim that the lock table lacks is the last in
+// the queue. Decide is a pure function.
+func (r Table) Decide(c Claim) Verdict {
 	t := r.tallyWithout(c.Driver)
 	if v := t.judge(c); v.Reason != "" || !t.queues(c) {
 		return v
@@ -47,7 +47,7 @@ func (r Record) Decide(c Claim) Verdict {
 		switch v := t.judge(earlier); {
 		case v.Reason == "":
 			// That claim is granted only when its driver asks again, and must still fit then.
-			out := slices.Concat(t.driven, subjectsOf(t.idleEntriesAgainst(earlier)), []Subject{c.Subject})
+			out := slices.Concat(t.driven, subjectsOf(t.idleLocksAgainst(earlier)), []Subject{c.Subject})
 			if earlier.findBrokenRule(out) != nil {
 				yields = yieldTo(earlier)
 			}
@@ -69,27 +69,27 @@ func yieldTo(earlier Claim) Verdict {
 
 // tally sorts the nodes of a record by whether a driver works on them.
 type tally struct {
-	record  Record
+	table   Table
 	holders map[string]Claim
 	driven  []Subject
-	idle    []Entry
+	idle    []Lock
 }
 
-func (r Record) tallyWithout(driver string) *tally {
-	t := &tally{record: r, holders: map[string]Claim{}}
+func (r Table) tallyWithout(driver string) *tally {
+	t := &tally{table: r, holders: map[string]Claim{}}
 	for _, c := range r.Claims {
 		if c.Granted && c.Driver != driver {
 			t.grant(c)
 		}
 	}
-	for _, e := range r.Entries {
+	for _, e := range r.Locks {
 		if _, isDriven := t.holders[e.Node]; !isDriven && e.Counts() {
 			t.idle = append(t.idle, e)
 		}
 	}
 	for _, d := range r.Drains {
-		if _, isDriven := t.holders[d.Node]; !isDriven && !t.hasCountedEntry(d.Node) {
-			t.idle = append(t.idle, Entry{Subject: d.Subject, Stage: Unchanged, End: Drained})
+		if _, isDriven := t.holders[d.Node]; !isDriven && !t.hasCountedLock(d.Node) {
+			t.idle = append(t.idle, Lock{Subject: d.Subject, Stage: Unchanged, End: Drained})
 		}
 	}
 	return t
@@ -97,7 +97,7 @@ func (r Record) tallyWithout(driver string) *tally {
 
 func (t *tally) grant(c Claim) {
 	t.holders[c.Node] = c
-	if c.Need != NodeOnly || t.record.Entry(c.Node) != nil || t.record.Drain(c.Node) != nil {
+	if c.Need != NodeOnly || t.table.Lock(c.Node) != nil || t.table.Drain(c.Node) != nil {
 		t.driven = append(t.driven, c.Subject)
 	}
 }
@@ -105,12 +105,12 @@ func (t *tally) grant(c Claim) {
 // queues reports whether a claim waits for earlier ones. The claim on a node that already counts
 // does not, because those claims may wait for that node.
 func (t *tally) queues(c Claim) bool {
-	return c.Need == Capacity && !t.hasCountedEntry(c.Node) && t.record.Drain(c.Node) == nil
+	return c.Need == Capacity && !t.hasCountedLock(c.Node) && t.table.Drain(c.Node) == nil
 }
 
-func (t *tally) hasCountedEntry(node string) bool {
-	entry := t.record.Entry(node)
-	return entry != nil && entry.Counts()
+func (t *tally) hasCountedLock(node string) bool {
+	lock := t.table.Lock(node)
+	return lock != nil && lock.Counts()
 }
 
 func (t *tally) all() []Subject { return slices.Concat(t.driven, subjectsOf(t.idle)) }
@@ -120,13 +120,13 @@ func (t *tally) judge(c Claim) Verdict {
 	if holder, isHeld := t.holders[c.Node]; isHeld {
 		return Verdict{Reason: "another job has the node: " + holder.String(), Holder: &holder}
 	}
-	idle := t.idleEntriesAgainst(c)
-	if drain := t.record.Drain(c.Node); drain != nil && drain.HasSlot {
+	idle := t.idleLocksAgainst(c)
+	if drain := t.table.Drain(c.Node); drain != nil && drain.HasSlot {
 		c.Limits = Limits{Total: math.MaxInt} // only the rule for its role remains
 	}
 
 	if broken := c.findBrokenRule(subjectsOf(idle)); broken != nil {
-		isHarmless := func(e Entry) bool { return !slices.Contains(broken.nodes, e.Subject) }
+		isHarmless := func(e Lock) bool { return !slices.Contains(broken.nodes, e.Subject) }
 		return Verdict{Reason: broken.String(), Stuck: slices.DeleteFunc(idle, isHarmless), Setting: broken.setting}
 	}
 	if broken := c.findBrokenRule(slices.Concat(t.driven, subjectsOf(idle))); broken != nil {
@@ -135,16 +135,16 @@ func (t *tally) judge(c Claim) Verdict {
 	return Verdict{}
 }
 
-// idleEntriesAgainst returns the entries without a driver that count against a claim.
-func (t *tally) idleEntriesAgainst(c Claim) []Entry {
+// idleLocksAgainst returns the locks without a driver that count against a claim.
+func (t *tally) idleLocksAgainst(c Claim) []Lock {
 	if c.Need != Capacity {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(t.idle), func(e Entry) bool { return !t.countsAgainst(e, c) })
+	return slices.DeleteFunc(slices.Clone(t.idle), func(e Lock) bool { return !t.countsAgainst(e, c) })
 }
 
 // countsAgainst lets every node that is already out be repaired, whatever else is out.
-func (t *tally) countsAgainst(e Entry, c Claim) bool {
+func (t *tally) countsAgainst(e Lock, c Claim) bool {
 	isPeer := e.Role == c.Role && e.Role != lifecycle.Worker
 	isBetweenVerbs := e.Rebuilds && e.End == HandedOver
 	isAlreadyOut := c.Degraded || !t.queues(c)
@@ -153,13 +153,13 @@ func (t *tally) countsAgainst(e Entry, c Claim) bool {
 		return !isAlreadyOut
 	case c.Degraded && !isPeer && !isBetweenVerbs:
 		return false
-	case !t.hasCountedEntry(c.Node):
+	case !t.hasCountedLock(c.Node):
 		return true
 	}
 
-	// Of two nodes with entries, the one in the worse state goes first. So does a peer that an
+	// Of two nodes with locks, the one in the worse state goes first. So does a peer that an
 	// action may take down at any moment.
-	own := t.record.Entry(c.Node)
+	own := t.table.Lock(c.Node)
 	isPeerAtRisk := isPeer && e.MayRunAction() && !own.MayRunAction()
 	return e.severity() > own.severity() || isPeerAtRisk
 }
@@ -205,8 +205,8 @@ func (c Claim) findBrokenRule(out []Subject) *brokenRule {
 
 func (l Limits) total() int { return max(l.Total, 1) }
 
-func subjectsOf(entries []Entry) (subjects []Subject) {
-	for _, e := range entries {
+func subjectsOf(locks []Lock) (subjects []Subject) {
+	for _, e := range locks {
 		subjects = append(subjects, e.Subject)
 	}
 	return subjects

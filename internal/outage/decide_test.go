@@ -39,21 +39,21 @@ func erases(c *outage.Claim)    { c.Erases = true }
 func oneInZone(c *outage.Claim) { c.Limits.InZone = 1 }
 func oneZone(c *outage.Claim)   { c.Limits.OneZone = true }
 
-func failed(node string, owes ...outage.Debt) outage.Entry {
-	return outage.Entry{Subject: subject(node), End: outage.Failed, Owes: owes}
+func failed(node string, owes ...outage.Debt) outage.Lock {
+	return outage.Lock{Subject: subject(node), End: outage.Failed, Owes: owes}
 }
 
-func skipped(node string, owes ...outage.Debt) outage.Entry {
-	return outage.Entry{Subject: subject(node), End: outage.Skipped, Owes: owes}
+func skipped(node string, owes ...outage.Debt) outage.Lock {
+	return outage.Lock{Subject: subject(node), End: outage.Skipped, Owes: owes}
 }
 
-func with(claimsAndEntries ...any) (r outage.Record) {
-	for _, part := range claimsAndEntries {
+func with(claimsAndLocks ...any) (r outage.Table) {
+	for _, part := range claimsAndLocks {
 		switch part := part.(type) {
 		case outage.Claim:
 			r.Claims = append(r.Claims, part)
-		case outage.Entry:
-			r.Entries = append(r.Entries, part)
+		case outage.Lock:
+			r.Locks = append(r.Locks, part)
 		}
 	}
 	return r
@@ -80,10 +80,10 @@ func TestDecide(t *testing.T) {
 	barred, halfBuilt, returned := failed("wa2"), failed("wa2"), failed("wa2")
 	barred.Barred, halfBuilt.Rebuilds, returned.Stage = true, true, outage.Returned
 	for _, tt := range []struct {
-		name   string
-		claim  outage.Claim
-		record outage.Record
-		want   string
+		name  string
+		claim outage.Claim
+		table outage.Table
+		want  string
 	}{
 		{"the limit is at least 1", claim("wa1", -2), with(), "granted"},
 		{"all roles count", claim("wa1", 2), with(held("ma1"), held("sa1")), "waits"},
@@ -134,7 +134,7 @@ func TestDecide(t *testing.T) {
 		{"behind a wider job that takes the room", claim("wa1", 1), with(claim("wa2", 9)), "waits"},
 		{"an heir does not queue", claim("wa1", 1), with(failed("wa1"), claim("wa2", 2)), "granted"},
 	} {
-		t.Run(tt.name, func(t *testing.T) { require.Equal(t, tt.want, describe(tt.record.Decide(tt.claim))) })
+		t.Run(tt.name, func(t *testing.T) { require.Equal(t, tt.want, describe(tt.table.Decide(tt.claim))) })
 	}
 }
 
@@ -152,7 +152,7 @@ func TestRandomClaimsKeepLimitsAndOrderAndAllEnd(t *testing.T) {
 			peak = max(peak, len(m.GrantedBefore("")))
 			m.endDrivers(0.4, 0.1)
 		}
-		for _, e := range m.Entries {
+		for _, e := range m.Locks {
 			m.arrive(e.Node)
 		}
 		for waiting := len(m.Claims); waiting > 0; waiting = len(m.Claims) {
@@ -168,7 +168,7 @@ func TestRandomClaimsKeepLimitsAndOrderAndAllEnd(t *testing.T) {
 
 // model keeps all claims in the order of their arrival.
 type model struct {
-	outage.Record
+	outage.Table
 	t    *testing.T
 	seed uint64
 	rng  *rand.Rand
@@ -186,8 +186,8 @@ func (m *model) ask(i int) {
 		return
 	}
 	require.True(m.t, m.fits(c), "seed %d: %v breaks its limits", m.seed, c)
-	first := slices.IndexFunc(m.Claims, func(c outage.Claim) bool { return !c.Granted && m.Entry(c.Node) == nil })
-	overtakes := m.Entry(c.Node) == nil && first < i && m.fits(m.Claims[first])
+	first := slices.IndexFunc(m.Claims, func(c outage.Claim) bool { return !c.Granted && m.Lock(c.Node) == nil })
+	overtakes := m.Lock(c.Node) == nil && first < i && m.fits(m.Claims[first])
 	m.Claims[i].Granted = true
 	if overtakes {
 		require.Empty(m.t, m.Decide(m.Claims[first]).Reason, "seed %d: %v takes the room of the first", m.seed, c)
@@ -202,8 +202,8 @@ func (m *model) fits(c outage.Claim) bool {
 			out[other.Subject] = true
 		}
 	}
-	if m.Entry(c.Node) == nil {
-		for _, e := range m.Entries {
+	if m.Lock(c.Node) == nil {
+		for _, e := range m.Locks {
 			out[e.Subject] = true
 		}
 	}
@@ -224,9 +224,9 @@ func (m *model) endDrivers(endRate, failureRate float64) {
 		if !c.Granted || m.rng.Float64() >= endRate {
 			return false
 		}
-		m.SetEntry(c.Node, nil)
+		m.SetLock(c.Node, nil)
 		if m.rng.Float64() < failureRate {
-			m.SetEntry(c.Node, new(failed(c.Node, outage.Debt{MayRun: m.rng.IntN(2) == 0})))
+			m.SetLock(c.Node, new(failed(c.Node, outage.Debt{MayRun: m.rng.IntN(2) == 0})))
 		}
 		return true
 	})

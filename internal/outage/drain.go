@@ -9,7 +9,7 @@ import (
 )
 
 // Drain marks a node that a drain has cordoned. The node counts against the limits until anyone
-// uncordons it or deletes its Node. Unlike an [Entry], it has not failed, and needs no checks.
+// uncordons it or deletes its Node. Unlike an [Lock], it has not failed, and needs no checks.
 //
 // The Node is the truth. The record only tells which Nodes to read, so that a claim needs no list
 // of all Nodes, and cannot miss a drain that ends at the same moment.
@@ -22,12 +22,12 @@ type Drain struct {
 }
 
 // Drain returns the drain of a node, or nil.
-func (r Record) Drain(node string) *Drain {
+func (r Table) Drain(node string) *Drain {
 	return find(r.Drains, func(d Drain) bool { return d.Node == node })
 }
 
 // RemoveEndedDrains reads the Node of each drain, and removes the drains whose cordon is gone.
-func (r *Record) RemoveEndedDrains(ctx context.Context, api kube.Nodes) error {
+func (r *Table) RemoveEndedDrains(ctx context.Context, api kube.Nodes) error {
 	var names []string
 	for _, d := range r.Drains {
 		names = append(names, d.Node)
@@ -58,8 +58,8 @@ func (d Drain) isInEffectOn(n kube.Node) bool {
 //
 // Errors: those of Keep.
 func (h *Hold) RecordDrain(ctx context.Context, wasCordoned bool) error {
-	defer h.lock()()
-	return h.update(ctx, func(r *Record, c *Claim) error {
+	defer h.enter()()
+	return h.update(ctx, func(r *Table, c *Claim) error {
 		if err := h.checkOwnsNode(*r); err != nil {
 			return err
 		}

@@ -25,11 +25,11 @@ const (
 
 // Run identifies the run for which a [Hold] keeps its node.
 type Run struct {
-	Stamp     string
-	Need      Need
-	Inherited *Entry // the node's entry at planning, or nil
-	RecordUID string // at planning
-	IsOver    bool   // other evidence than the record shows that the run's outage has ended
+	Stamp        string
+	Need         Need
+	Inherited    *Lock  // the node's lock at planning, or nil
+	LockTableUID string // at planning
+	IsOver       bool   // other evidence than the lock table shows that the run's outage has ended
 }
 
 // Hold is a driver's side of its claim. A Hold sends heartbeats from its first claim until Leave,
@@ -39,12 +39,12 @@ type Hold struct {
 	lastKeep atomic.Pointer[attempt] // nil before the first Keep
 	turn     chan struct{}           // a send locks the fields below, a receive unlocks them
 
-	claim     Claim // as the record should have it
+	claim     Claim // as the lock table should have it
 	run       Run
-	entry     *Entry    // as last written; nil before the run's first change
+	lock      *Lock     // as last written; nil before the run's first change
 	renewed   time.Time // start of the last write of a heartbeat; zero if the claim is in doubt
-	hasJoined bool      // the record has had the claim
-	deletedAt time.Time // when the record was last found deleted
+	hasJoined bool      // the lock table has had the claim
+	deletedAt time.Time // when the lock table was last found deleted
 	lapses    lapseWatch
 	stopBeats func() // nil without heartbeats
 }
@@ -54,15 +54,15 @@ func NewHold(api kube.API) *Hold {
 	return &Hold{api: api, turn: make(chan struct{}, 1), claim: Claim{Driver: rand.Text()[:16]}}
 }
 
-func (h *Hold) lock() (unlock func()) {
+func (h *Hold) enter() (unlock func()) {
 	h.turn <- struct{}{}
 	return func() { <-h.turn }
 }
 
-// Bind names the run. written is the entry that an earlier driver of the run has made, or nil.
-func (h *Hold) Bind(subject Subject, run Run, written *Entry) {
-	defer h.lock()()
-	h.claim.Subject, h.run, h.entry = subject, run, written
+// Bind names the run. written is the lock that an earlier driver of the run has made, or nil.
+func (h *Hold) Bind(subject Subject, run Run, written *Lock) {
+	defer h.enter()()
+	h.claim.Subject, h.run, h.lock = subject, run, written
 }
 
 // Request is the input of [Hold.Try].
@@ -72,19 +72,19 @@ type Request struct {
 	Erases   bool
 	Degraded bool // see [Claim]
 	Limits   Limits
-	// Unavailable nodes reduce Limits.Total, unless the record counts them itself.
+	// Unavailable nodes reduce Limits.Total, unless the lock table counts them itself.
 	Unavailable []string
 }
 
 // Try makes the claim, or keeps its place in the queue.
 func (h *Hold) Try(ctx context.Context, req Request) (v Verdict, err error) {
-	defer h.lock()()
+	defer h.enter()()
 	h.claim.Subject = req.Subject
 	covers := func(c Claim) bool { return c.Granted && (c.Need == Capacity || req.Need != Capacity) }
 	if covers(h.claim) && h.isFresh() {
 		return Verdict{}, nil
 	}
-	err = h.update(ctx, func(r *Record, c *Claim) error {
+	err = h.update(ctx, func(r *Table, c *Claim) error {
 		if recorded := r.claimOf(c.Driver); recorded != nil && covers(*recorded) {
 			v, *c = Verdict{}, *recorded
 			return nil
@@ -101,7 +101,7 @@ func (h *Hold) Try(ctx context.Context, req Request) (v Verdict, err error) {
 
 		v = r.Decide(*c)
 		if c.Need == Capacity && isRecent(h.deletedAt) {
-			v = Verdict{Reason: "the record was deleted, and other drivers may not have entered their nodes again"}
+			v = Verdict{Reason: "the lock table was deleted, and other drivers may not have entered their nodes again"}
 		}
 		if c.Granted = v.Reason == ""; c.Granted {
 			r.removeClaim(c.Driver) // the grant goes to the end
@@ -112,8 +112,8 @@ func (h *Hold) Try(ctx context.Context, req Request) (v Verdict, err error) {
 	return v, err
 }
 
-// countUnrecorded returns the number of nodes, apart from own, that [Record.Decide] does not count.
-func (r Record) countUnrecorded(nodes []string, own string) (count int) {
+// countUnrecorded returns the number of nodes, apart from own, that [Table.Decide] does not count.
+func (r Table) countUnrecorded(nodes []string, own string) (count int) {
 	for _, node := range nodes {
 		if node != own && !r.Counts(node) && r.Drain(node) == nil {
 			count++
@@ -123,24 +123,24 @@ func (r Record) countUnrecorded(nodes []string, own string) (count int) {
 }
 
 // Keep confirms that the node belongs to the run, which is about to change it or has done so, and
-// writes the entry unless that is nil. Keep does no I/O if the entry is the same as before, and the
+// writes the lock unless that is nil. Keep does no I/O if the lock is the same as before, and the
 // last heartbeat is recent.
 //
 // Errors: Conflict with [ErrDisplaced], [ErrEnded] or [ErrBusy], and those of [Update].
-func (h *Hold) Keep(ctx context.Context, e *Entry) error {
-	defer h.lock()()
+func (h *Hold) Keep(ctx context.Context, e *Lock) error {
+	defer h.enter()()
 	if e == nil {
-		e = h.entry
+		e = h.lock
 	}
-	if h.claim.Stamp != "" && h.isFresh() && reflect.DeepEqual(e, h.entry) {
+	if h.claim.Stamp != "" && h.isFresh() && reflect.DeepEqual(e, h.lock) {
 		return nil
 	}
 	return h.keep(ctx, e)
 }
 
-func (h *Hold) keep(ctx context.Context, e *Entry) error {
+func (h *Hold) keep(ctx context.Context, e *Lock) error {
 	began := time.Now()
-	err := h.update(ctx, func(r *Record, c *Claim) error {
+	err := h.update(ctx, func(r *Table, c *Claim) error {
 		if err := h.checkOwnsNode(*r); err != nil {
 			return err
 		}
@@ -148,15 +148,15 @@ func (h *Hold) keep(ctx context.Context, e *Entry) error {
 			return lifecycle.Conflict.Errorf("%w, or had it: the reservation expired before the first change", ErrBusy)
 		}
 		c.Granted, c.Stamp, c.Need = true, h.run.Stamp, cmp.Or(c.Need, h.run.Need)
-		if e != nil && (e != h.entry || r.Entry(c.Node) == nil) { // a heartbeat overwrites nothing
-			r.SetEntry(c.Node, e)
+		if e != nil && (e != h.lock || r.Lock(c.Node) == nil) { // a heartbeat overwrites nothing
+			r.SetLock(c.Node, e)
 		}
 		return nil
 	})
 	last := attempt{began: began}
 	switch earlier := h.lastKeep.Load(); {
 	case err == nil:
-		h.entry = e
+		h.lock = e
 	case errors.Is(err, lifecycle.Conflict):
 		last.lost = err
 	case earlier != nil:
@@ -167,7 +167,7 @@ func (h *Hold) keep(ctx context.Context, e *Entry) error {
 	return err
 }
 
-// attempt is the result of one look at the record.
+// attempt is the result of one look at the lock table.
 type attempt struct {
 	began time.Time
 	lost  error
@@ -183,62 +183,62 @@ func (h *Hold) Check(ctx context.Context) error {
 	if last.lost == nil && isRecent(last.began) {
 		return nil
 	}
-	defer h.lock()()
+	defer h.enter()()
 	if h.lastKeep.Load() == nil {
 		return nil
 	}
-	_ = h.keep(ctx, h.entry)
+	_ = h.keep(ctx, h.lock)
 	return h.lastKeep.Load().lost
 }
 
 // checkOwnsNode accepts a record that somebody has deleted, so that the run enters its node again.
-func (h *Hold) checkOwnsNode(r Record) error {
+func (h *Hold) checkOwnsNode(r Table) error {
 	const advice = "continue this job to plan the node again"
-	entry, holder := r.Entry(h.claim.Node), r.Holder(h.claim.Node)
-	isInherited := entry != nil && h.run.Inherited != nil && entry.Stamp == h.run.Inherited.Stamp
+	lock, holder := r.Lock(h.claim.Node), r.Holder(h.claim.Node)
+	isInherited := lock != nil && h.run.Inherited != nil && lock.Stamp == h.run.Inherited.Stamp
 	switch {
-	case entry != nil && entry.Stamp != h.run.Stamp && !isInherited:
-		return lifecycle.Conflict.Errorf("%w (job %s); after its end, %s", ErrDisplaced, entry.Job, advice)
+	case lock != nil && lock.Stamp != h.run.Stamp && !isInherited:
+		return lifecycle.Conflict.Errorf("%w (job %s); after its end, %s", ErrDisplaced, lock.Job, advice)
 	case holder != nil && holder.Driver != h.claim.Driver:
 		return lifecycle.Conflict.Errorf("%w (job %s); after its end, %s", ErrBusy, holder.Job, advice)
-	case entry == nil && h.entry != nil && h.run.IsOver,
-		entry == nil && h.entry != nil && r.UID != "" && (h.run.RecordUID == "" || r.UID == h.run.RecordUID):
+	case lock == nil && h.lock != nil && h.run.IsOver,
+		lock == nil && h.lock != nil && r.UID != "" && (h.run.LockTableUID == "" || r.UID == h.run.LockTableUID):
 		return lifecycle.Conflict.Errorf("%w; %s", ErrEnded, advice)
 	}
 	return nil
 }
 
-// End removes the node's entry. Errors are those of Keep, without ErrEnded.
+// End removes the node's lock. Errors are those of Keep, without ErrEnded.
 func (h *Hold) End(ctx context.Context) error {
-	defer h.lock()()
-	h.entry = nil
-	return h.update(ctx, func(r *Record, c *Claim) error {
+	defer h.enter()()
+	h.lock = nil
+	return h.update(ctx, func(r *Table, c *Claim) error {
 		err := h.checkOwnsNode(*r)
-		r.SetEntry(c.Node, nil)
+		r.SetLock(c.Node, nil)
 		return err
 	})
 }
 
 // Leave ends the heartbeats and the claim, also if ctx has ended. With undo, the node gets back the
-// entry that it had at planning. If the API does not answer, the claim lapses.
+// lock that it had at planning. If the API does not answer, the claim lapses.
 func (h *Hold) Leave(ctx context.Context, undo bool) {
-	unlock := h.lock()
+	unlock := h.enter()
 	stop := h.stopBeats
 	unlock()
 	if stop != nil {
 		stop()
 	}
-	defer h.lock()()
+	defer h.enter()()
 	if h.claim.Node == "" {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout/2)
 	defer cancel()
-	leave := func(r *Record) error {
+	leave := func(r *Table) error {
 		h.succeedEarlierDriver(r)
 		r.removeClaim(h.claim.Driver)
-		if e := r.Entry(h.claim.Node); undo && e != nil && e.Stamp == h.run.Stamp {
-			r.SetEntry(e.Node, h.run.Inherited)
+		if e := r.Lock(h.claim.Node); undo && e != nil && e.Stamp == h.run.Stamp {
+			r.SetLock(e.Node, h.run.Inherited)
 		}
 		return nil
 	}
@@ -247,14 +247,14 @@ func (h *Hold) Leave(ctx context.Context, undo bool) {
 			break
 		}
 	}
-	h.claim, h.run, h.entry = Claim{Driver: h.claim.Driver}, Run{}, nil
+	h.claim, h.run, h.lock = Claim{Driver: h.claim.Driver}, Run{}, nil
 	h.renewed, h.hasJoined, h.stopBeats = time.Time{}, false, nil
 	h.lastKeep.Store(nil)
 }
 
-// IsRecorded reads the record, and reports whether this driver has the node.
+// IsRecorded reads the lock table, and reports whether this driver has the node.
 func (h *Hold) IsRecorded(ctx context.Context) bool {
-	defer h.lock()()
+	defer h.enter()()
 	r, err := Read(context.WithValue(ctx, runenv.ClaimKey{}, h.claim.Node), h.api)
 	holder := r.Holder(h.claim.Node)
 	return err == nil && holder != nil && holder.Driver == h.claim.Driver && h.checkOwnsNode(r) == nil
@@ -262,7 +262,7 @@ func (h *Hold) IsRecorded(ctx context.Context) bool {
 
 // IsFresh reports whether the last heartbeat is so recent that no other driver can have the node.
 func (h *Hold) IsFresh() bool {
-	defer h.lock()()
+	defer h.enter()()
 	return h.claim.Granted && h.isFresh()
 }
 
@@ -274,15 +274,16 @@ func isRecent(t time.Time) bool {
 	return time.Since(t) < trustedFor && time.Since(t.Round(0)) < trustedFor
 }
 
-// update changes the record and the own claim, with a heartbeat if the claim is new or not recent.
-func (h *Hold) update(ctx context.Context, change func(*Record, *Claim) error) error {
+// update changes the lock table and the own claim, with a heartbeat if the claim is new or not
+// recent.
+func (h *Hold) update(ctx context.Context, change func(*Table, *Claim) error) error {
 	began := time.Now()
 	isBeatDue := !h.isFresh() || began.Sub(h.renewed) >= BeatInterval
 	var claim Claim
-	r, err := Update(ctx, h.api, h.claim.Node, func(r *Record) error {
+	r, err := Update(ctx, h.api, h.claim.Node, func(r *Table) error {
 		h.lapses.removeLapsedClaims(r, h.claim.Driver, time.Now())
 		h.succeedEarlierDriver(r)
-		if h.hasJoined && h.run.RecordUID != "" && r.UID != h.run.RecordUID {
+		if h.hasJoined && h.run.LockTableUID != "" && r.UID != h.run.LockTableUID {
 			h.deletedAt = began
 		}
 		claim = h.claim
@@ -308,7 +309,7 @@ func (h *Hold) update(ctx context.Context, change func(*Record, *Claim) error) e
 	case isBeatDue:
 		h.renewed = began
 	}
-	h.claim, h.hasJoined, h.run.RecordUID = claim, true, r.UID
+	h.claim, h.hasJoined, h.run.LockTableUID = claim, true, r.UID
 	h.startBeats(ctx)
 	return nil
 }
@@ -316,7 +317,7 @@ func (h *Hold) update(ctx context.Context, change func(*Record, *Claim) error) e
 // succeedEarlierDriver takes over the claim of the driver from which the journal has passed the job
 // on. A job of another journal can have the same ID, and keeps a claim under which it has changed
 // something.
-func (h *Hold) succeedEarlierDriver(r *Record) {
+func (h *Hold) succeedEarlierDriver(r *Table) {
 	if h.hasJoined || r.claimOf(h.claim.Driver) != nil {
 		return
 	}
@@ -349,14 +350,14 @@ func (h *Hold) startBeats(ctx context.Context) {
 }
 
 func (h *Hold) beatIfDue(ctx context.Context) error {
-	defer h.lock()()
+	defer h.enter()()
 	switch {
 	case time.Since(h.renewed) < BeatInterval:
 		return nil
 	case h.lastKeep.Load() != nil:
-		return h.keep(ctx, h.entry)
+		return h.keep(ctx, h.lock)
 	}
-	return h.update(ctx, func(r *Record, c *Claim) error {
+	return h.update(ctx, func(r *Table, c *Claim) error {
 		recorded := r.claimOf(c.Driver)
 		c.Granted = recorded != nil && recorded.Granted // a lapsed claim has to queue again
 		return nil

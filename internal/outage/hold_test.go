@@ -30,15 +30,15 @@ func withWorld(t *testing.T, test func(*testing.T, world)) {
 	synctest.Test(t, func(t *testing.T) { test(t, world{fakes.New(fakes.Layout{Workers: 1}), t}) })
 }
 
-func (w world) read() outage.Record {
+func (w world) read() outage.Table {
 	r, err := outage.Read(w.t.Context(), w.Kube())
 	require.NoError(w.t, err)
 	return r
 }
 
-// change edits the record as another program would.
-func (w world) change(edit func(*outage.Record)) {
-	_, err := outage.Update(w.t.Context(), w.Kube(), "other", func(r *outage.Record) error {
+// change edits the lock table as another program would.
+func (w world) change(edit func(*outage.Table)) {
+	_, err := outage.Update(w.t.Context(), w.Kube(), "other", func(r *outage.Table) error {
 		edit(r)
 		return nil
 	})
@@ -65,7 +65,7 @@ type driver struct {
 	link    link
 	w       world
 	request outage.Request
-	entry   *outage.Entry
+	lock    *outage.Lock
 }
 
 // newDriver plans a run, whose stamp is the name of its job.
@@ -74,10 +74,10 @@ func (w world) newDriver(job, node string) *driver {
 	s.Job = job
 	d := &driver{
 		link: link{API: w.Kube()}, w: w, request: outage.Request{Subject: s, Need: outage.Capacity},
-		entry: &outage.Entry{Subject: s, Stamp: job, Stage: outage.Changed},
+		lock: &outage.Lock{Subject: s, Stamp: job, Stage: outage.Changed},
 	}
 	d.Hold = outage.NewHold(&d.link)
-	run := outage.Run{Stamp: job, Need: outage.Capacity, Inherited: planned.Entry(node), RecordUID: planned.UID}
+	run := outage.Run{Stamp: job, Need: outage.Capacity, Inherited: planned.Lock(node), LockTableUID: planned.UID}
 	d.Bind(s, run, nil)
 	w.t.Cleanup(func() { d.Leave(w.t.Context(), false) })
 	return d
@@ -102,7 +102,7 @@ func (d *driver) wait(limit time.Duration) time.Duration {
 
 func (d *driver) takeOut() *driver {
 	require.Equal(d.w.t, "granted", d.try())
-	require.NoError(d.w.t, d.Keep(d.w.t.Context(), d.entry))
+	require.NoError(d.w.t, d.Keep(d.w.t.Context(), d.lock))
 	return d
 }
 
@@ -119,11 +119,11 @@ func TestLiveDriverKeepsItsNodeUntilItLeaves(t *testing.T) {
 		second.Leave(ended, false)
 		time.Sleep(time.Hour)
 		require.Empty(t, w.read().Claims)
-		require.Empty(t, w.read().Entries)
+		require.Empty(t, w.read().Locks)
 	})
 }
 
-func TestClaimLapsesAndEntryStays(t *testing.T) {
+func TestClaimLapsesAndLockStays(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
 		w.newDriver("1", "wa1").takeOut().link.isCut.Store(true)
 		time.Sleep(time.Hour)
@@ -153,7 +153,7 @@ func TestTimeWithoutPollingDoesNotCount(t *testing.T) {
 		w.newDriver("1", "wa1").takeOut().link.isCut.Store(true)
 		heir := w.newDriver("2", "wa1")
 		heir.wait(poll)
-		heir.Leave(t.Context(), false) // stops its heartbeats, which also read the record
+		heir.Leave(t.Context(), false) // stops its heartbeats, which also read the lock table
 		time.Sleep(time.Hour)
 		require.Equal(t, outage.LapseAfter, heir.wait(time.Hour))
 	})
@@ -186,7 +186,7 @@ func TestDriverLearnsThatItHasLostItsNode(t *testing.T) {
 				if tt.leaves {
 					heir.Leave(ctx, tt.undoes)
 				}
-				left := w.read().Entries
+				left := w.read().Locks
 
 				old.link.isCut.Store(false)
 				require.ErrorIs(t, old.Keep(ctx, nil), tt.want)
@@ -197,7 +197,7 @@ func TestDriverLearnsThatItHasLostItsNode(t *testing.T) {
 					_ = old.End(ctx)
 					old.Leave(ctx, tt.writes)
 				}
-				require.Equal(t, left, w.read().Entries)
+				require.Equal(t, left, w.read().Locks)
 			})
 		})
 	}
@@ -211,9 +211,9 @@ func TestClaimThatLapsesBeforeTheFirstChangeQueuesAgain(t *testing.T) {
 		require.Equal(t, outage.LapseAfter, next.wait(time.Hour))
 		slow.link.isCut.Store(false)
 		time.Sleep(outage.BeatInterval)
-		require.ErrorIs(t, slow.Keep(t.Context(), slow.entry), outage.ErrBusy)
+		require.ErrorIs(t, slow.Keep(t.Context(), slow.lock), outage.ErrBusy)
 		require.Equal(t, "waits", slow.try())
-		require.Empty(t, w.read().Entries)
+		require.Empty(t, w.read().Locks)
 		slow.wait(10 * time.Minute)
 		next.Leave(t.Context(), false)
 		require.NoError(t, slow.takeOut().Check(t.Context()))
@@ -238,11 +238,11 @@ func TestLostAnswersLeaveOneClaim(t *testing.T) {
 		w.LoseReply(fakes.KubeUpdateObject.On("").Times(3))
 		d := w.newDriver("1", "wa1").takeOut()
 		require.Len(t, w.read().Claims, 1)
-		require.Equal(t, []outage.Entry{*d.entry}, w.read().Entries)
+		require.Equal(t, []outage.Lock{*d.lock}, w.read().Locks)
 		require.NoError(t, d.End(t.Context()))
 		d.Leave(t.Context(), false)
 		require.Empty(t, w.read().Claims)
-		require.Empty(t, w.read().Entries)
+		require.Empty(t, w.read().Locks)
 		require.Empty(t, w.UnfiredFaults())
 	})
 }
@@ -261,14 +261,14 @@ func TestUnwrittenClaimIsNotGranted(t *testing.T) {
 	}
 }
 
-func TestHeartbeatsRestoreADeletedRecord(t *testing.T) {
+func TestHeartbeatsRestoreADeletedLockTable(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
 		first, second := w.newDriver("1", "wa1").takeOut(), w.newDriver("2", "wa2")
 		second.request.Limits.Total = 2
 		second.takeOut()
 		require.NoError(t, w.Kube().DeleteObject(t.Context(), outage.Query(), w.read().UID))
 		time.Sleep(outage.BeatInterval + poll)
-		require.ElementsMatch(t, []outage.Entry{*first.entry, *second.entry}, w.read().Entries)
+		require.ElementsMatch(t, []outage.Lock{*first.lock, *second.lock}, w.read().Locks)
 		require.Equal(t, "held", w.newDriver("3", "wa1").try())
 	})
 }
@@ -313,7 +313,7 @@ func TestStaleGrantIsNotTrusted(t *testing.T) {
 	})
 }
 
-func TestCheckRereadsTheRecordAfterAStall(t *testing.T) {
+func TestCheckRereadsTheLockTableAfterAStall(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
 		d := w.newDriver("1", "wa1")
 		d.Bind(d.request.Subject, outage.Run{Stamp: "1", Need: outage.Repair}, nil)
@@ -322,17 +322,17 @@ func TestCheckRereadsTheRecordAfterAStall(t *testing.T) {
 		_ = d.Keep(t.Context(), nil) // the heartbeats begin only after this call
 		d.link.latency = 0
 
-		w.change(func(r *outage.Record) { r.SetEntry("wa1", new(failed("wa1"))) })
+		w.change(func(r *outage.Table) { r.SetLock("wa1", new(failed("wa1"))) })
 		require.ErrorIs(t, d.Check(t.Context()), outage.ErrDisplaced)
 	})
 }
 
 func TestIsRecordedOnlyWhileTheDriverOwnsTheNode(t *testing.T) {
-	for name, change := range map[string]func(*outage.Record){
-		"the claim has lapsed":         func(r *outage.Record) { r.Claims = nil },
-		"another driver has the claim": func(r *outage.Record) { r.Claims[0].Driver = "other" },
-		"another run has the entry":    func(r *outage.Record) { r.Entries[0].Stamp = "other" },
-		"the node was released":        func(r *outage.Record) { r.Entries = nil },
+	for name, change := range map[string]func(*outage.Table){
+		"the claim has lapsed":         func(r *outage.Table) { r.Claims = nil },
+		"another driver has the claim": func(r *outage.Table) { r.Claims[0].Driver = "other" },
+		"another run has the lock":     func(r *outage.Table) { r.Locks[0].Stamp = "other" },
+		"the node was released":        func(r *outage.Table) { r.Locks = nil },
 	} {
 		withWorld(t, func(t *testing.T, w world) {
 			d := w.newDriver("1", "wa1").takeOut()
@@ -343,27 +343,27 @@ func TestIsRecordedOnlyWhileTheDriverOwnsTheNode(t *testing.T) {
 	}
 }
 
-func TestResumedRunRestoresItsEntryOnlyIfTheRecordWasDeleted(t *testing.T) {
+func TestResumedRunRestoresItsLockOnlyIfTheLockTableWasDeleted(t *testing.T) {
 	for name, tt := range map[string]struct {
 		run  outage.Run
 		want error
 	}{
-		"the record was recreated":        {outage.Run{RecordUID: "deleted"}, nil},
-		"the outage is known to be over":  {outage.Run{RecordUID: "deleted", IsOver: true}, outage.ErrEnded},
+		"the lock table was recreated":    {outage.Run{LockTableUID: "deleted"}, nil},
+		"the outage is known to be over":  {outage.Run{LockTableUID: "deleted", IsOver: true}, outage.ErrEnded},
 		"there was no record at planning": {outage.Run{}, outage.ErrEnded},
 	} {
 		withWorld(t, func(t *testing.T, w world) {
 			w.newDriver("2", "wa2").takeOut()
 			d := w.newDriver("1", "wa1")
-			tt.run.Stamp, tt.run.Need = d.entry.Stamp, outage.Capacity
-			d.Bind(d.request.Subject, tt.run, d.entry)
+			tt.run.Stamp, tt.run.Need = d.lock.Stamp, outage.Capacity
+			d.Bind(d.request.Subject, tt.run, d.lock)
 			require.ErrorIs(t, d.Keep(t.Context(), nil), tt.want, name)
-			require.Equal(t, tt.want == nil, w.read().Entry("wa1") != nil, name)
+			require.Equal(t, tt.want == nil, w.read().Lock("wa1") != nil, name)
 		})
 	}
 }
 
-func TestDeletedRecordDoesNotLetAWaiterPassTheLimit(t *testing.T) {
+func TestDeletedLockTableDoesNotLetAWaiterPassTheLimit(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
 		w.newDriver("1", "wa1").takeOut()
 		d := w.newDriver("2", "wa2")
@@ -373,21 +373,21 @@ func TestDeletedRecordDoesNotLetAWaiterPassTheLimit(t *testing.T) {
 	})
 }
 
-func TestHeartbeatDoesNotOverwriteTheEntry(t *testing.T) {
+func TestHeartbeatDoesNotOverwriteTheLock(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
 		d := w.newDriver("1", "wa1").takeOut()
-		w.change(func(r *outage.Record) { r.Entries[0].End = outage.Skipped })
+		w.change(func(r *outage.Table) { r.Locks[0].End = outage.Skipped })
 		time.Sleep(2 * outage.BeatInterval)
-		require.Equal(t, outage.Skipped, w.read().Entries[0].End)
+		require.Equal(t, outage.Skipped, w.read().Locks[0].End)
 
-		barred := *d.entry
+		barred := *d.lock
 		barred.Barred = true
 		require.NoError(t, d.Keep(t.Context(), &barred))
-		require.Equal(t, []outage.Entry{barred}, w.read().Entries)
+		require.Equal(t, []outage.Lock{barred}, w.read().Locks)
 	})
 }
 
-func TestRunInheritsOnlyTheEntryThatItWasPlannedWith(t *testing.T) {
+func TestRunInheritsOnlyTheLockThatItWasPlannedWith(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
 		w.newDriver("1", "wa1").takeOut().Leave(t.Context(), false)
 		late := w.newDriver("2", "wa1")
@@ -422,7 +422,7 @@ func TestGrantRemovesOnlyDeadWaitersForItsNode(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
 		alive := func(c *outage.Claim) { c.Driver, c.Renewed = "alive", time.Now().UTC() }
 		kept := []outage.Claim{claim("wa1", 1, alive), claim("wa2", 1), held("wa3")}
-		w.change(func(r *outage.Record) { r.Claims = append([]outage.Claim{claim("wa1", 1)}, kept...) })
+		w.change(func(r *outage.Table) { r.Claims = append([]outage.Claim{claim("wa1", 1)}, kept...) })
 		d := w.newDriver("1", "wa1")
 		d.request.Need = outage.Repair
 		require.Equal(t, "granted", d.try())

@@ -29,7 +29,7 @@ type beat struct {
 // restart forgets all observations, because time without the API does not count.
 func (w *lapseWatch) restart() { w.seen = nil }
 
-func (w *lapseWatch) removeLapsedClaims(r *Record, ownDriver string, now time.Time) {
+func (w *lapseWatch) removeLapsedClaims(r *Table, ownDriver string, now time.Time) {
 	if now.Sub(w.lastLook) > trustedFor {
 		w.restart()
 	}
@@ -50,7 +50,7 @@ func SeemsDead(renewed time.Time) bool { return time.Since(renewed) >= LapseAfte
 
 // removeDeadWaiters tidies the queue for a node, which a short job would not watch for long enough.
 // A driver that is alive after all queues again.
-func (r *Record) removeDeadWaiters(node string) {
+func (r *Table) removeDeadWaiters(node string) {
 	r.Claims = slices.DeleteFunc(r.Claims, func(c Claim) bool {
 		return c.Node == node && !c.Granted && SeemsDead(c.Renewed)
 	})

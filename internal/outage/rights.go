@@ -14,7 +14,7 @@ import (
 // label shows a right, and changes nothing.
 func invalidLabels() map[string]string { return map[string]string{"": "lifecycle-checks-its-rights"} }
 
-// CheckRights returns an error unless the client can read, create and update the record.
+// CheckRights returns an error unless the client can read, create and update the lock table.
 func CheckRights(ctx context.Context, api kube.API) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -23,16 +23,16 @@ func CheckRights(ctx context.Context, api kube.API) error {
 	}
 	absent := kube.Meta{Labels: invalidLabels()}
 	return errors.Join(
-		checkAuthorized("create the record of outages", write(ctx, api, absent, Record{})),
+		checkAuthorized("create the lock table", write(ctx, api, absent, Table{})),
 		CheckMayUpdate(ctx, api))
 }
 
-// CheckMayUpdate returns an error unless the client can update the record.
+// CheckMayUpdate returns an error unless the client can update the lock table.
 func CheckMayUpdate(ctx context.Context, api kube.API) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	stale := kube.Meta{Labels: invalidLabels(), UID: "none", Version: "1"}
-	return checkAuthorized("update the record of outages", write(ctx, api, stale, Record{}), lifecycle.NotFound)
+	return checkAuthorized("update the lock table", write(ctx, api, stale, Table{}), lifecycle.NotFound)
 }
 
 // CheckMayCreateNodes returns an error unless the client can create the Node of a rebuilt node.

@@ -18,11 +18,11 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// The ConfigMap of the record.
+// The ConfigMap of the lock table.
 const (
 	Namespace = "kube-system"
-	Name      = "lifecycle-outages"
-	dataKey   = "record"
+	Name      = "lifecycle-maintenance-locks"
+	dataKey   = "locks.json"
 )
 
 // callTimeout limits a read or an update, so that a server that hangs does not use up a whole wait.
@@ -33,34 +33,34 @@ func Query() kube.ObjectQuery {
 	return kube.ObjectQuery{Version: "v1", Resource: "configmaps", Namespace: Namespace, Name: Name}
 }
 
-// Read returns the record. A cluster without the ConfigMap has an empty one.
+// Read returns the lock table. A cluster without the ConfigMap has an empty one.
 //
-// Errors: Precondition (the record is malformed), and those of the API.
-func Read(ctx context.Context, api kube.Objects) (Record, error) {
+// Errors: Precondition (the lock table is malformed), and those of the API.
+func Read(ctx context.Context, api kube.Objects) (Table, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	r, _, err := read(ctx, api)
 	return r, err
 }
 
-func read(ctx context.Context, api kube.Objects) (Record, kube.Meta, error) {
+func read(ctx context.Context, api kube.Objects) (Table, kube.Meta, error) {
 	objects, err := api.Objects(ctx, Query())
 	switch {
 	case errors.Is(err, lifecycle.NotFound):
-		return Record{}, kube.Meta{}, nil
+		return Table{}, kube.Meta{}, nil
 	case err != nil:
-		return Record{}, kube.Meta{}, fmt.Errorf("cannot read the record of outages: %w", err)
+		return Table{}, kube.Meta{}, fmt.Errorf("cannot read the lock table: %w", err)
 	case len(objects) != 1:
-		return Record{}, kube.Meta{}, lifecycle.Unavailable.Errorf("the API has not sent the record of outages")
+		return Table{}, kube.Meta{}, lifecycle.Unavailable.Errorf("the API has not sent the lock table")
 	}
 	r, err := Decode(objects[0].JSON)
 	r.UID = objects[0].UID
 	return r, objects[0].Meta, err
 }
 
-// Decode reads the record from the JSON of its ConfigMap. Unknown fields are an error, because an
-// update would drop them.
-func Decode(manifest []byte) (r Record, err error) {
+// Decode reads the lock table from the JSON of its ConfigMap. Unknown fields are an error, because
+// an update would drop them.
+func Decode(manifest []byte) (r Table, err error) {
 	var configMap struct{ Data map[string]string }
 	if err = json.Unmarshal(manifest, &configMap); err == nil {
 		decoder := json.NewDecoder(strings.NewReader(configMap.Data[dataKey]))
@@ -71,7 +71,7 @@ func Decode(manifest []byte) (r Record, err error) {
 		}
 	}
 	if err != nil {
-		return Record{}, lifecycle.Precondition.Errorf("the record of outages is damaged, or of a newer version (%v); "+
+		return Table{}, lifecycle.Precondition.Errorf("the lock table is damaged, or of a newer version (%v); "+
 			"if no program can read it: kubectl -n %s delete configmap %s", err, Namespace, Name)
 	}
 	return r, nil
@@ -79,11 +79,11 @@ func Decode(manifest []byte) (r Record, err error) {
 
 // Update applies a change, and returns the changed record. After a conflict or a lost answer,
 // change is called again, so a second call must be harmless. change must replace the slices within
-// an entry, and not modify them. The name of the writer spreads the retries of several writers.
+// a lock, and not modify them. The name of the writer spreads the retries of several writers.
 //
 // Errors: those of change, of [Read] and of the API; Unavailable if no attempt has succeeded in
 // time.
-func Update(ctx context.Context, api kube.API, writer string, change func(*Record) error) (Record, error) {
+func Update(ctx context.Context, api kube.API, writer string, change func(*Table) error) (Table, error) {
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, runenv.ClaimKey{}, writer), callTimeout)
 	defer cancel()
 	for attempt := 0; ; attempt++ {
@@ -91,7 +91,7 @@ func Update(ctx context.Context, api kube.API, writer string, change func(*Recor
 		if err != nil {
 			return old, err
 		}
-		r := Record{Entries: slices.Clone(old.Entries), Claims: slices.Clone(old.Claims), UID: old.UID}
+		r := Table{Locks: slices.Clone(old.Locks), Claims: slices.Clone(old.Claims), UID: old.UID}
 		r.Drains = slices.Clone(old.Drains)
 		r.BrokenWorkloads = slices.Clone(old.BrokenWorkloads)
 		if err := change(&r); err != nil || reflect.DeepEqual(r, old) {
@@ -102,9 +102,9 @@ func Update(ctx context.Context, api kube.API, writer string, change func(*Recor
 			return r, nil
 		case err == nil: // the next read has the UID
 		case !isRaceOrLostAnswer(err):
-			return old, fmt.Errorf("cannot write the record of outages: %w", err)
+			return old, fmt.Errorf("cannot write the lock table: %w", err)
 		case attempt > 0 && clock.Sleep(ctx, retryDelay(writer, attempt)) != nil:
-			return old, lifecycle.Unavailable.Errorf("cannot write the record of outages: %s", err.Error())
+			return old, lifecycle.Unavailable.Errorf("cannot write the lock table: %s", err.Error())
 		}
 	}
 }
@@ -124,7 +124,7 @@ func jitter(key string, ceiling time.Duration) time.Duration {
 	return time.Duration(crc32.ChecksumIEEE([]byte(key))) % ceiling
 }
 
-func write(ctx context.Context, api kube.ObjectWriter, old kube.Meta, r Record) error {
+func write(ctx context.Context, api kube.ObjectWriter, old kube.Meta, r Table) error {
 	text, err := json.Marshal(r)
 	if err != nil {
 		return err

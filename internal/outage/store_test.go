@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-var damagedRecords = []string{"", "{", "[]", `{"newer":1}`, `{"entries":[{"newer":1}]}`, `{},"entries":[{}]}`}
+var corruptTables = []string{"", "{", "[]", `{"newer":1}`, `{"locks":[{"newer":1}]}`, `{},"locks":[{}]}`}
 
 func toJSON(t testing.TB, v any) []byte {
 	text, err := json.Marshal(v)
@@ -21,22 +21,22 @@ func toJSON(t testing.TB, v any) []byte {
 	return text
 }
 
-func newManifest(t testing.TB, record string) []byte {
+func newManifest(t testing.TB, table string) []byte {
 	return toJSON(t, map[string]any{
 		"apiVersion": "v1", "kind": "ConfigMap", "metadata": map[string]string{"name": outage.Name},
-		"data": map[string]string{"record": record},
+		"data": map[string]string{"locks.json": table},
 	})
 }
 
-func TestDamagedRecordIsNotOverwritten(t *testing.T) {
-	for _, record := range damagedRecords {
+func TestDamagedLockTableIsNotOverwritten(t *testing.T) {
+	for _, table := range corruptTables {
 		withWorld(t, func(t *testing.T, w world) {
 			d := w.newDriver("1", "wa1")
-			require.NoError(t, w.Kube().CreateObject(t.Context(), outage.Query(), newManifest(t, record)))
-			require.Equal(t, string(lifecycle.Precondition), d.try(), record)
+			require.NoError(t, w.Kube().CreateObject(t.Context(), outage.Query(), newManifest(t, table)))
+			require.Equal(t, string(lifecycle.Precondition), d.try(), table)
 			d.Leave(t.Context(), true)
 			_, err := outage.Read(t.Context(), w.Kube())
-			require.ErrorContains(t, err, "delete configmap", record)
+			require.ErrorContains(t, err, "delete configmap", table)
 		})
 	}
 }
@@ -45,7 +45,7 @@ type emptyReply struct{ kube.API }
 
 func (emptyReply) Objects(context.Context, kube.ObjectQuery) ([]kube.Object, error) { return nil, nil }
 
-func TestEmptyReplyIsNotAnEmptyRecord(t *testing.T) {
+func TestEmptyReplyIsNotAnEmptyLockTable(t *testing.T) {
 	_, err := outage.Read(t.Context(), emptyReply{})
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 }
@@ -53,11 +53,11 @@ func TestEmptyReplyIsNotAnEmptyRecord(t *testing.T) {
 // FuzzDecode checks that any text is refused, or gives a record that can be written back.
 func FuzzDecode(f *testing.F) {
 	f.Add(string(toJSON(f, with(held("ma1"), claim("wa1", 2, oneZone), failed("mb1", outage.Debt{MayRun: true})))))
-	for _, record := range damagedRecords {
-		f.Add(record)
+	for _, table := range corruptTables {
+		f.Add(table)
 	}
-	f.Fuzz(func(t *testing.T, record string) {
-		r, err := outage.Decode(newManifest(t, record))
+	f.Fuzz(func(t *testing.T, table string) {
+		r, err := outage.Decode(newManifest(t, table))
 		if err != nil {
 			require.ErrorIs(t, err, lifecycle.Precondition)
 			require.Zero(t, r)
@@ -76,11 +76,11 @@ func FuzzDecode(f *testing.F) {
 func TestDeniedWriteNamesTheRole(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
 		w.Fail(fakes.Match{Op: fakes.KubeCreateObject}, lifecycle.Denied)
-		_, err := outage.Update(t.Context(), w.Kube(), "1", func(r *outage.Record) error {
-			r.Entries = []outage.Entry{{}}
+		_, err := outage.Update(t.Context(), w.Kube(), "1", func(r *outage.Table) error {
+			r.Locks = []outage.Lock{{}}
 			return nil
 		})
 		require.ErrorIs(t, err, lifecycle.Denied)
-		require.ErrorContains(t, err, "Role lifecycle-outages in kube-system")
+		require.ErrorContains(t, err, "Role lifecycle-maintenance-locks in kube-system")
 	})
 }

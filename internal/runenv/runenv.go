@@ -49,7 +49,7 @@ type InterruptKey struct{}
 // BesideStep replaces that function in a goroutine that runs beside its step.
 type BesideStep struct{}
 
-// ClaimKey is the key of the node for which a call uses the record of outages. Outside a step,
+// ClaimKey is the key of the node for which a call uses the lock table. Outside a step,
 // nothing else tells such calls apart, which a simulation needs in order to replay.
 type ClaimKey struct{}
 

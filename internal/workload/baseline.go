@@ -155,7 +155,7 @@ func (b Baseline) CheckStaticPods(ctx context.Context, api kube.API, node string
 	return nil
 }
 
-// Pack returns the baseline as compressed JSON, or nil for the zero Baseline. The record of outages
+// Pack returns the baseline as compressed JSON, or nil for the zero Baseline. The lock table
 // has 1 MiB for all nodes.
 func (b Baseline) Pack() []byte {
 	if reflect.ValueOf(b).IsZero() {

@@ -24,7 +24,7 @@ rules:
   - apiGroups: [apps]
     resources: [daemonsets]
     verbs: [list]
-  # checks before and after a rebuild, and the record of outages
+  # checks before and after a rebuild, and the lock table
   - apiGroups: [""]
     resources: [configmaps, endpoints]
     verbs: [get]
@@ -63,11 +63,11 @@ rules:
     resources: [configmaps, endpoints]
     verbs: [create, delete]
 ---
-# The record of outages. Bind this role with a RoleBinding in kube-system.
+# The lock table. Bind this role with a RoleBinding in kube-system.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: lifecycle-outages
+  name: lifecycle-maintenance-locks
   namespace: kube-system
 rules:
   # RBAC cannot limit create to a name
@@ -76,5 +76,5 @@ rules:
     verbs: [create]
   - apiGroups: [""]
     resources: [configmaps]
-    resourceNames: [lifecycle-outages]
+    resourceNames: [lifecycle-maintenance-locks]
     verbs: [update]

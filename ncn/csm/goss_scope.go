@@ -102,7 +102,7 @@ type nodeReader func(ctx context.Context, m machine, inventory []lifecycle.Node)
 
 // rereadLikelyOutNodes reads the nodes that runs hold, and those that were out at the last start.
 func rereadLikelyOutNodes(ctx context.Context, m machine, inventory []lifecycle.Node) ([]kube.Node, error) {
-	held, err := m.site.Outages(ctx)
+	held, err := m.site.MaintenanceLocks(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -113,8 +113,8 @@ func rereadLikelyOutNodes(ctx context.Context, m machine, inventory []lifecycle.
 	for _, n := range hints {
 		isLikelyOut[n.Name] = stateOfNode(n) != 0
 	}
-	for _, entry := range held {
-		isLikelyOut[entry.Node] = true
+	for _, lock := range held {
+		isLikelyOut[lock.Node] = true
 	}
 	maps.DeleteFunc(isLikelyOut, func(_ string, isOut bool) bool { return !isOut })
 	return nodelist.Reread(ctx, m.site.Kube, hints, slices.Collect(maps.Keys(isLikelyOut)))

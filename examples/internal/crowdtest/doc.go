@@ -2,7 +2,7 @@
 // jobs and REST, on one, two or no journals. Processes are killed or run out of time, scripts fail,
 // the API goes away, kubelets stop, callers leave nodes drained, and a person uncordons nodes.
 // Package fakes must find no breach of I20 or I22. After the faults, an operator follows the
-// advice, until every node serves and the record is empty.
+// advice, until every node serves and the lock table is empty.
 //
 // A seed fixes the callers and the faults, but not the order of goroutines within one instant.
 //

@@ -72,7 +72,7 @@ func (o operator) rebootNotReadyWorkers() {
 		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{node.Name}, Role: node.Role}
 		states, err := o.programs[0].site.NodeStates(o.t.Context(), node.Name)
 		require.NoError(o.t, err)
-		if states[0].Outage != nil { // the node may owe them after another boot
+		if states[0].Lock != nil { // the node may owe them after another boot
 			spec = withOwedActions(spec, []string{"flash", "tune"})
 		}
 		if id, err := o.submit(spec); err != nil {
@@ -92,7 +92,7 @@ func (o operator) repair(node string) {
 	}
 	o.logf("%s: %+v", node, n.Problems)
 	problem := n.Problems[0]
-	if o.continueJob(problem.Job) || n.Outage != nil && o.dice.oneIn(2) && o.continueJob(n.Outage.Job) {
+	if o.continueJob(problem.Job) || n.Lock != nil && o.dice.oneIn(2) && o.continueJob(n.Lock.Job) {
 		return
 	}
 	spec := ncn.Spec{Op: problem.Repair, Hosts: []string{node}, Role: n.Role}
@@ -102,8 +102,8 @@ func (o operator) repair(node string) {
 	if problem.Force {
 		spec.Force = "as advised"
 	}
-	if n.Outage != nil && len(n.Outage.Actions) > 0 {
-		spec = withOwedActions(spec, n.Outage.Actions)
+	if n.Lock != nil && len(n.Lock.Actions) > 0 {
+		spec = withOwedActions(spec, n.Lock.Actions)
 	}
 	id, err := o.submit(spec)
 	if err != nil && strings.Contains(err.Error(), "(waiver: tune)") && spec.Op == ncn.OpRebuild {

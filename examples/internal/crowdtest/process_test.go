@@ -123,7 +123,7 @@ func (w *world) afterCall(call fakes.Call) error {
 	return nil
 }
 
-// lossyAPI loses the replies to some writes of the record. Such a write may arrive late.
+// lossyAPI loses the replies to some writes of the lock table. Such a write may arrive late.
 type lossyAPI struct {
 	kube.API
 	w      *world

@@ -32,7 +32,7 @@ func play(t *testing.T, scene func(t *testing.T, first, second *process)) {
 	})
 }
 
-// runUntil kills the process at its first call in a step, apart from those for the record.
+// runUntil kills the process at its first call in a step, apart from those for the lock table.
 func (p *process) runUntil(step string, op ncn.Op, node string, opts ...ncn.Option) {
 	p.w.cluster.OnCall(func(call fakes.Call) error {
 		if call.By.Step == step && call.By.Actor == p.name && call.Name != "configmaps" {
@@ -54,8 +54,8 @@ func (p *process) repairAsAdvised(node string, want ncn.Op) {
 	require.NotEmpty(t, n.Problems)
 	require.Equal(t, want, n.Problems[0].Repair)
 	spec := ncn.Spec{Op: want, Hosts: []string{node}, Role: n.Role}
-	if n.Outage != nil && len(n.Outage.Actions) > 0 {
-		spec = withOwedActions(spec, n.Outage.Actions)
+	if n.Lock != nil && len(n.Lock.Actions) > 0 {
+		spec = withOwedActions(spec, n.Lock.Actions)
 	}
 	require.NoError(t, p.runJob(spec))
 	time.Sleep(5 * time.Minute)

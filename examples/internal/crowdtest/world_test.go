@@ -196,12 +196,12 @@ func (w *world) takesPods(node string) bool {
 	return isReady && !n.Unschedulable && !isTainted
 }
 
-// listLeftovers returns the nodes that do not serve, and the contents of the record.
+// listLeftovers returns the nodes that do not serve, and the contents of the lock table.
 func (w *world) listLeftovers() (all []string) {
-	entries, err := w.site.Outages(w.t.Context())
+	locks, err := w.site.MaintenanceLocks(w.t.Context())
 	require.NoError(w.t, err)
-	for _, e := range entries {
-		all = append(all, fmt.Sprintf("the record has %s: %s, job %s", e.Node, e.State, e.Job))
+	for _, e := range locks {
+		all = append(all, fmt.Sprintf("the lock table has %s: %s, job %s", e.Node, e.State, e.Job))
 	}
 	for _, node := range w.nodes {
 		takesPods := w.takesPods(node.Name)

@@ -36,8 +36,8 @@ func (s *Server) jobsContract() contract {
 				"Get the steps of one host's run", handle(s.getRunProgress)},
 			{"getTolerance", "GET", "/tolerance", readScopes, ok,
 				"Get the fault tolerance of etcd and Ceph", handle(s.getCachedFaultTolerance)},
-			{"listOutages", "GET", "/outages", readScopes, ok,
-				"List the nodes that jobs hold, and then the requests that wait", handle(s.listOutages)},
+			{"listLocks", "GET", "/locks", readScopes, ok,
+				"List the nodes that jobs hold, and then the requests that wait", handle(s.listLocks)},
 
 			{"submitJob", "POST", "/jobs", adminScopes, accepted,
 				"Submit a job", s.newSpecHandler(handle(s.submitSpec).withIdempotencyKey())},

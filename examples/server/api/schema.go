@@ -62,9 +62,9 @@ var enums = map[reflect.Type][]any{
 		job.RemedyHandOver, job.RemedyOtherProgram, job.RemedySubmit, job.RemedyUpdate, job.RemedySkip,
 		job.RemedySetOption,
 	},
-	reflect.TypeFor[ncn.OutageState](): {
-		ncn.OutageWaiting, ncn.OutageRunning, ncn.OutageInterrupted, ncn.OutageHandedOver, ncn.OutageFailed,
-		ncn.OutageSkipped, ncn.OutageDrained,
+	reflect.TypeFor[ncn.LockState](): {
+		ncn.LockWaiting, ncn.LockRunning, ncn.LockInterrupted, ncn.LockHandedOver, ncn.LockFailed,
+		ncn.LockSkipped, ncn.LockDrained,
 	},
 	reflect.TypeFor[ncn.Op]():     toValues(ncn.Ops()),
 	reflect.TypeFor[crus.Order](): {crus.InSteps, crus.AsFree},

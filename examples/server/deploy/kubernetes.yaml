@@ -18,8 +18,8 @@ subjects: [{kind: ServiceAccount, name: lifecycle, namespace: lifecycle}]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
-metadata: {name: lifecycle-outages, namespace: kube-system}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: lifecycle-outages}
+metadata: {name: lifecycle-maintenance-locks, namespace: kube-system}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: lifecycle-maintenance-locks}
 subjects: [{kind: ServiceAccount, name: lifecycle, namespace: lifecycle}]
 ---
 # Repeat this binding for each namespace in: kubectl get postgresqls -A

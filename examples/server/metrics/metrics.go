@@ -6,7 +6,7 @@
 //
 // The gauges are read from the journal, Kubernetes and BSS, so all servers of a site report the
 // same values. The durations are those of the steps that this process has run. Only the gauges of
-// outages and timers name nodes and jobs. No label names a person.
+// locks and timers name nodes and jobs. No label names a person.
 package metrics
 
 import (
@@ -39,11 +39,11 @@ var (
 		"Management nodes that erase their disks at their next boot.", nil, nil)
 	needPersonDesc = prometheus.NewDesc("lifecycle_runs_needing_person",
 		"Runs that ended needs-human or unknown, and are the last run of their node.", nil, nil)
-	outageDesc = prometheus.NewDesc("lifecycle_outage_start_time_seconds",
-		"Start of the outage of a node that a job holds.", []string{"node", "role", "state", "job_id", "op"}, nil)
-	owedDesc = prometheus.NewDesc("lifecycle_outage_owed",
+	lockDesc = prometheus.NewDesc("lifecycle_maintenance_lock_start_time_seconds",
+		"Start of a maintenance lock.", []string{"node", "role", "state", "job_id", "op"}, nil)
+	owedDesc = prometheus.NewDesc("lifecycle_maintenance_lock_owed",
 		"1 for each action or check that a node owes.", []string{"node", "type", "name"}, nil)
-	waitingDesc   = prometheus.NewDesc("lifecycle_outages_waiting", "Requests that wait for their turn.", nil, nil)
+	waitingDesc   = prometheus.NewDesc("lifecycle_maintenance_locks_waiting", "Requests that wait for their turn.", nil, nil)
 	timerWaitDesc = prometheus.NewDesc("lifecycle_timer_wait_start_time_seconds",
 		"Since when a node lacks the work of a timer.", []string{"timer", "node"}, nil)
 	successDesc = prometheus.NewDesc("lifecycle_collector_success",
@@ -86,7 +86,7 @@ func (c *Collector) Observe(e lifecycle.Event) {
 func (c *Collector) Describe(out chan<- *prometheus.Desc) {
 	c.durations.Describe(out)
 	for _, d := range []*prometheus.Desc{
-		jobsDesc, armedDesc, needPersonDesc, outageDesc, owedDesc, waitingDesc, timerWaitDesc, successDesc,
+		jobsDesc, armedDesc, needPersonDesc, lockDesc, owedDesc, waitingDesc, timerWaitDesc, successDesc,
 	} {
 		out <- d
 	}
@@ -125,7 +125,7 @@ func (c *Collector) readGauges() (all []prometheus.Metric) {
 		readers["nodes_armed"] = c.countArmedNodes
 	}
 	if c.site.Kube != nil {
-		readers["outages"] = c.listOutages
+		readers["locks"] = c.listLocks
 		readers["timers"] = c.listWaitingNodes
 	}
 	results := make(chan []prometheus.Metric)
@@ -166,16 +166,16 @@ func (c *Collector) countJobs(ctx context.Context) (gauges []prometheus.Metric, 
 	return gauges, err
 }
 
-func (c *Collector) listOutages(ctx context.Context) (gauges []prometheus.Metric, err error) {
-	entries, err := c.site.Outages(ctx)
+func (c *Collector) listLocks(ctx context.Context) (gauges []prometheus.Metric, err error) {
+	locks, err := c.site.MaintenanceLocks(ctx)
 	waiting := 0
-	for _, e := range entries {
-		if e.State == ncn.OutageWaiting {
+	for _, e := range locks {
+		if e.State == ncn.LockWaiting {
 			waiting++
 			continue
 		}
 		gauges = append(gauges,
-			newGauge(outageDesc, int(e.Since.Unix()), e.Node, string(e.Role), string(e.State), e.Job, string(e.Op)))
+			newGauge(lockDesc, int(e.Since.Unix()), e.Node, string(e.Role), string(e.State), e.Job, string(e.Op)))
 		for kind, names := range map[string][]string{"action": e.Actions, "check": e.Checks} {
 			for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
 				gauges = append(gauges, newGauge(owedDesc, 1, e.Node, kind, name))

@@ -86,8 +86,8 @@ func TestJobsAndStepsAreCounted(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, map[string]float64{
 			"jobs flash done": 2, "jobs flash open": 1, "jobs flash failed": 0, "jobs flash deferred": 0,
-			"step_duration_seconds done write": 180, "nodes_armed": 0, "runs_needing_person": 0, "outages_waiting": 0,
-			"collector_success outages": 1, "collector_success timers": 1,
+			"step_duration_seconds done write": 180, "nodes_armed": 0, "runs_needing_person": 0, "maintenance_locks_waiting": 0,
+			"collector_success locks": 1, "collector_success timers": 1,
 			"collector_success jobs": 1, "collector_success nodes_armed": 1, "collector_success runs_needing_person": 1,
 		}, scrapeMetrics(t, c))
 	})
@@ -127,7 +127,7 @@ func TestArmedNodesAreReadFromBSSAndNeverGuessed(t *testing.T) {
 	})
 }
 
-func TestOutageNamesItsJobAndItsDebts(t *testing.T) {
+func TestLockNamesItsJobAndItsDebts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		site := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3}).Site()
 		site.Actions = []ncn.Action{{
@@ -140,8 +140,8 @@ func TestOutageNamesItsJobAndItsDebts(t *testing.T) {
 		require.Error(t, jobs.Drive(t.Context(), id))
 		time.Sleep(time.Hour)
 		values := scrapeMetrics(t, metrics.New(site, jobs, nil))
-		assert.InDelta(t, began.Unix(), values["outage_start_time_seconds "+id+" ncn-w001 reboot worker failed"], 60)
-		assert.InDelta(t, 1, values["outage_owed flash ncn-w001 action"], 0)
+		assert.InDelta(t, began.Unix(), values["maintenance_lock_start_time_seconds "+id+" ncn-w001 reboot worker failed"], 60)
+		assert.InDelta(t, 1, values["maintenance_lock_owed flash ncn-w001 action"], 0)
 	})
 }
 

@@ -112,7 +112,7 @@ func (g guest) countBoots(t *testing.T) int {
 }
 
 // requireInService checks that each kubelet is ready on its guest's present boot, and uncordoned.
-// The record of outages must have no entry.
+// The lock table must have no entry.
 func (c *cluster) requireInService(t *testing.T) {
 	for _, g := range c.guests {
 		node, err := c.kube.Node(t.Context(), g.Name)
@@ -123,9 +123,9 @@ func (c *cluster) requireInService(t *testing.T) {
 		require.Equal(t, c.runOn(t, g, "cat /proc/sys/kernel/random/boot_id"), node.BootID)
 		require.False(t, slices.ContainsFunc(node.Taints, isUnprovenTaint), "%s is tainted", g.Name)
 	}
-	record, err := outage.Read(t.Context(), c.kube)
+	table, err := outage.Read(t.Context(), c.kube)
 	require.NoError(t, err)
-	require.Empty(t, record.Entries)
+	require.Empty(t, table.Locks)
 }
 
 func isUnprovenTaint(taint kube.Taint) bool { return taint.Key == ncn.UnprovenTaint }

@@ -65,7 +65,7 @@ func (s *apiServer) applyServerManifest(t *testing.T) {
 	for _, r := range []request{
 		{Verb: "patch", Resource: "nodes"},
 		{Verb: "create", Resource: "configmaps", Namespace: "kube-system"},
-		{Verb: "update", Resource: "configmaps", Namespace: "kube-system", Name: "lifecycle-outages"},
+		{Verb: "update", Resource: "configmaps", Namespace: "kube-system", Name: "lifecycle-maintenance-locks"},
 		{Verb: "create", Resource: "endpoints", Namespace: "services"},
 		{Verb: "get", Resource: "secrets", Namespace: "default", Name: "admin-client-auth"},
 		{Verb: "get", Resource: "secrets", Namespace: "kube-system", Name: "kube-etcdbackup-etcd"},
@@ -79,7 +79,7 @@ func (s *apiServer) applyServerManifest(t *testing.T) {
 		{Verb: "get", Resource: "secrets", Namespace: "kube-system", Name: "other"},
 		{Verb: "create", Resource: "configmaps", Namespace: "default"},
 		{Verb: "update", Resource: "configmaps", Namespace: "kube-system", Name: "coredns"},
-		{Verb: "delete", Resource: "configmaps", Namespace: "kube-system", Name: "lifecycle-outages"},
+		{Verb: "delete", Resource: "configmaps", Namespace: "kube-system", Name: "lifecycle-maintenance-locks"},
 		{Verb: "delete", Group: "coordination.k8s.io", Resource: "leases", Namespace: "kube-system"},
 		{Verb: "create", Resource: "pods", Namespace: "lifecycle"},
 	} {

@@ -51,7 +51,7 @@ func (s *apiServer) testOutageRace(t *testing.T) {
 func (s *apiServer) raceForOutages(t *testing.T, hosts []string, limit int) {
 	ctx, signals := testContext(t), t.TempDir()
 	site := &ncn.Site{Kube: s.newClient(t, "restricted"), Installer: newRaceCluster().Site().Installer}
-	require.NoError(t, site.CheckOutageRights(ctx))
+	require.NoError(t, site.CheckLockPermissions(ctx))
 	versions, err := s.admin.CoreV1().Nodes().Watch(ctx, metav1.ListOptions{ResourceVersion: "0"})
 	require.NoError(t, err)
 	defer versions.Stop()
@@ -63,7 +63,7 @@ func (s *apiServer) raceForOutages(t *testing.T, hosts []string, limit int) {
 	}
 	require.NoError(t, os.WriteFile(filepath.Join(signals, "start"), nil, 0o600))
 	waitUntil(t, "all verbs to compete, and the first ones to work", func() bool {
-		requests, _ := site.Outages(ctx)
+		requests, _ := site.MaintenanceLocks(ctx)
 		working, _ := filepath.Glob(filepath.Join(signals, "*.working"))
 		return len(requests) == len(hosts) && len(working) >= limit || slices.ContainsFunc(racers, (*process).hasExited)
 	})
@@ -74,12 +74,12 @@ func (s *apiServer) raceForOutages(t *testing.T, hosts []string, limit int) {
 	}
 
 	require.Equal(t, limit, countPeakOutages(t, versions, hosts), "nodes that were out at once")
-	left, err := site.Outages(ctx)
+	left, err := site.MaintenanceLocks(ctx)
 	require.NoError(t, err)
 	require.Empty(t, left)
 	// The next race is also for the creation of the record.
 	configMaps := s.admin.CoreV1().ConfigMaps(metav1.NamespaceSystem)
-	require.NoError(t, configMaps.Delete(ctx, "lifecycle-outages", metav1.DeleteOptions{}))
+	require.NoError(t, configMaps.Delete(ctx, "lifecycle-maintenance-locks", metav1.DeleteOptions{}))
 }
 
 // countPeakOutages reads the watch until each host has been out, and is back.

@@ -353,7 +353,7 @@ var bugsTestedElsewhere = map[string]string{
 	"proof-unwatched":           "crowdtest.TestMutants",
 	"debts-forgotten":           "crowdtest.TestMutants",
 	"claims-uncounted":          "mutant.TestMutantsOfTheRecord",
-	"failed-entry-uncounted":    "mutant.TestMutantsOfTheRecord",
+	"failed-lock-uncounted":     "mutant.TestMutantsOfTheRecord",
 	"mount-unknown":             "vmtest.TestMutants",
 	"overlay-unseen":            "vmtest.TestMutants",
 	"inactive-group-accepted":   "vmtest.TestMutants",

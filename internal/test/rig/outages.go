@@ -18,7 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// OutageWorld is a cluster for the tests of the record of outages.
+// OutageWorld is a cluster for the tests of the lock table.
 type OutageWorld struct {
 	*TableWorld
 }
@@ -94,16 +94,16 @@ func (w *OutageWorld) TakesPods(name string) bool {
 	return isReady && !node.Unschedulable && len(node.Taints) == 0
 }
 
-func (w *OutageWorld) Outages() []ncn.OutageEntry {
-	entries, err := w.Cluster.Site().Outages(w.T.Context())
+func (w *OutageWorld) Outages() []ncn.MaintenanceLock {
+	locks, err := w.Cluster.Site().MaintenanceLocks(w.T.Context())
 	require.NoError(w.T, err)
-	return entries
+	return locks
 }
 
-func (w *OutageWorld) DeleteRecord() {
-	record, err := outage.Read(w.T.Context(), w.Kube())
+func (w *OutageWorld) DeleteLockTable() {
+	table, err := outage.Read(w.T.Context(), w.Kube())
 	require.NoError(w.T, err)
-	require.NoError(w.T, w.Kube().DeleteObject(w.T.Context(), outage.Query(), record.UID))
+	require.NoError(w.T, w.Kube().DeleteObject(w.T.Context(), outage.Query(), table.UID))
 }
 
 // MostDown returns the largest number of the nodes that were down at once during work.
@@ -118,9 +118,9 @@ func (w *OutageWorld) MostDown(nodes []string, work func()) int {
 	}, work)
 }
 
-func (w *OutageWorld) DamageRecord() {
-	w.DeleteRecord()
-	manifest := `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"` + outage.Name + `"},"data":{"record":"{"}}`
+func (w *OutageWorld) CorruptLockTable() {
+	w.DeleteLockTable()
+	manifest := `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"` + outage.Name + `"},"data":{"locks.json":"{"}}`
 	require.NoError(w.T, w.Kube().CreateObject(w.T.Context(), outage.Query(), []byte(manifest)))
 }
 

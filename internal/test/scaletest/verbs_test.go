@@ -86,7 +86,7 @@ func (f fleet) measure(t *testing.T, reboot func(*testing.T, *ncn.Site)) (cost r
 	return cost
 }
 
-// recordCost is the traffic of the record of outages.
+// recordCost is the traffic of the lock table.
 type recordCost struct {
 	took                     time.Duration // simulated
 	reads, writes, conflicts int

@@ -155,7 +155,7 @@ func TestMutantPermitUnchecked(t *testing.T) {
 	} {
 		t.Run(row.step+" of a "+string(row.role), func(t *testing.T) {
 			s := newBasicSequence(row.seed)
-			s.losesRecord = true // the record would stop the overtaken run first
+			s.losesLockTable = true // the record would stop the overtaken run first
 			require.Equal(t, row.role, s.role)
 			sound := s.playActions(t)
 			require.Empty(t, sound.rule, "without the bug: %s", sound)

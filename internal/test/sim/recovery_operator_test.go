@@ -328,8 +328,8 @@ func (w *nodeModel) continueLast() {
 	}
 	time.Sleep(2 * time.Hour)
 	r, wasOpen := w.recallRequest(id), w.readJob(id).State == lifecycle.StateOpen
-	if wasOpen && w.losesRecord {
-		w.deleteRecord()
+	if wasOpen && w.losesLockTable {
+		w.deleteLockTable()
 	}
 	err := w.continueJob(r)
 	if wasOpen && isUnmetCondition(err) && w.rule == "" {
@@ -353,19 +353,19 @@ func (w *recoveryModel) clearLock(locked *lifecycle.LockedError, cancels bool) {
 	w.finishOpenRun(id, cancels)
 }
 
-// findInterruptedOutage returns the open job for whose entry a request was refused, or "".
+// findInterruptedOutage returns the open job for whose lock a request was refused, or "".
 func findInterruptedOutage(err error) string {
 	refusal, ok := errors.AsType[*ncn.OutageLimitError](err)
-	if !ok || refusal.Entries[0].State != ncn.OutageInterrupted {
+	if !ok || refusal.Locks[0].State != ncn.LockInterrupted {
 		return ""
 	}
-	return refusal.Entries[0].Job
+	return refusal.Locks[0].Job
 }
 
 // isBlockingOutage reports whether a request was refused for the unfinished outage of this node.
 func (w *nodeModel) isBlockingOutage(err error) bool {
 	refusal, ok := errors.AsType[*ncn.OutageLimitError](err)
-	return ok && refusal.Entries[0].Node == w.node
+	return ok && refusal.Locks[0].Node == w.node
 }
 
 // finishAtItsController is finishOpenRun for a job of either journal.

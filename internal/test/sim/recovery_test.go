@@ -118,7 +118,7 @@ func TestRecoveryOfEarlierLosses(t *testing.T) {
 func TestOvertakenRunLeavesNodeAloneWithoutRecord(t *testing.T) {
 	for _, seed := range []uint64{3, 136} {
 		s := newBasicSequence(seed)
-		s.losesRecord = true
+		s.losesLockTable = true
 		requireRecovered(t, s, s.playActions(t))
 	}
 }
@@ -172,17 +172,17 @@ type sequence struct {
 	seed   uint64
 	layout fakes.Layout
 	// servesAlways means that the boot server of a kubeadm site outlasts the operator's commands.
-	servesAlways bool
-	hosts        [2]string // the node, and a peer of its role
-	role         lifecycle.Role
-	images       [3]ncn.ImageRef // the last one does not boot
-	retain       *backup.RetentionPolicy
-	pinsStore    bool
-	isBasic      bool // see newSequence
-	hasVolumes   bool
-	losesRecord  bool // of outages, before each continuation of an open job
-	actions      []action
-	last         request // the rebuild at the end
+	servesAlways   bool
+	hosts          [2]string // the node, and a peer of its role
+	role           lifecycle.Role
+	images         [3]ncn.ImageRef // the last one does not boot
+	retain         *backup.RetentionPolicy
+	pinsStore      bool
+	isBasic        bool // see newSequence
+	hasVolumes     bool
+	losesLockTable bool // of outages, before each continuation of an open job
+	actions        []action
+	last           request // the rebuild at the end
 }
 
 type action func(*nodeModel)

@@ -273,12 +273,12 @@ func (w *nodeModel) switchJournal() {
 	w.actManually("go to the other controller", false, func() { w.at = 1 - w.at })
 }
 
-func (w *recoveryModel) deleteRecord() {
-	record, err := outage.Read(w.ctx, w.cluster.Kube())
+func (w *recoveryModel) deleteLockTable() {
+	table, err := outage.Read(w.ctx, w.cluster.Kube())
 	require.NoError(w.t, err)
-	if record.UID != "" {
-		w.logf("delete the record of outages")
-		require.NoError(w.t, w.cluster.Kube().DeleteObject(w.ctx, outage.Query(), record.UID))
+	if table.UID != "" {
+		w.logf("delete the lock table")
+		require.NoError(w.t, w.cluster.Kube().DeleteObject(w.ctx, outage.Query(), table.UID))
 	}
 }
 

@@ -52,7 +52,7 @@ type Backup struct {
 	// ReadExtract returns the record in the node's newest permit, or zero. nil is allowed.
 	ReadExtract func(context.Context) (Extract, error)
 	// ReadRebuild returns the installation that an unfinished rebuild replaces and the backup with
-	// its files, according to the record of outages. Both are empty if unknown. nil is allowed.
+	// its files, according to the lock table. Both are empty if unknown. nil is allowed.
 	ReadRebuild func(context.Context) (installation, source string)
 	// Prune removes older backups, once the new one is verified.
 	Prune func(context.Context) error

@@ -82,11 +82,11 @@ func (o Outage) WaitForCapacity(ctx context.Context) error {
 // cordoned yet. So two workers never count on each other.
 func (o Outage) canSpareAfterEarlierClaims(ctx context.Context) error {
 	if o.Node.Role == lifecycle.Worker {
-		record, err := outage.Read(ctx, o.Cluster.Kube)
-		if lifecycle.KindOf(err).Temporary() { // with a damaged record, only nodes that are down get here
+		table, err := outage.Read(ctx, o.Cluster.Kube)
+		if lifecycle.KindOf(err).Temporary() { // with a damaged lock table, only nodes that are down get here
 			return err
 		}
-		o.Cluster.leaving = record.GrantedBefore(o.Node.Name)
+		o.Cluster.leaving = table.GrantedBefore(o.Node.Name)
 	}
 	return o.CanSpare(ctx)
 }

@@ -108,9 +108,9 @@ func TestTwoWorkersDoNotCountOnEachOther(t *testing.T) {
 		{"the spare has no turn", granted("w1"), open},
 		{"the spare's turn is later", granted("w1", "w3"), open},
 		{"the spare's turn is earlier", granted("w3", "w1"), lifecycle.Timeout},
-		{"the record is unavailable", func(w *world) { w.recordErr = lifecycle.Unavailable }, lifecycle.Timeout},
+		{"the lock table is unavailable", func(w *world) { w.recordErr = lifecycle.Unavailable }, lifecycle.Timeout},
 		{"a further spare", all(added("w4"), granted("w3", "w1")), open},
-		{"a damaged record blocks no repair", all(damaged, notReady("w1")), open},
+		{"a damaged lock table blocks no repair", all(damaged, notReady("w1")), open},
 		{"a refused read blocks no repair", all(failCall(1), notReady("w1")), open},
 	})
 }

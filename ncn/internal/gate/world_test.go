@@ -280,9 +280,9 @@ func budgetAllows(disruptions int) change {
 	}
 }
 
-// granted gives the nodes their turns in the record of outages, in that order.
+// granted gives the nodes their turns in the lock table, in that order.
 func granted(nodes ...string) change {
-	var r outage.Record
+	var r outage.Table
 	for _, n := range nodes {
 		claim := outage.Claim{Subject: outage.Subject{Node: n}, Need: outage.Capacity, Granted: true}
 		r.Claims = append(r.Claims, claim)
@@ -360,7 +360,7 @@ func (k worldKube) Objects(_ context.Context, q kube.ObjectQuery) (found []kube.
 		if k.recordErr != nil {
 			return nil, k.recordErr
 		}
-		found = append(found, kube.Object{JSON: fmt.Appendf(nil, `{"data":{"record":%q}}`, k.record)})
+		found = append(found, kube.Object{JSON: fmt.Appendf(nil, `{"data":{"locks.json":%q}}`, k.record)})
 	}
 	for _, n := range k.nodes {
 		if _, hasLabel := n.Labels[q.Labels]; q.Resource == "nodes" && hasLabel {

@@ -32,7 +32,7 @@ func TestDrainNeedsASpareWorker(t *testing.T) {
 		w.cluster.Kubernetes().Cordon("ncn-w003", "kubectl")
 	}
 	sparesLeaveFirst := func(w *world) {
-		_, err := outage.Update(w.t.Context(), w.Node.API, node, func(r *outage.Record) error {
+		_, err := outage.Update(w.t.Context(), w.Node.API, node, func(r *outage.Table) error {
 			r.Claims = []outage.Claim{
 				{Subject: outage.Subject{Node: "ncn-w002"}, Need: outage.Capacity, Granted: true},
 				{Subject: outage.Subject{Node: "ncn-w003"}, Need: outage.Capacity, Granted: true},

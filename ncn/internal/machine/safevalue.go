@@ -10,7 +10,7 @@ import (
 const maxSafeLength = 512
 
 // IsSafeValue reports whether an ID or a name from a node is safe to pass on. Such values reach the
-// journal, the record of outages, terminals and a site's own installer commands, which may expand
+// journal, the lock table, terminals and a site's own installer commands, which may expand
 // them in a shell. A safe value is short and printable, is no option, and cannot start a command.
 func IsSafeValue(value string) bool {
 	isUnprintable := func(r rune) bool { return r == utf8.RuneError || !unicode.IsPrint(r) }

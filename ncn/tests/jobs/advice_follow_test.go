@@ -614,7 +614,7 @@ func TestAdviceOffersARollbackOfAnImageThatDoesNotBoot(t *testing.T) {
 	}
 }
 
-func TestAdviceEndsTheEntryOfARetiredNode(t *testing.T) {
+func TestAdviceEndsTheLockOfARetiredNode(t *testing.T) {
 	playIncident(t, "inventory of Nodes", "worker1", func(in *incident) {
 		in.Site = rig.PlainSite(in.Cluster)
 		in.Site.Inventory = kube.Inventory{API: in.Kube()}

@@ -98,7 +98,7 @@ func TestBootedActionRunsAgainAfterARestartByHand(t *testing.T) {
 	}
 }
 
-func TestEntryHealsOnceItsChecksPass(t *testing.T) {
+func TestLockHealsOnceItsChecksPass(t *testing.T) {
 	for _, before := range []ncn.Moment{ncn.Return, ncn.NextNode} {
 		rig.PlayEachRole(t, func(t *testing.T, w *rig.OutageWorld, node, peer string) {
 			withoutCheck := w.Elsewhere()
@@ -109,7 +109,7 @@ func TestEntryHealsOnceItsChecksPass(t *testing.T) {
 			var refusal *ncn.OutageLimitError
 			require.ErrorAs(t, w.Reboot(peer, ncn.WithID("second")), &refusal)
 			require.Less(t, time.Since(began), time.Minute)
-			require.Equal(t, node, refusal.Entries[0].Node)
+			require.Equal(t, node, refusal.Locks[0].Node)
 			require.ErrorIs(t, ncn.MayGoDown(t.Context(), w.Site.Host(peer)), lifecycle.Precondition)
 
 			repair()
@@ -125,7 +125,7 @@ func TestEntryHealsOnceItsChecksPass(t *testing.T) {
 	}
 }
 
-func TestForcedReleaseEndsTheEntryAndKeepsTheCordon(t *testing.T) {
+func TestForcedReleaseEndsTheLockAndKeepsTheCordon(t *testing.T) {
 	rig.PlayOutages(t, "in the inventory", rig.PlainLayout(), func(t *testing.T, w *rig.OutageWorld) {
 		w.BreakFirmware("worker1")
 		require.NoError(t, ncn.Release(t.Context(), w.Elsewhere().Host("worker1"), ncn.Force("ticket 7")))
@@ -148,7 +148,7 @@ func TestSkippedWorkerKeepsItsDebtsAndIsOutForOtherReasons(t *testing.T) {
 		w.BreakFirmware("worker1")
 		require.NoError(t, w.Jobs().Skip(t.Context(), "flash", "worker1", "broken"))
 		require.NoError(t, w.Reboot("worker2"))
-		require.Equal(t, ncn.OutageSkipped, w.Outages()[0].State)
+		require.Equal(t, ncn.LockSkipped, w.Outages()[0].State)
 		require.ErrorIs(t, w.Reboot("worker1"), lifecycle.Precondition)
 
 		policy := oneAtATime()
@@ -160,10 +160,10 @@ func TestSkippedWorkerKeepsItsDebtsAndIsOutForOtherReasons(t *testing.T) {
 	})
 }
 
-func TestDeletedRecordReturnsNoFailedNode(t *testing.T) {
+func TestDeletedLockTableReturnsNoFailedNode(t *testing.T) {
 	rig.PlayOutages(t, "failed", rig.PlainLayout(), func(t *testing.T, w *rig.OutageWorld) {
 		w.BreakFirmware("worker1")
-		w.DeleteRecord()
+		w.DeleteLockTable()
 		for range 2 {
 			for _, op := range []ncn.Op{ncn.OpUncordon, ncn.OpRelease, ncn.OpReboot, ncn.OpRebuild} {
 				require.ErrorIs(t, w.Run(op, "worker1"), lifecycle.Precondition, op)
@@ -180,13 +180,13 @@ func TestDeletedRecordReturnsNoFailedNode(t *testing.T) {
 	})
 	rig.PlayOutages(t, "running", rig.PlainLayout(), func(t *testing.T, w *rig.OutageWorld) {
 		w.AddFailingCheck(ncn.Return, "worker1")
-		w.After("power-off", w.DeleteRecord)
+		w.After("power-off", w.DeleteLockTable)
 		require.Error(t, w.Reboot("worker1"))
 		require.Contains(t, w.Outages()[0].Checks, "sensor")
 	})
 }
 
-func TestDamagedRecordRefusesOutagesButNotRepairs(t *testing.T) {
+func TestDamagedLockTableRefusesOutagesButNotRepairs(t *testing.T) {
 	for name, repair := range map[string]func(*rig.OutageWorld) error{
 		"reboot": func(w *rig.OutageWorld) error { return w.Reboot(rig.Worker) },
 		"rebuild": func(w *rig.OutageWorld) error {
@@ -194,8 +194,8 @@ func TestDamagedRecordRefusesOutagesButNotRepairs(t *testing.T) {
 		},
 	} {
 		rig.PlayOutages(t, name, rig.SmallestCSM(), func(t *testing.T, w *rig.OutageWorld) {
-			w.RunAll(rig.Worker, ncn.OpPowerOn) // creates the record
-			w.DamageRecord()
+			w.RunAll(rig.Worker, ncn.OpPowerOn) // creates the lock table
+			w.CorruptLockTable()
 			require.ErrorIs(t, w.Reboot(rig.Worker), lifecycle.Precondition)
 			w.RunAll(rig.Worker, ncn.OpBackup)
 			w.Machine(rig.Worker).PowerOff()
@@ -246,7 +246,7 @@ func TestTwoCordonedMastersCanBeRepaired(t *testing.T) {
 	})
 }
 
-func TestOnlyMasterNeedsNoRecordWhileItIsDown(t *testing.T) {
+func TestOnlyMasterNeedsNoLockTableWhileItIsDown(t *testing.T) {
 	layout := fakes.Layout{Kubeadm: true, Masters: 1, Workers: 2, Boot: 10 * time.Minute}
 	rig.PlayOutages(t, "beside a waiting verb", layout, func(t *testing.T, w *rig.OutageWorld) {
 		require.NoError(t, callEach([]string{"master1", "worker1"}, time.Second, func(node string) error {
@@ -286,7 +286,7 @@ func TestDeadlineWithoutAJournalDoesNotLockAllMasters(t *testing.T) {
 			defer cancel()
 			require.Error(t, ncn.Reboot(short, w.Site.Host("master2")))
 			w.Wait(time.Hour)
-			require.Equal(t, ncn.OutageInterrupted, w.Outages()[0].State)
+			require.Equal(t, ncn.LockInterrupted, w.Outages()[0].State)
 			require.NoError(t, w.Reboot(next))
 			require.False(t, w.IsCordoned("master2"))
 		})

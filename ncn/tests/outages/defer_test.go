@@ -234,7 +234,7 @@ func TestRetryOfADeferredRebuildErasesEachNodeOnce(t *testing.T) {
 }
 
 func TestRetryDoesNotEraseDisksThatNobodyConfirmed(t *testing.T) {
-	rig.PlayOutages(t, "no entry", rig.LayoutWith("ncn-w001"), func(t *testing.T, w *rig.OutageWorld) {
+	rig.PlayOutages(t, "no lock", rig.LayoutWith("ncn-w001"), func(t *testing.T, w *rig.OutageWorld) {
 		spec := w.NewSpec(ncn.OpRebuild, "ncn-w001", "ncn-w002")
 		spec.ExpectedDisks = map[string][]string{"ncn-w002": {"another-disk"}}
 		for range 2 {

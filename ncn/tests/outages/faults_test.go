@@ -33,11 +33,11 @@ func TestNothingHealsBetweenTheVerbsOfARebuild(t *testing.T) {
 	}
 }
 
-func TestPowerCycleDoesNotReplaceALostEntry(t *testing.T) {
+func TestPowerCycleDoesNotReplaceALostLock(t *testing.T) {
 	rig.PlayOutages(t, "drained", rig.PlainLayout(), func(t *testing.T, w *rig.OutageWorld) {
 		w.RunAll("worker1", ncn.OpDrain)
 		w.BreakFirmware("worker1")
-		w.DeleteRecord()
+		w.DeleteLockTable()
 		require.Error(t, w.Run(ncn.OpPowerCycle, "worker1"))
 		w.Wait(15 * time.Minute)
 		require.Error(t, w.Run(ncn.OpUncordon, "worker1"))
@@ -45,12 +45,12 @@ func TestPowerCycleDoesNotReplaceALostEntry(t *testing.T) {
 	})
 }
 
-func TestDamagedRecordReturnsNoFailedNode(t *testing.T) {
+func TestDamagedLockTableReturnsNoFailedNode(t *testing.T) {
 	for _, op := range []string{"uncordoned", "rebuild"} {
 		rig.PlayOutages(t, op, rig.SmallestCSM(), func(t *testing.T, w *rig.OutageWorld) {
 			w.RunAll(rig.Worker, ncn.OpBackup)
 			w.BreakFirmware(rig.Worker)
-			w.DamageRecord()
+			w.CorruptLockTable()
 			w.Machine(rig.Worker).PowerOff()
 			w.Wait(2 * time.Minute)
 			if op == "rebuild" {
@@ -64,7 +64,7 @@ func TestDamagedRecordReturnsNoFailedNode(t *testing.T) {
 	}
 }
 
-func TestDeletedRecordAdmitsNoWaiterBesideALiveDriver(t *testing.T) {
+func TestDeletedLockTableAdmitsNoWaiterBesideALiveDriver(t *testing.T) {
 	rig.PlayEachRole(t, func(t *testing.T, w *rig.OutageWorld, node, peer string) {
 		var now atomic.Int32
 		var overlap atomic.Bool
@@ -75,7 +75,7 @@ func TestDeletedRecordAdmitsNoWaiterBesideALiveDriver(t *testing.T) {
 			defer now.Add(-1)
 			time.Sleep(65 * time.Second)
 			if task.Node.Name == node {
-				w.DeleteRecord()
+				w.DeleteLockTable()
 			}
 			time.Sleep(8 * time.Minute)
 			return nil
@@ -168,7 +168,7 @@ func TestJobsOfOneIDInTwoJournalsTakeTurns(t *testing.T) {
 	}
 }
 
-func TestSeveralCallersHealOneEntry(t *testing.T) {
+func TestSeveralCallersHealOneLock(t *testing.T) {
 	layout, workers := withWorkers(5)
 	for _, shared := range []bool{true, false} {
 		rig.PlayOutages(t, fmt.Sprint(shared), layout, func(t *testing.T, w *rig.OutageWorld) {
@@ -187,7 +187,7 @@ func TestSeveralCallersHealOneEntry(t *testing.T) {
 	}
 }
 
-func TestServingNodeWithAnEntryKeepsTheLimit(t *testing.T) {
+func TestServingNodeWithAnLockKeepsTheLimit(t *testing.T) {
 	layout, _ := withWorkers(4)
 	rig.PlayOutages(t, "failed uncordon", layout, func(t *testing.T, w *rig.OutageWorld) {
 		w.RunAll("worker1", ncn.OpDrain)
@@ -220,7 +220,7 @@ func TestOneLostReadHidesNoDebt(t *testing.T) {
 			other.Kube = api
 			err := ncn.Reboot(t.Context(), other.Host("worker1"))
 			require.False(t, w.Machine("worker1").IsUp(), "%v", err)
-			require.Equal(t, ncn.OutageFailed, w.Outages()[0].State)
+			require.Equal(t, ncn.LockFailed, w.Outages()[0].State)
 		})
 	}
 }
@@ -239,7 +239,7 @@ func TestOwedValidationKeepsItsSuites(t *testing.T) {
 	})
 }
 
-func TestEntryStaysUntilTheFinalStepsOfAnActionHaveRun(t *testing.T) {
+func TestLockStaysUntilTheFinalStepsOfAnActionHaveRun(t *testing.T) {
 	for _, how := range []string{"interrupted", "failed"} {
 		rig.PlayOutages(t, how, rig.PlainLayout(), func(t *testing.T, w *rig.OutageWorld) {
 			isSet := false
@@ -275,7 +275,7 @@ func TestEntryStaysUntilTheFinalStepsOfAnActionHaveRun(t *testing.T) {
 
 func TestCycledStorageNodeStaysUpBesideAFailedOne(t *testing.T) {
 	rig.PlayOutages(t, "verbs", rig.SmallestCSM(), func(t *testing.T, w *rig.OutageWorld) {
-		w.RunAll("ncn-s002", ncn.OpPowerCycle) // healthy again; its entry waits to heal
+		w.RunAll("ncn-s002", ncn.OpPowerCycle) // healthy again; its lock waits to heal
 		w.AddFailingCheck(ncn.Return, "ncn-s003")
 		w.Machine("ncn-s003").PowerOff()
 		w.Wait(2 * time.Minute)

@@ -87,7 +87,7 @@ func TestJobsOfOneWindowShareMaxUnavailable(t *testing.T) {
 	})
 }
 
-func TestPolicyCountsEntriesTogetherWithOtherOutages(t *testing.T) {
+func TestPolicyCountsLocksTogetherWithOtherOutages(t *testing.T) {
 	layout, workers := withWorkers(5)
 	rig.PlayOutages(t, "reboot", layout, func(t *testing.T, w *rig.OutageWorld) {
 		w.Kubernetes().Cordon("worker5", "operator")
@@ -116,17 +116,17 @@ func TestWaitingCallerSeesForWhomItWaits(t *testing.T) {
 		}()
 		w.Wait(time.Minute)
 		status, err := w.Jobs().Get(t.Context(), "for-worker2", job.WithOverview)
-		entries := w.Outages()
+		locks := w.Outages()
 		require.NoError(t, errors.Join(err, <-ended))
 
 		shown, err := json.Marshal(status)
 		require.NoError(t, err)
 		require.Contains(t, string(shown), "for-worker1")
-		require.Len(t, entries, 2)
-		require.Equal(t, ncn.OutageRunning, entries[0].State)
-		require.Equal(t, w.Site.Actor, entries[0].Actor)
-		require.Contains(t, entries[0].Checks, "healthy")
-		require.Equal(t, ncn.OutageWaiting, entries[1].State)
+		require.Len(t, locks, 2)
+		require.Equal(t, ncn.LockRunning, locks[0].State)
+		require.Equal(t, w.Site.Actor, locks[0].Actor)
+		require.Contains(t, locks[0].Checks, "healthy")
+		require.Equal(t, ncn.LockWaiting, locks[1].State)
 	})
 }
 
@@ -245,7 +245,7 @@ func TestScriptThatStillRunsKeepsItsReservation(t *testing.T) {
 	}
 }
 
-func TestFlowOfTheSpecificationLeavesTheRecordEmpty(t *testing.T) {
+func TestFlowOfTheSpecificationLeavesTheLockTableEmpty(t *testing.T) {
 	for node, span := range map[string][2]ncn.Op{
 		rig.Worker:      {ncn.OpWipe, ncn.OpPostRebuildKube},
 		rig.Master:      {ncn.OpPrepareEtcd, ncn.OpPostRebuildKube},

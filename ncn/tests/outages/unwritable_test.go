@@ -32,7 +32,7 @@ func playWithEachRefusal(t *testing.T, scene func(*testing.T, *rig.OutageWorld, 
 	}
 }
 
-func TestIntactNodeReturnsWhileTheRecordCannotBeWritten(t *testing.T) {
+func TestIntactNodeReturnsWhileTheLockTableCannotBeWritten(t *testing.T) {
 	for name, waive := range map[string]ncn.Waivers{"plain": nil, "waived": {"workloads": "test"}} {
 		t.Run(name, func(t *testing.T) {
 			playWithEachRefusal(t, func(t *testing.T, w *rig.OutageWorld, kind lifecycle.Kind) {
@@ -51,7 +51,7 @@ func TestIntactNodeReturnsWhileTheRecordCannotBeWritten(t *testing.T) {
 	}
 }
 
-func TestCancelReturnsAnIntactNodeWhileTheRecordCannotBeWritten(t *testing.T) {
+func TestCancelReturnsAnIntactNodeWhileTheLockTableCannotBeWritten(t *testing.T) {
 	layout, _ := withWorkers(2)
 	rig.PlayOutages(t, "cancel", layout, func(t *testing.T, w *rig.OutageWorld) {
 		addPinnedWebhook(w, lifecycle.Unavailable)
@@ -68,7 +68,7 @@ func TestCancelReturnsAnIntactNodeWhileTheRecordCannotBeWritten(t *testing.T) {
 	})
 }
 
-func TestDrainCanBeUndoneWhileTheRecordCannotBeWritten(t *testing.T) {
+func TestDrainCanBeUndoneWhileTheLockTableCannotBeWritten(t *testing.T) {
 	playWithEachRefusal(t, func(t *testing.T, w *rig.OutageWorld, kind lifecycle.Kind) {
 		addPinnedWebhook(w, kind)
 		require.NoError(t, drain(w, "worker1"))
@@ -81,7 +81,7 @@ func TestDrainCanBeUndoneWhileTheRecordCannotBeWritten(t *testing.T) {
 	})
 }
 
-func TestDrainCanBeUndoneIfTheRecordStaysUnwritable(t *testing.T) {
+func TestDrainCanBeUndoneIfTheLockTableStaysUnwritable(t *testing.T) {
 	playWithEachRefusal(t, func(t *testing.T, w *rig.OutageWorld, kind lifecycle.Kind) {
 		require.NoError(t, drain(w, "worker1"))
 		w.OnCall(func(call fakes.Call) error {
@@ -97,7 +97,7 @@ func TestDrainCanBeUndoneIfTheRecordStaysUnwritable(t *testing.T) {
 	})
 }
 
-func TestNodeOfALostJobReturnsWhileTheRecordCannotBeWritten(t *testing.T) {
+func TestNodeOfALostJobReturnsWhileTheLockTableCannotBeWritten(t *testing.T) {
 	layout, _ := withWorkers(2)
 	rig.PlayOutages(t, "uncordon", layout, func(t *testing.T, w *rig.OutageWorld) {
 		addPinnedWebhook(w, lifecycle.Unavailable)
@@ -113,7 +113,7 @@ func TestNodeOfALostJobReturnsWhileTheRecordCannotBeWritten(t *testing.T) {
 	})
 }
 
-func TestChangedNodeStaysOutWhileTheRecordCannotBeWritten(t *testing.T) {
+func TestChangedNodeStaysOutWhileTheLockTableCannotBeWritten(t *testing.T) {
 	playWithEachRefusal(t, func(t *testing.T, w *rig.OutageWorld, kind lifecycle.Kind) {
 		repair := w.AddFailingCheck(ncn.Return, "worker1")
 		require.Error(t, w.Reboot("worker1"))

@@ -37,7 +37,7 @@ func callEach(nodes []string, gap time.Duration, f func(node string) error) erro
 	return errors.Join(errs...)
 }
 
-// cutOffKube is a client that can lose its way to the record.
+// cutOffKube is a client that can lose its way to the lock table.
 type cutOffKube struct {
 	kube.API
 	isCut atomic.Bool
@@ -50,7 +50,7 @@ func (c *cutOffKube) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Ob
 	return c.API.Objects(ctx, q)
 }
 
-// blipKube fails one read of the record.
+// blipKube fails one read of the lock table.
 type blipKube struct {
 	kube.API
 	left atomic.Int32

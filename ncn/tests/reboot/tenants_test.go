@@ -75,9 +75,9 @@ func TestPodThatCannotRestartDoesNotEndAllPatching(t *testing.T) {
 
 		repair()
 		require.NoError(t, c.runNight(timer))
-		record, err := outage.Read(t.Context(), c.Kube())
+		table, err := outage.Read(t.Context(), c.Kube())
 		require.NoError(t, err)
-		require.Empty(t, record.BrokenWorkloads)
+		require.Empty(t, table.BrokenWorkloads)
 	})
 }
 

@@ -180,10 +180,10 @@ func TestTimerRestsForTheNodeOfAKilledDriver(t *testing.T) {
 	withTimer(t, func(t *testing.T, c *timedCluster) {
 		isBroken := c.addHealthCheck("ncn-w001")
 		isBroken.Store(true)
-		var running outage.Record
+		var running outage.Table
 		time.AfterFunc(time.Minute, func() { running, _ = outage.Read(t.Context(), c.Kube()) })
 		require.Error(t, c.passNight())
-		_, err := outage.Update(t.Context(), c.Kube(), "ncn-w001", func(r *outage.Record) error {
+		_, err := outage.Update(t.Context(), c.Kube(), "ncn-w001", func(r *outage.Table) error {
 			r.Claims = running.Claims
 			return nil
 		})

@@ -8,7 +8,7 @@ const LIST_INTERVAL = 5000;
 const REQUEST_TIMEOUT = 45000;
 const TOKEN_KEY = `token ${location.pathname}`;
 
-// The states of jobs, hosts, steps and outages, in the order of a progress bar.
+// The states of jobs, hosts, steps and locks, in the order of a progress bar.
 // All others are failures.
 const COLORS = {
   done: 'good', found: 'good', warning: 'warn', skipped: 'warn', deferred: 'warn', canceled: 'warn', running: 'busy',
@@ -324,17 +324,17 @@ function stepTable(host, steps, now) {
       step.outcome === 'failed' && step.help && el('p', el('b', 'Hint: '), step.help)))));
 }
 
-// The record of outages
+// The lock table
 
-async function viewOutages() {
-  const { outages, error } = await get('outages').catch((reason) => ({ error: reason }));
+async function viewLocks() {
+  const { locks, error } = await get('locks').catch((reason) => ({ error: reason }));
   if ([401, 403].includes(error?.status)) return [];
-  if (error) return [notice('bad', 'The outages are not known', error.message)];
-  return outages.length === 0 ? [] : [el('h1', 'Outages'), el('table',
-    headings('Node', 'State', 'Job', 'For', 'Since', 'Pending'), el('tbody', outages.map(outageRow)))];
+  if (error) return [notice('bad', 'The locks are not known', error.message)];
+  return locks.length === 0 ? [] : [el('h1', 'Locks'), el('table',
+    headings('Node', 'State', 'Job', 'For', 'Since', 'Pending'), el('tbody', locks.map(lockRow)))];
 }
 
-function outageRow({ node, state, heartbeat, job, op, actor, since, actions, checks }) {
+function lockRow({ node, state, heartbeat, job, op, actor, since, actions, checks }) {
   return el('tr',
     el('td.short', node),
     el('td.short', badge(state), heartbeat && el('div.detail', `heartbeat ${formatTime(heartbeat)}`)),
@@ -396,8 +396,8 @@ function navigate() {
   document.title = place.job ? `${place.job} - lifecycle` : 'lifecycle';
   const [view, interval] = place.job ? [() => viewJob(place), JOB_INTERVAL] : [viewJobs, LIST_INTERVAL];
   follow(byId('view'), view, interval, following.signal, showProblem);
-  byId('outages').hidden = Boolean(place.job);
-  if (!place.job) follow(byId('outages'), viewOutages, LIST_INTERVAL, following.signal);
+  byId('locks').hidden = Boolean(place.job);
+  if (!place.job) follow(byId('locks'), viewLocks, LIST_INTERVAL, following.signal);
   follow(byId('tolerance'), viewTolerance, LIST_INTERVAL, following.signal);
 }
 

@@ -64,8 +64,8 @@ await withPage(ORIGIN, async (page) => {
   assert.equal(await page.locator('#view img, #view script').count(), 0);
   await shoot('html');
   await page.click('.brand');
-  await see('#outages tr', /ncn-w001.*failed.*alice.*actions: flash/);
-  await shoot('outages');
+  await see('#locks tr', /ncn-w001.*failed.*alice.*actions: flash/);
+  await shoot('locks');
 
   // Of 1,000 nodes, the page asks only for the runs that it shows.
   await play('half of the compute nodes');

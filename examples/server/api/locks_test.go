@@ -21,8 +21,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func (e embeddedServer) outages(t *testing.T) []ncn.OutageEntry {
-	return getJSON[api.OutageList](t, e, "/outages").Outages
+func (e embeddedServer) locks(t *testing.T) []ncn.MaintenanceLock {
+	return getJSON[api.LockList](t, e, "/locks").Locks
 }
 
 // await sends "METHOD PATH" as administrator, and waits for the end of the operation.
@@ -77,12 +77,12 @@ func rebootInParallel(t *testing.T, nodes string) {
 		if peak = max(peak, len(down)); peak > 0 {
 			rebootLast()
 		}
-		holds := func(o ncn.OutageEntry) bool { return o.State != ncn.OutageWaiting }
-		waiting = max(waiting, len(slices.DeleteFunc(e.outages(t), holds)))
+		holds := func(o ncn.MaintenanceLock) bool { return o.State != ncn.LockWaiting }
+		waiting = max(waiting, len(slices.DeleteFunc(e.locks(t), holds)))
 	}
 	require.Equal(t, 1, peak)
 	require.Positive(t, waiting)
-	require.Empty(t, e.outages(t))
+	require.Empty(t, e.locks(t))
 }
 
 func TestElevenStepsLeaveTheRecordEmpty(t *testing.T) {
@@ -107,11 +107,11 @@ func TestElevenStepsLeaveTheRecordEmpty(t *testing.T) {
 					"POST /ncn/*/backup", "POST /ncn/*/wipe")
 				e.await(t, 200, "PUT /ncn/"+node+"/boot-parameters", `{"image": {"path": `+image+`}}`)
 				send("POST /ncn/*/reboot", "POST /ncn/*/restore")
-				held := e.outages(t)
+				held := e.locks(t)
 				require.Len(t, held, 1)
-				require.Equal(t, ncn.OutageHandedOver, held[0].State)
+				require.Equal(t, ncn.LockHandedOver, held[0].State)
 				send("POST /ncn/*/post-rebuild", "POST /kubernetes/*/post-rebuild", "POST /ncn/*/validate")
-				require.Empty(t, e.outages(t))
+				require.Empty(t, e.locks(t))
 				require.NoError(t, ncn.IsBack(t.Context(), e.Site.Host(node)))
 			})
 		})
@@ -127,7 +127,7 @@ func TestFailedNodeRefusesOthersUntilItIsReleased(t *testing.T) {
 		e.serveJobs(t)
 		failed := e.submit(t, forNodes(`{"op": "maintain", "hosts": ["ncn-w001"], "actions": [{"name": "flash"}]}`))
 		require.Equal(t, "failed: failed", e.settle(t, failed))
-		held := e.outages(t)
+		held := e.locks(t)
 		require.Len(t, held, 1)
 		require.Equal(t, failed, "/jobs/"+held[0].Job)
 		require.Equal(t, []string{"flash"}, held[0].Actions)
@@ -144,7 +144,7 @@ func TestFailedNodeRefusesOthersUntilItIsReleased(t *testing.T) {
 		e.await(t, 403, "POST /jobs", release)
 		e.Allow.Force = true
 		require.Equal(t, "done: done", e.settle(t, e.submit(t, release)))
-		require.Empty(t, e.outages(t))
+		require.Empty(t, e.locks(t))
 		e.await(t, 200, "POST /ncn/ncn-w002/reboot", "")
 	})
 }
@@ -158,12 +158,12 @@ func TestJobsOfTheSpecificationShareTheSitesLimit(t *testing.T) {
 			e.expect(t, 202, "POST /ncn/reboot", `{"hosts": ["`+host+`"]}`)
 		}
 		time.Sleep(time.Minute)
-		var states []ncn.OutageState
-		for _, o := range e.outages(t) {
+		var states []ncn.LockState
+		for _, o := range e.locks(t) {
 			states = append(states, o.State)
 		}
-		require.Equal(t, []ncn.OutageState{ncn.OutageRunning, ncn.OutageRunning, ncn.OutageWaiting}, states)
+		require.Equal(t, []ncn.LockState{ncn.LockRunning, ncn.LockRunning, ncn.LockWaiting}, states)
 		time.Sleep(time.Hour)
-		require.Empty(t, e.outages(t))
+		require.Empty(t, e.locks(t))
 	})
 }

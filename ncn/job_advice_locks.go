@@ -23,16 +23,16 @@ func (s *Site) isRetired(ctx context.Context, name string) bool {
 	}), lifecycle.NotFound)
 }
 
-// listIdleEntries returns the outage entries on which no driver works.
-func (s *Site) listIdleEntries(ctx context.Context) ([]OutageEntry, error) {
-	entries, err := s.Outages(ctx)
-	return slices.DeleteFunc(entries, func(e OutageEntry) bool { return !e.isIdle() }), err
+// listIdleLocks returns the maintenance locks on which no driver works.
+func (s *Site) listIdleLocks(ctx context.Context) ([]MaintenanceLock, error) {
+	locks, err := s.MaintenanceLocks(ctx)
+	return slices.DeleteFunc(locks, func(e MaintenanceLock) bool { return !e.isIdle() }), err
 }
 
-// checkHasNoEntry returns an error while a retired node has an outage entry.
-func (s *Site) checkHasNoEntry(ctx context.Context, node string) error {
-	entries, err := s.listIdleEntries(ctx)
-	if slices.ContainsFunc(entries, func(e OutageEntry) bool { return e.Node == node }) {
+// checkHasNoLock returns an error while a retired node has a maintenance lock.
+func (s *Site) checkHasNoLock(ctx context.Context, node string) error {
+	locks, err := s.listIdleLocks(ctx)
+	if slices.ContainsFunc(locks, func(e MaintenanceLock) bool { return e.Node == node }) {
 		return lifecycle.Precondition.Errorf("it has left the inventory; release it by force, then continue the job")
 	}
 	return err
@@ -61,9 +61,9 @@ func (b batch) listRetiredNodes(ctx context.Context, s job.Status) (retired []st
 	return retired
 }
 
-// addRetiredNode ends the node's outage entry, and takes the node out of the job.
+// addRetiredNode ends the node's maintenance lock, and takes the node out of the job.
 func (r *recovery) addRetiredNode(ctx context.Context, host job.HostStatus) {
-	if errors.Is(r.site.checkHasNoEntry(ctx, host.Name), lifecycle.Precondition) {
+	if errors.Is(r.site.checkHasNoLock(ctx, host.Name), lifecycle.Precondition) {
 		r.overrides.add(adviseReleaseOfRetiredNode(host.Name))
 	}
 	if host.State == job.HostSkipped {
@@ -93,8 +93,8 @@ func (b batch) withRetiredNodesOfOpenJob(ctx context.Context, s job.Status) []jo
 	}
 
 	var releases []job.Advice
-	entries, _ := b.site.listIdleEntries(ctx) // the job's blocker names the nodes
-	for _, e := range entries {
+	locks, _ := b.site.listIdleLocks(ctx) // the job's blocker names the nodes
+	for _, e := range locks {
 		if b.site.isRetired(ctx, e.Node) {
 			releases = append(releases, adviseReleaseOfRetiredNode(e.Node))
 		}
@@ -114,25 +114,25 @@ func (b batch) mayWaitForOtherOutages(s job.Status) bool {
 // adviseOtherOutages tells how to end the outages for which an ended job was refused, or has waited
 // in vain.
 func (b batch) adviseOtherOutages(ctx context.Context, s job.Status) []job.Advice {
-	isInTheWay := func(e OutageEntry) bool { return e.Job != s.ID && e.State != OutageSkipped }
+	isInTheWay := func(e MaintenanceLock) bool { return e.Job != s.ID && e.State != LockSkipped }
 	if refusal, isRefused := errors.AsType[*OutageLimitError](s.Err()); isRefused {
-		isInTheWay = func(e OutageEntry) bool {
-			return slices.ContainsFunc(refusal.Entries, func(old OutageEntry) bool { return old.Node == e.Node })
+		isInTheWay = func(e MaintenanceLock) bool {
+			return slices.ContainsFunc(refusal.Locks, func(old MaintenanceLock) bool { return old.Node == e.Node })
 		}
 	} else if !b.mayWaitForOtherOutages(s) {
 		return nil
 	}
 
 	var all ways
-	record, _ := b.site.readCurrentRecord(ctx) // the job's error names the nodes
-	for _, e := range describeRecord(record) {
+	table, _ := b.site.readCurrentLockTable(ctx) // the job's error names the nodes
+	for _, e := range describeLockTable(table) {
 		if e.isIdle() && isInTheWay(e) {
-			all.add(b.adviseEndOfOutage(ctx, e, record.Drain(e.Node) != nil)...)
+			all.add(b.adviseUnlock(ctx, e, table.Drain(e.Node) != nil)...)
 		}
 	}
-	for _, d := range record.Drains {
-		isOnlyDrained := record.Entry(d.Node) == nil && record.Holder(d.Node) == nil
-		if isOnlyDrained && isInTheWay(describeSubject(d.Subject, OutageDrained)) {
+	for _, d := range table.Drains {
+		isOnlyDrained := table.Lock(d.Node) == nil && table.Holder(d.Node) == nil
+		if isOnlyDrained && isInTheWay(describeSubject(d.Subject, LockDrained)) {
 			all.add(b.adviseEndOfDrain(ctx, d.Node))
 		}
 	}
@@ -150,7 +150,7 @@ func (b batch) adviseEndOfDrain(ctx context.Context, node string) job.Advice {
 	return withCondition(job.SubmitAdvice(spec, node, node+" is drained"), "only once the work on it is finished")
 }
 
-func (b batch) adviseEndOfOutage(ctx context.Context, e OutageEntry, isDrained bool) (all []job.Advice) {
+func (b batch) adviseUnlock(ctx context.Context, e MaintenanceLock, isDrained bool) (all []job.Advice) {
 	reason := "the outage of " + e.Node + " has to end first"
 	switch {
 	case b.site.isRetired(ctx, e.Node):

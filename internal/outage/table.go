@@ -1,9 +1,9 @@
-// Package outage keeps a cluster's record of outages: one ConfigMap, which all programs change by
+// Package outage keeps a cluster's lock table: one ConfigMap, which all programs change by
 // compare-and-swap (I22).
 //
-// An [Entry] belongs to a node that a run has taken out, and never expires. A [Claim] belongs to a
+// An [Lock] belongs to a node that a run has taken out, and never expires. A [Claim] belongs to a
 // driver that works on a node or waits for its turn, and lapses without heartbeats. A [Hold] is a
-// driver's side of its claim, and [Record.Decide] has the rules for granting one. A [Drain] marks a
+// driver's side of its claim, and [Table.Decide] has the rules for granting one. A [Drain] marks a
 // node that stays cordoned after its run.
 package outage
 
@@ -16,12 +16,12 @@ import (
 	"github.com/ncnkit/lifecycle/internal/workload"
 )
 
-// Record is the record at one moment.
-type Record struct {
-	Entries []Entry `json:"entries,omitempty"`
+// Table is the lock table at one moment.
+type Table struct {
+	Locks []Lock `json:"locks,omitempty"`
 	// Claims that wait are in the order of their arrival, the others in that of their grants.
 	Claims []Claim `json:"claims,omitempty"`
-	// Drains may include nodes that were uncordoned since: see [Record.RemoveEndedDrains].
+	// Drains may include nodes that were uncordoned since: see [Table.RemoveEndedDrains].
 	Drains []Drain `json:"drains,omitempty"`
 	// BrokenWorkloads are kept by timers, until they recover.
 	BrokenWorkloads []BrokenWorkload `json:"brokenWorkloads,omitempty"`
@@ -60,7 +60,7 @@ const (
 	Returned  Stage = "returned" // the node serves, and owes the checks before the next node
 )
 
-// End tells how the last run has left an entry. The zero End means that the run is open.
+// End tells how the last run has left a lock. The zero End means that the run is open.
 type End string
 
 // The values of End.
@@ -68,11 +68,11 @@ const (
 	Failed     End = "failed"      // or canceled
 	HandedOver End = "handed-over" // the run is done, and a later operation returns the node
 	Skipped    End = "skipped"     // a person has skipped the node in its failed job
-	Drained    End = "drained"     // only in a [Verdict]: the node has a [Drain] instead of an entry
+	Drained    End = "drained"     // only in a [Verdict]: the node has a [Drain] instead of a lock
 )
 
-// Entry is the outage of one node.
-type Entry struct {
+// Lock is the outage of one node.
+type Lock struct {
 	Subject
 	Stamp string   `json:"stamp"`          // identifies the last run, also among journals
 	Runs  []string `json:"runs,omitempty"` // whose cordon belongs to the outage
@@ -80,8 +80,8 @@ type Entry struct {
 	End   End      `json:"end,omitempty"`
 	Owes  []Debt   `json:"owes,omitempty"`
 
-	// Unfinished names work whose absence no check shows. Only a person's request ends such an
-	// entry.
+	// Unfinished names work whose absence no check shows. Only a person's request ends such a
+	// lock.
 	Unfinished string `json:"unfinished,omitempty"`
 
 	Barred   bool `json:"barred,omitempty"`   // the node must take no pods while it is Changed
@@ -96,7 +96,7 @@ type Entry struct {
 	Work []byte `json:"work,omitempty"` // the pods from before the outage: see workload.Baseline.Pack
 }
 
-// Debt is an action or a check without which an entry does not end.
+// Debt is an action or a check without which a lock does not end.
 type Debt struct {
 	Name      string          `json:"name"`
 	Phase     string          `json:"phase,omitempty"`  // of an action
@@ -120,15 +120,15 @@ func (d Debt) IsAction() bool { return d.Phase != "" }
 func (d Debt) IsDueOn(boot string) bool { return !d.Paid || boot == "" || boot != d.Boot }
 
 // MayRunAction reports whether an action may still be at work on the node.
-func (e Entry) MayRunAction() bool {
+func (e Lock) MayRunAction() bool {
 	return slices.ContainsFunc(e.Owes, func(d Debt) bool { return d.MayRun })
 }
 
 // IsIntact reports whether the node is at most drained, and has no pending actions or checks.
-func (e Entry) IsIntact() bool { return e.Stage == Unchanged && len(e.Owes) == 0 }
+func (e Lock) IsIntact() bool { return e.Stage == Unchanged && len(e.Owes) == 0 }
 
-// severity ranks an entry by how surely its node is out.
-func (e Entry) severity() int {
+// severity ranks a lock by how surely its node is out.
+func (e Lock) severity() int {
 	switch {
 	case e.Stage == Returned:
 		return 0
@@ -138,8 +138,8 @@ func (e Entry) severity() int {
 	return 2
 }
 
-// Counts reports whether limits count the entry. A skipped worker is out for other reasons.
-func (e Entry) Counts() bool {
+// Counts reports whether limits count the lock. A skipped worker is out for other reasons.
+func (e Lock) Counts() bool {
 	return e.End != Skipped || e.Role != lifecycle.Worker || e.MayRunAction()
 }
 
@@ -170,24 +170,24 @@ type Claim struct {
 	Renewed time.Time `json:"renewed"` // see SeemsDead
 }
 
-// Entry returns the entry of a node, or nil.
-func (r Record) Entry(node string) *Entry {
-	return find(r.Entries, func(e Entry) bool { return e.Node == node })
+// Lock returns the lock of a node, or nil.
+func (r Table) Lock(node string) *Lock {
+	return find(r.Locks, func(e Lock) bool { return e.Node == node })
 }
 
 // Holder returns the granted claim on a node, or nil.
-func (r Record) Holder(node string) *Claim {
+func (r Table) Holder(node string) *Claim {
 	return find(r.Claims, func(c Claim) bool { return c.Granted && c.Node == node })
 }
 
 // Counts reports whether the limits of a claim count the node.
-func (r Record) Counts(node string) bool {
-	entry, holder := r.Entry(node), r.Holder(node)
-	return entry != nil && entry.Counts() || holder != nil && holder.Need != NodeOnly
+func (r Table) Counts(node string) bool {
+	lock, holder := r.Lock(node), r.Holder(node)
+	return lock != nil && lock.Counts() || holder != nil && holder.Need != NodeOnly
 }
 
 // GrantedBefore returns the nodes whose outages were granted before that of the given node.
-func (r Record) GrantedBefore(node string) (nodes []string) {
+func (r Table) GrantedBefore(node string) (nodes []string) {
 	for _, c := range r.Claims {
 		if c.Granted && c.Node == node {
 			break
@@ -199,23 +199,23 @@ func (r Record) GrantedBefore(node string) (nodes []string) {
 	return nodes
 }
 
-// SetEntry replaces the entry of a node. nil removes the entry.
-func (r *Record) SetEntry(node string, e *Entry) {
-	switch old := r.Entry(node); {
+// SetLock replaces the lock of a node. nil removes the lock.
+func (r *Table) SetLock(node string, e *Lock) {
+	switch old := r.Lock(node); {
 	case e == nil:
-		r.Entries = slices.DeleteFunc(r.Entries, func(e Entry) bool { return e.Node == node })
+		r.Locks = slices.DeleteFunc(r.Locks, func(e Lock) bool { return e.Node == node })
 	case old == nil:
-		r.Entries = append(r.Entries, *e)
+		r.Locks = append(r.Locks, *e)
 	default:
 		*old = *e
 	}
 }
 
-func (r Record) claimOf(driver string) *Claim {
+func (r Table) claimOf(driver string) *Claim {
 	return find(r.Claims, func(c Claim) bool { return c.Driver == driver })
 }
 
-func (r *Record) setClaim(c Claim) {
+func (r *Table) setClaim(c Claim) {
 	if old := r.claimOf(c.Driver); old != nil {
 		*old = c
 	} else {
@@ -223,7 +223,7 @@ func (r *Record) setClaim(c Claim) {
 	}
 }
 
-func (r *Record) removeClaim(driver string) {
+func (r *Table) removeClaim(driver string) {
 	r.Claims = slices.DeleteFunc(r.Claims, func(c Claim) bool { return c.Driver == driver })
 }
 

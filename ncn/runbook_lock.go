@@ -16,23 +16,23 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// This file computes a node's entry in the record of outages from the progress of its run, and has
-// the steps that end the entry.
+// This file computes a node's lock in the lock table from the progress of its run, and has
+// the steps that end the lock.
 
-// writesEntry reports whether the run makes an entry, or pays the debts of one.
-func (r *runbook) writesEntry() bool {
+// writesLock reports whether the run makes a lock, or pays the debts of one.
+func (r *runbook) writesLock() bool {
 	f := r.facts
 	return r.isOutage || r.returns || f.isUnproven() && slices.ContainsFunc(f.debts(), f.covers)
 }
 
-// entryBefore returns the entry that must hold if the driver dies in the step next, or nil if the
-// run writes none. For "", the result is the entry that holds now.
-func (s *reservation) entryBefore(ctx context.Context, next string) *outage.Entry {
+// lockBefore returns the lock that must hold if the driver dies in the step next, or nil if the
+// run writes none. For "", the result is the lock that holds now.
+func (s *reservation) lockBefore(ctx context.Context, next string) *outage.Lock {
 	r, p := s.runbook, s.runbook.procedure
-	if !r.writesEntry() {
+	if !r.writesLock() {
 		return nil
 	}
-	e := s.firstEntry(ctx)
+	e := s.firstLock(ctx)
 	isNext := func(c change) bool { return c.id == next }
 	hasChanged := r.isOutage && (slices.ContainsFunc(r.changes, isNext) || r.needsProof(ctx))
 	if hasChanged {
@@ -60,10 +60,10 @@ func (s *reservation) entryBefore(ctx context.Context, next string) *outage.Entr
 	return &e
 }
 
-// firstEntry returns the entry before the run's first change.
-func (s *reservation) firstEntry(ctx context.Context) outage.Entry {
+// firstLock returns the lock before the run's first change.
+func (s *reservation) firstLock(ctx context.Context) outage.Lock {
 	f := s.runbook.facts
-	e := outage.Entry{Subject: s.claimant.subject, Stage: outage.Unchanged}
+	e := outage.Lock{Subject: s.claimant.subject, Stage: outage.Unchanged}
 	e.Since = f.Planned.Truncate(time.Second)
 	switch {
 	case s.inherited != nil:
@@ -169,7 +169,7 @@ func (s *reservation) noteBoots(ctx context.Context, next string) {
 	}
 }
 
-// describeUnfinishedWork returns outage.Entry.Unfinished.
+// describeUnfinishedWork returns outage.Lock.Unfinished.
 func (r *runbook) describeUnfinishedWork(ctx context.Context, next string) string {
 	f := r.facts
 	isOpen := next != ""
@@ -204,9 +204,9 @@ func (r *runbook) checkOwesNothing(ctx context.Context) error {
 	if r.reservation == nil || lifecycle.InDryRun(ctx) {
 		return nil
 	}
-	p, e := r.procedure, r.reservation.entryBefore(ctx, "")
+	p, e := r.procedure, r.reservation.lockBefore(ctx, "")
 	if p.facts.HasUnknownDebts && r.reservation.inherited == nil {
-		return newLostEntryError(e.Node, "")
+		return newLostLockError(e.Node, "")
 	}
 	for _, d := range e.Owes {
 		switch {
@@ -245,16 +245,16 @@ func (p *procedure) checkStillInBootOf(ctx context.Context, d outage.Debt) error
 
 // ownsCordon reports whether the owner of a cordon is a run of the node's outage.
 func (r *runbook) ownsCordon(ctx context.Context, owner string) bool {
-	return r.reservation != nil && slices.Contains(r.reservation.firstEntry(ctx).Runs, owner)
+	return r.reservation != nil && slices.Contains(r.reservation.firstLock(ctx).Runs, owner)
 }
 
-// finalStep is the last final step of each run that writes an entry.
+// finalStep is the last final step of each run that writes a lock.
 func (s *reservation) finalStep(service kubenode.Service) lifecycle.Step {
 	name := s.claimant.node.Name
 	return lifecycle.Step{
 		ID: stepid.Release, Effect: lifecycle.Idempotent, Timeout: 3 * step.SettleTimeout,
 		Summary: "end the outage of " + name + " if it is healthy or unchanged, or else record its pending work",
-		Help:    "Check Kubernetes, then continue the job. The node keeps its entry in the record of outages.",
+		Help:    "Check Kubernetes, then continue the job. The node keeps its lock in the lock table.",
 		Do: func(ctx context.Context) error {
 			err := s.settle(ctx, service)
 			if errors.Is(err, outage.ErrDisplaced) || errors.Is(err, outage.ErrEnded) {
@@ -266,18 +266,18 @@ func (s *reservation) finalStep(service kubenode.Service) lifecycle.Step {
 	}
 }
 
-// settle puts the node and its entry into the state in which the run leaves them.
+// settle puts the node and its lock into the state in which the run leaves them.
 func (s *reservation) settle(ctx context.Context, service kubenode.Service) error {
 	r, hold := s.runbook, s.claimant.hold
 	isDone := step.Succeeded(ctx, r.steps[len(r.steps)-1].ID)
 	isCleanedUp := r.describeOpenFinalSteps(ctx) == ""
 	s.isProving = false
 	if isDone = isDone && isCleanedUp; isDone && r.returns {
-		return s.endEntry(ctx)
+		return s.endLock(ctx)
 	}
-	var e *outage.Entry
+	var e *outage.Lock
 	if err := s.write(ctx, func(ctx context.Context) error {
-		e = s.entryBefore(ctx, "")
+		e = s.lockBefore(ctx, "")
 		if e.End = outage.Failed; isDone {
 			e.End = outage.HandedOver
 		}
@@ -285,8 +285,8 @@ func (s *reservation) settle(ctx context.Context, service kubenode.Service) erro
 	}); err != nil {
 		return err
 	}
-	if e == nil { // the record is unreadable
-		e = s.entryBefore(ctx, "")
+	if e == nil { // the lock table is unreadable
+		e = s.lockBefore(ctx, "")
 	}
 	if e.Stage == outage.Changed && e.Barred {
 		if !isDone {
@@ -300,22 +300,23 @@ func (s *reservation) settle(ctx context.Context, service kubenode.Service) erro
 	return s.write(ctx, hold.End)
 }
 
-// endEntry removes the node's entry. A run that could never write one has nothing to remove.
-func (s *reservation) endEntry(ctx context.Context) error {
+// endLock removes the node's lock. A run that could never write one has nothing to remove.
+func (s *reservation) endLock(ctx context.Context) error {
 	c := s.claimant
 	failure := s.write(ctx, c.hold.End)
 	if failure == nil || errors.Is(failure, lifecycle.Conflict) {
 		return failure
 	}
-	if record, err := outage.Read(ctx, c.site.Kube); err == nil && record.Entry(c.node.Name) == nil {
+	if table, err := outage.Read(ctx, c.site.Kube); err == nil && table.Lock(c.node.Name) == nil {
 		return nil
 	}
 	return failure
 }
 
-// write changes the record in a step. A record that is damaged does not fail the repair of a node.
+// write changes the lock table in a step. A record that is damaged does not fail the repair of a
+// node.
 func (s *reservation) write(ctx context.Context, change func(context.Context) error) error {
-	return lifecycle.Wait(ctx, "the record of outages", s.claimant.site.pollInterval(), step.SettleTimeout,
+	return lifecycle.Wait(ctx, "the lock table", s.claimant.site.pollInterval(), step.SettleTimeout,
 		func(ctx context.Context) (bool, string, error) {
 			err := step.ChainChecks(s.bind, lifecycle.CheckLease, change)(ctx)
 			switch kind := lifecycle.KindOf(err); {
@@ -329,11 +330,11 @@ func (s *reservation) write(ctx context.Context, change func(context.Context) er
 		})
 }
 
-// planForcedRelease ends the entry of a node, whatever the node owes.
+// planForcedRelease ends the lock of a node, whatever the node owes.
 func (n nodeComponents) planForcedRelease(r *runbook) {
 	r.addSteps(lifecycle.Step{
 		ID: stepid.Release, Effect: lifecycle.Idempotent, Timeout: 2 * step.SettleTimeout,
-		Summary: "remove " + n.machine.Node.Name + " from the record of outages; forced: " + r.spec.Force,
+		Summary: "remove " + n.machine.Node.Name + " from the lock table; forced: " + r.spec.Force,
 		Help:    "Check Kubernetes, then continue the job.",
 		Do: func(ctx context.Context) error {
 			if err := r.newService().HandOverToPerson(ctx); err != nil {

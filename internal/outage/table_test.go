@@ -8,10 +8,10 @@ import (
 	"github.com/ncnkit/lifecycle/internal/outage"
 )
 
-func TestRecordCountsNodesThatAreOut(t *testing.T) {
+func TestLockTableCountsNodesThatAreOut(t *testing.T) {
 	for name, tt := range map[string]struct {
-		record outage.Record
-		want   bool
+		table outage.Table
+		want  bool
 	}{
 		"waiting":      {with(claim("wa1", 1)), false},
 		"granted":      {with(held("wa1")), true},
@@ -20,7 +20,7 @@ func TestRecordCountsNodesThatAreOut(t *testing.T) {
 		"failed":       {with(failed("wa1")), true},
 		"skipped":      {with(skipped("wa1")), false},
 	} {
-		require.Equal(t, tt.want, tt.record.Counts("wa1"), name)
+		require.Equal(t, tt.want, tt.table.Counts("wa1"), name)
 	}
 }
 

@@ -26,10 +26,10 @@ func (o operator) failToFlash(node string) string {
 	return o.newestJob().ID
 }
 
-func (o operator) outages() []ncn.OutageEntry {
-	entries, err := o.site.Outages(o.t.Context())
+func (o operator) locks() []ncn.MaintenanceLock {
+	locks, err := o.site.MaintenanceLocks(o.t.Context())
 	require.NoError(o.t, err)
-	return entries
+	return locks
 }
 
 func TestForcedReleaseShowsTheDebtsAndAsks(t *testing.T) {
@@ -45,10 +45,10 @@ func TestForcedReleaseShowsTheDebtsAndAsks(t *testing.T) {
 		require.Equal(o.t, exitRefused, code)
 		require.Contains(o.t, said, "pending actions: flash")
 		require.NotRegexp(o.t, "power|safety checks", said)
-		require.Len(o.t, o.outages(), 1)
+		require.Len(o.t, o.locks(), 1)
 
 		o.requireCode(exitOK, "release ncn-w001 --force flashed")
-		require.Empty(o.t, o.outages())
+		require.Empty(o.t, o.locks())
 		node, _ := o.Kubernetes().Node("ncn-w001")
 		require.True(o.t, node.Unschedulable)
 		o.requireCode(exitOK, "uncordon ncn-w001")
@@ -73,18 +73,18 @@ func (i inventoryWithout) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
 	return slices.DeleteFunc(slices.Clone(all), func(n lifecycle.Node) bool { return n.Name == i.gone }), err
 }
 
-func TestOutageOfARemovedNodeIsListedAndReleased(t *testing.T) {
+func TestLockOfARemovedNodeIsListedAndReleased(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
 		id := o.failToFlash("ncn-w001")
 		o.site.Inventory = inventoryWithout{o.site.Inventory, "ncn-w001"}
 		_, listed, _ := o.run("nodes")
 		require.Regexp(o.t, `\nncn-w001 +failed +`+id+` +maintain +ada +\S+.* actions: flash`, listed)
 		o.requireCode(exitOK, "release ncn-w001 --force scrapped")
-		require.Empty(o.t, o.outages())
+		require.Empty(o.t, o.locks())
 	})
 }
 
-func TestCommandWaitsForTheOutageOfAnotherJob(t *testing.T) {
+func TestCommandWaitsForTheLockOfAnotherJob(t *testing.T) {
 	for _, c := range []struct{ command, first, second string }{
 		{"reboot", "ncn-m002", "ncn-m003"}, {"reboot", "ncn-s001", "ncn-s002"},
 		{"rebuild", "ncn-m001", "ncn-m003"}, {"rebuild", "ncn-s001", "ncn-s002"}, {"rebuild", "ncn-m001", "ncn-w001"},
@@ -113,11 +113,11 @@ func TestCommandHealsTheEntryOfARepairedNode(t *testing.T) {
 		o.failAt("ncn-m002", "uncordon")
 		o.requireCode(exitFailed, "reboot ncn-m002")
 		o.OnCall(nil, nil)
-		require.Len(o.t, o.outages(), 1)
+		require.Len(o.t, o.locks(), 1)
 		o.requireCode(exitOK, "reboot ncn-m003 --dry-run")
-		require.Len(o.t, o.outages(), 1)
+		require.Len(o.t, o.locks(), 1)
 		o.requireCode(exitOK, "reboot ncn-m003")
-		require.Empty(o.t, o.outages())
+		require.Empty(o.t, o.locks())
 	})
 }
 
@@ -132,23 +132,23 @@ func TestUnattendedRestsBesideTheFailedNodeOfAnotherJob(t *testing.T) {
 	})
 }
 
-func TestDoctorChecksTheRightsForOutages(t *testing.T) {
+func TestDoctorChecksTheRightsForLocks(t *testing.T) {
 	for _, op := range []fakes.Op{fakes.KubeCreateObject, fakes.KubeUpdateObject, fakes.KubeCreateNode} {
 		asOperator(t, fakes.CSM16, func(o operator) {
 			o.Fail(fakes.Match{Op: op}, lifecycle.Denied)
-			require.Contains(o.t, o.requireExit(exitFailed, "doctor"), "outages - denied")
+			require.Contains(o.t, o.requireExit(exitFailed, "doctor"), "locks - denied")
 		})
 	}
 }
 
 func TestDoctorCreatesNothingAndFindsADamagedRecord(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
-		require.Contains(o.t, o.requireExit(exitOK, "doctor"), "outages - good")
+		require.Contains(o.t, o.requireExit(exitOK, "doctor"), "locks - good")
 		record := kube.ObjectQuery{
-			Version: "v1", Resource: "configmaps", Namespace: "kube-system", Name: "lifecycle-outages",
+			Version: "v1", Resource: "configmaps", Namespace: "kube-system", Name: "lifecycle-maintenance-locks",
 		}
 		require.NoError(o.t, o.site.Kube.CreateObject(o.t.Context(), record, []byte(`{"apiVersion": "v1",
-			"kind": "ConfigMap", "metadata": {"name": "lifecycle-outages"}, "data": {"record": "{"}}`)))
-		require.Contains(o.t, o.requireExit(exitFailed, "doctor"), "outages - precondition")
+			"kind": "ConfigMap", "metadata": {"name": "lifecycle-maintenance-locks"}, "data": {"locks.json": "{"}}`)))
+		require.Contains(o.t, o.requireExit(exitFailed, "doctor"), "locks - precondition")
 	})
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 )
 
-// readOutageEntry reads what the node owes.
-func (r *factReader) readOutageEntry(ctx context.Context, c *claimant) error {
+// readLock reads what the node owes.
+func (r *factReader) readLock(ctx context.Context, c *claimant) error {
 	f := r.facts
 	need := r.site.needOf(*r.spec, f.Node.Role)
 	if need == "" {
@@ -23,36 +23,36 @@ func (r *factReader) readOutageEntry(ctx context.Context, c *claimant) error {
 	}
 	const attemptsBeforeRepair = 3
 	attempts := 0
-	err := r.retryRead(ctx, "the record of outages", func(within context.Context) error {
-		record, err := outage.Read(within, r.site.Kube)
-		f.Entry, f.RecordUID = record.Entry(f.Node.Name), record.UID
+	err := r.retryRead(ctx, "the lock table", func(within context.Context) error {
+		table, err := outage.Read(within, r.site.Kube)
+		f.Lock, f.LockTableUID = table.Lock(f.Node.Name), table.UID
 		attempts++
 		mayBeBrief := lifecycle.KindOf(err) == lifecycle.Unavailable && attempts < attemptsBeforeRepair
-		if f.RecordUnread = err != nil && !mayBeBrief && c.worksWithoutRecord(ctx, need); f.RecordUnread {
+		if f.LockTableUnread = err != nil && !mayBeBrief && c.worksWithoutLock(ctx, need); f.LockTableUnread {
 			return nil
 		}
 		return err
 	})
-	if f.Entry == nil && r.earlier.knowsDebts() &&
-		(f.RecordUnread || r.earlier[len(r.earlier)-1].facts.RecordUID != f.RecordUID) {
-		f.Entry = r.earlier.recallEntry()
+	if f.Lock == nil && r.earlier.knowsDebts() &&
+		(f.LockTableUnread || r.earlier[len(r.earlier)-1].facts.LockTableUID != f.LockTableUID) {
+		f.Lock = r.earlier.recallLock()
 	}
 	return err
 }
 
-// recallEntry returns an entry for a job that has outlived the record, or nil. The job has its own
+// recallLock returns a lock for a job that has outlived the lock table, or nil. The job has its own
 // actions and checks, and knows what it has inherited.
-func (h history) recallEntry() *outage.Entry {
+func (h history) recallLock() *outage.Lock {
 	last := h[len(h)-1].facts
 	if !h.hasChangedNode() {
-		return last.Entry
+		return last.Lock
 	}
 	subject := outage.Subject{
 		Node: last.Node.Name, Role: last.Node.Role, Job: last.Job, Op: string(last.JobOp), Since: last.Planned,
 	}
-	entry := *cmp.Or(last.Entry, &outage.Entry{Subject: subject, Rebuilds: last.JobOp.Erases()})
-	entry.Stage, entry.Barred, entry.Unfinished = outage.Changed, true, "job "+last.Job
-	return &entry
+	lock := *cmp.Or(last.Lock, &outage.Lock{Subject: subject, Rebuilds: last.JobOp.Erases()})
+	lock.Stage, lock.Barred, lock.Unfinished = outage.Changed, true, "job "+last.Job
+	return &lock
 }
 
 // readBootOfDebts reads the node's boot, if a debt depends on it.
@@ -71,7 +71,7 @@ func (r *factReader) readBootOfDebts(ctx context.Context) (err error) {
 // readWhetherBetweenVerbs sets outageFacts.AwaitsLaterVerb. The caller of the verbs has made the
 // cordon, while a whole rebuild makes its own.
 func (r *factReader) readWhetherBetweenVerbs(ctx context.Context) error {
-	if f := r.facts; f.isUnproven() && f.Entry.Rebuilds && f.Kube.Cordoned {
+	if f := r.facts; f.isUnproven() && f.Lock.Rebuilds && f.Kube.Cordoned {
 		err := r.checkNotHalfBuilt(ctx)
 		f.AwaitsLaterVerb = lifecycle.KindOf(err) == lifecycle.Precondition
 	}
@@ -81,8 +81,8 @@ func (r *factReader) readWhetherBetweenVerbs(ctx context.Context) error {
 // isCordonOfOutage reports whether the owner of a cordon is a run of the node's present outage.
 func (r *factReader) isCordonOfOutage(owner string) bool {
 	isOwner := func(run pastRun) bool { return run.Run == owner }
-	entry := r.facts.Entry
-	return entry != nil && slices.Contains(entry.Runs, owner) || slices.ContainsFunc(r.earlier, isOwner)
+	lock := r.facts.Lock
+	return lock != nil && slices.Contains(lock.Runs, owner) || slices.ContainsFunc(r.earlier, isOwner)
 }
 
 // endsWithPlan reports whether the node's cordon ends when the plan returns the node (I8). The
@@ -102,19 +102,19 @@ func (r *factReader) endsWithPlan(n kube.Node) bool {
 	return kube.CordonedInRun(n) && (f.installsSystem(op) && !f.UpToDate || op == OpBackup)
 }
 
-// checkEntryNotLost refuses a node that a run has left out of service, if nothing tells what the
-// node owes. Somebody may have deleted the record. A repair without the record goes on up to the
-// node's return.
-func (r *factReader) checkEntryNotLost(ctx context.Context) error {
+// checkLockNotLost refuses a node that a run has left out of service, if nothing tells what the
+// node owes. Somebody may have deleted the lock table. A repair without the lock table goes on up
+// to the node's return.
+func (r *factReader) checkLockNotLost(ctx context.Context) error {
 	f, op := r.facts, r.spec.Op
-	writesEntry := op.has(returnsToService) || op.has(takesOut) && op != OpDrain
-	isRecorded := writesEntry && r.spec.Force == "" && r.site.needOf(*r.spec, f.Node.Role) != ""
-	if !isRecorded || f.Entry != nil || f.Node.Role == lifecycle.Storage {
+	writesLock := op.has(returnsToService) || op.has(takesOut) && op != OpDrain
+	isRecorded := writesLock && r.spec.Force == "" && r.site.needOf(*r.spec, f.Node.Role) != ""
+	if !isRecorded || f.Lock != nil || f.Node.Role == lifecycle.Storage {
 		return nil
 	}
 	var n kube.Node
 	err := r.retryRead(ctx, "Kubernetes", func(ctx context.Context) (err error) {
-		if n, err = r.site.Kube.Node(ctx, f.Node.Name); errors.Is(err, lifecycle.NotFound) || f.RecordUnread {
+		if n, err = r.site.Kube.Node(ctx, f.Node.Name); errors.Is(err, lifecycle.NotFound) || f.LockTableUnread {
 			return nil
 		}
 		return err
@@ -122,8 +122,8 @@ func (r *factReader) checkEntryNotLost(ctx context.Context) error {
 	switch owner := kube.CordonedBy(n); {
 	case err != nil, !kubenode.IsLeftByRun(n), r.isCordonOfOutage(owner) && r.earlier.knowsDebts():
 		return err
-	case !f.RecordUnread:
-		return newLostEntryError(f.Node.Name, owner)
+	case !f.LockTableUnread:
+		return newLostLockError(f.Node.Name, owner)
 	}
 	f.HasUnknownDebts = true
 	return nil
@@ -149,7 +149,7 @@ func (h history) knowsDebts() bool { return len(h) > 0 && !h[len(h)-1].facts.Has
 // checkNotLeftArmed refuses to end the outage of a rebuild while the next boot would erase the
 // node.
 func (r *factReader) checkNotLeftArmed(ctx context.Context) error {
-	if entry := r.facts.Entry; entry == nil || !entry.Rebuilds || r.site.Installer == nil {
+	if lock := r.facts.Lock; lock == nil || !lock.Rebuilds || r.site.Installer == nil {
 		return nil
 	}
 	status, err := r.newInstaller().status(ctx)
@@ -162,15 +162,15 @@ func (r *factReader) checkNotLeftArmed(ctx context.Context) error {
 // checkBackupNotLost refuses a reinstalled node that was never restored, if the store knows nothing
 // of its earlier installation. Nobody can then tell which files and volumes the node lacks.
 func (r *factReader) checkBackupNotLost(ctx context.Context) error {
-	entry := r.facts.Entry
-	if entry == nil || entry.OldInstallation == "" || isNil(r.site.Exec) || isNil(r.site.Backups) {
+	lock := r.facts.Lock
+	if lock == nil || lock.OldInstallation == "" || isNil(r.site.Exec) || isNil(r.site.Backups) {
 		return nil
 	}
 	id, err := r.newMachine().Inspect(ctx)
 	if err != nil {
 		return err
 	}
-	if !files.AwaitsRestore(id, entry.OldInstallation) {
+	if !files.AwaitsRestore(id, lock.OldInstallation) {
 		return nil
 	}
 

@@ -24,8 +24,8 @@ const UnprovenTaint = workload.UnprovenTaint
 
 // Limits are the site's default policy for outages. They apply to the verbs, and to each job whose
 // [Spec].Policy does not set the same limit. Every limit counts the outages of all jobs, programs
-// and journals: see [Site.Outages]. One master and one storage node are always the maximum. Values
-// of 0 or less select the default.
+// and journals: see [Site.MaintenanceLocks]. One master and one storage node are always the
+// maximum. Values of 0 or less select the default.
 type Limits struct {
 	// MaxUnavailable is the number of nodes that may be out at once, including those that [Drain]
 	// has cordoned. Default: 1.
@@ -46,26 +46,26 @@ func (l Limits) fillIn(p rollout.Policy) rollout.Policy {
 	return p
 }
 
-// OutageState tells whether a driver works on the node of an [OutageEntry].
-type OutageState string
+// LockState tells whether a driver works on the node of an [MaintenanceLock].
+type LockState string
 
-// The values of OutageState.
+// The values of LockState.
 const (
-	OutageWaiting     OutageState = "waiting"     // the job waits for its turn, and holds nothing
-	OutageRunning     OutageState = "running"     // a driver has the node; see OutageEntry.Heartbeat
-	OutageInterrupted OutageState = "interrupted" // the run is open, and has no driver
-	OutageHandedOver  OutageState = "handed-over" // the run is done, and a later operation returns the node
-	OutageFailed      OutageState = "failed"      // the run has failed, or was canceled
-	OutageSkipped     OutageState = "skipped"     // a person has skipped the failed node
-	OutageDrained     OutageState = "drained"     // see [Drain]; only in an [OutageLimitError]
+	LockWaiting     LockState = "waiting"     // the job waits for its turn, and holds nothing
+	LockRunning     LockState = "running"     // a driver has the node; see MaintenanceLock.Heartbeat
+	LockInterrupted LockState = "interrupted" // the run is open, and has no driver
+	LockHandedOver  LockState = "handed-over" // the run is done, and a later operation returns the node
+	LockFailed      LockState = "failed"      // the run has failed, or was canceled
+	LockSkipped     LockState = "skipped"     // a person has skipped the failed node
+	LockDrained     LockState = "drained"     // see [Drain]; only in an [OutageLimitError]
 )
 
-// OutageEntry is a node in the cluster's record of outages.
-type OutageEntry struct {
+// MaintenanceLock is a node in the cluster's lock table.
+type MaintenanceLock struct {
 	Node  string         `json:"node"`
 	Role  lifecycle.Role `json:"role"`
 	Group string         `json:"group,omitempty"` // cabinet or zone
-	State OutageState    `json:"state"`
+	State LockState      `json:"state"`
 
 	// Job holds the node, and may be in another program's journal. Actor has submitted that job.
 	Job   string    `json:"job"`
@@ -80,49 +80,49 @@ type OutageEntry struct {
 	Checks  []string `json:"checks,omitempty"`
 }
 
-func (e OutageEntry) isIdle() bool { return e.State != OutageRunning && e.State != OutageWaiting }
+func (e MaintenanceLock) isIdle() bool { return e.State != LockRunning && e.State != LockWaiting }
 
-// Outages returns the cluster's record of outages: the nodes that jobs hold, and then the requests
-// that wait, in their order. All programs share the record, which is the ConfigMap
-// kube-system/lifecycle-outages.
+// MaintenanceLocks returns the cluster's lock table: the nodes that jobs hold, and then the
+// requests that wait, in their order. All programs share the lock table, which is the ConfigMap
+// kube-system/lifecycle-maintenance-locks.
 //
 // A run enters its node before the first change, once its limits allow one more outage: see
-// [Limits]. A node that is down needs no such room. An entry never expires. The entry ends when the
+// [Limits]. A node that is down needs no such room. A lock never expires. The lock ends when the
 // node owes nothing, when the run ends with the node unchanged, or by [Release]. A later job on the
-// node inherits the entry. Drained nodes count against the limits, but are not listed: see
+// node inherits the lock. Drained nodes count against the limits, but are not listed: see
 // [Site.UnavailableNodes]. docs/outages.md has all rules.
 //
-// Errors: Invalid, Precondition (the record is damaged), and those of Kubernetes.
-func (s *Site) Outages(ctx context.Context) ([]OutageEntry, error) {
+// Errors: Invalid, Precondition (the lock table is damaged), and those of Kubernetes.
+func (s *Site) MaintenanceLocks(ctx context.Context) ([]MaintenanceLock, error) {
 	if err := s.requireTransports(viaKube); err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
-	record, err := outage.Read(ctx, s.Kube)
-	return describeRecord(record), lifecycle.Wrap(err, "")
+	table, err := outage.Read(ctx, s.Kube)
+	return describeLockTable(table), lifecycle.Wrap(err, "")
 }
 
-func describeRecord(record outage.Record) []OutageEntry {
-	var held, waiting []OutageEntry
-	for _, e := range record.Entries {
-		held = append(held, describeEntry(e, record.Holder(e.Node)))
+func describeLockTable(table outage.Table) []MaintenanceLock {
+	var held, waiting []MaintenanceLock
+	for _, e := range table.Locks {
+		held = append(held, describeLock(e, table.Holder(e.Node)))
 	}
-	for _, c := range record.Claims {
+	for _, c := range table.Claims {
 		switch {
 		case !c.Granted:
 			waiting = append(waiting, describeClaim(c))
-		case record.Entry(c.Node) == nil:
+		case table.Lock(c.Node) == nil:
 			held = append(held, describeClaim(c))
 		}
 	}
 	return append(held, waiting...)
 }
 
-// CheckOutageRights returns an error unless the site can read, create and update the record of
-// outages. A site with an Installer must also be able to create Nodes. CheckOutageRights changes
-// nothing: it sends invalid writes, which Kubernetes rejects only after it has authorized them.
+// CheckLockPermissions returns an error unless the site can read, create and update the lock table.
+// A site with an Installer must also be able to create Nodes. CheckLockPermissions changes nothing:
+// it sends invalid writes, which Kubernetes rejects only after it has authorized them.
 //
-// Errors: Denied, and those of [Site.Outages].
-func (s *Site) CheckOutageRights(ctx context.Context) error {
+// Errors: Denied, and those of [Site.MaintenanceLocks].
+func (s *Site) CheckLockPermissions(ctx context.Context) error {
 	err := s.requireTransports(viaKube)
 	if err == nil {
 		err = outage.CheckRights(ctx, s.Kube)
@@ -133,25 +133,25 @@ func (s *Site) CheckOutageRights(ctx context.Context) error {
 	return lifecycle.Wrap(err, "")
 }
 
-func describeSubject(s outage.Subject, state OutageState) OutageEntry {
-	return OutageEntry{
+func describeSubject(s outage.Subject, state LockState) MaintenanceLock {
+	return MaintenanceLock{
 		Node: s.Node, Role: s.Role, Group: s.Zone, State: state,
 		Job: s.Job, Op: Op(s.Op), Actor: s.Actor, Since: s.Since,
 	}
 }
 
-func describeClaim(c outage.Claim) OutageEntry {
-	described := describeSubject(c.Subject, OutageWaiting)
+func describeClaim(c outage.Claim) MaintenanceLock {
+	described := describeSubject(c.Subject, LockWaiting)
 	described.Heartbeat = c.Renewed
 	if c.Granted {
-		described.State = OutageRunning
+		described.State = LockRunning
 	}
 	return described
 }
 
-// describeEntry accepts a nil holder.
-func describeEntry(e outage.Entry, holder *outage.Claim) OutageEntry {
-	described := describeSubject(e.Subject, cmp.Or(OutageState(e.End), OutageInterrupted))
+// describeLock accepts a nil holder.
+func describeLock(e outage.Lock, holder *outage.Claim) MaintenanceLock {
+	described := describeSubject(e.Subject, cmp.Or(LockState(e.End), LockInterrupted))
 	if holder != nil {
 		described = describeClaim(*holder)
 		described.Since = e.Since
@@ -170,8 +170,8 @@ func describeEntry(e outage.Entry, holder *outage.Claim) OutageEntry {
 // OutageLimitError refuses a node, because other nodes use up a limit and no driver works on them.
 // Its kind is Precondition.
 type OutageLimitError struct {
-	Reason  string        `json:"reason"` // the limit, and why the nodes cannot be released
-	Entries []OutageEntry `json:"entries"`
+	Reason string            `json:"reason"` // the limit, and why the nodes cannot be released
+	Locks  []MaintenanceLock `json:"locks"`
 	// Setting names the limit: "MaxUnavailable" or "MaxPerGroup", which both [Limits] and
 	// [rollout.Policy] have. It is empty for a rule that cannot be relaxed, such as one master at a
 	// time.
@@ -182,18 +182,18 @@ type OutageLimitError struct {
 func (*OutageLimitError) ErrorType() string { return "ncn.OutageLimitError" }
 
 func (e *OutageLimitError) Error() string {
-	var first OutageEntry
-	if len(e.Entries) > 0 {
-		first = e.Entries[0]
+	var first MaintenanceLock
+	if len(e.Locks) > 0 {
+		first = e.Locks[0]
 	}
 	switch {
-	case first.State == OutageInterrupted:
+	case first.State == LockInterrupted:
 		return e.Reason + "; no process runs that job: continue or cancel it, or, if it is lost, release its node " +
 			"(operation release)"
-	case first.State == OutageDrained && e.Setting != "":
+	case first.State == LockDrained && e.Setting != "":
 		return fmt.Sprintf("%s; uncordon %s, or raise the limit with %s in the job's policy or the site's limits",
 			e.Reason, first.Node, e.Setting)
-	case first.State == OutageDrained:
+	case first.State == LockDrained:
 		return fmt.Sprintf("%s; uncordon %s first", e.Reason, first.Node)
 	}
 	return e.Reason + "; no job works on that outage: finish it, or release its node (operation release)"
@@ -205,16 +205,16 @@ func (*OutageLimitError) Unwrap() error { return lifecycle.Precondition }
 func newOutageLimitError(v outage.Verdict) *OutageLimitError {
 	refusal := &OutageLimitError{Reason: v.Reason, Setting: v.Setting}
 	for _, e := range v.Stuck {
-		refusal.Entries = append(refusal.Entries, describeEntry(e, nil))
+		refusal.Locks = append(refusal.Locks, describeLock(e, nil))
 	}
 	return refusal
 }
 
-// needOf returns what a request claims in the record for a node, or "" for nothing. The plan may
-// need less.
+// needOf returns what a request claims in the lock table for a node, or "" for nothing. The plan
+// may need less.
 func (s *Site) needOf(spec Spec, role lifecycle.Role) outage.Need {
 	switch op := spec.Op; {
-	case isNil(s.Kube), op.has(unrecorded):
+	case isNil(s.Kube), op.has(needsNoLock):
 		return ""
 	case spec.Force != "" && op != OpRelease, op == OpPrepareEtcd && role != lifecycle.Master:
 		return ""
@@ -264,30 +264,30 @@ var cabinetPattern = regexp.MustCompile(`^x\d+`)
 // cabinetOf returns the cabinet of an xname: x3000 for x3000c0s2b0n0.
 func cabinetOf(xname string) string { return cmp.Or(cabinetPattern.FindString(xname), xname) }
 
-// withRecordedNodes returns the site for an operation. A release also finds the nodes that have
-// left the inventory, and still have an entry.
-func (s *Site) withRecordedNodes(op Op) *Site {
+// withLockedNodes returns the site for an operation. A release also finds the nodes that have
+// left the inventory, and still have a lock.
+func (s *Site) withLockedNodes(op Op) *Site {
 	if op != OpRelease || s.requireTransports(viaInventory, viaKube) != nil {
 		return s
 	}
 	site := *s
-	site.Inventory = inventoryWithRecord{s.Inventory, s.Kube}
+	site.Inventory = inventoryWithLocks{s.Inventory, s.Kube}
 	return &site
 }
 
-type inventoryWithRecord struct {
+type inventoryWithLocks struct {
 	lifecycle.Inventory
 	api kube.API
 }
 
-func (i inventoryWithRecord) Node(ctx context.Context, name string) (lifecycle.Node, error) {
+func (i inventoryWithLocks) Node(ctx context.Context, name string) (lifecycle.Node, error) {
 	node, err := i.Inventory.Node(ctx, name)
 	if !errors.Is(err, lifecycle.NotFound) {
 		return node, err
 	}
-	record, unread := outage.Read(ctx, i.api)
-	if entry := record.Entry(name); entry != nil {
-		return lifecycle.Node{Name: name, Role: entry.Role}, nil
+	table, unread := outage.Read(ctx, i.api)
+	if lock := table.Lock(name); lock != nil {
+		return lifecycle.Node{Name: name, Role: lock.Role}, nil
 	}
 	return node, cmp.Or(unread, err)
 }

@@ -35,22 +35,22 @@ func dropsDebts(spec ncn.Spec) bool { return spec.Op == ncn.OpRelease && spec.Fo
 func printDroppedDebts(w io.Writer, f *ncn.Forecast) {
 	for _, n := range f.Nodes {
 		if n.Drops != nil {
-			printSanitizedLine(w, "%s: %s", n.Node, describeOutage(*n.Drops))
+			printSanitizedLine(w, "%s: %s", n.Node, describeLock(*n.Drops))
 		} else {
-			printSanitizedLine(w, "%s is not in the record of outages.", n.Node)
+			printSanitizedLine(w, "%s is not in the lock table.", n.Node)
 		}
 	}
 	printSanitizedLine(w, "WARNING: --force drops all pending actions and checks. Other nodes may then go down.")
 	printSanitizedLine(w, "A cordoned node stays so until you uncordon it.")
 }
 
-func describeOutage(e ncn.OutageEntry) string {
+func describeLock(e ncn.MaintenanceLock) string {
 	text := fmt.Sprintf("%s; job %s (%s) since %s",
 		e.State, e.Job, joinNonEmpty(" for ", string(e.Op), e.Actor), formatTime(e.Since))
 	return joinNonEmpty("; pending ", text, describeDebts(e))
 }
 
-func describeDebts(e ncn.OutageEntry) string {
+func describeDebts(e ncn.MaintenanceLock) string {
 	list := func(noun string, names []string) string {
 		if len(names) == 0 {
 			return ""
@@ -60,13 +60,13 @@ func describeDebts(e ncn.OutageEntry) string {
 	return joinNonEmpty("; ", list("actions", e.Actions), list("checks", e.Checks))
 }
 
-// printOutages prints nothing for an empty record.
-func (a *app) printOutages(entries []ncn.OutageEntry) {
-	if len(entries) == 0 {
+// printLocks prints nothing for an empty lock table.
+func (a *app) printLocks(locks []ncn.MaintenanceLock) {
+	if len(locks) == 0 {
 		return
 	}
-	rows := [][]string{{"OUTAGE", "STATE", "JOB", "OPERATION", "FOR", "SINCE", "HEARTBEAT", "PENDING"}}
-	for _, e := range entries {
+	rows := [][]string{{"LOCKED", "STATE", "JOB", "OPERATION", "FOR", "SINCE", "HEARTBEAT", "PENDING"}}
+	for _, e := range locks {
 		heartbeat := ""
 		if !e.Heartbeat.IsZero() {
 			heartbeat = formatTime(e.Heartbeat)
