@@ -82,8 +82,8 @@ func CheckName(name string) error {
 		name)
 }
 
-// Outage describes a host that is out of service.
-type Outage struct {
+// Disruption describes a host that is out of service.
+type Disruption struct {
 	Host string `json:"host"`
 	// By names the person or program that deliberately took the host out of service, such as "ops".
 	// A rollout does not start the host until it is back in service. If By is empty, the host has
@@ -93,7 +93,7 @@ type Outage struct {
 }
 
 // String returns the host, the reason, and the name of the person or program.
-func (o Outage) String() string {
+func (o Disruption) String() string {
 	why := cmp.Or(o.Reason, "out")
 	if o.By != "" {
 		why += " by " + o.By

@@ -71,7 +71,7 @@ func (c *Cluster) Check() []Violation {
 	c.clock.RunDueTimers()
 	runs := c.loadRuns("")
 	for _, m := range c.sortedMachines() {
-		m.checkOutageRunStillOpen()
+		m.checkDisruptionRunStillOpen()
 		m.checkTakesNoPodsUnproven()
 		if !c.mayStayArmed[m.node.Name] && !hasResponsibleRun(runs, m.node.Name) && m.isArmed() {
 			hint := ""

@@ -33,8 +33,8 @@ type ownEntries struct {
 	Checks  []ownEntry `json:"checks"`
 }
 
-func (e ownEntry) precedesOutage() bool {
-	return e.Phase == ncn.BeforeOutage || e.Phase == ncn.Drained || e.Before == ncn.Outage
+func (e ownEntry) precedesDisruption() bool {
+	return e.Phase == ncn.BeforeDisruption || e.Phase == ncn.Drained || e.Before == ncn.Disruption
 }
 
 // ownsStep reports whether the step belongs to the action or check.
@@ -120,9 +120,9 @@ func (r nodeRun) hasPassedThrough(e ownEntry) bool {
 	switch {
 	case e.Phase != "" && e.Named:
 		return true
-	case e.Phase != "" && r.facts.UpToDate: // the job's own outage is over, or was not needed
+	case e.Phase != "" && r.facts.UpToDate: // the job's own disruption is over, or was not needed
 		return false
-	case e.precedesOutage():
+	case e.precedesDisruption():
 		return r.hasSucceeded(stepid.Drain) || r.hasSucceeded(stepid.SafeToStop)
 	case e.Phase == ncn.Join && r.Kind == "ncn.post-rebuild-kube":
 		return r.facts.Joins
@@ -188,7 +188,7 @@ func hasJobSettled(runs []nodeRun, job string, e ownEntry) bool {
 
 // checkNothingDroppedBeforeErasing checks the first write of a wipe.
 func (c *Cluster) checkNothingDroppedBeforeErasing(m *Machine, run string) {
-	c.checkNothingDropped(m, run, "erases "+m.node.Name, func(_ nodeRun, e ownEntry) bool { return e.precedesOutage() })
+	c.checkNothingDropped(m, run, "erases "+m.node.Name, func(_ nodeRun, e ownEntry) bool { return e.precedesDisruption() })
 }
 
 // checkNothingDroppedWhenDone checks a run or a job once, when it is done.

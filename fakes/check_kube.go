@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
@@ -84,7 +84,7 @@ func isRequestedCordon(n kube.Node) bool {
 // displaced. checkDriverWasNotOverruled finds the other live drivers, in any journal.
 func (c *Cluster) isAtWork(run string) bool {
 	a := c.activity[run]
-	if c.clock.Now().Sub(a.lastWrite) >= outage.BeatInterval || c.hasRunEnded(run) {
+	if c.clock.Now().Sub(a.lastWrite) >= disruption.BeatInterval || c.hasRunEnded(run) {
 		return false
 	}
 	driver, _ := c.watchedJournal.Driver(context.Background(), run)

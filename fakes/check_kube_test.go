@@ -12,8 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/engine"
-	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -85,16 +85,16 @@ func TestCheckInAProofMustNotPatchItsNode(t *testing.T) {
 func TestFaultsReachWritesOfTheRecord(t *testing.T) {
 	runInBubble(t, fakes.Layout{Workers: 1}, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		enter := func(node string) (attempts int) {
-			_, err := outage.Update(t.Context(), w.Kube(), node, func(r *outage.Table) error {
+			_, err := disruption.Update(t.Context(), w.Kube(), node, func(r *disruption.Table) error {
 				attempts++
-				r.SetLock(node, &outage.Lock{Subject: outage.Subject{Node: node}})
+				r.SetLock(node, &disruption.Lock{Subject: disruption.Subject{Node: node}})
 				return nil
 			})
 			require.NoError(t, err)
 			return attempts
 		}
 		requireEntries := func(count int) {
-			r, err := outage.Read(t.Context(), w.Kube())
+			r, err := disruption.Read(t.Context(), w.Kube())
 			require.NoError(t, err)
 			require.Len(t, r.Locks, count)
 		}

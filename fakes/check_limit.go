@@ -13,12 +13,12 @@ import (
 // This file checks I22 from the machines and their Nodes. It reads neither a journal nor the lock
 // table.
 
-// WatchOutages tells the checks what only the programs know: the limit of unavailable nodes for
+// WatchDisruptions tells the checks what only the programs know: the limit of unavailable nodes for
 // each run, and the polling interval. The checks then count all roles and all unproven nodes (I22),
 // and follow each uncordon by a person (I20). Nobody may skip a failed node, remove a taint, or
 // delete a Node or the lock table. No function may have the name of a script. limitOf must not call
 // the cluster.
-func (c clusterInternals) WatchOutages(limitOf func(lifecycle.Execution) int, pollInterval time.Duration) {
+func (c clusterInternals) WatchDisruptions(limitOf func(lifecycle.Execution) int, pollInterval time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.limitOf, c.pollInterval = limitOf, pollInterval
@@ -44,7 +44,7 @@ func (m *Machine) endShareIfBack() {
 
 // isTakenOut reports whether the machine is out of service because of a run.
 func (m *Machine) isTakenOut() bool {
-	isDown := !m.up && m.outage.downBy != ""
+	isDown := !m.up && m.disruption.downBy != ""
 	if m.share.takenBy == "" || m.c.limitOf == nil {
 		return m.share.takenBy != "" && isDown
 	}

@@ -103,7 +103,7 @@ func restartsOrErases(call Call) bool {
 // noteChange adds the debts of a write that changes the run's machine.
 func (m *Machine) noteChange(call Call, plan *callerPlan) {
 	isAction := slices.ContainsFunc(plan.facts.Actions, func(a ownEntry) bool {
-		return a.command() == call.Name && a.Phase != ncn.BeforeOutage
+		return a.command() == call.Name && a.Phase != ncn.BeforeDisruption
 	})
 	if !isAction && !restartsOrErases(call) {
 		return
@@ -126,7 +126,7 @@ func (m *Machine) noteChange(call Call, plan *callerPlan) {
 	p.changedBy, p.isUnderWay = call.By.Run, p.isUnderWay && isAction
 	for _, e := range slices.Concat(plan.facts.Actions, plan.facts.Checks) {
 		isDue := e.Before == ncn.Return || e.Before == ncn.NextNode ||
-			e.Phase != "" && e.Phase != ncn.BeforeOutage && !e.Complete && e.LeftOut == ""
+			e.Phase != "" && e.Phase != ncn.BeforeDisruption && !e.Complete && e.LeftOut == ""
 		mustRun := m.c.commands[e.command()] != nil && m.c.commands[e.command()+".check"] == nil
 		if isDue && mustRun && p.scripts[e.command()] == nil && plan.spec.Waive[e.Name] == "" {
 			p.scripts[e.command()] = &debt{ownEntry: e}

@@ -60,7 +60,7 @@ func (m *Machine) checkMayStop(ctx context.Context, what string) {
 	if allowsUnsafe(ctx) {
 		return
 	}
-	m.outage.bootEndedByCall = m.bootID
+	m.disruption.bootEndedByCall = m.bootID
 
 	request := m.stopRequestOf(ctx)
 	if request.Force != "" {
@@ -114,12 +114,12 @@ func (m machineInternals) CheckServiceStopCommand(unit string) {
 // noteStopAccepted records that the machine will go down after Layout.PowerDelay. Without this
 // record, a program could stop all masters at once, because each would find the others still up.
 func (m *Machine) noteStopAccepted() {
-	m.outage.stoppingBoot, m.outage.stopsAt = m.boots, m.c.clock.Now().Add(m.c.layout.PowerDelay)
+	m.disruption.stoppingBoot, m.disruption.stopsAt = m.boots, m.c.clock.Now().Add(m.c.layout.PowerDelay)
 }
 
 // isStopping reports whether the machine has accepted a command that is about to end its boot.
 func (m *Machine) isStopping() bool {
-	return m.outage.stoppingBoot == m.boots && !m.c.clock.Now().After(m.outage.stopsAt)
+	return m.disruption.stoppingBoot == m.boots && !m.c.clock.Now().After(m.disruption.stopsAt)
 }
 
 // checkNoEvictablePods checks that the machine has no pods that a drain would evict (I15).

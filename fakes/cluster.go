@@ -95,9 +95,9 @@ type Cluster struct {
 	writeCalls         []Call
 	violations         []Violation
 	clock              simenv.Clock
-	outages            map[string]lifecycle.Outage // nodes that are out of service
-	mayStayArmed       map[string]bool             // nodes that may stay armed
-	refusedImages      map[string]bool             // images that no registry has
+	disruptions        map[string]lifecycle.Disruption // nodes that are out of service
+	mayStayArmed       map[string]bool                 // nodes that may stay armed
+	refusedImages      map[string]bool                 // images that no registry has
 	cps                cpsState
 	iscsiTargets       []*Machine
 	unprojectedImages  int                     // of lunCount
@@ -126,7 +126,7 @@ type Cluster struct {
 	activeWipe        *wipeProcess           // the process that is erasing right now
 	plans             map[string]*callerPlan // by run
 
-	// Set by WatchOutages.
+	// Set by WatchDisruptions.
 	limitOf      func(lifecycle.Execution) int
 	pollInterval time.Duration
 }
@@ -160,7 +160,7 @@ func New(layout Layout) *Cluster {
 		byBMC:         map[string]*Machine{},
 		routes:        map[string]string{},
 		objects:       map[string]storedObject{storeIDKey: {data: []byte(storeID + "\n")}},
-		outages:       map[string]lifecycle.Outage{},
+		disruptions:   map[string]lifecycle.Disruption{},
 		mayStayArmed:  map[string]bool{},
 		refusedImages: map[string]bool{},
 		cps:           cpsState{removed: layout.Release >= CSM17, pods: map[string]*csm.Projector{}},

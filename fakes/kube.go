@@ -53,7 +53,7 @@ func (c *Cluster) initKubernetes() {
 	cfg.OnPatchByRun = c.checkNodeChange
 	for _, m := range c.sortedMachines() {
 		cfg.Machines = append(cfg.Machines, kubemodel.Machine{
-			Node: m.node, State: m.stateForKubernetes, OnNodeReady: m.clearOutage,
+			Node: m.node, State: m.stateForKubernetes, OnNodeReady: m.clearDisruption,
 			OnNodeChanged: m.checkTakesNoPodsUnproven, StaticPods: m.listStaticPods,
 		})
 	}

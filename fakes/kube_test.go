@@ -703,7 +703,7 @@ func TestKubeOut(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		out, err := fakeaccess.ClusterOf(w).UnavailableNodes(t.Context())
 		require.NoError(t, err)
-		require.Empty(t, cmp.Diff([]lifecycle.Outage{
+		require.Empty(t, cmp.Diff([]lifecycle.Disruption{
 			{Host: "ncn-w001", By: "ops", Reason: "a broken switch"}, {Host: "ncn-w002", By: "noc", Reason: "cordoned"},
 			{Host: "ncn-w004", Reason: "NotReady"}, {Host: "ncn-w005", Reason: "it does not answer"},
 		}, out))

@@ -49,10 +49,10 @@ type Machine struct {
 
 	runningCommands []*Call // whose CommandFunc has not returned yet
 
-	outage    outageTracker
-	proof     proof
-	share     share
-	overruled driverID // whose cordon another run has undone
+	disruption disruptionTracker
+	proof      proof
+	share      share
+	overruled  driverID // whose cordon another run has undone
 
 	ignoresShutdown bool
 	isNetworkFirst  bool

@@ -26,7 +26,7 @@ func (m *Machine) stopOS() {
 	if m.up {
 		m.up, m.downSince = false, m.c.clock.Now()
 		close(m.down)
-		m.attributeOutageToRun()
+		m.attributeDisruptionToRun()
 		m.c.kube.HandleKubeletStop(m.node.Name)
 		if m.node.Role == lifecycle.Master {
 			_ = m.c.etcd.Stop(m.node.Name)
@@ -252,7 +252,7 @@ func (m *Machine) finishBoot() {
 		m.retryEtcdJoin(func() { m.c.kube.HandleMachineBoot(m.node.Name) })
 	}
 	if !m.isKubernetesNode() {
-		m.clearOutage()
+		m.clearDisruption()
 	}
 	m.startStateReporter()
 	m.startPendingCPSPod()

@@ -50,7 +50,7 @@ func (m machineInternals) ReportUp(bootID, params string, installed bool) {
 	m.c.ceph.HandleDaemonStart(m.node.Name)
 	m.retryEtcdJoin(func() { m.c.kube.HandleMachineBoot(m.node.Name) })
 	if !m.isKubernetesNode() {
-		m.clearOutage()
+		m.clearDisruption()
 	}
 	m.startStateReporter()
 	m.startPendingCPSPod()

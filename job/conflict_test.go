@@ -36,7 +36,7 @@ func TestDriverLeavesAHostThatAControlHasJustFreed(t *testing.T) {
 	for _, control := range []string{"hold", "cancel"} {
 		t.Run(control, func(t *testing.T) {
 			runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, p testProcess) {
-				s.out = func(ctx context.Context) ([]lifecycle.Outage, error) {
+				s.out = func(ctx context.Context) ([]lifecycle.Disruption, error) {
 					ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 					defer cancel()
 					<-ctx.Done()

@@ -38,7 +38,7 @@ type testSite struct {
 	broken    map[string]bool // hosts that do not boot
 	processes int
 	unplanned bool // no host can be planned
-	out       func(context.Context) ([]lifecycle.Outage, error)
+	out       func(context.Context) ([]lifecycle.Disruption, error)
 }
 
 func newTestSite(broken ...string) *testSite {

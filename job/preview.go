@@ -213,7 +213,7 @@ func (v *previewer) admitRollout(ctx context.Context, spec Spec) (*scheduler.Rol
 
 // estimateSchedule makes the same decisions as a job.
 func (v *previewer) estimateSchedule(ctx context.Context, r *scheduler.Rollout) (_ rollout.Schedule, err error) {
-	var out []lifecycle.Outage
+	var out []lifecycle.Disruption
 	switch {
 	case v.skipsSchedule:
 		return rollout.Schedule{}, nil

@@ -27,8 +27,8 @@ func TestPreviewReportsTheFirstRefusalThatWasAskedFor(t *testing.T) {
 	r.Planner = func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
 		return nil, closed
 	}
-	r.Unavailable = func(context.Context) ([]lifecycle.Outage, error) {
-		return []lifecycle.Outage{{Host: "n3", Reason: "dead"}}, nil
+	r.Unavailable = func(context.Context) ([]lifecycle.Disruption, error) {
+		return []lifecycle.Disruption{{Host: "n3", Reason: "dead"}}, nil
 	}
 	jobs := job.New(nil, job.Define(job.Definition[Greeting, struct{}]{
 		Rollout: func(string, Greeting, struct{}) (*rollout.Rollout, error) { return r, nil },

@@ -412,13 +412,13 @@ func TestServeInterruptedReportsNothing(t *testing.T) {
 func TestRetryOfAHostThatItsRunCordoned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestSite("a")
-		var out []lifecycle.Outage
-		s.out = func(context.Context) ([]lifecycle.Outage, error) { return out, nil }
+		var out []lifecycle.Disruption
+		s.out = func(context.Context) ([]lifecycle.Disruption, error) { return out, nil }
 		p := s.startClient(t)
 		id := p.mustSubmit(t, newFlashSpec("a", "b"))
 		require.Error(t, p.Drive(t.Context(), id))
 		s.repairHosts()
-		out = []lifecycle.Outage{{Host: "a", By: rollout.RunID(id, "a"), Reason: "cordoned"}}
+		out = []lifecycle.Disruption{{Host: "a", By: rollout.RunID(id, "a"), Reason: "cordoned"}}
 		began := time.Now()
 		require.NoError(t, p.Continue(t.Context(), id))
 		require.NoError(t, p.Drive(t.Context(), id))
@@ -451,7 +451,7 @@ func TestJobRetriedWhileItIsDeleted(t *testing.T) {
 func TestDescribeAnswersWhileTheClusterIsSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestSite()
-		s.out = func(ctx context.Context) ([]lifecycle.Outage, error) { <-ctx.Done(); return nil, ctx.Err() }
+		s.out = func(ctx context.Context) ([]lifecycle.Disruption, error) { <-ctx.Done(); return nil, ctx.Err() }
 		p, began := s.startClient(t), time.Now()
 		status, err := p.Get(t.Context(), p.mustSubmit(t, newFlashSpec("w1")), job.WithSteps)
 		require.NoError(t, err)

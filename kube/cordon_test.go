@@ -226,7 +226,7 @@ func TestUnavailableNodes(t *testing.T) {
 	c.nodes["ncn-w005"].Unschedulable, c.nodes["ncn-w005"].Conditions = true, nil
 	nodes, err := c.Nodes(t.Context())
 	require.NoError(t, err)
-	require.Empty(t, cmp.Diff([]lifecycle.Outage{
+	require.Empty(t, cmp.Diff([]lifecycle.Disruption{
 		{Host: "ncn-w002", By: "the night shift", Reason: "cordoned"},
 		{Host: "ncn-w003", By: "an administrator", Reason: "cordoned"},
 		{Host: "ncn-w004", Reason: "Ready is Unknown: Kubelet says so"},

@@ -7,17 +7,17 @@ import (
 // CordonedOrUnreadyNodes returns the nodes that are cordoned or not ready. For a cordoned node, By
 // is the owner that [Cordon] recorded, or "an administrator". For a node that is only not ready, By
 // is empty.
-func CordonedOrUnreadyNodes(nodes []Node) []lifecycle.Outage {
-	var list []lifecycle.Outage
+func CordonedOrUnreadyNodes(nodes []Node) []lifecycle.Disruption {
+	var list []lifecycle.Disruption
 	for _, n := range nodes {
-		if o, out := cordonedOrUnreadyOutage(n); out {
+		if o, out := cordonedOrUnreadyDisruption(n); out {
 			list = append(list, o)
 		}
 	}
 	return list
 }
 
-func cordonedOrUnreadyOutage(n Node) (o lifecycle.Outage, out bool) {
+func cordonedOrUnreadyDisruption(n Node) (o lifecycle.Disruption, out bool) {
 	o.Host = n.Name
 	if n.Unschedulable {
 		o.By, o.Reason = cordonOwnerName(n), "cordoned"

@@ -15,12 +15,12 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/script"
 )
 
-// Phase is the place of an [Action] in the procedure. Every outage follows this procedure. Phases
-// are in brackets, and a question mark shows the [Moment] of a [Check]:
+// Phase is the place of an [Action] in the procedure. Every disruption follows this procedure.
+// Phases are in brackets, and a question mark shows the [Moment] of a [Check]:
 //
 //	job        [BeforeJob]
 //	plan       read the facts; may go down; can return; ?Planning
-//	prepare    ?Outage; [BeforeOutage]
+//	prepare    ?Disruption; [BeforeDisruption]
 //	take out   cordon, evict, wait until the cluster can spare the node; ?Shutdown; [Drained]
 //	save       back up, in a rebuild
 //	stop       erase, in a rebuild; shut down; [Off]
@@ -40,9 +40,9 @@ type Phase string
 const (
 	// BeforeJob runs once for a job. No node starts before its actions have succeeded.
 	BeforeJob Phase = "before-job"
-	// BeforeOutage runs while the node still serves. If a run fails later and returns the node
+	// BeforeDisruption runs while the node still serves. If a run fails later and returns the node
 	// unchanged, the continued job repeats the steps that are not one-shot.
-	BeforeOutage Phase = "before-outage"
+	BeforeDisruption Phase = "before-disruption"
 	// Drained runs while the node is up, cordoned and empty, and the cluster can spare it. Only
 	// actions of this phase may restart the node. The restart must begin, or be scheduled with
 	// shutdown(8), within 30 seconds (6 times Site.SettleTime) after the action ends. A plan
@@ -73,7 +73,7 @@ const (
 )
 
 func allPhases() []Phase {
-	return []Phase{BeforeJob, BeforeOutage, Drained, Off, Restored, Join, Booted, Upgraded, AfterJob}
+	return []Phase{BeforeJob, BeforeDisruption, Drained, Off, Restored, Join, Booted, Upgraded, AfterJob}
 }
 
 func (p Phase) isOfJob() bool { return p == BeforeJob || p == AfterJob }
@@ -97,7 +97,7 @@ const (
 // A job records the names of its actions, and a program that lacks one does not drive the job. The
 // actions of one phase run in the order of Site.Actions, and those on request afterwards, in the
 // order of the spec. A failed action fails the run, and keeps a changed node cordoned. A continued
-// job does not repeat the steps that have succeeded, except as [BeforeOutage] and
+// job does not repeat the steps that have succeeded, except as [BeforeDisruption] and
 // [lifecycle.Step].Temporary describe, and in the phase Booted after the node has booted
 // again. A one-shot step without Done, such as a [Script] on the controller without Check, is not
 // repeated even then.

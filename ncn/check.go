@@ -22,12 +22,13 @@ type Moment string
 
 // The moments, in their order.
 const (
-	// Planning is before a plan with an outage is made. Such a check is asked once, and refuses the
-	// node instead of being waited for. An [Upgrade] asks it for each role before its first node.
-	// [SetBootParameters] asks only the checks whose Ops name it.
+	// Planning is before a plan with a disruption is made. Such a check is asked once, and refuses
+	// the node instead of being waited for. An [Upgrade] asks it for each role before its first
+	// node. [SetBootParameters] asks only the checks whose Ops name it.
 	Planning Moment = "planning"
-	// Outage is before the node is taken out of service, and before the actions of [BeforeOutage].
-	Outage Moment = "outage"
+	// Disruption is before the node is taken out of service, and before the actions of
+	// [BeforeDisruption].
+	Disruption Moment = "disruption"
 	// Shutdown is after the drain, before the actions of [Drained]. The node is cordoned by then,
 	// so two runs cannot count on each other's nodes.
 	Shutdown Moment = "shutdown"
@@ -39,9 +40,9 @@ const (
 	NextNode Moment = "next-node"
 )
 
-func allMoments() []Moment { return []Moment{Planning, Outage, Shutdown, Return, NextNode} }
+func allMoments() []Moment { return []Moment{Planning, Disruption, Shutdown, Return, NextNode} }
 
-func (m Moment) followsOutage() bool { return m == Return || m == NextNode }
+func (m Moment) followsDisruption() bool { return m == Return || m == NextNode }
 
 // Check is a condition that a run waits for. A check changes nothing. The built-in checks, those of
 // [Platform].Checks and those of [Site.Checks] form one table, in this order, except that the
@@ -58,8 +59,8 @@ type Check struct {
 	// OpsReason tells why the other operations need no such check. A check of a [Platform] that has
 	// Ops requires a reason.
 	OpsReason string
-	// ClusterWide means that a failure before an outage is no fault of the node, and ends the job.
-	// Default: the node is deferred; see [Kind].
+	// ClusterWide means that a failure before a disruption is no fault of the node, and ends the
+	// job. Default: the node is deferred; see [Kind].
 	ClusterWide bool
 	// Waiver tells whether [Waive] can name the check.
 	Waiver WaiverRule
@@ -212,8 +213,8 @@ func (c Check) askAsGate(ctx context.Context, t Task) error {
 	return c.failure(lifecycle.Precondition.Errorf("the check %s fails: %w", c.Name, err))
 }
 
-// checkScriptCanRun refuses, before an outage, a script that could never pass. Other failures may
-// be the reason for the outage.
+// checkScriptCanRun refuses, before a disruption, a script that could never pass. Other failures
+// may be the reason for the disruption.
 func (c Check) checkScriptCanRun(ctx context.Context, t Task) error {
 	if c.Run != nil {
 		return nil

@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// kuredIsAbsent refuses an outage beside kured, which reboots nodes without regard to the other
+// kuredIsAbsent refuses a disruption beside kured, which reboots nodes without regard to the other
 // nodes. A node that is down is exempt, so that it can be repaired.
 func kuredIsAbsent(ctx context.Context, t Task) error {
 	if t.Broken {

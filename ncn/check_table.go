@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/database"
@@ -54,7 +54,7 @@ func (s *Site) builtInChecks() (table []Check) {
 		Name: "kured", Roles: inKubernetes, Waiver: Waivable, Timeout: services, Run: kuredIsAbsent, ClusterWide: true,
 		Summary: "the cluster does not run kured",
 		Help:    "Remove kured, as docs/kubernetes.md describes. If kured cannot reboot a node now, waive this check.",
-	}, Outage)
+	}, Disruption)
 	etcdWaiver := Waivable
 	if s.databasesAreClusterWide() {
 		etcdWaiver = Mandatory
@@ -65,19 +65,19 @@ func (s *Site) builtInChecks() (table []Check) {
 		Run:         databasesCanSpareNode(database.CheckEtcdPods),
 		Summary:     "the etcd clusters in pods are complete",
 		Help:        "Repair the pod that the reason names. If its node is dead, repair or remove that node first.",
-	}, Outage)
+	}, Disruption)
 	add(hasKube, Check{
 		Name: checkPostgres, Roles: inKubernetes, Waiver: Waivable, Timeout: services,
 		ClusterWide: s.databasesAreClusterWide(),
 		Run:         databasesCanSpareNode(database.CheckPostgres),
 		Summary:     "the Postgres clusters are healthy: their leaders, members and lag",
 		Help:        "Check the cluster that the reason names with patronictl list.",
-	}, Outage)
+	}, Disruption)
 	add(hasTests && hasGates, Check{
 		Name: "validate-before", Waiver: Waivable, Timeout: s.testTimeout(), Run: healthyNodePassesTests,
 		Summary: "the node passes its tests, unless it is out of service already",
 		Help:    "The node is intact. " + helpForTests + " If the job is that repair, waive this check.",
-	}, Outage)
+	}, Disruption)
 	add(hasKube, Check{
 		Name: "static-pods", Roles: inKubernetes, Waiver: Waivable, Timeout: pods, Run: staticPodsAreBack,
 		Summary: "the node's static pods are stable", Help: helpForPods,
@@ -154,10 +154,10 @@ func databasesCanSpareNode(
 	}
 }
 
-// mayOtherNodeReturn reports whether a run is at work on the outage of another node.
+// mayOtherNodeReturn reports whether a run is at work on the disruption of another node.
 func (t Task) mayOtherNodeReturn(ctx context.Context) bool {
-	table, err := outage.Read(ctx, t.site.Kube)
-	return err != nil || slices.ContainsFunc(table.Locks, func(e outage.Lock) bool {
+	table, err := disruption.Read(ctx, t.site.Kube)
+	return err != nil || slices.ContainsFunc(table.Locks, func(e disruption.Lock) bool {
 		return e.Node != t.Node.Name && table.Holder(e.Node) != nil
 	})
 }

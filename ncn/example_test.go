@@ -61,7 +61,7 @@ func ExampleKind_continue() {
 func ExampleAction() {
 	site := fakes.New(fakes.Layout{Workers: 1, Fast: true}).Site()
 	site.Actions = []ncn.Action{{
-		Name: "end-jobs", Phase: ncn.BeforeOutage, Applies: ncn.Always,
+		Name: "end-jobs", Phase: ncn.BeforeDisruption, Applies: ncn.Always,
 		Do: ncn.Func(func(_ context.Context, t ncn.Task) error {
 			fmt.Println("no jobs on", t.Node.Name)
 			return nil
@@ -90,7 +90,7 @@ func ExampleCheck() {
 	// cordoned: true
 }
 
-// A node that has failed keeps its lock, and so holds back the outages of all other callers.
+// A node that has failed keeps its lock, and so holds back the disruptions of all other callers.
 func ExampleSite_MaintenanceLocks() {
 	ctx := context.Background()
 	site := fakes.New(fakes.Layout{Workers: 2, Fast: true}).Site()
@@ -104,7 +104,7 @@ func ExampleSite_MaintenanceLocks() {
 	for _, e := range locks {
 		fmt.Println(e.Node, e.State, "owes", e.Actions)
 	}
-	_, isHeldBack := errors.AsType[*ncn.OutageLimitError](ncn.Reboot(ctx, site.Host("ncn-w002")))
+	_, isHeldBack := errors.AsType[*ncn.DisruptionLimitError](ncn.Reboot(ctx, site.Host("ncn-w002")))
 	fmt.Println("held back:", isHeldBack)
 
 	fmt.Println("release:", ncn.Release(ctx, site.Host("ncn-w001"), ncn.Force("flashed by hand")))

@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// This file has the advice on retired nodes, and on the outages of other jobs.
+// This file has the advice on retired nodes, and on the disruptions of other jobs.
 
 // isRetired reports whether the node has left the inventory. It returns false if the inventory is
 // unreachable.
@@ -88,7 +88,7 @@ func (b batch) withRetiredNodesOfOpenJob(ctx context.Context, s job.Status) []jo
 			return append(withoutContinue(s.Advice), job.Advice{Remedy: job.RemedyCancel, Reason: reason})
 		}
 	}
-	if !b.mayWaitForOtherOutages(s) {
+	if !b.mayWaitForOtherDisruptions(s) {
 		return s.Advice
 	}
 
@@ -102,24 +102,24 @@ func (b batch) withRetiredNodesOfOpenJob(ctx context.Context, s job.Status) []jo
 	return append(releases, s.Advice...)
 }
 
-// mayWaitForOtherOutages reports whether the job has nodes left, and neither works on a node nor
-// has failed at one.
-func (b batch) mayWaitForOtherOutages(s job.Status) bool {
+// mayWaitForOtherDisruptions reports whether the job has nodes left, and neither works on a node
+// nor has failed at one.
+func (b batch) mayWaitForOtherDisruptions(s job.Status) bool {
 	isBusyOrFailed := func(h job.HostStatus) bool { return h.State == job.HostRunning || h.State.IsFailure() }
 	isActive := s.State != lifecycle.StateDone && s.Canceled == "" && s.Paused == ""
 	return b.outwaitsFailures() && isActive && hasHostIn(s, job.HostWaiting) &&
 		!slices.ContainsFunc(s.Hosts, isBusyOrFailed)
 }
 
-// adviseOtherOutages tells how to end the outages for which an ended job was refused, or has waited
-// in vain.
-func (b batch) adviseOtherOutages(ctx context.Context, s job.Status) []job.Advice {
+// adviseOtherDisruptions tells how to end the disruptions for which an ended job was refused, or
+// has waited in vain.
+func (b batch) adviseOtherDisruptions(ctx context.Context, s job.Status) []job.Advice {
 	isInTheWay := func(e MaintenanceLock) bool { return e.Job != s.ID && e.State != LockSkipped }
-	if refusal, isRefused := errors.AsType[*OutageLimitError](s.Err()); isRefused {
+	if refusal, isRefused := errors.AsType[*DisruptionLimitError](s.Err()); isRefused {
 		isInTheWay = func(e MaintenanceLock) bool {
 			return slices.ContainsFunc(refusal.Locks, func(old MaintenanceLock) bool { return old.Node == e.Node })
 		}
-	} else if !b.mayWaitForOtherOutages(s) {
+	} else if !b.mayWaitForOtherDisruptions(s) {
 		return nil
 	}
 
@@ -151,7 +151,7 @@ func (b batch) adviseEndOfDrain(ctx context.Context, node string) job.Advice {
 }
 
 func (b batch) adviseUnlock(ctx context.Context, e MaintenanceLock, isDrained bool) (all []job.Advice) {
-	reason := "the outage of " + e.Node + " has to end first"
+	reason := "the disruption of " + e.Node + " has to end first"
 	switch {
 	case b.site.isRetired(ctx, e.Node):
 		return []job.Advice{adviseReleaseOfRetiredNode(e.Node)}

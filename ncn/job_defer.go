@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/guard"
-	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/job"
@@ -98,7 +98,7 @@ func isDatabaseCheckError(cause error) bool {
 // isLeftOutOfService reports whether any run has left the node unproven, and no person has skipped
 // the node since.
 func (s *Site) isLeftOutOfService(ctx context.Context, m batchMember) (bool, error) {
-	table, err := outage.Read(ctx, s.Kube)
+	table, err := disruption.Read(ctx, s.Kube)
 	if lock := table.Lock(m.Host); lock != nil {
 		return lock.Counts() && !isPoweredOffWorker(*lock), nil
 	}
@@ -192,7 +192,7 @@ func wasTurnedAway(h job.HostStatus) bool {
 // deferrals would halt the job, which then leaves the later nodes alone.
 func (b batch) forecastDeferrals(ctx context.Context, nodes []NodeForecast) (_ []NodeForecast, halt error) {
 	isPlanned := func(n NodeForecast) bool { return n.Err == nil }
-	if !b.countsOutages() || !slices.ContainsFunc(nodes, isPlanned) {
+	if !b.countsDisruptions() || !slices.ContainsFunc(nodes, isPlanned) {
 		return nodes, nil
 	}
 	blames := mapParallel(nodes, func(n NodeForecast) rollout.Blame { return b.forecastBlame(ctx, n) })

@@ -8,20 +8,21 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/guard"
-	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
 // AwaitPreview is [job.Service.Preview] for a request that a person is about to confirm. A request
-// that erases needs the disks of all nodes, so AwaitPreview repeats its preview while the outage of
-// a running job keeps a node from being planned. After [Limits].OutageDeadline, the result is the
-// last preview. onWait gets such a node whenever the cause changes, and may be nil.
+// that erases needs the disks of all nodes, so AwaitPreview repeats its preview while the
+// disruption of a running job keeps a node from being planned. After [Limits].DisruptionDeadline,
+// the result is the last preview. onWait gets such a node whenever the cause changes, and may be
+// nil.
 func (s *Site) AwaitPreview(
 	ctx context.Context, jobs *job.Service, spec Spec, onWait func(NodeForecast), opts ...job.PreviewOption,
 ) (job.Preview, error) {
-	deadline := time.Now().Add(cmp.Or(max(s.Limits.OutageDeadline, 0), rollout.DefaultOutageDeadline))
+	deadline := time.Now().Add(cmp.Or(max(s.Limits.DisruptionDeadline, 0), rollout.DefaultDisruptionDeadline))
 	interval := 6 * cmp.Or(max(s.PollInterval, 0), 5*time.Second) // a preview asks every node
 	var cause string
 	for {
@@ -35,7 +36,7 @@ func (s *Site) AwaitPreview(
 			return p, nil
 		}
 		if !s.hasLiveDriver(ctx) {
-			return jobs.Preview(ctx, spec, opts...) // the outage may just have ended
+			return jobs.Preview(ctx, spec, opts...) // the disruption may just have ended
 		}
 		if n := f.Nodes[at]; onWait != nil && n.WaitsFor != cause {
 			cause = n.WaitsFor
@@ -52,14 +53,14 @@ func (s *Site) AwaitPreview(
 func (s *Site) hasLiveDriver(ctx context.Context) bool {
 	locks, _ := s.MaintenanceLocks(ctx) // the preview reports the error
 	return slices.ContainsFunc(locks, func(e MaintenanceLock) bool {
-		return e.State == LockRunning && !outage.SeemsDead(e.Heartbeat)
+		return e.State == LockRunning && !disruption.SeemsDead(e.Heartbeat)
 	})
 }
 
 // forecastTurns returns the forecasts with WaitsFor and Blocked.
 func (b batch) forecastTurns(ctx context.Context, nodes []NodeForecast) []NodeForecast {
 	needsTurn := func(n NodeForecast) bool {
-		return !n.Idle && !n.UpToDate && b.site.needOf(b.spec, n.Role) == outage.Capacity
+		return !n.Idle && !n.UpToDate && b.site.needOf(b.spec, n.Role) == disruption.Capacity
 	}
 	if !slices.ContainsFunc(nodes, needsTurn) {
 		return nodes
@@ -78,13 +79,13 @@ func (b batch) forecastTurns(ctx context.Context, nodes []NodeForecast) []NodeFo
 		}
 		_ = guard.Call("the planning", func() error { // after a panic, the forecast stays as planned
 			v := b.forecastVerdict(ctx, table, n.Node)
-			stays := func(e outage.Lock) bool { return e.End == outage.Drained || !ends[e.Node]() }
+			stays := func(e disruption.Lock) bool { return e.End == disruption.Drained || !ends[e.Node]() }
 			if slices.ContainsFunc(v.Stuck, stays) {
-				n.Blocked = newOutageLimitError(v)
+				n.Blocked = newDisruptionLimitError(v)
 			} else {
 				n.WaitsFor = v.Reason
 				if v.Stuck != nil {
-					n.WaitsFor += "; the job ends that outage first"
+					n.WaitsFor += "; the job ends that disruption first"
 				}
 			}
 			return nil
@@ -94,35 +95,35 @@ func (b batch) forecastTurns(ctx context.Context, nodes []NodeForecast) []NodeFo
 }
 
 // forecastVerdict returns the zero Verdict unless other nodes are known to keep the node waiting.
-func (b batch) forecastVerdict(ctx context.Context, table outage.Table, host string) outage.Verdict {
+func (b batch) forecastVerdict(ctx context.Context, table disruption.Table, host string) disruption.Verdict {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	node, err := b.site.findNode(ctx, host)
 	if err != nil {
-		return outage.Verdict{}
+		return disruption.Verdict{}
 	}
 	c := newClaimant(b.site, b.spec, "")
 	c.setNode(node)
-	req, err := c.newRequest(ctx, outage.Capacity)
+	req, err := c.newRequest(ctx, disruption.Capacity)
 	if err != nil {
-		return outage.Verdict{}
+		return disruption.Verdict{}
 	}
-	claim := outage.Claim{Subject: req.Subject, Need: req.Need, Limits: req.Limits}
+	claim := disruption.Claim{Subject: req.Subject, Need: req.Need, Limits: req.Limits}
 	if v := table.Decide(claim); v.Reason == "" || v.Holder != nil {
-		return outage.Verdict{}
+		return disruption.Verdict{}
 	}
 
 	health := c.probeHealth(ctx)
 	if health == nodeDown {
-		return outage.Verdict{}
+		return disruption.Verdict{}
 	}
 	claim.Degraded = health == nodeDegraded
 	return table.Decide(claim)
 }
 
 // readCurrentLockTable returns the lock table without the drains that have ended.
-func (s *Site) readCurrentLockTable(ctx context.Context) (outage.Table, error) {
-	table, err := outage.Read(ctx, s.Kube)
+func (s *Site) readCurrentLockTable(ctx context.Context) (disruption.Table, error) {
+	table, err := disruption.Read(ctx, s.Kube)
 	if err != nil {
 		return table, err
 	}
@@ -131,12 +132,12 @@ func (s *Site) readCurrentLockTable(ctx context.Context) (outage.Table, error) {
 }
 
 // wouldEndLock reports whether the job would get past a lock that nobody drives.
-func (b batch) wouldEndLock(ctx context.Context, e outage.Lock) bool {
-	if e.End == outage.Drained {
+func (b batch) wouldEndLock(ctx context.Context, e disruption.Lock) bool {
+	if e.End == disruption.Drained {
 		return false
 	}
 	if b.site.isSkippedInJob(ctx, e) {
-		e.End = outage.Skipped
+		e.End = disruption.Skipped
 	}
 	return !e.Counts() || slices.Contains(hostsOf(b.members), e.Node) || b.site.checkCanHeal(ctx, e, nil) == nil
 }
@@ -154,8 +155,8 @@ func checkHasRoom(ctx context.Context, site *Site, node lifecycle.Node) error {
 		return err
 	case v.Stuck == nil && v.Reason != "":
 		return lifecycle.Precondition.Errorf("%s", v.Reason)
-	case slices.ContainsFunc(v.Stuck, func(e outage.Lock) bool { return !b.wouldEndLock(ctx, e) }):
-		return newOutageLimitError(v)
+	case slices.ContainsFunc(v.Stuck, func(e disruption.Lock) bool { return !b.wouldEndLock(ctx, e) }):
+		return newDisruptionLimitError(v)
 	}
 	return nil
 }

@@ -10,7 +10,7 @@ import (
 
 // This file decides which refusals of a forecast count for [job.Preview.Err].
 
-// MayEndWithTurn reports whether Err may come from the outages before the node's turn.
+// MayEndWithTurn reports whether Err may come from the disruptions before the node's turn.
 func (n NodeForecast) MayEndWithTurn() bool {
 	kind := lifecycle.KindOf(n.Err)
 	return n.WaitsFor != "" && (kind == lifecycle.Precondition || kind.Temporary())
@@ -28,7 +28,7 @@ func (f *Forecast) judge(dryRun job.Status) error {
 		case !n.MayEndWithTurn():
 			return n.Err
 		case f.Op.Erases():
-			return fmt.Errorf("%w; ask again after the outage has ended, or was released (%s)", n.Err, n.WaitsFor)
+			return fmt.Errorf("%w; ask again after the disruption has ended, or was released (%s)", n.Err, n.WaitsFor)
 		default:
 			isEarly[n.Node] = true
 		}
@@ -37,7 +37,7 @@ func (f *Forecast) judge(dryRun job.Status) error {
 	return dryRun.Err()
 }
 
-// findBlocker returns why the job would wait in vain, or nil: an outage that a person has to end
+// findBlocker returns why the job would wait in vain, or nil: a disruption that a person has to end
 // first, a drain that cannot finish and is not deferred, or too many deferrals.
 func (f *Forecast) findBlocker() error {
 	for _, n := range f.Nodes {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
@@ -70,7 +70,7 @@ func (b batch) checkFitForTimer(ctx context.Context, p *planner) error {
 	}
 	return callWithTimeout(ctx, func(ctx context.Context) error {
 		known, err := b.site.Kube.Node(ctx, f.Node.Name)
-		switch out, isOut := kubenode.DescribeOutage(known); {
+		switch out, isOut := kubenode.DescribeDisruption(known); {
 		case errors.Is(err, lifecycle.NotFound):
 			return lifecycle.Precondition.Errorf("the node is %s; join it, or remove it from the inventory",
 				notInKubernetes)
@@ -91,7 +91,7 @@ func (b batch) checkFitForTimer(ctx context.Context, p *planner) error {
 // checkNoOtherJobHasFailed covers the time since checkNodesAreProven. The next call of the timer
 // asks the failed node's checks.
 func (b batch) checkNoOtherJobHasFailed(ctx context.Context) error {
-	table, err := outage.Read(ctx, b.site.Kube)
+	table, err := disruption.Read(ctx, b.site.Kube)
 	for _, e := range table.Locks {
 		if e.Job != b.job && b.site.isLeftUnproven(ctx, table, e) {
 			return lifecycle.Precondition.Errorf("%s has not passed its checks since job %s; repair it", e.Node, e.Job)
@@ -101,28 +101,28 @@ func (b batch) checkNoOtherJobHasFailed(ctx context.Context) error {
 }
 
 // isLeftUnproven reports whether a job has changed the node, and nobody drives or has skipped it.
-func (s *Site) isLeftUnproven(ctx context.Context, table outage.Table, e outage.Lock) bool {
+func (s *Site) isLeftUnproven(ctx context.Context, table disruption.Table, e disruption.Lock) bool {
 	holder := table.Holder(e.Node)
-	isDriven := holder != nil && !outage.SeemsDead(holder.Renewed)
+	isDriven := holder != nil && !disruption.SeemsDead(holder.Renewed)
 	if e.IsIntact() || isDriven || isPoweredOffWorker(e) {
 		return false
 	}
 	if s.isSkippedInJob(ctx, e) {
-		e.End = outage.Skipped
+		e.End = disruption.Skipped
 	}
 	return e.Counts()
 }
 
 // isPoweredOffWorker reports whether a person has turned a worker off, and nothing else has changed
 // it. Such a node is unavailable, but has not failed.
-func isPoweredOffWorker(e outage.Lock) bool {
-	return e.Role == lifecycle.Worker && Op(e.Op) == OpPowerOff && e.End == outage.HandedOver && !e.Barred
+func isPoweredOffWorker(e disruption.Lock) bool {
+	return e.Role == lifecycle.Worker && Op(e.Op) == OpPowerOff && e.End == disruption.HandedOver && !e.Barred
 }
 
 // resolveTimerJob plans each node once, and keeps those that may need the work. last is the timer's
 // last job, or zero. Without work, the batch is idle, and may have no node.
 func resolveTimerJob(
-	ctx context.Context, site *Site, spec Spec, last job.Status, broken []outage.BrokenWorkload, report job.ReportPlan,
+	ctx context.Context, site *Site, spec Spec, last job.Status, broken []disruption.BrokenWorkload, report job.ReportPlan,
 ) (batch, *Forecast, error) {
 	b, refusals, err := resolveTimerHosts(ctx, site, spec)
 	if err != nil {
@@ -194,7 +194,7 @@ func indexOfRejectedHost(hosts []string, err error) int {
 // workload.
 func (b batch) refuseNodesOfBrokenWorkloads(
 	ctx context.Context,
-	workloads []outage.BrokenWorkload,
+	workloads []disruption.BrokenWorkload,
 ) (map[string]error, error) {
 	refusals := map[string]error{}
 	if b.spec.Waive.hasWaiver(checkWorkloads) {
@@ -240,7 +240,7 @@ func (b batch) deferRefusedNodes(ctx context.Context, nodes []NodeForecast, refu
 	if slices.ContainsFunc(nodes, func(n NodeForecast) bool { return n.Err == nil }) {
 		ctx, cancel := context.WithTimeout(ctx, planTimeout)
 		defer cancel()
-		out, err := b.listLastingOutages(ctx)
+		out, err := b.listLastingDisruptions(ctx)
 		if err != nil {
 			return err
 		}
@@ -263,16 +263,16 @@ func (b batch) deferRefusedNodes(ctx context.Context, nodes []NodeForecast, refu
 	return nil
 }
 
-// listLastingOutages returns the unavailable nodes that no job is going to return.
-func (b batch) listLastingOutages(ctx context.Context) ([]lifecycle.Outage, error) {
+// listLastingDisruptions returns the unavailable nodes that no job is going to return.
+func (b batch) listLastingDisruptions(ctx context.Context) ([]lifecycle.Disruption, error) {
 	out, err := (&turns{batch: b}).listUnavailable(ctx)
 	if err != nil {
 		return nil, err
 	}
-	table, err := outage.Read(ctx, b.site.Kube)
+	table, err := disruption.Read(ctx, b.site.Kube)
 	for _, e := range table.Locks {
 		if isPoweredOffWorker(e) && table.Holder(e.Node) == nil {
-			out = append(out, lifecycle.Outage{Host: e.Node, Reason: "powered off"})
+			out = append(out, lifecycle.Disruption{Host: e.Node, Reason: "powered off"})
 		}
 	}
 	return out, err

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
@@ -27,10 +27,10 @@ type turns struct {
 // turn is the wait of one host.
 type turn struct {
 	*claimant
-	need outage.Need
+	need disruption.Need
 
 	isPreviewed bool
-	firstHolder *outage.Claim // of the node, as first seen
+	firstHolder *disruption.Claim // of the node, as first seen
 	healedAt    time.Time
 	healErr     error
 }
@@ -110,7 +110,7 @@ func (b batch) takeTurn(ctx context.Context, t *turn, m batchMember, in rollout.
 		v.Reason += "; " + t.healErr.Error()
 	}
 	if v.Stuck != nil && b.outwaitsFailures() {
-		return newOutageLimitError(v).Error(), nil
+		return newDisruptionLimitError(v).Error(), nil
 	}
 	return v.Reason, t.checkMayWait(v)
 }
@@ -118,13 +118,13 @@ func (b batch) takeTurn(ctx context.Context, t *turn, m batchMember, in rollout.
 // outwaitsFailures reports whether the job also waits for locks that nobody drives. A power cycle
 // leaves such a lock while its last node boots.
 func (b batch) outwaitsFailures() bool {
-	return b.countsOutages() || b.spec.Op == OpPowerCycle && len(b.spec.Hosts) > 1
+	return b.countsDisruptions() || b.spec.Op == OpPowerCycle && len(b.spec.Hosts) > 1
 }
 
-// lowerNeed plans a node that has to wait, once, and reports whether the node needs no outage.
+// lowerNeed plans a node that has to wait, once, and reports whether the node needs no disruption.
 func (b batch) lowerNeed(ctx context.Context, t *turn, m batchMember, runs []string) bool {
 	mayBeIdle := b.spec.Op.isOneOf(OpUpgrade, OpMaintain) || b.spec.If != "" || len(runs) > 0
-	isDue := !t.isPreviewed && mayBeIdle && t.need == outage.Capacity
+	isDue := !t.isPreviewed && mayBeIdle && t.need == disruption.Capacity
 	if t.isPreviewed = true; !isDue {
 		return false
 	}
@@ -132,13 +132,13 @@ func (b batch) lowerNeed(ctx context.Context, t *turn, m batchMember, runs []str
 	if err != nil {
 		return false
 	}
-	t.need = cmp.Or(p.need, outage.NodeOnly)
-	return t.need != outage.Capacity
+	t.need = cmp.Or(p.need, disruption.NodeOnly)
+	return t.need != disruption.Capacity
 }
 
 // checkHolderNotAlive keeps a release from waiting for a run, and then ending debts that nobody has
 // seen.
-func (t *turn) checkHolderNotAlive(holder outage.Claim) error {
+func (t *turn) checkHolderNotAlive(holder disruption.Claim) error {
 	t.firstHolder = cmp.Or(t.firstHolder, &holder)
 	if holder.Driver == t.firstHolder.Driver && holder.Beat == t.firstHolder.Beat {
 		return nil
@@ -147,13 +147,13 @@ func (t *turn) checkHolderNotAlive(holder outage.Claim) error {
 }
 
 // healIfDue tries to end locks that nobody drives, and reports whether it has tried.
-func (b batch) healIfDue(ctx context.Context, t *turn, stuck []outage.Lock) bool {
+func (b batch) healIfDue(ctx context.Context, t *turn, stuck []disruption.Lock) bool {
 	if len(stuck) == 0 || time.Since(t.healedAt) < 12*b.site.pollInterval() {
 		return false
 	}
 	t.healErr = nil
 	for _, e := range stuck {
-		if e = b.site.noteIfSkipped(ctx, e); !e.Counts() || e.End == outage.Drained {
+		if e = b.site.noteIfSkipped(ctx, e); !e.Counts() || e.End == disruption.Drained {
 			continue
 		}
 		if err := b.site.heal(ctx, e, nil); err != nil && t.healErr == nil {
@@ -166,7 +166,7 @@ func (b batch) healIfDue(ctx context.Context, t *turn, stuck []outage.Lock) bool
 
 // heal runs the operation release on a node whose checks pass now. Each check is asked once before,
 // because that operation would wait for it.
-func (s *Site) heal(ctx context.Context, e outage.Lock, waive Waivers) error {
+func (s *Site) heal(ctx context.Context, e disruption.Lock, waive Waivers) error {
 	began := time.Now()
 	if err := s.checkCanHeal(ctx, e, waive); err != nil {
 		return err
@@ -185,7 +185,7 @@ func (s *Site) heal(ctx context.Context, e outage.Lock, waive Waivers) error {
 	return err
 }
 
-func (s *Site) checkCanHeal(ctx context.Context, e outage.Lock, waive Waivers) error {
+func (s *Site) checkCanHeal(ctx context.Context, e disruption.Lock, waive Waivers) error {
 	if e.Unfinished != "" {
 		return fmt.Errorf("%s is not finished", e.Unfinished)
 	}
@@ -199,7 +199,7 @@ func (s *Site) checkCanHeal(ctx context.Context, e outage.Lock, waive Waivers) e
 		return err
 	}
 	moments := []Moment{Return}
-	if e.Stage == outage.Returned || e.Unfit || e.Role == lifecycle.Storage {
+	if e.Stage == disruption.Returned || e.Unfit || e.Role == lifecycle.Storage {
 		moments = append(moments, NextNode)
 	}
 	p.uptime = nil
@@ -208,23 +208,23 @@ func (s *Site) checkCanHeal(ctx context.Context, e outage.Lock, waive Waivers) e
 
 // noteIfSkipped tells other programs that a person has skipped the node in its job, and returns the
 // lock as it is then.
-func (s *Site) noteIfSkipped(ctx context.Context, e outage.Lock) outage.Lock {
+func (s *Site) noteIfSkipped(ctx context.Context, e disruption.Lock) disruption.Lock {
 	if !s.isSkippedInJob(ctx, e) {
 		return e
 	}
-	if _, err := outage.Update(ctx, s.Kube, e.Node, func(r *outage.Table) error {
+	if _, err := disruption.Update(ctx, s.Kube, e.Node, func(r *disruption.Table) error {
 		if now := r.Lock(e.Node); now != nil && now.Stamp == e.Stamp {
-			now.End = outage.Skipped
+			now.End = disruption.Skipped
 		}
 		return nil
 	}); err == nil {
-		e.End = outage.Skipped
+		e.End = disruption.Skipped
 	}
 	return e
 }
 
-func (s *Site) isSkippedInJob(ctx context.Context, e outage.Lock) bool {
-	if e.End != outage.Failed || isNil(s.Journal) {
+func (s *Site) isSkippedInJob(ctx context.Context, e disruption.Lock) bool {
+	if e.End != disruption.Failed || isNil(s.Journal) {
 		return false
 	}
 	status, _ := job.New(s.Journal).Get(ctx, e.Job) // the job may be in another journal
@@ -238,7 +238,7 @@ func (s *Site) recordSkip(ctx context.Context, node string) {
 	if isNil(s.Kube) {
 		return
 	}
-	table, _ := outage.Read(ctx, s.Kube) // the next caller with this journal catches up
+	table, _ := disruption.Read(ctx, s.Kube) // the next caller with this journal catches up
 	if e := table.Lock(node); e != nil && table.Holder(node) == nil {
 		s.noteIfSkipped(ctx, *e)
 	}
@@ -247,32 +247,32 @@ func (s *Site) recordSkip(ctx context.Context, node string) {
 // listUnavailable is [rollout.Rollout.Unavailable]: the nodes that are out for other reasons, and
 // those of the job's own nodes that have a lock without a driver, so that they go first. The rest
 // of the lock table counts when a node takes its turn.
-func (ts *turns) listUnavailable(ctx context.Context) ([]lifecycle.Outage, error) {
+func (ts *turns) listUnavailable(ctx context.Context) ([]lifecycle.Disruption, error) {
 	return ts.mergeWithLockTable(ctx, ts.batch.site.UnavailableNodes)
 }
 
 // listStillUnavailable is [rollout.Rollout.StillUnavailable].
-func (ts *turns) listStillUnavailable(ctx context.Context, hosts []string) ([]lifecycle.Outage, error) {
-	return ts.mergeWithLockTable(ctx, func(ctx context.Context) ([]lifecycle.Outage, error) {
+func (ts *turns) listStillUnavailable(ctx context.Context, hosts []string) ([]lifecycle.Disruption, error) {
+	return ts.mergeWithLockTable(ctx, func(ctx context.Context) ([]lifecycle.Disruption, error) {
 		return ts.batch.site.listUnavailableAmong(ctx, hosts)
 	})
 }
 
 func (ts *turns) mergeWithLockTable(
-	ctx context.Context, list func(context.Context) ([]lifecycle.Outage, error),
-) ([]lifecycle.Outage, error) {
+	ctx context.Context, list func(context.Context) ([]lifecycle.Disruption, error),
+) ([]lifecycle.Disruption, error) {
 	site := ts.batch.site
-	before, _ := outage.Read(ctx, site.Kube) // reserve reports the error
+	before, _ := disruption.Read(ctx, site.Kube) // reserve reports the error
 	out, err := list(ctx)
 	if err != nil {
 		return nil, err
 	}
 	table := before
-	if slices.ContainsFunc(out, func(o lifecycle.Outage) bool { return !before.Counts(o.Host) }) {
-		table, _ = outage.Read(ctx, site.Kube)
+	if slices.ContainsFunc(out, func(o lifecycle.Disruption) bool { return !before.Counts(o.Host) }) {
+		table, _ = disruption.Read(ctx, site.Kube)
 	}
 	expectsDrains := ts.batch.expectsDrainedNodes(table, out)
-	var listed []lifecycle.Outage
+	var listed []lifecycle.Disruption
 	isListed := map[string]bool{}
 	for _, o := range out {
 		lock, isOwn := table.Lock(o.Host), ts.hasIdleLock(table, o.Host)
@@ -298,27 +298,27 @@ func (ts *turns) mergeWithLockTable(
 
 // expectsDrainedNodes reports whether the request repeats a drain, or names only drained nodes.
 // Other jobs leave a drained node alone, because somebody may be working on it.
-func (b batch) expectsDrainedNodes(table outage.Table, unavailable []lifecycle.Outage) bool {
+func (b batch) expectsDrainedNodes(table disruption.Table, unavailable []lifecycle.Disruption) bool {
 	if b.timer != nil {
 		return false
 	}
 	isUndrained := func(host string) bool {
-		isOut := slices.ContainsFunc(unavailable, func(o lifecycle.Outage) bool { return o.Host == host })
+		isOut := slices.ContainsFunc(unavailable, func(o lifecycle.Disruption) bool { return o.Host == host })
 		return !isOut || table.Drain(host) == nil
 	}
 	return b.spec.Op == OpDrain || !slices.ContainsFunc(b.spec.Hosts, isUndrained)
 }
 
 // hasIdleLock reports whether a node of the job has a lock that no other job drives.
-func (ts *turns) hasIdleLock(table outage.Table, node string) bool {
+func (ts *turns) hasIdleLock(table disruption.Table, node string) bool {
 	holder := table.Holder(node)
 	return ts.byHost[node].isNode() && table.Lock(node) != nil && (holder == nil || holder.Job == ts.batch.job)
 }
 
 // describeOwnLock names an owner if the job has to wait for the node instead of repairing it.
-func (b batch) describeOwnLock(e outage.Lock) lifecycle.Outage {
-	o := lifecycle.Outage{Host: e.Node, Reason: "left out of service by job " + e.Job}
-	isHalfBuilt := e.Rebuilds && e.Stage == outage.Changed
+func (b batch) describeOwnLock(e disruption.Lock) lifecycle.Disruption {
+	o := lifecycle.Disruption{Host: e.Node, Reason: "left out of service by job " + e.Job}
+	isHalfBuilt := e.Rebuilds && e.Stage == disruption.Changed
 	if e.Job != b.job && (e.MayRunAction() || isHalfBuilt && !b.spec.Op.Rebuilds()) {
 		o.By, o.Reason = "job "+e.Job, "left unfinished"
 	}

@@ -169,8 +169,9 @@ func Force(reason string) Option {
 // success is a new request, and does the work again.
 func WithID(id string) Option { return optionFunc(func(o *options) { o.id = &id }) }
 
-// WithReport calls f with the result of each validation, whether the tests passed or not. An outage
-// has up to three: see [Platform].Tests. Another call that continues the job does not call f.
+// WithReport calls f with the result of each validation, whether the tests passed or not. A
+// disruption has up to three: see [Platform].Tests. Another call that continues the job does not
+// call f.
 func WithReport(f func(*Report)) Option {
 	return optionFunc(func(o *options) { o.report = append(o.report, f) })
 }

@@ -7,9 +7,9 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/internal/nodelist"
-	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
@@ -47,7 +47,7 @@ type NodeState struct {
 	// LastRun is open, continue or cancel that run instead.
 	Problems []Problem `json:"problems,omitempty"`
 	// Errors tells why a source did not answer: "power", "installer", "node", "kubernetes",
-	// "outages", "backups" or "journal".
+	// "disruptions", "backups" or "journal".
 	Errors map[string]string `json:"errors,omitempty"`
 }
 
@@ -122,7 +122,7 @@ func (s *Site) hasLeftPeers(ctx context.Context, node lifecycle.Node) bool {
 // clusterView is what Kubernetes knows of the nodes.
 type clusterView struct {
 	nodes              map[string]kube.Node // nil at a site without Kubernetes
-	table              outage.Table
+	table              disruption.Table
 	locks              []MaintenanceLock
 	nodesErr, tableErr error
 }
@@ -146,7 +146,7 @@ func (s *Site) viewCluster(ctx context.Context, nodes []lifecycle.Node) (v clust
 		return err
 	})
 	v.tableErr = callWithTimeout(ctx, func(ctx context.Context) (err error) {
-		v.table, err = outage.Read(ctx, s.Kube)
+		v.table, err = disruption.Read(ctx, s.Kube)
 		v.locks = describeLockTable(v.table)
 		return err
 	})
@@ -161,7 +161,7 @@ func (v clusterView) describe(o *nodeObservation) {
 	if at := slices.IndexFunc(v.locks, func(e MaintenanceLock) bool { return e.Node == state.Node }); at >= 0 {
 		lock := v.locks[at]
 		state.Lock = &lock
-		o.isAbandoned = lock.isIdle() || outage.SeemsDead(lock.Heartbeat)
+		o.isAbandoned = lock.isIdle() || disruption.SeemsDead(lock.Heartbeat)
 	}
 	if e := v.table.Lock(state.Node); e != nil {
 		for _, d := range e.Owes {
@@ -179,7 +179,7 @@ func (v clusterView) describe(o *nodeObservation) {
 		state.Kubernetes, o.isMissing = notInKubernetes, true
 	default:
 		state.Kubernetes = "ready"
-		if out, isOut := kubenode.DescribeOutage(known); isOut {
+		if out, isOut := kubenode.DescribeDisruption(known); isOut {
 			state.Kubernetes, state.CordonedBy = out.Reason, out.By
 		}
 		o.isMissing = known.BootID == ""
@@ -189,8 +189,8 @@ func (v clusterView) describe(o *nodeObservation) {
 	}
 }
 
-// listProblemsOfOutage returns what keeps a node that is otherwise complete out of service.
-func (o nodeObservation) listProblemsOfOutage() []Problem {
+// listProblemsOfDisruption returns what keeps a node that is otherwise complete out of service.
+func (o nodeObservation) listProblemsOfDisruption() []Problem {
 	lock := o.state.Lock
 	p := Problem{Description: "a run that has ended left it cordoned", Repair: OpUncordon}
 	switch {
@@ -206,7 +206,7 @@ func (o nodeObservation) listProblemsOfOutage() []Problem {
 	case !o.isDrained && lock.State == LockInterrupted:
 		p = Problem{Description: "job " + lock.Job + " was interrupted", Repair: OpRelease}
 	case !o.isDrained && !o.hasCordonOfRun:
-		p = Problem{Description: "it has not passed its checks since its outage", Repair: OpRelease}
+		p = Problem{Description: "it has not passed its checks since its disruption", Repair: OpRelease}
 	}
 	if o.isAbandoned && len(lock.Actions) > 0 {
 		p.Job, p.Action = lock.Job, lock.Actions[0]
@@ -377,7 +377,7 @@ func (o nodeObservation) listProblems() []Problem {
 	add(!isStorage && isUnfinished, "its return to Kubernetes is not finished", OpPostRebuildKube)
 	add(o.state.Power == power.Off && (o.state.LastRun != "" || o.isAbandoned), "it is off", OpPowerOn)
 	if !isUnfinished || o.isUnrecorded {
-		all = append(all, o.listProblemsOfOutage()...)
+		all = append(all, o.listProblemsOfDisruption()...)
 	}
 	for i, p := range all {
 		if p.Job == "" && p.Repair != OpDisarm {

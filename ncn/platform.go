@@ -34,7 +34,7 @@ type Platform struct {
 	// [PostRebuild] of a master or worker runs only the actions whose Ops name OpPostRebuild.
 	Actions []Action
 	Checks  []Check
-	// Tests must pass before the outage of a healthy node, before its uncordon, and again
+	// Tests must pass before the disruption of a healthy node, before its uncordon, and again
 	// afterwards: see [TestScope]. Default: none.
 	Tests Tester
 
@@ -58,8 +58,8 @@ type Platform struct {
 	// [Upgrade] reinstalls every node without that file.
 	Boot BootService
 	// CheckFirstBoot refuses an installation whose first boot would harm the cluster, such as by
-	// creating a new one. It is called after the actions of [BeforeOutage]: before the erasing, and
-	// again before the boot.
+	// creating a new one. It is called after the actions of [BeforeDisruption]: before the erasing,
+	// and again before the boot.
 	CheckFirstBoot func(context.Context, Order) error
 	// EtcdPeers is set if etcd runs on the masters outside Kubernetes, with members named as the
 	// nodes. It returns the peer URL of each master by name. Default: a rebuild removes the member

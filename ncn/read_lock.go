@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
@@ -24,7 +24,7 @@ func (r *factReader) readLock(ctx context.Context, c *claimant) error {
 	const attemptsBeforeRepair = 3
 	attempts := 0
 	err := r.retryRead(ctx, "the lock table", func(within context.Context) error {
-		table, err := outage.Read(within, r.site.Kube)
+		table, err := disruption.Read(within, r.site.Kube)
 		f.Lock, f.LockTableUID = table.Lock(f.Node.Name), table.UID
 		attempts++
 		mayBeBrief := lifecycle.KindOf(err) == lifecycle.Unavailable && attempts < attemptsBeforeRepair
@@ -42,16 +42,16 @@ func (r *factReader) readLock(ctx context.Context, c *claimant) error {
 
 // recallLock returns a lock for a job that has outlived the lock table, or nil. The job has its own
 // actions and checks, and knows what it has inherited.
-func (h history) recallLock() *outage.Lock {
+func (h history) recallLock() *disruption.Lock {
 	last := h[len(h)-1].facts
 	if !h.hasChangedNode() {
 		return last.Lock
 	}
-	subject := outage.Subject{
+	subject := disruption.Subject{
 		Node: last.Node.Name, Role: last.Node.Role, Job: last.Job, Op: string(last.JobOp), Since: last.Planned,
 	}
-	lock := *cmp.Or(last.Lock, &outage.Lock{Subject: subject, Rebuilds: last.JobOp.Erases()})
-	lock.Stage, lock.Barred, lock.Unfinished = outage.Changed, true, "job "+last.Job
+	lock := *cmp.Or(last.Lock, &disruption.Lock{Subject: subject, Rebuilds: last.JobOp.Erases()})
+	lock.Stage, lock.Barred, lock.Unfinished = disruption.Changed, true, "job "+last.Job
 	return &lock
 }
 
@@ -59,7 +59,7 @@ func (h history) recallLock() *outage.Lock {
 func (r *factReader) readBootOfDebts(ctx context.Context) (err error) {
 	f := r.facts
 	r.boot = f.Boot
-	isOfOtherBoot := func(d outage.Debt) bool { return d.Boot != "" && d.Boot != r.boot }
+	isOfOtherBoot := func(d disruption.Debt) bool { return d.Boot != "" && d.Boot != r.boot }
 	if r.boot == "" && r.site.Exec != nil && slices.ContainsFunc(f.debts(), isOfOtherBoot) {
 		id, _ := r.newMachine().ReadVerifiedIdentity(ctx) // a silent node owes all its actions
 		r.boot = id.Boot
@@ -68,8 +68,8 @@ func (r *factReader) readBootOfDebts(ctx context.Context) (err error) {
 	return ctx.Err()
 }
 
-// readWhetherBetweenVerbs sets outageFacts.AwaitsLaterVerb. The caller of the verbs has made the
-// cordon, while a whole rebuild makes its own.
+// readWhetherBetweenVerbs sets disruptionFacts.AwaitsLaterVerb. The caller of the verbs has made
+// the cordon, while a whole rebuild makes its own.
 func (r *factReader) readWhetherBetweenVerbs(ctx context.Context) error {
 	if f := r.facts; f.isUnproven() && f.Lock.Rebuilds && f.Kube.Cordoned {
 		err := r.checkNotHalfBuilt(ctx)
@@ -78,8 +78,9 @@ func (r *factReader) readWhetherBetweenVerbs(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// isCordonOfOutage reports whether the owner of a cordon is a run of the node's present outage.
-func (r *factReader) isCordonOfOutage(owner string) bool {
+// isCordonOfDisruption reports whether the owner of a cordon is a run of the node's present
+// disruption.
+func (r *factReader) isCordonOfDisruption(owner string) bool {
 	isOwner := func(run pastRun) bool { return run.Run == owner }
 	lock := r.facts.Lock
 	return lock != nil && slices.Contains(lock.Runs, owner) || slices.ContainsFunc(r.earlier, isOwner)
@@ -90,7 +91,7 @@ func (r *factReader) isCordonOfOutage(owner string) bool {
 func (r *factReader) endsWithPlan(n kube.Node) bool {
 	f, op := r.facts, r.spec.Op
 	switch {
-	case r.isCordonOfOutage(kube.CordonedBy(n)):
+	case r.isCordonOfDisruption(kube.CordonedBy(n)):
 		return true
 	case op == OpUncordon:
 		return kubenode.HasRequestedCordon(n) || kube.CordonedOutsideRun(n)
@@ -120,7 +121,7 @@ func (r *factReader) checkLockNotLost(ctx context.Context) error {
 		return err
 	})
 	switch owner := kube.CordonedBy(n); {
-	case err != nil, !kubenode.IsLeftByRun(n), r.isCordonOfOutage(owner) && r.earlier.knowsDebts():
+	case err != nil, !kubenode.IsLeftByRun(n), r.isCordonOfDisruption(owner) && r.earlier.knowsDebts():
 		return err
 	case !f.LockTableUnread:
 		return newLostLockError(f.Node.Name, owner)
@@ -146,7 +147,7 @@ func (r *factReader) retryRead(ctx context.Context, what string, read func(conte
 // knowsDebts reports whether there are runs, and the last one has known what its node owed.
 func (h history) knowsDebts() bool { return len(h) > 0 && !h[len(h)-1].facts.HasUnknownDebts }
 
-// checkNotLeftArmed refuses to end the outage of a rebuild while the next boot would erase the
+// checkNotLeftArmed refuses to end the disruption of a rebuild while the next boot would erase the
 // node.
 func (r *factReader) checkNotLeftArmed(ctx context.Context) error {
 	if lock := r.facts.Lock; lock == nil || !lock.Rebuilds || r.site.Installer == nil {

@@ -32,14 +32,15 @@ func (r *factReader) hasNewestVolumeData(source backup.Summary) bool {
 		return true
 	}
 
-	// Another cordon may have followed months of service, so the permit must be from this outage.
+	// Another cordon may have followed months of service, so the permit must be from this
+	// disruption.
 	isUnfinished := r.facts.isUnproven() && lock.Rebuilds && !p.Time.Before(lock.Since)
 	mayHaveNewerData := p.Silent && !p.MayHaveErased(r.inspected)
 	return isUnfinished && p.Backup == source.Prefix && !mayHaveNewerData && r.hasCordonOfPermit()
 }
 
 // hasCordonOfPermit reports whether the node still has the cordon under which its permit was
-// granted. The outage alone does not show that, because it outlasts a manual uncordon.
+// granted. The disruption alone does not show that, because it outlasts a manual uncordon.
 func (r *factReader) hasCordonOfPermit() bool {
 	node, then := r.facts.Kube, r.permit.Record
 	if node.UID == "" { // the rebuild may have stopped while replacing the Node

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -63,8 +63,8 @@ func (r *runbook) recordIfUnrecovered(ctx context.Context, failure error) error 
 		return failure
 	}
 	e := r.reservation.firstLock(ctx)
-	e.Stage, e.End = outage.Returned, outage.Failed
-	e.Owes = []outage.Debt{{Name: checkWorkloads, Before: string(NextNode), Platform: true}}
+	e.Stage, e.End = disruption.Returned, disruption.Failed
+	e.Owes = []disruption.Debt{{Name: checkWorkloads, Before: string(NextNode), Platform: true}}
 	return joinFailures(failure, r.reservation.claimant.hold.Keep(ctx, &e))
 }
 

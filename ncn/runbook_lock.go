@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
@@ -22,23 +22,23 @@ import (
 // writesLock reports whether the run makes a lock, or pays the debts of one.
 func (r *runbook) writesLock() bool {
 	f := r.facts
-	return r.isOutage || r.returns || f.isUnproven() && slices.ContainsFunc(f.debts(), f.covers)
+	return r.isDisruption || r.returns || f.isUnproven() && slices.ContainsFunc(f.debts(), f.covers)
 }
 
 // lockBefore returns the lock that must hold if the driver dies in the step next, or nil if the
 // run writes none. For "", the result is the lock that holds now.
-func (s *reservation) lockBefore(ctx context.Context, next string) *outage.Lock {
+func (s *reservation) lockBefore(ctx context.Context, next string) *disruption.Lock {
 	r, p := s.runbook, s.runbook.procedure
 	if !r.writesLock() {
 		return nil
 	}
 	e := s.firstLock(ctx)
 	isNext := func(c change) bool { return c.id == next }
-	hasChanged := r.isOutage && (slices.ContainsFunc(r.changes, isNext) || r.needsProof(ctx))
+	hasChanged := r.isDisruption && (slices.ContainsFunc(r.changes, isNext) || r.needsProof(ctx))
 	if hasChanged {
 		e.Job, e.Op, e.Actor = s.claimant.subject.Job, s.claimant.subject.Op, s.claimant.subject.Actor
-		e.Barred = r.barsPods() || e.Barred && e.Stage == outage.Changed
-		e.Stage = outage.Changed
+		e.Barred = r.barsPods() || e.Barred && e.Stage == disruption.Changed
+		e.Stage = disruption.Changed
 		e.Rebuilds = e.Rebuilds || p.spec.Op == OpRebuild || p.spec.Op.partOf() == OpRebuild
 		if step.Succeeded(ctx, stepid.Backup) {
 			e.OldInstallation = cmp.Or(p.facts.Record.Installation, permit.Unknown)
@@ -47,12 +47,12 @@ func (s *reservation) lockBefore(ctx context.Context, next string) *outage.Lock 
 	}
 	switch {
 	case r.isUnfitAfterUncordon(ctx):
-		e.Stage, e.Barred, e.Unfit = outage.Changed, true, true
+		e.Stage, e.Barred, e.Unfit = disruption.Changed, true, true
 	case step.Succeeded(ctx, stepid.Uncordon):
-		e.Stage, e.Unfit, e.Unfinished = outage.Returned, false, ""
+		e.Stage, e.Unfit, e.Unfinished = disruption.Returned, false, ""
 	case hasUnrecoveredWorkloads(ctx): // as if the check after a reboot had failed
-		e.Stage, e.Unfinished = outage.Returned, ""
-	case hasChanged, s.inherited == nil && r.isOutage:
+		e.Stage, e.Unfinished = disruption.Returned, ""
+	case hasChanged, s.inherited == nil && r.isDisruption:
 		e.Unfinished = r.describeUnfinishedWork(ctx, next)
 	}
 	e.Unfinished = cmp.Or(e.Unfinished, r.describeOpenFinalSteps(ctx))
@@ -61,15 +61,15 @@ func (s *reservation) lockBefore(ctx context.Context, next string) *outage.Lock 
 }
 
 // firstLock returns the lock before the run's first change.
-func (s *reservation) firstLock(ctx context.Context) outage.Lock {
+func (s *reservation) firstLock(ctx context.Context) disruption.Lock {
 	f := s.runbook.facts
-	e := outage.Lock{Subject: s.claimant.subject, Stage: outage.Unchanged}
+	e := disruption.Lock{Subject: s.claimant.subject, Stage: disruption.Unchanged}
 	e.Since = f.Planned.Truncate(time.Second)
 	switch {
 	case s.inherited != nil:
 		e = *s.inherited
-	case !s.runbook.isOutage:
-		e.Stage = outage.Returned
+	case !s.runbook.isDisruption:
+		e.Stage = disruption.Returned
 	}
 	if f.Kube.CordonedByRun != "" && kubenode.RunOfRequest(f.Kube.CordonedByRun) == "" {
 		e.Runs = []string{f.Kube.CordonedByRun} // the other runs have no cordon
@@ -88,19 +88,19 @@ func (s *reservation) firstLock(ctx context.Context) outage.Lock {
 // listDebts returns the inherited debts that the run has not paid, and the run's own.
 func (s *reservation) listDebts(
 	ctx context.Context,
-	inherited []outage.Debt,
+	inherited []disruption.Debt,
 	next string,
 	hasChanged bool,
-) []outage.Debt {
+) []disruption.Debt {
 	p := s.runbook.procedure
 	hasReturned := step.Succeeded(ctx, stepid.Uncordon)
-	debts := slices.DeleteFunc(slices.Clone(inherited), func(d outage.Debt) bool {
+	debts := slices.DeleteFunc(slices.Clone(inherited), func(d disruption.Debt) bool {
 		isWaived := selectedOf(d).isWaivedBy(p.spec.Waive)
 		return hasReturned && (d.IsAction() || isWaived) || hasChanged && isWaived
 	})
-	remove := func(d outage.Debt) (wasOwed bool) {
+	remove := func(d disruption.Debt) (wasOwed bool) {
 		count := len(debts)
-		debts = slices.DeleteFunc(debts, func(o outage.Debt) bool { return o.Name == d.Name && o.Before == d.Before })
+		debts = slices.DeleteFunc(debts, func(o disruption.Debt) bool { return o.Name == d.Name && o.Before == d.Before })
 		return len(debts) < count
 	}
 	for _, a := range p.facts.Actions {
@@ -109,15 +109,15 @@ func (s *reservation) listDebts(
 			continue
 		}
 		wasOwed := remove(d)
-		isOpen := !d.Paid && (wasOwed || d.MayRun || a.Phase != BeforeOutage)
+		isOpen := !d.Paid && (wasOwed || d.MayRun || a.Phase != BeforeDisruption)
 		if !hasReturned && (isOpen || d.Boot != "") {
 			debts = append(debts, d)
 		}
 	}
 	for _, c := range slices.Concat(p.facts.allChecks(), p.facts.LaterChecks) {
-		isOwed := c.Before.followsOutage() && c.Name != checkCondition && !c.isWaivedBy(p.spec.Waive)
+		isOwed := c.Before.followsDisruption() && c.Name != checkCondition && !c.isWaivedBy(p.spec.Waive)
 		wasDisrupted := c.Name == checkWorkloads && hasUnrecoveredWorkloads(ctx)
-		isDue := hasChanged || wasDisrupted || !s.runbook.isOutage
+		isDue := hasChanged || wasDisrupted || !s.runbook.isDisruption
 		if isOwed && isDue {
 			remove(c.asDebt())
 			debts = append(debts, c.asDebt())
@@ -126,7 +126,7 @@ func (s *reservation) listDebts(
 	return debts
 }
 
-func (s *reservation) debtOfAction(ctx context.Context, a plannedAction, next string) outage.Debt {
+func (s *reservation) debtOfAction(ctx context.Context, a plannedAction, next string) disruption.Debt {
 	p, d := s.runbook.procedure, a.asDebt()
 	d.Paid = !a.hasOpenStep(ctx)
 	d.MayRun = !d.Paid && slices.ContainsFunc(a.Steps, func(r journal.StepRecord) bool {
@@ -169,7 +169,7 @@ func (s *reservation) noteBoots(ctx context.Context, next string) {
 	}
 }
 
-// describeUnfinishedWork returns outage.Lock.Unfinished.
+// describeUnfinishedWork returns disruption.Lock.Unfinished.
 func (r *runbook) describeUnfinishedWork(ctx context.Context, next string) string {
 	f := r.facts
 	isOpen := next != ""
@@ -228,7 +228,7 @@ func (r *runbook) checkOwesNothing(ctx context.Context) error {
 	return nil
 }
 
-func (p *procedure) checkStillInBootOf(ctx context.Context, d outage.Debt) error {
+func (p *procedure) checkStillInBootOf(ctx context.Context, d disruption.Debt) error {
 	if i := slices.IndexFunc(p.facts.Actions, func(a plannedAction) bool { return a.Name == d.Name }); i >= 0 &&
 		!p.facts.Actions[i].isPending() {
 		d.Boot = cmp.Or(p.facts.Boot, d.Boot) // planning has found nothing to repeat
@@ -243,7 +243,7 @@ func (p *procedure) checkStillInBootOf(ctx context.Context, d outage.Debt) error
 	return err
 }
 
-// ownsCordon reports whether the owner of a cordon is a run of the node's outage.
+// ownsCordon reports whether the owner of a cordon is a run of the node's disruption.
 func (r *runbook) ownsCordon(ctx context.Context, owner string) bool {
 	return r.reservation != nil && slices.Contains(r.reservation.firstLock(ctx).Runs, owner)
 }
@@ -253,12 +253,12 @@ func (s *reservation) finalStep(service kubenode.Service) lifecycle.Step {
 	name := s.claimant.node.Name
 	return lifecycle.Step{
 		ID: stepid.Release, Effect: lifecycle.Idempotent, Timeout: 3 * step.SettleTimeout,
-		Summary: "end the outage of " + name + " if it is healthy or unchanged, or else record its pending work",
+		Summary: "end the disruption of " + name + " if it is healthy or unchanged, or else record its pending work",
 		Help:    "Check Kubernetes, then continue the job. The node keeps its lock in the lock table.",
 		Do: func(ctx context.Context) error {
 			err := s.settle(ctx, service)
-			if errors.Is(err, outage.ErrDisplaced) || errors.Is(err, outage.ErrEnded) {
-				lifecycle.SetStepMessage(ctx, "the node's outage no longer belongs to this run")
+			if errors.Is(err, disruption.ErrDisplaced) || errors.Is(err, disruption.ErrEnded) {
+				lifecycle.SetStepMessage(ctx, "the node's disruption no longer belongs to this run")
 				return nil
 			}
 			return err
@@ -275,11 +275,11 @@ func (s *reservation) settle(ctx context.Context, service kubenode.Service) erro
 	if isDone = isDone && isCleanedUp; isDone && r.returns {
 		return s.endLock(ctx)
 	}
-	var e *outage.Lock
+	var e *disruption.Lock
 	if err := s.write(ctx, func(ctx context.Context) error {
 		e = s.lockBefore(ctx, "")
-		if e.End = outage.Failed; isDone {
-			e.End = outage.HandedOver
+		if e.End = disruption.Failed; isDone {
+			e.End = disruption.HandedOver
 		}
 		return hold.Keep(ctx, e)
 	}); err != nil {
@@ -288,13 +288,13 @@ func (s *reservation) settle(ctx context.Context, service kubenode.Service) erro
 	if e == nil { // the lock table is unreadable
 		e = s.lockBefore(ctx, "")
 	}
-	if e.Stage == outage.Changed && e.Barred {
+	if e.Stage == disruption.Changed && e.Barred {
 		if !isDone {
 			lifecycle.SetStepWarning(ctx, e.Node+" stays out of service until its checks pass; continue the job")
 		}
 		return service.KeepOut(ctx)
 	}
-	if err := service.Undo(ctx); err != nil || e.Stage != outage.Unchanged || len(e.Owes) > 0 || !isCleanedUp {
+	if err := service.Undo(ctx); err != nil || e.Stage != disruption.Unchanged || len(e.Owes) > 0 || !isCleanedUp {
 		return err
 	}
 	return s.write(ctx, hold.End)
@@ -307,7 +307,7 @@ func (s *reservation) endLock(ctx context.Context) error {
 	if failure == nil || errors.Is(failure, lifecycle.Conflict) {
 		return failure
 	}
-	if table, err := outage.Read(ctx, c.site.Kube); err == nil && table.Lock(c.node.Name) == nil {
+	if table, err := disruption.Read(ctx, c.site.Kube); err == nil && table.Lock(c.node.Name) == nil {
 		return nil
 	}
 	return failure
@@ -320,7 +320,7 @@ func (s *reservation) write(ctx context.Context, change func(context.Context) er
 		func(ctx context.Context) (bool, string, error) {
 			err := step.ChainChecks(s.bind, lifecycle.CheckLease, change)(ctx)
 			switch kind := lifecycle.KindOf(err); {
-			case errors.Is(err, outage.ErrBusy), kind.Temporary():
+			case errors.Is(err, disruption.ErrBusy), kind.Temporary():
 				return false, err.Error(), step.CheckInterrupted(ctx)
 			case kind == lifecycle.Precondition, err != nil && !s.isBound:
 				lifecycle.SetStepWarning(ctx, err.Error())

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/workload"
 )
 
@@ -16,7 +16,7 @@ func (p *procedure) checkKubePermissions(ctx context.Context) error {
 	if isNil(p.site.Kube) {
 		return nil
 	}
-	if err := outage.CheckMayUpdate(ctx, p.site.Kube); err != nil {
+	if err := disruption.CheckMayUpdate(ctx, p.site.Kube); err != nil {
 		return err
 	}
 	if p.facts.Node.Role == lifecycle.Storage {

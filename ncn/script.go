@@ -43,8 +43,8 @@ type Script struct {
 	// If Run restarts the node, Check must fail until the restart has happened.
 	Check string
 	// On is the node that runs the script, or [Controller]. Default: the run's
-	// node. If that node is [Task.Broken] and does not answer, a script of the phase BeforeOutage
-	// is not needed.
+	// node. If that node is [Task.Broken] and does not answer, a script of the phase
+	// BeforeDisruption is not needed.
 	On string
 	// Timeout limits the wait for the script, and does not kill a script on a node. Default: 1
 	// hour.
@@ -73,7 +73,7 @@ func (s Script) Plan(ctx context.Context, t Task) (json.RawMessage, error) {
 	runsLater := t.Broken && t.ChangesFirst
 	if s.On != Controller && !runsLater {
 		if err := work.CheckReachable(ctx); err != nil {
-			if t.hostOn(s.On).Name == t.Node.Name && t.Broken && t.Phase == BeforeOutage && ctx.Err() == nil {
+			if t.hostOn(s.On).Name == t.Node.Name && t.Broken && t.Phase == BeforeDisruption && ctx.Err() == nil {
 				return nil, NotNeeded
 			}
 			return nil, err
@@ -89,11 +89,11 @@ func (s Script) Plan(ctx context.Context, t Task) (json.RawMessage, error) {
 	return nil, err
 }
 
-// Steps returns one step, which is one-shot except in the phase BeforeOutage.
+// Steps returns one step, which is one-shot except in the phase BeforeDisruption.
 func (s Script) Steps(t Task, _ json.RawMessage) (steps, final []lifecycle.Step) {
 	work, _ := s.bindToTask(t) // Plan has checked the parameters
 	run := lifecycle.Step{Effect: lifecycle.OneShot, Timeout: work.Timeout, Done: work.IsDone, Do: work.Do}
-	if t.Phase == BeforeOutage {
+	if t.Phase == BeforeDisruption {
 		run.Effect = lifecycle.Idempotent
 	}
 	if s.On != Controller {
@@ -118,7 +118,7 @@ func (s Script) bindToTask(t Task) (script.OnNode, error) {
 		WaitUntilUp: t.hostOn(s.On).WaitUntilUp,
 		Timeout:     cmp.Or(s.Timeout, defaultActionTimeout),
 		Key: func(ctx context.Context) string {
-			if e, ok := lifecycle.ExecutionFrom(ctx); ok && t.Phase == BeforeOutage { // each outage has a run
+			if e, ok := lifecycle.ExecutionFrom(ctx); ok && t.Phase == BeforeDisruption { // each disruption has a run
 				return e.Run
 			}
 			if (t.Phase == Restored || t.Phase == Booted) && t.laterBoots > 0 { // earlier boots do not count

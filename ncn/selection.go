@@ -63,7 +63,7 @@ func (s scope) describePlace() string {
 
 // fitsOp reports whether the operation, or one that it belongs to, is among the scope's.
 func (s scope) fitsOp(op Op) bool {
-	isDefault := len(s.ops) == 0 && op != OpSetBootParameters // which is no outage
+	isDefault := len(s.ops) == 0 && op != OpSetBootParameters // which is no disruption
 	isListed := isDefault || slices.Contains(s.ops, op) || slices.Contains(s.ops, op.partOf())
 	return isListed && s.hasPlaceIn(op)
 }

@@ -104,7 +104,7 @@ type Site struct {
 	// masters must show that.
 	ExternalEtcd bool
 
-	// Limits are the default limits of outages. Default: one node at a time.
+	// Limits are the default limits of disruptions. Default: one node at a time.
 	Limits Limits
 
 	// Timeouts limit the waits of runs.
@@ -298,17 +298,17 @@ func (s *Site) findNode(ctx context.Context, name string) (lifecycle.Node, error
 
 // UnavailableNodes returns the masters and workers that are cordoned, not ready or not in
 // Kubernetes, whoever has caused that. See also [Site.MaintenanceLocks].
-func (s *Site) UnavailableNodes(ctx context.Context) ([]lifecycle.Outage, error) {
+func (s *Site) UnavailableNodes(ctx context.Context) ([]lifecycle.Disruption, error) {
 	if err := s.requireTransports(viaInventory, viaKube); err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
-	out, err := s.listOutages(ctx)
+	out, err := s.listDisruptions(ctx)
 	return out, lifecycle.Wrap(err, "")
 }
 
 const notInKubernetes = "not in Kubernetes"
 
-func (s *Site) listOutages(ctx context.Context) ([]lifecycle.Outage, error) {
+func (s *Site) listDisruptions(ctx context.Context) ([]lifecycle.Disruption, error) {
 	known, err := nodelist.All(ctx, s.Kube)
 	if err != nil {
 		return nil, err
@@ -321,7 +321,7 @@ func (s *Site) listOutages(ctx context.Context) ([]lifecycle.Outage, error) {
 }
 
 // listUnavailableAmong is UnavailableNodes for some nodes.
-func (s *Site) listUnavailableAmong(ctx context.Context, hosts []string) ([]lifecycle.Outage, error) {
+func (s *Site) listUnavailableAmong(ctx context.Context, hosts []string) ([]lifecycle.Disruption, error) {
 	known, err := nodelist.Named(ctx, s.Kube, hosts)
 	if err != nil || len(known) == len(hosts) {
 		return describeUnavailable(nil, known), err
@@ -331,17 +331,17 @@ func (s *Site) listUnavailableAmong(ctx context.Context, hosts []string) ([]life
 	return describeUnavailable(slices.DeleteFunc(slices.Clone(all), isOther), known), err
 }
 
-func describeUnavailable(all []lifecycle.Node, known []kube.Node) (out []lifecycle.Outage) {
+func describeUnavailable(all []lifecycle.Node, known []kube.Node) (out []lifecycle.Disruption) {
 	inKube := make(map[string]bool, len(known))
 	for _, k := range known {
 		inKube[k.Name] = true
-		if o, isOut := kubenode.DescribeOutage(k); isOut {
+		if o, isOut := kubenode.DescribeDisruption(k); isOut {
 			out = append(out, o)
 		}
 	}
 	for _, n := range all {
 		if n.Role != lifecycle.Storage && !inKube[n.Name] {
-			out = append(out, lifecycle.Outage{Host: n.Name, Reason: notInKubernetes})
+			out = append(out, lifecycle.Disruption{Host: n.Name, Reason: notInKubernetes})
 		}
 	}
 	return out

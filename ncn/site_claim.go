@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 )
 
 // claimant claims one node of a request in the lock table: first for the job, which waits
@@ -16,9 +16,9 @@ import (
 type claimant struct {
 	site    *Site // without fences, which ask the claimant
 	spec    Spec  // of the job
-	hold    *outage.Hold
+	hold    *disruption.Hold
 	node    lifecycle.Node
-	subject outage.Subject
+	subject disruption.Subject
 
 	hasGroup     bool
 	health       nodeHealth
@@ -27,8 +27,8 @@ type claimant struct {
 }
 
 func newClaimant(site *Site, spec Spec, job string) *claimant {
-	subject := outage.Subject{Job: job, Op: string(spec.Op), Since: site.currentTime().Truncate(time.Second)}
-	return &claimant{site: site, spec: spec, hold: outage.NewHold(site.Kube), subject: subject}
+	subject := disruption.Subject{Job: job, Op: string(spec.Op), Since: site.currentTime().Truncate(time.Second)}
+	return &claimant{site: site, spec: spec, hold: disruption.NewHold(site.Kube), subject: subject}
 }
 
 func (c *claimant) setNode(node lifecycle.Node) {
@@ -37,10 +37,10 @@ func (c *claimant) setNode(node lifecycle.Node) {
 
 // try makes one attempt. The node is only probed if it has to wait: one that is down needs no
 // capacity, and one that is degraded only waits for work in progress.
-func (c *claimant) try(ctx context.Context, need outage.Need, unavailable []string) (outage.Verdict, error) {
+func (c *claimant) try(ctx context.Context, need disruption.Need, unavailable []string) (disruption.Verdict, error) {
 	req, err := c.newRequest(ctx, need)
 	if err != nil {
-		return outage.Verdict{}, err
+		return disruption.Verdict{}, err
 	}
 	req.Unavailable = unavailable
 	req.Degraded = c.health == nodeDegraded && c.probeHealth(ctx) == nodeDegraded
@@ -48,7 +48,7 @@ func (c *claimant) try(ctx context.Context, need outage.Need, unavailable []stri
 	if err != nil {
 		return v, err
 	}
-	waitsForOtherNodes := need == outage.Capacity && v.Reason != "" && v.Holder == nil
+	waitsForOtherNodes := need == disruption.Capacity && v.Reason != "" && v.Holder == nil
 	if !waitsForOtherNodes || req.Degraded {
 		return v, nil
 	}
@@ -58,7 +58,7 @@ func (c *claimant) try(ctx context.Context, need outage.Need, unavailable []stri
 	}
 	switch c.probeHealth(ctx) {
 	case nodeDown:
-		req.Need = outage.Repair
+		req.Need = disruption.Repair
 	case nodeDegraded:
 		req.Degraded = true
 	default:
@@ -67,22 +67,22 @@ func (c *claimant) try(ctx context.Context, need outage.Need, unavailable []stri
 	return c.hold.Try(ctx, req)
 }
 
-func (c *claimant) newRequest(ctx context.Context, need outage.Need) (_ outage.Request, err error) {
+func (c *claimant) newRequest(ctx context.Context, need disruption.Need) (_ disruption.Request, err error) {
 	if !c.hasGroup {
 		c.subject.Zone, err = c.site.readGroup(ctx, c.node)
 		c.hasGroup = err == nil
 	}
 	limits := c.site.limitsOf(c.spec, c.subject.Zone)
-	return outage.Request{Subject: c.subject, Need: need, Erases: c.spec.Op.Erases(), Limits: limits}, err
+	return disruption.Request{Subject: c.subject, Need: need, Erases: c.spec.Op.Erases(), Limits: limits}, err
 }
 
 // worksWithoutLock reports whether the work may begin although the lock table cannot be used.
 // Kubernetes may need the node in order to answer.
-func (c *claimant) worksWithoutLock(ctx context.Context, need outage.Need) bool {
+func (c *claimant) worksWithoutLock(ctx context.Context, need disruption.Need) bool {
 	switch need {
-	case outage.Capacity:
+	case disruption.Capacity:
 		return c.probeHealth(ctx) == nodeDown
-	case outage.Repair:
+	case disruption.Repair:
 		return true
 	}
 	return !c.spec.Op.has(returnsToService)
@@ -95,13 +95,13 @@ func (c *claimant) mayUncordonUnclaimed(ctx context.Context) bool {
 	if !c.spec.Op.isOneOf(OpUncordon, OpRelease) || c.spec.Force != "" {
 		return false
 	}
-	table, err := outage.Read(ctx, c.site.Kube)
+	table, err := disruption.Read(ctx, c.site.Kube)
 	if err != nil {
 		return false
 	}
 	lock, holder := table.Lock(c.node.Name), table.Holder(c.node.Name)
 	isIntact := lock == nil || lock.IsIntact()
-	isFree := holder == nil || holder.Job == c.subject.Job || outage.SeemsDead(holder.Renewed)
+	isFree := holder == nil || holder.Job == c.subject.Job || disruption.SeemsDead(holder.Renewed)
 	return isIntact && isFree
 }
 
@@ -115,13 +115,13 @@ func (c *claimant) hasStalledFor(limit time.Duration) bool {
 }
 
 // checkMayWait refuses to wait for locks that nobody drives.
-func (c *claimant) checkMayWait(v outage.Verdict) error {
-	hasFailed := func(e outage.Lock) bool { return e.End == outage.Failed || e.End == outage.Skipped }
+func (c *claimant) checkMayWait(v disruption.Verdict) error {
+	hasFailed := func(e disruption.Lock) bool { return e.End == disruption.Failed || e.End == disruption.Skipped }
 	switch {
 	case v.Stuck == nil:
 		c.stalledSince = time.Time{}
 	case slices.ContainsFunc(v.Stuck, hasFailed), c.hasStalled():
-		return newOutageLimitError(v)
+		return newDisruptionLimitError(v)
 	}
 	return nil
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 )
 
 func (s *scene) newClaimant() *claimant {
@@ -17,18 +17,18 @@ func (s *scene) newClaimant() *claimant {
 	return c
 }
 
-// lockFor records an outage of the node, without a driver.
+// lockFor records a disruption of the node, without a driver.
 func lockFor(node string) func(*scene) {
 	return func(s *scene) {
-		s.singleNodeKube().table.SetLock(node, &outage.Lock{Subject: outage.Subject{Node: node}})
+		s.singleNodeKube().table.SetLock(node, &disruption.Lock{Subject: disruption.Subject{Node: node}})
 	}
 }
 
-// outageGrantFor gives a node of the scene's role to another driver.
-func outageGrantFor(node string) func(*scene) {
+// disruptionGrantFor gives a node of the scene's role to another driver.
+func disruptionGrantFor(node string) func(*scene) {
 	return func(s *scene) {
-		subject := outage.Subject{Node: node, Role: s.facts.Node.Role}
-		s.singleNodeKube().table.Claims = []outage.Claim{{Subject: subject, Need: outage.Capacity, Granted: true}}
+		subject := disruption.Subject{Node: node, Role: s.facts.Node.Role}
+		s.singleNodeKube().table.Claims = []disruption.Claim{{Subject: subject, Need: disruption.Capacity, Granted: true}}
 	}
 }
 
@@ -57,9 +57,9 @@ func TestOnlyANodeThatIsProvenDownBypassesTheLimit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newReadyScene(tt.changes, with{lockFor("w2")})
 			require.Equal(t, tt.want != nodeInService, s.isGrantedCapacity(t), "beside an idle lock")
-			busy := newReadyScene(tt.changes, with{outageGrantFor("w2"), forOp(OpReboot)})
+			busy := newReadyScene(tt.changes, with{disruptionGrantFor("w2"), forOp(OpReboot)})
 			require.Equal(t, tt.want == nodeDown, busy.isGrantedCapacity(t), "beside a running job")
-			require.Equal(t, tt.want == nodeDown, s.newClaimant().worksWithoutLock(t.Context(), outage.Capacity))
+			require.Equal(t, tt.want == nodeDown, s.newClaimant().worksWithoutLock(t.Context(), disruption.Capacity))
 		})
 	}
 }
@@ -67,18 +67,18 @@ func TestOnlyANodeThatIsProvenDownBypassesTheLimit(t *testing.T) {
 func (s *scene) isGrantedCapacity(t *testing.T, unavailable ...string) bool {
 	c := s.newClaimant()
 	defer c.hold.Leave(t.Context(), false)
-	v, err := c.try(t.Context(), outage.Capacity, unavailable)
+	v, err := c.try(t.Context(), disruption.Capacity, unavailable)
 	return err == nil && v.Reason == ""
 }
 
 func TestDeadMasterIsNotErasedWhileAnotherMasterIsOut(t *testing.T) {
-	dead := with{inRole(lifecycle.Master), silent, bmcReportsOff, outageGrantFor("m2")}
+	dead := with{inRole(lifecycle.Master), silent, bmcReportsOff, disruptionGrantFor("m2")}
 	require.True(t, newReadyScene(dead, with{forOp(OpReboot)}).isGrantedCapacity(t))
 	require.False(t, newReadyScene(dead, with{forOp(OpRebuild)}).isGrantedCapacity(t))
 }
 
 func TestUnavailableNodesCountAgainstAClaim(t *testing.T) {
-	s := newReadyScene(with{outageGrantFor("w2")})
+	s := newReadyScene(with{disruptionGrantFor("w2")})
 	s.site.Limits.MaxUnavailable = 2
 	require.True(t, s.isGrantedCapacity(t))
 	require.False(t, s.isGrantedCapacity(t, "w3"))
@@ -88,18 +88,18 @@ func TestClaimFailsWhileTheZoneIsUnknown(t *testing.T) {
 	c := newReadyScene(with{kubeNodeUnreadable}).newClaimant()
 	defer c.hold.Leave(t.Context(), false)
 	for range 2 {
-		_, err := c.try(t.Context(), outage.Capacity, nil)
+		_, err := c.try(t.Context(), disruption.Capacity, nil)
 		require.ErrorIs(t, err, noAnswer)
 	}
 }
 
 func TestOnlyARepairReturnsANodeWithoutTheLockTable(t *testing.T) {
-	works := func(op Op, need outage.Need) bool {
+	works := func(op Op, need disruption.Need) bool {
 		return newReadyScene(with{forOp(op)}).newClaimant().worksWithoutLock(t.Context(), need)
 	}
-	require.True(t, works(OpReboot, outage.Repair))
-	require.True(t, works(OpRestore, outage.NodeOnly))
-	require.False(t, works(OpUncordon, outage.NodeOnly))
+	require.True(t, works(OpReboot, disruption.Repair))
+	require.True(t, works(OpRestore, disruption.NodeOnly))
+	require.False(t, works(OpUncordon, disruption.NodeOnly))
 }
 
 func TestRecoveredNodeNeedsCapacityAtTheNextPoll(t *testing.T) {
@@ -113,16 +113,16 @@ func TestRecoveredNodeNeedsCapacityAtTheNextPoll(t *testing.T) {
 	})
 }
 
-func TestClaimDoesNotWaitForAnAbandonedOutage(t *testing.T) {
-	for end, waits := range map[outage.End]bool{
-		"": true, outage.HandedOver: true, outage.Failed: false, outage.Skipped: false,
+func TestClaimDoesNotWaitForAnAbandonedDisruption(t *testing.T) {
+	for end, waits := range map[disruption.End]bool{
+		"": true, disruption.HandedOver: true, disruption.Failed: false, disruption.Skipped: false,
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c, stuck := newScene().newClaimant(), outage.Verdict{Stuck: []outage.Lock{{End: end}}}
+			c, stuck := newScene().newClaimant(), disruption.Verdict{Stuck: []disruption.Lock{{End: end}}}
 			require.Equal(t, waits, c.checkMayWait(stuck) == nil, end)
 			time.Sleep(time.Hour)
-			require.ErrorAs(t, c.checkMayWait(stuck), new(*OutageLimitError))
-			require.NoError(t, c.checkMayWait(outage.Verdict{Reason: "a driver has taken over"}))
+			require.ErrorAs(t, c.checkMayWait(stuck), new(*DisruptionLimitError))
+			require.NoError(t, c.checkMayWait(disruption.Verdict{Reason: "a driver has taken over"}))
 		})
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/guard"
-	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
@@ -190,7 +190,7 @@ func (s *Site) tryReadRebuild(ctx context.Context, m machine.Machine) (installat
 		return "", ""
 	}
 	_ = callWithTimeout(ctx, func(ctx context.Context) error {
-		table, err := outage.Read(ctx, s.Kube)
+		table, err := disruption.Read(ctx, s.Kube)
 		if lock := table.Lock(m.Node.Name); lock != nil {
 			installation, source = lock.OldInstallation, lock.Backup
 		}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/kube"
@@ -22,24 +22,25 @@ import (
 // in case a person has deleted its Node.
 const UnprovenTaint = workload.UnprovenTaint
 
-// Limits are the site's default policy for outages. They apply to the verbs, and to each job whose
-// [Spec].Policy does not set the same limit. Every limit counts the outages of all jobs, programs
-// and journals: see [Site.MaintenanceLocks]. One master and one storage node are always the
-// maximum. Values of 0 or less select the default.
+// Limits are the site's default policy for disruptions. They apply to the verbs, and to each job
+// whose [Spec].Policy does not set the same limit. Every limit counts the disruptions of all jobs,
+// programs and journals: see [Site.MaintenanceLocks]. One master and one storage node are always
+// the maximum. Values of 0 or less select the default.
 type Limits struct {
 	// MaxUnavailable is the number of nodes that may be out at once, including those that [Drain]
 	// has cordoned. Default: 1.
 	MaxUnavailable int
 	// MaxPerGroup is that number for one cabinet or zone. Default: no limit.
 	MaxPerGroup int
-	// OutageDeadline limits the wait for a node's turn. Default: [rollout.DefaultOutageDeadline].
-	OutageDeadline time.Duration
+	// DisruptionDeadline limits the wait for a node's turn. Default:
+	// [rollout.DefaultDisruptionDeadline].
+	DisruptionDeadline time.Duration
 }
 
 // fillIn returns the policy by which a job's scheduler counts the nodes that are out for other
 // reasons.
 func (l Limits) fillIn(p rollout.Policy) rollout.Policy {
-	p.OutageDeadline = cmp.Or(p.OutageDeadline, max(l.OutageDeadline, 0))
+	p.DisruptionDeadline = cmp.Or(p.DisruptionDeadline, max(l.DisruptionDeadline, 0))
 	if l.MaxUnavailable > 1 && p.MaxConcurrent == 0 && p.MaxUnavailable == (rollout.IntOrPercent{}) {
 		p.MaxUnavailable.Count = l.MaxUnavailable
 	}
@@ -57,7 +58,7 @@ const (
 	LockHandedOver  LockState = "handed-over" // the run is done, and a later operation returns the node
 	LockFailed      LockState = "failed"      // the run has failed, or was canceled
 	LockSkipped     LockState = "skipped"     // a person has skipped the failed node
-	LockDrained     LockState = "drained"     // see [Drain]; only in an [OutageLimitError]
+	LockDrained     LockState = "drained"     // see [Drain]; only in an [DisruptionLimitError]
 )
 
 // MaintenanceLock is a node in the cluster's lock table.
@@ -71,7 +72,7 @@ type MaintenanceLock struct {
 	Job   string    `json:"job"`
 	Op    Op        `json:"op"`
 	Actor string    `json:"actor,omitempty"`
-	Since time.Time `json:"since"` // start of the outage, or of the wait
+	Since time.Time `json:"since"` // start of the disruption, or of the wait
 	// Heartbeat is the driver's last sign of life, by its own clock. A driver sends one every 30 s.
 	Heartbeat time.Time `json:"heartbeat,omitzero"`
 
@@ -86,22 +87,22 @@ func (e MaintenanceLock) isIdle() bool { return e.State != LockRunning && e.Stat
 // requests that wait, in their order. All programs share the lock table, which is the ConfigMap
 // kube-system/lifecycle-maintenance-locks.
 //
-// A run enters its node before the first change, once its limits allow one more outage: see
+// A run enters its node before the first change, once its limits allow one more disruption: see
 // [Limits]. A node that is down needs no such room. A lock never expires. The lock ends when the
 // node owes nothing, when the run ends with the node unchanged, or by [Release]. A later job on the
 // node inherits the lock. Drained nodes count against the limits, but are not listed: see
-// [Site.UnavailableNodes]. docs/outages.md has all rules.
+// [Site.UnavailableNodes]. docs/disruptions.md has all rules.
 //
 // Errors: Invalid, Precondition (the lock table is damaged), and those of Kubernetes.
 func (s *Site) MaintenanceLocks(ctx context.Context) ([]MaintenanceLock, error) {
 	if err := s.requireTransports(viaKube); err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
-	table, err := outage.Read(ctx, s.Kube)
+	table, err := disruption.Read(ctx, s.Kube)
 	return describeLockTable(table), lifecycle.Wrap(err, "")
 }
 
-func describeLockTable(table outage.Table) []MaintenanceLock {
+func describeLockTable(table disruption.Table) []MaintenanceLock {
 	var held, waiting []MaintenanceLock
 	for _, e := range table.Locks {
 		held = append(held, describeLock(e, table.Holder(e.Node)))
@@ -125,22 +126,22 @@ func describeLockTable(table outage.Table) []MaintenanceLock {
 func (s *Site) CheckLockPermissions(ctx context.Context) error {
 	err := s.requireTransports(viaKube)
 	if err == nil {
-		err = outage.CheckRights(ctx, s.Kube)
+		err = disruption.CheckRights(ctx, s.Kube)
 	}
 	if err == nil && !isNil(s.Installer) {
-		err = outage.CheckMayCreateNodes(ctx, s.Kube)
+		err = disruption.CheckMayCreateNodes(ctx, s.Kube)
 	}
 	return lifecycle.Wrap(err, "")
 }
 
-func describeSubject(s outage.Subject, state LockState) MaintenanceLock {
+func describeSubject(s disruption.Subject, state LockState) MaintenanceLock {
 	return MaintenanceLock{
 		Node: s.Node, Role: s.Role, Group: s.Zone, State: state,
 		Job: s.Job, Op: Op(s.Op), Actor: s.Actor, Since: s.Since,
 	}
 }
 
-func describeClaim(c outage.Claim) MaintenanceLock {
+func describeClaim(c disruption.Claim) MaintenanceLock {
 	described := describeSubject(c.Subject, LockWaiting)
 	described.Heartbeat = c.Renewed
 	if c.Granted {
@@ -150,7 +151,7 @@ func describeClaim(c outage.Claim) MaintenanceLock {
 }
 
 // describeLock accepts a nil holder.
-func describeLock(e outage.Lock, holder *outage.Claim) MaintenanceLock {
+func describeLock(e disruption.Lock, holder *disruption.Claim) MaintenanceLock {
 	described := describeSubject(e.Subject, cmp.Or(LockState(e.End), LockInterrupted))
 	if holder != nil {
 		described = describeClaim(*holder)
@@ -167,9 +168,9 @@ func describeLock(e outage.Lock, holder *outage.Claim) MaintenanceLock {
 	return described
 }
 
-// OutageLimitError refuses a node, because other nodes use up a limit and no driver works on them.
-// Its kind is Precondition.
-type OutageLimitError struct {
+// DisruptionLimitError refuses a node, because other nodes use up a limit and no driver works on
+// them. Its kind is Precondition.
+type DisruptionLimitError struct {
 	Reason string            `json:"reason"` // the limit, and why the nodes cannot be released
 	Locks  []MaintenanceLock `json:"locks"`
 	// Setting names the limit: "MaxUnavailable" or "MaxPerGroup", which both [Limits] and
@@ -179,9 +180,9 @@ type OutageLimitError struct {
 }
 
 // ErrorType implements [lifecycle.DurableError].
-func (*OutageLimitError) ErrorType() string { return "ncn.OutageLimitError" }
+func (*DisruptionLimitError) ErrorType() string { return "ncn.DisruptionLimitError" }
 
-func (e *OutageLimitError) Error() string {
+func (e *DisruptionLimitError) Error() string {
 	var first MaintenanceLock
 	if len(e.Locks) > 0 {
 		first = e.Locks[0]
@@ -196,14 +197,14 @@ func (e *OutageLimitError) Error() string {
 	case first.State == LockDrained:
 		return fmt.Sprintf("%s; uncordon %s first", e.Reason, first.Node)
 	}
-	return e.Reason + "; no job works on that outage: finish it, or release its node (operation release)"
+	return e.Reason + "; no job works on that disruption: finish it, or release its node (operation release)"
 }
 
 // Unwrap returns Precondition.
-func (*OutageLimitError) Unwrap() error { return lifecycle.Precondition }
+func (*DisruptionLimitError) Unwrap() error { return lifecycle.Precondition }
 
-func newOutageLimitError(v outage.Verdict) *OutageLimitError {
-	refusal := &OutageLimitError{Reason: v.Reason, Setting: v.Setting}
+func newDisruptionLimitError(v disruption.Verdict) *DisruptionLimitError {
+	refusal := &DisruptionLimitError{Reason: v.Reason, Setting: v.Setting}
 	for _, e := range v.Stuck {
 		refusal.Locks = append(refusal.Locks, describeLock(e, nil))
 	}
@@ -212,22 +213,22 @@ func newOutageLimitError(v outage.Verdict) *OutageLimitError {
 
 // needOf returns what a request claims in the lock table for a node, or "" for nothing. The plan
 // may need less.
-func (s *Site) needOf(spec Spec, role lifecycle.Role) outage.Need {
+func (s *Site) needOf(spec Spec, role lifecycle.Role) disruption.Need {
 	switch op := spec.Op; {
 	case isNil(s.Kube), op.has(needsNoLock):
 		return ""
 	case spec.Force != "" && op != OpRelease, op == OpPrepareEtcd && role != lifecycle.Master:
 		return ""
 	case op.has(takesOut), op == OpPreRebuild && role == lifecycle.Master:
-		return outage.Capacity
+		return disruption.Capacity
 	}
-	return outage.NodeOnly
+	return disruption.NodeOnly
 }
 
 // limitsOf returns the limits of a request for a node of a group.
-func (s *Site) limitsOf(spec Spec, group string) outage.Limits {
+func (s *Site) limitsOf(spec Spec, group string) disruption.Limits {
 	policy := spec.Policy
-	limits := outage.Limits{
+	limits := disruption.Limits{
 		Total:   cmp.Or(policy.MaxConcurrent, max(s.Limits.MaxUnavailable, 1)),
 		InZone:  cmp.Or(policy.MaxPerGroup, max(s.Limits.MaxPerGroup, 0)),
 		OneZone: policy.Serial,
@@ -285,7 +286,7 @@ func (i inventoryWithLocks) Node(ctx context.Context, name string) (lifecycle.No
 	if !errors.Is(err, lifecycle.NotFound) {
 		return node, err
 	}
-	table, unread := outage.Read(ctx, i.api)
+	table, unread := disruption.Read(ctx, i.api)
 	if lock := table.Lock(name); lock != nil {
 		return lifecycle.Node{Name: name, Role: lock.Role}, nil
 	}

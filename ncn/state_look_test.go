@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/power"
@@ -20,7 +20,7 @@ import (
 type singleNodeKube struct {
 	kube.API
 	node               kube.Node
-	table              outage.Table
+	table              disruption.Table
 	nodeErr, recordErr error
 }
 

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
-	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/internal/runenv"
 	"github.com/ncnkit/lifecycle/internal/timewindow"
 	"github.com/ncnkit/lifecycle/job"
@@ -125,7 +125,7 @@ func (t Timer) Preview(ctx context.Context, opts ...job.PreviewOption) (job.Prev
 
 // previewReleases returns a [RestError] unless Run could release all failed nodes.
 func (c *timerCall) previewReleases(ctx context.Context) error {
-	table, err := outage.Read(ctx, c.Site.Kube)
+	table, err := disruption.Read(ctx, c.Site.Kube)
 	if err != nil {
 		return err
 	}
@@ -144,7 +144,7 @@ type timerCall struct {
 	open   []job.Status // of this timer
 	last   job.Status   // the timer's newest job, or zero
 	result TimerResult
-	broken []outage.BrokenWorkload
+	broken []disruption.BrokenWorkload
 
 	settings    runenv.Settings
 	hasReleased bool
@@ -273,7 +273,7 @@ func (c *timerCall) run(ctx context.Context) error {
 	return c.drive(ctx, id)
 }
 
-func (c *timerCall) release(ctx context.Context, e outage.Lock, waive Waivers) error {
+func (c *timerCall) release(ctx context.Context, e disruption.Lock, waive Waivers) error {
 	err := c.Site.heal(ctx, e, waive)
 	c.hasReleased = c.hasReleased || err == nil
 	return err

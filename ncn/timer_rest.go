@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/guard"
-	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
@@ -94,9 +94,9 @@ func waitsOnlyForPerson(s job.Status) bool {
 // checkNodesAreProven keeps a bad update at its first node, whatever the limits tolerate. heal is
 // called for each lock that nobody seems to drive, and takes no node from a live driver.
 func (c *timerCall) checkNodesAreProven(
-	ctx context.Context, heal func(context.Context, outage.Lock, Waivers) error,
+	ctx context.Context, heal func(context.Context, disruption.Lock, Waivers) error,
 ) error {
-	table, err := outage.Read(ctx, c.Site.Kube)
+	table, err := disruption.Read(ctx, c.Site.Kube)
 	if err != nil {
 		return err
 	}
@@ -126,7 +126,7 @@ func (c *timerCall) checkNodesAreProven(
 
 // checkConditionHasEnded repeats the one check that no lock owes. Otherwise each call would
 // release the node, and reboot it again.
-func (c *timerCall) checkConditionHasEnded(ctx context.Context, e outage.Lock) error {
+func (c *timerCall) checkConditionHasEnded(ctx context.Context, e disruption.Lock) error {
 	runs, err := c.Site.loadRuns(ctx, e.Runs...)
 	hasFailed := runs.lastAttempt(checkStepID(checkCondition, NextNode)).Outcome == lifecycle.OutcomeFailed
 	if !hasFailed || c.Spec.If == "" {
@@ -137,7 +137,7 @@ func (c *timerCall) checkConditionHasEnded(ctx context.Context, e outage.Lock) e
 
 // checkNoLockIsLost finds a failed node by its cordon or taint, if somebody has deleted the lock
 // table.
-func (c *timerCall) checkNoLockIsLost(ctx context.Context, before outage.Table) error {
+func (c *timerCall) checkNoLockIsLost(ctx context.Context, before disruption.Table) error {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	nodes, err := c.Site.Kube.Nodes(ctx)
@@ -145,7 +145,7 @@ func (c *timerCall) checkNoLockIsLost(ctx context.Context, before outage.Table) 
 		if !kubenode.IsLeftByRun(n) || before.Lock(n.Name) != nil {
 			continue
 		}
-		switch now, err := outage.Read(ctx, c.Site.Kube); {
+		switch now, err := disruption.Read(ctx, c.Site.Kube); {
 		case err != nil:
 			return err
 		case now.Lock(n.Name) == nil:
@@ -155,8 +155,8 @@ func (c *timerCall) checkNoLockIsLost(ctx context.Context, before outage.Table) 
 	return err
 }
 
-// checkNodesWithoutLock asks the nodes that the last job may have broken outside an outage: by an
-// action before it, or during a soak. A later release or repair takes the place of the checks.
+// checkNodesWithoutLock asks the nodes that the last job may have broken outside a disruption: by
+// an action before it, or during a soak. A later release or repair takes the place of the checks.
 func (c *timerCall) checkNodesWithoutLock(ctx context.Context) error {
 	var f jobFacts
 	spec, err := job.SpecOf[Spec](c.last)
@@ -174,7 +174,7 @@ func (c *timerCall) checkNodesWithoutLock(ctx context.Context) error {
 	return c.checkLastWave(ctx, b)
 }
 
-// checkSurvivedActions leaves a node to the lock table once its outage has begun.
+// checkSurvivedActions leaves a node to the lock table once its disruption has begun.
 func (b batch) checkSurvivedActions(ctx context.Context, h job.HostStatus) error {
 	runs, err := b.site.loadRuns(ctx, h.Run)
 	if err != nil || runs.hasChangedNode() || !runs.hasBegunAnyAction() {

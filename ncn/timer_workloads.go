@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
-	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -19,8 +19,8 @@ const brokenWorkloadDelay = 12 * time.Hour
 
 // findBrokenWorkloads returns the recorded workloads that have still not recovered, and those that
 // are failing on a node without the update now.
-func (c *timerCall) findBrokenWorkloads(ctx context.Context, table outage.Table) ([]outage.BrokenWorkload, error) {
-	var broken []outage.BrokenWorkload
+func (c *timerCall) findBrokenWorkloads(ctx context.Context, table disruption.Table) ([]disruption.BrokenWorkload, error) {
+	var broken []disruption.BrokenWorkload
 	for _, known := range table.BrokenWorkloads {
 		unrecovered, err := c.listUnrecovered(ctx, known.Node, known.Workload)
 		if err != nil {
@@ -32,7 +32,7 @@ func (c *timerCall) findBrokenWorkloads(ctx context.Context, table outage.Table)
 	}
 
 	for _, e := range table.Locks {
-		if e.Stage != outage.Returned || !c.Site.isLeftUnproven(ctx, table, e) {
+		if e.Stage != disruption.Returned || !c.Site.isLeftUnproven(ctx, table, e) {
 			continue
 		}
 		unrecovered, err := c.listUnrecoveredOfLock(ctx, e)
@@ -48,7 +48,7 @@ func (c *timerCall) findBrokenWorkloads(ctx context.Context, table outage.Table)
 				return nil, err
 			}
 			if failedOn != "" {
-				broken = append(broken, outage.BrokenWorkload{Workload: w, Node: e.Node, FailedOn: failedOn})
+				broken = append(broken, disruption.BrokenWorkload{Workload: w, Node: e.Node, FailedOn: failedOn})
 			}
 		}
 	}
@@ -58,7 +58,7 @@ func (c *timerCall) findBrokenWorkloads(ctx context.Context, table outage.Table)
 // recordBrokenWorkloads sets c.broken, and stores it in the cluster, because a failing pod may
 // move before the next call. Changes by other timers are kept.
 func (c *timerCall) recordBrokenWorkloads(ctx context.Context) error {
-	before, err := outage.Read(ctx, c.Site.Kube)
+	before, err := disruption.Read(ctx, c.Site.Kube)
 	if err != nil {
 		return err
 	}
@@ -69,8 +69,8 @@ func (c *timerCall) recordBrokenWorkloads(ctx context.Context) error {
 		return nil
 	}
 
-	_, err = outage.Update(ctx, c.Site.Kube, c.Name, func(r *outage.Table) error {
-		wasChecked := func(b outage.BrokenWorkload) bool {
+	_, err = disruption.Update(ctx, c.Site.Kube, c.Name, func(r *disruption.Table) error {
+		wasChecked := func(b disruption.BrokenWorkload) bool {
 			return containsWorkload(before.BrokenWorkloads, b.Workload) || containsWorkload(c.broken, b.Workload)
 		}
 		r.BrokenWorkloads = append(slices.DeleteFunc(r.BrokenWorkloads, wasChecked), c.broken...)
@@ -79,8 +79,8 @@ func (c *timerCall) recordBrokenWorkloads(ctx context.Context) error {
 	return err
 }
 
-func containsWorkload(list []outage.BrokenWorkload, w workload.Workload) bool {
-	return slices.ContainsFunc(list, func(b outage.BrokenWorkload) bool { return b.Workload.String() == w.String() })
+func containsWorkload(list []disruption.BrokenWorkload, w workload.Workload) bool {
+	return slices.ContainsFunc(list, func(b disruption.BrokenWorkload) bool { return b.Workload.String() == w.String() })
 }
 
 func (c *timerCall) listUnrecovered(
@@ -89,13 +89,13 @@ func (c *timerCall) listUnrecovered(
 	return workload.Baseline{Workloads: workloads}.ListUnrecovered(ctx, c.Site.Kube, node, c.Site.newStability())
 }
 
-func (c *timerCall) listUnrecoveredOfLock(ctx context.Context, e outage.Lock) ([]workload.Workload, error) {
+func (c *timerCall) listUnrecoveredOfLock(ctx context.Context, e disruption.Lock) ([]workload.Workload, error) {
 	baseline, _ := workload.Unpack(e.Work) // the attempt to release the node reports a damaged lock
 	return c.listUnrecovered(ctx, e.Node, baseline.Workloads...)
 }
 
 // findFailureWithoutUpdate returns a node without the update on which a pod of w is failing, or "".
-func (c *timerCall) findFailureWithoutUpdate(ctx context.Context, e outage.Lock, w workload.Workload) (string, error) {
+func (c *timerCall) findFailureWithoutUpdate(ctx context.Context, e disruption.Lock, w workload.Workload) (string, error) {
 	placement, err := w.Locate(ctx, c.Site.Kube, c.Site.newStability())
 	if err != nil {
 		return "", err
@@ -111,7 +111,7 @@ func (c *timerCall) findFailureWithoutUpdate(ctx context.Context, e outage.Lock,
 // lacksUpdate reports whether a node still needs the timer's work, and has not been changed since
 // the failed node began to need it. A node may have the update, and need the work for a newer one.
 // In doubt, the answer is no.
-func (c *timerCall) lacksUpdate(ctx context.Context, e outage.Lock, node string) bool {
+func (c *timerCall) lacksUpdate(ctx context.Context, e disruption.Lock, node string) bool {
 	since := e.Since
 	failedJob, err := c.jobs.Get(ctx, e.Job)
 	switch {
@@ -153,8 +153,8 @@ func (c *timerCall) needsWork(ctx context.Context, node string) bool {
 
 // findWorkloadWaiver returns the waiver with which the node of a lock may be released, or nil.
 // All of its unrecovered workloads must be known as broken, and the delay must be over.
-func (c *timerCall) findWorkloadWaiver(ctx context.Context, e outage.Lock) (Waivers, error) {
-	if e.Stage != outage.Returned || len(c.broken) == 0 {
+func (c *timerCall) findWorkloadWaiver(ctx context.Context, e disruption.Lock) (Waivers, error) {
+	if e.Stage != disruption.Returned || len(c.broken) == 0 {
 		return nil, nil
 	}
 	runs, err := c.Site.loadRuns(ctx, e.Runs...)

@@ -592,7 +592,7 @@ func TestFaultsRefused(t *testing.T) {
 // The control page can cordon a node as another person would, and undo that.
 func TestControlPageCordonsAndUncordons(t *testing.T) {
 	l, s := startLab(t, lab.Config{Workers: 2, Speed: 1000})
-	nodes := func() []lifecycle.Outage {
+	nodes := func() []lifecycle.Disruption {
 		out, err := s.NCN.UnavailableNodes(t.Context())
 		require.NoError(t, err)
 		return out
@@ -600,7 +600,7 @@ func TestControlPageCordonsAndUncordons(t *testing.T) {
 	require.Empty(t, nodes())
 	cordon := `{"node":"ncn-w001","by":"ops"}`
 	require.Equal(t, http.StatusNoContent, callControlAPI(t, s, http.MethodPost, "/lab/cordon", cordon, nil))
-	require.Equal(t, []lifecycle.Outage{{Host: "ncn-w001", By: "an administrator", Reason: "cordoned"}}, nodes())
+	require.Equal(t, []lifecycle.Disruption{{Host: "ncn-w001", By: "an administrator", Reason: "cordoned"}}, nodes())
 	require.Equal(t, http.StatusNoContent, callControlAPI(t, s, http.MethodDelete, "/lab/cordon", cordon, nil))
 	require.Empty(t, nodes())
 

@@ -83,7 +83,7 @@ func TestDeferredNodeIsWaivedSkippedOrCanceled(t *testing.T) {
 
 func TestToleratedFailureBesideADeferredNodeExitsAsFailed(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
-		o.refuseNode("ncn-w001", ncn.Outage)
+		o.refuseNode("ncn-w001", ncn.Disruption)
 		o.failAt("ncn-w002", "backup")
 		out, said := o.expect(exitFailed, "rebuild ncn-w001 ncn-w002 --failure-budget 1 --confirm lab:2")
 		require.Contains(o.t, out, "1 deferred, 1 failed")
@@ -117,7 +117,7 @@ func TestDryRunAndJobAgreeAboutAFailingCheck(t *testing.T) {
 		t.Run(c.command, func(t *testing.T) {
 			asOperator(t, fakes.CSM16, func(o operator) {
 				o.requestReboots("ncn-w001", "ncn-w002")
-				o.refuseNode("ncn-w001", ncn.Outage)
+				o.refuseNode("ncn-w001", ncn.Disruption)
 				o.site.Checks[0].ClusterWide = c.clusterWide
 				_, said := o.expectNoChange(c.code, c.command+" --dry-run")
 				require.Contains(o.t, said, "a user is logged in")

@@ -130,7 +130,7 @@ func (a *app) suggestCommandForError(err error) string {
 		return a.suggestInitStore()
 	case errors.As(err, new(*ncn.SelfTargetError)):
 		return a.formatNcnctlCommand("move", "NODE")
-	case errors.As(err, new(*ncn.OutageLimitError)):
+	case errors.As(err, new(*ncn.DisruptionLimitError)):
 		return a.formatNcnctlCommand("nodes")
 	case errors.Is(err, ncn.ErrLossChanged):
 		return a.formatCommandWithout(nil)
@@ -174,7 +174,7 @@ func shellJoin(list []string) string { return sanitizeLine(advice.ShellJoin(list
 
 // hintAtLimitFlag names the flag that admits a node beside a drained one.
 func hintAtLimitFlag(err error) []string {
-	refusal, isRefused := errors.AsType[*ncn.OutageLimitError](err)
+	refusal, isRefused := errors.AsType[*ncn.DisruptionLimitError](err)
 	isDrained := func(e ncn.MaintenanceLock) bool { return e.State == ncn.LockDrained }
 	if !isRefused || !slices.ContainsFunc(refusal.Locks, isDrained) {
 		return nil

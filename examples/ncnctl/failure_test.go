@@ -73,7 +73,7 @@ func listFailureScenes() []failureScene {
 		},
 		{"check", failCheck(ncn.Return), "reboot" + two, "logged in", cordoned, "continue ", "uncordon"},
 		{"refusing check", failCheck(ncn.Planning), "reboot" + one, "logged in", healthy, "reboot ", "^$"},
-		{"deferred", failCheck(ncn.Outage), "reboot" + two, "logged in[^;]*$", healthy, "continue ", "^$"},
+		{"deferred", failCheck(ncn.Disruption), "reboot" + two, "logged in[^;]*$", healthy, "continue ", "^$"},
 		{"action", failFirmware, "show ncn-w001 --watch", "bad checksum", cordoned, "continue ", "^$"},
 		{
 			"another job's node", failFirmware, "reboot ncn-w002 --confirm lab:1",
@@ -93,7 +93,7 @@ func listFailureScenes() []failureScene {
 		{"storage just off", forceOff("ncn-s002", 0), "rebuild ncn-s002", "not answer", "off", forcedOn, "osds="},
 		{"refused power-on", forceOff("ncn-s002", time.Hour), "power on ncn-s002", "OSDs", "off", forcedOn, "^$"},
 		{
-			"storage of an outage", func(o operator) func() {
+			"storage under maintenance", func(o operator) func() {
 				o.requireCode(exitOK, "power off ncn-s002")
 				return nil
 			}, "reboot ncn-s001 --confirm lab:1", "ncn-s002", "^ncn-s001: answers", forcedOn, "^$",

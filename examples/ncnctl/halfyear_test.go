@@ -21,7 +21,7 @@ import (
 type churn struct {
 	name         string
 	every, lasts int  // days; every is an average
-	isOutage     bool // the node counts as unavailable
+	isDisruption bool // the node counts as unavailable
 	begin        func(o operator, node, id string) (end func())
 }
 
@@ -130,7 +130,7 @@ func (c churningCluster) explainDelay() string {
 		if _, err := m.Stat("/run/reboot-required"); err == nil && !isTroubled {
 			late = append(late, m.Name())
 		}
-		if trouble.isOutage {
+		if trouble.isDisruption {
 			out = append(out, m.Name()+" is "+trouble.name)
 		}
 	}

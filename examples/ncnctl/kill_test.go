@@ -168,7 +168,7 @@ func TestKillAndResume(t *testing.T) {
 func (r *killFixture) killAndResume(at killPoint) {
 	var isValidated atomic.Bool
 	isAtEnd, release := r.holdCalls(func(c fakes.Call) bool {
-		if c.Name == "csm.validate" && r.isReinstalled() { // the tests also run before the outage
+		if c.Name == "csm.validate" && r.isReinstalled() { // the tests also run before the disruption
 			isValidated.Store(true)
 		}
 		return c.Op == fakes.BSSGet && isValidated.Load()

@@ -282,7 +282,7 @@ func TestBootNodesComeFromHSM(t *testing.T) {
 func TestActionsRunBeforeAndAfterANode(t *testing.T) {
 	l := startLabWith(t, lab.Config{Masters: 1})
 	s := loadWith(t, l, `actions:
-  - {name: announce, phase: before-outage, applies: always, host: ncn-m001, run: 'echo "$NODE" >/etc/announced'}
+  - {name: announce, phase: before-disruption, applies: always, host: ncn-m001, run: 'echo "$NODE" >/etc/announced'}
   - {name: other-role, phase: drained, applies: always, roles: [storage], run: exit 1}
   - {name: other-operation, phase: drained, applies: always, operations: [rebuild], run: exit 1}
   - {name: not-requested, phase: drained, applies: on-request, run: exit 1}
@@ -315,7 +315,7 @@ func TestUpgradeRunsActionsAndChecksInTheirOrder(t *testing.T) {
 
 func TestLimitsReachTheLibrary(t *testing.T) {
 	s := loadWith(t, startLab(t), "limits: {maxUnavailable: 3, maxPerZone: 2, wait: 1ns}")
-	require.Equal(t, ncn.Limits{MaxUnavailable: 3, MaxPerGroup: 2, OutageDeadline: 1}, s.NCN.Limits)
+	require.Equal(t, ncn.Limits{MaxUnavailable: 3, MaxPerGroup: 2, DisruptionDeadline: 1}, s.NCN.Limits)
 }
 
 func TestTimeoutsReachTheLibrary(t *testing.T) {

@@ -70,7 +70,7 @@ type Check struct {
 	Host    string   `json:"host,omitempty"`   // node that runs the script, or "controller". Default: the node itself
 	Timeout Duration `json:"timeout,omitzero"` // Default: 10m
 
-	ClusterWide bool `json:"clusterWide,omitempty"` // a failure before an outage halts the job, and defers no node
+	ClusterWide bool `json:"clusterWide,omitempty"` // a failure before a disruption halts the job, and defers no node
 }
 
 // Condition tells whether a node needs a reboot or a maintenance: see [ncn.Condition].
@@ -121,7 +121,7 @@ func (f *File) ncnChecks() (all []ncn.Check) {
 func reportRemovedKeys(fields map[string]any, wrong *fieldErrors) {
 	for _, removed := range []struct{ key, replacement string }{
 		{"health", "checks: [{name: health, run: SCRIPT}], or compute.health for compute nodes"},
-		{"beforeNode", "actions: [{name: NAME, phase: before-outage, applies: always, run: SCRIPT}]"},
+		{"beforeNode", "actions: [{name: NAME, phase: before-disruption, applies: always, run: SCRIPT}]"},
 		{"afterNode", "actions: [{name: NAME, phase: booted, applies: always, run: SCRIPT}]"},
 		{"maintenance.plugins", "actions: [{name: NAME, phase: drained, applies: on-request, run: SCRIPT}]"},
 		{"maintenance.programs", "actions: [{name: NAME, phase: drained, applies: on-request, program: [PATH]}]"},

@@ -74,7 +74,7 @@ type File struct {
 	Compute     Compute     `json:"compute,omitzero"`
 	HSMNodes    HSMNodes    `json:"hsmNodes,omitempty"` // for ncnctl bootsrv serve --hsm
 
-	Limits OutageLimits `json:"limits,omitzero"`
+	Limits DisruptionLimits `json:"limits,omitzero"`
 
 	Timeouts Timeouts `json:"timeouts,omitzero"`
 	Actions  []Action `json:"actions,omitempty"`
@@ -110,15 +110,16 @@ type Node struct {
 	BMC  string         `json:"bmc,omitempty"`
 }
 
-// OutageLimits are the default limits for the outages of all jobs together: see [ncn.Limits].
-type OutageLimits struct {
+// DisruptionLimits are the default limits for the disruptions of all jobs together: see
+// [ncn.Limits].
+type DisruptionLimits struct {
 	MaxUnavailable int      `json:"maxUnavailable,omitempty"` // Default: 1
 	MaxPerZone     int      `json:"maxPerZone,omitempty"`     // or cabinet. Default: no limit
 	Wait           Duration `json:"wait,omitzero"`            // for a node's turn. Default: 24h
 }
 
-func (l OutageLimits) toNCN() ncn.Limits {
-	return ncn.Limits{MaxUnavailable: l.MaxUnavailable, MaxPerGroup: l.MaxPerZone, OutageDeadline: l.Wait.Duration}
+func (l DisruptionLimits) toNCN() ncn.Limits {
+	return ncn.Limits{MaxUnavailable: l.MaxUnavailable, MaxPerGroup: l.MaxPerZone, DisruptionDeadline: l.Wait.Duration}
 }
 
 // Duration is a time.Duration written as "300ms".
@@ -297,7 +298,7 @@ func (f *File) validate() error {
 	if l := f.Limits; l.MaxUnavailable < 0 || l.MaxPerZone < 0 || l.Wait.Duration < 0 {
 		wrong.add("limits has a negative value: want a positive one, or none for the default")
 	}
-	if f.isComputeOnly() && f.Limits != (OutageLimits{}) {
+	if f.isComputeOnly() && f.Limits != (DisruptionLimits{}) {
 		wrong.add("limits is for management nodes: remove it")
 	}
 	if f.Keep.Duration < 0 {

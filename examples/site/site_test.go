@@ -53,7 +53,7 @@ func TestFieldErrors(t *testing.T) {
 		},
 		"name twice":         {"poll: 5s", "checks: [{name: a, run: b}, {name: a, run: c}]", "twice"},
 		"removed health":     {"poll: 5s", "health: a", "the key health was removed: use checks"},
-		"removed beforeNode": {"poll: 5s", "beforeNode: []", "phase: before-outage"},
+		"removed beforeNode": {"poll: 5s", "beforeNode: []", "phase: before-disruption"},
 		"removed afterNode":  {"poll: 5s", "afterNode: []", "phase: booted"},
 		"removed plugins":    {"poll: 5s", "maintenance: {plugins: {}}", "maintenance.plugins was removed: use actions"},
 		"removed programs":   {"poll: 5s", "maintenance: {programs: {}}", "program: [PATH]"},

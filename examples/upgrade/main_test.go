@@ -180,7 +180,7 @@ func TestFakesCatchAnUnsafeVariant(t *testing.T) {
 	for name, unsafeUpgrade := range map[string]func(context.Context, *ncn.Site) error{
 		"the action runs before the drain": func(ctx context.Context, s *ncn.Site) error {
 			early := flash
-			early.Phase = ncn.BeforeOutage
+			early.Phase = ncn.BeforeDisruption
 			s.Actions = append(s.Actions, early)
 			return upgrade(ctx, job.New(s.Journal, ncn.Kind(s)), jobID, version, nodes)
 		},

@@ -16,21 +16,21 @@ import (
 // State is the state of a rollout: everything that [Decide] uses besides the policy and the time.
 // Copies of a State share the slice Hosts.
 type State struct {
-	Hosts        []HostState        // in start order
-	OtherOutages []lifecycle.Outage // unavailable hosts that are not among Hosts
-	OutageError  string             // error of the last [Rollout.Unavailable] call; empty if it succeeded
-	Paused       string             // by whom and why; empty when not paused
-	Stopped      bool               // the pause also stops running hosts
-	Canceled     string             // by whom and why; empty when not canceled
-	RestDeferred string             // by whom and why the hosts that have not begun are deferred
-	Halted       string             // why the rollout halted; empty when it has not
-	LastStarted  int                // index of the host that was started last, from 1; 0 means none
-	Healthy      int                // the last wave, from 0, that passed the health gate
-	Unhealthy    string             // last error of Health; empty when healthy
-	GateSince    time.Time          // when the current health gate began; zero when there is none
-	BlockedSince time.Time          // since when outages keep every host from running; zero when they do not
-	Blocker      string             // recorded: the reasons to start no host that only the driver knows
-	WasDriven    bool               // recorded: a process has driven the open rollout since it was created or reopened
+	Hosts            []HostState            // in start order
+	OtherDisruptions []lifecycle.Disruption // unavailable hosts that are not among Hosts
+	DisruptionError  string                 // error of the last [Rollout.Unavailable] call; empty if it succeeded
+	Paused           string                 // by whom and why; empty when not paused
+	Stopped          bool                   // the pause also stops running hosts
+	Canceled         string                 // by whom and why; empty when not canceled
+	RestDeferred     string                 // by whom and why the hosts that have not begun are deferred
+	Halted           string                 // why the rollout halted; empty when it has not
+	LastStarted      int                    // index of the host that was started last, from 1; 0 means none
+	Healthy          int                    // the last wave, from 0, that passed the health gate
+	Unhealthy        string                 // last error of Health; empty when healthy
+	GateSince        time.Time              // when the current health gate began; zero when there is none
+	BlockedSince     time.Time              // since when disruptions keep every host from running; zero when they do not
+	Blocker          string                 // recorded: the reasons to start no host that only the driver knows
+	WasDriven        bool                   // recorded: a process has driven the open rollout since it was created or reopened
 
 	isRepeatedCall bool                // of the last reopening
 	hasAdmitHook   bool                // the kind chooses the order of its hosts
@@ -49,16 +49,16 @@ type HostState struct {
 	Attempts int // number of starts
 	// MayBeChanged means that an attempt has ended, and was neither refused nor skipped.
 	MayBeChanged bool
-	Run          string            // ID of the host's last run, once the host was started
-	Outcome      lifecycle.Outcome // empty until the host has ended
-	State        lifecycle.State   // of its run, when it failed; StateRefused if the host could not be planned
-	Kind         lifecycle.Kind    // of the error, when it failed
-	Message      string            // the error, or who skipped the host and why
-	Causes       []journal.Cause   // of the error
-	Blocker      string            // recorded: why the run of a started host cannot begin or go on
-	Held         string            // by whom and why the host is held; empty when not held
-	Outage       *lifecycle.Outage // nil when the host is available
-	NotYet       bool              // [Rollout.Admit] does not let the host start now
+	Run          string                // ID of the host's last run, once the host was started
+	Outcome      lifecycle.Outcome     // empty until the host has ended
+	State        lifecycle.State       // of its run, when it failed; StateRefused if the host could not be planned
+	Kind         lifecycle.Kind        // of the error, when it failed
+	Message      string                // the error, or who skipped the host and why
+	Causes       []journal.Cause       // of the error
+	Blocker      string                // recorded: why the run of a started host cannot begin or go on
+	Held         string                // by whom and why the host is held; empty when not held
+	Disruption   *lifecycle.Disruption // nil when the host is available
+	NotYet       bool                  // [Rollout.Admit] does not let the host start now
 
 	// EarlierRuns are the IDs of the host's runs before Run, oldest first: see [Rollout.Replan].
 	EarlierRuns []string
@@ -81,7 +81,7 @@ func (h *HostState) canSkip() bool {
 }
 
 func (h *HostState) isBlockedFromStarting() bool {
-	return h.Held != "" || h.driverErr != nil || h.Outage != nil && h.Outage.By != ""
+	return h.Held != "" || h.driverErr != nil || h.Disruption != nil && h.Disruption.By != ""
 }
 
 // isRequiredButSkipped reports whether a host in [Rollout.Required] was refused or skipped.
@@ -95,7 +95,7 @@ type Decision struct {
 	Defer       []Deferral      // defer these hosts; the decision then has nothing else
 	CheckHealth bool            // call Health to learn whether the next wave may begin
 	WaitUntil   time.Time       // decide again at this time at the latest; zero means only after an event
-	Blocked     bool            // nothing runs, and outages keep every host from starting
+	Blocked     bool            // nothing runs, and disruptions keep every host from starting
 	Halt        string          // the rollout halts now, for this reason
 	Done        bool            // the rollout has ended
 	State       lifecycle.State // set with Done: StateDone, StateDeferred, StateFailed or StateCanceled
@@ -304,10 +304,11 @@ func (r *decider) finalState(s *State, halted string) lifecycle.State {
 	return lifecycle.StateDone
 }
 
-// dependsOnOutages reports whether the last decision needs a fresh result of [Rollout.Unavailable],
-// which lists the whole cluster. A rollout that is full, paused or waiting for its start time
-// starts no host anyway. Between waves, only a host that an open wave has left behind can start.
-func (r *decider) dependsOnOutages(s *State, d Decision) bool {
+// dependsOnDisruptions reports whether the last decision needs a fresh result of
+// [Rollout.Unavailable], which lists the whole cluster. A rollout that is full, paused or waiting
+// for its start time starts no host anyway. Between waves, only a host that an open wave has left
+// behind can start.
+func (r *decider) dependsOnDisruptions(s *State, d Decision) bool {
 	if len(d.Start)+len(d.Defer) > 0 || d.CheckHealth || d.Blocked || d.Halt != "" {
 		return true
 	}
@@ -344,7 +345,7 @@ func (r *decider) countHosts(s *State) {
 		slices.ContainsFunc(s.Hosts[:r.end], func(h HostState) bool { return h.Outcome == "" })
 	for i := range s.Hosts {
 		h := &s.Hosts[i]
-		if h.Outage != nil && !h.isRunning() {
+		if h.Disruption != nil && !h.isRunning() {
 			c.unavailable++
 		}
 		switch {
@@ -358,7 +359,7 @@ func (r *decider) countHosts(s *State) {
 			r.countRunningHost(i)
 		}
 	}
-	c.unavailable += len(s.OtherOutages)
+	c.unavailable += len(s.OtherDisruptions)
 }
 
 // markGroupsAwaitingOthers finds the groups that wait for earlier groups to end.
@@ -485,9 +486,9 @@ func (r *decider) decideHostsToStart(s *State, now time.Time, d *Decision) {
 	if now.Before(r.NotAfter) {
 		d.wakeNoLaterThan(r.NotAfter)
 	}
-	if s.OutageError != "" {
+	if s.DisruptionError != "" {
 		d.addBlockReason(BlockReason{
-			Rule: "out-unknown", Detail: "cannot determine which hosts are out of service: " + s.OutageError,
+			Rule: "out-unknown", Detail: "cannot determine which hosts are out of service: " + s.DisruptionError,
 		})
 		d.Blocked = r.counts.running == 0
 		return
@@ -612,7 +613,7 @@ func (r *decider) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 			continue
 		}
 		more := 1
-		if h.Outage != nil {
+		if h.Disruption != nil {
 			more = 0 // an unavailable host is counted already
 		}
 		switch {
@@ -681,11 +682,11 @@ func (r *decider) currentSerialGroup(s *State, wave int) int {
 func (r *decider) unavailableBlockReason(s *State, unavailable int) BlockReason {
 	var names nameList
 	for i := range s.Hosts {
-		if h := &s.Hosts[i]; h.Outage != nil && !h.isRunning() {
-			names.addName(h.Outage.String())
+		if h := &s.Hosts[i]; h.Disruption != nil && !h.isRunning() {
+			names.addName(h.Disruption.String())
 		}
 	}
-	for _, o := range s.OtherOutages {
+	for _, o := range s.OtherDisruptions {
 		names.addName(o.String())
 	}
 	detail := fmt.Sprintf("%d unavailable, and the limit is %d: %s", unavailable, r.maxUnavailable,
@@ -708,7 +709,7 @@ func (r *decider) addBlockedHostReasons(s *State, d *Decision) {
 		case h.driverErr != nil:
 			d.addBlockReason(BlockReason{Rule: "driver", Detail: h.driverErr.Error()})
 		case h.isBlockedFromStarting():
-			out.addName(h.Outage.String())
+			out.addName(h.Disruption.String())
 		case r.waitsForEarlierGroup(i):
 			barred.addName(h.Host)
 		}
@@ -731,12 +732,13 @@ func (r *decider) addBlockedHostReasons(s *State, d *Decision) {
 	}
 }
 
-// haltIfBlockedTooLong halts a rollout that outages have blocked for longer than OutageDeadline.
+// haltIfBlockedTooLong halts a rollout that disruptions have blocked for longer than
+// DisruptionDeadline.
 func (r *decider) haltIfBlockedTooLong(s *State, now time.Time, d *Decision) {
 	if !d.Blocked {
 		return
 	}
-	limit := orDefault(r.OutageDeadline, rollout.DefaultOutageDeadline)
+	limit := orDefault(r.DisruptionDeadline, rollout.DefaultDisruptionDeadline)
 	since := s.BlockedSince
 	if since.IsZero() {
 		since = now

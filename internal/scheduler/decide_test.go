@@ -197,7 +197,7 @@ func newRolloutModel(seed, shuffle uint64) *rolloutModel {
 	p := &w.policy
 	p.MaxConcurrent = rng.IntN(min(n, 20))
 	p.MaxUnavailable = randomIntOrPercent(rng, n)
-	p.OutageDeadline = time.Duration(1+rng.IntN(4)) * time.Hour
+	p.DisruptionDeadline = time.Duration(1+rng.IntN(4)) * time.Hour
 	p.HealthDeadline = time.Duration(1+rng.IntN(3)) * time.Hour
 	if withProbability(rng, 30) {
 		p.Canary = rng.IntN(4)
@@ -277,8 +277,8 @@ func (w *rolloutModel) generateEvents(span, coarse int64) {
 			add(at(), i, func() { w.skipHost(i) })
 		default:
 			by := []string{"", "ops"}[rng.IntN(2)]
-			on := func() { f.out, f.by, s.Outage = true, by, &lifecycle.Outage{Host: s.Host, By: by} }
-			off := func() { f.out, f.by, s.Outage = false, "", nil }
+			on := func() { f.out, f.by, s.Disruption = true, by, &lifecycle.Disruption{Host: s.Host, By: by} }
+			off := func() { f.out, f.by, s.Disruption = false, "", nil }
 			if withProbability(rng, 5) {
 				add(at(), i, on) // for ever
 			} else {
@@ -287,17 +287,17 @@ func (w *rolloutModel) generateEvents(span, coarse int64) {
 		}
 	}
 	if withProbability(rng, 20) {
-		pair(-1, func() { w.others++; w.state.OtherOutages = []lifecycle.Outage{{Host: "x"}} }, func() {
+		pair(-1, func() { w.others++; w.state.OtherDisruptions = []lifecycle.Disruption{{Host: "x"}} }, func() {
 			w.others--
-			w.state.OtherOutages = nil
+			w.state.OtherDisruptions = nil
 		})
 	}
 	if withProbability(rng, 20) {
 		pair(-1, func() { w.paused, w.state.Paused = true, "by ops" }, func() { w.paused, w.state.Paused = false, "" })
 	}
 	if withProbability(rng, 10) {
-		pair(-1, func() { w.unknown, w.state.OutageError = true, "no answer" }, func() {
-			w.unknown, w.state.OutageError = false, ""
+		pair(-1, func() { w.unknown, w.state.DisruptionError = true, "no answer" }, func() {
+			w.unknown, w.state.DisruptionError = false, ""
 		})
 	}
 	if withProbability(rng, 3) {
@@ -669,7 +669,7 @@ func (w *rolloutModel) checkHalt(d scheduler.Decision) {
 	case gaveUp && (!d.Done || w.summarizeHosts().running > 0):
 		w.reportViolation("it gives up while hosts run")
 	case gaveUp &&
-		w.timeAt(w.summarizeHosts().lastEnd).Add(min(w.policy.OutageDeadline, w.policy.HealthDeadline)).After(
+		w.timeAt(w.summarizeHosts().lastEnd).Add(min(w.policy.DisruptionDeadline, w.policy.HealthDeadline)).After(
 			w.timeAt(w.now)):
 		w.reportViolation("it gives up too early: %s", d.Halt)
 	}

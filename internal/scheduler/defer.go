@@ -161,8 +161,8 @@ func (r *decider) listTakenHosts(s *State, d *Decision) (taken []Deferral) {
 		if len(d.Start) > 0 && h.Host == d.Start[len(d.Start)-1] {
 			break
 		}
-		if h.mayDefer() && isTakenOut(h.Outage) && !r.waitsForEarlierGroup(i) {
-			taken = append(taken, Deferral{h.Host, newTakenOutError(*h.Outage)})
+		if h.mayDefer() && isTakenOut(h.Disruption) && !r.waitsForEarlierGroup(i) {
+			taken = append(taken, Deferral{h.Host, newTakenOutError(*h.Disruption)})
 		}
 	}
 	return taken
@@ -184,10 +184,10 @@ func (r *Rollout) PreviewTakenHosts(ctx context.Context) map[string]error {
 	return taken
 }
 
-func isTakenOut(o *lifecycle.Outage) bool { return o != nil && o.By != "" }
+func isTakenOut(o *lifecycle.Disruption) bool { return o != nil && o.By != "" }
 
 // newTakenOutError returns the reason to defer a host that somebody else has taken out.
-func newTakenOutError(o lifecycle.Outage) error {
+func newTakenOutError(o lifecycle.Disruption) error {
 	return fmt.Errorf("%s by %s", cmp.Or(o.Reason, "taken out"), o.By)
 }
 

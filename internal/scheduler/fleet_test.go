@@ -31,7 +31,7 @@ type testFleet struct {
 	started map[string]time.Time
 	wiped   map[string]int // how often the second step happened
 	tidied  map[string]int // how often the Finally step did
-	out     []lifecycle.Outage
+	out     []lifecycle.Disruption
 	outErr  error
 	events  []lifecycle.Event
 }
@@ -129,7 +129,7 @@ func (f *testFleet) newRollout(p rollout.Policy, hosts []string) *scheduler.Roll
 	return &scheduler.Rollout{ID: "r1", Rollout: rollout.Rollout{
 		Policy: p, Hosts: hosts, Planner: f.restorePlan,
 		Plan: func(_ context.Context, host string) (*lifecycle.Plan, error) { return f.newPlan(host), nil },
-		Unavailable: func(context.Context) ([]lifecycle.Outage, error) {
+		Unavailable: func(context.Context) ([]lifecycle.Disruption, error) {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			return f.out, f.outErr
@@ -142,7 +142,7 @@ func (f *testFleet) markUnavailable(by, why string, hosts ...string) {
 	defer f.mu.Unlock()
 	f.out = nil
 	for _, h := range hosts {
-		f.out = append(f.out, lifecycle.Outage{Host: h, By: by, Reason: why})
+		f.out = append(f.out, lifecycle.Disruption{Host: h, By: by, Reason: why})
 	}
 }
 

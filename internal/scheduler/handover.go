@@ -50,7 +50,7 @@ func (r *decider) checkNeedsOtherDriver(s *State, next Decision) (refusal error)
 		case h.driverErr != nil:
 			refusal = h.driverErr
 			blocksOthers = blocksOthers || h.isRunning() || r.isCanary(i) && waitsForCanary ||
-				h.Outage != nil && next.Blocked
+				h.Disruption != nil && next.Blocked
 		case h.isRunning():
 			return nil
 		case !r.waitsForEarlierGroup(i):

@@ -170,7 +170,7 @@ func TestPreviewMatchesRun(t *testing.T) {
 				f.takes = minutes
 				r := f.newRollout(p, hostNames(60))
 				r.Group = func(host string) string { return host[2:3] }
-				f.out = []lifecycle.Outage{{Host: "w050", Reason: "NotReady"}, {Host: "elsewhere", By: "ops"}}
+				f.out = []lifecycle.Disruption{{Host: "w050", Reason: "NotReady"}, {Host: "elsewhere", By: "ops"}}
 				schedule, err := r.Preview(minutes, time.Now(), f.out...)
 				require.NoError(t, err)
 				require.Empty(t, schedule.NotStarted)
@@ -199,8 +199,8 @@ func TestPreviewOfImpossibleRollout(t *testing.T) {
 		hostNames(6))
 	hour := func(string) time.Duration { return time.Hour }
 	start := mustParseTime("2026-11-20T12:00:00Z")
-	schedule, err := r.Preview(hour, start, lifecycle.Outage{Host: "w002", By: "ops", Reason: "cordoned"},
-		lifecycle.Outage{Host: "far"})
+	schedule, err := r.Preview(hour, start, lifecycle.Disruption{Host: "w002", By: "ops", Reason: "cordoned"},
+		lifecycle.Disruption{Host: "far"})
 	require.NoError(t, err)
 	require.Empty(t, schedule.NotStarted)
 	require.Equal(t, map[string]string{"w002": "cordoned by ops"}, schedule.Deferred)
@@ -228,7 +228,7 @@ func TestPreviewWithoutStart(t *testing.T) {
 func TestDecideIsPure(t *testing.T) {
 	state := scheduler.State{
 		Hosts: []scheduler.HostState{
-			{Host: "a"}, {Host: "b", Outage: &lifecycle.Outage{Host: "b", By: "ops"}}, {Host: "c"},
+			{Host: "a"}, {Host: "b", Disruption: &lifecycle.Disruption{Host: "b", By: "ops"}}, {Host: "c"},
 		},
 	}
 	now := mustParseTime("2026-11-20T12:00:00Z")

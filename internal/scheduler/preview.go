@@ -17,7 +17,7 @@ import (
 //
 // An invalid policy or list of hosts is [lifecycle.Invalid].
 func (r *Rollout) Preview(
-	durations func(host string) time.Duration, start time.Time, out ...lifecycle.Outage,
+	durations func(host string) time.Duration, start time.Time, out ...lifecycle.Disruption,
 ) (rollout.Schedule, error) {
 	if durations == nil {
 		return rollout.Schedule{}, lifecycle.Invalid.Errorf(
@@ -40,7 +40,7 @@ func (r *Rollout) Preview(
 	p.index, p.isOutAfterRun = p.state.indexByHost(), r.IsOutAfterRun
 	p.state.needs, p.state.deferrals = r.Needs, r.Deferred
 	p.state.Healthy = p.rules.waves
-	p.state.setOutages(out, p.index)
+	p.state.setDisruptions(out, p.index)
 	p.waves = make([]rollout.WaveSlot, p.rules.waves)
 	p.run()
 	return p.Schedule, nil
@@ -85,7 +85,7 @@ func (p *simulation) applyDecision(d Decision) {
 	unavailable := p.rules.counts.unavailable
 	for _, host := range d.Start {
 		i := p.index[host]
-		if p.startHost(i); p.state.Hosts[i].Outage == nil {
+		if p.startHost(i); p.state.Hosts[i].Disruption == nil {
 			unavailable++
 		}
 	}
@@ -123,11 +123,11 @@ func (p *simulation) startHost(i int) {
 func (p *simulation) recordPeakUnavailability() {
 	p.Peak = rollout.Moment{Time: p.now}
 	for i := range p.state.Hosts {
-		if h := &p.state.Hosts[i]; h.isRunning() || h.Outage != nil {
+		if h := &p.state.Hosts[i]; h.isRunning() || h.Disruption != nil {
 			p.Peak.Hosts = append(p.Peak.Hosts, h.Host)
 		}
 	}
-	for _, o := range p.state.OtherOutages {
+	for _, o := range p.state.OtherDisruptions {
 		p.Peak.Hosts = append(p.Peak.Hosts, o.Host)
 	}
 }
@@ -148,9 +148,9 @@ func (p *simulation) advanceClock(until time.Time) bool {
 		switch {
 		case p.isOutAfterRun == nil:
 		case p.isOutAfterRun(h.Host):
-			h.Outage = &lifecycle.Outage{Host: h.Host, Reason: "left out of service by this job"}
+			h.Disruption = &lifecycle.Disruption{Host: h.Host, Reason: "left out of service by this job"}
 		default:
-			h.Outage = nil
+			h.Disruption = nil
 		}
 		p.End = p.now
 	}

@@ -21,7 +21,7 @@ type turn struct {
 // reserveNextHost narrows a decision to its first host, or blocks the decision. The result is false
 // if the decision is out of date, because Reserve has taken long, or has ended a wait.
 func (d *driver) reserveNextHost(ctx context.Context, next *Decision) (isCurrent bool) {
-	if len(next.Start) == 0 || next.Start[0] != d.turn.host || d.hasTurnMissedOutage() {
+	if len(next.Start) == 0 || next.Start[0] != d.turn.host || d.hasTurnMissedDisruption() {
 		d.giveUpTurn(ctx)
 	}
 	if len(next.Start) == 0 || d.rollout.Reserve == nil {
@@ -42,16 +42,16 @@ func (d *driver) reserveNextHost(ctx context.Context, next *Decision) (isCurrent
 		next.Blocked = len(d.running) == 0
 		next.addBlockReason(BlockReason{Rule: "reserved", Detail: d.turn.host + " waits for its turn: " + blocker})
 		d.rules.haltIfBlockedTooLong(&d.state, d.Now(), next)
-	case time.Since(began) > d.pollInterval(), d.outages.read == readUnavailableHosts:
+	case time.Since(began) > d.pollInterval(), d.disruptions.read == readUnavailableHosts:
 		d.drainHostResults(ctx)
 		return false
 	}
 	return true
 }
 
-// hasTurnMissedOutage reports whether Reserve has granted the turn without counting a host that is
-// unavailable now.
-func (d *driver) hasTurnMissedOutage() bool {
+// hasTurnMissedDisruption reports whether Reserve has granted the turn without counting a host that
+// is unavailable now.
+func (d *driver) hasTurnMissedDisruption() bool {
 	isNew := func(host string) bool { return !slices.Contains(d.turn.counted, host) }
 	return d.turn.isTaken && d.turn.refusal == nil && slices.ContainsFunc(d.state.listUnavailableHosts(), isNew)
 }

@@ -211,7 +211,7 @@ type driver struct {
 	healthAt     time.Time        // the last call of Health
 	submitter    string
 	turn         turn // of the host that would start next
-	outages      outageReads
+	disruptions  disruptionReads
 }
 
 // createRollout records a new rollout.
@@ -419,13 +419,13 @@ func (d *driver) decideAndWait(ctx context.Context) lifecycle.State {
 	d.callAdmitHook(ctx)
 	d.state.clampFutureTimes(d.Now())
 	var next Decision
-	d.outages.read = readNoHosts
+	d.disruptions.read = readNoHosts
 	for again := true; again && d.stopCause == nil; {
 		if d.windDownCause() != nil {
 			return lifecycle.StateOpen
 		}
 		next = d.rules.decideNext(&d.state, d.Now())
-		if d.refreshOutages(ctx, next) {
+		if d.refreshDisruptions(ctx, next) {
 			d.pollControlRequests(ctx) // Unavailable may have taken long
 			continue
 		}
@@ -605,40 +605,40 @@ func (r *Rollout) BlockReasons(ctx context.Context, s Status, now time.Time) []B
 	state.Hosts = slices.Clone(state.Hosts)
 	r.markHosts(&state)
 	if state.hasWaitingHost() {
-		r.fetchOutages(ctx, s.Policy, &state, state.indexByHost())
+		r.fetchDisruptions(ctx, s.Policy, &state, state.indexByHost())
 	}
 	return Decide(s.Policy, state, now).Reasons
 }
 
-func (r *Rollout) fetchOutages(ctx context.Context, p rollout.Policy, s *State, index map[string]int) {
+func (r *Rollout) fetchDisruptions(ctx context.Context, p rollout.Policy, s *State, index map[string]int) {
 	if r.Unavailable == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	var out []lifecycle.Outage
+	var out []lifecycle.Disruption
 	err := guard.Call("Unavailable", func() (err error) {
 		out, err = r.Unavailable(ctx)
 		return err
 	})
 	if err != nil {
-		s.OutageError = err.Error()
+		s.DisruptionError = err.Error()
 		return
 	}
-	s.OutageError = ""
+	s.DisruptionError = ""
 	out = slices.Clone(out)
 	for i := range out { // a host that an earlier attempt of this rollout took out may be started again
 		if job, ok := journal.JobOfRun(out[i].By, out[i].Host); ok && job == r.ID {
 			out[i].By = ""
 		}
 	}
-	s.setOutages(out, index)
+	s.setDisruptions(out, index)
 	if p.MaxUnavailable != (rollout.IntOrPercent{}) {
 		return
 	}
 	for i := range s.Hosts { // else a failed host would keep the only slot, although a person has skipped it
 		if h := &s.Hosts[i]; h.Outcome == lifecycle.OutcomeSkipped && h.Attempts > 0 {
-			h.Outage = nil
+			h.Disruption = nil
 		}
 	}
 }

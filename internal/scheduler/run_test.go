@@ -109,7 +109,7 @@ func TestRolloutRefuses(t *testing.T) {
 
 // When an administrator takes 7 of 10 hosts out, no further host is started, the reason is
 // reported, and the rollout goes on when the hosts return.
-func TestRolloutCountsOutages(t *testing.T) {
+func TestRolloutCountsDisruptions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, began := newTestFleet(), time.Now()
 		r := f.newRollout(rollout.Policy{
@@ -140,7 +140,7 @@ func TestRolloutCountsOutages(t *testing.T) {
 func TestRolloutOfBrokenHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestFleet()
-		f.out = []lifecycle.Outage{{Host: "w002", Reason: "NotReady"}, {Host: "elsewhere", By: "ops"}}
+		f.out = []lifecycle.Disruption{{Host: "w002", Reason: "NotReady"}, {Host: "elsewhere", By: "ops"}}
 		r := f.newRollout(rollout.Policy{MaxConcurrent: 3}, hostNames(4))
 		ended := f.startRollout(t, r)
 		time.Sleep(time.Second)
@@ -151,12 +151,12 @@ func TestRolloutOfBrokenHosts(t *testing.T) {
 	})
 }
 
-// While Unavailable fails, no host is started, and the rollout halts after OutageDeadline.
+// While Unavailable fails, no host is started, and the rollout halts after DisruptionDeadline.
 func TestRolloutUnavailableHookFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestFleet()
 		f.outErr = errors.New("connection refused")
-		r := f.newRollout(rollout.Policy{OutageDeadline: time.Hour}, hostNames(2))
+		r := f.newRollout(rollout.Policy{DisruptionDeadline: time.Hour}, hostNames(2))
 		began := time.Now()
 		err := f.startRollout(t, r, engine.WithJournal(journal.NewMemory()))()
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
@@ -767,7 +767,7 @@ func TestRolloutOutlivesPanics(t *testing.T) {
 		}
 		asked := false
 		out := r.Unavailable
-		r.Unavailable = func(ctx context.Context) ([]lifecycle.Outage, error) {
+		r.Unavailable = func(ctx context.Context) ([]lifecycle.Disruption, error) {
 			if !asked {
 				asked = true
 				panic("a bug in Out")
@@ -872,9 +872,9 @@ func TestHostThatReturnsDuringASoakJoinsItsWave(t *testing.T) {
 			Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Soak: soak},
 		}, hostNames(4))
 		laterLists := 0
-		r.Unavailable = func(context.Context) ([]lifecycle.Outage, error) {
+		r.Unavailable = func(context.Context) ([]lifecycle.Disruption, error) {
 			if time.Since(began) < 40*time.Minute {
-				return []lifecycle.Outage{{Host: "w002", By: "ops", Reason: "cordoned"}}, nil
+				return []lifecycle.Disruption{{Host: "w002", By: "ops", Reason: "cordoned"}}, nil
 			}
 			laterLists++
 			return nil, nil

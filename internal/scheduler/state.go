@@ -41,7 +41,7 @@ type Status struct {
 	requests int // number of requests
 }
 
-// Load returns the state of a rollout, from its records and requests. Outages and the result of
+// Load returns the state of a rollout, from its records and requests. Disruptions and the result of
 // Health are missing, because only the driver knows them. An unknown rollout, and a deleted one
 // that has ended, are [lifecycle.NotFound]. A run that is not a rollout is [lifecycle.Invalid].
 func Load(ctx context.Context, j journal.Journal, id string) (Status, error) {
@@ -134,12 +134,12 @@ func (s *State) indexByHost() map[string]int {
 	return index
 }
 
-// setOutages stores the hosts that are out of service. A duplicate counts once.
-func (s *State) setOutages(out []lifecycle.Outage, index map[string]int) {
+// setDisruptions stores the hosts that are out of service. A duplicate counts once.
+func (s *State) setDisruptions(out []lifecycle.Disruption, index map[string]int) {
 	for i := range s.Hosts {
-		s.Hosts[i].Outage = nil
+		s.Hosts[i].Disruption = nil
 	}
-	s.OtherOutages = nil
+	s.OtherDisruptions = nil
 	others := map[string]bool{}
 	for k := range out {
 		o := &out[k]
@@ -147,9 +147,9 @@ func (s *State) setOutages(out []lifecycle.Outage, index map[string]int) {
 		switch {
 		case !ours && !others[o.Host]:
 			others[o.Host] = true
-			s.OtherOutages = append(s.OtherOutages, *o)
-		case ours && (s.Hosts[i].Outage == nil || s.Hosts[i].Outage.By == ""):
-			s.Hosts[i].Outage = o
+			s.OtherDisruptions = append(s.OtherDisruptions, *o)
+		case ours && (s.Hosts[i].Disruption == nil || s.Hosts[i].Disruption.By == ""):
+			s.Hosts[i].Disruption = o
 		}
 	}
 }

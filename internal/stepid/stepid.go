@@ -3,7 +3,7 @@
 // never ran. Journals store the IDs, so their values must not change.
 package stepid
 
-// Before the outage.
+// Before the disruption.
 const (
 	BMCCheck     = "bmc-check"
 	BMCRecheck   = "bmc-recheck"
@@ -15,7 +15,7 @@ const (
 	Permit       = "permit"
 )
 
-// The outage.
+// The disruption.
 const (
 	EtcdLeave      = "etcd-leave"
 	Wipe           = "wipe"

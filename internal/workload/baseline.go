@@ -17,7 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Baseline is the work that a node did before its outage. The journal keeps it as JSON.
+// Baseline is the work that a node did before its disruption. The journal keeps it as JSON.
 type Baseline struct {
 	// Workloads are the controllers of the ready pods. Jobs and pods without a controller are left
 	// out, because nothing keeps up their number.
@@ -89,7 +89,7 @@ func (c podCensus) readBaseline(ctx context.Context) (b Baseline, err error) {
 
 func nameOf(pod kube.Pod) string { return pod.Namespace + "/" + pod.Name }
 
-// Inherit adds the work that an earlier run of the same outage has seen.
+// Inherit adds the work that an earlier run of the same disruption has seen.
 func (b *Baseline) Inherit(earlier Baseline) {
 	b.IsComplete = b.IsComplete || earlier.IsComplete
 	b.PodsCannotMove = b.PodsCannotMove || earlier.PodsCannotMove

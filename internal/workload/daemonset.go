@@ -15,9 +15,9 @@ import (
 // UnprovenTaint is ncn.UnprovenTaint.
 const UnprovenTaint = "lifecycle.ncnkit.io/unproven"
 
-// IsOutageTaint reports whether a controller or a run has set the taint for the state of its node.
-// Such a taint ends with the outage.
-func IsOutageTaint(t kube.Taint) bool { return t.Key == UnprovenTaint || t.IsTransient() }
+// IsDisruptionTaint reports whether a controller or a run has set the taint for the state of its
+// node. Such a taint ends with the disruption.
+func IsDisruptionTaint(t kube.Taint) bool { return t.Key == UnprovenTaint || t.IsTransient() }
 
 // HasUnprovenTaint reports whether the node has UnprovenTaint.
 func HasUnprovenTaint(n kube.Node) bool {
@@ -74,7 +74,7 @@ func (c podCensus) readNode(ctx context.Context) (kube.Node, error) {
 	return c.api.Node(ctx, c.node)
 }
 
-// isSelectedBy reports whether a DaemonSet wants a pod on the node after its outage. The status
+// isSelectedBy reports whether a DaemonSet wants a pod on the node after its disruption. The status
 // cannot tell: the controller omits a node with UnprovenTaint, also for a while after its removal.
 func (c podCensus) isSelectedBy(ctx context.Context, daemonSet kube.Object) (bool, error) {
 	var body struct {
@@ -116,7 +116,7 @@ func (p placement) allows(n kube.Node) bool {
 }
 
 func (p placement) isBarredBy(taint kube.Taint) bool {
-	if IsOutageTaint(taint) || taint.Effect != "NoSchedule" && taint.Effect != "NoExecute" {
+	if IsDisruptionTaint(taint) || taint.Effect != "NoSchedule" && taint.Effect != "NoExecute" {
 		return false
 	}
 	return !slices.ContainsFunc(p.Tolerations, func(t toleration) bool {

@@ -97,8 +97,8 @@ func (s *Stability) becameReadyRecently(pod kube.Pod) bool {
 }
 
 // whyNotWorking completes a sentence about the pod, or returns "" for a pod that is ready and
-// stable. A replacement on another node has had the whole outage to crash, so it counts unless it
-// has just restarted.
+// stable. A replacement on another node has had the whole disruption to crash, so it counts unless
+// it has just restarted.
 func (c podCensus) whyNotWorking(pod kube.Pod) string {
 	isObserved := isResident(pod) && pod.Node == c.node
 	isStable := !c.hasJustRestarted(pod)
@@ -107,7 +107,7 @@ func (c podCensus) whyNotWorking(pod kube.Pod) string {
 		return "is not ready"
 	case isObserved:
 		isStable = c.stability.isStable(pod)
-	case c.isAfterOutage && pod.Node == c.node: // a pinned pod has started only after the uncordon
+	case c.isAfterDisruption && pod.Node == c.node: // a pinned pod has started only after the uncordon
 		isStable = !c.stability.becameReadyRecently(pod)
 	}
 	if !isStable {

@@ -1,4 +1,4 @@
-// Package workload tells whether the work that ran on a Kubernetes node is back after an outage.
+// Package workload tells whether the work that ran on a Kubernetes node is back after a disruption.
 package workload
 
 import (
@@ -17,7 +17,7 @@ import (
 )
 
 // Workload is a controller that had ready pods on a node: see [Read]. Store it as JSON to
-// ask for its pods after the node's outage.
+// ask for its pods after the node's disruption.
 type Workload struct {
 	Namespace  string `json:"namespace"`
 	APIVersion string `json:"apiVersion"`
@@ -107,7 +107,7 @@ func (w Workload) owns(pod kube.Pod) bool {
 // Errors: Precondition (names the workloads), and those of the API; no read is retried.
 func Check(ctx context.Context, api kube.API, node string, before []Workload, s *Stability) error {
 	census := newPodCensus(api, node, s)
-	census.workloads, census.isAfterOutage = before, true
+	census.workloads, census.isAfterDisruption = before, true
 	var lacking []string
 	for _, w := range before {
 		why, err := census.explainMissingPods(ctx, w)
@@ -132,7 +132,7 @@ type podCensus struct {
 	workloads []Workload                   // whose selectors are merged
 	lists     map[kube.PodQuery][]kube.Pod // without the pods that have ended
 
-	isAfterOutage bool // else the census reads a baseline
+	isAfterDisruption bool // else the census reads a baseline
 }
 
 func newPodCensus(api kube.API, node string, s *Stability) podCensus {

@@ -53,15 +53,15 @@ type Policy struct {
 	// HealthDeadline limits the wait for [Rollout.Health] between two waves, from its first
 	// failure on; after that the rollout halts. Default: [DefaultHealthDeadline].
 	HealthDeadline time.Duration `json:"healthDeadline,omitempty"`
-	// OutageDeadline limits how long [Rollout.Unavailable] or [Rollout.Reserve] can block every
-	// host; after that the rollout halts. Default: [DefaultOutageDeadline].
-	OutageDeadline time.Duration `json:"outageDeadline,omitempty"`
+	// DisruptionDeadline limits how long [Rollout.Unavailable] or [Rollout.Reserve] can block every
+	// host; after that the rollout halts. Default: [DefaultDisruptionDeadline].
+	DisruptionDeadline time.Duration `json:"disruptionDeadline,omitempty"`
 }
 
 // The default deadlines of a policy.
 const (
-	DefaultHealthDeadline = time.Hour
-	DefaultOutageDeadline = 24 * time.Hour
+	DefaultHealthDeadline     = time.Hour
+	DefaultDisruptionDeadline = 24 * time.Hour
 )
 
 // Waves divide a rollout into batches. A wave begins when the previous wave has ended, the soak
@@ -117,7 +117,7 @@ func (p Policy) validate() error {
 	for what, n := range map[string]int64{
 		"MaxConcurrent": int64(p.MaxConcurrent), "Canary": int64(p.Canary), "MaxPerGroup": int64(p.MaxPerGroup),
 		"Budget.MinTried": int64(p.Budget.MinTried), "Waves.Soak": int64(p.Waves.Soak),
-		"HealthDeadline": int64(p.HealthDeadline), "OutageDeadline": int64(p.OutageDeadline),
+		"HealthDeadline": int64(p.HealthDeadline), "DisruptionDeadline": int64(p.DisruptionDeadline),
 	} {
 		if n < 0 {
 			return lifecycle.Invalid.Errorf("%s is negative", what)

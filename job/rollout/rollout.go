@@ -92,12 +92,12 @@ type Rollout struct {
 	// every poll unless the rollout is full, paused or waiting for its start time. While
 	// Unavailable fails, no host is started. A host that somebody has taken out is deferred when
 	// its turn comes. Default: all hosts are available.
-	Unavailable func(ctx context.Context) ([]lifecycle.Outage, error)
+	Unavailable func(ctx context.Context) ([]lifecycle.Disruption, error)
 	// StillUnavailable replaces Unavailable at the polls of a rollout that can start no host. Only
 	// the given hosts, which were out of service, need to be read. Default: Unavailable.
-	StillUnavailable func(ctx context.Context, hosts []string) ([]lifecycle.Outage, error)
+	StillUnavailable func(ctx context.Context, hosts []string) ([]lifecycle.Disruption, error)
 	// Reserve is called for the host that would start next, once at each poll, until blocker is "".
-	// A blocker tells for whom the host waits, and counts for [Policy].OutageDeadline. An error
+	// A blocker tells for whom the host waits, and counts for [Policy].DisruptionDeadline. An error
 	// refuses the host. Only a stop or a request ends the context. Unreserve follows when the
 	// host's run has stopped, or the host is no longer the next; its context may have ended. A run
 	// that is resumed relies on its [lifecycle.Plan].Reservation alone. Set both functions or

@@ -77,7 +77,7 @@ func (p *plugin) checks(site *ncn.Site) (table []ncn.Check) {
 			[]ncn.Check{{Name: "cfs-configuration", Waiver: must, Run: p.checkConfigurationExists}},
 		)
 		forShutdowns(ncn.Planning, []ncn.Check{notFailed})
-		forShutdowns(ncn.Outage, []ncn.Check{isIdle, notFailed})
+		forShutdowns(ncn.Disruption, []ncn.Check{isIdle, notFailed})
 	}
 	return table
 }

@@ -125,7 +125,7 @@ func (p *plugin) checkCFSNotFailed(ctx context.Context, t ncn.Task) error {
 		return nil
 	}
 	c, err := p.readComponent(ctx, t.Node)
-	if err != nil && t.Before == ncn.Outage { // planning goes on, because the run waits for CFS
+	if err != nil && t.Before == ncn.Disruption { // planning goes on, because the run waits for CFS
 		return err
 	}
 	mayBeCured := cmp.Or(t.Spec.Configuration, c.Desired) != c.Desired

@@ -159,7 +159,7 @@ func (p *plugin) skipTestsOfNextRelease(ctx context.Context, t ncn.Task, tests [
 	isTooNew := func(test ncn.Test) bool {
 		return test.Failed() && testsThatFollowTheRelease.MatchString(test.Resource)
 	}
-	if t.Before != ncn.Outage || !t.Outline.Erases || !slices.ContainsFunc(tests, isTooNew) {
+	if t.Before != ncn.Disruption || !t.Outline.Erases || !slices.ContainsFunc(tests, isTooNew) {
 		return nil
 	}
 	now, err := p.releaseOf(ctx, t.Outline.From)

@@ -80,7 +80,7 @@ func NewServices(cfg Config) Services {
 // Only these actions can be waived: image-cleanup, nexus-images, worker-prechecks, projection,
 // configured, docs, kubernetes-release and storage-release.
 //
-// Before the outage:
+// Before the disruption:
 //
 //	iuf-label            refuses a Node with iuf-prevent-rollout or iuf-prevent-reboot
 //	first-master         promotes another master: the first one would create a new cluster
@@ -180,7 +180,7 @@ func (p *plugin) actions() (all []ncn.Action) {
 	}
 	add, withBSS, withCFS, withCPS := addIf(true), addIf(p.BSS != nil), addIf(p.CFS != nil), addIf(p.CPS != nil)
 
-	phase = ncn.BeforeOutage
+	phase = ncn.BeforeDisruption
 	add(must, "iuf-label", exclusion{}, kubernetes)
 	withBSS(must, stepid.FirstMaster, when(p.mayNeedPromotion, p.promoteOtherMaster), masters, rebuild)
 	withBSS(must, stepid.JoinCommand, work(p.renewJoinCommand), kubernetes, rebuild)

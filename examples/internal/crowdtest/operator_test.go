@@ -114,7 +114,7 @@ func (o operator) repair(node string) {
 	}
 }
 
-// withOwedActions follows docs/outages.md, for a job that is lost.
+// withOwedActions follows docs/disruptions.md, for a job that is lost.
 func withOwedActions(spec ncn.Spec, names []string) ncn.Spec {
 	if spec.Op == ncn.OpUncordon || spec.Op == ncn.OpRelease {
 		spec.Op = ncn.OpMaintain

@@ -78,7 +78,7 @@ func newWorld(t *testing.T, seed int) *world {
 	})
 	t.Cleanup(func() { w.cluster.ServeBoot(nil) })
 	w.site = w.cluster.Site()
-	w.site.Journal, w.site.PollInterval, w.site.Limits.OutageDeadline = nil, pollInterval, 15*time.Minute
+	w.site.Journal, w.site.PollInterval, w.site.Limits.DisruptionDeadline = nil, pollInterval, 15*time.Minute
 	w.journals = []*journal.Memory{w.cluster.Journal(), journal.NewMemory()}[:seed%3]
 	if len(w.journals) > 1 { // half of the runs would mislead the checks that read a journal
 		w.cluster.SetStoresForChecks(journal.NewMemory(), nil)
@@ -90,7 +90,7 @@ func newWorld(t *testing.T, seed int) *world {
 	w.favorite = pick(w.dice, w.nodes...)
 	w.addScripts()
 	w.cluster.OnCall(w.beforeCall, w.afterCall)
-	fakeaccess.ClusterOf(w.cluster).WatchOutages(w.limitOf, pollInterval)
+	fakeaccess.ClusterOf(w.cluster).WatchDisruptions(w.limitOf, pollInterval)
 	w.logf("kubeadm: %v, journals: %d, API down: %s", w.isKubeadm, len(w.journals), w.apiDown)
 	return w
 }

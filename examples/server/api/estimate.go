@@ -11,7 +11,7 @@ import (
 )
 
 // estimateTimeLeft assumes that each further host takes the median time of the done hosts of its
-// group, or else of the job. Windows, soak times, outages and the actions of the job's own
+// group, or else of the job. Windows, soak times, disruptions and the actions of the job's own
 // phases are not counted.
 func estimateTimeLeft(j job.Status, now time.Time) (left time.Duration, ok bool) {
 	nodes := withoutJobPhases(j.Hosts)

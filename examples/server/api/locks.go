@@ -26,7 +26,7 @@ func (s *Server) listLocks(c *apiCall, _ none) (LockList, error) {
 // errorWithWayOut returns a job's error. A refusal for other locks names the routes that help.
 func (s *Server) errorWithWayOut(status job.Status) error {
 	err := status.Err()
-	if errors.As(err, new(*ncn.OutageLimitError)) {
+	if errors.As(err, new(*ncn.DisruptionLimitError)) {
 		return fmt.Errorf("%w; see GET %s/locks, and the advice in GET %[2]s/jobs/%s/detail",
 			err, s.BasePath, status.ID)
 	}

@@ -82,7 +82,7 @@ s3: {endpoint: "http://rgw-vip.nmn", plainHTTP: true, pathStyle: true, bucket: c
 
 # Your own changes. docs/site-file.md lists the phases.
 #actions:
-#  - {name: announce, phase: before-outage, applies: always, host: ncn-m002, run: 'logger "maintenance of $NODE begins"'}
+#  - {name: announce, phase: before-disruption, applies: always, host: ncn-m002, run: 'logger "maintenance of $NODE begins"'}
 
 # A node returns to service only when these scripts pass on it.
 #checks:

@@ -41,7 +41,7 @@ ssh:
 # Your own changes. docs/site-file.md lists the phases. To run the second one:
 # ncnctl maintain --all --action patch
 #actions:
-#  - {name: announce, phase: before-outage, applies: always, run: 'logger "maintenance of $NODE begins"'}
+#  - {name: announce, phase: before-disruption, applies: always, run: 'logger "maintenance of $NODE begins"'}
 #  - name: patch
 #    phase: drained
 #    applies: on-request

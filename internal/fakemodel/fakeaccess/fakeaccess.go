@@ -58,8 +58,8 @@ type Cluster interface {
 	RequireSwitchPassword(password lifecycle.Secret)
 	ReserveBMC(name, by, why string, life time.Duration) (deputyKey string)
 	SetProjectedImages(count int)
-	UnavailableNodes(ctx context.Context) ([]lifecycle.Outage, error)
-	WatchOutages(limitOf func(lifecycle.Execution) int, pollInterval time.Duration)
+	UnavailableNodes(ctx context.Context) ([]lifecycle.Disruption, error)
+	WatchDisruptions(limitOf func(lifecycle.Execution) int, pollInterval time.Duration)
 }
 
 // Machine has the internal methods of a [fakes.Machine].

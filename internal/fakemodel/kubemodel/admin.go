@@ -245,21 +245,21 @@ func (d Admin) AllowBudgetOverride(namespace string) {
 	d.withLockedCluster(func(k *Cluster) { k.overrides[namespace] = true })
 }
 
-// NodeOutage reports whether a node is out of service in Kubernetes: cordoned by somebody other
+// NodeDisruption reports whether a node is out of service in Kubernetes: cordoned by somebody other
 // than a run, or not ready.
-func (k *Cluster) NodeOutage(name string) (lifecycle.Outage, bool) {
+func (k *Cluster) NodeDisruption(name string) (lifecycle.Disruption, bool) {
 	it := k.nodes.findItem("", name)
 	if it == nil {
-		return lifecycle.Outage{}, false
+		return lifecycle.Disruption{}, false
 	}
 	n := it.rec.Node
 	switch {
 	case n.Unschedulable && kube.CordonedBy(*n) == "":
-		return lifecycle.Outage{Host: name, By: cmp.Or(k.cordons[name], "an administrator"), Reason: "cordoned"}, true
+		return lifecycle.Disruption{Host: name, By: cmp.Or(k.cordons[name], "an administrator"), Reason: "cordoned"}, true
 	case !hasReadyCondition(n.Conditions):
-		return lifecycle.Outage{Host: name, Reason: "NotReady"}, true
+		return lifecycle.Disruption{Host: name, Reason: "NotReady"}, true
 	}
-	return lifecycle.Outage{}, false
+	return lifecycle.Disruption{}, false
 }
 
 // NodeLabel returns a label of a node, or "". The caller holds the lock.

@@ -11,8 +11,8 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
-	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -506,7 +506,7 @@ func (s Store) writeObject(
 	ctx context.Context, op string, q kube.ObjectQuery, write func(*Cluster, *table) error,
 ) error {
 	k := s.k
-	isRecord := q.Namespace == outage.Namespace && q.Name == outage.Name // bookkeeping, like the journal
+	isRecord := q.Namespace == disruption.Namespace && q.Name == disruption.Name // bookkeeping, like the journal
 	call := simenv.Call{Op: op, Name: q.Resource, Detail: q.Namespace + "/" + q.Name, Writes: !isRecord}
 	return s.k.env.RunCall(ctx, call,
 		func(*simenv.Call) error {

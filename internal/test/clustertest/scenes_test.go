@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -123,7 +123,7 @@ func (c *cluster) requireInService(t *testing.T) {
 		require.Equal(t, c.runOn(t, g, "cat /proc/sys/kernel/random/boot_id"), node.BootID)
 		require.False(t, slices.ContainsFunc(node.Taints, isUnprovenTaint), "%s is tainted", g.Name)
 	}
-	table, err := outage.Read(t.Context(), c.kube)
+	table, err := disruption.Read(t.Context(), c.kube)
 	require.NoError(t, err)
 	require.Empty(t, table.Locks)
 }

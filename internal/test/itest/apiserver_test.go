@@ -50,7 +50,7 @@ func TestAPIServer(t *testing.T) {
 			t.Run("volumes and heartbeats", s.testNodeState)
 			t.Run("dry runs", s.testDryRuns)
 			t.Run("a drain", s.testDrain)
-			t.Run("two processes race for outages", s.testOutageRace)
+			t.Run("two processes race for disruptions", s.testDisruptionRace)
 			t.Run("the manifest of the server", s.applyServerManifest)
 		})
 	}

@@ -38,28 +38,29 @@ date +%s%N >>@/$SLURMD_NODENAME.ends
 rm $f
 `
 
-// outage is the time from the end of a node's last job before its reboot to the start of the next.
-type outage struct{ from, to time.Time }
+// disruption is the time from the end of a node's last job before its reboot to the start of the
+// next.
+type disruption struct{ from, to time.Time }
 
 // rebootCost is the result of one side's turn.
 type rebootCost struct {
 	began, proven    time.Time // proven is the end of the first node's proof, or began
-	outages          []outage
+	disruptions      []disruption
 	ownRPCs, allRPCs int
 }
 
 // since returns the time until the last node has a job again, and the mean idle time of a node,
 // both counted from start.
 func (c rebootCost) since(start time.Time, withoutFirst bool) (duration, idle float64) {
-	outages := c.outages
+	disruptions := c.disruptions
 	if withoutFirst {
-		outages = outages[1:]
+		disruptions = disruptions[1:]
 	}
-	for _, o := range outages {
+	for _, o := range disruptions {
 		duration = max(duration, o.to.Sub(start).Seconds())
 		idle += min(o.to.Sub(o.from), o.to.Sub(start)).Seconds()
 	}
-	return duration, idle / float64(len(outages))
+	return duration, idle / float64(len(disruptions))
 }
 
 // TestSlurmRebootCost reboots a busy machine with Slurm's own command and with a session, in turns.
@@ -129,25 +130,25 @@ func measureReboot(t *testing.T, reboot func(*slurmLab) time.Time) (cost rebootC
 	cost.began = time.Now()
 	cost.proven = reboot(l)
 	for _, node := range nodes {
-		var o outage
+		var o disruption
 		require.Eventually(t, func() bool {
 			off, isOff := offAt.Load(node)
 			if isOff {
-				o = l.findOutage(node, off.(time.Time))
+				o = l.findDisruption(node, off.(time.Time))
 			}
 			return !o.to.IsZero()
 		}, 10*time.Minute, time.Second, "a job on %s after its reboot", node)
-		cost.outages = append(cost.outages, o)
+		cost.disruptions = append(cost.disruptions, o)
 	}
-	slices.SortFunc(cost.outages, func(a, b outage) int { return a.to.Compare(b.to) })
+	slices.SortFunc(cost.disruptions, func(a, b disruption) int { return a.to.Compare(b.to) })
 	cost.ownRPCs, cost.allRPCs = l.countRPCs()
 	require.Equal(t, benchNodes, l.countBoots())
 	require.Empty(t, l.killed)
 	return cost
 }
 
-// findOutage returns the gap between a node's jobs in which the node went off.
-func (l *slurmLab) findOutage(node string, off time.Time) (o outage) {
+// findDisruption returns the gap between a node's jobs in which the node went off.
+func (l *slurmLab) findDisruption(node string, off time.Time) (o disruption) {
 	for _, end := range l.readTimes(node + ".ends") {
 		if end.Before(off) {
 			o.from = end

@@ -250,7 +250,7 @@ var knownBugs = []knownBug{
 		func(t *testing.T, w *fakes.Cluster) {
 			site := w.Site()
 			site.Actions = []ncn.Action{newAction("export", failAlways)}
-			site.Actions[0].Phase = ncn.BeforeOutage
+			site.Actions[0].Phase = ncn.BeforeDisruption
 			require.Error(t, newJobs(site, w.Journal()).Run(t.Context(), rebuildSpec(), job.WithID(jobID)))
 			_ = continueJob(t.Context(), newJobs(w.Site(), w.Journal()), jobID)
 		}},

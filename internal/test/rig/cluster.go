@@ -86,7 +86,7 @@ func NewThreeMasterCluster(t *testing.T) *fakes.Cluster {
 // ImpatientSite returns a site whose verbs give up soon if they have to wait for their turn.
 func ImpatientSite(w *fakes.Cluster) *ncn.Site {
 	site := w.Site()
-	site.Limits.OutageDeadline = time.Second
+	site.Limits.DisruptionDeadline = time.Second
 	return site
 }
 
@@ -245,9 +245,9 @@ func StartOutageAfterWipe(w *fakes.Cluster, service string, d time.Duration) {
 	}, nil)
 }
 
-// FailTestDuringOutage breaks a test once, when the node's run begins to wait for the boot. The
+// FailTestDuringDisruption breaks a test once, when the node's run begins to wait for the boot. The
 // function replaces the cluster's hooks.
-func FailTestDuringOutage(w *fakes.Cluster, node, title string) {
+func FailTestDuringDisruption(w *fakes.Cluster, node, title string) {
 	fail := sync.OnceFunc(func() { w.FailGossTest(node, title) })
 	w.OnCall(func(c fakes.Call) error {
 		if c.By.Target == node && c.By.Step == "boot" {

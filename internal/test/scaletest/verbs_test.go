@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -106,7 +106,7 @@ type recordMeter struct {
 }
 
 func (m *recordMeter) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
-	if q.Name == outage.Name {
+	if q.Name == disruption.Name {
 		m.mu.Lock()
 		m.cost.reads++
 		m.mu.Unlock()
@@ -119,7 +119,7 @@ func (m *recordMeter) UpdateObject(ctx context.Context, q kube.ObjectQuery, mani
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
-	case q.Name != outage.Name:
+	case q.Name != disruption.Name:
 	case err != nil:
 		m.cost.conflicts++
 	default:

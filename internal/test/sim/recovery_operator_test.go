@@ -192,7 +192,7 @@ func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
 		seemsAlive := needsConsent && refusal.Unreachable != nil && refusal.Unreachable.Alive
 		atRisk := w.findNodeWithOSDsAtRisk(r, err)
 		locked, isLocked := errors.AsType[*lifecycle.LockedError](err)
-		interrupted := findInterruptedOutage(err)
+		interrupted := findInterruptedDisruption(err)
 		overtaken, repaired := w.findRefusedRebuiltNode(r), w.findNodeWithUnnamedNewDisk(r)
 		unidentified := w.findNodeWithUnknownBoard(r)
 		if r.hesitates && (needsConsent || atRisk != nil) {
@@ -232,7 +232,7 @@ func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
 				continue
 			}
 			r, err = w.tryAgain(r)
-		case interrupted != "" && r.isLast && isFirst("finish the interrupted outage", interrupted):
+		case interrupted != "" && r.isLast && isFirst("finish the interrupted disruption", interrupted):
 			w.nodes[0].finishAtItsController(interrupted, r.cancelsOpen)
 			r, err = w.submitJob(r)
 		case (r.wasArmed || w.isArmedStorageNode(r)) && r.consents && isUnmetCondition(err) && isFirst("disarm", ""):
@@ -353,18 +353,19 @@ func (w *recoveryModel) clearLock(locked *lifecycle.LockedError, cancels bool) {
 	w.finishOpenRun(id, cancels)
 }
 
-// findInterruptedOutage returns the open job for whose lock a request was refused, or "".
-func findInterruptedOutage(err error) string {
-	refusal, ok := errors.AsType[*ncn.OutageLimitError](err)
+// findInterruptedDisruption returns the open job for whose lock a request was refused, or "".
+func findInterruptedDisruption(err error) string {
+	refusal, ok := errors.AsType[*ncn.DisruptionLimitError](err)
 	if !ok || refusal.Locks[0].State != ncn.LockInterrupted {
 		return ""
 	}
 	return refusal.Locks[0].Job
 }
 
-// isBlockingOutage reports whether a request was refused for the unfinished outage of this node.
-func (w *nodeModel) isBlockingOutage(err error) bool {
-	refusal, ok := errors.AsType[*ncn.OutageLimitError](err)
+// isBlockingDisruption reports whether a request was refused for the unfinished disruption of this
+// node.
+func (w *nodeModel) isBlockingDisruption(err error) bool {
+	refusal, ok := errors.AsType[*ncn.DisruptionLimitError](err)
 	return ok && refusal.Locks[0].Node == w.node
 }
 
@@ -426,7 +427,7 @@ func (w *nodeModel) recoverNode(r request) bool {
 		answered, err = w.sendUntilAnswered(r)
 	}
 	// A job has failed at the peer meanwhile, or has ended before its last steps there.
-	if err != nil && w.index == 0 && (!w.peer().isServing() || w.peer().isBlockingOutage(err)) {
+	if err != nil && w.index == 0 && (!w.peer().isServing() || w.peer().isBlockingDisruption(err)) {
 		if !w.peer().recoverNode(r) {
 			return false
 		}

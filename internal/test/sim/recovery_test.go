@@ -180,7 +180,7 @@ type sequence struct {
 	pinsStore      bool
 	isBasic        bool // see newSequence
 	hasVolumes     bool
-	losesLockTable bool // of outages, before each continuation of an open job
+	losesLockTable bool // of disruptions, before each continuation of an open job
 	actions        []action
 	last           request // the rebuild at the end
 }

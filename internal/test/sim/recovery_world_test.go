@@ -15,7 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
-	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/power"
@@ -274,11 +274,11 @@ func (w *nodeModel) switchJournal() {
 }
 
 func (w *recoveryModel) deleteLockTable() {
-	table, err := outage.Read(w.ctx, w.cluster.Kube())
+	table, err := disruption.Read(w.ctx, w.cluster.Kube())
 	require.NoError(w.t, err)
 	if table.UID != "" {
 		w.logf("delete the lock table")
-		require.NoError(w.t, w.cluster.Kube().DeleteObject(w.ctx, outage.Query(), table.UID))
+		require.NoError(w.t, w.cluster.Kube().DeleteObject(w.ctx, disruption.Query(), table.UID))
 	}
 }
 

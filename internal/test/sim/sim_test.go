@@ -60,7 +60,7 @@ func workerScenario(seed uint64) sim.Config {
 	case 1:
 		cfg.Work = sim.Rebuilds(width, ncn.Spec{})
 	case 2:
-		cfg.RecoveryTimeout = 2 * rollout.DefaultOutageDeadline // a rollout may wait that long for a node that is down
+		cfg.RecoveryTimeout = 2 * rollout.DefaultDisruptionDeadline // a rollout may wait that long for a node that is down
 		cfg.Work = sim.Rollout(rollout.Policy{
 			MaxConcurrent: width, Budget: rollout.Budget{Total: rollout.IntOrPercent{Count: workers}},
 		}, image)
@@ -186,7 +186,7 @@ func fleetScenario(seed uint64) sim.Config {
 		Seed:            seed,
 		Layout:          fakes.Layout{Release: fakes.CSM12, Workers: workers},
 		MaxFaults:       1 + rng.IntN(8),
-		RecoveryTimeout: 2 * rollout.DefaultOutageDeadline,
+		RecoveryTimeout: 2 * rollout.DefaultDisruptionDeadline,
 		Work: sim.Rollout(
 			policy,
 			ncn.Spec{Image: &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}},
@@ -224,7 +224,7 @@ func upgradeScenario(seed uint64) sim.Config {
 		}, MaxFaults: 1 + rng.IntN(6),
 	}
 	spec := ncn.Spec{Image: &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}}
-	spec.Policy = rollout.Policy{MaxConcurrent: 1 + rng.IntN(2), OutageDeadline: time.Hour}
+	spec.Policy = rollout.Policy{MaxConcurrent: 1 + rng.IntN(2), DisruptionDeadline: time.Hour}
 	if cfg.Layout.Storage > 0 {
 		spec.StorageImage = &ncn.ImageRef{Path: "ncn-images/ceph", Version: "0.1.113"}
 	}

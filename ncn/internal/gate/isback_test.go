@@ -67,7 +67,7 @@ func TestStorageNodeIsBack(t *testing.T) {
 }
 
 func TestWaitBackInService(t *testing.T) {
-	wait := askStep(func(o gate.Outage) lifecycle.Step { return o.WaitBackInServiceStep(new(gate.Uptime)) })
+	wait := askStep(func(o gate.Disruption) lifecycle.Step { return o.WaitBackInServiceStep(new(gate.Uptime)) })
 	runRows(t, wait, "w1", nil, []row{
 		{"healthy", nil, open},
 		{"silent", silent("w1"), lifecycle.Timeout},
@@ -136,8 +136,8 @@ func TestNodeMustStayOnOneBoot(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				for _, wait := range []lifecycle.Step{
-					outageOf(newWorld(tt.change).gates, "s1").WaitBackInServiceStep(new(gate.Uptime)),
-					outageOf(newWorld(tt.change, wiped("s1"), cephStopped("s1")).gates, "s1").WaitStablyUpStep("up"),
+					disruptionOf(newWorld(tt.change).gates, "s1").WaitBackInServiceStep(new(gate.Uptime)),
+					disruptionOf(newWorld(tt.change, wiped("s1"), cephStopped("s1")).gates, "s1").WaitStablyUpStep("up"),
 				} {
 					began := time.Now()
 					require.NoError(t, wait.Do(t.Context()))
@@ -167,7 +167,7 @@ func TestUptimeCountsFromTheLastPossibleRestart(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(func(w *world) { w.run.Resumed = tt.isResumed })
-				ctx, o, up := w.context(t), outageOf(w.gates, "s1"), new(gate.Uptime)
+				ctx, o, up := w.context(t), disruptionOf(w.gates, "s1"), new(gate.Uptime)
 				boot := lifecycle.Step{Do: func(context.Context) error { return tt.bootErr }}
 				require.ErrorIs(t, up.StartAfter(boot, o).Do(ctx), tt.bootErr)
 				time.Sleep(minUptime)

@@ -151,19 +151,19 @@ func (c Cluster) canSpareWorker(
 	if ready, _ := nodes[node.Name].Ready(); !ready || len(peers) == 0 {
 		return nil
 	}
-	var outages []string
+	var disruptions []string
 	for _, peer := range peers {
 		why := c.whyNoSpare(ctx, peer, nodes[peer.Name])
 		if why == "" {
 			jobscope.SharedValue[lastSpare](ctx).name.Store(peer.Name)
 			return nil
 		}
-		outages = append(outages, peer.Name+": "+why)
+		disruptions = append(disruptions, peer.Name+": "+why)
 	}
 	if c.isWiped(ctx, node) {
 		return nil
 	}
-	return newTemporaryBlocker("no other worker can take its pods (%s); bring one back", joinFirstFive(outages))
+	return newTemporaryBlocker("no other worker can take its pods (%s); bring one back", joinFirstFive(disruptions))
 }
 
 // whyNoSpare returns the reason why a worker takes no evicted pods now, or "".
@@ -192,7 +192,7 @@ func isReservedAgainst(peer, own kube.Node) bool {
 
 // KeepsPodsAwayForGood ignores the taints by which Kubernetes or a run reports the state of a node.
 func KeepsPodsAwayForGood(t kube.Taint) bool {
-	return t.Effect != "PreferNoSchedule" && !workload.IsOutageTaint(t)
+	return t.Effect != "PreferNoSchedule" && !workload.IsDisruptionTaint(t)
 }
 
 // canSpareMaster requires every other master in service, and a quorum without the node.

@@ -34,7 +34,7 @@ func (u *Uptime) isCheckedBoot(id string) bool {
 }
 
 // StartAfter returns the last step of a boot, extended to note the boot.
-func (u *Uptime) StartAfter(s lifecycle.Step, o Outage) lifecycle.Step {
+func (u *Uptime) StartAfter(s lifecycle.Step, o Disruption) lifecycle.Step {
 	do := s.Do
 	s.Do = func(ctx context.Context) error {
 		if err := do(ctx); err != nil {

@@ -15,8 +15,8 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
-	"github.com/ncnkit/lifecycle/internal/outage"
 	"github.com/ncnkit/lifecycle/internal/test/stub"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
@@ -83,7 +83,7 @@ type world struct {
 	nodes     map[string]*kube.Node
 	pods      []kube.Pod
 	budgets   []kube.Budget
-	record    string // of outages
+	record    string // of disruptions
 	recordErr error
 	heartbeat func() time.Time
 	members   []etcd.Member
@@ -282,9 +282,9 @@ func budgetAllows(disruptions int) change {
 
 // granted gives the nodes their turns in the lock table, in that order.
 func granted(nodes ...string) change {
-	var r outage.Table
+	var r disruption.Table
 	for _, n := range nodes {
-		claim := outage.Claim{Subject: outage.Subject{Node: n}, Need: outage.Capacity, Granted: true}
+		claim := disruption.Claim{Subject: disruption.Subject{Node: n}, Need: disruption.Capacity, Granted: true}
 		r.Claims = append(r.Claims, claim)
 	}
 	text, _ := json.Marshal(r)
@@ -356,7 +356,7 @@ func (k worldKube) Budgets(context.Context, string) ([]kube.Budget, error) {
 }
 
 func (k worldKube) Objects(_ context.Context, q kube.ObjectQuery) (found []kube.Object, err error) {
-	if q == outage.Query() {
+	if q == disruption.Query() {
 		if k.recordErr != nil {
 			return nil, k.recordErr
 		}

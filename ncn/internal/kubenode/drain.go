@@ -20,10 +20,10 @@ const ErrDrainBlocked = lifecycle.Sentinel("the drain cannot finish")
 
 // Drain evicts the pods of a node.
 type Drain struct {
-	Node    Node
-	Outage  gate.Outage
-	Policy  kube.Policy
-	Timeout time.Duration
+	Node       Node
+	Disruption gate.Disruption
+	Policy     kube.Policy
+	Timeout    time.Duration
 	// WaitForDatabases precedes the cordon, and may be nil.
 	WaitForDatabases step.Check
 	// WaivesPostgres lets the drain go on although a leader cannot move.
@@ -43,7 +43,7 @@ func (d Drain) CordonAndEvictStep(before ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.Drain, Effect: lifecycle.Idempotent,
 		Timeout: 3*limits.ForServices() + limits.ForCapacity() + d.Timeout + time.Minute,
-		Summary: "cordon " + d.Outage.Node.Name + ", and evict its pods",
+		Summary: "cordon " + d.Disruption.Node.Name + ", and evict its pods",
 		Help:    "Check the pods and disruption budgets that the reason names. A drain that fails undoes its cordon.",
 		Done: func(ctx context.Context) (bool, error) {
 			done, err := d.predictionSatisfies(ctx, func(p *kube.Prediction) bool {
@@ -54,14 +54,14 @@ func (d Drain) CordonAndEvictStep(before ...step.Check) lifecycle.Step {
 			}
 			return done, err
 		},
-		Precondition: step.ChainChecks(step.ChainChecks(before...), d.Outage.PrecheckCapacity, d.precheckEviction),
+		Precondition: step.ChainChecks(step.ChainChecks(before...), d.Disruption.PrecheckCapacity, d.precheckEviction),
 		Do:           d.cordonAndEvict,
 	}
 }
 
 // Predict tells what the drain would do now.
 func (d Drain) Predict(ctx context.Context) (*kube.Prediction, error) {
-	return kube.PredictDrain(ctx, d.Node.API, d.Outage.Node.Name, d.drainOptions(ctx)...)
+	return kube.PredictDrain(ctx, d.Node.API, d.Disruption.Node.Name, d.drainOptions(ctx)...)
 }
 
 func (d Drain) drainOptions(ctx context.Context) []kube.Option {
@@ -81,8 +81,8 @@ func (d Drain) drainOptions(ctx context.Context) []kube.Option {
 // cordonAndEvict cordons the node while another worker can take its pods, and evicts them. After a
 // failure it uncordons the node.
 func (d Drain) cordonAndEvict(ctx context.Context) error {
-	node := d.Outage.Node.Name
-	err := step.ChainChecks(d.waitForDatabases, step.CheckInterrupted, d.Outage.WaitForCapacity, d.cordon,
+	node := d.Disruption.Node.Name
+	err := step.ChainChecks(d.waitForDatabases, step.CheckInterrupted, d.Disruption.WaitForCapacity, d.cordon,
 		d.checkNoForeignCordon)(ctx)
 	if err == nil && d.GoesDown {
 		err = d.movePostgresLeaders(ctx)
@@ -99,11 +99,11 @@ func (d Drain) cordonAndEvict(ctx context.Context) error {
 }
 
 func (d Drain) precheckEviction(ctx context.Context) error {
-	return markBlocked(d.Outage.PrecheckEviction(ctx))
+	return markBlocked(d.Disruption.PrecheckEviction(ctx))
 }
 
 func (d Drain) evict(ctx context.Context) error {
-	err := kube.Drain(ctx, d.Node.API, d.Outage.Node.Name, d.drainOptions(ctx)...)
+	err := kube.Drain(ctx, d.Node.API, d.Disruption.Node.Name, d.drainOptions(ctx)...)
 	if errors.As(err, new(*kube.StuckError)) {
 		return markBlocked(err)
 	}
@@ -120,7 +120,7 @@ func markBlocked(err error) error {
 
 // waitForDatabases is skipped once the node's own drain has begun, which may make the checks fail.
 func (d Drain) waitForDatabases(ctx context.Context) error {
-	n, err := d.Node.API.Node(ctx, d.Outage.Node.Name)
+	n, err := d.Node.API.Node(ctx, d.Disruption.Node.Name)
 	if err != nil || kube.CordonedBy(n) == d.owner(ctx) {
 		return err
 	}
@@ -142,7 +142,7 @@ func (d Drain) movePostgresLeaders(ctx context.Context) error {
 }
 
 func (d Drain) cordon(ctx context.Context) error {
-	return kube.Cordon(ctx, d.Node.API, d.Outage.Node.Name, d.Node.kubeOptions(kube.WithOwner(d.owner(ctx)))...)
+	return kube.Cordon(ctx, d.Node.API, d.Disruption.Node.Name, d.Node.kubeOptions(kube.WithOwner(d.owner(ctx)))...)
 }
 
 // owner returns the owner of the cordon, which outlasts the run unless the node goes down.
@@ -159,7 +159,7 @@ func (d Drain) checkNoForeignCordon(ctx context.Context) error {
 	if !d.RemovesNode {
 		return nil
 	}
-	n, err := d.Node.API.Node(ctx, d.Outage.Node.Name)
+	n, err := d.Node.API.Node(ctx, d.Disruption.Node.Name)
 	by := kube.CordonedBy(n)
 	if err == nil && n.Unschedulable && by != step.RunID(ctx) && (by == "" || by != d.Node.CordonedByRun) &&
 		!d.Node.Snapshot.Cordoned {

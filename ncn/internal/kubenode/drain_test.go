@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
-	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/test/stub"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
@@ -32,10 +32,10 @@ func TestDrainNeedsASpareWorker(t *testing.T) {
 		w.cluster.Kubernetes().Cordon("ncn-w003", "kubectl")
 	}
 	sparesLeaveFirst := func(w *world) {
-		_, err := outage.Update(w.t.Context(), w.Node.API, node, func(r *outage.Table) error {
-			r.Claims = []outage.Claim{
-				{Subject: outage.Subject{Node: "ncn-w002"}, Need: outage.Capacity, Granted: true},
-				{Subject: outage.Subject{Node: "ncn-w003"}, Need: outage.Capacity, Granted: true},
+		_, err := disruption.Update(w.t.Context(), w.Node.API, node, func(r *disruption.Table) error {
+			r.Claims = []disruption.Claim{
+				{Subject: disruption.Subject{Node: "ncn-w002"}, Need: disruption.Capacity, Granted: true},
+				{Subject: disruption.Subject{Node: "ncn-w003"}, Need: disruption.Capacity, Granted: true},
 			}
 			return nil
 		})

@@ -17,8 +17,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// A person has asked for some cordons of runs, and these belong to no outage. Their owner is one of
-// these prefixes, and the ID of the run.
+// A person has asked for some cordons of runs, and these belong to no disruption. Their owner is
+// one of these prefixes, and the ID of the run.
 const (
 	drainPrefix   = "drain/"
 	releasePrefix = "release/"
@@ -40,22 +40,22 @@ func HasRequestedCordon(n kube.Node) bool { return RunOfRequest(kube.CordonedBy(
 // HasCordonOfRun reports whether a run has cordoned the node for its own work.
 func HasCordonOfRun(n kube.Node) bool { return kube.CordonedInRun(n) && !HasRequestedCordon(n) }
 
-// IsLeftByRun reports whether the node has the cordon or the taint of an outage.
+// IsLeftByRun reports whether the node has the cordon or the taint of a disruption.
 func IsLeftByRun(n kube.Node) bool { return HasCordonOfRun(n) || workload.HasUnprovenTaint(n) }
 
-// DescribeOutage tells why a node is cordoned, not ready or unproven, if it is.
-func DescribeOutage(n kube.Node) (_ lifecycle.Outage, isOut bool) {
+// DescribeDisruption tells why a node is cordoned, not ready or unproven, if it is.
+func DescribeDisruption(n kube.Node) (_ lifecycle.Disruption, isOut bool) {
 	if out := kube.CordonedOrUnreadyNodes([]kube.Node{n}); len(out) > 0 {
 		return out[0], true
 	}
-	return lifecycle.Outage{Host: n.Name, Reason: "tainted as unproven"}, workload.HasUnprovenTaint(n)
+	return lifecycle.Disruption{Host: n.Name, Reason: "tainted as unproven"}, workload.HasUnprovenTaint(n)
 }
 
 // Service keeps pods from a node until the node is proven (I20). Its methods do nothing for a
 // storage node, or for a node that is not in Kubernetes.
 type Service struct {
 	Node Node
-	// OwnsCordon reports whether the owner of a cordon is a run of the node's outage.
+	// OwnsCordon reports whether the owner of a cordon is a run of the node's disruption.
 	OwnsCordon func(ctx context.Context, owner string) bool
 	// ConfirmClaim returns an error if another job may have taken the node over.
 	ConfirmClaim step.Check
@@ -281,7 +281,7 @@ func (s Service) TryTaint(ctx context.Context) {
 	_ = s.tryChange(ctx, s.taint) // the cordon stays in any case
 }
 
-// Undo removes the taint and the cordon of an outage from a node that needs no proof.
+// Undo removes the taint and the cordon of a disruption from a node that needs no proof.
 func (s Service) Undo(ctx context.Context) error {
 	return s.change(ctx, step.SettleTimeout, func(ctx context.Context, now kube.Node) error {
 		if err := s.untaint(ctx, now); err != nil || !now.Unschedulable {
@@ -295,7 +295,8 @@ func (s Service) Undo(ctx context.Context) error {
 	})
 }
 
-// HandOverToPerson replaces the taint and the cordon of an outage by a cordon like that of a drain.
+// HandOverToPerson replaces the taint and the cordon of a disruption by a cordon like that of a
+// drain.
 func (s Service) HandOverToPerson(ctx context.Context) error {
 	return s.change(ctx, step.SettleTimeout, func(ctx context.Context, now kube.Node) error {
 		if !IsLeftByRun(now) {

@@ -23,13 +23,13 @@ var (
 
 func noAPI(w *world) { w.cluster.Fail(fakes.KubeRead.On("").Times(9999), lifecycle.Unavailable) }
 
-// newService belongs to an outage that the run "earlier" has begun.
+// newService belongs to a disruption that the run "earlier" has begun.
 func (w *world) newService() kubenode.Service {
 	owns := func(_ context.Context, owner string) bool { return owner == stub.RunID || owner == "earlier" }
 	return kubenode.Service{Node: w.Node, OwnsCordon: owns, ConfirmClaim: context.Context.Err}
 }
 
-func TestProvenNodeLosesOnlyTheCordonOfItsOutage(t *testing.T) {
+func TestProvenNodeLosesOnlyTheCordonOfItsDisruption(t *testing.T) {
 	runRows(t, func(w *world) lifecycle.Step { return w.newService().ReturnStep(nil) }, unproven, []row{
 		{"the run's cordon", ownCordon, passes, ""},
 		{"no cordon", nil, passes, ""},
@@ -70,7 +70,7 @@ func TestUnprovenNodeAlwaysHasItsTaintOrItsCordon(t *testing.T) {
 	})
 }
 
-func TestUnchangedNodeLosesOnlyTheCordonOfItsOutage(t *testing.T) {
+func TestUnchangedNodeLosesOnlyTheCordonOfItsDisruption(t *testing.T) {
 	runRows(t, func(w *world) lifecycle.Step { return lifecycle.Step{Do: w.newService().Undo} }, unproven, []row{
 		{"the run's cordon", ownCordon, passes, ""},
 		{"no cordon", nil, passes, ""},

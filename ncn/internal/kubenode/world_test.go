@@ -12,7 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/test/stub"
 	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/kube"
@@ -74,8 +74,8 @@ func newWorld(t *testing.T) *world {
 			Machine:  machine.Machine{Node: worker, Exec: c.Exec(), SitePollInterval: poll, Timeouts: limits},
 			Snapshot: kube.NodeSnapshot{Node: node, UID: planned.UID, Labels: map[string]string{"site": "label"}},
 		},
-		Outage:  gate.NewOutage(gates, worker, time.Minute).WithDrain(),
-		Timeout: 2 * time.Minute,
+		Disruption: gate.NewDisruption(gates, worker, time.Minute).WithDrain(),
+		Timeout:    2 * time.Minute,
 	}}
 }
 
@@ -84,7 +84,7 @@ func (w *world) describe() string {
 	n, exists := w.cluster.Kubernetes().Node(node)
 	isEviction := func(c fakes.Call) bool { return c.Op == fakes.KubeEvict }
 	isSwitchover := func(c fakes.Call) bool {
-		return c.Op == fakes.KubeCreateObject && !strings.Contains(c.Detail, outage.Name)
+		return c.Op == fakes.KubeCreateObject && !strings.Contains(c.Detail, disruption.Name)
 	}
 	var words []string
 	for word, holds := range map[string]bool{

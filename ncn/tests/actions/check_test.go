@@ -84,7 +84,7 @@ func TestFailedCheckAtEachMoment(t *testing.T) {
 }
 
 func TestOnlyACheckBeforeTheNextNodeIgnoresTheBudget(t *testing.T) {
-	for moment, want := range map[ncn.Moment]job.HostState{ncn.Outage: job.HostDone, ncn.NextNode: job.HostWaiting} {
+	for moment, want := range map[ncn.Moment]job.HostState{ncn.Disruption: job.HostDone, ncn.NextNode: job.HostWaiting} {
 		ownCase(t, string(moment), ownWorker, func(t *testing.T, w *ownWorld) {
 			w.addCheck("osds", moment).Run = func(_ context.Context, task ncn.Task) error { return w.note(task.Node.Name) }
 			w.setFailing("ncn-w001")
@@ -103,7 +103,7 @@ func TestOnlyACheckBeforeTheNextNodeIgnoresTheBudget(t *testing.T) {
 // A check has passed, the driver is interrupted, and the node's health changes meanwhile.
 func TestCheckIsAskedAgainAfterAnInterruption(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpRebuild} {
-		for _, moment := range []ncn.Moment{ncn.Outage, ncn.Return} {
+		for _, moment := range []ncn.Moment{ncn.Disruption, ncn.Return} {
 			ownCase(t, fmt.Sprint(op, " ", moment), ownWorker, func(t *testing.T, w *ownWorld) {
 				w.addCheck("health", moment)
 				w.submit(ownSpec(op, ownWorker))
@@ -157,7 +157,7 @@ func TestSelectionOfChecks(t *testing.T) {
 
 func TestGatesAskTheChecks(t *testing.T) {
 	ownPlay(t, ownWorker, func(t *testing.T, w *ownWorld) {
-		w.addCheck("quiet", ncn.Outage)
+		w.addCheck("quiet", ncn.Disruption)
 		w.addCheck("health", ncn.Return)
 		w.setFailing("quiet")
 		require.ErrorIs(t, ncn.MayGoDown(t.Context(), w.host(ownWorker)), lifecycle.Denied)
@@ -244,7 +244,7 @@ func TestRebootWithoutBSSAsksChecks(t *testing.T) {
 	for name, makeUnhealthy := range map[string]func(*ownWorld){
 		"goss": func(w *ownWorld) {
 			w.site.Platform.Tests = w.Site().Platform.Tests
-			rig.FailTestDuringOutage(w.Cluster, ownWorker, "the fabric is up")
+			rig.FailTestDuringDisruption(w.Cluster, ownWorker, "the fabric is up")
 		},
 		"own check": func(w *ownWorld) { w.setFailing(w.addCheck("fabric", ncn.Return).Name) },
 	} {
@@ -266,7 +266,7 @@ func TestRebootWithoutBSSChecksBMCBeforeDrain(t *testing.T) {
 }
 
 // The node is the only one that serves the root file systems of the compute nodes.
-func TestEveryOutageAsksForOtherDVSAndISCSIServers(t *testing.T) {
+func TestEveryDisruptionAsksForOtherDVSAndISCSIServers(t *testing.T) {
 	for name, serve := range map[string]func(*fakes.Cluster, ...string){
 		"DVS": (*fakes.Cluster).EnableDVSProjection, "iSCSI": (*fakes.Cluster).EnableISCSIProjection,
 	} {
@@ -289,7 +289,7 @@ func TestEveryOutageAsksForOtherDVSAndISCSIServers(t *testing.T) {
 func TestContinueAfterACheckBeforeTheNextNodeTakesNothingOut(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpMaintain, ncn.OpReboot, ncn.OpRebuild} {
 		ownCase(t, string(op), ownWorker, func(t *testing.T, w *ownWorld) {
-			w.addAction("mute", ncn.BeforeOutage)
+			w.addAction("mute", ncn.BeforeDisruption)
 			w.addAction("flash", ncn.Drained)
 			w.addCheck("osds", ncn.NextNode)
 			w.setFailing("osds")

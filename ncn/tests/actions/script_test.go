@@ -256,7 +256,7 @@ func TestScriptIsSkippedIfItsCheckPassesAtItsTurn(t *testing.T) {
 
 func TestScriptOnAnotherNodeRunsOnceForEachNodeAndJob(t *testing.T) {
 	for phase, nodes := range map[ncn.Phase][]string{
-		ncn.BeforeJob: {""}, ncn.BeforeOutage: {"ncn-w001", "ncn-w002"}, ncn.Off: {"ncn-w001", "ncn-w002"},
+		ncn.BeforeJob: {""}, ncn.BeforeDisruption: {"ncn-w001", "ncn-w002"}, ncn.Off: {"ncn-w001", "ncn-w002"},
 	} {
 		ownCase(t, string(phase), ownWorker, func(t *testing.T, w *ownWorld) {
 			w.addAction("bmc", phase).Do = ncn.Script{Run: "flash", On: "ncn-w003"}
@@ -273,9 +273,9 @@ func TestScriptOnAnotherNodeRunsOnceForEachNodeAndJob(t *testing.T) {
 	}
 }
 
-func TestScriptBeforeOutageRunsAgainForAnotherOutage(t *testing.T) {
+func TestScriptBeforeDisruptionRunsAgainForAnotherDisruption(t *testing.T) {
 	ownPlay(t, ownWorker, func(t *testing.T, w *ownWorld) {
-		w.addAction("save", ncn.BeforeOutage).Do = ncn.Script{Run: "save"}
+		w.addAction("save", ncn.BeforeDisruption).Do = ncn.Script{Run: "save"}
 		w.handleScript("action.save", ownStatus(0))
 		heal := w.failStep("drain")
 		require.Error(t, w.run(ownSpec(ncn.OpReboot, ownWorker)))
@@ -299,7 +299,7 @@ func TestScriptWhoseMachineDoesNotAnswer(t *testing.T) {
 	ownCase(t, "a broken node is rebuilt", ownWorker, func(t *testing.T, w *ownWorld) {
 		require.NoError(t, ncn.Backup(t.Context(), w.host(ownWorker)))
 		w.crash(ownWorker)
-		w.addAction("save", ncn.BeforeOutage).Do = ncn.Script{Run: "save"}
+		w.addAction("save", ncn.BeforeDisruption).Do = ncn.Script{Run: "save"}
 		w.addAction("mount", ncn.Booted).Do = ncn.Script{Run: "mount -a"}
 		w.handleScript("action.mount", ownStatus(0))
 		require.NoError(t, ncn.Rebuild(t.Context(), w.host(ownWorker), ncn.Worker, ncn.Unreachable()))

@@ -174,7 +174,7 @@ func TestLongOutageLeavesTheRunOpen(t *testing.T) {
 	})
 }
 
-func TestSiteCommandsSurroundTheOutage(t *testing.T) {
+func TestSiteCommandsSurroundTheDisruption(t *testing.T) {
 	rig.RunOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		var seen []string
 		for _, name := range []string{"action.first", "action.last"} {
@@ -184,7 +184,7 @@ func TestSiteCommandsSurroundTheOutage(t *testing.T) {
 			})
 		}
 		s.Actions = []ncn.Action{
-			rig.AlwaysAction("first", ncn.BeforeOutage, ncn.Script{Run: "true"}),
+			rig.AlwaysAction("first", ncn.BeforeDisruption, ncn.Script{Run: "true"}),
 			rig.AlwaysAction("last", ncn.Booted, ncn.Script{Run: "true", On: "ncn-m001"}),
 		}
 		s.Actions[1].Roles = []lifecycle.Role{lifecycle.Worker}

@@ -167,7 +167,7 @@ func TestHealthyNodeNeedsNoGossServer(t *testing.T) {
 				site.Exec = suiteRunner{site.Exec, &suites}
 				require.NoError(t, run(t.Context(), site.Host("ncn-w002"), ncn.Worker))
 				both := []string{"ncn-healthcheck-worker", "ncn-upgrade-tests-worker"}
-				require.Equal(t, slices.Repeat(both, 3), suites, "before the outage, the return and the next node")
+				require.Equal(t, slices.Repeat(both, 3), suites, "before the disruption, the return and the next node")
 				node, _ := w.Kubernetes().Node("ncn-w002")
 				require.False(t, node.Unschedulable)
 			})

@@ -28,7 +28,7 @@ func TestOwnInstallerAndPlatform(t *testing.T) {
 	}
 	run("rebuild", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		var phases []ncn.Phase
-		for _, phase := range []ncn.Phase{ncn.Booted, ncn.Restored, ncn.Off, ncn.Drained, ncn.BeforeOutage} {
+		for _, phase := range []ncn.Phase{ncn.Booted, ncn.Restored, ncn.Off, ncn.Drained, ncn.BeforeDisruption} {
 			s.Platform.Actions = append(s.Platform.Actions, ncn.Action{
 				Name:    "in-" + string(phase),
 				Phase:   phase,
@@ -40,7 +40,7 @@ func TestOwnInstallerAndPlatform(t *testing.T) {
 		}
 		require.NoError(t, ncn.Rebuild(t.Context(), s.Host("worker2"), ncn.Worker))
 		require.Equal(t, 2, w.Machine("worker2").Generation())
-		require.Equal(t, []ncn.Phase{ncn.BeforeOutage, ncn.Drained, ncn.Off, ncn.Restored, ncn.Booted}, phases)
+		require.Equal(t, []ncn.Phase{ncn.BeforeDisruption, ncn.Drained, ncn.Off, ncn.Restored, ncn.Booted}, phases)
 		order := s.Installer.(*rig.FlagInstaller).Order
 		require.Equal(t, w.Machine("worker2").UUID(), order.UUID)
 		require.Len(t, order.Erase, 1)

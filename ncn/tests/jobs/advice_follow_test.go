@@ -26,7 +26,7 @@ import (
 // incident is a cluster with one broken node, and an operator who only ever follows the first
 // recommendation.
 type incident struct {
-	*rig.OutageWorld
+	*rig.DisruptionWorld
 	node  string   // the broken node
 	peers []string // the other nodes of its role
 	// correct removes the cause of the failure. It is nil if the operator cannot do that.
@@ -40,8 +40,8 @@ type incident struct {
 const maxCommands = 5
 
 func playIncident(t *testing.T, name, node string, scene func(*incident)) {
-	rig.PlayOutages(t, name+"/"+node, rig.LayoutWith(node), func(t *testing.T, w *rig.OutageWorld) {
-		in := &incident{OutageWorld: w, node: node}
+	rig.PlayDisruptions(t, name+"/"+node, rig.LayoutWith(node), func(t *testing.T, w *rig.DisruptionWorld) {
+		in := &incident{DisruptionWorld: w, node: node}
 		for _, m := range w.Machines() {
 			if m.Name() != node && w.RoleOf(m.Name()) == w.RoleOf(node) {
 				in.peers = append(in.peers, m.Name())
@@ -155,7 +155,7 @@ func (in *incident) requireRecovery(id string) {
 	for name, generation := range generations {
 		require.Equal(in.T, generation, in.Machine(name).Generation(), "%s was erased", name)
 	}
-	require.Empty(in.T, in.Outages())
+	require.Empty(in.T, in.Disruptions())
 	require.NoError(in.T, in.Reboot(in.otherWorker()))
 }
 
@@ -459,7 +459,7 @@ func TestFirstRecommendationLeadsToAUsableCluster(t *testing.T) {
 		}},
 		{"retired node blocks a job", workers, func(in *incident) string {
 			in.failAndRetire(in.NewSpec(ncn.OpReboot, in.node))
-			in.Site.Limits.OutageDeadline = 10 * time.Minute
+			in.Site.Limits.DisruptionDeadline = 10 * time.Minute
 			require.Error(in.T, in.run("next", in.NewSpec(ncn.OpReboot, in.peers...)))
 			return "next"
 		}},

@@ -60,7 +60,7 @@ func TestPreviewDefersTheNodesWhoseDrainIsBlocked(t *testing.T) {
 	}
 	failCheck := func(_ *fakes.Cluster, site *ncn.Site) {
 		site.Checks = []ncn.Check{{
-			Name: "quiet", Before: ncn.Outage, Run: func(context.Context, ncn.Task) error { return errors.New("busy") },
+			Name: "quiet", Before: ncn.Disruption, Run: func(context.Context, ncn.Task) error { return errors.New("busy") },
 		}}
 	}
 	for name, tt := range map[string]struct {

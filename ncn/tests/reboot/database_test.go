@@ -92,7 +92,7 @@ func maintainTwoEtcdNodes(t *testing.T, drained time.Duration) (err error) {
 			}
 		}
 		c.site.Actions = []ncn.Action{
-			take("download", ncn.BeforeOutage, "ncn-w002", 4*time.Minute),
+			take("download", ncn.BeforeDisruption, "ncn-w002", 4*time.Minute),
 			take("install", ncn.Drained, "ncn-w001", drained),
 		}
 		two := rollout.IntOrPercent{Count: 2}

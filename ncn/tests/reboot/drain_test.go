@@ -58,7 +58,7 @@ func TestUnavailableNodesIncludeRemovedNodes(t *testing.T) {
 		k.RemoveNode("ncn-w001")
 		out, err := w.Site().UnavailableNodes(t.Context())
 		require.NoError(t, err)
-		require.Equal(t, []lifecycle.Outage{{Host: "ncn-w001", Reason: "not in Kubernetes"}}, out)
+		require.Equal(t, []lifecycle.Disruption{{Host: "ncn-w001", Reason: "not in Kubernetes"}}, out)
 	})
 }
 

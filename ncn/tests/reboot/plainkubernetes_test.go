@@ -213,7 +213,7 @@ func TestReleaseBringsTheDaemonPodThatTheTaintKeepsAway(t *testing.T) {
 			time.Sleep(time.Minute)
 			require.Len(t, c.podsIn("storage"), 3)
 			require.ErrorContains(t, ncn.IsBack(ctx, host), ncn.UnprovenTaint)
-			require.ErrorAs(t, ncn.Reboot(ctx, c.site.Host("ncn-w002")), new(*ncn.OutageLimitError))
+			require.ErrorAs(t, ncn.Reboot(ctx, c.site.Host("ncn-w002")), new(*ncn.DisruptionLimitError))
 
 			if way == "release" {
 				require.NoError(t, ncn.Release(ctx, host))

@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
-	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -75,7 +75,7 @@ func TestPodThatCannotRestartDoesNotEndAllPatching(t *testing.T) {
 
 		repair()
 		require.NoError(t, c.runNight(timer))
-		table, err := outage.Read(t.Context(), c.Kube())
+		table, err := disruption.Read(t.Context(), c.Kube())
 		require.NoError(t, err)
 		require.Empty(t, table.BrokenWorkloads)
 	})

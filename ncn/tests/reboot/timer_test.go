@@ -16,7 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
-	"github.com/ncnkit/lifecycle/internal/outage"
+	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/kube"
@@ -180,10 +180,10 @@ func TestTimerRestsForTheNodeOfAKilledDriver(t *testing.T) {
 	withTimer(t, func(t *testing.T, c *timedCluster) {
 		isBroken := c.addHealthCheck("ncn-w001")
 		isBroken.Store(true)
-		var running outage.Table
-		time.AfterFunc(time.Minute, func() { running, _ = outage.Read(t.Context(), c.Kube()) })
+		var running disruption.Table
+		time.AfterFunc(time.Minute, func() { running, _ = disruption.Read(t.Context(), c.Kube()) })
 		require.Error(t, c.passNight())
-		_, err := outage.Update(t.Context(), c.Kube(), "ncn-w001", func(r *outage.Table) error {
+		_, err := disruption.Update(t.Context(), c.Kube(), "ncn-w001", func(r *disruption.Table) error {
 			r.Claims = running.Claims
 			return nil
 		})
@@ -450,7 +450,7 @@ func TestTimerTakesAMasterThatFailsEachNightLast(t *testing.T) {
 		c.timer.Spec.Hosts = append(c.timer.Spec.Hosts, "ncn-m001")
 		c.requestReboot("ncn-m001")
 		c.site.Actions = []ncn.Action{{
-			Name: "prepare", Phase: ncn.BeforeOutage, Applies: ncn.Always, Roles: []lifecycle.Role{ncn.Master},
+			Name: "prepare", Phase: ncn.BeforeDisruption, Applies: ncn.Always, Roles: []lifecycle.Role{ncn.Master},
 			Do: ncn.Func(func(context.Context, ncn.Task) error { return errors.New("the disk is full") }),
 		}}
 		require.Error(t, c.passNight())
@@ -459,11 +459,11 @@ func TestTimerTakesAMasterThatFailsEachNightLast(t *testing.T) {
 	})
 }
 
-func TestTimerRestsForANodeThatBreaksBeforeItsOutage(t *testing.T) {
+func TestTimerRestsForANodeThatBreaksBeforeItsDisruption(t *testing.T) {
 	withTimer(t, func(t *testing.T, c *timedCluster) {
 		isBroken := c.addHealthCheck("ncn-w001")
 		c.site.Actions = []ncn.Action{{
-			Name: "patch", Phase: ncn.BeforeOutage, Applies: ncn.Always,
+			Name: "patch", Phase: ncn.BeforeDisruption, Applies: ncn.Always,
 			Do: ncn.Func(func(context.Context, ncn.Task) error {
 				isBroken.Store(true)
 				return errors.New("half installed")

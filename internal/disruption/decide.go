@@ -1,0 +1,233 @@
+package disruption
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// Limits are those of a claim's policy. Each counts the claim's own node.
+type Limits struct {
+	Total   int  `json:"total,omitempty"`   // less the nodes that are out for other reasons; at least 1
+	InZone  int  `json:"inZone,omitempty"`  // 0 means no limit
+	OneZone bool `json:"oneZone,omitempty"` // no node of another zone may be out
+}
+
+// Verdict is the answer to a claim. The zero Verdict grants the claim.
+type Verdict struct {
+	// Reason names the rule and the nodes for which the claim waits.
+	Reason string
+	// Holder is the claim of another driver on the same node, if that is the reason.
+	Holder *Claim
+	// Stuck has the locks without a driver, if these alone keep the claim waiting. A drained node
+	// appears as a lock with the End [Drained].
+	Stuck []Lock
+	// Setting is the public name of the limit that Stuck uses up, or "" if no setting can raise it.
+	Setting string
+}
+
+// Decide tells whether a claim may be granted now. A claim that the lock table lacks is the last in
+// the queue. Decide is a pure function.
+func (r Table) Decide(c Claim) Verdict {
+	t := r.tallyWithout(c.Driver)
+	if v := t.judge(c); v.Reason != "" || !t.queues(c) {
+		return v
+	}
+	var yields Verdict
+	for _, earlier := range r.Claims {
+		if earlier.Driver == c.Driver {
+			break
+		}
+		if earlier.Granted || !t.queues(earlier) {
+			continue
+		}
+		switch v := t.judge(earlier); {
+		case v.Reason == "":
+			// That claim is granted only when its driver asks again, and must still fit then.
+			out := slices.Concat(t.driven, subjectsOf(t.idleLocksAgainst(earlier)), []Subject{c.Subject})
+			if earlier.findBrokenRule(out) != nil {
+				yields = yieldTo(earlier)
+			}
+			t.grant(earlier)
+		case v.Holder == nil && v.Stuck == nil && len(t.all()) >= earlier.Limits.total():
+			return yieldTo(earlier)
+		}
+	}
+	if v := t.judge(c); v.Reason != "" {
+		return v
+	}
+	return yields
+}
+
+// yieldTo keeps wider jobs from starving an earlier claim.
+func yieldTo(earlier Claim) Verdict {
+	return Verdict{Reason: "an earlier request goes first: " + earlier.String()}
+}
+
+// tally sorts the nodes of a record by whether a driver works on them.
+type tally struct {
+	table   Table
+	holders map[string]Claim
+	driven  []Subject
+	idle    []Lock
+}
+
+func (r Table) tallyWithout(driver string) *tally {
+	t := &tally{table: r, holders: map[string]Claim{}}
+	for _, c := range r.Claims {
+		if c.Granted && c.Driver != driver {
+			t.grant(c)
+		}
+	}
+	for _, e := range r.Locks {
+		if _, isDriven := t.holders[e.Node]; !isDriven && e.Counts() {
+			t.idle = append(t.idle, e)
+		}
+	}
+	for _, d := range r.Drains {
+		if _, isDriven := t.holders[d.Node]; !isDriven && !t.hasCountedLock(d.Node) {
+			t.idle = append(t.idle, Lock{Subject: d.Subject, Stage: Unchanged, End: Drained})
+		}
+	}
+	return t
+}
+
+func (t *tally) grant(c Claim) {
+	t.holders[c.Node] = c
+	if c.Need != NodeOnly || t.table.Lock(c.Node) != nil || t.table.Drain(c.Node) != nil {
+		t.driven = append(t.driven, c.Subject)
+	}
+}
+
+// queues reports whether a claim waits for earlier ones. The claim on a node that already counts
+// does not, because those claims may wait for that node.
+func (t *tally) queues(c Claim) bool {
+	return c.Need == Capacity && !t.hasCountedLock(c.Node) && t.table.Drain(c.Node) == nil
+}
+
+func (t *tally) hasCountedLock(node string) bool {
+	lock := t.table.Lock(node)
+	return lock != nil && lock.Counts()
+}
+
+func (t *tally) all() []Subject { return slices.Concat(t.driven, subjectsOf(t.idle)) }
+
+// judge ignores the queue.
+func (t *tally) judge(c Claim) Verdict {
+	if holder, isHeld := t.holders[c.Node]; isHeld {
+		return Verdict{Reason: "another job has the node: " + holder.String(), Holder: &holder}
+	}
+	idle := t.idleLocksAgainst(c)
+	if drain := t.table.Drain(c.Node); drain != nil && drain.HasSlot {
+		c.Limits = Limits{Total: math.MaxInt} // only the rule for its role remains
+	}
+
+	if broken := c.findBrokenRule(subjectsOf(idle)); broken != nil {
+		isHarmless := func(e Lock) bool { return !slices.Contains(broken.nodes, e.Subject) }
+		return Verdict{Reason: broken.String(), Stuck: slices.DeleteFunc(idle, isHarmless), Setting: broken.setting}
+	}
+	if broken := c.findBrokenRule(slices.Concat(t.driven, subjectsOf(idle))); broken != nil {
+		return Verdict{Reason: broken.String()}
+	}
+	return Verdict{}
+}
+
+// idleLocksAgainst returns the locks without a driver that count against a claim.
+func (t *tally) idleLocksAgainst(c Claim) []Lock {
+	if c.Need != Capacity {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(t.idle), func(e Lock) bool { return !t.countsAgainst(e, c) })
+}
+
+// countsAgainst lets every node that is already out be repaired, whatever else is out.
+func (t *tally) countsAgainst(e Lock, c Claim) bool {
+	isPeer := e.Role == c.Role && e.Role != lifecycle.Worker
+	isBetweenVerbs := e.Rebuilds && e.End == HandedOver
+	isAlreadyOut := c.Degraded || !t.queues(c)
+	switch {
+	case e.End == Drained:
+		return !isAlreadyOut
+	case c.Degraded && !isPeer && !isBetweenVerbs:
+		return false
+	case !t.hasCountedLock(c.Node):
+		return true
+	}
+
+	// Of two nodes with locks, the one in the worse state goes first. So does a peer that an
+	// action may take down at any moment.
+	own := t.table.Lock(c.Node)
+	isPeerAtRisk := isPeer && e.MayRunAction() && !own.MayRunAction()
+	return e.severity() > own.severity() || isPeerAtRisk
+}
+
+// brokenRule is a rule that a claim would break, with the nodes that count for it.
+type brokenRule struct {
+	text    string
+	nodes   []Subject
+	setting string // see Verdict.Setting
+}
+
+func (r *brokenRule) String() string { return r.text + ": " + describe(r.nodes) }
+
+// findBrokenRule returns the first rule that the claim would break beside some nodes that are out,
+// or nil.
+func (c Claim) findBrokenRule(out []Subject) *brokenRule {
+	var ofRole, inZone, elsewhere []Subject
+	for _, s := range out {
+		if s.Role == c.Role && s.Role != lifecycle.Worker {
+			ofRole = append(ofRole, s)
+		}
+		if s.Zone == c.Zone {
+			inZone = append(inZone, s)
+		} else {
+			elsewhere = append(elsewhere, s)
+		}
+	}
+	switch limits := c.Limits; {
+	case len(ofRole) > 0 && (c.Need == Capacity || c.Need == Repair && c.Erases):
+		return &brokenRule{text: fmt.Sprintf("only one %s node may be out", c.Role), nodes: ofRole}
+	case c.Need != Capacity:
+	case len(out) >= limits.total():
+		text := fmt.Sprintf("the limit of unavailable nodes (%d) is used up", limits.total())
+		return &brokenRule{text: text, nodes: out, setting: "MaxUnavailable"}
+	case limits.InZone > 0 && len(inZone) >= limits.InZone:
+		text := fmt.Sprintf("the limit for the group %q is %d", c.Zone, limits.InZone)
+		return &brokenRule{text: text, nodes: inZone, setting: "MaxPerGroup"}
+	case limits.OneZone && len(elsewhere) > 0:
+		return &brokenRule{text: "only nodes of one group may be out", nodes: elsewhere}
+	}
+	return nil
+}
+
+func (l Limits) total() int { return max(l.Total, 1) }
+
+func subjectsOf(locks []Lock) (subjects []Subject) {
+	for _, e := range locks {
+		subjects = append(subjects, e.Subject)
+	}
+	return subjects
+}
+
+// String returns a text such as "worker1 (reboot, job 7 of alice)".
+func (s Subject) String() string {
+	if s.Actor == "" {
+		return fmt.Sprintf("%s (%s, job %s)", s.Node, s.Op, s.Job)
+	}
+	return fmt.Sprintf("%s (%s, job %s of %s)", s.Node, s.Op, s.Job, s.Actor)
+}
+
+func describe(nodes []Subject) string {
+	const maxNamed = 5
+	var names []string
+	for _, s := range nodes[:min(len(nodes), maxNamed)] {
+		names = append(names, s.String())
+	}
+	if more := len(nodes) - maxNamed; more > 0 {
+		names = append(names, fmt.Sprintf("and %d more", more))
+	}
+	return strings.Join(names, ", ")
+}

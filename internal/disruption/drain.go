@@ -1,0 +1,72 @@
+package disruption
+
+import (
+	"context"
+	"slices"
+
+	"github.com/ncnkit/lifecycle/internal/nodelist"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// Drain marks a node that a drain has cordoned. The node counts against the limits until anyone
+// uncordons it or deletes its Node. Unlike an [Lock], it has not failed, and needs no checks.
+//
+// The Node is the truth. The record only tells which Nodes to read, so that a claim needs no list
+// of all Nodes, and cannot miss a drain that ends at the same moment.
+type Drain struct {
+	Subject
+	// HasSlot is false if the node was down or degraded, so that the drain has bypassed the limits.
+	HasSlot bool `json:"hasSlot,omitempty"`
+	// WasCordoned means that the drain has found the node cordoned, and has kept that cordon.
+	WasCordoned bool `json:"wasCordoned,omitempty"`
+}
+
+// Drain returns the drain of a node, or nil.
+func (r Table) Drain(node string) *Drain {
+	return find(r.Drains, func(d Drain) bool { return d.Node == node })
+}
+
+// RemoveEndedDrains reads the Node of each drain, and removes the drains whose cordon is gone.
+func (r *Table) RemoveEndedDrains(ctx context.Context, api kube.Nodes) error {
+	var names []string
+	for _, d := range r.Drains {
+		names = append(names, d.Node)
+	}
+	nodes, err := nodelist.Named(ctx, api, names)
+	if err != nil {
+		return err
+	}
+
+	r.Drains = slices.DeleteFunc(r.Drains, func(d Drain) bool {
+		if holder := r.Holder(d.Node); holder != nil && holder.Op == d.Op {
+			return false // the drain may be about to cordon the node
+		}
+		node := find(nodes, func(n kube.Node) bool { return n.Name == d.Node })
+		return node == nil || !d.isInEffectOn(*node)
+	})
+	return nil
+}
+
+func (d Drain) isInEffectOn(n kube.Node) bool {
+	if d.WasCordoned {
+		return n.Unschedulable
+	}
+	return kube.CordonedInRun(n)
+}
+
+// RecordDrain marks the node as drained. Call it after [Hold.Keep], and before the cordon.
+//
+// Errors: those of Keep.
+func (h *Hold) RecordDrain(ctx context.Context, wasCordoned bool) error {
+	defer h.enter()()
+	return h.update(ctx, func(r *Table, c *Claim) error {
+		if err := h.checkOwnsNode(*r); err != nil {
+			return err
+		}
+		if r.Drain(c.Node) == nil {
+			hasSlot := c.Need == Capacity && !c.Degraded
+			r.Drains = append(r.Drains, Drain{Subject: c.Subject, HasSlot: hasSlot, WasCordoned: wasCordoned})
+		}
+		return nil
+	})
+}

@@ -1,0 +1,365 @@
+package disruption
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"reflect"
+	"sync/atomic"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/runenv"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// The causes of the Conflict with which a run learns that its node is no longer its own.
+const (
+	ErrDisplaced = lifecycle.Sentinel("another job has taken the node over")
+	ErrEnded     = lifecycle.Sentinel("another job or a person has ended the node's disruption")
+	ErrBusy      = lifecycle.Sentinel("another job has the node") // and may leave it unchanged
+)
+
+// Run identifies the run for which a [Hold] keeps its node.
+type Run struct {
+	Stamp        string
+	Need         Need
+	Inherited    *Lock  // the node's lock at planning, or nil
+	LockTableUID string // at planning
+	IsOver       bool   // other evidence than the lock table shows that the run's disruption has ended
+}
+
+// Hold is a driver's side of its claim. A Hold sends heartbeats from its first claim until Leave,
+// and is safe for concurrent use.
+type Hold struct {
+	api      kube.API
+	lastKeep atomic.Pointer[attempt] // nil before the first Keep
+	turn     chan struct{}           // a send locks the fields below, a receive unlocks them
+
+	claim     Claim // as the lock table should have it
+	run       Run
+	lock      *Lock     // as last written; nil before the run's first change
+	renewed   time.Time // start of the last write of a heartbeat; zero if the claim is in doubt
+	hasJoined bool      // the lock table has had the claim
+	deletedAt time.Time // when the lock table was last found deleted
+	lapses    lapseWatch
+	stopBeats func() // nil without heartbeats
+}
+
+// NewHold does no I/O.
+func NewHold(api kube.API) *Hold {
+	return &Hold{api: api, turn: make(chan struct{}, 1), claim: Claim{Driver: rand.Text()[:16]}}
+}
+
+func (h *Hold) enter() (unlock func()) {
+	h.turn <- struct{}{}
+	return func() { <-h.turn }
+}
+
+// Bind names the run. written is the lock that an earlier driver of the run has made, or nil.
+func (h *Hold) Bind(subject Subject, run Run, written *Lock) {
+	defer h.enter()()
+	h.claim.Subject, h.run, h.lock = subject, run, written
+}
+
+// Request is the input of [Hold.Try].
+type Request struct {
+	Subject
+	Need     Need
+	Erases   bool
+	Degraded bool // see [Claim]
+	Limits   Limits
+	// Unavailable nodes reduce Limits.Total, unless the lock table counts them itself.
+	Unavailable []string
+}
+
+// Try makes the claim, or keeps its place in the queue.
+func (h *Hold) Try(ctx context.Context, req Request) (v Verdict, err error) {
+	defer h.enter()()
+	h.claim.Subject = req.Subject
+	covers := func(c Claim) bool { return c.Granted && (c.Need == Capacity || req.Need != Capacity) }
+	if covers(h.claim) && h.isFresh() {
+		return Verdict{}, nil
+	}
+	err = h.update(ctx, func(r *Table, c *Claim) error {
+		if recorded := r.claimOf(c.Driver); recorded != nil && covers(*recorded) {
+			v, *c = Verdict{}, *recorded
+			return nil
+		}
+		c.Need, c.Erases, c.Degraded, c.Limits = req.Need, req.Erases, req.Degraded, req.Limits
+		if c.Need == Capacity {
+			if err := r.RemoveEndedDrains(ctx, h.api); err != nil {
+				return err
+			}
+		}
+		if !c.Degraded {
+			c.Limits.Total -= r.countUnrecorded(req.Unavailable, c.Node)
+		}
+
+		v = r.Decide(*c)
+		if c.Need == Capacity && isRecent(h.deletedAt) {
+			v = Verdict{Reason: "the lock table was deleted, and other drivers may not have entered their nodes again"}
+		}
+		if c.Granted = v.Reason == ""; c.Granted {
+			r.removeClaim(c.Driver) // the grant goes to the end
+			r.removeDeadWaiters(c.Node)
+		}
+		return nil
+	})
+	return v, err
+}
+
+// countUnrecorded returns the number of nodes, apart from own, that [Table.Decide] does not count.
+func (r Table) countUnrecorded(nodes []string, own string) (count int) {
+	for _, node := range nodes {
+		if node != own && !r.Counts(node) && r.Drain(node) == nil {
+			count++
+		}
+	}
+	return count
+}
+
+// Keep confirms that the node belongs to the run, which is about to change it or has done so, and
+// writes the lock unless that is nil. Keep does no I/O if the lock is the same as before, and the
+// last heartbeat is recent.
+//
+// Errors: Conflict with [ErrDisplaced], [ErrEnded] or [ErrBusy], and those of [Update].
+func (h *Hold) Keep(ctx context.Context, e *Lock) error {
+	defer h.enter()()
+	if e == nil {
+		e = h.lock
+	}
+	if h.claim.Stamp != "" && h.isFresh() && reflect.DeepEqual(e, h.lock) {
+		return nil
+	}
+	return h.keep(ctx, e)
+}
+
+func (h *Hold) keep(ctx context.Context, e *Lock) error {
+	began := time.Now()
+	err := h.update(ctx, func(r *Table, c *Claim) error {
+		if err := h.checkOwnsNode(*r); err != nil {
+			return err
+		}
+		if c.Need == Capacity && c.Stamp == "" && r.Holder(c.Node) == nil {
+			return lifecycle.Conflict.Errorf("%w, or had it: the reservation expired before the first change", ErrBusy)
+		}
+		c.Granted, c.Stamp, c.Need = true, h.run.Stamp, cmp.Or(c.Need, h.run.Need)
+		if e != nil && (e != h.lock || r.Lock(c.Node) == nil) { // a heartbeat overwrites nothing
+			r.SetLock(c.Node, e)
+		}
+		return nil
+	})
+	last := attempt{began: began}
+	switch earlier := h.lastKeep.Load(); {
+	case err == nil:
+		h.lock = e
+	case errors.Is(err, lifecycle.Conflict):
+		last.lost = err
+	case earlier != nil:
+		last.lost = earlier.lost
+	}
+	h.lastKeep.Store(&last)
+	h.startBeats(ctx)
+	return err
+}
+
+// attempt is the result of one look at the lock table.
+type attempt struct {
+	began time.Time
+	lost  error
+}
+
+// Check returns the Conflict of Keep, if the run is known to have lost its node. Check does no I/O
+// while the heartbeats go on, so that an API that hangs does not delay the power-on that it needs.
+func (h *Hold) Check(ctx context.Context) error {
+	last := h.lastKeep.Load()
+	if last == nil {
+		return nil
+	}
+	if last.lost == nil && isRecent(last.began) {
+		return nil
+	}
+	defer h.enter()()
+	if h.lastKeep.Load() == nil {
+		return nil
+	}
+	_ = h.keep(ctx, h.lock)
+	return h.lastKeep.Load().lost
+}
+
+// checkOwnsNode accepts a record that somebody has deleted, so that the run enters its node again.
+func (h *Hold) checkOwnsNode(r Table) error {
+	const advice = "continue this job to plan the node again"
+	lock, holder := r.Lock(h.claim.Node), r.Holder(h.claim.Node)
+	isInherited := lock != nil && h.run.Inherited != nil && lock.Stamp == h.run.Inherited.Stamp
+	switch {
+	case lock != nil && lock.Stamp != h.run.Stamp && !isInherited:
+		return lifecycle.Conflict.Errorf("%w (job %s); after its end, %s", ErrDisplaced, lock.Job, advice)
+	case holder != nil && holder.Driver != h.claim.Driver:
+		return lifecycle.Conflict.Errorf("%w (job %s); after its end, %s", ErrBusy, holder.Job, advice)
+	case lock == nil && h.lock != nil && h.run.IsOver,
+		lock == nil && h.lock != nil && r.UID != "" && (h.run.LockTableUID == "" || r.UID == h.run.LockTableUID):
+		return lifecycle.Conflict.Errorf("%w; %s", ErrEnded, advice)
+	}
+	return nil
+}
+
+// End removes the node's lock. Errors are those of Keep, without ErrEnded.
+func (h *Hold) End(ctx context.Context) error {
+	defer h.enter()()
+	h.lock = nil
+	return h.update(ctx, func(r *Table, c *Claim) error {
+		err := h.checkOwnsNode(*r)
+		r.SetLock(c.Node, nil)
+		return err
+	})
+}
+
+// Leave ends the heartbeats and the claim, also if ctx has ended. With undo, the node gets back the
+// lock that it had at planning. If the API does not answer, the claim lapses.
+func (h *Hold) Leave(ctx context.Context, undo bool) {
+	unlock := h.enter()
+	stop := h.stopBeats
+	unlock()
+	if stop != nil {
+		stop()
+	}
+	defer h.enter()()
+	if h.claim.Node == "" {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout/2)
+	defer cancel()
+	leave := func(r *Table) error {
+		h.succeedEarlierDriver(r)
+		r.removeClaim(h.claim.Driver)
+		if e := r.Lock(h.claim.Node); undo && e != nil && e.Stamp == h.run.Stamp {
+			r.SetLock(e.Node, h.run.Inherited)
+		}
+		return nil
+	}
+	for range 3 {
+		if _, err := Update(ctx, h.api, h.claim.Node, leave); !errors.Is(err, lifecycle.Unavailable) {
+			break
+		}
+	}
+	h.claim, h.run, h.lock = Claim{Driver: h.claim.Driver}, Run{}, nil
+	h.renewed, h.hasJoined, h.stopBeats = time.Time{}, false, nil
+	h.lastKeep.Store(nil)
+}
+
+// IsRecorded reads the lock table, and reports whether this driver has the node.
+func (h *Hold) IsRecorded(ctx context.Context) bool {
+	defer h.enter()()
+	r, err := Read(context.WithValue(ctx, runenv.ClaimKey{}, h.claim.Node), h.api)
+	holder := r.Holder(h.claim.Node)
+	return err == nil && holder != nil && holder.Driver == h.claim.Driver && h.checkOwnsNode(r) == nil
+}
+
+// IsFresh reports whether the last heartbeat is so recent that no other driver can have the node.
+func (h *Hold) IsFresh() bool {
+	defer h.enter()()
+	return h.claim.Granted && h.isFresh()
+}
+
+func (h *Hold) isFresh() bool { return isRecent(h.renewed) }
+
+// isRecent also asks the wall clock, because the monotonic one stops while the machine is
+// suspended.
+func isRecent(t time.Time) bool {
+	return time.Since(t) < trustedFor && time.Since(t.Round(0)) < trustedFor
+}
+
+// update changes the lock table and the own claim, with a heartbeat if the claim is new or not
+// recent.
+func (h *Hold) update(ctx context.Context, change func(*Table, *Claim) error) error {
+	began := time.Now()
+	isBeatDue := !h.isFresh() || began.Sub(h.renewed) >= BeatInterval
+	var claim Claim
+	r, err := Update(ctx, h.api, h.claim.Node, func(r *Table) error {
+		h.lapses.removeLapsedClaims(r, h.claim.Driver, time.Now())
+		h.succeedEarlierDriver(r)
+		if h.hasJoined && h.run.LockTableUID != "" && r.UID != h.run.LockTableUID {
+			h.deletedAt = began
+		}
+		claim = h.claim
+		if err := change(r, &claim); err != nil {
+			return err
+		}
+		if isBeatDue {
+			claim.Beat, claim.Renewed = h.claim.Beat+1, began.UTC().Truncate(time.Second)
+		}
+		r.setClaim(claim)
+		return nil
+	})
+	switch {
+	case errors.Is(err, lifecycle.Conflict):
+		h.renewed = time.Time{}
+		return err
+	case err != nil:
+		h.lapses.restart()
+		if isBeatDue { // the write may have happened
+			h.claim.Beat++
+		}
+		return err
+	case isBeatDue:
+		h.renewed = began
+	}
+	h.claim, h.hasJoined, h.run.LockTableUID = claim, true, r.UID
+	h.startBeats(ctx)
+	return nil
+}
+
+// succeedEarlierDriver takes over the claim of the driver from which the journal has passed the job
+// on. A job of another journal can have the same ID, and keeps a claim under which it has changed
+// something.
+func (h *Hold) succeedEarlierDriver(r *Table) {
+	if h.hasJoined || r.claimOf(h.claim.Driver) != nil {
+		return
+	}
+	earlier := find(r.Claims, func(c Claim) bool {
+		return c.Node == h.claim.Node && c.Job == h.claim.Job && (c.Stamp == "" || c.Stamp == h.run.Stamp)
+	})
+	if earlier != nil {
+		earlier.Driver = h.claim.Driver
+	}
+}
+
+func (h *Hold) startBeats(ctx context.Context) {
+	if h.stopBeats != nil {
+		return
+	}
+	ctx, cancel := context.WithCancel(runenv.OutsideRun(context.WithoutCancel(ctx)))
+	stopped := make(chan struct{})
+	h.stopBeats = func() {
+		cancel()
+		<-stopped
+	}
+	// Drivers that have begun together must not collide at each heartbeat.
+	interval := BeatInterval/3 + jitter(h.claim.Node, BeatInterval/100)
+	go func() {
+		defer close(stopped)
+		for clock.Sleep(ctx, interval) == nil {
+			_ = guard.Call("the heartbeat", func() error { return h.beatIfDue(ctx) }) // Keep reports the effect
+		}
+	}()
+}
+
+func (h *Hold) beatIfDue(ctx context.Context) error {
+	defer h.enter()()
+	switch {
+	case time.Since(h.renewed) < BeatInterval:
+		return nil
+	case h.lastKeep.Load() != nil:
+		return h.keep(ctx, h.lock)
+	}
+	return h.update(ctx, func(r *Table, c *Claim) error {
+		recorded := r.claimOf(c.Driver)
+		c.Granted = recorded != nil && recorded.Granted // a lapsed claim has to queue again
+		return nil
+	})
+}

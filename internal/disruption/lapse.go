@@ -1,0 +1,57 @@
+package disruption
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// BeatInterval is the time between two heartbeats of a driver.
+	BeatInterval = 30 * time.Second
+	// LapseAfter is the time without a heartbeat after which another driver removes a claim.
+	LapseAfter = 4 * BeatInterval
+	// trustedFor is the time after its heartbeat in which a driver relies on its claim.
+	trustedFor = LapseAfter / 2
+)
+
+// lapseWatch finds the claims of dead drivers. As in Kubernetes' leader election, no clocks of two
+// machines are compared: a claim lapses after this driver has seen one beat for LapseAfter.
+type lapseWatch struct {
+	seen     map[beat]time.Time // when first
+	lastLook time.Time
+}
+
+type beat struct {
+	driver string
+	number int
+}
+
+// restart forgets all observations, because time without the API does not count.
+func (w *lapseWatch) restart() { w.seen = nil }
+
+func (w *lapseWatch) removeLapsedClaims(r *Table, ownDriver string, now time.Time) {
+	if now.Sub(w.lastLook) > trustedFor {
+		w.restart()
+	}
+	seen := make(map[beat]time.Time, len(r.Claims))
+	r.Claims = slices.DeleteFunc(r.Claims, func(c Claim) bool {
+		since, isKnown := w.seen[beat{c.Driver, c.Beat}]
+		if !isKnown {
+			since = now
+		}
+		seen[beat{c.Driver, c.Beat}] = since
+		return c.Driver != ownDriver && now.Sub(since) >= LapseAfter
+	})
+	w.seen, w.lastLook = seen, now
+}
+
+// SeemsDead judges a heartbeat by the clocks of two machines, so safety must not depend on it.
+func SeemsDead(renewed time.Time) bool { return time.Since(renewed) >= LapseAfter }
+
+// removeDeadWaiters tidies the queue for a node, which a short job would not watch for long enough.
+// A driver that is alive after all queues again.
+func (r *Table) removeDeadWaiters(node string) {
+	r.Claims = slices.DeleteFunc(r.Claims, func(c Claim) bool {
+		return c.Node == node && !c.Granted && SeemsDead(c.Renewed)
+	})
+}

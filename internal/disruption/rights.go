@@ -1,0 +1,57 @@
+package disruption
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// The API server authorizes a request before it validates the object. So a write with an invalid
+// label shows a right, and changes nothing.
+func invalidLabels() map[string]string { return map[string]string{"": "lifecycle-checks-its-rights"} }
+
+// CheckRights returns an error unless the client can read, create and update the lock table.
+func CheckRights(ctx context.Context, api kube.API) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	if _, _, err := read(ctx, api); err != nil {
+		return err
+	}
+	absent := kube.Meta{Labels: invalidLabels()}
+	return errors.Join(
+		checkAuthorized("create the lock table", write(ctx, api, absent, Table{})),
+		CheckMayUpdate(ctx, api))
+}
+
+// CheckMayUpdate returns an error unless the client can update the lock table.
+func CheckMayUpdate(ctx context.Context, api kube.API) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	stale := kube.Meta{Labels: invalidLabels(), UID: "none", Version: "1"}
+	return checkAuthorized("update the lock table", write(ctx, api, stale, Table{}), lifecycle.NotFound)
+}
+
+// CheckMayCreateNodes returns an error unless the client can create the Node of a rebuilt node.
+func CheckMayCreateNodes(ctx context.Context, api kube.API) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	probe := kube.Node{Meta: kube.Meta{Name: "lifecycle-probe", Labels: invalidLabels()}}
+	return checkAuthorized("create Nodes", api.CreateNode(ctx, probe))
+}
+
+// checkAuthorized accepts the rejections that come after the authorization.
+func checkAuthorized(action string, answer error, more ...lifecycle.Kind) error {
+	switch kind := lifecycle.KindOf(answer); {
+	case answer == nil:
+		return lifecycle.Internal.Errorf("the API has accepted an invalid request to %s", action)
+	case kind == lifecycle.Invalid, kind == lifecycle.Conflict, slices.Contains(more, kind):
+		return nil
+	case kind == lifecycle.Unknown: // an invalid write cannot have had an effect
+		return lifecycle.Unavailable.Errorf("cannot %s: %s", action, answer.Error())
+	}
+	return fmt.Errorf("cannot %s: %w", action, answer)
+}

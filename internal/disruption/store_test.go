@@ -1,0 +1,86 @@
+package disruption_test
+
+import (
+	"context"
+	"encoding/json"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/disruption"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+var corruptTables = []string{"", "{", "[]", `{"newer":1}`, `{"locks":[{"newer":1}]}`, `{},"locks":[{}]}`}
+
+func toJSON(t testing.TB, v any) []byte {
+	text, err := json.Marshal(v)
+	require.NoError(t, err)
+	return text
+}
+
+func newManifest(t testing.TB, table string) []byte {
+	return toJSON(t, map[string]any{
+		"apiVersion": "v1", "kind": "ConfigMap", "metadata": map[string]string{"name": disruption.Name},
+		"data": map[string]string{"locks.json": table},
+	})
+}
+
+func TestDamagedLockTableIsNotOverwritten(t *testing.T) {
+	for _, table := range corruptTables {
+		withWorld(t, func(t *testing.T, w world) {
+			d := w.newDriver("1", "wa1")
+			require.NoError(t, w.Kube().CreateObject(t.Context(), disruption.Query(), newManifest(t, table)))
+			require.Equal(t, string(lifecycle.Precondition), d.try(), table)
+			d.Leave(t.Context(), true)
+			_, err := disruption.Read(t.Context(), w.Kube())
+			require.ErrorContains(t, err, "delete configmap", table)
+		})
+	}
+}
+
+type emptyReply struct{ kube.API }
+
+func (emptyReply) Objects(context.Context, kube.ObjectQuery) ([]kube.Object, error) { return nil, nil }
+
+func TestEmptyReplyIsNotAnEmptyLockTable(t *testing.T) {
+	_, err := disruption.Read(t.Context(), emptyReply{})
+	require.ErrorIs(t, err, lifecycle.Unavailable)
+}
+
+// FuzzDecode checks that any text is refused, or gives a record that can be written back.
+func FuzzDecode(f *testing.F) {
+	f.Add(string(toJSON(f, with(held("ma1"), claim("wa1", 2, oneZone), failed("mb1", disruption.Debt{MayRun: true})))))
+	for _, table := range corruptTables {
+		f.Add(table)
+	}
+	f.Fuzz(func(t *testing.T, table string) {
+		r, err := disruption.Decode(newManifest(t, table))
+		if err != nil {
+			require.ErrorIs(t, err, lifecycle.Precondition)
+			require.Zero(t, r)
+			return
+		}
+		written := string(toJSON(t, r))
+		again, err := disruption.Decode(newManifest(t, written))
+		require.NoError(t, err)
+		for _, c := range r.Claims {
+			require.Equal(t, r.Decide(c).Reason, again.Decide(c).Reason)
+		}
+		require.Equal(t, written, string(toJSON(t, again)))
+	})
+}
+
+func TestDeniedWriteNamesTheRole(t *testing.T) {
+	withWorld(t, func(t *testing.T, w world) {
+		w.Fail(fakes.Match{Op: fakes.KubeCreateObject}, lifecycle.Denied)
+		_, err := disruption.Update(t.Context(), w.Kube(), "1", func(r *disruption.Table) error {
+			r.Locks = []disruption.Lock{{}}
+			return nil
+		})
+		require.ErrorIs(t, err, lifecycle.Denied)
+		require.ErrorContains(t, err, "Role lifecycle-maintenance-locks in kube-system")
+	})
+}

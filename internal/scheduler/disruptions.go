@@ -1,0 +1,67 @@
+package scheduler
+
+import (
+	"context"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// readExtent selects the hosts whose availability is read.
+type readExtent int
+
+const (
+	readNoHosts readExtent = iota
+	readUnavailableHosts
+	readAllHosts
+)
+
+type disruptionReads struct {
+	read      readExtent // since the driver last woke up
+	hasListed bool       // Unavailable has answered, and no read has failed since
+}
+
+// refreshDisruptions reads the disruptions on which a decision depends, and reports whether to
+// decide again.
+func (d *driver) refreshDisruptions(ctx context.Context, next Decision) bool {
+	needed := d.extentNeededBy(next)
+	if needed <= d.disruptions.read {
+		return false
+	}
+	d.disruptions.read = needed
+	reader := *d.rollout
+	if needed == readUnavailableHosts {
+		reader.Unavailable = func(ctx context.Context) ([]lifecycle.Disruption, error) {
+			return d.rollout.StillUnavailable(ctx, d.state.listUnavailableHosts())
+		}
+	}
+	if d.stopCause == nil && d.state.hasWaitingHost() {
+		reader.fetchDisruptions(ctx, d.rules.Policy, &d.state, d.index)
+		d.disruptions.hasListed = d.state.DisruptionError == ""
+	}
+	return true
+}
+
+// extentNeededBy asks for all hosts before a start or a halt. A wait ends by the return of a host.
+func (d *driver) extentNeededBy(next Decision) readExtent {
+	if d.rollout.Unavailable == nil || !d.rules.dependsOnDisruptions(&d.state, next) {
+		return readNoHosts
+	}
+	waits := len(next.Start) == 0 || next.Start[0] == d.turn.host && !d.turn.isTaken
+	if waits && next.Halt == "" && d.disruptions.hasListed && d.rollout.StillUnavailable != nil {
+		return readUnavailableHosts
+	}
+	return readAllHosts
+}
+
+// listUnavailableHosts leaves out the running hosts.
+func (s *State) listUnavailableHosts() (hosts []string) {
+	for i := range s.Hosts {
+		if h := &s.Hosts[i]; h.Disruption != nil && !h.isRunning() {
+			hosts = append(hosts, h.Host)
+		}
+	}
+	for _, o := range s.OtherDisruptions {
+		hosts = append(hosts, o.Host)
+	}
+	return hosts
+}

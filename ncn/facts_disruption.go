@@ -1,0 +1,106 @@
+package ncn
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/disruption"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// disruptionFacts are what the lock table had on the node at planning.
+type disruptionFacts struct {
+	Lock         *disruption.Lock `json:"lock,omitempty"` // which the run inherits
+	LockTableUID string           `json:"lockTableUID,omitempty"`
+	// LockTableUnread means that the plan is a repair, and was made without the lock table.
+	LockTableUnread bool `json:"lockTableUnread,omitempty"`
+	// HasUnknownDebts means that the lock table was unread, and that a run has left the node out.
+	HasUnknownDebts bool `json:"hasUnknownDebts,omitempty"`
+	// LaterChecks are owed after a power operation, which does not ask them itself.
+	LaterChecks []selected `json:"laterChecks,omitempty"`
+	// AwaitsLaterVerb means that the node is between two verbs of a rebuild, so that a reboot or a
+	// maintenance does not end its disruption.
+	AwaitsLaterVerb bool `json:"awaitsLaterVerb,omitempty"`
+	// RestartedByHand means that an action of the phase Booted has run in an earlier boot, and that
+	// no run has ended that boot.
+	RestartedByHand bool `json:"restartedByHand,omitempty"`
+}
+
+// debts returns what the node owes.
+func (f disruptionFacts) debts() []disruption.Debt {
+	if f.Lock == nil {
+		return nil
+	}
+	return f.Lock.Owes
+}
+
+// isUnproven reports whether a run has changed the node, and has not returned it.
+func (f disruptionFacts) isUnproven() bool {
+	return f.Lock != nil && f.Lock.Stage == disruption.Changed
+}
+
+func (s selected) asDebt() disruption.Debt {
+	d := disruption.Debt{
+		Name: s.Name, Phase: string(s.Phase), Before: string(s.Before), Platform: s.Platform, Mandatory: s.Mandatory,
+	}
+	if len(s.Params) > 0 {
+		d.Params, _ = json.Marshal(s.Params) // the plan has stored them as JSON
+	}
+	return d
+}
+
+func selectedOf(d disruption.Debt) selected {
+	s := selected{
+		Use: Use{Name: d.Name}, Phase: Phase(d.Phase), Before: Moment(d.Before),
+		Platform: d.Platform, Mandatory: d.Mandatory,
+	}
+	_ = decodeKeepingNumbers(d.Params, &s.Params) // fails if there are none
+	return s
+}
+
+// covers reports whether the plan has the action or check of a debt. Only a request that names an
+// action replaces its parameters.
+func (f planFacts) covers(d disruption.Debt) bool {
+	if d.IsAction() {
+		return slices.ContainsFunc(f.Actions, func(a plannedAction) bool {
+			return a.Name == d.Name && (a.Named || d.Params == nil)
+		})
+	}
+	isOwed := func(c selected) bool { return c.Name == d.Name && c.Before == Moment(d.Before) }
+	return slices.ContainsFunc(f.allChecks(), isOwed)
+}
+
+// newDebtError refuses a plan that lacks what the node owes.
+func newDebtError(e *disruption.Lock, d disruption.Debt) error {
+	owed := selectedOf(d)
+	problem := "has not succeeded since"
+	if d.Paid {
+		problem = "has to follow each boot"
+	}
+	return owed.nameWaiver(lifecycle.Precondition.Errorf(
+		"job %s has changed the node, and %s %s; continue that job with the program that submitted it",
+		e.Job, owed, problem))
+}
+
+// newLostLockError takes the owner of the node's cordon, or "".
+func newLostLockError(node, owner string) error {
+	if id, ok := journal.JobOfRun(owner, node); ok {
+		owner = "job " + id
+	}
+	return lifecycle.Precondition.Errorf("%s has left the node out of service, and the lock table lacks "+
+		"its pending work; continue that job, or look at the node and release it by force (operation release)",
+		cmp.Or(owner, "a job"))
+}
+
+// setCheckParams gives parameters to each check of a name that has none.
+func (f *planFacts) setCheckParams(name string, params map[string]any) {
+	for _, checks := range [][]selected{f.PlatformChecks, f.Checks} {
+		for i, c := range checks {
+			if c.Name == name && len(c.Params) == 0 {
+				checks[i].Params = params
+			}
+		}
+	}
+}

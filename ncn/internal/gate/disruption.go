@@ -1,0 +1,209 @@
+package gate
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/disruption"
+	"github.com/ncnkit/lifecycle/internal/stepid"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+const (
+	detachTimeout  = 10 * time.Minute // Kubernetes detaches by force after 6 minutes
+	recheckTimeout = 3 * time.Minute  // for temporary blockers right before an effect; outlasts a probe
+)
+
+// Disruption makes the steps and checks that take one node out of service, and return it.
+type Disruption struct {
+	Cluster     Cluster
+	Node        lifecycle.Node
+	BackTimeout time.Duration
+	drains      bool
+}
+
+// NewDisruption returns the disruption of a plan without a drain, which refuses a node that has
+// pods.
+func NewDisruption(c Cluster, node lifecycle.Node, backTimeout time.Duration) Disruption {
+	c.KeepsControlPlane = true
+	return Disruption{Cluster: c, Node: node, BackTimeout: backTimeout}
+}
+
+// WithDrain returns the disruption of a plan that drains the node.
+func (o Disruption) WithDrain() Disruption {
+	o.drains, o.Cluster.KeepsControlPlane = true, false
+	return o
+}
+
+// CanSpare is [Cluster.CanSpare] for the node.
+func (o Disruption) CanSpare(ctx context.Context) error { return o.Cluster.CanSpare(ctx, o.Node) }
+
+// MayGoDown is [Cluster.MayGoDown] for the node.
+func (o Disruption) MayGoDown(ctx context.Context) error { return o.Cluster.MayGoDown(ctx, o.Node) }
+
+// PrecheckCapacity is CanSpare without temporary blockers, which a run waits for.
+func (o Disruption) PrecheckCapacity(ctx context.Context) error {
+	return ignoreTemporary(o.CanSpare(ctx))
+}
+
+// PrecheckEviction is [Cluster.CheckEvictable] without temporary blockers.
+func (o Disruption) PrecheckEviction(ctx context.Context) error {
+	return ignoreTemporary(o.Cluster.CheckEvictable(ctx, o.Node))
+}
+
+// PrecheckShutdown is MayGoDown without temporary blockers. Pods are ignored if the plan drains the
+// node.
+func (o Disruption) PrecheckShutdown(ctx context.Context) error {
+	if o.drains {
+		return o.PrecheckCapacity(ctx)
+	}
+	return ignoreTemporary(o.MayGoDown(ctx))
+}
+
+func ignoreTemporary(err error) error {
+	if IsTemporaryBlocker(err) {
+		return nil
+	}
+	return err
+}
+
+// WaitForCapacity waits until the cluster can do without the node, whatever the blocker.
+func (o Disruption) WaitForCapacity(ctx context.Context) error {
+	return lifecycle.Wait(ctx, o.describeCapacityWait(), o.Cluster.PollInterval, o.Cluster.Timeouts.ForCapacity(),
+		func(ctx context.Context) (bool, string, error) {
+			err := o.canSpareAfterEarlierClaims(ctx)
+			if errors.As(err, new(*Blocker)) {
+				return false, err.Error(), lifecycle.SafePoint(ctx)
+			}
+			return err == nil, "", err
+		})
+}
+
+// canSpareAfterEarlierClaims does not count on a worker that has got its turn first, and may not be
+// cordoned yet. So two workers never count on each other.
+func (o Disruption) canSpareAfterEarlierClaims(ctx context.Context) error {
+	if o.Node.Role == lifecycle.Worker {
+		table, err := disruption.Read(ctx, o.Cluster.Kube)
+		if lifecycle.KindOf(err).Temporary() { // with a damaged lock table, only nodes that are down get here
+			return err
+		}
+		o.Cluster.leaving = table.GrantedBefore(o.Node.Name)
+	}
+	return o.CanSpare(ctx)
+}
+
+// describeCapacityWait describes the condition of WaitForCapacity, for progress messages.
+func (o Disruption) describeCapacityWait() string {
+	if o.Node.Role == lifecycle.Master {
+		return "every other master to be in service before " + o.Node.Name + " is drained"
+	}
+	return "another worker to take the pods of " + o.Node.Name
+}
+
+func (o Disruption) waitForGate(
+	ctx context.Context, what string, timeout time.Duration, check func(context.Context, lifecycle.Node) error,
+) error {
+	return o.Cluster.WaitUntilUnblocked(ctx, what, timeout,
+		func(ctx context.Context) error { return check(ctx, o.Node) })
+}
+
+// WaitCanSpareStep waits until the other nodes of the role, etcd and Ceph can do without the node.
+func (o Disruption) WaitCanSpareStep() lifecycle.Step {
+	timeout := o.Cluster.Timeouts.ForServices()
+	if o.Node.Role == lifecycle.Worker {
+		timeout = o.Cluster.Timeouts.ForCapacity()
+	}
+	return lifecycle.Step{
+		ID: stepid.WaitCapacity, Effect: lifecycle.Read, Timeout: timeout + time.Minute,
+		Summary: "wait until the cluster can do without " + o.Node.Name,
+		Help:    "Bring back the node that the reason names.",
+		Precondition: func(ctx context.Context) error {
+			if lifecycle.InDryRun(ctx) { // shows what the run would wait for
+				return o.Cluster.CheckCanStartMaintenance(ctx, o.Node)
+			}
+			return nil
+		},
+		Do: func(ctx context.Context) error {
+			return o.waitForGate(ctx, "the cluster to be able to do without "+o.Node.Name, timeout,
+				o.Cluster.CheckCanStartMaintenance)
+		},
+	}
+}
+
+// WaitMayGoDownStep waits for the gate, after the checks in before.
+func (o Disruption) WaitMayGoDownStep(before ...step.Check) lifecycle.Step {
+	return lifecycle.Step{
+		ID: stepid.SafeToStop, Effect: lifecycle.Read, Timeout: detachTimeout + time.Minute,
+		Summary:      "wait until " + o.Node.Name + " has no pods and no volumes, and can be spared",
+		Help:         "Evict the pods that the reason names, or find out why their volumes are still attached.",
+		Precondition: step.ChainChecks(before...),
+		Do: func(ctx context.Context) error {
+			return o.waitForGate(ctx, o.Node.Name+" to be ready to go down", detachTimeout, o.Cluster.MayGoDown)
+		},
+	}
+}
+
+// RecheckMayGoDown asks the gate again right before an effect, because the run may have been
+// interrupted.
+func (o Disruption) RecheckMayGoDown(ctx context.Context) error {
+	if lifecycle.InDryRun(ctx) {
+		if o.drains {
+			return lifecycle.NotYet
+		}
+		return o.Cluster.MayGoDown(ctx, o.Node)
+	}
+	var last error
+	err := o.Cluster.WaitUntilUnblocked(ctx, o.Node.Name+" to be ready to go down", recheckTimeout,
+		func(ctx context.Context) error {
+			err := o.Cluster.MayGoDown(ctx, o.Node)
+			if ctx.Err() == nil {
+				last = err
+			}
+			return err
+		})
+	if errors.Is(err, lifecycle.Timeout) && IsTemporaryBlocker(last) {
+		err = last // the run would retry a Timeout
+	}
+	return err
+}
+
+// WaitBackInServiceStep waits until the node works on a steady boot.
+func (o Disruption) WaitBackInServiceStep(up *Uptime) lifecycle.Step {
+	return lifecycle.Step{
+		ID: stepid.WaitHealthy, Effect: lifecycle.Read, Timeout: o.BackTimeout + time.Minute,
+		Summary: "wait until " + o.Node.Name + " is up, and healthy in the cluster",
+		Help:    "The node stays cordoned. Repair it, then continue the job.",
+		Do:      func(ctx context.Context) error { return o.Cluster.WaitBackInService(ctx, o.Node, up, o.BackTimeout) },
+	}
+}
+
+// WaitStablyUpStep waits for a node that an action may have restarted. A wiped node counts as up,
+// because only its rebuild can repair it.
+func (o Disruption) WaitStablyUpStep(id string) lifecycle.Step {
+	inspect := o.Cluster.Inspect
+	o.Cluster.Inspect = func(ctx context.Context, node lifecycle.Node) (Machine, error) {
+		m, err := inspect(ctx, node)
+		m.Wiped = false
+		return m, err
+	}
+	return lifecycle.Step{
+		ID: id, Effect: lifecycle.Read, Timeout: o.BackTimeout + time.Minute,
+		Summary: "wait until " + o.Node.Name + " is up, in case the action has restarted it",
+		Help:    "Check the node's console, then continue the job.",
+		Do:      func(ctx context.Context) error { return o.Cluster.WaitNodeStablyUp(ctx, o.Node, o.BackTimeout) },
+	}
+}
+
+// WaitEtcdMemberHealthyStep waits until a master is healthy in etcd.
+func (o Disruption) WaitEtcdMemberHealthyStep() lifecycle.Step {
+	return lifecycle.Step{
+		ID: "etcd-member", Effect: lifecycle.Read, Timeout: max(o.BackTimeout, step.BootTimeout),
+		Summary: "wait until " + o.Node.Name + " is healthy in etcd",
+		Help:    "Check the log of etcd on the node.",
+		Do: func(ctx context.Context) error {
+			return o.Cluster.WaitEtcdMemberHealthy(ctx, o.Node, max(o.BackTimeout, step.BootTimeout))
+		},
+	}
+}

@@ -1,0 +1,234 @@
+package ncn
+
+import (
+	"context"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// This file has the parts of the procedure that all roles and operations share, in their order.
+
+// prepareDisruption adds what comes before every disruption, while the node serves.
+func prepareDisruption(r *runbook) {
+	r.checkBefore(Disruption)
+	r.phase(BeforeDisruption, nil, nil)
+	r.changes = nil
+}
+
+// omitDisruption is prepareDisruption and waitUntilSpared for a node that is out of service
+// already.
+func omitDisruption(r *runbook) {
+	r.omitMoments(Planning, Disruption, Shutdown)
+	r.omitPhases(BeforeDisruption, Drained)
+}
+
+// precheckEviction returns the planning check of a drain, which also fills in the forecast.
+func (r *runbook) precheckEviction(disruption gate.Disruption) step.Check {
+	disruption.Cluster.OnPrediction = func(p *kube.Prediction) {
+		for _, pod := range p.BlockedPods() {
+			if slices.ContainsFunc(pod.Budgets, func(b kube.BudgetStatus) bool { return b.NeverAllows }) {
+				r.unevictable = append(r.unevictable, pod)
+			}
+		}
+	}
+	return disruption.PrecheckEviction
+}
+
+// takeOut drains a master or worker, waits until the cluster can spare it, and adds the phase
+// Drained. The checks in before precede the drain.
+func (n nodeComponents) takeOut(r *runbook, before ...step.Check) {
+	r.addDrain(n.drain.CordonAndEvictStep(before...))
+	n.waitUntilSpared(r, n.drain.Disruption)
+	n.phaseDrained(r, n.drain.CheckCordoned, n.drain.Disruption.RecheckMayGoDown)
+}
+
+// waitUntilSpared waits until an empty node may go down. The checks in before precede the wait.
+func (n nodeComponents) waitUntilSpared(r *runbook, disruption gate.Disruption, before ...step.Check) {
+	r.checkBefore(Shutdown)
+	r.addSteps(disruption.WaitMayGoDownStep(before...))
+}
+
+// phaseDrained adds the actions on a node that is out of service. Each may restart the node, so the
+// gate is asked again before each, and the node must be up after each.
+func (n nodeComponents) phaseDrained(r *runbook, mayGoDown ...step.Check) {
+	if r.barsPods() && n.machine.Node.Role != lifecycle.Storage {
+		r.addHarmlessSteps(r.newService().TaintStep())
+	}
+	gate := step.ChainChecks(step.SkipRestInDryRun, step.ChainChecks(mayGoDown...))
+	r.phase(Drained, gate, func(action string) []lifecycle.Step {
+		if n.machine.BootID == "" { // the node did not answer at planning
+			return nil
+		}
+		return []lifecycle.Step{n.disruption.WaitStablyUpStep("up-after-" + action)}
+	})
+}
+
+// phaseOff adds the actions on a node that is off.
+func (n nodeComponents) phaseOff(r *runbook) {
+	r.phase(Off, step.ChainChecks(step.SkipRestInDryRun, n.checkStillOff), nil)
+}
+
+func (n nodeComponents) checkStillOff(ctx context.Context) error {
+	isOff, err := n.bmc.IsOff(ctx)
+	if err == nil && !isOff {
+		return lifecycle.Precondition.Errorf("somebody has turned the node on; continue the job to plan it again")
+	}
+	return err
+}
+
+// awaitBoot waits for the boot that the run has started. The minimum uptime counts from there.
+func (n nodeComponents) awaitBoot(r *runbook) {
+	steps := n.restart.WaitForBootSteps()
+	last := len(steps) - 1
+	steps[last] = r.uptime.StartAfter(steps[last], n.disruption)
+	r.addSteps(steps...)
+}
+
+// prove waits until the node is back, so that no check sees its old state, and adds the checks for
+// the return to service.
+func (n nodeComponents) prove(r *runbook) {
+	beginProof(r)
+	r.addProofs(n.disruption.WaitBackInServiceStep(r.uptime))
+	r.checkBefore(Return)
+}
+
+// returnToService uncordons a master or worker, adds the steps in then, and waits until the next
+// node may go. No other function lets a node that a run has changed take pods again.
+func (n nodeComponents) returnToService(r *runbook, then ...lifecycle.Step) {
+	r.watchCordonDuringProof()
+	r.returns = true
+	r.addGuardedStep(r.newService().ReturnStep(r.checkOwesNothing))
+	for _, s := range then {
+		r.addGuardedStep(s)
+	}
+	r.checkBefore(NextNode)
+}
+
+func (r *runbook) newService() kubenode.Service {
+	s, f := r.site, r.facts
+	node := kubenode.Node{API: s.Kube, Machine: f.newMachine(s), CordonedByRun: f.Kube.CordonedByRun}
+	return kubenode.Service{Node: node, OwnsCordon: r.ownsCordon, ConfirmClaim: r.confirmClaim, Stability: r.stability}
+}
+
+// barsPods reports whether the plan's changes keep pods from the node until it is proven. The
+// caller of a mere power operation has drained the node, and decides when it takes pods again.
+func (r *runbook) barsPods() bool {
+	p := r.procedure
+	leavesSystemAlone := p.spec.Op.isOneOf(OpPowerOff, OpPowerCycle, OpPrepareEtcd) && !p.facts.hasPendingAction()
+	return r.isDisruption && !leavesSystemAlone
+}
+
+// beginProof lifts the taint of a node that is up again, unless the runbook has done so.
+func beginProof(r *runbook) {
+	f := r.facts
+	isBarred := r.barsPods() || f.isUnproven() && f.Lock.Barred
+	if r.proofFrom == 0 && isBarred && f.Node.Role != lifecycle.Storage {
+		r.addHarmlessSteps(r.newService().UntaintStep())
+		r.proofFrom = len(r.steps)
+	}
+}
+
+// watchCordonDuringProof covers the steps since beginProof.
+func (r *runbook) watchCordonDuringProof() {
+	if r.proofFrom > 0 {
+		r.newService().KeepCordonedDuring(r.steps[r.proofFrom:])
+	}
+}
+
+// phaseBooted adds the actions on a node that is up again.
+func phaseBooted(r *runbook) {
+	beginProof(r)
+	r.phase(Booted, nil, nil)
+}
+
+// beginFinishing begins the rest of a rebuild that has already installed the node.
+func (n nodeComponents) beginFinishing(r *runbook) {
+	omitDisruption(r)
+	r.isDisruption = true
+	r.omitPhases(Off)
+	r.addSteps(n.machine.VerifyIdentityStep())
+	n.clearLeftOverride(r)
+}
+
+// identifyByBMCStep is the first step for a node that does not answer.
+func (n nodeComponents) identifyByBMCStep() lifecycle.Step {
+	return n.bmc.IdentifyUnreachableNodeStep(n.disruption.Cluster.Inventory, n.recovery.Record.UUID)
+}
+
+// armWhileOffStep arms a node whose disks no wipe has checked. The checks in before run first.
+func (n nodeComponents) armWhileOffStep(before ...step.Check) lifecycle.Step {
+	arm := n.install.armStep()
+	arm.Precondition = step.ChainChecks(step.SkipRestInDryRun, step.ChainChecks(before...), n.bmc.CheckOff)
+	return arm
+}
+
+// awaitNetworkBoot waits for the boot after a power-on. A new installation spends the permit.
+func (n nodeComponents) awaitNetworkBoot(r *runbook) {
+	installs := r.isUnderPermit
+	r.isUnderPermit = false
+	n.awaitBootScriptFetch(r)
+	if installs {
+		n.awaitInstalledSystem(r)
+	} else {
+		n.awaitBoot(r)
+	}
+}
+
+func (n nodeComponents) awaitInstalledSystem(r *runbook) {
+	n.awaitBoot(r)
+	r.addHarmlessSteps(r.guard.SpendStep())
+}
+
+// awaitBootScriptFetch adds nothing for an installer that does not see boots.
+func (n nodeComponents) awaitBootScriptFetch(r *runbook) {
+	if n.restart.LastFetch != boot.FetchUnknown {
+		r.addSteps(n.restart.WaitBootScriptFetchStep())
+	}
+}
+
+// restoreFiles puts the node's files back, and adds the phase Restored.
+func (n nodeComponents) restoreFiles(r *runbook) {
+	restore := n.files.RestoreStep()
+	restore.Precondition = step.ChainChecks(restore.Precondition, r.checkRestoreSparesPods)
+	r.addSteps(restore)
+	r.phase(Restored, nil, nil)
+}
+
+// restoreJoinAndReturn takes a new installation of a master or worker into service.
+func (n nodeComponents) restoreJoinAndReturn(r *runbook) {
+	n.restoreFiles(r)
+	n.joinKubernetes(r)
+	n.proveRebuiltNode(r)
+}
+
+// joinKubernetes gives a new installation its kept disks, lets it register, and gives its Node the
+// old labels and a cordon.
+func (n nodeComponents) joinKubernetes(r *runbook) {
+	mounts, _ := r.facts.keptMounts()
+	r.addSteps(r.verifyMirrorSteps(n.machine)...)
+	r.addSteps(disk.MountSteps(n.machine, mounts, r.spec.consent().acceptedSubjects(lossMount))...)
+	r.phase(Join, nil, nil)
+	beginProof(r)
+	r.addSteps(n.rejoin)
+}
+
+// proveRebuiltNode ends the rebuild of a master or worker.
+func (n nodeComponents) proveRebuiltNode(r *runbook) {
+	phaseBooted(r)
+	n.prove(r)
+	n.returnToService(r, n.files.MarkRebuildCompleteStep())
+}
+
+// clearLeftOverride lets a plan without a boot restore the override for the job's failed run.
+func (n nodeComponents) clearLeftOverride(r *runbook) {
+	if n.bmc.IsLeftByFailedRun {
+		r.addHarmlessSteps(n.bmc.ClearBootOverrideStep())
+	}
+}

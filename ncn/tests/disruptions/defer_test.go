@@ -1,0 +1,314 @@
+package disruptions_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+func playFiveWorkers(t *testing.T, name string, scene func(*testing.T, *rig.DisruptionWorld, ncn.Spec)) {
+	t.Helper()
+	layout, workers := withWorkers(5)
+	rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.DisruptionWorld) {
+		policy := rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Count: 2}}
+		scene(t, w, ncn.Spec{Op: ncn.OpReboot, Hosts: workers, Policy: policy})
+	})
+}
+
+// runToStates runs or repeats the job "j", and returns the states of its hosts.
+func runToStates(w *rig.DisruptionWorld, spec ncn.Spec, want lifecycle.State) string {
+	w.T.Helper()
+	err := w.Jobs().Run(w.T.Context(), spec, job.WithID("j"))
+	require.Equal(w.T, want, lifecycle.StateOf(err), "%v", err)
+	require.Equal(w.T, want == lifecycle.StateDeferred, lifecycle.KindOf(err) == lifecycle.Deferred)
+	status := statusOfJ(w)
+	require.Equal(w.T, lifecycle.KindOf(err), lifecycle.KindOf(status.Err()))
+	var states []string
+	for _, h := range status.Hosts {
+		states = append(states, string(h.State))
+	}
+	return strings.Join(states, " ")
+}
+
+func statusOfJ(w *rig.DisruptionWorld) job.Status {
+	status, err := w.Jobs().Get(w.T.Context(), "j")
+	require.NoError(w.T, err)
+	return status
+}
+
+func addBarePods(w *rig.DisruptionWorld, nodes ...string) {
+	for _, node := range nodes {
+		w.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "debug-" + node}, Node: node})
+	}
+}
+
+// addStuckPods adds pods that never end, which no prediction can tell.
+func addStuckPods(w *rig.DisruptionWorld, nodes ...string) *ncn.DrainArgs {
+	for _, node := range nodes {
+		pod := kube.Pod{Meta: kube.Meta{Name: "stuck-" + node}, Node: node}
+		pod.Finalizers = []string{"example.org/forever"}
+		w.Kubernetes().AddPod(pod)
+	}
+	return &ncn.DrainArgs{Policy: kube.Policy{Default: kube.Rule{Unmanaged: true}}, Seconds: 120}
+}
+
+// loginRefuser refuses the login on some nodes.
+type loginRefuser struct {
+	lifecycle.Runner
+	prefix string
+}
+
+func (r loginRefuser) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+	if strings.HasPrefix(n.Name, r.prefix) {
+		return lifecycle.Result{}, lifecycle.Unauthenticated.Errorf("unknown host key")
+	}
+	return r.Runner.Run(ctx, n, c)
+}
+
+func TestTroubledCanaryIsDeferredAndReplaced(t *testing.T) {
+	for name, trouble := range map[string]func(*rig.DisruptionWorld, *ncn.Spec){
+		"pod without a controller": func(w *rig.DisruptionWorld, _ *ncn.Spec) { addBarePods(w, "worker1") },
+		"cordon":                   func(w *rig.DisruptionWorld, _ *ncn.Spec) { w.TakeOutOfService("ops", "a DIMM", "worker1") },
+		"check":                    func(w *rig.DisruptionWorld, _ *ncn.Spec) { w.AddFailingCheck(ncn.Disruption, "worker1") },
+		"check after the drain":    func(w *rig.DisruptionWorld, _ *ncn.Spec) { w.AddFailingCheck(ncn.Shutdown, "worker1") },
+		"new":                      func(w *rig.DisruptionWorld, _ *ncn.Spec) { w.Site.Exec = loginRefuser{w.Site.Exec, "worker1"} },
+		"drain":                    func(w *rig.DisruptionWorld, spec *ncn.Spec) { spec.Drain = addStuckPods(w, "worker1") },
+	} {
+		playFiveWorkers(t, name, func(t *testing.T, w *rig.DisruptionWorld, spec ncn.Spec) {
+			spec.Hosts = spec.Hosts[:3]
+			spec.Policy = rollout.Policy{MaxConcurrent: 3, Canary: 1, Waves: rollout.Waves{Soak: time.Hour}}
+			trouble(w, &spec)
+			boot, tookPods := w.Machine("worker1").BootID(), w.TakesPods("worker1")
+			require.Equal(t, "deferred done done", runToStates(w, spec, lifecycle.StateDeferred))
+			hosts := statusOfJ(w).Hosts
+			require.NotEmpty(t, hosts[0].Message)
+			require.GreaterOrEqual(t, hosts[2].Started.Sub(hosts[1].Ended), time.Hour)
+			require.Equal(t, boot, w.Machine("worker1").BootID())
+			require.Equal(t, tookPods, w.TakesPods("worker1"))
+			require.Empty(t, w.Disruptions())
+		})
+	}
+}
+
+func TestWhatEndsAJobOfSeveralNodes(t *testing.T) {
+	const deferred, failed = lifecycle.StateDeferred, lifecycle.StateFailed
+	for name, c := range map[string]struct {
+		arrange func(*rig.DisruptionWorld, *ncn.Spec)
+		state   lifecycle.State
+		hosts   string
+	}{
+		"four predicted refusals": {
+			func(w *rig.DisruptionWorld, s *ncn.Spec) { addBarePods(w, s.Hosts[:4]...) },
+			deferred, "deferred deferred deferred deferred done",
+		},
+		"three timeouts in a row": {
+			func(w *rig.DisruptionWorld, s *ncn.Spec) { s.Drain = addStuckPods(w, s.Hosts...) },
+			failed, "deferred deferred deferred waiting waiting",
+		},
+		"three timeouts around a success": {
+			func(w *rig.DisruptionWorld, s *ncn.Spec) { s.Drain = addStuckPods(w, "worker1", "worker2", "worker4") },
+			deferred, "deferred deferred done deferred done",
+		},
+		"no login anywhere": {
+			func(w *rig.DisruptionWorld, s *ncn.Spec) {
+				w.Site.Exec = loginRefuser{Runner: w.Site.Exec}
+				s.Policy.Budget.Total.Count = 5
+			},
+			failed, "refused waiting waiting waiting waiting",
+		},
+		"a check of the cluster": {
+			func(w *rig.DisruptionWorld, _ *ncn.Spec) { w.InstallKured() },
+			failed, "refused waiting waiting waiting waiting",
+		},
+		"a bad boot of the next canary": {
+			func(w *rig.DisruptionWorld, s *ncn.Spec) {
+				addBarePods(w, "worker1")
+				w.AddFailingCheck(ncn.Return, s.Hosts...)
+				s.Policy.Canary, s.Policy.Budget.Total.Count = 1, 5
+			},
+			failed, "deferred failed waiting waiting waiting",
+		},
+		"an action before the disruption": {
+			func(w *rig.DisruptionWorld, s *ncn.Spec) {
+				w.AddAction("patch", ncn.BeforeDisruption, func(context.Context, ncn.Task) error { return errors.New("broken") })
+				s.Actions = []ncn.Use{{Name: "patch"}}
+			},
+			failed, "failed waiting waiting waiting waiting",
+		},
+		"a drain after a harmless action": {
+			func(w *rig.DisruptionWorld, s *ncn.Spec) {
+				w.AddAction("announce", ncn.BeforeDisruption, func(context.Context, ncn.Task) error { return nil })
+				s.Actions = []ncn.Use{{Name: "announce"}}
+				s.Drain = addStuckPods(w, "worker1")
+			},
+			deferred, "deferred done done done done",
+		},
+		"a drain after an action that cannot be undone": {
+			func(w *rig.DisruptionWorld, s *ncn.Spec) {
+				w.Site.Actions = []ncn.Action{
+					{Name: "mute", Phase: ncn.BeforeDisruption, Applies: ncn.Always, Do: stickyAction{}},
+				}
+				s.Drain = addStuckPods(w, "worker1")
+			},
+			failed, "needs-human waiting waiting waiting waiting",
+		},
+		"a drain after an action that breaks the node": {
+			func(w *rig.DisruptionWorld, s *ncn.Spec) {
+				w.AddAction("patch", ncn.BeforeDisruption, func(context.Context, ncn.Task) error { return nil })
+				s.Actions = []ncn.Use{{Name: "patch"}}
+				s.Drain = addStuckPods(w, s.Hosts...)
+				w.AddFailingCheck(ncn.Return, s.Hosts...)
+			},
+			failed, "failed waiting waiting waiting waiting",
+		},
+		"a refusal after each drain": {
+			func(w *rig.DisruptionWorld, _ *ncn.Spec) {
+				refuse := func(context.Context, ncn.Task) error {
+					return ncn.Permanent(lifecycle.Precondition.Errorf("no"))
+				}
+				w.Site.Checks = []ncn.Check{{Name: "storage", Before: ncn.Shutdown, Run: refuse}}
+			},
+			failed, "deferred deferred deferred waiting waiting",
+		},
+		"a check that waits in vain on each node": {
+			func(w *rig.DisruptionWorld, s *ncn.Spec) { w.AddFailingCheck(ncn.Shutdown, s.Hosts...) },
+			failed, "deferred deferred deferred waiting waiting",
+		},
+		"a master before workers": {
+			func(w *rig.DisruptionWorld, s *ncn.Spec) {
+				addBarePods(w, "master1")
+				s.Hosts = []string{"worker1", "master1"}
+			},
+			deferred, "deferred done",
+		},
+		"the end of its time": {
+			func(_ *rig.DisruptionWorld, s *ncn.Spec) { s.Policy.NotAfter = time.Now().Add(30 * time.Second) },
+			deferred, "done deferred deferred deferred deferred",
+		},
+	} {
+		playFiveWorkers(t, name, func(t *testing.T, w *rig.DisruptionWorld, spec ncn.Spec) {
+			c.arrange(w, &spec)
+			require.Equal(t, c.hosts, runToStates(w, spec, c.state))
+		})
+	}
+}
+
+func TestDeferredMasterHoldsBackAnUpgrade(t *testing.T) {
+	rig.PlayDisruptions(t, "cordon", rig.LayoutWith("ncn-w001"), func(t *testing.T, w *rig.DisruptionWorld) {
+		spec := w.NewSpec(ncn.OpUpgrade, "ncn-m002", "ncn-w001")
+		spec.Role, spec.Policy.MaxUnavailable.Count = ncn.AnyRole, 2
+		w.TakeOutOfService("ops", "a DIMM", "ncn-m002")
+		require.NotContains(t, runToStates(w, spec, lifecycle.StateDeferred), "done")
+		w.ReturnToService("ncn-m002")
+		runToStates(w, spec, lifecycle.StateDone)
+	})
+}
+
+func TestRetryOfADeferredRebuildErasesEachNodeOnce(t *testing.T) {
+	rig.PlayDisruptions(t, "without an ID", rig.LayoutWith("ncn-w001"), func(t *testing.T, w *rig.DisruptionWorld) {
+		repair := w.AddFailingCheck(ncn.Disruption, "ncn-w001")
+		before := w.Machine("ncn-w002").Generation()
+		for range 2 {
+			err := w.Run(ncn.OpRebuild, "ncn-w001", "ncn-w002")
+			require.ErrorIs(t, err, lifecycle.Deferred)
+			require.NotErrorIs(t, err, lifecycle.Precondition)
+			require.ErrorAs(t, err, new(*ncn.CheckError))
+		}
+		repair()
+		require.NoError(t, w.Run(ncn.OpRebuild, "ncn-w001", "ncn-w002"))
+		require.Equal(t, before+1, w.Machine("ncn-w001").Generation())
+		require.Equal(t, before+1, w.Machine("ncn-w002").Generation())
+	})
+}
+
+func TestRetryDoesNotEraseDisksThatNobodyConfirmed(t *testing.T) {
+	rig.PlayDisruptions(t, "no lock", rig.LayoutWith("ncn-w001"), func(t *testing.T, w *rig.DisruptionWorld) {
+		spec := w.NewSpec(ncn.OpRebuild, "ncn-w001", "ncn-w002")
+		spec.ExpectedDisks = map[string][]string{"ncn-w002": {"another-disk"}}
+		for range 2 {
+			require.Equal(t, "deferred deferred", runToStates(w, spec, lifecycle.StateDeferred))
+		}
+	})
+}
+
+func TestPreviewDefersATroubledNode(t *testing.T) {
+	playFiveWorkers(t, "one of five", func(t *testing.T, w *rig.DisruptionWorld, spec ncn.Spec) {
+		addBarePods(w, "worker1")
+		p, err := w.Jobs().Preview(t.Context(), spec)
+		require.NoError(t, err)
+		require.NoError(t, p.Err())
+		require.Equal(t, job.HostDeferred, p.Job.Hosts[0].State)
+		require.Len(t, p.Schedule.Hosts, 4)
+
+		addBarePods(w, spec.Hosts[1:]...)
+		p, err = w.Jobs().Preview(t.Context(), spec)
+		require.NoError(t, err)
+		require.ErrorIs(t, p.Err(), lifecycle.Precondition)
+	})
+}
+
+// stickyAction has a final step that fails.
+type stickyAction struct{ ncn.Func }
+
+func (stickyAction) Steps(ncn.Task, json.RawMessage) (steps, final []lifecycle.Step) {
+	newSteps := func(id string, err error) []lifecycle.Step {
+		do := func(context.Context) error { return err }
+		return []lifecycle.Step{{ID: id, Summary: id, Effect: lifecycle.Idempotent, Do: do}}
+	}
+	return newSteps("do", nil), newSteps("undo", errors.New("broken"))
+}
+
+type neverNeededAction struct{ ncn.Func }
+
+func (neverNeededAction) Plan(context.Context, ncn.Task) (json.RawMessage, error) {
+	return nil, ncn.NotNeeded
+}
+
+func TestIdleMaintenanceOfANodeThatIsOffIsNoSuccess(t *testing.T) {
+	rig.PlayEachRole(t, func(t *testing.T, w *rig.DisruptionWorld, node, _ string) {
+		w.Site.Actions = []ncn.Action{
+			{Name: "flash", Phase: ncn.Drained, Applies: ncn.OnRequest, Do: neverNeededAction{}},
+		}
+		flash := ncn.WithAction("flash", nil)
+		require.NoError(t, ncn.Maintain(t.Context(), w.Site.Host(node), flash))
+		w.Machine(node).PowerOff()
+		w.Wait(5 * time.Minute)
+		require.ErrorIs(t, ncn.Maintain(t.Context(), w.Site.Host(node), flash), lifecycle.Precondition)
+	})
+}
+
+func TestRetryTriesTheFailedNodeBeforeADeferredOne(t *testing.T) {
+	for name, c := range map[string]struct {
+		first  string
+		canary int
+	}{
+		"worker": {"worker1", 0}, "canary": {"worker1", 1},
+		"master": {"master1", 0}, "master as canary": {"master1", 1},
+	} {
+		playFiveWorkers(t, name, func(t *testing.T, w *rig.DisruptionWorld, spec ncn.Spec) {
+			spec.Hosts = []string{c.first, "worker2", "worker3"}
+			spec.Policy.Canary = c.canary
+			repair := w.AddFailingCheck(ncn.Return, spec.Hosts...)
+			w.TakeOutOfService("ops", "a DIMM", c.first)
+			require.Equal(t, "deferred failed waiting", runToStates(w, spec, lifecycle.StateFailed))
+			w.ReturnToService(c.first)
+			boot := w.Machine(c.first).BootID()
+			runToStates(w, spec, lifecycle.StateFailed)
+			require.Equal(t, boot, w.Machine(c.first).BootID())
+			repair()
+			require.Equal(t, "done done done", runToStates(w, spec, lifecycle.StateDone))
+		})
+	}
+}

@@ -1,0 +1,264 @@
+package disruptions_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// The limits of a cluster do not depend on how its work is divided into jobs (I22).
+
+func oneAtATime() rollout.Policy {
+	return rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Count: 1}}
+}
+
+func TestParallelVerbsKeepTheDefaultLimit(t *testing.T) {
+	layout, workers := withWorkers(5)
+	for name, call := range map[string]rig.Verb{"reboot": ncn.Reboot, "rebuild": ncn.Rebuild} {
+		rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.DisruptionWorld) {
+			ends := make(chan string, len(workers))
+			require.Equal(t, 1, w.MostDown(workers, func() {
+				require.NoError(t, callEach(workers, time.Second, func(node string) error {
+					defer func() { ends <- node }()
+					return call(t.Context(), w.Site.Host(node), ncn.Worker)
+				}))
+			}))
+			for _, node := range workers {
+				require.Equal(t, node, <-ends, "the order of arrival")
+			}
+			require.Empty(t, w.Disruptions())
+		})
+	}
+}
+
+func TestLimitsOfTheSiteCountAllJournals(t *testing.T) {
+	layout, workers := withWorkers(4)
+	for name, tt := range map[string]struct {
+		limits ncn.Limits
+		want   int
+	}{
+		"total":              {ncn.Limits{MaxUnavailable: 2}, 2},
+		"zone":               {ncn.Limits{MaxUnavailable: 3, MaxPerGroup: 1}, 2},
+		"one worker is left": {ncn.Limits{MaxUnavailable: 9}, 3},
+	} {
+		rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.DisruptionWorld) {
+			w.Site.Limits = tt.limits
+			for i, node := range workers {
+				w.Kubernetes().ChangeNode(node, func(n *kube.Node) {
+					n.Labels = map[string]string{"topology.kubernetes.io/zone": strconv.Itoa(i / 2)}
+				})
+			}
+			require.Equal(t, tt.want, w.MostDown(workers, func() {
+				require.NoError(t, callEach(workers, 0, func(node string) error {
+					return ncn.Reboot(t.Context(), w.Elsewhere().Host(node))
+				}))
+			}))
+		})
+	}
+}
+
+func TestJobsOfOneWindowShareMaxUnavailable(t *testing.T) {
+	layout, workers := withWorkers(4)
+	rig.PlayDisruptions(t, "reboot", layout, func(t *testing.T, w *rig.DisruptionWorld) {
+		policy := oneAtATime()
+		policy.Windows = []rollout.Window{{Start: "00:20", End: "05:00"}}
+		w.OnCall(func(fakes.Call) error { time.Sleep(20 * time.Millisecond); return nil }, nil)
+		require.Equal(t, 1, w.MostDown(workers, func() {
+			require.NoError(t, callEach(workers, 127*time.Second, func(node string) error {
+				return w.RebootWith(policy, node)
+			}))
+		}))
+	})
+}
+
+func TestPolicyCountsLocksTogetherWithOtherDisruptions(t *testing.T) {
+	layout, workers := withWorkers(5)
+	rig.PlayDisruptions(t, "reboot", layout, func(t *testing.T, w *rig.DisruptionWorld) {
+		w.Kubernetes().Cordon("worker5", "operator")
+		policy := rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Count: 2}}
+		require.Equal(t, 1, w.MostDown(workers, func() {
+			require.NoError(t, callEach(workers[:3], 0, func(node string) error { return w.RebootWith(policy, node) }))
+		}))
+	})
+}
+
+func TestJobWithoutAPolicyHasTheLimitOfTheSite(t *testing.T) {
+	rig.PlayDisruptions(t, "beside a cordon", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+		w.Site.Limits = ncn.Limits{MaxUnavailable: 2, DisruptionDeadline: time.Minute}
+		w.Kubernetes().Cordon("worker3", "operator")
+		require.NoError(t, w.Run(ncn.OpReboot, "worker1", "worker2"))
+	})
+}
+
+func TestWaitingCallerSeesForWhomItWaits(t *testing.T) {
+	rig.PlayDisruptions(t, "reboot", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+		ended := make(chan error)
+		go func() {
+			ended <- callEach([]string{"worker1", "worker2"}, time.Second, func(node string) error {
+				return w.Reboot(node, ncn.WithID("for-"+node))
+			})
+		}()
+		w.Wait(time.Minute)
+		status, err := w.Jobs().Get(t.Context(), "for-worker2", job.WithOverview)
+		locks := w.Disruptions()
+		require.NoError(t, errors.Join(err, <-ended))
+
+		shown, err := json.Marshal(status)
+		require.NoError(t, err)
+		require.Contains(t, string(shown), "for-worker1")
+		require.Len(t, locks, 2)
+		require.Equal(t, ncn.LockRunning, locks[0].State)
+		require.Equal(t, w.Site.Actor, locks[0].Actor)
+		require.Contains(t, locks[0].Checks, "healthy")
+		require.Equal(t, ncn.LockWaiting, locks[1].State)
+	})
+}
+
+func TestTaintedWorkerIsNoSpare(t *testing.T) {
+	layout, workers := withWorkers(4)
+	rig.PlayDisruptions(t, "reboot", layout, func(t *testing.T, w *rig.DisruptionWorld) {
+		w.Site.Limits.MaxUnavailable = 3
+		w.Kubernetes().ChangeNode("worker4", func(n *kube.Node) {
+			n.Taints = append(n.Taints, kube.Taint{Key: "example.com/gpu", Effect: "NoSchedule"})
+		})
+		require.Equal(t, 2, w.MostDown(workers, func() {
+			require.NoError(t, callEach(workers[:3], time.Second, func(node string) error { return w.Reboot(node) }))
+		}))
+	})
+}
+
+func TestNextNodeCheckHoldsBackOtherJobs(t *testing.T) {
+	for name, gap := range map[string]time.Duration{"waiting": time.Minute, "failed": time.Hour} {
+		rig.PlayDisruptions(t, name, rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+			w.AddFailingCheck(ncn.NextNode, "worker1")
+			policy, boot := oneAtATime(), w.Machine("worker2").BootID()
+			policy.DisruptionDeadline = 20 * time.Minute
+			require.Error(t, callEach([]string{"worker1", "worker2"}, gap, func(node string) error {
+				return w.RebootWith(policy, node)
+			}))
+			require.Equal(t, boot, w.Machine("worker2").BootID())
+			require.True(t, w.TakesPods("worker1"))
+		})
+	}
+}
+
+func TestNodeOfAnOpenRunIsLeftAloneByAnotherJournal(t *testing.T) {
+	forcedRelease := func(ctx context.Context, h ncn.Host, _ ...ncn.Option) error {
+		return ncn.Release(ctx, h, ncn.Force("it looks dead"))
+	}
+	for name, call := range map[string]rig.Verb{
+		"reboot": ncn.Reboot, "rebuild": ncn.Rebuild, "power cycle": ncn.PowerCycle, "uncordon": ncn.Uncordon,
+		"release": forcedRelease,
+	} {
+		rig.PlayDisruptions(t, name, rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
+			other, second, writes := w.Cluster.Site(), make(chan error, 1), 0
+			w.Site = w.Elsewhere()
+			flash := w.AddAction("flash", ncn.Drained, func(context.Context, ncn.Task) error {
+				before := len(w.Calls())
+				go func() { second <- call(t.Context(), other.Host(rig.Worker), ncn.Worker) }()
+				w.Wait(9 * time.Minute)
+				writes = len(w.Calls()) - before
+				return nil
+			})
+			first := ncn.Maintain(t.Context(), w.Site.Host(rig.Worker), flash)
+			require.Equal(t, name == "release", errors.Is(<-second, lifecycle.Conflict))
+			require.NoError(t, first)
+			require.Zero(t, writes)
+		})
+	}
+}
+
+func TestDisplacedDriverChangesNothingMore(t *testing.T) {
+	rig.PlayDisruptions(t, "reboot", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+		other, api := w.Elsewhere(), &cutOffKube{API: w.Site.Kube}
+		w.Site.Kube = api
+		var inherited error
+		var writes int
+		w.After("taint", func() {
+			api.isCut.Store(true)
+			inherited = ncn.Reboot(t.Context(), other.Host("worker1"))
+			api.isCut.Store(false)
+			writes = len(w.Calls())
+		})
+		require.ErrorIs(t, w.Reboot("worker1"), lifecycle.Conflict)
+		require.NoError(t, inherited)
+		require.Len(t, w.Calls(), writes)
+		require.True(t, w.TakesPods("worker1"))
+		require.Empty(t, w.Disruptions())
+	})
+}
+
+// detachedRunner is like SSH: the script of an action goes on when the caller stops waiting.
+type detachedRunner struct{ lifecycle.Runner }
+
+func (d detachedRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+	if !strings.HasPrefix(cmd.Name, "action.") {
+		return d.Runner.Run(ctx, node, cmd)
+	}
+	ended := make(chan error, 1)
+	go func() {
+		_, err := d.Runner.Run(context.WithoutCancel(ctx), node, cmd)
+		ended <- err
+	}()
+	select {
+	case err := <-ended:
+		return lifecycle.Result{}, err
+	case <-ctx.Done():
+		return lifecycle.Result{}, lifecycle.Unknown.Errorf("the command may still run: %w", ctx.Err())
+	}
+}
+
+func TestScriptThatStillRunsKeepsItsReservation(t *testing.T) {
+	for _, phase := range []ncn.Phase{ncn.BeforeDisruption, ncn.Drained} {
+		rig.PlayEachRole(t, func(t *testing.T, w *rig.DisruptionWorld, node, peer string) {
+			w.Site.Exec = detachedRunner{w.Site.Exec}
+			script := ncn.Script{Run: "dnf -y upgrade && systemctl reboot", Timeout: time.Minute}
+			w.Site.Actions = []ncn.Action{{Name: "patch", Phase: phase, Applies: ncn.Always, Do: script}}
+			var starts atomic.Int32
+			w.HandleCommand("action.patch", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
+				starts.Add(1)
+				<-t.Context().Done()
+				return nil
+			})
+			w.Spec.Policy.DisruptionDeadline = 5 * time.Minute
+			w.Spec.Policy.Budget.Total.Count = 1
+			require.Error(t, w.Run(ncn.OpMaintain, node, peer))
+			require.ErrorAs(t, ncn.Maintain(t.Context(), w.Site.Host(peer)), new(*ncn.DisruptionLimitError))
+			require.EqualValues(t, 1, starts.Load())
+		})
+	}
+}
+
+func TestFlowOfTheSpecificationLeavesTheLockTableEmpty(t *testing.T) {
+	for node, span := range map[string][2]ncn.Op{
+		rig.Worker:      {ncn.OpWipe, ncn.OpPostRebuildKube},
+		rig.Master:      {ncn.OpPrepareEtcd, ncn.OpPostRebuildKube},
+		rig.StorageNode: {ncn.OpWipe, ncn.OpPostRebuild},
+	} {
+		rig.PlayDisruptions(t, node, rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
+			isOut := false
+			for _, op := range w.FlowOf(node) {
+				w.RunAll(node, op)
+				isOut = op == span[0] || isOut && op != span[1]
+				require.Equal(t, isOut, len(w.Disruptions()) > 0, op)
+			}
+			require.False(t, w.IsCordoned(node))
+		})
+	}
+}
