@@ -66,7 +66,7 @@ func (b batch) forecastTurns(ctx context.Context, nodes []NodeForecast) []NodeFo
 		return nodes
 	}
 	table, _ := b.site.readCurrentLockTable(ctx) // planning reports the error
-	if len(table.Locks)+len(table.Claims)+len(table.Drains) == 0 {
+	if len(table.Locks)+len(table.Reservations)+len(table.Drains) == 0 {
 		return nodes
 	}
 	ends := map[string]func() bool{}
@@ -102,14 +102,14 @@ func (b batch) forecastVerdict(ctx context.Context, table disruption.Table, host
 	if err != nil {
 		return disruption.Verdict{}
 	}
-	c := newClaimant(b.site, b.spec, "")
+	c := newRequester(b.site, b.spec, "")
 	c.setNode(node)
 	req, err := c.newRequest(ctx, disruption.Capacity)
 	if err != nil {
 		return disruption.Verdict{}
 	}
-	claim := disruption.Claim{Subject: req.Subject, Need: req.Need, Limits: req.Limits}
-	if v := table.Decide(claim); v.Reason == "" || v.Holder != nil {
+	reservation := disruption.Reservation{Subject: req.Subject, Need: req.Need, Limits: req.Limits}
+	if v := table.Decide(reservation); v.Reason == "" || v.Holder != nil {
 		return disruption.Verdict{}
 	}
 
@@ -117,8 +117,8 @@ func (b batch) forecastVerdict(ctx context.Context, table disruption.Table, host
 	if health == nodeDown {
 		return disruption.Verdict{}
 	}
-	claim.Degraded = health == nodeDegraded
-	return table.Decide(claim)
+	reservation.Degraded = health == nodeDegraded
+	return table.Decide(reservation)
 }
 
 // readCurrentLockTable returns the lock table without the drains that have ended.

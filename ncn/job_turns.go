@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// turns claims the nodes of a job in the lock table. A node is planned only once its turn
+// turns reserves the nodes of a job in the lock table. A node is planned only once its turn
 // has come, so that its facts are not as old as its wait.
 type turns struct {
 	batch  batch
@@ -26,21 +26,21 @@ type turns struct {
 
 // turn is the wait of one host.
 type turn struct {
-	*claimant
+	*requester
 	need disruption.Need
 
 	isPreviewed bool
-	firstHolder *disruption.Claim // of the node, as first seen
+	firstHolder *disruption.Reservation // of the node, as first seen
 	healedAt    time.Time
 	healErr     error
 }
 
-// claimantOf returns the claimant with which a host has got its turn, or nil.
-func (ts *turns) claimantOf(host string) *claimant {
+// requesterOf returns the requester with which a host has got its turn, or nil.
+func (ts *turns) requesterOf(host string) *requester {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	if t := ts.current[host]; t != nil {
-		return t.claimant
+		return t.requester
 	}
 	return nil
 }
@@ -49,7 +49,7 @@ func (ts *turns) findOrAdd(in rollout.Turn) *turn {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	if b := ts.batch; ts.current[in.Host] == nil {
-		t := &turn{claimant: newClaimant(b.site, b.spec, b.job), need: b.site.needOf(b.spec, ts.byHost[in.Host].Role)}
+		t := &turn{requester: newRequester(b.site, b.spec, b.job), need: b.site.needOf(b.spec, ts.byHost[in.Host].Role)}
 		t.subject.Actor = in.Actor
 		ts.current[in.Host] = t
 	}
@@ -58,7 +58,7 @@ func (ts *turns) findOrAdd(in rollout.Turn) *turn {
 
 // unreserve is [rollout.Rollout.Unreserve].
 func (ts *turns) unreserve(ctx context.Context, host string) {
-	if c := ts.claimantOf(host); c != nil {
+	if c := ts.requesterOf(host); c != nil {
 		c.hold.Leave(ctx, false)
 	}
 	ts.mu.Lock()
@@ -66,7 +66,7 @@ func (ts *turns) unreserve(ctx context.Context, host string) {
 	delete(ts.current, host)
 }
 
-// reserve is [rollout.Rollout.Reserve]. The run of a post-upgrade claims its node by itself.
+// reserve is [rollout.Rollout.Reserve]. The run of a post-upgrade reserves its node by itself.
 func (ts *turns) reserve(ctx context.Context, in rollout.Turn) (blocker string, err error) {
 	b, m := ts.batch, ts.byHost[in.Host]
 	if !m.isNode() || m.Untouched || b.isIdle || b.site.needOf(b.spec, m.Role) == "" {
@@ -138,7 +138,7 @@ func (b batch) lowerNeed(ctx context.Context, t *turn, m batchMember, runs []str
 
 // checkHolderNotAlive keeps a release from waiting for a run, and then ending debts that nobody has
 // seen.
-func (t *turn) checkHolderNotAlive(holder disruption.Claim) error {
+func (t *turn) checkHolderNotAlive(holder disruption.Reservation) error {
 	t.firstHolder = cmp.Or(t.firstHolder, &holder)
 	if holder.Driver == t.firstHolder.Driver && holder.Beat == t.firstHolder.Beat {
 		return nil

@@ -15,7 +15,7 @@ import (
 )
 
 // readLock reads what the node owes.
-func (r *factReader) readLock(ctx context.Context, c *claimant) error {
+func (r *factReader) readLock(ctx context.Context, c *requester) error {
 	f := r.facts
 	need := r.site.needOf(*r.spec, f.Node.Role)
 	if need == "" {

@@ -65,7 +65,7 @@ func (r *runbook) recordIfUnrecovered(ctx context.Context, failure error) error 
 	e := r.reservation.firstLock(ctx)
 	e.Stage, e.End = disruption.Returned, disruption.Failed
 	e.Owes = []disruption.Debt{{Name: checkWorkloads, Before: string(NextNode), Platform: true}}
-	return joinFailures(failure, r.reservation.claimant.hold.Keep(ctx, &e))
+	return joinFailures(failure, r.reservation.requester.hold.Keep(ctx, &e))
 }
 
 // hasUnrecoveredWorkloads reports whether the wait after an abandoned drain has failed.

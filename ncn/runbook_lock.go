@@ -36,7 +36,7 @@ func (s *reservation) lockBefore(ctx context.Context, next string) *disruption.L
 	isNext := func(c change) bool { return c.id == next }
 	hasChanged := r.isDisruption && (slices.ContainsFunc(r.changes, isNext) || r.needsProof(ctx))
 	if hasChanged {
-		e.Job, e.Op, e.Actor = s.claimant.subject.Job, s.claimant.subject.Op, s.claimant.subject.Actor
+		e.Job, e.Op, e.Actor = s.requester.subject.Job, s.requester.subject.Op, s.requester.subject.Actor
 		e.Barred = r.barsPods() || e.Barred && e.Stage == disruption.Changed
 		e.Stage = disruption.Changed
 		e.Rebuilds = e.Rebuilds || p.spec.Op == OpRebuild || p.spec.Op.partOf() == OpRebuild
@@ -63,7 +63,7 @@ func (s *reservation) lockBefore(ctx context.Context, next string) *disruption.L
 // firstLock returns the lock before the run's first change.
 func (s *reservation) firstLock(ctx context.Context) disruption.Lock {
 	f := s.runbook.facts
-	e := disruption.Lock{Subject: s.claimant.subject, Stage: disruption.Unchanged}
+	e := disruption.Lock{Subject: s.requester.subject, Stage: disruption.Unchanged}
 	e.Since = f.Planned.Truncate(time.Second)
 	switch {
 	case s.inherited != nil:
@@ -250,7 +250,7 @@ func (r *runbook) ownsCordon(ctx context.Context, owner string) bool {
 
 // finalStep is the last final step of each run that writes a lock.
 func (s *reservation) finalStep(service kubenode.Service) lifecycle.Step {
-	name := s.claimant.node.Name
+	name := s.requester.node.Name
 	return lifecycle.Step{
 		ID: stepid.Release, Effect: lifecycle.Idempotent, Timeout: 3 * step.SettleTimeout,
 		Summary: "end the disruption of " + name + " if it is healthy or unchanged, or else record its pending work",
@@ -268,7 +268,7 @@ func (s *reservation) finalStep(service kubenode.Service) lifecycle.Step {
 
 // settle puts the node and its lock into the state in which the run leaves them.
 func (s *reservation) settle(ctx context.Context, service kubenode.Service) error {
-	r, hold := s.runbook, s.claimant.hold
+	r, hold := s.runbook, s.requester.hold
 	isDone := step.Succeeded(ctx, r.steps[len(r.steps)-1].ID)
 	isCleanedUp := r.describeOpenFinalSteps(ctx) == ""
 	s.isProving = false
@@ -302,7 +302,7 @@ func (s *reservation) settle(ctx context.Context, service kubenode.Service) erro
 
 // endLock removes the node's lock. A run that could never write one has nothing to remove.
 func (s *reservation) endLock(ctx context.Context) error {
-	c := s.claimant
+	c := s.requester
 	failure := s.write(ctx, c.hold.End)
 	if failure == nil || errors.Is(failure, lifecycle.Conflict) {
 		return failure
@@ -316,7 +316,7 @@ func (s *reservation) endLock(ctx context.Context) error {
 // write changes the lock table in a step. A record that is damaged does not fail the repair of a
 // node.
 func (s *reservation) write(ctx context.Context, change func(context.Context) error) error {
-	return lifecycle.Wait(ctx, "the lock table", s.claimant.site.pollInterval(), step.SettleTimeout,
+	return lifecycle.Wait(ctx, "the lock table", s.requester.site.pollInterval(), step.SettleTimeout,
 		func(ctx context.Context) (bool, string, error) {
 			err := step.ChainChecks(s.bind, lifecycle.CheckLease, change)(ctx)
 			switch kind := lifecycle.KindOf(err); {
@@ -340,7 +340,7 @@ func (n nodeComponents) planForcedRelease(r *runbook) {
 			if err := r.newService().HandOverToPerson(ctx); err != nil {
 				return err
 			}
-			return r.reservation.claimant.hold.End(ctx)
+			return r.reservation.requester.hold.End(ctx)
 		},
 	})
 }

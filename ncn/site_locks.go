@@ -107,12 +107,12 @@ func describeLockTable(table disruption.Table) []MaintenanceLock {
 	for _, e := range table.Locks {
 		held = append(held, describeLock(e, table.Holder(e.Node)))
 	}
-	for _, c := range table.Claims {
+	for _, c := range table.Reservations {
 		switch {
 		case !c.Granted:
-			waiting = append(waiting, describeClaim(c))
+			waiting = append(waiting, describeReservation(c))
 		case table.Lock(c.Node) == nil:
-			held = append(held, describeClaim(c))
+			held = append(held, describeReservation(c))
 		}
 	}
 	return append(held, waiting...)
@@ -141,7 +141,7 @@ func describeSubject(s disruption.Subject, state LockState) MaintenanceLock {
 	}
 }
 
-func describeClaim(c disruption.Claim) MaintenanceLock {
+func describeReservation(c disruption.Reservation) MaintenanceLock {
 	described := describeSubject(c.Subject, LockWaiting)
 	described.Heartbeat = c.Renewed
 	if c.Granted {
@@ -151,10 +151,10 @@ func describeClaim(c disruption.Claim) MaintenanceLock {
 }
 
 // describeLock accepts a nil holder.
-func describeLock(e disruption.Lock, holder *disruption.Claim) MaintenanceLock {
+func describeLock(e disruption.Lock, holder *disruption.Reservation) MaintenanceLock {
 	described := describeSubject(e.Subject, cmp.Or(LockState(e.End), LockInterrupted))
 	if holder != nil {
-		described = describeClaim(*holder)
+		described = describeReservation(*holder)
 		described.Since = e.Since
 	}
 	for _, d := range e.Owes {
@@ -211,7 +211,7 @@ func newDisruptionLimitError(v disruption.Verdict) *DisruptionLimitError {
 	return refusal
 }
 
-// needOf returns what a request claims in the lock table for a node, or "" for nothing. The plan
+// needOf returns what a request reserves in the lock table for a node, or "" for nothing. The plan
 // may need less.
 func (s *Site) needOf(spec Spec, role lifecycle.Role) disruption.Need {
 	switch op := spec.Op; {

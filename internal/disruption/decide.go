@@ -9,35 +9,35 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Limits are those of a claim's policy. Each counts the claim's own node.
+// Limits are those of a reservation's policy. Each counts the reservation's own node.
 type Limits struct {
 	Total   int  `json:"total,omitempty"`   // less the nodes that are out for other reasons; at least 1
 	InZone  int  `json:"inZone,omitempty"`  // 0 means no limit
 	OneZone bool `json:"oneZone,omitempty"` // no node of another zone may be out
 }
 
-// Verdict is the answer to a claim. The zero Verdict grants the claim.
+// Verdict is the answer to a reservation. The zero Verdict grants the reservation.
 type Verdict struct {
-	// Reason names the rule and the nodes for which the claim waits.
+	// Reason names the rule and the nodes for which the reservation waits.
 	Reason string
-	// Holder is the claim of another driver on the same node, if that is the reason.
-	Holder *Claim
-	// Stuck has the locks without a driver, if these alone keep the claim waiting. A drained node
-	// appears as a lock with the End [Drained].
+	// Holder is the reservation of another driver on the same node, if that is the reason.
+	Holder *Reservation
+	// Stuck has the locks without a driver, if these alone keep the reservation waiting. A drained
+	// node appears as a lock with the End [Drained].
 	Stuck []Lock
 	// Setting is the public name of the limit that Stuck uses up, or "" if no setting can raise it.
 	Setting string
 }
 
-// Decide tells whether a claim may be granted now. A claim that the lock table lacks is the last in
-// the queue. Decide is a pure function.
-func (r Table) Decide(c Claim) Verdict {
+// Decide tells whether a reservation may be granted now. A reservation that the lock table lacks is
+// the last in the queue. Decide is a pure function.
+func (r Table) Decide(c Reservation) Verdict {
 	t := r.tallyWithout(c.Driver)
 	if v := t.judge(c); v.Reason != "" || !t.queues(c) {
 		return v
 	}
 	var yields Verdict
-	for _, earlier := range r.Claims {
+	for _, earlier := range r.Reservations {
 		if earlier.Driver == c.Driver {
 			break
 		}
@@ -46,7 +46,7 @@ func (r Table) Decide(c Claim) Verdict {
 		}
 		switch v := t.judge(earlier); {
 		case v.Reason == "":
-			// That claim is granted only when its driver asks again, and must still fit then.
+			// That reservation is granted only when its driver asks again, and must still fit then.
 			out := slices.Concat(t.driven, subjectsOf(t.idleLocksAgainst(earlier)), []Subject{c.Subject})
 			if earlier.findBrokenRule(out) != nil {
 				yields = yieldTo(earlier)
@@ -62,22 +62,22 @@ func (r Table) Decide(c Claim) Verdict {
 	return yields
 }
 
-// yieldTo keeps wider jobs from starving an earlier claim.
-func yieldTo(earlier Claim) Verdict {
+// yieldTo keeps wider jobs from starving an earlier reservation.
+func yieldTo(earlier Reservation) Verdict {
 	return Verdict{Reason: "an earlier request goes first: " + earlier.String()}
 }
 
 // tally sorts the nodes of a record by whether a driver works on them.
 type tally struct {
 	table   Table
-	holders map[string]Claim
+	holders map[string]Reservation
 	driven  []Subject
 	idle    []Lock
 }
 
 func (r Table) tallyWithout(driver string) *tally {
-	t := &tally{table: r, holders: map[string]Claim{}}
-	for _, c := range r.Claims {
+	t := &tally{table: r, holders: map[string]Reservation{}}
+	for _, c := range r.Reservations {
 		if c.Granted && c.Driver != driver {
 			t.grant(c)
 		}
@@ -95,16 +95,16 @@ func (r Table) tallyWithout(driver string) *tally {
 	return t
 }
 
-func (t *tally) grant(c Claim) {
+func (t *tally) grant(c Reservation) {
 	t.holders[c.Node] = c
 	if c.Need != NodeOnly || t.table.Lock(c.Node) != nil || t.table.Drain(c.Node) != nil {
 		t.driven = append(t.driven, c.Subject)
 	}
 }
 
-// queues reports whether a claim waits for earlier ones. The claim on a node that already counts
-// does not, because those claims may wait for that node.
-func (t *tally) queues(c Claim) bool {
+// queues reports whether a reservation waits for earlier ones. The reservation on a node that
+// already counts does not, because those reservations may wait for that node.
+func (t *tally) queues(c Reservation) bool {
 	return c.Need == Capacity && !t.hasCountedLock(c.Node) && t.table.Drain(c.Node) == nil
 }
 
@@ -116,7 +116,7 @@ func (t *tally) hasCountedLock(node string) bool {
 func (t *tally) all() []Subject { return slices.Concat(t.driven, subjectsOf(t.idle)) }
 
 // judge ignores the queue.
-func (t *tally) judge(c Claim) Verdict {
+func (t *tally) judge(c Reservation) Verdict {
 	if holder, isHeld := t.holders[c.Node]; isHeld {
 		return Verdict{Reason: "another job has the node: " + holder.String(), Holder: &holder}
 	}
@@ -135,8 +135,8 @@ func (t *tally) judge(c Claim) Verdict {
 	return Verdict{}
 }
 
-// idleLocksAgainst returns the locks without a driver that count against a claim.
-func (t *tally) idleLocksAgainst(c Claim) []Lock {
+// idleLocksAgainst returns the locks without a driver that count against a reservation.
+func (t *tally) idleLocksAgainst(c Reservation) []Lock {
 	if c.Need != Capacity {
 		return nil
 	}
@@ -144,7 +144,7 @@ func (t *tally) idleLocksAgainst(c Claim) []Lock {
 }
 
 // countsAgainst lets every node that is already out be repaired, whatever else is out.
-func (t *tally) countsAgainst(e Lock, c Claim) bool {
+func (t *tally) countsAgainst(e Lock, c Reservation) bool {
 	isPeer := e.Role == c.Role && e.Role != lifecycle.Worker
 	isBetweenVerbs := e.Rebuilds && e.End == HandedOver
 	isAlreadyOut := c.Degraded || !t.queues(c)
@@ -164,7 +164,7 @@ func (t *tally) countsAgainst(e Lock, c Claim) bool {
 	return e.severity() > own.severity() || isPeerAtRisk
 }
 
-// brokenRule is a rule that a claim would break, with the nodes that count for it.
+// brokenRule is a rule that a reservation would break, with the nodes that count for it.
 type brokenRule struct {
 	text    string
 	nodes   []Subject
@@ -173,9 +173,9 @@ type brokenRule struct {
 
 func (r *brokenRule) String() string { return r.text + ": " + describe(r.nodes) }
 
-// findBrokenRule returns the first rule that the claim would break beside some nodes that are out,
-// or nil.
-func (c Claim) findBrokenRule(out []Subject) *brokenRule {
+// findBrokenRule returns the first rule that the reservation would break beside some nodes that are
+// out, or nil.
+func (c Reservation) findBrokenRule(out []Subject) *brokenRule {
 	var ofRole, inZone, elsewhere []Subject
 	for _, s := range out {
 		if s.Role == c.Role && s.Role != lifecycle.Worker {

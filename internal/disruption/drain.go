@@ -11,8 +11,8 @@ import (
 // Drain marks a node that a drain has cordoned. The node counts against the limits until anyone
 // uncordons it or deletes its Node. Unlike an [Lock], it has not failed, and needs no checks.
 //
-// The Node is the truth. The record only tells which Nodes to read, so that a claim needs no list
-// of all Nodes, and cannot miss a drain that ends at the same moment.
+// The Node is the truth. The record only tells which Nodes to read, so that a reservation needs no
+// list of all Nodes, and cannot miss a drain that ends at the same moment.
 type Drain struct {
 	Subject
 	// HasSlot is false if the node was down or degraded, so that the drain has bypassed the limits.
@@ -59,7 +59,7 @@ func (d Drain) isInEffectOn(n kube.Node) bool {
 // Errors: those of Keep.
 func (h *Hold) RecordDrain(ctx context.Context, wasCordoned bool) error {
 	defer h.enter()()
-	return h.update(ctx, func(r *Table, c *Claim) error {
+	return h.update(ctx, func(r *Table, c *Reservation) error {
 		if err := h.checkOwnsNode(*r); err != nil {
 			return err
 		}

@@ -32,26 +32,26 @@ type Run struct {
 	IsOver       bool   // other evidence than the lock table shows that the run's disruption has ended
 }
 
-// Hold is a driver's side of its claim. A Hold sends heartbeats from its first claim until Leave,
-// and is safe for concurrent use.
+// Hold is a driver's side of its reservation. A Hold sends heartbeats from its first reservation
+// until Leave, and is safe for concurrent use.
 type Hold struct {
 	api      kube.API
 	lastKeep atomic.Pointer[attempt] // nil before the first Keep
 	turn     chan struct{}           // a send locks the fields below, a receive unlocks them
 
-	claim     Claim // as the lock table should have it
-	run       Run
-	lock      *Lock     // as last written; nil before the run's first change
-	renewed   time.Time // start of the last write of a heartbeat; zero if the claim is in doubt
-	hasJoined bool      // the lock table has had the claim
-	deletedAt time.Time // when the lock table was last found deleted
-	lapses    lapseWatch
-	stopBeats func() // nil without heartbeats
+	reservation Reservation // as the lock table should have it
+	run         Run
+	lock        *Lock     // as last written; nil before the run's first change
+	renewed     time.Time // start of the last write of a heartbeat; zero if the reservation is in doubt
+	hasJoined   bool      // the lock table has had the reservation
+	deletedAt   time.Time // when the lock table was last found deleted
+	lapses      lapseWatch
+	stopBeats   func() // nil without heartbeats
 }
 
 // NewHold does no I/O.
 func NewHold(api kube.API) *Hold {
-	return &Hold{api: api, turn: make(chan struct{}, 1), claim: Claim{Driver: rand.Text()[:16]}}
+	return &Hold{api: api, turn: make(chan struct{}, 1), reservation: Reservation{Driver: rand.Text()[:16]}}
 }
 
 func (h *Hold) enter() (unlock func()) {
@@ -62,7 +62,7 @@ func (h *Hold) enter() (unlock func()) {
 // Bind names the run. written is the lock that an earlier driver of the run has made, or nil.
 func (h *Hold) Bind(subject Subject, run Run, written *Lock) {
 	defer h.enter()()
-	h.claim.Subject, h.run, h.lock = subject, run, written
+	h.reservation.Subject, h.run, h.lock = subject, run, written
 }
 
 // Request is the input of [Hold.Try].
@@ -70,22 +70,22 @@ type Request struct {
 	Subject
 	Need     Need
 	Erases   bool
-	Degraded bool // see [Claim]
+	Degraded bool // see [Reservation]
 	Limits   Limits
 	// Unavailable nodes reduce Limits.Total, unless the lock table counts them itself.
 	Unavailable []string
 }
 
-// Try makes the claim, or keeps its place in the queue.
+// Try makes the reservation, or keeps its place in the queue.
 func (h *Hold) Try(ctx context.Context, req Request) (v Verdict, err error) {
 	defer h.enter()()
-	h.claim.Subject = req.Subject
-	covers := func(c Claim) bool { return c.Granted && (c.Need == Capacity || req.Need != Capacity) }
-	if covers(h.claim) && h.isFresh() {
+	h.reservation.Subject = req.Subject
+	covers := func(c Reservation) bool { return c.Granted && (c.Need == Capacity || req.Need != Capacity) }
+	if covers(h.reservation) && h.isFresh() {
 		return Verdict{}, nil
 	}
-	err = h.update(ctx, func(r *Table, c *Claim) error {
-		if recorded := r.claimOf(c.Driver); recorded != nil && covers(*recorded) {
+	err = h.update(ctx, func(r *Table, c *Reservation) error {
+		if recorded := r.reservationOf(c.Driver); recorded != nil && covers(*recorded) {
 			v, *c = Verdict{}, *recorded
 			return nil
 		}
@@ -104,7 +104,7 @@ func (h *Hold) Try(ctx context.Context, req Request) (v Verdict, err error) {
 			v = Verdict{Reason: "the lock table was deleted, and other drivers may not have entered their nodes again"}
 		}
 		if c.Granted = v.Reason == ""; c.Granted {
-			r.removeClaim(c.Driver) // the grant goes to the end
+			r.removeReservation(c.Driver) // the grant goes to the end
 			r.removeDeadWaiters(c.Node)
 		}
 		return nil
@@ -132,7 +132,7 @@ func (h *Hold) Keep(ctx context.Context, e *Lock) error {
 	if e == nil {
 		e = h.lock
 	}
-	if h.claim.Stamp != "" && h.isFresh() && reflect.DeepEqual(e, h.lock) {
+	if h.reservation.Stamp != "" && h.isFresh() && reflect.DeepEqual(e, h.lock) {
 		return nil
 	}
 	return h.keep(ctx, e)
@@ -140,7 +140,7 @@ func (h *Hold) Keep(ctx context.Context, e *Lock) error {
 
 func (h *Hold) keep(ctx context.Context, e *Lock) error {
 	began := time.Now()
-	err := h.update(ctx, func(r *Table, c *Claim) error {
+	err := h.update(ctx, func(r *Table, c *Reservation) error {
 		if err := h.checkOwnsNode(*r); err != nil {
 			return err
 		}
@@ -194,12 +194,12 @@ func (h *Hold) Check(ctx context.Context) error {
 // checkOwnsNode accepts a record that somebody has deleted, so that the run enters its node again.
 func (h *Hold) checkOwnsNode(r Table) error {
 	const advice = "continue this job to plan the node again"
-	lock, holder := r.Lock(h.claim.Node), r.Holder(h.claim.Node)
+	lock, holder := r.Lock(h.reservation.Node), r.Holder(h.reservation.Node)
 	isInherited := lock != nil && h.run.Inherited != nil && lock.Stamp == h.run.Inherited.Stamp
 	switch {
 	case lock != nil && lock.Stamp != h.run.Stamp && !isInherited:
 		return lifecycle.Conflict.Errorf("%w (job %s); after its end, %s", ErrDisplaced, lock.Job, advice)
-	case holder != nil && holder.Driver != h.claim.Driver:
+	case holder != nil && holder.Driver != h.reservation.Driver:
 		return lifecycle.Conflict.Errorf("%w (job %s); after its end, %s", ErrBusy, holder.Job, advice)
 	case lock == nil && h.lock != nil && h.run.IsOver,
 		lock == nil && h.lock != nil && r.UID != "" && (h.run.LockTableUID == "" || r.UID == h.run.LockTableUID):
@@ -212,15 +212,15 @@ func (h *Hold) checkOwnsNode(r Table) error {
 func (h *Hold) End(ctx context.Context) error {
 	defer h.enter()()
 	h.lock = nil
-	return h.update(ctx, func(r *Table, c *Claim) error {
+	return h.update(ctx, func(r *Table, c *Reservation) error {
 		err := h.checkOwnsNode(*r)
 		r.SetLock(c.Node, nil)
 		return err
 	})
 }
 
-// Leave ends the heartbeats and the claim, also if ctx has ended. With undo, the node gets back the
-// lock that it had at planning. If the API does not answer, the claim lapses.
+// Leave ends the heartbeats and the reservation, also if ctx has ended. With undo, the node gets
+// back the lock that it had at planning. If the API does not answer, the reservation lapses.
 func (h *Hold) Leave(ctx context.Context, undo bool) {
 	unlock := h.enter()
 	stop := h.stopBeats
@@ -229,25 +229,25 @@ func (h *Hold) Leave(ctx context.Context, undo bool) {
 		stop()
 	}
 	defer h.enter()()
-	if h.claim.Node == "" {
+	if h.reservation.Node == "" {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout/2)
 	defer cancel()
 	leave := func(r *Table) error {
 		h.succeedEarlierDriver(r)
-		r.removeClaim(h.claim.Driver)
-		if e := r.Lock(h.claim.Node); undo && e != nil && e.Stamp == h.run.Stamp {
+		r.removeReservation(h.reservation.Driver)
+		if e := r.Lock(h.reservation.Node); undo && e != nil && e.Stamp == h.run.Stamp {
 			r.SetLock(e.Node, h.run.Inherited)
 		}
 		return nil
 	}
 	for range 3 {
-		if _, err := Update(ctx, h.api, h.claim.Node, leave); !errors.Is(err, lifecycle.Unavailable) {
+		if _, err := Update(ctx, h.api, h.reservation.Node, leave); !errors.Is(err, lifecycle.Unavailable) {
 			break
 		}
 	}
-	h.claim, h.run, h.lock = Claim{Driver: h.claim.Driver}, Run{}, nil
+	h.reservation, h.run, h.lock = Reservation{Driver: h.reservation.Driver}, Run{}, nil
 	h.renewed, h.hasJoined, h.stopBeats = time.Time{}, false, nil
 	h.lastKeep.Store(nil)
 }
@@ -255,15 +255,15 @@ func (h *Hold) Leave(ctx context.Context, undo bool) {
 // IsRecorded reads the lock table, and reports whether this driver has the node.
 func (h *Hold) IsRecorded(ctx context.Context) bool {
 	defer h.enter()()
-	r, err := Read(context.WithValue(ctx, runenv.ClaimKey{}, h.claim.Node), h.api)
-	holder := r.Holder(h.claim.Node)
-	return err == nil && holder != nil && holder.Driver == h.claim.Driver && h.checkOwnsNode(r) == nil
+	r, err := Read(context.WithValue(ctx, runenv.ReservationKey{}, h.reservation.Node), h.api)
+	holder := r.Holder(h.reservation.Node)
+	return err == nil && holder != nil && holder.Driver == h.reservation.Driver && h.checkOwnsNode(r) == nil
 }
 
 // IsFresh reports whether the last heartbeat is so recent that no other driver can have the node.
 func (h *Hold) IsFresh() bool {
 	defer h.enter()()
-	return h.claim.Granted && h.isFresh()
+	return h.reservation.Granted && h.isFresh()
 }
 
 func (h *Hold) isFresh() bool { return isRecent(h.renewed) }
@@ -274,26 +274,26 @@ func isRecent(t time.Time) bool {
 	return time.Since(t) < trustedFor && time.Since(t.Round(0)) < trustedFor
 }
 
-// update changes the lock table and the own claim, with a heartbeat if the claim is new or not
-// recent.
-func (h *Hold) update(ctx context.Context, change func(*Table, *Claim) error) error {
+// update changes the lock table and the own reservation, with a heartbeat if the reservation is new
+// or not recent.
+func (h *Hold) update(ctx context.Context, change func(*Table, *Reservation) error) error {
 	began := time.Now()
 	isBeatDue := !h.isFresh() || began.Sub(h.renewed) >= BeatInterval
-	var claim Claim
-	r, err := Update(ctx, h.api, h.claim.Node, func(r *Table) error {
-		h.lapses.removeLapsedClaims(r, h.claim.Driver, time.Now())
+	var reservation Reservation
+	r, err := Update(ctx, h.api, h.reservation.Node, func(r *Table) error {
+		h.lapses.removeLapsedReservations(r, h.reservation.Driver, time.Now())
 		h.succeedEarlierDriver(r)
 		if h.hasJoined && h.run.LockTableUID != "" && r.UID != h.run.LockTableUID {
 			h.deletedAt = began
 		}
-		claim = h.claim
-		if err := change(r, &claim); err != nil {
+		reservation = h.reservation
+		if err := change(r, &reservation); err != nil {
 			return err
 		}
 		if isBeatDue {
-			claim.Beat, claim.Renewed = h.claim.Beat+1, began.UTC().Truncate(time.Second)
+			reservation.Beat, reservation.Renewed = h.reservation.Beat+1, began.UTC().Truncate(time.Second)
 		}
-		r.setClaim(claim)
+		r.setReservation(reservation)
 		return nil
 	})
 	switch {
@@ -303,29 +303,29 @@ func (h *Hold) update(ctx context.Context, change func(*Table, *Claim) error) er
 	case err != nil:
 		h.lapses.restart()
 		if isBeatDue { // the write may have happened
-			h.claim.Beat++
+			h.reservation.Beat++
 		}
 		return err
 	case isBeatDue:
 		h.renewed = began
 	}
-	h.claim, h.hasJoined, h.run.LockTableUID = claim, true, r.UID
+	h.reservation, h.hasJoined, h.run.LockTableUID = reservation, true, r.UID
 	h.startBeats(ctx)
 	return nil
 }
 
-// succeedEarlierDriver takes over the claim of the driver from which the journal has passed the job
-// on. A job of another journal can have the same ID, and keeps a claim under which it has changed
-// something.
+// succeedEarlierDriver takes over the reservation of the driver from which the journal has passed
+// the job on. A job of another journal can have the same ID, and keeps a reservation under which it
+// has changed something.
 func (h *Hold) succeedEarlierDriver(r *Table) {
-	if h.hasJoined || r.claimOf(h.claim.Driver) != nil {
+	if h.hasJoined || r.reservationOf(h.reservation.Driver) != nil {
 		return
 	}
-	earlier := find(r.Claims, func(c Claim) bool {
-		return c.Node == h.claim.Node && c.Job == h.claim.Job && (c.Stamp == "" || c.Stamp == h.run.Stamp)
+	earlier := find(r.Reservations, func(c Reservation) bool {
+		return c.Node == h.reservation.Node && c.Job == h.reservation.Job && (c.Stamp == "" || c.Stamp == h.run.Stamp)
 	})
 	if earlier != nil {
-		earlier.Driver = h.claim.Driver
+		earlier.Driver = h.reservation.Driver
 	}
 }
 
@@ -340,7 +340,7 @@ func (h *Hold) startBeats(ctx context.Context) {
 		<-stopped
 	}
 	// Drivers that have begun together must not collide at each heartbeat.
-	interval := BeatInterval/3 + jitter(h.claim.Node, BeatInterval/100)
+	interval := BeatInterval/3 + jitter(h.reservation.Node, BeatInterval/100)
 	go func() {
 		defer close(stopped)
 		for clock.Sleep(ctx, interval) == nil {
@@ -357,9 +357,9 @@ func (h *Hold) beatIfDue(ctx context.Context) error {
 	case h.lastKeep.Load() != nil:
 		return h.keep(ctx, h.lock)
 	}
-	return h.update(ctx, func(r *Table, c *Claim) error {
-		recorded := r.claimOf(c.Driver)
-		c.Granted = recorded != nil && recorded.Granted // a lapsed claim has to queue again
+	return h.update(ctx, func(r *Table, c *Reservation) error {
+		recorded := r.reservationOf(c.Driver)
+		c.Granted = recorded != nil && recorded.Granted // a lapsed reservation has to queue again
 		return nil
 	})
 }

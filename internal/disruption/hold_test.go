@@ -118,12 +118,12 @@ func TestLiveDriverKeepsItsNodeUntilItLeaves(t *testing.T) {
 		require.Equal(t, "granted", second.try())
 		second.Leave(ended, false)
 		time.Sleep(time.Hour)
-		require.Empty(t, w.read().Claims)
+		require.Empty(t, w.read().Reservations)
 		require.Empty(t, w.read().Locks)
 	})
 }
 
-func TestClaimLapsesAndLockStays(t *testing.T) {
+func TestReservationLapsesAndLockStays(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
 		w.newDriver("1", "wa1").takeOut().link.isCut.Store(true)
 		time.Sleep(time.Hour)
@@ -203,7 +203,7 @@ func TestDriverLearnsThatItHasLostItsNode(t *testing.T) {
 	}
 }
 
-func TestClaimThatLapsesBeforeTheFirstChangeQueuesAgain(t *testing.T) {
+func TestReservationThatLapsesBeforeTheFirstChangeQueuesAgain(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
 		slow, next := w.newDriver("1", "wa1"), w.newDriver("2", "wa2")
 		require.Equal(t, "granted", slow.try())
@@ -232,22 +232,22 @@ func TestNextDriverOfARunDoesNotWait(t *testing.T) {
 	})
 }
 
-func TestLostAnswersLeaveOneClaim(t *testing.T) {
+func TestLostAnswersLeaveOneReservation(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
 		w.LoseReply(fakes.KubeCreateObject.On(""))
 		w.LoseReply(fakes.KubeUpdateObject.On("").Times(3))
 		d := w.newDriver("1", "wa1").takeOut()
-		require.Len(t, w.read().Claims, 1)
+		require.Len(t, w.read().Reservations, 1)
 		require.Equal(t, []disruption.Lock{*d.lock}, w.read().Locks)
 		require.NoError(t, d.End(t.Context()))
 		d.Leave(t.Context(), false)
-		require.Empty(t, w.read().Claims)
+		require.Empty(t, w.read().Reservations)
 		require.Empty(t, w.read().Locks)
 		require.Empty(t, w.UnfiredFaults())
 	})
 }
 
-func TestUnwrittenClaimIsNotGranted(t *testing.T) {
+func TestUnwrittenReservationIsNotGranted(t *testing.T) {
 	for fault, want := range map[lifecycle.Kind]lifecycle.Kind{
 		lifecycle.Denied: lifecycle.Denied, lifecycle.Unknown: lifecycle.Unavailable,
 		lifecycle.Conflict: lifecycle.Unavailable, lifecycle.NotFound: lifecycle.Unavailable,
@@ -329,10 +329,10 @@ func TestCheckRereadsTheLockTableAfterAStall(t *testing.T) {
 
 func TestIsRecordedOnlyWhileTheDriverOwnsTheNode(t *testing.T) {
 	for name, change := range map[string]func(*disruption.Table){
-		"the claim has lapsed":         func(r *disruption.Table) { r.Claims = nil },
-		"another driver has the claim": func(r *disruption.Table) { r.Claims[0].Driver = "other" },
-		"another run has the lock":     func(r *disruption.Table) { r.Locks[0].Stamp = "other" },
-		"the node was released":        func(r *disruption.Table) { r.Locks = nil },
+		"the reservation has lapsed":         func(r *disruption.Table) { r.Reservations = nil },
+		"another driver has the reservation": func(r *disruption.Table) { r.Reservations[0].Driver = "other" },
+		"another run has the lock":           func(r *disruption.Table) { r.Locks[0].Stamp = "other" },
+		"the node was released":              func(r *disruption.Table) { r.Locks = nil },
 	} {
 		withWorld(t, func(t *testing.T, w world) {
 			d := w.newDriver("1", "wa1").takeOut()
@@ -398,7 +398,7 @@ func TestRunInheritsOnlyTheLockThatItWasPlannedWith(t *testing.T) {
 	})
 }
 
-func TestDriverTakesOverOnlyTheClaimOfItsJobAndNode(t *testing.T) {
+func TestDriverTakesOverOnlyTheReservationOfItsJobAndNode(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
 		require.Equal(t, "granted", w.newDriver("1", "wa1").try())
 		require.Equal(t, "held", w.newDriver("2", "wa1").try())
@@ -407,7 +407,7 @@ func TestDriverTakesOverOnlyTheClaimOfItsJobAndNode(t *testing.T) {
 	})
 }
 
-func TestHeartbeatDoesNotGrantAWaitingClaim(t *testing.T) {
+func TestHeartbeatDoesNotGrantAWaitingReservation(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
 		w.newDriver("1", "wa1").takeOut()
 		d := w.newDriver("2", "wa2")
@@ -420,13 +420,15 @@ func TestHeartbeatDoesNotGrantAWaitingClaim(t *testing.T) {
 
 func TestGrantRemovesOnlyDeadWaitersForItsNode(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
-		alive := func(c *disruption.Claim) { c.Driver, c.Renewed = "alive", time.Now().UTC() }
-		kept := []disruption.Claim{claim("wa1", 1, alive), claim("wa2", 1), held("wa3")}
-		w.change(func(r *disruption.Table) { r.Claims = append([]disruption.Claim{claim("wa1", 1)}, kept...) })
+		alive := func(c *disruption.Reservation) { c.Driver, c.Renewed = "alive", time.Now().UTC() }
+		kept := []disruption.Reservation{reservation("wa1", 1, alive), reservation("wa2", 1), held("wa3")}
+		w.change(func(r *disruption.Table) {
+			r.Reservations = append([]disruption.Reservation{reservation("wa1", 1)}, kept...)
+		})
 		d := w.newDriver("1", "wa1")
 		d.request.Need = disruption.Repair
 		require.Equal(t, "granted", d.try())
-		require.Equal(t, append(kept, *w.read().Holder("wa1")), w.read().Claims)
+		require.Equal(t, append(kept, *w.read().Holder("wa1")), w.read().Reservations)
 	})
 }
 
@@ -447,6 +449,6 @@ func TestRacingDriversKeepTheLimit(t *testing.T) {
 		}
 		drivers.Wait()
 		require.EqualValues(t, 3, granted.Load())
-		require.Len(t, w.read().Claims, 20)
+		require.Len(t, w.read().Reservations, 20)
 	})
 }

@@ -8,14 +8,15 @@ import (
 const (
 	// BeatInterval is the time between two heartbeats of a driver.
 	BeatInterval = 30 * time.Second
-	// LapseAfter is the time without a heartbeat after which another driver removes a claim.
+	// LapseAfter is the time without a heartbeat after which another driver removes a reservation.
 	LapseAfter = 4 * BeatInterval
-	// trustedFor is the time after its heartbeat in which a driver relies on its claim.
+	// trustedFor is the time after its heartbeat in which a driver relies on its reservation.
 	trustedFor = LapseAfter / 2
 )
 
-// lapseWatch finds the claims of dead drivers. As in Kubernetes' leader election, no clocks of two
-// machines are compared: a claim lapses after this driver has seen one beat for LapseAfter.
+// lapseWatch finds the reservations of dead drivers. As in Kubernetes' leader election, no clocks
+// of two machines are compared: a reservation lapses after this driver has seen one beat for
+// LapseAfter.
 type lapseWatch struct {
 	seen     map[beat]time.Time // when first
 	lastLook time.Time
@@ -29,12 +30,12 @@ type beat struct {
 // restart forgets all observations, because time without the API does not count.
 func (w *lapseWatch) restart() { w.seen = nil }
 
-func (w *lapseWatch) removeLapsedClaims(r *Table, ownDriver string, now time.Time) {
+func (w *lapseWatch) removeLapsedReservations(r *Table, ownDriver string, now time.Time) {
 	if now.Sub(w.lastLook) > trustedFor {
 		w.restart()
 	}
-	seen := make(map[beat]time.Time, len(r.Claims))
-	r.Claims = slices.DeleteFunc(r.Claims, func(c Claim) bool {
+	seen := make(map[beat]time.Time, len(r.Reservations))
+	r.Reservations = slices.DeleteFunc(r.Reservations, func(c Reservation) bool {
 		since, isKnown := w.seen[beat{c.Driver, c.Beat}]
 		if !isKnown {
 			since = now
@@ -51,7 +52,7 @@ func SeemsDead(renewed time.Time) bool { return time.Since(renewed) >= LapseAfte
 // removeDeadWaiters tidies the queue for a node, which a short job would not watch for long enough.
 // A driver that is alive after all queues again.
 func (r *Table) removeDeadWaiters(node string) {
-	r.Claims = slices.DeleteFunc(r.Claims, func(c Claim) bool {
+	r.Reservations = slices.DeleteFunc(r.Reservations, func(c Reservation) bool {
 		return c.Node == node && !c.Granted && SeemsDead(c.Renewed)
 	})
 }

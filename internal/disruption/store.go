@@ -84,14 +84,14 @@ func Decode(manifest []byte) (r Table, err error) {
 // Errors: those of change, of [Read] and of the API; Unavailable if no attempt has succeeded in
 // time.
 func Update(ctx context.Context, api kube.API, writer string, change func(*Table) error) (Table, error) {
-	ctx, cancel := context.WithTimeout(context.WithValue(ctx, runenv.ClaimKey{}, writer), callTimeout)
+	ctx, cancel := context.WithTimeout(context.WithValue(ctx, runenv.ReservationKey{}, writer), callTimeout)
 	defer cancel()
 	for attempt := 0; ; attempt++ {
 		old, meta, err := read(ctx, api)
 		if err != nil {
 			return old, err
 		}
-		r := Table{Locks: slices.Clone(old.Locks), Claims: slices.Clone(old.Claims), UID: old.UID}
+		r := Table{Locks: slices.Clone(old.Locks), Reservations: slices.Clone(old.Reservations), UID: old.UID}
 		r.Drains = slices.Clone(old.Drains)
 		r.BrokenWorkloads = slices.Clone(old.BrokenWorkloads)
 		if err := change(&r); err != nil || reflect.DeepEqual(r, old) {

@@ -52,7 +52,7 @@ func TestEmptyReplyIsNotAnEmptyLockTable(t *testing.T) {
 
 // FuzzDecode checks that any text is refused, or gives a record that can be written back.
 func FuzzDecode(f *testing.F) {
-	f.Add(string(toJSON(f, with(held("ma1"), claim("wa1", 2, oneZone), failed("mb1", disruption.Debt{MayRun: true})))))
+	f.Add(string(toJSON(f, with(held("ma1"), reservation("wa1", 2, oneZone), failed("mb1", disruption.Debt{MayRun: true})))))
 	for _, table := range corruptTables {
 		f.Add(table)
 	}
@@ -66,7 +66,7 @@ func FuzzDecode(f *testing.F) {
 		written := string(toJSON(t, r))
 		again, err := disruption.Decode(newManifest(t, written))
 		require.NoError(t, err)
-		for _, c := range r.Claims {
+		for _, c := range r.Reservations {
 			require.Equal(t, r.Decide(c).Reason, again.Decide(c).Reason)
 		}
 		require.Equal(t, written, string(toJSON(t, again)))

@@ -1,10 +1,10 @@
 // Package disruption keeps a cluster's lock table: one ConfigMap, which all programs change by
 // compare-and-swap (I22).
 //
-// An [Lock] belongs to a node that a run has taken out, and never expires. A [Claim] belongs to a
-// driver that works on a node or waits for its turn, and lapses without heartbeats. A [Hold] is a
-// driver's side of its claim, and [Table.Decide] has the rules for granting one. A [Drain] marks a
-// node that stays cordoned after its run.
+// An [Lock] belongs to a node that a run has taken out, and never expires. A [Reservation] belongs
+// to a driver that works on a node or waits for its turn, and lapses without heartbeats. A [Hold]
+// is a driver's side of its reservation, and [Table.Decide] has the rules for granting one. A
+// [Drain] marks a node that stays cordoned after its run.
 package disruption
 
 import (
@@ -19,8 +19,8 @@ import (
 // Table is the lock table at one moment.
 type Table struct {
 	Locks []Lock `json:"locks,omitempty"`
-	// Claims that wait are in the order of their arrival, the others in that of their grants.
-	Claims []Claim `json:"claims,omitempty"`
+	// Reservations that wait are in the order of their arrival, the others in that of their grants.
+	Reservations []Reservation `json:"reservations,omitempty"`
 	// Drains may include nodes that were uncordoned since: see [Table.RemoveEndedDrains].
 	Drains []Drain `json:"drains,omitempty"`
 	// BrokenWorkloads are kept by timers, until they recover.
@@ -143,18 +143,18 @@ func (e Lock) Counts() bool {
 	return e.End != Skipped || e.Role != lifecycle.Worker || e.MayRunAction()
 }
 
-// Need tells what a claim asks of the cluster.
+// Need tells what a reservation asks of the cluster.
 type Need string
 
 // The needs. Each excludes other drivers from the node.
 const (
 	NodeOnly Need = "node"     // the node stays as available as it is
-	Repair   Need = "repair"   // the node is down already: the claim counts, and waits for no limit
+	Repair   Need = "repair"   // the node is down already: the reservation counts, and waits for no limit
 	Capacity Need = "capacity" // the cluster has to do without the node
 )
 
-// Claim is a driver's right to work on a node, or its place in the queue.
-type Claim struct {
+// Reservation is a driver's right to work on a node, or its place in the queue.
+type Reservation struct {
 	Subject
 	Need    Need   `json:"need"`
 	Erases  bool   `json:"erases,omitempty"`
@@ -175,12 +175,12 @@ func (r Table) Lock(node string) *Lock {
 	return find(r.Locks, func(e Lock) bool { return e.Node == node })
 }
 
-// Holder returns the granted claim on a node, or nil.
-func (r Table) Holder(node string) *Claim {
-	return find(r.Claims, func(c Claim) bool { return c.Granted && c.Node == node })
+// Holder returns the granted reservation on a node, or nil.
+func (r Table) Holder(node string) *Reservation {
+	return find(r.Reservations, func(c Reservation) bool { return c.Granted && c.Node == node })
 }
 
-// Counts reports whether the limits of a claim count the node.
+// Counts reports whether the limits of a reservation count the node.
 func (r Table) Counts(node string) bool {
 	lock, holder := r.Lock(node), r.Holder(node)
 	return lock != nil && lock.Counts() || holder != nil && holder.Need != NodeOnly
@@ -188,7 +188,7 @@ func (r Table) Counts(node string) bool {
 
 // GrantedBefore returns the nodes whose disruptions were granted before that of the given node.
 func (r Table) GrantedBefore(node string) (nodes []string) {
-	for _, c := range r.Claims {
+	for _, c := range r.Reservations {
 		if c.Granted && c.Node == node {
 			break
 		}
@@ -211,20 +211,20 @@ func (r *Table) SetLock(node string, e *Lock) {
 	}
 }
 
-func (r Table) claimOf(driver string) *Claim {
-	return find(r.Claims, func(c Claim) bool { return c.Driver == driver })
+func (r Table) reservationOf(driver string) *Reservation {
+	return find(r.Reservations, func(c Reservation) bool { return c.Driver == driver })
 }
 
-func (r *Table) setClaim(c Claim) {
-	if old := r.claimOf(c.Driver); old != nil {
+func (r *Table) setReservation(c Reservation) {
+	if old := r.reservationOf(c.Driver); old != nil {
 		*old = c
 	} else {
-		r.Claims = append(r.Claims, c)
+		r.Reservations = append(r.Reservations, c)
 	}
 }
 
-func (r *Table) removeClaim(driver string) {
-	r.Claims = slices.DeleteFunc(r.Claims, func(c Claim) bool { return c.Driver == driver })
+func (r *Table) removeReservation(driver string) {
+	r.Reservations = slices.DeleteFunc(r.Reservations, func(c Reservation) bool { return c.Driver == driver })
 }
 
 func find[T any](list []T, matches func(T) bool) *T {

@@ -13,7 +13,7 @@ func TestLockTableCountsNodesThatAreOut(t *testing.T) {
 		table disruption.Table
 		want  bool
 	}{
-		"waiting":      {with(claim("wa1", 1)), false},
+		"waiting":      {with(reservation("wa1", 1)), false},
 		"granted":      {with(held("wa1")), true},
 		"under repair": {with(held("wa1", repair)), true},
 		"only locked":  {with(held("wa1", nodeOnly)), false},
@@ -25,7 +25,7 @@ func TestLockTableCountsNodesThatAreOut(t *testing.T) {
 }
 
 func TestGrantedBeforeListsOnlyEarlierCapacityGrants(t *testing.T) {
-	r := with(claim("wa1", 1), held("wa2"), held("wa3", nodeOnly), held("wa1"), held("wa4"))
+	r := with(reservation("wa1", 1), held("wa2"), held("wa3", nodeOnly), held("wa1"), held("wa4"))
 	require.Equal(t, []string{"wa2"}, r.GrantedBefore("wa1"))
 }
 

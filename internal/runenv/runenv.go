@@ -49,9 +49,9 @@ type InterruptKey struct{}
 // BesideStep replaces that function in a goroutine that runs beside its step.
 type BesideStep struct{}
 
-// ClaimKey is the key of the node for which a call uses the lock table. Outside a step,
+// ReservationKey is the key of the node for which a call uses the lock table. Outside a step,
 // nothing else tells such calls apart, which a simulation needs in order to replay.
-type ClaimKey struct{}
+type ReservationKey struct{}
 
 // CheckInterrupt is for the polls of any wait. The result is that of a safe point while the step of
 // ctx only reads, and nil anywhere else, or once ctx has ended the wait.

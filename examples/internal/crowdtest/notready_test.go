@@ -76,8 +76,8 @@ func (p *process) checkRepairsTakeTurns(e lifecycle.Event) {
 		return
 	}
 
-	mayHaveLostClaim := func(_ string, p *process) bool { return p.ctx.Err() != nil || p.cutOff != period{} }
-	maps.DeleteFunc(state.repairs, mayHaveLostClaim)
+	mayHaveLostReservation := func(_ string, p *process) bool { return p.ctx.Err() != nil || p.cutOff != period{} }
+	maps.DeleteFunc(state.repairs, mayHaveLostReservation)
 	state.repairs[e.Run] = p
 	w.counts["repairs of NotReady workers"]++
 	limit := slices.Max(append(slices.Collect(maps.Values(w.limits)), w.site.Limits.MaxUnavailable, 1))

@@ -71,7 +71,7 @@ func TestNodeThatADeadDriverLeftOffHasRepairs(t *testing.T) {
 
 func TestReleaseRemovesDeadWaiter(t *testing.T) {
 	play(t, func(t *testing.T, first, second *process) {
-		second.site.Timeouts.MinReady = time.Second // the reboot must end before the waiter's claim lapses
+		second.site.Timeouts.MinReady = time.Second // the reboot must end before the waiter's reservation lapses
 		time.AfterFunc(time.Second, func() { _ = ncn.Reboot(first.ctx, first.site.Host("ncn-w002")) })
 		time.AfterFunc(time.Minute, first.kill)
 		require.NoError(t, ncn.Reboot(second.ctx, second.site.Host("ncn-w001")))

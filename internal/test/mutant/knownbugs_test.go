@@ -352,7 +352,7 @@ var bugsTestedElsewhere = map[string]string{
 	"failed-node-untainted":     "crowdtest.TestMutants",
 	"proof-unwatched":           "crowdtest.TestMutants",
 	"debts-forgotten":           "crowdtest.TestMutants",
-	"claims-uncounted":          "mutant.TestMutantsOfTheRecord",
+	"reservations-uncounted":    "mutant.TestMutantsOfTheRecord",
 	"failed-lock-uncounted":     "mutant.TestMutantsOfTheRecord",
 	"mount-unknown":             "vmtest.TestMutants",
 	"overlay-unseen":            "vmtest.TestMutants",

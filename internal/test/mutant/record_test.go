@@ -19,7 +19,7 @@ import (
 
 // Two parallel verbs have an action that fails. With a bug, both leave their nodes out of service.
 func TestMutantsOfTheRecord(t *testing.T) {
-	for name, want := range map[string]int{"": 1, "claims-uncounted": 2, "failed-lock-uncounted": 2} {
+	for name, want := range map[string]int{"": 1, "reservations-uncounted": 2, "failed-lock-uncounted": 2} {
 		t.Run(name, func(t *testing.T) {
 			mutant.Set(name)
 			defer mutant.Set("")

@@ -21,7 +21,7 @@ type blockedCall struct {
 	step   string
 	detail string
 	caller string
-	claim  string // see runenv.ClaimKey
+	claim  string // see runenv.ReservationKey
 	writes bool   // to a target other than the journal
 	seq    int
 	open   chan callOutcome
@@ -114,7 +114,7 @@ func (s *simulator) takeLastCallOutcome(ctx context.Context) callOutcome {
 // process dies.
 func (s *simulator) waitForRelease(ctx context.Context, g *blockedCall) (callOutcome, error) {
 	g.caller, _ = ctx.Value(callerNameKey{}).(string)
-	g.claim, _ = ctx.Value(runenv.ClaimKey{}).(string)
+	g.claim, _ = ctx.Value(runenv.ReservationKey{}).(string)
 	if ctx.Value(runenv.InterruptKey{}) == (runenv.BesideStep{}) { // the step may read the same Node
 		g.caller += " in the background"
 	}

@@ -73,7 +73,7 @@ func ignoreTemporary(err error) error {
 func (o Disruption) WaitForCapacity(ctx context.Context) error {
 	return lifecycle.Wait(ctx, o.describeCapacityWait(), o.Cluster.PollInterval, o.Cluster.Timeouts.ForCapacity(),
 		func(ctx context.Context) (bool, string, error) {
-			err := o.canSpareAfterEarlierClaims(ctx)
+			err := o.canSpareAfterEarlierReservations(ctx)
 			if errors.As(err, new(*Blocker)) {
 				return false, err.Error(), lifecycle.SafePoint(ctx)
 			}
@@ -81,9 +81,9 @@ func (o Disruption) WaitForCapacity(ctx context.Context) error {
 		})
 }
 
-// canSpareAfterEarlierClaims does not count on a worker that has got its turn first, and may not be
-// cordoned yet. So two workers never count on each other.
-func (o Disruption) canSpareAfterEarlierClaims(ctx context.Context) error {
+// canSpareAfterEarlierReservations does not count on a worker that has got its turn first, and may
+// not be cordoned yet. So two workers never count on each other.
+func (o Disruption) canSpareAfterEarlierReservations(ctx context.Context) error {
 	if o.Node.Role == lifecycle.Worker {
 		table, err := disruption.Read(ctx, o.Cluster.Kube)
 		if lifecycle.KindOf(err).Temporary() { // with a damaged lock table, only nodes that are down get here

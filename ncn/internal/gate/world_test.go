@@ -284,8 +284,8 @@ func budgetAllows(disruptions int) change {
 func granted(nodes ...string) change {
 	var r disruption.Table
 	for _, n := range nodes {
-		claim := disruption.Claim{Subject: disruption.Subject{Node: n}, Need: disruption.Capacity, Granted: true}
-		r.Claims = append(r.Claims, claim)
+		reservation := disruption.Reservation{Subject: disruption.Subject{Node: n}, Need: disruption.Capacity, Granted: true}
+		r.Reservations = append(r.Reservations, reservation)
 	}
 	text, _ := json.Marshal(r)
 	return func(w *world) { w.record = string(text) }

@@ -33,7 +33,7 @@ func TestDrainNeedsASpareWorker(t *testing.T) {
 	}
 	sparesLeaveFirst := func(w *world) {
 		_, err := disruption.Update(w.t.Context(), w.Node.API, node, func(r *disruption.Table) error {
-			r.Claims = []disruption.Claim{
+			r.Reservations = []disruption.Reservation{
 				{Subject: disruption.Subject{Node: "ncn-w002"}, Need: disruption.Capacity, Granted: true},
 				{Subject: disruption.Subject{Node: "ncn-w003"}, Need: disruption.Capacity, Granted: true},
 			}

@@ -57,8 +57,8 @@ type Service struct {
 	Node Node
 	// OwnsCordon reports whether the owner of a cordon is a run of the node's disruption.
 	OwnsCordon func(ctx context.Context, owner string) bool
-	// ConfirmClaim returns an error if another job may have taken the node over.
-	ConfirmClaim step.Check
+	// ConfirmReservation returns an error if another job may have taken the node over.
+	ConfirmReservation step.Check
 	// Stability observes the node's pods during KeepCordonedDuring, and may be nil.
 	Stability *workload.Stability
 }
@@ -224,7 +224,7 @@ func (s Service) keepCordoned(ctx context.Context, now kube.Node) error {
 	if now.Unschedulable && !workload.HasUnprovenTaint(now) {
 		return nil
 	}
-	if err := s.ConfirmClaim(ctx); err != nil {
+	if err := s.ConfirmReservation(ctx); err != nil {
 		return err
 	}
 	return s.cordonAndUntaint(ctx, now)

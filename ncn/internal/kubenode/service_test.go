@@ -26,7 +26,7 @@ func noAPI(w *world) { w.cluster.Fail(fakes.KubeRead.On("").Times(9999), lifecyc
 // newService belongs to a disruption that the run "earlier" has begun.
 func (w *world) newService() kubenode.Service {
 	owns := func(_ context.Context, owner string) bool { return owner == stub.RunID || owner == "earlier" }
-	return kubenode.Service{Node: w.Node, OwnsCordon: owns, ConfirmClaim: context.Context.Err}
+	return kubenode.Service{Node: w.Node, OwnsCordon: owns, ConfirmReservation: context.Context.Err}
 }
 
 func TestProvenNodeLosesOnlyTheCordonOfItsDisruption(t *testing.T) {

@@ -72,7 +72,7 @@ func TestDrainCanBeUndoneWhileTheLockTableCannotBeWritten(t *testing.T) {
 	playWithEachRefusal(t, func(t *testing.T, w *rig.DisruptionWorld, kind lifecycle.Kind) {
 		addPinnedWebhook(w, kind)
 		require.NoError(t, drain(w, "worker1"))
-		w.Wait(3 * time.Minute) // the drain could not remove its claim
+		w.Wait(3 * time.Minute) // the drain could not remove its reservation
 
 		require.NoError(t, w.Run(ncn.OpUncordon, "worker1"))
 

@@ -184,7 +184,7 @@ func TestTimerRestsForTheNodeOfAKilledDriver(t *testing.T) {
 		time.AfterFunc(time.Minute, func() { running, _ = disruption.Read(t.Context(), c.Kube()) })
 		require.Error(t, c.passNight())
 		_, err := disruption.Update(t.Context(), c.Kube(), "ncn-w001", func(r *disruption.Table) error {
-			r.Claims = running.Claims
+			r.Reservations = running.Reservations
 			return nil
 		})
 		require.NoError(t, err)

@@ -11,8 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/disruption"
 )
 
-func (s *scene) newClaimant() *claimant {
-	c := newClaimant(s.site, *s.spec, "job")
+func (s *scene) newRequester() *requester {
+	c := newRequester(s.site, *s.spec, "job")
 	c.setNode(s.facts.Node)
 	return c
 }
@@ -28,7 +28,7 @@ func lockFor(node string) func(*scene) {
 func disruptionGrantFor(node string) func(*scene) {
 	return func(s *scene) {
 		subject := disruption.Subject{Node: node, Role: s.facts.Node.Role}
-		s.singleNodeKube().table.Claims = []disruption.Claim{{Subject: subject, Need: disruption.Capacity, Granted: true}}
+		s.singleNodeKube().table.Reservations = []disruption.Reservation{{Subject: subject, Need: disruption.Capacity, Granted: true}}
 	}
 }
 
@@ -59,13 +59,13 @@ func TestOnlyANodeThatIsProvenDownBypassesTheLimit(t *testing.T) {
 			require.Equal(t, tt.want != nodeInService, s.isGrantedCapacity(t), "beside an idle lock")
 			busy := newReadyScene(tt.changes, with{disruptionGrantFor("w2"), forOp(OpReboot)})
 			require.Equal(t, tt.want == nodeDown, busy.isGrantedCapacity(t), "beside a running job")
-			require.Equal(t, tt.want == nodeDown, s.newClaimant().worksWithoutLock(t.Context(), disruption.Capacity))
+			require.Equal(t, tt.want == nodeDown, s.newRequester().worksWithoutLock(t.Context(), disruption.Capacity))
 		})
 	}
 }
 
 func (s *scene) isGrantedCapacity(t *testing.T, unavailable ...string) bool {
-	c := s.newClaimant()
+	c := s.newRequester()
 	defer c.hold.Leave(t.Context(), false)
 	v, err := c.try(t.Context(), disruption.Capacity, unavailable)
 	return err == nil && v.Reason == ""
@@ -77,15 +77,15 @@ func TestDeadMasterIsNotErasedWhileAnotherMasterIsOut(t *testing.T) {
 	require.False(t, newReadyScene(dead, with{forOp(OpRebuild)}).isGrantedCapacity(t))
 }
 
-func TestUnavailableNodesCountAgainstAClaim(t *testing.T) {
+func TestUnavailableNodesCountAgainstAReservation(t *testing.T) {
 	s := newReadyScene(with{disruptionGrantFor("w2")})
 	s.site.Limits.MaxUnavailable = 2
 	require.True(t, s.isGrantedCapacity(t))
 	require.False(t, s.isGrantedCapacity(t, "w3"))
 }
 
-func TestClaimFailsWhileTheZoneIsUnknown(t *testing.T) {
-	c := newReadyScene(with{kubeNodeUnreadable}).newClaimant()
+func TestReservationFailsWhileTheZoneIsUnknown(t *testing.T) {
+	c := newReadyScene(with{kubeNodeUnreadable}).newRequester()
 	defer c.hold.Leave(t.Context(), false)
 	for range 2 {
 		_, err := c.try(t.Context(), disruption.Capacity, nil)
@@ -95,7 +95,7 @@ func TestClaimFailsWhileTheZoneIsUnknown(t *testing.T) {
 
 func TestOnlyARepairReturnsANodeWithoutTheLockTable(t *testing.T) {
 	works := func(op Op, need disruption.Need) bool {
-		return newReadyScene(with{forOp(op)}).newClaimant().worksWithoutLock(t.Context(), need)
+		return newReadyScene(with{forOp(op)}).newRequester().worksWithoutLock(t.Context(), need)
 	}
 	require.True(t, works(OpReboot, disruption.Repair))
 	require.True(t, works(OpRestore, disruption.NodeOnly))
@@ -105,7 +105,7 @@ func TestOnlyARepairReturnsANodeWithoutTheLockTable(t *testing.T) {
 func TestRecoveredNodeNeedsCapacityAtTheNextPoll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newReadyScene(with{silent, bmcReportsOff})
-		c := s.newClaimant()
+		c := s.newRequester()
 		require.Equal(t, nodeDown, c.probeHealth(t.Context()))
 		s.nodeErr = nil
 		time.Sleep(s.site.PollInterval)
@@ -113,12 +113,12 @@ func TestRecoveredNodeNeedsCapacityAtTheNextPoll(t *testing.T) {
 	})
 }
 
-func TestClaimDoesNotWaitForAnAbandonedDisruption(t *testing.T) {
+func TestReservationDoesNotWaitForAnAbandonedDisruption(t *testing.T) {
 	for end, waits := range map[disruption.End]bool{
 		"": true, disruption.HandedOver: true, disruption.Failed: false, disruption.Skipped: false,
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c, stuck := newScene().newClaimant(), disruption.Verdict{Stuck: []disruption.Lock{{End: end}}}
+			c, stuck := newScene().newRequester(), disruption.Verdict{Stuck: []disruption.Lock{{End: end}}}
 			require.Equal(t, waits, c.checkMayWait(stuck) == nil, end)
 			time.Sleep(time.Hour)
 			require.ErrorAs(t, c.checkMayWait(stuck), new(*DisruptionLimitError))

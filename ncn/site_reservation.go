@@ -11,10 +11,10 @@ import (
 	"github.com/ncnkit/lifecycle/internal/disruption"
 )
 
-// claimant claims one node of a request in the lock table: first for the job, which waits
+// requester reserves one node of a request in the lock table: first for the job, which waits
 // for the node's turn, and then for the run.
-type claimant struct {
-	site    *Site // without fences, which ask the claimant
+type requester struct {
+	site    *Site // without fences, which ask the requester
 	spec    Spec  // of the job
 	hold    *disruption.Hold
 	node    lifecycle.Node
@@ -26,18 +26,18 @@ type claimant struct {
 	stalledSince time.Time // zero while the wait can end by itself
 }
 
-func newClaimant(site *Site, spec Spec, job string) *claimant {
+func newRequester(site *Site, spec Spec, job string) *requester {
 	subject := disruption.Subject{Job: job, Op: string(spec.Op), Since: site.currentTime().Truncate(time.Second)}
-	return &claimant{site: site, spec: spec, hold: disruption.NewHold(site.Kube), subject: subject}
+	return &requester{site: site, spec: spec, hold: disruption.NewHold(site.Kube), subject: subject}
 }
 
-func (c *claimant) setNode(node lifecycle.Node) {
+func (c *requester) setNode(node lifecycle.Node) {
 	c.node, c.subject.Node, c.subject.Role = node, node.Name, node.Role
 }
 
 // try makes one attempt. The node is only probed if it has to wait: one that is down needs no
 // capacity, and one that is degraded only waits for work in progress.
-func (c *claimant) try(ctx context.Context, need disruption.Need, unavailable []string) (disruption.Verdict, error) {
+func (c *requester) try(ctx context.Context, need disruption.Need, unavailable []string) (disruption.Verdict, error) {
 	req, err := c.newRequest(ctx, need)
 	if err != nil {
 		return disruption.Verdict{}, err
@@ -67,7 +67,7 @@ func (c *claimant) try(ctx context.Context, need disruption.Need, unavailable []
 	return c.hold.Try(ctx, req)
 }
 
-func (c *claimant) newRequest(ctx context.Context, need disruption.Need) (_ disruption.Request, err error) {
+func (c *requester) newRequest(ctx context.Context, need disruption.Need) (_ disruption.Request, err error) {
 	if !c.hasGroup {
 		c.subject.Zone, err = c.site.readGroup(ctx, c.node)
 		c.hasGroup = err == nil
@@ -78,7 +78,7 @@ func (c *claimant) newRequest(ctx context.Context, need disruption.Need) (_ disr
 
 // worksWithoutLock reports whether the work may begin although the lock table cannot be used.
 // Kubernetes may need the node in order to answer.
-func (c *claimant) worksWithoutLock(ctx context.Context, need disruption.Need) bool {
+func (c *requester) worksWithoutLock(ctx context.Context, need disruption.Need) bool {
 	switch need {
 	case disruption.Capacity:
 		return c.probeHealth(ctx) == nodeDown
@@ -91,7 +91,7 @@ func (c *claimant) worksWithoutLock(ctx context.Context, need disruption.Need) b
 // mayUncordonUnclaimed reports whether an uncordon may go on although the lock table can only be
 // read, as when a webhook for ConfigMaps needs the node. A run writes its lock before each change,
 // so a node that the lock table shows as unchanged is safe to return.
-func (c *claimant) mayUncordonUnclaimed(ctx context.Context) bool {
+func (c *requester) mayUncordonUnclaimed(ctx context.Context) bool {
 	if !c.spec.Op.isOneOf(OpUncordon, OpRelease) || c.spec.Force != "" {
 		return false
 	}
@@ -107,15 +107,15 @@ func (c *claimant) mayUncordonUnclaimed(ctx context.Context) bool {
 
 // hasStalled reports whether a wait that may never end has lasted too long. A program that
 // restarts, or the next verb of a rebuild, needs a moment to take its node again.
-func (c *claimant) hasStalled() bool { return c.hasStalledFor(24 * c.site.pollInterval()) }
+func (c *requester) hasStalled() bool { return c.hasStalledFor(24 * c.site.pollInterval()) }
 
-func (c *claimant) hasStalledFor(limit time.Duration) bool {
+func (c *requester) hasStalledFor(limit time.Duration) bool {
 	c.stalledSince = cmp.Or(c.stalledSince, time.Now())
 	return time.Since(c.stalledSince) >= limit
 }
 
 // checkMayWait refuses to wait for locks that nobody drives.
-func (c *claimant) checkMayWait(v disruption.Verdict) error {
+func (c *requester) checkMayWait(v disruption.Verdict) error {
 	hasFailed := func(e disruption.Lock) bool { return e.End == disruption.Failed || e.End == disruption.Skipped }
 	switch {
 	case v.Stuck == nil:
@@ -138,7 +138,7 @@ const (
 
 // probeHealth caches a result that waives a limit for one polling interval, and the other results
 // for some minutes.
-func (c *claimant) probeHealth(ctx context.Context) nodeHealth {
+func (c *requester) probeHealth(ctx context.Context) nodeHealth {
 	lifetime := c.site.pollInterval()
 	if c.health == nodeInService || c.health == nodeUnknown {
 		lifetime *= 60
