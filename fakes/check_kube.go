@@ -74,10 +74,10 @@ func (c *Cluster) mayUndoForeignCordon(plan *callerPlan, n kube.Node) bool {
 	return kube.CordonedOutsideRun(n) && plan.op == ncn.OpUncordon
 }
 
-// isRequestedCordon reports whether a drain or a forced release has made the cordon.
+// isRequestedCordon reports whether a drain or a forced unlock has made the cordon.
 func isRequestedCordon(n kube.Node) bool {
 	owner := kube.CordonedBy(n)
-	return strings.HasPrefix(owner, "drain/") || strings.HasPrefix(owner, "release/")
+	return strings.HasPrefix(owner, "drain/") || strings.HasPrefix(owner, "unlock/")
 }
 
 // isAtWork reports whether the driver of a run has its lease, and has written too recently to be

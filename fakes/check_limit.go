@@ -49,7 +49,7 @@ func (m *Machine) isTakenOut() bool {
 		return m.share.takenBy != "" && isDown
 	}
 	n := m.c.kube.PeekNode(m.node.Name)
-	isDrained := kube.CordonedInRun(n) && !strings.HasPrefix(kube.CordonedBy(n), "release/")
+	isDrained := kube.CordonedInRun(n) && !strings.HasPrefix(kube.CordonedBy(n), "unlock/")
 	return isDown || m.isUnproven() || isDrained
 }
 

@@ -167,9 +167,9 @@ func (c *Cluster) noteResult(ctx context.Context, call Call, err error) {
 	case err != nil && p.prover == driverOf(call.By) && strings.HasPrefix(string(call.Op), "kube."):
 		p.openSince, p.givenUpAt = time.Time{}, time.Time{}
 	case err != nil:
-	case step == stepid.Release && plan.op == ncn.OpRelease && plan.spec.Force != "":
+	case step == stepid.Unlock && plan.op == ncn.OpUnlock && plan.spec.Force != "":
 		*p, m.share.takenBy = proof{}, ""
-	case step == stepid.Release:
+	case step == stepid.Unlock:
 		if call.Op == KubeUpdateObject {
 			p.prover, p.givenUpAt = driverOf(call.By), c.clock.Now()
 			m.endShareIfBack()

@@ -18,7 +18,7 @@
 //   - The parts of a rebuild are [PreRebuild], [Backup], [Drain], [PrepareEtcd], [Wipe],
 //     [SetBootParameters], [Restore], [PostRebuild], [PostRebuildKube], [Validate] and
 //     [PostUpgrade].
-//   - [Uncordon], [Release], [Disarm], [PowerOn], [PowerOff] and [PowerCycle] serve repairs.
+//   - [Uncordon], [Unlock], [Disarm], [PowerOn], [PowerOff] and [PowerCycle] serve repairs.
 //
 // A [Spec] is a request as data, which you can preview, and run on many nodes: see [Kind]. A
 // [Timer] reboots nodes unattended. An [Action] or a [Check] adds your own work or condition.

@@ -107,11 +107,11 @@ func ExampleSite_MaintenanceLocks() {
 	_, isHeldBack := errors.AsType[*ncn.DisruptionLimitError](ncn.Reboot(ctx, site.Host("ncn-w002")))
 	fmt.Println("held back:", isHeldBack)
 
-	fmt.Println("release:", ncn.Release(ctx, site.Host("ncn-w001"), ncn.Force("flashed by hand")))
+	fmt.Println("unlock:", ncn.Unlock(ctx, site.Host("ncn-w001"), ncn.Force("flashed by hand")))
 	// Output:
 	// ncn-w001 failed owes [flash]
 	// held back: true
-	// release: <nil>
+	// unlock: <nil>
 }
 
 // Reboot the nodes that need it, beside one that a person has cordoned. Call Run from a ticker.

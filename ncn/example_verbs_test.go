@@ -199,9 +199,9 @@ func ExampleUncordon() {
 	// Output: cordoned: false
 }
 
-// A node has failed a check after its reboot. After the repair, Release checks the node again, and
+// A node has failed a check after its reboot. After the repair, Unlock checks the node again, and
 // returns it to service.
-func ExampleRelease() {
+func ExampleUnlock() {
 	ctx := context.Background()
 	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})
 	site := cluster.Site()
@@ -215,7 +215,7 @@ func ExampleRelease() {
 
 	fault = nil
 	site.Checks[0].Timeout = time.Minute
-	if err := ncn.Release(ctx, host); err != nil {
+	if err := ncn.Unlock(ctx, host); err != nil {
 		log.Fatal(err)
 	}
 	node, _ := cluster.Kubernetes().Node("ncn-w001")

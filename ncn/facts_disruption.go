@@ -90,7 +90,7 @@ func newLostLockError(node, owner string) error {
 		owner = "job " + id
 	}
 	return lifecycle.Precondition.Errorf("%s has left the node out of service, and the lock table lacks "+
-		"its pending work; continue that job, or look at the node and release it by force (operation release)",
+		"its pending work; continue that job, or look at the node and unlock it by force (operation unlock)",
 		cmp.Or(owner, "a job"))
 }
 

@@ -33,15 +33,15 @@ func (s *Site) listIdleLocks(ctx context.Context) ([]MaintenanceLock, error) {
 func (s *Site) checkHasNoLock(ctx context.Context, node string) error {
 	locks, err := s.listIdleLocks(ctx)
 	if slices.ContainsFunc(locks, func(e MaintenanceLock) bool { return e.Node == node }) {
-		return lifecycle.Precondition.Errorf("it has left the inventory; release it by force, then continue the job")
+		return lifecycle.Precondition.Errorf("it has left the inventory; unlock it by force, then continue the job")
 	}
 	return err
 }
 
-func adviseReleaseOfRetiredNode(node string) job.Advice {
-	spec := Spec{Op: OpRelease, Hosts: []string{node}, Force: "the node is retired"}
-	release := job.SubmitAdvice(spec, node, node+" has left the inventory")
-	return withCondition(release, "only if it will not come back")
+func adviseUnlockOfRetiredNode(node string) job.Advice {
+	spec := Spec{Op: OpUnlock, Hosts: []string{node}, Force: "the node is retired"}
+	unlock := job.SubmitAdvice(spec, node, node+" has left the inventory")
+	return withCondition(unlock, "only if it will not come back")
 }
 
 // listRetiredNodes returns the nodes that the job has tried and not finished, and that have left
@@ -64,7 +64,7 @@ func (b batch) listRetiredNodes(ctx context.Context, s job.Status) (retired []st
 // addRetiredNode ends the node's maintenance lock, and takes the node out of the job.
 func (r *recovery) addRetiredNode(ctx context.Context, host job.HostStatus) {
 	if errors.Is(r.site.checkHasNoLock(ctx, host.Name), lifecycle.Precondition) {
-		r.overrides.add(adviseReleaseOfRetiredNode(host.Name))
+		r.overrides.add(adviseUnlockOfRetiredNode(host.Name))
 	}
 	if host.State == job.HostSkipped {
 		return
@@ -92,14 +92,14 @@ func (b batch) withRetiredNodesOfOpenJob(ctx context.Context, s job.Status) []jo
 		return s.Advice
 	}
 
-	var releases []job.Advice
+	var unlocks []job.Advice
 	locks, _ := b.site.listIdleLocks(ctx) // the job's blocker names the nodes
 	for _, e := range locks {
 		if b.site.isRetired(ctx, e.Node) {
-			releases = append(releases, adviseReleaseOfRetiredNode(e.Node))
+			unlocks = append(unlocks, adviseUnlockOfRetiredNode(e.Node))
 		}
 	}
-	return append(releases, s.Advice...)
+	return append(unlocks, s.Advice...)
 }
 
 // mayWaitForOtherDisruptions reports whether the job has nodes left, and neither works on a node
@@ -154,7 +154,7 @@ func (b batch) adviseUnlock(ctx context.Context, e MaintenanceLock, isDrained bo
 	reason := "the disruption of " + e.Node + " has to end first"
 	switch {
 	case b.site.isRetired(ctx, e.Node):
-		return []job.Advice{adviseReleaseOfRetiredNode(e.Node)}
+		return []job.Advice{adviseUnlockOfRetiredNode(e.Node)}
 	case b.site.canContinueOnHost(ctx, e.Job, e.Node):
 		all = b.site.borrowAdvice(ctx, e.Job, e.Node)
 		for i, a := range all {
@@ -165,12 +165,12 @@ func (b batch) adviseUnlock(ctx context.Context, e MaintenanceLock, isDrained bo
 		all = append(all, b.advisePowerOn(ctx, NodeState{Node: e.Node, Role: e.Role}, reason))
 	}
 
-	spec := Spec{Op: OpRelease, Hosts: []string{e.Node}}
-	if isDrained { // a release keeps the cordon of a drain
+	spec := Spec{Op: OpUnlock, Hosts: []string{e.Node}}
+	if isDrained { // an unlock keeps the cordon of a drain
 		spec.Op = OpUncordon
 	}
-	release := job.SubmitAdvice(spec, e.Node, reason)
-	return append(all, withCondition(release, "finish the work on that node before"))
+	unlock := job.SubmitAdvice(spec, e.Node, reason)
+	return append(all, withCondition(unlock, "finish the work on that node before"))
 }
 
 // adviseOnNodeOfOtherJob returns the repairs of a node on which the job id has worked last.

@@ -56,7 +56,7 @@ func (s *Site) adviseOwedAction(ctx context.Context, node string, p Problem) []j
 	isGivenUp := s.hasJob(ctx, p.Job) && !s.canContinueOnHost(ctx, p.Job, node)
 	if p.Job == "" || isGivenUp {
 		why := "no job will finish the action " + p.Action + "; maintain the node with that action"
-		return []job.Advice{adviseCheck(node, why), adviseForcedRelease(node)}
+		return []job.Advice{adviseCheck(node, why), adviseForcedUnlock(node)}
 	}
 	return []job.Advice{{
 		Remedy: job.RemedyContinue, Host: node, Job: p.Job, Conditional: true,

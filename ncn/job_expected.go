@@ -14,7 +14,7 @@ import (
 // lossExtents has the parts of a node's losses, by ID: see listedLoss.
 type lossExtents = map[string][]string
 
-// droppedDebts is the ID for all that a forced release drops.
+// droppedDebts is the ID for all that a forced unlock drops.
 const droppedDebts = "debts"
 
 func extentsOf(losses []listedLoss) (all lossExtents) {
@@ -81,7 +81,7 @@ func (b batch) checkForecastAsExpected(nodes []NodeForecast) error {
 	return nil
 }
 
-func (s Spec) dropsDebts() bool { return s.Op == OpRelease && s.Force != "" }
+func (s Spec) dropsDebts() bool { return s.Op == OpUnlock && s.Force != "" }
 
 // forecastDroppedDebts sets NodeForecast.Drops.
 func (b batch) forecastDroppedDebts(ctx context.Context, nodes []NodeForecast) error {

@@ -62,7 +62,7 @@ func (b batch) checkFitForTimer(ctx context.Context, p *planner) error {
 	case f.Lock != nil && f.Lock.Job == b.job, p.earlier.hasChangedNode():
 		return nil
 	case f.Lock != nil:
-		return lifecycle.Precondition.Errorf("job %s %w; release it once it is healthy", f.Lock.Job, errNotReturned)
+		return lifecycle.Precondition.Errorf("job %s %w; unlock it once it is healthy", f.Lock.Job, errNotReturned)
 	case f.State.isBroken():
 		return lifecycle.Precondition.Errorf("%w; bring it back", errNodeIsDown)
 	case f.Node.Role == lifecycle.Storage:

@@ -103,7 +103,7 @@ func (b batch) takeTurn(ctx context.Context, t *turn, m batchMember, in rollout.
 		return "", nil
 	case err != nil:
 		return "", err
-	case v.Holder != nil && b.spec.Op == OpRelease:
+	case v.Holder != nil && b.spec.Op == OpUnlock:
 		return v.Reason, t.checkHolderNotAlive(*v.Holder)
 	}
 	if v.Stuck != nil && t.healErr != nil {
@@ -136,7 +136,7 @@ func (b batch) lowerNeed(ctx context.Context, t *turn, m batchMember, runs []str
 	return t.need != disruption.Capacity
 }
 
-// checkHolderNotAlive keeps a release from waiting for a run, and then ending debts that nobody has
+// checkHolderNotAlive keeps an unlock from waiting for a run, and then ending debts that nobody has
 // seen.
 func (t *turn) checkHolderNotAlive(holder disruption.Reservation) error {
 	t.firstHolder = cmp.Or(t.firstHolder, &holder)
@@ -164,7 +164,7 @@ func (b batch) healIfDue(ctx context.Context, t *turn, stuck []disruption.Lock) 
 	return true
 }
 
-// heal runs the operation release on a node whose checks pass now. Each check is asked once before,
+// heal runs the operation unlock on a node whose checks pass now. Each check is asked once before,
 // because that operation would wait for it.
 func (s *Site) heal(ctx context.Context, e disruption.Lock, waive Waivers) error {
 	began := time.Now()
@@ -176,7 +176,7 @@ func (s *Site) heal(ctx context.Context, e disruption.Lock, waive Waivers) error
 	within, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	jobs, id := s.newJobService(nil), s.newRunID()
-	err := jobs.Run(within, Spec{Op: OpRelease, Hosts: []string{e.Node}, Waive: waive}, job.WithID(id))
+	err := jobs.Run(within, Spec{Op: OpUnlock, Hosts: []string{e.Node}, Waive: waive}, job.WithID(id))
 	if lifecycle.StateOf(err) == lifecycle.StateOpen { // nobody else would end the job
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stateTimeout)
 		defer cancel()
@@ -189,7 +189,7 @@ func (s *Site) checkCanHeal(ctx context.Context, e disruption.Lock, waive Waiver
 	if e.Unfinished != "" {
 		return fmt.Errorf("%s is not finished", e.Unfinished)
 	}
-	spec := Spec{Op: OpRelease, Hosts: []string{e.Node}, Waive: waive}
+	spec := Spec{Op: OpUnlock, Hosts: []string{e.Node}, Waive: waive}
 	b, err := resolveBatch(ctx, s, spec)
 	if err != nil {
 		return err

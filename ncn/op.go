@@ -21,7 +21,7 @@ const (
 	OpWipe              Op = "wipe"
 	OpDrain             Op = "drain"
 	OpUncordon          Op = "uncordon"
-	OpRelease           Op = "release"
+	OpUnlock            Op = "unlock"
 	OpDisarm            Op = "disarm"
 	OpValidate          Op = "validate"
 	OpPreRebuild        Op = "pre-rebuild"
@@ -89,7 +89,7 @@ func (o Op) UsesField(field string) bool {
 	case "checks":
 		return len(o.Moments()) > 0
 	case "expectedLosses":
-		return o.UsesField("accept") || o == OpRelease
+		return o.UsesField("accept") || o == OpUnlock
 	case "consent":
 		return o.UsesField("waive")
 	case "waive":
@@ -103,7 +103,7 @@ func (o Op) UsesField(field string) bool {
 func (o Op) Erases() bool { return o.has(erasesDisks) }
 
 // KeepsGoing reports whether a job of the operation tries all nodes even if some fail. This holds
-// for backup, validate, power-on, disarm, uncordon and release. The job still ends failed. An
+// for backup, validate, power-on, disarm, uncordon and unlock. The job still ends failed. An
 // explicit failure budget takes precedence.
 func (o Op) KeepsGoing() bool { return o.has(harmless) || o.has(onlyReads) || o.has(cleansUp) }
 

@@ -196,17 +196,17 @@ func (o nodeObservation) listProblemsOfDisruption() []Problem {
 	switch {
 	case o.isUnrecorded:
 		const what = "a run has left it out of service, and the lock table lacks its pending work"
-		return []Problem{{Description: what, Repair: OpRelease, Force: true}}
+		return []Problem{{Description: what, Repair: OpUnlock, Force: true}}
 	case !o.isAbandoned && !o.isDrained:
 		return nil
 	case o.hasLeftPeers:
 		p = Problem{Description: "it has left etcd or Ceph for a rebuild that is not finished", Repair: OpRebuild}
 	case o.isAbandoned && !lock.isIdle() && !o.isDrained:
-		p = Problem{Description: "the process of job " + lock.Job + " sends no heartbeat", Repair: OpRelease}
+		p = Problem{Description: "the process of job " + lock.Job + " sends no heartbeat", Repair: OpUnlock}
 	case !o.isDrained && lock.State == LockInterrupted:
-		p = Problem{Description: "job " + lock.Job + " was interrupted", Repair: OpRelease}
+		p = Problem{Description: "job " + lock.Job + " was interrupted", Repair: OpUnlock}
 	case !o.isDrained && !o.hasCordonOfRun:
-		p = Problem{Description: "it has not passed its checks since its disruption", Repair: OpRelease}
+		p = Problem{Description: "it has not passed its checks since its disruption", Repair: OpUnlock}
 	}
 	if o.isAbandoned && len(lock.Actions) > 0 {
 		p.Job, p.Action = lock.Job, lock.Actions[0]
@@ -392,4 +392,4 @@ func (n NodeState) needsRepair(op Op) bool {
 }
 
 // needsOnlyProof reports whether the repair changes nothing on the node itself.
-func (p Problem) needsOnlyProof() bool { return p.Repair.isOneOf(OpUncordon, OpRelease) }
+func (p Problem) needsOnlyProof() bool { return p.Repair.isOneOf(OpUncordon, OpUnlock) }

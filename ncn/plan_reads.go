@@ -49,7 +49,7 @@ func (p *planner) readForOp(ctx context.Context) (err error) {
 			return err
 		}
 		return f.Kube.CheckMayUncordon()
-	case op == OpRelease && p.spec.Force != "":
+	case op == OpUnlock && p.spec.Force != "":
 	case op.has(returnsToService), op.has(takesOut):
 		f.Kube, err = t.readKube(ctx, r.endsWithPlan)
 	}

@@ -184,7 +184,7 @@ func (r *factReader) checkBackupNotLost(ctx context.Context) error {
 	}
 	next := "keep the node's files (operation restore, backup: " + CurrentFiles + ")"
 	if r.facts.Node.Role == lifecycle.Storage { // its files can be kept only while Ceph runs
-		next = "copy the files by hand and release the node by force (operation release)"
+		next = "copy the files by hand and unlock the node by force (operation unlock)"
 	}
 	return lifecycle.Precondition.Errorf(
 		"the node was never restored, and its backup is missing from the store; put the backup back, or %s", next)

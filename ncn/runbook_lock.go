@@ -252,7 +252,7 @@ func (r *runbook) ownsCordon(ctx context.Context, owner string) bool {
 func (s *reservation) finalStep(service kubenode.Service) lifecycle.Step {
 	name := s.requester.node.Name
 	return lifecycle.Step{
-		ID: stepid.Release, Effect: lifecycle.Idempotent, Timeout: 3 * step.SettleTimeout,
+		ID: stepid.Unlock, Effect: lifecycle.Idempotent, Timeout: 3 * step.SettleTimeout,
 		Summary: "end the disruption of " + name + " if it is healthy or unchanged, or else record its pending work",
 		Help:    "Check Kubernetes, then continue the job. The node keeps its lock in the lock table.",
 		Do: func(ctx context.Context) error {
@@ -330,10 +330,10 @@ func (s *reservation) write(ctx context.Context, change func(context.Context) er
 		})
 }
 
-// planForcedRelease ends the lock of a node, whatever the node owes.
-func (n nodeComponents) planForcedRelease(r *runbook) {
+// planForcedUnlock ends the lock of a node, whatever the node owes.
+func (n nodeComponents) planForcedUnlock(r *runbook) {
 	r.addSteps(lifecycle.Step{
-		ID: stepid.Release, Effect: lifecycle.Idempotent, Timeout: 2 * step.SettleTimeout,
+		ID: stepid.Unlock, Effect: lifecycle.Idempotent, Timeout: 2 * step.SettleTimeout,
 		Summary: "remove " + n.machine.Node.Name + " from the lock table; forced: " + r.spec.Force,
 		Help:    "Check Kubernetes, then continue the job.",
 		Do: func(ctx context.Context) error {

@@ -89,7 +89,7 @@ func (e MaintenanceLock) isIdle() bool { return e.State != LockRunning && e.Stat
 //
 // A run enters its node before the first change, once its limits allow one more disruption: see
 // [Limits]. A node that is down needs no such room. A lock never expires. The lock ends when the
-// node owes nothing, when the run ends with the node unchanged, or by [Release]. A later job on the
+// node owes nothing, when the run ends with the node unchanged, or by [Unlock]. A later job on the
 // node inherits the lock. Drained nodes count against the limits, but are not listed: see
 // [Site.UnavailableNodes]. docs/disruptions.md has all rules.
 //
@@ -171,7 +171,7 @@ func describeLock(e disruption.Lock, holder *disruption.Reservation) Maintenance
 // DisruptionLimitError refuses a node, because other nodes use up a limit and no driver works on
 // them. Its kind is Precondition.
 type DisruptionLimitError struct {
-	Reason string            `json:"reason"` // the limit, and why the nodes cannot be released
+	Reason string            `json:"reason"` // the limit, and why the nodes cannot be unlocked
 	Locks  []MaintenanceLock `json:"locks"`
 	// Setting names the limit: "MaxUnavailable" or "MaxPerGroup", which both [Limits] and
 	// [rollout.Policy] have. It is empty for a rule that cannot be relaxed, such as one master at a
@@ -189,15 +189,15 @@ func (e *DisruptionLimitError) Error() string {
 	}
 	switch {
 	case first.State == LockInterrupted:
-		return e.Reason + "; no process runs that job: continue or cancel it, or, if it is lost, release its node " +
-			"(operation release)"
+		return e.Reason + "; no process runs that job: continue or cancel it, or, if it is lost, unlock its node " +
+			"(operation unlock)"
 	case first.State == LockDrained && e.Setting != "":
 		return fmt.Sprintf("%s; uncordon %s, or raise the limit with %s in the job's policy or the site's limits",
 			e.Reason, first.Node, e.Setting)
 	case first.State == LockDrained:
 		return fmt.Sprintf("%s; uncordon %s first", e.Reason, first.Node)
 	}
-	return e.Reason + "; no job works on that disruption: finish it, or release its node (operation release)"
+	return e.Reason + "; no job works on that disruption: finish it, or unlock its node (operation unlock)"
 }
 
 // Unwrap returns Precondition.
@@ -217,7 +217,7 @@ func (s *Site) needOf(spec Spec, role lifecycle.Role) disruption.Need {
 	switch op := spec.Op; {
 	case isNil(s.Kube), op.has(needsNoLock):
 		return ""
-	case spec.Force != "" && op != OpRelease, op == OpPrepareEtcd && role != lifecycle.Master:
+	case spec.Force != "" && op != OpUnlock, op == OpPrepareEtcd && role != lifecycle.Master:
 		return ""
 	case op.has(takesOut), op == OpPreRebuild && role == lifecycle.Master:
 		return disruption.Capacity
@@ -265,10 +265,10 @@ var cabinetPattern = regexp.MustCompile(`^x\d+`)
 // cabinetOf returns the cabinet of an xname: x3000 for x3000c0s2b0n0.
 func cabinetOf(xname string) string { return cmp.Or(cabinetPattern.FindString(xname), xname) }
 
-// withLockedNodes returns the site for an operation. A release also finds the nodes that have
+// withLockedNodes returns the site for an operation. An unlock also finds the nodes that have
 // left the inventory, and still have a lock.
 func (s *Site) withLockedNodes(op Op) *Site {
-	if op != OpRelease || s.requireTransports(viaInventory, viaKube) != nil {
+	if op != OpUnlock || s.requireTransports(viaInventory, viaKube) != nil {
 		return s
 	}
 	site := *s

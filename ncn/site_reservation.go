@@ -92,7 +92,7 @@ func (c *requester) worksWithoutLock(ctx context.Context, need disruption.Need) 
 // read, as when a webhook for ConfigMaps needs the node. A run writes its lock before each change,
 // so a node that the lock table shows as unchanged is safe to return.
 func (c *requester) mayUncordonUnclaimed(ctx context.Context) bool {
-	if !c.spec.Op.isOneOf(OpUncordon, OpRelease) || c.spec.Force != "" {
+	if !c.spec.Op.isOneOf(OpUncordon, OpUnlock) || c.spec.Force != "" {
 		return false
 	}
 	table, err := disruption.Read(ctx, c.site.Kube)

@@ -55,7 +55,7 @@ type Spec struct {
 	Consent map[string]Consent `json:"consent,omitempty"`
 
 	// Force is the reason for cutting the power without asking Kubernetes, etcd or Ceph, for
-	// turning on a storage node despite [ErrBootRisksOSDs], or for a [Release] without checks.
+	// turning on a storage node despite [ErrBootRisksOSDs], or for a [Unlock] without checks.
 	Force string `json:"force,omitempty"`
 	// Drain selects the pods that are evicted, and the pods that may stay on a node that goes down.
 	// Default: evict all pods within 15 minutes, and delete their emptyDir data.
@@ -91,7 +91,7 @@ type Spec struct {
 	// other disks, or if it has no entry.
 	ExpectedDisks map[string][]string `json:"expectedDisks,omitempty"`
 	// ExpectedLosses has, by host and ID, the extent of each [Loss] that a person has seen, and of
-	// the debts that a forced release drops. A preview and [Forecast.AcceptLosses] fill it in. A
+	// the debts that a forced unlock drops. A preview and [Forecast.AcceptLosses] fill it in. A
 	// request that accepts a larger loss fails with [ErrLossChanged]. Default: a loss is accepted
 	// as it is at the submission.
 	ExpectedLosses map[string]map[string][]string `json:"expectedLosses,omitempty"`

@@ -47,7 +47,7 @@ type TimerResult struct {
 }
 
 // Run makes one call of the timer. Outside the policy's windows, Run changes no node. Otherwise Run
-// finishes the nodes of an interrupted call, releases failed nodes that pass their checks by now,
+// finishes the nodes of an interrupted call, unlocks failed nodes that pass their checks by now,
 // and runs one new job for the nodes that need the work. That job ends with the window, once its
 // running nodes are back. Run then prunes the journal. The options apply to the jobs.
 //
@@ -83,7 +83,7 @@ func (t Timer) Run(ctx context.Context, opts ...lifecycle.Option) (TimerResult, 
 // incompleteIfChanged replaces a refusal, which promises that nothing was changed, and a temporary
 // error, which promises that the same call is harmless.
 func (c *timerCall) incompleteIfChanged(err error) error {
-	hasChanged := c.hasReleased ||
+	hasChanged := c.hasUnlocked ||
 		slices.ContainsFunc(c.result.Jobs, func(s job.Status) bool { return s.MayHaveChanged })
 	switch state, kind := lifecycle.StateOf(err), lifecycle.KindOf(err); {
 	case err == nil, !hasChanged:
@@ -110,7 +110,7 @@ func (t Timer) Preview(ctx context.Context, opts ...job.PreviewOption) (job.Prev
 		err = cmp.Or(c.checkNotPaused(), c.checkNoOpenJob())
 	}
 	if err == nil {
-		err = c.previewReleases(ctx)
+		err = c.previewUnlocks(ctx)
 	}
 	if err != nil {
 		c.addRestAdvice(ctx, err)
@@ -123,8 +123,8 @@ func (t Timer) Preview(ctx context.Context, opts ...job.PreviewOption) (job.Prev
 	return p, err
 }
 
-// previewReleases returns a [RestError] unless Run could release all failed nodes.
-func (c *timerCall) previewReleases(ctx context.Context) error {
+// previewUnlocks returns a [RestError] unless Run could unlock all failed nodes.
+func (c *timerCall) previewUnlocks(ctx context.Context) error {
 	table, err := disruption.Read(ctx, c.Site.Kube)
 	if err != nil {
 		return err
@@ -147,7 +147,7 @@ type timerCall struct {
 	broken []disruption.BrokenWorkload
 
 	settings    runenv.Settings
-	hasReleased bool
+	hasUnlocked bool
 }
 
 func (t Timer) newCall(ctx context.Context, opts []lifecycle.Option) (*timerCall, error) {
@@ -258,7 +258,7 @@ func (c *timerCall) run(ctx context.Context) error {
 	if err := c.recordBrokenWorkloads(ctx); err != nil {
 		return err
 	}
-	if err := c.checkNodesAreProven(ctx, c.release); err != nil {
+	if err := c.checkNodesAreProven(ctx, c.unlock); err != nil {
 		return err
 	}
 	id, err := c.jobs.Submit(ctx, c.Spec, job.WithLabels(c.labels()), job.WithID(c.Site.newRunID()))
@@ -273,9 +273,9 @@ func (c *timerCall) run(ctx context.Context) error {
 	return c.drive(ctx, id)
 }
 
-func (c *timerCall) release(ctx context.Context, e disruption.Lock, waive Waivers) error {
+func (c *timerCall) unlock(ctx context.Context, e disruption.Lock, waive Waivers) error {
 	err := c.Site.heal(ctx, e, waive)
-	c.hasReleased = c.hasReleased || err == nil
+	c.hasUnlocked = c.hasUnlocked || err == nil
 	return err
 }
 

@@ -18,8 +18,8 @@ import (
 
 // RestError tells why a [Timer] starts no node. Either a person has paused its job or holds a node
 // of it, or a node that a job has changed fails its checks now. The timer goes on by itself once
-// that node passes. To go on without the node, skip it in Job, or release it by force: see
-// [Release]. The kind is Incomplete.
+// that node passes. To go on without the node, skip it in Job, or unlock it by force: see
+// [Unlock]. The kind is Incomplete.
 type RestError struct {
 	Job    string `json:"job,omitempty"`
 	Node   string `json:"node,omitempty"` // empty for a pause or a hold
@@ -47,7 +47,7 @@ func (c *timerCall) addRestAdvice(ctx context.Context, err error) {
 		return
 	}
 	if rest.Node != "" && c.Site.isRetired(ctx, rest.Node) {
-		rest.Advice = []job.Advice{adviseReleaseOfRetiredNode(rest.Node)}
+		rest.Advice = []job.Advice{adviseUnlockOfRetiredNode(rest.Node)}
 		return
 	}
 	s, _ := c.jobs.Get(ctx, rest.Job) // the job may be in another journal
@@ -61,10 +61,10 @@ func (c *timerCall) addRestAdvice(ctx context.Context, err error) {
 		rest.Advice = []job.Advice{withCondition(resume, "once the node is repaired")}
 	}
 	if rest.Node != "" {
-		release := adviseForcedRelease(rest.Node)
-		release.Reason = "to go on without the node; the other nodes then get the same update"
-		release.Conditional = false
-		rest.Advice = append(rest.Advice, release)
+		unlock := adviseForcedUnlock(rest.Node)
+		unlock.Reason = "to go on without the node; the other nodes then get the same update"
+		unlock.Conditional = false
+		rest.Advice = append(rest.Advice, unlock)
 	}
 }
 
@@ -125,7 +125,7 @@ func (c *timerCall) checkNodesAreProven(
 }
 
 // checkConditionHasEnded repeats the one check that no lock owes. Otherwise each call would
-// release the node, and reboot it again.
+// unlock the node, and reboot it again.
 func (c *timerCall) checkConditionHasEnded(ctx context.Context, e disruption.Lock) error {
 	runs, err := c.Site.loadRuns(ctx, e.Runs...)
 	hasFailed := runs.lastAttempt(checkStepID(checkCondition, NextNode)).Outcome == lifecycle.OutcomeFailed
@@ -156,7 +156,7 @@ func (c *timerCall) checkNoLockIsLost(ctx context.Context, before disruption.Tab
 }
 
 // checkNodesWithoutLock asks the nodes that the last job may have broken outside a disruption: by
-// an action before it, or during a soak. A later release or repair takes the place of the checks.
+// an action before it, or during a soak. A later unlock or repair takes the place of the checks.
 func (c *timerCall) checkNodesWithoutLock(ctx context.Context) error {
 	var f jobFacts
 	spec, err := job.SpecOf[Spec](c.last)

@@ -90,7 +90,7 @@ func (c *timerCall) listUnrecovered(
 }
 
 func (c *timerCall) listUnrecoveredOfLock(ctx context.Context, e disruption.Lock) ([]workload.Workload, error) {
-	baseline, _ := workload.Unpack(e.Work) // the attempt to release the node reports a damaged lock
+	baseline, _ := workload.Unpack(e.Work) // the attempt to unlock the node reports a damaged lock
 	return c.listUnrecovered(ctx, e.Node, baseline.Workloads...)
 }
 
@@ -151,7 +151,7 @@ func (c *timerCall) needsWork(ctx context.Context, node string) bool {
 	return forecast.Err == nil && !forecast.Idle
 }
 
-// findWorkloadWaiver returns the waiver with which the node of a lock may be released, or nil.
+// findWorkloadWaiver returns the waiver with which the node of a lock may be unlocked, or nil.
 // All of its unrecovered workloads must be known as broken, and the delay must be over.
 func (c *timerCall) findWorkloadWaiver(ctx context.Context, e disruption.Lock) (Waivers, error) {
 	if e.Stage != disruption.Returned || len(c.broken) == 0 {
@@ -163,7 +163,7 @@ func (c *timerCall) findWorkloadWaiver(ctx context.Context, e disruption.Lock) (
 	}
 	failedAt := e.Since
 	for _, run := range runs {
-		if opOfKind(run.Kind) != OpRelease { // the timer's own attempts do not restart the delay
+		if opOfKind(run.Kind) != OpUnlock { // the timer's own attempts do not restart the delay
 			failedAt = run.Updated
 		}
 	}

@@ -54,10 +54,10 @@ func TestTerminalAndPageGiveOneAccountOfAFailedNode(t *testing.T) {
 		require.Contains(o.t, page.Job.Image, "0.1.110")
 		require.Contains(o.t, shown, "Cluster: "+page.Cluster+"; image: "+page.Job.Image+"\n")
 
-		at := slices.IndexFunc(run.Steps, func(s api.StepProgress) bool { return s.ID == "release" })
+		at := slices.IndexFunc(run.Steps, func(s api.StepProgress) bool { return s.ID == "unlock" })
 		require.Equal(o.t, "warning", run.Steps[at].Label)
-		require.Regexp(o.t, `release +warning `, shown)
-		require.Contains(o.t, said, "release: warning")
+		require.Regexp(o.t, `unlock +warning `, shown)
+		require.Contains(o.t, said, "unlock: warning")
 	})
 }
 
@@ -150,7 +150,7 @@ func TestFinalStepWarnsOnlyIfTheNodeStaysCordoned(t *testing.T) {
 			_, shown, _ := o.run("rebuild", host, "--confirm", host, "--quiet")
 			require.Contains(o.t, shown, "failed")
 			_, shown, _ = o.run("show", host)
-			require.Regexp(o.t, `release +`+label, shown)
+			require.Regexp(o.t, `unlock +`+label, shown)
 		}
 	})
 }

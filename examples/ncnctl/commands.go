@@ -54,7 +54,7 @@ type commands struct {
 
 	Drain    drainCmd    `cmd:"" group:"Single steps:" help:"Cordon nodes and evict their pods."`
 	Uncordon uncordonCmd `cmd:"" group:"Single steps:" help:"Return drained nodes to service."`
-	Release  releaseCmd  `cmd:"" group:"Single steps:" help:"Check repaired nodes, and return them to service."`
+	Unlock   unlockCmd   `cmd:"" group:"Single steps:" help:"Check repaired nodes, and return them to service."`
 	Power    powerCmd    `cmd:"" group:"Single steps:" help:"Turn nodes on or off."`
 	Step     stepCmd     `cmd:"" group:"Single steps:" help:"Run one part of a rebuild, such as backup or restore."`
 

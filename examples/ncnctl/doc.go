@@ -10,7 +10,7 @@
 //	ncnctl unattended reboot|maintain HOST…    for a timer: only where needed, never erases
 //	ncnctl crus --partition NAME …         upgrade compute nodes a few at a time
 //	ncnctl drain|uncordon HOST…
-//	ncnctl release HOST…            check nodes that a job has left out, and end their locks
+//	ncnctl unlock HOST…            check nodes that a job has left out, and end their locks
 //	ncnctl power on|off|cycle HOST…
 //	ncnctl step NAME HOST…          one part of a rebuild, such as backup, restore or disarm
 //

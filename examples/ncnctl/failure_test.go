@@ -117,7 +117,7 @@ func listFailureScenes() []failureScene {
 
 // follow types the commands of a way, and gives each node the time to boot.
 func (o operator) follow(way string) {
-	require.NotRegexp(o.t, `--unreachable|--accept|--confirm|=none|release .*--force`, way)
+	require.NotRegexp(o.t, `--unreachable|--accept|--confirm|=none|unlock .*--force`, way)
 	for _, m := range nextLine.FindAllStringSubmatch(way, -1) {
 		time.Sleep(time.Hour)
 		o.requireCode(exitOK, m[1])

@@ -22,7 +22,7 @@ var commonFlags = map[string]string{
 	"continue":      "confirm detach",
 	"drain":         commonJobFlags,
 	"uncordon":      commonJobFlags,
-	"release":       commonJobFlags,
+	"unlock":        commonJobFlags,
 	"power":         commonJobFlags,
 	"step":          commonJobFlags,
 	"bootsrv serve": "root nodes hsm listen allow",

@@ -9,29 +9,29 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-type releaseCmd struct {
+type unlockCmd struct {
 	nodeJob
 	Force string `placeholder:"REASON" help:"Drop all pending checks and actions. The nodes stay cordoned."`
 }
 
 // Help shows examples.
-func (*releaseCmd) Help() string {
+func (*unlockCmd) Help() string {
 	return "A node that a job has left out of service keeps other nodes waiting. " +
 		"ncnctl nodes shows its pending checks. " +
 		"This command repeats those checks, and returns the node to service.\n\n" + formatExamples(
-		"release ncn-w001",
-		"release ncn-w001 --force 'waits for a new mainboard'",
+		"unlock ncn-w001",
+		"unlock ncn-w001 --force 'waits for a new mainboard'",
 	)
 }
 
-// Run releases the nodes.
-func (c *releaseCmd) Run(ctx context.Context, a *app) error {
-	return c.submitSpec(ctx, a, ncn.Spec{Op: ncn.OpRelease, Force: c.Force})
+// Run unlocks the nodes.
+func (c *unlockCmd) Run(ctx context.Context, a *app) error {
+	return c.submitSpec(ctx, a, ncn.Spec{Op: ncn.OpUnlock, Force: c.Force})
 }
 
-func dropsDebts(spec ncn.Spec) bool { return spec.Op == ncn.OpRelease && spec.Force != "" }
+func dropsDebts(spec ncn.Spec) bool { return spec.Op == ncn.OpUnlock && spec.Force != "" }
 
-// printDroppedDebts prints the forecast of a forced release.
+// printDroppedDebts prints the forecast of a forced unlock.
 func printDroppedDebts(w io.Writer, f *ncn.Forecast) {
 	for _, n := range f.Nodes {
 		if n.Drops != nil {

@@ -32,22 +32,22 @@ func (o operator) locks() []ncn.MaintenanceLock {
 	return locks
 }
 
-func TestForcedReleaseShowsTheDebtsAndAsks(t *testing.T) {
+func TestForcedUnlockShowsTheDebtsAndAsks(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
 		id := o.failToFlash("ncn-w001")
 		o.requireCode(exitRefused, "reboot ncn-w002 --dry-run")
 		code, next := o.runCommand("reboot ncn-w002")
 		require.Equal(o.t, exitRefused, code)
 		require.Contains(o.t, next, "continue "+id)
-		o.requireCode(exitRefused, "release ncn-w001")
+		o.requireCode(exitRefused, "unlock ncn-w001")
 
-		code, _, said := o.run("release", "ncn-w001", "--force", "flashed by hand")
+		code, _, said := o.run("unlock", "ncn-w001", "--force", "flashed by hand")
 		require.Equal(o.t, exitRefused, code)
 		require.Contains(o.t, said, "pending actions: flash")
 		require.NotRegexp(o.t, "power|safety checks", said)
 		require.Len(o.t, o.locks(), 1)
 
-		o.requireCode(exitOK, "release ncn-w001 --force flashed")
+		o.requireCode(exitOK, "unlock ncn-w001 --force flashed")
 		require.Empty(o.t, o.locks())
 		node, _ := o.Kubernetes().Node("ncn-w001")
 		require.True(o.t, node.Unschedulable)
@@ -73,13 +73,13 @@ func (i inventoryWithout) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
 	return slices.DeleteFunc(slices.Clone(all), func(n lifecycle.Node) bool { return n.Name == i.gone }), err
 }
 
-func TestLockOfARemovedNodeIsListedAndReleased(t *testing.T) {
+func TestLockOfARemovedNodeIsListedAndUnlocked(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
 		id := o.failToFlash("ncn-w001")
 		o.site.Inventory = inventoryWithout{o.site.Inventory, "ncn-w001"}
 		_, listed, _ := o.run("nodes")
 		require.Regexp(o.t, `\nncn-w001 +failed +`+id+` +maintain +ada +\S+.* actions: flash`, listed)
-		o.requireCode(exitOK, "release ncn-w001 --force scrapped")
+		o.requireCode(exitOK, "unlock ncn-w001 --force scrapped")
 		require.Empty(o.t, o.locks())
 	})
 }

@@ -114,8 +114,8 @@ func listRequests() []request {
 			host: worker, before: wiped[:1], verb: ncn.Uncordon, spec: step(ncn.OpUncordon),
 			command: "uncordon", state: ready,
 		}, {
-			host: worker, before: wiped[:1], verb: ncn.Release, spec: step(ncn.OpRelease),
-			command: "release", state: cordoned,
+			host: worker, before: wiped[:1], verb: ncn.Unlock, spec: step(ncn.OpUnlock),
+			command: "unlock", state: cordoned,
 		}, {
 			host: master, verb: ncn.Backup, spec: step(ncn.OpBackup),
 			route: "POST /ncn/HOST/backup", command: "step backup", state: ready,

@@ -103,7 +103,7 @@ func TestAdviceEndsTheRestOfTheTimer(t *testing.T) {
 				return nil
 			})
 		}},
-		"unschedulable workload": {"ncn-w001", "release", func(o operator, node string) {
+		"unschedulable workload": {"ncn-w001", "unlock", func(o operator, node string) {
 			o.Kubernetes().AddWorkload(memkube.Workload{
 				Kind: "StatefulSet", Namespace: "ml", Name: "train", Replicas: 1, On: []string{node}, Pinned: true,
 			})
@@ -111,9 +111,9 @@ func TestAdviceEndsTheRestOfTheTimer(t *testing.T) {
 				n.Taints = append(n.Taints, kube.Taint{Key: "no-gpu", Effect: "NoSchedule"})
 			})
 		}},
-		"lost worker": {"ncn-w001", "release", lose},
-		"lost master": {"ncn-m001", "release", lose},
-		"removed master": {"ncn-m001", "release", func(o operator, node string) {
+		"lost worker": {"ncn-w001", "unlock", lose},
+		"lost master": {"ncn-m001", "unlock", lose},
+		"removed master": {"ncn-m001", "unlock", func(o operator, node string) {
 			lose(o, node)
 			time.AfterFunc(12*time.Hour, func() { o.Kubernetes().RemoveNode(node) })
 		}},

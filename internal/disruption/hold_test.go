@@ -332,7 +332,7 @@ func TestIsRecordedOnlyWhileTheDriverOwnsTheNode(t *testing.T) {
 		"the reservation has lapsed":         func(r *disruption.Table) { r.Reservations = nil },
 		"another driver has the reservation": func(r *disruption.Table) { r.Reservations[0].Driver = "other" },
 		"another run has the lock":           func(r *disruption.Table) { r.Locks[0].Stamp = "other" },
-		"the node was released":              func(r *disruption.Table) { r.Locks = nil },
+		"the node was unlocked":              func(r *disruption.Table) { r.Locks = nil },
 	} {
 		withWorld(t, func(t *testing.T, w world) {
 			d := w.newDriver("1", "wa1").takeOut()

@@ -70,7 +70,7 @@ const (
 	FinalPowerOn   = "final-power-on"
 	BMCCleanup     = "bmc-cleanup"
 	FinalWorkloads = "final-workloads"
-	Release        = "release"
+	Unlock         = "unlock"
 )
 
 // Prefixes, which the name of an action or a check follows.

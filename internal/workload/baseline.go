@@ -122,7 +122,7 @@ func (b Baseline) CheckDaemonSets(ctx context.Context, api kube.API, node string
 	}
 	if now, _ := census.readNode(ctx); HasUnprovenTaint(now) { // only for the advice
 		return lifecycle.Precondition.Errorf("%w; the taint %s keeps new pods away: continue the node's job, "+
-			"or release the node", err, UnprovenTaint)
+			"or unlock the node", err, UnprovenTaint)
 	}
 	return err
 }

@@ -113,7 +113,7 @@ func Subcommand(op ncn.Op) []string {
 	}
 	own := []ncn.Op{
 		ncn.OpRebuild, ncn.OpReboot, ncn.OpUpgrade, ncn.OpRollback, ncn.OpMaintain, ncn.OpDrain, ncn.OpUncordon,
-		ncn.OpRelease,
+		ncn.OpUnlock,
 	}
 	if slices.Contains(own, op) {
 		return []string{string(op)}

@@ -23,7 +23,7 @@ import (
 
 var verbs = map[ncn.Op]func(context.Context, ncn.Host, ...ncn.Option) error{
 	ncn.OpReboot: ncn.Reboot, ncn.OpMaintain: ncn.Maintain, ncn.OpRebuild: ncn.Rebuild, ncn.OpDrain: ncn.Drain,
-	ncn.OpUncordon: ncn.Uncordon, ncn.OpRelease: ncn.Release, ncn.OpPowerCycle: ncn.PowerCycle,
+	ncn.OpUncordon: ncn.Uncordon, ncn.OpUnlock: ncn.Unlock, ncn.OpPowerCycle: ncn.PowerCycle,
 	ncn.OpPrepareEtcd: ncn.PrepareEtcd, ncn.OpPreRebuild: ncn.PreRebuild, ncn.OpBackup: ncn.Backup,
 	ncn.OpWipe: ncn.Wipe, ncn.OpRestore: ncn.Restore, ncn.OpPostRebuild: ncn.PostRebuild,
 	ncn.OpPostRebuildKube: ncn.PostRebuildKube, ncn.OpValidate: ncn.Validate,
@@ -97,7 +97,7 @@ func (w *world) drawRequests(d dice, mayRebuild bool) (specs []ncn.Spec) {
 	case n == 3 && node.Role != lifecycle.Storage:
 		add(ncn.OpDrain, pick(d, ncn.OpReboot, ncn.OpPowerCycle), ncn.OpUncordon)
 	case n == 4:
-		add(ncn.OpRelease)
+		add(ncn.OpUnlock)
 		return specs
 	case n == 5 && node.Role != lifecycle.Storage:
 		add(ncn.OpDrain) // which only the operator undoes

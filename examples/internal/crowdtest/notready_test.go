@@ -67,7 +67,7 @@ func (p *process) checkRepairsTakeTurns(e lifecycle.Event) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	state := &w.notReady
-	if e.Type == lifecycle.EventEnd || e.Step == stepid.Release {
+	if e.Type == lifecycle.EventEnd || e.Step == stepid.Unlock {
 		delete(state.repairs, e.Run)
 	}
 	isResumed := state.seen[e.Run]

@@ -116,7 +116,7 @@ func (o operator) repair(node string) {
 
 // withOwedActions follows docs/disruptions.md, for a job that is lost.
 func withOwedActions(spec ncn.Spec, names []string) ncn.Spec {
-	if spec.Op == ncn.OpUncordon || spec.Op == ncn.OpRelease {
+	if spec.Op == ncn.OpUncordon || spec.Op == ncn.OpUnlock {
 		spec.Op = ncn.OpMaintain
 	}
 	for _, name := range names {

@@ -65,7 +65,7 @@ func TestNodeThatADeadDriverLeftOffHasRepairs(t *testing.T) {
 	play(t, func(t *testing.T, first, second *process) {
 		first.runUntil(stepid.PowerOn, ncn.OpReboot, "ncn-w001")
 		second.repairAsAdvised("ncn-w001", ncn.OpPowerOn)
-		second.repairAsAdvised("ncn-w001", ncn.OpRelease)
+		second.repairAsAdvised("ncn-w001", ncn.OpUnlock)
 	})
 }
 
@@ -76,7 +76,7 @@ func TestReleaseRemovesDeadWaiter(t *testing.T) {
 		time.AfterFunc(time.Minute, first.kill)
 		require.NoError(t, ncn.Reboot(second.ctx, second.site.Host("ncn-w001")))
 		time.Sleep(5 * time.Minute)
-		second.repairAsAdvised("ncn-w002", ncn.OpRelease)
+		second.repairAsAdvised("ncn-w002", ncn.OpUnlock)
 	})
 }
 
@@ -92,7 +92,7 @@ func TestActionOfAnEarlierBootIsShownAsOwed(t *testing.T) {
 		first.runUntil(stepid.WaitHealthy, ncn.OpReboot, "ncn-w001", ncn.WithAction("tune", nil))
 		first.w.cluster.Machine("ncn-w001").Reboot()
 		time.Sleep(5 * time.Minute)
-		second.repairAsAdvised("ncn-w001", ncn.OpRelease)
+		second.repairAsAdvised("ncn-w001", ncn.OpUnlock)
 	})
 }
 
@@ -108,7 +108,7 @@ func TestResumedDrainTakesItsTurnAgain(t *testing.T) {
 		second.runUntil(stepid.WaitHealthy, ncn.OpReboot, "ncn-s001")
 		third := first.w.start("third", 0)
 		require.ErrorIs(t, third.jobs.Drive(third.ctx, "drain"), lifecycle.Incomplete)
-		third.repairAsAdvised("ncn-s001", ncn.OpRelease)
+		third.repairAsAdvised("ncn-s001", ncn.OpUnlock)
 	})
 }
 
@@ -157,7 +157,7 @@ func TestDisplacedDriverDoesNotCordonAReturnedNode(t *testing.T) {
 		ended := make(chan error, 1)
 		go func() { ended <- ncn.Reboot(first.ctx, first.site.Host("ncn-w001")) }()
 		time.Sleep(10 * time.Minute)
-		require.NoError(t, ncn.Release(second.ctx, second.site.Host("ncn-w001")))
+		require.NoError(t, ncn.Unlock(second.ctx, second.site.Host("ncn-w001")))
 		isReturned.Store(true)
 		require.Error(t, <-ended)
 	})

@@ -118,7 +118,7 @@ func TestElevenStepsLeaveTheRecordEmpty(t *testing.T) {
 	}
 }
 
-func TestFailedNodeRefusesOthersUntilItIsReleased(t *testing.T) {
+func TestFailedNodeRefusesOthersUntilItIsUnlocked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 4}, ncn.Action{
 			Name: "flash", Phase: ncn.Drained, Applies: ncn.OnRequest,
@@ -140,10 +140,10 @@ func TestFailedNodeRefusesOthersUntilItIsReleased(t *testing.T) {
 		continuesHolder := func(a job.Advice) bool { return a.Remedy == job.RemedyContinue && a.Job == held[0].Job }
 		require.True(t, slices.ContainsFunc(getJSON[job.Status](t, e, refused).Advice, continuesHolder))
 
-		release := forNodes(`{"op": "release", "hosts": ["ncn-w001"], "force": "flashed by hand"}`)
-		e.await(t, 403, "POST /jobs", release)
+		unlock := forNodes(`{"op": "unlock", "hosts": ["ncn-w001"], "force": "flashed by hand"}`)
+		e.await(t, 403, "POST /jobs", unlock)
 		e.Allow.Force = true
-		require.Equal(t, "done: done", e.settle(t, e.submit(t, release)))
+		require.Equal(t, "done: done", e.settle(t, e.submit(t, unlock)))
 		require.Empty(t, e.locks(t))
 		e.await(t, 200, "POST /ncn/ncn-w002/reboot", "")
 	})

@@ -73,7 +73,7 @@ func (p *operatorProcess) isFaultDue(e lifecycle.Event) bool {
 func (p *operatorProcess) handleEvent(e lifecycle.Event) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if e.Step == "" || e.Operation == string(ncn.OpRelease) {
+	if e.Step == "" || e.Operation == string(ncn.OpUnlock) {
 		return
 	}
 	if p.first == "" {

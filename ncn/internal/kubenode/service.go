@@ -20,13 +20,13 @@ import (
 // A person has asked for some cordons of runs, and these belong to no disruption. Their owner is
 // one of these prefixes, and the ID of the run.
 const (
-	drainPrefix   = "drain/"
-	releasePrefix = "release/"
+	drainPrefix  = "drain/"
+	unlockPrefix = "unlock/"
 )
 
 // RunOfRequest returns the run that has made a cordon for a person, or "" for another owner.
 func RunOfRequest(owner string) string {
-	for _, prefix := range []string{drainPrefix, releasePrefix} {
+	for _, prefix := range []string{drainPrefix, unlockPrefix} {
 		if run, ok := strings.CutPrefix(owner, prefix); ok {
 			return run
 		}
@@ -34,7 +34,7 @@ func RunOfRequest(owner string) string {
 	return ""
 }
 
-// HasRequestedCordon reports whether a drain or a forced release has left the node cordoned.
+// HasRequestedCordon reports whether a drain or a forced unlock has left the node cordoned.
 func HasRequestedCordon(n kube.Node) bool { return RunOfRequest(kube.CordonedBy(n)) != "" }
 
 // HasCordonOfRun reports whether a run has cordoned the node for its own work.
@@ -302,7 +302,7 @@ func (s Service) HandOverToPerson(ctx context.Context) error {
 		if !IsLeftByRun(now) {
 			return nil
 		}
-		opts := s.Node.kubeOptions(kube.WithOwner(releasePrefix + step.RunID(ctx)))
+		opts := s.Node.kubeOptions(kube.WithOwner(unlockPrefix + step.RunID(ctx)))
 		if HasCordonOfRun(now) {
 			opts = append(opts, kube.AnyOwner())
 		}

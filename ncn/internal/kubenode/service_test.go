@@ -37,7 +37,7 @@ func TestProvenNodeLosesOnlyTheCordonOfItsDisruption(t *testing.T) {
 		{"a cordon that the plan takes over", all(cordonedBy("drain/1"), takesOver("drain/1")), passes, ""},
 		{"a cordon of another run", all(cordonedBy("other"), takesOver("ended")), refused, "cordoned tainted"},
 		{"a cordon of a drain", cordonedBy("drain/1"), passes, "cordoned warned"},
-		{"a cordon of a forced release", cordonedBy("release/1"), passes, "cordoned warned"},
+		{"a cordon of a forced unlock", cordonedBy("unlock/1"), passes, "cordoned warned"},
 		{"a cordon of a person", cordonedByHand, passes, "cordoned warned"},
 		{"the taint stays", all(ownCordon, fault(fakes.KubePatchNode, 0)), stub.Fault, "cordoned tainted"},
 		{"the uncordon fails", all(ownCordon, fault(fakes.KubePatchNode, 1)), stub.Fault, "cordoned"},
@@ -92,7 +92,7 @@ func TestForcedReleaseLeavesTheCordonToAPerson(t *testing.T) {
 			}}
 		}
 	}
-	runRows(t, releaseTo("release/"+stub.RunID), nil, []row{
+	runRows(t, releaseTo("unlock/"+stub.RunID), nil, []row{
 		{"a cordon of a run", cordonedBy("other"), passes, "cordoned warned"},
 		{"only the taint", unproven, passes, "cordoned warned"},
 	})

@@ -31,7 +31,7 @@ func TestUnfinishedActionIsOwedByEveryNode(t *testing.T) {
 			tt.before(w)
 			w.BreakFirmware(tt.node)
 			for _, site := range []*ncn.Site{w.Site, w.Elsewhere()} {
-				for _, call := range []rig.Verb{ncn.Reboot, ncn.Rebuild, ncn.Wipe, ncn.PowerCycle, ncn.Release} {
+				for _, call := range []rig.Verb{ncn.Reboot, ncn.Rebuild, ncn.Wipe, ncn.PowerCycle, ncn.Unlock} {
 					require.ErrorIs(t, call(t.Context(), site.Host(tt.node), ncn.AnyRole), lifecycle.Precondition)
 				}
 			}
@@ -43,7 +43,7 @@ func TestUnfinishedActionIsOwedByEveryNode(t *testing.T) {
 }
 
 func TestFailedCheckOutlastsTheCordonOfSomebodyElse(t *testing.T) {
-	for _, step := range []string{"boot", "untaint", "release"} {
+	for _, step := range []string{"boot", "untaint", "unlock"} {
 		rig.PlayDisruptions(t, step, rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
 			repair := w.AddFailingCheck(ncn.Return, "worker2")
 			w.Kubernetes().Cordon("worker2", "operator")
@@ -57,7 +57,7 @@ func TestFailedCheckOutlastsTheCordonOfSomebodyElse(t *testing.T) {
 			require.False(t, w.TakesPods("worker2"))
 
 			repair()
-			w.RunAll("worker2", ncn.OpRelease)
+			w.RunAll("worker2", ncn.OpUnlock)
 			require.True(t, w.TakesPods("worker2"))
 		})
 	}
@@ -86,7 +86,7 @@ func TestBootedActionRunsAgainAfterARestartByHand(t *testing.T) {
 				w.Wait(time.Hour)
 				repair()
 
-				require.ErrorIs(t, ncn.Release(t.Context(), w.Elsewhere().Host("worker2")), lifecycle.Precondition)
+				require.ErrorIs(t, ncn.Unlock(t.Context(), w.Elsewhere().Host("worker2")), lifecycle.Precondition)
 				if end == "interrupted" {
 					require.Error(t, call(t.Context()))
 					require.False(t, w.TakesPods("worker2"))
@@ -125,10 +125,10 @@ func TestLockHealsOnceItsChecksPass(t *testing.T) {
 	}
 }
 
-func TestForcedReleaseEndsTheLockAndKeepsTheCordon(t *testing.T) {
+func TestForcedUnlockEndsTheLockAndKeepsTheCordon(t *testing.T) {
 	rig.PlayDisruptions(t, "in the inventory", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
 		w.BreakFirmware("worker1")
-		require.NoError(t, ncn.Release(t.Context(), w.Elsewhere().Host("worker1"), ncn.Force("ticket 7")))
+		require.NoError(t, ncn.Unlock(t.Context(), w.Elsewhere().Host("worker1"), ncn.Force("ticket 7")))
 		require.Empty(t, w.Disruptions())
 		require.NoError(t, w.Reboot("worker2"))
 		require.False(t, w.TakesPods("worker1"))
@@ -138,7 +138,7 @@ func TestForcedReleaseEndsTheLockAndKeepsTheCordon(t *testing.T) {
 	rig.PlayDisruptions(t, "removed from the inventory", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
 		w.BreakFirmware("worker1")
 		w.Site.Inventory = lifecycle.StaticInventory{}
-		require.NoError(t, ncn.Release(t.Context(), w.Site.Host("worker1"), ncn.Force("scrapped")))
+		require.NoError(t, ncn.Unlock(t.Context(), w.Site.Host("worker1"), ncn.Force("scrapped")))
 		require.Empty(t, w.Disruptions())
 	})
 }
@@ -165,7 +165,7 @@ func TestDeletedLockTableReturnsNoFailedNode(t *testing.T) {
 		w.BreakFirmware("worker1")
 		w.DeleteLockTable()
 		for range 2 {
-			for _, op := range []ncn.Op{ncn.OpUncordon, ncn.OpRelease, ncn.OpReboot, ncn.OpRebuild} {
+			for _, op := range []ncn.Op{ncn.OpUncordon, ncn.OpUnlock, ncn.OpReboot, ncn.OpRebuild} {
 				require.ErrorIs(t, w.Run(op, "worker1"), lifecycle.Precondition, op)
 			}
 			w.Kubernetes().Uncordon("worker1")

@@ -136,12 +136,12 @@ func TestInterruptedProofPutsTheTaintBack(t *testing.T) {
 		w.Kubernetes().Uncordon("worker1")
 		require.False(t, w.TakesPods("worker1"))
 	})
-	rig.PlayDisruptions(t, "release of a failed node", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "unlock of a failed node", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
 		w.AddFailingCheck(ncn.Return, "worker1")
 		require.Error(t, w.Reboot("worker1"))
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()
-		require.Error(t, ncn.Release(ctx, w.Site.Host("worker1")))
+		require.Error(t, ncn.Unlock(ctx, w.Site.Host("worker1")))
 		w.Kubernetes().Uncordon("worker1")
 		require.False(t, w.TakesPods("worker1"))
 	})
@@ -306,7 +306,7 @@ func TestInterruptedHealingLocksNoNode(t *testing.T) {
 		require.Error(t, w.InterruptAfter("untaint", ncn.OpReboot, "worker2"))
 		w.Wait(time.Hour)
 		require.NoError(t, w.Reboot("worker1", ncn.WithID("first")))
-		require.NoError(t, ncn.Release(t.Context(), w.Site.Host("worker1"), ncn.Force("ticket 7")))
+		require.NoError(t, ncn.Unlock(t.Context(), w.Site.Host("worker1"), ncn.Force("ticket 7")))
 		require.NoError(t, w.Reboot("worker3"))
 	})
 }

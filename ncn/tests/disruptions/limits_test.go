@@ -159,12 +159,12 @@ func TestNextNodeCheckHoldsBackOtherJobs(t *testing.T) {
 }
 
 func TestNodeOfAnOpenRunIsLeftAloneByAnotherJournal(t *testing.T) {
-	forcedRelease := func(ctx context.Context, h ncn.Host, _ ...ncn.Option) error {
-		return ncn.Release(ctx, h, ncn.Force("it looks dead"))
+	forcedUnlock := func(ctx context.Context, h ncn.Host, _ ...ncn.Option) error {
+		return ncn.Unlock(ctx, h, ncn.Force("it looks dead"))
 	}
 	for name, call := range map[string]rig.Verb{
 		"reboot": ncn.Reboot, "rebuild": ncn.Rebuild, "power cycle": ncn.PowerCycle, "uncordon": ncn.Uncordon,
-		"release": forcedRelease,
+		"unlock": forcedUnlock,
 	} {
 		rig.PlayDisruptions(t, name, rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
 			other, second, writes := w.Cluster.Site(), make(chan error, 1), 0
@@ -177,7 +177,7 @@ func TestNodeOfAnOpenRunIsLeftAloneByAnotherJournal(t *testing.T) {
 				return nil
 			})
 			first := ncn.Maintain(t.Context(), w.Site.Host(rig.Worker), flash)
-			require.Equal(t, name == "release", errors.Is(<-second, lifecycle.Conflict))
+			require.Equal(t, name == "unlock", errors.Is(<-second, lifecycle.Conflict))
 			require.NoError(t, first)
 			require.Zero(t, writes)
 		})

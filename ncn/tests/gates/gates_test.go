@@ -153,7 +153,7 @@ func TestAWipedMasterIsNotPromoted(t *testing.T) {
 		for _, verb := range []rig.Verb{ncn.Backup, ncn.PrepareEtcd, ncn.Wipe} {
 			require.NoError(t, verb(t.Context(), s.Host(node), ncn.Master))
 		}
-		require.NoError(t, ncn.Release(t.Context(), s.Host(node), ncn.Force("it is written off")))
+		require.NoError(t, ncn.Unlock(t.Context(), s.Host(node), ncn.Force("it is written off")))
 		require.NoError(t, ncn.PreRebuild(t.Context(), s.Host("ncn-m001")))
 		require.Equal(t, "ncn-m003", rig.FirstMaster(t, w))
 	}, rig.Master)

@@ -115,8 +115,8 @@ func (in *incident) take(id string, advice job.Advice) error {
 
 	switch advice.Remedy {
 	case job.RemedySubmit:
-		isForcedRelease := spec.Op == ncn.OpRelease && spec.Force != ""
-		require.False(in.T, isForcedRelease && !in.isRetired, "a forced release of a node of the inventory")
+		isForcedUnlock := spec.Op == ncn.OpUnlock && spec.Force != ""
+		require.False(in.T, isForcedUnlock && !in.isRetired, "a forced unlock of a node of the inventory")
 		return jobs.Run(ctx, spec, job.Confirmed())
 	case job.RemedyCancel:
 		require.NoError(in.T, jobs.Cancel(ctx, id, "as advised"))

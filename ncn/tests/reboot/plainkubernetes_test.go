@@ -192,8 +192,8 @@ func TestDaemonSetWithoutAPodOnTheNode(t *testing.T) {
 	}
 }
 
-func TestReleaseBringsTheDaemonPodThatTheTaintKeepsAway(t *testing.T) {
-	for _, way := range []string{"release", "continue"} {
+func TestUnlockBringsTheDaemonPodThatTheTaintKeepsAway(t *testing.T) {
+	for _, way := range []string{"unlock", "continue"} {
 		onPlainKubernetes(t, fakes.Layout{Masters: 1, Workers: 3}, func(t *testing.T, c plainCluster) {
 			const node = "ncn-w001"
 			ctx, host := t.Context(), c.site.Host(node)
@@ -215,8 +215,8 @@ func TestReleaseBringsTheDaemonPodThatTheTaintKeepsAway(t *testing.T) {
 			require.ErrorContains(t, ncn.IsBack(ctx, host), ncn.UnprovenTaint)
 			require.ErrorAs(t, ncn.Reboot(ctx, c.site.Host("ncn-w002")), new(*ncn.DisruptionLimitError))
 
-			if way == "release" {
-				require.NoError(t, ncn.Release(ctx, host))
+			if way == "unlock" {
+				require.NoError(t, ncn.Unlock(ctx, host))
 			} else {
 				require.NoError(t, ncn.Reboot(ctx, host, ncn.WithID("job")))
 			}

@@ -175,7 +175,7 @@ func TestUnscheduledPodKeepsTheTimerBlockedUntilAPersonDecides(t *testing.T) {
 		require.Equal(t, job.RemedySubmit, blocked.Advice[len(blocked.Advice)-1].Remedy)
 		require.NoError(
 			t,
-			c.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpRelease, Hosts: threeWorkers[:1], Force: "known"}),
+			c.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpUnlock, Hosts: threeWorkers[:1], Force: "known"}),
 		)
 		require.NoError(t, c.runNight(timer))
 	})

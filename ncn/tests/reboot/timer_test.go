@@ -216,7 +216,7 @@ func TestTimerRunsAfterJobOnceTheLastNodeHasHealed(t *testing.T) {
 }
 
 func TestTimerRestsForACanaryThatBreaksInItsSoak(t *testing.T) {
-	for _, story := range []string{"heals", "is released", "loses its driver"} {
+	for _, story := range []string{"heals", "is unlocked", "loses its driver"} {
 		t.Run(story, func(t *testing.T) {
 			withTimer(t, func(t *testing.T, c *timedCluster) {
 				c.timer.Spec.Policy.Canary = 1
@@ -228,9 +228,9 @@ func TestTimerRestsForACanaryThatBreaksInItsSoak(t *testing.T) {
 				}
 				require.Error(t, c.passNight())
 				c.requireRest("ncn-w001")
-				if story == "is released" {
-					release := ncn.Spec{Op: ncn.OpRelease, Hosts: workersUpTo(1), Force: "an old fault"}
-					require.NoError(t, c.jobs.Run(t.Context(), release))
+				if story == "is unlocked" {
+					unlock := ncn.Spec{Op: ncn.OpUnlock, Hosts: workersUpTo(1), Force: "an old fault"}
+					require.NoError(t, c.jobs.Run(t.Context(), unlock))
 				} else {
 					isBroken.Store(false)
 				}

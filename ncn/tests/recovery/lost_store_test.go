@@ -44,7 +44,7 @@ func TestNewBackupStoreDoesNotReturnAnUnrestoredNode(t *testing.T) {
 				replaceStore(t, p.Site)
 
 				for range 2 { // a backup of the new installation must not count as its restore
-					for _, v := range []rig.Verb{ncn.Uncordon, ncn.Release, ncn.PostRebuildKube} {
+					for _, v := range []rig.Verb{ncn.Uncordon, ncn.Unlock, ncn.PostRebuildKube} {
 						require.ErrorIs(t, p.RequireRefused(v), lifecycle.Precondition)
 					}
 					require.ErrorAs(t, p.RunVerb(ncn.Rebuild), new(*ncn.ConsentError))
@@ -80,7 +80,7 @@ func TestStorageNodeWhoseBackupIsLostReturnsOnlyByForce(t *testing.T) {
 		replaceStore(t, p.Site)
 		require.ErrorIs(t, p.RequireRefused(ncn.PostRebuild), lifecycle.Precondition)
 
-		require.NoError(t, p.RunVerb(ncn.Release, ncn.Force(rig.Reason)))
+		require.NoError(t, p.RunVerb(ncn.Unlock, ncn.Force(rig.Reason)))
 		p.MustRunVerbs(ncn.PostRebuild)
 		p.RequireInService("mine")
 	})

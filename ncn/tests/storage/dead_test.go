@@ -195,7 +195,7 @@ func TestSilentStorageNodeOfAnOldImageIsTurnedOnOnlyByForce(t *testing.T) {
 		require.ErrorIs(t, ncn.PowerOn(t.Context(), p.Site.Host("ncn-w001"), force), lifecycle.Invalid)
 		require.NoError(t, p.RunVerb(ncn.PowerOn, force))
 		time.Sleep(time.Hour)
-		require.NoError(t, p.RunVerb(ncn.Release))
+		require.NoError(t, p.RunVerb(ncn.Unlock))
 		p.RequireInService("mine")
 	})
 	for _, v := range []rig.Verb{ncn.PowerOn, ncn.Reboot} {

@@ -253,7 +253,7 @@ func TestOneStorageNodeAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeStorageCluster(t)
 		require.NoError(t, ncn.Wipe(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage))
-		require.NoError(t, ncn.Release(t.Context(), w.Site().Host("ncn-s001"), ncn.Force("it is written off")))
+		require.NoError(t, ncn.Unlock(t.Context(), w.Site().Host("ncn-s001"), ncn.Force("it is written off")))
 		require.ErrorContains(t, ncn.Reboot(t.Context(), w.Site().Host("ncn-s002")), "Ceph cannot do without")
 		require.ErrorContains(t, ncn.PostRebuild(t.Context(), w.Site().Host("ncn-s003")), "Ceph to be healthy")
 		rig.RequireNoCall(t, w, "ncn.ceph-return")
