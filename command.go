@@ -28,7 +28,7 @@ type Command struct {
 	// outside a step's Do.
 	ReadOnly bool
 	// Fenced asks the runner to call [CheckLease] after it has connected, right before it sends the
-	// command. Set it for a change that must not come from a driver that has lost its run.
+	// command. Set it for a change that must not come from an owner that has lost its run.
 	Fenced bool
 	// HostKeys, when not empty, are the only host keys to accept for this call, in authorized_keys
 	// form.

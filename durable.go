@@ -1,7 +1,7 @@
 package lifecycle
 
 // DurableError is an error that the journal keeps with its type and fields. [errors.As] and
-// [errors.Is] then find the error in the result of a job, whichever process has driven the job. Of
+// [errors.Is] then find the error in the result of a job, whichever process has run the job. Of
 // other errors, the journal keeps the text and the kind.
 //
 // The fields must survive a round trip through JSON. Every reader of the job sees them, so they

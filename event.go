@@ -19,7 +19,7 @@ type EventType string
 // runs and jobs with [StateOpen]. The process that resumes them sends their begin events again.
 const (
 	EventRetry   EventType = "retry"    // a repeated request continues its failed job
-	EventJob     EventType = "job"      // this process begins to drive a job
+	EventJob     EventType = "job"      // this process begins to run a job
 	EventHost    EventType = "host"     // the job starts, resumes, defers or skips a host
 	EventPlan    EventType = "plan"     // a run is about to begin, or to be resumed
 	EventStep    EventType = "step"     // a step begins

@@ -38,7 +38,7 @@ func InDryRun(ctx context.Context) bool {
 // Temporary failures of the journal are retried for 10 seconds. If the step then fails, the run
 // stops and can be resumed. Outside a run, CheckLease returns nil.
 func CheckLease(ctx context.Context) error {
-	d, ok := ctx.Value(runenv.DriverKey{}).(runenv.Driver)
+	d, ok := ctx.Value(runenv.ExecutorKey{}).(runenv.Executor)
 	if !ok {
 		return nil
 	}
@@ -53,7 +53,7 @@ func CheckLease(ctx context.Context) error {
 // A Finally step does not see the cancellation that has ended the run, but only further ones.
 // Outside a run, SafePoint returns nil.
 func SafePoint(ctx context.Context) error {
-	d, ok := ctx.Value(runenv.DriverKey{}).(runenv.Driver)
+	d, ok := ctx.Value(runenv.ExecutorKey{}).(runenv.Executor)
 	if !ok {
 		return nil
 	}
@@ -65,7 +65,7 @@ func SafePoint(ctx context.Context) error {
 // stopped, and the step counts as not begun. After an attempt that was not retracted, BeginEffect
 // always returns nil: see [RetractEffect].
 //
-// The repetition of an interrupted step begins with one attempt, that of its earlier driver.
+// The repetition of an interrupted step begins with one attempt, that of its earlier owner.
 // BeginEffect returns nil outside a run, and in a Finally step.
 func BeginEffect(ctx context.Context) error {
 	if e, ok := ctx.Value(runenv.EffectsKey{}).(runenv.Effects); ok {
@@ -87,7 +87,7 @@ func RetractEffect(ctx context.Context) {
 // step may have changed the target. A step whose precondition failed, or whose intent was
 // withdrawn, has not begun.
 func StepBegan(ctx context.Context, step string) bool {
-	d, ok := ctx.Value(runenv.DriverKey{}).(runenv.Driver)
+	d, ok := ctx.Value(runenv.ExecutorKey{}).(runenv.Executor)
 	return ok && d.StepBegan(step)
 }
 
@@ -105,7 +105,7 @@ func NotifyWaiting(ctx context.Context, waitingFor, why string) {
 	if b, ok := ctx.Value(runenv.BlockersKey{}).(runenv.Blockers); ok {
 		b.Set(waitingFor, detail)
 	}
-	if d, ok := ctx.Value(runenv.DriverKey{}).(runenv.Driver); ok {
+	if d, ok := ctx.Value(runenv.ExecutorKey{}).(runenv.Executor); ok {
 		e, _ := ExecutionFrom(ctx)
 		d.NotifyWaiting(e.Step, detail)
 	}
@@ -124,7 +124,7 @@ func NotifyWaitEnded(ctx context.Context, waitingFor string) {
 // last call wins, and a step that fails has its error text instead. Outside a run, SetStepMessage
 // does nothing.
 func SetStepMessage(ctx context.Context, text string) {
-	if d, ok := ctx.Value(runenv.DriverKey{}).(runenv.Driver); ok {
+	if d, ok := ctx.Value(runenv.ExecutorKey{}).(runenv.Executor); ok {
 		d.SetStepMessage(text, false)
 	}
 }
@@ -132,7 +132,7 @@ func SetStepMessage(ctx context.Context, text string) {
 // SetStepWarning is [SetStepMessage] for a step that succeeds, but leaves something that a person
 // must attend to, such as a cordon. Displays do not show such a step as plainly done.
 func SetStepWarning(ctx context.Context, text string) {
-	if d, ok := ctx.Value(runenv.DriverKey{}).(runenv.Driver); ok {
+	if d, ok := ctx.Value(runenv.ExecutorKey{}).(runenv.Executor); ok {
 		d.SetStepMessage(text, true)
 	}
 }

@@ -87,7 +87,7 @@ type Plan struct {
 	// not change during the run, as for a backup. Default: a read-only plan takes no lock.
 	Exclusive bool
 	// Lock is the name to lock instead of Target, so that the run can begin while Target has an
-	// unfinished run. The steps themselves must then exclude other drivers of Target. Default:
+	// unfinished run. The steps themselves must then exclude other owners of Target. Default:
 	// Target.
 	Lock string
 
@@ -105,7 +105,7 @@ type Reservation interface {
 	// Check is a part of [CheckLease], and returns a [Conflict] if the right is lost. Steps may
 	// call Check concurrently.
 	Check(ctx context.Context) error
-	// Leave is called when the driver stops, also if the run stays open, and if ctx has ended.
+	// Leave is called when the owner stops, also if the run stays open, and if ctx has ended.
 	// isUnused means that the run has ended without a change, and so without its Finally steps.
 	Leave(ctx context.Context, isUnused bool)
 }

@@ -45,7 +45,7 @@ func (b *batcher) joinBatchAndWait(ctx context.Context, key, node string, f func
 	own.nodes = append(own.nodes, node)
 	b.mu.Unlock()
 	if i > 0 {
-		<-own.done // all runs of a driver end with the same context
+		<-own.done // all runs of an owner end with the same context
 		return own, i
 	}
 	defer close(own.done)

@@ -89,7 +89,7 @@ func ExampleKind() {
 	all, _ := jobs.List(ctx, job.Filter{})
 	fmt.Println("sessions:", len(all))
 
-	if err := jobs.Drive(ctx, id); err != nil { // a server calls jobs.Serve instead
+	if err := jobs.Execute(ctx, id); err != nil { // a server calls jobs.Serve instead
 		log.Fatal(err)
 	}
 	status, _ := jobs.Get(ctx, id)

@@ -72,7 +72,7 @@ type finalState struct {
 
 // nodeRun takes one node through the upgrade.
 type nodeRun struct {
-	*sessionDriver
+	*sessionExecutor
 	name         string
 	drainedSince time.Time // as far as this process has seen
 	lastReason   string    // the last given reason that this process has seen since the node left service
@@ -85,8 +85,8 @@ type nodeRun struct {
 	completingSince time.Time
 }
 
-func (d *sessionDriver) buildNodePlan(name string) *lifecycle.Plan {
-	n := &nodeRun{sessionDriver: d, name: name}
+func (d *sessionExecutor) buildNodePlan(name string) *lifecycle.Plan {
+	n := &nodeRun{sessionExecutor: d, name: name}
 	help := map[string]string{
 		stepBoot:    "check the node's console, and its slurmd",
 		stepCleanUp: "make sure that no reboot is pending, before you resume the node",

@@ -68,7 +68,7 @@ func formatCheckForReason(message string) string {
 
 // ourReason names the session by a UUID, because any other word may be an administrator's. Another
 // kind of ID is hashed.
-func (d *sessionDriver) ourReason() string {
+func (d *sessionExecutor) ourReason() string {
 	if reason := reasonDrain + d.ID; sessionDrainPattern.MatchString(reason) {
 		return reason
 	}

@@ -276,22 +276,22 @@ func (s Session) missingTransportName() string {
 	return ""
 }
 
-// sessionDriver has the state that the runs of a session's nodes share in one process.
-type sessionDriver struct {
+// sessionExecutor has the state that the runs of a session's nodes share in one process.
+type sessionExecutor struct {
 	Session
 	scheduler *scheduler
 	batcher   *batcher
 	starts    slots.Pool           // see BootTraits.Slots
 	left      map[string]Exception // the nodes that the selection leaves alone
-	requestID string               // for Boot; new in each driver, so that a retried node gets a new reboot
-	firstBoot atomic.Int64         // duration of the first boot that this driver has seen
+	requestID string               // for Boot; new in each owner, so that a retried node gets a new reboot
+	firstBoot atomic.Int64         // duration of the first boot that this owner has seen
 
 	starting sync.Map // by node: the context of the step that waits for Boot.Start
 }
 
 // pollInterval returns Session.PollInterval, or its default. A node loses about one interval: half
 // when its jobs end, and half when it has booted.
-func (d *sessionDriver) pollInterval() time.Duration {
+func (d *sessionExecutor) pollInterval() time.Duration {
 	boot := time.Duration(d.firstBoot.Load())
 	if d.PollInterval > 0 || boot == 0 {
 		return cmp.Or(d.PollInterval, rollout.DefaultPollInterval)
@@ -300,15 +300,15 @@ func (d *sessionDriver) pollInterval() time.Duration {
 }
 
 // linger returns how long a call of a service waits for other nodes to join.
-func (d *sessionDriver) linger() time.Duration { return min(d.pollInterval()/10, maxLinger) }
+func (d *sessionExecutor) linger() time.Duration { return min(d.pollInterval()/10, maxLinger) }
 
-func (s Session) newDriver(selection Selection) *sessionDriver {
+func (s Session) newExecutor(selection Selection) *sessionExecutor {
 	s.DrainTimeout = cmp.Or(s.DrainTimeout, defaultDrainTimeout)
 	s.BootTimeout = cmp.Or(s.BootTimeout, defaultBootTimeout)
 	s.ReadyTimeout = cmp.Or(s.ReadyTimeout, defaultReadyTimeout)
 	s.HealthGrace = cmp.Or(s.HealthGrace, defaultHealthGrace)
 	s.SettleTime = cmp.Or(s.SettleTime, defaultSettle)
-	d := &sessionDriver{
+	d := &sessionExecutor{
 		Session: s, scheduler: newScheduler(s, selection), left: map[string]Exception{},
 		requestID: "crus-" + strings.ToLower(rand.Text()[:12]),
 	}
@@ -325,7 +325,7 @@ func (s Session) newDriver(selection Selection) *sessionDriver {
 }
 
 func (s Session) buildRollout(selection Selection) *rollout.Rollout {
-	d := s.newDriver(selection)
+	d := s.newExecutor(selection)
 	policy := rollout.Policy{MaxConcurrent: s.UpgradeStepSize, Windows: s.Windows, NotBefore: s.NotBefore}
 	policy.Budget.Total.Count = s.maxFailed() - 1
 	if s.Order == AsFree {

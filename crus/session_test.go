@@ -156,7 +156,7 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			}
 			require.Equal(t, 2*3, updates, "each step drains once and resumes once")
 		},
-		"09 two controllers drive one session": func(t *testing.T, w *fakes.Cluster, c memcompute.Admin, _ []string) {
+		"09 two controllers run one session": func(t *testing.T, w *fakes.Cluster, c memcompute.Admin, _ []string) {
 			s := newTestSession(w)
 			s.ID = "5d1f7e0a-3c42-4b8e-9a67-2e81c0d4f5b3"
 			second := make(chan error)

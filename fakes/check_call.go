@@ -58,14 +58,14 @@ func (c *Cluster) checkWriteInvariants(call Call) {
 			call.Op, call.Name)
 	}
 	if call.Name == "ncn.wipe-start" {
-		return // the machine itself refuses an old driver and a second wipe; checkDiskEraseInvariants checks the disks
+		return // the machine itself refuses an old owner and a second wipe; checkDiskEraseInvariants checks the disks
 	}
 	records, err := c.watchedJournal.Records(context.Background(), call.By.Run)
 	if err != nil || len(records) == 0 {
 		return
 	}
 	if last := records[len(records)-1]; last.Epoch > call.By.Epoch {
-		c.addViolation("I6", "a driver of epoch %d acts on %s (%s %s) after epoch %d has taken over", call.By.Epoch,
+		c.addViolation("I6", "an owner of epoch %d acts on %s (%s %s) after epoch %d has taken over", call.By.Epoch,
 			call.Host, call.Op, call.Name, last.Epoch)
 	}
 	if m != nil && m.pendingPower != "" && m.pendingPowerBy.Run == call.By.Run {

@@ -56,7 +56,7 @@ func (c *Cluster) checkRunMayUncordon(run string, old kube.Node) {
 	if m := c.machines[old.Name]; m != nil && c.plans[run] != nil {
 		m.checkScriptsPassed(run)
 		if owner != run {
-			m.overruled = driverOf(c.activity[owner].lastWriter)
+			m.overruled = executorOf(c.activity[owner].lastWriter)
 		}
 	}
 }
@@ -80,20 +80,20 @@ func isRequestedCordon(n kube.Node) bool {
 	return strings.HasPrefix(owner, "drain/") || strings.HasPrefix(owner, "unlock/")
 }
 
-// isAtWork reports whether the driver of a run has its lease, and has written too recently to be
-// displaced. checkDriverWasNotOverruled finds the other live drivers, in any journal.
+// isAtWork reports whether the owner of a run has its lease, and has written too recently to be
+// displaced. checkOwnerWasNotOverruled finds the other live owners, in any journal.
 func (c *Cluster) isAtWork(run string) bool {
 	a := c.activity[run]
 	if c.clock.Now().Sub(a.lastWrite) >= disruption.BeatInterval || c.hasRunEnded(run) {
 		return false
 	}
-	driver, _ := c.watchedJournal.Driver(context.Background(), run)
-	return driver != ""
+	executor, _ := c.watchedJournal.Owner(context.Background(), run)
+	return executor != ""
 }
 
-// checkDriverWasNotOverruled checks a driver that changes its machine.
-func (m *Machine) checkDriverWasNotOverruled(by lifecycle.Execution) {
-	if m.overruled == driverOf(by) {
+// checkOwnerWasNotOverruled checks an owner that changes its machine.
+func (m *Machine) checkOwnerWasNotOverruled(by lifecycle.Execution) {
+	if m.overruled == executorOf(by) {
 		m.c.addViolation("I8", "another run has uncordoned %s, while run %s was at work on it", m.node.Name, by.Run)
 	}
 }

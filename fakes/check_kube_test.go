@@ -46,7 +46,7 @@ func TestRebootMustKeepTheCordonOfADrain(t *testing.T) {
 	}
 }
 
-func TestRunMustKeepTheCordonOfALiveDriver(t *testing.T) {
+func TestRunMustKeepTheCordonOfALiveOwner(t *testing.T) {
 	for _, hasJournal := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.New(fakes.Layout{Workers: 3})

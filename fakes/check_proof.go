@@ -37,11 +37,11 @@ type callerPlan struct {
 
 // notePlanOfCaller returns nil unless a run of package ncn makes the call.
 func (c *Cluster) notePlanOfCaller(ctx context.Context) *callerPlan {
-	driver, ok := ctx.Value(runenv.DriverKey{}).(interface{ Plan() *lifecycle.Plan })
+	executor, ok := ctx.Value(runenv.ExecutorKey{}).(interface{ Plan() *lifecycle.Plan })
 	if !ok || lifecycle.InDryRun(ctx) {
 		return nil
 	}
-	plan := driver.Plan()
+	plan := executor.Plan()
 	op, ok := strings.CutPrefix(plan.Kind, "ncn.")
 	if !ok {
 		delete(c.plans, plan.ID)
@@ -61,10 +61,10 @@ type proof struct {
 	changedBy string           // the last run; empty once the node may take pods
 	scripts   map[string]*debt // by command
 
-	isUnderWay bool      // a run has lifted the taint, and none has restarted the machine since
-	givenUpAt  time.Time // when a run has ended without the proof, and has reached the API throughout
-	prover     driverID  // the last driver that has made a call in the proof
-	openSince  time.Time // the first of its calls at which the node took pods
+	isUnderWay bool       // a run has lifted the taint, and none has restarted the machine since
+	givenUpAt  time.Time  // when a run has ended without the proof, and has reached the API throughout
+	prover     executorID // the last owner that has made a call in the proof
+	openSince  time.Time  // the first of its calls at which the node took pods
 }
 
 type debt struct {
@@ -73,13 +73,13 @@ type debt struct {
 	hasRun bool // else the entry may be a function with the name of a command
 }
 
-// driverID identifies one process of a run.
-type driverID struct {
+// executorID identifies one process of a run.
+type executorID struct {
 	run   string
 	epoch int64
 }
 
-func driverOf(by lifecycle.Execution) driverID { return driverID{by.Run, by.Epoch} }
+func executorOf(by lifecycle.Execution) executorID { return executorID{by.Run, by.Epoch} }
 
 func (e ownEntry) command() string {
 	if e.Phase != "" {
@@ -108,7 +108,7 @@ func (m *Machine) noteChange(call Call, plan *callerPlan) {
 	if !isAction && !restartsOrErases(call) {
 		return
 	}
-	m.checkDriverWasNotOverruled(call.By)
+	m.checkOwnerWasNotOverruled(call.By)
 	m.checkMayTakeOut(call.By.Run, plan)
 	p := &m.proof
 	if p.changedBy == "" && len(p.listUnpaid(ncn.NextNode)) == 0 {
@@ -164,14 +164,14 @@ func (c *Cluster) noteResult(ctx context.Context, call Call, err error) {
 	}
 	m.noteLimit(call.By)
 	switch p, step := &m.proof, call.By.Step; {
-	case err != nil && p.prover == driverOf(call.By) && strings.HasPrefix(string(call.Op), "kube."):
+	case err != nil && p.prover == executorOf(call.By) && strings.HasPrefix(string(call.Op), "kube."):
 		p.openSince, p.givenUpAt = time.Time{}, time.Time{}
 	case err != nil:
 	case step == stepid.Unlock && plan.op == ncn.OpUnlock && plan.spec.Force != "":
 		*p, m.share.takenBy = proof{}, ""
 	case step == stepid.Unlock:
 		if call.Op == KubeUpdateObject {
-			p.prover, p.givenUpAt = driverOf(call.By), c.clock.Now()
+			p.prover, p.givenUpAt = executorOf(call.By), c.clock.Now()
 			m.endShareIfBack()
 		}
 	case step == stepid.Uncordon, strings.HasPrefix(step, stepid.SettlePrefix): // storage nodes have no cordon
@@ -238,8 +238,8 @@ func (m *Machine) checkTakesNoPodsUnproven() {
 // checkProverCordonsAgain checks a call in a proof.
 func (m *Machine) checkProverCordonsAgain(by lifecycle.Execution) {
 	p, now := &m.proof, m.c.clock.Now()
-	if p.prover != driverOf(by) {
-		p.prover, p.openSince = driverOf(by), time.Time{}
+	if p.prover != executorOf(by) {
+		p.prover, p.openSince = executorOf(by), time.Time{}
 	}
 	switch {
 	case !m.isOpenUnproven():

@@ -46,8 +46,8 @@ func parseStopRequest(args json.RawMessage) (r stopRequest) {
 // stopRequestOf returns the request behind a call. A network call does not name its run, so a call
 // without a run counts as a call of the node's newest open run, if there is one.
 func (m *Machine) stopRequestOf(ctx context.Context) stopRequest {
-	if driver, ok := ctx.Value(runenv.DriverKey{}).(interface{ Plan() *lifecycle.Plan }); ok {
-		return parseStopRequest(driver.Plan().Args)
+	if executor, ok := ctx.Value(runenv.ExecutorKey{}).(interface{ Plan() *lifecycle.Plan }); ok {
+		return parseStopRequest(executor.Plan().Args)
 	}
 	if plan := m.planOfOpenRun(); plan != nil {
 		return parseStopRequest(plan.Args)

@@ -47,7 +47,7 @@ func (m *Machine) startWipe(call *Call, args []string, stdin io.Reader, stdout i
 	return nil
 }
 
-// raiseWipeEpoch simulates wipe-fence.sh, and reports false if a driver with a higher epoch has
+// raiseWipeEpoch simulates wipe-fence.sh, and reports false if an owner with a higher epoch has
 // taken over.
 func (m *Machine) raiseWipeEpoch(run, epoch string) bool {
 	dir := wipeDir + run

@@ -52,7 +52,7 @@ type Machine struct {
 	disruption disruptionTracker
 	proof      proof
 	share      share
-	overruled  driverID // whose cordon another run has undone
+	overruled  executorID // whose cordon another run has undone
 
 	ignoresShutdown bool
 	isNetworkFirst  bool

@@ -65,7 +65,7 @@ type openWork struct {
 	journal journal.Journal
 	jobs    []scheduler.Status
 	runs    []journal.RunSummary
-	readErr error // set if a job cannot be read: its claims are unknown, and its driver may still be running
+	readErr error // set if a job cannot be read: its claims are unknown, and its owner may still be running
 }
 
 func readOpenJobsAndRuns(ctx context.Context, j journal.Journal) (openWork, error) {
@@ -116,7 +116,7 @@ func (w openWork) checkConflicts(ctx context.Context, d claimSet, now time.Time)
 			startOf(other).Equal(startOf(d)) {
 			locked := &lifecycle.LockedError{Resource: other.claims[i], Run: s.Run, Owner: s.Actor}
 			if s.Hosts.Canceled != "" {
-				return lifecycle.Conflict.Errorf("%w, which is being canceled; drive that job to its end", locked)
+				return lifecycle.Conflict.Errorf("%w, which is being canceled; run that job to its end", locked)
 			}
 			return w.newConflict(ctx, locked, "job")
 		}
@@ -136,9 +136,9 @@ func (w openWork) checkConflicts(ctx context.Context, d claimSet, now time.Time)
 	return nil
 }
 
-// newConflict advises waiting only if a process may be driving the holder, a "job" or a "run".
+// newConflict advises waiting only if a process may be running the holder, a "job" or a "run".
 func (w openWork) newConflict(ctx context.Context, locked *lifecycle.LockedError, holder string) error {
-	if driver, err := w.journal.Driver(ctx, locked.Run); err == nil && driver == "" {
+	if owner, err := w.journal.Owner(ctx, locked.Run); err == nil && owner == "" {
 		return lifecycle.Conflict.Errorf("%w, which no process is running; continue that %s, or cancel it",
 			locked, holder)
 	}

@@ -60,7 +60,7 @@ func TestAdmission(t *testing.T) {
 		},
 		"ended": {
 			first: both, second: both, want: admitted,
-			between: func(ctx context.Context, p testProcess, id string) error { return p.Drive(ctx, id) },
+			between: func(ctx context.Context, p testProcess, id string) error { return p.Execute(ctx, id) },
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -144,7 +144,7 @@ func TestControlsThatTakeHostsUpAreAdmitted(t *testing.T) {
 		s := newTestSite("w1")
 		p, ctx := s.startClient(t), t.Context()
 		failed := p.mustSubmit(t, newFlashSpec("w1"))
-		require.Error(t, p.Drive(ctx, failed))
+		require.Error(t, p.Execute(ctx, failed))
 		held := p.mustSubmit(t, newFlashSpec("w2", "w3"))
 		require.NoError(t, p.Hold(ctx, held, "w2", "DIMM"))
 

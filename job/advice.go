@@ -43,13 +43,13 @@ const (
 	RemedyDetail       Remedy = "detail"        // [WithSteps] has more advice for the host
 	RemedySetOption    Remedy = "set-option"    // the host's message says when to set Options
 	RemedyReadRun      Remedy = "read-run"      // read the records of Run
-	RemedyContinue     Remedy = "continue"      // call [Service.Continue], and drive the job
+	RemedyContinue     Remedy = "continue"      // call [Service.Continue], and run the job
 	RemedySkip         Remedy = "skip"          // call [Service.Skip] with Host and Reason, then continue
-	RemedyCancel       Remedy = "cancel"        // call [Service.Cancel], and drive the job if it is open
+	RemedyCancel       Remedy = "cancel"        // call [Service.Cancel], and run the job if it is open
 	RemedyHandOver     Remedy = "hand-over"     // continue on Host, or any other node: see [Status].NeedsHandover
 	RemedyOtherProgram Remedy = "other-program" // continue with a program that has what Reason names
 	RemedySubmit       Remedy = "submit"        // submit Spec as a new job: with a new ID, or [Confirmed]
-	RemedyUpdate       Remedy = "update"        // give Spec to [Service.Update], and drive the job
+	RemedyUpdate       Remedy = "update"        // give Spec to [Service.Update], and run the job
 )
 
 // SubmitAdvice returns the advice to submit a spec. host and reason may be empty.

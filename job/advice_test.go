@@ -62,7 +62,7 @@ func TestAdviceFollowsTheStateOfAJob(t *testing.T) {
 		ctx, records := t.Context(), journal.NewMemory()
 		jobs := job.New(records, job.Define(defineDoomedKind()))
 		lacking := defineDoomedKind()
-		lacking.CheckDriver = func(doomedSpec, struct{}) error { return lifecycle.NotFound.Errorf("no flash") }
+		lacking.CheckCanExecute = func(doomedSpec, struct{}) error { return lifecycle.NotFound.Errorf("no flash") }
 		others := []*job.Service{job.New(records, job.Define(lacking)), job.New(records)}
 
 		_, err := jobs.Submit(ctx, doomedSpec{Hosts: []string{"a", "b"}}, job.WithID("j"))
@@ -76,7 +76,7 @@ func TestAdviceFollowsTheStateOfAJob(t *testing.T) {
 		requireRemedies(t, jobs, remedies{job.RemedyContinue}, remedies{job.RemedyContinue})
 
 		require.NoError(t, jobs.Continue(ctx, "j"))
-		require.Error(t, jobs.Drive(ctx, "j"))
+		require.Error(t, jobs.Execute(ctx, "j"))
 		requireRemedies(t, jobs, remedies{job.RemedyCheck, job.RemedyReadRun, job.RemedyContinue},
 			remedies{job.RemedyDetail, job.RemedyContinue})
 		for _, other := range others {

@@ -113,7 +113,7 @@ func TestNoEffectBeginsAfterARequest(t *testing.T) {
 				require.Equal(t, want.stopped, e.effects["a"], moment)
 				if err != nil {
 					require.NoError(t, jobs.Continue(t.Context(), "j"))
-					require.NoError(t, jobs.Drive(t.Context(), "j"), moment)
+					require.NoError(t, jobs.Execute(t.Context(), "j"), moment)
 				}
 				require.Equal(t, allEffects, e.effects["a"], moment)
 			})
@@ -173,7 +173,7 @@ func TestHoldOrSkipThatRacesWithTheStartChangesNothing(t *testing.T) {
 			sent := make(chan error, 1)
 			go func() { sent <- send(jobs, t.Context(), id, "a", "in use") }()
 			synctest.Wait()
-			require.Error(t, jobs.Drive(t.Context(), id))
+			require.Error(t, jobs.Execute(t.Context(), id))
 			require.NoError(t, <-sent)
 			require.Empty(t, e.effects)
 		})

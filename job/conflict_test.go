@@ -32,7 +32,7 @@ func (s *testSite) flashedRuns() (runs []string) {
 	return runs
 }
 
-func TestDriverLeavesAHostThatAControlHasJustFreed(t *testing.T) {
+func TestOwnerLeavesAHostThatAControlHasJustFreed(t *testing.T) {
 	for _, control := range []string{"hold", "cancel"} {
 		t.Run(control, func(t *testing.T) {
 			runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, p testProcess) {
@@ -44,7 +44,7 @@ func TestDriverLeavesAHostThatAControlHasJustFreed(t *testing.T) {
 				}
 				first := p.mustSubmit(t, newFlashSpec("a"), job.WithID("first"))
 				s.startServer(t)
-				time.Sleep(time.Second) // the driver asks the cluster who is out
+				time.Sleep(time.Second) // the owner asks the cluster who is out
 				if control == "hold" {
 					require.NoError(t, p.Hold(ctx, first, "a", "somebody else does it"))
 				} else {
@@ -69,7 +69,7 @@ func TestUnholdAndASingleRunDoNotBothGoAhead(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		require.NoError(t, job.New(j, s.jobKind()).Unhold(ctx, id, "a"))
-		require.Error(t, p.Drive(ctx, id))
+		require.Error(t, p.Execute(ctx, id))
 		require.NoError(t, <-single)
 		require.Equal(t, []string{"single-run"}, s.flashedRuns())
 	})
@@ -98,7 +98,7 @@ func TestRetryWhoseClientHangsUpYieldsToARival(t *testing.T) {
 	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, p testProcess) {
 		id := p.mustSubmit(t, newFlashSpec("a"), job.WithID("job"))
 		require.NoError(t, p.Cancel(ctx, id, "not now"))
-		require.Error(t, p.Drive(ctx, id))
+		require.Error(t, p.Execute(ctx, id))
 		request, hangUp := context.WithCancel(ctx)
 		defer hangUp()
 		j := &faultyJournal{Journal: s.store}
@@ -136,7 +136,7 @@ func TestRefusedContinueChangesNothing(t *testing.T) {
 		id := p.mustSubmit(t, newFlashSpec("a", "b"))
 		require.NoError(t, p.Hold(ctx, id, "b", "later"))
 		require.NoError(t, p.Cancel(ctx, id, "not now"))
-		require.Error(t, p.Drive(ctx, id))
+		require.Error(t, p.Execute(ctx, id))
 		p.mustSubmit(t, newFlashSpec("b"))
 		require.ErrorIs(t, p.Continue(ctx, id), lifecycle.Conflict)
 		status, _ := p.Get(ctx, id)
@@ -177,7 +177,7 @@ func TestLocateIgnoresADamagedJob(t *testing.T) {
 	})
 }
 
-// The driver of a job never reads its records again, so a damaged job goes on.
+// The owner of a job never reads its records again, so a damaged job goes on.
 func TestDamagedJobKeepsItsHosts(t *testing.T) {
 	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, _ testProcess) {
 		dir := t.TempDir()
@@ -205,7 +205,7 @@ func TestPruneKeepsTheRunsOfAJob(t *testing.T) {
 		_, err := journal.Prune(ctx, s.store, cut)
 		require.NoError(t, err)
 		require.NoError(t, p.Continue(ctx, "old"))
-		require.ErrorIs(t, p.Drive(ctx, "old"), lifecycle.Incomplete, "a later job has changed b")
+		require.ErrorIs(t, p.Execute(ctx, "old"), lifecycle.Incomplete, "a later job has changed b")
 	})
 }
 
@@ -262,13 +262,13 @@ func TestIndexAgreesWithAScan(t *testing.T) {
 			require.NoError(t, jobs.Continue(ctx, id))
 			check()
 			short, cancel := context.WithTimeout(ctx, time.Minute)
-			require.Error(t, jobs.Drive(short, id))
+			require.Error(t, jobs.Execute(short, id))
 			cancel()
 			if i%2 == 0 {
 				require.NoError(t, os.RemoveAll(filepath.Join(dir, "index")))
 			}
 			check()
-			require.NoError(t, jobs.Drive(ctx, id))
+			require.NoError(t, jobs.Execute(ctx, id))
 			_, err := journal.Prune(ctx, j, time.Now().Add(-20*time.Minute))
 			require.NoError(t, err)
 			check()

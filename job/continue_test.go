@@ -37,7 +37,7 @@ func TestEachNewPlanHasItsOwnRun(t *testing.T) {
 		})
 		again := func() error {
 			require.NoError(t, jobs.Continue(ctx, "j"))
-			return jobs.Drive(ctx, "j")
+			return jobs.Execute(ctx, "j")
 		}
 		require.Error(t, jobs.Run(ctx, newFlashSpec("w1"), job.WithID("j")))
 		s.unplanned = true
@@ -61,10 +61,10 @@ func TestJobWithoutARequiredHostIsNotDone(t *testing.T) {
 		id, err := jobs.Submit(ctx, newFlashSpec("post", "w1"))
 		require.NoError(t, err)
 		require.NoError(t, jobs.Skip(ctx, id, "post", "later"))
-		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(jobs.Drive(ctx, id)))
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(jobs.Execute(ctx, id)))
 		s.requireFlashedOnce(t, 1)
 		require.NoError(t, jobs.Continue(ctx, id))
-		require.NoError(t, jobs.Drive(ctx, id))
+		require.NoError(t, jobs.Execute(ctx, id))
 		s.requireFlashedOnce(t, 2)
 	})
 }
@@ -113,7 +113,7 @@ func TestControlsThatACancellationWouldLoseAreRefused(t *testing.T) {
 	})
 }
 
-func TestContinueOfAHaltedJobIsRefusedWhileItsDriverEndsIt(t *testing.T) {
+func TestContinueOfAHaltedJobIsRefusedWhileItsOwnerEndsIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, ctx := newTestSite("w2"), t.Context()
 		server, client := s.startServer(t), s.startClient(t)
@@ -125,8 +125,8 @@ func TestContinueOfAHaltedJobIsRefusedWhileItsDriverEndsIt(t *testing.T) {
 		server.kill()
 		time.Sleep(time.Minute)
 		require.NoError(t, client.Continue(ctx, id), "after a crash")
-		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(client.Drive(ctx, id)))
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(client.Execute(ctx, id)))
 		require.NoError(t, client.Continue(ctx, id))
-		require.NoError(t, client.Drive(ctx, id))
+		require.NoError(t, client.Execute(ctx, id))
 	})
 }

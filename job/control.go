@@ -28,8 +28,8 @@ func (s *Service) Pause(ctx context.Context, id, reason string) error {
 
 // Stop is [Service.Pause], and also stops the running hosts that are intact, wherever the job runs:
 // once Stop has returned, no further change of such a host begins. Its run stays open, so the node
-// may stay cordoned or armed. The present driver finishes each host that is erased, turned off or
-// outside etcd: see [lifecycle.Step.Disrupts]. After that, no process drives the job until the
+// may stay cordoned or armed. The present owner finishes each host that is erased, turned off or
+// outside etcd: see [lifecycle.Step.Disrupts]. After that, no process runs the job until the
 // pause ends, or the job is canceled.
 //
 // Errors: Conflict (the job is canceling), and those of Pause.
@@ -111,8 +111,8 @@ func (s *Service) tellKindOfSkip(ctx context.Context, id, host string) {
 
 // Cancel ends a job. Once Cancel has returned, no further host starts, and running hosts begin only
 // their Finally steps, also if they are erased; but see [lifecycle.Step.Commits]. A second Cancel
-// ends the waits of those steps. If no process drives the job, the job ends at the next
-// [Service.Drive] or [Service.Serve].
+// ends the waits of those steps. If no process runs the job, the job ends at the next
+// [Service.Execute] or [Service.Serve].
 //
 // A job that has ended failed or deferred can be canceled too, so that no retry continues it.
 //
@@ -238,17 +238,17 @@ func (s *Service) reopenUnderLock(ctx context.Context, old scheduler.Status, r s
 
 // Continue lets a job of any kind go on, after a crash, a pause, a failure or a cancellation.
 // Continue reopens a job that has ended, ends a pause, and releases held hosts. An open job that is
-// not blocked stays unchanged. Continue is a person's decision, and drives nothing. A program
+// not blocked stays unchanged. Continue is a person's decision, and runs nothing. A program
 // repeats its [Service.Run] instead.
 //
 // Failed and deferred hosts start again, and the rest follows. The kind decides whether a failed
 // host gets a new plan, or continues at the step that failed: see [rollout.Rollout.Replan].
 //
-// A job that is canceling or halted has to end before it can go on: drive it, or call
+// A job that is canceling or halted has to end before it can go on: run it, or call
 // [Service.Wait], and then call Continue.
 //
 // Errors: Precondition (the job is done), Conflict (the job is canceling; it has halted, and its
-// driver is still ending it; or as for Submit), NotFound (the job; the job has ended, and this
+// owner is still ending it; or as for Submit), NotFound (the job; the job has ended, and this
 // program lacks its kind, or something that the job needs).
 func (s *Service) Continue(ctx context.Context, id string) error {
 	return lifecycle.Wrap(s.unblockJob(ctx, id), "")
@@ -295,7 +295,7 @@ func (s *Service) unblock(ctx context.Context, status Status, reopen func() erro
 }
 
 // checkNotEnding refuses to continue an open job that would end all the same. A halted job without
-// a driver passes, so that Continue and Drive still work after a crash or a stop.
+// an owner passes, so that Continue and Execute still work after a crash or a stop.
 func (s *Service) checkNotEnding(ctx context.Context, status Status) error {
 	switch {
 	case status.State != lifecycle.StateOpen:
@@ -305,7 +305,7 @@ func (s *Service) checkNotEnding(ctx context.Context, status Status) error {
 	case status.Halted == "":
 		return nil
 	}
-	err := s.checkNoDriver(ctx, status.ID)
+	err := s.checkNoOwner(ctx, status.ID)
 	if errors.As(err, new(*lifecycle.LockedError)) {
 		return lifecycle.Conflict.Errorf("job %s has halted, and waits for its running hosts; "+
 			"continue it once it has ended", status.ID)

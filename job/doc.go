@@ -2,12 +2,12 @@
 // records the spec in a journal as a job, which outlives the program that submitted it.
 //
 //	jobs := job.New(journal, ncn.Kind(site), crus.Kind(compute), maintenance.Kind(config))
-//	id, err := jobs.Submit(ctx, spec) // returns at once; any process that calls Serve drives the job
-//	err = jobs.Run(ctx, spec)         // or: submit the job, and drive it here
+//	id, err := jobs.Submit(ctx, spec) // returns at once; any process that calls Serve runs the job
+//	err = jobs.Run(ctx, spec)         // or: submit the job, and run it here
 //
 // A [Kind] turns a Spec into a [rollout.Rollout], which runs one plan for each host. Use [Define]
-// to add a kind of your own. All kinds have the same [Status] and the same controls. To drive a job
-// means to execute it: a job has at most one driver, which is a process.
+// to add a kind of your own. All kinds have the same [Status] and the same controls. To run a job
+// means to execute it: a job has at most one owner, which is a process.
 //
 // [Service.Preview] returns the schedule, the steps and the consequences of a spec, and changes
 // nothing.

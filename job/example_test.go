@@ -48,7 +48,7 @@ func ExampleDefine() {
 	id, _ := jobs.Submit(ctx, Greeting{Hosts: []string{"n1", "n2"}})
 	_, err := jobs.Submit(ctx, Greeting{Hosts: []string{"n2"}})
 	fmt.Println(lifecycle.KindOf(err))
-	err = jobs.Drive(ctx, id)
+	err = jobs.Execute(ctx, id)
 	fmt.Println(err)
 	// Output:
 	// conflict

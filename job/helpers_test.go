@@ -140,7 +140,7 @@ type testProcess struct {
 // isDeadKey finds the flag of a killed process. Its goroutines go on, and must have no effect.
 type isDeadKey struct{}
 
-// startClient returns a process that drives nothing by itself.
+// startClient returns a process that runs nothing by itself.
 func (s *testSite) startClient(t *testing.T) testProcess {
 	var name string
 	s.withLock(func() { s.processes++; name = fmt.Sprintf("p%d", s.processes) })

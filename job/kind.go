@@ -33,9 +33,9 @@ type Definition[S Spec, F any] struct {
 	// Preview plans a host, it reports the plan; the service plans only the other hosts. Optional.
 	Preview func(ctx context.Context, spec *S, report ReportPlan) (F, Prediction, error)
 	// Rollout builds the job's rollout, including Plan and Planner, without I/O. The journal stores
-	// the Hosts, Policy and groups of the first call. Each process that drives the job calls
+	// the Hosts, Policy and groups of the first call. Each process that runs the job calls
 	// Rollout again to get the functions. Return [lifecycle.NotFound] if only another process can
-	// drive the job. Required.
+	// run the job. Required.
 	Rollout func(id string, spec S, facts F) (*rollout.Rollout, error)
 	// Claims returns the names that the job needs exclusively. A name that is not a host of the
 	// rollout stays claimed until the job ends. Default: the hosts.
@@ -57,10 +57,10 @@ type Definition[S Spec, F any] struct {
 	Operation func(spec S) string
 	// Image names what a spec installs or boots, for the heading of its [Status]. Optional.
 	Image func(spec S) string
-	// CheckDriver returns a [lifecycle.NotFound] error that names what this program lacks to run
-	// the job, and does no I/O. The service then neither drives nor reopens the job, but still ends
-	// it after [Service.Cancel]. Optional.
-	CheckDriver func(spec S, facts F) error
+	// CheckCanExecute returns a [lifecycle.NotFound] error that names what this program lacks to
+	// run the job, and does no I/O. The service then neither runs nor reopens the job, but still
+	// ends it after [Service.Cancel]. Optional.
+	CheckCanExecute func(spec S, facts F) error
 	// Advise returns the [Status].Advice of [WithSteps]: that of s, which the service gives
 	// for every kind, and the kind's own. Advise may ask a few hosts, within a minute, and must
 	// change nothing. Programs poll WithSteps while a job is open. Optional.
@@ -71,7 +71,7 @@ type Definition[S Spec, F any] struct {
 	// those of other kinds. If several kinds have Options, the first wins. Optional.
 	Options func() []lifecycle.Option
 	// Journal is the journal that the kind's plans read. A service with another journal refuses to
-	// submit and to drive the kind's jobs, as [lifecycle.Invalid]. Optional.
+	// submit and to run the kind's jobs, as [lifecycle.Invalid]. Optional.
 	Journal journal.Journal
 	// IgnoresOpenRuns reports whether to admit the job even if one of its unclaimed hosts has an
 	// open run. The job's plans then need a [lifecycle.Plan].Lock. Default: false.
@@ -93,16 +93,16 @@ type Definition[S Spec, F any] struct {
 // Kind is a type of job that a [Service] can run. Create a Kind with [Define], and pass it to
 // [New].
 type Kind struct {
-	name        string
-	resolve     func(ctx context.Context, req submitRequest) (scheduler.Job, error)
-	build       func(id string, j scheduler.Job) (*scheduler.Rollout, error)
-	cleanUp     func(context.Context, *Service) error
-	newID       func() string
-	checkDriver func(j scheduler.Job) error
-	advise      func(ctx context.Context, s Status, detail Detail) []Advice
-	image       func(spec json.RawMessage) string
-	options     func() []lifecycle.Option
-	journal     journal.Journal
+	name            string
+	resolve         func(ctx context.Context, req submitRequest) (scheduler.Job, error)
+	build           func(id string, j scheduler.Job) (*scheduler.Rollout, error)
+	cleanUp         func(context.Context, *Service) error
+	newID           func() string
+	checkCanExecute func(j scheduler.Job) error
+	advise          func(ctx context.Context, s Status, detail Detail) []Advice
+	image           func(spec json.RawMessage) string
+	options         func() []lifecycle.Option
+	journal         journal.Journal
 
 	erases          func(spec json.RawMessage) bool
 	harmlessPlans   []string
@@ -128,12 +128,12 @@ func Define[S Spec, F any](d Definition[S, F]) Kind {
 		})
 		return r, err
 	}
-	k.checkDriver = func(j scheduler.Job) error {
+	k.checkCanExecute = func(j scheduler.Job) error {
 		spec, facts, err := decodeJob[S, F](j)
-		if err != nil || d.CheckDriver == nil {
+		if err != nil || d.CheckCanExecute == nil {
 			return err
 		}
-		return guard.Call("CheckDriver", func() error { return d.CheckDriver(spec, facts) })
+		return guard.Call("CheckCanExecute", func() error { return d.CheckCanExecute(spec, facts) })
 	}
 	k.advise = func(ctx context.Context, s Status, detail Detail) []Advice {
 		advise := d.Advise
@@ -225,7 +225,7 @@ func (d Definition[S, F]) buildRollout(id string, j scheduler.Job) (*scheduler.R
 	if d.Rollout == nil {
 		return nil, lifecycle.Invalid.Errorf("the kind %q has no Rollout function; set it", j.Kind)
 	}
-	// A job with unknown fields can still be canceled. checkDriver keeps it from running.
+	// A job with unknown fields can still be canceled. checkCanExecute keeps it from running.
 	spec, badSpec := decodeJSON[S](json.NewDecoder(bytes.NewReader(j.Args)))
 	facts, badFacts := decodeJSON[F](json.NewDecoder(bytes.NewReader(j.Facts)))
 	if err := cmp.Or(badSpec, badFacts); err != nil {

@@ -30,7 +30,7 @@ func (f Filter) matchesJob(s Status) bool {
 }
 
 // List returns the jobs that match f, newest first. With [Filter].Host, the open jobs come before
-// the ended ones. Each Status is that of [Service.Get], plus LastDriver. Unreadable jobs
+// the ended ones. Each Status is that of [Service.Get], plus LastOwner. Unreadable jobs
 // are omitted from the result and named in the error. After any other error, the result is nil.
 func (s *Service) List(ctx context.Context, f Filter) ([]Status, error) {
 	queries := []journal.Query{{Kind: journal.JobKindPrefix + f.Kind, Limit: f.Limit}}
@@ -46,14 +46,14 @@ func (s *Service) List(ctx context.Context, f Filter) ([]Status, error) {
 			return nil, lifecycle.Wrap(err, "")
 		}
 	}
-	if err := s.fillLastDrivers(ctx, l.jobs); err != nil {
+	if err := s.fillLastOwners(ctx, l.jobs); err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
 	return l.jobs, lifecycle.Wrap(l.readErr, "")
 }
 
-// fillLastDrivers sets LastDriver of open jobs.
-func (s *Service) fillLastDrivers(ctx context.Context, jobs []Status) error {
+// fillLastOwners sets LastOwner of open jobs.
+func (s *Service) fillLastOwners(ctx context.Context, jobs []Status) error {
 	if !slices.ContainsFunc(jobs, func(j Status) bool { return j.State == lifecycle.StateOpen }) {
 		return nil
 	}
@@ -64,7 +64,7 @@ func (s *Service) fillLastDrivers(ctx context.Context, jobs []Status) error {
 	}
 	for i := range jobs {
 		if jobs[i].State == lifecycle.StateOpen {
-			jobs[i].LastDriver = owners[jobs[i].ID]
+			jobs[i].LastOwner = owners[jobs[i].ID]
 		}
 	}
 	return err
@@ -112,7 +112,7 @@ func (l *jobLister) addJobOfRun(ctx context.Context, head journal.RunSummary) er
 		return nil
 	}
 	l.seen[id] = true
-	status, err := l.getWithDriver(ctx, id)
+	status, err := l.getWithOwner(ctx, id)
 	if err == nil && l.filter.matchesJob(status) {
 		l.jobs = append(l.jobs, status)
 	}

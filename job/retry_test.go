@@ -98,13 +98,13 @@ func (s *testSite) leaveFirstJob(t *testing.T, jobs *job.Service, spec flashSpec
 		switch state {
 		case "failed":
 			s.broken["n1"] = true
-			require.Error(t, jobs.Drive(ctx, id))
+			require.Error(t, jobs.Execute(ctx, id))
 			s.repairHosts()
 		case "done":
-			err = jobs.Drive(ctx, id)
+			err = jobs.Execute(ctx, id)
 		case "interrupted":
 			brief, cancel := context.WithTimeout(ctx, time.Minute)
-			require.Error(t, jobs.Drive(brief, id))
+			require.Error(t, jobs.Execute(brief, id))
 			cancel()
 		case "overtaken":
 			err = jobs.Run(ctx, flashSpec{Hosts: spec.Hosts, Version: "2"}, job.WithID("later"))
@@ -156,7 +156,7 @@ func TestJobThatHasChangedAHostIsNoPrecondition(t *testing.T) {
 			}))
 			err := jobs.Run(t.Context(), newFlashSpec("n1", "n2", "n3"), job.WithID("r"))
 			status, _ := jobs.Get(t.Context(), "r")
-			for _, err := range []error{err, status.Err(), jobs.Drive(t.Context(), "r")} {
+			for _, err := range []error{err, status.Err(), jobs.Execute(t.Context(), "r")} {
 				if changesFirst {
 					require.Equal(t, lifecycle.Incomplete, lifecycle.KindOf(err))
 					require.NotErrorIs(t, err, lifecycle.Precondition)
@@ -324,7 +324,7 @@ func TestRetryDoesNotReopenAJobThatAParallelRetryHasLeftToAPerson(t *testing.T) 
 }
 
 // runUntilStep runs the job "first", and returns its state. The given step of n1 fails with err. If
-// err is nil, the driver stops during that step instead.
+// err is nil, the owner stops during that step instead.
 func (s *testSite) runUntilStep(t *testing.T, spec flashSpec, step string, err error) lifecycle.State {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()

@@ -11,18 +11,18 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// Serve drives every open job that has no other driver. Serve returns nil when ctx ends or the
+// Serve runs every open job that has no other owner. Serve returns nil when ctx ends or the
 // channel of [lifecycle.WithStop] or [lifecycle.WithWindDown] is closed. A job that this process
 // submits starts at once, and other jobs start within PollInterval. Several processes can serve one
 // journal: when one dies, another takes over its jobs.
 //
-// A job that cannot be driven is reported to the observers, and the other jobs continue. Serve
+// A job that cannot be run is reported to the observers, and the other jobs continue. Serve
 // returns an error only if the journal fails permanently while no job is running.
 func (s *Service) Serve(ctx context.Context) error {
 	c := s.runConfig()
 	srv := jobServer{
 		Service: s, observers: guard.NewObservers[lifecycle.Event](c.Observers),
-		driving: map[string]bool{}, reported: map[string]string{},
+		executing: map[string]bool{}, reported: map[string]string{},
 	}
 	defer srv.running.Wait()
 	ticker := time.NewTicker(s.pollInterval())
@@ -59,9 +59,9 @@ type jobServer struct {
 	running   sync.WaitGroup
 	lastPrune time.Time
 
-	mu       sync.Mutex
-	driving  map[string]bool   // by job
-	reported map[string]string // by job, or "" for the journal: the last reported error
+	mu        sync.Mutex
+	executing map[string]bool   // by job
+	reported  map[string]string // by job, or "" for the journal: the last reported error
 }
 
 func (s *jobServer) startOpenJobs(ctx context.Context) error {
@@ -75,12 +75,12 @@ func (s *jobServer) startOpenJobs(ctx context.Context) error {
 	}
 	s.mu.Lock()
 	for _, head := range heads {
-		if !s.driving[head.Run] {
-			s.driving[head.Run] = true
-			s.running.Go(func() { s.driveJobAndReportError(ctx, head.Run) })
+		if !s.executing[head.Run] {
+			s.executing[head.Run] = true
+			s.running.Go(func() { s.executeJobAndReportError(ctx, head.Run) })
 		}
 	}
-	isIdle := len(s.driving) == 0
+	isIdle := len(s.executing) == 0
 	s.mu.Unlock()
 	if err != nil && isIdle { // a busy server would return only after its jobs, hours later
 		return err
@@ -89,16 +89,16 @@ func (s *jobServer) startOpenJobs(ctx context.Context) error {
 	return nil
 }
 
-func (s *jobServer) driveJobAndReportError(ctx context.Context, id string) {
-	err := s.driveJobByID(ctx, id)
-	if ctx.Err() == nil && !isDrivenElsewhere(err, id) {
+func (s *jobServer) executeJobAndReportError(ctx context.Context, id string) {
+	err := s.executeJobByID(ctx, id)
+	if ctx.Err() == nil && !isOwnedElsewhere(err, id) {
 		if lifecycle.StateOf(err) != "" { // the job's own events have reported its end
 			err = nil
 		}
 		s.reportError(id, err)
 	}
 	s.mu.Lock()
-	delete(s.driving, id)
+	delete(s.executing, id)
 	s.mu.Unlock()
 }
 
@@ -112,7 +112,7 @@ func (s *jobServer) reportError(id string, err error) {
 	}
 	if s.reported[id] != err.Error() {
 		s.reported[id] = err.Error()
-		what := "this process cannot drive the job: "
+		what := "this process cannot run the job: "
 		if id == "" {
 			what = "the journal failed: "
 		}

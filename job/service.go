@@ -17,7 +17,7 @@ import (
 // processes.
 //
 // Controls such as Pause, Hold and Cancel are durable when they return. They take effect within one
-// polling interval of the process that drives the job.
+// polling interval of the process that runs the job.
 type Service struct {
 	// PollInterval is the polling interval of Serve and Watch. Default:
 	// [rollout.DefaultPollInterval].
@@ -83,13 +83,13 @@ func (s *Service) findKind(name string) (Kind, error) {
 	}
 	if name == "" {
 		return Kind{}, lifecycle.NotFound.Errorf(
-			"this rollout has no job kind, so only the program that began it can drive it; run that program again")
+			"this rollout has no job kind, so only the program that began it can run it; run that program again")
 	}
 	return Kind{}, lifecycle.NotFound.Errorf("this program is not configured for jobs of the kind %q", name)
 }
 
-// isDrivenElsewhere reports whether err says that another process drives the job.
-func isDrivenElsewhere(err error, id string) bool {
+// isOwnedElsewhere reports whether err says that another process runs the job.
+func isOwnedElsewhere(err error, id string) bool {
 	locked, ok := errors.AsType[*lifecycle.LockedError](err)
 	return ok && locked.Run == id && lifecycle.StateOf(err) == ""
 }

@@ -31,7 +31,7 @@ func TestFailedJobIsContinuedRepeatedAndDeleted(t *testing.T) {
 		require.Equal(t, []job.HostState{job.HostDone, job.HostFailed, job.HostWaiting}, hostStates(failed))
 		require.Equal(t, "boot: no DHCP", failed.Hosts[1].Message)
 		require.ErrorIs(t, failed.Err(), lifecycle.Incomplete)
-		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(p.Drive(ctx, id)))
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(p.Execute(ctx, id)))
 		described, err := p.Get(ctx, id, job.WithSteps)
 		require.NoError(t, err)
 		require.Equal(t, "check DHCP", described.Hosts[1].Steps[1].Help)
@@ -104,7 +104,7 @@ func TestProgramRefusesAJobWithAnUnknownOption(t *testing.T) {
 	older := job.Define(job.Definition[olderSpec, struct{}]{
 		Rollout: func(string, olderSpec, struct{}) (*rollout.Rollout, error) { panic("must not be called") },
 	})
-	require.ErrorIs(t, job.New(s.store, older).Drive(t.Context(), id), lifecycle.Invalid)
+	require.ErrorIs(t, job.New(s.store, older).Execute(t.Context(), id), lifecycle.Invalid)
 }
 
 func TestRunWithoutAJournal(t *testing.T) {
@@ -119,7 +119,7 @@ func TestRunWithoutAJournal(t *testing.T) {
 	})
 }
 
-func TestRunWaitsForAnotherDriverAndTakesOver(t *testing.T) {
+func TestRunWaitsForAnotherOwnerAndTakesOver(t *testing.T) {
 	for _, dies := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newTestSite()
@@ -130,28 +130,28 @@ func TestRunWaitsForAnotherDriverAndTakesOver(t *testing.T) {
 				time.AfterFunc(time.Minute, p.kill)
 			}
 			q := s.startClient(t)
-			requireLockedBy(t, id, q.Drive(t.Context(), id))
+			requireLockedBy(t, id, q.Execute(t.Context(), id))
 			require.NoError(t, q.Run(t.Context(), newFlashSpec("w1", "w2", "w3")))
 			s.requireFlashedOnce(t, 3)
 		})
 	}
 }
 
-func TestListNamesTheDriver(t *testing.T) {
+func TestListNamesTheOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTestSite().startClient(t)
 		id := p.mustSubmit(t, newFlashSpec("w1"))
-		listDriver := func() string {
+		listOwner := func() string {
 			jobs, err := p.List(t.Context(), job.Filter{})
 			require.NoError(t, err)
-			return jobs[0].Driver
+			return jobs[0].Owner
 		}
 		ended := make(chan error)
-		go func() { ended <- p.With(lifecycle.WithOwner("controller-2")).Drive(t.Context(), id) }()
+		go func() { ended <- p.With(lifecycle.WithOwner("controller-2")).Execute(t.Context(), id) }()
 		synctest.Wait()
-		require.Equal(t, "controller-2", listDriver())
+		require.Equal(t, "controller-2", listOwner())
 		require.NoError(t, <-ended)
-		require.Empty(t, listDriver())
+		require.Empty(t, listOwner())
 	})
 }
 
@@ -287,10 +287,10 @@ func TestSkipAfterRetry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, ctx := newTestSite("w1").startClient(t), t.Context()
 		id := p.mustSubmit(t, newFlashSpec("w1"))
-		require.Error(t, p.Drive(ctx, id))
+		require.Error(t, p.Execute(ctx, id))
 		require.NoError(t, p.Continue(ctx, id))
 		require.NoError(t, p.Skip(ctx, id, "w1", "it is broken"))
-		require.NoError(t, p.Drive(ctx, id))
+		require.NoError(t, p.Execute(ctx, id))
 		require.Equal(t, []job.HostState{job.HostSkipped}, hostStates(p.waitForJob(t, id)))
 	})
 }
@@ -356,7 +356,7 @@ func TestJobOfUnknownKindEnds(t *testing.T) {
 		status, err := stranger.Get(ctx, id, job.WithSteps)
 		require.NoError(t, err)
 		require.Contains(t, status.WaitReason, `"flash"`)
-		require.ErrorIs(t, stranger.Drive(ctx, id), lifecycle.NotFound)
+		require.ErrorIs(t, stranger.Execute(ctx, id), lifecycle.NotFound)
 		require.NoError(t, stranger.Cancel(ctx, id, "nobody knows it"))
 		require.ErrorIs(t, owner.waitForJob(t, id).Err(), lifecycle.Canceled)
 
@@ -366,7 +366,7 @@ func TestJobOfUnknownKindEnds(t *testing.T) {
 		q.kill()
 		require.NoError(t, stranger.Cancel(ctx, id, "nobody knows it"))
 		time.Sleep(time.Hour)
-		err = stranger.Drive(ctx, id)
+		err = stranger.Execute(ctx, id)
 		require.ErrorIs(t, err, lifecycle.NotFound)
 		require.ErrorContains(t, err, "w1, w2")
 		require.ErrorIs(t, s.startServer(t).waitForJob(t, id).Err(), lifecycle.Canceled)
@@ -416,12 +416,12 @@ func TestRetryOfAHostThatItsRunCordoned(t *testing.T) {
 		s.out = func(context.Context) ([]lifecycle.Disruption, error) { return out, nil }
 		p := s.startClient(t)
 		id := p.mustSubmit(t, newFlashSpec("a", "b"))
-		require.Error(t, p.Drive(t.Context(), id))
+		require.Error(t, p.Execute(t.Context(), id))
 		s.repairHosts()
 		out = []lifecycle.Disruption{{Host: "a", By: rollout.RunID(id, "a"), Reason: "cordoned"}}
 		began := time.Now()
 		require.NoError(t, p.Continue(t.Context(), id))
-		require.NoError(t, p.Drive(t.Context(), id))
+		require.NoError(t, p.Execute(t.Context(), id))
 		require.Less(t, time.Since(began), time.Hour)
 	})
 }
@@ -499,7 +499,7 @@ func TestLocatePrefersTheNewestJobEvenWithoutARunOnTheHost(t *testing.T) {
 		require.NoError(t, p.Run(ctx, newFlashSpec("w1"), job.WithID("a")))
 		p.mustSubmit(t, newFlashSpec("w1", "w2"), job.WithID("b"))
 		require.NoError(t, p.Cancel(ctx, "b", "wrong rack"))
-		require.Error(t, p.Drive(ctx, "b"))
+		require.Error(t, p.Execute(ctx, "b"))
 		require.NoError(t, p.Run(ctx, newFlashSpec("w3"), job.WithID("c")))
 		for _, host := range []string{"w1", "w2"} {
 			id, _, err := p.Locate(ctx, host)

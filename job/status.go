@@ -44,16 +44,16 @@ type Status struct {
 	Canceled string `json:"canceled,omitempty"` // who canceled the job, and why
 	Halted   string `json:"halted,omitempty"`   // why the policy starts no further host
 
-	// Driver is the process that drives an open job now, and is empty if none does: see
-	// [journal.Journal.Driver]. LastDriver has submitted or driven the open job last, and may have
-	// died. [Service.Get] sets LastDriver only with a [Detail].
-	Driver     string `json:"driver,omitempty"`
-	LastDriver string `json:"lastDriver,omitempty"`
+	// Owner is the process that runs an open job now, and is empty if none does: see
+	// [journal.Journal.Owner]. LastOwner has submitted or run the open job last, and may have
+	// died. [Service.Get] sets LastOwner only with a [Detail].
+	Owner     string `json:"owner,omitempty"`
+	LastOwner string `json:"lastOwner,omitempty"`
 	// WaitReason explains why an open job starts no further host, and is empty if the job only
 	// waits for running hosts. [Service.Get] sets the field only with a [Detail].
 	WaitReason string `json:"waitsFor,omitempty"`
 	// NeedsHandover reports that the job can only continue in another process, because this process
-	// must not work on the next host: see [rollout.Rollout.CheckDriver]. [Service.Get] sets the
+	// must not work on the next host: see [rollout.Rollout.CheckCanExecute]. [Service.Get] sets the
 	// field only with a [Detail].
 	NeedsHandover bool `json:"needsHandover,omitempty"`
 	// Advice lists what a person can do about the job, the most urgent first. [Service.Get] sets
@@ -64,7 +64,7 @@ type Status struct {
 }
 
 // ActivityInterrupted is the [Status].Activity of an open job whose process has died or stopped.
-// The job goes on with [Service.Drive], [Service.Serve] or a retry of its request.
+// The job goes on with [Service.Execute], [Service.Serve] or a retry of its request.
 const ActivityInterrupted = "interrupted"
 
 // HostStatus is the state of a job on one host.
@@ -87,7 +87,7 @@ type HostStatus struct {
 	Steps []journal.StepStatus `json:"steps,omitempty"`
 	// Step is the one among Steps that the run has reached, from 1: see [journal.Status].Step.
 	Step int `json:"step,omitempty"`
-	// Blocker is what a running host waits for, and why. It is empty while the job has no driver.
+	// Blocker is what a running host waits for, and why. It is empty while the job has no owner.
 	// [WithOverview] reports the blocker of a step for the first 20 running hosts, and [WithSteps]
 	// for all.
 	Blocker string `json:"waitsFor,omitempty"`
@@ -104,7 +104,7 @@ type HostState string
 const (
 	HostWaiting    HostState = "waiting"
 	HostHeld       HostState = "held"
-	HostRunning    HostState = "running" // started and not ended, even if no process drives the job
+	HostRunning    HostState = "running" // started and not ended, even if no process runs the job
 	HostSkipped    HostState = "skipped"
 	HostDeferred   HostState = "deferred" // could not go now, and is as it was; Message has the reason
 	HostDone       HostState = "done"
@@ -243,8 +243,8 @@ type Detail int
 
 // The details of [Service.Get]. Each includes the one before.
 const (
-	// WithOverview adds LastDriver, WaitReason, NeedsHandover and brief Advice, and suits polling.
-	// For an open job without a driver, Get then spends at most 5 seconds asking the cluster which
+	// WithOverview adds LastOwner, WaitReason, NeedsHandover and brief Advice, and suits polling.
+	// For an open job without an owner, Get then spends at most 5 seconds asking the cluster which
 	// hosts are out of service. The advice asks no host, and has [RemedyContinue] for an open job
 	// only if that is paused or interrupted. For an unfinished rebuild or upgrade that nobody is
 	// working on, it also reads the backup store, which can take up to a minute.
@@ -263,7 +263,7 @@ func (s *Service) Get(ctx context.Context, id string, details ...Detail) (status
 	case slices.Contains(details, WithOverview):
 		status, err = s.getWithOverview(ctx, id)
 	default:
-		status, err = s.getWithDriver(ctx, id)
+		status, err = s.getWithOwner(ctx, id)
 	}
 	return status, lifecycle.Wrap(err, "")
 }
@@ -279,7 +279,7 @@ func (s *Service) loadJob(ctx context.Context, id string) (scheduler.Status, err
 	return j, err
 }
 
-// getStatus returns what the job's records say, which is not whether a process drives the job.
+// getStatus returns what the job's records say, which is not whether a process runs the job.
 func (s *Service) getStatus(ctx context.Context, id string) (Status, error) {
 	j, err := s.loadJob(ctx, id)
 	if err != nil {
@@ -288,8 +288,8 @@ func (s *Service) getStatus(ctx context.Context, id string) (Status, error) {
 	return statusFromRollout(j), nil
 }
 
-// getWithDriver is getStatus with Driver, and with an Activity that accounts for the driver.
-func (s *Service) getWithDriver(ctx context.Context, id string) (Status, error) {
+// getWithOwner is getStatus with Owner, and with an Activity that accounts for the owner.
+func (s *Service) getWithOwner(ctx context.Context, id string) (Status, error) {
 	j, err := s.loadJob(ctx, id)
 	if err != nil {
 		return Status{}, err
@@ -298,15 +298,15 @@ func (s *Service) getWithDriver(ctx context.Context, id string) (Status, error) 
 	if status.State != lifecycle.StateOpen {
 		return status, nil
 	}
-	if status.Driver, err = s.journal.Driver(ctx, id); err != nil {
+	if status.Owner, err = s.journal.Owner(ctx, id); err != nil {
 		return status, err
 	}
-	isMeantToRun := j.Hosts.WasDriven && status.Paused == "" && status.Canceled == ""
-	if status.Driver != "" || !isMeantToRun || s.awaitsHandover(j) {
+	isMeantToRun := j.Hosts.WasOwned && status.Paused == "" && status.Canceled == ""
+	if status.Owner != "" || !isMeantToRun || s.awaitsHandover(j) {
 		return status, nil
 	}
 
-	// The driver may have ended the job between the two reads.
+	// The owner may have ended the job between the two reads.
 	if status, err = s.getStatus(ctx, id); status.State == lifecycle.StateOpen {
 		status.Activity = ActivityInterrupted
 	}
@@ -320,7 +320,7 @@ func (s *Service) awaitsHandover(j scheduler.Status) bool {
 }
 
 func (s *Service) getWithSteps(ctx context.Context, id string) (Status, error) {
-	status, err := s.getWithDriver(ctx, id)
+	status, err := s.getWithOwner(ctx, id)
 	if err != nil {
 		return status, err
 	}
@@ -338,7 +338,7 @@ func (s *Service) getWithSteps(ctx context.Context, id string) (Status, error) {
 			status.Hosts[i].Message = "is being planned"
 		}
 	}
-	status, err = s.addLastDriverAndWaitReason(ctx, status)
+	status, err = s.addLastOwnerAndWaitReason(ctx, status)
 	if err == nil {
 		status.Image = s.describeImage(status)
 		status.Advice = slices.DeleteFunc(s.adviseFully(ctx, status), status.isNeedlessContinue)
@@ -348,16 +348,16 @@ func (s *Service) getWithSteps(ctx context.Context, id string) (Status, error) {
 
 // isNeedlessContinue reports whether the advice is to continue this job while it goes on by itself.
 func (s Status) isNeedlessContinue(a Advice) bool {
-	isUnderWay := s.Driver != "" && s.Paused == "" && !s.hasHostInState(HostHeld)
+	isUnderWay := s.Owner != "" && s.Paused == "" && !s.hasHostInState(HostHeld)
 	return isUnderWay && a.Remedy == RemedyContinue && cmp.Or(a.Job, s.ID) == s.ID
 }
 
 func (s *Service) getWithOverview(ctx context.Context, id string) (Status, error) {
-	status, err := s.getWithDriver(ctx, id)
+	status, err := s.getWithOwner(ctx, id)
 	if err == nil {
-		status, err = s.addLastDriverAndWaitReason(ctx, status)
+		status, err = s.addLastOwnerAndWaitReason(ctx, status)
 	}
-	if err == nil && status.Driver != "" {
+	if err == nil && status.Owner != "" {
 		err = s.fillStepBlockers(ctx, status.Hosts)
 	}
 	if err == nil {
@@ -391,14 +391,14 @@ func (s *Service) fillStepBlockers(ctx context.Context, hosts []HostStatus) erro
 	return nil
 }
 
-func (s *Service) addLastDriverAndWaitReason(ctx context.Context, status Status) (Status, error) {
+func (s *Service) addLastOwnerAndWaitReason(ctx context.Context, status Status) (Status, error) {
 	id := status.ID
 	if status.State != lifecycle.StateOpen {
 		return status, nil
 	}
 	heads, err := s.journal.Find(ctx, journal.Query{Open: true})
 	if i := slices.IndexFunc(heads, func(h journal.RunSummary) bool { return h.Run == id }); i >= 0 {
-		status.LastDriver = heads[i].Owner
+		status.LastOwner = heads[i].Owner
 	}
 	if err == nil {
 		err = s.fillWaitReasonAndHandover(ctx, &status)
@@ -431,7 +431,7 @@ func (s *Service) fillWaitReasonAndHandover(ctx context.Context, status *Status)
 	var reasons []string
 	r, err := s.restoreRunnableRollout(j)
 	if err != nil {
-		r, reasons = &scheduler.Rollout{ID: j.Run}, []string{"only another program can drive the job: " + err.Error()}
+		r, reasons = &scheduler.Rollout{ID: j.Run}, []string{"only another program can run the job: " + err.Error()}
 	}
 	if err := r.CheckHandover(j, s.runConfig().Now()); err != nil {
 		status.WaitReason, status.NeedsHandover = err.Error(), true
@@ -440,7 +440,7 @@ func (s *Service) fillWaitReasonAndHandover(ctx context.Context, status *Status)
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	var blocks []scheduler.BlockReason
-	if status.Driver == "" {
+	if status.Owner == "" {
 		blocks = r.BlockReasons(ctx, j, s.runConfig().Now())
 	} else {
 		reasons, blocks = nil, j.RecordedBlockReasons(s.runConfig().Now())
@@ -454,17 +454,17 @@ func (s *Service) fillWaitReasonAndHandover(ctx context.Context, status *Status)
 	return nil
 }
 
-// setBlockers sets the Blocker of each running host. Without a driver nothing waits, whatever was
+// setBlockers sets the Blocker of each running host. Without an owner nothing waits, whatever was
 // recorded last.
 func (s *Status) setBlockers(recorded []scheduler.HostState) {
 	for i := range s.Hosts {
 		h := &s.Hosts[i]
-		isDriven := s.Driver != "" && h.State == HostRunning
-		if isDriven && i < len(recorded) && recorded[i].Host == h.Name {
+		isOwned := s.Owner != "" && h.State == HostRunning
+		if isOwned && i < len(recorded) && recorded[i].Host == h.Name {
 			h.Blocker = recorded[i].Blocker
 		}
 		for k := range h.Steps {
-			if !isDriven {
+			if !isOwned {
 				h.Steps[k].Blocker = ""
 			}
 			h.Blocker = cmp.Or(h.Blocker, h.Steps[k].Blocker)
@@ -479,7 +479,7 @@ func (s *Service) Watch(ctx context.Context, id string, f func(Status) error) er
 	var last Status
 	var seen int64
 	for {
-		status, err := s.getWithDriver(ctx, id)
+		status, err := s.getWithOwner(ctx, id)
 		if err == nil && !isSameJobStatus(last, status) {
 			if last, err = status, f(status); err != nil || status.State != lifecycle.StateOpen {
 				return lifecycle.Wrap(err, "")
@@ -497,16 +497,16 @@ func (s *Service) Watch(ctx context.Context, id string, f func(Status) error) er
 	}
 }
 
-// driverCheckInterval is how soon Watch notices that a driver has died, which writes no record.
-const driverCheckInterval = 30 * time.Second
+// ownerCheckInterval is how soon Watch notices that an owner has died, which writes no record.
+const ownerCheckInterval = 30 * time.Second
 
-// waitForChange is [journal.Journal.Wait], but returns after driverCheckInterval if the job has a
-// driver.
+// waitForChange is [journal.Journal.Wait], but returns after ownerCheckInterval if the job has an
+// owner.
 func (s *Service) waitForChange(ctx context.Context, status Status, seen int64) (int64, error) {
-	if status.Driver == "" {
+	if status.Owner == "" {
 		return s.journal.Wait(ctx, status.ID, seen)
 	}
-	within, cancel := context.WithTimeout(ctx, driverCheckInterval)
+	within, cancel := context.WithTimeout(ctx, ownerCheckInterval)
 	defer cancel()
 	now, err := s.journal.Wait(within, status.ID, seen)
 	if within.Err() != nil {
@@ -521,7 +521,7 @@ func isSameJobStatus(a, b Status) bool {
 		slices.EqualFunc(a.Hosts, b.Hosts, isSameHost)
 }
 
-// Wait blocks until a job has ended, and returns its state; see [Status.Err]. Wait does not drive
+// Wait blocks until a job has ended, and returns its state; see [Status.Err]. Wait does not run
 // the job.
 func (s *Service) Wait(ctx context.Context, id string) (last Status, err error) {
 	err = s.Watch(ctx, id, func(status Status) error {

@@ -66,9 +66,9 @@ func newSubmitRequest(spec Spec, opts []Option) (r submitRequest, err error) {
 
 func (r submitRequest) digest() string { return fmt.Sprintf("%x", sha256.Sum256(r.spec)) }
 
-// Submit records a job, and returns its ID. A process that calls [Service.Serve] or [Service.Drive]
-// then drives the job. For a retry, Submit returns the ID of the earlier job, and reopens that job
-// if it has failed.
+// Submit records a job, and returns its ID. A process that calls [Service.Serve] or
+// [Service.Execute] then runs the job. For a retry, Submit returns the ID of the earlier job, and
+// reopens that job if it has failed.
 //
 // Errors: Conflict (see Retries and Admission below), NotFound (the kind),
 // and those of the kind's Resolve and of the journal. With an error and an ID, the job may exist:
@@ -85,7 +85,7 @@ func (r submitRequest) digest() string { return fmt.Sprintf("%x", sha256.Sum256(
 //	is done           returns its result    a new job
 //	was canceled      returns that error    a new job
 //
-// (1) A reboot that has begun under a live driver is a [lifecycle.Conflict]; see [JoinLate].
+// (1) A reboot that has begun under a live owner is a [lifecycle.Conflict]; see [JoinLate].
 // (2) Unless a later job has changed one of its hosts, or the request is [Confirmed].
 //
 // Without an ID, a job that has been idle for over a day may be last month's request. An erasing
@@ -122,7 +122,7 @@ func (r submitRequest) digest() string { return fmt.Sprintf("%x", sha256.Sum256(
 //   - A read-only job claims nothing, and is always admitted.
 //
 // These rules apply to [Service.Submit] and to controls that claim hosts again, across all
-// processes that share the journal. The driver checks the rules once more right before the first
+// processes that share the journal. The owner checks the rules once more right before the first
 // change, when its own record is durable. So two competing jobs never both proceed.
 func (s *Service) Submit(ctx context.Context, spec Spec, opts ...Option) (id string, err error) {
 	req, err := newSubmitRequest(spec, opts)

@@ -68,7 +68,7 @@ func TestOwnKindGoesOnWithOtherSteps(t *testing.T) {
 			require.Error(t, first.Run(ctx, newFlashSpec("n1"), job.WithID("j")))
 
 			second := newVersion(j, tt.steps, note)
-			err := second.Drive(t.Context(), "j")
+			err := second.Execute(t.Context(), "j")
 
 			status, _ := second.Get(t.Context(), "j")
 			require.Equal(t, tt.state, status.Hosts[0].State, "%s: %v", tt.steps, err)

@@ -26,7 +26,7 @@ func (s *testSite) newChangedService(p *journal.Process, change func(*rollout.Ro
 		change(r)
 		return r, err
 	}
-	return job.New(p, job.Define(d)).With(lifecycle.WithOwner("driver"))
+	return job.New(p, job.Define(d)).With(lifecycle.WithOwner("owner"))
 }
 
 // withBootOfW1 changes the step boot in a rollout of the host w1.
@@ -48,11 +48,11 @@ func (s *testSite) viewAfter(t *testing.T, delay time.Duration) job.Status {
 	return status
 }
 
-func TestBlockerEndsWithItsWaitOrItsDriver(t *testing.T) {
-	for _, wantDriver := range []string{"driver", ""} {
+func TestBlockerEndsWithItsWaitOrItsOwner(t *testing.T) {
+	for _, wantOwner := range []string{"owner", ""} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newTestSite()
-			p := s.store.Process("driver")
+			p := s.store.Process("owner")
 			var isUp atomic.Bool
 			jobs := s.newChangedService(p, s.withBootOfW1(func(step *lifecycle.Step) {
 				boot := step.Do
@@ -63,13 +63,13 @@ func TestBlockerEndsWithItsWaitOrItsDriver(t *testing.T) {
 			}))
 			go func() { _ = jobs.Run(t.Context(), newFlashSpec("w1"), job.WithID("j")) }()
 			require.Equal(t, "DHCP: no offer", s.viewAfter(t, time.Minute).Hosts[0].Blocker)
-			if wantDriver == "" {
+			if wantOwner == "" {
 				p.Kill()
 			}
 			isUp.Store(true)
 			status := s.viewAfter(t, 5*time.Second)
-			require.Equal(t, wantDriver, status.Driver)
-			require.Equal(t, "driver", status.LastDriver)
+			require.Equal(t, wantOwner, status.Owner)
+			require.Equal(t, "owner", status.LastOwner)
 			require.True(t, status.Hosts[0].Steps[1].Running)
 			require.Empty(t, status.Hosts[0].Blocker+status.Hosts[0].Steps[1].Blocker)
 		})
@@ -80,7 +80,7 @@ func TestViewerSeesBlockersOfJobAndHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, ctx := newTestSite(), t.Context()
 		var isHealthy atomic.Bool
-		jobs := s.newChangedService(s.store.Process("driver"), func(r *rollout.Rollout) {
+		jobs := s.newChangedService(s.store.Process("owner"), func(r *rollout.Rollout) {
 			r.Policy = rollout.Policy{Canary: 1}
 			r.Health = func(context.Context) error {
 				if isHealthy.Load() {
@@ -131,7 +131,7 @@ func TestOwnErrorKeepsItsTypeAfterACrashAtAnyRecord(t *testing.T) {
 			})
 			_ = s.newChangedService(first, refuse).Run(ctx, newFlashSpec("w1"), job.WithID("j"))
 			wasKilled = records.Load() >= kill
-			for _, err := range []error{second.Drive(ctx, "j"), s.viewAfter(t, 0).Err()} {
+			for _, err := range []error{second.Execute(ctx, "j"), s.viewAfter(t, 0).Err()} {
 				got, _ := errors.AsType[firmwareError](err)
 				require.Equal(t, want, got, "record %d: %v", kill, err)
 				require.Equal(t, lifecycle.Incomplete, lifecycle.KindOf(err), "record %d", kill)

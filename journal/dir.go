@@ -24,8 +24,8 @@ import (
 //
 //	runs/<run>.jsonl      the records, one a line: CRC-32C of the JSON in 8 hex digits, a space, the JSON
 //	requests/<run>.jsonl  the requests to the run, in the same format
-//	targets/<target>/     driver: the last driver, its run and its epoch; locked while that driver lives
-//	                      lock: locked with flock(2) while somebody drives the target
+//	targets/<target>/     owner: the last owner, its run and its epoch; locked while that owner lives
+//	                      lock: locked with flock(2) while somebody runs the target
 //	                      door: locked for a moment by each process that acquires the target
 //	index/                empty files: open/<run>, targets/<target>/<run>, kinds/<kind>/<time>-<run>
 //	                      complete: exists when the index has all runs
@@ -50,7 +50,7 @@ import (
 // reads all runs, until the next Acquire has built the index again.
 //
 // The directory must be on a local file system, because flock and fsync are unreliable on network
-// file systems such as NFS. Records, Find, Driver, Signals and Wait write nothing, and work on a
+// file systems such as NFS. Records, Find, Owner, Signals and Wait write nothing, and work on a
 // read-only directory.
 // Files have mode 0600, directories 0700.
 //
@@ -80,8 +80,8 @@ func NewDir(path string) *Dir { return &Dir{path: path, fs: osFS{}} }
 // dirLease is a lease that this process holds.
 type dirLease struct {
 	Lease
-	lock   file // targets/<target>/lock, locked
-	driver file // targets/<target>/driver, locked
+	lock  file // targets/<target>/lock, locked
+	owner file // targets/<target>/owner, locked
 
 	mu     sync.Mutex
 	file   file  // runs/<run>.jsonl, for appending, locked too; nil after Release
@@ -92,8 +92,8 @@ type dirLease struct {
 	listedOpen bool // this lease has made the entry in index/open durable
 }
 
-// driverInfo is the content of a target's driver file.
-type driverInfo struct {
+// ownerInfo is the content of a target's owner file.
+type ownerInfo struct {
 	Target string    `json:"target"`
 	Run    string    `json:"run"`
 	Owner  string    `json:"owner"`
@@ -128,7 +128,7 @@ func (j *Dir) acquireLease(ctx context.Context, target, run, owner string) (_ Le
 			_ = l.close()
 		}
 	}()
-	last, err := j.readLastDriver(target)
+	last, err := j.readLastOwner(target)
 	if err != nil {
 		return Lease{}, err
 	}
@@ -193,7 +193,7 @@ const acquireTimeout = time.Second
 
 // lockAcquireGate waits until no other process is acquiring the target, and locks the file "door".
 // Only the process that has this gate tries the target's lock. So if the target's lock is taken,
-// its holder is the driver named in the driver file, and not another attempt that is about to be
+// its holder is the owner named in the owner file, and not another attempt that is about to be
 // refused.
 func (j *Dir) lockAcquireGate(ctx context.Context, target string) (file, error) {
 	name := j.targetFilePath(target, "door")
@@ -221,7 +221,7 @@ func (j *Dir) openAndLockFile(ctx context.Context, name string, flag int, timeou
 }
 
 // lockTarget takes the target's lock, or returns an error that names the holder.
-func (j *Dir) lockTarget(l *dirLease, last driverInfo) error {
+func (j *Dir) lockTarget(l *dirLease, last ownerInfo) error {
 	file, err := j.fs.OpenLocked(j.targetFilePath(l.Target, "lock"), os.O_RDWR)
 	if errors.Is(err, errFileLocked) {
 		return contract.LockedByOwnerError(l.Target, last.Run, last.Owner)
@@ -235,7 +235,7 @@ func (j *Dir) lockTarget(l *dirLease, last driverInfo) error {
 
 // checkLastRunFinished refuses a target whose last run is unfinished, because that run may have
 // left the target half changed.
-func (j *Dir) checkLastRunFinished(l *dirLease, last driverInfo) error {
+func (j *Dir) checkLastRunFinished(l *dirLease, last ownerInfo) error {
 	if last.Run == "" || last.Run == l.Run {
 		return nil
 	}
@@ -251,7 +251,7 @@ func (j *Dir) checkLastRunFinished(l *dirLease, last driverInfo) error {
 
 // openAndRepairRunFile opens the run's file for appending, removes a torn last line, and syncs the
 // rest to disk.
-func (j *Dir) openAndRepairRunFile(l *dirLease, last driverInfo) error {
+func (j *Dir) openAndRepairRunFile(l *dirLease, last ownerInfo) error {
 	name := j.runFilePath(l.Run)
 	file, err := j.fs.OpenLocked(name, os.O_RDWR|os.O_APPEND)
 	if errors.Is(err, errFileLocked) { // held for another target, or somebody removed the target's lock file
@@ -289,9 +289,9 @@ func (j *Dir) openAndRepairRunFile(l *dirLease, last driverInfo) error {
 }
 
 // incrementEpoch gives the lease the target's next epoch, durably.
-func (j *Dir) incrementEpoch(l *dirLease, last driverInfo) error {
+func (j *Dir) incrementEpoch(l *dirLease, last ownerInfo) error {
 	l.Epoch = max(l.Epoch, last.Epoch) + 1
-	err := j.publishDriver(l)
+	err := j.publishOwner(l)
 	if err == nil && last.Run == "" { // the process that made the target's directory may have died before syncing it
 		err = j.syncDir(filepath.Join(j.path, "targets"))
 	}
@@ -327,26 +327,26 @@ func (j *Dir) writeJSON(name string, v any) error {
 	return cmp.Or(err, file.Close())
 }
 
-// readLastDriver returns the last driver of target, or the zero driverInfo when there was none.
-func (j *Dir) readLastDriver(target string) (who driverInfo, err error) {
-	name := j.targetFilePath(target, "driver")
+// readLastOwner returns the last owner of target, or the zero ownerInfo when there was none.
+func (j *Dir) readLastOwner(target string) (who ownerInfo, err error) {
+	name := j.targetFilePath(target, "owner")
 	data, err := j.readFile(name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return driverInfo{}, nil
+		return ownerInfo{}, nil
 	case err != nil:
-		return driverInfo{}, j.wrapIOError("nothing was written", err)
+		return ownerInfo{}, j.wrapIOError("nothing was written", err)
 	}
-	return parseDriverFile(name, target, data)
+	return parseOwnerFile(name, target, data)
 }
 
-func parseDriverFile(name, target string, data []byte) (who driverInfo, err error) {
+func parseOwnerFile(name, target string, data []byte) (who ownerInfo, err error) {
 	if err := json.Unmarshal(data, &who); err != nil {
-		return driverInfo{}, lifecycle.Internal.Errorf("%s: %w", name,
+		return ownerInfo{}, lifecycle.Internal.Errorf("%s: %w", name,
 			newCorruptionError("the JSON is malformed: %v", err))
 	}
 	if who.Target != target || lifecycle.CheckRunID(who.Run) != nil {
-		return driverInfo{}, lifecycle.Internal.Errorf("%s: %w", name,
+		return ownerInfo{}, lifecycle.Internal.Errorf("%s: %w", name,
 			newCorruptionError("it names target %q and run %q", who.Target, who.Run))
 	}
 	return who, nil
@@ -413,10 +413,10 @@ func (j *Dir) withValidLease(ctx context.Context, lease Lease, f func(*dirLease)
 	return f(l)
 }
 
-// checkLeaseNotSuperseded reads the driver file again, and so detects another driver even if
+// checkLeaseNotSuperseded reads the owner file again, and so detects another owner even if
 // somebody has removed the lock files.
 func (j *Dir) checkLeaseNotSuperseded(lease Lease) error {
-	who, err := j.readLastDriver(lease.Target)
+	who, err := j.readLastOwner(lease.Target)
 	if err != nil {
 		return err
 	}
@@ -484,7 +484,7 @@ func (j *Dir) Release(_ context.Context, lease Lease) error {
 	)
 }
 
-// close closes the lease's files. The driver file is last, so a run without a driver can be
+// close closes the lease's files. The owner file is last, so a run without an owner can be
 // acquired.
 func (l *dirLease) close() error {
 	l.mu.Lock()
@@ -498,9 +498,9 @@ func (l *dirLease) close() error {
 		err = cmp.Or(l.lock.Close(), err)
 		l.lock = nil
 	}
-	if l.driver != nil {
-		err = cmp.Or(err, l.driver.Close())
-		l.driver = nil
+	if l.owner != nil {
+		err = cmp.Or(err, l.owner.Close())
+		l.owner = nil
 	}
 	return err
 }

@@ -283,7 +283,7 @@ func (j *Dir) readSummary(run string) (RunSummary, error) {
 	}
 	h := SummaryOf(recs)
 	if plan := recs[0].Plan; h.State == lifecycle.StateOpen && plan != nil {
-		if last, _ := j.readLastDriver(plan.LeaseTarget()); last.Run == run { // Acquire reports a damaged driver file
+		if last, _ := j.readLastOwner(plan.LeaseTarget()); last.Run == run { // Acquire reports a damaged owner file
 			h.Owner = last.Owner
 		}
 	}

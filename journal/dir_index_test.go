@@ -151,7 +151,7 @@ func TestDirPagesSurviveDamage(t *testing.T) {
 	require.Empty(t, mustFind(t, j, q))
 }
 
-// The death of a driver changes no file, so Wait must return by itself.
+// The death of an owner changes no file, so Wait must return by itself.
 func TestDirWaitReturnsWithoutAChange(t *testing.T) {
 	j, _ := beginTestRun(t, journal.OSFS(), t.TempDir())
 	synctest.Test(t, func(t *testing.T) {

@@ -61,7 +61,7 @@ func (j *Dir) CheckNotMoved() error {
 // Unknown, Timeout or Canceled, or an earlier call has set the mark. Call Move again with the same
 // place to finish. transfer then gets the same time, and must not overwrite a complete copy.
 //
-// Errors: Conflict (a program drives a run, or moves the journal), Precondition (the journal was
+// Errors: Conflict (a program executes a run, or moves the journal), Precondition (the journal was
 // moved to another place), and those of transfer.
 func (j *Dir) Move(ctx context.Context, to string, transfer func(ctx context.Context, began time.Time) error) error {
 	return lifecycle.Wrap(j.markMovedAndTransfer(ctx, to, transfer), "")
@@ -141,7 +141,7 @@ func (j *Dir) checkTargetNotLocked(ctx context.Context, target string) error {
 		return err
 	}
 	defer door.Close()
-	last, _ := j.readLastDriver(target) // only for the error's text
+	last, _ := j.readLastOwner(target) // only for the error's text
 	probe := &dirLease{Lease: Lease{Target: target}}
 	return cmp.Or(j.lockTarget(probe, last), probe.close())
 }

@@ -91,7 +91,7 @@ e9e81e5b {"v":1,"run":"r1","rev":2,"epoch":1,"time":"2026-03-01T12:00:00Z","type
 	require.Equal(t, `f35efe97 {"v":1,"run":"r1","action":"cancel","actor":"bob","time":"2026-03-01T12:00:00Z"}`+"\n",
 		readTestFile(t, dir, "requests/r1.jsonl"))
 	require.Regexp(t, `^{"target":"ncn-w001","run":"r1","owner":"test@here pid 1","epoch":1,"since":"20..-.*Z"}\n$`,
-		readTestFile(t, dir, "targets/ncn-w001/driver"))
+		readTestFile(t, dir, "targets/ncn-w001/owner"))
 
 	require.NoError(t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		require.NoError(t, err)
@@ -236,7 +236,7 @@ func TestDirRefusesMalformedLines(t *testing.T) {
 		"rev gap":    {change(func(r *journal.Record) { r.Rev = 3 }), lifecycle.Internal, "rev 3"},
 		"rev twice":  {change(func(r *journal.Record) { r.Rev = 1 }), lifecycle.Internal, "rev 1"},
 		"wrong run":  {change(func(r *journal.Record) { r.Run = "r2" }), lifecycle.Internal, `run "r2"`},
-		"epoch back": {change(func(r *journal.Record) { r.Epoch = 1 }), lifecycle.Internal, "two drivers"},
+		"epoch back": {change(func(r *journal.Record) { r.Epoch = 1 }), lifecycle.Internal, "two owners"},
 		"no version": {change(func(r *journal.Record) { r.Version = 0 }), lifecycle.Internal, "format 0"},
 		"newer": {
 			change(func(r *journal.Record) { r.Version = 2 }), lifecycle.Precondition, "written by a newer version",
@@ -466,7 +466,7 @@ func TestDirReadOnly(t *testing.T) {
 	require.ErrorIs(t, j.Append(t.Context(), lease, newIntentRecord("x")), lifecycle.Conflict)
 }
 
-// The epoch stops an old driver even when somebody has removed the lock files.
+// The epoch stops an old owner even when somebody has removed the lock files.
 func TestDirSuperseded(t *testing.T) {
 	dir := t.TempDir()
 	j, lease := beginTestRun(t, journal.OSFS(), dir)
@@ -526,15 +526,15 @@ func TestDirReplaced(t *testing.T) {
 	}
 }
 
-// A damaged driver file blocks its own target, because the target's last run may be open, and no
+// A damaged owner file blocks its own target, because the target's last run may be open, and no
 // other target.
-func TestDirDamagedDriverFile(t *testing.T) {
+func TestDirDamagedOwnerFile(t *testing.T) {
 	dir := t.TempDir()
 	j, lease := beginTestRun(t, journal.OSFS(), dir)
 	require.NoError(t, j.Append(t.Context(), lease,
 		journal.Record{Type: journal.RecordEnd, State: lifecycle.StateDone}))
 	require.NoError(t, j.Release(t.Context(), lease))
-	file := filepath.Join(dir, "targets", host, "driver")
+	file := filepath.Join(dir, "targets", host, "owner")
 	for _, text := range []string{"", "{", "{}", `{"target":"ncn-w002","run":"r1"}`} {
 		require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
 		for _, run := range []string{"r1", "r2"} {

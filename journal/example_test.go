@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// Two programs on one machine share a directory. The second program is refused, and told who drives
+// Two programs on one machine share a directory. The second program is refused, and told who runs
 // the target.
 func ExampleNewDir() {
 	ctx := context.Background()

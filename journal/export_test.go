@@ -20,8 +20,8 @@ func (j *Dir) Die() {
 		l.mu.Lock()
 		_ = l.file.Close()
 		_ = l.lock.Close()
-		_ = l.driver.Close()
-		l.file, l.lock, l.driver = nil, nil, nil
+		_ = l.owner.Close()
+		l.file, l.lock, l.owner = nil, nil, nil
 		l.mu.Unlock()
 		delete(j.held, run)
 	}

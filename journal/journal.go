@@ -16,16 +16,16 @@ const Version = 1
 
 // Journal stores the records of runs, and locks their targets. The records are the audit log, the
 // state from which a run resumes, and the source of [ReadStatus]. The process that has the lease of
-// a run is called its driver.
+// a run is called its owner.
 //
 // Implementations are safe for concurrent use, and pass journaltest.Run.
 type Journal interface {
-	// Acquire locks target for run, and makes owner its only driver. The lease has a higher epoch
+	// Acquire locks target for run, and makes owner its only owner. The lease has a higher epoch
 	// than every earlier lease of the target.
 	//
-	// If the target has another driver or another unfinished run, the error is a Conflict with a
+	// If the target has another owner or another unfinished run, the error is a Conflict with a
 	// [lifecycle.LockedError] that names that run. A refused attempt never causes the refusal of
-	// another attempt. An implementation that cannot determine the driver in time returns
+	// another attempt. An implementation that cannot determine the owner in time returns
 	// Unavailable.
 	Acquire(ctx context.Context, target, run, owner string) (Lease, error)
 	// Append durably stores rec as the next record of the lease's run, and fills in Version, Run,
@@ -41,30 +41,30 @@ type Journal interface {
 	// CheckLease returns nil only if Append would accept the lease now. A lease that was released,
 	// has expired or was superseded is a Conflict. CheckLease reads no records.
 	CheckLease(ctx context.Context, lease Lease) error
-	// Driver returns the owner of the valid lease of an open run. The result is "" if the run has
-	// no driver, has ended or is unknown. A process that has died counts until its lease expires.
-	// Driver writes nothing, and never makes an Acquire fail.
-	Driver(ctx context.Context, run string) (owner string, err error)
+	// Owner returns the owner of the valid lease of an open run. The result is "" if the run has
+	// no owner, has ended or is unknown. A process that has died counts until its lease expires.
+	// Owner writes nothing, and never makes an Acquire fail.
+	Owner(ctx context.Context, run string) (owner string, err error)
 
 	// Find returns the runs that match q, newest first: by the time of the first record, and then
 	// by ID. With a Target, the runs that locked the target are ordered by epoch instead, because
 	// clocks can be wrong. Find sees every Append that has returned, so it must not answer from a
 	// cache. A corrupt run is part of the result, not an error: see [RunSummary.Err].
 	Find(ctx context.Context, q Query) ([]RunSummary, error)
-	// Remove deletes an ended run and its requests, which frees its ID. A run that has a driver, or
+	// Remove deletes an ended run and its requests, which frees its ID. A run that has an owner, or
 	// has changed since Find returned h, is a Conflict. An open run is a Precondition error. See
 	// [Prune].
 	Remove(ctx context.Context, h RunSummary) error
 
-	// Signal durably stores a request for the driver of run, such as a cancellation, and needs no
-	// lease. An unknown run is NotFound. The driver reads requests between steps, around each
+	// Signal durably stores a request for the owner of run, such as a cancellation, and needs no
+	// lease. An unknown run is NotFound. The owner reads requests between steps, around each
 	// intent, and at each [lifecycle.SafePoint].
 	Signal(ctx context.Context, run string, req Request) error
 	// Signals returns the requests that were sent to run, oldest first.
 	Signals(ctx context.Context, run string) ([]Request, error)
 
 	// Wait blocks until run has a new record or request. If run is "", Wait blocks until any run
-	// opens or loses its driver. Pass 0 as seen at first, and then the result of the previous call;
+	// opens or loses its owner. Pass 0 as seen at first, and then the result of the previous call;
 	// the value is opaque. Wait may return early, so callers read the journal again after each
 	// call.
 	Wait(ctx context.Context, run string, seen int64) (now int64, err error)
@@ -97,7 +97,7 @@ type Lease struct {
 	Epoch  int64 // starts at 1, and grows with each Acquire of the target
 }
 
-// Request is a message to the driver of a run; see [Journal.Signal]. The engine ignores all actions
+// Request is a message to the owner of a run; see [Journal.Signal]. The engine ignores all actions
 // except [ActionCancel], so an adapter can keep its own messages here, as package ncn/netboot does.
 type Request struct {
 	Action string    `json:"action"` // for example [ActionCancel]
@@ -115,7 +115,7 @@ type RecordType string
 // The record types, in the order in which a run writes them.
 const (
 	RecordPlan   RecordType = "plan"   // the first record: the steps, and the facts that they were made from
-	RecordResume RecordType = "resume" // another driver has taken over
+	RecordResume RecordType = "resume" // another owner has taken over
 	RecordIntent RecordType = "intent" // the step's effect is about to happen; a Read step has no intent
 	RecordWait   RecordType = "wait"   // Message is the new blocker, or empty; only a job sets Step, to a host
 	RecordResult RecordType = "result" // the step succeeded, was already done, or failed
@@ -175,8 +175,8 @@ type PlanRecord struct {
 	Lock string `json:"lock,omitempty"`
 }
 
-// LeaseTarget returns the name that the run's driver passes to [Journal.Acquire]. A read-only run
-// has a lock name of its own, so that the run has a single driver and leaves Target unlocked. Its
+// LeaseTarget returns the name that the run's owner passes to [Journal.Acquire]. A read-only run
+// has a lock name of its own, so that the run has a single owner and leaves Target unlocked. Its
 // epochs cannot be compared with those of other runs.
 func (p *PlanRecord) LeaseTarget() string { return cmp.Or(p.Lock, p.Target) }
 

@@ -128,7 +128,7 @@ func parseRecords(file, run string, data []byte) ([]Record, int64, error) {
 		case rec.Rev != n:
 			return newCorruptionError("the record has rev %d", rec.Rev)
 		case rec.Epoch < epoch:
-			return newCorruptionError("the record has epoch %d after epoch %d: it had two drivers", rec.Epoch, epoch)
+			return newCorruptionError("the record has epoch %d after epoch %d: it had two owners", rec.Epoch, epoch)
 		}
 		epoch = rec.Epoch
 		recs = append(recs, rec)

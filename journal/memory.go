@@ -38,10 +38,10 @@ type memRun struct {
 	requests []byte   // lines
 }
 
-// memTarget is a target and its driver. Only the last run of a target can be open.
+// memTarget is a target and its owner. Only the last run of a target can be open.
 type memTarget struct {
-	driver *Process // nil if the target has no driver
-	last   Lease
+	owner *Process // nil if the target has no owner
+	last  Lease
 }
 
 // Process simulates one process that uses a [Memory]: see [Memory.Process]. A Process is
@@ -97,7 +97,7 @@ func (c *Process) ExpireLeases() {
 
 func (c *Process) dropLocks() {
 	for name, t := range c.store.targets {
-		if t.driver == c {
+		if t.owner == c {
 			c.store.targets[name] = memTarget{last: t.last}
 			c.store.wakeWaiters("")
 		}
@@ -120,7 +120,7 @@ func (c *Process) acquireLease(ctx context.Context, target, run, owner string) (
 	}
 	defer m.mu.Unlock()
 	t := m.targets[target]
-	if t.driver != nil {
+	if t.owner != nil {
 		return Lease{}, contract.LockedByOwnerError(target, t.last.Run, t.last.Owner)
 	}
 	if last := m.runs[t.last.Run]; last != nil && t.last.Run != run && !isFinished(last.records) {
@@ -302,10 +302,10 @@ func (c *Process) CheckLease(ctx context.Context, lease Lease) error {
 	return lifecycle.Wrap(err, contract.TargetNameIfValid(lease.Target))
 }
 
-// Driver implements [Journal].
-func (c *Process) Driver(ctx context.Context, run string) (owner string, err error) {
+// Owner implements [Journal].
+func (c *Process) Owner(ctx context.Context, run string) (owner string, err error) {
 	err = c.withLockedStore(cmp.Or(lifecycle.CheckRunID(run), ctx.Err()), func(m *Memory) error {
-		if r := m.runs[run]; r != nil && !isFinished(r.records) && m.targets[r.target].driver != nil {
+		if r := m.runs[run]; r != nil && !isFinished(r.records) && m.targets[r.target].owner != nil {
 			owner = m.targets[r.target].last.Owner
 		}
 		return nil
@@ -363,7 +363,7 @@ func (c *Process) Remove(ctx context.Context, h RunSummary) error {
 		if r == nil {
 			return contract.RunNotFoundError(h.Run)
 		}
-		if t := m.targets[r.target]; t.driver != nil && t.last.Run == h.Run {
+		if t := m.targets[r.target]; t.owner != nil && t.last.Run == h.Run {
 			return contract.LockedByOwnerError("run "+h.Run, h.Run, t.last.Owner)
 		}
 		if err := checkRemovable(h, r.records); err != nil {
@@ -487,9 +487,9 @@ func (m *Memory) CheckLease(ctx context.Context, lease Lease) error {
 	return m.defaultProcess().CheckLease(ctx, lease)
 }
 
-// Driver is [Process.Driver] of the journal's own process.
-func (m *Memory) Driver(ctx context.Context, run string) (owner string, err error) {
-	return m.defaultProcess().Driver(ctx, run)
+// Owner is [Process.Owner] of the journal's own process.
+func (m *Memory) Owner(ctx context.Context, run string) (owner string, err error) {
+	return m.defaultProcess().Owner(ctx, run)
 }
 
 // Find is [Process.Find] of the journal's own process.

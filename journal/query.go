@@ -75,7 +75,7 @@ type RunSummary struct {
 	Target   string // of the first plan record
 	Kind     string // of the first plan record
 	ReadOnly bool   // see [PlanRecord.ReadOnly]
-	Owner    string // the last driver of an open run, which may have died; empty when unknown
+	Owner    string // the last owner of an open run, which may have died; empty when unknown
 	State    lifecycle.State
 	Epoch    int64     // epoch of the first record
 	Rev      int64     // Rev of the last record

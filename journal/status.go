@@ -42,10 +42,10 @@ type StepStatus struct {
 	Outcome lifecycle.Outcome `json:"outcome,omitempty"`
 	Message string            `json:"message,omitempty"`
 	Time    time.Time         `json:"time,omitzero"` // time of the step's last record
-	// Running marks the step at which an open run is, even if no process drives the run.
+	// Running marks the step at which an open run is, even if no process executes the run.
 	Running bool `json:"running,omitempty"`
 	// Blocker is what the running step waits for, and why: see [lifecycle.NotifyWaiting]. The text
-	// is out of date if the run has no driver.
+	// is out of date if the run has no owner.
 	Blocker string `json:"waitsFor,omitempty"`
 	// Warning marks a step that has succeeded, but whose Message is from
 	// [lifecycle.SetStepWarning].
@@ -136,7 +136,7 @@ func StatusOf(records []Record) Status {
 	return s
 }
 
-// findBlocker returns the text of the last wait, unless its step or its driver has ended since.
+// findBlocker returns the text of the last wait, unless its step or its owner has ended since.
 func findBlocker(records []Record) string {
 	for _, r := range slices.Backward(records) {
 		if r.Type == RecordWait {
@@ -153,7 +153,7 @@ func findBlocker(records []Record) string {
 // steps use LastRecord to find out how far the run got. The Record is zero if the step has no
 // records, and outside a run.
 func LastRecord(ctx context.Context, step string) Record {
-	d, ok := ctx.Value(runenv.DriverKey{}).(interface{ LastRecord(step string) Record })
+	d, ok := ctx.Value(runenv.ExecutorKey{}).(interface{ LastRecord(step string) Record })
 	if !ok {
 		return Record{}
 	}

@@ -46,7 +46,7 @@ func (q Query) Page(heads []RunSummary, after RunSummary) []RunSummary {
 	return heads
 }
 
-// sortByEpoch orders the runs that locked one target, whatever the clocks of their drivers said.
+// sortByEpoch orders the runs that locked one target, whatever the clocks of their owners said.
 // Runs that only read keep their positions, because their epochs are unrelated.
 func sortByEpoch(heads []RunSummary) {
 	writers := slices.DeleteFunc(slices.Clone(heads), func(h RunSummary) bool { return h.ReadOnly })

@@ -11,7 +11,7 @@ import (
 )
 
 // cordonAnnotation records who cordoned a node: the owner, a space, and the epoch of the run's
-// driver.
+// owner.
 const cordonAnnotation = "lifecycle.ncnkit.io/cordoned-by"
 
 // adminOwner is the owner of a cordon without our annotation.
@@ -21,7 +21,7 @@ const adminOwner = "an administrator"
 // lifecycle.ncnkit.io/cordoned-by. If somebody else has cordoned the node, Cordon changes nothing,
 // and returns nil. Options: [WithOwner], [AnyOwner], [WithTimeout], [WithPollInterval].
 //
-// Errors: Conflict when a later driver of the same run has cordoned the node, NotFound for an
+// Errors: Conflict when a later owner of the same run has cordoned the node, NotFound for an
 // unknown node, Timeout when the server could not be reached, and those of the API.
 //
 // # Cordon ownership
@@ -167,15 +167,15 @@ func cordonOwnerName(n Node) string {
 
 func (o options) ownsCordon(m cordonMark) bool { return m.epoch != foreignEpoch && m.owner == o.owner }
 
-// isCordonedByNewerEpoch reports whether a later driver of this run wrote the mark. Outside a run
+// isCordonedByNewerEpoch reports whether a later owner of this run wrote the mark. Outside a run
 // there is no epoch, so the result is false.
 func (o options) isCordonedByNewerEpoch(m cordonMark) bool {
 	return o.ownsCordon(m) && o.epoch > 0 && m.epoch > o.epoch
 }
 
 func (o options) newerEpochConflictError(m cordonMark) error {
-	return lifecycle.Conflict.Errorf("a later driver of %s has marked the node (epoch %d, ours is %d); nothing was "+
-		"changed: leave the node to that driver", m.owner, m.epoch, o.epoch)
+	return lifecycle.Conflict.Errorf("a later owner of %s has marked the node (epoch %d, ours is %d); nothing was "+
+		"changed: leave the node to that owner", m.owner, m.epoch, o.epoch)
 }
 
 // RemoveTaint removes the node's taints with that key, if there are any. Options: [WithTimeout],

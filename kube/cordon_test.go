@@ -135,7 +135,7 @@ func TestUncordonForAnyOwner(t *testing.T) {
 	c := newStubAPI()
 	c.nodes[here].Unschedulable, c.nodes[here].Annotations = true, map[string]string{markName: "r-1 2"}
 	err := runAsStep(t, func(ctx context.Context) error { return kube.Uncordon(ctx, c, here, kube.AnyOwner()) })
-	require.ErrorIs(t, err, lifecycle.Conflict, "a later driver of the run has precedence")
+	require.ErrorIs(t, err, lifecycle.Conflict, "a later owner of the run has precedence")
 }
 
 // CordonedOutsideRun holds only for a cordon by the default owner outside a run.

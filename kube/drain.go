@@ -24,7 +24,7 @@ import (
 //
 // Options: all. Errors: Invalid for an invalid policy; Precondition with a [*StuckError] when the
 // policy refuses a pod, or [HoldWhileBlocked] gives up; Precondition without one when somebody
-// uncordoned the node during the drain; NotFound for an unknown node; Conflict when a later driver
+// uncordoned the node during the drain; NotFound for an unknown node; Conflict when a later owner
 // of the run has cordoned the node; Denied and Unauthenticated, at once; Timeout and Canceled with
 // a [*StuckError] that names the pods that are left, and why.
 //

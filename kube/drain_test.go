@@ -349,13 +349,13 @@ func TestGonePodIsConfirmedByLiveList(t *testing.T) {
 	})
 }
 
-// A driver whose access to the API is revoked stops, and does not count the pods as gone.
-func TestFencedDriverStops(t *testing.T) {
+// An owner whose access to the API is revoked stops, and does not count the pods as gone.
+func TestFencedOwnerStops(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(2)...)
 		c.before = func(verb, _ string) error {
 			if verb == "evict" {
-				return lifecycle.Wrap(lifecycle.Conflict.Errorf("another driver has taken run r over"), here)
+				return lifecycle.Wrap(lifecycle.Conflict.Errorf("another owner has taken run r over"), here)
 			}
 			return nil
 		}

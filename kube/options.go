@@ -50,7 +50,7 @@ func applyOptions(opts []Option) options {
 }
 
 // newOptions applies opts to the defaults. Inside a run, the default owner is the run, and the
-// epoch is its driver's.
+// epoch is its owner's.
 func newOptions(ctx context.Context, opts []Option, timeout time.Duration) options {
 	o := applyOptions(opts)
 	owner := defaultOwner

@@ -57,7 +57,7 @@ func TestOneAdmissionRule(t *testing.T) {
 					} else {
 						require.ErrorIs(t, err, lifecycle.Conflict)
 					}
-					require.NoError(t, newJobs(s.Site()).Drive(ctx, id))
+					require.NoError(t, newJobs(s.Site()).Execute(ctx, id))
 					require.Equal(t, 2, s.Machine(hosts[0]).Generation())
 				})
 		})

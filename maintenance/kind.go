@@ -59,11 +59,11 @@ func Kind(c Config) job.Kind {
 		Rollout: func(id string, m Session, f sessionFacts) (*rollout.Rollout, error) {
 			return ncn.Definition(c.siteForSession(id, m)).Rollout(id, f.Spec, f.Facts)
 		},
-		CheckDriver: func(m Session, f sessionFacts) error {
+		CheckCanExecute: func(m Session, f sessionFacts) error {
 			if c.Site == nil {
 				return errNoSite()
 			}
-			return ncn.Definition(c.siteForSession("", m)).CheckDriver(f.Spec, f.Facts)
+			return ncn.Definition(c.siteForSession("", m)).CheckCanExecute(f.Spec, f.Facts)
 		},
 		Advise: c.advise,
 		Image:  func(m Session) string { return nodes.Image(c.Workflows[m.Workflow]) },

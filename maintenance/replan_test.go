@@ -29,7 +29,7 @@ func TestContinuedSessionRepeatsNoActionAndNoRebuild(t *testing.T) {
 		jobs := newJobs(site)
 		again := func() error {
 			require.NoError(t, jobs.Continue(t.Context(), "s"))
-			return jobs.Drive(t.Context(), "s")
+			return jobs.Execute(t.Context(), "s")
 		}
 		w.OnCall(func(c fakes.Call) error {
 			if c.By.Step == "power-off" {
@@ -69,7 +69,7 @@ func TestContinueIsTheSameForEveryKindOfJob(t *testing.T) {
 					w.OnCall(nil, nil)
 
 					require.NoError(t, jobs.Continue(t.Context(), "j"))
-					require.NoError(t, jobs.Drive(t.Context(), "j"))
+					require.NoError(t, jobs.Execute(t.Context(), "j"))
 					require.Equal(t, 2, w.Machine(host).Generation())
 					newTestCluster(w).assertNoHostCordoned(t)
 				})
@@ -78,7 +78,7 @@ func TestContinueIsTheSameForEveryKindOfJob(t *testing.T) {
 	}
 }
 
-func TestSessionLeavesTheLocalNodeToAnotherDriver(t *testing.T) {
+func TestSessionLeavesTheLocalNodeToAnotherOwner(t *testing.T) {
 	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
 		site := w.Site()
 		site.LocalNode = "ncn-w001"

@@ -59,10 +59,10 @@ func TestDownloadsAfterATakeover(t *testing.T) {
 					if e.Step == "drain" {
 						die()
 					}
-				})).Drive(alive, id)
+				})).Execute(alive, id)
 				require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 
-				err = newController(tt.later).Drive(ctx, id)
+				err = newController(tt.later).Execute(ctx, id)
 				require.Equal(t, tt.state, lifecycle.StateOf(err), "%v", err)
 				require.Equal(t, tt.read, read)
 			})

@@ -94,7 +94,7 @@ const (
 // Action is a site's own change to a node, or to the site once for a job. Register it in
 // [Site.Actions].
 //
-// A job records the names of its actions, and a program that lacks one does not drive the job. The
+// A job records the names of its actions, and a program that lacks one does not run the job. The
 // actions of one phase run in the order of Site.Actions, and those on request afterwards, in the
 // order of the spec. A failed action fails the run, and keeps a changed node cordoned. A continued
 // job does not repeat the steps that have succeeded, except as [BeforeDisruption] and

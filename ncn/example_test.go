@@ -50,7 +50,7 @@ func ExampleKind_continue() {
 
 	fault = nil
 	fmt.Println(jobs.Continue(ctx, "reboot-1"))
-	fmt.Println(lifecycle.StateOf(jobs.Drive(ctx, "reboot-1")))
+	fmt.Println(lifecycle.StateOf(jobs.Execute(ctx, "reboot-1")))
 	// Output:
 	// failed
 	// <nil>

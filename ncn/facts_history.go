@@ -178,7 +178,7 @@ func (s *Site) findOpenRun(ctx context.Context, node string) (string, error) {
 }
 
 // withOpenRunLease calls f while holding the lease of the node's open run, so that no program can
-// continue the run. If a program is driving the run, the error is a Conflict with a
+// continue the run. If a program is running the run, the error is a Conflict with a
 // [lifecycle.LockedError].
 func (s *Site) withOpenRunLease(ctx context.Context, node, run string, f func(context.Context) error) error {
 	lease, err := s.Journal.Acquire(ctx, node, run, lifecycle.DefaultOwner())
@@ -189,7 +189,7 @@ func (s *Site) withOpenRunLease(ctx context.Context, node, run string, f func(co
 	return f(ctx)
 }
 
-// checkNoActiveRun refuses nodes whose open run is being driven.
+// checkNoActiveRun refuses nodes whose open run is being run.
 func (s *Site) checkNoActiveRun(ctx context.Context, nodes []string) error {
 	for _, node := range nodes {
 		run, err := s.findOpenRun(ctx, node)

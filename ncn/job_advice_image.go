@@ -177,7 +177,7 @@ func (b batch) isRevertedBy(ctx context.Context, p permit.Permit, m batchMember,
 
 // adviseOverview corrects the advice to continue a job, and contacts no node.
 func (b batch) adviseOverview(ctx context.Context, s job.Status) []job.Advice {
-	if isUnderWay := s.Driver != "" && s.Paused == ""; isUnderWay { // programs poll such a job all the time
+	if isUnderWay := s.Owner != "" && s.Paused == ""; isUnderWay { // programs poll such a job all the time
 		return s.Advice
 	}
 	if reverted := b.listRevertedNodes(ctx, s); len(reverted) > 0 {

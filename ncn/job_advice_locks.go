@@ -23,7 +23,7 @@ func (s *Site) isRetired(ctx context.Context, name string) bool {
 	}), lifecycle.NotFound)
 }
 
-// listIdleLocks returns the maintenance locks on which no driver works.
+// listIdleLocks returns the maintenance locks on which no owner works.
 func (s *Site) listIdleLocks(ctx context.Context) ([]MaintenanceLock, error) {
 	locks, err := s.MaintenanceLocks(ctx)
 	return slices.DeleteFunc(locks, func(e MaintenanceLock) bool { return !e.isIdle() }), err
@@ -81,7 +81,7 @@ func (r *recovery) addRetiredNode(ctx context.Context, host job.HostStatus) {
 // in vain for a retired node.
 func (b batch) withRetiredNodesOfOpenJob(ctx context.Context, s job.Status) []job.Advice {
 	isRunning := func(name string) bool { return findHost(s.Hosts, name).State == job.HostRunning }
-	if s.Driver == "" && s.Canceled == "" && !hasRemedy(s.Advice, job.RemedyCancel) {
+	if s.Owner == "" && s.Canceled == "" && !hasRemedy(s.Advice, job.RemedyCancel) {
 		retired := b.listRetiredNodes(ctx, s)
 		if at := slices.IndexFunc(retired, isRunning); at >= 0 {
 			reason := retired[at] + " has left the inventory, so its run cannot finish"

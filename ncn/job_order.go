@@ -158,7 +158,7 @@ func putsControlPlaneFirst(site *Site, op Op, nodes []lifecycle.Node) bool {
 }
 
 // orderControlPlaneFirst makes the masters the first group. The node of this program stays last in
-// a reboot, so that the other nodes need not wait for another driver.
+// a reboot, so that the other nodes need not wait for another owner.
 func (b batch) orderControlPlaneFirst() {
 	var masters, others []batchMember
 	for _, m := range b.members {

@@ -35,7 +35,7 @@ func (s *Site) AwaitPreview(
 		if at < 0 {
 			return p, nil
 		}
-		if !s.hasLiveDriver(ctx) {
+		if !s.hasLiveOwner(ctx) {
 			return jobs.Preview(ctx, spec, opts...) // the disruption may just have ended
 		}
 		if n := f.Nodes[at]; onWait != nil && n.WaitsFor != cause {
@@ -50,7 +50,7 @@ func (s *Site) AwaitPreview(
 	}
 }
 
-func (s *Site) hasLiveDriver(ctx context.Context) bool {
+func (s *Site) hasLiveOwner(ctx context.Context) bool {
 	locks, _ := s.MaintenanceLocks(ctx) // the preview reports the error
 	return slices.ContainsFunc(locks, func(e MaintenanceLock) bool {
 		return e.State == LockRunning && !disruption.SeemsDead(e.Heartbeat)
@@ -131,7 +131,7 @@ func (s *Site) readCurrentLockTable(ctx context.Context) (disruption.Table, erro
 	return table, err
 }
 
-// wouldEndLock reports whether the job would get past a lock that nobody drives.
+// wouldEndLock reports whether the job would get past a lock that nobody runs.
 func (b batch) wouldEndLock(ctx context.Context, e disruption.Lock) bool {
 	if e.End == disruption.Drained {
 		return false

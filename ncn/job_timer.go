@@ -100,11 +100,11 @@ func (b batch) checkNoOtherJobHasFailed(ctx context.Context) error {
 	return err
 }
 
-// isLeftUnproven reports whether a job has changed the node, and nobody drives or has skipped it.
+// isLeftUnproven reports whether a job has changed the node, and nobody runs or has skipped it.
 func (s *Site) isLeftUnproven(ctx context.Context, table disruption.Table, e disruption.Lock) bool {
 	holder := table.Holder(e.Node)
-	isDriven := holder != nil && !disruption.SeemsDead(holder.Renewed)
-	if e.IsIntact() || isDriven || isPoweredOffWorker(e) {
+	isOwned := holder != nil && !disruption.SeemsDead(holder.Renewed)
+	if e.IsIntact() || isOwned || isPoweredOffWorker(e) {
 		return false
 	}
 	if s.isSkippedInJob(ctx, e) {

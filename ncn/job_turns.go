@@ -115,7 +115,7 @@ func (b batch) takeTurn(ctx context.Context, t *turn, m batchMember, in rollout.
 	return v.Reason, t.checkMayWait(v)
 }
 
-// outwaitsFailures reports whether the job also waits for locks that nobody drives. A power cycle
+// outwaitsFailures reports whether the job also waits for locks that nobody runs. A power cycle
 // leaves such a lock while its last node boots.
 func (b batch) outwaitsFailures() bool {
 	return b.countsDisruptions() || b.spec.Op == OpPowerCycle && len(b.spec.Hosts) > 1
@@ -140,13 +140,13 @@ func (b batch) lowerNeed(ctx context.Context, t *turn, m batchMember, runs []str
 // seen.
 func (t *turn) checkHolderNotAlive(holder disruption.Reservation) error {
 	t.firstHolder = cmp.Or(t.firstHolder, &holder)
-	if holder.Driver == t.firstHolder.Driver && holder.Beat == t.firstHolder.Beat {
+	if holder.Owner == t.firstHolder.Owner && holder.Beat == t.firstHolder.Beat {
 		return nil
 	}
 	return lifecycle.Conflict.Errorf("job %s is at work on the node; wait for that job, or cancel it", holder.Job)
 }
 
-// healIfDue tries to end locks that nobody drives, and reports whether it has tried.
+// healIfDue tries to end locks that nobody runs, and reports whether it has tried.
 func (b batch) healIfDue(ctx context.Context, t *turn, stuck []disruption.Lock) bool {
 	if len(stuck) == 0 || time.Since(t.healedAt) < 12*b.site.pollInterval() {
 		return false
@@ -180,7 +180,7 @@ func (s *Site) heal(ctx context.Context, e disruption.Lock, waive Waivers) error
 	if lifecycle.StateOf(err) == lifecycle.StateOpen { // nobody else would end the job
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stateTimeout)
 		defer cancel()
-		_ = cmp.Or(jobs.Cancel(ctx, id, "its caller has stopped waiting"), jobs.Drive(ctx, id))
+		_ = cmp.Or(jobs.Cancel(ctx, id, "its caller has stopped waiting"), jobs.Execute(ctx, id))
 	}
 	return err
 }
@@ -245,7 +245,7 @@ func (s *Site) recordSkip(ctx context.Context, node string) {
 }
 
 // listUnavailable is [rollout.Rollout.Unavailable]: the nodes that are out for other reasons, and
-// those of the job's own nodes that have a lock without a driver, so that they go first. The rest
+// those of the job's own nodes that have a lock without an owner, so that they go first. The rest
 // of the lock table counts when a node takes its turn.
 func (ts *turns) listUnavailable(ctx context.Context) ([]lifecycle.Disruption, error) {
 	return ts.mergeWithLockTable(ctx, ts.batch.site.UnavailableNodes)
@@ -309,7 +309,7 @@ func (b batch) expectsDrainedNodes(table disruption.Table, unavailable []lifecyc
 	return b.spec.Op == OpDrain || !slices.ContainsFunc(b.spec.Hosts, isUndrained)
 }
 
-// hasIdleLock reports whether a node of the job has a lock that no other job drives.
+// hasIdleLock reports whether a node of the job has a lock that no other job runs.
 func (ts *turns) hasIdleLock(table disruption.Table, node string) bool {
 	holder := table.Holder(node)
 	return ts.byHost[node].isNode() && table.Lock(node) != nil && (holder == nil || holder.Job == ts.batch.job)

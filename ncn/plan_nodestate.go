@@ -221,7 +221,7 @@ type nodeObservation struct {
 	resetsSystem   bool
 	hasCordonOfRun bool
 	isDrained      bool // cordoned at the request of a person
-	isAbandoned    bool // the lock table has the node, and no driver seems to be alive
+	isAbandoned    bool // the lock table has the node, and no owner seems to be alive
 	isInRebuild    bool // according to the lock table
 	hasLeftPeers   bool
 	isUnrecorded   bool // a run has left the node out of service, and the lock table has no lock

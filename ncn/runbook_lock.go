@@ -25,7 +25,7 @@ func (r *runbook) writesLock() bool {
 	return r.isDisruption || r.returns || f.isUnproven() && slices.ContainsFunc(f.debts(), f.covers)
 }
 
-// lockBefore returns the lock that must hold if the driver dies in the step next, or nil if the
+// lockBefore returns the lock that must hold if the owner dies in the step next, or nil if the
 // run writes none. For "", the result is the lock that holds now.
 func (s *reservation) lockBefore(ctx context.Context, next string) *disruption.Lock {
 	r, p := s.runbook, s.runbook.procedure

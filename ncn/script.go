@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/script"
 )
 
-// Controller is the value of [Script.On] and [Check.On] for the machine that drives the job.
+// Controller is the value of [Script.On] and [Check.On] for the machine that runs the job.
 const Controller = "controller"
 
 // Script is [Work] that runs a script: with `sh -e`, or as its "#!" line says. The
@@ -30,7 +30,7 @@ const Controller = "controller"
 //   - Without a status, as after a crash or any other restart, Check decides. Without Check, the
 //     error is [lifecycle.Unknown].
 //
-// On the controller, the script has no other environment but PATH, and is killed when the driver
+// On the controller, the script has no other environment but PATH, and is killed when the owner
 // dies or loses its lease. The script then has no status.
 //
 // For package fakes, the commands are named "action.NAME" and "action.NAME.check". Their first

@@ -185,7 +185,7 @@ type selection struct {
 	Actions []selected `json:"actions,omitempty"`
 	Checks  []selected `json:"checks,omitempty"`
 	// Platform has the built-in ones and those of Site.Platform. Each run selects them anew; every
-	// driver must have them.
+	// owner must have them.
 	Platform []selected `json:"platform,omitempty"`
 }
 

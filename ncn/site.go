@@ -91,7 +91,7 @@ type Site struct {
 	// Platform has what the nodes' distribution adds to the procedure. Default: plain Kubernetes.
 	Platform Platform
 
-	// Actions and Checks are the site's own parts of the procedure. Every program that drives a
+	// Actions and Checks are the site's own parts of the procedure. Every program that runs a
 	// job must have those of the job. Default: none.
 	Actions []Action
 	Checks  []Check

@@ -47,14 +47,14 @@ func (l Limits) fillIn(p rollout.Policy) rollout.Policy {
 	return p
 }
 
-// LockState tells whether a driver works on the node of an [MaintenanceLock].
+// LockState tells whether an owner works on the node of an [MaintenanceLock].
 type LockState string
 
 // The values of LockState.
 const (
 	LockWaiting     LockState = "waiting"     // the job waits for its turn, and holds nothing
-	LockRunning     LockState = "running"     // a driver has the node; see MaintenanceLock.Heartbeat
-	LockInterrupted LockState = "interrupted" // the run is open, and has no driver
+	LockRunning     LockState = "running"     // an owner has the node; see MaintenanceLock.Heartbeat
+	LockInterrupted LockState = "interrupted" // the run is open, and has no owner
 	LockHandedOver  LockState = "handed-over" // the run is done, and a later operation returns the node
 	LockFailed      LockState = "failed"      // the run has failed, or was canceled
 	LockSkipped     LockState = "skipped"     // a person has skipped the failed node
@@ -73,7 +73,7 @@ type MaintenanceLock struct {
 	Op    Op        `json:"op"`
 	Actor string    `json:"actor,omitempty"`
 	Since time.Time `json:"since"` // start of the disruption, or of the wait
-	// Heartbeat is the driver's last sign of life, by its own clock. A driver sends one every 30 s.
+	// Heartbeat is the owner's last sign of life, by its own clock. An owner sends one every 30 s.
 	Heartbeat time.Time `json:"heartbeat,omitzero"`
 
 	// The names of the actions and checks that the node owes.
@@ -168,7 +168,7 @@ func describeLock(e disruption.Lock, holder *disruption.Reservation) Maintenance
 	return described
 }
 
-// DisruptionLimitError refuses a node, because other nodes use up a limit and no driver works on
+// DisruptionLimitError refuses a node, because other nodes use up a limit and no owner works on
 // them. Its kind is Precondition.
 type DisruptionLimitError struct {
 	Reason string            `json:"reason"` // the limit, and why the nodes cannot be unlocked

@@ -114,7 +114,7 @@ func (c *requester) hasStalledFor(limit time.Duration) bool {
 	return time.Since(c.stalledSince) >= limit
 }
 
-// checkMayWait refuses to wait for locks that nobody drives.
+// checkMayWait refuses to wait for locks that nobody runs.
 func (c *requester) checkMayWait(v disruption.Verdict) error {
 	hasFailed := func(e disruption.Lock) bool { return e.End == disruption.Failed || e.End == disruption.Skipped }
 	switch {

@@ -17,14 +17,14 @@ func (s *scene) newRequester() *requester {
 	return c
 }
 
-// lockFor records a disruption of the node, without a driver.
+// lockFor records a disruption of the node, without an owner.
 func lockFor(node string) func(*scene) {
 	return func(s *scene) {
 		s.singleNodeKube().table.SetLock(node, &disruption.Lock{Subject: disruption.Subject{Node: node}})
 	}
 }
 
-// disruptionGrantFor gives a node of the scene's role to another driver.
+// disruptionGrantFor gives a node of the scene's role to another owner.
 func disruptionGrantFor(node string) func(*scene) {
 	return func(s *scene) {
 		subject := disruption.Subject{Node: node, Role: s.facts.Node.Role}
@@ -122,7 +122,7 @@ func TestReservationDoesNotWaitForAnAbandonedDisruption(t *testing.T) {
 			require.Equal(t, waits, c.checkMayWait(stuck) == nil, end)
 			time.Sleep(time.Hour)
 			require.ErrorAs(t, c.checkMayWait(stuck), new(*DisruptionLimitError))
-			require.NoError(t, c.checkMayWait(disruption.Verdict{Reason: "a driver has taken over"}))
+			require.NoError(t, c.checkMayWait(disruption.Verdict{Reason: "an owner has taken over"}))
 		})
 	}
 }

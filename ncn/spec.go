@@ -61,8 +61,9 @@ type Spec struct {
 	// Default: evict all pods within 15 minutes, and delete their emptyDir data.
 	Drain *DrainArgs `json:"drain,omitempty"`
 	// Docs is the rpm package with the site's documentation that a rebuilt node gets: a file on the
-	// machine that drives the runs. A resumed run needs the same file at the same path. Default: at
-	// a CSM site, a master gets /root/docs-csm-latest.noarch.rpm from a master that has that file.
+	// machine that executes the runs. A resumed run needs the same file at the same path. Default:
+	// at a CSM site, a master gets /root/docs-csm-latest.noarch.rpm from a master that has that
+	// file.
 	Docs string `json:"docs,omitempty"`
 	// Validate configures the validation, and is refused unless the platform has tests. Default:
 	// the suites of the role, for up to an hour.

@@ -40,7 +40,7 @@ type Timer struct {
 type TimerResult struct {
 	// WindowClosed means that the policy lets no node start now.
 	WindowClosed bool `json:"windowClosed,omitempty"`
-	// Jobs are those that the call has driven: an interrupted one, and then a new one.
+	// Jobs are those that the call has run: an interrupted one, and then a new one.
 	Jobs []job.Status `json:"jobs,omitempty"`
 	// Waiting has the nodes that still lack the work, as of the timer's newest job.
 	Waiting []WaitingNode `json:"waiting,omitempty"`
@@ -270,7 +270,7 @@ func (c *timerCall) run(ctx context.Context) error {
 	case err != nil:
 		return err
 	}
-	return c.drive(ctx, id)
+	return c.execute(ctx, id)
 }
 
 func (c *timerCall) unlock(ctx context.Context, e disruption.Lock, waive Waivers) error {
@@ -299,7 +299,7 @@ func (c *timerCall) checkNotOvertaken(ctx context.Context) error {
 }
 
 func newOtherCallError(s job.Status) error {
-	locked := &lifecycle.LockedError{Resource: "job " + s.ID, Run: s.ID, Owner: cmp.Or(s.Driver, "another call")}
+	locked := &lifecycle.LockedError{Resource: "job " + s.ID, Run: s.ID, Owner: cmp.Or(s.Owner, "another call")}
 	return lifecycle.Conflict.Errorf("%w; wait for its end", locked)
 }
 
@@ -318,7 +318,7 @@ func (c *timerCall) errOfLastJob() error {
 func (c *timerCall) finishInterruptedJob(ctx context.Context, s job.Status) error {
 	at := slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.State == job.HostRunning })
 	switch {
-	case s.Driver != "":
+	case s.Owner != "":
 		return newOtherCallError(s)
 	case c.mayStartNow():
 	case at >= 0:
@@ -330,7 +330,7 @@ func (c *timerCall) finishInterruptedJob(ctx context.Context, s job.Status) erro
 	if err := c.jobs.DeferWaiting(ctx, s.ID, "left to the timer's next job"); err != nil {
 		return err
 	}
-	err := c.drive(ctx, s.ID)
+	err := c.execute(ctx, s.ID)
 	at = slices.IndexFunc(c.result.Jobs, func(now job.Status) bool { return now.ID == s.ID })
 	if at < 0 || c.result.Jobs[at].State == lifecycle.StateOpen {
 		return err
@@ -344,9 +344,9 @@ func (c *timerCall) finishInterruptedJob(ctx context.Context, s job.Status) erro
 	return nil
 }
 
-// drive runs a job until it ends, or until only a person can let it go on.
-func (c *timerCall) drive(ctx context.Context, id string) error {
-	driving, detach := context.WithCancel(ctx)
+// execute runs a job until it ends, or until only a person can let it go on.
+func (c *timerCall) execute(ctx context.Context, id string) error {
+	executing, detach := context.WithCancel(ctx)
 	defer detach()
 	detachIfPaused := func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventWait && e.Node == "" || e.Type == lifecycle.EventHostEnd && e.Duration > 0 {
@@ -355,8 +355,8 @@ func (c *timerCall) drive(ctx context.Context, id string) error {
 			}
 		}
 	}
-	err := c.jobs.With(lifecycle.WithObserver(detachIfPaused)).Drive(driving, id)
-	if errors.As(err, new(*lifecycle.LockedError)) && lifecycle.StateOf(err) == "" { // another driver was quicker
+	err := c.jobs.With(lifecycle.WithObserver(detachIfPaused)).Execute(executing, id)
+	if errors.As(err, new(*lifecycle.LockedError)) && lifecycle.StateOf(err) == "" { // another owner was quicker
 		return err
 	}
 

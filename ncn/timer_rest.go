@@ -77,7 +77,7 @@ func (c *timerCall) checkNotPaused() (err error) {
 
 func checkJobNotPaused(s job.Status) error {
 	switch {
-	case s.Canceled != "": // driving ends the job
+	case s.Canceled != "": // running ends the job
 	case s.Paused != "":
 		return &RestError{Job: s.ID, Reason: "is paused " + s.Paused + "; continue it, or cancel it"}
 	case hasHostIn(s, job.HostHeld):
@@ -92,7 +92,7 @@ func waitsOnlyForPerson(s job.Status) bool {
 }
 
 // checkNodesAreProven keeps a bad update at its first node, whatever the limits tolerate. heal is
-// called for each lock that nobody seems to drive, and takes no node from a live driver.
+// called for each lock that nobody seems to run, and takes no node from a live owner.
 func (c *timerCall) checkNodesAreProven(
 	ctx context.Context, heal func(context.Context, disruption.Lock, Waivers) error,
 ) error {

@@ -25,7 +25,7 @@ func newRebooter(site *ncn.Site, ownNode string) rebooter {
 
 func (r rebooter) Start(ctx context.Context) error { return r.jobs.Serve(ctx) }
 
-func (r rebooter) NeedLeaderElection() bool { return false } // every replica drives jobs
+func (r rebooter) NeedLeaderElection() bool { return false } // every replica runs jobs
 
 func (r rebooter) reconcile(ctx context.Context, node, requestUID string) (job.Status, error) {
 	id, labels := "reboot-"+requestUID, map[string]string{"controller": "rebooter"}

@@ -133,7 +133,7 @@ func serveAPI(ctx context.Context, mux *http.ServeMux, site *ncn.Site, auth auth
 	jobs := job.New(site.Journal, ncn.Kind(site))
 	server := api.New(api.Config{Site: site, Jobs: jobs, BasePath: "/lifecycle", Authorize: auth})
 	mux.Handle("/lifecycle/", http.StripPrefix("/lifecycle", server.Handler()))
-	return server.Serve(ctx) // drives the jobs until ctx ends
+	return server.Serve(ctx) // runs the jobs until ctx ends
 }
 
 func TestRebuildWorkers(t *testing.T) {

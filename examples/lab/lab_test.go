@@ -107,7 +107,7 @@ func rebuildWorker(ctx context.Context, s *site.Site, node string, opts ...lifec
 	if err != nil {
 		return "", err
 	}
-	return rollout.RunID(id, node), jobs.Drive(ctx, id)
+	return rollout.RunID(id, node), jobs.Execute(ctx, id)
 }
 
 // A worker is rebuilt over the real protocols, by a program that knows nothing but the site file;
@@ -649,13 +649,13 @@ func TestViolationsUseTheJournal(t *testing.T) {
 		if e.Type == lifecycle.EventResult && e.Step == "arm" {
 			interrupt()
 		}
-	})).Drive(ctx, id)
+	})).Execute(ctx, id)
 	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), "%v", err)
 	require.True(t, fetchNode(t, s, target).Armed)
 	require.Empty(t, fetchViolations(t, s))
 
 	require.NoError(t, s.Jobs().Cancel(t.Context(), id, "a test"))
-	require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(s.Jobs().Drive(t.Context(), id)))
+	require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(s.Jobs().Execute(t.Context(), id)))
 	require.False(t, fetchNode(t, s, target).Armed)
 	require.Empty(t, fetchViolations(t, s))
 

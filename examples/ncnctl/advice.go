@@ -13,18 +13,18 @@ import (
 )
 
 // jobErrorWithAdvice returns the error of a command that leaves a job in this state, with advice
-// and exit code. driveErr is the result of driving the job here, if this process did.
-func (a *app) jobErrorWithAdvice(s job.Status, driveErr error) error {
+// and exit code. runErr is the result of running the job here, if this process did.
+func (a *app) jobErrorWithAdvice(s job.Status, runErr error) error {
 	f := &commandError{what: "job " + s.ID, err: s.Err(), result: s.Activity}
 	f.help = a.renderAdvice(s)
 	if s.State == lifecycle.StateOpen {
-		f.err, f.result = driveErr, describeOpenJob(s, driveErr)
+		f.err, f.result = runErr, describeOpenJob(s, runErr)
 	}
 	if f.err == nil { // an operation such as a drain succeeds, and leaves the node out of service
 		printAdvice(a.stderr, f.help)
 		return nil
 	}
-	if stuck := (*kube.StuckError)(nil); errors.As(errors.Join(driveErr, f.err), &stuck) {
+	if stuck := (*kube.StuckError)(nil); errors.As(errors.Join(runErr, f.err), &stuck) {
 		f.help.Details = append(f.help.Details, a.formatNcnctlCommand("drain", stuck.Node, "--dry-run"))
 	}
 	f.help = f.help.WithNext(a.formatNcnctlCommand("show", s.ID))

@@ -40,7 +40,7 @@ type app struct {
 	pipeClosed chan struct{}   // receives when nobody reads stdout or stderr any more
 	stop       <-chan struct{} // closed by the first signal, or by pipeClosed
 	terminate  <-chan struct{} // closed after stop, by SIGTERM
-	driving    atomic.Bool     // a job runs in this process, and can stop between two steps
+	executing  atomic.Bool     // a job runs in this process, and can stop between two steps
 	isSignaled atomic.Bool     // set before the pause is recorded, and so before stop is closed
 	// pauseOwnJob is set while the command runs a job that it has submitted or continued.
 	pauseOwnJob atomic.Pointer[func() error]

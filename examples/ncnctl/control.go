@@ -140,16 +140,16 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 		if c.Detach {
 			return func() error { return a.printDetachedJobID(id) }
 		}
-		err := a.driveJobWithProgress(ctx, jobs, id)
+		err := a.executeWithProgress(ctx, jobs, id)
 		return func() error { return a.reportContinuedJob(ctx, jobs, before, err) }
 	})
 }
 
-// finishCanceling ends a canceled job that has lost its driver. The job is not reopened, because
+// finishCanceling ends a canceled job that has lost its owner. The job is not reopened, because
 // that may need a confirmation.
 func (c *continueCmd) finishCanceling(ctx context.Context, a *app, jobs *job.Service, id string) error {
 	if !c.Detach {
-		if err := a.driveJobWithProgress(ctx, jobs, id); !isDrivenElsewhere(err, id) {
+		if err := a.executeWithProgress(ctx, jobs, id); !isOwnedElsewhere(err, id) {
 			return a.reportJobResult(ctx, jobs, id, err)
 		}
 	}
@@ -162,14 +162,14 @@ func (c *continueCmd) prepare(ctx context.Context, a *app, jobs *job.Service, s 
 	if s.State == lifecycle.StateDone { // Continue refuses the job
 		return nil
 	}
-	if err := jobs.CheckDriver(ctx, s.ID); err != nil {
+	if err := jobs.CheckCanExecute(ctx, s.ID); err != nil {
 		return errorWithAdvice("", err, a.formatNcnctlCommand("show", s.ID))
 	}
 	if s.State == lifecycle.StateOpen {
 		if !s.Stopped {
 			return nil
 		}
-		return jobs.WaitStopped(ctx, s.ID) // a driver that is stopping would not go on
+		return jobs.WaitStopped(ctx, s.ID) // an owner that is stopping would not go on
 	}
 	spec, err := job.SpecOf[ncn.Spec](s)
 	erases := err == nil && spec.Op.Erases()
@@ -201,18 +201,18 @@ func (a *app) printReopening(ctx context.Context, s job.Status, consent map[stri
 	}
 }
 
-// reportContinuedJob is reportJobResult, unless another process drives the job.
-func (a *app) reportContinuedJob(ctx context.Context, jobs *job.Service, before job.Status, driveErr error) error {
+// reportContinuedJob is reportJobResult, unless another process runs the job.
+func (a *app) reportContinuedJob(ctx context.Context, jobs *job.Service, before job.Status, runErr error) error {
 	id := before.ID
-	if !isDrivenElsewhere(driveErr, id) {
-		return a.reportJobResult(ctx, jobs, id, driveErr)
+	if !isOwnedElsewhere(runErr, id) {
+		return a.reportJobResult(ctx, jobs, id, runErr)
 	}
 	watch := a.formatNcnctlCommand("show", id, "--watch")
 	if before.State != lifecycle.StateOpen || before.Paused != "" || countHostsInState(before, job.HostHeld) > 0 {
 		a.printToStderr("another process runs the job, and continues it\nnext: %s", watch)
 		return nil
 	}
-	locked, _ := errors.AsType[*lifecycle.LockedError](driveErr)
+	locked, _ := errors.AsType[*lifecycle.LockedError](runErr)
 	err := lifecycle.Conflict.Errorf("job %s is run by %s already", id, cmp.Or(locked.Owner, "another process"))
 	return &commandError{err: err, code: exitLocked, help: advice.Next(watch)}
 }
@@ -309,8 +309,8 @@ func (c *cancelCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	if err := jobs.Cancel(ctx, id, c.Reason); err != nil {
 		return errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
 	}
-	err = a.driveJobWithProgress(ctx, jobs, id)
-	if isDrivenElsewhere(err, id) {
+	err = a.executeWithProgress(ctx, jobs, id)
+	if isOwnedElsewhere(err, id) {
 		a.printToStderr("another process runs job %s, and ends it at its next safe point", id)
 		a.printToStderr("next: %s", a.formatNcnctlCommand("show", id, "--watch"))
 		return nil

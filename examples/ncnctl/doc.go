@@ -72,7 +72,7 @@
 // # Reinstalling without CSM
 //
 // With the key installer in the site file, rebuild, upgrade and rollback work without Cray
-// services: see docs/reinstall.md. With installer.netboot, the command that drives a job also
+// services: see docs/reinstall.md. With installer.netboot, the command that runs a job also
 // answers the nodes that boot; "ncnctl serve" does so all the time. While nobody answers, an
 // installer waits. It erases the disks under /, or those of --disk, and keeps all others. With
 // installer.commands, disks are not enforced: each further disk of a node is a loss.

@@ -36,7 +36,7 @@ func (c *jobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 			a.printToStderr("no jobs")
 			return
 		}
-		rows := [][]string{{"JOB", "KIND", "STATE", "HOSTS", "PROGRESS", "BEGAN", "ACTOR", "DRIVER", "LABELS"}}
+		rows := [][]string{{"JOB", "KIND", "STATE", "HOSTS", "PROGRESS", "BEGAN", "ACTOR", "OWNER", "LABELS"}}
 		for _, j := range list {
 			var labels []string
 			for _, key := range slices.Sorted(maps.Keys(j.Labels)) {
@@ -45,7 +45,7 @@ func (c *jobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 			rows = append(rows, []string{
 				j.ID, j.Operation, j.Activity, joinFirstNames(jobHostNames(j)),
 				formatHostStateCounts(j), formatTime(j.Began), j.Actor,
-				j.Driver, strings.Join(labels, " "),
+				j.Owner, strings.Join(labels, " "),
 			})
 		}
 		a.printTable(rows)
@@ -76,7 +76,7 @@ func (*serveCmd) Help() string {
 		"With installer.netboot, the server also answers the nodes that boot."
 }
 
-// Run drives all jobs, also those that other programs made, until the user stops the program.
+// Run runs all jobs, also those that other programs made, until the user stops the program.
 func (*serveCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
 	p := a.startProgressDisplay(ctx, jobs)
 	defer p.close()

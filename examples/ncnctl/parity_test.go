@@ -218,7 +218,7 @@ func listEntries() []entry {
 
 func continueJob(t *trial, _ request, id string) bool {
 	require.NoError(t.t, t.jobs.Continue(t.t.Context(), id))
-	return t.succeeds(t.jobs.Drive(t.t.Context(), id))
+	return t.succeeds(t.jobs.Execute(t.t.Context(), id))
 }
 
 // trial is a cluster whose site has the action "flash" and the check "fabric".

@@ -62,7 +62,7 @@ func (a *app) startProgressDisplay(ctx context.Context, jobs *job.Service) *prog
 		}
 		return n
 	}
-	a.driving.Store(true)
+	a.executing.Store(true)
 	p.wg.Go(p.refreshPeriodically)
 	return p
 }
@@ -72,7 +72,7 @@ func (p *progressDisplay) close() {
 	close(p.quit)
 	p.wg.Wait()
 	p.app.stderr.makeLiveLinesPermanent()
-	p.app.driving.Store(false)
+	p.app.executing.Store(false)
 }
 
 // handleEvent is a [lifecycle.Observer].

@@ -20,7 +20,7 @@ func TestProgressBars(t *testing.T) {
 	a.isInteractive = true
 	p := a.startProgressDisplay(t.Context(), nil)
 	p.countEnded = func(string) int { return 1 }
-	require.True(t, a.driving.Load(), "Ctrl-C waits for a safe point")
+	require.True(t, a.executing.Load(), "Ctrl-C waits for a safe point")
 	ofJob := func(e lifecycle.Event) {
 		e.Time, e.Job, e.Total = time.Now(), "j", 3
 		p.handleEvent(e)
@@ -44,7 +44,7 @@ func TestProgressBars(t *testing.T) {
 	})
 	ofJob(lifecycle.Event{Type: lifecycle.EventWait, Detail: "no new start: paused"})
 	p.close()
-	require.False(t, a.driving.Load())
+	require.False(t, a.executing.Load())
 	a.printToStderr("the end")
 
 	text := out.String()

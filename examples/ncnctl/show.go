@@ -75,7 +75,7 @@ func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 // already. status may be zero, and node may be nil.
 func (a *app) adviseOnView(ctx context.Context, status job.Status, node *ncn.NodeState) advice.Text {
 	help := a.renderAdvice(status)
-	if status.Driver != "" && status.Paused == "" {
+	if status.Owner != "" && status.Paused == "" {
 		help.Next = slices.Insert(help.Next, 0, a.formatNcnctlCommand("show", status.ID, "--watch"))
 	}
 	if node != nil && !isInChargeOfHost(status, node.Node) {
@@ -101,7 +101,7 @@ func isInChargeOfHost(s job.Status, host string) bool {
 		slices.ContainsFunc(s.Advice, func(a job.Advice) bool { return a.Host == host })
 }
 
-// watchJob follows a job that another process drives, until the job ends or the user stops the
+// watchJob follows a job that another process runs, until the job ends or the user stops the
 // command.
 func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) jobEnding {
 	ticker := time.NewTicker(cmp.Or(jobs.PollInterval, rollout.DefaultPollInterval))
@@ -156,7 +156,7 @@ func (a *app) printJobStatusChanges(shown map[string]string, status job.Status) 
 			describeHostProgress(h)))
 		update(h.Name+" waits for", firstLine(h.Blocker))
 	}
-	update("driver:", describeDriver(status))
+	update("owner:", describeOwner(status))
 	update("no new host starts:", advice.WithLimitFlag(status.WaitReason))
 }
 
@@ -166,7 +166,7 @@ func (a *app) printJob(s job.Status) {
 	printSanitizedLine(a.stdout, "%s", a.formatClusterAndImage(s))
 	printSanitizedLine(a.stdout, "Began %s for %s, last record %s",
 		formatTime(s.Began), cmp.Or(s.Actor, "-"), formatTime(s.Updated))
-	printFieldIfSet(a.stdout, "Driver", describeDriver(s))
+	printFieldIfSet(a.stdout, "Owner", describeOwner(s))
 	printFieldIfSet(a.stdout, "Paused", s.Paused)
 	printFieldIfSet(a.stdout, "Canceled", s.Canceled)
 	if countHostsInState(s, job.HostWaiting) > 0 {
@@ -202,12 +202,12 @@ func labelHostState(s job.Status, state job.HostState) string {
 	return string(state)
 }
 
-// describeDriver returns "" for a job that has ended.
-func describeDriver(s job.Status) string {
-	if s.State != lifecycle.StateOpen || s.Driver != "" {
-		return s.Driver
+// describeOwner returns "" for a job that has ended.
+func describeOwner(s job.Status) string {
+	if s.State != lifecycle.StateOpen || s.Owner != "" {
+		return s.Owner
 	}
-	return joinNonEmpty("; the last was ", "none", s.LastDriver)
+	return joinNonEmpty("; the last was ", "none", s.LastOwner)
 }
 
 // printSteps prints the steps of the named or the only host.

@@ -12,21 +12,21 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func TestShowNamesTheBlockerAndTheDriver(t *testing.T) {
+func TestShowNamesTheBlockerAndTheOwner(t *testing.T) {
 	asOperator(t, fakes.Layout{}.Release, func(o operator) {
 		ctx := o.t.Context()
 		jobs := job.New(o.site.Journal, ncn.Kind(o.site)).With(lifecycle.WithOwner("server-1"))
 		id, err := jobs.Submit(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}})
 		require.NoError(o.t, err)
 		_, out, _ := o.run("show", id)
-		require.Contains(o.t, out, "Driver: none")
+		require.Contains(o.t, out, "Owner: none")
 
 		_, err = o.site.Journal.Acquire(ctx, "ncn-w001", "repair-7", "bob")
 		require.NoError(o.t, err)
-		go func() { _ = jobs.Drive(ctx, id) }()
+		go func() { _ = jobs.Execute(ctx, id) }()
 		time.Sleep(time.Minute)
 		_, out, _ = o.run("show", id)
-		require.Contains(o.t, out, "Driver: server-1")
+		require.Contains(o.t, out, "Owner: server-1")
 		require.Regexp(o.t, "ncn-w001 waits for another run: .*repair-7", out)
 	})
 }

@@ -36,7 +36,7 @@ func (a *app) watchSignals(ctx context.Context) (context.Context, func()) {
 			_ = (*pause)() // runOwnJob reports the error
 		}
 		close(stop)
-		if pause == nil && !a.driving.Load() {
+		if pause == nil && !a.executing.Load() {
 			cancel()
 			return
 		}
@@ -51,14 +51,14 @@ func (a *app) watchSignals(ctx context.Context) (context.Context, func()) {
 
 // announceStop says how the jobs of this process stop, and closes terminate after a SIGTERM.
 func (a *app) announceStop(ctx context.Context, sigterm <-chan struct{}, terminate chan<- struct{}) {
-	if a.driving.Load() && !isClosed(sigterm) {
+	if a.executing.Load() && !isClosed(sigterm) {
 		a.printToStderr("stopping at the next safe point; a node that is erased, off or outside etcd is finished " +
 			"first, unless you cancel the job; Ctrl-C again leaves at once")
 	}
 	select {
 	case <-sigterm:
 		close(terminate)
-		if a.driving.Load() {
+		if a.executing.Load() {
 			a.printToStderr("stopping at the next safe point; Ctrl-C again interrupts the running step")
 		}
 	case <-ctx.Done():
@@ -74,9 +74,9 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// runOwnJob calls open, which submits or continues a job, and then run, which drives or watches the
+// runOwnJob calls open, which submits or continues a job, and then run, which runs or watches the
 // job until a.stop is closed. A signal at any moment of the two calls pauses the job. runOwnJob
-// then waits until no process drives the job.
+// then waits until no process runs the job.
 func (a *app) runOwnJob(
 	ctx context.Context, jobs *job.Service, open func() (id string, err error), run func(id string) jobEnding,
 ) error {

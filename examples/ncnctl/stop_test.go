@@ -67,14 +67,14 @@ func TestCtrlCIsAPauseForAServerToo(t *testing.T) {
 	id, _, err := server.Locate(t.Context(), "ncn-w001")
 	require.NoError(t, err)
 	changes := len(l.Cluster().Calls())
-	err = server.Drive(t.Context(), id) // as Serve does for each open job
+	err = server.Execute(t.Context(), id) // as Serve does for each open job
 	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), err)
 	require.Len(t, l.Cluster().Calls(), changes)
 	require.Equal(t, 1, l.Cluster().Machine("ncn-w001").Generation())
 
 	got, _, text := runOn(l, "continue", id, "--detach")
 	require.Equal(t, exitOK, got, text)
-	require.NoError(t, server.Drive(t.Context(), id))
+	require.NoError(t, server.Execute(t.Context(), id))
 	require.Equal(t, 2, l.Cluster().Machine("ncn-w002").Generation())
 	require.Empty(t, l.Violations())
 }
@@ -191,7 +191,7 @@ func TestCtrlCIsAPauseBeforeTheLeaseIsReleased(t *testing.T) {
 	})
 }
 
-func TestCtrlCIsAPauseBetweenSubmitAndDrive(t *testing.T) {
+func TestCtrlCIsAPauseBetweenSubmitAndExecute(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
 		var c backgroundCommand
 		proceed := make(chan struct{})
@@ -267,7 +267,7 @@ func TestStoppedServerAndWatchPauseNothing(t *testing.T) {
 			c.closePipe()
 			<-c.code
 			require.Equal(o.t, lifecycle.StateOpen, o.newestJob().State, command)
-			require.NoError(o.t, o.newServer().Drive(o.t.Context(), id), command)
+			require.NoError(o.t, o.newServer().Execute(o.t.Context(), id), command)
 		})
 	}
 }
@@ -286,7 +286,7 @@ func TestContinueRefusesAJobWhoseActionIsMissing(t *testing.T) {
 			if isPaused {
 				require.NoError(o.t, program.Pause(ctx, id, "lunch"))
 			} else {
-				require.Error(o.t, program.Drive(ctx, id))
+				require.Error(o.t, program.Execute(ctx, id))
 			}
 			before, changes := o.newestJob(), len(o.Calls())
 			for _, command := range []string{"continue ncn-w001", "continue " + id, "continue " + id + " --detach"} {
@@ -303,7 +303,7 @@ func TestContinueRefusesAJobWhoseActionIsMissing(t *testing.T) {
 }
 
 // A second Ctrl-C cancels the command's context.
-func TestSecondCtrlCConfirmsTheStopUnlessAnotherProcessDrives(t *testing.T) {
+func TestSecondCtrlCConfirmsTheStopUnlessAnotherProcessExecutes(t *testing.T) {
 	for _, hasServer := range []bool{false, true} {
 		asOperator(t, fakes.CSM16, func(o operator) {
 			id, jobs := o.detach(rebuildOne), job.New(o.site.Journal, ncn.Kind(o.site))

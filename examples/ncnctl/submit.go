@@ -65,8 +65,8 @@ func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.S
 		if flags.Detach {
 			return func() error { return a.printDetachedJobID(id) }
 		}
-		err := a.driveJobWithProgress(ctx, jobs, id)
-		if isDrivenElsewhere(err, id) { // a server was quicker
+		err := a.executeWithProgress(ctx, jobs, id)
+		if isOwnedElsewhere(err, id) { // a server was quicker
 			return a.watchJob(ctx, jobs, id)
 		}
 		return func() error { return a.reportJobResult(ctx, jobs, id, err) }
@@ -126,34 +126,34 @@ func (a *app) printDetachedJobID(id string) error {
 	return a.printInOutputFormat(map[string]string{"id": id}, func() { fmt.Fprintln(a.stdout, id) })
 }
 
-// driveJobWithProgress runs a job in this process, with live progress, until the job ends or the
+// executeWithProgress runs a job in this process, with live progress, until the job ends or the
 // user stops it.
-func (a *app) driveJobWithProgress(ctx context.Context, jobs *job.Service, id string) error {
+func (a *app) executeWithProgress(ctx context.Context, jobs *job.Service, id string) error {
 	p := a.startProgressDisplay(ctx, jobs)
 	defer p.close()
-	return jobs.With(lifecycle.WithObserver(p.handleEvent)).Drive(ctx, id)
+	return jobs.With(lifecycle.WithObserver(p.handleEvent)).Execute(ctx, id)
 }
 
-func isDrivenElsewhere(err error, id string) bool {
+func isOwnedElsewhere(err error, id string) bool {
 	var locked *lifecycle.LockedError
 	return errors.As(err, &locked) && locked.Run == id && lifecycle.StateOf(err) == ""
 }
 
-// reportJobResult prints the state in which drive left a job, and returns the command's error.
-func (a *app) reportJobResult(ctx context.Context, jobs *job.Service, id string, driveErr error) error {
+// reportJobResult prints the state in which run left a job, and returns the command's error.
+func (a *app) reportJobResult(ctx context.Context, jobs *job.Service, id string, runErr error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout) // also after Ctrl-C
 	defer cancel()
 	status, err := jobs.Get(ctx, id, job.WithSteps)
 	if err != nil {
-		err = errors.Join(driveErr, err)
+		err = errors.Join(runErr, err)
 		return &commandError{what: "job " + id, err: err, result: "the state is unknown", code: exitFailed,
 			help: advice.Next(a.formatNcnctlCommand("show", id))}
 	}
-	if err := a.printInOutputFormat(status, func() { a.printJob(status) }); err != nil && driveErr == nil {
+	if err := a.printInOutputFormat(status, func() { a.printJob(status) }); err != nil && runErr == nil {
 		return err
 	}
 	if a.isSignaled.Load() {
 		a.printStatesOfRunningHosts(status)
 	}
-	return a.jobErrorWithAdvice(status, driveErr)
+	return a.jobErrorWithAdvice(status, runErr)
 }

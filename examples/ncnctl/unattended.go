@@ -96,9 +96,9 @@ func (c *unattendedCmd) call(ctx context.Context, a *app) (ncn.TimerResult, erro
 	}
 	progress := a.startProgressDisplay(ctx, jobs)
 	defer progress.close()
-	a.driving.Store(false) // a signal ends the planning at once
+	a.executing.Store(false) // a signal ends the planning at once
 	observe := func(e lifecycle.Event) {
-		a.driving.Store(e.Type != lifecycle.EventJobEnd)
+		a.executing.Store(e.Type != lifecycle.EventJobEnd)
 		progress.handleEvent(e)
 	}
 	return timer.Run(ctx, lifecycle.WithActor(a.Actor), lifecycle.WithObserver(observe),

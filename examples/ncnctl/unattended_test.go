@@ -156,7 +156,7 @@ func TestUnattendedSaysHowLongANodeHasWaited(t *testing.T) {
 	})
 }
 
-func TestUnattendedDrivesNoJobThatCanErase(t *testing.T) {
+func TestUnattendedExecutesNoJobThatCanErase(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
 		o.detach("rebuild ncn-w001 --confirm ncn-w001 --label unattended=nightly")
 		o.expectNoChange(exitRefused, nightly)

@@ -1,5 +1,5 @@
 // Command reboot reboots nodes, two at a time, as a job. Killed and started again without nodes, it
-// continues where it was; ncnctl shows and drives the same jobs.
+// continues where it was; ncnctl shows and runs the same jobs.
 //
 //	go run ./reboot site.yaml ncn-w001 ncn-w002 ncn-w003
 package main
@@ -45,7 +45,7 @@ func runOrResumeRebootJob(ctx context.Context, siteFile string, nodes []string, 
 	open, err := jobs.List(ctx, job.Filter{Open: true, Labels: labels})
 	for _, j := range open {
 		if err == nil {
-			err = jobs.Drive(ctx, j.ID)
+			err = jobs.Execute(ctx, j.ID)
 		}
 	}
 	return err

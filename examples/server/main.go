@@ -6,7 +6,7 @@
 //	go run ./server /tmp/lab/server.yaml
 //
 // docs/specification.md gets a token, and sends the requests of each API. The site file says which
-// plug-ins maintenance sessions have, so that "ncnctl serve" drives them too.
+// plug-ins maintenance sessions have, so that "ncnctl serve" runs them too.
 package main
 
 import (
@@ -40,7 +40,7 @@ import (
 func main() {
 	flag.Usage = func() {
 		fmt.Fprintln(os.Stderr,
-			"Usage: server CONFIG.yaml | --version\n\nServes the REST APIs, a page and metrics, and drives "+
+			"Usage: server CONFIG.yaml | --version\n\nServes the REST APIs, a page and metrics, and runs "+
 				"the jobs of one site. docs/server.md has the settings.")
 	}
 	printVersion := flag.Bool("version", false, "print the version and exit")

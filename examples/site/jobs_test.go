@@ -22,7 +22,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// A program that serves a site's jobs also drives those of other programs: of the library, of the
+// A program that serves a site's jobs also runs those of other programs: of the library, of the
 // server, and both kinds of sessions.
 func TestJobsOfOtherPrograms(t *testing.T) {
 	if testing.Short() {

@@ -15,7 +15,7 @@ import (
 
 // Notify is the site's command that is told when a job ends, or needs a person.
 type Notify struct {
-	// Run is a script for sh -e on the machine that drives the job. It has the program's
+	// Run is a script for sh -e on the machine that runs the job. It has the program's
 	// environment, and the variables that docs/site-file.md lists.
 	Run     string   `json:"run"`
 	Timeout Duration `json:"timeout,omitzero"` // Default: 30s

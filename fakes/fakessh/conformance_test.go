@@ -344,7 +344,7 @@ func TestWipesAgree(t *testing.T) {
 			in := w.defaultInput(t)
 			return []string{w.startWipe(t, "6", in), w.startWipe(t, "7", in), w.waitForWipeStatus(t)}
 		},
-		"many drivers at once": func(t *testing.T, w wipeFixture) []string {
+		"many owners at once": func(t *testing.T, w wipeFixture) []string {
 			in := w.defaultInput(t)
 			answers := make(chan commandResult)
 			for range 5 {

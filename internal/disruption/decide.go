@@ -20,9 +20,9 @@ type Limits struct {
 type Verdict struct {
 	// Reason names the rule and the nodes for which the reservation waits.
 	Reason string
-	// Holder is the reservation of another driver on the same node, if that is the reason.
+	// Holder is the reservation of another owner on the same node, if that is the reason.
 	Holder *Reservation
-	// Stuck has the locks without a driver, if these alone keep the reservation waiting. A drained
+	// Stuck has the locks without an owner, if these alone keep the reservation waiting. A drained
 	// node appears as a lock with the End [Drained].
 	Stuck []Lock
 	// Setting is the public name of the limit that Stuck uses up, or "" if no setting can raise it.
@@ -32,13 +32,13 @@ type Verdict struct {
 // Decide tells whether a reservation may be granted now. A reservation that the lock table lacks is
 // the last in the queue. Decide is a pure function.
 func (r Table) Decide(c Reservation) Verdict {
-	t := r.tallyWithout(c.Driver)
+	t := r.tallyWithout(c.Owner)
 	if v := t.judge(c); v.Reason != "" || !t.queues(c) {
 		return v
 	}
 	var yields Verdict
 	for _, earlier := range r.Reservations {
-		if earlier.Driver == c.Driver {
+		if earlier.Owner == c.Owner {
 			break
 		}
 		if earlier.Granted || !t.queues(earlier) {
@@ -46,8 +46,8 @@ func (r Table) Decide(c Reservation) Verdict {
 		}
 		switch v := t.judge(earlier); {
 		case v.Reason == "":
-			// That reservation is granted only when its driver asks again, and must still fit then.
-			out := slices.Concat(t.driven, subjectsOf(t.idleLocksAgainst(earlier)), []Subject{c.Subject})
+			// That reservation is granted only when its owner asks again, and must still fit then.
+			out := slices.Concat(t.owned, subjectsOf(t.idleLocksAgainst(earlier)), []Subject{c.Subject})
 			if earlier.findBrokenRule(out) != nil {
 				yields = yieldTo(earlier)
 			}
@@ -67,28 +67,28 @@ func yieldTo(earlier Reservation) Verdict {
 	return Verdict{Reason: "an earlier request goes first: " + earlier.String()}
 }
 
-// tally sorts the nodes of a record by whether a driver works on them.
+// tally sorts the nodes of a record by whether an owner works on them.
 type tally struct {
 	table   Table
 	holders map[string]Reservation
-	driven  []Subject
+	owned   []Subject
 	idle    []Lock
 }
 
-func (r Table) tallyWithout(driver string) *tally {
+func (r Table) tallyWithout(owner string) *tally {
 	t := &tally{table: r, holders: map[string]Reservation{}}
 	for _, c := range r.Reservations {
-		if c.Granted && c.Driver != driver {
+		if c.Granted && c.Owner != owner {
 			t.grant(c)
 		}
 	}
 	for _, e := range r.Locks {
-		if _, isDriven := t.holders[e.Node]; !isDriven && e.Counts() {
+		if _, isOwned := t.holders[e.Node]; !isOwned && e.Counts() {
 			t.idle = append(t.idle, e)
 		}
 	}
 	for _, d := range r.Drains {
-		if _, isDriven := t.holders[d.Node]; !isDriven && !t.hasCountedLock(d.Node) {
+		if _, isOwned := t.holders[d.Node]; !isOwned && !t.hasCountedLock(d.Node) {
 			t.idle = append(t.idle, Lock{Subject: d.Subject, Stage: Unchanged, End: Drained})
 		}
 	}
@@ -98,7 +98,7 @@ func (r Table) tallyWithout(driver string) *tally {
 func (t *tally) grant(c Reservation) {
 	t.holders[c.Node] = c
 	if c.Need != NodeOnly || t.table.Lock(c.Node) != nil || t.table.Drain(c.Node) != nil {
-		t.driven = append(t.driven, c.Subject)
+		t.owned = append(t.owned, c.Subject)
 	}
 }
 
@@ -113,7 +113,7 @@ func (t *tally) hasCountedLock(node string) bool {
 	return lock != nil && lock.Counts()
 }
 
-func (t *tally) all() []Subject { return slices.Concat(t.driven, subjectsOf(t.idle)) }
+func (t *tally) all() []Subject { return slices.Concat(t.owned, subjectsOf(t.idle)) }
 
 // judge ignores the queue.
 func (t *tally) judge(c Reservation) Verdict {
@@ -129,13 +129,13 @@ func (t *tally) judge(c Reservation) Verdict {
 		isHarmless := func(e Lock) bool { return !slices.Contains(broken.nodes, e.Subject) }
 		return Verdict{Reason: broken.String(), Stuck: slices.DeleteFunc(idle, isHarmless), Setting: broken.setting}
 	}
-	if broken := c.findBrokenRule(slices.Concat(t.driven, subjectsOf(idle))); broken != nil {
+	if broken := c.findBrokenRule(slices.Concat(t.owned, subjectsOf(idle))); broken != nil {
 		return Verdict{Reason: broken.String()}
 	}
 	return Verdict{}
 }
 
-// idleLocksAgainst returns the locks without a driver that count against a reservation.
+// idleLocksAgainst returns the locks without an owner that count against a reservation.
 func (t *tally) idleLocksAgainst(c Reservation) []Lock {
 	if c.Need != Capacity {
 		return nil

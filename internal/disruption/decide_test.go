@@ -20,7 +20,7 @@ func subject(node string) disruption.Subject {
 }
 
 func reservation(node string, total int, edits ...func(*disruption.Reservation)) disruption.Reservation {
-	c := disruption.Reservation{Subject: subject(node), Need: disruption.Capacity, Limits: disruption.Limits{Total: total}, Driver: node}
+	c := disruption.Reservation{Subject: subject(node), Need: disruption.Capacity, Limits: disruption.Limits{Total: total}, Owner: node}
 	for _, edit := range edits {
 		edit(&c)
 	}
@@ -29,7 +29,7 @@ func reservation(node string, total int, edits ...func(*disruption.Reservation))
 
 func held(node string, edits ...func(*disruption.Reservation)) disruption.Reservation {
 	c := reservation(node, 1, edits...)
-	c.Granted, c.Driver = true, "holder of "+node
+	c.Granted, c.Owner = true, "holder of "+node
 	return c
 }
 
@@ -96,7 +96,7 @@ func TestDecide(t *testing.T) {
 		{"serial, in another zone", reservation("wa1", 9, oneZone), with(held("wb1")), "waits"},
 		{"serial, in the same zone", reservation("wa1", 9, oneZone), with(held("wa2")), "granted"},
 
-		{"the node has a driver", reservation("wa1", 9, repair), with(held("wa1", nodeOnly)), "held"},
+		{"the node has an owner", reservation("wa1", 9, repair), with(held("wa1", nodeOnly)), "held"},
 		{"a look needs no room", reservation("ma1", 1, nodeOnly), with(held("mb1"), reservation("wa2", 1)), "granted"},
 		{"a look takes no room", reservation("wa1", 1), with(held("wa2", nodeOnly)), "granted"},
 		{"a look at a failed node", reservation("wa1", 1), with(held("wa2", nodeOnly), failed("wa2")), "waits"},
@@ -106,12 +106,12 @@ func TestDecide(t *testing.T) {
 		{"a repair erases beside a master", reservation("ma1", 9, repair, erases), with(held("mb1")), "waits"},
 
 		{"a failed node", reservation("wa1", 1), with(failed("wa2"), held("wa3")), "stuck wa2"},
-		{"a driver will make room", reservation("wa1", 2), with(failed("wa2"), held("wa3")), "waits"},
+		{"an owner will make room", reservation("wa1", 2), with(failed("wa2"), held("wa3")), "waits"},
 		{"a skipped worker", reservation("wa1", 1), with(skipped("wa2")), "granted"},
 		{"a skipped worker runs a script", reservation("wa1", 1), with(skipped("wa2", script)), "stuck wa2"},
 		{"a skipped master", reservation("wa1", 1), with(skipped("ma1")), "stuck ma1"},
 		{"two failed masters", reservation("ma1", 1), with(failed("ma1"), failed("mb1")), "granted"},
-		{"an heir beside a driver", reservation("wa1", 1), with(failed("wa1"), held("wa2")), "waits"},
+		{"an heir beside an owner", reservation("wa1", 1), with(failed("wa1"), held("wa2")), "waits"},
 		{"an heir beside a peer's script", reservation("ma1", 1), with(failed("ma1"), failed("mb1", script)), "stuck mb1"},
 		{"an heir beside another script", reservation("ma1", 1), with(failed("ma1"), failed("sa1", script)), "granted"},
 		{"a worker's heir beside a script", reservation("wa1", 1), with(failed("wa1"), failed("wa2", script)), "granted"},
@@ -138,7 +138,7 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-// Drivers arrive, ask, succeed and fail in a random order. Then each failed node gets an heir.
+// Owners arrive, ask, succeed and fail in a random order. Then each failed node gets an heir.
 func TestRandomReservationsKeepLimitsAndOrderAndAllEnd(t *testing.T) {
 	nodes := strings.Fields("ma1 mb1 mc1 sa1 sb1 wa1 wa2 wa3 wb1 wb2 wc1")
 	peak := 0
@@ -150,7 +150,7 @@ func TestRandomReservationsKeepLimitsAndOrderAndAllEnd(t *testing.T) {
 				m.ask(m.rng.IntN(len(m.Reservations)))
 			}
 			peak = max(peak, len(m.GrantedBefore("")))
-			m.endDrivers(0.4, 0.1)
+			m.endOwners(0.4, 0.1)
 		}
 		for _, e := range m.Locks {
 			m.arrive(e.Node)
@@ -159,7 +159,7 @@ func TestRandomReservationsKeepLimitsAndOrderAndAllEnd(t *testing.T) {
 			for _, i := range m.rng.Perm(waiting) {
 				m.ask(i)
 			}
-			m.endDrivers(1, 0)
+			m.endOwners(1, 0)
 			require.Less(t, len(m.Reservations), waiting, "seed %d: deadlock", seed)
 		}
 	}
@@ -176,7 +176,7 @@ type model struct {
 
 func (m *model) arrive(node string) {
 	c := reservation(node, 4-m.rng.IntN(1+int(m.seed%4)))
-	c.Driver, c.Limits.InZone, c.Limits.OneZone = fmt.Sprint(m.rng.Uint64()), m.rng.IntN(3), m.rng.IntN(5) == 0
+	c.Owner, c.Limits.InZone, c.Limits.OneZone = fmt.Sprint(m.rng.Uint64()), m.rng.IntN(3), m.rng.IntN(5) == 0
 	m.Reservations = append(m.Reservations, c)
 }
 
@@ -219,7 +219,7 @@ func (m *model) fits(c disruption.Reservation) bool {
 	return len(out) < c.Limits.Total && (c.Limits.InZone == 0 || inZone < c.Limits.InZone)
 }
 
-func (m *model) endDrivers(endRate, failureRate float64) {
+func (m *model) endOwners(endRate, failureRate float64) {
 	m.Reservations = slices.DeleteFunc(m.Reservations, func(c disruption.Reservation) bool {
 		if !c.Granted || m.rng.Float64() >= endRate {
 			return false

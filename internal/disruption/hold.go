@@ -32,7 +32,7 @@ type Run struct {
 	IsOver       bool   // other evidence than the lock table shows that the run's disruption has ended
 }
 
-// Hold is a driver's side of its reservation. A Hold sends heartbeats from its first reservation
+// Hold is an owner's side of its reservation. A Hold sends heartbeats from its first reservation
 // until Leave, and is safe for concurrent use.
 type Hold struct {
 	api      kube.API
@@ -51,7 +51,7 @@ type Hold struct {
 
 // NewHold does no I/O.
 func NewHold(api kube.API) *Hold {
-	return &Hold{api: api, turn: make(chan struct{}, 1), reservation: Reservation{Driver: rand.Text()[:16]}}
+	return &Hold{api: api, turn: make(chan struct{}, 1), reservation: Reservation{Owner: rand.Text()[:16]}}
 }
 
 func (h *Hold) enter() (unlock func()) {
@@ -59,7 +59,7 @@ func (h *Hold) enter() (unlock func()) {
 	return func() { <-h.turn }
 }
 
-// Bind names the run. written is the lock that an earlier driver of the run has made, or nil.
+// Bind names the run. written is the lock that an earlier owner of the run has made, or nil.
 func (h *Hold) Bind(subject Subject, run Run, written *Lock) {
 	defer h.enter()()
 	h.reservation.Subject, h.run, h.lock = subject, run, written
@@ -85,7 +85,7 @@ func (h *Hold) Try(ctx context.Context, req Request) (v Verdict, err error) {
 		return Verdict{}, nil
 	}
 	err = h.update(ctx, func(r *Table, c *Reservation) error {
-		if recorded := r.reservationOf(c.Driver); recorded != nil && covers(*recorded) {
+		if recorded := r.reservationOf(c.Owner); recorded != nil && covers(*recorded) {
 			v, *c = Verdict{}, *recorded
 			return nil
 		}
@@ -101,10 +101,10 @@ func (h *Hold) Try(ctx context.Context, req Request) (v Verdict, err error) {
 
 		v = r.Decide(*c)
 		if c.Need == Capacity && isRecent(h.deletedAt) {
-			v = Verdict{Reason: "the lock table was deleted, and other drivers may not have entered their nodes again"}
+			v = Verdict{Reason: "the lock table was deleted, and other owners may not have entered their nodes again"}
 		}
 		if c.Granted = v.Reason == ""; c.Granted {
-			r.removeReservation(c.Driver) // the grant goes to the end
+			r.removeReservation(c.Owner) // the grant goes to the end
 			r.removeDeadWaiters(c.Node)
 		}
 		return nil
@@ -199,7 +199,7 @@ func (h *Hold) checkOwnsNode(r Table) error {
 	switch {
 	case lock != nil && lock.Stamp != h.run.Stamp && !isInherited:
 		return lifecycle.Conflict.Errorf("%w (job %s); after its end, %s", ErrDisplaced, lock.Job, advice)
-	case holder != nil && holder.Driver != h.reservation.Driver:
+	case holder != nil && holder.Owner != h.reservation.Owner:
 		return lifecycle.Conflict.Errorf("%w (job %s); after its end, %s", ErrBusy, holder.Job, advice)
 	case lock == nil && h.lock != nil && h.run.IsOver,
 		lock == nil && h.lock != nil && r.UID != "" && (h.run.LockTableUID == "" || r.UID == h.run.LockTableUID):
@@ -235,8 +235,8 @@ func (h *Hold) Leave(ctx context.Context, undo bool) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout/2)
 	defer cancel()
 	leave := func(r *Table) error {
-		h.succeedEarlierDriver(r)
-		r.removeReservation(h.reservation.Driver)
+		h.succeedEarlierOwner(r)
+		r.removeReservation(h.reservation.Owner)
 		if e := r.Lock(h.reservation.Node); undo && e != nil && e.Stamp == h.run.Stamp {
 			r.SetLock(e.Node, h.run.Inherited)
 		}
@@ -247,20 +247,20 @@ func (h *Hold) Leave(ctx context.Context, undo bool) {
 			break
 		}
 	}
-	h.reservation, h.run, h.lock = Reservation{Driver: h.reservation.Driver}, Run{}, nil
+	h.reservation, h.run, h.lock = Reservation{Owner: h.reservation.Owner}, Run{}, nil
 	h.renewed, h.hasJoined, h.stopBeats = time.Time{}, false, nil
 	h.lastKeep.Store(nil)
 }
 
-// IsRecorded reads the lock table, and reports whether this driver has the node.
+// IsRecorded reads the lock table, and reports whether this owner has the node.
 func (h *Hold) IsRecorded(ctx context.Context) bool {
 	defer h.enter()()
 	r, err := Read(context.WithValue(ctx, runenv.ReservationKey{}, h.reservation.Node), h.api)
 	holder := r.Holder(h.reservation.Node)
-	return err == nil && holder != nil && holder.Driver == h.reservation.Driver && h.checkOwnsNode(r) == nil
+	return err == nil && holder != nil && holder.Owner == h.reservation.Owner && h.checkOwnsNode(r) == nil
 }
 
-// IsFresh reports whether the last heartbeat is so recent that no other driver can have the node.
+// IsFresh reports whether the last heartbeat is so recent that no other owner can have the node.
 func (h *Hold) IsFresh() bool {
 	defer h.enter()()
 	return h.reservation.Granted && h.isFresh()
@@ -281,8 +281,8 @@ func (h *Hold) update(ctx context.Context, change func(*Table, *Reservation) err
 	isBeatDue := !h.isFresh() || began.Sub(h.renewed) >= BeatInterval
 	var reservation Reservation
 	r, err := Update(ctx, h.api, h.reservation.Node, func(r *Table) error {
-		h.lapses.removeLapsedReservations(r, h.reservation.Driver, time.Now())
-		h.succeedEarlierDriver(r)
+		h.lapses.removeLapsedReservations(r, h.reservation.Owner, time.Now())
+		h.succeedEarlierOwner(r)
 		if h.hasJoined && h.run.LockTableUID != "" && r.UID != h.run.LockTableUID {
 			h.deletedAt = began
 		}
@@ -314,18 +314,18 @@ func (h *Hold) update(ctx context.Context, change func(*Table, *Reservation) err
 	return nil
 }
 
-// succeedEarlierDriver takes over the reservation of the driver from which the journal has passed
+// succeedEarlierOwner takes over the reservation of the owner from which the journal has passed
 // the job on. A job of another journal can have the same ID, and keeps a reservation under which it
 // has changed something.
-func (h *Hold) succeedEarlierDriver(r *Table) {
-	if h.hasJoined || r.reservationOf(h.reservation.Driver) != nil {
+func (h *Hold) succeedEarlierOwner(r *Table) {
+	if h.hasJoined || r.reservationOf(h.reservation.Owner) != nil {
 		return
 	}
 	earlier := find(r.Reservations, func(c Reservation) bool {
 		return c.Node == h.reservation.Node && c.Job == h.reservation.Job && (c.Stamp == "" || c.Stamp == h.run.Stamp)
 	})
 	if earlier != nil {
-		earlier.Driver = h.reservation.Driver
+		earlier.Owner = h.reservation.Owner
 	}
 }
 
@@ -339,7 +339,7 @@ func (h *Hold) startBeats(ctx context.Context) {
 		cancel()
 		<-stopped
 	}
-	// Drivers that have begun together must not collide at each heartbeat.
+	// Owners that have begun together must not collide at each heartbeat.
 	interval := BeatInterval/3 + jitter(h.reservation.Node, BeatInterval/100)
 	go func() {
 		defer close(stopped)
@@ -358,7 +358,7 @@ func (h *Hold) beatIfDue(ctx context.Context) error {
 		return h.keep(ctx, h.lock)
 	}
 	return h.update(ctx, func(r *Table, c *Reservation) error {
-		recorded := r.reservationOf(c.Driver)
+		recorded := r.reservationOf(c.Owner)
 		c.Granted = recorded != nil && recorded.Granted // a lapsed reservation has to queue again
 		return nil
 	})

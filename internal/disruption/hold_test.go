@@ -45,7 +45,7 @@ func (w world) change(edit func(*disruption.Table)) {
 	require.NoError(w.t, err)
 }
 
-// link is one driver's connection to the API.
+// link is one owner's connection to the API.
 type link struct {
 	kube.API
 	isCut   atomic.Bool
@@ -60,7 +60,7 @@ func (l *link) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, 
 	return l.API.Objects(ctx, q)
 }
 
-type driver struct {
+type owner struct {
 	*disruption.Hold
 	link    link
 	w       world
@@ -68,11 +68,11 @@ type driver struct {
 	lock    *disruption.Lock
 }
 
-// newDriver plans a run, whose stamp is the name of its job.
-func (w world) newDriver(job, node string) *driver {
+// newOwner plans a run, whose stamp is the name of its job.
+func (w world) newOwner(job, node string) *owner {
 	s, planned := subject(node), w.read()
 	s.Job = job
-	d := &driver{
+	d := &owner{
 		link: link{API: w.Kube()}, w: w, request: disruption.Request{Subject: s, Need: disruption.Capacity},
 		lock: &disruption.Lock{Subject: s, Stamp: job, Stage: disruption.Changed},
 	}
@@ -83,7 +83,7 @@ func (w world) newDriver(job, node string) *driver {
 	return d
 }
 
-func (d *driver) try() string {
+func (d *owner) try() string {
 	v, err := d.Try(d.w.t.Context(), d.request)
 	if err != nil {
 		return string(lifecycle.KindOf(err))
@@ -92,7 +92,7 @@ func (d *driver) try() string {
 }
 
 // wait returns the time until the grant, or the limit.
-func (d *driver) wait(limit time.Duration) time.Duration {
+func (d *owner) wait(limit time.Duration) time.Duration {
 	began := time.Now()
 	for d.try() != "granted" && time.Since(began) < limit {
 		time.Sleep(poll)
@@ -100,15 +100,15 @@ func (d *driver) wait(limit time.Duration) time.Duration {
 	return time.Since(began)
 }
 
-func (d *driver) takeOut() *driver {
+func (d *owner) takeOut() *owner {
 	require.Equal(d.w.t, "granted", d.try())
 	require.NoError(d.w.t, d.Keep(d.w.t.Context(), d.lock))
 	return d
 }
 
-func TestLiveDriverKeepsItsNodeUntilItLeaves(t *testing.T) {
+func TestLiveOwnerKeepsItsNodeUntilItLeaves(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
-		first, second := w.newDriver("1", "wa1").takeOut(), w.newDriver("2", "wa1")
+		first, second := w.newOwner("1", "wa1").takeOut(), w.newOwner("2", "wa1")
 		require.Equal(t, 10*time.Minute, second.wait(10*time.Minute))
 		require.True(t, first.IsFresh())
 		require.NoError(t, first.End(t.Context()))
@@ -125,9 +125,9 @@ func TestLiveDriverKeepsItsNodeUntilItLeaves(t *testing.T) {
 
 func TestReservationLapsesAndLockStays(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
-		w.newDriver("1", "wa1").takeOut().link.isCut.Store(true)
+		w.newOwner("1", "wa1").takeOut().link.isCut.Store(true)
 		time.Sleep(time.Hour)
-		next := w.newDriver("2", "wa2")
+		next := w.newOwner("2", "wa2")
 		next.wait(disruption.LapseAfter - poll)
 		require.Equal(t, "waits", next.try())
 		next.wait(poll)
@@ -137,8 +137,8 @@ func TestReservationLapsesAndLockStays(t *testing.T) {
 
 func TestTimeWithoutTheAPIDoesNotCount(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
-		w.newDriver("1", "wa1").takeOut().link.isCut.Store(true)
-		heir := w.newDriver("2", "wa1")
+		w.newOwner("1", "wa1").takeOut().link.isCut.Store(true)
+		heir := w.newOwner("2", "wa1")
 		heir.wait(disruption.LapseAfter - 2*poll)
 		heir.link.isCut.Store(true)
 		heir.wait(3 * poll)
@@ -150,8 +150,8 @@ func TestTimeWithoutTheAPIDoesNotCount(t *testing.T) {
 // The API may have been down while nobody looked, so missing heartbeats prove nothing.
 func TestTimeWithoutPollingDoesNotCount(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
-		w.newDriver("1", "wa1").takeOut().link.isCut.Store(true)
-		heir := w.newDriver("2", "wa1")
+		w.newOwner("1", "wa1").takeOut().link.isCut.Store(true)
+		heir := w.newOwner("2", "wa1")
 		heir.wait(poll)
 		heir.Leave(t.Context(), false) // stops its heartbeats, which also read the lock table
 		time.Sleep(time.Hour)
@@ -159,7 +159,7 @@ func TestTimeWithoutPollingDoesNotCount(t *testing.T) {
 	})
 }
 
-func TestDriverLearnsThatItHasLostItsNode(t *testing.T) {
+func TestOwnerLearnsThatItHasLostItsNode(t *testing.T) {
 	for name, tt := range map[string]struct {
 		writes, ends, leaves, undoes bool
 		want                         error
@@ -172,7 +172,7 @@ func TestDriverLearnsThatItHasLostItsNode(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withWorld(t, func(t *testing.T, w world) {
-				ctx, old, heir := t.Context(), w.newDriver("1", "wa1").takeOut(), w.newDriver("2", "wa1")
+				ctx, old, heir := t.Context(), w.newOwner("1", "wa1").takeOut(), w.newOwner("2", "wa1")
 				old.link.isCut.Store(true)
 				require.Equal(t, disruption.LapseAfter, heir.wait(time.Hour))
 				require.False(t, old.IsFresh())
@@ -205,7 +205,7 @@ func TestDriverLearnsThatItHasLostItsNode(t *testing.T) {
 
 func TestReservationThatLapsesBeforeTheFirstChangeQueuesAgain(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
-		slow, next := w.newDriver("1", "wa1"), w.newDriver("2", "wa2")
+		slow, next := w.newOwner("1", "wa1"), w.newOwner("2", "wa2")
 		require.Equal(t, "granted", slow.try())
 		slow.link.isCut.Store(true)
 		require.Equal(t, disruption.LapseAfter, next.wait(time.Hour))
@@ -220,13 +220,13 @@ func TestReservationThatLapsesBeforeTheFirstChangeQueuesAgain(t *testing.T) {
 	})
 }
 
-func TestNextDriverOfARunDoesNotWait(t *testing.T) {
+func TestNextOwnerOfARunDoesNotWait(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
-		old := w.newDriver("1", "wa1").takeOut()
-		namesake := w.newDriver("of another journal", "wa1")
+		old := w.newOwner("1", "wa1").takeOut()
+		namesake := w.newOwner("of another journal", "wa1")
 		namesake.request.Job = "1"
 		require.Equal(t, "held", namesake.try())
-		w.newDriver("1", "wa1").takeOut()
+		w.newOwner("1", "wa1").takeOut()
 		time.Sleep(disruption.BeatInterval + poll)
 		require.ErrorIs(t, old.Check(t.Context()), disruption.ErrBusy)
 	})
@@ -236,7 +236,7 @@ func TestLostAnswersLeaveOneReservation(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
 		w.LoseReply(fakes.KubeCreateObject.On(""))
 		w.LoseReply(fakes.KubeUpdateObject.On("").Times(3))
-		d := w.newDriver("1", "wa1").takeOut()
+		d := w.newOwner("1", "wa1").takeOut()
 		require.Len(t, w.read().Reservations, 1)
 		require.Equal(t, []disruption.Lock{*d.lock}, w.read().Locks)
 		require.NoError(t, d.End(t.Context()))
@@ -254,7 +254,7 @@ func TestUnwrittenReservationIsNotGranted(t *testing.T) {
 	} {
 		withWorld(t, func(t *testing.T, w world) {
 			w.Fail(fakes.KubeCreateObject.On("").Times(999), fault)
-			d := w.newDriver("1", "wa1")
+			d := w.newOwner("1", "wa1")
 			require.Equal(t, string(want), d.try())
 			require.False(t, d.IsFresh())
 		})
@@ -263,20 +263,20 @@ func TestUnwrittenReservationIsNotGranted(t *testing.T) {
 
 func TestHeartbeatsRestoreADeletedLockTable(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
-		first, second := w.newDriver("1", "wa1").takeOut(), w.newDriver("2", "wa2")
+		first, second := w.newOwner("1", "wa1").takeOut(), w.newOwner("2", "wa2")
 		second.request.Limits.Total = 2
 		second.takeOut()
 		require.NoError(t, w.Kube().DeleteObject(t.Context(), disruption.Query(), w.read().UID))
 		time.Sleep(disruption.BeatInterval + poll)
 		require.ElementsMatch(t, []disruption.Lock{*first.lock, *second.lock}, w.read().Locks)
-		require.Equal(t, "held", w.newDriver("3", "wa1").try())
+		require.Equal(t, "held", w.newOwner("3", "wa1").try())
 	})
 }
 
 func TestUnavailableNodeCountsOnce(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
-		w.newDriver("1", "wa1").takeOut()
-		d := w.newDriver("2", "wa2")
+		w.newOwner("1", "wa1").takeOut()
+		d := w.newOwner("2", "wa2")
 		d.request.Limits.Total, d.request.Unavailable = 2, []string{"wa3"}
 		require.Equal(t, "waits", d.try())
 		d.request.Unavailable = []string{"wa1", "wa2"}
@@ -287,7 +287,7 @@ func TestUnavailableNodeCountsOnce(t *testing.T) {
 func TestOnlyACapacityGrantCoversTakingTheNodeDown(t *testing.T) {
 	for _, need := range []disruption.Need{disruption.NodeOnly, disruption.Repair} {
 		withWorld(t, func(t *testing.T, w world) {
-			first, second := w.newDriver("1", "wa1").takeOut(), w.newDriver("2", "wa2")
+			first, second := w.newOwner("1", "wa1").takeOut(), w.newOwner("2", "wa2")
 			first.request.Need, second.request.Need = need, need
 			require.Equal(t, "granted", first.try())
 			require.Equal(t, disruption.Capacity, w.read().Holder("wa1").Need, "a smaller need keeps the larger grant")
@@ -302,7 +302,7 @@ func TestOnlyACapacityGrantCoversTakingTheNodeDown(t *testing.T) {
 
 func TestStaleGrantIsNotTrusted(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
-		d := w.newDriver("1", "wa1").takeOut()
+		d := w.newOwner("1", "wa1").takeOut()
 		d.link.isCut.Store(true)
 		require.Equal(t, "granted", d.try())
 		require.NoError(t, d.Keep(t.Context(), nil))
@@ -315,9 +315,9 @@ func TestStaleGrantIsNotTrusted(t *testing.T) {
 
 func TestCheckRereadsTheLockTableAfterAStall(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
-		d := w.newDriver("1", "wa1")
+		d := w.newOwner("1", "wa1")
 		d.Bind(d.request.Subject, disruption.Run{Stamp: "1", Need: disruption.Repair}, nil)
-		w.newDriver("2", "wa2").takeOut()
+		w.newOwner("2", "wa2").takeOut()
 		d.link.latency = disruption.LapseAfter
 		_ = d.Keep(t.Context(), nil) // the heartbeats begin only after this call
 		d.link.latency = 0
@@ -327,15 +327,15 @@ func TestCheckRereadsTheLockTableAfterAStall(t *testing.T) {
 	})
 }
 
-func TestIsRecordedOnlyWhileTheDriverOwnsTheNode(t *testing.T) {
+func TestIsRecordedOnlyWhileTheOwnerOwnsTheNode(t *testing.T) {
 	for name, change := range map[string]func(*disruption.Table){
-		"the reservation has lapsed":         func(r *disruption.Table) { r.Reservations = nil },
-		"another driver has the reservation": func(r *disruption.Table) { r.Reservations[0].Driver = "other" },
-		"another run has the lock":           func(r *disruption.Table) { r.Locks[0].Stamp = "other" },
-		"the node was unlocked":              func(r *disruption.Table) { r.Locks = nil },
+		"the reservation has lapsed":        func(r *disruption.Table) { r.Reservations = nil },
+		"another owner has the reservation": func(r *disruption.Table) { r.Reservations[0].Owner = "other" },
+		"another run has the lock":          func(r *disruption.Table) { r.Locks[0].Stamp = "other" },
+		"the node was unlocked":             func(r *disruption.Table) { r.Locks = nil },
 	} {
 		withWorld(t, func(t *testing.T, w world) {
-			d := w.newDriver("1", "wa1").takeOut()
+			d := w.newOwner("1", "wa1").takeOut()
 			require.True(t, d.IsRecorded(t.Context()))
 			w.change(change)
 			require.False(t, d.IsRecorded(t.Context()), name)
@@ -353,8 +353,8 @@ func TestResumedRunRestoresItsLockOnlyIfTheLockTableWasDeleted(t *testing.T) {
 		"there was no record at planning":    {disruption.Run{}, disruption.ErrEnded},
 	} {
 		withWorld(t, func(t *testing.T, w world) {
-			w.newDriver("2", "wa2").takeOut()
-			d := w.newDriver("1", "wa1")
+			w.newOwner("2", "wa2").takeOut()
+			d := w.newOwner("1", "wa1")
 			tt.run.Stamp, tt.run.Need = d.lock.Stamp, disruption.Capacity
 			d.Bind(d.request.Subject, tt.run, d.lock)
 			require.ErrorIs(t, d.Keep(t.Context(), nil), tt.want, name)
@@ -365,8 +365,8 @@ func TestResumedRunRestoresItsLockOnlyIfTheLockTableWasDeleted(t *testing.T) {
 
 func TestDeletedLockTableDoesNotLetAWaiterPassTheLimit(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
-		w.newDriver("1", "wa1").takeOut()
-		d := w.newDriver("2", "wa2")
+		w.newOwner("1", "wa1").takeOut()
+		d := w.newOwner("2", "wa2")
 		require.Equal(t, "waits", d.try())
 		require.NoError(t, w.Kube().DeleteObject(t.Context(), disruption.Query(), w.read().UID))
 		require.Equal(t, disruption.LapseAfter, d.wait(disruption.LapseAfter))
@@ -375,7 +375,7 @@ func TestDeletedLockTableDoesNotLetAWaiterPassTheLimit(t *testing.T) {
 
 func TestHeartbeatDoesNotOverwriteTheLock(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
-		d := w.newDriver("1", "wa1").takeOut()
+		d := w.newOwner("1", "wa1").takeOut()
 		w.change(func(r *disruption.Table) { r.Locks[0].End = disruption.Skipped })
 		time.Sleep(2 * disruption.BeatInterval)
 		require.Equal(t, disruption.Skipped, w.read().Locks[0].End)
@@ -389,28 +389,28 @@ func TestHeartbeatDoesNotOverwriteTheLock(t *testing.T) {
 
 func TestRunInheritsOnlyTheLockThatItWasPlannedWith(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
-		w.newDriver("1", "wa1").takeOut().Leave(t.Context(), false)
-		late := w.newDriver("2", "wa1")
-		w.newDriver("3", "wa1").takeOut().Leave(t.Context(), false)
+		w.newOwner("1", "wa1").takeOut().Leave(t.Context(), false)
+		late := w.newOwner("2", "wa1")
+		w.newOwner("3", "wa1").takeOut().Leave(t.Context(), false)
 		require.Equal(t, "granted", late.try())
 		require.ErrorIs(t, late.Keep(t.Context(), nil), disruption.ErrDisplaced)
 		require.False(t, late.IsFresh())
 	})
 }
 
-func TestDriverTakesOverOnlyTheReservationOfItsJobAndNode(t *testing.T) {
+func TestOwnerTakesOverOnlyTheReservationOfItsJobAndNode(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
-		require.Equal(t, "granted", w.newDriver("1", "wa1").try())
-		require.Equal(t, "held", w.newDriver("2", "wa1").try())
-		require.Equal(t, "waits", w.newDriver("1", "wa2").try())
-		require.Equal(t, "granted", w.newDriver("1", "wa1").try())
+		require.Equal(t, "granted", w.newOwner("1", "wa1").try())
+		require.Equal(t, "held", w.newOwner("2", "wa1").try())
+		require.Equal(t, "waits", w.newOwner("1", "wa2").try())
+		require.Equal(t, "granted", w.newOwner("1", "wa1").try())
 	})
 }
 
 func TestHeartbeatDoesNotGrantAWaitingReservation(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
-		w.newDriver("1", "wa1").takeOut()
-		d := w.newDriver("2", "wa2")
+		w.newOwner("1", "wa1").takeOut()
+		d := w.newOwner("2", "wa2")
 		require.Equal(t, "waits", d.try())
 		time.Sleep(2 * disruption.BeatInterval)
 		require.NoError(t, d.Check(t.Context()))
@@ -420,26 +420,26 @@ func TestHeartbeatDoesNotGrantAWaitingReservation(t *testing.T) {
 
 func TestGrantRemovesOnlyDeadWaitersForItsNode(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
-		alive := func(c *disruption.Reservation) { c.Driver, c.Renewed = "alive", time.Now().UTC() }
+		alive := func(c *disruption.Reservation) { c.Owner, c.Renewed = "alive", time.Now().UTC() }
 		kept := []disruption.Reservation{reservation("wa1", 1, alive), reservation("wa2", 1), held("wa3")}
 		w.change(func(r *disruption.Table) {
 			r.Reservations = append([]disruption.Reservation{reservation("wa1", 1)}, kept...)
 		})
-		d := w.newDriver("1", "wa1")
+		d := w.newOwner("1", "wa1")
 		d.request.Need = disruption.Repair
 		require.Equal(t, "granted", d.try())
 		require.Equal(t, append(kept, *w.read().Holder("wa1")), w.read().Reservations)
 	})
 }
 
-func TestRacingDriversKeepTheLimit(t *testing.T) {
+func TestRacingOwnersKeepTheLimit(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
-		var drivers sync.WaitGroup
+		var owners sync.WaitGroup
 		var granted atomic.Int32
 		for i := range 20 {
-			d := w.newDriver(fmt.Sprint(i), fmt.Sprint("wa", i))
+			d := w.newOwner(fmt.Sprint(i), fmt.Sprint("wa", i))
 			d.request.Limits.Total, d.link.latency = 3, 10*time.Millisecond
-			drivers.Go(func() {
+			owners.Go(func() {
 				if got := d.try(); got == "granted" {
 					granted.Add(1)
 				} else {
@@ -447,7 +447,7 @@ func TestRacingDriversKeepTheLimit(t *testing.T) {
 				}
 			})
 		}
-		drivers.Wait()
+		owners.Wait()
 		require.EqualValues(t, 3, granted.Load())
 		require.Len(t, w.read().Reservations, 20)
 	})

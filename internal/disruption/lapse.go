@@ -6,16 +6,16 @@ import (
 )
 
 const (
-	// BeatInterval is the time between two heartbeats of a driver.
+	// BeatInterval is the time between two heartbeats of an owner.
 	BeatInterval = 30 * time.Second
-	// LapseAfter is the time without a heartbeat after which another driver removes a reservation.
+	// LapseAfter is the time without a heartbeat after which another owner removes a reservation.
 	LapseAfter = 4 * BeatInterval
-	// trustedFor is the time after its heartbeat in which a driver relies on its reservation.
+	// trustedFor is the time after its heartbeat in which an owner relies on its reservation.
 	trustedFor = LapseAfter / 2
 )
 
-// lapseWatch finds the reservations of dead drivers. As in Kubernetes' leader election, no clocks
-// of two machines are compared: a reservation lapses after this driver has seen one beat for
+// lapseWatch finds the reservations of dead owners. As in Kubernetes' leader election, no clocks
+// of two machines are compared: a reservation lapses after this owner has seen one beat for
 // LapseAfter.
 type lapseWatch struct {
 	seen     map[beat]time.Time // when first
@@ -23,25 +23,25 @@ type lapseWatch struct {
 }
 
 type beat struct {
-	driver string
+	owner  string
 	number int
 }
 
 // restart forgets all observations, because time without the API does not count.
 func (w *lapseWatch) restart() { w.seen = nil }
 
-func (w *lapseWatch) removeLapsedReservations(r *Table, ownDriver string, now time.Time) {
+func (w *lapseWatch) removeLapsedReservations(r *Table, ownOwner string, now time.Time) {
 	if now.Sub(w.lastLook) > trustedFor {
 		w.restart()
 	}
 	seen := make(map[beat]time.Time, len(r.Reservations))
 	r.Reservations = slices.DeleteFunc(r.Reservations, func(c Reservation) bool {
-		since, isKnown := w.seen[beat{c.Driver, c.Beat}]
+		since, isKnown := w.seen[beat{c.Owner, c.Beat}]
 		if !isKnown {
 			since = now
 		}
-		seen[beat{c.Driver, c.Beat}] = since
-		return c.Driver != ownDriver && now.Sub(since) >= LapseAfter
+		seen[beat{c.Owner, c.Beat}] = since
+		return c.Owner != ownOwner && now.Sub(since) >= LapseAfter
 	})
 	w.seen, w.lastLook = seen, now
 }
@@ -50,7 +50,7 @@ func (w *lapseWatch) removeLapsedReservations(r *Table, ownDriver string, now ti
 func SeemsDead(renewed time.Time) bool { return time.Since(renewed) >= LapseAfter }
 
 // removeDeadWaiters tidies the queue for a node, which a short job would not watch for long enough.
-// A driver that is alive after all queues again.
+// An owner that is alive after all queues again.
 func (r *Table) removeDeadWaiters(node string) {
 	r.Reservations = slices.DeleteFunc(r.Reservations, func(c Reservation) bool {
 		return c.Node == node && !c.Granted && SeemsDead(c.Renewed)

@@ -31,7 +31,7 @@ func newManifest(t testing.TB, table string) []byte {
 func TestDamagedLockTableIsNotOverwritten(t *testing.T) {
 	for _, table := range corruptTables {
 		withWorld(t, func(t *testing.T, w world) {
-			d := w.newDriver("1", "wa1")
+			d := w.newOwner("1", "wa1")
 			require.NoError(t, w.Kube().CreateObject(t.Context(), disruption.Query(), newManifest(t, table)))
 			require.Equal(t, string(lifecycle.Precondition), d.try(), table)
 			d.Leave(t.Context(), true)

@@ -2,8 +2,8 @@
 // compare-and-swap (I22).
 //
 // An [Lock] belongs to a node that a run has taken out, and never expires. A [Reservation] belongs
-// to a driver that works on a node or waits for its turn, and lapses without heartbeats. A [Hold]
-// is a driver's side of its reservation, and [Table.Decide] has the rules for granting one. A
+// to an owner that works on a node or waits for its turn, and lapses without heartbeats. A [Hold]
+// is an owner's side of its reservation, and [Table.Decide] has the rules for granting one. A
 // [Drain] marks a node that stays cordoned after its run.
 package disruption
 
@@ -146,14 +146,14 @@ func (e Lock) Counts() bool {
 // Need tells what a reservation asks of the cluster.
 type Need string
 
-// The needs. Each excludes other drivers from the node.
+// The needs. Each excludes other owners from the node.
 const (
 	NodeOnly Need = "node"     // the node stays as available as it is
 	Repair   Need = "repair"   // the node is down already: the reservation counts, and waits for no limit
 	Capacity Need = "capacity" // the cluster has to do without the node
 )
 
-// Reservation is a driver's right to work on a node, or its place in the queue.
+// Reservation is an owner's right to work on a node, or its place in the queue.
 type Reservation struct {
 	Subject
 	Need    Need   `json:"need"`
@@ -164,7 +164,7 @@ type Reservation struct {
 	// reachable and may still run containers.
 	Degraded bool `json:"degraded,omitempty"`
 
-	Driver  string    `json:"driver"`          // random
+	Owner   string    `json:"owner"`           // random
 	Stamp   string    `json:"stamp,omitempty"` // of the run, from its first change on
 	Beat    int       `json:"beat"`
 	Renewed time.Time `json:"renewed"` // see SeemsDead
@@ -211,20 +211,20 @@ func (r *Table) SetLock(node string, e *Lock) {
 	}
 }
 
-func (r Table) reservationOf(driver string) *Reservation {
-	return find(r.Reservations, func(c Reservation) bool { return c.Driver == driver })
+func (r Table) reservationOf(owner string) *Reservation {
+	return find(r.Reservations, func(c Reservation) bool { return c.Owner == owner })
 }
 
 func (r *Table) setReservation(c Reservation) {
-	if old := r.reservationOf(c.Driver); old != nil {
+	if old := r.reservationOf(c.Owner); old != nil {
 		*old = c
 	} else {
 		r.Reservations = append(r.Reservations, c)
 	}
 }
 
-func (r *Table) removeReservation(driver string) {
-	r.Reservations = slices.DeleteFunc(r.Reservations, func(c Reservation) bool { return c.Driver == driver })
+func (r *Table) removeReservation(owner string) {
+	r.Reservations = slices.DeleteFunc(r.Reservations, func(c Reservation) bool { return c.Owner == owner })
 }
 
 func find[T any](list []T, matches func(T) bool) *T {

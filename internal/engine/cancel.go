@@ -14,8 +14,8 @@ import (
 
 // Cancel ends an open run: its Finally steps run, and its state becomes [lifecycle.StateCanceled].
 //
-// If another process drives the run, Cancel returns nil once the request is durable, and the run
-// ends at its next safe point. If no process drives the run, Cancel ends the run itself.
+// If another process executes the run, Cancel returns nil once the request is durable, and the run
+// ends at its next safe point. If no process executes the run, Cancel ends the run itself.
 //
 // If another run has locked the target, the error is a [lifecycle.Conflict] with a
 // [lifecycle.LockedError]. If the planner cannot restore the run's steps, the run stays
@@ -48,7 +48,7 @@ func Cancel(ctx context.Context, id string, planner lifecycle.Planner, because s
 	case lifecycle.StateOf(err) == "": // the run was not continued here
 		now, unread := journal.ReadStatus(ctx, c.Journal, id)
 		switch {
-		case unread == nil && now.State == lifecycle.StateCanceled: // its driver has just ended it
+		case unread == nil && now.State == lifecycle.StateCanceled: // its owner has just ended it
 			return nil
 		case unread == nil && now.State != lifecycle.StateOpen:
 			return lifecycle.Wrap(lifecycle.Precondition.Errorf("run %s has ended %s", id, now.State), now.Target)

@@ -26,7 +26,7 @@ func DryRun(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) ([
 	if err := validatePlan(p); err != nil {
 		return nil, err
 	}
-	d := newDriver(NewConfig(opts...), p)
+	d := newExecutor(NewConfig(opts...), p)
 	ctx = context.WithValue(ctx, runenv.DryRunKey{}, true)
 	var out []Forecast
 	changes := false // an earlier step changes something
@@ -47,7 +47,7 @@ func DryRun(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) ([
 	return out, nil
 }
 
-func (d *driver) dryRunStep(parent context.Context, s lifecycle.Step) (lifecycle.Outcome, error) {
+func (d *executor) dryRunStep(parent context.Context, s lifecycle.Step) (lifecycle.Outcome, error) {
 	ctx, cancel := d.stepContextWithTimeout(parent, s)
 	defer cancel()
 	if s.Done != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// A driver that has lost its lease has no effect, even if no other driver has written a record.
+// An owner that has lost its lease has no effect, even if no other owner has written a record.
 func TestFenceAsksForTheLease(t *testing.T) {
 	countEffects := func(j journal.Journal, meanwhile func()) (n int) {
 		step := lifecycle.Step{ID: "power-off", Effect: lifecycle.OneShot, Do: func(ctx context.Context) error {
@@ -36,7 +36,7 @@ func TestFenceAsksForTheLease(t *testing.T) {
 		old.ExpireLeases()
 		_, err := shared.Acquire(t.Context(), "n1", "r1", "new")
 		require.NoError(t, err)
-	}), "effects while another driver has the lease")
+	}), "effects while another owner has the lease")
 
 	dir := filepath.Join(t.TempDir(), "journal")
 	require.Zero(t, countEffects(journal.NewDir(dir), func() {

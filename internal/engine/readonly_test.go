@@ -38,7 +38,7 @@ func TestReadOnlyPlanTakesNoLock(t *testing.T) {
 			require.NoError(t, engine.Run(ctx, plan("r1", lifecycle.Read, func() {
 				require.NoError(t, engine.Run(ctx, plan("w1", lifecycle.Idempotent, idle), in))
 				require.ErrorIs(t, engine.Resume(ctx, "r1", replan, in), lifecycle.Conflict,
-					"one driver for each run")
+					"one owner for each run")
 			}), in))
 
 			err := engine.Run(ctx, plan("r2", lifecycle.Read, idle), in, lifecycle.WithStop(stop))

@@ -36,7 +36,7 @@ func (e notBegunError) Unwrap() error { return e.error }
 
 // checkRequests returns an error if a recorded request stops or ends the run here. The intent of
 // the step withoutEffect, which may be "", does not count.
-func (d *driver) checkRequests(ctx context.Context, withoutEffect string) error {
+func (d *executor) checkRequests(ctx context.Context, withoutEffect string) error {
 	if d.hasBegunAny(d.plan.Steps, withoutEffect, commits) {
 		return nil
 	}
@@ -59,7 +59,7 @@ func commits(s lifecycle.Step) bool  { return s.Commits }
 func disrupts(s lifecycle.Step) bool { return s.Disrupts || s.Commits }
 
 // hasBegunAny reports whether a step of a class may have acted. The step except does not count.
-func (d *driver) hasBegunAny(steps []lifecycle.Step, except string, isOfClass func(lifecycle.Step) bool) bool {
+func (d *executor) hasBegunAny(steps []lifecycle.Step, except string, isOfClass func(lifecycle.Step) bool) bool {
 	return slices.ContainsFunc(steps, func(s lifecycle.Step) bool {
 		return isOfClass(s) && s.ID != except && d.mayHaveActed(s.ID)
 	})
@@ -71,7 +71,7 @@ func CancelError(r journal.Request) error {
 }
 
 // readRequests returns the job's requests, with the run's own cancellations first.
-func (d *driver) readRequests(ctx context.Context) (asked JobRequests, err error) {
+func (d *executor) readRequests(ctx context.Context) (asked JobRequests, err error) {
 	own, err := cancelRequests(ctx, d.Journal, d.plan.ID)
 	if err == nil && d.readJobRequests != nil {
 		asked, err = d.readJobRequests(ctx)
@@ -82,17 +82,17 @@ func (d *driver) readRequests(ctx context.Context) (asked JobRequests, err error
 
 // mayHaveActed is false for a step that was found done without an intent, and for a step that a
 // retry has yet to repeat.
-func (d *driver) mayHaveActed(step string) bool {
+func (d *executor) mayHaveActed(step string) bool {
 	outcome := d.results[step].Outcome
 	return d.intents[step] || outcome == lifecycle.OutcomeDone || outcome != "" && d.begun[step]
 }
 
-func (d *driver) isInFinally() bool { return d.currentStep > len(d.plan.Steps) }
+func (d *executor) isInFinally() bool { return d.currentStep > len(d.plan.Steps) }
 
 // withInterruptibleWaits calls read, in which each poll of [lifecycle.Wait] is a safe point, unless
 // an effect of the step may be under way. The error of that safe point replaces the result of read,
 // because a check may ignore a wait that has failed.
-func (d *driver) withInterruptibleWaits(ctx context.Context, s lifecycle.Step, read func(context.Context) error) error {
+func (d *executor) withInterruptibleWaits(ctx context.Context, s lifecycle.Step, read func(context.Context) error) error {
 	if d.intents[s.ID] || d.isInFinally() {
 		return read(ctx)
 	}
@@ -118,7 +118,7 @@ func (d *driver) withInterruptibleWaits(ctx context.Context, s lifecycle.Step, r
 
 // makeChange records the intent of a step, and calls Do. The requests are read before the intent,
 // and again once the intent is durable, so no request is older than an intent that stands.
-func (d *driver) makeChange(parent, ctx context.Context, s lifecycle.Step) error {
+func (d *executor) makeChange(parent, ctx context.Context, s lifecycle.Step) error {
 	isRepeated := d.intents[s.ID]
 	if !d.isInFinally() {
 		if err := d.checkRequests(parent, ""); err != nil && isRepeated {
@@ -193,14 +193,14 @@ func (e *effects) Retract() {
 
 // recordWithdrawal also works after ctx has ended: the intent of a one-shot step would otherwise
 // leave its outcome unknown.
-func (d *driver) recordWithdrawal(ctx context.Context, step string) error {
+func (d *executor) recordWithdrawal(ctx context.Context, step string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastWriteTimeout)
 	defer cancel()
 	return d.appendRecord(ctx, journal.Record{Type: journal.RecordWithdrawal, Step: step})
 }
 
-// noteIntent applies a recorded intent to the driver's state. forget applies its withdrawal.
-func (d *driver) noteIntent(step string, at time.Time) (forget func()) {
+// noteIntent applies a recorded intent to the owner's state. forget applies its withdrawal.
+func (d *executor) noteIntent(step string, at time.Time) (forget func()) {
 	d.intentTimes[step] = at
 	hadBegun, hadChanged := d.begun[step], d.changed
 	d.intents[step], d.begun[step], d.changed = true, true, true

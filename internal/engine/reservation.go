@@ -8,7 +8,7 @@ import (
 )
 
 // enterReservation asks the plan's reservation whether a step may begin.
-func (d *driver) enterReservation(ctx context.Context, s lifecycle.Step) error {
+func (d *executor) enterReservation(ctx context.Context, s lifecycle.Step) error {
 	if d.plan.Reservation == nil {
 		return nil
 	}
@@ -31,7 +31,7 @@ func (d *driver) enterReservation(ctx context.Context, s lifecycle.Step) error {
 	return err
 }
 
-func (d *driver) leaveReservation(ctx context.Context, state lifecycle.State) {
+func (d *executor) leaveReservation(ctx context.Context, state lifecycle.State) {
 	if d.plan.Reservation == nil {
 		return
 	}

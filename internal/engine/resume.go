@@ -20,7 +20,7 @@ import (
 // the run with [lifecycle.StateUnknown].
 //
 // Errors: [lifecycle.Precondition] if the run has ended; [lifecycle.Conflict] with a
-// [lifecycle.LockedError] if the run has another driver; otherwise as for [Run].
+// [lifecycle.LockedError] if the run has another owner; otherwise as for [Run].
 func Resume(ctx context.Context, id string, planner lifecycle.Planner, opts ...lifecycle.Option) error {
 	return resumeOrRetryRun(ctx, id, planner, false, opts)
 }
@@ -67,11 +67,11 @@ func resumeOrRetryRun(
 		return err
 	}
 
-	d := newDriver(c, p)
+	d := newExecutor(c, p)
 	if d.lease, err = c.Journal.Acquire(ctx, was.LeaseTarget(), id, c.Owner); err != nil {
 		return lifecycle.Wrap(err, was.Target)
 	}
-	// Another process may have driven the run between the first read and Acquire.
+	// Another process may have executed the run between the first read and Acquire.
 	if records, err = c.Journal.Records(ctx, id); err != nil {
 		return errors.Join(lifecycle.Wrap(err, was.Target), d.releaseLease(ctx))
 	}
@@ -106,7 +106,7 @@ func resumeOrRetryRun(
 			d.releaseLease(ctx),
 		)
 	}
-	return d.drivePlan(ctx)
+	return d.executePlan(ctx)
 }
 
 // checkTargetUnchangedSince refuses to retry a run when a later run has changed the target. The
@@ -146,8 +146,8 @@ func checkCanResumeOrRetry(records []journal.Record, again bool) error {
 	return nil
 }
 
-// replayRecords restores the driver's state from the records.
-func (d *driver) replayRecords(records []journal.Record) {
+// replayRecords restores the owner's state from the records.
+func (d *executor) replayRecords(records []journal.Record) {
 	forgetIntent := func() {}
 	for _, r := range records {
 		switch r.Type {
@@ -181,7 +181,7 @@ func (d *driver) replayRecords(records []journal.Record) {
 
 // resetTemporarySteps makes the run repeat its Temporary steps, which the Finally steps have
 // undone, if any other step is still to be done.
-func (d *driver) resetTemporarySteps() {
+func (d *executor) resetTemporarySteps() {
 	left := func(s lifecycle.Step) bool { _, ended := d.results[s.ID]; return !s.Temporary && !ended }
 	if !slices.ContainsFunc(d.plan.Steps, left) {
 		return

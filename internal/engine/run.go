@@ -39,7 +39,7 @@ func Run(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) error
 	if err := validatePlan(p); err != nil {
 		return err
 	}
-	d := newDriver(NewConfig(opts...), p)
+	d := newExecutor(NewConfig(opts...), p)
 	record := planRecord(p)
 	var err error
 	if d.lease, err = d.Journal.Acquire(ctx, record.LeaseTarget(), p.ID, d.Owner); err != nil {
@@ -67,11 +67,11 @@ func Run(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) error
 			d.releaseLease(ctx),
 		)
 	}
-	return d.drivePlan(ctx)
+	return d.executePlan(ctx)
 }
 
-// driver is one execution of a plan under one lease.
-type driver struct {
+// executor is one execution of a plan under one lease.
+type executor struct {
 	Config
 	observers          *guard.Observers[lifecycle.Event]
 	plan               *lifecycle.Plan
@@ -80,9 +80,9 @@ type driver struct {
 	intents            map[string]bool           // by step: an intent without a result
 	intentTimes        map[string]time.Time      // by step: of the last intent
 	begun              map[string]bool           // by step: any intent
-	inherited          map[string]bool           // by step: the result is from an earlier driver
+	inherited          map[string]bool           // by step: the result is from an earlier owner
 	cache              sync.Map                  // see runenv.CacheKey
-	resumed            bool                      // an earlier driver began the run
+	resumed            bool                      // an earlier owner began the run
 	changed            bool                      // the target was changed, or may have been
 	divergence         *divergence               // nil unless the recorded steps differ from the program's
 	endingCause        error                     // after a resume: why the run was ending early
@@ -94,8 +94,8 @@ type driver struct {
 	stepMessage        atomic.Value              // the last stepMessage of the current step
 }
 
-func newDriver(c Config, p *lifecycle.Plan) *driver {
-	return &driver{
+func newExecutor(c Config, p *lifecycle.Plan) *executor {
+	return &executor{
 		Config:      c,
 		observers:   guard.NewObservers[lifecycle.Event](c.Observers),
 		plan:        p,
@@ -125,8 +125,8 @@ func markIfTimedOut(err error) error {
 	return fmt.Errorf("%w%.0w", err, ErrWaitTimedOut)
 }
 
-// drivePlan executes the remaining steps, and releases the target.
-func (d *driver) drivePlan(ctx context.Context) error {
+// executePlan executes the remaining steps, and releases the target.
+func (d *executor) executePlan(ctx context.Context) error {
 	start := d.Now()
 	d.emitEvent(lifecycle.Event{Type: lifecycle.EventPlan, Summary: d.plan.Kind})
 	cause := d.runSteps(ctx)
@@ -162,7 +162,7 @@ func (d *driver) drivePlan(ctx context.Context) error {
 	}
 }
 
-func (d *driver) runSteps(ctx context.Context) error {
+func (d *executor) runSteps(ctx context.Context) error {
 	if d.endingCause != nil {
 		return d.endingCause // decided before a crash
 	}
@@ -196,9 +196,9 @@ func (d *driver) runSteps(ctx context.Context) error {
 	return d.divergence.checkNotReached(len(d.plan.Steps))
 }
 
-// repeatInheritedGuards repeats the steps that guard the step at index, if an earlier driver ran
+// repeatInheritedGuards repeats the steps that guard the step at index, if an earlier owner ran
 // them: their results may be days old. They also precede the other guards of that step.
-func (d *driver) repeatInheritedGuards(ctx context.Context, index int) error {
+func (d *executor) repeatInheritedGuards(ctx context.Context, index int) error {
 	guarded := cmp.Or(d.plan.Steps[index].Guards, d.plan.Steps[index].ID)
 	if d.intents[guarded] {
 		return nil
@@ -217,7 +217,7 @@ func (d *driver) repeatInheritedGuards(ctx context.Context, index int) error {
 }
 
 // SafePoint returns an error if the run must stop or end here.
-func (d *driver) SafePoint(ctx context.Context) error {
+func (d *executor) SafePoint(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return stopError{lifecycle.Canceled.Errorf("interrupted: %w", ctx.Err())}
 	}
@@ -233,12 +233,12 @@ func (d *driver) SafePoint(ctx context.Context) error {
 }
 
 // runStep executes one step and records its result.
-func (d *driver) runStep(ctx context.Context, s lifecycle.Step) error {
+func (d *executor) runStep(ctx context.Context, s lifecycle.Step) error {
 	return d.announceStep(s, func() error { return d.attemptAndRecordResult(ctx, s) })
 }
 
 // announceStep encloses work in the events of a step, even if work records no result.
-func (d *driver) announceStep(s lifecycle.Step, work func() error) error {
+func (d *executor) announceStep(s lifecycle.Step, work func() error) error {
 	d.stepStart, d.isStepAnnounced = d.Now(), true
 	d.emitEvent(lifecycle.Event{Type: lifecycle.EventStep, Step: s.ID, Summary: s.Summary})
 	err := work()
@@ -248,7 +248,7 @@ func (d *driver) announceStep(s lifecycle.Step, work func() error) error {
 	return err
 }
 
-func (d *driver) announceResult(s lifecycle.Step, rec journal.Record) {
+func (d *executor) announceResult(s lifecycle.Step, rec journal.Record) {
 	d.isStepAnnounced = false
 	d.emitEvent(lifecycle.Event{
 		Type: lifecycle.EventResult, Step: s.ID, Summary: s.Summary, Outcome: rec.Outcome, Detail: rec.Message,
@@ -256,7 +256,7 @@ func (d *driver) announceResult(s lifecycle.Step, rec journal.Record) {
 	})
 }
 
-func (d *driver) attemptAndRecordResult(ctx context.Context, s lifecycle.Step) error {
+func (d *executor) attemptAndRecordResult(ctx context.Context, s lifecycle.Step) error {
 	d.journalUnreachable.Store(false)
 	d.stepMessage.Store(stepMessage{})
 	var outcome lifecycle.Outcome
@@ -296,13 +296,13 @@ func (d *driver) attemptAndRecordResult(ctx context.Context, s lifecycle.Step) e
 	return nil
 }
 
-func (d *driver) newBlockers(ctx context.Context) *Blockers {
+func (d *executor) newBlockers(ctx context.Context) *Blockers {
 	return NewBlockers(func(text string) error {
 		return d.appendRecord(ctx, journal.Record{Type: journal.RecordWait, Message: text})
 	})
 }
 
-func (d *driver) recordResult(ctx context.Context, s lifecycle.Step, rec journal.Record) error {
+func (d *executor) recordResult(ctx context.Context, s lifecycle.Step, rec journal.Record) error {
 	if err := d.appendRecord(ctx, rec); err != nil {
 		return stopError{err}
 	}
@@ -314,12 +314,12 @@ func (d *driver) recordResult(ctx context.Context, s lifecycle.Step, rec journal
 }
 
 // maxEffectChecks limits the checks, one per second, for the effect of a command that was sent
-// right before its driver died.
+// right before its owner died.
 const maxEffectChecks = 10
 
 // recordInterruptedStepOutcome checks whether an interrupted step took effect, before its run is
 // canceled. The target may have completed the change by itself.
-func (d *driver) recordInterruptedStepOutcome(ctx context.Context, s lifecycle.Step, cause error) error {
+func (d *executor) recordInterruptedStepOutcome(ctx context.Context, s lifecycle.Step, cause error) error {
 	rec := journal.Record{
 		Type:    journal.RecordResult,
 		Step:    s.ID,
@@ -365,7 +365,7 @@ func (d *driver) recordInterruptedStepOutcome(ctx context.Context, s lifecycle.S
 }
 
 // attemptAndRecover attempts a step until it succeeds, or [lifecycle.Step.Recover] gives up.
-func (d *driver) attemptAndRecover(ctx context.Context, s lifecycle.Step) (lifecycle.Outcome, error) {
+func (d *executor) attemptAndRecover(ctx context.Context, s lifecycle.Step) (lifecycle.Outcome, error) {
 	for {
 		outcome, err := d.attemptStep(ctx, s)
 		isTemporary := lifecycle.KindOf(err).Temporary() || lifecycle.KindOf(err) == lifecycle.Unknown
@@ -386,7 +386,7 @@ func (d *driver) attemptAndRecover(ctx context.Context, s lifecycle.Step) (lifec
 
 // attemptStep skips a step that is already done. Otherwise it checks the precondition, records the
 // intent and makes the change.
-func (d *driver) attemptStep(parent context.Context, s lifecycle.Step) (lifecycle.Outcome, error) {
+func (d *executor) attemptStep(parent context.Context, s lifecycle.Step) (lifecycle.Outcome, error) {
 	ctx, cancel := d.stepContextWithTimeout(parent, s)
 	defer cancel()
 	var outcome lifecycle.Outcome
@@ -409,7 +409,7 @@ func (d *driver) attemptStep(parent context.Context, s lifecycle.Step) (lifecycl
 
 // runReadingPart calls the functions of a step that change nothing. The outcome is "" if the step
 // has yet to make its change.
-func (d *driver) runReadingPart(ctx context.Context, s lifecycle.Step) (lifecycle.Outcome, error) {
+func (d *executor) runReadingPart(ctx context.Context, s lifecycle.Step) (lifecycle.Outcome, error) {
 	begun := d.intents[s.ID]
 	switch {
 	case s.Done != nil:
@@ -443,7 +443,7 @@ func (d *driver) runReadingPart(ctx context.Context, s lifecycle.Step) (lifecycl
 
 // checkEffectAfterError decides the outcome of a step whose Do failed. If the answer was lost, the
 // target is checked, and the change is never repeated (I9).
-func (d *driver) checkEffectAfterError(parent context.Context, s lifecycle.Step, err error) (lifecycle.Outcome, error) {
+func (d *executor) checkEffectAfterError(parent context.Context, s lifecycle.Step, err error) (lifecycle.Outcome, error) {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Unknown, lifecycle.Timeout, lifecycle.Unavailable, lifecycle.Canceled:
 	default:
@@ -478,7 +478,7 @@ const checkInterval = 5 * time.Second
 
 // runCheckWithRetry calls check. Once the run has changed the target, temporary failures of check
 // are retried until the step's timeout: a run that ended here would leave the target half changed.
-func (d *driver) runCheckWithRetry(
+func (d *executor) runCheckWithRetry(
 	ctx context.Context, s lifecycle.Step, check func(context.Context) (bool, error),
 ) (bool, error) {
 	found, err := check(ctx)
@@ -497,15 +497,15 @@ func (d *driver) runCheckWithRetry(
 	return found, err
 }
 
-func (d *driver) stepContextWithTimeout(
+func (d *executor) stepContextWithTimeout(
 	parent context.Context,
 	s lifecycle.Step,
 ) (context.Context, context.CancelFunc) {
 	return deadline.WithTimeout(d.stepContext(parent, s), cmp.Or(s.Timeout, lifecycle.DefaultStepTimeout))
 }
 
-func (d *driver) stepContext(parent context.Context, s lifecycle.Step) context.Context {
-	ctx := context.WithValue(parent, runenv.DriverKey{}, d)
+func (d *executor) stepContext(parent context.Context, s lifecycle.Step) context.Context {
+	ctx := context.WithValue(parent, runenv.ExecutorKey{}, d)
 	ctx = context.WithValue(ctx, runenv.CacheKey{}, &d.cache)
 	ctx = context.WithValue(ctx, runenv.EffectsKey{}, nil) // hides those of an enclosing run
 	ctx = context.WithValue(ctx, runenv.InterruptKey{}, nil)
@@ -517,7 +517,7 @@ func (d *driver) stepContext(parent context.Context, s lifecycle.Step) context.C
 }
 
 // runFinallyAndRecordEnd runs the Finally steps and records the run's state.
-func (d *driver) runFinallyAndRecordEnd(ctx context.Context, cause error) (lifecycle.State, error) {
+func (d *executor) runFinallyAndRecordEnd(ctx context.Context, cause error) (lifecycle.State, error) {
 	all, state := cause, d.finalState(cause)
 	if err := d.recordEarlyEndCause(ctx, cause); err != nil {
 		return lifecycle.StateOpen, chainErrors(all, err)
@@ -555,7 +555,7 @@ func (d *driver) runFinallyAndRecordEnd(ctx context.Context, cause error) (lifec
 // recordEarlyEndCause records that the run is ending early. A resumed run then starts no further
 // step, because a Finally step may have undone its preconditions. A run whose steps are all done
 // needs no such record.
-func (d *driver) recordEarlyEndCause(ctx context.Context, cause error) error {
+func (d *executor) recordEarlyEndCause(ctx context.Context, cause error) error {
 	if cause == nil || d.endingCause != nil || !d.changed || len(d.plan.Finally) == 0 {
 		return nil //nolint:nilerr // the cause is not an error of this function
 	}
@@ -571,7 +571,7 @@ func (d *driver) recordEarlyEndCause(ctx context.Context, cause error) error {
 	})
 }
 
-func (d *driver) finalState(cause error) lifecycle.State {
+func (d *executor) finalState(cause error) lifecycle.State {
 	switch {
 	case cause == nil:
 		return lifecycle.StateDone
@@ -588,7 +588,7 @@ func (d *driver) finalState(cause error) lifecycle.State {
 	return lifecycle.StateFailed
 }
 
-func (d *driver) firstFailedStep() string {
+func (d *executor) firstFailedStep() string {
 	for _, s := range d.plan.Steps {
 		if r, ok := d.results[s.ID]; ok && r.Outcome == lifecycle.OutcomeFailed && r.Kind != lifecycle.Canceled {
 			return s.ID
@@ -605,7 +605,7 @@ func chainErrors(err, next error) error {
 	return fmt.Errorf("%w; and then: %w", err, next)
 }
 
-func (d *driver) appendRecord(ctx context.Context, rec journal.Record) error {
+func (d *executor) appendRecord(ctx context.Context, rec journal.Record) error {
 	rec.Time = d.Now().UTC()
 	rec.Actor, rec.Request = d.Actor, d.Request
 	return d.Journal.Append(ctx, d.lease, rec)
@@ -615,13 +615,13 @@ func (d *driver) appendRecord(ctx context.Context, rec journal.Record) error {
 const lastWriteTimeout = 10 * time.Second
 
 // releaseLease releases the target, even when ctx is canceled.
-func (d *driver) releaseLease(ctx context.Context) error {
+func (d *executor) releaseLease(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastWriteTimeout)
 	defer cancel()
 	return d.Journal.Release(ctx, d.lease)
 }
 
-func (d *driver) emitEvent(e lifecycle.Event) {
+func (d *executor) emitEvent(e lifecycle.Event) {
 	e.Time = d.Now()
 	e.Run, e.Node, e.Request = d.plan.ID, d.plan.Target, d.Request
 	e.Total = len(d.plan.Steps) + len(d.plan.Finally)
@@ -635,7 +635,7 @@ func (d *driver) emitEvent(e lifecycle.Event) {
 }
 
 // stepReached returns [journal.Status].Step.
-func (d *driver) stepReached(state lifecycle.State) int {
+func (d *executor) stepReached(state lifecycle.State) int {
 	steps := slices.Concat(d.plan.Steps, d.plan.Finally)
 	at := slices.IndexFunc(steps, func(s lifecycle.Step) bool {
 		outcome := d.results[s.ID].Outcome

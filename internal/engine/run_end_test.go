@@ -289,7 +289,7 @@ func TestPanicFailsTheRun(t *testing.T) {
 	}
 }
 
-// Cancel returns a Conflict when no process drives the run and another run holds the target.
+// Cancel returns a Conflict when no process executes the run and another run holds the target.
 func TestCancelWhileAnotherRunHoldsLock(t *testing.T) {
 	for holder, kind := range map[string]lifecycle.Kind{"run-1": "", "run-2": lifecycle.Conflict} {
 		s, j := newScriptedPlan(), journal.NewMemory()
@@ -318,7 +318,7 @@ func (j racingEndJournal) Signal(ctx context.Context, run string, req journal.Re
 	return j.faultyJournal.Signal(ctx, run, req)
 }
 
-// Cancel tells the state of a run that its own driver ends at the same time.
+// Cancel tells the state of a run that its own owner ends at the same time.
 func TestCancelWhileTheRunEnds(t *testing.T) {
 	for _, canceled := range []bool{true, false} {
 		s, j := newScriptedPlan(), journal.NewMemory()

@@ -133,7 +133,7 @@ func TestStepBegan(t *testing.T) {
 	require.False(t, lifecycle.StepBegan(t.Context(), "b"), "outside a run")
 }
 
-// The second request may come while no process drives the run.
+// The second request may come while no process executes the run.
 func TestSecondCancelEndsTheWaitOfAnInterruptedFinalStep(t *testing.T) {
 	for cancels, wantWait := range map[int]time.Duration{1: time.Hour, 2: 0} {
 		synctest.Test(t, func(t *testing.T) {

@@ -363,15 +363,15 @@ func TestInterrupted(t *testing.T) {
 	require.Equal(t, slices.Concat([]string{planned}, expectedCalls("c", "z")), s.calls)
 }
 
-// A request to cancel reaches a run that somebody drives at its next safe point.
-func TestCancelWhileDriven(t *testing.T) {
+// A request to cancel reaches a run that somebody runs at its next safe point.
+func TestCancelWhileExecuted(t *testing.T) {
 	s, j := newScriptedPlan(), journal.NewMemory()
 	other := j.Process("other")
 	s.on["do b"] = func(ctx context.Context) {
 		require.NoError(t, engine.Cancel(ctx, "run-1", newTestPlanner(s), "no more", engine.WithJournal(other),
 			lifecycle.WithActor("ops")))
 	}
-	err := engine.Run(t.Context(), s.newPlan(), engine.WithJournal(j.Process("driver")))
+	err := engine.Run(t.Context(), s.newPlan(), engine.WithJournal(j.Process("owner")))
 	require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err), "%v", err)
 	require.ErrorContains(t, err, "ops: no more")
 	require.NotContains(t, s.calls, "do c")
@@ -517,7 +517,7 @@ func TestCheckLease(t *testing.T) {
 	}
 	err := engine.Run(t.Context(), s.newPlan(), engine.WithJournal(first))
 	require.ErrorIs(t, err, lifecycle.Conflict)
-	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), "the run is the other driver's")
+	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), "the run is the other owner's")
 	require.NoError(t, lifecycle.CheckLease(t.Context()), "outside a run there is nothing to lose")
 }
 

@@ -7,9 +7,9 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// Steps reach these methods through their context: see runenv.Driver.
+// Steps reach these methods through their context: see runenv.Owner.
 
-func (d *driver) CheckLease(ctx context.Context) error {
+func (d *executor) CheckLease(ctx context.Context) error {
 	err := readJournalWithRetry(ctx, func(ctx context.Context) error { return d.Journal.CheckLease(ctx, d.lease) })
 	// If ctx has ended, the journal is not at fault: the step failed otherwise, or timed out.
 	if err != nil && lifecycle.KindOf(err) != lifecycle.Conflict && ctx.Err() == nil {
@@ -21,20 +21,20 @@ func (d *driver) CheckLease(ctx context.Context) error {
 	return d.plan.Reservation.Check(ctx)
 }
 
-func (d *driver) StepBegan(step string) bool { return d.begun[step] }
+func (d *executor) StepBegan(step string) bool { return d.begun[step] }
 
-func (d *driver) LastRecord(step string) journal.Record {
+func (d *executor) LastRecord(step string) journal.Record {
 	if d.intents[step] {
 		return journal.Record{Type: journal.RecordIntent, Run: d.plan.ID, Step: step, Time: d.intentTimes[step]}
 	}
 	return d.results[step]
 }
 
-func (d *driver) NotifyWaiting(step, detail string) {
+func (d *executor) NotifyWaiting(step, detail string) {
 	d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Step: step, Detail: detail})
 }
 
-func (d *driver) SetStepMessage(text string, isWarning bool) {
+func (d *executor) SetStepMessage(text string, isWarning bool) {
 	d.stepMessage.Store(stepMessage{text, isWarning})
 }
 
@@ -44,4 +44,4 @@ type stepMessage struct {
 }
 
 // Plan tells package fakes the plan of a caller, whichever journal has its run.
-func (d *driver) Plan() *lifecycle.Plan { return d.plan }
+func (d *executor) Plan() *lifecycle.Plan { return d.plan }

@@ -38,9 +38,9 @@ func matchesRecord(s lifecycle.Step, r journal.StepRecord) bool {
 	return s.ID == r.ID && s.Effect == r.Effect && bytes.Equal(compactJSON(s.Args), r.Args)
 }
 
-// reconcilePlan fits the driver's plan to the replayed records. The result is the plan to record,
+// reconcilePlan fits the owner's plan to the replayed records. The result is the plan to record,
 // or nil if the steps are the recorded ones.
-func (d *driver) reconcilePlan(records []journal.Record, isRetry bool) (*journal.PlanRecord, error) {
+func (d *executor) reconcilePlan(records []journal.Record, isRetry bool) (*journal.PlanRecord, error) {
 	var was journal.PlanRecord
 	for _, r := range records {
 		if r.Plan != nil {
@@ -69,13 +69,13 @@ func (d *driver) reconcilePlan(records []journal.Record, isRetry bool) (*journal
 	return &was, nil
 }
 
-func (d *driver) hasSucceeded(s lifecycle.Step) bool {
+func (d *executor) hasSucceeded(s lifecycle.Step) bool {
 	outcome := d.results[s.ID].Outcome
 	return outcome != "" && outcome != lifecycle.OutcomeFailed
 }
 
 // withoutPassedNewSteps returns the program's steps, except for new ones whose turn is over.
-func (d *driver) withoutPassedNewSteps(recorded []journal.StepRecord) (steps []lifecycle.Step) {
+func (d *executor) withoutPassedNewSteps(recorded []journal.StepRecord) (steps []lifecycle.Step) {
 	isReached := func(s lifecycle.Step) bool { return d.intents[s.ID] || d.results[s.ID].Outcome != "" }
 	for i, s := range d.plan.Steps {
 		if isRecorded(recorded, s) || !slices.ContainsFunc(d.plan.Steps[i:], isReached) {
@@ -92,7 +92,7 @@ func isRecorded(recorded []journal.StepRecord, s lifecycle.Step) bool {
 // followRecordedSteps makes the run keep its recorded steps, and sets the place at which it ends.
 // An intact target only gets its interrupted step finished. A disrupted target goes on, also
 // through added steps, until a step is missing or has moved: an installation must not end halfway.
-func (d *driver) followRecordedSteps(recorded []journal.StepRecord) {
+func (d *executor) followRecordedSteps(recorded []journal.StepRecord) {
 	rest := slices.DeleteFunc(d.withoutPassedNewSteps(recorded), d.hasSucceeded)
 	steps, lostOneShot := d.implementRecordedSteps(recorded)
 	cause := cmp.Or(
@@ -121,7 +121,7 @@ func (d *driver) followRecordedSteps(recorded []journal.StepRecord) {
 
 // implementRecordedSteps returns the program's step or a stand-in for each record. lostOneShot is
 // set if a new step could repeat an effect under another name.
-func (d *driver) implementRecordedSteps(recorded []journal.StepRecord) (steps []lifecycle.Step, lostOneShot error) {
+func (d *executor) implementRecordedSteps(recorded []journal.StepRecord) (steps []lifecycle.Step, lostOneShot error) {
 	for _, r := range recorded {
 		s := standInFor(r)
 		if at := slices.IndexFunc(d.plan.Steps, func(s lifecycle.Step) bool { return matchesRecord(s, r) }); at >= 0 {
@@ -137,7 +137,7 @@ func (d *driver) implementRecordedSteps(recorded []journal.StepRecord) (steps []
 
 // keepRecordedFinally adds a failing step for each final step that the program lacks, so that a
 // person learns what was not undone.
-func (d *driver) keepRecordedFinally(recorded []journal.StepRecord) {
+func (d *executor) keepRecordedFinally(recorded []journal.StepRecord) {
 	for _, r := range recorded {
 		if !slices.ContainsFunc(d.plan.Finally, func(s lifecycle.Step) bool { return s.ID == r.ID }) {
 			d.plan.Finally = append(slices.Clip(d.plan.Finally), standInFor(r))

@@ -1,5 +1,5 @@
 // Package jobscope lets the runs of one job share values in memory, so that cluster-wide work is
-// not repeated for each host. The values are lost when the job's driver returns. They must
+// not repeated for each host. The values are lost when the job's owner returns. They must
 // therefore only save work: a run that finds none must be correct too.
 package jobscope
 

@@ -24,8 +24,8 @@ type Settings struct {
 	JobRequests any // an engine.JobRequestReader, or nil
 }
 
-// DriverKey is the key of the Driver in a step's context.
-type DriverKey struct{}
+// ExecutorKey is the key of the Owner in a step's context.
+type ExecutorKey struct{}
 
 // CacheKey is the key of a *sync.Map that the steps of a run share. It is not journaled, so a
 // resumed run starts with an empty one. Planning has its own.
@@ -65,8 +65,9 @@ func CheckInterrupt(ctx context.Context) error {
 // DryRunKey is the key of the value true in the context of a dry run.
 type DryRunKey struct{}
 
-// Driver is the run, as its steps see it. The root package documents the functions of these names.
-type Driver interface {
+// Executor is the run, as its steps see it. The root package documents the functions of these
+// names.
+type Executor interface {
 	CheckLease(ctx context.Context) error
 	SafePoint(ctx context.Context) error
 	StepBegan(step string) bool
@@ -85,7 +86,7 @@ type Blockers interface {
 
 // OutsideRun hides the run of ctx, for a goroutine that outlives its step.
 func OutsideRun(ctx context.Context) context.Context {
-	for _, key := range []any{DriverKey{}, ExecutionKey{}, EffectsKey{}, InterruptKey{}, BlockersKey{}, CacheKey{}} {
+	for _, key := range []any{ExecutorKey{}, ExecutionKey{}, EffectsKey{}, InterruptKey{}, BlockersKey{}, CacheKey{}} {
 		ctx = context.WithValue(ctx, key, nil)
 	}
 	return ctx

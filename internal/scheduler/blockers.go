@@ -14,20 +14,20 @@ import (
 const waitForStart = "start"
 
 // newBlockers returns the blockers of a host, or of the rollout for "".
-func (d *driver) newBlockers(ctx context.Context, host string) *engine.Blockers {
+func (d *coordinator) newBlockers(ctx context.Context, host string) *engine.Blockers {
 	return engine.NewBlockers(func(text string) error {
 		return d.appendRecord(ctx, journal.Record{Type: journal.RecordWait, Step: host, Message: text})
 	})
 }
 
-// needsDriver reports whether the reason depends on more than the journal and the time.
-func (b BlockReason) needsDriver() bool {
-	return slices.Contains([]string{"out-unknown", "health", "unavailable", "out", "reserved", "driver"}, b.Rule)
+// needsOwner reports whether the reason depends on more than the journal and the time.
+func (b BlockReason) needsOwner() bool {
+	return slices.Contains([]string{"out-unknown", "health", "unavailable", "out", "reserved", "owner"}, b.Rule)
 }
 
 // recordBlockReasons records the reasons that other processes cannot derive.
-func (d *driver) recordBlockReasons(why []BlockReason) {
-	why = slices.DeleteFunc(slices.Clone(why), func(b BlockReason) bool { return !b.needsDriver() })
+func (d *coordinator) recordBlockReasons(why []BlockReason) {
+	why = slices.DeleteFunc(slices.Clone(why), func(b BlockReason) bool { return !b.needsOwner() })
 	if len(why) == 0 {
 		d.blockers.End(waitForStart)
 		return
@@ -35,12 +35,12 @@ func (d *driver) recordBlockReasons(why []BlockReason) {
 	d.blockers.Set(waitForStart, formatBlockReasons(why))
 }
 
-// RecordedBlockReasons is [Rollout.BlockReasons] for a rollout that has a driver, without I/O.
+// RecordedBlockReasons is [Rollout.BlockReasons] for a rollout that has an owner, without I/O.
 func (s Status) RecordedBlockReasons(now time.Time) []BlockReason {
 	state := s.Hosts
-	state.Healthy = len(state.Hosts)    // the driver records a closed health gate
+	state.Healthy = len(state.Hosts)    // the owner records a closed health gate
 	state.needs = map[string][]string{} // and each deferral
-	why := slices.DeleteFunc(Decide(s.Policy, state, now).Reasons, BlockReason.needsDriver)
+	why := slices.DeleteFunc(Decide(s.Policy, state, now).Reasons, BlockReason.needsOwner)
 	if state.Blocker != "" && state.Paused == "" && state.Halted == "" {
 		why = slices.Insert(why, 0, BlockReason{Detail: state.Blocker})
 	}

@@ -18,14 +18,14 @@ func (h *hostRun) attachRun(ctx context.Context, res hostResult) hostResult {
 	}
 	var err error
 	res.run, err = journal.ReadStatus(ctx, h.journal, h.id)
-	if err != nil && !errors.Is(err, lifecycle.NotFound) { // the next driver reads the run again
+	if err != nil && !errors.Is(err, lifecycle.NotFound) { // the next owner reads the run again
 		return hostResult{host: res.host, err: err, open: true}
 	}
 	return res
 }
 
 // applyConclusion completes the result record of a host, and reports whether to write the record.
-func (d *driver) applyConclusion(ctx context.Context, run journal.Status, rec *journal.Record) bool {
+func (d *coordinator) applyConclusion(ctx context.Context, run journal.Status, rec *journal.Record) bool {
 	if run.Run == "" {
 		return true
 	}
@@ -54,7 +54,7 @@ func (d *driver) applyConclusion(ctx context.Context, run journal.Status, rec *j
 }
 
 // progress returns the state for a hook. The result is valid until the next call.
-func (d *driver) progress() rollout.Progress {
+func (d *coordinator) progress() rollout.Progress {
 	d.hostProgress = d.hostProgress[:0]
 	failedGoFirst := d.state.isRepeatedCall && slices.ContainsFunc(d.state.Hosts, func(h HostState) bool {
 		return h.hasFailedBefore && (h.isWaiting() && h.Held == "" || h.isRunning())

@@ -24,7 +24,7 @@ const (
 )
 
 // Control pauses, resumes and cancels a rollout, and holds or skips its hosts, also while another
-// process drives the rollout. A request is durable when the method returns, and takes effect within
+// process runs the rollout. A request is durable when the method returns, and takes effect within
 // one [Rollout.PollInterval], or when the rollout is resumed. Every method records a reason.
 //
 // Errors: [lifecycle.Invalid] (the reason is empty), [lifecycle.NotFound] (unknown rollout),
@@ -43,7 +43,7 @@ func (c Control) Pause(ctx context.Context, because string) error {
 }
 
 // Stop is [Control.Pause], and also stops the intact hosts at their next safe point. Once the other
-// hosts have ended, no process drives the rollout until [Control.Resume] or [Control.Cancel].
+// hosts have ended, no process runs the rollout until [Control.Resume] or [Control.Cancel].
 func (c Control) Stop(ctx context.Context, because string) error {
 	return c.recordRequestInJournal(ctx, ActionStop, "", because)
 }

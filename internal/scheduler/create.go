@@ -19,10 +19,10 @@ func (r *Rollout) Check() error {
 	return lifecycle.Wrap(err, "")
 }
 
-// Create records the rollout without running it. [Rollout.Run] with the same ID then drives it.
+// Create records the rollout without running it. [Rollout.Run] with the same ID then runs it.
 // After an error with [lifecycle.StateOpen], the rollout may exist.
 func (r *Rollout) Create(ctx context.Context, opts ...lifecycle.Option) error {
-	d := r.newDriver(opts)
+	d := r.newCoordinator(opts)
 	err := d.createRollout(ctx)
 	if err == nil {
 		if err = d.releaseLease(ctx); err != nil {
@@ -48,13 +48,13 @@ type Reopening struct {
 func Reopen(
 	ctx context.Context, old Status, how Reopening, admit func(Status) error, opts ...lifecycle.Option,
 ) error {
-	d := (&Rollout{ID: old.Run}).newDriver(opts)
-	err := lifecycle.Wait(ctx, "the last driver of job "+old.Run, time.Second, 10*time.Second,
+	d := (&Rollout{ID: old.Run}).newCoordinator(opts)
+	err := lifecycle.Wait(ctx, "the last owner of job "+old.Run, time.Second, 10*time.Second,
 		func(ctx context.Context) (_ bool, _ string, err error) {
 			d.lease, err = d.Journal.Acquire(ctx, old.Target, old.Run, d.Owner)
 			if errors.As(err, new(*lifecycle.LockedError)) {
 				if now, unread := Load(ctx, d.Journal, old.Run); unread == nil && now.rev == old.rev {
-					return false, err.Error(), nil // that driver has ended the rollout, and is about to release it
+					return false, err.Error(), nil // that owner has ended the rollout, and is about to release it
 				}
 			}
 			return err == nil, "", err
@@ -65,7 +65,7 @@ func Reopen(
 	return lifecycle.Wrap(errors.Join(d.reopenRollout(ctx, old, how, admit), d.releaseLease(ctx)), "")
 }
 
-func (d *driver) reopenRollout(ctx context.Context, old Status, how Reopening, admit func(Status) error) error {
+func (d *coordinator) reopenRollout(ctx context.Context, old Status, how Reopening, admit func(Status) error) error {
 	records, err := d.Journal.Records(ctx, old.Run)
 	if err != nil {
 		return err

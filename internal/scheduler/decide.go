@@ -29,8 +29,8 @@ type State struct {
 	Unhealthy        string                 // last error of Health; empty when healthy
 	GateSince        time.Time              // when the current health gate began; zero when there is none
 	BlockedSince     time.Time              // since when disruptions keep every host from running; zero when they do not
-	Blocker          string                 // recorded: the reasons to start no host that only the driver knows
-	WasDriven        bool                   // recorded: a process has driven the open rollout since it was created or reopened
+	Blocker          string                 // recorded: the reasons to start no host that only the owner knows
+	WasOwned         bool                   // recorded: a process has run the open rollout since it was created or reopened
 
 	isRepeatedCall bool                // of the last reopening
 	hasAdmitHook   bool                // the kind chooses the order of its hosts
@@ -63,9 +63,9 @@ type HostState struct {
 	// EarlierRuns are the IDs of the host's runs before Run, oldest first: see [Rollout.Replan].
 	EarlierRuns []string
 
-	rev       int64 // the last record of its run when it was started
-	skips     int   // recorded skips whose requests were not yet read again
-	driverErr error // of [Rollout.CheckDriver]
+	rev      int64 // the last record of its run when it was started
+	skips    int   // recorded skips whose requests were not yet read again
+	ownerErr error // of [Rollout.CheckCanExecute]
 
 	isUnfinished bool // an attempt has failed after a change, so the host is never deferred
 	wasOvertaken bool // a later host was changed while this one was deferred
@@ -81,7 +81,7 @@ func (h *HostState) canSkip() bool {
 }
 
 func (h *HostState) isBlockedFromStarting() bool {
-	return h.Held != "" || h.driverErr != nil || h.Disruption != nil && h.Disruption.By != ""
+	return h.Held != "" || h.ownerErr != nil || h.Disruption != nil && h.Disruption.By != ""
 }
 
 // isRequiredButSkipped reports whether a host in [Rollout.Required] was refused or skipped.
@@ -106,7 +106,7 @@ type Decision struct {
 type BlockReason struct {
 	// Rule is the rule that blocks: "halted", "paused", "out-unknown", "not-before", "window",
 	// "canary", "wave", "soak", "health", "max-concurrent", "unavailable", "per-group", "serial",
-	// "held", "out", "reserved" or "driver".
+	// "held", "out", "reserved" or "owner".
 	Rule    string
 	Current int       // for "max-concurrent" and "unavailable": the current number
 	Limit   int       // for "max-concurrent" and "unavailable": the limit
@@ -706,8 +706,8 @@ func (r *decider) addBlockedHostReasons(s *State, d *Decision) {
 		case !h.isWaiting():
 		case h.Held != "":
 			held.addName(fmt.Sprintf("%s (held %s)", h.Host, h.Held))
-		case h.driverErr != nil:
-			d.addBlockReason(BlockReason{Rule: "driver", Detail: h.driverErr.Error()})
+		case h.ownerErr != nil:
+			d.addBlockReason(BlockReason{Rule: "owner", Detail: h.ownerErr.Error()})
 		case h.isBlockedFromStarting():
 			out.addName(h.Disruption.String())
 		case r.waitsForEarlierGroup(i):

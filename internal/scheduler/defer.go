@@ -192,7 +192,7 @@ func newTakenOutError(o lifecycle.Disruption) error {
 }
 
 // askBlame calls [Rollout.Blame] for an attempt that has failed. An interrupted call has no answer,
-// so the next driver asks again.
+// so the next owner asks again.
 func (h *hostRun) askBlame(ctx context.Context, res hostResult) hostResult {
 	blame := h.d.rollout.Blame
 	isCanceled := lifecycle.KindOf(res.err) == lifecycle.Canceled
@@ -210,7 +210,7 @@ func (h *hostRun) askBlame(ctx context.Context, res hostResult) hostResult {
 }
 
 // applyBlame completes the result record of a failed attempt, and reports whether to write it.
-func (d *driver) applyBlame(ctx context.Context, h *HostState, blame rollout.Blame, rec *journal.Record) bool {
+func (d *coordinator) applyBlame(ctx context.Context, h *HostState, blame rollout.Blame, rec *journal.Record) bool {
 	switch {
 	case blame == rollout.BlameCluster:
 		return d.haltBeforeResult(ctx, "the cause concerns all hosts: "+rec.Message)
@@ -231,7 +231,7 @@ func (d *driver) applyBlame(ctx context.Context, h *HostState, blame rollout.Bla
 
 // haltBeforeResult reports whether the host's result may be recorded. The halt is recorded first,
 // so that a crash cannot lose it.
-func (d *driver) haltBeforeResult(ctx context.Context, why string) bool {
+func (d *coordinator) haltBeforeResult(ctx context.Context, why string) bool {
 	if d.state.Halted != "" || d.state.Canceled != "" {
 		return true
 	}

@@ -16,13 +16,13 @@ const (
 )
 
 type disruptionReads struct {
-	read      readExtent // since the driver last woke up
+	read      readExtent // since the owner last woke up
 	hasListed bool       // Unavailable has answered, and no read has failed since
 }
 
 // refreshDisruptions reads the disruptions on which a decision depends, and reports whether to
 // decide again.
-func (d *driver) refreshDisruptions(ctx context.Context, next Decision) bool {
+func (d *coordinator) refreshDisruptions(ctx context.Context, next Decision) bool {
 	needed := d.extentNeededBy(next)
 	if needed <= d.disruptions.read {
 		return false
@@ -42,7 +42,7 @@ func (d *driver) refreshDisruptions(ctx context.Context, next Decision) bool {
 }
 
 // extentNeededBy asks for all hosts before a start or a halt. A wait ends by the return of a host.
-func (d *driver) extentNeededBy(next Decision) readExtent {
+func (d *coordinator) extentNeededBy(next Decision) readExtent {
 	if d.rollout.Unavailable == nil || !d.rules.dependsOnDisruptions(&d.state, next) {
 		return readNoHosts
 	}

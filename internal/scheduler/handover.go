@@ -7,10 +7,10 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// CheckHandover returns the error of [Rollout.CheckDriver] if a recorded rollout is open, and only
-// another driver can go on with it. CheckHandover does no I/O.
+// CheckHandover returns the error of [Rollout.CheckCanExecute] if a recorded rollout is open, and
+// only another owner can go on with it. CheckHandover does no I/O.
 func (r *Rollout) CheckHandover(s Status, now time.Time) error {
-	if r.CheckDriver == nil || s.State != lifecycle.StateOpen {
+	if r.CheckCanExecute == nil || s.State != lifecycle.StateOpen {
 		return nil
 	}
 	state := s.Hosts
@@ -18,9 +18,9 @@ func (r *Rollout) CheckHandover(s Status, now time.Time) error {
 	r.markHosts(&state)
 	rules, err := newDecider(s.Policy, state.Hosts)
 	if err != nil {
-		return nil //nolint:nilerr // any driver reports that
+		return nil //nolint:nilerr // any owner reports that
 	}
-	return rules.checkNeedsOtherDriver(&state, rules.decideNext(&state, now))
+	return rules.checkNeedsOtherOwner(&state, rules.decideNext(&state, now))
 }
 
 // markHosts adds to a state what the journal lacks: the hosts to defer, and those that this process
@@ -28,17 +28,17 @@ func (r *Rollout) CheckHandover(s Status, now time.Time) error {
 func (r *Rollout) markHosts(s *State) {
 	s.hasAdmitHook, s.keepsGoing = r.Admit != nil, r.KeepGoing
 	s.needs, s.deferrals = r.Needs, r.Deferred
-	if r.CheckDriver == nil {
+	if r.CheckCanExecute == nil {
 		return
 	}
 	for i := range s.Hosts {
-		s.Hosts[i].driverErr = r.CheckDriver(s.Hosts[i].Host)
+		s.Hosts[i].ownerErr = r.CheckCanExecute(s.Hosts[i].Host)
 	}
 }
 
-// checkNeedsOtherDriver returns a host's CheckDriver error if this process has nothing left to do
-// or to wait for. next is the last decision.
-func (r *decider) checkNeedsOtherDriver(s *State, next Decision) (refusal error) {
+// checkNeedsOtherOwner returns a host's CheckCanExecute error if this process has nothing left to
+// do or to wait for. next is the last decision.
+func (r *decider) checkNeedsOtherOwner(s *State, next Decision) (refusal error) {
 	if s.Canceled != "" || next.Done || len(next.Start)+len(next.Defer) > 0 {
 		return nil
 	}
@@ -47,8 +47,8 @@ func (r *decider) checkNeedsOtherDriver(s *State, next Decision) (refusal error)
 	for i := range s.Hosts {
 		switch h := &s.Hosts[i]; {
 		case h.Outcome != "":
-		case h.driverErr != nil:
-			refusal = h.driverErr
+		case h.ownerErr != nil:
+			refusal = h.ownerErr
 			blocksOthers = blocksOthers || h.isRunning() || r.isCanary(i) && waitsForCanary ||
 				h.Disruption != nil && next.Blocked
 		case h.isRunning():

@@ -12,7 +12,7 @@ import (
 // pollHealthGate calls Health if that is due, and reports whether to decide again at once. The
 // gate's deadline counts from the first failure, so that slow checks of a large wave do not use it
 // up.
-func (d *driver) pollHealthGate(ctx context.Context, reasons []BlockReason) bool {
+func (d *coordinator) pollHealthGate(ctx context.Context, reasons []BlockReason) bool {
 	if since := d.Now().Sub(d.healthAt); since >= 0 && since < d.pollInterval() {
 		return false
 	}
@@ -35,7 +35,7 @@ func (d *driver) pollHealthGate(ctx context.Context, reasons []BlockReason) bool
 }
 
 // callSlowHook shows the reasons while a hook runs, and ends the call at a stop or a request.
-func (d *driver) callSlowHook(
+func (d *coordinator) callSlowHook(
 	ctx context.Context, name string, reasons []BlockReason, hook func(context.Context) error,
 ) (hasAnswered bool, err error) {
 	var caller sync.WaitGroup

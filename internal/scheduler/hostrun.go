@@ -23,12 +23,12 @@ const (
 	maxHostRetryDelay = 5 * time.Minute
 )
 
-// hostReleaseTimeout limits the wait until an earlier driver of the rollout has released a host.
+// hostReleaseTimeout limits the wait until an earlier owner of the rollout has released a host.
 const hostReleaseTimeout = 10 * time.Minute
 
 // hostRun is the current run of one host.
 type hostRun struct {
-	d       *driver // only its constant fields are used
+	d       *coordinator // only its constant fields are used
 	name    string
 	id      string
 	earlier []string // IDs of the host's failed runs
@@ -51,7 +51,7 @@ type hostResult struct {
 }
 
 // launchHostRun starts or resumes the run of a host.
-func (d *driver) launchHostRun(ctx context.Context, i int, resume bool) {
+func (d *coordinator) launchHostRun(ctx context.Context, i int, resume bool) {
 	host := &d.state.Hosts[i]
 	h := &hostRun{
 		d: d, name: host.Host, id: host.Run, earlier: host.EarlierRuns, rev: host.rev,
@@ -63,17 +63,17 @@ func (d *driver) launchHostRun(ctx context.Context, i int, resume bool) {
 	d.running[i] = h
 	d.announceHost(i)
 	go func() {
-		err, open := h.driveToEnd(ctx, resume)
+		err, open := h.executeToEnd(ctx, resume)
 		d.unreserve(ctx, h.turn)
 		d.results <- h.attachRun(ctx, h.askBlame(ctx, hostResult{host: i, err: err, open: open}))
 	}()
 }
 
-// driveToEnd runs the host's plan to its end, unless the rollout is stopped.
-func (h *hostRun) driveToEnd(ctx context.Context, resume bool) (err error, open bool) {
+// executeToEnd runs the host's plan to its end, unless the rollout is stopped.
+func (h *hostRun) executeToEnd(ctx context.Context, resume bool) (err error, open bool) {
 	h.blockers = h.d.newBlockers(ctx, h.name)
 	defer h.blockers.Close()
-	free := time.Now() // when the host was last free of other drivers
+	free := time.Now() // when the host was last free of other owners
 	told := ""
 	for attempt := 1; ; attempt++ {
 		again := false
@@ -197,7 +197,7 @@ func (h *hostRun) runOptions() []lifecycle.Option {
 	}
 }
 
-// isLockedError reports whether another driver has locked the host, for the same rollout or for
+// isLockedError reports whether another owner has locked the host, for the same rollout or for
 // another run.
 func (h *hostRun) isLockedError(err error) bool { return errors.As(err, new(*lifecycle.LockedError)) }
 
@@ -217,7 +217,7 @@ func (h *hostRun) checkLockedByOtherRun(ctx context.Context) error {
 	return nil
 }
 
-// isUnfinishedAndLockedElsewhere reports whether the host's own run is open while another driver
+// isUnfinishedAndLockedElsewhere reports whether the host's own run is open while another owner
 // holds the host.
 func (h *hostRun) isUnfinishedAndLockedElsewhere(err error) bool {
 	var held *lifecycle.LockedError
@@ -257,8 +257,8 @@ type hostJournal struct {
 	rollout journal.Lease
 }
 
-// Append refuses to begin a run when the rollout has lost its lease: nobody would drive the run to
-// its end.
+// Append refuses to begin a run when the rollout has lost its lease: nobody would execute the run
+// to its end.
 func (j *hostJournal) Append(ctx context.Context, lease journal.Lease, rec journal.Record) error {
 	if rec.Type == journal.RecordPlan {
 		if err := j.CheckLease(ctx, j.rollout); errors.Is(err, lifecycle.Conflict) {

@@ -16,7 +16,7 @@ import (
 // requestReader reads the requests to a rollout for the runs of its hosts. Runs that ask at the
 // same time share one read, so the journal serves at most one at a time.
 type requestReader struct {
-	d     *driver      // only its constant fields are used
+	d     *coordinator // only its constant fields are used
 	reads atomic.Int64 // number of reads that have begun
 
 	turn          chan struct{} // a send locks the fields below, a receive unlocks them
@@ -28,7 +28,7 @@ type requestReader struct {
 	held, skipped map[string]error // by host
 }
 
-func newRequestReader(d *driver) *requestReader {
+func newRequestReader(d *coordinator) *requestReader {
 	return &requestReader{d: d, turn: make(chan struct{}, 1), held: map[string]error{}, skipped: map[string]error{}}
 }
 
@@ -110,7 +110,7 @@ func (h *hostRun) isWindingDown(ctx context.Context) bool {
 }
 
 // checkWindDown returns an error once the channel of [lifecycle.WithWindDown] is closed.
-func (d *driver) checkWindDown() error {
+func (d *coordinator) checkWindDown() error {
 	select {
 	case <-d.WindDown:
 		return errAskedToStop()
@@ -121,7 +121,7 @@ func (d *driver) checkWindDown() error {
 
 // windDownCause returns why only disrupted hosts go on, or nil. A rollout that is canceled, or has
 // no host left, ends instead.
-func (d *driver) windDownCause() error {
+func (d *coordinator) windDownCause() error {
 	why := cmp.Or(d.state.CheckNotStopped(), d.checkWindDown())
 	if why == nil || d.state.Canceled != "" ||
 		!slices.ContainsFunc(d.state.Hosts, func(h HostState) bool { return h.Outcome == "" }) {
@@ -132,7 +132,7 @@ func (d *driver) windDownCause() error {
 
 // windDown waits for the next event, and stops the rollout once no host runs. Until then, a further
 // request can still cancel or resume the rollout.
-func (d *driver) windDown(ctx context.Context, why error) {
+func (d *coordinator) windDown(ctx context.Context, why error) {
 	if len(d.running) == 0 {
 		d.stopRollout(why)
 		return
@@ -144,10 +144,10 @@ func (d *driver) windDown(ctx context.Context, why error) {
 }
 
 // resumeOpenHosts launches the hosts that have begun, and do not run.
-func (d *driver) resumeOpenHosts(ctx context.Context) {
+func (d *coordinator) resumeOpenHosts(ctx context.Context) {
 	d.open = slices.DeleteFunc(d.open, func(i int) bool {
-		// A canceled run has only its Finally steps left, which must not wait for another driver.
-		mayRun := d.stopCause == nil && (d.state.Hosts[i].driverErr == nil || d.state.Canceled != "")
+		// A canceled run has only its Finally steps left, which must not wait for another owner.
+		mayRun := d.stopCause == nil && (d.state.Hosts[i].ownerErr == nil || d.state.Canceled != "")
 		if mayRun {
 			d.launchHostRun(ctx, i, true)
 		}

@@ -20,7 +20,7 @@ type turn struct {
 
 // reserveNextHost narrows a decision to its first host, or blocks the decision. The result is false
 // if the decision is out of date, because Reserve has taken long, or has ended a wait.
-func (d *driver) reserveNextHost(ctx context.Context, next *Decision) (isCurrent bool) {
+func (d *coordinator) reserveNextHost(ctx context.Context, next *Decision) (isCurrent bool) {
 	if len(next.Start) == 0 || next.Start[0] != d.turn.host || d.hasTurnMissedDisruption() {
 		d.giveUpTurn(ctx)
 	}
@@ -51,12 +51,12 @@ func (d *driver) reserveNextHost(ctx context.Context, next *Decision) (isCurrent
 
 // hasTurnMissedDisruption reports whether Reserve has granted the turn without counting a host that
 // is unavailable now.
-func (d *driver) hasTurnMissedDisruption() bool {
+func (d *coordinator) hasTurnMissedDisruption() bool {
 	isNew := func(host string) bool { return !slices.Contains(d.turn.counted, host) }
 	return d.turn.isTaken && d.turn.refusal == nil && slices.ContainsFunc(d.state.listUnavailableHosts(), isNew)
 }
 
-func (d *driver) callReserve(ctx context.Context) (blocker string, hasAnswered bool) {
+func (d *coordinator) callReserve(ctx context.Context) (blocker string, hasAnswered bool) {
 	input := d.describeTurn()
 	meanwhile := []BlockReason{{Rule: "reserved", Detail: input.Host + " asks for its turn"}}
 	hasAnswered, err := d.callSlowHook(ctx, "Reserve", meanwhile, func(ctx context.Context) (err error) {
@@ -72,7 +72,7 @@ func (d *driver) callReserve(ctx context.Context) (blocker string, hasAnswered b
 	return blocker, true
 }
 
-func (d *driver) describeTurn() rollout.Turn {
+func (d *coordinator) describeTurn() rollout.Turn {
 	t := rollout.Turn{Host: d.turn.host, Actor: cmp.Or(d.submitter, d.Actor)}
 	if h := &d.state.Hosts[d.index[t.Host]]; h.Attempts > 0 {
 		t.Runs = append(slices.Clone(h.EarlierRuns), h.Run)
@@ -81,13 +81,13 @@ func (d *driver) describeTurn() rollout.Turn {
 	return t
 }
 
-func (d *driver) giveUpTurn(ctx context.Context) {
+func (d *coordinator) giveUpTurn(ctx context.Context) {
 	d.unreserve(ctx, d.turn)
 	d.turn = turn{}
 }
 
-// unreserve uses only the constant fields of the driver.
-func (d *driver) unreserve(ctx context.Context, t turn) {
+// unreserve uses only the constant fields of the owner.
+func (d *coordinator) unreserve(ctx context.Context, t turn) {
 	if t.host == "" {
 		return
 	}

@@ -61,7 +61,7 @@ type Rollout struct {
 //
 // A rollout that cannot run is refused by kind: [lifecycle.Invalid] for a wrong policy or list of
 // hosts, [lifecycle.Precondition] for a rollout that has ended, [lifecycle.Conflict] with a
-// [lifecycle.LockedError] while another driver holds it.
+// [lifecycle.LockedError] while another owner holds it.
 //
 // Observers are told of the rollout, of its hosts and of their runs; one event at a time.
 func (r *Rollout) Run(ctx context.Context, opts ...lifecycle.Option) error {
@@ -71,7 +71,7 @@ func (r *Rollout) Run(ctx context.Context, opts ...lifecycle.Option) error {
 	if (r.Reserve == nil) != (r.Unreserve == nil) {
 		return lifecycle.Invalid.Errorf("the rollout has only one of Reserve and Unreserve: set both or neither")
 	}
-	d := r.newDriver(opts)
+	d := r.newCoordinator(opts)
 	switch _, err := d.Journal.Records(ctx, r.ID); {
 	case err == nil:
 		if err := d.acquireAndRestoreState(ctx); err != nil {
@@ -84,15 +84,15 @@ func (r *Rollout) Run(ctx context.Context, opts ...lifecycle.Option) error {
 	default:
 		return lifecycle.Wrap(err, "")
 	}
-	return d.driveRollout(ctx)
+	return d.executeRollout(ctx)
 }
 
-func (r *Rollout) newDriver(opts []lifecycle.Option) *driver {
+func (r *Rollout) newCoordinator(opts []lifecycle.Option) *coordinator {
 	c := engine.NewConfig(slices.Concat(r.Options, opts)...)
 	if r.ID == "" {
 		r.ID = "rollout-" + randid.New(c.Now())
 	}
-	return &driver{Config: c, observers: guard.NewObservers[lifecycle.Event](c.Observers), rollout: r,
+	return &coordinator{Config: c, observers: guard.NewObservers[lifecycle.Event](c.Observers), rollout: r,
 		results: make(chan hostResult), stopHosts: make(chan struct{}), windDownWake: c.WindDown,
 		announced: map[int]bool{}}
 }
@@ -181,8 +181,9 @@ func (a planArgs) initialState() State {
 	return s
 }
 
-// driver is one execution of a rollout under one lease. Only the goroutine that drives changes it.
-type driver struct {
+// coordinator is one execution of a rollout under one lease. Only the goroutine that runs changes
+// it.
+type coordinator struct {
 	engine.Config
 	hostProgress    []rollout.HostProgress // the buffer of progress
 	rollout         *Rollout
@@ -215,7 +216,7 @@ type driver struct {
 }
 
 // createRollout records a new rollout.
-func (d *driver) createRollout(ctx context.Context) error {
+func (d *coordinator) createRollout(ctx context.Context) error {
 	a, err := d.rollout.buildPlanArgs()
 	if err != nil {
 		return err
@@ -252,8 +253,8 @@ func (d *driver) createRollout(ctx context.Context) error {
 	return nil
 }
 
-// acquireAndRestoreState restores the driver's state from the records of the rollout.
-func (d *driver) acquireAndRestoreState(ctx context.Context) error {
+// acquireAndRestoreState restores the owner's state from the records of the rollout.
+func (d *coordinator) acquireAndRestoreState(ctx context.Context) error {
 	records, err := d.Journal.Records(ctx, d.rollout.ID)
 	if err != nil {
 		return err
@@ -264,7 +265,7 @@ func (d *driver) acquireAndRestoreState(ctx context.Context) error {
 	if err := d.acquireLease(ctx, records[0].Plan); err != nil {
 		return err
 	}
-	// Another process may have driven the rollout between the first read and Acquire.
+	// Another process may have run the rollout between the first read and Acquire.
 	if records, err = d.Journal.Records(ctx, d.rollout.ID); err != nil {
 		return errors.Join(err, d.releaseLease(ctx))
 	}
@@ -283,7 +284,7 @@ func (d *driver) acquireAndRestoreState(ctx context.Context) error {
 	return nil
 }
 
-func (d *driver) replayRecords(records []journal.Record) error {
+func (d *coordinator) replayRecords(records []journal.Record) error {
 	if end := records[len(records)-1]; end.Type == journal.RecordEnd {
 		return lifecycle.Precondition.Errorf("rollout %s has ended %s: make a new one, with another ID",
 			d.rollout.ID, end.State)
@@ -307,12 +308,12 @@ func (d *driver) replayRecords(records []journal.Record) error {
 	return d.initState(a, s)
 }
 
-func (d *driver) acquireLease(ctx context.Context, plan *journal.PlanRecord) (err error) {
+func (d *coordinator) acquireLease(ctx context.Context, plan *journal.PlanRecord) (err error) {
 	d.lease, err = d.Journal.Acquire(ctx, plan.Target, d.rollout.ID, d.Owner)
 	return err
 }
 
-func (d *driver) initState(a planArgs, s State) (err error) {
+func (d *coordinator) initState(a planArgs, s State) (err error) {
 	if d.rules, err = newDecider(a.Policy, s.Hosts); err != nil {
 		return err
 	}
@@ -325,8 +326,8 @@ func (d *driver) initState(a planArgs, s State) (err error) {
 	return nil
 }
 
-// driveRollout runs the rest of the rollout.
-func (d *driver) driveRollout(ctx context.Context) error {
+// executeRollout runs the rest of the rollout.
+func (d *coordinator) executeRollout(ctx context.Context) error {
 	start := d.Now()
 	d.emitEvent(lifecycle.Event{Type: lifecycle.EventJob})
 	state, err := d.runHosts(jobscope.New(ctx))
@@ -365,7 +366,7 @@ func (d *driver) driveRollout(ctx context.Context) error {
 
 // runHosts runs the hosts to their ends, and returns the rollout's final state unless it was
 // stopped.
-func (d *driver) runHosts(ctx context.Context) (lifecycle.State, error) {
+func (d *coordinator) runHosts(ctx context.Context) (lifecycle.State, error) {
 	d.blockers = d.newBlockers(ctx, "")
 	defer d.blockers.Close()
 	defer d.giveUpTurn(ctx)
@@ -386,7 +387,7 @@ func (d *driver) runHosts(ctx context.Context) (lifecycle.State, error) {
 }
 
 // describeHostsLeftBehind returns the errors of [Rollout.CheckLeftBehind], or "".
-func (d *driver) describeHostsLeftBehind(ctx context.Context) string {
+func (d *coordinator) describeHostsLeftBehind(ctx context.Context) string {
 	if d.rollout.CheckLeftBehind == nil {
 		return ""
 	}
@@ -408,7 +409,7 @@ func (d *driver) describeHostsLeftBehind(ctx context.Context) string {
 
 // decideAndWait makes one decision, applies it, and waits for the next event. The result is
 // [lifecycle.StateOpen] until all hosts have ended.
-func (d *driver) decideAndWait(ctx context.Context) lifecycle.State {
+func (d *coordinator) decideAndWait(ctx context.Context) lifecycle.State {
 	d.pollControlRequests(ctx)
 	if why := d.windDownCause(); why != nil && d.stopCause == nil {
 		d.giveUpTurn(ctx)
@@ -443,7 +444,7 @@ func (d *driver) decideAndWait(ctx context.Context) lifecycle.State {
 		return lifecycle.StateOpen // Health may have taken long, so everything is read again
 	}
 	if len(d.running) == 0 {
-		if err := d.rules.checkNeedsOtherDriver(&d.state, next); err != nil {
+		if err := d.rules.checkNeedsOtherOwner(&d.state, next); err != nil {
 			d.stopRollout(err)
 			return lifecycle.StateOpen
 		}
@@ -454,7 +455,7 @@ func (d *driver) decideAndWait(ctx context.Context) lifecycle.State {
 	return lifecycle.StateOpen
 }
 
-func (d *driver) callAdmitHook(ctx context.Context) {
+func (d *coordinator) callAdmitHook(ctx context.Context) {
 	if d.rollout.Admit == nil || d.stopCause != nil {
 		return
 	}
@@ -470,7 +471,7 @@ func (d *driver) callAdmitHook(ctx context.Context) {
 }
 
 // applyDecision carries out a decision, and reports whether to decide again at once.
-func (d *driver) applyDecision(ctx context.Context, next Decision) bool {
+func (d *coordinator) applyDecision(ctx context.Context, next Decision) bool {
 	d.state.updateDeadlineTimers(next, d.Now())
 	if next.Halt != "" {
 		d.recordHalt(ctx, next.Halt)
@@ -501,7 +502,7 @@ func (d *driver) applyDecision(ctx context.Context, next Decision) bool {
 }
 
 // callConfirmHookOnce calls Confirm if that is due, and reports whether hosts may start.
-func (d *driver) callConfirmHookOnce(ctx context.Context) bool {
+func (d *coordinator) callConfirmHookOnce(ctx context.Context) bool {
 	if d.isConfirmed || d.rollout.Confirm == nil {
 		return true
 	}
@@ -517,7 +518,7 @@ func (d *driver) callConfirmHookOnce(ctx context.Context) bool {
 }
 
 // recordHalt records that the rollout halted, so that no further host starts after a resume either.
-func (d *driver) recordHalt(ctx context.Context, why string) {
+func (d *coordinator) recordHalt(ctx context.Context, why string) {
 	if d.appendRecordOrStop(ctx, journal.Record{
 		Type: journal.RecordResult, Outcome: lifecycle.OutcomeFailed, Kind: lifecycle.Precondition, Message: why,
 	}) {
@@ -526,7 +527,7 @@ func (d *driver) recordHalt(ctx context.Context, why string) {
 	}
 }
 
-func (d *driver) startHost(ctx context.Context, i int) bool {
+func (d *coordinator) startHost(ctx context.Context, i int) bool {
 	h := &d.state.Hosts[i]
 	intent := journal.Record{Type: journal.RecordIntent, Run: d.rollout.ID, Step: h.Host}
 	if h.Attempts > 0 {
@@ -561,7 +562,7 @@ func (d *driver) startHost(ctx context.Context, i int) bool {
 }
 
 // nextRunID passes over the IDs of other hosts: the second run of "gpu" would be that of "gpu_2".
-func (d *driver) nextRunID(h *HostState) string {
+func (d *coordinator) nextRunID(h *HostState) string {
 	taken := append(slices.Clip(h.EarlierRuns), h.Run)
 	for {
 		id := rollout.RunID(d.rollout.ID, h.Host, taken...)
@@ -582,7 +583,7 @@ func (r *Rollout) needsNewPlan(h *HostState, records []journal.Record) bool {
 
 // appendRecordOrStop writes a record of the rollout. If that fails, the rollout stops, and can be
 // resumed.
-func (d *driver) appendRecordOrStop(ctx context.Context, rec journal.Record) bool {
+func (d *coordinator) appendRecordOrStop(ctx context.Context, rec journal.Record) bool {
 	err := d.appendRecord(ctx, rec)
 	if err != nil {
 		d.stopRollout(err)
@@ -591,7 +592,7 @@ func (d *driver) appendRecordOrStop(ctx context.Context, rec journal.Record) boo
 }
 
 // stopRollout stops the rollout, which can be resumed.
-func (d *driver) stopRollout(why error) {
+func (d *coordinator) stopRollout(why error) {
 	if d.stopCause == nil {
 		d.stopCause = why
 		close(d.stopHosts)
@@ -643,12 +644,12 @@ func (r *Rollout) fetchDisruptions(ctx context.Context, p rollout.Policy, s *Sta
 	}
 }
 
-func (d *driver) pollInterval() time.Duration {
+func (d *coordinator) pollInterval() time.Duration {
 	return orDefault(d.rollout.PollInterval, rollout.DefaultPollInterval)
 }
 
 // waitForEvent returns when a new decision may be due.
-func (d *driver) waitForEvent(ctx context.Context, until time.Time) {
+func (d *coordinator) waitForEvent(ctx context.Context, until time.Time) {
 	pause := d.pollInterval()
 	if !until.IsZero() {
 		pause = max(0, min(pause, until.Sub(d.Now())))
@@ -680,7 +681,7 @@ func errAskedToStop() error {
 }
 
 // drainHostResults handles the results of other hosts that have ended in the meantime.
-func (d *driver) drainHostResults(ctx context.Context) {
+func (d *coordinator) drainHostResults(ctx context.Context) {
 	for d.stopCause == nil {
 		select {
 		case res := <-d.results:
@@ -692,7 +693,7 @@ func (d *driver) drainHostResults(ctx context.Context) {
 }
 
 // waitForRunningHosts waits until all running hosts have stopped at a safe point.
-func (d *driver) waitForRunningHosts(ctx context.Context) {
+func (d *coordinator) waitForRunningHosts(ctx context.Context) {
 	if len(d.running) > 0 {
 		var names nameList
 		for i := range d.state.Hosts {
@@ -710,7 +711,7 @@ func (d *driver) waitForRunningHosts(ctx context.Context) {
 }
 
 // handleHostResult handles the end of a host's run. A run that stays open has no result.
-func (d *driver) handleHostResult(ctx context.Context, res hostResult) {
+func (d *coordinator) handleHostResult(ctx context.Context, res hostResult) {
 	delete(d.running, res.host)
 	h := &d.state.Hosts[res.host]
 	if res.open {
@@ -749,7 +750,7 @@ func (d *driver) handleHostResult(ctx context.Context, res hostResult) {
 }
 
 // restartHost gives a running host its next attempt. The host keeps its slot, and has not failed.
-func (d *driver) restartHost(ctx context.Context, i int) {
+func (d *coordinator) restartHost(ctx context.Context, i int) {
 	d.announceInterruption(i)
 	if d.stopCause == nil && !d.startHost(ctx, i) {
 		d.stopRollout(lifecycle.Unavailable.Errorf("the journal does not answer"))
@@ -758,7 +759,7 @@ func (d *driver) restartHost(ctx context.Context, i int) {
 
 // haltIfFatal halts the rollout if [Rollout.IsFatal] says so, and reports whether the host's result
 // may be recorded.
-func (d *driver) haltIfFatal(ctx context.Context, h *HostState, failure string) bool {
+func (d *coordinator) haltIfFatal(ctx context.Context, h *HostState, failure string) bool {
 	if d.rollout.IsFatal == nil || d.state.Halted != "" || d.state.Canceled != "" {
 		return true
 	}
@@ -776,7 +777,7 @@ func (d *driver) haltIfFatal(ctx context.Context, h *HostState, failure string) 
 }
 
 // recordHostResult records the result of a host.
-func (d *driver) recordHostResult(ctx context.Context, rec journal.Record) {
+func (d *coordinator) recordHostResult(ctx context.Context, rec journal.Record) {
 	isLeftOut := rec.State == lifecycle.StateRefused || rec.Outcome == lifecycle.OutcomeSkipped
 	if isLeftOut && rec.Outcome != lifecycle.OutcomeDeferred && slices.Contains(d.rollout.Required, rec.Step) {
 		rec.Outcome, rec.State = lifecycle.OutcomeSkipped, lifecycle.StateRefused
@@ -800,13 +801,13 @@ func (d *driver) recordHostResult(ctx context.Context, rec journal.Record) {
 	h.markEnded(rec, d.Now())
 }
 
-func (d *driver) announceHost(i int) {
+func (d *coordinator) announceHost(i int) {
 	h := &d.state.Hosts[i]
 	d.announced[i] = true
 	d.emitEvent(lifecycle.Event{Type: lifecycle.EventHost, Node: h.Host, Run: h.Run, Index: i + 1})
 }
 
-func (d *driver) announceHostEnd(i int, rec journal.Record) {
+func (d *coordinator) announceHostEnd(i int, rec journal.Record) {
 	h := &d.state.Hosts[i]
 	end := lifecycle.Event{
 		Type: lifecycle.EventHostEnd, Node: h.Host, Run: h.Run, Index: i + 1, Outcome: rec.Outcome, State: rec.State,
@@ -820,7 +821,7 @@ func (d *driver) announceHostEnd(i int, rec journal.Record) {
 }
 
 // announceInterruption ends the events of a host that has no result yet.
-func (d *driver) announceInterruption(i int) {
+func (d *coordinator) announceInterruption(i int) {
 	d.announceHostEnd(i, journal.Record{Outcome: lifecycle.OutcomeInterrupted, State: lifecycle.StateOpen})
 }
 
@@ -853,7 +854,7 @@ func (h *HostState) markEnded(rec journal.Record, now time.Time) {
 	h.Causes, h.Blocker = rec.Causes, ""
 }
 
-func (d *driver) recordEnd(ctx context.Context, state lifecycle.State, cause error) {
+func (d *coordinator) recordEnd(ctx context.Context, state lifecycle.State, cause error) {
 	rec := journal.Record{Type: journal.RecordEnd, State: state, Message: d.formatSummary()}
 	if cause != nil {
 		rec.Kind, rec.Message = lifecycle.KindOf(cause), cause.Error()
@@ -862,7 +863,7 @@ func (d *driver) recordEnd(ctx context.Context, state lifecycle.State, cause err
 }
 
 // finalError returns the error of a rollout that has ended.
-func (d *driver) finalError(state lifecycle.State) error {
+func (d *coordinator) finalError(state lifecycle.State) error {
 	switch state {
 	case lifecycle.StateDone:
 		return nil
@@ -882,7 +883,7 @@ func (d *driver) finalError(state lifecycle.State) error {
 
 // newEndError prefers the original errors of this process, which also have the types that are not
 // durable.
-func (d *driver) newEndError(message string) *rollout.EndError {
+func (d *coordinator) newEndError(message string) *rollout.EndError {
 	e := &rollout.EndError{Message: message}
 	for i := range d.state.Hosts {
 		if recorded := d.state.Hosts[i].Err(); recorded != nil {
@@ -907,7 +908,7 @@ func (h *HostState) Err() error {
 
 // firstHostErrorKind returns the kind of the first host's failure, or [lifecycle.Precondition] when
 // no host failed.
-func (d *driver) firstHostErrorKind() lifecycle.Kind {
+func (d *coordinator) firstHostErrorKind() lifecycle.Kind {
 	for i := range d.state.Hosts {
 		if h := &d.state.Hosts[i]; h.Outcome == lifecycle.OutcomeFailed && h.Kind != "" &&
 			h.Kind != lifecycle.Canceled {
@@ -919,7 +920,7 @@ func (d *driver) firstHostErrorKind() lifecycle.Kind {
 
 // describeHalt returns why the rollout halted, without the failures that formatSummary has. The
 // result is "" if the failure of the only host says it all.
-func (d *driver) describeHalt() string {
+func (d *coordinator) describeHalt() string {
 	halt := d.state.Halted
 	for i := range d.state.Hosts {
 		if h := &d.state.Hosts[i]; h.Outcome == lifecycle.OutcomeFailed {
@@ -934,7 +935,7 @@ func (d *driver) describeHalt() string {
 }
 
 // formatSummary describes the first failures and deferrals, and counts the hosts by outcome.
-func (d *driver) formatSummary() string {
+func (d *coordinator) formatSummary() string {
 	counts := map[string]int{}
 	var failures nameList
 	for i := range d.state.Hosts {
@@ -980,7 +981,7 @@ func (h *HostState) describeFailure() string {
 
 // reportBlockReasons tells the observers why no host is started, if the reasons have changed.
 // Reaching MaxConcurrent is not reported.
-func (d *driver) reportBlockReasons(why []BlockReason) {
+func (d *coordinator) reportBlockReasons(why []BlockReason) {
 	why = slices.DeleteFunc(slices.Clone(why), func(b BlockReason) bool { return b.Rule == "max-concurrent" })
 	text := formatBlockReasons(why)
 	if text != "" && text != d.state.lastWait {
@@ -989,14 +990,14 @@ func (d *driver) reportBlockReasons(why []BlockReason) {
 	d.state.lastWait = text
 }
 
-func (d *driver) emitEvent(e lifecycle.Event) {
+func (d *coordinator) emitEvent(e lifecycle.Event) {
 	e.Time = d.Now()
 	e.Total = len(d.state.Hosts)
 	d.notifyObservers(e)
 }
 
 // notifyObservers tells the observers of the rollout and of its runs, one event at a time.
-func (d *driver) notifyObservers(e lifecycle.Event) {
+func (d *coordinator) notifyObservers(e lifecycle.Event) {
 	d.observerMu.Lock()
 	defer d.observerMu.Unlock()
 	e.Job, e.Request = d.rollout.ID, d.Request
@@ -1005,20 +1006,20 @@ func (d *driver) notifyObservers(e lifecycle.Event) {
 }
 
 // appendRecord makes the next record of the rollout durable.
-func (d *driver) appendRecord(ctx context.Context, rec journal.Record) error {
+func (d *coordinator) appendRecord(ctx context.Context, rec journal.Record) error {
 	rec.Time, rec.Actor, rec.Request = d.Now().UTC(), d.Actor, d.Request
 	return d.Journal.Append(ctx, d.lease, rec)
 }
 
 // releaseLease releases the rollout, even when ctx is canceled.
-func (d *driver) releaseLease(ctx context.Context) error {
+func (d *coordinator) releaseLease(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
 	return d.Journal.Release(ctx, d.lease)
 }
 
 // pollControlRequests handles new requests to the rollout.
-func (d *driver) pollControlRequests(ctx context.Context) {
+func (d *coordinator) pollControlRequests(ctx context.Context) {
 	select {
 	case <-ctx.Done():
 		d.stopRollout(errInterrupted(ctx))
@@ -1040,7 +1041,7 @@ func (d *driver) pollControlRequests(ctx context.Context) {
 	}
 }
 
-func (d *driver) applyControlRequest(ctx context.Context, req journal.Request) {
+func (d *coordinator) applyControlRequest(ctx context.Context, req journal.Request) {
 	s := &d.state
 	action, host, _ := strings.Cut(req.Action, " ")
 	i, known := d.index[host]

@@ -176,7 +176,7 @@ func TestRolloutPauseHoldSkip(t *testing.T) {
 		ctx := t.Context()
 		require.ErrorIs(t, ask.Pause(ctx, "x"), lifecycle.NotFound)
 		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(8)),
-			engine.WithJournal(j.Process("driver")))
+			engine.WithJournal(j.Process("owner")))
 		time.Sleep(time.Minute)
 
 		require.ErrorIs(t, ask.Pause(ctx, ""), lifecycle.Invalid, "no reason")
@@ -460,8 +460,8 @@ func TestRolloutStops(t *testing.T) {
 	}
 }
 
-// Only one process drives a rollout.
-func TestRolloutHasOneDriver(t *testing.T) {
+// Only one process runs a rollout.
+func TestRolloutHasOneOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
 		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(3)),
@@ -476,7 +476,7 @@ func TestRolloutHasOneDriver(t *testing.T) {
 	})
 }
 
-// A driver whose lease has expired stops at the next safe point. The next driver waits until the
+// An owner whose lease has expired stops at the next safe point. The next owner waits until the
 // hosts are released.
 func TestRolloutIsTakenOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -635,7 +635,7 @@ func TestRolloutKillsAndRequests(t *testing.T) {
 	})
 }
 
-// A rollout that was canceled while no process drove it does no further step.
+// A rollout that was canceled while no process ran it does no further step.
 func TestRolloutIsCanceledWhileDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
@@ -716,7 +716,7 @@ func TestRolloutWaitsForHeldHost(t *testing.T) {
 	}
 }
 
-// A host that another run drives for hours is no failure, also if it cannot be planned meanwhile.
+// A host that another run runs for hours is no failure, also if it cannot be planned meanwhile.
 // The rollout waits for the host until somebody cancels the rollout.
 func TestRolloutWaitsForAnotherRun(t *testing.T) {
 	for name, c := range map[string]struct {

@@ -42,7 +42,7 @@ type Status struct {
 }
 
 // Load returns the state of a rollout, from its records and requests. Disruptions and the result of
-// Health are missing, because only the driver knows them. An unknown rollout, and a deleted one
+// Health are missing, because only the owner knows them. An unknown rollout, and a deleted one
 // that has ended, are [lifecycle.NotFound]. A run that is not a rollout is [lifecycle.Invalid].
 func Load(ctx context.Context, j journal.Journal, id string) (Status, error) {
 	s, err := loadStatus(ctx, j, id)
@@ -98,7 +98,7 @@ func statusFromRecords(records []journal.Record, asked []journal.Request) (Statu
 			continue
 		}
 		s.Hosts.applyControlRequest(req, index)
-		if at, ok := findHostToSkip(req, index); ok && s.Hosts.Hosts[at].canSkip() { // the next driver records that
+		if at, ok := findHostToSkip(req, index); ok && s.Hosts.Hosts[at].canSkip() { // the next owner records that
 			skip := journal.Record{Outcome: lifecycle.OutcomeSkipped, Message: "skipped " + formatActorAndReason(req)}
 			s.Hosts.Hosts[at].markEnded(skip, req.Time)
 		}
@@ -176,7 +176,7 @@ func (s *State) replayRecords(records []journal.Record) {
 		case rec.Type == journal.RecordResult && rec.Step == "":
 			s.Halted = rec.Message
 		case rec.Type == journal.RecordResume, rec.Type == journal.RecordEnd:
-			s.WasDriven = rec.Type == journal.RecordResume
+			s.WasOwned = rec.Type == journal.RecordResume
 			s.clearBlockers()
 		case rec.Type == journal.RecordWait && rec.Step == "":
 			s.Blocker = rec.Message
@@ -340,7 +340,7 @@ func (s *State) applyControlRequest(req journal.Request, index map[string]int) b
 	return true
 }
 
-// CheckNotStopped returns a [lifecycle.Canceled] error if no process may drive the rollout: see
+// CheckNotStopped returns a [lifecycle.Canceled] error if no process may run the rollout: see
 // [Control.Stop].
 func (s *State) CheckNotStopped() error {
 	if s.Stopped && s.Canceled == "" {

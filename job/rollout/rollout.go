@@ -77,11 +77,11 @@ type Rollout struct {
 	// IsOutAfterRun tells a preview whether a host is unavailable once its run has succeeded, as it
 	// is after a drain, and is not after a repair. Default: the host stays as it was.
 	IsOutAfterRun func(host string) bool
-	// CheckDriver returns an error for a host that this process must not work on, such as its own
-	// machine, and does no I/O. The rollout finishes all hosts that need not wait for that host. It
-	// then stops with that error, and stays open for another process. Default: this process may
-	// work on all hosts.
-	CheckDriver func(host string) error
+	// CheckCanExecute returns an error for a host that this process must not work on, such as its
+	// own machine, and does no I/O. The rollout finishes all hosts that need not wait for that
+	// host. It then stops with that error, and stays open for another process. Default: this
+	// process may work on all hosts.
+	CheckCanExecute func(host string) error
 	// Planner restores the steps of a host's interrupted run. Without Planner, an interrupted run
 	// keeps the rollout open.
 	Planner lifecycle.Planner

@@ -145,7 +145,7 @@ func getKeysAtomically(ctx context.Context, c *clientv3.Client, keys ...string) 
 	return kvs, nil
 }
 
-// checkCanAcquire refuses a target that is driven or has another open run, and a run of another
+// checkCanAcquire refuses a target that is run or has another open run, and a run of another
 // target.
 func (j *Journal) checkCanAcquire(ctx context.Context, c *clientv3.Client, l *heldLock, now lockState) error {
 	if now.targetNonce != "" {
@@ -172,7 +172,7 @@ func (j *Journal) checkCanAcquire(ctx context.Context, c *clientv3.Client, l *he
 	return nil
 }
 
-// buildLockOps returns the writes that make l the driver.
+// buildLockOps returns the writes that make l the owner.
 func (j *Journal) buildLockOps(l *heldLock, session clientv3.LeaseID) ([]clientv3.Op, error) {
 	last, err := encodeValue(storedTarget{journal.Version, l.Lease})
 	ops := []clientv3.Op{
@@ -220,8 +220,8 @@ func (j *Journal) CheckLease(ctx context.Context, lease journal.Lease) error {
 	return lifecycle.Wrap(err, contract.TargetNameIfValid(lease.Target))
 }
 
-// Driver implements [journal.Journal] with a quorum read.
-func (j *Journal) Driver(ctx context.Context, run string) (owner string, err error) {
+// Owner implements [journal.Journal] with a quorum read.
+func (j *Journal) Owner(ctx context.Context, run string) (owner string, err error) {
 	if err := cmp.Or(lifecycle.CheckRunID(run), ctx.Err()); err != nil {
 		return "", lifecycle.Wrap(err, "")
 	}

@@ -19,7 +19,7 @@
 //	by-target/<target>/<run>    a copy of head
 //	by-kind/<kind>/<order>      a copy of head, for the kind, each prefix of it, and ""
 //	live/open/<run>             the summary of an open run, written with each record
-//	live/target/<target>        the driver's nonce, on the etcd lease of its process
+//	live/target/<target>        the owner's nonce, on the etcd lease of its process
 //	live/run/<run>              the same nonce
 //	target/<target>             the last run, owner and epoch; never removed
 //	hostkey/<node>              SSH host keys, one a line, not as JSON
@@ -27,7 +27,7 @@
 // # Fencing
 //
 // Each Append is one transaction, which requires that live/target/<target> still has the nonce of
-// the driver. So a controller that was paused or cut off, and has lost its etcd lease, writes
+// the owner. So a controller that was paused or cut off, and has lost its etcd lease, writes
 // nothing. Writes can be repeated: the journal recognizes its own write after a lost answer.
 //
 // # Errors

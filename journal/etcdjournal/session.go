@@ -114,7 +114,7 @@ func cmpKeyExists(key string) clientv3.Cmp {
 	return clientv3.Compare(clientv3.CreateRevision(key), ">", 0)
 }
 
-// deleteOwnLockOp deletes a key, unless another driver has it by now.
+// deleteOwnLockOp deletes a key, unless another owner has it by now.
 func deleteOwnLockOp(nonce, key string) clientv3.Op {
 	return clientv3.OpTxn([]clientv3.Cmp{cmpValueIsNonce(key, nonce)}, []clientv3.Op{clientv3.OpDelete(key)}, nil)
 }

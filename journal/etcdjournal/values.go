@@ -19,7 +19,7 @@ import (
 type storedSummary struct {
 	Version int                `json:"v"`
 	Head    journal.RunSummary `json:"head"`
-	Lock    string             `json:"lock"` // the target that the run's drivers acquire
+	Lock    string             `json:"lock"` // the target that the run's owners acquire
 }
 
 // storedTarget is the last lease of a target.

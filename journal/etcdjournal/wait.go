@@ -52,7 +52,7 @@ func (j *Journal) countKeys(ctx context.Context, prefix string) (version, revisi
 	return resp.Count, resp.Header.Revision, nil
 }
 
-// computeKeysChecksum returns a checksum of the open runs and their drivers, which serves as their
+// computeKeysChecksum returns a checksum of the open runs and their owners, which serves as their
 // version.
 func (j *Journal) computeKeysChecksum(ctx context.Context, prefix string) (version, revision int64, err error) {
 	resp, err := j.getWithRetry(ctx, prefix, clientv3.WithPrefix(), clientv3.WithKeysOnly())

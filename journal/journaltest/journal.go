@@ -58,8 +58,8 @@ func Run(run func(name string, f func(TB)), start func(TB) Store) {
 		{"refused attempts lock nothing", (*journalSuite).testRefusedAcquireLocksNothing},
 		{"crash", (*journalSuite).testTakeoverAfterCrash},
 		{"expired lease", (*journalSuite).testExpiredLease},
-		{"driver", (*journalSuite).testDriver},
-		{"asking for the driver disturbs no lease", (*journalSuite).testDriverDisturbsNoLease},
+		{"owner", (*journalSuite).testOwner},
+		{"asking for the owner disturbs no lease", (*journalSuite).testOwnerDisturbsNoLease},
 		{"reopen", (*journalSuite).testRecordsSurviveReopen},
 		{"canceled context", (*journalSuite).testCanceledContext},
 		{"concurrent appends", (*journalSuite).testConcurrentAppends},
@@ -276,7 +276,7 @@ func (s *journalSuite) testOneTargetPerRun() {
 	lease := s.mustAcquire(j, target, "r1", alice)
 	s.appendAndExpect(j, lease, newPlanRecord(target))
 	if _, err := s.store.Open().Acquire(s.ctx, "ncn-w002", "r1", bob); err == nil {
-		s.Errorf("run r1 got two drivers, by two targets")
+		s.Errorf("run r1 got two owners, by two targets")
 	}
 	s.requireNoError(j.Release(s.ctx, lease))
 	_, err := j.Acquire(s.ctx, "ncn-w002", "r1", bob)
@@ -363,7 +363,7 @@ func (s *journalSuite) testRefusedAcquireLocksNothing() {
 			continue
 		}
 		if err != nil {
-			s.Errorf("Acquire was refused although the target has no driver: %v", err)
+			s.Errorf("Acquire was refused although the target has no owner: %v", err)
 			break
 		}
 		s.requireNoError(j.Release(s.ctx, lease))
@@ -505,7 +505,7 @@ func (s *journalSuite) testConcurrentAcquires() {
 	}
 	wg.Wait()
 	if len(won) != 1 {
-		s.Errorf("%d of %d processes drive %s: %v", len(won), processes, target, won)
+		s.Errorf("%d of %d processes run %s: %v", len(won), processes, target, won)
 	}
 }
 
@@ -614,15 +614,15 @@ func (s *journalSuite) testPrune() {
 	last := newEndRecord(lifecycle.StateDone)
 	last.Time = day(7)
 	s.appendAndExpect(j, open, last)
-	driven := s.mustAcquire(j, target, "w1-third", bob) // continued after its end
-	prune(100)                                          // both are still driven
-	s.requireNoError(j.Release(s.ctx, driven))
+	owned := s.mustAcquire(j, target, "w1-third", bob) // continued after its end
+	prune(100)                                         // both are still run
+	s.requireNoError(j.Release(s.ctx, owned))
 	s.requireNoError(j.Release(s.ctx, open))
 	prune(100, "rollout", "w1-third")
 
 	lease := s.mustAcquire(j, target, "w1-first", alice) // the name is free again
-	if lease.Epoch <= driven.Epoch {
-		s.Errorf("epoch %d after epoch %d", lease.Epoch, driven.Epoch)
+	if lease.Epoch <= owned.Epoch {
+		s.Errorf("epoch %d after epoch %d", lease.Epoch, owned.Epoch)
 	}
 	s.appendAndExpect(j, lease, newPlanRecord(target))
 	s.expectSignals(j, "w1-first", nil)

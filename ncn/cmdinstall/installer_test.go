@@ -123,7 +123,7 @@ func TestOrderIsInTheEnvironment(t *testing.T) {
 	require.Equal(t, "n1|worker|10.0.0.1|u|o1|rocky|9|wwn-1\nserial-a $(b)|wwn-3|/home/op||$NODE|", string(got))
 }
 
-func TestDriverWithoutLeaseRunsNoCommand(t *testing.T) {
+func TestOwnerWithoutLeaseRunsNoCommand(t *testing.T) {
 	file, cfg := filepath.Join(t.TempDir(), "ran"), newConfig("armed")
 	cfg.Arm, cfg.Disarm = []string{"touch", file}, []string{"touch", file}
 	installer := cmdinstall.New(cfg)

@@ -274,7 +274,7 @@ func readRPMInfo(path string) (*rpmInfo, error) {
 }
 
 // withoutFolder leaves only the file's name in an error of the file system. The journal keeps the
-// error, and its readers need not learn the folders of the machine that drives the job.
+// error, and its readers need not learn the folders of the machine that runs the job.
 func withoutFolder(err error) error {
 	if e, ok := errors.AsType[*fs.PathError](err); ok {
 		return &fs.PathError{Op: e.Op, Path: filepath.Base(e.Path), Err: e.Err}

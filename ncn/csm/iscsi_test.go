@@ -201,7 +201,7 @@ func TestKilledRebuildRenewsISCSISessions(t *testing.T) {
 
 					s.OnCall(nil, nil)
 					s.site.Journal = s.Journal().Process("second")
-					require.NoError(t, s.jobs().Drive(t.Context(), "job-1"))
+					require.NoError(t, s.jobs().Execute(t.Context(), "job-1"))
 					s.requireAllLoggedIn()
 				})
 			})
@@ -279,7 +279,7 @@ func TestISCSIClientThatHangsLaterFailsTheRun(t *testing.T) {
 				s.OnCall(nil, nil)
 				client.SetHung(false)
 				require.NoError(t, s.jobs().Continue(t.Context(), "job-1"))
-				require.NoError(t, s.jobs().Drive(t.Context(), "job-1"))
+				require.NoError(t, s.jobs().Execute(t.Context(), "job-1"))
 				s.requireAllLoggedIn()
 			})
 		})
@@ -420,9 +420,9 @@ func TestSessionsAreRenewedAfterAnInstallationWithoutLogout(t *testing.T) {
 			s.Machine("ncn-w002").Reboot()
 			time.Sleep(2 * time.Hour)
 			s.site.Journal = s.Journal().Process("second")
-			require.Error(t, s.jobs().Drive(t.Context(), "job-1"))
+			require.Error(t, s.jobs().Execute(t.Context(), "job-1"))
 			require.NoError(t, s.jobs().Continue(t.Context(), "job-1"))
-			require.NoError(t, s.jobs().Drive(t.Context(), "job-1"))
+			require.NoError(t, s.jobs().Execute(t.Context(), "job-1"))
 		},
 		"the wiped worker is booted by hand": func(t *testing.T, s *iscsiSite) {
 			s.site.NewID = nil

@@ -52,7 +52,7 @@ func (m machine) listPeers(ctx context.Context, role lifecycle.Role) ([]machine,
 	return slices.DeleteFunc(all, func(other machine) bool { return other.Name == m.Name }), err
 }
 
-// run runs a command, unless it changes something and another driver has taken the run over (I6).
+// run runs a command, unless it changes something and another owner has taken the run over (I6).
 func (m machine) run(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 	if m.site.Exec == nil {
 		return lifecycle.Result{}, lifecycle.Invalid.Errorf("Site.Exec is nil; set it")

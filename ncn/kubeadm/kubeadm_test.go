@@ -43,7 +43,7 @@ func TestMasterJoinsAsTheSameNode(t *testing.T) {
 	step := l.mustPlan()
 	require.Contains(t, step.Summary, "--manifest-url-header")
 	require.NotContains(t, l.read("cluster/argv"), "token create")
-	require.NoError(t, drive(t.Context(), step))
+	require.NoError(t, execute(t.Context(), step))
 	l.requireJoined(step)
 
 	config := l.read("cluster/join.json")
@@ -66,7 +66,7 @@ func TestWorkerGetsNoCertificateKey(t *testing.T) {
 	l := newLab(t, lifecycle.Worker)
 	l.setEndpoint("") // only a master needs one
 	step := l.mustPlan()
-	require.NoError(t, drive(t.Context(), step))
+	require.NoError(t, execute(t.Context(), step))
 	l.requireJoined(step)
 	require.NotContains(t, l.read("cluster/join.json"), "controlPlane")
 	require.NotContains(t, l.read("cluster/argv"), "upload-certs")
@@ -82,7 +82,7 @@ func TestDeadMasterGetsItsAddressesFromTheCluster(t *testing.T) {
 	}}}
 	step := l.mustPlan()
 	l.reinstall("second")
-	require.NoError(t, drive(t.Context(), step))
+	require.NoError(t, execute(t.Context(), step))
 	require.Contains(t, l.read("cluster/join.json"), `"advertiseAddress":"10.2.0.3"`)
 	require.Contains(t, l.read("cluster/join.json"), `{"name":"node-ip","value":"10.1.0.3"}`)
 }
@@ -138,14 +138,14 @@ func TestFailedJoinShowsNoSecretsAndIsRepeated(t *testing.T) {
 			l := newLab(t, lifecycle.Master)
 			step := l.mustPlan()
 			l.write("cluster/fail-"+phase, "")
-			err := drive(t.Context(), step)
+			err := execute(t.Context(), step)
 			require.ErrorContains(t, err, "phase "+phase)
 			l.requireNoSecrets(err.Error())
 			require.NotContains(t, l.read("cluster/tokens"), "s3cr3t")
 
 			l.write("n/var/lib/etcd/member/wal", "a member that may vote")
 			l.remove("cluster/fail-" + phase)
-			require.NoError(t, drive(t.Context(), step))
+			require.NoError(t, execute(t.Context(), step))
 			l.requireJoined(step)
 			require.NotEmpty(t, l.read("n/var/lib/etcd/member/wal"))
 		})
@@ -165,7 +165,7 @@ func TestErrorOfTheMasterShowsNoSecrets(t *testing.T) {
 	l.requireNoSecrets(err.Error())
 }
 
-func TestDriverMayDieAfterEachCommand(t *testing.T) {
+func TestOwnerMayDieAfterEachCommand(t *testing.T) {
 	for last, hasDied := 1, true; hasDied; last += sample.Pick(4, 1) {
 		l := newLab(t, lifecycle.Master)
 		step := l.mustPlan()
@@ -178,13 +178,13 @@ func TestDriverMayDieAfterEachCommand(t *testing.T) {
 			}
 			return errors.Join(err, ctx.Err())
 		}
-		err := drive(ctx, step)
+		err := execute(ctx, step)
 		hasDied = count >= last
 		require.Equal(t, hasDied, err != nil, err)
 		die()
 
 		l.intercept = nil
-		require.NoError(t, drive(t.Context(), step), last)
+		require.NoError(t, execute(t.Context(), step), last)
 		l.requireJoined(step)
 		require.Equal(t, 1, l.countJoins(), last)
 	}
@@ -210,7 +210,7 @@ func TestJoinThatOutlivesItsConnectionIsAwaited(t *testing.T) {
 		}
 		return send()
 	}
-	require.NoError(t, drive(t.Context(), step))
+	require.NoError(t, execute(t.Context(), step))
 	l.requireJoined(step)
 	require.Equal(t, 1, l.countJoins())
 }
@@ -226,20 +226,20 @@ func TestJoinWaitsForAMaster(t *testing.T) {
 		}
 		return send()
 	}
-	require.NoError(t, drive(t.Context(), step))
+	require.NoError(t, execute(t.Context(), step))
 	l.requireJoined(step)
 }
 
 func TestRestoredFilesOfKubeadmAreMovedAside(t *testing.T) {
 	l := newLab(t, lifecycle.Master)
 	step := l.mustPlan()
-	require.NoError(t, drive(t.Context(), step))
+	require.NoError(t, execute(t.Context(), step))
 	l.remove("cluster/node")
 	l.write("n/etc/machine-id", "second") // all files are back, with the record of the first join
 	l.write("n/etc/kubernetes/manifests/etcd.yaml", "old")
 	l.write("n/etc/kubernetes/manifests/kube-vip.yaml", "own")
 
-	require.NoError(t, drive(t.Context(), step))
+	require.NoError(t, execute(t.Context(), step))
 	l.requireJoined(step)
 	require.NotContains(t, l.read("cluster/argv"), "--skip-phases")
 	require.Equal(t, "old", l.read("n/var/lib/lifecycle/kubeadm/replaced/etcd.yaml"))
@@ -273,7 +273,7 @@ func TestSystemThatMayServeIsLeftAlone(t *testing.T) {
 				}
 				return send()
 			}
-			err := drive(t.Context(), step)
+			err := execute(t.Context(), step)
 			require.Equal(t, c.succeed, err == nil, err)
 			require.Zero(t, l.countJoins())
 			require.Equal(t, "old", l.read("n/etc/kubernetes/kubelet.conf"))

@@ -151,8 +151,8 @@ func (l *lab) mustPlan() lifecycle.Step {
 	return step
 }
 
-// drive runs a step as a run does.
-func drive(ctx context.Context, step lifecycle.Step) error {
+// execute runs a step as a run does.
+func execute(ctx context.Context, step lifecycle.Step) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	if done, err := step.Done(ctx); done || err != nil {

@@ -286,7 +286,7 @@ func judgeRequest(t terms, m message) ([]string, error) {
 func (d *director) beginIfAdmitted(ctx context.Context, run, secret string) (*order, error) {
 	o, err := readOrder(ctx, d.reader, run)
 	if err == nil && o.secret == secret && o.isAdmitted(time.Now()) {
-		if isCanceled, err := d.isCanceled(ctx, o); err != nil || isCanceled { // the driver may not know yet
+		if isCanceled, err := d.isCanceled(ctx, o); err != nil || isCanceled { // the owner may not know yet
 			return o, err
 		}
 		o, err = d.report(ctx, run, event{Type: eventBegun, Secret: secret})

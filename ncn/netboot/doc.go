@@ -16,7 +16,7 @@ package netboot
 
 // Source files:
 //
-//	installer.go listen.go    the driver's side: Check, Arm, Admit, Status, Disarm; the process's own listener
+//	installer.go listen.go    the owner's side: Check, Arm, Admit, Status, Disarm; the process's own listener
 //	order.go addresses.go     orders in the journal; finding an order by an address
 //	director.go disks.go      the public endpoints; matching the disks
 //	templates.go guard.sh     the shipped files

@@ -117,7 +117,7 @@ func (s *site) inRun(o ncn.Order, step func(ctx context.Context)) {
 	}), engine.WithJournal(s.cfg.Journal)))
 }
 
-// inAbandonedRun is inRun with a driver that stops afterwards, and leaves the run open.
+// inAbandonedRun is inRun with an owner that stops afterwards, and leaves the run open.
 func (s *site) inAbandonedRun(o ncn.Order, step func(ctx context.Context)) {
 	s.t.Helper()
 	ctx, stop := context.WithCancel(s.t.Context())

@@ -136,7 +136,7 @@ func New(cfg Config) *Installer {
 	directed.Director = i.director
 	i.server = bootsrv.New(directed)
 	i.listener = &listener{addr: cfg.Listen, baseURL: directed.BaseURL, server: i.server, journal: cfg.Journal}
-	i.record = newAppendFunc(cfg.Journal, "the run's driver", eventArm, eventAdmit, eventDisarm)
+	i.record = newAppendFunc(cfg.Journal, "the run's owner", eventArm, eventAdmit, eventDisarm)
 	return i
 }
 
@@ -420,8 +420,8 @@ func explainMissingRun(err error, run string) error {
 func (*Installer) Asks() bool { return true }
 
 // Admit lets the installer that has asked begin. The admission lapses after two minutes, when the
-// job is canceled, and when the run changes its driver or begins to end. Until then the installer
-// may begin, even if the driver has died. A further call renews the admission.
+// job is canceled, and when the run changes its owner or begins to end. Until then the installer
+// may begin, even if the owner has died. A further call renews the admission.
 func (i *Installer) Admit(ctx context.Context, o ncn.Order) error {
 	return lifecycle.Wrap(i.admit(ctx, o), o.Node.Name)
 }

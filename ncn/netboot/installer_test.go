@@ -22,22 +22,22 @@ import (
 
 func TestInstallationGoesThroughAnyController(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		driver, o := newSite(t), newOrder("r1")
-		s := driver.otherController()
-		must(t, driver.Check(t.Context(), o))
+		owner, o := newSite(t), newOrder("r1")
+		s := owner.otherController()
+		must(t, owner.Check(t.Context(), o))
 		el := o
 		el.Image = &ncn.ImageRef{Path: "el", Version: "9"}
-		must(t, driver.Check(t.Context(), el))
+		must(t, owner.Check(t.Context(), el))
 		s.wantDiskBoot()
 		s.wantStatus(http.StatusForbidden, "/kickstart/debian-12.linux", "")
-		before := driver.wantStage("")
-		driver.inRun(o, func(ctx context.Context) {
-			must(t, driver.Arm(ctx, o))
-			if driver.wantStage(ncn.InstallArmed).Fetched != before.Fetched {
+		before := owner.wantStage("")
+		owner.inRun(o, func(ctx context.Context) {
+			must(t, owner.Arm(ctx, o))
+			if owner.wantStage(ncn.InstallArmed).Fetched != before.Fetched {
 				t.Error("Arm has changed Fetched")
 			}
 			identity := s.boot()
-			if driver.wantStage(ncn.InstallArmed).Fetched == before.Fetched {
+			if owner.wantStage(ncn.InstallArmed).Fetched == before.Fetched {
 				t.Error("the boot has not changed Fetched")
 			}
 			if script := s.wantStatus(http.StatusOK, "/kickstart/debian.ipxe", ""); !strings.Contains(script,
@@ -46,21 +46,21 @@ func TestInstallationGoesThroughAnyController(t *testing.T) {
 			}
 			s.wantStatus(http.StatusOK, "/boot/fai/debian.tar", "")
 			s.wantStatus(http.StatusServiceUnavailable, "/boot/begin", identity+rightMachine)
-			driver.wantStage(ncn.InstallAsking)
+			owner.wantStage(ncn.InstallAsking)
 			s.wantDiskBoot()
 
-			must(t, driver.Admit(ctx, o))
+			must(t, owner.Admit(ctx, o))
 			want := "order r1\nimage-path debian\nimage-version 12\nerase /dev/sdb\nauthorized-key " + loginKey + "\n"
 			for _, server := range []*site{s, s.otherController()} { // the first answer may get lost
 				if got := server.wantStatus(http.StatusOK, "/boot/begin", identity+rightMachine); got != want {
 					t.Errorf("got the answer %q, want %q", got, want)
 				}
 			}
-			driver.wantStage(ncn.InstallBegun)
+			owner.wantStage(ncn.InstallBegun)
 			s.wantStatus(http.StatusOK, "/kickstart/debian-12.base.tar.zst", "")
 
 			s.wantStatus(http.StatusOK, "/boot/done", identity+"hostkey "+hostKey+" root@n1\n")
-			if keys := driver.wantStage(ncn.InstallDone).HostKeys; !slices.Equal(keys, []string{hostKey}) {
+			if keys := owner.wantStage(ncn.InstallDone).HostKeys; !slices.Equal(keys, []string{hostKey}) {
 				t.Errorf("got the host keys %q", keys)
 			}
 			s.wantDiskBoot()
@@ -282,7 +282,7 @@ func (s *site) resume(o ncn.Order, step func(context.Context)) error {
 	return engine.Resume(s.t.Context(), o.ID, planner, engine.WithJournal(s.cfg.Journal))
 }
 
-func TestAdmissionOfADeadDriverLapses(t *testing.T) {
+func TestAdmissionOfADeadOwnerLapses(t *testing.T) {
 	for name, isResumed := range map[string]bool{"later": false, "resumed at once": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -397,7 +397,7 @@ func TestNewOrderReplacesAHangingInstallation(t *testing.T) {
 	})
 }
 
-func TestPublicHandlerCannotSendTheDriversEvents(t *testing.T) {
+func TestPublicHandlerCannotSendTheOwnersEvents(t *testing.T) {
 	scenario(t, func(ctx context.Context, t *testing.T, s *site, _ ncn.Order) {
 		for _, e := range []eventType{eventArm, eventAdmit, eventDisarm, journal.ActionCancel} {
 			_, err := s.director.report(ctx, "r1", event{Type: e})

@@ -22,8 +22,9 @@ const (
 	probeTimeout  = 10 * time.Second
 )
 
-// listener serves at Config.Listen. The first process that drives a run gets the port, and answers
-// for all processes with the same journal. The others try again at each call, and so take over.
+// listener serves at Config.Listen. The first process that executes a run gets the port, and
+// answers for all processes with the same journal. The others try again at each call, and so take
+// over.
 type listener struct {
 	addr, baseURL string // an empty addr turns the listener off
 	server        *bootsrv.Server

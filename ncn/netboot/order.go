@@ -28,7 +28,7 @@ const (
 
 type eventType string
 
-// The events of the driver.
+// The events of the owner.
 const (
 	eventArm    eventType = "arm"
 	eventAdmit  eventType = "admit"
@@ -90,7 +90,7 @@ type order struct {
 	// These fields come from the run's records.
 	rev         int64 // of the last record
 	runHasEnded bool  // since the order was armed; a retry does not revive the order
-	handoverRev int64 // of the last record at which the run changed its driver, or began to end
+	handoverRev int64 // of the last record at which the run changed its owner, or began to end
 }
 
 func (o *order) isArmed() bool { return o.stage == ncn.InstallArmed || o.stage == ncn.InstallAsking }
@@ -98,7 +98,7 @@ func (o *order) isArmed() bool { return o.stage == ncn.InstallArmed || o.stage =
 // isLive reports whether the node gets files.
 func (o *order) isLive() bool { return o.isArmed() || o.mayWrite() }
 
-// isAdmitted reports whether the run's present driver has admitted the order a short while ago.
+// isAdmitted reports whether the run's present owner has admitted the order a short while ago.
 func (o *order) isAdmitted(now time.Time) bool {
 	isRecent := now.Sub(o.admit.Time).Abs() < admissionLifetime
 	return o.stage == ncn.InstallAsking && isRecent && o.admit.Rev >= o.handoverRev

@@ -29,14 +29,14 @@ func TestStorm(t *testing.T) {
 	} else {
 		must(t, probe.Close())
 	}
-	driver := newSite(t, func(c *Config) { c.Journal = journal.NewDir(t.TempDir()) })
-	listenAt(freeAddr(t))(&driver.cfg)
-	server := driver.otherController()
+	owner := newSite(t, func(c *Config) { c.Journal = journal.NewDir(t.TempDir()) })
+	listenAt(freeAddr(t))(&owner.cfg)
+	server := owner.otherController()
 	must(t, server.listener.listen(t.Context()))
 
 	nodes := make([]*stormNode, *stormNodes)
 	for i := range nodes {
-		nodes[i] = startStormNode(t, driver, i)
+		nodes[i] = startStormNode(t, owner, i)
 	}
 	forAll := func(do func(n *stormNode) error) time.Duration {
 		var all sync.WaitGroup
@@ -56,12 +56,12 @@ func TestStorm(t *testing.T) {
 		took := forAll(func(n *stormNode) error { return n.ask(t.Context(), url, body, want) })
 		t.Logf("netboot: %s: the last of %d nodes has its answer after %v", name, len(nodes), took)
 	}
-	forAll(func(n *stormNode) error { return driver.Arm(<-n.run, n.order) })
+	forAll(func(n *stormNode) error { return owner.Arm(<-n.run, n.order) })
 	ask("ticket", "/boot/ipxe", "", http.StatusOK)
 	ask("boot script", "/kickstart/debian.ipxe", "", http.StatusOK)
 	ask("FAI's configuration", "/boot/fai/debian.tar", "", http.StatusOK)
 	ask("first begin", "/boot/begin", rightMachine, http.StatusServiceUnavailable)
-	forAll(func(n *stormNode) error { return driver.Admit(<-n.run, n.order) })
+	forAll(func(n *stormNode) error { return owner.Admit(<-n.run, n.order) })
 	ask("admitted begin", "/boot/begin", rightMachine, http.StatusOK)
 	ask("done", "/boot/done", "hostkey "+hostKey, http.StatusOK)
 }

@@ -149,7 +149,7 @@ func (p *process) runJob(spec ncn.Spec) error {
 	return p.jobs.Run(p.ctx, spec, job.WithID(p.site.NewID()))
 }
 
-// sendRequest runs a server for one request. That server also drives the jobs that others have left
+// sendRequest runs a server for one request. That server also runs the jobs that others have left
 // in its journal, and is shut down in their midst.
 func (p *process) sendRequest(spec ncn.Spec) error {
 	authorize := func(*http.Request) (api.Caller, error) {

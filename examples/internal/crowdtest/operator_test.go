@@ -48,8 +48,8 @@ func (w *world) followAdvice() {
 
 // endOpenJobs continues or cancels the interrupted jobs, all at once.
 func (o operator) endOpenJobs() {
-	var drivers sync.WaitGroup
-	defer drivers.Wait()
+	var owners sync.WaitGroup
+	defer owners.Wait()
 	for _, p := range o.programs {
 		open, err := p.jobs.List(p.ctx, job.Filter{Open: true})
 		require.NoError(o.t, err)
@@ -57,7 +57,7 @@ func (o operator) endOpenJobs() {
 			if o.dice.oneIn(3) {
 				_ = p.tell("cancel "+s.ID, func() error { return p.jobs.Cancel(p.ctx, s.ID, "test") })
 			}
-			drivers.Go(func() { _ = p.tell("drive "+s.ID, func() error { return p.jobs.Drive(p.ctx, s.ID) }) })
+			owners.Go(func() { _ = p.tell("run "+s.ID, func() error { return p.jobs.Execute(p.ctx, s.ID) }) })
 			time.Sleep(o.dice.upTo(time.Second))
 		}
 	}
@@ -165,7 +165,7 @@ func (o operator) continueJob(id string) bool {
 		}
 		o.continued[id]++
 		o.count("repairs: continued jobs")
-		_ = p.tell("continue "+id, func() error { return p.jobs.Drive(p.ctx, id) })
+		_ = p.tell("continue "+id, func() error { return p.jobs.Execute(p.ctx, id) })
 		return true
 	}
 	return false

@@ -61,7 +61,7 @@ func (p *process) repairAsAdvised(node string, want ncn.Op) {
 	time.Sleep(5 * time.Minute)
 }
 
-func TestNodeThatADeadDriverLeftOffHasRepairs(t *testing.T) {
+func TestNodeThatADeadOwnerLeftOffHasRepairs(t *testing.T) {
 	play(t, func(t *testing.T, first, second *process) {
 		first.runUntil(stepid.PowerOn, ncn.OpReboot, "ncn-w001")
 		second.repairAsAdvised("ncn-w001", ncn.OpPowerOn)
@@ -107,7 +107,7 @@ func TestResumedDrainTakesItsTurnAgain(t *testing.T) {
 		require.Error(t, ncn.Drain(first.ctx, first.site.Host("ncn-w001"), ncn.WithID("drain")))
 		second.runUntil(stepid.WaitHealthy, ncn.OpReboot, "ncn-s001")
 		third := first.w.start("third", 0)
-		require.ErrorIs(t, third.jobs.Drive(third.ctx, "drain"), lifecycle.Incomplete)
+		require.ErrorIs(t, third.jobs.Execute(third.ctx, "drain"), lifecycle.Incomplete)
 		third.repairAsAdvised("ncn-s001", ncn.OpUnlock)
 	})
 }
@@ -139,7 +139,7 @@ func TestStorageNodeWithStoppedCephIsAdvisedARebuild(t *testing.T) {
 	})
 }
 
-func TestDisplacedDriverDoesNotCordonAReturnedNode(t *testing.T) {
+func TestDisplacedOwnerDoesNotCordonAReturnedNode(t *testing.T) {
 	play(t, func(t *testing.T, first, second *process) {
 		var isInProof, isReturned, hasAPIAgain atomic.Bool
 		first.w.cluster.OnCall(func(call fakes.Call) error {

@@ -124,7 +124,7 @@ func (w *world) addScripts() {
 }
 
 // limitOf knows the limit of a job by its ID, which begins with the name of its submitter. Another
-// driver of the job applies its own default.
+// owner of the job applies its own default.
 func (w *world) limitOf(by lifecycle.Execution) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -265,7 +265,7 @@ func FuzzRequest(f *testing.F) {
 		req := httptest.NewRequest(route.Method, "/", strings.NewReader(body))
 		req.URL.Path = pathValue.ReplaceAllLiteralString(route.Path, name)
 		req.Header.Set("Authorization", "Bearer "+token)
-		req.Header.Set("Prefer", "respond-async") // nobody drives the jobs here
+		req.Header.Set("Prefer", "respond-async") // nobody runs the jobs here
 		i.log.Reset()
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, req)

@@ -262,7 +262,7 @@ func TestSessionDetailHidesSignatures(t *testing.T) {
 	require.NotContains(t, string(text), "canary")
 }
 
-func TestLibraryDrivesJobsOfTheServer(t *testing.T) {
+func TestLibraryExecutesJobsOfTheServer(t *testing.T) {
 	i := newIssuer(t)
 	c := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 2})
 	n := c.Site()
@@ -274,7 +274,7 @@ func TestLibraryDrivesJobsOfTheServer(t *testing.T) {
 	req.Header.Set("Prefer", "respond-async")
 	server.Handler().ServeHTTP(w, req)
 	require.Equal(t, 202, w.Code, "%s", w.Body)
-	require.NoError(t, job.New(n.Journal, ncn.Kind(n)).Drive(t.Context(), path.Base(w.Header().Get("Location"))))
+	require.NoError(t, job.New(n.Journal, ncn.Kind(n)).Execute(t.Context(), path.Base(w.Header().Get("Location"))))
 	_, err := backup.Latest(t.Context(), n.Backups, "ncn-w001")
 	require.NoError(t, err)
 }

@@ -26,7 +26,7 @@ type JobSummary struct {
 	Activity  string                `json:"activity"`         // see [job.Status]
 	Paused    string                `json:"paused,omitempty"` // by whom and why
 	Actor     string                `json:"actor,omitempty"`
-	Driver    string                `json:"driver,omitempty"` // missing if no process drives the job
+	Owner     string                `json:"owner,omitempty"` // missing if no process runs the job
 	Began     time.Time             `json:"began"`
 	FirstHost string                `json:"firstHost,omitempty"`
 	Counts    map[job.HostState]int `json:"counts"` // of hosts, by state; the phases of the job count too
@@ -80,7 +80,7 @@ func (s *Server) listJobSummaries(c *apiCall, _ none) (JobSummaries, error) {
 	for _, j := range all {
 		summary := JobSummary{
 			ID: j.ID, Operation: j.Operation, State: j.State, Paused: j.Paused, Actor: j.Actor,
-			Activity: j.Activity, Driver: j.Driver, Began: j.Began, Counts: map[job.HostState]int{},
+			Activity: j.Activity, Owner: j.Owner, Began: j.Began, Counts: map[job.HostState]int{},
 		}
 		for _, h := range withoutJobPhases(j.Hosts) {
 			summary.FirstHost = cmp.Or(summary.FirstHost, h.Name)

@@ -21,7 +21,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// serveJobs drives the jobs until the test ends.
+// serveJobs runs the jobs until the test ends.
 func (e embeddedServer) serveJobs(t *testing.T) {
 	var serving sync.WaitGroup
 	serving.Go(func() { assert.NoError(t, e.Serve(t.Context())) })
@@ -94,7 +94,7 @@ func TestRunReportsWaitReasonAndFailure(t *testing.T) {
 		at := slices.IndexFunc(steps, func(s api.StepProgress) bool { return s.Current })
 		require.Equal(t, "action-flash", steps[at].ID)
 		assert.Equal(t, "the firmware: 40% are written", steps[at].WaitsFor)
-		assert.NotEmpty(t, getJSON[api.JobSummaries](t, e, "/jobs").Jobs[0].Driver)
+		assert.NotEmpty(t, getJSON[api.JobSummaries](t, e, "/jobs").Jobs[0].Owner)
 		for _, path := range []string{run, "/v1/maintenance/" + id + "/detail"} {
 			assert.NotContains(t, string(getJSON[json.RawMessage](t, e, path)), "canary")
 		}

@@ -30,7 +30,7 @@ type StepProgress struct {
 	Ended   time.Time         `json:"ended,omitzero"`
 	Output  string            `json:"output,omitempty"` // the error or a remark, and the kept output
 	// WaitsFor tells what the current step waits for, and why. It is missing while no process
-	// drives the run.
+	// executes the run.
 	WaitsFor string `json:"waitsFor,omitempty"`
 }
 
@@ -48,7 +48,7 @@ func (s *Server) getRunProgress(c *apiCall, _ none) (RunProgress, error) {
 	if journal.IsJob(run.Kind) {
 		return RunProgress{}, unknown
 	}
-	driver, err := s.Site.Journal.Driver(c.Context(), id)
+	owner, err := s.Site.Journal.Owner(c.Context(), id)
 	if err != nil {
 		return RunProgress{}, err
 	}
@@ -56,7 +56,7 @@ func (s *Server) getRunProgress(c *apiCall, _ none) (RunProgress, error) {
 	starts := findStepStartTimes(records)
 	for _, step := range run.Steps {
 		p := StepProgress{ID: step.ID, Summary: step.Summary, Effect: step.Effect, Help: step.Help, Label: step.Label()}
-		if driver == "" {
+		if owner == "" {
 			step.Blocker = ""
 		}
 		switch {

@@ -2,7 +2,7 @@
 // and bodies of the APIs that the library replaces.
 //
 //	s := api.New(api.Config{Site: site, Jobs: jobs, Authorize: authorize, BasePath: "/lifecycle"})
-//	go s.Serve(ctx) // drives the jobs
+//	go s.Serve(ctx) // runs the jobs
 //	mux.Handle("/lifecycle/", http.StripPrefix("/lifecycle", s.Handler()))
 //
 // The package imports no transport: the caller brings the site, and an [Authorizer].
@@ -75,7 +75,7 @@ func (s *Server) contracts() []contract {
 // lacksKind reports whether Jobs lacks the kind that an API needs.
 func (s *Server) lacksKind(c contract) bool { return c.Kind != nil && !s.Jobs.SupportsKind(c.Kind) }
 
-// Serve drives all jobs of the site until ctx ends, also those that other programs created.
+// Serve runs all jobs of the site until ctx ends, also those that other programs created.
 func (s *Server) Serve(ctx context.Context) error {
 	return s.Jobs.Serve(ctx)
 }

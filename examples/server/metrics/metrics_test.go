@@ -137,7 +137,7 @@ func TestLockNamesItsJobAndItsDebts(t *testing.T) {
 		jobs, began := job.New(site.Journal, ncn.Kind(site)), time.Now()
 		id, err := jobs.Submit(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}})
 		require.NoError(t, err)
-		require.Error(t, jobs.Drive(t.Context(), id))
+		require.Error(t, jobs.Execute(t.Context(), id))
 		time.Sleep(time.Hour)
 		values := scrapeMetrics(t, metrics.New(site, jobs, nil))
 		assert.InDelta(t, began.Unix(), values["maintenance_lock_start_time_seconds "+id+" ncn-w001 reboot worker failed"], 60)

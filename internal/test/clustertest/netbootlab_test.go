@@ -165,9 +165,9 @@ func (l *netbootLab) powerOn(disks ...disk) {
 		"-device", "virtio-rng-pci", "-device", "virtio-scsi-pci",
 	}
 	for port, d := range disks {
-		device := fmt.Sprintf("scsi-hd,drive=disk%d,scsi-id=%[1]d,serial=%s,wwn=%s", port, d.serial, d.wwn)
+		device := fmt.Sprintf("scsi-hd,run=disk%d,scsi-id=%[1]d,serial=%s,wwn=%s", port, d.serial, d.wwn)
 		if d.isNVMe {
-			device = fmt.Sprintf("nvme,drive=disk%d,serial=%s", port, d.serial)
+			device = fmt.Sprintf("nvme,run=disk%d,serial=%s", port, d.serial)
 		}
 		if d.isBootable && !l.isUEFI {
 			device += fmt.Sprint(",bootindex=", 2+port)
@@ -178,12 +178,12 @@ func (l *netbootLab) powerOn(disks ...disk) {
 	l.n1.machine = l.startProcess(l.test, "qemu-system-x86_64", append(args, l.hardware...)...)
 }
 
-// waitForConsole fails if the driver ends first. The driver may be nil.
-func (l *netbootLab) waitForConsole(t *testing.T, driver *process, text string) {
+// waitForConsole fails if the owner ends first. The owner may be nil.
+func (l *netbootLab) waitForConsole(t *testing.T, owner *process, text string) {
 	t.Helper()
 	l.waitFor(t, text, func() bool {
 		require.False(t, l.n1.machine.hasEnded(), "QEMU has ended")
-		require.False(t, driver != nil && driver.hasEnded(), "ncnctl has ended")
+		require.False(t, owner != nil && owner.hasEnded(), "ncnctl has ended")
 		return strings.Contains(readFile(t, l.n1.machine.log), text)
 	})
 }

@@ -326,11 +326,11 @@ func (l *netbootLab) requireReinstalled(t *testing.T, old workerState) {
 }
 
 // waitForRestart returns between the old system and the installer.
-func (l *netbootLab) waitForRestart(t *testing.T, driver *process) {
+func (l *netbootLab) waitForRestart(t *testing.T, owner *process) {
 	count := func() int { return strings.Count(readFile(t, l.n1.machine.log), restarting) }
 	before := count()
 	l.waitFor(t, "the restart", func() bool {
-		require.False(t, driver.hasEnded(), "ncnctl has ended")
+		require.False(t, owner.hasEnded(), "ncnctl has ended")
 		return count() > before
 	})
 }

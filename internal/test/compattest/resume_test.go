@@ -290,7 +290,7 @@ func testResume(t *testing.T, s scenario, archive string) {
 	ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
 	defer cancel()
 	jobs := newService(c, journal.NewDir(stored), "second")
-	require.NoError(t, jobs.Drive(ctx, jobID))
+	require.NoError(t, jobs.Execute(ctx, jobID))
 	status, err := jobs.Get(ctx, jobID)
 	require.NoError(t, err)
 	for _, host := range status.Hosts {

@@ -56,7 +56,7 @@ func TestControllers(t *testing.T) {
 	})
 }
 
-// testTakeovers rebuilds one worker undisturbed, and 30 while their drivers are killed 10 times and
+// testTakeovers rebuilds one worker undisturbed, and 30 while their owners are killed 10 times and
 // paused 10 times, at moments that are spread over a run.
 func testTakeovers(c *controllers) {
 	c.awaitDone(c.submitRebuild(0, workerName(1)))
@@ -69,18 +69,18 @@ func testTakeovers(c *controllers) {
 		// The kill loses the answer to any call, and meets the other job anywhere.
 		moment := c.holdAt(killed, after, func(fakes.Call) bool { return true })
 		ids := []string{c.submitRebuild(i%3, killed), c.submitRebuild((i+1)%3, bystander)}
-		driver, delay := c.replaceDriver(killed, moment, syscall.SIGKILL)
-		c.startServer(driver)
+		owner, delay := c.replaceOwner(killed, moment, syscall.SIGKILL)
+		c.startServer(owner)
 		c.awaitDone(ids...)
 		took = append(took, delay)
 
-		// The paused driver wakes up with an old answer, while its successor works. Nothing can
+		// The paused owner wakes up with an old answer, while its successor works. Nothing can
 		// fence a pause between the check of the lease and a command, so the pause comes during a
 		// read.
 		moment = c.holdAt(paused, after, isUnfencedRead)
 		id := c.submitRebuild(i%3, paused)
-		driver, delay = c.replaceDriver(paused, moment, syscall.SIGSTOP)
-		require.NoError(c, c.servers[driver].cmd.Process.Signal(syscall.SIGCONT))
+		owner, delay = c.replaceOwner(paused, moment, syscall.SIGSTOP)
+		require.NoError(c, c.servers[owner].cmd.Process.Signal(syscall.SIGCONT))
 		c.awaitDone(id)
 		took = append(took, delay)
 	}
@@ -116,9 +116,9 @@ func testAdmissionAndLostQuorum(c *controllers) {
 
 	release := c.awaitHold(moment)
 	for i := range c.servers {
-		c.waitUntil("each server to name the driver", func() bool { // a stall can change the driver
+		c.waitUntil("each server to name the owner", func() bool { // a stall can change the owner
 			owner := c.findRun(shared).Owner
-			return c.getJobStatus(i, id).Driver == owner
+			return c.getJobStatus(i, id).Owner == owner
 		})
 	}
 	for _, name := range []string{"etcd-1", "etcd-2"} {
@@ -371,9 +371,9 @@ func (c *controllers) awaitHold(h *hold) (release func()) {
 	return func() { close(h.released) }
 }
 
-// replaceDriver sends a signal to the server that drives a host, and returns that server and the
+// replaceOwner sends a signal to the server that runs a host, and returns that server and the
 // time until another one has resumed the run.
-func (c *controllers) replaceDriver(host string, moment *hold, signal syscall.Signal) (server int, took time.Duration) {
+func (c *controllers) replaceOwner(host string, moment *hold, signal syscall.Signal) (server int, took time.Duration) {
 	release := c.awaitHold(moment)
 	run := c.findRun(host)
 	server = slices.IndexFunc(c.servers[:], func(p *process) bool {

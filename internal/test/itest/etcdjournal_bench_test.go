@@ -74,7 +74,7 @@ func TestEtcdJournalCost(t *testing.T) {
 		id, err = jobs.Submit(ctx, idleSpec{hostNames(*benchHosts)})
 		return err
 	})
-	measure("drive the job", func() error { return jobs.Drive(ctx, id) })
+	measure("run the job", func() error { return jobs.Execute(ctx, id) })
 	measure("get the job", func() error { _, err := jobs.Get(ctx, id); return err })
 	for what, q := range map[string]journal.Query{
 		"open runs": {Open: true}, "one host": {Target: "nid000001"}, "the newest 20 runs": {Limit: 20}, "all runs": {},

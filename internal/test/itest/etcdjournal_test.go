@@ -65,7 +65,7 @@ func (e *etcdNodes) newClient(t *testing.T) *clientv3.Client {
 	return c
 }
 
-// expireLease ends the etcd lease of the process that drives a target. An empty target means the
+// expireLease ends the etcd lease of the process that runs a target. An empty target means the
 // only one.
 func (e *etcdNodes) expireLease(t *testing.T, cfg etcdjournal.Config, target string) {
 	t.Helper()
@@ -81,7 +81,7 @@ func (e *etcdNodes) expireLease(t *testing.T, cfg etcdjournal.Config, target str
 	require.NoError(t, err)
 }
 
-// waitUnlocked waits until no target of a journal has a driver.
+// waitUnlocked waits until no target of a journal has an owner.
 func (e *etcdNodes) waitUnlocked(t *testing.T, cfg etcdjournal.Config) {
 	t.Helper()
 	c := e.newClient(t)

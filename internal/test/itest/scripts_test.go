@@ -333,10 +333,10 @@ func TestScriptBackupReports(t *testing.T) {
 	require.Contains(t, string(out.Stderr), ": File shrank by ")
 }
 
-// wipeDriver is what a driver says to a node, here to this machine. No disk is ever named, and the
+// wipeRunner is what an owner says to a node, here to this machine. No disk is ever named, and the
 // machine's identity, which is compared first, cannot be the one that is given: nothing would be
 // erased even if the script were wrong.
-type wipeDriver struct {
+type wipeRunner struct {
 	s   *sshd
 	r   *sshrun.Runner
 	run string
@@ -348,9 +348,9 @@ const (
 	notThisMachine = "identity " + identityFile + "\nxname x0c0s0b0n0-itest\nuuid none\nboot none\ndigest none\n"
 )
 
-func newWipe(t *testing.T, lines ...string) *wipeDriver {
+func newWipe(t *testing.T, lines ...string) *wipeRunner {
 	t.Helper()
-	w := &wipeDriver{s: startSSHD(t, lines...)} // goes no further where there is an /etc/cray/xname
+	w := &wipeRunner{s: startSSHD(t, lines...)} // goes no further where there is an /etc/cray/xname
 	w.r = w.s.newRunner(t)
 	random := make([]byte, 8)
 	_, _ = rand.Read(random)
@@ -364,22 +364,22 @@ func newWipe(t *testing.T, lines ...string) *wipeDriver {
 	return w
 }
 
-// startWipe asks for the wipe as the driver of that epoch, and returns the answer.
-func (w *wipeDriver) startWipe(t *testing.T, epoch string) string {
+// startWipe asks for the wipe as the owner of that epoch, and returns the answer.
+func (w *wipeRunner) startWipe(t *testing.T, epoch string) string {
 	t.Helper()
 	cmd := scriptCommand(t, "ncn.wipe-start", w.run, epoch)
 	cmd.Stdin = strings.NewReader(notThisMachine)
 	return strings.TrimSpace(string(mustRun(t, w.r, w.s, cmd).Stdout))
 }
 
-func (w *wipeDriver) readStatus(t *testing.T) string {
+func (w *wipeRunner) readStatus(t *testing.T) string {
 	t.Helper()
 	return string(mustRun(t, w.r, w.s, scriptCommand(t, "ncn.wipe-status", w.run, identityFile)).Stdout)
 }
 
 // requireRefused waits until the process on the node has ended, and requires that it refused this
 // machine's xname.
-func (w *wipeDriver) requireRefused(t *testing.T) string {
+func (w *wipeRunner) requireRefused(t *testing.T) string {
 	t.Helper()
 	var seen string
 	waitUntil(t, "the process on the node has ended", func() bool {
@@ -393,7 +393,7 @@ func (w *wipeDriver) requireRefused(t *testing.T) string {
 }
 
 // A wipe of another machine than this refuses before it looks at a disk; it leaves a token, so that
-// a second one does nothing; and a driver that was overtaken is told so.
+// a second one does nothing; and an owner that was overtaken is told so.
 func TestScriptWipeRefuses(t *testing.T) {
 	w := newWipe(t)
 	require.Regexp(t, "^xname \nuuid .*\nboot "+bootID(t)+"\nabsent\n$", w.readStatus(t))
@@ -413,7 +413,7 @@ func TestScriptWipeRefuses(t *testing.T) {
 }
 
 // Of several simultaneous processes, one takes the token (I5), and reads the list that came with
-// it: not that of a driver who is still sending his own (I3). A mkdir that waits holds the first
+// it: not that of an owner who is still sending his own (I3). A mkdir that waits holds the first
 // process where it has not taken the token.
 func TestScriptWipeConcurrently(t *testing.T) {
 	bin := t.TempDir()
@@ -443,7 +443,7 @@ exec /bin/mkdir "$@"
 	}()
 	_, err := io.WriteString(held, "xname x9")
 	require.NoError(t, err)
-	waitUntil(t, "the second driver has found no token, and stores its list", func() bool {
+	waitUntil(t, "the second owner has found no token, and stores its list", func() bool {
 		files, _ := filepath.Glob(w.dir + "/*")
 		return slices.ContainsFunc(files, func(file string) bool {
 			text, _ := os.ReadFile(file)

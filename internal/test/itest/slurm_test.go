@@ -24,7 +24,7 @@ import (
 )
 
 // TestUpgradeUnderSlurm upgrades 6 nodes, 3 at a time, while jobs run. One node never comes back;
-// slurmctld is killed twice, and the process that drives the session ten times.
+// slurmctld is killed twice, and the process that runs the session ten times.
 func TestUpgradeUnderSlurm(t *testing.T) {
 	t.Parallel()
 	began := time.Now()

@@ -529,7 +529,7 @@ func TestWipeBehindACutConnection(t *testing.T) {
 		for _, pid := range n.listChildren(t) {
 			n.killChild(t, pid)
 		}
-		waitUntil(t, "the driver is back, and looks", func() bool { return n.countLogins(t) > accepted })
+		waitUntil(t, "the owner is back, and looks", func() bool { return n.countLogins(t) > accepted })
 	}
 	require.Empty(t, failed)
 	require.NoError(t, os.Remove(n.imagePath("hold")))

@@ -9,7 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// RunPaused calls do in a step whose driver has just lost its lease, and returns the error of do.
+// RunPaused calls do in a step whose owner has just lost its lease, and returns the error of do.
 func RunPaused(ctx context.Context, do func(context.Context) error) (err error) {
 	old := journal.NewMemory().Process("old")
 	step := lifecycle.Step{ID: "send", Effect: lifecycle.OneShot, Do: func(ctx context.Context) error {

@@ -128,7 +128,7 @@ var knownBugs = []knownBug{
 			onIntent(w, "power-off", func() {
 				w.Journal().OnAppend(nil)
 				first.ExpireLeases()
-				_ = newJobs(w.Site(), second).Drive(t.Context(), jobID)
+				_ = newJobs(w.Site(), second).Execute(t.Context(), jobID)
 			})
 			_ = newJobs(w.Site(), first).Run(t.Context(), rebuildSpec(), job.WithID(jobID))
 		}},
@@ -317,7 +317,7 @@ func continueJob(ctx context.Context, jobs *job.Service, id string) error {
 	if err := jobs.Continue(ctx, id); err != nil {
 		return err
 	}
-	return jobs.Drive(ctx, id)
+	return jobs.Execute(ctx, id)
 }
 
 // addSingleReplicaPod adds a StatefulSet of one pod, on the node, and returns the pod.
@@ -391,7 +391,7 @@ func runKilledRebuild(t *testing.T, w *fakes.Cluster, f func(fakes.Call) bool, m
 	require.Error(t, newJobs(w.Site(), first).Run(ctx, rebuildSpec(), job.WithID(jobID)))
 	w.OnCall(nil, nil)
 	meanwhile()
-	_ = newJobs(w.Site(), w.Journal().Process("second")).Drive(t.Context(), jobID)
+	_ = newJobs(w.Site(), w.Journal().Process("second")).Execute(t.Context(), jobID)
 }
 
 func (e knownBug) findViolations(t *testing.T, name string) (list []fakes.Violation) {

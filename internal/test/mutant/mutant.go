@@ -3,7 +3,7 @@
 // bug is a patch in the directory bugs, and names the invariant that it breaks:
 //
 //	if mutant.On("no-fence") {
-//		return nil // as if this driver could not have been replaced
+//		return nil // as if this owner could not have been replaced
 //	}
 //
 // `make mutants` applies all patches to copies of the sources, which `go test -overlay` compiles

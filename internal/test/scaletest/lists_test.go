@@ -127,12 +127,12 @@ func (f *countedSite) preview(t *testing.T) {
 	require.NoError(t, cmp.Or(err, p.Err()))
 }
 
-// drive counts only the lists after the job's submission.
-func (f *countedSite) drive(t *testing.T, spec ncn.Spec) {
+// execute counts only the lists after the job's submission.
+func (f *countedSite) execute(t *testing.T, spec ncn.Spec) {
 	_, err := f.jobs.Submit(t.Context(), spec, job.WithID("counted"))
 	require.NoError(t, err)
 	f.api.nodeLists.Store(0)
-	require.NoError(t, f.jobs.Drive(t.Context(), "counted"))
+	require.NoError(t, f.jobs.Execute(t.Context(), "counted"))
 }
 
 func (f *countedSite) assertLists(t *testing.T, most int) {
@@ -161,7 +161,7 @@ func TestJobListsAllNodesOnceForEachStart(t *testing.T) {
 		if s.site == bareSite || s.op == ncn.OpUpgrade { // a slot is free while the master runs
 			spec.Policy.MaxConcurrent = 2
 		}
-		f.drive(t, spec)
+		f.execute(t, spec)
 		most := len(spec.Hosts)
 		if s.site == csmSite && s.op.Erases() {
 			most++ // all workers pull the images of Nexus before it moves
@@ -203,7 +203,7 @@ func TestWaitingJobReadsOnlyTheUnavailableNodes(t *testing.T) {
 			k.Uncordon(f.workers[5])
 		})
 		began := time.Now()
-		f.drive(t, f.newSpec(f.workers[:2]))
+		f.execute(t, f.newSpec(f.workers[:2]))
 		assert.Greater(t, time.Since(began), 15*time.Minute)
 		f.assertLists(t, 2+2)
 	})
@@ -235,7 +235,7 @@ func TestTurnAfterAWaitCountsNewCordons(t *testing.T) {
 		}
 		time.AfterFunc(3*time.Minute, func() { f.cluster.Kubernetes().Cordon(f.workers[5], "ops") })
 		time.Sleep(time.Minute)
-		f.drive(t, f.newSpec(f.workers[2:4]))
+		f.execute(t, f.newSpec(f.workers[2:4]))
 		f.assertLists(t, 2+2)
 	})
 }
@@ -246,7 +246,7 @@ func countPods(t *testing.T, s scene, workers, hosts int) (inPreview, inJob floa
 	f.addPods(t)
 	f.preview(t)
 	inPreview = float64(f.api.pods.Swap(0)) / float64(workers)
-	f.drive(t, f.newSpec(f.workers[:hosts]))
+	f.execute(t, f.newSpec(f.workers[:hosts]))
 	return inPreview, float64(f.api.pods.Load()) / float64(hosts)
 }
 

@@ -169,9 +169,9 @@ func (j gatedJournal) CheckLease(ctx context.Context, lease journal.Lease) error
 	})
 }
 
-func (j gatedJournal) Driver(ctx context.Context, run string) (owner string, err error) {
-	err = j.callWhenReleased(ctx, "driver", "", run, "", "", func() error {
-		owner, err = j.p.mem.Driver(ctx, run)
+func (j gatedJournal) Owner(ctx context.Context, run string) (owner string, err error) {
+	err = j.callWhenReleased(ctx, "owner", "", run, "", "", func() error {
+		owner, err = j.p.mem.Owner(ctx, run)
 		return err
 	})
 	return owner, err

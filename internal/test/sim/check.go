@@ -55,7 +55,7 @@ func (s *simulator) checkFinalState() {
 		case strings.Contains(strings.ReplaceAll(status.Message, "panicked: "+injectedPanic, ""), "panicked: "):
 			s.addViolation("panic", "run %s of %s ended %s: %s", id, status.Target, status.State, status.Message)
 		case status.State == lifecycle.StateOpen:
-			s.addViolation("I12", "run %s of %s is still open, and no controller drives it: %s", id, status.Target,
+			s.addViolation("I12", "run %s of %s is still open, and no controller runs it: %s", id, status.Target,
 				s.describeStalledRun(id))
 		case status.State != lifecycle.StateDone && status.Message == "":
 			s.addViolation("I11", "run %s of %s ended %s without a message", id, status.Target, status.State)

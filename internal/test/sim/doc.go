@@ -17,7 +17,7 @@
 //
 // Work is the main function of a controller. The simulator starts Work in a [Process] with its own
 // transports, journal and clock. The simulator can kill the process at any call, and then restart
-// it, like a supervisor. So Work must drive the open jobs in the journal, like [Rebuilds]. Each
+// it, like a supervisor. So Work must run the open jobs in the journal, like [Rebuilds]. Each
 // call to the cluster or the journal waits at a gate until the simulator lets the call pass.
 // Between calls, the program runs normally, in a bubble of testing/synctest, where hours take
 // milliseconds.

@@ -82,7 +82,7 @@ func (w *nodeModel) sendDecision(r request) (request, error) {
 			return err
 		}
 		w.sent[r.id] = r
-		return p.jobs.Drive(p.ctx, r.id)
+		return p.jobs.Execute(p.ctx, r.id)
 	})
 }
 

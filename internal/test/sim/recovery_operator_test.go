@@ -172,7 +172,7 @@ func (w *recoveryModel) continueJob(r request) error {
 		if err := p.jobs.Continue(p.ctx, r.id); err != nil {
 			return err
 		}
-		return p.jobs.Drive(p.ctx, r.id)
+		return p.jobs.Execute(p.ctx, r.id)
 	})
 }
 
@@ -390,7 +390,7 @@ func (w *recoveryModel) finishOpenRun(id string, cancels bool) {
 		if err := p.jobs.Cancel(p.ctx, id, "test"); err != nil {
 			return err
 		}
-		return p.jobs.Drive(p.ctx, id)
+		return p.jobs.Execute(p.ctx, id)
 	})
 }
 

@@ -45,7 +45,7 @@ type operatorProcess struct {
 
 	mu     sync.Mutex
 	fault  fault
-	job    string // that the process has driven
+	job    string // that the process has run
 	first  string // the first node that has run a step
 	step   string // that the fault hits
 	fired  bool

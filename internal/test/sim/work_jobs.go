@@ -37,7 +37,7 @@ func Rebuilds(width int, spec ncn.Spec) Work {
 }
 
 // Rollout returns a [Work] that rebuilds every worker of the layout as one job under the policy,
-// and drives the job until it has ended. The spec is as for [Rebuilds].
+// and runs the job until it has ended. The spec is as for [Rebuilds].
 func Rollout(policy rollout.Policy, spec ncn.Spec) Work {
 	spec.Policy = policy
 	return func(ctx context.Context, p *Process) error {
@@ -45,7 +45,7 @@ func Rollout(policy rollout.Policy, spec ncn.Spec) Work {
 	}
 }
 
-// Upgrade returns a [Work] that upgrades every node of the layout as a job, and drives the job
+// Upgrade returns a [Work] that upgrades every node of the layout as a job, and runs the job
 // until it has ended. The Work sets Op, Hosts and Role of the spec. A failed upgrade is continued a
 // few times, as by an operator.
 func Upgrade(spec ncn.Spec) Work {
@@ -77,7 +77,7 @@ func (p *Process) newJobService() *job.Service {
 	return jobs
 }
 
-// runJob submits a job unless it exists, and drives the job until it has ended. shouldContinue is
+// runJob submits a job unless it exists, and runs the job until it has ended. shouldContinue is
 // asked after a failure or a cancellation.
 func (p *Process) runJob(
 	ctx context.Context,
@@ -95,7 +95,7 @@ func (p *Process) runJob(
 			}
 		case err != nil:
 		case status.State == lifecycle.StateOpen:
-			err = jobs.Drive(ctx, id)
+			err = jobs.Execute(ctx, id)
 		case status.State == lifecycle.StateDone || !shouldContinue(status):
 			return nil
 		default:

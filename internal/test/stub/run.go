@@ -31,7 +31,7 @@ func (r *Run) Context(ctx context.Context) context.Context {
 	execution := lifecycle.Execution{Run: RunID, Epoch: 1, Begun: r.Begun, Resumed: r.Resumed}
 	ctx = context.WithValue(ctx, runenv.ExecutionKey{}, execution)
 	ctx = context.WithValue(ctx, runenv.DryRunKey{}, r.Dry)
-	return context.WithValue(ctx, runenv.DriverKey{}, runenv.Driver(driver{r}))
+	return context.WithValue(ctx, runenv.ExecutorKey{}, runenv.Executor(executor{r}))
 }
 
 // Step calls Done, Precondition and Do in the order of the engine. A dry run leaves out Do.
@@ -73,18 +73,18 @@ func (c *Calls) Next() error {
 	return nil
 }
 
-type driver struct{ *Run }
+type executor struct{ *Run }
 
-func (d driver) CheckLease(context.Context) error { return d.LeaseErr }
+func (d executor) CheckLease(context.Context) error { return d.LeaseErr }
 
-func (d driver) SafePoint(context.Context) error {
+func (d executor) SafePoint(context.Context) error {
 	if d.Canceled {
 		return lifecycle.Canceled
 	}
 	return nil
 }
 
-func (d driver) LastRecord(step string) journal.Record {
+func (d executor) LastRecord(step string) journal.Record {
 	switch {
 	case slices.Contains(d.Done, step):
 		return journal.Record{Type: journal.RecordResult, Outcome: lifecycle.OutcomeDone}
@@ -96,13 +96,13 @@ func (d driver) LastRecord(step string) journal.Record {
 	return journal.Record{}
 }
 
-func (d driver) StepBegan(step string) bool {
+func (d executor) StepBegan(step string) bool {
 	return d.LastRecord(step).Type != "" && d.Failed[step] != lifecycle.Precondition
 }
 
-func (d driver) NotifyWaiting(_, _ string) {}
+func (d executor) NotifyWaiting(_, _ string) {}
 
-func (d driver) SetStepMessage(text string, isWarning bool) {
+func (d executor) SetStepMessage(text string, isWarning bool) {
 	d.Message = text
 	d.Warned = isWarning
 }

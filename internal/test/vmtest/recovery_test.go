@@ -38,7 +38,7 @@ func (l *lab) rollBackBrokenImage() {
 	id, err := jobs.Submit(ctx, spec)
 	require.NoError(l.t, err)
 	ended := make(chan error, 1)
-	go func() { ended <- jobs.Drive(ctx, id) }()
+	go func() { ended <- jobs.Execute(ctx, id) }()
 	l.waitUntil("the new image fails", func() bool {
 		console, _ := os.ReadFile(filepath.Join(l.vm.dir, "console.log"))
 		return len(ended) > 0 || strings.Contains(string(console), "FAILED: the image does not mount")

@@ -197,7 +197,7 @@ func (l *lab) resetWhileErasing() {
 	require.NoError(l.t, err)
 	require.Len(l.t, all, 1)
 	require.NoError(l.t, jobs.Continue(l.ctx, all[0].ID))
-	require.NoError(l.t, jobs.Drive(l.ctx, all[0].ID))
+	require.NoError(l.t, jobs.Execute(l.ctx, all[0].ID))
 	l.requireRebuilt(before)
 }
 
@@ -226,7 +226,7 @@ func (l *lab) cutWhileErasing() {
 	l.requireRebuilt(before)
 }
 
-// killedWhileErasing ends the process that drives the job, as far as the cluster can tell, right
+// killedWhileErasing ends the process that runs the job, as far as the cluster can tell, right
 // after the erasing began.
 func (l *lab) killedWhileErasing() {
 	before := l.runShell(layout)
@@ -249,11 +249,11 @@ func (l *lab) killedWhileErasing() {
 	id, err := newJobService(&doomed).Submit(ctx, l.newRebuildSpec())
 	require.NoError(l.t, err)
 	l.OnCall(nil, killed)
-	require.Error(l.t, newJobService(&doomed).Drive(ctx, id))
+	require.Error(l.t, newJobService(&doomed).Execute(ctx, id))
 	l.OnCall(nil, nil)
 	require.True(l.t, dead.Load())
 
-	require.NoError(l.t, newJobService(l.site).Drive(l.ctx, id))
+	require.NoError(l.t, newJobService(l.site).Execute(l.ctx, id))
 	l.requireRebuilt(before)
 }
 

@@ -6,15 +6,15 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// LockedByOwnerError refuses a resource that owner drives for run.
+// LockedByOwnerError refuses a resource that owner runs for run.
 func LockedByOwnerError(resource, run, owner string) error {
 	held := &lifecycle.LockedError{Resource: resource, Run: run, Owner: owner}
 	return lifecycle.Conflict.Errorf("%w: wait for that process to end, or cancel its run", held)
 }
 
-// UnfinishedRunError refuses a target that has another, unfinished run, last driven by owner.
+// UnfinishedRunError refuses a target that has another, unfinished run, last run by owner.
 func UnfinishedRunError(target, run, owner string) error {
-	held := &lifecycle.LockedError{Resource: target, Run: run, Owner: cmp.Or(owner, "an unknown driver")}
+	held := &lifecycle.LockedError{Resource: target, Run: run, Owner: cmp.Or(owner, "an unknown owner")}
 	return lifecycle.Conflict.Errorf("%w, which is unfinished: resume or cancel that run first", held)
 }
 
@@ -22,7 +22,7 @@ func UnfinishedRunError(target, run, owner string) error {
 func LeaseLostError(run string, epoch int64) error {
 	return lifecycle.Conflict.Errorf(
 		"the lease of run %s (epoch %d) is not valid: it was released or superseded, or another journal "+
-			"issued it; nothing was written: stop, and resume the run to drive it again", run, epoch)
+			"issued it; nothing was written: stop, and resume the run to run it again", run, epoch)
 }
 
 // TargetMismatchError refuses a second target for a run.

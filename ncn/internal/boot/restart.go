@@ -75,8 +75,8 @@ type Restart struct {
 	powerOn       powerOnLog
 }
 
-// preShutdownState is the state of the node right before this driver turned it off, because the
-// node may have rebooted since planning. A driver that takes the run over after the power-on knows
+// preShutdownState is the state of the node right before this owner turned it off, because the
+// node may have rebooted since planning. An owner that takes the run over after the power-on knows
 // only the facts of the plan.
 type preShutdownState struct {
 	uuid, boot string
@@ -290,7 +290,7 @@ func (c cancelableController) Do(ctx context.Context, bmc power.BMC, a power.Act
 	return step.TryDisruption(ctx, func() error { return c.Controller.Do(ctx, bmc, a) })
 }
 
-// powerOnLog counts the commands of this driver for a network boot.
+// powerOnLog counts the commands of this owner for a network boot.
 type powerOnLog struct{ sent, denied int }
 
 type loggingController struct {
@@ -308,7 +308,7 @@ func (c loggingController) Do(ctx context.Context, bmc power.BMC, a power.Action
 }
 
 // WasPowerOnDenied reports whether the step "power-on" has failed without any effect. A resumed run
-// cannot tell: an earlier driver may have sent a command.
+// cannot tell: an earlier owner may have sent a command.
 func (r *Restart) WasPowerOnDenied(ctx context.Context) bool {
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	return !e.Resumed && r.powerOn.sent > 0 && r.powerOn.denied == r.powerOn.sent && step.AnyFailed(ctx, stepid.PowerOn)

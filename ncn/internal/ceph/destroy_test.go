@@ -21,7 +21,7 @@ func TestOnlyPlannedOSDsAreDrained(t *testing.T) {
 		{"another boot", reports("boot later"), refused, ""},
 		{"a dead node", all(silentAtPlanning, silent), passes, out},
 		{"a dead node answers", all(silentAtPlanning, skipFaults), refused, ""},
-		{"another driver has the run", func(w *world) { w.run.LeaseErr = lifecycle.Conflict }, lifecycle.Conflict, ""},
+		{"another owner has the run", func(w *world) { w.run.LeaseErr = lifecycle.Conflict }, lifecycle.Conflict, ""},
 		{"the data never move", busy, lifecycle.Timeout, out},
 		{"the wait is canceled", all(busy, canceled), lifecycle.Canceled, out},
 		{"a lost OSD", lost, passes, ""},

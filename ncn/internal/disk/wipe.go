@@ -125,7 +125,7 @@ func (w Wiper) wipeDisks(ctx context.Context) error {
 	return w.startAndWait(ctx, WipeToken(ctx), w.buildScriptInput(digest, w.Selection.WipeTargets))
 }
 
-// WipeToken identifies the run's wipe on the node, so that a later driver of the run finds it.
+// WipeToken identifies the run's wipe on the node, so that a later owner of the run finds it.
 func WipeToken(ctx context.Context) string {
 	return step.RunID(ctx)
 }
@@ -150,7 +150,7 @@ func (w Wiper) startAndWait(ctx context.Context, token, input string) error {
 	case "started", "already":
 	case "stale":
 		return lifecycle.Conflict.Errorf(
-			"a later driver of this run has marked the node; leave the node to that driver")
+			"a later owner of this run has marked the node; leave the node to that owner")
 	default:
 		return lifecycle.Unknown.Errorf("the node answered %q", answer)
 	}
@@ -257,8 +257,8 @@ func (w Wiper) isWiped(ctx context.Context) (bool, error) {
 
 // waitForReliableStatus retries until the node answers, because the wipe may continue after a
 // connection broke. If the step had begun, the token must be missing in two consecutive polls,
-// because the start command may still be in transit. Before the second poll, a new driver makes the
-// node refuse the commands of earlier drivers, which could otherwise arrive after the run has
+// because the start command may still be in transit. Before the second poll, a new owner makes the
+// node refuse the commands of earlier owners, which could otherwise arrive after the run has
 // ended.
 func (w Wiper) waitForReliableStatus(ctx context.Context, token string) (l wipeStatus, err error) {
 	e, _ := lifecycle.ExecutionFrom(ctx)

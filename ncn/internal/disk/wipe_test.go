@@ -143,7 +143,7 @@ func TestOutcomesOfAWipe(t *testing.T) {
 	}{
 		{"done", polls(absent, absent, erasing, erasing, done), ""},
 		{"started before", replies{startScript: {"already"}}, ""},
-		{"later driver", replies{startScript: {"stale"}}, lifecycle.Conflict},
+		{"later owner", replies{startScript: {"stale"}}, lifecycle.Conflict},
 		{"odd answer", replies{startScript: {"oops"}}, unknown},
 		{"not started", replies{startScript: {silent}}, silent},
 		{"refused", polls(planned + "refused\n"), refused},
@@ -193,7 +193,7 @@ func TestWipeIsFoundInsteadOfRepeated(t *testing.T) {
 		{name: "another machine", replies: polls(stranger, stranger, done), want: lifecycle.Conflict},
 		{name: "start in transit", run: begun, replies: polls(absent, done), isWiped: true},
 		{name: "start lost", run: begun, replies: polls(absent)},
-		{name: "start of an earlier driver lost", run: interrupted, replies: fence(""), fences: 1},
+		{name: "start of an earlier owner lost", run: interrupted, replies: fence(""), fences: 1},
 		{name: "reply to the fence lost", run: interrupted, replies: fence(unknown, ""), fences: 2},
 		{name: "fence fails", run: interrupted, replies: fence(refused), fences: 1, want: refused},
 		{name: "rebooted with a blank disk", run: interrupted, replies: afterReboot(bare), isWiped: true},

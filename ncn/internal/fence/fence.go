@@ -1,5 +1,5 @@
-// Package fence wraps transports whose targets cannot detect an old driver. Right before each
-// write, the wrapper checks the run's lease (I6). So a driver that was paused and replaced in the
+// Package fence wraps transports whose targets cannot detect an old owner. Right before each
+// write, the wrapper checks the run's lease (I6). So an owner that was paused and replaced in the
 // meantime changes nothing when it continues.
 package fence
 
@@ -59,8 +59,8 @@ func (f fencedStore) Put(ctx context.Context, key string, r io.Reader) error {
 	return f.Store.Put(ctx, key, ReaderWithLeaseCheck(ctx, r))
 }
 
-// fencedReader returns an error when its driver was replaced in the meantime. It checks at the end
-// of the stream, so that an object is not stored, and once per second, so that a driver that
+// fencedReader returns an error when its owner was replaced in the meantime. It checks at the end
+// of the stream, so that an object is not stored, and once per second, so that an owner that
 // continues in the middle soon stops.
 type fencedReader struct {
 	ctx       context.Context

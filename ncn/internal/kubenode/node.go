@@ -137,7 +137,7 @@ func (n Node) replace(ctx context.Context) error {
 	}
 	opts := n.kubeOptions(kube.WithTimeout(step.SettleTimeout), kube.WithPowerOffProof(n.IsOff))
 	if n.isPlanned(now) {
-		// This driver may have other rights than the planner.
+		// This owner may have other rights than the planner.
 		if err := n.CheckMayRecreate(ctx); errors.Is(err, lifecycle.Denied) {
 			return err
 		}

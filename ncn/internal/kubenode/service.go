@@ -276,7 +276,7 @@ func (s Service) KeepOut(ctx context.Context) error {
 	return s.change(ctx, step.SettleTimeout, s.cordonAndTaint)
 }
 
-// TryTaint makes one attempt to put the taint back, for a driver that stops during the proof.
+// TryTaint makes one attempt to put the taint back, for an owner that stops during the proof.
 func (s Service) TryTaint(ctx context.Context) {
 	_ = s.tryChange(ctx, s.taint) // the cordon stays in any case
 }

@@ -54,7 +54,7 @@ func (m Machine) addAdviceToError(err error) error {
 	return err
 }
 
-// RunWithLeaseCheck is Run unless another driver has taken the run over (I6).
+// RunWithLeaseCheck is Run unless another owner has taken the run over (I6).
 func (m Machine) RunWithLeaseCheck(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return lifecycle.Result{}, err

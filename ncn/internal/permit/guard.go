@@ -27,7 +27,7 @@ type Facts struct {
 }
 
 // Guard keeps a run from changing a node that another permit or installation has taken over. A
-// Guard serves one driver of one run.
+// Guard serves one owner of one run.
 type Guard struct {
 	Facts
 	Job     string
@@ -43,7 +43,7 @@ type Guard struct {
 
 	newest                       Permit
 	hasCheckedStore, hasSeenNode bool
-	seenAt                       time.Time // when the installation answered this driver after a resume
+	seenAt                       time.Time // when the installation answered this owner after a resume
 	silentSince                  time.Time
 	isOutOfSight                 bool // at the resume, the node was silent, and had not been seen for hours
 }

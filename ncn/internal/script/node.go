@@ -57,7 +57,7 @@ func (a scriptAttempt) wasSignaled() bool {
 	return a.status == statusSIGHUP || a.status == statusSIGTERM
 }
 
-// wasStepInterrupted reports whether an interrupted driver may have sent the script.
+// wasStepInterrupted reports whether an interrupted owner may have sent the script.
 func wasStepInterrupted(ctx context.Context) bool {
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	return e.Begun

@@ -100,16 +100,16 @@ func TestOnlyACheckBeforeTheNextNodeIgnoresTheBudget(t *testing.T) {
 	}
 }
 
-// A check has passed, the driver is interrupted, and the node's health changes meanwhile.
+// A check has passed, the owner is interrupted, and the node's health changes meanwhile.
 func TestCheckIsAskedAgainAfterAnInterruption(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpRebuild} {
 		for _, moment := range []ncn.Moment{ncn.Disruption, ncn.Return} {
 			ownCase(t, fmt.Sprint(op, " ", moment), ownWorker, func(t *testing.T, w *ownWorld) {
 				w.addCheck("health", moment)
 				w.submit(ownSpec(op, ownWorker))
-				w.driveUntil(lifecycle.EventResult, "check-health")
+				w.executeUntil(lifecycle.EventResult, "check-health")
 				w.setFailing("health")
-				require.ErrorIs(t, w.drive(), lifecycle.Timeout)
+				require.ErrorIs(t, w.execute(), lifecycle.Timeout)
 				require.Equal(t, moment == ncn.Return, w.isCordoned(ownWorker))
 				require.Equal(t, moment == ncn.Return, w.countPowerOns() == 1)
 			})

@@ -134,9 +134,9 @@ func TestScriptOutcomes(t *testing.T) {
 					ctx, interrupt := context.WithCancel(t.Context())
 					defer interrupt()
 					sh.afterScript = interrupt
-					require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(w.jobs().Drive(ctx, ownJob)))
+					require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(w.jobs().Execute(ctx, ownJob)))
 				}
-				err := w.drive()
+				err := w.execute()
 				state, step := w.firmwareStep()
 				require.Equal(t, tt.want, state, "%v", err)
 				require.Equal(t, "x", ownReadFile(sh.dir, "runs"))
@@ -187,7 +187,7 @@ func TestScriptThatStillRuns(t *testing.T) {
 		}
 		interrupt()
 	}()
-	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(w.jobs().Drive(ctx, ownJob)))
+	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(w.jobs().Execute(ctx, ownJob)))
 	w.site.Observer = func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventWait && e.Step == "action-firmware" {
 			assert.NoError(t, os.WriteFile(filepath.Join(sh.dir, "go"), nil, 0o600))
@@ -195,7 +195,7 @@ func TestScriptThatStillRuns(t *testing.T) {
 	}
 	within, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	require.NoError(t, w.jobs().Drive(within, ownJob))
+	require.NoError(t, w.jobs().Execute(within, ownJob))
 	require.Equal(t, "it's begun\n", ownReadFile(sh.dir, "log"))
 }
 
@@ -339,7 +339,7 @@ func TestScriptOnTheController(t *testing.T) {
 	}
 }
 
-// The driver dies after the intent is recorded, and the script has no status.
+// The owner dies after the intent is recorded, and the script has no status.
 func TestInterruptedScriptOnTheControllerIsNotRepeatedBlindly(t *testing.T) {
 	for check, want := range map[string]job.HostState{"": job.HostUnknown, "test -e log": job.HostDone} {
 		ownCase(t, "check "+check, ownWorker, func(t *testing.T, w *ownWorld) {
@@ -360,10 +360,10 @@ func TestInterruptedScriptOnTheControllerIsNotRepeatedBlindly(t *testing.T) {
 				}
 				return nil
 			})
-			require.Error(t, job.New(first, ncn.Kind(&site)).Drive(ctx, ownJob))
+			require.Error(t, job.New(first, ncn.Kind(&site)).Execute(ctx, ownJob))
 			w.Journal().OnAppend(nil)
 
-			err := w.drive()
+			err := w.execute()
 			state, _ := w.firmwareStep()
 			require.Equal(t, want, state, "%v", err)
 			require.Equal(t, "x", ownReadFile(dir, "log"))
@@ -392,7 +392,7 @@ func TestPausedControllerRunsNoScript(t *testing.T) {
 					if action == "cancel" {
 						require.NoError(t, w.jobs().Cancel(t.Context(), ownJob, "a mistake"))
 					}
-					assert.NotEqual(t, lifecycle.StateOpen, lifecycle.StateOf(w.drive()))
+					assert.NotEqual(t, lifecycle.StateOpen, lifecycle.StateOf(w.execute()))
 					assert.Len(t, w.takeNotes(), wantRuns, "by the successor")
 				}
 				site.Exec = rig.ExecFunc(
@@ -406,7 +406,7 @@ func TestPausedControllerRunsNoScript(t *testing.T) {
 						}
 						return w.site.Exec.Run(ctx, n, c)
 					})
-				err := job.New(first, ncn.Kind(&site)).Drive(t.Context(), ownJob)
+				err := job.New(first, ncn.Kind(&site)).Execute(t.Context(), ownJob)
 				require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 				require.Greater(t, passed, pause)
 				require.Empty(t, w.takeNotes())

@@ -111,7 +111,7 @@ func TestContinuedRebuildLeavesAVolumeInServiceAlone(t *testing.T) {
 		"accept": func(p *rig.NodeFixture, id string) error {
 			spec := rig.RebuildOf(p.Name).WithConsent(rig.Accepting(p.Name, "in-use"))
 			require.NoError(p.T, p.NewJobs().Update(p.T.Context(), id, spec))
-			return p.NewJobs().Drive(p.T.Context(), id)
+			return p.NewJobs().Execute(p.T.Context(), id)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -19,7 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// versionScene is the rebuild "j", which versions of one program drive in turn.
+// versionScene is the rebuild "j", which versions of one program run in turn.
 type versionScene struct {
 	*testing.T
 	cluster *fakes.Cluster
@@ -86,7 +86,7 @@ func (s *versionScene) interruptAt(step string, jobs *job.Service) {
 
 func (s *versionScene) cancel(jobs *job.Service) {
 	require.NoError(s, jobs.Cancel(s.Context(), "j", "new version"))
-	err := jobs.Drive(s.Context(), "j")
+	err := jobs.Execute(s.Context(), "j")
 	require.Equal(s, lifecycle.StateCanceled, lifecycle.StateOf(err), err)
 	states, err := s.cluster.Site().NodeStates(s.Context(), s.spec.Hosts...)
 	require.NoError(s, err)
@@ -94,8 +94,8 @@ func (s *versionScene) cancel(jobs *job.Service) {
 }
 
 func (s *versionScene) finish(jobs *job.Service) {
-	require.NoError(s, jobs.CheckDriver(s.Context(), "j"))
-	require.NoError(s, jobs.Drive(s.Context(), "j"))
+	require.NoError(s, jobs.CheckCanExecute(s.Context(), "j"))
+	require.NoError(s, jobs.Execute(s.Context(), "j"))
 	require.Equal(s, 2, s.cluster.Machine(s.spec.Hosts[0]).Generation())
 }
 
@@ -104,22 +104,22 @@ func TestJobCanBeCanceledAfterAnActionGainedAStep(t *testing.T) {
 		playVersions(t, "ncn-w002", func(s *versionScene) {
 			s.interruptAt("boot", s.program("tune", "sysctl"))
 			jobs := s.program("tune", steps)
-			require.Equal(s, steps == "panic", jobs.CheckDriver(s.Context(), "j") != nil)
+			require.Equal(s, steps == "panic", jobs.CheckCanExecute(s.Context(), "j") != nil)
 			s.cancel(jobs)
 			require.Empty(s, s.ran)
 		})
 	}
 }
 
-func TestCheckDriverAgreesWithDrive(t *testing.T) {
+func TestCheckOwnerAgreesWithExecute(t *testing.T) {
 	playVersions(t, "ncn-w002", func(s *versionScene) {
-		// Only the run records an action that the driver adds to the job of another program.
+		// Only the run records an action that the owner adds to the job of another program.
 		plain := job.New(s.cluster.Journal(), ncn.Kind(s.cluster.Site()))
 		_, err := plain.Submit(s.Context(), s.spec, job.WithID("j"))
 		require.NoError(s, err)
 		s.interruptAt("boot", s.program("tune", "sysctl"))
-		require.ErrorIs(s, plain.CheckDriver(s.Context(), "j"), lifecycle.NotFound)
-		require.ErrorIs(s, plain.Drive(s.Context(), "j"), lifecycle.NotFound)
+		require.ErrorIs(s, plain.CheckCanExecute(s.Context(), "j"), lifecycle.NotFound)
+		require.ErrorIs(s, plain.Execute(s.Context(), "j"), lifecycle.NotFound)
 
 		s.finish(s.program("tune", "sysctl limits"))
 		require.Equal(s, []string{"sysctl", "limits"}, s.ran)
@@ -164,7 +164,7 @@ func TestChangedStepsOfAnAction(t *testing.T) {
 				s.interruptAt(tt.interrupted, s.program("tune", tt.before))
 				jobs := s.program("tune", tt.after)
 
-				err := jobs.Drive(s.Context(), "j")
+				err := jobs.Execute(s.Context(), "j")
 
 				require.Equal(s, tt.needsPerson, err != nil, err)
 				require.False(s, lifecycle.KindOf(err).Temporary())
@@ -239,7 +239,7 @@ func TestJobWithUnknownFieldsCanOnlyBeCanceled(t *testing.T) {
 			s.interruptAt("boot", job.New(site.Journal, ncn.Kind(site)))
 			site.Journal = newerJournal{site.Journal, part}
 			jobs := job.New(site.Journal, ncn.Kind(site))
-			require.ErrorIs(s, jobs.Drive(s.Context(), "j"), lifecycle.Invalid)
+			require.ErrorIs(s, jobs.Execute(s.Context(), "j"), lifecycle.Invalid)
 			s.cancel(jobs)
 		})
 	}
@@ -250,7 +250,7 @@ func TestGainedStepThatFailsIsUndoneAndOwed(t *testing.T) {
 		playVersions(t, "ncn-w002", func(s *versionScene) {
 			s.spec.Op = ncn.OpReboot
 			s.interruptAt("boot", s.program("tune", "a undo"))
-			require.ErrorIs(s, s.program("tune", steps).Drive(s.Context(), "j"), lifecycle.Denied)
+			require.ErrorIs(s, s.program("tune", steps).Execute(s.Context(), "j"), lifecycle.Denied)
 			require.Equal(s, strings.Fields(ran), s.ran)
 			require.ErrorIs(s, ncn.Uncordon(s.Context(), s.cluster.Site().Host("ncn-w002")), lifecycle.Precondition)
 		})

@@ -64,7 +64,7 @@ func TestDamagedLockTableReturnsNoFailedNode(t *testing.T) {
 	}
 }
 
-func TestDeletedLockTableAdmitsNoWaiterBesideALiveDriver(t *testing.T) {
+func TestDeletedLockTableAdmitsNoWaiterBesideALiveOwner(t *testing.T) {
 	rig.PlayEachRole(t, func(t *testing.T, w *rig.DisruptionWorld, node, peer string) {
 		var now atomic.Int32
 		var overlap atomic.Bool
@@ -311,7 +311,7 @@ func TestInterruptedHealingLocksNoNode(t *testing.T) {
 	})
 }
 
-func TestCutOffDriverDoesNotTurnOnTheNodeOfItsHeir(t *testing.T) {
+func TestCutOffOwnerDoesNotTurnOnTheNodeOfItsHeir(t *testing.T) {
 	for _, node := range []string{"ncn-s002", "worker1"} {
 		rig.PlayDisruptions(t, node, rig.LayoutWith(node), func(t *testing.T, w *rig.DisruptionWorld) {
 			isOn, second, flashing := false, make(chan error, 1), make(chan struct{})

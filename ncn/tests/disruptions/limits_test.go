@@ -184,7 +184,7 @@ func TestNodeOfAnOpenRunIsLeftAloneByAnotherJournal(t *testing.T) {
 	}
 }
 
-func TestDisplacedDriverChangesNothingMore(t *testing.T) {
+func TestDisplacedOwnerChangesNothingMore(t *testing.T) {
 	rig.PlayDisruptions(t, "reboot", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
 		other, api := w.Elsewhere(), &cutOffKube{API: w.Site.Kube}
 		w.Site.Kube = api

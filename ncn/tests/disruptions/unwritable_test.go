@@ -61,7 +61,7 @@ func TestCancelReturnsAnIntactNodeWhileTheLockTableCannotBeWritten(t *testing.T)
 		require.True(t, w.IsCordoned("worker1"))
 
 		require.NoError(t, w.Jobs().Cancel(t.Context(), "j", "it hangs"))
-		require.ErrorIs(t, w.Jobs().Drive(t.Context(), "j"), lifecycle.Canceled)
+		require.ErrorIs(t, w.Jobs().Execute(t.Context(), "j"), lifecycle.Canceled)
 
 		require.True(t, w.TakesPods("worker1"))
 		require.Empty(t, w.Disruptions())

@@ -158,7 +158,7 @@ func TestPermissionRevokedAfterPlanningLeavesTheNodeIntact(t *testing.T) {
 
 			w.OnCall(nil, nil)
 			require.NoError(t, jobs.Continue(t.Context(), "job"))
-			require.NoError(t, jobs.Drive(t.Context(), "job"))
+			require.NoError(t, jobs.Execute(t.Context(), "job"))
 			require.False(t, rig.IsCordoned(w, node))
 		})
 	}

@@ -27,7 +27,7 @@ func answerWith(n *rig.KubeadmNode, command string, answer func(lifecycle.Comman
 		})
 }
 
-// The controller drives other nodes too, so one node must not exhaust its memory.
+// The controller runs other nodes too, so one node must not exhaust its memory.
 func TestEndlessOutputOfAWorkerIsCutOff(t *testing.T) {
 	const floodBytes = 512 << 20
 	chunk := bytes.Repeat([]byte("x"), 1<<20)

@@ -120,7 +120,7 @@ func (in *incident) take(id string, advice job.Advice) error {
 		return jobs.Run(ctx, spec, job.Confirmed())
 	case job.RemedyCancel:
 		require.NoError(in.T, jobs.Cancel(ctx, id, "as advised"))
-		_ = jobs.Drive(ctx, id) // returns the job's failure
+		_ = jobs.Execute(ctx, id) // returns the job's failure
 		return nil
 	case job.RemedySkip:
 		require.NoError(in.T, jobs.Skip(ctx, id, advice.Host, advice.Reason))
@@ -132,7 +132,7 @@ func (in *incident) take(id string, advice job.Advice) error {
 	default:
 		require.Fail(in.T, "the operator cannot follow this advice", "%+v", advice)
 	}
-	return jobs.Drive(ctx, id)
+	return jobs.Execute(ctx, id)
 }
 
 // requireRecovery follows the advice on a job, and checks that the cluster is usable afterwards.

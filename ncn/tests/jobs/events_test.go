@@ -71,23 +71,23 @@ func TestEventsComeInPairsAcrossARestart(t *testing.T) {
 				cluster.TakeOutOfService("ops", "waits for a part", "worker1") // deferred without a run
 				_, err := jobs.With(lifecycle.WithRequestID("trace-1")).Submit(t.Context(), spec, job.WithID("ticket"))
 				require.NoError(t, err)
-				drive := func(lifetime time.Duration) lifecycle.State {
+				execute := func(lifetime time.Duration) lifecycle.State {
 					ctx, cancel := context.WithTimeout(t.Context(), lifetime)
 					defer cancel()
 					s := spans{t, map[string]bool{}}
 					server := jobs.With(lifecycle.WithActor("server"), lifecycle.WithObserver(s.observe))
-					err := server.Drive(ctx, "ticket")
+					err := server.Execute(ctx, "ticket")
 					require.Empty(t, s.open)
 					return lifecycle.StateOf(err)
 				}
 
 				for range 3 {
-					require.Equal(t, lifecycle.StateOpen, drive(10*time.Second))
+					require.Equal(t, lifecycle.StateOpen, execute(10*time.Second))
 				}
 				if cancels {
 					require.NoError(t, jobs.Cancel(t.Context(), "ticket", "enough"))
 				}
-				require.NotEqual(t, lifecycle.StateOpen, drive(time.Hour))
+				require.NotEqual(t, lifecycle.StateOpen, execute(time.Hour))
 			})
 		})
 	}

@@ -37,7 +37,7 @@ func TestJobWithoutAProcessIsNotShownAsRunning(t *testing.T) {
 		requireActivity("waiting", true)
 
 		process, kill := context.WithCancel(ctx)
-		go func() { _ = jobs.Drive(process, "reboot") }()
+		go func() { _ = jobs.Execute(process, "reboot") }()
 		time.Sleep(time.Minute)
 		requireActivity("running", false)
 		var watched []string
@@ -59,6 +59,6 @@ func TestJobWithoutAProcessIsNotShownAsRunning(t *testing.T) {
 		require.ErrorAs(t, err, new(*lifecycle.LockedError))
 		require.NotContains(t, err.Error(), "wait")
 
-		require.NoError(t, jobs.Drive(ctx, "reboot"))
+		require.NoError(t, jobs.Execute(ctx, "reboot"))
 	})
 }

@@ -40,7 +40,7 @@ func TestBlockerIsInTheStatus(t *testing.T) {
 	})
 }
 
-func TestRefusalKeepsItsTypeWhoeverDrives(t *testing.T) {
+func TestRefusalKeepsItsTypeWhoeverExecutes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 4})
 		ctx, site := t.Context(), cluster.Site()
@@ -55,7 +55,7 @@ func TestRefusalKeepsItsTypeWhoeverDrives(t *testing.T) {
 		require.ErrorAs(t, jobs.Run(ctx, spec, job.WithID("j")), &want)
 		status, err := job.New(site.Journal).Get(ctx, "j")
 		require.NoError(t, err)
-		for _, err := range []error{dryRun.Err(), dryRun.Job.Err(), status.Err(), jobs.Drive(ctx, "j")} {
+		for _, err := range []error{dryRun.Err(), dryRun.Job.Err(), status.Err(), jobs.Execute(ctx, "j")} {
 			var got *ncn.ConsentError
 			require.ErrorAs(t, err, &got)
 			require.Equal(t, "worker1", got.Node)

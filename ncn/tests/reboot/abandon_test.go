@@ -174,7 +174,7 @@ func TestWorkloadThatDoesNotRecoverFromAnAbandonedDrainHaltsTheJob(t *testing.T)
 			repair()
 			c.k.RemoveBudget("default", "db-primary")
 			require.NoError(t, c.jobs.Continue(t.Context(), c.lastJob().ID))
-			require.NoError(t, c.jobs.Drive(t.Context(), c.lastJob().ID))
+			require.NoError(t, c.jobs.Execute(t.Context(), c.lastJob().ID))
 		})
 	}
 }

@@ -155,7 +155,7 @@ func TestNodeIsNotBackWithoutItsDaemonSets(t *testing.T) {
 		// The pod is not ready at the next planning, and is still owed.
 		id, node := c.lastJob().ID, c.site.Host("ncn-w001")
 		require.NoError(t, c.jobs.Continue(t.Context(), id))
-		require.ErrorContains(t, c.jobs.Drive(t.Context(), id), "storage/csi")
+		require.ErrorContains(t, c.jobs.Execute(t.Context(), id), "storage/csi")
 		require.ErrorContains(t, ncn.Uncordon(t.Context(), node), "storage/csi")
 		require.True(t, c.isCordoned("ncn-w001"))
 		require.NoError(t, ncn.Uncordon(t.Context(), node, ncn.Waive("daemonsets", "the driver is retired")))
@@ -398,7 +398,7 @@ func TestConditionWithoutAnAnswerRefusesTheNode(t *testing.T) {
 		id, err := c.jobs.Submit(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: workersUpTo(1), If: "kernel"})
 		require.NoError(t, err)
 		c.site.Conditions = nil
-		require.ErrorIs(t, c.jobs.Drive(t.Context(), id), lifecycle.NotFound)
+		require.ErrorIs(t, c.jobs.Execute(t.Context(), id), lifecycle.NotFound)
 	})
 }
 
@@ -640,11 +640,11 @@ func TestRebootFailsIfItsConditionStillHolds(t *testing.T) {
 
 		id := c.lastJob().ID
 		require.NoError(t, c.jobs.Continue(t.Context(), id))
-		require.Error(t, c.jobs.Drive(t.Context(), id))
+		require.Error(t, c.jobs.Execute(t.Context(), id))
 
 		isRepaired.Store(true)
 		require.NoError(t, c.jobs.Continue(t.Context(), id))
-		require.NoError(t, c.jobs.Drive(t.Context(), id))
+		require.NoError(t, c.jobs.Execute(t.Context(), id))
 		require.Equal(t, workersUpTo(1), c.listRebooted())
 	})
 }
@@ -661,11 +661,11 @@ func TestContinuedRebootStillOwesItsWorkloads(t *testing.T) {
 
 		id := c.lastJob().ID
 		require.NoError(t, c.jobs.Continue(t.Context(), id))
-		require.ErrorContains(t, c.jobs.Drive(t.Context(), id), "shop/web")
+		require.ErrorContains(t, c.jobs.Execute(t.Context(), id), "shop/web")
 
 		c.setReady("shop", "", "True")
 		require.NoError(t, c.jobs.Continue(t.Context(), id))
-		require.NoError(t, c.jobs.Drive(t.Context(), id))
+		require.NoError(t, c.jobs.Execute(t.Context(), id))
 		require.Equal(t, workersUpTo(1), c.listRebooted())
 	})
 }

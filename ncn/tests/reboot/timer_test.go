@@ -176,7 +176,7 @@ func TestTimerGoesOnOnceAnEvictedPodHasStarted(t *testing.T) {
 	})
 }
 
-func TestTimerRestsForTheNodeOfAKilledDriver(t *testing.T) {
+func TestTimerRestsForTheNodeOfAKilledOwner(t *testing.T) {
 	withTimer(t, func(t *testing.T, c *timedCluster) {
 		isBroken := c.addHealthCheck("ncn-w001")
 		isBroken.Store(true)
@@ -216,14 +216,14 @@ func TestTimerRunsAfterJobOnceTheLastNodeHasHealed(t *testing.T) {
 }
 
 func TestTimerRestsForACanaryThatBreaksInItsSoak(t *testing.T) {
-	for _, story := range []string{"heals", "is unlocked", "loses its driver"} {
+	for _, story := range []string{"heals", "is unlocked", "loses its owner"} {
 		t.Run(story, func(t *testing.T) {
 			withTimer(t, func(t *testing.T, c *timedCluster) {
 				c.timer.Spec.Policy.Canary = 1
 				c.timer.Spec.Policy.Waves.Soak = time.Hour
 				isBroken := c.addHealthCheck("ncn-w001")
 				time.AfterFunc(40*time.Minute, func() { isBroken.Store(true) })
-				if story == "loses its driver" {
+				if story == "loses its owner" {
 					c.interruptAfter(20 * time.Minute)
 				}
 				require.Error(t, c.passNight())

@@ -66,11 +66,11 @@ func rebuildKilledAt(
 		}
 
 		wasArmed := slices.ContainsFunc(w.Calls(), func(c fakes.Call) bool { return c.Op == fakes.InstallerArm })
-		if wasArmed && at%3 == 0 { // the installer goes on, or waits, without a driver
+		if wasArmed && at%3 == 0 { // the installer goes on, or waits, without an owner
 			time.Sleep(7 * time.Minute)
 		}
 		site.Journal = w.Journal().Process("second")
-		err = rig.NewJobService(site).Drive(t.Context(), "job-1")
+		err = rig.NewJobService(site).Execute(t.Context(), "job-1")
 		if errors.Is(err, lifecycle.NotFound) { // killed before the job was durable: nothing has happened
 			err = ncn.Rebuild(t.Context(), site.Host(host), opts...)
 		}
@@ -106,7 +106,7 @@ func TestKillEnumerationOfDestroyedOSDs(t *testing.T) {
 		rig.DestroyOSDs())
 }
 
-// The same holds at a site without CSM, whose installer and kubeadm go on while no driver runs.
+// The same holds at a site without CSM, whose installer and kubeadm go on while no owner runs.
 func TestKillEnumerationOfAKubeadmSite(t *testing.T) {
 	for name, site := range map[string]killedSite{
 		"BMC":        {},

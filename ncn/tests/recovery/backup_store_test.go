@@ -58,7 +58,7 @@ func TestRunIsNotResumedWithAnotherStore(t *testing.T) {
 		p.WriteFileNow("mine")
 		id := p.KillJobAfter("arm", rig.RebuildOf(p.Name))
 		p.Site.Backups = wrong
-		requireNoWritesBy(p, func() { require.ErrorIs(t, p.NewJobs().Drive(t.Context(), id), lifecycle.Incomplete) })
+		requireNoWritesBy(p, func() { require.ErrorIs(t, p.NewJobs().Execute(t.Context(), id), lifecycle.Incomplete) })
 
 		p.Site.Backups = p.Backups()
 		require.NoError(t, p.ContinueJob(p.NewJobs(), id))
@@ -71,7 +71,7 @@ func TestCancelDisarmsWithoutTheStore(t *testing.T) {
 		id := p.KillJobAfter("arm", rig.RebuildOf(p.Name))
 		p.Site.Backups = wrong
 		require.NoError(t, p.NewJobs().Cancel(t.Context(), id, "test"))
-		require.Error(t, p.NewJobs().Drive(t.Context(), id))
+		require.Error(t, p.NewJobs().Execute(t.Context(), id))
 		require.NotContains(t, rig.RepairsOf(t, p.Site, p.Name), ncn.OpDisarm)
 	})
 }

@@ -224,7 +224,7 @@ func TestResumedRunDoesNotEraseALaterInstallation(t *testing.T) {
 					if state == "off" {
 						p.CrashNode()
 					}
-					requireNoWritesBy(p, func() { require.Error(t, p.NewJobs().Drive(t.Context(), id)) })
+					requireNoWritesBy(p, func() { require.Error(t, p.NewJobs().Execute(t.Context(), id)) })
 					require.Equal(t, "newest", p.ReadFile())
 				})
 			})
@@ -250,7 +250,7 @@ func TestResumedRunDoesNotEraseAnInstallationMadeByHand(t *testing.T) {
 				if state == "off" {
 					p.CrashNode()
 				}
-				require.Error(t, p.NewJobs().Drive(t.Context(), id))
+				require.Error(t, p.NewJobs().Execute(t.Context(), id))
 				require.Equal(t, "newest", p.ReadFile())
 				require.False(t, bss.IsDiskWipeArmed(bootParams(p)), "%s, %s", step, state)
 			})
@@ -270,7 +270,7 @@ func TestResumedRunLeavesANodeThatTheVerbsHaveFinished(t *testing.T) {
 		p.WithOtherJournal().MustRunVerbs(ncn.Restore, ncn.PostRebuild)
 		_ = p.WithOtherJournal().RunVerb(ncn.PostRebuildKube) // the old run's cordon may stay
 		require.NoError(t, p.Machine.PutFile("/var/lib/lifecycle/files", fakes.File{Data: []byte("restored x y\n")}))
-		requireNoWritesBy(p, func() { require.Error(t, p.NewJobs().Drive(t.Context(), id)) })
+		requireNoWritesBy(p, func() { require.Error(t, p.NewJobs().Execute(t.Context(), id)) })
 	})
 }
 
@@ -380,17 +380,17 @@ func TestResumedRecordOfAWipeIsNoSightOfTheDisks(t *testing.T) {
 		p.CrashNode()
 		time.Sleep(rig.Month)
 		removeSystemDisks(p)
-		require.ErrorIs(t, p.NewJobs().Drive(t.Context(), id), lifecycle.Incomplete)
+		require.ErrorIs(t, p.NewJobs().Execute(t.Context(), id), lifecycle.Incomplete)
 		requireNoPowerOn(p)
 	})
 }
 
 func TestWipedStorageNodeIsNotBootedLongAfterItsDisksWereListed(t *testing.T) {
 	for name, goOn := range map[string]func(*rig.NodeFixture, string) error{
-		"resume": func(p *rig.NodeFixture, id string) error { return p.NewJobs().Drive(p.T.Context(), id) },
+		"resume": func(p *rig.NodeFixture, id string) error { return p.NewJobs().Execute(p.T.Context(), id) },
 		"cancel and continue": func(p *rig.NodeFixture, id string) error {
 			require.NoError(p.T, p.NewJobs().Cancel(p.T.Context(), id, "test"))
-			_ = p.NewJobs().Drive(p.T.Context(), id)
+			_ = p.NewJobs().Execute(p.T.Context(), id)
 			return p.ContinueJob(p.NewJobs(), id)
 		},
 	} {
@@ -461,11 +461,11 @@ func TestPermitIsNotGrantedAfterABootSincePlanning(t *testing.T) {
 		p.WriteFileNow("old")
 		_, id := p.FailJobAt("power-on", ncn.Spec{Op: ncn.OpRebuild})
 		require.NoError(t, p.NewJobs().Continue(t.Context(), id))
-		p.DriveAndKillAfter("backup", id)
+		p.ExecuteAndKillAfter("backup", id)
 		rig.InstallByHand(t, p.Cluster, p.Name)
 		p.ServeForAMonth()
 		p.CrashNode()
-		require.Error(t, p.NewJobs().Drive(t.Context(), id))
+		require.Error(t, p.NewJobs().Execute(t.Context(), id))
 		require.Equal(t, "newest", p.ReadFile())
 	})
 	rig.RunOnWorker(t, "reboot after wipe", func(t *testing.T, p *rig.NodeFixture) {
@@ -487,7 +487,7 @@ func TestResumedRebootDoesNotBootAStorageNodeThatWasOffForLong(t *testing.T) {
 		id := p.KillJobAfter("power-off", ncn.Spec{Op: ncn.OpReboot, Hosts: []string{p.Name}})
 		time.Sleep(24 * time.Hour)
 		removeSystemDisks(p)
-		require.ErrorIs(t, p.NewJobs().Drive(t.Context(), id), ncn.ErrBootRisksOSDs)
+		require.ErrorIs(t, p.NewJobs().Execute(t.Context(), id), ncn.ErrBootRisksOSDs)
 		require.Equal(t, 1, p.Machine.Generation())
 	})
 }
@@ -498,7 +498,7 @@ func TestResumedRunChangesNoNodeThatItCannotAsk(t *testing.T) {
 		rig.InstallByHand(t, p.Cluster, p.Name)
 		p.ServeForAMonth()
 		p.Fail(fakes.Exec.On(p.Name).Times(1), lifecycle.Unavailable)
-		requireNoWritesBy(p, func() { require.Error(t, p.NewJobs().Drive(t.Context(), id)) })
+		requireNoWritesBy(p, func() { require.Error(t, p.NewJobs().Execute(t.Context(), id)) })
 	})
 	for _, step := range []string{"power-on", "boot-script", "boot"} {
 		for _, kind := range []lifecycle.Kind{lifecycle.Unavailable, lifecycle.Unauthenticated} {
@@ -511,14 +511,14 @@ func TestResumedRunChangesNoNodeThatItCannotAsk(t *testing.T) {
 					require.NoError(t, p.WithOtherJournal().RunVerb(ncn.Rebuild, ncn.Unreachable()))
 					p.ServeForAMonth()
 					p.Fail(fakes.Exec.On(p.Name).Times(3), kind)
-					requireNoWritesBy(p, func() { require.Error(t, p.NewJobs().Drive(t.Context(), id)) })
+					requireNoWritesBy(p, func() { require.Error(t, p.NewJobs().Execute(t.Context(), id)) })
 				},
 			)
 		}
 	}
 }
 
-// The driver is not replaced: its process is stopped, or an action of the phase Off takes long.
+// The owner is not replaced: its process is stopped, or an action of the phase Off takes long.
 func TestStalledRunDoesNotEraseALaterInstallation(t *testing.T) {
 	rig.RunOnWorker(t, "worker", func(t *testing.T, p *rig.NodeFixture) {
 		p.WriteFileNow("old")
@@ -530,7 +530,7 @@ func TestStalledRunDoesNotEraseALaterInstallation(t *testing.T) {
 					close(reached)
 					<-goOn
 				}
-			})).Drive(t.Context(), id)
+			})).Execute(t.Context(), id)
 		}()
 		<-reached
 		rig.InstallByHand(t, p.Cluster, p.Name)

@@ -140,7 +140,7 @@ async function viewJobs() {
   ];
 }
 
-const lacksDriver = (job) => job.state === 'open' && !job.driver;
+const hasNoOwner = (job) => job.state === 'open' && !job.owner;
 
 function jobRow(job) {
   const others = job.nodes - 1;
@@ -148,7 +148,7 @@ function jobRow(job) {
   return el('tr',
     el('td', el('a', linkTo({ job: job.id }), job.id)),
     el('td', job.operation),
-    el('td', badge(job.activity), lacksDriver(job) && el('div.detail', 'no driver')),
+    el('td', badge(job.activity), hasNoOwner(job) && el('div.detail', 'no owner')),
     el('td', job.firstHost, others > 0 && ` and ${formatNumber(others)} more`),
     el('td', progressBar(job.counts), el('span.detail', counts.join(', '))),
     el('td.detail', formatTime(job.began)),
@@ -193,7 +193,7 @@ function jobSummary({ cluster, job, operation, secondsLeft }, counts, now) {
     el('h1', operation, cluster && ` on ${cluster}`, el('small.faint', job.id), badge(job.activity)),
     job.image && el('p.image', `Image: ${job.image}`),
     el('p.faint', `Began ${formatTime(job.began)}`, job.actor && ` for ${job.actor}`,
-      job.driver && `. Driver: ${job.driver}`),
+      job.owner && `. Owner: ${job.owner}`),
     el('div.figures',
       figure(`${formatNumber(counts.done ?? 0)} of ${formatNumber(job.hosts.length)}`, 'done'),
       failed > 0 && figure(formatNumber(failed), 'failed'),
@@ -212,7 +212,7 @@ function jobNotices({ job, hints = [], losses = {}, next = [], alternatives = []
     ...alternatives.map((command, i) => [el('b', i + next.length === 0 ? 'Optional' : 'Or'), el('code', command)]),
   ];
   return [
-    lacksDriver(job) && notice('warn', 'No driver', `the last was ${job.lastDriver ?? 'not recorded'}`),
+    hasNoOwner(job) && notice('warn', 'No owner', `the last was ${job.lastOwner ?? 'not recorded'}`),
     notice('warn', 'No new node starts', job.waitsFor),
     job.state !== 'open' && notice('warn', 'Canceled', job.canceled),
     job.state !== 'done' && notice(job.state === 'deferred' ? 'warn' : 'bad', 'Result', describeResult(job)),

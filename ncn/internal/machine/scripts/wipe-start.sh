@@ -1,5 +1,5 @@
 # Starts the erasing of disks as a process of its own, so that a dropped connection neither stops it half-way nor hides
-# its result, and tells "started", "already" (the token of this wipe exists on this boot) or "stale" (a later driver was
+# its result, and tells "started", "already" (the token of this wipe exists on this boot) or "stale" (a later owner was
 # here). Arguments: run, epoch. Then, to the end of input, one "tag value" per line:
 #   xname, uuid, boot      what this machine must be, and the boot that the plan saw
 #   identity               the file that has the xname

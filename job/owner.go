@@ -10,12 +10,12 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// CheckDriver returns nil if this program has all that it needs to drive the job, and changes
-// nothing. Call it before [Service.Continue], which ends a pause for any driver.
+// CheckCanExecute returns nil if this program has all that it needs to run the job, and changes
+// nothing. Call it before [Service.Continue], which ends a pause for any owner.
 //
 // Errors: NotFound (the job, its kind, or something that the job needs: see
-// [Definition].CheckDriver), and those of the kind's [lifecycle.Planner] for each open run.
-func (s *Service) CheckDriver(ctx context.Context, id string) error {
+// [Definition].CheckCanExecute), and those of the kind's [lifecycle.Planner] for each open run.
+func (s *Service) CheckCanExecute(ctx context.Context, id string) error {
 	j, err := scheduler.Load(ctx, s.journal, id)
 	if err != nil {
 		return lifecycle.Wrap(err, "")
@@ -41,7 +41,7 @@ func (s *Service) checkCanRestoreRun(ctx context.Context, run string, restore li
 	})
 }
 
-// WaitStopped blocks until a [Service.Stop] has taken effect, so that no process drives the job, or
+// WaitStopped blocks until a [Service.Stop] has taken effect, so that no process runs the job, or
 // until the job has ended.
 //
 // Errors: Precondition (the job was not stopped, or was continued or canceled since), NotFound.
@@ -58,7 +58,7 @@ func (s *Service) WaitStopped(ctx context.Context, id string) error {
 	}
 }
 
-// checkStopped returns a [lifecycle.LockedError] while a stopped job still has a driver.
+// checkStopped returns a [lifecycle.LockedError] while a stopped job still has an owner.
 func (s *Service) checkStopped(ctx context.Context, id string) error {
 	status, err := s.getStatus(ctx, id)
 	switch {
@@ -67,12 +67,12 @@ func (s *Service) checkStopped(ctx context.Context, id string) error {
 	case !status.Stopped || status.Canceled != "":
 		return lifecycle.Precondition.Errorf("job %s is not stopped; somebody has continued or canceled it", id)
 	}
-	return s.checkNoDriver(ctx, id)
+	return s.checkNoOwner(ctx, id)
 }
 
-// checkNoDriver returns a [lifecycle.LockedError] while an open job has a driver.
-func (s *Service) checkNoDriver(ctx context.Context, id string) error {
-	owner, err := s.journal.Driver(ctx, id)
+// checkNoOwner returns a [lifecycle.LockedError] while an open job has an owner.
+func (s *Service) checkNoOwner(ctx context.Context, id string) error {
+	owner, err := s.journal.Owner(ctx, id)
 	if err != nil || owner == "" {
 		return err
 	}

@@ -33,24 +33,24 @@ func (s *testSite) stateOfRun(t *testing.T, id string) lifecycle.State {
 	return status.State
 }
 
-func TestNoServerDrivesAStoppedJob(t *testing.T) {
+func TestNoServerExecutesAStoppedJob(t *testing.T) {
 	for want, control := range map[lifecycle.State]func(context.Context, testProcess, string) error{
 		lifecycle.StateDone:     func(ctx context.Context, p testProcess, id string) error { return p.Continue(ctx, id) },
 		lifecycle.StateCanceled: func(ctx context.Context, p testProcess, id string) error { return p.Cancel(ctx, id, "no") },
 	} {
 		runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, p testProcess) {
 			id := p.mustSubmit(t, newFlashSpec("a", "b", "c"))
-			driven := make(chan error, 1)
-			go func() { driven <- s.startClient(t).Drive(ctx, id) }()
+			executed := make(chan error, 1)
+			go func() { executed <- s.startClient(t).Execute(ctx, id) }()
 			time.Sleep(time.Minute) // a and b boot
 			s.startServer(t)
 			require.NoError(t, p.Stop(ctx, id, "Ctrl-C"))
-			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(<-driven))
+			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(<-executed))
 
 			synctest.Wait()
 			records := s.countRecords(t)
 			time.Sleep(time.Hour)
-			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(p.Drive(ctx, id)))
+			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(p.Execute(ctx, id)))
 			require.Equal(t, records, s.countRecords(t), "a poll writes nothing")
 			s.requireFlashedOnce(t, 2)
 
@@ -63,19 +63,19 @@ func TestNoServerDrivesAStoppedJob(t *testing.T) {
 
 func (s *testSite) newServiceThatLacksAnAction() *job.Service {
 	d := s.jobDefinition()
-	d.CheckDriver = func(flashSpec, struct{}) error { return lifecycle.NotFound.Errorf("no action firmware") }
+	d.CheckCanExecute = func(flashSpec, struct{}) error { return lifecycle.NotFound.Errorf("no action firmware") }
 	return job.New(s.store.Process("lacking"), job.Define(d))
 }
 
-func TestDriverThatLacksAPartOnlyCancels(t *testing.T) {
+func TestOwnerThatLacksAPartOnlyCancels(t *testing.T) {
 	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, p testProcess) {
 		id := p.mustSubmit(t, newFlashSpec("a", "b", "c"))
 		interrupted, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
-		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(p.Drive(interrupted, id)))
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(p.Execute(interrupted, id)))
 		lacking := s.newServiceThatLacksAnAction()
 		records := s.countRecords(t)
-		err := lacking.Drive(ctx, id)
+		err := lacking.Execute(ctx, id)
 		require.ErrorIs(t, err, lifecycle.NotFound)
 		require.ErrorContains(t, err, "firmware")
 		serving, stop := context.WithTimeout(ctx, time.Hour)
@@ -84,14 +84,14 @@ func TestDriverThatLacksAPartOnlyCancels(t *testing.T) {
 		require.Equal(t, records, s.countRecords(t))
 
 		require.NoError(t, lacking.Cancel(ctx, id, "wrong version"))
-		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(lacking.Drive(ctx, id)))
+		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(lacking.Execute(ctx, id)))
 		require.Equal(t, lifecycle.StateCanceled, s.stateOfRun(t, rollout.RunID(id, "a")))
 		require.ErrorIs(t, lacking.Continue(ctx, id), lifecycle.NotFound)
 		require.ErrorIs(t, lacking.Update(ctx, id, newFlashSpec("a", "b")), lifecycle.NotFound)
 		require.Equal(t, lifecycle.StateCanceled, s.stateOfRun(t, id))
 
 		require.NoError(t, p.Continue(ctx, id))
-		require.NoError(t, p.Drive(ctx, id))
+		require.NoError(t, p.Execute(ctx, id))
 		s.requireFlashedOnce(t, 3)
 	})
 }
@@ -146,7 +146,7 @@ func TestStopLeavesARunningHostOpen(t *testing.T) {
 			} else {
 				require.NoError(t, jobs.Cancel(ctx, "j", "no"))
 			}
-			require.Equal(t, want, lifecycle.StateOf(jobs.Drive(ctx, "j")))
+			require.Equal(t, want, lifecycle.StateOf(jobs.Execute(ctx, "j")))
 			require.Equal(t, want, s.stateOfRun(t, "j-w"))
 		})
 	}
@@ -164,7 +164,7 @@ func TestSecondCancelEndsTheWaitOfAnInterruptedJob(t *testing.T) {
 				require.NoError(t, jobs.Cancel(ctx, "j", "second"))
 			}
 			began := time.Now()
-			require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(jobs.Drive(ctx, "j")))
+			require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(jobs.Execute(ctx, "j")))
 			require.Equal(t, wantWait, time.Since(began).Truncate(time.Minute), "after %d requests", cancels)
 		})
 	}

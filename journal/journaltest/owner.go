@@ -7,15 +7,15 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-func (s *journalSuite) testDriver() {
+func (s *journalSuite) testOwner() {
 	j, viewer := s.store.Open(), s.store.Open()
 	expect := func(when, want string) {
 		s.Helper()
-		owner, err := viewer.Driver(s.ctx, "r1")
+		owner, err := viewer.Owner(s.ctx, "r1")
 		s.requireNoError(err)
-		s.expectEqualJSON("driver "+when, owner, want)
+		s.expectEqualJSON("owner "+when, owner, want)
 	}
-	_, err := viewer.Driver(s.ctx, "../r1")
+	_, err := viewer.Owner(s.ctx, "../r1")
 	s.expectErrorKind(err, lifecycle.Invalid)
 	expect("of an unknown run", "")
 	lease := s.mustAcquire(j, target, "r1", alice)
@@ -39,7 +39,7 @@ func (s *journalSuite) testDriver() {
 	expect("of an ended run", "")
 }
 
-func (s *journalSuite) testDriverDisturbsNoLease() {
+func (s *journalSuite) testOwnerDisturbsNoLease() {
 	j, viewer := s.store.Open(), s.store.Open()
 	lease := s.mustAcquire(j, target, "r1", alice)
 	s.appendAndExpect(j, lease, newPlanRecord(target))
@@ -49,8 +49,8 @@ func (s *journalSuite) testDriverDisturbsNoLease() {
 	defer isDone.Store(true)
 	asking.Go(func() {
 		for !isDone.Load() {
-			if _, err := viewer.Driver(s.ctx, "r1"); err != nil {
-				s.Errorf("Driver failed beside Acquire: %v", err)
+			if _, err := viewer.Owner(s.ctx, "r1"); err != nil {
+				s.Errorf("Owner failed beside Acquire: %v", err)
 				return
 			}
 		}

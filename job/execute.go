@@ -13,46 +13,46 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// Drive runs a job in this process until it has ended. Drive returns nil for a job that is
+// Execute runs a job in this process until it has ended. Execute returns nil for a job that is
 // done, and otherwise an error with a [lifecycle.StateError] that has the job's state. For a job
-// that has already ended, Drive returns the recorded result. A job whose remaining hosts need
+// that has already ended, Execute returns the recorded result. A job whose remaining hosts need
 // another process stays open: see [Status.NeedsHandover]. So does a job after [Service.Stop].
 //
-// Other errors: Conflict with a [lifecycle.LockedError] (another process drives the job), NotFound
-// (the job, its kind, or something that the job needs: see [Definition].CheckDriver).
-func (s *Service) Drive(ctx context.Context, id string) error {
-	return lifecycle.Wrap(s.driveJobByID(ctx, id), "")
+// Other errors: Conflict with a [lifecycle.LockedError] (another process runs the job), NotFound
+// (the job, its kind, or something that the job needs: see [Definition].CheckCanExecute).
+func (s *Service) Execute(ctx context.Context, id string) error {
+	return lifecycle.Wrap(s.executeJobByID(ctx, id), "")
 }
 
-// Join is [Service.Drive], but waits while another process drives the job, and takes over if that
+// Join is [Service.Execute], but waits while another process runs the job, and takes over if that
 // process dies. The end of ctx only detaches the caller, and the job stays open: see
 // [Service.Cancel].
 func (s *Service) Join(ctx context.Context, id string) error {
-	err := s.Drive(ctx, id)
-	for isDrivenElsewhere(err, id) {
+	err := s.Execute(ctx, id)
+	for isOwnedElsewhere(err, id) {
 		if err = s.sleepPollInterval(ctx); err != nil {
 			return lifecycle.Canceled.Errorf("%w", &lifecycle.StateError{Run: id, State: lifecycle.StateOpen, Err: err})
 		}
-		err = s.Drive(ctx, id)
+		err = s.Execute(ctx, id)
 	}
 	if lifecycle.StateOf(err) == "" && (ctx.Err() != nil || lifecycle.KindOf(err).Temporary()) {
-		// Another process may be driving the job, so this error is no refusal.
+		// Another process may be running the job, so this error is no refusal.
 		return lifecycle.Wrap(&lifecycle.StateError{Run: id, State: lifecycle.StateOpen, Err: err}, "")
 	}
 	return err
 }
 
-func (s *Service) driveJobByID(ctx context.Context, id string) error {
+func (s *Service) executeJobByID(ctx context.Context, id string) error {
 	j, err := scheduler.Load(ctx, s.journal, id)
 	switch {
 	case err != nil:
 		return err
 	case j.State == lifecycle.StateOpen:
-		err = s.driveJob(ctx, j)
+		err = s.executeJob(ctx, j)
 	default:
 		return endedJobError(statusFromRollout(j))
 	}
-	if errors.Is(err, lifecycle.Precondition) && lifecycle.StateOf(err) == "" { // another driver may have ended it
+	if errors.Is(err, lifecycle.Precondition) && lifecycle.StateOf(err) == "" { // another owner may have ended it
 		if status, unread := s.getStatus(ctx, id); unread == nil && status.State != lifecycle.StateOpen {
 			return endedJobError(status)
 		}
@@ -60,7 +60,7 @@ func (s *Service) driveJobByID(ctx context.Context, id string) error {
 	return err
 }
 
-// endedJobError returns the result of Drive for a job that has ended.
+// endedJobError returns the result of Execute for a job that has ended.
 func endedJobError(s Status) error {
 	if s.State == lifecycle.StateDone {
 		return nil
@@ -69,7 +69,7 @@ func endedJobError(s Status) error {
 	return &lifecycle.Error{Kind: lifecycle.KindOf(s.Err()), Err: cause}
 }
 
-func (s *Service) driveJob(ctx context.Context, j scheduler.Status) error {
+func (s *Service) executeJob(ctx context.Context, j scheduler.Status) error {
 	r, err := s.restoreRunnableRollout(j)
 	if err != nil && j.Hosts.Canceled != "" {
 		r, err = s.restoreRollout(j)
@@ -116,7 +116,7 @@ func (s *Service) restoreRollout(j scheduler.Status) (*scheduler.Rollout, error)
 func (s *Service) restoreRunnableRollout(j scheduler.Status) (*scheduler.Rollout, error) {
 	kind, err := s.findKind(j.Job.Kind)
 	if err == nil {
-		err = kind.checkDriver(j.Job)
+		err = kind.checkCanExecute(j.Job)
 	}
 	if err != nil {
 		return nil, err
@@ -147,7 +147,7 @@ func (s *Service) newCancelOnlyRollout(
 	}
 	if len(unfinished) > 0 {
 		return nil, lifecycle.KindOf(cause).Errorf("job %s is canceled, but its runs on %s are unfinished; "+
-			"start a program that drives jobs of the kind %q: %w", j.Run, strings.Join(unfinished, ", "),
+			"start a program that runs jobs of the kind %q: %w", j.Run, strings.Join(unfinished, ", "),
 			j.Job.Kind, cause)
 	}
 	refuse := func(context.Context, string) (*lifecycle.Plan, error) { return nil, cause }
