@@ -20,7 +20,7 @@ func (s Session) concludeNode(all rollout.Progress, run journal.Status) rollout.
 		return rollout.Conclusion{Skipped: true, Note: left.String()}
 	}
 	var notes []string
-	if stepResultOf[provenBoot](run, stepBoot).WasInService {
+	if stepResultOf[verifiedBoot](run, stepBoot).WasInService {
 		notes = append(notes, raceWarning)
 	}
 	for _, step := range []string{stepResume, stepCleanUp} {
@@ -35,11 +35,11 @@ func (s Session) concludeNode(all rollout.Progress, run journal.Status) rollout.
 	return rollout.Conclusion{Note: strings.Join(notes, "; "), Halt: s.haltReason(all, run)}
 }
 
-// haltReason returns why a session gives up its proof after this run, or "". A node that went down
-// and failed may be broken itself, so a second node is tried.
+// haltReason returns why a session gives up its verification after this run, or "". A node that
+// went down and failed may be broken itself, so a second node is tried.
 func (s Session) haltReason(all rollout.Progress, run journal.Status) string {
 	hasFailedBoot := run.State != lifecycle.StateDone && slices.ContainsFunc(run.Steps, isBegunReboot)
-	if s.Order != AsFree || s.MaxFailed > 0 || !hasFailedBoot || hasProof(all) {
+	if s.Order != AsFree || s.MaxFailed > 0 || !hasFailedBoot || hasVerifiedNode(all) {
 		return ""
 	}
 	isFailed := func(h rollout.HostProgress) bool { return h.Outcome == lifecycle.OutcomeFailed }
@@ -52,8 +52,8 @@ func (s Session) haltReason(all rollout.Progress, run journal.Status) string {
 	return ""
 }
 
-// hasProof reports whether a node has been upgraded.
-func hasProof(s rollout.Progress) bool {
+// hasVerifiedNode reports whether a node has been upgraded.
+func hasVerifiedNode(s rollout.Progress) bool {
 	for i := range s.Hosts {
 		if s.Hosts[i].Outcome == lifecycle.OutcomeDone {
 			return true

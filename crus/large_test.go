@@ -169,8 +169,8 @@ func measureUpgrade(t *testing.T, load jobEnds, maxDraining int) (makespan, idle
 }
 
 // TestCost compares a session on a full machine with an ideal: all nodes drain at once, and each
-// reboots in rebootTime when its job ends, without a limit or a proof. The second run of each load
-// drains all nodes right after the proof.
+// reboots in rebootTime when its job ends, without a limit or a verification. The second run of
+// each load drains all nodes right after the verification.
 func TestCost(t *testing.T) {
 	if raceDetector || testing.Short() {
 		t.Skip("too slow for -short and for the race detector")

@@ -20,7 +20,7 @@ const (
 	stepRecord  = "record"  // its result is a firstState
 	stepDrain   = "drain"   // its result is a turn
 	stepReboot  = "reboot"  // its intent means that the reboot may have been requested
-	stepBoot    = "boot"    // its result is a provenBoot
+	stepBoot    = "boot"    // its result is a verifiedBoot
 	stepVerify  = "verify"  // image and health
 	stepResume  = "resume"  // its result is a finalState, and means that the node is upgraded
 	stepCleanUp = "cleanup" // after any outcome; its result is a finalState, unless the node is upgraded
@@ -55,8 +55,8 @@ type turn struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// provenBoot is the evidence of a node's new boot.
-type provenBoot struct {
+// verifiedBoot is the evidence of a node's new boot.
+type verifiedBoot struct {
 	Booted       time.Time `json:"booted"`
 	WasInService bool      `json:"wasInService,omitempty"` // see raceWarning
 	// DroppedReason is the reason of somebody else's drain, if the boot has made the workload

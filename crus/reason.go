@@ -80,7 +80,7 @@ func (d *sessionExecutor) ourReason() string {
 // the run, or "".
 func (n *nodeRun) recordedReason(ctx context.Context) string {
 	if turn := loadStepResult[turn](ctx, stepDrain); turn.Request != "" {
-		return cmp.Or(loadStepResult[provenBoot](ctx, stepBoot).DroppedReason, turn.Reason)
+		return cmp.Or(loadStepResult[verifiedBoot](ctx, stepBoot).DroppedReason, turn.Reason)
 	}
 	return loadStepResult[firstState](ctx, stepRecord).Reason
 }

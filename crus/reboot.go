@@ -198,7 +198,7 @@ func (n *nodeRun) awaitBoot(ctx context.Context) error {
 }
 
 func (n *nodeRun) recordBoot(ctx context.Context, state Node) {
-	boot := provenBoot{Booted: state.Booted, WasInService: n.wasInService}
+	boot := verifiedBoot{Booted: state.Booted, WasInService: n.wasInService}
 	if n.hasLostReason(ctx, state) {
 		boot.DroppedReason = n.reasonOfDrain(ctx, state)
 	}

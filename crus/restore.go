@@ -71,7 +71,7 @@ func (n *nodeRun) resumeUnlessPreviouslyOut(ctx context.Context) error {
 		})
 }
 
-// resumeIfBootIsConfirmed asks the boot service first, because the boot may have been proven days
+// resumeIfBootIsConfirmed asks the boot service first, because the boot may have been verified days
 // ago, before a crash.
 func (n *nodeRun) resumeIfBootIsConfirmed(ctx context.Context) error {
 	status, err := n.readBootStatus(ctx)

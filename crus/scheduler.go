@@ -26,7 +26,7 @@ const (
 )
 
 const (
-	// maxCandidates is the number of nodes that drain until one node has proven the upgrade.
+	// maxCandidates is the number of nodes that drain until one node has verified the upgrade.
 	maxCandidates = 3
 	// drainPace is the time in which as many busy nodes are drained as may be empty. Boots take
 	// minutes, so draining faster would only make nodes wait.
@@ -49,9 +49,9 @@ func (s Spec) peaks(nodes int) (unavailable, empty int) {
 		unavailable = min(nodes, s.UpgradeStepSize)
 		return unavailable, unavailable
 	}
-	beforeProof := min(nodes, s.candidates()+1) // an idle node may overtake the candidates
-	afterProof := min(nodes-1, s.UpgradeStepSize+cmp.Or(s.MaxDraining, nodes))
-	unavailable = max(beforeProof, afterProof)
+	beforeVerification := min(nodes, s.candidates()+1) // an idle node may overtake the candidates
+	afterVerification := min(nodes-1, s.UpgradeStepSize+cmp.Or(s.MaxDraining, nodes))
+	unavailable = max(beforeVerification, afterVerification)
 	return unavailable, min(unavailable, s.maxEmpty())
 }
 
@@ -67,13 +67,13 @@ type scheduler struct {
 	states []Node // by node, as of readAt; only admitNodes uses these two
 	readAt time.Time
 
-	mu       sync.Mutex
-	phase    []phase     // by node
-	since    []time.Time // by node: the start of its phase
-	count    [phaseCount]int
-	isProven bool // a node has been upgraded
-	isPaused bool
-	stopErr  error // why no further node may boot
+	mu         sync.Mutex
+	phase      []phase     // by node
+	since      []time.Time // by node: the start of its phase
+	count      [phaseCount]int
+	isVerified bool // a node has been upgraded
+	isPaused   bool
+	stopErr    error // why no further node may boot
 }
 
 func newScheduler(s Session, selection Selection) *scheduler {
@@ -178,7 +178,7 @@ func (sc *scheduler) selectNextLocked(s rollout.Progress, waiting []int) []int {
 			untried = append(untried, i)
 		}
 	}
-	if !sc.isProven && len(untried) > 0 { // the node that has failed the proof may be at fault itself
+	if !sc.isVerified && len(untried) > 0 { // the node that has failed the verification may be at fault itself
 		return untried
 	}
 	if len(sound) > 0 {
@@ -202,7 +202,7 @@ func (sc *scheduler) isInWindow() bool {
 }
 
 func (sc *scheduler) maxBootingLocked() int {
-	if sc.Order == AsFree && !sc.isProven {
+	if sc.Order == AsFree && !sc.isVerified {
 		return 1
 	}
 	return sc.UpgradeStepSize
@@ -216,9 +216,9 @@ func (sc *scheduler) countEmptyLocked() int {
 func (sc *scheduler) roomToDrainLocked() int {
 	mayBeDraining := sc.count[draining] + sc.count[unreported]
 	switch {
-	case !sc.isProven && sc.countEmptyLocked() > 0:
+	case !sc.isVerified && sc.countEmptyLocked() > 0:
 		return 0
-	case !sc.isProven:
+	case !sc.isVerified:
 		return sc.candidates() - mayBeDraining
 	case sc.MaxDraining > 0:
 		waitingToBoot := max(0, sc.countEmptyLocked()-sc.UpgradeStepSize)
@@ -261,7 +261,7 @@ func (sc *scheduler) syncWithRollout(s rollout.Progress) (waiting []int) {
 			waiting = append(waiting, i)
 		}
 	}
-	sc.isProven = hasProof(s)
+	sc.isVerified = hasVerifiedNode(s)
 	sc.isPaused = s.Paused != ""
 	switch {
 	case s.Canceled != "":

@@ -216,9 +216,9 @@ func (s Session) isRetrySafe(ctx context.Context, jobs *job.Service, id string) 
 //
 // Each node is a host of the job, and has a run of its own. The results of its steps are durable:
 // record (state and reason before the drain), drain (the same at its turn, and the last boot time),
-// reboot (requested), boot (proven), verify, resume, cleanup. Another process continues from there
-// after a crash. The record says whose drain a node has. Slurm's reason counts only when somebody
-// has given a new one, because Slurm itself drops and replaces reasons.
+// reboot (requested), boot (verified), verify, resume, cleanup. Another process continues from
+// there after a crash. The record says whose drain a node has. Slurm's reason counts only when
+// somebody has given a new one, because Slurm itself drops and replaces reasons.
 //
 // Pause and cancel take effect until a node's reboot begins: a node that drains returns to service,
 // and a node that boots is finished. [job.Service.Continue] tries the failed and deferred nodes of

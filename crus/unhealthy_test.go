@@ -382,7 +382,7 @@ func TestBrokenFirstNodeDoesNotStopTheUpgrade(t *testing.T) {
 	})
 }
 
-func TestMaxFailedAlsoAppliesToTheProof(t *testing.T) {
+func TestMaxFailedAlsoAppliesToTheVerification(t *testing.T) {
 	runWithBMCs(t, 10, 5, func(t *testing.T, c *scenario) {
 		for _, x := range c.nodes {
 			c.SetBootFault(x, memcompute.NeverBoots)
@@ -393,7 +393,7 @@ func TestMaxFailedAlsoAppliesToTheProof(t *testing.T) {
 	})
 }
 
-func TestContinueAfterAFailedProofTakesAnotherNode(t *testing.T) {
+func TestContinueAfterAFailedVerificationTakesAnotherNode(t *testing.T) {
 	runWithBMCs(t, 4, 2, func(t *testing.T, c *scenario) {
 		c.s.Boot, c.s.UpgradeTemplateID = c.w.BOS(), "cos-2.5"
 		c.DisableInHSM(c.nodes[0])

@@ -72,7 +72,7 @@ func (c *Cluster) Check() []Violation {
 	runs := c.loadRuns("")
 	for _, m := range c.sortedMachines() {
 		m.checkDisruptionRunStillOpen()
-		m.checkTakesNoPodsUnproven()
+		m.checkTakesNoPodsUnverified()
 		if !c.mayStayArmed[m.node.Name] && !hasResponsibleRun(runs, m.node.Name) && m.isArmed() {
 			hint := ""
 			if c.wasChangedFromUnknownJournal(m) {

@@ -116,7 +116,7 @@ func (r nodeRun) hasSettled(e ownEntry) bool {
 // hasPassedThrough reports whether a run that is done has taken its node through the place of the
 // entry. An action that the spec names must run in any case.
 func (r nodeRun) hasPassedThrough(e ownEntry) bool {
-	hasProven := r.hasSucceeded(stepid.WaitHealthy) || r.hasSucceeded(stepid.Healthy)
+	hasVerified := r.hasSucceeded(stepid.WaitHealthy) || r.hasSucceeded(stepid.Healthy)
 	switch {
 	case e.Phase != "" && e.Named:
 		return true
@@ -131,7 +131,7 @@ func (r nodeRun) hasPassedThrough(e ownEntry) bool {
 	case e.Phase == ncn.Off:
 		return r.hasSucceeded(stepid.PowerOff)
 	}
-	return hasProven || r.Kind == "ncn.validate"
+	return hasVerified || r.Kind == "ncn.validate"
 }
 
 // loadJobEntries returns the actions and checks that a job has recorded, in either form: that of an

@@ -71,8 +71,9 @@ func (c *Cluster) checkWriteInvariants(call Call) {
 	if m != nil && m.pendingPower != "" && m.pendingPowerBy.Run == call.By.Run {
 		c.checkPowerStateVerified(m, records)
 	}
-	// The intent of the step Untaint covers the whole proof. checkNodeChange limits such a patch.
-	keepsCordon := call.Op == KubePatchNode && plan != nil && slices.Contains(plan.proofSteps, call.By.Step)
+	// The intent of the step Untaint covers the whole verification. checkNodeChange limits such a
+	// patch.
+	keepsCordon := call.Op == KubePatchNode && plan != nil && slices.Contains(plan.verificationSteps, call.By.Step)
 	if !hasOpenIntent(records, call.By.Step) && !keepsCordon {
 		c.addViolation("I14", "%s %s on %s in step %s, which has no open intent in the journal", call.Op, call.Name,
 			call.Host, call.By.Step)

@@ -25,16 +25,16 @@ func (c *Cluster) checkNodeChange(by lifecycle.Execution, old, changed kube.Node
 		return
 	}
 	cordons := !old.Unschedulable && changed.Unschedulable
-	untaints := hasUnprovenTaint(old) && !hasUnprovenTaint(changed)
-	isInProof := slices.Contains(plan.proofSteps, by.Step)
+	untaints := hasUnverifiedTaint(old) && !hasUnverifiedTaint(changed)
+	isVerifying := slices.Contains(plan.verificationSteps, by.Step)
 	if cordons && by.Step == stepid.Drain {
 		m.checkMayTakeOut(by.Run, plan)
 	}
-	if untaints && (isInProof || by.Step == stepid.Untaint) {
-		m.proof.isUnderWay, m.proof.givenUpAt = true, time.Time{}
+	if untaints && (isVerifying || by.Step == stepid.Untaint) {
+		m.verification.isUnderWay, m.verification.givenUpAt = true, time.Time{}
 	}
 	keepsCordon := (cordons || untaints) && changed.Unschedulable && maps.Equal(old.Labels, changed.Labels)
-	if isInProof && !keepsCordon {
+	if isVerifying && !keepsCordon {
 		records, _ := c.watchedJournal.Records(context.Background(), by.Run)
 		if len(records) > 0 && !hasOpenIntent(records, by.Step) {
 			c.addViolation("I14", "step %s has no open intent, and does more than keep %s cordoned", by.Step, old.Name)
@@ -46,7 +46,7 @@ func (c *Cluster) checkNodeChange(by lifecycle.Execution, old, changed kube.Node
 func (c *Cluster) checkRunMayUncordon(run string, old kube.Node) {
 	owner := strings.TrimPrefix(kube.CordonedBy(old), "drain/")
 	c.checkUpBeforeUncordon(old.Name, run)
-	c.checkProvenBeforeUncordon(old.Name, run, owner)
+	c.checkVerifiedBeforeUncordon(old.Name, run, owner)
 	if m := c.machines[old.Name]; m != nil {
 		m.checkAssetsAreBack()
 	}

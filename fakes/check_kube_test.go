@@ -70,7 +70,7 @@ func TestRunMustKeepTheCordonOfALiveOwner(t *testing.T) {
 	}
 }
 
-func TestCheckInAProofMustNotPatchItsNode(t *testing.T) {
+func TestCheckInAVerificationMustNotPatchItsNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(fakes.Layout{Workers: 3})
 		site := w.Site()

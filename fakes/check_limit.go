@@ -14,10 +14,10 @@ import (
 // table.
 
 // WatchDisruptions tells the checks what only the programs know: the limit of unavailable nodes for
-// each run, and the polling interval. The checks then count all roles and all unproven nodes (I22),
-// and follow each uncordon by a person (I20). Nobody may skip a failed node, remove a taint, or
-// delete a Node or the lock table. No function may have the name of a script. limitOf must not call
-// the cluster.
+// each run, and the polling interval. The checks then count all roles and all unverified nodes
+// (I22), and follow each uncordon by a person (I20). Nobody may skip a failed node, remove a taint,
+// or delete a Node or the lock table. No function may have the name of a script. limitOf must not
+// call the cluster.
 func (c clusterInternals) WatchDisruptions(limitOf func(lifecycle.Execution) int, pollInterval time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -50,18 +50,19 @@ func (m *Machine) isTakenOut() bool {
 	}
 	n := m.c.kube.PeekNode(m.node.Name)
 	isDrained := kube.CordonedInRun(n) && !strings.HasPrefix(kube.CordonedBy(n), "unlock/")
-	return isDown || m.isUnproven() || isDrained
+	return isDown || m.isUnverified() || isDrained
 }
 
-// isUnproven reports whether a run has changed the machine, and some of its checks have not passed.
-func (m *Machine) isUnproven() bool {
-	return m.proof.changedBy != "" || len(m.proof.listUnpaid(ncn.NextNode)) > 0
+// isUnverified reports whether a run has changed the machine, and some of its checks have not
+// passed.
+func (m *Machine) isUnverified() bool {
+	return m.verification.changedBy != "" || len(m.verification.listUnpaid(ncn.NextNode)) > 0
 }
 
 // checkMayTakeOut checks a run that cordons or changes its machine. Runs need not act in the order
 // in which they got their turns, so the widest limit among the nodes that are out applies.
 func (m *Machine) checkMayTakeOut(run string, plan *callerPlan) {
-	isUnderRepair := m.c.limitOf != nil && m.share.takenBy == "" && m.isUnproven()
+	isUnderRepair := m.c.limitOf != nil && m.share.takenBy == "" && m.isUnverified()
 	if m.isTakenOut() || isUnderRepair {
 		return
 	}

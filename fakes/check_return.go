@@ -10,7 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// This file checks that a changed node is proven before it serves (I20).
+// This file checks that a changed node is verified before it serves (I20).
 
 // runActivity is what the cluster has seen of a run.
 type runActivity struct {
@@ -57,9 +57,9 @@ func (c *Cluster) lastChangeOf(r nodeRun) int {
 	return 0
 }
 
-// checkProvenBeforeUncordon checks an uncordon by a run of package ncn. The run answers for all
+// checkVerifiedBeforeUncordon checks an uncordon by a run of package ncn. The run answers for all
 // runs since the one that has made the cordon.
-func (c *Cluster) checkProvenBeforeUncordon(node, id, cordonedBy string) {
+func (c *Cluster) checkVerifiedBeforeUncordon(node, id, cordonedBy string) {
 	runs := c.loadNodeRuns(node)
 	indexOf := func(id string) int { return slices.IndexFunc(runs, func(r nodeRun) bool { return r.Run == id }) }
 	first, last := indexOf(cordonedBy), indexOf(id)
@@ -75,16 +75,16 @@ func (c *Cluster) checkProvenBeforeUncordon(node, id, cordonedBy string) {
 		if c.lastChangeOf(changer) == 0 {
 			continue
 		}
-		for _, missing := range c.listMissingProofs(runs[i:]) {
+		for _, missing := range c.listMissingVerifications(runs[i:]) {
 			c.addViolation("I20", "run %s uncordons %s, which run %s has changed, although %s has not succeeded since",
 				run.Run, node, changer.Run, missing)
 		}
 	}
 }
 
-// listMissingProofs returns the steps, actions and checks that keep the last of the runs from
-// returning the node which the first has changed.
-func (c *Cluster) listMissingProofs(runs []nodeRun) (missing []string) {
+// listMissingVerifications returns the steps, actions and checks that keep the last of the runs
+// from returning the node which the first has changed.
+func (c *Cluster) listMissingVerifications(runs []nodeRun) (missing []string) {
 	changer, run := runs[0], runs[len(runs)-1]
 	changedAt := c.lastChangeOf(run)
 	healthyAt := run.succeededAt(stepid.Healthy)

@@ -54,7 +54,7 @@ func (c *Cluster) initKubernetes() {
 	for _, m := range c.sortedMachines() {
 		cfg.Machines = append(cfg.Machines, kubemodel.Machine{
 			Node: m.node, State: m.stateForKubernetes, OnNodeReady: m.clearDisruption,
-			OnNodeChanged: m.checkTakesNoPodsUnproven, StaticPods: m.listStaticPods,
+			OnNodeChanged: m.checkTakesNoPodsUnverified, StaticPods: m.listStaticPods,
 		})
 	}
 	c.kube = kubemodel.New(c.newModelEnv(), cfg)

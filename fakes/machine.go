@@ -49,10 +49,10 @@ type Machine struct {
 
 	runningCommands []*Call // whose CommandFunc has not returned yet
 
-	disruption disruptionTracker
-	proof      proof
-	share      share
-	overruled  executorID // whose cordon another run has undone
+	disruption   disruptionTracker
+	verification verification
+	share        share
+	overruled    executorID // whose cordon another run has undone
 
 	ignoresShutdown bool
 	isNetworkFirst  bool

@@ -114,11 +114,11 @@ func (d *drainer) explainTerminatingPod(t *podEviction) (why string, stuck bool)
 	case len(t.pod.Finalizers) > 0:
 		return fmt.Sprintf("the pod's finalizers are not done (%s): find out what they wait for",
 			strings.Join(t.pod.Finalizers, ", ")), true
-	case d.notReady != "" && d.proofErr == nil:
+	case d.notReady != "" && d.powerOffErr == nil:
 		return "the machine is off, and the pod is about to be removed", true
 	case d.notReady != "":
 		return fmt.Sprintf("the node's kubelet cannot confirm that the pod has ended (%s), and %v", d.notReady,
-			d.proofErr), true
+			d.powerOffErr), true
 	}
 	return fmt.Sprintf("the pod has not ended, although its grace period of %v is over: check its containers and the "+
 		"node's kubelet", grace), true
@@ -200,7 +200,7 @@ func clearBackoffWithinBudget(budgets []Budget, blocked []*podEviction) {
 }
 
 // scheduleForceDeleteIfOff checks whether the node's kubelet is alive when pods do not terminate.
-// If the kubelet is dead and the machine is proven to be off, the pods are scheduled for forced
+// If the kubelet is dead and the machine is confirmed to be off, the pods are scheduled for forced
 // deletion.
 func (d *drainer) scheduleForceDeleteIfOff(ctx context.Context) {
 	var ending []*podEviction
@@ -212,7 +212,7 @@ func (d *drainer) scheduleForceDeleteIfOff(ctx context.Context) {
 			late = late || time.Since(t.since) > d.gracePeriodOf(t)+extraGrace
 		}
 	}
-	if len(ending) == 0 || !late && d.proof == nil {
+	if len(ending) == 0 || !late && d.isOff == nil {
 		return
 	}
 	n, found, err := lookupNode(ctx, d.api, d.node)
@@ -228,10 +228,10 @@ func (d *drainer) scheduleForceDeleteIfOff(ctx context.Context) {
 		return
 	}
 	d.notReady = why
-	if d.proofErr = verifyPoweredOff(ctx, d.options); d.proofErr != nil {
+	if d.powerOffErr = verifyPoweredOff(ctx, d.options); d.powerOffErr != nil {
 		return
 	}
-	d.provenAt = time.Now()
+	d.verifiedAt = time.Now()
 	for _, t := range ending {
 		t.state, t.method, t.nextAttempt, t.lastErr = stateWaiting, methodForceDelete, time.Time{}, nil
 	}

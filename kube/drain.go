@@ -66,9 +66,10 @@ import (
 //
 // A pod that has not ended 30 seconds after its grace period is reported as a blocker, with the
 // reason, such as its finalizers or a node that is not ready. Pod objects are removed by force in
-// one case only: the pod is terminating, the node is not ready, and [WithPowerOffProof] proves that
-// its machine is off. Without proof, the containers might still be running, and a StatefulSet would
-// start a duplicate. With [SkipStrandedPods], the drain leaves such pods behind instead of waiting.
+// one case only: the pod is terminating, the node is not ready, and [WithPowerOffCheck] proves that
+// its machine is off. Without verification, the containers might still be running, and a
+// StatefulSet would start a duplicate. With [SkipStrandedPods], the drain leaves such pods behind
+// instead of waiting.
 //
 // A drain uses one goroutine besides its caller's, and one for each running eviction; see
 // [API].EvictionSemaphore.
@@ -117,8 +118,8 @@ type drainer struct {
 
 	budgets      map[string]budgetList // by namespace, for namespaces with blocked pods
 	notReady     string                // why the node is not ready; "" when it is, or was not checked
-	provenAt     time.Time             // when the machine was last proven to be off
-	proofErr     error                 // why the machine is not proven to be off
+	verifiedAt   time.Time             // when the machine was last confirmed to be off
+	powerOffErr  error                 // why the machine is not confirmed to be off
 	lastProgress *Progress
 }
 

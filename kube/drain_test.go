@@ -531,7 +531,7 @@ func TestFinalizer(t *testing.T) {
 		c := newStubAPI().addPods(newTestPod("shop/db-0", "StatefulSet/db", addFinalizer))
 		var why []string
 		err := kube.Drain(t.Context(), c, here, kube.WithTimeout(3*time.Minute),
-			kube.WithPowerOffProof(alwaysPoweredOff), kube.WithProgress(func(p kube.Progress) {
+			kube.WithPowerOffCheck(alwaysPoweredOff), kube.WithProgress(func(p kube.Progress) {
 				for _, b := range p.Blockers {
 					why = append(why, b.Reason)
 				}
@@ -551,13 +551,13 @@ func alwaysPoweredOff(context.Context) (bool, error) { return true, nil }
 // duplicate.
 func TestDrainStartsNoDuplicatePods(t *testing.T) {
 	for name, row := range map[string]struct {
-		proof   func(context.Context) (bool, error)
+		isOff   func(context.Context) (bool, error)
 		status  string
 		gone    bool
 		removed bool
 		why     string
 	}{
-		"no proof": {nil, "Unknown", false, false, "the machine is not proven to be off"},
+		"no verification": {nil, "Unknown", false, false, "the machine is not confirmed to be off"},
 		"not off": {
 			func(context.Context) (bool, error) { return false, nil }, "Unknown", false, false,
 			"the machine is not off",
@@ -566,12 +566,12 @@ func TestDrainStartsNoDuplicatePods(t *testing.T) {
 			func(context.Context) (bool, error) { return true, errors.New("BMC is mute") }, "False", false, false,
 			"BMC is mute",
 		},
-		"ready":              {alwaysPoweredOff, "True", false, false, "check its containers"},
-		"proven, Unknown":    {alwaysPoweredOff, "Unknown", false, true, ""},
-		"proven, False":      {alwaysPoweredOff, "False", false, true, ""},
-		"proven, no Node":    {alwaysPoweredOff, "", true, true, ""},
-		"no Node, no proof":  {nil, "", true, false, "the Node was deleted"},
-		"Node and not ready": {nil, "False", false, false, "Ready is False: Kubelet says so"},
+		"ready":                    {alwaysPoweredOff, "True", false, false, "check its containers"},
+		"verified, Unknown":        {alwaysPoweredOff, "Unknown", false, true, ""},
+		"verified, False":          {alwaysPoweredOff, "False", false, true, ""},
+		"verified, no Node":        {alwaysPoweredOff, "", true, true, ""},
+		"no Node, no verification": {nil, "", true, false, "the Node was deleted"},
+		"Node and not ready":       {nil, "False", false, false, "Ready is False: Kubelet says so"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runInSynctest(t, func(t *testing.T) {
@@ -587,8 +587,8 @@ func TestDrainStartsNoDuplicatePods(t *testing.T) {
 					})
 				})
 				opts := []kube.Option{kube.WithTimeout(4 * time.Minute)}
-				if row.proof != nil {
-					opts = append(opts, kube.WithPowerOffProof(row.proof))
+				if row.isOff != nil {
+					opts = append(opts, kube.WithPowerOffCheck(row.isOff))
 				}
 				began := time.Now()
 				err := kube.Drain(t.Context(), c, here, opts...)
@@ -605,14 +605,14 @@ func TestDrainStartsNoDuplicatePods(t *testing.T) {
 	}
 }
 
-func TestPowerOffProofIsCheckedOncePerPoll(t *testing.T) {
+func TestPowerOffVerificationIsCheckedOncePerPoll(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(20)...)
 		c.dead = true
 		c.nodes[here].Conditions = readyCondition("Unknown")
 		asked := 0
 		err := kube.Drain(t.Context(), c, here, kube.WithTimeout(time.Minute),
-			kube.WithPowerOffProof(func(context.Context) (bool, error) {
+			kube.WithPowerOffCheck(func(context.Context) (bool, error) {
 				asked++
 				return false, nil
 			}))
@@ -960,7 +960,7 @@ func TestRegisteredAnewDuringTheDrain(t *testing.T) {
 
 // An old proof that the machine is off is refused, because somebody may have turned the machine on
 // since.
-func TestStalePowerOffProofIsRefused(t *testing.T) {
+func TestStalePowerOffVerificationIsRefused(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newTestPod("shop/db-0", "StatefulSet/db", markDeleting))
 		c.dead = true
@@ -971,7 +971,7 @@ func TestStalePowerOffProofIsRefused(t *testing.T) {
 		time.AfterFunc(15*time.Second, func() { c.withLock(func() { off = false }) })
 		time.AfterFunc(25*time.Second, func() { <-c.slots })
 		err := kube.Drain(t.Context(), limitedAPI{c}, here, kube.WithTimeout(2*time.Minute),
-			kube.WithPowerOffProof(func(context.Context) (is bool, err error) {
+			kube.WithPowerOffCheck(func(context.Context) (is bool, err error) {
 				c.withLock(func() { is = off })
 				return is, nil
 			}))

@@ -126,7 +126,7 @@ func (d *drainer) untrackPod(uid string) {
 
 // startEviction evicts or deletes a pod, in a goroutine that holds a slot.
 func (d *drainer) startEviction(ctx context.Context, t *podEviction) {
-	ref, grace, way, proven := t.pod.Ref(), d.policy.gracePeriodOverride(), t.method, d.provenAt
+	ref, grace, way, verified := t.pod.Ref(), d.policy.gracePeriodOverride(), t.method, d.verifiedAt
 	t.state, t.tries = stateInFlight, t.tries+1
 	d.inFlight++
 	go func() {
@@ -138,7 +138,7 @@ func (d *drainer) startEviction(ctx context.Context, t *podEviction) {
 				case methodDelete:
 					return struct{}{}, d.api.DeletePod(ctx, ref, grace)
 				case methodForceDelete:
-					return struct{}{}, d.forceDeletePod(ctx, ref, proven)
+					return struct{}{}, d.forceDeletePod(ctx, ref, verified)
 				}
 				return struct{}{}, d.api.Evict(ctx, ref, grace)
 			})
@@ -151,14 +151,14 @@ func (d *drainer) startEviction(ctx context.Context, t *podEviction) {
 // forceDeletePod deletes the object of a pod whose machine is off. Waiting for the slot may have
 // taken long, and somebody may have turned the machine on: a proof that is older than one polling
 // interval is refused.
-func (d *drainer) forceDeletePod(ctx context.Context, ref PodRef, proven time.Time) error {
-	if time.Since(proven) > d.poll {
-		return errStaleProof
+func (d *drainer) forceDeletePod(ctx context.Context, ref PodRef, verified time.Time) error {
+	if time.Since(verified) > d.poll {
+		return errStalePowerCheck
 	}
 	return d.api.DeletePod(ctx, ref, new(time.Duration))
 }
 
-var errStaleProof = errors.New("the proof that the machine is off is too old")
+var errStalePowerCheck = errors.New("the proof that the machine is off is too old")
 
 // handleEvictionResult handles the result of an eviction or deletion call.
 func (d *drainer) handleEvictionResult(ctx context.Context, r evictionResult) error {
@@ -177,7 +177,7 @@ func (d *drainer) applyEvictionResult(t *podEviction, r evictionResult) error {
 	switch k := lifecycle.KindOf(r.err); {
 	case r.err == nil:
 		t.markAccepted()
-	case errors.Is(r.err, errStaleProof):
+	case errors.Is(r.err, errStalePowerCheck):
 		t.state, t.method = stateTerminating, methodEvict
 	case k == lifecycle.Unknown: // a live list will show the effect
 		t.markAccepted()

@@ -32,7 +32,7 @@ type options struct {
 	owner    string
 	epoch    int64 // 0 outside a run
 	progress func(Progress)
-	proof    func(context.Context) (bool, error)
+	isOff    func(context.Context) (bool, error)
 	anyOwner bool
 
 	recreateDelay time.Duration
@@ -114,12 +114,12 @@ func WithOwner(owner string) Option {
 // block for long.
 func WithProgress(f func(Progress)) Option { return func(o *options) { o.progress = f } }
 
-// WithPowerOffProof sets a function that reports whether the machine is proven to be off, for
+// WithPowerOffCheck sets a function that reports whether the machine is confirmed to be off, for
 // example by its BMC. Two actions require that off returns true: [Drain] force-deletes terminating
 // pods from a node that is not ready, and [RemoveNode] removes a node that still has StatefulSet
 // pods. off is called at most once per polling interval, and must return within 30 seconds.
-func WithPowerOffProof(off func(context.Context) (bool, error)) Option {
-	return func(o *options) { o.proof = off }
+func WithPowerOffCheck(off func(context.Context) (bool, error)) Option {
+	return func(o *options) { o.isOff = off }
 }
 
 // SkipStrandedPods makes [Drain], [PredictDrain] and [AttachedVolumes] ignore stranded pods, like

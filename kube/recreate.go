@@ -15,7 +15,7 @@ import (
 // annotations, taints and provider ID of m, except those that [AwaitAndRestoreNode] leaves out. Any
 // kubelet of that name adopts the Node, and so gets no ordinary pods. The cordon belongs to the
 // caller, unless m has the cordon of somebody else. An existing Node is not changed. If that Node
-// is being deleted, RecreateNode waits until it is gone. Options: [WithOwner], [WithPowerOffProof],
+// is being deleted, RecreateNode waits until it is gone. Options: [WithOwner], [WithPowerOffCheck],
 // [WithRecreateDelay], [WithTimeout], [WithPollInterval].
 //
 // The new Node gets the capacity of m, because a kubelet admits its static pods only once, against
@@ -27,8 +27,9 @@ import (
 // pkg/kubelet, tryRegisterWithAPIServer).
 //
 // The control plane deletes the pods of a Node only if the Node stays missing (pkg/controller,
-// podgc). With WithPowerOffProof, RecreateNode deletes them instead, unless a kubelet has adopted
-// the Node. As for RemoveNode, the proof must hold if one of the pods belongs to a StatefulSet.
+// podgc). With WithPowerOffCheck, RecreateNode deletes them instead, unless a kubelet has adopted
+// the Node. As for RemoveNode, the verification must hold if one of the pods belongs to a
+// StatefulSet.
 //
 // Errors: Precondition if that proof fails, Timeout when the server could not be reached or a
 // finalizer stays, and those of the API.
@@ -48,7 +49,7 @@ func RecreateNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) 
 		if err == nil && !found {
 			err = createAfterDelay(ctx, api, m.newCordonedNode(o), o.recreateDelay)
 		}
-		if err != nil || n.BootID != "" || o.proof == nil {
+		if err != nil || n.BootID != "" || o.isOff == nil {
 			return err
 		}
 		return deleteOrphanedPods(ctx, api, m.Node, o)

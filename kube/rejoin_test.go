@@ -188,7 +188,7 @@ func TestRemoveStartsNoDuplicates(t *testing.T) {
 	mute := func(context.Context) (bool, error) { return true, errors.New("BMC is mute") }
 	for name, row := range map[string]struct {
 		pod   kube.Pod
-		proof func(context.Context) (bool, error)
+		isOff func(context.Context) (bool, error)
 		want  string // part of the error
 	}{
 		"a replica":       {newTestPod("shop/a", "ReplicaSet/a"), nil, ""},
@@ -198,17 +198,17 @@ func TestRemoveStartsNoDuplicates(t *testing.T) {
 			newTestPod("shop/a-0", "StatefulSet/a"), nil, "duplicates of shop/a-0 (StatefulSet/a) would be started",
 		},
 		"it ends": {
-			newTestPod("shop/a-0", "StatefulSet/a", markDeleting), nil, "the machine is not proven to be off",
+			newTestPod("shop/a-0", "StatefulSet/a", markDeleting), nil, "the machine is not confirmed to be off",
 		},
 		"it runs, machine is on": {newTestPod("shop/a-0", "StatefulSet/a"), no, "the machine is not off"},
 		"nobody knows":           {newTestPod("shop/a-0", "StatefulSet/a"), mute, "BMC is mute"},
-		"proven to be off":       {newTestPod("shop/a-0", "StatefulSet/a"), alwaysPoweredOff, ""},
+		"verified to be off":     {newTestPod("shop/a-0", "StatefulSet/a"), alwaysPoweredOff, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newStubAPI().addPods(row.pod)
 			m, err := kube.SnapshotNode(t.Context(), c, here)
 			require.NoError(t, err)
-			err = kube.RemoveNode(t.Context(), c, m, kube.WithPowerOffProof(row.proof))
+			err = kube.RemoveNode(t.Context(), c, m, kube.WithPowerOffCheck(row.isOff))
 			if row.want == "" {
 				require.NoError(t, err)
 				require.Empty(t, c.nodes)
@@ -221,14 +221,14 @@ func TestRemoveStartsNoDuplicates(t *testing.T) {
 	}
 }
 
-// RemoveNode retries when the proof is temporarily unavailable.
-func TestRemoveNodeRechecksPowerOffProof(t *testing.T) {
+// RemoveNode retries when the verification is temporarily unavailable.
+func TestRemoveNodeRechecksPowerOffVerification(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newTestPod("shop/a-0", "StatefulSet/a"))
 		m, err := kube.SnapshotNode(t.Context(), c, here)
 		require.NoError(t, err)
 		asked := 0
-		err = kube.RemoveNode(t.Context(), c, m, kube.WithPowerOffProof(func(context.Context) (bool, error) {
+		err = kube.RemoveNode(t.Context(), c, m, kube.WithPowerOffCheck(func(context.Context) (bool, error) {
 			if asked++; asked < 3 {
 				return false, lifecycle.Wrap(lifecycle.Unavailable.Errorf("the BMC does not answer"), here)
 			}

@@ -13,16 +13,16 @@ import (
 
 // RemoveNode deletes the Node object from which m was read. If that Node is gone already, or has
 // registered again with another UID, RemoveNode does nothing, and returns nil. Options:
-// [WithPowerOffProof], [WithTimeout], [WithPollInterval].
+// [WithPowerOffCheck], [WithTimeout], [WithPollInterval].
 //
 // A Node with finalizers outlasts the call. [RecreateNode] waits for them.
 //
 // When a Node is deleted, the control plane removes its pods, and starts those of StatefulSets
 // elsewhere. Pods that still run on the machine would then have duplicates. While such pods are
-// bound to the node, RemoveNode refuses (Precondition), unless the machine is proven to be off.
+// bound to the node, RemoveNode refuses (Precondition), unless the machine is confirmed to be off.
 //
-// Errors: Invalid for an empty m, Timeout when the server could not be reached or the proof was not
-// available, and those of the API.
+// Errors: Invalid for an empty m, Timeout when the server could not be reached or the verification
+// was not available, and those of the API.
 func RemoveNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {
 	if err := validateAPIAndNodeName(api, m.Node); err != nil {
 		return err
@@ -95,7 +95,7 @@ func listRemovablePods(ctx context.Context, api Pods, node string, o options) ([
 }
 
 // checkNoStatefulSetPods returns an error for pods that a StatefulSet would duplicate elsewhere,
-// unless their machine is proven to be off.
+// unless their machine is confirmed to be off.
 func checkNoStatefulSetPods(ctx context.Context, bound []Pod, o options) error {
 	var pods []string
 	for _, p := range bound {
@@ -115,16 +115,16 @@ func checkNoStatefulSetPods(ctx context.Context, bound []Pod, o options) error {
 		kind = lifecycle.Unavailable
 	}
 	return kind.Errorf("not removed: duplicates of %s would be started, and %w; drain the node first, or turn the "+
-		"machine off and prove it (WithPowerOffProof)",
+		"machine off and prove it (WithPowerOffCheck)",
 		strings.Join(pods, ", "), why)
 }
 
-// verifyPoweredOff returns nil if the machine is proven to be off, and otherwise the reason.
+// verifyPoweredOff returns nil if the machine is confirmed to be off, and otherwise the reason.
 func verifyPoweredOff(ctx context.Context, o options) error {
-	if o.proof == nil {
-		return errors.New("the machine is not proven to be off")
+	if o.isOff == nil {
+		return errors.New("the machine is not confirmed to be off")
 	}
-	off, err := callWithTimeout(ctx, o.proof)
+	off, err := callWithTimeout(ctx, o.isOff)
 	switch {
 	case err != nil:
 		return fmt.Errorf("the machine's power state is unknown: %w", err)

@@ -56,12 +56,12 @@ const (
 	// storage node has not returned to Kubernetes or Ceph yet.
 	Restored Phase = "restored"
 	// Join runs when a new installation of a master or worker has its files, and must make the node
-	// register in Kubernetes, preferably with [UnprovenTaint]. The Node exists already, without a
+	// register in Kubernetes, preferably with [UnverifiedTaint]. The Node exists already, without a
 	// boot ID. Package kubeadm has such an action. A plan that erases a master or worker is
 	// refused without one: see [JoinsByItself].
 	Join Phase = "join"
 	// Booted runs when the node is up again with its files, and still cordoned. From Drained to
-	// Join, the node has [UnprovenTaint], so wait for new pods of DaemonSets only in Booted.
+	// Join, the node has [UnverifiedTaint], so wait for new pods of DaemonSets only in Booted.
 	Booted Phase = "booted"
 	// Upgraded runs once for the storage nodes of an [Upgrade], and once for its masters and
 	// workers, when these have ended. The task's node is the first storage node or master, and no
@@ -200,7 +200,7 @@ type Outline struct {
 	// Erases reports that the plan erases the node, or has the boot that installs it. Boots reports
 	// that it boots the node, and TurnsOff that it has the phase [Off].
 	Erases, Boots, TurnsOff bool
-	// UpToDate reports that the node needs no further rebuild or reboot, and is only proven.
+	// UpToDate reports that the node needs no further rebuild or reboot, and is only verified.
 	// Continues reports that the plan follows a failed run of its job.
 	UpToDate, Continues bool
 	// Restores reports that the plan puts the files of a backup back.

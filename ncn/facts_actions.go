@@ -21,7 +21,7 @@ type ownFacts struct {
 
 	Actions []plannedAction `json:"actions,omitempty"`
 	Checks  []selected      `json:"checks,omitempty"`
-	// Changes are the IDs of the steps that change or prove the node once it is out of service.
+	// Changes are the IDs of the steps that change or verify the node once it is out of service.
 	Changes []string `json:"changes,omitempty"`
 	// LaterBoots counts the job's boots of the node after its first run, with that of this plan.
 	LaterBoots int `json:"laterBoots,omitempty"`

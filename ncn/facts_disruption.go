@@ -36,8 +36,8 @@ func (f disruptionFacts) debts() []disruption.Debt {
 	return f.Lock.Owes
 }
 
-// isUnproven reports whether a run has changed the node, and has not returned it.
-func (f disruptionFacts) isUnproven() bool {
+// isUnverified reports whether a run has changed the node, and has not returned it.
+func (f disruptionFacts) isUnverified() bool {
 	return f.Lock != nil && f.Lock.Stage == disruption.Changed
 }
 

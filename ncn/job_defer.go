@@ -44,10 +44,10 @@ func (b batch) blame(ctx context.Context, m batchMember, runIDs []string, cause 
 	case lifecycle.StateOf(cause) != lifecycle.StateRefused:
 		return rollout.BlameAttempt
 	}
-	switch isUnproven, err := b.site.isLeftOutOfService(ctx, m); {
+	switch isUnverified, err := b.site.isLeftOutOfService(ctx, m); {
 	case err != nil, failed.ID == stepid.WaitCapacity && m.Role == lifecycle.Storage: // Kubernetes, Ceph
 		return rollout.BlameCluster
-	case isUnproven:
+	case isUnverified:
 		return rollout.BlameAttempt
 	case runs.hasBegunAnyAction() && b.checkIsBack(ctx, m.Host, runs) != nil: // the action may be the cause
 		return rollout.BlameAttempt
@@ -64,7 +64,7 @@ func (b batch) blame(ctx context.Context, m batchMember, runIDs []string, cause 
 }
 
 // findObstacle returns the step that has kept the run from taking its node down. The result is zero
-// if the run's own work has failed, such as an action or a proof.
+// if the run's own work has failed, such as an action or a verification.
 func (r pastRun) findObstacle() journal.StepStatus {
 	at := slices.IndexFunc(r.Steps, func(s journal.StepStatus) bool { return s.Outcome == lifecycle.OutcomeFailed })
 	isSettled := r.State == lifecycle.StateRefused || r.State == lifecycle.StateFailed
@@ -95,8 +95,8 @@ func isDatabaseCheckError(cause error) bool {
 	return isOfCheck && slices.Contains([]string{checkEtcdPods, checkPostgres}, failure.Check)
 }
 
-// isLeftOutOfService reports whether any run has left the node unproven, and no person has skipped
-// the node since.
+// isLeftOutOfService reports whether any run has left the node unverified, and no person has
+// skipped the node since.
 func (s *Site) isLeftOutOfService(ctx context.Context, m batchMember) (bool, error) {
 	table, err := disruption.Read(ctx, s.Kube)
 	if lock := table.Lock(m.Host); lock != nil {

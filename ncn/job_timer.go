@@ -88,20 +88,21 @@ func (b batch) checkFitForTimer(ctx context.Context, p *planner) error {
 	})
 }
 
-// checkNoOtherJobHasFailed covers the time since checkNodesAreProven. The next call of the timer
+// checkNoOtherJobHasFailed covers the time since checkNodesAreVerified. The next call of the timer
 // asks the failed node's checks.
 func (b batch) checkNoOtherJobHasFailed(ctx context.Context) error {
 	table, err := disruption.Read(ctx, b.site.Kube)
 	for _, e := range table.Locks {
-		if e.Job != b.job && b.site.isLeftUnproven(ctx, table, e) {
+		if e.Job != b.job && b.site.isAbandonedUnverified(ctx, table, e) {
 			return lifecycle.Precondition.Errorf("%s has not passed its checks since job %s; repair it", e.Node, e.Job)
 		}
 	}
 	return err
 }
 
-// isLeftUnproven reports whether a job has changed the node, and nobody runs or has skipped it.
-func (s *Site) isLeftUnproven(ctx context.Context, table disruption.Table, e disruption.Lock) bool {
+// isAbandonedUnverified reports whether a job has changed the node, and nobody runs or has skipped
+// it.
+func (s *Site) isAbandonedUnverified(ctx context.Context, table disruption.Table, e disruption.Lock) bool {
 	holder := table.Holder(e.Node)
 	isOwned := holder != nil && !disruption.SeemsDead(holder.Renewed)
 	if e.IsIntact() || isOwned || isPoweredOffWorker(e) {

@@ -391,5 +391,5 @@ func (n NodeState) needsRepair(op Op) bool {
 	return slices.ContainsFunc(n.Problems, func(p Problem) bool { return p.Repair == op })
 }
 
-// needsOnlyProof reports whether the repair changes nothing on the node itself.
-func (p Problem) needsOnlyProof() bool { return p.Repair.isOneOf(OpUncordon, OpUnlock) }
+// needsOnlyVerification reports whether the repair changes nothing on the node itself.
+func (p Problem) needsOnlyVerification() bool { return p.Repair.isOneOf(OpUncordon, OpUnlock) }

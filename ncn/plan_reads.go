@@ -270,7 +270,7 @@ func (p *planner) readForNetworkBoot(ctx context.Context) (err error) {
 		}
 	}
 
-	f.Finishes = f.isUnproven() && t.isInstalledByEarlierBoot(f.NextBoot)
+	f.Finishes = f.isUnverified() && t.isInstalledByEarlierBoot(f.NextBoot)
 	if f.installsSystem(OpReboot) && !f.Finishes {
 		err = p.readForInstallingBoot(ctx)
 	} else if order := t.earlier.lastOrder(); order != "" {

@@ -71,7 +71,7 @@ func (r *factReader) readBootOfDebts(ctx context.Context) (err error) {
 // readWhetherBetweenVerbs sets disruptionFacts.AwaitsLaterVerb. The caller of the verbs has made
 // the cordon, while a whole rebuild makes its own.
 func (r *factReader) readWhetherBetweenVerbs(ctx context.Context) error {
-	if f := r.facts; f.isUnproven() && f.Lock.Rebuilds && f.Kube.Cordoned {
+	if f := r.facts; f.isUnverified() && f.Lock.Rebuilds && f.Kube.Cordoned {
 		err := r.checkNotHalfBuilt(ctx)
 		f.AwaitsLaterVerb = lifecycle.KindOf(err) == lifecycle.Precondition
 	}

@@ -37,7 +37,7 @@ func (r *runbook) hasAbandonedDrain(ctx context.Context) bool {
 	if hasFinished || !step.MayHaveActed(ctx, stepid.Drain) {
 		return false
 	}
-	staysOut := r.facts.isUnproven() || r.needsProof(ctx)
+	staysOut := r.facts.isUnverified() || r.needsVerification(ctx)
 	return !staysOut && r.reservation.checkMayCleanUp(ctx) == nil
 }
 

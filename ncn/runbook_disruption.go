@@ -91,18 +91,18 @@ func (n nodeComponents) awaitBoot(r *runbook) {
 	r.addSteps(steps...)
 }
 
-// prove waits until the node is back, so that no check sees its old state, and adds the checks for
+// verify waits until the node is back, so that no check sees its old state, and adds the checks for
 // the return to service.
-func (n nodeComponents) prove(r *runbook) {
-	beginProof(r)
-	r.addProofs(n.disruption.WaitBackInServiceStep(r.uptime))
+func (n nodeComponents) verify(r *runbook) {
+	beginVerification(r)
+	r.addVerifications(n.disruption.WaitBackInServiceStep(r.uptime))
 	r.checkBefore(Return)
 }
 
 // returnToService uncordons a master or worker, adds the steps in then, and waits until the next
 // node may go. No other function lets a node that a run has changed take pods again.
 func (n nodeComponents) returnToService(r *runbook, then ...lifecycle.Step) {
-	r.watchCordonDuringProof()
+	r.watchCordonDuringVerification()
 	r.returns = true
 	r.addGuardedStep(r.newService().ReturnStep(r.checkOwesNothing))
 	for _, s := range then {
@@ -117,7 +117,7 @@ func (r *runbook) newService() kubenode.Service {
 	return kubenode.Service{Node: node, OwnsCordon: r.ownsCordon, ConfirmReservation: r.confirmReservation, Stability: r.stability}
 }
 
-// barsPods reports whether the plan's changes keep pods from the node until it is proven. The
+// barsPods reports whether the plan's changes keep pods from the node until it is verified. The
 // caller of a mere power operation has drained the node, and decides when it takes pods again.
 func (r *runbook) barsPods() bool {
 	p := r.procedure
@@ -125,26 +125,26 @@ func (r *runbook) barsPods() bool {
 	return r.isDisruption && !leavesSystemAlone
 }
 
-// beginProof lifts the taint of a node that is up again, unless the runbook has done so.
-func beginProof(r *runbook) {
+// beginVerification lifts the taint of a node that is up again, unless the runbook has done so.
+func beginVerification(r *runbook) {
 	f := r.facts
-	isBarred := r.barsPods() || f.isUnproven() && f.Lock.Barred
-	if r.proofFrom == 0 && isBarred && f.Node.Role != lifecycle.Storage {
+	isBarred := r.barsPods() || f.isUnverified() && f.Lock.Barred
+	if r.verifyFrom == 0 && isBarred && f.Node.Role != lifecycle.Storage {
 		r.addHarmlessSteps(r.newService().UntaintStep())
-		r.proofFrom = len(r.steps)
+		r.verifyFrom = len(r.steps)
 	}
 }
 
-// watchCordonDuringProof covers the steps since beginProof.
-func (r *runbook) watchCordonDuringProof() {
-	if r.proofFrom > 0 {
-		r.newService().KeepCordonedDuring(r.steps[r.proofFrom:])
+// watchCordonDuringVerification covers the steps since beginVerification.
+func (r *runbook) watchCordonDuringVerification() {
+	if r.verifyFrom > 0 {
+		r.newService().KeepCordonedDuring(r.steps[r.verifyFrom:])
 	}
 }
 
 // phaseBooted adds the actions on a node that is up again.
 func phaseBooted(r *runbook) {
-	beginProof(r)
+	beginVerification(r)
 	r.phase(Booted, nil, nil)
 }
 
@@ -205,7 +205,7 @@ func (n nodeComponents) restoreFiles(r *runbook) {
 func (n nodeComponents) restoreJoinAndReturn(r *runbook) {
 	n.restoreFiles(r)
 	n.joinKubernetes(r)
-	n.proveRebuiltNode(r)
+	n.verifyRebuiltNode(r)
 }
 
 // joinKubernetes gives a new installation its kept disks, lets it register, and gives its Node the
@@ -215,14 +215,14 @@ func (n nodeComponents) joinKubernetes(r *runbook) {
 	r.addSteps(r.verifyMirrorSteps(n.machine)...)
 	r.addSteps(disk.MountSteps(n.machine, mounts, r.spec.consent().acceptedSubjects(lossMount))...)
 	r.phase(Join, nil, nil)
-	beginProof(r)
+	beginVerification(r)
 	r.addSteps(n.rejoin)
 }
 
-// proveRebuiltNode ends the rebuild of a master or worker.
-func (n nodeComponents) proveRebuiltNode(r *runbook) {
+// verifyRebuiltNode ends the rebuild of a master or worker.
+func (n nodeComponents) verifyRebuiltNode(r *runbook) {
 	phaseBooted(r)
-	n.prove(r)
+	n.verify(r)
 	n.returnToService(r, n.files.MarkRebuildCompleteStep())
 }
 

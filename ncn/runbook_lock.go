@@ -22,7 +22,7 @@ import (
 // writesLock reports whether the run makes a lock, or pays the debts of one.
 func (r *runbook) writesLock() bool {
 	f := r.facts
-	return r.isDisruption || r.returns || f.isUnproven() && slices.ContainsFunc(f.debts(), f.covers)
+	return r.isDisruption || r.returns || f.isUnverified() && slices.ContainsFunc(f.debts(), f.covers)
 }
 
 // lockBefore returns the lock that must hold if the owner dies in the step next, or nil if the
@@ -34,7 +34,7 @@ func (s *reservation) lockBefore(ctx context.Context, next string) *disruption.L
 	}
 	e := s.firstLock(ctx)
 	isNext := func(c change) bool { return c.id == next }
-	hasChanged := r.isDisruption && (slices.ContainsFunc(r.changes, isNext) || r.needsProof(ctx))
+	hasChanged := r.isDisruption && (slices.ContainsFunc(r.changes, isNext) || r.needsVerification(ctx))
 	if hasChanged {
 		e.Job, e.Op, e.Actor = s.requester.subject.Job, s.requester.subject.Op, s.requester.subject.Actor
 		e.Barred = r.barsPods() || e.Barred && e.Stage == disruption.Changed
@@ -173,10 +173,10 @@ func (s *reservation) noteBoots(ctx context.Context, next string) {
 func (r *runbook) describeUnfinishedWork(ctx context.Context, next string) string {
 	f := r.facts
 	isOpen := next != ""
-	isProving := next == stepid.WaitHealthy || step.WasAttempted(ctx, stepid.WaitHealthy)
+	isVerifying := next == stepid.WaitHealthy || step.WasAttempted(ctx, stepid.WaitHealthy)
 	hasRestarted := step.Succeeded(ctx, stepid.PowerOn) || step.Succeeded(ctx, stepid.Reboot)
 	isRefused := step.AnyFailed(ctx, stepid.Boot) && !journal.LastRecord(ctx, stepid.Boot).Kind.Temporary()
-	if isOpen && !isProving && !hasRestarted || isRefused {
+	if isOpen && !isVerifying && !hasRestarted || isRefused {
 		return "the " + string(f.JobOp)
 	}
 	for _, a := range f.PlatformActions {
@@ -271,7 +271,7 @@ func (s *reservation) settle(ctx context.Context, service kubenode.Service) erro
 	r, hold := s.runbook, s.requester.hold
 	isDone := step.Succeeded(ctx, r.steps[len(r.steps)-1].ID)
 	isCleanedUp := r.describeOpenFinalSteps(ctx) == ""
-	s.isProving = false
+	s.isVerifying = false
 	if isDone = isDone && isCleanedUp; isDone && r.returns {
 		return s.endLock(ctx)
 	}

@@ -16,11 +16,11 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// UnprovenTaint is the key of the NoSchedule taint that keeps pods from a changed node, also if
+// UnverifiedTaint is the key of the NoSchedule taint that keeps pods from a changed node, also if
 // somebody uncordons the node. A run lifts the taint for the node's checks, which need new pods of
 // DaemonSets, and puts the taint back if the node fails. A kubelet should register with this taint,
 // in case a person has deleted its Node.
-const UnprovenTaint = workload.UnprovenTaint
+const UnverifiedTaint = workload.UnverifiedTaint
 
 // Limits are the site's default policy for disruptions. They apply to the verbs, and to each job
 // whose [Spec].Policy does not set the same limit. Every limit counts the disruptions of all jobs,

@@ -133,7 +133,7 @@ const (
 	nodeInService nodeHealth = iota
 	nodeUnknown              // Kubernetes or Ceph cannot be asked, so the node is treated as in service
 	nodeDegraded             // down for Kubernetes or Ceph, but reachable, so it may still run containers
-	nodeDown                 // proven to serve nothing
+	nodeDown                 // verified to serve nothing
 )
 
 // probeHealth caches a result that waives a limit for one polling interval, and the other results

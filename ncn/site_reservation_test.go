@@ -32,7 +32,7 @@ func disruptionGrantFor(node string) func(*scene) {
 	}
 }
 
-func TestOnlyANodeThatIsProvenDownBypassesTheLimit(t *testing.T) {
+func TestOnlyANodeThatIsVerifiedDownBypassesTheLimit(t *testing.T) {
 	master, isWiped := inRole(lifecycle.Master), inspectPrints("wiped run")
 	noBootID := func(s *scene) { s.outputs["ncn.inspect"] = "" }
 	for name, tt := range map[string]struct {

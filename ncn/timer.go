@@ -132,7 +132,7 @@ func (c *timerCall) previewUnlocks(ctx context.Context) error {
 	if c.broken, err = c.findBrokenWorkloads(ctx, table); err != nil {
 		return err
 	}
-	return c.checkNodesAreProven(ctx, c.Site.checkCanHeal)
+	return c.checkNodesAreVerified(ctx, c.Site.checkCanHeal)
 }
 
 const errNothingToDo = lifecycle.Sentinel("no node needs the work")
@@ -258,7 +258,7 @@ func (c *timerCall) run(ctx context.Context) error {
 	if err := c.recordBrokenWorkloads(ctx); err != nil {
 		return err
 	}
-	if err := c.checkNodesAreProven(ctx, c.unlock); err != nil {
+	if err := c.checkNodesAreVerified(ctx, c.unlock); err != nil {
 		return err
 	}
 	id, err := c.jobs.Submit(ctx, c.Spec, job.WithLabels(c.labels()), job.WithID(c.Site.newRunID()))

@@ -35,7 +35,7 @@ func (e *RestError) Error() string {
 // Unwrap returns Incomplete.
 func (*RestError) Unwrap() error { return lifecycle.Incomplete }
 
-func newUnprovenError(job, node string, cause error) error {
+func newUnverifiedError(job, node string, cause error) error {
 	reason := "has not passed its checks since job " + job + ": " + lifecycle.CauseText(cause)
 	return &RestError{Job: job, Node: node, Reason: reason}
 }
@@ -91,9 +91,9 @@ func waitsOnlyForPerson(s job.Status) bool {
 	return hasRest && s.Halted == "" && !hasHostIn(s, job.HostRunning) && checkJobNotPaused(s) != nil
 }
 
-// checkNodesAreProven keeps a bad update at its first node, whatever the limits tolerate. heal is
+// checkNodesAreVerified keeps a bad update at its first node, whatever the limits tolerate. heal is
 // called for each lock that nobody seems to run, and takes no node from a live owner.
-func (c *timerCall) checkNodesAreProven(
+func (c *timerCall) checkNodesAreVerified(
 	ctx context.Context, heal func(context.Context, disruption.Lock, Waivers) error,
 ) error {
 	table, err := disruption.Read(ctx, c.Site.Kube)
@@ -104,7 +104,7 @@ func (c *timerCall) checkNodesAreProven(
 		if isPoweredOffWorker(e) && table.Holder(e.Node) == nil {
 			_ = heal(ctx, e, nil) // until it is back, it only counts against the limit
 		}
-		if !c.Site.isLeftUnproven(ctx, table, e) {
+		if !c.Site.isAbandonedUnverified(ctx, table, e) {
 			continue
 		}
 		waive, err := c.findWorkloadWaiver(ctx, e)
@@ -115,7 +115,7 @@ func (c *timerCall) checkNodesAreProven(
 			err = heal(ctx, e, waive)
 		}
 		if err != nil {
-			return cmp.Or(ctx.Err(), newUnprovenError(e.Job, e.Node, err))
+			return cmp.Or(ctx.Err(), newUnverifiedError(e.Job, e.Node, err))
 		}
 	}
 	if err := c.checkNoLockIsLost(ctx, table); err != nil {
@@ -249,7 +249,7 @@ func (b batch) checkIsStillBack(ctx context.Context, h job.HostStatus) error {
 		return err
 	}
 	if err := b.checkIsBack(ctx, h.Name, runs); err != nil {
-		return cmp.Or(ctx.Err(), newUnprovenError(b.job, h.Name, err))
+		return cmp.Or(ctx.Err(), newUnverifiedError(b.job, h.Name, err))
 	}
 	return nil
 }

@@ -32,7 +32,7 @@ func (c *timerCall) findBrokenWorkloads(ctx context.Context, table disruption.Ta
 	}
 
 	for _, e := range table.Locks {
-		if e.Stage != disruption.Returned || !c.Site.isLeftUnproven(ctx, table, e) {
+		if e.Stage != disruption.Returned || !c.Site.isAbandonedUnverified(ctx, table, e) {
 			continue
 		}
 		unrecovered, err := c.listUnrecoveredOfLock(ctx, e)

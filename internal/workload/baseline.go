@@ -82,7 +82,7 @@ func (c podCensus) readBaseline(ctx context.Context) (b Baseline, err error) {
 		return b, err
 	}
 	isUp, _ := node.Ready()
-	b.IsComplete = isUp && !HasUnprovenTaint(node)
+	b.IsComplete = isUp && !HasUnverifiedTaint(node)
 	b.Workloads, err = c.readWorkloads(ctx)
 	return b, err
 }
@@ -120,9 +120,9 @@ func (b Baseline) CheckDaemonSets(ctx context.Context, api kube.API, node string
 	if lifecycle.KindOf(err) != lifecycle.Precondition {
 		return err
 	}
-	if now, _ := census.readNode(ctx); HasUnprovenTaint(now) { // only for the advice
+	if now, _ := census.readNode(ctx); HasUnverifiedTaint(now) { // only for the advice
 		return lifecycle.Precondition.Errorf("%w; the taint %s keeps new pods away: continue the node's job, "+
-			"or unlock the node", err, UnprovenTaint)
+			"or unlock the node", err, UnverifiedTaint)
 	}
 	return err
 }

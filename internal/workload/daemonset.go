@@ -12,16 +12,16 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// UnprovenTaint is ncn.UnprovenTaint.
-const UnprovenTaint = "lifecycle.ncnkit.io/unproven"
+// UnverifiedTaint is ncn.UnverifiedTaint.
+const UnverifiedTaint = "lifecycle.ncnkit.io/unverified"
 
 // IsDisruptionTaint reports whether a controller or a run has set the taint for the state of its
 // node. Such a taint ends with the disruption.
-func IsDisruptionTaint(t kube.Taint) bool { return t.Key == UnprovenTaint || t.IsTransient() }
+func IsDisruptionTaint(t kube.Taint) bool { return t.Key == UnverifiedTaint || t.IsTransient() }
 
-// HasUnprovenTaint reports whether the node has UnprovenTaint.
-func HasUnprovenTaint(n kube.Node) bool {
-	return slices.ContainsFunc(n.Taints, func(t kube.Taint) bool { return t.Key == UnprovenTaint })
+// HasUnverifiedTaint reports whether the node has UnverifiedTaint.
+func HasUnverifiedTaint(n kube.Node) bool {
+	return slices.ContainsFunc(n.Taints, func(t kube.Taint) bool { return t.Key == UnverifiedTaint })
 }
 
 // checkAllDaemonSets refuses a missing or unstable pod, unless its DaemonSet works nowhere.
@@ -75,7 +75,8 @@ func (c podCensus) readNode(ctx context.Context) (kube.Node, error) {
 }
 
 // isSelectedBy reports whether a DaemonSet wants a pod on the node after its disruption. The status
-// cannot tell: the controller omits a node with UnprovenTaint, also for a while after its removal.
+// cannot tell: the controller omits a node with UnverifiedTaint, also for a while after its
+// removal.
 func (c podCensus) isSelectedBy(ctx context.Context, daemonSet kube.Object) (bool, error) {
 	var body struct {
 		Spec struct{ Template struct{ Spec placement } }

@@ -21,7 +21,7 @@ type daemonCluster struct {
 func (c daemonCluster) Node(_ context.Context, name string) (kube.Node, error) {
 	return kube.Node{
 		Meta:       kube.Meta{Name: name, Labels: map[string]string{"gpus": "4"}},
-		Taints:     []kube.Taint{{Key: "lifecycle.ncnkit.io/unproven", Effect: "NoSchedule"}, c.taint},
+		Taints:     []kube.Taint{{Key: "lifecycle.ncnkit.io/unverified", Effect: "NoSchedule"}, c.taint},
 		Conditions: []kube.Condition{{Type: "Ready", Status: "True"}},
 	}, nil
 }

@@ -165,7 +165,7 @@ func drainAndRemoveNode(t *testing.T, world *fakes.Cluster, c kube.API) {
 		})))
 	require.Empty(t, podsToEvict(world, "ncn-w002", "default"))
 	off := func(context.Context) (bool, error) { return true, nil }
-	require.NoError(t, kube.RemoveNode(ctx, c, m, kube.WithPowerOffProof(off)))
+	require.NoError(t, kube.RemoveNode(ctx, c, m, kube.WithPowerOffCheck(off)))
 	_, err = c.Node(ctx, "ncn-w002")
 	require.ErrorIs(t, err, lifecycle.NotFound)
 }

@@ -239,8 +239,8 @@ func (c *sessionChange) judge(
 	ctx context.Context, note string, failed, silent []string,
 ) (ok bool, why string, err error) {
 	t, left := c.task, slices.Concat(failed, silent)
-	isProofOnly := t.Outline.UpToDate && !t.Outline.Continues
-	isOfInstallation := c.request == logOut || t.Op == ncn.OpPostRebuildKube || t.Op.Rebuilds() && !isProofOnly
+	isVerificationOnly := t.Outline.UpToDate && !t.Outline.Continues
+	isOfInstallation := c.request == logOut || t.Op == ncn.OpPostRebuildKube || t.Op.Rebuilds() && !isVerificationOnly
 	isBlocked := len(failed) > 0 || len(silent) > 0 && isOfInstallation
 	if isBlocked && !isWaived(t, waiveISCSIClients) {
 		return false, joinReasons(left) + "; " + adviceForClients, nil

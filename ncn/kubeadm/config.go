@@ -14,7 +14,7 @@ type object = map[string]any
 // configuration returns kubeadm's JoinConfiguration as one line, which has the secrets.
 func (j join) configuration(inv invitation, hasSocket bool) []byte {
 	// nodeRegistration.taints would reach a master only at the end of its join.
-	flags := []object{{"name": "register-with-taints", "value": ncn.UnprovenTaint + ":NoSchedule"}}
+	flags := []object{{"name": "register-with-taints", "value": ncn.UnverifiedTaint + ":NoSchedule"}}
 	for _, flag := range [][2]string{
 		{"node-ip", j.NodeIP}, {"provider-id", j.ProviderID}, {"cloud-provider", j.CloudProvider},
 	} {

@@ -40,7 +40,7 @@ func (c Config) validate() error {
 //
 // # Settings that the node keeps
 //
-// The node registers under its name in the inventory, with the taint [ncn.UnprovenTaint]. From
+// The node registers under its name in the inventory, with the taint [ncn.UnverifiedTaint]. From
 // kubeadm-flags.env, the node keeps --node-ip, --provider-id and --cloud-provider, and its CRI
 // socket if the new system has that socket. A master keeps the address and port of its API server.
 // The step's summary names the flags that are not kept: put those into the image, or into a file of
@@ -196,7 +196,7 @@ func (j join) do(ctx context.Context) error {
 	if err := awaitMaster(ctx, j.task, func(ctx context.Context) error { return revoke(ctx, j.task) }); err != nil {
 		return fmt.Errorf("the token is not deleted: %w", err)
 	}
-	_, err = run(ctx, j.task.Host, scripts.Command("kubeadm.finish", ncn.UnprovenTaint))
+	_, err = run(ctx, j.task.Host, scripts.Command("kubeadm.finish", ncn.UnverifiedTaint))
 	return err
 }
 

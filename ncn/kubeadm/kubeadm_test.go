@@ -55,7 +55,7 @@ func TestMasterJoinsAsTheSameNode(t *testing.T) {
 		"discovery": {"bootstrapToken": {"apiServerEndpoint": "api.lab:6443", "caCertHashes": ["sha256:%064d"],
 			"token": "%.6s.s3cr3ts3cr3ts3cr"}},
 		"nodeRegistration": {"name": "n", "ignorePreflightErrors": ["Swap"], "taints": [], "kubeletExtraArgs": [
-			{"name": "register-with-taints", "value": "lifecycle.ncnkit.io/unproven:NoSchedule"},
+			{"name": "register-with-taints", "value": "lifecycle.ncnkit.io/unverified:NoSchedule"},
 			{"name": "node-ip", "value": "10.1.0.3,fd00::3"}]}}`, 0, 1, token), config)
 	info, err := os.Stat(l.dir + "/cluster/join.json")
 	require.NoError(t, err)

@@ -141,15 +141,15 @@ func TestStorageNodeWithStoppedCephIsAdvisedARebuild(t *testing.T) {
 
 func TestDisplacedOwnerDoesNotCordonAReturnedNode(t *testing.T) {
 	play(t, func(t *testing.T, first, second *process) {
-		var isInProof, isReturned, hasAPIAgain atomic.Bool
+		var isVerifying, isReturned, hasAPIAgain atomic.Bool
 		first.w.cluster.OnCall(func(call fakes.Call) error {
 			if call.Context().Value(processKey{}) != first || !strings.HasPrefix(string(call.Op), "kube.") {
 				return nil
 			}
-			isInProof.CompareAndSwap(false, call.By.Step == stepid.WaitHealthy)
+			isVerifying.CompareAndSwap(false, call.By.Step == stepid.WaitHealthy)
 			isWatch := call.Name == "nodes" && call.Context().Value(runenv.InterruptKey{}) == nil
 			hasAPIAgain.CompareAndSwap(false, isReturned.Load() && isWatch)
-			if isInProof.Load() && !hasAPIAgain.Load() {
+			if isVerifying.Load() && !hasAPIAgain.Load() {
 				return lifecycle.Unavailable.Errorf("connection refused")
 			}
 			return nil

@@ -192,7 +192,7 @@ func (w *world) listBreaches() (all []string) {
 func (w *world) takesPods(node string) bool {
 	n, _ := w.cluster.Kubernetes().Node(node)
 	isReady, _ := n.Ready()
-	isTainted := slices.ContainsFunc(n.Taints, func(t kube.Taint) bool { return t.Key == ncn.UnprovenTaint })
+	isTainted := slices.ContainsFunc(n.Taints, func(t kube.Taint) bool { return t.Key == ncn.UnverifiedTaint })
 	return isReady && !n.Unschedulable && !isTainted
 }
 

@@ -46,7 +46,7 @@ type Allow struct {
 	Force    bool `json:"force,omitempty"`    // switch the power without the gates, or drop a node's debts
 	Drain    bool `json:"drain,omitempty"`    // delete pods against their budgets, or leave pods on a node
 	Paths    bool `json:"paths,omitempty"`    // copy any file of a node into its backup
-	Validate bool `json:"validate,omitempty"` // choose the test suites that prove a node
+	Validate bool `json:"validate,omitempty"` // choose the test suites that verify a node
 }
 
 // openFields are the fields of an [ncn.Spec] that every administrator may set.

@@ -82,7 +82,7 @@ func (v *Verifier) Authorize(r *http.Request) (api.Caller, error) {
 	if err != nil {
 		return api.Caller{}, lifecycle.Unauthenticated.Errorf("the bearer token is no JWT with a public-key signature")
 	}
-	payload, err := v.keys.verifySignatureWithRefresh(r.Context(), token)
+	payload, err := v.keys.verifyignatureWithRefresh(r.Context(), token)
 	if err != nil {
 		return api.Caller{}, err
 	}

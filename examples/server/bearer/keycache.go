@@ -43,21 +43,21 @@ type keySet struct {
 	fetched time.Time
 }
 
-// verifySignatureWithRefresh returns the payload of a token that one of the keys has signed.
-func (c *keyCache) verifySignatureWithRefresh(ctx context.Context, token *jose.JSONWebSignature) ([]byte, error) {
+// verifyignatureWithRefresh returns the payload of a token that one of the keys has signed.
+func (c *keyCache) verifyignatureWithRefresh(ctx context.Context, token *jose.JSONWebSignature) ([]byte, error) {
 	// One request renews old keys. The others do not wait for the issuer.
 	if set := c.current.Load(); set != nil && time.Since(set.fetched) > maxKeyAge && c.fetching.TryLock() {
 		c.refreshKeysUnlessRecent(ctx)
 		c.fetching.Unlock()
 	}
-	if payload, ok := c.current.Load().verifySignature(token); ok {
+	if payload, ok := c.current.Load().verifyignature(token); ok {
 		return payload, nil
 	}
 	c.fetching.Lock()
 	c.refreshKeysUnlessRecent(ctx)
 	isUnreachable := c.lastErr != nil
 	c.fetching.Unlock()
-	if payload, ok := c.current.Load().verifySignature(token); ok {
+	if payload, ok := c.current.Load().verifyignature(token); ok {
 		return payload, nil
 	}
 	if isUnreachable {
@@ -67,7 +67,7 @@ func (c *keyCache) verifySignatureWithRefresh(ctx context.Context, token *jose.J
 	return nil, lifecycle.Unauthenticated.Errorf("no key of the issuer has signed the bearer token")
 }
 
-func (s *keySet) verifySignature(token *jose.JSONWebSignature) (payload []byte, ok bool) {
+func (s *keySet) verifyignature(token *jose.JSONWebSignature) (payload []byte, ok bool) {
 	if s == nil {
 		return nil, false
 	}

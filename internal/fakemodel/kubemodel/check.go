@@ -87,20 +87,20 @@ func (k *Cluster) PeekNode(name string) kube.Node {
 	return kube.Node{}
 }
 
-// checkUnprovenNodesTakeNoPods checks the Nodes that a run has joined. The cluster checks the later
-// uncordon.
-func (k *Cluster) checkUnprovenNodesTakeNoPods() {
+// checkUnverifiedNodesTakeNoPods checks the Nodes that a run has joined. The cluster checks the
+// later uncordon.
+func (k *Cluster) checkUnverifiedNodesTakeNoPods() {
 	if !k.cfg.Kubeadm {
 		return
 	}
 	for _, it := range k.nodes.items {
 		m := k.machines[it.name]
-		if m == nil || !m.isUnproven {
+		if m == nil || !m.isUnverified {
 			continue
 		}
-		m.isUnproven = !it.rec.Node.Unschedulable
+		m.isUnverified = !it.rec.Node.Unschedulable
 		if canScheduleOnNode(it.rec.Node, &kube.Pod{}) {
-			k.env.AddViolation("I20", "the new Node of %s accepts pods before it is proven", it.name)
+			k.env.AddViolation("I20", "the new Node of %s accepts pods before it is verified", it.name)
 		}
 	}
 }

@@ -76,7 +76,7 @@ type machine struct {
 	Machine
 	kubelet      bool // the kubelet runs, and its node is registered
 	kubeletEpoch int  // counts the kubelet's stops and starts, so that an older timer does nothing
-	// isUnproven means that a run has joined the machine, and nobody has cordoned its Node since.
-	isUnproven bool
-	manifests  []StaticPod // as the kubelet has last read them
+	// isUnverified means that a run has joined the machine, and nobody has cordoned its Node since.
+	isUnverified bool
+	manifests    []StaticPod // as the kubelet has last read them
 }

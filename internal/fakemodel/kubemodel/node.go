@@ -117,7 +117,7 @@ func markControlPlane(n *kube.Node, taints ...kube.Taint) {
 // HandleJoin simulates the phase kubelet-start of "kubeadm join". If a run has called kubeadm, the
 // Node must get no pods before a cordon (I20).
 func (k *Cluster) HandleJoin(name string, isByRun bool) {
-	k.machines[name].isUnproven = isByRun
+	k.machines[name].isUnverified = isByRun
 	k.HandleMachineBoot(name)
 }
 

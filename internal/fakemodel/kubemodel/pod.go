@@ -43,7 +43,7 @@ func (k *Cluster) schedulePods() {
 		return
 	}
 	k.needsScheduling = false
-	k.checkUnprovenNodesTakeNoPods()
+	k.checkUnverifiedNodesTakeNoPods()
 	left := k.unbound[:0]
 	for _, it := range slices.Clone(k.unbound) {
 		if !k.isStored(it) {

@@ -89,7 +89,7 @@ func (p *probe) askPod(ctx context.Context, ip string) bool {
 	return true
 }
 
-// coveredUntil returns the first moment after start at which no pod is proven to have run.
+// coveredUntil returns the first moment after start at which no pod is verified to have run.
 func (p *probe) coveredUntil(start time.Time) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -121,14 +121,14 @@ func (c *cluster) requireInService(t *testing.T) {
 		require.True(t, ready, "%s: %s", g.Name, why)
 		require.False(t, node.Unschedulable, "%s is cordoned", g.Name)
 		require.Equal(t, c.runOn(t, g, "cat /proc/sys/kernel/random/boot_id"), node.BootID)
-		require.False(t, slices.ContainsFunc(node.Taints, isUnprovenTaint), "%s is tainted", g.Name)
+		require.False(t, slices.ContainsFunc(node.Taints, isUnverifiedTaint), "%s is tainted", g.Name)
 	}
 	table, err := disruption.Read(t.Context(), c.kube)
 	require.NoError(t, err)
 	require.Empty(t, table.Locks)
 }
 
-func isUnprovenTaint(taint kube.Taint) bool { return taint.Key == ncn.UnprovenTaint }
+func isUnverifiedTaint(taint kube.Taint) bool { return taint.Key == ncn.UnverifiedTaint }
 
 // countHealthyPods reads the status of the namespace's only PodDisruptionBudget.
 func (c *cluster) countHealthyPods(t *testing.T, namespace string) int {

@@ -44,7 +44,7 @@ type disruption struct{ from, to time.Time }
 
 // rebootCost is the result of one side's turn.
 type rebootCost struct {
-	began, proven    time.Time // proven is the end of the first node's proof, or began
+	began, verified  time.Time // verified is the end of the first node's verification, or began
 	disruptions      []disruption
 	ownRPCs, allRPCs int
 }
@@ -75,10 +75,10 @@ func TestSlurmRebootCost(t *testing.T) {
 		t.Run("session", func(t *testing.T) { ours = measureReboot(t, rebootBySession) })
 		require.False(t, t.Failed())
 		peerTime, peerIdle := asap.since(asap.began, false)
-		ourTime, ourIdle := ours.since(ours.proven, true)
+		ourTime, ourIdle := ours.since(ours.verified, true)
 		wholeTime, wholeIdle := ours.since(ours.began, false)
-		t.Logf("slurm reboot, round %d: after the proof %.0f s against %.0f s (%.2f), idle per node %.1f s against "+
-			"%.1f s (%.2f); with the proof %.0f s (%.2f), idle %.1f s (%.2f); no job killed; "+
+		t.Logf("slurm reboot, round %d: after the verification %.0f s against %.0f s (%.2f), idle per node %.1f s against "+
+			"%.1f s (%.2f); with the verification %.0f s (%.2f), idle %.1f s (%.2f); no job killed; "+
 			"own RPCs %d against %d, all RPCs %d against %d",
 			round+1, ourTime, peerTime, ourTime/peerTime, ourIdle, peerIdle, ourIdle/peerIdle,
 			wholeTime, wholeTime/peerTime, wholeIdle, wholeIdle/peerIdle,
@@ -86,13 +86,13 @@ func TestSlurmRebootCost(t *testing.T) {
 	}
 }
 
-func rebootASAP(l *slurmLab) (proven time.Time) {
-	proven = time.Now()
+func rebootASAP(l *slurmLab) (verified time.Time) {
+	verified = time.Now()
 	l.runShell("scontrol reboot ASAP nextstate=RESUME ALL")
-	return proven
+	return verified
 }
 
-func rebootBySession(l *slurmLab) (proven time.Time) {
+func rebootBySession(l *slurmLab) (verified time.Time) {
 	c := slurmCase{l, crus.Session{
 		Spec: crus.Spec{
 			Partition: "batch", Order: crus.AsFree, UpgradeStepSize: benchNodes, WorkloadManagerType: "slurm",
@@ -101,11 +101,11 @@ func rebootBySession(l *slurmLab) (proven time.Time) {
 	}}
 	c.useRecipe()
 	require.NoError(l.t, crus.Run(l.t.Context(), c.session, lifecycle.WithObserver(func(e lifecycle.Event) {
-		if e.Type == lifecycle.EventEnd && proven.IsZero() {
-			proven = e.Time
+		if e.Type == lifecycle.EventEnd && verified.IsZero() {
+			verified = e.Time
 		}
 	})))
-	return proven
+	return verified
 }
 
 func measureReboot(t *testing.T, reboot func(*slurmLab) time.Time) (cost rebootCost) {
@@ -128,7 +128,7 @@ func measureReboot(t *testing.T, reboot func(*slurmLab) time.Time) (cost rebootC
 
 	l.runShell("sdiag --reset")
 	cost.began = time.Now()
-	cost.proven = reboot(l)
+	cost.verified = reboot(l)
 	for _, node := range nodes {
 		var o disruption
 		require.Eventually(t, func() bool {

@@ -196,7 +196,7 @@ var knownBugs = []knownBug{
 				Selector: &kube.Selector{MatchLabels: addSingleReplicaPod(w).Labels}})
 			_ = ncn.Drain(t.Context(), w.Site().Host(node))
 		}},
-	{"force-delete-unproven", "kubectl delete --force on a node that is only cut off: two pods of a StatefulSet " +
+	{"force-delete-unverified", "kubectl delete --force on a node that is only cut off: two pods of a StatefulSet " +
 		"write to one volume", "I9", func(t *testing.T, w *fakes.Cluster) {
 		addSingleReplicaPod(w)
 		w.Kubernetes().StopKubelet(node)
@@ -265,7 +265,7 @@ var knownBugs = []knownBug{
 			)
 			_ = continueJob(t.Context(), jobs, jobID)
 		}},
-	{"unproven-node-returned", "a node that had failed its validation took pods again", "I20",
+	{"unverified-node-returned", "a node that had failed its validation took pods again", "I20",
 		func(t *testing.T, w *fakes.Cluster) {
 			site := w.Site()
 			site.Checks = []ncn.Check{{Name: "links", Run: failAlways}}
@@ -350,7 +350,7 @@ var bugsTestedElsewhere = map[string]string{
 	"plug-in-run-twice":         "mutant.TestMutantsOfSessions",
 	"no-reservation":            "crowdtest.TestMutants",
 	"failed-node-untainted":     "crowdtest.TestMutants",
-	"proof-unwatched":           "crowdtest.TestMutants",
+	"verification-unwatched":    "crowdtest.TestMutants",
 	"debts-forgotten":           "crowdtest.TestMutants",
 	"reservations-uncounted":    "mutant.TestMutantsOfTheRecord",
 	"failed-lock-uncounted":     "mutant.TestMutantsOfTheRecord",

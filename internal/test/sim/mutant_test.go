@@ -38,7 +38,7 @@ var mutants = []knownBug{
 	{"cancel-mid-wipe", "I14", []sim.Kind{sim.Cancel, sim.Slow}},
 	{"uncordon-foreign", "I8", nil},
 	{"delete-for-eviction", "I8", nil},
-	{"force-delete-unproven", "I9", nil},
+	{"force-delete-unverified", "I9", nil},
 }
 
 type knownBug struct {

@@ -150,17 +150,17 @@ func (b BMC) VerifyBelongsToNode(
 	if off, err := b.HasPowerState(ctx, power.Off); off || err != nil {
 		return false, err
 	}
-	unproven := func(why string) error {
+	unverified := func(why string) error {
 		return refuse("the machine of the BMC at %s is on, and may be another node, because %s; check its console, "+
 			"and turn it off (operation power-off, with force)", node.BMC, why)
 	}
 	if uuid == "" {
-		return false, unproven("the BMC reports no UUID")
+		return false, unverified("the BMC reports no UUID")
 	}
 	for _, other := range all {
 		switch id, err := b.Machine.Peer(other).Inspect(ctx); {
 		case err != nil:
-			return false, cmp.Or(ctx.Err(), unproven("its UUID is unknown, and "+other.Name+" does not answer"))
+			return false, cmp.Or(ctx.Err(), unverified("its UUID is unknown, and "+other.Name+" does not answer"))
 		case power.SameUUID(uuid, id.UUID):
 			return false, refuse("the BMC at %s belongs to %s; correct the BMC's address", node.BMC, other.Name)
 		}

@@ -41,7 +41,7 @@ type Restart struct {
 	// MayCutPower is called if the system has ignored the request to shut down, and still serves.
 	MayCutPower step.Check
 
-	// IsUnverified means that the BMC has not proven that it switches the node. The cut after a
+	// IsUnverified means that the BMC has not verified that it switches the node. The cut after a
 	// shutdown must then spare the nodes of Inventory, except those that a run has taken out.
 	IsUnverified bool
 	Inventory    lifecycle.Inventory

@@ -82,7 +82,7 @@ func TestRememberedWorkerMustStillBeASpare(t *testing.T) {
 		"has left the inventory":      {"w1", unlisted("w2"), waits},
 		"has left Kubernetes":         {"w1", noNode("w2"), waits},
 		"has got a lasting taint":     {"w1", dedicated("w2"), waits},
-		"has become unproven":         {"w1", unproven("w2"), waits},
+		"has become unverified":       {"w1", unverified("w2"), waits},
 		"has become a master": {"w1", all(unlisted("w2"), func(w *world) {
 			w.inventory = append(w.inventory, lifecycle.Node{Name: "w2", Role: lifecycle.Master})
 		}), waits},
@@ -114,8 +114,8 @@ func TestWorkerNeedsAnotherWorkerInService(t *testing.T) {
 		{"the spare shuts down", stopping("w3"), waits},
 		{"the spare is wiped", wiped("w3"), waits},
 		{"the spare was ready on an earlier boot", rebooted("w3"), waits},
-		{"the spare is unproven", unproven("w3"), waits},
-		{"both nodes are unproven", unproven("w1", "w3"), waits},
+		{"the spare is unverified", unverified("w3"), waits},
+		{"both nodes are unverified", unverified("w1", "w3"), waits},
 		{"the spare is short of memory", taint("node.kubernetes.io/memory-pressure", "NoSchedule")("w3"), waits},
 		{"the spare takes only special pods", dedicated("w3"), waits},
 		{"the spare has the node's own taint", dedicated("w1", "w3"), open},

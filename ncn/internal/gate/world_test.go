@@ -195,7 +195,7 @@ var (
 	notInPlane   = perNode(func(w *world, n string) { delete(w.nodes[n].Labels, controlPlaneRole) })
 	withEtcdRole = perNode(func(w *world, n string) { w.nodes[n].Labels[etcdRole] = "" })
 	dedicated    = taint("gpu", "NoSchedule")
-	unproven     = taint("lifecycle.ncnkit.io/unproven", "NoSchedule")
+	unverified   = taint("lifecycle.ncnkit.io/unverified", "NoSchedule")
 	etcdPod      = staticPod("etcd", isReady)
 	apiPod       = staticPod("kube-apiserver", isReady)
 	sitePod      = staticPod("kube-vip", isReady)

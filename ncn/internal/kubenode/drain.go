@@ -73,7 +73,7 @@ func (d Drain) drainOptions(ctx context.Context) []kube.Option {
 		opts = append(opts, kube.HoldWhileBlocked())
 	}
 	if d.Node.IsOff != nil {
-		opts = append(opts, kube.WithPowerOffProof(d.Node.IsOff))
+		opts = append(opts, kube.WithPowerOffCheck(d.Node.IsOff))
 	}
 	return opts
 }

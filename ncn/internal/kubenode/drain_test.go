@@ -105,7 +105,7 @@ func TestStrandedPodsAreLeftOnlyOnANodeThatGoesDown(t *testing.T) {
 	}
 	runRows(t, drainStep, all(skipsPods, stranded), []row{
 		{"goes down", func(w *world) { w.GoesDown = true }, passes, "cordoned evicted"},
-		{"is proven to be off", bmcReportsOff(true), passes, "cordoned evicted"},
+		{"is confirmed to be off", bmcReportsOff(true), passes, "cordoned evicted"},
 		{"stays up", nil, lifecycle.Timeout, "evicted"},
 	})
 }

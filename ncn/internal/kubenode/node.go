@@ -74,7 +74,7 @@ func (n Node) stateToRestore(ctx context.Context) kube.NodeSnapshot {
 	return m
 }
 
-// ReplaceNodeObjectStep replaces the Node object, while the machine is proven to be off.
+// ReplaceNodeObjectStep replaces the Node object, while the machine is confirmed to be off.
 func (n Node) ReplaceNodeObjectStep() lifecycle.Step {
 	s := n.ReplaceNodeObjectAfter(func(ctx context.Context) error {
 		if lifecycle.InDryRun(ctx) {
@@ -135,7 +135,7 @@ func (n Node) replace(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	opts := n.kubeOptions(kube.WithTimeout(step.SettleTimeout), kube.WithPowerOffProof(n.IsOff))
+	opts := n.kubeOptions(kube.WithTimeout(step.SettleTimeout), kube.WithPowerOffCheck(n.IsOff))
 	if n.isPlanned(now) {
 		// This owner may have other rights than the planner.
 		if err := n.CheckMayRecreate(ctx); errors.Is(err, lifecycle.Denied) {
@@ -159,7 +159,7 @@ func (n Node) replace(ctx context.Context) error {
 	return n.restoreAndCordon(ctx) // a kubelet was faster
 }
 
-// successorOf describes the Node that follows old. A missing Node may have had UnprovenTaint.
+// successorOf describes the Node that follows old. A missing Node may have had UnverifiedTaint.
 func (n Node) successorOf(old kube.Node) kube.NodeSnapshot {
 	m := n.Snapshot
 	m.Node = n.Machine.Node.Name
@@ -168,8 +168,8 @@ func (n Node) successorOf(old kube.Node) kube.NodeSnapshot {
 	if len(m.Labels) > 0 {
 		m.Annotations[recreatedKey] = "true"
 	}
-	if old.UID == "" || workload.HasUnprovenTaint(old) {
-		m.Taints = append(slices.Clip(m.Taints), kube.Taint{Key: workload.UnprovenTaint, Effect: "NoSchedule"})
+	if old.UID == "" || workload.HasUnverifiedTaint(old) {
+		m.Taints = append(slices.Clip(m.Taints), kube.Taint{Key: workload.UnverifiedTaint, Effect: "NoSchedule"})
 	}
 	if isByPerson := old.Unschedulable && kube.CordonedBy(old) == ""; isByPerson {
 		m.Cordoned = true
@@ -213,10 +213,10 @@ func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 				return false, err
 			}
 			now, err := n.API.Node(ctx, node)
-			return err == nil && !workload.HasUnprovenTaint(now) && (now.Unschedulable || !cordons), err
+			return err == nil && !workload.HasUnverifiedTaint(now) && (now.Unschedulable || !cordons), err
 		},
 		Do: func(ctx context.Context) error {
-			if now, _ := n.API.Node(ctx, node); cordons || workload.HasUnprovenTaint(now) {
+			if now, _ := n.API.Node(ctx, node); cordons || workload.HasUnverifiedTaint(now) {
 				if err := n.awaitKubeletBehindCordon(ctx); err != nil {
 					return err
 				}
@@ -235,7 +235,7 @@ func (n Node) restoreAndCordon(ctx context.Context) error {
 	return kube.Cordon(ctx, n.API, n.Machine.Node.Name, n.kubeOptions()...)
 }
 
-// awaitKubeletBehindCordon waits for a kubelet's report, and replaces UnprovenTaint by a cordon.
+// awaitKubeletBehindCordon waits for a kubelet's report, and replaces UnverifiedTaint by a cordon.
 // The taint would keep away the DaemonSets that make the node ready.
 func (n Node) awaitKubeletBehindCordon(ctx context.Context) error {
 	name := n.Machine.Node.Name
@@ -251,7 +251,7 @@ func (n Node) awaitKubeletBehindCordon(ctx context.Context) error {
 			if err := n.restoreAndCordon(ctx); err != nil {
 				return false, "", err
 			}
-			err = kube.RemoveTaint(ctx, n.API, name, workload.UnprovenTaint, n.kubeOptions()...)
+			err = kube.RemoveTaint(ctx, n.API, name, workload.UnverifiedTaint, n.kubeOptions()...)
 			return err == nil, "", err
 		})
 }

@@ -38,7 +38,7 @@ func TestNodeIsRemovedOnlyWhileItsMachineIsOff(t *testing.T) {
 	differs := func(w *world) { w.Node.MayRemove = func(context.Context) error { return refused } }
 	runRows(t, func(w *world) lifecycle.Step { return w.Node.ReplaceNodeObjectStep() }, bmcReportsOff(true), []row{
 		{"off", silent, passes, "cordoned labeled"},
-		{"the taint is kept", all(silent, taint(workload.UnprovenTaint)), passes, "cordoned labeled tainted"},
+		{"the taint is kept", all(silent, taint(workload.UnverifiedTaint)), passes, "cordoned labeled tainted"},
 		{"a finalizer stays", all(silent, cordonedByHand, finalizer("k3s")), lifecycle.Timeout, "cordoned"},
 		{"a finalizer ends", all(silent, finalizer("k3s"), finalizedSoon), passes, "cordoned labeled"},
 		{"the deletion has no effect", all(silent, keepsNodes), lifecycle.Unavailable, ""},
@@ -60,7 +60,7 @@ func TestNodeIsRemovedOnlyWhileItsMachineIsOff(t *testing.T) {
 }
 
 func TestNewNodeLosesItsTaintOnlyBehindACordon(t *testing.T) {
-	tainted := taint(workload.UnprovenTaint)
+	tainted := taint(workload.UnverifiedTaint)
 	restored := changeNode(func(n *kube.Node) { n.Annotations[rejoinedKey] = "true" })
 	runRows(t, func(w *world) lifecycle.Step { return w.Node.RejoinAndRestoreLabelsStep(true) }, replaced, []row{
 		{"new", nil, passes, "cordoned labeled"},

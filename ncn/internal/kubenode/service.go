@@ -41,17 +41,17 @@ func HasRequestedCordon(n kube.Node) bool { return RunOfRequest(kube.CordonedBy(
 func HasCordonOfRun(n kube.Node) bool { return kube.CordonedInRun(n) && !HasRequestedCordon(n) }
 
 // IsLeftByRun reports whether the node has the cordon or the taint of a disruption.
-func IsLeftByRun(n kube.Node) bool { return HasCordonOfRun(n) || workload.HasUnprovenTaint(n) }
+func IsLeftByRun(n kube.Node) bool { return HasCordonOfRun(n) || workload.HasUnverifiedTaint(n) }
 
-// DescribeDisruption tells why a node is cordoned, not ready or unproven, if it is.
+// DescribeDisruption tells why a node is cordoned, not ready or unverified, if it is.
 func DescribeDisruption(n kube.Node) (_ lifecycle.Disruption, isOut bool) {
 	if out := kube.CordonedOrUnreadyNodes([]kube.Node{n}); len(out) > 0 {
 		return out[0], true
 	}
-	return lifecycle.Disruption{Host: n.Name, Reason: "tainted as unproven"}, workload.HasUnprovenTaint(n)
+	return lifecycle.Disruption{Host: n.Name, Reason: "tainted as unverified"}, workload.HasUnverifiedTaint(n)
 }
 
-// Service keeps pods from a node until the node is proven (I20). Its methods do nothing for a
+// Service keeps pods from a node until the node is verified (I20). Its methods do nothing for a
 // storage node, or for a node that is not in Kubernetes.
 type Service struct {
 	Node Node
@@ -113,18 +113,18 @@ func (s Service) uncordon(ctx context.Context, owner string) error {
 }
 
 func (s Service) taint(ctx context.Context, now kube.Node) error {
-	if workload.HasUnprovenTaint(now) {
+	if workload.HasUnverifiedTaint(now) {
 		return nil
 	}
-	unproven := kube.Taint{Key: workload.UnprovenTaint, Effect: "NoSchedule"}
-	return kube.AddTaint(ctx, s.Node.API, s.name(), unproven, s.Node.kubeOptions()...)
+	unverified := kube.Taint{Key: workload.UnverifiedTaint, Effect: "NoSchedule"}
+	return kube.AddTaint(ctx, s.Node.API, s.name(), unverified, s.Node.kubeOptions()...)
 }
 
 func (s Service) untaint(ctx context.Context, now kube.Node) error {
-	if !workload.HasUnprovenTaint(now) {
+	if !workload.HasUnverifiedTaint(now) {
 		return nil
 	}
-	return kube.RemoveTaint(ctx, s.Node.API, s.name(), workload.UnprovenTaint, s.Node.kubeOptions()...)
+	return kube.RemoveTaint(ctx, s.Node.API, s.name(), workload.UnverifiedTaint, s.Node.kubeOptions()...)
 }
 
 func (s Service) cordonAndTaint(ctx context.Context, now kube.Node) error {
@@ -153,7 +153,7 @@ func (s Service) TryTaintStep() lifecycle.Step {
 	return s.tryStep(stepid.Taint, "cordon and taint "+s.name()+", if Kubernetes answers", s.cordonAndTaint)
 }
 
-// UntaintStep lets the pods of DaemonSets start, which the node needs for its proof.
+// UntaintStep lets the pods of DaemonSets start, which the node needs for its verification.
 func (s Service) UntaintStep() lifecycle.Step {
 	return s.tryStep(
 		stepid.Untaint,
@@ -178,7 +178,7 @@ func (s Service) tryStep(id, summary string, apply func(context.Context, kube.No
 	}
 }
 
-// KeepCordonedDuring makes the steps of a proof cordon the node again, at the next poll, if
+// KeepCordonedDuring makes the steps of a verification cordon the node again, at the next poll, if
 // somebody uncordons it. Each poll also observes the pods, so that the time for which they must
 // stay ready overlaps with these steps.
 func (s Service) KeepCordonedDuring(steps []lifecycle.Step) {
@@ -186,7 +186,7 @@ func (s Service) KeepCordonedDuring(steps []lifecycle.Step) {
 	interval := s.Node.Machine.PollInterval()
 	interval -= interval / 101 // out of step with the polls of the checks
 	look := func(ctx context.Context) {
-		_ = guard.Call("the watch", func() error { return s.tryChange(ctx, s.watchProof) }) // repeated soon
+		_ = guard.Call("the watch", func() error { return s.tryChange(ctx, s.watchVerification) }) // repeated soon
 		lookedAt = time.Now()
 	}
 	for i, watched := range steps {
@@ -208,7 +208,7 @@ func (s Service) KeepCordonedDuring(steps []lifecycle.Step) {
 	}
 }
 
-func (s Service) watchProof(ctx context.Context, now kube.Node) error {
+func (s Service) watchVerification(ctx context.Context, now kube.Node) error {
 	if err := s.keepCordoned(ctx, now); err != nil {
 		return err
 	}
@@ -221,7 +221,7 @@ func (s Service) watchProof(ctx context.Context, now kube.Node) error {
 // keepCordoned may be the first call after a time without the API, in which another job has
 // returned the node.
 func (s Service) keepCordoned(ctx context.Context, now kube.Node) error {
-	if now.Unschedulable && !workload.HasUnprovenTaint(now) {
+	if now.Unschedulable && !workload.HasUnverifiedTaint(now) {
 		return nil
 	}
 	if err := s.ConfirmReservation(ctx); err != nil {
@@ -242,7 +242,7 @@ func (s Service) ReturnStep(before step.Check) lifecycle.Step {
 			isMissing := s.Node.Machine.Node.Role != lifecycle.Storage
 			err := s.change(ctx, step.SettleTimeout, func(ctx context.Context, now kube.Node) error {
 				isMissing = false
-				return s.returnProven(ctx, now)
+				return s.returnVerified(ctx, now)
 			})
 			if err == nil && isMissing {
 				return lifecycle.NotFound.Errorf("the node is not in Kubernetes; restart its kubelet")
@@ -252,9 +252,9 @@ func (s Service) ReturnStep(before step.Check) lifecycle.Step {
 	}
 }
 
-// returnProven undoes only our own cordon (I8). A cordon that stays is an error, unless a person
+// returnVerified undoes only our own cordon (I8). A cordon that stays is an error, unless a person
 // has asked for it.
-func (s Service) returnProven(ctx context.Context, now kube.Node) error {
+func (s Service) returnVerified(ctx context.Context, now kube.Node) error {
 	owner := kube.CordonedBy(now)
 	isOurs := owner != "" && (owner == s.Node.CordonedByRun || s.OwnsCordon(ctx, owner))
 	if !isOurs && HasCordonOfRun(now) {
@@ -271,17 +271,18 @@ func (s Service) returnProven(ctx context.Context, now kube.Node) error {
 	return s.uncordon(ctx, owner)
 }
 
-// KeepOut cordons and taints a node that a run has changed, and has not proven.
+// KeepOut cordons and taints a node that a run has changed, and has not verified.
 func (s Service) KeepOut(ctx context.Context) error {
 	return s.change(ctx, step.SettleTimeout, s.cordonAndTaint)
 }
 
-// TryTaint makes one attempt to put the taint back, for an owner that stops during the proof.
+// TryTaint makes one attempt to put the taint back, for an owner that stops during the
+// verification.
 func (s Service) TryTaint(ctx context.Context) {
 	_ = s.tryChange(ctx, s.taint) // the cordon stays in any case
 }
 
-// Undo removes the taint and the cordon of a disruption from a node that needs no proof.
+// Undo removes the taint and the cordon of a disruption from a node that needs no verification.
 func (s Service) Undo(ctx context.Context) error {
 	return s.change(ctx, step.SettleTimeout, func(ctx context.Context, now kube.Node) error {
 		if err := s.untaint(ctx, now); err != nil || !now.Unschedulable {

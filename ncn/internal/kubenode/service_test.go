@@ -17,8 +17,8 @@ import (
 )
 
 var (
-	ownCordon = cordonedBy(stub.RunID)
-	unproven  = taint(workload.UnprovenTaint)
+	ownCordon  = cordonedBy(stub.RunID)
+	unverified = taint(workload.UnverifiedTaint)
 )
 
 func noAPI(w *world) { w.cluster.Fail(fakes.KubeRead.On("").Times(9999), lifecycle.Unavailable) }
@@ -29,8 +29,8 @@ func (w *world) newService() kubenode.Service {
 	return kubenode.Service{Node: w.Node, OwnsCordon: owns, ConfirmReservation: context.Context.Err}
 }
 
-func TestProvenNodeLosesOnlyTheCordonOfItsDisruption(t *testing.T) {
-	runRows(t, func(w *world) lifecycle.Step { return w.newService().ReturnStep(nil) }, unproven, []row{
+func TestVerifiedNodeLosesOnlyTheCordonOfItsDisruption(t *testing.T) {
+	runRows(t, func(w *world) lifecycle.Step { return w.newService().ReturnStep(nil) }, unverified, []row{
 		{"the run's cordon", ownCordon, passes, ""},
 		{"no cordon", nil, passes, ""},
 		{"an inherited cordon", cordonedBy("earlier"), passes, ""},
@@ -49,7 +49,7 @@ func TestProvenNodeLosesOnlyTheCordonOfItsDisruption(t *testing.T) {
 	runRows(t, inDebt, ownCordon, []row{{"the check before refuses", nil, refused, "cordoned"}})
 }
 
-func TestUnprovenNodeAlwaysHasItsTaintOrItsCordon(t *testing.T) {
+func TestUnverifiedNodeAlwaysHasItsTaintOrItsCordon(t *testing.T) {
 	runRows(t, func(w *world) lifecycle.Step { return w.newService().TaintStep() }, ownCordon, []row{
 		{"drained", nil, passes, "cordoned tainted"},
 		{"a running node waits for the API", noAPI, lifecycle.Timeout, "cordoned"},
@@ -59,8 +59,8 @@ func TestUnprovenNodeAlwaysHasItsTaintOrItsCordon(t *testing.T) {
 		{"Kubernetes may need the node", noAPI, passes, ""},
 		{"a storage node", func(w *world) { w.Node.Machine.Node.Role = lifecycle.Storage }, passes, ""},
 	})
-	runRows(t, func(w *world) lifecycle.Step { return w.newService().UntaintStep() }, unproven, []row{
-		{"uncordoned before the proof", nil, passes, "cordoned"},
+	runRows(t, func(w *world) lifecycle.Step { return w.newService().UntaintStep() }, unverified, []row{
+		{"uncordoned before the verification", nil, passes, "cordoned"},
 		{"the cordon fails", fault(fakes.KubePatchNode, 0), stub.Fault, "tainted"},
 	})
 	runRows(t, func(w *world) lifecycle.Step { return lifecycle.Step{Do: w.newService().KeepOut} }, nil, []row{
@@ -71,11 +71,11 @@ func TestUnprovenNodeAlwaysHasItsTaintOrItsCordon(t *testing.T) {
 }
 
 func TestUnchangedNodeLosesOnlyTheCordonOfItsDisruption(t *testing.T) {
-	runRows(t, func(w *world) lifecycle.Step { return lifecycle.Step{Do: w.newService().Undo} }, unproven, []row{
+	runRows(t, func(w *world) lifecycle.Step { return lifecycle.Step{Do: w.newService().Undo} }, unverified, []row{
 		{"the run's cordon", ownCordon, passes, ""},
 		{"no cordon", nil, passes, ""},
 		{"an inherited cordon", cordonedBy("earlier"), passes, ""},
-		{"a cordon that only a proof ends", all(cordonedBy("ended"), takesOver("ended")), passes, "cordoned warned"},
+		{"a cordon that only a verification ends", all(cordonedBy("ended"), takesOver("ended")), passes, "cordoned warned"},
 		{"a cordon of a person", cordonedByHand, passes, "cordoned warned"},
 		{"the uncordon fails", all(ownCordon, fault(fakes.KubePatchNode, 1)), stub.Fault, "cordoned"},
 	})
@@ -94,17 +94,17 @@ func TestForcedReleaseLeavesTheCordonToAPerson(t *testing.T) {
 	}
 	runRows(t, releaseTo("unlock/"+stub.RunID), nil, []row{
 		{"a cordon of a run", cordonedBy("other"), passes, "cordoned warned"},
-		{"only the taint", unproven, passes, "cordoned warned"},
+		{"only the taint", unverified, passes, "cordoned warned"},
 	})
-	runRows(t, releaseTo("drain/1"), unproven, []row{{"a drain", cordonedBy("drain/1"), passes, "cordoned warned"}})
+	runRows(t, releaseTo("drain/1"), unverified, []row{{"a drain", cordonedBy("drain/1"), passes, "cordoned warned"}})
 	runRows(t, releaseTo(""), nil, []row{
 		{"in service", nil, passes, ""},
-		{"a cordon of a person", all(unproven, cordonedByHand), passes, "cordoned warned"},
-		{"the cordon fails", all(unproven, fault(fakes.KubePatchNode, 0)), stub.Fault, "tainted"},
+		{"a cordon of a person", all(unverified, cordonedByHand), passes, "cordoned warned"},
+		{"the cordon fails", all(unverified, fault(fakes.KubePatchNode, 0)), stub.Fault, "tainted"},
 	})
 }
 
-func TestProofCordonsTheNodeAgainAtTheNextPoll(t *testing.T) {
+func TestVerificationCordonsTheNodeAgainAtTheNextPoll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		uncordonAndWait := func() string {
@@ -113,14 +113,14 @@ func TestProofCordonsTheNodeAgainAtTheNextPoll(t *testing.T) {
 			synctest.Wait()
 			return w.describe()
 		}
-		proof := []lifecycle.Step{{Do: func(context.Context) error {
+		verification := []lifecycle.Step{{Do: func(context.Context) error {
 			require.Equal(t, "cordoned", w.describe())
 			require.Equal(t, "cordoned", uncordonAndWait())
 			return refused
 		}}}
-		unproven(w)
-		w.newService().KeepCordonedDuring(proof)
-		require.ErrorIs(t, stub.Step(w.run.Context(t.Context()), proof[0]), refused)
+		unverified(w)
+		w.newService().KeepCordonedDuring(verification)
+		require.ErrorIs(t, stub.Step(w.run.Context(t.Context()), verification[0]), refused)
 		require.Empty(t, uncordonAndWait(), "the watch ends with its step")
 	})
 }

@@ -93,7 +93,7 @@ func (w *world) describe() string {
 		"labeled":  n.Labels["site"] != "",
 		"missing":  !exists,
 		"switched": slices.ContainsFunc(w.cluster.Calls(), isSwitchover),
-		"tainted":  slices.ContainsFunc(n.Taints, func(t kube.Taint) bool { return t.Key == workload.UnprovenTaint }),
+		"tainted":  slices.ContainsFunc(n.Taints, func(t kube.Taint) bool { return t.Key == workload.UnverifiedTaint }),
 		"warned":   w.run.Warned,
 	} {
 		if holds {

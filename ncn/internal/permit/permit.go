@@ -130,9 +130,9 @@ func (p Permit) SpentBy(id machine.Identity, seenBy string) Permit {
 	return p
 }
 
-// ProvesImage reports whether id is the installation that has spent the permit, and so has the
+// ConfirmsImage reports whether id is the installation that has spent the permit, and so has the
 // permit's image. nil stands for any image.
-func (p Permit) ProvesImage(id machine.Identity, image *machine.Image) bool {
+func (p Permit) ConfirmsImage(id machine.Identity, image *machine.Image) bool {
 	hasImage := image == nil || p.After != nil && *p.After == *image
 	return p.Stage == Spent && p.Newest.ID == id.Installed && hasImage
 }

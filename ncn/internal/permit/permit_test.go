@@ -41,7 +41,7 @@ func TestSpentBy(t *testing.T) {
 	require.Equal(t, image("2"), p.SpentBy(id, "later").After)
 }
 
-func TestProvesImage(t *testing.T) {
+func TestVerifiesImage(t *testing.T) {
 	for _, tt := range []struct {
 		name          string
 		stage         Stage
@@ -57,7 +57,7 @@ func TestProvesImage(t *testing.T) {
 		{"another installation", Spent, "other", image("1"), image("1"), false},
 	} {
 		p := Permit{Stage: tt.stage, After: tt.after, Newest: Installation{ID: "new"}}
-		require.Equal(t, tt.want, p.ProvesImage(machine.Identity{Installed: tt.installed}, tt.wanted), tt.name)
+		require.Equal(t, tt.want, p.ConfirmsImage(machine.Identity{Installed: tt.installed}, tt.wanted), tt.name)
 	}
 }
 

@@ -70,7 +70,7 @@ func (c OnNode) IsDone(ctx context.Context) (bool, error) {
 	case err != nil:
 		return false, err
 	case last.number > 0 && wasStepInterrupted(ctx):
-		err := c.verifyScriptSucceeded(ctx, last)
+		err := c.verifycriptSucceeded(ctx, last)
 		if lifecycle.KindOf(err) == lifecycle.Internal {
 			return false, nil // Do reports the failure; an error here would mean an unknown outcome
 		}
@@ -89,7 +89,7 @@ func (c OnNode) Do(ctx context.Context) error {
 		return err
 	}
 	if before.number > 0 && wasStepInterrupted(ctx) {
-		return c.verifyScriptSucceeded(ctx, before)
+		return c.verifycriptSucceeded(ctx, before)
 	}
 	_, runErr := c.Exec(ctx, lifecycle.Command{
 		Name:   "action." + c.Name,
@@ -104,12 +104,12 @@ func (c OnNode) Do(ctx context.Context) error {
 	case err != nil:
 		return err
 	case after.number > before.number:
-		return c.verifyScriptSucceeded(ctx, after)
+		return c.verifycriptSucceeded(ctx, after)
 	case runErr != nil:
 		return runErr
 	}
 	// status 0, but the record is lost
-	return c.verifyScriptSucceeded(ctx, scriptAttempt{number: before.number + 1, restarted: true})
+	return c.verifycriptSucceeded(ctx, scriptAttempt{number: before.number + 1, restarted: true})
 }
 
 // maxOutputTail is the number of bytes that status.sh prints of a script's output. They go into the
@@ -143,9 +143,9 @@ func (c OnNode) waitForScriptExit(ctx context.Context, mayRestart bool) (a scrip
 	return a, err
 }
 
-// verifyScriptSucceeded returns nil if the attempt has succeeded. The output goes into the step's
+// verifycriptSucceeded returns nil if the attempt has succeeded. The output goes into the step's
 // message.
-func (c OnNode) verifyScriptSucceeded(ctx context.Context, a scriptAttempt) error {
+func (c OnNode) verifycriptSucceeded(ctx context.Context, a scriptAttempt) error {
 	if a.wasSignaled() || a.status == noStatus || a.status == 0 && c.Check != "" {
 		if err := c.WaitUntilUp(ctx); err != nil {
 			return fmt.Errorf("%w%s", err, c.formatOutputTail(ctx, a))

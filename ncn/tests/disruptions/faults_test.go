@@ -128,7 +128,7 @@ func TestPowerStaysAsItIsWhileAnActionMayRun(t *testing.T) {
 	}
 }
 
-func TestInterruptedProofPutsTheTaintBack(t *testing.T) {
+func TestInterruptedVerificationPutsTheTaintBack(t *testing.T) {
 	rig.PlayDisruptions(t, "reboot", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
 		w.AddFailingCheck(ncn.Return, "worker1")
 		require.Error(t, w.InterruptAfter("untaint", ncn.OpReboot, "worker1"))

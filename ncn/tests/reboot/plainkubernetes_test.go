@@ -212,7 +212,7 @@ func TestUnlockBringsTheDaemonPodThatTheTaintKeepsAway(t *testing.T) {
 			}
 			time.Sleep(time.Minute)
 			require.Len(t, c.podsIn("storage"), 3)
-			require.ErrorContains(t, ncn.IsBack(ctx, host), ncn.UnprovenTaint)
+			require.ErrorContains(t, ncn.IsBack(ctx, host), ncn.UnverifiedTaint)
 			require.ErrorAs(t, ncn.Reboot(ctx, c.site.Host("ncn-w002")), new(*ncn.DisruptionLimitError))
 
 			if way == "unlock" {

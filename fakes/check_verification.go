@@ -29,8 +29,8 @@ type callerPlan struct {
 		Force string
 		Waive ncn.Waivers
 	}
-	facts      ownEntries
-	proofSteps []string
+	facts             ownEntries
+	verificationSteps []string
 
 	source weak.Pointer[lifecycle.Plan] // two journals can have one ID
 }
@@ -48,7 +48,7 @@ func (c *Cluster) notePlanOfCaller(ctx context.Context) *callerPlan {
 		return nil
 	}
 	if known := c.plans[plan.ID]; known == nil || known.source != weak.Make(plan) {
-		p := &callerPlan{op: ncn.Op(op), proofSteps: listProofSteps(plan), source: weak.Make(plan)}
+		p := &callerPlan{op: ncn.Op(op), verificationSteps: listVerificationSteps(plan), source: weak.Make(plan)}
 		_ = json.Unmarshal(plan.Args, &p.spec) // a malformed plan permits nothing
 		_ = json.Unmarshal(plan.Facts, &p.facts)
 		c.plans[plan.ID] = p
@@ -56,14 +56,14 @@ func (c *Cluster) notePlanOfCaller(ctx context.Context) *callerPlan {
 	return c.plans[plan.ID]
 }
 
-// proof is what a machine owes since runs have changed it.
-type proof struct {
+// verification is what a machine owes since runs have changed it.
+type verification struct {
 	changedBy string           // the last run; empty once the node may take pods
 	scripts   map[string]*debt // by command
 
 	isUnderWay bool       // a run has lifted the taint, and none has restarted the machine since
-	givenUpAt  time.Time  // when a run has ended without the proof, and has reached the API throughout
-	prover     executorID // the last owner that has made a call in the proof
+	givenUpAt  time.Time  // when a run has ended without the verification, and has reached the API throughout
+	prover     executorID // the last owner that has made a call in the verification
 	openSince  time.Time  // the first of its calls at which the node took pods
 }
 
@@ -89,7 +89,7 @@ func (e ownEntry) command() string {
 }
 
 // listUnpaid returns the commands that must succeed before a moment.
-func (p *proof) listUnpaid(before ncn.Moment) []string {
+func (p *verification) listUnpaid(before ncn.Moment) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(p.scripts)), func(command string) bool {
 		d := p.scripts[command]
 		return d.isPaid || d.Before == ncn.NextNode && before == ncn.Return
@@ -110,7 +110,7 @@ func (m *Machine) noteChange(call Call, plan *callerPlan) {
 	}
 	m.checkOwnerWasNotOverruled(call.By)
 	m.checkMayTakeOut(call.By.Run, plan)
-	p := &m.proof
+	p := &m.verification
 	if p.changedBy == "" && len(p.listUnpaid(ncn.NextNode)) == 0 {
 		p.scripts = map[string]*debt{}
 	}
@@ -146,7 +146,7 @@ func (c *Cluster) payingDebts(name string, f CommandFunc) CommandFunc {
 		if len(args) == 0 || c.machines[args[0]] == nil {
 			return err
 		}
-		if d := c.machines[args[0]].proof.scripts[name]; d != nil {
+		if d := c.machines[args[0]].verification.scripts[name]; d != nil {
 			d.hasRun = true
 			d.isPaid = d.isPaid || err == nil || d.Phase != "" && errors.Is(err, lifecycle.Unknown)
 		}
@@ -163,12 +163,12 @@ func (c *Cluster) noteResult(ctx context.Context, call Call, err error) {
 		return
 	}
 	m.noteLimit(call.By)
-	switch p, step := &m.proof, call.By.Step; {
+	switch p, step := &m.verification, call.By.Step; {
 	case err != nil && p.prover == executorOf(call.By) && strings.HasPrefix(string(call.Op), "kube."):
 		p.openSince, p.givenUpAt = time.Time{}, time.Time{}
 	case err != nil:
 	case step == stepid.Unlock && plan.op == ncn.OpUnlock && plan.spec.Force != "":
-		*p, m.share.takenBy = proof{}, ""
+		*p, m.share.takenBy = verification{}, ""
 	case step == stepid.Unlock:
 		if call.Op == KubeUpdateObject {
 			p.prover, p.givenUpAt = executorOf(call.By), c.clock.Now()
@@ -180,13 +180,13 @@ func (c *Cluster) noteResult(ctx context.Context, call Call, err error) {
 			p.changedBy, p.isUnderWay = "", false
 			maps.DeleteFunc(p.scripts, func(_ string, d *debt) bool { return d.Before != ncn.NextNode })
 		}
-	case slices.Contains(plan.proofSteps, step) && call.Name != "configmaps":
+	case slices.Contains(plan.verificationSteps, step) && call.Name != "configmaps":
 		m.checkProverCordonsAgain(call.By)
 	}
 }
 
-// listProofSteps returns the steps between the lifting of the taint and the uncordon.
-func listProofSteps(plan *lifecycle.Plan) (ids []string) {
+// listVerificationSteps returns the steps between the lifting of the taint and the uncordon.
+func listVerificationSteps(plan *lifecycle.Plan) (ids []string) {
 	for _, s := range plan.Steps {
 		if s.ID == stepid.Uncordon {
 			break
@@ -199,54 +199,54 @@ func listProofSteps(plan *lifecycle.Plan) (ids []string) {
 	return nil
 }
 
-func hasUnprovenTaint(n kube.Node) bool {
-	return slices.ContainsFunc(n.Taints, func(t kube.Taint) bool { return t.Key == ncn.UnprovenTaint })
+func hasUnverifiedTaint(n kube.Node) bool {
+	return slices.ContainsFunc(n.Taints, func(t kube.Taint) bool { return t.Key == ncn.UnverifiedTaint })
 }
 
-// isOpenUnproven ignores the taints of the site, so that masters are checked too.
-func (m *Machine) isOpenUnproven() bool {
-	if m.proof.changedBy == "" || m.c.limitOf == nil {
+// isOpenUnverified ignores the taints of the site, so that masters are checked too.
+func (m *Machine) isOpenUnverified() bool {
+	if m.verification.changedBy == "" || m.c.limitOf == nil {
 		return false
 	}
 	n := m.c.kube.PeekNode(m.node.Name)
-	return m.c.kube.IsNodeReady(m.node.Name) && !n.Unschedulable && !hasUnprovenTaint(n)
+	return m.c.kube.IsNodeReady(m.node.Name) && !n.Unschedulable && !hasUnverifiedTaint(n)
 }
 
 // checkScriptsPassed checks an uncordon by a run.
 func (m *Machine) checkScriptsPassed(run string) {
-	mayBeFunction := func(command string) bool { return m.c.limitOf == nil && !m.proof.scripts[command].hasRun }
-	if unpaid := slices.DeleteFunc(m.proof.listUnpaid(ncn.Return), mayBeFunction); len(unpaid) > 0 {
+	mayBeFunction := func(command string) bool { return m.c.limitOf == nil && !m.verification.scripts[command].hasRun }
+	if unpaid := slices.DeleteFunc(m.verification.listUnpaid(ncn.Return), mayBeFunction); len(unpaid) > 0 {
 		m.c.addViolation("I20", "run %s uncordons %s, which run %s has changed, although %s has not succeeded since",
-			run, m.node.Name, m.proof.changedBy, strings.Join(unpaid, ", "))
+			run, m.node.Name, m.verification.changedBy, strings.Join(unpaid, ", "))
 	}
 }
 
-// checkTakesNoPodsUnproven checks each new state of a Node. During a proof, the Node has only its
-// cordon, which a person can undo.
-func (m *Machine) checkTakesNoPodsUnproven() {
-	p := &m.proof
+// checkTakesNoPodsUnverified checks each new state of a Node. During a verification, the Node has
+// only its cordon, which a person can undo.
+func (m *Machine) checkTakesNoPodsUnverified() {
+	p := &m.verification
 	isGivenUp := !p.givenUpAt.IsZero() && m.c.clock.Now().After(p.givenUpAt)
 	switch {
-	case !m.isOpenUnproven():
+	case !m.isOpenUnverified():
 		p.openSince = time.Time{}
 	case !p.isUnderWay || isGivenUp:
-		m.c.addViolation("I20", "%s takes pods, although run %s has changed it, and no proof is under way",
+		m.c.addViolation("I20", "%s takes pods, although run %s has changed it, and no verification is under way",
 			m.node.Name, p.changedBy)
 	}
 }
 
-// checkProverCordonsAgain checks a call in a proof.
+// checkProverCordonsAgain checks a call in a verification.
 func (m *Machine) checkProverCordonsAgain(by lifecycle.Execution) {
-	p, now := &m.proof, m.c.clock.Now()
+	p, now := &m.verification, m.c.clock.Now()
 	if p.prover != executorOf(by) {
 		p.prover, p.openSince = executorOf(by), time.Time{}
 	}
 	switch {
-	case !m.isOpenUnproven():
+	case !m.isOpenUnverified():
 	case p.openSince.IsZero():
 		p.openSince = now
 	case now.Sub(p.openSince) > m.c.pollInterval:
-		m.c.addViolation("I20", "run %s goes on with the proof of %s, and has not cordoned it again",
+		m.c.addViolation("I20", "run %s goes on with the verification of %s, and has not cordoned it again",
 			by.Run, m.node.Name)
 	}
 }
