@@ -31,8 +31,8 @@ const mirrorLoss = "mirror"
 
 // assetLedger is what a machine must have again when it returns to service.
 type assetLedger struct {
-	owed   []asset
-	erased int // the last generation whose erasing was checked
+	pending []asset
+	erased  int // the last generation whose erasing was checked
 }
 
 // consent returns what the run's spec has for the run's own node.
@@ -82,8 +82,8 @@ func (m *Machine) checkLossesAccepted(erased []*blockdev.Device) {
 		switch {
 		case run.accepts(a.loss):
 		case a.loss == mirrorLoss, a.keptMount != "", m.isInBackup(a.dir, manifest, mayBeOlder):
-			a.files = m.listOwedFiles(a.dir, mayBeOlder)
-			m.assets.owed = append(m.assets.owed, a)
+			a.files = m.listRequiredFiles(a.dir, mayBeOlder)
+			m.assets.pending = append(m.assets.pending, a)
 		default:
 			m.c.addViolation("I24", "%s of %s is erased without a backup, and without consent", a.loss, m.node.Name)
 		}
@@ -146,8 +146,8 @@ func (m *Machine) hasRedundantRoot() (found bool) {
 	return found
 }
 
-// listOwedFiles returns the paths in dir. An older backup owes only the directory.
-func (m *Machine) listOwedFiles(dir string, mayBeOlder bool) []string {
+// listRequiredFiles returns the paths in dir. An older backup owes only the directory.
+func (m *Machine) listRequiredFiles(dir string, mayBeOlder bool) []string {
 	if dir == "" {
 		return nil
 	}
@@ -169,7 +169,7 @@ func (m *Machine) isInBackup(dir string, manifest []byte, mayBeOlder bool) bool 
 	for _, e := range saved.Entries {
 		sums["/"+e.Path] = e.SHA256
 	}
-	names := m.listOwedFiles(dir, mayBeOlder)
+	names := m.listRequiredFiles(dir, mayBeOlder)
 	if len(names) == 0 { // a test has mounted a device without creating its mount point
 		_, hasParent := sums[path.Dir(dir)]
 		return hasParent || slices.ContainsFunc(saved.Absent, func(p string) bool { return isPathUnder("/"+p, dir) })
@@ -183,7 +183,7 @@ func (m *Machine) isInBackup(dir string, manifest []byte, mayBeOlder bool) bool 
 
 // checkAssetsAreBack checks a machine that a run returns to service.
 func (m *Machine) checkAssetsAreBack() {
-	for _, a := range m.assets.owed {
+	for _, a := range m.assets.pending {
 		isMissing := slices.ContainsFunc(a.files, func(name string) bool { return m.files[name] == nil })
 		if a.loss == mirrorLoss {
 			isMissing = !m.hasRedundantRoot()
@@ -192,7 +192,7 @@ func (m *Machine) checkAssetsAreBack() {
 			m.c.addViolation("I24", "%s returns to service without %s, and without consent", m.node.Name, a.loss)
 		}
 	}
-	m.assets.owed = nil
+	m.assets.pending = nil
 }
 
 // wasGivenUpLater reports whether a run since the erasing has accepted the loss, or has chosen

@@ -58,8 +58,8 @@ func (c *Cluster) notePlanOfCaller(ctx context.Context) *callerPlan {
 
 // verification is what a machine owes since runs have changed it.
 type verification struct {
-	changedBy string           // the last run; empty once the node may take pods
-	scripts   map[string]*debt // by command
+	changedBy string                  // the last run; empty once the node may take pods
+	scripts   map[string]*pendingItem // by command
 
 	isUnderWay bool       // a run has lifted the taint, and none has restarted the machine since
 	givenUpAt  time.Time  // when a run has ended without the verification, and has reached the API throughout
@@ -67,10 +67,10 @@ type verification struct {
 	openSince  time.Time  // the first of its calls at which the node took pods
 }
 
-type debt struct {
+type pendingItem struct {
 	ownEntry
-	isPaid bool
-	hasRun bool // else the entry may be a function with the name of a command
+	hasSucceeded bool
+	hasRun       bool // else the entry may be a function with the name of a command
 }
 
 // executorID identifies one process of a run.
@@ -92,7 +92,7 @@ func (e ownEntry) command() string {
 func (p *verification) listUnpaid(before ncn.Moment) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(p.scripts)), func(command string) bool {
 		d := p.scripts[command]
-		return d.isPaid || d.Before == ncn.NextNode && before == ncn.Return
+		return d.hasSucceeded || d.Before == ncn.NextNode && before == ncn.Return
 	})
 }
 
@@ -100,7 +100,7 @@ func restartsOrErases(call Call) bool {
 	return call.Op == PowerSet || endsBoot(call) || call.Name == "ncn.wipe-start"
 }
 
-// noteChange adds the debts of a write that changes the run's machine.
+// noteChange adds the pending items of a write that changes the run's machine.
 func (m *Machine) noteChange(call Call, plan *callerPlan) {
 	isAction := slices.ContainsFunc(plan.facts.Actions, func(a ownEntry) bool {
 		return a.command() == call.Name && a.Phase != ncn.BeforeDisruption
@@ -112,11 +112,11 @@ func (m *Machine) noteChange(call Call, plan *callerPlan) {
 	m.checkMayTakeOut(call.By.Run, plan)
 	p := &m.verification
 	if p.changedBy == "" && len(p.listUnpaid(ncn.NextNode)) == 0 {
-		p.scripts = map[string]*debt{}
+		p.scripts = map[string]*pendingItem{}
 	}
 	for command, d := range p.scripts {
 		if d.Phase == "" || command == call.Name || d.Phase == ncn.Booted && !isAction {
-			d.isPaid = false
+			d.hasSucceeded = false
 		}
 	}
 	isPowerOp := plan.op == ncn.OpPowerOff || plan.op == ncn.OpPowerCycle
@@ -129,13 +129,13 @@ func (m *Machine) noteChange(call Call, plan *callerPlan) {
 			e.Phase != "" && e.Phase != ncn.BeforeDisruption && !e.Complete && e.LeftOut == ""
 		mustRun := m.c.commands[e.command()] != nil && m.c.commands[e.command()+".check"] == nil
 		if isDue && mustRun && p.scripts[e.command()] == nil && plan.spec.Waive[e.Name] == "" {
-			p.scripts[e.command()] = &debt{ownEntry: e}
+			p.scripts[e.command()] = &pendingItem{ownEntry: e}
 		}
 	}
 }
 
-// payingDebts returns a command that also notes its success. Unknown is a lost connection.
-func (c *Cluster) payingDebts(name string, f CommandFunc) CommandFunc {
+// completingPending returns a command that also notes its success. Unknown is a lost connection.
+func (c *Cluster) completingPending(name string, f CommandFunc) CommandFunc {
 	if f == nil || !strings.HasPrefix(name, "action.") && !strings.HasPrefix(name, "check.") {
 		return f
 	}
@@ -148,7 +148,7 @@ func (c *Cluster) payingDebts(name string, f CommandFunc) CommandFunc {
 		}
 		if d := c.machines[args[0]].verification.scripts[name]; d != nil {
 			d.hasRun = true
-			d.isPaid = d.isPaid || err == nil || d.Phase != "" && errors.Is(err, lifecycle.Unknown)
+			d.hasSucceeded = d.hasSucceeded || err == nil || d.Phase != "" && errors.Is(err, lifecycle.Unknown)
 		}
 		return err
 	}
@@ -175,10 +175,10 @@ func (c *Cluster) noteResult(ctx context.Context, call Call, err error) {
 			m.endShareIfBack()
 		}
 	case step == stepid.Uncordon, strings.HasPrefix(step, stepid.SettlePrefix): // storage nodes have no cordon
-		maps.DeleteFunc(p.scripts, func(_ string, d *debt) bool { return plan.spec.Waive[d.Name] != "" })
+		maps.DeleteFunc(p.scripts, func(_ string, d *pendingItem) bool { return plan.spec.Waive[d.Name] != "" })
 		if m.up && len(p.listUnpaid(ncn.Return)) == 0 {
 			p.changedBy, p.isUnderWay = "", false
-			maps.DeleteFunc(p.scripts, func(_ string, d *debt) bool { return d.Before != ncn.NextNode })
+			maps.DeleteFunc(p.scripts, func(_ string, d *pendingItem) bool { return d.Before != ncn.NextNode })
 		}
 	case slices.Contains(plan.verificationSteps, step) && call.Name != "configmaps":
 		m.checkProverCordonsAgain(call.By)

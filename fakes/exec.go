@@ -35,7 +35,7 @@ type CommandFunc func(m *Machine, args []string, stdin io.Reader, stdout, stderr
 func (c *Cluster) HandleCommand(name string, f CommandFunc) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.commands[name] = c.payingDebts(name, f)
+	c.commands[name] = c.completingPending(name, f)
 }
 
 type commandRunner struct{ c *Cluster }

@@ -106,8 +106,8 @@ func newValidation(t Task) *validation {
 	if len(args.Suites) == 0 {
 		args.Suites = t.site.Platform.Tests.Suites(t)
 	}
-	owed, _ := t.Params[suitesParam].(string)
-	for _, name := range strings.Fields(owed) {
+	pending, _ := t.Params[suitesParam].(string)
+	for _, name := range strings.Fields(pending) {
 		if !slices.Contains(args.Suites, name) {
 			args.Suites = append(slices.Clip(args.Suites), name)
 		}

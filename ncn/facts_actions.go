@@ -42,10 +42,11 @@ type plannedAction struct {
 	Final []journal.StepRecord `json:"final,omitempty"`
 
 	// The earlier runs of the job have completed all steps (Complete), or those in Done, which are
-	// not repeated. OwesFinal means that they have begun a step, and not completed the final steps.
-	Complete  bool     `json:"complete,omitempty"`
-	Done      []string `json:"done,omitempty"`
-	OwesFinal bool     `json:"owesFinal,omitempty"`
+	// not repeated. HasPendingFinal means that they have begun a step, and not completed the final
+	// steps.
+	Complete        bool     `json:"complete,omitempty"`
+	Done            []string `json:"done,omitempty"`
+	HasPendingFinal bool     `json:"hasPendingFinal,omitempty"`
 }
 
 func (a plannedAction) isPending() bool { return a.LeftOut == "" && !a.Complete }

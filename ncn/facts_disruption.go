@@ -16,9 +16,9 @@ type disruptionFacts struct {
 	LockTableUID string           `json:"lockTableUID,omitempty"`
 	// LockTableUnread means that the plan is a repair, and was made without the lock table.
 	LockTableUnread bool `json:"lockTableUnread,omitempty"`
-	// HasUnknownDebts means that the lock table was unread, and that a run has left the node out.
-	HasUnknownDebts bool `json:"hasUnknownDebts,omitempty"`
-	// LaterChecks are owed after a power operation, which does not ask them itself.
+	// HasUnknownPending means that the lock table was unread, and that a run has left the node out.
+	HasUnknownPending bool `json:"hasUnknownPending,omitempty"`
+	// LaterChecks are pending after a power operation, which does not ask them itself.
 	LaterChecks []selected `json:"laterChecks,omitempty"`
 	// AwaitsLaterVerb means that the node is between two verbs of a rebuild, so that a reboot or a
 	// maintenance does not end its disruption.
@@ -28,12 +28,12 @@ type disruptionFacts struct {
 	RestartedByHand bool `json:"restartedByHand,omitempty"`
 }
 
-// debts returns what the node owes.
-func (f disruptionFacts) debts() []disruption.Debt {
+// pendingItems returns the node's pending actions and checks.
+func (f disruptionFacts) pendingItems() []disruption.PendingItem {
 	if f.Lock == nil {
 		return nil
 	}
-	return f.Lock.Owes
+	return f.Lock.Pending
 }
 
 // isUnverified reports whether a run has changed the node, and has not returned it.
@@ -41,8 +41,8 @@ func (f disruptionFacts) isUnverified() bool {
 	return f.Lock != nil && f.Lock.Stage == disruption.Changed
 }
 
-func (s selected) asDebt() disruption.Debt {
-	d := disruption.Debt{
+func (s selected) asPendingItem() disruption.PendingItem {
+	d := disruption.PendingItem{
 		Name: s.Name, Phase: string(s.Phase), Before: string(s.Before), Platform: s.Platform, Mandatory: s.Mandatory,
 	}
 	if len(s.Params) > 0 {
@@ -51,7 +51,7 @@ func (s selected) asDebt() disruption.Debt {
 	return d
 }
 
-func selectedOf(d disruption.Debt) selected {
+func selectedOf(d disruption.PendingItem) selected {
 	s := selected{
 		Use: Use{Name: d.Name}, Phase: Phase(d.Phase), Before: Moment(d.Before),
 		Platform: d.Platform, Mandatory: d.Mandatory,
@@ -60,28 +60,28 @@ func selectedOf(d disruption.Debt) selected {
 	return s
 }
 
-// covers reports whether the plan has the action or check of a debt. Only a request that names an
-// action replaces its parameters.
-func (f planFacts) covers(d disruption.Debt) bool {
+// covers reports whether the plan has the action or check of a pending item. Only a request that
+// names an action replaces its parameters.
+func (f planFacts) covers(d disruption.PendingItem) bool {
 	if d.IsAction() {
 		return slices.ContainsFunc(f.Actions, func(a plannedAction) bool {
 			return a.Name == d.Name && (a.Named || d.Params == nil)
 		})
 	}
-	isOwed := func(c selected) bool { return c.Name == d.Name && c.Before == Moment(d.Before) }
-	return slices.ContainsFunc(f.allChecks(), isOwed)
+	isPending := func(c selected) bool { return c.Name == d.Name && c.Before == Moment(d.Before) }
+	return slices.ContainsFunc(f.allChecks(), isPending)
 }
 
-// newDebtError refuses a plan that lacks what the node owes.
-func newDebtError(e *disruption.Lock, d disruption.Debt) error {
-	owed := selectedOf(d)
+// newPendingItemError refuses a plan that lacks the node's pending actions and checks.
+func newPendingItemError(e *disruption.Lock, d disruption.PendingItem) error {
+	pending := selectedOf(d)
 	problem := "has not succeeded since"
-	if d.Paid {
+	if d.Succeeded {
 		problem = "has to follow each boot"
 	}
-	return owed.nameWaiver(lifecycle.Precondition.Errorf(
+	return pending.nameWaiver(lifecycle.Precondition.Errorf(
 		"job %s has changed the node, and %s %s; continue that job with the program that submitted it",
-		e.Job, owed, problem))
+		e.Job, pending, problem))
 }
 
 // newLostLockError takes the owner of the node's cordon, or "".

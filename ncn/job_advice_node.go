@@ -35,7 +35,7 @@ func (s *Site) AdviseRepairs(ctx context.Context, n NodeState) (all []job.Advice
 		return append(all, rollback.steps...)
 	}
 	var own []Problem
-	var owed []job.Advice
+	var pending []job.Advice
 	for _, p := range n.Problems {
 		if p.Unreachable && n.Power == power.Off {
 			all = append(all, b.adviseRevival(ctx, n, Silence{}))
@@ -43,16 +43,16 @@ func (s *Site) AdviseRepairs(ctx context.Context, n NodeState) (all []job.Advice
 		if p.Action == "" {
 			own = append(own, p)
 		} else {
-			owed = append(owed, s.adviseOwedAction(ctx, n.Node, p)...)
+			pending = append(pending, s.advisePendingAction(ctx, n.Node, p)...)
 		}
 	}
 	n.Problems = own
-	return slices.Concat(all, b.adviseRepairs(ctx, n, job.HostStatus{State: job.HostDone}), owed)
+	return slices.Concat(all, b.adviseRepairs(ctx, n, job.HostStatus{State: job.HostDone}), pending)
 }
 
-// adviseOwedAction leaves an unfinished action to its job, unless that job would not return to the
-// node.
-func (s *Site) adviseOwedAction(ctx context.Context, node string, p Problem) []job.Advice {
+// advisePendingAction leaves an unfinished action to its job, unless that job would not return to
+// the node.
+func (s *Site) advisePendingAction(ctx context.Context, node string, p Problem) []job.Advice {
 	isGivenUp := s.hasJob(ctx, p.Job) && !s.canContinueOnHost(ctx, p.Job, node)
 	if p.Job == "" || isGivenUp {
 		why := "no job will finish the action " + p.Action + "; maintain the node with that action"

@@ -14,8 +14,8 @@ import (
 // lossExtents has the parts of a node's losses, by ID: see listedLoss.
 type lossExtents = map[string][]string
 
-// droppedDebts is the ID for all that a forced unlock drops.
-const droppedDebts = "debts"
+// droppedItems is the ID for all that a forced unlock drops.
+const droppedItems = "pending items"
 
 func extentsOf(losses []listedLoss) (all lossExtents) {
 	if len(losses) == 0 {
@@ -59,7 +59,7 @@ func (b *batch) takeExpectedLosses() error {
 
 // checkLossesAsExpected refuses the losses that a member accepts now, if they have grown.
 func (b batch) checkLossesAsExpected(m batchMember, now lossExtents) error {
-	for _, id := range append(m.newAcceptances(b.spec.Consent[m.Host]), droppedDebts) {
+	for _, id := range append(m.newAcceptances(b.spec.Consent[m.Host]), droppedItems) {
 		shown, wasShown := b.expectedLosses[m.Host][id]
 		isNew := func(part string) bool { return !slices.Contains(shown, part) }
 		if wasShown && slices.ContainsFunc(now[id], isNew) {
@@ -81,11 +81,11 @@ func (b batch) checkForecastAsExpected(nodes []NodeForecast) error {
 	return nil
 }
 
-func (s Spec) dropsDebts() bool { return s.Op == OpUnlock && s.Force != "" }
+func (s Spec) dropsPending() bool { return s.Op == OpUnlock && s.Force != "" }
 
-// forecastDroppedDebts sets NodeForecast.Drops.
-func (b batch) forecastDroppedDebts(ctx context.Context, nodes []NodeForecast) error {
-	if !b.spec.dropsDebts() {
+// forecastDroppedItems sets NodeForecast.Drops.
+func (b batch) forecastDroppedItems(ctx context.Context, nodes []NodeForecast) error {
+	if !b.spec.dropsPending() {
 		return nil
 	}
 	locks, err := b.site.MaintenanceLocks(ctx)
@@ -97,12 +97,12 @@ func (b batch) forecastDroppedDebts(ctx context.Context, nodes []NodeForecast) e
 				parts = slices.Concat([]string{"job " + e.Job + " " + string(e.State)}, e.Actions, e.Checks)
 			}
 		}
-		nodes[i].extents = lossExtents{droppedDebts: parts}
+		nodes[i].extents = lossExtents{droppedItems: parts}
 	}
 	return err
 }
 
-func (b batch) checkDebtsAsExpected(ctx context.Context) error {
+func (b batch) checkPendingAsExpected(ctx context.Context) error {
 	var nodes []NodeForecast
 	for _, host := range slices.Sorted(maps.Keys(b.expectedLosses)) {
 		nodes = append(nodes, NodeForecast{Node: host})
@@ -110,7 +110,7 @@ func (b batch) checkDebtsAsExpected(ctx context.Context) error {
 	if len(nodes) == 0 {
 		return nil
 	}
-	if err := b.forecastDroppedDebts(ctx, nodes); err != nil {
+	if err := b.forecastDroppedItems(ctx, nodes); err != nil {
 		return err
 	}
 	return b.checkForecastAsExpected(nodes)

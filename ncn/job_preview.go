@@ -129,7 +129,7 @@ func (s *Site) buildForecast(ctx context.Context, b batch, report job.ReportPlan
 		}
 	}
 	if !spec.Op.takesOutAndReturnsNode() {
-		return f, b.forecastDroppedDebts(ctx, f.Nodes)
+		return f, b.forecastDroppedItems(ctx, f.Nodes)
 	}
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()

@@ -117,7 +117,7 @@ func (s *Site) isAbandonedUnverified(ctx context.Context, table disruption.Table
 // isPoweredOffWorker reports whether a person has turned a worker off, and nothing else has changed
 // it. Such a node is unavailable, but has not failed.
 func isPoweredOffWorker(e disruption.Lock) bool {
-	return e.Role == lifecycle.Worker && Op(e.Op) == OpPowerOff && e.End == disruption.HandedOver && !e.Barred
+	return e.Role == lifecycle.Worker && Op(e.Op) == OpPowerOff && e.End == disruption.HandedOver && !e.NeedsTaint
 }
 
 // resolveTimerJob plans each node once, and keeps those that may need the work. last is the timer's
@@ -305,11 +305,11 @@ func (b *batch) keepWaitingNodes(needy []NodeForecast, last job.Status) {
 	for _, n := range needy {
 		b.timer.Since[n.Node] = cmp.Or(earlier[n.Node], now)
 	}
-	isOwed := owesAfterJob(last)
-	if b.isIdle = len(needy) == 0; b.isIdle && (len(earlier) > 0 || isOwed) {
+	isPending := hasPendingAfterJob(last)
+	if b.isIdle = len(needy) == 0; b.isIdle && (len(earlier) > 0 || isPending) {
 		for _, h := range last.Hosts {
 			isMember := func(m batchMember) bool { return m.Host == h.Name && m.isNode() }
-			if (isOwed || h.State != job.HostDone) && slices.ContainsFunc(b.members, isMember) {
+			if (isPending || h.State != job.HostDone) && slices.ContainsFunc(b.members, isMember) {
 				b.timer.Since[h.Name] = cmp.Or(earlier[h.Name], now)
 			}
 		}
@@ -323,14 +323,15 @@ func (b *batch) keepWaitingNodes(needy []NodeForecast, last job.Status) {
 	b.spec.Hosts = hostsOf(b.nodes())
 	if canGo := len(needy) > len(b.timer.Deferred); !canGo {
 		b.dropJobPhase(BeforeJob)
-		if !isOwed {
+		if !isPending {
 			b.dropJobPhase(AfterJob)
 		}
 	}
 }
 
-// owesAfterJob reports whether a job has begun its work, and has halted before the end of AfterJob.
-func owesAfterJob(s job.Status) bool {
+// hasPendingAfterJob reports whether a job has begun its work, and has halted before the end of
+// AfterJob.
+func hasPendingAfterJob(s job.Status) bool {
 	hasBegun := func(h job.HostStatus) bool { return h.Attempts > 0 }
 	return slices.ContainsFunc(s.Hosts, hasBegun) && slices.ContainsFunc(s.Hosts, func(h job.HostStatus) bool {
 		return h.Name == rollout.AfterJob && h.State != job.HostDone && h.State != job.HostSkipped

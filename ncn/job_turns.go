@@ -136,8 +136,8 @@ func (b batch) lowerNeed(ctx context.Context, t *turn, m batchMember, runs []str
 	return t.need != disruption.Capacity
 }
 
-// checkHolderNotAlive keeps an unlock from waiting for a run, and then ending debts that nobody has
-// seen.
+// checkHolderNotAlive keeps an unlock from waiting for a run, and then ending pending items that
+// nobody has seen.
 func (t *turn) checkHolderNotAlive(holder disruption.Reservation) error {
 	t.firstHolder = cmp.Or(t.firstHolder, &holder)
 	if holder.Owner == t.firstHolder.Owner && holder.Beat == t.firstHolder.Beat {

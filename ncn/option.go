@@ -156,7 +156,7 @@ func FromBackup(prefix string) Option { return consentOption(Consent{Backup: pre
 // forces nothing.
 //
 // For [PowerOn], Force declares that a storage node has both system disks: see [ErrBootRisksOSDs].
-// For [Unlock], Force drops all that the node owes.
+// For [Unlock], Force drops the node's pending actions and checks.
 func Force(reason string) Option {
 	return optionFunc(func(o *options) { o.spec.Force = strings.TrimSpace(reason) })
 }

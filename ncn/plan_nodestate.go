@@ -164,8 +164,8 @@ func (v clusterView) describe(o *nodeObservation) {
 		o.isAbandoned = lock.isIdle() || disruption.SeemsDead(lock.Heartbeat)
 	}
 	if e := v.table.Lock(state.Node); e != nil {
-		for _, d := range e.Owes {
-			if d.Paid && d.IsDueOn(o.id.Boot) {
+		for _, d := range e.Pending {
+			if d.Succeeded && d.IsDueOn(o.id.Boot) {
 				state.Lock.Actions = append(slices.Clip(state.Lock.Actions), d.Name)
 			}
 		}

@@ -18,7 +18,7 @@ func (p *planner) readForOp(ctx context.Context) (err error) {
 	switch op := p.spec.Op; {
 	case f.NotNeeded:
 	case f.UpToDate:
-		if f.Override, err = t.findOwedOverride(ctx, f.ReplacesRun); err != nil {
+		if f.Override, err = t.findUnrestoredOverride(ctx, f.ReplacesRun); err != nil {
 			return err
 		}
 		f.Kube, err = t.readKube(ctx, r.endsWithPlan)
@@ -191,7 +191,7 @@ func (p *planner) readForFinishing(ctx context.Context, t target) error {
 	if err != nil {
 		return err
 	}
-	if f.Override, err = t.findOwedOverride(ctx, f.ReplacesRun); err != nil {
+	if f.Override, err = t.findUnrestoredOverride(ctx, f.ReplacesRun); err != nil {
 		return err
 	}
 	if f.Contents, err = t.readContents(ctx, nil); err != nil {
@@ -283,7 +283,7 @@ func (p *planner) readForNetworkBoot(ctx context.Context) (err error) {
 	switch {
 	case f.OwnBoot && !t.state.Armed && !t.state.isWiped(): // the run sets no override
 	case f.Finishes:
-		f.Override, err = t.findOwedOverride(ctx, f.ReplacesRun)
+		f.Override, err = t.findUnrestoredOverride(ctx, f.ReplacesRun)
 	default:
 		f.Override, err = t.readOverride(ctx, f.bootDevice(OpReboot))
 	}

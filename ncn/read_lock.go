@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 )
 
-// readLock reads what the node owes.
+// readLock reads the node's pending actions and checks.
 func (r *factReader) readLock(ctx context.Context, c *requester) error {
 	f := r.facts
 	need := r.site.needOf(*r.spec, f.Node.Role)
@@ -33,7 +33,7 @@ func (r *factReader) readLock(ctx context.Context, c *requester) error {
 		}
 		return err
 	})
-	if f.Lock == nil && r.earlier.knowsDebts() &&
+	if f.Lock == nil && r.earlier.knowsPending() &&
 		(f.LockTableUnread || r.earlier[len(r.earlier)-1].facts.LockTableUID != f.LockTableUID) {
 		f.Lock = r.earlier.recallLock()
 	}
@@ -51,20 +51,20 @@ func (h history) recallLock() *disruption.Lock {
 		Node: last.Node.Name, Role: last.Node.Role, Job: last.Job, Op: string(last.JobOp), Since: last.Planned,
 	}
 	lock := *cmp.Or(last.Lock, &disruption.Lock{Subject: subject, Rebuilds: last.JobOp.Erases()})
-	lock.Stage, lock.Barred, lock.Unfinished = disruption.Changed, true, "job "+last.Job
+	lock.Stage, lock.NeedsTaint, lock.Unfinished = disruption.Changed, true, "job "+last.Job
 	return &lock
 }
 
-// readBootOfDebts reads the node's boot, if a debt depends on it.
-func (r *factReader) readBootOfDebts(ctx context.Context) (err error) {
+// readBootOfPending reads the node's boot, if a pending item depends on it.
+func (r *factReader) readBootOfPending(ctx context.Context) (err error) {
 	f := r.facts
 	r.boot = f.Boot
-	isOfOtherBoot := func(d disruption.Debt) bool { return d.Boot != "" && d.Boot != r.boot }
-	if r.boot == "" && r.site.Exec != nil && slices.ContainsFunc(f.debts(), isOfOtherBoot) {
+	isOfOtherBoot := func(d disruption.PendingItem) bool { return d.Boot != "" && d.Boot != r.boot }
+	if r.boot == "" && r.site.Exec != nil && slices.ContainsFunc(f.pendingItems(), isOfOtherBoot) {
 		id, _ := r.newMachine().ReadVerifiedIdentity(ctx) // a silent node owes all its actions
 		r.boot = id.Boot
 	}
-	f.RestartedByHand = slices.ContainsFunc(f.debts(), isOfOtherBoot)
+	f.RestartedByHand = slices.ContainsFunc(f.pendingItems(), isOfOtherBoot)
 	return ctx.Err()
 }
 
@@ -103,9 +103,9 @@ func (r *factReader) endsWithPlan(n kube.Node) bool {
 	return kube.CordonedInRun(n) && (f.installsSystem(op) && !f.UpToDate || op == OpBackup)
 }
 
-// checkLockNotLost refuses a node that a run has left out of service, if nothing tells what the
-// node owes. Somebody may have deleted the lock table. A repair without the lock table goes on up
-// to the node's return.
+// checkLockNotLost refuses a node that a run has left out of service, if nothing tells the node's
+// pending actions and checks. Somebody may have deleted the lock table. A repair without the lock
+// table goes on up to the node's return.
 func (r *factReader) checkLockNotLost(ctx context.Context) error {
 	f, op := r.facts, r.spec.Op
 	writesLock := op.has(returnsToService) || op.has(takesOut) && op != OpDrain
@@ -121,12 +121,12 @@ func (r *factReader) checkLockNotLost(ctx context.Context) error {
 		return err
 	})
 	switch owner := kube.CordonedBy(n); {
-	case err != nil, !kubenode.IsLeftByRun(n), r.isCordonOfDisruption(owner) && r.earlier.knowsDebts():
+	case err != nil, !kubenode.IsLeftByRun(n), r.isCordonOfDisruption(owner) && r.earlier.knowsPending():
 		return err
 	case !f.LockTableUnread:
 		return newLostLockError(f.Node.Name, owner)
 	}
-	f.HasUnknownDebts = true
+	f.HasUnknownPending = true
 	return nil
 }
 
@@ -144,8 +144,8 @@ func (r *factReader) retryRead(ctx context.Context, what string, read func(conte
 	)
 }
 
-// knowsDebts reports whether there are runs, and the last one has known what its node owed.
-func (h history) knowsDebts() bool { return len(h) > 0 && !h[len(h)-1].facts.HasUnknownDebts }
+// knowsPending reports whether there are runs, and the last one has known what its node pending.
+func (h history) knowsPending() bool { return len(h) > 0 && !h[len(h)-1].facts.HasUnknownPending }
 
 // checkNotLeftArmed refuses to end the disruption of a rebuild while the next boot would erase the
 // node.

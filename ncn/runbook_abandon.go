@@ -64,7 +64,7 @@ func (r *runbook) recordIfUnrecovered(ctx context.Context, failure error) error 
 	}
 	e := r.reservation.firstLock(ctx)
 	e.Stage, e.End = disruption.Returned, disruption.Failed
-	e.Owes = []disruption.Debt{{Name: checkWorkloads, Before: string(NextNode), Platform: true}}
+	e.Pending = []disruption.PendingItem{{Name: checkWorkloads, Before: string(NextNode), Platform: true}}
 	return joinFailures(failure, r.reservation.requester.hold.Keep(ctx, &e))
 }
 

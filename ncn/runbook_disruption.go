@@ -104,7 +104,7 @@ func (n nodeComponents) verify(r *runbook) {
 func (n nodeComponents) returnToService(r *runbook, then ...lifecycle.Step) {
 	r.watchCordonDuringVerification()
 	r.returns = true
-	r.addGuardedStep(r.newService().ReturnStep(r.checkOwesNothing))
+	r.addGuardedStep(r.newService().ReturnStep(r.checkNothingIsPending))
 	for _, s := range then {
 		r.addGuardedStep(s)
 	}
@@ -128,8 +128,8 @@ func (r *runbook) barsPods() bool {
 // beginVerification lifts the taint of a node that is up again, unless the runbook has done so.
 func beginVerification(r *runbook) {
 	f := r.facts
-	isBarred := r.barsPods() || f.isUnverified() && f.Lock.Barred
-	if r.verifyFrom == 0 && isBarred && f.Node.Role != lifecycle.Storage {
+	needsTaint := r.barsPods() || f.isUnverified() && f.Lock.NeedsTaint
+	if r.verifyFrom == 0 && needsTaint && f.Node.Role != lifecycle.Storage {
 		r.addHarmlessSteps(r.newService().UntaintStep())
 		r.verifyFrom = len(r.steps)
 	}

@@ -19,10 +19,10 @@ import (
 // This file computes a node's lock in the lock table from the progress of its run, and has
 // the steps that end the lock.
 
-// writesLock reports whether the run makes a lock, or pays the debts of one.
+// writesLock reports whether the run makes a lock, or completes the pending items of one.
 func (r *runbook) writesLock() bool {
 	f := r.facts
-	return r.isDisruption || r.returns || f.isUnverified() && slices.ContainsFunc(f.debts(), f.covers)
+	return r.isDisruption || r.returns || f.isUnverified() && slices.ContainsFunc(f.pendingItems(), f.covers)
 }
 
 // lockBefore returns the lock that must hold if the owner dies in the step next, or nil if the
@@ -37,7 +37,7 @@ func (s *reservation) lockBefore(ctx context.Context, next string) *disruption.L
 	hasChanged := r.isDisruption && (slices.ContainsFunc(r.changes, isNext) || r.needsVerification(ctx))
 	if hasChanged {
 		e.Job, e.Op, e.Actor = s.requester.subject.Job, s.requester.subject.Op, s.requester.subject.Actor
-		e.Barred = r.barsPods() || e.Barred && e.Stage == disruption.Changed
+		e.NeedsTaint = r.barsPods() || e.NeedsTaint && e.Stage == disruption.Changed
 		e.Stage = disruption.Changed
 		e.Rebuilds = e.Rebuilds || p.spec.Op == OpRebuild || p.spec.Op.partOf() == OpRebuild
 		if step.Succeeded(ctx, stepid.Backup) {
@@ -47,7 +47,7 @@ func (s *reservation) lockBefore(ctx context.Context, next string) *disruption.L
 	}
 	switch {
 	case r.isUnfitAfterUncordon(ctx):
-		e.Stage, e.Barred, e.Unfit = disruption.Changed, true, true
+		e.Stage, e.NeedsTaint, e.Unfit = disruption.Changed, true, true
 	case step.Succeeded(ctx, stepid.Uncordon):
 		e.Stage, e.Unfit, e.Unfinished = disruption.Returned, false, ""
 	case hasUnrecoveredWorkloads(ctx): // as if the check after a reboot had failed
@@ -56,7 +56,7 @@ func (s *reservation) lockBefore(ctx context.Context, next string) *disruption.L
 		e.Unfinished = r.describeUnfinishedWork(ctx, next)
 	}
 	e.Unfinished = cmp.Or(e.Unfinished, r.describeOpenFinalSteps(ctx))
-	e.Owes = s.listDebts(ctx, e.Owes, next, hasChanged)
+	e.Pending = s.listPendingItems(ctx, e.Pending, next, hasChanged)
 	return &e
 }
 
@@ -85,51 +85,52 @@ func (s *reservation) firstLock(ctx context.Context) disruption.Lock {
 	return e
 }
 
-// listDebts returns the inherited debts that the run has not paid, and the run's own.
-func (s *reservation) listDebts(
+// listPendingItems returns the inherited pending items that the run has not paid, and the run's
+// own.
+func (s *reservation) listPendingItems(
 	ctx context.Context,
-	inherited []disruption.Debt,
+	inherited []disruption.PendingItem,
 	next string,
 	hasChanged bool,
-) []disruption.Debt {
+) []disruption.PendingItem {
 	p := s.runbook.procedure
 	hasReturned := step.Succeeded(ctx, stepid.Uncordon)
-	debts := slices.DeleteFunc(slices.Clone(inherited), func(d disruption.Debt) bool {
+	pendingItems := slices.DeleteFunc(slices.Clone(inherited), func(d disruption.PendingItem) bool {
 		isWaived := selectedOf(d).isWaivedBy(p.spec.Waive)
 		return hasReturned && (d.IsAction() || isWaived) || hasChanged && isWaived
 	})
-	remove := func(d disruption.Debt) (wasOwed bool) {
-		count := len(debts)
-		debts = slices.DeleteFunc(debts, func(o disruption.Debt) bool { return o.Name == d.Name && o.Before == d.Before })
-		return len(debts) < count
+	remove := func(d disruption.PendingItem) (wasPending bool) {
+		count := len(pendingItems)
+		pendingItems = slices.DeleteFunc(pendingItems, func(o disruption.PendingItem) bool { return o.Name == d.Name && o.Before == d.Before })
+		return len(pendingItems) < count
 	}
 	for _, a := range p.facts.Actions {
-		d := s.debtOfAction(ctx, a, next)
-		if !hasChanged && !d.MayRun && (!d.Paid || !a.isPending()) {
+		d := s.pendingItemOfAction(ctx, a, next)
+		if !hasChanged && !d.MayRun && (!d.Succeeded || !a.isPending()) {
 			continue
 		}
-		wasOwed := remove(d)
-		isOpen := !d.Paid && (wasOwed || d.MayRun || a.Phase != BeforeDisruption)
+		wasPending := remove(d)
+		isOpen := !d.Succeeded && (wasPending || d.MayRun || a.Phase != BeforeDisruption)
 		if !hasReturned && (isOpen || d.Boot != "") {
-			debts = append(debts, d)
+			pendingItems = append(pendingItems, d)
 		}
 	}
 	for _, c := range slices.Concat(p.facts.allChecks(), p.facts.LaterChecks) {
-		isOwed := c.Before.followsDisruption() && c.Name != checkCondition && !c.isWaivedBy(p.spec.Waive)
+		isPending := c.Before.followsDisruption() && c.Name != checkCondition && !c.isWaivedBy(p.spec.Waive)
 		wasDisrupted := c.Name == checkWorkloads && hasUnrecoveredWorkloads(ctx)
 		isDue := hasChanged || wasDisrupted || !s.runbook.isDisruption
-		if isOwed && isDue {
-			remove(c.asDebt())
-			debts = append(debts, c.asDebt())
+		if isPending && isDue {
+			remove(c.asPendingItem())
+			pendingItems = append(pendingItems, c.asPendingItem())
 		}
 	}
-	return debts
+	return pendingItems
 }
 
-func (s *reservation) debtOfAction(ctx context.Context, a plannedAction, next string) disruption.Debt {
-	p, d := s.runbook.procedure, a.asDebt()
-	d.Paid = !a.hasOpenStep(ctx)
-	d.MayRun = !d.Paid && slices.ContainsFunc(a.Steps, func(r journal.StepRecord) bool {
+func (s *reservation) pendingItemOfAction(ctx context.Context, a plannedAction, next string) disruption.PendingItem {
+	p, d := s.runbook.procedure, a.asPendingItem()
+	d.Succeeded = !a.hasOpenStep(ctx)
+	d.MayRun = !d.Succeeded && slices.ContainsFunc(a.Steps, func(r journal.StepRecord) bool {
 		return r.Effect != lifecycle.Read && (r.ID == next || mayStillRun(ctx, r.ID))
 	})
 	d.Boot = s.boots[a.Name]
@@ -192,31 +193,31 @@ func (r *runbook) describeOpenFinalSteps(ctx context.Context) string {
 	hasBegun := func(s journal.StepRecord) bool { return step.MayHaveActed(ctx, s.ID) }
 	isOpen := func(s journal.StepRecord) bool { return !step.Succeeded(ctx, s.ID) }
 	for _, a := range r.facts.Actions {
-		if (a.OwesFinal || slices.ContainsFunc(a.Steps, hasBegun)) && slices.ContainsFunc(a.Final, isOpen) {
+		if (a.HasPendingFinal || slices.ContainsFunc(a.Steps, hasBegun)) && slices.ContainsFunc(a.Final, isOpen) {
 			return "the cleanup of " + a.String()
 		}
 	}
 	return ""
 }
 
-// checkOwesNothing is the last look before a node returns to service (I20).
-func (r *runbook) checkOwesNothing(ctx context.Context) error {
+// checkNothingIsPending is the last look before a node returns to service (I20).
+func (r *runbook) checkNothingIsPending(ctx context.Context) error {
 	if r.reservation == nil || lifecycle.InDryRun(ctx) {
 		return nil
 	}
 	p, e := r.procedure, r.reservation.lockBefore(ctx, "")
-	if p.facts.HasUnknownDebts && r.reservation.inherited == nil {
+	if p.facts.HasUnknownPending && r.reservation.inherited == nil {
 		return newLostLockError(e.Node, "")
 	}
-	for _, d := range e.Owes {
+	for _, d := range e.Pending {
 		switch {
 		case selectedOf(d).isWaivedBy(p.spec.Waive):
-		case d.Paid:
+		case d.Succeeded:
 			if err := p.checkStillInBootOf(ctx, d); err != nil {
 				return err
 			}
 		case !p.facts.covers(d):
-			return newDebtError(cmp.Or(r.reservation.inherited, e), d)
+			return newPendingItemError(cmp.Or(r.reservation.inherited, e), d)
 		}
 	}
 	if err := p.newReader().checkBackupNotLost(ctx); err != nil {
@@ -228,7 +229,7 @@ func (r *runbook) checkOwesNothing(ctx context.Context) error {
 	return nil
 }
 
-func (p *procedure) checkStillInBootOf(ctx context.Context, d disruption.Debt) error {
+func (p *procedure) checkStillInBootOf(ctx context.Context, d disruption.PendingItem) error {
 	if i := slices.IndexFunc(p.facts.Actions, func(a plannedAction) bool { return a.Name == d.Name }); i >= 0 &&
 		!p.facts.Actions[i].isPending() {
 		d.Boot = cmp.Or(p.facts.Boot, d.Boot) // planning has found nothing to repeat
@@ -288,13 +289,13 @@ func (s *reservation) settle(ctx context.Context, service kubenode.Service) erro
 	if e == nil { // the lock table is unreadable
 		e = s.lockBefore(ctx, "")
 	}
-	if e.Stage == disruption.Changed && e.Barred {
+	if e.Stage == disruption.Changed && e.NeedsTaint {
 		if !isDone {
 			lifecycle.SetStepWarning(ctx, e.Node+" stays out of service until its checks pass; continue the job")
 		}
 		return service.KeepOut(ctx)
 	}
-	if err := service.Undo(ctx); err != nil || e.Stage != disruption.Unchanged || len(e.Owes) > 0 || !isCleanedUp {
+	if err := service.Undo(ctx); err != nil || e.Stage != disruption.Unchanged || len(e.Pending) > 0 || !isCleanedUp {
 		return err
 	}
 	return s.write(ctx, hold.End)
@@ -330,7 +331,7 @@ func (s *reservation) write(ctx context.Context, change func(context.Context) er
 		})
 }
 
-// planForcedUnlock ends the lock of a node, whatever the node owes.
+// planForcedUnlock ends the lock of a node, the node's pending actions and checks.
 func (n nodeComponents) planForcedUnlock(r *runbook) {
 	r.addSteps(lifecycle.Step{
 		ID: stepid.Unlock, Effect: lifecycle.Idempotent, Timeout: 2 * step.SettleTimeout,

@@ -88,10 +88,10 @@ func (e MaintenanceLock) isIdle() bool { return e.State != LockRunning && e.Stat
 // kube-system/lifecycle-maintenance-locks.
 //
 // A run enters its node before the first change, once its limits allow one more disruption: see
-// [Limits]. A node that is down needs no such room. A lock never expires. The lock ends when the
-// node owes nothing, when the run ends with the node unchanged, or by [Unlock]. A later job on the
-// node inherits the lock. Drained nodes count against the limits, but are not listed: see
-// [Site.UnavailableNodes]. docs/disruptions.md has all rules.
+// [Limits]. A node that is down needs no such room. A lock never expires. The lock ends when
+// nothing is pending for the node, when the run ends with the node unchanged, or by [Unlock]. A
+// later job on the node inherits the lock. Drained nodes count against the limits, but are not
+// listed: see [Site.UnavailableNodes]. docs/disruptions.md has all rules.
 //
 // Errors: Invalid, Precondition (the lock table is damaged), and those of Kubernetes.
 func (s *Site) MaintenanceLocks(ctx context.Context) ([]MaintenanceLock, error) {
@@ -157,9 +157,9 @@ func describeLock(e disruption.Lock, holder *disruption.Reservation) Maintenance
 		described = describeReservation(*holder)
 		described.Since = e.Since
 	}
-	for _, d := range e.Owes {
+	for _, d := range e.Pending {
 		switch {
-		case d.IsAction() && !d.Paid:
+		case d.IsAction() && !d.Succeeded:
 			described.Actions = append(described.Actions, d.Name)
 		case !d.IsAction() && !slices.Contains(described.Checks, d.Name):
 			described.Checks = append(described.Checks, d.Name)

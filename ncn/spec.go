@@ -92,9 +92,9 @@ type Spec struct {
 	// other disks, or if it has no entry.
 	ExpectedDisks map[string][]string `json:"expectedDisks,omitempty"`
 	// ExpectedLosses has, by host and ID, the extent of each [Loss] that a person has seen, and of
-	// the debts that a forced unlock drops. A preview and [Forecast.AcceptLosses] fill it in. A
-	// request that accepts a larger loss fails with [ErrLossChanged]. Default: a loss is accepted
-	// as it is at the submission.
+	// the pending items that a forced unlock drops. A preview and [Forecast.AcceptLosses] fill it
+	// in. A request that accepts a larger loss fails with [ErrLossChanged]. Default: a loss is
+	// accepted as it is at the submission.
 	ExpectedLosses map[string]map[string][]string `json:"expectedLosses,omitempty"`
 	// Policy limits how a job goes through the hosts. Its groups are the nodes' cabinets, such as
 	// x3000, or for nodes without an xname their zones (topology.kubernetes.io/zone). An upgrade

@@ -112,7 +112,7 @@ func (o operator) failAction(command string, phase ncn.Phase, failure error) str
 	return id
 }
 
-func TestAdviceNamesTheJobThatOwesAnAction(t *testing.T) {
+func TestAdviceNamesTheJobThatHasPendingAnAction(t *testing.T) {
 	for _, command := range []string{"uncordon", "drain", "power on"} {
 		t.Run(command, func(t *testing.T) {
 			asOperator(t, fakes.CSM16, func(o operator) {
@@ -138,9 +138,9 @@ func TestAdviceNamesTheJobThatOwesAnAction(t *testing.T) {
 }
 
 func TestContinueOfADoneJobAdvisesTheJobThatHoldsTheCordon(t *testing.T) {
-	for _, owesAction := range []bool{true, false} {
+	for _, hasPendingAction := range []bool{true, false} {
 		asOperator(t, fakes.CSM16, func(o operator) {
-			if owesAction {
+			if hasPendingAction {
 				o.failAction("reboot ncn-w002", ncn.Off, lifecycle.Internal)
 			} else {
 				o.failAt("ncn-w002", "boot-script")

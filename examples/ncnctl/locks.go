@@ -29,10 +29,10 @@ func (c *unlockCmd) Run(ctx context.Context, a *app) error {
 	return c.submitSpec(ctx, a, ncn.Spec{Op: ncn.OpUnlock, Force: c.Force})
 }
 
-func dropsDebts(spec ncn.Spec) bool { return spec.Op == ncn.OpUnlock && spec.Force != "" }
+func dropsPending(spec ncn.Spec) bool { return spec.Op == ncn.OpUnlock && spec.Force != "" }
 
-// printDroppedDebts prints the forecast of a forced unlock.
-func printDroppedDebts(w io.Writer, f *ncn.Forecast) {
+// printDroppedItems prints the forecast of a forced unlock.
+func printDroppedItems(w io.Writer, f *ncn.Forecast) {
 	for _, n := range f.Nodes {
 		if n.Drops != nil {
 			printSanitizedLine(w, "%s: %s", n.Node, describeLock(*n.Drops))
@@ -47,10 +47,10 @@ func printDroppedDebts(w io.Writer, f *ncn.Forecast) {
 func describeLock(e ncn.MaintenanceLock) string {
 	text := fmt.Sprintf("%s; job %s (%s) since %s",
 		e.State, e.Job, joinNonEmpty(" for ", string(e.Op), e.Actor), formatTime(e.Since))
-	return joinNonEmpty("; pending ", text, describeDebts(e))
+	return joinNonEmpty("; pending ", text, describePending(e))
 }
 
-func describeDebts(e ncn.MaintenanceLock) string {
+func describePending(e ncn.MaintenanceLock) string {
 	list := func(noun string, names []string) string {
 		if len(names) == 0 {
 			return ""
@@ -72,7 +72,7 @@ func (a *app) printLocks(locks []ncn.MaintenanceLock) {
 			heartbeat = formatTime(e.Heartbeat)
 		}
 		rows = append(rows, []string{
-			e.Node, string(e.State), e.Job, string(e.Op), e.Actor, formatTime(e.Since), heartbeat, describeDebts(e),
+			e.Node, string(e.State), e.Job, string(e.Op), e.Actor, formatTime(e.Since), heartbeat, describePending(e),
 		})
 	}
 	fmt.Fprintln(a.stdout)

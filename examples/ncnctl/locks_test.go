@@ -16,7 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// failToFlash leaves a node with the debt "flash", and returns the job.
+// failToFlash leaves a node with the pending item "flash", and returns the job.
 func (o operator) failToFlash(node string) string {
 	o.site.Actions = []ncn.Action{{
 		Name: "flash", Phase: ncn.Drained, Applies: ncn.OnRequest,
@@ -32,7 +32,7 @@ func (o operator) locks() []ncn.MaintenanceLock {
 	return locks
 }
 
-func TestForcedUnlockShowsTheDebtsAndAsks(t *testing.T) {
+func TestForcedUnlockShowsThePendingItemsAndAsks(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
 		id := o.failToFlash("ncn-w001")
 		o.requireCode(exitRefused, "reboot ncn-w002 --dry-run")

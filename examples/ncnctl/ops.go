@@ -49,7 +49,7 @@ func (c *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
 // review returns what the user has to see of a spec, and changes nothing.
 func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec ncn.Spec) (jobReview, error) {
 	s, acceptsShown := a.site.NCN, c.consent.AcceptShown != ""
-	if !spec.Op.Disrupts() && !dropsDebts(spec) && !c.DryRun && !acceptsShown {
+	if !spec.Op.Disrupts() && !dropsPending(spec) && !c.DryRun && !acceptsShown {
 		return jobReview{Preview: job.Preview{Spec: spec}}, nil
 	}
 	printWait := func(n ncn.NodeForecast) {
@@ -73,8 +73,8 @@ func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec nc
 		return jobReview{}, err
 	}
 	r := newNodeReview(ctx, s, p, c.DryRun)
-	if dropsDebts(spec) {
-		r.describe = func(w io.Writer) { printDroppedDebts(w, ncn.ForecastOf(p)) }
+	if dropsPending(spec) {
+		r.describe = func(w io.Writer) { printDroppedItems(w, ncn.ForecastOf(p)) }
 	}
 	return r, nil
 }

@@ -39,12 +39,12 @@ func erases(c *disruption.Reservation)    { c.Erases = true }
 func oneInZone(c *disruption.Reservation) { c.Limits.InZone = 1 }
 func oneZone(c *disruption.Reservation)   { c.Limits.OneZone = true }
 
-func failed(node string, owes ...disruption.Debt) disruption.Lock {
-	return disruption.Lock{Subject: subject(node), End: disruption.Failed, Owes: owes}
+func failed(node string, pending ...disruption.PendingItem) disruption.Lock {
+	return disruption.Lock{Subject: subject(node), End: disruption.Failed, Pending: pending}
 }
 
-func skipped(node string, owes ...disruption.Debt) disruption.Lock {
-	return disruption.Lock{Subject: subject(node), End: disruption.Skipped, Owes: owes}
+func skipped(node string, pending ...disruption.PendingItem) disruption.Lock {
+	return disruption.Lock{Subject: subject(node), End: disruption.Skipped, Pending: pending}
 }
 
 func with(reservationsAndLocks ...any) (r disruption.Table) {
@@ -76,9 +76,9 @@ func describe(v disruption.Verdict) string {
 }
 
 func TestDecide(t *testing.T) {
-	script := disruption.Debt{Name: "flash", MayRun: true}
-	barred, halfBuilt, returned := failed("wa2"), failed("wa2"), failed("wa2")
-	barred.Barred, halfBuilt.Rebuilds, returned.Stage = true, true, disruption.Returned
+	script := disruption.PendingItem{Name: "flash", MayRun: true}
+	tainted, halfBuilt, returned := failed("wa2"), failed("wa2"), failed("wa2")
+	tainted.NeedsTaint, halfBuilt.Rebuilds, returned.Stage = true, true, disruption.Returned
 	for _, tt := range []struct {
 		name        string
 		reservation disruption.Reservation
@@ -115,7 +115,7 @@ func TestDecide(t *testing.T) {
 		{"an heir beside a peer's script", reservation("ma1", 1), with(failed("ma1"), failed("mb1", script)), "stuck mb1"},
 		{"an heir beside another script", reservation("ma1", 1), with(failed("ma1"), failed("sa1", script)), "granted"},
 		{"a worker's heir beside a script", reservation("wa1", 1), with(failed("wa1"), failed("wa2", script)), "granted"},
-		{"an heir beside a barred node", reservation("wa1", 1), with(failed("wa1"), barred), "stuck wa2"},
+		{"an heir beside a barred node", reservation("wa1", 1), with(failed("wa1"), tainted), "stuck wa2"},
 		{"an heir beside a half-built node", reservation("wa1", 1), with(failed("wa1"), halfBuilt), "stuck wa2"},
 		{"the heir of a half-built node", reservation("wa2", 1), with(failed("wa1"), halfBuilt), "granted"},
 		{"the heir of a node in service", reservation("wa2", 1), with(failed("wa1"), returned), "stuck wa1"},
@@ -226,7 +226,7 @@ func (m *model) endOwners(endRate, failureRate float64) {
 		}
 		m.SetLock(c.Node, nil)
 		if m.rng.Float64() < failureRate {
-			m.SetLock(c.Node, new(failed(c.Node, disruption.Debt{MayRun: m.rng.IntN(2) == 0})))
+			m.SetLock(c.Node, new(failed(c.Node, disruption.PendingItem{MayRun: m.rng.IntN(2) == 0})))
 		}
 		return true
 	})

@@ -380,10 +380,10 @@ func TestHeartbeatDoesNotOverwriteTheLock(t *testing.T) {
 		time.Sleep(2 * disruption.BeatInterval)
 		require.Equal(t, disruption.Skipped, w.read().Locks[0].End)
 
-		barred := *d.lock
-		barred.Barred = true
-		require.NoError(t, d.Keep(t.Context(), &barred))
-		require.Equal(t, []disruption.Lock{barred}, w.read().Locks)
+		tainted := *d.lock
+		tainted.NeedsTaint = true
+		require.NoError(t, d.Keep(t.Context(), &tainted))
+		require.Equal(t, []disruption.Lock{tainted}, w.read().Locks)
 	})
 }
 

@@ -74,19 +74,19 @@ const (
 // Lock is the disruption of one node.
 type Lock struct {
 	Subject
-	Stamp string   `json:"stamp"`          // identifies the last run, also among journals
-	Runs  []string `json:"runs,omitempty"` // whose cordon belongs to the disruption
-	Stage Stage    `json:"stage"`
-	End   End      `json:"end,omitempty"`
-	Owes  []Debt   `json:"owes,omitempty"`
+	Stamp   string        `json:"stamp"`          // identifies the last run, also among journals
+	Runs    []string      `json:"runs,omitempty"` // whose cordon belongs to the disruption
+	Stage   Stage         `json:"stage"`
+	End     End           `json:"end,omitempty"`
+	Pending []PendingItem `json:"pending,omitempty"`
 
 	// Unfinished names work whose absence no check shows. Only a person's request ends such a
 	// lock.
 	Unfinished string `json:"unfinished,omitempty"`
 
-	Barred   bool `json:"barred,omitempty"`   // the node must take no pods while it is Changed
-	Unfit    bool `json:"unfit,omitempty"`    // the node has failed a check after its uncordon
-	Rebuilds bool `json:"rebuilds,omitempty"` // the node may be half built
+	NeedsTaint bool `json:"needsTaint,omitempty"` // the node must take no pods while it is Changed
+	Unfit      bool `json:"unfit,omitempty"`      // the node has failed a check after its uncordon
+	Rebuilds   bool `json:"rebuilds,omitempty"`   // the node may be half built
 
 	// OldInstallation is the installation that a rebuild replaces, and Backup the prefix of the
 	// backup with its files. They show what the node needs, even if the backup store is lost.
@@ -96,8 +96,8 @@ type Lock struct {
 	Work []byte `json:"work,omitempty"` // the pods from before the disruption: see workload.Baseline.Pack
 }
 
-// Debt is an action or a check without which a lock does not end.
-type Debt struct {
+// PendingItem is an action or a check without which a lock does not end.
+type PendingItem struct {
 	Name      string          `json:"name"`
 	Phase     string          `json:"phase,omitempty"`  // of an action
 	Before    string          `json:"before,omitempty"` // of a check
@@ -109,30 +109,30 @@ type Debt struct {
 	MayRun bool `json:"mayRun,omitempty"`
 	// Boot is the ID of the boot in which an action has begun that counts only for one boot. Paid
 	// means that the action has succeeded. A check counts only for the run that asks it.
-	Boot string `json:"boot,omitempty"`
-	Paid bool   `json:"paid,omitempty"`
+	Boot      string `json:"boot,omitempty"`
+	Succeeded bool   `json:"succeeded,omitempty"`
 }
 
-// IsAction reports whether the debt is an action, and not a check.
-func (d Debt) IsAction() bool { return d.Phase != "" }
+// IsAction reports whether the pending item is an action, and not a check.
+func (d PendingItem) IsAction() bool { return d.Phase != "" }
 
-// IsDueOn reports whether the node owes the debt in a boot. "" stands for an unknown boot.
-func (d Debt) IsDueOn(boot string) bool { return !d.Paid || boot == "" || boot != d.Boot }
+// IsDueOn reports whether the node owes the pending item in a boot. "" stands for an unknown boot.
+func (d PendingItem) IsDueOn(boot string) bool { return !d.Succeeded || boot == "" || boot != d.Boot }
 
 // MayRunAction reports whether an action may still be at work on the node.
 func (e Lock) MayRunAction() bool {
-	return slices.ContainsFunc(e.Owes, func(d Debt) bool { return d.MayRun })
+	return slices.ContainsFunc(e.Pending, func(d PendingItem) bool { return d.MayRun })
 }
 
 // IsIntact reports whether the node is at most drained, and has no pending actions or checks.
-func (e Lock) IsIntact() bool { return e.Stage == Unchanged && len(e.Owes) == 0 }
+func (e Lock) IsIntact() bool { return e.Stage == Unchanged && len(e.Pending) == 0 }
 
 // severity ranks a lock by how surely its node is out.
 func (e Lock) severity() int {
 	switch {
 	case e.Stage == Returned:
 		return 0
-	case !e.Barred && !e.Rebuilds:
+	case !e.NeedsTaint && !e.Rebuilds:
 		return 1
 	}
 	return 2

@@ -29,9 +29,9 @@ func TestGrantedBeforeListsOnlyEarlierCapacityGrants(t *testing.T) {
 	require.Equal(t, []string{"wa2"}, r.GrantedBefore("wa1"))
 }
 
-func TestDebtIsPaidOnlyForAKnownBoot(t *testing.T) {
-	require.False(t, disruption.Debt{Paid: true, Boot: "a"}.IsDueOn("a"))
-	require.True(t, disruption.Debt{Paid: true, Boot: "a"}.IsDueOn("b"))
-	require.True(t, disruption.Debt{Boot: "a"}.IsDueOn("a"))
-	require.True(t, disruption.Debt{Paid: true}.IsDueOn(""))
+func TestPendingItemIsDoneOnlyForAKnownBoot(t *testing.T) {
+	require.False(t, disruption.PendingItem{Succeeded: true, Boot: "a"}.IsDueOn("a"))
+	require.True(t, disruption.PendingItem{Succeeded: true, Boot: "a"}.IsDueOn("b"))
+	require.True(t, disruption.PendingItem{Boot: "a"}.IsDueOn("a"))
+	require.True(t, disruption.PendingItem{Succeeded: true}.IsDueOn(""))
 }

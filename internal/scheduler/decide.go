@@ -700,7 +700,7 @@ func (r *decider) unavailableBlockReason(s *State, unavailable int) BlockReason 
 
 // addBlockedHostReasons names the hosts that are held or out of service.
 func (r *decider) addBlockedHostReasons(s *State, d *Decision) {
-	var held, out, barred nameList
+	var held, out, excluded nameList
 	for i := range s.Hosts {
 		switch h := &s.Hosts[i]; {
 		case !h.isWaiting():
@@ -711,12 +711,12 @@ func (r *decider) addBlockedHostReasons(s *State, d *Decision) {
 		case h.isBlockedFromStarting():
 			out.addName(h.Disruption.String())
 		case r.waitsForEarlierGroup(i):
-			barred.addName(h.Host)
+			excluded.addName(h.Host)
 		}
 	}
-	if barred.n > 0 {
+	if excluded.n > 0 {
 		d.addBlockReason(BlockReason{
-			Rule: "serial", Detail: barred.String() + " must wait until the hosts before have ended",
+			Rule: "serial", Detail: excluded.String() + " must wait until the hosts before have ended",
 		})
 	}
 	if held.n > 0 {

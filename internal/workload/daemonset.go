@@ -113,10 +113,10 @@ func (p placement) allows(n kube.Node) bool {
 	terms := p.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms
 	hasAffinity := len(terms) == 0 || slices.ContainsFunc(terms, func(t nodeTerm) bool { return t.matches(n) })
 	hasName := p.NodeName == "" || p.NodeName == n.Name
-	return hasName && hasAffinity && selector.Matches(n.Labels) && !slices.ContainsFunc(n.Taints, p.isBarredBy)
+	return hasName && hasAffinity && selector.Matches(n.Labels) && !slices.ContainsFunc(n.Taints, p.isExcludedBy)
 }
 
-func (p placement) isBarredBy(taint kube.Taint) bool {
+func (p placement) isExcludedBy(taint kube.Taint) bool {
 	if IsDisruptionTaint(taint) || taint.Effect != "NoSchedule" && taint.Effect != "NoExecute" {
 		return false
 	}

@@ -15,7 +15,7 @@ import (
 func TestMutants(t *testing.T) {
 	defer mutant.Set("")
 	for bug, invariant := range map[string]string{
-		"no-reservation": "I22", "failed-node-untainted": "I20", "verification-unwatched": "I20", "debts-forgotten": "I20",
+		"no-reservation": "I22", "failed-node-untainted": "I20", "verification-unwatched": "I20", "pending-forgotten": "I20",
 	} {
 		t.Run(bug, func(t *testing.T) {
 			mutant.Set(bug)

@@ -73,7 +73,7 @@ func (o operator) rebootNotReadyWorkers() {
 		states, err := o.programs[0].site.NodeStates(o.t.Context(), node.Name)
 		require.NoError(o.t, err)
 		if states[0].Lock != nil { // the node may owe them after another boot
-			spec = withOwedActions(spec, []string{"flash", "tune"})
+			spec = withPendingActions(spec, []string{"flash", "tune"})
 		}
 		if id, err := o.submit(spec); err != nil {
 			o.followAdviceOfJob(id, spec)
@@ -103,19 +103,19 @@ func (o operator) repair(node string) {
 		spec.Force = "as advised"
 	}
 	if n.Lock != nil && len(n.Lock.Actions) > 0 {
-		spec = withOwedActions(spec, n.Lock.Actions)
+		spec = withPendingActions(spec, n.Lock.Actions)
 	}
 	id, err := o.submit(spec)
 	if err != nil && strings.Contains(err.Error(), "(waiver: tune)") && spec.Op == ncn.OpRebuild {
-		id, err = o.submit(withOwedActions(spec, []string{"tune"})) // it is due again after the boot
+		id, err = o.submit(withPendingActions(spec, []string{"tune"})) // it is due again after the boot
 	}
 	if err != nil {
 		o.followAdviceOfJob(id, spec)
 	}
 }
 
-// withOwedActions follows docs/disruptions.md, for a job that is lost.
-func withOwedActions(spec ncn.Spec, names []string) ncn.Spec {
+// withPendingActions follows docs/disruptions.md, for a job that is lost.
+func withPendingActions(spec ncn.Spec, names []string) ncn.Spec {
 	if spec.Op == ncn.OpUncordon || spec.Op == ncn.OpUnlock {
 		spec.Op = ncn.OpMaintain
 	}

@@ -55,7 +55,7 @@ func (p *process) repairAsAdvised(node string, want ncn.Op) {
 	require.Equal(t, want, n.Problems[0].Repair)
 	spec := ncn.Spec{Op: want, Hosts: []string{node}, Role: n.Role}
 	if n.Lock != nil && len(n.Lock.Actions) > 0 {
-		spec = withOwedActions(spec, n.Lock.Actions)
+		spec = withPendingActions(spec, n.Lock.Actions)
 	}
 	require.NoError(t, p.runJob(spec))
 	time.Sleep(5 * time.Minute)
@@ -87,7 +87,7 @@ func TestMasterThatLeftEtcdIsAdvisedARebuild(t *testing.T) {
 	})
 }
 
-func TestActionOfAnEarlierBootIsShownAsOwed(t *testing.T) {
+func TestActionOfAnEarlierBootIsShownAsPending(t *testing.T) {
 	play(t, func(t *testing.T, first, second *process) {
 		first.runUntil(stepid.WaitHealthy, ncn.OpReboot, "ncn-w001", ncn.WithAction("tune", nil))
 		first.w.cluster.Machine("ncn-w001").Reboot()

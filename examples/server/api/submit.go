@@ -43,7 +43,7 @@ type JobPreview struct {
 // Allow permits fields of an [ncn.Spec] that override a safeguard, or that name things on a node.
 // By default, POST /jobs refuses them. A caller can never set docs and globalData.
 type Allow struct {
-	Force    bool `json:"force,omitempty"`    // switch the power without the gates, or drop a node's debts
+	Force    bool `json:"force,omitempty"`    // switch the power without the gates, or drop a node's pending items
 	Drain    bool `json:"drain,omitempty"`    // delete pods against their budgets, or leave pods on a node
 	Paths    bool `json:"paths,omitempty"`    // copy any file of a node into its backup
 	Validate bool `json:"validate,omitempty"` // choose the test suites that verify a node

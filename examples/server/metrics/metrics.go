@@ -41,7 +41,7 @@ var (
 		"Runs that ended needs-human or unknown, and are the last run of their node.", nil, nil)
 	lockDesc = prometheus.NewDesc("lifecycle_maintenance_lock_start_time_seconds",
 		"Start of a maintenance lock.", []string{"node", "role", "state", "job_id", "op"}, nil)
-	owedDesc = prometheus.NewDesc("lifecycle_maintenance_lock_owed",
+	pendingDesc = prometheus.NewDesc("lifecycle_maintenance_lock_pending",
 		"1 for each action or check that a node owes.", []string{"node", "type", "name"}, nil)
 	waitingDesc   = prometheus.NewDesc("lifecycle_maintenance_locks_waiting", "Requests that wait for their turn.", nil, nil)
 	timerWaitDesc = prometheus.NewDesc("lifecycle_timer_wait_start_time_seconds",
@@ -86,7 +86,7 @@ func (c *Collector) Observe(e lifecycle.Event) {
 func (c *Collector) Describe(out chan<- *prometheus.Desc) {
 	c.durations.Describe(out)
 	for _, d := range []*prometheus.Desc{
-		jobsDesc, armedDesc, needPersonDesc, lockDesc, owedDesc, waitingDesc, timerWaitDesc, successDesc,
+		jobsDesc, armedDesc, needPersonDesc, lockDesc, pendingDesc, waitingDesc, timerWaitDesc, successDesc,
 	} {
 		out <- d
 	}
@@ -178,7 +178,7 @@ func (c *Collector) listLocks(ctx context.Context) (gauges []prometheus.Metric, 
 			newGauge(lockDesc, int(e.Since.Unix()), e.Node, string(e.Role), string(e.State), e.Job, string(e.Op)))
 		for kind, names := range map[string][]string{"action": e.Actions, "check": e.Checks} {
 			for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-				gauges = append(gauges, newGauge(owedDesc, 1, e.Node, kind, name))
+				gauges = append(gauges, newGauge(pendingDesc, 1, e.Node, kind, name))
 			}
 		}
 	}

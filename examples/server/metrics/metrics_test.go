@@ -127,7 +127,7 @@ func TestArmedNodesAreReadFromBSSAndNeverGuessed(t *testing.T) {
 	})
 }
 
-func TestLockNamesItsJobAndItsDebts(t *testing.T) {
+func TestLockNamesItsJobAndItsPendingItems(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		site := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3}).Site()
 		site.Actions = []ncn.Action{{
@@ -141,7 +141,7 @@ func TestLockNamesItsJobAndItsDebts(t *testing.T) {
 		time.Sleep(time.Hour)
 		values := scrapeMetrics(t, metrics.New(site, jobs, nil))
 		assert.InDelta(t, began.Unix(), values["maintenance_lock_start_time_seconds "+id+" ncn-w001 reboot worker failed"], 60)
-		assert.InDelta(t, 1, values["maintenance_lock_owed flash ncn-w001 action"], 0)
+		assert.InDelta(t, 1, values["maintenance_lock_pending flash ncn-w001 action"], 0)
 	})
 }
 

@@ -351,7 +351,7 @@ var bugsTestedElsewhere = map[string]string{
 	"no-reservation":            "crowdtest.TestMutants",
 	"failed-node-untainted":     "crowdtest.TestMutants",
 	"verification-unwatched":    "crowdtest.TestMutants",
-	"debts-forgotten":           "crowdtest.TestMutants",
+	"pending-forgotten":         "crowdtest.TestMutants",
 	"reservations-uncounted":    "mutant.TestMutantsOfTheRecord",
 	"failed-lock-uncounted":     "mutant.TestMutantsOfTheRecord",
 	"mount-unknown":             "vmtest.TestMutants",

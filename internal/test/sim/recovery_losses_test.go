@@ -127,9 +127,9 @@ func loseBackups(all bool) action {
 			}
 		}
 		for _, f := range w.files {
-			if v := &f.versions[len(f.versions)-1]; v.isOwed && !v.hasVanished && !w.isSaved(f, *v) {
+			if v := &f.versions[len(f.versions)-1]; v.isPending && !v.hasVanished && !w.isSaved(f, *v) {
 				v.hasVanished = true
-				w.counts["vanished backups: texts that an erased node was owed"]++
+				w.counts["vanished backups: texts that an erased node was pending"]++
 			}
 		}
 		w.checkNothingDestroyed(func(fileVersion) bool { return true })

@@ -72,7 +72,7 @@ type fileVersion struct {
 	text         string // "" if the operator has chosen to do without the file
 	onErasedNode bool   // written to a node that was wiped or armed
 	isGivenUp    bool   // an earlier command has chosen another text
-	isOwed       bool   // a command has erased the node, and has relied on the backup of this text
+	isPending    bool   // a command has erased the node, and has relied on the backup of this text
 	hasVanished  bool   // that backup is gone
 }
 
@@ -372,10 +372,10 @@ func (w *nodeModel) checkCommand(r request, before nodeView, succeeded, wasRefus
 		}
 		switch v := &f.versions[len(f.versions)-1]; {
 		case w.isOnNode(f.path, v.text):
-			v.isOwed = false
+			v.isPending = false
 			v.hasVanished = false
 		case before.hasNewest[i]:
-			v.isOwed = true
+			v.isPending = true
 		}
 	}
 	if succeeded && r.isReinstall() {

@@ -8,10 +8,10 @@ type Contents struct {
 	WasRead bool `json:"wasRead,omitempty"`
 }
 
-// NewContents returns the contents of the devices, which are those of ListDevicesWithMounts. owed
-// has the mounts that a half-built node has yet to get.
-func NewContents(devices []Device, owed []Mount) Contents {
-	return Contents{Mounts: MergeMounts(owed, FindMountsOffRoot(devices)), Survey: NewSurvey(devices), WasRead: true}
+// NewContents returns the contents of the devices, which are those of ListDevicesWithMounts.
+// pending has the mounts that a half-built node has yet to get.
+func NewContents(devices []Device, pending []Mount) Contents {
+	return Contents{Mounts: MergeMounts(pending, FindMountsOffRoot(devices)), Survey: NewSurvey(devices), WasRead: true}
 }
 
 // KeptMounts returns the mounts that are not on the erased disks: those that the new system gets,

@@ -43,10 +43,10 @@ func TestVerifiedNodeLosesOnlyTheCordonOfItsDisruption(t *testing.T) {
 		{"the uncordon fails", all(ownCordon, fault(fakes.KubePatchNode, 1)), stub.Fault, "cordoned"},
 		{"no Node", missing, lifecycle.NotFound, "missing"},
 	})
-	inDebt := func(w *world) lifecycle.Step {
+	withPendingItem := func(w *world) lifecycle.Step {
 		return w.newService().ReturnStep(func(context.Context) error { return refused })
 	}
-	runRows(t, inDebt, ownCordon, []row{{"the check before refuses", nil, refused, "cordoned"}})
+	runRows(t, withPendingItem, ownCordon, []row{{"the check before refuses", nil, refused, "cordoned"}})
 }
 
 func TestUnverifiedNodeAlwaysHasItsTaintOrItsCordon(t *testing.T) {

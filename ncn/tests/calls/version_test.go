@@ -245,7 +245,7 @@ func TestJobWithUnknownFieldsCanOnlyBeCanceled(t *testing.T) {
 	}
 }
 
-func TestGainedStepThatFailsIsUndoneAndOwed(t *testing.T) {
+func TestGainedStepThatFailsIsUndoneAndPending(t *testing.T) {
 	for steps, ran := range map[string]string{"fail a undo": "fail undo", "a fail undo": "a fail undo"} {
 		playVersions(t, "ncn-w002", func(s *versionScene) {
 			s.spec.Op = ncn.OpReboot

@@ -87,7 +87,7 @@ func TestDeletedLockTableAdmitsNoWaiterBesideALiveOwner(t *testing.T) {
 	})
 }
 
-func TestOwedCheckKeepsItsParams(t *testing.T) {
+func TestPendingCheckKeepsItsParams(t *testing.T) {
 	rig.PlayDisruptions(t, "heal", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
 		w.Site.Checks = []ncn.Check{{Name: "firmware", Before: ncn.Return, Timeout: time.Minute,
 			Run: func(_ context.Context, task ncn.Task) error {
@@ -207,7 +207,7 @@ func TestServingNodeWithAnLockKeepsTheLimit(t *testing.T) {
 	})
 }
 
-func TestOneLostReadHidesNoDebt(t *testing.T) {
+func TestOneLostReadHidesNoPendingItem(t *testing.T) {
 	for n := int32(1); n < 8; n++ {
 		rig.PlayDisruptions(t, fmt.Sprint(n), rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
 			other := w.Elsewhere()
@@ -225,7 +225,7 @@ func TestOneLostReadHidesNoDebt(t *testing.T) {
 	}
 }
 
-func TestOwedValidationKeepsItsSuites(t *testing.T) {
+func TestPendingValidationKeepsItsSuites(t *testing.T) {
 	rig.PlayDisruptions(t, "heal", rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
 		w.After("power-on", func() { w.FailGossTest(rig.Worker, "spire-healthcheck") })
 		all := w.Site.Platform.Tests
@@ -335,7 +335,7 @@ func TestCutOffOwnerDoesNotTurnOnTheNodeOfItsHeir(t *testing.T) {
 	}
 }
 
-func TestPowerCycleOwesTheChecksOfTheSite(t *testing.T) {
+func TestPowerCycleHasPendingTheChecksOfTheSite(t *testing.T) {
 	rig.PlayDisruptions(t, "verbs", rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
 		other := w.Elsewhere()
 		w.AddFailingCheck(ncn.NextNode, "ncn-s002")
@@ -345,7 +345,7 @@ func TestPowerCycleOwesTheChecksOfTheSite(t *testing.T) {
 	})
 }
 
-func TestOwedActionIsNotPaidWithDefaultParams(t *testing.T) {
+func TestPendingActionIsNotDoneWithDefaultParams(t *testing.T) {
 	rig.PlayDisruptions(t, "reboot", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
 		w.AddAction("flash", ncn.Drained, func(_ context.Context, task ncn.Task) error {
 			if task.Params["version"] == "2" {

@@ -61,7 +61,7 @@ func TestAdvisedRepairsKeepActionsChecksAndWaivers(t *testing.T) {
 	})
 }
 
-func TestNoAdviceToUncordonANodeThatIsOwedAnAction(t *testing.T) {
+func TestNoAdviceToUncordonANodeThatIsPendingAnAction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		site := fakes.New(fakes.Layout{Masters: 3, Workers: 3}).Site()
 		fail := func(context.Context, ncn.Task) error { return lifecycle.Internal.Errorf("bad checksum") }

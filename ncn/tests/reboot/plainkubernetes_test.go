@@ -152,7 +152,7 @@ func TestNodeIsNotBackWithoutItsDaemonSets(t *testing.T) {
 		require.ErrorContains(t, err, "storage/csi")
 		require.Equal(t, []string{"ncn-w001"}, changed)
 
-		// The pod is not ready at the next planning, and is still owed.
+		// The pod is not ready at the next planning, and is still pending.
 		id, node := c.lastJob().ID, c.site.Host("ncn-w001")
 		require.NoError(t, c.jobs.Continue(t.Context(), id))
 		require.ErrorContains(t, c.jobs.Execute(t.Context(), id), "storage/csi")
@@ -649,7 +649,7 @@ func TestRebootFailsIfItsConditionStillHolds(t *testing.T) {
 	})
 }
 
-func TestContinuedRebootStillOwesItsWorkloads(t *testing.T) {
+func TestContinuedRebootStillHasPendingItsWorkloads(t *testing.T) {
 	onPlainKubernetes(t, fakes.Layout{Masters: 1, Workers: 3}, func(t *testing.T, c plainCluster) {
 		c.k.AddWorkload(memkube.Workload{
 			Kind: "Deployment", Namespace: "shop", Name: "web", Replicas: 1, On: []string{"ncn-w001"},

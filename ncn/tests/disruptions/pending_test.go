@@ -17,7 +17,7 @@ import (
 
 // What a node owes belongs to the node: not to a cordon, a job or a journal (I20).
 
-func TestUnfinishedActionIsOwedByEveryNode(t *testing.T) {
+func TestUnfinishedActionIsPendingByEveryNode(t *testing.T) {
 	for name, tt := range map[string]struct {
 		node   string
 		before func(*rig.DisruptionWorld)
@@ -143,7 +143,7 @@ func TestForcedUnlockEndsTheLockAndKeepsTheCordon(t *testing.T) {
 	})
 }
 
-func TestSkippedWorkerKeepsItsDebtsAndIsOutForOtherReasons(t *testing.T) {
+func TestSkippedWorkerKeepsItsPendingItemsAndIsOutForOtherReasons(t *testing.T) {
 	rig.PlayDisruptions(t, "maintain", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
 		w.BreakFirmware("worker1")
 		require.NoError(t, w.Jobs().Skip(t.Context(), "flash", "worker1", "broken"))
