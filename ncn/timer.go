@@ -59,7 +59,7 @@ type TimerResult struct {
 // hours, Run resumes patching if the workload has also failed on a node that still needs the
 // update. Until the workload recovers, Run defers the nodes that host its ready pods.
 //
-// Errors: Deferred (see [TimerResult].Waiting), a [RestError], Conflict with a
+// Errors: Deferred (see [TimerResult].Waiting), a [TimerBlockedError], Conflict with a
 // [lifecycle.LockedError] (another call is running), Invalid, and those of [job.Service.Run].
 func (t Timer) Run(ctx context.Context, opts ...lifecycle.Option) (TimerResult, error) {
 	c, err := t.newCall(ctx, opts)
@@ -67,7 +67,7 @@ func (t Timer) Run(ctx context.Context, opts ...lifecycle.Option) (TimerResult, 
 		return TimerResult{}, wrapRefusal(err, "")
 	}
 	err = c.run(ctx)
-	c.addRestAdvice(ctx, err)
+	c.addBlockedAdvice(ctx, err)
 	c.result.Waiting = WaitingNodes(c.last)
 	if t.Retention > 0 && ctx.Err() == nil {
 		before := t.Site.currentTime().Add(-t.Retention)
@@ -102,7 +102,7 @@ func (c *timerCall) incompleteIfChanged(err error) error {
 // Preview returns the preview of the new job of [Timer.Run], as if the window were open, and
 // changes nothing. The preview has no hosts if no node needs the work. Do not submit its Spec.
 //
-// Errors: a [RestError], Conflict (Run would finish an open job first), and those of
+// Errors: a [TimerBlockedError], Conflict (Run would finish an open job first), and those of
 // [job.Service.Preview].
 func (t Timer) Preview(ctx context.Context, opts ...job.PreviewOption) (job.Preview, error) {
 	c, err := t.newCall(ctx, nil)
@@ -113,7 +113,7 @@ func (t Timer) Preview(ctx context.Context, opts ...job.PreviewOption) (job.Prev
 		err = c.previewUnlocks(ctx)
 	}
 	if err != nil {
-		c.addRestAdvice(ctx, err)
+		c.addBlockedAdvice(ctx, err)
 		return job.Preview{}, wrapRefusal(err, "")
 	}
 	p, err := c.jobs.Preview(ctx, c.Spec, opts...)
@@ -123,7 +123,7 @@ func (t Timer) Preview(ctx context.Context, opts ...job.PreviewOption) (job.Prev
 	return p, err
 }
 
-// previewUnlocks returns a [RestError] unless Run could unlock all failed nodes.
+// previewUnlocks returns a [TimerBlockedError] unless Run could unlock all failed nodes.
 func (c *timerCall) previewUnlocks(ctx context.Context) error {
 	table, err := disruption.Read(ctx, c.Site.Kube)
 	if err != nil {
@@ -323,7 +323,7 @@ func (c *timerCall) finishInterruptedJob(ctx context.Context, s job.Status) erro
 	case c.mayStartNow():
 	case at >= 0:
 		const reason = "is unfinished, and the window is closed; continue the job, or wait"
-		return &RestError{Job: s.ID, Node: s.Hosts[at].Name, Reason: reason}
+		return &TimerBlockedError{Job: s.ID, Node: s.Hosts[at].Name, Reason: reason}
 	default:
 		return nil
 	}

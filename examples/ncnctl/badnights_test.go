@@ -128,6 +128,6 @@ func TestCordonOfAFailedCanaryDoesNotUnblockTheTimer(t *testing.T) {
 		<-tomorrow
 
 		_, err = timer.Run(t.Context())
-		require.ErrorAs(t, err, new(*ncn.RestError))
+		require.ErrorAs(t, err, new(*ncn.TimerBlockedError))
 	})
 }

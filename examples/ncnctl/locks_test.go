@@ -121,7 +121,7 @@ func TestCommandHealsTheEntryOfARepairedNode(t *testing.T) {
 	})
 }
 
-func TestUnattendedRestsBesideTheFailedNodeOfAnotherJob(t *testing.T) {
+func TestUnattendedIsBlockedBesideTheFailedNodeOfAnotherJob(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
 		o.site.Limits.MaxUnavailable = 2
 		o.requireCode(exitOK, "drain ncn-w001")

@@ -130,9 +130,9 @@ func (a *app) printTimerResult(r ncn.TimerResult, err error) {
 func (a *app) timerErrorWithAdvice(ctx context.Context, r ncn.TimerResult, err error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout) // also after a signal
 	defer cancel()
-	if rest, ok := errors.AsType[*ncn.RestError](err); ok {
-		help := a.renderAdvice(job.Status{Advice: rest.Advice})
-		return &commandError{err: err, result: "a person is needed", code: exitNeedsHuman, help: help, host: rest.Node}
+	if blocked, ok := errors.AsType[*ncn.TimerBlockedError](err); ok {
+		help := a.renderAdvice(job.Status{Advice: blocked.Advice})
+		return &commandError{err: err, result: "a person is needed", code: exitNeedsHuman, help: help, host: blocked.Node}
 	}
 	if len(r.Jobs) == 0 || lifecycle.StateOf(err) == "" {
 		return err

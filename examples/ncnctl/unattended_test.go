@@ -84,7 +84,7 @@ func TestUnattendedFinishesItsInterruptedNode(t *testing.T) {
 	})
 }
 
-func TestAdviceEndsTheRestOfTheTimer(t *testing.T) {
+func TestAdviceUnblocksTheTimer(t *testing.T) {
 	lose := func(o operator, node string) { time.AfterFunc(time.Minute, o.Machine(node).PowerOff) }
 	for name, tt := range map[string]struct {
 		node, advice string

@@ -87,7 +87,7 @@ func (c TimerCall) formatMetrics(cluster string) (text []byte) {
 	oneIf := map[bool]int64{true: 1}
 	add("lifecycle_timer_last_call_time_seconds", "End of the last call.", time.Now().Unix())
 	add("lifecycle_timer_last_call_failed", "1 after an error other than deferred nodes.", oneIf[c.hasFailed()])
-	add("lifecycle_timer_resting", "1 while the timer starts no node.", oneIf[errors.As(c.Err, new(*ncn.RestError))])
+	add("lifecycle_timer_blocked", "1 while the timer starts no node.", oneIf[errors.As(c.Err, new(*ncn.TimerBlockedError))])
 	const wait = "lifecycle_timer_wait_start_time_seconds"
 	describe(wait, "Since when a node lacks the work of a timer.")
 	for _, w := range c.Result.Waiting {
@@ -182,8 +182,8 @@ func (c TimerCall) listDoneNodes() (nodes []string) {
 
 // listTroubles identifies each trouble without its text, which has times and the IDs of new jobs.
 func (c TimerCall) listTroubles() (troubles []string) {
-	if rest, ok := errors.AsType[*ncn.RestError](c.Err); ok {
-		return []string{"rest " + rest.Job + " " + rest.Node}
+	if blocked, ok := errors.AsType[*ncn.TimerBlockedError](c.Err); ok {
+		return []string{"rest " + blocked.Job + " " + blocked.Node}
 	}
 	if c.hasFailed() {
 		troubles = append(troubles, string(lifecycle.KindOf(c.Err))+" "+identifyCauses(journal.CausesOf(c.Err)))
@@ -218,8 +218,8 @@ func identifyCauses(causes []journal.Cause) string {
 // newNotice puts the most urgent part first, because a long message is cut.
 func (c TimerCall) newNotice(done []string) notice {
 	n := notice{Job: c.lastJob().ID, Operation: c.Operation, State: lifecycle.StateDone, NeedsPerson: c.Err != nil}
-	if rest, ok := errors.AsType[*ncn.RestError](c.Err); ok {
-		n.Job = rest.Job
+	if blocked, ok := errors.AsType[*ncn.TimerBlockedError](c.Err); ok {
+		n.Job = blocked.Job
 	}
 	var parts []string
 	switch {

@@ -104,11 +104,11 @@ func TestRestIsReportedOnce(t *testing.T) {
 	withReportedTimer(t, func(t *testing.T, r *reportedTimer) {
 		time.AfterFunc(time.Minute, r.Machine(worker).PowerOff)
 		require.Contains(t, r.call(), "needs-person")
-		require.Contains(t, r.call(), "rests")
+		require.Contains(t, r.call(), "is blocked")
 		require.Empty(t, r.call())
 		r.spec.Policy.NotBefore = time.Now().Add(time.Hour)
 		require.Empty(t, r.call(), "a closed window is no recovery")
-		require.Regexp(t, `resting{.*} 1\n`, r.readMetrics())
+		require.Regexp(t, `blocked{.*} 1\n`, r.readMetrics())
 	})
 }
 

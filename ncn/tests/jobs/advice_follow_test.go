@@ -626,7 +626,7 @@ func TestAdviceEndsTheLockOfARetiredNode(t *testing.T) {
 		in.failAndRetire(in.NewSpec(ncn.OpReboot, in.node))
 		timer := ncn.Timer{Site: in.Site, Name: "nightly", Spec: ncn.Spec{Op: ncn.OpReboot, Hosts: in.peers}}
 		_, err := timer.Run(in.T.Context())
-		var blocked *ncn.RestError
+		var blocked *ncn.TimerBlockedError
 		require.ErrorAs(in.T, err, &blocked)
 		require.NoError(in.T, in.take("", blocked.Advice[0]))
 		_, err = timer.Run(in.T.Context())
@@ -639,7 +639,7 @@ func TestTimerDoesNotAdviseContinuingAJobOfAnotherJournal(t *testing.T) {
 		in.BreakFirmware(in.node)
 		timer := ncn.Timer{Site: in.Elsewhere(), Name: "nightly", Spec: ncn.Spec{Op: ncn.OpReboot, Hosts: in.peers}}
 		_, err := timer.Run(in.T.Context())
-		var blocked *ncn.RestError
+		var blocked *ncn.TimerBlockedError
 		require.ErrorAs(in.T, err, &blocked)
 		for _, a := range blocked.Advice {
 			require.NotEqual(in.T, job.RemedyContinue, a.Remedy, "%+v", a)

@@ -186,7 +186,7 @@ func TestTimerWaitsForTheWorkloadsOfAnAbandonedDrain(t *testing.T) {
 		repair := c.breakReplacements("queue")
 		timer := c.newTimer(threeWorkers...)
 
-		require.ErrorAs(t, c.runNight(timer), new(*ncn.RestError))
+		require.ErrorAs(t, c.runNight(timer), new(*ncn.TimerBlockedError))
 		require.Empty(t, c.listRebooted())
 
 		repair()
@@ -279,7 +279,7 @@ func TestAbandonedDrainHoldsBackLaterJobs(t *testing.T) {
 
 				timer := c.newTimer("worker2")
 				_, err := timer.Run(t.Context())
-				require.ErrorAs(t, err, new(*ncn.RestError), op)
+				require.ErrorAs(t, err, new(*ncn.TimerBlockedError), op)
 
 				repair()
 				require.NoError(t, c.runNight(timer), op)

@@ -164,7 +164,7 @@ func TestBrokenDaemonSetBesideAPinnedPodCordonsTheNodeAgain(t *testing.T) {
 		c.addAgent()
 		c.afterStep("reboot", func(node string) { c.setCrashLoop("network", node, time.Second) })
 
-		require.ErrorAs(t, c.runNight(c.newTimer("worker1", "worker2")), new(*ncn.RestError))
+		require.ErrorAs(t, c.runNight(c.newTimer("worker1", "worker2")), new(*ncn.TimerBlockedError))
 		require.True(t, c.isCordoned("worker1"))
 		require.Equal(t, threeWorkers[:1], c.listRebooted())
 	})

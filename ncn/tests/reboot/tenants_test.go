@@ -62,7 +62,7 @@ func TestPodThatCannotRestartDoesNotEndAllPatching(t *testing.T) {
 		repair := c.breakReplacements("tenant")
 		timer := c.newTimer(sixWorkers...)
 
-		require.ErrorAs(t, c.runNight(timer), new(*ncn.RestError))
+		require.ErrorAs(t, c.runNight(timer), new(*ncn.TimerBlockedError))
 		require.Equal(t, sixWorkers[:1], c.listRebooted())
 
 		preview, err := timer.Preview(t.Context())
@@ -146,7 +146,7 @@ func TestTimerGoesOnOnlyIfTheWorkloadFailsWithoutTheUpdate(t *testing.T) {
 				_, err = timer.Run(t.Context())
 				require.Equal(t, tt.goesOn, slices.Contains(c.listRebooted(), "worker3"), err)
 				if !tt.goesOn {
-					require.ErrorAs(t, err, new(*ncn.RestError))
+					require.ErrorAs(t, err, new(*ncn.TimerBlockedError))
 				}
 			})
 		})
@@ -166,7 +166,7 @@ func TestUnscheduledPodKeepsTheTimerBlockedUntilAPersonDecides(t *testing.T) {
 		})
 		timer := c.newTimer(threeWorkers...)
 
-		var blocked *ncn.RestError
+		var blocked *ncn.TimerBlockedError
 		for range 3 {
 			require.ErrorAs(t, c.runNight(timer), &blocked)
 		}
@@ -235,10 +235,10 @@ func TestNodeUpdatedByAnEarlierJobIsNoEvidence(t *testing.T) {
 
 		c.breakReplacements("tenant")
 		c.afterStep("uncordon", func(string) { c.moveTenantPod("worker1") })
-		require.ErrorAs(t, c.runNight(timer), new(*ncn.RestError))
+		require.ErrorAs(t, c.runNight(timer), new(*ncn.TimerBlockedError))
 
 		c.requestReboot("worker1") // a newer update
-		require.ErrorAs(t, c.runNight(timer), new(*ncn.RestError))
+		require.ErrorAs(t, c.runNight(timer), new(*ncn.TimerBlockedError))
 		require.Equal(t, threeWorkers[:2], c.listRebooted())
 	})
 }

@@ -57,13 +57,14 @@ func (c *timedCluster) interruptAfter(d time.Duration) {
 	require.Equal(c.t, lifecycle.StateOpen, lifecycle.StateOf(err))
 }
 
-// requireRest expects three nights in which the first worker stays the only one that was rebooted.
-func (c *timedCluster) requireRest(node string) {
+// requireBlocked expects three nights in which the first worker stays the only one that was
+// rebooted.
+func (c *timedCluster) requireBlocked(node string) {
 	c.t.Helper()
 	for range 3 {
-		var rest *ncn.RestError
-		require.ErrorAs(c.t, c.passNight(), &rest)
-		require.Equal(c.t, node, rest.Node)
+		var blocked *ncn.TimerBlockedError
+		require.ErrorAs(c.t, c.passNight(), &blocked)
+		require.Equal(c.t, node, blocked.Node)
 	}
 	require.Equal(c.t, workersUpTo(1), c.listRebooted())
 }
@@ -118,10 +119,10 @@ func TestTimerThatWindsDownSubmitsNoJob(t *testing.T) {
 	})
 }
 
-func TestTimerRestsWhileItsJobIsPaused(t *testing.T) {
+func TestTimerIsBlockedWhileItsJobIsPaused(t *testing.T) {
 	withTimer(t, func(t *testing.T, c *timedCluster) {
 		time.AfterFunc(time.Minute, func() { _ = c.jobs.Pause(t.Context(), c.lastJob().ID, "storm") })
-		c.requireRest("")
+		c.requireBlocked("")
 		require.NoError(t, c.jobs.Continue(t.Context(), c.lastJob().ID))
 		c.requireCompletion()
 	})
@@ -156,7 +157,7 @@ func TestTimerKeepsABadBootAtOneNode(t *testing.T) {
 			time.Sleep(time.Minute) // the pod has started
 			c.setReady("storage", node, "False")
 		})))
-		c.requireRest("ncn-w001")
+		c.requireBlocked("ncn-w001")
 		c.setReady("storage", "", "True")
 		c.requireCompletion()
 	})
@@ -170,13 +171,13 @@ func TestTimerGoesOnOnceAnEvictedPodHasStarted(t *testing.T) {
 		_, err := c.timer.Run(t.Context(), atStepOfTimer("uncordon", func(string) { c.setReady("shop", "", "False") }))
 		require.Error(t, err)
 		_, err = c.timer.Run(t.Context())
-		require.ErrorAs(t, err, new(*ncn.RestError))
+		require.ErrorAs(t, err, new(*ncn.TimerBlockedError))
 		c.setReady("shop", "", "True")
 		c.requireCompletion()
 	})
 }
 
-func TestTimerRestsForTheNodeOfAKilledOwner(t *testing.T) {
+func TestTimerIsBlockedForTheNodeOfAKilledOwner(t *testing.T) {
 	withTimer(t, func(t *testing.T, c *timedCluster) {
 		isBroken := c.addHealthCheck("ncn-w001")
 		isBroken.Store(true)
@@ -188,7 +189,7 @@ func TestTimerRestsForTheNodeOfAKilledOwner(t *testing.T) {
 			return nil
 		})
 		require.NoError(t, err)
-		c.requireRest("ncn-w001")
+		c.requireBlocked("ncn-w001")
 		isBroken.Store(false)
 		c.requireCompletion()
 	})
@@ -215,7 +216,7 @@ func TestTimerRunsAfterJobOnceTheLastNodeHasHealed(t *testing.T) {
 	})
 }
 
-func TestTimerRestsForACanaryThatBreaksInItsSoak(t *testing.T) {
+func TestTimerIsBlockedForACanaryThatBreaksInItsSoak(t *testing.T) {
 	for _, story := range []string{"heals", "is unlocked", "loses its owner"} {
 		t.Run(story, func(t *testing.T) {
 			withTimer(t, func(t *testing.T, c *timedCluster) {
@@ -227,7 +228,7 @@ func TestTimerRestsForACanaryThatBreaksInItsSoak(t *testing.T) {
 					c.interruptAfter(20 * time.Minute)
 				}
 				require.Error(t, c.passNight())
-				c.requireRest("ncn-w001")
+				c.requireBlocked("ncn-w001")
 				if story == "is unlocked" {
 					unlock := ncn.Spec{Op: ncn.OpUnlock, Hosts: workersUpTo(1), Force: "an old fault"}
 					require.NoError(t, c.jobs.Run(t.Context(), unlock))
@@ -240,7 +241,7 @@ func TestTimerRestsForACanaryThatBreaksInItsSoak(t *testing.T) {
 	}
 }
 
-func TestTimerRestsForAConditionThatNeverEnds(t *testing.T) {
+func TestTimerIsBlockedForAConditionThatNeverEnds(t *testing.T) {
 	withTimer(t, func(t *testing.T, c *timedCluster) {
 		c.site.Conditions = []ncn.Condition{{Name: "kernel", Script: "true"}}
 		c.HandleCommand("condition.kernel", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
@@ -249,7 +250,7 @@ func TestTimerRestsForAConditionThatNeverEnds(t *testing.T) {
 		c.timer.Spec.If = "kernel"
 		c.timer.Retention = time.Hour
 		require.Error(t, c.passNight())
-		c.requireRest("ncn-w001")
+		c.requireBlocked("ncn-w001")
 	})
 }
 
@@ -459,7 +460,7 @@ func TestTimerTakesAMasterThatFailsEachNightLast(t *testing.T) {
 	})
 }
 
-func TestTimerRestsForANodeThatBreaksBeforeItsDisruption(t *testing.T) {
+func TestTimerIsBlockedForANodeThatBreaksBeforeItsDisruption(t *testing.T) {
 	withTimer(t, func(t *testing.T, c *timedCluster) {
 		isBroken := c.addHealthCheck("ncn-w001")
 		c.site.Actions = []ncn.Action{{
@@ -470,7 +471,7 @@ func TestTimerRestsForANodeThatBreaksBeforeItsDisruption(t *testing.T) {
 			}),
 		}}
 		require.Error(t, c.passNight())
-		require.ErrorAs(t, c.passNight(), new(*ncn.RestError))
+		require.ErrorAs(t, c.passNight(), new(*ncn.TimerBlockedError))
 		c.site.Actions = nil
 		isBroken.Store(false)
 		c.requireCompletion()

@@ -16,11 +16,11 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 )
 
-// RestError tells why a [Timer] starts no node. Either a person has paused its job or holds a node
-// of it, or a node that a job has changed fails its checks now. The timer goes on by itself once
-// that node passes. To go on without the node, skip it in Job, or unlock it by force: see
+// TimerBlockedError tells why a [Timer] starts no node. Either a person has paused its job or holds
+// a node of it, or a node that a job has changed fails its checks now. The timer goes on by itself
+// once that node passes. To go on without the node, skip it in Job, or unlock it by force: see
 // [Unlock]. The kind is Incomplete.
-type RestError struct {
+type TimerBlockedError struct {
 	Job    string `json:"job,omitempty"`
 	Node   string `json:"node,omitempty"` // empty for a pause or a hold
 	Reason string `json:"reason"`
@@ -28,43 +28,44 @@ type RestError struct {
 	Advice []job.Advice `json:"advice,omitempty"`
 }
 
-func (e *RestError) Error() string {
-	return "the timer rests, and starts no node: " + cmp.Or(e.Node, "job "+e.Job) + " " + e.Reason
+func (e *TimerBlockedError) Error() string {
+	return "the timer is blocked, and starts no node: " + cmp.Or(e.Node, "job "+e.Job) + " " + e.Reason
 }
 
 // Unwrap returns Incomplete.
-func (*RestError) Unwrap() error { return lifecycle.Incomplete }
+func (*TimerBlockedError) Unwrap() error { return lifecycle.Incomplete }
 
 func newUnverifiedError(job, node string, cause error) error {
 	reason := "has not passed its checks since job " + job + ": " + lifecycle.CauseText(cause)
-	return &RestError{Job: job, Node: node, Reason: reason}
+	return &TimerBlockedError{Job: job, Node: node, Reason: reason}
 }
 
-// addRestAdvice completes the RestError in err, if there is one. A skip would not do for a master.
-func (c *timerCall) addRestAdvice(ctx context.Context, err error) {
-	rest, isResting := errors.AsType[*RestError](err)
-	if !isResting {
+// addBlockedAdvice completes the TimerBlockedError in err, if there is one. A skip would not do for
+// a master.
+func (c *timerCall) addBlockedAdvice(ctx context.Context, err error) {
+	blocked, isBlocked := errors.AsType[*TimerBlockedError](err)
+	if !isBlocked {
 		return
 	}
-	if rest.Node != "" && c.Site.isRetired(ctx, rest.Node) {
-		rest.Advice = []job.Advice{adviseUnlockOfRetiredNode(rest.Node)}
+	if blocked.Node != "" && c.Site.isRetired(ctx, blocked.Node) {
+		blocked.Advice = []job.Advice{adviseUnlockOfRetiredNode(blocked.Node)}
 		return
 	}
-	s, _ := c.jobs.Get(ctx, rest.Job) // the job may be in another journal
+	s, _ := c.jobs.Get(ctx, blocked.Job) // the job may be in another journal
 	if s.State == lifecycle.StateOpen {
-		rest.Advice = []job.Advice{{Remedy: job.RemedyContinue, Job: s.ID}}
+		blocked.Advice = []job.Advice{{Remedy: job.RemedyContinue, Job: s.ID}}
 		return
 	}
-	host := findHost(s.Hosts, rest.Node)
+	host := findHost(s.Hosts, blocked.Node)
 	if host.Name != "" && host.State.IsFailure() && s.State != lifecycle.StateDone {
-		resume := job.Advice{Remedy: job.RemedyContinue, Host: rest.Node, Job: s.ID}
-		rest.Advice = []job.Advice{withCondition(resume, "once the node is repaired")}
+		resume := job.Advice{Remedy: job.RemedyContinue, Host: blocked.Node, Job: s.ID}
+		blocked.Advice = []job.Advice{withCondition(resume, "once the node is repaired")}
 	}
-	if rest.Node != "" {
-		unlock := adviseForcedUnlock(rest.Node)
+	if blocked.Node != "" {
+		unlock := adviseForcedUnlock(blocked.Node)
 		unlock.Reason = "to go on without the node; the other nodes then get the same update"
 		unlock.Conditional = false
-		rest.Advice = append(rest.Advice, unlock)
+		blocked.Advice = append(blocked.Advice, unlock)
 	}
 }
 
@@ -79,16 +80,16 @@ func checkJobNotPaused(s job.Status) error {
 	switch {
 	case s.Canceled != "": // running ends the job
 	case s.Paused != "":
-		return &RestError{Job: s.ID, Reason: "is paused " + s.Paused + "; continue it, or cancel it"}
+		return &TimerBlockedError{Job: s.ID, Reason: "is paused " + s.Paused + "; continue it, or cancel it"}
 	case hasHostIn(s, job.HostHeld):
-		return &RestError{Job: s.ID, Reason: "has held nodes; continue it, or skip them"}
+		return &TimerBlockedError{Job: s.ID, Reason: "has held nodes; continue it, or skip them"}
 	}
 	return nil
 }
 
 func waitsOnlyForPerson(s job.Status) bool {
-	hasRest := hasHostIn(s, job.HostWaiting) || hasHostIn(s, job.HostHeld)
-	return hasRest && s.Halted == "" && !hasHostIn(s, job.HostRunning) && checkJobNotPaused(s) != nil
+	isTimerBlocked := hasHostIn(s, job.HostWaiting) || hasHostIn(s, job.HostHeld)
+	return isTimerBlocked && s.Halted == "" && !hasHostIn(s, job.HostRunning) && checkJobNotPaused(s) != nil
 }
 
 // checkNodesAreVerified keeps a bad update at its first node, whatever the limits tolerate. heal is
@@ -149,7 +150,7 @@ func (c *timerCall) checkNoLockIsLost(ctx context.Context, before disruption.Tab
 		case err != nil:
 			return err
 		case now.Lock(n.Name) == nil:
-			return &RestError{Node: n.Name, Reason: "has the cordon or taint of a run, and no lock in the lock table"}
+			return &TimerBlockedError{Node: n.Name, Reason: "has the cordon or taint of a run, and no lock in the lock table"}
 		}
 	}
 	return err
