@@ -24,7 +24,7 @@ const (
 	Denied          Kind = "denied"          // the remote side does not permit the call
 	NotFound        Kind = "not found"       // the host, run or object does not exist
 	Precondition    Kind = "precondition"    // a required condition does not hold; nothing was changed
-	Incomplete      Kind = "incomplete"      // something was changed, and the rest needs a person's attention
+	Incomplete      Kind = "incomplete"      // something was changed, and the rest needs manual intervention's attention
 	Deferred        Kind = "deferred"        // a job has left hosts as they were; continue it later
 	Conflict        Kind = "conflict"        // another party has locked the target, or changed it first
 	Unknown         Kind = "outcome unknown" // the effect may or may not have happened
@@ -161,10 +161,10 @@ func KindOf(err error) Kind {
 	return Internal
 }
 
-// ErrNeedsPerson in the error of a step keeps a repeated request from continuing the job. The job
-// then goes on only by job.Service.Continue. A run adds ErrNeedsPerson for a [OneShot] step whose
-// outcome is unknown.
-const ErrNeedsPerson = Sentinel("only a person can continue the job")
+// ErrNeedsAttention in the error of a step keeps a repeated request from continuing the job. The
+// job then goes on only by job.Service.Continue. A run adds ErrNeedsAttention for a [OneShot] step
+// whose outcome is unknown.
+const ErrNeedsAttention = Sentinel("only an operator can continue the job")
 
 // LockedError is the cause of a [Conflict] when another run has locked a resource, such as a node.
 type LockedError struct {

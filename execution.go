@@ -129,8 +129,8 @@ func SetStepMessage(ctx context.Context, text string) {
 	}
 }
 
-// SetStepWarning is [SetStepMessage] for a step that succeeds, but leaves something that a person
-// must attend to, such as a cordon. Displays do not show such a step as plainly done.
+// SetStepWarning is [SetStepMessage] for a step that succeeds, but leaves something that an
+// operator must attend to, such as a cordon. Displays do not show such a step as plainly done.
 func SetStepWarning(ctx context.Context, text string) {
 	if d, ok := ctx.Value(runenv.ExecutorKey{}).(runenv.Executor); ok {
 		d.SetStepMessage(text, true)

@@ -36,14 +36,14 @@ type State string
 
 // The states of a run. All except StateOpen are final.
 const (
-	StateOpen       State = "open"        // running, or stopped and resumable
-	StateDone       State = "done"        // every step is done
-	StateRefused    State = "refused"     // a precondition failed before anything was changed
-	StateDeferred   State = "deferred"    // of a job: no failure has halted it, but some hosts could not go now
-	StateFailed     State = "failed"      // a step failed after something was changed
-	StateCanceled   State = "canceled"    // the run was canceled on request
-	StateUnknown    State = "unknown"     // an effect may or may not have happened, and no check could tell
-	StateNeedsHuman State = "needs-human" // a Finally step failed, so an operator must clean up
+	StateOpen           State = "open"            // running, or stopped and resumable
+	StateDone           State = "done"            // every step is done
+	StateRefused        State = "refused"         // a precondition failed before anything was changed
+	StateDeferred       State = "deferred"        // of a job: no failure has halted it, but some hosts could not go now
+	StateFailed         State = "failed"          // a step failed after something was changed
+	StateCanceled       State = "canceled"        // the run was canceled on request
+	StateUnknown        State = "unknown"         // an effect may or may not have happened, and no check could tell
+	StateNeedsAttention State = "needs-attention" // a Finally step failed, so an operator must clean up
 )
 
 // StateError carries the state of a run or job that did not complete. Errors of verbs and jobs
@@ -69,8 +69,8 @@ func (e *StateError) Error() string {
 		return fmt.Sprintf("%s stopped and can be resumed: %v", subject, e.Err)
 	case StateDeferred:
 		return fmt.Sprintf("deferred: %v", e.Err)
-	case StateNeedsHuman:
-		return fmt.Sprintf("%s needs a person: %v", subject, e.Err)
+	case StateNeedsAttention:
+		return fmt.Sprintf("%s needs manual intervention: %v", subject, e.Err)
 	case StateUnknown:
 		return fmt.Sprintf("%s: the outcome is unknown, look at the target: %v", subject, e.Err)
 	default:

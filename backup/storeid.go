@@ -17,7 +17,7 @@ var storeIDPattern = regexp.MustCompile(`^[A-Za-z0-9-]{1,64}$`)
 
 // InitStore gives a new store its identity, and returns that ID. A store that has an ID keeps it.
 //
-// Call InitStore once, when a person sets the site up, and never at the start of a program: a
+// Call InitStore once, when an operator sets the site up, and never at the start of a program: a
 // directory that is not mounted would become a second store. To move a store, copy all its objects.
 //
 // Errors: those of [StoreID] and of the store.

@@ -153,12 +153,12 @@ func (c *Cluster) loadRuns(node string) []runRecords {
 }
 
 // hasResponsibleRun reports whether a run is responsible for the armed node: an open run, a run
-// that needs a human, or a completed wipe.
+// that needs manual intervention, or a completed wipe.
 func hasResponsibleRun(runs []runRecords, node string) bool {
 	for _, s := range runs {
 		wiped := s.Kind == "ncn.wipe" && s.State == lifecycle.StateDone // a wipe leaves the node armed, as documented
 		if s.Target == node && !s.ReadOnly &&
-			(s.State == lifecycle.StateOpen || s.State == lifecycle.StateNeedsHuman || wiped) {
+			(s.State == lifecycle.StateOpen || s.State == lifecycle.StateNeedsAttention || wiped) {
 			return true
 		}
 	}

@@ -64,7 +64,7 @@ func (m *Machine) findInstallingRun() (run nodeRun, found bool) {
 	return nodeRun{}, false
 }
 
-// checkDiskMayBeErased checks I3. Only a person can give up a data disk: by its name, or by
+// checkDiskMayBeErased checks I3. Only an operator can give up a data disk: by its name, or by
 // accepting its loss.
 func (m *Machine) checkDiskMayBeErased(run nodeRun, permit storedPermit, disk *blockdev.Device, hasAsked bool) {
 	isDisk := func(id string) bool { return id == m.diskID(disk) || id == "serial-"+disk.Serial }

@@ -15,9 +15,9 @@ import (
 
 // WatchDisruptions tells the checks what only the programs know: the limit of unavailable nodes for
 // each run, and the polling interval. The checks then count all roles and all unverified nodes
-// (I22), and follow each uncordon by a person (I20). Nobody may skip a failed node, remove a taint,
-// or delete a Node or the lock table. No function may have the name of a script. limitOf must not
-// call the cluster.
+// (I22), and follow each uncordon by an operator (I20). Nobody may skip a failed node, remove a
+// taint, or delete a Node or the lock table. No function may have the name of a script. limitOf
+// must not call the cluster.
 func (c clusterInternals) WatchDisruptions(limitOf func(lifecycle.Execution) int, pollInterval time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -7,7 +7,7 @@ import "context"
 // installAttempt is a run that holds a machine's permit.
 type installAttempt struct {
 	run, job string
-	specs    int // that the job has had; each after the first is a person's decision
+	specs    int // that the job has had; each after the first is an operator's decision
 }
 
 // currentInstallAttempt returns the zero value if no run may erase the machine.

@@ -110,9 +110,9 @@ func (c *Cluster) listMissingVerifications(runs []nodeRun) (missing []string) {
 }
 
 // checkNewNodeWasCordoned checks that an ended rebuild has cordoned the Node that registered
-// meanwhile, or has asked for a person.
+// meanwhile, or has asked for an operator.
 func (c *Cluster) checkNewNodeWasCordoned(r runRecords) {
-	if r.Kind != "ncn.rebuild" || r.State == lifecycle.StateOpen || r.State == lifecycle.StateNeedsHuman {
+	if r.Kind != "ncn.rebuild" || r.State == lifecycle.StateOpen || r.State == lifecycle.StateNeedsAttention {
 		return
 	}
 	if m := c.machines[r.Target]; m != nil && m.kubeadm != nil && c.eraseCounts[r.Run] == 0 {

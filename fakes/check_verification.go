@@ -222,7 +222,7 @@ func (m *Machine) checkScriptsPassed(run string) {
 }
 
 // checkTakesNoPodsUnverified checks each new state of a Node. During a verification, the Node has
-// only its cordon, which a person can undo.
+// only its cordon, which an operator can undo.
 func (m *Machine) checkTakesNoPodsUnverified() {
 	p := &m.verification
 	isGivenUp := !p.givenUpAt.IsZero() && m.c.clock.Now().After(p.givenUpAt)

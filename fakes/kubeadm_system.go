@@ -94,7 +94,7 @@ func (m *Machine) installKubeadmSystem(targets []*blockdev.Device, image ncn.Ima
 }
 
 // bootKubeadmMachine simulates the firmware. A boot device that fails is followed by the next one.
-// After the last one, the machine waits for a person.
+// After the last one, the machine waits for an operator.
 func (m *Machine) bootKubeadmMachine(first power.Device) {
 	m.devices.NameDisksInOrder()
 	switch {

@@ -11,9 +11,9 @@ import (
 	"github.com/ncnkit/lifecycle/internal/scheduler"
 )
 
-// Advice is one thing that a person can do about a job. A program prints it in its own words, such
-// as a command line or a button. A list of advice begins with the steps of the recommended way, in
-// their order. Other ways follow.
+// Advice is one thing that an operator can do about a job. A program prints it in its own words,
+// such as a command line or a button. A list of advice begins with the steps of the recommended
+// way, in their order. Other ways follow.
 type Advice struct {
 	Remedy Remedy `json:"remedy"`
 	Host   string `json:"host,omitempty"`   // empty for the whole job
@@ -21,9 +21,9 @@ type Advice struct {
 	Run    string `json:"run,omitempty"`    // for RemedyReadRun
 	Job    string `json:"job,omitempty"`    // for RemedyContinue and RemedyDetail of another job
 	// Alternative begins another way, whose steps reach to the next Alternative. Such a way may
-	// give up data or undo a decision, so only a person should choose it.
+	// give up data or undo a decision, so only an operator should choose it.
 	Alternative bool `json:"alternative,omitempty"`
-	// Conditional reports that Reason states a condition, which a person has to meet or verify
+	// Conditional reports that Reason states a condition, which an operator has to meet or verify
 	// before this step. The step may fail or do harm otherwise.
 	Conditional bool `json:"conditional,omitempty"`
 	// Options are the settings of RemedySetOption: see [lifecycle.OptionError].

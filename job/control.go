@@ -171,8 +171,8 @@ func (s *Service) Update(ctx context.Context, id string, spec Spec) error {
 	}), "")
 }
 
-// ContinueWith is [Service.Update] as a person's decision: like [Service.Continue], it also ends a
-// pause, and releases held hosts.
+// ContinueWith is [Service.Update] as an operator's decision: like [Service.Continue], it also ends
+// a pause, and releases held hosts.
 //
 // Errors: those of Update and of Continue.
 func (s *Service) ContinueWith(ctx context.Context, id string, spec Spec) error {
@@ -238,7 +238,7 @@ func (s *Service) reopenUnderLock(ctx context.Context, old scheduler.Status, r s
 
 // Continue lets a job of any kind go on, after a crash, a pause, a failure or a cancellation.
 // Continue reopens a job that has ended, ends a pause, and releases held hosts. An open job that is
-// not blocked stays unchanged. Continue is a person's decision, and runs nothing. A program
+// not blocked stays unchanged. Continue is an operator's decision, and runs nothing. A program
 // repeats its [Service.Run] instead.
 //
 // Failed and deferred hosts start again, and the rest follows. The kind decides whether a failed

@@ -23,8 +23,8 @@ func (h HostStatus) Err() error {
 	return recorded.Err()
 }
 
-func (h HostStatus) needsPerson() bool {
-	return scheduler.NeedsPerson(lifecycle.State(h.State), h.restoreCause())
+func (h HostStatus) needsAttention() bool {
+	return scheduler.NeedsAttention(lifecycle.State(h.State), h.restoreCause())
 }
 
 func (h HostStatus) restoreCause() error {

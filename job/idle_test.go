@@ -86,7 +86,7 @@ func TestFailedFinalStepIsNotTemporary(t *testing.T) {
 
 		status, unread := jobs.Get(t.Context(), "first")
 		require.NoError(t, unread)
-		require.Equal(t, job.HostNeedsHuman, status.Hosts[0].State)
+		require.Equal(t, job.HostNeedsAttention, status.Hosts[0].State)
 		for _, err := range []error{err, status.Err(), status.Hosts[0].Err(), jobs.Execute(t.Context(), "first")} {
 			require.Equal(t, lifecycle.Incomplete, lifecycle.KindOf(err))
 		}

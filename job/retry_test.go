@@ -265,16 +265,16 @@ func TestDifferentRequestDoesNotContinueAFailedJob(t *testing.T) {
 	})
 }
 
-func TestRetryDoesNotContinueAJobThatNeedsAPerson(t *testing.T) {
+func TestRetryDoesNotContinueAJobThatNeedsAttention(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		site, spec := newTestSite(), newFlashSpec("n1")
-		site.runUntilStep(t, spec, "prepare", lifecycle.ErrNeedsPerson)
+		site.runUntilStep(t, spec, "prepare", lifecycle.ErrNeedsAttention)
 		jobs := site.newErasingService()
 		id, err := jobs.Submit(t.Context(), spec, job.WithID("first"))
 		require.NoError(t, err)
 		status, err := jobs.Get(t.Context(), id)
 		require.NoError(t, err)
-		require.ErrorIs(t, status.Err(), lifecycle.ErrNeedsPerson)
+		require.ErrorIs(t, status.Err(), lifecycle.ErrNeedsAttention)
 	})
 }
 
@@ -308,18 +308,18 @@ func TestEqualSpecOfAnotherKindIsNotARetry(t *testing.T) {
 	})
 }
 
-func TestRetryDoesNotReopenAJobThatAParallelRetryHasLeftToAPerson(t *testing.T) {
+func TestRetryDoesNotReopenAJobThatAParallelRetryHasLeftToAnOperator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		site, spec := newTestSite(), newFlashSpec("n1")
 		site.unplanned = true
 		site.leaveFirstJob(t, site.newErasingService(), spec, "failed")
-		parallelRetry := func() { site.runUntilStep(t, spec, "prepare", lifecycle.ErrNeedsPerson) }
+		parallelRetry := func() { site.runUntilStep(t, spec, "prepare", lifecycle.ErrNeedsAttention) }
 		jobs := job.New(&hookedJournal{Journal: site.store, afterRecords: parallelRetry}, site.jobKind())
 		id, err := jobs.Submit(t.Context(), spec, job.WithID("first"))
 		require.NoError(t, err)
 		status, err := jobs.Get(t.Context(), id)
 		require.NoError(t, err)
-		require.ErrorIs(t, status.Err(), lifecycle.ErrNeedsPerson)
+		require.ErrorIs(t, status.Err(), lifecycle.ErrNeedsAttention)
 	})
 }
 
@@ -360,20 +360,20 @@ func TestErrorStaysTemporaryOnlyIfARetryIsSafe(t *testing.T) {
 		unreadable string
 		isSafe     bool
 	}{
-		"no host is done":         {spec: erases, step: "boot", err: fault, isSafe: true},
-		"a job phase is done":     {spec: afterPhase, step: "boot", err: fault, isSafe: true},
-		"a host is done":          {spec: halfDone, step: "boot", err: fault},
-		"a host is done, with ID": {spec: halfDone, opts: id, step: "boot", err: fault, isSafe: true},
-		"the job is still open":   {spec: erases, step: "boot"},
-		"the job is unreadable":   {spec: erases, step: "boot", err: fault, unreadable: "first"},
-		"needs a person":          {spec: erases, step: "boot", err: lifecycle.ErrNeedsPerson},
-		"needs a person, with ID": {spec: erases, opts: id, step: "boot", err: lifecycle.ErrNeedsPerson},
-		"before a one-shot step":  {spec: harmless, step: "prepare", err: fault, isSafe: true},
-		"during a one-shot step":  {spec: harmless, step: "flash"},
-		"after a one-shot step":   {spec: harmless, step: "boot", err: fault},
-		"unreadable failed job":   {spec: harmless, step: "boot", err: fault, unreadable: "first"},
-		"unreadable open job":     {spec: harmless, step: "prepare", unreadable: "first", isSafe: true},
-		"the run is unreadable":   {spec: harmless, step: "prepare", err: fault, unreadable: run},
+		"no host is done":                    {spec: erases, step: "boot", err: fault, isSafe: true},
+		"a job phase is done":                {spec: afterPhase, step: "boot", err: fault, isSafe: true},
+		"a host is done":                     {spec: halfDone, step: "boot", err: fault},
+		"a host is done, with ID":            {spec: halfDone, opts: id, step: "boot", err: fault, isSafe: true},
+		"the job is still open":              {spec: erases, step: "boot"},
+		"the job is unreadable":              {spec: erases, step: "boot", err: fault, unreadable: "first"},
+		"needs manual intervention":          {spec: erases, step: "boot", err: lifecycle.ErrNeedsAttention},
+		"needs manual intervention, with ID": {spec: erases, opts: id, step: "boot", err: lifecycle.ErrNeedsAttention},
+		"before a one-shot step":             {spec: harmless, step: "prepare", err: fault, isSafe: true},
+		"during a one-shot step":             {spec: harmless, step: "flash"},
+		"after a one-shot step":              {spec: harmless, step: "boot", err: fault},
+		"unreadable failed job":              {spec: harmless, step: "boot", err: fault, unreadable: "first"},
+		"unreadable open job":                {spec: harmless, step: "prepare", unreadable: "first", isSafe: true},
+		"the run is unreadable":              {spec: harmless, step: "prepare", err: fault, unreadable: run},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -56,7 +56,7 @@ type Status struct {
 	// must not work on the next host: see [rollout.Rollout.CheckCanExecute]. [Service.Get] sets the
 	// field only with a [Detail].
 	NeedsHandover bool `json:"needsHandover,omitempty"`
-	// Advice lists what a person can do about the job, the most urgent first. [Service.Get] sets
+	// Advice lists what an operator can do about the job, the most urgent first. [Service.Get] sets
 	// the field only with a [Detail].
 	Advice []Advice `json:"advice,omitempty"`
 
@@ -102,17 +102,17 @@ type HostState string
 // The states of a host. From HostDone on, the values are the final states of a run; see
 // [lifecycle.State].
 const (
-	HostWaiting    HostState = "waiting"
-	HostHeld       HostState = "held"
-	HostRunning    HostState = "running" // started and not ended, even if no process runs the job
-	HostSkipped    HostState = "skipped"
-	HostDeferred   HostState = "deferred" // could not go now, and is as it was; Message has the reason
-	HostDone       HostState = "done"
-	HostRefused    HostState = "refused" // nothing was changed
-	HostFailed     HostState = "failed"
-	HostCanceled   HostState = "canceled"
-	HostUnknown    HostState = "unknown"
-	HostNeedsHuman HostState = "needs-human"
+	HostWaiting        HostState = "waiting"
+	HostHeld           HostState = "held"
+	HostRunning        HostState = "running" // started and not ended, even if no process runs the job
+	HostSkipped        HostState = "skipped"
+	HostDeferred       HostState = "deferred" // could not go now, and is as it was; Message has the reason
+	HostDone           HostState = "done"
+	HostRefused        HostState = "refused" // nothing was changed
+	HostFailed         HostState = "failed"
+	HostCanceled       HostState = "canceled"
+	HostUnknown        HostState = "unknown"
+	HostNeedsAttention HostState = "needs-attention"
 )
 
 // IsFailure reports whether the host has ended without being done, skipped or deferred.
@@ -160,7 +160,7 @@ func (s Status) kindOfRequest(cause lifecycle.Kind) lifecycle.Kind {
 		return lifecycle.Canceled
 	case cause == lifecycle.Precondition && s.MayHaveChanged,
 		cause.Temporary() && s.State == lifecycle.StateDone, // within the failure budget; a retry changes nothing
-		cause.Temporary() && slices.ContainsFunc(s.Hosts, HostStatus.needsPerson):
+		cause.Temporary() && slices.ContainsFunc(s.Hosts, HostStatus.needsAttention):
 		return lifecycle.Incomplete
 	}
 	return cmp.Or(cause, lifecycle.Internal)

@@ -32,7 +32,7 @@ func WithID(id string) Option {
 	}
 }
 
-// Confirmed declares that a person has just confirmed the request. Without an ID, the request
+// Confirmed declares that an operator has just confirmed the request. Without an ID, the request
 // then never continues a job that has failed.
 func Confirmed() Option { return func(r *submitRequest) { r.isConfirmed = true } }
 
@@ -95,11 +95,11 @@ func (r submitRequest) digest() string { return fmt.Sprintf("%x", sha256.Sum256(
 //
 // Once a job has disrupted a host, or drained it in order to do so (see [lifecycle.Step.Disrupts]),
 // an error is temporary only with an ID, and only until three retries have made no progress. An
-// error that needs a person never is.
+// error that needs manual intervention never is.
 //
 // A call that continues a job sends [lifecycle.EventRetry]. The job keeps its spec and facts, so a
 // retry never renews consent. A retry ends no pause and no hold either, and returns the stored
-// error of a job that has failed with [lifecycle.ErrNeedsPerson].
+// error of a job that has failed with [lifecycle.ErrNeedsAttention].
 //
 // The same ID with another spec is a Conflict, and a new ID is always a new job. The first spec of
 // a job still counts as equal after [Service.Update].

@@ -53,7 +53,7 @@ func TestOwnKindGoesOnWithOtherSteps(t *testing.T) {
 		{"a b new undo", "a undo b new undo", job.HostDone},
 		{"new a b undo", "a undo b undo", job.HostDone},
 		{"renamed b undo", "a undo", job.HostFailed},
-		{"a b", "a", job.HostNeedsHuman},
+		{"a b", "a", job.HostNeedsAttention},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			j, ran := journal.NewMemory(), []string{}
@@ -77,7 +77,7 @@ func TestOwnKindGoesOnWithOtherSteps(t *testing.T) {
 				require.ErrorIs(
 					t,
 					second.Run(t.Context(), newFlashSpec("n1"), job.WithID("j")),
-					lifecycle.ErrNeedsPerson,
+					lifecycle.ErrNeedsAttention,
 				)
 				require.NoError(t, second.Continue(t.Context(), "j"))
 			}

@@ -150,7 +150,7 @@ type Record struct {
 	Warning bool `json:"warning,omitempty"`
 	// in the records of a failure: see [Record.Err]
 	Causes []Cause `json:"causes,omitempty"`
-	// in a rollout's retry records: a repeated request has reopened the job, and no person
+	// in a rollout's retry records: a repeated request has reopened the job, and no operator
 	RepeatedCall bool `json:"repeatedCall,omitempty"`
 	// in retry and ending records: the number of earlier cancellations (in a rollout: of all
 	// earlier requests), which are ignored

@@ -17,7 +17,7 @@ const blockedTimeout = 2 * time.Minute
 type hold struct {
 	budgets    []Budget  // that cover the pod; nil before the first read
 	readErr    error     // of the last read
-	fixedSince time.Time // since when only a person can lift the budget, or zero
+	fixedSince time.Time // since when only an operator can lift the budget, or zero
 }
 
 // hasCustomOwner reports whether an operator's own kind owns the pod. The budgets of such pods
@@ -132,7 +132,7 @@ func (h *hold) explain() (string, []BudgetStatus) {
 	return list[0].describeWithAdvice(), list
 }
 
-// checkNotBlocked ends a drain whose pods have needed a person for the given time.
+// checkNotBlocked ends a drain whose pods have needed manual intervention for the given time.
 func (d *drainer) checkNotBlocked(limit time.Duration) error {
 	if !d.holdWhileBlocked {
 		return nil

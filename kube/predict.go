@@ -30,9 +30,9 @@ type PodForecast struct {
 	WouldReturn bool           `json:"returns,omitempty"`   // the pod tolerates the cordon, and would come back
 	// MustFinish reports that the pod is refused because of [Policy].MustFinish.
 	MustFinish bool `json:"mustFinish,omitempty"`
-	// NeedsPerson reports that the pod's budget never allows a disruption, and has no known
+	// NeedsAttention reports that the pod's budget never allows a disruption, and has no known
 	// operator. [HoldWhileBlocked] gives up on such a pod.
-	NeedsPerson bool `json:"needsPerson,omitempty"`
+	NeedsAttention bool `json:"needsAttention,omitempty"`
 }
 
 // BlockedPods returns the pods that have to wait for their budgets.
@@ -180,5 +180,5 @@ func (f *PodForecast) markIfBudgetBlocked(pod Pod, cover []Budget, wants map[str
 		f.Action, f.Blocked = BehaviorDelete, false
 		f.Reason += "; the pod is deleted anyway, because: " + rule.Reason
 	}
-	f.NeedsPerson = f.Blocked && !hasCustomOwner(pod) && slices.ContainsFunc(cover, Budget.isFixed)
+	f.NeedsAttention = f.Blocked && !hasCustomOwner(pod) && slices.ContainsFunc(cover, Budget.isFixed)
 }

@@ -45,8 +45,8 @@ func retryRead[T any](ctx context.Context, o options, f func(context.Context) (T
 	}
 }
 
-// isAuthOrInvalidError reports whether a retry would fail again, because only a person can remove
-// the cause.
+// isAuthOrInvalidError reports whether a retry would fail again, because only an operator can
+// remove the cause.
 func isAuthOrInvalidError(err error) bool {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Denied, lifecycle.Unauthenticated, lifecycle.Invalid:

@@ -13,8 +13,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
 )
 
-// Consent is a person's decision about one node, as the node is at that time: see [Spec.Consent].
-// A [ConsentError] tells which decisions a node needs. A plain node that answers needs none.
+// Consent is an operator's decision about one node, as the node is at that time: see
+// [Spec.Consent]. A [ConsentError] tells which decisions a node needs. A plain node that answers
+// needs none.
 //
 // Consent covers one installation. A retry never renews consent, and the advice for a new job never
 // includes consent that was used. To answer the refusal of a job, see [Spec.WithConsent].
@@ -38,7 +39,7 @@ type Consent struct {
 	Waive Waivers `json:"waive,omitempty"`
 }
 
-// reasonPlaceholder stands for a person's reason in advice.
+// reasonPlaceholder stands for an operator's reason in advice.
 const reasonPlaceholder = "REASON"
 
 func (c Consent) accepts(loss string) bool { return c.Accept[loss] != "" }
@@ -117,7 +118,7 @@ func (s Spec) checkConsent() error {
 // onlyHost stands for the host of a call that has one.
 const onlyHost = ""
 
-// WithConsent returns the spec of a job with a person's answers, for [job.Service.Update]. The
+// WithConsent returns the spec of a job with an operator's answers, for [job.Service.Update]. The
 // answers add to the earlier consent of their nodes.
 //
 // An update renews Unreachable, [CurrentFiles] and [NoFiles] for each failed node that has them,

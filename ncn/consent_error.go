@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// ConsentError refuses a node until a person has decided about it. Each field asks for a field of
-// [Consent]. The kind is Precondition, or that of Err if that is not temporary, such as Denied.
+// ConsentError refuses a node until an operator has decided about it. Each field asks for a field
+// of [Consent]. The kind is Precondition, or that of Err if that is not temporary, such as Denied.
 //
 // Find the error with [errors.As]. A failed health check names its waiver instead: see [Waive].
 type ConsentError struct {
@@ -48,7 +48,7 @@ type Silence struct {
 	MayBeInstalled bool `json:"mayBeInstalled"`
 }
 
-// Choice is a decision between candidates that only a person can make.
+// Choice is a decision between candidates that only an operator can make.
 type Choice struct {
 	Reason     string   `json:"reason"`
 	Candidates []string `json:"candidates"`

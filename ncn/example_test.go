@@ -114,7 +114,7 @@ func ExampleSite_MaintenanceLocks() {
 	// unlock: <nil>
 }
 
-// Reboot the nodes that need it, beside one that a person has cordoned. Call Run from a ticker.
+// Reboot the nodes that need it, beside one that an operator has cordoned. Call Run from a ticker.
 func ExampleTimer() {
 	cluster := fakes.New(fakes.Layout{Masters: 1, Workers: 4, Fast: true})
 	hosts := []string{"ncn-w001", "ncn-w002"}
@@ -132,7 +132,7 @@ func ExampleTimer() {
 	}
 	result, err := timer.Run(context.Background())
 	if err != nil && !errors.Is(err, lifecycle.Deferred) {
-		fmt.Println("tell a person:", err)
+		fmt.Println("tell an operator:", err)
 	}
 	for _, waiting := range result.Waiting {
 		fmt.Println(waiting.Node, waiting.State)

@@ -46,7 +46,7 @@ func (b consentBasis) newAcceptances(given Consent) []string {
 	})
 }
 
-// acceptance is a loss as it was when a person accepted it.
+// acceptance is a loss as it was when an operator accepted it.
 type acceptance struct {
 	Serial    int         `json:"serial,omitempty"` // of the node's newest permit
 	Parts     []string    `json:"parts,omitempty"`  // see listedLoss
@@ -93,8 +93,8 @@ func (m serviceMark) hasReturnedBy(later serviceMark) bool {
 	return later.Boot != m.Boot || hasReported
 }
 
-// hasServedBy also counts a node that has gone on serving. A person who has seen such a node alive
-// has consented for some hours.
+// hasServedBy also counts a node that has gone on serving. An operator who has seen such a node
+// alive has consented for some hours.
 func (m serviceMark) hasServedBy(later serviceMark) bool {
 	const timeToNoticeDeath = 10 * time.Minute
 	switch {
@@ -147,7 +147,7 @@ func (b consentBasis) judge(given Consent, now consentEvidence) consentVerdict {
 		wasForSilentNode := b.ChoseForSilentNode || given.Backup == NoFiles && given.Unreachable
 		v.isChoiceForSilentNode = wasForSilentNode && now.hasFiles
 	case hasErased && now.facts.Permits.Serial > b.SerialAtChoice:
-		v.holds.Backup = "" // the person has seen other current files
+		v.holds.Backup = "" // the operator has seen other current files
 	}
 
 	v.holds.Accept = maps.Clone(given.Accept)

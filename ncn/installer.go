@@ -96,7 +96,7 @@ type Order struct {
 	// UUID is the machine's DMI UUID. Erase are the disks that may be erased, at an
 	// asking installer with the disk for the new system first. Keep are those that
 	// must survive. A Silent node has no Keep, and UUID only if a backup has recorded it. Its Erase
-	// are named by a person or by an earlier permit, and have no Size; only the order of an
+	// are named by an operator or by an earlier permit, and have no Size; only the order of an
 	// asking installer has them. In [CanReturn], all three are empty.
 	UUID        string
 	Erase, Keep []Disk

@@ -13,7 +13,7 @@ import (
 )
 
 // This file turns a ConsentError into advice. A placeholder that Spec.Check refuses stands for each
-// disk and reason, so that a person has to look.
+// disk and reason, so that an operator has to look.
 
 // planNextRun returns the planner of a node's next run, with the consent that still holds, and the
 // error with which the continued job would refuse the node now. The recorded refusal may be out of
@@ -27,8 +27,8 @@ func (b batch) planNextRun(ctx context.Context, host job.HostStatus) (*planner, 
 	return p, err
 }
 
-// adviseConsent answers the refusal of a rebuild that needs a person's decision. holds is the job's
-// unused consent for the node.
+// adviseConsent answers the refusal of a rebuild that needs manual intervention's decision. holds
+// is the job's unused consent for the node.
 func (b batch) adviseConsent(ctx context.Context, s job.Status, n NodeState, holds Consent, err error) []job.Advice {
 	refusal, needsConsent := errors.AsType[*ConsentError](err)
 	isDone := s.State == lifecycle.StateDone // within its failure budget, so it cannot be continued

@@ -135,7 +135,8 @@ func (n revertedNode) describe() string {
 	return "job " + n.job + " has replaced the image of " + n.name
 }
 
-// listRevertedNodes returns the nodes of an unfinished job whose image a person has rejected since.
+// listRevertedNodes returns the nodes of an unfinished job whose image an operator has rejected
+// since.
 func (b batch) listRevertedNodes(ctx context.Context, s job.Status) []revertedNode {
 	if !b.mayChangeImages() || s.State == lifecycle.StateDone || isNil(b.site.Backups) {
 		return nil
@@ -271,7 +272,7 @@ func adviseSkips(s job.Status, reverted []revertedNode) (all []job.Advice) {
 	return all
 }
 
-// withContinueAsAlternative leaves it to a person to go on with a doubtful image. skips have to
+// withContinueAsAlternative leaves it to an operator to go on with a doubtful image. skips have to
 // come first.
 func withContinueAsAlternative(list, skips []job.Advice) []job.Advice {
 	goesOn := func(a job.Advice) bool { return a.Remedy == job.RemedyContinue || a.Remedy == job.RemedyHandOver }

@@ -87,9 +87,9 @@ func (n NodeState) HeldBy() (id string) {
 	return id
 }
 
-// NodesToErase returns the nodes that a job may still erase if a person continues it, and changes
-// nothing. consent is that of the job's new spec, or nil without an update. A node is left out only
-// if the job has finished, skipped or installed it.
+// NodesToErase returns the nodes that a job may still erase if an operator continues it, and
+// changes nothing. consent is that of the job's new spec, or nil without an update. A node is left
+// out only if the job has finished, skipped or installed it.
 func (s *Site) NodesToErase(ctx context.Context, status job.Status, consent map[string]Consent) (nodes []string) {
 	spec, err := job.SpecOf[Spec](status)
 	if err != nil || !spec.Op.Erases() {

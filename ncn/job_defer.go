@@ -95,7 +95,7 @@ func isDatabaseCheckError(cause error) bool {
 	return isOfCheck && slices.Contains([]string{checkEtcdPods, checkPostgres}, failure.Check)
 }
 
-// isLeftOutOfService reports whether any run has left the node unverified, and no person has
+// isLeftOutOfService reports whether any run has left the node unverified, and no operator has
 // skipped the node since.
 func (s *Site) isLeftOutOfService(ctx context.Context, m batchMember) (bool, error) {
 	table, err := disruption.Read(ctx, s.Kube)
@@ -227,7 +227,7 @@ func (b batch) forecastBlame(ctx context.Context, n NodeForecast) (blame rollout
 	if cause == nil {
 		n.Err = wrapRefusal(n.obstacle, n.Node)
 	}
-	// A person has to see the disks and the losses first.
+	// An operator has to see the disks and the losses first.
 	isUnseen := b.spec.Op.Erases() && len(n.ErasesAtBoot) == 0 || errors.As(cause, new(*ConsentError))
 	holdsBackOthers := b.spec.Op == OpUpgrade && (n.Role != lifecycle.Worker || errors.As(cause, new(*CheckError)))
 	refusesRequest := cause != nil && (isUnseen || holdsBackOthers)

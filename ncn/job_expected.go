@@ -29,7 +29,7 @@ func extentsOf(losses []listedLoss) (all lossExtents) {
 }
 
 // withExpectedLosses returns the spec with the losses of this forecast. A lock that the spec has
-// already is kept, because a person may have seen only the earlier forecast.
+// already is kept, because an operator may have seen only the earlier forecast.
 func (f *Forecast) withExpectedLosses(spec Spec) Spec {
 	all := map[string]lossExtents{}
 	maps.Copy(all, spec.ExpectedLosses)

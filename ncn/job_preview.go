@@ -25,8 +25,9 @@ type Forecast struct {
 	Actions []string   `json:"actions,omitempty"`
 	Etcd    *Tolerance `json:"etcd,omitempty"`
 	Ceph    *Tolerance `json:"ceph,omitempty"`
-	// Advice answers a refusal that needs a person's decision: first without a loss, then by the
-	// request with more consent. A person has to replace the placeholders ID and REASON in it.
+	// Advice answers a refusal that needs manual intervention's decision: first without a loss,
+	// then by the request with more consent. An operator has to replace the placeholders ID and
+	// REASON in it.
 	Advice []job.Advice `json:"advice,omitempty"`
 
 	halt error // why deferrals would halt the job
@@ -62,7 +63,7 @@ func (f *Forecast) expectedDisks() map[string][]string {
 }
 
 // AcceptLosses returns the spec with the acceptance of all losses that this forecast lists, each
-// for its node. Call it once a person has seen them: one confirmation then answers many nodes. A
+// for its node. Call it once an operator has seen them: one confirmation then answers many nodes. A
 // loss that appears or grows later is still refused.
 func (f *Forecast) AcceptLosses(spec Spec, reason string) Spec {
 	spec.Consent = maps.Clone(spec.Consent)

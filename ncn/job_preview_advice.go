@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 )
 
-// adviseRequest answers the first refusal that needs a person's decision. The advised requests also
-// accept the losses of each other node that has no open question.
+// adviseRequest answers the first refusal that needs manual intervention's decision. The advised
+// requests also accept the losses of each other node that has no open question.
 func (b batch) adviseRequest(ctx context.Context, nodes []NodeForecast) (all []job.Advice) {
 	var first *ConsentError
 	var others Forecast

@@ -14,8 +14,8 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// AwaitPreview is [job.Service.Preview] for a request that a person is about to confirm. A request
-// that erases needs the disks of all nodes, so AwaitPreview repeats its preview while the
+// AwaitPreview is [job.Service.Preview] for a request that an operator is about to confirm. A
+// request that erases needs the disks of all nodes, so AwaitPreview repeats its preview while the
 // disruption of a running job keeps a node from being planned. After [Limits].DisruptionDeadline,
 // the result is the last preview. onWait gets such a node whenever the cause changes, and may be
 // nil.

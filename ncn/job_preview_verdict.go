@@ -17,7 +17,7 @@ func (n NodeForecast) MayEndWithTurn() bool {
 }
 
 // judge is [job.Prediction].Judge. A refusal that may end with the node's turn counts only if the
-// request erases, because a person has to see the disks first.
+// request erases, because an operator has to see the disks first.
 func (f *Forecast) judge(dryRun job.Status) error {
 	isEarly := map[string]bool{} // the node cannot be judged before its turn
 	for _, n := range f.Nodes {
@@ -37,8 +37,8 @@ func (f *Forecast) judge(dryRun job.Status) error {
 	return dryRun.Err()
 }
 
-// findBlocker returns why the job would wait in vain, or nil: a disruption that a person has to end
-// first, a drain that cannot finish and is not deferred, or too many deferrals.
+// findBlocker returns why the job would wait in vain, or nil: a disruption that an operator has to
+// end first, a drain that cannot finish and is not deferred, or too many deferrals.
 func (f *Forecast) findBlocker() error {
 	for _, n := range f.Nodes {
 		if n.Blocked != nil {

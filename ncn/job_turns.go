@@ -206,8 +206,8 @@ func (s *Site) checkCanHeal(ctx context.Context, e disruption.Lock, waive Waiver
 	return p.askChecks(ctx, moments...)
 }
 
-// noteIfSkipped tells other programs that a person has skipped the node in its job, and returns the
-// lock as it is then.
+// noteIfSkipped tells other programs that an operator has skipped the node in its job, and returns
+// the lock as it is then.
 func (s *Site) noteIfSkipped(ctx context.Context, e disruption.Lock) disruption.Lock {
 	if !s.isSkippedInJob(ctx, e) {
 		return e

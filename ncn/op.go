@@ -108,7 +108,7 @@ func (o Op) Erases() bool { return o.has(erasesDisks) }
 func (o Op) KeepsGoing() bool { return o.has(harmless) || o.has(onlyReads) || o.has(cleansUp) }
 
 // Disrupts reports whether the operation erases disks, overwrites files, evicts pods, removes a
-// member of etcd or cuts power. Interactive programs should ask a person first.
+// member of etcd or cuts power. Interactive programs should ask an operator first.
 func (o Op) Disrupts() bool { return o.has(overwritesFiles) || o.has(takesOut) }
 
 // takesOutAndReturnsNode reports whether the operation takes a node out of service, and returns it.

@@ -58,7 +58,7 @@ type Problem struct {
 	Backup      string `json:"backup,omitempty"` // prefix of the backup that has the node's files
 	// Unreachable reports that the repair needs [Unreachable].
 	Unreachable bool `json:"unreachable,omitempty"`
-	// Force reports that the repair needs [Force], after a person has looked at the node.
+	// Force reports that the repair needs [Force], after an operator has looked at the node.
 	Force bool `json:"force,omitempty"`
 	// Job has left Action unfinished on the cordoned node. Continue that job: Repair is refused
 	// unless it has the action, or waives it. Without Action, the node came up after Job had
@@ -220,7 +220,7 @@ type nodeObservation struct {
 	id             machine.Identity // zero if the node does not answer
 	resetsSystem   bool
 	hasCordonOfRun bool
-	isDrained      bool // cordoned at the request of a person
+	isDrained      bool // cordoned at the request of an operator
 	isAbandoned    bool // the lock table has the node, and no owner seems to be alive
 	isInRebuild    bool // according to the lock table
 	hasLeftPeers   bool

@@ -87,7 +87,7 @@ func (r *factReader) isCordonOfDisruption(owner string) bool {
 }
 
 // endsWithPlan reports whether the node's cordon ends when the plan returns the node (I8). The
-// cordon of a drain outlasts a reboot, and that of a person outlasts everything.
+// cordon of a drain outlasts a reboot, and that of an operator outlasts everything.
 func (r *factReader) endsWithPlan(n kube.Node) bool {
 	f, op := r.facts, r.spec.Op
 	switch {

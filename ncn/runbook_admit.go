@@ -136,7 +136,7 @@ func (o orderSteps) waitForFetchStep(restart *boot.Restart) lifecycle.Step {
 		s.Summary = "wait until " + o.node.Name + " has fetched its boot script"
 	}
 	if o.running.NoBMC && o.order.Silent {
-		s.Summary = "wait until a person has restarted " + o.node.Name + ", and it has fetched its boot script"
+		s.Summary = "wait until an operator has restarted " + o.node.Name + ", and it has fetched its boot script"
 		why = "the node has no BMC, and nobody has restarted it by hand"
 	}
 	s.Timeout += time.Minute

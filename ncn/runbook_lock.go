@@ -338,7 +338,7 @@ func (n nodeComponents) planForcedUnlock(r *runbook) {
 		Summary: "remove " + n.machine.Node.Name + " from the lock table; forced: " + r.spec.Force,
 		Help:    "Check Kubernetes, then continue the job.",
 		Do: func(ctx context.Context) error {
-			if err := r.newService().HandOverToPerson(ctx); err != nil {
+			if err := r.newService().HandOverToOperator(ctx); err != nil {
 				return err
 			}
 			return r.reservation.requester.hold.End(ctx)

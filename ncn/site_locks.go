@@ -19,7 +19,7 @@ import (
 // UnverifiedTaint is the key of the NoSchedule taint that keeps pods from a changed node, also if
 // somebody uncordons the node. A run lifts the taint for the node's checks, which need new pods of
 // DaemonSets, and puts the taint back if the node fails. A kubelet should register with this taint,
-// in case a person has deleted its Node.
+// in case an operator has deleted its Node.
 const UnverifiedTaint = workload.UnverifiedTaint
 
 // Limits are the site's default policy for disruptions. They apply to the verbs, and to each job
@@ -57,7 +57,7 @@ const (
 	LockInterrupted LockState = "interrupted" // the run is open, and has no owner
 	LockHandedOver  LockState = "handed-over" // the run is done, and a later operation returns the node
 	LockFailed      LockState = "failed"      // the run has failed, or was canceled
-	LockSkipped     LockState = "skipped"     // a person has skipped the failed node
+	LockSkipped     LockState = "skipped"     // an operator has skipped the failed node
 	LockDrained     LockState = "drained"     // see [Drain]; only in an [DisruptionLimitError]
 )
 

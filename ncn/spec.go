@@ -50,7 +50,7 @@ type Spec struct {
 	// are Invalid. See also [NodeForecast].MissingBackupPaths.
 	Paths []string `json:"paths,omitempty"`
 
-	// Consent has, by host, a person's decisions about that node: see [ConsentError]. Default:
+	// Consent has, by host, an operator's decisions about that node: see [ConsentError]. Default:
 	// none, so a node is refused if it would lose anything.
 	Consent map[string]Consent `json:"consent,omitempty"`
 
@@ -87,13 +87,13 @@ type Spec struct {
 	// [job.Service.Update] adds is only for the hosts that have failed, and moves to their Consent.
 	Waive Waivers `json:"waive,omitempty"`
 
-	// ExpectedDisks has, by host, the IDs of the disks that a person agreed to erase: see
+	// ExpectedDisks has, by host, the IDs of the disks that an operator agreed to erase: see
 	// [ForecastOf]. Unless the map is empty, a host is refused if its plan would erase
 	// other disks, or if it has no entry.
 	ExpectedDisks map[string][]string `json:"expectedDisks,omitempty"`
-	// ExpectedLosses has, by host and ID, the extent of each [Loss] that a person has seen, and of
-	// the pending items that a forced unlock drops. A preview and [Forecast.AcceptLosses] fill it
-	// in. A request that accepts a larger loss fails with [ErrLossChanged]. Default: a loss is
+	// ExpectedLosses has, by host and ID, the extent of each [Loss] that an operator has seen, and
+	// of the pending items that a forced unlock drops. A preview and [Forecast.AcceptLosses] fill
+	// it in. A request that accepts a larger loss fails with [ErrLossChanged]. Default: a loss is
 	// accepted as it is at the submission.
 	ExpectedLosses map[string]map[string][]string `json:"expectedLosses,omitempty"`
 	// Policy limits how a job goes through the hosts. Its groups are the nodes' cabinets, such as

@@ -20,8 +20,8 @@ import (
 // TimerLabel marks the jobs of a [Timer]. Its value is the timer's Name.
 const TimerLabel = "unattended"
 
-// Timer keeps nodes up to date without a person. Call [Timer.Run] a few times in each window, from
-// cron, systemd or a ticker. A Timer has no state of its own, and never erases.
+// Timer keeps nodes up to date without an operator. Call [Timer.Run] a few times in each window,
+// from cron, systemd or a ticker. A Timer has no state of its own, and never erases.
 type Timer struct {
 	// Site needs a Journal.
 	Site *Site
@@ -214,7 +214,7 @@ func (c *timerCall) fitPolicyToWindow() error {
 
 func (c *timerCall) labels() map[string]string { return map[string]string{TimerLabel: c.Name} }
 
-// readJobs fails for an unreadable job, which may be the one that a person has paused.
+// readJobs fails for an unreadable job, which may be the one that an operator has paused.
 func (c *timerCall) readJobs(ctx context.Context) (err error) {
 	if c.open, err = c.jobs.List(ctx, job.Filter{Labels: c.labels(), Open: true}); err != nil {
 		return err
@@ -344,13 +344,13 @@ func (c *timerCall) finishInterruptedJob(ctx context.Context, s job.Status) erro
 	return nil
 }
 
-// execute runs a job until it ends, or until only a person can let it go on.
+// execute runs a job until it ends, or until only an operator can let it go on.
 func (c *timerCall) execute(ctx context.Context, id string) error {
 	executing, detach := context.WithCancel(ctx)
 	defer detach()
 	detachIfPaused := func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventWait && e.Node == "" || e.Type == lifecycle.EventHostEnd && e.Duration > 0 {
-			if s, err := c.jobs.Get(ctx, id); err == nil && waitsOnlyForPerson(s) {
+			if s, err := c.jobs.Get(ctx, id); err == nil && waitsOnlyForOperator(s) {
 				detach()
 			}
 		}

@@ -16,10 +16,10 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 )
 
-// TimerBlockedError tells why a [Timer] starts no node. Either a person has paused its job or holds
-// a node of it, or a node that a job has changed fails its checks now. The timer goes on by itself
-// once that node passes. To go on without the node, skip it in Job, or unlock it by force: see
-// [Unlock]. The kind is Incomplete.
+// TimerBlockedError tells why a [Timer] starts no node. Either an operator has paused its job or
+// holds a node of it, or a node that a job has changed fails its checks now. The timer goes on by
+// itself once that node passes. To go on without the node, skip it in Job, or unlock it by force:
+// see [Unlock]. The kind is Incomplete.
 type TimerBlockedError struct {
 	Job    string `json:"job,omitempty"`
 	Node   string `json:"node,omitempty"` // empty for a pause or a hold
@@ -87,7 +87,7 @@ func checkJobNotPaused(s job.Status) error {
 	return nil
 }
 
-func waitsOnlyForPerson(s job.Status) bool {
+func waitsOnlyForOperator(s job.Status) bool {
 	isTimerBlocked := hasHostIn(s, job.HostWaiting) || hasHostIn(s, job.HostHeld)
 	return isTimerBlocked && s.Halted == "" && !hasHostIn(s, job.HostRunning) && checkJobNotPaused(s) != nil
 }
@@ -206,8 +206,8 @@ func (c *timerCall) checkLastWave(ctx context.Context, b batch) error {
 	})...)
 }
 
-// isWorkerTakenOut reports whether a person has cordoned or drained a worker, for example to power
-// it off. In doubt, the answer is no.
+// isWorkerTakenOut reports whether an operator has cordoned or drained a worker, for example to
+// power it off. In doubt, the answer is no.
 func (c *timerCall) isWorkerTakenOut(ctx context.Context, name string) bool {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()

@@ -86,7 +86,7 @@ type GuardOption func(*lockCheckingController)
 // AllowLocked permits writes to all locked BMCs, for a reason that must not be empty.
 //
 // Use AllowLocked at sites that keep all management nodes locked, as CSM advises, to protect them
-// from other tools. Elsewhere a person may have locked the node on purpose: unlock the node, or
+// from other tools. Elsewhere an operator may have locked the node on purpose: unlock the node, or
 // work under a reservation. Writes to BMCs that others have reserved, or with disabled
 // reservations, are refused all the same.
 func AllowLocked(because string) GuardOption {

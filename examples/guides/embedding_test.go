@@ -76,7 +76,7 @@ func cancelRequest(ctx context.Context, site *ncn.Site, id string) error {
 	}
 	status, err := jobs.Get(ctx, id)
 	if err == nil && lifecycle.StateOf(status.Err()) != lifecycle.StateCanceled {
-		return status.Err() // the node needs a person, for example to disarm it
+		return status.Err() // the node needs manual intervention, for example to disarm it
 	}
 	return err
 }

@@ -197,7 +197,7 @@ func (l *Lab) Cluster() *fakes.Cluster { return l.cluster }
 // Violations returns the violations of the library's invariants up to now. Violations judges by
 // what the fake cluster saw, by the runs in Dir/journal, and by the backups in Dir/backups. An
 // armed node is not a violation while the journal has a run for the node that is open or that asked
-// for a person. A run whose records cannot be read violates I14. Violations leaves out the
+// for an operator. A run whose records cannot be read violates I14. Violations leaves out the
 // invariants that cannot be judged from outside a program: see [fakes.Cluster.SetStoresForChecks].
 func (l *Lab) Violations() []fakes.Violation {
 	return slices.Concat(l.journal.unreadableRunViolations(context.Background()), l.wire.quorumLossViolations(),

@@ -589,7 +589,7 @@ func TestFaultsRefused(t *testing.T) {
 	require.Equal(t, http.StatusMethodNotAllowed, callControlAPI(t, s, http.MethodPost, "/lab/check", "", nil))
 }
 
-// The control page can cordon a node as another person would, and undo that.
+// The control page can cordon a node as another operator would, and undo that.
 func TestControlPageCordonsAndUncordons(t *testing.T) {
 	l, s := startLab(t, lab.Config{Workers: 2, Speed: 1000})
 	nodes := func() []lifecycle.Disruption {

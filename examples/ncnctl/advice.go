@@ -32,8 +32,8 @@ func (a *app) jobErrorWithAdvice(s job.Status, runErr error) error {
 	switch {
 	case s.State == lifecycle.StateOpen && hasRemedy(s, job.RemedyOtherProgram):
 		f.code, f.result = exitFailed, "only another program can continue it"
-	case anyHostNeedsHuman(s):
-		f.code, f.result = exitNeedsHuman, "a person must check the node"
+	case anyHostNeedsAttention(s):
+		f.code, f.result = exitNeedsAttention, "an operator must check the node"
 	case exitCodeForError(f.err) == exitDeferred:
 		f.result += "; " + formatHostStateCounts(s)
 	case countHostsInState(s, job.HostDone) > 0:
@@ -67,8 +67,8 @@ func (f *commandError) blameOneHost(s job.Status) {
 	}
 }
 
-func anyHostNeedsHuman(s job.Status) bool {
-	return countHostsInState(s, job.HostNeedsHuman)+countHostsInState(s, job.HostUnknown) > 0
+func anyHostNeedsAttention(s job.Status) bool {
+	return countHostsInState(s, job.HostNeedsAttention)+countHostsInState(s, job.HostUnknown) > 0
 }
 
 func listFailedHosts(s job.Status) []job.HostStatus {

@@ -57,7 +57,7 @@ func (c *backupsCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		return errNoStore()
 	}
 	if _, err := s.NCN.CheckBackupStore(ctx); errors.Is(err, lifecycle.Precondition) {
-		return err // other errors may be the journal's, and must not keep a person from the backups
+		return err // other errors may be the journal's, and must not keep an operator from the backups
 	}
 	if c.Unpack != "" {
 		return c.unpackBackup(ctx, a, s)

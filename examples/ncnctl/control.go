@@ -320,7 +320,7 @@ func (c *cancelCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	case getErr == nil && status.State == lifecycle.StateDone:
 		err := lifecycle.Precondition.Errorf("job %s was done before it could be canceled", id)
 		return errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
-	case getErr != nil || status.State == lifecycle.StateOpen || status.Canceled == "" || anyHostNeedsHuman(status):
+	case getErr != nil || status.State == lifecycle.StateOpen || status.Canceled == "" || anyHostNeedsAttention(status):
 		return a.reportJobResult(ctx, jobs, id, err)
 	}
 	return a.printInOutputFormat(status, func() { a.printJob(status) })

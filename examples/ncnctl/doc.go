@@ -112,7 +112,7 @@
 //	1  failed, stopped or canceled; a check found damage
 //	2  wrong usage: unknown command or flag, missing argument
 //	3  refused; nothing was changed
-//	4  the outcome is unknown, or a person is needed
+//	4  the outcome is unknown, or manual intervention is needed
 //	5  another process or an open job has the node
 //	6  partly done: some hosts succeeded; the table on standard output shows which
 //	7  deferred: no host has failed, but some could not go now; or a dry run foresees that

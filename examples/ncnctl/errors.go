@@ -13,14 +13,14 @@ import (
 
 // The exit codes; doc.go explains them.
 const (
-	exitOK         = 0
-	exitFailed     = 1
-	exitUsage      = 2
-	exitRefused    = 3
-	exitNeedsHuman = 4
-	exitLocked     = 5
-	exitPartial    = 6
-	exitDeferred   = 7
+	exitOK             = 0
+	exitFailed         = 1
+	exitUsage          = 2
+	exitRefused        = 3
+	exitNeedsAttention = 4
+	exitLocked         = 5
+	exitPartial        = 6
+	exitDeferred       = 7
 )
 
 // commandError is an error with what the user needs to go on.
@@ -84,8 +84,8 @@ func exitCodeForError(err error) int {
 	switch {
 	case err == nil:
 		return exitOK
-	case state == lifecycle.StateUnknown, state == lifecycle.StateNeedsHuman:
-		return exitNeedsHuman
+	case state == lifecycle.StateUnknown, state == lifecycle.StateNeedsAttention:
+		return exitNeedsAttention
 	case state == lifecycle.StateDeferred, state == "" && lifecycle.KindOf(err) == lifecycle.Deferred:
 		return exitDeferred
 	case errors.As(err, new(*lifecycle.LockedError)):
@@ -100,7 +100,7 @@ func exitCodeForError(err error) int {
 		lifecycle.Precondition, lifecycle.Conflict:
 		return exitRefused
 	case lifecycle.Unknown:
-		return exitNeedsHuman
+		return exitNeedsAttention
 	}
 	return exitFailed
 }
@@ -112,8 +112,8 @@ func describeErrorOutcome(err error) string {
 		return "refused, nothing was changed"
 	case code == exitDeferred:
 		return "deferred"
-	case code == exitNeedsHuman:
-		return "a person must check the node"
+	case code == exitNeedsAttention:
+		return "an operator must check the node"
 	case lifecycle.KindOf(err) == lifecycle.Canceled:
 		return "stopped"
 	}

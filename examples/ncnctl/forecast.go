@@ -262,7 +262,7 @@ func warnOfUnevictablePods(w io.Writer, f *ncn.Forecast, inFull bool) {
 	for _, n := range f.Nodes {
 		for _, pod := range n.UnevictablePods {
 			switch {
-			case n.DrainBlocked && pod.NeedsPerson:
+			case n.DrainBlocked && pod.NeedsAttention:
 				printSanitizedLine(w, "WARNING: %s would be deferred because of %s: %s", n.Node, pod.Pod, pod.Reason)
 			case inFull:
 				printSanitizedLine(w, "WARNING: the drain of %s would wait for %s: %s", n.Node, pod.Pod, pod.Reason)

@@ -186,7 +186,7 @@ func (c churningCluster) passHalfYear() (updates int, delays []string) {
 	return updates, delays
 }
 
-func TestHalfYearOfNightsNeedsNoPerson(t *testing.T) {
+func TestHalfYearOfNightsNeedsNoOperator(t *testing.T) {
 	if testing.Short() {
 		t.Skip("2,730 calls of the timer")
 	}

@@ -127,7 +127,7 @@ func TestUnattendedIsBlockedBesideTheFailedNodeOfAnotherJob(t *testing.T) {
 		o.requireCode(exitOK, "drain ncn-w001")
 		id := o.failToFlash("ncn-s002")
 		code, _, _ := o.run("unattended", "maintain", "ncn-w001", "ncn-s002", "--action", "flash")
-		require.Equal(o.t, exitNeedsHuman, code)
+		require.Equal(o.t, exitNeedsAttention, code)
 		require.Equal(o.t, id, o.newestJob().ID)
 	})
 }

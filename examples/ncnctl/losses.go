@@ -22,7 +22,7 @@ func printLosses(w io.Writer, indent, node string, losses []ncn.Loss) {
 }
 
 // printDisposableSuggestions prints site file entries for the unsaved files of all nodes. They are
-// commented out, so that pasting them gives up no data until a person has chosen each one.
+// commented out, so that pasting them gives up no data until an operator has chosen each one.
 func printDisposableSuggestions(w io.Writer, nodes []ncn.NodeForecast) {
 	var paths []string
 	for _, n := range nodes {
@@ -43,7 +43,7 @@ func printDisposableSuggestions(w io.Writer, nodes []ncn.NodeForecast) {
 
 func isUnaccepted(loss ncn.Loss) bool { return loss.Accepted == "" }
 
-// checkCanShowLosses refuses --accept-shown unless a person reads the list before confirming.
+// checkCanShowLosses refuses --accept-shown unless an operator reads the list before confirming.
 func (a *app) checkCanShowLosses(accept acceptFlags, confirm confirmFlag) error {
 	if accept.AcceptShown == "" || len(confirm.Confirm) == 0 && a.canAsk {
 		return nil

@@ -73,7 +73,7 @@ func TestRefusalListsTheLossesOfAllNodesAndItsCommandWorks(t *testing.T) {
 	})
 }
 
-func TestAcceptShownNeedsAPersonWhoSeesTheList(t *testing.T) {
+func TestAcceptShownNeedsAttentionWhoSeesTheList(t *testing.T) {
 	for _, isContinued := range []bool{false, true} {
 		onKubeadmSite(t, true, func(o operator) {
 			command := "rebuild worker1 worker2" + o.nameAllDisks("worker1", "worker2")

@@ -42,7 +42,7 @@ func TestNightlyGoesOnBesideOneTroubledWorker(t *testing.T) {
 }
 
 // A drain that timed out has left its node unchanged and in service. Once the cause is gone, there
-// is nothing for a person to decide.
+// is nothing for an operator to decide.
 func TestNightlyTriesABlockedDrainAgain(t *testing.T) {
 	onPlainCluster(t, ordinaryCluster, func(o operator) {
 		o.requestReboots("ncn-w001")

@@ -64,7 +64,7 @@ func (a *app) colorizeState(row, _ int, cell string) string {
 		code = "32"
 	case "open", "running", "paused", "held", "canceling", "canceled", "skipped", "deferred", "begun", "warning":
 		code = "33"
-	case "failed", "refused", "unknown", "needs-human", "damaged", "unusable":
+	case "failed", "refused", "unknown", "needs-attention", "damaged", "unusable":
 		code = "31"
 	}
 	if !a.color || row == 0 || code == "" {

@@ -48,7 +48,7 @@ func (o operator) run(args ...string) (code int, out, said string) {
 	return o.runOnTerminal(nil, args...)
 }
 
-// runOnTerminal is run with a person's answers. Without a keyboard, there is no terminal.
+// runOnTerminal is run with an operator's answers. Without a keyboard, there is no terminal.
 func (o operator) runOnTerminal(keyboard io.Reader, args ...string) (code int, out, said string) {
 	var stdout, stderr syncBuffer
 	withSite := func(a *app) {

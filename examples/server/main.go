@@ -141,7 +141,7 @@ func runServer(ctx context.Context, path string, interrupts lifecycle.Interrupts
 	return context.Cause(ctx)
 }
 
-// withMetricsEndpoint adds /metrics, which everybody may get: the metrics name no person.
+// withMetricsEndpoint adds /metrics, which everybody may get: the metrics name no operator.
 func withMetricsEndpoint(next http.Handler, figures prometheus.Collector) http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(figures, collectors.NewGoCollector(),

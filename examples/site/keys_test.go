@@ -390,6 +390,6 @@ func TestCheckDefersItsNodeUnlessClusterWide(t *testing.T) {
 		require.ErrorAs(t, s.Jobs().Run(t.Context(), spec), new(*ncn.CheckError))
 		notice, err := os.ReadFile(told)
 		require.NoError(t, err)
-		require.Equal(t, "needs-person "+want+"\n", string(notice))
+		require.Equal(t, "needs-attention "+want+"\n", string(notice))
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Notify is the site's command that is told when a job ends, or needs a person.
+// Notify is the site's command that is told when a job ends, or needs manual intervention.
 type Notify struct {
 	// Run is a script for sh -e on the machine that runs the job. It has the program's
 	// environment, and the variables that docs/site-file.md lists.
@@ -22,12 +22,12 @@ type Notify struct {
 }
 
 // notice is the input of [Notify]. The script gets the fields as the variables JOB, OPERATION,
-// STATE and MESSAGE, beside CLUSTER, and EVENT, which is "ended" or "needs-person".
+// STATE and MESSAGE, beside CLUSTER, and EVENT, which is "ended" or "needs-attention".
 type notice struct {
 	Job, Operation string // Job is empty if a request was refused before it became a job
 	State          lifecycle.State
 	Message        string
-	NeedsPerson    bool
+	NeedsAttention bool
 }
 
 const defaultNotifyTimeout = 30 * time.Second
@@ -42,8 +42,8 @@ func (n *Notify) validate(wrong *fieldErrors) {
 func (s *Site) notify(ctx context.Context, n notice) bool {
 	command := s.File.Notify
 	event := "ended"
-	if n.NeedsPerson {
-		event = "needs-person"
+	if n.NeedsAttention {
+		event = "needs-attention"
 	}
 	ctx, cancel := context.WithTimeout(
 		context.WithoutCancel(ctx),
@@ -79,13 +79,13 @@ func (s *Site) notifyOfEvent(e lifecycle.Event) {
 	switch {
 	case e.Type == lifecycle.EventHostEnd && e.Outcome == lifecycle.OutcomeFailed && e.ErrorKind != lifecycle.Canceled:
 		n.Message = e.Node + ": " + strings.TrimPrefix(e.Detail, e.Node+": ")
-		n.NeedsPerson = true
+		n.NeedsAttention = true
 	case e.Type != lifecycle.EventJobEnd:
 		return
 	case e.State == lifecycle.StateOpen && e.ErrorKind == lifecycle.Canceled:
 		return
 	default:
-		n.NeedsPerson = e.State != lifecycle.StateDone && e.State != lifecycle.StateCanceled
+		n.NeedsAttention = e.State != lifecycle.StateDone && e.State != lifecycle.StateCanceled
 	}
 	s.notify(context.Background(), n)
 }

@@ -217,7 +217,7 @@ func identifyCauses(causes []journal.Cause) string {
 
 // newNotice puts the most urgent part first, because a long message is cut.
 func (c TimerCall) newNotice(done []string) notice {
-	n := notice{Job: c.lastJob().ID, Operation: c.Operation, State: lifecycle.StateDone, NeedsPerson: c.Err != nil}
+	n := notice{Job: c.lastJob().ID, Operation: c.Operation, State: lifecycle.StateDone, NeedsAttention: c.Err != nil}
 	if blocked, ok := errors.AsType[*ncn.TimerBlockedError](c.Err); ok {
 		n.Job = blocked.Job
 	}

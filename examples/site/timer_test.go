@@ -66,7 +66,7 @@ func (r *reportedTimer) readMetrics() string {
 func TestTimerSendsOnlyNewsAndAWeeklyReminder(t *testing.T) {
 	withReportedTimer(t, func(t *testing.T, r *reportedTimer) {
 		r.Kubernetes().Cordon(worker, "ops")
-		require.Contains(t, r.call(), "needs-person deferred ncn-w001")
+		require.Contains(t, r.call(), "needs-attention deferred ncn-w001")
 		for range 6 {
 			require.Empty(t, r.call())
 		}
@@ -103,7 +103,7 @@ func TestTimerSendsOnlyNewsAndAWeeklyReminder(t *testing.T) {
 func TestRestIsReportedOnce(t *testing.T) {
 	withReportedTimer(t, func(t *testing.T, r *reportedTimer) {
 		time.AfterFunc(time.Minute, r.Machine(worker).PowerOff)
-		require.Contains(t, r.call(), "needs-person")
+		require.Contains(t, r.call(), "needs-attention")
 		require.Contains(t, r.call(), "is blocked")
 		require.Empty(t, r.call())
 		r.spec.Policy.NotBefore = time.Now().Add(time.Hour)
@@ -116,7 +116,7 @@ func TestRefusalAndItsEndAreReportedOnce(t *testing.T) {
 	withReportedTimer(t, func(t *testing.T, r *reportedTimer) {
 		r.spec.Hosts = []string{"ncn-w002"}
 		r.OnCall(func(fakes.Call) error { return lifecycle.Denied.Errorf("at %v", time.Now()) }, nil)
-		require.Contains(t, r.call(), "needs-person refused")
+		require.Contains(t, r.call(), "needs-attention refused")
 		require.Empty(t, r.call())
 		require.Regexp(t, `failed{.*} 1\n`, r.readMetrics())
 		r.OnCall(nil, nil)

@@ -19,7 +19,7 @@ import (
 // The causes of the Conflict with which a run learns that its node is no longer its own.
 const (
 	ErrDisplaced = lifecycle.Sentinel("another job has taken the node over")
-	ErrEnded     = lifecycle.Sentinel("another job or a person has ended the node's disruption")
+	ErrEnded     = lifecycle.Sentinel("another job or an operator has ended the node's disruption")
 	ErrBusy      = lifecycle.Sentinel("another job has the node") // and may leave it unchanged
 )
 

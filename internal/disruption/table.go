@@ -67,7 +67,7 @@ type End string
 const (
 	Failed     End = "failed"      // or canceled
 	HandedOver End = "handed-over" // the run is done, and a later operation returns the node
-	Skipped    End = "skipped"     // a person has skipped the node in its failed job
+	Skipped    End = "skipped"     // an operator has skipped the node in its failed job
 	Drained    End = "drained"     // only in a [Verdict]: the node has a [Drain] instead of a lock
 )
 
@@ -80,7 +80,7 @@ type Lock struct {
 	End     End           `json:"end,omitempty"`
 	Pending []PendingItem `json:"pending,omitempty"`
 
-	// Unfinished names work whose absence no check shows. Only a person's request ends such a
+	// Unfinished names work whose absence no check shows. Only an operator's request ends such a
 	// lock.
 	Unfinished string `json:"unfinished,omitempty"`
 

@@ -278,7 +278,7 @@ func (d *executor) attemptAndRecordResult(ctx context.Context, s lifecycle.Step)
 		}
 	}
 	if s.Effect == lifecycle.OneShot && lifecycle.KindOf(err) == lifecycle.Unknown {
-		err = fmt.Errorf("%w; %w", err, lifecycle.ErrNeedsPerson)
+		err = fmt.Errorf("%w; %w", err, lifecycle.ErrNeedsAttention)
 	}
 	message := d.stepMessage.Load().(stepMessage)
 	rec := journal.Record{Type: journal.RecordResult, Step: s.ID, Outcome: outcome, Message: message.text}
@@ -354,7 +354,7 @@ func (d *executor) recordInterruptedStepOutcome(ctx context.Context, s lifecycle
 	case looked == nil && done:
 		rec = journal.Record{Type: journal.RecordResult, Step: s.ID, Outcome: lifecycle.OutcomeFound}
 	case looked != nil && s.Effect == lifecycle.OneShot:
-		looked = fmt.Errorf("%w; %w", looked, lifecycle.ErrNeedsPerson)
+		looked = fmt.Errorf("%w; %w", looked, lifecycle.ErrNeedsAttention)
 		rec.Kind, rec.Message, rec.Causes = lifecycle.Unknown, looked.Error(), journal.CausesOf(looked)
 		cause = &lifecycle.Error{Step: s.ID, Kind: lifecycle.Unknown, Err: chainErrors(cause, looked)}
 	}
@@ -534,7 +534,7 @@ func (d *executor) runFinallyAndRecordEnd(ctx context.Context, cause error) (lif
 				return lifecycle.StateOpen, chainErrors(all, err)
 			}
 			if err != nil {
-				all, state = chainErrors(all, err), lifecycle.StateNeedsHuman
+				all, state = chainErrors(all, err), lifecycle.StateNeedsAttention
 			}
 		}
 	}

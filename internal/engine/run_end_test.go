@@ -161,7 +161,7 @@ func TestResumeDoesNotRepeatFinally(t *testing.T) {
 		func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
 			return plan(), nil
 		}, engine.WithJournal(j))
-	require.Equal(t, lifecycle.StateNeedsHuman, lifecycle.StateOf(err), "%v", err)
+	require.Equal(t, lifecycle.StateNeedsAttention, lifecycle.StateOf(err), "%v", err)
 	require.Equal(t, 1, did)
 	require.True(t, s.done["z"])
 }
@@ -248,7 +248,7 @@ func TestPanicFailsTheRun(t *testing.T) {
 			func(s *scriptedPlan) lifecycle.Observer {
 				s.on["do z"] = boom
 				return nil
-			}, lifecycle.StateNeedsHuman, true,
+			}, lifecycle.StateNeedsAttention, true,
 		},
 		"the observer": {
 			func(*scriptedPlan) lifecycle.Observer {

@@ -167,7 +167,7 @@ func TestSecondCancelEndsTheWaitOfAnInterruptedFinalStep(t *testing.T) {
 
 			began := time.Now()
 			err := engine.Resume(t.Context(), p.ID, plannerOf(p), engine.WithJournal(j))
-			require.Equal(t, lifecycle.StateNeedsHuman, lifecycle.StateOf(err))
+			require.Equal(t, lifecycle.StateNeedsAttention, lifecycle.StateOf(err))
 			require.Equal(t, wantWait, time.Since(began).Truncate(time.Minute), "after %d requests", cancels)
 		})
 	}

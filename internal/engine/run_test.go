@@ -138,7 +138,7 @@ func TestRunStates(t *testing.T) {
 				s.fail["do c"] = newTestError(lifecycle.Denied)
 				s.fail["do z"] = newTestError(lifecycle.Unavailable)
 			},
-			state: lifecycle.StateNeedsHuman, kind: lifecycle.Denied,
+			state: lifecycle.StateNeedsAttention, kind: lifecycle.Denied,
 			calls: slices.Concat(expectedCalls("a", "b", "c", "z"), []string{"done z"}),
 		},
 	} {

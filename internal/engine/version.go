@@ -16,9 +16,9 @@ import (
 const errStepsDiffer = lifecycle.Sentinel("this program has other steps than the one that began the run")
 
 // NeedsOnlyNewSteps reports whether a run has ended because its steps differ, and has left nothing
-// that a person must look at first: a final step that is missing, or an unknown outcome.
+// that an operator must look at first: a final step that is missing, or an unknown outcome.
 func NeedsOnlyNewSteps(err error) bool {
-	return errors.Is(err, errStepsDiffer) && !errors.Is(err, lifecycle.ErrNeedsPerson)
+	return errors.Is(err, errStepsDiffer) && !errors.Is(err, lifecycle.ErrNeedsAttention)
 }
 
 // divergence is the place at which a resumed run ends.
@@ -128,15 +128,15 @@ func (d *executor) implementRecordedSteps(recorded []journal.StepRecord) (steps 
 			s = d.plan.Steps[at]
 		} else if r.Effect == lifecycle.OneShot && d.mayHaveActed(r.ID) {
 			lostOneShot = lifecycle.Conflict.Errorf("this program lacks the step %s, or has it with other arguments, "+
-				"so a new plan may repeat its effect; look at the target; %w", r.ID, lifecycle.ErrNeedsPerson)
+				"so a new plan may repeat its effect; look at the target; %w", r.ID, lifecycle.ErrNeedsAttention)
 		}
 		steps = append(steps, s)
 	}
 	return steps, lostOneShot
 }
 
-// keepRecordedFinally adds a failing step for each final step that the program lacks, so that a
-// person learns what was not undone.
+// keepRecordedFinally adds a failing step for each final step that the program lacks, so that an
+// operator learns what was not undone.
 func (d *executor) keepRecordedFinally(recorded []journal.StepRecord) {
 	for _, r := range recorded {
 		if !slices.ContainsFunc(d.plan.Finally, func(s lifecycle.Step) bool { return s.ID == r.ID }) {
@@ -152,7 +152,7 @@ func standInFor(r journal.StepRecord) lifecycle.Step {
 		Do: func(context.Context) error {
 			return lifecycle.NotFound.Errorf(
 				"this program lacks the step; do its work by hand; %w",
-				lifecycle.ErrNeedsPerson,
+				lifecycle.ErrNeedsAttention,
 			)
 		},
 	}

@@ -33,7 +33,7 @@ func (d Deferral) toRecord() journal.Record {
 
 func (h *HostState) isDeferred() bool { return h.Outcome == lifecycle.OutcomeDeferred }
 
-// mayDefer is false for a host that a person holds, or that an earlier attempt has left changed.
+// mayDefer is false for a host that an operator holds, or that an earlier attempt has left changed.
 func (h *HostState) mayDefer() bool { return h.isWaiting() && h.Held == "" && !h.isUnfinished }
 
 // replaceDeferredCanaries widens the first wave by one host for each deferred canary.

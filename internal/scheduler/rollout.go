@@ -637,7 +637,7 @@ func (r *Rollout) fetchDisruptions(ctx context.Context, p rollout.Policy, s *Sta
 	if p.MaxUnavailable != (rollout.IntOrPercent{}) {
 		return
 	}
-	for i := range s.Hosts { // else a failed host would keep the only slot, although a person has skipped it
+	for i := range s.Hosts { // else a failed host would keep the only slot, although an operator has skipped it
 		if h := &s.Hosts[i]; h.Outcome == lifecycle.OutcomeSkipped && h.Attempts > 0 {
 			h.Disruption = nil
 		}
@@ -787,7 +787,7 @@ func (d *coordinator) recordHostResult(ctx context.Context, rec journal.Record) 
 	if rec.Kind == lifecycle.Precondition && (h.MayBeChanged || rec.State != lifecycle.StateRefused) {
 		rec.Kind = lifecycle.Incomplete
 	}
-	if NeedsPerson(rec.State, rec.Err()) {
+	if NeedsAttention(rec.State, rec.Err()) {
 		markPermanent(&rec)
 	}
 	if err := d.appendRecord(ctx, rec); err != nil {

@@ -202,20 +202,20 @@ func (s *State) MayHaveChanged() bool {
 
 // KindOfFailure returns the kind of the rollout's error, for the kind of its cause.
 func (s *State) KindOfFailure(cause lifecycle.Kind) lifecycle.Kind {
-	needsPerson := func(h HostState) bool { return NeedsPerson(h.State, h.Err()) }
+	needsAttention := func(h HostState) bool { return NeedsAttention(h.State, h.Err()) }
 	switch {
 	case cause == lifecycle.Precondition && s.MayHaveChanged(),
-		cause.Temporary() && slices.ContainsFunc(s.Hosts, needsPerson):
+		cause.Temporary() && slices.ContainsFunc(s.Hosts, needsAttention):
 		return lifecycle.Incomplete
 	}
 	return cause
 }
 
-// NeedsPerson reports whether a person must check a host that has ended in this state, with this
-// error. Such an error is never temporary.
-func NeedsPerson(state lifecycle.State, err error) bool {
-	return state == lifecycle.StateNeedsHuman || state == lifecycle.StateUnknown ||
-		errors.Is(err, lifecycle.ErrNeedsPerson)
+// NeedsAttention reports whether an operator must check a host that has ended in this state, with
+// this error. Such an error is never temporary.
+func NeedsAttention(state lifecycle.State, err error) bool {
+	return state == lifecycle.StateNeedsAttention || state == lifecycle.StateUnknown ||
+		errors.Is(err, lifecycle.ErrNeedsAttention)
 }
 
 // resetFailedHosts resets the hosts that failed or were left out, so that they start again.

@@ -105,8 +105,8 @@ type Rollout struct {
 	Reserve   func(ctx context.Context, t Turn) (blocker string, err error)
 	Unreserve func(ctx context.Context, host string)
 
-	// Skipped is called by the process in which a person has skipped a host, after the journal has
-	// recorded that. Optional.
+	// Skipped is called by the process in which an operator has skipped a host, after the journal
+	// has recorded that. Optional.
 	Skipped func(ctx context.Context, host string)
 
 	// Health returns nil when the next wave may begin. Health is called between waves, at every

@@ -168,7 +168,7 @@ func recordsWithAllFields() []journal.Record {
 			Causes: []journal.Cause{{Type: "a.Error", Fields: json.RawMessage(`{"a":1}`), Err: awkward, Wraps: 1}},
 		},
 		{Type: journal.RecordResume, Actor: "admin"},
-		{Time: noon.Add(time.Hour), Type: journal.RecordEnd, State: lifecycle.StateNeedsHuman, Message: awkward},
+		{Time: noon.Add(time.Hour), Type: journal.RecordEnd, State: lifecycle.StateNeedsAttention, Message: awkward},
 	}
 }
 

@@ -25,8 +25,8 @@ const (
 // do: up to CSM 1.6.0, the nodes' goss servers often stay deaf after a boot.
 type goss struct{ *plugin }
 
-// Suites does not depend on the operation: HPE's reboot has no upgrade suite, but asks a person for
-// the same evidence, such as of etcd and BGP (docs-csm, Reboot_NCNs.md). The exception is the
+// Suites does not depend on the operation: HPE's reboot has no upgrade suite, but asks an operator
+// for the same evidence, such as of etcd and BGP (docs-csm, Reboot_NCNs.md). The exception is the
 // upgrade suite of storage nodes, which rewrites root's known_hosts and creates a bucket
 // (csm-testing, ceph-service-status.sh and rgw_health_check.sh). Only a real rebuild or validation
 // runs that.

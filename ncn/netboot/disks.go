@@ -52,7 +52,7 @@ func (d device) hasID(id string) bool {
 	return ok && d.serial != "" && strings.TrimSpace(serial) == d.serial
 }
 
-// String describes the device with the IDs by which a person can name it.
+// String describes the device with the IDs by which an operator can name it.
 func (d device) String() string {
 	text := fmt.Sprintf("%s (%d bytes", d.path, d.size)
 	if d.wwn != "" {

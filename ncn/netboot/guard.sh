@@ -26,7 +26,7 @@ say() { printf 'guard: %s\n' "$*" >&2; }
 # restart never returns, because some installers go on after a script has failed.
 restart() {
 	say "$*; rebooting"
-	sleep 5 # for a person at the console
+	sleep 5 # for an operator at the console
 	while :; do
 		reboot -f >&2
 		echo b >"$top/proc/sysrq-trigger"

@@ -1,5 +1,5 @@
 // Package advice prints the advice of a job as commands of ncnctl, for ncnctl and the server.
-// UpdatedSpec takes a person's answer back to the job.
+// UpdatedSpec takes an operator's answer back to the job.
 package advice
 
 import (

@@ -11,8 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// UpdatedSpec returns the spec with which [job.Service.Update] gives a job a person's answers: see
-// [ncn.Spec.WithConsent]. The job limits the new waivers to the nodes that have failed.
+// UpdatedSpec returns the spec with which [job.Service.Update] gives a job an operator's answers:
+// see [ncn.Spec.WithConsent]. The job limits the new waivers to the nodes that have failed.
 func UpdatedSpec(s job.Status, answers map[string]ncn.Consent, waive ncn.Waivers) (ncn.Spec, error) {
 	spec, err := job.SpecOf[ncn.Spec](s)
 	if err != nil {

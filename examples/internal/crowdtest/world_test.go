@@ -165,14 +165,14 @@ func (w *world) runCrowd() {
 	time.Sleep(max(faultyTime-time.Since(w.began), 0) + 10*time.Minute)
 }
 
-// uncordonAtRandom is a person with kubectl.
+// uncordonAtRandom is an operator with kubectl.
 func (w *world) uncordonAtRandom(d dice) {
 	for time.Since(w.began) < faultyTime {
 		time.Sleep(d.upTo(5 * time.Minute))
 		for _, node := range w.nodes {
 			if n, _ := w.cluster.Kubernetes().Node(node.Name); n.Unschedulable && d.oneIn(2) {
-				w.logf("a person uncordons %s", n.Name)
-				w.count("faults: uncordons by a person")
+				w.logf("an operator uncordons %s", n.Name)
+				w.count("faults: uncordons by an operator")
 				w.cluster.Kubernetes().Uncordon(n.Name)
 			}
 		}

@@ -74,7 +74,7 @@ type JobRequest struct {
 
 	BootTimeout uint16 `json:"bootTimeoutInSeconds,omitempty"` // of each wait for a boot. Default: 1800
 
-	// Consent has, by host, a person's decisions about that node.
+	// Consent has, by host, an operator's decisions about that node.
 	Consent map[string]ncn.Consent `json:"consent,omitempty"`
 	// DestroyOSDs is the specification's way to accept [ncn.LossOSDs], for a request with one host.
 	DestroyOSDs bool `json:"destroyOSDs,omitempty"`

@@ -33,7 +33,7 @@ var enums = map[reflect.Type][]any{
 		lifecycle.StateDeferred,
 		lifecycle.StateCanceled,
 		lifecycle.StateUnknown,
-		lifecycle.StateNeedsHuman,
+		lifecycle.StateNeedsAttention,
 		dryRunState,
 	},
 	reflect.TypeFor[lifecycle.Outcome](): {
@@ -55,7 +55,7 @@ var enums = map[reflect.Type][]any{
 	},
 	reflect.TypeFor[job.HostState](): {
 		job.HostWaiting, job.HostHeld, job.HostRunning, job.HostSkipped, job.HostDone, job.HostRefused, job.HostFailed,
-		job.HostDeferred, job.HostCanceled, job.HostUnknown, job.HostNeedsHuman,
+		job.HostDeferred, job.HostCanceled, job.HostUnknown, job.HostNeedsAttention,
 	},
 	reflect.TypeFor[job.Remedy](): {
 		job.RemedyCheck, job.RemedyDetail, job.RemedyReadRun, job.RemedyContinue, job.RemedyCancel,
@@ -85,7 +85,7 @@ var sessionStates = []any{
 var activities = []any{
 	"waiting", "running", job.ActivityInterrupted, "paused", "canceling",
 	lifecycle.StateDone, lifecycle.StateRefused, lifecycle.StateFailed,
-	lifecycle.StateDeferred, lifecycle.StateCanceled, lifecycle.StateUnknown, lifecycle.StateNeedsHuman,
+	lifecycle.StateDeferred, lifecycle.StateCanceled, lifecycle.StateUnknown, lifecycle.StateNeedsAttention,
 }
 
 // fieldEnums are the values of fields of the type string, by schema and field.
@@ -115,7 +115,7 @@ var fieldDescriptions = map[string]map[string]string{"NcnSpec": {
 	"storageConfiguration": "The configuration of storage nodes in an upgrade. Default: configuration.",
 	"globalData":           "Set by the server for boot-parameters; leave it out. Values that all nodes share.",
 	"paths":                "Further files and directories to back up, relative to /. Needs allow.paths.",
-	"consent":              "By host, a person's decisions. Default: none, so a node with a loss is refused.",
+	"consent":              "By host, an operator's decisions. Default: none, so a node with a loss is refused.",
 	"force":                "The reason for switching the power without safety checks. Needs allow.force.",
 	"drain":                "The pods that are evicted, deleted or left. Needs allow.drain. Default: evict all.",
 	"docs":                 "Set by the server; leave it out. The documentation package that a rebuilt node gets.",

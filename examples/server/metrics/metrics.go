@@ -6,7 +6,7 @@
 //
 // The gauges are read from the journal, Kubernetes and BSS, so all servers of a site report the
 // same values. The durations are those of the steps that this process has run. Only the gauges of
-// locks and timers name nodes and jobs. No label names a person.
+// locks and timers name nodes and jobs. No label names an operator.
 package metrics
 
 import (
@@ -37,8 +37,8 @@ var (
 		"Jobs in the journal, also deleted ones until they are pruned.", []string{"kind", "state"}, nil)
 	armedDesc = prometheus.NewDesc("lifecycle_nodes_armed",
 		"Management nodes that erase their disks at their next boot.", nil, nil)
-	needPersonDesc = prometheus.NewDesc("lifecycle_runs_needing_person",
-		"Runs that ended needs-human or unknown, and are the last run of their node.", nil, nil)
+	needAttentionDesc = prometheus.NewDesc("lifecycle_runs_needing_attention",
+		"Runs that ended needs-attention or unknown, and are the last run of their node.", nil, nil)
 	lockDesc = prometheus.NewDesc("lifecycle_maintenance_lock_start_time_seconds",
 		"Start of a maintenance lock.", []string{"node", "role", "state", "job_id", "op"}, nil)
 	pendingDesc = prometheus.NewDesc("lifecycle_maintenance_lock_pending",
@@ -86,7 +86,7 @@ func (c *Collector) Observe(e lifecycle.Event) {
 func (c *Collector) Describe(out chan<- *prometheus.Desc) {
 	c.durations.Describe(out)
 	for _, d := range []*prometheus.Desc{
-		jobsDesc, armedDesc, needPersonDesc, lockDesc, pendingDesc, waitingDesc, timerWaitDesc, successDesc,
+		jobsDesc, armedDesc, needAttentionDesc, lockDesc, pendingDesc, waitingDesc, timerWaitDesc, successDesc,
 	} {
 		out <- d
 	}
@@ -119,7 +119,7 @@ func (c *Collector) readGauges() (all []prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), readTimeout)
 	defer cancel()
 	readers := map[string]func(context.Context) ([]prometheus.Metric, error){
-		"jobs": c.countJobs, "runs_needing_person": c.countRunsNeedingPerson,
+		"jobs": c.countJobs, "runs_needing_attention": c.countRunsNeedingAttention,
 	}
 	if c.site.Installer != nil {
 		readers["nodes_armed"] = c.countArmedNodes
@@ -234,7 +234,7 @@ func (c *Collector) countArmedNodes(ctx context.Context) ([]prometheus.Metric, e
 	return []prometheus.Metric{newGauge(armedDesc, count)}, nil
 }
 
-func (c *Collector) countRunsNeedingPerson(ctx context.Context) ([]prometheus.Metric, error) {
+func (c *Collector) countRunsNeedingAttention(ctx context.Context) ([]prometheus.Metric, error) {
 	hosts, err := c.listManagementAndStuckHosts(ctx)
 	if err != nil {
 		return nil, err
@@ -245,19 +245,19 @@ func (c *Collector) countRunsNeedingPerson(ctx context.Context) ([]prometheus.Me
 		if err != nil {
 			return nil, err
 		}
-		if needsPerson(last.State) {
+		if needsAttention(last.State) {
 			count++
 		}
 	}
-	return []prometheus.Metric{newGauge(needPersonDesc, count)}, nil
+	return []prometheus.Metric{newGauge(needAttentionDesc, count)}, nil
 }
 
-func needsPerson(s lifecycle.State) bool {
-	return s == lifecycle.StateNeedsHuman || s == lifecycle.StateUnknown
+func needsAttention(s lifecycle.State) bool {
+	return s == lifecycle.StateNeedsAttention || s == lifecycle.StateUnknown
 }
 
 // listManagementAndStuckHosts returns the management nodes, and those other hosts, such as compute
-// nodes, that need a person in a job that is not done.
+// nodes, that need manual intervention in a job that is not done.
 func (c *Collector) listManagementAndStuckHosts(ctx context.Context) (map[string]bool, error) {
 	hosts := map[string]bool{}
 	nodes, err := c.site.Inventory.Nodes(ctx)
@@ -277,7 +277,7 @@ func (c *Collector) listManagementAndStuckHosts(ctx context.Context) (map[string
 			return nil, err
 		}
 		for _, h := range j.Hosts {
-			if needsPerson(lifecycle.State(h.State)) {
+			if needsAttention(lifecycle.State(h.State)) {
 				hosts[h.Name] = true
 			}
 		}

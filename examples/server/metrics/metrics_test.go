@@ -86,14 +86,14 @@ func TestJobsAndStepsAreCounted(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, map[string]float64{
 			"jobs flash done": 2, "jobs flash open": 1, "jobs flash failed": 0, "jobs flash deferred": 0,
-			"step_duration_seconds done write": 180, "nodes_armed": 0, "runs_needing_person": 0, "maintenance_locks_waiting": 0,
+			"step_duration_seconds done write": 180, "nodes_armed": 0, "runs_needing_attention": 0, "maintenance_locks_waiting": 0,
 			"collector_success locks": 1, "collector_success timers": 1,
-			"collector_success jobs": 1, "collector_success nodes_armed": 1, "collector_success runs_needing_person": 1,
+			"collector_success jobs": 1, "collector_success nodes_armed": 1, "collector_success runs_needing_attention": 1,
 		}, scrapeMetrics(t, c))
 	})
 }
 
-func TestRunNeedsAPersonUntilItsNodeIsWorkedOnAgain(t *testing.T) {
+func TestRunNeedsAttentionUntilItsNodeIsWorkedOnAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, jobs, c := setUp(t)
 		for _, host := range []string{"ncn-w001", "nid000001"} {
@@ -103,9 +103,9 @@ func TestRunNeedsAPersonUntilItsNodeIsWorkedOnAgain(t *testing.T) {
 		for range 5 {
 			require.NoError(t, jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpValidate, Hosts: []string{"ncn-w001"}}))
 		}
-		assert.InDelta(t, 2, scrapeMetrics(t, c)["runs_needing_person"], 0)
+		assert.InDelta(t, 2, scrapeMetrics(t, c)["runs_needing_attention"], 0)
 		require.NoError(t, jobs.Run(t.Context(), flash{Host: "nid000001"}))
-		assert.InDelta(t, 1, scrapeMetrics(t, c)["runs_needing_person"], 0)
+		assert.InDelta(t, 1, scrapeMetrics(t, c)["runs_needing_attention"], 0)
 	})
 }
 

@@ -58,7 +58,7 @@ ssh:
 #conditions:
 #  - {name: flagged, run: test -e /run/please-reboot}
 
-# Runs on this machine when a job ends or needs a person. docs/kubernetes.md has a chat message.
+# Runs on this machine when a job ends or needs manual intervention. docs/kubernetes.md has a chat message.
 #notify: {run: 'logger -t ncnctl "$CLUSTER: $EVENT: $OPERATION $STATE: $MESSAGE"'}
 
 # ncnctl unattended writes its metrics here, for the textfile collector of the node exporter.

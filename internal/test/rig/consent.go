@@ -55,7 +55,7 @@ func RequireAsks(t testing.TB, err error, decisions ...string) *ncn.ConsentError
 	return e
 }
 
-// WithReasons returns the spec of the advice, as a person completes it.
+// WithReasons returns the spec of the advice, as an operator completes it.
 func WithReasons(a job.Advice) []byte {
 	return bytes.ReplaceAll(a.Spec, []byte("REASON"), []byte("as advised"))
 }

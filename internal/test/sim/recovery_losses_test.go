@@ -48,8 +48,8 @@ func newSequence(seed uint64) sequence {
 	return s
 }
 
-// drawRepairAfterConsent returns a job that stops early, mostly with consent for a dead node. A
-// person repairs the node, which serves, and may die again before the job is continued.
+// drawRepairAfterConsent returns a job that stops early, mostly with consent for a dead node. An
+// operator repairs the node, which serves, and may die again before the job is continued.
 func (s sequence) drawRepairAfterConsent(rng *rand.Rand) []action {
 	r := request{op: ncn.OpRebuild, asJob: true, consents: true, fault: drawFault(rng)}
 	r.fault.at /= 2
@@ -105,7 +105,8 @@ func (w *nodeModel) repairByHand() {
 	w.fillVolumes()
 }
 
-// loseBackups deletes the newest backup, or all, as the expiry rule of a bucket or a person does.
+// loseBackups deletes the newest backup, or all, as the expiry rule of a bucket or an operator
+// does.
 func loseBackups(all bool) action {
 	return func(w *nodeModel) {
 		prefixes, which := w.listBackups(), "all"

@@ -126,7 +126,7 @@ func (w *recoveryModel) submitJob(r request) (request, error) {
 		}
 		opts := w.verbOptions(r)
 		if open, _ := p.jobs.List(p.ctx, job.Filter{Open: true, Host: r.hosts[0]}); len(open) == 0 {
-			opts = append(opts, ncn.WithID(r.id)) // as with ncnctl, a person's command continues no failed job
+			opts = append(opts, ncn.WithID(r.id)) // as with ncnctl, an operator's command continues no failed job
 		}
 		return verbOf[r.op](p.ctx, p.site.Host(r.hosts[0]), opts...)
 	})
@@ -240,7 +240,7 @@ func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
 			r, err = w.tryAgain(r)
 		case isOfEqualJob(r, err) && isFirst("make a new plan", ""):
 			r, err = w.submitJob(r)
-		case errors.Is(err, lifecycle.ErrNeedsPerson) && !r.asJob && w.readJob(r.id).ID == "" &&
+		case errors.Is(err, lifecycle.ErrNeedsAttention) && !r.asJob && w.readJob(r.id).ID == "" &&
 			isFirst("give the request an ID", ""): // the verb has met an equal job that has failed
 			r.asJob = true
 			r, err = w.submitJob(r)

@@ -42,11 +42,11 @@ import (
 // No program can save a text that has no backup in these cases, and the newest saved text then
 // counts:
 //
-//   - A person replaces the disks.
-//   - A person writes to a node that is already wiped or armed, and the node goes down without us.
+//   - An operator replaces the disks.
+//   - An operator writes to a node that is already wiped or armed, and the node goes down without us.
 //   - The node does not answer, and the operator has given the job consent for this node, while the
-//     node had this installation. No person has brought the node back into the cluster since.
-//   - The backup vanishes after a person has destroyed the text on the node.
+//     node had this installation. No operator has brought the node back into the cluster since.
+//   - The backup vanishes after an operator has destroyed the text on the node.
 //
 // A text that the operator gives up by a choice must outlive that command. Later, retention may
 // remove it.
@@ -58,7 +58,7 @@ type oracle struct {
 
 	unsaved   []unsavedFile
 	volumes   []*localVolume
-	returns   int      // how often a person has brought the dead node back into the cluster
+	returns   int      // how often an operator has brought the dead node back into the cluster
 	rebuiltBy []string // the jobs that have rebuilt the node, and have returned it to service
 }
 
@@ -199,7 +199,7 @@ func (w *nodeModel) checkNothingDestroyed(isUnavoidable func(fileVersion) bool) 
 				v.text, f.path, w.node)
 			return
 		}
-		w.counts["texts without a backup that a person destroyed or gave up"]++
+		w.counts["texts without a backup that an operator destroyed or gave up"]++
 		f.asked = append(f.asked, sha256Hex(v.text)) // the volumes of a storage node may bring it back
 		for !w.isSaved(f, f.newestVersion()) {
 			f.versions = f.versions[:len(f.versions)-1]

@@ -80,7 +80,7 @@ func TestRecoveryOfEarlierBugs(t *testing.T) {
 		"an old job finishes the node of a later job that is still open":   211,
 		"a wiped node that runs and refuses the login is erased unasked":   271,
 		"an old job erases a node that was finished after its new consent": 853,
-		"a resumed rebuild restores a label that a person has removed":     1021,
+		"a resumed rebuild restores a label that an operator has removed":  1021,
 		"a resumed run waits for a dead node until its step times out":     900,
 		"a healthy node gets no files, as was chosen for a dead one":       1747,
 		"a chosen backup outlasts a wipe by another job":                   1514,
@@ -391,8 +391,8 @@ func (s sequence) drawRace(rng *rand.Rand) []action {
 	}
 }
 
-// drawInstallationAfterConsent returns a job with consent for a dead node, which stops early. A
-// person then installs the node on new disks, and the job is continued.
+// drawInstallationAfterConsent returns a job with consent for a dead node, which stops early. An
+// operator then installs the node on new disks, and the job is continued.
 func (s sequence) drawInstallationAfterConsent(rng *rand.Rand) []action {
 	r := request{op: ncn.OpRebuild, asJob: true, consents: true, fault: drawFault(rng)}
 	r.fault.at /= 2

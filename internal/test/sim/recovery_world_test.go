@@ -102,7 +102,7 @@ func (w *nodeModel) peer() *nodeModel { return w.nodes[1-w.index] }
 
 func onPeer(act action) action { return func(w *nodeModel) { act(w.peer()) } }
 
-// actManually does what a person does without this module.
+// actManually does what an operator does without this module.
 func (w *nodeModel) actManually(what string, destroysDisks bool, do func()) {
 	w.logf("%s: %s", w.node, what)
 	wasUp := w.machine.IsUp()
@@ -121,7 +121,7 @@ func (w *nodeModel) actManually(what string, destroysDisks bool, do func()) {
 	}
 }
 
-// takeDownManually is actManually for a person who takes no second node out of service.
+// takeDownManually is actManually for an operator who takes no second node out of service.
 func (w *nodeModel) takeDownManually(what string, destroysDisks bool, do func()) {
 	if w.peer().isServing() {
 		w.actManually(what, destroysDisks, do)

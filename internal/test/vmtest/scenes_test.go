@@ -174,7 +174,7 @@ func (l *lab) hashOSDDisks() []string {
 
 // resetWhileErasing resets the node when one partition of three is erased. The run must end, and
 // say that the result is unknown. The node comes back without that partition. A retry erases
-// nothing, and the job mends the node once a person continues it.
+// nothing, and the job mends the node once an operator continues it.
 func (l *lab) resetWhileErasing() {
 	before := l.runShell(layout)
 	l.pauseAt("wipefs", "--all /dev/sd?2", "sleep infinity")
@@ -191,7 +191,7 @@ func (l *lab) resetWhileErasing() {
 	require.Equal(l.t, 1, l.machine.Generation())
 	require.NotEqual(l.t, before, l.runShell(layout))
 
-	require.ErrorIs(l.t, ncn.Rebuild(l.ctx, l.ncnHost(), ncn.Worker), lifecycle.ErrNeedsPerson)
+	require.ErrorIs(l.t, ncn.Rebuild(l.ctx, l.ncnHost(), ncn.Worker), lifecycle.ErrNeedsAttention)
 	jobs := newJobService(l.site)
 	all, err := jobs.List(l.ctx, job.Filter{})
 	require.NoError(l.t, err)

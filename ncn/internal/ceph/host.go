@@ -147,7 +147,7 @@ func (h Host) clearNoOutStep() lifecycle.Step {
 }
 
 // RestartAndClearNooutStep handles a node on which this run has stopped Ceph. If the node was not
-// erased, Ceph is started again; otherwise the run ends with StateNeedsHuman. In both cases the
+// erased, Ceph is started again; otherwise the run ends with StateNeedsAttention. In both cases the
 // flag noout is removed.
 func (h Host) RestartAndClearNooutStep() lifecycle.Step {
 	node := h.Machine.Node.Name

@@ -331,7 +331,7 @@ func (e Etcd) checkMembersMatchMasters(ctx context.Context) error {
 
 // RejoinUnlessErasedStep handles a master that this run removed from etcd and that is not back. A
 // master that was not erased joins again, without its old data. If the node is not a healthy member
-// within 2 minutes, the run ends with StateNeedsHuman.
+// within 2 minutes, the run ends with StateNeedsAttention.
 func (e Etcd) RejoinUnlessErasedStep(gates gate.Cluster, mayBeErased func(context.Context) bool) lifecycle.Step {
 	node := e.Machine.Node.Name
 	return lifecycle.Step{

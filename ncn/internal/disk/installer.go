@@ -9,7 +9,7 @@ import (
 
 // This file selects the disks for an installer that erases them itself.
 
-// ChoiceError means that a person must name the disks to erase.
+// ChoiceError means that an operator must name the disks to erase.
 type ChoiceError struct {
 	Reason     string
 	Candidates []string // IDs
@@ -154,7 +154,7 @@ func containsID(ids []string, id string) bool {
 	})
 }
 
-// listIDs returns the IDs by which a person can name the disk.
+// listIDs returns the IDs by which an operator can name the disk.
 func (d *Device) listIDs() (ids []string) {
 	if d.WWN != "" {
 		ids = append(ids, "wwn-"+d.WWN)

@@ -119,7 +119,7 @@ func TestNodeMustStillHaveAKnownCordon(t *testing.T) {
 		{"the run's cordon", cordonedBy(stub.RunID), passes, "cordoned"},
 		{"uncordoned", nil, refused, ""},
 		{"a dry run has not cordoned", dryRun, passes, ""},
-		{"a new cordon of a person", cordonedByHand, refused, "cordoned"},
+		{"a new cordon of an operator", cordonedByHand, refused, "cordoned"},
 		{"a cordon that the plan restores", all(cordonedByHand, known), passes, "cordoned"},
 		{"a cordon that the plan takes over", all(cordonedBy("ended"), takesOver("ended")), passes, "cordoned"},
 		{"a cordon of another run", all(cordonedBy("other"), takesOver("ended")), refused, "cordoned"},

@@ -52,7 +52,7 @@ const rejoinedKey = "lifecycle.ncnkit.io/rejoined"
 const recreatedKey = "lifecycle.ncnkit.io/recreated"
 
 // WasRecreated reports whether a run has created the Node that has these annotations. If that Node
-// lacks an old label, an old taint or a cordon, a person has removed it.
+// lacks an old label, an old taint or a cordon, an operator has removed it.
 func WasRecreated(annotations map[string]string) bool { return annotations[recreatedKey] != "" }
 
 // HasLostLabels reports whether the Node that had describes is missing, or was replaced by a Node
@@ -62,7 +62,7 @@ func HasLostLabels(now, had kube.NodeSnapshot) bool {
 }
 
 // stateToRestore returns Snapshot, always with the node's name and rejoinedKey. A Node gets its
-// labels and taints back only once, because a person may have removed some since.
+// labels and taints back only once, because an operator may have removed some since.
 func (n Node) stateToRestore(ctx context.Context) kube.NodeSnapshot {
 	m := n.Snapshot
 	now, err := n.API.Node(ctx, n.Machine.Node.Name)
@@ -171,14 +171,14 @@ func (n Node) successorOf(old kube.Node) kube.NodeSnapshot {
 	if old.UID == "" || workload.HasUnverifiedTaint(old) {
 		m.Taints = append(slices.Clip(m.Taints), kube.Taint{Key: workload.UnverifiedTaint, Effect: "NoSchedule"})
 	}
-	if isByPerson := old.Unschedulable && kube.CordonedBy(old) == ""; isByPerson {
+	if isByOperator := old.Unschedulable && kube.CordonedBy(old) == ""; isByOperator {
 		m.Cordoned = true
 	}
 	return m
 }
 
-// TryRecreateStep precedes an installing boot outside a rebuild, because a person may have deleted
-// the Node. A Kubernetes that does not answer is accepted, because it may need this node.
+// TryRecreateStep precedes an installing boot outside a rebuild, because an operator may have
+// deleted the Node. A Kubernetes that does not answer is accepted, because it may need this node.
 func (n Node) TryRecreateStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "recreate", Effect: lifecycle.Idempotent,
@@ -197,7 +197,7 @@ func (n Node) TryRecreateStep() lifecycle.Step {
 }
 
 // RejoinAndRestoreLabelsStep waits for the node, and restores its Snapshot. With cordons, the step
-// also cordons the Node, which a person may have deleted or uncordoned.
+// also cordons the Node, which an operator may have deleted or uncordoned.
 func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 	node := n.Machine.Node.Name
 	return lifecycle.Step{

@@ -17,14 +17,14 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// A person has asked for some cordons of runs, and these belong to no disruption. Their owner is
+// An operator has asked for some cordons of runs, and these belong to no disruption. Their owner is
 // one of these prefixes, and the ID of the run.
 const (
 	drainPrefix  = "drain/"
 	unlockPrefix = "unlock/"
 )
 
-// RunOfRequest returns the run that has made a cordon for a person, or "" for another owner.
+// RunOfRequest returns the run that has made a cordon for an operator, or "" for another owner.
 func RunOfRequest(owner string) string {
 	for _, prefix := range []string{drainPrefix, unlockPrefix} {
 		if run, ok := strings.CutPrefix(owner, prefix); ok {
@@ -236,7 +236,7 @@ func (s Service) ReturnStep(before step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.Uncordon, Effect: lifecycle.Idempotent, Timeout: 2 * step.SettleTimeout,
 		Summary:      "put " + s.name() + " back into service",
-		Help:         "Check Kubernetes, then continue the job. A cordon that a person has asked for is kept.",
+		Help:         "Check Kubernetes, then continue the job. A cordon that an operator has asked for is kept.",
 		Precondition: before,
 		Do: func(ctx context.Context) error {
 			isMissing := s.Node.Machine.Node.Role != lifecycle.Storage
@@ -252,8 +252,8 @@ func (s Service) ReturnStep(before step.Check) lifecycle.Step {
 	}
 }
 
-// returnVerified undoes only our own cordon (I8). A cordon that stays is an error, unless a person
-// has asked for it.
+// returnVerified undoes only our own cordon (I8). A cordon that stays is an error, unless an
+// operator has asked for it.
 func (s Service) returnVerified(ctx context.Context, now kube.Node) error {
 	owner := kube.CordonedBy(now)
 	isOurs := owner != "" && (owner == s.Node.CordonedByRun || s.OwnsCordon(ctx, owner))
@@ -265,7 +265,7 @@ func (s Service) returnVerified(ctx context.Context, now kube.Node) error {
 		return err
 	}
 	if !isOurs && now.Unschedulable {
-		lifecycle.SetStepWarning(ctx, s.name()+" stays cordoned, as a person has asked")
+		lifecycle.SetStepWarning(ctx, s.name()+" stays cordoned, as an operator has asked")
 		return nil
 	}
 	return s.uncordon(ctx, owner)
@@ -296,9 +296,9 @@ func (s Service) Undo(ctx context.Context) error {
 	})
 }
 
-// HandOverToPerson replaces the taint and the cordon of a disruption by a cordon like that of a
+// HandOverToOperator replaces the taint and the cordon of a disruption by a cordon like that of a
 // drain.
-func (s Service) HandOverToPerson(ctx context.Context) error {
+func (s Service) HandOverToOperator(ctx context.Context) error {
 	return s.change(ctx, step.SettleTimeout, func(ctx context.Context, now kube.Node) error {
 		if !IsLeftByRun(now) {
 			return nil

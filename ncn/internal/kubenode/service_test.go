@@ -38,7 +38,7 @@ func TestVerifiedNodeLosesOnlyTheCordonOfItsDisruption(t *testing.T) {
 		{"a cordon of another run", all(cordonedBy("other"), takesOver("ended")), refused, "cordoned tainted"},
 		{"a cordon of a drain", cordonedBy("drain/1"), passes, "cordoned warned"},
 		{"a cordon of a forced unlock", cordonedBy("unlock/1"), passes, "cordoned warned"},
-		{"a cordon of a person", cordonedByHand, passes, "cordoned warned"},
+		{"a cordon of an operator", cordonedByHand, passes, "cordoned warned"},
 		{"the taint stays", all(ownCordon, fault(fakes.KubePatchNode, 0)), stub.Fault, "cordoned tainted"},
 		{"the uncordon fails", all(ownCordon, fault(fakes.KubePatchNode, 1)), stub.Fault, "cordoned"},
 		{"no Node", missing, lifecycle.NotFound, "missing"},
@@ -76,16 +76,16 @@ func TestUnchangedNodeLosesOnlyTheCordonOfItsDisruption(t *testing.T) {
 		{"no cordon", nil, passes, ""},
 		{"an inherited cordon", cordonedBy("earlier"), passes, ""},
 		{"a cordon that only a verification ends", all(cordonedBy("ended"), takesOver("ended")), passes, "cordoned warned"},
-		{"a cordon of a person", cordonedByHand, passes, "cordoned warned"},
+		{"a cordon of an operator", cordonedByHand, passes, "cordoned warned"},
 		{"the uncordon fails", all(ownCordon, fault(fakes.KubePatchNode, 1)), stub.Fault, "cordoned"},
 	})
 }
 
-func TestForcedReleaseLeavesTheCordonToAPerson(t *testing.T) {
+func TestForcedReleaseLeavesTheCordonToAnOperator(t *testing.T) {
 	releaseTo := func(owner string) func(*world) lifecycle.Step {
 		return func(w *world) lifecycle.Step {
 			return lifecycle.Step{Do: func(ctx context.Context) error {
-				err := w.newService().HandOverToPerson(ctx)
+				err := w.newService().HandOverToOperator(ctx)
 				n, _ := w.cluster.Kubernetes().Node(node)
 				require.Equal(w.t, owner, kube.CordonedBy(n))
 				return err
@@ -99,7 +99,7 @@ func TestForcedReleaseLeavesTheCordonToAPerson(t *testing.T) {
 	runRows(t, releaseTo("drain/1"), unverified, []row{{"a drain", cordonedBy("drain/1"), passes, "cordoned warned"}})
 	runRows(t, releaseTo(""), nil, []row{
 		{"in service", nil, passes, ""},
-		{"a cordon of a person", all(unverified, cordonedByHand), passes, "cordoned warned"},
+		{"a cordon of an operator", all(unverified, cordonedByHand), passes, "cordoned warned"},
 		{"the cordon fails", all(unverified, fault(fakes.KubePatchNode, 0)), stub.Fault, "tainted"},
 	})
 }

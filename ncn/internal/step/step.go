@@ -134,8 +134,8 @@ func MayHaveTakenDown(ctx context.Context) bool {
 	return MayHaveActed(ctx, stepid.PowerOff) || MayHaveActed(ctx, stepid.Reboot)
 }
 
-// MayHaveBooted reports whether this run has begun the node's next boot, or waits for a person to
-// do so.
+// MayHaveBooted reports whether this run has begun the node's next boot, or waits for an operator
+// to do so.
 func MayHaveBooted(ctx context.Context) bool {
 	return MayHaveActed(ctx, stepid.PowerOn) || MayHaveActed(ctx, stepid.Reboot) || MayHaveActed(ctx, stepid.BootScript)
 }

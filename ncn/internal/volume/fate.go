@@ -122,7 +122,7 @@ func (v Volume) describeLossOfDevice(f Fate) (loss, remedy string) {
 	case len(held.Disks) == 0 || len(f.Erased) == 0:
 		loss = "may lose its data on " + place + ", which is not known to be on a kept disk"
 		remedy = "check which disk has the data"
-		// Otherwise a person who finds the data on a kept disk would take the volume for safe.
+		// Otherwise an operator who finds the data on a kept disk would take the volume for safe.
 		if deletion, advice := v.describeLossByFinalizer(); deletion != "" {
 			return loss + ", and " + deletion, remedy + "; " + advice
 		}

@@ -147,7 +147,7 @@ func TestRenamedActionCanBeWaived(t *testing.T) {
 func TestChangedStepsOfAnAction(t *testing.T) {
 	for _, tt := range []struct {
 		before, after, interrupted string
-		needsPerson                bool
+		needsAttention             bool
 		ran                        string
 	}{
 		{"a b", "b", "drain", false, "b"},
@@ -166,10 +166,10 @@ func TestChangedStepsOfAnAction(t *testing.T) {
 
 				err := jobs.Execute(s.Context(), "j")
 
-				require.Equal(s, tt.needsPerson, err != nil, err)
+				require.Equal(s, tt.needsAttention, err != nil, err)
 				require.False(s, lifecycle.KindOf(err).Temporary())
 				require.Equal(s, strings.Fields(tt.ran), s.ran)
-				if tt.needsPerson {
+				if tt.needsAttention {
 					require.NoError(s, jobs.Continue(s.Context(), "j"))
 				}
 				s.finish(jobs)

@@ -162,7 +162,7 @@ func TestWhatEndsAJobOfSeveralNodes(t *testing.T) {
 				}
 				s.Drain = addStuckPods(w, "worker1")
 			},
-			failed, "needs-human waiting waiting waiting waiting",
+			failed, "needs-attention waiting waiting waiting waiting",
 		},
 		"a drain after an action that breaks the node": {
 			func(w *rig.DisruptionWorld, s *ncn.Spec) {

@@ -74,7 +74,7 @@ func TestDrainedNodeCountsUntilItsCordonIsGone(t *testing.T) {
 		"kubectl":  func(w *rig.DisruptionWorld) { w.Kubernetes().Uncordon("worker1") },
 		"deleted":  func(w *rig.DisruptionWorld) { w.Machine("worker1").Crash(); w.Kubernetes().RemoveNode("worker1") },
 		"rebuild":  func(w *rig.DisruptionWorld) { w.RunAll("worker1", ncn.OpRebuild) },
-		"cordoned again by a person": func(w *rig.DisruptionWorld) {
+		"cordoned again by an operator": func(w *rig.DisruptionWorld) {
 			uncordon(w)
 			w.Kubernetes().Cordon("worker1", "operator")
 		},

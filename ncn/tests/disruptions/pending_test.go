@@ -22,10 +22,10 @@ func TestUnfinishedActionIsPendingByEveryNode(t *testing.T) {
 		node   string
 		before func(*rig.DisruptionWorld)
 	}{
-		"own cordon":         {rig.Worker, func(*rig.DisruptionWorld) {}},
-		"storage node":       {rig.StorageNode, func(*rig.DisruptionWorld) {}},
-		"cordon of a person": {rig.Worker, func(w *rig.DisruptionWorld) { w.Kubernetes().Cordon(rig.Worker, "operator") }},
-		"cordon of a drain":  {rig.Worker, func(w *rig.DisruptionWorld) { w.RunAll(rig.Worker, ncn.OpDrain) }},
+		"own cordon":            {rig.Worker, func(*rig.DisruptionWorld) {}},
+		"storage node":          {rig.StorageNode, func(*rig.DisruptionWorld) {}},
+		"cordon of an operator": {rig.Worker, func(w *rig.DisruptionWorld) { w.Kubernetes().Cordon(rig.Worker, "operator") }},
+		"cordon of a drain":     {rig.Worker, func(w *rig.DisruptionWorld) { w.RunAll(rig.Worker, ncn.OpDrain) }},
 	} {
 		rig.PlayDisruptions(t, name, rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
 			tt.before(w)

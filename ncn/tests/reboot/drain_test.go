@@ -355,7 +355,8 @@ func TestRebuildWithAPodThatToleratesTheCordon(t *testing.T) {
 	})
 }
 
-// A pod that runs on the node between its drain and its wipe is named: a person may be debugging.
+// A pod that runs on the node between its drain and its wipe is named: an operator may be
+// debugging.
 func TestWipeNamesPodsScheduledAfterDrain(t *testing.T) {
 	rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		host := rig.WithObserver(w.Site().Host("ncn-w001"), func(e lifecycle.Event) {

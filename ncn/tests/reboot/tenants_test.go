@@ -153,7 +153,7 @@ func TestTimerGoesOnOnlyIfTheWorkloadFailsWithoutTheUpdate(t *testing.T) {
 	}
 }
 
-func TestUnscheduledPodKeepsTheTimerBlockedUntilAPersonDecides(t *testing.T) {
+func TestUnscheduledPodKeepsTheTimerBlockedUntilAnOperatorDecides(t *testing.T) {
 	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
 		c.k.AddWorkload(memkube.Workload{
 			Kind: "StatefulSet", Namespace: "tenant", Name: "gpu", Replicas: 1, On: threeWorkers[:1], Pinned: true,

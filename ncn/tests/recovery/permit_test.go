@@ -287,7 +287,7 @@ func TestRebootOfAnArmedNodeNeedsThePermitOfAWipe(t *testing.T) {
 	}
 }
 
-// The node is still armed from its wipe, but a person has booted it since.
+// The node is still armed from its wipe, but an operator has booted it since.
 func TestPermitOfAWipeEndsWithTheNextBoot(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
 		p.MustRunVerbs(ncn.Drain, ncn.Wipe)
