@@ -42,7 +42,7 @@ func TestDocsSendNoOperatorToGoDoc(t *testing.T) {
 func TestDocsDefineTheProjectsWords(t *testing.T) {
 	glossary, err := os.ReadFile("../docs/glossary.md")
 	require.NoError(t, err)
-	private := regexp.MustCompile(`\b(armed|consent|debt|driver|forecast|gate|owes|soak|unverified|waive)s?\b`)
+	private := regexp.MustCompile(`\b(armed|consent|debt|driver|forecast|gate|owes|soak|unproven|waive)s?\b`)
 	for _, p := range readOperatorGuides(t) {
 		words := private.FindAllStringSubmatch(p.text, -1)
 		for _, word := range words {

@@ -102,14 +102,14 @@ func ExampleSite_MaintenanceLocks() {
 
 	locks, _ := site.MaintenanceLocks(ctx)
 	for _, e := range locks {
-		fmt.Println(e.Node, e.State, "owes", e.Actions)
+		fmt.Println(e.Node, e.State, "pending", e.Actions)
 	}
 	_, isHeldBack := errors.AsType[*ncn.DisruptionLimitError](ncn.Reboot(ctx, site.Host("ncn-w002")))
 	fmt.Println("held back:", isHeldBack)
 
 	fmt.Println("unlock:", ncn.Unlock(ctx, site.Host("ncn-w001"), ncn.Force("flashed by hand")))
 	// Output:
-	// ncn-w001 failed owes [flash]
+	// ncn-w001 failed pending [flash]
 	// held back: true
 	// unlock: <nil>
 }

@@ -76,7 +76,7 @@ type MaintenanceLock struct {
 	// Heartbeat is the owner's last sign of life, by its own clock. An owner sends one every 30 s.
 	Heartbeat time.Time `json:"heartbeat,omitzero"`
 
-	// The names of the actions and checks that the node owes.
+	// The names of the actions and checks that are pending for the node.
 	Actions []string `json:"actions,omitempty"`
 	Checks  []string `json:"checks,omitempty"`
 }

@@ -183,7 +183,7 @@ func (c TimerCall) listDoneNodes() (nodes []string) {
 // listTroubles identifies each trouble without its text, which has times and the IDs of new jobs.
 func (c TimerCall) listTroubles() (troubles []string) {
 	if blocked, ok := errors.AsType[*ncn.TimerBlockedError](c.Err); ok {
-		return []string{"rest " + blocked.Job + " " + blocked.Node}
+		return []string{"blocked " + blocked.Job + " " + blocked.Node}
 	}
 	if c.hasFailed() {
 		troubles = append(troubles, string(lifecycle.KindOf(c.Err))+" "+identifyCauses(journal.CausesOf(c.Err)))

@@ -107,7 +107,7 @@ type PendingItem struct {
 
 	// MayRun means that the action has begun, and that its outcome is unknown.
 	MayRun bool `json:"mayRun,omitempty"`
-	// Boot is the ID of the boot in which an action has begun that counts only for one boot. Paid
+	// Boot is the ID of the boot in which an action has begun that counts only for one boot. Succeeded
 	// means that the action has succeeded. A check counts only for the run that asks it.
 	Boot      string `json:"boot,omitempty"`
 	Succeeded bool   `json:"succeeded,omitempty"`
