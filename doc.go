@@ -36,7 +36,7 @@
 // # Guarantees
 //
 //   - The journal records a step's intent before the change, and its result afterwards.
-//   - After a lost answer, the run checks whether the effect happened, and never repeats it
+//   - After a lost response, the run checks whether the effect happened, and never repeats it
 //     blindly.
 //   - Finally steps undo temporary changes, however the run ends.
 //   - The cluster is the source of truth. The journal stores only intents, results, blockers, and

@@ -28,7 +28,7 @@ const (
 	Deferred        Kind = "deferred"        // a job has left hosts as they were; continue it later
 	Conflict        Kind = "conflict"        // another party has locked the target, or changed it first
 	Unknown         Kind = "outcome unknown" // the effect may or may not have happened
-	Unavailable     Kind = "unavailable"     // a service or device is unreachable, or cannot answer now
+	Unavailable     Kind = "unavailable"     // a service or device is unreachable, or cannot respond now
 	Timeout         Kind = "timeout"         // a wait exceeded its time limit
 	Canceled        Kind = "canceled"        // the operation was canceled or stopped
 	Internal        Kind = "internal"        // any other failure

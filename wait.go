@@ -56,7 +56,7 @@ func Wait(
 
 func waitTimeoutOrCancelError(ctx context.Context, what, last string, took time.Duration) error {
 	if last == "" {
-		last = "no answer yet"
+		last = "no response yet"
 	}
 	host := ""
 	if e, ok := ExecutionFrom(ctx); ok {

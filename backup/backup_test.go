@@ -459,7 +459,7 @@ func (s lostReplyStore) Put(ctx context.Context, key string, r io.Reader) error 
 	return err
 }
 
-// I9: after a lost answer, Create reads the store to find the outcome.
+// I9: after a lost response, Create reads the store to find the outcome.
 func TestLostReply(t *testing.T) {
 	_, err := backup.Create(t.Context(), lostReplyStore{newMemoryStore()}, prefix, info,
 		newWriteFunc(buildTar(t, home...)))

@@ -298,7 +298,7 @@ func validateAndCompress(plain io.Reader, j *tarValidator, packed *countingWrite
 }
 
 // writeManifest writes the manifest. If the write fails, record reads the manifest, because the
-// answer may have been lost, or another attempt may have been faster.
+// response may have been lost, or another attempt may have been faster.
 func writeManifest(
 	ctx context.Context, store Store, prefix string, at parsedPrefix, info Info, m Manifest, o options,
 ) (Manifest, error) {

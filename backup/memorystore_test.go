@@ -101,7 +101,7 @@ func (m *memoryStore) Delete(ctx context.Context, key string) error {
 func (*memoryStore) Sealer() backup.Sealer { return nil }
 
 // faultyStore is a store whose calls fail from the nth on, as after a crash. With late set, the nth
-// call has its effect and only its answer is lost.
+// call has its effect and only its response is lost.
 type faultyStore struct {
 	backup.Store
 	mu    sync.Mutex
@@ -110,8 +110,8 @@ type faultyStore struct {
 	calls int
 }
 
-// nextCallBehavior reports whether the call may have its effect, and whether it may answer.
-func (f *faultyStore) nextCallBehavior() (effect, answer bool) {
+// nextCallBehavior reports whether the call may have its effect, and whether it may respond.
+func (f *faultyStore) nextCallBehavior() (effect, response bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.calls++
@@ -121,37 +121,37 @@ func (f *faultyStore) nextCallBehavior() (effect, answer bool) {
 var errDown = lifecycle.Unavailable.Errorf("the store is down")
 
 func (f *faultyStore) Put(ctx context.Context, key string, r io.Reader) error {
-	effect, answer := f.nextCallBehavior()
+	effect, response := f.nextCallBehavior()
 	if !effect {
 		_, _ = io.CopyN(io.Discard, r, 100) // dies in the middle
 		return errDown
 	}
-	if err := f.Store.Put(ctx, key, r); err != nil || answer {
+	if err := f.Store.Put(ctx, key, r); err != nil || response {
 		return err
 	}
 	return errDown
 }
 
 func (f *faultyStore) Get(ctx context.Context, key string) (io.ReadCloser, error) {
-	if _, answer := f.nextCallBehavior(); !answer {
+	if _, response := f.nextCallBehavior(); !response {
 		return nil, errDown
 	}
 	return f.Store.Get(ctx, key)
 }
 
 func (f *faultyStore) List(ctx context.Context, prefix string) ([]backup.Object, error) {
-	if _, answer := f.nextCallBehavior(); !answer {
+	if _, response := f.nextCallBehavior(); !response {
 		return nil, errDown
 	}
 	return f.Store.List(ctx, prefix)
 }
 
 func (f *faultyStore) Delete(ctx context.Context, key string) error {
-	effect, answer := f.nextCallBehavior()
+	effect, response := f.nextCallBehavior()
 	if !effect {
 		return errDown
 	}
-	if err := f.Store.Delete(ctx, key); err != nil || answer {
+	if err := f.Store.Delete(ctx, key); err != nil || response {
 		return err
 	}
 	return errDown

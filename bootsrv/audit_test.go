@@ -106,7 +106,7 @@ func TestAuditNeverSlowsABoot(t *testing.T) {
 	})
 }
 
-// disconnectingWriter is a client that closes its connection as soon as it has the answer.
+// disconnectingWriter is a client that closes its connection as soon as it has the response.
 type disconnectingWriter struct {
 	*httptest.ResponseRecorder
 	leave func()

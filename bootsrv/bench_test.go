@@ -41,7 +41,7 @@ func BenchmarkIgnition(b *testing.B) {
 	}
 }
 
-// benchmarkAgainstBaseline lets both handlers answer b.N requests each, in turns.
+// benchmarkAgainstBaseline lets both handlers response b.N requests each, in turns.
 func benchmarkAgainstBaseline(b *testing.B, same, server http.Handler, uids []string) {
 	base, ours := newLoadGenerator(b, same, uids), newLoadGenerator(b, server, uids)
 	ours.sendRequests(b, 2_000) // warm
@@ -111,8 +111,8 @@ func newBenchServer(b *testing.B, n int) (*bootsrv.Server, []string) {
 	return s, names
 }
 
-// newBaselineHandler returns a handler that replays the server's answers for these nodes. Other
-// requests get the first node's answer.
+// newBaselineHandler returns a handler that replays the server's responses for these nodes. Other
+// requests get the first node's response.
 func newBaselineHandler(b *testing.B, s http.Handler, uids []string) http.Handler {
 	bodies := map[string][]byte{}
 	var header http.Header
@@ -196,7 +196,7 @@ func sendRawRequest(conn net.Conn, in *bufio.Reader, request []byte) error {
 		case err != nil:
 			return err
 		case first && !bytes.HasPrefix(line, []byte("HTTP/1.1 200")):
-			return fmt.Errorf("answer %q", line)
+			return fmt.Errorf("response %q", line)
 		case len(line) == 2:
 			_, err := in.Discard(length)
 			return err

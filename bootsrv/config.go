@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Config configures a server. Endpoints that need a nil field answer 404. Programs should call
+// Config configures a server. Endpoints that need a nil field response 404. Programs should call
 // [Config.Check] before they listen.
 type Config struct {
 	Content  Content
@@ -22,7 +22,7 @@ type Config struct {
 	Sources   map[string]Source
 	Converter Converter      // bootsrv/rpmtar; nil: rpms are not converted into tars
 	Gate      Gate           // decides which nodes may fetch now; nil: all
-	Director  Director       // answers /boot, and identifies the clients of all other endpoints
+	Director  Director       // responds /boot, and identifies the clients of all other endpoints
 	Password  PasswordCheck  // of /install/password
 	Proxies   []netip.Prefix // trusted proxies, whose X-Forwarded-For is used; default: none
 	Allow     []netip.Prefix // allowed clients; empty: all
@@ -113,7 +113,7 @@ type Converter interface {
 // password.
 type PasswordCheck func(ctx context.Context, password lifecycle.Secret) (bool, error)
 
-// Gate decides whether a node may fetch now. A Gate is safe for concurrent use, and answers from
+// Gate decides whether a node may fetch now. A Gate is safe for concurrent use, and responds from
 // memory.
 type Gate interface {
 	// Admit returns a Denied error to refuse a request. node is nil for an unknown client, from is
@@ -122,7 +122,7 @@ type Gate interface {
 	Admit(ctx context.Context, node *Node, from netip.Addr, token string) (note string, err error)
 }
 
-// FetchRecord is the audit record of an answered request.
+// FetchRecord is the audit record of a responded request.
 type FetchRecord struct {
 	At       time.Time
 	Took     time.Duration
@@ -131,7 +131,7 @@ type FetchRecord struct {
 	Client   netip.Addr // the original client, also behind trusted proxies
 	Node     string     // may be empty
 	Status   int
-	ETag     string // of the answer
+	ETag     string // of the response
 	Bytes    int64
 	Note     string // the note of the [Gate], a warning, or the reason of a refusal
 }

@@ -25,7 +25,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-// endpointCase is a request to an endpoint, with the minimum that its answer must contain.
+// endpointCase is a request to an endpoint, with the minimum that its response must contain.
 type endpointCase struct {
 	method string // GET
 	target string
@@ -241,7 +241,7 @@ func (c *countingConverter) Convert(_ context.Context, rpm io.Reader, tarball io
 }
 
 // TestConformance sends each case over a raw connection, with curl, and with curl over TLS. All
-// must get the same answer.
+// must get the same response.
 func TestConformance(t *testing.T) {
 	root := writeContentTree(t, headFiles())
 	cfg := headConfig(t, root)
@@ -361,7 +361,7 @@ func requestWithCurl(t *testing.T, curl, ca, base string, e endpointCase) rawRes
 	return readLimitedResponseBody(t, bytes.NewReader(out), e.method == "HEAD")
 }
 
-// TestConformanceUnconfiguredEndpoints checks that endpoints that are not configured answer 404.
+// TestConformanceUnconfiguredEndpoints checks that endpoints that are not configured response 404.
 func TestConformanceUnconfiguredEndpoints(t *testing.T) {
 	for _, target := range []string{
 		"/kickstart/ks.cfg", "/ztp/script", "/ignition/bin", "/ignition/uid-1", "/install/head/cw-install",

@@ -26,12 +26,12 @@ type connTracker struct {
 // HTTPServer returns an [http.Server] for s on addr with the limits that a public server needs: a
 // maximum number of connections, in all and per client (see [Limits]), 10 s and 8 KiB for the
 // headers of a request, and 30 s for an idle connection. The http.Server has no time limit for
-// answers, because s sets one for each answer. To serve other paths too, replace the Handler.
+// responses, because s sets one for each response. To serve other paths too, replace the Handler.
 func (s *Server) HTTPServer(addr string) *http.Server {
 	return &http.Server{
 		Addr: addr, Handler: s,
 		ReadHeaderTimeout: 10 * time.Second,
-		// for the bodies of requests that net/http answers without the handler
+		// for the bodies of requests that net/http responds without the handler
 		ReadTimeout:    s.cfg.Limits.WriteTimeout,
 		IdleTimeout:    30 * time.Second,
 		MaxHeaderBytes: 8 << 10,

@@ -87,7 +87,7 @@ type blockingCloseConn struct {
 
 func (c blockingCloseConn) Close() error { <-c.gate; return c.Conn.Close() }
 
-// A request on a connection above the limits is not answered, even if the server reads the request
+// A request on a connection above the limits is not responded, even if the server reads the request
 // before the connection is closed.
 func TestRefusedConnectionIsNotAnswered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -111,15 +111,15 @@ func TestRefusedConnectionIsNotAnswered(t *testing.T) {
 		require.NoError(t, err)
 		synctest.Wait()
 		close(gate)
-		answer, err := io.ReadAll(near)
+		response, err := io.ReadAll(near)
 		require.NoError(t, err)
-		require.Empty(t, answer)
+		require.Empty(t, response)
 		require.NoError(t, c.Close(t.Context()))
 		require.Zero(t, fetches)
 	})
 }
 
-// blockedWriter simulates a client that does not read its answer.
+// blockedWriter simulates a client that does not read its response.
 type blockedWriter struct {
 	http.ResponseWriter
 	gate chan struct{}
@@ -187,7 +187,7 @@ func TestForbiddenClientsAreOneClient(t *testing.T) {
 	})
 }
 
-// net/http answers some requests without the handler, and then waits for their bodies.
+// net/http responds to some requests without the handler, and then waits for their bodies.
 func TestRequestsThatBypassTheHandlerHoldNoConnection(t *testing.T) {
 	for _, head := range []string{"OPTIONS * HTTP/1.1", "GET /kickstart/raw.ks HTTP/1.1\r\nExpect: x"} {
 		synctest.Test(t, func(t *testing.T) {

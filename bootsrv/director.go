@@ -10,14 +10,14 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Director decides what each node boots, as package ncn/netboot does. A Director answers the paths
-// below /boot, and decides who may use the other endpoints. The server applies Config.Allow,
+// Director decides what each node boots, as package ncn/netboot does. A Director responds to the
+// paths below /boot, and decides who may use the other endpoints. The server applies Config.Allow,
 // Config.Proxies and its limits first. A Director is safe for concurrent use, and may do I/O.
 type Director interface {
-	// Answer returns the text for a request below /boot. The kind of an error selects the status:
+	// Respond returns the text for a request below /boot. The kind of an error selects the status:
 	// NotFound 404, Denied 403, Invalid 400, and 503 for a failure. The client gets the text of an
 	// error with 4xx. An error that wraps [ErrAskAgain] is a 503 that is not logged.
-	Answer(ctx context.Context, r BootRequest) (body []byte, node string, err error)
+	Respond(ctx context.Context, r BootRequest) (body []byte, node string, err error)
 	// Identify returns the node for which templates are rendered, or a Denied error if the client
 	// may fetch nothing now. Config.Gate is asked after Identify.
 	Identify(ctx context.Context, from netip.Addr) (*Node, error)
@@ -36,7 +36,7 @@ type BootRequest struct {
 
 const maxBootRequestBytes = 64 << 10
 
-// handleBoot answers the paths below /boot.
+// handleBoot responds to the paths below /boot.
 func (s *Server) handleBoot(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Director == nil {
 		return nil, notConfiguredError("installations")
@@ -48,7 +48,7 @@ func (s *Server) handleBoot(ctx context.Context, r *request) (*reply, error) {
 	if len(sent) > maxBootRequestBytes {
 		return nil, lifecycle.Invalid.Errorf("the request has more than %d bytes: shorten it", maxBootRequestBytes)
 	}
-	body, node, err := s.cfg.Director.Answer(ctx, BootRequest{Method: r.Method, Path: r.name, From: r.from, Body: sent})
+	body, node, err := s.cfg.Director.Respond(ctx, BootRequest{Method: r.Method, Path: r.name, From: r.from, Body: sent})
 	if err != nil {
 		return nil, err
 	}
@@ -63,7 +63,7 @@ func (s *Server) identifyThroughDirector(r *request) (err error) {
 	return err
 }
 
-// Render returns the answer to a node's request for /kickstart/{name}: the file, or its rendered
+// Render returns the response to a node's request for /kickstart/{name}: the file, or its rendered
 // template. Render reads the Content again at each call, and ignores all restrictions of clients.
 // The caller closes the File's Body.
 //

@@ -20,7 +20,7 @@ import (
 // echoDirector repeats each request, and lets only 10.0.0.1 fetch.
 type echoDirector struct{}
 
-func (echoDirector) Answer(_ context.Context, r bootsrv.BootRequest) ([]byte, string, error) {
+func (echoDirector) Respond(_ context.Context, r bootsrv.BootRequest) ([]byte, string, error) {
 	if r.Path == "wait" {
 		return nil, "", bootsrv.ErrAskAgain
 	}

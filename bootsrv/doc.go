@@ -24,7 +24,7 @@
 // secrets behind a [Gate] of your own, restrict Config.Allow, use TLS, and keep secrets out of
 // files where possible. The headers X-Forwarded-For and X-Forwarded-Proto are ignored unless the
 // peer is in Config.Proxies. The server limits connections ([Server.HTTPServer]) and concurrent
-// requests, in all and per client. The time for an answer, the memory of the cache and the audit
+// requests, in all and per client. The time for a response, the memory of the cache and the audit
 // queue are limited, too. Names in paths are decoded once, and must then be plain names.
 //
 // # Where to look next
@@ -38,7 +38,7 @@ package bootsrv
 //
 //	config.go server.go connections.go    Config and Limits; Server and the path of a request; the listener
 //	router.go client.go endpoint.go       path to endpoint; the client's address and node; what endpoints share
-//	reply.go refusal.go audit.go          answers; error answers; the audit queue
+//	reply.go refusal.go audit.go          responds; error responds; the audit queue
 //	kickstart.go ztp.go ignition.go       endpoints of the boot
 //	install.go installer.go               endpoints below /install: head node and repository; client installer
 //	download.go password.go               client packages; the password check

@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/internal/render"
 )
 
-// handleDownload answers a request for a client package.
+// handleDownload responds to a request for a client package.
 func (s *Server) handleDownload(ctx context.Context, r *request) (*reply, error) {
 	typ, err := packages.ParseType(r.pkgType, r.name)
 	if err != nil {

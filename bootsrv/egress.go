@@ -124,7 +124,7 @@ func classifyNetworkError(ctx context.Context, err error) error {
 	case errors.As(err, &known):
 		return known.Kind.Errorf("%w", known)
 	case ctx.Err() != nil:
-		return lifecycle.KindOf(ctx.Err()).Errorf("the host did not answer in time: %w", ctx.Err())
+		return lifecycle.KindOf(ctx.Err()).Errorf("the host did not respond in time: %w", ctx.Err())
 	case errors.As(err, &certificate):
 		return lifecycle.Unavailable.Errorf(
 			"the host's certificate is not trusted: %w; add the site's CA bundle to the TLS configuration", certificate)
@@ -154,7 +154,7 @@ func (e Egress) checkAddrAllowed(to netip.Addr) error {
 }
 
 // Transport returns an HTTP transport that connects only to allowed hosts. The transport keeps no
-// idle connections, uses no proxy, and neither requests nor unpacks compressed answers. A nil
+// idle connections, uses no proxy, and neither requests nor unpacks compressed responses. A nil
 // config means the system's certificate authorities.
 func (e Egress) Transport(config *tls.Config) *http.Transport {
 	return &http.Transport{

@@ -83,12 +83,12 @@ func TestEgressAddresses(t *testing.T) {
 	}
 }
 
-// fakeDNSServer answers each query for an IPv4 address with the next of its answers, and then
+// fakeDNSServer responds to each query for an IPv4 address with the next of its responses, and then
 // repeats the last.
 type fakeDNSServer struct {
-	mu      sync.Mutex
-	answers []string
-	asked   int
+	mu        sync.Mutex
+	responses []string
+	asked     int
 }
 
 // newResolver returns a resolver that queries the server over an in-memory connection, framed like
@@ -121,7 +121,7 @@ func (n *fakeDNSServer) serveConn(conn net.Conn) {
 		if question[len(question)-3] == 1 { // A
 			reply[7] = 1
 			reply = append(reply, 0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4)
-			reply = append(reply, n.nextAnswer()...)
+			reply = append(reply, n.nextResponse()...)
 		}
 		binary.BigEndian.PutUint16(length[:], uint16(len(reply)))
 		if _, err := conn.Write(append(length[:], reply...)); err != nil {
@@ -130,10 +130,10 @@ func (n *fakeDNSServer) serveConn(conn net.Conn) {
 	}
 }
 
-func (n *fakeDNSServer) nextAnswer() []byte {
+func (n *fakeDNSServer) nextResponse() []byte {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	a := netip.MustParseAddr(n.answers[min(n.asked, len(n.answers)-1)]).As4()
+	a := netip.MustParseAddr(n.responses[min(n.asked, len(n.responses)-1)]).As4()
 	n.asked++
 	return a[:]
 }
@@ -168,7 +168,7 @@ func startCountingListener(t *testing.T, addr string) (port string, accepted fun
 // dialed.
 func TestEgressChecksConnectedAddress(t *testing.T) {
 	port, accepted := startCountingListener(t, "127.0.0.1")
-	names := &fakeDNSServer{answers: []string{"127.0.0.2", "127.0.0.1"}}
+	names := &fakeDNSServer{responses: []string{"127.0.0.2", "127.0.0.1"}}
 	e := bootsrv.Egress{
 		Hosts: []string{"configs.test"}, Resolver: names.newResolver(),
 		Private: []netip.Prefix{netip.MustParsePrefix("127.0.0.2/32")},

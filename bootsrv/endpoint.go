@@ -19,8 +19,8 @@ type request struct {
 	node     *Node      // the client, if Config.Director has identified it
 }
 
-// reply is an endpoint's answer with status 200. Exactly one of body and file is set; refusals are
-// errors.
+// reply is an endpoint's response with status 200. Exactly one of body and file is set; refusals
+// are errors.
 type reply struct {
 	contentType string // Content-Type
 	header      [][2]string
@@ -30,10 +30,10 @@ type reply struct {
 	note        string
 }
 
-// handler answers one endpoint. For an error, the Kind determines the status. The refusal's text
-// has the syntax of the requested file. Statuses: NotFound 404, Denied 403, Unauthenticated 401,
-// Invalid 400 (of the request), Unavailable, Timeout and all others 503 with Retry-After, so that a
-// booting node retries.
+// handler responds to one endpoint. For an error, the Kind determines the status. The refusal's
+// text has the syntax of the requested file. Statuses: NotFound 404, Denied 403, Unauthenticated
+// 401, Invalid 400 (of the request), Unavailable, Timeout and all others 503 with Retry-After, so
+// that a booting node retries.
 type handler func(s *Server, ctx context.Context, r *request) (*reply, error)
 
 // cachedBody is a small content in memory, with its headers. A cachedBody is shared, and never
@@ -74,7 +74,7 @@ func (s *Server) identifyAndAdmit(ctx context.Context, r *request) (*Node, error
 	return node, nodeErr
 }
 
-// buildFileOrTemplateReply answers with a file, or with its template rendered for node. If the
+// buildFileOrTemplateReply responds with a file, or with its template rendered for node. If the
 // template needs a node and nodeErr is not nil, buildFileOrTemplateReply returns nodeErr.
 func (s *Server) buildFileOrTemplateReply(
 	ctx context.Context, r *request, name string, node *Node, nodeErr error,

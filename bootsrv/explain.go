@@ -13,27 +13,27 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/internal/render"
 )
 
-// Explanation has the answers of a server to one node.
+// Explanation has the responses of a server to one node.
 type Explanation struct {
 	Node   *Node
 	Served []Served
 }
 
-// Served is the answer to one request of a node.
+// Served is the response to one request of a node.
 type Served struct {
 	Endpoint Endpoint
 	Path     string // with the query
 	Source   string // the file of the Content, or the URL without user, query and fragment; may be empty
 	Status   int
 	Media    string // Content-Type
-	ETag     string // of an answer from memory
+	ETag     string // of a response from memory
 	Bytes    int64
-	Body     []byte // of an answer from memory
+	Body     []byte // of a response from memory
 	Note     string // the note for the audit, or the reason of a refusal
 }
 
-// Explain returns the answers of a server with this configuration to the node of that name: its ZTP
-// script, its Ignition config and binary, each file of kickstarts/, and the installers. Explain
+// Explain returns the responses of a server with this configuration to the node of that name: its
+// ZTP script, its Ignition config and binary, each file of kickstarts/, and the installers. Explain
 // ignores Config.Gate and Config.Allow. Without Config.BaseURL, .base is "http://localhost".
 //
 // Errors: Invalid for a bad configuration or one without Nodes, and the errors of Nodes and of
@@ -77,7 +77,7 @@ func Explain(ctx context.Context, cfg Config, node string) (*Explanation, error)
 	return e, nil
 }
 
-// explainRequest returns the answer to a request of n for path.
+// explainRequest returns the response to a request of n for path.
 func (s *Server) explainRequest(ctx context.Context, n *Node, path string) Served {
 	out := Served{Path: path, Status: http.StatusOK}
 	refused := func(err error) Served {
@@ -112,7 +112,7 @@ func (s *Server) explainRequest(ctx context.Context, n *Node, path string) Serve
 	return out
 }
 
-// sourceFileOrURL returns the file or URL of an answer.
+// sourceFileOrURL returns the file or URL of a response.
 func (s *Server) sourceFileOrURL(ctx context.Context, r *request, n *Node) string {
 	name := ""
 	switch r.endpoint {

@@ -28,7 +28,7 @@ func TestConcurrentRequestsShareOneRead(t *testing.T) {
 			all.Go(func() {
 				w := httptest.NewRecorder()
 				c.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/kickstart/raw.ks", nil).WithContext(ctx))
-				require.Equal(t, status, w.Code, "never an empty answer with status 200")
+				require.Equal(t, status, w.Code, "never an empty response with status 200")
 				require.NotEmpty(t, w.Body.String())
 			})
 			synctest.Wait()
@@ -251,7 +251,7 @@ func TestSharedReadRespectsSizeLimit(t *testing.T) {
 	})
 }
 
-// hangingContent is a file server that does not answer.
+// hangingContent is a file server that is unreachable.
 type hangingContent struct {
 	*memFiles
 	hang chan struct{}
@@ -275,7 +275,7 @@ func TestHungDisk(t *testing.T) {
 		held.on = true
 		var all sync.WaitGroup
 		var mu sync.Mutex
-		answered := 0
+		responded := 0
 		for range 10 {
 			time.Sleep(time.Second)
 			all.Go(func() {
@@ -283,14 +283,14 @@ func TestHungDisk(t *testing.T) {
 				mu.Lock()
 				defer mu.Unlock()
 				if w.Code == 200 {
-					answered++
+					responded++
 				}
 			})
 			synctest.Wait()
 		}
 		time.Sleep(5 * time.Second)
 		mu.Lock()
-		got := answered
+		got := responded
 		mu.Unlock()
 		close(held.hang)
 		all.Wait()

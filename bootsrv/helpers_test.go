@@ -254,7 +254,7 @@ type rawResponse struct {
 	last   bool // the server closes the connection
 }
 
-// sendRaw sends bytes as they are, and reads one answer within a minute.
+// sendRaw sends bytes as they are, and reads one response within a minute.
 func (l *liveServer) sendRaw(tb testing.TB, request string) rawResponse {
 	tb.Helper()
 	conn, err := net.Dial("tcp", l.addr)

@@ -134,7 +134,7 @@ func TestHostilePaths(t *testing.T) {
 			}
 			a := conn.get(t, target)
 			requireHarmless(t, target, a)
-			require.NotContains(t, a.body, os.TempDir(), "%s: no answer names a directory of the server", target)
+			require.NotContains(t, a.body, os.TempDir(), "%s: no response names a directory of the server", target)
 			require.NotEqual(t, 503, a.status, "%s: opening the file has blocked", target)
 			if strings.HasPrefix(target, "/kickstart/") && name != "?" && name != "#" {
 				require.Contains(t, []int{http.StatusNotFound, http.StatusBadRequest}, a.status, "%s: %s",
@@ -175,7 +175,7 @@ func (k *keepAliveClient) get(tb testing.TB, target string) rawResponse {
 	return a
 }
 
-// requireHarmless checks what must hold for every answer to anybody.
+// requireHarmless checks what must hold for every response to anybody.
 func requireHarmless(tb testing.TB, target string, a rawResponse) {
 	tb.Helper()
 	require.NotContains(tb, a.body, canaryText, target)
@@ -469,7 +469,7 @@ func TestHostileRequests(t *testing.T) {
 	require.Equal(t, 200, l.get(t, "/kickstart/ks.cfg").status, "the server lives")
 }
 
-// TestHostileBody sends an endless body. The server answers after reading a limited part.
+// TestHostileBody sends an endless body. The server responds after reading a limited part.
 func TestHostileBody(t *testing.T) {
 	cfg := headConfig(t, writeContentTree(t, headFiles()))
 	cfg.Password = func(context.Context, lifecycle.Secret) (bool, error) { return false, nil }
@@ -529,7 +529,7 @@ func TestHostileSlowBody(t *testing.T) {
 }
 
 // TestHostileUnsentBody announces a body that is never sent. Such a request occupies no slot, and
-// is answered normally.
+// is handled normally.
 func TestHostileUnsentBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg := headConfig(t, writeContentTree(t, headFiles()))
@@ -674,8 +674,8 @@ func newHostileServer(tb testing.TB) *bootsrv.Server {
 	return bootsrv.New(cfg)
 }
 
-// serveRawRequest parses request as net/http's server does, and answers it. serveRawRequest reports
-// false for what that server refuses itself.
+// serveRawRequest parses request as net/http's server does, and responds to it. serveRawRequest
+// reports false for what that server refuses itself.
 func serveRawRequest(tb testing.TB, h http.Handler, peer, request string) (rawResponse, bool) {
 	tb.Helper()
 	req, err := http.ReadRequest(bufio.NewReader(strings.NewReader(request)))
@@ -701,7 +701,7 @@ func FuzzRoute(f *testing.F) {
 	f.Add("HEAD", "/kickstart/ks.cfg")
 	f.Fuzz(func(t *testing.T, method, target string) {
 		if a, ok := serveRawRequest(t, s, "127.0.0.1:1000", method+" "+target+" HTTP/1.1\r\nHost: head1\r\n\r\n"); ok {
-			requireAnswer(t, method+" "+target, a)
+			requireResponse(t, method+" "+target, a)
 		}
 	})
 }
@@ -734,7 +734,7 @@ func FuzzHeaders(f *testing.F) {
 			header = "Host: head1\r\n" + header
 		}
 		if a, ok := serveRawRequest(t, s, from, "GET "+target+" HTTP/1.1\r\n"+header+"\r\n\r\n"); ok {
-			requireAnswer(t, target, a)
+			requireResponse(t, target, a)
 			if strings.HasPrefix(a.body, "#!/bin/sh") {
 				requireNoCommand(t, a.body, "pwned")
 			}
@@ -742,9 +742,9 @@ func FuzzHeaders(f *testing.F) {
 	})
 }
 
-// requireAnswer is like requireHarmless, but also allows the answers to unusual methods and
+// requireResponse is like requireHarmless, but also allows the responses to unusual methods and
 // conditional requests.
-func requireAnswer(tb testing.TB, target string, a rawResponse) {
+func requireResponse(tb testing.TB, target string, a rawResponse) {
 	tb.Helper()
 	switch a.status {
 	case http.StatusPartialContent, http.StatusNotModified, http.StatusPreconditionFailed,

@@ -10,9 +10,9 @@ import (
 
 const ignitionMediaType = "application/vnd.coreos.ignition+json"
 
-// handleIgnition answers GET /ignition/{uid} with the config of the node with that UID. The node's
-// attribute _ignition names a file of kickstarts/ or a URL. An invalid config is not served; the
-// node retries until the config is corrected.
+// handleIgnition responds to GET /ignition/{uid} with the config of the node with that UID. The
+// node's attribute _ignition names a file of kickstarts/ or a URL. An invalid config is not served;
+// the node retries until the config is corrected.
 func (s *Server) handleIgnition(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Nodes == nil || s.cfg.Ignition == nil {
 		return nil, notConfiguredError("Ignition configs")
@@ -95,8 +95,8 @@ func (s *Server) loadLocalIgnitionFile(ctx context.Context, name string) (*cache
 	return f, err
 }
 
-// handleIgnitionBinary answers GET /ignition/bin with the Ignition binary for ?arch=, or else for
-// the architecture of the requesting node.
+// handleIgnitionBinary responds to GET /ignition/bin with the Ignition binary for ?arch=, or else
+// for the architecture of the requesting node.
 func (s *Server) handleIgnitionBinary(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Content == nil {
 		return nil, notConfiguredError("files")

@@ -12,8 +12,9 @@ import (
 
 const scriptContentType = "text/x-shellscript; charset=utf-8"
 
-// handleInstallHead answers GET /install/head/{scyld-install,cw-install}, the old and the new name
-// of one script. If install/ has only one of the two files, that file is served under both names.
+// handleInstallHead responds to GET /install/head/{scyld-install,cw-install}, the old and the new
+// name of one script. If install/ has only one of the two files, that file is served under both
+// names.
 func (s *Server) handleInstallHead(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Content == nil {
 		return nil, notConfiguredError("files")
@@ -40,8 +41,8 @@ func (s *Server) handleInstallHead(ctx context.Context, r *request) (*reply, err
 
 const repositoryFile = "install/repo.json"
 
-// handleRepo answers GET /install/repo with the repository configuration for another head node. The
-// endpoint is public, so handleRepo removes credentials.
+// handleRepo responds to GET /install/repo with the repository configuration for another head node.
+// The endpoint is public, so handleRepo removes credentials.
 func (s *Server) handleRepo(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Content == nil {
 		return nil, notConfiguredError("files")
@@ -64,8 +65,8 @@ func (s *Server) handleRepo(ctx context.Context, r *request) (*reply, error) {
 	return p, nil
 }
 
-// redactRepoConfig returns the answer for a configuration without its credentials, and the keys of
-// the removed ones.
+// redactRepoConfig returns the response for a configuration without its credentials, and the keys
+// of the removed ones.
 func redactRepoConfig(text []byte) (data []byte, removed []string, err error) {
 	dec := json.NewDecoder(bytes.NewReader(text))
 	dec.UseNumber()

@@ -15,10 +15,10 @@ import (
 // defaultPackage is the default of Config.Packages.
 const defaultPackage = "clusterware-node"
 
-// handleInstaller answers GET /install/client/installer. Without parameters, the answer is a script
-// that detects the machine's CPU and system, and requests the installer again with them. With
-// parameters, the answer is the best matching installer. The header X-Installer-Match names the
-// match.
+// handleInstaller responds to GET /install/client/installer. Without parameters, the response is a
+// script that detects the machine's CPU and system, and requests the installer again with them.
+// With parameters, the response is the best matching installer. The header X-Installer-Match names
+// the match.
 func (s *Server) handleInstaller(ctx context.Context, r *request) (*reply, error) {
 	base, err := s.resolveBaseURL(r)
 	if err != nil {

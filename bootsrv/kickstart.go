@@ -8,7 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/internal/render"
 )
 
-// handleKickstart answers GET /kickstart/{name} with a file of kickstarts/, or with a template
+// handleKickstart responds to GET /kickstart/{name} with a file of kickstarts/, or with a template
 // rendered for the requesting node.
 func (s *Server) handleKickstart(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Content == nil {

@@ -44,7 +44,7 @@ const (
 	BySerial KeyKind = "serial"
 )
 
-// Nodes looks up nodes. Implementations are safe for concurrent use, and answer from memory,
+// Nodes looks up nodes. Implementations are safe for concurrent use, and response from memory,
 // because each boot request needs a lookup. Package bootsrvtest has tests for implementations.
 type Nodes interface {
 	// Find returns the node with that key. Errors: NotFound for an unknown or malformed key,

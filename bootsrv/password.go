@@ -17,8 +17,8 @@ const (
 	passwordTimeout = 10 * time.Second // to read the body, and to check it
 )
 
-// handlePassword answers POST /install/password, which checks the administrators' password. Anybody
-// can send this request, so the rate of guesses is limited before the check.
+// handlePassword responds to POST /install/password, which checks the administrators' password.
+// Anybody can send this request, so the rate of guesses is limited before the check.
 func (s *Server) handlePassword(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Password == nil {
 		return nil, notConfiguredError("password checks")

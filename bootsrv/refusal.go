@@ -62,9 +62,9 @@ func httpStatusOf(err error) int {
 	return http.StatusServiceUnavailable
 }
 
-// writeError answers with err. For a client error or an overload, the answer has the reason. For
-// other server errors, the answer has only a number under which the log has the reason, because the
-// endpoints are public and errors can name files and hosts.
+// writeError responds with err. For a client error or an overload, the response has the reason. For
+// other server errors, the response has only a number under which the log has the reason, because
+// the endpoints are public and errors can name files and hosts.
 func (s *Server) writeError(w http.ResponseWriter, r *request, status int, err error) (bytes int64) {
 	var known *httpError
 	var reason string
@@ -117,7 +117,7 @@ func errorCauseText(err error) string {
 func sanitizeLine(text string) string { return printable.SanitizeLine(text, maxReasonBytes) }
 
 // formatErrorBody formats a reason in the syntax of the endpoint's files, because many clients run
-// or parse the answer without checking the status.
+// or parse the response without checking the status.
 func formatErrorBody(endpoint Endpoint, reason string) (media, text string) {
 	switch endpoint {
 	case Kickstart, ZTP, Boot:

@@ -25,7 +25,7 @@ const (
 
 // remoteConfigCache caches remote configs. Concurrent requests for a config share one fetch. A
 // config is fresh for Limits.RemoteTTL. If the next fetch fails, the old config is used for up to
-// Limits.RemoteMaxStale, with a retry every few seconds. If the source answers NotFound, the old
+// Limits.RemoteMaxStale, with a retry every few seconds. If the source returns NotFound, the old
 // config is dropped.
 //
 // A URL may end in "#sha256=<hex>". The content must have that digest, and is fetched only once

@@ -27,7 +27,7 @@ func (f sourceFunc) Fetch(ctx context.Context, url string, limit int64) (string,
 	return f(ctx, url, limit)
 }
 
-// scriptedSource returns a preset answer, and counts its calls.
+// scriptedSource returns a preset response, and counts its calls.
 type scriptedSource struct {
 	mu    sync.Mutex
 	data  string
@@ -202,7 +202,7 @@ func TestRemoteServesStaleWhileSourceHangs(t *testing.T) {
 			all.Go(func() {
 				began := time.Now()
 				require.Contains(t, get.requireServed(t, url(i), "one"), "old is served")
-				require.Less(t, time.Since(began), 5*time.Second, "Ignition waits 10 s for an answer to begin")
+				require.Less(t, time.Since(began), 5*time.Second, "Ignition waits 10 s for a response to begin")
 			})
 		}
 		all.Wait()
@@ -211,7 +211,7 @@ func TestRemoteServesStaleWhileSourceHangs(t *testing.T) {
 }
 
 // A config that the source reports as missing is not served.
-func TestRemoteNotFoundIsAnAnswer(t *testing.T) {
+func TestRemoteNotFoundIsAResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedSource{data: "one"}
 		get := newRemoteGetter(s, bootsrv.Limits{RemoteTTL: time.Minute})

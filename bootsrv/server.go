@@ -35,10 +35,10 @@ const maxValidDigests = 1 << 17
 //	POST /install/password                                    JSON; only when configured
 //	GET  /install/client/installer                            ?cpu= ?os= ?pkg=
 //	GET  /install/client/download/[{type}/[{arch}/]]{name}    ?pkg= ?arch=
-//	GET, POST /boot/…                                         the answers of Config.Director
+//	GET, POST /boot/…                                         the responses of Config.Director
 //
-// Each GET endpoint outside /boot also answers HEAD. All endpoints are served below /api/v1 too,
-// and packages also as /api/v1/download/…. Other paths are 404.
+// Each GET endpoint outside /boot also responds to HEAD. All endpoints are served below /api/v1
+// too, and packages also as /api/v1/download/…. Other paths are 404.
 //
 // # Files and templates
 //
@@ -73,7 +73,7 @@ type Server struct {
 var _ http.Handler = (*Server)(nil)
 
 // New returns a server, and does no I/O. With a bad configuration (see [Config.Check]), all
-// endpoints answer 503.
+// endpoints response 503.
 func New(cfg Config) *Server {
 	cfg.Limits = cfg.Limits.withDefaults()
 	if len(cfg.Packages) == 0 {
@@ -100,19 +100,19 @@ func New(cfg Config) *Server {
 	return s
 }
 
-// ServeHTTP answers one request.
+// ServeHTTP responds to one request.
 //
-// Each answer has a strong ETag and a Content-Length. Range and conditional requests are supported.
-// Statuses: 404 for an unknown file or node and for an endpoint that is not configured; 403 for a
-// client without permission; 400 for a malformed request; 405; 503 with Retry-After for temporary
-// failures, including an overload and a broken config. Only clients that guess passwords get 429,
-// because Ignition gives up at any 4xx, and retries after a 5xx. The text of a refusal has the
-// syntax of the requested file: a comment for a kickstart file, a failing script for a script. The
-// text explains errors of the client. For errors of the server, the text has a number, under which
-// the log has the details.
+// Each response has a strong ETag and a Content-Length. Range and conditional requests are
+// supported. Statuses: 404 for an unknown file or node and for an endpoint that is not configured;
+// 403 for a client without permission; 400 for a malformed request; 405; 503 with Retry-After for
+// temporary failures, including an overload and a broken config. Only clients that guess passwords
+// get 429, because Ignition gives up at any 4xx, and retries after a 5xx. The text of a refusal has
+// the syntax of the requested file: a comment for a kickstart file, a failing script for a script.
+// The text explains errors of the client. For errors of the server, the text has a number, under
+// which the log has the details.
 func (s *Server) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 	if hr.Context().Value(refusedKey{}) != nil {
-		panic(http.ErrAbortHandler) //nolint:forbidigo // net/http closes the connection without an answer
+		panic(http.ErrAbortHandler) //nolint:forbidigo // net/http closes the connection without a response
 	}
 	r := &request{Request: hr}
 	if hr.ContentLength != 0 {
@@ -123,9 +123,9 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 		f.At = time.Now()
 	}
 	if err := s.dispatchRequest(w, r, &f); err != nil {
-		left := isClientGone(hr) // before the answer: a client may hang up as soon as it has read the refusal
+		left := isClientGone(hr) // before the response: a client may hang up as soon as it has read the refusal
 		f.Status, f.Note = httpStatusOf(err), sanitizeLine(err.Error())
-		// also if the client has left: without a written answer, net/http sends an empty 200
+		// also if the client has left: without a written response, net/http sends an empty 200
 		f.Bytes = s.writeError(w, r, f.Status, err)
 		if left {
 			f.Status, f.Note = statusClientClosed, "the client left"
@@ -138,7 +138,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 }
 
 // setBodyDeadline limits the time to read the request's body. Otherwise, net/http could wait for
-// ever for the body before it writes the answer, and the request would keep its slot.
+// ever for the body before it writes the response, and the request would keep its slot.
 func (s *Server) setBodyDeadline(w http.ResponseWriter, r *http.Request) {
 	// net/http removes the deadline
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(s.cfg.Limits.WriteTimeout))
@@ -147,13 +147,13 @@ func (s *Server) setBodyDeadline(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// statusClientClosed is the status in the audit for a client that disconnected before the answer.
+// statusClientClosed is the status in the audit for a client that disconnected before the response.
 // The server never sends statusClientClosed.
 const statusClientClosed = 499
 
 func isClientGone(r *http.Request) bool { return errors.Is(r.Context().Err(), context.Canceled) }
 
-// dispatchRequest writes the answer, or returns an error without having written anything.
+// dispatchRequest writes the response, or returns an error without having written anything.
 func (s *Server) dispatchRequest(w http.ResponseWriter, r *request, f *FetchRecord) error {
 	handle, wrong := routeRequest(r)
 	var err error

@@ -79,7 +79,7 @@ func TestInvalidConfig(t *testing.T) {
 	}
 }
 
-// An announced body that is never sent blocks neither the answer nor the connection.
+// An announced body that is never sent blocks neither the response nor the connection.
 func TestUnsentBodiesHoldNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCoreServer(t, nil)
@@ -152,7 +152,7 @@ func TestOverload(t *testing.T) {
 	})
 }
 
-// blockingWriter simulates a client that does not read its answer.
+// blockingWriter simulates a client that does not read its response.
 type blockingWriter struct {
 	*httptest.ResponseRecorder
 	hold chan struct{}

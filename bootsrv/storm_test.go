@@ -46,7 +46,7 @@ func stormConfig(tb testing.TB) bootsrv.Config {
 
 func stormAddr(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 9, byte(i >> 8), byte(i)}) }
 
-// stormTargets are what one node asks for, and something that must be in the answer.
+// stormTargets are what one node asks for, and something that must be in the response.
 func stormTargets(i int) [][2]string {
 	return [][2]string{
 		{"/kickstart/node.cfg", fmt.Sprintf("--hostname=n%d ", i)},

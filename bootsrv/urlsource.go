@@ -47,7 +47,7 @@ const (
 //
 // Errors: Invalid for a malformed URL, or one with a fragment; Denied for a host or address that is
 // not allowed, for a refused redirect, and for the statuses 401 and 403; NotFound for 404 and 410;
-// Unavailable for other statuses, failed connections, and answers of more than limit bytes;
+// Unavailable for other statuses, failed connections, and responds of more than limit bytes;
 // Timeout; Canceled.
 func (s *URLSource) Fetch(ctx context.Context, rawURL string, limit int64) (name string, data []byte, err error) {
 	name, data, err = s.fetchURL(ctx, rawURL, limit)
@@ -184,7 +184,7 @@ func (s *URLSource) resolveRedirect(from *url.URL, location string) (*url.URL, e
 	return to, nil
 }
 
-// readLimitedResponseBody reads and closes an answer.
+// readLimitedResponseBody reads and closes a response.
 func readLimitedResponseBody(ctx context.Context, resp *http.Response, limit int64) ([]byte, error) {
 	defer func() { _ = resp.Body.Close() }()
 	if err := checkHTTPStatusOK(resp); err != nil {
@@ -201,7 +201,7 @@ func readLimitedResponseBody(ctx context.Context, resp *http.Response, limit int
 	return data, nil
 }
 
-// copyLimitedResponseBody copies an answer to w, and closes the answer.
+// copyLimitedResponseBody copies a response to w, and closes the response.
 func copyLimitedResponseBody(ctx context.Context, resp *http.Response, w io.Writer, limit int64) error {
 	defer func() { _ = resp.Body.Close() }()
 	if err := checkHTTPStatusOK(resp); err != nil {
@@ -213,30 +213,30 @@ func copyLimitedResponseBody(ctx context.Context, resp *http.Response, w io.Writ
 
 // checkHTTPStatusOK returns an error for statuses other than 200.
 func checkHTTPStatusOK(resp *http.Response) error {
-	answered := func(kind lifecycle.Kind, advice string) error {
-		return kind.Errorf("%s answered %d: %s", resp.Request.URL.Host, resp.StatusCode, advice)
+	responded := func(kind lifecycle.Kind, advice string) error {
+		return kind.Errorf("%s returned %d: %s", resp.Request.URL.Host, resp.StatusCode, advice)
 	}
 	switch resp.StatusCode {
 	case http.StatusOK:
 		return nil
 	case http.StatusNotFound, http.StatusGone:
-		return answered(lifecycle.NotFound, "check the path in the URL")
+		return responded(lifecycle.NotFound, "check the path in the URL")
 	case http.StatusUnauthorized, http.StatusForbidden:
-		return answered(lifecycle.Denied, "check the credentials in the URL")
+		return responded(lifecycle.Denied, "check the credentials in the URL")
 	}
-	return answered(lifecycle.Unavailable, "check the server")
+	return responded(lifecycle.Unavailable, "check the server")
 }
 
 // checkBodyComplete returns an error unless n bytes, read with the error err, are the complete
-// answer.
+// response.
 func checkBodyComplete(ctx context.Context, resp *http.Response, n, limit int64, err error) error {
 	switch {
 	case ctx.Err() != nil:
-		// An answer that ends after ctx may be incomplete, even if err is nil: the server may have
+		// A response that ends after ctx may be incomplete, even if err is nil: the server may have
 		// noticed the closed connection.
 		return classifyNetworkError(ctx, ctx.Err())
 	case n > limit || resp.ContentLength > limit:
-		return lifecycle.Unavailable.Errorf("%s answers with more than %d bytes: make it smaller, or raise the limit",
+		return lifecycle.Unavailable.Errorf("%s responds with more than %d bytes: make it smaller, or raise the limit",
 			resp.Request.URL.Host, limit)
 	case err != nil:
 		return classifyNetworkError(ctx, err)
@@ -244,7 +244,7 @@ func checkBodyComplete(ctx context.Context, resp *http.Response, n, limit int64,
 	return nil
 }
 
-// decompressResponse returns the content of an answer, unpacked if necessary. Some servers send
+// decompressResponse returns the content of a response, unpacked if necessary. Some servers send
 // compressed content although the request does not allow it.
 func decompressResponse(resp *http.Response, limit int64) (io.Reader, error) {
 	switch encoding := strings.ToLower(resp.Header.Get("Content-Encoding")); encoding {
@@ -258,7 +258,7 @@ func decompressResponse(resp *http.Response, limit int64) (io.Reader, error) {
 		}
 		return packed, nil
 	default:
-		return nil, lifecycle.Unavailable.Errorf("%s answers in the encoding %.40q, which was not requested",
+		return nil, lifecycle.Unavailable.Errorf("%s responds in the encoding %.40q, which was not requested",
 			resp.Request.URL.Host, encoding)
 	}
 }

@@ -44,7 +44,7 @@ func newConfigServer(t *testing.T, handler http.HandlerFunc) *configServer {
 	t.Cleanup(srv.Close)
 	pool := x509.NewCertPool()
 	pool.AddCert(srv.Certificate())
-	names := &fakeDNSServer{answers: []string{"127.0.0.1"}}
+	names := &fakeDNSServer{responses: []string{"127.0.0.1"}}
 	_, port, err := net.SplitHostPort(srv.Listener.Addr().String())
 	require.NoError(t, err)
 	return &configServer{Server: srv, names: names, port: port, cfg: bootsrv.URLConfig{
@@ -153,14 +153,14 @@ func TestURLSourceRefusesURLs(t *testing.T) {
 func TestURLSourceRefusesAddresses(t *testing.T) {
 	s := newConfigServer(t, func(http.ResponseWriter, *http.Request) { t.Error("it was asked") })
 	s.cfg.Egress.Private = nil
-	for _, answer := range []string{
+	for _, response := range []string{
 		"127.0.0.1", "169.254.169.254", "10.0.0.1", "0.0.0.0", "224.0.0.1", "255.255.255.255", "100.100.100.200",
 	} {
-		s.names = &fakeDNSServer{answers: []string{answer}}
+		s.names = &fakeDNSServer{responses: []string{response}}
 		s.cfg.Egress.Resolver = s.names.newResolver()
 		_, _, err := s.fetchURL(t, s.urlFor("/"))
 		requireKind(t, lifecycle.Denied, err)
-		require.ErrorContains(t, err, answer)
+		require.ErrorContains(t, err, response)
 	}
 	s.cfg.Egress.Hosts = []string{"127.0.0.1", "::ffff:7f00:1", "169.254.169.254", "::1"}
 	for _, host := range []string{"127.0.0.1", "[::ffff:127.0.0.1]", "[::ffff:7f00:1]", "169.254.169.254", "[::1]"} {
@@ -169,7 +169,7 @@ func TestURLSourceRefusesAddresses(t *testing.T) {
 	}
 }
 
-// DNS that changes its answer between two fetches, and between a redirect and its target.
+// DNS that changes its response between two fetches, and between a redirect and its target.
 func TestURLSourceRebinding(t *testing.T) {
 	asked := 0
 	s := newConfigServer(t, func(w http.ResponseWriter, r *http.Request) {
@@ -178,7 +178,7 @@ func TestURLSourceRebinding(t *testing.T) {
 			http.Redirect(w, r, "/", http.StatusFound)
 		}
 	})
-	s.names.answers = []string{"127.0.0.1", "127.0.0.2"}
+	s.names.responses = []string{"127.0.0.1", "127.0.0.2"}
 	_, _, err := s.fetchURL(t, s.urlFor("/"))
 	require.NoError(t, err)
 	_, _, err = s.fetchURL(t, s.urlFor("/"))

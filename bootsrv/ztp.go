@@ -7,8 +7,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// handleZTP answers GET /ztp/script with the script in the attribute _boot_config of the requesting
-// node.
+// handleZTP responds to GET /ztp/script with the script in the attribute _boot_config of the
+// requesting node.
 func (s *Server) handleZTP(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Content == nil || s.cfg.Nodes == nil {
 		return nil, notConfiguredError("ZTP scripts")

@@ -66,7 +66,7 @@ type API interface {
 	// [CheckHostName] refuses is Invalid.
 	Get(ctx context.Context, host string) (Entry, error)
 	// Patch changes parts of the entry of p.Host, or returns a NotFound error. Unknown means that
-	// the answer was lost, so that the write may have happened.
+	// the response was lost, so that the write may have happened.
 	Patch(ctx context.Context, p Patch) error
 	// Put creates or replaces a whole entry; fields that are empty in e are deleted. An e without
 	// exactly one host is Invalid.

@@ -37,10 +37,10 @@ var _ API = (*client)(nil)
 // run one after the other.
 //
 // Errors have these kinds: Unauthenticated for 401, after a retry with a fresh token; Denied for
-// 403; NotFound for 404; Conflict for 400 "Already exists"; Invalid for other 4xx, and for answers
-// that are not from the API, such as 200 "Hello World!" for an unknown path; Unavailable for 5xx
-// and for no answer; Unknown for a write whose answer was lost. Reads are retried a few times;
-// writes are retried only if nothing was sent.
+// 403; NotFound for 404; Conflict for 400 "Already exists"; Invalid for other 4xx, and for
+// responses that are not from the API, such as 200 "Hello World!" for an unknown path; Unavailable
+// for 5xx and for no response; Unknown for a write whose response was lost. Reads are retried a few
+// times; writes are retried only if nothing was sent.
 func New(cfg Config) API {
 	return &client{http: httpx.New(httpx.Config{
 		Service: "BSS", URL: cfg.URL, HTTP: cfg.HTTP, Tokens: cfg.Tokens, Timeout: cfg.Timeout, MaxBytes: 8 << 20,
@@ -73,7 +73,7 @@ func (c *client) getEntry(ctx context.Context, host string) (Entry, error) {
 	if _, err := c.http.Do(ctx, r, &entries); err != nil {
 		return Entry{}, err
 	}
-	// The answer may be null, or contain other hosts, whose entries must not be edited.
+	// The response may be null, or contain other hosts, whose entries must not be edited.
 	for _, e := range entries {
 		if slices.ContainsFunc(e.Hosts, func(h string) bool { return strings.EqualFold(h, host) }) {
 			return e, nil
@@ -115,7 +115,7 @@ func (c *client) Put(ctx context.Context, e Entry) error {
 }
 
 func (c *client) putEntry(ctx context.Context, e Entry) error {
-	// For an entry without hosts, the service answers 200 and stores nothing.
+	// For an entry without hosts, the service returns 200 and stores nothing.
 	if len(e.Hosts) != 1 {
 		return lifecycle.Invalid.Errorf("the entry has %d hosts: give exactly one", len(e.Hosts))
 	}
@@ -142,7 +142,7 @@ func (c *client) readLastFetchTime(ctx context.Context, host, endpoint string) (
 	if err := CheckHostName(host); err != nil {
 		return 0, err
 	}
-	// For another endpoint the service answers [], which would mean "never".
+	// For another endpoint the service responds [], which would mean "never".
 	if endpoint != BootScript && endpoint != UserData {
 		return 0, lifecycle.Invalid.Errorf("%q is not recorded by BSS: want %s or %s", endpoint, BootScript, UserData)
 	}

@@ -83,8 +83,8 @@ func TestConformanceFailsWithoutCloudInitData(t *testing.T) {
 	require.NotContains(t, said, "put needs exactly one host: ")
 }
 
-// fixedEntryHandler answers GET with a fixed entry until the first PATCH, and then with the patched
-// entry.
+// fixedEntryHandler responds to GET with a fixed entry until the first PATCH, and then with the
+// patched entry.
 type fixedEntryHandler struct {
 	mu      sync.Mutex
 	body    string

@@ -28,7 +28,7 @@ import (
 // kernel or initrd; changing hosts, macs, nids or phone-home; null in cloud-init data); NotFound
 // when there is no entry; Conflict when the change was lost after every attempt, with the names of
 // the lost fields; Unknown when a write was sent, and the entry could not be read back; and the
-// kinds of the API. When an answer is lost, Update reads the entry before it writes again.
+// kinds of the API. When a response is lost, Update reads the entry before it writes again.
 func Update(ctx context.Context, api API, host string, edit func(*Entry) error) error {
 	u := &updater{api: api, host: host, edit: edit}
 	if err := u.validate(); err != nil {

@@ -33,7 +33,7 @@ func newBatcher(linger func() time.Duration) *batcher {
 
 // joinBatchAndWait adds a node to the batch of a key, and returns the node's index. The first node
 // waits for others to join, and then calls f for all. The call begins after each node has joined,
-// so no answer is stale.
+// so no response is stale.
 func (b *batcher) joinBatchAndWait(ctx context.Context, key, node string, f func([]string) (any, error)) (*batch, int) {
 	b.mu.Lock()
 	own := b.open[key]
@@ -73,7 +73,7 @@ func queryNodeInBatch[T any](
 	case own.err != nil:
 		return v, own.err
 	case len(results) != len(own.nodes):
-		return v, lifecycle.Internal.Errorf("%d answers for %d nodes", len(results), len(own.nodes))
+		return v, lifecycle.Internal.Errorf("%d responses for %d nodes", len(results), len(own.nodes))
 	}
 	return results[i], nil
 }

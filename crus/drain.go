@@ -67,7 +67,7 @@ func (n *nodeRun) drainAndAwaitTurn(ctx context.Context) error {
 			busyFrom = waited
 			return "in service until it can boot soon", n.returnToService(ctx, state)
 		case state.isSilent() && !isRetry: // the workload manager soon knows whether the node is dead
-			return "no answer: " + state.describe(), nil
+			return "no response: " + state.describe(), nil
 		}
 		if why, err := n.ensureDrainedAndIdle(ctx, state, waited-busyFrom); why != "" || err != nil {
 			return why, err
@@ -118,7 +118,7 @@ func (n *nodeRun) classifyAtTurn(state Node, silentFor time.Duration) Exception 
 	if state.isSilent() && silentFor >= n.ReadyTimeout { // with SlurmdTimeout=0, Slurm sets no node down
 		return Exception{Node: n.name, Condition: Dead, IsLeft: true, Detail: state.describe()}
 	}
-	return n.classify(state, nodeAnswer{})
+	return n.classify(state, nodeResponse{})
 }
 
 // returnToService removes the session's drain from a node that has not begun to boot.

@@ -139,7 +139,7 @@ func (m *idleMeter) Resume(ctx context.Context, nodes []string) error {
 			continue
 		}
 		m.returns++
-		time.AfterFunc(2*time.Second, func() { // when the node answers again
+		time.AfterFunc(2*time.Second, func() { // when the node responds again
 			m.mu.Lock()
 			defer m.mu.Unlock()
 			next, _ := slices.BinarySearch(m.ends[x], time.Since(m.began).Hours())

@@ -197,7 +197,7 @@ func (n *nodeRun) pollUntil(ctx context.Context, what string, cond waitCondition
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case err != nil && outage >= outageTimeout:
-			return lifecycle.Unavailable.Errorf("no answer for %v while waiting for %s: %w", outageTimeout, what, err)
+			return lifecycle.Unavailable.Errorf("no response for %v while waiting for %s: %w", outageTimeout, what, err)
 		case err != nil:
 			why = err.Error()
 		}

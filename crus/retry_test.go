@@ -32,7 +32,7 @@ func TestRunRepeatedAfterFailureAndSuccess(t *testing.T) {
 		c.s.ID, c.s.Journal = "ticket-1", nil
 		require.ErrorIs(t, crus.Run(t.Context(), c.s), lifecycle.Invalid)
 		c.s.Journal = c.w.Journal()
-		c.s.Health = func(context.Context, string) error { return errors.New("monitoring does not answer") }
+		c.s.Health = func(context.Context, string) error { return errors.New("monitoring is unreachable") }
 		require.Error(t, crus.Run(t.Context(), c.s))
 
 		c.s.Health = func(context.Context, string) error { return nil }
@@ -47,7 +47,7 @@ func TestRunRepeatedAfterFailureAndSuccess(t *testing.T) {
 
 func TestFailureAfterARebootIsNotTemporary(t *testing.T) {
 	runScenario(t, 9, 3, func(t *testing.T, c *scenario) {
-		c.s.Health = func(context.Context, string) error { return lifecycle.Unavailable.Errorf("no answer") }
+		c.s.Health = func(context.Context, string) error { return lifecycle.Unavailable.Errorf("no response") }
 		c.s.ID, c.s.Journal = "ticket-1", c.w.Journal()
 
 		require.Equal(t, lifecycle.Incomplete, lifecycle.KindOf(crus.Run(t.Context(), c.s)))

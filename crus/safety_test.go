@@ -38,9 +38,9 @@ type scenario struct {
 type handlerTransport struct{ http.Handler }
 
 func (h handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	answer := httptest.NewRecorder()
-	h.ServeHTTP(answer, r.Clone(r.Context()))
-	return answer.Result(), nil
+	response := httptest.NewRecorder()
+	h.ServeHTTP(response, r.Clone(r.Context()))
+	return response.Result(), nil
 }
 
 // runScenario runs f in each order, once with the fake of BOS and once with package bos over the

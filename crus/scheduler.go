@@ -276,7 +276,7 @@ func (sc *scheduler) syncWithRollout(s rollout.Progress) (waiting []int) {
 }
 
 // refreshStates reads the states of the waiting nodes, once per polling interval. During an outage
-// the last answer stays in use: the runs of the nodes wait for the outage to end, and report it.
+// the last response stays in use: the runs of the nodes wait for the outage to end, and report it.
 func (sc *scheduler) refreshStates(ctx context.Context, s rollout.Progress, waiting []int) {
 	if time.Since(sc.readAt) < cmp.Or(sc.PollInterval, rollout.DefaultPollInterval) {
 		return

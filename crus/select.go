@@ -45,7 +45,7 @@ type Condition string
 
 // The conditions.
 const (
-	Dead         Condition = "dead"           // does not answer; deferred
+	Dead         Condition = "dead"           // is unreachable; deferred
 	Asleep       Condition = "asleep"         // off to save power; deferred unless [BootTraits].PowersOn
 	Current      Condition = "current"        // runs the image already, and is healthy; left alone
 	Unhealthy    Condition = "unhealthy"      // runs the image, but fails [Session.Health]; upgraded last
@@ -117,14 +117,14 @@ func (s Session) resolve(ctx context.Context) (Selection, error) {
 	if err != nil {
 		return Selection{}, err
 	}
-	answers, unread := s.askNodes(ctx, states)
+	responses, unread := s.askNodes(ctx, states)
 	if unread != nil {
 		warnings = append(warnings, unread.Error())
 	}
 	selection := Selection{Warnings: warnings}
 	var last []string
 	for i, state := range states {
-		e := s.classify(state, answers[i])
+		e := s.classify(state, responses[i])
 		if e.Condition != "" {
 			selection.Exceptions = append(selection.Exceptions, e)
 		}
@@ -178,15 +178,15 @@ func (s Selection) nothingToUpgradeError() error {
 		strings.Join(remedies, ", or "))
 }
 
-// classify returns the condition of a node, which is empty for an ordinary node. The answer is that
-// of askNode, or empty.
-func (s Session) classify(state Node, answer nodeAnswer) Exception {
+// classify returns the condition of a node, which is empty for an ordinary node. The response is
+// that of askNode, or empty.
+func (s Session) classify(state Node, response nodeResponse) Exception {
 	e := Exception{Node: state.Name}
 	if state.isOut() || state.Asleep {
 		e.Detail = state.describeWithJobs(false)
 	}
-	if answer.fault != nil {
-		e.Detail = strings.TrimPrefix(e.Detail+"; "+answer.fault.Error(), "; ")
+	if response.fault != nil {
+		e.Detail = strings.TrimPrefix(e.Detail+"; "+response.fault.Error(), "; ")
 	}
 	isDead := state.Down && !state.Responding && !state.Rebooting
 	switch {
@@ -196,11 +196,11 @@ func (s Session) classify(state Node, answer nodeAnswer) Exception {
 		e.Condition, e.IsLeft = Asleep, true
 	case state.hasFailureMark():
 		e.Condition = FailedBefore
-	case answer.condition == Current:
+	case response.condition == Current:
 		e.Condition, e.IsLeft = Current, true
 	case state.isOut():
 		e.Condition = OutOfService
-	case answer.condition == Unhealthy:
+	case response.condition == Unhealthy:
 		e.Condition = Unhealthy
 	case state.Asleep:
 		e.Condition = Asleep
@@ -217,18 +217,18 @@ const (
 	askPause      = 2 * time.Second
 )
 
-// nodeAnswer is the result of askNode.
-type nodeAnswer struct {
+// nodeResponse is the result of askNode.
+type nodeResponse struct {
 	condition Condition
 	fault     error // of Session.Health
 }
 
 // askNodes calls askNode for the nodes that may be left alone, and returns "" for all others. The
 // error tells of the nodes whose image is unknown.
-func (s Session) askNodes(ctx context.Context, states []Node) ([]nodeAnswer, error) {
-	answers, errs := make([]nodeAnswer, len(states)), make([]error, len(states))
+func (s Session) askNodes(ctx context.Context, states []Node) ([]nodeResponse, error) {
+	responses, errs := make([]nodeResponse, len(states)), make([]error, len(states))
 	if s.Image == nil || s.RebootCurrent || s.isOriginalRequest() {
-		return answers, nil
+		return responses, nil
 	}
 	var readers sync.WaitGroup
 	for first := range maxAskedNodes {
@@ -236,7 +236,7 @@ func (s Session) askNodes(ctx context.Context, states []Node) ([]nodeAnswer, err
 			for i := first; i < len(states) && ctx.Err() == nil; i += maxAskedNodes {
 				// the other session may not have checked its node yet
 				if states[i].Responding && !states[i].IsDrainedBySession() && !states[i].hasFailureMark() {
-					answers[i], errs[i] = s.askNode(ctx, states[i].Name)
+					responses[i], errs[i] = s.askNode(ctx, states[i].Name)
 				}
 			}
 		})
@@ -244,15 +244,15 @@ func (s Session) askNodes(ctx context.Context, states []Node) ([]nodeAnswer, err
 	readers.Wait()
 	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })
 	if len(errs) > 0 {
-		return answers, fmt.Errorf("%d nodes are upgraded because their image is unknown, such as %w",
+		return responses, fmt.Errorf("%d nodes are upgraded because their image is unknown, such as %w",
 			len(errs), errs[0])
 	}
-	return answers, nil
+	return responses, nil
 }
 
 // askNode returns Current or Unhealthy for a node that runs the session's image, and otherwise "".
 // The image alone proves no upgrade: the node may have failed its check after that boot.
-func (s Session) askNode(ctx context.Context, node string) (nodeAnswer, error) {
+func (s Session) askNode(ctx context.Context, node string) (nodeResponse, error) {
 	var image string
 	err := askWithRetries(ctx, "Image", imageTimeout, func(ctx context.Context) (err error) {
 		image, err = s.Image(ctx, node)
@@ -260,17 +260,17 @@ func (s Session) askNode(ctx context.Context, node string) (nodeAnswer, error) {
 	})
 	switch {
 	case err != nil:
-		return nodeAnswer{}, fmt.Errorf("%s: %w", node, err)
+		return nodeResponse{}, fmt.Errorf("%s: %w", node, err)
 	case image != s.UpgradeTemplateID:
-		return nodeAnswer{}, nil
+		return nodeResponse{}, nil
 	case s.Health == nil:
-		return nodeAnswer{condition: Current}, nil
+		return nodeResponse{condition: Current}, nil
 	}
 	check := func(ctx context.Context) error { return s.Health(ctx, node) }
 	if fault := askWithRetries(ctx, "Health", healthTimeout, check); fault != nil {
-		return nodeAnswer{Unhealthy, fault}, nil //nolint:nilerr // the fault is the answer
+		return nodeResponse{Unhealthy, fault}, nil //nolint:nilerr // the fault is the response
 	}
-	return nodeAnswer{condition: Current}, nil
+	return nodeResponse{condition: Current}, nil
 }
 
 // askWithRetries returns the last error of ask. One lost connection is no reason for a reboot.

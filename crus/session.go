@@ -143,7 +143,7 @@ func (e *NodesError) Unwrap() error { return e.Err }
 //   - A node that runs the image, but fails [Session.Health] when it is selected, is upgraded
 //     again, whoever has drained or resumed the node.
 //   - A session succeeds only if no node has failed or is deferred.
-//   - A node that was drained or down, and answers, is upgraded last. It stays drained with its
+//   - A node that was drained or down, and responds, is upgraded last. It stays drained with its
 //     reason, unless the reason is exactly that of a failed upgrade. Its state at its turn counts.
 //   - A node that another session has drained fails, and is not touched.
 //   - An outage of a service of up to an hour fails no node, and counts towards no timeout.

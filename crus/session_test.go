@@ -140,7 +140,7 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			require.NoError(t, runSession(t, w, newTestSession(w)))
 			requireUpgraded(t, c)
 		},
-		"07 boots twice when an answer is lost": func(t *testing.T, w *fakes.Cluster, c memcompute.Admin, _ []string) {
+		"07 boots twice when a response is lost": func(t *testing.T, w *fakes.Cluster, c memcompute.Admin, _ []string) {
 			w.LoseReply(fakes.Match{Op: fakes.BOSStart, Count: 3})
 			require.NoError(t, runSession(t, w, newTestSession(w)))
 			requireUpgraded(t, c)
@@ -419,7 +419,7 @@ func TestNodeOfAnotherSession(t *testing.T) {
 type unlistableJournal struct{ journal.Journal }
 
 func (unlistableJournal) Find(context.Context, journal.Query) ([]journal.RunSummary, error) {
-	return nil, lifecycle.Unavailable.Errorf("the disk does not answer")
+	return nil, lifecycle.Unavailable.Errorf("the disk is unreachable")
 }
 
 // TestUnknownSessions begins no session while the journal cannot tell whether another one uses the
@@ -433,7 +433,7 @@ func TestUnknownSessions(t *testing.T) {
 	})
 }
 
-// slowJournal takes a second to answer which runs there are.
+// slowJournal takes a second to respond which runs there are.
 type slowJournal struct {
 	journal.Journal
 }

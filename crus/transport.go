@@ -128,8 +128,8 @@ type Node struct {
 
 	Busy       bool // a job is on the node: running, suspended or in its epilog
 	Idle       bool // no job is on the node, and the workload manager is not about to reboot it or turn it off
-	Responding bool // the node has registered, and answers
-	Down       bool // the node gets no jobs until it is resumed, even if it answers
+	Responding bool // the node has registered, and responds
+	Down       bool // the node gets no jobs until it is resumed, even if it responds
 	Invalid    bool // the node has registered with less hardware than is configured
 	Rebooting  bool // the workload manager has a reboot of its own pending or under way
 	PoweringUp bool // the node is started for a job, which a drain would requeue
@@ -150,7 +150,7 @@ func (n Node) AcceptsJobs() bool { return n.Responding && !n.Down && !n.Invalid 
 // pending "scontrol reboot ASAP" ends by itself.
 func (n Node) isOut() bool { return (n.Drained || n.Down) && !n.Rebooting }
 
-// isSilent reports whether the node gives no answer, and nothing explains that.
+// isSilent reports whether the node did not respond, and nothing explains that.
 func (n Node) isSilent() bool {
 	return !n.Responding && !n.Busy && !n.Asleep && !n.Rebooting && !n.hasFailureMark()
 }

@@ -45,7 +45,7 @@ func TestQuorumIsKeptWithoutTheChecksOfEtcd(t *testing.T) {
 		return etcd.RemoveMemberSafely(ctx, c, etcd.Member{ID: 1})
 	}
 	sick := func(c *laxCluster) { c.members[1].Healthy = false }
-	answers := func(kind lifecycle.Kind) func(*laxCluster) { return func(c *laxCluster) { c.firstErr = kind } }
+	responses := func(kind lifecycle.Kind) func(*laxCluster) { return func(c *laxCluster) { c.firstErr = kind } }
 	for name, row := range map[string]struct {
 		call    func(context.Context, etcd.Cluster) error
 		members int
@@ -58,13 +58,13 @@ func TestQuorumIsKeptWithoutTheChecksOfEtcd(t *testing.T) {
 		"add to three with one sick":      {add, 3, sick, refused, 0},
 		"add to three with one unstarted": {add, 3, func(c *laxCluster) { c.members[1].Name = "" }, refused, 0},
 		"add to four with one sick":       {add, 4, sick, "", 1},
-		"add again after a conflict":      {add, 2, answers(lifecycle.Conflict), "", 2},
+		"add again after a conflict":      {add, 2, responses(lifecycle.Conflict), "", 2},
 		"remove from three":               {remove, 3, nil, "", 1},
 		"remove from two":                 {remove, 2, nil, refused, 0},
 		"remove from five with one sick":  {remove, 5, sick, refused, 0},
 		"remove without a peer URL":       {removeByID, 3, nil, lifecycle.Invalid, 0},
 		"remove a replaced member":        {remove, 3, func(c *laxCluster) { c.members[0].ID = 9 }, "", 0},
-		"remove a member that just left":  {remove, 3, answers(lifecycle.NotFound), "", 1},
+		"remove a member that just left":  {remove, 3, responses(lifecycle.NotFound), "", 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -80,7 +80,7 @@ func TestQuorumIsKeptWithoutTheChecksOfEtcd(t *testing.T) {
 	}
 }
 
-func TestCanceledWaitDoesNotHideALostAnswer(t *testing.T) {
+func TestCanceledWaitDoesNotHideALostResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()

@@ -12,9 +12,9 @@ import (
 
 // Cluster is an etcd cluster. Implementations are safe for concurrent use.
 //
-// Kinds of errors: Invalid, Unauthenticated and Denied; Unavailable when no quorum answers; Unknown
-// for an Add or Remove whose answer was lost. Invalid, Precondition and Unavailable guarantee that
-// the call had no effect, so a timeout after the request was sent must be Unknown.
+// Kinds of errors: Invalid, Unauthenticated and Denied; Unavailable when no quorum responds;
+// Unknown for an Add or Remove whose response was lost. Invalid, Precondition and Unavailable
+// guarantee that the call had no effect, so a timeout after the request was sent must be Unknown.
 type Cluster interface {
 	// Members returns the current members with the health of each. The list is never stale.
 	Members(ctx context.Context) ([]Member, error)
@@ -36,7 +36,7 @@ type Member struct {
 	Peer    string // peer URL; several are separated by commas, as etcdctl writes them
 	Client  string // client URLs, likewise; empty if unknown
 	Learner bool   // does not vote
-	Healthy bool   // the member answers, agrees with the leader, and has no alarm
+	Healthy bool   // the member responds, agrees with the leader, and has no alarm
 	Reason  string // the reason why Healthy is false
 }
 

@@ -232,8 +232,8 @@ func replaceMember(
 	return etcd.AddMemberIfAbsent(ctx, c, old.Peer, old.ID)
 }
 
-// After a lost answer, there is exactly one member per master.
-func TestLostAnswers(t *testing.T) {
+// After a lost response, there is exactly one member per master.
+func TestLostResponses(t *testing.T) {
 	for _, call := range []memetcd.Call{memetcd.CallAdd, memetcd.CallRemove, memetcd.CallMembers} {
 		for _, had := range []bool{true, false} {
 			t.Run(fmt.Sprintf("%s, effect %v", call, had), func(t *testing.T) {
@@ -303,7 +303,7 @@ func TestRemoveAndAddResumeAfterACrash(t *testing.T) {
 	}
 }
 
-// A request without an answer is Unknown if the members cannot be read again (I9).
+// A request without a response is Unknown if the members cannot be read again (I9).
 func TestOutcomeUnknown(t *testing.T) {
 	withThreeMembers(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
 		away := false

@@ -345,7 +345,8 @@ func (s *shell) newCommand(ctx context.Context, command string) *exec.Cmd {
 
 var confirmationHint = regexp.MustCompile(`next: .*( --confirm \S+)\n`)
 
-// run runs a command to its end. A command that asks for confirmation is repeated with the answer.
+// run runs a command to its end. A command that asks for confirmation is repeated with the
+// response.
 func (s *shell) run(command string) {
 	ctx, cancel := context.WithTimeout(s.t.Context(), commandTimeout)
 	defer cancel()

@@ -114,7 +114,7 @@ func (c *Cluster) runWithFaults(ctx context.Context, call Call, apply func(*Call
 	}
 	if err == nil && call.fault.loseReply {
 		return lifecycle.Wrap(lifecycle.Unknown.Errorf(
-			"the connection ended before the answer came (injected fault)"), call.Host)
+			"the connection ended before the response came (injected fault)"), call.Host)
 	}
 	return err
 }
@@ -153,7 +153,7 @@ func (c *Cluster) runAndRecordWrite(call *Call, effect func(*Call) error) error 
 // Intercept executes a call of a network server, with hooks and injected faults. The effect runs
 // without the cluster's lock, so the effect may take time, and may call the exported methods of
 // machines. Intercept returns the effect's error. If Intercept returns [lifecycle.Unknown] after
-// the effect, the server must not send an answer. If Intercept returns nil without the effect, the
+// the effect, the server must not send a response. If Intercept returns nil without the effect, the
 // server must report success. For [Exec], Intercept sets the call's Writes.
 //
 // A fault of [Cluster.DelayEffect] is a [lifecycle.Invalid] error, because a command's input and

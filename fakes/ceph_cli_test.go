@@ -17,14 +17,14 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 )
 
-// The fake command line of Ceph answers as Ceph 16.2.15 did: testdata/ceph*.txt were recorded by
+// The fake command line of Ceph responds as Ceph 16.2.15 did: testdata/ceph*.txt were recorded by
 // TestRecordCeph of internal/test/itest.
 func TestCephAnswersAsRecorded(t *testing.T) {
-	requireCephAnswers(t, "testdata/ceph.txt", 4)
-	requireCephAnswers(t, "testdata/ceph-dead-host.txt", 3)
+	requireCephResponds(t, "testdata/ceph.txt", 4)
+	requireCephResponds(t, "testdata/ceph-dead-host.txt", 3)
 }
 
-func requireCephAnswers(t *testing.T, file string, hosts int) {
+func requireCephResponds(t *testing.T, file string, hosts int) {
 	record, err := os.ReadFile(file)
 	require.NoError(t, err)
 	synctest.Test(t, func(t *testing.T) {
@@ -123,11 +123,11 @@ var volatilePatterns = []struct {
 	{regexp.MustCompile(`(?m)^(NAME|\w+\.\S+) +(HOST|ncn-s\d+) .*$`), "$1 $2"}, // the columns that scripts read
 }
 
-func normalizeCephOutput(answer string) string {
+func normalizeCephOutput(response string) string {
 	for _, f := range volatilePatterns {
-		answer = f.pattern.ReplaceAllString(answer, f.by)
+		response = f.pattern.ReplaceAllString(response, f.by)
 	}
-	return answer
+	return response
 }
 
 func decodeJSON(t *testing.T, text string) (v any) {
@@ -137,7 +137,7 @@ func decodeJSON(t *testing.T, text string) (v any) {
 	return v
 }
 
-// requireJSONSubset requires that whatever the fake prints is in the real answer under the same
+// requireJSONSubset requires that whatever the fake prints is in the real response under the same
 // name, with a value of the same type.
 func requireJSONSubset(t *testing.T, recorded, fake any, where string) {
 	t.Helper()

@@ -57,7 +57,7 @@ func (c *Cluster) lastChangeOf(r nodeRun) int {
 	return 0
 }
 
-// checkVerifiedBeforeUncordon checks an uncordon by a run of package ncn. The run answers for all
+// checkVerifiedBeforeUncordon checks an uncordon by a run of package ncn. The run responds for all
 // runs since the one that has made the cordon.
 func (c *Cluster) checkVerifiedBeforeUncordon(node, id, cordonedBy string) {
 	runs := c.loadNodeRuns(node)

@@ -63,8 +63,8 @@ type Layout struct {
 	// Pace is the speed of Kubernetes, CFS, CPS, BOS and Slurm relative to real ones: at 2, a pod
 	// starts in half the time. Default: 4 minutes divided by Boot, and at least 1.
 	Pace float64
-	// EvictTime is the time that the API server needs to answer an eviction. Default: 0. Real API
-	// servers need about 100 ms.
+	// EvictTime is the time that the API server needs to respond to an eviction. Default: 0. Real
+	// API servers need about 100 ms.
 	EvictTime time.Duration
 }
 
@@ -82,7 +82,7 @@ type Cluster struct {
 	guarded            []*Machine // may have a guard that waits
 	byXName            map[string]*Machine
 	byBMC              map[string]*Machine
-	routes             map[string]string // node name -> name of the machine that answers there
+	routes             map[string]string // node name -> name of the machine that responds there
 	bss                *membss.Store
 	kube               *kubemodel.Cluster
 	kubeadmVersion     string // kubernetesVersion in the ConfigMap kubeadm-config
@@ -290,7 +290,7 @@ func (c *Cluster) Misroute(name, at string) {
 	c.routes[name] = at
 }
 
-// machineAtAddress returns the machine that answers at the node's address.
+// machineAtAddress returns the machine that responds at the node's address.
 func (c *Cluster) machineAtAddress(name string) *Machine {
 	if at, ok := c.routes[name]; ok {
 		name = at
@@ -368,7 +368,7 @@ func (c *Cluster) CSM() csm.Services {
 	return csm.Services{BSS: c.BSS(), CFS: c.CFS(), CPS: c.CPS(), IMS: clusterInternals{c}, HSM: clusterInternals{c}}
 }
 
-// MachineAtAddress returns the machine that answers at the address of the node name, or nil. This
+// MachineAtAddress returns the machine that responds at the address of the node name, or nil. This
 // is the node's own machine, unless [Cluster.Misroute] has redirected the name.
 func (c clusterInternals) MachineAtAddress(name string) *Machine {
 	c.mu.Lock()

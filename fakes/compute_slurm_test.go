@@ -39,7 +39,7 @@ func normalizeScontrolLine(line string) string {
 		value("BootTime") == "None", strings.Join(names, " "))
 }
 
-// The fake gives the same answers as a recording of the real scontrol.
+// The fake gives the same responses as a recording of the real scontrol.
 func TestScontrolAsRecorded(t *testing.T) {
 	text, err := os.ReadFile("testdata/scontrol-22.05.8.txt")
 	require.NoError(t, err)

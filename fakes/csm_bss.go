@@ -56,7 +56,7 @@ func (f *bssClient) Patch(ctx context.Context, p bss.Patch) error {
 		}
 		return err
 	})
-	if err == nil { // answer only after the entry is stored
+	if err == nil { // response only after the entry is stored
 		err = fault{slow: bssWriteDelay}.waitForDelay(ctx, Call{Op: BSSPatch, Host: p.Host, Writes: true})
 	}
 	return lifecycle.Wrap(err, p.Host)
@@ -301,8 +301,8 @@ func (s bootStore) EndpointHistory(ctx context.Context, name, endpoint string) (
 	return lines, err
 }
 
-// WithNodeView calls f with a consistent view of the service, to answer a node's request. Faults
-// for [BSSNode] apply. name selects the node's faults, and may be empty.
+// WithNodeView calls f with a consistent view of the service, to respond to a node's request.
+// Faults for [BSSNode] apply. name selects the node's faults, and may be empty.
 func (s bootStore) WithNodeView(ctx context.Context, name string, f func(membss.NodeView) error) error {
 	return s.c.runCallUnderLock(ctx, Call{Op: BSSNode, Host: s.c.nodeNameOrXName(name)}, func(*Call) error {
 		return f(s.c.bss.NodeView())

@@ -43,19 +43,19 @@ func (c *Cluster) LoadBSS(r io.Reader) error {
 	return nil
 }
 
-// NodesFromSLS returns the nodes in SLS's answer to GET
+// NodesFromSLS returns the nodes in SLS's response to GET
 // /v1/search/hardware?extra_properties.Role=Management, sorted by name. Name is the first alias,
 // Role the SubRole, and BMC the Parent. Use the nodes in a [Layout] to simulate a real site. Errors
-// are Invalid: a malformed answer, an entry without an alias, an unknown sub-role, or a duplicate
+// are Invalid: a malformed response, an entry without an alias, an unknown sub-role, or a duplicate
 // name.
 func NodesFromSLS(r io.Reader) ([]lifecycle.Node, error) {
-	var answer []membss.SLSHardware
-	if err := json.NewDecoder(r).Decode(&answer); err != nil {
-		return nil, lifecycle.Invalid.Errorf("want the array that the search for management nodes answers: %w", err)
+	var response []membss.SLSHardware
+	if err := json.NewDecoder(r).Decode(&response); err != nil {
+		return nil, lifecycle.Invalid.Errorf("want the array that the search for management nodes responds: %w", err)
 	}
 	var nodes []lifecycle.Node
 	seen := map[string]bool{}
-	for _, h := range answer {
+	for _, h := range response {
 		n, err := nodeFromSLS(h)
 		if err != nil {
 			return nil, lifecycle.Invalid.Errorf("%s: %w", h.XName, err)

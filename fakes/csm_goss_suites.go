@@ -181,7 +181,7 @@ func (c *Cluster) passesPodTest(title string) bool {
 }
 
 // areServiceEtcdsHealthy follows etcd_health_check.sh. Up to CSM 1.4, every pod of an EtcdCluster
-// must answer. Later, a StatefulSet NAME-bitnami-etcd needs three ready pods. All clusters count
+// must respond. Later, a StatefulSet NAME-bitnami-etcd needs three ready pods. All clusters count
 // here, although the exit status of the real script is that of the last cluster.
 func (c *Cluster) areServiceEtcdsHealthy() bool {
 	ready := map[string]int{}

@@ -96,7 +96,7 @@ func (c *Cluster) hasS3ServerExcept(without *Machine) bool {
 }
 
 // S3HTTPStatus returns the status of an anonymous request from the machine to S3, or to its own
-// haproxy at 127.0.0.1. 0 means no answer. Only the files in ncn-images are public.
+// haproxy at 127.0.0.1. 0 means no response. Only the files in ncn-images are public.
 func (m machineInternals) S3HTTPStatus(url string) int {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()

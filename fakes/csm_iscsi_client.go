@@ -53,7 +53,7 @@ func (c *Cluster) ISCSIClient(xname string) *ISCSIClient {
 	return c.iscsiClients[xname]
 }
 
-// SetHung makes the client ignore SSH, or answer again. A hung client keeps its sessions and its
+// SetHung makes the client ignore SSH, or response again. A hung client keeps its sessions and its
 // heartbeat. To turn a client off, use [Cluster.Compute].
 func (cl *ISCSIClient) SetHung(hangs bool) {
 	cl.c.mu.Lock()

@@ -30,7 +30,7 @@ func (c *Cluster) ReturnToService(names ...string) {
 }
 
 // UnavailableNodes returns the nodes that are out of service. These are the
-// nodes of [Cluster.TakeOutOfService], machines that do not answer, and Kubernetes nodes that are
+// nodes of [Cluster.TakeOutOfService], machines that do not respond, and Kubernetes nodes that are
 // not ready or were cordoned outside a run.
 func (c clusterInternals) UnavailableNodes(ctx context.Context) ([]lifecycle.Disruption, error) {
 	var all []lifecycle.Disruption
@@ -43,7 +43,7 @@ func (c clusterInternals) UnavailableNodes(ctx context.Context) ([]lifecycle.Dis
 			switch _, taken := c.disruptions[m.node.Name]; {
 			case taken:
 			case !m.up && o.By == "":
-				all = append(all, lifecycle.Disruption{Host: m.node.Name, Reason: "it does not answer"})
+				all = append(all, lifecycle.Disruption{Host: m.node.Name, Reason: "it is unreachable"})
 			case isOut:
 				all = append(all, o)
 			}

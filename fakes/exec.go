@@ -77,14 +77,14 @@ func (f commandRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecyc
 	err := f.c.runCallUnderLock(ctx, call, func(call *Call) error {
 		m := f.c.machineAtAddress(node.Name)
 		if m == nil || !m.up {
-			return lifecycle.Wrap(lifecycle.Unavailable.Errorf("%s does not answer", node.Name), node.Name)
+			return lifecycle.Wrap(lifecycle.Unavailable.Errorf("%s is unreachable", node.Name), node.Name)
 		}
 		if err := f.checkHostKey(m, node, cmd); err != nil {
 			return err
 		}
 		hostKey = m.cachedPublicHostKey()
 		if m.pendingPower == power.On {
-			m.pendingPower = "" // an answer shows that the machine is on
+			m.pendingPower = "" // a response shows that the machine is on
 		}
 		return f.c.simulateScript(m, call, cmd, bytes.NewReader(stdin), &stdout, &stderr)
 	})

@@ -43,10 +43,10 @@ type fault struct {
 	Match
 	kind      lifecycle.Kind // the call fails, and has no effect
 	slow      time.Duration  // the call takes that long
-	hang      bool           // the call never answers
-	loseReply bool           // the effect happens, the answer is lost
-	ignore    bool           // the answer is success, and there is no effect
-	late      time.Duration  // the answer is success, and the effect comes later
+	hang      bool           // the call never responds
+	loseReply bool           // the effect happens, the response is lost
+	ignore    bool           // the response is success, and there is no effect
+	late      time.Duration  // the response is success, and the effect comes later
 	stale     bool           // a read returns the state before the last write
 	crash     bool           // the node loses power after the effect
 	lie       bool           // a read returns the opposite power state
@@ -62,8 +62,8 @@ func (c *Cluster) Slow(m Match, d time.Duration) { c.addFault(&fault{Match: m, s
 // Hang blocks matching calls, without effect, until their context ends.
 func (c *Cluster) Hang(m Match) { c.addFault(&fault{Match: m, hang: true}) }
 
-// LoseReply makes matching calls return an Unknown error after their effect, as if the answer were
-// lost.
+// LoseReply makes matching calls return an Unknown error after their effect, as if the response
+// were lost.
 func (c *Cluster) LoseReply(m Match) { c.addFault(&fault{Match: m, loseReply: true}) }
 
 // Ignore makes matching calls succeed without effect, like a BMC that drops a command, or a lost
@@ -147,7 +147,7 @@ func (f fault) waitForDelay(ctx context.Context, call Call) error {
 		if call.Writes || call.Op == KubeCreateObject || call.Op == KubeUpdateObject {
 			kind = lifecycle.Unknown
 		}
-		return lifecycle.Wrap(kind.Errorf("no answer (injected fault): %w", ctx.Err()), call.Host)
+		return lifecycle.Wrap(kind.Errorf("no response (injected fault): %w", ctx.Err()), call.Host)
 	}
 }
 
@@ -156,7 +156,7 @@ func (f fault) waitForDelay(ctx context.Context, call Call) error {
 func (c *Cluster) MisreportPower(m Match) { c.addFault(&fault{Match: m, lie: true}) }
 
 // misreportPowerState returns the wrong power state. If a run waits for this state, the checks
-// accept the answer as an observation, because the run cannot detect the lie.
+// accept the response as an observation, because the run cannot detect the lie.
 func (m *Machine) misreportPowerState() power.State {
 	told := power.On
 	if m.power == power.On {

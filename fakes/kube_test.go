@@ -561,7 +561,7 @@ func TestKubeStaleReads(t *testing.T) {
 		w.ServeStale(fakes.KubeRead.Command("pods"))
 		list, err := w.Kube().Pods(t.Context(), kube.PodQuery{Namespace: "default"})
 		require.NoError(t, err)
-		require.Len(t, list.Pods, 1, "the answer is from before the removal")
+		require.Len(t, list.Pods, 1, "the response is from before the removal")
 		list, err = w.Kube().Pods(t.Context(), kube.PodQuery{Namespace: "default"})
 		require.NoError(t, err)
 		require.Empty(t, list.Pods)
@@ -705,7 +705,7 @@ func TestKubeOut(t *testing.T) {
 		require.NoError(t, err)
 		require.Empty(t, cmp.Diff([]lifecycle.Disruption{
 			{Host: "ncn-w001", By: "ops", Reason: "a broken switch"}, {Host: "ncn-w002", By: "noc", Reason: "cordoned"},
-			{Host: "ncn-w004", Reason: "NotReady"}, {Host: "ncn-w005", Reason: "it does not answer"},
+			{Host: "ncn-w004", Reason: "NotReady"}, {Host: "ncn-w005", Reason: "it is unreachable"},
 		}, out))
 		require.True(t, getNode(t, w, "ncn-w001").Unschedulable)
 		w.ReturnToService("ncn-w001")

@@ -37,7 +37,7 @@ const (
 
 // kubeadmSite is what a kubeadm site has in place of the services of CSM.
 type kubeadmSite struct {
-	server    http.Handler       // that machines ask; nil if none answers
+	server    http.Handler       // that machines ask; nil if none responds
 	installer *netboot.Installer // of the last call of Cluster.Netboot
 	joins     kubeadmState
 }
@@ -79,7 +79,7 @@ func (c *Cluster) configureKubeadmSite(site *ncn.Site) {
 }
 
 // ServeBoot sets the boot server of a kubeadm site. Each request has the node's Addr as its
-// RemoteAddr, and the first is for /boot/ipxe. With nil, no server answers. Default: the server of
+// RemoteAddr, and the first is for /boot/ipxe. With nil, no server responds. Default: the server of
 // the last call of [Cluster.Netboot] or [Cluster.Site].
 func (c *Cluster) ServeBoot(server http.Handler) {
 	defer c.wakeGuards()
@@ -181,7 +181,7 @@ func (n netbootClient) Disarm(ctx context.Context, node lifecycle.Node) error {
 	return n.call(ctx, call, func() error { return n.installer.Disarm(ctx, node) })
 }
 
-// noteOrder tells the checks which run answers for the node's next installation.
+// noteOrder tells the checks which run responds for the node's next installation.
 func (c *Cluster) noteOrder(ctx context.Context, o ncn.Order) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -47,8 +47,8 @@ func (m *Machine) BreakInstaller(fault InstallerFault) {
 const networkLatency = 1013 * time.Microsecond
 
 // requestBootServer sends a request without the cluster's lock, and calls then with the lock,
-// unless the boot has ended. An empty body means GET. The status 0 means no answer.
-func (m *Machine) requestBootServer(address, body string, then func(status int, answer string)) {
+// unless the boot has ended. An empty body means GET. The status 0 means no response.
+func (m *Machine) requestBootServer(address, body string, then func(status int, reply string)) {
 	boot := m.boots
 	isSameBoot := func() bool {
 		m.c.clock.RunDueTimers()
@@ -61,16 +61,16 @@ func (m *Machine) requestBootServer(address, body string, then func(status int, 
 		if !isDue {
 			return
 		}
-		status, answer := m.callHandler(server, address, body)
+		status, reply := m.callHandler(server, address, body)
 		m.c.mu.Lock()
 		defer m.c.mu.Unlock()
 		if isSameBoot() {
-			then(status, answer)
+			then(status, reply)
 		}
 	})
 }
 
-func (m *Machine) callHandler(server http.Handler, address, body string) (status int, answer string) {
+func (m *Machine) callHandler(server http.Handler, address, body string) (status int, reply string) {
 	method := http.MethodPost
 	if body == "" {
 		method = http.MethodGet
@@ -236,21 +236,21 @@ func (m *Machine) takeInstallerFault() InstallerFault {
 	return fault
 }
 
-func (g *guard) post(path, body string, then func(isAccepted bool, answer string)) {
+func (g *guard) post(path, body string, then func(isAccepted bool, reply string)) {
 	g.request(g.server+path, g.credentials+body, then)
 }
 
 // request repeats a request until the server decides.
-func (g *guard) request(address, body string, then func(isAccepted bool, answer string)) {
+func (g *guard) request(address, body string, then func(isAccepted bool, reply string)) {
 	m, began := g.m, g.m.c.clock.Now()
 	decisions := []int{http.StatusOK, http.StatusBadRequest, http.StatusForbidden, http.StatusConflict}
 	var send func()
 	send = func() {
-		m.requestBootServer(address, body, func(status int, answer string) {
+		m.requestBootServer(address, body, func(status int, reply string) {
 			waited := m.c.clock.Now().Sub(began)
 			switch {
 			case slices.Contains(decisions, status):
-				then(status == http.StatusOK, answer)
+				then(status == http.StatusOK, reply)
 			case waited < guardSlowsDownAfter:
 				m.scheduleInThisBoot(m.c.clock.ScaleByPace(guardRetryInterval), send)
 			default:
@@ -290,18 +290,18 @@ func (g *guard) askForDisks() {
 		}
 		body += fmt.Sprintf("disk %s %d %s %s\n", d.Name, d.Size, cmp.Or(d.WWN, "-"), cmp.Or(d.Serial, "-"))
 	}
-	g.post("/boot/begin", body, func(isAccepted bool, answer string) {
+	g.post("/boot/begin", body, func(isAccepted bool, reply string) {
 		if isAccepted {
-			g.install(answer)
+			g.install(reply)
 		} else {
 			g.m.powerOn()
 		}
 	})
 }
 
-func (g *guard) install(answer string) {
+func (g *guard) install(reply string) {
 	m, values := g.m, map[string][]string{}
-	for line := range strings.Lines(answer) {
+	for line := range strings.Lines(reply) {
 		key, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
 		values[key] = append(values[key], value)
 	}

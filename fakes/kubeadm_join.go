@@ -229,7 +229,7 @@ func (m *Machine) runJoinScript(call *Call, isRegistered bool, config string, st
 	case <-down:
 		return lifecycle.Wrap(lifecycle.Unknown.Errorf("the connection ended"), m.node.Name)
 	case <-call.ctx.Done():
-		return lifecycle.Wrap(lifecycle.Unknown.Errorf("no answer: %w", call.ctx.Err()), m.node.Name)
+		return lifecycle.Wrap(lifecycle.Unknown.Errorf("no response: %w", call.ctx.Err()), m.node.Name)
 	}
 	if j.failure != "" {
 		fmt.Fprintln(stderr, "error execution phase", j.failure)

@@ -22,7 +22,7 @@ type Machine struct {
 
 	power         power.State
 	boot          power.Boot
-	up            bool          // the operating system answers
+	up            bool          // the operating system responds
 	down          chan struct{} // closed when this boot ends
 	boots         int
 	bootID        string
@@ -69,7 +69,7 @@ type Machine struct {
 
 	pendingPower   power.State         // target state of a power command, until a client reads this state
 	pendingPowerBy lifecycle.Execution // the step of that command
-	powerReplyLost bool                // the answer to a cycle or reset was lost, and the state was not read since
+	powerReplyLost bool                // the response to a cycle or reset was lost, and the state was not read since
 
 	kubeletVersion   string // also that of kubeadm
 	apiServerVersion string // in the manifests of a master's static pods
@@ -130,7 +130,7 @@ func (m *Machine) HostKey() ed25519.PrivateKey {
 	return stableid.HostKey(m.node.Name, m.generation)
 }
 
-// IsUp reports whether the operating system answers.
+// IsUp reports whether the operating system responds.
 func (m *Machine) IsUp() bool {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()

@@ -34,7 +34,7 @@ func (f powerController) withMachine(
 	call.Host = name
 	return f.c.runCallUnderLock(ctx, call, func(call *Call) error {
 		if m == nil {
-			return lifecycle.Wrap(lifecycle.Unavailable.Errorf("no BMC answers at %q", b.Host), b.Name)
+			return lifecycle.Wrap(lifecycle.Unavailable.Errorf("no BMC responds at %q", b.Host), b.Name)
 		}
 		return effect(m, call)
 	})

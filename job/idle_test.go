@@ -78,7 +78,7 @@ func TestFailedFinalStepIsNotTemporary(t *testing.T) {
 		site := newTestSite()
 		jobs := site.newServiceWithPlan(func(host string) *lifecycle.Plan {
 			p := site.newPlan(host)
-			p.Finally[0].Do = func(context.Context) error { return lifecycle.Unavailable.Errorf("no answer") }
+			p.Finally[0].Do = func(context.Context) error { return lifecycle.Unavailable.Errorf("no response") }
 			return p
 		})
 

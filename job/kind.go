@@ -170,10 +170,10 @@ func (d Definition[S, F]) callErases(text json.RawMessage) bool {
 	return err == nil && d.Erases != nil && isTrueOrPanics(d.Erases, spec)
 }
 
-// isTrueOrPanics is for questions whose cautious answer is yes.
-func isTrueOrPanics[T any](ask func(T) bool, subject T) (answer bool) {
-	panicked := guard.Call("the kind", func() error { answer = ask(subject); return nil })
-	return answer || panicked != nil
+// isTrueOrPanics is for questions whose cautious response is yes.
+func isTrueOrPanics[T any](ask func(T) bool, subject T) (response bool) {
+	panicked := guard.Call("the kind", func() error { response = ask(subject); return nil })
+	return response || panicked != nil
 }
 
 // readFacts returns the facts of a new job, or of the job that the request replaces.

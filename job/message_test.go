@@ -15,7 +15,7 @@ import (
 )
 
 func TestErrorOfAJobOfOneHostNamesTheHostOnce(t *testing.T) {
-	for _, cause := range []string{"no plan", "w1 does not answer", "w1: w1 does not answer"} {
+	for _, cause := range []string{"no plan", "w1 is unreachable", "w1: w1 is unreachable"} {
 		synctest.Test(t, func(t *testing.T) {
 			jobs := newTestSite().serviceWith(func(r *rollout.Rollout) {
 				r.Plan = func(context.Context, string) (*lifecycle.Plan, error) {

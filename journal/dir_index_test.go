@@ -64,7 +64,7 @@ func TestDirFindReadsOnlyItsResults(t *testing.T) {
 	}
 	check(true)
 
-	// A directory without an index gives the same answers, and the next Acquire indexes it.
+	// A directory without an index gives the same responses, and the next Acquire indexes it.
 	require.NoError(t, os.RemoveAll(filepath.Join(dir, "index")))
 	check(false)
 	_, err := j.Acquire(t.Context(), "another", "r2", owner)

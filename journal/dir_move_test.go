@@ -34,7 +34,7 @@ func TestMovedJournalRefusesWork(t *testing.T) {
 	require.ErrorIs(t, move("there", lifecycle.Unavailable.Errorf("no route")), lifecycle.Unavailable)
 	require.NoError(t, other.CheckNotMoved(), "no copy exists")
 
-	require.ErrorIs(t, move("there", lifecycle.Unknown.Errorf("no answer")), lifecycle.Unknown)
+	require.ErrorIs(t, move("there", lifecycle.Unknown.Errorf("no response")), lifecycle.Unknown)
 	require.ErrorIs(t, move("there", lifecycle.Unavailable.Errorf("no route")), lifecycle.Unknown)
 	require.ErrorAs(t, move("elsewhere", nil), new(*journal.MovedError), "a copy may exist")
 	require.NoError(t, move("there", nil))

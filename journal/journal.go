@@ -48,7 +48,7 @@ type Journal interface {
 
 	// Find returns the runs that match q, newest first: by the time of the first record, and then
 	// by ID. With a Target, the runs that locked the target are ordered by epoch instead, because
-	// clocks can be wrong. Find sees every Append that has returned, so it must not answer from a
+	// clocks can be wrong. Find sees every Append that has returned, so it must not respond from a
 	// cache. A corrupt run is part of the result, not an error: see [RunSummary.Err].
 	Find(ctx context.Context, q Query) ([]RunSummary, error)
 	// Remove deletes an ended run and its requests, which frees its ID. A run that has an owner, or
@@ -87,7 +87,7 @@ type Member struct {
 type OutageError struct{ Err error }
 
 // Error describes the outage.
-func (e *OutageError) Error() string { return "the journal does not answer: " + e.Err.Error() }
+func (e *OutageError) Error() string { return "the journal is unreachable: " + e.Err.Error() }
 
 // Lease is the exclusive right to change one target for one run.
 type Lease struct {

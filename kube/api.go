@@ -16,7 +16,7 @@ import (
 //
 // Kinds of errors: NotFound for a missing object; Conflict when the object has another UID or a
 // newer version; Unauthenticated and Denied; Invalid for requests that the server calls invalid;
-// Unavailable when the server cannot be reached or is busy; and Unknown for a write whose answer
+// Unavailable when the server cannot be reached or is busy; and Unknown for a write whose response
 // was lost.
 type API interface {
 	Nodes

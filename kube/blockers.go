@@ -108,7 +108,7 @@ func (d *drainer) explainTerminatingPod(t *podEviction) (why string, stuck bool)
 	late := time.Since(t.since) > grace+extraGrace
 	switch {
 	case !t.terminating && t.lastErr != nil:
-		return "the eviction was not answered, and no live list has shown its effect: " + t.lastErr.Error(), late
+		return "the eviction got no response, and no live list has shown its effect: " + t.lastErr.Error(), late
 	case !late:
 		return fmt.Sprintf("the pod is ending, within its grace period of %v", grace), false
 	case len(t.pod.Finalizers) > 0:

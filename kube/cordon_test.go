@@ -196,8 +196,8 @@ func TestCordonErrors(t *testing.T) {
 	})
 }
 
-// After a lost answer to a patch, the node is read (I9).
-func TestCordonWithoutAnswer(t *testing.T) {
+// After a lost response to a patch, the node is read (I9).
+func TestCordonWithoutResponse(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI()
 		lost := lifecycle.Unknown.Errorf("the connection broke")

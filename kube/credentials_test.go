@@ -157,7 +157,7 @@ func TestSecretCredentials(t *testing.T) {
 	}, asked))
 }
 
-// For any answer of the API, Credential returns an error, or a password from the answer.
+// For any response of the API, Credential returns an error, or a password from the response.
 func FuzzSecretCredentials(f *testing.F) {
 	f.Add([]byte(secretJSON(map[string]string{"client-id": "a", "client-secret": "b"})))
 	f.Add([]byte(`{"data":null}`))

@@ -333,13 +333,13 @@ func TestReplacedUnderItsName(t *testing.T) {
 	})
 }
 
-// An answer that a pod is gone is ignored while a live list contains the pod.
+// A response that a pod is gone is ignored while a live list contains the pod.
 func TestGonePodIsConfirmedByLiveList(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(1)...)
 		c.before = func(verb, name string) error {
 			if verb == "evict" && c.countCalls("evict") == 1 {
-				return notFoundError(name) // a stale answer
+				return notFoundError(name) // a stale response
 			}
 			return nil
 		}
@@ -476,8 +476,8 @@ func (shortWatchAPI) WatchPods(context.Context, kube.PodQuery, string, func(kube
 	return nil
 }
 
-// After a lost answer to an eviction, the pod is checked, and not evicted again (I9).
-func TestLostAnswers(t *testing.T) {
+// After a lost response to an eviction, the pod is checked, and not evicted again (I9).
+func TestLostResponses(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(5)...)
 		c.ends = 20 * time.Second

@@ -53,7 +53,7 @@ type evictionResult struct {
 	panicked error // ends the drain
 }
 
-// maxFalseGone limits how often an answer may report a pod as gone that a later live list still
+// maxFalseGone limits how often a response may report a pod as gone that a later live list still
 // contains.
 const maxFalseGone = 3
 

@@ -11,7 +11,7 @@ import (
 // Defaults of the options.
 const (
 	defaultTimeout = 15 * time.Minute // for functions that wait for pods or nodes
-	shortTimeout   = time.Minute      // for functions that only need answers from the server
+	shortTimeout   = time.Minute      // for functions that only need responses from the server
 	defaultPoll    = 2 * time.Second
 	defaultOwner   = "lifecycle"
 

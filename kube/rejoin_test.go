@@ -230,7 +230,7 @@ func TestRemoveNodeRechecksPowerOffVerification(t *testing.T) {
 		asked := 0
 		err = kube.RemoveNode(t.Context(), c, m, kube.WithPowerOffCheck(func(context.Context) (bool, error) {
 			if asked++; asked < 3 {
-				return false, lifecycle.Wrap(lifecycle.Unavailable.Errorf("the BMC does not answer"), here)
+				return false, lifecycle.Wrap(lifecycle.Unavailable.Errorf("the BMC is unreachable"), here)
 			}
 			return true, nil
 		}))

@@ -58,7 +58,7 @@ func writeWithTimeout(ctx context.Context, write func(context.Context) error) er
 	return write(ctx)
 }
 
-// retryChange repeats change after a Conflict, a lost answer or a temporary failure. change must
+// retryChange repeats change after a Conflict, a lost response or a temporary failure. change must
 // read before it writes, so that no request is repeated needlessly.
 func retryChange(ctx context.Context, o options, change func() error) error {
 	defer lifecycle.NotifyWaitEnded(ctx, waitForServer)

@@ -16,7 +16,7 @@ import (
 // callTimeout limits one request, so that a server that hangs does not use up the whole wait.
 const callTimeout = 30 * time.Second
 
-const waitForServer = "the Kubernetes API to answer"
+const waitForServer = "the Kubernetes API to respond"
 
 // callWithTimeout calls f once, limited by callTimeout.
 func callWithTimeout[T any](ctx context.Context, f func(context.Context) (T, error)) (T, error) {
@@ -71,7 +71,7 @@ func lastErrorBeforeCancel(ctx context.Context, last, err error) error {
 
 // contextEndedError returns the error when the context has ended while the server was failing.
 func contextEndedError(ctx context.Context, last error) error {
-	return lifecycle.KindOf(ctx.Err()).Errorf("%w; the server's last answer: %w", ctx.Err(), last)
+	return lifecycle.KindOf(ctx.Err()).Errorf("%w; the server's last response: %w", ctx.Err(), last)
 }
 
 // patchNodeWithRetry reads the node, calls f for a patch, and applies the patch. After a Conflict

@@ -10,7 +10,7 @@ import (
 )
 
 // relistInterval is the maximum time between two live lists. A drain learns of changes from a
-// watch. It makes a live list when the watch has ended, when an answer was lost, when no pods seem
+// watch. It makes a live list when the watch has ended, when a response was lost, when no pods seem
 // to be left, and regularly, because a dead connection may go unnoticed.
 const relistInterval = time.Minute
 

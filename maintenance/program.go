@@ -38,7 +38,7 @@ type program struct {
 	plugin  string // the name in the session, if it is not that of the action
 }
 
-// Plan asks the program whether it is needed, unless its answer could be out of date by its turn.
+// Plan asks the program whether it is needed, unless its response could be out of date by its turn.
 func (p program) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
 	if t.ChangesFirst {
 		return nil, nil
@@ -67,13 +67,13 @@ func (p program) isDone(ctx context.Context, t ncn.Task) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	var answer struct{ Done *bool }
-	if err := json.Unmarshal(out, &answer); err != nil || answer.Done == nil {
+	var response struct{ Done *bool }
+	if err := json.Unmarshal(out, &response); err != nil || response.Done == nil {
 		return false, lifecycle.Internal.Errorf(
 			`%s was asked to check, and printed %q: want {"done": true} or {"done": false}`,
 			p.command[0], process.Tail(out))
 	}
-	return *answer.Done, nil
+	return *response.Done, nil
 }
 
 // programInput is the JSON that a [Program] reads on standard input.

@@ -78,7 +78,7 @@ type cutOffJournal struct {
 
 func (j *cutOffJournal) CheckLease(ctx context.Context, lease journal.Lease) error {
 	if j.isCutOff.Load() {
-		return errors.New("no answer")
+		return errors.New("no response")
 	}
 	return j.Journal.CheckLease(ctx, lease)
 }

@@ -167,12 +167,12 @@ type Task struct {
 	// ChangesFirst tells Plan that a boot or another action changes the node before this action's
 	// turn, so that the node's present state may not show whether the action is needed.
 	ChangesFirst bool
-	// Broken reports that the node did not answer at planning, or is half built. Its repair should
+	// Broken reports that the node did not respond at planning, or is half built. Its repair should
 	// not be refused. Broken is false in operations that take a node as it is, such as a drain.
 	// A half-built node that gets work all the same is broken only in a rebuild or a wipe.
 	Broken bool
 	// InRun reports that a run waits for the check. Planning, dry runs, the gates and the pause
-	// between waves want one answer instead.
+	// between waves want one response instead.
 	InRun bool
 
 	// Spec is the request, narrowed to the node, and Outline tells what its plan does. In the
@@ -194,9 +194,9 @@ type Task struct {
 
 // Outline tells an action or a check what the plan does to its node.
 type Outline struct {
-	// Answers reports that the node answered at planning. Serves reports that others may depend on
-	// it: it is not off, wiped, dead or half built. For an exception, see [Task.Broken].
-	Answers, Serves bool
+	// Reachable reports that the node responded at planning. Serves reports that others may depend
+	// on it: it is not off, wiped, dead or half built. For an exception, see [Task.Broken].
+	Reachable, Serves bool
 	// Erases reports that the plan erases the node, or has the boot that installs it. Boots reports
 	// that it boots the node, and TurnsOff that it has the phase [Off].
 	Erases, Boots, TurnsOff bool
@@ -220,7 +220,7 @@ type Outline struct {
 	Note json.RawMessage
 }
 
-// CheckIdentity returns Precondition if another machine answers than the one of the plan (I2).
+// CheckIdentity returns Precondition if another machine responds than the one of the plan (I2).
 func (t Task) CheckIdentity(ctx context.Context) error { return t.machine().CheckIdentity(ctx) }
 
 // CheckSameBoot is CheckIdentity, and also refuses a node that has rebooted since planning.

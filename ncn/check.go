@@ -64,7 +64,7 @@ type Check struct {
 	ClusterWide bool
 	// Waiver tells whether [Waive] can name the check.
 	Waiver WaiverRule
-	// Timeout limits the wait until the check passes, and its single answer at planning, in a dry
+	// Timeout limits the wait until the check passes, and its single response at planning, in a dry
 	// run and between waves. Default: 10 minutes, and [Timeouts.Capacity] before the Shutdown.
 	Timeout time.Duration
 	// Summary completes "wait until", as in "the node has no alerts". Help tells an operator what
@@ -114,8 +114,8 @@ type permanentError struct{ error }
 
 func (e permanentError) Unwrap() error { return e.error }
 
-// Unfit marks the error of a [Check] as a fault of the node itself. If a run ends with that answer
-// of a check before [NextNode], the run cordons the node again. Unfit returns nil for nil.
+// Unfit marks the error of a [Check] as a fault of the node itself. If a run ends with that
+// response of a check before [NextNode], the run cordons the node again. Unfit returns nil for nil.
 func Unfit(err error) error {
 	if err == nil {
 		return nil
@@ -199,7 +199,7 @@ func (c Check) ask(ctx context.Context, t Task) error {
 }
 
 // askAsGate makes the check once, within its timeout. The error is Precondition, unless the check
-// has no answer.
+// returned no result.
 func (c Check) askAsGate(ctx context.Context, t Task) error {
 	within, cancel := context.WithTimeout(ctx, c.timeoutAt(t.site))
 	defer cancel()
@@ -208,7 +208,7 @@ func (c Check) askAsGate(ctx context.Context, t Task) error {
 	case err == nil, ctx.Err() != nil:
 		return err
 	case kind.Temporary(), kind == lifecycle.Denied, kind == lifecycle.Invalid:
-		return c.failure(kind.Errorf("the check %s has no answer: %w", c.Name, err))
+		return c.failure(kind.Errorf("the check %s returned no result: %w", c.Name, err))
 	}
 	return c.failure(lifecycle.Precondition.Errorf("the check %s fails: %w", c.Name, err))
 }
@@ -234,22 +234,22 @@ func (c Check) wait(ctx context.Context, t Task) error {
 	var last error
 	err := lifecycle.Wait(ctx, "the check "+c.Name, t.site.pollInterval(), c.timeoutAt(t.site),
 		func(ctx context.Context) (isOver bool, why string, _ error) {
-			answer := c.ask(ctx, t)
-			isCutShort := ctx.Err() != nil || errors.Is(answer, lifecycle.Canceled)
-			if answer == nil || !isCutShort || isUnfit(answer) {
-				last = answer
+			response := c.ask(ctx, t)
+			isCutShort := ctx.Err() != nil || errors.Is(response, lifecycle.Canceled)
+			if response == nil || !isCutShort || isUnfit(response) {
+				last = response
 			}
-			if answer == nil || !isCutShort && errors.As(answer, new(permanentError)) {
+			if response == nil || !isCutShort && errors.As(response, new(permanentError)) {
 				return true, "", nil
 			}
-			return false, printable.SanitizeLine(answer.Error(), 1000), nil
+			return false, printable.SanitizeLine(response.Error(), 1000), nil
 		})
 	isCanceled := errors.Is(err, lifecycle.Canceled)
 	switch {
 	case err == nil:
 		err = last
 	case last != nil:
-		err = fmt.Errorf("%w%.0w", err, last) // the wait's message quotes the last answer already
+		err = fmt.Errorf("%w%.0w", err, last) // the wait's message quotes the last response already
 	}
 	if err == nil || isCanceled {
 		return err

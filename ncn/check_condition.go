@@ -79,7 +79,7 @@ func (s *Site) runCondition(ctx context.Context, name string, node lifecycle.Nod
 		_, err = s.newMachine(node).ReadVerifiedIdentity(ctx) // sudo refuses with status 1 too
 	}
 	if err != nil {
-		return false, fmt.Errorf("the condition %s has no answer: %w", name, err)
+		return false, fmt.Errorf("the condition %s returned no result: %w", name, err)
 	}
 	return holds, nil
 }

@@ -16,7 +16,7 @@ import (
 
 const (
 	validatePoll = 30 * time.Second
-	suiteTimeout = 15 * time.Minute // of one answer
+	suiteTimeout = 15 * time.Minute // of one response
 	maxReason    = 500              // bytes
 )
 
@@ -48,13 +48,13 @@ func healthyNodePassesTests(ctx context.Context, t Task) error {
 // explainOutOfService returns "" for a node that serves.
 func explainOutOfService(ctx context.Context, t Task) (why string, err error) {
 	if t.Broken {
-		return "it does not answer, or its rebuild is unfinished", nil
+		return "it is unreachable, or its rebuild is unfinished", nil
 	}
 	if node, err := t.readKubeNode(ctx); err != nil || node.Unschedulable {
 		return "it is cordoned", err
 	}
 	err = t.site.newSafetyGates(nil).IsBack(ctx, t.Node)
-	hasFallenSilent := t.Outline.Answers && errors.Is(err, gate.ErrSilent)
+	hasFallenSilent := t.Outline.Reachable && errors.Is(err, gate.ErrSilent)
 	if gate.IsTemporaryBlocker(err) && !hasFallenSilent {
 		return err.Error(), nil
 	}
@@ -113,7 +113,7 @@ func newValidation(t Task) *validation {
 		}
 	}
 	for _, name := range args.Suites {
-		unanswered := lifecycle.Unavailable.Errorf("no answer yet")
+		unanswered := lifecycle.Unavailable.Errorf("no response yet")
 		v.result.Suites = append(v.result.Suites, Suite{Name: name, Tests: []Test{}, Err: unanswered})
 	}
 	return v
@@ -170,7 +170,7 @@ func (v *validation) runFailedSuites(ctx context.Context) (ok bool, why string, 
 func (v *validation) runSuite(ctx context.Context, s *Suite) error {
 	within, cancel := context.WithTimeout(ctx, suiteTimeout)
 	defer cancel()
-	if s.Requests == 0 { // a node that does not answer takes minutes
+	if s.Requests == 0 { // an unreachable node takes minutes
 		lifecycle.NotifyWaiting(ctx, "the suite "+s.Name, "")
 		defer lifecycle.NotifyWaitEnded(ctx, "the suite "+s.Name)
 	}

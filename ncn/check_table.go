@@ -242,7 +242,7 @@ func nodeIsHealthy(ctx context.Context, t Task) error {
 	return err
 }
 
-// blameNode marks a negative answer as [Unfit]. A missing answer is no fault of the node.
+// blameNode marks a negative response as [Unfit]. A missing response is no fault of the node.
 func blameNode(err error) error {
 	if lifecycle.KindOf(err) == lifecycle.Precondition {
 		return Unfit(err)

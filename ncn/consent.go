@@ -20,7 +20,7 @@ import (
 // Consent covers one installation. A retry never renews consent, and the advice for a new job never
 // includes consent that was used. To answer the refusal of a job, see [Spec.WithConsent].
 type Consent struct {
-	// Unreachable lets the node be rebuilt from its last backup if it does not answer: see
+	// Unreachable lets the node be rebuilt from its last backup if it is unreachable: see
 	// [Unreachable]. This consent ends once the node answers a run of the job, serves Kubernetes or
 	// Ceph again, or boots from the network.
 	Unreachable bool `json:"unreachable,omitempty"`

@@ -16,18 +16,18 @@ import (
 // Find the error with [errors.As]. A failed health check names its waiver instead: see [Waive].
 type ConsentError struct {
 	Node string `json:"node"`
-	// Losses are all that the node would lose, also those that are accepted. The answers to Backup
-	// and Disks can change the list.
+	// Losses are all that the node would lose, also those that are accepted. The responses to
+	// Backup and Disks can change the list.
 	Losses []Loss `json:"losses,omitempty"`
-	// Unreachable is set if the node does not answer, and would lose its changes since its last
+	// Unreachable is set if the node is unreachable, and would lose its changes since its last
 	// backup.
 	Unreachable *Silence `json:"unreachable,omitempty"`
 	// Backup is set if it is unclear which files the node must get. The candidates are
-	// [CurrentFiles] if the node answers, the prefixes of its backups, the likeliest first, and
+	// [CurrentFiles] if the node responds, the prefixes of its backups, the likeliest first, and
 	// [NoFiles].
 	Backup *Choice `json:"backup,omitempty"`
-	// Disks is set if it is unclear which disks may be erased. The candidates are their IDs; for a
-	// node that does not answer, those of its last rebuild.
+	// Disks is set if it is unclear which disks may be erased. The candidates are their IDs; for an
+	// unreachable node, those of its last rebuild.
 	Disks *Choice `json:"disks,omitempty"`
 	// Expired lists the job's consent that was for an earlier state of the node: "unreachable", or
 	// IDs of Losses.
@@ -37,7 +37,7 @@ type ConsentError struct {
 
 const expiredUnreachable = "unreachable"
 
-// Silence tells what is known of a node that does not answer.
+// Silence tells what is known of an unreachable node.
 type Silence struct {
 	// Alive reports that the node's SSH server has refused the login or shown an unknown key, or
 	// that the node may be in service. The fault may then be this program's: repair the access
@@ -70,8 +70,7 @@ func (e *ConsentError) withKind() error {
 	return kind.Errorf("%w", e)
 }
 
-// needsUnreachableConsent reports whether err asks for consent to rebuild a node that does not
-// answer.
+// needsUnreachableConsent reports whether err asks for consent to rebuild an unreachable node.
 func needsUnreachableConsent(err error) bool {
 	refusal, ok := errors.AsType[*ConsentError](err)
 	return ok && refusal.Unreachable != nil

@@ -16,7 +16,7 @@ type consentBasis struct {
 	unreachableBasis
 
 	SerialAtChoice int `json:"serialAtChoice,omitempty"` // of the node's newest permit, for Backup
-	// ChoseForSilentNode means that the node did not answer when its backup was chosen.
+	// ChoseForSilentNode means that the node did not respond when its backup was chosen.
 	ChoseForSilentNode bool `json:"choseForSilentNode,omitempty"`
 
 	// Accepted has the accepted losses by ID. An acceptance without an entry is being given now.
@@ -114,7 +114,7 @@ type consentEvidence struct {
 	permit   permit.State
 	identity machine.Identity
 	earlier  history
-	hasFiles bool // the node answers, and has its files
+	hasFiles bool // the node responds, and has its files
 	// mayHaveRun means that a silent node has booted or served since the consent, or may have.
 	mayHaveRun bool
 }
@@ -162,10 +162,10 @@ func (b consentBasis) judge(given Consent, now consentEvidence) consentVerdict {
 
 // isStillUnreachable reports whether a silent node is as it was when the job got its consent.
 func (b consentBasis) isStillUnreachable(now consentEvidence) bool {
-	hasAnswered := slices.ContainsFunc(now.earlier, func(run pastRun) bool {
+	hasResponded := slices.ContainsFunc(now.earlier, func(run pastRun) bool {
 		return run.facts.Boot != "" && !slices.Contains(b.RunsBeforeConsent, run.Run)
 	})
-	if hasAnswered || now.mayHaveRun || now.facts.State.seemsAlive() && !b.WasAlive {
+	if hasResponded || now.mayHaveRun || now.facts.State.seemsAlive() && !b.WasAlive {
 		return false
 	}
 	isUnusedOwnPermit := now.ownsPermit() && now.permit.Silent && !now.permit.MayHaveErased(now.identity)
@@ -192,7 +192,7 @@ func (e consentEvidence) ownsPermit() bool { return e.facts.owns(e.permit) }
 func (f planFacts) owns(p permit.State) bool { return f.Job != "" && p.Job == f.Job }
 
 // hasJobErasedSince reports whether the job has replaced the node's installation since the entry
-// with that serial, or may have. A wiped node that still answers with its files is not replaced.
+// with that serial, or may have. A wiped node that still responds with its files is not replaced.
 func (e consentEvidence) hasJobErasedSince(serial int) bool {
 	p := e.permit
 	hasInstalled := e.facts.Job != "" && p.Newest.Job == e.facts.Job && p.Newest.Grant > serial

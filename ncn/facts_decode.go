@@ -17,20 +17,20 @@ func (f *planFacts) decode(text json.RawMessage) error {
 	}
 	switch {
 	case was.Off:
-		f.State.Reach = ReachOff
+		f.State.Reachability = NodeOff
 	case was.Silent, was.ServesUnreachable:
-		f.State.Reach = ReachAlive
+		f.State.Reachability = NodeAlive
 	case was.Alive:
-		f.State.Reach = ReachDenied
+		f.State.Reachability = NodeDenied
 	case was.Unreachable:
-		f.State.Reach = ReachSilent
+		f.State.Reachability = NodeUnreachable
 	case f.Boot != "":
-		f.State.Reach = ReachAnswers
+		f.State.Reachability = NodeReachable
 	}
 	switch {
 	case was.Wiped, was.AwaitsInstall:
 		f.State.System = SystemWiped
-	case was.HalfBuilt && f.State.answers():
+	case was.HalfBuilt && f.State.isReachable():
 		f.State.System = SystemInstalled
 	}
 	f.State.Armed = was.Armed

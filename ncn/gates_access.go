@@ -13,7 +13,7 @@ import (
 // CheckLogin returns nil if commands run as root on the right machine, and changes nothing. The
 // machine must have the node's xname, or else the boot ID that Kubernetes has for the node.
 //
-// Errors: Denied (the host key; the user is not root), Precondition (another machine answers),
+// Errors: Denied (the host key; the user is not root), Precondition (another machine responds),
 // Invalid, NotFound, and those of the login. The error has [ErrNodeDown] if the node's state
 // explains the failure.
 func CheckLogin(ctx context.Context, h Host) error {
@@ -73,7 +73,7 @@ func (s *Site) explainFailedLogin(ctx context.Context, node lifecycle.Node, fail
 	case isSilent && n.Power == power.Off:
 		return "its power is off"
 	case isSilent && s.isReportedNotReady(ctx, node):
-		return "it does not answer, and is not ready in Kubernetes"
+		return "it is unreachable, and is not ready in Kubernetes"
 	}
 	return ""
 }
@@ -89,7 +89,7 @@ func (s *Site) isReportedNotReady(ctx context.Context, node lifecycle.Node) bool
 	return err == nil && !isReady
 }
 
-// CheckBMC returns nil if the node's BMC answers, and no lock forbids commands to it. CheckBMC
+// CheckBMC returns nil if the node's BMC responds, and no lock forbids commands to it. CheckBMC
 // changes nothing, and unlike [CanReturn] needs no installer.
 //
 // Errors: Invalid (the node has no BMC), NotFound, and those of [power.Controller].
@@ -112,7 +112,7 @@ func CheckBMC(ctx context.Context, h Host) error {
 }
 
 // CheckCanTakeOver returns nil if a journal directory is safe on the node, and changes nothing. The
-// node must answer, and must have no [Problem], such as being armed. Call CheckCanTakeOver before
+// node must respond, and must have no [Problem], such as being armed. Call CheckCanTakeOver before
 // you move a journal for a handover: see [Site.CheckNotLocal].
 //
 // Errors: Precondition, Invalid (this program runs on the node), NotFound.

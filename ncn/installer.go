@@ -108,7 +108,7 @@ type Order struct {
 	// KeepsData means that only the system is replaced, and the node's OSDs must survive. An
 	// installer that cannot guarantee that must refuse the order in Check.
 	KeepsData bool
-	// Silent reports that the node did not answer at planning.
+	// Silent reports that the node did not respond at planning.
 	Silent bool
 	// Planning reports that no run has begun. Do not refuse then for a fault that passes by itself,
 	// such as a pod that another node's drain is moving.
@@ -190,7 +190,7 @@ type HostKeySource string
 
 // The sources.
 const (
-	// HostKeyFirstBoot accepts the key of the machine that answers at the node's
+	// HostKeyFirstBoot accepts the key of the machine that responds at the node's
 	// address. It needs nothing from the site.
 	HostKeyFirstBoot HostKeySource = boot.HostKeyFirstBoot // "first-boot"
 	// HostKeyAnnounced accepts only a key that the node has announced to the installer. The

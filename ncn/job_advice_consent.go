@@ -92,7 +92,7 @@ func adviseCheck(node, reason string) job.Advice {
 
 // adviseRevival tells how a silent node may answer again.
 func (b batch) adviseRevival(ctx context.Context, n NodeState, silent Silence) job.Advice {
-	const gain = ": a node that answers loses nothing"
+	const gain = ": a reachable node loses nothing"
 	cycle := Spec{Op: OpPowerCycle, Hosts: []string{n.Node}, Role: n.Role, Force: "the node hangs"}
 	switch {
 	case silent.MayBeInstalled:

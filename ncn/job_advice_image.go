@@ -48,7 +48,7 @@ func (b batch) planRollback(ctx context.Context, n NodeState) rollbackPlan {
 	}
 
 	isSilent := slices.ContainsFunc(n.Problems, func(p Problem) bool { return p.Unreachable })
-	isDown := n.Reach == ReachSilent || n.Reach == ReachOff
+	isDown := n.Reachability == NodeUnreachable || n.Reachability == NodeOff
 	isUnbooted := isSilent && isDown && awaitsNewImage(p)
 	if isSilent {
 		spec.setConsent(Consent{Unreachable: true})

@@ -114,8 +114,8 @@ func (s *Site) NodesToErase(ctx context.Context, status job.Status, consent map[
 	return nodes
 }
 
-// isInstalledBy reports whether checkNotInstalledByThisJob protects the node from a job. No answer
-// is a no.
+// isInstalledBy reports whether checkNotInstalledByThisJob protects the node from a job. No
+// response is a no.
 func (s *Site) isInstalledBy(ctx context.Context, id, host string) bool {
 	node, err := s.findNode(ctx, host)
 	if err != nil {
@@ -123,7 +123,7 @@ func (s *Site) isInstalledBy(ctx context.Context, id, host string) bool {
 	}
 	o := s.observeNode(ctx, node, func() error { return nil }) // another store has no permit of the job
 	p := o.permit
-	hasOtherSystem := o.state.Reach == ReachAnswers && p.IsReplacedBy(o.id)
+	hasOtherSystem := o.state.Reachability == NodeReachable && p.IsReplacedBy(o.id)
 	isUnrecorded := p.Job == id && p.AwaitsInstallation() && p.HasBooted && hasOtherSystem
 	return p.Newest.Job == id || isUnrecorded
 }

@@ -52,7 +52,7 @@ func (b batch) blame(ctx context.Context, m batchMember, runIDs []string, cause 
 	case runs.hasBegunAnyAction() && b.checkIsBack(ctx, m.Host, runs) != nil: // the action may be the cause
 		return rollout.BlameAttempt
 	case needsUnreachableConsent(cause):
-		return b.site.blameMissingAnswer(ctx, m.Host)
+		return b.site.blameMissingResponse(ctx, m.Host)
 	case errors.Is(cause, kubenode.ErrDrainBlocked), lifecycle.KindOf(cause) == lifecycle.Precondition:
 		return rollout.BlameHost // nothing was evicted or waited for
 	case isDatabaseCheckError(cause):
@@ -60,7 +60,7 @@ func (b batch) blame(ctx context.Context, m batchMember, runIDs []string, cause 
 	case failed.ID != "":
 		return rollout.BlameUnknown
 	}
-	return b.site.blameMissingAnswer(ctx, m.Host)
+	return b.site.blameMissingResponse(ctx, m.Host)
 }
 
 // findObstacle returns the step that has kept the run from taking its node down. The result is zero
@@ -112,8 +112,8 @@ func (s *Site) isLeftOutOfService(ctx context.Context, m batchMember) (bool, err
 	return kubenode.IsLeftByRun(known), err
 }
 
-// blameMissingAnswer tells a node that is dead or new from a login that fails everywhere.
-func (s *Site) blameMissingAnswer(ctx context.Context, host string) rollout.Blame {
+// blameMissingResponse tells a node that is dead or new from a login that fails everywhere.
+func (s *Site) blameMissingResponse(ctx context.Context, host string) rollout.Blame {
 	own, err := s.findNode(ctx, host)
 	switch {
 	case errors.Is(err, lifecycle.NotFound):

@@ -25,7 +25,7 @@ type Forecast struct {
 	Actions []string   `json:"actions,omitempty"`
 	Etcd    *Tolerance `json:"etcd,omitempty"`
 	Ceph    *Tolerance `json:"ceph,omitempty"`
-	// Advice answers a refusal that needs manual intervention's decision: first without a loss,
+	// Advice responds to a refusal that needs manual intervention's decision: first without a loss,
 	// then by the request with more consent. An operator has to replace the placeholders ID and
 	// REASON in it.
 	Advice []job.Advice `json:"advice,omitempty"`
@@ -63,8 +63,8 @@ func (f *Forecast) expectedDisks() map[string][]string {
 }
 
 // AcceptLosses returns the spec with the acceptance of all losses that this forecast lists, each
-// for its node. Call it once an operator has seen them: one confirmation then answers many nodes. A
-// loss that appears or grows later is still refused.
+// for its node. Call it once an operator has seen them: one confirmation then responds many nodes.
+// A loss that appears or grows later is still refused.
 func (f *Forecast) AcceptLosses(spec Spec, reason string) Spec {
 	spec.Consent = maps.Clone(spec.Consent)
 	for _, n := range f.Nodes {
@@ -74,7 +74,7 @@ func (f *Forecast) AcceptLosses(spec Spec, reason string) Spec {
 }
 
 // previewJob is [job.Definition].Preview. The one plan of each node yields its forecast, its steps,
-// and the answers for which resolveJob plans.
+// and the responses for which resolveJob plans.
 func (s *Site) previewJob(ctx context.Context, spec *Spec, report job.ReportPlan) (JobFacts, job.Prediction, error) {
 	b, err := resolveAdmittedBatch(ctx, s, *spec)
 	if err != nil {
@@ -188,12 +188,12 @@ func etcdFailureTolerance(ctx context.Context, s *Site, masters []string) (*Tole
 // cephFailureTolerance asks Ceph whether it can do without each of the nodes. While one node is
 // out, Ceph may need all others.
 func (s *Site) cephFailureTolerance(ctx context.Context, hosts []string) (*Tolerance, error) {
-	type answer struct {
+	type response struct {
 		okToStop bool
 		err      error
 	}
 	now := 1
-	for _, a := range mapParallel(hosts, func(name string) (a answer) { // a node that is off delays each answer
+	for _, a := range mapParallel(hosts, func(name string) (a response) { // a node that is off delays each response
 		a.err = guard.Call("the request", func() error {
 			status, err := s.newCephClient().HostStatus(ctx, name)
 			a.okToStop = status.OKToStop

@@ -114,7 +114,7 @@ func (o Op) Disrupts() bool { return o.has(overwritesFiles) || o.has(takesOut) }
 // takesOutAndReturnsNode reports whether the operation takes a node out of service, and returns it.
 func (o Op) takesOutAndReturnsNode() bool { return o.has(takesOut | returnsToService) }
 
-// inheritsPending reports whether the operation answers for the failed runs of other jobs.
+// inheritsPending reports whether the operation responds for the failed runs of other jobs.
 func (o Op) inheritsPending() bool { return o.has(returnsToService) || o.Erases() }
 
 // Rebuilds reports whether the operation reinstalls nodes, and returns them to service.

@@ -125,10 +125,10 @@ func consentOption(c Consent) Option {
 	return optionFunc(func(o *options) { o.spec.addConsent(onlyHost, c) })
 }
 
-// Unreachable permits [Rebuild], [Rollback] and [Upgrade] to erase a node that does not answer, or
+// Unreachable permits [Rebuild], [Rollback] and [Upgrade] to erase an unreachable node, or
 // whose host key is unknown. The node gets the files of its last backup, and loses later changes.
 // Its disks cannot be listed, so the armed boot of a master or worker may erase all disks, unless
-// the installer enforces those of [EraseDisks]. A node that does answer is backed up as usual.
+// the installer enforces those of [EraseDisks]. A node that does response is backed up as usual.
 // Without [Platform].Boot, a node can run without a trace, so consent lasts at most 4 hours.
 //
 // Each volume that reverts to the backup is a [Loss], and also needs [Accept].
@@ -139,7 +139,7 @@ func Unreachable() Option { return consentOption(Consent{Unreachable: true}) }
 // EraseDisks names the disks that an asking installer erases, by their IDs: "wwn-0x5000c5…" or
 // "serial-S3Z9…", as lsblk shows WWN and SERIAL. All other disks are kept. The list must include
 // the disks of the running system, which are the default, and get the new system. Known data on a
-// named disk are still a [Loss]. A node that does not answer needs this option, unless a rebuild
+// named disk are still a [Loss]. A node that is unreachable needs this option, unless a rebuild
 // has just erased its disks; the first named disks then get the system. For several nodes, use
 // [Spec.Consent].
 func EraseDisks(ids ...string) Option {

@@ -28,7 +28,7 @@ type NodeState struct {
 	Role         lifecycle.Role `json:"role"`
 	XName        string         `json:"xname,omitempty"`
 	BMC          string         `json:"bmc,omitempty"` // address
-	Reach        Reach          `json:"reach,omitempty"`
+	Reachability Reachability   `json:"reachability,omitempty"`
 	System       System         `json:"system,omitempty"`
 	Power        power.State    `json:"power,omitempty"`
 	Armed        bool           `json:"armed,omitempty"` // the next boot erases the disks
@@ -46,7 +46,7 @@ type NodeState struct {
 	// Problems lists the work that runs have left undone, in the order of the repairs. While
 	// LastRun is open, continue or cancel that run instead.
 	Problems []Problem `json:"problems,omitempty"`
-	// Errors tells why a source did not answer: "power", "installer", "node", "kubernetes",
+	// Errors tells why a source did not respond: "power", "installer", "node", "kubernetes",
 	// "disruptions", "backups" or "journal".
 	Errors map[string]string `json:"errors,omitempty"`
 }
@@ -68,7 +68,7 @@ type Problem struct {
 }
 
 // NodeStates returns the states of the named nodes, or of all nodes if none is named. NodeStates
-// changes nothing, and waits at most 30 s for each answer.
+// changes nothing, and waits at most 30 s for each response.
 //
 // Errors: Invalid, NotFound, and those of the inventory. Other errors are in [NodeState.Errors].
 func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, error) {
@@ -94,7 +94,7 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 	states := mapParallel(nodes, func(node lifecycle.Node) NodeState {
 		o := s.observeNode(ctx, node, checkStore)
 		cluster.describe(&o)
-		o.hasLeftPeers = o.isAbandoned && o.isInRebuild && o.state.Reach == ReachAnswers && s.hasLeftPeers(ctx, node)
+		o.hasLeftPeers = o.isAbandoned && o.isInRebuild && o.state.Reachability == NodeReachable && s.hasLeftPeers(ctx, node)
 		o.state.Problems = o.listProblems()
 		return o.state
 	})
@@ -102,7 +102,7 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 }
 
 // hasLeftPeers reports whether etcd has no started member for a master, or Ceph misses a storage
-// node. No answer is a no.
+// node. No response is a no.
 func (s *Site) hasLeftPeers(ctx context.Context, node lifecycle.Node) bool {
 	if node.Role == lifecycle.Storage && !isNil(s.Exec) {
 		isUp, err := s.isUpInCluster(ctx, node)
@@ -217,7 +217,7 @@ func (o nodeObservation) listProblemsOfDisruption() []Problem {
 // nodeObservation is the state of a node, with the evidence for its problems.
 type nodeObservation struct {
 	state          NodeState
-	id             machine.Identity // zero if the node does not answer
+	id             machine.Identity // zero if the node is unreachable
 	resetsSystem   bool
 	hasCordonOfRun bool
 	isDrained      bool // cordoned at the request of an operator
@@ -282,7 +282,7 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 
 func (o *nodeObservation) adopt(seen sighting) {
 	now, state := seen.state(), &o.state
-	state.Reach, state.System, state.Armed = now.Reach, now.System, now.Armed
+	state.Reachability, state.System, state.Armed = now.Reachability, now.System, now.Armed
 	state.Power = seen.power
 	state.RunningImage, state.NextImage = seen.id.Booted.Image.String(), seen.next.Image.String()
 	o.id, o.files, o.resetsSystem = seen.id, seen.filesOrOnNode(), seen.next.ResetsSystem
@@ -329,8 +329,8 @@ func (s *Site) canContinueOnHost(ctx context.Context, id, host string) bool {
 }
 
 func (o nodeObservation) listProblems() []Problem {
-	answers, isStorage := o.state.Reach == ReachAnswers, o.state.Role == lifecycle.Storage
-	rebuild := Problem{Repair: OpRebuild, Unreachable: !answers}
+	isReachable, isStorage := o.state.Reachability == NodeReachable, o.state.Role == lifecycle.Storage
+	rebuild := Problem{Repair: OpRebuild, Unreachable: !isReachable}
 	if !o.files.OnNode {
 		rebuild.Backup = o.files.Source
 	}
@@ -348,10 +348,10 @@ func (o nodeObservation) listProblems() []Problem {
 	case isWiped:
 		rebuild.Description = "its disks are erased, and it is not armed for an installation"
 		return []Problem{rebuild}
-	case !answers && isHalfBuilt && wasAsked:
-		rebuild.Description = "its disks may be erased, and it does not answer"
+	case !isReachable && isHalfBuilt && wasAsked:
+		rebuild.Description = "its disks may be erased, and it is unreachable"
 		if o.permit.Stage == permit.Erased && !o.permit.HasBooted {
-			rebuild.Description = "its disks are erased, and it does not answer"
+			rebuild.Description = "its disks are erased, and it is unreachable"
 		}
 		if o.state.Armed {
 			return []Problem{{Description: "it is armed: its next boot erases its disks", Repair: OpDisarm}, rebuild}
@@ -365,14 +365,14 @@ func (o nodeObservation) listProblems() []Problem {
 		}
 	}
 	add(o.state.Armed, "it is armed: its next boot erases its disks", OpDisarm)
-	if answers && !o.files.OnNode {
+	if isReachable && !o.files.OnNode {
 		all = append(all, Problem{
 			Description: "it was installed, and its files are not restored", Repair: OpRestore, Backup: o.files.Source,
 		})
 	}
-	isUnfinished := answers && o.files.IsRebuildUnfinished()
+	isUnfinished := isReachable && o.files.IsRebuildUnfinished()
 	add(o.resetsSystem, "its next boot empties its file systems", OpDisarm)
-	add(isStorage && answers && o.id.Ceph == "" && len(o.files.Backups) > 0, "Ceph does not run on it", OpPostRebuild)
+	add(isStorage && isReachable && o.id.Ceph == "" && len(o.files.Backups) > 0, "Ceph does not run on it", OpPostRebuild)
 	add(isStorage && isUnfinished && o.id.Ceph != "", "its rebuild is not finished", OpPostRebuild)
 	add(!isStorage && isUnfinished, "its return to Kubernetes is not finished", OpPostRebuildKube)
 	add(o.state.Power == power.Off && (o.state.LastRun != "" || o.isAbandoned), "it is off", OpPowerOn)

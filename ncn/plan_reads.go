@@ -231,7 +231,7 @@ func (p *planner) readForRestart(ctx context.Context, t target) (err error) {
 			return err
 		}
 	case !t.state.Armed:
-		// Kubernetes may need this node in order to answer. Without an answer, the return to
+		// Kubernetes may need this node in order to respond. Without a response, the return to
 		// service keeps any cordon that it finds.
 		if f.Kube, err = t.tryReadKube(ctx, r.endsWithPlan); err != nil {
 			return err
@@ -300,7 +300,7 @@ func (p *planner) readForInstallingBoot(ctx context.Context) (err error) {
 		return err
 	}
 	t := r.target()
-	if t.answers() {
+	if t.isReachable() {
 		if err := p.tryReadKubeAndNote(ctx, t); err != nil {
 			return err
 		}

@@ -142,7 +142,7 @@ type NextBoot struct {
 	Host Host
 	// Installs reports that the boot installs a system.
 	Installs bool
-	// IsDown reports that the node is wiped, or does not answer. Only a boot can recover the node,
+	// IsDown reports that the node is wiped, or is unreachable. Only a boot can recover the node,
 	// so refuse only a wrong image.
 	IsDown bool
 	// Planning is as in [Order].

@@ -52,14 +52,14 @@ func TestReaderNeedsConsentForASilentNode(t *testing.T) {
 		{"served since", with{named, kubeletReported("new", "Unknown", time.Now())}, expired},
 		{"alive since", with{named, alive}, expired},
 		{"alive before", with{named, alive, renewed}, nil},
-		{"answered a run since", with{named, ranOnBoot("b")}, expired},
-		{"answered a run before", with{named, ranOnBoot("b"), renewed}, nil},
+		{"responded a run since", with{named, ranOnBoot("b")}, expired},
+		{"responded a run before", with{named, ranOnBoot("b"), renewed}, nil},
 		{"silent in a run since", with{named, ranOnBoot("")}, nil},
 		{"installed before", with{named, spent, renewed}, nil},
 		{"unused permit from the consent", with{named, granted, forSilent}, nil},
 		{"used permit from the consent", with{named, spent, forSilent}, expired},
 		{"permit of another job since", with{named, granted, forSilent, byOtherJob}, expired},
-		{"answered for a permit since", with{named, granted}, expired},
+		{"responded for a permit since", with{named, granted}, expired},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := newScene(with{silent, current}, tt.changes)
@@ -70,7 +70,7 @@ func TestReaderNeedsConsentForASilentNode(t *testing.T) {
 			}
 			var got *ConsentError
 			require.ErrorAs(t, err, &got)
-			require.ErrorIs(t, err, noAnswer)
+			require.ErrorIs(t, err, noResponse)
 			require.Equal(
 				t,
 				&Silence{Alive: s.facts.State.seemsAlive(), MayBeInstalled: tt.want.mayBeInstalled},
@@ -80,7 +80,7 @@ func TestReaderNeedsConsentForASilentNode(t *testing.T) {
 		})
 	}
 	s := newScene(with{silent, current, named, installerDown})
-	require.ErrorIs(t, s.readConsent(t.Context()), noAnswer)
+	require.ErrorIs(t, s.readConsent(t.Context()), noResponse)
 }
 
 func TestReaderAppliesADecisionToOneInstallation(t *testing.T) {
@@ -169,7 +169,7 @@ func TestReaderNeedsNewConsentForASecondErase(t *testing.T) {
 		"silent, consent before the grant": {with{spent, silent, updated}, stops},
 		"silent, second attempt":           {with{spent, silent, updated, renewed, grantedAgain}, nil},
 		"silent, request only repeated":    {with{spent, silent, renewed}, stops},
-		"answers after the consent":        {with{spent, updated, renewed}, stops},
+		"responds after the consent":       {with{spent, updated, renewed}, stops},
 
 		"OSDs given up now":              {with{spent, updated, osds}, nil},
 		"OSDs given up after the grant":  {with{spent, updated, osds, recordedAt(1)}, nil},

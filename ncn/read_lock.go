@@ -193,7 +193,7 @@ func (r *factReader) checkBackupNotLost(ctx context.Context) error {
 // precheckBackupNotLost is checkBackupNotLost for planning. It skips an unreachable node, which may
 // still be booting, because the check runs again before the node returns to service.
 func (r *factReader) precheckBackupNotLost(ctx context.Context) error {
-	if !r.facts.State.answers() {
+	if !r.facts.State.isReachable() {
 		return nil
 	}
 	return r.checkBackupNotLost(ctx)

@@ -191,8 +191,8 @@ func TestReaderKeepsANodeWithUnrestoredVolumesOutOfService(t *testing.T) {
 		"restore was interrupted":   {with{marked(files.Restoring)}, refused},
 		"volume has data":           {with{marked(files.Restoring), localVolume("data")}, nil},
 		"emptied after the restore": {with{marked(files.Restored)}, nil},
-		"node does not answer":      {with{failsToList}, noAnswer},
-		"store down":                {with{storeDown}, noAnswer},
+		"node is unreachable":       {with{failsToList}, noResponse},
+		"store down":                {with{storeDown}, noResponse},
 	}.run(t, thenCheckConsent((*factReader).readVolumesAwaitingRestore), volumeIsOnlyInBackup)
 }
 

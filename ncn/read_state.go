@@ -37,17 +37,17 @@ func (r *factReader) planLook() (demand nodeDemand, asked sources) {
 	f, op := r.facts, r.spec.Op
 	switch demand = op.row().node; {
 	case f.NotNeeded:
-		return mustAnswer, 0
+		return mustBeReachable, 0
 	case op == OpPrepareEtcd && f.Node.Role != lifecycle.Master, r.spec.Force != "" && demand == anyState:
 		return notAsked, 0
 	case r.skipsGates(): // must work while the cluster is down
 		return demand, 0
 	case f.UpToDate:
-		demand = mustAnswer
+		demand = mustBeReachable
 	case op.has(usesStore):
 		asked |= askStore
 	}
-	if demand != mustAnswer {
+	if demand != mustBeReachable {
 		asked |= askBMC | askCluster
 	}
 	if f.rebootsByInstaller() {
@@ -58,18 +58,18 @@ func (r *factReader) planLook() (demand nodeDemand, asked sources) {
 
 func (r *factReader) skipsGates() bool { return r.spec.Force != "" || r.spec.Op == OpPowerOn }
 
-// adopt binds the plan to the machine and the boot that have answered.
+// adopt binds the plan to the machine and the boot that have responded.
 func (r *factReader) adopt(seen sighting) {
 	f, id := r.facts, seen.id
 	f.State = seen.state()
 	f.UUID, f.Boot, f.Installed = id.UUID, id.Boot, id.Installed
 	f.RunningImage, f.RunningSystem = ImageRef(id.Booted.Image), id.Booted.System
-	f.FromDisk = f.State.answers() && !id.Booted.FromNetwork
+	f.FromDisk = f.State.isReachable() && !id.Booted.FromNetwork
 	r.inspected, r.silent = id, seen.nodeErr
 	r.files = seen.filesOrOnNode()
 }
 
-// checkReach returns the node's error, unless the plan can do without the node's answer.
+// checkReach returns the node's error, unless the plan can do without the node's response.
 func (r *factReader) checkReach(demand nodeDemand, seen sighting) error {
 	switch {
 	case r.skipsGates(), demand == mayBeDead && !seen.isForeign:

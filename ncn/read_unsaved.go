@@ -26,7 +26,7 @@ const unknownData = "unknown"
 // the last backup.
 func (r *factReader) readUnsavedFiles(ctx context.Context) error {
 	f, t := r.facts, r.target()
-	if !t.answers() {
+	if !t.isReachable() {
 		f.Record.Unsaved = t.recordedScan(ctx, f.Lock != nil && f.Lock.Rebuilds)
 	}
 	scope := r.site.newScanScope()
@@ -39,7 +39,7 @@ func (r *factReader) readUnsavedFiles(ctx context.Context) error {
 		return err
 	}
 	scope.Covered = r.listCoveredPaths(restored, r.volumes)
-	if !t.answers() {
+	if !t.isReachable() {
 		f.Unsaved = new(f.Record.Unsaved.Rescope(scope))
 		return nil
 	}

@@ -22,7 +22,7 @@ import (
 type orderSteps struct {
 	installSteps
 	lastFetch                   int64  // at planning
-	replaces                    string // the installation that answered at planning
+	replaces                    string // the installation that responded at planning
 	hasNoBMC                    bool
 	bootTimeout, installTimeout time.Duration
 }
@@ -187,14 +187,14 @@ func (o orderSteps) waitForRequestStep() lifecycle.Step {
 	}
 }
 
-// checkInstallerWaits refuses unless the installer has asked, and no installed system answers at
+// checkInstallerWaits refuses unless the installer has asked, and no installed system responds at
 // the node's address. Any program on such a system could have sent the request.
 func (o orderSteps) checkInstallerWaits(ctx context.Context) error {
 	if _, err := o.stage(ctx); err != nil {
 		return err
 	}
 	if id, err := o.machine.Inspect(ctx); err == nil && id.Installed != "" {
-		return lifecycle.Precondition.Errorf("an installed system answers at the node's address, so the installer " +
+		return lifecycle.Precondition.Errorf("an installed system responds at the node's address, so the installer " +
 			"does not run there; continue the job to plan the node again")
 	}
 	return ctx.Err()
@@ -208,7 +208,7 @@ func (o orderSteps) removeNodeStep(node kubenode.Node, before step.Check) lifecy
 	return s
 }
 
-// admitStep lets the installer write, and waits until it has got that answer. unmounted are the
+// admitStep lets the installer write, and waits until it has got that response. unmounted are the
 // mount points of kept disks that the new system does not get.
 func (o orderSteps) admitStep(unmounted []string, before ...step.Check) lifecycle.Step {
 	hasBegun := o.hasReached(InstallBegun, InstallDone)
@@ -258,7 +258,7 @@ func (o orderSteps) waitForEndStep() lifecycle.Step {
 			return o.waitFor(ctx, "the installation of "+o.node.Name, "it has begun", o.installTimeout,
 				func(ctx context.Context) (bool, error) {
 					done, err := o.hasReached(InstallDone)(ctx)
-					if !done && err == nil && o.isOldSystemUp(ctx) { // the installer's answer was lost
+					if !done && err == nil && o.isOldSystemUp(ctx) { // the installer's response was lost
 						err = lifecycle.Precondition.Errorf("the node has booted its old system before the " +
 							"installer wrote anything; continue the job")
 					}
@@ -302,9 +302,9 @@ func (o orderSteps) waitForOldSystemStep(restart *boot.Restart) lifecycle.Step {
 					return err
 				}
 			}
-			err := o.waitFor(ctx, "the old system of "+o.node.Name, "no answer", timeout, isUp)
+			err := o.waitFor(ctx, "the old system of "+o.node.Name, "no response", timeout, isUp)
 			if errors.Is(err, lifecycle.Timeout) {
-				return lifecycle.Precondition.Errorf("the node does not answer; %s", advice)
+				return lifecycle.Precondition.Errorf("the node is unreachable; %s", advice)
 			}
 			return err
 		},

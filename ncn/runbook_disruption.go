@@ -63,7 +63,7 @@ func (n nodeComponents) phaseDrained(r *runbook, mayGoDown ...step.Check) {
 	}
 	gate := step.ChainChecks(step.SkipRestInDryRun, step.ChainChecks(mayGoDown...))
 	r.phase(Drained, gate, func(action string) []lifecycle.Step {
-		if n.machine.BootID == "" { // the node did not answer at planning
+		if n.machine.BootID == "" { // the node did not respond at planning
 			return nil
 		}
 		return []lifecycle.Step{n.disruption.WaitStablyUpStep("up-after-" + action)}
@@ -157,7 +157,7 @@ func (n nodeComponents) beginFinishing(r *runbook) {
 	n.clearLeftOverride(r)
 }
 
-// identifyByBMCStep is the first step for a node that does not answer.
+// identifyByBMCStep is the first step for an unreachable node.
 func (n nodeComponents) identifyByBMCStep() lifecycle.Step {
 	return n.bmc.IdentifyUnreachableNodeStep(n.disruption.Cluster.Inventory, n.recovery.Record.UUID)
 }

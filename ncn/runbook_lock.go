@@ -154,8 +154,8 @@ func mayStillRun(ctx context.Context, id string) bool {
 	return last.Type == journal.RecordIntent || last.Kind == lifecycle.Unknown || last.Kind == lifecycle.Timeout
 }
 
-// noteBoots notes the boot in which each action of the phase Booted begins. A node that does not
-// answer is asked again before the later steps.
+// noteBoots notes the boot in which each action of the phase Booted begins. A node that is
+// unreachable is asked again before the later steps.
 func (s *reservation) noteBoots(ctx context.Context, next string) {
 	p := s.runbook.procedure
 	isNext := func(r journal.StepRecord) bool { return r.ID == next }

@@ -45,7 +45,7 @@ func TestRunRefusesLossesThatItsPlanHasNotListed(t *testing.T) {
 		"new mount":                   {with{hasDataDisk}, refused},
 		"unmounted":                   {with{hadMount}, refused},
 		"half built, not yet mounted": {with{hadMount, wiped}, nil},
-		"disks cannot be listed":      {with{failsToList}, noAnswer},
+		"disks cannot be listed":      {with{failsToList}, noResponse},
 		"silent as planned":           {with{silent}, nil},
 	}.run(t, func(r *factReader, ctx context.Context) error {
 		p := &procedure{site: r.site, spec: *r.spec, facts: *r.facts}
@@ -131,7 +131,7 @@ func TestRunVerifiesTheMirrorOfTheNewSystem(t *testing.T) {
 		{"complete", with{mirrored}, 2, nil},
 		{"lacks a disk", with{mirrored}, 3, refused},
 		{"single disk", nil, 2, refused},
-		{"disks cannot be listed", with{mirrored, failsToList}, 2, noAnswer},
+		{"disks cannot be listed", with{mirrored, failsToList}, 2, noResponse},
 	} {
 		s := newScene(tt.changes)
 		s.facts.Mirror = tt.disks

@@ -32,7 +32,7 @@ func (w serviceWatch) makeStepsAwaitServices(r *runbook) {
 }
 
 // newStepRecoverFunc returns the Recover function of one step. A short outage can end before the
-// probes see it, so a step that got no answer is retried once even if all services answer.
+// probes see it, so a step that got no response is retried once even if all services response.
 func (w serviceWatch) newStepRecoverFunc() func(context.Context, error) (bool, error) {
 	var wasRepeated atomic.Bool
 	return func(ctx context.Context, cause error) (bool, error) {
@@ -51,7 +51,7 @@ func (w serviceWatch) mayHaveErasedNode(ctx context.Context) bool {
 		step.WasAttempted(ctx, stepid.ArmSystem)
 }
 
-// awaitServices waits until all services answer again, and reports whether they do. A cancel ends
+// awaitServices waits until all services response again, and reports whether they do. A cancel ends
 // the wait; a Finally step needs a second cancel.
 func (w serviceWatch) awaitServices(ctx context.Context) (bool, error) {
 	interval, timeout := 6*w.site.pollInterval(), w.site.Timeouts.outageTimeout()
@@ -65,7 +65,7 @@ func (w serviceWatch) awaitServices(ctx context.Context) (bool, error) {
 	return err == nil, err
 }
 
-// probeServices returns Unavailable for the first service of the site that does not answer. The
+// probeServices returns Unavailable for the first service of the site that is unreachable. The
 // node and its BMC are not probed: their faults need an operator.
 func (w serviceWatch) probeServices(ctx context.Context) error {
 	s, node := w.site, w.facts.Node
@@ -102,7 +102,7 @@ func (w serviceWatch) probeServices(ctx context.Context) error {
 		_, err := probe.ask(within)
 		cancel()
 		if lifecycle.KindOf(err).Temporary() {
-			return step.AsTemporary(fmt.Errorf("%s does not answer: %w", probe.name, err))
+			return step.AsTemporary(fmt.Errorf("%s is unreachable: %w", probe.name, err))
 		}
 	}
 	return nil

@@ -43,7 +43,7 @@ type Script struct {
 	// If Run restarts the node, Check must fail until the restart has happened.
 	Check string
 	// On is the node that runs the script, or [Controller]. Default: the run's
-	// node. If that node is [Task.Broken] and does not answer, a script of the phase
+	// node. If that node is [Task.Broken] and is unreachable, a script of the phase
 	// BeforeDisruption is not needed.
 	On string
 	// Timeout limits the wait for the script, and does not kill a script on a node. Default: 1
@@ -64,7 +64,7 @@ func (s Script) validate(phase Phase) error {
 	return nil
 }
 
-// Plan refuses a script whose machine does not answer, and asks Check whether the script is needed.
+// Plan refuses a script whose machine is unreachable, and asks Check whether the script is needed.
 func (s Script) Plan(ctx context.Context, t Task) (json.RawMessage, error) {
 	work, err := s.bindToTask(t)
 	if err := cmp.Or(s.validate(t.Phase), err); err != nil {

@@ -450,7 +450,7 @@ type Timeouts struct {
 	// Validation is the time in which failed tests are retried. Default: 1 hour.
 	Validation time.Duration
 	// Outage limits the wait for a service, such as Kubernetes or the backup store, that stops
-	// answering after a node was erased. The run then stops, and stays open. Default: 24 hours.
+	// responding after a node was erased. The run then stops, and stays open. Default: 24 hours.
 	Outage time.Duration
 }
 
@@ -464,7 +464,7 @@ func (t Timeouts) stepTimeouts() step.Timeouts {
 	return step.Timeouts{Capacity: t.Capacity, Services: t.Services}
 }
 
-// WaitUntilUp waits until the node answers, is not shutting down, and has stayed on one boot for 6
+// WaitUntilUp waits until the node responds, is not shutting down, and has stayed on one boot for 6
 // times [Site.SettleTime]. Call WaitUntilUp after a command that may restart the node.
 //
 // Errors: Timeout (after [Timeouts.Boot]), Invalid, NotFound.

@@ -26,7 +26,7 @@ func (s *Site) runner() lifecycle.Runner {
 	return addressCheckingRunner{s.Exec, s}
 }
 
-// addressCheckingRunner sends a command only to an address at which the node itself answers.
+// addressCheckingRunner sends a command only to an address at which the node itself responds.
 type addressCheckingRunner struct {
 	lifecycle.Runner
 	site *Site

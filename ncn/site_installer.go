@@ -54,7 +54,7 @@ func (i nodeInstaller) status(ctx context.Context) (InstallStatus, error) {
 	return i.statusWithin(ctx, i.retryLimit())
 }
 
-// probeStatus asks once, for a caller that can do without an answer.
+// probeStatus asks once, for a caller that can do without a response.
 func (i nodeInstaller) probeStatus(ctx context.Context) (InstallStatus, error) {
 	return i.statusWithin(ctx, 0)
 }
@@ -132,7 +132,7 @@ type failureWatch struct {
 }
 
 // checkNotFailed returns an error if the installer reports that the order has failed. An installer
-// that does not answer is ignored, because it may depend on the node that boots.
+// that is unreachable is ignored, because it may depend on the node that boots.
 func (w *failureWatch) checkNotFailed(ctx context.Context) error {
 	if time.Now().Before(w.nextRead) {
 		return nil
@@ -150,7 +150,7 @@ func (w *failureWatch) checkNotFailed(ctx context.Context) error {
 	return nil
 }
 
-// installFailedError is for a node that does not answer.
+// installFailedError is for an unreachable node.
 func installFailedError(status InstallStatus) error {
 	err := lifecycle.Precondition.Errorf("%w: %s; check the node's console, then rebuild the node from its backup "+
 		"(option unreachable)", errInstallFailed, status.describeFailure())

@@ -77,7 +77,7 @@ func (c *requester) newRequest(ctx context.Context, need disruption.Need) (_ dis
 }
 
 // worksWithoutLock reports whether the work may begin although the lock table cannot be used.
-// Kubernetes may need the node in order to answer.
+// Kubernetes may need the node in order to respond.
 func (c *requester) worksWithoutLock(ctx context.Context, need disruption.Need) bool {
 	switch need {
 	case disruption.Capacity:

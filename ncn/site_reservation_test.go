@@ -89,7 +89,7 @@ func TestReservationFailsWhileTheZoneIsUnknown(t *testing.T) {
 	defer c.hold.Leave(t.Context(), false)
 	for range 2 {
 		_, err := c.try(t.Context(), disruption.Capacity, nil)
-		require.ErrorIs(t, err, noAnswer)
+		require.ErrorIs(t, err, noResponse)
 	}
 }
 

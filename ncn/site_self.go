@@ -42,8 +42,8 @@ func (s *Site) checkNotJournalMember(ctx context.Context, op Op, nodes ...lifecy
 	return nil
 }
 
-// sharesEtcdMember reports whether the masters' etcd has one of the members. A cluster that does
-// not answer cannot be the journal's cluster, which has just answered.
+// sharesEtcdMember reports whether the masters' etcd has one of the members. A cluster that is
+// unreachable cannot be the journal's cluster, which has just responded.
 func sharesEtcdMember(ctx context.Context, cluster etcd.Cluster, members []journal.Member) bool {
 	if isNil(cluster) {
 		return false

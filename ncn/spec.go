@@ -328,7 +328,7 @@ const (
 	// installed and never restored. It is ignored unless a [ConsentError] would ask for Backup.
 	CurrentFiles = files.Current // "current"
 	// NoFiles restores nothing. A storage node cannot join Ceph without its files, and is refused,
-	// unless it does not answer and keeps its OSDs: intact system disks then keep these files too.
+	// unless it is unreachable and keeps its OSDs: intact system disks then keep these files too.
 	NoFiles = files.None // "none"
 )
 

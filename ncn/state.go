@@ -1,27 +1,27 @@
 package ncn
 
-// Reach tells whether a node answers, and else what its BMC and the cluster know of it.
-type Reach string
+// Reachability tells whether a node responds, and else what its BMC and the cluster know of it.
+type Reachability string
 
-// The values of Reach. The zero value means that the node was not asked.
+// The values of Reachability. The zero value means that the node was not asked.
 const (
-	ReachAnswers Reach = "answers" // the node accepts a login, and has the expected identity
-	ReachForeign Reach = "foreign" // another machine answers at the node's address
-	// ReachAlive means that no login works, but Kubernetes or Ceph reports the node as running, or
+	NodeReachable Reachability = "reachable" // the node accepts a login, and has the expected identity
+	NodeForeign   Reachability = "foreign"   // another machine responds at the node's address
+	// NodeAlive means that no login works, but Kubernetes or Ceph reports the node as running, or
 	// cannot be asked.
-	ReachAlive  Reach = "alive"
-	ReachDenied Reach = "denied" // the login or the host key is refused, and the cluster misses the node
-	ReachSilent Reach = "silent" // the node shows no sign of life, and no BMC reports it as off
-	// ReachReportedOff means that the BMC reports the node as off, and the cluster does not confirm
+	NodeAlive       Reachability = "alive"
+	NodeDenied      Reachability = "denied" // the login or the host key is refused, and the cluster misses the node
+	NodeUnreachable Reachability = "silent" // the node shows no sign of life, and no BMC reports it as off
+	// NodeReportedOff means that the BMC reports the node as off, and the cluster does not confirm
 	// that. The node has just gone off, the cluster is down, or the BMC's address is wrong.
-	ReachReportedOff Reach = "reported-off"
-	ReachOff         Reach = "off" // the BMC reports the node as off, and no other source disagrees
+	NodeReportedOff Reachability = "reported-off"
+	NodeOff         Reachability = "off" // the BMC reports the node as off, and no other source disagrees
 )
 
 // System tells how far a rebuild has taken the system on a node.
 type System string
 
-// The values of System. The zero value means unknown: the node does not answer, or the backup store
+// The values of System. The zero value means unknown: the node is unreachable, or the backup store
 // was not asked.
 const (
 	SystemComplete   System = "complete"     // no rebuild is under way
@@ -33,22 +33,22 @@ const (
 
 // state is the state of a node, as lookout.look names it.
 type state struct {
-	Reach  Reach  `json:"reach,omitempty"`
-	System System `json:"system,omitempty"`
-	Armed  bool   `json:"armed,omitempty"` // the next boot erases the disks
-	InUse  bool   `json:"inUse,omitempty"` // the node is half built, and may get work all the same
+	Reachability Reachability `json:"reachability,omitempty"`
+	System       System       `json:"system,omitempty"`
+	Armed        bool         `json:"armed,omitempty"` // the next boot erases the disks
+	InUse        bool         `json:"inUse,omitempty"` // the node is half built, and may get work all the same
 }
 
-func (s state) answers() bool { return s.Reach == ReachAnswers }
+func (s state) isReachable() bool { return s.Reachability == NodeReachable }
 
-// isUnreachable reports whether the node was asked, and has not answered.
-func (s state) isUnreachable() bool { return s.Reach != "" && !s.answers() }
+// isUnreachable reports whether the node was asked, and has not responded.
+func (s state) isUnreachable() bool { return s.Reachability != "" && !s.isReachable() }
 
-func (s state) isOff() bool { return s.Reach == ReachOff || s.Reach == ReachReportedOff }
+func (s state) isOff() bool { return s.Reachability == NodeOff || s.Reachability == NodeReportedOff }
 
 // seemsAlive reports whether an unreachable node shows a sign of life.
 func (s state) seemsAlive() bool {
-	return s.Reach == ReachAlive || s.Reach == ReachDenied || s.Reach == ReachReportedOff
+	return s.Reachability == NodeAlive || s.Reachability == NodeDenied || s.Reachability == NodeReportedOff
 }
 
 func (s state) isWiped() bool { return s.System == SystemWiped }
@@ -60,7 +60,7 @@ func (s state) isBroken() bool { return s.isUnreachable() || s.isHalfBuilt() }
 
 // serves reports whether others may depend on the node.
 func (s state) serves() bool {
-	return !s.isBroken() || s.Reach == ReachAlive || s.Reach == ReachForeign
+	return !s.isBroken() || s.Reachability == NodeAlive || s.Reachability == NodeForeign
 }
 
 // restartsAsItIs reports whether the node may be running, and its next boot keeps its system.

@@ -18,7 +18,7 @@ import (
 type sources uint8
 
 const (
-	askBMC     sources = 1 << iota // about a node that does not answer
+	askBMC     sources = 1 << iota // about an unreachable node
 	askCluster                     // Kubernetes or Ceph: likewise, and about a half-built node
 	askInstaller
 	askStore
@@ -32,9 +32,9 @@ type lookout struct {
 	isBrief bool // each source gets only stateTimeout
 }
 
-// sighting has the answers of one look. A source that was not asked leaves zero values.
+// sighting has the responses of one look. A source that was not asked leaves zero values.
 type sighting struct {
-	id        machine.Identity // zero unless the right machine answers
+	id        machine.Identity // zero unless the right machine responds
 	isForeign bool
 	power     power.State
 	isListed  bool // the cluster reports the node as running, or cannot be asked
@@ -132,7 +132,7 @@ func (l lookout) isListedAsRunning(ctx context.Context, recorded kube.NodeSnapsh
 	if err := l.site.requireTransports(viaKube); err != nil {
 		return false, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, stateTimeout) // Kubernetes may need this node in order to answer
+	ctx, cancel := context.WithTimeout(ctx, stateTimeout) // Kubernetes may need this node in order to respond
 	defer cancel()
 	n, err := l.site.Kube.Node(ctx, l.node.Name)
 	if errors.Is(err, lifecycle.NotFound) {
@@ -157,7 +157,7 @@ func (s *sighting) identify(ctx context.Context, m machine.Machine) error {
 	return nil
 }
 
-// hasNoReply reports whether nothing at all has answered at the node's address.
+// hasNoReply reports whether nothing at all has responded at the node's address.
 func (s sighting) hasNoReply() bool {
 	return errors.Is(s.nodeErr, lifecycle.Unavailable) || lifecycle.KindOf(s.nodeErr) == lifecycle.Timeout
 }
@@ -165,29 +165,29 @@ func (s sighting) hasNoReply() bool {
 // filesOrOnNode returns where the node's files are. Without the store, they count as on the node.
 func (s sighting) filesOrOnNode() files.State { return *cmp.Or(s.files, &files.State{OnNode: true}) }
 
-// state names the answers, without I/O.
+// state names the responses, without I/O.
 func (s sighting) state() state {
-	return state{Reach: s.reach(), System: s.system(), Armed: s.next.Armed, InUse: s.isInUse}
+	return state{Reachability: s.reach(), System: s.system(), Armed: s.next.Armed, InUse: s.isInUse}
 }
 
-func (s sighting) reach() Reach {
+func (s sighting) reach() Reachability {
 	switch isOff := s.powerErr == nil && s.power == power.Off; {
 	case s.id.Boot != "":
-		return ReachAnswers
+		return NodeReachable
 	case s.nodeErr == nil:
 		return ""
 	case s.isForeign:
-		return ReachForeign
+		return NodeForeign
 	case isOff && s.isListed:
-		return ReachReportedOff
+		return NodeReportedOff
 	case isOff:
-		return ReachOff
+		return NodeOff
 	case s.isListed:
-		return ReachAlive
+		return NodeAlive
 	case isAccessRefused(s.nodeErr):
-		return ReachDenied
+		return NodeDenied
 	}
-	return ReachSilent
+	return NodeUnreachable
 }
 
 func (s sighting) system() System {

@@ -57,7 +57,7 @@ func (s *scene) singleNodeKube() *singleNodeKube { return s.site.Kube.(*singleNo
 func kubeNodeNotReady(s *scene)   { s.singleNodeKube().node.Conditions = nil }
 func kubeNodeCordoned(s *scene)   { s.singleNodeKube().node.Unschedulable = true }
 func kubeNodeDeleted(s *scene)    { s.singleNodeKube().nodeErr = lifecycle.NotFound }
-func kubeNodeUnreadable(s *scene) { s.singleNodeKube().nodeErr = noAnswer }
+func kubeNodeUnreadable(s *scene) { s.singleNodeKube().nodeErr = noResponse }
 func noKubeClient(s *scene)       { s.site.Kube = nil }
 func bmcReportsOff(s *scene)      { s.site.Power = stubBMC{state: power.Off} }
 
@@ -86,27 +86,27 @@ func TestProbeTellsADeadNodeFromAnUnreachableOne(t *testing.T) {
 	hasXName := func(s *scene) { s.facts.Node.XName, s.site.Platform.IdentityFile = "x1", "/etc/xname" }
 	for name, tt := range map[string]struct {
 		changes            with
-		reach              Reach
+		reach              Reachability
 		serves, seemsAlive bool
 	}{
-		"healthy":               {nil, ReachAnswers, true, false},
-		"no login":              {with{silent}, ReachAlive, true, true},
-		"no Kubernetes client":  {with{silent, noKubeClient}, ReachAlive, true, true},
-		"not ready":             {with{silent, kubeNodeNotReady}, ReachSilent, false, false},
-		"no Node":               {with{silent, kubeNodeDeleted}, ReachSilent, false, false},
-		"off, but ready":        {with{silent, bmcReportsOff}, ReachReportedOff, false, true},
-		"off":                   {with{silent, bmcReportsOff, kubeNodeNotReady}, ReachOff, false, false},
-		"off, login timed out":  {with{timesOut, bmcReportsOff, kubeNodeNotReady}, ReachOff, false, false},
-		"off, but login denied": {with{denied, bmcReportsOff, kubeNodeNotReady}, ReachDenied, false, true},
-		"no BMC to report off":  {with{silent, bmcReportsOff, noBMC}, ReachAlive, true, true},
-		"wiped":                 {with{inspectPrints("wiped run")}, ReachAnswers, false, false},
-		"running Ceph":          {with{inspectPrints("ceph osd")}, ReachAnswers, true, false},
-		"another machine":       {with{hasXName, inspectPrints("xname x2")}, ReachForeign, true, false},
-		"failed first boot":     {with{hasXName, kubeNodeNotReady}, ReachSilent, false, false},
+		"healthy":               {nil, NodeReachable, true, false},
+		"no login":              {with{silent}, NodeAlive, true, true},
+		"no Kubernetes client":  {with{silent, noKubeClient}, NodeAlive, true, true},
+		"not ready":             {with{silent, kubeNodeNotReady}, NodeUnreachable, false, false},
+		"no Node":               {with{silent, kubeNodeDeleted}, NodeUnreachable, false, false},
+		"off, but ready":        {with{silent, bmcReportsOff}, NodeReportedOff, false, true},
+		"off":                   {with{silent, bmcReportsOff, kubeNodeNotReady}, NodeOff, false, false},
+		"off, login timed out":  {with{timesOut, bmcReportsOff, kubeNodeNotReady}, NodeOff, false, false},
+		"off, but login denied": {with{denied, bmcReportsOff, kubeNodeNotReady}, NodeDenied, false, true},
+		"no BMC to report off":  {with{silent, bmcReportsOff, noBMC}, NodeAlive, true, true},
+		"wiped":                 {with{inspectPrints("wiped run")}, NodeReachable, false, false},
+		"running Ceph":          {with{inspectPrints("ceph osd")}, NodeReachable, true, false},
+		"another machine":       {with{hasXName, inspectPrints("xname x2")}, NodeForeign, true, false},
+		"failed first boot":     {with{hasXName, kubeNodeNotReady}, NodeUnreachable, false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			now := newReadyScene(tt.changes).probeState(t.Context())
-			require.Equal(t, tt.reach, now.Reach)
+			require.Equal(t, tt.reach, now.Reachability)
 			require.Equal(t, tt.serves, now.serves())
 			require.Equal(t, tt.seemsAlive, now.seemsAlive())
 		})
@@ -174,7 +174,7 @@ func TestProbeSkipsTheSourcesThatTheSiteLacks(t *testing.T) {
 	s.site.Backups, s.site.Power = nil, nil
 	seen := lookout{site: s.site, node: s.facts.Node, sources: askStore | askInstaller | askBMC}.look(t.Context())
 	require.NoError(t, errors.Join(seen.storeErr, seen.installerErr, seen.powerErr))
-	require.Equal(t, state{Reach: ReachSilent}, seen.state())
+	require.Equal(t, state{Reachability: NodeUnreachable}, seen.state())
 }
 
 func TestRestartKeepsOnlyARunningDisarmedSystem(t *testing.T) {

@@ -207,7 +207,7 @@ func (c *timerCall) checkLastWave(ctx context.Context, b batch) error {
 }
 
 // isWorkerTakenOut reports whether an operator has cordoned or drained a worker, for example to
-// power it off. In doubt, the answer is no.
+// power it off. In doubt, the response is no.
 func (c *timerCall) isWorkerTakenOut(ctx context.Context, name string) bool {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()

@@ -110,7 +110,7 @@ func (c *timerCall) findFailureWithoutUpdate(ctx context.Context, e disruption.L
 
 // lacksUpdate reports whether a node still needs the timer's work, and has not been changed since
 // the failed node began to need it. A node may have the update, and need the work for a newer one.
-// In doubt, the answer is no.
+// In doubt, the response is no.
 func (c *timerCall) lacksUpdate(ctx context.Context, e disruption.Lock, node string) bool {
 	since := e.Since
 	failedJob, err := c.jobs.Get(ctx, e.Job)

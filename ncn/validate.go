@@ -86,7 +86,7 @@ func (r *Report) Failed() []Test {
 	return failed
 }
 
-// Passed reports whether every suite has given an answer, and no test has failed.
+// Passed reports whether every suite has given a response, and no test has failed.
 func (r *Report) Passed() bool {
 	return len(r.Suites) > 0 && !slices.ContainsFunc(r.Suites, func(s Suite) bool { return !s.hasPassed() })
 }
@@ -130,7 +130,7 @@ func (t Test) Failed() bool { return !t.Passed && !t.Skipped }
 type Suite struct {
 	Name     string `json:"name"`
 	Requests int    `json:"asked"` // number of requests
-	Tests    []Test `json:"tests"` // of the last answer
+	Tests    []Test `json:"tests"` // of the last response
 	// Err tells why the suite has no result. Problem is its text.
 	Err     error  `json:"-"`
 	Problem string `json:"problem,omitempty"`
@@ -150,7 +150,7 @@ type ValidationError struct {
 // ErrorType implements [lifecycle.DurableError].
 func (*ValidationError) ErrorType() string { return "ncn.ValidationError" }
 
-// Error names the tests that failed, at most five of them, and the suites that did not answer.
+// Error names the tests that failed, at most five of them, and the suites that did not respond.
 func (e *ValidationError) Error() string {
 	failed, total := e.Report.Failed(), 0
 	var parts []string

@@ -2,7 +2,7 @@
 // (baseboard management controllers). Each operation succeeds only after the BMC has confirmed the
 // result.
 //
-// A BMC may accept a command and ignore it, obey minutes later, or obey and lose the answer. So
+// A BMC may accept a command and ignore it, obey minutes later, or obey and lose the response. So
 // each function reads the state, sends a command if necessary, and polls until the machine is in
 // the wanted state. Only commands that are safe to repeat are repeated. Only a nil error proves
 // success.

@@ -39,7 +39,7 @@ func (p *pdu) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.outlets[bmc.Host] = power.State(a) // return Unknown if a request was sent, and got no answer
+	p.outlets[bmc.Host] = power.State(a) // return Unknown if a request was sent, and got no response
 	return nil
 }
 

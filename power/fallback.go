@@ -150,7 +150,7 @@ func (c *chain) SetBoot(ctx context.Context, bmc BMC, b Boot) error {
 type writeOutcome int
 
 const (
-	outcomeUnknown    writeOutcome = iota // the check gave no answer
+	outcomeUnknown    writeOutcome = iota // the check gave no response
 	outcomeNotApplied                     // the write has not taken effect, or not yet
 	outcomeApplied
 )

@@ -331,7 +331,7 @@ func TestFallbackMemoryIsBounded(t *testing.T) {
 
 func ExampleFallback() {
 	broken := &powertest.Machine{Hook: func(context.Context, powertest.Call) (bool, error) {
-		return false, lifecycle.Wrap(lifecycle.Unavailable.Errorf("the BMC answers 503"), "x3000c0s7b0")
+		return false, lifecycle.Wrap(lifecycle.Unavailable.Errorf("the BMC returns 503"), "x3000c0s7b0")
 	}}
 	ctl := power.Fallback(broken, &powertest.Machine{Initial: power.On}) // redfish.New(…), ipmi.New(…)
 	state, err := ctl.State(context.Background(), power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"})

@@ -97,8 +97,8 @@ func AllowLocked(because string) GuardOption {
 
 // AllowUnasked permits writes while the source of the locks cannot be reached or is too slow, for a
 // reason that must not be empty. Use AllowUnasked when the cluster's services are down because of
-// the nodes that are to be repaired. When the source refuses the query or sends an invalid answer,
-// writes are still refused.
+// the nodes that are to be repaired. When the source refuses the query or sends an invalid
+// response, writes are still refused.
 func AllowUnasked(because string) GuardOption {
 	return func(g *lockCheckingController) {
 		g.allowUnaskedReason, g.err = because, cmp.Or(g.err, requireReason("AllowUnasked", because))

@@ -21,7 +21,7 @@ type poller struct {
 	start    time.Time
 	interval time.Duration
 
-	lastState      State // "" until the BMC has answered
+	lastState      State // "" until the BMC has responded
 	lastErr        error // error of the last read or write; nil if it succeeded
 	lastCommandErr error // nil if the last command was accepted
 	sends          int   // commands that may have reached the BMC

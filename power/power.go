@@ -100,10 +100,10 @@ func (b BMC) String() string {
 	return b.Host
 }
 
-// Controller is one transport to BMCs. Each method sends one request and reports the BMC's answer.
-// [TurnOn], [TurnOff], [Cycle] and [SetBoot] use a Controller, and verify that the machine
-// obeyed. Implementations are safe for concurrent use, keep at most one session per BMC, never
-// resend a command of Do, and honour the context.
+// Controller is one transport to BMCs. Each method sends one request and reports the BMC's
+// response. [TurnOn], [TurnOff], [Cycle] and [SetBoot] use a Controller, and verify that the
+// machine obeyed. Implementations are safe for concurrent use, keep at most one session per BMC,
+// never resend a command of Do, and honour the context.
 //
 // Every device must support State, [ActionOn] and [ActionOff]. A device that lacks another action
 // or the boot override, such as a PDU, returns Invalid for it.
@@ -111,8 +111,8 @@ func (b BMC) String() string {
 // Errors of the kinds Invalid, Unauthenticated, Denied, NotFound, Precondition, Conflict and
 // Unavailable guarantee that the command had no effect. Precondition and Unavailable are temporary:
 // the functions of this package retry on, off and a boot override until their deadline. Unknown
-// means that the command was sent and no answer came. Canceled means that the context was canceled,
-// and leaves the effect open.
+// means that the command was sent and no response came. Canceled means that the context was
+// canceled, and leaves the effect open.
 type Controller interface {
 	// State reads the machine's power state.
 	State(ctx context.Context, bmc BMC) (State, error)

@@ -37,7 +37,7 @@ func ignoreFirstCommands(n int) hook {
 	return func(_ context.Context, c powertest.Call) (bool, error) { return c.Op != powertest.Do || c.N > n, nil }
 }
 
-// hangFirstCalls answers the first n calls of op only when the context ends.
+// hangFirstCalls responds to the first n calls of op only when the context ends.
 func hangFirstCalls(op powertest.Op, n int) hook {
 	return func(ctx context.Context, c powertest.Call) (bool, error) {
 		if c.Op == op && c.N <= n {
@@ -101,7 +101,7 @@ func TestVerbs(t *testing.T) {
 			message: "waited 2m0s for the machine of the BMC at 10.1.0.7 to be off; last seen on, commands sent: 3",
 			sent:    acts(power.ActionOff, power.ActionOff, power.ActionOff), state: power.On, atMost: 2 * time.Minute},
 		{
-			name: "the answer is lost: seen, not sent again", machine: newMachineOff(), hook: failFirstCalls(
+			name: "the response is lost: seen, not sent again", machine: newMachineOff(), hook: failFirstCalls(
 				powertest.Do, 1, true, lifecycle.Unknown), do: turnOn, sent: acts(power.ActionOn), state: power.On,
 		},
 		{
@@ -409,7 +409,7 @@ func TestSetBoot(t *testing.T) {
 				return c.Op != powertest.SetBoot || c.N > 1, nil
 			}},
 		{
-			name: "the answer is lost", want: pxe, hook: failFirstCalls(powertest.SetBoot, 1, true, lifecycle.Unknown),
+			name: "the response is lost", want: pxe, hook: failFirstCalls(powertest.SetBoot, 1, true, lifecycle.Unknown),
 			writes: 1,
 		},
 		{

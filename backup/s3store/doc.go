@@ -7,7 +7,7 @@
 //		Bucket:      "config-data",
 //		PathStyle:   true,
 //		HTTP:        &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: site}}},
-//		Credentials: vault, // answers for the name "s3"
+//		Credentials: vault, // responds for the name "s3"
 //	})
 //	if err := backup.CheckStoreRoundTrip(ctx, store); err != nil {
 //		return err
@@ -17,7 +17,7 @@
 // Large archives are uploaded in parts, with memory for only a few parts. A failed or canceled
 // upload is aborted at once, the upload of a killed process after a day. Objects are never
 // replaced: Put checks whether the key exists, and writes with If-None-Match. Each object is marked
-// with the Put that wrote it, so that Put can find out after a lost answer whether the object was
+// with the Put that wrote it, so that Put can find out after a lost response whether the object was
 // stored.
 //
 // # Public buckets

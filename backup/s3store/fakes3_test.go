@@ -179,7 +179,7 @@ func dropResponse(_ http.ResponseWriter, _ *http.Request, effect func(http.Respo
 	panic(http.ErrAbortHandler)
 }
 
-// truncateResponse answers with half of a body.
+// truncateResponse responds with half of a body.
 func truncateResponse(w http.ResponseWriter, _ *http.Request, effect func(http.ResponseWriter)) {
 	rec := httptest.NewRecorder()
 	effect(rec)

@@ -165,9 +165,9 @@ func TestRow26TornUpload(t *testing.T) {
 		{"refused", "PutObject", errorResponseFault(403, "AccessDenied"), 1, lifecycle.Denied, false},
 		{"full", "PutObject", errorResponseFault(507, "XMinioStorageFull"), 1, lifecycle.Unavailable, false},
 		{"cut for ever", "PutObject", disconnectMidRequest, 4, lifecycle.Unavailable, false},
-		{"answer lost", "PutObject", dropResponse, 1, "", false},
-		{"answer lost for ever", "PutObject", dropResponse, 4, "", false},
-		{"answer lost, looking fails", "PutObject", dropResponse, 4, lifecycle.Unknown, true},
+		{"response lost", "PutObject", dropResponse, 1, "", false},
+		{"response lost for ever", "PutObject", dropResponse, 4, "", false},
+		{"response lost, looking fails", "PutObject", dropResponse, 4, lifecycle.Unknown, true},
 		{
 			"no upload begun", "CreateMultipartUpload", errorResponseFault(403, "AccessDenied"), 1,
 			lifecycle.Denied, false,
@@ -177,7 +177,7 @@ func TestRow26TornUpload(t *testing.T) {
 			"part damaged for ever", "UploadPart", errorResponseFault(400, "BadDigest"), 100,
 			lifecycle.Unavailable, false,
 		},
-		{"part's answer lost", "UploadPart", dropResponse, 2, "", false},
+		{"part's response lost", "UploadPart", dropResponse, 2, "", false},
 		{"part dropped", "UploadPart", func(w http.ResponseWriter, r *http.Request, _ func(http.ResponseWriter)) {
 			_, _ = io.Copy(io.Discard, r.Body)
 			w.Header().Set("ETag", `"x"`)
@@ -196,9 +196,9 @@ func TestRow26TornUpload(t *testing.T) {
 				_, _ = io.WriteString(w,
 					"<Error><Code>InternalError</Code><Message>we were too hasty</Message></Error>")
 			}, 10, lifecycle.Unavailable, false},
-		{"completion's answer lost", "CompleteMultipartUpload", dropResponse, 1, "", false},
-		{"completion's answer lost for ever", "CompleteMultipartUpload", dropResponse, 4, "", false},
-		{"completion's answer cut", "CompleteMultipartUpload", truncateResponse, 4, "", false},
+		{"completion's response lost", "CompleteMultipartUpload", dropResponse, 1, "", false},
+		{"completion's response lost for ever", "CompleteMultipartUpload", dropResponse, 4, "", false},
+		{"completion's response cut", "CompleteMultipartUpload", truncateResponse, 4, "", false},
 		{"completion lost, looking fails", "CompleteMultipartUpload", dropResponse, 4, lifecycle.Unknown, true},
 		{
 			"somebody was faster", "CompleteMultipartUpload", errorResponseFault(409, "ConditionalRequestConflict"), 1,
@@ -418,7 +418,7 @@ func TestSlowCompletion(t *testing.T) {
 	})
 }
 
-// For a body that arrived short, MinIO answers IncompleteBody, and Backblaze B2 InvalidRequest
+// For a body that arrived short, MinIO responds IncompleteBody, and Backblaze B2 InvalidRequest
 // (wal-g, issue 1741).
 func TestPartThatArrivedShortIsSentAgain(t *testing.T) {
 	for op, size := range map[string]int64{"UploadPart": 5<<20 + 1000, "PutObject": 1000} {

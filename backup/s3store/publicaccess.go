@@ -120,7 +120,7 @@ func isUnsupportedOrDenied(err error) bool {
 	case lifecycle.Invalid: // MethodNotAllowed or NotImplemented, but not a missing or moved bucket
 		return s3client.HTTPStatusOf(err) >= 400 && !s3client.IsKnownErrorCode(s3client.ErrorCode(err))
 	}
-	return s3client.HTTPStatusOf(err) == 200 // the server ignored the query and answered another one
+	return s3client.HTTPStatusOf(err) == 200 // the server ignored the query and responded another one
 }
 
 func (s *Store) getPublicAccessBlock(ctx context.Context) (types.PublicAccessBlockConfiguration, error) {

@@ -139,7 +139,7 @@ func withIfNoneMatchFallback(request func(ifNoneMatch *string) error) error {
 }
 
 // checkStoredDespiteError finds out whether an object was stored although the request failed. The
-// answer may have been lost, and a retry refused because the object existed by then.
+// response may have been lost, and a retry refused because the object existed by then.
 // checkStoredDespiteError reads the object's marker, and does not send the object again (I9).
 func (s *Store) checkStoredDespiteError(ctx context.Context, full, mark string, err error) error {
 	switch lifecycle.KindOf(err) {
@@ -158,5 +158,5 @@ func (s *Store) checkStoredDespiteError(ctx context.Context, full, mark string, 
 		return err
 	}
 	return lifecycle.Unknown.Errorf("the object %s may have been stored: %w; and checking failed: %v; "+
-		"check again when the store answers", full, err, look)
+		"check again when the store responds", full, err, look)
 }

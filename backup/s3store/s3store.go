@@ -62,7 +62,7 @@ const (
 //   - Unauthenticated, after a retry with new credentials; Denied; NotFound.
 //   - Conflict: the key exists.
 //   - Precondition: the bucket is public, or the object is larger than [Config] allows.
-//   - Unavailable: the server is unreachable, fails, is full, or sends an invalid answer.
+//   - Unavailable: the server is unreachable, fails, is full, or sends an invalid response.
 //   - Unknown: the object may have been stored, and the check failed.
 //   - Canceled or Timeout: the context ended.
 type Store struct {

@@ -282,7 +282,7 @@ func newStoreWithTransport(f roundTripFunc) *s3store.Store {
 	})
 }
 
-// I11: a request to a server that never answers times out.
+// I11: a request to a server that never responds times out.
 func TestStalledServerTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tries, began := 0, time.Now()
@@ -577,7 +577,8 @@ func TestPublicBucketIsRefused(t *testing.T) {
 	}
 }
 
-// The answers are those of Ceph RGW 16.2.15. TestRGW in internal/test/itest tests the real server.
+// The responses are those of Ceph RGW 16.2.15. TestRGW in internal/test/itest tests the real
+// server.
 func TestWhoCanReadABucketOfRGW(t *testing.T) {
 	for name, tt := range map[string]struct {
 		d    dialect

@@ -168,7 +168,7 @@ func (s contentSuite) testSeek() error {
 	return nil
 }
 
-// checkRangeReads reads pieces of a file, like a server that answers range requests.
+// checkRangeReads reads pieces of a file, like a server that responds to range requests.
 func checkRangeReads(f *bootsrv.File, data []byte) error {
 	size := len(data)
 	end, err := f.Body.Seek(0, io.SeekEnd)
@@ -336,7 +336,7 @@ func (s contentSuite) testCanceledContext() error {
 	cancel()
 	f, err := s.Content.Open(ctx, "kickstarts/a.ks")
 	if err == nil {
-		return f.Body.Close() // a content that answers from memory may ignore ctx
+		return f.Body.Close() // a content that responds from memory may ignore ctx
 	}
 	if lifecycle.KindOf(err) != lifecycle.Canceled {
 		return fmt.Errorf("want an error of kind Canceled, got %v", err)

@@ -23,7 +23,7 @@ func (s *source) Fetch(ctx context.Context, url string, limit int64) (name strin
 		// The decoders below parse untrusted data, and may panic.
 		if r := recover(); r != nil {
 			name, data = "", nil
-			err = lifecycle.Unavailable.Errorf("the decoder panicked on the server's answer: %v; check the repository",
+			err = lifecycle.Unavailable.Errorf("the decoder panicked on the server's response: %v; check the repository",
 				r)
 		}
 	}()
@@ -61,7 +61,7 @@ func (s *source) fetchFile(ctx context.Context, url string, limit int64) (string
 type uploadPackConn interface {
 	// listRefs returns the server's list of refs.
 	listRefs(ctx context.Context) (io.Reader, error)
-	// requestPack sends a request, and returns the answer.
+	// requestPack sends a request, and returns the response.
 	requestPack(ctx context.Context, request []byte) (io.Reader, error)
 	close()
 }
@@ -131,7 +131,7 @@ func resolveRef(adv *packp.AdvRefs, at gitFileURL) (plumbing.Hash, error) {
 	return plumbing.ZeroHash, lifecycle.NotFound.Errorf("the repository has no branch or tag %s", at.ref)
 }
 
-// fetchCommit fetches one commit without its history. If the server supports filters, the answer
+// fetchCommit fetches one commit without its history. If the server supports filters, the response
 // has no files above limit.
 func (s *source) fetchCommit(
 	ctx context.Context, w uploadPackConn, adv *packp.AdvRefs, want plumbing.Hash, limit int64,
@@ -168,7 +168,7 @@ func (s *source) fetchCommit(
 	return found, in.classifyDecodeError(err)
 }
 
-// limitedReader limits the length of a server's answer. The error is kept in limitErr, because
+// limitedReader limits the length of a server's response. The error is kept in limitErr, because
 // decoders do not pass it on.
 type limitedReader struct {
 	r        io.Reader
@@ -212,7 +212,7 @@ func wrapFetchError(ctx context.Context, at gitFileURL, err error) error {
 	case ctx.Err() != nil:
 		kind, err = lifecycle.KindOf(ctx.Err()), fmt.Errorf("the server took too long: %w", ctx.Err())
 	case kind == lifecycle.Internal:
-		kind, err = lifecycle.Unavailable, fmt.Errorf("the server's answer cannot be read: %w; check the server", err)
+		kind, err = lifecycle.Unavailable, fmt.Errorf("the server's response cannot be read: %w; check the server", err)
 	}
 	return kind.Errorf("%s: %w", at.redactedURL(), err)
 }

@@ -21,7 +21,7 @@ type Config struct {
 	Credentials lifecycle.Credentials // for HTTP, by the name of the host; nil means that no credentials are sent
 	SSH         *ssh.ClientConfig     // for git+ssh://, with a HostKeyCallback; nil means that such URLs are refused
 
-	MaxPackBytes     int64 // of a server's answer. Default: 32 MiB
+	MaxPackBytes     int64 // of a server's response. Default: 32 MiB
 	MaxUnpackedBytes int64 // of all unpacked objects. Default: 64 MiB
 	MaxObjects       int   // number of objects. Default: 100,000
 }
@@ -48,8 +48,8 @@ const (
 // Errors: Invalid for a malformed URL or a bad Config; Denied for a host or address that [Config]
 // does not allow, for refused credentials, and for a link or submodule in place of a file; NotFound
 // for a missing repository, ref, commit or file; Unavailable for a server that cannot be reached or
-// sends a malformed answer, and for a file or commit above the limits; Timeout; Canceled. No error
-// quotes the URL's query.
+// sends a malformed response, and for a file or commit above the limits; Timeout; Canceled. No
+// error quotes the URL's query.
 func New(cfg Config) bootsrv.Source {
 	cfg.MaxPackBytes = cmp.Or(cfg.MaxPackBytes, 32<<20)
 	cfg.MaxUnpackedBytes = cmp.Or(cfg.MaxUnpackedBytes, 64<<20)

@@ -370,7 +370,7 @@ func TestFetchSSH(t *testing.T) {
 	}
 }
 
-// The server accepts the connection, and never answers.
+// The server accepts the connection, and never responds.
 func TestFetchSilentServer(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -614,7 +614,7 @@ func TestFetchHostileObjects(t *testing.T) {
 	}
 }
 
-// The size of a server's answer is limited, in every form.
+// The size of a server's response is limited, in every form.
 func TestFetchEndlessServers(t *testing.T) {
 	line := encodePktLine("0123456789012345678901234567890123456789 refs/heads/" + strings.Repeat("x", 1000) + "\n")
 	endless := func(text []byte) func(io.Writer) {

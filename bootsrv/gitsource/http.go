@@ -68,7 +68,7 @@ func (w *httpConn) requestPack(ctx context.Context, request []byte) (io.Reader, 
 // sendRequest makes a request. sendRequest does not follow redirects, because the credentials and
 // the check of the host are only for this host.
 func (w *httpConn) sendRequest(
-	ctx context.Context, method, path string, body []byte, answer string,
+	ctx context.Context, method, path string, body []byte, response string,
 ) (io.Reader, error) {
 	req, err := http.NewRequestWithContext(ctx, method, w.base+path, bytes.NewReader(body))
 	if err != nil {
@@ -76,7 +76,7 @@ func (w *httpConn) sendRequest(
 	}
 	req.Header.Set("User-Agent", "git/ncnkit-lifecycle") // some servers talk to Git only
 	req.Header.Set("Accept-Encoding", "identity")
-	req.Header.Set("Accept", "application/x-"+uploadPackService+"-"+answer)
+	req.Header.Set("Accept", "application/x-"+uploadPackService+"-"+response)
 	if body != nil {
 		req.Header.Set("Content-Type", "application/x-"+uploadPackService+"-request")
 	}
@@ -91,16 +91,16 @@ func (w *httpConn) sendRequest(
 	if err := checkHTTPStatusOK(resp); err != nil {
 		return nil, err
 	}
-	if got := resp.Header.Get("Content-Type"); got != "application/x-"+uploadPackService+"-"+answer {
+	if got := resp.Header.Get("Content-Type"); got != "application/x-"+uploadPackService+"-"+response {
 		return nil, lifecycle.Unavailable.Errorf(
-			"the server answers with %.80q, and not as a Git server: check the repository's path", got)
+			"the server responds with %.80q, and not as a Git server: check the repository's path", got)
 	}
 	return resp.Body, nil
 }
 
 func checkHTTPStatusOK(resp *http.Response) error {
 	said := func(kind lifecycle.Kind, advice string) error {
-		return kind.Errorf("the server answered %d: %s", resp.StatusCode, advice)
+		return kind.Errorf("the server returned %d: %s", resp.StatusCode, advice)
 	}
 	switch status := resp.StatusCode; {
 	case status == http.StatusOK:

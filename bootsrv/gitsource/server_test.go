@@ -128,22 +128,22 @@ func (r *testRepo) writeAdvertisement(w io.Writer, capabilities string) {
 	require.NoError(r.t, e.Flush())
 }
 
-// writePack writes an answer to any request: all objects, as one pack, with deltas.
+// writePack writes a response to any request: all objects, as one pack, with deltas.
 func (r *testRepo) writePack(w io.Writer) {
-	var answer bytes.Buffer
-	require.NoError(r.t, pktline.NewEncoder(&answer).EncodeString("NAK\n"))
+	var response bytes.Buffer
+	require.NoError(r.t, pktline.NewEncoder(&response).EncodeString("NAK\n"))
 	var all []plumbing.Hash
 	iter, err := r.git.Storer.IterEncodedObjects(plumbing.AnyObject)
 	require.NoError(r.t, err)
 	require.NoError(r.t, iter.ForEach(func(o plumbing.EncodedObject) error { all = append(all, o.Hash()); return nil }))
 	var st storer.EncodedObjectStorer = r.git.Storer
-	_, err = packfile.NewEncoder(&answer, st, false).Encode(all, 10)
+	_, err = packfile.NewEncoder(&response, st, false).Encode(all, 10)
 	require.NoError(r.t, err)
-	_, _ = w.Write(answer.Bytes()) // a client may have read enough before the end
+	_, _ = w.Write(response.Bytes()) // a client may have read enough before the end
 }
 
-// inProcessHandler serves a repository over HTTP without Git. Its answers are the simplest that the
-// protocol has.
+// inProcessHandler serves a repository over HTTP without Git. Its responses are the simplest that
+// the protocol has.
 func (r *testRepo) inProcessHandler() http.Handler {
 	return newSmartHTTPHandler(func(w io.Writer) { r.writeAdvertisement(w, "ofs-delta") }, r.writePack)
 }

@@ -11,14 +11,14 @@ import (
 )
 
 func Example() {
-	answers := map[string]string{ // stand for HSM
+	responses := map[string]string{ // stand for HSM
 		"/hsm/v2/State/Components": `{"Components": [
 			{"ID": "x1000c0s0b0n0", "Type": "Node", "Role": "Compute", "Arch": "ARM"}]}`,
 		"/hsm/v2/Inventory/EthernetInterfaces": `[
 			{"ComponentID": "x1000c0s0b0n0", "MACAddress": "98:03:9b:00:00:01"}]`,
 	}
 	hsm := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		fmt.Fprint(w, answers[r.URL.Path])
+		fmt.Fprint(w, responses[r.URL.Path])
 	}))
 	defer hsm.Close()
 

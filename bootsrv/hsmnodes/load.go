@@ -15,8 +15,8 @@ import (
 
 // Load reads the nodes from the service. If Load fails, the old nodes stay in use. Errors:
 // Unauthenticated, Denied, Unavailable, Timeout and Canceled for failed requests; Invalid for a bad
-// Config, a malformed answer, and bad results of Overlay and Groups; Precondition for an empty list
-// of nodes, which is usually a mistake.
+// Config, a malformed response, and bad results of Overlay and Groups; Precondition for an empty
+// list of nodes, which is usually a mistake.
 //
 // Load ignores malformed addresses and those that several nodes have, and logs new ones. Duplicates
 // occur because the service keeps old addresses of hardware that was moved.
@@ -144,7 +144,7 @@ func (o addressOwners[K]) recordOwnerOrConflict(key K, xname string) {
 	o[key] = xname
 }
 
-// ignoredAddress is an ignored address in the service's answer.
+// ignoredAddress is an ignored address in the service's response.
 type ignoredAddress struct{ node, address, why string }
 
 // logIgnoredAddresses logs the ignored addresses that are new since the last load.

@@ -20,7 +20,7 @@ type Config struct {
 	HTTP     *http.Client          // CA bundle, proxy, tracing; nil means a plain client
 	Tokens   lifecycle.TokenSource // nil means that no token is sent
 	Timeout  time.Duration         // of one attempt at a request; 0 means that of HTTP, or else 30 s
-	MaxBytes int64                 // of one answer. Default: 64 MiB
+	MaxBytes int64                 // of one response. Default: 64 MiB
 
 	// Overlay completes a node, and may change all its fields. If Overlay returns false, the node
 	// is left out. Each load calls Overlay for each node, one at a time. Nil: all nodes, without

@@ -28,7 +28,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fakeHSM answers as OpenCHAMI/smd v2.19.3 does. A fakeHSM is a transport without sockets.
+// fakeHSM responds as OpenCHAMI/smd v2.19.3 does. A fakeHSM is a transport without sockets.
 type fakeHSM struct {
 	mu         sync.Mutex
 	components string
@@ -73,8 +73,8 @@ func (h *fakeHSM) clientConfig() hsmnodes.Config {
 	return hsmnodes.Config{URL: "http://hsm.test/hsm/v2", HTTP: &http.Client{Transport: h}}
 }
 
-// Recorded answers of the services (smd v2.19.3 on 2026-11-20; the interfaces have the shape of the
-// file that hms-bss was given).
+// Recorded responses of the services (smd v2.19.3 on 2026-11-20; the interfaces have the shape of
+// the file that hms-bss was given).
 func newRecordedHSM() *fakeHSM {
 	return &fakeHSM{
 		components: `{"ID":"x3000c0s1b0n0","Type":"Node","State":"Ready","Flag":"OK","Enabled":true,"Role":"Management","SubRole":"Master","NID":100001,"NetType":"Sling","Arch":"X86"},` +
@@ -213,20 +213,20 @@ func TestStaleEntries(t *testing.T) {
 	require.Equal(t, said, log.Len(), "it is said once")
 }
 
-func TestLastGoodAnswer(t *testing.T) {
+func TestLastGoodResponse(t *testing.T) {
 	for name, tc := range map[string]struct {
 		spoil func(*fakeHSM)
 		kind  lifecycle.Kind
 	}{
-		"away":              {func(h *fakeHSM) { h.status = 500 }, lifecycle.Unavailable},
-		"not allowed":       {func(h *fakeHSM) { h.status = 403 }, lifecycle.Denied},
-		"not known":         {func(h *fakeHSM) { h.status = 401 }, lifecycle.Unauthenticated},
-		"no JSON":           {func(h *fakeHSM) { h.components = "{" }, lifecycle.Invalid},
-		"other JSON":        {func(h *fakeHSM) { h.components = `{"ID":7}` }, lifecycle.Invalid},
-		"no nodes":          {func(h *fakeHSM) { h.components = "" }, lifecycle.Precondition},
-		"a bad name":        {func(h *fakeHSM) { h.components = `{"ID":"../x"}` }, lifecycle.Invalid},
-		"a name twice":      {func(h *fakeHSM) { h.components = `{"ID":"x1"},{"ID":"x1"}` }, lifecycle.Invalid},
-		"half of an answer": {func(h *fakeHSM) { h.interfaces = "{" }, lifecycle.Invalid},
+		"away":               {func(h *fakeHSM) { h.status = 500 }, lifecycle.Unavailable},
+		"not allowed":        {func(h *fakeHSM) { h.status = 403 }, lifecycle.Denied},
+		"not known":          {func(h *fakeHSM) { h.status = 401 }, lifecycle.Unauthenticated},
+		"no JSON":            {func(h *fakeHSM) { h.components = "{" }, lifecycle.Invalid},
+		"other JSON":         {func(h *fakeHSM) { h.components = `{"ID":7}` }, lifecycle.Invalid},
+		"no nodes":           {func(h *fakeHSM) { h.components = "" }, lifecycle.Precondition},
+		"a bad name":         {func(h *fakeHSM) { h.components = `{"ID":"../x"}` }, lifecycle.Invalid},
+		"a name twice":       {func(h *fakeHSM) { h.components = `{"ID":"x1"},{"ID":"x1"}` }, lifecycle.Invalid},
+		"half of a response": {func(h *fakeHSM) { h.interfaces = "{" }, lifecycle.Invalid},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { // reads are repeated after a pause
@@ -291,7 +291,7 @@ func TestRun(t *testing.T) {
 	})
 }
 
-// Any answer of the service gives an error or a valid list, and no panic.
+// Any response of the service gives an error or a valid list, and no panic.
 func FuzzLoad(f *testing.F) {
 	r := newRecordedHSM()
 	f.Add(r.components, r.interfaces)

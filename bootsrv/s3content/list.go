@@ -16,7 +16,7 @@ import (
 const maxListedFiles = 100_000 // files in a directory
 
 // List returns the names of the objects directly in dir (ListObjectsV2 with a delimiter, page by
-// page), sorted. Answers are cached for Config.CacheTTL.
+// page), sorted. Responds are cached for Config.CacheTTL.
 func (c *content) List(ctx context.Context, dir string) ([]string, error) {
 	names, err := c.listCached(ctx, dir)
 	if err != nil {

@@ -213,7 +213,7 @@ func (s *objectStream) ifMatchETag() *string {
 	return &s.etag
 }
 
-// checkETagAndRange checks the version and the range of an answer, because some stores ignore the
+// checkETagAndRange checks the version and the range of a response, because some stores ignore the
 // conditions of a request.
 func (s *objectStream) checkETagAndRange(out *s3.GetObjectOutput) error {
 	switch {

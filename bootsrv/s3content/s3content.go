@@ -29,7 +29,7 @@ type Config struct {
 	HTTP    *http.Client  // CA bundle, tracing; nil means a plain client without a proxy. Its Timeout is not used
 	Timeout time.Duration // of a request, and of a transfer without progress; 0 means 10 s
 
-	CacheTTL   time.Duration // how long an answer of the store is cached; 0 means 1 s
+	CacheTTL   time.Duration // how long a response of the store is cached; 0 means 1 s
 	CacheBytes int64         // of small objects in memory; 0 means 32 MiB
 	SpoolDir   string        // directory for the temporary files of Store; empty means [os.TempDir]
 }

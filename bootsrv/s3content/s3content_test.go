@@ -285,7 +285,7 @@ func TestLargeObjectsThatBreak(t *testing.T) {
 	}
 }
 
-// stallingTransport lets the store answer the first request. Later answers have a header, and a
+// stallingTransport lets the store response the first request. Later responses have a header, and a
 // body that never arrives.
 type stallingTransport struct {
 	store    http.Handler
@@ -323,7 +323,7 @@ func TestLargeObjectThatStalls(t *testing.T) {
 	})
 }
 
-// writePartialResponse answers as the server does, and breaks off.
+// writePartialResponse responds as the server does, and breaks off.
 func writePartialResponse(w http.ResponseWriter, r *http.Request, data string, n int) bool {
 	var at int
 	_, _ = fmt.Sscanf(r.Header.Get("Range"), "bytes=%d-", &at)
@@ -344,9 +344,9 @@ func writePartialResponse(w http.ResponseWriter, r *http.Request, data string, n
 
 func TestStoreFails(t *testing.T) {
 	for name, tt := range map[string]struct {
-		answer func(w http.ResponseWriter, r *http.Request, key string) bool
-		kind   lifecycle.Kind
-		text   string
+		respond func(w http.ResponseWriter, r *http.Request, key string) bool
+		kind    lifecycle.Kind
+		text    string
 	}{
 		"denied": {func(w http.ResponseWriter, _ *http.Request, _ string) bool {
 			writeS3Error(w, 403, "AccessDenied")
@@ -395,7 +395,7 @@ func TestStoreFails(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newFakeS3()
 			s.putObject("kickstarts/a", "x")
-			s.setInterceptor(tt.answer)
+			s.setInterceptor(tt.respond)
 			_, err := s3content.New(startServer(t, s)).Open(t.Context(), "kickstarts/a")
 			requireKind(t, tt.kind, err)
 			require.ErrorContains(t, err, tt.text)
@@ -404,7 +404,7 @@ func TestStoreFails(t *testing.T) {
 	}
 }
 
-// silentTransport never answers.
+// silentTransport never responds.
 type silentTransport struct{}
 
 func (silentTransport) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -530,7 +530,7 @@ func TestStore(t *testing.T) {
 	write := func(text string) func(io.Writer) error {
 		return func(w io.Writer) error { _, err := io.WriteString(w, text); return err }
 	}
-	for name, answer := range map[string]func(s *fakeS3, w http.ResponseWriter, r *http.Request, key string) bool{
+	for name, respond := range map[string]func(s *fakeS3, w http.ResponseWriter, r *http.Request, key string) bool{
 		"a store that refuses If-None-Match": func(_ *fakeS3, w http.ResponseWriter, r *http.Request, _ string) bool {
 			if r.Method == http.MethodPut && r.Header.Get("If-None-Match") != "" {
 				writeS3Error(w, http.StatusNotImplemented, "NotImplemented")
@@ -538,7 +538,7 @@ func TestStore(t *testing.T) {
 			}
 			return false
 		},
-		"an answer that is lost": func(s *fakeS3, w http.ResponseWriter, r *http.Request, key string) bool {
+		"a response that is lost": func(s *fakeS3, w http.ResponseWriter, r *http.Request, key string) bool {
 			if _, there := s.getObject(key); r.Method != http.MethodPut || there {
 				return false
 			}
@@ -561,7 +561,7 @@ func TestStore(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newFakeS3()
 			s.setInterceptor(func(w http.ResponseWriter, r *http.Request, key string) bool {
-				return answer(s, w, r, key)
+				return respond(s, w, r, key)
 			})
 			cfg := startServer(t, s)
 			c := s3content.New(cfg)

@@ -29,7 +29,7 @@ type fakeS3 struct {
 	objects map[string]storedObject
 	page    int // of a listing. Default: 1000
 	log     []string
-	// before, when it is set, is asked first; it returns true when it has answered.
+	// before, when it is set, is asked first; it returns true when it has responded.
 	before func(w http.ResponseWriter, r *http.Request, key string) bool
 }
 

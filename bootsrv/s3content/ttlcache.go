@@ -9,7 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/cache"
 )
 
-// ttlCache caches answers of the store by name for Config.CacheTTL. Concurrent calls for a name
+// ttlCache caches responses of the store by name for Config.CacheTTL. Concurrent calls for a name
 // share one request. A ttlCache is safe for concurrent use.
 type ttlCache[T any] struct {
 	cfg   Config
@@ -22,7 +22,7 @@ type ttlCache[T any] struct {
 	writes  atomic.Int64 // calls of invalidateEntry
 }
 
-// flightKey keeps callers from sharing an answer that is older than their own write.
+// flightKey keeps callers from sharing a response that is older than their own write.
 type flightKey struct {
 	name   string
 	writes int64
@@ -42,7 +42,7 @@ func newTTLCache[T any](
 	}
 }
 
-// getOrFetch returns the cached answer if it is recent enough, and otherwise asks the store.
+// getOrFetch returns the cached response if it is recent enough, and otherwise asks the store.
 func (m *ttlCache[T]) getOrFetch(ctx context.Context, name string) (none T, err error) {
 	if err := ctx.Err(); err != nil {
 		return none, err
@@ -60,7 +60,7 @@ func (m *ttlCache[T]) getOrFetch(ctx context.Context, name string) (none T, err 
 	return a.value, a.err
 }
 
-// refreshEntry asks the store, and caches the answer. The time limit includes the wait for a free
+// refreshEntry asks the store, and caches the response. The time limit includes the wait for a free
 // slot.
 func (m *ttlCache[T]) refreshEntry(ctx context.Context, r flightKey) (a cacheEntry[T]) {
 	last := m.entries.Get(r.name)
@@ -88,7 +88,7 @@ func (m *ttlCache[T]) refreshEntry(ctx context.Context, r flightKey) (a cacheEnt
 	return a
 }
 
-// invalidateEntry removes the answer for a name, so that the next get asks the store.
+// invalidateEntry removes the response for a name, so that the next get asks the store.
 func (m *ttlCache[T]) invalidateEntry(name string) {
 	m.writes.Add(1)
 	m.entries.Remove(name)

@@ -39,7 +39,7 @@ type Config struct {
 	// Inventory resolves the groups and roles of templates. If nil, a template with groups or roles
 	// is assumed to cover all nodes.
 	Inventory Inventory
-	// SkipValidation accepts templates that BOS does not report as valid. The answer of BOS does
+	// SkipValidation accepts templates that BOS does not report as valid. The response of BOS does
 	// not distinguish warnings from errors.
 	SkipValidation bool
 }
@@ -66,8 +66,8 @@ var _ crus.Boot = (*client)(nil)
 // and disables the components on which BOS works. A power command that BOS has sent is not undone.
 //
 // The kinds of its errors: NotFound for an unknown template; Invalid for a template that BOS
-// refuses to boot; Unknown when the answer to Start was lost; Unauthenticated, Denied, Unavailable,
-// Canceled and Timeout.
+// refuses to boot; Unknown when the response to Start was lost; Unauthenticated, Denied,
+// Unavailable, Canceled and Timeout.
 func New(cfg Config) crus.Boot {
 	return &client{
 		httpx.New(httpx.Config{
@@ -82,7 +82,7 @@ func (c *client) getJSON(ctx context.Context, path string, query url.Values, out
 	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: path, Query: query}, out)
 	var status *httpx.StatusError
 	if errors.As(err, &status) && status.Status == http.StatusNotFound && !status.Problem {
-		return lifecycle.Unavailable.Errorf("no answer of BOS: %w", status)
+		return lifecycle.Unavailable.Errorf("no response from BOS: %w", status)
 	}
 	return err
 }

@@ -14,8 +14,8 @@ import (
 )
 
 // BOS of 2022 replaces a session of the same name, and reboots its nodes again. So a session whose
-// answer was lost is not sent again.
-func TestStartAfterALostAnswer(t *testing.T) {
+// response was lost is not sent again.
+func TestStartAfterALostResponse(t *testing.T) {
 	var sent atomic.Int32
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {

@@ -151,7 +151,7 @@ func (c *booter) awaitDrainedAndIdle(ctx context.Context, node string) (state cr
 		nodes, err := c.readWLMState(ctx, node)
 		switch {
 		case err != nil || len(nodes) != 1:
-			return false, "no answer", err
+			return false, "no response", err
 		case nodes[0].Busy || !nodes[0].Drained:
 			return false, "", lifecycle.Precondition.Errorf("somebody has resumed the node: %s", nodes[0].State)
 		}

@@ -65,11 +65,11 @@ func (c *Client) listMembers(ctx context.Context, label string) ([]string, error
 	if label == "" {
 		return nil, lifecycle.Invalid.Errorf("the group has no label")
 	}
-	var answer struct {
+	var response struct {
 		IDs []string `json:"ids"`
 	}
-	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: membersPath(label)}, &answer)
-	return answer.IDs, err
+	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: membersPath(label)}, &response)
+	return response.IDs, err
 }
 
 // Add implements [crus.Groups]. HSM takes one node at a time.
@@ -158,8 +158,8 @@ type component struct {
 }
 
 func (c *Client) listNodes(ctx context.Context) ([]component, error) {
-	var answer struct{ Components []component }
+	var response struct{ Components []component }
 	r := httpx.Request{Method: http.MethodGet, Path: "/State/Components", Query: url.Values{"type": {"Node"}}}
-	_, err := c.http.Do(ctx, r, &answer)
-	return answer.Components, err
+	_, err := c.http.Do(ctx, r, &response)
+	return response.Components, err
 }

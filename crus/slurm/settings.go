@@ -32,11 +32,11 @@ func (c *wlm) readSettings(ctx context.Context) (s crus.WLMSettings, err error) 
 		return s, err
 	}
 	_, err = c.runScontrolOrSqueue(ctx, showCommand, "update", "NodeName="+probeNode, "State=UNDRAIN")
-	isScontrolsAnswer := errors.As(err, new(*lifecycle.ExitError))
+	isScontrolsResponse := errors.As(err, new(*lifecycle.ExitError))
 	switch kind := lifecycle.KindOf(err); {
-	case isScontrolsAnswer && kind == lifecycle.Denied:
+	case isScontrolsResponse && kind == lifecycle.Denied:
 		return s, nil
-	case isScontrolsAnswer && kind == lifecycle.NotFound, err == nil:
+	case isScontrolsResponse && kind == lifecycle.NotFound, err == nil:
 		s.MayChangeNodes = true
 		return s, nil
 	}

@@ -71,7 +71,7 @@ var _ crus.WLM = (*wlm)(nil)
 //
 // The kinds of its errors: Denied when the user may not change nodes; NotFound for a change of a
 // node that Slurm does not know; Invalid when there is no scontrol, or one before 22.05;
-// Unavailable when slurmctld, munge or the node does not answer; Unknown when the answer to a
+// Unavailable when slurmctld, munge or the node is unreachable; Unknown when the response to a
 // change was lost; Internal for other refusals of Slurm.
 func New(cfg Config) crus.WLM {
 	if cfg.Runner == nil {
@@ -80,8 +80,8 @@ func New(cfg Config) crus.WLM {
 	return &wlm{cfg: cfg}
 }
 
-// callTimeout bounds one scontrol, which gives up after 10 s by itself when slurmctld does not
-// answer.
+// callTimeout bounds one scontrol, which gives up after 10 s by itself when slurmctld is
+// unreachable.
 const callTimeout = time.Minute
 
 // maxListBytes limits the node names in one call of scontrol. An argument can have 128 KiB on
@@ -344,7 +344,7 @@ func classifyExitError(exit *lifecycle.ExitError, name string) lifecycle.Kind {
 		{"Munge", lifecycle.Unavailable}, // munged is being restarted
 		{"authentication error", lifecycle.Unavailable},
 		{"timed out", lifecycle.Unknown},
-		{"missing socket", lifecycle.Unknown}, // slurmctld ended before it answered
+		{"missing socket", lifecycle.Unknown}, // slurmctld ended before it responded
 		{"Zero Bytes were transmitted", lifecycle.Unknown},
 		{"Invalid user id", lifecycle.Denied},
 		{"ermission denied", lifecycle.Denied},

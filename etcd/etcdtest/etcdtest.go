@@ -58,7 +58,7 @@ type suite struct {
 // listMembers returns the members as soon as the cluster responds, which may take an election.
 func (s suite) listMembers() []etcd.Member {
 	s.Helper()
-	return s.waitForMembersCondition("an answer", func([]etcd.Member) bool { return true })
+	return s.waitForMembersCondition("a response", func([]etcd.Member) bool { return true })
 }
 
 // waitAllHealthy waits until every member is healthy.
@@ -208,7 +208,7 @@ func (s suite) testStoppedMember(members []etcd.Member) {
 	s.requireNoError("start "+down.Name, s.nodes.Start(down.Name))
 }
 
-// testPausedMember pauses a member. The cluster reports in time that the member does not answer.
+// testPausedMember pauses a member. The cluster reports in time that the member is unreachable.
 func (s suite) testPausedMember(members []etcd.Member) {
 	s.Helper()
 	down := members[2]

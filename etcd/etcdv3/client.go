@@ -26,7 +26,7 @@ type Config struct {
 	Endpoints []string
 	// Credentials are needed for endpoints that begin with https://.
 	Credentials lifecycle.Credentials
-	// Timeout is how long to wait for the answer of one member. Default: 5 s.
+	// Timeout is how long to wait for the response of one member. Default: 5 s.
 	Timeout time.Duration
 }
 
@@ -41,7 +41,7 @@ var _ etcd.Cluster = (*cluster)(nil)
 // New returns a client of a cluster, and does no I/O; the first call reports errors in cfg as
 // Invalid.
 //
-// When a member does not answer, Members takes up to twice Config.Timeout. Members returns Conflict
+// When a member is unreachable, Members takes up to twice Config.Timeout. Members returns Conflict
 // if the endpoints belong to different clusters. Snapshot has no overall time limit, and returns
 // Unavailable if the member sends no data for Config.Timeout.
 func New(cfg Config) etcd.Cluster {

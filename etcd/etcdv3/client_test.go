@@ -45,7 +45,7 @@ func TestReachableUnhealthyMembers(t *testing.T) {
 		},
 		"lags": {
 			func(s *grpcMember) { s.read = func(ctx context.Context) { <-ctx.Done() } },
-			"no answer in 5s", defaultTimeout,
+			"no response in 5s", defaultTimeout,
 		},
 		"a URL of another one": {
 			func(s *grpcMember) { s.addr = s.w.servers[0].addr }, "none of its client URLs leads to this member", 0,
@@ -136,12 +136,12 @@ func TestConfigErrors(t *testing.T) {
 	}
 }
 
-// A client that waited for its timeout would report "no answer" instead of the refusal.
+// A client that waited for its timeout would report "no response" instead of the refusal.
 func TestAllEndpointsUnreachable(t *testing.T) {
 	endpoints := []string{"http://127.0.0.1:1", "http://127.0.0.1:2"}
 	_, err := etcdv3.New(etcdv3.Config{Endpoints: endpoints, Timeout: time.Minute}).Members(t.Context())
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 	require.ErrorContains(t, err, "http://127.0.0.1:2")
 	require.ErrorContains(t, err, "connection refused")
-	require.NotContains(t, err.Error(), "no answer")
+	require.NotContains(t, err.Error(), "no response")
 }

@@ -224,7 +224,7 @@ func (s *grpcMember) Snapshot(_ *pb.SnapshotRequest, out pb.Maintenance_Snapshot
 	return nil
 }
 
-// toGRPCError returns the error with which etcd answers.
+// toGRPCError returns the error with which etcd responds.
 func toGRPCError(err error) error {
 	switch lifecycle.KindOf(err) {
 	case "":

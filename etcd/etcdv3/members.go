@@ -10,7 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/etcd"
 )
 
-// Members implements [etcd.Cluster]. When a member does not answer, the call takes up to twice
+// Members implements [etcd.Cluster]. When a member is unreachable, the call takes up to twice
 // [Config].Timeout. Conflict: the endpoints belong to different clusters.
 func (c *cluster) Members(ctx context.Context) ([]etcd.Member, error) {
 	v, err := c.probeCluster(ctx)

@@ -20,9 +20,9 @@ func (c *cluster) Add(ctx context.Context, peer string) (added etcd.Member, err 
 			peer, err)
 	}
 	err = c.changeMembership(ctx, 0, func(ctx context.Context, client *clientv3.Client) error {
-		answer, err := client.MemberAdd(ctx, urls)
+		response, err := client.MemberAdd(ctx, urls)
 		if err == nil {
-			added = convertMember(answer.Member)
+			added = convertMember(response.Member)
 		}
 		return err
 	})
@@ -48,7 +48,7 @@ func (c *cluster) changeMembership(
 	}
 	i := slices.IndexFunc(v.statuses, func(a endpointStatus) bool { return a.err == nil && a.member != leaving })
 	if i < 0 {
-		return lifecycle.Precondition.Errorf("no other member of the etcd cluster answers: repair the others first")
+		return lifecycle.Precondition.Errorf("no other member of the etcd cluster responds: repair the others first")
 	}
 	err = c.withEndpointClient(ctx, v.statuses[i].endpoint, v.tls, send)
 	switch lifecycle.KindOf(err) {
@@ -56,7 +56,7 @@ func (c *cluster) changeMembership(
 		lifecycle.Unauthenticated:
 		return err
 	}
-	return lifecycle.Unknown.Errorf("the request was sent to %s, and its answer was lost: %w", v.statuses[i].endpoint,
+	return lifecycle.Unknown.Errorf("the request was sent to %s, and its response was lost: %w", v.statuses[i].endpoint,
 		unwrapCause(err))
 }
 

@@ -29,7 +29,7 @@ type clusterView struct {
 type endpointStatus struct {
 	endpoint string
 	cluster  uint64
-	member   uint64 // 0 if the endpoint does not answer
+	member   uint64 // 0 if the endpoint is unreachable
 	members  []*etcdserverpb.Member
 	alarms   string
 	err      error // why the member does not participate in the cluster
@@ -79,10 +79,10 @@ func (v clusterView) statusOfMember(id uint64) *endpointStatus {
 }
 
 // noQuorumError returns the error for the case that no endpoint participates in a cluster.
-func noQuorumError(answers []endpointStatus) error {
+func noQuorumError(responses []endpointStatus) error {
 	var said []string
-	kind := lifecycle.KindOf(answers[0].err)
-	for _, a := range answers {
+	kind := lifecycle.KindOf(responses[0].err)
+	for _, a := range responses {
 		said = append(said, fmt.Sprintf("%s: %v", a.endpoint, a.err))
 		if lifecycle.KindOf(a.err) != kind {
 			kind = lifecycle.Unavailable
@@ -95,13 +95,13 @@ func noQuorumError(answers []endpointStatus) error {
 }
 
 func (c *cluster) probeEndpoints(ctx context.Context, endpoints []string, secure *tls.Config) []endpointStatus {
-	answers := make([]endpointStatus, len(endpoints))
+	responses := make([]endpointStatus, len(endpoints))
 	var wg sync.WaitGroup
 	for i, endpoint := range endpoints {
-		wg.Go(func() { answers[i] = c.probeEndpoint(ctx, endpoint, secure) })
+		wg.Go(func() { responses[i] = c.probeEndpoint(ctx, endpoint, secure) })
 	}
 	wg.Wait()
-	return answers
+	return responses
 }
 
 func (c *cluster) probeEndpoint(ctx context.Context, endpoint string, secure *tls.Config) endpointStatus {
@@ -109,7 +109,7 @@ func (c *cluster) probeEndpoint(ctx context.Context, endpoint string, secure *tl
 	a.err = c.withEndpointClient(ctx, endpoint, secure, func(ctx context.Context, client *clientv3.Client) error {
 		maintenance := clientv3.NewMaintenanceFromMaintenanceClient(
 			etcdserverpb.NewMaintenanceClient(client.ActiveConnection()), client)
-		status, err := maintenance.Status(ctx, endpoint) // answers without a quorum too
+		status, err := maintenance.Status(ctx, endpoint) // responds without a quorum too
 		if err != nil {
 			return err
 		}
@@ -146,7 +146,7 @@ func (c *cluster) withEndpointClient(
 	err = f(call, client)
 	// gRPC's timer may fire first
 	if err != nil && ctx.Err() == nil && (call.Err() != nil || etcdconn.GRPCCode(err) == codes.DeadlineExceeded) {
-		return lifecycle.Timeout.Errorf("no answer in %v", c.cfg.Timeout)
+		return lifecycle.Timeout.Errorf("no response in %v", c.cfg.Timeout)
 	}
 	return c.tlsLoginConfig().ClassifyError(err)
 }

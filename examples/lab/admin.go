@@ -66,7 +66,7 @@ func (l *Lab) newControlHandler() http.Handler {
 }
 
 // handleJSON returns a handler that decodes the body of a request and calls open with the result.
-// The handler answers 204, or 400 with the reason when the body cannot be decoded or open returns
+// The handler returns 204, or 400 with the reason when the body cannot be decoded or open returns
 // an error. The reason shows example as a good body.
 func handleJSON[T any](example string, open func(T) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {

@@ -58,8 +58,8 @@ func (c *Config) divideBySpeed(d time.Duration) time.Duration {
 	return max(time.Duration(float64(d)/c.Speed), time.Millisecond)
 }
 
-// createFakeCluster makes the fake cluster, and returns the dump that SLS answers with. Without a
-// dump sls is nil, and SLS answers with the cluster's own nodes.
+// createFakeCluster makes the fake cluster, and returns the dump that SLS responds with. Without a
+// dump sls is nil, and SLS responds with the cluster's own nodes.
 func (l *Lab) createFakeCluster() (sls []byte, err error) {
 	layout := fakes.Layout{
 		POST: l.cfg.divideBySpeed(90 * time.Second), Boot: l.cfg.divideBySpeed(4 * time.Minute),

@@ -20,7 +20,7 @@ type Node struct {
 	BootID     string `json:"bootID"`     // of the last boot
 	Image      string `json:"image"`      // metal.server of the last boot; without CSM, the installed image
 	Power      string `json:"power"`      // "on" or "off"
-	Up         bool   `json:"up"`         // the operating system answers
+	Up         bool   `json:"up"`         // the operating system responds
 	Finished   bool   `json:"finished"`   // cloud-init has finished
 	Armed      bool   `json:"armed"`      // its next boot from the network starts an installation
 }
@@ -50,16 +50,17 @@ type FaultKind string
 const (
 	Fail   FaultKind = "fail"   // the call fails, without effect
 	Slow   FaultKind = "slow"   // the call takes Duration
-	Hang   FaultKind = "hang"   // the call gets no answer
-	Lose   FaultKind = "lose"   // the call takes effect, and the answer is lost
+	Hang   FaultKind = "hang"   // the call gets no response
+	Lose   FaultKind = "lose"   // the call takes effect, and the response is lost
 	Ignore FaultKind = "ignore" // the call succeeds without effect; not for reads
 	Late   FaultKind = "late"   // the call succeeds, and takes effect after Duration; not for "exec" or reads
-	// a read answers what was there before the last write; for "bss.get", "kube.read", "cfs.read"
+	// a read responds to what was there before the last write; for "bss.get", "kube.read",
+	// "cfs.read"
 	Stale FaultKind = "stale"
 	Crash FaultKind = "crash" // the node loses power when the call has had its effect
 )
 
-// labInfo is the body that GET /lab/ answers with.
+// labInfo is the body that GET /lab/ responds with.
 type labInfo struct {
 	Dir string `json:"dir"`
 }
@@ -80,7 +81,7 @@ func writeJSON(w http.ResponseWriter, v any) {
 	_ = json.NewEncoder(w).Encode(v)
 }
 
-// newViolationsResponse returns the body that GET /lab/check answers with.
+// newViolationsResponse returns the body that GET /lab/check responds with.
 func newViolationsResponse(breaches []fakes.Violation) any {
 	type breach struct {
 		Invariant string `json:"invariant"`

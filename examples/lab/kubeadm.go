@@ -136,7 +136,7 @@ func (l *Lab) connectBootNetwork() {
 				l.cluster.ServeBoot(network) // wakes the installers that have waited long
 			case <-l.base.Done():
 				refuse := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }
-				l.cluster.ServeBoot(http.HandlerFunc(refuse)) // without an answer, an installer asks for ever
+				l.cluster.ServeBoot(http.HandlerFunc(refuse)) // without a response, an installer asks for ever
 				return
 			}
 		}

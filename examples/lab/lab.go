@@ -40,7 +40,7 @@ type Config struct {
 	// be set.
 	Kubeadm bool
 
-	// SLS and BSS are paths of a real site's dumps: the answers to GET
+	// SLS and BSS are paths of a real site's dumps: the responses to GET
 	// …/search/hardware?extra_properties.Role=Management and to GET /boot/v1/bootparameters. BSS
 	// needs SLS. Both may be empty.
 	SLS, BSS string
@@ -359,8 +359,8 @@ func (l *Lab) startHTTPServer(ctx context.Context, handler http.Handler, secure 
 	return "https://" + listener.Addr().String(), nil
 }
 
-// trackInFlightRequests counts the requests that next is answering, so that Close can wait for
-// them. After Close, counted answers 503.
+// trackInFlightRequests counts the requests that next is responding, so that Close can wait for
+// them. After Close, counted returns 503.
 func (l *Lab) trackInFlightRequests(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		l.mu.Lock()

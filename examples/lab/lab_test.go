@@ -56,7 +56,7 @@ func startLab(t *testing.T, cfg lab.Config) (*lab.Lab, *site.Site) {
 	return l, s
 }
 
-// callControlAPI sends a request to the lab's control endpoint, and decodes the answer.
+// callControlAPI sends a request to the lab's control endpoint, and decodes the response.
 func callControlAPI(t *testing.T, s *site.Site, method, path, body string, out any) int {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), method, s.File.Gateway+path, strings.NewReader(body))
@@ -341,7 +341,7 @@ func (w wireLog) checkPower(t *testing.T) {
 	require.NotEmpty(t, w.events[opened].IPMI.User)
 	require.NotZero(t, w.events[opened].IPMI.Suite)
 	w.findEvent(t, w.findEvent(t, opened, matchChassisCommand("off")), matchChassisCommand("on"))
-	// An obedient machine may be down before the BMC's answer is written down, but not up again
+	// An obedient machine may be down before the BMC's response is written down, but not up again
 	// before it was seen down.
 	down := w.findEvent(t, opened, func(e lab.Event) bool { return e.What == lab.Down && e.Node == w.node.Name })
 	w.findEvent(t, down, matchChassisCommand("on"))
@@ -827,7 +827,7 @@ func TestConfigRefused(t *testing.T) {
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 }
 
-// Close ends what hangs on every face, and does not wait for it to answer.
+// Close ends what hangs on every face, and does not wait for it to respond.
 func TestCloseWhileCallsHang(t *testing.T) {
 	l, s := startLab(t, lab.Config{Workers: 1, Speed: 1000})
 	node, err := s.NCN.Inventory.Node(t.Context(), "ncn-w001")

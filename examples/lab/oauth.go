@@ -42,7 +42,7 @@ func newTokenIssuer(url string, client credential) (*tokenIssuer, error) {
 	return &tokenIssuer{url, client, jose.JSONWebKeySet{Keys: []jose.JSONWebKey{public}}, signer}, err
 }
 
-// handleTokenRequest answers a client-credentials grant (RFC 6749, section 4.4) with a JWT. A
+// handleTokenRequest responds to a client-credentials grant (RFC 6749, section 4.4) with a JWT. A
 // request that names no scope gets all scopes.
 func (i *tokenIssuer) handleTokenRequest(w http.ResponseWriter, r *http.Request) {
 	refuse := func(code int, why string) {

@@ -26,7 +26,7 @@ const bucketName = "config-data"
 const RoleARN = "arn:aws:iam:::role/lab"
 
 // fakeBucket serves a store as one private bucket, in path style, as the API reference of Amazon S3
-// describes it. It also answers AssumeRoleWithWebIdentity of STS.
+// describes it. It also responds to AssumeRoleWithWebIdentity of STS.
 type fakeBucket struct {
 	store      backup.Store
 	gateway    http.Handler // knows which tokens are valid
@@ -115,11 +115,11 @@ func (b *fakeBucket) listObjects(w http.ResponseWriter, r *http.Request) {
 }
 
 func (b *fakeBucket) assumeRole(w http.ResponseWriter, r *http.Request) {
-	probe, answer := httptest.NewRequestWithContext(r.Context(), http.MethodGet, "/apis/sls/", nil),
+	probe, response := httptest.NewRequestWithContext(r.Context(), http.MethodGet, "/apis/sls/", nil),
 		httptest.NewRecorder()
 	probe.Header.Set("Authorization", "Bearer "+r.PostFormValue("WebIdentityToken"))
-	b.gateway.ServeHTTP(answer, probe)
-	if answer.Code == http.StatusUnauthorized || answer.Code == http.StatusForbidden ||
+	b.gateway.ServeHTTP(response, probe)
+	if response.Code == http.StatusUnauthorized || response.Code == http.StatusForbidden ||
 		r.PostFormValue("RoleArn") != RoleARN {
 		w.WriteHeader(http.StatusForbidden)
 		fmt.Fprint(w, "<ErrorResponse><Error><Code>AccessDenied</Code></Error></ErrorResponse>")
@@ -167,17 +167,17 @@ func hasValidSigV4(r *http.Request, keys credential) bool {
 	return hmac.Equal([]byte(hex.EncodeToString(key)), []byte(signature))
 }
 
-// recordS3Requests records the requests to next, each before the client has its answer.
+// recordS3Requests records the requests to next, each before the client has its response.
 func (r *eventRecorder) recordS3Requests(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-		answer := httptest.NewRecorder()
-		next.ServeHTTP(answer, req)
-		detail := &HTTPDetail{Method: req.Method, Path: req.URL.RequestURI(), Status: answer.Code}
+		response := httptest.NewRecorder()
+		next.ServeHTTP(response, req)
+		detail := &HTTPDetail{Method: req.Method, Path: req.URL.RequestURI(), Status: response.Code}
 		r.recordEvent(Event{Source: S3, What: "request", HTTP: detail})
-		for name, values := range answer.Header() {
+		for name, values := range response.Header() {
 			w.Header()[name] = values
 		}
-		w.WriteHeader(answer.Code)
-		_, _ = answer.Body.WriteTo(w)
+		w.WriteHeader(response.Code)
+		_, _ = response.Body.WriteTo(w)
 	})
 }

@@ -49,14 +49,14 @@ const (
 const (
 	Booted    = "boot"      // the operating system is up on a new boot; each machine begins with one
 	Installed = "installed" // the machine got a new operating system
-	Down      = "down"      // the operating system does not answer any more
+	Down      = "down"      // the operating system does not respond any more
 	Tolerates = "tolerates" // what the Cluster does
 )
 
 // Event is one line of wire.jsonl. Of the last six fields only one is set, the one for the Source.
 // An Event has no secrets.
 //
-// The lab records a request when the answer is sent, and first records the changes of machines up
+// The lab records a request when the response is sent, and first records the changes of machines up
 // to then. At a high speed, a machine can therefore be recorded as down just before the command
 // that turned the machine off.
 type Event struct {
@@ -103,7 +103,7 @@ type Exit struct {
 	Err    int64 `json:"err"`
 }
 
-// HTTPDetail describes a request and its answer.
+// HTTPDetail describes a request and its response.
 type HTTPDetail struct {
 	Method string          `json:"method"`
 	Path   string          `json:"path"` // with the query
@@ -119,11 +119,11 @@ type IPMIDetail struct {
 	Action string `json:"action,omitempty"` // of a chassis command
 	Param  int    `json:"param,omitempty"`  // of a boot option (IPMI v2.0, table 28-14)
 	Data   string `json:"data,omitempty"`   // of a boot option, in hex
-	Code   int    `json:"code"`             // completion code of the answer; 0 is success
-	Lost   bool   `json:"lost,omitempty"`   // no answer was sent
+	Code   int    `json:"code"`             // completion code of the response; 0 is success
+	Lost   bool   `json:"lost,omitempty"`   // no response was sent
 }
 
-// RedfishDetail describes a request to a BMC and its answer.
+// RedfishDetail describes a request to a BMC and its response.
 type RedfishDetail struct {
 	BMC    string `json:"bmc"` // its xname
 	User   string `json:"user,omitempty"`
@@ -132,7 +132,7 @@ type RedfishDetail struct {
 	Reset  string `json:"reset,omitempty"` // ResetType of a reset
 	Boot   string `json:"boot,omitempty"`  // body of a boot override
 	Status int    `json:"status"`
-	Lost   bool   `json:"lost,omitempty"` // no answer was sent
+	Lost   bool   `json:"lost,omitempty"` // no response was sent
 }
 
 // MachineDetail is the state of a machine after a change.

@@ -119,7 +119,7 @@ func TestShortConfirmationShowsAnUnusualNodeInFull(t *testing.T) {
 		o.kill("ncn-w002")
 		_, _, said := o.run(strings.Fields("rebuild ncn-w[001-003] ncn-m[002-003] --unreachable ncn-w002")...)
 		require.Contains(o.t, said, "\nncn-w001, ncn-w003 (worker")
-		require.Regexp(o.t, `\nncn-w002 \(worker.*\n(  .*\n)*  WARNING: ncn-w002 does not answer`, said)
+		require.Regexp(o.t, `\nncn-w002 \(worker.*\n(  .*\n)*  WARNING: ncn-w002 is unreachable`, said)
 	})
 }
 

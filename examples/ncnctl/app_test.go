@@ -158,14 +158,14 @@ func TestExitCodes(t *testing.T) {
 func TestReportGivesTheCauseFirst(t *testing.T) {
 	step := &lifecycle.Error{Step: "wipe", Kind: lifecycle.Precondition, Err: errors.Join(
 		lifecycle.Precondition.Errorf("a disk is mounted"),
-		errors.New("nobody answers\x1b[2J"),
+		errors.New("nobody responds\x1b[2J"),
 	)}
 	var said syncBuffer
 	a := newApp(globalFlags{}, nil, strings.NewReader(""), &bytes.Buffer{}, &said, noEnv)
 	a.name = "rebuild"
 	refusal := &lifecycle.StateError{Run: "r", State: lifecycle.StateRefused, Err: step}
 	require.Equal(t, exitRefused, a.printFailure(t.Context(), lifecycle.Wrap(refusal, "ncn-w001")))
-	require.Equal(t, "ncnctl: ncn-w001: wipe: a disk is mounted; nobody answers\uFFFD[2J\n"+
+	require.Equal(t, "ncnctl: ncn-w001: wipe: a disk is mounted; nobody responds\uFFFD[2J\n"+
 		"rebuild: refused, nothing was changed\nnext: ncnctl show ncn-w001\n", said.String())
 }
 

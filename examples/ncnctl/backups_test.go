@@ -15,7 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// unavailableInventory is an inventory that does not answer.
+// unavailableInventory is an inventory that is unreachable.
 type unavailableInventory struct{ lifecycle.Inventory }
 
 func (unavailableInventory) Node(context.Context, string) (lifecycle.Node, error) {

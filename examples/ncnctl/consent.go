@@ -53,7 +53,7 @@ func (c *continueCmd) confirmDecisions(
 // printConsent prints all that a node gives up, also by the job's earlier consent.
 func printConsent(w io.Writer, s *ncn.Site, n ncn.NodeForecast, c ncn.Consent) {
 	if c.Unreachable {
-		printSanitizedLine(w, "%s is erased if it does not answer, and loses all changes since its last backup.",
+		printSanitizedLine(w, "%s is erased if it is unreachable, and loses all changes since its last backup.",
 			n.Node)
 	}
 	switch c.Backup {

@@ -57,10 +57,10 @@
 //
 // A command that erases, overwrites, drains or turns off nodes shows what will be lost, and asks
 // for the node's name. For several nodes the command asks for CLUSTER:COUNT, such as prod:12.
-// Without a terminal, pass that answer, or the names of all nodes, as --confirm. The job keeps the
-// IDs of the disks that were shown, and refuses a node whose disks have changed since. "continue"
-// asks again before it reopens a job that erases nodes. Of more than three nodes, those that are
-// alike share one entry, without the IDs of their disks; --dry-run lists each disk.
+// Without a terminal, pass that response, or the names of all nodes, as --confirm. The job keeps
+// the IDs of the disks that were shown, and refuses a node whose disks have changed since.
+// "continue" asks again before it reopens a job that erases nodes. Of more than three nodes, those
+// that are alike share one entry, without the IDs of their disks; --dry-run lists each disk.
 //
 // # Losses
 //
@@ -73,7 +73,7 @@
 //
 // With the key installer in the site file, rebuild, upgrade and rollback work without Cray
 // services: see docs/reinstall.md. With installer.netboot, the command that runs a job also
-// answers the nodes that boot; "ncnctl serve" does so all the time. While nobody answers, an
+// responds to the nodes that boot; "ncnctl serve" does so all the time. While nobody responds, an
 // installer waits. It erases the disks under /, or those of --disk, and keeps all others. With
 // installer.commands, disks are not enforced: each further disk of a node is a loss.
 //

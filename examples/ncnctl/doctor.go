@@ -37,10 +37,10 @@ const (
 // gatewayKeys are the keys of the site file that every service behind the gateway depends on.
 const gatewayKeys = "gateway, ca, secrets"
 
-// errAbsent is the answer of a check of an optional service that the site does not have.
+// errAbsent is the response of a check of an optional service that the site does not have.
 var errAbsent = errors.New("absent")
 
-// doctorWarning is the answer of a check that passes, but has found something to improve.
+// doctorWarning is the response of a check that passes, but has found something to improve.
 type doctorWarning string
 
 func (w doctorWarning) Error() string { return string(w) }
@@ -58,7 +58,7 @@ type doctorCmd struct {
 	Waive map[string]string `placeholder:"CHECK=REASON" mapsep:"none" help:"Skip a check by name, as a job would."`
 }
 
-// doctorCheck is one question to the site, with its answer.
+// doctorCheck is one question to the site, with its response.
 type doctorCheck struct {
 	What  string `json:"what"`
 	Node  string `json:"node,omitempty"`
@@ -188,7 +188,7 @@ func checkSwitchPasswordExists(ctx context.Context, s *site.Site) doctorCheck {
 
 func verdictForErrorKind(kind lifecycle.Kind) string { return cmp.Or(string(kind), "good") }
 
-// runChecksConcurrently runs checks at the same time, and fills in their answers.
+// runChecksConcurrently runs checks at the same time, and fills in their responses.
 func runChecksConcurrently(ctx context.Context, checks []doctorCheck, verdict func(lifecycle.Kind) string) {
 	var group errgroup.Group
 	group.SetLimit(32)

@@ -55,10 +55,10 @@ func TestDrainOfRefusedPods(t *testing.T) {
 
 	code, out, _ = drain("--dry-run", "--keep-empty-dir", "--unmanaged", "default", "-o", "json")
 	require.Equal(t, exitRefused, code)
-	var answer struct{ Predictions []kube.Prediction }
-	require.NoError(t, json.Unmarshal([]byte(out), &answer))
-	require.Len(t, answer.Predictions[0].RefusedPods(), 1)
-	require.Contains(t, answer.Predictions[0].RefusedPods()[0].Reason, "cache")
+	var response struct{ Predictions []kube.Prediction }
+	require.NoError(t, json.Unmarshal([]byte(out), &response))
+	require.Len(t, response.Predictions[0].RefusedPods(), 1)
+	require.Contains(t, response.Predictions[0].RefusedPods()[0].Reason, "cache")
 	code, out, _ = drain("--dry-run", "--unmanaged", "default")
 	require.Equal(t, exitOK, code)
 	require.Regexp(t, `default/bare +- +evict +loses the data of cache`, out)

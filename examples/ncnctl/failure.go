@@ -86,7 +86,8 @@ func withoutProblemsOf(n ncn.NodeState, help advice.Text) advice.Text {
 	return help
 }
 
-// describeNodeState returns a text such as "answers, system installed, cordoned", and the problems.
+// describeNodeState returns a text such as "responds, system installed, cordoned", and the
+// problems.
 func describeNodeState(n ncn.NodeState) string {
 	parts := []string{joinNonEmpty(", ", describeReachAndSystem(n), summarizeKubernetes(n))}
 	for _, p := range n.Problems {
@@ -98,16 +99,16 @@ func describeNodeState(n ncn.NodeState) string {
 }
 
 // reachTexts explains the names that are not plain by themselves.
-var reachTexts = map[ncn.Reach]string{
-	ncn.ReachForeign:     "foreign (another machine answers)",
-	ncn.ReachAlive:       "alive (does not answer, but may be running)",
-	ncn.ReachDenied:      "denied (the login or the host key is refused)",
-	ncn.ReachSilent:      "silent (does not answer)",
-	ncn.ReachReportedOff: "reported-off (only its BMC says so)",
+var reachTexts = map[ncn.Reachability]string{
+	ncn.NodeForeign:     "foreign (another machine responds)",
+	ncn.NodeAlive:       "alive (is unreachable, but may be running)",
+	ncn.NodeDenied:      "denied (the login or the host key is refused)",
+	ncn.NodeUnreachable: "silent (is unreachable)",
+	ncn.NodeReportedOff: "reported-off (only its BMC says so)",
 }
 
 func describeReachAndSystem(n ncn.NodeState) string {
-	return joinNonEmpty(", ", cmp.Or(reachTexts[n.Reach], string(n.Reach)), "system "+nameSystem(n))
+	return joinNonEmpty(", ", cmp.Or(reachTexts[n.Reachability], string(n.Reachability)), "system "+nameSystem(n))
 }
 
 func nameSystem(n ncn.NodeState) string { return cmp.Or(string(n.System), "unknown") }

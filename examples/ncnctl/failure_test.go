@@ -57,7 +57,7 @@ func failFirmware(o operator) func() {
 
 func listFailureScenes() []failureScene {
 	const one, two = " ncn-w001 --confirm lab:1", " ncn-w001 ncn-w002 --confirm lab:2"
-	const healthy, cordoned = "^ncn-w001: answers, system complete, ready$", "answers, system complete, cordoned$"
+	const healthy, cordoned = "^ncn-w001: responds, system complete, ready$", "responds, system complete, cordoned$"
 	const forcedOn = "power on ncn-s002 --force "
 	return []failureScene{
 		{
@@ -69,7 +69,7 @@ func listFailureScenes() []failureScene {
 		},
 		{
 			"restore", failStep("restore"), "rebuild" + one,
-			"restore: ", "answers, system installed", "continue ", "step restore .*\n  then: .*post-rebuild-kube",
+			"restore: ", "responds, system installed", "continue ", "step restore .*\n  then: .*post-rebuild-kube",
 		},
 		{"check", failCheck(ncn.Return), "reboot" + two, "logged in", cordoned, "continue ", "uncordon"},
 		{"refusing check", failCheck(ncn.Planning), "reboot" + one, "logged in", healthy, "reboot ", "^$"},
@@ -87,16 +87,16 @@ func listFailureScenes() []failureScene {
 		},
 		{
 			"dead worker", forceOff("ncn-w001", time.Hour), "rebuild" + one,
-			"not answer", "off, system unknown, not ready$", "power on ncn-w001  ", "--unreachable",
+			"not respond", "off, system unknown, not ready$", "power on ncn-w001  ", "--unreachable",
 		},
-		{"dead storage", forceOff("ncn-s002", time.Hour), "rebuild ncn-s002", "not answer", "off", forcedOn, "osds="},
-		{"storage just off", forceOff("ncn-s002", 0), "rebuild ncn-s002", "not answer", "off", forcedOn, "osds="},
+		{"dead storage", forceOff("ncn-s002", time.Hour), "rebuild ncn-s002", "not respond", "off", forcedOn, "osds="},
+		{"storage just off", forceOff("ncn-s002", 0), "rebuild ncn-s002", "not respond", "off", forcedOn, "osds="},
 		{"refused power-on", forceOff("ncn-s002", time.Hour), "power on ncn-s002", "OSDs", "off", forcedOn, "^$"},
 		{
 			"storage under maintenance", func(o operator) func() {
 				o.requireCode(exitOK, "power off ncn-s002")
 				return nil
-			}, "reboot ncn-s001 --confirm lab:1", "ncn-s002", "^ncn-s001: answers", forcedOn, "^$",
+			}, "reboot ncn-s001 --confirm lab:1", "ncn-s002", "^ncn-s001: responds", forcedOn, "^$",
 		},
 		{
 			"choice of files", func(o operator) func() {
@@ -170,7 +170,7 @@ func TestShowAndNodesNameTheStateOfANodeThatIsOff(t *testing.T) {
 	asOperator(t, fakes.CSM12, func(o operator) {
 		forceOff("ncn-s002", time.Hour)(o)
 		out, _ := o.expect(exitOK, "nodes")
-		require.Regexp(o.t, `\nncn-s001 .* answers +complete .*\nncn-s002 .* off +unknown `, out)
+		require.Regexp(o.t, `\nncn-s001 .* responds +complete .*\nncn-s002 .* off +unknown `, out)
 		out, _ = o.expect(exitOK, "show ncn-s002")
 		require.Contains(o.t, out, "\nState: off, system unknown\n")
 		require.Contains(o.t, out, "\nnext: ncnctl power on ncn-s002 ")

@@ -217,14 +217,14 @@ func enforcesDisks(s *ncn.Site) bool { return s.Installer != nil && s.Installer.
 func warnOfUnreachableNode(w io.Writer, s *ncn.Site, n ncn.NodeForecast) {
 	switch keepsOSDs := n.Role == lifecycle.Storage && len(n.OSDs) == 0; {
 	case n.Unreachable && enforcesDisks(s):
-		printSanitizedLine(w, "  WARNING: %s does not answer. The installer erases only the disks of --disk, "+
+		printSanitizedLine(w, "  WARNING: %s is unreachable. The installer erases only the disks of --disk, "+
 			"or else those of an unfinished rebuild.", n.Node)
 	case n.Unreachable && n.DisksNotEnforced:
-		printSanitizedLine(w, "  WARNING: %s does not answer. Its boot may erase all its disks unseen.", n.Node)
+		printSanitizedLine(w, "  WARNING: %s is unreachable. Its boot may erase all its disks unseen.", n.Node)
 	case n.Unreachable && keepsOSDs:
-		printSanitizedLine(w, "  WARNING: %s does not answer. Its boot replaces its system unseen.", n.Node)
+		printSanitizedLine(w, "  WARNING: %s is unreachable. Its boot replaces its system unseen.", n.Node)
 	case n.Unreachable:
-		printSanitizedLine(w, "  WARNING: %s does not answer. Its boot erases all its disks unseen.", n.Node)
+		printSanitizedLine(w, "  WARNING: %s is unreachable. Its boot erases all its disks unseen.", n.Node)
 	}
 	if n.ReducesRedundancy {
 		printSanitizedLine(w, "  WARNING: Ceph cannot move the data of %s first. Redundancy is reduced until the "+
@@ -243,7 +243,7 @@ func printDisks(w io.Writer, heading string, disks []ncn.Disk) {
 	var rows [][]string
 	for _, d := range disks {
 		row := []string{"    " + d.ID}
-		if d.Name != "" { // a node that does not answer shows no disks
+		if d.Name != "" { // an unreachable node shows no disks
 			row = append(row, formatBytes(d.Size), d.Model, "now "+d.Name)
 		}
 		rows = append(rows, row)

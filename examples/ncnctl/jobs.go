@@ -73,7 +73,7 @@ type serveCmd struct{}
 func (*serveCmd) Help() string {
 	return "Ctrl-C or a closed pipe (| head) stops the jobs, but first finishes the nodes that are erased or off. " +
 		"The next server continues them: they are not paused. " +
-		"With installer.netboot, the server also answers the nodes that boot."
+		"With installer.netboot, the server also responds to the nodes that boot."
 }
 
 // Run runs all jobs, also those that other programs made, until the user stops the program.

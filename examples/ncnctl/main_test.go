@@ -201,7 +201,7 @@ func releaseRuns(ts *testscript.TestScript, _ bool, _ []string) {
 }
 
 // fetchURL is "fetch FILE PATH STATUS TO": a GET of PATH, or of what is in the file @PATH, from the
-// server whose URL is in FILE, as soon as it is there; the answer, which must have that status,
+// server whose URL is in FILE, as soon as it is there; the response, which must have that status,
 // goes to TO.
 func fetchURL(ts *testscript.TestScript, _ bool, args []string) {
 	base, err := os.ReadFile(ts.MkAbs(args[0]))

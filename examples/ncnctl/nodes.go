@@ -23,7 +23,7 @@ type nodeView struct {
 	Job string `json:"job,omitempty"`
 }
 
-// Run lists the nodes. A source that does not answer leaves its column empty, and is named.
+// Run lists the nodes. A source that is unreachable leaves its column empty, and is named.
 func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
 	hosts, err := lifecycle.ExpandHosts(c.Hosts...)
 	if err != nil {
@@ -54,7 +54,7 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 		views = append(views, nodeView{n, jobOf[n.Node]})
 		rows = append(rows, []string{
 			n.Node, string(n.Role), n.XName, string(n.Power), n.RunningImage, summarizeKubernetes(n),
-			string(n.Reach), nameSystem(n), jobOf[n.Node], describeNodeProblems(n),
+			string(n.Reachability), nameSystem(n), jobOf[n.Node], describeNodeProblems(n),
 		})
 	}
 	if s.File.Gateway == "" {
@@ -99,7 +99,7 @@ func describeNodeProblems(n ncn.NodeState) string {
 		notes = append(notes, p.Description)
 	}
 	for _, source := range slices.Sorted(maps.Keys(n.Errors)) {
-		notes = append(notes, "no answer: "+source)
+		notes = append(notes, "no response: "+source)
 	}
 	return joinNonEmpty("; ", notes...)
 }
@@ -119,7 +119,7 @@ func (a *app) printNode(n ncn.NodeState) {
 		printFieldIfSet(a.stdout, "Problem", p.Description)
 	}
 	for _, source := range slices.Sorted(maps.Keys(n.Errors)) {
-		printSanitizedLine(a.stdout, "No answer: %s: %s", source, n.Errors[source])
+		printSanitizedLine(a.stdout, "No response: %s: %s", source, n.Errors[source])
 	}
 	fmt.Fprintln(a.stdout)
 }

@@ -225,8 +225,9 @@ func continueJob(t *trial, _ request, id string) bool {
 type trial struct {
 	operator
 	jobs *job.Service
-	// answer is the end of the last request: the kind of its error, an exit code or an HTTP status.
-	answer any
+	// response is the end of the last request: the kind of its error, an exit code or an HTTP
+	// status.
+	response any
 
 	mu      sync.Mutex
 	flashes []string
@@ -268,7 +269,7 @@ func newTrial(o operator) *trial {
 
 func (t *trial) succeeds(err error) bool {
 	t.t.Log(err)
-	t.answer = lifecycle.KindOf(err)
+	t.response = lifecycle.KindOf(err)
 	return err == nil
 }
 
@@ -279,7 +280,7 @@ func (t *trial) runJob(host string, spec ncn.Spec) error {
 
 func (t *trial) typeCommand(line string) bool {
 	code, _, _ := t.run(append(strings.Fields(line), "--quiet")...)
-	t.answer = code
+	t.response = code
 	return code == exitOK
 }
 
@@ -300,7 +301,7 @@ func (t *trial) send(route string) bool {
 		strings.NewReader(parts[2])))
 	if reply.Code >= http.StatusMultipleChoices {
 		t.t.Log(reply.Code, reply.Body)
-		t.answer = reply.Code
+		t.response = reply.Code
 		return false
 	}
 	all := t.listJobs()
@@ -417,7 +418,7 @@ func listKindsOfWrites(calls []fakes.Call) map[string]bool {
 	kinds := map[string]bool{}
 	for _, call := range calls {
 		if call.Op == fakes.KubeDeleteObject && strings.HasSuffix(call.Detail, "-failover") {
-			continue // a switchover is requested again if Patroni answers between two reads
+			continue // a switchover is requested again if Patroni responds between two reads
 		}
 		if call.Op != fakes.Exec {
 			call.Name = "" // the names of pods and backups differ from run to run
@@ -550,7 +551,7 @@ func TestAllEntriesRefuseAlike(t *testing.T) {
 						"REST": {http.StatusBadRequest, c.kind}, // a job may be accepted, and then refuse its node
 						"jobs": {c.kind.HTTPStatus(), c.kind},
 					}
-					require.Contains(o.t, want[e.name], trial.answer)
+					require.Contains(o.t, want[e.name], trial.response)
 					require.Empty(o.t, o.Calls())
 					require.Empty(o.t, trial.flashes)
 				})

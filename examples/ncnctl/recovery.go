@@ -15,7 +15,7 @@ import (
 
 // recoveryFlags has the flags that bring a broken node back. Each flag names its nodes.
 type recoveryFlags struct {
-	Unreachable nodesFlag   `placeholder:"NODE" help:"Erase this node if it does not answer. It gets its last backup."`
+	Unreachable nodesFlag   `placeholder:"NODE" help:"Erase this node if it is unreachable. It gets its last backup."`
 	From        backupsFlag `placeholder:"NODE=BACKUP" help:"Backup to restore, current or none. Default: newest."`
 	Disk        disksFlag   `placeholder:"NODE=ID" help:"A disk for netboot to erase. Default: those under /."`
 	acceptFlags

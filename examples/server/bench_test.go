@@ -36,10 +36,10 @@ func BenchmarkAgedJournal(b *testing.B) {
 			post := func() {
 				at = at.AddDate(0, 0, 1)
 				const session = `{"hosts":["ncn-w001"],"state":"MAINTENANCE","workflow":"default","maintenance_at":%q}`
-				var answer any
+				var response any
 				status := c.sendRequest("POST", "/v1/maintenance",
-					fmt.Sprintf(session, at.Format(time.RFC3339)), &answer)
-				require.Equal(b, 200, status, "%v", answer)
+					fmt.Sprintf(session, at.Format(time.RFC3339)), &response)
+				require.Equal(b, 200, status, "%v", response)
 			}
 			post() // the server fetches the keys of the token's issuer
 			for b.Loop() {

@@ -161,7 +161,7 @@ type httpServerGroup struct {
 }
 
 // shutdownAndWait gives the requests under way 10 seconds to end. A request that waits for a job
-// gets an answer at once, which says where to ask for the end of the job.
+// gets a response at once, which says where to ask for the end of the job.
 func (l *httpServerGroup) shutdownAndWait() {
 	l.end(nil)
 	l.work.Wait()

@@ -176,9 +176,9 @@ func fetchToken(t testing.TB, dir, config string) string {
 	resp, err := http.DefaultClient.Do(req)
 	require.NoError(t, err)
 	defer resp.Body.Close()
-	var answer struct {
+	var response struct {
 		Token string `json:"access_token"`
 	}
-	require.NoError(t, json.NewDecoder(resp.Body).Decode(&answer))
-	return answer.Token
+	require.NoError(t, json.NewDecoder(resp.Body).Decode(&response))
+	return response.Token
 }

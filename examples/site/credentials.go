@@ -100,7 +100,7 @@ func (f *File) validateCredentialSources(wrong *fieldErrors) {
 }
 
 // newCredentialsAndTokens returns the sources of credentials as one, or nil if there are none, and
-// the tokens for the gateway. Answers from the network are cached for a minute.
+// the tokens for the gateway. Responses from the network are cached for a minute.
 func (f *File) newCredentialsAndTokens(
 	api kube.Objects, client *http.Client,
 ) (lifecycle.Credentials, lifecycle.TokenSource) {

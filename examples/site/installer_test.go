@@ -228,20 +228,20 @@ func TestNetbootIsServedUntilTheEnd(t *testing.T) {
 		"installer: {join: self, netboot: {root: boot, image: debian/12, url: '"+url+"'}}")
 	require.NoError(t, err)
 	require.True(t, s.NCN.Installer.Asks())
-	answers := func() bool {
+	responses := func() bool {
 		resp, err := http.Get(url + "/boot/ipxe")
 		return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK
 	}
-	require.False(t, answers())
+	require.False(t, responses())
 
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- s.ServeNetboot(ctx) }()
-	require.Eventually(t, answers, time.Minute, 10*time.Millisecond)
+	require.Eventually(t, responses, time.Minute, 10*time.Millisecond)
 	stop()
 	require.NoError(t, <-ended)
 	require.NoError(t, s.Close())
-	require.False(t, answers())
+	require.False(t, responses())
 }
 
 func TestInstallCommandsStartAtTheSiteFile(t *testing.T) {

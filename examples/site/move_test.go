@@ -20,8 +20,8 @@ import (
 
 // localShell runs commands with the real sh, tar and sha256sum of this machine.
 type localShell struct {
-	edit       func(archive []byte) []byte
-	loseAnswer bool
+	edit         func(archive []byte) []byte
+	loseResponse bool
 }
 
 func (l localShell) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
@@ -39,7 +39,7 @@ func (l localShell) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Co
 	case err != nil:
 		exit := &lifecycle.ExitError{Status: cmd.ProcessState.ExitCode(), Stderr: string(out)}
 		return lifecycle.Result{}, lifecycle.Internal.Errorf("%w", exit)
-	case l.loseAnswer:
+	case l.loseResponse:
 		return lifecycle.Result{}, lifecycle.Unknown.Errorf("the connection ended")
 	}
 	return lifecycle.Result{}, nil
@@ -79,7 +79,7 @@ func TestMoveLeavesOneCopyInUse(t *testing.T) {
 	}
 	require.Error(t, move(here, t.TempDir(), localShell{}), "the directory exists")
 
-	require.ErrorIs(t, move(here, there, localShell{loseAnswer: true}), lifecycle.Unknown)
+	require.ErrorIs(t, move(here, there, localShell{loseResponse: true}), lifecycle.Unknown)
 	require.ErrorAs(t, load(here).Journal.(*journal.Dir).CheckNotMoved(), new(*journal.MovedError))
 	write(there, "known_hosts", "new keys")
 	require.NoError(t, move(here, there, localShell{}))

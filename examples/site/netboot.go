@@ -166,7 +166,7 @@ func (s *Site) LintNetboot(ctx context.Context) ([]bootsrv.Finding, error) {
 	return netboot.Lint(ctx, s.netboot.server, s.netboot.image)
 }
 
-// ServeNetboot answers nodes that boot until ctx ends, also for the jobs of other processes.
+// ServeNetboot responds to nodes that boot until ctx ends, also for the jobs of other processes.
 // Without [Netboot], ServeNetboot returns nil at once.
 func (s *Site) ServeNetboot(ctx context.Context) error {
 	in := s.netboot

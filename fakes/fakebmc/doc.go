@@ -13,7 +13,7 @@
 //	bmc := power.BMC{Name: "x3000c0s7b0", Host: srv.Addr()}   // for ipmi.New(…), ipmitool -I lanplus, …
 //
 // The client gets an error of the backend as a completion code. For an Unknown error, the BMC sends
-// no answer, as if the answer were lost.
+// no response, as if the response were lost.
 //
 // # Limitations
 //

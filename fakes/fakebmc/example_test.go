@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/power/powertest"
 )
 
-// fixedCredentials is Credentials with one answer.
+// fixedCredentials is Credentials with one response.
 type fixedCredentials lifecycle.Credential
 
 func (s fixedCredentials) Credential(context.Context, string) (lifecycle.Credential, error) {

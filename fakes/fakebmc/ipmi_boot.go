@@ -43,7 +43,7 @@ func (f *bootFlags) stopExpiryTimer() {
 	}
 }
 
-// handleSetBootOption answers Set System Boot Options (IPMI v2.0 §28.12).
+// handleSetBootOption responds to Set System Boot Options (IPMI v2.0 §28.12).
 func (s *Server) handleSetBootOption(ctx context.Context, e *Event, req []byte) ([]byte, error) {
 	e.Type = BootWritten
 	if len(req) < 1 {
@@ -77,7 +77,7 @@ func (s *Server) setBootFlags(ctx context.Context, raw []byte) error {
 	if len(raw) != flagsLen {
 		return types.CodeRequestDataLengthInvalid
 	}
-	// Store the bytes before calling the backend, whose write may succeed even if its answer is
+	// Store the bytes before calling the backend, whose write may succeed even if its response is
 	// lost.
 	s.mu.Lock()
 	s.flags.stopExpiryTimer()
@@ -112,7 +112,7 @@ func (s *Server) expireBootFlags(seq int) {
 	_ = s.cfg.Backend.SetBoot(ctx, s.cfg.BMC, power.Boot{Device: power.DeviceNone})
 }
 
-// handleGetBootOption answers Get System Boot Options (IPMI v2.0 §28.13).
+// handleGetBootOption responds to Get System Boot Options (IPMI v2.0 §28.13).
 func (s *Server) handleGetBootOption(ctx context.Context, e *Event, req []byte) ([]byte, error) {
 	e.Type = BootRead
 	if len(req) < 1 {

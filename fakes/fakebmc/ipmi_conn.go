@@ -32,7 +32,7 @@ type packetConn struct {
 
 	mu      sync.Mutex
 	opening map[string]uint32 // client address -> BMC session whose RAKP message 3 came last
-	lose    map[string]bool   // client addresses whose next answer within a session is lost
+	lose    map[string]bool   // client addresses whose next response within a session is lost
 }
 
 func newPacketConn(s *Server, conn transport.PacketConn) *packetConn {
@@ -59,7 +59,7 @@ func (w *packetConn) ReadFrom(buf []byte) (int, net.Addr, error) {
 	return n, addr, err
 }
 
-// WriteTo sends an answer, unless the answer is to be lost, and reports new sessions.
+// WriteTo sends a response, unless the response is to be lost, and reports new sessions.
 func (w *packetConn) WriteTo(p []byte, addr net.Addr) (int, error) {
 	if hasPayloadType(p, rakpMessage4) && p[offData+rakpStatus] == 0 {
 		w.reportSessionOpened(addr.String())
@@ -76,8 +76,8 @@ func (w *packetConn) WriteTo(p []byte, addr net.Addr) (int, error) {
 	return w.PacketConn.WriteTo(p, addr)
 }
 
-// dropNextResponse drops the next answer to addr within its session. The server handles a session's
-// requests one by one, so this is the answer to the current request.
+// dropNextResponse drops the next response to addr within its session. The server handles a
+// session's requests one by one, so this is the response to the current request.
 func (w *packetConn) dropNextResponse(addr net.Addr) {
 	if addr == nil {
 		return
@@ -113,7 +113,7 @@ func requestsCipherSuiteZero(p []byte) bool {
 	return hasPayloadType(p, openRequest) && len(p) >= offData+openLen && p[offData+12]|p[offData+20]|p[offData+28] == 0
 }
 
-// cipherSuiteZeroResponse returns the answer that accepts cipher suite 0 (IPMI v2.0 §13.18).
+// cipherSuiteZeroResponse returns the response that accepts cipher suite 0 (IPMI v2.0 §13.18).
 func cipherSuiteZeroResponse(p []byte) []byte {
 	request := p[offData:]
 	data := append([]byte{request[0], 0, 4, 0}, request[4:8]...)

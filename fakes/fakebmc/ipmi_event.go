@@ -29,8 +29,8 @@ type Event struct {
 	Action power.Action // action of a chassis command
 	Param  int          // boot option parameter (IPMI v2.0, table 28-14)
 	Data   []byte       // raw bytes of the boot option
-	Code   byte         // the completion code of the answer
-	Lost   bool         // no answer was sent
+	Code   byte         // the completion code of the response
+	Lost   bool         // no response was sent
 }
 
 // String returns the event as one line.
@@ -44,7 +44,7 @@ func (e Event) String() string {
 	}
 	switch {
 	case e.Lost:
-		s += ": answer lost"
+		s += ": response lost"
 	case e.Code != 0:
 		s += fmt.Sprintf(": code %#02x", e.Code)
 	}

@@ -47,7 +47,7 @@ func (s *Server) newHandlerRegistry() *handlers.Registry {
 			func(ctx context.Context, h *handlers.HandlerContext, req []byte) ([]byte, types.CompletionCode, error) {
 				data, code, err := sessionSetup.Dispatch(ctx, h, uint8(list.NetFn), list.ID, req)
 				if err == nil && code == types.CodeOK && len(req) > 2 && req[2]&0x3f == 0 {
-					data = append(data, 0xc0, 0x00, 0x00) // the list fits into one answer
+					data = append(data, 0xc0, 0x00, 0x00) // the list fits into one response
 				}
 				return data, code, err
 			})
@@ -99,8 +99,8 @@ func (s *Server) newEvent(h *handlers.HandlerContext, what EventType) Event {
 	return e
 }
 
-// shouldDropResponse reports whether the BMC sends no answer for the error, because the answer is
-// lost or the BMC hangs.
+// shouldDropResponse reports whether the BMC sends no response for the error, because the response
+// is lost or the BMC hangs.
 func shouldDropResponse(err error) bool {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Unknown, lifecycle.Timeout, lifecycle.Canceled:
@@ -132,7 +132,7 @@ func completionCodeOf(err error) types.CompletionCode {
 	return types.CodeUnspecifiedError
 }
 
-// handleChassisStatus answers Get Chassis Status (IPMI v2.0 §28.2).
+// handleChassisStatus responds to Get Chassis Status (IPMI v2.0 §28.2).
 func (s *Server) handleChassisStatus(ctx context.Context, e *Event, _ []byte) ([]byte, error) {
 	e.Type = StatusRead
 	state, err := s.cfg.Backend.State(ctx, s.cfg.BMC)
@@ -142,7 +142,7 @@ func (s *Server) handleChassisStatus(ctx context.Context, e *Event, _ []byte) ([
 	return (&chassis.GetChassisStatusResponse{PowerIsOn: state == power.On}).Pack(), nil
 }
 
-// handleChassisControl answers Chassis Control (IPMI v2.0 §28.3).
+// handleChassisControl responds to Chassis Control (IPMI v2.0 §28.3).
 func (s *Server) handleChassisControl(ctx context.Context, e *Event, req []byte) ([]byte, error) {
 	e.Type = ChassisCommand
 	var c chassis.ChassisControlRequest

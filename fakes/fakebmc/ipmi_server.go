@@ -42,7 +42,7 @@ type Config struct {
 	SuiteZero bool
 
 	// CallTimeout is the time limit of a call to Backend; 0 means 30 seconds. After a timeout, the
-	// server sends no answer.
+	// server sends no response.
 	CallTimeout time.Duration
 	// AfterFunc starts the timer that invalidates boot flags 60 seconds after their write, and
 	// returns a function that stops the timer. Nil means time.AfterFunc. A test can set AfterFunc

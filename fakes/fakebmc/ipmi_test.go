@@ -114,8 +114,8 @@ func openIPMISession(t *testing.T, addr string, suite types.CipherSuiteID) *clie
 	return c
 }
 
-// answerTimeout is how long the client of openPipeSession waits for an answer.
-const answerTimeout = 2 * time.Second
+// responseTimeout is how long the client of openPipeSession waits for a response.
+const responseTimeout = 2 * time.Second
 
 // pipeDialer gives go-ipmi's client an existing connection.
 type pipeDialer struct{ conn net.Conn }
@@ -133,7 +133,7 @@ func openPipeSession(t *testing.T, cfg fakebmc.Config) (*fakebmc.Server, *client
 	t.Cleanup(func() { require.NoError(t, srv.Close()) })
 	c, err := client.NewClient("", 0, "root", secret.Reveal())
 	require.NoError(t, err)
-	c.WithUDPProxy(pipeDialer{conn}).WithCipherSuiteID(17).WithTimeout(answerTimeout).WithRetry(0)
+	c.WithUDPProxy(pipeDialer{conn}).WithCipherSuiteID(17).WithTimeout(responseTimeout).WithRetry(0)
 	require.NoError(t, c.Connect(t.Context()))
 	return srv, c
 }
@@ -241,12 +241,12 @@ func TestBackendErrors(t *testing.T) {
 				_, c := openPipeSession(t, fakebmc.Config{Backend: m, OnEvent: s.recordEvent})
 				_, err := c.ChassisControl(t.Context(), chassis.ChassisControlPowerUp)
 				require.Error(t, err)
-				r, answered := types.IsResponseError(err)
-				require.Equal(t, code != 0, answered, "%v", err)
-				if answered {
+				r, responded := types.IsResponseError(err)
+				require.Equal(t, code != 0, responded, "%v", err)
+				if responded {
 					require.Equal(t, code, r.CompletionCode())
 				}
-				require.Equal(t, !answered, s.recordedEvents()[1].Lost)
+				require.Equal(t, !responded, s.recordedEvents()[1].Lost)
 				closeSession(t, c)
 				require.Len(t, m.RecordedActions(), 1)
 			})
@@ -393,7 +393,7 @@ func TestBackendHangs(t *testing.T) {
 		require.Error(t, err)
 		require.ErrorIs(t, <-ended, context.Canceled)
 		require.Equal(t, time.Second, lasted)
-		_ = c.Close(context.WithoutCancel(t.Context())) // nobody is there to answer
+		_ = c.Close(context.WithoutCancel(t.Context())) // nobody is there to respond
 	})
 }
 

@@ -28,7 +28,7 @@ type RedfishEvent struct {
 	Reset  string // ResetType of a reset
 	Boot   string // body of a PATCH, as on the wire
 	Status int
-	Lost   bool // no answer was sent
+	Lost   bool // no response was sent
 }
 
 // RedfishServer is one BMC behind TLS on a TCP socket, which obeys the standard (DMTF DSP0266). A

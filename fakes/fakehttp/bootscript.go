@@ -27,7 +27,7 @@ type bootRequest struct {
 	data            membss.BootData
 }
 
-// handleBootScript answers with the iPXE script of a node (hms-bss, BootscriptGet).
+// handleBootScript responds with the iPXE script of a node (hms-bss, BootscriptGet).
 func (s *server) handleBootScript(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	c := bootRequest{

@@ -108,7 +108,7 @@ func writeBOSResult(w http.ResponseWriter, v any, err error) {
 	writeJSON(w, v)
 }
 
-// handleValidateBOSTemplate answers 200 for an invalid template too.
+// handleValidateBOSTemplate returns 200 for an invalid template too.
 func (s *server) handleValidateBOSTemplate(w http.ResponseWriter, r *http.Request) {
 	_, verdict, err := s.internals.ComputeStore().TemplateGroupsAndValidity(r.Context(), r.PathValue("name"))
 	writeBOSResult(w, verdict, err)

@@ -147,7 +147,8 @@ func parseHostSelection(r *http.Request) (sel membss.BootParams, all bool, err e
 	return sel, false, nil
 }
 
-// writeSuccessWithToken answers a successful write, with the new referral token if there is one.
+// writeSuccessWithToken responds to a successful write, with the new referral token if there is
+// one.
 func writeSuccessWithToken(w http.ResponseWriter, token string) {
 	if token != "" {
 		w.Header().Set("Bss-Referral-Token", token)

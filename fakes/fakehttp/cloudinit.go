@@ -29,7 +29,8 @@ func callerIP(r *http.Request) string {
 
 var errNoKey = &membss.Error{Kind: lifecycle.NotFound, Detail: "Not Found"}
 
-// handleMetaData answers cloud-init, and questions for one key ("Global.first-master-hostname").
+// handleMetaData responds to cloud-init, and questions for one key
+// ("Global.first-master-hostname").
 func (s *server) handleMetaData(w http.ResponseWriter, r *http.Request) {
 	var value any
 	err := s.store.WithNodeView(r.Context(), "", func(v membss.NodeView) (err error) {
@@ -111,7 +112,7 @@ func deepMerge(under, over map[string]any) map[string]any {
 	return under
 }
 
-// handleUserData answers cloud-init with #cloud-config.
+// handleUserData responds to cloud-init with #cloud-config.
 func (s *server) handleUserData(w http.ResponseWriter, r *http.Request) {
 	var text string
 	err := s.store.WithNodeView(r.Context(), "", func(v membss.NodeView) error {

@@ -11,7 +11,7 @@ import (
 )
 
 // routeCPS serves the deployment of the Content Projection Service: listing and starting pods
-// (version 2.2.0 of its API document). The answers were never compared with a real service, so
+// (version 2.2.0 of its API document). The responses were never compared with a real service, so
 // details that the document lacks are guessed.
 func (s *server) routeCPS(mux *http.ServeMux) {
 	mux.HandleFunc("GET /deployment", s.handleGetCPSDeployment)
@@ -30,8 +30,8 @@ func writeCPSProblem(w http.ResponseWriter, status int, title, detail string) {
 	})
 }
 
-// writeCPSError answers with an error. If the service is not installed, the answer is the gateway's
-// 404 without a body.
+// writeCPSError responds with an error. If the service is not installed, the response is the
+// gateway's 404 without a body.
 func (s *server) writeCPSError(w http.ResponseWriter, err error) {
 	if lifecycle.KindOf(err) != lifecycle.NotFound {
 		writeInjectedFault(w, err)
@@ -54,13 +54,13 @@ func (s *server) handleGetCPSDeployment(w http.ResponseWriter, r *http.Request) 
 		s.writeCPSError(w, err)
 		return
 	}
-	answer := []any{}
+	response := []any{}
 	for _, host := range all {
-		answer = append(answer, map[string]any{
+		response = append(response, map[string]any{
 			"node": host.Node, "podname": cmp.Or(host.Pod, "NA"), "cpspods": cpsContainerStatuses(host),
 		})
 	}
-	writeCFSResponse(w, http.StatusOK, answer)
+	writeCFSResponse(w, http.StatusOK, response)
 }
 
 func cpsContainerStatuses(host csm.Projector) []any {

@@ -62,7 +62,7 @@ func TestComputeConforms(t *testing.T) {
 	}
 }
 
-// TestSessionOverTheWire runs a session with the adapters, while answers are lost.
+// TestSessionOverTheWire runs a session with the adapters, while responses are lost.
 func TestSessionOverTheWire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, site := newComputeSite(t)

@@ -31,10 +31,10 @@
 //	// GET {server}/v1/secret/hms-creds/x3000c0s4b0
 //	// POST {server}/keycloak/realms/shasta/protocol/openid-connect/token
 //
-// The answers follow recorded exchanges with the real services, which the tests replay. Like the
+// The responses follow recorded exchanges with the real services, which the tests replay. Like the
 // real BSS, this one can lose updates, because a PATCH releases the lock between reading and
-// storing. Faults armed on the cluster also apply here. For a lost answer or an unreachable node,
-// the connection closes without an answer.
+// storing. Faults armed on the cluster also apply here. For a lost response or an unreachable node,
+// the connection closes without a response.
 //
 // Only the routes that this module or a booting node calls are served. Not simulated: the
 // architecture entries of unknown hosts' discovery, Spire's join tokens (the variable stays in the

@@ -35,15 +35,15 @@ func readRecordedFile(t *testing.T, name string) []byte {
 	return text
 }
 
-// exchange is one recorded request with its answer.
+// exchange is one recorded request with its response.
 type exchange struct {
 	title        string
 	method, path string
 	contentType  string
 	body         string
-	status       int // 0: the connection ended without an answer
+	status       int // 0: the connection ended without a response
 	header       http.Header
-	answer       string
+	reply        string
 }
 
 // recording is the document, by section letter; hsm is the hardware file that it begins with.
@@ -101,7 +101,7 @@ func parseExchange(t *testing.T, title, request, response string) exchange {
 	e.header = http.Header(header)
 	rest, err := io.ReadAll(in.R)
 	require.NoError(t, err)
-	e.answer = strings.TrimSpace(string(rest))
+	e.reply = strings.TrimSpace(string(rest))
 	return e
 }
 
@@ -137,8 +137,8 @@ func comparableBody(body string) any {
 	return body
 }
 
-// knownDifferences are the exchanges in which the fake does not answer as recorded, each with the
-// reason and with what makes the two answers comparable.
+// knownDifferences are the exchanges in which the fake does not respond as recorded, each with the
+// reason and with what makes the two responses comparable.
 var knownDifferences = map[string]struct {
 	reason string
 	adapt  func(any) any
@@ -179,7 +179,7 @@ func (e exchange) isCreationOfEntry() bool {
 func recordedHardware(t *testing.T, rec recording) []byte {
 	at := slices.IndexFunc(rec.sections["F"], func(e exchange) bool { return strings.HasSuffix(e.path, "=Management") })
 	require.GreaterOrEqual(t, at, 0)
-	return []byte(rec.sections["F"][at].answer)
+	return []byte(rec.sections["F"][at].reply)
 }
 
 // TestRecordedExchanges replays the recorded requests to the real services, in order and against an
@@ -216,7 +216,7 @@ func TestRecordedExchanges(t *testing.T) {
 			defer server.Close()
 			served := 0
 			for _, e := range exchanges {
-				if e.isCreationOfEntry() { // later answers contain the entry
+				if e.isCreationOfEntry() { // later responses contain the entry
 					status, _ := sendRequest(server.Config.Handler, http.MethodPut, e.path, e.body)
 					require.Equal(t, http.StatusOK, status, e.title)
 				}
@@ -255,7 +255,7 @@ func replayExchange(t *testing.T, server *httptest.Server, e exchange, adapt fun
 		if key == "Content-Length" && e.header.Get(key) == "" {
 			continue // sent in chunks, or with no body
 		}
-		if key == "Content-Length" && strings.Contains(e.answer, "LastUpdatedTime") {
+		if key == "Content-Length" && strings.Contains(e.reply, "LastUpdatedTime") {
 			continue // the fraction of the second is as long as it needs to be
 		}
 		if diff := cmp.Diff(e.header.Get(key), res.Header.Get(key)); diff != "" {
@@ -265,7 +265,7 @@ func replayExchange(t *testing.T, server *httptest.Server, e exchange, adapt fun
 	if got, want := res.Header.Get("Bss-Referral-Token") != "", e.header.Get("Bss-Referral-Token") != ""; got != want {
 		t.Errorf("%s: referral token %t, recorded %t", e.title, got, want)
 	}
-	want, got := comparableBody(e.answer), comparableBody(string(text))
+	want, got := comparableBody(e.reply), comparableBody(string(text))
 	if adapt != nil {
 		want, got = adapt(want), adapt(got)
 	}

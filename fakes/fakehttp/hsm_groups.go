@@ -17,7 +17,7 @@ func (s *server) routeHSMGroups(mux *http.ServeMux) {
 	mux.HandleFunc("GET /hsm/v2/State/Components", s.handleListManagedNodes)
 }
 
-// writeGroupError answers with an error in the form of the service.
+// writeGroupError responds with an error in the form of the service.
 func writeGroupError(w http.ResponseWriter, err error) {
 	switch kind := lifecycle.KindOf(err); kind {
 	case lifecycle.NotFound, lifecycle.Conflict:

@@ -53,7 +53,7 @@ func readComponentIDs(w http.ResponseWriter, r *http.Request) (ids []string, ok 
 }
 
 // handleLockStatus serves POST /locks/status. If all components are unknown, the status is 400. If
-// only some are unknown, the answer lists them.
+// only some are unknown, the response lists them.
 func (s *server) handleLockStatus(w http.ResponseWriter, r *http.Request) {
 	ids, ok := readComponentIDs(w, r)
 	if !ok {
@@ -76,21 +76,21 @@ func (s *server) handleLockStatus(w http.ResponseWriter, r *http.Request) {
 		ExpirationTime      string `json:",omitempty"`
 		ReservationDisabled bool
 	}
-	var answer struct {
+	var response struct {
 		Components []component
 		NotFound   []string `json:",omitempty"`
 	}
 	for _, id := range ids {
 		l, known := all[id]
 		if !known {
-			answer.NotFound = append(answer.NotFound, id)
+			response.NotFound = append(response.NotFound, id)
 			continue
 		}
-		answer.Components = append(answer.Components, component{
+		response.Components = append(response.Components, component{
 			id, l.Locked, l.Reserved, formatRFC3339(l.Since), formatRFC3339(l.Until), l.Disabled,
 		})
 	}
-	writeJSON(w, answer)
+	writeJSON(w, response)
 }
 
 // formatRFC3339 formats a time like HSM, and returns "" for the zero time.
@@ -119,7 +119,7 @@ func (s *server) handleCheckReservations(w http.ResponseWriter, r *http.Request)
 		ExpirationTime string `json:",omitempty"`
 	}
 	type failure struct{ ID, Reason string }
-	answer := struct {
+	response := struct {
 		Success []success
 		Failure []failure
 	}{[]success{}, []failure{}}
@@ -133,15 +133,15 @@ func (s *server) handleCheckReservations(w http.ResponseWriter, r *http.Request)
 			writeProblemJSON(w, http.StatusBadRequest, "Deputy Key required for operation")
 			return
 		case l.OwnReservation:
-			answer.Success = append(answer.Success,
+			response.Success = append(response.Success,
 				success{k.ID, k.Key, formatRFC3339(l.Since), formatRFC3339(l.Until)})
 		default:
-			answer.Failure = append(answer.Failure, failure{k.ID, "NotFound"})
+			response.Failure = append(response.Failure, failure{k.ID, "NotFound"})
 		}
 	}
 	if len(body.DeputyKeys) == 0 {
 		writeProblemJSON(w, http.StatusBadRequest, "Deputy Key required for operation")
 		return
 	}
-	writeJSON(w, answer)
+	writeJSON(w, response)
 }

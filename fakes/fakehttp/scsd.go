@@ -46,7 +46,7 @@ func (s *server) handleBMCCredentials(w http.ResponseWriter, r *http.Request) {
 		StatusCode int
 		StatusMsg  string
 	}
-	var answer struct{ Targets []target }
+	var response struct{ Targets []target }
 	for _, xname := range xnames {
 		if _, ok := known[xname]; !ok || strings.Contains(xname, "n") { // a node is not a BMC
 			continue
@@ -54,20 +54,20 @@ func (s *server) handleBMCCredentials(w http.ResponseWriter, r *http.Request) {
 		cred, err := s.internals.BMCCredential(r.Context(), xname)
 		switch lifecycle.KindOf(err) {
 		case "":
-			answer.Targets = append(answer.Targets,
+			response.Targets = append(response.Targets,
 				target{xname, cred.Username, cred.Password.Reveal(), http.StatusOK, "OK"})
 		case lifecycle.NotFound:
-			answer.Targets = append(answer.Targets,
+			response.Targets = append(response.Targets,
 				target{xname, "<empty>", "<empty>", http.StatusNotFound, "Not Found"})
 		case lifecycle.Unavailable:
-			answer.Targets = append(answer.Targets,
+			response.Targets = append(response.Targets,
 				target{xname, "", "", http.StatusInternalServerError, "No credentials found."})
 		default:
 			writeInjectedFault(w, err)
 			return
 		}
 	}
-	writeJSON(w, answer)
+	writeJSON(w, response)
 }
 
 // componentXName matches the xnames from cabinet to node.

@@ -40,7 +40,7 @@ type Config struct {
 	// AdvertiseURL is the cloud-init address in boot scripts; empty means http://10.92.100.81:8888.
 	AdvertiseURL string
 
-	// SLS is the hardware in SLS, in the form of its JSON answers; nil means the cluster's own
+	// SLS is the hardware in SLS, in the form of its JSON responds; nil means the cluster's own
 	// nodes.
 	SLS []byte
 
@@ -56,7 +56,7 @@ type Config struct {
 	VaultRole string
 	VaultJWT  lifecycle.Secret
 
-	// OnEvent is called after each answer. OnEvent must be safe for concurrent use.
+	// OnEvent is called after each response. OnEvent must be safe for concurrent use.
 	OnEvent func(Event)
 
 	// beforeStore is called in every PATCH and phone-home request between its read and its write,
@@ -142,10 +142,10 @@ func (s *server) withEventReporting(next http.Handler) http.Handler {
 			return
 		}
 		r.Body = io.NopCloser(bytes.NewReader(body))
-		answer := &statusWriter{ResponseWriter: w}
-		next.ServeHTTP(answer, r)
+		response := &statusWriter{ResponseWriter: w}
+		next.ServeHTTP(response, r)
 		if s.OnEvent != nil {
-			event.Status, event.Body = answer.status, redactBody(r.Header.Get("Content-Type"), body)
+			event.Status, event.Body = response.status, redactBody(r.Header.Get("Content-Type"), body)
 			s.OnEvent(event)
 		}
 	})
@@ -173,7 +173,7 @@ func (w *statusWriter) Write(b []byte) (int, error) {
 // Unwrap gives http.ResponseController access to the underlying writer.
 func (w *statusWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// writeProblemJSON answers with an error in the form of the HMS services (RFC 9457).
+// writeProblemJSON responds with an error in the form of the HMS services (RFC 9457).
 func writeProblemJSON(w http.ResponseWriter, status int, detail string) {
 	w.Header().Set("Content-Type", "application/problem+json")
 	w.WriteHeader(status)
@@ -185,7 +185,7 @@ func writeProblemJSON(w http.ResponseWriter, status int, detail string) {
 	}{"about:blank", http.StatusText(status), detail, status})
 }
 
-// writeMethodNotAllowed answers a request with an unsupported method.
+// writeMethodNotAllowed responds to a request with an unsupported method.
 func writeMethodNotAllowed(w http.ResponseWriter, allow string) {
 	w.Header().Set("Allow", allow)
 	writeProblemJSON(w, http.StatusMethodNotAllowed, "allow "+allow)
@@ -198,7 +198,7 @@ func asBSSError(err error) *membss.Error {
 	return r
 }
 
-// writeInjectedFault answers with the effect of an injected fault.
+// writeInjectedFault responds with the effect of an injected fault.
 func writeInjectedFault(w http.ResponseWriter, err error) {
 	switch kind := lifecycle.KindOf(err); kind {
 	case lifecycle.Unknown, lifecycle.Canceled, lifecycle.Timeout:
@@ -210,7 +210,8 @@ func writeInjectedFault(w http.ResponseWriter, err error) {
 	}
 }
 
-// dropConnection closes the connection without an answer. With HTTP/2, the answer is 502 instead.
+// dropConnection closes the connection without a response. With HTTP/2, the response is 502
+// instead.
 func dropConnection(w http.ResponseWriter) {
 	conn, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {

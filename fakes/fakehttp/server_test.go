@@ -107,9 +107,9 @@ func TestTokens(t *testing.T) {
 			}
 			status, text := sendRequest(h, http.MethodPost, fakehttp.TokenPath, values.Encode(), "Content-Type",
 				"application/x-www-form-urlencoded")
-			var answer map[string]any
-			require.NoError(t, json.Unmarshal([]byte(text), &answer))
-			return status, answer
+			var response map[string]any
+			require.NoError(t, json.Unmarshal([]byte(text), &response))
+			return status, response
 		}
 		for _, tc := range []struct {
 			id, secret, grant string
@@ -122,17 +122,17 @@ func TestTokens(t *testing.T) {
 			{"admin-client", "s3cr3t", "password", 400, "unsupported_grant_type"},
 			{"admin-client", "s3cr3t", "", 400, "invalid_request"},
 		} {
-			status, answer := form("client_id", tc.id, "client_secret", tc.secret, "grant_type", tc.grant)
+			status, response := form("client_id", tc.id, "client_secret", tc.secret, "grant_type", tc.grant)
 			require.Equal(t, tc.status, status)
-			require.Equal(t, tc.code, answer["error"])
-			require.NotEmpty(t, answer["error_description"])
+			require.Equal(t, tc.code, response["error"])
+			require.NotEmpty(t, response["error_description"])
 		}
-		status, answer := form("client_id", "admin-client", "client_secret", "s3cr3t", "grant_type",
+		status, response := form("client_id", "admin-client", "client_secret", "s3cr3t", "grant_type",
 			"client_credentials")
 		require.Equal(t, 200, status)
-		require.EqualValues(t, 300, answer["expires_in"])
-		require.Equal(t, "Bearer", answer["token_type"])
-		token := answer["access_token"].(string)
+		require.EqualValues(t, 300, response["expires_in"])
+		require.Equal(t, "Bearer", response["token_type"])
+		token := response["access_token"].(string)
 		_, another := form("client_id", "admin-client", "client_secret", "s3cr3t", "grant_type", "client_credentials")
 		require.NotEqual(t, token, another["access_token"])
 
@@ -192,7 +192,7 @@ func TestFaultsOnTheWire(t *testing.T) {
 
 	c.LoseReply(fakes.BSSPatch.On("ncn-w001"))
 	_, err = do(http.MethodPatch, "/apis/bss"+bootParametersPath, `{"hosts":["`+node+`"],"params":"two=2"}`)
-	require.ErrorIs(t, err, io.EOF, "the answer is lost")
+	require.ErrorIs(t, err, io.EOF, "the response is lost")
 	require.Equal(t, "two=2", params(), "the effect happened")
 
 	c.Ignore(fakes.Match{Op: fakes.BSSPut})

@@ -18,7 +18,7 @@ func (s *server) routeVault(mux *http.ServeMux) {
 	mux.HandleFunc("GET /v1/secret/hms-creds/{xname}", s.handleVaultBMCCredential)
 }
 
-// writeVaultError answers with an error in the form of Vault.
+// writeVaultError responds with an error in the form of Vault.
 func writeVaultError(w http.ResponseWriter, status int, errors ...string) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
@@ -26,7 +26,7 @@ func writeVaultError(w http.ResponseWriter, status int, errors ...string) {
 	_ = json.NewEncoder(w).Encode(map[string][]string{"errors": append([]string{}, errors...)})
 }
 
-// vaultResponse is the form of successful answers.
+// vaultResponse is the form of successful responses.
 type vaultResponse struct {
 	RequestID     string `json:"request_id"`
 	LeaseID       string `json:"lease_id"`
@@ -74,7 +74,7 @@ func (s *server) handleVaultLogin(w http.ResponseWriter, r *http.Request) {
 }
 
 // handleVaultBMCCredential serves GET /v1/secret/hms-creds/{xname}. For an unknown token, Vault
-// sends the same answer as for a token without permission.
+// sends the same response as for a token without permission.
 func (s *server) handleVaultBMCCredential(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	expires, ok := s.vaultTokens[r.Header.Get("X-Vault-Token")]

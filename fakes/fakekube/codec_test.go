@@ -346,7 +346,7 @@ func FuzzPatches(f *testing.F) {
 		after, err := fakekube.ApplyNodePatch(before, kinds[uint(kind)%3], patch)
 		var status *apierrors.StatusError
 		if err != nil && !errors.As(err, &status) {
-			t.Fatalf("%s: not an answer of an API server: %v", patch, err)
+			t.Fatalf("%s: not a response of an API server: %v", patch, err)
 		}
 		if err != nil {
 			return
@@ -400,7 +400,7 @@ func FuzzBodies(f *testing.F) {
 			contentType = "application/vnd.kubernetes.protobuf"
 		}
 		if _, err := fakekube.ReadEviction(contentType, b); err != nil && !apierrors.IsBadRequest(err) {
-			t.Fatalf("%q: not an answer of an API server: %v", b, err)
+			t.Fatalf("%q: not a response of an API server: %v", b, err)
 		}
 	})
 }

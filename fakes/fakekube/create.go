@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// handleCreate creates an object, and answers with the manifest.
+// handleCreate creates an object, and responds with the manifest.
 func (h *Handler) handleCreate(w http.ResponseWriter, q *request) error {
 	if q.name != "" || q.isDryRun() {
 		return methodNotSupportedError(q)
@@ -36,7 +36,7 @@ func (h *Handler) handleCreate(w http.ResponseWriter, q *request) error {
 	return err
 }
 
-// handleUpdate replaces an object, and answers with the manifest.
+// handleUpdate replaces an object, and responds with the manifest.
 func (h *Handler) handleUpdate(w http.ResponseWriter, q *request) error {
 	if q.name == "" || q.isDryRun() {
 		return methodNotSupportedError(q)

@@ -37,7 +37,7 @@ func (h *Handler) handleDelete(w http.ResponseWriter, q *request) error {
 		dry = q.isDryRun()
 	}
 	deleted := uid
-	if dry || version != "" || uid == "" { // the answer has the object's UID
+	if dry || version != "" || uid == "" { // the response has the object's UID
 		object, err := h.getIfPreconditionsMet(q, uid, version)
 		if err != nil {
 			return err

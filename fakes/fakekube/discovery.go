@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 )
 
-// serveHealthAndVersion answers requests that need no token: for the version and the server's
+// serveHealthAndVersion responds to requests that need no token: for the version and the server's
 // health (ClusterRole system:public-info-viewer). It returns false for other requests.
 func (h *Handler) serveHealthAndVersion(w http.ResponseWriter, q *request) bool {
 	switch q.http.URL.Path {
@@ -34,44 +34,44 @@ func (h *Handler) serveHealthAndVersion(w http.ResponseWriter, q *request) bool 
 	return true
 }
 
-// serveDiscovery answers discovery requests (Kubernetes API concepts, "Unaggregated discovery"),
-// and returns false for other requests.
+// serveDiscovery responds to discovery requests (Kubernetes API concepts, "Unaggregated
+// discovery"), and returns false for other requests.
 func (h *Handler) serveDiscovery(w http.ResponseWriter, q *request) bool {
 	path := strings.TrimSuffix(q.http.URL.Path, "/")
 	if strings.HasPrefix(path, "/openapi/") {
 		return h.serveOpenAPI(w, q, path)
 	}
 	served := h.servedResources()
-	var answer any
+	var response any
 	switch parts := strings.Split(strings.TrimPrefix(path, "/"), "/"); {
 	case path == "/api":
-		answer = metav1.APIVersions{TypeMeta: metav1.TypeMeta{Kind: "APIVersions"}, Versions: []string{"v1"},
+		response = metav1.APIVersions{TypeMeta: metav1.TypeMeta{Kind: "APIVersions"}, Versions: []string{"v1"},
 			ServerAddressByClientCIDRs: []metav1.ServerAddressByClientCIDR{
 				{ClientCIDR: "0.0.0.0/0", ServerAddress: q.http.Host},
 			}}
 	case path == "/apis":
-		answer = metav1.APIGroupList{
+		response = metav1.APIGroupList{
 			TypeMeta: metav1.TypeMeta{Kind: "APIGroupList", APIVersion: "v1"}, Groups: apiGroups(served),
 		}
 	case parts[0] == "apis" && len(parts) == 2:
 		for _, g := range apiGroups(served) {
 			if g.Name == parts[1] {
 				g.TypeMeta = metav1.TypeMeta{Kind: "APIGroup", APIVersion: "v1"}
-				answer = g
+				response = g
 			}
 		}
 	case parts[0] == "api" && len(parts) == 2:
-		answer = apiResourceList(served, "", parts[1])
+		response = apiResourceList(served, "", parts[1])
 	case parts[0] == "apis" && len(parts) == 3:
-		answer = apiResourceList(served, parts[1], parts[2])
+		response = apiResourceList(served, parts[1], parts[2])
 	}
-	if answer == nil || answer == (*metav1.APIResourceList)(nil) {
+	if response == nil || response == (*metav1.APIResourceList)(nil) {
 		return false
 	}
 	if q.http.Method != http.MethodGet && q.http.Method != http.MethodHead {
 		return false
 	}
-	respondJSON(w, http.StatusOK, answer)
+	respondJSON(w, http.StatusOK, response)
 	return true
 }
 
@@ -134,7 +134,7 @@ func supportedVerbs(r kubemodel.APIResource) metav1.Verbs {
 	return metav1.Verbs{"get", "list", "watch"}
 }
 
-// serveOpenAPI answers with documents that have only paths and parameters. kubectl needs them
+// serveOpenAPI responds with documents that have only paths and parameters. kubectl needs them
 // before it sends isDryRun or fieldValidation.
 func (h *Handler) serveOpenAPI(w http.ResponseWriter, q *request, path string) bool {
 	served := h.servedResources()

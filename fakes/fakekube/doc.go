@@ -17,8 +17,8 @@
 //
 // Errors are Status objects with the reasons, details and texts of the API server. Lists can be
 // read in chunks. Watches can start at a version, with the current objects, or as a streamed list,
-// and send bookmarks. Faults armed on the cluster also apply here. For a lost answer, the
-// connection closes without an answer.
+// and send bookmarks. Faults armed on the cluster also apply here. For a lost response, the
+// connection closes without a response.
 //
 // # Limitations
 //
@@ -28,9 +28,9 @@
 // Clients can change only the labels, annotations, taints and spec.unschedulable of nodes; other
 // changes in a patch are ignored. Nodes and pods can be deleted only one at a time. Fields that the
 // cluster does not have (pod IPs, host software, requests) get generated values, which
-// are the same each time. Objects in lists have kind and apiVersion. A deletion answers with a
+// are the same each time. Objects in lists have kind and apiVersion. A deletion responds with a
 // Status, never with the object. There is one user, and no audit, admission, server-side apply,
-// field management, logs, exec or proxy. Answers are JSON (otherwise 406), and bodies JSON or
+// field management, logs, exec or proxy. Responds are JSON (otherwise 406), and bodies JSON or
 // protobuf (otherwise 415). A fault during a watch is reported inside the watch. The OpenAPI
 // documents have paths and parameters, but no schemas, so kubectl explain does not work.
 //

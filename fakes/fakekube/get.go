@@ -8,7 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 )
 
-// handleGet answers a request for one object.
+// handleGet responds to a request for one object.
 func (h *Handler) handleGet(w http.ResponseWriter, q *request) error {
 	object, err := h.getObject(q)
 	if err != nil {

@@ -16,8 +16,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
 )
 
-// handleList answers a request for all objects of a kind, or for a chunk of them (Kubernetes API
-// concepts, "Retrieving large results sets in chunks").
+// handleList responds to a request for all objects of a kind, or for a chunk of them (Kubernetes
+// API concepts, "Retrieving large results sets in chunks").
 func (h *Handler) handleList(w http.ResponseWriter, q *request) error {
 	s, err := parseSelection(q.kind, q.query)
 	if err != nil {
@@ -54,7 +54,7 @@ func (h *Handler) handleList(w http.ResponseWriter, q *request) error {
 	return nil
 }
 
-// listChunk is the answer to one request for a list.
+// listChunk is the response to one request for a list.
 type listChunk struct {
 	objects []kubemodel.AnyObject
 	meta    metav1.ListMeta

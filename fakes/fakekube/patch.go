@@ -46,7 +46,7 @@ func (h *Handler) handleNodeUpdate(w http.ResponseWriter, q *request) error {
 	return h.applyNodeEdit(w, q, func([]byte) ([]byte, error) { return edited, nil })
 }
 
-// applyNodeEdit applies an edit to a node's JSON, and answers with the changed node.
+// applyNodeEdit applies an edit to a node's JSON, and responds with the changed node.
 func (h *Handler) applyNodeEdit(w http.ResponseWriter, q *request, edit func([]byte) ([]byte, error)) error {
 	change := func(n *kube.Node) error {
 		was := n.Unschedulable

@@ -27,7 +27,7 @@ type request struct {
 	subresource string
 	query       url.Values
 
-	table bool // the answer is to be a Table
+	table bool // the response is to be a Table
 }
 
 // groupResource names the resource in errors.
@@ -121,7 +121,7 @@ func requestVerb(method string, named bool, query url.Values) string {
 	return ""
 }
 
-// negotiateMediaType selects the form of the answer: plain JSON, or a Table in JSON. Other forms
+// negotiateMediaType selects the form of the response: plain JSON, or a Table in JSON. Other forms
 // are refused with 406.
 func negotiateMediaType(q *request) error {
 	accept := q.http.Header.Get("Accept")

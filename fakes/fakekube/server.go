@@ -42,8 +42,8 @@ type Config struct {
 	// NoWatchList refuses streamed lists, like servers before Kubernetes 1.32.
 	NoWatchList bool
 
-	// OnEvent is called after the answer to a request, or at the start of a watch. OnEvent must be
-	// safe for concurrent use.
+	// OnEvent is called after the response to a request, or at the start of a watch. OnEvent must
+	// be safe for concurrent use.
 	OnEvent func(Event)
 }
 
@@ -92,10 +92,10 @@ const maxBody = 3 << 20 // limit of the API server
 // ServeHTTP implements [http.Handler].
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	q := &request{event: Event{Time: time.Now(), Method: r.Method, Path: r.URL.RequestURI()}, http: r}
-	answer := &statusWriter{ResponseWriter: w}
-	h.routeRequest(answer, q)
+	response := &statusWriter{ResponseWriter: w}
+	h.routeRequest(response, q)
 	if !q.reported {
-		q.event.Status = answer.status
+		q.event.Status = response.status
 		h.reportEvent(q)
 	}
 }
@@ -143,7 +143,7 @@ func (h *Handler) isAuthenticated(r *http.Request) bool {
 	return ok && subtle.ConstantTimeCompare([]byte(token), []byte(h.cfg.Token.Reveal())) == 1
 }
 
-// serveResource answers a request for a resource.
+// serveResource responds to a request for a resource.
 func (h *Handler) serveResource(w http.ResponseWriter, q *request) error {
 	if !q.parsePath(h.servedResources()) {
 		http.Error(w, "404 page not found", http.StatusNotFound)
@@ -242,7 +242,7 @@ func (w *statusWriter) Write(b []byte) (int, error) {
 // Unwrap gives http.ResponseController access to the underlying writer.
 func (w *statusWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// respondRawJSON answers with an object that is encoded already.
+// respondRawJSON responds with an object that is encoded already.
 func respondRawJSON(w http.ResponseWriter, status int, parts ...[]byte) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
@@ -251,7 +251,7 @@ func respondRawJSON(w http.ResponseWriter, status int, parts ...[]byte) {
 	}
 }
 
-// respondJSON answers with an object.
+// respondJSON responds with an object.
 func respondJSON(w http.ResponseWriter, status int, object any) {
 	var b bytes.Buffer
 	if err := appendJSON(&b, object); err != nil {

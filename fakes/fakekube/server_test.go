@@ -66,10 +66,10 @@ func TestContentNegotiation(t *testing.T) {
 		{"application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json", 200, "NodeList"},
 		{"application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io", 406, "Status"},
 	} {
-		answer := sendRequest(h, "GET", "/api/v1/nodes", "", "Accept", c.accept)
-		require.Equal(t, c.status, answer.Code, c.accept)
-		require.Equal(t, c.kind, responseKind(t, answer), c.accept)
-		require.Equal(t, "application/json", answer.Header().Get("Content-Type"))
+		response := sendRequest(h, "GET", "/api/v1/nodes", "", "Accept", c.accept)
+		require.Equal(t, c.status, response.Code, c.accept)
+		require.Equal(t, c.kind, responseKind(t, response), c.accept)
+		require.Equal(t, "application/json", response.Header().Get("Content-Type"))
 	}
 	for path, body := range map[string]string{
 		"/api/v1/nodes/ncn-w001":                                 "PATCH",
@@ -77,9 +77,9 @@ func TestContentNegotiation(t *testing.T) {
 		"/api/v1/namespaces/services/pods/db-0":                  "DELETE",
 		"/apis/authorization.k8s.io/v1/selfsubjectaccessreviews": "POST",
 	} {
-		answer := sendRequest(h, body, path, "a: b", "Content-Type", "application/yaml")
-		require.Equal(t, 415, answer.Code, path)
-		require.Equal(t, "Status", responseKind(t, answer))
+		response := sendRequest(h, body, path, "a: b", "Content-Type", "application/yaml")
+		require.Equal(t, 415, response.Code, path)
+		require.Equal(t, "Status", responseKind(t, response))
 	}
 	for _, path := range []string{
 		"/api/v2/nodes", "/apis/batch/v1/jobs", "/apis/batch", "/", "/api/v1/namespaces/services/pods/db-0/log",
@@ -92,10 +92,10 @@ func TestContentNegotiation(t *testing.T) {
 	require.Equal(t, 500, sendRequest(fakekube.New(fakekube.Config{}), "GET", "/api/v1/nodes", "").Code)
 }
 
-func responseKind(t *testing.T, answer *httptest.ResponseRecorder) string {
+func responseKind(t *testing.T, response *httptest.ResponseRecorder) string {
 	t.Helper()
 	var o metav1.TypeMeta
-	require.NoError(t, json.Unmarshal(answer.Body.Bytes(), &o), answer.Body)
+	require.NoError(t, json.Unmarshal(response.Body.Bytes(), &o), response.Body)
 	return o.Kind
 }
 
@@ -105,10 +105,10 @@ func TestTables(t *testing.T) {
 	w.Kubernetes().Cordon("ncn-w001", "root")
 	h := fakekube.New(fakekube.Config{Cluster: w})
 	read := func(path string) (heads []string, rows map[string][]any) {
-		answer := sendRequest(h, "GET", path, "", "Accept", "application/json;as=Table;v=v1;g=meta.k8s.io")
-		require.Equal(t, 200, answer.Code)
+		response := sendRequest(h, "GET", path, "", "Accept", "application/json;as=Table;v=v1;g=meta.k8s.io")
+		require.Equal(t, 200, response.Code)
 		var table metav1.Table
-		require.NoError(t, json.Unmarshal(answer.Body.Bytes(), &table))
+		require.NoError(t, json.Unmarshal(response.Body.Bytes(), &table))
 		rows = map[string][]any{}
 		for _, c := range table.ColumnDefinitions {
 			heads = append(heads, c.Name)
@@ -144,14 +144,14 @@ func TestAccessReview(t *testing.T) {
 		return resource == "selfsubjectaccessreviews" || verb == "get"
 	}})
 	for verb, want := range map[string]bool{"get": true, "delete": false} {
-		answer := sendRequest(h, "POST", "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews",
+		response := sendRequest(h, "POST", "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews",
 			fmt.Sprintf(
 				`{"kind":"SelfSubjectAccessReview","apiVersion":"authorization.k8s.io/v1","spec":{"resourceAttributes":{"verb":%q,"resource":"pods"}}}`,
 				verb,
 			), "Content-Type", "application/json")
-		require.Equal(t, 201, answer.Code)
+		require.Equal(t, 201, response.Code)
 		var review struct{ Status struct{ Allowed bool } }
-		require.NoError(t, json.Unmarshal(answer.Body.Bytes(), &review))
+		require.NoError(t, json.Unmarshal(response.Body.Bytes(), &review))
 		require.Equal(t, want, review.Status.Allowed, verb)
 	}
 }

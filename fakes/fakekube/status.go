@@ -18,7 +18,7 @@ import (
 
 var errNoCluster = errors.New("fakekube.Config has no Cluster")
 
-// writeErrorOrDisconnect answers with an error of this package, of the cluster, or of an armed
+// writeErrorOrDisconnect responds with an error of this package, of the cluster, or of an armed
 // fault.
 func (h *Handler) writeErrorOrDisconnect(w http.ResponseWriter, q *request, err error) {
 	status := toStatusError(q, err)
@@ -29,8 +29,8 @@ func (h *Handler) writeErrorOrDisconnect(w http.ResponseWriter, q *request, err 
 	writeStatusError(w, status)
 }
 
-// toStatusError returns the API server's error for err; nil means that the client must not get an
-// answer.
+// toStatusError returns the API server's error for err; nil means that the client must not get a
+// response.
 func toStatusError(q *request, err error) *apierrors.StatusError {
 	var status *apierrors.StatusError
 	if errors.As(err, &status) {
@@ -118,7 +118,7 @@ func unsupportedMediaTypeError(got string, accepted []string) error {
 	}}
 }
 
-// writeStatusError answers with a Status.
+// writeStatusError responds with a Status.
 func writeStatusError(w http.ResponseWriter, err *apierrors.StatusError) {
 	status := err.Status()
 	status.TypeMeta = metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}
@@ -128,7 +128,7 @@ func writeStatusError(w http.ResponseWriter, err *apierrors.StatusError) {
 	respondJSON(w, int(status.Code), status)
 }
 
-// writeSuccessStatus answers with a Status of Success.
+// writeSuccessStatus responds with a Status of Success.
 func writeSuccessStatus(w http.ResponseWriter, q *request, code int, uid string) {
 	status := metav1.Status{TypeMeta: metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}, Status: metav1.StatusSuccess}
 	if code == http.StatusCreated {
@@ -141,7 +141,8 @@ func writeSuccessStatus(w http.ResponseWriter, q *request, code int, uid string)
 	respondJSON(w, code, status)
 }
 
-// dropConnection closes the connection without an answer. With HTTP/2, the answer is 502 instead.
+// dropConnection closes the connection without a response. With HTTP/2, the response is 502
+// instead.
 func dropConnection(w http.ResponseWriter) {
 	conn, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {

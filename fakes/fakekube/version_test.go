@@ -18,10 +18,10 @@ func TestVersionIsThatOfTheRelease(t *testing.T) {
 		fakes.CSM12: {"20", "v1.20.13"}, fakes.CSM16: {"24", "v1.24.17"}, fakes.CSM17: {"32", "v1.32.5"},
 	} {
 		h := fakekube.New(fakekube.Config{Cluster: fakes.New(fakes.Layout{Release: release, Masters: 1})})
-		answer := httptest.NewRecorder()
-		h.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/version", nil))
+		response := httptest.NewRecorder()
+		h.ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/version", nil))
 		var info version.Info
-		require.NoError(t, json.Unmarshal(answer.Body.Bytes(), &info))
+		require.NoError(t, json.Unmarshal(response.Body.Bytes(), &info))
 		require.Equal(t, want, []string{info.Minor, info.GitVersion})
 	}
 }

@@ -130,7 +130,7 @@ func (h *Handler) validateWatchList(q *request) error {
 	return apierrors.NewInvalid(schema.GroupKind{Group: "meta.k8s.io", Kind: "ListOptions"}, "", errs)
 }
 
-// watchStream is the answer to a watch.
+// watchStream is the response to a watch.
 type watchStream struct {
 	h     *Handler
 	q     *request

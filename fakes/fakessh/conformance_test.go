@@ -346,14 +346,14 @@ func TestWipesAgree(t *testing.T) {
 		},
 		"many owners at once": func(t *testing.T, w wipeFixture) []string {
 			in := w.defaultInput(t)
-			answers := make(chan commandResult)
+			responses := make(chan commandResult)
 			for range 5 {
 				go func() {
-					answers <- runNamedCommand(t, w.exec, w.node, "ncn.wipe-start", formatWipeInput(in), "run-1", "1")
+					responses <- runNamedCommand(t, w.exec, w.node, "ncn.wipe-start", formatWipeInput(in), "run-1", "1")
 				}()
 			}
 			for range 5 {
-				require.Empty(t, (<-answers).Kind)
+				require.Empty(t, (<-responses).Kind)
 			}
 			return []string{w.waitForWipeStatus(t)}
 		},

@@ -57,7 +57,7 @@ func (s *Server) serveConn(node string, raw net.Conn) {
 		_ = sc.Wait()
 		gone()
 	})
-	s.wg.Go(func() { ssh.DiscardRequests(requests) }) // answers keep-alives
+	s.wg.Go(func() { ssh.DiscardRequests(requests) }) // responds to keep-alives
 	c.serveSessions(channels)
 }
 

@@ -235,7 +235,7 @@ func newClient(t *testing.T, l *sshFixture) *sshrun.Runner {
 	return r
 }
 
-// When an address is reused, the other machine answers, with its own host key and name.
+// When an address is reused, the other machine responds, with its own host key and name.
 func TestARouteLeadsToTheOtherMachine(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Workers: 2})
 	l.world.Misroute("ncn-w001", "ncn-w002")

@@ -16,7 +16,7 @@ type Limits struct {
 	OneZone bool `json:"oneZone,omitempty"` // no node of another zone may be out
 }
 
-// Verdict is the answer to a reservation. The zero Verdict grants the reservation.
+// Verdict is the response to a reservation. The zero Verdict grants the reservation.
 type Verdict struct {
 	// Reason names the rule and the nodes for which the reservation waits.
 	Reason string

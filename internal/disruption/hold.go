@@ -220,7 +220,7 @@ func (h *Hold) End(ctx context.Context) error {
 }
 
 // Leave ends the heartbeats and the reservation, also if ctx has ended. With undo, the node gets
-// back the lock that it had at planning. If the API does not answer, the reservation lapses.
+// back the lock that it had at planning. If the API is unreachable, the reservation lapses.
 func (h *Hold) Leave(ctx context.Context, undo bool) {
 	unlock := h.enter()
 	stop := h.stopBeats

@@ -232,7 +232,7 @@ func TestNextOwnerOfARunDoesNotWait(t *testing.T) {
 	})
 }
 
-func TestLostAnswersLeaveOneReservation(t *testing.T) {
+func TestLostResponsesLeaveOneReservation(t *testing.T) {
 	withWorld(t, func(t *testing.T, w world) {
 		w.LoseReply(fakes.KubeCreateObject.On(""))
 		w.LoseReply(fakes.KubeUpdateObject.On("").Times(3))

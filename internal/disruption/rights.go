@@ -44,14 +44,14 @@ func CheckMayCreateNodes(ctx context.Context, api kube.API) error {
 }
 
 // checkAuthorized accepts the rejections that come after the authorization.
-func checkAuthorized(action string, answer error, more ...lifecycle.Kind) error {
-	switch kind := lifecycle.KindOf(answer); {
-	case answer == nil:
+func checkAuthorized(action string, response error, more ...lifecycle.Kind) error {
+	switch kind := lifecycle.KindOf(response); {
+	case response == nil:
 		return lifecycle.Internal.Errorf("the API has accepted an invalid request to %s", action)
 	case kind == lifecycle.Invalid, kind == lifecycle.Conflict, slices.Contains(more, kind):
 		return nil
 	case kind == lifecycle.Unknown: // an invalid write cannot have had an effect
-		return lifecycle.Unavailable.Errorf("cannot %s: %s", action, answer.Error())
+		return lifecycle.Unavailable.Errorf("cannot %s: %s", action, response.Error())
 	}
-	return fmt.Errorf("cannot %s: %w", action, answer)
+	return fmt.Errorf("cannot %s: %w", action, response)
 }

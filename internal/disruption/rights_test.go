@@ -12,8 +12,8 @@ import (
 
 func TestCheckRightsAcceptsOnlyRejectionsThatFollowAuthorization(t *testing.T) {
 	for _, tt := range []struct {
-		op           fakes.Op
-		answer, want lifecycle.Kind
+		op             fakes.Op
+		response, want lifecycle.Kind
 	}{
 		{fakes.KubeRead, lifecycle.Denied, lifecycle.Denied},
 		{fakes.KubeCreateObject, lifecycle.Invalid, ""},
@@ -24,7 +24,7 @@ func TestCheckRightsAcceptsOnlyRejectionsThatFollowAuthorization(t *testing.T) {
 		{fakes.KubeUpdateObject, lifecycle.Denied, lifecycle.Denied},
 	} {
 		withWorld(t, func(t *testing.T, w world) {
-			w.Fail(tt.op.On(""), tt.answer)
+			w.Fail(tt.op.On(""), tt.response)
 			require.Equal(t, tt.want, lifecycle.KindOf(disruption.CheckRights(t.Context(), w.Kube())), "%v", tt)
 		})
 	}

@@ -77,7 +77,7 @@ func Decode(manifest []byte) (r Table, err error) {
 	return r, nil
 }
 
-// Update applies a change, and returns the changed record. After a conflict or a lost answer,
+// Update applies a change, and returns the changed record. After a conflict or a lost response,
 // change is called again, so a second call must be harmless. change must replace the slices within
 // a lock, and not modify them. The name of the writer spreads the retries of several writers.
 //
@@ -101,7 +101,7 @@ func Update(ctx context.Context, api kube.API, writer string, change func(*Table
 		case err == nil && r.UID != "":
 			return r, nil
 		case err == nil: // the next read has the UID
-		case !isRaceOrLostAnswer(err):
+		case !isRaceOrLostResponse(err):
 			return old, fmt.Errorf("cannot write the lock table: %w", err)
 		case attempt > 0 && clock.Sleep(ctx, retryDelay(writer, attempt)) != nil:
 			return old, lifecycle.Unavailable.Errorf("cannot write the lock table: %s", err.Error())
@@ -109,7 +109,7 @@ func Update(ctx context.Context, api kube.API, writer string, change func(*Table
 	}
 }
 
-func isRaceOrLostAnswer(err error) bool {
+func isRaceOrLostResponse(err error) bool {
 	kind := lifecycle.KindOf(err)
 	return kind == lifecycle.Conflict || kind == lifecycle.NotFound || kind == lifecycle.Unknown
 }

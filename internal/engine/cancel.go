@@ -84,7 +84,7 @@ func cancelRequests(ctx context.Context, j journal.Journal, run string) ([]journ
 // readJournalWithRetry retries temporary failures for 10 seconds, because a run that stops keeps
 // its target locked.
 func readJournalWithRetry(ctx context.Context, read func(context.Context) error) error {
-	ctx = context.WithValue(ctx, runenv.BlockersKey{}, nil)  // a write without an answer would cost the lease
+	ctx = context.WithValue(ctx, runenv.BlockersKey{}, nil)  // a write without a response would cost the lease
 	ctx = context.WithValue(ctx, runenv.InterruptKey{}, nil) // a safe point would read the journal again
 	return lifecycle.Wait(
 		ctx,

@@ -55,7 +55,7 @@ func TestReservationPrecedesEachStep(t *testing.T) {
 		"lost after a change": {
 			"c", lifecycle.Conflict, lifecycle.StateFailed, "do b, enter c, do z, leave unused=false",
 		},
-		"no answer after a change": {
+		"no response after a change": {
 			"c", lifecycle.Unavailable, lifecycle.StateOpen, "do b, enter c, leave unused=false",
 		},
 	} {
@@ -88,14 +88,14 @@ func TestRunThatIsInterruptedInItsReservationResumes(t *testing.T) {
 func TestFenceAsksForTheReservation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, p := newReservedPlan()
-		var answers []lifecycle.Kind
+		var responses []lifecycle.Kind
 		s.on["do b"] = func(ctx context.Context) {
 			for _, s.fail["check"] = range []error{lifecycle.Conflict, nil} {
-				answers = append(answers, lifecycle.KindOf(lifecycle.CheckLease(ctx)))
+				responses = append(responses, lifecycle.KindOf(lifecycle.CheckLease(ctx)))
 			}
 		}
 		require.NoError(t, engine.Run(t.Context(), p))
-		require.Equal(t, []lifecycle.Kind{lifecycle.Conflict, ""}, answers)
+		require.Equal(t, []lifecycle.Kind{lifecycle.Conflict, ""}, responses)
 	})
 }
 

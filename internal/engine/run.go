@@ -90,7 +90,7 @@ type executor struct {
 	stepStart          time.Time                 // of the current step
 	isStepAnnounced    bool                      // the observers have seen the current step begin, and not end
 	currentStep        int                       // position of the current step, from 1
-	journalUnreachable atomic.Bool               // CheckLease failed during this step, because the journal did not answer
+	journalUnreachable atomic.Bool               // CheckLease failed during this step, because the journal did not respond
 	stepMessage        atomic.Value              // the last stepMessage of the current step
 }
 
@@ -274,7 +274,7 @@ func (d *executor) attemptAndRecordResult(ctx context.Context, s lifecycle.Step)
 	}
 	if err != nil && (d.journalUnreachable.Load() || errors.As(err, new(*journal.OutageError))) {
 		return stopError{
-			lifecycle.Unavailable.Errorf("the journal did not answer in step %s: %w", s.ID, err),
+			lifecycle.Unavailable.Errorf("the journal did not respond in step %s: %w", s.ID, err),
 		}
 	}
 	if s.Effect == lifecycle.OneShot && lifecycle.KindOf(err) == lifecycle.Unknown {
@@ -441,8 +441,8 @@ func (d *executor) runReadingPart(ctx context.Context, s lifecycle.Step) (lifecy
 	return "", nil
 }
 
-// checkEffectAfterError decides the outcome of a step whose Do failed. If the answer was lost, the
-// target is checked, and the change is never repeated (I9).
+// checkEffectAfterError decides the outcome of a step whose Do failed. If the response was lost,
+// the target is checked, and the change is never repeated (I9).
 func (d *executor) checkEffectAfterError(parent context.Context, s lifecycle.Step, err error) (lifecycle.Outcome, error) {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Unknown, lifecycle.Timeout, lifecycle.Unavailable, lifecycle.Canceled:
@@ -467,13 +467,13 @@ func (d *executor) checkEffectAfterError(parent context.Context, s lifecycle.Ste
 		return "", lifecycle.Unknown.Errorf("%w; and the check whether it took effect failed: %w", err, looked)
 	case looked == nil && done:
 		return lifecycle.OutcomeDone, nil
-	case looked == nil && lifecycle.KindOf(err) == lifecycle.Unknown: // the check has answered: no longer unknown
+	case looked == nil && lifecycle.KindOf(err) == lifecycle.Unknown: // the check has responded: no longer unknown
 		return "", lifecycle.Unavailable.Errorf("step %s did not take effect: %w", s.ID, err)
 	}
 	return "", err
 }
 
-// checkInterval is the pause before a check that got no answer is retried.
+// checkInterval is the pause before a check that got no response is retried.
 const checkInterval = 5 * time.Second
 
 // runCheckWithRetry calls check. Once the run has changed the target, temporary failures of check
@@ -488,7 +488,7 @@ func (d *executor) runCheckWithRetry(
 		return found, err
 	}
 	const unlimited = math.MaxInt64 // ctx has the step's timeout, which a transfer can extend
-	err = lifecycle.Wait(ctx, "an answer to "+s.ID, checkInterval, unlimited,
+	err = lifecycle.Wait(ctx, "a response to "+s.ID, checkInterval, unlimited,
 		func(ctx context.Context) (bool, string, error) {
 			var err error
 			found, err = check(ctx)

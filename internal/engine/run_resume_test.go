@@ -117,18 +117,18 @@ func TestStepBegan(t *testing.T) {
 		s := newScriptedPlan()
 		s.fail[failing] = newTestError(lifecycle.Denied)
 		ctx, interrupt := context.WithCancel(t.Context())
-		var answers []bool
+		var responses []bool
 		s.on["do z"] = func(ctx context.Context) {
 			require.False(t, lifecycle.StepBegan(ctx, "a"), "a read step has no intent")
 			require.True(t, lifecycle.StepBegan(ctx, "b"))
-			answers = append(answers, lifecycle.StepBegan(ctx, "c"))
+			responses = append(responses, lifecycle.StepBegan(ctx, "c"))
 			interrupt()
 			s.fail["do z"] = ctx.Err()
 		}
 		j := engine.WithJournal(journal.NewMemory())
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(engine.Run(ctx, s.newPlan(), j)))
 		require.ErrorIs(t, engine.Resume(t.Context(), "run-1", newTestPlanner(s), j), lifecycle.Denied)
-		require.Equal(t, []bool{want, want}, answers, "%s: before and after the resume", failing)
+		require.Equal(t, []bool{want, want}, responses, "%s: before and after the resume", failing)
 	}
 	require.False(t, lifecycle.StepBegan(t.Context(), "b"), "outside a run")
 }

@@ -21,7 +21,7 @@ import (
 // scriptedPlan is a plan whose steps record their calls and return what the test sets.
 type scriptedPlan struct {
 	calls []string
-	done  map[string]bool  // what Done answers
+	done  map[string]bool  // what Done responds
 	fail  map[string]error // by "before a", "do a", "done a"
 	on    map[string]func(context.Context)
 }
@@ -107,7 +107,7 @@ func TestRunStates(t *testing.T) {
 			state: lifecycle.StateFailed, kind: lifecycle.Denied,
 			calls: slices.Concat(expectedCalls("a", "b"), expectedCalls("z")),
 		},
-		"a lost answer is looked for, and found": {
+		"a lost response is looked for, and found": {
 			set: func(s *scriptedPlan) {
 				s.fail["do c"] = newTestError(lifecycle.Unknown)
 				s.on["do c"] = func(context.Context) { s.done["c"] = true }
@@ -115,7 +115,7 @@ func TestRunStates(t *testing.T) {
 			state: lifecycle.StateDone,
 			calls: slices.Concat(expectedCalls("a", "b", "c"), []string{"done c"}, expectedCalls("z")),
 		},
-		"a lost answer is looked for, and it did not happen": {
+		"a lost response is looked for, and it did not happen": {
 			set:   func(s *scriptedPlan) { s.fail["do c"] = newTestError(lifecycle.Timeout) },
 			state: lifecycle.StateFailed, kind: lifecycle.Timeout,
 			calls: slices.Concat(expectedCalls("a", "b", "c"), []string{"done c"}, expectedCalls("z")),
@@ -125,7 +125,7 @@ func TestRunStates(t *testing.T) {
 			state: lifecycle.StateFailed, kind: lifecycle.Unavailable,
 			calls: slices.Concat(expectedCalls("a", "b"), []string{"done b"}, expectedCalls("z")),
 		},
-		"a lost answer, and looking fails": {
+		"a lost response, and looking fails": {
 			set: func(s *scriptedPlan) {
 				s.fail["do c"] = newTestError(lifecycle.Unavailable)
 				s.on["do c"] = func(context.Context) { s.fail["done c"] = newTestError(lifecycle.Denied) }
@@ -467,7 +467,7 @@ func TestWait(t *testing.T) {
 		var waited []string
 		s.on["do b"] = func(ctx context.Context) {
 			n := 0
-			s.fail["do b"] = lifecycle.Wait(ctx, "the node to answer", time.Second, time.Minute,
+			s.fail["do b"] = lifecycle.Wait(ctx, "the node to respond", time.Second, time.Minute,
 				func(context.Context) (bool, string, error) {
 					n++
 					if n > 30 {
@@ -482,9 +482,9 @@ func TestWait(t *testing.T) {
 			}
 		}))
 		require.ErrorIs(t, err, lifecycle.Timeout)
-		require.ErrorContains(t, err, "waited 1m0s for the node to answer; last seen: unavailable here")
+		require.ErrorContains(t, err, "waited 1m0s for the node to respond; last seen: unavailable here")
 		require.Equal(t, []string{
-			"b: the node to answer: it is booting", "b: the node to answer: unavailable here",
+			"b: the node to respond: it is booting", "b: the node to respond: unavailable here",
 		}, waited)
 	})
 }
@@ -494,12 +494,12 @@ func TestWaitHonorsCallerDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
-		err := lifecycle.Wait(ctx, "the node to answer", time.Second, time.Minute,
+		err := lifecycle.Wait(ctx, "the node to respond", time.Second, time.Minute,
 			func(context.Context) (bool, string, error) {
 				return false, "it is booting", nil
 			})
 		require.ErrorIs(t, err, lifecycle.Timeout)
-		require.ErrorContains(t, err, "waited 2s for the node to answer; last seen: it is booting")
+		require.ErrorContains(t, err, "waited 2s for the node to respond; last seen: it is booting")
 	})
 }
 
@@ -521,7 +521,7 @@ func TestCheckLease(t *testing.T) {
 	require.NoError(t, lifecycle.CheckLease(t.Context()), "outside a run there is nothing to lose")
 }
 
-// Once a run has changed its target, a check that gets no answer is retried. Before the first
+// Once a run has changed its target, a check that gets no response is retried. Before the first
 // change, the run ends at once.
 func TestChecksAreRetriedAfterAChange(t *testing.T) {
 	for name, changed := range map[string]bool{"half-way": true, "at the beginning": false} {

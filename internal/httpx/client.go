@@ -74,18 +74,18 @@ type Response struct {
 	Body   []byte
 }
 
-// Do sends r and decodes the answer into out with [json.Decoder.UseNumber]; with a nil out the
-// answer must be empty or JSON. Errors have no Op; the caller wraps them. Their kinds:
+// Do sends r and decodes the response into out with [json.Decoder.UseNumber]; with a nil out the
+// response must be empty or JSON. Errors have no Op; the caller wraps them. Their kinds:
 //
-//   - Invalid: a bad configuration or request, 400, 405, 413, 415 and 422, a redirect, an answer
+//   - Invalid: a bad configuration or request, 400, 405, 413, 415 and 422, a redirect, a response
 //     that is not JSON;
 //   - Unauthenticated 401, Denied 403, NotFound 404 and 410, Conflict 409, 412 and 423;
-//   - Unavailable: 408, 429, 5xx, no connection; for a read also an answer that was cut or late;
-//   - Unknown: a write was sent and its answer lost, or a gateway answered 502, 503 or 504 in the
+//   - Unavailable: 408, 429, 5xx, no connection; for a read also a response that was cut or late;
+//   - Unknown: a write was sent and its response lost, or a gateway returned 502, 503 or 504 in the
 //     service's stead;
 //   - Canceled and Timeout when ctx ended and nothing was changed.
 //
-// A [StatusError] is in the chain when the service answered.
+// A [StatusError] is in the chain when the service responded.
 func (c *Client) Do(ctx context.Context, r Request, out any) (Response, error) {
 	if c.err != nil {
 		return Response{}, c.err
@@ -102,7 +102,7 @@ func (c *Client) Do(ctx context.Context, r Request, out any) (Response, error) {
 	}
 	if err := decodeJSON(resp.Body, out); err != nil {
 		return Response{}, lifecycle.Invalid.Errorf(
-			"%s answered %d, but not as %s does (%w): check that its URL leads to the service",
+			"%s returned %d, but not as %s does (%w): check that its URL leads to the service",
 			c.describeRequest(r), resp.Status, c.cfg.Service, err)
 	}
 	return resp, nil

@@ -167,7 +167,7 @@ func TestOnlySafeRequestsAreRetried(t *testing.T) {
 				return newResponse(500, "", ""), nil
 			}, post, 1, lifecycle.Unavailable,
 		},
-		{"write, answer cut", func() (*http.Response, error) {
+		{"write, response cut", func() (*http.Response, error) {
 			r := newResponse(200, "", "")
 			r.Body = io.NopCloser(failingReader{})
 			return r, nil
@@ -199,7 +199,7 @@ type failingReader struct{}
 
 func (failingReader) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
 
-// Half an answer of the first attempt must not pass for the answer of the last.
+// Half a response of the first attempt must not pass for the response of the last.
 func TestTruncatedResponseIsDiscardedOnRetry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := &fakeTransport{do: func(n int, _ *http.Request) (*http.Response, error) {
@@ -370,7 +370,7 @@ func TestSecretsStayOutOfErrors(t *testing.T) {
 				return newFixedTransport(400, "application/json",
 					`{"error":"invalid_client","error_description":"canary-form"}`)
 			},
-			"no answer": func() *fakeTransport {
+			"no response": func() *fakeTransport {
 				return &fakeTransport{
 					do: func(int, *http.Request) (*http.Response, error) { return nil, errors.New("eof") },
 				}

@@ -29,7 +29,7 @@ const (
 	maxWait        = 5 * time.Second
 )
 
-var errTooLarge = errors.New("the answer exceeds the size limit")
+var errTooLarge = errors.New("the response exceeds the size limit")
 
 // withTimeoutAndRedirectPolicy returns a copy of hc that has a timeout, and follows redirects only
 // for reads on the same host and scheme. Most redirects would turn a write into a read that looks
@@ -99,9 +99,9 @@ func (c *Client) sendWithRetry(
 	}
 	var out Response
 	req.SetResponseHandler(func(resp *http.Response) error {
-		answer, err := c.readResponse(resp)
+		response, err := c.readResponse(resp)
 		if err == nil { // a partial response must not be mistaken for that of a later attempt
-			out = answer
+			out = response
 		}
 		return err
 	})
@@ -143,10 +143,10 @@ func (c *Client) transportError(ctx context.Context, r Request, seen *attemptTra
 	}
 	switch {
 	case !r.isSafeToRepeat() && !seen.wasNothingSent(err):
-		return lifecycle.Unknown.Errorf("%s was sent and its answer lost (%w): check whether it took effect before "+
+		return lifecycle.Unknown.Errorf("%s was sent and its response lost (%w): check whether it took effect before "+
 			"sending it again", c.describeRequest(r), err)
 	case ctx.Err() != nil:
-		return lifecycle.KindOf(ctx.Err()).Errorf("stopped while waiting for the answer to %s: %w",
+		return lifecycle.KindOf(ctx.Err()).Errorf("stopped while waiting for the response to %s: %w",
 			c.describeRequest(r), err)
 	case errors.Is(err, errTooLarge):
 		return lifecycle.Invalid.Errorf("%s: %w: check that the URL leads to %s", c.describeRequest(r), err,
@@ -155,7 +155,7 @@ func (c *Client) transportError(ctx context.Context, r Request, seen *attemptTra
 		return lifecycle.Unavailable.Errorf("%s: %w: give the HTTP client the site's CA", c.describeRequest(r),
 			lifecycle.WrapOption(err, "tls.Config.RootCAs"))
 	}
-	return lifecycle.Unavailable.Errorf("%s: no answer (%w): check that %s is up and can be reached from here",
+	return lifecycle.Unavailable.Errorf("%s: no response (%w): check that %s is up and can be reached from here",
 		c.describeRequest(r), err, c.cfg.Service)
 }
 
@@ -185,7 +185,7 @@ func (a *attemptTracker) wasNothingSent(err error) bool {
 }
 
 // retryPolicy decides whether to retry. An unsafe request is retried only if nothing was sent, or
-// the server answered 429.
+// the server returned 429.
 func (a *attemptTracker) retryPolicy(safe bool) retryablehttp.CheckRetry {
 	return func(ctx context.Context, resp *http.Response, err error) (bool, error) {
 		switch {
@@ -194,7 +194,7 @@ func (a *attemptTracker) retryPolicy(safe bool) retryablehttp.CheckRetry {
 		case safe || (err != nil && a.wasNothingSent(err)):
 			return retryablehttp.DefaultRetryPolicy(ctx, resp, err)
 		case ctx.Err() != nil:
-			return false, nil //nolint:nilerr // the answer, if there is one, still counts
+			return false, nil //nolint:nilerr // the response, if there is one, still counts
 		}
 		return err == nil && resp.StatusCode == http.StatusTooManyRequests, nil
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
-// StatusError is the cause of an error that the service, or a gateway in front of it, answered
+// StatusError is the cause of an error that the service, or a gateway in front of it, responded
 // with.
 type StatusError struct {
 	Request string // method and URL, without query and user information
@@ -64,7 +64,7 @@ func (c *Client) statusError(r Request, resp Response, token lifecycle.Secret) e
 	se.Detail = redactAndShorten(se.Detail, secrets)
 	kind := KindOfStatus(resp.Status)
 	if !r.isSafeToRepeat() && isGatewayStatus(resp.Status) && !se.Problem {
-		kind = lifecycle.Unknown // a gateway answered, so the service may have executed the request
+		kind = lifecycle.Unknown // a gateway responded, so the service may have executed the request
 	}
 	return kind.Errorf("%w: %s", se, c.adviceForStatus(kind, resp.Status))
 }

@@ -38,20 +38,20 @@ func NewPreview(ctx context.Context) context.Context {
 // IsPreview reports whether the scope comes from [NewPreview].
 func IsPreview(ctx context.Context) bool { return ctx.Value(previewKey{}) != nil }
 
-// ReadOnceInPreview shares the first successful answer of type T among the hosts of a preview.
-// Callers must not change the answer. Outside a preview, each call reads fresh state.
+// ReadOnceInPreview shares the first successful response of type T among the hosts of a preview.
+// Callers must not change the response. Outside a preview, each call reads fresh state.
 func ReadOnceInPreview[T any](ctx context.Context, read func(context.Context) (T, error)) (T, error) {
 	return ReadOnceForKey(ctx, "", read)
 }
 
-// ReadOnceForKey is [ReadOnceInPreview] with an answer for each key. Callers wait for the first
+// ReadOnceForKey is [ReadOnceInPreview] with a response for each key. Callers wait for the first
 // read. If that read fails, they read by themselves, so that their timeouts do not add up.
 func ReadOnceForKey[T any](ctx context.Context, key string, read func(context.Context) (T, error)) (T, error) {
 	if !IsPreview(ctx) {
 		return read(ctx)
 	}
-	entry, hasReader := SharedValue[answers[T]](ctx).LoadOrStore(key, &answer[T]{tried: make(chan struct{})})
-	a := entry.(*answer[T])
+	entry, hasReader := SharedValue[responses[T]](ctx).LoadOrStore(key, &response[T]{tried: make(chan struct{})})
+	a := entry.(*response[T])
 	if hasReader {
 		select {
 		case <-a.tried:
@@ -70,9 +70,9 @@ func ReadOnceForKey[T any](ctx context.Context, key string, read func(context.Co
 	return value, err
 }
 
-type answers[T any] struct{ sync.Map } // of *answer[T], by key
+type responses[T any] struct{ sync.Map } // of *response[T], by key
 
-type answer[T any] struct {
+type response[T any] struct {
 	tried chan struct{} // closed after the first read
 	value atomic.Pointer[T]
 }

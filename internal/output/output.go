@@ -1,5 +1,5 @@
 // Package output limits the memory that the output of a command can take. A compromised node can
-// answer any command with endless output, and the controller runs other nodes too.
+// respond to any command with endless output, and the controller runs other nodes too.
 //
 // All code that keeps output in memory uses this package. Output beyond a limit is an error,
 // because a truncated list would pass for a complete one. Only standard error is cut, to its end.

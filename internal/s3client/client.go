@@ -123,7 +123,7 @@ func (c *Client) newRetryer(attempts int) aws.Retryer {
 	})
 }
 
-// RetryShortBody is an option for a request that uploads data. Backblaze B2 answers InvalidRequest
+// RetryShortBody is an option for a request that uploads data. Backblaze B2 responds InvalidRequest
 // if the body has arrived short (wal-g, issue 1741). For other requests that code is final.
 func RetryShortBody(o *s3.Options) { o.Retryer = retry.AddWithErrorCodes(o.Retryer, "InvalidRequest") }
 

@@ -18,7 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
-// ServerError is an error answer of the server.
+// ServerError is an error response of the server.
 type ServerError struct {
 	Status    int    // HTTP status
 	Code      string // as the S3 API lists them: "AccessDenied"; may be empty
@@ -26,9 +26,9 @@ type ServerError struct {
 	RequestID string // identifies the request in the server's logs; may be empty
 }
 
-// Error formats the answer as one line.
+// Error formats the response as one line.
 func (e *ServerError) Error() string {
-	text := fmt.Sprintf("the store answered %d", e.Status)
+	text := fmt.Sprintf("the store returned %d", e.Status)
 	if e.Code != "" {
 		text += " " + e.Code
 	}
@@ -142,19 +142,19 @@ func ClassifyError(ctx context.Context, err error, secrets ...string) error {
 	case errors.As(err, &known): // from the idle timeout
 		return known
 	}
-	if answer := parseServerError(err, secrets); answer != nil {
-		v, ok := classByCode[answer.Code]
+	if response := parseServerError(err, secrets); response != nil {
+		v, ok := classByCode[response.Code]
 		if !ok {
-			v = errorClassForStatus(answer.Status)
+			v = errorClassForStatus(response.Status)
 		}
-		return v.kind.Errorf("%w; %s", answer, v.advice)
+		return v.kind.Errorf("%w; %s", response, v.advice)
 	}
 	var certificate *tls.CertificateVerificationError
 	if errors.As(err, &certificate) {
 		return lifecycle.Unavailable.Errorf(
 			"the store's certificate is not trusted: %w; give Config.HTTP the site's CA bundle", certificate)
 	}
-	return lifecycle.Unavailable.Errorf("the store cannot be reached, or its answer cannot be read: %w; check "+
+	return lifecycle.Unavailable.Errorf("the store cannot be reached, or its response cannot be read: %w; check "+
 		"Config.Endpoint and the network", unwrapTransportError(err))
 }
 
@@ -174,15 +174,15 @@ func parseServerError(err error, secrets []string) *ServerError {
 		}
 		return printable.SanitizeLine(text, limit)
 	}
-	answer := &ServerError{Status: resp.HTTPStatusCode()}
+	response := &ServerError{Status: resp.HTTPStatusCode()}
 	if errors.As(err, &api) {
-		answer.Code, answer.Message = clean(api.ErrorCode(), 80), clean(api.ErrorMessage(), 300)
+		response.Code, response.Message = clean(api.ErrorCode(), 80), clean(api.ErrorMessage(), 300)
 	}
 	var request *awshttp.ResponseError
 	if errors.As(err, &request) {
-		answer.RequestID = clean(request.ServiceRequestID(), 80)
+		response.RequestID = clean(request.ServiceRequestID(), 80)
 	}
-	return answer
+	return response
 }
 
 // unwrapTransportError unwraps an error of the transport, because the outer errors contain the URL.
@@ -204,24 +204,24 @@ func unwrapTransportError(err error) error {
 
 // ErrorCode returns the server's error code.
 func ErrorCode(err error) string {
-	var answer *ServerError
-	if errors.As(err, &answer) {
-		return answer.Code
+	var response *ServerError
+	if errors.As(err, &response) {
+		return response.Code
 	}
 	return ""
 }
 
-// HTTPStatusOf returns the HTTP status of an error answer, or 0.
+// HTTPStatusOf returns the HTTP status of an error response, or 0.
 func HTTPStatusOf(err error) int {
-	var answer *ServerError
-	if errors.As(err, &answer) {
-		return answer.Status
+	var response *ServerError
+	if errors.As(err, &response) {
+		return response.Status
 	}
 	return 0
 }
 
 // isRetryable reports more errors as retryable than the client does: damaged bodies and truncated
-// answers.
+// responses.
 func isRetryable(err error) aws.Ternary {
 	var certificate *tls.CertificateVerificationError
 	if errors.As(err, &certificate) {

@@ -16,7 +16,7 @@ import (
 func TestConclusionsAreRecorded(t *testing.T) {
 	conclusions := map[string]rollout.Conclusion{
 		"noted": {Note: "stays out"}, "left": {Skipped: true, Note: "asleep"},
-		"deferred": {Skipped: true, Note: "dead", Deferred: "no answer"},
+		"deferred": {Skipped: true, Note: "dead", Deferred: "no response"},
 		"broken":   {Skipped: true, Note: "stays out", Halt: "no verification"},
 	}
 	r := scheduler.Rollout{Rollout: rollout.Rollout{Hosts: []string{"noted", "left", "deferred", "broken", "last"}}}
@@ -43,7 +43,7 @@ func TestConclusionsAreRecorded(t *testing.T) {
 		message string
 	}{
 		{lifecycle.OutcomeDone, "^stays out$"}, {lifecycle.OutcomeSkipped, "^asleep$"},
-		{lifecycle.OutcomeDeferred, "^no answer; dead$"},
+		{lifecycle.OutcomeDeferred, "^no response; dead$"},
 		{lifecycle.OutcomeFailed, "no disk; stays out$"}, {"", "^$"},
 	} {
 		require.Equal(t, want.outcome, status.Hosts.Hosts[i].Outcome)

@@ -296,7 +296,7 @@ func (w *rolloutModel) generateEvents(span, coarse int64) {
 		pair(-1, func() { w.paused, w.state.Paused = true, "by ops" }, func() { w.paused, w.state.Paused = false, "" })
 	}
 	if withProbability(rng, 10) {
-		pair(-1, func() { w.unknown, w.state.DisruptionError = true, "no answer" }, func() {
+		pair(-1, func() { w.unknown, w.state.DisruptionError = true, "no response" }, func() {
 			w.unknown, w.state.DisruptionError = false, ""
 		})
 	}

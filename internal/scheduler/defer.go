@@ -191,8 +191,8 @@ func newTakenOutError(o lifecycle.Disruption) error {
 	return fmt.Errorf("%s by %s", cmp.Or(o.Reason, "taken out"), o.By)
 }
 
-// askBlame calls [Rollout.Blame] for an attempt that has failed. An interrupted call has no answer,
-// so the next owner asks again.
+// askBlame calls [Rollout.Blame] for an attempt that has failed. An interrupted call returned no
+// result, so the next owner asks again.
 func (h *hostRun) askBlame(ctx context.Context, res hostResult) hostResult {
 	blame := h.d.rollout.Blame
 	isCanceled := lifecycle.KindOf(res.err) == lifecycle.Canceled

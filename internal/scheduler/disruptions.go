@@ -17,7 +17,7 @@ const (
 
 type disruptionReads struct {
 	read      readExtent // since the owner last woke up
-	hasListed bool       // Unavailable has answered, and no read has failed since
+	hasListed bool       // Unavailable has responded, and no read has failed since
 }
 
 // refreshDisruptions reads the disruptions on which a decision depends, and reports whether to

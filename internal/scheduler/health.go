@@ -16,11 +16,11 @@ func (d *coordinator) pollHealthGate(ctx context.Context, reasons []BlockReason)
 	if since := d.Now().Sub(d.healthAt); since >= 0 && since < d.pollInterval() {
 		return false
 	}
-	hasAnswered, err := d.callSlowHook(ctx, "Health", reasons, d.rollout.Health)
+	hasResponded, err := d.callSlowHook(ctx, "Health", reasons, d.rollout.Health)
 	if d.state.Unhealthy == "" {
 		d.state.GateSince = d.Now()
 	}
-	if !hasAnswered {
+	if !hasResponded {
 		return true
 	}
 	said := ""
@@ -37,19 +37,19 @@ func (d *coordinator) pollHealthGate(ctx context.Context, reasons []BlockReason)
 // callSlowHook shows the reasons while a hook runs, and ends the call at a stop or a request.
 func (d *coordinator) callSlowHook(
 	ctx context.Context, name string, reasons []BlockReason, hook func(context.Context) error,
-) (hasAnswered bool, err error) {
+) (hasResponded bool, err error) {
 	var caller sync.WaitGroup
 	defer caller.Wait()
 	call, cancel := context.WithCancel(ctx)
 	defer cancel()
-	answer := make(chan error, 1)
-	caller.Go(func() { answer <- guard.Call(name, func() error { return hook(call) }) })
+	response := make(chan error, 1)
+	caller.Go(func() { response <- guard.Call(name, func() error { return hook(call) }) })
 
 	ticker := time.NewTicker(d.pollInterval())
 	defer ticker.Stop()
 	for seen := d.handledRequests; seen == d.handledRequests && d.stopCause == nil && d.windDownCause() == nil; {
 		select {
-		case err := <-answer:
+		case err := <-response:
 			return true, err
 		case <-ctx.Done():
 			d.stopRollout(errInterrupted(ctx))

@@ -32,7 +32,7 @@ func newRequestReader(d *coordinator) *requestReader {
 	return &requestReader{d: d, turn: make(chan struct{}, 1), held: map[string]error{}, skipped: map[string]error{}}
 }
 
-// read answers from a read of the journal that began after the call.
+// read responds from a read of the journal that began after the call.
 func (r *requestReader) read(ctx context.Context, host string) (engine.JobRequests, error) {
 	stale := r.reads.Load()
 	select {

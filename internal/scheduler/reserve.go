@@ -33,9 +33,9 @@ func (d *coordinator) reserveNextHost(ctx context.Context, next *Decision) (isCu
 	}
 	d.turn.host = next.Start[0]
 	began := time.Now()
-	blocker, hasAnswered := d.callReserve(ctx)
+	blocker, hasResponded := d.callReserve(ctx)
 	switch {
-	case !hasAnswered:
+	case !hasResponded:
 		return false
 	case !d.turn.isTaken:
 		next.Start = nil
@@ -56,14 +56,14 @@ func (d *coordinator) hasTurnMissedDisruption() bool {
 	return d.turn.isTaken && d.turn.refusal == nil && slices.ContainsFunc(d.state.listUnavailableHosts(), isNew)
 }
 
-func (d *coordinator) callReserve(ctx context.Context) (blocker string, hasAnswered bool) {
+func (d *coordinator) callReserve(ctx context.Context) (blocker string, hasResponded bool) {
 	input := d.describeTurn()
 	meanwhile := []BlockReason{{Rule: "reserved", Detail: input.Host + " asks for its turn"}}
-	hasAnswered, err := d.callSlowHook(ctx, "Reserve", meanwhile, func(ctx context.Context) (err error) {
+	hasResponded, err := d.callSlowHook(ctx, "Reserve", meanwhile, func(ctx context.Context) (err error) {
 		blocker, err = d.rollout.Reserve(ctx, input)
 		return err
 	})
-	if !hasAnswered || ctx.Err() != nil {
+	if !hasResponded || ctx.Err() != nil {
 		return "", false
 	}
 	d.turn.refusal = err

@@ -25,7 +25,7 @@ type reserver struct {
 	t       *testing.T
 	rollout *scheduler.Rollout
 	ask     scheduler.Control
-	answer  func(ctx context.Context, host string) (string, error)
+	respond func(ctx context.Context, host string) (string, error)
 
 	turnsMu sync.Mutex
 	turns   map[string]rollout.Turn
@@ -47,7 +47,7 @@ func (r *reserver) reserve(ctx context.Context, turn rollout.Turn) (string, erro
 	r.turnsMu.Lock()
 	r.turns[turn.Host] = turn
 	r.turnsMu.Unlock()
-	return r.answer(ctx, turn.Host)
+	return r.respond(ctx, turn.Host)
 }
 
 func (r *reserver) unreserve(_ context.Context, host string) {
@@ -61,7 +61,7 @@ func (r *reserver) unreserve(_ context.Context, host string) {
 
 func (r *reserver) block(blocked string, d time.Duration) {
 	until := time.Now().Add(d)
-	r.answer = func(_ context.Context, host string) (string, error) {
+	r.respond = func(_ context.Context, host string) (string, error) {
 		if host == blocked && time.Now().Before(until) {
 			return "another job", nil
 		}
@@ -113,7 +113,7 @@ func TestRequestGivesUpTheTurn(t *testing.T) {
 	for name, hangs := range map[string]bool{"Reserve blocks": false, "Reserve hangs": true} {
 		t.Run(name, func(t *testing.T) {
 			withReserver(t, func(t *testing.T, r *reserver) {
-				r.answer = func(ctx context.Context, _ string) (string, error) {
+				r.respond = func(ctx context.Context, _ string) (string, error) {
 					if hangs {
 						<-ctx.Done()
 						return "", nil
@@ -167,7 +167,7 @@ func TestClosedWindowGivesUpTheTurn(t *testing.T) {
 				began := time.Now()
 				r.block("w001", 2*time.Hour)
 				if isSlow {
-					r.answer = func(ctx context.Context, _ string) (string, error) {
+					r.respond = func(ctx context.Context, _ string) (string, error) {
 						return "", clock.Sleep(ctx, 61*time.Minute-time.Since(began))
 					}
 				}
@@ -184,7 +184,7 @@ func TestClosedWindowGivesUpTheTurn(t *testing.T) {
 func TestErrorOfReserveRefusesTheHost(t *testing.T) {
 	refuse := func(context.Context, string) (string, error) { return "", lifecycle.Precondition.Errorf("no room") }
 	withReserver(t, func(t *testing.T, r *reserver) {
-		r.answer = refuse
+		r.respond = refuse
 		require.ErrorContains(t, r.start()(), "no room")
 		require.Zero(t, r.countStartedHosts())
 	})
@@ -194,7 +194,7 @@ func TestErrorOfReserveRefusesTheHost(t *testing.T) {
 			r.fail["w001"] = lifecycle.Denied
 			require.Error(t, r.start()())
 			clear(r.fail)
-			r.answer = refuse
+			r.respond = refuse
 			old, err := scheduler.Load(t.Context(), r.ask.Journal, "r1")
 			require.NoError(t, err)
 			admit, in := func(scheduler.Status) error { return nil }, engine.WithJournal(r.ask.Journal)

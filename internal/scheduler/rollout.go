@@ -753,7 +753,7 @@ func (d *coordinator) handleHostResult(ctx context.Context, res hostResult) {
 func (d *coordinator) restartHost(ctx context.Context, i int) {
 	d.announceInterruption(i)
 	if d.stopCause == nil && !d.startHost(ctx, i) {
-		d.stopRollout(lifecycle.Unavailable.Errorf("the journal does not answer"))
+		d.stopRollout(lifecycle.Unavailable.Errorf("the journal is unreachable"))
 	}
 }
 

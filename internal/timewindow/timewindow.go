@@ -94,7 +94,7 @@ type Set []parsedWindow
 // change of the clocks skips it.
 const maxSearchDays = 22
 
-// IsOpenAt reports whether a window is open, and a time until which the answer is valid.
+// IsOpenAt reports whether a window is open, and a time until which the response is valid.
 func (ws Set) IsOpenAt(now time.Time) (open bool, until time.Time) {
 	if len(ws) == 0 {
 		return true, time.Time{}

@@ -41,7 +41,7 @@ func Read(ctx context.Context, api kube.API, node string, minReady time.Duration
 		b, err = readStableBaseline(ctx, api, node, &Stability{MinReady: minReady})
 		return err == nil, "", err
 	}
-	err = lifecycle.Wait(ctx, "the Kubernetes API to answer", 2*time.Second, time.Minute+2*minReady, read)
+	err = lifecycle.Wait(ctx, "the Kubernetes API to respond", 2*time.Second, time.Minute+2*minReady, read)
 	return b, lifecycle.Wrap(err, node)
 }
 

@@ -85,7 +85,7 @@ func TestEachExcuseForAMissingPodNeedsItsEvidence(t *testing.T) {
 		{"the owner is deleted", db, "", func(c *cluster) { c.ownerErr = lifecycle.NotFound }, ""},
 		{"the owner is being deleted", db, "", func(c *cluster) { c.owner[0].Deleting = time.Now() }, ""},
 		{"the owner is replaced", db, "", func(c *cluster) { c.owner[0].UID = "later" }, ""},
-		{"an empty answer is no deletion", db, "", func(c *cluster) { c.owner = nil }, lacks},
+		{"an empty response is no deletion", db, "", func(c *cluster) { c.owner = nil }, lacks},
 		{"an unreadable owner", db, "", says("?"), lifecycle.Internal},
 		{"a custom resource has shrunk", "Custom/x@a Custom/x@b", "Custom/x@b", nil, ""},
 

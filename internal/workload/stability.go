@@ -91,7 +91,7 @@ func (s *Stability) isStable(pod kube.Pod) bool {
 }
 
 // becameReadyRecently judges a pod that we do not observe. It has to compare our clock with that of
-// the pod's node, so skew can change the answer, but for no longer than twice MinReady.
+// the pod's node, so skew can change the response, but for no longer than twice MinReady.
 func (s *Stability) becameReadyRecently(pod kube.Pod) bool {
 	return time.Since(readySince(pod)).Abs() < s.MinReady
 }

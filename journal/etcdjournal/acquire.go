@@ -57,7 +57,7 @@ func (j *Journal) tryAcquire(ctx context.Context, c *clientv3.Client, l *heldLoc
 		return err
 	}
 	l.head = now.run.Head
-	if now.targetNonce == l.nonce { // the answer to an earlier attempt was lost
+	if now.targetNonce == l.nonce { // the response to an earlier attempt was lost
 		l.Epoch = now.last.Epoch
 		return nil
 	}
@@ -211,7 +211,7 @@ func (j *Journal) CheckLease(ctx context.Context, lease journal.Lease) error {
 				return err
 			case len(resp.Kvs) == 0 || string(resp.Kvs[0].Value) != l.nonce:
 				return contract.LeaseLostError(lease.Run, lease.Epoch)
-			case time.Since(asked) > j.cfg.Lease/2: // the process may have been paused with the answer in its buffer
+			case time.Since(asked) > j.cfg.Lease/2: // the process may have been paused with the response in its buffer
 				return context.DeadlineExceeded
 			}
 			return nil
@@ -237,8 +237,8 @@ func (j *Journal) Owner(ctx context.Context, run string) (owner string, err erro
 	return owner, lifecycle.Wrap(err, "")
 }
 
-// Release unlocks the target, even if ctx is canceled. If etcd does not answer, Release returns
-// nil, and the journal unlocks the target as soon as etcd answers again.
+// Release unlocks the target, even if ctx is canceled. If etcd is unreachable, Release returns
+// nil, and the journal unlocks the target as soon as etcd responds again.
 func (j *Journal) Release(ctx context.Context, lease journal.Lease) error {
 	j.mu.Lock()
 	l := j.held[lease]

@@ -28,7 +28,7 @@
 //
 // Each Append is one transaction, which requires that live/target/<target> still has the nonce of
 // the owner. So a controller that was paused or cut off, and has lost its etcd lease, writes
-// nothing. Writes can be repeated: the journal recognizes its own write after a lost answer.
+// nothing. Writes can be repeated: the journal recognizes its own write after a lost response.
 //
 // # Errors
 //

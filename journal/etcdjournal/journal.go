@@ -107,7 +107,7 @@ func New(cfg Config) *Journal {
 	return j
 }
 
-// Close releases all targets, and closes the connections. If etcd does not answer within a second,
+// Close releases all targets, and closes the connections. If etcd does not respond within a second,
 // the targets are free when the lease expires. Later calls are [lifecycle.Invalid].
 func (j *Journal) Close() error {
 	j.mu.Lock()
@@ -211,7 +211,7 @@ func (j *Journal) withRetry(ctx context.Context, attempt func(context.Context, *
 		case j.base.Err() != nil:
 			return lifecycle.Invalid.Errorf("the journal is closed")
 		case errors.Is(err, context.DeadlineExceeded) || etcdconn.GRPCCode(err) == codes.DeadlineExceeded:
-			limit, err = 2*limit, errors.New("no member answered in time")
+			limit, err = 2*limit, errors.New("no member responded in time")
 		case !j.isRetryableError(err):
 			return j.classifyError(err)
 		}
@@ -260,7 +260,7 @@ func (j *Journal) getWithRetry(
 }
 
 // commitTxn retries a transaction that may be applied twice. isUncertain reports that an attempt
-// may have been applied without an answer, or may still be.
+// may have been applied without a response, or may still be.
 func (j *Journal) commitTxn(
 	ctx context.Context, txn clientv3.Op,
 ) (resp *clientv3.TxnResponse, isUncertain bool, err error) {

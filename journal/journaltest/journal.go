@@ -359,7 +359,7 @@ func (s *journalSuite) testRefusedAcquireLocksNothing() {
 	}
 	for range 100 {
 		lease, err := j.Acquire(s.ctx, target, "r1", alice)
-		if lifecycle.KindOf(err) == lifecycle.Unavailable { // no answer in time, on a slow machine
+		if lifecycle.KindOf(err) == lifecycle.Unavailable { // no response in time, on a slow machine
 			continue
 		}
 		if err != nil {
@@ -491,7 +491,7 @@ func (s *journalSuite) testConcurrentAcquires() {
 		j, run := s.store.Open(), fmt.Sprintf("r%d", i)
 		wg.Go(func() {
 			_, err := j.Acquire(s.ctx, target, run, alice)
-			for lifecycle.KindOf(err) == lifecycle.Unavailable && s.ctx.Err() == nil { // no answer in time
+			for lifecycle.KindOf(err) == lifecycle.Unavailable && s.ctx.Err() == nil { // no response in time
 				_, err = j.Acquire(s.ctx, target, run, alice)
 			}
 			if err != nil {
@@ -519,7 +519,7 @@ func (s *journalSuite) testEpochsAreUnique() {
 		wg.Go(func() {
 			for range tries {
 				lease, err := j.Acquire(s.ctx, target, "r1", alice)
-				if lifecycle.KindOf(err) == lifecycle.Unavailable { // no answer in time
+				if lifecycle.KindOf(err) == lifecycle.Unavailable { // no response in time
 					continue
 				}
 				if err != nil {

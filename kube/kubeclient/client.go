@@ -29,7 +29,7 @@ import (
 //
 // # Unresponsive servers
 //
-// Every call, and the first answer to a watch, has the deadline [Config].Timeout. A watch that
+// Every call, and the first response to a watch, has the deadline [Config].Timeout. A watch that
 // receives nothing for [Config].WatchIdleTimeout, not even a bookmark, ends as if the server had
 // ended it. The caller then lists again, and notices if the server is dead. Over HTTP/2, client-go
 // also pings connections that were silent for 30 s.
@@ -44,7 +44,7 @@ type Config struct {
 	Context    string       // context in the kubeconfig; default: its current context
 	InCluster  bool         // use the service account of the pod in which this program runs
 
-	Timeout time.Duration // for one call with its retries, and for the first answer to a watch; default: 30 s
+	Timeout time.Duration // for one call with its retries, and for the first response to a watch; default: 30 s
 	// a watch that receives nothing for this time ends; default: 2 minutes, twice the interval of
 	// bookmarks
 	WatchIdleTimeout time.Duration
@@ -94,10 +94,11 @@ func New[Core interface{ RESTClient() rest.Interface }](clientset interface{ Cor
 //
 // Errors have these kinds: Unauthenticated for 401; Denied for 403; NotFound for 404; Conflict for
 // 409, and for 410 with a [kube.GoneError]; Invalid for other 4xx, for an invalid Config, and for
-// an answer that is not from an API server; Precondition with a [kube.BlockedError] for an eviction
-// that disruption budgets refuse; Unavailable for other 429, for 5xx in answer to a read, and when
-// there is no answer; Unknown for a write that was answered by 5xx, or whose answer was lost. The
-// end of ctx is Canceled or Timeout, or Unknown when a write had been sent by then.
+// a response that is not from an API server; Precondition with a [kube.BlockedError] for an
+// eviction that disruption budgets refuse; Unavailable for other 429, for 5xx in response to a
+// read, and when there is no response; Unknown for a write that was handled by 5xx, or whose
+// response was lost. The end of ctx is Canceled or Timeout, or Unknown when a write had been sent
+// by then.
 //
 // Reads are retried a few times if the server sends Retry-After; writes never. After 401 or 403, a
 // call is retried for 5 s, because an API server that has just started does not know roles and
@@ -146,7 +147,7 @@ func (c *client) restClient() (rest.Interface, error) {
 }
 
 // newRESTClient returns a client whose scheme has only Status, for errors. This package decodes all
-// other answers itself.
+// other responds itself.
 func (cfg Config) newRESTClient() (rest.Interface, error) {
 	if cfg.core != nil {
 		return cfg.core(), nil

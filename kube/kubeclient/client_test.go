@@ -24,7 +24,7 @@ import (
 // recordedRequest is a request as it arrived.
 type recordedRequest struct{ Line, Type, Body string }
 
-// requestRecorder answers every request with a matching object, and records the requests.
+// requestRecorder responds to every request with a matching object, and records the requests.
 type requestRecorder struct {
 	mu   sync.Mutex
 	seen []recordedRequest

@@ -46,8 +46,8 @@ func (r request) classifyError(ctx, limited context.Context, t *requestTrace, er
 	}
 	switch ended := ctx.Err(); {
 	case ended != nil:
-		return r.errorf(lifecycle.KindOf(ended), "stopped before the API server answered: %w", ended)
-	case errors.Is(context.Cause(limited), errNoAnswer):
+		return r.errorf(lifecycle.KindOf(ended), "stopped before the API server responded: %w", ended)
+	case errors.Is(context.Cause(limited), errNoResponse):
 		return r.errorf(lifecycle.Unavailable, "%w", context.Cause(limited))
 	case errors.Is(err, errNotAPIServer):
 		return r.errorf(lifecycle.Invalid, "%w", err)
@@ -72,7 +72,7 @@ func (r request) statusError(s metav1.Status) error {
 	case r.isDryRun && webhookLacksDryRun.MatchString(s.Message):
 		return r.errorf(lifecycle.Invalid, "%w: %w", errors.ErrUnsupported, err)
 	case code == http.StatusInternalServerError && webhookFailed.MatchString(s.Message):
-		return r.errorf(lifecycle.Unavailable, "a webhook does not answer, and nothing was changed: %w", err)
+		return r.errorf(lifecycle.Unavailable, "a webhook is unreachable, and nothing was changed: %w", err)
 	case code == http.StatusUnauthorized:
 		return r.errorf(lifecycle.Unauthenticated, "the API server does not accept the credentials; renew them: %w",
 			err)

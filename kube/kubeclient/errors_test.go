@@ -20,7 +20,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 )
 
-// statusHandler answers with a Status, as the API server does.
+// statusHandler responds with a Status, as the API server does.
 func statusHandler(
 	code int, reason metav1.StatusReason, message string, details *metav1.StatusDetails,
 ) http.HandlerFunc {
@@ -46,7 +46,7 @@ func statusDetails(cause metav1.CauseType, retryAfter int32) *metav1.StatusDetai
 	return &metav1.StatusDetails{RetryAfterSeconds: retryAfter, Causes: []metav1.StatusCause{{Type: cause}}}
 }
 
-// truncatingHandler answers with n bytes of an object, and closes the connection.
+// truncatingHandler responds with n bytes of an object, and closes the connection.
 func truncatingHandler(n int) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
@@ -88,7 +88,7 @@ var (
 	}
 )
 
-// Each answer of the server has the right error kind.
+// Each response of the server has the right error kind.
 func TestErrorKinds(t *testing.T) {
 	type uses map[string]clientCall
 	reads, writes := uses{"read": read, "list": listAllPages, "object": convertObject, "watch": watch}, uses{
@@ -99,11 +99,11 @@ func TestErrorKinds(t *testing.T) {
 		"end": end, "evict": evict,
 	}
 	for _, tt := range []struct {
-		name   string
-		answer http.HandlerFunc
-		uses   uses
-		want   lifecycle.Kind
-		say    string
+		name     string
+		response http.HandlerFunc
+		uses     uses
+		want     lifecycle.Kind
+		say      string
 	}{
 		{
 			"401", statusHandler(401, metav1.StatusReasonUnauthorized, "Unauthorized", nil), all,
@@ -195,23 +195,23 @@ func TestErrorKinds(t *testing.T) {
 		},
 			lifecycle.Invalid, "not from an API server"},
 		{
-			"half an answer to a read", truncatingHandler(20), uses{"read": read, "list": listAllPages,
+			"half a response to a read", truncatingHandler(20), uses{"read": read, "list": listAllPages,
 				"object": convertObject}, lifecycle.Unavailable, "unexpected EOF",
 		},
-		{"half an answer to a write", truncatingHandler(20), writes, lifecycle.Unknown, "unexpected EOF"},
+		{"half a response to a write", truncatingHandler(20), writes, lifecycle.Unknown, "unexpected EOF"},
 		{"half an event", truncatingHandler(20), uses{"watch": watch}, lifecycle.Unavailable, "unexpected EOF"},
 		{
-			"no answer to a read", truncatingHandler(0),
+			"no response to a read", truncatingHandler(0),
 			uses{"read": read, "list": listAllPages, "object": convertObject}, lifecycle.Unavailable, "",
 		},
 		{
-			"no answer to a write", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, writes,
+			"no response to a write", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, writes,
 			lifecycle.Unknown, "EOF",
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			for name, do := range tt.uses {
-				_, cfg := startTestServer(t, tt.answer)
+				_, cfg := startTestServer(t, tt.response)
 				err := do(t.Context(), kubeclient.NewFromConfig(cfg))
 				require.Error(t, err, name)
 				require.Equal(t, tt.want, lifecycle.KindOf(err), "%s: %v", name, err)
@@ -263,8 +263,8 @@ func TestConnectionRefused(t *testing.T) {
 	require.ErrorIs(t, err, context.Canceled)
 }
 
-// A call without an answer ends at its first limit. A write that was sent is Unknown.
-func TestNoAnswer(t *testing.T) {
+// A call without a response ends at its first limit. A write that was sent is Unknown.
+func TestNoResponse(t *testing.T) {
 	const first, later = time.Second, time.Hour
 	silent := func(_ http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
@@ -320,11 +320,11 @@ func TestErrorsHaveNoCredentials(t *testing.T) {
 			statusDetails(policyv1.DisruptionBudgetCause, 0))(w, r)
 	}
 	const token, password = "tok-3f9a1c77", "pw-55aa77ee"
-	for name, answer := range map[string]http.HandlerFunc{
+	for name, response := range map[string]http.HandlerFunc{
 		"401": echo(401), "403": echo(403), "404": echo(404), "500": echo(500), "200": echo(200), "budget": structured,
 	} {
 		for _, do := range []clientCall{read, evict, watch, convertObject} {
-			srv, cfg := startTestServer(t, answer)
+			srv, cfg := startTestServer(t, response)
 			for _, rc := range []*rest.Config{
 				{Host: srv.URL, BearerToken: token, Transport: cfg.REST.Transport},
 				{Host: srv.URL, Username: "admin", Password: password, Transport: cfg.REST.Transport},
@@ -369,7 +369,7 @@ func TestServerThatHasJustStarted(t *testing.T) {
 				textHandler(200, `{"kind":"Something"}`)(w, r)
 			})
 			err := use(t.Context(), kubeclient.NewFromConfig(cfg))
-			if name == "watch" { // what is answered is no event
+			if name == "watch" { // what is handled is no event
 				require.NotContains(t, []lifecycle.Kind{lifecycle.Denied, lifecycle.Unauthenticated},
 					lifecycle.KindOf(err))
 				continue
@@ -408,7 +408,7 @@ func TestRetryAfter(t *testing.T) {
 		cfg.Timeout = 50 * time.Second
 		began = time.Now()
 		require.ErrorContains(t, read(t.Context(), kubeclient.NewFromConfig(cfg)), "too busy",
-			"the answer is told when there is no time to wait")
+			"the response is told when there is no time to wait")
 		require.Zero(t, time.Since(began))
 	})
 }

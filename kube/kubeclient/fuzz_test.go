@@ -33,16 +33,16 @@ func FuzzPodChange(f *testing.F) {
 	})
 }
 
-// An answer without a kind is refused.
+// A response without a kind is refused.
 func FuzzDecode(f *testing.F) {
 	f.Add(`{"kind":"Node","metadata":{"name":"a"}}`)
 	f.Add(`{"kind":"Node","metadata":[]}`)
 	f.Add(`<html>`)
 	f.Add(`{"kind":""}`)
-	f.Fuzz(func(t *testing.T, answer string) {
+	f.Fuzz(func(t *testing.T, response string) {
 		var n corev1.Node
-		if err := kubeclient.Decode([]byte(answer), &n); err == nil && n.Kind == "" {
-			t.Fatal("an answer without a kind was taken")
+		if err := kubeclient.Decode([]byte(response), &n); err == nil && n.Kind == "" {
+			t.Fatal("a response without a kind was taken")
 		}
 	})
 }

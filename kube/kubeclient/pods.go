@@ -15,7 +15,7 @@ import (
 
 // Pods returns the current pods that match the query, and the version of the list.
 //
-// Pods of one node are read in one answer, all others in pages of 500.
+// Pods of one node are read in one response, all others in pages of 500.
 func (c *client) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
 	r, err := newPodListRequest("list pods", q)
 	if err != nil {

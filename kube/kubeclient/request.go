@@ -42,7 +42,7 @@ func (r request) isWrite() bool { return r.method != http.MethodGet }
 const readRetries = 3
 
 var (
-	errNoAnswer     = errors.New("the API server did not answer in time")
+	errNoResponse   = errors.New("the API server did not respond in time")
 	errNotAPIServer = errors.New("the response is not from an API server: check the address and any proxies")
 )
 
@@ -54,7 +54,7 @@ func (c *client) doRequest(ctx context.Context, r request, into any) error {
 		return invalidError(r.host, "%w", err)
 	}
 	r.isDryRun = c.isDryRun
-	limited, cancel := context.WithTimeoutCause(ctx, c.cfg.Timeout, fmt.Errorf("%w (%s)", errNoAnswer, c.cfg.Timeout))
+	limited, cancel := context.WithTimeoutCause(ctx, c.cfg.Timeout, fmt.Errorf("%w (%s)", errNoResponse, c.cfg.Timeout))
 	defer cancel()
 	t := newRequestTrace()
 	for attempt := 0; ; attempt++ {
@@ -140,7 +140,7 @@ func (r request) sendOnce(ctx context.Context, core rest.Interface) (io.ReadClos
 	return req.Stream(ctx)
 }
 
-// decodeResponse refuses an answer without a kind, such as the login page of a proxy.
+// decodeResponse refuses a response without a kind, such as the login page of a proxy.
 func decodeResponse(raw []byte, into any) error {
 	var head metav1.TypeMeta
 	if err := json.Unmarshal(raw, &head); err != nil || head.Kind == "" {
@@ -183,7 +183,7 @@ func (t resourceRef) urlPath() (string, error) {
 	return path.Join(p, t.resource, t.name, t.sub), nil
 }
 
-// pageSize limits the number of objects in one answer to a list across the cluster, and so the
+// pageSize limits the number of objects in one response to a list across the cluster, and so the
 // memory on both sides.
 const pageSize = "500"
 

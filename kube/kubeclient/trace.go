@@ -76,7 +76,7 @@ func (t *requestTrace) redactCredentials(text string) string {
 	return text
 }
 
-// redactStatus returns a copy of a server's answer without the credentials.
+// redactStatus returns a copy of a server's response without the credentials.
 func (t *requestTrace) redactStatus(s metav1.Status) metav1.Status {
 	s.Message = t.redactCredentials(s.Message)
 	if s.Details != nil {

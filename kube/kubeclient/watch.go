@@ -45,7 +45,7 @@ func (c *client) WatchPods(ctx context.Context, q kube.PodQuery, version string,
 
 	bounded, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	timer := time.AfterFunc(c.cfg.Timeout, func() { cancel(fmt.Errorf("%w (%s)", errNoAnswer, c.cfg.Timeout)) })
+	timer := time.AfterFunc(c.cfg.Timeout, func() { cancel(fmt.Errorf("%w (%s)", errNoResponse, c.cfg.Timeout)) })
 	defer timer.Stop()
 	t := newRequestTrace()
 	body, err := r.sendWithAuthRetry(t.attachToContext(bounded), core)

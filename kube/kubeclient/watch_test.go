@@ -220,7 +220,7 @@ func TestWatchNoticesSilence(t *testing.T) {
 	}
 }
 
-// scriptedWatchTransport answers a watch without a network. It pauses before each event, and is
+// scriptedWatchTransport responds to a watch without a network. It pauses before each event, and is
 // silent after the last.
 type scriptedWatchTransport struct {
 	pause  time.Duration

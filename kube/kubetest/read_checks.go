@@ -46,7 +46,7 @@ func testMissingObjectIsNotFound(s *suite) {
 	})
 	s.assertErrorKind("Objects", err, lifecycle.NotFound)
 	_, err = s.API.Objects(ctx, kube.ObjectQuery{Group: "absent.example.com", Version: "v1", Resource: "things"})
-	if lifecycle.KindOf(err) != lifecycle.Denied { // the answer to a client that may not read everything
+	if lifecycle.KindOf(err) != lifecycle.Denied { // the response to a client that may not read everything
 		s.assertErrorKind("Objects of an unknown resource", err, lifecycle.NotFound)
 	}
 	if list := s.listPods(kube.PodQuery{Namespace: "absent"}); len(list.Pods) != 0 || list.Version == "" {
@@ -170,7 +170,7 @@ func testPatchNode(s *suite) {
 			s.Fatalf("PatchNode, step %d: %v", i+1, err)
 		}
 		if !step.want(n) || !step.want(s.getNode()) {
-			s.Errorf("PatchNode, step %d: answered %+v", i+1, n)
+			s.Errorf("PatchNode, step %d: responded %+v", i+1, n)
 		}
 	}
 	if after := s.getNode(); after.UID != before.UID || len(after.Labels) != len(before.Labels) ||

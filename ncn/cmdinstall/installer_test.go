@@ -161,8 +161,8 @@ func TestDocumentedStatusCommandsReadTheirPrograms(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, flag == c.yes, got.Next.Armed)
 		}
-		answer := "echo '" + strings.Replace(c.format, "FLAG", c.no, 1) + "'"
-		for _, failing := range []string{"false", answer + "; false"} {
+		response := "echo '" + strings.Replace(c.format, "FLAG", c.no, 1) + "'"
+		for _, failing := range []string{"false", response + "; false"} {
 			_, err := status(failing)
 			require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), failing)
 		}
@@ -174,7 +174,7 @@ func TestDocumentedStatusCommandsReadTheirPrograms(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, ncn.InstallFailed, failed.Stage)
 		for body, want := range map[string]lifecycle.Kind{
-			answer: "", "false": lifecycle.Unavailable, "true": lifecycle.Precondition,
+			response: "", "false": lifecycle.Unavailable, "true": lifecycle.Precondition,
 			`echo '{"Managed": false}'`: lifecycle.Precondition,
 		} {
 			own := newConfig("disarmed")

@@ -38,7 +38,7 @@ func runOnWorkers(t *testing.T, name string, workers int, test func(*testing.T, 
 			site := w.Site()
 			test(t, &workerFixture{Cluster: w, t: t, site: site, task: ncn.Task{
 				Op: ncn.OpRebuild, Node: node, Host: site.Host(worker),
-				Outline: ncn.Outline{Answers: true, Serves: true, Erases: true, Boots: true},
+				Outline: ncn.Outline{Reachable: true, Serves: true, Erases: true, Boots: true},
 			}})
 		})
 	})
@@ -136,7 +136,7 @@ func TestWaitForCFSEndsWithTheSession(t *testing.T) {
 	}
 }
 
-// cannedCPS has fixed projectors, and answers the requests for a new one with errs, in turn.
+// cannedCPS has fixed projectors, and responds to the requests for a new one with errs, in turn.
 type cannedCPS struct {
 	list     []csm.Projector
 	readErr  error
@@ -201,13 +201,13 @@ func TestOnlyAWorkerThatHadAProjectorGetsOne(t *testing.T) {
 			}
 		})
 	}
-	runOnWorkers(t, "no answer", 1, func(t *testing.T, f *workerFixture) {
+	runOnWorkers(t, "no response", 1, func(t *testing.T, f *workerFixture) {
 		f.useCPS(&cannedCPS{readErr: lifecycle.Denied})
 		require.ErrorIs(t, f.takeNote(), lifecycle.Denied)
 	})
 }
 
-// A request whose answer was lost is not sent again. One that did not arrive is (I9).
+// A request whose response was lost is not sent again. One that did not arrive is (I9).
 func TestProjectorIsRequestedOnce(t *testing.T) {
 	lost, down := []error{lifecycle.Unknown}, []error{lifecycle.Unavailable, lifecycle.Unavailable}
 	for name, c := range map[string]struct {
@@ -215,15 +215,15 @@ func TestProjectorIsRequestedOnce(t *testing.T) {
 		requests int
 		want     lifecycle.Kind
 	}{
-		"running":      {cannedCPS{list: projector(worker, "p", "Running")}, 0, ""},
-		"pending":      {cannedCPS{list: projector(worker, "p", "pending")}, 0, lifecycle.Timeout},
-		"elsewhere":    {cannedCPS{list: projector("ncn-w002", "p", "running")}, 1, ""},
-		"NA":           {cannedCPS{list: projector(worker, "NA", "running")}, 1, ""},
-		"unknown node": {cannedCPS{readErr: lifecycle.NotFound}, 0, lifecycle.Timeout},
-		"answer lost":  {cannedCPS{errs: lost, arrives: true}, 1, ""},
-		"request lost": {cannedCPS{errs: lost}, 1, lifecycle.Timeout},
-		"down":         {cannedCPS{errs: down}, 3, ""},
-		"refused":      {cannedCPS{errs: []error{lifecycle.Denied}}, 1, lifecycle.Denied},
+		"running":       {cannedCPS{list: projector(worker, "p", "Running")}, 0, ""},
+		"pending":       {cannedCPS{list: projector(worker, "p", "pending")}, 0, lifecycle.Timeout},
+		"elsewhere":     {cannedCPS{list: projector("ncn-w002", "p", "running")}, 1, ""},
+		"NA":            {cannedCPS{list: projector(worker, "NA", "running")}, 1, ""},
+		"unknown node":  {cannedCPS{readErr: lifecycle.NotFound}, 0, lifecycle.Timeout},
+		"response lost": {cannedCPS{errs: lost, arrives: true}, 1, ""},
+		"request lost":  {cannedCPS{errs: lost}, 1, lifecycle.Timeout},
+		"down":          {cannedCPS{errs: down}, 3, ""},
+		"refused":       {cannedCPS{errs: []error{lifecycle.Denied}}, 1, lifecycle.Denied},
 	} {
 		runOnWorkers(t, name, 1, func(t *testing.T, f *workerFixture) {
 			require.NoError(t, f.takeNote())

@@ -34,8 +34,8 @@ func newBMCCredential(service, xname, user, password string) (lifecycle.Credenti
 	return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}, nil
 }
 
-// redactResponseDetail returns err without the text of the service's answer. The answer may contain
-// a secret that this program does not know, and so cannot redact.
+// redactResponseDetail returns err without the text of the service's response. The response may
+// contain a secret that this program does not know, and so cannot redact.
 func redactResponseDetail(err error, service string) error {
 	var status *httpx.StatusError
 	if !errors.As(err, &status) || status.Detail == "" {

@@ -20,7 +20,7 @@ const defaultCacheTTL = time.Minute
 // By default, credentials are cached for a minute. Errors are not cached. When a secret is refused,
 // call [Cache.Invalidate], as the source of [NewTokens], ncn/sshrun and the packages under power
 // do; otherwise, the cache returns the old secret until it expires. A Cache is safe for concurrent
-// use; a call during a request for the same name waits for its answer.
+// use; a call during a request for the same name waits for its response.
 type Cache struct {
 	source lifecycle.Credentials
 	ttl    time.Duration
@@ -85,7 +85,7 @@ func (c *Cache) getOrCreateEntry(name string) *cache.Value[lifecycle.Credential]
 	return k
 }
 
-// Invalidate removes a refused credential from the cache, and does not cache the answer to a
+// Invalidate removes a refused credential from the cache, and does not cache the response to a
 // request in progress. The next call asks the source again. If the source is a
 // [lifecycle.Invalidator], its copy is invalidated first.
 func (c *Cache) Invalidate(name string) {

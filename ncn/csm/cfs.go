@@ -16,11 +16,11 @@ import (
 // {gateway}/apis/cfs/v3/components/{xname}, or v2, which has the same fields in camelCase.
 //
 // Config.CFSVersion selects the version. By default, the client tries v3 and then v2, and remembers
-// the version that answered. The client is safe for concurrent use.
+// the version that responded. The client is safe for concurrent use.
 type cfsClient struct {
 	http            *httpx.Client
 	version         int
-	detectedVersion atomic.Int32 // the version that answered; 0 until then
+	detectedVersion atomic.Int32 // the version that responded; 0 until then
 }
 
 var _ Configuration = (*cfsClient)(nil)
@@ -37,7 +37,7 @@ func newCFSClient(cfg Config) *cfsClient {
 //
 //   - NotFound: CFS itself does not know the component.
 //   - Invalid: xname is not a node's xname, or the gateway has no CFS.
-//   - Internal: the answer violates the CFS API, for example with an unknown status. A guess could
+//   - Internal: the response violates the CFS API, for example with an unknown status. A guess could
 //     mistake an unconfigured node for a configured one.
 //   - Unauthenticated, Denied, Unavailable, Canceled, Timeout.
 func (c *cfsClient) Component(ctx context.Context, xname string) (Component, error) {
@@ -70,7 +70,7 @@ func (c *cfsClient) getComponent(ctx context.Context, xname string) (Component, 
 		}
 		return comp, err
 	}
-	return Component{}, lifecycle.Invalid.Errorf("no CFS API answers at the gateway (tried version %s): "+
+	return Component{}, lifecycle.Invalid.Errorf("no CFS API responds at the gateway (tried version %s): "+
 		"check that CFS is installed, the gateway's URL, and CFSVersion", formatCFSVersions(versions))
 }
 
@@ -85,14 +85,14 @@ func formatCFSVersions(versions []int) string {
 var errNoRoute = errors.New("CFS has no such version of its API")
 
 func (c *cfsClient) getComponentViaAPIVersion(ctx context.Context, version int, xname string) (Component, error) {
-	var answer componentV3
+	var response componentV3
 	var err error
 	if version == 2 {
 		var v2 componentV2
 		_, err = c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: "/v2/components/" + xname}, &v2)
-		answer = componentV3(v2)
+		response = componentV3(v2)
 	} else {
-		_, err = c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: "/v3/components/" + xname}, &answer)
+		_, err = c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: "/v3/components/" + xname}, &response)
 	}
 	switch {
 	case lifecycle.KindOf(err) == lifecycle.NotFound && !isComponentNotFound(err, xname):
@@ -100,7 +100,7 @@ func (c *cfsClient) getComponentViaAPIVersion(ctx context.Context, version int, 
 	case err != nil:
 		return Component{}, err
 	}
-	return answer.toComponent(xname)
+	return response.toComponent(xname)
 }
 
 // isComponentNotFound reports whether a 404 is about the component: CFS names it then ("Component
@@ -129,10 +129,10 @@ type componentV2 struct {
 	Errors  *int    `json:"errorCount"`
 }
 
-// toComponent validates an answer and converts it.
+// toComponent validates a response and converts it.
 func (a componentV3) toComponent(xname string) (Component, error) {
 	fail := func(format string, args ...any) (Component, error) {
-		return Component{}, lifecycle.Internal.Errorf("CFS answered for %s "+format,
+		return Component{}, lifecycle.Internal.Errorf("CFS responded for %s "+format,
 			append([]any{xname}, args...)...)
 	}
 	switch {

@@ -136,7 +136,7 @@ func TestComponentVersions(t *testing.T) {
 	}
 }
 
-// Answers that violate the API are refused.
+// Responds that violate the API are refused.
 func TestComponentAnswers(t *testing.T) {
 	for _, tt := range []struct {
 		name, v2, v3 string // the latter is made of the former when it is empty
@@ -321,7 +321,7 @@ func TestServiceFailures(t *testing.T) {
 	}
 }
 
-// Calls end when an answer never comes, and when the service is unreachable.
+// Calls end when a response never comes, and when the service is unreachable.
 func TestServiceTimeouts(t *testing.T) {
 	for verb, v := range verbs {
 		t.Run(verb, func(t *testing.T) {
@@ -366,7 +366,7 @@ type roundTripFunc func(*http.Request) (*http.Response, error)
 
 func (f roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// FuzzComponent checks that any answer gives an error or a valid component.
+// FuzzComponent checks that any response gives an error or a valid component.
 func FuzzComponent(f *testing.F) {
 	for _, body := range []string{v2Body, v3Body, unknownNode, "null", "[]",
 		`{"id":"x3000c0s7b0n0","configuration_status":"configured","enabled":true}`,

@@ -9,7 +9,7 @@ import (
 )
 
 // Chain is a [lifecycle.Credentials] that tries several sources in order, and returns the first
-// answer:
+// response:
 //
 //	creds := csm.Chain{csm.NewCredentialsFile(path), csm.NewVault(…), csm.NewSCSD(cfg)}
 //

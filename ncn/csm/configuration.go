@@ -197,7 +197,7 @@ func (p *plugin) disableCFS(t ncn.Task) []lifecycle.Step {
 type earlyCFSDisabling struct{ *plugin }
 
 func (e earlyCFSDisabling) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
-	mayMissOff := t.Outline.Erases && t.Outline.Answers || t.Outline.Boots && !t.Outline.TurnsOff
+	mayMissOff := t.Outline.Erases && t.Outline.Reachable || t.Outline.Boots && !t.Outline.TurnsOff
 	if !mayMissOff || isWaived(t, waiveConfigured) {
 		return nil, ncn.NotNeeded
 	}
@@ -229,7 +229,7 @@ func (e earlyCFSDisabling) Steps(t ncn.Task, _ json.RawMessage) (steps, final []
 			if silent != nil {
 				lifecycle.SetStepMessage(
 					ctx,
-					"the node does not answer, and stays disabled until its next boot, or: "+enable,
+					"the node is unreachable, and stays disabled until its next boot, or: "+enable,
 				)
 			}
 			if !isUnchanged {

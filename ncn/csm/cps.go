@@ -14,7 +14,7 @@ import (
 // cpsClient is the [Projection] of the Content Projection Service, version 2 of its API:
 // /apis/v2/cps/deployment. The client is safe for concurrent use.
 //
-// A site without CPS answers 404. CSM 1.7 and later have no CPS; before, CPS came with COS.
+// A site without CPS returns 404. CSM 1.7 and later have no CPS; before, CPS came with COS.
 type cpsClient struct{ http *httpx.Client }
 
 var _ Projection = (*cpsClient)(nil)
@@ -43,11 +43,11 @@ func (c *cpsClient) Projectors(ctx context.Context, nodes ...string) ([]Projecto
 	if len(nodes) > 0 {
 		r.Query = url.Values{"nodes": {strings.Join(nodes, ",")}} // the form that the cray command sends
 	}
-	var answer []cpsWorkerEntry
-	if _, err := c.http.Do(ctx, r, &answer); err != nil {
+	var response []cpsWorkerEntry
+	if _, err := c.http.Do(ctx, r, &response); err != nil {
 		return nil, lifecycle.Wrap(err, host)
 	}
-	list, err := filterProjectors(answer, nodes)
+	list, err := filterProjectors(response, nodes)
 	return list, lifecycle.Wrap(err, host)
 }
 
@@ -61,9 +61,9 @@ type cpsWorkerEntry struct {
 }
 
 // filterProjectors leaves out workers without a pod, and nodes that were not requested.
-func filterProjectors(answer []cpsWorkerEntry, nodes []string) ([]Projector, error) {
+func filterProjectors(response []cpsWorkerEntry, nodes []string) ([]Projector, error) {
 	var list []Projector
-	for _, w := range answer {
+	for _, w := range response {
 		if w.Pod == "" || w.Pod == "NA" || len(nodes) > 0 && !slices.Contains(nodes, w.Node) {
 			continue
 		}
@@ -95,7 +95,7 @@ func (w cpsWorkerEntry) podState() string {
 // has such a pod. The pod starts later: check with Projectors.
 //
 // Errors: NotFound if the service is not installed or does not know the node; Unknown if the
-// request was sent and its answer lost; Invalid, Unauthenticated, Denied, Unavailable, Canceled,
+// request was sent and its response lost; Invalid, Unauthenticated, Denied, Unavailable, Canceled,
 // Timeout.
 func (c *cpsClient) Project(ctx context.Context, node string) error {
 	if err := lifecycle.CheckName(node); err != nil {

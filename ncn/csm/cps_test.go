@@ -104,7 +104,7 @@ func TestProjectionRequests(t *testing.T) {
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err))
 }
 
-// FuzzProjectors checks that any answer gives an error or only pods on the requested nodes.
+// FuzzProjectors checks that any response gives an error or only pods on the requested nodes.
 func FuzzProjectors(f *testing.F) {
 	for _, body := range []string{
 		deployment, "[]", "null", "{}", `[{"node":"ncn-w001","podname":"a","cpspods":null}]`, `[null]`, htmlPage,

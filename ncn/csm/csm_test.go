@@ -333,7 +333,7 @@ func TestTokensFailures(t *testing.T) {
 			lifecycle.Denied,
 		},
 		{
-			"odd answer", &fakeKeycloak{secret: "canary", expiry: `"soon"`}, &stubCredentials{cred: good},
+			"odd response", &fakeKeycloak{secret: "canary", expiry: `"soon"`}, &stubCredentials{cred: good},
 			lifecycle.Invalid,
 		},
 	} {

@@ -25,5 +25,5 @@
 //
 // Constructors do no I/O: the first use reports a bad configuration as Invalid. All clients are
 // safe for concurrent use. A failed request is Unauthenticated, Denied, Unavailable, Canceled or
-// Timeout, and a write whose answer was lost is Unknown.
+// Timeout, and a write whose response was lost is Unknown.
 package csm

@@ -184,12 +184,12 @@ type rpmInstaller struct {
 }
 
 func (i rpmInstaller) isInstalled(ctx context.Context) (bool, error) {
-	answer, err := i.ask(ctx, scripts.Command("csm.docs-status", i.rpm.Name, i.rpm.NEVRA))
-	return answer == "installed", err
+	response, err := i.ask(ctx, scripts.Command("csm.docs-status", i.rpm.Name, i.rpm.NEVRA))
+	return response == "installed", err
 }
 
 // installWithRetry retries after every failure of rpm, because a held lock has no exit status of
-// its own. After a lost answer, install first checks whether the package is installed.
+// its own. After a lost response, install first checks whether the package is installed.
 func (i rpmInstaller) installWithRetry(ctx context.Context) error {
 	node := i.Name
 	for try := 1; ; try++ {
@@ -235,7 +235,7 @@ func (i rpmInstaller) tryInstall(ctx context.Context) (why string, err error) {
 	case err != nil:
 		return "", err
 	case strings.TrimSpace(string(out.Stdout)) != "installed":
-		return "", lifecycle.Unknown.Errorf("the node answered %.100q", out.Stdout)
+		return "", lifecycle.Unknown.Errorf("the node responded %.100q", out.Stdout)
 	}
 	return "", nil
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Limits for the answer of goss. The largest suite of CSM has some 300 tests.
+// Limits for the output of goss. The largest suite of CSM has some 300 tests.
 const (
 	maxOutputSize = 8 << 20 // bytes
 	maxTests      = 10_000
@@ -20,9 +20,9 @@ const (
 	maxMessage    = 500
 )
 
-// gossAnswer is the output of `goss validate --format json` (goss v0.3 and v0.4), as far as it
+// gossResponse is the output of `goss validate --format json` (goss v0.3 and v0.4), as far as it
 // is used here. Required fields are pointers.
-type gossAnswer struct {
+type gossResponse struct {
 	Results []gossResult `json:"results"`
 	Summary *struct {
 		Count  *int `json:"test-count"`
@@ -49,9 +49,9 @@ type gossResult struct {
 // parseGoss reads the output of goss with --format json. It removes the secret from the messages,
 // before they are shortened, so that no part of it is left.
 func parseGoss(text []byte, secret lifecycle.Secret) ([]ncn.Test, error) {
-	var a gossAnswer
+	var a gossResponse
 	fail := func(format string, args ...any) ([]ncn.Test, error) {
-		return nil, lifecycle.Internal.Errorf("this is not the answer of goss: "+format, args...)
+		return nil, lifecycle.Internal.Errorf("this is not the output of goss: "+format, args...)
 	}
 	switch {
 	case len(text) > maxOutputSize:

@@ -81,7 +81,7 @@ func (k *unlistedKube) Nodes(ctx context.Context) ([]kube.Node, error) {
 
 func (k *unlistedKube) Pods(context.Context, kube.PodQuery) (kube.PodList, error) {
 	k.lists++
-	return kube.PodList{}, lifecycle.Unavailable.Errorf("no answer")
+	return kube.PodList{}, lifecycle.Unavailable.Errorf("no response")
 }
 
 func TestGossExcusesOnlyForOtherNodesThatAreOut(t *testing.T) {

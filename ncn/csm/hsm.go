@@ -34,15 +34,15 @@ func newHSMClient(cfg Config) *hsmClient {
 // nodes are not, because they may still run. Kinds of errors: Invalid, Unauthenticated, Denied,
 // Unavailable, Canceled, Timeout.
 func (c *hsmClient) ManagedNodes(ctx context.Context) (nodes []ManagedNode, err error) {
-	var answer struct{ Components []struct{ ID, State string } }
+	var response struct{ Components []struct{ ID, State string } }
 	r := httpx.Request{
 		Method: http.MethodGet, Path: "/State/Components",
 		Query: url.Values{"type": {"Node"}, "role": {"Compute", "Application"}},
 	}
-	if _, err := c.http.Do(ctx, r, &answer); err != nil {
+	if _, err := c.http.Do(ctx, r, &response); err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
-	for _, n := range answer.Components {
+	for _, n := range response.Components {
 		if n.State != "Empty" {
 			nodes = append(nodes, ManagedNode{XName: n.ID, Ready: n.State == "Ready"})
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
-// inventoryTTL is how long an answer of SLS is cached. Nodes are added by hand, over hours.
+// inventoryTTL is how long a response of SLS is cached. Nodes are added by hand, over hours.
 const inventoryTTL = 30 * time.Second
 
 // slsInventory is the [lifecycle.Inventory] of SLS: GET
@@ -32,15 +32,15 @@ const inventoryTTL = 30 * time.Second
 // Conflict: two nodes with the same alias. No nodes at all is NotFound. The kinds of failed
 // requests are Unauthenticated, Denied, Unavailable, Invalid, Canceled and Timeout.
 //
-// Answers are cached for 30 s; errors are not cached. The client is safe for concurrent use, and
-// a call during a request to SLS waits for its answer.
+// Responds are cached for 30 s; errors are not cached. The client is safe for concurrent use, and
+// a call during a request to SLS waits for its response.
 type slsInventory struct {
 	http   *httpx.Client
 	nodes  map[string]Override
 	cached *cache.Value[*inventorySnapshot]
 }
 
-// inventorySnapshot is one parsed answer of SLS. It is immutable.
+// inventorySnapshot is one parsed response of SLS. It is immutable.
 type inventorySnapshot struct {
 	nodes         []lifecycle.Node
 	byAlias       map[string]int
@@ -89,7 +89,7 @@ func (i *slsInventory) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
 }
 
 func (i *slsInventory) cachedSnapshot(ctx context.Context) (*inventorySnapshot, error) {
-	return i.cached.Get(ctx, false, "SLS to answer another caller", i.fetchSnapshot)
+	return i.cached.Get(ctx, false, "SLS to respond to another caller", i.fetchSnapshot)
 }
 
 func (i *slsInventory) fetchSnapshot(ctx context.Context) (*inventorySnapshot, time.Time, error) {

@@ -23,7 +23,7 @@ import (
 // client keeps its own record of a logout, so a run needs no facts from an earlier one.
 
 // waiveISCSIClients names the check that all clients can log out. Its waiver leaves out the clients
-// that do not answer, refuse or fail, and no others.
+// that do not respond, refuse or fail, and no others.
 const waiveISCSIClients = "iscsi-clients"
 
 const adviceForClients = "repair or turn off these nodes; or waive iscsi-clients, and reboot them afterwards"
@@ -54,7 +54,7 @@ func isISCSIUnused(ctx context.Context, worker machine, targets []iscsiTarget) (
 	labeled, err := listLabeledTargets(ctx, worker.site)
 	return slices.ContainsFunc(targets, func(t iscsiTarget) bool {
 		isLabeled := slices.ContainsFunc(labeled, func(node kube.Object) bool { return node.Name == t.name })
-		return isLabeled && t.hasAnswered && t.name != worker.Name
+		return isLabeled && t.hasResponded && t.name != worker.Name
 	}), err
 }
 
@@ -74,10 +74,10 @@ func needsISCSIRenewal(t ncn.Task) bool {
 	return followsInstallation(t) && (t.Op.Rebuilds() || t.Op == ncn.OpPostRebuildKube)
 }
 
-// checkISCSIClientsCanFailOver refuses while a client cannot do without the worker, or does not
-// answer. A worker that is down can only be missed by the logout before its installation.
+// checkISCSIClientsCanFailOver refuses while a client cannot do without the worker, or is
+// unreachable. A worker that is down can only be missed by the logout before its installation.
 func (p *plugin) checkISCSIClientsCanFailOver(ctx context.Context, t ncn.Task) error {
-	if isDown := !t.Outline.Serves && !t.Outline.Answers; isDown && !t.Outline.Erases {
+	if isDown := !t.Outline.Serves && !t.Outline.Reachable; isDown && !t.Outline.Erases {
 		return nil
 	}
 	if hasClients, err := mayHaveISCSIClients(ctx, t); !hasClients || err != nil {
@@ -92,7 +92,7 @@ func (p *plugin) checkISCSIClientsCanFailOver(ctx context.Context, t ncn.Task) e
 		return err
 	}
 	if silent := view.describeSilentClients(replies); len(silent) > 0 {
-		return lifecycle.Precondition.Errorf("iSCSI clients may depend on the worker, and do not answer SSH from "+
+		return lifecycle.Precondition.Errorf("iSCSI clients may depend on the worker, and do not respond to SSH from "+
 			"a master: %s; %s", joinReasons(silent), adviceForClients)
 	}
 	var refusals []string
@@ -264,7 +264,7 @@ type iscsiView struct {
 
 func (v iscsiView) names() []string { return slices.Sorted(maps.Keys(v.clients)) }
 
-// describeSilentClients returns the clients that have sessions, and have not answered. A node that
+// describeSilentClients returns the clients that have sessions, and have not responded. A node that
 // is down has no sessions, and makes new ones at its boot.
 func (v iscsiView) describeSilentClients(replies map[string]clientReply) (silent []string) {
 	for _, name := range v.names() {
@@ -318,7 +318,7 @@ func (p *plugin) readISCSI(ctx context.Context, worker machine) (iscsiView, erro
 	return view, err
 }
 
-// iscsiTarget is the answer of iscsi-target.sh, which is empty for a worker without an enabled
+// iscsiTarget is the response of iscsi-target.sh, which is empty for a worker without an enabled
 // target.
 type iscsiTarget struct {
 	name      string
@@ -326,7 +326,7 @@ type iscsiTarget struct {
 	clients   []string // xnames, which resolve on a master; or initiator names of another form
 	listBytes int
 
-	hasAnswered bool
+	hasResponded bool
 }
 
 // isListFull reports whether the kernel may have cut the list at the end of its page (Linux,
@@ -336,7 +336,7 @@ func (t iscsiTarget) isListFull() bool {
 	return t.listBytes > pageSize-longestEntry
 }
 
-// readTargets asks all workers. One that does not answer counts as no target.
+// readTargets asks all workers. One that is unreachable counts as no target.
 func readTargets(ctx context.Context, m machine) ([]iscsiTarget, error) {
 	targets, err := jobscope.ReadOnceInPreview(ctx, m.askAllTargets)
 	return slices.Clone(targets), err
@@ -354,18 +354,18 @@ func (m machine) askAllTargets(ctx context.Context) ([]iscsiTarget, error) {
 		slots <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			answer, err := worker.ask(ctx, scripts.Command("csm.iscsi-target"))
-			targets[i] = parseTarget(worker.Name, answer)
-			targets[i].hasAnswered = err == nil
+			response, err := worker.ask(ctx, scripts.Command("csm.iscsi-target"))
+			targets[i] = parseTarget(worker.Name, response)
+			targets[i].hasResponded = err == nil
 		})
 	}
 	wg.Wait()
 	return targets, ctx.Err()
 }
 
-func parseTarget(name, answer string) iscsiTarget {
+func parseTarget(name, response string) iscsiTarget {
 	t := iscsiTarget{name: name}
-	for _, word := range strings.Fields(strings.ReplaceAll(answer, "\x00", "")) {
+	for _, word := range strings.Fields(strings.ReplaceAll(response, "\x00", "")) {
 		if word == "lun" {
 			t.luns++
 			continue
@@ -391,10 +391,10 @@ const (
 	clientDone    = "state=done"
 )
 
-// logoutRefused follows the reason in a client's answer to askStatus.
+// logoutRefused follows the reason in a client's response to askStatus.
 const logoutRefused = "logout=refused"
 
-// clientReply is the output of one client. The state is empty if the client has not answered.
+// clientReply is the output of one client. The state is empty if the client has not responded.
 type clientReply struct {
 	state, lastLine string
 	refusesLogout   bool
@@ -475,7 +475,7 @@ func (m machine) relayToBatch(ctx context.Context, worker, clients string, reque
 	defer cancel()
 	out, err := m.run(limited, scripts.Command("csm.iscsi-change", worker, clients, string(request)))
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
-		err = lifecycle.Unavailable.Errorf("%s gives no answer within %v", m.Name, timeout)
+		err = lifecycle.Unavailable.Errorf("%s did not respond within %v", m.Name, timeout)
 	}
 	return string(out.Stdout), err
 }

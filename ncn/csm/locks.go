@@ -37,7 +37,7 @@ type hsmLocks struct {
 // Nothing is cached.
 //
 // Errors of a lookup: NotFound (HSM knows neither the BMC nor its nodes, as is common for
-// ncn-m001), Invalid (the BMC's Name is no xname), Internal (the answer violates the API), and
+// ncn-m001), Invalid (the BMC's Name is no xname), Internal (the response violates the API), and
 // those of Config.DeputyKeys except NotFound.
 func NewLocks(cfg Config) power.Locks {
 	return &hsmLocks{
@@ -52,7 +52,7 @@ func NewLocks(cfg Config) power.Locks {
 //   - NotFound: HSM knows neither the BMC nor any of its nodes. In CSM this is common for ncn-m001,
 //     whose BMC is on the site's network.
 //   - Invalid: the BMC has no xname, or the service is not HSM.
-//   - Internal: the answer violates the HSM API. A guess could mistake a locked BMC for an unlocked
+//   - Internal: the response violates the HSM API. A guess could mistake a locked BMC for an unlocked
 //     one.
 //   - Unauthenticated, Denied, Unavailable, Canceled, Timeout.
 //   - The errors of Config.DeputyKeys, except NotFound: a reservation without a key belongs to
@@ -77,22 +77,22 @@ func (l *hsmLocks) queryHSMLock(ctx context.Context, bmc power.BMC) (power.Lock,
 	for i := range maxNodesPerBMC {
 		ids = append(ids, fmt.Sprintf("%sn%d", bmc.Name, i))
 	}
-	var answer lockStatus
+	var response lockStatus
 	body := struct{ ComponentIDs []string }{ids}
 	_, err := l.http.Do(ctx, httpx.Request{
 		Method: http.MethodPost, Path: "/locks/status", JSON: body, Repeatable: true,
-	}, &answer)
+	}, &response)
 	if err != nil && !isNoComponentError(err) {
 		return power.Lock{}, err
 	}
-	if err != nil || len(answer.Components) == 0 && len(answer.NotFound) > 0 {
+	if err != nil || len(response.Components) == 0 && len(response.NotFound) > 0 {
 		return power.Lock{}, lifecycle.NotFound.Errorf("HSM knows neither %s nor any of its nodes, so the lock is "+
 			"unknown: look at `cray hsm state components describe %s`", bmc.Name, bmc.Name)
 	}
-	if err := answer.checkCoversComponents(ids); err != nil {
+	if err := response.checkCoversComponents(ids); err != nil {
 		return power.Lock{}, err
 	}
-	return l.combineLocks(ctx, answer.Components)
+	return l.combineLocks(ctx, response.Components)
 }
 
 // isNoComponentError reports whether a 400 says that HSM knows none of the components
@@ -103,7 +103,7 @@ func isNoComponentError(err error) bool {
 		status.Detail == "Component not found"
 }
 
-// lockStatus is HSM's answer (AdminStatusCheck_Response). Required fields are pointers, so that a
+// lockStatus is HSM's response (AdminStatusCheck_Response). Required fields are pointers, so that a
 // missing one is noticed.
 type lockStatus struct {
 	Components []componentLock
@@ -117,11 +117,11 @@ type componentLock struct {
 	CreationTime, ExpirationTime string // of the reservation, RFC 3339
 }
 
-// checkCoversComponents refuses an answer that is not about exactly these components.
+// checkCoversComponents refuses a response that is not about exactly these components.
 func (s lockStatus) checkCoversComponents(ids []string) error {
 	fail := func(format string, args ...any) error {
 		return lifecycle.Internal.Errorf(
-			"HSM's answer about locks "+format+": check the proxies between this program and HSM", args...)
+			"HSM's response about locks "+format+": check the proxies between this program and HSM", args...)
 	}
 	told := map[string]bool{}
 	tell := func(id string) error {
@@ -225,11 +225,11 @@ func (l *hsmLocks) ownsReservation(ctx context.Context, id string) (bool, error)
 		return false, err
 	}
 	type key struct{ ID, Key string }
-	var answer struct{ Success []struct{ ID string } } // a component with a wrong key is missing here
+	var response struct{ Success []struct{ ID string } } // a component with a wrong key is missing here
 	_, err = l.http.Do(ctx, httpx.Request{
 		Method: http.MethodPost, Path: "/locks/service/reservations/check",
 		JSON:       struct{ DeputyKeys []key }{[]key{{id, cred.Password.Reveal()}}},
 		Repeatable: true, Secrets: []lifecycle.Secret{cred.Password},
-	}, &answer)
-	return err == nil && len(answer.Success) == 1 && answer.Success[0].ID == id, err
+	}, &response)
+	return err == nil && len(response.Success) == 1 && response.Success[0].ID == id, err
 }

@@ -19,15 +19,15 @@ import (
 
 var w001bmc = power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"}
 
-// componentLockJSON is one entry of HSM's answer, flags in the order locked, reserved, reservation
-// disabled.
+// componentLockJSON is one entry of HSM's response, flags in the order locked, reserved,
+// reservation disabled.
 func componentLockJSON(id, flags, more string) string {
 	is := func(i int) string { return map[bool]string{true: "true", false: "false"}[flags[i] == 'y'] }
 	return `{"ID":"` + id + `","Locked":` + is(0) + `,"Reserved":` + is(1) + `,"ReservationDisabled":` + is(
 		2) + more + `}`
 }
 
-// lockStatusJSON is HSM's answer about the BMC and its first node; the other nodes are not there.
+// lockStatusJSON is HSM's response about the BMC and its first node; the other nodes are not there.
 func lockStatusJSON(bmc, n0 string) string {
 	return `{"Components":[` + bmc + `,` + n0 + `],"NotFound":["x3000c0s7b0n1","x3000c0s7b0n2","x3000c0s7b0n3"]}`
 }
@@ -43,30 +43,30 @@ func TestLocks(t *testing.T) {
 	noon := time.Date(2026, 11, 20, 12, 0, 0, 0, time.UTC)
 	free := componentLockJSON(b, "nnn", "")
 	for _, tt := range []struct {
-		name   string
-		answer cannedResponse
-		kind   lifecycle.Kind
-		phrase string
-		want   power.Lock
+		name     string
+		response cannedResponse
+		kind     lifecycle.Kind
+		phrase   string
+		want     power.Lock
 	}{
-		{name: "free", answer: cannedResponse{200, "", lockStatusJSON(free, componentLockJSON(n, "nnn", ""))}},
+		{name: "free", response: cannedResponse{200, "", lockStatusJSON(free, componentLockJSON(n, "nnn", ""))}},
 		{
-			name: "the node is unknown", answer: cannedResponse{
+			name: "the node is unknown", response: cannedResponse{
 				200, "", `{"Components":[` + free +
 					`],"NotFound":["x3000c0s7b0n0","x3000c0s7b0n1","x3000c0s7b0n2","x3000c0s7b0n3"]}`,
 			},
 		},
-		{name: "BMC and node are locked", answer: cannedResponse{
+		{name: "BMC and node are locked", response: cannedResponse{
 			200, "", lockStatusJSON(componentLockJSON(b, "ynn", ""), componentLockJSON(n, "ynn", "")),
 		},
 			want: power.Lock{
 				Locked: true, Remedy: "`cray hsm locks unlock create --component-ids x3000c0s7b0,x3000c0s7b0n0`",
 			}},
-		{name: "only the node is locked", answer: cannedResponse{
+		{name: "only the node is locked", response: cannedResponse{
 			200, "", lockStatusJSON(free, componentLockJSON(n, "ynn", "")),
 		},
 			want: power.Lock{Locked: true, Remedy: "`cray hsm locks unlock create --component-ids x3000c0s7b0n0`"}},
-		{name: "reserved, and locked", answer: cannedResponse{
+		{name: "reserved, and locked", response: cannedResponse{
 			200, "", lockStatusJSON(componentLockJSON(b, "ynn", ""), componentLockJSON(n, "yyn",
 				`,"CreationTime":"2026-11-20T12:00:00Z","ExpirationTime":"2026-11-20T13:00:00+01:00"`)),
 		},
@@ -74,7 +74,7 @@ func TestLocks(t *testing.T) {
 				Locked: true, Reserved: true, Since: noon, Until: noon,
 				Remedy: "`POST /apis/smd/hsm/v2/locks/reservations/remove` with {\"ComponentIDs\":[\"x3000c0s7b0n0\"]}",
 			}},
-		{name: "reserved at an odd time", answer: cannedResponse{
+		{name: "reserved at an odd time", response: cannedResponse{
 			200, "", lockStatusJSON(componentLockJSON(b, "nyn", `,"CreationTime":"yesterday"`),
 				componentLockJSON(n, "nnn", "")),
 		},
@@ -82,88 +82,88 @@ func TestLocks(t *testing.T) {
 				Reserved: true, Remedy: "`POST /apis/smd/hsm/v2/locks/reservations/remove` with " +
 					"{\"ComponentIDs\":[\"x3000c0s7b0\"]}",
 			}},
-		{name: "closed", answer: cannedResponse{
+		{name: "closed", response: cannedResponse{
 			200, "", lockStatusJSON(componentLockJSON(b, "nny", ""), componentLockJSON(n, "nnn", "")),
 		},
 			want: power.Lock{Disabled: true, Remedy: "`cray hsm locks repair create --component-ids x3000c0s7b0`"}},
 
 		{
-			name: "none is known", answer: cannedResponse{
+			name: "none is known", response: cannedResponse{
 				400, rfc9457,
 				`{"type":"about:blank","title":"Bad Request","detail":"Component not found","status":400}`,
 			}, kind: lifecycle.NotFound, phrase: "neither",
 		},
 		{
-			name: "none is known, told otherwise", answer: cannedResponse{
+			name: "none is known, told otherwise", response: cannedResponse{
 				200, "",
 				`{"Components":[],"NotFound":["x3000c0s7b0","x3000c0s7b0n0","x3000c0s7b0n1","x3000c0s7b0n2","x3000c0s7b0n3"]}`,
 			}, kind: lifecycle.NotFound,
 		},
 		{
-			name: "another 400", answer: cannedResponse{
+			name: "another 400", response: cannedResponse{
 				400, rfc9457, `{"detail":"Argument was not a valid xname ID","status":400}`,
 			}, kind: lifecycle.Invalid,
 		},
 		{
-			name: "another's 400", answer: cannedResponse{400, "text/plain", `Component not found`},
+			name: "another's 400", response: cannedResponse{400, "text/plain", `Component not found`},
 			kind: lifecycle.Invalid,
 		},
-		{name: "no HSM", answer: cannedResponse{404, "text/plain", "no such route"}, kind: lifecycle.NotFound},
-		{name: "denied", answer: cannedResponse{403, "", ""}, kind: lifecycle.Denied},
-		{name: "away", answer: cannedResponse{503, "", ""}, kind: lifecycle.Unavailable},
-		{name: "a page", answer: cannedResponse{200, "text/html", htmlPage}, kind: lifecycle.Invalid},
+		{name: "no HSM", response: cannedResponse{404, "text/plain", "no such route"}, kind: lifecycle.NotFound},
+		{name: "denied", response: cannedResponse{403, "", ""}, kind: lifecycle.Denied},
+		{name: "away", response: cannedResponse{503, "", ""}, kind: lifecycle.Unavailable},
+		{name: "a page", response: cannedResponse{200, "text/html", htmlPage}, kind: lifecycle.Invalid},
 		{
-			name: "nothing", answer: cannedResponse{200, "", `{}`}, kind: lifecycle.Internal,
+			name: "nothing", response: cannedResponse{200, "", `{}`}, kind: lifecycle.Internal,
 			phrase: "leaves out x3000c0s7b0",
 		},
-		{name: "null", answer: cannedResponse{200, "", `null`}, kind: lifecycle.Internal},
+		{name: "null", response: cannedResponse{200, "", `null`}, kind: lifecycle.Internal},
 		{
-			name: "no flags", answer: cannedResponse{
+			name: "no flags", response: cannedResponse{
 				200, "", lockStatusJSON(`{"ID":"x3000c0s7b0"}`, componentLockJSON(n, "nnn", "")),
 			}, kind: lifecycle.Internal, phrase: "lacks required fields of x3000c0s7b0",
 		},
 		{
-			name: "a flag is null", answer: cannedResponse{
+			name: "a flag is null", response: cannedResponse{
 				200, "", lockStatusJSON(strings.Replace(free, `"Locked":false`, `"Locked":null`, 1),
 					componentLockJSON(n, "nnn", "")),
 			}, kind: lifecycle.Internal,
 		},
 		{
-			name: "a flag is a word", answer: cannedResponse{
+			name: "a flag is a word", response: cannedResponse{
 				200, "", lockStatusJSON(strings.Replace(free, `"Locked":false`, `"Locked":"no"`, 1),
 					componentLockJSON(n, "nnn", "")),
 			}, kind: lifecycle.Invalid,
 		},
 		{
-			name: "another BMC", answer: cannedResponse{
+			name: "another BMC", response: cannedResponse{
 				200, "", lockStatusJSON(componentLockJSON("x3000c0s8b0", "nnn", ""), componentLockJSON(n, "nnn", "")),
 			}, kind: lifecycle.Internal, phrase: `includes "x3000c0s8b0"`,
 		},
 		{
-			name: "twice", answer: cannedResponse{200, "", lockStatusJSON(componentLockJSON(b, "ynn", ""), free)},
+			name: "twice", response: cannedResponse{200, "", lockStatusJSON(componentLockJSON(b, "ynn", ""), free)},
 			kind: lifecycle.Internal, phrase: "has x3000c0s7b0 twice",
 		},
 		{
-			name: "known and not known", answer: cannedResponse{
+			name: "known and not known", response: cannedResponse{
 				200, "", strings.Replace(lockStatusJSON(free, componentLockJSON(n, "nnn", "")), `"NotFound":[`,
 					`"NotFound":["x3000c0s7b0",`, 1),
 			}, kind: lifecycle.Internal,
 		},
 		{
-			name: "the BMC is left out", answer: cannedResponse{
+			name: "the BMC is left out", response: cannedResponse{
 				200, "", `{"Components":[` + componentLockJSON(n, "nnn",
 					"") + `],"NotFound":["x3000c0s7b0n1","x3000c0s7b0n2","x3000c0s7b0n3"]}`,
 			}, kind: lifecycle.Internal,
 		},
 		{
-			name: "more follows", answer: cannedResponse{
+			name: "more follows", response: cannedResponse{
 				200, "", lockStatusJSON(free, componentLockJSON(n, "nnn", "")) + "{}",
 			}, kind: lifecycle.Invalid,
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				lock, err := newTestLocks(tt.answer).LookupLock(t.Context(), w001bmc)
+				lock, err := newTestLocks(tt.response).LookupLock(t.Context(), w001bmc)
 				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 				if tt.phrase != "" {
 					require.ErrorContains(t, err, tt.phrase)
@@ -239,7 +239,7 @@ func TestOwnReservations(t *testing.T) {
 			check: cannedResponse{200, "", `{"Success":[{"ID":"x3000c0s8b0"}]}`}, asked: true,
 		},
 		{
-			name: "an answer about two", bmc: "yyn", n0: "nnn", keys: newDeputyKeys("x3000c0s7b0", dk),
+			name: "a response about two", bmc: "yyn", n0: "nnn", keys: newDeputyKeys("x3000c0s7b0", dk),
 			check: cannedResponse{200, "", `{"Success":[{"ID":"x3000c0s7b0"},{"ID":"x3000c0s8b0"}]}`}, asked: true,
 		},
 		{name: "no key", bmc: "yyn", n0: "nnn", keys: newDeputyKeys("x3000c0s8b0", dk)},
@@ -294,7 +294,7 @@ func TestOwnReservations(t *testing.T) {
 	}
 }
 
-// FuzzLocks checks that any answer gives an error or the lock that the answer describes.
+// FuzzLocks checks that any response gives an error or the lock that the response describes.
 func FuzzLocks(f *testing.F) {
 	for _, body := range []string{
 		lockStatusJSON(componentLockJSON("x3000c0s7b0", "nnn", ""), componentLockJSON("x3000c0s7b0n0", "yyy", "")),

@@ -89,7 +89,7 @@ func (m machine) ask(ctx context.Context, cmd lifecycle.Command) (string, error)
 	cmd.ReadOnly = true
 	out, err := m.run(limited, cmd)
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
-		err = lifecycle.Unavailable.Errorf("%s gives no answer within %v", m.Name, askTimeout)
+		err = lifecycle.Unavailable.Errorf("%s did not respond within %v", m.Name, askTimeout)
 	}
 	if err != nil {
 		return "", err
@@ -109,8 +109,8 @@ const (
 
 // has reports whether the node has a file or a working service.
 func (m machine) has(ctx context.Context, what string) (bool, error) {
-	answer, err := m.ask(ctx, scripts.Command("csm.has-resource", what))
-	return answer == "yes", err
+	response, err := m.ask(ctx, scripts.Command("csm.has-resource", what))
+	return response == "yes", err
 }
 
 // waitFor waits until a service that was just started works. A kubelet needs up to 5 minutes to
@@ -136,8 +136,8 @@ const (
 
 // features returns the optional parts of CSM that the node has.
 func (m machine) features(ctx context.Context) ([]string, error) {
-	answer, err := m.ask(ctx, scripts.Command("csm.features"))
-	return strings.Fields(answer), err
+	response, err := m.ask(ctx, scripts.Command("csm.features"))
+	return strings.Fields(response), err
 }
 
 func (m machine) hasFeature(ctx context.Context, feature string) (bool, error) {
@@ -148,7 +148,7 @@ func (m machine) hasFeature(ctx context.Context, feature string) (bool, error) {
 // servesWith returns a test of whether the task's node is in service, and has a feature.
 func servesWith(feature string) func(context.Context, ncn.Task) (bool, error) {
 	return func(ctx context.Context, t ncn.Task) (bool, error) {
-		if !t.Outline.Answers || !t.Outline.Serves {
+		if !t.Outline.Reachable || !t.Outline.Serves {
 			return false, nil
 		}
 		return machineOf(t).hasFeature(ctx, feature)
@@ -156,7 +156,7 @@ func servesWith(feature string) func(context.Context, ncn.Task) (bool, error) {
 }
 
 // findMaster returns a master, m included, whose features match. If there is none, the error is
-// that of a master that did not answer, or nil.
+// that of a master that did not respond, or nil.
 func (m machine) findMaster(ctx context.Context, match func(features []string) bool) (*machine, error) {
 	masters, err := m.listRole(ctx, lifecycle.Master)
 	for _, master := range masters {

@@ -61,7 +61,7 @@ const setAnotherImage = "give another image, or set one (operation boot-paramete
 // The files in ncn-images are public, and are requested from the nodes' network (docs-csm 1.2,
 // NCN_Worker_Image_Customization.md). An ID in boot-images is looked up in IMS (docs-csm 1.6,
 // set-bss-images-cfs-config.yaml). The other images in boot-images, of CSM 1.3, are private and
-// have no record, and RGW answers 403 for missing objects too: they are installed only if a node
+// have no record, and RGW returns 403 for missing objects too: they are installed only if a node
 // runs them.
 func (b networkBoot) checkImage(ctx context.Context) error {
 	params := bss.ParseParams(b.entry.Params)
@@ -104,16 +104,16 @@ func (b networkBoot) checkImage(ctx context.Context) error {
 	return err
 }
 
-// probeImageURLs asks up to three nodes that answer, because a failure may be the fault of one
+// probeImageURLs asks up to three nodes that response, because a failure may be the fault of one
 // node.
 func (b networkBoot) probeImageURLs(ctx context.Context, urls []string) ([]string, error) {
 	var why error
 	asked := 0
 	for from := range b.yieldProbers {
-		answer, err := b.node.peer(from).ask(ctx, scripts.Command("csm.http-status", withCount(urls)...))
-		statuses := strings.Fields(answer)
+		response, err := b.node.peer(from).ask(ctx, scripts.Command("csm.http-status", withCount(urls)...))
+		statuses := strings.Fields(response)
 		if err != nil || len(statuses) != len(urls) {
-			why = cmp.Or(why, err, fmt.Errorf("%s answered %q", from.Name, statuses))
+			why = cmp.Or(why, err, fmt.Errorf("%s returned %q", from.Name, statuses))
 			continue
 		}
 		i := slices.IndexFunc(statuses, func(s string) bool { return s == "000" || s >= "500" })
@@ -126,7 +126,7 @@ func (b networkBoot) probeImageURLs(ctx context.Context, urls []string) ([]strin
 			break
 		}
 	}
-	if asked == 0 && b.isDown { // no other node answers, so this one must boot first
+	if asked == 0 && b.isDown { // no other node responds, so this one must boot first
 		return nil, ctx.Err()
 	}
 	return nil, cmp.Or(
@@ -282,7 +282,7 @@ func (b networkBoot) checkFirstBootFileSources(ctx context.Context) error {
 		ok, err := b.node.peer(n).has(ctx, file)
 		why := "is erased or lacks " + file
 		if err != nil {
-			why = "does not answer (" + err.Error() + ")"
+			why = "is unreachable (" + err.Error() + ")"
 		}
 		if !ok {
 			return cmp.Or(

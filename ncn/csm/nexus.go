@@ -148,7 +148,7 @@ func (w nexusPull) pullWithRetry(ctx context.Context, images []string) error {
 		})
 }
 
-// isTemporary reports whether a worker did not answer, or may be in a rebuild itself. A rebuilt
+// isTemporary reports whether a worker did not respond, or may be in a rebuild itself. A rebuilt
 // worker can be ready in Kubernetes before its run has stored the new host key. Without such a run,
 // waiting cannot cure a refused host key.
 func (w nexusPull) isTemporary(ctx context.Context, err error, began time.Time) bool {

@@ -89,7 +89,7 @@ func (p *plugin) checkImageIsNotOlder(ctx context.Context, t ncn.Task) error {
 func (p *plugin) oldestReleaseOfPeers(ctx context.Context, m machine, enough int) (oldest int, err error) {
 	peers, err := m.listPeers(ctx, m.Role)
 	for _, peer := range peers {
-		image, _ := peer.runningImage(ctx) // a node that does not answer tells nothing
+		image, _ := peer.runningImage(ctx) // an unreachable node tells nothing
 		switch release, err := p.releaseOf(ctx, image); {
 		case err != nil, release > 0 && release <= enough:
 			return release, err
@@ -127,7 +127,7 @@ func (p *plugin) checkImageKeepsDVS(ctx context.Context, t ncn.Task) error {
 	}
 	workers, err := machineOf(t).listRole(ctx, lifecycle.Worker)
 	for _, worker := range workers {
-		image, _ := worker.runningImage(ctx) // a worker that does not answer serves nobody
+		image, _ := worker.runningImage(ctx) // a worker that is unreachable serves nobody
 		release, err := p.releaseOf(ctx, image)
 		if err != nil {
 			return err
@@ -199,7 +199,7 @@ func (p *plugin) newestRunningRelease(ctx context.Context, m machine, enough int
 		return 0, err
 	}
 	for _, node := range nodes {
-		image, _ := m.peer(node).runningImage(ctx) // a node that does not answer tells nothing
+		image, _ := m.peer(node).runningImage(ctx) // an unreachable node tells nothing
 		release, err := p.releaseOf(ctx, image)
 		if newest = max(newest, release); err != nil || newest >= enough {
 			return newest, err

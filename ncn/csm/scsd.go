@@ -18,12 +18,12 @@ type scsdClient struct{ http *httpx.Client }
 // (Cray-HPE/hms-scsd): the credential "bmc/<xname>" is read by GET
 // {gateway}/apis/scsd/v1/bmc/creds?targets=<xname>&type=NodeBMC.
 //
-// The client accepts both forms of an answer: the object with "Targets" that the service sends, and
-// the bare array of its API document. Nothing is cached, so a rotated secret takes effect at once.
-// To send fewer requests, use a [Cache].
+// The client accepts both forms of a response: the object with "Targets" that the service sends,
+// and the bare array of its API document. Nothing is cached, so a rotated secret takes effect at
+// once. To send fewer requests, use a [Cache].
 //
 // Errors of a lookup: NotFound (another form of name, a BMC that HSM does not have as On or Ready,
-// or one without a password), Unavailable (SCSD could not look it up), Internal (an answer about
+// or one without a password), Unavailable (SCSD could not look it up), Internal (a response about
 // another BMC).
 func NewSCSD(cfg Config) lifecycle.Credentials {
 	return &scsdClient{cfg.newServiceClient("SCSD", "/apis/scsd/v1", 1<<20)}
@@ -31,7 +31,7 @@ func NewSCSD(cfg Config) lifecycle.Credentials {
 
 // Credential returns the name and password of a BMC. Kinds: NotFound for a name that is not of the
 // form bmc/<xname>, for a BMC that HSM does not have as On or Ready (SCSD leaves it out), and for
-// one without a password; Unavailable when SCSD could not look it up; Internal for an answer about
+// one without a password; Unavailable when SCSD could not look it up; Internal for a response about
 // another BMC; Invalid, Unauthenticated, Denied, Canceled, Timeout.
 func (s *scsdClient) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := s.lookupCredential(ctx, name)
@@ -39,21 +39,21 @@ func (s *scsdClient) Credential(ctx context.Context, name string) (lifecycle.Cre
 }
 
 func (s *scsdClient) lookupCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {
-	xname, err := parseBMCCredentialName(name, "SCSD") // without a target, SCSD would answer for all BMCs
+	xname, err := parseBMCCredentialName(name, "SCSD") // without a target, SCSD would respond for all BMCs
 	if err != nil {
 		return none, err
 	}
-	var answer scsdTargets
+	var response scsdTargets
 	r := httpx.Request{
 		Method: http.MethodGet, Path: "/bmc/creds", Query: url.Values{"targets": {xname}, "type": {"NodeBMC"}},
 	}
-	if _, err := s.http.Do(ctx, r, &answer); err != nil {
+	if _, err := s.http.Do(ctx, r, &response); err != nil {
 		return none, redactResponseDetail(err, "SCSD")
 	}
-	return answer.credentialFor(xname)
+	return response.credentialFor(xname)
 }
 
-// scsdTargets is the service's answer, in either form.
+// scsdTargets is the service's response, in either form.
 type scsdTargets []scsdTarget
 
 type scsdTarget struct {
@@ -78,7 +78,7 @@ func (t *scsdTargets) UnmarshalJSON(text []byte) error {
 	return json.Unmarshal(object.Targets, (*[]scsdTarget)(t)) // null means no targets
 }
 
-// credentialFor returns the credential of the BMC at xname. Its errors never quote the answer,
+// credentialFor returns the credential of the BMC at xname. Its errors never quote the response,
 // because a secret may be in the wrong field.
 func (t scsdTargets) credentialFor(xname string) (none lifecycle.Credential, err error) {
 	switch {
@@ -86,7 +86,7 @@ func (t scsdTargets) credentialFor(xname string) (none lifecycle.Credential, err
 		return none, lifecycle.NotFound.Errorf("SCSD omits %s, which happens when its HSM state is not On or Ready: "+
 			"look at `cray hsm state components describe %s`", xname, xname)
 	case len(t) > 1 || t[0].Xname != xname:
-		return none, lifecycle.Internal.Errorf("SCSD was asked for %s, but answered for another BMC or for several: "+
+		return none, lifecycle.Internal.Errorf("SCSD was asked for %s, but responded for another BMC or for several: "+
 			"check the proxies between this program and SCSD", xname)
 	}
 	switch code := t[0].StatusCode; code {

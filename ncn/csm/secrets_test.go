@@ -60,11 +60,11 @@ func TestSCSD(t *testing.T) {
 	const good = `{"Xname":"x3000c0s7b0","Username":"root","Password":"canary","StatusCode":200,"StatusMsg":"OK"}`
 	with := func(old, with string) string { return `{"Targets":[` + strings.Replace(good, old, with, 1) + `]}` }
 	for _, tt := range []struct {
-		name   string
-		answer cannedResponse
-		kind   lifecycle.Kind // "" is root, canary
+		name     string
+		response cannedResponse
+		kind     lifecycle.Kind // "" is root, canary
 	}{
-		{"as the service answers", cannedResponse{200, "", `{"Targets":[` + good + `]}`}, ""},
+		{"as the service responds", cannedResponse{200, "", `{"Targets":[` + good + `]}`}, ""},
 		{"as its document has it", cannedResponse{200, "", ` [` + good + `]`}, ""},
 		{"left out", cannedResponse{200, "", `{"Targets":null}`}, lifecycle.NotFound},
 		{"left out, as the document has it", cannedResponse{200, "", `[]`}, lifecycle.NotFound},
@@ -105,7 +105,7 @@ func TestSCSD(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				cred, err := newTestSCSD(tt.answer).Credential(t.Context(), bmcName)
+				cred, err := newTestSCSD(tt.response).Credential(t.Context(), bmcName)
 				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 				if err == nil {
 					require.Equal(t, newCredential("root", "canary"), cred)
@@ -418,7 +418,7 @@ type countingCredentials struct {
 	mu     sync.Mutex
 	n      int
 	forgot []string
-	hold   chan struct{} // an answer waits for it, where there is one
+	hold   chan struct{} // a response waits for it, where there is one
 }
 
 func (a *countingCredentials) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
@@ -447,7 +447,7 @@ func TestChain(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, want, cred.Password.Reveal())
 	}
-	require.Equal(t, 1, second.n, "the first answer counts")
+	require.Equal(t, 1, second.n, "the first response counts")
 	_, err := chain.Credential(t.Context(), "c")
 	require.ErrorIs(t, err, lifecycle.NotFound)
 	require.Regexp(t, `none of 2 sources has "c".*: 1\. .*"c".*; 2\. .*"c"`, err.Error())
@@ -509,7 +509,7 @@ func TestCache(t *testing.T) {
 }
 
 // Concurrent lookups share one request. An invalidation during that request also applies to its
-// answer.
+// response.
 func TestCacheSharesLookupInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := lifecycle.StaticCredentials{"a": newCredential("u", "old")}
@@ -529,7 +529,7 @@ func TestCacheSharesLookupInFlight(t *testing.T) {
 		source.mu.Lock()
 		store["a"] = newCredential("u", "new")
 		source.mu.Unlock()
-		cache.Invalidate("a") // the answer under way has the old one
+		cache.Invalidate("a") // the response under way has the old one
 		close(source.hold)
 		wg.Wait()
 		cred, err := cache.Credential(t.Context(), "a")

@@ -41,9 +41,9 @@ type Images interface {
 // Storage. A node's name is its first alias, and its BMC is "<name>-mgmt": see [Config.Nodes]. One
 // bad entry makes the whole inventory an error, because a missing node makes a quorum look safer
 // than it is. An entry is bad if it has no alias, if an alias is a duplicate, no RFC 1123 name,
-// "reboot" or "rebuild", or if its parent is not its BMC. Answers are cached for 30 s.
+// "reboot" or "rebuild", or if its parent is not its BMC. Responds are cached for 30 s.
 //
-// CFS uses version 3 of its API, or else 2: see [Config.CFSVersion]. An answer that violates the
+// CFS uses version 3 of its API, or else 2: see [Config.CFSVersion]. A response that violates the
 // API is Internal, because a guess could mistake an unconfigured node for a configured one.
 //
 // CPS reports NotFound at a site without that service, such as CSM 1.7. A [Projector] is "running"

@@ -76,7 +76,7 @@ func (t *keycloakTokens) requestToken(ctx context.Context) (none lifecycle.Secre
 	if err != nil {
 		return none, end, err
 	}
-	var answer struct {
+	var response struct {
 		AccessToken string `json:"access_token"`
 		ExpiresIn   int64  `json:"expires_in"` // seconds
 	}
@@ -91,14 +91,14 @@ func (t *keycloakTokens) requestToken(ctx context.Context) (none lifecycle.Secre
 		},
 		Repeatable: true, // a second token does no harm
 		Secrets:    []lifecycle.Secret{cred.Password},
-	}, &answer)
+	}, &response)
 	if err != nil {
 		return none, end, err
 	}
-	if answer.AccessToken == "" {
-		return none, end, lifecycle.Unavailable.Errorf("Keycloak answered without a token: look at its log")
+	if response.AccessToken == "" {
+		return none, end, lifecycle.Unavailable.Errorf("Keycloak responded without a token: look at its log")
 	}
-	return lifecycle.NewSecret(answer.AccessToken), tokenExpiry(start, answer.ExpiresIn), nil
+	return lifecycle.NewSecret(response.AccessToken), tokenExpiry(start, response.ExpiresIn), nil
 }
 
 // tokenExpiry returns when to stop using a token that was requested at start and is valid for so

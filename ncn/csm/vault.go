@@ -66,22 +66,22 @@ func (v *vaultClient) lookupCredential(ctx context.Context, name string) (none l
 	if v.configErr != nil {
 		return none, v.configErr
 	}
-	var answer struct {
+	var response struct {
 		Data *struct{ Username, Password string } `json:"data"`
 	}
 	r := httpx.Request{Method: http.MethodGet, Path: v.path + xname}
-	_, err = v.http.Do(ctx, r, &answer)
-	if lifecycle.KindOf(err) == lifecycle.Denied { // Vault's answer to an unknown or expired token
-		_, err = v.freshTokenHTTP.Do(ctx, r, &answer)
+	_, err = v.http.Do(ctx, r, &response)
+	if lifecycle.KindOf(err) == lifecycle.Denied { // Vault's response to an unknown or expired token
+		_, err = v.freshTokenHTTP.Do(ctx, r, &response)
 	}
 	if err != nil {
 		return none, redactResponseDetail(err, "Vault")
 	}
-	if answer.Data == nil {
+	if response.Data == nil {
 		return none, lifecycle.Invalid.Errorf(
-			"Vault answered without data: check that VaultConfig.Path leads to a key-value store of version 1")
+			"Vault responded without data: check that VaultConfig.Path leads to a key-value store of version 1")
 	}
-	return newBMCCredential("Vault", xname, answer.Data.Username, answer.Data.Password)
+	return newBMCCredential("Vault", xname, response.Data.Username, response.Data.Password)
 }
 
 // freshTokenSource always asks for a new token.
@@ -164,7 +164,7 @@ func (l *vaultLogin) logInWithJWT(ctx context.Context) (none lifecycle.Secret, e
 	if err != nil {
 		return none, end, err
 	}
-	var answer struct {
+	var response struct {
 		Auth struct {
 			Token string      `json:"client_token"`
 			Lease json.Number `json:"lease_duration"` // seconds
@@ -180,7 +180,7 @@ func (l *vaultLogin) logInWithJWT(ctx context.Context) (none lifecycle.Secret, e
 		}{l.cfg.Role, jwt.Reveal()},
 		Repeatable: true, // a second token does no harm
 		Secrets:    []lifecycle.Secret{jwt},
-	}, &answer)
+	}, &response)
 	if lifecycle.KindOf(err) == lifecycle.Denied {
 		return none, end, lifecycle.Unauthenticated.Errorf("Vault refuses the service account for its role %.100q; "+
 			"bind them, or correct the role: %w", l.cfg.Role, redactResponseDetail(err, "Vault"))
@@ -188,9 +188,9 @@ func (l *vaultLogin) logInWithJWT(ctx context.Context) (none lifecycle.Secret, e
 	if err != nil {
 		return none, end, redactResponseDetail(err, "Vault")
 	}
-	if answer.Auth.Token == "" {
-		return none, end, lifecycle.Unavailable.Errorf("Vault answered a login without a token: look at its log")
+	if response.Auth.Token == "" {
+		return none, end, lifecycle.Unavailable.Errorf("Vault responded to a login without a token: look at its log")
 	}
-	seconds, _ := answer.Auth.Lease.Int64() // a malformed number counts as 0
-	return lifecycle.NewSecret(answer.Auth.Token), tokenExpiry(start, seconds), nil
+	seconds, _ := response.Auth.Lease.Int64() // a malformed number counts as 0
+	return lifecycle.NewSecret(response.Auth.Token), tokenExpiry(start, seconds), nil
 }

@@ -133,7 +133,7 @@ func (p *plugin) checkEnoughServers(ctx context.Context, t ncn.Task, feature str
 }
 
 func (p *plugin) servesComputeNodes(ctx context.Context, worker machine, feature string) (bool, error) {
-	has, _ := worker.hasFeature(ctx, feature) // a worker that does not answer does not count
+	has, _ := worker.hasFeature(ctx, feature) // a worker that is unreachable does not count
 	if !has || feature != featureDVS || p.CPS == nil {
 		return has, ctx.Err()
 	}

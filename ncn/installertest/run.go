@@ -31,7 +31,7 @@ type Harness struct {
 	Order ncn.Order
 	// Other is a disarmed node, which Run only reads.
 	Other lifecycle.Node
-	// Unreachable is an installer whose service does not answer.
+	// Unreachable is an installer whose service is unreachable.
 	Unreachable ncn.Installer
 	// Boot makes the armed node boot from the network, and an asking installer's program ask. With
 	// Fail, Boot is called again after the failure.
@@ -236,7 +236,7 @@ func (s *suite) testOutage(ctx context.Context) error {
 		return fmt.Errorf("the error of Check is not temporary: %w", err)
 	}
 	if s.Unreachable.Disarm(ctx, s.Order.Node) == nil {
-		return errors.New("the service does not answer, but Disarm succeeds")
+		return errors.New("the service is unreachable, but Disarm succeeds")
 	}
 	return nil
 }

@@ -25,21 +25,21 @@ func Scripts() map[string]string { return scripts.All() }
 const commandTimeout = 2 * time.Minute
 
 // ask is run for a command that changes nothing.
-func ask(ctx context.Context, host ncn.Host, cmd lifecycle.Command) (answer, error) {
+func ask(ctx context.Context, host ncn.Host, cmd lifecycle.Command) (response, error) {
 	cmd.ReadOnly = true
 	return run(ctx, host, cmd)
 }
 
 // run runs a short command, which is safe to repeat. A node that hangs is Unavailable.
-func run(ctx context.Context, host ncn.Host, cmd lifecycle.Command) (answer, error) {
+func run(ctx context.Context, host ncn.Host, cmd lifecycle.Command) (response, error) {
 	limited, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	out, err := host.Exec(limited, cmd)
 	switch {
 	case err == nil:
-		return parseAnswer(string(out.Stdout)), nil
+		return parseResponse(string(out.Stdout)), nil
 	case ctx.Err() == nil && limited.Err() != nil:
-		return nil, lifecycle.Unavailable.Errorf("%s gives no answer within %v", host.Name, commandTimeout)
+		return nil, lifecycle.Unavailable.Errorf("%s did not respond within %v", host.Name, commandTimeout)
 	case ctx.Err() == nil && errors.Is(err, lifecycle.Unknown):
 		return nil, lifecycle.Unavailable.Errorf("%s", err.Error())
 	}
@@ -61,11 +61,11 @@ func redact(err error, secrets ...lifecycle.Secret) error {
 	return lifecycle.Internal.Errorf("%w", clean)
 }
 
-// answer is the output of a script, whose lines are "KEY WORD...". Lines with one key are joined.
-type answer map[string][]string
+// response is the output of a script, whose lines are "KEY WORD...". Lines with one key are joined.
+type response map[string][]string
 
-func parseAnswer(text string) answer {
-	a := answer{}
+func parseResponse(text string) response {
+	a := response{}
 	for line := range strings.Lines(text) {
 		if words := strings.Fields(line); len(words) > 1 {
 			a[words[0]] = append(a[words[0]], words[1:]...)
@@ -75,7 +75,7 @@ func parseAnswer(text string) answer {
 }
 
 // last returns the last word of a key, or "".
-func (a answer) last(key string) string {
+func (a response) last(key string) string {
 	if words := a[key]; len(words) > 0 {
 		return words[len(words)-1]
 	}

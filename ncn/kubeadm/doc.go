@@ -3,7 +3,7 @@
 // Note.
 //
 // The new system needs kubeadm, an enabled kubelet, a container runtime and util-linux. Another
-// master of the inventory must answer over SSH, and have kubeadm and a working
+// master of the inventory must respond over SSH, and have kubeadm and a working
 // /etc/kubernetes/admin.conf. For the join of a master, that master also needs kubectl and the key
 // of the cluster's CA, and the cluster needs a controlPlaneEndpoint that works without the node.
 // The plan checks the other master and the endpoint before anything is erased. The plan cannot

@@ -17,7 +17,7 @@ import (
 
 // losesUnseenSettings reports whether the plan erases a master that cannot show its manifests.
 func losesUnseenSettings(t ncn.Task) bool {
-	return t.Node.Role == lifecycle.Master && t.Outline.Erases && (!t.Outline.Answers || !t.Outline.Serves)
+	return t.Node.Role == lifecycle.Master && t.Outline.Erases && (!t.Outline.Reachable || !t.Outline.Serves)
 }
 
 // listLostSettings returns the settings in a master's manifests that a join would drop or change,
@@ -70,7 +70,7 @@ func renderControlPlane(ctx context.Context, t ncn.Task) (controlPlane, error) {
 		"nodeRegistration": object{"name": t.Node.Name, "criSocket": "unix:///unused"},
 	})
 	var files map[string][]byte
-	err = onOtherMaster(ctx, t, func(master ncn.Host, probe answer) error {
+	err = onOtherMaster(ctx, t, func(master ncn.Host, probe response) error {
 		cluster, err := base64.StdEncoding.DecodeString(probe.last("configuration"))
 		if err != nil {
 			return lifecycle.Unavailable.Errorf("the ConfigMap kubeadm-config has arrived damaged")

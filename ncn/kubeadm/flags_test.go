@@ -106,7 +106,7 @@ func TestSettingsThatAJoinWouldDropAreLosses(t *testing.T) {
 
 func TestPlanSaysWhenFlagsAreNotCompared(t *testing.T) {
 	for _, outline := range []ncn.Outline{
-		{Erases: true}, {Erases: true, Answers: true}, {Answers: true, Serves: true},
+		{Erases: true}, {Erases: true, Reachable: true}, {Reachable: true, Serves: true},
 	} {
 		l := newMasterLab(t)
 		l.editManifest(server, "=NodeRestriction", "=other")

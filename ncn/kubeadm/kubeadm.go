@@ -44,12 +44,12 @@ func (c Config) validate() error {
 // kubeadm-flags.env, the node keeps --node-ip, --provider-id and --cloud-provider, and its CRI
 // socket if the new system has that socket. A master keeps the address and port of its API server.
 // The step's summary names the flags that are not kept: put those into the image, or into a file of
-// the backup such as /etc/default/kubelet. kubeadm's patches are not applied. A node that does not
-// answer gets the settings of its last backup, or else the address of its Node as --node-ip.
+// the backup such as /etc/default/kubelet. kubeadm's patches are not applied. A node that is
+// unreachable gets the settings of its last backup, or else the address of its Node as --node-ip.
 //
 // The control plane gets its flags from the ConfigMap kubeadm-config. On a master that serves and
-// answers, each flag, variable, mount or container of its manifests that a dry run of kubeadm would
-// drop or change is an [ncn.Loss]. Other edits of the manifests are lost.
+// responds, each flag, variable, mount or container of its manifests that a dry run of kubeadm
+// would drop or change is an [ncn.Loss]. Other edits of the manifests are lost.
 //
 // # Interruptions
 //
@@ -88,7 +88,7 @@ func (w work) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
 		return nil, lifecycle.Invalid.Errorf("a failed installation would lose the addresses of %s; "+
 			"set Platform.Note to kubeadm.Note", t.Node.Name)
 	}
-	err = onOtherMaster(ctx, t, func(_ ncn.Host, probe answer) error {
+	err = onOtherMaster(ctx, t, func(_ ncn.Host, probe response) error {
 		if t.Node.Role != lifecycle.Master {
 			return nil
 		}
@@ -173,7 +173,7 @@ func (j join) readState(ctx context.Context) (state, error) {
 }
 
 func (j join) isDone(ctx context.Context) (bool, error) {
-	if lifecycle.InDryRun(ctx) { // the old system would answer
+	if lifecycle.InDryRun(ctx) { // the old system would respond
 		return false, nil
 	}
 	s, err := j.readState(ctx)

@@ -75,7 +75,7 @@ func TestWorkerGetsNoCertificateKey(t *testing.T) {
 func TestDeadMasterGetsItsAddressesFromTheCluster(t *testing.T) {
 	l := newLab(t, lifecycle.Master)
 	l.remove("n")
-	l.task.Outline.Answers = false
+	l.task.Outline.Reachable = false
 	l.write("cluster/node", "old-boot")
 	l.pods = []kube.Pod{{Meta: kube.Meta{
 		Name: "kube-apiserver-n", Annotations: map[string]string{advertiseKey: "10.2.0.3:6443"},
@@ -96,7 +96,7 @@ func TestPlanRefusesANodeThatCouldNotJoin(t *testing.T) {
 		"all is well":                 {func(*lab) {}, ""},
 		"the endpoint has others too": {endpoint("all.lab"), ""},
 		"up to date":                  {func(l *lab) { l.task.Outline.UpToDate = true }, ncn.NotNeeded},
-		"no master answers":           {func(l *lab) { l.remove("m2") }, lifecycle.Unavailable},
+		"no master responds":          {func(l *lab) { l.remove("m2") }, lifecycle.Unavailable},
 		"no admin.conf": {
 			func(l *lab) { l.remove("m2/etc/kubernetes/admin.conf") }, lifecycle.Precondition,
 		},

@@ -48,7 +48,7 @@ func newLab(t *testing.T, role lifecycle.Role) *lab {
 		},
 		Exec: l, Kube: l, PollInterval: 10 * time.Millisecond, Platform: ncn.Platform{Note: kubeadm.Note},
 	}
-	l.task = ncn.Task{Node: node, Host: l.site.Host("n"), Outline: ncn.Outline{Answers: true, Erases: true}}
+	l.task = ncn.Task{Node: node, Host: l.site.Host("n"), Outline: ncn.Outline{Reachable: true, Erases: true}}
 	l.write("cluster/tokens", "aaaaaa.aaaaaaaaaaaaaaaa lifecycle-join:n2\n")
 	l.write("cluster/cluster-info", "clusters:\n- cluster:\n    server: https://api.lab:6443\n")
 	l.setEndpoint("api.lab:6443")

@@ -15,8 +15,8 @@ import (
 )
 
 // onOtherMaster calls do for the other masters that could make a token, until one call succeeds.
-// do gets the output of probe.sh. The error is Unavailable if no master has answered.
-func onOtherMaster(ctx context.Context, t ncn.Task, do func(master ncn.Host, probe answer) error) error {
+// do gets the output of probe.sh. The error is Unavailable if no master has responded.
+func onOtherMaster(ctx context.Context, t ncn.Task, do func(master ncn.Host, probe response) error) error {
 	site := t.Host.Site()
 	nodes, err := nodelist.OfRole(ctx, site.Inventory, site.Kube, lifecycle.Master)
 	if err != nil {
@@ -62,7 +62,7 @@ func awaitMaster(ctx context.Context, t ncn.Task, call func(context.Context) err
 		})
 }
 
-func probeMaster(ctx context.Context, master ncn.Host, role lifecycle.Role) (answer, error) {
+func probeMaster(ctx context.Context, master ncn.Host, role lifecycle.Role) (response, error) {
 	probe, err := ask(ctx, master, scripts.Command("kubeadm.probe", string(role)))
 	if err != nil {
 		return nil, err
@@ -75,7 +75,7 @@ func probeMaster(ctx context.Context, master ncn.Host, role lifecycle.Role) (ans
 }
 
 // checkEndpoints refuses a master without which a new node would not find the API server.
-func checkEndpoints(ctx context.Context, t ncn.Task, s settings, probe answer) error {
+func checkEndpoints(ctx context.Context, t ncn.Task, s settings, probe response) error {
 	if len(probe["controlPlaneEndpoint"]) == 0 {
 		return lifecycle.Precondition.Errorf("the ConfigMap kubeadm-config has no controlPlaneEndpoint, " +
 			"so kubeadm lets no master join")
@@ -121,7 +121,7 @@ type invitation struct {
 }
 
 func invite(ctx context.Context, t ncn.Task) (inv invitation, err error) {
-	err = onOtherMaster(ctx, t, func(master ncn.Host, _ answer) error {
+	err = onOtherMaster(ctx, t, func(master ncn.Host, _ response) error {
 		a, err := run(ctx, master, scripts.Command("kubeadm.token", t.Node.Name, string(t.Node.Role)))
 		if err == nil {
 			inv, err = parseInvitation(a, t.Node.Role)
@@ -132,7 +132,7 @@ func invite(ctx context.Context, t ncn.Task) (inv invitation, err error) {
 }
 
 // parseInvitation reads the output of token.sh, which no error may quote.
-func parseInvitation(a answer, role lifecycle.Role) (invitation, error) {
+func parseInvitation(a response, role lifecycle.Role) (invitation, error) {
 	joinCommand := regexp.MustCompile(`^join (\S+) --token (` + tokenPattern + `)` +
 		`((?: --discovery-token-ca-cert-hash sha256:[0-9a-f]{64})+)$`)
 	match := joinCommand.FindStringSubmatch(strings.Join(a["kubeadm"], " "))
@@ -156,7 +156,7 @@ func parseInvitation(a answer, role lifecycle.Role) (invitation, error) {
 
 // revoke deletes the node's tokens, also those that a dead owner has left.
 func revoke(ctx context.Context, t ncn.Task) error {
-	return onOtherMaster(ctx, t, func(master ncn.Host, _ answer) error {
+	return onOtherMaster(ctx, t, func(master ncn.Host, _ response) error {
 		_, err := run(ctx, master, scripts.Command("kubeadm.revoke", t.Node.Name, string(t.Node.Role)))
 		return err
 	})

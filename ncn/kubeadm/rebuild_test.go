@@ -46,7 +46,7 @@ func newKubeadmSite(t *testing.T) (*fakes.Cluster, *ncn.Site, *tappedRunner) {
 	return w, site, runner
 }
 
-func TestRebuildSurvivesALostCommandOrAnswer(t *testing.T) {
+func TestRebuildSurvivesALostCommandOrResponse(t *testing.T) {
 	for _, name := range []string{"state", "probe", "token", "join", "revoke", "finish"} {
 		for _, kind := range []lifecycle.Kind{lifecycle.Unavailable, lifecycle.Unknown} {
 			t.Run(fmt.Sprint(name, " ", kind), func(t *testing.T) {

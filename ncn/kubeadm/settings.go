@@ -46,7 +46,7 @@ func readSettings(ctx context.Context, t ncn.Task) (settings, error) {
 	if json.Unmarshal(t.Outline.Note, &noted) == nil && noted.Settings != nil {
 		return *noted.Settings, nil
 	}
-	if !t.Outline.Answers {
+	if !t.Outline.Reachable {
 		return readSettingsFromCluster(ctx, t)
 	}
 	a, err := ask(ctx, t.Host, scripts.Command("kubeadm.settings"))

@@ -16,7 +16,7 @@ import (
 const scanInterval = 250 * time.Millisecond
 
 // addressIndex finds live orders by the address of their node. The index only tells which runs to
-// read: each answer comes from the journal. An addressIndex is safe for concurrent use.
+// read: each response comes from the journal. An addressIndex is safe for concurrent use.
 type addressIndex struct {
 	journal orderReader
 	started atomic.Int64 // number of scans that have started

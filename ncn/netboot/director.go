@@ -34,8 +34,8 @@ const (
 // bootFromDisk makes the firmware try its next boot device.
 const bootFromDisk = "#!ipxe\nexit 1\n"
 
-// director answers the public endpoints. A director has no journal, and so cannot arm or admit a
-// node, or cancel a run.
+// director responds to the public endpoints. A director has no journal, and so cannot arm or admit
+// a node, or cancel a run.
 type director struct {
 	files  bootsrv.Config
 	reader orderReader
@@ -61,26 +61,26 @@ func newDirector(j journal.Journal, files bootsrv.Config) *director {
 	return d
 }
 
-// Answer implements [bootsrv.Director].
-func (d *director) Answer(ctx context.Context, r bootsrv.BootRequest) (body []byte, node string, err error) {
+// Respond implements [bootsrv.Director].
+func (d *director) Respond(ctx context.Context, r bootsrv.BootRequest) (body []byte, node string, err error) {
 	if name, ok := faiSourceName(r.Path); ok && r.Method == http.MethodGet {
-		return d.answerFAIConfig(ctx, r.From, name)
+		return d.handleFAIConfig(ctx, r.From, name)
 	}
 	m := parseMessage(r.Body)
-	var answer func(context.Context, *order, message) (string, error)
+	var respond func(context.Context, *order, message) (string, error)
 	switch r.Method + " " + r.Path {
 	case "GET guard.sh":
 		return []byte(guardScript), "", nil
 	case "GET ipxe":
-		return d.answerIPXE(ctx, r.From)
+		return d.handleIPXE(ctx, r.From)
 	case "POST peer":
-		return d.answerPeer(ctx, m)
+		return d.handlePeer(ctx, m)
 	case "POST begin":
-		answer = d.answerBegin
+		respond = d.handleBegin
 	case "POST done":
-		answer = d.answerDone
+		respond = d.handleDone
 	case "POST failed":
-		answer = d.answerFailed
+		respond = d.handleFailed
 	default:
 		return nil, "", lifecycle.NotFound.Errorf("unknown method or path: a node begins with GET /boot/ipxe")
 	}
@@ -93,7 +93,7 @@ func (d *director) Answer(ctx context.Context, r bootsrv.BootRequest) (body []by
 	if err != nil {
 		return nil, "", err
 	}
-	text, err := answer(ctx, o, m)
+	text, err := respond(ctx, o, m)
 	return []byte(text), o.Node, err
 }
 
@@ -160,8 +160,8 @@ func asServerError(err error) error {
 	return lifecycle.Unavailable.Errorf("%w", err)
 }
 
-// answerIPXE gives an armed node a new ticket, which replaces its earlier ones.
-func (d *director) answerIPXE(ctx context.Context, from netip.Addr) (body []byte, node string, err error) {
+// handleIPXE gives an armed node a new ticket, which replaces its earlier ones.
+func (d *director) handleIPXE(ctx context.Context, from netip.Addr) (body []byte, node string, err error) {
 	o, err := d.index.find(ctx, from)
 	if err != nil || o.stage != ncn.InstallArmed {
 		return []byte(bootFromDisk), "", asServerError(err)
@@ -227,9 +227,9 @@ func (d *director) authenticate(ctx context.Context, from netip.Addr, m message)
 	return o, nil
 }
 
-// answerBegin answers only what the journal says after each event, so that the order of the events
+// handleBegin responds only what the journal says after each event, so that the order of the events
 // decides a race with Disarm, with the run's end, or with another server.
-func (d *director) answerBegin(ctx context.Context, o *order, m message) (_ string, err error) {
+func (d *director) handleBegin(ctx context.Context, o *order, m message) (_ string, err error) {
 	secret := m.secretHash()
 	if o.stage == ncn.InstallArmed {
 		asked := event{Type: eventAsked, Ticket: o.ticket, Secret: secret}
@@ -300,8 +300,8 @@ func (d *director) beginIfAdmitted(ctx context.Context, run, secret string) (*or
 // hostKeyPattern matches a public key. The first group leaves out the comment.
 var hostKeyPattern = regexp.MustCompile(`^([a-z][a-z0-9@.-]* [A-Za-z0-9+/]+={0,2})(?: .*)?$`)
 
-// answerDone stores the host keys. The first report stands, and may be repeated.
-func (d *director) answerDone(ctx context.Context, o *order, m message) (_ string, err error) {
+// handleDone stores the host keys. The first report stands, and may be repeated.
+func (d *director) handleDone(ctx context.Context, o *order, m message) (_ string, err error) {
 	var keys []string
 	for _, line := range m["hostkey"] {
 		if match := hostKeyPattern.FindStringSubmatch(line); match != nil && len(line) <= maxHostKeyBytes {
@@ -322,7 +322,7 @@ func (d *director) answerDone(ctx context.Context, o *order, m message) (_ strin
 	return "ok\n", nil
 }
 
-func (d *director) answerFailed(ctx context.Context, o *order, m message) (_ string, err error) {
+func (d *director) handleFailed(ctx context.Context, o *order, m message) (_ string, err error) {
 	if o.stage == ncn.InstallBegun {
 		reason := printable.SanitizeLine(cmp.Or(m.only("reason"), "the installer gave no reason"), maxReasonBytes)
 		if o, err = d.report(ctx, o.run, event{Type: eventFailed, Secret: m.secretHash(), Reason: reason}); err != nil {

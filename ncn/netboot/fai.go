@@ -25,8 +25,8 @@ func faiSourceName(path string) (string, bool) {
 	return name + ".fai", isFAI && isTar
 }
 
-// answerFAIConfig packs a configuration space, because FAI fetches only archives over HTTP.
-func (d *director) answerFAIConfig(ctx context.Context, from netip.Addr, name string) ([]byte, string, error) {
+// handleFAIConfig packs a configuration space, because FAI fetches only archives over HTTP.
+func (d *director) handleFAIConfig(ctx context.Context, from netip.Addr, name string) ([]byte, string, error) {
 	node, err := d.Identify(ctx, from)
 	if err != nil {
 		return nil, "", err

@@ -57,7 +57,7 @@ identify() {
 		printf 'ticket %s\nsecret %s\n' "$ticket" "$secret" >"$state/identity"
 }
 
-# request URL FILE [CURL OPTION]... returns 0 for an answer in FILE, and 1 for a refusal.
+# request URL FILE [CURL OPTION]... returns 0 for a response in FILE, and 1 for a refusal.
 request() {
 	address=$1 file=$2
 	shift 2
@@ -76,10 +76,10 @@ request() {
 	done
 }
 
-# post NAME sends the identity and the file NAME to /boot/NAME, and leaves the answer in NAME.answer.
+# post NAME sends the identity and the file NAME to /boot/NAME, and leaves the response in NAME.response.
 post() {
 	cat "$state/identity" "$state/$1" >"$state/request" &&
-		request "$(cat "$state/url")/boot/$1" "$state/$1.answer" --data-binary "@$state/request"
+		request "$(cat "$state/url")/boot/$1" "$state/$1.response" --data-binary "@$state/request"
 }
 
 # decline REASON ends the order in place of asking, so the run fails while the node is intact.
@@ -265,8 +265,8 @@ begin() {
 	} >"$state/begin"
 	post begin || restart 'nothing was written'
 
-	planned=$(values erase "$state/begin.answer")
-	[ -n "$planned" ] || abort 'the answer names no device; nothing was written'
+	planned=$(values erase "$state/begin.response")
+	[ -n "$planned" ] || abort 'the response names no device; nothing was written'
 	for disk in $planned; do
 		contains "$(cat "$state/begin")" "$(describe "$disk")" ||
 			abort "$disk is not the disk that was shown; nothing was written"
@@ -320,10 +320,10 @@ make_host_keys() {
 # complete_system ROOT writes the keys and the stamp. With the ROOT /, the new system is running,
 # and keeps the host keys that its sshd has loaded.
 complete_system() {
-	root=${1%/} answer=$state/begin.answer
+	root=${1%/} response=$state/begin.response
 	[ -d "$root/etc/ssh" ] || return
 	mkdir -p "$root/var/lib/lifecycle" "$root/root/.ssh" && chmod 700 "$root/root/.ssh" || return
-	{ echo && values authorized-key "$answer"; } >>"$root/root/.ssh/authorized_keys" || return
+	{ echo && values authorized-key "$response"; } >>"$root/root/.ssh/authorized_keys" || return
 	chmod 600 "$root/root/.ssh/authorized_keys" || return
 	make_host_keys "$root" >&2 || return
 	keys=$(for type in ed25519 ecdsa rsa; do
@@ -340,7 +340,7 @@ complete_system() {
 
 	# The stamp is born last: a newer file counts as changed since the installation.
 	rm -f "$root/var/lib/lifecycle/installed" || return
-	printf '%s\n' "$(values order "$answer")" "$(values image-path "$answer")" "$(values image-version "$answer")" \
+	printf '%s\n' "$(values order "$response")" "$(values image-path "$response")" "$(values image-version "$response")" \
 		>"$root/var/lib/lifecycle/installed" || return
 	sync && echo "$keys" >"$state/done"
 }

@@ -82,7 +82,7 @@ func withOrder(t *testing.T, o ncn.Order, devices string, test func(m *machine))
 
 func (m *machine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if m.outages.Add(-1) >= 0 {
-		w.Header().Set("Content-Length", "100") // a killed server's answer: 200, and cut off
+		w.Header().Set("Content-Length", "100") // a killed server's response: 200, and cut off
 		_, _ = w.Write([]byte("erase /dev/sda\n"))
 		return
 	}

@@ -149,11 +149,11 @@ func (s *site) request(from, path, body string) (int, string) {
 
 func (s *site) wantStatus(want int, path, body string) string {
 	s.t.Helper()
-	status, answer := s.request(nodeAddr, path, body)
+	status, response := s.request(nodeAddr, path, body)
 	if status != want {
-		s.t.Fatalf("%s: got %d %q, want %d", path, status, answer, want)
+		s.t.Fatalf("%s: got %d %q, want %d", path, status, response, want)
 	}
-	return answer
+	return response
 }
 
 var ticketParameter = regexp.MustCompile(`lifecycle\.ticket=(\S+)`)

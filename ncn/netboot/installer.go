@@ -107,8 +107,8 @@ func checkImage(image ncn.ImageRef) error {
 // # Orders
 //
 // An order is a sequence of requests ([journal.Journal].Signal) in the node's run, so every
-// process with that journal can answer the node. A server stores its event first, reads the run
-// again, and answers what the journal says: the order of the requests decides each race. The
+// process with that journal can respond to the node. A server stores its event first, reads the run
+// again, and responds to what the journal says: the order of the requests decides each race. The
 // journal has only hashes of tickets and secrets. An order ends with its run: the node gets no more
 // files, but an installation that has begun may still report its end.
 type Installer struct {
@@ -123,7 +123,7 @@ type Installer struct {
 var _ ncn.Installer = (*Installer)(nil)
 
 // New returns an installer, and does no I/O. With a bad configuration (see [Config.Check]), its
-// methods return that error, and its handler answers 503.
+// methods return that error, and its handler returns 503.
 func New(cfg Config) *Installer {
 	i := &Installer{cfg: cfg, err: cfg.Check()}
 	i.cfg.Server.BaseURL = strings.TrimSuffix(cfg.Server.BaseURL, "/")
@@ -151,13 +151,13 @@ func New(cfg Config) *Installer {
 //	POST /boot/begin         ticket, secret, uuid, and "disk DEVICE SIZE WWN SERIAL" for each disk;
 //	                         "problem REASON" ends the order, as "obstacle DEVICE REASON" does
 //	                         for a disk to erase;
-//	                         the answer has order, image-path, image-version, erase and authorized-key
+//	                         the response has order, image-path, image-version, erase and authorized-key
 //	POST /boot/done          ticket, secret, hostkey
 //	POST /boot/failed        ticket, secret, reason
 //	POST /boot/peer          tells another controller whether this server reads its journal
 //
-// 503 means "ask again", and 403 is a refusal. The other endpoints of package bootsrv answer only a
-// node whose installation is ordered or under way. Templates see the order as .attr._order,
+// 503 means "ask again", and 403 is a refusal. The other endpoints of package bootsrv response only
+// a node whose installation is ordered or under way. Templates see the order as .attr._order,
 // .attr._image_path, .attr._image_version and .attr._mirror. [Templates] has examples, and [Lint]
 // checks them.
 func (i *Installer) Handler() http.Handler {
@@ -288,7 +288,7 @@ func (i *Installer) checkAddrs(ctx context.Context, o ncn.Order, addrs []netip.A
 		return slices.ContainsFunc(allow, func(p netip.Prefix) bool { return p.Contains(addr) })
 	}
 	if len(allow) > 0 && !slices.ContainsFunc(addrs, isAllowed) {
-		return lifecycle.Precondition.Errorf("the boot server does not answer %s: allow its network", addrs[0])
+		return lifecycle.Precondition.Errorf("the boot server does not respond to %s: allow its network", addrs[0])
 	}
 	owners, err := i.findAddrOwners(ctx, o, addrs)
 	if err != nil {

@@ -51,9 +51,9 @@ func TestInstallationGoesThroughAnyController(t *testing.T) {
 
 			must(t, owner.Admit(ctx, o))
 			want := "order r1\nimage-path debian\nimage-version 12\nerase /dev/sdb\nauthorized-key " + loginKey + "\n"
-			for _, server := range []*site{s, s.otherController()} { // the first answer may get lost
+			for _, server := range []*site{s, s.otherController()} { // the first response may get lost
 				if got := server.wantStatus(http.StatusOK, "/boot/begin", identity+rightMachine); got != want {
-					t.Errorf("got the answer %q, want %q", got, want)
+					t.Errorf("got the response %q, want %q", got, want)
 				}
 			}
 			owner.wantStage(ncn.InstallBegun)
@@ -122,8 +122,8 @@ func TestStrangersAndReplaysChangeNothing(t *testing.T) {
 			t.Helper()
 			before := len(s.signals("r1"))
 			for _, path := range paths {
-				if status, answer := s.request(from, "/boot/"+path, identity+rightMachine+report); status != 403 {
-					t.Errorf("%s from %s with %q: got %d %q, want 403", path, from, identity, status, answer)
+				if status, response := s.request(from, "/boot/"+path, identity+rightMachine+report); status != 403 {
+					t.Errorf("%s from %s with %q: got %d %q, want 403", path, from, identity, status, response)
 				}
 			}
 			if len(s.signals("r1")) != before {
@@ -147,9 +147,9 @@ func TestStrangersAndReplaysChangeNothing(t *testing.T) {
 		wantRefused(nodeAddr, otherSecret, "begin", "done", "failed")
 
 		swapped := strings.NewReplacer("sda", "sdb", "sdb", "sda").Replace(rightMachine)
-		answer := s.wantStatus(http.StatusOK, "/boot/begin", identity+swapped)
-		if !strings.Contains(answer, "/dev/sdb") {
-			t.Errorf("a second request has changed the devices: %q", answer)
+		response := s.wantStatus(http.StatusOK, "/boot/begin", identity+swapped)
+		if !strings.Contains(response, "/dev/sdb") {
+			t.Errorf("a second request has changed the devices: %q", response)
 		}
 		wantStrangersRefused()
 		wantRefused(nodeAddr, otherSecret, "begin", "done", "failed")
@@ -262,9 +262,9 @@ func TestFailingJournalIsNoRefusal(t *testing.T) {
 			identity := s.armAndAsk(ctx, o)
 			must(t, s.Admit(ctx, o))
 			broken := s.racingController(eventBegun, func() error { return kind.Errorf("/srv/journal") })
-			answer := broken.wantStatus(http.StatusServiceUnavailable, "/boot/begin", identity+rightMachine)
-			if strings.Contains(answer, "/srv") {
-				t.Errorf("the client gets the journal's error: %q", answer)
+			response := broken.wantStatus(http.StatusServiceUnavailable, "/boot/begin", identity+rightMachine)
+			if strings.Contains(response, "/srv") {
+				t.Errorf("the client gets the journal's error: %q", response)
 			}
 			broken.wantStatus(http.StatusOK, "/boot/begin", identity+rightMachine)
 		})

@@ -23,7 +23,7 @@ const (
 )
 
 // listener serves at Config.Listen. The first process that executes a run gets the port, and
-// answers for all processes with the same journal. The others try again at each call, and so take
+// responds for all processes with the same journal. The others try again at each call, and so take
 // over.
 type listener struct {
 	addr, baseURL string // an empty addr turns the listener off
@@ -65,14 +65,15 @@ func (l *listener) keepListening(ctx context.Context) error {
 	return nil
 }
 
-// isPeerThere reports whether a server of this package answers the nodes, with any journal.
+// isPeerThere reports whether a server of this package responds to the nodes, with any journal.
 func (l *listener) isPeerThere(ctx context.Context) bool {
 	status, body, err := l.askPeer(ctx, "")
 	return err == nil && status == http.StatusOK && body == peerGreeting
 }
 
-// checkServed returns nil if this process or one with the same journal answers the nodes. Outside a
-// run that changes its node, checkServed leaves the port alone, and checks only what it can.
+// checkServed returns nil if this process or one with the same journal responds to the nodes.
+// Outside a run that changes its node, checkServed leaves the port alone, and checks only what it
+// can.
 func (l *listener) checkServed(ctx context.Context) error {
 	first, err := l.readFirstRecord(ctx)
 	switch {
@@ -94,11 +95,11 @@ func (l *listener) checkServed(ctx context.Context) error {
 	if status == http.StatusServiceUnavailable {
 		kind = lifecycle.Unavailable
 	}
-	return kind.Errorf("the boot server cannot listen, and no boot server with this journal answers at %s: free the "+
+	return kind.Errorf("the boot server cannot listen, and no boot server with this journal responds at %s: free the "+
 		"port, or choose another: %w", l.baseURL, err)
 }
 
-// checkCouldListen refuses an address of another machine, and a port at which a stranger answers.
+// checkCouldListen refuses an address of another machine, and a port at which a stranger responds.
 func (l *listener) checkCouldListen(ctx context.Context) error {
 	host, _, _ := net.SplitHostPort(l.addr) // Config.Check has checked it
 	anyPort, err := new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort(host, "0"))
@@ -115,7 +116,7 @@ func (l *listener) checkCouldListen(ctx context.Context) error {
 	if l.isPeerThere(ctx) {
 		return nil
 	}
-	return lifecycle.Precondition.Errorf("a program listens at %s, and no boot server answers at %s: free the port, "+
+	return lifecycle.Precondition.Errorf("a program listens at %s, and no boot server responds at %s: free the port, "+
 		"or choose another", l.addr, l.baseURL)
 }
 
@@ -180,7 +181,7 @@ func (l *listener) close(ctx context.Context) error {
 	return nil
 }
 
-// The answers of /boot/peer: to an empty request, and to a proof that the server can confirm.
+// The responses of /boot/peer: to an empty request, and to a proof that the server can confirm.
 const (
 	peerGreeting     = "netboot\n"
 	peerConfirmation = "netboot with this journal\n"
@@ -208,8 +209,8 @@ func (l *listener) askPeer(ctx context.Context, question string) (status int, bo
 	return response.StatusCode, string(data), err
 }
 
-// answerPeer tells another process whether this server reads the same journal.
-func (d *director) answerPeer(ctx context.Context, m message) (body []byte, node string, err error) {
+// handlePeer tells another process whether this server reads the same journal.
+func (d *director) handlePeer(ctx context.Context, m message) (body []byte, node string, err error) {
 	run := m.only("run")
 	if lifecycle.CheckRunID(run) != nil {
 		return []byte(peerGreeting), "", nil //nolint:nilerr // the caller only asks who listens

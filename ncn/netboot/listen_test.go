@@ -84,6 +84,6 @@ func TestServeListensBetweenRuns(t *testing.T) {
 	must(t, <-ended)
 	must(t, s.Close(t.Context()))
 	if s.listener.isPeerThere(t.Context()) {
-		t.Error("the server answers after Close")
+		t.Error("the server responds after Close")
 	}
 }

@@ -58,7 +58,7 @@ type event struct {
 	HostKeys []string `json:"hostKeys,omitempty"` // done
 }
 
-// terms are the constant part of an order. They hold all that another controller needs to answer.
+// terms are the constant part of an order. They hold all that another controller needs to respond.
 type terms struct {
 	ID             string       `json:"id"`
 	Node           string       `json:"node"`

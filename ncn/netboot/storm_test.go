@@ -54,7 +54,7 @@ func TestStorm(t *testing.T) {
 	ask := func(name, path, body string, want int) {
 		url := server.cfg.Server.BaseURL + path
 		took := forAll(func(n *stormNode) error { return n.ask(t.Context(), url, body, want) })
-		t.Logf("netboot: %s: the last of %d nodes has its answer after %v", name, len(nodes), took)
+		t.Logf("netboot: %s: the last of %d nodes has its response after %v", name, len(nodes), took)
 	}
 	forAll(func(n *stormNode) error { return owner.Arm(<-n.run, n.order) })
 	ask("ticket", "/boot/ipxe", "", http.StatusOK)
@@ -118,12 +118,12 @@ func (n *stormNode) ask(ctx context.Context, url, body string, want int) error {
 		return err
 	}
 	defer response.Body.Close()
-	answer, err := io.ReadAll(response.Body)
+	reply, err := io.ReadAll(response.Body)
 	if err != nil || response.StatusCode != want {
-		return fmt.Errorf("%s: got %d %.80q, want %d: %w", url, response.StatusCode, answer, want, err)
+		return fmt.Errorf("%s: got %d %.80q, want %d: %w", url, response.StatusCode, reply, want, err)
 	}
 	if n.identity == "" {
-		n.identity = identityOf(string(answer))
+		n.identity = identityOf(string(reply))
 	}
 	return nil
 }

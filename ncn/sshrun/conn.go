@@ -341,8 +341,8 @@ func (r *Runner) classifyHandshakeError(
 	}
 }
 
-// keepAlive closes the connection when the peer stops answering keep-alives. TCP alone would report
-// a dead peer much later.
+// keepAlive closes the connection when the peer stops responding to keep-alives. TCP alone would
+// report a dead peer much later.
 func (c *conn) keepAlive(every time.Duration) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
@@ -352,18 +352,18 @@ func (c *conn) keepAlive(every time.Duration) {
 		case <-c.closed:
 			return
 		}
-		answered := make(chan struct{})
+		responded := make(chan struct{})
 		go func() {
-			defer close(answered)
+			defer close(responded)
 			_, _, _ = c.client.SendRequest("keepalive@openssh.com", true, nil)
 		}()
 		patience := time.NewTimer(missedKeepAlives * every)
 		select {
-		case <-answered:
+		case <-responded:
 			patience.Stop()
 		case <-patience.C:
-			c.close(fmt.Errorf("the node answered no keep-alive for %v", missedKeepAlives*every))
-			<-answered
+			c.close(fmt.Errorf("the node responded to no keep-alive for %v", missedKeepAlives*every))
+			<-responded
 			return
 		}
 	}

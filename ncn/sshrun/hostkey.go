@@ -109,7 +109,7 @@ func (t *hostKeyVerifier) hostKeyAlgorithms() []string {
 func (t *hostKeyVerifier) verifyHostKey(key ssh.PublicKey) error {
 	if line := t.known.findRevocationLine(key); line > 0 {
 		return t.newDeniedError(unwrapCertificateKey(key),
-			"%s:%d has revoked the key or its CA; find out who answers there", t.file, line)
+			"%s:%d has revoked the key or its CA; find out who responds there", t.file, line)
 	}
 	if t.acceptUnknown {
 		return nil
@@ -119,7 +119,7 @@ func (t *hostKeyVerifier) verifyHostKey(key ssh.PublicKey) error {
 			return nil
 		}
 		return t.newDeniedError(key,
-			"it matches none of the %d keys that the plan accepts for this node: another machine answers there, "+
+			"it matches none of the %d keys that the plan accepts for this node: another machine responds there, "+
 				"or the node was reinstalled", len(t.pins))
 	}
 	if cert, ok := key.(*ssh.Certificate); ok {
@@ -172,7 +172,7 @@ func (t *hostKeyVerifier) checkKeyIsKnown(key ssh.PublicKey) error {
 		return nil
 	case len(want) > 0:
 		return t.newDeniedError(key,
-			"key mismatch: %s:%d has %s; another machine answers there, or the node was reinstalled "+
+			"key mismatch: %s:%d has %s; another machine responds there, or the node was reinstalled "+
 				"and its new key was not saved; %s, then remove the old keys with `%s`",
 			t.file, want[0].line, ssh.FingerprintSHA256(want[0].key), adviseComparison(key), t.formatRemoveCommand())
 	}

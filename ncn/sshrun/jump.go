@@ -54,7 +54,7 @@ func (r *Runner) listJumpHosts() []*jumpHost {
 }
 
 // JumpHostBootIDs returns the Linux boot IDs of the jump hosts, so that a caller can tell whether a
-// node is one of them. A jump host that runs no commands, or does not answer, is left out. So is
+// node is one of them. A jump host that runs no commands, or is unreachable, is left out. So is
 // one of Config.ConfigFile that no call has needed yet.
 func (r *Runner) JumpHostBootIDs(ctx context.Context) (ids []string) {
 	cmd := lifecycle.Command{Name: "sshrun.boot-id", Script: "cat /proc/sys/kernel/random/boot_id", ReadOnly: true}
@@ -84,7 +84,7 @@ func (r *Runner) dialPeer(ctx context.Context, p peer) (net.Conn, error) {
 }
 
 // dialTarget connects to an address from the jump host (RFC 4254, section 7.2). A refusal by the
-// jump host is Invalid, so that callers do not take it for the answer of the node.
+// jump host is Invalid, so that callers do not take it for the response of the node.
 func (j *jumpHost) dialTarget(ctx context.Context, network, address string) (net.Conn, error) {
 	if j.err != nil {
 		return nil, j.err
@@ -128,7 +128,7 @@ func (j *jumpHost) openForwardChannel(ctx context.Context, network, address stri
 }
 
 // relayThroughPipe wraps a channel in a pipe. Closing the pipe ends reads and writes at once,
-// whereas closing the channel waits for the jump host's answer.
+// whereas closing the channel waits for the jump host's response.
 func (j *jumpHost) relayThroughPipe(c *conn, channel net.Conn) net.Conn {
 	near, far := net.Pipe()
 	j.wg.Go(func() {

@@ -206,7 +206,7 @@ func TestKeysFromFileAndCredentials(t *testing.T) {
 
 type stubCredentials struct {
 	pem, asked string
-	after      time.Duration // how long the answer takes
+	after      time.Duration // how long the response takes
 }
 
 func (c *stubCredentials) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
@@ -587,7 +587,7 @@ func TestASilentConnectionIsReplaced(t *testing.T) {
 		begin := time.Now()
 		_, err := r.Run(t.Context(), s.asNode(), newCommand("stuck"))
 		require.ErrorIs(t, err, lifecycle.Unknown)
-		require.ErrorContains(t, err, "answered no keep-alive for 9s")
+		require.ErrorContains(t, err, "responded to no keep-alive for 9s")
 		require.Equal(t, 12*time.Second, time.Since(begin))
 		_, err = r.Run(t.Context(), s.asNode(), newCommand("next"))
 		require.NoError(t, err)

@@ -20,8 +20,8 @@ type HostKeyStore interface {
 	HostKeys(ctx context.Context, node lifecycle.Node) ([]string, error)
 }
 
-// readSharedHostKeys returns the peer's keys in Config.SharedKeys. The error for a store that does
-// not answer is not Unavailable, because callers would take the node for down.
+// readSharedHostKeys returns the peer's keys in Config.SharedKeys. The error for a store that is
+// unreachable is not Unavailable, because callers would take the node for down.
 func (r *Runner) readSharedHostKeys(ctx context.Context, p peer) ([]ssh.PublicKey, error) {
 	if r.cfg.SharedKeys == nil {
 		return nil, nil
@@ -62,6 +62,6 @@ func (t *hostKeyVerifier) checkSharedKey(key ssh.PublicKey) error {
 		return nil
 	}
 	return t.newDeniedError(key,
-		"key mismatch: the shared host keys have %s; another machine answers there, or the node was "+
+		"key mismatch: the shared host keys have %s; another machine responds there, or the node was "+
 			"installed by hand: then replace its shared key", ssh.FingerprintSHA256(t.shared[0]))
 }

@@ -38,7 +38,7 @@ type Config struct {
 	// usable.
 	CertificateFile string
 	// AgentSocket is the path of an SSH agent's socket, usually the value of $SSH_AUTH_SOCK. An
-	// agent that does not answer is ignored if there is another key. The agent is never forwarded.
+	// agent that is unreachable is ignored if there is another key. The agent is never forwarded.
 	AgentSocket string
 	// Passphrase decrypts KeyFile and the key from Credentials, if they are encrypted.
 	Passphrase lifecycle.Secret
@@ -69,7 +69,7 @@ type Config struct {
 	// session. Default: 10 s.
 	Timeout time.Duration
 	// KeepAlive is the interval between keep-alives. A connection is closed after three intervals
-	// without an answer. Keep-alives cannot be turned off. Default: 15 s.
+	// without a response. Keep-alives cannot be turned off. Default: 15 s.
 	KeepAlive time.Duration
 	// MaxSessions is the maximum number of concurrent commands on one connection. OpenSSH allows 10
 	// (MaxSessions). If the server allows fewer, further connections are opened, each after about a

@@ -20,7 +20,7 @@ var chassisControls = map[power.Action]chassis.ChassisControl{
 // Do sends Chassis Control (IPMI v2.0 §28.3), once. Kinds as for State, and:
 // Precondition when the machine's present state does not allow the action, Invalid for an action
 // that the BMC does not have, Unavailable when the command was not sent, Unknown when the command
-// was sent and no answer came.
+// was sent and no response came.
 func (c *controller) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	control, ok := chassisControls[a]
 	if !ok {

@@ -44,7 +44,7 @@ func (c *controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) e
 			s.newBootOptionSetter(paramAck, []byte{0x01, 0x01}),
 		} {
 			err := s.queryWithRetry(ctx, option) // safe to repeat: this does not write the override yet
-			if _, answered := completionCodeOf(err); err != nil && !answered {
+			if _, responded := completionCodeOf(err); err != nil && !responded {
 				return wrapCommandError(bmc, "the boot override", false, err)
 			}
 		}
@@ -57,7 +57,7 @@ func (c *controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) e
 		if b.Device == power.DeviceNone && mayKeepOldFlags {
 			// A BMC may refuse or ignore flags that are not valid. Remove only the device then.
 			switch kept, readErr := s.readBootFlags(ctx); {
-			case readErr != nil: // the answer to the write stands
+			case readErr != nil: // the response to the write stands
 			case kept.Device == power.DeviceNone:
 				return nil
 			default:

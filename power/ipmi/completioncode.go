@@ -10,7 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// completionCode is the code with which a BMC answered (IPMI v2.0, table 5-2).
+// completionCode is the code with which a BMC responded (IPMI v2.0, table 5-2).
 type completionCode byte
 
 // String names the code.
@@ -18,7 +18,7 @@ func (c completionCode) String() string {
 	return fmt.Sprintf("completion code %#02x: %s", byte(c), types.CompletionCode(c))
 }
 
-// completionCodeOf returns the completion code in err, if the BMC has answered.
+// completionCodeOf returns the completion code in err, if the BMC has responded.
 func completionCodeOf(err error) (completionCode, bool) {
 	var r *types.ResponseError
 	if errors.As(err, &r) && r.CompletionCode() != types.CodeOK {
@@ -63,12 +63,12 @@ func wrapQueryError(bmc power.BMC, what string, ended, err error) error {
 		return lifecycle.Wrap(code.errorKind(false).Errorf("the BMC refuses to %s: %s", what, code), bmc.String())
 	case ended != nil:
 		return lifecycle.Wrap(
-			lifecycle.KindOf(ended).Errorf("stopped before the BMC answered: %w", ended),
+			lifecycle.KindOf(ended).Errorf("stopped before the BMC responded: %w", ended),
 			bmc.String(),
 		)
 	}
 	return lifecycle.Wrap(lifecycle.Unavailable.Errorf(
-		"the BMC opened a session, and did not answer when asked to %s: %w", what, err), bmc.String())
+		"the BMC opened a session, and did not respond when asked to %s: %w", what, err), bmc.String())
 }
 
 // wrapCommandError returns the error for a failed command.
@@ -84,7 +84,7 @@ func wrapCommandError(bmc power.BMC, what string, sent bool, err error) error {
 		return lifecycle.Wrap(code.errorKind(true).Errorf("the BMC refuses %s: %s", what, code), bmc.String())
 	case sent:
 		return lifecycle.Wrap(lifecycle.Unknown.Errorf(
-			"%s was sent and not answered; look before you send it again: %w", what, err), bmc.String())
+			"%s was sent and got no response; look before you send it again: %w", what, err), bmc.String())
 	}
 	return lifecycle.Wrap(lifecycle.Unavailable.Errorf("%s was not sent: %w", what, err), bmc.String())
 }

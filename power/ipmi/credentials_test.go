@@ -16,7 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/power/powertest"
 )
 
-// cachingCredentials caches the answers of a source until they are invalidated.
+// cachingCredentials caches the responses of a source until they are invalidated.
 type cachingCredentials struct {
 	source lifecycle.Credentials
 
@@ -81,7 +81,7 @@ func (r *bmcFixture) prepareRotation(t *testing.T, password string) (rotate func
 	second := startBMC(t, fakebmc.Config{Backend: r.machine, Username: user, Password: cred.Password})
 	return func() {
 		r.net.bmcs[bmcAddr] = second
-		r.vault.answer = func(int) (lifecycle.Credential, error) { return cred, nil }
+		r.vault.respond = func(int) (lifecycle.Credential, error) { return cred, nil }
 	}
 }
 
@@ -97,7 +97,7 @@ func TestUnchangedPasswordIsNotRetried(t *testing.T) {
 		return ipmirelay.Verdict{}
 	}
 	m.source = r.vault
-	r.vault.answer = func(int) (lifecycle.Credential, error) {
+	r.vault.respond = func(int) (lifecycle.Credential, error) {
 		return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-wrong")}, nil
 	}
 	synctest.Test(t, func(t *testing.T) {

@@ -9,10 +9,10 @@
 //
 // Each operation opens a session, does its work and closes the session, because many BMCs allow
 // only four sessions. Operations on the same BMC run one after the other. A command that changes a
-// machine is never sent twice: when its answer is lost, the error is of kind Unknown, and the
+// machine is never sent twice: when its response is lost, the error is of kind Unknown, and the
 // functions of package power check the machine's state.
 //
-// Answers within a session are accepted only with the session's integrity code. Cipher suites 17
+// Responds within a session are accepted only with the session's integrity code. Cipher suites 17
 // and 3 are supported, 17 first; the one that worked is remembered for each BMC. The next suite is
 // tried when a BMC refuses Open Session for any reason, or grants it with other algorithms. IPMI
 // v1.5 and BMC keys (K_G) are not supported. For a BMC on loopback see package fakes/fakebmc.

@@ -78,9 +78,9 @@ func TestBMCThatRefusesEveryLogin(t *testing.T) {
 	})
 }
 
-// ipmi_sim encrypts its answer to a repeated RAKP message 3, so a random byte stands in the place
+// ipmi_sim encrypts its response to a repeated RAKP message 3, so a random byte stands in the place
 // of the status.
-func TestEncryptedSetupAnswerIsIgnored(t *testing.T) {
+func TestEncryptedSetupResponseIsIgnored(t *testing.T) {
 	packet := func(payloadType byte) []byte {
 		p := append([]byte{6, 0, 0xff, 7, 6, payloadType, 0, 0, 0, 0, 0, 0, 0, 0, 32, 0, 0, 0x09}, make([]byte, 30)...)
 		return append(append(p, 0xff, 0xff, 2, 7), make([]byte, 16)...)

@@ -42,7 +42,7 @@ type Config struct {
 	CipherSuites []int         // 17 or 3, in order of preference (IPMI v2.0, table 22-20); default: 17, 3
 	Privilege    Privilege     // default: Administrator
 	Port         int           // UDP port for hosts without one; default: 623
-	Timeout      time.Duration // for one operation, from session setup to answer; at most 25 s; default: 10 s
+	Timeout      time.Duration // for one operation, from session setup to respond; at most 25 s; default: 10 s
 }
 
 // controller is the Controller of [New].
@@ -73,8 +73,8 @@ type peerState struct {
 //
 // Errors: Unauthenticated for a wrong user or password; Denied for too low a privilege level;
 // Invalid for a command or cipher suite that the BMC lacks; Precondition when the machine's state
-// forbids a command; Unavailable when the BMC does not answer or is busy; Unknown for a command
-// that was sent and not answered; Canceled and Timeout.
+// forbids a command; Unavailable when the BMC is unreachable or is busy; Unknown for a command
+// that was sent and got no response; Canceled and Timeout.
 func New(cfg Config) power.Controller {
 	c := &controller{dial: new(net.Dialer).DialContext}
 	if len(cfg.CipherSuites) == 0 {

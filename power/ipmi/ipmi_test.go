@@ -43,9 +43,9 @@ const (
 
 // countingCredentials counts its lookups.
 type countingCredentials struct {
-	mu     sync.Mutex
-	asked  int
-	answer func(n int) (lifecycle.Credential, error)
+	mu      sync.Mutex
+	asked   int
+	respond func(n int) (lifecycle.Credential, error)
 }
 
 func (v *countingCredentials) Credential(_ context.Context, what string) (lifecycle.Credential, error) {
@@ -55,8 +55,8 @@ func (v *countingCredentials) Credential(_ context.Context, what string) (lifecy
 	if what != "bmc/"+name {
 		return lifecycle.Credential{}, lifecycle.NotFound.Errorf("no %s", what)
 	}
-	if v.answer != nil {
-		return v.answer(v.asked)
+	if v.respond != nil {
+		return v.respond(v.asked)
 	}
 	return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}, nil
 }
@@ -147,9 +147,9 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-// A command whose answer is lost is executed once; the library's default would execute it twice.
+// A command whose response is lost is executed once; the library's default would execute it twice.
 // The second packet of the session is the command; the first sets the privilege level.
-func TestLostAnswer(t *testing.T) {
+func TestLostResponse(t *testing.T) {
 	for _, tt := range []struct {
 		action  power.Action
 		initial power.State
@@ -180,8 +180,8 @@ func TestLostAnswer(t *testing.T) {
 	}
 }
 
-// When the answer is lost, the functions of package power check the machine's state.
-func TestLostAnswerIsResolved(t *testing.T) {
+// When the response is lost, the functions of package power check the machine's state.
+func TestLostResponseIsResolved(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
 	var lost atomic.Bool
 	r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
@@ -196,7 +196,7 @@ func TestLostAnswerIsResolved(t *testing.T) {
 	})
 }
 
-// A lost command is Unknown, because the client cannot tell it from a lost answer.
+// A lost command is Unknown, because the client cannot tell it from a lost response.
 func TestLostCommand(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{Timeout: time.Second})
 	r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
@@ -224,7 +224,7 @@ func TestLostQueryIsRetried(t *testing.T) {
 	})
 }
 
-// Late and duplicate answers are ignored.
+// Late and duplicate responses are ignored.
 func TestLateAndRepeated(t *testing.T) {
 	t.Run("late in session setup", func(t *testing.T) {
 		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
@@ -246,7 +246,7 @@ func TestLateAndRepeated(t *testing.T) {
 			if !p.ToBMC && p.Session != 0 && p.Seq == 2 {
 				return ipmirelay.Verdict{Delay: 1100 * time.Millisecond}
 			}
-			if !p.ToBMC && p.Session != 0 && p.Seq == 3 { // the late answer arrives during the retry
+			if !p.ToBMC && p.Session != 0 && p.Seq == 3 { // the late response arrives during the retry
 				return ipmirelay.Verdict{Delay: 200 * time.Millisecond}
 			}
 			return ipmirelay.Verdict{}
@@ -275,8 +275,8 @@ func TestLateAndRepeated(t *testing.T) {
 	})
 }
 
-// Forged answers without a valid signature are ignored.
-func TestForgedAnswer(t *testing.T) {
+// Forged responses without a valid signature are ignored.
+func TestForgedResponse(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
 	r.net.forge = func(request ipmirelay.Packet) (forged [][]byte) {
 		if request.Session != 0 {
@@ -289,12 +289,12 @@ func TestForgedAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		state, err := r.ctl.State(t.Context(), r.bmc)
 		require.NoError(t, err)
-		require.Equal(t, power.On, state, "the forged answers say off")
+		require.Equal(t, power.On, state, "the forged responses say off")
 	})
 }
 
-// forgedStatusPackets are answers to Get Chassis Status that say "off": in the format of IPMI v1.5,
-// in a session without encryption, and garbage that would be decrypted to anything.
+// forgedStatusPackets are responses to Get Chassis Status that say "off": in the format of IPMI
+// v1.5, in a session without encryption, and garbage that would be decrypted to anything.
 func forgedStatusPackets(seq byte) [][]byte {
 	sum := func(b ...byte) (s byte) {
 		for _, c := range b {
@@ -342,7 +342,7 @@ func TestSilentBMC(t *testing.T) {
 	})
 }
 
-// When the host refuses the datagrams, the Controller does not wait for an answer.
+// When the host refuses the datagrams, the Controller does not wait for a response.
 func TestClosedPort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dial := func(context.Context, string, string) (net.Conn, error) {
@@ -388,11 +388,11 @@ func TestHangingBMC(t *testing.T) {
 
 func TestPassword(t *testing.T) {
 	for _, tt := range []struct {
-		name   string
-		answer []lifecycle.Credential // one by one; the last stays
-		asked  int
-		opens  int
-		kind   lifecycle.Kind
+		name     string
+		response []lifecycle.Credential // one by one; the last stays
+		asked    int
+		opens    int
+		kind     lifecycle.Kind
 	}{
 		{"right", []lifecycle.Credential{{Username: user, Password: lifecycle.NewSecret(password)}}, 1, 2, ""},
 		{
@@ -420,8 +420,8 @@ func TestPassword(t *testing.T) {
 				}
 				return ipmirelay.Verdict{}
 			}
-			r.vault.answer = func(n int) (lifecycle.Credential, error) {
-				return tt.answer[min(n, len(tt.answer))-1], nil
+			r.vault.respond = func(n int) (lifecycle.Credential, error) {
+				return tt.response[min(n, len(tt.response))-1], nil
 			}
 			synctest.Test(t, func(t *testing.T) {
 				for range 2 {
@@ -510,7 +510,7 @@ func TestSessionRefused(t *testing.T) {
 	}
 }
 
-// refuseSessions makes the network answer each request for a session, with two bytes.
+// refuseSessions makes the network response each request for a session, with two bytes.
 func (r *bmcFixture) refuseSessions(status byte) {
 	r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict { return ipmirelay.Verdict{Drop: p.Type == openSession} }
 	r.net.forge = func(request ipmirelay.Packet) [][]byte {

@@ -41,7 +41,7 @@ func countOpenSockets() (n int) {
 	return n
 }
 
-// After 2,000 operations on 50 BMCs at once, with lost answers, refusals and canceled calls, no
+// After 2,000 operations on 50 BMCs at once, with lost responses, refusals and canceled calls, no
 // session, socket or goroutine is left. A leak would fill the four session slots of a BMC within
 // its first five operations. synctest fails the test if a goroutine is left.
 func TestNoSessionsOrGoroutinesLeak(t *testing.T) {

@@ -16,14 +16,14 @@ import (
 
 // network connects clients in testing/synctest to fake BMCs. Start the BMCs outside of synctest:
 // the fake clock does not advance while one of its goroutines reads from a socket. For the same
-// reason, a BMC answers in no time, however slow the test's machine is.
+// reason, a BMC responds in no time, however slow the test's machine is.
 //
-// A BMC must answer every request. Use rule to lose or delay a datagram.
+// A BMC must respond to every request. Use rule to lose or delay a datagram.
 type network struct {
 	t     *testing.T
 	bmcs  map[string]*fakebmc.Server               // by "host:port"; other addresses are silent
 	rule  func(ipmirelay.Packet) ipmirelay.Verdict // optional; may change Data; cannot delay a request
-	forge func(ipmirelay.Packet) [][]byte          // optional; returns forged answers to a request
+	forge func(ipmirelay.Packet) [][]byte          // optional; returns forged responses to a request
 
 	clients atomic.Int32
 }
@@ -48,17 +48,17 @@ func (n *network) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 	return near, nil
 }
 
-// forward passes the requests of one client to the BMC, and the answers back.
+// forward passes the requests of one client to the BMC, and the responses back.
 func (n *network) forward(client, bmc net.Conn, number int) {
 	defer bmc.Close()
-	answers := make(chan []byte, 1024) // like a socket's buffer
+	responses := make(chan []byte, 1024) // like a socket's buffer
 	done := make(chan struct{})
 	defer close(done)
 	go func() {
 		for {
 			select {
-			case answer := <-answers:
-				_, _ = client.Write(answer)
+			case response := <-responses:
+				_, _ = client.Write(response)
 			case <-done:
 				return
 			}
@@ -73,29 +73,29 @@ func (n *network) forward(client, bmc net.Conn, number int) {
 		request := parsePacket(buf[:size], true, number)
 		if n.forge != nil {
 			for _, forged := range n.forge(request) {
-				answers <- forged
+				responses <- forged
 			}
 		}
 		copies, _ := n.applyRule(request)
 		for range copies {
-			answer, err := exchange(bmc, request.Data)
+			response, err := exchange(bmc, request.Data)
 			if err != nil {
 				n.t.Error(err)
 				return
 			}
-			n.deliver(parsePacket(answer, false, number), answers)
+			n.deliver(parsePacket(response, false, number), responses)
 		}
 	}
 }
 
-// deliver sends an answer as often and as late as the rule says.
-func (n *network) deliver(answer ipmirelay.Packet, to chan<- []byte) {
-	copies, delay := n.applyRule(answer)
+// deliver sends a response as often and as late as the rule says.
+func (n *network) deliver(response ipmirelay.Packet, to chan<- []byte) {
+	copies, delay := n.applyRule(response)
 	for range copies {
 		if delay > 0 {
-			time.AfterFunc(delay, func() { to <- answer.Data })
+			time.AfterFunc(delay, func() { to <- response.Data })
 		} else {
-			to <- answer.Data
+			to <- response.Data
 		}
 	}
 }
@@ -111,7 +111,7 @@ func (n *network) applyRule(p ipmirelay.Packet) (copies int, delay time.Duration
 	return 1 + v.Duplicates, v.Delay
 }
 
-// exchange sends one request on a socket, and waits for the answer.
+// exchange sends one request on a socket, and waits for the response.
 func exchange(bmc net.Conn, request []byte) ([]byte, error) {
 	if _, err := bmc.Write(request); err != nil {
 		return nil, err
@@ -119,9 +119,9 @@ func exchange(bmc net.Conn, request []byte) ([]byte, error) {
 	if err := bmc.SetReadDeadline(time.Now().Add(time.Minute)); err != nil { // a socket counts real time
 		return nil, err
 	}
-	answer := make([]byte, 1024)
-	size, err := bmc.Read(answer)
-	return answer[:size], err
+	response := make([]byte, 1024)
+	size, err := bmc.Read(response)
+	return response[:size], err
 }
 
 // parsePacket reads the RMCP+ header of a datagram (IPMI v2.0 §13.6).

@@ -17,8 +17,8 @@ import (
 )
 
 // retryTimeouts are the timeouts of the attempts at session setup and at queries. Each attempt at
-// session setup has its own socket, so that a late answer to one attempt cannot be mistaken for an
-// answer to the next.
+// session setup has its own socket, so that a late response to one attempt cannot be mistaken for a
+// response to the next.
 var retryTimeouts = []time.Duration{time.Second, 2 * time.Second, 4 * time.Second}
 
 // session is one session with one BMC. A session belongs to one goroutine.
@@ -129,7 +129,7 @@ func moreHopefulRefusal(earlier, later error) error {
 }
 
 var (
-	errNoResponse   = errors.New("no answer")
+	errNoResponse   = errors.New("no response")
 	errStaleSession = errors.New("stale session")
 )
 
@@ -191,7 +191,7 @@ func (s *session) callWithRecover(ctx context.Context, exchange func(context.Con
 	number := s.conn.nextSequenceNumber()
 	defer func() {
 		if r := recover(); r != nil {
-			err = fmt.Errorf("go-ipmi panicked on the BMC's answer: %v", r)
+			err = fmt.Errorf("go-ipmi panicked on the BMC's response: %v", r)
 		}
 		if ctx.Err() != nil {
 			s.conn.abortExchange(number)
@@ -200,12 +200,12 @@ func (s *session) callWithRecover(ctx context.Context, exchange func(context.Con
 	return exchange(ctx)
 }
 
-// queryWithRetry sends a query, and retries when no answer comes.
+// queryWithRetry sends a query, and retries when no response comes.
 func (s *session) queryWithRetry(ctx context.Context, question func(context.Context) error) (err error) {
 	for _, d := range retryTimeouts {
 		s.client.WithTimeout(d)
 		err = s.callWithRecover(ctx, question)
-		if _, answered := completionCodeOf(err); err == nil || answered || ctx.Err() != nil {
+		if _, responded := completionCodeOf(err); err == nil || responded || ctx.Err() != nil {
 			return err
 		}
 	}

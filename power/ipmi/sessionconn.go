@@ -19,18 +19,18 @@ const (
 	offSeq      = 10
 	offData     = 16
 
-	authRMCPPlus   = 0x06
-	maskType       = 0x3f
-	flagEncrypted  = 0x80
-	flagAuthentic  = 0x40
-	typeCommand    = 0x00
-	typeOpen       = 0x10
-	typeOpenAnswer = 0x11
-	typeRAKP1      = 0x12
-	typeRAKP2      = 0x13
-	typeRAKP3      = 0x14
-	typeRAKP4      = 0x15
-	integrityBytes = 4 // offset of the first byte that the integrity code covers
+	authRMCPPlus     = 0x06
+	maskType         = 0x3f
+	flagEncrypted    = 0x80
+	flagAuthentic    = 0x40
+	typeCommand      = 0x00
+	typeOpen         = 0x10
+	typeOpenResponse = 0x11
+	typeRAKP1        = 0x12
+	typeRAKP2        = 0x13
+	typeRAKP3        = 0x14
+	typeRAKP4        = 0x15
+	integrityBytes   = 4 // offset of the first byte that the integrity code covers
 )
 
 // Offsets of the three algorithms, of 8 bytes each, in the data of Open Session (§13.17, §13.18).
@@ -57,7 +57,7 @@ type sessionConn struct {
 
 	mu               sync.Mutex
 	dialed           bool
-	expectedType     byte // payload type of the answer that session setup waits for
+	expectedType     byte // payload type of the response that session setup waits for
 	setup            bool // session setup has begun, so IPMI v1.5 packets are no longer accepted
 	consoleSessionID uint32
 	algorithms       [3]byte // requested in Open Session
@@ -70,7 +70,7 @@ type sessionConn struct {
 	passwordProved   bool   // in RAKP message 2, the BMC has proved that it knows the password
 	seq              uint32 // sequence number of the last packet sent within the session
 	revoked          uint32 // seq of a packet that must not be sent any more
-	idle             bool   // no answer is expected
+	idle             bool   // no response is expected
 }
 
 // Dial returns the socket to go-ipmi, once. After Close, a client would otherwise open a new socket
@@ -144,10 +144,10 @@ func (w *sessionConn) validateIncomingPacket(p []byte) bool {
 	if t := p[offType] & maskType; t == typeCommand {
 		return w.isAuthenticPacket(p)
 	} else if t != w.expectedType {
-		return false // a late answer to an earlier request
+		return false // a late response to an earlier request
 	}
 	if p[offType]&flagEncrypted != 0 {
-		return false // the answer to a repeated RAKP message 3, whose status cannot be read
+		return false // the response to a repeated RAKP message 3, whose status cannot be read
 	}
 	w.trackRAKPHandshake(p[offType]&maskType, p[offData:])
 	return true
@@ -157,12 +157,12 @@ func (w *sessionConn) validateIncomingPacket(p []byte) bool {
 // and derives the integrity key when message 4 confirms the session.
 func (w *sessionConn) trackRAKPHandshake(t byte, data []byte) {
 	if data[1] != 0 {
-		w.status, w.isOpenRefused = data[1], t == typeOpenAnswer
+		w.status, w.isOpenRefused = data[1], t == typeOpenResponse
 		return
 	}
 	w.expectedType = 0
 	switch {
-	case t == typeOpenAnswer:
+	case t == typeOpenResponse:
 		w.isOpenRefused = parseAlgorithms(data, algorithmsInResponse) != w.algorithms
 	case t == typeRAKP2 && len(data) >= 24:
 		sik, err := crypto.DeriveSIK(w.auth, w.rand, data[8:24], w.role, w.username,

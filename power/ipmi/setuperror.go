@@ -90,14 +90,14 @@ func (w *sessionConn) setupErrorWithoutStatus(
 		return fail(lifecycle.Unauthenticated,
 			"does not know user %q, or not with this password: check the credential bmc/%s", user, bmc)
 	}
-	code, answered := completionCodeOf(err)
+	code, responded := completionCodeOf(err)
 	// of Set Session Privilege Level, §22.18
 	level := code >= 0x80 && code <= 0x82 || code.errorKind(false) == lifecycle.Denied
 	switch {
-	case answered && level && w.isSessionOpen():
+	case responded && level && w.isSessionOpen():
 		return fail(lifecycle.Denied,
 			"does not give user %q this privilege level (%s): choose a lower Config.Privilege", user, code)
-	case answered:
+	case responded:
 		return fail(lifecycle.Unavailable, "does not open a session (%s): try again later, or restart the BMC", code)
 	}
 	return fail(lifecycle.Unavailable,

@@ -7,8 +7,8 @@ import (
 )
 
 // State reads the chassis status (IPMI v2.0 §28.2). Kinds: Invalid for an unusable Config or
-// address; Unauthenticated and Denied for the user; Unavailable when the BMC does not answer or has
-// no free session; Timeout and Canceled when ctx ends before the answer.
+// address; Unauthenticated and Denied for the user; Unavailable when the BMC is unreachable or has
+// no free session; Timeout and Canceled when ctx ends before the response.
 func (c *controller) State(ctx context.Context, bmc power.BMC) (power.State, error) {
 	state := power.Off
 	err := c.withSession(ctx, bmc, func(within context.Context, s *session) error {

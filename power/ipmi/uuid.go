@@ -16,9 +16,9 @@ func (c *controller) SystemUUID(ctx context.Context, bmc power.BMC) (string, err
 	var id string
 	err := c.withSession(ctx, bmc, func(within context.Context, s *session) error {
 		err := s.queryWithRetry(within, func(ctx context.Context) error {
-			answer, err := s.client.GetSystemGUID(ctx)
+			response, err := s.client.GetSystemGUID(ctx)
 			if err == nil {
-				id = formatGUID(answer.GUID)
+				id = formatGUID(response.GUID)
 			}
 			return err
 		})

@@ -47,39 +47,39 @@ func TestClearedOverrideDoesNotAskForALegacyBoot(t *testing.T) {
 }
 
 // editOpenSession changes the payloads of Open Session. nil leaves a direction as it is.
-func (r *bmcFixture) editOpenSession(request, answer func(payload []byte)) {
+func (r *bmcFixture) editOpenSession(request, respond func(payload []byte)) {
 	r.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
 		switch {
 		case p.Type == openSession && request != nil:
 			request(p.Data[16:])
-		case p.Type == openSession+1 && answer != nil:
-			answer(p.Data[16:])
+		case p.Type == openSession+1 && respond != nil:
+			respond(p.Data[16:])
 		}
 		return ipmirelay.Verdict{}
 	}
 }
 
 func replaceRefusal(status byte) func([]byte) {
-	return func(answer []byte) {
-		if answer[1] != 0 {
-			answer[1] = status
+	return func(response []byte) {
+		if response[1] != 0 {
+			response[1] = status
 		}
 	}
 }
 
 // The default suites are 17, then 3. Not every BMC declines 17 with "no matching cipher suite".
 func TestDefaultSuitesReachABMCWithSuite3(t *testing.T) {
-	for name, c := range map[string]struct{ request, answer func([]byte) }{
+	for name, c := range map[string]struct{ request, respond func([]byte) }{
 		"control": {},
 		// pyghmi grants every session, with the algorithms of suite 3 (serversession.py).
-		"answers with other algorithms": {request: func(p []byte) { p[12], p[20], p[28] = 1, 1, 1 }},
-		"answers invalid role":          {answer: replaceRefusal(0x09)},
-		"answers no resources":          {answer: replaceRefusal(0x01)},
-		"answers illegal parameter":     {answer: replaceRefusal(0x12)},
+		"responds with other algorithms": {request: func(p []byte) { p[12], p[20], p[28] = 1, 1, 1 }},
+		"responds invalid role":          {respond: replaceRefusal(0x09)},
+		"responds no resources":          {respond: replaceRefusal(0x01)},
+		"responds illegal parameter":     {respond: replaceRefusal(0x12)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.Suites = []int{3} })
-			r.editOpenSession(c.request, c.answer)
+			r.editOpenSession(c.request, c.respond)
 			synctest.Test(t, func(t *testing.T) {
 				_, err := r.ctl.State(t.Context(), r.bmc)
 				require.NoError(t, err)
@@ -107,9 +107,9 @@ func TestSessionWithOtherAlgorithmsGetsNoLogin(t *testing.T) {
 
 func TestBusyBMCWithOnlySuite17IsTriedAgain(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.Suites = []int{17} })
-	r.editOpenSession(nil, func(answer []byte) {
-		if answer[1] == 0 {
-			answer[1] = 0x01 // no free session
+	r.editOpenSession(nil, func(response []byte) {
+		if response[1] == 0 {
+			response[1] = 0x01 // no free session
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {

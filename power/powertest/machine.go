@@ -41,7 +41,7 @@ type Machine struct {
 	BootFilter func(power.Boot) power.Boot // changes an override before the BMC stores it; default: unchanged
 
 	// Hook decides whether a call takes effect, and which error it returns. nil means (true, nil).
-	// To simulate a lost answer, return true and an error of kind Unknown. To simulate an ignored
+	// To simulate a lost response, return true and an error of kind Unknown. To simulate an ignored
 	// command, return false and nil.
 	Hook func(ctx context.Context, c Call) (effect bool, err error)
 

@@ -26,7 +26,7 @@ type Harness struct {
 	BMC        power.BMC
 	// the machine's SMBIOS UUID, which the BMC must report; empty accepts any UUID, or none
 	UUID           string
-	UnreachableBMC power.BMC     // an address that does not answer; without Host, that test is skipped
+	UnreachableBMC power.BMC     // an address that is unreachable; without Host, that test is skipped
 	Timeout        time.Duration // time limit for the effect of a command; default: 10 s
 	PollInterval   time.Duration // polling interval; default: 10 ms
 
@@ -94,7 +94,7 @@ func (s suite) lacksBootOverride(err error) bool {
 	return s.LosesBoot && lifecycle.KindOf(err) == lifecycle.Invalid
 }
 
-// mustReadState reads the state, and fails the test if there is no answer. While the machine is
+// mustReadState reads the state, and fails the test if there is no response. While the machine is
 // turning on or off, state retries.
 func (s suite) mustReadState() power.State {
 	s.Helper()
@@ -354,14 +354,14 @@ func (s suite) checkSetBoot(b power.Boot, wait []power.Option) error {
 	return err
 }
 
-// testUnreachableBMC queries an address that does not answer. The calls must end by themselves, or
+// testUnreachableBMC queries an address that is unreachable. The calls must end by themselves, or
 // with the context at the latest.
 func (s suite) testUnreachableBMC() {
 	s.Helper()
 	ctx, cancel := context.WithTimeout(s.Context(), s.Timeout)
 	defer cancel()
 	_, err := s.Controller.State(ctx, s.UnreachableBMC)
-	s.assertErrorKind("State where nobody answers", err, lifecycle.Unavailable, lifecycle.Timeout)
+	s.assertErrorKind("State where nobody responds", err, lifecycle.Unavailable, lifecycle.Timeout)
 	err = s.Controller.Do(ctx, s.UnreachableBMC, power.ActionOff)
-	s.assertErrorKind("Do where nobody answers", err, lifecycle.Unavailable, lifecycle.Timeout)
+	s.assertErrorKind("Do where nobody responds", err, lifecycle.Unavailable, lifecycle.Timeout)
 }

@@ -31,12 +31,12 @@ var resetTypes = map[power.Action][]string{
 // is on, or to turn off one that is off, Do succeeds. Kinds as for [Controller.State], and:
 // Precondition when the machine's present state does not allow the action; Invalid for an action
 // that the BMC does not list or implement; Conflict when the BMC is locked; Unavailable when the
-// command was not sent, or the BMC is busy; Unknown when the command was sent and no answer came,
+// command was not sent, or the BMC is busy; Unknown when the command was sent and no response came,
 // or its task has failed.
 //
 // A reset type that the BMC does not list is Invalid, and is not sent. An absent property or an
 // empty list means unknown. "Off" is the clean shutdown of a BMC without GracefulShutdown (Cray EX
-// blades). Answers that mean "not now", such as an iLO's during the self-test, are Precondition or
+// blades). Responds that mean "not now", such as an iLO's during the self-test, are Precondition or
 // Unavailable whatever their status, and the functions of package power wait.
 func (c *Controller) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	words, ok := resetTypes[a]
@@ -59,12 +59,12 @@ func (c *Controller) Do(ctx context.Context, bmc power.BMC, a power.Action) erro
 		if err := lifecycle.CheckLease(ctx); err != nil { // the login and the reads may have taken long
 			return err
 		}
-		answer, err := t.sendCommand(ctx, "the command "+string(a)+" (ResetType "+word+")",
+		reply, err := t.sendCommand(ctx, "the command "+string(a)+" (ResetType "+word+")",
 			request{method: http.MethodPost, path: target, body: map[string]string{"ResetType": word}})
 		switch {
-		case err == nil && answer.status == http.StatusAccepted:
-			return t.checkTaskFailsEarly(ctx, answer)
-		case (answer.status == http.StatusConflict || answer.status == http.StatusBadRequest) &&
+		case err == nil && reply.status == http.StatusAccepted:
+			return t.checkTaskFailsEarly(ctx, reply)
+		case (reply.status == http.StatusConflict || reply.status == http.StatusBadRequest) &&
 			isAlreadyInState(a, before):
 			return nil
 		}

@@ -16,7 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/power/redfish"
 )
 
-// cachingCredentials caches the answers of a source until they are invalidated.
+// cachingCredentials caches the responses of a source until they are invalidated.
 type cachingCredentials struct {
 	source lifecycle.Credentials
 
@@ -60,7 +60,7 @@ func TestStalePasswordIsInvalidated(t *testing.T) {
 				require.NoError(t, err)
 				r.vault.asked = 0
 				old = m.kept["bmc/"+name]
-				r.vault.answer = func(int) (lifecycle.Credential, error) {
+				r.vault.respond = func(int) (lifecycle.Credential, error) {
 					return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-new")}, nil
 				}
 				r.srv.SetPassword(lifecycle.NewSecret("canary-new"))
@@ -81,7 +81,7 @@ func TestUnchangedPasswordIsNotRetried(t *testing.T) {
 		r := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{},
 			func(c *redfish.Config) { c.Credentials = m })
 		m.source = r.vault
-		r.vault.answer = func(int) (lifecycle.Credential, error) {
+		r.vault.respond = func(int) (lifecycle.Credential, error) {
 			return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-wrong")}, nil
 		}
 		_, err := r.ctl.State(t.Context(), r.bmc)

@@ -11,15 +11,15 @@
 //
 // Operations on the same BMC run one after the other over one connection, which stays open for a
 // few seconds. If the BMC requires a session, each operation opens and closes one. Only reads are
-// retried. When the answer to a command is lost, the error is of kind Unknown, and the functions of
-// package power check the machine's state.
+// retried. When the response to a command is lost, the error is of kind Unknown, and the functions
+// of package power check the machine's state.
 //
 // # Hostile BMCs
 //
-// BMCs often run old firmware, so their answers are not trusted. A BMC's certificate must be signed
-// by Config.Roots or pinned. Redirects and links that lead to another host or out of /redfish/ are
-// not followed. The size, depth and time of an answer are limited. JSON with duplicate names is
-// refused. A BMC's error text is reduced to one printable line.
+// BMCs often run old firmware, so their responses are not trusted. A BMC's certificate must be
+// signed by Config.Roots or pinned. Redirects and links that lead to another host or out of
+// /redfish/ are not followed. The size, depth and time of a response are limited. JSON with
+// duplicate names is refused. A BMC's error text is reduced to one printable line.
 //
 // # Known differences
 //

@@ -30,18 +30,18 @@ func parseStrictJSONObject(body []byte) (jsonObject, error) {
 	first, err := dec.Token()
 	switch {
 	case errors.Is(err, io.EOF):
-		return nil, errors.New("the answer is empty")
+		return nil, errors.New("the response is empty")
 	case err != nil:
-		return nil, errors.New("the answer is not JSON")
+		return nil, errors.New("the response is not JSON")
 	case first != json.Delim('{'):
-		return nil, errors.New("the answer is JSON, but not an object")
+		return nil, errors.New("the response is JSON, but not an object")
 	}
 	o, err := parseObject(dec, 1)
 	if err != nil {
 		return nil, err
 	}
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return nil, errors.New("the answer has data after its JSON object")
+		return nil, errors.New("the response has data after its JSON object")
 	}
 	return o, nil
 }
@@ -51,11 +51,11 @@ func parseObject(dec *json.Decoder, depth int) (jsonObject, error) {
 	for dec.More() {
 		name, err := dec.Token()
 		if err != nil {
-			return nil, errors.New("the answer is not JSON")
+			return nil, errors.New("the response is not JSON")
 		}
 		key, _ := name.(string)
 		if _, twice := o[key]; twice {
-			return nil, fmt.Errorf("the answer has %q twice", sanitizeLine(key))
+			return nil, fmt.Errorf("the response has %q twice", sanitizeLine(key))
 		}
 		if o[key], err = parseValue(dec, depth); err != nil {
 			return nil, err
@@ -67,10 +67,10 @@ func parseObject(dec *json.Decoder, depth int) (jsonObject, error) {
 func parseValue(dec *json.Decoder, depth int) (any, error) {
 	t, err := dec.Token()
 	if err != nil {
-		return nil, errors.New("the answer is not JSON")
+		return nil, errors.New("the response is not JSON")
 	}
 	if depth >= maxDepth && (t == json.Delim('{') || t == json.Delim('[')) {
-		return nil, fmt.Errorf("the answer is more than %d levels deep", maxDepth)
+		return nil, fmt.Errorf("the response is more than %d levels deep", maxDepth)
 	}
 	switch t {
 	case json.Delim('{'):
@@ -92,7 +92,7 @@ func parseValue(dec *json.Decoder, depth int) (any, error) {
 // readClosingDelimiter reads the end of an object or array.
 func readClosingDelimiter(dec *json.Decoder) error {
 	if _, err := dec.Token(); err != nil {
-		return errors.New("the answer ends too early, or is not JSON")
+		return errors.New("the response ends too early, or is not JSON")
 	}
 	return nil
 }

@@ -28,8 +28,8 @@ const (
 		"Boot":{"BootSourceOverrideTarget":"None","BootSourceOverrideEnabled":"Disabled"}}`
 )
 
-// newScriptedHandler uses the given handlers for "METHOD /path", and answers other requests like a
-// BMC.
+// newScriptedHandler uses the given handlers for "METHOD /path", and responds to other requests
+// like a BMC.
 func newScriptedHandler(handlers map[string]http.HandlerFunc) http.HandlerFunc {
 	docs := map[string]string{
 		"GET /redfish/v1/": rootDoc, "GET /redfish/v1/Systems": systemsDoc, "GET /redfish/v1/Systems/1": systemDoc,
@@ -49,8 +49,8 @@ func newScriptedHandler(handlers map[string]http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// newInMemoryController returns a Controller for tests in testing/synctest. The handlers answer its
-// requests.
+// newInMemoryController returns a Controller for tests in testing/synctest. The handlers response
+// its requests.
 func newInMemoryController(t *testing.T, handlers map[string]http.HandlerFunc) (*redfish.Controller, power.BMC) {
 	t.Helper()
 	transport := roundTripFunc(func(r *http.Request) (*http.Response, error) {
@@ -95,7 +95,7 @@ func jsonHandler(doc string) http.HandlerFunc {
 	}
 }
 
-// Hostile and malformed answers end with an error that names the problem.
+// Hostile and malformed responses end with an error that names the problem.
 func TestHostileAnswers(t *testing.T) {
 	elsewhere := httptest.NewTLSServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		t.Errorf("somebody else was asked for %s with %q", r.URL, r.Header)
@@ -211,8 +211,8 @@ func TestHostileAnswers(t *testing.T) {
 	}
 }
 
-// An answer that trickles in ends with Config.Timeout.
-func TestTricklingAnswer(t *testing.T) {
+// A response that trickles in ends with Config.Timeout.
+func TestTricklingResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{})
 		r.net.handler = newScriptedHandler(map[string]http.HandlerFunc{
@@ -268,7 +268,7 @@ func TestHarmlessRedirect(t *testing.T) {
 	require.Equal(t, power.On, state)
 }
 
-// Answers to a command.
+// Responds to a command.
 func TestHostileCommandAnswers(t *testing.T) {
 	const reset = "POST /redfish/v1/Systems/1/Actions/ComputerSystem.Reset"
 	status := func(code int, body string, header ...string) http.HandlerFunc {
@@ -357,10 +357,10 @@ func TestTask(t *testing.T) {
 	const reset, monitor = "POST /redfish/v1/Systems/1/Actions/ComputerSystem.Reset",
 		"/redfish/v1/TaskService/TaskMonitors/1"
 	for _, tt := range []struct {
-		name    string
-		answers []string // "status body", the last stays
-		kind    lifecycle.Kind
-		asked   int
+		name      string
+		responses []string // "status body", the last stays
+		kind      lifecycle.Kind
+		asked     int
 	}{
 		{"done", []string{"202 {\"TaskState\":\"Running\"}", "204 "}, "", 2},
 		{
@@ -381,10 +381,10 @@ func TestTask(t *testing.T) {
 						w.WriteHeader(http.StatusAccepted)
 					},
 					"GET " + monitor: func(w http.ResponseWriter, _ *http.Request) {
-						n := min(int(asked.Add(1)), len(tt.answers)) - 1
+						n := min(int(asked.Add(1)), len(tt.responses)) - 1
 						var code int
-						_, body, _ := strings.Cut(tt.answers[n], " ")
-						_, _ = fmt.Sscan(tt.answers[n], &code)
+						_, body, _ := strings.Cut(tt.responses[n], " ")
+						_, _ = fmt.Sscan(tt.responses[n], &code)
 						w.WriteHeader(code)
 						_, _ = w.Write([]byte(body))
 					},

@@ -60,7 +60,7 @@ func (n *network) client() *http.Client {
 	return &http.Client{Transport: &http.Transport{DialContext: dial}}
 }
 
-// serve answers the requests of one connection.
+// serve responds to the requests of one connection.
 func (n *network) serve(conn net.Conn) {
 	n.addOpen(1)
 	defer n.addOpen(-1)
@@ -74,9 +74,9 @@ func (n *network) serve(conn net.Conn) {
 		w := hijackableRecorder{httptest.NewRecorder(), conn}
 		n.handler.ServeHTTP(w, r)
 		_ = r.Body.Close()
-		answer := w.Result()
-		answer.ContentLength = int64(w.Body.Len())
-		if answer.Write(conn) != nil {
+		response := w.Result()
+		response.ContentLength = int64(w.Body.Len())
+		if response.Write(conn) != nil {
 			return
 		}
 	}

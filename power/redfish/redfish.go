@@ -56,8 +56,8 @@ type Config struct {
 
 	Auth        Auth          // default: Basic, or Session if the BMC does not offer Basic
 	Port        int           // TCP port for hosts without one; default: 443
-	Timeout     time.Duration // for one operation, from connection to answer; at most 2 min; default: 20 s
-	MaxBody     int64         // maximum size of an answer in bytes; default: 1 MiB
+	Timeout     time.Duration // for one operation, from connection to respond; at most 2 min; default: 20 s
+	MaxBody     int64         // maximum size of a response in bytes; default: 1 MiB
 	IdleTimeout time.Duration // how long idle connections stay open; negative closes them at once; default: 10 s
 }
 

@@ -40,9 +40,9 @@ const (
 
 // countingCredentials counts its lookups.
 type countingCredentials struct {
-	mu     sync.Mutex
-	asked  int
-	answer func(n int) (lifecycle.Credential, error)
+	mu      sync.Mutex
+	asked   int
+	respond func(n int) (lifecycle.Credential, error)
 }
 
 func (v *countingCredentials) Credential(_ context.Context, what string) (lifecycle.Credential, error) {
@@ -52,8 +52,8 @@ func (v *countingCredentials) Credential(_ context.Context, what string) (lifecy
 	if !strings.HasPrefix(what, "bmc/x3000c0s") {
 		return lifecycle.Credential{}, lifecycle.NotFound.Errorf("no %s", what)
 	}
-	if v.answer != nil {
-		return v.answer(v.asked)
+	if v.respond != nil {
+		return v.respond(v.asked)
 	}
 	return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}, nil
 }
@@ -486,9 +486,9 @@ func TestPersonality(t *testing.T) {
 	}
 }
 
-// A command whose answer is lost is Unknown, is executed once, and the functions of package power
+// A command whose response is lost is Unknown, is executed once, and the functions of package power
 // check the machine's state.
-func TestLostAnswer(t *testing.T) {
+func TestLostResponse(t *testing.T) {
 	for _, tt := range []struct {
 		action  power.Action
 		initial power.State
@@ -532,7 +532,7 @@ func TestLostAnswer(t *testing.T) {
 	})
 }
 
-// dropFirstResponse loses the answer to the first call of that kind.
+// dropFirstResponse loses the response to the first call of that kind.
 func dropFirstResponse(op powertest.Op) func(context.Context, powertest.Call) (bool, error) {
 	return func(_ context.Context, c powertest.Call) (bool, error) {
 		if c.Op == op && c.N == 1 {
@@ -542,7 +542,7 @@ func dropFirstResponse(op powertest.Op) func(context.Context, powertest.Call) (b
 	}
 }
 
-// Each answer to a command has the right error kind.
+// Each response to a command has the right error kind.
 func TestErrorKinds(t *testing.T) {
 	for backend, want := range map[lifecycle.Kind]lifecycle.Kind{
 		lifecycle.Precondition: lifecycle.Precondition, lifecycle.Invalid: lifecycle.Invalid,
@@ -612,7 +612,7 @@ func TestPassword(t *testing.T) {
 		runInBubble(t, tt.name, func(t *testing.T) {
 			r := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{SessionOnly: tt.only},
 				func(c *redfish.Config) { c.Auth = tt.auth })
-			r.vault.answer = func(int) (lifecycle.Credential, error) { return tt.cred, nil }
+			r.vault.respond = func(int) (lifecycle.Credential, error) { return tt.cred, nil }
 			for range 2 {
 				_, err := r.ctl.State(t.Context(), r.bmc)
 				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
@@ -640,7 +640,7 @@ func TestLoginIsRenewed(t *testing.T) {
 	runInBubble(t, "rotated", func(t *testing.T) {
 		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, redfishserver.Personality{})
 		current := password
-		r.vault.answer = func(int) (lifecycle.Credential, error) {
+		r.vault.respond = func(int) (lifecycle.Credential, error) {
 			return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(current)}, nil
 		}
 		require.NoError(t, r.ctl.Do(t.Context(), r.bmc, power.ActionOn))
@@ -653,7 +653,7 @@ func TestLoginIsRenewed(t *testing.T) {
 		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, redfishserver.Personality{},
 			func(c *redfish.Config) { c.Auth = redfish.Session })
 		current := password
-		r.vault.answer = func(int) (lifecycle.Credential, error) {
+		r.vault.respond = func(int) (lifecycle.Credential, error) {
 			return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(current)}, nil
 		}
 		require.NoError(t, r.ctl.Do(t.Context(), r.bmc, power.ActionOn))

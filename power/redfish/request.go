@@ -30,7 +30,7 @@ const (
 	maxRetryAfter   = 2 * time.Second // limit for a BMC's Retry-After
 )
 
-var errTooLarge = errors.New("the answer is larger than Config.MaxBody")
+var errTooLarge = errors.New("the response is larger than Config.MaxBody")
 
 // request is one request to a BMC.
 type request struct {
@@ -41,14 +41,14 @@ type request struct {
 	body      any  // as JSON; nil for none
 }
 
-// response is the answer of a BMC, with any status.
+// response is the response of a BMC, with any status.
 type response struct {
 	status int
 	header http.Header
 	body   []byte
 }
 
-// transportError is the error of a request without an answer.
+// transportError is the error of a request without a response.
 type transportError struct {
 	err        error
 	sent       bool
@@ -96,7 +96,7 @@ func (t *session) sendOnce(ctx context.Context, r request) (response, error) {
 	if err != nil && r.method == http.MethodGet {
 		return response{}, &transportError{err: err, sent: true}
 	}
-	return a, nil // the status is the answer to a command, even without a body
+	return a, nil // the status is the response to a command, even without a body
 }
 
 func (t *session) buildRequest(ctx context.Context, r request) (*http.Request, error) {
@@ -154,7 +154,7 @@ func (t *session) getWithRetry(
 	}
 	if media, _, err := mime.ParseMediaType(a.header.Get("Content-Type")); err == nil && media != "application/json" {
 		return nil, a, t.errorf(lifecycle.Invalid,
-			"the BMC at %s answers for %s with %s instead of JSON: check that this is its address", t.addr, r.path,
+			"the BMC at %s responds for %s with %s instead of JSON: check that this is its address", t.addr, r.path,
 			sanitizeLine(media))
 	}
 	if o, err = parseStrictJSONObject(a.body); err != nil {
@@ -198,7 +198,7 @@ func (t *session) sendCommand(ctx context.Context, what string, r request) (resp
 	switch {
 	case l != nil && l.sent:
 		return a, t.errorf(lifecycle.Unknown,
-			"%s was sent to the BMC at %s and not answered; look before you send it again: %w", what, t.addr, l.err)
+			"%s was sent to the BMC at %s and got no response; look before you send it again: %w", what, t.addr, l.err)
 	case err != nil:
 		return a, t.noResponseError(ctx, "accept "+what, err)
 	case a.status >= 200 && a.status <= 299:
@@ -213,7 +213,7 @@ func isCertificateError(err error) bool {
 	return errors.As(err, &chain) || errors.Is(err, errPinMismatch)
 }
 
-// noResponseError returns the error for a read without an answer, or for a request that was not
+// noResponseError returns the error for a read without a response, or for a request that was not
 // sent.
 func (t *session) noResponseError(ctx context.Context, what string, err error) error {
 	var e *lifecycle.Error
@@ -237,7 +237,7 @@ func (t *session) noResponseError(ctx context.Context, what string, err error) e
 		t.addr, what, err)
 }
 
-// statusError returns the error for an answer with an error status.
+// statusError returns the error for a response with an error status.
 func (t *session) statusError(what string, a response, command bool) error {
 	kind := a.errorKind(command)
 	how := "refuses to"

@@ -54,7 +54,7 @@ func (c *Controller) withSession(
 	defer t.logout(ctx)
 	err = f(ctx, t)
 	if end := caller.Err(); end != nil && lifecycle.KindOf(err) == lifecycle.Unavailable {
-		return lifecycle.Wrap(lifecycle.KindOf(end).Errorf("stopped before the BMC answered: %w", end), bmc.String())
+		return lifecycle.Wrap(lifecycle.KindOf(end).Errorf("stopped before the BMC responded: %w", end), bmc.String())
 	}
 	return err
 }

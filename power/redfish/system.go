@@ -74,7 +74,7 @@ func (t *session) readComputerSystem(ctx context.Context) (resource, error) {
 	return t.selectSystem(ctx, members)
 }
 
-// selectSystem finds the machine among the members of Systems. Other members need not answer: a
+// selectSystem finds the machine among the members of Systems. Other members need not respond: a
 // GPU baseboard is a System too, and is silent while the machine is off.
 func (t *session) selectSystem(ctx context.Context, members []jsonObject) (resource, error) {
 	var others []string

@@ -30,7 +30,7 @@ var temporaryRefusals = map[string]lifecycle.Kind{
 	"RAC0508":                      lifecycle.Unavailable,  // microsoft/lisa, pull request 4421
 }
 
-// temporaryRefusalKind returns the kind of an answer in temporaryRefusals, or "".
+// temporaryRefusalKind returns the kind of a response in temporaryRefusals, or "".
 func (a response) temporaryRefusalKind() lifecycle.Kind {
 	if a.status == http.StatusUnauthorized || a.status == http.StatusLocked {
 		return "" // a retry could lock the user out, and a lock is not temporary

@@ -53,7 +53,7 @@ func (p *peer) initHTTPClient(cfg Config) {
 		if t.DialContext == nil {
 			t.DialContext = (&net.Dialer{Timeout: min(cfg.Timeout, dialTimeout)}).DialContext
 		}
-		t.DisableCompression = true // a small compressed answer could grow huge
+		t.DisableCompression = true // a small compressed response could grow huge
 		p.transport, trip = t, t
 	}
 	p.client = &http.Client{Transport: trip, CheckRedirect: allowSameHostRedirect}

@@ -31,7 +31,7 @@ const vendorSerial = "MXQ0123456"
 type vendorBMC struct {
 	*redfishserver.Server
 	bmc   power.BMC
-	hangs string // a path that never answers
+	hangs string // a path that never responds
 }
 
 func newVendorBMC(t *testing.T, backend power.Controller, bmc power.BMC, p redfishserver.Personality) *vendorBMC {
@@ -146,7 +146,7 @@ func TestRefusedShutdownIsForced(t *testing.T) {
 	})
 }
 
-// A new process turns a machine on whose GPU board does not answer.
+// A new process turns a machine on whose GPU board is unreachable.
 func TestSilentGPUBoard(t *testing.T) {
 	for _, hangs := range []string{"", "/redfish/v1/Systems/HGX_Baseboard_0"} {
 		withVendor(
@@ -257,12 +257,12 @@ func (m *modeResetter) RoundTrip(r *http.Request) (*http.Response, error) {
 	var sent bytes.Buffer
 	r = r.Clone(r.Context())
 	r.Body = io.NopCloser(io.TeeReader(r.Body, &sent))
-	answer, err := m.vendorBMC.RoundTrip(r)
+	response, err := m.vendorBMC.RoundTrip(r)
 	var patch struct{ Boot map[string]string }
-	if err == nil && answer.StatusCode == http.StatusNoContent && json.Unmarshal(sent.Bytes(), &patch) == nil {
+	if err == nil && response.StatusCode == http.StatusNoContent && json.Unmarshal(sent.Bytes(), &patch) == nil {
 		m.mode = cmp.Or(patch.Boot["BootSourceOverrideMode"], "reset")
 	}
-	return answer, err
+	return response, err
 }
 
 func TestClearingAnOverrideKeepsTheMode(t *testing.T) {

@@ -26,9 +26,9 @@ type Caller struct {
 }
 
 // Authorizer identifies the sender of a request. An error of kind [lifecycle.Unauthenticated] is
-// answered with 401, and one of kind [lifecycle.Denied] with 403. The client sees the text of an
-// error that has a kind. Any other error is answered with 500, and its text is only logged.
-// Package bearer has an Authorizer for JWTs.
+// handled with 401, and one of kind [lifecycle.Denied] with 403. The client sees the text of an
+// error that has a kind. Any other error returns 500, and its text is only logged. Package bearer
+// has an Authorizer for JWTs.
 //
 // The server has no defense against cross-site requests. If an Authorizer trusts cookies, wrap the
 // handler in [http.CrossOriginProtection].

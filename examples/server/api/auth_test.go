@@ -179,12 +179,12 @@ func TestSessionsRecordTheCaller(t *testing.T) {
 		w := httptest.NewRecorder()
 		i.server.Handler().ServeHTTP(w, req)
 		require.Less(t, w.Code, 300, w.Body)
-		var answer struct {
+		var response struct {
 			Upgrade string `json:"upgrade_id"`
 			Session string `json:"session_id"`
 		}
-		require.NoError(t, json.Unmarshal(w.Body.Bytes(), &answer))
-		records, err := i.server.Site.Journal.Records(t.Context(), answer.Upgrade+answer.Session)
+		require.NoError(t, json.Unmarshal(w.Body.Bytes(), &response))
+		records, err := i.server.Site.Journal.Records(t.Context(), response.Upgrade+response.Session)
 		require.NoError(t, err)
 		require.Equal(t, "alice r1", records[0].Actor+" "+records[0].Request, path)
 	}
@@ -214,8 +214,8 @@ func (p pipeListener) Accept() (net.Conn, error) {
 func (p pipeListener) Close() error   { return nil }
 func (p pipeListener) Addr() net.Addr { return &net.UnixAddr{} }
 
-// A client without a token that never sends the body of its request gets an answer, and cannot keep
-// the connection open.
+// A client without a token that never sends the body of its request gets a response, and cannot
+// keep the connection open.
 func TestStalledRequestBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := fakes.New(fakes.Layout{Workers: 1}).Site()
@@ -229,9 +229,9 @@ func TestStalledRequestBody(t *testing.T) {
 		_, err := io.WriteString(client, "POST /v1/maintenance HTTP/1.1\r\nHost: server\r\nContent-Length: 2\r\n\r\n")
 		require.NoError(t, err)
 		require.NoError(t, client.SetReadDeadline(time.Now().Add(time.Hour)))
-		answer, err := io.ReadAll(client)
+		response, err := io.ReadAll(client)
 		require.NoError(t, err)
-		require.Contains(t, string(answer), "401 Unauthorized")
+		require.Contains(t, string(response), "401 Unauthorized")
 	})
 }
 

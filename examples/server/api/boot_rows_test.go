@@ -136,9 +136,9 @@ func serveRemoteConfigs(t *testing.T, dir string) *httptest.Server {
 func expectBody(path, body string) rowCheck {
 	return func(t require.TestingT, r *serverFixture) {
 		for _, prefix := range []string{"", "/api/v1"} {
-			answer := r.sendRequest("", "GET", prefix+path, "")
-			require.Equal(t, 200, answer.code, "%s: %s", path, answer.body)
-			require.Equal(t, strings.TrimSpace(body), answer.body, path)
+			response := r.sendRequest("", "GET", prefix+path, "")
+			require.Equal(t, 200, response.code, "%s: %s", path, response.body)
+			require.Equal(t, strings.TrimSpace(body), response.body, path)
 		}
 	}
 }
@@ -154,10 +154,10 @@ func allChecks(checks ...rowCheck) rowCheck {
 // expectInstaller checks which installer is chosen for a query.
 func expectInstaller(query, match string) rowCheck {
 	return func(t require.TestingT, r *serverFixture) {
-		answer := r.sendRequest("", "GET", "/install/client/installer"+query, "")
-		require.Equal(t, 200, answer.code, answer.body)
-		require.Contains(t, answer.body, "#!/bin/sh")
-		require.Equal(t, match, answer.header.Get("X-Installer-Match"))
+		response := r.sendRequest("", "GET", "/install/client/installer"+query, "")
+		require.Equal(t, 200, response.code, response.body)
+		require.Contains(t, response.body, "#!/bin/sh")
+		require.Equal(t, match, response.header.Get("X-Installer-Match"))
 	}
 }
 
@@ -165,15 +165,15 @@ func bootRows() map[string]rowCheck {
 	const download = "/install/client/download"
 	ignited := func(uid, from string) rowCheck {
 		return func(t require.TestingT, r *serverFixture) {
-			answer := r.sendRequest("", "GET", "/ignition/"+uid, "")
-			require.Equal(t, 200, answer.code, answer.body)
-			require.Contains(t, answer.body, "data:,"+from)
+			response := r.sendRequest("", "GET", "/ignition/"+uid, "")
+			require.Equal(t, 200, response.code, response.body)
+			require.Contains(t, response.body, "data:,"+from)
 		}
 	}
 	converted := func(t require.TestingT, r *serverFixture) {
-		answer := r.sendRequest("", "GET", download+"/tar/kit", "")
-		require.Equal(t, 200, answer.code, answer.body)
-		require.True(t, strings.HasPrefix(answer.body, "\x1f\x8b"), "a gzip file")
+		response := r.sendRequest("", "GET", download+"/tar/kit", "")
+		require.Equal(t, 200, response.code, response.body)
+		require.True(t, strings.HasPrefix(response.body, "\x1f\x8b"), "a gzip file")
 		kept, err := filepath.Glob(filepath.Join(r.root, "clientpkgs/tar/kit*"))
 		require.NoError(t, err)
 		require.Len(t, kept, 1, "stored for the next client")
@@ -195,8 +195,8 @@ func bootRows() map[string]rowCheck {
 			"#!/bin/sh\necho join\n"),
 		"boot-time | POST /install/password": func(t require.TestingT, r *serverFixture) {
 			for password, code := range map[string]int{"correct horse": 200, "wrong": 401} {
-				answer := r.sendRequest("", "POST", "/install/password", `{"admin_pass":"`+password+`"}`)
-				require.Equal(t, code, answer.code, answer.body)
+				response := r.sendRequest("", "POST", "/install/password", `{"admin_pass":"`+password+`"}`)
+				require.Equal(t, code, response.code, response.body)
 			}
 		},
 		"boot-time | GET /install/repo": func(t require.TestingT, r *serverFixture) {
@@ -225,9 +225,9 @@ func bootRows() map[string]rowCheck {
 			"cpu=x86_64 os=rhel pkg=rpm"),
 		"boot-time | GET /install/client/download/<PKGSYS>/<NAME>": expectBody(download+"/deb/kit", "deb"),
 		"boot-time | text, no envelope; public": func(t require.TestingT, r *serverFixture) {
-			answer := r.sendRequest("", "GET", "/kickstart/ks.cfg", "")
-			require.True(t, strings.HasPrefix(answer.header.Get("Content-Type"), "text/plain"))
-			require.Equal(t, "text\nreboot", answer.body)
+			response := r.sendRequest("", "GET", "/kickstart/ks.cfg", "")
+			require.True(t, strings.HasPrefix(response.header.Get("Content-Type"), "text/plain"))
+			require.Equal(t, "text\nreboot", response.body)
 		},
 
 		"client downloads | " + download + "/{pkgname}":      expectBody(download+"/tool", "rpm of tool"),
@@ -238,8 +238,8 @@ func bootRows() map[string]rowCheck {
 		"client downloads | pkgarch, aliases, default x86_64": allChecks(expectBody(download+"/deb/kit", "deb"),
 			expectBody(download+"/deb/amd64/kit", "deb"), expectBody(download+"/deb/arm64/kit", "deb for ARM")),
 		"client downloads | ?pkg= ?arch=, /api/v1/download": func(t require.TestingT, r *serverFixture) {
-			answer := r.sendRequest("", "GET", "/api/v1/download/kit?pkg=deb&arch=arm64", "")
-			require.Equal(t, "deb for ARM", answer.body)
+			response := r.sendRequest("", "GET", "/api/v1/download/kit?pkg=deb&arch=arm64", "")
+			require.Equal(t, "deb for ARM", response.body)
 		},
 		"client downloads | rpm converted to tar and stored": converted,
 		"client downloads | several head nodes": func(t require.TestingT, r *serverFixture) {

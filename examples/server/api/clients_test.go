@@ -105,10 +105,10 @@ func (w *workspace) runAgainstBubble(t *testing.T, script string, setUp func(*te
 		body, _ := io.ReadAll(r.Body)
 		in, reply := httptest.NewRequest(r.Method, r.RequestURI, bytes.NewReader(body)), httptest.NewRecorder()
 		in.Header = r.Header
-		answered := make(chan struct{})
+		responded := make(chan struct{})
 		select {
-		case requests <- func(h http.Handler) { defer close(answered); h.ServeHTTP(reply, in) }:
-			<-answered
+		case requests <- func(h http.Handler) { defer close(responded); h.ServeHTTP(reply, in) }:
+			<-responded
 		case <-ended:
 			reply.Code = http.StatusGone
 		}

@@ -134,7 +134,7 @@ func (s *Server) crusSessionStatus(c *apiCall, id string) (CrusStatus, error) {
 	return summarizeCRUSSession(status), nil
 }
 
-// deleteCRUSSession answers with the status of a moment before.
+// deleteCRUSSession responds with the status of a moment before.
 func (s *Server) deleteCRUSSession(c *apiCall, _ none) (CrusStatus, error) {
 	status, err := s.getCRUSSession(c, none{})
 	if err != nil {

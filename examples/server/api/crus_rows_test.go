@@ -40,9 +40,9 @@ const (
 	}`
 )
 
-func decodeCRUSStatus(t require.TestingT, answer reply, code int) (s api.CrusStatus) {
-	require.Equal(t, code, answer.code, answer.body)
-	require.NoError(t, json.Unmarshal([]byte(answer.body), &s), answer.body)
+func decodeCRUSStatus(t require.TestingT, response reply, code int) (s api.CrusStatus) {
+	require.Equal(t, code, response.code, response.body)
+	require.NoError(t, json.Unmarshal([]byte(response.body), &s), response.body)
 	return s
 }
 
@@ -69,19 +69,19 @@ func (r *serverFixture) runCRUSUpgrade(t require.TestingT) (created reply, ended
 	return c.reply, ended
 }
 
-func requireCRUSProblem(t require.TestingT, answer reply, code int, field string) {
-	require.Equal(t, code, answer.code, answer.body)
-	require.Equal(t, "application/problem+json", answer.header.Get("Content-Type"))
+func requireCRUSProblem(t require.TestingT, response reply, code int, field string) {
+	require.Equal(t, code, response.code, response.body)
+	require.Equal(t, "application/problem+json", response.header.Get("Content-Type"))
 	var p struct {
 		Status int
 		Detail string
 		Errors map[string][]string
 	}
-	require.NoError(t, json.Unmarshal([]byte(answer.body), &p))
+	require.NoError(t, json.Unmarshal([]byte(response.body), &p))
 	require.Equal(t, code, p.Status)
 	require.NotEmpty(t, p.Detail)
 	if field != "" {
-		require.Equal(t, []string{field}, slices.Collect(maps.Keys(p.Errors)), answer.body)
+		require.Equal(t, []string{field}, slices.Collect(maps.Keys(p.Errors)), response.body)
 	}
 }
 

@@ -52,8 +52,8 @@ func rebuildByRequests(t *testing.T, name string) {
 	bodies := map[string]string{"/boot-parameters": `{"image": {"path": "ncn-images/k8s", "version": "0.2.99"}}`}
 	for _, request := range requests {
 		method, prefix, verb := request[1], request[2], request[3]
-		answer := r.sendRequest(r.admin, method, prefix+name+verb, bodies[verb])
-		require.Equal(t, `"ok"`, answer.body, request[0])
+		response := r.sendRequest(r.admin, method, prefix+name+verb, bodies[verb])
+		require.Equal(t, `"ok"`, response.body, request[0])
 	}
 	node := l.Nodes()[slices.IndexFunc(l.Nodes(), func(n lab.Node) bool { return n.Name == name })]
 	require.Equal(t, 2, node.Generation, "it was installed anew")
@@ -136,13 +136,13 @@ func TestNodeThatWaitsInARollout(t *testing.T) {
 	id, err := r.site.Jobs().Submit(t.Context(), spec)
 	require.NoError(t, err)
 	for _, verb := range []string{"reboot", "wipe"} {
-		answer := r.sendRequest(r.admin, "POST", "/ncn/ncn-w001/"+verb, "")
-		require.Equal(t, 400, answer.code, answer.body)
-		require.Contains(t, answer.body, id)
+		response := r.sendRequest(r.admin, "POST", "/ncn/ncn-w001/"+verb, "")
+		require.Equal(t, 400, response.code, response.body)
+		require.Contains(t, response.body, id)
 	}
-	answer := r.sendRequest(r.admin, "POST", "/ncn/rebuild", `{"hosts":["ncn-w002","ncn-w001"]}`)
-	require.Equal(t, 400, answer.code, answer.body)
-	require.Contains(t, answer.body, id)
+	response := r.sendRequest(r.admin, "POST", "/ncn/rebuild", `{"hosts":["ncn-w002","ncn-w001"]}`)
+	require.Equal(t, 400, response.code, response.body)
+	require.Contains(t, response.body, id)
 	require.Equal(t, 200, r.sendRequest(r.admin, "POST", "/ncn/ncn-w002/reboot", "").code)
 }
 
@@ -155,9 +155,9 @@ func TestJobThatWaits(t *testing.T) {
 	location := created.header.Get("Location")
 	waitsFor := func() string {
 		var status job.Status
-		answer := r.sendRequest(r.read, "GET", location, "")
-		require.Equal(t, 200, answer.code, answer.body)
-		require.NoError(t, json.Unmarshal([]byte(answer.body), &status))
+		response := r.sendRequest(r.read, "GET", location, "")
+		require.Equal(t, 200, response.code, response.body)
+		require.NoError(t, json.Unmarshal([]byte(response.body), &status))
 		return status.WaitReason
 	}
 	require.Eventually(t, func() bool { return strings.Contains(waitsFor(), "ncn-w003 (cordoned by") },
@@ -246,8 +246,8 @@ func TestRebuildJobInstallsTheDocumentation(t *testing.T) {
 
 func TestRebootJobWithAnImageIsRefusedOrDone(t *testing.T) {
 	r := newServerFixture(t, startLab(t, lab.Config{Masters: 1, Workers: 2}), nil)
-	answer := r.sendRequest(r.admin, "POST", "/ncn/reboot", `{"hosts":["ncn-w002"],"imageId":"ncn-images/k8s/0.1.110"}`)
-	require.Equal(t, 400, answer.code, answer.body)
+	response := r.sendRequest(r.admin, "POST", "/ncn/reboot", `{"hosts":["ncn-w002"],"imageId":"ncn-images/k8s/0.1.110"}`)
+	require.Equal(t, 400, response.code, response.body)
 	require.JSONEq(t, `{"jobs": []}`, r.sendRequest(r.read, "GET", "/ncn/reboot", "").body)
 }
 

@@ -20,7 +20,7 @@ func (s *Server) jobServiceAsCaller(c *apiCall) *job.Service {
 }
 
 // runOperationOnNode runs an operation on the node that the path names. The reply is "ok" when the
-// job has ended, unless the client prefers an answer at once.
+// job has ended, unless the client prefers a response at once.
 func (s *Server) runOperationOnNode(c *apiCall, spec ncn.Spec) (string, error) {
 	spec.Hosts, spec.Role = []string{c.PathValue("hostname")}, ncn.AnyRole
 	hosts, err := s.Site.Hosts(c.Context(), spec.Hosts...)
@@ -56,7 +56,7 @@ func (s *Server) runOperationOnNode(c *apiCall, spec ncn.Spec) (string, error) {
 }
 
 // maskAuthErrorAsInternal hides that a node has refused the site's credentials: a client would take
-// 401 and 403 for answers about its own token.
+// 401 and 403 for responses about its own token.
 func maskAuthErrorAsInternal(err error) error {
 	if kind := lifecycle.KindOf(err); kind == lifecycle.Unauthenticated || kind == lifecycle.Denied {
 		return lifecycle.Internal.Errorf("%s", err.Error())
@@ -67,7 +67,7 @@ func maskAuthErrorAsInternal(err error) error {
 // JobRequest asks for a job over several nodes.
 type JobRequest struct {
 	Hosts  []string          `json:"hosts"`
-	DryRun bool              `json:"dryRun,omitempty"` // answer what would be done, and change nothing
+	DryRun bool              `json:"dryRun,omitempty"` // report what would be done, and change nothing
 	Labels map[string]string `json:"labels,omitempty"`
 	// Image is a path and a version, such as boot-images/IMAGE_ID. Default: as the node has it.
 	Image string `json:"imageId,omitempty"`
@@ -154,7 +154,7 @@ func (h handler) withIdempotencyKey() handler {
 	return h
 }
 
-// submitJobAndAccept answers 202, with the job's address below path.
+// submitJobAndAccept returns 202, with the job's address below path.
 func (s *Server) submitJobAndAccept(c *apiCall, path string, spec job.Spec, opts ...job.Option) (job.Status, error) {
 	id, err := s.submitJob(c, spec, opts...)
 	if err != nil {

@@ -50,11 +50,11 @@ func rebootInParallel(t *testing.T, nodes string) {
 	e.serveJobs(t)
 	hosts, err := lifecycle.ExpandHosts(nodes)
 	require.NoError(t, err)
-	var answers atomic.Int32
+	var responses atomic.Int32
 	reboot := func(hosts []string) {
 		for _, host := range hosts {
 			go func() {
-				defer answers.Add(1)
+				defer responses.Add(1)
 				boot := e.world.Machine(host).BootID()
 				e.await(t, 200, "POST /ncn/"+host+"/reboot", "")
 				assert.NotEqual(t, boot, e.world.Machine(host).BootID())
@@ -71,7 +71,7 @@ func rebootInParallel(t *testing.T, nodes string) {
 		reboot(hosts[last:])
 	})
 	peak, waiting := 0, 0
-	for began := time.Now(); int(answers.Load()) < len(hosts); time.Sleep(5 * time.Second) {
+	for began := time.Now(); int(responses.Load()) < len(hosts); time.Sleep(5 * time.Second) {
 		require.Less(t, time.Since(began), 12*time.Hour)
 		down := slices.DeleteFunc(slices.Clone(e.world.Machines()), (*fakes.Machine).IsUp)
 		if peak = max(peak, len(down)); peak > 0 {

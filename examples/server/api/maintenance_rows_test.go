@@ -124,11 +124,11 @@ func (r *serverFixture) runSessionLifecycle(t require.TestingT) session {
 	r.lived = s
 	r.notes.failOn("patch_os " + host2)
 	s.created = r.sendRequest(r.admin, "POST", "/v1/maintenance/", fenixRequestBody)
-	var answer struct {
+	var response struct {
 		ID string `json:"session_id"`
 	}
-	require.NoError(t, json.Unmarshal([]byte(s.created.body), &answer), s.created.body)
-	s.id = answer.ID
+	require.NoError(t, json.Unmarshal([]byte(s.created.body), &response), s.created.body)
+	s.id = response.ID
 	path := "/v1/maintenance/" + s.id + "/"
 	s.failed = r.waitForSession(t, s)
 	s.listed = r.sendRequest(r.read, "GET", "/v1/maintenance/", "")
@@ -169,7 +169,7 @@ func expectSession(f func(t require.TestingT, s session)) rowCheck {
 }
 
 // newAsyncCapableHandler creates a session for the year 2999 with a change to its body, and returns
-// the answer and the detail.
+// the response and the detail.
 func newAsyncCapableHandler(t require.TestingT, r *serverFixture, change string) (int, api.SessionDetail) {
 	var m maintenance.Session
 	require.NoError(t, m.Merge([]byte(
@@ -177,18 +177,18 @@ func newAsyncCapableHandler(t require.TestingT, r *serverFixture, change string)
 	require.NoError(t, m.Merge([]byte(change)))
 	body, err := json.Marshal(m)
 	require.NoError(t, err)
-	answer := r.sendRequest(r.admin, "POST", "/v1/maintenance", string(body))
+	response := r.sendRequest(r.admin, "POST", "/v1/maintenance", string(body))
 	var id struct {
 		ID string `json:"session_id"`
 	}
 	var d api.SessionDetail
-	if answer.code == 200 {
-		require.NoError(t, json.Unmarshal([]byte(answer.body), &id), answer.body)
+	if response.code == 200 {
+		require.NoError(t, json.Unmarshal([]byte(response.body), &id), response.body)
 		require.NoError(t,
 			json.Unmarshal([]byte(r.sendRequest(r.read, "GET", "/v1/maintenance/"+id.ID+"/detail", "").body), &d))
 		require.Equal(t, 200, r.sendRequest(r.admin, "DELETE", "/v1/maintenance/"+id.ID, "").code)
 	}
-	return answer.code, d
+	return response.code, d
 }
 
 func maintenanceRows() map[string]rowCheck {
@@ -238,8 +238,8 @@ func maintenanceRows() map[string]rowCheck {
 			require.Equal(t, 404, s.gone.code)
 		}),
 		"endpoints | code 200 of each": expectSession(func(t require.TestingT, s session) {
-			for _, answer := range []reply{s.created, s.listed, s.updated, s.continued, s.deleted} {
-				require.Equal(t, 200, answer.code, answer.body)
+			for _, response := range []reply{s.created, s.listed, s.updated, s.continued, s.deleted} {
+				require.Equal(t, 200, response.code, response.body)
 			}
 		}),
 		"request | hosts": expectSession(func(t require.TestingT, s session) {

@@ -18,7 +18,7 @@ import (
 //   - DELETE needs the scope admin.
 //   - Reboot and rebuild jobs, 501 in the document, work.
 //   - DELETE of a rebuild job that has erased a node leaves the node cordoned. A new rebuild job
-//     returns the node to service. If the node does not answer, that job needs "unreachable"
+//     returns the node to service. If the node is unreachable, that job needs "unreachable"
 //     in the node's consent.
 //   - Rollback jobs are new.
 func (s *Server) ncnContract() contract {
@@ -83,7 +83,7 @@ func (s *Server) ncnContract() contract {
 				"Get a rollback job", s.newGetJobHandler(ncn.OpRollback)},
 
 			{"getOperation", "GET", "/operations/{id}", readScopes, ok,
-				"Get status of an operation that was answered with 202", s.newGetJobHandler("")},
+				"Get status of an operation that returned 202", s.newGetJobHandler("")},
 			{"cancelOperation", "DELETE", "/operations/{id}", adminScopes, ok,
 				"Cancel an operation", s.newDeleteJobHandler("")},
 		},

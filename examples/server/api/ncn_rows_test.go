@@ -106,7 +106,7 @@ func (r *serverFixture) runRebuildFlow(host, name string) nodeChange {
 
 const worker, master, first, storage = "ncn-w001", "ncn-m002", "ncn-m001", "ncn-s001"
 
-// expectSteps checks a request of the flow: it was answered with "ok", and these steps were done.
+// expectSteps checks a request of the flow: it was handled with "ok", and these steps were done.
 func expectSteps(host, name string, steps ...string) rowCheck {
 	return func(t require.TestingT, r *serverFixture) {
 		c := r.runRebuildFlow(host, name)
@@ -200,11 +200,11 @@ func expectFullRebuild(host string) rowCheck {
 }
 
 // waitForJob waits for the job of a reply, and returns it.
-func (r *serverFixture) waitForJob(t require.TestingT, answer reply) job.Status {
-	require.Equal(t, 202, answer.code, answer.body)
+func (r *serverFixture) waitForJob(t require.TestingT, response reply) job.Status {
+	require.Equal(t, 202, response.code, response.body)
 	for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
 		var status job.Status
-		now := r.sendRequest(r.read, "GET", answer.header.Get("Location"), "")
+		now := r.sendRequest(r.read, "GET", response.header.Get("Location"), "")
 		require.Equal(t, 200, now.code, now.body)
 		require.NoError(t, json.Unmarshal([]byte(now.body), &status))
 		if status.State != lifecycle.StateOpen {
@@ -265,9 +265,9 @@ func jobRows(kind, host string) map[string]rowCheck {
 			for _, verb := range []string{"GET", "DELETE"} {
 				require.Equal(t, kind+"_job_id",
 					r.findOperation(t, verb+" "+path+"/{"+kind+"_job_id}").Parameters[0].Name)
-				answer := r.sendRequest(r.admin, verb, path+"/rollout-none", "")
-				require.Equal(t, 404, answer.code, answer.body)
-				requireProblem(t, answer)
+				response := r.sendRequest(r.admin, verb, path+"/rollout-none", "")
+				require.Equal(t, 404, response.code, response.body)
+				requireProblem(t, response)
 			}
 		},
 		where + "code 501": func(t require.TestingT, r *serverFixture) { // decisions: the jobs work
@@ -441,8 +441,8 @@ func ncnRows() map[string]rowCheck {
 				``, `{}`, `{"image":{}}`, `{"image":{"path":"ncn-images/k8s"}}`, `{"kernel":"x"}`, `[]`, `{`,
 				`{"image":{"path":"elsewhere","version":"1"}}`, `{"image":{"path":"boot-images","version":"latest"}}`,
 			} {
-				answer := r.sendRequest(r.admin, "PUT", "/ncn/ncn-w001/boot-parameters", body)
-				require.Equal(t, 400, answer.code, "%s: %s", body, answer.body)
+				response := r.sendRequest(r.admin, "PUT", "/ncn/ncn-w001/boot-parameters", body)
+				require.Equal(t, 400, response.code, "%s: %s", body, response.body)
 			}
 		},
 
@@ -510,12 +510,12 @@ func ncnRows() map[string]rowCheck {
 
 		"all | credentials: k8s secret, jwt token": usedSecrets,
 		"all | utils.ResponseError {message}": func(t require.TestingT, r *serverFixture) {
-			for _, answer := range []reply{
+			for _, response := range []reply{
 				r.sendRequest("", "GET", "/ncn/reboot", ""), r.sendRequest(r.admin, "GET", "/nowhere", ""),
 				r.sendRequest(r.admin, "POST", "/ncn/ncn-x9/wipe", ""),
 			} {
-				require.GreaterOrEqual(t, answer.code, 400)
-				requireProblem(t, answer)
+				require.GreaterOrEqual(t, response.code, 400)
+				requireProblem(t, response)
 			}
 		},
 		"all | OAuth2 application flow, token URL": func(t require.TestingT, r *serverFixture) {

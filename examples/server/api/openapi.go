@@ -110,7 +110,7 @@ func openAPIParameters(r route) []object {
 		add("header", parameter{idempotencyKey, "The job's ID, which makes a retry safe.", stringSchema()})
 	}
 	if r.Handler.allowsAsync {
-		add("header", parameter{"Prefer", "Answer at once, with 202.", stringSchema("respond-async")})
+		add("header", parameter{"Prefer", "Respond at once, with 202.", stringSchema("respond-async")})
 	}
 	if len(r.Scopes) > 0 {
 		add("header", parameter{"X-Request-Id", "Names the request in logs and in the journal.", stringSchema()})

@@ -51,7 +51,7 @@ func checkAgainstOpenAPI(t *testing.T, h http.Handler) http.Handler {
 					check("request of "+op.OperationID, op.RequestBody.Value.Content, "application/json", sent)
 				}
 				response := op.Responses.Status(reply.Code)
-				if assert.NotNil(t, response, "%s answers %d", op.OperationID, reply.Code) && reply.Body.Len() > 0 {
+				if assert.NotNil(t, response, "%s returns %d", op.OperationID, reply.Code) && reply.Body.Len() > 0 {
 					mediaType := reply.Header().Get("Content-Type")
 					check("reply of "+op.OperationID, response.Value.Content, mediaType, reply.Body.Bytes())
 				}
@@ -133,7 +133,7 @@ func TestOpenAPIServesAGeneratedClient(t *testing.T) {
 	assert.NotContains(t, session.Required, "download", "optional in seed 002, and for the server")
 	dry := e.sendRequest(api.Admin, "POST", "/lifecycle/ncn/reboot", `{"hosts":["ncn-w001"],"dryRun":true}`).Code
 	assert.Equal(t, http.StatusOK, dry)
-	assert.NotNil(t, doc.Paths.Find("/ncn/reboot").Post.Responses.Status(dry), "a dry run answers %d", dry)
+	assert.NotNil(t, doc.Paths.Find("/ncn/reboot").Post.Responses.Status(dry), "a dry run returns %d", dry)
 }
 
 func TestOpenAPIDescribesEveryFieldOfASpec(t *testing.T) {

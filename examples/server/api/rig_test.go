@@ -115,14 +115,14 @@ func fetchToken(t require.TestingT, l *lab.Lab, tokenURL, scope string) string {
 	})
 	require.NoError(t, err)
 	defer resp.Body.Close()
-	var answer struct {
+	var response struct {
 		Token string `json:"access_token"`
 	}
 	body, err := io.ReadAll(resp.Body)
 	require.NoError(t, err)
-	require.NoError(t, json.Unmarshal(body, &answer), string(body))
-	require.NotEmpty(t, answer.Token, string(body))
-	return answer.Token
+	require.NoError(t, json.Unmarshal(body, &response), string(body))
+	require.NotEmpty(t, response.Token, string(body))
+	return response.Token
 }
 
 type reply struct {

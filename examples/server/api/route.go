@@ -49,7 +49,7 @@ type route struct {
 // handler calls the library for one operation. handle returns a handler.
 type handler struct {
 	request, reply reflect.Type // nil: no body
-	allowsAsync    bool         // answers 202 to a client that sends "Prefer: respond-async"
+	allowsAsync    bool         // returns 202 to a client that sends "Prefer: respond-async"
 	submitsJob     bool         // reads the header Idempotency-Key
 	optional       bool         // a missing body means {}
 	otherCode      int          // a second code whose body is the reply; 0 means none
@@ -176,7 +176,7 @@ var requestIDPattern = regexp.MustCompile(`^[\w.:-]{1,64}$`)
 func (s *Server) newRouteHandler(c contract, r route, prefix string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		began := time.Now()
-		// else net/http waits for ever for a body that does not come, before it sends the answer
+		// else net/http waits for ever for a body that does not come, before it sends the response
 		if req.ContentLength != 0 {
 			// net/http removes it when the body has been read
 			_ = http.NewResponseController(w).SetReadDeadline(began.Add(bodyReadTimeout))
@@ -241,7 +241,7 @@ func encodeReply(reply any) ([]byte, error) {
 	return append(text, '\n'), nil
 }
 
-// writeJSON answers a request that belongs to no contract.
+// writeJSON responds to a request that belongs to no contract.
 func writeJSON(w http.ResponseWriter, code int, reply any) {
 	body, err := encodeReply(reply)
 	if err != nil {

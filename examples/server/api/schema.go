@@ -131,7 +131,7 @@ var fieldDescriptions = map[string]map[string]string{"NcnSpec": {
 }, "NcnDrainArgs": {
 	"mustFinish": "Label selectors, as for kubectl. A node is left alone while a matching pod has not finished.",
 }, "NcnConsent": {
-	"unreachable": "Rebuild the node from its last backup if it does not answer.",
+	"unreachable": "Rebuild the node from its last backup if it is unreachable.",
 	"backup":      "The files to restore: a backup's prefix, current or none. Default: the newest.",
 	"disks":       "The IDs of the disks that the installer netboot erases. Default: those under /.",
 	"accept":      "By the ID of a loss that a preview or a refusal lists, the reason for accepting that loss.",

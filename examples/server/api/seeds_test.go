@@ -112,7 +112,7 @@ func readReasons(t *testing.T) map[string]string {
 	return reasons
 }
 
-// A server that answers "ok" to everything, and does nothing, fulfils no row: the checks look at
+// A server that responds "ok" to everything, and does nothing, fulfils no row: the checks look at
 // what became of the cluster.
 func TestSeedsNoticeAServerThatDoesNothing(t *testing.T) {
 	idle := func(http.Handler) http.Handler {
@@ -211,9 +211,9 @@ type document struct {
 }
 
 func (r *serverFixture) fetchOpenAPI(t require.TestingT) document {
-	answer := r.sendRequest("", "GET", "/openapi.json", "")
+	response := r.sendRequest("", "GET", "/openapi.json", "")
 	var d document
-	require.NoError(t, json.Unmarshal(inlineSchemas(t, answer.body), &d))
+	require.NoError(t, json.Unmarshal(inlineSchemas(t, response.body), &d))
 	return d
 }
 
@@ -251,16 +251,16 @@ func expectStatusCodes(name, body string) rowCheck {
 				c.code == 403 && slices.Contains(want.scopes, "read") {
 				continue
 			}
-			answer := r.sendRequest(c.token, verb, at(c.host), body)
-			require.Equal(t, c.code, answer.code, "%s with %q: %s", name, c.host, answer.body)
-			requireProblem(t, answer)
+			response := r.sendRequest(c.token, verb, at(c.host), body)
+			require.Equal(t, c.code, response.code, "%s with %q: %s", name, c.host, response.body)
+			requireProblem(t, response)
 		}
 	}
 }
 
-func requireProblem(t require.TestingT, answer reply) {
+func requireProblem(t require.TestingT, response reply) {
 	var problem map[string]string
-	require.NoError(t, json.Unmarshal([]byte(answer.body), &problem), answer.body)
+	require.NoError(t, json.Unmarshal([]byte(response.body), &problem), response.body)
 	require.Len(t, problem, 1)
 	require.NotEmpty(t, problem["message"])
 }

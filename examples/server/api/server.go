@@ -137,7 +137,7 @@ func setHeadersAndTrimSlash(next http.Handler) http.Handler {
 	})
 }
 
-// CheckInventory returns an error when the inventory does not answer. The error is of kind
+// CheckInventory returns an error when the inventory is unreachable. The error is of kind
 // [lifecycle.Invalid] when a node is called "reboot" or "rebuild", because these are words of the
 // routes.
 func (s *Server) CheckInventory(ctx context.Context) error {

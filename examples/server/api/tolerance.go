@@ -29,11 +29,11 @@ const (
 	toleranceTimeout = 30 * time.Second
 )
 
-// toleranceCache has the last answer. Its lock is a channel, so that a request can stop waiting.
+// toleranceCache has the last response. Its lock is a channel, so that a request can stop waiting.
 type toleranceCache struct {
-	lock    chan struct{}
-	answer  ClusterTolerance
-	expires time.Time
+	lock     chan struct{}
+	response ClusterTolerance
+	expires  time.Time
 }
 
 func (s *Server) getCachedFaultTolerance(c *apiCall, _ none) (ClusterTolerance, error) {
@@ -45,14 +45,14 @@ func (s *Server) getCachedFaultTolerance(c *apiCall, _ none) (ClusterTolerance, 
 		return ClusterTolerance{}, fmt.Errorf("stopped while waiting for etcd and Ceph: %w", ctx.Err())
 	}
 	if !time.Now().Before(cache.expires) {
-		cache.answer = s.fetchEtcdCephTolerance(ctx)
+		cache.response = s.fetchEtcdCephTolerance(ctx)
 		cache.expires = time.Now().Add(toleranceMaxAge)
 	}
-	return cache.answer, nil
+	return cache.response, nil
 }
 
 func (s *Server) fetchEtcdCephTolerance(ctx context.Context) (t ClusterTolerance) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), toleranceTimeout) // other callers share the answer
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), toleranceTimeout) // other callers share the response
 	defer cancel()
 	var asking sync.WaitGroup
 	if s.Site.Etcd != nil {

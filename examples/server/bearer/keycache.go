@@ -112,14 +112,14 @@ func (c *keyCache) fetchKeys(ctx context.Context) (keys []jose.JSONWebKey, err e
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s answers %s", c.url, resp.Status)
+		return nil, fmt.Errorf("%s returned %s", c.url, resp.Status)
 	}
 	var set struct{ Keys []json.RawMessage }
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxKeySetBytes)).Decode(&set); err != nil {
-		return nil, fmt.Errorf("%s answers no key set: %w", c.url, err)
+		return nil, fmt.Errorf("%s returned no key set: %w", c.url, err)
 	}
 	if set.Keys == nil {
-		return nil, errors.New(c.url + " answers no key set")
+		return nil, errors.New(c.url + " returned no key set")
 	}
 	for _, text := range set.Keys {
 		var key jose.JSONWebKey // RFC 7517, section 5: keys of unknown types are ignored

@@ -149,7 +149,7 @@ spec:
           # The server leaves the node that it runs on to the other server.
           env: [{name: LIFECYCLE_NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}]
           ports: [{name: https, containerPort: 8443}]
-          # Not /readyz: the page must answer while the inventory is down.
+          # Not /readyz: the page must respond while the inventory is down.
           readinessProbe: {httpGet: {path: /healthz, port: https, scheme: HTTPS}}
           resources:
             requests: {cpu: 100m, memory: 256Mi}

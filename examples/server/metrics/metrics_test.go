@@ -54,7 +54,7 @@ func flashKind() job.Kind {
 			plan := &lifecycle.Plan{ID: "flash", Kind: "flash", Target: f.Host, Steps: []lifecycle.Step{{
 				ID: "write", Effect: lifecycle.Idempotent, Do: func(context.Context) error {
 					if time.Sleep(90 * time.Second); f.Fails != "" {
-						return f.Fails.Errorf("no answer")
+						return f.Fails.Errorf("no response")
 					}
 					return nil
 				},

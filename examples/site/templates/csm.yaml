@@ -23,7 +23,7 @@ ssh:
   knownHosts: known_hosts
 
 # Upgrades of compute nodes need a node on which root can run scontrol, such as a login node. CSM has
-# no default for it. Without this key, ncnctl crus refuses, and the server's CRUS API answers 404.
+# no default for it. Without this key, ncnctl crus refuses, and the server's CRUS API returns 404.
 #slurm: uan01
 
 # Kubernetes Secrets, by the name of the credential. This file contains no secret.

@@ -70,7 +70,7 @@ type Cluster struct {
 	killedJobs     []string      // jobs killed by a reboot
 	unavailable    int           // nodes that are out of service for an upgrade
 	maxUnavailable int           // maximum of unavailable
-	slurmDownUntil time.Time     // slurmctld does not answer until this time
+	slurmDownUntil time.Time     // slurmctld is unreachable until this time
 	slurmConfig    memcompute.SlurmConfig
 }
 
@@ -101,7 +101,7 @@ const (
 	slurmSaveDelay       = 5 * time.Second        // a killed slurmctld loses changes of this time
 	slurmNoResponseDelay = 100 * time.Second      // after which slurmctld shows a node as not responding
 	slurmTimeout         = 300 * time.Second      // after which such a node is down
-	slurmPingDelay       = 900 * time.Millisecond // until a resumed node answers
+	slurmPingDelay       = 900 * time.Millisecond // until a resumed node responds
 	bosPollInterval      = 15 * time.Second
 	bosRetryLimit        = time.Hour // 3 attempts of 20 minutes
 	computeConfigureTime = time.Minute

@@ -24,7 +24,7 @@ func (f powerController) withNode(
 	return f.c.env.RunCall(ctx, call, func(*simenv.Call) error {
 		n := f.c.byID[b.Name]
 		if n == nil || b.Host != b.Name+"-bmc" {
-			return lifecycle.Wrap(lifecycle.Unavailable.Errorf("no BMC answers at %q", b.Host), b.Name)
+			return lifecycle.Wrap(lifecycle.Unavailable.Errorf("no BMC responds at %q", b.Host), b.Name)
 		}
 		return effect(n)
 	})

@@ -132,7 +132,7 @@ func (n *computeNode) appendRebootNote(note string) {
 	n.setDrainState(n.slurm.drained, n.c.reasonWithUserAndTime(note))
 }
 
-// deniedText is scontrol's answer to a change by an ordinary user, for any node
+// deniedText is scontrol's response to a change by an ordinary user, for any node
 // (_slurm_rpc_update_node in src/slurmctld/proc_req.c).
 const deniedText = "slurm_update error: Invalid user id"
 

@@ -128,7 +128,7 @@ func (k *Cluster) checkAPIServerUp(host string) error {
 	if up && !k.env.Now().Before(k.downUntil) {
 		return nil
 	}
-	return lifecycle.Wrap(lifecycle.Unavailable.Errorf("the API server does not answer: connection refused"), host)
+	return lifecycle.Wrap(lifecycle.Unavailable.Errorf("the API server is unreachable: connection refused"), host)
 }
 
 // notifyControllers notifies the controllers of a change. old is nil for an added object, and rec

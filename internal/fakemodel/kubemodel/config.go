@@ -36,7 +36,7 @@ type Config struct {
 	Cilium bool
 	// CPS gives the first worker the label and the taint of a projector.
 	CPS bool
-	// EvictTime is the time that the API server needs to answer an eviction.
+	// EvictTime is the time that the API server needs to respond to an eviction.
 	EvictTime time.Duration
 	// EtcdClusterObjects gives the etcd in pods an EtcdCluster object.
 	EtcdClusterObjects bool
@@ -60,7 +60,7 @@ type Machine struct {
 // MachineState is the current state of a [Machine].
 type MachineState struct {
 	PoweredOn bool
-	Up        bool // the operating system answers
+	Up        bool // the operating system responds
 	Boots     int  // changes with each boot
 	BootID    string
 

@@ -7,7 +7,7 @@ import (
 )
 
 // NodeView gives access to the boot script service's hardware inventory and entries while the
-// service answers a node. A NodeView is valid only inside the function that
+// service responds to a node. A NodeView is valid only inside the function that
 // fakeaccess.BootStore.WithNodeView calls.
 type NodeView struct{ s *Store }
 

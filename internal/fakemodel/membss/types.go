@@ -59,7 +59,7 @@ type EndpointAccess struct {
 	LastEpoch int64  `json:"last_epoch"` // Unix seconds
 }
 
-// Error is an error answer of the boot script service, with the service's text. Other errors of
+// Error is an error response of the boot script service, with the service's text. Other errors of
 // fakeaccess.BootStore are injected faults.
 type Error struct {
 	Kind   lifecycle.Kind

@@ -77,7 +77,7 @@ func (c *Cluster) formatHealth() string {
 }
 
 // RunCommand simulates the commands of Ceph 16 that ncn uses. fakes/testdata/ceph*.txt have the
-// answers of a real cluster.
+// responses of a real cluster.
 func (c *Cluster) RunCommand(args ...string) (stdout, stderr string, status int) {
 	if len(args) == 0 {
 		return "", "ceph: no command is given\n", 1

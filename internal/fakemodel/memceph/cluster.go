@@ -24,7 +24,7 @@ type Hosts interface {
 	StorageNodes() []string
 	// Exists reports whether there is a machine of that name, of any role.
 	Exists(node string) bool
-	// IsUp reports whether the machine's operating system answers.
+	// IsUp reports whether the machine's operating system responds.
 	IsUp(node string) bool
 	// AcceptsKey reports whether root can log in with the public key.
 	AcceptsKey(node, key string) bool

@@ -34,12 +34,12 @@ const (
 // no keys, elections or learners. A Cluster is safe for concurrent use.
 type Cluster struct {
 	// Hook is called for each call. Hook can run effect or not, and returns the call's error. To
-	// simulate a lost answer, run effect and return an Unknown error. Nil runs each effect. Set
+	// simulate a lost response, run effect and return an Unknown error. Nil runs each effect. Set
 	// Hook before the first call.
 	Hook func(ctx context.Context, call Call, effect func() error) error
 
 	mu      sync.Mutex
-	members []etcd.Member // Healthy and Reason are set for each answer
+	members []etcd.Member // Healthy and Reason are set for each response
 	nodes   map[string]*nodeState
 	ids     uint64 // number of IDs so far
 }
@@ -56,7 +56,7 @@ type nodeState struct {
 var _ etcd.Cluster = (*Cluster)(nil)
 
 const (
-	clientTimeout  = 5 * time.Second // client's timeout for a member that does not answer
+	clientTimeout  = 5 * time.Second // client's timeout for a member that is unreachable
 	healthInterval = 5 * time.Second // time until etcd counts a peer as connected (HealthInterval)
 )
 
@@ -129,7 +129,7 @@ func (c *Cluster) Erase(node string) error {
 }
 
 // Pause stops the process on a node without ending it (SIGSTOP): connections stay open, and nothing
-// answers.
+// responds.
 func (c *Cluster) Pause(node string) error {
 	return c.changeNode(node, func(n *nodeState) { n.paused = true })
 }
@@ -199,7 +199,7 @@ func (c *Cluster) Remove(ctx context.Context, id uint64) error {
 			return lifecycle.NotFound.Errorf("etcdserver: member not found")
 		}
 		n, quorum := c.nodes[c.members[i].Name], (len(c.members)-1)/2+1
-		if c.countStartedMembers(id) < quorum || n != nil && n.isAnswering() && c.countConnectedMembers()-1 < quorum {
+		if c.countStartedMembers(id) < quorum || n != nil && n.isResponding() && c.countConnectedMembers()-1 < quorum {
 			return lifecycle.Precondition.Errorf("etcdserver: unhealthy cluster")
 		}
 		if n != nil {
@@ -234,7 +234,7 @@ func (c *Cluster) runIfQuorum(ctx context.Context, call Call, effect func() erro
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if down := c.listDownMembers(); len(c.members)-len(down) < len(c.members)/2+1 {
-			return lifecycle.Unavailable.Errorf("etcd has no quorum; no answer from %s",
+			return lifecycle.Unavailable.Errorf("etcd has no quorum; no response from %s",
 				strings.Join(down, ", "))
 		}
 		return effect()
@@ -254,7 +254,7 @@ func (c *Cluster) simulatePausedMemberTimeout(ctx context.Context) error {
 	return clock.Sleep(ctx, clientTimeout)
 }
 
-func (n *nodeState) isAnswering() bool { return n.running && !n.paused }
+func (n *nodeState) isResponding() bool { return n.running && !n.paused }
 
 func (c *Cluster) memberHealth(m etcd.Member) (ok bool, why string) {
 	switch n := c.nodes[m.Name]; {
@@ -263,7 +263,7 @@ func (c *Cluster) memberHealth(m etcd.Member) (ok bool, why string) {
 	case !n.running:
 		return false, "connection refused"
 	case n.paused:
-		return false, "no answer in " + clientTimeout.String()
+		return false, "no response in " + clientTimeout.String()
 	}
 	return true, ""
 }
@@ -286,7 +286,7 @@ func (c *Cluster) IsMemberRunning(node string) bool {
 	return c.nodes[node] != nil && c.nodes[node].running
 }
 
-// listDownMembers returns the members that do not answer.
+// listDownMembers returns the members that do not respond.
 func (c *Cluster) listDownMembers() []string {
 	var down []string
 	for _, m := range c.members {

@@ -17,7 +17,7 @@ type Event struct {
 	Reset   string // ResetType of a reset
 	Boot    string // body of a PATCH, as on the wire
 	Status  int
-	Lost    bool // no answer was sent
+	Lost    bool // no response was sent
 }
 
 // String returns the event as one line.
@@ -33,7 +33,7 @@ func (e Event) String() string {
 		s += ": " + e.Boot
 	}
 	if e.Lost {
-		return s + ": answer lost"
+		return s + ": response lost"
 	}
 	return fmt.Sprintf("%s: %d", s, e.Status)
 }

@@ -35,7 +35,7 @@ const (
 // jsonObject is a JSON object.
 type jsonObject = map[string]any
 
-// reply is the answer to a request. The zero reply is 200 with an empty body.
+// reply is the response to a request. The zero reply is 200 with an empty body.
 type reply struct {
 	status int
 	header http.Header
@@ -53,7 +53,7 @@ func errorReply(status int, id, format string, args ...any) reply {
 	}}}
 }
 
-// ServeHTTP answers one request.
+// ServeHTTP responds to one request.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if !s.registerRequestUnlessClosed() {
 		return
@@ -73,7 +73,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		dropConnection(w)
 		return
 	}
-	s.cfg.OnEvent(e) // before the answer, so that a client with the answer can rely on the event
+	s.cfg.OnEvent(e) // before the response, so that a client with the response can rely on the event
 	for k, v := range a.header {
 		w.Header()[k] = v
 	}
@@ -87,7 +87,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(a.body)
 }
 
-// dropConnection closes the connection instead of answering.
+// dropConnection closes the connection instead of responding.
 func dropConnection(w http.ResponseWriter) {
 	if h, ok := w.(http.Hijacker); ok {
 		if conn, _, err := h.Hijack(); err == nil {
@@ -226,7 +226,7 @@ func (s *Server) applyDelayOrDropWrite(ctx context.Context, do func(context.Cont
 	return do(ctx)
 }
 
-// backendErrorReply returns the answer for a backend's error.
+// backendErrorReply returns the response for a backend's error.
 func backendErrorReply(err error) reply {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Unknown, lifecycle.Timeout, lifecycle.Canceled:
@@ -351,7 +351,7 @@ func (s *Server) allowedResetTypes() []string {
 	return []string{"On", "ForceOn", "ForceOff", "GracefulShutdown", "ForceRestart"}
 }
 
-// handleSystemReset answers ComputerSystem.Reset.
+// handleSystemReset responds to ComputerSystem.Reset.
 func (s *Server) handleSystemReset(ctx context.Context, e *Event, r *http.Request) reply {
 	var body struct{ ResetType string }
 	if err := json.NewDecoder(io.LimitReader(r.Body, maxRequest)).Decode(&body); err != nil {
@@ -392,7 +392,7 @@ func (s *Server) handleSystemReset(ctx context.Context, e *Event, r *http.Reques
 	return reply{status: http.StatusNoContent}
 }
 
-// newTaskReply answers with a task (DSP0266 §12.2).
+// newTaskReply responds with a task (DSP0266 §12.2).
 func (s *Server) newTaskReply() reply {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -403,8 +403,8 @@ func (s *Server) newTaskReply() reply {
 		body: jsonObject{"@odata.id": strings.Replace(path, "TaskMonitors", "Tasks", 1), "TaskState": "Running"}}
 }
 
-// handleTaskMonitor answers a request for a task monitor. The first answer is Running, and the
-// second one is the end of the task.
+// handleTaskMonitor responds to a request for a task monitor. The first response is Running, and
+// the second one is the end of the task.
 func (s *Server) handleTaskMonitor(path string) reply {
 	s.mu.Lock()
 	defer s.mu.Unlock()

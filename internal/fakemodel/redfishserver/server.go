@@ -23,7 +23,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// callTimeout limits a call to the backend. After a timeout, the server sends no answer.
+// callTimeout limits a call to the backend. After a timeout, the server sends no response.
 const callTimeout = 30 * time.Second
 
 // Config configures a [Server]. Backend, Username and Password are required.
@@ -49,7 +49,7 @@ type Personality struct {
 	IgnoresWrites   bool          // reports success, but does nothing
 	FixedPowerState power.State   // always reports this power state
 	WriteDelay      time.Duration // delay of a write's effect, which then happens at the next request
-	ResponseDelay   time.Duration // delay of each answer
+	ResponseDelay   time.Duration // delay of each response
 	Booting         int           // number of requests that get 503 with Retry-After: 1
 	PowerStates     []string      // states for the next reads of the System, one per read: "PoweringOn", or "null"
 	NotImplemented  []string      // ResetTypes, or "Boot", that get the status 501
@@ -60,12 +60,12 @@ type Personality struct {
 	ResetTypes    []string
 	NoAllowable   bool // lists no ResetTypes at all
 	HasActionInfo bool // lists them in an ActionInfo resource (OpenBMC)
-	HasTasks      bool // answers a reset with 202 and a task monitor
+	HasTasks      bool // responds to a reset with 202 and a task monitor
 
 	OnceIsContinuous bool // stores a one-time boot override as Continuous (sushy-emulator)
 	RejectsMode      bool // refuses BootSourceOverrideMode, and shows UEFI (HPE)
 	WantsMode        bool // refuses a boot override without BootSourceOverrideMode (Supermicro)
-	WantsIfMatch     bool // answers 428 to a PATCH without If-Match, and 412 to one with another ETag
+	WantsIfMatch     bool // returns 428 to a PATCH without If-Match, and 412 to one with another ETag
 	WeakETag         bool // sends a weak ETag, but accepts it only without W/ (like some BMCs that want If-Match)
 	// accepts a boot override only in the @Redfish.Settings object; applied at the next reset
 	// (ASRock)
@@ -81,7 +81,7 @@ type Personality struct {
 	RejectsTargetNone bool
 	// ReadOnlySettings links a settings object that takes no boot override.
 	ReadOnlySettings bool
-	// GPUBoard lists a System before the machine that answers 503 while the machine is off, like
+	// GPUBoard lists a System before the machine that returns 503 while the machine is off, like
 	// the baseboard of NVIDIA HGX.
 	GPUBoard bool
 	// Busy refuses some requests for a while.

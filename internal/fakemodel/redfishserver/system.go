@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// handleSystem answers GET and PATCH of a ComputerSystem (DMTF DSP0268).
+// handleSystem responds to GET and PATCH of a ComputerSystem (DMTF DSP0268).
 func (s *Server) handleSystem(ctx context.Context, e *Event, r *http.Request, path string) reply {
 	switch {
 	case path != pathSystem && !s.isListedSystem(path):
@@ -237,7 +237,7 @@ func (s *Server) handlePatchBootOverride(
 	return reply{status: http.StatusNoContent}
 }
 
-// handlePendingSettings answers requests for the settings object, which is applied at the next
+// handlePendingSettings responds to requests for the settings object, which is applied at the next
 // reset (DSP0266 §9.10).
 func (s *Server) handlePendingSettings(ctx context.Context, e *Event, r *http.Request) reply {
 	switch r.Method {

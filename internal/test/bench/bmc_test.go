@@ -90,7 +90,7 @@ func serveBMCs() error {
 	return nil
 }
 
-// bmcLogin is Credentials with one answer.
+// bmcLogin is Credentials with one response.
 type bmcLogin struct{}
 
 func (bmcLogin) Credential(context.Context, string) (lifecycle.Credential, error) {

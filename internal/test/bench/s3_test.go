@@ -103,7 +103,7 @@ func compareBackups(t *testing.T, setting, client string, orders backupOrders) {
 		"-o BatchMode=yes -p %s root@127.0.0.1 tar --create --file=- --directory=/ --numeric-owner "+
 		"--blocking-factor=128 --sort=name -- %s",
 		sshCipher, orders.Dir, port, orders.Path)
-	// Without the option, rclone waits a second before each part, for an answer that this gateway
+	// Without the option, rclone waits a second before each part, for a response that this gateway
 	// does not send.
 	const rclone = "rclone --config= --expect-continue-timeout=0"
 	object := fmt.Sprintf(

@@ -19,8 +19,9 @@ import (
 )
 
 // probe asks the pods themselves whether they run; the API gives only their addresses. Each
-// container answers with a random ID from its start. Two equal answers prove that the container ran
-// all the time between them, so no gap can hide between two requests, and a slow answer is no gap.
+// container responds with a random ID from its start. Two equal responses prove that the container
+// ran all the time between them, so no gap can hide between two requests, and a slow response is no
+// gap.
 type probe struct {
 	api    kube.Objects
 	client *http.Client
@@ -29,7 +30,7 @@ type probe struct {
 	spans map[string]span // by ID
 }
 
-// span lasts from a container's first answer to the last request that the container answered.
+// span lasts from a container's first response to the last request that the container responded.
 type span struct{ from, to time.Time }
 
 func startProbe(t *testing.T, api kube.Objects) *probe {
@@ -48,10 +49,10 @@ func startProbe(t *testing.T, api kube.Objects) *probe {
 	return p
 }
 
-// askAllPods asks each pod once, and returns the number of answers.
+// askAllPods asks each pod once, and returns the number of responses.
 func (p *probe) askAllPods(ctx context.Context) int {
 	pods, _ := p.api.Objects(ctx, kube.ObjectQuery{Version: "v1", Resource: "pods", Namespace: "default"})
-	var answers atomic.Int32
+	var responses atomic.Int32
 	var wg sync.WaitGroup
 	for _, object := range pods {
 		var pod struct{ Status struct{ PodIP string } }
@@ -60,15 +61,15 @@ func (p *probe) askAllPods(ctx context.Context) int {
 		}
 		wg.Go(func() {
 			if p.askPod(ctx, pod.Status.PodIP) {
-				answers.Add(1)
+				responses.Add(1)
 			}
 		})
 	}
 	wg.Wait()
-	return int(answers.Load())
+	return int(responses.Load())
 }
 
-// askPod reports whether the pod has answered.
+// askPod reports whether the pod has responded.
 func (p *probe) askPod(ctx context.Context, ip string) bool {
 	req, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+ip+":8080/id", nil)
 	sent := time.Now()
@@ -101,8 +102,8 @@ func (p *probe) coveredUntil(start time.Time) time.Time {
 	return start
 }
 
-// checkCovered returns an error unless the answers so far prove that a pod has run at every moment
-// from start to end.
+// checkCovered returns an error unless the responses so far prove that a pod has run at every
+// moment from start to end.
 func (p *probe) checkCovered(start, end time.Time) error {
 	if until := p.coveredUntil(start); until.Before(end) {
 		return fmt.Errorf("no pod ran at %s", until.Format(time.TimeOnly))

@@ -99,11 +99,11 @@ func replaceLines(body, key, value string) string {
 }
 
 func requireRefusal(t *testing.T, endpoint, body string) {
-	status, answer := askAsWorker(t, http.MethodPost, endpoint, body)
-	require.Contains(t, []int{http.StatusForbidden, http.StatusConflict}, status, "%s: %s", endpoint, answer)
+	status, response := askAsWorker(t, http.MethodPost, endpoint, body)
+	require.Contains(t, []int{http.StatusForbidden, http.StatusConflict}, status, "%s: %s", endpoint, response)
 }
 
-func askAsWorker(t *testing.T, method, endpoint, body string) (status int, answer string) {
+func askAsWorker(t *testing.T, method, endpoint, body string) (status int, response string) {
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(workerIP)}}
 	client := http.Client{
 		Transport: &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}, Timeout: time.Minute,

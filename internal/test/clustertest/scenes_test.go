@@ -137,7 +137,7 @@ func (c *cluster) countHealthyPods(t *testing.T, namespace string) int {
 	return budgets[0].Healthy
 }
 
-// waitForPods returns a moment at which the Deployment is complete, and both pods have answered.
+// waitForPods returns a moment at which the Deployment is complete, and both pods have responded.
 func (c *cluster) waitForPods(t *testing.T, pods *probe) time.Time {
 	c.waitFor(t, "two pods", func() bool {
 		return c.countHealthyPods(t, "default") == 2 && pods.askAllPods(c.ctx) >= 2

@@ -79,7 +79,7 @@ func dataAssertions() map[string][]string {
 		"ncn/internal/files": {"*sync.Map", "verifiedBackup"},
 		"internal/cache":     {"*item[K, V]"},
 		"internal/engine":    {"JobRequestReader", "journal.Journal", "lifecycle.Observer", "stepMessage"},
-		"internal/jobscope":  {"*answer[T]", "*T", "*sync.Map"},
+		"internal/jobscope":  {"*response[T]", "*T", "*sync.Map"},
 		"internal/workload":  {"workloadCount"},
 		"internal/process":   {"syscall.WaitStatus"},
 		"internal/s3client":  {"aws.Credentials"},

@@ -14,7 +14,7 @@ import (
 
 // Packet is one datagram on its way through a [Relay].
 type Packet struct {
-	ToBMC   bool   // from the client; otherwise an answer
+	ToBMC   bool   // from the client; otherwise a response
 	Type    byte   // payload type of RMCP+ (IPMI v2.0, table 13-16): 0 for a command, 0x10 to 0x15 for session setup
 	Session uint32 // session ID; 0 outside a session
 	// sequence number within the session and direction, from 1; a client's first packet is Set

@@ -367,7 +367,7 @@ func readOSDUUID(l *cephLab, osd string) string {
 }
 
 var recordCeph = flag.String("ceph.record", "",
-	"directory to which the answers of a real Ceph are written, for the fake one")
+	"directory to which the responses of a real Ceph are written, for the fake one")
 
 // cephSession is what is asked while recording. A line that begins with # changes the cluster.
 const cephSession = `

@@ -66,7 +66,7 @@ func testTakeovers(c *controllers) {
 		after := 1 + int64(i*7+9)%10*(records-1)/9 // 7 and 10 are coprime: each tenth of the run once
 		killed, bystander, paused := workerName(3*i+2), workerName(3*i+3), workerName(3*i+4)
 
-		// The kill loses the answer to any call, and meets the other job anywhere.
+		// The kill loses the response to any call, and meets the other job anywhere.
 		moment := c.holdAt(killed, after, func(fakes.Call) bool { return true })
 		ids := []string{c.submitRebuild(i%3, killed), c.submitRebuild((i+1)%3, bystander)}
 		owner, delay := c.replaceOwner(killed, moment, syscall.SIGKILL)
@@ -74,7 +74,7 @@ func testTakeovers(c *controllers) {
 		c.awaitDone(ids...)
 		took = append(took, delay)
 
-		// The paused owner wakes up with an old answer, while its successor works. Nothing can
+		// The paused owner wakes up with an old response, while its successor works. Nothing can
 		// fence a pause between the check of the lease and a command, so the pause comes during a
 		// read.
 		moment = c.holdAt(paused, after, isUnfencedRead)
@@ -223,11 +223,11 @@ func (c *controllers) fetchToken(tokenURL string, login map[string]any) string {
 	})
 	require.NoError(c, err)
 	defer resp.Body.Close()
-	var answer struct {
+	var response struct {
 		Token string `json:"access_token"`
 	}
-	require.NoError(c, json.NewDecoder(resp.Body).Decode(&answer))
-	return answer.Token
+	require.NoError(c, json.NewDecoder(resp.Body).Decode(&response))
+	return response.Token
 }
 
 func (c *controllers) startServer(i int) {
@@ -257,7 +257,7 @@ func (c *controllers) waitUntil(what string, holds func() bool) {
 	}
 }
 
-func (c *controllers) sendRequest(server int, method, path, body string, answer *job.Status) (code int, err error) {
+func (c *controllers) sendRequest(server int, method, path, body string, response *job.Status) (code int, err error) {
 	req, err := http.NewRequestWithContext(c.Context(), method, c.urls[server]+path, strings.NewReader(body))
 	if err != nil {
 		return 0, err
@@ -268,7 +268,7 @@ func (c *controllers) sendRequest(server int, method, path, body string, answer 
 		return 0, err
 	}
 	defer resp.Body.Close()
-	return resp.StatusCode, json.NewDecoder(resp.Body).Decode(answer)
+	return resp.StatusCode, json.NewDecoder(resp.Body).Decode(response)
 }
 
 func (c *controllers) submitRebuild(server int, host string) string {
@@ -326,7 +326,7 @@ func (c *controllers) countFirstRecords(host string) int64 {
 	return 0
 }
 
-// hold keeps back the lab's answer to one call.
+// hold keeps back the lab's response to one call.
 type hold struct {
 	matches           func(fakes.Call) bool
 	reached, released chan struct{}

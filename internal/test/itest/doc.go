@@ -29,7 +29,7 @@
 //
 // Ceph runs with three monitors and eight OSDs that keep their data in memory. Its orchestrator
 // reaches its hosts through testdata/remoto, which plays them. `go test -run TestRecordCeph
-// -ceph.record=DIR` records the answers for package fakes (fakes/testdata/ceph*.txt).
+// -ceph.record=DIR` records the responses for package fakes (fakes/testdata/ceph*.txt).
 //
 // Known differences of the real things, beside those that the tests pass to a conformance suite:
 // neither ipmi_sim nor go-ipmi's server drops a datagram that comes twice (TestRepeatedCommand,

@@ -17,7 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// denyAdmission answers with 409, which a client must not mistake for a name that is taken.
+// denyAdmission responds with 409, which a client must not mistake for a name that is taken.
 func denyAdmission(w http.ResponseWriter, r *http.Request) {
 	var review admissionv1.AdmissionReview
 	if err := json.NewDecoder(r.Body).Decode(&review); err != nil {

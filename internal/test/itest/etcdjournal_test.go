@@ -122,7 +122,7 @@ func TestEtcdJournal(t *testing.T) {
 		run  func(*testing.T, *etcdNodes)
 	}{
 		{"conformance", testJournalConformance},
-		{"a write whose answer is lost happens once", testLostAnswers},
+		{"a write whose response is lost happens once", testLostResponses},
 		{"an unknown outcome ends the lease", testUnknownOutcome},
 		{"a failed release is repeated", testFailedRelease},
 		{"a process gets a new lease after an expiry", testNewSession},
@@ -158,7 +158,7 @@ func testJournalConformance(t *testing.T, e *etcdNodes) {
 // etcdRelay stands between a journal and one member.
 type etcdRelay struct {
 	url    string
-	marker atomic.Pointer[string] // the connection that next sends this text gets no further answers
+	marker atomic.Pointer[string] // the connection that next sends this text gets no further responses
 	isDown atomic.Bool
 	conns  sync.Map
 }
@@ -221,8 +221,8 @@ func (r *etcdRelay) closeConnections() {
 	}
 }
 
-// loseAnswer calls write, whose request has the marker, and calls then once etcd has applied it.
-func (r *etcdRelay) loseAnswer(
+// loseResponse calls write, whose request has the marker, and calls then once etcd has applied it.
+func (r *etcdRelay) loseResponse(
 	t *testing.T, marker string, write func() error, isApplied func() bool, then func(),
 ) error {
 	t.Helper()
@@ -230,7 +230,7 @@ func (r *etcdRelay) loseAnswer(
 	result := make(chan error, 1)
 	go func() { result <- write() }()
 	waitUntil(t, "the write", isApplied)
-	require.Nil(t, r.marker.Load(), "the answer was not lost")
+	require.Nil(t, r.marker.Load(), "the response was not lost")
 	then()
 	return <-result
 }
@@ -244,7 +244,7 @@ func openRelayed(t *testing.T, e *etcdNodes) (r *etcdRelay, relayed, direct *etc
 	return r, openJournal(t, cfg), direct
 }
 
-func testLostAnswers(t *testing.T, e *etcdNodes) {
+func testLostResponses(t *testing.T, e *etcdNodes) {
 	r, j, other := openRelayed(t, e)
 	ctx := testContext(t)
 	require.NoError(t, other.Release(ctx, beginRun(t, other, "r1")))
@@ -254,20 +254,20 @@ func testLostAnswers(t *testing.T, e *etcdNodes) {
 	}
 
 	var lease journal.Lease
-	require.NoError(t, r.loseAnswer(t, "second", func() (err error) {
+	require.NoError(t, r.loseResponse(t, "second", func() (err error) {
 		lease, err = j.Acquire(ctx, "r1", "r1", "second")
 		return err
 	}, func() bool { return head().Owner == "second" }, r.closeConnections))
 	require.EqualValues(t, 2, lease.Epoch)
 
 	intent := journal.Record{Type: journal.RecordIntent, Step: "wipe"}
-	require.NoError(t, r.loseAnswer(t, "wipe", func() error { return j.Append(ctx, lease, intent) },
+	require.NoError(t, r.loseResponse(t, "wipe", func() error { return j.Append(ctx, lease, intent) },
 		func() bool { return head().Rev == 2 }, r.closeConnections))
 	require.NoError(t, j.Append(ctx, lease, intent))
 	require.Equal(t, 3, countRecords(t, other, "r1"))
 
 	countRequests := func() int { requests, _ := other.Signals(ctx, "r1"); return len(requests) }
-	require.NoError(t, r.loseAnswer(t, "lunch", func() error {
+	require.NoError(t, r.loseResponse(t, "lunch", func() error {
 		return j.Signal(ctx, "r1", journal.Request{Reason: "lunch"})
 	},
 		func() bool { return countRequests() > 0 }, r.closeConnections))
@@ -279,7 +279,7 @@ func testUnknownOutcome(t *testing.T, e *etcdNodes) {
 	lease, intent := beginRun(t, j, "r1"), journal.Record{Type: journal.RecordIntent, Step: "wipe"}
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
-	err := r.loseAnswer(t, "wipe", func() error { return j.Append(ctx, lease, intent) },
+	err := r.loseResponse(t, "wipe", func() error { return j.Append(ctx, lease, intent) },
 		func() bool { records, _ := other.Records(ctx, "r1"); return len(records) == 2 }, interrupt)
 	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
 	r.closeConnections()

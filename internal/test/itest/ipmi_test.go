@@ -29,7 +29,7 @@ const (
 	boardUUID   = "00112233-4455-4677-8899-aabbccddeeff"
 )
 
-// fixedCredential is Credentials with one answer.
+// fixedCredential is Credentials with one response.
 type fixedCredential lifecycle.Credential
 
 func (v fixedCredential) Credential(context.Context, string) (lifecycle.Credential, error) {
@@ -107,7 +107,7 @@ user 2 true "`+bmcUser+`" "`+bmcPassword+`" admin 10 none md2 md5 straight
 			dir+"/state", "-n")
 		bmc := power.BMC{Name: bmcName, Host: "127.0.0.1:" + port}
 		ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), Timeout: 2 * time.Second})
-		waitUntil(t, "ipmi_sim answers", func() bool {
+		waitUntil(t, "ipmi_sim responds", func() bool {
 			_, err := ctl.State(testContext(t), bmc)
 			return err == nil || p.hasExited()
 		})

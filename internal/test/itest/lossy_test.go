@@ -120,11 +120,11 @@ func (s ipmiSimulator) turnOnByHand(t *testing.T) {
 }
 
 // currentState asks the simulator directly. The simulator handles datagrams one by one, so it has
-// handled all earlier datagrams when it answers.
+// handled all earlier datagrams when it responds.
 func (s ipmiSimulator) currentState(t *testing.T) (state power.State) {
 	t.Helper()
 	ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{3}})
-	waitUntil(t, "ipmi_sim answers", func() bool {
+	waitUntil(t, "ipmi_sim responds", func() bool {
 		var err error
 		state, err = ctl.State(t.Context(), s.BMC)
 		return err == nil
@@ -139,9 +139,9 @@ var effects = map[power.Action][]string{
 	power.ActionCycle:   {"power 0", "power 1"},
 }
 
-// On a network that loses, delays, repeats and reorders datagrams, what our client answers is true:
-// nil says that it was done, once; Unknown that it was done once or not at all; and any other kind
-// that it was not done. A question is answered rightly or not at all.
+// On a network that loses, delays, repeats and reorders datagrams, what our client responds is
+// true: nil says that it was done, once; Unknown that it was done once or not at all; and any other
+// kind that it was not done. A question is handled rightly or not at all.
 func TestBadNetworkToIPMISimulator(t *testing.T) {
 	runForEachSeed(t, func(t *testing.T, seed uint64) {
 		s := startSimulator(t)
@@ -187,7 +187,7 @@ func TestBadNetworkToIPMISimulator(t *testing.T) {
 	})
 }
 
-// countingController counts the commands of one verb that got no answer.
+// countingController counts the commands of one verb that got no response.
 type countingController struct {
 	power.Controller
 	network    *badNetwork
@@ -298,10 +298,10 @@ func TestRepeatedCommand(t *testing.T) {
 	}
 }
 
-// A datagram of session setup that the network repeats may spoil the session: the BMC answers the
-// second RAKP message 1 with another random number, and takes what follows for the wrong password,
-// or even for the wrong name. Nothing is done then, and the credential is not blamed. Here every
-// one is repeated, also of the second try.
+// A datagram of session setup that the network repeats may spoil the session: the BMC responds to
+// the second RAKP message 1 with another random number, and takes what follows for the wrong
+// password, or even for the wrong name. Nothing is done then, and the credential is not blamed.
+// Here every one is repeated, also of the second try.
 func TestRepeatedSetup(t *testing.T) {
 	logDuration(t)
 	sim, fake := startSimulator(t), startFakeBMC(t, power.On)
@@ -335,7 +335,7 @@ func TestRepeatedSetup(t *testing.T) {
 }
 
 // Debian's ipmitool sees through such a network what it would see of a BMC that is not ours: it
-// answers rightly or says that it cannot, and what was done was done once.
+// responds rightly or says that it cannot, and what was done was done once.
 // It is told not to repeat commands: those that it repeats it numbers anew, and they have their
 // effect again, at every BMC.
 func TestBadNetworkFromIPMITool(t *testing.T) {

@@ -30,7 +30,7 @@ func TestPyghmi(t *testing.T) {
 	port := freePort(t, "udp")
 	p := startProcess(t, filepath.Join(t.TempDir(), "log"), "/usr/bin/python3", "-c", pyghmiOnLoopback, "--port", port)
 	bmc, login := power.BMC{Name: bmcName, Host: "127.0.0.1:" + port}, newCredential("admin", "password")
-	waitUntil(t, "pyghmi answers", func() bool {
+	waitUntil(t, "pyghmi responds", func() bool {
 		_, err := ipmi.New(ipmi.Config{Credentials: login, CipherSuites: []int{3}}).State(testContext(t), bmc)
 		return err == nil || p.hasExited()
 	})

@@ -84,7 +84,7 @@ func startRGW(t *testing.T) *s3Server {
 			"--access-key", user, "--secret", s3Secret)
 	}
 	g := &s3Server{process: daemon("radosgw"), url: "http://" + addr}
-	waitForCeph(t, "radosgw answers", func() bool {
+	waitForCeph(t, "radosgw responds", func() bool {
 		require.False(t, g.hasExited(), "radosgw does not start")
 		return g.readUnsigned(t, "") == http.StatusNotFound
 	})

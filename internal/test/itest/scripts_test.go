@@ -364,7 +364,7 @@ func newWipe(t *testing.T, lines ...string) *wipeRunner {
 	return w
 }
 
-// startWipe asks for the wipe as the owner of that epoch, and returns the answer.
+// startWipe asks for the wipe as the owner of that epoch, and returns the response.
 func (w *wipeRunner) startWipe(t *testing.T, epoch string) string {
 	t.Helper()
 	cmd := scriptCommand(t, "ncn.wipe-start", w.run, epoch)
@@ -401,10 +401,10 @@ func TestScriptWipeRefuses(t *testing.T) {
 	seen := w.requireRefused(t)
 	require.DirExists(t, w.dir+"/token")
 
-	for _, step := range []struct{ epoch, answer string }{
+	for _, step := range []struct{ epoch, response string }{
 		{"7", "already"}, {"8", "already"}, {"7", "stale"}, {"10", "already"}, {"9", "stale"},
 	} {
-		require.Equal(t, step.answer, w.startWipe(t, step.epoch), "epoch %s", step.epoch)
+		require.Equal(t, step.response, w.startWipe(t, step.epoch), "epoch %s", step.epoch)
 		require.Equal(t, seen, w.readStatus(t), "epoch %s", step.epoch)
 	}
 	info, err := os.Stat(w.dir)
@@ -436,10 +436,10 @@ exec /bin/mkdir "$@"
 	defer held.Close()
 	ctx, second := testContext(t), scriptCommand(t, "ncn.wipe-start", w.run, "7")
 	second.Stdin = sending
-	answered := make(chan string, 1)
+	responded := make(chan string, 1)
 	go func() {
 		out, err := w.r.Run(ctx, w.s.asNode(), second)
-		answered <- fmt.Sprintf("%s%v", out.Stdout, err)
+		responded <- fmt.Sprintf("%s%v", out.Stdout, err)
 	}()
 	_, err := io.WriteString(held, "xname x9")
 	require.NoError(t, err)
@@ -453,6 +453,6 @@ exec /bin/mkdir "$@"
 	require.NoError(t, os.WriteFile(bin+"/go", nil, 0o600))
 	seen := w.requireRefused(t)
 	require.NoError(t, held.Close())
-	require.Equal(t, "started\n<nil>", <-answered)
+	require.Equal(t, "started\n<nil>", <-responded)
 	require.Equal(t, seen, w.readStatus(t))
 }

@@ -204,7 +204,7 @@ func TestResumedBeforePowerOff(t *testing.T) {
 	require.NotEmpty(t, c.jobsOn(nodeA))
 }
 
-// pausableWLM answers nothing while mu is locked.
+// pausableWLM responds nothing while mu is locked.
 type pausableWLM struct {
 	crus.WLM
 	mu sync.Mutex

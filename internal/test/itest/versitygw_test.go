@@ -319,9 +319,9 @@ func (g *s3Server) newUploadCommand(t *testing.T, orders map[string]any) (*exec.
 	orders["Endpoint"], orders["Bucket"], orders["User"], orders["Password"] = g.url, s3Bucket, s3User, s3Secret
 	text, err := json.Marshal(orders)
 	require.NoError(t, err)
-	cmd, answer := exec.Command(path), &bytes.Buffer{}
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(text), answer, answer
-	return cmd, answer
+	cmd, response := exec.Command(path), &bytes.Buffer{}
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(text), response, response
+	return cmd, response
 }
 
 // A process that is killed in an upload leaves no object; what it leaves of parts is swept, and
@@ -329,7 +329,7 @@ func (g *s3Server) newUploadCommand(t *testing.T, orders map[string]any) (*exec.
 func TestS3KilledUpload(t *testing.T) {
 	g := startGateway(t)
 	const key = "ncn-backups/ncn-w001/20060102T150405Z-run/archive.tar.zst"
-	cmd, answer := g.newUploadCommand(t, map[string]any{"Key": key, "Size": 50 << 20, "Hang": true})
+	cmd, response := g.newUploadCommand(t, map[string]any{"Key": key, "Size": 50 << 20, "Hang": true})
 	require.NoError(t, cmd.Start())
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
@@ -337,7 +337,7 @@ func TestS3KilledUpload(t *testing.T) {
 	// sweep.
 	waitUntil(t, "all parts are stored", func() bool { return len(g.listFiles(t)) >= 6 || len(ended) > 0 })
 	require.NoError(t, cmd.Process.Kill())
-	require.ErrorContains(t, <-ended, "killed", "%s", answer)
+	require.ErrorContains(t, <-ended, "killed", "%s", response)
 
 	s := g.newStore(t)
 	ctx := testContext(t)
@@ -375,13 +375,13 @@ func TestS3KilledUpload(t *testing.T) {
 func TestS3StreamOf1GiB(t *testing.T) {
 	const size, most = 1 << 30, 96 << 10 // bytes, KiB
 	g := startGateway(t)
-	cmd, answer := g.newUploadCommand(t, map[string]any{"Key": "large", "Size": size})
-	require.NoError(t, cmd.Run(), "%s", answer)
+	cmd, response := g.newUploadCommand(t, map[string]any{"Key": "large", "Size": size})
+	require.NoError(t, cmd.Run(), "%s", response)
 	var told struct {
 		PeakKiB int64
 		Seconds float64
 	}
-	require.NoError(t, json.Unmarshal(answer.Bytes(), &told))
+	require.NoError(t, json.Unmarshal(response.Bytes(), &told))
 	t.Logf("1 GiB into versitygw: %.0f MB/s, peak RSS of the client %.1f MiB", size/told.Seconds/1e6,
 		float64(told.PeakKiB)/1024)
 	require.LessOrEqual(t, told.PeakKiB, int64(most))

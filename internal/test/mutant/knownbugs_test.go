@@ -47,7 +47,7 @@ var knownBugs = []knownBug{
 		"record-before-do", "docs-csm ncn-rebuild-master-nodes.sh records INSTALL_DOCS_NEW_MASTER before the copy",
 		"I14", runPlainRebuild,
 	},
-	{"no-readback", "hms-bss loses concurrent updates, and answers 200 to each (CASMTRIAGE-6537)", "I7",
+	{"no-readback", "hms-bss loses concurrent updates, and returns 200 to each (CASMTRIAGE-6537)", "I7",
 		func(t *testing.T, w *fakes.Cluster) {
 			w.Ignore(fakes.BSSPatch.On(node).After(2).Times(2))
 			runPlainRebuild(t, w)

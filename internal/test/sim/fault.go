@@ -27,7 +27,7 @@ const (
 	ClockStep        Kind = "clock-step"   // the controller's wall clock jumps forward or back by up to an hour
 
 	Refuse          Kind = "refuse"     // a call fails without effect
-	LoseReply       Kind = "lose-reply" // a call has its effect, but the answer is lost
+	LoseReply       Kind = "lose-reply" // a call has its effect, but the response is lost
 	Hang            Kind = "hang"       // a call has no effect, and blocks until its caller stops waiting
 	Slow            Kind = "slow"       // a call is slow
 	Late            Kind = "late"       // a write succeeds at once, but has its effect later
@@ -36,7 +36,7 @@ const (
 	Stale           Kind = "stale"      // a read returns the state before the last write
 	WrongPowerState Kind = "lie"        // a BMC reports the wrong power state once
 	CorruptObject   Kind = "torn"       // the store damages an object
-	// a controller cannot reach a host or service for a while, or gets no answers from it
+	// a controller cannot reach a host or service for a while, or gets no responses from it
 	Partition   Kind = "partition"
 	NodeCrash   Kind = "node-crash"   // the node loses power after the effect of a call
 	AdminOff    Kind = "admin-off"    // an administrator turns a node off, and perhaps on again
@@ -46,7 +46,7 @@ const (
 	AdminDisarm Kind = "admin-disarm" // an administrator disarms a node
 	Cancel      Kind = "cancel"       // an administrator cancels the run of a node
 	AdminParam  Kind = "admin-param"  // an administrator adds a boot parameter
-	Misroute    Kind = "misroute"     // another node answers at a node's address, with the same host key
+	Misroute    Kind = "misroute"     // another node responds at a node's address, with the same host key
 
 	AdminCordon   Kind = "admin-cordon"   // an administrator cordons a node
 	AdminUncordon Kind = "admin-uncordon" // an administrator uncordons a node, regardless of the cordon's owner
@@ -277,7 +277,7 @@ func (s *simulator) injectCallFault(f *Fault, g *blockedCall) callOutcome {
 		}
 	case JournalRead:
 		return callOutcome{
-			err: lifecycle.Wrap(lifecycle.Unavailable.Errorf("no answer (injected fault)"), g.host),
+			err: lifecycle.Wrap(lifecycle.Unavailable.Errorf("no response (injected fault)"), g.host),
 		}
 	case Panic:
 		f.Detail = g.step
@@ -348,7 +348,7 @@ type partition struct {
 	journal bool
 	prefix  string // of the operations; may be empty
 	host    string
-	oneWay  bool // requests arrive, but answers are lost
+	oneWay  bool // requests arrive, but responses are lost
 	until   time.Time
 }
 
@@ -374,7 +374,7 @@ func (s *simulator) applyPartitionsToCall(g *blockedCall) (callOutcome, string) 
 		m := fakes.Match{Op: fakes.Op(g.op), Host: g.host, Name: g.name}
 		if c.oneWay {
 			s.cluster.LoseReply(m)
-			return callOutcome{}, "cut off: no answer"
+			return callOutcome{}, "cut off: no response"
 		}
 		s.cluster.Fail(m, lifecycle.Unavailable)
 		return callOutcome{}, "cut off"

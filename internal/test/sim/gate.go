@@ -141,7 +141,7 @@ func (s *simulator) waitForRelease(ctx context.Context, g *blockedCall) (callOut
 	if g.writes {
 		kind = lifecycle.Unknown
 	}
-	return callOutcome{}, lifecycle.Wrap(kind.Errorf("no answer: %w", ctx.Err()), g.host)
+	return callOutcome{}, lifecycle.Wrap(kind.Errorf("no response: %w", ctx.Err()), g.host)
 }
 
 func (s *simulator) removeBlockedCall(g *blockedCall) {

@@ -272,8 +272,8 @@ func (w *recoveryModel) findNodeWithUnnamedNewDisk(r request) *nodeModel {
 // or nil.
 func (w *recoveryModel) findNodeWithUnknownBoard(r request) *nodeModel {
 	for i, n := range w.nodes {
-		isOfAnsweringNode := func(prefix string) bool { return len(n.sums[prefix]) > 0 }
-		isUnknown := n.hasNewBoard || !slices.ContainsFunc(n.usableBackups(), isOfAnsweringNode)
+		isOfReachableNode := func(prefix string) bool { return len(n.sums[prefix]) > 0 }
+		isUnknown := n.hasNewBoard || !slices.ContainsFunc(n.usableBackups(), isOfReachableNode)
 		if d := r.decisions[i]; w.layout.NoBMC && isUnknown && d.unreachable && !d.accepts("board") {
 			return n
 		}
@@ -407,7 +407,7 @@ func (w *recoveryModel) recoverNodes(r request) {
 	if peer.refusesLogin() {
 		peer.repairAccess()
 	}
-	isPeerBack := peer.isServing() && peer.observeNode().answers
+	isPeerBack := peer.isServing() && peer.observeNode().responses
 	if !isPeerBack && main.refusesLogin() {
 		main.repairAccess()
 	}

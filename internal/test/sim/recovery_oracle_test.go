@@ -44,7 +44,7 @@ import (
 //
 //   - An operator replaces the disks.
 //   - An operator writes to a node that is already wiped or armed, and the node goes down without us.
-//   - The node does not answer, and the operator has given the job consent for this node, while the
+//   - The node is unreachable, and the operator has given the job consent for this node, while the
 //     node had this installation. No operator has brought the node back into the cluster since.
 //   - The backup vanishes after an operator has destroyed the text on the node.
 //
@@ -210,18 +210,18 @@ func (w *nodeModel) checkNothingDestroyed(isUnavoidable func(fileVersion) bool) 
 
 // nodeView is the state of the node before a command.
 type nodeView struct {
-	isUp, answers bool      // a node with an unknown host key is up, and does not answer
-	saved         [2]string // checksum of the newest saved text of each file
-	hasNewest     [2]bool   // the node has the newest text of each file
-	isHealthy     bool      // in service, with its newest files
-	generation    int
+	isUp, responses bool      // a node with an unknown host key is up, and is unreachable
+	saved           [2]string // checksum of the newest saved text of each file
+	hasNewest       [2]bool   // the node has the newest text of each file
+	isHealthy       bool      // in service, with its newest files
+	generation      int
 }
 
 func (w *nodeModel) observeNode() nodeView {
 	_, err := w.cluster.Exec().Run(w.ctx, lifecycle.Node{Name: w.node},
 		lifecycle.Command{Name: "ncn.inspect", Script: "true"})
 	view := nodeView{
-		isUp: w.machine.IsUp(), answers: err == nil && !w.refusesLogin(), isHealthy: w.isServing(),
+		isUp: w.machine.IsUp(), responses: err == nil && !w.refusesLogin(), isHealthy: w.isServing(),
 		generation: w.machine.Generation(),
 	}
 	for i, f := range w.files {
@@ -339,20 +339,20 @@ func (w *nodeModel) checkCommand(r request, before nodeView, succeeded, wasRefus
 	hasConsent := d.unreachable && d.generation == before.generation
 	if hasConsent && d.returns != w.returns {
 		hasConsent = false
-		if !before.answers {
+		if !before.responses {
 			w.counts["commands with consent for a silent node that has served since"]++
 		}
 	}
-	w.checkUnsavedFiles(d, hasConsent && !before.answers)
+	w.checkUnsavedFiles(d, hasConsent && !before.responses)
 	w.checkVolumes(d, succeeded && r.isReinstall())
 	w.checkNothingDestroyed(func(v fileVersion) bool {
-		return !before.answers && hasConsent || !before.isUp && v.onErasedNode || v.isGivenUp && d.backup == ""
+		return !before.responses && hasConsent || !before.isUp && v.onErasedNode || v.isGivenUp && d.backup == ""
 	})
 	returnsFiles := succeeded && (r.isReinstall() || r.op == ncn.OpRestore)
 	for i, f := range w.files {
 		isRestore := r.op == ncn.OpRestore && d.backup == "" && slices.Contains(r.hosts, w.node)
 		// The volumes of a storage node outlast an installation. A second attempt may erase them.
-		hasUsedConsent := hasConsent && !before.answers && w.machine.Generation() != before.generation
+		hasUsedConsent := hasConsent && !before.responses && w.machine.Generation() != before.generation
 		if isRestore || hasUsedConsent && w.role == lifecycle.Storage && !succeeded {
 			f.asked = append(f.asked, before.saved[i])
 		}

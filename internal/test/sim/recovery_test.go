@@ -34,7 +34,7 @@ var (
 )
 
 // Whatever verbs, faults and people have done to a node and its peer, one rebuild returns each to
-// service with its newest files, labels and taints. The operator answers refusals as they advise.
+// service with its newest files, labels and taints. The operator responds refusals as they advise.
 // See oracle for the rules. The counts that begin with "stuck" are the nodes that do not come back.
 func TestRecovery(t *testing.T) {
 	if *recoverySeed != 0 {

@@ -60,7 +60,7 @@ func (w *nodeModel) forgetErasedFiles() (erased []unsavedFile) {
 }
 
 // checkUnsavedFiles applies the oracle to the unsaved files after a command. wasDead means that the
-// node was unreachable, and that the operator has consented to its rebuild.
+// node did not respond, and that the operator has consented to its rebuild.
 func (w *nodeModel) checkUnsavedFiles(d decision, wasDead bool) {
 	for _, f := range w.forgetErasedFiles() {
 		switch {

@@ -207,7 +207,7 @@ func (w *nodeModel) replaceDisks() {
 	})
 }
 
-// installByHand turns on a node with blank disks, which a node of CSM answers by an installation.
+// installByHand turns on a node with blank disks, which a node of CSM responds by an installation.
 func (w *nodeModel) installByHand() {
 	if !w.layout.Kubeadm {
 		powerAction(power.ActionOn)(w)

@@ -241,10 +241,10 @@ func (*machine) CheckWritePermitted(context.Context, power.BMC) error { return n
 
 // qemu is a running QEMU, and the connection to its monitor.
 type qemu struct {
-	cmd     *exec.Cmd
-	monitor net.Conn
-	answers chan qmpMessage // is closed when QEMU has ended
-	ended   chan struct{}   // is closed when its process is gone
+	cmd       *exec.Cmd
+	monitor   net.Conn
+	responses chan qmpMessage // is closed when QEMU has ended
+	ended     chan struct{}   // is closed when its process is gone
 }
 
 // qmpMessage is a message of the monitor (docs/interop/qmp-spec in QEMU).
@@ -263,7 +263,7 @@ func startQEMU(down func(), args ...string) (*qemu, error) {
 	defer ours.Close()
 	defer theirs.Close()
 	q := &qemu{
-		cmd: exec.Command("qemu-system-x86_64", args...), answers: make(chan qmpMessage), ended: make(chan struct{}),
+		cmd: exec.Command("qemu-system-x86_64", args...), responses: make(chan qmpMessage), ended: make(chan struct{}),
 	}
 	if q.monitor, err = net.FileConn(ours); err != nil {
 		return nil, err
@@ -290,7 +290,7 @@ func startQEMU(down func(), args ...string) (*qemu, error) {
 }
 
 func (q *qemu) readMessages(down func()) {
-	defer close(q.answers)
+	defer close(q.responses)
 	defer down()
 	for d := json.NewDecoder(q.monitor); ; {
 		var a qmpMessage
@@ -300,12 +300,12 @@ func (q *qemu) readMessages(down func()) {
 		case a.Event == "RESET":
 			down()
 		case a.Return != nil || a.Error != nil:
-			q.answers <- a
+			q.responses <- a
 		}
 	}
 }
 
-// sendCommand sends a command to the monitor, and waits for its answer. Commands of the human
+// sendCommand sends a command to the monitor, and waits for its response. Commands of the human
 // monitor print nothing but errors.
 func (q *qemu) sendCommand(command string, arguments any) error {
 	message := map[string]any{"execute": command}
@@ -315,7 +315,7 @@ func (q *qemu) sendCommand(command string, arguments any) error {
 	if err := json.NewEncoder(q.monitor).Encode(message); err != nil {
 		return err
 	}
-	switch a, ok := <-q.answers; {
+	switch a, ok := <-q.responses; {
 	case !ok:
 		return fmt.Errorf("%s: QEMU has ended", command)
 	case a.Error != nil:

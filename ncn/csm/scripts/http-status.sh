@@ -1,4 +1,4 @@
-# Prints the HTTP status of each URL, or 000 if there is no answer. Changes nothing.
+# Prints the HTTP status of each URL, or 000 if there is no response. Changes nothing.
 # Arguments: how many URLs, then the URLs.
 set -eu
 command -v curl >/dev/null

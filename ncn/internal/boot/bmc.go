@@ -50,13 +50,13 @@ func (b BMC) HasPowerState(ctx context.Context, want power.State) (bool, error) 
 }
 
 // IsOff proves that the node is off, so that none of its pods can be running, whatever Kubernetes
-// reports. The BMC must report the node off before and after the node did not answer.
+// reports. The BMC must report the node off before and after the node did not respond.
 func (b BMC) IsOff(ctx context.Context) (bool, error) {
 	if off, err := b.HasPowerState(ctx, power.Off); !off || b.Machine.Exec == nil {
 		return false, err
 	}
 	if _, err := b.Machine.Inspect(ctx); !errors.Is(err, lifecycle.Unavailable) {
-		return false, nil // some machine has answered
+		return false, nil // some machine has responded
 	}
 	return b.HasPowerState(ctx, power.Off)
 }
@@ -66,7 +66,7 @@ func (b BMC) CheckNotLocked(ctx context.Context) error {
 	return b.Power.CheckWritePermitted(ctx, b.Address())
 }
 
-// CheckLogin refuses a BMC that cannot be asked, or that reports a node as off which answered at
+// CheckLogin refuses a BMC that cannot be asked, or that reports a node as off which responded at
 // planning and still does.
 func (b BMC) CheckLogin(ctx context.Context) error {
 	isOff, err := b.HasPowerState(ctx, power.Off)
@@ -75,7 +75,7 @@ func (b BMC) CheckLogin(ctx context.Context) error {
 	}
 	if isOff && b.Machine.BootID != "" && b.Machine.CheckIdentity(ctx) == nil {
 		return lifecycle.Precondition.Errorf(
-			"the BMC at %s reports that the machine is off, but the node answers; correct the BMC's address",
+			"the BMC at %s reports that the machine is off, but the node responds; correct the BMC's address",
 			b.Machine.Node.BMC)
 	}
 	return nil
@@ -128,9 +128,9 @@ func (b BMC) CheckOff(ctx context.Context) error {
 	return err
 }
 
-// VerifyBelongsToNode checks the BMC of a node that does not answer (I2), and reports whether the
+// VerifyBelongsToNode checks the BMC of an unreachable node (I2), and reports whether the
 // machine's board still has the DMI UUID known. An unknown board is accepted as a replacement if
-// the machine is off, or if all other nodes answer with other UUIDs.
+// the machine is off, or if all other nodes respond with other UUIDs.
 func (b BMC) VerifyBelongsToNode(
 	ctx context.Context, inventory lifecycle.Inventory, known string,
 ) (isSameBoard bool, err error) {
@@ -160,7 +160,7 @@ func (b BMC) VerifyBelongsToNode(
 	for _, other := range all {
 		switch id, err := b.Machine.Peer(other).Inspect(ctx); {
 		case err != nil:
-			return false, cmp.Or(ctx.Err(), unverified("its UUID is unknown, and "+other.Name+" does not answer"))
+			return false, cmp.Or(ctx.Err(), unverified("its UUID is unknown, and "+other.Name+" is unreachable"))
 		case power.SameUUID(uuid, id.UUID):
 			return false, refuse("the BMC at %s belongs to %s; correct the BMC's address", node.BMC, other.Name)
 		}
@@ -168,11 +168,11 @@ func (b BMC) VerifyBelongsToNode(
 	return false, nil
 }
 
-// IdentifyUnreachableNodeStep checks that the node still does not answer, and calls Identify again.
+// IdentifyUnreachableNodeStep checks that the node still is unreachable, and calls Identify again.
 func (b BMC) IdentifyUnreachableNodeStep(inventory lifecycle.Inventory, known string) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "identify", Effect: lifecycle.Read,
-		Summary: "check that " + b.Machine.Node.Name + " does not answer, and that its BMC belongs to no other node",
+		Summary: "check that " + b.Machine.Node.Name + " is unreachable, and that its BMC belongs to no other node",
 		Help:    "Check the BMC's address in the inventory.",
 		Do: step.ChainChecks(b.Machine.CheckUnreachable, func(ctx context.Context) error {
 			_, err := b.VerifyBelongsToNode(ctx, inventory, known)

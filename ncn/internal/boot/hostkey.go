@@ -22,7 +22,7 @@ const (
 	HostKeyCA        = "ca"
 )
 
-// HostKeyChange is the part of a plan that permits a new host key. If the node does not answer at
+// HostKeyChange is the part of a plan that permits a new host key. If the node does not respond at
 // planning, Old and UUID come from its last backup. UUID is empty if the BMC reports another board.
 type HostKeyChange struct {
 	Source string `json:"source"`

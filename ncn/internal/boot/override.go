@@ -125,7 +125,7 @@ func (b BMC) SetNetworkBootOnceStep(before step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.BootDevice, Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
 		Summary:      "boot " + b.Machine.Node.Name + " from the network, once",
-		Help:         "Check that the BMC answers, and that its account may control the machine.",
+		Help:         "Check that the BMC responds, and that its account may control the machine.",
 		Done:         b.isSetToBootFromNetwork,
 		Precondition: before,
 		Do:           func(ctx context.Context) error { return b.setOneTimeBootDevice(ctx, power.PXE) },

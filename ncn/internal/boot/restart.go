@@ -120,7 +120,7 @@ func (r *Restart) describeWiring() string {
 }
 
 // shutDownByCommand asks the system itself, for a power strip or a BMC that cannot. A system that
-// does not answer may be shutting down already, and gets the same time.
+// is unreachable may be shutting down already, and gets the same time.
 func (r *Restart) shutDownByCommand(ctx context.Context) error {
 	id, err := r.Machine.ReadVerifiedIdentity(ctx)
 	if errors.Is(err, lifecycle.Unavailable) {
@@ -175,9 +175,9 @@ func (r *Restart) CutPowerStep(before ...step.Check) lifecycle.Step {
 	}
 }
 
-// turnOff turns the node off, and, if its UUID is known, verifies that it no longer answers. If the
-// node still answers after three tries, the BMC belongs to another machine, which turnOff turns on
-// again.
+// turnOff turns the node off, and, if its UUID is known, verifies that it no longer responds. If
+// the node still responds after three tries, the BMC belongs to another machine, which turnOff
+// turns on again.
 func (r *Restart) turnOff(ctx context.Context, opts ...power.Option) error {
 	bmc := r.BMC.Address()
 	if id, err := r.Machine.Inspect(ctx); err == nil && id.XName == r.Machine.Node.XName {
@@ -194,7 +194,7 @@ func (r *Restart) turnOff(ctx context.Context, opts ...power.Option) error {
 	}
 	err := lifecycle.Precondition.Errorf(
 		"the BMC at %s belongs to another machine, which was turned off and is turned on again: the BMC reports off, "+
-			"but the node still answers; correct the BMC's address", bmc.Host)
+			"but the node still responds; correct the BMC's address", bmc.Host)
 	// Even if this run is canceled, the other machine must not stay off.
 	return errors.Join(err, power.TurnOn(context.WithoutCancel(ctx), r.BMC.Power, bmc, opts...))
 }
@@ -207,8 +207,8 @@ func (r *Restart) CyclePower(ctx context.Context) error {
 	return r.BMC.turnOn(ctx)
 }
 
-// isReachable reports whether the node's machine answers now, identified by its UUID. The result is
-// false if the UUID is unknown.
+// isReachable reports whether the node's machine responds now, identified by its UUID. The result
+// is false if the UUID is unknown.
 func (r *Restart) isReachable(ctx context.Context) bool {
 	uuid := cmp.Or(r.Machine.UUID, r.seen.uuid)
 	if uuid == "" {
@@ -321,7 +321,7 @@ func (r *Restart) RebootCommandSteps(before step.Check) []lifecycle.Step {
 	return []lifecycle.Step{
 		{
 			ID: stepid.BootID, Effect: lifecycle.Read, Summary: "record the boot ID of " + node.Name,
-			Help:         "Check that the node answers over SSH.",
+			Help:         "Check that the node responds over SSH.",
 			Precondition: r.Machine.CheckIdentity,
 			Do: func(ctx context.Context) error {
 				id, err := r.Machine.Inspect(ctx)
@@ -361,7 +361,7 @@ func recordedBootID(ctx context.Context) string {
 }
 
 // PowerOnIfLeftOffStep turns on a node that a canceled or failed reboot would leave off. The
-// installer may depend on the node itself: if keepsSystem gets no answer, the node boots from its
+// installer may depend on the node itself: if keepsSystem gets no response, the node boots from its
 // disks.
 func (r *Restart) PowerOnIfLeftOffStep(keepsSystem step.Check) lifecycle.Step {
 	return lifecycle.Step{
@@ -403,7 +403,7 @@ func (r *Restart) isOnAfterShutdownSettles(ctx context.Context) (on bool, err er
 			isUp := silent == nil && !id.Stopping
 			why := "the node is still on"
 			if silent != nil {
-				why = "its power is on, but it does not answer; if it has halted, run the operation power-cycle"
+				why = "its power is on, but it is unreachable; if it has halted, run the operation power-cycle"
 			}
 			return isUp && (refused || time.Since(began) > shutdownTimeout), why, nil
 		})

@@ -188,13 +188,13 @@ func (r *Restart) inspectNewBoot(ctx context.Context) (id machine.Identity, why 
 	case errors.Is(err, lifecycle.Unauthenticated):
 		return id, "login not possible yet", nil
 	case errors.Is(err, lifecycle.Unavailable), errors.Is(err, lifecycle.Unknown):
-		return id, "no answer", nil
+		return id, "no response", nil
 	case errors.As(err, new(*lifecycle.ExitError)):
 		return id, "not ready for commands", nil
 	case err == nil && (id.Boot == r.Machine.BootID || id.Boot == r.seen.boot || id.Boot == recordedBootID(ctx)):
 		return id, "still on the old boot", nil
 	case err == nil && r.HostKey != nil && r.Machine.IdentityFile == "" && id.Installed == "":
-		return id, "a live system answers, such as the installer", nil
+		return id, "a live system responds, such as the installer", nil
 	}
 	return id, "", err
 }

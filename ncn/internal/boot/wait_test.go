@@ -12,16 +12,16 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// cannedRunner gives its answers in order. An empty answer means that the node is down.
-type cannedRunner struct{ answers []string }
+// cannedRunner gives its responses in order. An empty response means that the node is down.
+type cannedRunner struct{ responses []string }
 
 func (r *cannedRunner) Run(context.Context, lifecycle.Node, lifecycle.Command) (lifecycle.Result, error) {
-	answer := r.answers[0]
-	r.answers = r.answers[1:]
-	if answer == "" {
+	response := r.responses[0]
+	r.responses = r.responses[1:]
+	if response == "" {
 		return lifecycle.Result{}, lifecycle.Unavailable
 	}
-	return lifecycle.Result{Stdout: []byte(answer)}, nil
+	return lifecycle.Result{Stdout: []byte(response)}, nil
 }
 
 func (*cannedRunner) KeepHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
@@ -34,6 +34,6 @@ func TestBootWaitNeedsOnlyARunner(t *testing.T) {
 		require.Len(t, b.WaitForBootSteps(), 1)
 		require.Empty(t, b.FinalStoreHostKeySteps())
 		require.NoError(t, b.WaitForBootSteps()[0].Do(t.Context()))
-		require.Empty(t, runner.answers)
+		require.Empty(t, runner.responses)
 	})
 }

@@ -63,8 +63,8 @@ func (b BMC) judgeWiring(ctx context.Context, nodes wiredNodes, uuid, known stri
 		return Unverified, nil
 	}
 	peers := b.omitSelf(nodes.all)
-	for i, answer := range b.inspectAll(ctx, peers) {
-		if answer.err == nil && power.SameUUID(uuid, answer.id.UUID) {
+	for i, response := range b.inspectAll(ctx, peers) {
+		if response.err == nil && power.SameUUID(uuid, response.id.UUID) {
 			return Unverified, lifecycle.Precondition.Errorf(
 				"the BMC at %s belongs to another machine, %s; correct the BMC's address",
 				b.Machine.Node.BMC, peers[i].Name)
@@ -138,49 +138,49 @@ func (b BMC) detectOutlet(ctx context.Context) (Wiring, error) {
 	return Unverified, nil
 }
 
-type peerAnswer struct {
+type peerResponse struct {
 	id  machine.Identity
 	err error
 }
 
 // inspectAll asks the nodes at the same time.
-func (b BMC) inspectAll(ctx context.Context, nodes []lifecycle.Node) []peerAnswer {
+func (b BMC) inspectAll(ctx context.Context, nodes []lifecycle.Node) []peerResponse {
 	ctx, cancel := context.WithTimeout(ctx, wiringTimeout)
 	defer cancel()
-	answers := make([]peerAnswer, len(nodes))
+	responses := make([]peerResponse, len(nodes))
 	var wg sync.WaitGroup
 	for i, node := range nodes {
 		wg.Go(func() {
-			answers[i].err = guard.Call("the request", func() (err error) {
-				answers[i].id, err = b.Machine.Peer(node).Inspect(ctx)
+			responses[i].err = guard.Call("the request", func() (err error) {
+				responses[i].id, err = b.Machine.Peer(node).Inspect(ctx)
 				return err
 			})
 		})
 	}
 	wg.Wait()
-	return answers
+	return responses
 }
 
-// listWitnesses returns the other nodes that answer, and are not shutting down.
+// listWitnesses returns the other nodes that response, and are not shutting down.
 func (r *Restart) listWitnesses(ctx context.Context) (witnesses []lifecycle.Node, err error) {
 	peers, err := r.BMC.listPeers(ctx, r.Inventory)
-	for i, answer := range r.BMC.inspectAll(ctx, peers) {
-		if answer.err == nil && !answer.id.Stopping {
+	for i, response := range r.BMC.inspectAll(ctx, peers) {
+		if response.err == nil && !response.id.Stopping {
 			witnesses = append(witnesses, peers[i])
 		}
 	}
 	return witnesses, err
 }
 
-// checkCutSparedOthers turns the power on again if a node that answered before the cut is silent
+// checkCutSparedOthers turns the power on again if a node that responded before the cut is silent
 // now. A cancellation does not end the check: the other machine must not stay off.
 func (r *Restart) checkCutSparedOthers(ctx context.Context, witnesses []lifecycle.Node) error {
 	ctx = context.WithoutCancel(ctx)
-	for i, answer := range r.BMC.inspectAll(ctx, witnesses) {
-		if answer.err == nil || r.IsOutByRun(ctx, witnesses[i].Name) {
+	for i, response := range r.BMC.inspectAll(ctx, witnesses) {
+		if response.err == nil || r.IsOutByRun(ctx, witnesses[i].Name) {
 			continue
 		}
-		err := lifecycle.Precondition.Errorf("%s stopped answering when %s was turned off, so that power is turned "+
+		err := lifecycle.Precondition.Errorf("%s stopped responding when %s was turned off, so that power is turned "+
 			"on again; correct the BMC addresses of both nodes, then restart the halted node by hand",
 			witnesses[i].Name, r.Machine.Node.BMC)
 		return errors.Join(err, r.BMC.turnOn(ctx))

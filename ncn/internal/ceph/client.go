@@ -33,7 +33,7 @@ func (c Client) runOnOtherStorageNode(ctx context.Context, host, script string, 
 	if err != nil {
 		return "", err
 	}
-	err = lifecycle.Precondition.Errorf("there is no other storage node that could answer for Ceph")
+	err = lifecycle.Precondition.Errorf("there is no other storage node that could be queried for Ceph's state")
 	for _, n := range nodes {
 		if n.Role != lifecycle.Storage || n.Name == host {
 			continue
@@ -88,11 +88,11 @@ func (c Client) whyUnsafeToDestroy(ctx context.Context, host string, osds []int)
 	if len(osds) == 0 {
 		return "", nil
 	}
-	answer, err := c.runOnOtherStorageNode(ctx, host, "ncn.ceph-empty", formatOSDIDs(osds)...)
-	if answer = strings.TrimSpace(answer); answer == "empty" {
+	response, err := c.runOnOtherStorageNode(ctx, host, "ncn.ceph-empty", formatOSDIDs(osds)...)
+	if response = strings.TrimSpace(response); response == "empty" {
 		return "", err
 	}
-	return cmp.Or(answer, "ceph osd safe-to-destroy failed without a message"), err
+	return cmp.Or(response, "ceph osd safe-to-destroy failed without a message"), err
 }
 
 func formatOSDIDs(osds []int) (args []string) {

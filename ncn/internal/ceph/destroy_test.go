@@ -20,13 +20,13 @@ func TestOnlyPlannedOSDsAreDrained(t *testing.T) {
 		{"another disk", func(w *world) { w.devices[2].Serial = "new" }, refused, ""},
 		{"another boot", reports("boot later"), refused, ""},
 		{"a dead node", all(silentAtPlanning, silent), passes, out},
-		{"a dead node answers", all(silentAtPlanning, skipFaults), refused, ""},
+		{"a dead node responds", all(silentAtPlanning, skipFaults), refused, ""},
 		{"another owner has the run", func(w *world) { w.run.LeaseErr = lifecycle.Conflict }, lifecycle.Conflict, ""},
 		{"the data never move", busy, lifecycle.Timeout, out},
 		{"the wait is canceled", all(busy, canceled), lifecycle.Canceled, out},
 		{"a lost OSD", lost, passes, ""},
 		{"a lost OSD runs", reducesRedundancy, refused, ""},
-		{"the node of a lost OSD answers", all(lost, silentAtPlanning, skipFaults), refused, ""},
+		{"the node of a lost OSD responds", all(lost, silentAtPlanning, skipFaults), refused, ""},
 	})
 }
 

@@ -27,7 +27,7 @@ type placementGroup struct {
 }
 
 func (c Client) readPlacementGroups(ctx context.Context, host string) (placementGroups, error) {
-	answer, err := c.runOnOtherStorageNode(ctx, host, groupsScript)
+	response, err := c.runOnOtherStorageNode(ctx, host, groupsScript)
 	if err != nil {
 		return placementGroups{}, err
 	}
@@ -44,7 +44,7 @@ func (c Client) readPlacementGroups(ctx context.Context, host string) (placement
 			} `json:"pg_stats_sum"`
 		} `json:"pg_map"`
 	}
-	dec := json.NewDecoder(strings.NewReader(answer))
+	dec := json.NewDecoder(strings.NewReader(response))
 	if err = dec.Decode(&list); err == nil {
 		err = dec.Decode(&sums)
 	}

@@ -31,7 +31,7 @@ func (h Host) SetNooutStep() lifecycle.Step {
 	node := h.Machine.Node.Name
 	return lifecycle.Step{
 		ID: stepid.CephNoOut, Effect: lifecycle.Idempotent, Summary: "keep Ceph from replacing the OSDs of " + node,
-		Help: "Check that the other storage nodes answer, and run ceph health detail.",
+		Help: "Check that the other storage nodes respond, and run ceph health detail.",
 		Do:   func(ctx context.Context) error { return h.Client.changeNoOut(ctx, node, "set") },
 	}
 }

@@ -50,7 +50,7 @@ func TestOnlyAnotherStorageNodeAnswersForCeph(t *testing.T) {
 	}
 	runRows(t, ask, func(w *world) { w.silent = "s1" }, []row{
 		{"the other node is silent", nil, lifecycle.Unavailable, ""},
-		{"a third node answers", storage("s0", "s1", "s2"), passes, ""},
+		{"a third node responds", storage("s0", "s1", "s2"), passes, ""},
 		{"the other node hangs", func(w *world) { w.hanging = "s1" }, lifecycle.Unavailable, ""},
 		{"no other node", storage("s0"), refused, ""},
 	})

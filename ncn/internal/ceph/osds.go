@@ -31,9 +31,9 @@ type OSDs struct {
 func (o *OSDs) String() string { return "osd." + strings.Join(formatOSDIDs(o.All), ", osd.") }
 
 // FindOSDsToDestroy finds the OSDs on the disks to erase, and refuses if Ceph cannot spare them.
-// For a node that does not answer, FindOSDsToDestroy returns all OSDs that Ceph lists.
+// For an unreachable node, FindOSDsToDestroy returns all OSDs that Ceph lists.
 //
-// The OSDs are lost if the node does not answer, or if an unfinished rebuild has erased them. Ceph
+// The OSDs are lost if the node is unreachable, or if an unfinished rebuild has erased them. Ceph
 // can spare lost OSDs without moving their data, if other nodes have all data.
 func (h Host) FindOSDsToDestroy(ctx context.Context, disks []disk.Disk) (*OSDs, error) {
 	node := h.Machine.Node.Name
@@ -165,15 +165,15 @@ type cephNode struct {
 }
 
 func (c Client) readOSDs(ctx context.Context, host string) (cephOSDs, error) {
-	answer, err := c.runOnOtherStorageNode(ctx, host, "ncn.ceph-osds")
+	response, err := c.runOnOtherStorageNode(ctx, host, "ncn.ceph-osds")
 	if err != nil {
 		return cephOSDs{}, err
 	}
-	return parseCephOSDs(answer)
+	return parseCephOSDs(response)
 }
 
-func parseCephOSDs(answer string) (c cephOSDs, err error) {
-	fsid, lists, _ := strings.Cut(answer, "\n")
+func parseCephOSDs(response string) (c cephOSDs, err error) {
+	fsid, lists, _ := strings.Cut(response, "\n")
 	c.fsid = strings.TrimSpace(fsid)
 	dec := json.NewDecoder(strings.NewReader(lists))
 	if err = dec.Decode(&c.tree); err == nil {

@@ -34,7 +34,7 @@ type row struct {
 
 type question = func(OSDDestroyer, context.Context) error
 
-// runRows asks in the world of each row. Each command then fails in turn, and the answer must be
+// runRows asks in the world of each row. Each command then fails in turn, and the response must be
 // that error.
 func runRows(t *testing.T, ask question, base change, rows []row) {
 	for _, r := range rows {
@@ -60,7 +60,7 @@ func askStep(newStep func(OSDDestroyer) lifecycle.Step) question {
 }
 
 // world has the hosts s0 to s3, each with the OSD of its number, and a pool with three copies. The
-// plan destroys osd.0 of s0, and s1 answers for Ceph. Unlike in package fakes, no report follows
+// plan destroys osd.0 of s0, and s1 responds for Ceph. Unlike in package fakes, no report follows
 // from another, so that a row can break a single condition.
 type world struct {
 	OSDDestroyer

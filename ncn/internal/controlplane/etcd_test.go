@@ -118,8 +118,8 @@ func (w *world) Run(_ context.Context, _ lifecycle.Node, c lifecycle.Command) (l
 func (*world) KeepHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
 func (*world) JumpHostBootIDs(context.Context) []string                     { return nil }
 
-// runRows asks in the world of each row. Each call then fails in turn, and the answer must be that
-// error.
+// runRows asks in the world of each row. Each call then fails in turn, and the response must be
+// that error.
 func runRows(t *testing.T, ask func(context.Context, *world) error, rows []row) {
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
@@ -237,7 +237,7 @@ func TestMasterJoinsOnlyTheMembersThatItExpects(t *testing.T) {
 	})
 }
 
-// After a lost answer, the engine asks only Done.
+// After a lost response, the engine asks only Done.
 func TestAddedMemberIsFound(t *testing.T) {
 	isDone, err := newWorld("m2 m3 @p1#9", nil).etcd.JoinStep().Done(t.Context())
 	require.NoError(t, err)

@@ -8,7 +8,7 @@ import (
 )
 
 // Survey is what the disks of a node hold besides a plain system. Each backup records it, so that
-// a node that does not answer is judged as one that does.
+// an unreachable node is judged as one that does.
 type Survey struct {
 	Data []Content `json:"data,omitempty"` // of all disks, each once
 	// Redundancy describes how the root file system survives the failure of a disk, such as

@@ -77,8 +77,8 @@ func (w Wiper) recheckDisksAndDigest(ctx context.Context) (digest string, err er
 }
 
 // CheckNoDiskAdded refuses a disk that was added after the wipe, because the armed boot would erase
-// it too. A node that does not answer for two minutes passes unchecked, with a remark in the step's
-// record, because only a boot can recover the node.
+// it too. A node that does not respond for two minutes passes unchecked, with a remark in the
+// step's record, because only a boot can recover the node.
 func (w Wiper) CheckNoDiskAdded(ctx context.Context) error {
 	node := w.Machine.Node
 	var devices []Device
@@ -90,7 +90,7 @@ func (w Wiper) CheckNoDiskAdded(ctx context.Context) error {
 		})
 	if errors.Is(err, lifecycle.Timeout) && ctx.Err() == nil {
 		lifecycle.SetStepMessage(ctx,
-			node.Name+" did not answer, so it was not checked for disks that were added after the wipe: its boot may "+
+			node.Name+" did not respond, so it was not checked for disks that were added after the wipe: its boot may "+
 				"erase them too")
 		return nil
 	}
@@ -131,7 +131,7 @@ func WipeToken(ctx context.Context) string {
 }
 
 // MayHaveErased reports whether this run's wipe has begun to write to the node's disks. The result
-// is true if the node does not answer.
+// is true if the node is unreachable.
 func (w Wiper) MayHaveErased(ctx context.Context) bool {
 	l, err := w.readStatus(ctx, WipeToken(ctx))
 	stopped := l.state == "absent" || l.state == "refused" || l.state == "failed"
@@ -146,13 +146,13 @@ func (w Wiper) startAndWait(ctx context.Context, token, input string) error {
 	if err != nil {
 		return err
 	}
-	switch answer := strings.TrimSpace(string(out.Stdout)); answer {
+	switch response := strings.TrimSpace(string(out.Stdout)); response {
 	case "started", "already":
 	case "stale":
 		return lifecycle.Conflict.Errorf(
 			"a later owner of this run has marked the node; leave the node to that owner")
 	default:
-		return lifecycle.Unknown.Errorf("the node answered %q", answer)
+		return lifecycle.Unknown.Errorf("the node returned %q", response)
 	}
 	return w.wrapAsUnknownOutcome(w.waitForCompletion(ctx, token))
 }
@@ -255,7 +255,7 @@ func (w Wiper) isWiped(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// waitForReliableStatus retries until the node answers, because the wipe may continue after a
+// waitForReliableStatus retries until the node responds, because the wipe may continue after a
 // connection broke. If the step had begun, the token must be missing in two consecutive polls,
 // because the start command may still be in transit. Before the second poll, a new owner makes the
 // node refuse the commands of earlier owners, which could otherwise arrive after the run has
@@ -331,8 +331,8 @@ func (l wipeStatus) describeErasedDisks() string {
 // checks the machine's identity first.
 const refusalTime = 5 * time.Second
 
-// statusPoller returns readStatus for one wait. The wait ends when another machine has answered for
-// refusalTime.
+// statusPoller returns readStatus for one wait. The wait ends when another machine has responded
+// for refusalTime.
 func (w Wiper) statusPoller(token string) func(context.Context) (wipeStatus, error) {
 	var since time.Time
 	return func(ctx context.Context) (wipeStatus, error) {
@@ -368,7 +368,7 @@ func (w Wiper) readStatus(ctx context.Context, token string) (wipeStatus, error)
 		return wipeStatus{}, lifecycle.Unavailable.Errorf("the machine does not report its xname and UUID")
 	}
 	return wipeStatus{}, lifecycle.Conflict.Errorf(
-		"another machine answers as %s: it is %s with UUID %s, and the plan is for %s with UUID %s; "+
+		"another machine responds as %s: it is %s with UUID %s, and the plan is for %s with UUID %s; "+
 			"find the right one by its console, and look there at /run/lifecycle/wipe/%s before anything else "+
 			"is done to it",
 		m.Node.Name, l.xname, l.uuid, m.Node.XName, m.UUID, token)

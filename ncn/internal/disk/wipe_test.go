@@ -144,7 +144,7 @@ func TestOutcomesOfAWipe(t *testing.T) {
 		{"done", polls(absent, absent, erasing, erasing, done), ""},
 		{"started before", replies{startScript: {"already"}}, ""},
 		{"later owner", replies{startScript: {"stale"}}, lifecycle.Conflict},
-		{"odd answer", replies{startScript: {"oops"}}, unknown},
+		{"odd response", replies{startScript: {"oops"}}, unknown},
 		{"not started", replies{startScript: {silent}}, silent},
 		{"refused", polls(planned + "refused\n"), refused},
 		{"refused by another machine", polls(stranger + "refused\n"), refused},

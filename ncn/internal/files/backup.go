@@ -24,7 +24,7 @@ import (
 
 // Backup makes the backup of a plan, and restores the node's files.
 type Backup struct {
-	Machine machine.Machine // without a BootID, the node does not answer
+	Machine machine.Machine // without a BootID, the node is unreachable
 	Store   backup.Store
 	Options []backup.Option
 	// Paths are those of the node's layout, and Required those that a node in service has.
@@ -281,7 +281,7 @@ func (f Backup) LacksRequiredPaths(ctx context.Context, source string) bool {
 }
 
 // IsRecordOnly reports whether a backup is known to have none of the node's files, as that of a
-// node which did not answer.
+// node which did not respond.
 func (f Backup) IsRecordOnly(ctx context.Context, prefix string) bool {
 	m, err := backup.LoadManifest(ctx, f.Store, prefix, f.Options...)
 	return err == nil && m.Partial && m.IsEmpty()

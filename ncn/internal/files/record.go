@@ -46,7 +46,7 @@ type Record struct {
 	// choice of Current or None does not change that.
 	Unrestored string   `json:"unrestored,omitempty"`
 	Paths      []string `json:"paths,omitempty"` // besides those of the role
-	// StaticPods are found anew for each backup of a node that answers.
+	// StaticPods are found anew for each backup of a reachable node.
 	StaticPods staticpod.Set `json:"staticPods,omitzero"`
 
 	UUID      string `json:"uuid,omitempty"`      // DMI UUID
@@ -103,7 +103,7 @@ type State struct {
 	Backups []backup.Summary // newest first
 	Last    Record           // of the newest backup that can be read
 
-	OnNode bool   // the node answers, and has its files
+	OnNode bool   // the node responds, and has its files
 	Stage  string // stage in the node's mark, or ""
 	// Source is the backup that has the files, or None. If Ambiguity is set, Source may be empty.
 	Source string
@@ -113,7 +113,7 @@ type State struct {
 	Overwrites bool
 }
 
-// IsRebuildUnfinished reports whether a node that answers still needs the last steps of a rebuild.
+// IsRebuildUnfinished reports whether a reachable node still needs the last steps of a rebuild.
 func (s State) IsRebuildUnfinished() bool { return !s.OnNode || s.Stage == Returning }
 
 // NewestBackupPrefix returns the prefix of the newest backup, or "".
@@ -141,8 +141,8 @@ func NextBackupTime(all []backup.Summary, now time.Time) time.Time {
 	return now
 }
 
-// LocateNodeFiles reads the newest record, and compares it with the node's answer. id is zero for a
-// node that does not answer. It compares no files: see [Backup.DetectSourceAmbiguity].
+// LocateNodeFiles reads the newest record, and compares it with the node's response. id is zero for
+// an unreachable node. It compares no files: see [Backup.DetectSourceAmbiguity].
 func (f Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s State, err error) {
 	if s.Backups, err = backup.List(ctx, f.Store, f.Machine.Node.Name); err != nil {
 		return s, err

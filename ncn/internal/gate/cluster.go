@@ -24,7 +24,7 @@ type Cluster struct {
 	// ExternalEtcd means that no master runs a member. NamesMembers means that each master has a
 	// member of its own name, as in CSM.
 	ExternalEtcd, NamesMembers bool
-	// Inspect asks a node about itself. A node that does not answer is Unavailable. Inspect may be
+	// Inspect asks a node about itself. A node that is unreachable is Unavailable. Inspect may be
 	// nil for CanSpare of a worker, which then relies on Kubernetes.
 	Inspect func(context.Context, lifecycle.Node) (Machine, error)
 	// Ceph asks another storage node about a host.

@@ -130,7 +130,7 @@ func (c Cluster) canSpareMasterOfUnnamedEtcd(
 
 // mayRunEtcdUnit reports whether the master runs the etcd of Kubernetes by etcd.service. Kubespray
 // does so, and calls that etcd external. So does k3s with any etcd that is not built into it. A
-// master that is ready but does not answer counts as running a unit, unless all other masters
+// master that is ready but is unreachable counts as running a unit, unless all other masters
 // report that they have none.
 func (c Cluster) mayRunEtcdUnit(ctx context.Context, master lifecycle.Node, isReady bool, peers []lifecycle.Node) bool {
 	if c.Inspect == nil {

@@ -90,7 +90,7 @@ func TestRecheckReturnsTheBlocker(t *testing.T) {
 		{"the blocker clears", recovers, open},
 		{"the blocker stays", nil, waits},
 		{"a dry run does not wait", all(recovers, dryRun), waits},
-		{"Ceph never answers", func(w *world) {
+		{"Ceph never responds", func(w *world) {
 			w.gates.Ceph = func(ctx context.Context, _ string) (ceph.HostStatus, error) {
 				<-ctx.Done()
 				return ceph.HostStatus{}, ctx.Err()

@@ -19,7 +19,7 @@ func (c Cluster) probeNode(ctx context.Context, node lifecycle.Node) (m Machine,
 	m, err := c.Inspect(ctx, node)
 	switch {
 	case errors.Is(err, lifecycle.Unavailable):
-		return m, "no answer"
+		return m, "no response"
 	case err != nil:
 		return m, err.Error()
 	case m.Stopping:
@@ -114,7 +114,7 @@ func (c Cluster) listEtcdMembers(ctx context.Context, masters []lifecycle.Node) 
 		if at >= 0 && why == "" {
 			switch machine, err := c.Inspect(ctx, masters[at]); {
 			case err != nil || machine.EtcdStopped:
-				why = "the node does not answer, or etcd.service does not run"
+				why = "the node is unreachable, or etcd.service does not run"
 			case len(names) > 1 && !machine.EtcdRuns && !plane.showsEtcdOn(name):
 				why = "the node shows no sign of etcd; " + adviceIfElsewhere
 			}
@@ -136,8 +136,8 @@ func findEtcdMember(members []etcd.Member, name string) etcd.Member {
 }
 
 // checkMachineMatchesKubeNode refuses a master or worker whose machine is not the one behind its
-// Node. A drain of that Node would leave the machine's pods running. A machine that does not
-// answer, or is wiped, runs no pods.
+// Node. A drain of that Node would leave the machine's pods running. A machine that is unreachable,
+// or is wiped, runs no pods.
 func (c Cluster) checkMachineMatchesKubeNode(ctx context.Context, node lifecycle.Node) error {
 	if c.Inspect == nil || node.Role == lifecycle.Storage {
 		return nil
@@ -193,7 +193,7 @@ func (c Cluster) checkBootIDNotCopied(ctx context.Context, node lifecycle.Node, 
 }
 
 func newOtherNodeBlocker(n kube.Node) error {
-	return newBlocker("the machine that answers is the Node %s; correct the name or the address in the inventory",
+	return newBlocker("the machine that responds is the Node %s; correct the name or the address in the inventory",
 		n.Name)
 }
 

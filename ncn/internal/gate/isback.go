@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// IsBack returns a [Blocker] unless the node works now: the machine answers, Kubernetes has it
+// IsBack returns a [Blocker] unless the node works now: the machine responds, Kubernetes has it
 // ready on this boot, and etcd or Ceph is healthy with it. Cordons are ignored. After an action on
 // the node, call WaitBackInService and IsStillBack instead.
 func (c Cluster) IsBack(ctx context.Context, node lifecycle.Node) error {
@@ -21,7 +21,7 @@ func (c Cluster) IsBack(ctx context.Context, node lifecycle.Node) error {
 
 // The causes of some blockers.
 const (
-	ErrSilent    = lifecycle.Sentinel("the node does not answer")
+	ErrSilent    = lifecycle.Sentinel("the node is unreachable")
 	ErrRestarted = lifecycle.Sentinel("the node has restarted during its checks; continue the job to repeat them")
 )
 
@@ -87,7 +87,7 @@ func (c Cluster) awaitHeartbeat(ctx context.Context, node string) error {
 	return newTemporaryBlocker("the kubelet has sent no new heartbeat")
 }
 
-// WaitNodeStablyUp waits until the node answers, and has stayed on one boot for MinUptime.
+// WaitNodeStablyUp waits until the node responds, and has stayed on one boot for MinUptime.
 func (c Cluster) WaitNodeStablyUp(ctx context.Context, node lifecycle.Node, timeout time.Duration) error {
 	var boot bootWatch
 	return c.WaitUntilUnblocked(ctx, node.Name+" to be up", timeout, func(ctx context.Context) error {
@@ -143,7 +143,7 @@ func (b *bootWatch) observeBoot(ctx context.Context, c Cluster, node lifecycle.N
 
 func (b *bootWatch) checkMinUptime(steady time.Duration) error {
 	if time.Since(b.since) < steady {
-		return newTemporaryBlocker("the node answers, and must stay up for %v", steady.Round(time.Millisecond))
+		return newTemporaryBlocker("the node responds, and must stay up for %v", steady.Round(time.Millisecond))
 	}
 	return nil
 }

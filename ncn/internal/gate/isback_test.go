@@ -124,14 +124,14 @@ func TestChecksCountForTheBootOfTheLastWait(t *testing.T) {
 }
 
 func TestNodeMustStayOnOneBoot(t *testing.T) {
-	answers := func(w *world) { clear(w.probeErr) }
+	responses := func(w *world) { clear(w.probeErr) }
 	for name, tt := range map[string]struct {
 		change change
 		takes  time.Duration
 	}{
 		"healthy":           {nil, minUptime},
 		"reboots":           {afterProbes("s1", 2, rebooted("s1")), 20*time.Second + minUptime},
-		"is briefly silent": {all(afterProbes("s1", 1, silent("s1")), afterProbes("s1", 2, answers)), 50 * time.Second},
+		"is briefly silent": {all(afterProbes("s1", 1, silent("s1")), afterProbes("s1", 2, responses)), 50 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

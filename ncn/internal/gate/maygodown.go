@@ -255,7 +255,7 @@ func (c Cluster) canSpareMaster(
 }
 
 // canSpareStorage requires that Ceph reports the node as OK to stop. Ceph needs about 20 s to
-// notice a host that lost its power (osd_heartbeat_grace), so the other storage nodes must answer
+// notice a host that lost its power (osd_heartbeat_grace), so the other storage nodes must respond
 // too.
 func (c Cluster) canSpareStorage(ctx context.Context, node lifecycle.Node, peers []lifecycle.Node) error {
 	if m, err := c.Inspect(ctx, node); err == nil && m.Wiped && !m.RunsCeph {

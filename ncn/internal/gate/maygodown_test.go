@@ -29,7 +29,7 @@ func (k *twoWorkers) Nodes(context.Context) ([]kube.Node, error) {
 	return []kube.Node{k.a, k.b}, nil
 }
 
-// A job remembers which worker to ask, and never that worker's answer.
+// A job remembers which worker to ask, and never that worker's response.
 func TestCanSpareNeedsNewEvidenceInAJob(t *testing.T) {
 	for name, change := range map[string]func(*twoWorkers, *gate.Machine){
 		"cordoned":      func(k *twoWorkers, _ *gate.Machine) { k.b.Unschedulable = true },
@@ -134,12 +134,12 @@ func TestWorkerNeedsAnotherWorkerInService(t *testing.T) {
 }
 
 func TestMachineMustBeTheOneBehindItsNode(t *testing.T) {
-	answersAs := func(node string) change { return func(w *world) { w.machines["w1"].BootID = node } }
+	respondsAs := func(node string) change { return func(w *world) { w.machines["w1"].BootID = node } }
 	runRows(t, gate.Cluster.CanSpare, "w1", removed("m2", "m3", "w3"), []row{
 		{"healthy", nil, open},
-		{"another machine answers", answersAs("m1"), refused},
-		{"another machine answers, and no worker is spare", all(answersAs("m1"), cordoned("w2")), refused},
-		{"another machine answers for a missing Node", all(answersAs("w2"), noNode("w1")), refused},
+		{"another machine responds", respondsAs("m1"), refused},
+		{"another machine responds, and no worker is spare", all(respondsAs("m1"), cordoned("w2")), refused},
+		{"another machine responds for a missing Node", all(respondsAs("w2"), noNode("w1")), refused},
 		{"the Node is ready on another boot", rebooted("w1"), waits},
 		{"a lasting blocker comes first", all(rebooted("w1"), inPlane("w1")), refused},
 		{"a silent machine", all(rebooted("w1"), silent("w1")), open},
@@ -148,7 +148,7 @@ func TestMachineMustBeTheOneBehindItsNode(t *testing.T) {
 		{"the second witness matches", all(noNode("w1"), rebooted("m1")), open},
 		{"the first witness is unknown", all(noNode("w1"), unlisted("m1")), open},
 		{"no witness matches", all(noNode("w1"), rebooted("m1", "w2")), waits},
-		{"no witness answers", all(noNode("w1"), silent("m1", "w2")), waits},
+		{"no witness responds", all(noNode("w1"), silent("m1", "w2")), waits},
 		{"no witness is known", all(noNode("w1"), unlisted("m1", "w2")), waits},
 		{"only a witness that is not ready matches", all(noNode("w1"), notReady("m1"), rebooted("w2")), waits},
 		{"no Node is ready", all(noNode("w1"), notReady("m1", "w2")), open},

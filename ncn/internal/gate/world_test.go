@@ -115,7 +115,7 @@ func newWorld(changes ...change) *world {
 		Inspect: func(_ context.Context, n lifecycle.Node) (gate.Machine, error) {
 			return *w.machines[n.Name], w.probeErr[n.Name]
 		},
-		Ceph: func(_ context.Context, host string) (ceph.HostStatus, error) { return answer(w, *w.ceph[host]) },
+		Ceph: func(_ context.Context, host string) (ceph.HostStatus, error) { return respond(w, *w.ceph[host]) },
 	}
 	all(added("m1", "m2", "m3", "w1", "w2", "w3", "s1", "s2", "s3"), all(changes...))(w)
 	return w
@@ -297,8 +297,8 @@ func taint(key, effect string) func(...string) change {
 	})
 }
 
-// answer returns the value, unless this call must fail.
-func answer[T any](w *world, value T) (zero T, err error) {
+// respond returns the value, unless this call must fail.
+func respond[T any](w *world, value T) (zero T, err error) {
 	if err := w.calls.Next(); err != nil {
 		return zero, err
 	}
@@ -308,7 +308,7 @@ func answer[T any](w *world, value T) (zero T, err error) {
 type worldInventory struct{ *world }
 
 func (i worldInventory) Nodes(context.Context) ([]lifecycle.Node, error) {
-	return answer(i.world, slices.Clone(i.inventory))
+	return respond(i.world, slices.Clone(i.inventory))
 }
 
 func (i worldInventory) Node(ctx context.Context, name string) (lifecycle.Node, error) {
@@ -324,7 +324,7 @@ type worldEtcd struct {
 }
 
 func (e worldEtcd) Members(context.Context) ([]etcd.Member, error) {
-	return answer(e.world, e.members)
+	return respond(e.world, e.members)
 }
 
 type worldKube struct {
@@ -336,23 +336,23 @@ func (k worldKube) Node(_ context.Context, name string) (kube.Node, error) {
 	if k.nodes[name] == nil {
 		return kube.Node{}, lifecycle.NotFound
 	}
-	return answer(k.world, *k.nodes[name])
+	return respond(k.world, *k.nodes[name])
 }
 
 func (k worldKube) Nodes(context.Context) (nodes []kube.Node, err error) {
 	for _, name := range slices.Sorted(maps.Keys(k.nodes)) {
 		nodes = append(nodes, *k.nodes[name])
 	}
-	return answer(k.world, nodes)
+	return respond(k.world, nodes)
 }
 
 func (k worldKube) Pods(_ context.Context, q kube.PodQuery) (kube.PodList, error) {
 	isOther := func(p kube.Pod) bool { return p.Node != q.Node && p.Namespace != q.Namespace }
-	return answer(k.world, kube.PodList{Pods: slices.DeleteFunc(slices.Clone(k.pods), isOther)})
+	return respond(k.world, kube.PodList{Pods: slices.DeleteFunc(slices.Clone(k.pods), isOther)})
 }
 
 func (k worldKube) Budgets(context.Context, string) ([]kube.Budget, error) {
-	return answer(k.world, k.budgets)
+	return respond(k.world, k.budgets)
 }
 
 func (k worldKube) Objects(_ context.Context, q kube.ObjectQuery) (found []kube.Object, err error) {
@@ -371,5 +371,5 @@ func (k worldKube) Objects(_ context.Context, q kube.ObjectQuery) (found []kube.
 		lease := fmt.Appendf(nil, `{"spec":{"renewTime":%q}}`, k.heartbeat().Format(time.RFC3339))
 		found = append(found, kube.Object{JSON: lease})
 	}
-	return answer(k.world, found)
+	return respond(k.world, found)
 }

@@ -86,7 +86,7 @@ func (n Node) ReplaceNodeObjectStep() lifecycle.Step {
 		return step.ChainChecks(n.MayRemove)(ctx)
 	})
 	s.Summary += ", while it is off"
-	s.Help = "Check that the BMC reports the node off, and that no machine answers at its address."
+	s.Help = "Check that the BMC reports the node off, and that no machine responds at its address."
 	return s
 }
 
@@ -178,7 +178,7 @@ func (n Node) successorOf(old kube.Node) kube.NodeSnapshot {
 }
 
 // TryRecreateStep precedes an installing boot outside a rebuild, because an operator may have
-// deleted the Node. A Kubernetes that does not answer is accepted, because it may need this node.
+// deleted the Node. A Kubernetes that is unreachable is accepted, because it may need this node.
 func (n Node) TryRecreateStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "recreate", Effect: lifecycle.Idempotent,

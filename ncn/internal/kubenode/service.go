@@ -150,7 +150,7 @@ func (s Service) TaintStep() lifecycle.Step {
 
 // TryTaintStep cordons and taints a node that is down.
 func (s Service) TryTaintStep() lifecycle.Step {
-	return s.tryStep(stepid.Taint, "cordon and taint "+s.name()+", if Kubernetes answers", s.cordonAndTaint)
+	return s.tryStep(stepid.Taint, "cordon and taint "+s.name()+", if Kubernetes responds", s.cordonAndTaint)
 }
 
 // UntaintStep lets the pods of DaemonSets start, which the node needs for its verification.
@@ -162,7 +162,7 @@ func (s Service) UntaintStep() lifecycle.Step {
 	)
 }
 
-// tryStep accepts a Kubernetes that does not answer, because Kubernetes may need the node. The
+// tryStep accepts a Kubernetes that is unreachable, because Kubernetes may need the node. The
 // watch of KeepCordonedDuring catches up.
 func (s Service) tryStep(id, summary string, apply func(context.Context, kube.Node) error) lifecycle.Step {
 	return lifecycle.Step{

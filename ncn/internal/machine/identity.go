@@ -58,7 +58,7 @@ func (id Identity) InstalledAt() time.Time {
 	return time.Unix(int64(seconds), 0)
 }
 
-// CheckReachable returns an error unless an installed system with a known host key answers at the
+// CheckReachable returns an error unless an installed system with a known host key responds at the
 // node's address.
 func (m Machine) CheckReachable(ctx context.Context) error {
 	id, err := m.Inspect(ctx)
@@ -68,22 +68,22 @@ func (m Machine) CheckReachable(ctx context.Context) error {
 	return err
 }
 
-// CheckUnreachable refuses a node that answers, for a plan that has not backed up the node's files.
+// CheckUnreachable refuses a reachable node, for a plan that has not backed up the node's files.
 func (m Machine) CheckUnreachable(ctx context.Context) error {
 	if m.CheckReachable(ctx) == nil {
-		return ErrAnswersNow()
+		return ErrReachableAgain()
 	}
 	return ctx.Err()
 }
 
-// ErrAnswersNow returns the refusal of CheckUnreachable.
-func ErrAnswersNow() error {
+// ErrReachableAgain returns the refusal of CheckUnreachable.
+func ErrReachableAgain() error {
 	return lifecycle.Precondition.Errorf(
-		"the node answers now, and may have newer files than its backup; make a new plan",
+		"the node responds now, and may have newer files than its backup; make a new plan",
 	)
 }
 
-// Inspect asks whichever machine answers for its identity.
+// Inspect asks whichever machine responds for its identity.
 func (m Machine) Inspect(ctx context.Context) (Identity, error) {
 	id, err := m.ReadIdentityWithCommand(ctx, m.InspectCommand())
 	return id, m.addAdviceToError(err)
@@ -152,11 +152,11 @@ const ProbeTimeout = 2 * time.Minute
 func QueryWithTimeout[T any](ctx context.Context, ask func(context.Context) (T, error)) (T, error) {
 	limited, cancel := context.WithTimeout(ctx, ProbeTimeout)
 	defer cancel()
-	answer, err := ask(limited)
+	response, err := ask(limited)
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
-		err = lifecycle.Unavailable.Errorf("no answer within %v", ProbeTimeout)
+		err = lifecycle.Unavailable.Errorf("no response within %v", ProbeTimeout)
 	}
-	return answer, err
+	return response, err
 }
 
 func parseIdentity(out []byte) (id Identity, cmdline string, err error) {
@@ -210,7 +210,7 @@ func (m Machine) CheckXNameAndUUID(id Identity) error {
 			m.IdentityFile)
 	case m.HasXName() && id.XName != m.Node.XName:
 		return lifecycle.Precondition.Errorf(
-			"the machine that answers as %s says that it is %s, and the inventory has %s; look for a swapped cable "+
+			"the machine that responds as %s says that it is %s, and the inventory has %s; look for a swapped cable "+
 				"or a reused address",
 			m.Node.Name, id.XName, m.Node.XName)
 	case m.UUID != "" && id.UUID != m.UUID:
@@ -230,7 +230,7 @@ func (m Machine) ReadVerifiedIdentity(ctx context.Context) (Identity, error) {
 	return id, err
 }
 
-// CheckIdentity refuses if another machine than the plan's answers.
+// CheckIdentity refuses if another machine than the plan's responses.
 func (m Machine) CheckIdentity(ctx context.Context) error {
 	_, err := m.ReadVerifiedIdentity(ctx)
 	return err
@@ -250,9 +250,9 @@ func (m Machine) CheckSameBoot(ctx context.Context) error {
 func (m Machine) VerifyIdentityStep(further ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "identify", Effect: lifecycle.Read,
-		Summary: "check that the machine that answers is " + cmp.Or(m.Node.XName, m.Node.Name) +
+		Summary: "check that the machine that responds is " + cmp.Or(m.Node.XName, m.Node.Name) +
 			", as it was when the plan was made",
-		Help: "If another machine answers, look for a swapped cable or a reused address.",
+		Help: "If another machine responds, look for a swapped cable or a reused address.",
 		Do:   step.ChainChecks(m.CheckSameBoot, step.ChainChecks(further...)),
 	}
 }

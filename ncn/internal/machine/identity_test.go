@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/test/stub"
 )
 
-// plannedMachine answers as it did at planning, except for the lines of changes.
+// plannedMachine responds as it did at planning, except for the lines of changes.
 func plannedMachine(changes string, err error) Machine {
 	return Machine{
 		Node: lifecycle.Node{XName: "x"}, IdentityFile: identityFile, UUID: "u", BootID: "b",
@@ -26,7 +26,7 @@ func plannedMachine(changes string, err error) Machine {
 
 func TestIdentityChecks(t *testing.T) {
 	const refused, denied = lifecycle.Precondition, lifecycle.Denied
-	answers := func(changes string) Machine { return plannedMachine(changes, nil) }
+	responses := func(changes string) Machine { return plannedMachine(changes, nil) }
 	unplanned := func(m Machine) Machine { return m.Peer(m.Node) }
 	withoutXName := func(m Machine) Machine {
 		m.Node.XName = ""
@@ -41,19 +41,19 @@ func TestIdentityChecks(t *testing.T) {
 		machine                       Machine
 		reachable, identity, sameBoot error
 	}{
-		{"as planned", answers(""), nil, nil, nil},
-		{"unknown line", answers("motd hello"), nil, nil, nil},
-		{"rebooted", answers("boot other"), nil, nil, refused},
-		{"no boot ID", answers("boot"), refused, refused, refused},
-		{"another xname", answers("xname other"), nil, refused, refused},
-		{"no xname", answers("xname"), refused, refused, refused},
-		{"another UUID", answers("uuid other"), nil, refused, refused},
-		{"any UUID at planning", unplanned(answers("uuid other")), nil, nil, refused},
-		{"no UUID at planning", unplanned(answers("uuid")), nil, refused, refused},
-		{"inventory without xnames", withoutXName(answers("")), nil, nil, nil},
-		{"no identity file", withoutFile(answers("xname")), nil, nil, nil},
-		{"no identity file, another UUID", withoutFile(answers("xname\nuuid other")), nil, refused, refused},
-		{"no identity file, no UUID", withoutFile(answers("xname\nuuid")), nil, refused, refused},
+		{"as planned", responses(""), nil, nil, nil},
+		{"unknown line", responses("motd hello"), nil, nil, nil},
+		{"rebooted", responses("boot other"), nil, nil, refused},
+		{"no boot ID", responses("boot"), refused, refused, refused},
+		{"another xname", responses("xname other"), nil, refused, refused},
+		{"no xname", responses("xname"), refused, refused, refused},
+		{"another UUID", responses("uuid other"), nil, refused, refused},
+		{"any UUID at planning", unplanned(responses("uuid other")), nil, nil, refused},
+		{"no UUID at planning", unplanned(responses("uuid")), nil, refused, refused},
+		{"inventory without xnames", withoutXName(responses("")), nil, nil, nil},
+		{"no identity file", withoutFile(responses("xname")), nil, nil, nil},
+		{"no identity file, another UUID", withoutFile(responses("xname\nuuid other")), nil, refused, refused},
+		{"no identity file, no UUID", withoutFile(responses("xname\nuuid")), nil, refused, refused},
 		{"another host key", plannedMachine("", denied), denied, denied, denied},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -86,7 +86,7 @@ func TestOnlyAHangingNodeIsUnavailable(t *testing.T) {
 			err, want   error
 		}{
 			"hangs":               {time.Hour, context.DeadlineExceeded, lifecycle.Unavailable},
-			"answers at last":     {time.Hour, nil, nil},
+			"responds at last":    {time.Hour, nil, nil},
 			"the caller gives up": {time.Second, context.DeadlineExceeded, context.DeadlineExceeded},
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), tt.callerLimit)

@@ -1,4 +1,4 @@
-// Package machine runs scripts on a node, and checks that the right machine answers (I2).
+// Package machine runs scripts on a node, and checks that the right machine responds (I2).
 package machine
 
 import (
@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// Machine is a node, and the machine that answered for it at planning.
+// Machine is a node, and the machine that responded for it at planning.
 type Machine struct {
 	Node lifecycle.Node
 	Exec lifecycle.Runner

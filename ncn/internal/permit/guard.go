@@ -33,7 +33,7 @@ type Guard struct {
 	Job     string
 	Log     Log
 	Machine machine.Machine
-	// Installation is the one that answered at planning, or "".
+	// Installation is the one that responded at planning, or "".
 	Installation string
 	// IsHalfBuilt means that the plan finishes the rebuild of that installation.
 	IsHalfBuilt bool
@@ -43,7 +43,7 @@ type Guard struct {
 
 	newest                       Permit
 	hasCheckedStore, hasSeenNode bool
-	seenAt                       time.Time // when the installation answered this owner after a resume
+	seenAt                       time.Time // when the installation responded this owner after a resume
 	silentSince                  time.Time
 	isOutOfSight                 bool // at the resume, the node was silent, and had not been seen for hours
 }
@@ -104,32 +104,32 @@ func (g *Guard) checkNodeAfterResume(ctx context.Context) error {
 		return nil
 	}
 	id, silent := g.Machine.ReadVerifiedIdentity(ctx)
-	answers := silent == nil
+	isReachable := silent == nil
 	hasTurnedOn := step.MayHaveBooted(ctx)
 	hasOtherKey := errors.Is(silent, lifecycle.Denied) && g.Installation != "" && g.NewKey == ""
-	shouldAnswer := g.shouldAnswer(ctx)
+	shouldRespond := g.shouldRespond(ctx)
 	switch {
-	case answers && g.isLaterInstallation(ctx, id):
+	case isReachable && g.isLaterInstallation(ctx, id):
 		return overtakenBy(errLaterInstallation)
-	case !answers && shouldAnswer && lifecycle.KindOf(silent).Temporary() && g.isPatient():
+	case !isReachable && shouldRespond && lifecycle.KindOf(silent).Temporary() && g.isPatient():
 		return silent // the engine asks again
-	case !answers && shouldAnswer, !hasTurnedOn && hasOtherKey:
+	case !isReachable && shouldRespond, !hasTurnedOn && hasOtherKey:
 		return lifecycle.Precondition.Errorf("%w; continue the job to look at the node again", silent)
-	case !hasTurnedOn && answers && g.Grant != nil && g.Grant.Silent:
-		return machine.ErrAnswersNow()
+	case !hasTurnedOn && isReachable && g.Grant != nil && g.Grant.Silent:
+		return machine.ErrReachableAgain()
 	}
-	if answers && id.Installed == g.Installation {
+	if isReachable && id.Installed == g.Installation {
 		g.seenAt = time.Now()
 	}
-	g.isOutOfSight = !answers && g.Grant != nil && !g.Current().WasSeenRecently()
+	g.isOutOfSight = !isReachable && g.Grant != nil && !g.Current().WasSeenRecently()
 	g.hasSeenNode = ctx.Err() == nil
 	return ctx.Err()
 }
 
 func (g *Guard) hasSpentPermit() bool { return g.holdsPermit() && g.newest.Stage == Spent }
 
-// shouldAnswer reports whether the node was up when the run last saw it.
-func (g *Guard) shouldAnswer(ctx context.Context) bool {
+// shouldRespond reports whether the node was up when the run last saw it.
+func (g *Guard) shouldRespond(ctx context.Context) bool {
 	if g.hasSpentPermit() {
 		return true
 	}
@@ -153,7 +153,7 @@ func (g *Guard) isLaterInstallation(ctx context.Context, id machine.Identity) bo
 	return !isOld && g.Installation != ""
 }
 
-// isPatient reports whether a silent node may still get time to answer.
+// isPatient reports whether a silent node may still get time to respond.
 func (g *Guard) isPatient() bool {
 	if g.silentSince.IsZero() {
 		g.silentSince = time.Now()
@@ -180,7 +180,7 @@ func (g *Guard) checkPermit(ctx context.Context) error {
 }
 
 // checkConsentHolds refuses to store the permit of a silent node that may have changed since
-// planning. A node that answered at planning is asked instead.
+// planning. A node that responded at planning is asked instead.
 func (g *Guard) checkConsentHolds(ctx context.Context) error {
 	if !g.Grant.Silent || lifecycle.InDryRun(ctx) {
 		return nil
@@ -204,7 +204,7 @@ func (g *Guard) checkNodeUnchanged(ctx context.Context, p Permit) error {
 	if e, _ := lifecycle.ExecutionFrom(ctx); !e.Resumed && p.Stage == Granted {
 		return nil
 	}
-	if step.Succeeded(ctx, stepid.BootScript) { // the run's own installer waits for its answer
+	if step.Succeeded(ctx, stepid.BootScript) { // the run's own installer waits for its response
 		return nil
 	}
 	hasBooted, err := g.Log.IsSightOutdated(ctx, p.LastFetch, p.Time)
@@ -258,7 +258,7 @@ func (g *Guard) IsOvertaken(ctx context.Context) bool {
 }
 
 // IsSuperseded reports whether another run is known to hold a permit that is not spent, and so to
-// answer for the arming of the node.
+// respond for the arming of the node.
 func (g *Guard) IsSuperseded(ctx context.Context) bool {
 	if lifecycle.InDryRun(ctx) {
 		return false

@@ -65,8 +65,8 @@ func TestGuardBeforeChange(t *testing.T) {
 		{"silent after the power-off", with{resumed, silent, began("power-off")}, passes, false},
 		{"silent after the installation", with{resumed, silent, wiping, spent}, retried, false},
 		{"silent as planned", with{resumed, plannedSilent, silent}, passes, false},
-		{"silent node answers", with{resumed, plannedSilent}, refused, false},
-		{"silent node answers after the boot", with{resumed, plannedSilent, booting}, passes, false},
+		{"silent node responds", with{resumed, plannedSilent}, refused, false},
+		{"silent node responds after the boot", with{resumed, plannedSilent, booting}, passes, false},
 		{"other key", with{resumed, otherKey}, refused, false},
 		{"other key before the boot", with{resumed, wiping, otherKey}, refused, false},
 		{"other key after the boot", with{resumed, wiping, booting, otherKey}, passes, false},
@@ -104,7 +104,7 @@ func TestGuardUnderPermit(t *testing.T) {
 		{"has served since planning", with{granted, served}, refused},
 		{"off", with{off}, passes},
 		{"off for hours", with{seenLongAgo, off}, refused},
-		{"answers after hours", with{seenLongAgo, granted, resumed}, passes},
+		{"responds after hours", with{seenLongAgo, granted, resumed}, passes},
 		{"new system after hours", with{seenLongAgo, granted, resumed, began("power-on"), reinstalled}, passes},
 		{"off for hours, with consent", with{seenLongAgo, consented, missesBoots, off}, passes},
 		{"old consent", with{seenLongAgo, consented, decidedLongAgo, missesBoots, off}, refused},
@@ -194,7 +194,7 @@ func TestOnlyThePlannedInstallationCountsAsSeen(t *testing.T) {
 		changes with
 		want    bool
 	}{
-		"answers":              {nil, true},
+		"responds":             {nil, true},
 		"seen by the log":      {with{silent, func(s *scene) { s.entry.LastSeen = time.Now() }}, true},
 		"silent":               {with{silent}, false},
 		"another machine":      {with{otherMachine}, false},

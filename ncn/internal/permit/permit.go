@@ -28,7 +28,7 @@ const (
 	Damaged Stage = "damaged" // the entry cannot be read, and permits nothing
 )
 
-// Unknown is the installation of a node that does not answer, and that no record names.
+// Unknown is the installation of an unreachable node, and that no record names.
 const Unknown = "unknown"
 
 // Permit lets one run replace one installation. The zero Permit is that of a node without any.
@@ -51,7 +51,7 @@ type Permit struct {
 	// Record tells what the new installation lacks, also if its backups vanish.
 	Record files.Extract `json:"record,omitzero"`
 
-	// Silent means that the node did not answer. Unless the installation was erased already,
+	// Silent means that the node did not respond. Unless the installation was erased already,
 	// AcceptedBy has accepted the loss of its changes since Backup.
 	Silent     bool   `json:"silent,omitempty"`
 	AcceptedBy string `json:"acceptedBy,omitempty"`
@@ -65,7 +65,7 @@ type Permit struct {
 	// LastFetch identifies the node's last network boot before this entry was written. No
 	// installation begins without a further one.
 	LastFetch int64 `json:"lastFetch,omitempty"`
-	// LastSeen is the last time at which the installation answered, and so had its disks.
+	// LastSeen is the last time at which the installation responded, and so had its disks.
 	LastSeen time.Time `json:"lastSeen,omitzero"`
 
 	// Newest is the installation that has spent this permit, or else an earlier one.
@@ -106,7 +106,7 @@ func (p Permit) HasWiped() bool { return p.Stage == Erased || p.FollowsWipe && p
 // a boot from disk, or a disk that is pulled.
 const SightLifetime = 4 * time.Hour
 
-// WasSeenRecently reports whether the installation has answered within the last hours.
+// WasSeenRecently reports whether the installation has responded within the last hours.
 func (p Permit) WasSeenRecently() bool { return time.Since(p.LastSeen) < SightLifetime }
 
 // IsReplacedBy reports whether id is a complete installation other than the permit's. The record of
@@ -152,7 +152,7 @@ func (s State) HasNothingToLose() bool {
 }
 
 // MayHaveErased reports whether the permit has cost the node its installation, or may have. id is
-// the node's answer, or zero.
+// the node's response, or zero.
 func (s State) MayHaveErased(id machine.Identity) bool {
 	switch {
 	case s.Stage == Spent, s.Stage == Erased:

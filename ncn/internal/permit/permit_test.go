@@ -74,22 +74,22 @@ func TestHasNothingToLose(t *testing.T) {
 }
 
 func TestMayHaveErased(t *testing.T) {
-	type answer = machine.Identity
+	type response = machine.Identity
 	for _, tt := range []struct {
 		name      string
 		stage     Stage
 		hasBooted bool
-		id        answer
+		id        response
 		want      bool
 	}{
-		{"spent", Spent, false, answer{}, true},
-		{"erased", Erased, false, answer{}, true},
-		{"granted", Granted, true, answer{}, false},
-		{"wipe without an entry", Granted, false, answer{Boot: "b", Installed: "old", Wiped: "run"}, true},
-		{"armed", Armed, false, answer{}, false},
-		{"booted, and silent", Armed, true, answer{Installed: "old"}, true},
-		{"booted the old system", Armed, true, answer{Boot: "b", Installed: "old"}, false},
-		{"booted a new system", Armed, true, answer{Boot: "b", Installed: "new"}, true},
+		{"spent", Spent, false, response{}, true},
+		{"erased", Erased, false, response{}, true},
+		{"granted", Granted, true, response{}, false},
+		{"wipe without an entry", Granted, false, response{Boot: "b", Installed: "old", Wiped: "run"}, true},
+		{"armed", Armed, false, response{}, false},
+		{"booted, and silent", Armed, true, response{Installed: "old"}, true},
+		{"booted the old system", Armed, true, response{Boot: "b", Installed: "old"}, false},
+		{"booted a new system", Armed, true, response{Boot: "b", Installed: "new"}, true},
 	} {
 		state := State{Permit{Stage: tt.stage, Installation: "old"}, tt.hasBooted}
 		require.Equal(t, tt.want, state.MayHaveErased(tt.id), tt.name)

@@ -17,7 +17,7 @@ import (
 )
 
 // scene is a guard with its surroundings. Without changes, the run is about to store its permit,
-// and the node answers with the installation "old", as it did at planning.
+// and the node responds with the installation "old", as it did at planning.
 type scene struct {
 	Guard
 	run      stub.Run

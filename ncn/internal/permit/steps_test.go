@@ -74,7 +74,7 @@ func TestGrantRecordsItsEvidence(t *testing.T) {
 		changes with
 		isSeen  bool
 	}{
-		"answers":            {nil, true},
+		"responds":           {nil, true},
 		"rebooted":           {with{rebooted}, false},
 		"silent at planning": {with{plannedSilent}, false},
 	} {

@@ -178,7 +178,7 @@ func TestFind(t *testing.T) {
 	}
 }
 
-func TestFindRefusesAnIncompleteAnswer(t *testing.T) {
+func TestFindRefusesAnIncompleteResponse(t *testing.T) {
 	sh := newShell(t, nil)
 	sh.cut = "end\n"
 	_, err := sh.find(t.Context(), Set{})

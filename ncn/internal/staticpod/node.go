@@ -31,7 +31,7 @@ type node struct {
 	entries      map[string]*entry
 	kubeletFlags map[string]string
 	isStamped    bool // the end of the installation is known
-	size         int  // of all answers, and of the paths made from them, in bytes
+	size         int  // of all responses, and of the paths made from them, in bytes
 	err          error
 }
 
@@ -79,7 +79,7 @@ const (
 	maxFileSize = 2 << 20 // bytes; pod-files.sh leaves out the content of files over 1 MiB
 )
 
-// isTooLarge limits the whole search, because each answer of a node can lead to further files.
+// isTooLarge limits the whole search, because each response of a node can lead to further files.
 func (n *node) isTooLarge() bool { return n.size > output.MaxCollected || len(n.entries) > maxEntries }
 
 // parse reports whether the output is complete.

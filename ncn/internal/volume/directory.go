@@ -47,15 +47,15 @@ func addDirectories(volumes, dirs []Volume) []Volume {
 
 // listStoreDirectories takes the CSI drivers in use. Rook's pods show its other directories.
 func (q Query) listStoreDirectories(ctx context.Context, drivers []string) (dirs []Volume, err error) {
-	answers := q.Machine.BootID != ""
-	if answers && slices.ContainsFunc(drivers, isRookDriver) {
+	isReachable := q.Machine.BootID != ""
+	if isReachable && slices.ContainsFunc(drivers, isRookDriver) {
 		dirs = append(dirs, newStoreDirectory(rookDir, "Rook"))
 	}
 	if !slices.Contains(drivers, "driver.longhorn.io") {
 		return dirs, nil
 	}
 	disks, err := q.listLonghornDisks(ctx)
-	if answers {
+	if isReachable {
 		disks = append(disks, longhornDir)
 	}
 	for _, at := range disks {

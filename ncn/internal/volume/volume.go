@@ -46,7 +46,7 @@ func (v Volume) Path() string { return v.path }
 // Query names the node whose volumes Find returns.
 type Query struct {
 	API     kube.API
-	Machine machine.Machine   // without a BootID, the node does not answer
+	Machine machine.Machine   // without a BootID, the node is unreachable
 	Labels  map[string]string // of the Node, as last known
 	Devices []disk.Device     // of disk.ListDevicesWithMounts; nil if they were not listed
 	// WasExamined means that a silent node has not served since a plan listed its volumes.

@@ -57,18 +57,18 @@ func csi(driver, handle, key, value string) string {
 
 var labels = map[string]string{"kubernetes.io/hostname": "host-7", "zone": "a", "rack": "12"}
 
-// newQuery is for a node that prints the answer, or is silent without one.
-func newQuery(api oneVolume, answer string) Query {
+// newQuery is for a node that prints the response, or is silent without one.
+func newQuery(api oneVolume, response string) Query {
 	const mounts = "mount / ext4\nmount /srv xfs\nmount /var xfs\nmount /net nfs4\nmount /ram tmpfs\n" +
 		"mount /dev devtmpfs\nmount /mnt/a\\x20b xfs\nmount /srv/outer/inner xfs\n"
 	q := Query{API: api, Labels: labels}
 	q.Machine.Node.Name = "n1"
-	if answer == "" {
+	if response == "" {
 		return q
 	}
 	q.Machine.BootID = "b"
 	q.Machine.Exec = stub.Runner(func(cmd lifecycle.Command) (string, error) {
-		_, err := io.WriteString(cmd.Stdout, mounts+answer+"\n")
+		_, err := io.WriteString(cmd.Stdout, mounts+response+"\n")
 		return "", err
 	})
 	q.Devices = []disk.Device{
@@ -91,7 +91,7 @@ func TestLossOfAVolume(t *testing.T) {
 	}
 	const discards = `, "persistentVolumeReclaimPolicy": "Delete"`
 	topolvm := func(handle string) string { return csi("topolvm.io", handle, "topology.topolvm.io/node", "n1") }
-	for name, tt := range map[string]struct{ spec, phase, answer, want string }{
+	for name, tt := range map[string]struct{ spec, phase, response, want string }{
 		"on the root":          {local("/v"), "", "data /v", "the claim shop/db loses its data at /v"},
 		"saved":                {local("/saved"), "", "data /saved", ""},
 		"absent":               {local("/v"), "", "absent /v", ""},
@@ -136,7 +136,7 @@ func TestLossOfAVolume(t *testing.T) {
 		"silent, block":        {local("/saved") + `, "volumeMode": "Block"`, "", "", "may lose"},
 		"silent, kept device":  {local("/dev/disk/by-id/wwn-b-part1"), "", "", ""},
 	} {
-		found, err := Find(t.Context(), newQuery(oneVolume{spec: tt.spec, phase: tt.phase}, tt.answer))
+		found, err := Find(t.Context(), newQuery(oneVolume{spec: tt.spec, phase: tt.phase}, tt.response))
 		require.NoError(t, err, name)
 		var loss, remedy string
 		for _, v := range found {

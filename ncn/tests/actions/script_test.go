@@ -285,7 +285,7 @@ func TestScriptBeforeDisruptionRunsAgainForAnotherDisruption(t *testing.T) {
 	})
 }
 
-func TestScriptWhoseMachineDoesNotAnswer(t *testing.T) {
+func TestScriptWhoseMachineDoesNotRespond(t *testing.T) {
 	ownCase(t, "another node refuses the plan", ownWorker, func(t *testing.T, w *ownWorld) {
 		w.addAction("register", ncn.Booted).Do = ncn.Script{Run: "register", On: "ncn-w003"}
 		w.OnCall(func(c fakes.Call) error {

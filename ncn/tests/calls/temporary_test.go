@@ -76,7 +76,7 @@ func TestRepeatedRebootAfterAWipeInstallsTheNode(t *testing.T) {
 		require.NoError(t, ncn.Wipe(ctx, host, ncn.Worker))
 		cluster.OnCall(func(call fakes.Call) error {
 			if call.Op == fakes.PowerSet && call.Detail == string(power.ActionOn) {
-				return lifecycle.Unavailable.Errorf("the BMC does not answer")
+				return lifecycle.Unavailable.Errorf("the BMC is unreachable")
 			}
 			return nil
 		}, nil)

@@ -42,7 +42,7 @@ func TestKuredDoesNotPreventARepair(t *testing.T) {
 	}
 }
 
-// daemonSetLister answers the requests for all DaemonSets.
+// daemonSetLister responds to the requests for all DaemonSets.
 type daemonSetLister struct {
 	kube.API
 	manifest []byte

@@ -188,7 +188,7 @@ func (r suiteRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle
 	return r.Runner.Run(ctx, node, cmd)
 }
 
-// The error of a suite without an answer names the suite and the cause, and counts no tests.
+// The error of a suite without a response names the suite and the cause, and counts no tests.
 func TestSuiteThatCannotBeRunIsNoCountOfFailedTests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
@@ -205,7 +205,7 @@ func TestSuiteThatCannotBeRunIsNoCountOfFailedTests(t *testing.T) {
 	})
 }
 
-// A validation retries while services are starting, and after lost answers.
+// A validation retries while services are starting, and after lost responses.
 func TestValidateRecoversFromFaults(t *testing.T) {
 	for name, arm := range map[string]func(*fakes.Cluster){
 		"the connection is cut": func(w *fakes.Cluster) { w.LoseReply(fakes.Exec.Command("csm.validate")) },
@@ -302,7 +302,7 @@ func TestValidateErrors(t *testing.T) {
 		},
 		"a command that is not goss": {
 			func(_ *fakes.Cluster, s *ncn.Site) { s.Exec = printing(s.Exec, "hello") }, nil, lifecycle.Internal,
-			"not the answer of goss",
+			"not the output of goss",
 		},
 		"a suite without tests": {func(_ *fakes.Cluster, s *ncn.Site) {
 			s.Exec = printing(s.Exec, `{"results":[],"summary":{"test-count":0,"failed-count":0}}`)
@@ -536,7 +536,7 @@ func TestRebuildOfAnUnhealthyNodeFails(t *testing.T) {
 				if age := time.Since(began()); age >= 30*time.Second && age < time.Hour { // the second run of the suite
 					hasHung.Store(true)
 					time.Sleep(time.Hour)
-					return lifecycle.Timeout.Errorf("no answer")
+					return lifecycle.Timeout.Errorf("no response")
 				}
 			}
 			return nil

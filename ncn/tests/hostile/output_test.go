@@ -15,15 +15,15 @@ import (
 	"github.com/ncnkit/lifecycle/internal/test/rig"
 )
 
-// answerWith replaces the node's answer to one command.
-func answerWith(n *rig.KubeadmNode, command string, answer func(lifecycle.Command) error) {
+// respondWith replaces the node's response to one command.
+func respondWith(n *rig.KubeadmNode, command string, respond func(lifecycle.Command) error) {
 	honest := n.Site.Exec
 	n.Site.Exec = rig.ExecFunc(
 		func(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 			if node.Name != n.Node || cmd.Name != command {
 				return honest.Run(ctx, node, cmd)
 			}
-			return lifecycle.Result{}, answer(cmd)
+			return lifecycle.Result{}, respond(cmd)
 		})
 }
 
@@ -41,7 +41,7 @@ func TestEndlessOutputOfAWorkerIsCutOff(t *testing.T) {
 				if command == "ncn.volumes" {
 					require.NoError(t, n.Machine.AddLocalVolume("data", "/srv/data"))
 				}
-				answerWith(n, command, func(cmd lifecycle.Command) error {
+				respondWith(n, command, func(cmd lifecycle.Command) error {
 					for range floodBytes / len(chunk) {
 						if _, err := cmd.Stdout.Write(chunk); err != nil {
 							return err
@@ -57,12 +57,12 @@ func TestEndlessOutputOfAWorkerIsCutOff(t *testing.T) {
 	}
 }
 
-// Each answer is small, but leads to a further file.
+// Each response is small, but leads to a further file.
 func TestEndlessChainOfLinksIsCutOff(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
 		t := n.T
 		padding, links := strings.Repeat("x", 1<<20), 0
-		answerWith(n, "ncn.pod-files", func(cmd lifecycle.Command) error {
+		respondWith(n, "ncn.pod-files", func(cmd lifecycle.Command) error {
 			if links++; links > 512 {
 				return lifecycle.Precondition
 			}
@@ -80,7 +80,7 @@ func TestShortListingOfLongPathsIsCutOff(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
 		t := n.T
 		listing := "dir /" + strings.Repeat("x", 1<<20) + "\n" + strings.Repeat("child a\n", 300) + "end\n"
-		answerWith(n, "ncn.pod-files", func(cmd lifecycle.Command) error {
+		respondWith(n, "ncn.pod-files", func(cmd lifecycle.Command) error {
 			_, err := io.WriteString(cmd.Stdout, listing)
 			return err
 		})

@@ -21,14 +21,14 @@ func requireDefused(t *testing.T, text string) {
 }
 
 func TestWorkerPutsNoEscapesIntoErrorsOrEvents(t *testing.T) {
-	for name, answer := range map[string]error{
+	for name, response := range map[string]error{
 		"standard error": &lifecycle.ExitError{Status: 1, Stderr: escapes},
 		"quoted output":  lifecycle.Precondition.Errorf("/%s has changed", escapes),
 	} {
 		t.Run(name, func(t *testing.T) {
-			requireDefused(t, answer.Error())
+			requireDefused(t, response.Error())
 			rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
-				answerWith(n, "ncn.backup", func(lifecycle.Command) error { return answer })
+				respondWith(n, "ncn.backup", func(lifecycle.Command) error { return response })
 				requireDefused(n.T, n.Rebuild().Error())
 			})
 		})

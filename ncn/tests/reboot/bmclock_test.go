@@ -84,7 +84,7 @@ func TestUnusableBMC(t *testing.T) {
 			func(w *fakes.Cluster) { w.MisreportPower(fakes.PowerState.On(node).Times(10_000)) },
 			lifecycle.Precondition, "reports that the machine is off",
 		},
-		"nobody answers at all now": {
+		"nobody responds at all now": {
 			func(w *fakes.Cluster) {
 				w.Fail(fakes.PowerState.On(node).Times(10_000), lifecycle.Unavailable)
 			}, lifecycle.Unavailable, "BMC",

@@ -382,7 +382,7 @@ func TestConditionIsAskedAtTheNodesTurn(t *testing.T) {
 	})
 }
 
-func TestConditionWithoutAnAnswerRefusesTheNode(t *testing.T) {
+func TestConditionWithoutAResponseRefusesTheNode(t *testing.T) {
 	onPlainKubernetes(t, fakes.Layout{Masters: 1, Workers: 3}, func(t *testing.T, c plainCluster) {
 		node := c.site.Host("ncn-w001")
 		require.ErrorIs(t, ncn.Reboot(t.Context(), node, ncn.Spec{If: "kernel"}), lifecycle.Invalid)

@@ -23,7 +23,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// hostKeyFixture is a cluster with a runner that records stored keys, and can forge answers.
+// hostKeyFixture is a cluster with a runner that records stored keys, and can forge responds.
 type hostKeyFixture struct {
 	*fakes.Cluster
 	t       *testing.T
@@ -31,7 +31,7 @@ type hostKeyFixture struct {
 	host    ncn.Host
 	machine *fakes.Machine
 	stored  []string
-	forge   func(*lifecycle.Result) error // changes the answers of unknown hosts
+	forge   func(*lifecycle.Result) error // changes the responses of unknown hosts
 	signed  int                           // last generation of the machine with a host certificate
 }
 

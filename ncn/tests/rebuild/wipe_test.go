@@ -196,7 +196,7 @@ func TestAnotherMachineInTheMiddleOfAWipe(t *testing.T) {
 	}{
 		"it says that it is another": {
 			func(_ *testing.T, w *fakes.Cluster) { w.Machine("ncn-w001").SetXName("x9000c0s1b0n0") },
-			"another machine answers as ncn-w001: it is x9000c0s1b0n0",
+			"another machine responds as ncn-w001: it is x9000c0s1b0n0",
 		},
 		"another has its address and its host keys": {
 			func(t *testing.T, w *fakes.Cluster) {
@@ -206,7 +206,7 @@ func TestAnotherMachineInTheMiddleOfAWipe(t *testing.T) {
 				require.NoError(t, w.Exec().KeepHostKeys(t.Context(), n, keys))
 				w.Misroute("ncn-w001", "ncn-w002")
 			},
-			"another machine answers as ncn-w001: it is ",
+			"another machine responds as ncn-w001: it is ",
 		},
 		"another has its address": {
 			func(_ *testing.T, w *fakes.Cluster) { w.Misroute("ncn-w001", "ncn-w002") },
@@ -240,8 +240,8 @@ func TestAnotherMachineInTheMiddleOfAWipe(t *testing.T) {
 	}
 }
 
-// Another machine that answers right before the wipe refuses it, and the run knows that nothing was
-// erased.
+// Another machine that responds right before the wipe refuses it, and the run knows that nothing
+// was erased.
 func TestAnotherMachineRefusesItsWipe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
@@ -260,9 +260,9 @@ func TestAnotherMachineRefusesItsWipe(t *testing.T) {
 	})
 }
 
-// The wipe goes on when another machine answers only for a moment, for example because an address
+// The wipe goes on when another machine responds only for a moment, for example because an address
 // moves.
-func TestWipeSurvivesBriefAnswerOfAnotherMachine(t *testing.T) {
+func TestWipeSurvivesBriefResponseOfAnotherMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1, Erase: 10 * time.Minute})
 		looks, m := 0, w.Machine("ncn-w001")
@@ -283,7 +283,7 @@ func TestWipeSurvivesBriefAnswerOfAnotherMachine(t *testing.T) {
 	})
 }
 
-// As TestWipeSurvivesBriefAnswerOfAnotherMachine, with another machine that has host keys of its
+// As TestWipeSurvivesBriefResponseOfAnotherMachine, with another machine that has host keys of its
 // own, as every machine has.
 func TestWipeWithBrieflyChangedHostKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

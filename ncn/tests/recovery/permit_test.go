@@ -181,7 +181,7 @@ func TestRebootRefusesAHostKeyThatNoPermitAdmits(t *testing.T) {
 		"the site has another source of keys": func(p *rig.NodeFixture) { p.Site.HostKeys = ncn.HostKeyCA },
 		"the store is another one":            func(p *rig.NodeFixture) { p.Site.BackupStoreID = "other" },
 		"the site has no store":               func(p *rig.NodeFixture) { p.Site.Backups = nil },
-		"another machine answers":             func(p *rig.NodeFixture) { p.Misroute(p.Name, "ncn-w003") },
+		"another machine responds":            func(p *rig.NodeFixture) { p.Misroute(p.Name, "ncn-w003") },
 		"the permit is spent": func(p *rig.NodeFixture) {
 			p.MustRunVerbs(ncn.Restore)
 			other := []string{p.Cluster.Machine("ncn-m001").PublicHostKey()}

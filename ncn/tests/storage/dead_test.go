@@ -82,7 +82,7 @@ func TestOSDsThatRunAreNotGivenUpInAClusterOfThree(t *testing.T) {
 	runOnOneOfThree(t, fakes.CSM16, func(t *testing.T, p *rig.NodeFixture) {
 		p.Machine.SetServiceEnabled("ceph.target", false)
 		require.ErrorIs(t, p.RequireRefused(ncn.Rebuild, ncn.Unreachable(), rig.DestroyOSDs()), lifecycle.Precondition,
-			"the node answers")
+			"the node responds")
 		p.Machine.SetServiceEnabled("ceph.target", true)
 		p.Fail(fakes.Exec.On(p.Name).Times(1000), lifecycle.Unavailable)
 		require.ErrorIs(t, p.RequireRefused(ncn.Rebuild, ncn.Unreachable(), rig.DestroyOSDs(), ncn.WithID("new")),
@@ -183,7 +183,7 @@ func TestFailedRebuildWithoutOSDsCanBeFinished(t *testing.T) {
 // Firmware that finds no system tries the network.
 func TestSilentStorageNodeOfAnOldImageIsTurnedOnOnlyByForce(t *testing.T) {
 	runOnOneOfThree(t, fakes.CSM14, func(t *testing.T, p *rig.NodeFixture) {
-		require.NoError(t, p.RunVerb(ncn.PowerCycle), "the node answers")
+		require.NoError(t, p.RunVerb(ncn.PowerCycle), "the node responds")
 		require.NoError(t, p.RunVerb(ncn.PowerOn), "the node is on already")
 		p.CrashNode()
 		for _, v := range []rig.Verb{ncn.PowerOn, ncn.Reboot, ncn.PowerCycle} {

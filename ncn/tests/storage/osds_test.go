@@ -127,7 +127,7 @@ func TestFailedDestroyOSDsReturnsOSDsToCeph(t *testing.T) {
 					return nil
 				})
 				err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs())
-				require.ErrorContains(t, err, "cannot tell") // Ceph's answer for an OSD that is down
+				require.ErrorContains(t, err, "cannot tell") // Ceph's response for an OSD that is down
 				require.Equal(t, 1, w.Machine("ncn-s001").Generation())
 				require.False(t, rig.IsArmed(t, w, "ncn-s001"))
 				dump, _, _ := w.RunCeph("osd", "dump")
@@ -259,8 +259,8 @@ func TestResumedDestroyOSDsKeepsNewOSDFiles(t *testing.T) {
 	})
 }
 
-// peeringCephRunner gives the answer of Ceph while a node's OSDs are down and placement groups are
-// peering, a few times.
+// peeringCephRunner gives the response of Ceph while a node's OSDs are down and placement groups
+// are peering, a few times.
 type peeringCephRunner struct {
 	lifecycle.Runner
 	stopped *bool
@@ -293,7 +293,7 @@ func TestDestroyOSDsRechecksCeph(t *testing.T) {
 	})
 }
 
-// silentCephRunner gives no answer about empty OSDs, like a ceph command that is killed.
+// silentCephRunner did not respond about empty OSDs, like a ceph command that is killed.
 type silentCephRunner struct {
 	lifecycle.Runner
 }
@@ -308,7 +308,7 @@ func (r silentCephRunner) Run(
 }
 
 // I9: OSDs are empty only when Ceph says so.
-func TestDestroyOSDsNeedsAnAnswer(t *testing.T) {
+func TestDestroyOSDsNeedsAResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFourStorageCluster(t)
 		site := w.Site()

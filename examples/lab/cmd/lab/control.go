@@ -23,8 +23,8 @@ type nodeFlags struct {
 	Nodes []string     `arg:"" help:"Names of nodes."`
 }
 
-// callLab sends a request to the control endpoint, and decodes the answer if there is one.
-func (f *controlFlags) callLab(ctx context.Context, method, path string, body []byte, answer any) error {
+// callLab sends a request to the control endpoint, and decodes the response if there is one.
+func (f *controlFlags) callLab(ctx context.Context, method, path string, body []byte, response any) error {
 	url, err := os.ReadFile(filepath.Join(f.Dir, "control-url"))
 	if err != nil {
 		return fmt.Errorf("no lab was started in %s: %w", f.Dir, err)
@@ -37,20 +37,20 @@ func (f *controlFlags) callLab(ctx context.Context, method, path string, body []
 	}
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
-		return fmt.Errorf("the lab does not answer: %w", err)
+		return fmt.Errorf("the lab is unreachable: %w", err)
 	}
 	defer resp.Body.Close()
 	decoder := json.NewDecoder(resp.Body)
 	var refusal struct{ Error string }
 	switch {
-	case resp.StatusCode == http.StatusNoContent && answer == nil:
+	case resp.StatusCode == http.StatusNoContent && response == nil:
 		return nil
-	case resp.StatusCode == http.StatusOK && decoder.Decode(answer) == nil:
+	case resp.StatusCode == http.StatusOK && decoder.Decode(response) == nil:
 		return nil
 	case resp.StatusCode == http.StatusBadRequest && decoder.Decode(&refusal) == nil:
 		return errors.New(refusal.Error)
 	}
-	return fmt.Errorf("%s is not a lab: it answered %s", req.URL.Host, resp.Status)
+	return fmt.Errorf("%s is not a lab: it returned %s", req.URL.Host, resp.Status)
 }
 
 func (f *nodeFlags) postNodes(ctx context.Context, path string) error {
@@ -63,16 +63,16 @@ func (f *nodeFlags) postNodes(ctx context.Context, path string) error {
 
 // checkInvariants asks a running lab which invariants were broken, and returns an error if any was.
 func (f *controlFlags) checkInvariants(ctx context.Context, out io.Writer) error {
-	var answer struct {
+	var response struct {
 		Breaches []struct{ Invariant, Detail string }
 	}
-	if err := f.callLab(ctx, http.MethodGet, "/lab/check", nil, &answer); err != nil {
+	if err := f.callLab(ctx, http.MethodGet, "/lab/check", nil, &response); err != nil {
 		return err
 	}
-	for _, b := range answer.Breaches {
+	for _, b := range response.Breaches {
 		fmt.Fprintf(out, "%s: %s\n", b.Invariant, b.Detail)
 	}
-	if n := len(answer.Breaches); n > 0 {
+	if n := len(response.Breaches); n > 0 {
 		return fmt.Errorf("broken invariants: %d", n)
 	}
 	fmt.Fprintln(out, "no invariant was broken")

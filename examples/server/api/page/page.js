@@ -28,7 +28,7 @@ async function get(path) {
   });
   if (reply.ok) return reply.json();
   const body = await reply.json().catch(() => ({}));
-  throw Object.assign(new Error(body.message ?? `The server answers ${reply.status}.`), { status: reply.status });
+  throw Object.assign(new Error(body.message ?? `The server returned ${reply.status}.`), { status: reply.status });
 }
 
 const endedRuns = new Map(); // by run and time of its end, because a run can be reopened

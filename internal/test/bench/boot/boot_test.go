@@ -321,7 +321,7 @@ http {
 			conn.Close()
 			return server{cmd: cmd, addr: at}, true
 		}
-		require.True(t, time.Now().Before(end), "nginx does not answer: %v", err)
+		require.True(t, time.Now().Before(end), "nginx is unreachable: %v", err)
 	}
 }
 

@@ -17,8 +17,8 @@ import (
 )
 
 // generateLoad asks a server for nodes' configs over kept connections, and prints what it measured:
-// all of them once in random order, or for a time; as fast as answers come (closed loop), or at a
-// rate that does not wait for answers (open loop).
+// all of them once in random order, or for a time; as fast as responses come (closed loop), or at a
+// rate that does not wait for responses (open loop).
 func generateLoad() error {
 	l := loader{addr: *addr, nodes: *nodes, asked: *asked, rate: *rate}
 	l.order = rand.New(rand.NewPCG(1, 2)).Perm(l.nodes)[:l.asked]
@@ -77,7 +77,7 @@ func (l *loader) runClient() (times []time.Duration, err error) {
 		return nil, err
 	}
 	defer conn.Close()
-	answers := bufio.NewReaderSize(conn, 64<<10)
+	responses := bufio.NewReaderSize(conn, 64<<10)
 	var request []byte
 	for {
 		i := l.next.Add(1) - 1
@@ -94,7 +94,7 @@ func (l *loader) runClient() (times []time.Duration, err error) {
 		if _, err := conn.Write(request); err != nil {
 			return nil, err
 		}
-		if err := readResponse(answers); err != nil {
+		if err := readResponse(responses); err != nil {
 			return nil, err
 		}
 		times = append(times, time.Since(due))
@@ -103,14 +103,14 @@ func (l *loader) runClient() (times []time.Duration, err error) {
 
 var contentLength = []byte("Content-Length: ")
 
-// readResponse reads one answer, which must be 200 and tell its length.
+// readResponse reads one response, which must be 200 and tell its length.
 func readResponse(r *bufio.Reader) error {
 	line, err := r.ReadSlice('\n')
 	if err != nil {
 		return err
 	}
 	if !bytes.HasPrefix(line, []byte("HTTP/1.1 200 ")) {
-		return fmt.Errorf("the answer is %q", line)
+		return fmt.Errorf("the response is %q", line)
 	}
 	length := -1
 	for len(bytes.TrimSpace(line)) > 0 {
@@ -124,7 +124,7 @@ func readResponse(r *bufio.Reader) error {
 		}
 	}
 	if length < bodySize/2 {
-		return fmt.Errorf("the answer has %d bytes", length)
+		return fmt.Errorf("the response has %d bytes", length)
 	}
 	_, err = io.CopyN(io.Discard, r, int64(length))
 	return err

@@ -1,6 +1,6 @@
 // Command s3backup backs up files from an SSH server into an S3 store, verifies that, and tells
 // what it needed: in a process of its own, so that its memory is seen apart. It reads its orders
-// from standard input, and answers on standard output.
+// from standard input, and responds on standard output.
 package main
 
 import (
@@ -31,7 +31,7 @@ type request struct {
 	Endpoint, Bucket, User, Secret string
 }
 
-// Credential answers for the store.
+// Credential responds for the store.
 func (o request) Credential(context.Context, string) (lifecycle.Credential, error) {
 	return lifecycle.Credential{Username: o.User, Password: lifecycle.NewSecret(o.Secret)}, nil
 }
@@ -53,7 +53,7 @@ func main() {
 	}
 }
 
-// runBenchmarkFromStdin reads the orders, and answers.
+// runBenchmarkFromStdin reads the orders, and responds.
 func runBenchmarkFromStdin(profile string) error {
 	if profile != "" {
 		f, err := os.Create(profile)

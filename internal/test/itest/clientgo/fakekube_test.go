@@ -168,9 +168,9 @@ func TestChunks(t *testing.T) {
 		ResourceVersion: "1", ResourceVersionMatch: metav1.ResourceVersionMatchExact,
 	})
 	require.True(t, apierrors.IsResourceExpired(err), err)
-	answer := httptest.NewRecorder() // client-go would retry
-	handler.ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "/api/v1/pods?resourceVersion=99999999", nil))
-	require.Contains(t, answer.Body.String(), metav1.CauseTypeResourceVersionTooLarge)
+	response := httptest.NewRecorder() // client-go would retry
+	handler.ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/api/v1/pods?resourceVersion=99999999", nil))
+	require.Contains(t, response.Body.String(), metav1.CauseTypeResourceVersionTooLarge)
 	_, err = pods.List(ctx, metav1.ListOptions{ResourceVersion: "0"})
 	require.NoError(t, err)
 }
@@ -203,7 +203,7 @@ func TestChangeNodes(t *testing.T) {
 	require.True(t, kept.Unschedulable)
 	require.Equal(t, "2", kept.Labels["x"])
 
-	// A dry run answers what would be, and keeps what was.
+	// A dry run responds to what would be, and keeps what was.
 	dry, err := nodes.Patch(ctx, "ncn-w001", types.MergePatchType, []byte(`{"spec":{"unschedulable":null}}`),
 		metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}})
 	require.NoError(t, err)
@@ -540,7 +540,7 @@ func TestFaults(t *testing.T) {
 	w.LoseReply(fakes.KubePatchNode.On("ncn-w001"))
 	err := cordon()
 	require.Error(t, err)
-	require.ErrorIs(t, err, io.EOF, "the connection ends without an answer")
+	require.ErrorIs(t, err, io.EOF, "the connection ends without a response")
 	kept, _ = w.Kubernetes().Node("ncn-w001")
 	require.True(t, kept.Unschedulable, "and the effect is there")
 }

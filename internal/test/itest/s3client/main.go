@@ -1,5 +1,5 @@
 // Command s3client stores one object of random content, in a process of its own, so that a test can
-// kill it and measure its memory. It reads its orders from standard input, and answers on standard
+// kill it and measure its memory. It reads its orders from standard input, and responds on standard
 // output.
 package main
 
@@ -26,7 +26,7 @@ type request struct {
 	User, Password        string
 }
 
-// Credential answers for the store.
+// Credential responds for the store.
 func (o request) Credential(context.Context, string) (lifecycle.Credential, error) {
 	return lifecycle.Credential{Username: o.User, Password: lifecycle.NewSecret(o.Password)}, nil
 }

@@ -89,7 +89,7 @@ await withPage(ORIGIN, async (page) => {
   await see('.jobs', '998 done');
   await shoot('jobs');
 
-  // Old content is marked while the server does not answer.
+  // Old content is marked while the server is unreachable.
   await page.context().setOffline(true);
   await see('#view.stale', '998 done');
   await see('#problem', 'No update');
