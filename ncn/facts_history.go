@@ -37,7 +37,7 @@ func (s *Site) loadRuns(ctx context.Context, ids ...string) (runs history, err e
 		}
 		run := pastRun{Status: journal.StatusOf(records)}
 		if plan := records[0].Plan; plan != nil && len(plan.Facts) > 0 {
-			if err := run.facts.decode(plan.Facts); err != nil {
+			if err := decodeKeepingNumbers(plan.Facts, &run.facts); err != nil {
 				return nil, lifecycle.Internal.Errorf("the plan of run %s cannot be read: %w", id, err)
 			}
 		}
