@@ -66,7 +66,9 @@ func (m *Machine) checkLossesAccepted(erased []*blockdev.Device) {
 	}
 	run := runs[at]
 	manifest := m.c.readBackupObject(permit.Backup + "/manifest.json")
-	isKnown := func(mark string) bool { return !permit.Silent || mark != "" && bytes.Contains(manifest, []byte(mark)) }
+	isKnown := func(mark string) bool {
+		return !permit.Unreachable || mark != "" && bytes.Contains(manifest, []byte(mark))
+	}
 	assets := m.listVolumeAssets(erased)
 	for _, disk := range erased {
 		if m.kubeadm != nil && !run.accepts("disk:"+m.diskID(disk)) && !run.accepts("disk:unknown") {
@@ -76,7 +78,7 @@ func (m *Machine) checkLossesAccepted(erased []*blockdev.Device) {
 	if m.kubeadm != nil && m.hasRedundantRoot() && isKnown("raid") {
 		assets = append(assets, asset{loss: mirrorLoss})
 	}
-	mayBeOlder := permit.Silent || run.consent().Backup != "" || run.accepts("writes:")
+	mayBeOlder := permit.Unreachable || run.consent().Backup != "" || run.accepts("writes:")
 	for _, a := range assets {
 		a.erasedBy = run.Run
 		switch {

@@ -23,7 +23,7 @@ type storedPermit struct {
 	Stage        string    `json:"stage"`
 	Time         time.Time `json:"time"`
 	Installation string    `json:"installation"`
-	Silent       bool      `json:"silent"`
+	Unreachable  bool      `json:"unreachable"`
 	AcceptedBy   string    `json:"acceptedBy"`
 	Disks        []string  `json:"disks"`
 	Backup       string    `json:"backup"`
@@ -96,7 +96,7 @@ func (m *Machine) findPermitFlaw(run string) string {
 	if m.kubeadm != nil {
 		born, installation = m.kubeadm.erasedAt, m.kubeadmInstallationID() // consent covers an installation under way
 	}
-	hasConsent := p.Silent && p.AcceptedBy != "" && !born.After(p.Time)
+	hasConsent := p.Unreachable && p.AcceptedBy != "" && !born.After(p.Time)
 	if p.Installation != installation && !hasConsent {
 		return fmt.Sprintf("its permit names the installation %s, and the node has %s", p.Installation, installation)
 	}

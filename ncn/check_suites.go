@@ -54,8 +54,8 @@ func explainOutOfService(ctx context.Context, t Task) (why string, err error) {
 		return "it is cordoned", err
 	}
 	err = t.site.newSafetyGates(nil).IsBack(ctx, t.Node)
-	hasFallenSilent := t.Outline.Reachable && errors.Is(err, gate.ErrSilent)
-	if gate.IsTemporaryBlocker(err) && !hasFallenSilent {
+	hasBecomeUnreachable := t.Outline.Reachable && errors.Is(err, gate.ErrUnreachable)
+	if gate.IsTemporaryBlocker(err) && !hasBecomeUnreachable {
 		return err.Error(), nil
 	}
 	return "", err

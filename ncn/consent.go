@@ -33,7 +33,8 @@ type Consent struct {
 	Disks []string `json:"disks,omitzero"`
 	// Accept has, by the ID of a [Loss], the reason for accepting that loss. An ID that the node's
 	// list lacks is Invalid. An acceptance ends when the node is installed, when the loss grows, or
-	// when a silent node answers or serves again. Only another reason then renews the acceptance.
+	// when an unreachable node answers or serves again. Only another reason then renews the
+	// acceptance.
 	Accept map[string]string `json:"accept,omitempty"`
 	// Waive adds to [Spec.Waive] for this node.
 	Waive Waivers `json:"waive,omitempty"`
@@ -191,7 +192,7 @@ func (s Spec) allWaivers() Waivers {
 //	writes:PATH      the changes beneath a path after its backup, as to a log
 //	attributes:PATH  the ACLs, file capabilities and extended attributes beneath a backup path
 //	osds             the OSDs of a storage node: see [LossOSDs]
-//	board            the proof that the machine at a silent node's address is that node
+//	board            the proof that the machine at an unreachable node's address is that node
 //	outlet           the proof that the power switch feeds the node, and no other machine
 //	restart          the proof that a master without a BMC runs its installer: see SECURITY.md
 //	in-use           the consistency of volumes that [Restore] overwrites while pods use them

@@ -21,7 +21,7 @@ type ConsentError struct {
 	Losses []Loss `json:"losses,omitempty"`
 	// Unreachable is set if the node is unreachable, and would lose its changes since its last
 	// backup.
-	Unreachable *Silence `json:"unreachable,omitempty"`
+	Unreachable *UnreachableNode `json:"unreachable,omitempty"`
 	// Backup is set if it is unclear which files the node must get. The candidates are
 	// [CurrentFiles] if the node responds, the prefixes of its backups, the likeliest first, and
 	// [NoFiles].
@@ -37,8 +37,8 @@ type ConsentError struct {
 
 const expiredUnreachable = "unreachable"
 
-// Silence tells what is known of an unreachable node.
-type Silence struct {
+// UnreachableNode tells what is known of an unreachable node.
+type UnreachableNode struct {
 	// Alive reports that the node's SSH server has refused the login or shown an unknown key, or
 	// that the node may be in service. The fault may then be this program's: repair the access
 	// instead.
@@ -101,7 +101,7 @@ func (e *ConsentError) Error() string {
 	}
 	var parts []string
 	if e.Unreachable != nil {
-		parts = append(parts, e.describeSilence())
+		parts = append(parts, e.describeUnreachable())
 	}
 	if e.Disks != nil {
 		parts = append(parts, e.describeDisks())
@@ -115,7 +115,7 @@ func (e *ConsentError) Error() string {
 	return strings.Join(parts, ". Also, ") // ncnctl splits the text here
 }
 
-func (e *ConsentError) describeSilence() string {
+func (e *ConsentError) describeUnreachable() string {
 	advice := "repair the node"
 	switch {
 	case e.Unreachable.MayBeInstalled:

@@ -16,8 +16,8 @@ type consentBasis struct {
 	unreachableBasis
 
 	SerialAtChoice int `json:"serialAtChoice,omitempty"` // of the node's newest permit, for Backup
-	// ChoseForSilentNode means that the node did not respond when its backup was chosen.
-	ChoseForSilentNode bool `json:"choseForSilentNode,omitempty"`
+	// ChoseForUnreachableNode means that the node did not respond when its backup was chosen.
+	ChoseForUnreachableNode bool `json:"choseForUnreachableNode,omitempty"`
 
 	// Accepted has the accepted losses by ID. An acceptance without an entry is being given now.
 	Accepted map[string]acceptance `json:"accepted,omitempty"`
@@ -33,7 +33,7 @@ type unreachableBasis struct {
 	RunsBeforeConsent []string    `json:"runsBeforeConsent,omitempty"` // the job's, on the node
 	LastFetch         int64       `json:"lastFetch,omitempty"`         // of the node's boot script
 	Service           serviceMark `json:"service,omitzero"`
-	WasAlive          bool        `json:"wasAlive,omitempty"` // the node was silent, but seemed alive
+	WasAlive          bool        `json:"wasAlive,omitempty"` // the node was unreachable, but seemed alive
 	// ConsentAt is that time, if LastFetch does not show every boot.
 	ConsentAt time.Time `json:"consentAt,omitzero"`
 }
@@ -48,10 +48,10 @@ func (b consentBasis) newAcceptances(given Consent) []string {
 
 // acceptance is a loss as it was when an operator accepted it.
 type acceptance struct {
-	Serial    int         `json:"serial,omitempty"` // of the node's newest permit
-	Parts     []string    `json:"parts,omitempty"`  // see listedLoss
-	WasSilent bool        `json:"wasSilent,omitempty"`
-	Service   serviceMark `json:"service,omitzero"` // of a silent node
+	Serial         int         `json:"serial,omitempty"` // of the node's newest permit
+	Parts          []string    `json:"parts,omitempty"`  // see listedLoss
+	WasUnreachable bool        `json:"wasUnreachable,omitempty"`
+	Service        serviceMark `json:"service,omitzero"` // of an unreachable node
 	// WasIdle means that the node needed nothing, and so had no list.
 	WasIdle bool `json:"wasIdle,omitempty"`
 }
@@ -115,7 +115,8 @@ type consentEvidence struct {
 	identity machine.Identity
 	earlier  history
 	hasFiles bool // the node responds, and has its files
-	// mayHaveRun means that a silent node has booted or served since the consent, or may have.
+	// mayHaveRun means that an unreachable node has booted or served since the consent, or may
+	// have.
 	mayHaveRun bool
 }
 
@@ -124,8 +125,9 @@ type consentVerdict struct {
 	holds   Consent
 	expired []string // see ConsentError.Expired
 	// A choice of files that was not used is never dropped silently. It is refused if another job
-	// has erased the node since, or if the choice was made for a silent node that has recovered.
-	isChoiceOvertaken, isChoiceForSilentNode bool
+	// has erased the node since, or if the choice was made for an unreachable node that has
+	// recovered.
+	isChoiceOvertaken, isChoiceForUnreachableNode bool
 }
 
 // judge tells how much of the given consent still holds. Evidence can only end consent.
@@ -144,8 +146,8 @@ func (b consentBasis) judge(given Consent, now consentEvidence) consentVerdict {
 	case hasErased && !now.ownsPermit() && now.permit.Grant > b.SerialAtChoice:
 		v.isChoiceOvertaken = true
 	case given.Backup != CurrentFiles:
-		wasForSilentNode := b.ChoseForSilentNode || given.Backup == NoFiles && given.Unreachable
-		v.isChoiceForSilentNode = wasForSilentNode && now.hasFiles
+		wasForUnreachableNode := b.ChoseForUnreachableNode || given.Backup == NoFiles && given.Unreachable
+		v.isChoiceForUnreachableNode = wasForUnreachableNode && now.hasFiles
 	case hasErased && now.facts.Permits.Serial > b.SerialAtChoice:
 		v.holds.Backup = "" // the operator has seen other current files
 	}
@@ -160,7 +162,7 @@ func (b consentBasis) judge(given Consent, now consentEvidence) consentVerdict {
 	return v
 }
 
-// isStillUnreachable reports whether a silent node is as it was when the job got its consent.
+// isStillUnreachable reports whether an unreachable node is as it was when the job got its consent.
 func (b consentBasis) isStillUnreachable(now consentEvidence) bool {
 	hasResponded := slices.ContainsFunc(now.earlier, func(run pastRun) bool {
 		return run.facts.Boot != "" && !slices.Contains(b.RunsBeforeConsent, run.Run)
@@ -168,7 +170,7 @@ func (b consentBasis) isStillUnreachable(now consentEvidence) bool {
 	if hasResponded || now.mayHaveRun || now.facts.State.seemsAlive() && !b.WasAlive {
 		return false
 	}
-	isUnusedOwnPermit := now.ownsPermit() && now.permit.Silent && !now.permit.MayHaveErased(now.identity)
+	isUnusedOwnPermit := now.ownsPermit() && now.permit.Unreachable && !now.permit.MayHaveErased(now.identity)
 	return now.permit.Serial <= b.SerialAtConsent || isUnusedOwnPermit
 }
 
@@ -177,8 +179,8 @@ func (a acceptance) holds(id string, now consentEvidence) bool {
 	// The rest of an installation still needs its consent, as to purge the destroyed OSDs.
 	isUnfinished := f.Finishes || f.Boot != "" && !now.hasFiles
 	isUsed := now.op.Erases() && now.permit.Newest.Grant > a.Serial && !isUnfinished
-	hasRecovered := a.WasSilent && f.Boot != "" && !f.Finishes
-	hasServed := a.WasSilent && f.rebuildsUnreachable() && !a.Service.ReadAt.IsZero() &&
+	hasRecovered := a.WasUnreachable && f.Boot != "" && !f.Finishes
+	hasServed := a.WasUnreachable && f.rebuildsUnreachable() && !a.Service.ReadAt.IsZero() &&
 		a.Service.hasServedBy(f.Service)
 	at := indexOfLoss(f.Losses, id)
 	hasGrown := at >= 0 && slices.ContainsFunc(f.Losses[at].Parts, func(part string) bool {

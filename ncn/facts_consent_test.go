@@ -46,7 +46,7 @@ func TestAcceptanceExpiresWhenTheNodeOrTheLossChanges(t *testing.T) {
 		return func(s *scene) { s.facts.Losses = []listedLoss{{Loss{ID: LossOSDs}, parts}} }
 	}
 	mark := serviceMark{ReadAt: time.Now()}
-	twoOSDs, whileSilent := acceptance{Parts: []string{"1", "2"}}, acceptance{WasSilent: true, Service: mark}
+	twoOSDs, whileUnreachable := acceptance{Parts: []string{"1", "2"}}, acceptance{WasUnreachable: true, Service: mark}
 	for _, tt := range []struct {
 		name     string
 		recorded acceptance
@@ -59,12 +59,12 @@ func TestAcceptanceExpiresWhenTheNodeOrTheLossChanges(t *testing.T) {
 		{"accepted without a list", acceptance{WasIdle: true}, nil, false},
 		{"installed since", twoOSDs, with{spent}, false},
 		{"installed since, in a reboot job", twoOSDs, with{spent, reboots}, true},
-		{"still silent", whileSilent, with{silent}, true},
-		{"responds again", whileSilent, nil, false},
-		{"responds with the job's installation", whileSilent, with{spent, finishes, served}, true},
-		{"served in between", whileSilent, with{silent, served}, false},
-		{"no mark to compare", acceptance{WasSilent: true}, with{silent, served}, true},
-		{"accepted while it served", acceptance{Service: mark}, with{silent, served}, true},
+		{"still unreachable", whileUnreachable, with{unreachable}, true},
+		{"responds again", whileUnreachable, nil, false},
+		{"responds with the job's installation", whileUnreachable, with{spent, finishes, served}, true},
+		{"served in between", whileUnreachable, with{unreachable, served}, false},
+		{"no mark to compare", acceptance{WasUnreachable: true}, with{unreachable, served}, true},
+		{"accepted while it served", acceptance{Service: mark}, with{unreachable, served}, true},
 	} {
 		s := newScene(with{accepted(LossOSDs)}, tt.changes)
 		s.member.Accepted = map[string]acceptance{LossOSDs: tt.recorded}

@@ -58,9 +58,9 @@ func (s *Site) checkLogin(ctx context.Context, node lifecycle.Node) error {
 // explainFailedLogin returns the evidence that the site's settings are not at fault, or "".
 func (s *Site) explainFailedLogin(ctx context.Context, node lifecycle.Node, failure error) string {
 	kind := lifecycle.KindOf(failure)
-	isSilent := kind == lifecycle.Unavailable || kind == lifecycle.Timeout
+	isUnreachable := kind == lifecycle.Unavailable || kind == lifecycle.Timeout
 	hasUnknownKey := kind == lifecycle.Denied && !errors.Is(failure, errNotRoot)
-	if !isSilent && !hasUnknownKey {
+	if !isUnreachable && !hasUnknownKey {
 		return ""
 	}
 	states, err := s.NodeStates(ctx, node.Name)
@@ -70,9 +70,9 @@ func (s *Site) explainFailedLogin(ctx context.Context, node lifecycle.Node, fail
 	switch n := states[0]; {
 	case hasUnknownKey && n.Errors["node"] == "" && len(n.Problems) > 0: // the node came up late
 		return n.Problems[0].Description
-	case isSilent && n.Power == power.Off:
+	case isUnreachable && n.Power == power.Off:
 		return "its power is off"
-	case isSilent && s.isReportedNotReady(ctx, node):
+	case isUnreachable && s.isReportedNotReady(ctx, node):
 		return "it is unreachable, and is not ready in Kubernetes"
 	}
 	return ""

@@ -95,9 +95,9 @@ type Order struct {
 
 	// UUID is the machine's DMI UUID. Erase are the disks that may be erased, at an
 	// asking installer with the disk for the new system first. Keep are those that
-	// must survive. A Silent node has no Keep, and UUID only if a backup has recorded it. Its Erase
-	// are named by an operator or by an earlier permit, and have no Size; only the order of an
-	// asking installer has them. In [CanReturn], all three are empty.
+	// must survive. An Unreachable node has no Keep, and UUID only if a backup has recorded it. Its
+	// Erase are named by an operator or by an earlier permit, and have no Size; only the order of
+	// an asking installer has them. In [CanReturn], all three are empty.
 	UUID        string
 	Erase, Keep []Disk
 	// Mirror is the number of disks, from the start of Erase, on which the new root file system
@@ -108,8 +108,8 @@ type Order struct {
 	// KeepsData means that only the system is replaced, and the node's OSDs must survive. An
 	// installer that cannot guarantee that must refuse the order in Check.
 	KeepsData bool
-	// Silent reports that the node did not respond at planning.
-	Silent bool
+	// Unreachable reports that the node did not respond at planning.
+	Unreachable bool
 	// Planning reports that no run has begun. Do not refuse then for a fault that passes by itself,
 	// such as a pod that another node's drain is moving.
 	Planning bool

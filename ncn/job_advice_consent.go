@@ -37,14 +37,14 @@ func (b batch) adviseConsent(ctx context.Context, s job.Status, n NodeState, hol
 		return nil
 	}
 	var all []job.Advice
-	silent := refusal.Unreachable
-	switch seemsAlive := silent != nil && silent.Alive && !silent.MayBeInstalled; {
+	unreachable := refusal.Unreachable
+	switch seemsAlive := unreachable != nil && unreachable.Alive && !unreachable.MayBeInstalled; {
 	case seemsAlive && n.Power == power.Off: // the cluster has not noticed yet
-		return []job.Advice{b.adviseRevival(ctx, n, *silent)}
+		return []job.Advice{b.adviseRevival(ctx, n, *unreachable)}
 	case seemsAlive:
 		return []job.Advice{adviseCheck(n.Node, "the node seems to be alive; repair the access to it")}
-	case silent != nil:
-		all = append(all, b.adviseRevival(ctx, n, *silent))
+	case unreachable != nil:
+		all = append(all, b.adviseRevival(ctx, n, *unreachable))
 	case slices.Contains(refusal.Losses, riskToOSDs()):
 		all = append(all, b.adviseForcedPowerOn(ctx, n.Node))
 	}
@@ -90,12 +90,12 @@ func adviseCheck(node, reason string) job.Advice {
 	return job.Advice{Remedy: job.RemedyCheck, Host: node, Reason: reason}
 }
 
-// adviseRevival tells how a silent node may answer again.
-func (b batch) adviseRevival(ctx context.Context, n NodeState, silent Silence) job.Advice {
+// adviseRevival tells how an unreachable node may answer again.
+func (b batch) adviseRevival(ctx context.Context, n NodeState, unreachable UnreachableNode) job.Advice {
 	const gain = ": a reachable node loses nothing"
 	cycle := Spec{Op: OpPowerCycle, Hosts: []string{n.Node}, Role: n.Role, Force: "the node hangs"}
 	switch {
-	case silent.MayBeInstalled:
+	case unreachable.MayBeInstalled:
 		return adviseCheck(n.Node, "if its console shows a boot under way, wait, then continue")
 	case n.BMC == "":
 		return adviseCheck(n.Node, "restart it by hand first"+gain)

@@ -17,7 +17,7 @@ func TestAdviceThatLosesDataIsOnlyAnAlternative(t *testing.T) {
 	check, update, alternative := offer{job.RemedyCheck, false}, offer{job.RemedyUpdate, false},
 		offer{job.RemedyUpdate, true}
 	backups := func(candidates ...string) error { return &ConsentError{Backup: &Choice{Candidates: candidates}} }
-	unreachable := func(s Silence) error { return &ConsentError{Unreachable: &s} }
+	unreachable := func(s UnreachableNode) error { return &ConsentError{Unreachable: &s} }
 	for name, tt := range map[string]struct {
 		refusal error
 		want    []offer
@@ -26,9 +26,9 @@ func TestAdviceThatLosesDataIsOnlyAnAlternative(t *testing.T) {
 		"two backups":      {backups("first", "second"), []offer{update, alternative}},
 		"no backup":        {backups(NoFiles), []offer{alternative}},
 		"loss":             {&ConsentError{Losses: []Loss{{ID: lossMirror}}}, []offer{alternative}},
-		"dead":             {unreachable(Silence{}), []offer{check, alternative}},
-		"alive":            {unreachable(Silence{Alive: true}), []offer{check}},
-		"maybe installed":  {unreachable(Silence{Alive: true, MayBeInstalled: true}), []offer{check, alternative}},
+		"dead":             {unreachable(UnreachableNode{}), []offer{check, alternative}},
+		"alive":            {unreachable(UnreachableNode{Alive: true}), []offer{check}},
+		"maybe installed":  {unreachable(UnreachableNode{Alive: true, MayBeInstalled: true}), []offer{check, alternative}},
 	} {
 		s := newScene()
 		b, status := batch{site: s.site, spec: *s.spec}, job.Status{State: lifecycle.StateFailed}

@@ -47,10 +47,10 @@ func (b batch) planRollback(ctx context.Context, n NodeState) rollbackPlan {
 		return rollbackPlan{}
 	}
 
-	isSilent := slices.ContainsFunc(n.Problems, func(p Problem) bool { return p.Unreachable })
+	isUnresponsive := slices.ContainsFunc(n.Problems, func(p Problem) bool { return p.Unreachable })
 	isDown := n.Reachability == NodeUnreachable || n.Reachability == NodeOff
-	isUnbooted := isSilent && isDown && awaitsNewImage(p)
-	if isSilent {
+	isUnbooted := isUnresponsive && isDown && awaitsNewImage(p)
+	if isUnresponsive {
 		spec.setConsent(Consent{Unreachable: true})
 	}
 	step := job.SubmitAdvice(spec, n.Node, reason)
@@ -58,10 +58,10 @@ func (b batch) planRollback(ctx context.Context, n NodeState) rollbackPlan {
 	case isUnbooted:
 		step = b.completeConsent(ctx, spec, p.Disks, reason)
 		step = withCondition(step, "only if its console shows no boot under way")
-	case isSilent:
+	case isUnresponsive:
 		step.Reason += "; " + lossReason
 	}
-	return rollbackPlan{steps: []job.Advice{step}, isUnbooted: isUnbooted, losesNothing: isUnbooted || !isSilent}
+	return rollbackPlan{steps: []job.Advice{step}, isUnbooted: isUnbooted, losesNothing: isUnbooted || !isUnresponsive}
 }
 
 // readPermit returns a node and its newest permit, which is zero at a site without a backup store.

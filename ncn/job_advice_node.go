@@ -38,7 +38,7 @@ func (s *Site) AdviseRepairs(ctx context.Context, n NodeState) (all []job.Advice
 	var pending []job.Advice
 	for _, p := range n.Problems {
 		if p.Unreachable && n.Power == power.Off {
-			all = append(all, b.adviseRevival(ctx, n, Silence{}))
+			all = append(all, b.adviseRevival(ctx, n, UnreachableNode{}))
 		}
 		if p.Action == "" {
 			own = append(own, p)

@@ -50,11 +50,11 @@ func (b batch) adviseRequest(ctx context.Context, nodes []NodeForecast) (all []j
 }
 
 func (b batch) adviseWayWithoutLoss(ctx context.Context, refusal *ConsentError) []job.Advice {
-	switch silent := refusal.Unreachable; {
-	case silent != nil && silent.Alive && !silent.MayBeInstalled:
+	switch unreachable := refusal.Unreachable; {
+	case unreachable != nil && unreachable.Alive && !unreachable.MayBeInstalled:
 		return []job.Advice{adviseCheck(refusal.Node, "the node seems to be alive; repair the access to it")}
-	case silent != nil:
-		return []job.Advice{b.adviseRevival(ctx, b.readPowerState(ctx, refusal.Node), *silent)}
+	case unreachable != nil:
+		return []job.Advice{b.adviseRevival(ctx, b.readPowerState(ctx, refusal.Node), *unreachable)}
 	case slices.Contains(refusal.Losses, riskToOSDs()):
 		return []job.Advice{b.adviseForcedPowerOn(ctx, refusal.Node)}
 	}

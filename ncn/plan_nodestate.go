@@ -303,7 +303,7 @@ func (s *Site) recognizeLateNode(ctx context.Context, node lifecycle.Node, o *no
 	if isNil(s.Exec) || !o.permit.AwaitsInstallation() || !o.permit.HasBooted {
 		return s
 	}
-	ctx, cancel := context.WithTimeout(ctx, stateTimeout/2) // a silent node must leave time for the store
+	ctx, cancel := context.WithTimeout(ctx, stateTimeout/2) // an unreachable node must leave time for the store
 	defer cancel()
 	r := newPlanner(s, Spec{}).reader
 	r.facts.Node, r.permit = node, o.permit

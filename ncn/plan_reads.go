@@ -378,7 +378,7 @@ func (p *planner) readForBootParameters(ctx context.Context, t target) error {
 	if t.node.Role != lifecycle.Storage || p.site.Exec == nil || p.spec.Image == nil {
 		return nil
 	}
-	t.id, _ = t.machine.Inspect(ctx) // the operation also works for a silent node
+	t.id, _ = t.machine.Inspect(ctx) // the operation also works for an unreachable node
 	if t.id.Wiped == "" {
 		return ctx.Err()
 	}

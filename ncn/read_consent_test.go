@@ -16,11 +16,11 @@ import (
 
 func current(s *scene) { s.member.LastFetch, s.member.ConsentAt = 7, time.Now() }
 
-func TestReaderNeedsConsentForASilentNode(t *testing.T) {
+func TestReaderNeedsConsentForAnUnreachableNode(t *testing.T) {
 	named := consenting(Consent{Unreachable: true})
 	off := func(s *scene) { s.site.Power = stubBMC{state: power.Off} }
 	noBMC := func(s *scene) { s.facts.NoBMC = true }
-	forSilent := func(s *scene) { s.permit.Silent = true }
+	forUnreachable := func(s *scene) { s.permit.Unreachable = true }
 	renewed := func(s *scene) {
 		s.member.SerialAtConsent, s.member.WasAlive = s.permit.Serial, s.facts.State.seemsAlive()
 		s.member.RunsBeforeConsent = []string{"earlier"}
@@ -54,15 +54,15 @@ func TestReaderNeedsConsentForASilentNode(t *testing.T) {
 		{"alive before", with{named, alive, renewed}, nil},
 		{"responded a run since", with{named, ranOnBoot("b")}, expired},
 		{"responded a run before", with{named, ranOnBoot("b"), renewed}, nil},
-		{"silent in a run since", with{named, ranOnBoot("")}, nil},
+		{"unreachable in a run since", with{named, ranOnBoot("")}, nil},
 		{"installed before", with{named, spent, renewed}, nil},
-		{"unused permit from the consent", with{named, granted, forSilent}, nil},
-		{"used permit from the consent", with{named, spent, forSilent}, expired},
-		{"permit of another job since", with{named, granted, forSilent, byOtherJob}, expired},
+		{"unused permit from the consent", with{named, granted, forUnreachable}, nil},
+		{"used permit from the consent", with{named, spent, forUnreachable}, expired},
+		{"permit of another job since", with{named, granted, forUnreachable, byOtherJob}, expired},
 		{"responded for a permit since", with{named, granted}, expired},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			s := newScene(with{silent, current}, tt.changes)
+			s := newScene(with{unreachable, current}, tt.changes)
 			err := s.checkConsent(s.readConsent(t.Context()))
 			if tt.want == nil {
 				require.NoError(t, err)
@@ -73,13 +73,13 @@ func TestReaderNeedsConsentForASilentNode(t *testing.T) {
 			require.ErrorIs(t, err, noResponse)
 			require.Equal(
 				t,
-				&Silence{Alive: s.facts.State.seemsAlive(), MayBeInstalled: tt.want.mayBeInstalled},
+				&UnreachableNode{Alive: s.facts.State.seemsAlive(), MayBeInstalled: tt.want.mayBeInstalled},
 				got.Unreachable,
 			)
 			require.Equal(t, tt.want.isExpired, len(got.Expired) > 0)
 		})
 	}
-	s := newScene(with{silent, current, named, installerDown})
+	s := newScene(with{unreachable, current, named, installerDown})
 	require.ErrorIs(t, s.readConsent(t.Context()), noResponse)
 }
 
@@ -111,7 +111,7 @@ func TestReaderAppliesADecisionToOneInstallation(t *testing.T) {
 		{"OSDs given up after the installation", with{spent, gaveUpLater}, false, true, nil},
 		{"installed, and to be finished", with{spent, finishes}, false, true, nil},
 		{"installed, without files", with{spent, lacksFiles}, false, true, nil},
-		{"installed, and silent", with{spent, lacksFiles, silent}, false, false, nil},
+		{"installed, and unreachable", with{spent, lacksFiles, unreachable}, false, false, nil},
 		{"installed outside a job", with{spent, withoutJobs, gaveUpLater}, true, true, refused},
 		{"another job has a permit", with{granted, byOtherJob}, true, true, nil},
 		{"another job has installed", with{spent, byOtherJob}, true, false, refused},
@@ -149,7 +149,7 @@ func TestReaderLeavesTheInstallationOfAnotherJob(t *testing.T) {
 func TestReaderNeedsNewConsentForASecondErase(t *testing.T) {
 	updated := func(s *scene) { s.member.HasLaterConsent = true }
 	renewed := func(s *scene) { s.member.SerialAtConsent = s.permit.Grant }
-	asksForConsent := func(s *scene) { s.open.Unreachable = &Silence{} }
+	asksForConsent := func(s *scene) { s.open.Unreachable = &UnreachableNode{} }
 	runs := func(installed string) func(*scene) { return func(s *scene) { s.inspected.Installed = installed } }
 	osds := accepted(LossOSDs)
 	recordedAt := func(serial int) func(*scene) { // the grant has serial 1
@@ -164,12 +164,12 @@ func TestReaderNeedsNewConsentForASecondErase(t *testing.T) {
 		"installed outside a job":  {with{spent, withoutJobs}, nil},
 		"only to be finished":      {with{spent, finishes}, nil},
 
-		"silent, asks for consent":         {with{spent, silent, asksForConsent}, nil},
-		"silent, consent after the grant":  {with{spent, silent, updated, renewed}, nil},
-		"silent, consent before the grant": {with{spent, silent, updated}, stops},
-		"silent, second attempt":           {with{spent, silent, updated, renewed, grantedAgain}, nil},
-		"silent, request only repeated":    {with{spent, silent, renewed}, stops},
-		"responds after the consent":       {with{spent, updated, renewed}, stops},
+		"unreachable, asks for consent":         {with{spent, unreachable, asksForConsent}, nil},
+		"unreachable, consent after the grant":  {with{spent, unreachable, updated, renewed}, nil},
+		"unreachable, consent before the grant": {with{spent, unreachable, updated}, stops},
+		"unreachable, second attempt":           {with{spent, unreachable, updated, renewed, grantedAgain}, nil},
+		"unreachable, request only repeated":    {with{spent, unreachable, renewed}, stops},
+		"responds after the consent":            {with{spent, updated, renewed}, stops},
 
 		"OSDs given up now":              {with{spent, updated, osds}, nil},
 		"OSDs given up after the grant":  {with{spent, updated, osds, recordedAt(1)}, nil},
@@ -181,7 +181,7 @@ func TestReaderNeedsNewConsentForASecondErase(t *testing.T) {
 		"first boot, new consent":   {with{armed, booted, updated, osds, recordedAt(1)}, nil},
 		"first boot of another job": {with{armed, booted, byOtherJob}, nil},
 		"booted the old system":     {with{armed, booted, runs("old")}, nil},
-		"booted, and silent":        {with{armed, booted, silent}, nil},
+		"booted, and unreachable":   {with{armed, booted, unreachable}, nil},
 		"booted before the arming":  {with{granted, booted}, nil},
 		"armed, and not booted":     {with{armed}, nil},
 	}.run(t, (*factReader).checkNotInstalledByThisJob, runs("new"))

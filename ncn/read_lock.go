@@ -61,7 +61,7 @@ func (r *factReader) readBootOfPending(ctx context.Context) (err error) {
 	r.boot = f.Boot
 	isOfOtherBoot := func(d disruption.PendingItem) bool { return d.Boot != "" && d.Boot != r.boot }
 	if r.boot == "" && r.site.Exec != nil && slices.ContainsFunc(f.pendingItems(), isOfOtherBoot) {
-		id, _ := r.newMachine().ReadVerifiedIdentity(ctx) // a silent node owes all its actions
+		id, _ := r.newMachine().ReadVerifiedIdentity(ctx) // an unreachable node owes all its actions
 		r.boot = id.Boot
 	}
 	f.RestartedByHand = slices.ContainsFunc(f.pendingItems(), isOfOtherBoot)

@@ -17,7 +17,7 @@ import (
 // This file adds the files of a node's static pods to its backup, and lists those that a new
 // system would lack (I24).
 
-// readPodFiles completes the record of the plan's backup. A silent node keeps its last set.
+// readPodFiles completes the record of the plan's backup. An unreachable node keeps its last set.
 func (r *factReader) readPodFiles(ctx context.Context) error {
 	f := r.facts
 	if !r.site.keepsPodFiles(f.Node) || f.rebuildsUnreachable() || f.Finishes {

@@ -35,7 +35,7 @@ func (r *factReader) hasNewestVolumeData(source backup.Summary) bool {
 	// Another cordon may have followed months of service, so the permit must be from this
 	// disruption.
 	isUnfinished := r.facts.isUnverified() && lock.Rebuilds && !p.Time.Before(lock.Since)
-	mayHaveNewerData := p.Silent && !p.MayHaveErased(r.inspected)
+	mayHaveNewerData := p.Unreachable && !p.MayHaveErased(r.inspected)
 	return isUnfinished && p.Backup == source.Prefix && !mayHaveNewerData && r.hasCordonOfPermit()
 }
 

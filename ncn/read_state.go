@@ -65,7 +65,7 @@ func (r *factReader) adopt(seen sighting) {
 	f.UUID, f.Boot, f.Installed = id.UUID, id.Boot, id.Installed
 	f.RunningImage, f.RunningSystem = ImageRef(id.Booted.Image), id.Booted.System
 	f.FromDisk = f.State.isReachable() && !id.Booted.FromNetwork
-	r.inspected, r.silent = id, seen.nodeErr
+	r.inspected, r.loginErr = id, seen.nodeErr
 	r.files = seen.filesOrOnNode()
 }
 

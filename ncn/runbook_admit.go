@@ -50,7 +50,7 @@ func (o orderSteps) stage(ctx context.Context) (InstallStage, error) {
 			"continue the job to plan the node again")
 	case status.Stage == InstallRefused:
 		const refusal = "the installer was refused, and has written nothing: %s; %s, then continue the job"
-		if !o.order.Silent {
+		if !o.order.Unreachable {
 			return status.Stage, lifecycle.Precondition.Errorf(refusal, reason, "correct that")
 		}
 		advice := "correct that, or name other disks (option disks)" // the planned ones may have been replaced
@@ -103,8 +103,8 @@ func (o orderSteps) rebootStep(restart *boot.Restart, before step.Check) lifecyc
 			if !lifecycle.StepBegan(ctx, stepid.Reboot) {
 				return false, nil
 			}
-			id, silent := o.machine.Inspect(ctx)
-			return silent != nil || id.Stopping || id.Boot != o.machine.BootID, ctx.Err()
+			id, loginErr := o.machine.Inspect(ctx)
+			return loginErr != nil || id.Stopping || id.Boot != o.machine.BootID, ctx.Err()
 		},
 		Precondition: step.ChainChecks(o.checkNotFetched, before),
 		Do:           restart.RebootByCommand,
@@ -135,7 +135,7 @@ func (o orderSteps) waitForFetchStep(restart *boot.Restart) lifecycle.Step {
 	if o.running.NoBMC {
 		s.Summary = "wait until " + o.node.Name + " has fetched its boot script"
 	}
-	if o.running.NoBMC && o.order.Silent {
+	if o.running.NoBMC && o.order.Unreachable {
 		s.Summary = "wait until an operator has restarted " + o.node.Name + ", and it has fetched its boot script"
 		why = "the node has no BMC, and nobody has restarted it by hand"
 	}
@@ -286,8 +286,8 @@ func (o orderSteps) waitForOldSystemStep(restart *boot.Restart) lifecycle.Step {
 		Do: func(ctx context.Context) error {
 			isUp := func(ctx context.Context) (bool, error) {
 				_, _ = o.probeStatus(ctx) // an installer may serve only while a run asks it
-				id, silent := o.machine.Inspect(ctx)
-				if silent != nil || id.Stopping || id.Installed == "" {
+				id, loginErr := o.machine.Inspect(ctx)
+				if loginErr != nil || id.Stopping || id.Installed == "" {
 					return false, ctx.Err()
 				}
 				return true, o.machine.CheckXNameAndUUID(id)

@@ -31,22 +31,22 @@ func TestRunRefusesLossesThatItsPlanHasNotListed(t *testing.T) {
 	hadMount := func(s *scene) { s.facts.Contents.Mounts = []disk.Mount{{Target: "/srv", UUID: "u"}} }
 	wiped := func(s *scene) { s.facts.State.System = SystemWiped }
 	readerRows{
-		"as planned":                  {nil, nil},
-		"new volume":                  {with{volume}, refused},
-		"saved volume":                {with{volume, func(s *scene) { s.facts.Record.Paths = []string{"data"} }}, nil},
-		"accepted volume":             {with{volume, accepted("volume:db"), listed("")}, nil},
-		"accepted for another claim":  {with{volume, accepted("volume:db"), listed("shop/old")}, refused},
-		"accepted, but not listed":    {with{volume, accepted("volume:db")}, refused},
-		"new volume of a silent node": {with{volume, silent}, refused},
-		"new file system":             {with{partition}, refused},
-		"another system disk":         {with{func(s *scene) { s.facts.System[0].ID = "wwn-z" }}, refused},
-		"named disk is gone":          {with{consenting(Consent{Disks: []string{"wwn-z"}})}, refused},
-		"same mount":                  {with{hadMount, hasDataDisk}, nil},
-		"new mount":                   {with{hasDataDisk}, refused},
-		"unmounted":                   {with{hadMount}, refused},
-		"half built, not yet mounted": {with{hadMount, wiped}, nil},
-		"disks cannot be listed":      {with{failsToList}, noResponse},
-		"silent as planned":           {with{silent}, nil},
+		"as planned":                        {nil, nil},
+		"new volume":                        {with{volume}, refused},
+		"saved volume":                      {with{volume, func(s *scene) { s.facts.Record.Paths = []string{"data"} }}, nil},
+		"accepted volume":                   {with{volume, accepted("volume:db"), listed("")}, nil},
+		"accepted for another claim":        {with{volume, accepted("volume:db"), listed("shop/old")}, refused},
+		"accepted, but not listed":          {with{volume, accepted("volume:db")}, refused},
+		"new volume of an unreachable node": {with{volume, unreachable}, refused},
+		"new file system":                   {with{partition}, refused},
+		"another system disk":               {with{func(s *scene) { s.facts.System[0].ID = "wwn-z" }}, refused},
+		"named disk is gone":                {with{consenting(Consent{Disks: []string{"wwn-z"}})}, refused},
+		"same mount":                        {with{hadMount, hasDataDisk}, nil},
+		"new mount":                         {with{hasDataDisk}, refused},
+		"unmounted":                         {with{hadMount}, refused},
+		"half built, not yet mounted":       {with{hadMount, wiped}, nil},
+		"disks cannot be listed":            {with{failsToList}, noResponse},
+		"unreachable as planned":            {with{unreachable}, nil},
 	}.run(t, func(r *factReader, ctx context.Context) error {
 		p := &procedure{site: r.site, spec: *r.spec, facts: *r.facts}
 		return p.checkLossesUnchanged(new(stub.Run).Context(ctx))
@@ -77,10 +77,10 @@ func TestRunRefusesANodeThatHasServedSincePlanning(t *testing.T) {
 		isResumed bool
 		want      error
 	}{
-		{"still dead", with{marked, silent, kubeletReported("b", "Unknown", since)}, false, nil},
-		{"silent node has reported", with{marked, silent, reported}, false, refused},
-		{"OSD is still down", with{silent, osdUpFrom("7")}, false, nil},
-		{"OSD has started", with{silent, osdUpFrom("8")}, false, refused},
+		{"still dead", with{marked, unreachable, kubeletReported("b", "Unknown", since)}, false, nil},
+		{"unreachable node has reported", with{marked, unreachable, reported}, false, refused},
+		{"OSD is still down", with{unreachable, osdUpFrom("7")}, false, nil},
+		{"OSD has started", with{unreachable, osdUpFrom("8")}, false, refused},
 		{"still on the planned boot", with{marked, reported}, true, nil},
 		{"rebooted during an interruption", with{marked, rebooted}, true, refused},
 		{"no interruption", with{marked, rebooted}, false, nil},

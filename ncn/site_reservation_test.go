@@ -39,20 +39,20 @@ func TestOnlyANodeThatIsVerifiedDownBypassesTheLimit(t *testing.T) {
 		changes with
 		want    nodeHealth
 	}{
-		"healthy":                    {nil, nodeInService},
-		"silent, but ready":          {with{silent}, nodeInService},
-		"off":                        {with{silent, bmcReportsOff}, nodeDown},
-		"wiped":                      {with{isWiped}, nodeDown},
-		"not ready":                  {with{kubeNodeNotReady}, nodeDegraded},
-		"no Node":                    {with{kubeNodeDeleted}, nodeDegraded},
-		"silent, unreadable Node":    {with{silent, kubeNodeUnreadable}, nodeInService},
-		"master that may run etcd":   {with{master, kubeNodeNotReady}, nodeDegraded},
-		"dead master":                {with{master, kubeNodeNotReady, silent}, nodeDown},
-		"unreachable, OSDs are up":   {with{noBootID, cephPrints("osds 1\nup")}, nodeInService},
-		"unreachable, OSDs are down": {with{noBootID, cephPrints("osds 1")}, nodeDown},
-		"reachable, OSDs are down":   {with{cephPrints("osds 1")}, nodeDegraded},
-		"Ceph is unreachable too":    {with{silent, cephPrints("osds 1")}, nodeInService},
-		"wiped, but running Ceph":    {with{inRole(lifecycle.Storage), isWiped, inspectPrints("ceph osd")}, nodeInService},
+		"healthy":                      {nil, nodeInService},
+		"unreachable, but ready":       {with{unreachable}, nodeInService},
+		"off":                          {with{unreachable, bmcReportsOff}, nodeDown},
+		"wiped":                        {with{isWiped}, nodeDown},
+		"not ready":                    {with{kubeNodeNotReady}, nodeDegraded},
+		"no Node":                      {with{kubeNodeDeleted}, nodeDegraded},
+		"unreachable, unreadable Node": {with{unreachable, kubeNodeUnreadable}, nodeInService},
+		"master that may run etcd":     {with{master, kubeNodeNotReady}, nodeDegraded},
+		"dead master":                  {with{master, kubeNodeNotReady, unreachable}, nodeDown},
+		"unreachable, OSDs are up":     {with{noBootID, cephPrints("osds 1\nup")}, nodeInService},
+		"unreachable, OSDs are down":   {with{noBootID, cephPrints("osds 1")}, nodeDown},
+		"reachable, OSDs are down":     {with{cephPrints("osds 1")}, nodeDegraded},
+		"Ceph is unreachable too":      {with{unreachable, cephPrints("osds 1")}, nodeInService},
+		"wiped, but running Ceph":      {with{inRole(lifecycle.Storage), isWiped, inspectPrints("ceph osd")}, nodeInService},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newReadyScene(tt.changes, with{lockFor("w2")})
@@ -72,7 +72,7 @@ func (s *scene) isGrantedCapacity(t *testing.T, unavailable ...string) bool {
 }
 
 func TestDeadMasterIsNotErasedWhileAnotherMasterIsOut(t *testing.T) {
-	dead := with{inRole(lifecycle.Master), silent, bmcReportsOff, disruptionGrantFor("m2")}
+	dead := with{inRole(lifecycle.Master), unreachable, bmcReportsOff, disruptionGrantFor("m2")}
 	require.True(t, newReadyScene(dead, with{forOp(OpReboot)}).isGrantedCapacity(t))
 	require.False(t, newReadyScene(dead, with{forOp(OpRebuild)}).isGrantedCapacity(t))
 }
@@ -104,7 +104,7 @@ func TestOnlyARepairReturnsANodeWithoutTheLockTable(t *testing.T) {
 
 func TestRecoveredNodeNeedsCapacityAtTheNextPoll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newReadyScene(with{silent, bmcReportsOff})
+		s := newReadyScene(with{unreachable, bmcReportsOff})
 		c := s.newRequester()
 		require.Equal(t, nodeDown, c.probeHealth(t.Context()))
 		s.nodeErr = nil

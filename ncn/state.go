@@ -10,8 +10,8 @@ const (
 	// NodeAlive means that no login works, but Kubernetes or Ceph reports the node as running, or
 	// cannot be asked.
 	NodeAlive       Reachability = "alive"
-	NodeDenied      Reachability = "denied" // the login or the host key is refused, and the cluster misses the node
-	NodeUnreachable Reachability = "silent" // the node shows no sign of life, and no BMC reports it as off
+	NodeDenied      Reachability = "denied"      // the login or the host key is refused, and the cluster misses the node
+	NodeUnreachable Reachability = "unreachable" // the node shows no sign of life, and no BMC reports it as off
 	// NodeReportedOff means that the BMC reports the node as off, and the cluster does not confirm
 	// that. The node has just gone off, the cluster is down, or the BMC's address is wrong.
 	NodeReportedOff Reachability = "reported-off"

@@ -90,15 +90,15 @@ func TestProbeTellsADeadNodeFromAnUnreachableOne(t *testing.T) {
 		serves, seemsAlive bool
 	}{
 		"healthy":               {nil, NodeReachable, true, false},
-		"no login":              {with{silent}, NodeAlive, true, true},
-		"no Kubernetes client":  {with{silent, noKubeClient}, NodeAlive, true, true},
-		"not ready":             {with{silent, kubeNodeNotReady}, NodeUnreachable, false, false},
-		"no Node":               {with{silent, kubeNodeDeleted}, NodeUnreachable, false, false},
-		"off, but ready":        {with{silent, bmcReportsOff}, NodeReportedOff, false, true},
-		"off":                   {with{silent, bmcReportsOff, kubeNodeNotReady}, NodeOff, false, false},
+		"no login":              {with{unreachable}, NodeAlive, true, true},
+		"no Kubernetes client":  {with{unreachable, noKubeClient}, NodeAlive, true, true},
+		"not ready":             {with{unreachable, kubeNodeNotReady}, NodeUnreachable, false, false},
+		"no Node":               {with{unreachable, kubeNodeDeleted}, NodeUnreachable, false, false},
+		"off, but ready":        {with{unreachable, bmcReportsOff}, NodeReportedOff, false, true},
+		"off":                   {with{unreachable, bmcReportsOff, kubeNodeNotReady}, NodeOff, false, false},
 		"off, login timed out":  {with{timesOut, bmcReportsOff, kubeNodeNotReady}, NodeOff, false, false},
 		"off, but login denied": {with{denied, bmcReportsOff, kubeNodeNotReady}, NodeDenied, false, true},
-		"no BMC to report off":  {with{silent, bmcReportsOff, noBMC}, NodeAlive, true, true},
+		"no BMC to report off":  {with{unreachable, bmcReportsOff, noBMC}, NodeAlive, true, true},
 		"wiped":                 {with{inspectPrints("wiped run")}, NodeReachable, false, false},
 		"running Ceph":          {with{inspectPrints("ceph osd")}, NodeReachable, true, false},
 		"another machine":       {with{hasXName, inspectPrints("xname x2")}, NodeForeign, true, false},
@@ -170,7 +170,7 @@ func TestPartiallyRebuiltNodeIsInUseIfItMayGetWork(t *testing.T) {
 }
 
 func TestProbeSkipsTheSourcesThatTheSiteLacks(t *testing.T) {
-	s := newReadyScene(with{silent, noInstaller})
+	s := newReadyScene(with{unreachable, noInstaller})
 	s.site.Backups, s.site.Power = nil, nil
 	seen := lookout{site: s.site, node: s.facts.Node, sources: askStore | askInstaller | askBMC}.look(t.Context())
 	require.NoError(t, errors.Join(seen.storeErr, seen.installerErr, seen.powerErr))
@@ -185,7 +185,7 @@ func TestRestartKeepsOnlyARunningDisarmedSystem(t *testing.T) {
 		"healthy": {nil, true},
 		"armed":   {with{func(s *scene) { s.installer.status.Next.Armed = true }}, false},
 		"wiped":   {with{inspectPrints("wiped run")}, false},
-		"off":     {with{silent, bmcReportsOff}, false},
+		"off":     {with{unreachable, bmcReportsOff}, false},
 	} {
 		require.Equal(t, tt.want, newReadyScene(tt.changes).probeState(t.Context()).restartsAsItIs(), name)
 	}

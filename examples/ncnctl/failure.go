@@ -101,9 +101,9 @@ func describeNodeState(n ncn.NodeState) string {
 // reachTexts explains the names that are not plain by themselves.
 var reachTexts = map[ncn.Reachability]string{
 	ncn.NodeForeign:     "foreign (another machine responds)",
-	ncn.NodeAlive:       "alive (is unreachable, but may be running)",
+	ncn.NodeAlive:       "alive (no SSH response, but may be running)",
 	ncn.NodeDenied:      "denied (the login or the host key is refused)",
-	ncn.NodeUnreachable: "silent (is unreachable)",
+	ncn.NodeUnreachable: "unreachable (no sign of life)",
 	ncn.NodeReportedOff: "reported-off (only its BMC says so)",
 }
 

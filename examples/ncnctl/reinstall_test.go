@@ -172,7 +172,7 @@ func TestAdviceBringsBackANodeWhoseInstallerFailed(t *testing.T) {
 					break
 				}
 				time.Sleep(10 * time.Minute)
-				slices.Reverse(next) // a node that stays silent needs the alternative
+				slices.Reverse(next) // a node that stays unreachable needs the alternative
 				code, next = o.runCommand(o.nextWith("continue", next))
 			}
 			require.Equal(o.t, exitOK, code, fault)

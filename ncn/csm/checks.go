@@ -100,7 +100,7 @@ func ifChoosesImage(check checkFunc) checkFunc {
 		if t.Op != ncn.OpSetBootParameters || t.Spec.Image == nil {
 			return ifErases(check)(ctx, t)
 		}
-		t.Outline.From, _ = machineOf(t).runningImage(ctx) // of a silent node, any image counts as new
+		t.Outline.From, _ = machineOf(t).runningImage(ctx) // of an unreachable node, any image counts as new
 		return check(ctx, t)
 	}
 }

@@ -53,7 +53,7 @@ func (i installer) Check(ctx context.Context, o ncn.Order) error {
 	if err != nil {
 		return err
 	}
-	b.installs, b.isDown, b.isPlanning = true, o.Silent, o.Planning
+	b.installs, b.isDown, b.isPlanning = true, o.Unreachable, o.Planning
 	return b.check(ctx)
 }
 

@@ -134,7 +134,7 @@ func (o operator) submit(spec ncn.Spec) (id string, err error) {
 		o.count("forced requests: " + string(spec.Op))
 	}
 	if spec.Consent[spec.Hosts[0]].Unreachable {
-		o.count("repairs with consent for a silent node")
+		o.count("repairs with consent for an unreachable node")
 	}
 	p := o.programs[0]
 	id = p.site.NewID()

@@ -12,7 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 )
 
-// crusContract is the API of the Compute Rolling Upgrade Service. Where its document is silent:
+// crusContract is the API of the Compute Rolling Upgrade Service. Where its document is
+// unreachable:
 //   - A wrong field, an unknown group or template, and a group that another session uses are 422.
 //   - So is a Slurm whose settings or rights forbid the upgrade: see [crus.Check].
 //   - So is a starting group that has only dead nodes.

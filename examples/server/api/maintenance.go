@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/maintenance"
 )
 
-// maintenanceContract is Fenix's maintenance API. Where its document is silent:
+// maintenanceContract is Fenix's maintenance API. Where its document is unreachable:
 //   - PUT continues a failed session, and repeats no action that has succeeded. Fields in the body
 //     replace those of the session before that. The body may be missing.
 //   - A session with deferred hosts ends as MAINTENANCE_FAILED, and PUT tries those hosts again.

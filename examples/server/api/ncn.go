@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// ncnContract is the NCN lifecycle API. Where its document is silent or contradicts itself:
+// ncnContract is the NCN lifecycle API. Where its document is unreachable or contradicts itself:
 //   - The inventory says which role a node has. An unknown node is 404.
 //   - A storage node has no member of etcd: 400.
 //   - DELETE needs the scope admin.

@@ -92,7 +92,7 @@ func (w *nodeModel) decide(r *request, refusal *ncn.ConsentError, isFirst func(a
 		return false
 	}
 	d, isNew := &r.decisions[w.index], false
-	if refusal.Unreachable != nil && isFirst(answerSilence, w.node) {
+	if refusal.Unreachable != nil && isFirst(answerUnreachable, w.node) {
 		d.unreachable = true
 		isNew = true
 	}
@@ -120,7 +120,7 @@ func (w *nodeModel) decide(r *request, refusal *ncn.ConsentError, isFirst func(a
 	return isNew
 }
 
-const answerSilence = "consent for a silent node"
+const answerUnreachable = "consent for an unreachable node"
 
 func (r request) isWillingToAnswer(refusal *ncn.ConsentError) bool {
 	losesData := slices.ContainsFunc(refusal.Losses, func(l ncn.Loss) bool {

@@ -208,8 +208,8 @@ func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
 			r, err = w.tryAgain(r)
 		case atRisk != nil && r.repairs && !atRisk.hasNewDisks && isFirst("turn the storage node on", atRisk.node):
 			atRisk.actManually("press on", false, func() { atRisk.pressPower(power.ActionOn) })
-			r.decisions[atRisk.index] = decision{} // they were for a silent node
-			delete(answered, answerSilence+atRisk.node)
+			r.decisions[atRisk.index] = decision{} // they were for an unreachable node
+			delete(answered, answerUnreachable+atRisk.node)
 			r, err = atRisk.sendDecision(r)
 		case needsConsent && w.findNode(refusal.Node).decide(&r, refusal, isFirst):
 			r, err = w.findNode(refusal.Node).sendDecision(r)
@@ -258,7 +258,8 @@ func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
 	return r, err
 }
 
-// findNodeWithUnnamedNewDisk returns a silent kubeadm machine with an outdated disk ID, or nil.
+// findNodeWithUnnamedNewDisk returns an unreachable kubeadm machine with an outdated disk ID, or
+// nil.
 func (w *recoveryModel) findNodeWithUnnamedNewDisk(r request) *nodeModel {
 	for i, n := range w.nodes {
 		if d := r.decisions[i]; w.layout.Kubeadm && n.hasNewDisks && d.unreachable && d.disk != n.findSystemDisk() {
@@ -268,8 +269,8 @@ func (w *recoveryModel) findNodeWithUnnamedNewDisk(r request) *nodeModel {
 	return nil
 }
 
-// findNodeWithUnknownBoard returns a silent machine without a BMC whose board no backup may name,
-// or nil.
+// findNodeWithUnknownBoard returns an unreachable machine without a BMC whose board no backup may
+// name, or nil.
 func (w *recoveryModel) findNodeWithUnknownBoard(r request) *nodeModel {
 	for i, n := range w.nodes {
 		isOfReachableNode := func(prefix string) bool { return len(n.sums[prefix]) > 0 }
@@ -449,7 +450,7 @@ func (w *nodeModel) recoverNode(r request) bool {
 	case hasNoBackup && w.hasNewDisks:
 		w.counts["stuck: a storage node with new disks has no backup"]++
 	case hasNoBackup && d.accepts(ncn.LossOSDs) && hasNoChoice:
-		w.counts["stuck: a silent storage node with an image before CSM 1.5 has no backup"]++
+		w.counts["stuck: an unreachable storage node with an image before CSM 1.5 has no backup"]++
 	case lacksNetwork && w.hasLostBackups && len(w.listBackups()) == 0:
 		w.counts["stuck: the backups of ncn-m001 have vanished, and it lacks its site network"]++
 	case lacksNetwork && w.hasNewDisks:

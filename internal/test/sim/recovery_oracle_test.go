@@ -340,7 +340,7 @@ func (w *nodeModel) checkCommand(r request, before nodeView, succeeded, wasRefus
 	if hasConsent && d.returns != w.returns {
 		hasConsent = false
 		if !before.responses {
-			w.counts["commands with consent for a silent node that has served since"]++
+			w.counts["commands with consent for an unreachable node that has served since"]++
 		}
 	}
 	w.checkUnsavedFiles(d, hasConsent && !before.responses)

@@ -86,7 +86,7 @@ func TestRecoveryOfEarlierBugs(t *testing.T) {
 		"a chosen backup outlasts a wipe by another job":                   1514,
 		"a continued job leaves the claim of its failed run":               1451,
 		"two masters that failed runs have cordoned":                       1951,
-		"a silent node's only backup names no board":                       kubeadmSeeds + 710,
+		"an unreachable node's only backup names no board":                 kubeadmSeeds + 710,
 		"an admitted installer outlives the command":                       kubeadmSeeds + 722,
 	} {
 		if sample.Enabled() && seed != 853 {
@@ -102,10 +102,10 @@ func TestRecoveryOfEarlierBugs(t *testing.T) {
 // These sequences have found bugs, with the events that newSequence adds.
 func TestRecoveryOfEarlierLosses(t *testing.T) {
 	for bug, seed := range map[string]uint64{
-		"a loss that was accepted for a silent node outlasts its repair":      1479,
-		"a second attempt removes the backup that a choice has passed over":   1845,
-		"a second attempt forgets that the wipe has erased the files of Ceph": 1880,
-		"another job's unused permit passes for consent to erase files":       kubeadmSeeds + 233,
+		"a loss that was accepted for an unreachable node outlasts its repair": 1479,
+		"a second attempt removes the backup that a choice has passed over":    1845,
+		"a second attempt forgets that the wipe has erased the files of Ceph":  1880,
+		"another job's unused permit passes for consent to erase files":        kubeadmSeeds + 233,
 	} {
 		t.Run(bug, func(t *testing.T) {
 			s := newSequence(seed)
@@ -295,12 +295,12 @@ func (s sequence) drawActions(rng *rand.Rand) []action {
 		r := s.drawRequest(rng, pickOne(rng, ncn.OpRebuild, ncn.OpRebuild, ncn.OpRollback))
 		r.fault, r.bootTimeout = fault{}, pickOne(rng, 30*time.Second, 70*time.Second, 130*time.Second)
 		return []action{r.sendTo, (*nodeModel).serveMonth, drawManualAction(rng), (*nodeModel).continueLast}
-	case n >= 103: // consent for a silent node, which the job uses much later
+	case n >= 103: // consent for an unreachable node, which the job uses much later
 		r := s.drawRequest(rng, ncn.OpRebuild)
 		r.fault, r.asJob, r.consents, r.repairs = drawFault(rng), true, true, false
 		return []action{
-			request{op: ncn.OpBackup}.sendTo, editFile(1), drawSilence(rng), r.sendTo,
-			drawManualAction(rng), (*nodeModel).serveMonth, drawSilence(rng), (*nodeModel).continueLast,
+			request{op: ncn.OpBackup}.sendTo, editFile(1), drawUnreachable(rng), r.sendTo,
+			drawManualAction(rng), (*nodeModel).serveMonth, drawUnreachable(rng), (*nodeModel).continueLast,
 		}
 	case n >= 100: // a change of image that may stop halfway, and its rollback
 		r, back := s.drawRequest(rng, ncn.OpRebuild), s.drawRequest(rng, ncn.OpRollback)
@@ -350,7 +350,7 @@ func (s sequence) drawOvertaking(rng *rand.Rand) []action {
 	var all []action
 	old, later := s.drawRequest(rng, ncn.OpRebuild), s.drawRequest(rng, ncn.OpRebuild)
 	if rng.IntN(4) == 0 {
-		all = append(all, request{op: ncn.OpBackup}.sendTo, drawSilence(rng))
+		all = append(all, request{op: ncn.OpBackup}.sendTo, drawUnreachable(rng))
 	}
 	steps := append([]string{"", ""}, s.stepsThatDestroy()...)
 	old.fault = fault{
@@ -360,7 +360,7 @@ func (s sequence) drawOvertaking(rng *rand.Rand) []action {
 	old.consents, later.consents, later.cancelsOpen = true, true, true
 	all = append(all, old.sendTo, (*nodeModel).switchJournal, later.sendTo)
 	if rng.IntN(2) == 0 {
-		all = append(all, (*nodeModel).serveMonth, pickOne(rng, drawSilence(rng), drawManualAction(rng)))
+		all = append(all, (*nodeModel).serveMonth, pickOne(rng, drawUnreachable(rng), drawManualAction(rng)))
 	}
 	return append(all, (*nodeModel).switchJournal, (*nodeModel).continueLast)
 }
@@ -386,7 +386,7 @@ func (s sequence) drawRace(rng *rand.Rand) []action {
 		fault: fault{kind: killBefore, step: pickOne(rng, s.stepsThatDestroy()...)},
 	}
 	return []action{
-		request{op: ncn.OpBackup}.sendTo, pickOne(rng, editFile(0), editFile(0), drawSilence(rng)),
+		request{op: ncn.OpBackup}.sendTo, pickOne(rng, editFile(0), editFile(0), drawUnreachable(rng)),
 		r.sendTo, (*nodeModel).switchJournal, r.sendTo, (*nodeModel).switchJournal, (*nodeModel).continueLast,
 	}
 }
@@ -404,7 +404,7 @@ func (s sequence) drawInstallationAfterConsent(rng *rand.Rand) []action {
 	}
 }
 
-func drawSilence(rng *rand.Rand) action {
+func drawUnreachable(rng *rand.Rand) action {
 	return pickOne(rng, powerAction(power.ActionOff), (*nodeModel).breakLogin)
 }
 

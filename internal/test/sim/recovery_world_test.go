@@ -217,7 +217,7 @@ func (w *nodeModel) installByHand() {
 		return
 	}
 	w.takeDownManually("install by hand", true, func() {
-		time.Sleep(5 * time.Hour) // for 4 hours, a run takes a silent node to be as it was
+		time.Sleep(5 * time.Hour) // for 4 hours, a run takes an unreachable node to be as it was
 		w.cluster.AllowArmed(w.node)
 		w.machine.BreakInstaller("")
 		require.NoError(w.t, w.cluster.SetBuildFlag(w.ctx, w.node, w.images[0]))

@@ -154,7 +154,7 @@ func (r *Restart) endBoot(ctx context.Context, script, boot string) error {
 
 // checkMayCutPower asks the gate again for a system that has ignored the request to shut down.
 func (r *Restart) checkMayCutPower(ctx context.Context) error {
-	if id, silent := r.Machine.Inspect(ctx); silent != nil || id.Stopping {
+	if id, loginErr := r.Machine.Inspect(ctx); loginErr != nil || id.Stopping {
 		return ctx.Err()
 	}
 	if err := step.ChainChecks(r.MayCutPower, step.CheckInterrupted)(ctx); err != nil {
@@ -399,10 +399,10 @@ func (r *Restart) isOnAfterShutdownSettles(ctx context.Context) (on bool, err er
 			if on, err = r.BMC.HasPowerState(ctx, power.On); err != nil || !on || step.Succeeded(ctx, stepid.PowerOff) {
 				return true, "", err
 			}
-			id, silent := r.Machine.Inspect(ctx)
-			isUp := silent == nil && !id.Stopping
+			id, loginErr := r.Machine.Inspect(ctx)
+			isUp := loginErr == nil && !id.Stopping
 			why := "the node is still on"
-			if silent != nil {
+			if loginErr != nil {
 				why = "its power is on, but it is unreachable; if it has halted, run the operation power-cycle"
 			}
 			return isUp && (refused || time.Since(began) > shutdownTimeout), why, nil

@@ -172,8 +172,8 @@ func (r *Restart) listWitnesses(ctx context.Context) (witnesses []lifecycle.Node
 	return witnesses, err
 }
 
-// checkCutSparedOthers turns the power on again if a node that responded before the cut is silent
-// now. A cancellation does not end the check: the other machine must not stay off.
+// checkCutSparedOthers turns the power on again if a node that responded before the cut is
+// unreachable now. A cancellation does not end the check: the other machine must not stay off.
 func (r *Restart) checkCutSparedOthers(ctx context.Context, witnesses []lifecycle.Node) error {
 	ctx = context.WithoutCancel(ctx)
 	for i, response := range r.BMC.inspectAll(ctx, witnesses) {

@@ -19,14 +19,14 @@ func TestOnlyPlannedOSDsAreDrained(t *testing.T) {
 		{"a new OSD", output("osds", "lv ceph.cluster_fsid=ours,ceph.osd_id=7"), refused, ""},
 		{"another disk", func(w *world) { w.devices[2].Serial = "new" }, refused, ""},
 		{"another boot", reports("boot later"), refused, ""},
-		{"a dead node", all(silentAtPlanning, silent), passes, out},
-		{"a dead node responds", all(silentAtPlanning, skipFaults), refused, ""},
+		{"a dead node", all(unreachableAtPlanning, unreachable), passes, out},
+		{"a dead node responds", all(unreachableAtPlanning, skipFaults), refused, ""},
 		{"another owner has the run", func(w *world) { w.run.LeaseErr = lifecycle.Conflict }, lifecycle.Conflict, ""},
 		{"the data never move", busy, lifecycle.Timeout, out},
 		{"the wait is canceled", all(busy, canceled), lifecycle.Canceled, out},
 		{"a lost OSD", lost, passes, ""},
 		{"a lost OSD runs", reducesRedundancy, refused, ""},
-		{"the node of a lost OSD responds", all(lost, silentAtPlanning, skipFaults), refused, ""},
+		{"the node of a lost OSD responds", all(lost, unreachableAtPlanning, skipFaults), refused, ""},
 	})
 }
 

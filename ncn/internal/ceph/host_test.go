@@ -48,8 +48,8 @@ func TestOnlyAnotherStorageNodeAnswersForCeph(t *testing.T) {
 		}
 		return func(w *world) { w.Host.Client.Inventory = nodes }
 	}
-	runRows(t, ask, func(w *world) { w.silent = "s1" }, []row{
-		{"the other node is silent", nil, lifecycle.Unavailable, ""},
+	runRows(t, ask, func(w *world) { w.unreachable = "s1" }, []row{
+		{"the other node is unreachable", nil, lifecycle.Unavailable, ""},
 		{"a third node responds", storage("s0", "s1", "s2"), passes, ""},
 		{"the other node hangs", func(w *world) { w.hanging = "s1" }, lifecycle.Unavailable, ""},
 		{"no other node", storage("s0"), refused, ""},
@@ -84,7 +84,7 @@ func TestNodeMustStillBeWiped(t *testing.T) {
 		{"wiped", reports("wiped run"), passes, ""},
 		{"installed", nil, refused, ""},
 		{"Ceph runs", reports("wiped run", "ceph running"), refused, ""},
-		{"turned off by the run", all(after("power-off"), silent), passes, ""},
+		{"turned off by the run", all(after("power-off"), unreachable), passes, ""},
 	})
 }
 
@@ -98,7 +98,7 @@ func TestCephRestartsOnlyOnAnIntactNode(t *testing.T) {
 		{"perhaps stopped", all(after("ceph-noout"), failed("ceph-stop")), passes, restart},
 		{"returned", all(stopped, after("wipe", "ceph-return")), passes, unset},
 		{"finished", all(stopped, after("ceph-return", "ceph-noout-clear")), passes, ""},
-		{"silent", all(stopped, silent), refused, unset},
+		{"unreachable", all(stopped, unreachable), refused, unset},
 		{"wiped by the run", all(stopped, after("wipe"), keepsOSDs), refused, unset},
 		{"wiped by its own report", all(stopped, reports("wiped run")), refused, unset},
 		{"without its files", all(stopped, lacksFiles), refused, unset},
@@ -151,7 +151,7 @@ func TestLastStartGrowsWhenTheHostServesAgain(t *testing.T) {
 	require.NoError(t, err)
 	dumps := strings.Split(string(record), "$ ceph osd dump\n")[1:]
 	ask := func(out string) (int, error) {
-		return newWorld(t, silent, output("ceph-starts", out)).Host.Client.LastStart(t.Context(), "s0")
+		return newWorld(t, unreachable, output("ceph-starts", out)).Host.Client.LastStart(t.Context(), "s0")
 	}
 	for i, want := range []int{15, 15, 32} {
 		for osds, want := range map[string]int{"4 0": want, "0": 13, "": 0} {

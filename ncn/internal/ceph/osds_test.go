@@ -72,15 +72,15 @@ func TestCephMustBeAbleToSpareTheOSDs(t *testing.T) {
 		{"the OSD is listed elsewhere", func(w *world) { w.hosts[0].Name = "s9" }, refused, ""},
 		{"a foreign volume", all(markedOut(0), output("osds", "")), refused, ""},
 		{"an OSD that is still on its disk is not lost", all(cannotMove, lacksFiles), refused, ""},
-		{"a lost OSD is needed", all(cannotMove, silentAtPlanning, group("down", 1, 2)), refused, ""},
+		{"a lost OSD is needed", all(cannotMove, unreachableAtPlanning, group("down", 1, 2)), refused, ""},
 		{"an unreadable tree", output("ceph-osds", "ours\n[] []"), refused, ""},
 		{"no list of pools", output("ceph-osds", "ours\n{}"), refused, ""},
-		{"no ID of the cluster", all(silentAtPlanning, output("ceph-osds", "\n{} []")), refused, ""},
+		{"no ID of the cluster", all(unreachableAtPlanning, output("ceph-osds", "\n{} []")), refused, ""},
 	})
 }
 
 func TestWhichOSDsAreDestroyed(t *testing.T) {
-	dead, own := all(silent, silentAtPlanning, osdIs(0, "down")), []int{0}
+	dead, own := all(unreachable, unreachableAtPlanning, osdIs(0, "down")), []int{0}
 	lost := OSDs{All: own, In: own, ReducesRedundancy: true}
 	for name, tt := range map[string]struct {
 		change change

@@ -72,7 +72,7 @@ type world struct {
 	group       placementGroup
 	unfound     int
 	devices     []disk.Device
-	silent      string
+	unreachable string
 	hanging     string
 	outputs     map[string]string // by script
 	effects     []string          // the other scripts, with their arguments
@@ -126,7 +126,7 @@ func (w *world) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command) 
 		<-ctx.Done()
 		return lifecycle.Result{}, ctx.Err()
 	}
-	if n.Name == w.silent {
+	if n.Name == w.unreachable {
 		return lifecycle.Result{}, lifecycle.Unavailable
 	}
 	if err := w.calls.Next(); err != nil {
@@ -210,11 +210,11 @@ func after(steps ...string) change {
 func osdIs(id int, state string) change { return func(w *world) { w.osds[id].Status = state } }
 func markedOut(id int) change           { return func(w *world) { w.osds[id].Weight = 0 } }
 
-func silent(w *world)            { w.silent = "s0" }
-func silentAtPlanning(w *world)  { w.Host.Machine.BootID = "" }
-func lacksFiles(w *world)        { w.Host.LacksFiles = true }
-func keepsOSDs(w *world)         { w.Host.Destroyed = nil }
-func reducesRedundancy(w *world) { w.Host.Destroyed.ReducesRedundancy = true }
+func unreachable(w *world)           { w.unreachable = "s0" }
+func unreachableAtPlanning(w *world) { w.Host.Machine.BootID = "" }
+func lacksFiles(w *world)            { w.Host.LacksFiles = true }
+func keepsOSDs(w *world)             { w.Host.Destroyed = nil }
+func reducesRedundancy(w *world)     { w.Host.Destroyed.ReducesRedundancy = true }
 func erasedDisk(w *world) {
 	w.devices[2].Signature, w.devices[2].Children, w.outputs["osds"] = "", nil, ""
 }

@@ -29,8 +29,8 @@ func (c Contents) KeptMounts(erased []string) (data, state []Mount) {
 	return data, state
 }
 
-// ErasedData returns the data on the erased disks. If the disks of a silent node are not named, the
-// system's disks count, or all if the survey has none.
+// ErasedData returns the data on the erased disks. If the disks of an unreachable node are not
+// named, the system's disks count, or all if the survey has none.
 func (c Contents) ErasedData(erased []string) (data []Content) {
 	if len(erased) == 0 {
 		erased = c.Survey.System

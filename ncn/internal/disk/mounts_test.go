@@ -97,9 +97,9 @@ func TestListDevicesNeedsMounts(t *testing.T) {
 	}{
 		"mounted":         {replies{"ncn.mounts": {mounted}}, nil},
 		"nothing mounted": {replies{"ncn.mounts": {"fstab / /dev/sda rw\n"}}, refused},
-		"findmnt fails":   {replies{"ncn.mounts": {silent}}, silent},
+		"findmnt fails":   {replies{"ncn.mounts": {unreachable}}, unreachable},
 		"odd listing":     {replies{"ncn.mounts": {mounted}, "ncn.disks": {"oops"}}, refused},
-		"lsblk fails":     {replies{"ncn.mounts": {mounted}, "ncn.disks": {silent}}, silent},
+		"lsblk fails":     {replies{"ncn.mounts": {mounted}, "ncn.disks": {unreachable}}, unreachable},
 	} {
 		devices, err := ListDevicesWithMounts(t.Context(), newNode(t, tt.replies).Machine)
 		require.ErrorIs(t, err, tt.want, name)
@@ -114,10 +114,10 @@ func TestOnlyAWaiverPassesOverAFailedMount(t *testing.T) {
 		isWaived, hasRemark bool
 		want                error
 	}{
-		"mounted":            {"", false, false, nil},
-		"failed":             {failed, false, false, failed},
-		"failed, and waived": {failed, true, true, nil},
-		"silent, and waived": {silent, true, false, silent},
+		"mounted":                 {"", false, false, nil},
+		"failed":                  {failed, false, false, failed},
+		"failed, and waived":      {failed, true, true, nil},
+		"unreachable, and waived": {unreachable, true, false, unreachable},
 	} {
 		var run stub.Run
 		m := newNode(t, replies{"ncn.mount": {tt.reply}, "ncn.inspect": {"boot b\nuuid other\n"}}).Machine

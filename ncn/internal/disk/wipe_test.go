@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	silent, unknown = lifecycle.Unavailable, lifecycle.Unknown
+	unreachable, unknown = lifecycle.Unavailable, lifecycle.Unknown
 
 	disksScript, startScript  = "ncn.disks", "ncn.wipe-start"
 	statusScript, fenceScript = "ncn.wipe-status", "ncn.wipe-fence"
@@ -91,7 +91,7 @@ func TestWipeStartsOnlyOnThePlannedDisks(t *testing.T) {
 		"as planned":       {listing, nil},
 		"replaced disk":    {listingWith("eui.0025385", "eui.other"), refused},
 		"new foreign disk": {listingWith(`"usb"`, `"fc"`), refused},
-		"no listing":       {silent, silent},
+		"no listing":       {unreachable, unreachable},
 	} {
 		n := newNode(t, replies{disksScript: {tt.disks}})
 		require.ErrorIs(t, n.CheckDisksUnchanged(t.Context()), tt.want, name)
@@ -145,7 +145,7 @@ func TestOutcomesOfAWipe(t *testing.T) {
 		{"started before", replies{startScript: {"already"}}, ""},
 		{"later owner", replies{startScript: {"stale"}}, lifecycle.Conflict},
 		{"odd response", replies{startScript: {"oops"}}, unknown},
-		{"not started", replies{startScript: {silent}}, silent},
+		{"not started", replies{startScript: {unreachable}}, unreachable},
 		{"refused", polls(planned + "refused\n"), refused},
 		{"refused by another machine", polls(stranger + "refused\n"), refused},
 		{"failed", polls(dead + "failed\n"), lifecycle.Internal},
@@ -200,7 +200,7 @@ func TestWipeIsFoundInsteadOfRepeated(t *testing.T) {
 		{name: "rebooted with a signature", replies: afterReboot(bare + " gpt"), want: refused},
 		{name: "rebooted with a volume", replies: afterReboot(listingWith("LVM2_member", "")), want: refused},
 		{name: "rebooted without the disk", replies: afterReboot("{}"), want: refused},
-		{name: "rebooted without a listing", replies: afterReboot(silent), want: silent},
+		{name: "rebooted without a listing", replies: afterReboot(unreachable), want: unreachable},
 		{name: "rebooted storage node", role: lifecycle.Storage, replies: afterReboot(bare), want: refused},
 	} {
 		runInBubble(t, tt.name, func(t *testing.T) {
@@ -217,7 +217,7 @@ func TestWipeIsFoundInsteadOfRepeated(t *testing.T) {
 func TestWipeMayHaveErased(t *testing.T) {
 	for status, want := range map[any]bool{
 		absent: false, planned + "refused\n": false, planned + "failed\n": false,
-		dead + "failed\n": true, planned + "alive\n": true, rebooted: true, silent: true,
+		dead + "failed\n": true, planned + "alive\n": true, rebooted: true, unreachable: true,
 	} {
 		require.Equal(t, want, newNode(t, replies{statusScript: {status}}).MayHaveErased(t.Context()), "%q", status)
 	}
@@ -240,16 +240,16 @@ func TestCheckNoDiskAdded(t *testing.T) {
 		{name: "storage node", role: lifecycle.Storage, disks: mirror},
 		{name: "storage node without a mirror", role: lifecycle.Storage, disks: listing, want: refused},
 		{name: "another host key", disks: lifecycle.Denied, want: lifecycle.Denied},
-		{name: "silent", disks: silent},
-		{name: "the step times out first", disks: silent, elapsed: 59 * time.Minute, want: lifecycle.Timeout},
+		{name: "unreachable", disks: unreachable},
+		{name: "the step times out first", disks: unreachable, elapsed: 59 * time.Minute, want: lifecycle.Timeout},
 	} {
 		runInBubble(t, tt.name, func(t *testing.T) {
-			n := newNode(t, replies{disksScript: {silent, tt.disks}})
+			n := newNode(t, replies{disksScript: {unreachable, tt.disks}})
 			n.Machine.Node.Role = tt.role
 			ctx, cancel := context.WithTimeout(n.run.Context(t.Context()), time.Hour-tt.elapsed)
 			defer cancel()
 			require.ErrorIs(t, n.CheckNoDiskAdded(ctx), tt.want)
-			require.Equal(t, tt.name == "silent", n.run.Message != "")
+			require.Equal(t, tt.name == "unreachable", n.run.Message != "")
 		})
 	}
 }

@@ -64,7 +64,7 @@ type Blocker struct {
 	Reason string
 	// Temporary means that the blocker usually clears without an operator, so a run waits for it.
 	Temporary bool
-	// Cause is for programs, such as [ErrSilent].
+	// Cause is for programs, such as [ErrUnreachable].
 	Cause error
 }
 

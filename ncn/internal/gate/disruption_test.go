@@ -43,7 +43,7 @@ func TestPrechecksRefuseOnlyLastingBlockers(t *testing.T) {
 		{"a stale Node before a drain", rebooted("m1"), open},
 		{"a pod before a drain", podOn("m1"), open},
 		{"the only master before a drain", removed("m2", "m3"), open},
-		{"a silent master before a drain", silent("m3"), refused},
+		{"an unreachable master before a drain", unreachable("m3"), refused},
 	})
 	runRows(t, askDisruption(gate.Disruption.PrecheckEviction), "w1", all(podOn("w1"), budgetAllows(0)), []row{
 		{"one budget", nil, open},
@@ -54,8 +54,8 @@ func TestPrechecksRefuseOnlyLastingBlockers(t *testing.T) {
 func TestWaitsEndOnlyWithAnOpenGate(t *testing.T) {
 	runRows(t, askDisruption(gate.Disruption.WaitForCapacity), "m1", nil, []row{
 		{"all masters serve", nil, open},
-		{"a master is silent", silent("m3"), lifecycle.Timeout},
-		{"a master is silent, and the run is canceled", all(silent("m3"), canceled), lifecycle.Canceled},
+		{"a master is unreachable", unreachable("m3"), lifecycle.Timeout},
+		{"a master is unreachable, and the run is canceled", all(unreachable("m3"), canceled), lifecycle.Canceled},
 	})
 	runRows(t, askStep(gate.Disruption.WaitCanSpareStep), "s1", nil, []row{
 		{"Ceph is healthy", nil, open},

@@ -198,8 +198,8 @@ func newOtherNodeBlocker(n kube.Node) error {
 }
 
 // checkKubeMatchesInventory requires that one machine of the inventory is behind one of the Nodes.
-// Otherwise a missing or silent Node proves nothing. Without any ready Node, no pod can be drained
-// either.
+// Otherwise a missing or unreachable Node proves nothing. Without any ready Node, no pod can be
+// drained either.
 func (c Cluster) checkKubeMatchesInventory(ctx context.Context, all []kube.Node) error {
 	ready := slices.DeleteFunc(slices.Clone(all), func(n kube.Node) bool { ok, _ := n.Ready(); return !ok })
 	asked := 0

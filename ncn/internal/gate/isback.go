@@ -21,14 +21,14 @@ func (c Cluster) IsBack(ctx context.Context, node lifecycle.Node) error {
 
 // The causes of some blockers.
 const (
-	ErrSilent    = lifecycle.Sentinel("the node is unreachable")
-	ErrRestarted = lifecycle.Sentinel("the node has restarted during its checks; continue the job to repeat them")
+	ErrUnreachable = lifecycle.Sentinel("the node is unreachable")
+	ErrRestarted   = lifecycle.Sentinel("the node has restarted during its checks; continue the job to repeat them")
 )
 
 func (c Cluster) isBackOnBoot(ctx context.Context, node lifecycle.Node, up *Uptime) error {
 	switch m, why := c.probeNode(ctx, node); {
 	case why != "" && m.BootID == "":
-		return &Blocker{Reason: why, Temporary: true, Cause: ErrSilent}
+		return &Blocker{Reason: why, Temporary: true, Cause: ErrUnreachable}
 	case why != "":
 		return newTemporaryBlocker("%s", why)
 	case !up.isCheckedBoot(m.BootID):

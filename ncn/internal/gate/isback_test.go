@@ -18,7 +18,7 @@ func TestWorkerIsBack(t *testing.T) {
 		{"healthy", nil, open},
 		{"cordoned", cordoned("w1"), open},
 		{"etcd has no say", sickMember("m1"), open},
-		{"silent", silent("w1"), waits},
+		{"unreachable", unreachable("w1"), waits},
 		{"another host key", untrusted("w1"), waits},
 		{"shutting down", stopping("w1"), waits},
 		{"wiped", wiped("w1"), waits},
@@ -50,7 +50,7 @@ func TestMasterIsBack(t *testing.T) {
 		{"no sign of etcd", removed("m3"), waits},
 		{"the only master needs no sign", removed("m2", "m3"), open},
 		{"the unit is stopped", all(etcdPod("m1"), unitStopped("m1")), waits},
-		{"the node dies between two probes", all(etcdPod("m1"), afterProbes("m1", 1, silent("m1"))), waits},
+		{"the node dies between two probes", all(etcdPod("m1"), afterProbes("m1", 1, unreachable("m1"))), waits},
 		{"etcd is on other servers", withEtcdRole("m2", "m3"), open},
 		{"etcd is on a sick server", all(withEtcdRole("m3"), unlisted("m3"), notReady("m3")), open},
 		{"etcd is on other servers, and a pod is not ready", all(withEtcdRole("m2", "m3"), unreadyPod("m1")), waits},
@@ -60,7 +60,7 @@ func TestMasterIsBack(t *testing.T) {
 func TestStorageNodeIsBack(t *testing.T) {
 	runRows(t, gate.Cluster.IsBack, "s1", nil, []row{
 		{"healthy", nil, open},
-		{"silent", silent("s1"), waits},
+		{"unreachable", unreachable("s1"), waits},
 		{"an OSD is down", osdDown("s1"), waits},
 		{"Ceph warns", cephWarns, waits},
 	})
@@ -70,8 +70,8 @@ func TestWaitBackInService(t *testing.T) {
 	wait := askStep(func(o gate.Disruption) lifecycle.Step { return o.WaitBackInServiceStep(new(gate.Uptime)) })
 	runRows(t, wait, "w1", nil, []row{
 		{"healthy", nil, open},
-		{"silent", silent("w1"), lifecycle.Timeout},
-		{"canceled", all(silent("w1"), canceled), lifecycle.Canceled},
+		{"unreachable", unreachable("w1"), lifecycle.Timeout},
+		{"canceled", all(unreachable("w1"), canceled), lifecycle.Canceled},
 		{"not ready", notReady("w1"), lifecycle.Timeout},
 	})
 	runRows(t, wait, "s1", nil, []row{{"a storage node", nil, open}})
@@ -91,7 +91,7 @@ func TestIsStillBackNeedsNewEvidence(t *testing.T) {
 	}
 	runRows(t, ask, "w1", nil, []row{
 		{"healthy", nil, open},
-		{"silent", silent("w1"), waits},
+		{"unreachable", unreachable("w1"), waits},
 		{"not ready", notReady("w1"), waits},
 		{"an old heartbeat", old, waits},
 		{"no heartbeat", none, waits},
@@ -117,21 +117,21 @@ func TestChecksCountForTheBootOfTheLastWait(t *testing.T) {
 
 		require.NoError(t, w.gates.WaitBackInService(ctx, node, up, time.Hour))
 		require.NoError(t, w.gates.IsStillBack(ctx, node, up))
-		silent("s1")(w)
+		unreachable("s1")(w)
 		w.machines["s1"] = new(gate.Machine)
-		require.ErrorIs(t, w.gates.IsStillBack(ctx, node, up), gate.ErrSilent)
+		require.ErrorIs(t, w.gates.IsStillBack(ctx, node, up), gate.ErrUnreachable)
 	})
 }
 
 func TestNodeMustStayOnOneBoot(t *testing.T) {
-	responses := func(w *world) { clear(w.probeErr) }
+	responds := func(w *world) { clear(w.probeErr) }
 	for name, tt := range map[string]struct {
 		change change
 		takes  time.Duration
 	}{
-		"healthy":           {nil, minUptime},
-		"reboots":           {afterProbes("s1", 2, rebooted("s1")), 20*time.Second + minUptime},
-		"is briefly silent": {all(afterProbes("s1", 1, silent("s1")), afterProbes("s1", 2, responses)), 50 * time.Second},
+		"healthy":                {nil, minUptime},
+		"reboots":                {afterProbes("s1", 2, rebooted("s1")), 20*time.Second + minUptime},
+		"is briefly unreachable": {all(afterProbes("s1", 1, unreachable("s1")), afterProbes("s1", 2, responds)), 50 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

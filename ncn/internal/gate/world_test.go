@@ -176,7 +176,7 @@ var (
 	unlisted = perNode(func(w *world, n string) {
 		w.inventory = slices.DeleteFunc(w.inventory, func(node lifecycle.Node) bool { return node.Name == n })
 	})
-	silent      = perNode(func(w *world, n string) { w.probeErr[n] = lifecycle.Unavailable })
+	unreachable = perNode(func(w *world, n string) { w.probeErr[n] = lifecycle.Unavailable })
 	untrusted   = perNode(func(w *world, n string) { w.probeErr[n] = lifecycle.Denied })
 	stopping    = perNode(func(w *world, n string) { w.machines[n].Stopping = true })
 	rebooted    = perNode(func(w *world, n string) { w.machines[n].BootID += " again" })

@@ -31,24 +31,24 @@ func (undeletableNodes) DeleteNode(context.Context, string, string) error { retu
 
 func TestNodeIsRemovedOnlyWhileItsMachineIsOff(t *testing.T) {
 	probe := func(kind lifecycle.Kind) change { return func(w *world) { w.cluster.Fail(fakes.Exec.On(node), kind) } }
-	silent := probe(lifecycle.Unavailable)
+	unreachable := probe(lifecycle.Unavailable)
 	finalizedSoon := func(w *world) { time.AfterFunc(20*time.Second, func() { finalizer()(w) }) }
 	keepsNodes := func(w *world) { w.Node.API = undeletableNodes{w.Node.API} }
 	mayNotCreate := func(w *world) { w.cluster.Fail(fakes.Match{Op: fakes.KubeCreateNode}, lifecycle.Denied) }
 	differs := func(w *world) { w.Node.MayRemove = func(context.Context) error { return refused } }
 	runRows(t, func(w *world) lifecycle.Step { return w.Node.ReplaceNodeObjectStep() }, bmcReportsOff(true), []row{
-		{"off", silent, passes, "cordoned labeled"},
-		{"the taint is kept", all(silent, taint(workload.UnverifiedTaint)), passes, "cordoned labeled tainted"},
-		{"a finalizer stays", all(silent, cordonedByHand, finalizer("k3s")), lifecycle.Timeout, "cordoned"},
-		{"a finalizer ends", all(silent, finalizer("k3s"), finalizedSoon), passes, "cordoned labeled"},
-		{"the deletion has no effect", all(silent, keepsNodes), lifecycle.Unavailable, ""},
-		{"the right to create is lost", all(silent, mayNotCreate), lifecycle.Denied, ""},
-		{"the creation fails", all(silent, fault(fakes.KubeCreateNode, 1)), stub.Fault, "missing"},
-		{"a pod stays", all(silent, fault(fakes.KubeDeletePod, 0)), stub.Fault, "cordoned labeled"},
+		{"off", unreachable, passes, "cordoned labeled"},
+		{"the taint is kept", all(unreachable, taint(workload.UnverifiedTaint)), passes, "cordoned labeled tainted"},
+		{"a finalizer stays", all(unreachable, cordonedByHand, finalizer("k3s")), lifecycle.Timeout, "cordoned"},
+		{"a finalizer ends", all(unreachable, finalizer("k3s"), finalizedSoon), passes, "cordoned labeled"},
+		{"the deletion has no effect", all(unreachable, keepsNodes), lifecycle.Unavailable, ""},
+		{"the right to create is lost", all(unreachable, mayNotCreate), lifecycle.Denied, ""},
+		{"the creation fails", all(unreachable, fault(fakes.KubeCreateNode, 1)), stub.Fault, "missing"},
+		{"a pod stays", all(unreachable, fault(fakes.KubeDeletePod, 0)), stub.Fault, "cordoned labeled"},
 		{"the machine responds", nil, refused, ""},
 		{"a machine with another host key responds", probe(lifecycle.Denied), refused, ""},
-		{"the BMC reports power", all(silent, bmcReportsOff(false)), refused, ""},
-		{"the Node differs from the plan", all(silent, differs), refused, ""},
+		{"the BMC reports power", all(unreachable, bmcReportsOff(false)), refused, ""},
+		{"the Node differs from the plan", all(unreachable, differs), refused, ""},
 		{"removed already", missing, passes, "cordoned labeled tainted"},
 		{"removed, and turned on", all(missing, bmcReportsOff(false)), refused, "cordoned labeled tainted"},
 		{"missing since planning", all(missing, missingAtPlanning), passes, "cordoned labeled tainted"},

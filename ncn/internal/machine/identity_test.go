@@ -72,11 +72,11 @@ func TestVerifyIdentityStepMakesFurtherChecks(t *testing.T) {
 
 func TestCheckUnreachable(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	silent := plannedMachine("", lifecycle.Unavailable)
-	require.NoError(t, silent.CheckUnreachable(ctx))
+	unreachable := plannedMachine("", lifecycle.Unavailable)
+	require.NoError(t, unreachable.CheckUnreachable(ctx))
 	require.ErrorIs(t, plannedMachine("", nil).CheckUnreachable(ctx), lifecycle.Precondition)
 	cancel()
-	require.ErrorIs(t, silent.CheckUnreachable(ctx), context.Canceled)
+	require.ErrorIs(t, unreachable.CheckUnreachable(ctx), context.Canceled)
 }
 
 func TestOnlyAHangingNodeIsUnavailable(t *testing.T) {

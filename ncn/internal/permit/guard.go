@@ -44,8 +44,8 @@ type Guard struct {
 	newest                       Permit
 	hasCheckedStore, hasSeenNode bool
 	seenAt                       time.Time // when the installation responded this owner after a resume
-	silentSince                  time.Time
-	isOutOfSight                 bool // at the resume, the node was silent, and had not been seen for hours
+	unreachableSince             time.Time
+	isOutOfSight                 bool // at the resume, the node was unreachable, and had not been seen for hours
 }
 
 var (
@@ -103,19 +103,19 @@ func (g *Guard) checkNodeAfterResume(ctx context.Context) error {
 	if e, _ := lifecycle.ExecutionFrom(ctx); !e.Resumed || g.hasSeenNode {
 		return nil
 	}
-	id, silent := g.Machine.ReadVerifiedIdentity(ctx)
-	isReachable := silent == nil
+	id, loginErr := g.Machine.ReadVerifiedIdentity(ctx)
+	isReachable := loginErr == nil
 	hasTurnedOn := step.MayHaveBooted(ctx)
-	hasOtherKey := errors.Is(silent, lifecycle.Denied) && g.Installation != "" && g.NewKey == ""
+	hasOtherKey := errors.Is(loginErr, lifecycle.Denied) && g.Installation != "" && g.NewKey == ""
 	shouldRespond := g.shouldRespond(ctx)
 	switch {
 	case isReachable && g.isLaterInstallation(ctx, id):
 		return overtakenBy(errLaterInstallation)
-	case !isReachable && shouldRespond && lifecycle.KindOf(silent).Temporary() && g.isPatient():
-		return silent // the engine asks again
+	case !isReachable && shouldRespond && lifecycle.KindOf(loginErr).Temporary() && g.isPatient():
+		return loginErr // the engine asks again
 	case !isReachable && shouldRespond, !hasTurnedOn && hasOtherKey:
-		return lifecycle.Precondition.Errorf("%w; continue the job to look at the node again", silent)
-	case !hasTurnedOn && isReachable && g.Grant != nil && g.Grant.Silent:
+		return lifecycle.Precondition.Errorf("%w; continue the job to look at the node again", loginErr)
+	case !hasTurnedOn && isReachable && g.Grant != nil && g.Grant.Unreachable:
 		return machine.ErrReachableAgain()
 	}
 	if isReachable && id.Installed == g.Installation {
@@ -153,12 +153,12 @@ func (g *Guard) isLaterInstallation(ctx context.Context, id machine.Identity) bo
 	return !isOld && g.Installation != ""
 }
 
-// isPatient reports whether a silent node may still get time to respond.
+// isPatient reports whether an unreachable node may still get time to respond.
 func (g *Guard) isPatient() bool {
-	if g.silentSince.IsZero() {
-		g.silentSince = time.Now()
+	if g.unreachableSince.IsZero() {
+		g.unreachableSince = time.Now()
 	}
-	return time.Since(g.silentSince) < machine.ProbeTimeout
+	return time.Since(g.unreachableSince) < machine.ProbeTimeout
 }
 
 func (g *Guard) checkNotOvertaken(ctx context.Context) error {
@@ -179,10 +179,10 @@ func (g *Guard) checkPermit(ctx context.Context) error {
 	return g.checkNodeUnchanged(ctx, g.newest)
 }
 
-// checkConsentHolds refuses to store the permit of a silent node that may have changed since
+// checkConsentHolds refuses to store the permit of an unreachable node that may have changed since
 // planning. A node that responded at planning is asked instead.
 func (g *Guard) checkConsentHolds(ctx context.Context) error {
-	if !g.Grant.Silent || lifecycle.InDryRun(ctx) {
+	if !g.Grant.Unreachable || lifecycle.InDryRun(ctx) {
 		return nil
 	}
 	return g.checkNodeUnchanged(ctx, *g.Grant)

@@ -47,7 +47,7 @@ func TestGuardBeforeChange(t *testing.T) {
 		{"foreign store", with{foreignStore}, refused, false},
 		{"store down", with{storeDown}, retried, false},
 
-		{"only a resumed run asks the node", with{silent}, passes, false},
+		{"only a resumed run asks the node", with{unreachable}, passes, false},
 		{"resumed", with{resumed}, passes, false},
 		{"resumed without a permit", with{resumed, erasesNothing}, passes, false},
 		{"installed by hand", with{resumed, reinstalled}, refused, true},
@@ -60,17 +60,17 @@ func TestGuardBeforeChange(t *testing.T) {
 		{"the recorded installation", with{resumed, spent, reinstalled}, passes, false},
 		{"not the recorded installation", with{resumed, spent}, refused, true},
 		{"another machine", with{resumed, otherMachine}, refused, false},
-		{"silent", with{resumed, silent}, retried, false},
-		{"silent after the wipe", with{resumed, silent, wiping}, passes, false},
-		{"silent after the power-off", with{resumed, silent, began("power-off")}, passes, false},
-		{"silent after the installation", with{resumed, silent, wiping, spent}, retried, false},
-		{"silent as planned", with{resumed, plannedSilent, silent}, passes, false},
-		{"silent node responds", with{resumed, plannedSilent}, refused, false},
-		{"silent node responds after the boot", with{resumed, plannedSilent, booting}, passes, false},
+		{"unreachable", with{resumed, unreachable}, retried, false},
+		{"unreachable after the wipe", with{resumed, unreachable, wiping}, passes, false},
+		{"unreachable after the power-off", with{resumed, unreachable, began("power-off")}, passes, false},
+		{"unreachable after the installation", with{resumed, unreachable, wiping, spent}, retried, false},
+		{"unreachable as planned", with{resumed, plannedUnreachable, unreachable}, passes, false},
+		{"unreachable node responds", with{resumed, plannedUnreachable}, refused, false},
+		{"unreachable node responds after the boot", with{resumed, plannedUnreachable, booting}, passes, false},
 		{"other key", with{resumed, otherKey}, refused, false},
 		{"other key before the boot", with{resumed, wiping, otherKey}, refused, false},
 		{"other key after the boot", with{resumed, wiping, booting, otherKey}, passes, false},
-		{"other key as planned", with{resumed, plannedSilent, otherKey}, passes, false},
+		{"other key as planned", with{resumed, plannedUnreachable, otherKey}, passes, false},
 		{"key that the run will store", with{resumed, expectsNewKey, otherKey}, passes, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -86,7 +86,7 @@ func TestGuardBeforeChange(t *testing.T) {
 
 func TestGuardUnderPermit(t *testing.T) {
 	off := func(s *scene) {
-		for _, change := range (with{granted, began("power-off"), silent, resumed}) {
+		for _, change := range (with{granted, began("power-off"), unreachable, resumed}) {
 			change(s)
 		}
 	}
@@ -163,9 +163,9 @@ func TestOvertakenRunFindsNoStepDone(t *testing.T) {
 	}
 }
 
-func TestResumedRunGivesUpOnASilentNode(t *testing.T) {
+func TestResumedRunGivesUpOnAnUnreachableNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newScene(t, resumed, silent)
+		s, ctx := newScene(t, resumed, unreachable)
 		for _, want := range []lifecycle.Kind{retried, retried, refused} {
 			require.Equal(t, want, lifecycle.KindOf(s.checkNotOvertaken(ctx)))
 			time.Sleep(machine.ProbeTimeout / 2)
@@ -176,7 +176,7 @@ func TestResumedRunGivesUpOnASilentNode(t *testing.T) {
 func TestResumedRunAsksTheNodeOnce(t *testing.T) {
 	s, ctx := newScene(t, resumed)
 	require.NoError(t, s.checkNotOvertaken(ctx))
-	silent(s)
+	unreachable(s)
 	require.NoError(t, s.checkNotOvertaken(ctx))
 }
 
@@ -195,8 +195,8 @@ func TestOnlyThePlannedInstallationCountsAsSeen(t *testing.T) {
 		want    bool
 	}{
 		"responds":             {nil, true},
-		"seen by the log":      {with{silent, func(s *scene) { s.entry.LastSeen = time.Now() }}, true},
-		"silent":               {with{silent}, false},
+		"seen by the log":      {with{unreachable, func(s *scene) { s.entry.LastSeen = time.Now() }}, true},
+		"unreachable":          {with{unreachable}, false},
 		"another machine":      {with{otherMachine}, false},
 		"another installation": {with{reinstalled}, false},
 	} {

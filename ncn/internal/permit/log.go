@@ -104,7 +104,7 @@ func (l Log) IsSightOutdated(ctx context.Context, lastFetch int64, at time.Time)
 	return l.HasBootedSince(ctx, lastFetch)
 }
 
-// HasConsentExpired reports whether a silent node may have served unseen since a consent.
+// HasConsentExpired reports whether an unreachable node may have served unseen since a consent.
 func (l Log) HasConsentExpired(at time.Time) bool {
 	return l.MissesBoots && time.Since(at) > SightLifetime
 }

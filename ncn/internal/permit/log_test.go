@@ -46,7 +46,7 @@ func TestReadReportsBootsUnderThePermit(t *testing.T) {
 }
 
 func TestDamagedEntries(t *testing.T) {
-	const intact, mistyped = `{"serial":3,"stage":"erased"}`, `{"serial":3,"stage":"erased","silent":1}`
+	const intact, mistyped = `{"serial":3,"stage":"erased"}`, `{"serial":3,"stage":"erased","unreachable":1}`
 	const misplaced = `{"serial":2,"stage":"erased"}`
 	format := func(permit, summed string) string {
 		return fmt.Sprintf(`{"permit":%s,"sha256":%q}`, permit, checksum([]byte(summed)))

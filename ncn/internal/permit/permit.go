@@ -51,10 +51,10 @@ type Permit struct {
 	// Record tells what the new installation lacks, also if its backups vanish.
 	Record files.Extract `json:"record,omitzero"`
 
-	// Silent means that the node did not respond. Unless the installation was erased already,
+	// Unreachable means that the node did not respond. Unless the installation was erased already,
 	// AcceptedBy has accepted the loss of its changes since Backup.
-	Silent     bool   `json:"silent,omitempty"`
-	AcceptedBy string `json:"acceptedBy,omitempty"`
+	Unreachable bool   `json:"unreachable,omitempty"`
+	AcceptedBy  string `json:"acceptedBy,omitempty"`
 
 	Before    *machine.Image `json:"before,omitempty"` // the image that the node last ran in service
 	After     *machine.Image `json:"after,omitempty"`
@@ -110,10 +110,10 @@ const SightLifetime = 4 * time.Hour
 func (p Permit) WasSeenRecently() bool { return time.Since(p.LastSeen) < SightLifetime }
 
 // IsReplacedBy reports whether id is a complete installation other than the permit's. The record of
-// a silent node may be outdated, so its successor must also be younger than the permit.
+// an unreachable node may be outdated, so its successor must also be younger than the permit.
 func (p Permit) IsReplacedBy(id machine.Identity) bool {
 	isOther := id.Installed != "" && id.Installed != p.Installation && id.Wiped == ""
-	if p.Silent && id.InstalledAt().Before(p.Time.Truncate(time.Second)) {
+	if p.Unreachable && id.InstalledAt().Before(p.Time.Truncate(time.Second)) {
 		return false
 	}
 	return isOther && id.CloudInit == "finished"

@@ -14,7 +14,7 @@ func image(version string) *machine.Image { return &machine.Image{Path: "os", Ve
 func TestIsReplacedBy(t *testing.T) {
 	for _, tt := range []struct {
 		name, installed, wiped, cloudInit string
-		isSilent, want                    bool
+		isUnreachable, want               bool
 	}{
 		{"new installation", "200", "", "finished", false, true},
 		{"live system", "", "", "finished", false, false},
@@ -22,10 +22,10 @@ func TestIsReplacedBy(t *testing.T) {
 		{"wiped", "200", "run", "finished", false, false},
 		{"first boot runs", "200", "", "running", false, false},
 		{"slow clock", "99", "", "finished", false, true},
-		{"silent node, older than the permit", "99", "", "finished", true, false},
-		{"silent node, as old as the permit", "100", "", "finished", true, true},
+		{"unreachable node, older than the permit", "99", "", "finished", true, false},
+		{"unreachable node, as old as the permit", "100", "", "finished", true, true},
 	} {
-		p := Permit{Installation: "50", Time: time.Unix(100, 5), Silent: tt.isSilent}
+		p := Permit{Installation: "50", Time: time.Unix(100, 5), Unreachable: tt.isUnreachable}
 		id := machine.Identity{Installed: tt.installed, Wiped: tt.wiped, CloudInit: tt.cloudInit}
 		require.Equal(t, tt.want, p.IsReplacedBy(id), tt.name)
 	}
@@ -87,7 +87,7 @@ func TestMayHaveErased(t *testing.T) {
 		{"granted", Granted, true, response{}, false},
 		{"wipe without an entry", Granted, false, response{Boot: "b", Installed: "old", Wiped: "run"}, true},
 		{"armed", Armed, false, response{}, false},
-		{"booted, and silent", Armed, true, response{Installed: "old"}, true},
+		{"booted, and unreachable", Armed, true, response{Installed: "old"}, true},
 		{"booted the old system", Armed, true, response{Boot: "b", Installed: "old"}, false},
 		{"booted a new system", Armed, true, response{Boot: "b", Installed: "new"}, true},
 	} {

@@ -69,16 +69,16 @@ func longAgo() time.Time { return time.Now().Add(-4*time.Hour - time.Minute) }
 
 // Changes of the plan. They precede those of the log.
 
-func erasesNothing(s *scene)  { s.Grant = nil }
-func halfBuilt(s *scene)      { s.IsHalfBuilt = true }
-func adopts(s *scene)         { s.Spends = "earlier" }
-func expectsNewKey(s *scene)  { s.NewKey = stub.HostKey }
-func plannedSilent(s *scene)  { s.Installation, s.Grant.Silent = "", true }
-func consented(s *scene)      { s.Grant.AcceptedBy = "alice" }
-func seenLongAgo(s *scene)    { s.Grant.LastSeen = longAgo() }
-func decidedLongAgo(s *scene) { s.Grant.Time = longAgo() }
-func missesBoots(s *scene)    { s.Log.MissesBoots = true }
-func blindInstaller(s *scene) { s.Grant.LastFetch, s.fetch = boot.FetchUnknown, boot.FetchUnknown }
+func erasesNothing(s *scene)      { s.Grant = nil }
+func halfBuilt(s *scene)          { s.IsHalfBuilt = true }
+func adopts(s *scene)             { s.Spends = "earlier" }
+func expectsNewKey(s *scene)      { s.NewKey = stub.HostKey }
+func plannedUnreachable(s *scene) { s.Installation, s.Grant.Unreachable = "", true }
+func consented(s *scene)          { s.Grant.AcceptedBy = "alice" }
+func seenLongAgo(s *scene)        { s.Grant.LastSeen = longAgo() }
+func decidedLongAgo(s *scene)     { s.Grant.Time = longAgo() }
+func missesBoots(s *scene)        { s.Log.MissesBoots = true }
+func blindInstaller(s *scene)     { s.Grant.LastFetch, s.fetch = boot.FetchUnknown, boot.FetchUnknown }
 
 // Changes of the run.
 
@@ -125,7 +125,7 @@ func foreignStore(s *scene) { s.store.Objects[stub.StoreIDKey] = "foreign-store"
 
 // Changes of the node and the installer.
 
-func silent(s *scene)        { s.nodeErr = lifecycle.Unavailable }
+func unreachable(s *scene)   { s.nodeErr = lifecycle.Unavailable }
 func otherKey(s *scene)      { s.nodeErr = lifecycle.Denied }
 func otherMachine(s *scene)  { s.node.UUID = "other" }
 func rebooted(s *scene)      { s.node.Boot = "other" }

@@ -63,7 +63,7 @@ func (g *Guard) RecordIntactStep() lifecycle.Step {
 // appendWithEvidence appends p after the entry that the step's guard has just read.
 func (g *Guard) appendWithEvidence(ctx context.Context, p Permit) (err error) {
 	p.Serial = g.newest.Serial + 1
-	if !p.Silent && g.Machine.CheckSameBoot(ctx) == nil {
+	if !p.Unreachable && g.Machine.CheckSameBoot(ctx) == nil {
 		p.LastSeen = time.Now().UTC()
 	}
 	if p.LastFetch, err = g.Log.LastFetch(ctx); err != nil {

@@ -34,8 +34,8 @@ func TestStepsAppendEntries(t *testing.T) {
 		{"grant again", grant, with{granted}, passes, ""},
 		{"grant after a later permit", grant, with{overtaken}, refused, ""},
 		{"grant without the last fetch", grant, with{installerDown}, retried, ""},
-		{"grant for a silent node", grant, with{plannedSilent, resumed}, passes, Granted},
-		{"grant for a silent node that has booted", grant, with{plannedSilent, resumed, fetched}, refused, ""},
+		{"grant for an unreachable node", grant, with{plannedUnreachable, resumed}, passes, Granted},
+		{"grant for an unreachable node that has booted", grant, with{plannedUnreachable, resumed, fetched}, refused, ""},
 		{"grant for a node that can be asked", grant, with{resumed, fetched}, passes, Granted},
 		{"arm", arm, with{granted}, passes, Armed},
 		{"arm an erased node", arm, with{reached(Erased)}, passes, ""},
@@ -74,9 +74,9 @@ func TestGrantRecordsItsEvidence(t *testing.T) {
 		changes with
 		isSeen  bool
 	}{
-		"responds":           {nil, true},
-		"rebooted":           {with{rebooted}, false},
-		"silent at planning": {with{plannedSilent}, false},
+		"responds":                {nil, true},
+		"rebooted":                {with{rebooted}, false},
+		"unreachable at planning": {with{plannedUnreachable}, false},
 	} {
 		s, ctx := newScene(t, append(with{seenLongAgo, decidedLongAgo, fetched}, tt.changes...)...)
 		require.NoError(t, runStep(ctx, s.GrantStep()), name)
@@ -89,7 +89,7 @@ func TestGrantRecordsItsEvidence(t *testing.T) {
 }
 
 func TestDryRunOfAGrantChecksOnlyTheStore(t *testing.T) {
-	s, ctx := newScene(t, dryRun, plannedSilent, resumed, fetched, overtaken)
+	s, ctx := newScene(t, dryRun, plannedUnreachable, resumed, fetched, overtaken)
 	isDone, err := s.GrantStep().Done(ctx)
 	require.NoError(t, err)
 	require.False(t, isDone)

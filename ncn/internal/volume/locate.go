@@ -22,7 +22,7 @@ const (
 	stateSpecial = "special" // a socket, a pipe or a character device
 )
 
-// location is where the path of a volume leads. For a silent node, only the path is known.
+// location is where the path of a volume leads. For an unreachable node, only the path is known.
 type location struct {
 	path   string // without links
 	state  string

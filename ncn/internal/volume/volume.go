@@ -49,7 +49,7 @@ type Query struct {
 	Machine machine.Machine   // without a BootID, the node is unreachable
 	Labels  map[string]string // of the Node, as last known
 	Devices []disk.Device     // of disk.ListDevicesWithMounts; nil if they were not listed
-	// WasExamined means that a silent node has not served since a plan listed its volumes.
+	// WasExamined means that an unreachable node has not served since a plan listed its volumes.
 	WasExamined bool
 	// RecordedAnnotations are those in the last backup. They are used if the Node is missing.
 	RecordedAnnotations map[string]string
@@ -90,7 +90,7 @@ func Find(ctx context.Context, q Query) ([]Volume, error) {
 }
 
 // FindUnrestored returns the bound volumes and the file systems of the old system that a new system
-// lacks, although the backup has covered their paths. They are judged as on a silent node.
+// lacks, although the backup has covered their paths. They are judged as on an unreachable node.
 func FindUnrestored(
 	ctx context.Context, q Query, data []disk.Content, wasCovered func(path string) bool,
 ) (lacking []Volume, err error) {

@@ -70,7 +70,7 @@ func TestErrorsSurviveTheJournal(t *testing.T) {
 	}
 	now, pod := time.Now(), kube.PodRef{Namespace: "shop", Name: "db-0"}
 	for _, want := range []error{
-		&ncn.ConsentError{Node: "w1", Unreachable: &ncn.Silence{Alive: true}, Err: lifecycle.Denied.Errorf("unknown key")},
+		&ncn.ConsentError{Node: "w1", Unreachable: &ncn.UnreachableNode{Alive: true}, Err: lifecycle.Denied.Errorf("unknown key")},
 		&ncn.ConsentError{
 			Node: "w1", Losses: []ncn.Loss{{ID: "mirror", Description: "one disk"}}, Expired: []string{"mirror"},
 			Disks:  &ncn.Choice{Reason: "two roots", Candidates: []string{"wwn-1"}},

@@ -181,7 +181,7 @@ func TestFailedRebuildWithoutOSDsCanBeFinished(t *testing.T) {
 }
 
 // Firmware that finds no system tries the network.
-func TestSilentStorageNodeOfAnOldImageIsTurnedOnOnlyByForce(t *testing.T) {
+func TestUnreachableStorageNodeOfAnOldImageIsTurnedOnOnlyByForce(t *testing.T) {
 	runOnOneOfThree(t, fakes.CSM14, func(t *testing.T, p *rig.NodeFixture) {
 		require.NoError(t, p.RunVerb(ncn.PowerCycle), "the node responds")
 		require.NoError(t, p.RunVerb(ncn.PowerOn), "the node is on already")
@@ -207,7 +207,7 @@ func TestSilentStorageNodeOfAnOldImageIsTurnedOnOnlyByForce(t *testing.T) {
 }
 
 func TestSecondRebuildKeepsCephFilesThatSurvivedTheFirst(t *testing.T) {
-	rebuildSilentNode := func(p *rig.NodeFixture) {
+	rebuildUnreachableNode := func(p *rig.NodeFixture) {
 		p.CrashNode()
 		require.NoError(p.T, p.RunVerb(ncn.Rebuild, ncn.Unreachable()))
 	}
@@ -215,8 +215,8 @@ func TestSecondRebuildKeepsCephFilesThatSurvivedTheFirst(t *testing.T) {
 		firstFailsAt string
 		goOn         func(*rig.NodeFixture)
 	}{
-		"silent before the restore": {"restore", rebuildSilentNode},
-		"silent after the restore":  {"ceph-return", rebuildSilentNode},
+		"unreachable before the restore": {"restore", rebuildUnreachableNode},
+		"unreachable after the restore":  {"ceph-return", rebuildUnreachableNode},
 		"current files": {"restore", func(p *rig.NodeFixture) {
 			require.Equal(p.T, ncn.CurrentFiles, p.RequireBackupChoice(ncn.Rebuild)[0])
 			p.RequireBackupChoice(ncn.Wipe)

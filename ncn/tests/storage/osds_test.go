@@ -293,12 +293,12 @@ func TestDestroyOSDsRechecksCeph(t *testing.T) {
 	})
 }
 
-// silentCephRunner did not respond about empty OSDs, like a ceph command that is killed.
-type silentCephRunner struct {
+// unreachableCephRunner did not respond about empty OSDs, like a ceph command that is killed.
+type unreachableCephRunner struct {
 	lifecycle.Runner
 }
 
-func (r silentCephRunner) Run(
+func (r unreachableCephRunner) Run(
 	ctx context.Context, node lifecycle.Node, cmd lifecycle.Command,
 ) (lifecycle.Result, error) {
 	if cmd.Name == "ncn.ceph-empty" {
@@ -312,7 +312,7 @@ func TestDestroyOSDsNeedsAResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFourStorageCluster(t)
 		site := w.Site()
-		site.Exec = silentCephRunner{site.Exec}
+		site.Exec = unreachableCephRunner{site.Exec}
 		require.ErrorContains(t, ncn.Rebuild(t.Context(), site.Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs()),
 			"without a message")
 		require.Equal(t, 1, w.Machine("ncn-s001").Generation())
