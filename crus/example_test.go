@@ -59,7 +59,7 @@ func ExampleSelection() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	for _, e := range preview.Forecast.(crus.Selection).Exceptions {
+	for _, e := range preview.Details.(crus.Selection).Exceptions {
 		fmt.Printf("%s: %s\n", e.Node, e)
 	}
 	// Output: x1000c0s0b0n0: upgraded last, and stays out of service (IDLE+DRAIN: ticket 4711)

@@ -70,6 +70,6 @@ func TestSessionIsDeferredIfAllNodesDieBeforeTheirTurn(t *testing.T) {
 
 func previewSelection(ctx context.Context, s crus.Session) (crus.Selection, error) {
 	preview, err := job.New(s.Journal, crus.Kind(s)).Preview(ctx, s.Spec)
-	selection, _ := preview.Forecast.(crus.Selection)
+	selection, _ := preview.Details.(crus.Selection)
 	return selection, err
 }

@@ -27,7 +27,7 @@ func (s Session) preview(ctx context.Context, spec *Spec, _ job.ReportPlan) (Sel
 	for node, reason := range selection.listDeferred() {
 		deferred[node] = errors.New(reason)
 	}
-	return selection, job.Prediction{Spec: s.Spec, Forecast: selection, Schedule: estimate, Deferred: deferred}, nil
+	return selection, job.Prediction{Spec: s.Spec, Details: selection, Schedule: estimate, Deferred: deferred}, nil
 }
 
 // listDeferred returns the reason for each node that is left out as dead or asleep.

@@ -209,7 +209,7 @@ func (s Session) isRetrySafe(ctx context.Context, jobs *job.Service, id string) 
 // can boot them. [Check] must pass too. A job whose nodes would all be deferred as dead or asleep
 // is refused as [lifecycle.Precondition].
 //
-// The Forecast of a [job.Preview] is a [Selection], and its Spec has ExpectedNodes. Its schedule
+// The Details of a [job.Preview] is a [Selection], and its Spec has ExpectedNodes. Its schedule
 // leaves out the time that nodes wait for their jobs.
 //
 // # The record of a node

@@ -94,7 +94,7 @@ func TestCanceledWaitDoesNotHideALostResponse(t *testing.T) {
 func TestLeavingMemberIsNotCountedAsAnother(t *testing.T) {
 	members := newHealthyVoters(2)
 	for _, leaving := range []etcd.Member{{ID: members[0].ID}, {Peer: members[0].Peer}} {
-		_, while := etcd.ForecastTolerance(members, []etcd.Member{leaving})
+		_, while := etcd.PredictTolerance(members, []etcd.Member{leaving})
 		require.Equal(t, []int{-1}, while, "%+v", leaving)
 	}
 }

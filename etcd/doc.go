@@ -3,7 +3,7 @@
 //
 //	members, err := cluster.Members(ctx) // etcdv3.New(…), or the fake of package fakes
 //	m, err := etcd.FindMember(members, "ncn-m002", "https://10.252.1.9:2380")
-//	now, while := etcd.ForecastTolerance(members, []etcd.Member{m}) // 1, [0]
+//	now, while := etcd.PredictTolerance(members, []etcd.Member{m}) // 1, [0]
 //	err = etcd.CheckCanLeave(members, m) // an error names the members to repair first
 //
 //	err = etcd.RemoveMemberSafely(ctx, cluster, m) // right before the node's disk is erased

@@ -52,7 +52,7 @@ func TestToleranceTable(t *testing.T) {
 		require.Equal(t, want, [3]int{
 			etcd.FaultTolerance(members), etcd.FaultTolerance(removed), etcd.FaultTolerance(joining),
 		}, "%d members", n)
-		now, while := etcd.ForecastTolerance(members, members)
+		now, while := etcd.PredictTolerance(members, members)
 		require.Equal(t, want[0], now)
 		for _, tolerance := range while {
 			require.Equal(t, want[2], tolerance)
@@ -127,13 +127,13 @@ func TestRandomMembers(t *testing.T) {
 	require.Greater(t, allowed, 1000)
 }
 
-func TestForecastWithUnavailableMembers(t *testing.T) {
+func TestPreviewWithUnavailableMembers(t *testing.T) {
 	members := newHealthyVoters(3)
-	now, while := etcd.ForecastTolerance(members[1:], members) // the first has left already
+	now, while := etcd.PredictTolerance(members[1:], members) // the first has left already
 	require.Equal(t, 0, now)
 	require.Equal(t, []int{0, 0, 0}, while)
 	members[2].Healthy = false
-	now, while = etcd.ForecastTolerance(members, members)
+	now, while = etcd.PredictTolerance(members, members)
 	require.Equal(t, 0, now)
 	require.Equal(t, []int{-1, -1, 0}, while, "the last one is repaired by its own rebuild")
 	require.False(t, members[2].Healthy, "the caller's members stay as they are")

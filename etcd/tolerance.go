@@ -24,11 +24,11 @@ func FaultTolerance(members []Member) int {
 	return up - (voters/2 + 1)
 }
 
-// ForecastTolerance returns the current fault tolerance, and the lowest tolerance while each member
-// of out is rebuilt or rebooted. The forecast assumes that the members go down one at a time, and
+// PredictTolerance returns the current fault tolerance, and the lowest tolerance while each member
+// of out is rebuilt or rebooted. The preview assumes that the members go down one at a time, and
 // that each is healthy again before the next. A member of out that has already left counts as a
 // joining member.
-func ForecastTolerance(members, out []Member) (now int, while []int) {
+func PredictTolerance(members, out []Member) (now int, while []int) {
 	now = FaultTolerance(members)
 	for _, m := range out {
 		rest := withoutMember(members, m)

@@ -45,7 +45,7 @@ type Definition[S Spec, F any] struct {
 	// a host has begun, and otherwise call Resolve.
 	Update func(ctx context.Context, old Status, spec *S, facts F) (F, error)
 	// PreviewUpdate takes the place of Update in [Service.PreviewUpdate]. Only the Spec and the
-	// Forecast of its prediction are used. Optional.
+	// Details of its prediction are used. Optional.
 	PreviewUpdate func(ctx context.Context, old Status, spec *S, facts F) (Prediction, error)
 	// CleanUp removes files and other resources of jobs that no longer exist. The service calls
 	// CleanUp after [Service.Delete], and once an hour in [Service.Serve]. Optional.

@@ -23,8 +23,8 @@ type Preview struct {
 	// Spec is the request to submit. The kind has limited Spec to the findings of the preview, such
 	// as the disks to erase.
 	Spec Spec `json:"spec"`
-	// Forecast has the consequences in the kind's own type, or is nil.
-	Forecast any `json:"forecast,omitempty"`
+	// Details has the consequences in the kind's own type, or is nil.
+	Details any `json:"details,omitempty"`
 	// Schedule assumes that no host fails, and that hosts that are out of service stay so.
 	Schedule rollout.Schedule `json:"schedule"`
 	// Job is the dry run: each host is planned as if it started now. Each step has an outcome such
@@ -43,8 +43,8 @@ func (p Preview) Err() error { return p.refusal }
 
 // Prediction is a kind's part of a [Preview]: see [Definition].Preview. All fields are optional.
 type Prediction struct {
-	Spec     Spec // Default: the caller's spec
-	Forecast any
+	Spec    Spec // Default: the caller's spec
+	Details any
 	// Judge returns the refusal that counts among those of the dry run. Default: [Status.Err].
 	Judge func(dryRun Status) error
 	// Deferred has the hosts that the job would defer, each with its reason.
@@ -76,7 +76,7 @@ func SkipSchedule() PreviewOption { return func(v *previewer) { v.skipsSchedule 
 // preview to an operator, and submit its Spec. The job plans each host anew when its turn comes.
 //
 // Errors: those with which [Service.Submit] would refuse the spec, and failures to read the
-// cluster. With an error, the preview has only its Forecast, if that is complete.
+// cluster. With an error, the preview has only its Details, if that is complete.
 func (s *Service) Preview(ctx context.Context, spec Spec, opts ...PreviewOption) (Preview, error) {
 	v := &previewer{service: s, perHost: time.Hour}
 	for _, o := range opts {
@@ -84,13 +84,13 @@ func (s *Service) Preview(ctx context.Context, spec Spec, opts ...PreviewOption)
 	}
 	p, err := v.buildPreview(jobscope.NewPreview(ctx), spec)
 	if err = lifecycle.Wrap(cmp.Or(err, ctx.Err()), ""); err != nil {
-		return Preview{Forecast: v.prediction.Forecast, refusal: err}, err
+		return Preview{Details: v.prediction.Details, refusal: err}, err
 	}
 	return p, nil
 }
 
 // PreviewUpdate tells what a job would do after [Service.Update], and changes nothing. Show the
-// Forecast to an operator, and update the job with the preview's Spec. Job is the present status,
+// Details to an operator, and update the job with the preview's Spec. Job is the present status,
 // with the spec as the update would record it. The preview has no schedule, and its Err is nil,
 // because a job takes a new spec also if a host would be refused again.
 //
@@ -105,7 +105,7 @@ func (s *Service) PreviewUpdate(ctx context.Context, id string, spec Spec) (Prev
 	if err = lifecycle.Wrap(cmp.Or(err, ctx.Err()), ""); err != nil {
 		return Preview{refusal: err}, err
 	}
-	p := Preview{Spec: spec, Forecast: v.prediction.Forecast, Job: statusFromRollout(old)}
+	p := Preview{Spec: spec, Details: v.prediction.Details, Job: statusFromRollout(old)}
 	p.Job.Spec = r.Job.Args
 	if v.prediction.Spec != nil {
 		p.Spec = v.prediction.Spec
@@ -132,7 +132,7 @@ func (v *previewer) buildPreview(ctx context.Context, spec Spec) (Preview, error
 	if len(v.prediction.Deferred) > 0 {
 		r.Deferred = v.prediction.Deferred
 	}
-	p := Preview{Spec: spec, Forecast: v.prediction.Forecast, Job: v.dryRunJob(ctx, r)}
+	p := Preview{Spec: spec, Details: v.prediction.Details, Job: v.dryRunJob(ctx, r)}
 	if v.prediction.Spec != nil {
 		p.Spec = v.prediction.Spec
 	}
@@ -283,7 +283,7 @@ func (v *previewer) newPlanReporter(ctx context.Context) ReportPlan {
 
 func (v *previewer) dryRunPlan(ctx context.Context, name string, plan *lifecycle.Plan, refusal error) HostStatus {
 	h := HostStatus{Name: name, State: HostWaiting}
-	var forecasts []engine.Forecast
+	var previews []engine.StepPreview
 	if refusal == nil && !v.skipsSteps {
 		refusal = guard.Call("the planning", func() (err error) {
 			if plan == nil {
@@ -291,18 +291,18 @@ func (v *previewer) dryRunPlan(ctx context.Context, name string, plan *lifecycle
 			}
 			named := *plan
 			named.ID = cmp.Or(plan.ID, "preview") // a job names the run itself
-			forecasts, err = engine.DryRun(ctx, &named)
+			previews, err = engine.DryRun(ctx, &named)
 			return err
 		})
 	}
 	if refusal != nil {
 		h.State, h.ErrorKind, h.Message = HostRefused, lifecycle.KindOf(refusal), lifecycle.CauseText(refusal)
 		h.Causes = journal.CausesOf(refusal)
-	} else if i := slices.IndexFunc(forecasts, func(f engine.Forecast) bool { return f.Err != nil }); i >= 0 {
-		h.Causes = journal.CausesOf(forecasts[i].Err)
+	} else if i := slices.IndexFunc(previews, func(f engine.StepPreview) bool { return f.Err != nil }); i >= 0 {
+		h.Causes = journal.CausesOf(previews[i].Err)
 	}
-	h.Steps = slices.Grow(h.Steps, len(forecasts))
-	for _, f := range forecasts {
+	h.Steps = slices.Grow(h.Steps, len(previews))
+	for _, f := range previews {
 		h.Steps = append(h.Steps, journal.StepStatus{
 			ID: f.Step, Summary: f.Summary, Effect: f.Effect,
 			Outcome: f.Verdict, Message: f.Detail,

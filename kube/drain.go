@@ -172,12 +172,12 @@ func (d *drainer) checkPodsAndCordon(ctx context.Context) (version string, err e
 	if err != nil {
 		return "", err
 	}
-	var bad []PodForecast
+	var bad []PodPrediction
 	var blockers []Blocker
 	for _, p := range list.Pods {
 		d.trackPod(p)
 		if t := d.pods[p.UID]; t != nil && t.state == stateRefused {
-			bad = append(bad, PodForecast{Pod: p.Ref(), Owner: controllerName(p), Reason: t.lastErr.Error()})
+			bad = append(bad, PodPrediction{Pod: p.Ref(), Owner: controllerName(p), Reason: t.lastErr.Error()})
 			b, _ := d.describeBlocker(t)
 			blockers = append(blockers, b)
 		}

@@ -106,14 +106,14 @@ func controllerName(pod Pod) string {
 }
 
 // refusedPodsError returns an error that lists every pod that must not be evicted.
-func refusedPodsError(pods []PodForecast) error {
+func refusedPodsError(pods []PodPrediction) error {
 	var text []string
 	for _, f := range pods {
 		text = append(text, fmt.Sprintf("%s: %s", formatPodAndOwner(f.Pod, f.Owner), f.Reason))
 	}
 	err := lifecycle.Precondition.Errorf("not drained (nothing was changed), because of %d of its pods: %s", len(pods),
 		strings.Join(text, "; "))
-	if slices.ContainsFunc(pods, func(f PodForecast) bool { return f.Owner == "" && !f.MustFinish }) {
+	if slices.ContainsFunc(pods, func(f PodPrediction) bool { return f.Owner == "" && !f.MustFinish }) {
 		return lifecycle.WrapOption(err, "Rule.Unmanaged")
 	}
 	return err

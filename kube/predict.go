@@ -11,14 +11,14 @@ import (
 
 // Prediction describes what a drain would do now.
 type Prediction struct {
-	Node       string        `json:"node"`
-	Cordoned   bool          `json:"cordoned"`
-	CordonedBy string        `json:"cordonedBy,omitempty"` // "an administrator", or the owner that [Cordon] recorded
-	Pods       []PodForecast `json:"pods"`                 // in the order of namespace and name
+	Node       string          `json:"node"`
+	Cordoned   bool            `json:"cordoned"`
+	CordonedBy string          `json:"cordonedBy,omitempty"` // "an administrator", or the owner that [Cordon] recorded
+	Pods       []PodPrediction `json:"pods"`                 // in the order of namespace and name
 }
 
-// PodForecast describes what a drain would do with one pod.
-type PodForecast struct {
+// PodPrediction describes what a drain would do with one pod.
+type PodPrediction struct {
 	Pod    PodRef        `json:"pod"`
 	Owner  string        `json:"owner,omitempty"` // the pod's controller: "ReplicaSet/x"; or empty
 	Action DrainBehavior `json:"action"`
@@ -36,27 +36,27 @@ type PodForecast struct {
 }
 
 // BlockedPods returns the pods that have to wait for their budgets.
-func (p *Prediction) BlockedPods() []PodForecast {
-	return p.filterPods(func(f PodForecast) bool { return f.Blocked })
+func (p *Prediction) BlockedPods() []PodPrediction {
+	return p.filterPods(func(f PodPrediction) bool { return f.Blocked })
 }
 
 // RefusedPods returns the pods that would prevent a drain.
-func (p *Prediction) RefusedPods() []PodForecast {
-	return p.filterPods(func(f PodForecast) bool { return f.Action == BehaviorRefuse })
+func (p *Prediction) RefusedPods() []PodPrediction {
+	return p.filterPods(func(f PodPrediction) bool { return f.Action == BehaviorRefuse })
 }
 
 // IsNodeDrained reports whether no pod is left for a drain to evict or to wait for.
 func (p *Prediction) IsNodeDrained() bool {
-	return len(p.filterPods(func(f PodForecast) bool { return f.Action != BehaviorSkip })) == 0
+	return len(p.filterPods(func(f PodPrediction) bool { return f.Action != BehaviorSkip })) == 0
 }
 
 // RemainingPods returns the pods that a drain would still have to remove from the node.
-func (p *Prediction) RemainingPods() []PodForecast {
-	return p.filterPods(func(f PodForecast) bool { return f.Action != BehaviorSkip && !f.WouldReturn })
+func (p *Prediction) RemainingPods() []PodPrediction {
+	return p.filterPods(func(f PodPrediction) bool { return f.Action != BehaviorSkip && !f.WouldReturn })
 }
 
-func (p *Prediction) filterPods(f func(PodForecast) bool) []PodForecast {
-	return slices.DeleteFunc(slices.Clone(p.Pods), func(x PodForecast) bool { return !f(x) })
+func (p *Prediction) filterPods(f func(PodPrediction) bool) []PodPrediction {
+	return slices.DeleteFunc(slices.Clone(p.Pods), func(x PodPrediction) bool { return !f(x) })
 }
 
 // RefusalError returns the error with which [Drain] would refuse the node now, of kind
@@ -107,13 +107,13 @@ func predictDrain(ctx context.Context, api API, node string, o options) (*Predic
 	slices.SortFunc(pods, func(a, b Pod) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
-	p := &Prediction{Node: node, Cordoned: n.Unschedulable, Pods: []PodForecast{}}
+	p := &Prediction{Node: node, Cordoned: n.Unschedulable, Pods: []PodPrediction{}}
 	if n.Unschedulable {
 		p.CordonedBy = cordonOwnerName(n)
 	}
 	o.policy = o.policy.forNode(n)
 	for _, pod := range pods {
-		f := PodForecast{Pod: pod.Ref(), Owner: controllerName(pod), MustFinish: o.policy.mustFinishReason(pod) != ""}
+		f := PodPrediction{Pod: pod.Ref(), Owner: controllerName(pod), MustFinish: o.policy.mustFinishReason(pod) != ""}
 		f.Action, f.Reason = o.policy.classifyPod(pod)
 		if f.Action == BehaviorWait && o.shouldSkipStrandedPod(pod, n) {
 			f.Action, f.Reason = BehaviorSkip, "its grace period is over, and its kubelet has stopped reporting"
@@ -160,7 +160,7 @@ func (p *Prediction) markBudgetBlockedPods(ctx context.Context, api Pods, pods [
 	return nil
 }
 
-func (f *PodForecast) markIfBudgetBlocked(pod Pod, cover []Budget, wants map[string]int, policy Policy) {
+func (f *PodPrediction) markIfBudgetBlocked(pod Pod, cover []Budget, wants map[string]int, policy Policy) {
 	f.Budgets = toBudgetStatuses(cover)
 	if f.Action != BehaviorEvict {
 		return

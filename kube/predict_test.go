@@ -32,7 +32,7 @@ func TestPredict(t *testing.T) {
 		"pods and has 3"
 	require.Empty(t, cmp.Diff(&kube.Prediction{
 		Node: here, Cordoned: true, CordonedBy: "r-9",
-		Pods: []kube.PodForecast{
+		Pods: []kube.PodPrediction{
 			{
 				Pod: ref("agents/agent"), Owner: "DaemonSet/agent", Action: kube.BehaviorSkip,
 				Reason: "it belongs to a DaemonSet, whose pods run on cordoned nodes too",

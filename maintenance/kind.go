@@ -50,7 +50,7 @@ type sessionFacts struct {
 // but not the workflow, the downloads or the names of the actions ([lifecycle.Precondition]).
 //
 // A session runs, and is continued, exactly as its [ncn.Spec]: see [ncn.Kind]. A [job.Preview] has
-// an [ncn.Forecast]. The preview's Spec names its hosts, and cannot name disks.
+// an [ncn.PreviewDetails]. The preview's Spec names its hosts, and cannot name disks.
 func Kind(c Config) job.Kind {
 	nodes := ncn.Definition(c.Site)
 	return job.Define(job.Definition[Session, sessionFacts]{
@@ -173,8 +173,8 @@ func (c Config) previewSession(
 	site := c.siteForSession(job.NewUUID(), *m) // the steps must not see other sessions' downloads
 	f.Facts, p, err = ncn.Definition(site).Preview(ctx, &f.Spec, report)
 	p.Spec = *m
-	if forecast, ok := p.Forecast.(*ncn.Forecast); ok {
-		forecast.Advice = nil // its requests lack the session's metadata and downloads
+	if details, ok := p.Details.(*ncn.PreviewDetails); ok {
+		details.Advice = nil // its requests lack the session's metadata and downloads
 	}
 	return f, p, err
 }

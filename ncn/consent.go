@@ -176,7 +176,7 @@ func (s Spec) allWaivers() Waivers {
 	return all
 }
 
-// Loss is one entry in the list of all that a node would lose, or risk (I24). [NodeForecast] and
+// Loss is one entry in the list of all that a node would lose, or risk (I24). [NodePreview] and
 // [ConsentError] have the list, and [Consent].Accept answers it. The IDs are:
 //
 //	volume:NAME      the data of a PersistentVolume, or its writes since a dead node's backup

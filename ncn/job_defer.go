@@ -188,14 +188,14 @@ func wasTurnedAway(h job.HostStatus) bool {
 	return h.State == job.HostRefused || h.State == job.HostDeferred && h.Attempts > 0
 }
 
-// forecastDeferrals sets NodeForecast.Deferred, unless no node can be planned. halt is set if the
+// predictDeferrals sets NodePreview.Deferred, unless no node can be planned. halt is set if the
 // deferrals would halt the job, which then leaves the later nodes alone.
-func (b batch) forecastDeferrals(ctx context.Context, nodes []NodeForecast) (_ []NodeForecast, halt error) {
-	isPlanned := func(n NodeForecast) bool { return n.Err == nil }
+func (b batch) predictDeferrals(ctx context.Context, nodes []NodePreview) (_ []NodePreview, halt error) {
+	isPlanned := func(n NodePreview) bool { return n.Err == nil }
 	if !b.countsDisruptions() || !slices.ContainsFunc(nodes, isPlanned) {
 		return nodes, nil
 	}
-	blames := mapParallel(nodes, func(n NodeForecast) rollout.Blame { return b.forecastBlame(ctx, n) })
+	blames := mapParallel(nodes, func(n NodePreview) rollout.Blame { return b.predictBlame(ctx, n) })
 
 	unexplained := 0
 	for i, blame := range blames {
@@ -220,9 +220,9 @@ func (b batch) forecastDeferrals(ctx context.Context, nodes []NodeForecast) (_ [
 	return nodes, nil
 }
 
-// forecastBlame returns what blame would say at the node's turn. The result is BlameAttempt for a
+// predictBlame returns what blame would say at the node's turn. The result is BlameAttempt for a
 // node that can go, and for a refusal of the whole request.
-func (b batch) forecastBlame(ctx context.Context, n NodeForecast) (blame rollout.Blame) {
+func (b batch) predictBlame(ctx context.Context, n NodePreview) (blame rollout.Blame) {
 	cause := n.Err
 	if cause == nil {
 		n.Err = wrapRefusal(n.obstacle, n.Node)
@@ -248,7 +248,7 @@ func (b batch) forecastBlame(ctx context.Context, n NodeForecast) (blame rollout
 }
 
 // listDeferred returns [job.Prediction].Deferred.
-func (f *Forecast) listDeferred() map[string]error {
+func (f *PreviewDetails) listDeferred() map[string]error {
 	reasons := map[string]error{}
 	for _, n := range f.Nodes {
 		if n.Deferred {

@@ -28,9 +28,9 @@ func extentsOf(losses []listedLoss) (all lossExtents) {
 	return all
 }
 
-// withExpectedLosses returns the spec with the losses of this forecast. A lock that the spec has
-// already is kept, because an operator may have seen only the earlier forecast.
-func (f *Forecast) withExpectedLosses(spec Spec) Spec {
+// withExpectedLosses returns the spec with the losses of this preview. A lock that the spec has
+// already is kept, because an operator may have seen only the earlier preview.
+func (f *PreviewDetails) withExpectedLosses(spec Spec) Spec {
 	all := map[string]lossExtents{}
 	maps.Copy(all, spec.ExpectedLosses)
 	for _, n := range f.Nodes {
@@ -69,7 +69,7 @@ func (b batch) checkLossesAsExpected(m batchMember, now lossExtents) error {
 	return nil
 }
 
-func (b batch) checkForecastAsExpected(nodes []NodeForecast) error {
+func (b batch) checkPreviewAsExpected(nodes []NodePreview) error {
 	hosts := hostsOf(b.members)
 	for _, n := range nodes {
 		if at := slices.Index(hosts, n.Node); at >= 0 {
@@ -83,8 +83,8 @@ func (b batch) checkForecastAsExpected(nodes []NodeForecast) error {
 
 func (s Spec) dropsPending() bool { return s.Op == OpUnlock && s.Force != "" }
 
-// forecastDroppedItems sets NodeForecast.Drops.
-func (b batch) forecastDroppedItems(ctx context.Context, nodes []NodeForecast) error {
+// previewDroppedItems sets NodePreview.Drops.
+func (b batch) previewDroppedItems(ctx context.Context, nodes []NodePreview) error {
 	if !b.spec.dropsPending() {
 		return nil
 	}
@@ -103,15 +103,15 @@ func (b batch) forecastDroppedItems(ctx context.Context, nodes []NodeForecast) e
 }
 
 func (b batch) checkPendingAsExpected(ctx context.Context) error {
-	var nodes []NodeForecast
+	var nodes []NodePreview
 	for _, host := range slices.Sorted(maps.Keys(b.expectedLosses)) {
-		nodes = append(nodes, NodeForecast{Node: host})
+		nodes = append(nodes, NodePreview{Node: host})
 	}
 	if len(nodes) == 0 {
 		return nil
 	}
-	if err := b.forecastDroppedItems(ctx, nodes); err != nil {
+	if err := b.previewDroppedItems(ctx, nodes); err != nil {
 		return err
 	}
-	return b.checkForecastAsExpected(nodes)
+	return b.checkPreviewAsExpected(nodes)
 }

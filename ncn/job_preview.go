@@ -15,12 +15,12 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/controlplane"
 )
 
-// Forecast predicts the effect of a [Spec] on the cluster. Etcd and Ceph are set for operations
-// that take masters or storage nodes out of service and return them; Etcd only at a site with Etcd
-// and [Platform].EtcdPeers.
-type Forecast struct {
-	Op    Op             `json:"op"`
-	Nodes []NodeForecast `json:"nodes"` // in the order of their runs
+// PreviewDetails predicts the effect of a [Spec] on the cluster. Etcd and Ceph are set for
+// operations that take masters or storage nodes out of service and return them; Etcd only at a site
+// with Etcd and [Platform].EtcdPeers.
+type PreviewDetails struct {
+	Op    Op            `json:"op"`
+	Nodes []NodePreview `json:"nodes"` // in the order of their runs
 	// Actions are the names of the actions that run once for the job.
 	Actions []string   `json:"actions,omitempty"`
 	Etcd    *Tolerance `json:"etcd,omitempty"`
@@ -41,17 +41,17 @@ type Tolerance struct {
 	Worst int `json:"worst"`
 }
 
-// ForecastOf returns the forecast of a preview of [Kind], or nil if the preview has none. The Spec
-// of such a preview has the forecast's disks as [Spec.ExpectedDisks], unless the caller set them,
-// and its losses as [Spec.ExpectedLosses].
-func ForecastOf(p job.Preview) *Forecast {
-	f, _ := p.Forecast.(*Forecast)
+// PreviewDetailsOf returns the details of a preview of [Kind], or nil if the preview has none. The
+// Spec of such a preview has the preview's disks as [Spec.ExpectedDisks], unless the caller set
+// them, and its losses as [Spec.ExpectedLosses].
+func PreviewDetailsOf(p job.Preview) *PreviewDetails {
+	f, _ := p.Details.(*PreviewDetails)
 	return f
 }
 
 // expectedDisks returns the value of [Spec.ExpectedDisks] that permits erasing exactly the disks of
-// this forecast. It is nil for an operation that erases nothing.
-func (f *Forecast) expectedDisks() map[string][]string {
+// this preview. It is nil for an operation that erases nothing.
+func (f *PreviewDetails) expectedDisks() map[string][]string {
 	if !f.Op.Erases() {
 		return nil
 	}
@@ -62,10 +62,10 @@ func (f *Forecast) expectedDisks() map[string][]string {
 	return disks
 }
 
-// AcceptLosses returns the spec with the acceptance of all losses that this forecast lists, each
+// AcceptLosses returns the spec with the acceptance of all losses that this preview lists, each
 // for its node. Call it once an operator has seen them: one confirmation then responds many nodes.
 // A loss that appears or grows later is still refused.
-func (f *Forecast) AcceptLosses(spec Spec, reason string) Spec {
+func (f *PreviewDetails) AcceptLosses(spec Spec, reason string) Spec {
 	spec.Consent = maps.Clone(spec.Consent)
 	for _, n := range f.Nodes {
 		spec.addConsent(n.Node, acceptAll(n.Losses, reason))
@@ -73,14 +73,14 @@ func (f *Forecast) AcceptLosses(spec Spec, reason string) Spec {
 	return f.withExpectedLosses(spec)
 }
 
-// previewJob is [job.Definition].Preview. The one plan of each node yields its forecast, its steps,
+// previewJob is [job.Definition].Preview. The one plan of each node yields its preview, its steps,
 // and the responses for which resolveJob plans.
 func (s *Site) previewJob(ctx context.Context, spec *Spec, report job.ReportPlan) (JobFacts, job.Prediction, error) {
 	b, err := resolveAdmittedBatch(ctx, s, *spec)
 	if err != nil {
 		return JobFacts{}, job.Prediction{}, wrapRefusal(err, "")
 	}
-	f, err := s.buildForecast(ctx, b, report)
+	f, err := s.buildDetails(ctx, b, report)
 	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return JobFacts{}, job.Prediction{}, wrapRefusal(err, "")
 	}
@@ -93,9 +93,9 @@ func (s *Site) previewJob(ctx context.Context, spec *Spec, report job.ReportPlan
 	}
 	*spec = b.spec
 	prediction := job.Prediction{
-		Spec: pinned, Forecast: f, Judge: f.judge, Blocker: f.findBlocker(), Deferred: f.listDeferred(),
+		Spec: pinned, Details: f, Judge: f.judge, Blocker: f.findBlocker(), Deferred: f.listDeferred(),
 	}
-	return b.exportFacts(), prediction, cmp.Or(f.checkAcceptedLosses(b.spec), b.checkForecastAsExpected(f.Nodes))
+	return b.exportFacts(), prediction, cmp.Or(f.checkAcceptedLosses(b.spec), b.checkPreviewAsExpected(f.Nodes))
 }
 
 // previewUpdate is [job.Definition].PreviewUpdate. Each node that the job has not finished is
@@ -109,20 +109,20 @@ func (s *Site) previewUpdate(ctx context.Context, old job.Status, spec *Spec, fa
 		state := findHost(old.Hosts, m.Host).State
 		return state == job.HostDone || state == job.HostSkipped
 	})
-	f := &Forecast{Op: spec.Op, Nodes: mapParallel(rest, func(m batchMember) NodeForecast {
-		return b.forecastNode(ctx, m, b.withoutUnbegunRun(ctx, runsOf(findHost(old.Hosts, m.Host)))...)
+	f := &PreviewDetails{Op: spec.Op, Nodes: mapParallel(rest, func(m batchMember) NodePreview {
+		return b.previewNode(ctx, m, b.withoutUnbegunRun(ctx, runsOf(findHost(old.Hosts, m.Host)))...)
 	})}
-	prediction := job.Prediction{Spec: f.withExpectedLosses(*spec), Forecast: f}
+	prediction := job.Prediction{Spec: f.withExpectedLosses(*spec), Details: f}
 	*spec = b.spec
-	return prediction, b.checkForecastAsExpected(f.Nodes)
+	return prediction, b.checkPreviewAsExpected(f.Nodes)
 }
 
-func (s *Site) buildForecast(ctx context.Context, b batch, report job.ReportPlan) (_ *Forecast, err error) {
+func (s *Site) buildDetails(ctx context.Context, b batch, report job.ReportPlan) (_ *PreviewDetails, err error) {
 	spec, nodes := b.spec, b.nodes()
 	reporting := b // the advice plans other operations, which are no part of the preview
 	reporting.reportPlan = report
-	f := &Forecast{Op: spec.Op, Nodes: b.forecastTurns(ctx, reporting.forecastNodes(ctx))}
-	f.Nodes, f.halt = b.forecastDeferrals(ctx, f.Nodes)
+	f := &PreviewDetails{Op: spec.Op, Nodes: b.predictTurns(ctx, reporting.previewNodes(ctx))}
+	f.Nodes, f.halt = b.predictDeferrals(ctx, f.Nodes)
 	f.Advice = b.adviseRequest(ctx, f.Nodes)
 	for _, a := range b.selection.Actions {
 		if a.Phase.isOfJob() && !spec.Waive.hasWaiver(a.Name) {
@@ -130,7 +130,7 @@ func (s *Site) buildForecast(ctx context.Context, b batch, report job.ReportPlan
 		}
 	}
 	if !spec.Op.takesOutAndReturnsNode() {
-		return f, b.forecastDroppedItems(ctx, f.Nodes)
+		return f, b.previewDroppedItems(ctx, f.Nodes)
 	}
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
@@ -150,7 +150,7 @@ func (s *Site) buildForecast(ctx context.Context, b batch, report job.ReportPlan
 }
 
 // fillKubeVersions fills in the versions of Kubernetes.
-func fillKubeVersions(ctx context.Context, api kube.API, nodes []NodeForecast) error {
+func fillKubeVersions(ctx context.Context, api kube.API, nodes []NodePreview) error {
 	all, err := nodelist.All(ctx, api)
 	if err != nil {
 		return err

@@ -12,9 +12,9 @@ import (
 
 // adviseRequest answers the first refusal that needs manual intervention's decision. The advised
 // requests also accept the losses of each other node that has no open question.
-func (b batch) adviseRequest(ctx context.Context, nodes []NodeForecast) (all []job.Advice) {
+func (b batch) adviseRequest(ctx context.Context, nodes []NodePreview) (all []job.Advice) {
 	var first *ConsentError
-	var others Forecast
+	var others PreviewDetails
 	for _, n := range nodes {
 		switch refusal, needsConsent := errors.AsType[*ConsentError](n.Err); {
 		case errors.Is(n.Err, ErrBootRisksOSDs):
@@ -41,7 +41,7 @@ func (b batch) adviseRequest(ctx context.Context, nodes []NodeForecast) (all []j
 			spec = others.AcceptLosses(spec, reasonPlaceholder)
 			reason = fmt.Sprintf("%s: %s; also accepts the listed losses of other nodes", first.Node, reason)
 		}
-		spec = (&Forecast{Nodes: nodes}).withExpectedLosses(spec)
+		spec = (&PreviewDetails{Nodes: nodes}).withExpectedLosses(spec)
 		advice := job.SubmitAdvice(spec, first.Node, reason)
 		advice.Alternative = i > 0 || givesUpData(first, answer) || len(others.Nodes) > 0
 		all = append(all, advice)

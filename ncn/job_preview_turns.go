@@ -20,18 +20,18 @@ import (
 // the result is the last preview. onWait gets such a node whenever the cause changes, and may be
 // nil.
 func (s *Site) AwaitPreview(
-	ctx context.Context, jobs *job.Service, spec Spec, onWait func(NodeForecast), opts ...job.PreviewOption,
+	ctx context.Context, jobs *job.Service, spec Spec, onWait func(NodePreview), opts ...job.PreviewOption,
 ) (job.Preview, error) {
 	deadline := time.Now().Add(cmp.Or(max(s.Limits.DisruptionDeadline, 0), rollout.DefaultDisruptionDeadline))
 	interval := 6 * cmp.Or(max(s.PollInterval, 0), 5*time.Second) // a preview asks every node
 	var cause string
 	for {
 		p, err := jobs.Preview(ctx, spec, opts...)
-		f := ForecastOf(p)
+		f := PreviewDetailsOf(p)
 		if err != nil || f == nil || !spec.Op.Erases() || !time.Now().Before(deadline) {
 			return p, err
 		}
-		at := slices.IndexFunc(f.Nodes, NodeForecast.MayEndWithTurn)
+		at := slices.IndexFunc(f.Nodes, NodePreview.MayEndWithTurn)
 		if at < 0 {
 			return p, nil
 		}
@@ -57,9 +57,9 @@ func (s *Site) hasLiveOwner(ctx context.Context) bool {
 	})
 }
 
-// forecastTurns returns the forecasts with WaitsFor and Blocked.
-func (b batch) forecastTurns(ctx context.Context, nodes []NodeForecast) []NodeForecast {
-	needsTurn := func(n NodeForecast) bool {
+// predictTurns returns the previews with WaitsFor and Blocked.
+func (b batch) predictTurns(ctx context.Context, nodes []NodePreview) []NodePreview {
+	needsTurn := func(n NodePreview) bool {
 		return !n.Idle && !n.UpToDate && b.site.needOf(b.spec, n.Role) == disruption.Capacity
 	}
 	if !slices.ContainsFunc(nodes, needsTurn) {
@@ -73,12 +73,12 @@ func (b batch) forecastTurns(ctx context.Context, nodes []NodeForecast) []NodeFo
 	for _, e := range table.Locks {
 		ends[e.Node] = sync.OnceValue(func() bool { return b.wouldEndLock(ctx, e) })
 	}
-	return mapParallel(nodes, func(n NodeForecast) NodeForecast {
+	return mapParallel(nodes, func(n NodePreview) NodePreview {
 		if !needsTurn(n) {
 			return n
 		}
-		_ = guard.Call("the planning", func() error { // after a panic, the forecast stays as planned
-			v := b.forecastVerdict(ctx, table, n.Node)
+		_ = guard.Call("the planning", func() error { // after a panic, the preview stays as planned
+			v := b.predictVerdict(ctx, table, n.Node)
 			stays := func(e disruption.Lock) bool { return e.End == disruption.Drained || !ends[e.Node]() }
 			if slices.ContainsFunc(v.Stuck, stays) {
 				n.Blocked = newDisruptionLimitError(v)
@@ -94,8 +94,8 @@ func (b batch) forecastTurns(ctx context.Context, nodes []NodeForecast) []NodeFo
 	})
 }
 
-// forecastVerdict returns the zero Verdict unless other nodes are known to keep the node waiting.
-func (b batch) forecastVerdict(ctx context.Context, table disruption.Table, host string) disruption.Verdict {
+// predictVerdict returns the zero Verdict unless other nodes are known to keep the node waiting.
+func (b batch) predictVerdict(ctx context.Context, table disruption.Table, host string) disruption.Verdict {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	node, err := b.site.findNode(ctx, host)
@@ -150,7 +150,7 @@ func checkHasRoom(ctx context.Context, site *Site, node lifecycle.Node) error {
 	if holder := table.Holder(node.Name); holder != nil {
 		return lifecycle.Precondition.Errorf("job %s is at work on the node", holder.Job)
 	}
-	switch v := b.forecastVerdict(ctx, table, node.Name); {
+	switch v := b.predictVerdict(ctx, table, node.Name); {
 	case err != nil && newFencedSite(site).readNodeHealth(ctx, node) != nodeDown:
 		return err
 	case v.Stuck == nil && v.Reason != "":

@@ -8,17 +8,17 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 )
 
-// This file decides which refusals of a forecast count for [job.Preview.Err].
+// This file decides which refusals of a preview count for [job.Preview.Err].
 
 // MayEndWithTurn reports whether Err may come from the disruptions before the node's turn.
-func (n NodeForecast) MayEndWithTurn() bool {
+func (n NodePreview) MayEndWithTurn() bool {
 	kind := lifecycle.KindOf(n.Err)
 	return n.WaitsFor != "" && (kind == lifecycle.Precondition || kind.Temporary())
 }
 
 // judge is [job.Prediction].Judge. A refusal that may end with the node's turn counts only if the
 // request erases, because an operator has to see the disks first.
-func (f *Forecast) judge(dryRun job.Status) error {
+func (f *PreviewDetails) judge(dryRun job.Status) error {
 	isEarly := map[string]bool{} // the node cannot be judged before its turn
 	for _, n := range f.Nodes {
 		switch {
@@ -39,7 +39,7 @@ func (f *Forecast) judge(dryRun job.Status) error {
 
 // findBlocker returns why the job would wait in vain, or nil: a disruption that an operator has to
 // end first, a drain that cannot finish and is not deferred, or too many deferrals.
-func (f *Forecast) findBlocker() error {
+func (f *PreviewDetails) findBlocker() error {
 	for _, n := range f.Nodes {
 		if n.Blocked != nil {
 			return lifecycle.Wrap(n.Blocked, n.Node)
@@ -53,7 +53,7 @@ func (f *Forecast) findBlocker() error {
 
 // checkAcceptedLosses returns the error of recordAcceptedLosses. Submit refuses the whole request
 // for an accepted loss that its node does not list.
-func (f *Forecast) checkAcceptedLosses(spec Spec) error {
+func (f *PreviewDetails) checkAcceptedLosses(spec Spec) error {
 	for _, n := range f.Nodes {
 		for id := range spec.Consent[n.Node].Accept {
 			isListed := slices.ContainsFunc(n.Losses, func(l Loss) bool { return l.ID == id })

@@ -124,7 +124,7 @@ func isPoweredOffWorker(e disruption.Lock) bool {
 // last job, or zero. Without work, the batch is idle, and may have no node.
 func resolveTimerJob(
 	ctx context.Context, site *Site, spec Spec, last job.Status, broken []disruption.BrokenWorkload, report job.ReportPlan,
-) (batch, *Forecast, error) {
+) (batch, *PreviewDetails, error) {
 	b, refusals, err := resolveTimerHosts(ctx, site, spec)
 	if err != nil {
 		return b, nil, err
@@ -141,17 +141,17 @@ func resolveTimerJob(
 	}
 	reporting := b
 	reporting.reportPlan = report
-	nodes := reporting.forecastNodes(ctx)
+	nodes := reporting.previewNodes(ctx)
 	if err := cmp.Or(ctx.Err(), site.findFaultOfCluster(ctx, nodes)); err != nil {
 		return b, nil, err
 	}
-	nodes = slices.DeleteFunc(nodes, func(n NodeForecast) bool { return n.Idle && n.Err == nil })
+	nodes = slices.DeleteFunc(nodes, func(n NodePreview) bool { return n.Idle && n.Err == nil })
 	if err := b.deferRefusedNodes(ctx, nodes, refusals); err != nil {
 		return b, nil, err
 	}
 	b.keepWaitingNodes(nodes, last)
 	b.putTroubledNodesLast(last)
-	return b, &Forecast{Op: spec.Op, Nodes: nodes}, nil
+	return b, &PreviewDetails{Op: spec.Op, Nodes: nodes}, nil
 }
 
 // resolveTimerHosts is resolveAdmittedBatch, except that a few rejected hosts, such as a retired
@@ -215,13 +215,13 @@ func (b batch) refuseNodesOfBrokenWorkloads(
 }
 
 // findFaultOfCluster returns a refusal that is no reason to defer single nodes.
-func (s *Site) findFaultOfCluster(ctx context.Context, nodes []NodeForecast) error {
+func (s *Site) findFaultOfCluster(ctx context.Context, nodes []NodePreview) error {
 	for _, n := range nodes {
 		if s.isClusterWide(n.Err) {
 			return n.Err
 		}
 	}
-	if slices.ContainsFunc(nodes, func(n NodeForecast) bool { return n.Err == nil }) {
+	if slices.ContainsFunc(nodes, func(n NodePreview) bool { return n.Err == nil }) {
 		return nil
 	}
 	if lifecycle.KindOf(nodes[0].Err) == lifecycle.Invalid || !s.anyNodeAcceptsLogin(ctx) {
@@ -232,13 +232,13 @@ func (s *Site) findFaultOfCluster(ctx context.Context, nodes []NodeForecast) err
 
 // deferRefusedNodes defers all nodes if those that are out for other reasons use up the limit. The
 // next call looks again, so nothing has to wait for them.
-func (b batch) deferRefusedNodes(ctx context.Context, nodes []NodeForecast, refusals map[string]error) error {
+func (b batch) deferRefusedNodes(ctx context.Context, nodes []NodePreview, refusals map[string]error) error {
 	claimed, err := b.site.listClaimedNodes(ctx)
 	if err != nil {
 		return err
 	}
 	var full error
-	if slices.ContainsFunc(nodes, func(n NodeForecast) bool { return n.Err == nil }) {
+	if slices.ContainsFunc(nodes, func(n NodePreview) bool { return n.Err == nil }) {
 		ctx, cancel := context.WithTimeout(ctx, planTimeout)
 		defer cancel()
 		out, err := b.listLastingDisruptions(ctx)
@@ -297,7 +297,7 @@ func (s *Site) listClaimedNodes(ctx context.Context) (map[string]error, error) {
 
 // keepWaitingNodes narrows the batch to the nodes that need the work. If there are none, the
 // nodes that waited in the last job get runs that change nothing, and so end their waits.
-func (b *batch) keepWaitingNodes(needy []NodeForecast, last job.Status) {
+func (b *batch) keepWaitingNodes(needy []NodePreview, last job.Status) {
 	now, earlier := b.site.currentTime().UTC(), map[string]time.Time{}
 	for _, w := range WaitingNodes(last) {
 		earlier[w.Node] = w.Since

@@ -99,7 +99,7 @@ func (o Op) UsesField(field string) bool {
 }
 
 // Erases reports whether the operation erases disks, and so requires [Spec.Role]. A reboot erases
-// only an armed node: see [NodeForecast.Armed].
+// only an armed node: see [NodePreview.Armed].
 func (o Op) Erases() bool { return o.has(erasesDisks) }
 
 // KeepsGoing reports whether a job of the operation tries all nodes even if some fail. This holds

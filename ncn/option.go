@@ -115,7 +115,7 @@ func StorageImage(path, version string) Option {
 	return optionFunc(func(o *options) { o.spec.StorageImage = &ImageRef{Path: path, Version: version} })
 }
 
-// Accept accepts a [Loss] of the verb's node, by the ID that a [ConsentError] or a forecast has
+// Accept accepts a [Loss] of the verb's node, by the ID that a [ConsentError] or a preview has
 // listed. The reason is required. For several nodes, use [Spec.Consent].
 func Accept(loss, reason string) Option {
 	return consentOption(Consent{Accept: map[string]string{loss: reason}})

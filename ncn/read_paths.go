@@ -14,7 +14,7 @@ func (r *factReader) checkConfiguredPaths() error {
 	return checkBackupPaths(slices.Concat(r.site.layoutOf(node).Paths, r.spec.extraBackupPaths(r.site, node)))
 }
 
-// findMissingPaths returns [NodeForecast].MissingBackupPaths. It skips the paths inherited from
+// findMissingPaths returns [NodePreview].MissingBackupPaths. It skips the paths inherited from
 // earlier backups, so that correcting a typo ends the warning.
 func (r *factReader) findMissingPaths(ctx context.Context) ([]string, error) {
 	var paths []string

@@ -29,7 +29,7 @@ func omitDisruption(r *runbook) {
 	r.omitPhases(BeforeDisruption, Drained)
 }
 
-// precheckEviction returns the planning check of a drain, which also fills in the forecast.
+// precheckEviction returns the planning check of a drain, which also fills in the preview.
 func (r *runbook) precheckEviction(disruption gate.Disruption) step.Check {
 	disruption.Cluster.OnPrediction = func(p *kube.Prediction) {
 		for _, pod := range p.BlockedPods() {

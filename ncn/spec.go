@@ -47,7 +47,7 @@ type Spec struct {
 	// boot parameters: at a CSM site, as the meta-data of Global in BSS.
 	GlobalData map[string]any `json:"globalData,omitempty"`
 	// Paths are further files and directories to back up, relative to /. Glob patterns (*, ? and [)
-	// are Invalid. See also [NodeForecast].MissingBackupPaths.
+	// are Invalid. See also [NodePreview].MissingBackupPaths.
 	Paths []string `json:"paths,omitempty"`
 
 	// Consent has, by host, an operator's decisions about that node: see [ConsentError]. Default:
@@ -88,13 +88,13 @@ type Spec struct {
 	Waive Waivers `json:"waive,omitempty"`
 
 	// ExpectedDisks has, by host, the IDs of the disks that an operator agreed to erase: see
-	// [ForecastOf]. Unless the map is empty, a host is refused if its plan would erase
+	// [PreviewDetailsOf]. Unless the map is empty, a host is refused if its plan would erase
 	// other disks, or if it has no entry.
 	ExpectedDisks map[string][]string `json:"expectedDisks,omitempty"`
 	// ExpectedLosses has, by host and ID, the extent of each [Loss] that an operator has seen, and
-	// of the pending items that a forced unlock drops. A preview and [Forecast.AcceptLosses] fill
-	// it in. A request that accepts a larger loss fails with [ErrLossChanged]. Default: a loss is
-	// accepted as it is at the submission.
+	// of the pending items that a forced unlock drops. A preview and [PreviewDetails.AcceptLosses]
+	// fill it in. A request that accepts a larger loss fails with [ErrLossChanged]. Default: a loss
+	// is accepted as it is at the submission.
 	ExpectedLosses map[string]map[string][]string `json:"expectedLosses,omitempty"`
 	// Policy limits how a job goes through the hosts. Its groups are the nodes' cabinets, such as
 	// x3000, or for nodes without an xname their zones (topology.kubernetes.io/zone). An upgrade

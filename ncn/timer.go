@@ -393,7 +393,7 @@ func (c *timerCall) resolve(ctx context.Context, spec *Spec) (JobFacts, error) {
 // preview is [job.Definition].Preview.
 func (c *timerCall) preview(ctx context.Context, spec *Spec, report job.ReportPlan) (JobFacts, job.Prediction, error) {
 	spec.Policy.NotAfter = time.Time{} // the schedule only guesses how long a node takes
-	b, forecast, err := resolveTimerJob(ctx, c.Site, *spec, c.last, c.broken, report)
+	b, details, err := resolveTimerJob(ctx, c.Site, *spec, c.last, c.broken, report)
 	if err == nil && b.isIdle {
 		err = errNothingToDo
 	}
@@ -402,6 +402,6 @@ func (c *timerCall) preview(ctx context.Context, spec *Spec, report job.ReportPl
 	}
 	*spec = b.spec
 	return b.exportFacts(), job.Prediction{
-		Spec: b.spec, Forecast: forecast, Judge: forecast.judge, Deferred: forecast.listDeferred(),
+		Spec: b.spec, Details: details, Judge: details.judge, Deferred: details.listDeferred(),
 	}, nil
 }

@@ -147,8 +147,8 @@ func (c *timerCall) needsWork(ctx context.Context, node string) bool {
 	if err != nil {
 		return false
 	}
-	forecast := b.forecastNodes(jobscope.NewPreview(ctx))[0]
-	return forecast.Err == nil && !forecast.Idle
+	nodePreview := b.previewNodes(jobscope.NewPreview(ctx))[0]
+	return nodePreview.Err == nil && !nodePreview.Idle
 }
 
 // findWorkloadWaiver returns the waiver with which the node of a lock may be unlocked, or nil.

@@ -92,7 +92,7 @@ func rebuildWorkers(ctx context.Context, site *ncn.Site, hosts []string) error {
 	if err := preview.Err(); err != nil {
 		return err // a node would be refused, or would not start
 	}
-	for _, n := range ncn.ForecastOf(preview).Nodes {
+	for _, n := range ncn.PreviewDetailsOf(preview).Nodes {
 		fmt.Println(n.Node, "loses", len(n.Erases)+len(n.ErasesAtBoot), "disks")
 	}
 	return jobs.Run(ctx, preview.Spec) // the job refuses to erase any other disk

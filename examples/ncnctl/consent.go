@@ -33,14 +33,14 @@ func (c *continueCmd) confirmDecisions(
 	}
 	p, err := jobs.PreviewUpdate(ctx, s.ID, spec)
 	if err == nil && c.Recovery.AcceptShown != "" {
-		spec = ncn.ForecastOf(p).AcceptLosses(spec, c.Recovery.AcceptShown)
+		spec = ncn.PreviewDetailsOf(p).AcceptLosses(spec, c.Recovery.AcceptShown)
 		p, err = jobs.PreviewUpdate(ctx, s.ID, spec) // an acceptance can change the plan
 	}
 	if err != nil {
 		return nil, errorWithAdvice("", err, a.formatNcnctlCommand("show", s.ID))
 	}
 	a.printReopening(ctx, s, spec.Consent)
-	for _, n := range ncn.ForecastOf(p).Nodes {
+	for _, n := range ncn.PreviewDetailsOf(p).Nodes {
 		printConsent(a.stderr, a.site.NCN, n, spec.Consent[n.Node])
 	}
 	printUpdatedWaivers(a.stderr, s, p)
@@ -51,7 +51,7 @@ func (c *continueCmd) confirmDecisions(
 }
 
 // printConsent prints all that a node gives up, also by the job's earlier consent.
-func printConsent(w io.Writer, s *ncn.Site, n ncn.NodeForecast, c ncn.Consent) {
+func printConsent(w io.Writer, s *ncn.Site, n ncn.NodePreview, c ncn.Consent) {
 	if c.Unreachable {
 		printSanitizedLine(w, "%s is erased if it is unreachable, and loses all changes since its last backup.",
 			n.Node)

@@ -58,7 +58,7 @@ func (c *crusCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	}
 	err := a.runRequest(ctx, c.jobFlags, func(jobs *job.Service) (jobReview, error) {
 		p, err := jobs.Preview(ctx, spec, c.previewOptions()...)
-		selection, _ := p.Forecast.(crus.Selection)
+		selection, _ := p.Details.(crus.Selection)
 		describe := func(w io.Writer) { c.printUpgradePreview(w, selection) }
 		return jobReview{Preview: p, hosts: selection.Hosts(), describe: describe}, err
 	})

@@ -122,10 +122,10 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *
 			refusal = cmp.Or(refusal, p.RefusalError())
 		}
 	}
-	forecast := ncn.ForecastOf(preview)
-	data := map[string]any{"cluster": s.File.Cluster, "predictions": predictions, "forecast": forecast}
+	details := ncn.PreviewDetailsOf(preview)
+	data := map[string]any{"cluster": s.File.Cluster, "predictions": predictions, "details": details}
 	err = a.printInOutputFormat(data, func() {
-		for _, n := range forecast.Nodes {
+		for _, n := range details.Nodes {
 			printFieldIfSet(a.stdout, "Checks of "+n.Node, strings.Join(n.Checks, ", "))
 		}
 		for _, p := range predictions {
@@ -145,7 +145,7 @@ func (a *app) printDrainPrediction(p *kube.Prediction) {
 	pods := [][]string{{"POD", "OWNER", "WHAT", "WHY"}}
 	budgets := [][]string{{"BUDGET", "ALLOWED", "HEALTHY", "DESIRED", "PODS"}}
 	for _, f := range p.Pods {
-		pods = append(pods, podForecastRow(f))
+		pods = append(pods, podPredictionRow(f))
 		for _, b := range f.Budgets {
 			name, allowed := f.Pod.Namespace+"/"+b.Name, strconv.Itoa(b.Allowed)
 			if !slices.ContainsFunc(budgets, func(row []string) bool { return row[0] == name }) {
@@ -165,7 +165,7 @@ func (a *app) printDrainPrediction(p *kube.Prediction) {
 	}
 }
 
-func podForecastRow(f kube.PodForecast) []string {
+func podPredictionRow(f kube.PodPrediction) []string {
 	what, why := string(f.Action), f.Reason
 	if f.Blocked {
 		what += ", waits"

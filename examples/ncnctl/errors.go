@@ -27,13 +27,13 @@ const (
 type commandError struct {
 	what   string // that failed; default: the name of the command
 	err    error
-	cause  string             // default: the text of err
-	result string             // how it ended; default: from err
-	nodes  []ncn.NodeForecast // whose losses are listed
-	host   string             // whose state is printed; default: from err
-	state  string             // of a host that is no management node
-	help   advice.Text        // default for its next command: from err
-	code   int                // default: from err
+	cause  string            // default: the text of err
+	result string            // how it ended; default: from err
+	nodes  []ncn.NodePreview // whose losses are listed
+	host   string            // whose state is printed; default: from err
+	state  string            // of a host that is no management node
+	help   advice.Text       // default for its next command: from err
+	code   int               // default: from err
 }
 
 func (f *commandError) Error() string { return f.err.Error() }

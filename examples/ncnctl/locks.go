@@ -31,8 +31,8 @@ func (c *unlockCmd) Run(ctx context.Context, a *app) error {
 
 func dropsPending(spec ncn.Spec) bool { return spec.Op == ncn.OpUnlock && spec.Force != "" }
 
-// printDroppedItems prints the forecast of a forced unlock.
-func printDroppedItems(w io.Writer, f *ncn.Forecast) {
+// printDroppedItems prints the preview of a forced unlock.
+func printDroppedItems(w io.Writer, f *ncn.PreviewDetails) {
 	for _, n := range f.Nodes {
 		if n.Drops != nil {
 			printSanitizedLine(w, "%s: %s", n.Node, describeLock(*n.Drops))

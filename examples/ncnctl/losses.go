@@ -23,7 +23,7 @@ func printLosses(w io.Writer, indent, node string, losses []ncn.Loss) {
 
 // printDisposableSuggestions prints site file entries for the unsaved files of all nodes. They are
 // commented out, so that pasting them gives up no data until an operator has chosen each one.
-func printDisposableSuggestions(w io.Writer, nodes []ncn.NodeForecast) {
+func printDisposableSuggestions(w io.Writer, nodes []ncn.NodePreview) {
 	var paths []string
 	for _, n := range nodes {
 		paths = append(paths, n.UnsavedPaths...)
@@ -54,7 +54,7 @@ func (a *app) checkCanShowLosses(accept acceptFlags, confirm confirmFlag) error 
 
 // refusalWithAdvice returns the refusal of a preview with its losses and advice, or nil.
 func (a *app) refusalWithAdvice(p job.Preview) error {
-	f := ncn.ForecastOf(p)
+	f := ncn.PreviewDetailsOf(p)
 	if p.Err() == nil || f == nil {
 		return p.Err()
 	}
@@ -75,7 +75,7 @@ func (a *app) refusalWithAdvice(p job.Preview) error {
 	return e
 }
 
-func countUnaccepted(f *ncn.Forecast) (count int) {
+func countUnaccepted(f *ncn.PreviewDetails) (count int) {
 	for _, n := range f.Nodes {
 		for _, loss := range n.Losses {
 			if isUnaccepted(loss) {

@@ -52,7 +52,7 @@ func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec nc
 	if !spec.Op.Disrupts() && !dropsPending(spec) && !c.DryRun && !acceptsShown {
 		return jobReview{Preview: job.Preview{Spec: spec}}, nil
 	}
-	printWait := func(n ncn.NodeForecast) {
+	printWait := func(n ncn.NodePreview) {
 		printSanitizedLine(a.stderr, "%s cannot be planned yet, and waits: %s", n.Node, n.WaitsFor)
 	}
 	preview := func() (job.Preview, error) {
@@ -63,7 +63,7 @@ func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec nc
 	}
 	p, err := preview()
 	if err == nil && acceptsShown {
-		spec = ncn.ForecastOf(p).AcceptLosses(spec, c.consent.AcceptShown)
+		spec = ncn.PreviewDetailsOf(p).AcceptLosses(spec, c.consent.AcceptShown)
 		p, err = preview() // an acceptance can change the plan
 	}
 	if errors.As(err, new(*ncn.ConsentError)) {
@@ -74,23 +74,23 @@ func (c *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec nc
 	}
 	r := newNodeReview(ctx, s, p, c.DryRun)
 	if dropsPending(spec) {
-		r.describe = func(w io.Writer) { printDroppedItems(w, ncn.ForecastOf(p)) }
+		r.describe = func(w io.Writer) { printDroppedItems(w, ncn.PreviewDetailsOf(p)) }
 	}
 	return r, nil
 }
 
 func newNodeReview(ctx context.Context, s *ncn.Site, p job.Preview, isDryRun bool) jobReview {
 	spec, _ := p.Spec.(ncn.Spec)
-	forecast := ncn.ForecastOf(p)
+	details := ncn.PreviewDetailsOf(p)
 	r := jobReview{Preview: p}
 	r.describe = func(w io.Writer) {
-		printForecast(w, s, spec, forecast, isDryRun)
-		warnOfUnevictablePods(w, forecast, isDryRun)
+		printPreviewDetails(w, s, spec, details, isDryRun)
+		warnOfUnevictablePods(w, details, isDryRun)
 		if isDryRun {
-			printDisposableSuggestions(w, forecast.Nodes)
+			printDisposableSuggestions(w, details.Nodes)
 		}
 	}
-	for _, n := range forecast.Nodes {
+	for _, n := range details.Nodes {
 		r.hosts = append(r.hosts, n.Node)
 	}
 	return r

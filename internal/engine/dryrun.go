@@ -9,8 +9,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/runenv"
 )
 
-// Forecast describes what a run would do with one step.
-type Forecast struct {
+// StepPreview describes what a run would do with one step.
+type StepPreview struct {
 	Step    string            `json:"step"`
 	Summary string            `json:"summary"`
 	Effect  lifecycle.Effect  `json:"effect"`
@@ -21,20 +21,20 @@ type Forecast struct {
 
 // DryRun makes the checks that [Run] would make, and writes nothing, not even to the journal.
 // DryRun returns an error only if the plan is invalid or ctx ends. A step that would be refused has
-// [lifecycle.OutcomeRefused] in its forecast.
-func DryRun(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) ([]Forecast, error) {
+// [lifecycle.OutcomeRefused] in its preview.
+func DryRun(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) ([]StepPreview, error) {
 	if err := validatePlan(p); err != nil {
 		return nil, err
 	}
 	d := newExecutor(NewConfig(opts...), p)
 	ctx = context.WithValue(ctx, runenv.DryRunKey{}, true)
-	var out []Forecast
+	var out []StepPreview
 	changes := false // an earlier step changes something
 	for _, s := range slices.Concat(p.Steps, p.Finally) {
 		if ctx.Err() != nil {
 			return out, lifecycle.Wrap(ctx.Err(), p.Target)
 		}
-		f := Forecast{Step: s.ID, Summary: s.Summary, Effect: s.Effect}
+		f := StepPreview{Step: s.ID, Summary: s.Summary, Effect: s.Effect}
 		if f.Verdict, f.Err = d.dryRunStep(ctx, s); f.Err != nil {
 			f.Detail = f.Err.Error()
 		}

@@ -440,10 +440,10 @@ func TestDryRun(t *testing.T) {
 	s.done["b"] = true
 	s.fail["before c"] = lifecycle.NotYet
 	s.fail["before z"] = newTestError(lifecycle.Precondition)
-	forecast, err := engine.DryRun(t.Context(), s.newPlan(), engine.WithJournal(untouchableJournal{}))
+	previews, err := engine.DryRun(t.Context(), s.newPlan(), engine.WithJournal(untouchableJournal{}))
 	require.NoError(t, err)
 	var got []lifecycle.Outcome
-	for _, f := range forecast {
+	for _, f := range previews {
 		got = append(got, f.Verdict)
 	}
 	require.Equal(t, []lifecycle.Outcome{

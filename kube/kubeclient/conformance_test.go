@@ -152,7 +152,7 @@ func drainAndRemoveNode(t *testing.T, world *fakes.Cluster, c kube.API) {
 	k.AllowBudgetOverride("default")
 	p, err := kube.PredictDrain(ctx, c, "ncn-w002")
 	require.NoError(t, err)
-	require.True(t, slices.ContainsFunc(p.BlockedPods(), func(f kube.PodForecast) bool {
+	require.True(t, slices.ContainsFunc(p.BlockedPods(), func(f kube.PodPrediction) bool {
 		return strings.HasPrefix(f.Pod.Name, "web-")
 	}))
 	m, err := kube.SnapshotNode(ctx, c, "ncn-w002")

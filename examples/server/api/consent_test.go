@@ -83,10 +83,10 @@ func TestLossesAreListedAndOnlyAnAdministratorAcceptsThem(t *testing.T) {
 			"consent": {"worker1": {"disks": ["wwn-%s", "wwn-%s"]}}}`,
 			node.BlockDevice("/dev/sda").WWN, node.BlockDevice("/dev/sdb").WWN))
 		preview, pinned := e.preview(t, request)
-		losses := preview.Forecast.Nodes[0].Losses
+		losses := preview.Details.Nodes[0].Losses
 		require.Len(t, losses, 1)
-		require.True(t, preview.Forecast.Advice[0].Alternative)
-		advised := forNodes(string(preview.Forecast.Advice[0].Spec))
+		require.True(t, preview.Details.Advice[0].Alternative)
+		advised := forNodes(string(preview.Details.Advice[0].Spec))
 		e.expect(t, http.StatusBadRequest, "POST /jobs", advised)
 		answered, _ := e.preview(t, strings.ReplaceAll(advised, "REASON", "a copy"))
 		require.Empty(t, answered.Refusal)

@@ -28,16 +28,16 @@ type SpecRequest struct {
 // JobPreview tells what a job would do if it began now.
 type JobPreview struct {
 	Cluster string `json:"cluster,omitempty"`
-	// Request is the request to submit. A spec of the kind ncn has the disks of Forecast as
+	// Request is the request to submit. A spec of the kind ncn has the disks of Details as
 	// expectedDisks, so that the job erases no others. A maintenance session names its hosts, and
 	// cannot name disks. A spec of the kind crus has the nodes to boot as expected_nodes.
 	Request SpecRequest `json:"request"`
 	// Refusal tells why the job would refuse a host, or would not start one. The hosts without
 	// which the job would go on are in Schedule.Deferred instead.
-	Refusal  string           `json:"refusal,omitempty"`
-	Forecast *ncn.Forecast    `json:"forecast,omitempty"` // for the kinds ncn and maintenance
-	Schedule rollout.Schedule `json:"schedule"`
-	Job      job.Status       `json:"job"` // the dry run, with a verdict on each step
+	Refusal  string              `json:"refusal,omitempty"`
+	Details  *ncn.PreviewDetails `json:"details,omitempty"` // for the kinds ncn and maintenance
+	Schedule rollout.Schedule    `json:"schedule"`
+	Job      job.Status          `json:"job"` // the dry run, with a verdict on each step
 }
 
 // Allow permits fields of an [ncn.Spec] that override a safeguard, or that name things on a node.
@@ -194,7 +194,7 @@ func (s *Server) previewSpec(c *apiCall, in SpecRequest) (JobPreview, error) {
 		return JobPreview{}, maskAuthErrorAsInternal(err)
 	}
 	p := JobPreview{
-		Cluster: s.Cluster, Request: in, Forecast: ncn.ForecastOf(preview), Schedule: preview.Schedule,
+		Cluster: s.Cluster, Request: in, Details: ncn.PreviewDetailsOf(preview), Schedule: preview.Schedule,
 		Job: preview.Job,
 	}
 	if refusal := preview.Err(); refusal != nil {

@@ -73,7 +73,7 @@ func TestUpgradeIsPreviewedSubmittedAndContinued(t *testing.T) {
 		p, request := e.preview(t, forNodes(`{"op": "upgrade", "hosts": ["ncn-w001", "ncn-w002"], "role": "worker",
 			"image": {"path": "ncn-images/k8s", "version": "0.1.110"}}`))
 		require.Empty(t, p.Refusal)
-		require.NotEmpty(t, p.Forecast.Nodes[0].Erases)
+		require.NotEmpty(t, p.Details.Nodes[0].Erases)
 		require.NotEmpty(t, p.Job.Hosts[0].Steps)
 		require.Equal(t, 30*time.Minute, p.Schedule.Hosts[0].End.Sub(p.Schedule.Hosts[0].Start))
 		require.Empty(t, e.world.Calls())
@@ -103,7 +103,7 @@ func TestPreviewedRequestErasesOnlyThePreviewedDisks(t *testing.T) {
 		e := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3})
 		e.serveJobs(t)
 		p, request := e.preview(t, forNodes(`{"op": "rebuild", "hosts": ["ncn-w001"], "role": "worker"}`))
-		other := strings.Replace(request, p.Forecast.Nodes[0].Erases[0].ID, "wwn-0x1", 1)
+		other := strings.Replace(request, p.Details.Nodes[0].Erases[0].ID, "wwn-0x1", 1)
 		require.Equal(t, "failed: refused", e.settle(t, e.submit(t, other)))
 		require.Empty(t, e.world.Calls())
 

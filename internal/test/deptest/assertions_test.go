@@ -91,9 +91,9 @@ func dataAssertions() map[string][]string {
 			"interface{Unwrap() error}", "lifecycle.DurableError", "lifecycle.Kind", "reflect(&restoredError{…})",
 			"reflect(err)", "reflect(target)", "reflect(v)",
 		},
-		"maintenance": {"*ncn.Forecast"},
+		"maintenance": {"*ncn.PreviewDetails"},
 		"ncn": {
-			"*Forecast",
+			"*PreviewDetails",
 			"Spec",
 			"lifecycle.Role",
 			"optionFunc",

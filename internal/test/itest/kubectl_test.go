@@ -448,10 +448,10 @@ func TestClassifiesPodsLikeKubectl(t *testing.T) {
 		for _, p := range list.Pods() {
 			theirs[p.Namespace+"/"+p.Name] = kube.BehaviorEvict
 		}
-		forecast, err := kube.PredictDrain(t.Context(), kubeclient.New(clients), node,
+		prediction, err := kube.PredictDrain(t.Context(), kubeclient.New(clients), node,
 			kube.WithPolicy(kube.Policy{EmptyDir: emptyDir}))
 		require.NoError(t, err)
-		for _, f := range forecast.Pods {
+		for _, f := range prediction.Pods {
 			name := f.Pod.String()
 			ours[name] = f.Action
 			switch {

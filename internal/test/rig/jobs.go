@@ -20,9 +20,9 @@ func HostStates(t *testing.T, jobs *job.Service, id string) map[string]job.HostS
 	return states
 }
 
-func ReadForecast(ctx context.Context, site *ncn.Site, spec ncn.Spec) (*ncn.Forecast, error) {
+func ReadPreviewDetails(ctx context.Context, site *ncn.Site, spec ncn.Spec) (*ncn.PreviewDetails, error) {
 	preview, err := NewJobService(site).Preview(ctx, spec)
-	return ncn.ForecastOf(preview), err
+	return ncn.PreviewDetailsOf(preview), err
 }
 
 func NewJobService(site *ncn.Site) *job.Service {

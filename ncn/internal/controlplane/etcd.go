@@ -58,7 +58,7 @@ func (e Etcd) ReadRemovableMember(ctx context.Context) (*Member, error) {
 	if err != nil {
 		return nil, err
 	}
-	now, while := etcd.ForecastTolerance(members, own)
+	now, while := etcd.PredictTolerance(members, own)
 	m := &Member{Peer: own[0].Peer, Tolerance: now, Lowest: while[0]}
 	if own[0].Name != "" && own[0].ID != 0 {
 		m.ID = strconv.FormatUint(own[0].ID, 16)
@@ -73,7 +73,7 @@ func (e Etcd) FailureTolerance(ctx context.Context, masters []string) (now, wors
 	if err != nil {
 		return 0, 0, err
 	}
-	now, while := etcd.ForecastTolerance(members, out)
+	now, while := etcd.PredictTolerance(members, out)
 	return now, slices.Min(while), nil
 }
 

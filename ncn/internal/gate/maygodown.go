@@ -386,7 +386,7 @@ func (c Cluster) CheckEvictable(ctx context.Context, node lifecycle.Node) error 
 	if err := p.RefusalError(); err != nil {
 		return err
 	}
-	if i := slices.IndexFunc(p.BlockedPods(), func(f kube.PodForecast) bool { return len(f.Budgets) > 1 }); i >= 0 {
+	if i := slices.IndexFunc(p.BlockedPods(), func(f kube.PodPrediction) bool { return len(f.Budgets) > 1 }); i >= 0 {
 		return newBlocker("the pod %s can never be evicted: %s", p.BlockedPods()[i].Pod, p.BlockedPods()[i].Reason)
 	}
 	for _, f := range p.BlockedPods() {

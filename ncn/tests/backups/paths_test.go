@@ -33,13 +33,13 @@ func TestBackupPathThatNamesNoFileIsNoticedBeforeTheErasing(t *testing.T) {
 		rig.BackUpOnAllNodes(n.Site, "/etc/site/", "/etc/site/key", "/etc/typo")
 		for _, op := range []ncn.Op{ncn.OpBackup, ncn.OpRebuild} {
 			spec := ncn.Spec{Op: op, Hosts: []string{n.Node}, Role: ncn.Worker, Paths: []string{"opt/x/", "etc/typo"}}
-			forecast := n.Forecast(spec)
-			require.NoError(n, forecast.Err)
-			require.Equal(n, []string{"/etc/typo", "/opt/x"}, forecast.MissingBackupPaths)
+			nodePreview := n.PreviewDetails(spec)
+			require.NoError(n, nodePreview.Err)
+			require.Equal(n, []string{"/etc/typo", "/opt/x"}, nodePreview.MissingBackupPaths)
 		}
 
 		require.NoError(n, ncn.Backup(n.Context(), n.Host()))
-		require.Equal(n, []string{"/etc/typo"}, n.Forecast(n.PrepareDeadNode()).MissingBackupPaths)
+		require.Equal(n, []string{"/etc/typo"}, n.PreviewDetails(n.PrepareDeadNode()).MissingBackupPaths)
 	})
 }
 
@@ -51,6 +51,6 @@ func TestPathThatADeadNodeNeverBackedUpIsMissing(t *testing.T) {
 		spec := n.PrepareDeadNode()
 
 		rig.BackUpOnAllNodes(n.Site, "/etc/site/key", "/etc/wireguard", rig.OwnFile)
-		require.Equal(n, []string{"/etc/wireguard"}, n.Forecast(spec).MissingBackupPaths)
+		require.Equal(n, []string{"/etc/wireguard"}, n.PreviewDetails(spec).MissingBackupPaths)
 	})
 }

@@ -156,7 +156,7 @@ func TestVolumeThatWasBackedUpCanBeRestored(t *testing.T) {
 		n.CancelAfter("boot")
 		require.Error(n, n.Rebuild())
 		store.pause = pause
-		require.NoError(n, n.Forecast(n.Spec()).Err)
+		require.NoError(n, n.PreviewDetails(n.Spec()).Err)
 		require.NoError(n, n.Rebuild())
 		requireVolume(n, 2)
 	})
@@ -212,7 +212,7 @@ func TestDamagedBackupOfADeadNodeIsFoundBeforeErasing(t *testing.T) {
 		n.Cluster.CorruptObjects(all[0].Prefix + "/archive")
 
 		store.transfers = 0
-		n.Forecast(spec)
+		n.PreviewDetails(spec)
 		require.Zero(n, store.transfers, "planning reads only the manifest")
 		require.ErrorIs(n, n.RunAsJob(spec), lifecycle.Incomplete)
 		require.Equal(n, 1, n.Machine.Generation())

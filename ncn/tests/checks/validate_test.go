@@ -509,9 +509,9 @@ func TestRebuildValidates(t *testing.T) {
 				ids := rig.PlanStepIDs(p)
 				beforeReturn := ids[slices.Index(ids, "wait-healthy"):slices.Index(ids, "uncordon")]
 				require.Equal(t, hasTests, slices.Contains(beforeReturn, "check-validate"))
-				forecast, err := engine.DryRun(t.Context(), p)
+				previews, err := engine.DryRun(t.Context(), p)
 				require.NoError(t, err)
-				for _, f := range forecast {
+				for _, f := range previews {
 					require.NotEqual(t, lifecycle.OutcomeRefused, f.Verdict, "%s: %s", f.Step, f.Detail)
 				}
 				var reports int

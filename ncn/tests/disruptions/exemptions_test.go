@@ -83,14 +83,14 @@ func TestDrainedNodeCountsUntilItsCordonIsGone(t *testing.T) {
 			require.NoError(t, drain(w, "worker1"))
 			require.NoError(t, w.Reboot("worker1"), "keeps the cordon")
 			preview, _ := w.Jobs().Preview(t.Context(), w.NewSpec(ncn.OpReboot, "worker2"))
-			require.NotNil(t, ncn.ForecastOf(preview).Nodes[0].Blocked)
+			require.NotNil(t, ncn.PreviewDetailsOf(preview).Nodes[0].Blocked)
 			require.ErrorAs(t, w.Reboot("worker2"), new(*ncn.DisruptionLimitError))
 
 			end(w)
 
 			preview, err := w.Jobs().Preview(t.Context(), w.NewSpec(ncn.OpReboot, "worker2"))
 			require.NoError(t, err)
-			require.Nil(t, ncn.ForecastOf(preview).Nodes[0].Blocked)
+			require.Nil(t, ncn.PreviewDetailsOf(preview).Nodes[0].Blocked)
 			require.NoError(t, w.Reboot("worker2"))
 		})
 	}

@@ -649,9 +649,9 @@ func TestTimerDoesNotAdviseContinuingAJobOfAnotherJournal(t *testing.T) {
 
 func TestNodeThatBootsFromItsDisksDoesNotGetTheInstallersImage(t *testing.T) {
 	playIncident(t, "kubeadm", "worker1", func(in *incident) {
-		forecast, err := rig.ReadForecast(in.T.Context(), in.Site, in.NewSpec(ncn.OpReboot, in.node))
+		details, err := rig.ReadPreviewDetails(in.T.Context(), in.Site, in.NewSpec(ncn.OpReboot, in.node))
 		require.NoError(in.T, err)
-		require.Empty(in.T, forecast.Nodes[0].NextImage, "the first system does not name its image")
+		require.Empty(in.T, details.Nodes[0].NextImage, "the first system does not name its image")
 
 		in.RunAll(in.node, ncn.OpUpgrade)
 		in.Machine(in.node).Crash()

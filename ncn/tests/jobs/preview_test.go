@@ -73,13 +73,13 @@ func TestPreviewPlansEachNodeOnce(t *testing.T) {
 				require.NoError(n, err)
 				require.NoError(n, p.Err())
 				calls := 1
-				if ncn.ForecastOf(p).Op == ncn.OpMaintain { // one plan first asks whether there is any work
+				if ncn.PreviewDetailsOf(p).Op == ncn.OpMaintain { // one plan first asks whether there is any work
 					calls = 2
 				}
 				require.Equal(n, map[string]int{"worker1": 1, "worker2": calls, "worker3": calls}, counter.plans)
 				require.Equal(n, c.inJob, listPreviewedHosts(p))
 				require.Len(n, p.Schedule.Hosts, len(c.inJob))
-				require.Len(n, ncn.ForecastOf(p).Nodes, len(hosts))
+				require.Len(n, ncn.PreviewDetailsOf(p).Nodes, len(hosts))
 				require.NotEmpty(n, p.Job.Hosts[0].Steps)
 				require.Empty(n, n.Cluster.Calls())
 
@@ -103,7 +103,7 @@ func TestPreviewRefusesAnUnlistedLossLikeSubmit(t *testing.T) {
 			require.ErrorIs(n, err, lifecycle.Invalid)
 		}
 		require.Nil(n, p.Spec)
-		require.Len(n, ncn.ForecastOf(p).Nodes, 2)
+		require.Len(n, ncn.PreviewDetailsOf(p).Nodes, 2)
 	})
 }
 
@@ -128,12 +128,12 @@ func TestAwaitPreviewWaitsForTheDisruptionOfARunningJob(t *testing.T) {
 		w.Wait(time.Minute)
 		var cause string
 		spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-m003"}, Role: ncn.AnyRole}
-		p, err := w.Site.AwaitPreview(t.Context(), w.Jobs(), spec, func(n ncn.NodeForecast) { cause = n.WaitsFor },
+		p, err := w.Site.AwaitPreview(t.Context(), w.Jobs(), spec, func(n ncn.NodePreview) { cause = n.WaitsFor },
 			job.SkipSteps(), job.SkipSchedule())
 		require.NoError(t, <-first)
 		require.NoError(t, err)
 		require.NoError(t, p.Err())
 		require.Contains(t, cause, "ncn-m001")
-		require.NotEmpty(t, ncn.ForecastOf(p).Nodes[0].ErasesAtBoot)
+		require.NotEmpty(t, ncn.PreviewDetailsOf(p).Nodes[0].ErasesAtBoot)
 	})
 }

@@ -20,12 +20,12 @@ import (
 )
 
 func listLossIDs(n *rig.KubeadmNode) (ids []string) {
-	forecast := n.Forecast(n.Spec())
-	for _, loss := range forecast.Losses {
+	nodePreview := n.PreviewDetails(n.Spec())
+	for _, loss := range nodePreview.Losses {
 		ids = append(ids, loss.ID)
 	}
 	if len(ids) == 0 {
-		require.NoError(n, forecast.Err)
+		require.NoError(n, nodePreview.Err)
 	}
 	return ids
 }

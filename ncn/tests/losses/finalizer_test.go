@@ -44,7 +44,7 @@ func setFinalizers(n *rig.KubeadmNode, names ...string) {
 func TestVolumeOfTopoLVMSurvivesARebuild(t *testing.T) {
 	runWithTopoLVM(t, func(n *rig.KubeadmNode) {
 		setFinalizers(n, "wrangler.cattle.io/node")
-		require.Empty(n, n.Forecast(n.Spec()).Losses)
+		require.Empty(n, n.PreviewDetails(n.Spec()).Losses)
 
 		setFinalizers(n, "wrangler.cattle.io/node", topoLVMFinalizer)
 		refusal := rig.RequireAsks(n, n.StartJob(), "volume:db")
@@ -66,7 +66,7 @@ func TestVolumeOfTopoLVMSurvivesARebuild(t *testing.T) {
 func TestFinalizerOfADeadNodeIsAskedFor(t *testing.T) {
 	runWithTopoLVM(t, func(n *rig.KubeadmNode) {
 		spec := n.PrepareDeadNode()
-		require.Empty(n, n.Forecast(spec).Losses)
+		require.Empty(n, n.PreviewDetails(spec).Losses)
 		setFinalizers(n, "example.com/cleanup")
 		rig.RequireAsks(n, n.RunAsJob(spec), "volume:db")
 	})

@@ -55,7 +55,7 @@ func TestHostPathOfAPodIsKeptOrAskedFor(t *testing.T) {
 				require.ErrorContains(n, rig.RequireAsks(n, n.Rebuild(), "volume:"+hostDir), "shop/orders")
 
 				rig.BackUpOnAllNodes(n.Site, hostDir)
-				require.Empty(n, n.Forecast(n.Spec()).Losses)
+				require.Empty(n, n.PreviewDetails(n.Spec()).Losses)
 			})
 			rig.RunOnKubeadmNode(t, "worker2", true, func(n *rig.KubeadmNode) {
 				prepare(n)

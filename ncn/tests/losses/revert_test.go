@@ -29,7 +29,7 @@ func TestPreviewNamesTheVolumeThatGoesBackToItsBackup(t *testing.T) {
 		spec := n.PrepareDeadNode()
 		time.Sleep(3 * 24 * time.Hour)
 
-		losses := n.Forecast(spec).Losses
+		losses := n.PreviewDetails(spec).Losses
 		require.Len(n, losses, 1)
 		require.Regexp(n, "default/db.* 3 days", losses[0].Description)
 

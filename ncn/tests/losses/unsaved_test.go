@@ -33,7 +33,7 @@ func TestUnsavedFilesAreBackedUpDisposableOrAccepted(t *testing.T) {
 		n.PutText("/srv/data/kept", "on another disk")
 		n.PutText("/opt/lock", "")
 		requireRefusedFor(n, n.Rebuild(), databaseLoss, "data:/home/ann", "data:/srv/www[1]")
-		require.Equal(n, []string{"/home/ann", `/srv/www\[1]`, databaseDir}, n.Forecast(n.Spec()).UnsavedPaths)
+		require.Equal(n, []string{"/home/ann", `/srv/www\[1]`, databaseDir}, n.PreviewDetails(n.Spec()).UnsavedPaths)
 
 		rig.BackUpOnAllNodes(n.Site, databaseDir)
 		n.Site.DisposablePaths = []string{"~/.npm"}
@@ -125,7 +125,7 @@ func TestOlderBackupDoesNotCoverAPathThatWasAddedLater(t *testing.T) {
 		rig.BackUpOnAllNodes(n.Site, databaseDir)
 		requireRefusedFor(n, n.Rebuild(ncn.FromBackup(older)), databaseLoss)
 		dead := n.PrepareDeadNode()
-		require.Empty(n, n.Forecast(dead).Losses)
+		require.Empty(n, n.PreviewDetails(dead).Losses)
 		requireRefusedFor(n, n.RunAsJob(dead.WithConsent(rig.Choosing(n.Node, older))), databaseLoss)
 	})
 }
@@ -156,7 +156,7 @@ func TestIncompleteScanIsALoss(t *testing.T) {
 			requireRefusedFor(n, n.Rebuild(), databaseLoss, "data:unknown")
 			require.NoError(n, n.RunAsJob(n.Spec().WithConsent(rig.Accepting(n.Node, databaseLoss, "data:unknown"))))
 
-			rig.RequireAsks(n, n.Forecast(n.PrepareDeadNode()).Err, "data:unknown")
+			rig.RequireAsks(n, n.PreviewDetails(n.PrepareDeadNode()).Err, "data:unknown")
 		})
 	}
 }
@@ -175,11 +175,11 @@ func TestDeadNodeIsJudgedByItsLastScanAndTheCurrentSettings(t *testing.T) {
 		n.Site.DisposablePaths = []string{"/srv/www"}
 		spec := n.PrepareDeadNode()
 		rig.BackUpOnAllNodes(n.Site, databaseDir) // too late
-		requireRefusedFor(n, n.Forecast(spec).Err, databaseLoss, "volume:db")
+		requireRefusedFor(n, n.PreviewDetails(spec).Err, databaseLoss, "volume:db")
 
 		n.Site.DisposablePaths = []string{"/var/lib/postgres*"}
 		n.Cluster.Kubernetes().RemoveObjects(kube.ObjectQuery{Version: "v1", Resource: "persistentvolumes"})
-		requireRefusedFor(n, n.Forecast(spec).Err, "data:/srv/www", "data:"+rig.ProvisionerDir)
+		requireRefusedFor(n, n.PreviewDetails(spec).Err, "data:/srv/www", "data:"+rig.ProvisionerDir)
 	})
 }
 

@@ -320,10 +320,10 @@ func TestLocalVolumesAndJobsDoNotHoldAJob(t *testing.T) {
 func TestOnlyNodeRebootsWithoutADrain(t *testing.T) {
 	onPlainKubernetes(t, fakes.Layout{Workers: 1}, func(t *testing.T, c plainCluster) {
 		node := c.site.Host("ncn-w001")
-		forecast, err := rig.ReadForecast(t.Context(), c.site, ncn.Spec{Op: ncn.OpReboot, Hosts: workersUpTo(1)})
+		details, err := rig.ReadPreviewDetails(t.Context(), c.site, ncn.Spec{Op: ncn.OpReboot, Hosts: workersUpTo(1)})
 		require.NoError(t, err)
-		require.True(t, forecast.Nodes[0].PodsCannotMove)
-		require.NoError(t, forecast.Nodes[0].Err)
+		require.True(t, details.Nodes[0].PodsCannotMove)
+		require.NoError(t, details.Nodes[0].Err)
 
 		c.k.AddWorkload(memkube.Workload{Kind: "Deployment", Namespace: "shop", Name: "web", Replicas: 2})
 		c.k.AddBudget(kube.Budget{

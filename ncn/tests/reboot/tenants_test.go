@@ -82,7 +82,7 @@ func TestPodThatCannotRestartDoesNotEndAllPatching(t *testing.T) {
 }
 
 func listDeferredNodes(p job.Preview) (nodes []string) {
-	for _, n := range ncn.ForecastOf(p).Nodes {
+	for _, n := range ncn.PreviewDetailsOf(p).Nodes {
 		if n.Deferred {
 			nodes = append(nodes, n.Node)
 		}

@@ -48,10 +48,10 @@ func TestDeadStorageNodeWithNewDisksComesBackInAClusterOfThree(t *testing.T) {
 					if isOut {
 						p.RunCeph("osd", "out", "2", "3")
 					}
-					forecast, err := rig.ReadForecast(t.Context(), p.Site, specWithoutOSDs(p))
+					details, err := rig.ReadPreviewDetails(t.Context(), p.Site, specWithoutOSDs(p))
 					require.NoError(t, err)
-					require.Empty(t, forecast.Nodes[0].Refused)
-					require.True(t, forecast.Nodes[0].ReducesRedundancy)
+					require.Empty(t, details.Nodes[0].Refused)
+					require.True(t, details.Nodes[0].ReducesRedundancy)
 					plans, err := rig.PlanSpec(t.Context(), p.Site, specWithoutOSDs(p))
 					require.NoError(t, err)
 					_, err = engine.DryRun(t.Context(), plans[0])

@@ -15,9 +15,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 )
 
-// NodeForecast predicts the effect of a [Spec] on a node if its run started now. Unknown values are
+// NodePreview predicts the effect of a [Spec] on a node if its run started now. Unknown values are
 // empty. A node that is refused has the values that were read before the refusal.
-type NodeForecast struct {
+type NodePreview struct {
 	Node         string         `json:"node"`
 	Role         lifecycle.Role `json:"role"`
 	XName        string         `json:"xname,omitempty"`
@@ -30,7 +30,8 @@ type NodeForecast struct {
 	ErasesAtBoot []Disk `json:"erasesAtBoot,omitempty"` // the system's disks, and those of destroyed OSDs
 	KeptDisks    []Disk `json:"keeps,omitempty"`        // the disks of OSDs and other data
 	OSDs         []int  `json:"osds,omitempty"`         // IDs of the OSDs that are destroyed
-	// Losses are all that the node would lose. Each needs consent: see [Forecast.AcceptLosses].
+	// Losses are all that the node would lose. Each needs consent: see
+	// [PreviewDetails.AcceptLosses].
 	Losses []Loss `json:"losses,omitempty"`
 	// UnsavedPaths are the locations of the unsaved files among Losses, escaped as entries for
 	// [Site].DisposablePaths.
@@ -57,7 +58,7 @@ type NodeForecast struct {
 	// Drains reports that the plan evicts pods. [PredictDrain] lists them.
 	Drains bool `json:"drains,omitempty"`
 	// UnevictablePods have disruption budgets that need all their pods. The drain would wait.
-	UnevictablePods []kube.PodForecast `json:"unevictablePods,omitempty"`
+	UnevictablePods []kube.PodPrediction `json:"unevictablePods,omitempty"`
 	// DrainBlocked reports that no known operator would lift such a budget, so the job is expected
 	// to defer the node.
 	DrainBlocked bool `json:"drainBlocked,omitempty"`
@@ -97,14 +98,14 @@ type NodeForecast struct {
 	stuckDrain error // why the drain would wait until its timeout
 }
 
-func (b batch) forecastNodes(ctx context.Context) []NodeForecast {
-	return mapParallel(b.nodes(), func(m batchMember) NodeForecast { return b.forecastNode(ctx, m) })
+func (b batch) previewNodes(ctx context.Context) []NodePreview {
+	return mapParallel(b.nodes(), func(m batchMember) NodePreview { return b.previewNode(ctx, m) })
 }
 
-func (b batch) forecastNode(ctx context.Context, m batchMember, earlierRuns ...string) NodeForecast {
+func (b batch) previewNode(ctx context.Context, m batchMember, earlierRuns ...string) NodePreview {
 	var facts planFacts
 	var drains bool
-	var unevictable []kube.PodForecast
+	var unevictable []kube.PodPrediction
 	var plan *lifecycle.Plan
 	err := guard.Call("the planning", func() (err error) {
 		var p *planner
@@ -116,7 +117,7 @@ func (b batch) forecastNode(ctx context.Context, m batchMember, earlierRuns ...s
 	if b.reportPlan != nil {
 		dryRunErr = b.reportPlan(m.Host, plan, wrapRefusal(err, m.Host)).Err()
 	}
-	f := NodeForecast{
+	f := NodePreview{
 		Node:           m.Host,
 		Role:           m.Role,
 		XName:          facts.Node.XName,
@@ -144,7 +145,7 @@ func (b batch) forecastNode(ctx context.Context, m batchMember, earlierRuns ...s
 		}
 	}
 	f.UnevictablePods = unevictable
-	needsAttention := func(p kube.PodForecast) bool { return p.NeedsAttention }
+	needsAttention := func(p kube.PodPrediction) bool { return p.NeedsAttention }
 	if at := slices.IndexFunc(unevictable, needsAttention); at >= 0 {
 		f.DrainBlocked = facts.MayDefer
 		f.stuckDrain = fmt.Errorf("%w: %s: %s", kubenode.ErrDrainBlocked, unevictable[at].Pod, unevictable[at].Reason)

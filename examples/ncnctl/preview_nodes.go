@@ -17,9 +17,10 @@ import (
 // maxNodesInFull is the number of nodes up to which a confirmation lists each disk.
 const maxNodesInFull = 3
 
-// printForecast prints what a request does to each node, and which data is lost. Unless inFull is
-// set, many nodes that are alike share one entry, and only the site's own checks are listed.
-func printForecast(w io.Writer, s *ncn.Site, spec ncn.Spec, f *ncn.Forecast, inFull bool) {
+// printPreviewDetails prints what a request does to each node, and which data is lost. Unless
+// inFull is set, many nodes that are alike share one entry, and only the site's own checks are
+// listed.
+func printPreviewDetails(w io.Writer, s *ncn.Site, spec ncn.Spec, f *ncn.PreviewDetails, inFull bool) {
 	printSanitizedLine(w, "%s: %s", spec.Op, spec.Op.Summary())
 	nodes := f.Nodes
 	if !inFull {
@@ -27,13 +28,13 @@ func printForecast(w io.Writer, s *ncn.Site, spec ncn.Spec, f *ncn.Forecast, inF
 	}
 	for _, group := range groupNodes(nodes, inFull || len(nodes) <= maxNodesInFull) {
 		if len(group) == 1 {
-			printNodeForecast(w, s, spec, group[0])
+			printNodePreview(w, s, spec, group[0])
 		} else {
-			printGroupForecast(w, s, spec, group)
+			printGroupPreview(w, s, spec, group)
 		}
 	}
 	printFieldIfSet(w, "Actions, once for the job", strings.Join(f.Actions, ", "))
-	if slices.ContainsFunc(f.Nodes, func(n ncn.NodeForecast) bool { return n.Drains }) {
+	if slices.ContainsFunc(f.Nodes, func(n ncn.NodePreview) bool { return n.Drains }) {
 		printEvictionPolicy(w, spec.Drain)
 	}
 	if spec.Op.Erases() {
@@ -51,7 +52,7 @@ func printForecast(w io.Writer, s *ncn.Site, spec ncn.Spec, f *ncn.Forecast, inF
 	printFaultTolerance(w, "Ceph tolerates failures of storage nodes", f.Ceph)
 }
 
-func withOnlySiteChecks(s *ncn.Site, nodes []ncn.NodeForecast) []ncn.NodeForecast {
+func withOnlySiteChecks(s *ncn.Site, nodes []ncn.NodePreview) []ncn.NodePreview {
 	nodes = slices.Clone(nodes)
 	for i, n := range nodes {
 		nodes[i].Checks = slices.DeleteFunc(slices.Clone(n.Checks), func(name string) bool {
@@ -61,16 +62,16 @@ func withOnlySiteChecks(s *ncn.Site, nodes []ncn.NodeForecast) []ncn.NodeForecas
 	return nodes
 }
 
-// groupNodes returns the nodes in groups whose forecasts differ only in the names of nodes and
+// groupNodes returns the nodes in groups whose previews differ only in the names of nodes and
 // disks. A node that needs the reader's attention has a group of its own.
-func groupNodes(nodes []ncn.NodeForecast, keepApart bool) (groups [][]ncn.NodeForecast) {
+func groupNodes(nodes []ncn.NodePreview, keepApart bool) (groups [][]ncn.NodePreview) {
 	for _, n := range nodes {
 		isUnusual := n.Unreachable || n.Armed || n.Err != nil || n.Backup != "" || len(n.OSDs)+len(n.Losses) > 0
-		at := slices.IndexFunc(groups, func(group []ncn.NodeForecast) bool {
+		at := slices.IndexFunc(groups, func(group []ncn.NodePreview) bool {
 			return reflect.DeepEqual(withoutIdentity(group[0]), withoutIdentity(n))
 		})
 		if at < 0 || isUnusual || keepApart {
-			groups = append(groups, []ncn.NodeForecast{n})
+			groups = append(groups, []ncn.NodePreview{n})
 		} else {
 			groups[at] = append(groups[at], n)
 		}
@@ -78,7 +79,7 @@ func groupNodes(nodes []ncn.NodeForecast, keepApart bool) (groups [][]ncn.NodeFo
 	return groups
 }
 
-func withoutIdentity(n ncn.NodeForecast) ncn.NodeForecast {
+func withoutIdentity(n ncn.NodePreview) ncn.NodePreview {
 	n.Node, n.XName = "", ""
 	n.UnevictablePods = nil // with Longhorn, each node has its own
 	for _, disks := range []*[]ncn.Disk{&n.Erases, &n.ErasesAtBoot, &n.KeptDisks} {
@@ -92,7 +93,7 @@ func withoutIdentity(n ncn.NodeForecast) ncn.NodeForecast {
 	return n
 }
 
-func printNodeForecast(w io.Writer, s *ncn.Site, spec ncn.Spec, n ncn.NodeForecast) {
+func printNodePreview(w io.Writer, s *ncn.Site, spec ncn.Spec, n ncn.NodePreview) {
 	printSanitizedLine(w, "%s (%s)", n.Node, joinNonEmpty(", ", string(n.Role), n.XName, n.Kubelet))
 	if isMissedByRollback(spec, n) {
 		printSanitizedLine(w, "  Was not reached by the change that is rolled back, and is left alone.")
@@ -119,8 +120,8 @@ func printNodeForecast(w io.Writer, s *ncn.Site, spec ncn.Spec, n ncn.NodeForeca
 	}
 }
 
-// printGroupForecast prints nodes that are alike. The disks have no IDs: --dry-run lists those.
-func printGroupForecast(w io.Writer, s *ncn.Site, spec ncn.Spec, group []ncn.NodeForecast) {
+// printGroupPreview prints nodes that are alike. The disks have no IDs: --dry-run lists those.
+func printGroupPreview(w io.Writer, s *ncn.Site, spec ncn.Spec, group []ncn.NodePreview) {
 	var names []string
 	for _, n := range group {
 		names = append(names, n.Node)
@@ -158,12 +159,12 @@ func summarizeDisks(erased, kept []ncn.Disk) string {
 	return fmt.Sprintf("%d of %d disks (%s)", len(sizes), len(sizes)+len(kept), strings.Join(parts, ", "))
 }
 
-func isMissedByRollback(spec ncn.Spec, n ncn.NodeForecast) bool {
+func isMissedByRollback(spec ncn.Spec, n ncn.NodePreview) bool {
 	return n.Idle && spec.Op == ncn.OpRollback && n.Err == nil
 }
 
 // printWork prints what happens to a node apart from its disks.
-func printWork(w io.Writer, spec ncn.Spec, n ncn.NodeForecast) {
+func printWork(w io.Writer, spec ncn.Spec, n ncn.NodePreview) {
 	if n.UpToDate {
 		printSanitizedLine(w, "  Runs that image already, and is only validated.")
 	}
@@ -190,14 +191,14 @@ func printWork(w io.Writer, spec ncn.Spec, n ncn.NodeForecast) {
 	printFieldIfSet(w, "  Checks", strings.Join(n.Checks, ", "))
 }
 
-func warnOfUnenforcedDisks(w io.Writer, n ncn.NodeForecast) {
+func warnOfUnenforcedDisks(w io.Writer, n ncn.NodePreview) {
 	if n.DisksNotEnforced {
 		printSanitizedLine(w, "  WARNING: disks are not enforced. The site's installer may erase any disk of %s.",
 			n.Node)
 	}
 }
 
-func printDisksAtBoot(w io.Writer, s *ncn.Site, n ncn.NodeForecast) {
+func printDisksAtBoot(w io.Writer, s *ncn.Site, n ncn.NodePreview) {
 	switch {
 	case n.DisksNotEnforced:
 		printDisks(w, "Expected to be erased by the installer", n.ErasesAtBoot)
@@ -214,7 +215,7 @@ func printDisksAtBoot(w io.Writer, s *ncn.Site, n ncn.NodeForecast) {
 
 func enforcesDisks(s *ncn.Site) bool { return s.Installer != nil && s.Installer.Asks() }
 
-func warnOfUnreachableNode(w io.Writer, s *ncn.Site, n ncn.NodeForecast) {
+func warnOfUnreachableNode(w io.Writer, s *ncn.Site, n ncn.NodePreview) {
 	switch keepsOSDs := n.Role == lifecycle.Storage && len(n.OSDs) == 0; {
 	case n.Unreachable && enforcesDisks(s):
 		printSanitizedLine(w, "  WARNING: %s is unreachable. The installer erases only the disks of --disk, "+
@@ -258,7 +259,7 @@ func printFaultTolerance(w io.Writer, what string, t *ncn.Tolerance) {
 }
 
 // warnOfUnevictablePods warns of the pods whose disruption budgets need all their pods.
-func warnOfUnevictablePods(w io.Writer, f *ncn.Forecast, inFull bool) {
+func warnOfUnevictablePods(w io.Writer, f *ncn.PreviewDetails, inFull bool) {
 	for _, n := range f.Nodes {
 		for _, pod := range n.UnevictablePods {
 			switch {
