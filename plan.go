@@ -70,7 +70,7 @@ const DefaultStepTimeout = 10 * time.Minute
 
 // NotYet is the error that [Step.Precondition] returns in a dry run if the condition depends on an
 // earlier step.
-const NotYet = Kind("not yet: checked when its turn comes")
+const NotYet = Kind("not yet: checked later")
 
 // Plan describes the changes to one target: the request, the facts, and the steps made from both.
 // Planning reads the cluster and writes nothing. Once the run has begun, Facts are never read from

@@ -10,10 +10,10 @@ type Outcome string
 
 // The outcomes of a step.
 const (
-	OutcomeDone    Outcome = "done"    // Do ran and succeeded
-	OutcomeFound   Outcome = "found"   // the step was already done, so Do was not called
-	OutcomeSkipped Outcome = "skipped" // an operator skipped the step
-	OutcomeFailed  Outcome = "failed"
+	OutcomeDone      Outcome = "done"      // Do ran and succeeded
+	OutcomeUnchanged Outcome = "unchanged" // the step was already done, so Do was not called
+	OutcomeSkipped   Outcome = "skipped"   // an operator skipped the step
+	OutcomeFailed    Outcome = "failed"
 )
 
 // OutcomeDeferred is the outcome of a host that could not go now, and is as it was.
@@ -25,9 +25,9 @@ const OutcomeInterrupted Outcome = "interrupted"
 
 // The outcomes of a step in a dry run.
 const (
-	OutcomeWouldRun     Outcome = "would do"
-	OutcomeAlreadyDone  Outcome = "in place already"
-	OutcomeCheckedLater Outcome = "checked when its turn comes"
+	OutcomeWouldRun     Outcome = "would run"
+	OutcomeAlreadyDone  Outcome = "already done"
+	OutcomeCheckedLater Outcome = "checked later"
 	OutcomeRefused      Outcome = "refused"
 )
 

@@ -77,8 +77,8 @@ func stepResultOf[T any](run journal.Status, step string) (v T) {
 func HasBegunReboot(node job.HostStatus) bool { return slices.ContainsFunc(node.Steps, isBegunReboot) }
 
 // isBegunReboot reports whether the step may have requested a reboot. The steps of a node that is
-// left alone have the outcome "found".
+// left alone have the outcome "unchanged".
 func isBegunReboot(s journal.StepStatus) bool {
-	hasRun := s.Outcome != "" && s.Outcome != lifecycle.OutcomeFound
+	hasRun := s.Outcome != "" && s.Outcome != lifecycle.OutcomeUnchanged
 	return s.ID == stepReboot && (s.Begun || hasRun)
 }

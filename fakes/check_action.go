@@ -86,7 +86,7 @@ func (r runRecords) succeededAt(step string) int {
 	for i, record := range slices.Backward(r.records) {
 		switch {
 		case record.Step != step:
-		case record.Outcome == lifecycle.OutcomeDone, record.Outcome == lifecycle.OutcomeFound:
+		case record.Outcome == lifecycle.OutcomeDone, record.Outcome == lifecycle.OutcomeUnchanged:
 			return i
 		default:
 			return 0

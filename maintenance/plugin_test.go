@@ -79,7 +79,7 @@ func TestProgram(t *testing.T) {
 	}
 	folder := t.TempDir()
 	p := maintenance.Program("testdata/firmware.py", folder)
-	for _, want := range []lifecycle.Outcome{lifecycle.OutcomeDone, lifecycle.OutcomeFound} {
+	for _, want := range []lifecycle.Outcome{lifecycle.OutcomeDone, lifecycle.OutcomeUnchanged} {
 		status, err := runPluginSteps(t, p, map[string]any{"version": "1.2"})
 		require.NoError(t, err)
 		require.Equal(t, want, status.Steps[0].Outcome)

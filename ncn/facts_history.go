@@ -77,7 +77,7 @@ func (h history) wasAttempted(id string) bool { return h.lastAttempt(id).ID != "
 
 func (h history) hasSucceeded(id string) bool {
 	outcome := h.lastAttempt(id).Outcome
-	return outcome == lifecycle.OutcomeDone || outcome == lifecycle.OutcomeFound
+	return outcome == lifecycle.OutcomeDone || outcome == lifecycle.OutcomeUnchanged
 }
 
 func (h history) hasBegunAny(steps []journal.StepRecord) bool {

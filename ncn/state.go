@@ -24,11 +24,11 @@ type System string
 // The values of System. The zero value means unknown: the node is unreachable, or the backup store
 // was not asked.
 const (
-	SystemComplete   System = "complete"     // no rebuild is under way
-	SystemWiped      System = "wiped"        // the disks are erased
-	SystemWipedInUse System = "wiped-in-use" // a wipe has begun, but Ceph runs on the node
-	SystemInstalled  System = "installed"    // a new system runs, and lacks the node's files
-	SystemRestored   System = "restored"     // a new system has the files, and is not back in service
+	SystemOK              System = "ok"               // no rebuild is under way
+	SystemWiped           System = "wiped"            // the disks are erased
+	SystemWipedInUse      System = "wiped-in-use"     // a wipe has begun, but Ceph runs on the node
+	SystemAwaitingRestore System = "awaiting-restore" // a new system runs, and lacks the node's files
+	SystemRestored        System = "restored"         // a new system has the files, and is not back in service
 )
 
 // state is the state of a node, as lookout.look names it.
@@ -54,7 +54,7 @@ func (s state) seemsAlive() bool {
 func (s state) isWiped() bool { return s.System == SystemWiped }
 
 // isHalfBuilt reports whether a rebuild is known to have erased the node, and to be unfinished.
-func (s state) isHalfBuilt() bool { return s.System != "" && s.System != SystemComplete }
+func (s state) isHalfBuilt() bool { return s.System != "" && s.System != SystemOK }
 
 func (s state) isBroken() bool { return s.isUnreachable() || s.isHalfBuilt() }
 

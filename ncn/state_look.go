@@ -199,11 +199,11 @@ func (s sighting) system() System {
 	case s.id.Wiped != "":
 		return SystemWiped
 	case stage == files.Restoring, s.files != nil && !s.files.OnNode:
-		return SystemInstalled
+		return SystemAwaitingRestore
 	case stage == files.Returning:
 		return SystemRestored
 	case stage == files.Restored, s.files != nil:
-		return SystemComplete
+		return SystemOK
 	}
 	return ""
 }

@@ -86,7 +86,7 @@ func withoutProblemsOf(n ncn.NodeState, help advice.Text) advice.Text {
 	return help
 }
 
-// describeNodeState returns a text such as "responds, system installed, cordoned", and the
+// describeNodeState returns a text such as "reachable, system awaiting-restore, cordoned", and the
 // problems.
 func describeNodeState(n ncn.NodeState) string {
 	parts := []string{joinNonEmpty(", ", describeReachAndSystem(n), summarizeKubernetes(n))}

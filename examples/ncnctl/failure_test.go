@@ -57,7 +57,7 @@ func failFirmware(o operator) func() {
 
 func listFailureScenes() []failureScene {
 	const one, two = " ncn-w001 --confirm lab:1", " ncn-w001 ncn-w002 --confirm lab:2"
-	const healthy, cordoned = "^ncn-w001: responds, system complete, ready$", "responds, system complete, cordoned$"
+	const healthy, cordoned = "^ncn-w001: reachable, system ok, ready$", "reachable, system ok, cordoned$"
 	const forcedOn = "power on ncn-s002 --force "
 	return []failureScene{
 		{
@@ -69,7 +69,7 @@ func listFailureScenes() []failureScene {
 		},
 		{
 			"restore", failStep("restore"), "rebuild" + one,
-			"restore: ", "responds, system installed", "continue ", "step restore .*\n  then: .*post-rebuild-kube",
+			"restore: ", "reachable, system awaiting-restore", "continue ", "step restore .*\n  then: .*post-rebuild-kube",
 		},
 		{"check", failCheck(ncn.Return), "reboot" + two, "logged in", cordoned, "continue ", "uncordon"},
 		{"refusing check", failCheck(ncn.Planning), "reboot" + one, "logged in", healthy, "reboot ", "^$"},
@@ -104,7 +104,7 @@ func listFailureScenes() []failureScene {
 				o.failJobAt("ncn-w001", "restore", "rebuild ncn-w001")
 				o.writeKeptFile("ncn-w001", "mine")
 				return nil
-			}, "continue" + one, "choose the files", "installed", "continue .*=current\n$", "--from",
+			}, "continue" + one, "choose the files", "awaiting-restore", "continue .*=current\n$", "--from",
 		},
 		{
 			"canceled", func(o operator) func() {
@@ -170,7 +170,7 @@ func TestShowAndNodesNameTheStateOfANodeThatIsOff(t *testing.T) {
 	asOperator(t, fakes.CSM12, func(o operator) {
 		forceOff("ncn-s002", time.Hour)(o)
 		out, _ := o.expect(exitOK, "nodes")
-		require.Regexp(o.t, `\nncn-s001 .* reachable +complete .*\nncn-s002 .* off +unknown `, out)
+		require.Regexp(o.t, `\nncn-s001 .* reachable +ok .*\nncn-s002 .* off +unknown `, out)
 		out, _ = o.expect(exitOK, "show ncn-s002")
 		require.Contains(o.t, out, "\nState: off, system unknown\n")
 		require.Contains(o.t, out, "\nnext: ncnctl power on ncn-s002 ")

@@ -60,7 +60,7 @@ func writeTable(w io.Writer, rows [][]string, paint func(row, col int, cell stri
 func (a *app) colorizeState(row, _ int, cell string) string {
 	code := ""
 	switch cell {
-	case "done", "found", "good":
+	case "done", "unchanged", "good":
 		code = "32"
 	case "open", "running", "paused", "held", "canceling", "canceled", "skipped", "deferred", "begun", "warning":
 		code = "33"

@@ -162,7 +162,7 @@ func (b *progressBar) applyEvent(e lifecycle.Event) string {
 		return b.waitLineIfDue(e.Time)
 	default:
 		outcome := journal.StepStatus{Outcome: e.Outcome, Warning: e.Warning}.Label()
-		if e.Outcome == lifecycle.OutcomeFound {
+		if e.Outcome == lifecycle.OutcomeUnchanged {
 			outcome = "was in place already"
 		}
 		b.text, b.wait = e.Step+": "+outcome, ""

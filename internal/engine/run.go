@@ -352,7 +352,7 @@ func (d *executor) recordInterruptedStepOutcome(ctx context.Context, s lifecycle
 	case looked != nil && ctx.Err() != nil:
 		return stopError{looked}
 	case looked == nil && done:
-		rec = journal.Record{Type: journal.RecordResult, Step: s.ID, Outcome: lifecycle.OutcomeFound}
+		rec = journal.Record{Type: journal.RecordResult, Step: s.ID, Outcome: lifecycle.OutcomeUnchanged}
 	case looked != nil && s.Effect == lifecycle.OneShot:
 		looked = fmt.Errorf("%w; %w", looked, lifecycle.ErrNeedsAttention)
 		rec.Kind, rec.Message, rec.Causes = lifecycle.Unknown, looked.Error(), journal.CausesOf(looked)
@@ -422,7 +422,7 @@ func (d *executor) runReadingPart(ctx context.Context, s lifecycle.Step) (lifecy
 			return "", err
 		}
 		if done {
-			return lifecycle.OutcomeFound, nil
+			return lifecycle.OutcomeUnchanged, nil
 		}
 	case begun && s.Effect == lifecycle.OneShot:
 		return "", lifecycle.Unknown.Errorf(

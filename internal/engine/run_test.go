@@ -389,12 +389,12 @@ func TestCancelAfterCrashInAStep(t *testing.T) {
 	}{
 		"it had happened": {
 			set: func(s *scriptedPlan) { s.done["c"] = true }, step: "c", state: lifecycle.StateCanceled,
-			want: lifecycle.OutcomeFound,
+			want: lifecycle.OutcomeUnchanged,
 		},
 		"it happens a moment later": {set: func(s *scriptedPlan) {
 			looks := 0
 			s.on["done c"] = func(context.Context) { looks++; s.done["c"] = looks > 3 }
-		}, step: "c", state: lifecycle.StateCanceled, want: lifecycle.OutcomeFound},
+		}, step: "c", state: lifecycle.StateCanceled, want: lifecycle.OutcomeUnchanged},
 		"it had not happened": {
 			set: func(*scriptedPlan) {}, step: "c", state: lifecycle.StateCanceled, want: lifecycle.OutcomeFailed,
 		},

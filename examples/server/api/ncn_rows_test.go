@@ -114,7 +114,7 @@ func expectSteps(host, name string, steps ...string) rowCheck {
 		require.Equal(t, `"ok"`, c.body)
 		require.NotEmpty(t, c.steps, "the journal has no run of it")
 		for _, s := range steps {
-			require.Contains(t, []lifecycle.Outcome{lifecycle.OutcomeDone, lifecycle.OutcomeFound}, c.steps[s], s)
+			require.Contains(t, []lifecycle.Outcome{lifecycle.OutcomeDone, lifecycle.OutcomeUnchanged}, c.steps[s], s)
 		}
 	}
 }

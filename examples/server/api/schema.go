@@ -38,7 +38,7 @@ var enums = map[reflect.Type][]any{
 	},
 	reflect.TypeFor[lifecycle.Outcome](): {
 		lifecycle.OutcomeDone,
-		lifecycle.OutcomeFound,
+		lifecycle.OutcomeUnchanged,
 		lifecycle.OutcomeSkipped,
 		lifecycle.OutcomeFailed,
 		lifecycle.OutcomeWouldRun,

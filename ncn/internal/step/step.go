@@ -71,7 +71,7 @@ func WasAttempted(ctx context.Context, id string) bool {
 // Succeeded reports whether a step of this run is done.
 func Succeeded(ctx context.Context, step string) bool {
 	o := journal.LastRecord(ctx, step).Outcome
-	return o == lifecycle.OutcomeDone || o == lifecycle.OutcomeFound
+	return o == lifecycle.OutcomeDone || o == lifecycle.OutcomeUnchanged
 }
 
 // MayHaveActed reports whether a step of this run has begun its effect, or has succeeded.

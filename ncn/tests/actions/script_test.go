@@ -250,7 +250,7 @@ func TestScriptIsSkippedIfItsCheckPassesAtItsTurn(t *testing.T) {
 		w.handleScript("action.firmware.check", ownStatus(0))
 		require.NoError(t, w.run(ownSpec(ncn.OpReboot, ownWorker)))
 		_, step := w.firmwareStep()
-		require.Equal(t, lifecycle.OutcomeFound, step.Outcome)
+		require.Equal(t, lifecycle.OutcomeUnchanged, step.Outcome)
 	})
 }
 

@@ -11,7 +11,7 @@ const TOKEN_KEY = `token ${location.pathname}`;
 // The states of jobs, hosts, steps and locks, in the order of a progress bar.
 // All others are failures.
 const COLORS = {
-  done: 'good', found: 'good', warning: 'warn', skipped: 'warn', deferred: 'warn', canceled: 'warn', running: 'busy',
+  done: 'good', unchanged: 'good', warning: 'warn', skipped: 'warn', deferred: 'warn', canceled: 'warn', running: 'busy',
   interrupted: 'warn', canceling: 'warn', paused: 'warn', held: 'warn', 'handed-over': 'warn', waiting: 'idle',
 };
 const colorOf = (state) => COLORS[state] ?? 'bad';
