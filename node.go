@@ -18,7 +18,7 @@ const (
 	Storage Role = "storage"
 )
 
-// NodeOption makes a role an option of the verbs of package ncn, and does nothing.
+// NodeOption makes a role an option of the single-node operations of package ncn, and does nothing.
 func (Role) NodeOption() {}
 
 // Node describes one machine of the inventory.

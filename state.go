@@ -46,7 +46,7 @@ const (
 	StateNeedsAttention State = "needs-attention" // a Finally step failed, so an operator must clean up
 )
 
-// StateError carries the state of a run or job that did not complete. Errors of verbs and jobs
+// StateError carries the state of a run or job that did not complete. Errors of operations and jobs
 // have a StateError in their chain, unless the request was refused before a run began.
 type StateError struct {
 	Run   string // the ID of the job; in the error of a single run, the ID of that run

@@ -60,7 +60,7 @@ type nodeRun struct {
 		UpToDate bool   `json:"upToDate"`
 		Joins    bool   `json:"joins"`
 
-		AwaitsLaterVerb bool `json:"awaitsLaterVerb"`
+		AwaitsLaterOperation bool `json:"awaitsLaterOperation"`
 	}
 }
 
@@ -126,7 +126,7 @@ func (r nodeRun) hasPassedThrough(e ownEntry) bool {
 		return r.hasSucceeded(stepid.Drain) || r.hasSucceeded(stepid.SafeToStop)
 	case e.Phase == ncn.Join && r.Kind == "ncn.post-rebuild-kube":
 		return r.facts.Joins
-	case e.Before == ncn.NextNode && r.facts.AwaitsLaterVerb:
+	case e.Before == ncn.NextNode && r.facts.AwaitsLaterOperation:
 		return r.hasSucceeded(stepid.Uncordon)
 	case e.Phase == ncn.Off:
 		return r.hasSucceeded(stepid.PowerOff)

@@ -49,7 +49,7 @@ var _ lifecycle.Credentials = (*secretCredentials)(nil)
 //	kind: Role
 //	apiVersion: rbac.authorization.k8s.io/v1
 //	metadata: {name: lifecycle-credentials, namespace: default}
-//	rules: [{apiGroups: [""], resources: [secrets], resourceNames: [admin-client-auth], verbs: [get]}]
+//	rules: [{apiGroups: [""], resources: [secrets], resourceNames: [admin-client-auth], operations: [get]}]
 func NewSecretCredentials(api Objects, refs map[string]SecretRef) lifecycle.Credentials {
 	return &secretCredentials{api: api, refs: maps.Clone(refs)}
 }

@@ -52,7 +52,7 @@ func TestOneAdmissionRule(t *testing.T) {
 						}
 					}
 					err = ncn.Rebuild(ctx, s.Site().Host(hosts[0]), ncn.Worker)
-					if first == "job" { // the verb has an equal spec
+					if first == "job" { // the operation has an equal spec
 						require.NoError(t, err)
 					} else {
 						require.ErrorIs(t, err, lifecycle.Conflict)

@@ -31,9 +31,9 @@ import (
 //	settle     ?NextNode
 //	job        [Upgraded], in an upgrade; [AfterJob]
 //
-// [Maintain] leaves out stop and start. The other verbs run one part; docs/actions.md lists their
-// phases, and is the guide. A run that ends before "return" uncordons its node only if the run has
-// made the cordon, has only evicted pods since, and has seen no check fail.
+// [Maintain] leaves out stop and start. The other operations run one part; docs/actions.md lists
+// their phases, and is the guide. A run that ends before "return" uncordons its node only if the
+// run has made the cordon, has only evicted pods since, and has seen no check fail.
 type Phase string
 
 // The phases, in their order.
@@ -108,7 +108,7 @@ type Action struct {
 	Phase   Phase   // required
 	Applies Applies // required
 	// Ops limits the action to some operations. OpRebuild includes upgrades, rollbacks, and the
-	// verbs that run a part of a rebuild. Default: all operations that have the phase.
+	// operations that run a part of a rebuild. Default: all operations that have the phase.
 	Ops []Op
 	// Roles limits the action to some nodes. Default: all roles.
 	Roles []lifecycle.Role
@@ -135,8 +135,9 @@ type Work interface {
 	// end of the node's run, however it ends, if one of the steps has begun. Actions of [BeforeJob]
 	// cannot have final steps.
 	//
-	// A step must not call a verb of this package for the node, which its job has claimed.
-	// A verb that takes another node out would wait for this run: see [Limits].
+	// A step must not call a single-node operation of this package for the node, which its job has
+	// claimed. A single-node operation that takes another node out would wait for this run: see
+	// [Limits].
 	Steps(t Task, facts json.RawMessage) (steps, final []lifecycle.Step)
 }
 

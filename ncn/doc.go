@@ -1,16 +1,16 @@
 // Package ncn reboots, maintains, rebuilds and upgrades the nodes of a cluster without losing its
 // quorum or its data. An NCN, or non-compute node, is a master, worker or storage node.
 //
-// A [Site] has the clients for one cluster. Each operation, called a verb, checks the state first,
-// and returns when its result is verified:
+// A [Site] has the clients for one cluster. Each operation, called a single-node operation, checks
+// the state first, and returns when its result is verified:
 //
 //	site := &ncn.Site{Inventory: nodes, Exec: ssh, Kube: api, Journal: j}
 //	err := ncn.Reboot(ctx, site.Host("worker1"))
 //
-// Each verb has an Example in example_verbs_test.go. Begin with ExampleReboot, ExampleWipe and
-// ExampleRebuild_stepByStep.
+// Each operation has an Example in example_operations_test.go. Begin with ExampleReboot,
+// ExampleWipe and ExampleRebuild_stepByStep.
 //
-// # Verbs
+// # Operations
 //
 //   - [Reboot] restarts a node, and [Maintain] runs your own work on it.
 //   - [Rebuild] reinstalls a node, [Rollback] does so with the previous image, and [Upgrade] with a
@@ -42,6 +42,6 @@
 package ncn
 
 // The files form seven layers, which docs/architecture.md describes. From the top: the entry points
-// (verbs.go, timer.go), job*, plan*, runbook*, read*, facts*, and the vocabulary (site.go,
+// (operations.go, timer.go), job*, plan*, runbook*, read*, facts*, and the vocabulary (site.go,
 // spec.go). Begin with runbook_wipe.go, which lists the steps of a rebuild. The steps themselves
 // are in the packages beneath internal.

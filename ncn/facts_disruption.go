@@ -20,9 +20,9 @@ type disruptionFacts struct {
 	HasUnknownPending bool `json:"hasUnknownPending,omitempty"`
 	// LaterChecks are pending after a power operation, which does not ask them itself.
 	LaterChecks []selected `json:"laterChecks,omitempty"`
-	// AwaitsLaterVerb means that the node is between two verbs of a rebuild, so that a reboot or a
-	// maintenance does not end its disruption.
-	AwaitsLaterVerb bool `json:"awaitsLaterVerb,omitempty"`
+	// AwaitsLaterOperation means that the node is between two operations of a rebuild, so that a
+	// reboot or a maintenance does not end its disruption.
+	AwaitsLaterOperation bool `json:"awaitsLaterOperation,omitempty"`
 	// RestartedByHand means that an action of the phase Booted has run in an earlier boot, and that
 	// no run has ended that boot.
 	RestartedByHand bool `json:"restartedByHand,omitempty"`

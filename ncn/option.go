@@ -8,7 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Option changes what a verb does. An option is one of these:
+// Option changes what a single-node operation does. An option is one of these:
 //
 //   - a role, such as [Worker];
 //   - a [Spec] without Op and Hosts, whose other fields apply to the call;
@@ -61,7 +61,7 @@ func newOptions(opts []Option) (all options, err error) {
 // addFields copies the fields that spec has set.
 func (o *options) addFields(spec Spec) error {
 	if spec.Op != "" || len(spec.Hosts) > 0 {
-		return lifecycle.Invalid.Errorf("a verb has its own operation and hosts; leave Op and Hosts out of the Spec")
+		return lifecycle.Invalid.Errorf("a single-node operation has its own operation and hosts; leave Op and Hosts out of the Spec")
 	}
 	from, to := reflect.ValueOf(spec), reflect.ValueOf(&o.spec).Elem()
 	for i := range from.NumField() {
@@ -115,7 +115,7 @@ func StorageImage(path, version string) Option {
 	return optionFunc(func(o *options) { o.spec.StorageImage = &ImageRef{Path: path, Version: version} })
 }
 
-// Accept accepts a [Loss] of the verb's node, by the ID that a [ConsentError] or a preview has
+// Accept accepts a [Loss] of the operation's node, by the ID that a [ConsentError] or a preview has
 // listed. The reason is required. For several nodes, use [Spec.Consent].
 func Accept(loss, reason string) Option {
 	return consentOption(Consent{Accept: map[string]string{loss: reason}})

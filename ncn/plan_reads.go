@@ -227,7 +227,7 @@ func (p *planner) readForRestart(ctx context.Context, t target) (err error) {
 		if f.Kube, err = t.readKube(ctx, r.endsWithPlan); err != nil {
 			return err
 		}
-		if err := r.readWhetherBetweenVerbs(ctx); err != nil {
+		if err := r.readWhetherBetweenOps(ctx); err != nil {
 			return err
 		}
 	case !t.state.Armed:

@@ -68,12 +68,12 @@ func (r *factReader) readBootOfPending(ctx context.Context) (err error) {
 	return ctx.Err()
 }
 
-// readWhetherBetweenVerbs sets disruptionFacts.AwaitsLaterVerb. The caller of the verbs has made
-// the cordon, while a whole rebuild makes its own.
-func (r *factReader) readWhetherBetweenVerbs(ctx context.Context) error {
+// readWhetherBetweenOps sets disruptionFacts.AwaitsLaterOperation. The caller of the single-node
+// operations has made the cordon, while a whole rebuild makes its own.
+func (r *factReader) readWhetherBetweenOps(ctx context.Context) error {
 	if f := r.facts; f.isUnverified() && f.Lock.Rebuilds && f.Kube.Cordoned {
 		err := r.checkNotHalfBuilt(ctx)
-		f.AwaitsLaterVerb = lifecycle.KindOf(err) == lifecycle.Precondition
+		f.AwaitsLaterOperation = lifecycle.KindOf(err) == lifecycle.Precondition
 	}
 	return ctx.Err()
 }

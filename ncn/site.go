@@ -22,9 +22,9 @@ import (
 )
 
 // Site is one cluster, with the transports to reach it. Set the transports that the program needs.
-// A verb that needs a missing transport returns Invalid before any change, and names the transport.
-// A Site is safe for concurrent use once it is built. Parallel calls take turns, also with those of
-// other programs: see [Limits].
+// A single-node operation that needs a missing transport returns Invalid before any change, and
+// names the transport. A Site is safe for concurrent use once it is built. Parallel calls take
+// turns, also with those of other programs: see [Limits].
 //
 // On plain Kubernetes, [Reboot] and [Maintain] need only Site.Inventory, Site.Exec and Site.Kube.
 // Unless Site.Etcd is set, each master then counts as a member of etcd, so one of two masters is
@@ -113,11 +113,11 @@ type Site struct {
 	// Credentials contains the passwords of BMCs, and secrets for the platform. nil is allowed.
 	Credentials lifecycle.Credentials
 
-	// Journal records the jobs, also those of the verbs, so that they can be continued. With nil,
-	// only the lock table remembers a node: see [Site.MaintenanceLocks].
+	// Journal records the jobs, also those of the single-node operations, so that they can be
+	// continued. With nil, only the lock table remembers a node: see [Site.MaintenanceLocks].
 	Journal journal.Journal
-	// Observer receives the events of every verb, and of every job of a service that has [Kind],
-	// also of other kinds. Several jobs may call it concurrently. nil is allowed.
+	// Observer receives the events of every operation, and of every job of a service that has
+	// [Kind], also of other kinds. Several jobs may call it concurrently. nil is allowed.
 	Observer lifecycle.Observer
 	// Actor names the person or program that submits and controls jobs, for the records.
 	Actor string
@@ -161,9 +161,9 @@ func (s *Site) BackupOptionsOf(node lifecycle.Node) []backup.Option {
 // The programs are constant, and read their arguments from standard input.
 func Scripts() map[string]string { return machine.Scripts() }
 
-// Host is one node of one site, the subject of every verb.
+// Host is one node of one site, the subject of every operation.
 //
-// A verb is short for the job of a [Spec] of one node, and defers nothing. Its
+// A single-node operation is short for the job of a [Spec] of one node, and defers nothing. Its
 // [lifecycle.StateError] has the state of the node's run, and the ID of the job. A refusal changes
 // nothing. After the job's first change, a refusal or a failed Precondition has the kind
 // [lifecycle.Incomplete]. [Site.Timeouts] limits the waits.
@@ -172,8 +172,8 @@ type Host struct {
 	site *Site
 }
 
-// Host returns the node of that name. Host does no I/O: the verbs refuse a name that the inventory
-// does not know.
+// Host returns the node of that name. Host does no I/O: the operations refuse a name that the
+// inventory does not know.
 func (s *Site) Host(name string) Host { return Host{Name: name, site: s} }
 
 // Site returns the host's site. In a [Task] or an [Order], its Power, Kube, Etcd and Backups check

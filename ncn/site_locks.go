@@ -22,10 +22,10 @@ import (
 // in case an operator has deleted its Node.
 const UnverifiedTaint = workload.UnverifiedTaint
 
-// Limits are the site's default policy for disruptions. They apply to the verbs, and to each job
-// whose [Spec].Policy does not set the same limit. Every limit counts the disruptions of all jobs,
-// programs and journals: see [Site.MaintenanceLocks]. One master and one storage node are always
-// the maximum. Values of 0 or less select the default.
+// Limits are the site's default policy for disruptions. They apply to the single-node operations,
+// and to each job whose [Spec].Policy does not set the same limit. Every limit counts the
+// disruptions of all jobs, programs and journals: see [Site.MaintenanceLocks]. One master and one
+// storage node are always the maximum. Values of 0 or less select the default.
 type Limits struct {
 	// MaxUnavailable is the number of nodes that may be out at once, including those that [Drain]
 	// has cordoned. Default: 1.

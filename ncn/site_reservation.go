@@ -106,7 +106,7 @@ func (c *requester) mayUncordonUnclaimed(ctx context.Context) bool {
 }
 
 // hasStalled reports whether a wait that may never end has lasted too long. A program that
-// restarts, or the next verb of a rebuild, needs a moment to take its node again.
+// restarts, or the next operation of a rebuild, needs a moment to take its node again.
 func (c *requester) hasStalled() bool { return c.hasStalledFor(24 * c.site.pollInterval()) }
 
 func (c *requester) hasStalledFor(limit time.Duration) bool {

@@ -90,8 +90,8 @@ func shortHostname(host string) string {
 // could not finish. The error is a Precondition with a [SelfTargetError]. node is a name of the
 // inventory; domains are ignored. CheckNotLocal does no I/O.
 //
-// A verb is refused with this error, and so is each change of a run that is resumed on its own
-// node. A job does its other nodes first, and then stops open with this error.
+// A single-node operation is refused with this error, and so is each change of a run that is
+// resumed on its own node. A job does its other nodes first, and then stops open with this error.
 func (s *Site) CheckNotLocal(op Op, node string) error {
 	if !op.has(stopsNode) {
 		return nil

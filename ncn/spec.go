@@ -22,7 +22,7 @@ import (
 // in the journal and sent over HTTP. The Args of each run are the Spec of its node.
 //
 // A field that Op does not use is refused: see [Op.UsesField]. A Spec is also an [Option] of the
-// verbs.
+// single-node operations.
 type Spec struct {
 	Op Op `json:"op"`
 	// Hosts are names or aliases of nodes. An empty list is Invalid, and never means all nodes.

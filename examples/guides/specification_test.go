@@ -27,7 +27,7 @@ import (
 )
 
 func rebuildStepByStep(ctx context.Context, host ncn.Host, ticket, imageID string) error {
-	id := func(verb string) ncn.Option { return ncn.WithID(ticket + "-" + host.Name + "-" + verb) }
+	id := func(operation string) ncn.Option { return ncn.WithID(ticket + "-" + host.Name + "-" + operation) }
 	image := ncn.Image("boot-images", imageID)
 	for _, step := range []func() error{
 		func() error { return ncn.PrepareEtcd(ctx, host, id("prepare-etcd")) },

@@ -27,19 +27,19 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-type verb = func(context.Context, ncn.Host, ...ncn.Option) error
+type operation = func(context.Context, ncn.Host, ...ncn.Option) error
 
 // request is one operation on one node, written down for each entry that offers it.
 type request struct {
 	host   string
 	before []ncn.Spec // prepare the node; without Hosts
 
-	verb     verb // nil for ncn.Upgrade, which takes a site
-	options  []ncn.Option
-	spec     ncn.Spec // without Hosts
-	workflow string   // of a session
-	route    string   // method, path and body; HOST stands for the host
-	command  string   // without the host
+	operation operation // nil for ncn.Upgrade, which takes a site
+	options   []ncn.Option
+	spec      ncn.Spec // without Hosts
+	workflow  string   // of a session
+	route     string   // method, path and body; HOST stands for the host
+	command   string   // without the host
 
 	installs int    // how often the operation installs the node
 	flashes  string // the versions with which the site's action has run
@@ -75,7 +75,7 @@ func listRequests() []request {
 	withImage := ncn.Image(newImage.Path, newImage.Version)
 	rebuild := func(host, workflow, state string) request {
 		return request{
-			host: host, verb: ncn.Rebuild, options: []ncn.Option{ncn.AnyRole, askToFlash},
+			host: host, operation: ncn.Rebuild, options: []ncn.Option{ncn.AnyRole, askToFlash},
 			spec: ncn.Spec{Op: ncn.OpRebuild, Role: ncn.AnyRole, Actions: flashTwo}, workflow: workflow,
 			route: "POST /ncn/rebuild" + flashBody, command: "rebuild" + flashFlags,
 			installs: 1, flashes: "v2", state: state,
@@ -83,7 +83,7 @@ func listRequests() []request {
 	}
 	reboot := func(host, workflow, state string) request {
 		return request{
-			host: host, verb: ncn.Reboot, options: []ncn.Option{askToFlash},
+			host: host, operation: ncn.Reboot, options: []ncn.Option{askToFlash},
 			spec: ncn.Spec{Op: ncn.OpReboot, Actions: flashTwo}, workflow: workflow,
 			route: "POST /ncn/reboot" + flashBody, command: "reboot" + flashFlags, flashes: "v2", state: state,
 		}
@@ -92,7 +92,7 @@ func listRequests() []request {
 		rebuild(worker, "rebuild", ready), rebuild(master, "rebuild", ready), rebuild(storage, "", "old on"),
 		reboot(worker, "reboot", ready), reboot(master, "reboot", ready), reboot(storage, "", "old on"),
 		{
-			host: worker, verb: ncn.Maintain, options: []ncn.Option{askToFlash},
+			host: worker, operation: ncn.Maintain, options: []ncn.Option{askToFlash},
 			spec: ncn.Spec{Op: ncn.OpMaintain, Actions: flashTwo}, workflow: "default",
 			command: "maintain" + flashFlags, flashes: "v2", state: ready,
 		}, {
@@ -101,70 +101,70 @@ func listRequests() []request {
 			command: "upgrade --image " + newImage.String(), installs: 1, flashes: "any", state: "new on ready",
 		}, {
 			host: worker, before: []ncn.Spec{{Op: ncn.OpRebuild, Role: ncn.Worker, Image: &newImage}},
-			verb: ncn.Rollback, options: []ncn.Option{ncn.Worker}, spec: ncn.Spec{Op: ncn.OpRollback, Role: ncn.Worker},
+			operation: ncn.Rollback, options: []ncn.Option{ncn.Worker}, spec: ncn.Spec{Op: ncn.OpRollback, Role: ncn.Worker},
 			route: `POST /ncn/rollback {"hosts": ["HOST"]}`, command: "rollback",
 			installs: 1, flashes: "any", state: ready,
 		}, {
-			host: worker, verb: ncn.PreRebuild, spec: step(ncn.OpPreRebuild),
+			host: worker, operation: ncn.PreRebuild, spec: step(ncn.OpPreRebuild),
 			route: "POST /kubernetes/HOST/pre-rebuild", command: "step pre-rebuild", state: ready,
 		}, {
-			host: worker, verb: ncn.Drain, spec: step(ncn.OpDrain),
+			host: worker, operation: ncn.Drain, spec: step(ncn.OpDrain),
 			route: "POST /kubernetes/HOST/drain", command: "drain", state: cordoned,
 		}, {
-			host: worker, before: wiped[:1], verb: ncn.Uncordon, spec: step(ncn.OpUncordon),
+			host: worker, before: wiped[:1], operation: ncn.Uncordon, spec: step(ncn.OpUncordon),
 			command: "uncordon", state: ready,
 		}, {
-			host: worker, before: wiped[:1], verb: ncn.Unlock, spec: step(ncn.OpUnlock),
+			host: worker, before: wiped[:1], operation: ncn.Unlock, spec: step(ncn.OpUnlock),
 			command: "unlock", state: cordoned,
 		}, {
-			host: master, verb: ncn.Backup, spec: step(ncn.OpBackup),
+			host: master, operation: ncn.Backup, spec: step(ncn.OpBackup),
 			route: "POST /ncn/HOST/backup", command: "step backup", state: ready,
 		}, {
-			host: master, before: wiped[:1], verb: ncn.PrepareEtcd, spec: step(ncn.OpPrepareEtcd),
+			host: master, before: wiped[:1], operation: ncn.PrepareEtcd, spec: step(ncn.OpPrepareEtcd),
 			route: "PUT /etcd/HOST/prepare", command: "step etcd-prepare", state: cordoned,
 		}, {
-			host: worker, before: wiped[:1], verb: ncn.Wipe, options: []ncn.Option{ncn.Worker}, spec: wiped[1],
+			host: worker, before: wiped[:1], operation: ncn.Wipe, options: []ncn.Option{ncn.Worker}, spec: wiped[1],
 			route: "POST /ncn/HOST/wipe", command: "step wipe", flashes: "any", state: "old on armed cordoned",
 		}, {
-			host: worker, before: wiped, verb: ncn.Disarm, spec: step(ncn.OpDisarm),
+			host: worker, before: wiped, operation: ncn.Disarm, spec: step(ncn.OpDisarm),
 			command: "step disarm", state: cordoned,
 		}, {
-			host: worker, verb: ncn.SetBootParameters, options: []ncn.Option{withImage},
+			host: worker, operation: ncn.SetBootParameters, options: []ncn.Option{withImage},
 			spec: ncn.Spec{Op: ncn.OpSetBootParameters, Image: &newImage},
 			route: `PUT /ncn/HOST/boot-parameters {"image": {"path": "boot-images", "version": "` +
 				newImage.Version + `"}}`,
 			command: "step boot-parameters --image " + newImage.String(), state: ready,
 		}, {
-			host: worker, before: wiped, verb: ncn.Reboot, spec: step(ncn.OpReboot),
+			host: worker, before: wiped, operation: ncn.Reboot, spec: step(ncn.OpReboot),
 			route: "POST /ncn/HOST/reboot", command: "reboot", installs: 1, state: cordoned,
 			// A failed run disarms the node, and only a rebuild arms it again.
 			detours: map[string]detour{
 				"power-on": {ncn.OpRebuild, "any", ready}, "boot-script": {ncn.OpRebuild, "any", ready},
 			},
 		}, {
-			host: worker, before: installed, verb: ncn.Restore, spec: step(ncn.OpRestore),
+			host: worker, before: installed, operation: ncn.Restore, spec: step(ncn.OpRestore),
 			route: "POST /ncn/HOST/restore", command: "step restore", state: cordoned,
 		}, {
-			host: worker, before: restored, verb: ncn.PostRebuild, spec: step(ncn.OpPostRebuild),
+			host: worker, before: restored, operation: ncn.PostRebuild, spec: step(ncn.OpPostRebuild),
 			route: "POST /ncn/HOST/post-rebuild", command: "step post-rebuild", state: cordoned,
 		}, {
 			host: worker, before: append(slices.Clip(restored), step(ncn.OpPostRebuild)),
-			verb: ncn.PostRebuildKube, spec: step(ncn.OpPostRebuildKube),
+			operation: ncn.PostRebuildKube, spec: step(ncn.OpPostRebuildKube),
 			route: "POST /kubernetes/HOST/post-rebuild", command: "step post-rebuild-kube", state: ready,
 		}, {
-			host: worker, verb: ncn.Validate, spec: step(ncn.OpValidate),
+			host: worker, operation: ncn.Validate, spec: step(ncn.OpValidate),
 			route: "POST /ncn/HOST/validate", command: "step validate", state: ready,
 		}, {
-			host: "ncn-m001", verb: ncn.PostUpgrade, spec: step(ncn.OpPostUpgrade),
+			host: "ncn-m001", operation: ncn.PostUpgrade, spec: step(ncn.OpPostUpgrade),
 			route: "POST /ncn/kubernetes/post-upgrade", command: "step post-upgrade", state: ready,
 		}, {
-			host: worker, before: wiped[:1], verb: ncn.PowerOff, spec: step(ncn.OpPowerOff),
+			host: worker, before: wiped[:1], operation: ncn.PowerOff, spec: step(ncn.OpPowerOff),
 			command: "power off", flashes: "any", state: "off cordoned",
 		}, {
 			host: worker, before: []ncn.Spec{step(ncn.OpDrain), step(ncn.OpPowerOff)},
-			verb: ncn.PowerOn, spec: step(ncn.OpPowerOn), command: "power on", state: cordoned,
+			operation: ncn.PowerOn, spec: step(ncn.OpPowerOn), command: "power on", state: cordoned,
 		}, {
-			host: worker, before: wiped[:1], verb: ncn.PowerCycle, spec: step(ncn.OpPowerCycle),
+			host: worker, before: wiped[:1], operation: ncn.PowerCycle, spec: step(ncn.OpPowerCycle),
 			command: "power cycle", flashes: "any", state: cordoned,
 		},
 	}
@@ -184,11 +184,11 @@ func listEntries() []entry {
 	continueOverHTTP := func(t *trial, _ request, id string) bool { return t.send("POST /jobs/" + id + "/continue") }
 	return []entry{
 		{"job", always, func(t *trial, r request) bool { return t.succeeds(t.runJob(r.host, r.spec)) }, continueJob},
-		{"verb", always, func(t *trial, r request) bool {
-			if r.verb == nil {
+		{"operation", always, func(t *trial, r request) bool {
+			if r.operation == nil {
 				return t.succeeds(ncn.Upgrade(t.t.Context(), t.site, []string{r.host}, r.options...))
 			}
-			return t.succeeds(r.verb(t.t.Context(), t.site.Host(r.host), r.options...))
+			return t.succeeds(r.operation(t.t.Context(), t.site.Host(r.host), r.options...))
 		}, continueJob},
 		{"session", hasWorkflow, func(t *trial, r request) bool {
 			session, err := json.Marshal(maintenance.Session{
@@ -502,34 +502,34 @@ func TestAllEntriesRefuseAlike(t *testing.T) {
 		code  int
 	}{
 		"waiver of a quorum check": {kind: lifecycle.Invalid, code: exitRefused, request: request{
-			verb: ncn.Reboot, options: []ncn.Option{ncn.Waive("quorum", "haste")},
+			operation: ncn.Reboot, options: []ncn.Option{ncn.Waive("quorum", "haste")},
 			spec:    ncn.Spec{Op: ncn.OpReboot, Waive: ncn.Waivers{"quorum": "haste"}},
 			route:   `POST /ncn/reboot {"hosts": ["HOST"], "waive": {"quorum": "haste"}}`,
 			command: "reboot --waive quorum=haste",
 		}},
 		"unknown check": {kind: lifecycle.Invalid, code: exitRefused, request: request{
-			verb: ncn.Reboot, options: []ncn.Option{ncn.Spec{Checks: []ncn.Use{{Name: "x"}}}},
+			operation: ncn.Reboot, options: []ncn.Option{ncn.Spec{Checks: []ncn.Use{{Name: "x"}}}},
 			spec:  ncn.Spec{Op: ncn.OpReboot, Checks: []ncn.Use{{Name: "x"}}},
 			route: `POST /ncn/reboot {"hosts": ["HOST"], "checks": [{"name": "x"}]}`, command: "reboot --check x",
 		}},
 		"unknown configuration": {kind: lifecycle.Precondition, code: exitRefused, request: request{
-			verb: ncn.Rebuild, options: []ncn.Option{ncn.Worker, ncn.Spec{Configuration: "x"}},
+			operation: ncn.Rebuild, options: []ncn.Option{ncn.Worker, ncn.Spec{Configuration: "x"}},
 			spec:    ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Configuration: "x"},
 			route:   `POST /ncn/rebuild {"hosts": ["HOST"], "desiredCfsConfig": "x"}`,
 			command: "rebuild --configuration x",
 		}},
 		"reboot with an image": {kind: lifecycle.Invalid, code: exitUsage, request: request{
-			verb: ncn.Reboot, options: []ncn.Option{ncn.Image(newImage.Path, newImage.Version)},
+			operation: ncn.Reboot, options: []ncn.Option{ncn.Image(newImage.Path, newImage.Version)},
 			spec:    ncn.Spec{Op: ncn.OpReboot, Image: &newImage},
 			route:   `POST /ncn/reboot {"hosts": ["HOST"], "imageId": "` + newImage.String() + `"}`,
 			command: "reboot --image " + newImage.String(),
 		}},
 		"wipe of a worker with pods": {kind: lifecycle.Precondition, code: exitRefused, request: request{
-			verb: ncn.Wipe, options: []ncn.Option{ncn.Worker}, spec: ncn.Spec{Op: ncn.OpWipe, Role: ncn.Worker},
+			operation: ncn.Wipe, options: []ncn.Option{ncn.Worker}, spec: ncn.Spec{Op: ncn.OpWipe, Role: ncn.Worker},
 			route: "POST /ncn/HOST/wipe", command: "step wipe",
 		}},
 		"node of an open job": {kind: lifecycle.Conflict, code: exitLocked, setUp: submitOtherJob, request: request{
-			verb: ncn.Rebuild, options: []ncn.Option{ncn.Worker}, spec: ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker},
+			operation: ncn.Rebuild, options: []ncn.Option{ncn.Worker}, spec: ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker},
 			workflow: "rebuild", route: `POST /ncn/rebuild {"hosts": ["HOST"]}`, command: "rebuild",
 		}},
 	} {
@@ -547,7 +547,7 @@ func TestAllEntriesRefuseAlike(t *testing.T) {
 					time.Sleep(time.Minute)
 					require.False(o.t, e.start(trial, c.request))
 					want := map[string][]any{
-						"job": {c.kind}, "verb": {c.kind}, "CLI": {c.code}, "session": {http.StatusConflict},
+						"job": {c.kind}, "operation": {c.kind}, "CLI": {c.code}, "session": {http.StatusConflict},
 						"REST": {http.StatusBadRequest, c.kind}, // a job may be accepted, and then refuse its node
 						"jobs": {c.kind.HTTPStatus(), c.kind},
 					}

@@ -64,8 +64,8 @@ func TestConfirmedDisksAreInTheSpec(t *testing.T) {
 	}
 }
 
-// The command line continues the job that a program began with a verb.
-func TestContinueJobOfAVerb(t *testing.T) {
+// The command line continues the job that a program began with a single-node operation.
+func TestContinueJobOfAnOperation(t *testing.T) {
 	l := startLab(t, lab.Config{Workers: 2})
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()

@@ -1,4 +1,4 @@
-// Package site reads a site file, and makes the transports that ncn's verbs need from the site
+// Package site reads a site file, and makes the transports that ncn's operations need from the site
 // file. Package site only puts parts of the library together, so a program with another
 // configuration can do the same by itself.
 //

@@ -146,12 +146,12 @@ func (t *tally) idleLocksAgainst(c Reservation) []Lock {
 // countsAgainst lets every node that is already out be repaired, whatever else is out.
 func (t *tally) countsAgainst(e Lock, c Reservation) bool {
 	isPeer := e.Role == c.Role && e.Role != lifecycle.Worker
-	isBetweenVerbs := e.Rebuilds && e.End == HandedOver
+	isBetweenOps := e.Rebuilds && e.End == HandedOver
 	isAlreadyOut := c.Degraded || !t.queues(c)
 	switch {
 	case e.End == Drained:
 		return !isAlreadyOut
-	case c.Degraded && !isPeer && !isBetweenVerbs:
+	case c.Degraded && !isPeer && !isBetweenOps:
 		return false
 	case !t.hasCountedLock(c.Node):
 		return true

@@ -274,8 +274,8 @@ var failures = []struct {
 	{"huge", cannedResponse{200, "", `"` + strings.Repeat("x", 9<<20) + `"`}, lifecycle.Invalid, lifecycle.Unknown},
 }
 
-// verbs are the calls of both services.
-var verbs = map[string]struct {
+// operations are the calls of both services.
+var operations = map[string]struct {
 	call  func(ctx context.Context, cfg csm.Config) error
 	write bool
 }{
@@ -295,9 +295,9 @@ var verbs = map[string]struct {
 }
 
 func TestServiceFailures(t *testing.T) {
-	for verb, v := range verbs {
+	for operation, v := range operations {
 		for _, tt := range failures {
-			t.Run(verb+" "+tt.name, func(t *testing.T) {
+			t.Run(operation+" "+tt.name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					var asked atomic.Int32
 					err := v.call(t.Context(), csm.Config{Gateway: "https://user:canary@gw.test",
@@ -323,8 +323,8 @@ func TestServiceFailures(t *testing.T) {
 
 // Calls end when a response never comes, and when the service is unreachable.
 func TestServiceTimeouts(t *testing.T) {
-	for verb, v := range verbs {
-		t.Run(verb, func(t *testing.T) {
+	for operation, v := range operations {
+		t.Run(operation, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				hc := &http.Client{Transport: roundTripFunc(func(r *http.Request) (*http.Response, error) {
 					select {

@@ -84,7 +84,7 @@ func (p *plugin) checks(site *ncn.Site) (table []ncn.Check) {
 
 type checkFunc = func(context.Context, ncn.Task) error
 
-// ifErases leaves out the verbs of a rebuild that do not erase, and a node that is up to date.
+// ifErases leaves out the operations of a rebuild that do not erase, and a node that is up to date.
 func ifErases(check checkFunc) checkFunc {
 	return func(ctx context.Context, t ncn.Task) error {
 		if !t.Outline.Erases || !t.Op.Erases() {

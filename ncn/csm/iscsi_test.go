@@ -135,14 +135,14 @@ func TestISCSISessionsAreRenewedInTime(t *testing.T) {
 	}
 }
 
-func TestSeparateVerbsRenewISCSISessions(t *testing.T) {
+func TestSeparateOperationsRenewISCSISessions(t *testing.T) {
 	onISCSISite(t, fakes.Layout{}, func(t *testing.T, s *iscsiSite) {
 		s.site.NewID = nil
-		for i, verb := range []func(context.Context, ncn.Host, ...ncn.Option) error{
+		for i, operation := range []func(context.Context, ncn.Host, ...ncn.Option) error{
 			ncn.PreRebuild, ncn.Backup, ncn.Drain, ncn.Wipe, ncn.Reboot,
 			ncn.Restore, ncn.PostRebuild, ncn.PostRebuildKube,
 		} {
-			require.NoError(t, verb(t.Context(), s.worker, ncn.Worker), i)
+			require.NoError(t, operation(t.Context(), s.worker, ncn.Worker), i)
 		}
 		require.Equal(t, 2, s.Machine("ncn-w002").Generation())
 		s.requireAllLoggedIn()
@@ -426,10 +426,10 @@ func TestSessionsAreRenewedAfterAnInstallationWithoutLogout(t *testing.T) {
 		},
 		"the wiped worker is booted by hand": func(t *testing.T, s *iscsiSite) {
 			s.site.NewID = nil
-			type verb = func(context.Context, ncn.Host, ...ncn.Option) error
-			run := func(verbs ...verb) {
-				for i, verb := range verbs {
-					require.NoError(t, verb(t.Context(), s.worker, ncn.Worker), i)
+			type operation = func(context.Context, ncn.Host, ...ncn.Option) error
+			run := func(operations ...operation) {
+				for i, operation := range operations {
+					require.NoError(t, operation(t.Context(), s.worker, ncn.Worker), i)
 				}
 			}
 			run(ncn.PreRebuild, ncn.Backup, ncn.Drain, ncn.Wipe)

@@ -149,8 +149,8 @@ func reloadSiteNetwork(t ncn.Task) []lifecycle.Step {
 }
 
 // restartAPIServer restarts a master's API server unless it can read secrets: the server loads the
-// keys only at its start (docs-csm, troubleshooting/kubernetes, "kube-apiserver Failing"). The verb
-// Restore leaves a master without keys alone.
+// keys only at its start (docs-csm, troubleshooting/kubernetes, "kube-apiserver Failing"). The
+// operation Restore leaves a master without keys alone.
 func restartAPIServer(t ncn.Task) []lifecycle.Step {
 	m := machineOf(t)
 	return []lifecycle.Step{{

@@ -20,7 +20,7 @@ import (
 
 // The scripts of a post-upgrade belong to a change of release: HPE's rollouts within a release end
 // with the last node (docs-csm, upgrade/1.5.2/Upgrade_NCN_images.md). An upgrade that cannot
-// tell says so. The verb PostUpgrade always runs them.
+// tell says so. The operation PostUpgrade always runs them.
 
 // planPostUpgrade returns NotNeeded, or refuses a class that is not ready.
 func (p *plugin) planPostUpgrade(ctx context.Context, t ncn.Task) error {

@@ -105,7 +105,7 @@ func NewServices(cfg Config) Services {
 // After the boot:
 //
 //	self-join            has no steps: cloud-init joins a new master or worker to Kubernetes
-//	api-secrets          is api-server for the verb PostRebuildKube
+//	api-secrets          is api-server for the operation PostRebuildKube
 //	api-audiences        lets a master's API server accept Istio's tokens
 //	storage-services     sets up haproxy, keepalived, admin.conf and Spire
 //	projection           restores a worker's content projection (CPS)

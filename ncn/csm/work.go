@@ -66,7 +66,7 @@ func when(isNeeded func(context.Context, ncn.Task) (bool, error), do work) ncn.W
 }
 
 // preparesErasing reports whether the task comes before the erasing of a reachable node, in a
-// rebuild or in the verb PreRebuild.
+// rebuild or in the operation PreRebuild.
 func preparesErasing(t ncn.Task) bool {
 	return t.Op == ncn.OpPreRebuild || t.Op.Rebuilds() && t.Outline.Erases && t.Outline.Reachable
 }

@@ -21,7 +21,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-var verbs = map[ncn.Op]func(context.Context, ncn.Host, ...ncn.Option) error{
+var operations = map[ncn.Op]func(context.Context, ncn.Host, ...ncn.Option) error{
 	ncn.OpReboot: ncn.Reboot, ncn.OpMaintain: ncn.Maintain, ncn.OpRebuild: ncn.Rebuild, ncn.OpDrain: ncn.Drain,
 	ncn.OpUncordon: ncn.Uncordon, ncn.OpUnlock: ncn.Unlock, ncn.OpPowerCycle: ncn.PowerCycle,
 	ncn.OpPrepareEtcd: ncn.PrepareEtcd, ncn.OpPreRebuild: ncn.PreRebuild, ncn.OpBackup: ncn.Backup,
@@ -54,10 +54,10 @@ func (w *world) call(name string, d dice) {
 	p := w.start(name, at)
 	defer p.exit()
 	p.drawFaults(d)
-	way := pick(d, "verb", "job", "REST")
-	send := map[string]func(ncn.Spec) error{"verb": p.callVerb, "job": p.runJob, "REST": p.sendRequest}[way]
+	way := pick(d, "operation", "job", "REST")
+	send := map[string]func(ncn.Spec) error{"operation": p.callOperation, "job": p.runJob, "REST": p.sendRequest}[way]
 	specs := w.drawRequests(d, !w.isKubeadm || at == 0 && len(w.journals) > 0) // netboot serves one journal
-	if way != "verb" && len(specs) == 1 && specs[0].Op != ncn.OpDrain && d.oneIn(2) {
+	if way != "operation" && len(specs) == 1 && specs[0].Op != ncn.OpDrain && d.oneIn(2) {
 		w.widen(d, name, &specs[0])
 	}
 	for _, spec := range specs {
@@ -140,9 +140,9 @@ func (p *process) tell(what string, do func() error) error {
 	return err
 }
 
-func (p *process) callVerb(spec ncn.Spec) error {
+func (p *process) callOperation(spec ncn.Spec) error {
 	own := ncn.Spec{Actions: spec.Actions, Checks: spec.Checks}
-	return verbs[spec.Op](p.ctx, p.site.Host(spec.Hosts[0]), spec.Role, own)
+	return operations[spec.Op](p.ctx, p.site.Host(spec.Hosts[0]), spec.Role, own)
 }
 
 func (p *process) runJob(spec ncn.Spec) error {

@@ -41,7 +41,7 @@ func (w *world) stopKubelets(d dice, inParallel func(func())) {
 			p := w.start("repair."+node.Name, 0)
 			defer p.exit()
 			spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{node.Name}, Role: node.Role}
-			_ = p.tell(describe(spec), func() error { return p.callVerb(spec) })
+			_ = p.tell(describe(spec), func() error { return p.callOperation(spec) })
 		})
 	}
 }

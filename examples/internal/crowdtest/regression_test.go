@@ -40,7 +40,7 @@ func (p *process) runUntil(step string, op ncn.Op, node string, opts ...ncn.Opti
 		}
 		return p.w.beforeCall(call)
 	}, nil)
-	require.Error(p.w.t, verbs[op](p.ctx, p.site.Host(node), opts...))
+	require.Error(p.w.t, operations[op](p.ctx, p.site.Host(node), opts...))
 	require.True(p.w.t, p.isDead.Load())
 	time.Sleep(5 * time.Minute)
 }

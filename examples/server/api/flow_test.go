@@ -51,8 +51,8 @@ func rebuildByRequests(t *testing.T, name string) {
 	require.Len(t, requests, 11)
 	bodies := map[string]string{"/boot-parameters": `{"image": {"path": "ncn-images/k8s", "version": "0.2.99"}}`}
 	for _, request := range requests {
-		method, prefix, verb := request[1], request[2], request[3]
-		response := r.sendRequest(r.admin, method, prefix+name+verb, bodies[verb])
+		method, prefix, operation := request[1], request[2], request[3]
+		response := r.sendRequest(r.admin, method, prefix+name+operation, bodies[operation])
 		require.Equal(t, `"ok"`, response.body, request[0])
 	}
 	node := l.Nodes()[slices.IndexFunc(l.Nodes(), func(n lab.Node) bool { return n.Name == name })]
@@ -135,8 +135,8 @@ func TestNodeThatWaitsInARollout(t *testing.T) {
 	spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}, Policy: rollout.Policy{MaxConcurrent: 1}}
 	id, err := r.site.Jobs().Submit(t.Context(), spec)
 	require.NoError(t, err)
-	for _, verb := range []string{"reboot", "wipe"} {
-		response := r.sendRequest(r.admin, "POST", "/ncn/ncn-w001/"+verb, "")
+	for _, operation := range []string{"reboot", "wipe"} {
+		response := r.sendRequest(r.admin, "POST", "/ncn/ncn-w001/"+operation, "")
 		require.Equal(t, 400, response.code, response.body)
 		require.Contains(t, response.body, id)
 	}

@@ -56,8 +56,8 @@ func (r *serverFixture) sendNodeRequest(name, host, body string) nodeChange {
 	runs, _ := r.site.Journal.Find(ctx, journal.Query{})
 	calls, events := len(world.Calls()), len(r.readWireEvents())
 	c := nodeChange{before: world.DescribeNodeState(host), was: r.findNode(host), steps: map[string]lifecycle.Outcome{}}
-	verb, path, _ := strings.Cut(name, " ")
-	c.reply = r.sendRequest(r.admin, verb, strings.ReplaceAll(path, "{hostname}", host), body)
+	operation, path, _ := strings.Cut(name, " ")
+	c.reply = r.sendRequest(r.admin, operation, strings.ReplaceAll(path, "{hostname}", host), body)
 	c.after, c.is, c.wire = world.DescribeNodeState(host), r.findNode(host), r.readWireEvents()[events:]
 	for _, call := range world.Calls()[calls:] {
 		if call.Host == host {
@@ -262,10 +262,10 @@ func jobRows(kind, host string) map[string]rowCheck {
 			}
 		},
 		where + "parameter " + kind + "_job_id": func(t require.TestingT, r *serverFixture) {
-			for _, verb := range []string{"GET", "DELETE"} {
+			for _, operation := range []string{"GET", "DELETE"} {
 				require.Equal(t, kind+"_job_id",
-					r.findOperation(t, verb+" "+path+"/{"+kind+"_job_id}").Parameters[0].Name)
-				response := r.sendRequest(r.admin, verb, path+"/rollout-none", "")
+					r.findOperation(t, operation+" "+path+"/{"+kind+"_job_id}").Parameters[0].Name)
+				response := r.sendRequest(r.admin, operation, path+"/rollout-none", "")
 				require.Equal(t, 404, response.code, response.body)
 				requireProblem(t, response)
 			}

@@ -17,7 +17,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// requiredExamples are the entry points of the specification, besides the verbs of ncn/verbs.go.
+// requiredExamples are the entry points of the specification, besides the operations of
+// ncn/operations.go.
 var requiredExamples = map[string][]string{
 	"ncn":         {"Kind"},
 	"job":         {"Service_Serve"},
@@ -132,15 +133,15 @@ func TestExamplesCanBePastedIntoAnotherModule(t *testing.T) {
 	}
 }
 
-func TestVerbsAndFirstLevelPackagesHaveExamples(t *testing.T) {
-	verbs := listFunctions(parseWithComments(t, "../../../ncn/verbs.go"))
-	verbs = slices.DeleteFunc(verbs, func(name string) bool { return !token.IsExported(name) })
-	require.Subset(t, verbs, []string{"Wipe", "Reboot"})
+func TestOperationsAndFirstLevelPackagesHaveExamples(t *testing.T) {
+	operations := listFunctions(parseWithComments(t, "../../../ncn/operations.go"))
+	operations = slices.DeleteFunc(operations, func(name string) bool { return !token.IsExported(name) })
+	require.Subset(t, operations, []string{"Wipe", "Reboot"})
 
 	for _, p := range readPublicPackages(t) {
 		required := requiredExamples[p.dir]
 		if p.dir == "ncn" {
-			required = slices.Concat(required, verbs)
+			required = slices.Concat(required, operations)
 		}
 		for _, name := range required {
 			assert.True(t, p.hasExample(name), "%s lacks Example%s", p.dir, name)

@@ -62,7 +62,7 @@ func (s *apiServer) raceForDisruptions(t *testing.T, hosts []string, limit int) 
 		racers = append(racers, r.start(t))
 	}
 	require.NoError(t, os.WriteFile(filepath.Join(signals, "start"), nil, 0o600))
-	waitUntil(t, "all verbs to compete, and the first ones to work", func() bool {
+	waitUntil(t, "all operations to compete, and the first ones to work", func() bool {
 		requests, _ := site.MaintenanceLocks(ctx)
 		working, _ := filepath.Glob(filepath.Join(signals, "*.working"))
 		return len(requests) == len(hosts) && len(working) >= limit || slices.ContainsFunc(racers, (*process).hasExited)
@@ -115,7 +115,8 @@ func (s *apiServer) registerWorker(t *testing.T, m *fakes.Machine) {
 	t.Cleanup(kubelet.Wait)
 }
 
-// racer is a process that maintains its hosts by parallel verbs, with only the shipped rights.
+// racer is a process that maintains its hosts by parallel single-node operations, with only the
+// shipped rights.
 type racer struct {
 	URL, Journal string
 	Signals      string // a directory, whose files tell the processes to go on
@@ -172,11 +173,11 @@ func (r racer) maintainHosts(ctx context.Context) error {
 		return err
 	}
 	errs := make([]error, len(r.Hosts))
-	var verbs sync.WaitGroup
+	var operations sync.WaitGroup
 	for i, host := range r.Hosts {
-		verbs.Go(func() { errs[i] = ncn.Maintain(ctx, site.Host(host)) })
+		operations.Go(func() { errs[i] = ncn.Maintain(ctx, site.Host(host)) })
 	}
-	verbs.Wait()
+	operations.Wait()
 	return errors.Join(errs...)
 }
 

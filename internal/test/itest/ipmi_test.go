@@ -46,13 +46,13 @@ func newCredential(user, password string) fixedCredential {
 const chassis = `#!/bin/sh
 set -eu
 dir=$1
-verb=$2
+operation=$2
 shift 2
 while [ $# -gt 0 ]; do
   what=$1
   shift
-  [ "$verb" = get ] || printf '%s %s\n' "$what" "${1-}" >>"$dir/did"
-  if [ "$verb" = get ]; then
+  [ "$operation" = get ] || printf '%s %s\n' "$what" "${1-}" >>"$dir/did"
+  if [ "$operation" = get ]; then
     printf '%s:%s\n' "$what" "$(cat "$dir/$what")"
     continue
   fi

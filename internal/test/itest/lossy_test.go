@@ -187,14 +187,14 @@ func TestBadNetworkToIPMISimulator(t *testing.T) {
 	})
 }
 
-// countingController counts the commands of one verb that got no response.
+// countingController counts the commands of one operation that got no response.
 type countingController struct {
 	power.Controller
 	network    *badNetwork
 	unanswered int // commands
 }
 
-// Do lets the network recover before a verb's third and last send.
+// Do lets the network recover before a single-node operation's third and last send.
 func (c *countingController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	err := c.Controller.Do(ctx, bmc, a)
 	if lifecycle.KindOf(err) == lifecycle.Unknown {
@@ -204,15 +204,15 @@ func (c *countingController) Do(ctx context.Context, bmc power.BMC, a power.Acti
 	return err
 }
 
-// The verbs get over such a network: the machine ends in the state that was asked for.
+// The operations get over such a network: the machine ends in the state that was asked for.
 //
-// Each seed runs one verb. Random losses can hit all three sends of a command, so the network
+// Each seed runs one operation. Random losses can hit all three sends of a command, so the network
 // recovers before the last send.
-func TestBadNetworkPowerVerbs(t *testing.T) {
-	verbs := []struct {
-		name string
-		verb func(context.Context, power.Controller, power.BMC, ...power.Option) error
-		ends power.State
+func TestBadNetworkPowerOperations(t *testing.T) {
+	operations := []struct {
+		name      string
+		operation func(context.Context, power.Controller, power.BMC, ...power.Option) error
+		ends      power.State
 	}{
 		{"on", power.TurnOn, power.On},
 		{"cycle", power.Cycle, power.On},
@@ -220,13 +220,13 @@ func TestBadNetworkPowerVerbs(t *testing.T) {
 	}
 	var early atomic.Int32
 	t.Cleanup(func() {
-		t.Logf("%d verbs succeeded before the network recovered", early.Load())
+		t.Logf("%d operations succeeded before the network recovered", early.Load())
 		if *networkSeed == 0 {
 			require.Positive(t, early.Load())
 		}
 	})
 	runForEachSeed(t, func(t *testing.T, seed uint64) {
-		v := verbs[seed%uint64(len(verbs))]
+		v := operations[seed%uint64(len(operations))]
 		s := startSimulator(t)
 		if v.name != "on" {
 			s.turnOnByHand(t)
@@ -241,7 +241,7 @@ func TestBadNetworkPowerVerbs(t *testing.T) {
 			power.WithRetryInterval(time.Millisecond), // the simulator obeys at once
 		}
 		var err error
-		network.reach(t, s.Host, func(far power.BMC) { err = v.verb(t.Context(), ctl, far, opts...) })
+		network.reach(t, s.Host, func(far power.BMC) { err = v.operation(t.Context(), ctl, far, opts...) })
 		if err == nil && !network.recovered.Load() {
 			early.Add(1)
 		}

@@ -25,9 +25,9 @@ func TestBackupAndRestoreOfANode(t *testing.T) {
 			told = append(told, e.Detail)
 		}
 	}
-	run := func(verb func() error) {
+	run := func(operation func() error) {
 		n.runs++
-		require.NoError(t, verb())
+		require.NoError(t, operation())
 	}
 	host := n.site.Host("ncn-w001")
 	restore := func() error { return ncn.Restore(testContext(t), host) }

@@ -67,7 +67,7 @@ var rows = map[string][]string{
 	"19 a BMC is slow, or has no session left": {"power/ipmi.TestSessionSlots", "power/ipmi.TestConcurrent",
 		"power/ipmi.TestQueuedOperationHonorsContext", "power/ipmi.TestHangingBMC",
 		"power/redfish.TestOperationsAreSerializedPerBMC", "internal/test/itest.TestBadNetworkToIPMISimulator",
-		"internal/test/itest.TestBadNetworkPowerVerbs", "internal/test/itest.TestBadNetworkFromIPMITool"},
+		"internal/test/itest.TestBadNetworkPowerOperations", "internal/test/itest.TestBadNetworkFromIPMITool"},
 	"20 a soft power-off is ignored": {
 		"power.TestVerbs: soft first, ignored, then hard", "power.TestVerbs: soft first, force is refused",
 	},

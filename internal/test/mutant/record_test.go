@@ -17,7 +17,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Two parallel verbs have an action that fails. With a bug, both leave their nodes out of service.
+// Two parallel single-node operations have an action that fails. With a bug, both leave their nodes
+// out of service.
 func TestMutantsOfTheRecord(t *testing.T) {
 	for name, want := range map[string]int{"": 1, "reservations-uncounted": 2, "failed-lock-uncounted": 2} {
 		t.Run(name, func(t *testing.T) {
@@ -30,11 +31,11 @@ func TestMutantsOfTheRecord(t *testing.T) {
 					return failAlways(ctx, task)
 				}
 				site.Actions = []ncn.Action{newAction("firmware", failSlowly)}
-				var verbs sync.WaitGroup
+				var operations sync.WaitGroup
 				for _, host := range []string{"worker1", "worker2"} {
-					verbs.Go(func() { assert.Error(t, ncn.Maintain(t.Context(), site.Host(host))) })
+					operations.Go(func() { assert.Error(t, ncn.Maintain(t.Context(), site.Host(host))) })
 				}
-				verbs.Wait()
+				operations.Wait()
 				out, err := site.UnavailableNodes(t.Context())
 				require.NoError(t, err)
 				require.Len(t, out, want)

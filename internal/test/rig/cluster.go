@@ -83,7 +83,7 @@ func NewThreeMasterCluster(t *testing.T) *fakes.Cluster {
 	return fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 1})
 }
 
-// ImpatientSite returns a site whose verbs give up soon if they have to wait for their turn.
+// ImpatientSite returns a site whose operations give up soon if they have to wait for their turn.
 func ImpatientSite(w *fakes.Cluster) *ncn.Site {
 	site := w.Site()
 	site.Limits.DisruptionDeadline = time.Second
@@ -201,9 +201,9 @@ func PlainSite(w *fakes.Cluster) *ncn.Site {
 	return &ncn.Site{Inventory: w, Exec: w.Exec(), Kube: w.Kube(), Journal: w.Journal()}
 }
 
-// CancelVerbAfter cancels a verb after a step, and returns the run when the node has had time to
-// boot.
-func CancelVerbAfter(
+// CancelOpAfter cancels a single-node operation after a step, and returns the run when the node has
+// had time to boot.
+func CancelOpAfter(
 	t *testing.T, w *fakes.Cluster, step string, op ncn.Op, h ncn.Host, opts ...ncn.Option,
 ) (run string, err error) {
 	p, err := PlanHost(t.Context(), h, op, opts...)
@@ -257,7 +257,7 @@ func FailTestDuringDisruption(w *fakes.Cluster, node, title string) {
 	}, nil)
 }
 
-// RecordWaits returns a host whose verbs append their wait messages to list.
+// RecordWaits returns a host whose operations append their wait messages to list.
 func RecordWaits(h ncn.Host, list *[]string) ncn.Host {
 	return WithObserver(h, func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventWait && e.Step != "" {

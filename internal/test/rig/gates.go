@@ -70,12 +70,12 @@ func ArmByHand(t *testing.T, w *fakes.Cluster, node string) {
 	require.NoError(t, bss.ArmDiskWipe(t.Context(), w.BSS(), w.Machine(node).XName()))
 }
 
-// StopVerbAfter returns a run that is open after the step.
-func StopVerbAfter(t *testing.T, step string, verb Verb, h ncn.Host, opts ...ncn.Option) (run string) {
+// StopOpAfter returns a run that is open after the step.
+func StopOpAfter(t *testing.T, step string, operation Operation, h ncn.Host, opts ...ncn.Option) (run string) {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
-	err := verb(ctx, WithObserver(h, func(e lifecycle.Event) {
+	err := operation(ctx, WithObserver(h, func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventResult && e.Step == step {
 			run = e.Run
 			stop()
@@ -122,8 +122,8 @@ func MeasureMinimum(w *fakes.Cluster, measure func() int, f func()) int {
 	}
 }
 
-// Verb is the type of functions such as ncn.Reboot.
-type Verb = func(context.Context, ncn.Host, ...ncn.Option) error
+// Operation is the type of functions such as ncn.Reboot.
+type Operation = func(context.Context, ncn.Host, ...ncn.Option) error
 
 func RunRebootJob(ctx context.Context, site *ncn.Site, width int, hosts ...string) error {
 	return NewJobService(site).Run(ctx, ncn.Spec{

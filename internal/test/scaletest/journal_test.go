@@ -37,7 +37,7 @@ func TestEndedRunsOfOtherHostsAreNotRead(t *testing.T) {
 		"show the nodes": func(ctx context.Context, s *ncn.Site, _ *job.Service) error {
 			return errOf(s.NodeStates(ctx))
 		},
-		"submit a verb": func(ctx context.Context, _ *ncn.Site, j *job.Service) error {
+		"submit a single-node operation": func(ctx context.Context, _ *ncn.Site, j *job.Service) error {
 			return errOf(j.Submit(ctx, rebuildOneWorker()))
 		},
 		"create a maintenance session": func(ctx context.Context, _ *ncn.Site, j *job.Service) error {

@@ -61,7 +61,8 @@ func (w *nodeModel) noteState(d *decision) {
 	d.wasErased = w.isBeingErased()
 }
 
-// sendDecision replaces the job's consent for one node. The caller of a verb calls the verb again.
+// sendDecision replaces the job's consent for one node. The caller of a single-node operation calls
+// the operation again.
 func (w *nodeModel) sendDecision(r request) (request, error) {
 	old, other := w.readJob(r.id), &r.decisions[w.peer().index]
 	other.unreachable = false // as Spec.WithConsent does

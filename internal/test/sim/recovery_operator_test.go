@@ -51,7 +51,7 @@ type request struct {
 	wasArmed                bool // the storage node, which the final steps of a failed run disarm
 }
 
-var verbOf = map[ncn.Op]func(context.Context, ncn.Host, ...ncn.Option) error{
+var operationOf = map[ncn.Op]func(context.Context, ncn.Host, ...ncn.Option) error{
 	ncn.OpRebuild: ncn.Rebuild, ncn.OpRollback: ncn.Rollback, ncn.OpBackup: ncn.Backup, ncn.OpRestore: ncn.Restore,
 	ncn.OpPreRebuild: ncn.PreRebuild, ncn.OpDrain: ncn.Drain, ncn.OpPrepareEtcd: ncn.PrepareEtcd, ncn.OpWipe: ncn.Wipe,
 	ncn.OpReboot: ncn.Reboot, ncn.OpPostRebuild: ncn.PostRebuild, ncn.OpPostRebuildKube: ncn.PostRebuildKube,
@@ -103,7 +103,7 @@ func (w *nodeModel) sendUntilAnswered(r request) (request, error) {
 	return w.answerRefusals(w.submitJob(r))
 }
 
-// submitJob sends a request as a new job, or as a verb.
+// submitJob sends a request as a new job, or as a single-node operation.
 func (w *recoveryModel) submitJob(r request) (request, error) {
 	r.id, r.at = w.newName(map[bool]string{false: "run", true: "job"}[r.asJob]), w.at
 	for i, n := range w.nodes {
@@ -124,15 +124,15 @@ func (w *recoveryModel) submitJob(r request) (request, error) {
 			}
 			return p.jobs.Run(p.ctx, spec.WithConsent(answers), job.WithID(r.id))
 		}
-		opts := w.verbOptions(r)
+		opts := w.operationOptions(r)
 		if open, _ := p.jobs.List(p.ctx, job.Filter{Open: true, Host: r.hosts[0]}); len(open) == 0 {
 			opts = append(opts, ncn.WithID(r.id)) // as with ncnctl, an operator's command continues no failed job
 		}
-		return verbOf[r.op](p.ctx, p.site.Host(r.hosts[0]), opts...)
+		return operationOf[r.op](p.ctx, p.site.Host(r.hosts[0]), opts...)
 	})
 }
 
-func (w *recoveryModel) verbOptions(r request) []ncn.Option {
+func (w *recoveryModel) operationOptions(r request) []ncn.Option {
 	opts, d := []ncn.Option{w.role}, r.decisions[w.findNode(r.hosts[0]).index]
 	if r.image != nil {
 		opts = append(opts, ncn.Image(r.image.Path, r.image.Version))
@@ -241,7 +241,7 @@ func (w *recoveryModel) answerRefusals(r request, err error) (request, error) {
 		case isOfEqualJob(r, err) && isFirst("make a new plan", ""):
 			r, err = w.submitJob(r)
 		case errors.Is(err, lifecycle.ErrNeedsAttention) && !r.asJob && w.readJob(r.id).ID == "" &&
-			isFirst("give the request an ID", ""): // the verb has met an equal job that has failed
+			isFirst("give the request an ID", ""): // the operation has met an equal job that has failed
 			r.asJob = true
 			r, err = w.submitJob(r)
 		case overtaken != nil && isFirst("skip a node that another job has rebuilt", overtaken.node):
@@ -294,7 +294,8 @@ func (w *recoveryModel) isArmedStorageNode(r request) bool {
 	return r.isReinstall() && w.role == lifecycle.Storage && bss.IsDiskWipeArmed(w.nodes[0].bootParams())
 }
 
-// isOfEqualJob reports whether a verb has resumed an equal job, whose plan was outdated.
+// isOfEqualJob reports whether a single-node operation has resumed an equal job, whose plan was
+// outdated.
 func isOfEqualJob(r request, err error) bool {
 	ended, ok := errors.AsType[*lifecycle.StateError](err)
 	return ok && ended.Run != "" && ended.Run != r.id && isUnmetCondition(err)

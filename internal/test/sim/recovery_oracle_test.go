@@ -277,8 +277,8 @@ func (w *recoveryModel) checkClusterInvariants(invariant string) {
 }
 
 // isTakeoverFromOtherJournal reports whether a breach of I8 is that of a post-rebuild-kube. That
-// verb ends the cordon of the node's last rebuild, and cannot tell a lost journal from one that it
-// does not see. Its own journal would keep it from running beside an open rebuild.
+// operation ends the cordon of the node's last rebuild, and cannot tell a lost journal from one
+// that it does not see. Its own journal would keep it from running beside an open rebuild.
 func (w *recoveryModel) isTakeoverFromOtherJournal(detail string) bool {
 	for id, r := range w.sent {
 		if r.op == ncn.OpPostRebuildKube && strings.HasPrefix(detail, "the run "+id+"-") {
@@ -318,12 +318,12 @@ func (w *nodeModel) wasRebuiltByOtherJob(r request) bool {
 	return len(since) > 0 && since[len(since)-1] != r.id
 }
 
-// checkLeftAloneByOldJob checks a job that erases, and the resumed run of a later verb of a
+// checkLeftAloneByOldJob checks a job that erases, and the resumed run of a later operation of a
 // rebuild. Other jobs, such as a drain or a reboot, are meant for any installation.
 func (w *nodeModel) checkLeftAloneByOldJob(r request, was job.Status, before nodeView, takenDownBy string) {
-	isLaterVerb := r.op == ncn.OpReboot && r.decisions[w.index].wasErased ||
+	isLaterOperation := r.op == ncn.OpReboot && r.decisions[w.index].wasErased ||
 		r.op == ncn.OpRestore || r.op == ncn.OpPostRebuild || r.op == ncn.OpPostRebuildKube
-	isOfRebuild := r.op.Erases() || isLaterVerb && w.stateIn(was) == job.HostRunning
+	isOfRebuild := r.op.Erases() || isLaterOperation && w.stateIn(was) == job.HostRunning
 	isOld := w.wasRebuiltByOtherJob(r) && r.decisions[w.index].generation != before.generation
 	if !isOfRebuild || !isOld || !before.isHealthy || !slices.Contains(r.hosts, w.node) {
 		return

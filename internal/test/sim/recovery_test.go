@@ -33,9 +33,10 @@ var (
 	recoverySeed = flag.Uint64("sim.recovery", 0, "the one seed that TestRecovery plays and prints")
 )
 
-// Whatever verbs, faults and people have done to a node and its peer, one rebuild returns each to
-// service with its newest files, labels and taints. The operator responds refusals as they advise.
-// See oracle for the rules. The counts that begin with "stuck" are the nodes that do not come back.
+// Whatever operations, faults and people have done to a node and its peer, one rebuild returns each
+// to service with its newest files, labels and taints. The operator responds refusals as they
+// advise. See oracle for the rules. The counts that begin with "stuck" are the nodes that do not
+// come back.
 func TestRecovery(t *testing.T) {
 	if *recoverySeed != 0 {
 		s := newSequence(*recoverySeed)
@@ -287,7 +288,7 @@ func (s sequence) drawInstallerTrouble(rng *rand.Rand) []action {
 // drawActions returns one action, or several that people do in a row.
 func (s sequence) drawActions(rng *rand.Rand) []action {
 	switch n := rng.IntN(130); {
-	case s.layout.Kubeadm && n >= 30 && n < 40: // this site has no rebuild by single verbs
+	case s.layout.Kubeadm && n >= 30 && n < 40: // this site has no rebuild by single operations
 		return s.drawInstallerTrouble(rng)
 	case n >= 116:
 		return s.drawOvertaking(rng)
@@ -315,7 +316,7 @@ func (s sequence) drawActions(rng *rand.Rand) []action {
 		return []action{r.sendTo, passTime(7 * day), drawManualAction(rng), (*nodeModel).continueLast}
 	case n < 30:
 		return []action{s.drawRequest(rng, ncn.OpRollback).sendTo}
-	case n < 40: // the first verbs of a rebuild by hand
+	case n < 40: // the first operations of a rebuild by hand
 		ops := []ncn.Op{ncn.OpWipe, ncn.OpReboot, ncn.OpRestore, ncn.OpPostRebuild, ncn.OpPostRebuildKube}
 		ops = ops[:1+rng.IntN(len(ops))]
 		if s.role != lifecycle.Storage {

@@ -56,7 +56,7 @@ func workerScenario(seed uint64) sim.Config {
 	image := ncn.Spec{Image: &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}}
 	switch rng.IntN(8) {
 	case 0:
-		cfg.Work, cfg.FaultHorizon = powerVerbsWork(width), 20*workers
+		cfg.Work, cfg.FaultHorizon = powerOperationsWork(width), 20*workers
 	case 1:
 		cfg.Work = sim.Rebuilds(width, ncn.Spec{})
 	case 2:
@@ -93,8 +93,8 @@ func varyNodes(w *fakes.Cluster, rng *rand.Rand) {
 	}
 }
 
-// powerVerbsWork is what is done to nodes without a run: each is cycled and reset a few times.
-func powerVerbsWork(width int) sim.Work {
+// powerOperationsWork is what is done to nodes without a run: each is cycled and reset a few times.
+func powerOperationsWork(width int) sim.Work {
 	return func(ctx context.Context, p *sim.Process) error {
 		var hosts []string
 		for _, m := range p.Cluster.Machines() {

@@ -105,7 +105,7 @@ func TestRestoreNeedsConsentIfPodsCannotBeListed(t *testing.T) {
 func TestContinuedRebuildLeavesAVolumeInServiceAlone(t *testing.T) {
 	for name, resolve := range map[string]func(p *rig.NodeFixture, id string) error{
 		"drain": func(p *rig.NodeFixture, id string) error {
-			p.MustRunVerbs(ncn.Drain)
+			p.MustRunOps(ncn.Drain)
 			return p.ContinueJob(p.NewJobs(), id)
 		},
 		"accept": func(p *rig.NodeFixture, id string) error {

@@ -197,7 +197,7 @@ func TestRebuildTransfersTheArchiveFourTimes(t *testing.T) {
 	})
 	rig.RunOnEachRole(t, func(t *testing.T, p *rig.NodeFixture) {
 		store := wrapStore(p.Site, p.Name)
-		p.MustRunVerbs(ncn.Rebuild)
+		p.MustRunOps(ncn.Rebuild)
 		require.Equal(t, 4, store.transfers)
 	})
 }
@@ -233,9 +233,9 @@ func TestDamagedChosenBackupIsFoundBeforeErasing(t *testing.T) {
 		p.CorruptObjects(old + "/archive")
 		p.WriteFile("newer")
 
-		require.ErrorIs(t, p.RunVerb(ncn.Rebuild, ncn.FromBackup(old)), lifecycle.Incomplete)
+		require.ErrorIs(t, p.RunOp(ncn.Rebuild, ncn.FromBackup(old)), lifecycle.Incomplete)
 		require.Equal(t, 1, p.Machine.Generation())
-		p.MustRunVerbs(ncn.Rebuild)
+		p.MustRunOps(ncn.Rebuild)
 		p.RequireInService("newer")
 	})
 }
@@ -244,8 +244,8 @@ func TestNodeWithADamagedBackupMayKeepItsCurrentFiles(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
 		p.ReinstallWithoutRestore()
 		p.CorruptObjects("/archive")
-		require.ErrorIs(t, p.RunVerb(ncn.Rebuild), lifecycle.Incomplete)
-		require.NoError(t, p.RunVerb(ncn.Rebuild, ncn.FromBackup(ncn.CurrentFiles)))
+		require.ErrorIs(t, p.RunOp(ncn.Rebuild), lifecycle.Incomplete)
+		require.NoError(t, p.RunOp(ncn.Rebuild, ncn.FromBackup(ncn.CurrentFiles)))
 	})
 }
 

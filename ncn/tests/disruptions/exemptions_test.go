@@ -166,7 +166,7 @@ func TestDrainedNodeDoesNotBlockARepair(t *testing.T) {
 
 func TestWorkersThatAreOnlyNotReadyTakeTurns(t *testing.T) {
 	layout, workers := withWorkers(4)
-	for name, call := range map[string]rig.Verb{"reboot": ncn.Reboot, "rebuild": ncn.Rebuild} {
+	for name, call := range map[string]rig.Operation{"reboot": ncn.Reboot, "rebuild": ncn.Rebuild} {
 		rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.DisruptionWorld) {
 			stopKubelets(w, workers...)
 

@@ -19,7 +19,7 @@ import (
 
 // The record holds when calls fail, callers give up, or somebody tampers with it.
 
-func TestNothingHealsBetweenTheVerbsOfARebuild(t *testing.T) {
+func TestNothingHealsBetweenTheOperationsOfARebuild(t *testing.T) {
 	for _, node := range []string{rig.Worker, rig.Master, rig.StorageNode} {
 		rig.PlayDisruptions(t, node, rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
 			for _, op := range w.FlowOf(node) {
@@ -116,7 +116,7 @@ func TestPowerStaysAsItIsWhileAnActionMayRun(t *testing.T) {
 		require.Error(t, w.Reboot(rig.Worker))
 		require.Error(t, ncn.PowerCycle(t.Context(), other.Host(rig.Worker)))
 	})
-	for name, call := range map[string]rig.Verb{"off-cycle": ncn.PowerCycle, "off-on": ncn.PowerOn} {
+	for name, call := range map[string]rig.Operation{"off-cycle": ncn.PowerCycle, "off-on": ncn.PowerOn} {
 		rig.PlayDisruptions(t, name, rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
 			other := w.Elsewhere()
 			flash := w.AddAction("flash", ncn.Off, func(context.Context, ncn.Task) error {
@@ -148,7 +148,7 @@ func TestInterruptedVerificationPutsTheTaintBack(t *testing.T) {
 }
 
 func TestSkipIsSeenByOtherJournals(t *testing.T) {
-	rig.PlayDisruptions(t, "verbs", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "operations", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
 		w.BreakFirmware("worker1")
 		require.NoError(t, w.Jobs().Skip(t.Context(), "flash", "worker1", "broken"))
 		require.NoError(t, ncn.Reboot(t.Context(), w.Elsewhere().Host("worker2")))
@@ -274,7 +274,7 @@ func TestLockStaysUntilTheFinalStepsOfAnActionHaveRun(t *testing.T) {
 }
 
 func TestCycledStorageNodeStaysUpBesideAFailedOne(t *testing.T) {
-	rig.PlayDisruptions(t, "verbs", rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "operations", rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
 		w.RunAll("ncn-s002", ncn.OpPowerCycle) // healthy again; its lock waits to heal
 		w.AddFailingCheck(ncn.Return, "ncn-s003")
 		w.Machine("ncn-s003").PowerOff()
@@ -285,7 +285,7 @@ func TestCycledStorageNodeStaysUpBesideAFailedOne(t *testing.T) {
 }
 
 func TestHealingKeepsTheDeadline(t *testing.T) {
-	rig.PlayDisruptions(t, "verbs", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "operations", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
 		w.AddFailingCheck(ncn.NextNode, "worker1")
 		w.Site.Checks[0].Name, w.Site.Checks[0].Timeout = "rebalanced", time.Hour
 		repair := w.AddFailingCheck(ncn.Return, "worker1")
@@ -299,7 +299,7 @@ func TestHealingKeepsTheDeadline(t *testing.T) {
 }
 
 func TestInterruptedHealingLocksNoNode(t *testing.T) {
-	rig.PlayDisruptions(t, "verbs", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "operations", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
 		repair := w.AddFailingCheck(ncn.Return, "worker1")
 		require.Error(t, w.Reboot("worker1", ncn.WithID("first")))
 		repair()
@@ -336,7 +336,7 @@ func TestCutOffOwnerDoesNotTurnOnTheNodeOfItsHeir(t *testing.T) {
 }
 
 func TestPowerCycleHasPendingTheChecksOfTheSite(t *testing.T) {
-	rig.PlayDisruptions(t, "verbs", rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "operations", rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
 		other := w.Elsewhere()
 		w.AddFailingCheck(ncn.NextNode, "ncn-s002")
 		w.RunAll("ncn-s002", ncn.OpPowerCycle)

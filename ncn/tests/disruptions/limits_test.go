@@ -28,9 +28,9 @@ func oneAtATime() rollout.Policy {
 	return rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Count: 1}}
 }
 
-func TestParallelVerbsKeepTheDefaultLimit(t *testing.T) {
+func TestParallelOperationsKeepTheDefaultLimit(t *testing.T) {
 	layout, workers := withWorkers(5)
-	for name, call := range map[string]rig.Verb{"reboot": ncn.Reboot, "rebuild": ncn.Rebuild} {
+	for name, call := range map[string]rig.Operation{"reboot": ncn.Reboot, "rebuild": ncn.Rebuild} {
 		rig.PlayDisruptions(t, name, layout, func(t *testing.T, w *rig.DisruptionWorld) {
 			ends := make(chan string, len(workers))
 			require.Equal(t, 1, w.MostDown(workers, func() {
@@ -162,7 +162,7 @@ func TestNodeOfAnOpenRunIsLeftAloneByAnotherJournal(t *testing.T) {
 	forcedUnlock := func(ctx context.Context, h ncn.Host, _ ...ncn.Option) error {
 		return ncn.Unlock(ctx, h, ncn.Force("it looks dead"))
 	}
-	for name, call := range map[string]rig.Verb{
+	for name, call := range map[string]rig.Operation{
 		"reboot": ncn.Reboot, "rebuild": ncn.Rebuild, "power cycle": ncn.PowerCycle, "uncordon": ncn.Uncordon,
 		"unlock": forcedUnlock,
 	} {

@@ -31,7 +31,7 @@ func TestUnfinishedActionIsPendingByEveryNode(t *testing.T) {
 			tt.before(w)
 			w.BreakFirmware(tt.node)
 			for _, site := range []*ncn.Site{w.Site, w.Elsewhere()} {
-				for _, call := range []rig.Verb{ncn.Reboot, ncn.Rebuild, ncn.Wipe, ncn.PowerCycle, ncn.Unlock} {
+				for _, call := range []rig.Operation{ncn.Reboot, ncn.Rebuild, ncn.Wipe, ncn.PowerCycle, ncn.Unlock} {
 					require.ErrorIs(t, call(t.Context(), site.Host(tt.node), ncn.AnyRole), lifecycle.Precondition)
 				}
 			}
@@ -248,7 +248,7 @@ func TestTwoCordonedMastersCanBeRepaired(t *testing.T) {
 
 func TestOnlyMasterNeedsNoLockTableWhileItIsDown(t *testing.T) {
 	layout := fakes.Layout{Kubeadm: true, Masters: 1, Workers: 2, Boot: 10 * time.Minute}
-	rig.PlayDisruptions(t, "beside a waiting verb", layout, func(t *testing.T, w *rig.DisruptionWorld) {
+	rig.PlayDisruptions(t, "beside a waiting operation", layout, func(t *testing.T, w *rig.DisruptionWorld) {
 		require.NoError(t, callEach([]string{"master1", "worker1"}, time.Second, func(node string) error {
 			return w.Reboot(node)
 		}))

@@ -47,10 +47,10 @@ func TestUpgradeKeepsEncryptionKeys(t *testing.T) {
 
 func TestAPIServerMustReadSecrets(t *testing.T) {
 	const node = "ncn-m003"
-	rig.WithAllRoles(t, "separate verbs", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+	rig.WithAllRoles(t, "separate operations", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		encryptSecrets(t, w, "d857.yaml")
-		for _, verb := range []rig.Verb{ncn.Backup, ncn.Drain, ncn.PrepareEtcd, ncn.Wipe, ncn.Reboot} {
-			require.NoError(t, verb(t.Context(), s.Host(node), ncn.Master))
+		for _, operation := range []rig.Operation{ncn.Backup, ncn.Drain, ncn.PrepareEtcd, ncn.Wipe, ncn.Reboot} {
+			require.NoError(t, operation(t.Context(), s.Host(node), ncn.Master))
 		}
 		require.ErrorContains(t, ncn.PostRebuildKube(t.Context(), s.Host(node)), "operation restore")
 		require.NoError(t, ncn.Restore(t.Context(), s.Host(node)))

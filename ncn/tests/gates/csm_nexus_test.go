@@ -62,7 +62,7 @@ func TestNexusImagesFailAtOnceOnARefusedLoginBesideAnOutage(t *testing.T) {
 // A rebuilt worker may be ready in Kubernetes before its run has stored the new host key.
 func TestNexusImagesWaitForTheHostKeyOfAWorkerWithAnOpenRun(t *testing.T) {
 	rig.RunOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
-		rig.StopVerbAfter(t, "wait-capacity", ncn.Reboot, s.Host("ncn-w003"))
+		rig.StopOpAfter(t, "wait-capacity", ncn.Reboot, s.Host("ncn-w003"))
 
 		repair, repaired := pinWrongHostKey(t, w, s, "ncn-w003"), time.Now().Add(10*time.Minute)
 		w.OnCall(func(c fakes.Call) error {

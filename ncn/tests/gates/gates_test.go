@@ -108,14 +108,14 @@ func TestRebootsFromTwoMachines(t *testing.T) {
 
 // The cluster changes while a run is interrupted behind its gate.
 func TestGateIsRecheckedAfterResume(t *testing.T) {
-	for _, verb := range []rig.Verb{ncn.Reboot, ncn.Rebuild} {
+	for _, operation := range []rig.Operation{ncn.Reboot, ncn.Rebuild} {
 		rig.ForEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 			boot := w.Machine(node).BootID()
 			step := "safe-to-stop"
 			if node == rig.StorageNode {
 				step = "check-validate-before"
 			}
-			run := rig.StopVerbAfter(t, step, verb, s.Host(node), rig.RoleByName(node))
+			run := rig.StopOpAfter(t, step, operation, s.Host(node), rig.RoleByName(node))
 			rig.TurnOff(t, w, rig.NeighbourOf(node))
 			if node == rig.Worker {
 				rig.TurnOff(t, w, "ncn-w001")
@@ -150,8 +150,8 @@ func TestWipeRefusesTheLastWorkerWithItsPods(t *testing.T) {
 
 func TestAWipedMasterIsNotPromoted(t *testing.T) {
 	rig.ForEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
-		for _, verb := range []rig.Verb{ncn.Backup, ncn.PrepareEtcd, ncn.Wipe} {
-			require.NoError(t, verb(t.Context(), s.Host(node), ncn.Master))
+		for _, operation := range []rig.Operation{ncn.Backup, ncn.PrepareEtcd, ncn.Wipe} {
+			require.NoError(t, operation(t.Context(), s.Host(node), ncn.Master))
 		}
 		require.NoError(t, ncn.Unlock(t.Context(), s.Host(node), ncn.Force("it is written off")))
 		require.NoError(t, ncn.PreRebuild(t.Context(), s.Host("ncn-m001")))
@@ -204,7 +204,7 @@ func TestRebuildWaitsForVolumes(t *testing.T) {
 }
 
 func TestUnhealthyNodeStaysCordoned(t *testing.T) {
-	for op, verb := range map[ncn.Op]rig.Verb{
+	for op, operation := range map[ncn.Op]rig.Operation{
 		ncn.OpReboot: ncn.Reboot, ncn.OpMaintain: ncn.Maintain, ncn.OpRebuild: ncn.Rebuild,
 	} {
 		rig.ForEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
@@ -213,7 +213,7 @@ func TestUnhealthyNodeStaysCordoned(t *testing.T) {
 			require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host(node)), lifecycle.Invalid, "not installed")
 			w.HandleCommand("check.health",
 				func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error { return fault })
-			require.ErrorIs(t, verb(t.Context(), s.Host(node), rig.RoleByName(node)), lifecycle.Timeout)
+			require.ErrorIs(t, operation(t.Context(), s.Host(node), rig.RoleByName(node)), lifecycle.Timeout)
 			require.True(t, rig.IsCordoned(w, node))
 			fault = nil
 			again := ncn.Spec{
@@ -228,7 +228,7 @@ func TestUnhealthyNodeStaysCordoned(t *testing.T) {
 // The Node is still Ready, on the same boot.
 func TestUnreachableKubeletIsNotBack(t *testing.T) {
 	rig.ForEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
-		run := rig.StopVerbAfter(t, "safe-to-stop", ncn.Maintain, s.Host(node))
+		run := rig.StopOpAfter(t, "safe-to-stop", ncn.Maintain, s.Host(node))
 		w.Kubernetes().StopKubelet(node)
 		require.ErrorIs(t, rig.ResumeRun(t.Context(), s, run), lifecycle.Timeout)
 		require.True(t, rig.IsCordoned(w, node))
@@ -238,8 +238,8 @@ func TestUnreachableKubeletIsNotBack(t *testing.T) {
 func TestPowerOffChecksGate(t *testing.T) {
 	rig.ForEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		rig.TurnOff(t, w, rig.NeighbourOf(node))
-		for _, verb := range []rig.Verb{ncn.PowerOff, ncn.PowerCycle} {
-			require.ErrorIs(t, verb(t.Context(), s.Host(node)), lifecycle.Precondition)
+		for _, operation := range []rig.Operation{ncn.PowerOff, ncn.PowerCycle} {
+			require.ErrorIs(t, operation(t.Context(), s.Host(node)), lifecycle.Precondition)
 		}
 		require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host(node), ncn.Force("why not")), lifecycle.Invalid)
 		require.True(t, w.Machine(node).IsUp())
@@ -257,7 +257,7 @@ func TestPowerOffChecksGate(t *testing.T) {
 func TestCanceledRebuildCordonsAnUnhealthyNode(t *testing.T) {
 	rig.ForEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		s.Checks = []ncn.Check{{Name: "health", Script: "false"}}
-		_, err := rig.CancelVerbAfter(t, w, "restore", ncn.OpRebuild, s.Host(node), ncn.Worker)
+		_, err := rig.CancelOpAfter(t, w, "restore", ncn.OpRebuild, s.Host(node), ncn.Worker)
 		require.ErrorIs(t, err, lifecycle.Canceled)
 		require.True(t, rig.IsCordoned(w, node))
 	}, rig.Worker)
@@ -266,16 +266,16 @@ func TestCanceledRebuildCordonsAnUnhealthyNode(t *testing.T) {
 func TestAnotherMachineInheritsAHalfRebuiltMaster(t *testing.T) {
 	for _, step := range []string{"arm", "power-off"} {
 		rig.ForEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
-			run := rig.StopVerbAfter(t, step, ncn.Rebuild, s.Host(node), ncn.Master)
+			run := rig.StopOpAfter(t, step, ncn.Rebuild, s.Host(node), ncn.Master)
 			other := w.Site()
 			other.Journal = journal.NewMemory()
 			require.NoError(t, ncn.Reboot(t.Context(), other.Host(node)))
 			writes := len(w.Calls())
 			require.ErrorIs(t, rig.ResumeRun(t.Context(), s, run), lifecycle.Conflict)
 			require.Len(t, w.Calls(), writes)
-			for _, verb := range []rig.Verb{ncn.Restore, ncn.PostRebuild, ncn.PostRebuildKube} {
+			for _, operation := range []rig.Operation{ncn.Restore, ncn.PostRebuild, ncn.PostRebuildKube} {
 				require.True(t, rig.IsCordoned(w, node))
-				require.NoError(t, verb(t.Context(), other.Host(node)))
+				require.NoError(t, operation(t.Context(), other.Host(node)))
 			}
 			require.False(t, rig.IsCordoned(w, node))
 		}, rig.Master)

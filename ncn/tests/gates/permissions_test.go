@@ -37,7 +37,7 @@ func permissionOf(call fakes.Call) string {
 // An erasure is a sequence of verbs that erases a node and returns it to service.
 type erasure struct {
 	node      string
-	verbs     []rig.Verb
+	verbs     []rig.Operation
 	isDead    bool
 	isUpgrade bool // runs an upgrade job instead of verbs
 }
@@ -98,8 +98,8 @@ func (e erasure) run(t *testing.T, authorize func(permission string, isErased bo
 
 // The test records the requests that follow the erase, so it also covers those of future steps.
 func TestMissingPermissionIsFoundBeforeTheErase(t *testing.T) {
-	rebuild := []rig.Verb{ncn.Rebuild}
-	stepwise := []rig.Verb{ncn.Drain, ncn.Wipe, ncn.Reboot, ncn.Restore, ncn.PostRebuildKube}
+	rebuild := []rig.Operation{ncn.Rebuild}
+	stepwise := []rig.Operation{ncn.Drain, ncn.Wipe, ncn.Reboot, ncn.Restore, ncn.PostRebuildKube}
 	for name, e := range sample.Named(t, map[string]erasure{
 		"kubeadm worker":      {node: "worker2", verbs: rebuild},
 		"kubeadm master":      {node: "master2", verbs: rebuild},

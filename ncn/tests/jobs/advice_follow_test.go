@@ -452,7 +452,7 @@ func TestFirstRecommendationLeadsToAUsableCluster(t *testing.T) {
 			in.failAndRetire(in.NewSpec(ncn.OpRebuild, in.node))
 			return "j"
 		}},
-		{"retired node blocks a verb", workers, func(in *incident) string {
+		{"retired node blocks a single-node operation", workers, func(in *incident) string {
 			in.failAndRetire(in.NewSpec(ncn.OpReboot, in.node))
 			require.Error(in.T, in.Reboot(in.otherWorker(), ncn.WithID("next")))
 			return "next"

@@ -96,7 +96,7 @@ func TestErrorsSurviveTheJournal(t *testing.T) {
 	}
 }
 
-func TestErrorOfAVerbNamesTheFailedStep(t *testing.T) {
+func TestErrorOfAnOperationNamesTheFailedStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.New(fakes.Layout{Workers: 3})
 		cluster.Fail(fakes.PowerSet.On("ncn-w001").Times(100), lifecycle.Denied)

@@ -80,13 +80,13 @@ func runWithWriter(t *testing.T, test func(*testing.T, *rig.NodeFixture)) {
 
 func TestDrainDoesNotHideALoss(t *testing.T) {
 	runWithWriter(t, func(t *testing.T, p *rig.NodeFixture) {
-		p.MustRunVerbs(ncn.Drain, ncn.Drain)
-		refusal := rig.RequireAsks(t, p.WithOtherJournal().RunVerb(ncn.Wipe), "volume:"+hostDir)
+		p.MustRunOps(ncn.Drain, ncn.Drain)
+		refusal := rig.RequireAsks(t, p.WithOtherJournal().RunOp(ncn.Wipe), "volume:"+hostDir)
 		require.Len(t, refusal.Losses, 1)
 		require.ErrorContains(t, refusal, "shop/orders")
 
 		rig.BackUpOnAllNodes(p.Site, hostDir)
-		p.MustRunVerbs(ncn.Wipe, ncn.Reboot, ncn.Restore)
+		p.MustRunOps(ncn.Wipe, ncn.Reboot, ncn.Restore)
 		require.Equal(t, "rows", rig.ReadTable(p.Machine, hostDir))
 	})
 }
@@ -94,21 +94,21 @@ func TestDrainDoesNotHideALoss(t *testing.T) {
 func TestEvictedHostPathIsRememberedUntilTheRebuild(t *testing.T) {
 	runWithWriter(t, func(t *testing.T, p *rig.NodeFixture) {
 		require.NoError(t, kube.Drain(t.Context(), p.Kube(), p.Name, kube.WithPolicy(kube.Policy{EmptyDir: true})))
-		p.MustRunVerbs(ncn.Uncordon)
-		rig.RequireAsks(t, p.RunVerb(ncn.Rebuild), "volume:"+hostDir)
-		require.NoError(t, p.RunVerb(ncn.Rebuild, ncn.Accept("volume:"+hostDir, rig.Reason)))
+		p.MustRunOps(ncn.Uncordon)
+		rig.RequireAsks(t, p.RunOp(ncn.Rebuild), "volume:"+hostDir)
+		require.NoError(t, p.RunOp(ncn.Rebuild, ncn.Accept("volume:"+hostDir, rig.Reason)))
 
 		p.CrashNode()
-		require.Empty(t, rig.RequireAsks(t, p.RunVerb(ncn.Rebuild), "unreachable").Losses)
+		require.Empty(t, rig.RequireAsks(t, p.RunOp(ncn.Rebuild), "unreachable").Losses)
 	})
 }
 
 func TestBackupRemembersTheEvictedHostPathsOfADeletedNode(t *testing.T) {
 	runWithWriter(t, func(t *testing.T, p *rig.NodeFixture) {
-		p.MustRunVerbs(ncn.Drain, ncn.Backup)
+		p.MustRunOps(ncn.Drain, ncn.Backup)
 		p.CrashNode()
 		p.Kubernetes().RemoveNode(p.Name)
-		rig.RequireAsks(t, p.RunVerb(ncn.Rebuild, ncn.Unreachable()), "volume:"+hostDir)
+		rig.RequireAsks(t, p.RunOp(ncn.Rebuild, ncn.Unreachable()), "volume:"+hostDir)
 	})
 }
 
@@ -121,11 +121,11 @@ func TestDrainEvictsNothingUntilHostPathsAreRecorded(t *testing.T) {
 			}
 			return nil
 		}, nil)
-		require.ErrorIs(t, p.RunVerb(ncn.Drain), lifecycle.Denied)
+		require.ErrorIs(t, p.RunOp(ncn.Drain), lifecycle.Denied)
 
 		p.OnCall(nil, nil)
 		time.Sleep(10 * time.Minute)
-		rig.RequireAsks(t, p.RunVerb(ncn.Rebuild), "volume:"+hostDir)
+		rig.RequireAsks(t, p.RunOp(ncn.Rebuild), "volume:"+hostDir)
 	})
 }
 

@@ -45,16 +45,16 @@ func TestHalfRebuiltNodeRevertsNoVolume(t *testing.T) {
 		return func(p *rig.NodeFixture) { p.FailJobAt(step, rig.RebuildOf(p.Name)) }
 	}
 	for name, prepare := range map[string]func(*rig.NodeFixture){
-		"wiped":                   failAt("power-off"),
-		"installed":               failAt("restore"),
-		"wiped with the verbs":    (*rig.NodeFixture).WipeWithVerbs,
-		"rebooted with the verbs": (*rig.NodeFixture).ReinstallWithoutRestore,
+		"wiped":                        failAt("power-off"),
+		"installed":                    failAt("restore"),
+		"wiped with the operations":    (*rig.NodeFixture).WipeStepByStep,
+		"rebooted with the operations": (*rig.NodeFixture).ReinstallWithoutRestore,
 		"cordoned by an administrator": func(p *rig.NodeFixture) {
 			p.Kubernetes().Cordon(p.Name, "admin")
 			failAt("restore")(p)
 		},
 		"reverted already": func(p *rig.NodeFixture) {
-			p.MustRunVerbs(ncn.Backup)
+			p.MustRunOps(ncn.Backup)
 			p.CrashNode()
 			p.FailJobAt("restore", acceptRevert(p))
 		},
@@ -63,7 +63,7 @@ func TestHalfRebuiltNodeRevertsNoVolume(t *testing.T) {
 			runWithSavedVolume(t, func(t *testing.T, p *rig.NodeFixture) {
 				prepare(p)
 				p.CrashNode()
-				require.NoError(t, p.RunVerb(ncn.Rebuild, ncn.Unreachable()))
+				require.NoError(t, p.RunOp(ncn.Rebuild, ncn.Unreachable()))
 				require.Equal(t, "rows", rig.ReadTable(p.Machine, rig.ClaimDir))
 			})
 		})
@@ -76,18 +76,18 @@ func acceptRevert(p *rig.NodeFixture) ncn.Spec {
 
 func TestRepeatedRebuildMayAcceptTheRevertAgain(t *testing.T) {
 	runWithSavedVolume(t, func(t *testing.T, p *rig.NodeFixture) {
-		p.MustRunVerbs(ncn.Backup)
+		p.MustRunOps(ncn.Backup)
 		p.CrashNode()
 		p.FailJobAt("restore", acceptRevert(p))
 		p.CrashNode()
-		require.NoError(t, p.RunVerb(ncn.Rebuild, ncn.Unreachable(), rig.AcceptVolume()))
+		require.NoError(t, p.RunOp(ncn.Rebuild, ncn.Unreachable(), rig.AcceptVolume()))
 	})
 }
 
 func TestNodeThatServedAfterItsRebuildRevertsItsVolume(t *testing.T) {
 	runWithSavedVolume(t, func(t *testing.T, p *rig.NodeFixture) {
-		requireAsks := func() { rig.RequireAsks(t, p.RunVerb(ncn.Rebuild, ncn.Unreachable()), "volume:db") }
-		p.MustRunVerbs(ncn.Rebuild)
+		requireAsks := func() { rig.RequireAsks(t, p.RunOp(ncn.Rebuild, ncn.Unreachable()), "volume:db") }
+		p.MustRunOps(ncn.Rebuild)
 		p.CrashNode()
 		requireAsks()
 
@@ -133,7 +133,7 @@ func TestAcceptedRevertDoesNotCoverOtherFiles(t *testing.T) {
 func TestNodeThatWasUncordonedByHandRevertsItsVolume(t *testing.T) {
 	for name, takeOut := range map[string]func(*rig.NodeFixture){
 		"cordoned":       func(p *rig.NodeFixture) { p.Kubernetes().Cordon(p.Name, "admin") },
-		"drained":        func(p *rig.NodeFixture) { p.MustRunVerbs(ncn.Drain) },
+		"drained":        func(p *rig.NodeFixture) { p.MustRunOps(ncn.Drain) },
 		"deleted":        func(p *rig.NodeFixture) { p.Kubernetes().RemoveNode(p.Name) },
 		"failed attempt": func(p *rig.NodeFixture) { p.FailJobAt("permit", acceptRevert(p)) },
 	} {
@@ -145,7 +145,7 @@ func TestNodeThatWasUncordonedByHandRevertsItsVolume(t *testing.T) {
 				p.CrashNode()
 
 				takeOut(p)
-				rig.RequireAsks(t, p.RunVerb(ncn.Rebuild, ncn.Unreachable()), "volume:db")
+				rig.RequireAsks(t, p.RunOp(ncn.Rebuild, ncn.Unreachable()), "volume:db")
 			})
 		})
 	}

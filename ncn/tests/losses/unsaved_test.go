@@ -222,10 +222,10 @@ func TestCSMScansOnlyIfTheSiteHasAList(t *testing.T) {
 				rig.WriteTable(t, p.Machine, databaseDir, "rows")
 			}
 		}
-		rig.RequireAsks(t, p.RunVerb(ncn.Rebuild), databaseLoss)
+		rig.RequireAsks(t, p.RunOp(ncn.Rebuild), databaseLoss)
 		require.Equal(t, 1, p.Machine.Generation())
 
 		p.Site.DisposablePaths = nil
-		require.NoError(t, p.RunVerb(ncn.Rebuild))
+		require.NoError(t, p.RunOp(ncn.Rebuild))
 	})
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// An operator lifts a budget that allows nothing only when it sees the cordon, so no verb may wait
-// for the budget before it cordons.
+// An operator lifts a budget that allows nothing only when it sees the cordon, so no operation may
+// wait for the budget before it cordons.
 func TestOperatorLiftsBudget(t *testing.T) {
 	operators := map[string]func(memkube.Admin){
 		"Longhorn removes the budget": func(k memkube.Admin) { k.RemoveBudget("user", "db-never") },
@@ -28,19 +28,19 @@ func TestOperatorLiftsBudget(t *testing.T) {
 			}
 		},
 	}
-	verbs := map[string]func(context.Context, ncn.Host) error{
+	operations := map[string]func(context.Context, ncn.Host) error{
 		"drain":   func(ctx context.Context, h ncn.Host) error { return ncn.Drain(ctx, h) },
 		"reboot":  func(ctx context.Context, h ncn.Host) error { return ncn.Reboot(ctx, h) },
 		"rebuild": func(ctx context.Context, h ncn.Host) error { return ncn.Rebuild(ctx, h, ncn.Worker) },
 	}
 	for operator, lift := range operators {
-		for name, verb := range verbs {
+		for name, operation := range operations {
 			t.Run(operator+"/"+name, func(t *testing.T) {
 				rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 					addBlockingBudget(k, "ncn-w001")
 					time.Sleep(time.Minute)
 					done := make(chan error, 1)
-					go func() { done <- verb(t.Context(), w.Site().Host("ncn-w001")) }()
+					go func() { done <- operation(t.Context(), w.Site().Host("ncn-w001")) }()
 					for len(done) == 0 && !rig.KubeNode(t, k, "ncn-w001").Unschedulable {
 						time.Sleep(5 * time.Second)
 					}

@@ -212,8 +212,8 @@ func TestDrainDeletesWhereAcknowledged(t *testing.T) {
 	})
 }
 
-// An administrator's cordon survives the verbs, and a rebuild in which the Node is made anew; so do
-// labels that no kubelet sets.
+// An administrator's cordon survives the operations, and a rebuild in which the Node is made anew;
+// so do labels that no kubelet sets.
 func TestAdministratorsCordonStays(t *testing.T) {
 	rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		k.Cordon("ncn-w001", "ops")

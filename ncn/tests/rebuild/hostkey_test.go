@@ -281,8 +281,8 @@ func TestStrictHostKeySources(t *testing.T) {
 			func(t *testing.T, s *hostKeyFixture) {
 				s.site.HostKeys = source
 				require.NoError(t, ncn.Drain(t.Context(), s.host))
-				for _, verb := range []rig.Verb{ncn.Rebuild, ncn.Wipe} {
-					err := verb(t.Context(), s.host, ncn.Worker)
+				for _, operation := range []rig.Operation{ncn.Rebuild, ncn.Wipe} {
+					err := operation(t.Context(), s.host, ncn.Worker)
 					require.ErrorIs(t, err, want)
 					require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 				}

@@ -38,8 +38,8 @@ func TestEmptyStoreIsNoProofThatANodeHasItsFiles(t *testing.T) {
 			p.Site.Backups = wrong
 			requireNoWritesBy(p, func() {
 				require.ErrorIs(t, p.ContinueJob(jobs, id), lifecycle.Incomplete)
-				for _, v := range []rig.Verb{ncn.Rebuild, ncn.Wipe, ncn.Backup, ncn.Restore, ncn.PostRebuildKube, ncn.Uncordon} {
-					require.ErrorIs(t, p.RunVerb(v), lifecycle.Precondition)
+				for _, v := range []rig.Operation{ncn.Rebuild, ncn.Wipe, ncn.Backup, ncn.Restore, ncn.PostRebuildKube, ncn.Uncordon} {
+					require.ErrorIs(t, p.RunOp(v), lifecycle.Precondition)
 				}
 			})
 			states, err := p.Site.NodeStates(t.Context(), node)
@@ -97,7 +97,7 @@ func TestNewSiteMustInitializeItsStore(t *testing.T) {
 		require.ErrorIs(t, p.RequireRefused(ncn.Rebuild, ncn.FromBackup(ncn.NoFiles)), ncn.ErrNewBackupStore)
 		_, err := backup.InitStore(t.Context(), store)
 		require.NoError(t, err)
-		p.MustRunVerbs(ncn.Rebuild)
+		p.MustRunOps(ncn.Rebuild)
 	})
 }
 
@@ -107,11 +107,11 @@ func TestDeadStorageNodeGetsAllPathsOfItsBackup(t *testing.T) {
 		const file = "/opt/site/key"
 		p.Site.BackupPaths = map[lifecycle.Role][]string{lifecycle.Storage: {"opt/site"}}
 		require.NoError(t, p.Machine.PutFile(file, fakes.File{Mode: 0o600, Data: []byte("irreplaceable")}))
-		p.MustRunVerbs(ncn.Backup)
+		p.MustRunOps(ncn.Backup)
 		p.WriteFileNow("newer than the backup")
 		p.CrashNode()
 
-		require.NoError(t, p.RunVerb(ncn.Rebuild, ncn.Unreachable()))
+		require.NoError(t, p.RunOp(ncn.Rebuild, ncn.Unreachable()))
 		text, err := p.Machine.ReadFile(file)
 		require.NoError(t, err)
 		require.Equal(t, "irreplaceable", string(text))
@@ -124,17 +124,17 @@ func TestRetentionKeepsTheOnlyBackupWithFiles(t *testing.T) {
 		"attempts on a dead node": func(p *rig.NodeFixture) {
 			p.CrashNode()
 			defer p.FailStep("boot-device")()
-			require.Error(p.T, p.RunVerb(ncn.Rebuild, ncn.Unreachable()))
+			require.Error(p.T, p.RunOp(ncn.Rebuild, ncn.Unreachable()))
 		},
 		"backups of a node that was not restored": func(p *rig.NodeFixture) {
 			rig.InstallByHand(p.T, p.Cluster, p.Name)
-			p.MustRunVerbs(ncn.Backup)
+			p.MustRunOps(ncn.Backup)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
 				p.WriteFileNow("mine")
-				p.MustRunVerbs(ncn.Backup)
+				p.MustRunOps(ncn.Backup)
 				addPartialBackup(p)
 				addPartialBackup(p)
 				time.Sleep(time.Minute)
@@ -151,7 +151,7 @@ func TestRetentionKeepsTheOnlyBackupWithFiles(t *testing.T) {
 
 func TestRecordWithoutFilesIsNoBackupToChoose(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
-		p.MustRunVerbs(ncn.Backup)
+		p.MustRunOps(ncn.Backup)
 		p.CrashNode()
 		p.FailJobAt("boot-device", ncn.Spec{Op: ncn.OpRebuild, Consent: rig.Unreachable(p.Name)})
 		record, err := backup.Latest(t.Context(), p.Backups(), p.Name)
@@ -164,11 +164,11 @@ func TestRecordWithoutFilesIsNoBackupToChoose(t *testing.T) {
 func TestRetentionKeepsTheChosenBackupOfAWipedNode(t *testing.T) {
 	rig.RunOnWorker(t, "worker", func(t *testing.T, p *rig.NodeFixture) {
 		p.WriteFileNow("wanted")
-		p.MustRunVerbs(ncn.Backup)
+		p.MustRunOps(ncn.Backup)
 		b, err := backup.Latest(t.Context(), p.Backups(), p.Name)
 		require.NoError(t, err)
 		p.WriteFileNow("bad")
-		p.MustRunVerbs(ncn.Backup)
+		p.MustRunOps(ncn.Backup)
 		jobs, id := p.FailJobAt("power-on", ncn.Spec{Op: ncn.OpRebuild, Consent: rig.Choosing(p.Name, b.Prefix)})
 		time.Sleep(time.Hour)
 		_, err = backup.ApplyRetentionPolicy(t.Context(), p.Backups(), p.Name, backup.RetentionPolicy{KeepLast: 1},

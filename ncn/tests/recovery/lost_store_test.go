@@ -25,15 +25,15 @@ func replaceStore(t *testing.T, site *ncn.Site) {
 
 func failRebuildAt(p *rig.NodeFixture, step string, opts ...ncn.Option) {
 	defer p.FailStep(step)()
-	require.Error(p.T, p.RunVerb(ncn.Rebuild, opts...))
+	require.Error(p.T, p.RunOp(ncn.Rebuild, opts...))
 }
 
 func TestNewBackupStoreDoesNotReturnAnUnrestoredNode(t *testing.T) {
 	for name, reinstall := range map[string]func(*rig.NodeFixture){
-		"rebuild": func(p *rig.NodeFixture) { failRebuildAt(p, "restore") },
-		"verbs":   func(p *rig.NodeFixture) { p.WipeWithVerbs(); p.MustRunVerbs(ncn.Reboot) },
+		"rebuild":    func(p *rig.NodeFixture) { failRebuildAt(p, "restore") },
+		"operations": func(p *rig.NodeFixture) { p.WipeStepByStep(); p.MustRunOps(ncn.Reboot) },
 		"dead node": func(p *rig.NodeFixture) {
-			p.MustRunVerbs(ncn.Backup)
+			p.MustRunOps(ncn.Backup)
 			p.CrashNode()
 			failRebuildAt(p, "restore", ncn.Unreachable())
 		},
@@ -44,18 +44,18 @@ func TestNewBackupStoreDoesNotReturnAnUnrestoredNode(t *testing.T) {
 				replaceStore(t, p.Site)
 
 				for range 2 { // a backup of the new installation must not count as its restore
-					for _, v := range []rig.Verb{ncn.Uncordon, ncn.Unlock, ncn.PostRebuildKube} {
+					for _, v := range []rig.Operation{ncn.Uncordon, ncn.Unlock, ncn.PostRebuildKube} {
 						require.ErrorIs(t, p.RequireRefused(v), lifecycle.Precondition)
 					}
-					require.ErrorAs(t, p.RunVerb(ncn.Rebuild), new(*ncn.ConsentError))
+					require.ErrorAs(t, p.RunOp(ncn.Rebuild), new(*ncn.ConsentError))
 					require.Contains(t, p.RequireBackupChoice(ncn.Restore), ncn.CurrentFiles)
 					require.Equal(t, ncn.OpRestore, rig.RepairsOf(t, p.Site, p.Name)[0].Repair)
-					p.MustRunVerbs(ncn.Backup)
+					p.MustRunOps(ncn.Backup)
 				}
 
 				p.WriteFileNow("copied by hand")
-				require.NoError(t, p.RunVerb(ncn.Restore, ncn.FromBackup(ncn.CurrentFiles)))
-				p.MustRunVerbs(ncn.PostRebuild, ncn.PostRebuildKube)
+				require.NoError(t, p.RunOp(ncn.Restore, ncn.FromBackup(ncn.CurrentFiles)))
+				p.MustRunOps(ncn.PostRebuild, ncn.PostRebuildKube)
 				p.RequireInService("copied by hand")
 			})
 		})
@@ -66,7 +66,7 @@ func TestRebootDoesNotReturnANodeWhoseBackupIsLost(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
 		failRebuildAt(p, "restore")
 		replaceStore(t, p.Site)
-		err := p.RunVerb(ncn.Reboot)
+		err := p.RunOp(ncn.Reboot)
 		require.True(t, rig.IsCordoned(p.Cluster, p.Name), "%v", err)
 	})
 }
@@ -74,14 +74,14 @@ func TestRebootDoesNotReturnANodeWhoseBackupIsLost(t *testing.T) {
 func TestStorageNodeWhoseBackupIsLostReturnsOnlyByForce(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-s002", func(t *testing.T, p *rig.NodeFixture) {
 		p.WriteFileNow("mine")
-		p.MustRunVerbs(ncn.Backup)
+		p.MustRunOps(ncn.Backup)
 		p.CrashNode()
 		failRebuildAt(p, "restore", ncn.Unreachable())
 		replaceStore(t, p.Site)
 		require.ErrorIs(t, p.RequireRefused(ncn.PostRebuild), lifecycle.Precondition)
 
-		require.NoError(t, p.RunVerb(ncn.Unlock, ncn.Force(rig.Reason)))
-		p.MustRunVerbs(ncn.PostRebuild)
+		require.NoError(t, p.RunOp(ncn.Unlock, ncn.Force(rig.Reason)))
+		p.MustRunOps(ncn.PostRebuild)
 		p.RequireInService("mine")
 	})
 }
@@ -107,7 +107,7 @@ func TestNewBackupStoreDoesNotHoldAnIntactNode(t *testing.T) {
 		p.WriteFileNow("mine")
 		failRebuildAt(p, "wipe")
 		replaceStore(t, p.Site)
-		p.MustRunVerbs(ncn.Rebuild)
+		p.MustRunOps(ncn.Rebuild)
 		p.RequireInService("mine")
 	})
 }
@@ -115,7 +115,7 @@ func TestNewBackupStoreDoesNotHoldAnIntactNode(t *testing.T) {
 func TestOutdatedCopyOfTheStoreIsNotRestoredSilently(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
 		p.WriteFileNow("older")
-		p.MustRunVerbs(ncn.Backup)
+		p.MustRunOps(ncn.Backup)
 		older, err := p.Site.FindBackup(t.Context(), p.Name)
 		require.NoError(t, err)
 		p.WriteFileNow("newer")
@@ -129,9 +129,9 @@ func TestOutdatedCopyOfTheStoreIsNotRestoredSilently(t *testing.T) {
 			}
 		}
 
-		rig.RequireAsks(t, p.RunVerb(ncn.Rebuild), "backup")
+		rig.RequireAsks(t, p.RunOp(ncn.Rebuild), "backup")
 		require.Contains(t, p.RequireBackupChoice(ncn.Restore), older)
-		require.NoError(t, p.RunVerb(ncn.Rebuild, ncn.FromBackup(older)))
+		require.NoError(t, p.RunOp(ncn.Rebuild, ncn.FromBackup(older)))
 		p.RequireInService("older")
 	})
 }

@@ -78,11 +78,11 @@ func TestLateHostKeyNeedsTheSitesSource(t *testing.T) {
 	})
 }
 
-func requireLaterVerbsFinishRebuild(p *rig.NodeFixture) {
+func requireLaterOperationsFinishRebuild(p *rig.NodeFixture) {
 	p.T.Helper()
-	p.MustRunVerbs(ncn.Restore, ncn.PostRebuild)
+	p.MustRunOps(ncn.Restore, ncn.PostRebuild)
 	if !p.IsStorage() {
-		p.MustRunVerbs(ncn.PostRebuildKube)
+		p.MustRunOps(ncn.PostRebuildKube)
 	}
 	require.Equal(p.T, 2, p.Machine.Generation())
 	p.RequireInService("mine")
@@ -101,7 +101,7 @@ func TestContinuedRebootDoesNotBootItsNewSystemAgain(t *testing.T) {
 				require.Equal(t, boot, p.Machine.BootID())
 				require.False(t, bss.IsDiskWipeArmed(bootParams(p)))
 				require.True(t, p.IsStorage() || rig.IsCordoned(p.Cluster, p.Name))
-				requireLaterVerbsFinishRebuild(p)
+				requireLaterOperationsFinishRebuild(p)
 			})
 		})
 	}
@@ -127,13 +127,13 @@ func TestContinuedRebootRepeatsTheFailedActionOfItsSecondBoot(t *testing.T) {
 		action.Ops = []ncn.Op{ncn.OpReboot}
 		p.Site.Actions = []ncn.Action{action}
 		id := p.FailToDisarmAfterWipe()
-		p.MustRunVerbs(ncn.Restore, ncn.PostRebuild)
+		p.MustRunOps(ncn.Restore, ncn.PostRebuild)
 		p.CrashNode()
 
 		require.Error(t, p.ContinueJob(p.NewJobs(), id))
 		require.NoError(t, p.ContinueJob(p.NewJobs(), id))
 		require.True(t, tune.hasSucceeded)
-		p.MustRunVerbs(ncn.PostRebuildKube)
+		p.MustRunOps(ncn.PostRebuildKube)
 	})
 }
 
@@ -153,22 +153,22 @@ func TestContinuedRebootRepeatsTheFailedCleanupOfARebuildsAction(t *testing.T) {
 		action := rig.AlwaysAction("firmware", ncn.Off, workWithCleanup{cleanup.do})
 		action.Ops = []ncn.Op{ncn.OpRebuild}
 		p.Site.Actions = []ncn.Action{action}
-		p.WipeWithVerbs()
+		p.WipeStepByStep()
 		id := p.SubmitFailingJob(ncn.Spec{Op: ncn.OpReboot, Hosts: []string{p.Name}})
 
 		require.NoError(t, p.ContinueJob(p.NewJobs(), id))
 		require.True(t, cleanup.hasSucceeded)
-		requireLaterVerbsFinishRebuild(p)
+		requireLaterOperationsFinishRebuild(p)
 	})
 }
 
 func TestRestartAcceptsTheHostKeyOfANodeThatCameUpLate(t *testing.T) {
-	restartWith := func(restart rig.Verb) func(*testing.T, *rig.NodeFixture) {
+	restartWith := func(restart rig.Operation) func(*testing.T, *rig.NodeFixture) {
 		return func(t *testing.T, p *rig.NodeFixture) {
 			p.TimeOutAtRebootAfterWipe()
-			require.NoError(t, p.RunVerb(restart))
+			require.NoError(t, p.RunOp(restart))
 			time.Sleep(time.Hour)
-			requireLaterVerbsFinishRebuild(p)
+			requireLaterOperationsFinishRebuild(p)
 		}
 	}
 	t.Run("power-cycle", func(t *testing.T) { runOnEachRoleOfCSM16(t, restartWith(ncn.PowerCycle)) })
@@ -183,7 +183,7 @@ func TestRebootRefusesAHostKeyThatNoPermitAdmits(t *testing.T) {
 		"the site has no store":               func(p *rig.NodeFixture) { p.Site.Backups = nil },
 		"another machine responds":            func(p *rig.NodeFixture) { p.Misroute(p.Name, "ncn-w003") },
 		"the permit is spent": func(p *rig.NodeFixture) {
-			p.MustRunVerbs(ncn.Restore)
+			p.MustRunOps(ncn.Restore)
 			other := []string{p.Cluster.Machine("ncn-m001").PublicHostKey()}
 			require.NoError(p.T, p.Exec().KeepHostKeys(p.T.Context(), lifecycle.Node{Name: p.Name}, other))
 		},
@@ -202,7 +202,7 @@ func TestNewRebuildBacksUpANodeThatCameUpLate(t *testing.T) {
 	rig.RunOnKubeRoles(t, func(t *testing.T, p *rig.NodeFixture) {
 		timeOutAtBoot(p)
 		p.WriteFileNow("newest")
-		require.NoError(t, p.RunVerb(ncn.Rebuild, ncn.Unreachable(), ncn.FromBackup(ncn.CurrentFiles)))
+		require.NoError(t, p.RunOp(ncn.Rebuild, ncn.Unreachable(), ncn.FromBackup(ncn.CurrentFiles)))
 		require.Equal(t, "newest", p.ReadFile())
 	})
 }
@@ -218,7 +218,7 @@ func TestResumedRunDoesNotEraseALaterInstallation(t *testing.T) {
 				rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
 					id := p.KillJobAfter(step, rig.RebuildOf(p.Name))
 					time.Sleep(time.Hour)
-					require.NoError(t, p.WithOtherJournal().RunVerb(ncn.Rebuild, ncn.Unreachable()))
+					require.NoError(t, p.WithOtherJournal().RunOp(ncn.Rebuild, ncn.Unreachable()))
 					time.Sleep(rig.Month)
 					p.WriteFileNow("newest")
 					if state == "off" {
@@ -264,11 +264,11 @@ func bootParams(p *rig.NodeFixture) bss.Entry {
 	return e
 }
 
-func TestResumedRunLeavesANodeThatTheVerbsHaveFinished(t *testing.T) {
+func TestResumedRunLeavesANodeThatTheOperationsHaveFinished(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
 		id := p.KillJobAfter("spend-permit", rig.RebuildOf(p.Name))
-		p.WithOtherJournal().MustRunVerbs(ncn.Restore, ncn.PostRebuild)
-		_ = p.WithOtherJournal().RunVerb(ncn.PostRebuildKube) // the old run's cordon may stay
+		p.WithOtherJournal().MustRunOps(ncn.Restore, ncn.PostRebuild)
+		_ = p.WithOtherJournal().RunOp(ncn.PostRebuildKube) // the old run's cordon may stay
 		require.NoError(t, p.Machine.PutFile("/var/lib/lifecycle/files", fakes.File{Data: []byte("restored x y\n")}))
 		requireNoWritesBy(p, func() { require.Error(t, p.NewJobs().Execute(t.Context(), id)) })
 	})
@@ -277,7 +277,7 @@ func TestResumedRunLeavesANodeThatTheVerbsHaveFinished(t *testing.T) {
 func TestRebootOfAnArmedNodeNeedsThePermitOfAWipe(t *testing.T) {
 	for _, isOff := range []bool{false, true} {
 		rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
-			p.MustRunVerbs(ncn.Backup, ncn.Drain)
+			p.MustRunOps(ncn.Backup, ncn.Drain)
 			rig.ArmByHand(t, p.Cluster, p.Name)
 			if isOff {
 				p.CrashNode()
@@ -290,7 +290,7 @@ func TestRebootOfAnArmedNodeNeedsThePermitOfAWipe(t *testing.T) {
 // The node is still armed from its wipe, but an operator has booted it since.
 func TestPermitOfAWipeEndsWithTheNextBoot(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
-		p.MustRunVerbs(ncn.Drain, ncn.Wipe)
+		p.MustRunOps(ncn.Drain, ncn.Wipe)
 		rig.InstallByHand(t, p.Cluster, p.Name)
 		rig.ArmByHand(t, p.Cluster, p.Name)
 		p.CrashNode()
@@ -301,18 +301,18 @@ func TestPermitOfAWipeEndsWithTheNextBoot(t *testing.T) {
 func TestDamagedPermitPermitsNothing(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
 		p.WriteFileNow("mine")
-		p.MustRunVerbs(ncn.Drain, ncn.Wipe)
+		p.MustRunOps(ncn.Drain, ncn.Wipe)
 		p.CrashNode()
 		p.CorruptObjects("ncn-permits/")
 		require.ErrorIs(t, p.RequireRefused(ncn.Reboot), lifecycle.Precondition)
-		require.NoError(t, p.RunVerb(ncn.Rebuild, ncn.Unreachable()))
+		require.NoError(t, p.RunOp(ncn.Rebuild, ncn.Unreachable()))
 		require.Equal(t, "mine", p.ReadFile())
 	})
 }
 
 func TestCanceledRebuildDoesNotCallAnIntactNodeErased(t *testing.T) {
 	rig.RunOnNodes(t, func(t *testing.T, p *rig.NodeFixture) {
-		p.MustRunVerbs(ncn.Backup)
+		p.MustRunOps(ncn.Backup)
 		p.Fail(fakes.Exec.On(p.Name).Times(1<<20), lifecycle.Unavailable)
 		var said []string
 		p.Site.Observer = func(e lifecycle.Event) {
@@ -324,7 +324,7 @@ func TestCanceledRebuildDoesNotCallAnIntactNodeErased(t *testing.T) {
 				require.NoError(t, p.Site.Journal.Signal(t.Context(), e.Run, cancel))
 			}
 		}
-		require.Error(t, p.RunVerb(ncn.Rebuild, ncn.Unreachable()))
+		require.Error(t, p.RunOp(ncn.Rebuild, ncn.Unreachable()))
 		require.Equal(t, 1, p.Machine.Generation())
 		require.NotContains(t, strings.Join(said, "\n"), "erased")
 		require.Equal(t, ncn.OpPowerOn, rig.RepairsOf(t, p.Site, p.Name)[0].Repair)
@@ -338,7 +338,7 @@ func TestContinueLeavesANodeThatAnotherJobRebuilt(t *testing.T) {
 		spec.Image = &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}
 		id := p.SubmitFailingJob(spec)
 		corrected := ncn.Image("ncn-images/k8s", "0.1.113")
-		require.NoError(t, p.RunVerb(ncn.Rebuild, corrected, ncn.Unreachable()))
+		require.NoError(t, p.RunOp(ncn.Rebuild, corrected, ncn.Unreachable()))
 		require.NoError(t, ncn.Rebuild(t.Context(), p.Site.Host("ncn-w003"), ncn.Worker, corrected))
 
 		requireNoWritesBy(p, func() {
@@ -366,7 +366,7 @@ func TestDeadStorageNodeWithoutSystemDisksIsNotBooted(t *testing.T) {
 		fakes.CSM12: nil, fakes.CSM14: nil, fakes.CSM16: {goodImage()}, // whose name shows no release
 	} {
 		rig.RunOnNode(t, release, "ncn-s002", func(t *testing.T, p *rig.NodeFixture) {
-			p.MustRunVerbs(ncn.Backup)
+			p.MustRunOps(ncn.Backup)
 			p.CrashNode()
 			removeSystemDisks(p)
 			rig.RequireAsks(t, p.RequireRefused(ncn.Rebuild, append(opts, ncn.Unreachable())...), ncn.LossOSDs)
@@ -425,9 +425,9 @@ func TestRewoundRunDoesNotUseItsSpentPermit(t *testing.T) {
 
 func TestRebootIsNoNewInstallation(t *testing.T) {
 	rig.RunOnKubeRoles(t, func(t *testing.T, p *rig.NodeFixture) {
-		p.MustRunVerbs(ncn.Backup)
+		p.MustRunOps(ncn.Backup)
 		p.WriteFileNow("newer than the backup")
-		p.MustRunVerbs(ncn.Reboot, ncn.Rebuild)
+		p.MustRunOps(ncn.Reboot, ncn.Rebuild)
 		p.RequireInService("newer than the backup")
 	})
 }
@@ -469,7 +469,7 @@ func TestPermitIsNotGrantedAfterABootSincePlanning(t *testing.T) {
 		require.Equal(t, "newest", p.ReadFile())
 	})
 	rig.RunOnWorker(t, "reboot after wipe", func(t *testing.T, p *rig.NodeFixture) {
-		p.MustRunVerbs(ncn.Drain, ncn.Wipe)
+		p.MustRunOps(ncn.Drain, ncn.Wipe)
 		p.CrashNode()
 		plan, err := rig.PlanHost(t.Context(), p.Site.Host(p.Name), ncn.OpReboot, ncn.Worker)
 		require.NoError(t, err)
@@ -508,7 +508,7 @@ func TestResumedRunChangesNoNodeThatItCannotAsk(t *testing.T) {
 				func(t *testing.T, p *rig.NodeFixture) {
 					id := p.KillJobAfter(step, rig.RebuildOf(p.Name))
 					time.Sleep(time.Hour)
-					require.NoError(t, p.WithOtherJournal().RunVerb(ncn.Rebuild, ncn.Unreachable()))
+					require.NoError(t, p.WithOtherJournal().RunOp(ncn.Rebuild, ncn.Unreachable()))
 					p.ServeForAMonth()
 					p.Fail(fakes.Exec.On(p.Name).Times(3), kind)
 					requireNoWritesBy(p, func() { require.Error(t, p.NewJobs().Execute(t.Context(), id)) })

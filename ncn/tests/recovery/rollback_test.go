@@ -52,7 +52,7 @@ func TestAttemptThatErasedNothingKeepsTheRollbackTarget(t *testing.T) {
 		rig.RunOnNode(t, fakes.CSM12, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
 			first := p.RunningImage()
 			haltAfterAYear(p, step, p.Name)
-			p.MustRunVerbs(ncn.Rollback)
+			p.MustRunOps(ncn.Rollback)
 			require.Equal(t, first, p.RunningImage())
 		})
 	}
@@ -63,8 +63,8 @@ func TestRollbackAfterTheRebuildOfADeadNodeSkipsNoImage(t *testing.T) {
 		require.NoError(t, install(p, "0.1.110", p.Name))
 		time.Sleep(12 * rig.Month)
 		p.CrashNode()
-		require.NoError(t, p.RunVerb(ncn.Rebuild, ncn.Unreachable(), ncn.Image("ncn-images/k8s", "0.1.113")))
-		p.MustRunVerbs(ncn.Rollback)
+		require.NoError(t, p.RunOp(ncn.Rebuild, ncn.Unreachable(), ncn.Image("ncn-images/k8s", "0.1.113")))
+		p.MustRunOps(ncn.Rollback)
 		require.Contains(t, p.RunningImage(), "0.1.110")
 	})
 }
@@ -86,7 +86,7 @@ func TestRollbackLeavesANodeThatIsRolledBack(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM12, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
 		hosts := []string{p.Name, "ncn-w003"}
 		require.NoError(t, install(p, "0.1.110", hosts...))
-		p.MustRunVerbs(ncn.Rollback)
+		p.MustRunOps(ncn.Rollback)
 		require.NoError(t, p.NewJobs().Run(t.Context(), ncn.Spec{Op: ncn.OpRollback, Hosts: hosts, Role: ncn.Worker}))
 	})
 }

@@ -24,7 +24,7 @@ func runOnOneOfThree(t *testing.T, release fakes.Release, test func(*testing.T, 
 		w := fakes.New(fakes.Layout{Release: release, Masters: 3, Workers: 3, Storage: 3})
 		p := &rig.NodeFixture{Cluster: w, T: t, Site: w.Site(), Name: "ncn-s002", Machine: w.Machine("ncn-s002")}
 		p.WriteFile("mine")
-		p.MustRunVerbs(ncn.Backup)
+		p.MustRunOps(ncn.Backup)
 		test(t, p)
 	})
 }
@@ -36,7 +36,7 @@ func specWithoutOSDs(p *rig.NodeFixture) ncn.Spec {
 }
 
 func rebuildWithoutOSDs(p *rig.NodeFixture) error {
-	return p.RunVerb(ncn.Rebuild, ncn.Unreachable(), rig.DestroyOSDs())
+	return p.RunOp(ncn.Rebuild, ncn.Unreachable(), rig.DestroyOSDs())
 }
 
 func TestDeadStorageNodeWithNewDisksComesBackInAClusterOfThree(t *testing.T) {
@@ -71,7 +71,7 @@ func TestRebuildOnBlankDisksAsksToGiveUpTheOSDs(t *testing.T) {
 	runOnOneOfThree(t, fakes.CSM16, func(t *testing.T, p *rig.NodeFixture) {
 		p.ReplaceDisks()
 		before := rig.ListOSDs(p.Cluster)
-		require.ErrorContains(t, p.RunVerb(ncn.Rebuild, ncn.Unreachable()), "accept: osds")
+		require.ErrorContains(t, p.RunOp(ncn.Rebuild, ncn.Unreachable()), "accept: osds")
 		require.Equal(t, before, rig.ListOSDs(p.Cluster))
 		require.NoError(t, rebuildWithoutOSDs(p))
 		p.RequireInService("mine")
@@ -173,7 +173,7 @@ func TestFailedRebuildWithoutOSDsCanBeFinished(t *testing.T) {
 			runOnOneOfThree(t, fakes.CSM16, func(t *testing.T, p *rig.NodeFixture) {
 				p.ReplaceDisks()
 				p.FailJobAt(step, specWithoutOSDs(p))
-				require.NoError(t, p.RunVerb(ncn.Rebuild, rig.DestroyOSDs()))
+				require.NoError(t, p.RunOp(ncn.Rebuild, rig.DestroyOSDs()))
 				p.RequireInService("mine")
 			})
 		})
@@ -183,25 +183,25 @@ func TestFailedRebuildWithoutOSDsCanBeFinished(t *testing.T) {
 // Firmware that finds no system tries the network.
 func TestUnreachableStorageNodeOfAnOldImageIsTurnedOnOnlyByForce(t *testing.T) {
 	runOnOneOfThree(t, fakes.CSM14, func(t *testing.T, p *rig.NodeFixture) {
-		require.NoError(t, p.RunVerb(ncn.PowerCycle), "the node responds")
-		require.NoError(t, p.RunVerb(ncn.PowerOn), "the node is on already")
+		require.NoError(t, p.RunOp(ncn.PowerCycle), "the node responds")
+		require.NoError(t, p.RunOp(ncn.PowerOn), "the node is on already")
 		p.CrashNode()
-		for _, v := range []rig.Verb{ncn.PowerOn, ncn.Reboot, ncn.PowerCycle} {
+		for _, v := range []rig.Operation{ncn.PowerOn, ncn.Reboot, ncn.PowerCycle} {
 			require.ErrorIs(t, p.RequireRefused(v), ncn.ErrBootRisksOSDs)
 		}
 		require.ErrorIs(t, p.RequireRefused(ncn.PowerCycle, ncn.Force("it hangs")), ncn.ErrBootRisksOSDs)
 
 		force := ncn.Force("both system disks are present")
 		require.ErrorIs(t, ncn.PowerOn(t.Context(), p.Site.Host("ncn-w001"), force), lifecycle.Invalid)
-		require.NoError(t, p.RunVerb(ncn.PowerOn, force))
+		require.NoError(t, p.RunOp(ncn.PowerOn, force))
 		time.Sleep(time.Hour)
-		require.NoError(t, p.RunVerb(ncn.Unlock))
+		require.NoError(t, p.RunOp(ncn.Unlock))
 		p.RequireInService("mine")
 	})
-	for _, v := range []rig.Verb{ncn.PowerOn, ncn.Reboot} {
+	for _, v := range []rig.Operation{ncn.PowerOn, ncn.Reboot} {
 		runOnOneOfThree(t, fakes.CSM16, func(t *testing.T, p *rig.NodeFixture) {
 			p.CrashNode()
-			require.NoError(t, p.RunVerb(v))
+			require.NoError(t, p.RunOp(v))
 		})
 	}
 }
@@ -209,7 +209,7 @@ func TestUnreachableStorageNodeOfAnOldImageIsTurnedOnOnlyByForce(t *testing.T) {
 func TestSecondRebuildKeepsCephFilesThatSurvivedTheFirst(t *testing.T) {
 	rebuildUnreachableNode := func(p *rig.NodeFixture) {
 		p.CrashNode()
-		require.NoError(p.T, p.RunVerb(ncn.Rebuild, ncn.Unreachable()))
+		require.NoError(p.T, p.RunOp(ncn.Rebuild, ncn.Unreachable()))
 	}
 	for name, c := range map[string]struct {
 		firstFailsAt string
@@ -220,10 +220,10 @@ func TestSecondRebuildKeepsCephFilesThatSurvivedTheFirst(t *testing.T) {
 		"current files": {"restore", func(p *rig.NodeFixture) {
 			require.Equal(p.T, ncn.CurrentFiles, p.RequireBackupChoice(ncn.Rebuild)[0])
 			p.RequireBackupChoice(ncn.Wipe)
-			require.NoError(p.T, p.RunVerb(ncn.Rebuild, ncn.FromBackup(ncn.CurrentFiles)))
+			require.NoError(p.T, p.RunOp(ncn.Rebuild, ncn.FromBackup(ncn.CurrentFiles)))
 		}},
-		"restore first":     {"restore", func(p *rig.NodeFixture) { p.MustRunVerbs(ncn.Restore, ncn.Rebuild) }},
-		"after the restore": {"ceph-return", func(p *rig.NodeFixture) { p.MustRunVerbs(ncn.Rebuild) }},
+		"restore first":     {"restore", func(p *rig.NodeFixture) { p.MustRunOps(ncn.Restore, ncn.Rebuild) }},
+		"after the restore": {"ceph-return", func(p *rig.NodeFixture) { p.MustRunOps(ncn.Rebuild) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runOnOneOfThree(t, fakes.CSM16, func(t *testing.T, p *rig.NodeFixture) {

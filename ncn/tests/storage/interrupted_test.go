@@ -50,7 +50,7 @@ func TestRebuildAfterABootThatErasedNothing(t *testing.T) {
 			h, m := w.Site().Host("ncn-w001"), w.Machine("ncn-w001")
 			require.NoError(t, ncn.Backup(t.Context(), rig.DrainByHand(t, w, h)))
 			rig.TurnOff(t, w, h.Name)
-			_, err := rig.CancelVerbAfter(t, w, "arm", ncn.OpRebuild, h, ncn.Worker, ncn.Unreachable())
+			_, err := rig.CancelOpAfter(t, w, "arm", ncn.OpRebuild, h, ncn.Worker, ncn.Unreachable())
 			require.Error(t, err)
 			rig.TurnOn(t, w, h.Name)
 			time.Sleep(time.Hour)
@@ -60,7 +60,7 @@ func TestRebuildAfterABootThatErasedNothing(t *testing.T) {
 		})
 	})
 	runOnStorageNode(t, "storage", func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
-		_, err := rig.CancelVerbAfter(t, w, "power-on", ncn.OpRebuild, h, ncn.Storage, rig.DestroyOSDs())
+		_, err := rig.CancelOpAfter(t, w, "power-on", ncn.OpRebuild, h, ncn.Storage, rig.DestroyOSDs())
 		require.ErrorContains(t, err, "ceph osd in 0 1")
 		require.NoError(t, ncn.PostRebuild(t.Context(), h))
 		require.NoError(t, w.Machine(h.Name).WriteFile(monitorKeyring,
@@ -105,8 +105,8 @@ func TestWipeBacksUpAStorageNode(t *testing.T) {
 			require.NoError(t, ncn.Backup(t.Context(), h, ncn.Spec{Paths: []string{"/etc/hostname"}}))
 			time.Sleep(time.Minute)
 			requireFileSurvivesReinstall(t, w.Machine(h.Name), name, func() {
-				for _, verb := range []rig.Verb{ncn.Wipe, ncn.Reboot, ncn.Restore, ncn.PostRebuild} {
-					require.NoError(t, verb(t.Context(), h, ncn.Storage))
+				for _, operation := range []rig.Operation{ncn.Wipe, ncn.Reboot, ncn.Restore, ncn.PostRebuild} {
+					require.NoError(t, operation(t.Context(), h, ncn.Storage))
 				}
 			})
 		})
@@ -169,16 +169,16 @@ func TestStorageNodeChangesDuringAPause(t *testing.T) {
 // reset again.
 func TestCanceledStorageUpgradeCanBeFinished(t *testing.T) {
 	for _, step := range []string{"wipe", "arm-system"} {
-		runOnStorageNode(t, "by verbs after "+step, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
+		runOnStorageNode(t, "by operations after "+step, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
 			requireFileSurvivesReinstall(t, w.Machine(h.Name), monitorKeyring, func() {
-				_, err := rig.CancelVerbAfter(t, w, step, ncn.OpRebuild, h, ncn.Storage, laterImage())
+				_, err := rig.CancelOpAfter(t, w, step, ncn.OpRebuild, h, ncn.Storage, laterImage())
 				require.ErrorContains(t, err, "rebuild the node")
 				if step == "wipe" {
 					require.ErrorContains(t, ncn.Reboot(t.Context(), h), "operation boot-parameters")
 					require.NoError(t, ncn.SetBootParameters(t.Context(), h, laterImage()))
 				}
-				for _, verb := range []rig.Verb{ncn.Reboot, ncn.Restore, ncn.PostRebuild} {
-					require.NoError(t, verb(t.Context(), h))
+				for _, operation := range []rig.Operation{ncn.Reboot, ncn.Restore, ncn.PostRebuild} {
+					require.NoError(t, operation(t.Context(), h))
 				}
 			})
 		})
@@ -186,7 +186,7 @@ func TestCanceledStorageUpgradeCanBeFinished(t *testing.T) {
 	for _, step := range []string{"arm-system", "restore"} {
 		runOnStorageNode(t, "by a retry after "+step, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
 			requireFileSurvivesReinstall(t, w.Machine(h.Name), monitorKeyring, func() {
-				run, _ := rig.CancelVerbAfter(t, w, step, ncn.OpRebuild, h, ncn.Storage, laterImage())
+				run, _ := rig.CancelOpAfter(t, w, step, ncn.OpRebuild, h, ncn.Storage, laterImage())
 				before := len(w.Calls())
 				require.NoError(t, engine.Retry(t.Context(), run, rig.PlannerOf(w.Site()),
 					engine.WithJournal(w.Journal())))
@@ -205,8 +205,8 @@ func TestRebootKeepsARestoredStorageNode(t *testing.T) {
 		"an old plan": func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
 			p, err := rig.PlanHost(t.Context(), h, ncn.OpReboot)
 			require.NoError(t, err)
-			for _, verb := range []rig.Verb{ncn.Reboot, ncn.Restore, ncn.PostRebuild} {
-				require.NoError(t, verb(t.Context(), h))
+			for _, operation := range []rig.Operation{ncn.Reboot, ncn.Restore, ncn.PostRebuild} {
+				require.NoError(t, operation(t.Context(), h))
 			}
 			require.ErrorIs(t, rig.RunPlan(t.Context(), w.Site(), p), lifecycle.Precondition)
 		},
@@ -219,7 +219,7 @@ func TestRebootKeepsARestoredStorageNode(t *testing.T) {
 			require.ErrorIs(t, ncn.Reboot(t.Context(), h), lifecycle.Precondition)
 		},
 		"after a canceled reboot": func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
-			_, err := rig.CancelVerbAfter(t, w, "power-on", ncn.OpReboot, h)
+			_, err := rig.CancelOpAfter(t, w, "power-on", ncn.OpReboot, h)
 			require.Error(t, err)
 			require.NoError(t, ncn.Restore(t.Context(), h))
 			rig.TurnOff(t, w, h.Name)
@@ -230,7 +230,7 @@ func TestRebootKeepsARestoredStorageNode(t *testing.T) {
 		},
 	} {
 		runOnStorageNode(t, name, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
-			_, err := rig.CancelVerbAfter(t, w, "arm-system", ncn.OpRebuild, h, ncn.Storage, laterImage())
+			_, err := rig.CancelOpAfter(t, w, "arm-system", ncn.OpRebuild, h, ncn.Storage, laterImage())
 			require.Error(t, err)
 			try(t, w, h)
 			_, err = w.Machine(h.Name).ReadFile(monitorKeyring)

@@ -62,8 +62,8 @@ func TestRebuildStorage(t *testing.T) {
 	}
 }
 
-// The verbs one by one, in the order of the lifecycle API, do the same.
-func TestVerbsOfAStorageNode(t *testing.T) {
+// The operations one by one, in the order of the lifecycle API, do the same.
+func TestOperationsOfAStorageNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeStorageCluster(t)
 		h := w.Site().Host("ncn-s002")
@@ -206,8 +206,8 @@ func TestRebootOfAnArmedStorageNode(t *testing.T) {
 	})
 }
 
-// One storage node is out at a time, also when two runs begin together, and for verbs that do not
-// look at the other's run.
+// One storage node is out at a time, also when two runs begin together, and for operations that do
+// not look at the other's run.
 func TestOneStorageNodeAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeStorageCluster(t)
@@ -280,7 +280,7 @@ func TestRebootStorageNodes(t *testing.T) {
 // A wipe that is refused after Ceph was stopped starts it again; a retry does not erase behind its
 // back.
 func TestRefusedWipeOfAStorageNode(t *testing.T) {
-	for name, verb := range map[string]rig.Verb{"wipe": ncn.Wipe, "rebuild": ncn.Rebuild} {
+	for name, operation := range map[string]rig.Operation{"wipe": ncn.Wipe, "rebuild": ncn.Rebuild} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newThreeStorageCluster(t)
@@ -297,7 +297,7 @@ func TestRefusedWipeOfAStorageNode(t *testing.T) {
 					}
 					return nil
 				}, nil)
-				err := verb(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage)
+				err := operation(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage)
 				require.ErrorContains(t, err, "not larger")
 				require.Equal(t, "HEALTH_OK\n", cephHealth(w))
 				resize(size)
@@ -346,7 +346,7 @@ func newStorageQuorumCheck(t *testing.T, w *fakes.Cluster) func(fakes.Call) erro
 // stopStorageRebuildAfter begins to rebuild ncn-s001, stops the run after a step, and returns the
 // run.
 func stopStorageRebuildAfter(t *testing.T, w *fakes.Cluster, step string, opts ...ncn.Option) (run string) {
-	return rig.StopVerbAfter(t, step, ncn.Rebuild, w.Site().Host("ncn-s001"), append(opts, ncn.Storage)...)
+	return rig.StopOpAfter(t, step, ncn.Rebuild, w.Site().Host("ncn-s001"), append(opts, ncn.Storage)...)
 }
 
 // A storage node that has a monitor and no OSDs gets its monitor back.

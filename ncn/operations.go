@@ -212,8 +212,8 @@ func Uncordon(ctx context.Context, h Host, opts ...Option) error {
 //
 // With Site.Exec, the node must be back, and must not be half built. The node must also pass the
 // platform's tests, the site's checks, and the checks that it owes. If the site lacks such a check,
-// or the node has a pending action, Unlock refuses unless [Waive] names it. Every verb that returns
-// a node does so.
+// or the node has a pending action, Unlock refuses unless [Waive] names it. Every operation that
+// returns a node does so.
 //
 // With [Force], Unlock checks nothing, and drops the node's pending actions and checks. The journal
 // keeps the reason. A node that is out of service stays cordoned, as after Drain. The node need not
@@ -326,7 +326,7 @@ func Restore(ctx context.Context, h Host, opts ...Option) error {
 }
 
 // PostRebuild finishes the rebuild of a node of any role: it disarms the node, and runs the
-// platform's actions for this verb, such as the installation of [Spec.Docs]. A storage node is
+// platform's actions for this operation, such as the installation of [Spec.Docs]. A storage node is
 // also added to Ceph again, its daemons are deployed, and it gets the phase [Booted]. Work that is
 // done is not repeated.
 //
@@ -423,8 +423,8 @@ func (o options) mayHaveJob(ctx context.Context, jobs *job.Service) bool {
 	return !errors.Is(err, lifecycle.NotFound)
 }
 
-// checkNotSkipped keeps a verb from reporting success for a node that an operator has taken out of
-// its job.
+// checkNotSkipped keeps a single-node operation from reporting success for a node that an operator
+// has taken out of its job.
 func checkNotSkipped(ctx context.Context, jobs *job.Service, id string) error {
 	status, err := jobs.Get(ctx, id)
 	for _, h := range status.Hosts {
@@ -436,7 +436,7 @@ func checkNotSkipped(ctx context.Context, jobs *job.Service, id string) error {
 	return err
 }
 
-// runRequest runs the job of a verb.
+// runRequest runs the job of a single-node operation.
 func (s *Site) runRequest(ctx context.Context, jobs *job.Service, o options) error {
 	switch op := o.spec.Op; {
 	case o.id != nil:

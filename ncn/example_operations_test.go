@@ -58,7 +58,7 @@ func ExampleRebuild_stepByStep() {
 	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})
 	host := cluster.Site().Host("ncn-w001")
 
-	verbs := []struct {
+	operations := []struct {
 		name string
 		call func(context.Context, ncn.Host, ...ncn.Option) error
 	}{
@@ -67,9 +67,9 @@ func ExampleRebuild_stepByStep() {
 		{"post-rebuild", ncn.PostRebuild}, {"post-rebuild-kube", ncn.PostRebuildKube}, {"validate", ncn.Validate},
 	}
 	for range 2 { // the second pass only returns the results of the first
-		for _, verb := range verbs {
-			id := ncn.WithID("ticket42-" + host.Name + "-" + verb.name)
-			if err := verb.call(ctx, host, ncn.Worker, id); err != nil {
+		for _, operation := range operations {
+			id := ncn.WithID("ticket42-" + host.Name + "-" + operation.name)
+			if err := operation.call(ctx, host, ncn.Worker, id); err != nil {
 				log.Fatal(err)
 			}
 		}
@@ -339,10 +339,10 @@ func ExamplePostRebuildKube() {
 	ctx := context.Background()
 	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})
 	host := cluster.Site().Host("ncn-w001")
-	for _, verb := range []func(context.Context, ncn.Host, ...ncn.Option) error{
+	for _, operation := range []func(context.Context, ncn.Host, ...ncn.Option) error{
 		ncn.Drain, ncn.Wipe, ncn.Reboot, ncn.Restore, ncn.PostRebuild,
 	} {
-		if err := verb(ctx, host, ncn.Worker); err != nil {
+		if err := operation(ctx, host, ncn.Worker); err != nil {
 			log.Fatal(err)
 		}
 	}

@@ -21,28 +21,28 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-var verbs = flag.Int("scale.verbs", 0, "the number of workers in TestCostOfParallelVerbs")
+var operations = flag.Int("scale.operations", 0, "the number of workers in TestCostOfParallelOperations")
 
-func TestParallelVerbsAreAsFastAsOneJob(t *testing.T) {
+func TestParallelOperationsAreAsFastAsOneJob(t *testing.T) {
 	f := fleet{workers: 9, limit: 3, latency: 20 * time.Millisecond}
-	ofJob, ofVerbs := f.measure(t, f.rebootByJob), f.measure(t, f.rebootByVerbs)
-	require.InDelta(t, 1, ofVerbs.took.Seconds()/ofJob.took.Seconds(), 0.1)
+	ofJob, ofOperations := f.measure(t, f.rebootByJob), f.measure(t, f.rebootByOperations)
+	require.InDelta(t, 1, ofOperations.took.Seconds()/ofJob.took.Seconds(), 0.1)
 }
 
 // `make bench` prints the figures.
-func TestCostOfParallelVerbs(t *testing.T) {
-	if *verbs == 0 {
-		t.Skip("needs -scale.verbs")
+func TestCostOfParallelOperations(t *testing.T) {
+	if *operations == 0 {
+		t.Skip("needs -scale.operations")
 	}
 	for _, latency := range []time.Duration{20 * time.Millisecond, 0} {
 		t.Run(latency.String(), func(t *testing.T) {
-			f := fleet{workers: *verbs, limit: 10, latency: latency}
+			f := fleet{workers: *operations, limit: 10, latency: latency}
 			title := fmt.Sprintf("reboots of %d workers, %v per call", f.workers, latency)
 			ofJob := f.measure(t, f.rebootByJob)
 			t.Logf("%s, one job: %v", title, ofJob)
-			ofVerbs := f.measure(t, f.rebootByVerbs)
-			t.Logf("%s, verbs: %v; ratio %.3f (target: 1.1)", title, ofVerbs,
-				ofVerbs.took.Seconds()/ofJob.took.Seconds())
+			ofOperations := f.measure(t, f.rebootByOperations)
+			t.Logf("%s, operations: %v; ratio %.3f (target: 1.1)", title, ofOperations,
+				ofOperations.took.Seconds()/ofJob.took.Seconds())
 		})
 	}
 }
@@ -59,7 +59,7 @@ func (f fleet) rebootByJob(t *testing.T, site *ncn.Site) {
 	require.NoError(t, job.New(site.Journal, ncn.Kind(site)).Run(t.Context(), spec))
 }
 
-func (f fleet) rebootByVerbs(t *testing.T, site *ncn.Site) {
+func (f fleet) rebootByOperations(t *testing.T, site *ncn.Site) {
 	site.Limits.MaxUnavailable = f.limit
 	var callers sync.WaitGroup
 	for _, host := range workerNames(f.workers) {

@@ -23,8 +23,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// The verbs one by one do what a rebuild does; each is recorded.
-func TestVerbs(t *testing.T) {
+// The operations one by one do what a rebuild does; each is recorded.
+func TestOperations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		site := w.Site()

@@ -50,7 +50,7 @@ func (n nodeComponents) planValidate(r *runbook) {
 
 // planPostRebuild is for masters and workers, whose actions and checks belong to post-rebuild-kube.
 func (n nodeComponents) planPostRebuild(r *runbook) {
-	r.leaveReturnToLaterVerb()
+	r.leaveReturnToLaterOperation()
 	r.addSteps(n.install.disarmStep(stepid.Disarm))
 	r.platformPhase(Booted)
 }
