@@ -68,7 +68,7 @@ func (e Event) String() string {
 	case EventJob:
 		texts = append(texts, e.Operation+" begins")
 	case EventHost:
-		texts = append(texts, fmt.Sprintf("host %d of %d begins", e.Index, e.Total))
+		texts = append(texts, fmt.Sprintf("node %d of %d begins", e.Index, e.Total))
 	case EventPlan:
 		texts = append(texts, "run "+e.Run+" begins")
 	case EventWait:
@@ -76,7 +76,7 @@ func (e Event) String() string {
 	case EventEnd:
 		texts = append(texts, "run "+e.Run+" ended", string(e.State))
 	case EventHostEnd:
-		texts = append(texts, fmt.Sprintf("host %d of %d ended", e.Index, e.Total))
+		texts = append(texts, fmt.Sprintf("node %d of %d ended", e.Index, e.Total))
 	case EventJobEnd:
 		texts = append(texts, e.Operation+" ended", string(e.State))
 	}

@@ -85,7 +85,7 @@ func readOpenJobsAndRuns(ctx context.Context, j journal.Journal) (openWork, erro
 		case ctx.Err() != nil || lifecycle.KindOf(err).Temporary():
 			return w, cmp.Or(err, ctx.Err())
 		case err != nil && !errors.Is(err, lifecycle.NotFound):
-			w.readErr = lifecycle.Precondition.Errorf("job %s may have the same hosts, and cannot be read; "+
+			w.readErr = lifecycle.Precondition.Errorf("job %s may have the same nodes, and cannot be read; "+
 				"stop its program, and move its record out of the journal: %w", head.Run, err)
 		}
 	}

@@ -147,7 +147,7 @@ func (s *Service) adviseHowToGoOn(status Status) []Advice {
 		return []Advice{{Remedy: RemedyCheck, Reason: "the job's deadline has passed; submit a new job for the rest"}}
 	case status.Canceled != "":
 		hasUnfinishedHost := slices.ContainsFunc(status.Hosts, func(h HostStatus) bool { return h.State.IsFailure() })
-		const reason = "undoes the cancel, and finishes all hosts of the job; only if the cancel is obsolete"
+		const reason = "undoes the cancel, and finishes all nodes of the job; only if the cancel is obsolete"
 		return []Advice{{Remedy: RemedyContinue, Reason: reason, Conditional: true, Alternative: !hasUnfinishedHost}}
 	}
 	return []Advice{{Remedy: RemedyContinue, Reason: "once the cause is corrected", Conditional: true}}

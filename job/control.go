@@ -307,7 +307,7 @@ func (s *Service) checkNotEnding(ctx context.Context, status Status) error {
 	}
 	err := s.checkNoOwner(ctx, status.ID)
 	if errors.As(err, new(*lifecycle.LockedError)) {
-		return lifecycle.Conflict.Errorf("job %s has halted, and waits for its running hosts; "+
+		return lifecycle.Conflict.Errorf("job %s has halted, and waits for its running nodes; "+
 			"continue it once it has ended", status.ID)
 	}
 	return err

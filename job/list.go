@@ -153,7 +153,7 @@ func (s *Service) findJobByIDOrHost(ctx context.Context, name string) (id, host 
 	}
 	if len(jobs) == 0 {
 		if err == nil {
-			err = lifecycle.NotFound.Errorf("there is no job %s, and no job has had a host of that name", name)
+			err = lifecycle.NotFound.Errorf("there is no job %s, and no job has had a node of that name", name)
 		}
 		return "", "", err
 	}

@@ -196,7 +196,7 @@ func (c Config) translateSession(ctx context.Context, m *Session) (f sessionFact
 	role := c.Workflows[m.Workflow].Role
 	for _, n := range nodes {
 		if role != "" && role != ncn.AnyRole && role != n.Role {
-			return f, lifecycle.Invalid.Errorf("%s is a %s, and the workflow %s is for the role %s; leave the host out",
+			return f, lifecycle.Invalid.Errorf("%s is a %s, and the workflow %s is for the role %s; leave the node out",
 				n.Name, n.Role, m.Workflow, role)
 		}
 		m.Hosts = append(m.Hosts, n.Name)

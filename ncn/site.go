@@ -210,7 +210,7 @@ func (s *Site) Hosts(ctx context.Context, names ...string) ([]Host, error) {
 // checkHostsNonEmptyUnique refuses an empty selection (I10).
 func checkHostsNonEmptyUnique(names []string) error {
 	if len(names) == 0 {
-		return lifecycle.Invalid.Errorf("no host is named; name each host: an empty list never means all")
+		return lifecycle.Invalid.Errorf("no node is named; name each node: an empty list never means all")
 	}
 	seen := map[string]bool{}
 	for _, name := range names {

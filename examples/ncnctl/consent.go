@@ -20,7 +20,7 @@ func (c *continueCmd) confirmDecisions(
 	ctx context.Context, a *app, jobs *job.Service, s job.Status,
 ) (job.Spec, error) {
 	if len(c.Hosts) > 0 {
-		return nil, lifecycle.Invalid.Errorf("hosts after the job are only released; leave out the flags for recovery")
+		return nil, lifecycle.Invalid.Errorf("nodes after the job are only released; leave out the flags for recovery")
 	}
 	nodes := jobNodeNames(s)
 	answers, err := c.Recovery.toConsent(ctx, a.site.NCN, nodes, c.Waive)

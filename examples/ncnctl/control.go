@@ -230,8 +230,7 @@ type pauseCmd struct {
 
 // Help shows examples.
 func (*pauseCmd) Help() string {
-	return "The whole job pauses, also when a host stands for it. Running hosts go on to their end. With hosts " +
-		"after the job, only these are held back.\n\n" +
+	return "The whole job pauses, also when a host stands for it. Running nodes go on to their end. With nodes after the job, only these are held back.\n\n" +
 		formatExamples("pause ID --reason 'a storm'", "pause ID ncn-w004 --reason 'in use until noon'")
 }
 
@@ -249,7 +248,7 @@ func (c *pauseCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	if err := jobs.Pause(ctx, id, c.Reason); err != nil {
 		return errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
 	}
-	a.printToStderr("job %s starts no further host; running hosts go on\nnext: %s", id,
+	a.printToStderr("job %s starts no further node; running nodes go on\nnext: %s", id,
 		a.formatNcnctlCommand("continue", id))
 	return nil
 }
@@ -274,7 +273,7 @@ func (c *skipCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	}
 	hosts := c.prependHost(host)
 	if len(hosts) == 0 {
-		return lifecycle.Invalid.Errorf("name the hosts of job %s to skip", id)
+		return lifecycle.Invalid.Errorf("name the nodes of job %s to skip", id)
 	}
 	if err := a.sendRequestPerHost(id, hosts, func(h string) error {
 		return jobs.Skip(ctx, id, h, c.Reason)
@@ -295,7 +294,7 @@ type cancelCmd struct {
 
 // Help says what a cancellation leaves.
 func (*cancelCmd) Help() string {
-	return "The whole job ends, also when a host is named. The final steps of running hosts still run, for example " +
+	return "The whole job ends, also when a host is named. The final steps of running nodes still run, for example " +
 		"to call off an installation. Other steps are not undone.\n\n" +
 		formatExamples("cancel ID --reason 'wrong rack'")
 }

@@ -157,7 +157,7 @@ func (a *app) printJobStatusChanges(shown map[string]string, status job.Status) 
 		update(h.Name+" waits for", firstLine(h.Blocker))
 	}
 	update("owner:", describeOwner(status))
-	update("no new host starts:", advice.WithLimitFlag(status.WaitReason))
+	update("no new node starts:", advice.WithLimitFlag(status.WaitReason))
 }
 
 // printJob prints a job with one row for each host.
@@ -172,7 +172,7 @@ func (a *app) printJob(s job.Status) {
 	if countHostsInState(s, job.HostWaiting) > 0 {
 		printFieldIfSet(a.stdout, "Halted", s.Halted)
 	}
-	printFieldIfSet(a.stdout, "No new host starts", advice.WithLimitFlag(s.WaitReason))
+	printFieldIfSet(a.stdout, "No new node starts", advice.WithLimitFlag(s.WaitReason))
 	fmt.Fprintln(a.stdout)
 	rows := [][]string{{"HOST", "STATE", "TRIES", "STEPS", "TIME", "WHAT"}}
 	for _, h := range s.Hosts {

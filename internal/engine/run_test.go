@@ -559,7 +559,7 @@ func TestChecksAreRetriedAfterAChange(t *testing.T) {
 func TestEventString(t *testing.T) {
 	for want, e := range map[string]lifecycle.Event{
 		"job j: reboot begins":   {Type: lifecycle.EventJob, Job: "j", Operation: "reboot"},
-		"n1: host 1 of 2 begins": {Type: lifecycle.EventHost, Job: "j", Node: "n1", Index: 1, Total: 2},
+		"n1: node 1 of 2 begins": {Type: lifecycle.EventHost, Job: "j", Node: "n1", Index: 1, Total: 2},
 		"job j: reboot ended: done": {
 			Type: lifecycle.EventJobEnd, Job: "j", Operation: "reboot", State: lifecycle.StateDone,
 		},

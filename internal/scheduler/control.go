@@ -121,7 +121,7 @@ func (c Control) checkActionApplicable(ctx context.Context, action, host string)
 	case s.State == lifecycle.StateDone, s.State != lifecycle.StateOpen && action != ActionSkip:
 		return lifecycle.Precondition.Errorf("job %s has ended %s", c.Rollout, s.State)
 	case perHost && !known:
-		return lifecycle.NotFound.Errorf("job %s has no host %q", c.Rollout, host)
+		return lifecycle.NotFound.Errorf("job %s has no node %q", c.Rollout, host)
 	case action == ActionStop, action == ActionResume, action == ActionUnhold:
 		if s.Hosts.Canceled != "" {
 			return CancelingError(c.Rollout)
@@ -130,7 +130,7 @@ func (c Control) checkActionApplicable(ctx context.Context, action, host string)
 		return lifecycle.Precondition.Errorf("job %s cannot do without this step; continue or cancel the job",
 			c.Rollout)
 	case action == ActionHold && !s.Hosts.Hosts[i].isWaiting(), action == ActionSkip && !s.Hosts.Hosts[i].canSkip():
-		return lifecycle.Precondition.Errorf("job %s has begun or ended this host already", c.Rollout)
+		return lifecycle.Precondition.Errorf("job %s has begun or ended this node already", c.Rollout)
 	}
 	return nil
 }

@@ -451,7 +451,7 @@ func (r *decider) haltReason(s *State) string {
 		return ""
 	}
 	if over := r.describeFailureBudgetExcess(r.Budget.Total, c.all); over != "" {
-		return "too many hosts failed: " + over + formatFailedHosts(s)
+		return "too many nodes failed: " + over + formatFailedHosts(s)
 	}
 	return ""
 }
@@ -488,7 +488,7 @@ func (r *decider) decideHostsToStart(s *State, now time.Time, d *Decision) {
 	}
 	if s.DisruptionError != "" {
 		d.addBlockReason(BlockReason{
-			Rule: "out-unknown", Detail: "cannot determine which hosts are out of service: " + s.DisruptionError,
+			Rule: "out-unknown", Detail: "cannot determine which nodes are out of service: " + s.DisruptionError,
 		})
 		d.Blocked = r.counts.running == 0
 		return
@@ -645,7 +645,7 @@ func (r *decider) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 	}
 	if serial > 0 {
 		d.addBlockReason(BlockReason{
-			Rule: "serial", Detail: fmt.Sprintf("%d hosts wait for another group to end", serial),
+			Rule: "serial", Detail: fmt.Sprintf("%d nodes wait for another group to end", serial),
 		})
 	}
 }
@@ -690,9 +690,9 @@ func (r *decider) unavailableBlockReason(s *State, unavailable int) BlockReason 
 		names.addName(o.String())
 	}
 	detail := fmt.Sprintf("%d unavailable, and the limit is %d: %s", unavailable, r.maxUnavailable,
-		cmp.Or(names.String(), "the running hosts of this job"))
+		cmp.Or(names.String(), "the running nodes of this job"))
 	if names.n >= r.maxUnavailable { // the end of a running host makes no room
-		detail += fmt.Sprintf("; return those hosts to service, or replace the job by one with maxUnavailable %d",
+		detail += fmt.Sprintf("; return those nodes to service, or replace the job by one with maxUnavailable %d",
 			names.n+1)
 	}
 	return BlockReason{Rule: "unavailable", Current: unavailable, Limit: r.maxUnavailable, Detail: detail}
@@ -716,7 +716,7 @@ func (r *decider) addBlockedHostReasons(s *State, d *Decision) {
 	}
 	if excluded.n > 0 {
 		d.addBlockReason(BlockReason{
-			Rule: "serial", Detail: excluded.String() + " must wait until the hosts before have ended",
+			Rule: "serial", Detail: excluded.String() + " must wait until the nodes before have ended",
 		})
 	}
 	if held.n > 0 {

@@ -663,7 +663,7 @@ func (w *rolloutModel) checkHalt(d scheduler.Decision) {
 	gaveUp := d.Halt != "" && (strings.Contains(d.Halt, "health gate") || strings.Contains(d.Halt, "could be started"))
 	switch {
 	case d.Halt == "" && w.halted && !was:
-		w.reportViolation("too many hosts failed, and it goes on")
+		w.reportViolation("too many nodes failed, and it goes on")
 	case d.Halt != "" && (was || !w.halted && !gaveUp):
 		w.reportViolation("it halts for no reason: %s", d.Halt)
 	case gaveUp && (!d.Done || w.summarizeHosts().running > 0):

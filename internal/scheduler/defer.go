@@ -111,12 +111,12 @@ func (r *decider) checkNotClosed(s *State, now time.Time) error {
 		return nil
 	case s.lastWait != "":
 		return fmt.Errorf(
-			"no host may start after %s; until then: %s",
+			"no node may start after %s; until then: %s",
 			r.NotAfter.Format(time.RFC3339),
 			s.lastWait,
 		)
 	}
-	return fmt.Errorf("no host may start after %s", r.NotAfter.Format(time.RFC3339))
+	return fmt.Errorf("no node may start after %s", r.NotAfter.Format(time.RFC3339))
 }
 
 // findDeferredByGroup returns the first deferred host of each group, if any group needs another.
@@ -213,7 +213,7 @@ func (h *hostRun) askBlame(ctx context.Context, res hostResult) hostResult {
 func (d *coordinator) applyBlame(ctx context.Context, h *HostState, blame rollout.Blame, rec *journal.Record) bool {
 	switch {
 	case blame == rollout.BlameCluster:
-		return d.haltBeforeResult(ctx, "the cause concerns all hosts: "+rec.Message)
+		return d.haltBeforeResult(ctx, "the cause concerns all nodes: "+rec.Message)
 	case blame == rollout.BlameAttempt, h.isUnfinished:
 		return d.haltIfFatal(ctx, h, rec.Message)
 	}
@@ -225,7 +225,7 @@ func (d *coordinator) applyBlame(ctx context.Context, h *HostState, blame rollou
 	if d.unexplained.n < MaxUnexplainedDeferrals || !hasMoreHosts {
 		return true
 	}
-	return d.haltBeforeResult(ctx, fmt.Sprintf("%d hosts in a row were deferred, perhaps for one cause: %s",
+	return d.haltBeforeResult(ctx, fmt.Sprintf("%d nodes in a row were deferred, perhaps for one cause: %s",
 		d.unexplained.n, d.unexplained.String()))
 }
 

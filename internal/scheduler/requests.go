@@ -138,7 +138,7 @@ func (d *coordinator) windDown(ctx context.Context, why error) {
 		return
 	}
 	d.reportBlockReasons([]BlockReason{{
-		Rule: "paused", Detail: "stopping: intact hosts stop at a safe point, and the others are finished",
+		Rule: "paused", Detail: "stopping: intact nodes stop at a safe point, and the others are finished",
 	}})
 	d.waitForEvent(ctx, time.Time{})
 }

@@ -111,7 +111,7 @@ func (r *Rollout) buildPlanArgs() (planArgs, error) {
 	a := planArgs{Policy: r.Policy, Hosts: slices.Clone(r.Hosts), Job: r.Job}
 	if len(a.Hosts) == 0 {
 		return a, lifecycle.Invalid.Errorf(
-			"no hosts are selected: name at least one; an empty selection never means all",
+			"no nodes are selected: name at least one; an empty selection never means all",
 		)
 	}
 	seen := make(map[string]bool, len(a.Hosts))
@@ -1051,7 +1051,7 @@ func (d *coordinator) applyControlRequest(ctx context.Context, req journal.Reque
 		// Otherwise the request took effect before the host began, or the host's run obeys it.
 		if !known || req.Time.After(s.Hosts[i].Started) && !s.Hosts[i].isRunning() {
 			d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait,
-				Detail: fmt.Sprintf("request %q %s is ignored: the action or host is unknown, or the host has begun",
+				Detail: fmt.Sprintf("request %q %s is ignored: the action or node is unknown, or the node has begun",
 					req.Action, formatActorAndReason(req))})
 		}
 	case action == ActionUnhold:

@@ -161,9 +161,9 @@ func TestRolloutUnavailableHookFails(t *testing.T) {
 		err := f.startRollout(t, r, engine.WithJournal(journal.NewMemory()))()
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		require.ErrorContains(t, err,
-			"nothing could be started for 1h0m0s: cannot determine which hosts are out of service: connection refused")
+			"nothing could be started for 1h0m0s: cannot determine which nodes are out of service: connection refused")
 		require.True(t,
-			f.hasEventText("no new start: cannot determine which hosts are out of service: connection refused"))
+			f.hasEventText("no new start: cannot determine which nodes are out of service: connection refused"))
 		require.Zero(t, f.countStartedHosts())
 		require.Equal(t, time.Hour, time.Since(began))
 	})
@@ -251,7 +251,7 @@ func TestRolloutBudget(t *testing.T) {
 		says   string
 	}{
 		"none accepted": {
-			fail: []int{2}, begun: 2, says: "too many hosts failed: 1 of 1 (the failure budget is 0): w002",
+			fail: []int{2}, begun: 2, says: "too many nodes failed: 1 of 1 (the failure budget is 0): w002",
 		},
 		"within": {
 			budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 2}}, fail: []int{2, 5}, begun: 10,

@@ -67,7 +67,7 @@ func ParseIntOrPercent(text string) (IntOrPercent, error) {
 		}
 		n, err := strconv.ParseUint(number, 10, 31)
 		if err != nil || *field != 0 {
-			return IntOrPercent{}, lifecycle.Invalid.Errorf("%q is not an amount of hosts: want 3, 25%% or 3,25%%",
+			return IntOrPercent{}, lifecycle.Invalid.Errorf("%q is not a number of nodes: want 3, 25%% or 3,25%%",
 				text)
 		}
 		*field = int(n)

@@ -136,7 +136,7 @@ func (p Policy) validate() error {
 		}
 	}
 	if !p.NotAfter.IsZero() && !p.NotAfter.After(p.NotBefore) {
-		return lifecycle.Invalid.Errorf("NotAfter is not later than NotBefore, so no host could start")
+		return lifecycle.Invalid.Errorf("NotAfter is not later than NotBefore, so no node could start")
 	}
 	if g := p.Waves.Growth; g != 0 && (math.IsNaN(g) || math.IsInf(g, 0) || g < 1) {
 		return lifecycle.Invalid.Errorf("Waves.Growth is %v: want 1 or more, or 0 for 1", g)

@@ -20,6 +20,6 @@ func CheckNoneDeferred(p job.Preview) error {
 		return nil
 	}
 	first := deferred[0]
-	return lifecycle.Deferred.Errorf("the job would defer %d of %d hosts; %s: %s", len(deferred), len(p.Job.Hosts),
+	return lifecycle.Deferred.Errorf("the job would defer %d of %d nodes; %s: %s", len(deferred), len(p.Job.Hosts),
 		first.Name, strings.TrimPrefix(first.Message, first.Name+": "))
 }

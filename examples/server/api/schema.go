@@ -146,7 +146,7 @@ var fieldDescriptions = map[string]map[string]string{"NcnSpec": {
 }, "JobStatus": {
 	"owner":     "The process that runs the job now. Missing if none does.",
 	"lastOwner": "The process that has submitted or run the open job last. It may have died.",
-	"waitsFor":  "Why the job starts no further host.",
+	"waitsFor":  "Why the job starts no further node.",
 }, "JobHostStatus": {
 	"waitsFor": "What the running host waits for, and why. Without steps, only waits outside its run.",
 	"causes":   "The typed errors of the failure, the outermost first.",
