@@ -162,8 +162,8 @@ func KindOf(err error) Kind {
 }
 
 // ErrNeedsAttention in the error of a step keeps a repeated request from continuing the job. The
-// job then goes on only by job.Service.Continue. A run adds ErrNeedsAttention for a [OneShot] step
-// whose outcome is unknown.
+// job then continues only by job.Service.Continue. A run adds ErrNeedsAttention for a [OneShot]
+// step whose outcome is unknown.
 const ErrNeedsAttention = Sentinel("only an operator can continue the job")
 
 // LockedError is the cause of a [Conflict] when another run has locked a resource, such as a node.

@@ -105,7 +105,7 @@ type Reservation interface {
 	// Check is a part of [CheckLease], and returns a [Conflict] if the right is lost. Steps may
 	// call Check concurrently.
 	Check(ctx context.Context) error
-	// Leave is called when the owner stops, also if the run stays open, and if ctx has ended.
+	// Leave is called when the owner stops, even if the run stays open, and if ctx has ended.
 	// isUnused means that the run has ended without a change, and so without its Finally steps.
 	Leave(ctx context.Context, isUnused bool)
 }
@@ -115,7 +115,7 @@ type Reservation interface {
 //
 // Another version of a program may make other steps. The run then ends early, with its Finally
 // steps, and its job starts the host again: see rollout.Rollout.Replan. The host fails instead if
-// the program lacks a Finally step, or a one-shot step that has begun. After a step with
+// the program is missing a Finally step, or a one-shot step that has begun. After a step with
 // [Step.Disrupts], steps that were only added run in their place.
 type Planner func(ctx context.Context, kind string, args, facts json.RawMessage) (*Plan, error)
 

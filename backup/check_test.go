@@ -380,7 +380,7 @@ func TestPAXSizeHidesNothing(t *testing.T) {
 	hidden := buildTar(t, fileEntry("etc/cron.d/x", "* * * * * root x\n"))
 	carrier := buildTar(t, fileEntry("f", string(hidden)))
 	small := bytes.Clone(carrier)
-	copy(small[124:136], "00000000000\x00") // another program goes on right behind the header
+	copy(small[124:136], "00000000000\x00") // another program continues right behind the header
 	small = fixHeaderChecksum(small)
 	data := buildTarWithPAXRecord(t, "size", fmt.Sprint(len(hidden)))
 	data = append(data[:1024], small...)

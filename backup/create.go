@@ -29,8 +29,9 @@ type Info struct {
 	// Meta is the caller's own JSON, stored in the manifest. It must contain no secrets. Default:
 	// none.
 	Meta json.RawMessage
-	// Partial marks a backup that lacks some of the host's files, for example because the host was
-	// installed and not restored yet. [ApplyRetentionPolicy] never lets it replace another backup.
+	// Partial marks a backup that is missing some of the host's files, for example because the host
+	// was installed and not restored yet. [ApplyRetentionPolicy] never lets it replace another
+	// backup.
 	Partial bool
 	// Base is the prefix of the backup that has the files which a partial one lacks. That backup is
 	// kept until a good one is newer than the partial one. Default: none.

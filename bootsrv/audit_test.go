@@ -117,7 +117,7 @@ func (h disconnectingWriter) Write(p []byte) (int, error) {
 	return h.ResponseRecorder.Write(p)
 }
 
-// The audit has the status of a refusal that was sent, also when the client hangs up right after
+// The audit has the status of a refusal that was sent, even when the client hangs up right after
 // it.
 func TestAuditRecordsRefusalAfterHangup(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())

@@ -21,7 +21,8 @@ import (
 const tempFilePrefix = ".keep-"
 
 // Dir is a [Content] in a directory, and a [Storer] if the directory is writable. Set HardLinks
-// before the first use. After that, a Dir is safe for concurrent use, also by several processes.
+// before the first use. After that, a Dir is safe for concurrent use, even by several
+// processes.
 //
 // Dir serves only regular files, and follows relative links that stay inside the directory. Other
 // links, devices, FIFOs, sockets, and names with an element that begins with a dot are NotFound. So

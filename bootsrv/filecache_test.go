@@ -34,7 +34,7 @@ func TestConcurrentRequestsShareOneRead(t *testing.T) {
 			synctest.Wait()
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		ask(ctx, 503) // starts the read, which goes on for the others
+		ask(ctx, 503) // starts the read, which continues for the others
 		ask(ctx, 503)
 		for range 20 {
 			ask(t.Context(), 200)

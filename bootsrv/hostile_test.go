@@ -487,7 +487,7 @@ func TestHostileBody(t *testing.T) {
 				break
 			}
 		}
-		require.Less(t, sent, 64<<20, "the server went on reading %s", target)
+		require.Less(t, sent, 64<<20, "the server continued reading %s", target)
 		_ = conn.Close()
 	}
 }

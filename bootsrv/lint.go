@@ -317,7 +317,7 @@ func lintZTP(name string, script []byte) []Finding {
 		add(true, "has a NUL byte, so it is not a script")
 	}
 	if !cumulus {
-		add(false, "lacks the word CUMULUS-AUTOPROVISIONING: Cumulus Linux does not run it")
+		add(false, "is missing the word CUMULUS-AUTOPROVISIONING: Cumulus Linux does not run it")
 	}
 	if !bytes.HasSuffix(script, []byte("\n")) {
 		add(false, "does not end with a line break: the file may be truncated")

@@ -40,7 +40,7 @@ func TestLintZTP(t *testing.T) {
 		{"", []string{"error: f: is empty"}},
 		{
 			"#!/usr/bin/perl\n", []string{
-				"warning: f: lacks the word CUMULUS-AUTOPROVISIONING: Cumulus Linux does not run it",
+				"warning: f: is missing the word CUMULUS-AUTOPROVISIONING: Cumulus Linux does not run it",
 			},
 		},
 		{
@@ -152,7 +152,7 @@ func TestLint(t *testing.T) {
 		"error: kickstarts/none.sh: there is no file kickstarts/none.sh (no-script)",
 		"warning: kickstarts/bad.sh: does not start with #!: a switch that executes the file, such as Cumulus Linux, " +
 			"does not run it",
-		"warning: kickstarts/bad.sh: lacks the word CUMULUS-AUTOPROVISIONING: Cumulus Linux does not run it",
+		"warning: kickstarts/bad.sh: is missing the word CUMULUS-AUTOPROVISIONING: Cumulus Linux does not run it",
 		"warning: kickstarts/plain.ign: kickstarts/plain.ign is odd",
 		"warning: kickstarts/node.ign: kickstarts/node.ign is odd",
 		"warning: kickstarts/two.ks.tmpl: is never used, because two.ks exists too: remove one of them",

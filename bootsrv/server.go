@@ -125,7 +125,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 	if err := s.dispatchRequest(w, r, &f); err != nil {
 		left := isClientGone(hr) // before the response: a client may hang up as soon as it has read the refusal
 		f.Status, f.Note = httpStatusOf(err), sanitizeLine(err.Error())
-		// also if the client has left: without a written response, net/http sends an empty 200
+		// even if the client has left: without a written response, net/http sends an empty 200
 		f.Bytes = s.writeError(w, r, f.Status, err)
 		if left {
 			f.Status, f.Note = statusClientClosed, "the client left"

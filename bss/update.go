@@ -143,7 +143,7 @@ func (u *updater) handleReadError(ctx context.Context, err error) error {
 		return nil
 	}
 	return u.errorf(lifecycle.Unknown,
-		"%s was written, but could not be read back (%w): check the entry before going on",
+		"%s was written, but could not be read back (%w): check the entry before continuing",
 		u.pendingFieldNames(), err)
 }
 
@@ -160,7 +160,7 @@ func (u *updater) attemptsExhaustedError() error {
 	switch {
 	case u.unverified:
 		return u.errorf(lifecycle.Unknown,
-			"%s was written, but could not be read back in %d attempts (%w): check the entry before going on",
+			"%s was written, but could not be read back in %d attempts (%w): check the entry before continuing",
 			missing, maxAttempts, u.lastErr)
 	case u.lastErr != nil:
 		return u.errorf(lifecycle.KindOf(u.lastErr), "%s was not changed after %d attempts: %w", missing,

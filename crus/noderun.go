@@ -172,7 +172,7 @@ func permanentIfRefused(err error) error {
 	return permanentError{err}
 }
 
-// waitCondition returns why a wait goes on, or "" to end it. waited does not include outages.
+// waitCondition returns why a wait continues, or "" to end it. waited does not include outages.
 type waitCondition func(ctx context.Context, waited time.Duration) (why string, err error)
 
 // pollUntil calls cond in each polling interval. All nodes poll at the same moments, so that their

@@ -183,7 +183,7 @@ func TestChecksComeBeforeTheResume(t *testing.T) {
 	})
 }
 
-// Deleting a session in BOS removes its record; BOS goes on rebooting the nodes.
+// Deleting a session in BOS removes its record; BOS continues rebooting the nodes.
 func TestBOSSessionDeleted(t *testing.T) {
 	runScenario(t, 4, 4, func(t *testing.T, c *scenario) {
 		c.KeepAllNodesBusy(time.Hour)

@@ -134,7 +134,7 @@ func (e *NodesError) Unwrap() error { return e.Err }
 //   - A node is upgraded when the boot service says so, the node has registered with a new boot
 //     time, [Session.Image] and [Session.Health] agree, and the node takes jobs. A drain that
 //     somebody sets after the boot is a failure.
-//   - The session halts when MaxFailed nodes have failed. Nodes that boot then go on.
+//   - The session halts when MaxFailed nodes have failed. Nodes that boot then continue.
 //   - A node that fails after it was touched stays out of service, and its reboot is withdrawn. Any
 //     other node that is not upgraded returns to its earlier state.
 //   - A node that is dead before its turn is deferred. So is a sleeping node, unless the boot

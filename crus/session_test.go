@@ -87,7 +87,7 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			requireFailed(t, runSession(t, w, s), nodes[0], nodes[1])
 			requireUpgraded(t, c, nodes[0], nodes[1])
 			state, _ := c.SlurmState(nodes[0])
-			require.Equal(t, "ALLOCATED", state, "the job goes on, and the node is in service")
+			require.Equal(t, "ALLOCATED", state, "the job continues, and the node is in service")
 			state, reason := c.SlurmState(nodes[1])
 			require.Contains(t, state, "+FAIL")
 			require.Contains(t, reason, "upgrading-time-out-wlm-waiting")
@@ -103,7 +103,7 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			_, reason := c.SlurmState(nodes[1])
 			require.Contains(t, reason, "upgrading-boot-session-failed")
 		},
-		"03 goes on however many nodes fail": func(
+		"03 continues however many nodes fail": func(
 			t *testing.T, w *fakes.Cluster, c memcompute.Admin, nodes []string,
 		) {
 			c.SetBootFault(nodes[0], memcompute.NeverBoots)

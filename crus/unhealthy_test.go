@@ -327,7 +327,7 @@ func TestSettingsOfSlurmAreCheckedBeforehand(t *testing.T) {
 		"no RebootProgram": {want: lifecycle.Precondition, setUp: func(c *scenario) {
 			c.useScontrolReboot(memcompute.SlurmConfig{ResumeTimeout: time.Hour})
 		}},
-		"no rights": {want: lifecycle.Precondition, setUp: func(c *scenario) {
+		"no permissions": {want: lifecycle.Precondition, setUp: func(c *scenario) {
 			c.ConfigureSlurm(memcompute.SlurmConfig{IsUnprivileged: true})
 		}},
 	} {
@@ -344,7 +344,7 @@ func TestSettingsOfSlurmAreCheckedBeforehand(t *testing.T) {
 	}
 }
 
-// The image does not boot. Until that is known, the rest of the machine goes on working.
+// The image does not boot. Until that is known, the rest of the machine continues working.
 func TestBadImageDoesNotEmptyTheMachine(t *testing.T) {
 	runWithBMCs(t, 100, 5, func(t *testing.T, c *scenario) {
 		c.KeepAllNodesBusy(20 * time.Minute)

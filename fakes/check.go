@@ -108,7 +108,7 @@ func (c *Cluster) SetStoresForChecks(journal journal.Journal, backups backup.Sto
 }
 
 // wasChangedFromUnknownJournal reports whether a run has changed the machine, although the
-// cluster's journal lacks that run, and the test has named no other journal.
+// cluster's journal is missing that run, and the test has named no other journal.
 func (c *Cluster) wasChangedFromUnknownJournal(m *Machine) bool {
 	if c.watchedJournal != journal.Journal(c.journal) {
 		return false

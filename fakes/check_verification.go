@@ -154,7 +154,7 @@ func (c *Cluster) completingPending(name string, f CommandFunc) CommandFunc {
 	}
 }
 
-// noteResult follows a run by its calls, also by those that only read, or that fail.
+// noteResult follows a run by its calls, even by those that only read, or that fail.
 func (c *Cluster) noteResult(ctx context.Context, call Call, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -246,7 +246,7 @@ func (m *Machine) checkProverCordonsAgain(by lifecycle.Execution) {
 	case p.openSince.IsZero():
 		p.openSince = now
 	case now.Sub(p.openSince) > m.c.pollInterval:
-		m.c.addViolation("I20", "run %s goes on with the verification of %s, and has not cordoned it again",
+		m.c.addViolation("I20", "run %s continues with the verification of %s, and has not cordoned it again",
 			by.Run, m.node.Name)
 	}
 }

@@ -18,7 +18,7 @@ import (
 //	Hook objects         no                  yes          yes          docs-csm, workflows/ncn/hooks
 //	containerd's disk    below an overlay    the same     mounted      dracut-metal-dmk8s
 //
-// In all releases, a reinstalled master lacks the package docs-csm (docs-csm, pull 2662).
+// In all releases, a reinstalled master is missing the package docs-csm (docs-csm, pull 2662).
 //
 // # CSM 1.7
 //

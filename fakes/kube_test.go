@@ -206,7 +206,7 @@ func TestKubeRebootRestartsPods(t *testing.T) {
 		})
 }
 
-func TestKubeNodeThatJoinsAnew(t *testing.T) {
+func TestKubeNodeThatJoinsAgain(t *testing.T) {
 	runInBubble(t, fakes.Layout{Masters: 1, Workers: 2}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 		before := getNode(t, w, "ncn-w001")
 		setPower(t, w, "ncn-w001", power.ActionOff)

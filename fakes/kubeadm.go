@@ -97,7 +97,7 @@ func (c *Cluster) Netboot(journal journal.Journal) ncn.Installer {
 	templates, _ := netboot.Templates("fai") // never fails
 	installer := netboot.New(netboot.Config{
 		Journal:        journal,
-		Server:         bootsrv.Config{Content: bootsrv.NewFS(bootFolder{templates}), BaseURL: bootServerURL},
+		Server:         bootsrv.Config{Content: bootsrv.NewFS(bootDir{templates}), BaseURL: bootServerURL},
 		Image:          ncn.ImageRef{Path: "debian", Version: "12"},
 		AuthorizedKeys: []string{operatorKey},
 	})
@@ -108,12 +108,12 @@ func (c *Cluster) Netboot(journal journal.Journal) ncn.Installer {
 	return netbootClient{c, installer}
 }
 
-// bootFolder has the shipped templates, and the files of the images.
-type bootFolder struct{ templates fs.FS }
+// bootDir has the shipped templates, and the files of the images.
+type bootDir struct{ templates fs.FS }
 
 var kubeadmImageFile = regexp.MustCompile(`^kickstarts/debian-1[234]\.(linux|initrd|squashfs|base\.tar\.zst)$`)
 
-func (f bootFolder) Open(name string) (fs.File, error) {
+func (f bootDir) Open(name string) (fs.File, error) {
 	if kubeadmImageFile.MatchString(name) {
 		return imageFile{strings.NewReader("\x00 binary"), path.Base(name)}, nil
 	}

@@ -177,7 +177,7 @@ func TestLocateIgnoresADamagedJob(t *testing.T) {
 	})
 }
 
-// The owner of a job never reads its records again, so a damaged job goes on.
+// The owner of a job never reads its records again, so a damaged job continues.
 func TestDamagedJobKeepsItsHosts(t *testing.T) {
 	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, _ testProcess) {
 		dir := t.TempDir()

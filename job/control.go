@@ -95,7 +95,8 @@ func (s *Service) Skip(ctx context.Context, id, host, reason string) error {
 	return nil
 }
 
-// tellKindOfSkip ignores errors: the skip holds, also in a program that lacks the job's kind.
+// tellKindOfSkip ignores errors: the skip holds, even in a program that is missing the job's
+// kind.
 func (s *Service) tellKindOfSkip(ctx context.Context, id, host string) {
 	j, err := scheduler.Load(ctx, s.journal, id)
 	if err != nil {
@@ -110,7 +111,7 @@ func (s *Service) tellKindOfSkip(ctx context.Context, id, host string) {
 }
 
 // Cancel ends a job. Once Cancel has returned, no further host starts, and running hosts begin only
-// their Finally steps, also if they are erased; but see [lifecycle.Step.Commits]. A second Cancel
+// their Finally steps, even if they are erased; but see [lifecycle.Step.Commits]. A second Cancel
 // ends the waits of those steps. If no process runs the job, the job ends at the next
 // [Service.Execute] or [Service.Serve].
 //
@@ -236,7 +237,7 @@ func (s *Service) reopenUnderLock(ctx context.Context, old scheduler.Status, r s
 	}, s.runOptions()...)
 }
 
-// Continue lets a job of any kind go on, after a crash, a pause, a failure or a cancellation.
+// Continue lets a job of any kind continue, after a crash, a pause, a failure or a cancellation.
 // Continue reopens a job that has ended, ends a pause, and releases held hosts. An open job that is
 // not blocked stays unchanged. Continue is an operator's decision, and runs nothing. A program
 // repeats its [Service.Run] instead.
@@ -244,12 +245,12 @@ func (s *Service) reopenUnderLock(ctx context.Context, old scheduler.Status, r s
 // Failed and deferred hosts start again, and the rest follows. The kind decides whether a failed
 // host gets a new plan, or continues at the step that failed: see [rollout.Rollout.Replan].
 //
-// A job that is canceling or halted has to end before it can go on: run it, or call
+// A job that is canceling or halted has to end before it can continue: run it, or call
 // [Service.Wait], and then call Continue.
 //
 // Errors: Precondition (the job is done), Conflict (the job is canceling; it has halted, and its
 // owner is still ending it; or as for Submit), NotFound (the job; the job has ended, and this
-// program lacks its kind, or something that the job needs).
+// program is missing its kind, or something that the job needs).
 func (s *Service) Continue(ctx context.Context, id string) error {
 	return lifecycle.Wrap(s.unblockJob(ctx, id), "")
 }

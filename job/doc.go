@@ -17,9 +17,10 @@
 // # Done, failed or deferred
 //
 // A host that cannot go now, and that the job has left as it was, is [HostDeferred]. Such a host
-// does not count as a failure, and the job goes on. The job then ends in [lifecycle.StateDeferred],
-// with an error of the kind [lifecycle.Deferred]. [Service.Continue] tries the deferred hosts
-// again, and a retry treats the job as one that has failed. The kind decides: see [rollout.Blame].
+// does not count as a failure, and the job continues. The job then ends in
+// [lifecycle.StateDeferred], with an error of the kind [lifecycle.Deferred]. [Service.Continue]
+// tries the deferred hosts again, and a retry treats the job as one that has failed. The kind
+// decides: see [rollout.Blame].
 //
 // # Retries and conflicts
 //

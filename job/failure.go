@@ -7,8 +7,8 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// Err returns the error of a host that has failed or was refused, also in a dry run, or else nil.
-// [errors.As] finds each [lifecycle.DurableError] of the failure, in any process.
+// Err returns the error of a host that has failed or was refused, even in a dry run, or else
+// nil. [errors.As] finds each [lifecycle.DurableError] of the failure, in any process.
 func (h HostStatus) Err() error {
 	if h.ErrorKind == "" {
 		return h.findRefusedStep()

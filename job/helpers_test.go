@@ -137,7 +137,7 @@ type testProcess struct {
 	kill func()
 }
 
-// isDeadKey finds the flag of a killed process. Its goroutines go on, and must have no effect.
+// isDeadKey finds the flag of a killed process. Its goroutines continue, and must have no effect.
 type isDeadKey struct{}
 
 // startClient returns a process that runs nothing by itself.

@@ -67,7 +67,7 @@ type Definition[S Spec, F any] struct {
 	Advise func(ctx context.Context, s Status, spec S, facts F) []Advice
 	// AdviseOverview is Advise for [WithOverview], and must not contact any host. Optional.
 	AdviseOverview func(ctx context.Context, s Status, spec S, facts F) []Advice
-	// Options returns the observer and the default actor for all jobs of the service, also for
+	// Options returns the observer and the default actor for all jobs of the service, even for
 	// those of other kinds. If several kinds have Options, the first wins. Optional.
 	Options func() []lifecycle.Option
 	// Journal is the journal that the kind's plans read. A service with another journal refuses to

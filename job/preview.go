@@ -29,7 +29,7 @@ type Preview struct {
 	Schedule rollout.Schedule `json:"schedule"`
 	// Job is the dry run: each host is planned as if it started now. Each step has an outcome such
 	// as [lifecycle.OutcomeWouldRun]. A host that cannot be planned is [HostRefused], or
-	// [HostDeferred] if the job would go on without it.
+	// [HostDeferred] if the job would continue without it.
 	Job Status `json:"job"`
 
 	refusal error
@@ -73,7 +73,7 @@ func SkipSteps() PreviewOption { return func(v *previewer) { v.skipsSteps = true
 func SkipSchedule() PreviewOption { return func(v *previewer) { v.skipsSchedule = true } }
 
 // Preview plans each host of a spec once, and changes nothing. Check [Preview.Err], show the
-// preview to an operator, and submit its Spec. The job plans each host anew when its turn comes.
+// preview to an operator, and submit its Spec. The job plans each host again when its turn comes.
 //
 // Errors: those with which [Service.Submit] would refuse the spec, and failures to read the
 // cluster. With an error, the preview has only its Details, if that is complete.
@@ -92,7 +92,7 @@ func (s *Service) Preview(ctx context.Context, spec Spec, opts ...PreviewOption)
 // PreviewUpdate tells what a job would do after [Service.Update], and changes nothing. Show the
 // Details to an operator, and update the job with the preview's Spec. Job is the present status,
 // with the spec as the update would record it. The preview has no schedule, and its Err is nil,
-// because a job takes a new spec also if a host would be refused again.
+// because a job takes a new spec even if a host would be refused again.
 //
 // Errors: those with which Update would refuse the spec, except for conflicts with other jobs.
 func (s *Service) PreviewUpdate(ctx context.Context, id string, spec Spec) (Preview, error) {

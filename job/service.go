@@ -13,7 +13,7 @@ import (
 )
 
 // Service admits, runs and reports the jobs of one journal. Create a Service with [New], and set
-// its fields before the first call. The methods are safe for concurrent use, also by several
+// its fields before the first call. The methods are safe for concurrent use, even by several
 // processes.
 //
 // Controls such as Pause, Hold and Cancel are durable when they return. They take effect within one

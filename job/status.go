@@ -64,7 +64,7 @@ type Status struct {
 }
 
 // ActivityInterrupted is the [Status].Activity of an open job whose process has died or stopped.
-// The job goes on with [Service.Execute], [Service.Serve] or a retry of its request.
+// The job continues with [Service.Execute], [Service.Serve] or a retry of its request.
 const ActivityInterrupted = "interrupted"
 
 // HostStatus is the state of a job on one host.
@@ -80,7 +80,7 @@ type HostStatus struct {
 	Ended     time.Time      `json:"ended,omitzero"`
 	// EarlierRuns are the IDs of the host's failed runs before Run, oldest first.
 	EarlierRuns []string `json:"earlierRuns,omitempty"`
-	// FailedStep is the first step of Run that failed, also while the host is still running its
+	// FailedStep is the first step of Run that failed, even while the host is still running its
 	// final steps. Message then has the step's error. Only [WithSteps] sets FailedStep.
 	FailedStep string `json:"failedStep,omitempty"`
 	// Steps are those of the host's run. Only [WithSteps] and [Service.Preview] set them.
@@ -346,7 +346,8 @@ func (s *Service) getWithSteps(ctx context.Context, id string) (Status, error) {
 	return status, err
 }
 
-// isNeedlessContinue reports whether the advice is to continue this job while it goes on by itself.
+// isNeedlessContinue reports whether the advice is to continue this job while it continues by
+// itself.
 func (s Status) isNeedlessContinue(a Advice) bool {
 	isUnderWay := s.Owner != "" && s.Paused == "" && !s.hasHostInState(HostHeld)
 	return isUnderWay && a.Remedy == RemedyContinue && cmp.Or(a.Job, s.ID) == s.ID

@@ -61,7 +61,7 @@ import (
 // or may not have been written; [lifecycle.Internal] for damage; [lifecycle.Precondition] for a
 // record that a newer version wrote.
 //
-// A Dir is safe for concurrent use, also by several processes.
+// A Dir is safe for concurrent use, even by several processes.
 type Dir struct {
 	path string
 	fs   fileSystem
@@ -467,7 +467,7 @@ func (j *Dir) markLeaseBroken(l *dirLease, rec Record, cause error) error {
 		"which checks the node: %w", rec.Type, j.runFilePath(l.Run), cause)
 }
 
-// Release releases the target, also when ctx is canceled, so that a program that is being stopped
+// Release releases the target, even when ctx is canceled, so that a program that is being stopped
 // can release its targets.
 func (j *Dir) Release(_ context.Context, lease Lease) error {
 	j.mu.Lock()
@@ -646,5 +646,5 @@ func (j *Dir) wrapIOError(outcome string, err error) error {
 	return lifecycle.Unavailable.Errorf("%s: check the file system of %s and resume: %w", outcome, j.path, err)
 }
 
-// Members returns none, also for a directory on a network file system.
+// Members returns none, even for a directory on a network file system.
 func (*Dir) Members(context.Context) ([]Member, error) { return nil, nil }

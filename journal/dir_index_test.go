@@ -106,7 +106,7 @@ func TestDirIndexSurvivesFaults(t *testing.T) {
 	}
 }
 
-// A damaged run counts as open in every query that may concern it, also after a new indexing.
+// A damaged run counts as open in every query that may concern it, even after a new indexing.
 func TestDirFindReportsDamage(t *testing.T) {
 	for name, damage := range map[string]func(string) string{
 		"first record": func(text string) string { return "x" + text },

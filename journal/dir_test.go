@@ -586,7 +586,7 @@ func TestDirAcquireReadsOneRun(t *testing.T) {
 }
 
 // When any file operation fails in Prune, each run has all its records or none, and the next Prune
-// goes on.
+// continues.
 func TestDirPruneFails(t *testing.T) {
 	for n := 1; ; n++ {
 		dir := t.TempDir()

@@ -12,7 +12,8 @@ import (
 
 // A journal file is a sequence of lines. A line is the CRC-32C of its JSON in eight hex digits, a
 // space, the JSON, and a newline. A crash can tear the last line while it is written. Such a line
-// lacks its newline, was never acknowledged, and is ignored. Any other malformed line is damage.
+// is missing its newline, was never acknowledged, and is ignored. Any other malformed line is
+// damage.
 
 const checksumLen = len("00000000 ")
 

@@ -244,7 +244,7 @@ func (c *Process) encodeNextRecord(lease Lease, rec Record) (Record, []byte, err
 	return encodeRecord(lease, c.store.runs[lease.Run].rev+1, rec)
 }
 
-// Release releases the target, also when ctx is canceled.
+// Release releases the target, even when ctx is canceled.
 func (c *Process) Release(_ context.Context, lease Lease) error {
 	m, err := c.lockStore()
 	if err != nil {

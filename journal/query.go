@@ -30,7 +30,7 @@ func JobOfRun(run, target string) (job string, ok bool) {
 // Query selects runs for [Journal.Find]. A run must match every field that is set. The zero Query
 // selects all runs, and is the only one whose cost grows with every run in the journal.
 type Query struct {
-	// Target matches the plan's target, also for read-only runs.
+	// Target matches the plan's target, even for read-only runs.
 	Target string
 	// Kind matches the plan's kind. A Kind that ends in "/" is a prefix: [JobKindPrefix] selects
 	// all jobs.

@@ -70,7 +70,7 @@ func (s *secretCredentials) readCredential(ctx context.Context, name string) (no
 			name)
 	case ref.Namespace == "" || ref.Name == "":
 		return none, lifecycle.Invalid.Errorf(
-			"the reference for %.100q lacks the namespace or the name of its Secret: correct it", name)
+			"the reference for %.100q is missing the namespace or the name of its Secret: correct it", name)
 	}
 	list, err := s.api.Objects(ctx, ObjectQuery{
 		Version: "v1", Resource: "secrets", Namespace: ref.Namespace, Name: ref.Name,

@@ -49,7 +49,7 @@ import (
 //
 // When a pod is refused, the drain does not begin, and nothing is changed. When such a pod appears
 // during the drain, for example from kubectl debug, it blocks the drain until it has finished or
-// somebody has deleted it. A pod that must finish first ends the drain at once, also if the pod
+// somebody has deleted it. A pod that must finish first ends the drain at once, even if the pod
 // gets its label during the drain. See also [HoldWhileBlocked].
 //
 // # How a drain handles responses to evictions

@@ -940,7 +940,7 @@ func TestUncordonedDuringTheDrain(t *testing.T) {
 
 // The drain fails when the Node was deleted and has registered again, because the new Node is not
 // cordoned.
-func TestRegisteredAnewDuringTheDrain(t *testing.T) {
+func TestRegisteredAgainDuringTheDrain(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(3)...)
 		c.latency = 10 * time.Second

@@ -77,7 +77,7 @@ func parseDownload(text string) (d download, err error) {
 func (c Config) validateDownloadURLs(list []string) error {
 	if len(list) > 0 && (c.Source == nil || c.DownloadDir == "") {
 		return lifecycle.Invalid.Errorf(
-			"this program does not support downloads; configure a folder and a source for them")
+			"this program does not support downloads; configure a directory and a source for them")
 	}
 	seen := map[string]bool{}
 	for _, text := range list {
@@ -280,7 +280,7 @@ func hashFile(path string) (string, error) {
 	return hex.EncodeToString(sum.Sum(nil)), err
 }
 
-// removeOrphanedDownloads removes the folders of sessions that no longer exist.
+// removeOrphanedDownloads removes the directories of sessions that no longer exist.
 func (c Config) removeOrphanedDownloads(ctx context.Context, jobs *job.Service) error {
 	if c.DownloadDir == "" {
 		return nil

@@ -133,7 +133,7 @@ const (
 	StateStarted  = "START_MAINTENANCE"    // hosts are maintained
 	StateComplete = "MAINTENANCE_COMPLETE" // the post actions run
 	StateDone     = "MAINTENANCE_DONE"
-	StateFailed   = "MAINTENANCE_FAILED" // also if canceled, or with deferred hosts
+	StateFailed   = "MAINTENANCE_FAILED" // even if canceled, or with deferred hosts
 )
 
 // StateOf returns the Fenix state of a session's job.

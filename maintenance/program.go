@@ -14,7 +14,7 @@ import (
 // Program returns the work of an action that runs a program here, on the controller, with these
 // arguments. The program has an hour, and reads a JSON object on standard input:
 //
-//	{"do": "run", "key": "…", "session_id": "…", "host": "ncn-w001", "folder": "/var/lib/sessions/…",
+//	{"do": "run", "key": "…", "session_id": "…", "host": "ncn-w001", "directory": "/var/lib/sessions/…",
 //	 "action": {"plugin": "…", "type": "host", "metadata": {…}}, "metadata": {…}}
 //
 // Asked to "run", the program does its work, and ends with status 0 or an explanation on standard
@@ -84,7 +84,7 @@ type programInput struct {
 	Host     string         `json:"host,omitempty"`
 	Action   Action         `json:"action"`
 	Metadata map[string]any `json:"metadata"`
-	Folder   string         `json:"folder,omitempty"`
+	Folder   string         `json:"directory,omitempty"`
 }
 
 func (p program) ask(ctx context.Context, t ncn.Task, do string) ([]byte, error) {

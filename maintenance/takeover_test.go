@@ -22,7 +22,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// A controller with its own folder takes a session over, while the first host is drained.
+// A controller with its own directory takes a session over, while the first host is drained.
 func TestDownloadsAfterATakeover(t *testing.T) {
 	for name, tt := range map[string]struct {
 		later string // the content of the URL at the takeover

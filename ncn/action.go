@@ -21,7 +21,7 @@ import (
 //	job        [BeforeJob]
 //	plan       read the facts; may go down; can return; ?Planning
 //	prepare    ?Disruption; [BeforeDisruption]
-//	take out   cordon, evict, wait until the cluster can spare the node; ?Shutdown; [Drained]
+//	take out   cordon, evict, wait until the cluster can tolerate the loss of the node; ?Shutdown; [Drained]
 //	save       back up, in a rebuild
 //	stop       erase, in a rebuild; shut down; [Off]
 //	start      boot or install; verify the host key; disarm
@@ -43,11 +43,12 @@ const (
 	// BeforeDisruption runs while the node still serves. If a run fails later and returns the node
 	// unchanged, the continued job repeats the steps that are not one-shot.
 	BeforeDisruption Phase = "before-disruption"
-	// Drained runs while the node is up, cordoned and empty, and the cluster can spare it. Only
-	// actions of this phase may restart the node. The restart must begin, or be scheduled with
-	// shutdown(8), within 30 seconds (6 times Site.SettleTime) after the action ends. A plan
-	// erases disks only in the boot in which it has listed them. So in a rebuild or wipe, a restart
-	// fails the run before anything is erased, and the continued job goes on after the action.
+	// Drained runs while the node is up, cordoned and empty, and the cluster can tolerate the loss
+	// of it. Only actions of this phase may restart the node. The restart must begin, or be
+	// scheduled with shutdown(8), within 30 seconds (6 times Site.SettleTime) after the action
+	// ends. A plan erases disks only in the boot in which it has listed them. So in a rebuild or
+	// wipe, a restart fails the run before anything is erased, and the continued job continues
+	// after the action.
 	Drained Phase = "drained"
 	// Off runs while the node is off, and must leave it off. The node needs a BMC. After a failed
 	// action, the node stays off.
@@ -94,13 +95,13 @@ const (
 // Action is a site's own change to a node, or to the site once for a job. Register it in
 // [Site.Actions].
 //
-// A job records the names of its actions, and a program that lacks one does not run the job. The
-// actions of one phase run in the order of Site.Actions, and those on request afterwards, in the
-// order of the spec. A failed action fails the run, and keeps a changed node cordoned. A continued
-// job does not repeat the steps that have succeeded, except as [BeforeDisruption] and
-// [lifecycle.Step].Temporary describe, and in the phase Booted after the node has booted
-// again. A one-shot step without Done, such as a [Script] on the controller without Check, is not
-// repeated even then.
+// A job records the names of its actions, and a program that is missing one does not run the job.
+// The actions of one phase run in the order of Site.Actions, and those on request afterwards, in
+// the order of the spec. A failed action fails the run, and keeps a changed node cordoned. A
+// continued job does not repeat the steps that have succeeded, except as [BeforeDisruption] and
+// [lifecycle.Step].Temporary describe, and in the phase Booted after the node has booted again. A
+// one-shot step without Done, such as a [Script] on the controller without Check, is not repeated
+// even then.
 type Action struct {
 	// Name has up to 100 letters, digits, hyphens, underscores and dots, and is unique among the
 	// site's actions and checks. The action's step is "action-NAME", except in [Platform].Actions.
@@ -168,9 +169,10 @@ type Task struct {
 	// ChangesFirst tells Plan that a boot or another action changes the node before this action's
 	// turn, so that the node's present state may not show whether the action is needed.
 	ChangesFirst bool
-	// Broken reports that the node did not respond at planning, or is half built. Its repair should
-	// not be refused. Broken is false in operations that take a node as it is, such as a drain.
-	// A half-built node that gets work all the same is broken only in a rebuild or a wipe.
+	// Broken reports that the node did not respond at planning, or is partially rebuilt. Its repair
+	// should not be refused. Broken is false in operations that take a node as it is, such as a
+	// drain. A partially rebuilt node that gets work all the same is broken only in a rebuild or a
+	// wipe.
 	Broken bool
 	// InRun reports that a run waits for the check. Planning, dry runs, the gates and the pause
 	// between waves want one response instead.
@@ -196,7 +198,7 @@ type Task struct {
 // Outline tells an action or a check what the plan does to its node.
 type Outline struct {
 	// Reachable reports that the node responded at planning. Serves reports that others may depend
-	// on it: it is not off, wiped, dead or half built. For an exception, see [Task.Broken].
+	// on it: it is not off, wiped, dead or partially rebuilt. For an exception, see [Task.Broken].
 	Reachable, Serves bool
 	// Erases reports that the plan erases the node, or has the boot that installs it. Boots reports
 	// that it boots the node, and TurnsOff that it has the phase [Off].
@@ -217,7 +219,8 @@ type Outline struct {
 	// Labels are those that the Node has, or gets back after its installation.
 	Labels map[string]string
 	// Note is the result of [Platform].Note for the installation that last served. For that
-	// function itself, Note is set only while the node is half built, or is dead and gets no wipe.
+	// function itself, Note is set only while the node is partially rebuilt, or is dead and gets no
+	// wipe.
 	Note json.RawMessage
 }
 
@@ -242,7 +245,7 @@ func (t Task) machine() machine.Machine {
 	return t.backup.Machine
 }
 
-// ReadSavedFile returns a file of a node that lacks its files, from the backup that the plan
+// ReadSavedFile returns a file of a node that is missing its files, from the backup that the plan
 // restores. name is relative to /. Errors: NotFound, and those of the store.
 func (t Task) ReadSavedFile(ctx context.Context, name string) ([]byte, error) {
 	if t.backup.Source == "" || t.backup.Source == t.backup.Prefix {

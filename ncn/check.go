@@ -47,7 +47,7 @@ func (m Moment) followsDisruption() bool { return m == Return || m == NextNode }
 // Check is a condition that a run waits for. A check changes nothing. The built-in checks, those of
 // [Platform].Checks and those of [Site.Checks] form one table, in this order, except that the
 // node's own health comes last. docs/actions.md shows that table. A job records the names of its
-// checks, and a program that lacks one does not run the job.
+// checks, and a program that is missing one does not run the job.
 type Check struct {
 	// Name is like [Action.Name]. The check's step is "check-NAME", or "settle-NAME" for NextNode.
 	Name    string

@@ -56,7 +56,7 @@ func (s *Site) conditionCommand(name, node string) (lifecycle.Command, error) {
 		strings.Join(names, ", "))
 }
 
-// checkHasCondition returns NotFound if the site lacks the spec's condition (I19).
+// checkHasCondition returns NotFound if the site is missing the spec's condition (I19).
 func (s *Site) checkHasCondition(spec Spec) error {
 	if spec.If == "" {
 		return nil

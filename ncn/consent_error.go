@@ -16,7 +16,7 @@ import (
 // Find the error with [errors.As]. A failed health check names its waiver instead: see [Waive].
 type ConsentError struct {
 	Node string `json:"node"`
-	// Losses are all that the node would lose, also those that are accepted. The responses to
+	// Losses are all that the node would lose, including those that are accepted. The responses to
 	// Backup and Disks can change the list.
 	Losses []Loss `json:"losses,omitempty"`
 	// Unreachable is set if the node is unreachable, and would lose its changes since its last

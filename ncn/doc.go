@@ -26,9 +26,9 @@
 //
 // # Safety
 //
-//   - A node goes down only if the cluster can spare it ([MayGoDown]), and returns to service only
+//   - A node goes down only if the cluster can tolerate the loss of it ([MayGoDown]), and returns to service only
 //     after its checks ([IsBack]). An operator's cordon is never undone.
-//   - Parallel calls take turns, also with different journals: see [Limits].
+//   - Parallel calls take turns, even with different journals: see [Limits].
 //   - Nothing is erased unless the machine and its disks match the plan, and the node can boot
 //     again ([CanReturn]). Disks are not enforced with [Unreachable], or with package cmdinstall.
 //   - An armed node erases itself at its next network boot. [Wipe] leaves a node armed.

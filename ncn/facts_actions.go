@@ -37,7 +37,7 @@ type plannedAction struct {
 	Facts json.RawMessage `json:"facts,omitempty"`
 	// LeftOut tells why the action has no steps: it is waived, or not needed.
 	LeftOut string `json:"leftOut,omitempty"`
-	// Steps and Final let a program that lacks the action end the run.
+	// Steps and Final let a program that is missing the action end the run.
 	Steps []journal.StepRecord `json:"steps,omitempty"`
 	Final []journal.StepRecord `json:"final,omitempty"`
 

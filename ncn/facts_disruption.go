@@ -72,7 +72,7 @@ func (f planFacts) covers(d disruption.PendingItem) bool {
 	return slices.ContainsFunc(f.allChecks(), isPending)
 }
 
-// newPendingItemError refuses a plan that lacks the node's pending actions and checks.
+// newPendingItemError refuses a plan that is missing the node's pending actions and checks.
 func newPendingItemError(e *disruption.Lock, d disruption.PendingItem) error {
 	pending := selectedOf(d)
 	problem := "has not succeeded since"
@@ -89,8 +89,7 @@ func newLostLockError(node, owner string) error {
 	if id, ok := journal.JobOfRun(owner, node); ok {
 		owner = "job " + id
 	}
-	return lifecycle.Precondition.Errorf("%s has left the node out of service, and the lock table lacks "+
-		"its pending work; continue that job, or look at the node and unlock it by force (operation unlock)",
+	return lifecycle.Precondition.Errorf("%s has left the node out of service, and the lock table is missing its pending work; continue that job, or look at the node and unlock it by force (operation unlock)",
 		cmp.Or(owner, "a job"))
 }
 

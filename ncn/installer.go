@@ -123,7 +123,7 @@ var ErrCannotMirror error = lifecycle.Sentinel("the installer does not build a m
 type InstallStatus struct {
 	// Next are the settings of the node's next network boot.
 	Next BootSettings
-	// Fetched is 0 if the installer does not see boots. Otherwise it is positive, also before the
+	// Fetched is 0 if the installer does not see boots. Otherwise it is positive, even before the
 	// first boot, and changes when the node boots from the network, as the time of that boot does.
 	// No installation may begin without such a change, and Arm and Disarm must not cause one.
 	Fetched int64
@@ -134,7 +134,7 @@ type InstallStatus struct {
 	// Order is the ID of the node's newest order, Stage its progress, and Reason the cause of
 	// InstallRefused or InstallFailed. Only an asking installer must set them.
 	//
-	// Every installer may report InstallFailed, which fails the run with the Reason, also if the
+	// Every installer may report InstallFailed, which fails the run with the Reason, even if the
 	// node boots. The failure of another Order is ignored. Disarm must keep a failure. A failure
 	// without an Order must end with Arm, or when the next installation begins.
 	Order  string

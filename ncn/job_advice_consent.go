@@ -143,7 +143,7 @@ func describeAnswer(refusal *ConsentError, answer Consent) string {
 	}
 	for _, loss := range refusal.Losses {
 		if loss == riskToOSDs() {
-			loss.Description = "destroys its OSDs, once Ceph can spare them"
+			loss.Description = "destroys its OSDs, once Ceph can tolerate the loss of them"
 		}
 		parts = append(parts, printable.SanitizeLine(loss.Description, 1000))
 	}

@@ -241,7 +241,7 @@ func (b batch) withCancelOfBadImage(ctx context.Context, s job.Status) []job.Adv
 }
 
 func (s *Site) isOnButUnreachable(ctx context.Context, node lifecycle.Node) bool {
-	now := lookout{site: s, node: node, sources: askBMC, isBrief: true}.look(ctx).state()
+	now := prober{site: s, node: node, sources: askBMC, isBrief: true}.look(ctx).state()
 	return now.isUnreachable() && !now.isOff()
 }
 
@@ -272,8 +272,8 @@ func adviseSkips(s job.Status, reverted []revertedNode) (all []job.Advice) {
 	return all
 }
 
-// withContinueAsAlternative leaves it to an operator to go on with a doubtful image. skips have to
-// come first.
+// withContinueAsAlternative leaves it to an operator to continue with a doubtful image. skips have
+// to come first.
 func withContinueAsAlternative(list, skips []job.Advice) []job.Advice {
 	goesOn := func(a job.Advice) bool { return a.Remedy == job.RemedyContinue || a.Remedy == job.RemedyHandOver }
 	at := slices.IndexFunc(list, goesOn)

@@ -81,7 +81,7 @@ type NodePreview struct {
 	// Err is the reason why the node would be refused. Refused is its cause, as text.
 	Err     error  `json:"-"`
 	Refused string `json:"refused,omitempty"`
-	// Deferred reports that Err refuses only this node, and that the job would go on without it.
+	// Deferred reports that Err refuses only this node, and that the job would continue without it.
 	Deferred bool `json:"deferred,omitempty"`
 
 	// WaitsFor names the disruptions that come before the node's turn, and need no operator. A job

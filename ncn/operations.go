@@ -45,7 +45,7 @@ import (
 // installation in Site.Backups. A run that a later permit or installation overtakes ends without
 // further changes. The store must have an identity: see [Site.CheckBackupStore].
 //
-// After a failure, an equal call continues the failed job. To begin anew, pass [WithID] a new ID.
+// After a failure, an equal call continues the failed job. To begin again, pass [WithID] a new ID.
 // Without an ID, a job that has been idle for over a day is a Conflict instead.
 //
 // A role is required.
@@ -131,9 +131,9 @@ func Reboot(ctx context.Context, h Host, opts ...Option) error {
 // Maintain takes a node of any role out of service, runs the actions of [WithAction] and those that
 // always apply, and returns the node. An action of the phase [Drained] may restart the node.
 //
-// Maintain waits until the cluster can spare the node, moves Postgres leaders away, and drains the
-// node. Afterwards it waits for [IsBack] with new evidence, and undoes its cordon. A node that is
-// not back stays cordoned. The node that this program runs on is refused.
+// Maintain waits until the cluster can tolerate the loss of the node, moves Postgres leaders away,
+// and drains the node. Afterwards it waits for [IsBack] with new evidence, and undoes its cordon. A
+// node that is not back stays cordoned. The node that this program runs on is refused.
 //
 // Every disruption has the same checks: see [Check]. The static pods and those of DaemonSets that
 // were ready at planning must be ready again before the uncordon. After it, the node's other
@@ -193,7 +193,7 @@ func Backup(ctx context.Context, h Host, opts ...Option) error {
 // master is in service, and if etcd keeps its quorum without it.
 //
 // Errors: Invalid (the role, the policy), Precondition (a pod may not be evicted: named, nothing
-// changed; or an [DisruptionLimitError]), Timeout (wraps a [kube.StuckError]), Denied, Unavailable.
+// changed; or a [DisruptionLimitError]), Timeout (wraps a [kube.StuckError]), Denied, Unavailable.
 func Drain(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, OpDrain, opts)
 }
@@ -210,10 +210,10 @@ func Uncordon(ctx context.Context, h Host, opts ...Option) error {
 // service, and ends its lock: see [Site.MaintenanceLocks]. The cordon of an operator or of [Drain]
 // is kept.
 //
-// With Site.Exec, the node must be back, and must not be half built. The node must also pass the
-// platform's tests, the site's checks, and the checks that it owes. If the site lacks such a check,
-// or the node has a pending action, Unlock refuses unless [Waive] names it. Every operation that
-// returns a node does so.
+// With Site.Exec, the node must be back, and must not be partially rebuilt. The node must also pass
+// the platform's tests, the site's checks, and the checks that it owes. If the site is missing such
+// a check, or the node has a pending action, Unlock refuses unless [Waive] names it. Every
+// operation that returns a node does so.
 //
 // With [Force], Unlock checks nothing, and drops the node's pending actions and checks. The journal
 // keeps the reason. A node that is out of service stays cordoned, as after Drain. The node need not
@@ -249,7 +249,7 @@ func PrepareEtcd(ctx context.Context, h Host, opts ...Option) error {
 // have already drained the node, Rebuild or [Uncordon] returns it to service.
 //
 // A node with evictable pods is refused: call [Drain] first. So is a node that the cluster cannot
-// spare. Nothing is erased unless the node passes [CanReturn].
+// tolerate the loss of. Nothing is erased unless the node passes [CanReturn].
 //
 // Nothing is erased unless the machine's host key, xname and DMI UUID, read in one connection,
 // agree with the plan. The node itself erases only if its list of disks is still byte for byte the
@@ -300,7 +300,7 @@ func SetBootParameters(ctx context.Context, h Host, opts ...Option) error {
 }
 
 // Restore restores a node's files from the latest backup that has them, or from the one that
-// [FromBackup] names. A backup of a node that was installed and never restored lacks them. If
+// [FromBackup] names. A backup of a node that was installed and never restored is missing them. If
 // somebody has changed files on such a node that Restore would replace, Restore refuses with a
 // [ConsentError]. Changed regular files are copied to a new backup before they are replaced.
 // The whole archive is verified before anything is sent to the node. Files are unpacked next to
@@ -384,7 +384,7 @@ func PowerOn(ctx context.Context, h Host, opts ...Option) error {
 
 // PowerOff shuts a node down, and cuts its power if it is still on after 5 minutes. PowerOff
 // refuses a node that has evictable pods (call [Drain] first), or that the cluster or the compute
-// nodes cannot spare, unless [Force] is given. Errors are those of [PowerOn].
+// nodes cannot tolerate the loss of, unless [Force] is given. Errors are those of [PowerOn].
 func PowerOff(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, OpPowerOff, opts)
 }
@@ -509,8 +509,8 @@ func errorOfFailedHost(ctx context.Context, jobs *job.Service, err error) error 
 // boot parameters. A node that would be erased for the image that it runs is refused.
 //
 // A post-upgrade runs the actions of the phase [Upgraded], which decide whether they are needed. It
-// waits while a node of its class is held or out. If an action refuses, the other hosts go on, and
-// the job ends failed.
+// waits while a node of its class is held or out. If an action refuses, the other hosts continue,
+// and the job ends failed.
 //
 // Upgrade is a rollout of images with checked prerequisites ([CheckPrerequisites]), and not CSM's
 // release upgrade: it upgrades no charts, no Ceph, and no minor version of Kubernetes beyond the

@@ -176,7 +176,7 @@ func WithReport(f func(*Report)) Option {
 	return optionFunc(func(o *options) { o.report = append(o.report, f) })
 }
 
-// Waive lets an operation go on without a check: see [Waivers]. The reason is required.
+// Waive lets an operation continue without a check: see [Waivers]. The reason is required.
 func Waive(check, reason string) Option {
 	return optionFunc(func(o *options) {
 		if o.spec.Waive == nil {

@@ -21,8 +21,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// NodeState is the current state of a node. A field is empty if the site lacks the transport for
-// it, or if that source is listed in Errors.
+// NodeState is the current state of a node. A field is empty if the site is missing the transport
+// for it, or if that source is listed in Errors.
 type NodeState struct {
 	Node         string         `json:"node"`
 	Role         lifecycle.Role `json:"role"`
@@ -195,7 +195,7 @@ func (o nodeObservation) listProblemsOfDisruption() []Problem {
 	p := Problem{Description: "a run that has ended left it cordoned", Repair: OpUncordon}
 	switch {
 	case o.isUnrecorded:
-		const what = "a run has left it out of service, and the lock table lacks its pending work"
+		const what = "a run has left it out of service, and the lock table is missing its pending work"
 		return []Problem{{Description: what, Repair: OpUnlock, Force: true}}
 	case !o.isAbandoned && !o.isDrained:
 		return nil
@@ -243,7 +243,7 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 			o.state.Errors[source] = err.Error()
 		}
 	}
-	l := lookout{site: s, node: node, sources: askBMC | askCluster, isBrief: true}
+	l := prober{site: s, node: node, sources: askBMC | askCluster, isBrief: true}
 	if s.mayReinstall(node) {
 		l.sources |= askInstaller
 	}
@@ -280,7 +280,7 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 	return o
 }
 
-func (o *nodeObservation) adopt(seen sighting) {
+func (o *nodeObservation) adopt(seen observation) {
 	now, state := seen.state(), &o.state
 	state.Reachability, state.System, state.Armed = now.Reachability, now.System, now.Armed
 	state.Power = seen.power
@@ -297,7 +297,7 @@ func (o *nodeObservation) adopt(seen sighting) {
 	}
 }
 
-// recognizeLateNode returns a site that reaches the node as the next plan would, also if no run has
+// recognizeLateNode returns a site that reaches the node as the next plan would, even if no run has
 // stored the node's new host key.
 func (s *Site) recognizeLateNode(ctx context.Context, node lifecycle.Node, o *nodeObservation) *Site {
 	if isNil(s.Exec) || !o.permit.AwaitsInstallation() || !o.permit.HasBooted {

@@ -19,7 +19,7 @@ type Platform struct {
 	// Actions and Checks are like those of the site, and come before them in each phase. They must
 	// apply [Always]. Unlike the site's, they are parts of the procedure itself:
 	//
-	//   - Every run that passes through the phase plans an action anew, and runs all its steps,
+	//   - Every run that passes through the phase plans an action again, and runs all its steps,
 	//     also in a continued job. So each step must be a read, or idempotent.
 	//   - They are never the reason to take a node out, and [Uncordon] does not ask for them.
 	//   - They must not restart the node.
@@ -49,7 +49,7 @@ type Platform struct {
 	// for unsaved files only if [Site].DisposablePaths is not nil.
 	DisposableRoot bool
 	// IdentityFile is the absolute path of a file that has the node's XName, and that each
-	// installation creates anew. A wipe needs it. Without it, XNames are not compared, and an
+	// installation creates again. A wipe needs it. Without it, XNames are not compared, and an
 	// installation is known by [StampFile] and its root file system.
 	IdentityFile string
 

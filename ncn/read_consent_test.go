@@ -136,7 +136,7 @@ func TestReaderLeavesTheInstallationOfAnotherJob(t *testing.T) {
 		{"own installation", "job", "job", 0, nil},
 		{"installed before the job", "other", "other", 3, nil},
 		{"finished since", "other", "other", 1, refused},
-		{"found half built", "other", "job", 1, nil},
+		{"found partially rebuilt", "other", "job", 1, nil},
 		{"begun since", "other", "job", 0, refused},
 	} {
 		s := newScene(with{spent})

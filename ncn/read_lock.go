@@ -105,7 +105,7 @@ func (r *factReader) endsWithPlan(n kube.Node) bool {
 
 // checkLockNotLost refuses a node that a run has left out of service, if nothing tells the node's
 // pending actions and checks. Somebody may have deleted the lock table. A repair without the lock
-// table goes on up to the node's return.
+// table continues up to the node's return.
 func (r *factReader) checkLockNotLost(ctx context.Context) error {
 	f, op := r.facts, r.spec.Op
 	writesLock := op.has(returnsToService) || op.has(takesOut) && op != OpDrain

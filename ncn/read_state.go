@@ -19,7 +19,7 @@ func (r *factReader) readState(ctx context.Context) error {
 			return err
 		}
 	}
-	l := lookout{site: r.site, node: r.facts.Node, sources: asked, isBrief: demand == anyState}
+	l := prober{site: r.site, node: r.facts.Node, sources: asked, isBrief: demand == anyState}
 	seen := l.look(ctx)
 	if demand == anyState {
 		r.facts.State = seen.state()
@@ -59,7 +59,7 @@ func (r *factReader) planLook() (demand nodeDemand, asked sources) {
 func (r *factReader) skipsGates() bool { return r.spec.Force != "" || r.spec.Op == OpPowerOn }
 
 // adopt binds the plan to the machine and the boot that have responded.
-func (r *factReader) adopt(seen sighting) {
+func (r *factReader) adopt(seen observation) {
 	f, id := r.facts, seen.id
 	f.State = seen.state()
 	f.UUID, f.Boot, f.Installed = id.UUID, id.Boot, id.Installed
@@ -70,7 +70,7 @@ func (r *factReader) adopt(seen sighting) {
 }
 
 // checkReach returns the node's error, unless the plan can do without the node's response.
-func (r *factReader) checkReach(demand nodeDemand, seen sighting) error {
+func (r *factReader) checkReach(demand nodeDemand, seen observation) error {
 	switch {
 	case r.skipsGates(), demand == mayBeDead && !seen.isForeign:
 		return nil

@@ -54,7 +54,7 @@ func (r *factReader) readUnsavedFiles(ctx context.Context) error {
 }
 
 // listRestoredPaths returns the site's backup paths that the new system gets back. An older backup
-// lacks the paths that were configured later.
+// is missing the paths that were configured later.
 func (r *factReader) listRestoredPaths(ctx context.Context) ([]string, error) {
 	f := r.facts
 	if f.Source == f.Backup || len(f.Record.Paths) == 0 {

@@ -41,8 +41,8 @@ func (r *runbook) precheckEviction(disruption gate.Disruption) step.Check {
 	return disruption.PrecheckEviction
 }
 
-// takeOut drains a master or worker, waits until the cluster can spare it, and adds the phase
-// Drained. The checks in before precede the drain.
+// takeOut drains a master or worker, waits until the cluster can tolerate the loss of it, and adds
+// the phase Drained. The checks in before precede the drain.
 func (n nodeComponents) takeOut(r *runbook, before ...step.Check) {
 	r.addDrain(n.drain.CordonAndEvictStep(before...))
 	n.waitUntilSpared(r, n.drain.Disruption)

@@ -141,7 +141,7 @@ func (s *reservation) pendingItemOfAction(ctx context.Context, a plannedAction, 
 }
 
 // mayStillRun reports whether a step of an action has begun, and nobody has seen it end. A script
-// goes on when the run stops waiting for it.
+// continues when the run stops waiting for it.
 func mayStillRun(ctx context.Context, id string) bool {
 	last := journal.LastRecord(ctx, id)
 	switch {

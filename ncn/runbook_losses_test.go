@@ -31,22 +31,22 @@ func TestRunRefusesLossesThatItsPlanHasNotListed(t *testing.T) {
 	hadMount := func(s *scene) { s.facts.Contents.Mounts = []disk.Mount{{Target: "/srv", UUID: "u"}} }
 	wiped := func(s *scene) { s.facts.State.System = SystemWiped }
 	readerRows{
-		"as planned":                        {nil, nil},
-		"new volume":                        {with{volume}, refused},
-		"saved volume":                      {with{volume, func(s *scene) { s.facts.Record.Paths = []string{"data"} }}, nil},
-		"accepted volume":                   {with{volume, accepted("volume:db"), listed("")}, nil},
-		"accepted for another claim":        {with{volume, accepted("volume:db"), listed("shop/old")}, refused},
-		"accepted, but not listed":          {with{volume, accepted("volume:db")}, refused},
-		"new volume of an unreachable node": {with{volume, unreachable}, refused},
-		"new file system":                   {with{partition}, refused},
-		"another system disk":               {with{func(s *scene) { s.facts.System[0].ID = "wwn-z" }}, refused},
-		"named disk is gone":                {with{consenting(Consent{Disks: []string{"wwn-z"}})}, refused},
-		"same mount":                        {with{hadMount, hasDataDisk}, nil},
-		"new mount":                         {with{hasDataDisk}, refused},
-		"unmounted":                         {with{hadMount}, refused},
-		"half built, not yet mounted":       {with{hadMount, wiped}, nil},
-		"disks cannot be listed":            {with{failsToList}, noResponse},
-		"unreachable as planned":            {with{unreachable}, nil},
+		"as planned":                         {nil, nil},
+		"new volume":                         {with{volume}, refused},
+		"saved volume":                       {with{volume, func(s *scene) { s.facts.Record.Paths = []string{"data"} }}, nil},
+		"accepted volume":                    {with{volume, accepted("volume:db"), listed("")}, nil},
+		"accepted for another claim":         {with{volume, accepted("volume:db"), listed("shop/old")}, refused},
+		"accepted, but not listed":           {with{volume, accepted("volume:db")}, refused},
+		"new volume of an unreachable node":  {with{volume, unreachable}, refused},
+		"new file system":                    {with{partition}, refused},
+		"another system disk":                {with{func(s *scene) { s.facts.System[0].ID = "wwn-z" }}, refused},
+		"named disk is gone":                 {with{consenting(Consent{Disks: []string{"wwn-z"}})}, refused},
+		"same mount":                         {with{hadMount, hasDataDisk}, nil},
+		"new mount":                          {with{hasDataDisk}, refused},
+		"unmounted":                          {with{hadMount}, refused},
+		"partially rebuilt, not yet mounted": {with{hadMount, wiped}, nil},
+		"disks cannot be listed":             {with{failsToList}, noResponse},
+		"unreachable as planned":             {with{unreachable}, nil},
 	}.run(t, func(r *factReader, ctx context.Context) error {
 		p := &procedure{site: r.site, spec: *r.spec, facts: *r.facts}
 		return p.checkLossesUnchanged(new(stub.Run).Context(ctx))
@@ -129,7 +129,7 @@ func TestRunVerifiesTheMirrorOfTheNewSystem(t *testing.T) {
 		want    error
 	}{
 		{"complete", with{mirrored}, 2, nil},
-		{"lacks a disk", with{mirrored}, 3, refused},
+		{"is missing a disk", with{mirrored}, 3, refused},
 		{"single disk", nil, 2, refused},
 		{"disks cannot be listed", with{mirrored, failsToList}, 2, noResponse},
 	} {

@@ -20,12 +20,12 @@ const Controller = "controller"
 // [Task.Params], sorted by key; values that are no strings are written as JSON. The journal does
 // not keep the script, but keeps the end of its output: a script must print no secrets.
 //
-// On a node, the script goes on when the connection or the controller is lost. The node records
+// On a node, the script continues when the connection or the controller is lost. The node records
 // each attempt in /var/lib/lifecycle/actions, which must survive a restart. A resumed run reads
 // that record, and only a continued job runs a failed script again. The outcomes:
 //
 //   - Status 0 is a success. A shell script that calls reboot, `shutdown ... now` or
-//     `systemctl reboot` by these names has that status also if the restart ends the script.
+//     `systemctl reboot` by these names has that status even if the restart ends the script.
 //   - Another status, or a failed Check, is [lifecycle.Internal].
 //   - Without a status, as after a crash or any other restart, Check decides. Without Check, the
 //     error is [lifecycle.Unknown].

@@ -144,7 +144,7 @@ type selected struct {
 	Roles    []lifecycle.Role `json:"roles,omitempty"`
 	Named    bool             `json:"named,omitempty"`    // the spec names it
 	Platform bool             `json:"platform,omitempty"` // it is built in, or of Site.Platform
-	// Mandatory keeps a program that lacks the entry from waiving it.
+	// Mandatory keeps a program that is missing the entry from waiving it.
 	Mandatory bool `json:"mandatory,omitempty"`
 }
 
@@ -184,7 +184,7 @@ func (s selected) String() string {
 type selection struct {
 	Actions []selected `json:"actions,omitempty"`
 	Checks  []selected `json:"checks,omitempty"`
-	// Platform has the built-in ones and those of Site.Platform. Each run selects them anew; every
+	// Platform has the built-in ones and those of Site.Platform. Each run selects them again; every
 	// owner must have them.
 	Platform []selected `json:"platform,omitempty"`
 }
@@ -317,7 +317,7 @@ func (s *Site) checkHasAll(recorded selection, waivers Waivers) error {
 	if areWaivable {
 		alternative = "without them once it is canceled (waiver: " + strings.Join(slices.Compact(names), ", ") + ")"
 	}
-	return lifecycle.NotFound.Errorf("this program lacks %s; continue the job with the program that submitted it, "+
+	return lifecycle.NotFound.Errorf("this program is missing %s; continue the job with the program that submitted it, "+
 		"or %s", strings.Join(missing, " and "), alternative)
 }
 

@@ -24,7 +24,7 @@ import (
 // Site is one cluster, with the transports to reach it. Set the transports that the program needs.
 // A single-node operation that needs a missing transport returns Invalid before any change, and
 // names the transport. A Site is safe for concurrent use once it is built. Parallel calls take
-// turns, also with those of other programs: see [Limits].
+// turns, even with those of other programs: see [Limits].
 //
 // On plain Kubernetes, [Reboot] and [Maintain] need only Site.Inventory, Site.Exec and Site.Kube.
 // Unless Site.Etcd is set, each master then counts as a member of etcd, so one of two masters is
@@ -113,7 +113,7 @@ type Site struct {
 	// Credentials contains the passwords of BMCs, and secrets for the platform. nil is allowed.
 	Credentials lifecycle.Credentials
 
-	// Journal records the jobs, also those of the single-node operations, so that they can be
+	// Journal records the jobs, including those of the single-node operations, so that they can be
 	// continued. With nil, only the lock table remembers a node: see [Site.MaintenanceLocks].
 	Journal journal.Journal
 	// Observer receives the events of every operation, and of every job of a service that has
@@ -196,7 +196,7 @@ func (h Host) Exec(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result
 }
 
 // Hosts returns the named nodes in the given order, with their names in the inventory. An empty
-// list is Invalid, and never means all nodes. Duplicates are Invalid too, also under two names of
+// list is Invalid, and never means all nodes. Duplicates are Invalid too, even under two names of
 // the same node. An unknown name is NotFound.
 func (s *Site) Hosts(ctx context.Context, names ...string) ([]Host, error) {
 	nodes, err := s.findNodes(ctx, names)

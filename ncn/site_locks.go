@@ -16,7 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// UnverifiedTaint is the key of the NoSchedule taint that keeps pods from a changed node, also if
+// UnverifiedTaint is the key of the NoSchedule taint that keeps pods from a changed node, even if
 // somebody uncordons the node. A run lifts the taint for the node's checks, which need new pods of
 // DaemonSets, and puts the taint back if the node fails. A kubelet should register with this taint,
 // in case an operator has deleted its Node.
@@ -47,7 +47,7 @@ func (l Limits) fillIn(p rollout.Policy) rollout.Policy {
 	return p
 }
 
-// LockState tells whether an owner works on the node of an [MaintenanceLock].
+// LockState tells whether an owner works on the node of a [MaintenanceLock].
 type LockState string
 
 // The values of LockState.
@@ -58,7 +58,7 @@ const (
 	LockHandedOver  LockState = "handed-over" // the run is done, and a later operation returns the node
 	LockFailed      LockState = "failed"      // the run has failed, or was canceled
 	LockSkipped     LockState = "skipped"     // an operator has skipped the failed node
-	LockDrained     LockState = "drained"     // see [Drain]; only in an [DisruptionLimitError]
+	LockDrained     LockState = "drained"     // see [Drain]; only in a [DisruptionLimitError]
 )
 
 // MaintenanceLock is a node in the cluster's lock table.
@@ -126,7 +126,7 @@ func describeLockTable(table disruption.Table) []MaintenanceLock {
 func (s *Site) CheckLockPermissions(ctx context.Context) error {
 	err := s.requireTransports(viaKube)
 	if err == nil {
-		err = disruption.CheckRights(ctx, s.Kube)
+		err = disruption.CheckPermissions(ctx, s.Kube)
 	}
 	if err == nil && !isNil(s.Installer) {
 		err = disruption.CheckMayCreateNodes(ctx, s.Kube)

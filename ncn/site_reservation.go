@@ -88,7 +88,7 @@ func (c *requester) worksWithoutLock(ctx context.Context, need disruption.Need) 
 	return !c.spec.Op.has(returnsToService)
 }
 
-// mayUncordonUnclaimed reports whether an uncordon may go on although the lock table can only be
+// mayUncordonUnclaimed reports whether an uncordon may continue although the lock table can only be
 // read, as when a webhook for ConfigMaps needs the node. A run writes its lock before each change,
 // so a node that the lock table shows as unchanged is safe to return.
 func (c *requester) mayUncordonUnclaimed(ctx context.Context) bool {
@@ -152,7 +152,7 @@ func (c *requester) probeHealth(ctx context.Context) nodeHealth {
 
 // readNodeHealth asks the node, its BMC and the cluster. An unreachable node may still be serving.
 func (s *Site) readNodeHealth(ctx context.Context, node lifecycle.Node) nodeHealth {
-	now := lookout{site: s, node: node, sources: askBMC, isBrief: true}.look(ctx).state()
+	now := prober{site: s, node: node, sources: askBMC, isBrief: true}.look(ctx).state()
 	if now.isWiped() || now.isOff() {
 		return nodeDown
 	}

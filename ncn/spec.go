@@ -185,7 +185,7 @@ func (s Spec) checkImages() error {
 			continue
 		}
 		if image.Path == "" || image.Version == "" {
-			return lifecycle.Invalid.Errorf("the image %.200q lacks its path or its version; give both", image)
+			return lifecycle.Invalid.Errorf("the image %.200q is missing its path or its version; give both", image)
 		}
 		for _, part := range []string{image.Path, image.Version} {
 			if !machine.IsSafeValue(part) { // no node could report the image as installed

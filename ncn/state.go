@@ -27,16 +27,16 @@ const (
 	SystemOK              System = "ok"               // no rebuild is under way
 	SystemWiped           System = "wiped"            // the disks are erased
 	SystemWipedInUse      System = "wiped-in-use"     // a wipe has begun, but Ceph runs on the node
-	SystemAwaitingRestore System = "awaiting-restore" // a new system runs, and lacks the node's files
+	SystemAwaitingRestore System = "awaiting-restore" // a new system runs, and is missing the node's files
 	SystemRestored        System = "restored"         // a new system has the files, and is not back in service
 )
 
-// state is the state of a node, as lookout.look names it.
+// state is the state of a node, as prober.look names it.
 type state struct {
 	Reachability Reachability `json:"reachability,omitempty"`
 	System       System       `json:"system,omitempty"`
 	Armed        bool         `json:"armed,omitempty"` // the next boot erases the disks
-	InUse        bool         `json:"inUse,omitempty"` // the node is half built, and may get work all the same
+	InUse        bool         `json:"inUse,omitempty"` // the node is partially rebuilt, and may get work all the same
 }
 
 func (s state) isReachable() bool { return s.Reachability == NodeReachable }

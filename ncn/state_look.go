@@ -19,26 +19,26 @@ type sources uint8
 
 const (
 	askBMC     sources = 1 << iota // about an unreachable node
-	askCluster                     // Kubernetes or Ceph: likewise, and about a half-built node
+	askCluster                     // Kubernetes or Ceph: likewise, and about a partially rebuilt node
 	askInstaller
 	askStore
 )
 
-// lookout reads the state of one node, for plans, gates, claims and [Site.NodeStates].
-type lookout struct {
+// prober reads the state of one node, for plans, gates, claims and [Site.NodeStates].
+type prober struct {
 	site    *Site
 	node    lifecycle.Node
 	sources sources
 	isBrief bool // each source gets only stateTimeout
 }
 
-// sighting has the responses of one look. A source that was not asked leaves zero values.
-type sighting struct {
+// observation has the responses of one look. A source that was not asked leaves zero values.
+type observation struct {
 	id        machine.Identity // zero unless the right machine responds
 	isForeign bool
 	power     power.State
 	isListed  bool // the cluster reports the node as running, or cannot be asked
-	isInUse   bool // likewise for a half-built node, which must also be uncordoned
+	isInUse   bool // likewise for a partially rebuilt node, which must also be uncordoned
 	next      BootSettings
 	files     *files.State
 
@@ -46,8 +46,8 @@ type sighting struct {
 }
 
 // look asks the node and the sources, as far as the site has them. The caller decides which errors
-// of the sighting matter.
-func (l lookout) look(ctx context.Context) (seen sighting) {
+// of the observation matter.
+func (l prober) look(ctx context.Context) (seen observation) {
 	s, m := l.site, l.site.newMachine(l.node)
 	if l.sources&askInstaller != 0 && !isNil(s.Installer) {
 		seen.installerErr = l.ask(ctx, func(ctx context.Context) error {
@@ -92,7 +92,7 @@ func (l lookout) look(ctx context.Context) (seen sighting) {
 }
 
 // mayGetWork reports whether Ceph runs on the node, or Kubernetes may schedule pods on it.
-func (l lookout) mayGetWork(ctx context.Context, id machine.Identity) bool {
+func (l prober) mayGetWork(ctx context.Context, id machine.Identity) bool {
 	if l.node.Role == lifecycle.Storage || isNil(l.site.Kube) {
 		return id.Ceph != ""
 	}
@@ -106,14 +106,14 @@ func (l lookout) mayGetWork(ctx context.Context, id machine.Identity) bool {
 	return isReady && !n.Unschedulable
 }
 
-func (l lookout) ask(ctx context.Context, read func(context.Context) error) error {
+func (l prober) ask(ctx context.Context, read func(context.Context) error) error {
 	if l.isBrief {
 		return callWithTimeout(ctx, read)
 	}
 	return read(ctx)
 }
 
-func (l lookout) readInstallStatus(ctx context.Context) (InstallStatus, error) {
+func (l prober) readInstallStatus(ctx context.Context) (InstallStatus, error) {
 	if l.isBrief {
 		return nodeInstaller{l.site, l.node}.probeStatus(ctx)
 	}
@@ -122,7 +122,7 @@ func (l lookout) readInstallStatus(ctx context.Context) (InstallStatus, error) {
 
 // isListedAsRunning asks Kubernetes or Ceph. A Node that a new kubelet has created, and that no
 // rebuild has completed, does not count. recorded is the Node of the newest backup, or zero.
-func (l lookout) isListedAsRunning(ctx context.Context, recorded kube.NodeSnapshot) (bool, error) {
+func (l prober) isListedAsRunning(ctx context.Context, recorded kube.NodeSnapshot) (bool, error) {
 	if l.node.Role == lifecycle.Storage {
 		return machine.QueryWithTimeout(ctx, func(ctx context.Context) (bool, error) {
 			status, err := l.site.newCephClient().HostStatus(ctx, l.node.Name)
@@ -144,7 +144,7 @@ func (l lookout) isListedAsRunning(ctx context.Context, recorded kube.NodeSnapsh
 	return isReady && (isOfOldSystem || wasReturned), err
 }
 
-func (s *sighting) identify(ctx context.Context, m machine.Machine) error {
+func (s *observation) identify(ctx context.Context, m machine.Machine) error {
 	id, err := m.Inspect(ctx)
 	if err != nil {
 		return err
@@ -158,19 +158,19 @@ func (s *sighting) identify(ctx context.Context, m machine.Machine) error {
 }
 
 // hasNoReply reports whether nothing at all has responded at the node's address.
-func (s sighting) hasNoReply() bool {
+func (s observation) hasNoReply() bool {
 	return errors.Is(s.nodeErr, lifecycle.Unavailable) || lifecycle.KindOf(s.nodeErr) == lifecycle.Timeout
 }
 
 // filesOrOnNode returns where the node's files are. Without the store, they count as on the node.
-func (s sighting) filesOrOnNode() files.State { return *cmp.Or(s.files, &files.State{OnNode: true}) }
+func (s observation) filesOrOnNode() files.State { return *cmp.Or(s.files, &files.State{OnNode: true}) }
 
 // state names the responses, without I/O.
-func (s sighting) state() state {
+func (s observation) state() state {
 	return state{Reachability: s.reach(), System: s.system(), Armed: s.next.Armed, InUse: s.isInUse}
 }
 
-func (s sighting) reach() Reachability {
+func (s observation) reach() Reachability {
 	switch isOff := s.powerErr == nil && s.power == power.Off; {
 	case s.id.Boot != "":
 		return NodeReachable
@@ -190,7 +190,7 @@ func (s sighting) reach() Reachability {
 	return NodeUnreachable
 }
 
-func (s sighting) system() System {
+func (s observation) system() System {
 	switch stage := s.id.Mark.Stage; {
 	case s.id.Boot == "":
 		return ""

@@ -77,7 +77,7 @@ func cephPrints(status string) func(*scene) {
 }
 
 func (s *scene) probeState(ctx context.Context) state {
-	return lookout{site: s.site, node: s.facts.Node, sources: askBMC | askCluster | askInstaller}.look(ctx).state()
+	return prober{site: s.site, node: s.facts.Node, sources: askBMC | askCluster | askInstaller}.look(ctx).state()
 }
 
 func TestProbeTellsADeadNodeFromAnUnreachableOne(t *testing.T) {
@@ -137,7 +137,7 @@ func TestClusterListsANodeAsRunningOnlyIfItMayServe(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, backedUp := newReadyScene(tt.changes), kube.NodeSnapshot{UID: "old"}
-			isListed, err := lookout{site: s.site, node: s.facts.Node}.isListedAsRunning(t.Context(), backedUp)
+			isListed, err := prober{site: s.site, node: s.facts.Node}.isListedAsRunning(t.Context(), backedUp)
 			require.NoError(t, err)
 			require.Equal(t, tt.want, isListed)
 		})
@@ -172,7 +172,7 @@ func TestPartiallyRebuiltNodeIsInUseIfItMayGetWork(t *testing.T) {
 func TestProbeSkipsTheSourcesThatTheSiteLacks(t *testing.T) {
 	s := newReadyScene(with{unreachable, noInstaller})
 	s.site.Backups, s.site.Power = nil, nil
-	seen := lookout{site: s.site, node: s.facts.Node, sources: askStore | askInstaller | askBMC}.look(t.Context())
+	seen := prober{site: s.site, node: s.facts.Node, sources: askStore | askInstaller | askBMC}.look(t.Context())
 	require.NoError(t, errors.Join(seen.storeErr, seen.installerErr, seen.powerErr))
 	require.Equal(t, state{Reachability: NodeUnreachable}, seen.state())
 }

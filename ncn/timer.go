@@ -28,15 +28,15 @@ type Timer struct {
 	// Name tells this timer's jobs from those of other timers. Default: "nightly".
 	Name string
 	// Spec is a reboot, whose If defaults to [RebootRequired], or a maintenance with If or Actions.
-	// Set Policy.MaxUnavailable to 2 in order to go on beside one node that is dead or cordoned. A
-	// percentage refers to all Hosts. A soak must fit into a window.
+	// Set Policy.MaxUnavailable to 2 in order to continue beside one node that is dead or cordoned.
+	// A percentage refers to all Hosts. A soak must fit into a window.
 	Spec Spec
-	// Retention is how long the journal keeps ended jobs and runs, also those of other callers: see
-	// [journal.Prune]. Default: forever.
+	// Retention is how long the journal keeps ended jobs and runs, including those of other
+	// callers: see [journal.Prune]. Default: forever.
 	Retention time.Duration
 }
 
-// TimerResult tells what one call of [Timer.Run] has done, also after an error.
+// TimerResult tells what one call of [Timer.Run] has done, even after an error.
 type TimerResult struct {
 	// WindowClosed means that the policy lets no node start now.
 	WindowClosed bool `json:"windowClosed,omitempty"`
@@ -344,7 +344,7 @@ func (c *timerCall) finishInterruptedJob(ctx context.Context, s job.Status) erro
 	return nil
 }
 
-// execute runs a job until it ends, or until only an operator can let it go on.
+// execute runs a job until it ends, or until only an operator can let it continue.
 func (c *timerCall) execute(ctx context.Context, id string) error {
 	executing, detach := context.WithCancel(ctx)
 	defer detach()

@@ -17,9 +17,9 @@ import (
 )
 
 // TimerBlockedError tells why a [Timer] starts no node. Either an operator has paused its job or
-// holds a node of it, or a node that a job has changed fails its checks now. The timer goes on by
-// itself once that node passes. To go on without the node, skip it in Job, or unlock it by force:
-// see [Unlock]. The kind is Incomplete.
+// holds a node of it, or a node that a job has changed fails its checks now. The timer continues by
+// itself once that node passes. To continue without the node, skip it in Job, or unlock it by
+// force: see [Unlock]. The kind is Incomplete.
 type TimerBlockedError struct {
 	Job    string `json:"job,omitempty"`
 	Node   string `json:"node,omitempty"` // empty for a pause or a hold
@@ -63,7 +63,7 @@ func (c *timerCall) addBlockedAdvice(ctx context.Context, err error) {
 	}
 	if blocked.Node != "" {
 		unlock := adviseForcedUnlock(blocked.Node)
-		unlock.Reason = "to go on without the node; the other nodes then get the same update"
+		unlock.Reason = "to continue without the node; the other nodes then get the same update"
 		unlock.Conditional = false
 		blocked.Advice = append(blocked.Advice, unlock)
 	}
@@ -224,7 +224,7 @@ func (c *timerCall) checkSoakIsOver() error {
 		end := h.Ended.Add(c.Spec.Policy.Waves.Soak)
 		if h.State == job.HostDone && !rollout.IsJobPhase(h.Name) && c.Site.currentTime().Before(end) {
 			return lifecycle.Deferred.Errorf(
-				"%s soaks until %s; a later call goes on",
+				"%s soaks until %s; a later call continues",
 				h.Name,
 				end.Format(time.RFC3339),
 			)

@@ -11,10 +11,10 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// This file lets a Timer go on beside a workload that cannot restart for reasons of its own, such
-// as a deleted image.
+// This file lets a Timer continue beside a workload that cannot restart for reasons of its own,
+// such as a deleted image.
 
-// brokenWorkloadDelay gives people a working day to react before the timer goes on.
+// brokenWorkloadDelay gives people a working day to react before the timer continues.
 const brokenWorkloadDelay = 12 * time.Hour
 
 // findBrokenWorkloads returns the recorded workloads that have still not recovered, and those that

@@ -61,7 +61,7 @@ func (a ValidateArgs) retryWindow(ofSite time.Duration) time.Duration {
 type Tester interface {
 	// Suites returns the names of at least one suite for the task's node, without I/O.
 	Suites(Task) []string
-	// Run runs a suite anew, and returns the result of each test. Failed tests are no error. The
+	// Run runs a suite again, and returns the result of each test. Failed tests are no error. The
 	// run retries after Unavailable, Timeout, Unknown and a [lifecycle.ExitError].
 	Run(ctx context.Context, t Task, suite string) ([]Test, error)
 }

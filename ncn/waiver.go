@@ -11,8 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 )
 
-// WaiverRule tells whether a job may go on without a [Check] or an [Action]. Default: Waivable for
-// the site's own, and Mandatory for those of a [Platform].
+// WaiverRule tells whether a job may continue without a [Check] or an [Action]. Default: Waivable
+// for the site's own, and Mandatory for those of a [Platform].
 type WaiverRule string
 
 // The values of WaiverRule.
@@ -28,7 +28,7 @@ func (w WaiverRule) orDefault(isOfSite bool) WaiverRule {
 	return cmp.Or(w, Mandatory)
 }
 
-// Waivers have, by name, the reason for going on without a [Check] or an [Action] that is
+// Waivers have, by name, the reason for continuing without a [Check] or an [Action] that is
 // [Waivable]. docs/actions.md lists such checks. The journal keeps the waivers with the request
 // and its actor. A waiver can also name what an earlier job still owes a node (see [Uncordon]), or
 // one of these parts of a gate or a check:

@@ -124,8 +124,8 @@ type Controller interface {
 	// SetBoot writes the boot override.
 	SetBoot(ctx context.Context, bmc BMC, b Boot) error
 	// SystemUUID returns the UUID of the machine as the BMC reports it, whether the machine is on
-	// or off. The result is "" without an error if the device has no UUID or lacks the command.
-	// A wrong BMC address is then noticed only after a machine has lost its power.
+	// or off. The result is "" without an error if the device has no UUID or is missing the
+	// command. A wrong BMC address is then noticed only after a machine has lost its power.
 	SystemUUID(ctx context.Context, bmc BMC) (string, error)
 	// CheckWritePermitted returns the error with which the Controller itself would refuse a write
 	// to bmc now, as a [Guard] does, or nil. Nothing is sent to the BMC. Call it before draining or

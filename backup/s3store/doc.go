@@ -22,7 +22,7 @@
 //
 // # Public buckets
 //
-// Put refuses a public bucket. Before the first Put into a top-level folder, and again after ten
+// Put refuses a public bucket. Before the first Put into a top-level directory, and again after ten
 // minutes, the store writes a harmless object ("public-access-probe~…") beside the key, tries to
 // read it without credentials, and deletes it. A successful read means public, and a denied one
 // private, whatever the server says about its policy. A bucket whose ACL grants anything to

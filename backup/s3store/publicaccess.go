@@ -17,8 +17,8 @@ import (
 
 const bucketCheckInterval = 10 * time.Minute
 
-// checkPrivateAndSweepUploads checks the bucket before the first Put into a top-level folder, and
-// again every ten minutes. A public bucket is refused, because backups contain keys and tokens.
+// checkPrivateAndSweepUploads checks the bucket before the first Put into a top-level directory,
+// and again every ten minutes. A public bucket is refused, because backups contain keys and tokens.
 // checkPrivateAndSweepUploads also removes uploads of killed processes, which take space but appear
 // in no listing.
 func (s *Store) checkPrivateAndSweepUploads(ctx context.Context, key string) error {

@@ -53,7 +53,8 @@ const (
 	maxKeyLen                = 1024             // bytes; the limit of S3
 )
 
-// Store is a [backup.Store] in a bucket. It is safe for concurrent use, also by several processes.
+// Store is a [backup.Store] in a bucket. It is safe for concurrent use, even by several
+// processes.
 //
 // Requests are retried a few times before they fail. Errors:
 //
@@ -71,7 +72,7 @@ type Store struct {
 	client *s3client.Client
 	alloc  func(int64) []byte
 
-	checked struct { // when each top-level folder was last found private
+	checked struct { // when each top-level directory was last found private
 		sync.Mutex
 		at map[string]time.Time
 	}

@@ -589,14 +589,14 @@ func TestWhoCanReadABucketOfRGW(t *testing.T) {
 		"everybody, despite the block": {
 			dialect{policy: "public", block: "all", unsigned: 200}, lifecycle.Precondition,
 		},
-		"everybody, in that folder": {
+		"everybody, in that directory": {
 			dialect{policy: "public", unsigned: 200, publicPrefix: "site/a/a/"}, lifecycle.Precondition,
 		},
-		"everybody, in another folder": {dialect{policy: "public", unsigned: 200, publicPrefix: "images/"}, ""},
+		"everybody, in another directory": {dialect{policy: "public", unsigned: 200, publicPrefix: "images/"}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, _ := newStoreAndServer(t, tt.d)
-			_ = backup.CheckStoreRoundTrip(t.Context(), s) // its verdict is about its own folder
+			_ = backup.CheckStoreRoundTrip(t.Context(), s) // its verdict is about its own directory
 			err := s.Put(t.Context(), "a/b", strings.NewReader("secret"))
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 		})

@@ -244,7 +244,7 @@ func (p *tarBuilder) writeHeader(f *file, kind byte) error {
 	return p.tar.WriteHeader(h)
 }
 
-// checkNoFilesMissing returns an error if the payload lacks files of the header.
+// checkNoFilesMissing returns an error if the payload is missing files of the header.
 func (p *tarBuilder) checkNoFilesMissing() error {
 	for i := range p.listing.files {
 		f := &p.listing.files[i]
@@ -253,7 +253,7 @@ func (p *tarBuilder) checkNoFilesMissing() error {
 		case !p.seen[i]:
 			return fmt.Errorf("its payload lacks %q", f.name)
 		case f.links != nil && f.links.written == "":
-			return fmt.Errorf("its payload lacks the content of %q", f.name)
+			return fmt.Errorf("its payload is missing the content of %q", f.name)
 		}
 	}
 	return nil

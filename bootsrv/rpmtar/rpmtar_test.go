@@ -286,7 +286,7 @@ func TestConvertRefusesUnsafePackages(t *testing.T) {
 			{Name: "/a", Mode: 0o644}, {Name: "/b", Mode: 0o644},
 		}, tags: map[int]rpmpack.IndexEntry{
 			1028: rpmpack.EntryUint32([]uint32{5, 5}), 1096: rpmpack.EntryUint32([]uint32{4, 4})},
-			want: "lacks the content"},
+			want: "is missing the content"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := convertBytes(t, rpmtar.Config{}, buildRPM(t, "gzip", test.tags, test.files...))

@@ -8,7 +8,7 @@
 // So each node is asked for.
 //
 // The sessions of a request are named after its ID. A component keeps the name of its last session,
-// also when that session was deleted; deleting a session does not stop its reboots.
+// even when that session was deleted; deleting a session does not stop its reboots.
 package bos
 
 import (
@@ -197,7 +197,7 @@ const withdrawnMessage = "the reboot was withdrawn"
 
 type component struct {
 	ID      string `json:"id"`
-	Enabled bool   `json:"enabled"` // BOS works on it, also while its status is "stable"
+	Enabled bool   `json:"enabled"` // BOS works on it, even while its status is "stable"
 	Error   string `json:"error"`
 	Session string `json:"session"`
 	Status  struct {

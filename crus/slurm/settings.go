@@ -13,8 +13,8 @@ import (
 // probeNode is the name of a node that does not exist.
 const probeNode = "lifecycle-permission-probe"
 
-// Settings implements [crus.WLM]. To learn the user's rights, Settings asks Slurm to change a node
-// that does not exist: slurmctld checks the user first, and logs the attempt.
+// Settings implements [crus.WLM]. To learn the user's permissions, Settings asks Slurm to change a
+// node that does not exist: slurmctld checks the user first, and logs the attempt.
 func (c *wlm) Settings(ctx context.Context) (crus.WLMSettings, error) {
 	settings, err := c.readSettings(ctx)
 	return settings, lifecycle.Wrap(err, "")

@@ -66,8 +66,8 @@ type wlm struct {
 var _ crus.WLM = (*wlm)(nil)
 
 // New returns the [crus.WLM] of Slurm, and does no I/O. With Config.Names, PartitionNodes returns
-// Invalid. To learn the user's rights, Settings asks Slurm to change a node that does not exist,
-// and slurmctld logs that attempt.
+// Invalid. To learn the user's permissions, Settings asks Slurm to change a node that does not
+// exist, and slurmctld logs that attempt.
 //
 // The kinds of its errors: Denied when the user may not change nodes; NotFound for a change of a
 // node that Slurm does not know; Invalid when there is no scontrol, or one before 22.05;

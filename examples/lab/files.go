@@ -42,7 +42,7 @@ const (
 	backupsDir         = "backups"
 )
 
-const siteFileHeading = "# A lab: a fake cluster on this machine. It is written anew whenever the lab starts.\n"
+const siteFileHeading = "# A lab: a fake cluster on this machine. It is written again whenever the lab starts.\n"
 
 // accessInfo has the addresses, keys and passwords that writeSiteAndAccessFiles writes for
 // programs.

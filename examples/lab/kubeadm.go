@@ -33,7 +33,7 @@ const (
 	firstNodeIP  = "127.77.0.11"
 )
 
-// kubeadmImages are the images in the boot folder. The first is the site's default.
+// kubeadmImages are the images in the boot directory. The first is the site's default.
 var kubeadmImages = []string{"debian/12", "debian/13", "debian/14"}
 
 func (c *Config) validateKubeadm() error {
@@ -99,7 +99,7 @@ func (l *Lab) createKubeadmCluster(layout fakes.Layout) (err error) {
 func (l *Lab) checkLoopbackHas(ip string) error {
 	listener, err := new(net.ListenConfig).Listen(l.base, "tcp", net.JoinHostPort(ip, "0"))
 	if err != nil {
-		return lifecycle.Unavailable.Errorf("the loopback interface lacks %s: on macOS, add the addresses as "+
+		return lifecycle.Unavailable.Errorf("the loopback interface is missing %s: on macOS, add the addresses as "+
 			"docs/lab.md shows: %w", ip, err)
 	}
 	return listener.Close()
@@ -184,7 +184,7 @@ func (l *Lab) writeKubeadmFilesAndRenderSite() ([]byte, error) {
 	pace := fmt.Sprintf("\n# Only for the lab's fast machines.\nsettle: %v\npoll: %v\n",
 		l.cfg.scaleAndClampInterval(10*time.Second), l.cfg.scaleAndClampInterval(20*time.Second))
 	err := errors.Join(
-		l.fillBootFolder(),
+		l.fillBootDir(),
 		writeFileIfChanged(filepath.Join(l.dir, plainSiteFile), []byte(siteFileHeading+plainSite+pace)),
 		writeFileIfChanged(filepath.Join(l.dir, envFile), l.access.issuer.renderShellVariables()),
 	)
@@ -234,9 +234,9 @@ bmcs:
   networkFirst: true
 `
 
-// fillBootFolder writes the shipped templates for FAI, and placeholders for the files of the
+// fillBootDir writes the shipped templates for FAI, and placeholders for the files of the
 // images. Existing files stay, because the user may have edited them.
-func (l *Lab) fillBootFolder() error {
+func (l *Lab) fillBootDir() error {
 	templates, err := netboot.Templates("fai")
 	if err != nil {
 		return err

@@ -91,7 +91,7 @@ func (i *tokenIssuer) renderShellVariables() []byte {
 
 // renderServerConfig returns the configuration with which examples/server serves the lab.
 func (i *tokenIssuer) renderServerConfig() []byte {
-	return fmt.Appendf(nil, `# For examples/server. Written anew whenever the lab starts.
+	return fmt.Appendf(nil, `# For examples/server. Written again whenever the lab starts.
 site: %s
 listen: 127.0.0.1:8080
 docs: .

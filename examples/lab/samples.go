@@ -27,7 +27,7 @@ const (
 // sampleSiteKeys has the plug-ins of the Fenix session in docs/specification.md, and permits
 // downloads from the lab.
 const sampleSiteKeys = `
-maintenance: {folder: downloads, from: [127.0.0.1], private: [127.0.0.1/32]}
+maintenance: {directory: downloads, from: [127.0.0.1], private: [127.0.0.1/32]}
 actions:
   - {name: prepare, phase: before-job, applies: on-request, host: controller, run: echo prepared}
   - {name: flash_bios, phase: drained, applies: on-request, run: cat >/etc/flash_bios}

@@ -160,8 +160,8 @@ func (l *Lab) writeMasterFilesAndRenderSite(knownHosts []byte) ([]byte, error) {
 // RewriteSiteFile returns a site file for a real CSM site with the addresses of the lab, which
 // needs [Config.Secured]. RewriteSiteFile replaces the hosts in URLs, sets the nodes' addresses and
 // the Slurm node, selects the lab's Kubernetes, removes ssh.proxyJump, ssh.config and s3.sts, moves
-// paths outside the file's folder below master/, and adapts poll and settle to the lab's speed.
-// Save the result in the lab's folder. Comments are lost. All other keys stay, so the site's own
+// paths outside the file's directory below master/, and adapts poll and settle to the lab's speed.
+// Save the result in the lab's directory. Comments are lost. All other keys stay, so the site's own
 // commands for this machine really run. A file with journalEtcd is Invalid.
 func (l *Lab) RewriteSiteFile(siteFile []byte) ([]byte, error) {
 	var f site.File

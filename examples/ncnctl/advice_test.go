@@ -70,9 +70,9 @@ func TestAdviceToRebuildKeepsActionsAndChecks(t *testing.T) {
 		o.OnCall(nil, nil)
 		time.Sleep(time.Minute)
 
-		anew := regexp.MustCompile(`or: ncnctl (rebuild [^#\n]*)`).FindStringSubmatch(shown)
-		require.NotNil(o.t, anew, shown)
-		require.True(o.t, trial.typeCommand(strings.ReplaceAll(anew[1], "'", "")+" --confirm ncn-w001"))
+		again := regexp.MustCompile(`or: ncnctl (rebuild [^#\n]*)`).FindStringSubmatch(shown)
+		require.NotNil(o.t, again, shown)
+		require.True(o.t, trial.typeCommand(strings.ReplaceAll(again[1], "'", "")+" --confirm ncn-w001"))
 		spec, err := job.SpecOf[ncn.Spec](trial.listJobs()[0])
 		require.NoError(o.t, err)
 		spec.ExpectedDisks = nil // the confirmation adds them
@@ -81,7 +81,8 @@ func TestAdviceToRebuildKeepsActionsAndChecks(t *testing.T) {
 	})
 }
 
-// ncnctl lacks the action of another program's job, so each of its commands would drop the action.
+// ncnctl is missing the action of another program's job, so each of its commands would drop the
+// action.
 func TestNoAdviceToContinueTheJobOfAnotherProgram(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
 		trial := newTrial(o)
@@ -89,7 +90,7 @@ func TestNoAdviceToContinueTheJobOfAnotherProgram(t *testing.T) {
 		require.Error(o.t, trial.runJob("ncn-w001", ncn.Spec{Op: ncn.OpReboot}))
 		o.site.Actions = nil
 		_, out, _ := o.run("show", "ncn-w001")
-		require.Regexp(o.t, `(?m)^hint: .*lacks the action flash`, out)
+		require.Regexp(o.t, `(?m)^hint: .*is missing the action flash`, out)
 		next := nextLine.FindAllStringSubmatch(out, -1)
 		require.Len(o.t, next, 1)
 		require.Regexp(o.t, "^logs ", next[0][1])

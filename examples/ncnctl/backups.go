@@ -23,7 +23,7 @@ type backupsCmd struct {
 
 // Help shows examples.
 func (*backupsCmd) Help() string {
-	return "The column FILES marks a backup that lacks some of the node's files (partial), and a record without " +
+	return "The column FILES marks a backup that is missing some of the node's files (partial), and a record without " +
 		"files (none). Retention counts neither.\n\n" +
 		formatExamples("backups ncn-w001 --verify", "backups ncn-w001 --unpack /tmp/files", "step backup ncn-w001")
 }
@@ -35,7 +35,7 @@ type backupEntry struct {
 	Time    time.Time `json:"time"`
 	Bytes   int64     `json:"bytes"`             // of the archive
 	Default bool      `json:"default,omitempty"` // has the node's files; newer backups lack them
-	Partial bool      `json:"partial,omitempty"` // lacks some of the node's files
+	Partial bool      `json:"partial,omitempty"` // is missing some of the node's files
 	Empty   bool      `json:"empty,omitempty"`   // only a record, without files
 	Verdict string    `json:"verdict,omitempty"`
 	Why     string    `json:"why,omitempty"`

@@ -78,7 +78,7 @@ func (c *bootInitCmd) writeInstallTemplates(a *app) error {
 		return err
 	}
 	fmt.Fprintf(a.stdout, "Add the files that the head of %s/kickstarts/*.ipxe.tmpl lists.\n", c.Dir)
-	fmt.Fprintln(a.stdout, "Name the folder in the site file as installer.netboot.root: see docs/reinstall.md.")
+	fmt.Fprintln(a.stdout, "Name the directory in the site file as installer.netboot.root: see docs/reinstall.md.")
 	fmt.Fprintln(a.stdout, "Check it: ", a.formatNcnctlCommand("doctor"))
 	return nil
 }
@@ -176,7 +176,7 @@ type bootServeCmd struct {
 // Help shows what a file with nodes looks like.
 func (*bootServeCmd) Help() string {
 	nodes, _ := bootExample.ReadFile("bootsrv_example/nodes/nodes.yaml")
-	return "--root has the folders kickstarts/, clientpkgs/, ignition/ and install/. Without nodes, only files that " +
+	return "--root has the directories kickstarts/, clientpkgs/, ignition/ and install/. Without nodes, only files that " +
 		"are the same for all nodes are served.\n\n" +
 		"Nodes are described in YAML files, which are read again when they change:\n\n    " +
 		strings.ReplaceAll(strings.TrimSpace(string(nodes)), "\n", "\n    ") +

@@ -45,7 +45,7 @@ type commands struct {
 	Jobs     jobsCmd     `cmd:"" group:"Follow and control jobs:" help:"List the jobs, newest first."`
 	Show     showCmd     `cmd:"" group:"Follow and control jobs:" help:"Show a job or a host, and what to do next."`
 	Logs     logsCmd     `cmd:"" group:"Follow and control jobs:" help:"Show times, outcomes and output of steps."`
-	Continue continueCmd `cmd:"" group:"Follow and control jobs:" help:"Go on after a stop, a pause or a failure."`
+	Continue continueCmd `cmd:"" group:"Follow and control jobs:" help:"Continue after a stop, a pause or a failure."`
 	Pause    pauseCmd    `cmd:"" group:"Follow and control jobs:" help:"Start no further hosts, or hold some back."`
 	Skip     skipCmd     `cmd:"" group:"Follow and control jobs:" help:"Leave hosts out of a job."`
 	Cancel   cancelCmd   `cmd:"" group:"Follow and control jobs:" help:"End a job at its next safe point."`
@@ -161,5 +161,5 @@ func formatExamples(lines ...string) string {
 }
 
 // stopHelp ends the help of every command that runs a job.
-const stopHelp = "\n\nCtrl-C or a closed pipe (| head) pauses the job. To go on: ncnctl continue JOB" +
+const stopHelp = "\n\nCtrl-C or a closed pipe (| head) pauses the job. To continue: ncnctl continue JOB" +
 	"\n\nA node that is erased, off or outside etcd is finished first."

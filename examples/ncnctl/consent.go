@@ -50,7 +50,7 @@ func (c *continueCmd) confirmDecisions(
 	return p.Spec, nil
 }
 
-// printConsent prints all that a node gives up, also by the job's earlier consent.
+// printConsent prints all that a node gives up, even by the job's earlier consent.
 func printConsent(w io.Writer, s *ncn.Site, n ncn.NodePreview, c ncn.Consent) {
 	if c.Unreachable {
 		printSanitizedLine(w, "%s is erased if it is unreachable, and loses all changes since its last backup.",
@@ -101,7 +101,7 @@ func printUpdatedWaivers(w io.Writer, s job.Status, p job.Preview) {
 	}
 	printWaivers(w, "the failed steps that run once for the job", limited)
 	printSanitizedLine(w, "  For further nodes, give --waive NODE:CHECK=REASON. A waiver is for all nodes only if "+
-		"none has begun, or if the site file lacks its check or action.")
+		"none has begun, or if the site file is missing its check or action.")
 	for _, node := range slices.Sorted(maps.Keys(spec.Consent)) {
 		if spec.Consent[node].Unreachable && old.Consent[node].Unreachable {
 			printSanitizedLine(w, "  --unreachable %s is kept, but not renewed. To renew it, give each --waive a NODE.",

@@ -76,7 +76,7 @@ func (*continueCmd) Help() string {
 	return "A failed, deferred or canceled job is reopened, a pause ends, and held hosts are released. " +
 		"With hosts, only these are released. A failed or deferred node is planned again; " +
 		"one that somebody has repaired is only validated. " +
-		"The job then runs here, unless another process runs it. A job is refused if the site file lacks one of " +
+		"The job then runs here, unless another process runs it. A job is refused if the site file is missing one of " +
 		"its actions or checks. All flags but --confirm and --detach are for a job that has ended. " +
 		"They replace its earlier --unreachable and --from NODE=current, and need a confirmation. " +
 		"So does reopening a job that erases nodes, or that a host stands for.\n\n" +
@@ -169,7 +169,7 @@ func (c *continueCmd) prepare(ctx context.Context, a *app, jobs *job.Service, s 
 		if !s.Stopped {
 			return nil
 		}
-		return jobs.WaitStopped(ctx, s.ID) // an owner that is stopping would not go on
+		return jobs.WaitStopped(ctx, s.ID) // an owner that is stopping would not continue
 	}
 	spec, err := job.SpecOf[ncn.Spec](s)
 	erases := err == nil && spec.Op.Erases()
@@ -230,7 +230,7 @@ type pauseCmd struct {
 
 // Help shows examples.
 func (*pauseCmd) Help() string {
-	return "The whole job pauses, also when a host stands for it. Running nodes go on to their end. With nodes after the job, only these are held back.\n\n" +
+	return "The whole job pauses, even when a host stands for it. Running nodes continue to their end. With nodes after the job, only these are held back.\n\n" +
 		formatExamples("pause ID --reason 'a storm'", "pause ID ncn-w004 --reason 'in use until noon'")
 }
 
@@ -248,7 +248,7 @@ func (c *pauseCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	if err := jobs.Pause(ctx, id, c.Reason); err != nil {
 		return errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
 	}
-	a.printToStderr("job %s starts no further node; running nodes go on\nnext: %s", id,
+	a.printToStderr("job %s starts no further node; running nodes continue\nnext: %s", id,
 		a.formatNcnctlCommand("continue", id))
 	return nil
 }
@@ -265,7 +265,7 @@ func (*skipCmd) Help() string {
 		formatExamples("skip ncn-w003 --reason 'a DIMM is broken'", "skip ID 'ncn-w[003-004]' --reason 'in use'")
 }
 
-// Run makes the job go on without some hosts.
+// Run makes the job continue without some hosts.
 func (c *skipCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	id, host, err := c.locateJob(ctx, a, jobs)
 	if err != nil {
@@ -294,7 +294,7 @@ type cancelCmd struct {
 
 // Help says what a cancellation leaves.
 func (*cancelCmd) Help() string {
-	return "The whole job ends, also when a host is named. The final steps of running nodes still run, for example " +
+	return "The whole job ends, even when a host is named. The final steps of running nodes still run, for example " +
 		"to call off an installation. Other steps are not undone.\n\n" +
 		formatExamples("cancel ID --reason 'wrong rack'")
 }

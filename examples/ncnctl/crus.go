@@ -65,7 +65,7 @@ func (c *crusCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	return renameFieldErrorsToFlags(err)
 }
 
-// checkSlurm is the doctor's check of the user's rights and of slurm.conf.
+// checkSlurm is the doctor's check of the user's permissions and of slurm.conf.
 func checkSlurm(ctx context.Context, s *site.Site) error {
 	warnings, err := crus.Check(ctx, s.Compute)
 	if len(warnings) > 0 {

@@ -20,13 +20,13 @@
 // examples/server to run. --action and --check name actions and checks of the site file, besides
 // those that always apply. --set gives parameters to all the named ones.
 //
-// These commands work for jobs of every kind, also for those that other programs made in the same
-// journal. JOB is an ID, or a host, which stands for its open job, or else its newest:
+// These commands work for jobs of every kind, even for those that other programs made in the
+// same journal. JOB is an ID, or a host, which stands for its open job, or else its newest:
 //
 //	ncnctl jobs                     list the jobs, newest first
 //	ncnctl show JOB [--watch]       show the state, and what to do next
 //	ncnctl logs JOB [STEP]          show the times, outcomes and output of the steps
-//	ncnctl continue JOB [HOST…]     go on after a stop, a crash, a pause or a failure
+//	ncnctl continue JOB [HOST…]     continue after a stop, a crash, a pause or a failure
 //	ncnctl pause JOB [HOST…]        start no further hosts, or hold these back
 //	ncnctl skip JOB [HOST…]         leave hosts out
 //	ncnctl cancel JOB               end the job at its next safe point
@@ -95,7 +95,7 @@
 //
 // The first Ctrl-C, SIGTERM or SIGHUP pauses the job that the command has submitted or continued.
 // So does a closed pipe, as in "ncnctl rebuild … | head". Intact nodes stop before their next
-// change, also if a server runs the job. A node that the job has erased, turned off or removed from
+// change, even if a server runs the job. A node that the job has erased, turned off or removed from
 // etcd is finished first, unless you cancel the job. After SIGTERM, this process stops those nodes
 // too, between two steps. The exit code is not 0, even if the last node was finished.
 //
@@ -104,7 +104,7 @@
 // cancel". If the journal does not take the pause, the command says so.
 //
 // The commands serve, unattended, show and cancel pause nothing. Neither does a crash or the end of
-// --timeout: a server then goes on with the job.
+// --timeout: a server then continues with the job.
 //
 // # Exit codes
 //

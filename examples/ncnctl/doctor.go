@@ -73,7 +73,7 @@ type doctorCheck struct {
 func (*doctorCmd) Help() string {
 	return "The exit code is 1 if a check fails, or a node is not back or could not return. The checks are those " +
 		"of a dry run of reboot, maintain and upgrade. " +
-		"A node that the cluster merely cannot spare, such as one of two masters, is no failure."
+		"A node that the cluster merely cannot tolerate the loss of, such as one of two masters, is no failure."
 }
 
 // Run makes all checks, and asks the gates for each node.
@@ -153,7 +153,8 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	return errorWithAdvice("", err, next[:min(len(next), maxAdvised)]...)
 }
 
-// missingPrerequisitesError returns an error if a node lacks a prerequisite, or if that is unknown.
+// missingPrerequisitesError returns an error if a node is missing a prerequisite, or if that is
+// unknown.
 func (a *app) missingPrerequisitesError(gates []doctorCheck, nodes int) error {
 	var lacking []string
 	for _, g := range gates {

@@ -27,7 +27,7 @@ type drainFlags struct {
 }
 
 // suggestNoDrain returns the user's command with --no-drain in place of the flags of the drain
-// that --no-drain refuses. The command has to be confirmed anew.
+// that --no-drain refuses. The command has to be confirmed again.
 func (a *app) suggestNoDrain() string {
 	command := []string{"ncnctl"}
 	for i := 0; i < len(a.args); i++ {

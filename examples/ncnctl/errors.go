@@ -23,7 +23,7 @@ const (
 	exitDeferred       = 7
 )
 
-// commandError is an error with what the user needs to go on.
+// commandError is an error with what the user needs to continue.
 type commandError struct {
 	what   string // that failed; default: the name of the command
 	err    error

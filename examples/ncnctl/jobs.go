@@ -76,7 +76,7 @@ func (*serveCmd) Help() string {
 		"With installer.netboot, the server also responds to the nodes that boot."
 }
 
-// Run runs all jobs, also those that other programs made, until the user stops the program.
+// Run runs all jobs, including those that other programs made, until the user stops the program.
 func (*serveCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
 	p := a.startProgressDisplay(ctx, jobs)
 	defer p.close()

@@ -132,7 +132,7 @@ func TestUnattendedIsBlockedBesideTheFailedNodeOfAnotherJob(t *testing.T) {
 	})
 }
 
-func TestDoctorChecksTheRightsForLocks(t *testing.T) {
+func TestDoctorChecksThePermissionsForLocks(t *testing.T) {
 	for _, op := range []fakes.Op{fakes.KubeCreateObject, fakes.KubeUpdateObject, fakes.KubeCreateNode} {
 		asOperator(t, fakes.CSM16, func(o operator) {
 			o.Fail(fakes.Match{Op: op}, lifecycle.Denied)

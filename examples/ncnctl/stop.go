@@ -102,7 +102,7 @@ func (a *app) runOwnJob(
 	if err := a.reportJobResult(ctx, jobs, id, a.confirmStop(ctx, jobs, id, pause())); err != nil {
 		return err
 	}
-	// A script must not go on to its next node.
+	// A script must not continue to its next node.
 	return &commandError{
 		what: "job " + id, err: lifecycle.Canceled.Errorf("interrupted"), result: "done all the same", code: exitFailed,
 		help: advice.Next(a.formatNcnctlCommand("show", id)),
@@ -184,7 +184,7 @@ func (a *app) confirmStop(ctx context.Context, jobs *job.Service, id string, pau
 	return lifecycle.Canceled.Errorf("interrupted; the job is paused")
 }
 
-// unconfirmedStopError means that a job may go on, although the user has stopped its command.
+// unconfirmedStopError means that a job may continue, although the user has stopped its command.
 type unconfirmedStopError struct{ error }
 
 func (e *unconfirmedStopError) Unwrap() error { return e.error }
@@ -193,9 +193,9 @@ func (e *unconfirmedStopError) Unwrap() error { return e.error }
 func describeOpenJob(s job.Status, err error) string {
 	switch {
 	case errors.As(err, new(*unconfirmedStopError)):
-		return "NOT known to be stopped: another process may go on with it"
+		return "NOT known to be stopped: another process may continue with it"
 	case s.Stopped && s.Canceled == "", s.NeedsHandover:
 		return "stopped, and can be continued"
 	}
-	return "left open, and not stopped: a server goes on with it, or ncnctl continue"
+	return "left open, and not stopped: a server continues with it, or ncnctl continue"
 }

@@ -103,8 +103,8 @@ func (j *hookedJournal) Release(ctx context.Context, lease journal.Lease) error 
 	return err
 }
 
-// backgroundCommand is a command line that runs while the test goes on. A closed pipe stands in for
-// a signal, which cannot enter a bubble.
+// backgroundCommand is a command line that runs while the test continues. A closed pipe stands in
+// for a signal, which cannot enter a bubble.
 type backgroundCommand struct {
 	journal   hookedJournal
 	closePipe func()
@@ -291,13 +291,13 @@ func TestContinueRefusesAJobWhoseActionIsMissing(t *testing.T) {
 			before, changes := o.newestJob(), len(o.Calls())
 			for _, command := range []string{"continue ncn-w001", "continue " + id, "continue " + id + " --detach"} {
 				_, said := o.expect(exitRefused, command)
-				require.Contains(o.t, said, "lacks the action own-step")
+				require.Contains(o.t, said, "is missing the action own-step")
 				require.NotContains(o.t, said, "confirm")
 			}
 			require.Equal(o.t, before, o.newestJob())
 			require.Len(o.t, o.Calls(), changes)
 			out, _ := o.expect(exitOK, "show "+id)
-			require.Equal(o.t, 1, strings.Count(out, "lacks the action own-step"), out)
+			require.Equal(o.t, 1, strings.Count(out, "is missing the action own-step"), out)
 		})
 	}
 }

@@ -83,7 +83,7 @@ func TestJobContinuesAfterTheTimeoutOfACommand(t *testing.T) {
 		require.Empty(o.t, o.UnfiredFaults())
 		require.Regexp(o.t, `(?m)^--timeout 3s has expired$`, said)
 		require.Regexp(o.t, `(?m)^next: ncnctl continue `, said)
-		require.Contains(o.t, said, "not stopped: a server goes on with it")
+		require.Contains(o.t, said, "not stopped: a server continues with it")
 		listed, _ := o.expect(exitOK, "jobs")
 		require.NotContains(o.t, listed, "paused")
 		out, _ := o.expect(exitOK, "continue ncn-w003")

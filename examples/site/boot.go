@@ -23,8 +23,8 @@ import (
 // their own, because they ask for no token.
 type Boot struct {
 	Listen string `json:"listen"`
-	Root   string `json:"root"`  // folder with kickstarts/, clientpkgs/, ignition/ and install/
-	Nodes  string `json:"nodes"` // folder of YAML files with nodes and groups
+	Root   string `json:"root"`  // directory with kickstarts/, clientpkgs/, ignition/ and install/
+	Nodes  string `json:"nodes"` // directory of YAML files with nodes and groups
 	// hosts from which Ignition configs are fetched, over https and from git
 	Sources  []string       `json:"sources,omitempty"`
 	Private  []netip.Prefix `json:"private,omitempty"`  // addresses of such hosts that are not public
@@ -77,7 +77,7 @@ func (f *File) validateHSMNodeSettings(wrong *fieldErrors) {
 }
 
 // HSMNodes returns the nodes that [File.HSMNodes] selects, for [bootsrv.Config]. Load the nodes
-// before the server starts. The error is Invalid if the site file lacks the key.
+// before the server starts. The error is Invalid if the site file is missing the key.
 func (s *Site) HSMNodes(log *slog.Logger) (*hsmnodes.Nodes, error) {
 	roles := s.File.HSMNodes
 	if roles == nil {

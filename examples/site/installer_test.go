@@ -82,8 +82,8 @@ func newKeyPair(t *testing.T) keyPair {
 	return keyPair{private, signer, strings.TrimSpace(string(ssh.MarshalAuthorizedKey(signer.PublicKey())))}
 }
 
-// newBootFolder returns a directory with the key id, and with a complete folder boot.
-func newBootFolder(t *testing.T) (string, keyPair) {
+// newBootDir returns a directory with the key id, and with a complete directory boot.
+func newBootDir(t *testing.T) (string, keyPair) {
 	dir, key := t.TempDir(), newKeyPair(t)
 	block, err := ssh.MarshalPrivateKey(key.private, "")
 	require.NoError(t, err)
@@ -169,7 +169,7 @@ func TestInstallerListensOnlyAtTheAddressOfItsURL(t *testing.T) {
 
 // A fault in a local file refuses installations, and leaves the site usable for all else.
 func TestNoNodeIsInstalledWithoutALogin(t *testing.T) {
-	dir, key := newBootFolder(t)
+	dir, key := newBootDir(t)
 	other, authority := newKeyPair(t), newKeyPair(t)
 	block, err := ssh.MarshalPrivateKeyWithPassphrase(key.private, "", []byte("secret"))
 	require.NoError(t, err)
@@ -219,7 +219,7 @@ func TestNoNodeIsInstalledWithoutALogin(t *testing.T) {
 }
 
 func TestNetbootIsServedUntilTheEnd(t *testing.T) {
-	dir, _ := newBootFolder(t)
+	dir, _ := newBootDir(t)
 	free, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	require.NoError(t, free.Close())
@@ -281,8 +281,8 @@ func TestNodeThatNoActionJoinsIsNotErased(t *testing.T) {
 	require.NoError(t, refusal(ncn.OpRebuild, "master1"))
 }
 
-func TestMoveTakesTheBootFolder(t *testing.T) {
-	dir, _ := newBootFolder(t)
+func TestMoveTakesTheBootDir(t *testing.T) {
+	dir, _ := newBootDir(t)
 	s, err := loadInstallerSite(t, dir, "nodes: {ncn-m002: {role: master}}")
 	require.NoError(t, err)
 	s.NCN.Exec, s.NCN.Kube = localShell{}, fakes.New(fakes.Layout{Masters: 3}).Kube()

@@ -49,7 +49,7 @@ func (s *Site) Jobs(opts ...lifecycle.Option) *job.Service {
 // Maintenance configures maintenance sessions. Their plug-ins are the site's actions.
 type Maintenance struct {
 	MaxConcurrent int    `json:"maxConcurrent,omitempty"` // hosts maintained at once. Default: 1
-	Folder        string `json:"folder,omitempty"`        // for downloads; without it there are none
+	Folder        string `json:"directory,omitempty"`     // for downloads; without it there are none
 	// hosts that downloads may come from; .example.com is all below it
 	From    []string       `json:"from,omitempty"`
 	Private []netip.Prefix `json:"private,omitempty"` // addresses of such hosts that are not public

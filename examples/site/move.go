@@ -32,12 +32,12 @@ var moveScript string
 const MovedSiteFile = "site.yaml"
 
 // MoveStateToNode hands the controller's state over to another node, over SSH: the journal with its
-// jobs, the known hosts, a local backup store with its ID and permits, downloads, the folders of
-// [Netboot], credentials and keys. They arrive in the new directory dir, an absolute path, with a
-// site file that names them. Only the SSH user can read that directory.
+// jobs, the known hosts, a local backup store with its ID and permits, downloads, the directories
+// of [Netboot], credentials and keys. They arrive in the new directory dir, an absolute path, with
+// a site file that names them. Only the SSH user can read that directory.
 //
-// The local files stay, but their journal refuses all work: see [journal.Dir.Move], also for the
-// errors. A move that was interrupted can be repeated. A journal in etcd is refused as Invalid.
+// The local files stay, but their journal refuses all work: see [journal.Dir.Move], even for
+// the errors. A move that was interrupted can be repeated. A journal in etcd is refused as Invalid.
 func (s *Site) MoveStateToNode(ctx context.Context, node, dir string) error {
 	local, isDir := s.Journal.(*journal.Dir)
 	if !isDir {

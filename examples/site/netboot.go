@@ -26,9 +26,9 @@ import (
 type Netboot struct {
 	URL    string         `json:"url"`              // at which nodes reach this machine
 	Listen string         `json:"listen,omitempty"` // Default: the port of URL, and its host if that is an address
-	Root   string         `json:"root"`             // folder from "ncnctl bootsrv init --installer"
+	Root   string         `json:"root"`             // directory from "ncnctl bootsrv init --installer"
 	Image  string         `json:"image"`            // PATH/VERSION, for a node whose image is unknown
-	Nodes  string         `json:"nodes,omitempty"`  // folder of YAML files with attributes for templates
+	Nodes  string         `json:"nodes,omitempty"`  // directory of YAML files with attributes for templates
 	Allow  []netip.Prefix `json:"allow,omitempty"`  // clients that are served. Default: all
 
 	// AuthorizedKeys may log in to a new system as root. Default: the public key of ssh.key.
@@ -46,7 +46,7 @@ func (n *Netboot) validate(wrong *fieldErrors) {
 		wrong.add("installer.netboot.listen is %q: want an address such as :8080", n.Listen)
 	}
 	if n.Root == "" {
-		wrong.add("installer.netboot.root is missing: want a folder from ncnctl bootsrv init --installer")
+		wrong.add("installer.netboot.root is missing: want a directory from ncnctl bootsrv init --installer")
 	}
 	if _, err := ParseImage(n.Image); err != nil {
 		wrong.add("installer.netboot.image: %v", err)
@@ -154,8 +154,8 @@ func (in *netbootInstaller) Arm(ctx context.Context, order ncn.Order) error {
 	return in.Installer.Arm(ctx, order)
 }
 
-// LintNetboot returns the findings in the folder of [Netboot], for its image. The error is Invalid
-// if the site has no such installer, or cannot use its own files.
+// LintNetboot returns the findings in the directory of [Netboot], for its image. The error is
+// Invalid if the site has no such installer, or cannot use its own files.
 func (s *Site) LintNetboot(ctx context.Context) ([]bootsrv.Finding, error) {
 	switch {
 	case s.netboot == nil:
@@ -166,8 +166,8 @@ func (s *Site) LintNetboot(ctx context.Context) ([]bootsrv.Finding, error) {
 	return netboot.Lint(ctx, s.netboot.server, s.netboot.image)
 }
 
-// ServeNetboot responds to nodes that boot until ctx ends, also for the jobs of other processes.
-// Without [Netboot], ServeNetboot returns nil at once.
+// ServeNetboot responds to nodes that boot until ctx ends, even for the jobs of other
+// processes. Without [Netboot], ServeNetboot returns nil at once.
 func (s *Site) ServeNetboot(ctx context.Context) error {
 	in := s.netboot
 	if in == nil {

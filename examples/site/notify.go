@@ -73,7 +73,7 @@ func (s *Site) warn(err error) {
 func withoutNUL(text string) string { return strings.ReplaceAll(text, "\x00", "") }
 
 // notifyOfEvent is a [lifecycle.Observer]. A job that was stopped on request is not reported. A
-// host that has failed is reported at once, because its job may go on for hours.
+// host that has failed is reported at once, because its job may continue for hours.
 func (s *Site) notifyOfEvent(e lifecycle.Event) {
 	n := notice{Job: e.Job, Operation: e.Operation, State: e.State, Message: e.Detail}
 	switch {

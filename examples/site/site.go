@@ -85,8 +85,8 @@ type File struct {
 	MetricsDir string      `json:"metricsDir,omitempty"` // for the textfiles of timers
 
 	// A credential is looked up in Credentials, Secrets, Vault and SCSD, in this order. The next
-	// source is asked only if one lacks the name. The names are "token" (client and secret for the
-	// gateway), "bmc/<xname>", "s3", "age", "vault", "switch-admin", and those of etcdv3 and
+	// source is asked only if one is missing the name. The names are "token" (client and secret for
+	// the gateway), "bmc/<xname>", "s3", "age", "vault", "switch-admin", and those of etcdv3 and
 	// etcdjournal.
 	Secrets map[string]Secret `json:"secrets,omitempty"` // by the credential's name
 	Vault   *Vault            `json:"vault,omitempty"`   // for BMCs

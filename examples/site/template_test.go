@@ -26,7 +26,7 @@ func TestTemplatesLoad(t *testing.T) {
 		all := optional.ReplaceAll(text, []byte("$1$2$3"))
 		require.NotEqual(t, text, all)
 		for _, text := range [][]byte{text, all} {
-			if kind == "csm" { // this machine lacks the CA
+			if kind == "csm" { // this machine is missing the CA
 				text, err = l.RewriteSiteFile(text)
 				require.NoError(t, err)
 			}

@@ -89,7 +89,7 @@ func (c TimerCall) formatMetrics(cluster string) (text []byte) {
 	add("lifecycle_timer_last_call_failed", "1 after an error other than deferred nodes.", oneIf[c.hasFailed()])
 	add("lifecycle_timer_blocked", "1 while the timer starts no node.", oneIf[errors.As(c.Err, new(*ncn.TimerBlockedError))])
 	const wait = "lifecycle_timer_wait_start_time_seconds"
-	describe(wait, "Since when a node lacks the work of a timer.")
+	describe(wait, "Since when a node is missing the work of a timer.")
 	for _, w := range c.Result.Waiting {
 		text = fmt.Appendf(text, "%s{%s,node=\"%s\"} %d\n", wait, labels, escape(w.Node), w.Since.Unix())
 	}

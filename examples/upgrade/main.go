@@ -4,7 +4,7 @@
 // already are left alone.
 //
 // Run the same command again to continue the job after a crash or a failure. ncnctl can
-// show, pause and cancel the job, but cannot run it, because ncnctl lacks the action.
+// show, pause and cancel the job, but cannot run it, because ncnctl is missing the action.
 //
 //	go run ./upgrade site.yaml firmware-2.1 2.1 ncn-w001 ncn-w002 ncn-w003
 //

@@ -252,7 +252,7 @@ func TestNcnctlRefusesToContinueTheJob(t *testing.T) {
 	command := exec.CommandContext(ctx, ncnctl, "--site", l.SiteFile(), "continue", jobID)
 	out, _ = command.CombinedOutput()
 	require.Equal(t, 3, command.ProcessState.ExitCode(), "%s", out)
-	require.Regexp(t, `lacks the action firmware\b`, string(out))
+	require.Regexp(t, `is missing the action firmware\b`, string(out))
 	after, err := jobs.Get(ctx, jobID)
 	require.NoError(t, err)
 	require.Equal(t, before, after)

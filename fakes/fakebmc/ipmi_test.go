@@ -269,7 +269,7 @@ func TestBootFlags(t *testing.T) {
 	require.Equal(t, []byte{0x08}, getBootOption(t, cl, 3))
 	require.Equal(t, []byte{1, 1}, getBootOption(t, cl, 4))
 
-	// Every bit comes back, also those that power.Boot does not know.
+	// Every bit comes back, including those that power.Boot does not know.
 	raw := []byte{0xe0, 0x46, 0x20, 0x00, 0x03}
 	require.NoError(t, setBootOption(t, cl, 5, raw...))
 	require.Equal(t, raw, getBootOption(t, cl, 5))

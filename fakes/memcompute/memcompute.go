@@ -38,7 +38,7 @@ type Admin interface {
 	// DisableInHSM marks the node as disabled in HSM, so that BOS leaves it out.
 	DisableInHSM(xname string)
 
-	// PowerOff turns a node off, also during a job. Slurm shows the job until it sets the node
+	// PowerOff turns a node off, even during a job. Slurm shows the job until it sets the node
 	// down.
 	PowerOff(xname string)
 
@@ -104,7 +104,7 @@ type Admin interface {
 	// ConfigureSlurm replaces the settings of Slurm.
 	ConfigureSlurm(cfg SlurmConfig)
 
-	// Suspend turns a node off as Slurm's power saving does after SuspendTime, also if the node is
+	// Suspend turns a node off as Slurm's power saving does after SuspendTime, even if the node is
 	// drained, or is being booted by others. Like Slurm, Suspend passes over a node that has a job,
 	// or that Slurm is booting (_do_power_work in src/slurmctld/power_save.c). No job wakes the
 	// node.

@@ -85,7 +85,7 @@ type Admin interface {
 	// period. Default: 2 s.
 	SetPodStopTime(p kube.PodRef, takes time.Duration)
 
-	// SetCrashLoop makes a pod crash after each lifetime, also after a reboot of its node. Like a
+	// SetCrashLoop makes a pod crash after each lifetime, even after a reboot of its node. Like a
 	// pod without a readiness probe, it is ready between its crashes. The kubelet's back-off
 	// doubles from 10 s to 5 minutes. A lifetime of 0 ends the crash loop.
 	SetCrashLoop(p kube.PodRef, lifetime time.Duration)
@@ -105,7 +105,7 @@ type Admin interface {
 	// budgets. By default, such deletions violate I8.
 	AllowBudgetOverride(namespace string)
 
-	// StopKubelet ends a node's kubelet, while the machine and its containers go on. 40 s later,
+	// StopKubelet ends a node's kubelet, while the machine and its containers continue. 40 s later,
 	// the Node is not ready. Deleted pods on the node do not end. The next boot starts the kubelet
 	// again.
 	StopKubelet(name string)

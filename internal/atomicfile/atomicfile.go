@@ -1,4 +1,4 @@
-// Package atomicfile creates files that are complete or absent, also after a crash, and that never
+// Package atomicfile creates files that are complete or absent, even after a crash, and that never
 // replace another file. To replace a file, use github.com/google/renameio.
 package atomicfile
 

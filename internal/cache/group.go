@@ -29,8 +29,8 @@ type flight[V any] struct {
 }
 
 // Do starts fetch, or joins the running fetch of key, and waits for the result or the end of ctx.
-// The fetch goes on when ctx ends, because other callers may wait. Errors: those of fetch and ctx;
-// Unavailable at the limit; Internal if fetch panics.
+// The fetch continues when ctx ends, because other callers may wait. Errors: those of fetch and
+// ctx; Unavailable at the limit; Internal if fetch panics.
 func (g *SingleFlight[K, V]) Do(
 	ctx context.Context, key K, fetch func(context.Context) (V, error),
 ) (none V, err error) {

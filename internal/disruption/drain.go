@@ -9,7 +9,7 @@ import (
 )
 
 // Drain marks a node that a drain has cordoned. The node counts against the limits until anyone
-// uncordons it or deletes its Node. Unlike an [Lock], it has not failed, and needs no checks.
+// uncordons it or deletes its Node. Unlike a [Lock], it has not failed, and needs no checks.
 //
 // The Node is the truth. The record only tells which Nodes to read, so that a reservation needs no
 // list of all Nodes, and cannot miss a drain that ends at the same moment.

@@ -174,7 +174,8 @@ type attempt struct {
 }
 
 // Check returns the Conflict of Keep, if the run is known to have lost its node. Check does no I/O
-// while the heartbeats go on, so that an API that hangs does not delay the power-on that it needs.
+// while the heartbeats continue, so that an API that hangs does not delay the power-on that it
+// needs.
 func (h *Hold) Check(ctx context.Context) error {
 	last := h.lastKeep.Load()
 	if last == nil {
@@ -219,7 +220,7 @@ func (h *Hold) End(ctx context.Context) error {
 	})
 }
 
-// Leave ends the heartbeats and the reservation, also if ctx has ended. With undo, the node gets
+// Leave ends the heartbeats and the reservation, even if ctx has ended. With undo, the node gets
 // back the lock that it had at planning. If the API is unreachable, the reservation lapses.
 func (h *Hold) Leave(ctx context.Context, undo bool) {
 	unlock := h.enter()

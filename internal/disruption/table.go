@@ -1,7 +1,7 @@
 // Package disruption keeps a cluster's lock table: one ConfigMap, which all programs change by
 // compare-and-swap (I22).
 //
-// An [Lock] belongs to a node that a run has taken out, and never expires. A [Reservation] belongs
+// A [Lock] belongs to a node that a run has taken out, and never expires. A [Reservation] belongs
 // to an owner that works on a node or waits for its turn, and lapses without heartbeats. A [Hold]
 // is an owner's side of its reservation, and [Table.Decide] has the rules for granting one. A
 // [Drain] marks a node that stays cordoned after its run.
@@ -74,7 +74,7 @@ const (
 // Lock is the disruption of one node.
 type Lock struct {
 	Subject
-	Stamp   string        `json:"stamp"`          // identifies the last run, also among journals
+	Stamp   string        `json:"stamp"`          // identifies the last run, even among journals
 	Runs    []string      `json:"runs,omitempty"` // whose cordon belongs to the disruption
 	Stage   Stage         `json:"stage"`
 	End     End           `json:"end,omitempty"`
@@ -86,7 +86,7 @@ type Lock struct {
 
 	NeedsTaint bool `json:"needsTaint,omitempty"` // the node must take no pods while it is Changed
 	Unfit      bool `json:"unfit,omitempty"`      // the node has failed a check after its uncordon
-	Rebuilds   bool `json:"rebuilds,omitempty"`   // the node may be half built
+	Rebuilds   bool `json:"rebuilds,omitempty"`   // the node may be partially rebuilt
 
 	// OldInstallation is the installation that a rebuild replaces, and Backup the prefix of the
 	// backup with its files. They show what the node needs, even if the backup store is lost.
@@ -107,8 +107,8 @@ type PendingItem struct {
 
 	// MayRun means that the action has begun, and that its outcome is unknown.
 	MayRun bool `json:"mayRun,omitempty"`
-	// Boot is the ID of the boot in which an action has begun that counts only for one boot. Succeeded
-	// means that the action has succeeded. A check counts only for the run that asks it.
+	// Boot is the ID of the boot in which an action has begun that counts only for one boot.
+	// Succeeded means that the action has succeeded. A check counts only for the run that asks it.
 	Boot      string `json:"boot,omitempty"`
 	Succeeded bool   `json:"succeeded,omitempty"`
 }

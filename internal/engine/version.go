@@ -90,14 +90,14 @@ func isRecorded(recorded []journal.StepRecord, s lifecycle.Step) bool {
 }
 
 // followRecordedSteps makes the run keep its recorded steps, and sets the place at which it ends.
-// An intact target only gets its interrupted step finished. A disrupted target goes on, also
+// An intact target only gets its interrupted step finished. A disrupted target continues, even
 // through added steps, until a step is missing or has moved: an installation must not end halfway.
 func (d *executor) followRecordedSteps(recorded []journal.StepRecord) {
 	rest := slices.DeleteFunc(d.withoutPassedNewSteps(recorded), d.hasSucceeded)
 	steps, lostOneShot := d.implementRecordedSteps(recorded)
 	cause := cmp.Or(
 		lostOneShot,
-		lifecycle.Conflict.Errorf("%w; continue the job to plan the rest anew", errStepsDiffer),
+		lifecycle.Conflict.Errorf("%w; continue the job to plan the rest again", errStepsDiffer),
 	)
 	isIntact := !d.hasBegunAny(steps, "", disrupts)
 	d.plan.Steps = nil
@@ -127,7 +127,7 @@ func (d *executor) implementRecordedSteps(recorded []journal.StepRecord) (steps 
 		if at := slices.IndexFunc(d.plan.Steps, func(s lifecycle.Step) bool { return matchesRecord(s, r) }); at >= 0 {
 			s = d.plan.Steps[at]
 		} else if r.Effect == lifecycle.OneShot && d.mayHaveActed(r.ID) {
-			lostOneShot = lifecycle.Conflict.Errorf("this program lacks the step %s, or has it with other arguments, "+
+			lostOneShot = lifecycle.Conflict.Errorf("this program is missing the step %s, or has it with other arguments, "+
 				"so a new plan may repeat its effect; look at the target; %w", r.ID, lifecycle.ErrNeedsAttention)
 		}
 		steps = append(steps, s)
@@ -151,7 +151,7 @@ func standInFor(r journal.StepRecord) lifecycle.Step {
 		ID: r.ID, Summary: r.Summary, Effect: r.Effect, Args: r.Args, Help: r.Help, Disrupts: r.Disrupts,
 		Do: func(context.Context) error {
 			return lifecycle.NotFound.Errorf(
-				"this program lacks the step; do its work by hand; %w",
+				"this program is missing the step; do its work by hand; %w",
 				lifecycle.ErrNeedsAttention,
 			)
 		},

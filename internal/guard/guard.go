@@ -1,5 +1,5 @@
-// Package guard turns a panic in a caller's function into an error, so that the program goes on and
-// releases its locks.
+// Package guard turns a panic in a caller's function into an error, so that the program continues
+// and releases its locks.
 package guard
 
 import (

@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-func TestMastersAreReadAfreshByEachLabelAndOverride(t *testing.T) {
+func TestMastersAreReadAgainByEachLabelAndOverride(t *testing.T) {
 	w, ctx := fakes.New(fakes.Layout{Kubeadm: true, Masters: 2, Workers: 4}), jobscope.New(t.Context())
 	_, err := nodelist.All(ctx, w.Kube())
 	require.NoError(t, err)

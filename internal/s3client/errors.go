@@ -63,7 +63,7 @@ var (
 	classNotFound = errorClass{lifecycle.NotFound, "check the key"}
 	classDenied   = errorClass{
 		lifecycle.Denied,
-		"check the credentials and their rights; without s3:ListBucket, missing objects are denied as well",
+		"check the credentials and their permissions; without s3:ListBucket, missing objects are denied as well",
 	}
 	classUnsupported = errorClass{
 		lifecycle.Invalid, "the server does not support the request: look at the store's version and configuration",

@@ -54,7 +54,7 @@ func (s *State) clearBlockers() {
 	}
 }
 
-// blockRun records why the host's run cannot begin or go on.
+// blockRun records why the host's run cannot begin or continue.
 func (h *hostRun) blockRun(err error) {
 	awaited := "another attempt"
 	if h.isLockedError(err) {

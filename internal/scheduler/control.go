@@ -23,7 +23,7 @@ const (
 	ActionSkip   = "skip"
 )
 
-// Control pauses, resumes and cancels a rollout, and holds or skips its hosts, also while another
+// Control pauses, resumes and cancels a rollout, and holds or skips its hosts, even while another
 // process runs the rollout. A request is durable when the method returns, and takes effect within
 // one [Rollout.PollInterval], or when the rollout is resumed. Every method records a reason.
 //

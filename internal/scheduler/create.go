@@ -32,7 +32,7 @@ func (r *Rollout) Create(ctx context.Context, opts ...lifecycle.Option) error {
 	return lifecycle.Wrap(err, "")
 }
 
-// Reopening tells how a rollout goes on. The zero value is an operator's plain request.
+// Reopening tells how a rollout continues. The zero value is an operator's plain request.
 type Reopening struct {
 	// Replacement supplies new hosts, a new policy and a new job. Hosts that have begun must stay.
 	Replacement *Rollout

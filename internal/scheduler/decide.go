@@ -55,7 +55,7 @@ type HostState struct {
 	Kind         lifecycle.Kind        // of the error, when it failed
 	Message      string                // the error, or who skipped the host and why
 	Causes       []journal.Cause       // of the error
-	Blocker      string                // recorded: why the run of a started host cannot begin or go on
+	Blocker      string                // recorded: why the run of a started host cannot begin or continue
 	Held         string                // by whom and why the host is held; empty when not held
 	Disruption   *lifecycle.Disruption // nil when the host is available
 	NotYet       bool                  // [Rollout.Admit] does not let the host start now
@@ -503,7 +503,7 @@ func (r *decider) decideHostsToStart(s *State, now time.Time, d *Decision) {
 	default:
 		r.selectHostsToStart(s, wave, slots, d)
 	}
-	if later { // the other rules are checked all the same, because their deadlines go on
+	if later { // the other rules are checked all the same, because their deadlines continue
 		d.Start = nil
 	} else if taken := r.listTakenHosts(s, d); len(taken) > 0 {
 		*d = Decision{Defer: taken}

@@ -371,7 +371,7 @@ type modelSummary struct {
 	lastEnd                      int64
 	openBelow                    int  // the lowest wave with a host that neither ended nor is set aside
 	canaryOpen                   bool // a canary has not ended
-	turn                         int  // the only group that may go on; -1 for any
+	turn                         int  // the only group that may continue; -1 for any
 }
 
 func (w *rolloutModel) summarizeHosts() modelSummary {
@@ -663,7 +663,7 @@ func (w *rolloutModel) checkHalt(d scheduler.Decision) {
 	gaveUp := d.Halt != "" && (strings.Contains(d.Halt, "health gate") || strings.Contains(d.Halt, "could be started"))
 	switch {
 	case d.Halt == "" && w.halted && !was:
-		w.reportViolation("too many nodes failed, and it goes on")
+		w.reportViolation("too many nodes failed, and it continues")
 	case d.Halt != "" && (was || !w.halted && !gaveUp):
 		w.reportViolation("it halts for no reason: %s", d.Halt)
 	case gaveUp && (!d.Done || w.summarizeHosts().running > 0):

@@ -8,7 +8,7 @@ import (
 )
 
 // CheckHandover returns the error of [Rollout.CheckCanExecute] if a recorded rollout is open, and
-// only another owner can go on with it. CheckHandover does no I/O.
+// only another owner can continue with it. CheckHandover does no I/O.
 func (r *Rollout) CheckHandover(s Status, now time.Time) error {
 	if r.CheckCanExecute == nil || s.State != lifecycle.StateOpen {
 		return nil

@@ -159,7 +159,7 @@ func TestHostLeftBehindFailsTheRollout(t *testing.T) {
 			require.NoError(t, scheduler.Control{Rollout: r.ID, Journal: j}.Skip(t.Context(), "w003", "never started"))
 			require.Equal(t, want, lifecycle.StateOf(ended()))
 			require.Equal(t, map[string][]string{"w001": {"r1-w001"}}, asked)
-			require.Equal(t, 1, f.wiped["w002"], "the other hosts go on")
+			require.Equal(t, 1, f.wiped["w002"], "the other hosts continue")
 		})
 	}
 }

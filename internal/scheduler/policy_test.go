@@ -177,7 +177,7 @@ func TestPreviewMatchesRun(t *testing.T) {
 				require.NoError(t, f.startRollout(t, r)())
 				for _, s := range schedule.Hosts {
 					if p.MaxPerGroup > 0 {
-						break // when two end at once, who is seen first decides which group goes on
+						break // when two end at once, who is seen first decides which group continues
 					}
 					require.Equal(t, s.Start.Format(time.DateTime), f.started[s.Host].Format(time.DateTime), s.Host)
 				}

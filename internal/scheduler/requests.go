@@ -119,8 +119,8 @@ func (d *coordinator) checkWindDown() error {
 	}
 }
 
-// windDownCause returns why only disrupted hosts go on, or nil. A rollout that is canceled, or has
-// no host left, ends instead.
+// windDownCause returns why only disrupted hosts continue, or nil. A rollout that is canceled, or
+// has no host left, ends instead.
 func (d *coordinator) windDownCause() error {
 	why := cmp.Or(d.state.CheckNotStopped(), d.checkWindDown())
 	if why == nil || d.state.Canceled != "" ||

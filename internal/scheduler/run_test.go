@@ -108,7 +108,7 @@ func TestRolloutRefuses(t *testing.T) {
 }
 
 // When an administrator takes 7 of 10 hosts out, no further host is started, the reason is
-// reported, and the rollout goes on when the hosts return.
+// reported, and the rollout continues when the hosts return.
 func TestRolloutCountsDisruptions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, began := newTestFleet(), time.Now()
@@ -187,7 +187,7 @@ func TestRolloutPauseHoldSkip(t *testing.T) {
 		require.NoError(t, ask.Pause(ctx, "a storm"))
 		time.Sleep(5 * time.Hour)
 		require.Equal(t, 2, f.countStartedHosts())
-		require.Empty(t, f.runningHosts(), "what runs goes on to its end")
+		require.Empty(t, f.runningHosts(), "what runs continues to its end")
 		require.True(t, f.hasEventText("no new start: paused by ops: a storm"))
 
 		require.NoError(t, ask.Hold(ctx, "w003", "its DIMM is replaced"))
@@ -294,7 +294,7 @@ func TestRolloutBudget(t *testing.T) {
 					require.ErrorContains(t, err, c.says)
 				}
 				require.Equal(t, c.begun, f.countStartedHosts())
-				require.Empty(t, f.runningHosts(), "what runs goes on to its end")
+				require.Empty(t, f.runningHosts(), "what runs continues to its end")
 			})
 		})
 	}
@@ -402,7 +402,7 @@ func TestRolloutGroups(t *testing.T) {
 	})
 }
 
-// No host starts at the end of a window or later, also in a night in which the clocks change.
+// No host starts at the end of a window or later, even in a night in which the clocks change.
 func TestRolloutWindow(t *testing.T) {
 	zurich, err := time.LoadLocation("Europe/Zurich")
 	require.NoError(t, err)
@@ -620,7 +620,7 @@ func TestRolloutKillsAndRequests(t *testing.T) {
 
 		second := f.startRollout(t, f.newRollout(rollout.Policy{}, nil), engine.WithJournal(j))
 		time.Sleep(5 * time.Hour)
-		require.Equal(t, 2, f.countStartedHosts(), "those that were begun go on to their end, and no others begin")
+		require.Equal(t, 2, f.countStartedHosts(), "those that were begun continue to their end, and no others begin")
 		f.assertEachHostRanOnce(t, hostNames(2))
 		require.NoError(t, ask.Resume(t.Context(), "over"))
 		time.Sleep(5 * time.Hour)
@@ -681,7 +681,7 @@ func TestRolloutWithoutPlanner(t *testing.T) {
 	})
 }
 
-// The rollout waits for a host with an open run, also while another run holds the host, and never
+// The rollout waits for a host with an open run, even while another run holds the host, and never
 // counts it as failed.
 func TestRolloutWaitsForHeldHost(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -716,7 +716,7 @@ func TestRolloutWaitsForHeldHost(t *testing.T) {
 	}
 }
 
-// A host that another run runs for hours is no failure, also if it cannot be planned meanwhile.
+// A host that another run runs for hours is no failure, even if it cannot be planned meanwhile.
 // The rollout waits for the host until somebody cancels the rollout.
 func TestRolloutWaitsForAnotherRun(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -750,7 +750,7 @@ func TestRolloutWaitsForAnotherRun(t *testing.T) {
 	}
 }
 
-// A panic in the caller's code fails the host, and the rollout goes on.
+// A panic in the caller's code fails the host, and the rollout continues.
 func TestRolloutOutlivesPanics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()

@@ -24,7 +24,7 @@ func TestTerminatingPodIsNotReady(t *testing.T) {
 	require.ErrorIs(t, workload.Check(t.Context(), c, "a", before, new(workload.Stability)), lifecycle.Precondition)
 }
 
-// faultyCluster has one controller, lacks the Node "deleted", and can fail one call.
+// faultyCluster has one controller, is missing the Node "deleted", and can fail one call.
 type faultyCluster struct {
 	stillCluster
 	stub.Calls
@@ -71,7 +71,7 @@ func TestEachExcuseForAMissingPodNeedsItsEvidence(t *testing.T) {
 		{"back", db, db, nil, ""},
 		{"back, with an unreadable owner", db, db, says("?"), ""},
 		{"no pod", db, "", nil, lacks},
-		{"the second workload lacks its pod", db + "Custom/x@a", db + "Custom/x@a!", nil, lacks},
+		{"the second workload is missing its pod", db + "Custom/x@a", db + "Custom/x@a!", nil, lacks},
 		{"a pod elsewhere is missing", db + "StatefulSet/db@b", db, nil, lacks},
 		{"a finished pod", db, db, func(c *cluster) { c.pods[0].Phase = kube.Failed }, lacks},
 		{"a pod without an owner", web, web, func(c *cluster) { c.pods[0].Owners = nil }, lacks},

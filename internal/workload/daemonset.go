@@ -75,7 +75,7 @@ func (c podCensus) readNode(ctx context.Context) (kube.Node, error) {
 }
 
 // isSelectedBy reports whether a DaemonSet wants a pod on the node after its disruption. The status
-// cannot tell: the controller omits a node with UnverifiedTaint, also for a while after its
+// cannot tell: the controller omits a node with UnverifiedTaint, even for a while after its
 // removal.
 func (c podCensus) isSelectedBy(ctx context.Context, daemonSet kube.Object) (bool, error) {
 	var body struct {

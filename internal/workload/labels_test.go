@@ -71,13 +71,13 @@ func TestLabelsShortenListsAndHideNoPod(t *testing.T) {
 		"a shared list lends no pods": {
 			"StatefulSet/db@a ReplicaSet/web-1@a", "ReplicaSet/web-1@b ReplicaSet/web-1@c", []int{2, 2}, false,
 		},
-		"a new revision is not ready":   {"ReplicaSet/web-1@a", "ReplicaSet/web-2@b!", []int{1, 1}, false},
-		"a custom resource is back":     {"Kafka/k@a Kafka/k@b", "Kafka/k@b Kafka/k@c", []int{4, 2}, true},
-		"a custom resource lacks a pod": {"Kafka/k@a Kafka/k@b", "Kafka/k@b Kafka/k@c!", []int{4, 2}, false},
-		"no label names the owner":      {"Kafka/k-1@a", "Kafka/k-1@b!", []int{3, 3}, false},
-		"a new ready pod has no label":  {"Kafka/k@a Kafka/k@b!", "Kafka/k@x Kafka/k@b!", []int{4, 1, 4}, true},
-		"a new sick pod has no label":   {"Kafka/k@a", "Kafka/k@x!", []int{3, 0, 3}, false},
-		"an old pod has no label":       {"Kafka/k@a Kafka/k@x", "Kafka/k@b Kafka/k@x!", []int{4, 4}, false},
+		"a new revision is not ready":        {"ReplicaSet/web-1@a", "ReplicaSet/web-2@b!", []int{1, 1}, false},
+		"a custom resource is back":          {"Kafka/k@a Kafka/k@b", "Kafka/k@b Kafka/k@c", []int{4, 2}, true},
+		"a custom resource is missing a pod": {"Kafka/k@a Kafka/k@b", "Kafka/k@b Kafka/k@c!", []int{4, 2}, false},
+		"no label names the owner":           {"Kafka/k-1@a", "Kafka/k-1@b!", []int{3, 3}, false},
+		"a new ready pod has no label":       {"Kafka/k@a Kafka/k@b!", "Kafka/k@x Kafka/k@b!", []int{4, 1, 4}, true},
+		"a new sick pod has no label":        {"Kafka/k@a", "Kafka/k@x!", []int{3, 0, 3}, false},
+		"an old pod has no label":            {"Kafka/k@a Kafka/k@x", "Kafka/k@b Kafka/k@x!", []int{4, 4}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			old, now := newSelectingCluster(tt.before+others), newSelectingCluster(tt.after+others)

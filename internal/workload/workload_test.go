@@ -113,7 +113,7 @@ func TestWorkIsBackOnlyWithItsPods(t *testing.T) {
 			before: "ReplicaSet/web-1@a ReplicaSet/web-2@b", after: "ReplicaSet/web-2@b",
 			owner: "web-1", size: none, isBack: true,
 		},
-		"a paused update lacks the old pod": {
+		"a paused update is missing the old pod": {
 			before: "ReplicaSet/web-1@a ReplicaSet/web-2@b", after: "ReplicaSet/web-1@a! ReplicaSet/web-2@b",
 			owner: "web-1", size: one,
 		},

@@ -128,10 +128,10 @@ type Rollout struct {
 	PollInterval time.Duration
 }
 
-// Blame tells why an attempt has not succeeded, and so how the rollout goes on.
+// Blame tells why an attempt has not succeeded, and so how the rollout continues.
 //
 // A host may be deferred only if the rollout has left it as it was. A deferred host uses no failure
-// budget, and the next host replaces it as a canary. The rollout goes on, and ends with
+// budget, and the next host replaces it as a canary. The rollout continues, and ends with
 // [lifecycle.StateDeferred]. After a retry, the host is tried again.
 type Blame int
 

@@ -70,7 +70,7 @@ func rolePermissions(t *testing.T, n int) (all []string) {
 	return all
 }
 
-// Package kube works with exactly the rights of the cluster role, and uses each of them.
+// Package kube works with exactly the permissions of the cluster role, and uses each of them.
 func TestClusterRole(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		granted, ofRecord := rolePermissions(t, 0), rolePermissions(t, 2)
@@ -113,13 +113,13 @@ func TestClusterRole(t *testing.T) {
 
 		mu.Lock()
 		defer mu.Unlock()
-		require.Empty(t, lacking, "the role lacks these")
+		require.Empty(t, lacking, "the role is missing these")
 		var all []string
 		for r := range used {
 			all = append(all, r)
 		}
 		slices.Sort(all)
-		require.Empty(t, cmp.Diff(granted, all), "the role has rights that nothing uses (-)")
+		require.Empty(t, cmp.Diff(granted, all), "the role has permissions that nothing uses (-)")
 	})
 }
 

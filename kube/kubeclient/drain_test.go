@@ -180,7 +180,7 @@ func TestDrainOverARestart(t *testing.T) {
 		s.startListening()
 		require.NoError(t, <-drained)
 		require.Empty(t, podsToEvict(world, "ncn-w001", "default"))
-		require.GreaterOrEqual(t, seen.watches.Load(), int32(2), "the watch went on with the new server")
+		require.GreaterOrEqual(t, seen.watches.Load(), int32(2), "the watch continued with the new server")
 	})
 }
 

@@ -79,7 +79,7 @@ func (r request) statusError(s metav1.Status) error {
 	case code == http.StatusForbidden && r.evictedPod != nil && hasStatusCause(s, corev1.NamespaceTerminatingCause):
 		return r.errorf(lifecycle.Unavailable, "the namespace is being deleted; wait until it is gone: %w", err)
 	case code == http.StatusForbidden:
-		return r.errorf(lifecycle.Denied, "grant the rights that ClusterRole lists: %w", err)
+		return r.errorf(lifecycle.Denied, "grant the permissions that ClusterRole lists: %w", err)
 	case code == http.StatusNotFound && !r.mayBeUnserved && hasStatusCause(s, metav1.CauseTypeUnexpectedServerResponse):
 		return r.errorf(lifecycle.Invalid, "%w: %w", errNotAPIServer, err) // not "there is no such pod"
 	case code == http.StatusNotFound:

@@ -33,7 +33,7 @@ func ExampleNewFromConfig() {
 	// Output: true <nil>
 }
 
-// ClusterRole returns the required rights.
+// ClusterRole returns the required permissions.
 func ExampleClusterRoleYAML() {
 	fmt.Println(kubeclient.ClusterRoleYAML()[:len("apiVersion: rbac.authorization.k8s.io/v1")]) // | kubectl apply -f -
 	// Output: apiVersion: rbac.authorization.k8s.io/v1

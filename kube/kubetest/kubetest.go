@@ -27,7 +27,7 @@ type Harness struct {
 	// Node is a node that is ready and not cordoned. The suite's pods are bound to it.
 	Node string
 	// Namespace is where the suite adds pods, budgets and ConfigMaps; "" means kubetest. API needs
-	// the rights to create, update and delete ConfigMaps there.
+	// the permissions to create, update and delete ConfigMaps there.
 	Namespace string
 	// AddPod creates a pod, which is running and ready unless its phase and conditions say
 	// otherwise. The pod should terminate soon after its deletion.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Plug-in for maintenance.Program: installs the firmware that the action names, and remembers it in a file.
 
-A real one would ask the host's BMC which version is installed, and send it the file from task["folder"].
+A real one would ask the host's BMC which version is installed, and send it the file from task["directory"].
 """
 import json
 import pathlib

@@ -125,7 +125,7 @@ func (p *plugin) checkCFSNotFailed(ctx context.Context, t ncn.Task) error {
 		return nil
 	}
 	c, err := p.readComponent(ctx, t.Node)
-	if err != nil && t.Before == ncn.Disruption { // planning goes on, because the run waits for CFS
+	if err != nil && t.Before == ncn.Disruption { // planning continues, because the run waits for CFS
 		return err
 	}
 	mayBeCured := cmp.Or(t.Spec.Configuration, c.Desired) != c.Desired
@@ -180,7 +180,7 @@ func (p *plugin) disableCFS(t ncn.Task) []lifecycle.Step {
 		lifecycle.Step{
 			Effect:  lifecycle.Idempotent,
 			Summary: "disable " + t.Node.Name + " in CFS, so that only its next boot enables it",
-			Help:    "Check CFS. To go on without CFS, waive configured.",
+			Help:    "Check CFS. To continue without CFS, waive configured.",
 		},
 		func(ctx context.Context) (bool, string, error) {
 			c, err := p.readComponent(ctx, t.Node)

@@ -136,8 +136,8 @@ func installDocs(t ncn.Task, f docsFacts) []lifecycle.Step {
 	}}
 }
 
-// ensureDocsInstalled installs docs-csm on a master that lacks it, as CSM does before a promotion
-// and after a rebuild (docs-csm, ncn-upgrade-master-nodes.sh).
+// ensureDocsInstalled installs docs-csm on a master that is missing it, as CSM does before a
+// promotion and after a rebuild (docs-csm, ncn-upgrade-master-nodes.sh).
 func ensureDocsInstalled(ctx context.Context, t ncn.Task, master machine) error {
 	if hasDocs, err := master.hasFeature(ctx, featureDocs); hasDocs || err != nil {
 		return err
@@ -221,7 +221,7 @@ func (i rpmInstaller) tryInstall(ctx context.Context) (why string, err error) {
 	f := io.NopCloser(bytes.NewReader(i.data))
 	if i.data == nil {
 		if f, err = os.Open(i.path); err != nil {
-			return "", lifecycle.Invalid.Errorf("the documentation package: %w", withoutFolder(err))
+			return "", lifecycle.Invalid.Errorf("the documentation package: %w", withoutDir(err))
 		}
 	}
 	defer func() { _ = f.Close() }()
@@ -252,7 +252,7 @@ func lastStderrLine(exit *lifecycle.ExitError) string {
 func readRPMInfo(path string) (*rpmInfo, error) {
 	fail := func(err error) (*rpmInfo, error) {
 		return nil, lifecycle.Invalid.Errorf("the documentation package: %w; name an rpm package of this machine",
-			withoutFolder(err))
+			withoutDir(err))
 	}
 	info, err := os.Stat(path) // check the type first, because opening a pipe would wait for its writer
 	switch {
@@ -268,14 +268,14 @@ func readRPMInfo(path string) (*rpmInfo, error) {
 	defer func() { _ = f.Close() }()
 	file, err := parseAndHashRPM(f)
 	if err != nil {
-		return fail(fmt.Errorf("%s: %w", filepath.Base(path), withoutFolder(err)))
+		return fail(fmt.Errorf("%s: %w", filepath.Base(path), withoutDir(err)))
 	}
 	return file, nil
 }
 
-// withoutFolder leaves only the file's name in an error of the file system. The journal keeps the
-// error, and its readers need not learn the folders of the machine that runs the job.
-func withoutFolder(err error) error {
+// withoutDir leaves only the file's name in an error of the file system. The journal keeps the
+// error, and its readers need not learn the directories of the machine that runs the job.
+func withoutDir(err error) error {
 	if e, ok := errors.AsType[*fs.PathError](err); ok {
 		return &fs.PathError{Op: e.Op, Path: filepath.Base(e.Path), Err: e.Err}
 	}

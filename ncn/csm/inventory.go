@@ -22,7 +22,7 @@ const inventoryTTL = 30 * time.Second
 // {gateway}/apis/sls/v1/search/hardware?extra_properties.Role=Management.
 //
 // A node is an entry of role Management whose sub-role is Master, Worker or Storage; other
-// sub-roles are left out. The node's name is the entry's first alias, also when the caller asks for
+// sub-roles are left out. The node's name is the entry's first alias, even when the caller asks for
 // another alias. Aliases must match exactly. The node's XName is the entry's. BMC is "<name>-mgmt"
 // and Addr is empty, unless Config.Nodes has others.
 //

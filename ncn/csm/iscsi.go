@@ -17,7 +17,7 @@ import (
 )
 
 // From CSM 1.6 on, compute and application nodes read their root file systems from the workers by
-// iSCSI. A reinstalled worker numbers its LUNs anew, and a client that reconnects with its old
+// iSCSI. A reinstalled worker numbers its LUNs again, and a client that reconnects with its old
 // session reads the wrong image. So the clients log out while the worker is off, and log in when
 // it has its LUNs (docs-csm, iscsi_steps_post_rollout.md and management_nodes_rollout.md). Each
 // client keeps its own record of a logout, so a run needs no facts from an earlier one.
@@ -215,14 +215,14 @@ func (c *sessionChange) try(ctx context.Context) (ok bool, why string, err error
 	return c.judge(ctx, note, failed, view.describeSilentClients(replies))
 }
 
-// judgeMissingLUNs reports whether the run may go on although clients cannot log in.
+// judgeMissingLUNs reports whether the run may continue although clients cannot log in.
 func (c *sessionChange) judgeMissingLUNs(ctx context.Context, view iscsiView) (ok bool, why string, err error) {
 	labels, err := readLabels(ctx, c.task)
 	if err != nil {
 		return false, "", err
 	}
 	if view.luns == 0 && labels["iscsi"] != "sbps" {
-		lifecycle.SetStepMessage(ctx, "skipped: the worker serves no LUNs, and lacks the label iscsi=sbps")
+		lifecycle.SetStepMessage(ctx, "skipped: the worker serves no LUNs, and is missing the label iscsi=sbps")
 		return true, "", nil
 	}
 	why = fmt.Sprintf("the worker serves %d of %d LUNs; check sbps-marshal and targetcli ls", view.luns,
@@ -233,7 +233,7 @@ func (c *sessionChange) judgeMissingLUNs(ctx context.Context, view iscsiView) (o
 	return false, why, nil
 }
 
-// judge reports whether the run may go on without some clients. Silent clients do not stop a run
+// judge reports whether the run may continue without some clients. Silent clients do not stop a run
 // that has nothing to do with an installation. note goes into the step's message.
 func (c *sessionChange) judge(
 	ctx context.Context, note string, failed, silent []string,
@@ -441,7 +441,7 @@ func sendToClients(
 func (m machine) relay(
 	ctx context.Context, worker string, clients []string, request clientRequest, replies map[string]clientReply,
 ) error {
-	const batchSize = 512 // two rounds of pdsh, which fit the time limits also if all clients hang
+	const batchSize = 512 // two rounds of pdsh, which fit the time limits even if all clients hang
 	for batch := range slices.Chunk(clients, batchSize) {
 		output, err := m.relayToBatch(ctx, worker, strings.Join(batch, ","), request)
 		if err != nil {

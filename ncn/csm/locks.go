@@ -139,7 +139,7 @@ func (s lockStatus) checkCoversComponents(ids []string) error {
 			return err
 		}
 		if c.Locked == nil || c.Reserved == nil || c.ReservationDisabled == nil {
-			return fail("lacks required fields of %s", c.ID)
+			return fail("is missing required fields of %s", c.ID)
 		}
 	}
 	for _, id := range s.NotFound {

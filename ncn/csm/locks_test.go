@@ -120,7 +120,7 @@ func TestLocks(t *testing.T) {
 		{
 			name: "no flags", response: cannedResponse{
 				200, "", lockStatusJSON(`{"ID":"x3000c0s7b0"}`, componentLockJSON(n, "nnn", "")),
-			}, kind: lifecycle.Internal, phrase: "lacks required fields of x3000c0s7b0",
+			}, kind: lifecycle.Internal, phrase: "is missing required fields of x3000c0s7b0",
 		},
 		{
 			name: "a flag is null", response: cannedResponse{

@@ -11,7 +11,7 @@ import (
 )
 
 // firstMasterKey names, in Global, the master from which new nodes copy the join command. A first
-// master that is installed anew creates a new cluster.
+// master that is installed again creates a new cluster.
 const firstMasterKey = "first-master-hostname"
 
 func (p *plugin) readFirstMaster(ctx context.Context) (string, error) {

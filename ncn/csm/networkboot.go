@@ -79,7 +79,7 @@ func (b networkBoot) checkImage(ctx context.Context) error {
 		files = append(files, root)
 	}
 	if slices.Contains(files, "") {
-		return lifecycle.Precondition.Errorf("BSS lacks the kernel, initrd or metal.server: %s",
+		return lifecycle.Precondition.Errorf("BSS is missing the kernel, initrd or metal.server: %s",
 			setAnotherImage)
 	}
 	var urls, images []string

@@ -190,8 +190,9 @@ func (p *plugin) planKubernetesRelease(ctx context.Context, t ncn.Task) (usesCil
 	return cni == "cilium", err
 }
 
-// finishKubernetesRelease runs CSM's scripts. The documentation package has them in a folder for
-// the release, or since CSM 1.3 in a common folder. The networking manifests may bring Weave back.
+// finishKubernetesRelease runs CSM's scripts. The documentation package has them in a directory for
+// the release, or since CSM 1.3 in a common directory. The networking manifests may bring Weave
+// back.
 func (p *plugin) finishKubernetesRelease(t ncn.Task, usesCilium bool) (steps []lifecycle.Step) {
 	add := func(id, summary, help string, places ...string) {
 		steps = append(steps, lifecycle.Step{

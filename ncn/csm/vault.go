@@ -50,9 +50,9 @@ func NewVault(cfg VaultConfig) lifecycle.Credentials {
 }
 
 // Credential returns the name and password of a BMC. Kinds: NotFound for a name that is not of the
-// form bmc/<xname>, and for a BMC whose secret is missing, or lacks the name or password; Denied
-// when Vault refuses a fresh token, or does not let it read the secret; Invalid, Unavailable,
-// Canceled, Timeout, and those of the tokens.
+// form bmc/<xname>, and for a BMC whose secret is missing, or is missing the name or password;
+// Denied when Vault refuses a fresh token, or does not let it read the secret; Invalid,
+// Unavailable, Canceled, Timeout, and those of the tokens.
 func (v *vaultClient) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := v.lookupCredential(ctx, name)
 	return cred, lifecycle.Wrap(err, "")

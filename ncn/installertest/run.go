@@ -135,7 +135,7 @@ func (s *suite) disarm(ctx context.Context) error {
 	return err
 }
 
-// testReads calls Check and Status concurrently, also with the order of ncn.CanReturn.
+// testReads calls Check and Status concurrently, even with the order of ncn.CanReturn.
 func (s *suite) testReads(ctx context.Context) error {
 	planned, bare := s.Order, s.Order
 	planned.Planning = true
@@ -211,8 +211,8 @@ func (s *suite) testEarlyAdmit(ctx context.Context) error {
 	return nil
 }
 
-// testMirror finds an asking installer that ignores Order.Mirror, by a mirror that lacks a disk.
-// Only an installation can show that an accepted mirror is built.
+// testMirror finds an asking installer that ignores Order.Mirror, by a mirror that is missing a
+// disk. Only an installation can show that an accepted mirror is built.
 func (s *suite) testMirror(ctx context.Context) error {
 	if !s.Installer.Asks() {
 		return nil
@@ -220,7 +220,7 @@ func (s *suite) testMirror(ctx context.Context) error {
 	order := s.Order
 	order.Mirror = max(2, len(order.Erase)+1)
 	if err := s.Installer.Check(ctx, order); !errors.Is(err, ncn.ErrCannotMirror) {
-		return errors.Join(errors.New("a mirror that lacks a disk is not refused with ncn.ErrCannotMirror"), err)
+		return errors.Join(errors.New("a mirror that is missing a disk is not refused with ncn.ErrCannotMirror"), err)
 	}
 	return nil
 }

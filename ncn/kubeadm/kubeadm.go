@@ -53,7 +53,7 @@ func (c Config) validate() error {
 //
 // # Interruptions
 //
-// The join goes on if the owner dies, and the next owner waits for it. A join that has failed is
+// The join continues if the owner dies, and the next owner waits for it. A join that has failed is
 // repeated on top of its own files. This package never runs `kubeadm reset`, and never removes an
 // etcd member or its data. If a backup has brought back kubeadm's kubeconfig files or manifests,
 // they are moved to /var/lib/lifecycle/kubeadm/replaced before the first attempt. A node that has

@@ -154,7 +154,7 @@ func parseInvitation(a response, role lifecycle.Role) (invitation, error) {
 	return inv, nil
 }
 
-// revoke deletes the node's tokens, also those that a dead owner has left.
+// revoke deletes the node's tokens, including those that a dead owner has left.
 func revoke(ctx context.Context, t ncn.Task) error {
 	return onOtherMaster(ctx, t, func(master ncn.Host, _ response) error {
 		_, err := run(ctx, master, scripts.Command("kubeadm.revoke", t.Node.Name, string(t.Node.Role)))

@@ -171,7 +171,7 @@ func (d *director) handleIPXE(ctx context.Context, from netip.Addr) (body []byte
 		return nil, "", err
 	}
 	defer release()
-	ticket := rand.Text() + "." + o.run // the run tells each server where to look, also after the run's end
+	ticket := rand.Text() + "." + o.run // the run tells each server where to look, even after the run's end
 	if o, err = readEvents(ctx, d.reader, o.run); err == nil && o.stage == ncn.InstallArmed {
 		o, err = d.report(ctx, o.run, event{Type: eventFetched, Ticket: hashOf(ticket)})
 	}

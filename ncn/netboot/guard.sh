@@ -23,7 +23,7 @@ efi_global=8be4df61-93ca-11d2-aa0d-00e098032b8c
 
 say() { printf 'guard: %s\n' "$*" >&2; }
 
-# restart never returns, because some installers go on after a script has failed.
+# restart never returns, because some installers continue after a script has failed.
 restart() {
 	say "$*; rebooting"
 	sleep 5 # for an operator at the console
@@ -222,7 +222,7 @@ check_installer() {
 	has chroot || tools="$tools ssh-keygen" # otherwise that of the new system serves
 	[ ! -d "$top/sys/firmware/efi" ] || tools="$tools od dd"
 	for tool in $tools; do has "$tool" || missing="$missing $tool"; done
-	[ -z "$missing" ] || decline "the installer lacks these programs:$missing"
+	[ -z "$missing" ] || decline "the installer is missing these programs:$missing"
 	lsblk -alnpbo NAME,TYPE,RO,SIZE,WWN,SERIAL,PARTUUID,MOUNTPOINT >/dev/null ||
 		decline "the installer's lsblk fails, or is not that of util-linux"
 

@@ -288,7 +288,7 @@ func (m *machine) runFAIHook(script string) (output string, log []string, err er
 	return m.run(bash, "-c", "export FAI=. LOGDIR=.; skiptask() { :; }; . hooks/partition.DEFAULT.sh\n"+script)
 }
 
-// render returns a template as the node gets it, with paths below the machine's folder.
+// render returns a template as the node gets it, with paths below the machine's directory.
 func (m *machine) render(name string) string {
 	paths := strings.NewReplacer("/var/tmp/", "var/", "/tmp/", "./", "/sys/", "sys/", baseURL, m.url)
 	return paths.Replace(m.wantStatus(http.StatusOK, "/kickstart/"+name, ""))

@@ -30,8 +30,8 @@ const (
 	rightMachine = "uuid " + board + "\ndisk /dev/sda 64 - DATA 1\ndisk /dev/sdb 2048 0x5000c5 SYSTEM\n"
 )
 
-// bootFolder returns the shipped templates, with the files that a site adds.
-func bootFolder(t testing.TB) fstest.MapFS {
+// bootDir returns the shipped templates, with the files that a site adds.
+func bootDir(t testing.TB) fstest.MapFS {
 	t.Helper()
 	folder := fstest.MapFS{}
 	for _, installer := range []string{"fai", "kickstart"} {
@@ -68,7 +68,7 @@ func wantKind(t testing.TB, err error, want lifecycle.Kind) {
 	}
 }
 
-// site is a journal and a boot folder, with one controller.
+// site is a journal and a boot directory, with one controller.
 type site struct {
 	t      testing.TB
 	cfg    Config
@@ -77,7 +77,7 @@ type site struct {
 }
 
 func newSite(t testing.TB, changes ...func(*Config)) *site {
-	s := &site{t: t, folder: bootFolder(t)}
+	s := &site{t: t, folder: bootDir(t)}
 	s.cfg = Config{
 		Journal: journal.NewMemory(), Server: bootsrv.Config{Content: bootsrv.NewFS(s.folder), BaseURL: baseURL},
 		Image: ncn.ImageRef{Path: "debian", Version: "12"}, AuthorizedKeys: []string{loginKey},

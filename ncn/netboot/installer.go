@@ -62,7 +62,7 @@ func (c Config) Check() error {
 	case c.Journal == nil:
 		return invalid("Config.Journal is nil: set the site's journal")
 	case c.Server.Content == nil:
-		return invalid("Config.Server.Content is nil: set the boot folder")
+		return invalid("Config.Server.Content is nil: set the boot directory")
 	case c.Server.Director != nil:
 		return invalid("Config.Server.Director is set: remove it, because the installer is the director")
 	case c.Server.TrustHeaders:
@@ -102,7 +102,7 @@ func checkImage(image ncn.ImageRef) error {
 }
 
 // Installer implements [ncn.Installer]. An Installer is safe for concurrent use. Several
-// Installers with one journal and equal boot folders can stand in for each other.
+// Installers with one journal and equal boot directories can stand in for each other.
 //
 // # Orders
 //
@@ -453,7 +453,7 @@ func (i *Installer) admit(ctx context.Context, o ncn.Order) error {
 	return nil
 }
 
-// Status reports the node's newest order, also if its run has ended. Fetched counts the boots of
+// Status reports the node's newest order, even if its run has ended. Fetched counts the boots of
 // the node while it was armed, from 1.
 func (i *Installer) Status(ctx context.Context, node lifecycle.Node) (ncn.InstallStatus, error) {
 	o, err := i.readNodeOrder(ctx, node)

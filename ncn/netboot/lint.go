@@ -312,7 +312,7 @@ func (l *linter) load(ctx context.Context, path string) string {
 	text, err := renderText(ctx, l.cfg, l.node, name)
 	switch {
 	case lifecycle.KindOf(err) == lifecycle.NotFound:
-		l.report(path, "is missing, or has several hard links: copy the file into the boot folder")
+		l.report(path, "is missing, or has several hard links: copy the file into the boot directory")
 	case lifecycle.KindOf(err) == lifecycle.Precondition:
 		l.report(path, "%s", strings.TrimPrefix(err.Error(), l.node.Name+": "))
 	case err != nil:

@@ -33,39 +33,39 @@ func TestShippedTemplatesPassLint(t *testing.T) {
 func TestLintRefusesUnsafeTemplates(t *testing.T) {
 	const script, fai, elScript, ks = "debian.ipxe.tmpl", "debian.fai.tmpl", "el.ipxe.tmpl", "el.ks.tmpl"
 	for name, c := range map[string]struct{ file, old, new string }{
-		"no ticket":               {script, " ${lifecycle}", ""},
-		"ticket in a comment":     {script, " ${lifecycle}", "\n# ${lifecycle}"},
-		"second kernel":           {script, "\nboot\n", "\nboot || kernel debian-12.linux FAI_ACTION=install\n"},
-		"no kernel":               {script, "\nkernel ", "\necho "},
-		"no iPXE":                 {script, "#!ipxe\n", ""},
-		"unset attribute":         {script, "ip=dhcp", "ip={{.attr.ip}}"},
-		"missing file":            {script, "\nboot\n", "\ninitrd {{.base}}/kickstart/firmware.cpio\nboot\n"},
-		"missing relative file":   {script, "\nboot\n", "\ninitrd --name x firmware.cpio\nboot\n"},
-		"path outside the folder": {script, "\nboot\n", "\ninitrd {{.base}}/images/firmware.cpio\nboot\n"},
-		"config elsewhere":        {script, "{{.base}}/boot/fai/debian.tar", "nfs://head/srv/fai/config"},
-		"opaque config":           {script, "/boot/fai/debian.tar", "/kickstart/debian-12.initrd"},
-		"device as a parameter":   {script, "ip=dhcp", "coreos.inst.install_dev=vda"},
-		"second kickstart":        {elScript, "set extra ", "set extra inst.ks=http://other/ks "},
-		"DOS line ending":         {fai, "sleep 60; done\n", "sleep 60; done\r\n"},
-		"variable set twice":      {elScript, "set extra ", "set extra inst.ks=http://other/ks\nset extra "},
-		"variable set again":      {elScript, "\nkernel ", "\nset extra inst.ks=http://other/ks\nkernel "},
-		"variable on a condition": {elScript, "\nkernel ", "\nisset ${x} || set extra:string ks=nfs:a\nkernel "},
-		"variable in a variable":  {elScript, "set extra ", "set a inst.ks=http://other/ks\nset a b\nset extra ${a} "},
-		"FAI without begin":       {fai, "sh /tmp/guard.sh begin", "echo"},
-		"FAI without done":        {fai, "\nsh /tmp/guard.sh done", "\n# sh /tmp/guard.sh done"},
-		"hook of another class":   {fai, "partition.DEFAULT", "partition.WORKER"},
-		"hook not executable":     {fai, "partition.DEFAULT.sh --\n#!/bin/bash", "partition.DEFAULT.sh --"},
-		"hook replaced":           {fai, "-- scripts/DEFAULT/10-system --", "-- hooks/partition.DEFAULT.sh --"},
-		"FAI with a device":       {fai, "disk_config disk1", "disk_config sda"},
-		"missing base file":       {fai, "/kickstart/debian-", "/kickstart/base.tar #"},
-		"kickstart without begin": {ks, "devices=$(sh /tmp/guard.sh begin)", "devices=x # guard.sh begin"},
-		"own guard":               {ks, "{{.base}}/boot/guard.sh", "http://other/guard.sh"},
-		"failure ignored":         {ks, "%pre --erroronfail", "%pre"},
-		"guard after partitions":  {ks, "%pre --erroronfail", "%pre-install --erroronfail"},
-		"clearpart with a device": {ks, "--drives=$drives", "--drives=sda"},
-		"part on a device":        {ks, "reqpart", "part / --ondisk nvme0n1\nreqpart"},
-		"command on a device":     {ks, "set -e", "wipefs -a /dev/vdb1"},
-		"device by path":          {ks, "set -e", "wipefs -a /dev/disk/by-path/pci-0000:00:1f.2-ata-1"},
+		"no ticket":                  {script, " ${lifecycle}", ""},
+		"ticket in a comment":        {script, " ${lifecycle}", "\n# ${lifecycle}"},
+		"second kernel":              {script, "\nboot\n", "\nboot || kernel debian-12.linux FAI_ACTION=install\n"},
+		"no kernel":                  {script, "\nkernel ", "\necho "},
+		"no iPXE":                    {script, "#!ipxe\n", ""},
+		"unset attribute":            {script, "ip=dhcp", "ip={{.attr.ip}}"},
+		"missing file":               {script, "\nboot\n", "\ninitrd {{.base}}/kickstart/firmware.cpio\nboot\n"},
+		"missing relative file":      {script, "\nboot\n", "\ninitrd --name x firmware.cpio\nboot\n"},
+		"path outside the directory": {script, "\nboot\n", "\ninitrd {{.base}}/images/firmware.cpio\nboot\n"},
+		"config elsewhere":           {script, "{{.base}}/boot/fai/debian.tar", "nfs://head/srv/fai/config"},
+		"opaque config":              {script, "/boot/fai/debian.tar", "/kickstart/debian-12.initrd"},
+		"device as a parameter":      {script, "ip=dhcp", "coreos.inst.install_dev=vda"},
+		"second kickstart":           {elScript, "set extra ", "set extra inst.ks=http://other/ks "},
+		"DOS line ending":            {fai, "sleep 60; done\n", "sleep 60; done\r\n"},
+		"variable set twice":         {elScript, "set extra ", "set extra inst.ks=http://other/ks\nset extra "},
+		"variable set again":         {elScript, "\nkernel ", "\nset extra inst.ks=http://other/ks\nkernel "},
+		"variable on a condition":    {elScript, "\nkernel ", "\nisset ${x} || set extra:string ks=nfs:a\nkernel "},
+		"variable in a variable":     {elScript, "set extra ", "set a inst.ks=http://other/ks\nset a b\nset extra ${a} "},
+		"FAI without begin":          {fai, "sh /tmp/guard.sh begin", "echo"},
+		"FAI without done":           {fai, "\nsh /tmp/guard.sh done", "\n# sh /tmp/guard.sh done"},
+		"hook of another class":      {fai, "partition.DEFAULT", "partition.WORKER"},
+		"hook not executable":        {fai, "partition.DEFAULT.sh --\n#!/bin/bash", "partition.DEFAULT.sh --"},
+		"hook replaced":              {fai, "-- scripts/DEFAULT/10-system --", "-- hooks/partition.DEFAULT.sh --"},
+		"FAI with a device":          {fai, "disk_config disk1", "disk_config sda"},
+		"missing base file":          {fai, "/kickstart/debian-", "/kickstart/base.tar #"},
+		"kickstart without begin":    {ks, "devices=$(sh /tmp/guard.sh begin)", "devices=x # guard.sh begin"},
+		"own guard":                  {ks, "{{.base}}/boot/guard.sh", "http://other/guard.sh"},
+		"failure ignored":            {ks, "%pre --erroronfail", "%pre"},
+		"guard after partitions":     {ks, "%pre --erroronfail", "%pre-install --erroronfail"},
+		"clearpart with a device":    {ks, "--drives=$drives", "--drives=sda"},
+		"part on a device":           {ks, "reqpart", "part / --ondisk nvme0n1\nreqpart"},
+		"command on a device":        {ks, "set -e", "wipefs -a /dev/vdb1"},
+		"device by path":             {ks, "set -e", "wipefs -a /dev/disk/by-path/pci-0000:00:1f.2-ata-1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, o := newSite(t), newOrder("r1")
@@ -124,7 +124,7 @@ type unreadableFS struct{}
 
 func (unreadableFS) Open(string) (fs.File, error) { return nil, fs.ErrPermission }
 
-func TestUnreadableFolderIsTemporaryAndEmptyFileIsNot(t *testing.T) {
+func TestUnreadableDirIsTemporaryAndEmptyFileIsNot(t *testing.T) {
 	s := newSite(t, func(c *Config) { c.Server.Content = bootsrv.NewFS(unreadableFS{}) })
 	wantKind(t, s.Check(t.Context(), newOrder("r1")), lifecycle.Unavailable)
 	s = newSite(t)

@@ -13,9 +13,9 @@ var guardScript string
 //go:embed templates
 var templates embed.FS
 
-// Templates returns the files of a new boot folder for an installer: "fai" (image debian/VERSION)
-// or "kickstart" (image el/VERSION). The head of the boot script, kickstarts/*.ipxe.tmpl, lists the
-// files that the site must add.
+// Templates returns the files of a new boot directory for an installer: "fai" (image
+// debian/VERSION) or "kickstart" (image el/VERSION). The head of the boot script,
+// kickstarts/*.ipxe.tmpl, lists the files that the site must add.
 func Templates(installer string) (fs.FS, error) {
 	if installer != "fai" && installer != "kickstart" {
 		return nil, lifecycle.Invalid.Errorf("there are no templates for the installer %q: use fai or kickstart",

@@ -33,7 +33,7 @@ func (id *identity) closeAgentConn() {
 }
 
 // loadIdentity reads the keys again for each connection, because keys rotate. The caller closes the
-// identity, also after an error.
+// identity, even after an error.
 func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
 	user := cmp.Or(r.cfg.User, p.settings.user, r.jumpUser)
 	id.user, id.signers = cmp.Or(user, "root"), slices.Clone(r.cfg.Signers)
@@ -56,7 +56,7 @@ func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
 		}
 		id.user, id.signers = cmp.Or(user, cred.Username, "root"), append(id.signers, signer)
 	}
-	for _, name := range p.settings.identityFiles { // like OpenSSH, go on without a key that is unusable
+	for _, name := range p.settings.identityFiles { // like OpenSSH, continue without a key that is unusable
 		signer, err := r.signerFromKeyFile(name, agentKeys)
 		if err != nil {
 			agentErr = errors.Join(agentErr, fmt.Errorf("IdentityFile %s: %w", name, err))

@@ -43,7 +43,7 @@ func listsKey(lines []string, key ssh.PublicKey, asAuthority bool) bool {
 	})
 }
 
-// readPublicPart returns the public part of KeyFile, also if the key is encrypted or only in the
+// readPublicPart returns the public part of KeyFile, even if the key is encrypted or only in the
 // agent.
 func (c Config) readPublicPart() (ssh.PublicKey, error) {
 	text, err := os.ReadFile(c.KeyFile)

@@ -35,7 +35,7 @@ import (
 //     the node before running the command again.
 //
 // When ctx ends Run returns at once, except while a Write to cmd.Stdout is in progress. Run does
-// not send the command a signal. If the command goes on, its connection accepts no new commands,
+// not send the command a signal. If the command continues, its connection accepts no new commands,
 // and closes when the other commands on it have ended. A blocked Read from cmd.Stdin may outlive
 // Run, but no new Read begins.
 func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {

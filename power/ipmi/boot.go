@@ -29,7 +29,7 @@ const (
 // (parameter 4). BMCs without these parameters are accepted. Use power.SetBoot to verify that the
 // BMC keeps the flags. Kinds as for Do.
 //
-// "No override" is written as flags that are not valid. Valid flags would select a firmware, also
+// "No override" is written as flags that are not valid. Valid flags would select a firmware, even
 // without a device. The flags repeat the firmware that the BMC shows, because OpenBMC stores that
 // bit in any case (phosphor-host-ipmid, ipmiChassisSetSysBootOptions).
 func (c *controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
@@ -104,7 +104,7 @@ func (s *session) readBootFlags(ctx context.Context) (kept power.Boot, err error
 	return kept, err
 }
 
-// readFirmwareFlag returns flagEFI if the boot flags have it, also if they are not valid. Errors
+// readFirmwareFlag returns flagEFI if the boot flags have it, even if they are not valid. Errors
 // are ignored, because an override must be cleared even if the BMC does not report it.
 func (s *session) readFirmwareFlag(ctx context.Context) (flag byte) {
 	_ = s.queryWithRetry(ctx, func(ctx context.Context) error {

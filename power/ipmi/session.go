@@ -120,7 +120,7 @@ func (c *controller) openSession(
 }
 
 // moreHopefulRefusal returns the refusal of the suite that is closer to working. A BMC that has no
-// free session for one suite must not be given up because it lacks the other.
+// free session for one suite must not be given up because it is missing the other.
 func moreHopefulRefusal(earlier, later error) error {
 	if earlier == nil || lifecycle.KindOf(earlier) == lifecycle.Invalid || lifecycle.KindOf(later).Temporary() {
 		return later

@@ -104,7 +104,7 @@ func (w *sessionConn) Write(p []byte) (int, error) {
 		w.setup, w.expectedType = true, t+1
 		w.consoleSessionID = binary.LittleEndian.Uint32(data[4:])
 		w.algorithms = parseAlgorithms(data, algorithmsInRequest)
-	case w.isOpenRefused: // go-ipmi would go on with any algorithms, also with none
+	case w.isOpenRefused: // go-ipmi would continue with any algorithms, even with none
 		return 0, errOtherAlgorithms
 	case t == typeRAKP1 && len(data) >= 28:
 		w.expectedType = t + 1

@@ -9,7 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// SystemUUID sends Get System GUID (IPMI v2.0 §22.14). The result is "" if the BMC lacks this
+// SystemUUID sends Get System GUID (IPMI v2.0 §22.14). The result is "" if the BMC is missing this
 // optional command. The bytes are read in the order of SMBIOS, which most BMCs use in spite of the
 // standard (ipmitool, ipmi_mc.h): compare with [power.SameUUID]. Kinds as for State.
 func (c *controller) SystemUUID(ctx context.Context, bmc power.BMC) (string, error) {

@@ -15,7 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/power/powertest"
 )
 
-// Valid boot flags without the EFI bit ask the firmware for a legacy boot, also when they name no
+// Valid boot flags without the EFI bit ask the firmware for a legacy boot, even when they name no
 // device (IPMI v2.0, table 28-14, parameter 5, byte 1).
 func TestClearedOverrideDoesNotAskForALegacyBoot(t *testing.T) {
 	const valid, efi = 0x80, 0x20
@@ -95,7 +95,7 @@ func TestSessionWithOtherAlgorithmsGetsNoLogin(t *testing.T) {
 			p.Data[16+32] = 0 // no encryption
 		}
 		if p.Type > openSession+1 {
-			t.Errorf("the setup goes on with a packet of type %#x", p.Type)
+			t.Errorf("the setup continues with a packet of type %#x", p.Type)
 		}
 		return ipmirelay.Verdict{}
 	}

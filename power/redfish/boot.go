@@ -69,8 +69,8 @@ func applyPendingSettings(current, pending jsonObject) jsonObject {
 	return next
 }
 
-// isResourceMissing reports whether a read failed because the BMC lacks the resource that it links
-// to.
+// isResourceMissing reports whether a read failed because the BMC is missing the resource that it
+// links to.
 func isResourceMissing(err error) bool {
 	kind := lifecycle.KindOf(err)
 	return kind == lifecycle.NotFound || kind == lifecycle.Invalid
@@ -153,8 +153,8 @@ func bootPatchVariants(b power.Boot, shown jsonObject) []bootPatch {
 //	wants the mode, or resets a missing one   clears the override with the mode that the BMC shows
 //	wants If-Match (428, 412)                 with the ETag, and without W/ where it takes that only
 //	keeps overrides in @Redfish.Settings      PATCH of that object, which Boot reads (ASRock)
-//	keeps Once as Continuous (sushy-emulator) nothing: see power.WithPersistenceAllowed, or power.Fallback goes on
-//	has no such target, or 501                nothing: Invalid, so that power.Fallback goes on
+//	keeps Once as Continuous (sushy-emulator) nothing: see power.WithPersistenceAllowed, or power.Fallback continues
+//	has no such target, or 501                nothing: Invalid, so that power.Fallback continues
 func (c *Controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
 	if _, ok := bootTargets[b.Device]; !ok {
 		return lifecycle.Wrap(lifecycle.Invalid.Errorf("cannot ask a BMC to boot from %q: want none, pxe or disk",

@@ -41,7 +41,7 @@ func NewConversionPool() ConversionPool {
 }
 
 // ConvertOnce starts the conversion to a tar, or joins a running one, and waits for the end. The
-// conversion goes on when the client gives up.
+// conversion continues when the client gives up.
 func (p ConversionPool) ConvertOnce(ctx context.Context, tar string, convert func(context.Context) error) error {
 	if failed := p.failures.Get(tar); time.Since(failed.at) < conversionRetryDelay {
 		return failed.err

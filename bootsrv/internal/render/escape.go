@@ -84,7 +84,7 @@ func isControl(r rune) bool {
 	return r < 0x20 && r != '\t' || r >= 0x7f && r < 0xa0 || r == '\u2028' || r == '\u2029'
 }
 
-// requireSafeKernelArg accepts a value that is one argument of a kernel command line, also after a
+// requireSafeKernelArg accepts a value that is one argument of a kernel command line, even after a
 // shell, GRUB or iPXE has parsed it.
 func requireSafeKernelArg(name string, v any) (string, error) {
 	s, err := scalarText(name, v)

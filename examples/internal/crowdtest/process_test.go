@@ -103,7 +103,7 @@ var errDead = lifecycle.Denied.Errorf("the process is dead")
 func (w *world) beforeCall(call fakes.Call) error {
 	switch p, _ := call.Context().Value(processKey{}).(*process); {
 	case p == nil && call.Writes:
-		w.t.Errorf("no kill would stop %s %s, which lacks the context of its caller", call.Op, call.Name)
+		w.t.Errorf("no kill would stop %s %s, which is missing the context of its caller", call.Op, call.Name)
 	case p == nil:
 	case p.isDead.Load():
 		return errDead

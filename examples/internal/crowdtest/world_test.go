@@ -210,7 +210,7 @@ func (w *world) listLeftovers() (all []string) {
 		}
 	}
 	if masters, storage := w.cluster.FailureTolerance(); masters < 1 || !w.isKubeadm && storage < 1 {
-		all = append(all, "etcd or Ceph lacks a node")
+		all = append(all, "etcd or Ceph is missing a node")
 	}
 	return all
 }

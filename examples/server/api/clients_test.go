@@ -36,7 +36,7 @@ import (
 
 var (
 	withClients = flag.Bool("clients", false, "run Redocly, a generated client and Chromium")
-	screenshots = flag.String("screenshots", "", "absolute path of a folder for screenshots of the page")
+	screenshots = flag.String("screenshots", "", "absolute path of a directory for screenshots of the page")
 )
 
 // workspace is a copy of testdata/clients, with the packages that its package.json names.

@@ -101,7 +101,7 @@ func (s *Server) holdHost(c *apiCall, in Reason) (string, error) {
 	})
 }
 
-// controllableJob returns a job and its spec, if the caller may let the job go on.
+// controllableJob returns a job and its spec, if the caller may let the job continue.
 func (s *Server) controllableJob(c *apiCall, id string) (job.Status, job.Spec, error) {
 	status, err := s.Jobs.Get(c.Context(), id)
 	if err != nil {

@@ -26,8 +26,8 @@ const (
 	rebuildWorker = `{"op": "rebuild", "hosts": ["ncn-w002"], "role": "worker"`
 )
 
-// addDocs puts a newer package into the server's folder, which is called "canary", and returns the
-// package's path.
+// addDocs puts a newer package into the server's directory, which is called "canary", and returns
+// the package's path.
 func (e embeddedServer) addDocs(t *testing.T, version string) string {
 	if e.Docs == "" {
 		e.Docs = filepath.Join(t.TempDir(), "canary")
@@ -156,7 +156,7 @@ func TestPreviewOfASessionNamesItsHosts(t *testing.T) {
 	})
 }
 
-func TestErrorsDoNotNameTheFolderOfTheDocs(t *testing.T) {
+func TestErrorsDoNotNameTheDirOfTheDocs(t *testing.T) {
 	for name, damage := range map[string]func(path string) error{
 		"removed":    os.Remove,
 		"no package": func(path string) error { return os.WriteFile(path, []byte("text"), 0o600) },

@@ -15,7 +15,7 @@ import (
 // crusContract is the API of the Compute Rolling Upgrade Service. Where its document is
 // unreachable:
 //   - A wrong field, an unknown group or template, and a group that another session uses are 422.
-//   - So is a Slurm whose settings or rights forbid the upgrade: see [crus.Check].
+//   - So is a Slurm whose settings or permissions forbid the upgrade: see [crus.Check].
 //   - So is a starting group that has only dead nodes.
 //   - A dead node is deferred: it joins the failed group, but does not halt a session. The
 //     messages have its reason, and end with "Upgrade session deferred".

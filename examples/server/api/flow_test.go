@@ -56,7 +56,7 @@ func rebuildByRequests(t *testing.T, name string) {
 		require.Equal(t, `"ok"`, response.body, request[0])
 	}
 	node := l.Nodes()[slices.IndexFunc(l.Nodes(), func(n lab.Node) bool { return n.Name == name })]
-	require.Equal(t, 2, node.Generation, "it was installed anew")
+	require.Equal(t, 2, node.Generation, "it was installed again")
 	require.Contains(t, node.Image, "0.2.99")
 	require.False(t, node.Armed)
 	kube, ok := l.Cluster().Kubernetes().Node(name)

@@ -86,7 +86,7 @@ type JobRequest struct {
 	Checks  []ncn.Use `json:"checks,omitempty"`
 	// If names the condition without which a reboot leaves a node alone: see [ncn.Spec.If].
 	If string `json:"if,omitempty"`
-	// Waive has the health checks to go on without, each with a reason: see [ncn.Waivers].
+	// Waive has the health checks to continue without, each with a reason: see [ncn.Waivers].
 	Waive map[string]string `json:"waive,omitempty"`
 }
 

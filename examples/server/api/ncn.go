@@ -131,7 +131,7 @@ func parseImage(id string) *ncn.ImageRef {
 	return &ncn.ImageRef{Path: id[:at], Version: strings.TrimPrefix(id[at:], "/")}
 }
 
-// findNewestDocsRPM returns the documentation package that was put into the folder last; "" when
+// findNewestDocsRPM returns the documentation package that was put into the directory last; "" when
 // there is none.
 func findNewestDocsRPM(folder string) (string, error) {
 	if folder == "" {
@@ -139,7 +139,7 @@ func findNewestDocsRPM(folder string) (string, error) {
 	}
 	entries, err := os.ReadDir(folder)
 	if err != nil {
-		return "", lifecycle.Internal.Errorf("the folder of documentation packages: %w", err)
+		return "", lifecycle.Internal.Errorf("the directory of documentation packages: %w", err)
 	}
 	var newest os.FileInfo
 	for _, e := range entries {

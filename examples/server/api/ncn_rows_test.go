@@ -96,7 +96,7 @@ func (r *serverFixture) runRebuildFlow(host, name string) nodeChange {
 			f.body = strings.ReplaceAll(f.body, "k8s", "ceph")
 		}
 		r.sendNodeRequest(f.name, host, f.body)
-		if host == master && f.name == flow[0].name { // etcd lacks a member from now on
+		if host == master && f.name == flow[0].name { // etcd is missing a member from now on
 			r.sendNodeRequest(flow[0].name, "ncn-m003", "")
 			r.sendNodeRequest(flow[2].name, "ncn-m003", "")
 		}

@@ -124,7 +124,7 @@ var fieldDescriptions = map[string]map[string]string{"NcnSpec": {
 	"actions":              "Actions of the site to run, with their parameters.",
 	"checks":               "Checks of the site to run, with their parameters.",
 	"if":                   "A condition of the site. A reboot or maintenance touches only nodes on which it holds.",
-	"waive":                "By the name of a check, the reason for going on without that check.",
+	"waive":                "By the name of a check, the reason for continuing without that check.",
 	"expectedLosses":       "By host and ID, the extent of each loss as it was shown. A preview fills it in.",
 	"expectedDisks":        "By host, the IDs of the only disks that the job may erase. A preview fills it in.",
 	"policy":               "How the job goes through the hosts. Default: one at a time, and halt at a failure.",
@@ -135,7 +135,7 @@ var fieldDescriptions = map[string]map[string]string{"NcnSpec": {
 	"backup":      "The files to restore: a backup's prefix, current or none. Default: the newest.",
 	"disks":       "The IDs of the disks that the installer netboot erases. Default: those under /.",
 	"accept":      "By the ID of a loss that a preview or a refusal lists, the reason for accepting that loss.",
-	"waive":       "By the name of a check, the reason for going on without that check on this node.",
+	"waive":       "By the name of a check, the reason for continuing without that check on this node.",
 }, "NcnLoss": {
 	"id":       "The key for accept in the node's consent, such as osds or volume:NAME.",
 	"remedy":   "How to avoid the loss.",
@@ -240,7 +240,8 @@ func (s schemaRegistry) registerSchema(t reflect.Type) object {
 	return object{"$ref": "#/components/schemas/" + name}
 }
 
-// addStructProperties gives a named schema the fields of a struct, also those of embedded structs.
+// addStructProperties gives a named schema the fields of a struct, including those of embedded
+// structs.
 func (s schemaRegistry) addStructProperties(name string, t reflect.Type) {
 	properties, required := object{}, []string{}
 	for _, f := range reflect.VisibleFields(t) {

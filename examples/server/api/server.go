@@ -43,7 +43,7 @@ type Config struct {
 	// GlobalData is written by the operation boot-parameters, and by no rebuild or upgrade: see
 	// [ncn.Spec.GlobalData].
 	GlobalData map[string]any
-	// folder with docs-csm packages, of which the newest is installed on a node that was rebuilt
+	// directory with docs-csm packages, of which the newest is installed on a node that was rebuilt
 	Docs string
 	// OwnKinds has an empty spec of each further kind of Jobs that administrators may submit under
 	// /jobs, with any values. Default: jobs of such kinds can only be shown, paused and canceled.
@@ -72,10 +72,10 @@ func (s *Server) contracts() []contract {
 	return []contract{s.ncnContract(), s.maintenanceContract(), s.crusContract(), s.jobsContract()}
 }
 
-// lacksKind reports whether Jobs lacks the kind that an API needs.
+// lacksKind reports whether Jobs is missing the kind that an API needs.
 func (s *Server) lacksKind(c contract) bool { return c.Kind != nil && !s.Jobs.SupportsKind(c.Kind) }
 
-// Serve runs all jobs of the site until ctx ends, also those that other programs created.
+// Serve runs all jobs of the site until ctx ends, including those that other programs created.
 func (s *Server) Serve(ctx context.Context) error {
 	return s.Jobs.Serve(ctx)
 }

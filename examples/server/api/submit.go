@@ -33,7 +33,7 @@ type JobPreview struct {
 	// cannot name disks. A spec of the kind crus has the nodes to boot as expected_nodes.
 	Request SpecRequest `json:"request"`
 	// Refusal tells why the job would refuse a host, or would not start one. The hosts without
-	// which the job would go on are in Schedule.Deferred instead.
+	// which the job would continue are in Schedule.Deferred instead.
 	Refusal  string              `json:"refusal,omitempty"`
 	Details  *ncn.PreviewDetails `json:"details,omitempty"` // for the kinds ncn and maintenance
 	Schedule rollout.Schedule    `json:"schedule"`

@@ -29,8 +29,8 @@ type Config struct {
 	Audience string   `json:"audience"`
 	Keys     string   `json:"keys"` // URL of the issuer's keys (JWKS)
 
-	// Claims are the claims that list a caller's rights, as a list or separated by spaces. Dots
-	// lead into objects: CSM has "resource_access.shasta.roles". Default: "scope".
+	// Claims are the claims that list a caller's permissions, as a list or separated by spaces.
+	// Dots lead into objects: CSM has "resource_access.shasta.roles". Default: "scope".
 	Claims []string `json:"claims,omitempty"`
 	Admin  string   `json:"admin,omitempty"` // the value that grants [api.Admin]. Default: "admin"
 	Read   string   `json:"read,omitempty"`  // the value that grants [api.Read]. Default: "read"

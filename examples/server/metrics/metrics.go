@@ -45,7 +45,7 @@ var (
 		"1 for each action or check that is pending for a node.", []string{"node", "type", "name"}, nil)
 	waitingDesc   = prometheus.NewDesc("lifecycle_maintenance_locks_waiting", "Requests that wait for their turn.", nil, nil)
 	timerWaitDesc = prometheus.NewDesc("lifecycle_timer_wait_start_time_seconds",
-		"Since when a node lacks the work of a timer.", []string{"timer", "node"}, nil)
+		"Since when a node is missing the work of a timer.", []string{"timer", "node"}, nil)
 	successDesc = prometheus.NewDesc("lifecycle_collector_success",
 		"Whether a gauge could be read. A gauge that could not is missing.", []string{"collector"}, nil)
 )

@@ -6,7 +6,7 @@
 cluster: $CLUSTER
 
 # Records of all jobs. A rebuild of this machine would erase them, so ncnctl move hands them
-# to another master, which goes on with the job. journalEtcd is for several controllers.
+# to another master, which continues with the job. journalEtcd is for several controllers.
 journal: journal
 
 gateway: https://api-gw-service-nmn.local

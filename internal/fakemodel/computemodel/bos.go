@@ -215,7 +215,7 @@ func (st Store) ListBootSessions(ctx context.Context) (all []BOSSession, err err
 	return all, err
 }
 
-// DeleteBootSession removes the record of a session. BOS goes on with the nodes that it has begun
+// DeleteBootSession removes the record of a session. BOS continues with the nodes that it has begun
 // (delete_v2_session in src/bos/server/controllers/v2/sessions.py).
 func (st Store) DeleteBootSession(ctx context.Context, name string) error {
 	c := st.c

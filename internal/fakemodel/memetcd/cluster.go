@@ -134,7 +134,7 @@ func (c *Cluster) Pause(node string) error {
 	return c.changeNode(node, func(n *nodeState) { n.paused = true })
 }
 
-// Resume lets a paused process go on.
+// Resume lets a paused process continue.
 func (c *Cluster) Resume(node string) error {
 	return c.changeNode(node, func(n *nodeState) { n.paused, n.since = false, time.Now() })
 }

@@ -74,8 +74,9 @@ type Personality struct {
 	// NoMode neither shows nor takes BootSourceOverrideMode, and boots with UEFI (ironic, release
 	// note redfish-boot-mode-override-not-present-handling).
 	NoMode bool
-	// WantsAllProperties refuses a PATCH that lacks one of the three properties of the override,
-	// also one that disables it (ansible-collections/community.general, pull request 11543).
+	// WantsAllProperties refuses a PATCH that is missing one of the three properties of the
+	// override, also one that disables it (ansible-collections/community.general, pull request
+	// 11543).
 	WantsAllProperties bool
 	// RejectsTargetNone refuses the BootSourceOverrideTarget "None" (some iLOs).
 	RejectsTargetNone bool

@@ -31,7 +31,7 @@ import (
 )
 
 var (
-	images = flag.String("images", "", "the folder that kubelets.sh, cluster.sh or reinstall.sh prints")
+	images = flag.String("images", "", "the directory that kubelets.sh, cluster.sh or reinstall.sh prints")
 	ncnctl = flag.String("ncnctl", "", "the program under test")
 )
 
@@ -64,7 +64,7 @@ func newCluster(t *testing.T, target string) *cluster {
 	require.Equal(t, 1, os.Getpid(), "the test needs namespaces of its own: run `make %s`", target)
 	c := &cluster{dir: t.TempDir()}
 	// QEMU and worker.sh log the consoles, and the controller manager logs changes of nodes and
-	// pods. The disks tell nothing, because a stuck kubelet goes on writing its log.
+	// pods. The disks tell nothing, because a stuck kubelet continues writing its log.
 	c.ctx = stall.Watch(t.Context(), c.filePath("qemu-*.log"), c.filePath("worker.sh-*.log"),
 		c.filePath("kube-controller-manager-*.log"), c.filePath("ncnctl-*.log"))
 	runIP(t, "link set lo up\nlink add br0 address 52:54:00:00:00:ff type bridge\naddress add %s/24 dev br0\n"+
@@ -273,7 +273,7 @@ func (c *cluster) startProcess(t *testing.T, program string, args ...string) *pr
 	return p
 }
 
-// runProgram runs a program in the test's folder, and returns its output.
+// runProgram runs a program in the test's directory, and returns its output.
 func (c *cluster) runProgram(t *testing.T, input, program string, args ...string) string {
 	var stderr strings.Builder
 	cmd := exec.CommandContext(c.ctx, program, args...)

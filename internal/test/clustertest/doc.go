@@ -1,6 +1,6 @@
 // Package clustertest runs ncnctl against a Kubernetes cluster of stock software. etcd and the
 // control plane run beside the guests, which are Debian 12 with systemd, sshd, containerd and
-// kubelet. The folders named …-etc configure that software. ncnctl has only the rights of
+// kubelet. The directories named …-etc configure that software. ncnctl has only the permissions of
 // kube/kubeclient/clusterrole.yaml.
 //
 //	make kubelets
@@ -21,7 +21,7 @@
 // is a worker with UEFI, or a third master with kubeadm's own static pods.
 //
 // The tests need root, Debian 12, micromamba, 4 GiB of memory, and no KVM. The scripts in this
-// folder install the rest. A test is the first process of new network and PID namespaces, so
+// directory install the rest. A test is the first process of new network and PID namespaces, so
 // no process outlives it. The containers also need cgroup v2, alone or beside v1. A wait fails when
 // consoles, controller manager and ncnctl have been silent for five minutes.
 package clustertest

@@ -15,7 +15,7 @@ import (
 )
 
 // startKubelets starts a control plane and three workers in containers. Each kubelet has only the
-// rights of its own node.
+// permissions of its own node.
 func startKubelets(t *testing.T) *cluster {
 	c := newCluster(t, "kubelets")
 	private, public := newSSHKey(t)

@@ -20,7 +20,7 @@ const (
 	bootServer = "http://" + hostIP + ":8080"
 	workerIP   = "10.77.0.11"
 	workerUUID = "11111111-0000-0000-0000-000000000001"
-	pkiFolder  = "/etc/kubernetes/pki/"
+	pkiDir     = "/etc/kubernetes/pki/"
 	workerMAC  = "52:54:00:00:00:01"
 )
 
@@ -113,7 +113,7 @@ func (l *netbootLab) makeDataDisk(t *testing.T, d disk) {
 	l.runProgram(t, "", "mke2fs", "-Ft", "ext4", "-E", "offset=1048576,nodiscard", "-d", "data", d.file, "2047M")
 }
 
-// startMaster makes kubeadm's certificates in the folder name, and starts an sshd there.
+// startMaster makes kubeadm's certificates in the directory name, and starts an sshd there.
 func (l *netbootLab) startMaster(t *testing.T, name, addr, kubeadmConfig string) {
 	private, public := newSSHKey(t)
 	l.writeFile(t, "known_hosts", readFile(t, l.filePath("known_hosts"))+addr+" "+public+"\n")
@@ -137,7 +137,7 @@ func (l *netbootLab) runPhase(t *testing.T, master, phase string) string {
 
 // initCluster starts the control plane of m1, with further flags for the API server.
 func (l *netbootLab) initCluster(t *testing.T, apiFlags []string) {
-	const pki = "m1" + pkiFolder
+	const pki = "m1" + pkiDir
 	l.startControlPlane(t, append(apiFlags,
 		"--tls-cert-file="+pki+"apiserver.crt", "--tls-private-key-file="+pki+"apiserver.key",
 		"--client-ca-file="+pki+"ca.crt", "--enable-bootstrap-token-auth", "--authorization-mode=Node",

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Turns the software of reinstall.sh into that of a server, and prints its folder. The files have the
+# Turns the software of reinstall.sh into that of a server, and prints its directory. The files have the
 # same names, and add UEFI, NVMe and RAID. Further files:
 #   kubectl           for the other masters
 #   control-plane/    for a kept disk: the programs and the container image of kubeadm's static pods

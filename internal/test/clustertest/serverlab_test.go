@@ -17,7 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
-var serverImages = flag.String("server-images", "", "the folder that server.sh prints")
+var serverImages = flag.String("server-images", "", "the directory that server.sh prints")
 
 // serverLab is a lab whose n1 has its root on a RAID1 of two NVMe disks.
 type serverLab struct {
@@ -71,13 +71,13 @@ func (l *serverLab) startTwoMasters(t *testing.T) (listMembers func() string) {
 		l.runProgram(t, "", "install", "-D", l.images+"/kubectl", m.name+"/usr/bin/kubectl")
 		if m.name != "m1" {
 			l.runProgram(t, "", "bash", "-c",
-				"cd m1 && cp --parents ."+pkiFolder+"{ca,sa,front-proxy-ca,etcd/ca}.* ../"+m.name)
+				"cd m1 && cp --parents ."+pkiDir+"{ca,sa,front-proxy-ca,etcd/ca}.* ../"+m.name)
 		}
 		edit := strings.NewReplacer("m1", m.name, hostIP, m.addr, kind, kind+settings)
 		l.startMaster(t, m.name, m.addr, edit.Replace(readFile(t, "testdata/kubeadm.yaml")))
 		l.startEtcdMember(t, m.name, m.addr)
 	}
-	const pki, endpoint = "m1" + pkiFolder, "https://" + hostIP + ":2379"
+	const pki, endpoint = "m1" + pkiDir, "https://" + hostIP + ":2379"
 	const ca, cert, key = pki + "etcd/ca.crt", pki + "apiserver-etcd-client.crt", pki + "apiserver-etcd-client.key"
 	l.initCluster(t, []string{
 		"--etcd-servers=" + endpoint, "--etcd-cafile=" + ca, "--etcd-certfile=" + cert, "--etcd-keyfile=" + key,
@@ -99,7 +99,7 @@ func (l *serverLab) startTwoMasters(t *testing.T) (listMembers func() string) {
 }
 
 func (l *serverLab) startEtcdMember(t *testing.T, name, addr string) {
-	pki, client, peer := name+pkiFolder+"etcd/", "https://"+addr+":2379", "https://"+addr+":2380"
+	pki, client, peer := name+pkiDir+"etcd/", "https://"+addr+":2379", "https://"+addr+":2380"
 	args := []string{
 		"--unsafe-no-fsync", "--name=" + name, "--heartbeat-interval=500", "--election-timeout=5000",
 		"--initial-cluster=m1=https://10.77.0.1:2380,m2=https://10.77.0.2:2380",

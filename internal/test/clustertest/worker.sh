@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Boots the root file system in the folder NAME with systemd-nspawn, and again after each reboot.
+# Boots the root file system in the directory NAME with systemd-nspawn, and again after each reboot.
 # Killing this script cuts the worker's power.
 set -euo pipefail
 name=$1
@@ -8,7 +8,7 @@ if [ $$ -ne 1 ]; then
   exec unshare --cgroup --pid --mount-proc --kill-child "$0" "$@"
 fi
 
-# The worker sees only the cgroup of cgroup.sh, also on a host with cgroup v1, and nspawn leaves
+# The worker sees only the cgroup of cgroup.sh, even on a host with cgroup v1, and nspawn leaves
 # nothing in the host's /run.
 mount -t tmpfs tmpfs /run
 mount -t tmpfs tmpfs /sys/fs/cgroup

@@ -19,7 +19,7 @@ func packDir(t *testing.T, dir string) (archive []byte) {
 			return err
 		}
 		data, err := os.ReadFile(filepath.Join(dir, name))
-		require.True(t, len(data) == 0 || data[len(data)-1] == '\n', "%s lacks a final newline", name)
+		require.True(t, len(data) == 0 || data[len(data)-1] == '\n', "%s is missing a final newline", name)
 		archive = fmt.Appendf(archive, "-- %s --\n%s", name, data)
 		return err
 	}))

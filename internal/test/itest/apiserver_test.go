@@ -33,7 +33,7 @@ import (
 )
 
 // TestAPIServer runs the suite of package kube on the API server of Kubernetes itself, with only
-// the rights that the documented ClusterRole gives. 1.20 is what CSM 1.2 has: the server knows
+// the permissions that the documented ClusterRole gives. 1.20 is what CSM 1.2 has: the server knows
 // neither evictions nor disruption budgets of policy/v1.
 func TestAPIServer(t *testing.T) {
 	binary := filepath.Join(t.TempDir(), "etcdmember")
@@ -121,7 +121,7 @@ func startAPIServer(t *testing.T, etcdmember, version string) *apiServer {
 	return s
 }
 
-// findKubernetesBinaries returns the folder with the programs of that version, which install.sh
+// findKubernetesBinaries returns the directory with the programs of that version, which install.sh
 // fetches.
 func findKubernetesBinaries(t *testing.T, version string) string {
 	t.Helper()

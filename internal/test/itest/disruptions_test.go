@@ -116,10 +116,10 @@ func (s *apiServer) registerWorker(t *testing.T, m *fakes.Machine) {
 }
 
 // racer is a process that maintains its hosts by parallel single-node operations, with only the
-// shipped rights.
+// shipped permissions.
 type racer struct {
 	URL, Journal string
-	Signals      string // a directory, whose files tell the processes to go on
+	Signals      string // a directory, whose files tell the processes to continue
 	Hosts        []string
 	Limit        int
 }

@@ -96,7 +96,7 @@ type etcdNodes struct {
 	t          *testing.T
 	binary     string
 	flags      []string
-	certs      string // folder
+	certs      string // directory
 	client, ca lifecycle.Credential
 	nodes      []*etcdNode
 	cluster    etcd.Cluster

@@ -336,7 +336,7 @@ func TestRepeatedSetup(t *testing.T) {
 
 // Debian's ipmitool sees through such a network what it would see of a BMC that is not ours: it
 // responds rightly or says that it cannot, and what was done was done once.
-// It is told not to repeat commands: those that it repeats it numbers anew, and they have their
+// It is told not to repeat commands: those that it repeats it numbers again, and they have their
 // effect again, at every BMC.
 func TestBadNetworkFromIPMITool(t *testing.T) {
 	tool := findProgram(t, "ipmitool", "ipmitool")

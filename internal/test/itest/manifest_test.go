@@ -19,7 +19,7 @@ import (
 )
 
 // applyServerManifest creates the objects of the REST server's manifest. Its pod must pass the
-// namespace's restricted Pod Security level, and its account must have only the rights that it
+// namespace's restricted Pod Security level, and its account must have only the permissions that it
 // needs.
 func (s *apiServer) applyServerManifest(t *testing.T) {
 	text, err := os.ReadFile("../../../examples/server/deploy/kubernetes.yaml")

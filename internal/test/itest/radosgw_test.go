@@ -154,7 +154,7 @@ func TestRGW(t *testing.T) {
 		name, statement string
 		blocked, public bool
 	}{
-		{name: "another folder is public", statement: allow(`"*"`, "s3:GetObject", "images/*")},
+		{name: "another directory is public", statement: allow(`"*"`, "s3:GetObject", "images/*")},
 		{name: "a public policy", statement: allow(`"*"`, "s3:*", "*"), public: true},
 		{name: "public, without listing", statement: allow(`{"AWS": ["*"]}`, "s3:GetObject", "*"), public: true},
 		{name: "only the backups are public", statement: allow(`"*"`, "s3:GetObject", "ncn-backups/*"), public: true},

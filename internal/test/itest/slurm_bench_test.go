@@ -175,7 +175,7 @@ var (
 	commandRPC = regexp.MustCompile(`_INFO|UPDATE_NODE|REBOOT_NODES`)
 )
 
-// countRPCs returns the RPCs of scontrol and squeue, and all that slurmctld has served, also for
+// countRPCs returns the RPCs of scontrol and squeue, and all that slurmctld has served, even for
 // the jobs.
 func (l *slurmLab) countRPCs() (own, all int) {
 	out, err := l.newCommand(l.t.Context(), "sdiag").Output()

@@ -253,7 +253,7 @@ func TestInvalidRegistration(t *testing.T) {
 	require.Contains(t, string(log), "INVAL with reason:Low RealMemory")
 }
 
-// The epilog hangs until the lab's folder is removed. The error's advice frees the node.
+// The epilog hangs until the lab's directory is removed. The error's advice frees the node.
 func TestJobHangsInCompleting(t *testing.T) {
 	c := startCase(t, "Epilog=@/epilog")
 	c.writeFile("epilog", "#!/bin/sh\nwhile [ -e @/epilog ]; do sleep 1; done\n")

@@ -54,7 +54,7 @@ type slurmLab struct {
 }
 
 // startSlurm starts a lab, and waits for its nodes. In the lines for slurm.conf, @ is the lab's
-// folder.
+// directory.
 func startSlurm(t *testing.T, names []string, lines ...string) *slurmLab {
 	t.Helper()
 	for _, name := range names {

@@ -83,7 +83,7 @@ func peakRSS() int64 {
 	return n
 }
 
-// More than a gigabyte, so that keys are exchanged anew on the way (RFC 4253, section 9), arrives
+// More than a gigabyte, so that keys are exchanged again on the way (RFC 4253, section 9), arrives
 // whole, in a memory that does not grow with it.
 func TestSSHDGigabyte(t *testing.T) {
 	logDuration(t)
@@ -203,7 +203,7 @@ func listFiles(t *testing.T, dir string) (all []string) {
 }
 
 // A canceled command that keeps running makes its connection unavailable for new commands; those of
-// others that run on it go on to their ends, and none is sent twice.
+// others that run on it continue to their ends, and none is sent twice.
 func TestSSHDNeighboursOfAnAbandonedCommand(t *testing.T) {
 	logDuration(t)
 	s := startSSHD(t)

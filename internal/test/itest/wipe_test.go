@@ -293,7 +293,7 @@ func TestWipeRefusesLoopDevices(t *testing.T) {
 	}
 }
 
-// A drain leaves the pods of DaemonSets. Their containers sit in what containerd has mounted, also
+// A drain leaves the pods of DaemonSets. Their containers sit in what containerd has mounted, even
 // when it has ended, and kubelet has mounted volumes for them below its own directory, which stay
 // when it ends. All that goes before the disks are erased.
 func TestWipeUnderPodsOfDaemonSets(t *testing.T) {
@@ -512,7 +512,7 @@ func TestWipeOnce(t *testing.T) {
 }
 
 // The connection is cut while the disks are being erased, and the server killed and started again:
-// the erasing goes on, its end is seen, and each disk is erased once (I5, I9).
+// the erasing continues, its end is seen, and each disk is erased once (I5, I9).
 func TestWipeBehindACutConnection(t *testing.T) {
 	logDuration(t)
 	n := startNode(t)

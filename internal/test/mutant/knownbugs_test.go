@@ -92,7 +92,7 @@ var knownBugs = []knownBug{
 		})
 		runPlainRebuild(t, w)
 	}},
-	{"replan-on-resume", "a wipe that is planned anew after a crash chooses other disks (tinkerbell, ironic " +
+	{"replan-on-resume", "a wipe that is planned again after a crash chooses other disks (tinkerbell, ironic " +
 		"clean steps)", "I3", func(t *testing.T, w *fakes.Cluster) {
 		runKilledRebuild(t, w, func(c fakes.Call) bool {
 			return c.Op == fakes.StorePut && strings.HasSuffix(c.Detail, "manifest.json")

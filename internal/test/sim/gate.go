@@ -110,7 +110,7 @@ func (s *simulator) takeLastCallOutcome(ctx context.Context) callOutcome {
 	return v
 }
 
-// waitForRelease waits until the simulator lets the call go on, its caller stops waiting, or the
+// waitForRelease waits until the simulator lets the call continue, its caller stops waiting, or the
 // process dies.
 func (s *simulator) waitForRelease(ctx context.Context, g *blockedCall) (callOutcome, error) {
 	g.caller, _ = ctx.Value(callerNameKey{}).(string)

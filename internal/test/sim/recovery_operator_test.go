@@ -108,7 +108,7 @@ func (w *recoveryModel) submitJob(r request) (request, error) {
 	r.id, r.at = w.newName(map[bool]string{false: "run", true: "job"}[r.asJob]), w.at
 	for i, n := range w.nodes {
 		n.noteState(&r.decisions[i])
-		for _, loss := range slices.Sorted(maps.Keys(r.decisions[i].accepted)) { // a new job accepts anew
+		for _, loss := range slices.Sorted(maps.Keys(r.decisions[i].accepted)) { // a new job accepts again
 			w.accept(&r.decisions[i], loss)
 		}
 	}
@@ -453,9 +453,9 @@ func (w *nodeModel) recoverNode(r request) bool {
 	case hasNoBackup && d.accepts(ncn.LossOSDs) && hasNoChoice:
 		w.counts["stuck: an unreachable storage node with an image before CSM 1.5 has no backup"]++
 	case lacksNetwork && w.hasLostBackups && len(w.listBackups()) == 0:
-		w.counts["stuck: the backups of ncn-m001 have vanished, and it lacks its site network"]++
+		w.counts["stuck: the backups of ncn-m001 have vanished, and it is missing its site network"]++
 	case lacksNetwork && w.hasNewDisks:
-		w.counts["stuck: ncn-m001 was installed on new disks without a backup, and lacks its site network"]++
+		w.counts["stuck: ncn-m001 was installed on new disks without a backup, and is missing its site network"]++
 	default:
 		w.recordViolation("stuck", "the last rebuild failed")
 	}

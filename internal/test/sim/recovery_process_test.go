@@ -223,7 +223,7 @@ func (w *recoveryModel) runOperatorCommand(what string, r request, do func(*oper
 	if p.dead && p.step == "admit" {
 		time.Sleep(time.Minute) // the installer that it has admitted erases the disks
 	}
-	if p.job != "" && p.job != r.id { // a single-node operation goes on with an equal job that is open
+	if p.job != "" && p.job != r.id { // a single-node operation continues with an equal job that is open
 		r.id, what = p.job, what+", as "+p.job
 		r.decisions = w.sent[r.id].decisions
 	}

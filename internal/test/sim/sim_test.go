@@ -38,7 +38,7 @@ var (
 	replays  = flag.Int("sim.replays", 200/scale, "how many seeds TestReplay runs twice")
 	kinds    = flag.String("sim.faults", "",
 		"the kinds of faults that may befall TestSeeds, separated by commas; empty means all")
-	story = flag.Bool("sim.story", false, "tell what happened, also when nothing broke")
+	story = flag.Bool("sim.story", false, "tell what happened, even when nothing broke")
 )
 
 // workerScenario is what a seed stands for: a few workers, rebuilt, rebooted or power-cycled, and

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Makes what the virtual node boots (kernel, initrd and filesystem.squashfs), and prints the folder that holds them. The folder
+# Makes what the virtual node boots (kernel, initrd and filesystem.squashfs), and prints the directory that holds them. The directory
 # lies in the user's cache, under a hash of everything that it and the installed node are made from. A second run only looks.
 # With --look nothing is made, and nothing is printed when there are no images.
 set -euo pipefail

@@ -103,7 +103,7 @@ func newNodeFixture(t *testing.T, n virtualNode) *nodeFixture {
 	return h
 }
 
-// findImages returns the folder of what the machines boot.
+// findImages returns the directory of what the machines boot.
 func findImages(t *testing.T) string {
 	t.Helper()
 	out, err := exec.Command("bash", "images.sh", "--look").Output()

@@ -28,7 +28,7 @@ type scene struct {
 func TestWorker(t *testing.T) {
 	runScenes(t, worker,
 		scene{"package fakes has the same disks", (*lab).compareWithFakes},
-		scene{"a rebuild installs the node anew", (*lab).testRebuildWorker},
+		scene{"a rebuild installs the node again", (*lab).testRebuildWorker},
 		scene{"a node with blank disks is rebuilt", (*lab).rebuildOnBlankDisks},
 		scene{"a node whose new image does not boot is rolled back", (*lab).rollBackBrokenImage},
 		scene{"a reset in the middle of the erasing", (*lab).resetWhileErasing},
@@ -44,7 +44,7 @@ func TestWorker(t *testing.T) {
 func TestMaster(t *testing.T) {
 	runScenes(t, master,
 		scene{"package fakes has the same disks", (*lab).compareWithFakes},
-		scene{"a rebuild installs the node anew", (*lab).rebuildMaster},
+		scene{"a rebuild installs the node again", (*lab).rebuildMaster},
 	)
 }
 

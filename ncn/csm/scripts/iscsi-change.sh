@@ -28,7 +28,7 @@ has_disks() {
   return 1
 }
 
-# Succeeds if a logout takes no disk away, or if the client goes on reading from another worker.
+# Succeeds if a logout takes no disk away, or if the client continues reading from another worker.
 may_log_out() {
   own=no other=no
   for dir in /sys/class/iscsi_session/session*; do

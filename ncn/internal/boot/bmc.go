@@ -81,8 +81,8 @@ func (b BMC) CheckLogin(ctx context.Context) error {
 	return nil
 }
 
-// CheckUsable refuses a BMC that rejects the login, lacks a boot override that the node needs, or
-// reports a running machine as off. CheckUsable only reads.
+// CheckUsable refuses a BMC that rejects the login, is missing a boot override that the node needs,
+// or reports a running machine as off. CheckUsable only reads.
 func (b BMC) CheckUsable(ctx context.Context, isRunning bool) error {
 	state, err := b.Power.State(ctx, b.Address())
 	if err != nil {

@@ -53,7 +53,7 @@ func TestLostOSDsAreGivenUpOnlyIfTheDataSurvive(t *testing.T) {
 		{"a group is backfilled", group("active+remapped+backfilling", 1, 2), passes, ""},
 		{"a group relies on the OSD", group("active+clean", 0, 1, 2), refused, ""},
 		{"a group relies on another dead OSD", all(group("active", 1, 2, 3), osdIs(3, "down")), refused, ""},
-		{"a group lacks a shard", group("active+degraded", missingShard, 1, 2), passes, ""},
+		{"a group is missing a shard", group("active+degraded", missingShard, 1, 2), passes, ""},
 		{"one copy is left", group("active+degraded", 1), refused, ""},
 		{"both copies are on one host", all(osdOn(1), group("active+degraded", 1, 4)), refused, ""},
 		{"a pool wants only one copy", group("active+clean", 1), passes, ""},

@@ -73,7 +73,7 @@ func (g placementGroup) hasCompleteCopies() bool {
 	return g.is("active") && !slices.ContainsFunc(strings.Split(g.State, "+"), isHarmful)
 }
 
-// minSurvivingHosts is on how many other nodes a group that lacks a copy must have its data.
+// minSurvivingHosts is on how many other nodes a group that is missing a copy must have its data.
 const minSurvivingHosts = 2
 
 // whyNeeded returns "" if the node's OSDs are down, and all data are on other nodes.

@@ -30,11 +30,11 @@ type OSDs struct {
 
 func (o *OSDs) String() string { return "osd." + strings.Join(formatOSDIDs(o.All), ", osd.") }
 
-// FindOSDsToDestroy finds the OSDs on the disks to erase, and refuses if Ceph cannot spare them.
-// For an unreachable node, FindOSDsToDestroy returns all OSDs that Ceph lists.
+// FindOSDsToDestroy finds the OSDs on the disks to erase, and refuses if Ceph cannot tolerate the
+// loss of them. For an unreachable node, FindOSDsToDestroy returns all OSDs that Ceph lists.
 //
 // The OSDs are lost if the node is unreachable, or if an unfinished rebuild has erased them. Ceph
-// can spare lost OSDs without moving their data, if other nodes have all data.
+// can tolerate the loss of lost OSDs without moving their data, if other nodes have all data.
 func (h Host) FindOSDsToDestroy(ctx context.Context, disks []disk.Disk) (*OSDs, error) {
 	node := h.Machine.Node.Name
 	c, err := h.Client.readOSDs(ctx, node)
@@ -240,12 +240,12 @@ func (c cephOSDs) checkOthersCanHoldData(node string) error {
 	}
 	for _, pool := range c.pools {
 		if pool.Size > hosts {
-			return lifecycle.Precondition.Errorf("Ceph cannot spare its OSDs: the pool %s has %d copies on as many "+
+			return lifecycle.Precondition.Errorf("Ceph cannot tolerate the loss of its OSDs: the pool %s has %d copies on as many "+
 				"nodes, and %d other nodes have OSDs in service; add a storage node first", pool.Name, pool.Size, hosts)
 		}
 	}
 	if float64(used) > nearFullRatio*float64(size) {
-		return lifecycle.Precondition.Errorf("Ceph cannot spare its OSDs: %s are stored, and the other nodes have "+
+		return lifecycle.Precondition.Errorf("Ceph cannot tolerate the loss of its OSDs: %s are stored, and the other nodes have "+
 			"%s; add disks or delete data first", formatKiB(used), formatKiB(size))
 	}
 	return nil

@@ -37,8 +37,8 @@ func PostgresLeadersOn(ctx context.Context, api kube.API, node string) ([]string
 // writes Patroni's failover key instead, as patronictl does when it cannot reach the leader. This
 // needs no program on a node and no route through a service mesh. The leader checks the candidate
 // before it steps down; after a refusal, the next replica is tried. The key is the Endpoints or
-// ConfigMap <cluster>-failover, so the caller needs the rights to get, create and delete these in
-// the cluster's namespace. A pending request of somebody else is kept, and waited for.
+// ConfigMap <cluster>-failover, so the caller needs the permissions to get, create and delete these
+// in the cluster's namespace. A pending request of somebody else is kept, and waited for.
 //
 // The deadline is 15 minutes, or [WithTimeout]. Errors: Invalid (nil API, invalid name), Timeout
 // (names the clusters and the reasons), and the errors of the API.

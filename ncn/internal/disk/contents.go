@@ -9,7 +9,7 @@ type Contents struct {
 }
 
 // NewContents returns the contents of the devices, which are those of ListDevicesWithMounts.
-// pending has the mounts that a half-built node has yet to get.
+// pending has the mounts that a partially rebuilt node has yet to get.
 func NewContents(devices []Device, pending []Mount) Contents {
 	return Contents{Mounts: MergeMounts(pending, FindMountsOffRoot(devices)), Survey: NewSurvey(devices), WasRead: true}
 }

@@ -36,7 +36,7 @@ type Backup struct {
 	Source string
 	// HasExplicitSource means that the caller has named Source.
 	HasExplicitSource bool
-	// Installs means that the restore is for an installation that lacks its files.
+	// Installs means that the restore is for an installation that is missing its files.
 	Installs bool
 	// Kept are the mount points of kept disks, relative to /. Their files are at least as new as
 	// those of any backup, and are not restored.

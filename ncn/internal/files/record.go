@@ -46,7 +46,7 @@ type Record struct {
 	// choice of Current or None does not change that.
 	Unrestored string   `json:"unrestored,omitempty"`
 	Paths      []string `json:"paths,omitempty"` // besides those of the role
-	// StaticPods are found anew for each backup of a reachable node.
+	// StaticPods are found again for each backup of a reachable node.
 	StaticPods staticpod.Set `json:"staticPods,omitzero"`
 
 	UUID      string `json:"uuid,omitempty"`      // DMI UUID
@@ -107,7 +107,7 @@ type State struct {
 	Stage  string // stage in the node's mark, or ""
 	// Source is the backup that has the files, or None. If Ambiguity is set, Source may be empty.
 	Source string
-	// Ambiguity explains why Source may be the wrong backup for a node that lacks its files.
+	// Ambiguity explains why Source may be the wrong backup for a node that is missing its files.
 	Ambiguity string
 	// Overwrites is false if Ambiguity only concerns files that a restore would not replace.
 	Overwrites bool

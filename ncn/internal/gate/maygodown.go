@@ -18,7 +18,7 @@ import (
 )
 
 // MayGoDown returns a [Blocker] unless the node may lose its power or its disks now: the cluster
-// can spare the node, and the node is empty.
+// can tolerate the loss of the node, and the node is empty.
 func (c Cluster) MayGoDown(ctx context.Context, node lifecycle.Node) error {
 	spare := c.CanSpare(ctx, node)
 	if spare != nil && !IsTemporaryBlocker(spare) {

@@ -168,7 +168,7 @@ func TestMasterNeedsAllOtherMastersAndAQuorum(t *testing.T) {
 		{"a master is unreachable", unreachable("m3"), refused},
 		{"all static pods are ready", apiPod("m1", "m2", "m3"), open},
 		{"a master's static pod is not ready", unreadyPod("m3"), waits},
-		{"a master lacks a component", apiPod("m1", "m2"), waits},
+		{"a master is missing a component", apiPod("m1", "m2"), waits},
 		{"two broken control planes", unreadyPod("m1", "m3"), open},
 		{"two masters without kubelets", notReady("m1", "m3"), open},
 		{"no kubelet, and a master is unreachable", all(notReady("m1"), unreachable("m3")), refused},

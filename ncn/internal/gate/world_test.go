@@ -231,7 +231,7 @@ func wasCordoned(w *world)  { w.gates.WasCordoned = true }
 func dryRun(w *world)       { w.run.Dry = true }
 func canceled(w *world)     { w.run.Canceled = true }
 
-// skipFaults is for a long wait, and for a gate that goes on after a failed read.
+// skipFaults is for a long wait, and for a gate that continues after a failed read.
 func skipFaults(w *world) { w.skipsFaults = true }
 
 func failCall(at int) change {

@@ -26,14 +26,15 @@ type Drain struct {
 	Timeout    time.Duration
 	// WaitForDatabases precedes the cordon, and may be nil.
 	WaitForDatabases step.Check
-	// WaivesPostgres lets the drain go on although a leader cannot move.
+	// WaivesPostgres lets the drain continue although a leader cannot move.
 	WaivesPostgres bool
 	// GoesDown means that the node loses its power afterwards. Postgres leaders then move away
 	// first, and pods that no kubelet can terminate go down with the node.
 	GoesDown bool
 	// RemovesNode means that the Node object is deleted afterwards, and its cordon with it.
 	RemovesNode bool
-	// MayDefer means that the job can go on without the node. A blocked drain then evicts nothing.
+	// MayDefer means that the job can continue without the node. A blocked drain then evicts
+	// nothing.
 	MayDefer bool
 }
 

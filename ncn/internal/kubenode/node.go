@@ -52,7 +52,7 @@ const rejoinedKey = "lifecycle.ncnkit.io/rejoined"
 const recreatedKey = "lifecycle.ncnkit.io/recreated"
 
 // WasRecreated reports whether a run has created the Node that has these annotations. If that Node
-// lacks an old label, an old taint or a cordon, an operator has removed it.
+// is missing an old label, an old taint or a cordon, an operator has removed it.
 func WasRecreated(annotations map[string]string) bool { return annotations[recreatedKey] != "" }
 
 // HasLostLabels reports whether the Node that had describes is missing, or was replaced by a Node
@@ -137,7 +137,7 @@ func (n Node) replace(ctx context.Context) error {
 	}
 	opts := n.kubeOptions(kube.WithTimeout(step.SettleTimeout), kube.WithPowerOffCheck(n.IsOff))
 	if n.isPlanned(now) {
-		// This owner may have other rights than the planner.
+		// This owner may have other permissions than the planner.
 		if err := n.CheckMayRecreate(ctx); errors.Is(err, lifecycle.Denied) {
 			return err
 		}

@@ -27,7 +27,7 @@ type Identity struct {
 	Installed string
 	Born      string // birth time of the installation, if there is no identity file
 	Order     string // that has made the installation, by its stamp
-	CloudInit string // "running", or "finished", also if cloud-init is disabled or absent
+	CloudInit string // "running", or "finished", even if cloud-init is disabled or absent
 	Wiped     string // the run that wiped the node, if the installation from before that wipe still runs; else empty
 	Mark      Mark
 	Etcd      string // "running" or "stopped" if the node has a systemd unit for etcd; else empty

@@ -108,7 +108,7 @@ func TestInspectScript(t *testing.T) {
 	}
 }
 
-// Scripts that change a text file keep its last line, also when no newline ends it, as after an
+// Scripts that change a text file keep its last line, even when no newline ends it, as after an
 // edit by hand.
 func TestScriptsKeepLastLineWithoutNewline(t *testing.T) {
 	for _, tt := range []struct{ script, dir, file, stdin, was, want string }{

@@ -223,7 +223,7 @@ func (g *Guard) BeforeChange(s lifecycle.Step) lifecycle.Step {
 	return s
 }
 
-// UnderPermit returns a step that needs the run's permit, also if its effect seems to be in place.
+// UnderPermit returns a step that needs the run's permit, even if its effect seems to be in place.
 // The permit is checked again after the step's own checks, which may take minutes.
 func (g *Guard) UnderPermit(s lifecycle.Step) lifecycle.Step {
 	if s.Effect == lifecycle.Read {

@@ -48,7 +48,7 @@ type Permit struct {
 	Disks        []string `json:"disks,omitempty"` // IDs; empty if the node could not list its disks
 	OSDs         []int    `json:"osds,omitempty"`  // that were given up
 	Backup       string   `json:"backup"`          // the files for the new installation
-	// Record tells what the new installation lacks, also if its backups vanish.
+	// Record tells what the new installation lacks, even if its backups vanish.
 	Record files.Extract `json:"record,omitzero"`
 
 	// Unreachable means that the node did not respond. Unless the installation was erased already,

@@ -1,4 +1,4 @@
-# Runs kubeadm join, or goes on with a join that this script has begun. Deletes none of the node's
+# Runs kubeadm join, or continues with a join that this script has begun. Deletes none of the node's
 # data. Argument: whether the kubelet has registered (yes or no). Input: the JoinConfiguration on
 # one line, which is secret. Status 75 means that another join is running.
 set -eu

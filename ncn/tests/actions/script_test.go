@@ -28,7 +28,7 @@ import (
 )
 
 // ownShell runs the commands of actions on this machine, with their records and the boot ID in dir.
-// As with sshd, a command goes on when its client is gone.
+// As with sshd, a command continues when its client is gone.
 type ownShell struct {
 	lifecycle.Runner // for other commands
 	dir              string
@@ -170,7 +170,7 @@ func TestScriptEndsAtItsFirstFailure(t *testing.T) {
 	}
 }
 
-// The script of an interrupted run still runs on the node when the job goes on. The script is not
+// The script of an interrupted run still runs on the node when the job continues. The script is not
 // run beside it, nor after it.
 func TestScriptThatStillRuns(t *testing.T) {
 	c := fakes.NewCluster(t, fakes.Layout{Workers: 2, Pace: 1000})

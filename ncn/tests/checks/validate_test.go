@@ -94,7 +94,7 @@ func TestValidateWaitsForATest(t *testing.T) {
 	}
 }
 
-// A test that goes on failing ends the validation when its window does, in an error that says
+// A test that continues failing ends the validation when its window does, in an error that says
 // which, and has the report.
 func TestValidateGivesUp(t *testing.T) {
 	for name, c := range map[string]struct {

@@ -204,7 +204,7 @@ func TestDisplacedOwnerChangesNothingMore(t *testing.T) {
 	})
 }
 
-// detachedRunner is like SSH: the script of an action goes on when the caller stops waiting.
+// detachedRunner is like SSH: the script of an action continues when the caller stops waiting.
 type detachedRunner struct{ lifecycle.Runner }
 
 func (d detachedRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {

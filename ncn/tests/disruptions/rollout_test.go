@@ -21,7 +21,7 @@ import (
 )
 
 // An administrator takes 7 of 10 nodes out in the middle of a rollout of rebuilds: nothing is
-// started any more within one poll, and all goes on when they return.
+// started any more within one poll, and all continues when they return.
 func TestRolloutWaitsForOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 10})

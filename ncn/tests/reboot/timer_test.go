@@ -97,7 +97,7 @@ func atStepOfTimer(step string, do func(node string)) lifecycle.Option {
 	})
 }
 
-func TestTimerFinishesAnInterruptedNodeAndPlansAfresh(t *testing.T) {
+func TestTimerFinishesAnInterruptedNodeAndPlansAgain(t *testing.T) {
 	withTimer(t, func(t *testing.T, c *timedCluster) {
 		c.interruptAfter(time.Minute)
 		require.NoError(t, c.Machine("ncn-w002").Remove("/run/reboot-required"))

@@ -213,7 +213,7 @@ func TestNewHostKey(t *testing.T) {
 		require.Equal(t, 2, s.machine.Generation())
 		require.Empty(t, s.stored)
 	})
-	run("is the one that cloud-init leaves, also after a cancel", func(t *testing.T, s *hostKeyFixture) {
+	run("is the one that cloud-init leaves, even after a cancel", func(t *testing.T, s *hostKeyFixture) {
 		s.forge = func(r *lifecycle.Result) error {
 			if bytes.Contains(r.Stdout, []byte("cloud-init running")) {
 				r.HostKey = "ssh-ed25519 AAAA"

@@ -66,7 +66,7 @@ func rebuildKilledAt(
 		}
 
 		wasArmed := slices.ContainsFunc(w.Calls(), func(c fakes.Call) bool { return c.Op == fakes.InstallerArm })
-		if wasArmed && at%3 == 0 { // the installer goes on, or waits, without an owner
+		if wasArmed && at%3 == 0 { // the installer continues, or waits, without an owner
 			time.Sleep(7 * time.Minute)
 		}
 		site.Journal = w.Journal().Process("second")
@@ -106,7 +106,7 @@ func TestKillEnumerationOfDestroyedOSDs(t *testing.T) {
 		rig.DestroyOSDs())
 }
 
-// The same holds at a site without CSM, whose installer and kubeadm go on while no owner runs.
+// The same holds at a site without CSM, whose installer and kubeadm continue while no owner runs.
 func TestKillEnumerationOfAKubeadmSite(t *testing.T) {
 	for name, site := range map[string]killedSite{
 		"BMC":        {},

@@ -260,8 +260,8 @@ func TestAnotherMachineRefusesItsWipe(t *testing.T) {
 	})
 }
 
-// The wipe goes on when another machine responds only for a moment, for example because an address
-// moves.
+// The wipe continues when another machine responds only for a moment, for example because an
+// address moves.
 func TestWipeSurvivesBriefResponseOfAnotherMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1, Erase: 10 * time.Minute})

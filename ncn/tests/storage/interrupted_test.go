@@ -72,8 +72,8 @@ func TestRebuildAfterABootThatErasedNothing(t *testing.T) {
 	})
 }
 
-// I4: a restore can bring back the file that identifies the old installation. The node still lacks
-// its other files.
+// I4: a restore can bring back the file that identifies the old installation. The node still is
+// missing its other files.
 func TestRebuildAfterHalfARestore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const key = "/root/.ssh/id_rsa"

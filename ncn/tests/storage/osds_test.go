@@ -47,7 +47,8 @@ func TestDestroyOSDs(t *testing.T) {
 	})
 }
 
-// Whatever Ceph cannot spare, and what is no OSD, is refused before anything is changed.
+// Whatever Ceph cannot tolerate the loss of, and what is no OSD, is refused before anything is
+// changed.
 func TestDestroyOSDsRefuses(t *testing.T) {
 	disk := func(change func(*blockdev.Device)) func(*testing.T, *fakes.Cluster) {
 		return func(_ *testing.T, w *fakes.Cluster) {
@@ -109,7 +110,7 @@ func TestDestroyOSDsRefuses(t *testing.T) {
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker, rig.DestroyOSDs()),
 			lifecycle.Invalid)
 		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs()),
-			"cannot spare")
+			"cannot tolerate the loss of")
 	})
 }
 

@@ -206,7 +206,7 @@ func TestRebootOfAnArmedStorageNode(t *testing.T) {
 	})
 }
 
-// One storage node is out at a time, also when two runs begin together, and for operations that do
+// One storage node is out at a time, even when two runs begin together, and for operations that do
 // not look at the other's run.
 func TestOneStorageNodeAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -422,7 +422,7 @@ func TestImageMustFitTheWipe(t *testing.T) {
 	})
 }
 
-// The first boot after a wipe must not make a new Ceph cluster, also when the boot parameters
+// The first boot after a wipe must not make a new Ceph cluster, even when the boot parameters
 // change after the wipe.
 func TestFirstBootKeepsTheCluster(t *testing.T) {
 	const script = "storage-ceph-cloudinit.sh"

@@ -351,8 +351,8 @@ function toleranceBadge(service, noun, tolerance) {
   const { nodes, error } = tolerance;
   if (error) return el('span.badge.warn', { title: error }, `${service}: tolerance unknown`);
   if (nodes < 0) return el('span.badge.bad', `${service} has no quorum`);
-  if (nodes === 0) return el('span.badge.warn', `${service} can spare no ${noun}`);
-  return el('span.badge.good', `${service} can spare ${nodes} ${noun}${nodes > 1 ? 's' : ''}`);
+  if (nodes === 0) return el('span.badge.warn', `${service} can tolerate the loss of no ${noun}`);
+  return el('span.badge.good', `${service} can tolerate the loss of ${nodes} ${noun}${nodes > 1 ? 's' : ''}`);
 }
 
 async function viewTolerance() {

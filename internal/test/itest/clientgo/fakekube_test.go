@@ -474,7 +474,7 @@ func TestServerEnds(t *testing.T) {
 				select {
 				case <-w.ResultChan():
 				case <-time.After(time.Minute):
-					require.Fail(t, "the watch goes on")
+					require.Fail(t, "the watch continues")
 				}
 			}
 			if name == "handler" {

@@ -1,4 +1,4 @@
-# Adds a host to Ceph that was installed anew, and deploys its daemons again. Argument: the host.
+# Adds a host to Ceph that was installed again, and deploys its daemons again. Argument: the host.
 set -eu
 IFS= read -r host
 ceph orch host add "$host" >&2

@@ -30,7 +30,7 @@ while [ "$count" -gt 0 ]; do
   IFS= read -r path
   count=$((count - 1))
   resolve "$path"
-  state=data # also if the path cannot be read
+  state=data # even if the path cannot be read
   if [ -b "$real" ]; then
     state=device
     real=$(lsblk --nodeps --noheadings --paths --output NAME "$real" || printf '%s' "$real")

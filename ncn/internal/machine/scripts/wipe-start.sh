@@ -174,7 +174,7 @@ for medium in $(each medium); do
   eject "$medium" || fail "$medium is not ejected"
 done
 
-# The mark by which a node is known that was not installed anew afterwards. It must survive a reset from the first write on.
+# The mark by which a node is known that was not installed again afterwards. It must survive a reset from the first write on.
 mark=/var/lib/lifecycle/wiped
 mkdir -p "${mark%/*}" && printf '%s\n' "${dir##*/}" >"$mark" && sync "$mark" "${mark%/*}" /var/lib || {
   [ -s "$mark" ] || rm -f "$mark" # an empty mark would make the intact node look wiped

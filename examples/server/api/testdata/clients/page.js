@@ -33,7 +33,7 @@ await withPage(ORIGIN, async (page) => {
   await see('h1', /upgrade on lab.*running/);
   await see('.image', 'boot-images');
   await see('.figures', /4 of 11 done.*about .* left/);
-  await see('#tolerance', /etcd can spare no master.*Ceph can spare 1/);
+  await see('#tolerance', /etcd can tolerate the loss of no master.*Ceph can tolerate the loss of 1/);
   assert.ok(await page.locator(`${row('ncn-m002')} .timeline rect`).count() > 20, 'a bar for each step');
   await shoot('running');
   await page.evaluate(() => getSelection().selectAllChildren(document.querySelector('h1 small')));
@@ -48,7 +48,7 @@ await withPage(ORIGIN, async (page) => {
       `POST /lifecycle/jobs/${id}/continue   # the same over HTTP`]);
   assert.deepEqual(await page.locator('.next b').allTextContents(), ['Next', 'Then', 'Or']);
   assert.equal(await page.locator('.notice', { hasText: 'wipe: ' }).count(), 1, 'the cause is shown once');
-  await see('#tolerance', 'etcd can spare 1 master');
+  await see('#tolerance', 'etcd can tolerate the loss of 1 master');
   await page.click('.notice.bad a');
   await see(`${row('ncn-w003')} [data-step="wipe"]`, /failed.*Hint/);
   await shoot('failed');

@@ -10,7 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/disruption"
 )
 
-func TestCheckRightsAcceptsOnlyRejectionsThatFollowAuthorization(t *testing.T) {
+func TestCheckPermissionsAcceptsOnlyRejectionsThatFollowAuthorization(t *testing.T) {
 	for _, tt := range []struct {
 		op             fakes.Op
 		response, want lifecycle.Kind
@@ -25,7 +25,7 @@ func TestCheckRightsAcceptsOnlyRejectionsThatFollowAuthorization(t *testing.T) {
 	} {
 		withWorld(t, func(t *testing.T, w world) {
 			w.Fail(tt.op.On(""), tt.response)
-			require.Equal(t, tt.want, lifecycle.KindOf(disruption.CheckRights(t.Context(), w.Kube())), "%v", tt)
+			require.Equal(t, tt.want, lifecycle.KindOf(disruption.CheckPermissions(t.Context(), w.Kube())), "%v", tt)
 		})
 	}
 }

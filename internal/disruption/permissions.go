@@ -12,10 +12,12 @@ import (
 
 // The API server authorizes a request before it validates the object. So a write with an invalid
 // label shows a right, and changes nothing.
-func invalidLabels() map[string]string { return map[string]string{"": "lifecycle-checks-its-rights"} }
+func invalidLabels() map[string]string {
+	return map[string]string{"": "lifecycle-checks-its-permissions"}
+}
 
-// CheckRights returns an error unless the client can read, create and update the lock table.
-func CheckRights(ctx context.Context, api kube.API) error {
+// CheckPermissions returns an error unless the client can read, create and update the lock table.
+func CheckPermissions(ctx context.Context, api kube.API) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if _, _, err := read(ctx, api); err != nil {
