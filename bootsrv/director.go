@@ -48,7 +48,10 @@ func (s *Server) handleBoot(ctx context.Context, r *request) (*reply, error) {
 	if len(sent) > maxBootRequestBytes {
 		return nil, lifecycle.Invalid.Errorf("the request has more than %d bytes: shorten it", maxBootRequestBytes)
 	}
-	body, node, err := s.cfg.Director.Respond(ctx, BootRequest{Method: r.Method, Path: r.name, From: r.from, Body: sent})
+	body, node, err := s.cfg.Director.Respond(
+		ctx,
+		BootRequest{Method: r.Method, Path: r.name, From: r.from, Body: sent},
+	)
 	if err != nil {
 		return nil, err
 	}

@@ -188,7 +188,12 @@ func hasJobSettled(runs []nodeRun, job string, e ownEntry) bool {
 
 // checkNothingDroppedBeforeErasing checks the first write of a wipe.
 func (c *Cluster) checkNothingDroppedBeforeErasing(m *Machine, run string) {
-	c.checkNothingDropped(m, run, "erases "+m.node.Name, func(_ nodeRun, e ownEntry) bool { return e.precedesDisruption() })
+	c.checkNothingDropped(
+		m,
+		run,
+		"erases "+m.node.Name,
+		func(_ nodeRun, e ownEntry) bool { return e.precedesDisruption() },
+	)
 }
 
 // checkNothingDroppedWhenDone checks a run or a job once, when it is done.

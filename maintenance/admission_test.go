@@ -96,7 +96,12 @@ func TestRebuildJobAfterACanceledRebuild(t *testing.T) {
 			run(ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Policy: rolling}, "waits"),
 		)
 		require.NoError(t, jobs.Cancel(ctx, "waits", "rebuild it"))
-		require.Equal(t, lifecycle.StateFailed, run(ncn.Spec{Op: ncn.OpReboot, Hosts: hosts}, "on"), "partially rebuilt")
+		require.Equal(
+			t,
+			lifecycle.StateFailed,
+			run(ncn.Spec{Op: ncn.OpReboot, Hosts: hosts}, "on"),
+			"partially rebuilt",
+		)
 		require.True(t, s.Machine(hosts[0]).IsUp())
 		require.True(t, isCordoned())
 		require.Equal(t, lifecycle.StateDone, run(rebuild, "second"))

@@ -89,8 +89,10 @@ func newLostLockError(node, owner string) error {
 	if id, ok := journal.JobOfRun(owner, node); ok {
 		owner = "job " + id
 	}
-	return lifecycle.Precondition.Errorf("%s has left the node out of service, and the lock table is missing its pending work; continue that job, or look at the node and unlock it by force (operation unlock)",
-		cmp.Or(owner, "a job"))
+	return lifecycle.Precondition.Errorf(
+		"%s has left the node out of service, and the lock table is missing its pending work; continue that job, or look at the node and unlock it by force (operation unlock)",
+		cmp.Or(owner, "a job"),
+	)
 }
 
 // setCheckParams gives parameters to each check of a name that has none.

@@ -28,7 +28,11 @@ func (f *PreviewDetails) judge(dryRun job.Status) error {
 		case !n.MayEndWithTurn():
 			return n.Err
 		case f.Op.Erases():
-			return fmt.Errorf("%w; ask again after the disruption has ended, or its node was unlocked (%s)", n.Err, n.WaitsFor)
+			return fmt.Errorf(
+				"%w; ask again after the disruption has ended, or its node was unlocked (%s)",
+				n.Err,
+				n.WaitsFor,
+			)
 		default:
 			isEarly[n.Node] = true
 		}

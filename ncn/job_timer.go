@@ -123,7 +123,12 @@ func isPoweredOffWorker(e disruption.Lock) bool {
 // resolveTimerJob plans each node once, and keeps those that may need the work. last is the timer's
 // last job, or zero. Without work, the batch is idle, and may have no node.
 func resolveTimerJob(
-	ctx context.Context, site *Site, spec Spec, last job.Status, broken []disruption.BrokenWorkload, report job.ReportPlan,
+	ctx context.Context,
+	site *Site,
+	spec Spec,
+	last job.Status,
+	broken []disruption.BrokenWorkload,
+	report job.ReportPlan,
 ) (batch, *PreviewDetails, error) {
 	b, refusals, err := resolveTimerHosts(ctx, site, spec)
 	if err != nil {

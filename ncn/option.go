@@ -61,7 +61,9 @@ func newOptions(opts []Option) (all options, err error) {
 // addFields copies the fields that spec has set.
 func (o *options) addFields(spec Spec) error {
 	if spec.Op != "" || len(spec.Hosts) > 0 {
-		return lifecycle.Invalid.Errorf("a single-node operation has its own operation and hosts; leave Op and Hosts out of the Spec")
+		return lifecycle.Invalid.Errorf(
+			"a single-node operation has its own operation and hosts; leave Op and Hosts out of the Spec",
+		)
 	}
 	from, to := reflect.ValueOf(spec), reflect.ValueOf(&o.spec).Elem()
 	for i := range from.NumField() {

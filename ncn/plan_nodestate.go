@@ -94,7 +94,8 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 	states := mapParallel(nodes, func(node lifecycle.Node) NodeState {
 		o := s.observeNode(ctx, node, checkStore)
 		cluster.describe(&o)
-		o.hasLeftPeers = o.isAbandoned && o.isInRebuild && o.state.Reachability == NodeReachable && s.hasLeftPeers(ctx, node)
+		o.hasLeftPeers = o.isAbandoned && o.isInRebuild && o.state.Reachability == NodeReachable &&
+			s.hasLeftPeers(ctx, node)
 		o.state.Problems = o.listProblems()
 		return o.state
 	})
@@ -372,7 +373,11 @@ func (o nodeObservation) listProblems() []Problem {
 	}
 	isUnfinished := isReachable && o.files.IsRebuildUnfinished()
 	add(o.resetsSystem, "its next boot empties its file systems", OpDisarm)
-	add(isStorage && isReachable && o.id.Ceph == "" && len(o.files.Backups) > 0, "Ceph does not run on it", OpPostRebuild)
+	add(
+		isStorage && isReachable && o.id.Ceph == "" && len(o.files.Backups) > 0,
+		"Ceph does not run on it",
+		OpPostRebuild,
+	)
 	add(isStorage && isUnfinished && o.id.Ceph != "", "its rebuild is not finished", OpPostRebuild)
 	add(!isStorage && isUnfinished, "its return to Kubernetes is not finished", OpPostRebuildKube)
 	add(o.state.Power == power.Off && (o.state.LastRun != "" || o.isAbandoned), "it is off", OpPowerOn)

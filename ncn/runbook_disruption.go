@@ -114,7 +114,12 @@ func (n nodeComponents) returnToService(r *runbook, then ...lifecycle.Step) {
 func (r *runbook) newService() kubenode.Service {
 	s, f := r.site, r.facts
 	node := kubenode.Node{API: s.Kube, Machine: f.newMachine(s), CordonedByRun: f.Kube.CordonedByRun}
-	return kubenode.Service{Node: node, OwnsCordon: r.ownsCordon, ConfirmReservation: r.confirmReservation, Stability: r.stability}
+	return kubenode.Service{
+		Node:               node,
+		OwnsCordon:         r.ownsCordon,
+		ConfirmReservation: r.confirmReservation,
+		Stability:          r.stability,
+	}
 }
 
 // barsPods reports whether the plan's changes keep pods from the node until it is verified. The

@@ -101,7 +101,10 @@ func (s *reservation) listPendingItems(
 	})
 	remove := func(d disruption.PendingItem) (wasPending bool) {
 		count := len(pendingItems)
-		pendingItems = slices.DeleteFunc(pendingItems, func(o disruption.PendingItem) bool { return o.Name == d.Name && o.Before == d.Before })
+		pendingItems = slices.DeleteFunc(
+			pendingItems,
+			func(o disruption.PendingItem) bool { return o.Name == d.Name && o.Before == d.Before },
+		)
 		return len(pendingItems) < count
 	}
 	for _, a := range p.facts.Actions {

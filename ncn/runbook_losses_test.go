@@ -31,9 +31,12 @@ func TestRunRefusesLossesThatItsPlanHasNotListed(t *testing.T) {
 	hadMount := func(s *scene) { s.facts.Contents.Mounts = []disk.Mount{{Target: "/srv", UUID: "u"}} }
 	wiped := func(s *scene) { s.facts.State.System = SystemWiped }
 	readerRows{
-		"as planned":                         {nil, nil},
-		"new volume":                         {with{volume}, refused},
-		"saved volume":                       {with{volume, func(s *scene) { s.facts.Record.Paths = []string{"data"} }}, nil},
+		"as planned": {nil, nil},
+		"new volume": {with{volume}, refused},
+		"saved volume": {
+			with{volume, func(s *scene) { s.facts.Record.Paths = []string{"data"} }},
+			nil,
+		},
 		"accepted volume":                    {with{volume, accepted("volume:db"), listed("")}, nil},
 		"accepted for another claim":         {with{volume, accepted("volume:db"), listed("shop/old")}, refused},
 		"accepted, but not listed":           {with{volume, accepted("volume:db")}, refused},

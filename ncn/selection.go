@@ -317,8 +317,12 @@ func (s *Site) checkHasAll(recorded selection, waivers Waivers) error {
 	if areWaivable {
 		alternative = "without them once it is canceled (waiver: " + strings.Join(slices.Compact(names), ", ") + ")"
 	}
-	return lifecycle.NotFound.Errorf("this program is missing %s; continue the job with the program that submitted it, "+
-		"or %s", strings.Join(missing, " and "), alternative)
+	return lifecycle.NotFound.Errorf(
+		"this program is missing %s; continue the job with the program that submitted it, "+
+			"or %s",
+		strings.Join(missing, " and "),
+		alternative,
+	)
 }
 
 // selectPlatformParts returns the built-in checks, and the platform's actions and checks, for an

@@ -28,7 +28,9 @@ func lockFor(node string) func(*scene) {
 func disruptionGrantFor(node string) func(*scene) {
 	return func(s *scene) {
 		subject := disruption.Subject{Node: node, Role: s.facts.Node.Role}
-		s.singleNodeKube().table.Reservations = []disruption.Reservation{{Subject: subject, Need: disruption.Capacity, Granted: true}}
+		s.singleNodeKube().table.Reservations = []disruption.Reservation{
+			{Subject: subject, Need: disruption.Capacity, Granted: true},
+		}
 	}
 }
 

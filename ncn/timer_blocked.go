@@ -150,7 +150,10 @@ func (c *timerCall) checkNoLockIsLost(ctx context.Context, before disruption.Tab
 		case err != nil:
 			return err
 		case now.Lock(n.Name) == nil:
-			return &TimerBlockedError{Node: n.Name, Reason: "has the cordon or taint of a run, and no lock in the lock table"}
+			return &TimerBlockedError{
+				Node:   n.Name,
+				Reason: "has the cordon or taint of a run, and no lock in the lock table",
+			}
 		}
 	}
 	return err

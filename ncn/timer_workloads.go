@@ -19,7 +19,10 @@ const brokenWorkloadDelay = 12 * time.Hour
 
 // findBrokenWorkloads returns the recorded workloads that have still not recovered, and those that
 // are failing on a node without the update now.
-func (c *timerCall) findBrokenWorkloads(ctx context.Context, table disruption.Table) ([]disruption.BrokenWorkload, error) {
+func (c *timerCall) findBrokenWorkloads(
+	ctx context.Context,
+	table disruption.Table,
+) ([]disruption.BrokenWorkload, error) {
 	var broken []disruption.BrokenWorkload
 	for _, known := range table.BrokenWorkloads {
 		unrecovered, err := c.listUnrecovered(ctx, known.Node, known.Workload)
@@ -80,7 +83,10 @@ func (c *timerCall) recordBrokenWorkloads(ctx context.Context) error {
 }
 
 func containsWorkload(list []disruption.BrokenWorkload, w workload.Workload) bool {
-	return slices.ContainsFunc(list, func(b disruption.BrokenWorkload) bool { return b.Workload.String() == w.String() })
+	return slices.ContainsFunc(
+		list,
+		func(b disruption.BrokenWorkload) bool { return b.Workload.String() == w.String() },
+	)
 }
 
 func (c *timerCall) listUnrecovered(
@@ -95,7 +101,11 @@ func (c *timerCall) listUnrecoveredOfLock(ctx context.Context, e disruption.Lock
 }
 
 // findFailureWithoutUpdate returns a node without the update on which a pod of w is failing, or "".
-func (c *timerCall) findFailureWithoutUpdate(ctx context.Context, e disruption.Lock, w workload.Workload) (string, error) {
+func (c *timerCall) findFailureWithoutUpdate(
+	ctx context.Context,
+	e disruption.Lock,
+	w workload.Workload,
+) (string, error) {
 	placement, err := w.Locate(ctx, c.Site.Kube, c.Site.newStability())
 	if err != nil {
 		return "", err

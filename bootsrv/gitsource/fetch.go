@@ -23,8 +23,10 @@ func (s *source) Fetch(ctx context.Context, url string, limit int64) (name strin
 		// The decoders below parse untrusted data, and may panic.
 		if r := recover(); r != nil {
 			name, data = "", nil
-			err = lifecycle.Unavailable.Errorf("the decoder panicked on the server's response: %v; check the repository",
-				r)
+			err = lifecycle.Unavailable.Errorf(
+				"the decoder panicked on the server's response: %v; check the repository",
+				r,
+			)
 		}
 	}()
 	name, data, err = s.fetchFile(ctx, url, limit)

@@ -159,8 +159,10 @@ func (c *booter) checkConfig(template string) error {
 	case !ok:
 		return lifecycle.NotFound.Errorf("there is no image %q: add it to Images", template)
 	case image.Kernel == "" || image.Initrd == "" || image.Params == "":
-		return lifecycle.Invalid.Errorf("the image %s is missing its kernel, initrd or kernel command line: set all three",
-			template)
+		return lifecycle.Invalid.Errorf(
+			"the image %s is missing its kernel, initrd or kernel command line: set all three",
+			template,
+		)
 	}
 	return nil
 }

@@ -231,7 +231,10 @@ type pauseCmd struct {
 // Help shows examples.
 func (*pauseCmd) Help() string {
 	return "The whole job pauses, even when a host stands for it. Running nodes continue to their end. With nodes after the job, only these are held back.\n\n" +
-		formatExamples("pause ID --reason 'a storm'", "pause ID ncn-w004 --reason 'in use until noon'")
+		formatExamples(
+			"pause ID --reason 'a storm'",
+			"pause ID ncn-w004 --reason 'in use until noon'",
+		)
 }
 
 // Run pauses the job, or holds hosts.

@@ -89,81 +89,111 @@ func listRequests() []request {
 		}
 	}
 	return []request{
-		rebuild(worker, "rebuild", ready), rebuild(master, "rebuild", ready), rebuild(storage, "", "old on"),
-		reboot(worker, "reboot", ready), reboot(master, "reboot", ready), reboot(storage, "", "old on"),
+		rebuild(worker, "rebuild", ready),
+		rebuild(master, "rebuild", ready),
+		rebuild(storage, "", "old on"),
+		reboot(worker, "reboot", ready),
+		reboot(master, "reboot", ready),
+		reboot(storage, "", "old on"),
 		{
 			host: worker, operation: ncn.Maintain, options: []ncn.Option{askToFlash},
 			spec: ncn.Spec{Op: ncn.OpMaintain, Actions: flashTwo}, workflow: "default",
 			command: "maintain" + flashFlags, flashes: "v2", state: ready,
-		}, {
+		},
+		{
 			host: worker, options: []ncn.Option{withImage},
 			spec:    ncn.Spec{Op: ncn.OpUpgrade, Role: ncn.AnyRole, Image: &newImage},
 			command: "upgrade --image " + newImage.String(), installs: 1, flashes: "any", state: "new on ready",
-		}, {
-			host: worker, before: []ncn.Spec{{Op: ncn.OpRebuild, Role: ncn.Worker, Image: &newImage}},
-			operation: ncn.Rollback, options: []ncn.Option{ncn.Worker}, spec: ncn.Spec{Op: ncn.OpRollback, Role: ncn.Worker},
-			route: `POST /ncn/rollback {"hosts": ["HOST"]}`, command: "rollback",
-			installs: 1, flashes: "any", state: ready,
-		}, {
+		},
+		{
+			host:      worker,
+			before:    []ncn.Spec{{Op: ncn.OpRebuild, Role: ncn.Worker, Image: &newImage}},
+			operation: ncn.Rollback,
+			options:   []ncn.Option{ncn.Worker},
+			spec:      ncn.Spec{Op: ncn.OpRollback, Role: ncn.Worker},
+			route:     `POST /ncn/rollback {"hosts": ["HOST"]}`,
+			command:   "rollback",
+			installs:  1,
+			flashes:   "any",
+			state:     ready,
+		},
+		{
 			host: worker, operation: ncn.PreRebuild, spec: step(ncn.OpPreRebuild),
 			route: "POST /kubernetes/HOST/pre-rebuild", command: "step pre-rebuild", state: ready,
-		}, {
+		},
+		{
 			host: worker, operation: ncn.Drain, spec: step(ncn.OpDrain),
 			route: "POST /kubernetes/HOST/drain", command: "drain", state: cordoned,
-		}, {
+		},
+		{
 			host: worker, before: wiped[:1], operation: ncn.Uncordon, spec: step(ncn.OpUncordon),
 			command: "uncordon", state: ready,
-		}, {
+		},
+		{
 			host: worker, before: wiped[:1], operation: ncn.Unlock, spec: step(ncn.OpUnlock),
 			command: "unlock", state: cordoned,
-		}, {
+		},
+		{
 			host: master, operation: ncn.Backup, spec: step(ncn.OpBackup),
 			route: "POST /ncn/HOST/backup", command: "step backup", state: ready,
-		}, {
+		},
+		{
 			host: master, before: wiped[:1], operation: ncn.PrepareEtcd, spec: step(ncn.OpPrepareEtcd),
 			route: "PUT /etcd/HOST/prepare", command: "step etcd-prepare", state: cordoned,
-		}, {
+		},
+		{
 			host: worker, before: wiped[:1], operation: ncn.Wipe, options: []ncn.Option{ncn.Worker}, spec: wiped[1],
 			route: "POST /ncn/HOST/wipe", command: "step wipe", flashes: "any", state: "old on armed cordoned",
-		}, {
+		},
+		{
 			host: worker, before: wiped, operation: ncn.Disarm, spec: step(ncn.OpDisarm),
 			command: "step disarm", state: cordoned,
-		}, {
+		},
+		{
 			host: worker, operation: ncn.SetBootParameters, options: []ncn.Option{withImage},
 			spec: ncn.Spec{Op: ncn.OpSetBootParameters, Image: &newImage},
 			route: `PUT /ncn/HOST/boot-parameters {"image": {"path": "boot-images", "version": "` +
 				newImage.Version + `"}}`,
 			command: "step boot-parameters --image " + newImage.String(), state: ready,
-		}, {
+		},
+		{
 			host: worker, before: wiped, operation: ncn.Reboot, spec: step(ncn.OpReboot),
 			route: "POST /ncn/HOST/reboot", command: "reboot", installs: 1, state: cordoned,
 			// A failed run disarms the node, and only a rebuild arms it again.
 			detours: map[string]detour{
 				"power-on": {ncn.OpRebuild, "any", ready}, "boot-script": {ncn.OpRebuild, "any", ready},
 			},
-		}, {
+		},
+		{
 			host: worker, before: installed, operation: ncn.Restore, spec: step(ncn.OpRestore),
 			route: "POST /ncn/HOST/restore", command: "step restore", state: cordoned,
-		}, {
+		},
+		{
 			host: worker, before: restored, operation: ncn.PostRebuild, spec: step(ncn.OpPostRebuild),
 			route: "POST /ncn/HOST/post-rebuild", command: "step post-rebuild", state: cordoned,
-		}, {
+		},
+		{
 			host: worker, before: append(slices.Clip(restored), step(ncn.OpPostRebuild)),
 			operation: ncn.PostRebuildKube, spec: step(ncn.OpPostRebuildKube),
 			route: "POST /kubernetes/HOST/post-rebuild", command: "step post-rebuild-kube", state: ready,
-		}, {
+		},
+		{
 			host: worker, operation: ncn.Validate, spec: step(ncn.OpValidate),
 			route: "POST /ncn/HOST/validate", command: "step validate", state: ready,
-		}, {
+		},
+		{
 			host: "ncn-m001", operation: ncn.PostUpgrade, spec: step(ncn.OpPostUpgrade),
 			route: "POST /ncn/kubernetes/post-upgrade", command: "step post-upgrade", state: ready,
-		}, {
+		},
+		{
 			host: worker, before: wiped[:1], operation: ncn.PowerOff, spec: step(ncn.OpPowerOff),
 			command: "power off", flashes: "any", state: "off cordoned",
-		}, {
+		},
+		{
 			host: worker, before: []ncn.Spec{step(ncn.OpDrain), step(ncn.OpPowerOff)},
 			operation: ncn.PowerOn, spec: step(ncn.OpPowerOn), command: "power on", state: cordoned,
-		}, {
+		},
+		{
 			host: worker, before: wiped[:1], operation: ncn.PowerCycle, spec: step(ncn.OpPowerCycle),
 			command: "power cycle", flashes: "any", state: cordoned,
 		},

@@ -132,7 +132,13 @@ func (a *app) timerErrorWithAdvice(ctx context.Context, r ncn.TimerResult, err e
 	defer cancel()
 	if blocked, ok := errors.AsType[*ncn.TimerBlockedError](err); ok {
 		help := a.renderAdvice(job.Status{Advice: blocked.Advice})
-		return &commandError{err: err, result: "manual intervention is needed", code: exitNeedsAttention, help: help, host: blocked.Node}
+		return &commandError{
+			err:    err,
+			result: "manual intervention is needed",
+			code:   exitNeedsAttention,
+			help:   help,
+			host:   blocked.Node,
+		}
 	}
 	if len(r.Jobs) == 0 || lifecycle.StateOf(err) == "" {
 		return err

@@ -87,7 +87,11 @@ func (c TimerCall) formatMetrics(cluster string) (text []byte) {
 	oneIf := map[bool]int64{true: 1}
 	add("lifecycle_timer_last_call_time_seconds", "End of the last call.", time.Now().Unix())
 	add("lifecycle_timer_last_call_failed", "1 after an error other than deferred nodes.", oneIf[c.hasFailed()])
-	add("lifecycle_timer_blocked", "1 while the timer starts no node.", oneIf[errors.As(c.Err, new(*ncn.TimerBlockedError))])
+	add(
+		"lifecycle_timer_blocked",
+		"1 while the timer starts no node.",
+		oneIf[errors.As(c.Err, new(*ncn.TimerBlockedError))],
+	)
 	const wait = "lifecycle_timer_wait_start_time_seconds"
 	describe(wait, "Since when a node is missing the work of a timer.")
 	for _, w := range c.Result.Waiting {

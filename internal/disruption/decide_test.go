@@ -20,7 +20,12 @@ func subject(node string) disruption.Subject {
 }
 
 func reservation(node string, total int, edits ...func(*disruption.Reservation)) disruption.Reservation {
-	c := disruption.Reservation{Subject: subject(node), Need: disruption.Capacity, Limits: disruption.Limits{Total: total}, Owner: node}
+	c := disruption.Reservation{
+		Subject: subject(node),
+		Need:    disruption.Capacity,
+		Limits:  disruption.Limits{Total: total},
+		Owner:   node,
+	}
 	for _, edit := range edits {
 		edit(&c)
 	}
@@ -186,7 +191,10 @@ func (m *model) ask(i int) {
 		return
 	}
 	require.True(m.t, m.fits(c), "seed %d: %v breaks its limits", m.seed, c)
-	first := slices.IndexFunc(m.Reservations, func(c disruption.Reservation) bool { return !c.Granted && m.Lock(c.Node) == nil })
+	first := slices.IndexFunc(
+		m.Reservations,
+		func(c disruption.Reservation) bool { return !c.Granted && m.Lock(c.Node) == nil },
+	)
 	overtakes := m.Lock(c.Node) == nil && first < i && m.fits(m.Reservations[first])
 	m.Reservations[i].Granted = true
 	if overtakes {

@@ -77,7 +77,12 @@ func (w world) newOwner(job, node string) *owner {
 		lock: &disruption.Lock{Subject: s, Stamp: job, Stage: disruption.Changed},
 	}
 	d.Hold = disruption.NewHold(&d.link)
-	run := disruption.Run{Stamp: job, Need: disruption.Capacity, Inherited: planned.Lock(node), LockTableUID: planned.UID}
+	run := disruption.Run{
+		Stamp:        job,
+		Need:         disruption.Capacity,
+		Inherited:    planned.Lock(node),
+		LockTableUID: planned.UID,
+	}
 	d.Bind(s, run, nil)
 	w.t.Cleanup(func() { d.Leave(w.t.Context(), false) })
 	return d

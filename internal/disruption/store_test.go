@@ -52,7 +52,14 @@ func TestEmptyReplyIsNotAnEmptyLockTable(t *testing.T) {
 
 // FuzzDecode checks that any text is refused, or gives a record that can be written back.
 func FuzzDecode(f *testing.F) {
-	f.Add(string(toJSON(f, with(held("ma1"), reservation("wa1", 2, oneZone), failed("mb1", disruption.PendingItem{MayRun: true})))))
+	f.Add(
+		string(
+			toJSON(
+				f,
+				with(held("ma1"), reservation("wa1", 2, oneZone), failed("mb1", disruption.PendingItem{MayRun: true})),
+			),
+		),
+	)
 	for _, table := range corruptTables {
 		f.Add(table)
 	}

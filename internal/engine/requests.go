@@ -92,7 +92,11 @@ func (d *executor) isInFinally() bool { return d.currentStep > len(d.plan.Steps)
 // withInterruptibleWaits calls read, in which each poll of [lifecycle.Wait] is a safe point, unless
 // an effect of the step may be under way. The error of that safe point replaces the result of read,
 // because a check may ignore a wait that has failed.
-func (d *executor) withInterruptibleWaits(ctx context.Context, s lifecycle.Step, read func(context.Context) error) error {
+func (d *executor) withInterruptibleWaits(
+	ctx context.Context,
+	s lifecycle.Step,
+	read func(context.Context) error,
+) error {
 	if d.intents[s.ID] || d.isInFinally() {
 		return read(ctx)
 	}

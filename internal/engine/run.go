@@ -443,7 +443,11 @@ func (d *executor) runReadingPart(ctx context.Context, s lifecycle.Step) (lifecy
 
 // checkEffectAfterError decides the outcome of a step whose Do failed. If the response was lost,
 // the target is checked, and the change is never repeated (I9).
-func (d *executor) checkEffectAfterError(parent context.Context, s lifecycle.Step, err error) (lifecycle.Outcome, error) {
+func (d *executor) checkEffectAfterError(
+	parent context.Context,
+	s lifecycle.Step,
+	err error,
+) (lifecycle.Outcome, error) {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Unknown, lifecycle.Timeout, lifecycle.Unavailable, lifecycle.Canceled:
 	default:

@@ -127,8 +127,12 @@ func (d *executor) implementRecordedSteps(recorded []journal.StepRecord) (steps 
 		if at := slices.IndexFunc(d.plan.Steps, func(s lifecycle.Step) bool { return matchesRecord(s, r) }); at >= 0 {
 			s = d.plan.Steps[at]
 		} else if r.Effect == lifecycle.OneShot && d.mayHaveActed(r.ID) {
-			lostOneShot = lifecycle.Conflict.Errorf("this program is missing the step %s, or has it with other arguments, "+
-				"so a new plan may repeat its effect; look at the target; %w", r.ID, lifecycle.ErrNeedsAttention)
+			lostOneShot = lifecycle.Conflict.Errorf(
+				"this program is missing the step %s, or has it with other arguments, "+
+					"so a new plan may repeat its effect; look at the target; %w",
+				r.ID,
+				lifecycle.ErrNeedsAttention,
+			)
 		}
 		steps = append(steps, s)
 	}

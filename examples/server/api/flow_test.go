@@ -246,7 +246,12 @@ func TestRebuildJobInstallsTheDocumentation(t *testing.T) {
 
 func TestRebootJobWithAnImageIsRefusedOrDone(t *testing.T) {
 	r := newServerFixture(t, startLab(t, lab.Config{Masters: 1, Workers: 2}), nil)
-	response := r.sendRequest(r.admin, "POST", "/ncn/reboot", `{"hosts":["ncn-w002"],"imageId":"ncn-images/k8s/0.1.110"}`)
+	response := r.sendRequest(
+		r.admin,
+		"POST",
+		"/ncn/reboot",
+		`{"hosts":["ncn-w002"],"imageId":"ncn-images/k8s/0.1.110"}`,
+	)
 	require.Equal(t, 400, response.code, response.body)
 	require.JSONEq(t, `{"jobs": []}`, r.sendRequest(r.read, "GET", "/ncn/reboot", "").body)
 }

@@ -43,7 +43,12 @@ var (
 		"Start of a maintenance lock.", []string{"node", "role", "state", "job_id", "op"}, nil)
 	pendingDesc = prometheus.NewDesc("lifecycle_maintenance_lock_pending",
 		"1 for each action or check that is pending for a node.", []string{"node", "type", "name"}, nil)
-	waitingDesc   = prometheus.NewDesc("lifecycle_maintenance_locks_waiting", "Requests that wait for their turn.", nil, nil)
+	waitingDesc = prometheus.NewDesc(
+		"lifecycle_maintenance_locks_waiting",
+		"Requests that wait for their turn.",
+		nil,
+		nil,
+	)
 	timerWaitDesc = prometheus.NewDesc("lifecycle_timer_wait_start_time_seconds",
 		"Since when a node is missing the work of a timer.", []string{"timer", "node"}, nil)
 	successDesc = prometheus.NewDesc("lifecycle_collector_success",

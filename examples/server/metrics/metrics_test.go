@@ -85,10 +85,19 @@ func TestJobsAndStepsAreCounted(t *testing.T) {
 		_, err := jobs.Submit(t.Context(), flash{Host: "ncn-w003"})
 		require.NoError(t, err)
 		require.Equal(t, map[string]float64{
-			"jobs flash done": 2, "jobs flash open": 1, "jobs flash failed": 0, "jobs flash deferred": 0,
-			"step_duration_seconds done write": 180, "nodes_armed": 0, "runs_needing_attention": 0, "maintenance_locks_waiting": 0,
-			"collector_success locks": 1, "collector_success timers": 1,
-			"collector_success jobs": 1, "collector_success nodes_armed": 1, "collector_success runs_needing_attention": 1,
+			"jobs flash done":                          2,
+			"jobs flash open":                          1,
+			"jobs flash failed":                        0,
+			"jobs flash deferred":                      0,
+			"step_duration_seconds done write":         180,
+			"nodes_armed":                              0,
+			"runs_needing_attention":                   0,
+			"maintenance_locks_waiting":                0,
+			"collector_success locks":                  1,
+			"collector_success timers":                 1,
+			"collector_success jobs":                   1,
+			"collector_success nodes_armed":            1,
+			"collector_success runs_needing_attention": 1,
 		}, scrapeMetrics(t, c))
 	})
 }
@@ -140,7 +149,12 @@ func TestLockNamesItsJobAndItsPendingItems(t *testing.T) {
 		require.Error(t, jobs.Execute(t.Context(), id))
 		time.Sleep(time.Hour)
 		values := scrapeMetrics(t, metrics.New(site, jobs, nil))
-		assert.InDelta(t, began.Unix(), values["maintenance_lock_start_time_seconds "+id+" ncn-w001 reboot worker failed"], 60)
+		assert.InDelta(
+			t,
+			began.Unix(),
+			values["maintenance_lock_start_time_seconds "+id+" ncn-w001 reboot worker failed"],
+			60,
+		)
 		assert.InDelta(t, 1, values["maintenance_lock_pending flash ncn-w001 action"], 0)
 	})
 }

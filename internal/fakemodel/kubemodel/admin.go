@@ -255,7 +255,11 @@ func (k *Cluster) NodeDisruption(name string) (lifecycle.Disruption, bool) {
 	n := it.rec.Node
 	switch {
 	case n.Unschedulable && kube.CordonedBy(*n) == "":
-		return lifecycle.Disruption{Host: name, By: cmp.Or(k.cordons[name], "an administrator"), Reason: "cordoned"}, true
+		return lifecycle.Disruption{
+			Host:   name,
+			By:     cmp.Or(k.cordons[name], "an administrator"),
+			Reason: "cordoned",
+		}, true
 	case !hasReadyCondition(n.Conditions):
 		return lifecycle.Disruption{Host: name, Reason: "NotReady"}, true
 	}

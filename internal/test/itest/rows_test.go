@@ -16,7 +16,10 @@ import (
 // test's table.
 var rows = map[string][]string{
 	"3 the program dies between a member's removal and its return": {"etcd.TestRemoveAndAddResumeAfterACrash"},
-	"4 the response about a new member is lost":                    {"etcd.TestLostResponses", "etcd.TestOutcomeUnknown"},
+	"4 the response about a new member is lost": {
+		"etcd.TestLostResponses",
+		"etcd.TestOutcomeUnknown",
+	},
 	"7 duplicate members, members without a name": {
 		"etcd.TestRandomMembers", "etcd.TestCheckCanLeaveRefuses: a duplicate name", "etcd.TestFindMember",
 	},

@@ -77,12 +77,26 @@ func TestSlurmRebootCost(t *testing.T) {
 		peerTime, peerIdle := asap.since(asap.began, false)
 		ourTime, ourIdle := ours.since(ours.verified, true)
 		wholeTime, wholeIdle := ours.since(ours.began, false)
-		t.Logf("slurm reboot, round %d: after the verification %.0f s against %.0f s (%.2f), idle per node %.1f s against "+
-			"%.1f s (%.2f); with the verification %.0f s (%.2f), idle %.1f s (%.2f); no job killed; "+
-			"own RPCs %d against %d, all RPCs %d against %d",
-			round+1, ourTime, peerTime, ourTime/peerTime, ourIdle, peerIdle, ourIdle/peerIdle,
-			wholeTime, wholeTime/peerTime, wholeIdle, wholeIdle/peerIdle,
-			ours.ownRPCs, asap.ownRPCs, ours.allRPCs, asap.allRPCs)
+		t.Logf(
+			"slurm reboot, round %d: after the verification %.0f s against %.0f s (%.2f), idle per node %.1f s against "+
+				"%.1f s (%.2f); with the verification %.0f s (%.2f), idle %.1f s (%.2f); no job killed; "+
+				"own RPCs %d against %d, all RPCs %d against %d",
+			round+1,
+			ourTime,
+			peerTime,
+			ourTime/peerTime,
+			ourIdle,
+			peerIdle,
+			ourIdle/peerIdle,
+			wholeTime,
+			wholeTime/peerTime,
+			wholeIdle,
+			wholeIdle/peerIdle,
+			ours.ownRPCs,
+			asap.ownRPCs,
+			ours.allRPCs,
+			asap.allRPCs,
+		)
 	}
 }
 

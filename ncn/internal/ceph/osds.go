@@ -240,13 +240,22 @@ func (c cephOSDs) checkOthersCanHoldData(node string) error {
 	}
 	for _, pool := range c.pools {
 		if pool.Size > hosts {
-			return lifecycle.Precondition.Errorf("Ceph cannot tolerate the loss of its OSDs: the pool %s has %d copies on as many "+
-				"nodes, and %d other nodes have OSDs in service; add a storage node first", pool.Name, pool.Size, hosts)
+			return lifecycle.Precondition.Errorf(
+				"Ceph cannot tolerate the loss of its OSDs: the pool %s has %d copies on as many "+
+					"nodes, and %d other nodes have OSDs in service; add a storage node first",
+				pool.Name,
+				pool.Size,
+				hosts,
+			)
 		}
 	}
 	if float64(used) > nearFullRatio*float64(size) {
-		return lifecycle.Precondition.Errorf("Ceph cannot tolerate the loss of its OSDs: %s are stored, and the other nodes have "+
-			"%s; add disks or delete data first", formatKiB(used), formatKiB(size))
+		return lifecycle.Precondition.Errorf(
+			"Ceph cannot tolerate the loss of its OSDs: %s are stored, and the other nodes have "+
+				"%s; add disks or delete data first",
+			formatKiB(used),
+			formatKiB(size),
+		)
 	}
 	return nil
 }

@@ -284,7 +284,11 @@ func budgetAllows(disruptions int) change {
 func granted(nodes ...string) change {
 	var r disruption.Table
 	for _, n := range nodes {
-		reservation := disruption.Reservation{Subject: disruption.Subject{Node: n}, Need: disruption.Capacity, Granted: true}
+		reservation := disruption.Reservation{
+			Subject: disruption.Subject{Node: n},
+			Need:    disruption.Capacity,
+			Granted: true,
+		}
 		r.Reservations = append(r.Reservations, reservation)
 	}
 	text, _ := json.Marshal(r)

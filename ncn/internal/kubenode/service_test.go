@@ -75,7 +75,12 @@ func TestUnchangedNodeLosesOnlyTheCordonOfItsDisruption(t *testing.T) {
 		{"the run's cordon", ownCordon, passes, ""},
 		{"no cordon", nil, passes, ""},
 		{"an inherited cordon", cordonedBy("earlier"), passes, ""},
-		{"a cordon that only a verification ends", all(cordonedBy("ended"), takesOver("ended")), passes, "cordoned warned"},
+		{
+			"a cordon that only a verification ends",
+			all(cordonedBy("ended"), takesOver("ended")),
+			passes,
+			"cordoned warned",
+		},
 		{"a cordon of an operator", cordonedByHand, passes, "cordoned warned"},
 		{"the uncordon fails", all(ownCordon, fault(fakes.KubePatchNode, 1)), stub.Fault, "cordoned"},
 	})

@@ -35,9 +35,13 @@ func TestIDOfARunIsAConflict(t *testing.T) {
 
 func TestOverviewHasTheBlockerOfAStep(t *testing.T) {
 	runWithWorkers(t, 3, func(t *testing.T, _ *fakes.Cluster, site *ncn.Site, jobs *job.Service) {
-		site.Checks = []ncn.Check{{
-			Name: "quiet", Before: ncn.Disruption, Run: func(context.Context, ncn.Task) error { return errors.New("busy") },
-		}}
+		site.Checks = []ncn.Check{
+			{
+				Name:   "quiet",
+				Before: ncn.Disruption,
+				Run:    func(context.Context, ncn.Task) error { return errors.New("busy") },
+			},
+		}
 		ended := make(chan error)
 		go func() { ended <- ncn.Reboot(t.Context(), site.Host("worker1"), ncn.WithID("T")) }()
 		time.Sleep(5 * time.Minute)

@@ -59,9 +59,13 @@ func TestPreviewDefersTheNodesWhoseDrainIsBlocked(t *testing.T) {
 		}
 	}
 	failCheck := func(_ *fakes.Cluster, site *ncn.Site) {
-		site.Checks = []ncn.Check{{
-			Name: "quiet", Before: ncn.Disruption, Run: func(context.Context, ncn.Task) error { return errors.New("busy") },
-		}}
+		site.Checks = []ncn.Check{
+			{
+				Name:   "quiet",
+				Before: ncn.Disruption,
+				Run:    func(context.Context, ncn.Task) error { return errors.New("busy") },
+			},
+		}
 	}
 	for name, tt := range map[string]struct {
 		prepare func(*fakes.Cluster, *ncn.Site)

@@ -70,7 +70,11 @@ func TestOperationsOfAStorageNode(t *testing.T) {
 		require.NoError(t, ncn.Backup(t.Context(), h))
 		require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Storage))
 		require.False(t, rig.IsArmed(t, w, "ncn-s002"))
-		require.ErrorAs(t, ncn.Wipe(t.Context(), w.Site().Host("ncn-s003"), ncn.Storage), new(*ncn.DisruptionLimitError))
+		require.ErrorAs(
+			t,
+			ncn.Wipe(t.Context(), w.Site().Host("ncn-s003"), ncn.Storage),
+			new(*ncn.DisruptionLimitError),
+		)
 		require.NoError(t, ncn.SetBootParameters(t.Context(), h, ncn.Image("ncn-images/ceph", "0.1.110")))
 		require.NoError(t, ncn.Reboot(t.Context(), h))
 		require.NoError(t, ncn.Restore(t.Context(), h))
