@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -39,19 +38,21 @@ func TestDocsSendNoOperatorToGoDoc(t *testing.T) {
 	}
 }
 
-func TestDocsDefineTheProjectsWords(t *testing.T) {
-	glossary, err := os.ReadFile("../docs/glossary.md")
-	require.NoError(t, err)
-	private := regexp.MustCompile(`\b(armed|consent|debt|driver|forecast|gate|owes|soak|unproven|waive)s?\b`)
-	for _, p := range readOperatorGuides(t) {
-		words := private.FindAllStringSubmatch(p.text, -1)
-		for _, word := range words {
-			isDefined := strings.Contains(string(glossary), "\n| "+word[1]+" |")
-			assert.True(t, isDefined, "%s: replace %q by a plain word", p.path, word[0])
-		}
-		if len(words) > 0 && filepath.Base(p.path) != "glossary.md" {
-			isLinked := strings.Contains(p.text, "](glossary.md)")
-			assert.True(t, isLinked, "%s uses %q: link glossary.md", p.path, words[0][0])
+func TestDocsUseStandardTerms(t *testing.T) {
+	standardTerms := map[string]string{
+		`record of outages`: "lock table",
+		`unproven`:          "unverified",
+		`owe[sd]?|debts?`:   "pending",
+		`forecasts?`:        "dry run or preview",
+		`half.built`:        "partially rebuilt",
+		`anew|afresh`:       "again",
+		`also if`:           "even if",
+		`folders?`:          "directory",
+	}
+	for pattern, standard := range standardTerms {
+		banned := regexp.MustCompile(`(?i)\b(` + pattern + `)\b`)
+		for _, p := range readPages(t) {
+			assert.Empty(t, banned.FindAllString(p.text, -1), "%s: write %q instead", p.path, standard)
 		}
 	}
 }

@@ -26,8 +26,8 @@
 //
 // # Safety
 //
-//   - A node goes down only if the cluster can tolerate the loss of it ([MayGoDown]), and returns to service only
-//     after its checks ([IsBack]). An operator's cordon is never undone.
+//   - A node goes down only if the cluster can tolerate the loss of it ([MayGoDown]), and returns
+//     to service only after its checks ([IsBack]). An operator's cordon is never undone.
 //   - Parallel calls take turns, even with different journals: see [Limits].
 //   - Nothing is erased unless the machine and its disks match the plan, and the node can boot
 //     again ([CanReturn]). Disks are not enforced with [Unreachable], or with package cmdinstall.

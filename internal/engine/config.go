@@ -64,7 +64,7 @@ func (noJournal) Acquire(_ context.Context, target, run, owner string) (journal.
 func (noJournal) Append(context.Context, journal.Lease, journal.Record) error       { return nil }
 func (noJournal) Release(context.Context, journal.Lease) error                      { return nil }
 func (noJournal) CheckLease(context.Context, journal.Lease) error                   { return nil }
-func (noJournal) Executor(context.Context, string) (string, error)                  { return "", nil }
+func (noJournal) Owner(context.Context, string) (string, error)                     { return "", nil }
 func (noJournal) Find(context.Context, journal.Query) ([]journal.RunSummary, error) { return nil, nil }
 func (noJournal) Signals(context.Context, string) ([]journal.Request, error)        { return nil, nil }
 func (noJournal) Members(context.Context) ([]journal.Member, error)                 { return nil, nil }

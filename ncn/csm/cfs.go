@@ -37,8 +37,8 @@ func newCFSClient(cfg Config) *cfsClient {
 //
 //   - NotFound: CFS itself does not know the component.
 //   - Invalid: xname is not a node's xname, or the gateway has no CFS.
-//   - Internal: the response violates the CFS API, for example with an unknown status. A guess could
-//     mistake an unconfigured node for a configured one.
+//   - Internal: the response violates the CFS API, for example with an unknown status. A guess
+//     could mistake an unconfigured node for a configured one.
 //   - Unauthenticated, Denied, Unavailable, Canceled, Timeout.
 func (c *cfsClient) Component(ctx context.Context, xname string) (Component, error) {
 	comp, err := c.getComponent(ctx, xname)

@@ -52,8 +52,8 @@ func NewLocks(cfg Config) power.Locks {
 //   - NotFound: HSM knows neither the BMC nor any of its nodes. In CSM this is common for ncn-m001,
 //     whose BMC is on the site's network.
 //   - Invalid: the BMC has no xname, or the service is not HSM.
-//   - Internal: the response violates the HSM API. A guess could mistake a locked BMC for an unlocked
-//     one.
+//   - Internal: the response violates the HSM API. A guess could mistake a locked BMC for an
+//     unlocked one.
 //   - Unauthenticated, Denied, Unavailable, Canceled, Timeout.
 //   - The errors of Config.DeputyKeys, except NotFound: a reservation without a key belongs to
 //     somebody else.

@@ -23,8 +23,8 @@
 //     makes no host known.
 //   - A command is never sent twice. When the outcome of a command is unknown, the error is
 //     [lifecycle.Unknown].
-//   - When a node stops responding, Run returns: after three missed keep-alives, or when the context
-//     ends.
+//   - When a node stops responding, Run returns: after three missed keep-alives, or when the
+//     context ends.
 //
 // The files of OpenSSH work unchanged: known_hosts, keys, and a certificate beside its key.
 // [Config] also takes an agent and jump hosts. ssh_config is not read.

@@ -51,7 +51,7 @@ func transportAssertions() map[string]string {
 func dataAssertions() map[string][]string {
 	return map[string][]string{
 		".": {
-			"*Error", "*StateError", "Execution", "runenv.Blockers", "runenv.Owner", "runenv.Effects",
+			"*Error", "*StateError", "Execution", "runenv.Blockers", "runenv.Executor", "runenv.Effects",
 		},
 		"bootsrv": {
 			"*cachedFile", "*cachedListing", "*io.LimitedReader", "*renderResult", "netip.Addr",

@@ -43,7 +43,8 @@ import (
 // counts:
 //
 //   - An operator replaces the disks.
-//   - An operator writes to a node that is already wiped or armed, and the node goes down without us.
+//   - An operator writes to a node that is already wiped or armed, and the node goes down without
+//     us.
 //   - The node is unreachable, and the operator has given the job consent for this node, while the
 //     node had this installation. No operator has brought the node back into the cluster since.
 //   - The backup vanishes after an operator has destroyed the text on the node.
