@@ -60,8 +60,8 @@ func ExampleStuckError() {
 	node, _ := cluster.Kubernetes().Node("ncn-w001")
 	fmt.Println("cordoned:", node.Unschedulable)
 	// Output:
-	// shop/db-0 of StatefulSet/db waits for budget db allows no disruption as it stands: it needs 1
-	// healthy of 1 pods cordoned: false
+	// shop/db-0 of StatefulSet/db waits for budget db allows no disruption as it stands: it needs 1 healthy of 1 pods
+	// cordoned: false
 }
 
 // By default, a drain refuses to delete the data of an emptyDir volume.

@@ -161,5 +161,5 @@ func formatExamples(lines ...string) string {
 }
 
 // stopHelp ends the help of every command that runs a job.
-const stopHelp = "\n\nCtrl-C or a closed pipe (| head) pauses the job. To continue: ncnctl continue JOB" +
+const stopHelp = "\n\nCtrl-C or a closed pipe (| head) pauses the job. To resume: ncnctl continue JOB" +
 	"\n\nA node that is erased, off or outside etcd is finished first."

@@ -92,16 +92,16 @@ func listFailureScenes() []failureScene {
 		},
 		{
 			"dead worker", forceOff("ncn-w001", time.Hour), "rebuild" + one,
-			"not respond", "off, system unknown, not ready$", "power on ncn-w001  ", "--unreachable",
+			"is unreachable", "off, system unknown, not ready$", "power on ncn-w001  ", "--unreachable",
 		},
-		{"dead storage", forceOff("ncn-s002", time.Hour), "rebuild ncn-s002", "not respond", "off", forcedOn, "osds="},
-		{"storage just off", forceOff("ncn-s002", 0), "rebuild ncn-s002", "not respond", "off", forcedOn, "osds="},
+		{"dead storage", forceOff("ncn-s002", time.Hour), "rebuild ncn-s002", "is unreachable", "off", forcedOn, "osds="},
+		{"storage just off", forceOff("ncn-s002", 0), "rebuild ncn-s002", "is unreachable", "off", forcedOn, "osds="},
 		{"refused power-on", forceOff("ncn-s002", time.Hour), "power on ncn-s002", "OSDs", "off", forcedOn, "^$"},
 		{
 			"storage under maintenance", func(o operator) func() {
 				o.requireCode(exitOK, "power off ncn-s002")
 				return nil
-			}, "reboot ncn-s001 --confirm lab:1", "ncn-s002", "^ncn-s001: responds", forcedOn, "^$",
+			}, "reboot ncn-s001 --confirm lab:1", "ncn-s002", "^ncn-s001: reachable", forcedOn, "^$",
 		},
 		{
 			"choice of files", func(o operator) func() {

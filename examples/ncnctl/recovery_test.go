@@ -48,7 +48,7 @@ func (o operator) run(args ...string) (code int, out, said string) {
 	return o.runOnTerminal(nil, args...)
 }
 
-// runOnTerminal is run with an operator's responds. Without a keyboard, there is no terminal.
+// runOnTerminal is run with an operator's answers. Without a keyboard, there is no terminal.
 func (o operator) runOnTerminal(keyboard io.Reader, args ...string) (code int, out, said string) {
 	var stdout, stderr syncBuffer
 	withSite := func(a *app) {
@@ -65,7 +65,7 @@ func (o operator) runOnTerminal(keyboard io.Reader, args ...string) (code int, o
 	return code, stdout.String(), stderr.String()
 }
 
-// runCommand runs a command, responds to its question, and returns its exit code and its advice.
+// runCommand runs a command, answers its prompt, and returns its exit code and its advice.
 func (o operator) runCommand(command string) (code int, next []string) {
 	args := append(strings.Fields(regexp.MustCompile(`'.*'`).ReplaceAllString(command, "text")), "--quiet")
 	code, _, said := o.run(args...)
