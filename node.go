@@ -89,7 +89,7 @@ type Disruption struct {
 	// A rollout does not start the host until it is back in service. If By is empty, the host has
 	// failed by itself, and may be started.
 	By     string `json:"by,omitempty"`
-	Reason string `json:"why,omitempty"` // for display: "cordoned"
+	Reason string `json:"reason,omitempty"` // for display: "cordoned"
 }
 
 // String returns the host, the reason, and the name of the person or program.

@@ -38,7 +38,7 @@ type firstState struct {
 	State  string `json:"state"`
 	Reason string `json:"reason,omitempty"` // why somebody else keeps the node out of service
 	// IsOnlyDown means down and not drained. Such a node may return to service by itself.
-	IsOnlyDown bool `json:"onlyDown,omitempty"`
+	IsOnlyDown bool `json:"isOnlyDown,omitempty"`
 }
 
 // turn has the data that identify and verify a node's reboot, or says why the node has none.
@@ -48,7 +48,7 @@ type turn struct {
 	Request   string    `json:"request,omitempty"` // for Boot
 	Time      time.Time `json:"time,omitzero"`
 	LastBoot  time.Time `json:"lastBoot,omitzero"`
-	WasAsleep bool      `json:"asleep,omitempty"`
+	WasAsleep bool      `json:"wasAsleep,omitempty"`
 	// Reason is why somebody else keeps the node out of service. The reason is read again when the
 	// node may boot, because an administrator may have drained or resumed the node in the days of
 	// its drain.
@@ -66,8 +66,8 @@ type verifiedBoot struct {
 
 // finalState is the state in which a run leaves its node.
 type finalState struct {
-	Reason   string `json:"outOfService,omitempty"` // why the node stays out of service
-	WentDown bool   `json:"wentDown,omitempty"`     // the node has failed, but the reboot did reach it
+	Reason   string `json:"reason,omitempty"`   // why the node stays out of service
+	WentDown bool   `json:"wentDown,omitempty"` // the node has failed, but the reboot did reach it
 }
 
 // nodeRun takes one node through the upgrade.

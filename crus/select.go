@@ -36,7 +36,7 @@ type Selection struct {
 type Exception struct {
 	Node      string    `json:"node"`
 	Condition Condition `json:"condition"`
-	IsLeft    bool      `json:"left,omitempty"`   // the node is skipped or deferred
+	IsLeft    bool      `json:"isLeft,omitempty"` // the node is skipped or deferred
 	Detail    string    `json:"detail,omitempty"` // WLM state and reason; error of Health
 }
 

@@ -27,7 +27,7 @@ type Status struct {
 	Message   string            `json:"message,omitempty"` // why the job ended
 	Actor     string            `json:"actor,omitempty"`   // the user or program that submitted the job
 	Began     time.Time         `json:"began,omitzero"`
-	Updated   time.Time         `json:"last,omitzero"` // time of the last record, apart from waits
+	Updated   time.Time         `json:"updated,omitzero"` // time of the last record, apart from waits
 	Policy    rollout.Policy    `json:"policy,omitzero"`
 
 	// MayHaveChanged is false if no attempt of the job has changed a host.
@@ -51,7 +51,7 @@ type Status struct {
 	LastOwner string `json:"lastOwner,omitempty"`
 	// WaitReason explains why an open job starts no further host, and is empty if the job only
 	// waits for running hosts. [Service.Get] sets the field only with a [Detail].
-	WaitReason string `json:"waitsFor,omitempty"`
+	WaitReason string `json:"waitReason,omitempty"`
 	// NeedsHandover reports that the job can only continue in another process, because this process
 	// must not work on the next host: see [rollout.Rollout.CheckCanExecute]. [Service.Get] sets the
 	// field only with a [Detail].
@@ -69,7 +69,7 @@ const ActivityInterrupted = "interrupted"
 
 // HostStatus is the state of a job on one host.
 type HostStatus struct {
-	Name      string         `json:"host"`
+	Name      string         `json:"name"`
 	Group     string         `json:"group,omitempty"`
 	Run       string         `json:"run,omitempty"` // ID of the host's last run, once the host was started
 	State     HostState      `json:"state"`
@@ -90,7 +90,7 @@ type HostStatus struct {
 	// Blocker is what a running host waits for, and why. It is empty while the job has no owner.
 	// [WithOverview] reports the blocker of a step for the first 20 running hosts, and [WithSteps]
 	// for all.
-	Blocker string `json:"waitsFor,omitempty"`
+	Blocker string `json:"blocker,omitempty"`
 	// Causes are the types and fields of the failure, or of the first refusal in a dry run. In Go,
 	// use [errors.As] on [HostStatus.Err].
 	Causes []journal.Cause `json:"causes,omitempty"`

@@ -17,7 +17,7 @@ type Status struct {
 	State   lifecycle.State `json:"state"`
 	Actor   string          `json:"actor,omitempty"`
 	Began   time.Time       `json:"began"`
-	Updated time.Time       `json:"last"` // time of the last record, apart from waits
+	Updated time.Time       `json:"updated"` // time of the last record, apart from waits
 	Epoch   int64           `json:"epoch"`
 	Message string          `json:"message,omitempty"` // why the run ended
 	Steps   []StepStatus    `json:"steps"`
@@ -46,7 +46,7 @@ type StepStatus struct {
 	Running bool `json:"running,omitempty"`
 	// Blocker is what the running step waits for, and why: see [lifecycle.NotifyWaiting]. The text
 	// is out of date if the run has no owner.
-	Blocker string `json:"waitsFor,omitempty"`
+	Blocker string `json:"blocker,omitempty"`
 	// Warning marks a step that has succeeded, but whose Message is from
 	// [lifecycle.SetStepWarning].
 	Warning bool `json:"warning,omitempty"`

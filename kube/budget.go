@@ -19,7 +19,7 @@ type BudgetStatus struct {
 	// NeverAllows reports that the budget allows no disruption even when all its pods are healthy.
 	// A drain still waits, because operators such as Longhorn and CloudNativePG lift their budgets
 	// when they see the cordon.
-	NeverAllows bool `json:"never,omitempty"`
+	NeverAllows bool `json:"neverAllows,omitempty"`
 }
 
 func (b Budget) toStatus() BudgetStatus {

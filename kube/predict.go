@@ -22,12 +22,12 @@ type PodPrediction struct {
 	Pod    PodRef        `json:"pod"`
 	Owner  string        `json:"owner,omitempty"` // the pod's controller: "ReplicaSet/x"; or empty
 	Action DrainBehavior `json:"action"`
-	Reason string        `json:"why,omitempty"`
+	Reason string        `json:"reason,omitempty"`
 	// the budgets do not allow evicting this pod along with the node's other pods
 	Blocked     bool           `json:"blocked,omitempty"`
-	Budgets     []BudgetStatus `json:"budgets,omitempty"`   // the budgets that cover the pod
-	LocalData   []string       `json:"localData,omitempty"` // emptyDir volumes, whose data would be lost
-	WouldReturn bool           `json:"returns,omitempty"`   // the pod tolerates the cordon, and would come back
+	Budgets     []BudgetStatus `json:"budgets,omitempty"`     // the budgets that cover the pod
+	LocalData   []string       `json:"localData,omitempty"`   // emptyDir volumes, whose data would be lost
+	WouldReturn bool           `json:"wouldReturn,omitempty"` // the pod tolerates the cordon, and would come back
 	// MustFinish reports that the pod is refused because of [Policy].MustFinish.
 	MustFinish bool `json:"mustFinish,omitempty"`
 	// NeedsAttention reports that the pod's budget never allows a disruption, and has no known

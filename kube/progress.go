@@ -23,7 +23,7 @@ type Progress struct {
 type Blocker struct {
 	Pod     PodRef         `json:"pod"`
 	Owner   string         `json:"owner,omitempty"` // the pod's controller: "ReplicaSet/x"; or empty
-	Reason  string         `json:"why"`
+	Reason  string         `json:"reason"`
 	Budgets []BudgetStatus `json:"budgets,omitempty"` // the budgets that cover the pod
 	Since   time.Time      `json:"since"`
 }

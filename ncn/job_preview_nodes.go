@@ -21,14 +21,14 @@ type NodePreview struct {
 	Node         string         `json:"node"`
 	Role         lifecycle.Role `json:"role"`
 	XName        string         `json:"xname,omitempty"`
-	Kubelet      string         `json:"kubelet,omitempty"`   // kubelet version
-	APIServer    string         `json:"apiServer,omitempty"` // API server version of a master
-	RunningImage string         `json:"runs,omitempty"`      // running image
-	NextImage    string         `json:"boots,omitempty"`     // image of the next boot
+	Kubelet      string         `json:"kubelet,omitempty"`      // kubelet version
+	APIServer    string         `json:"apiServer,omitempty"`    // API server version of a master
+	RunningImage string         `json:"runningImage,omitempty"` // running image
+	NextImage    string         `json:"nextImage,omitempty"`    // image of the next boot
 
 	Erases       []Disk `json:"erases,omitempty"`       // disks that are erased while the node runs
 	ErasesAtBoot []Disk `json:"erasesAtBoot,omitempty"` // the system's disks, and those of destroyed OSDs
-	KeptDisks    []Disk `json:"keeps,omitempty"`        // the disks of OSDs and other data
+	KeptDisks    []Disk `json:"keptDisks,omitempty"`    // the disks of OSDs and other data
 	OSDs         []int  `json:"osds,omitempty"`         // IDs of the OSDs that are destroyed
 	// Losses are all that the node would lose. Each needs consent: see
 	// [PreviewDetails.AcceptLosses].

@@ -31,9 +31,9 @@ type NodeState struct {
 	Reachability Reachability   `json:"reachability,omitempty"`
 	System       System         `json:"system,omitempty"`
 	Power        power.State    `json:"power,omitempty"`
-	Armed        bool           `json:"armed,omitempty"` // the next boot erases the disks
-	RunningImage string         `json:"runs,omitempty"`  // image of the running system
-	NextImage    string         `json:"boots,omitempty"` // image of the next boot
+	Armed        bool           `json:"armed,omitempty"`        // the next boot erases the disks
+	RunningImage string         `json:"runningImage,omitempty"` // image of the running system
+	NextImage    string         `json:"nextImage,omitempty"`    // image of the next boot
 	// Kubernetes is "ready", or tells why the node takes no pods. Storage nodes have no such state.
 	Kubernetes string `json:"kubernetes,omitempty"`
 	CordonedBy string `json:"cordonedBy,omitempty"` // a run, "drain/RUN", or "an administrator"
@@ -53,7 +53,7 @@ type NodeState struct {
 
 // Problem is a state in which a node must not stay.
 type Problem struct {
-	Description string `json:"what"`             // description, such as "its rebuild is not finished"
+	Description string `json:"description"`      // description, such as "its rebuild is not finished"
 	Repair      Op     `json:"repair"`           // the operation that fixes the problem
 	Backup      string `json:"backup,omitempty"` // prefix of the backup that has the node's files
 	// Unreachable reports that the repair needs [Unreachable].

@@ -99,7 +99,7 @@ type Test struct {
 	Skipped  bool   `json:"skipped,omitempty"` // the test was not run
 	// of a failed test: the observation, in one line of at most 500 bytes
 	Message  string        `json:"message,omitempty"`
-	Duration time.Duration `json:"took"` // nanoseconds
+	Duration time.Duration `json:"duration"` // nanoseconds
 	// Scope is the subject of the test. Default: [OfNode].
 	Scope TestScope `json:"scope,omitempty"`
 }
@@ -129,8 +129,8 @@ func (t Test) Failed() bool { return !t.Passed && !t.Skipped }
 // Suite is the result of one suite.
 type Suite struct {
 	Name     string `json:"name"`
-	Requests int    `json:"asked"` // number of requests
-	Tests    []Test `json:"tests"` // of the last response
+	Requests int    `json:"requests"` // number of requests
+	Tests    []Test `json:"tests"`    // of the last response
 	// Err tells why the suite has no result. Problem is its text.
 	Err     error  `json:"-"`
 	Problem string `json:"problem,omitempty"`

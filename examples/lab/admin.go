@@ -30,7 +30,7 @@ type Cordon struct {
 type Lock struct {
 	Node   string `json:"node"`
 	By     string `json:"by,omitempty"` // who and why, for those who read the lab; HSM does not know
-	Reason string `json:"why,omitempty"`
+	Reason string `json:"reason,omitempty"`
 }
 
 // newControlHandler returns the handler of the control endpoint; see docs/lab.md.
@@ -53,7 +53,7 @@ func (l *Lab) newControlHandler() http.Handler {
 	const cordon = `{"node":"ncn-w001","by":"ops"}`
 	mux.HandleFunc("POST /lab/cordon", handleJSON(cordon, l.cordonNode))
 	mux.HandleFunc("DELETE /lab/cordon", handleJSON(cordon, l.uncordonNode))
-	const lock = `{"node":"ncn-w001","by":"alice","why":"firmware update"}`
+	const lock = `{"node":"ncn-w001","by":"alice","reason":"firmware update"}`
 	mux.HandleFunc("POST /lab/lock", handleJSON(lock, l.lockBMC))
 	mux.HandleFunc("DELETE /lab/lock", handleJSON(lock, l.unlockBMC))
 	mux.HandleFunc("POST /lab/replace", handleJSON(`{"node":"ncn-w001","part":"disks"}`, l.replaceBoardOrDisks))

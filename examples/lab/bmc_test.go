@@ -55,7 +55,7 @@ func TestRebuildOverRedfish(t *testing.T) {
 // left alone.
 func TestLockedBMC(t *testing.T) {
 	_, s := startLab(t, lab.Config{Masters: 1, Workers: 2, Speed: 1000})
-	const lock = `{"node":"ncn-w001","by":"alice","why":"firmware update"}`
+	const lock = `{"node":"ncn-w001","by":"alice","reason":"firmware update"}`
 	require.Equal(t, http.StatusNoContent, callControlAPI(t, s, http.MethodPost, "/lab/lock", lock, nil))
 	spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.Worker}
 	preview, err := s.Jobs().Preview(t.Context(), spec, job.SkipSteps())

@@ -868,7 +868,7 @@ func TestCloseWhileCallsHang(t *testing.T) {
 
 func FuzzReadWire(f *testing.F) {
 	f.Add([]byte(
-		`{"time":"2026-11-20T12:00:00Z","face":"ssh","node":"ncn-w001","what":"exit","ssh":{"remote":"","exit":{"status":0}}}` + "\n",
+		`{"time":"2026-11-20T12:00:00Z","source":"ssh","node":"ncn-w001","what":"exit","ssh":{"remote":"","exit":{"status":0}}}` + "\n",
 	))
 	f.Add([]byte("{\n{}"))
 	f.Fuzz(func(t *testing.T, text []byte) {

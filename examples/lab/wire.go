@@ -61,7 +61,7 @@ const (
 // that turned the machine off.
 type Event struct {
 	Time   time.Time `json:"time"` // when it was written down; events stand in that order
-	Source Source    `json:"face"`
+	Source Source    `json:"source"`
 	Node   string    `json:"node,omitempty"` // empty where no one node is meant
 	What   string    `json:"what"`
 
@@ -69,7 +69,7 @@ type Event struct {
 	HTTP    *HTTPDetail    `json:"http,omitempty"` // also of Kubernetes and S3
 	IPMI    *IPMIDetail    `json:"ipmi,omitempty"`
 	Redfish *RedfishDetail `json:"redfish,omitempty"`
-	Machine *MachineDetail `json:"world,omitempty"`
+	Machine *MachineDetail `json:"machine,omitempty"`
 	Cluster *ClusterDetail `json:"cluster,omitempty"`
 }
 
@@ -304,7 +304,7 @@ func (r *eventRecorder) writeEvent(e Event) {
 	if e.Source == World {
 		level = slog.LevelInfo
 	}
-	r.log.Log(context.Background(), level, e.What, "face", string(e.Source), "node", e.Node, "event",
+	r.log.Log(context.Background(), level, e.What, "source", string(e.Source), "node", e.Node, "event",
 		json.RawMessage(line))
 }
 

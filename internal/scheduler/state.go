@@ -25,7 +25,7 @@ type Job struct {
 	Labels    map[string]string `json:"labels,omitempty"`
 	Claims    []string          `json:"claims,omitempty"`
 	// IgnoresOpenRuns admits the job even if one of its unclaimed hosts has an open run.
-	IgnoresOpenRuns bool `json:"ignoresRuns,omitempty"`
+	IgnoresOpenRuns bool `json:"ignoresOpenRuns,omitempty"`
 }
 
 // Status is the recorded state of a rollout. Its Steps are the hosts.

@@ -8,10 +8,10 @@ type Schedule struct {
 	Hosts      []Slot     `json:"hosts"` // in the order in which they are started
 	Waves      []WaveSlot `json:"waves"` // waves with at least one started host
 	Start      time.Time  `json:"start"`
-	End        time.Time  `json:"end"`            // end of the last host, or time at which the rollout halts
-	Peak       Moment     `json:"worst"`          // the first moment with the most unavailable hosts
-	NotStarted []string   `json:"left,omitempty"` // hosts that are not started
-	Reason     string     `json:"why,omitempty"`  // why hosts are not started; empty if all are
+	End        time.Time  `json:"end"`                  // end of the last host, or time at which the rollout halts
+	Peak       Moment     `json:"peak"`                 // the first moment with the most unavailable hosts
+	NotStarted []string   `json:"notStarted,omitempty"` // hosts that are not started
+	Reason     string     `json:"reason,omitempty"`     // why hosts are not started; empty if all are
 
 	// Deferred has the hosts that the rollout defers, with the reasons. They are not in NotStarted.
 	Deferred map[string]string `json:"deferred,omitempty"`

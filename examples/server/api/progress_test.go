@@ -93,7 +93,7 @@ func TestRunReportsWaitReasonAndFailure(t *testing.T) {
 		steps := getJSON[api.RunProgress](t, e, run).Steps
 		at := slices.IndexFunc(steps, func(s api.StepProgress) bool { return s.Current })
 		require.Equal(t, "action-flash", steps[at].ID)
-		assert.Equal(t, "the firmware: 40% are written", steps[at].WaitsFor)
+		assert.Equal(t, "the firmware: 40% are written", steps[at].Blocker)
 		assert.NotEmpty(t, getJSON[api.JobSummaries](t, e, "/jobs").Jobs[0].Owner)
 		for _, path := range []string{run, "/v1/maintenance/" + id + "/detail"} {
 			assert.NotContains(t, string(getJSON[json.RawMessage](t, e, path)), "canary")
@@ -103,7 +103,7 @@ func TestRunReportsWaitReasonAndFailure(t *testing.T) {
 		require.NoError(t, err)
 		steps = getJSON[api.RunProgress](t, e, run).Steps
 		assert.False(t, slices.ContainsFunc(steps, func(s api.StepProgress) bool {
-			return s.Current || s.WaitsFor != ""
+			return s.Current || s.Blocker != ""
 		}))
 		assert.Equal(t, lifecycle.OutcomeFailed, steps[at].Outcome)
 		assert.Contains(t, steps[at].Output, "bad checksum")

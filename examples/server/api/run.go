@@ -29,9 +29,9 @@ type StepProgress struct {
 	Started time.Time         `json:"started,omitzero"`
 	Ended   time.Time         `json:"ended,omitzero"`
 	Output  string            `json:"output,omitempty"` // the error or a remark, and the kept output
-	// WaitsFor tells what the current step waits for, and why. It is missing while no process
+	// Blocker tells what the current step waits for, and why. It is missing while no process
 	// executes the run.
-	WaitsFor string `json:"waitsFor,omitempty"`
+	Blocker string `json:"blocker,omitempty"`
 }
 
 func (s *Server) getRunProgress(c *apiCall, _ none) (RunProgress, error) {
@@ -61,9 +61,9 @@ func (s *Server) getRunProgress(c *apiCall, _ none) (RunProgress, error) {
 		}
 		switch {
 		case step.Running && step.Begun:
-			p.Current, p.Started, p.WaitsFor = true, starts[step.ID], step.Blocker
+			p.Current, p.Started, p.Blocker = true, starts[step.ID], step.Blocker
 		case step.Running:
-			p.Current, p.Started, p.WaitsFor = true, run.Updated, step.Blocker
+			p.Current, p.Started, p.Blocker = true, run.Updated, step.Blocker
 		case step.Outcome != "":
 			p.Outcome, p.Started, p.Ended, p.Output = step.Outcome, starts[step.ID], step.Time, step.Message
 		}

@@ -144,12 +144,12 @@ var fieldDescriptions = map[string]map[string]string{"NcnSpec": {
 	"consent": "By host, decisions to add to the job's consent.",
 	"waive":   "By the name of a check, the reason for skipping it on the hosts that have failed.",
 }, "JobStatus": {
-	"owner":     "The process that runs the job now. Missing if none does.",
-	"lastOwner": "The process that has submitted or run the open job last. It may have died.",
-	"waitsFor":  "Why the job starts no further node.",
+	"owner":      "The process that runs the job now. Missing if none does.",
+	"lastOwner":  "The process that has submitted or run the open job last. It may have died.",
+	"waitReason": "Why the job starts no further node.",
 }, "JobHostStatus": {
-	"waitsFor": "What the running host waits for, and why. Without steps, only waits outside its run.",
-	"causes":   "The typed errors of the failure, the outermost first.",
+	"blocker": "What the running host waits for, and why. Without steps, only waits outside its run.",
+	"causes":  "The typed errors of the failure, the outermost first.",
 }, "JournalCause": {
 	"type":   "The name of the error, such as ncn.ConsentError.",
 	"fields": "The fields of the error. lifecycle.Kind and lifecycle.Sentinel have only value.",

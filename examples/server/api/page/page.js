@@ -166,7 +166,7 @@ async function viewJob(place) {
   const page = choosePage(selected, place);
   const hosts = selected.slice((page - 1) * ROWS_PER_PAGE, page * ROWS_PER_PAGE);
   const runs = await Promise.all(hosts.map(getRun));
-  const now = Date.parse(job.state === 'open' ? progress.now : job.last);
+  const now = Date.parse(job.state === 'open' ? progress.now : job.updated);
   const isLarge = job.hosts.length > ROWS_PER_PAGE;
   return [
     jobSummary(progress, counts, now),
@@ -179,7 +179,7 @@ async function viewJob(place) {
 // choosePage follows the work, unless the reader has chosen a page or a host.
 function choosePage(hosts, place) {
   if (place.page > 0) return Math.max(1, Math.min(Math.floor(place.page), Math.ceil(hosts.length / ROWS_PER_PAGE)));
-  const tests = [(host) => host.host === place.host, (host) => host.state === 'running', hasFailed];
+  const tests = [(host) => host.name === place.host, (host) => host.state === 'running', hasFailed];
   const index = tests.map((test) => hosts.findIndex(test)).find((i) => i >= 0) ?? 0;
   return Math.floor(index / ROWS_PER_PAGE) + 1;
 }
@@ -205,7 +205,7 @@ function jobSummary({ cluster, job, operation, secondsLeft }, counts, now) {
 
 function jobNotices({ job, hints = [], losses = {}, next = [], alternatives = [] }) {
   const failures = job.hosts.filter(hasFailed).slice(0, 3).map((host) =>
-    el('p', el('a', linkTo({ job: job.id, host: host.host }), host.host), ` ${host.state}: `, firstLine(host.message),
+    el('p', el('a', linkTo({ job: job.id, host: host.name }), host.name), ` ${host.state}: `, firstLine(host.message),
       describeCauses(host)));
   const commands = [
     ...next.map((command, i) => [el('b', i === 0 ? 'Next' : 'Then'), el('code', command)]),
@@ -213,7 +213,7 @@ function jobNotices({ job, hints = [], losses = {}, next = [], alternatives = []
   ];
   return [
     hasNoOwner(job) && notice('warn', 'No owner', `the last was ${job.lastOwner ?? 'not recorded'}`),
-    notice('warn', 'No new node starts', job.waitsFor),
+    notice('warn', 'No new node starts', job.waitReason),
     job.state !== 'open' && notice('warn', 'Canceled', job.canceled),
     job.state !== 'done' && notice(job.state === 'deferred' ? 'warn' : 'bad', 'Result', describeResult(job)),
     failures.length > 0 && el('div.notice.bad', failures),
@@ -245,7 +245,7 @@ const firstLine = (text = '') => text.split('\n')[0];
 
 function hostMap(job) {
   return el('div.map', job.hosts.map((host) => el(`a.${colorOf(host.state)}`,
-    { title: `${host.host}: ${host.state}`, tabindex: -1 }, linkTo({ job: job.id, host: host.host }))));
+    { title: `${host.name}: ${host.state}`, tabindex: -1 }, linkTo({ job: job.id, host: host.name }))));
 }
 
 function hostNavigation({ job, state }, counts, page, total) {
@@ -268,11 +268,11 @@ function hostTable(place, hosts, runs, now) {
   const scale = times.length > 0 && el('div.axis',
     el('span', new Date(axis.start).toLocaleTimeString()), el('span', new Date(axis.end).toLocaleTimeString()));
   return el('table.hosts', headings('Node', 'State', 'Time', scale, 'Step'), hosts.map((host, i) => {
-    const isOpen = host.host === place.host;
-    const toggle = linkTo({ ...place, host: !isOpen && host.host });
-    return el('tbody', { 'data-host': host.host },
+    const isOpen = host.name === place.host;
+    const toggle = linkTo({ ...place, host: !isOpen && host.name });
+    return el('tbody', { 'data-host': host.name },
       el('tr',
-        el('td.short', el('a', toggle, { 'aria-expanded': isOpen }, host.host)),
+        el('td.short', el('a', toggle, { 'aria-expanded': isOpen }, host.name)),
         el('td.short', badge(host.state)),
         el('td.short.detail', durationOf(host, now)),
         el('td.wide', timeline(host, steps[i], axis)),
@@ -296,7 +296,7 @@ function timeline(host, steps, axis) {
   return el('svg.timeline', bars.length > 0 ? bars : host.started && bar(host, colorOf(host.state), host.state));
 }
 
-const describeWait = (step) => step.waitsFor && el('div.waits', `waits for ${step.waitsFor}`);
+const describeWait = (step) => step.blocker && el('div.waits', `waits for ${step.blocker}`);
 
 // summarize shortens the message of a failed host. The host's open row has all of it.
 function summarize(host) {
