@@ -51,10 +51,10 @@ type Event struct {
 	State   State   `json:"state,omitempty"`   // of a run, a job, or a host that has failed
 	// Duration is the time of the step, run, host or job that has ended. For a host it counts from
 	// the start of the attempt, and otherwise from when this process began to work on it.
-	Duration  time.Duration `json:"duration,omitempty"`
-	ErrorKind Kind          `json:"errorKind,omitempty"` // set if the step, run, host or job did not succeed
-	Detail    string        `json:"detail,omitempty"`    // the reason for a wait, an error text, or the step's message
-	Warning   bool          `json:"warning,omitempty"`   // Detail is from [SetStepWarning]
+	Duration  Duration `json:"duration,omitempty"`
+	ErrorKind Kind     `json:"errorKind,omitempty"` // set if the step, run, host or job did not succeed
+	Detail    string   `json:"detail,omitempty"`    // the reason for a wait, an error text, or the step's message
+	Warning   bool     `json:"warning,omitempty"`   // Detail is from [SetStepWarning]
 }
 
 // String formats the event as one line, without the time: "ncn-w001 8/28 wipe: erase the disks of

@@ -63,7 +63,7 @@ func ExampleService_Preview() {
 	spec := ncn.Spec{
 		Op: ncn.OpReboot, Hosts: []string{"ncn-w001", "ncn-w002", "ncn-w003", "ncn-w004", "ncn-w005"},
 		Policy: rollout.Policy{
-			MaxConcurrent: 2, Canary: 1, Waves: rollout.Waves{Soak: 30 * time.Minute},
+			MaxConcurrent: 2, Canary: 1, Waves: rollout.Waves{Soak: lifecycle.Duration(30 * time.Minute)},
 			Windows:   []rollout.Window{{Location: "Europe/Zurich", Start: "22:00", End: "02:00"}},
 			NotBefore: time.Date(2122, 11, 20, 18, 0, 0, 0, time.UTC),
 		},

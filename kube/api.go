@@ -331,9 +331,9 @@ type ObjectQuery struct {
 // cause DisruptionBudget, or 500 when more than one budget covers the pod. Its kind is
 // Precondition.
 type BlockedError struct {
-	Pod        PodRef        `json:"pod"`
-	Message    string        `json:"message"`    // the server's message
-	RetryAfter time.Duration `json:"retryAfter"` // Retry-After, if the server sent it
+	Pod        PodRef             `json:"pod"`
+	Message    string             `json:"message"`    // the server's message
+	RetryAfter lifecycle.Duration `json:"retryAfter"` // Retry-After, if the server sent it
 }
 
 // Unwrap returns Precondition, the kind of the refusal.

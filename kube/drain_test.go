@@ -168,15 +168,15 @@ func TestDrainRefusesBeforeAnyEffect(t *testing.T) {
 }
 
 func TestInvalidBeforeAnyEffect(t *testing.T) {
-	seconds := func(n int64) *int64 { return &n }
 	for name, p := range map[string]kube.Policy{
 		"delete without a reason":   {Namespaces: map[string]kube.Rule{"shop": {Action: kube.Delete}}},
 		"default without a reason":  {Default: kube.Rule{Action: kube.Delete}},
 		"unknown action":            {Namespaces: map[string]kube.Rule{"shop": {Action: "force"}}},
 		"empty selector":            {MustFinish: []string{" "}},
 		"invalid selector":          {MustFinish: []string{"a=b", "a:b"}},
-		"negative grace":            {GraceSeconds: seconds(-1)},
-		"grace that frees the name": {GraceSeconds: seconds(0)},
+		"negative grace":            {GracePeriod: new(lifecycle.Duration(-time.Second))},
+		"grace that frees the name": {GracePeriod: new(lifecycle.Duration(0))},
+		"grace below a second":      {GracePeriod: new(lifecycle.Duration(time.Millisecond))},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newStubAPI().addPods(newWebPods(1)...)
@@ -291,8 +291,8 @@ func TestDeleteRule(t *testing.T) {
 func TestDrainGracePeriod(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := &graceRecorder{stubAPI: newStubAPI().addPods(newWebPods(1)...)}
-		n := int64(7)
-		require.NoError(t, kube.Drain(t.Context(), c, here, kube.WithPolicy(kube.Policy{GraceSeconds: &n})))
+		grace := lifecycle.Duration(7 * time.Second)
+		require.NoError(t, kube.Drain(t.Context(), c, here, kube.WithPolicy(kube.Policy{GracePeriod: &grace})))
 		require.Equal(t, 7*time.Second, *c.grace)
 		c = &graceRecorder{stubAPI: newStubAPI().addPods(newWebPods(1)...)}
 		require.NoError(t, kube.Drain(t.Context(), c, here))

@@ -217,7 +217,7 @@ func (t *podEviction) scheduleRetry(err error, after time.Duration) {
 }
 
 func (d *drainer) handleBlockedEviction(t *podEviction, err *BlockedError) {
-	after := max(d.retryDelay(t.tries), err.RetryAfter)
+	after := max(d.retryDelay(t.tries), time.Duration(err.RetryAfter))
 	if d.policy.ruleForNamespace(t.pod.Namespace).Action == Delete {
 		t.method, after = methodDelete, 0
 	}

@@ -11,9 +11,9 @@ import (
 // Policy configures how a drain treats pods. The zero Policy is the safe default: pods are evicted,
 // and a pod that would lose data or not be recreated is refused.
 type Policy struct {
-	// GraceSeconds replaces the pods' own terminationGracePeriodSeconds. The minimum is 1: with 0,
+	// GracePeriod replaces the pods' own terminationGracePeriodSeconds. The minimum is 1s: with 0,
 	// the pod object would be removed while its containers still run.
-	GraceSeconds *int64 `json:"graceSeconds,omitempty"`
+	GracePeriod *lifecycle.Duration `json:"gracePeriod,omitempty"`
 	// EmptyDir permits the eviction of pods with emptyDir volumes, whose data is lost.
 	EmptyDir   bool            `json:"emptyDir,omitempty"`
 	Default    Rule            `json:"default,omitzero"`     // for namespaces that are not in Namespaces
@@ -90,21 +90,21 @@ func (p Policy) mustFinishReason(pod Pod) string {
 
 // gracePeriodOverride returns the grace period for all pods, or nil if each pod keeps its own.
 func (p Policy) gracePeriodOverride() *time.Duration {
-	if p.GraceSeconds == nil {
+	if p.GracePeriod == nil {
 		return nil
 	}
-	d := time.Duration(*p.GraceSeconds) * time.Second
+	d := time.Duration(*p.GracePeriod)
 	return &d
 }
 
 // Check returns an Invalid error if the policy has an unknown action, the action Delete without a
 // Reason, an invalid or empty selector, or a grace period below one second.
 func (p Policy) Check() error {
-	if p.GraceSeconds != nil && *p.GraceSeconds < 1 {
+	if p.GracePeriod != nil && time.Duration(*p.GracePeriod) < time.Second {
 		return lifecycle.Invalid.Errorf(
-			"graceSeconds is %d: want 1 or more (a grace period of 0 frees a pod's name while its "+
+			"gracePeriod is %v: want 1s or more (a grace period of 0 frees a pod's name while its "+
 				"containers still run)",
-			*p.GraceSeconds,
+			*p.GracePeriod,
 		)
 	}
 	for _, text := range p.MustFinish {

@@ -170,7 +170,7 @@ func TestPredictErrors(t *testing.T) {
 // A policy comes from a file or a request.
 func TestPolicyIsJSON(t *testing.T) {
 	var p kube.Policy
-	text := `{"graceSeconds":30,"emptyDir":true,"namespaces":{"ci":{"action":"delete","reason":"CHG-1"},"lab":{"action":"skip"}}}`
+	text := `{"gracePeriod":"30s","emptyDir":true,"namespaces":{"ci":{"action":"delete","reason":"CHG-1"},"lab":{"action":"skip"}}}`
 	require.NoError(t, json.Unmarshal([]byte(text), &p))
 	require.NoError(t, p.Check())
 	again, err := json.Marshal(p)

@@ -141,7 +141,7 @@ func (v *validation) runUntilPassed(ctx context.Context) (err error) {
 	if v.result.Passed() {
 		return nil
 	}
-	failure := &ValidationError{Report: &v.result, RetriedFor: v.retryWindow}
+	failure := &ValidationError{Report: &v.result, RetriedFor: lifecycle.Duration(v.retryWindow)}
 	if v.task.InRun {
 		return &lifecycle.Error{Kind: lifecycle.Timeout, Err: failure}
 	}

@@ -21,8 +21,8 @@ import (
 
 // bootTimeout is that of the request, or else of the site.
 func (s *Site) bootTimeout() time.Duration {
-	if s.request != nil && s.request.BootTimeoutSeconds > 0 {
-		return time.Duration(s.request.BootTimeoutSeconds) * time.Second
+	if s.request != nil && s.request.BootTimeout > 0 {
+		return time.Duration(s.request.BootTimeout)
 	}
 	return s.Timeouts.bootTimeout()
 }

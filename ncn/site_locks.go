@@ -40,7 +40,7 @@ type Limits struct {
 // fillIn returns the policy by which a job's scheduler counts the nodes that are out for other
 // reasons.
 func (l Limits) fillIn(p rollout.Policy) rollout.Policy {
-	p.DisruptionDeadline = cmp.Or(p.DisruptionDeadline, max(l.DisruptionDeadline, 0))
+	p.DisruptionDeadline = cmp.Or(p.DisruptionDeadline, lifecycle.Duration(max(l.DisruptionDeadline, 0)))
 	if l.MaxUnavailable > 1 && p.MaxConcurrent == 0 && p.MaxUnavailable == (rollout.IntOrPercent{}) {
 		p.MaxUnavailable.Count = l.MaxUnavailable
 	}

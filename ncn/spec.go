@@ -68,9 +68,9 @@ type Spec struct {
 	// Validate configures the validation, and is refused unless the platform has tests. Default:
 	// the suites of the role, for up to an hour.
 	Validate *ValidateArgs `json:"validate,omitempty"`
-	// BootTimeoutSeconds limits each wait for a boot: until the node has fetched its boot script,
+	// BootTimeout limits each wait for a boot: until the node has fetched its boot script,
 	// is up, and is back. Default: [Timeouts.Boot].
-	BootTimeoutSeconds int `json:"bootTimeoutSeconds,omitempty"`
+	BootTimeout lifecycle.Duration `json:"bootTimeout,omitempty"`
 	// Actions and Checks name entries of [Site.Actions] and [Site.Checks]. Those that always apply
 	// need to be named only to get parameters.
 	Actions []Use `json:"actions,omitempty"`
@@ -158,10 +158,10 @@ func (s Spec) checkValues() error {
 		return lifecycle.Invalid.Errorf("force ignores all pods; leave drain out")
 	case s.Force != "" && (len(s.Actions)+len(s.Checks)+len(s.Waive) > 0 || s.Validate != nil):
 		return lifecycle.Invalid.Errorf("force runs no actions and no checks; leave them out")
-	case s.BootTimeoutSeconds < 0:
-		return lifecycle.Invalid.Errorf("bootTimeoutSeconds is %d; give a positive number", s.BootTimeoutSeconds)
-	case s.Drain != nil && s.Drain.Seconds < 0:
-		return lifecycle.Invalid.Errorf("the drain has %d seconds; give a positive number", s.Drain.Seconds)
+	case s.BootTimeout < 0:
+		return lifecycle.Invalid.Errorf("bootTimeout is %v; give a positive duration", s.BootTimeout)
+	case s.Drain != nil && s.Drain.Timeout < 0:
+		return lifecycle.Invalid.Errorf("drain.timeout is %v; give a positive duration", s.Drain.Timeout)
 	}
 	return cmp.Or(s.Drain.policyOrDefault().Check(), checkBackupPaths(s.Paths))
 }
@@ -293,8 +293,8 @@ func diskIDs[D Disk | disk.Disk](lists ...[]D) []string {
 // DrainArgs configures the drain of a node. The journal keeps it as JSON.
 type DrainArgs struct {
 	kube.Policy
-	// Seconds limits the time of the drain. Default: [Timeouts.Drain].
-	Seconds int `json:"seconds,omitempty"`
+	// Timeout limits the time of the drain. Default: [Timeouts.Drain].
+	Timeout lifecycle.Duration `json:"timeout,omitempty"`
 }
 
 // policyOrDefault returns the default policy if d is nil.
@@ -306,10 +306,10 @@ func (d *DrainArgs) policyOrDefault() kube.Policy {
 }
 
 func (d *DrainArgs) timeoutOrDefault(ofSite time.Duration) time.Duration {
-	if d == nil || d.Seconds <= 0 {
+	if d == nil || d.Timeout <= 0 {
 		return cmp.Or(max(ofSite, 0), 15*time.Minute)
 	}
-	return time.Duration(d.Seconds) * time.Second
+	return time.Duration(d.Timeout)
 }
 
 // withoutDecisions returns the part of a spec that a job keeps for good.

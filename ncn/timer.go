@@ -199,7 +199,7 @@ func (c *timerCall) fitPolicyToWindow() error {
 		}
 	}
 	if _, opens := windows.IsOpenAt(windows.ClosesAfter(now)); p.Waves.Soak > 0 && !opens.IsZero() {
-		if length := windows.ClosesAfter(opens).Sub(opens); length > 0 && p.Waves.Soak >= length {
+		if length := windows.ClosesAfter(opens).Sub(opens); length > 0 && time.Duration(p.Waves.Soak) >= length {
 			return lifecycle.Invalid.Errorf("the soak of %v does not fit into a window of %v; shorten it",
 				p.Waves.Soak, length)
 		}

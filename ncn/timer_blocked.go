@@ -224,7 +224,7 @@ func (c *timerCall) checkSoakIsOver() error {
 		return nil
 	}
 	for _, h := range slices.Backward(c.last.Hosts) {
-		end := h.Ended.Add(c.Spec.Policy.Waves.Soak)
+		end := h.Ended.Add(time.Duration(c.Spec.Policy.Waves.Soak))
 		if h.State == job.HostDone && !rollout.IsJobPhase(h.Name) && c.Site.currentTime().Before(end) {
 			return lifecycle.Deferred.Errorf(
 				"%s soaks until %s; a later call continues",

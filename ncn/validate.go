@@ -18,8 +18,8 @@ import (
 type ValidateArgs struct {
 	// Suites are the test suites to run. Default: those that the [Tester] names for the node.
 	Suites []string `json:"suites,omitempty"`
-	// Seconds limits the time in which failed suites are retried. Default: [Timeouts.Validation].
-	Seconds int `json:"seconds,omitempty"`
+	// Timeout limits the time in which failed suites are retried. Default: [Timeouts.Validation].
+	Timeout lifecycle.Duration `json:"timeout,omitempty"`
 	// Once runs every suite once, without retries. [Validate] then also asks its other checks once.
 	Once bool `json:"once,omitempty"`
 }
@@ -29,10 +29,10 @@ func (a *ValidateArgs) validate() error {
 	if a == nil {
 		return nil
 	}
-	if a.Seconds < 0 || a.Once && a.Seconds > 0 {
+	if a.Timeout < 0 || a.Once && a.Timeout > 0 {
 		return lifecycle.Invalid.Errorf(
-			"validate has seconds %d and once %v: set a positive number of seconds, or once, not both",
-			a.Seconds, a.Once)
+			"validate has timeout %v and once %v: set a positive timeout, or once, not both",
+			a.Timeout, a.Once)
 	}
 	for i, name := range a.Suites {
 		switch {
@@ -53,7 +53,7 @@ func (a ValidateArgs) retryWindow(ofSite time.Duration) time.Duration {
 	if a.Once {
 		return 0
 	}
-	return cmp.Or(time.Duration(a.Seconds)*time.Second, max(ofSite, 0), time.Hour)
+	return cmp.Or(time.Duration(a.Timeout), max(ofSite, 0), time.Hour)
 }
 
 // Tester runs suites of tests on nodes: see [Platform].Tests and [Validate]. Implementations are
@@ -98,8 +98,8 @@ type Test struct {
 	Passed   bool   `json:"passed"`            // false for a skipped test too
 	Skipped  bool   `json:"skipped,omitempty"` // the test was not run
 	// of a failed test: the observation, in one line of at most 500 bytes
-	Message  string        `json:"message,omitempty"`
-	Duration time.Duration `json:"duration"` // nanoseconds
+	Message  string             `json:"message,omitempty"`
+	Duration lifecycle.Duration `json:"duration"`
 	// Scope is the subject of the test. Default: [OfNode].
 	Scope TestScope `json:"scope,omitempty"`
 }
@@ -143,8 +143,8 @@ func (s Suite) hasPassed() bool {
 
 // ValidationError is the cause of a failed validation. It unwraps to the Err of each suite.
 type ValidationError struct {
-	Report     *Report       `json:"report"`
-	RetriedFor time.Duration `json:"retriedFor"` // time of the retries; 0 for a single request
+	Report     *Report            `json:"report"`
+	RetriedFor lifecycle.Duration `json:"retriedFor"` // time of the retries; 0 for a single request
 }
 
 // ErrorType implements [lifecycle.DurableError].

@@ -6,10 +6,10 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
-	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
@@ -40,7 +40,7 @@ type Fault struct {
 	Kind  FaultKind      `json:"kind"`
 	Error lifecycle.Kind `json:"error,omitempty"` // of a fail; empty means "unavailable"
 	// of a slow and a late: real time, not divided by the lab's speed
-	Duration site.Duration `json:"duration,omitzero"`
+	Duration lifecycle.Duration `json:"duration,omitzero"`
 }
 
 // FaultKind is the way in which a call fails.
@@ -167,7 +167,7 @@ func (l *Lab) InjectFault(f Fault) error {
 		}
 		l.cluster.Fail(match, kind)
 	case Slow:
-		l.cluster.Slow(match, f.Duration.Duration)
+		l.cluster.Slow(match, time.Duration(f.Duration))
 	case Hang:
 		l.cluster.Hang(match)
 	case Lose:
@@ -175,7 +175,7 @@ func (l *Lab) InjectFault(f Fault) error {
 	case Ignore:
 		l.cluster.Ignore(match)
 	case Late:
-		l.cluster.DelayEffect(match, f.Duration.Duration)
+		l.cluster.DelayEffect(match, time.Duration(f.Duration))
 	case Stale:
 		l.cluster.ServeStale(match)
 	case Crash:
@@ -203,7 +203,7 @@ func (l *Lab) validateFault(f Fault) error {
 		return invalid("count and after cannot be negative")
 	case !slices.Contains([]FaultKind{Fail, Slow, Hang, Lose, Ignore, Late, Stale, Crash}, f.Kind):
 		return invalid("unknown kind of fault %q: want fail, slow, hang, lose, ignore, late, stale or crash", f.Kind)
-	case timed != (f.Duration.Duration > 0):
+	case timed != (f.Duration > 0):
 		return invalid("slow and late need a duration such as \"30s\", and other kinds take none")
 	case f.Error != "" && (f.Kind != Fail || !slices.Contains(errorKinds, f.Error)):
 		return invalid("error is only valid for the kind fail, and must be one of %q", errorKinds)

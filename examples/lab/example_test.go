@@ -6,6 +6,7 @@ import (
 	"io"
 	"log"
 	"os"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/lab"
@@ -61,7 +62,7 @@ func Example_drain() {
 	defer s.Close()
 
 	host := s.NCN.Host("ncn-w001")
-	careful := ncn.Spec{Drain: &ncn.DrainArgs{Seconds: 600}}
+	careful := ncn.Spec{Drain: &ncn.DrainArgs{Timeout: lifecycle.Duration(10 * time.Minute)}}
 	p, err := ncn.PredictDrain(ctx, host, careful)
 	if err != nil {
 		log.Fatal(err)

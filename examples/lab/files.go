@@ -195,14 +195,14 @@ func (l *Lab) buildSiteFile(f accessInfo) site.File {
 		Kubeconfig:  kubeconfigFile,
 		Etcd:        f.etcd,
 		Slurm:       l.slurmNode(),
-		Compute:     site.Compute{Settle: site.Duration{Duration: time.Millisecond}}, // its slurmctld is never killed
+		Compute:     site.Compute{Settle: lifecycle.Duration(time.Millisecond)}, // its slurmctld is never killed
 		SSH:         site.SSH{User: "root", Key: keyFile, KnownHosts: knownHostsFile},
 		Backups:     backupsDir,
 		Journal:     journalDir,
 		BMCs:        bmcs,
 		Nodes:       l.nodeAddresses(),
-		Settle:      site.Duration{Duration: l.cfg.scaleAndClampInterval(10 * time.Second)},
-		Poll:        site.Duration{Duration: l.cfg.scaleAndClampInterval(20 * time.Second)},
+		Settle:      lifecycle.Duration(l.cfg.scaleAndClampInterval(10 * time.Second)),
+		Poll:        lifecycle.Duration(l.cfg.scaleAndClampInterval(20 * time.Second)),
 
 		BackupStoreID: f.storeID,
 	}

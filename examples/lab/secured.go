@@ -184,7 +184,7 @@ func (l *Lab) RewriteSiteFile(siteFile []byte) ([]byte, error) {
 	}
 	if f.Slurm != "" {
 		f.Slurm = l.slurmNode()
-		f.Compute.Settle.Duration = time.Millisecond // the lab's slurmctld is never killed
+		f.Compute.Settle = lifecycle.Duration(time.Millisecond) // the lab's slurmctld is never killed
 	}
 	f.SSH.ProxyJump, f.SSH.Config = "", ""
 	f.Kubeconfig = adminKubeconfig
@@ -204,8 +204,8 @@ func (l *Lab) RewriteSiteFile(siteFile []byte) ([]byte, error) {
 		}
 	}
 	f.Nodes = l.nodeAddresses()
-	f.Settle.Duration, f.Poll.Duration = l.cfg.scaleAndClampInterval(10*time.Second),
-		l.cfg.scaleAndClampInterval(20*time.Second)
+	f.Settle = lifecycle.Duration(l.cfg.scaleAndClampInterval(10 * time.Second))
+	f.Poll = lifecycle.Duration(l.cfg.scaleAndClampInterval(20 * time.Second))
 	return yaml.Marshal(f)
 }
 

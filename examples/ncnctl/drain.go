@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/site"
@@ -64,8 +65,9 @@ func (d drainFlags) toDrainArgs() (*ncn.DrainArgs, error) {
 		rule.Unmanaged = true
 		rules[namespace] = rule
 	}
-	policy := kube.Policy{
-		GraceSeconds: d.GracePeriod, EmptyDir: !d.KeepEmptyDir, Namespaces: rules, MustFinish: d.MustFinish,
+	policy := kube.Policy{EmptyDir: !d.KeepEmptyDir, Namespaces: rules, MustFinish: d.MustFinish}
+	if d.GracePeriod != nil {
+		policy.GracePeriod = new(lifecycle.Duration(time.Duration(*d.GracePeriod) * time.Second))
 	}
 	return &ncn.DrainArgs{Policy: policy}, nil
 }

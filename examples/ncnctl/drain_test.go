@@ -3,9 +3,11 @@ package main
 import (
 	"encoding/json"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/kube"
@@ -19,7 +21,7 @@ func TestDrainFlags(t *testing.T) {
 	).Rebuild.Drain.toDrainArgs()
 	require.NoError(t, err)
 	require.Equal(t, &ncn.DrainArgs{Policy: kube.Policy{
-		GraceSeconds: new(int64(5)),
+		GracePeriod: new(lifecycle.Duration(5 * time.Second)),
 		Namespaces: map[string]kube.Rule{
 			"a": {Action: kube.Skip}, "b": {Action: kube.Skip},
 			"c": {Action: kube.Delete, Reason: "it, is = agreed"}, "d": {Action: kube.Delete, Reason: "too"},

@@ -62,7 +62,7 @@ func listFailureScenes() []failureScene {
 	return []failureScene{
 		{
 			"boot", func(o operator) func() {
-				spec := ncn.Spec{Role: ncn.Worker, BootTimeoutSeconds: 100}
+				spec := ncn.Spec{Role: ncn.Worker, BootTimeout: lifecycle.Duration(100 * time.Second)}
 				require.Error(o.t, ncn.Rebuild(o.t.Context(), o.site.Host("ncn-w001"), spec))
 				return nil // the node comes up late
 			}, "show ncn-w001 --watch", "boot: waited", "unreachable.* cordoned", "continue ", "--unreachable",

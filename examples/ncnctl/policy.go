@@ -8,6 +8,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
@@ -42,7 +43,7 @@ func (f policyFlags) toPolicy() rollout.Policy {
 	p := rollout.Policy{
 		MaxConcurrent: f.MaxConcurrent, MaxUnavailable: f.MaxUnavailable, Canary: f.Canary,
 		NotBefore: f.NotBefore, NotAfter: f.NotAfter,
-		Waves:  rollout.Waves{First: f.Wave, Growth: f.WaveGrowth, Soak: f.Soak},
+		Waves:  rollout.Waves{First: f.Wave, Growth: f.WaveGrowth, Soak: lifecycle.Duration(f.Soak)},
 		Budget: rollout.Budget{Total: f.FailureBudget}, MaxPerGroup: f.MaxPerZone, Serial: f.ZoneByZone,
 	}
 	for _, w := range f.Window {

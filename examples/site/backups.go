@@ -2,6 +2,7 @@ package site
 
 import (
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
@@ -36,8 +37,8 @@ type Archive struct {
 // Retain selects the backups of a node that stay after a new one was verified. A backup stays if
 // either field selects it, and the newest good one always does: see ncn.Site.Retention.
 type Retain struct {
-	Last   int      `json:"last,omitempty"`  // number of the newest good backups
-	Within Duration `json:"within,omitzero"` // age, counted from the newest good backup, such as 720h
+	Last   int                `json:"last,omitempty"`  // number of the newest good backups
+	Within lifecycle.Duration `json:"within,omitzero"` // age, counted from the newest good backup, such as 720h
 }
 
 // Encrypt has new backups encrypted with age: see package agecrypt. The private keys are the
@@ -67,7 +68,7 @@ func (f *File) validateBackupSettings(wrong *fieldErrors) {
 	validateLiteralPaths(wrong, "archive.require", f.Archive.Require)
 	validateLiteralPaths(wrong, "archive.linksTo", f.Archive.LinksTo)
 	validateLiteralPaths(wrong, "archive.allowSetID", f.Archive.AllowSetID)
-	if r := f.Retain; r != nil && (r.Last < 0 || r.Within.Duration < 0 || *r == Retain{}) {
+	if r := f.Retain; r != nil && (r.Last < 0 || r.Within < 0 || *r == Retain{}) {
 		wrong.add("retain needs a positive last or within, such as {last: 5, within: 720h}")
 	}
 	if e := f.Encrypt; e != nil {
@@ -121,6 +122,6 @@ func (s *Site) configureBackupStore(secrets lifecycle.Credentials) {
 		s.NCN.Backups = agecrypt.New(s.NCN.Backups, agecrypt.Config{Recipients: e.Recipients, Identities: secrets})
 	}
 	if r := f.Retain; r != nil {
-		s.NCN.Retention = &backup.RetentionPolicy{KeepLast: r.Last, KeepWithin: r.Within.Duration}
+		s.NCN.Retention = &backup.RetentionPolicy{KeepLast: r.Last, KeepWithin: time.Duration(r.Within)}
 	}
 }

@@ -3,6 +3,7 @@ package site
 import (
 	"context"
 	"crypto/x509"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/power"
@@ -14,9 +15,9 @@ import (
 // Pins and Systems are the xnames of BMCs; without a gateway their addresses, or the names of
 // compute nodes.
 type BMCs struct {
-	Protocols []Protocol `json:"protocols,omitempty"` // in the order in which they are tried. Default: ipmi
-	Timeout   Duration   `json:"timeout,omitzero"`    // of one operation. Default: 10s for IPMI, 20s for Redfish
-	Locks     *Locks     `json:"locks,omitempty"`     // ask HSM before each command. Default: locks are ignored
+	Protocols []Protocol         `json:"protocols,omitempty"` // in the order in which they are tried. Default: ipmi
+	Timeout   lifecycle.Duration `json:"timeout,omitzero"`    // of one operation. Default: 10s for IPMI, 20s for Redfish
+	Locks     *Locks             `json:"locks,omitempty"`     // ask HSM before each command. Default: locks are ignored
 
 	Firmware     Firmware `json:"firmware,omitempty"`     // of boot overrides. Default: uefi
 	NetworkFirst bool     `json:"networkFirst,omitempty"` // see ncn.Site.NetworkFirst
@@ -82,11 +83,12 @@ func (b BMCs) validate(wrong *fieldErrors) {
 func (b BMCs) newPowerController(secrets lifecycle.Credentials, roots *x509.CertPool) power.Controller {
 	byProtocol := map[Protocol]power.Controller{
 		IPMI: ipmi.New(ipmi.Config{
-			Credentials: secrets, CipherSuites: b.CipherSuites, Privilege: b.Privilege, Timeout: b.Timeout.Duration,
+			Credentials: secrets, CipherSuites: b.CipherSuites, Privilege: b.Privilege,
+			Timeout: time.Duration(b.Timeout),
 		}),
 		Redfish: redfish.New(redfish.Config{
 			Credentials: secrets, Roots: roots, Pins: b.Pins, Systems: b.Systems, Auth: b.Auth,
-			Timeout: b.Timeout.Duration,
+			Timeout: time.Duration(b.Timeout),
 		}),
 	}
 	var all []power.Controller

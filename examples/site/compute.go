@@ -3,6 +3,7 @@ package site
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
@@ -29,11 +30,11 @@ type Compute struct {
 	SkipValidation bool `json:"skipValidation,omitempty"` // accept templates about which BOS warns
 
 	// See crus.Session for these times and their defaults.
-	DrainTimeout Duration `json:"drainTimeout,omitzero"`
-	BootTimeout  Duration `json:"bootTimeout,omitzero"`
-	ReadyTimeout Duration `json:"readyTimeout,omitzero"`
-	HealthGrace  Duration `json:"healthGrace,omitzero"`
-	Settle       Duration `json:"settle,omitzero"`
+	DrainTimeout lifecycle.Duration `json:"drainTimeout,omitzero"`
+	BootTimeout  lifecycle.Duration `json:"bootTimeout,omitzero"`
+	ReadyTimeout lifecycle.Duration `json:"readyTimeout,omitzero"`
+	HealthGrace  lifecycle.Duration `json:"healthGrace,omitzero"`
+	Settle       lifecycle.Duration `json:"settle,omitzero"`
 }
 
 func (c Compute) bootsWithoutBOS() bool { return c.Reboot != "" || c.Power }
@@ -64,11 +65,11 @@ func (f *File) validateComputeSettings(wrong *fieldErrors) {
 	case c.BootDevice == power.Disk && len(c.Images) > 0:
 		wrong.add("compute.images needs a network boot: remove compute.bootDevice")
 	}
-	if c.HealthGrace.Duration != 0 && c.Image+c.Health == "" {
+	if c.HealthGrace != 0 && c.Image+c.Health == "" {
 		wrong.add("compute.healthGrace needs a check: set compute.health")
 	}
-	times := []Duration{c.DrainTimeout, c.BootTimeout, c.ReadyTimeout, c.HealthGrace, c.Settle}
-	if slices.ContainsFunc(times, func(d Duration) bool { return d.Duration < 0 }) {
+	times := []lifecycle.Duration{c.DrainTimeout, c.BootTimeout, c.ReadyTimeout, c.HealthGrace, c.Settle}
+	if slices.ContainsFunc(times, func(d lifecycle.Duration) bool { return d < 0 }) {
 		wrong.add("compute has a negative time: want one such as 30m")
 	}
 }
@@ -85,9 +86,9 @@ func (s *Site) configureComputeUpgrades() {
 		shell = direct.Shell{Runner: s.exec, Host: lifecycle.Node{Name: f.Slurm, Addr: f.Nodes[f.Slurm].Addr}}
 	}
 	s.Compute = crus.Session{
-		PollInterval: f.Poll.Duration, SettleTime: c.Settle.Duration,
-		DrainTimeout: c.DrainTimeout.Duration, BootTimeout: c.BootTimeout.Duration,
-		ReadyTimeout: c.ReadyTimeout.Duration, HealthGrace: c.HealthGrace.Duration,
+		PollInterval: time.Duration(f.Poll), SettleTime: time.Duration(c.Settle),
+		DrainTimeout: time.Duration(c.DrainTimeout), BootTimeout: time.Duration(c.BootTimeout),
+		ReadyTimeout: time.Duration(c.ReadyTimeout), HealthGrace: time.Duration(c.HealthGrace),
 	}
 	wlm := slurm.Config{Runner: shell.Runner, Node: shell.Host}
 	if f.Gateway != "" {

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -23,11 +24,11 @@ type Installer struct {
 
 // InstallCommands are the programs of package cmdinstall, each with its arguments.
 type InstallCommands struct {
-	Check   []string `json:"check,omitempty"`
-	Arm     []string `json:"arm"`
-	Status  []string `json:"status"`
-	Disarm  []string `json:"disarm"`
-	Timeout Duration `json:"timeout,omitzero"` // of each command. Default: 2m
+	Check   []string           `json:"check,omitempty"`
+	Arm     []string           `json:"arm"`
+	Status  []string           `json:"status"`
+	Disarm  []string           `json:"disarm"`
+	Timeout lifecycle.Duration `json:"timeout,omitzero"` // of each command. Default: 2m
 }
 
 // Join tells how a new system becomes a Node of Kubernetes.
@@ -91,7 +92,7 @@ func (f *File) validateInstaller(wrong *fieldErrors) {
 		in.Netboot.validateLogin(f.SSH, wrong)
 	case len(in.Commands.Arm) == 0 || len(in.Commands.Status) == 0 || len(in.Commands.Disarm) == 0:
 		wrong.add("installer.commands needs arm, status and disarm: give each as [PROGRAM, ARGUMENT, ...]")
-	case in.Commands.Timeout.Duration < 0:
+	case in.Commands.Timeout < 0:
 		wrong.add("installer.commands.timeout is %v: want a time such as 2m", in.Commands.Timeout)
 	}
 	f.validateJoin(wrong)
@@ -132,7 +133,7 @@ func (s *Site) configureInstaller() (err error) {
 	s.NCN.Platform = s.File.platformForJoin()
 	if c := in.Commands; c != nil {
 		s.NCN.Installer = cmdinstall.New(cmdinstall.Config{
-			Check: c.Check, Arm: c.Arm, Status: c.Status, Disarm: c.Disarm, Timeout: c.Timeout.Duration,
+			Check: c.Check, Arm: c.Arm, Status: c.Status, Disarm: c.Disarm, Timeout: time.Duration(c.Timeout),
 		})
 		return nil
 	}

@@ -42,7 +42,7 @@ func NewJobService(n *ncn.Site, compute crus.Session, sessions maintenance.Confi
 func (s *Site) Jobs(opts ...lifecycle.Option) *job.Service {
 	jobs := NewJobService(s.NCN, s.Compute, s.File.Maintenance.toConfig(s.tls))
 	jobs.PollInterval = s.File.jobPollInterval()
-	jobs.Retention = cmp.Or(s.File.Keep.Duration, DefaultKeep)
+	jobs.Retention = cmp.Or(time.Duration(s.File.Keep), DefaultKeep)
 	return jobs.With(opts...)
 }
 

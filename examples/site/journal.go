@@ -16,15 +16,15 @@ import (
 // JournalEtcd is the etcd that several controllers share as their journal: see docs/controllers.md.
 // https URLs need the credentials "journal-client" and "journal-ca".
 type JournalEtcd struct {
-	Endpoints []string `json:"endpoints"`        // client URLs of all members
-	Prefix    string   `json:"prefix,omitempty"` // of all keys. Default: /lifecycle/<cluster>/
-	Lease     Duration `json:"lease,omitzero"`   // after which a silent controller loses its jobs. Default: 15s
+	Endpoints []string           `json:"endpoints"`        // client URLs of all members
+	Prefix    string             `json:"prefix,omitempty"` // of all keys. Default: /lifecycle/<cluster>/
+	Lease     lifecycle.Duration `json:"lease,omitzero"`   // after which a silent controller loses its jobs. Default: 15s
 }
 
 func (f *File) journalEtcdConfig(secrets lifecycle.Credentials) etcdjournal.Config {
 	e := f.JournalEtcd
 	return etcdjournal.Config{
-		Endpoints: e.Endpoints, Lease: e.Lease.Duration, Credentials: secrets,
+		Endpoints: e.Endpoints, Lease: time.Duration(e.Lease), Credentials: secrets,
 		Prefix: cmp.Or(e.Prefix, etcdjournal.DefaultPrefix+url.PathEscape(f.Cluster)+"/"),
 	}
 }
@@ -55,11 +55,11 @@ func (f *File) newJournal(secrets lifecycle.Credentials) (journal.Journal, sshru
 // jobPollInterval returns the polling interval of jobs. With etcd it is at most half a lease time,
 // so that a takeover takes less than two.
 func (f *File) jobPollInterval() time.Duration {
-	poll := cmp.Or(f.Poll.Duration, rollout.DefaultPollInterval)
+	poll := cmp.Or(time.Duration(f.Poll), rollout.DefaultPollInterval)
 	if f.JournalEtcd == nil {
 		return poll
 	}
-	return min(poll, cmp.Or(f.JournalEtcd.Lease.Duration, etcdjournal.DefaultLease)/2)
+	return min(poll, cmp.Or(time.Duration(f.JournalEtcd.Lease), etcdjournal.DefaultLease)/2)
 }
 
 func (s *Site) closeJournal() error {

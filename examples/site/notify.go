@@ -17,8 +17,8 @@ import (
 type Notify struct {
 	// Run is a script for sh -e on the machine that runs the job. It has the program's
 	// environment, and the variables that docs/site-file.md lists.
-	Run     string   `json:"run"`
-	Timeout Duration `json:"timeout,omitzero"` // Default: 30s
+	Run     string             `json:"run"`
+	Timeout lifecycle.Duration `json:"timeout,omitzero"` // Default: 30s
 }
 
 // notice is the input of [Notify]. The script gets the fields as the variables JOB, OPERATION,
@@ -33,7 +33,7 @@ type notice struct {
 const defaultNotifyTimeout = 30 * time.Second
 
 func (n *Notify) validate(wrong *fieldErrors) {
-	if n != nil && (n.Run == "" || n.Timeout.Duration < 0) {
+	if n != nil && (n.Run == "" || n.Timeout < 0) {
 		wrong.add("notify needs run, and no negative timeout: want a script")
 	}
 }
@@ -47,7 +47,7 @@ func (s *Site) notify(ctx context.Context, n notice) bool {
 	}
 	ctx, cancel := context.WithTimeout(
 		context.WithoutCancel(ctx),
-		cmp.Or(command.Timeout.Duration, defaultNotifyTimeout),
+		cmp.Or(time.Duration(command.Timeout), defaultNotifyTimeout),
 	)
 	defer cancel()
 	const maxText = 2000

@@ -13,22 +13,28 @@ import (
 
 // Timeouts limit the waits for management nodes. See [ncn.Timeouts] for each wait and its default.
 type Timeouts struct {
-	Boot          Duration `json:"boot,omitzero"`
-	Install       Duration `json:"install,omitzero"`
-	Drain         Duration `json:"drain,omitzero"`
-	Capacity      Duration `json:"capacity,omitzero"`
-	Services      Duration `json:"services,omitzero"`
-	MinReady      Duration `json:"minReady,omitzero"`
-	Configuration Duration `json:"configuration,omitzero"`
-	Validation    Duration `json:"validation,omitzero"`
-	Outage        Duration `json:"outage,omitzero"`
+	Boot          lifecycle.Duration `json:"boot,omitzero"`
+	Install       lifecycle.Duration `json:"install,omitzero"`
+	Drain         lifecycle.Duration `json:"drain,omitzero"`
+	Capacity      lifecycle.Duration `json:"capacity,omitzero"`
+	Services      lifecycle.Duration `json:"services,omitzero"`
+	MinReady      lifecycle.Duration `json:"minReady,omitzero"`
+	Configuration lifecycle.Duration `json:"configuration,omitzero"`
+	Validation    lifecycle.Duration `json:"validation,omitzero"`
+	Outage        lifecycle.Duration `json:"outage,omitzero"`
 }
 
 func (t Timeouts) toNCNTimeouts() ncn.Timeouts {
 	return ncn.Timeouts{
-		Boot: t.Boot.Duration, Drain: t.Drain.Duration, Capacity: t.Capacity.Duration, Services: t.Services.Duration,
-		Configuration: t.Configuration.Duration, Validation: t.Validation.Duration, Outage: t.Outage.Duration,
-		Install: t.Install.Duration, MinReady: t.MinReady.Duration,
+		Boot:          time.Duration(t.Boot),
+		Drain:         time.Duration(t.Drain),
+		Capacity:      time.Duration(t.Capacity),
+		Services:      time.Duration(t.Services),
+		Configuration: time.Duration(t.Configuration),
+		Validation:    time.Duration(t.Validation),
+		Outage:        time.Duration(t.Outage),
+		Install:       time.Duration(t.Install),
+		MinReady:      time.Duration(t.MinReady),
 	}
 }
 
@@ -39,10 +45,10 @@ type Action struct {
 	Applies ncn.Applies `json:"applies"` // always or on-request
 	Limits
 
-	Run     string   `json:"run,omitempty"`    // script; $NODE has the node's name
-	Check   string   `json:"check,omitempty"`  // script that ends with status 0 if the effect of Run is in place
-	Host    string   `json:"host,omitempty"`   // node that runs both, or "controller". Default: the node itself
-	Timeout Duration `json:"timeout,omitzero"` // Default: 1h
+	Run     string             `json:"run,omitempty"`    // script; $NODE has the node's name
+	Check   string             `json:"check,omitempty"`  // script that ends with status 0 if the effect of Run is in place
+	Host    string             `json:"host,omitempty"`   // node that runs both, or "controller". Default: the node itself
+	Timeout lifecycle.Duration `json:"timeout,omitzero"` // Default: 1h
 	// Program replaces the script by a program and its arguments: see [maintenance.Program].
 	Program []string `json:"program,omitempty"`
 }
@@ -66,9 +72,9 @@ type Check struct {
 	Applies ncn.Applies `json:"applies,omitempty"` // Default: always
 	Limits
 
-	Run     string   `json:"run"`              // script; $NODE has the node's name
-	Host    string   `json:"host,omitempty"`   // node that runs the script, or "controller". Default: the node itself
-	Timeout Duration `json:"timeout,omitzero"` // Default: 10m
+	Run     string             `json:"run"`              // script; $NODE has the node's name
+	Host    string             `json:"host,omitempty"`   // node that runs the script, or "controller". Default: the node itself
+	Timeout lifecycle.Duration `json:"timeout,omitzero"` // Default: 10m
 
 	ClusterWide bool `json:"clusterWide,omitempty"` // a failure before a disruption halts the job, and defers no node
 }
@@ -95,7 +101,7 @@ type Limits struct {
 
 func (f *File) ncnActions() (all []ncn.Action) {
 	for _, a := range f.Actions {
-		var work ncn.Work = ncn.Script{Run: a.Run, Check: a.Check, On: a.Host, Timeout: a.Timeout.Duration}
+		var work ncn.Work = ncn.Script{Run: a.Run, Check: a.Check, On: a.Host, Timeout: time.Duration(a.Timeout)}
 		if len(a.Program) > 0 {
 			work = maintenance.Program(a.Program[0], a.Program[1:]...)
 		}
@@ -111,7 +117,7 @@ func (f *File) ncnChecks() (all []ncn.Check) {
 	for _, c := range f.Checks {
 		all = append(all, ncn.Check{
 			Name: c.Name, Before: c.Before, Applies: c.Applies, Ops: c.Operations, Roles: c.Roles,
-			Waiver: c.Waiver, Script: c.Run, On: c.Host, Timeout: c.Timeout.Duration, ClusterWide: c.ClusterWide,
+			Waiver: c.Waiver, Script: c.Run, On: c.Host, Timeout: time.Duration(c.Timeout), ClusterWide: c.ClusterWide,
 		})
 	}
 	return all
@@ -155,7 +161,7 @@ func (f *File) validateProcedure(wrong *fieldErrors) {
 		wrong.add("timeouts, actions, checks and conditions are only for management nodes: use the keys of compute")
 	}
 	for _, a := range f.Actions {
-		hasScriptKeys := a.Run != "" || a.Check != "" || a.Host != "" || a.Timeout.Duration != 0
+		hasScriptKeys := a.Run != "" || a.Check != "" || a.Host != "" || a.Timeout != 0
 		if len(a.Program) > 0 && hasScriptKeys {
 			wrong.add("the action %q has a program: leave run, check, host and timeout out", a.Name)
 		}

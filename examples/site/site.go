@@ -56,23 +56,23 @@ type File struct {
 	// where the datastore of Kubernetes is; not with gateway. Default: control-plane
 	Datastore Datastore `json:"datastore,omitempty"`
 	// node that runs scontrol; needed for BOS. Default: this machine
-	Slurm       string          `json:"slurm,omitempty"`
-	SSH         SSH             `json:"ssh"`
-	Backups     string          `json:"backups"`           // directory; not with s3
-	S3          *S3             `json:"s3,omitempty"`      // where backups are kept instead
-	Journal     string          `json:"journal,omitempty"` // directory; not with journalEtcd
-	JournalEtcd *JournalEtcd    `json:"journalEtcd,omitempty"`
-	BMCs        BMCs            `json:"bmcs,omitzero"`
-	Inventory   Inventory       `json:"inventory,omitempty"` // instead of gateway
-	Nodes       map[string]Node `json:"nodes,omitempty"`
-	Installer   *Installer      `json:"installer,omitempty"` // not with gateway. Default: no node is rebuilt
-	Settle      Duration        `json:"settle,omitzero"`     // see ncn.Site.SettleTime
-	Poll        Duration        `json:"poll,omitzero"`       // polling interval of waits
+	Slurm       string             `json:"slurm,omitempty"`
+	SSH         SSH                `json:"ssh"`
+	Backups     string             `json:"backups"`           // directory; not with s3
+	S3          *S3                `json:"s3,omitempty"`      // where backups are kept instead
+	Journal     string             `json:"journal,omitempty"` // directory; not with journalEtcd
+	JournalEtcd *JournalEtcd       `json:"journalEtcd,omitempty"`
+	BMCs        BMCs               `json:"bmcs,omitzero"`
+	Inventory   Inventory          `json:"inventory,omitempty"` // instead of gateway
+	Nodes       map[string]Node    `json:"nodes,omitempty"`
+	Installer   *Installer         `json:"installer,omitempty"` // not with gateway. Default: no node is rebuilt
+	Settle      lifecycle.Duration `json:"settle,omitzero"`     // see ncn.Site.SettleTime
+	Poll        lifecycle.Duration `json:"poll,omitzero"`       // polling interval of waits
 	// how long servers and timers keep the records of ended runs. Default: 2160h
-	Keep        Duration    `json:"keep,omitzero"`
-	Maintenance Maintenance `json:"maintenance,omitzero"`
-	Compute     Compute     `json:"compute,omitzero"`
-	HSMNodes    HSMNodes    `json:"hsmNodes,omitempty"` // for ncnctl bootsrv serve --hsm
+	Keep        lifecycle.Duration `json:"keep,omitzero"`
+	Maintenance Maintenance        `json:"maintenance,omitzero"`
+	Compute     Compute            `json:"compute,omitzero"`
+	HSMNodes    HSMNodes           `json:"hsmNodes,omitempty"` // for ncnctl bootsrv serve --hsm
 
 	Limits DisruptionLimits `json:"limits,omitzero"`
 
@@ -113,27 +113,15 @@ type Node struct {
 // DisruptionLimits are the default limits for the disruptions of all jobs together: see
 // [ncn.Limits].
 type DisruptionLimits struct {
-	MaxUnavailable int      `json:"maxUnavailable,omitempty"` // Default: 1
-	MaxPerZone     int      `json:"maxPerZone,omitempty"`     // or cabinet. Default: no limit
-	Wait           Duration `json:"wait,omitzero"`            // for a node's turn. Default: 24h
+	MaxUnavailable int                `json:"maxUnavailable,omitempty"` // Default: 1
+	MaxPerZone     int                `json:"maxPerZone,omitempty"`     // or cabinet. Default: no limit
+	Wait           lifecycle.Duration `json:"wait,omitzero"`            // for a node's turn. Default: 24h
 }
 
 func (l DisruptionLimits) toNCN() ncn.Limits {
-	return ncn.Limits{MaxUnavailable: l.MaxUnavailable, MaxPerGroup: l.MaxPerZone, DisruptionDeadline: l.Wait.Duration}
-}
-
-// Duration is a time.Duration written as "300ms".
-type Duration struct{ time.Duration }
-
-// MarshalText writes the duration as time.Duration does.
-func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
-
-// UnmarshalText reads what time.ParseDuration reads.
-func (d *Duration) UnmarshalText(text []byte) (err error) {
-	if d.Duration, err = time.ParseDuration(string(text)); err != nil {
-		err = fmt.Errorf("%q is no duration: want one such as 300ms", text)
+	return ncn.Limits{
+		MaxUnavailable: l.MaxUnavailable, MaxPerGroup: l.MaxPerZone, DisruptionDeadline: time.Duration(l.Wait),
 	}
-	return err
 }
 
 // Site is the cluster of a site file, with the transports that reach the cluster. Close a Site
@@ -295,13 +283,13 @@ func (f *File) validate() error {
 	f.validateProcedure(&wrong)
 	f.validateDatastore(&wrong)
 	f.Notify.validate(&wrong)
-	if l := f.Limits; l.MaxUnavailable < 0 || l.MaxPerZone < 0 || l.Wait.Duration < 0 {
+	if l := f.Limits; l.MaxUnavailable < 0 || l.MaxPerZone < 0 || l.Wait < 0 {
 		wrong.add("limits has a negative value: want a positive one, or none for the default")
 	}
 	if f.isComputeOnly() && f.Limits != (DisruptionLimits{}) {
 		wrong.add("limits is for management nodes: remove it")
 	}
-	if f.Keep.Duration < 0 {
+	if f.Keep < 0 {
 		wrong.add("keep is %v: want a time such as 2160h", f.Keep)
 	}
 	return wrong.asError()
@@ -335,8 +323,8 @@ func (f File) buildSite() (*Site, error) {
 		Checks:       f.ncnChecks(),
 		Timeouts:     f.Timeouts.toNCNTimeouts(),
 		Limits:       f.Limits.toNCN(),
-		SettleTime:   f.Settle.Duration,
-		PollInterval: f.Poll.Duration,
+		SettleTime:   time.Duration(f.Settle),
+		PollInterval: time.Duration(f.Poll),
 	}
 	s.NCN.Conditions = f.ncnConditions()
 	s.NCN.ExternalEtcd = f.Datastore == DatastoreExternal

@@ -2,6 +2,7 @@ package site
 
 import (
 	"os"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus/direct"
@@ -11,17 +12,17 @@ import (
 
 // SSH says how programs log in on nodes. Set at least one of Key, Agent, Credential and Config.
 type SSH struct {
-	Config      string   `json:"config,omitempty"`      // such as ~/.ssh/config: see sshrun.Config.ConfigFile
-	User        string   `json:"user"`                  // Default: the user name of Credential, or root
-	Sudo        bool     `json:"sudo,omitempty"`        // run all commands under sudo -n
-	Key         string   `json:"key"`                   // private key file
-	Certificate string   `json:"certificate,omitempty"` // of Key. Default: Key + "-cert.pub", if that exists
-	Agent       bool     `json:"agent,omitempty"`       // use the keys of the agent at $SSH_AUTH_SOCK
-	Credential  string   `json:"credential,omitempty"`  // name of a credential whose password is a private key
-	KnownHosts  string   `json:"knownHosts"`            // known_hosts file
-	ProxyJump   string   `json:"proxyJump,omitempty"`   // jump hosts, as for ssh -J
-	Port        int      `json:"port,omitempty"`        // for addresses without one. Default: 22
-	Timeout     Duration `json:"timeout,omitzero"`      // of a login. Default: 10s
+	Config      string             `json:"config,omitempty"`      // such as ~/.ssh/config: see sshrun.Config.ConfigFile
+	User        string             `json:"user"`                  // Default: the user name of Credential, or root
+	Sudo        bool               `json:"sudo,omitempty"`        // run all commands under sudo -n
+	Key         string             `json:"key"`                   // private key file
+	Certificate string             `json:"certificate,omitempty"` // of Key. Default: Key + "-cert.pub", if that exists
+	Agent       bool               `json:"agent,omitempty"`       // use the keys of the agent at $SSH_AUTH_SOCK
+	Credential  string             `json:"credential,omitempty"`  // name of a credential whose password is a private key
+	KnownHosts  string             `json:"knownHosts"`            // known_hosts file
+	ProxyJump   string             `json:"proxyJump,omitempty"`   // jump hosts, as for ssh -J
+	Port        int                `json:"port,omitempty"`        // for addresses without one. Default: 22
+	Timeout     lifecycle.Duration `json:"timeout,omitzero"`      // of a login. Default: 10s
 	// HostKeys is the source of a reinstalled node's host key: first-boot (default), announced, or
 	// ca, which needs a @cert-authority line in KnownHosts.
 	HostKeys ncn.HostKeySource `json:"hostKeys,omitempty"`
@@ -49,7 +50,8 @@ func (f *File) validateSSHSettings(wrong *fieldErrors) {
 func (s SSH) runnerConfig(secrets lifecycle.Credentials, hostKeys sshrun.HostKeyStore) sshrun.Config {
 	cfg := sshrun.Config{
 		User: s.User, Sudo: s.Sudo, KeyFile: s.Key, CertificateFile: s.Certificate, KnownHosts: s.KnownHosts,
-		ProxyJump: s.ProxyJump, Port: s.Port, Timeout: s.Timeout.Duration, SharedKeys: hostKeys, ConfigFile: s.Config,
+		ProxyJump: s.ProxyJump, Port: s.Port, Timeout: time.Duration(s.Timeout), SharedKeys: hostKeys,
+		ConfigFile: s.Config,
 	}
 	if s.Agent {
 		cfg.AgentSocket = os.Getenv("SSH_AUTH_SOCK")

@@ -30,7 +30,7 @@ func (s *Site) Timer(name string, spec ncn.Spec) ncn.Timer {
 	if s.File.Notify != nil {
 		silent.Observer = nil
 	}
-	return ncn.Timer{Site: &silent, Name: name, Spec: spec, Retention: cmp.Or(s.File.Keep.Duration, DefaultKeep)}
+	return ncn.Timer{Site: &silent, Name: name, Spec: spec, Retention: cmp.Or(time.Duration(s.File.Keep), DefaultKeep)}
 }
 
 // TimerCall is one call of [ncn.Timer.Run], or the failure to make that call.

@@ -142,7 +142,7 @@ func (d *executor) executePlan(ctx context.Context) error {
 	end := lifecycle.Event{
 		Type:      lifecycle.EventEnd,
 		State:     state,
-		Duration:  d.Now().Sub(start),
+		Duration:  lifecycle.Duration(d.Now().Sub(start)),
 		ErrorKind: lifecycle.KindOf(err),
 	}
 	if err != nil {
@@ -252,7 +252,7 @@ func (d *executor) announceResult(s lifecycle.Step, rec journal.Record) {
 	d.isStepAnnounced = false
 	d.emitEvent(lifecycle.Event{
 		Type: lifecycle.EventResult, Step: s.ID, Summary: s.Summary, Outcome: rec.Outcome, Detail: rec.Message,
-		Duration: d.Now().Sub(d.stepStart), ErrorKind: rec.Kind, Warning: rec.Warning,
+		Duration: lifecycle.Duration(d.Now().Sub(d.stepStart)), ErrorKind: rec.Kind, Warning: rec.Warning,
 	})
 }
 

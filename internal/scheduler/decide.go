@@ -562,7 +562,8 @@ func (r *decider) lastStartableWave(s *State, now time.Time, d *Decision) (wave 
 		d.addBlockReason(BlockReason{Rule: "canary", Detail: "the canaries have not all succeeded"})
 		return 0, false
 	}
-	if soaked := timewindow.Earlier(c.lastEnd, now).Add(r.Waves.Soak); !c.lastEnd.IsZero() && soaked.After(now) {
+	soaked := timewindow.Earlier(c.lastEnd, now).Add(time.Duration(r.Waves.Soak))
+	if !c.lastEnd.IsZero() && soaked.After(now) {
 		d.addBlockReason(BlockReason{
 			Rule: "soak", Detail: fmt.Sprintf("wave %d of %d is soaking", c.lastOpenedWave+1, r.waves), Until: soaked,
 		})
@@ -577,7 +578,7 @@ func (r *decider) lastStartableWave(s *State, now time.Time, d *Decision) (wave 
 }
 
 func (r *decider) requestHealthCheckOrHalt(s *State, now time.Time, d *Decision) {
-	limit := orDefault(r.HealthDeadline, rollout.DefaultHealthDeadline)
+	limit := orDefault(time.Duration(r.HealthDeadline), rollout.DefaultHealthDeadline)
 	since := s.GateSince
 	if since.IsZero() {
 		since = now
@@ -738,7 +739,7 @@ func (r *decider) haltIfBlockedTooLong(s *State, now time.Time, d *Decision) {
 	if !d.Blocked {
 		return
 	}
-	limit := orDefault(r.DisruptionDeadline, rollout.DefaultDisruptionDeadline)
+	limit := orDefault(time.Duration(r.DisruptionDeadline), rollout.DefaultDisruptionDeadline)
 	since := s.BlockedSince
 	if since.IsZero() {
 		since = now

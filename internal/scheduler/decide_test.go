@@ -197,14 +197,14 @@ func newRolloutModel(seed, shuffle uint64) *rolloutModel {
 	p := &w.policy
 	p.MaxConcurrent = rng.IntN(min(n, 20))
 	p.MaxUnavailable = randomIntOrPercent(rng, n)
-	p.DisruptionDeadline = time.Duration(1+rng.IntN(4)) * time.Hour
-	p.HealthDeadline = time.Duration(1+rng.IntN(3)) * time.Hour
+	p.DisruptionDeadline = lifecycle.Duration(time.Duration(1+rng.IntN(4)) * time.Hour)
+	p.HealthDeadline = lifecycle.Duration(time.Duration(1+rng.IntN(3)) * time.Hour)
 	if withProbability(rng, 30) {
 		p.Canary = rng.IntN(4)
 	}
 	if withProbability(rng, 40) {
 		p.Waves = rollout.Waves{First: randomIntOrPercent(rng, n), Growth: []float64{0, 1, 1.5, 2, 3}[rng.IntN(5)]}
-		p.Waves.Soak = time.Duration(rng.IntN(3)*rng.IntN(900)) * time.Second
+		p.Waves.Soak = lifecycle.Duration(time.Duration(rng.IntN(3)*rng.IntN(900)) * time.Second)
 	}
 	p.Budget = rollout.Budget{Total: randomIntOrPercent(rng, n), MinTried: rng.IntN(10)}
 	if withProbability(rng, 50) {
@@ -408,7 +408,7 @@ func (w *rolloutModel) isWaveOpen(s *modelSummary, wave int) bool {
 	if wave <= s.opened {
 		return true
 	}
-	soaked := s.lastEnd == never || w.now >= s.lastEnd+int64(w.policy.Waves.Soak/time.Second)
+	soaked := s.lastEnd == never || w.now >= s.lastEnd+int64(time.Duration(w.policy.Waves.Soak)/time.Second)
 	return s.openBelow == wave && s.running == 0 && !s.canaryOpen && soaked
 }
 
@@ -669,7 +669,7 @@ func (w *rolloutModel) checkHalt(d scheduler.Decision) {
 	case gaveUp && (!d.Done || w.summarizeHosts().running > 0):
 		w.reportViolation("it gives up while hosts run")
 	case gaveUp &&
-		w.timeAt(w.summarizeHosts().lastEnd).Add(min(w.policy.DisruptionDeadline, w.policy.HealthDeadline)).After(
+		w.timeAt(w.summarizeHosts().lastEnd).Add(time.Duration(min(w.policy.DisruptionDeadline, w.policy.HealthDeadline))).After(
 			w.timeAt(w.now)):
 		w.reportViolation("it gives up too early: %s", d.Halt)
 	}
@@ -719,7 +719,7 @@ func (w *rolloutModel) advanceClock(waitUntil time.Time) (byTime bool) {
 	}
 	event := next
 	if s := w.summarizeHosts(); s.lastEnd != never && w.policy.Waves.Soak > 0 {
-		consider(s.lastEnd + int64(w.policy.Waves.Soak/time.Second))
+		consider(s.lastEnd + int64(time.Duration(w.policy.Waves.Soak)/time.Second))
 	}
 	for _, s := range w.sick {
 		consider(s[1])

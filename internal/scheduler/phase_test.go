@@ -102,7 +102,7 @@ func TestJobPhasesOnlyShiftThePreview(t *testing.T) {
 			Canary:         rng.IntN(3),
 			Waves: rollout.Waves{
 				First: randomIntOrPercent(rng, len(hosts)),
-				Soak:  time.Duration(rng.IntN(2)) * time.Hour,
+				Soak:  lifecycle.Duration(time.Duration(rng.IntN(2)) * time.Hour),
 			},
 			MaxPerGroup: rng.IntN(3),
 			Serial:      withProbability(rng, 20),

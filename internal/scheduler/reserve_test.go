@@ -98,7 +98,7 @@ func TestHostStartsWhenItsTurnComes(t *testing.T) {
 
 func TestDeadlineForATurnCountsWhileNothingRuns(t *testing.T) {
 	withReserver(t, func(t *testing.T, r *reserver) {
-		r.rollout.Policy.DisruptionDeadline = 10 * time.Minute
+		r.rollout.Policy.DisruptionDeadline = lifecycle.Duration(10 * time.Minute)
 		r.block("w002", time.Hour)
 		began := time.Now()
 		err := r.start()()

@@ -345,7 +345,8 @@ func (d *coordinator) executeRollout(ctx context.Context) error {
 		err = released
 	}
 	end := lifecycle.Event{
-		Type: lifecycle.EventJobEnd, State: state, Detail: d.formatSummary(), Duration: d.Now().Sub(start),
+		Type: lifecycle.EventJobEnd, State: state, Detail: d.formatSummary(),
+		Duration:  lifecycle.Duration(d.Now().Sub(start)),
 		ErrorKind: lifecycle.KindOf(err),
 	}
 	if err != nil {
@@ -814,7 +815,7 @@ func (d *coordinator) announceHostEnd(i int, rec journal.Record) {
 		ErrorKind: rec.Kind, Detail: rec.Message,
 	}
 	if h.isRunning() {
-		end.Duration = d.Now().Sub(h.Started)
+		end.Duration = lifecycle.Duration(d.Now().Sub(h.Started))
 	}
 	delete(d.announced, i)
 	d.emitEvent(end)

@@ -156,7 +156,7 @@ func TestRolloutUnavailableHookFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestFleet()
 		f.outErr = errors.New("connection refused")
-		r := f.newRollout(rollout.Policy{DisruptionDeadline: time.Hour}, hostNames(2))
+		r := f.newRollout(rollout.Policy{DisruptionDeadline: lifecycle.Duration(time.Hour)}, hostNames(2))
 		began := time.Now()
 		err := f.startRollout(t, r, engine.WithJournal(journal.NewMemory()))()
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
@@ -325,7 +325,7 @@ func TestRolloutWavesAndHealth(t *testing.T) {
 		f.takes = func(string) time.Duration { return time.Hour }
 		p := rollout.Policy{
 			MaxConcurrent: 10, Canary: 1,
-			Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Growth: 2, Soak: 10 * time.Minute},
+			Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Growth: 2, Soak: lifecycle.Duration(10 * time.Minute)},
 		}
 		r := f.newRollout(p, hostNames(10))
 		var sick atomic.Bool
@@ -359,7 +359,7 @@ func TestRolloutWavesAndHealth(t *testing.T) {
 func TestRolloutHealthDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestFleet()
-		r := f.newRollout(rollout.Policy{Canary: 1, HealthDeadline: 20 * time.Minute}, hostNames(3))
+		r := f.newRollout(rollout.Policy{Canary: 1, HealthDeadline: lifecycle.Duration(20 * time.Minute)}, hostNames(3))
 		r.Health = func(context.Context) error { return errors.New("2 pods are pending") }
 		began := time.Now()
 		err := f.startRollout(t, r, engine.WithJournal(journal.NewMemory()))()
@@ -789,7 +789,7 @@ func TestRolloutOutlivesPanics(t *testing.T) {
 // When a controller whose clock was a month ahead is replaced, the soak time and the interval of
 // Health are not prolonged.
 func TestRolloutAfterClockWentBack(t *testing.T) {
-	p := rollout.Policy{Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 1}, Soak: time.Hour}}
+	p := rollout.Policy{Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 1}, Soak: lifecycle.Duration(time.Hour)}}
 	synctest.Test(t, func(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
 		var back time.Time
@@ -869,7 +869,7 @@ func TestHostThatReturnsDuringASoakJoinsItsWave(t *testing.T) {
 		f, began := newTestFleet(), time.Now()
 		r := f.newRollout(rollout.Policy{
 			MaxConcurrent: 2, MaxUnavailable: rollout.IntOrPercent{Count: 4},
-			Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Soak: soak},
+			Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Soak: lifecycle.Duration(soak)},
 		}, hostNames(4))
 		laterLists := 0
 		r.Unavailable = func(context.Context) ([]lifecycle.Disruption, error) {

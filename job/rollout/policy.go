@@ -52,10 +52,10 @@ type Policy struct {
 	NotAfter time.Time `json:"notAfter,omitzero"`
 	// HealthDeadline limits the wait for [Rollout.Health] between two waves, from its first
 	// failure on; after that the rollout halts. Default: [DefaultHealthDeadline].
-	HealthDeadline time.Duration `json:"healthDeadline,omitempty"`
+	HealthDeadline lifecycle.Duration `json:"healthDeadline,omitempty"`
 	// DisruptionDeadline limits how long [Rollout.Unavailable] or [Rollout.Reserve] can block every
 	// host; after that the rollout halts. Default: [DefaultDisruptionDeadline].
-	DisruptionDeadline time.Duration `json:"disruptionDeadline,omitempty"`
+	DisruptionDeadline lifecycle.Duration `json:"disruptionDeadline,omitempty"`
 }
 
 // The default deadlines of a policy.
@@ -72,8 +72,8 @@ type Waves struct {
 	// without canaries, it means MaxConcurrent.
 	First IntOrPercent `json:"first,omitzero"`
 	// size of each further wave relative to the wave before, at least 1; default: 1
-	Growth float64       `json:"growth,omitempty"`
-	Soak   time.Duration `json:"soak,omitempty"` // pause after each wave, canaries included
+	Growth float64            `json:"growth,omitempty"`
+	Soak   lifecycle.Duration `json:"soak,omitempty"` // pause after each wave, canaries included
 }
 
 // Budget is the tolerated number of failed hosts. One more failure halts the rollout: no further

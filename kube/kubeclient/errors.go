@@ -60,7 +60,7 @@ func (r request) statusError(s metav1.Status) error {
 	err := error(&apierrors.StatusError{ErrStatus: s})
 	if r.evictedPod != nil && isBlockedByBudget(s) {
 		return r.errorf(lifecycle.Precondition, "%w",
-			&kube.BlockedError{Pod: *r.evictedPod, Message: s.Message, RetryAfter: retryAfter(s)})
+			&kube.BlockedError{Pod: *r.evictedPod, Message: s.Message, RetryAfter: lifecycle.Duration(retryAfter(s))})
 	}
 	switch code := int(s.Code); {
 	case r.evictedPod != nil && webhookDenied.MatchString(s.Message):

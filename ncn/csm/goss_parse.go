@@ -92,7 +92,8 @@ func (r gossResult) toTest(clean func(string) string) ncn.Test {
 	}
 	t := ncn.Test{
 		Title:    printable.SanitizeLine(clean(r.Title), maxTitle),
-		Resource: printable.SanitizeLine(strings.Join(parts, ": "), maxResource), Duration: max(0, r.Duration),
+		Resource: printable.SanitizeLine(strings.Join(parts, ": "), maxResource),
+		Duration: lifecycle.Duration(max(0, r.Duration)),
 	}
 	if t.Title == "" {
 		t.Title = t.Resource

@@ -41,7 +41,7 @@ func TestParseGoss(t *testing.T) {
 		"version 0.4": {goss04, []ncn.Test{
 			{
 				Title: "Kubernetes: nodes are ready", Resource: "Command: k8s_nodes: exit-status", Passed: true,
-				Duration: 500 * time.Millisecond,
+				Duration: lifecycle.Duration(500 * time.Millisecond),
 			},
 			{
 				Title: "Command: clock: exit-status", Resource: "Command: clock: exit-status",

@@ -161,7 +161,7 @@ func describeOmissions(spec ncn.Spec) string {
 	for name, isSet := range map[string]bool{
 		"drain flags": spec.Drain != nil, "policy": !reflect.ValueOf(spec.Policy).IsZero(), "docs": spec.Docs != "",
 		"paths": len(spec.Paths) > 0, "global data": len(spec.GlobalData) > 0, "validation": spec.Validate != nil,
-		"boot timeout": spec.BootTimeoutSeconds != 0,
+		"boot timeout": spec.BootTimeout != 0,
 	} {
 		if isSet {
 			names = append(names, name)

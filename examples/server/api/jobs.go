@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
@@ -113,7 +114,8 @@ func (s *Server) newCreateJobHandler(op ncn.Op) handler {
 	return handle(func(c *apiCall, in JobRequest) (_ job.Status, err error) {
 		spec := ncn.Spec{
 			Op: op, Hosts: in.Hosts, Role: ncn.AnyRole, Image: parseImage(in.Image),
-			BootTimeoutSeconds: int(in.BootTimeout), Policy: s.oneNodeAtATime(),
+			BootTimeout:   lifecycle.Duration(time.Duration(in.BootTimeout) * time.Second),
+			Policy:        s.oneNodeAtATime(),
 			Configuration: in.Configuration, Actions: in.Actions, Checks: in.Checks, Waive: in.Waive, If: in.If,
 		}
 		if spec.Consent, err = in.toConsent(); err != nil {

@@ -47,9 +47,9 @@ type JobProgress struct {
 	Job       job.Status `json:"job"`
 	Operation string     `json:"operation"`
 	Now       time.Time  `json:"now"` // by the server's clock
-	// SecondsLeft is an estimate from the hosts that are done. It is missing without such a host,
+	// TimeLeft is an estimate from the hosts that are done. It is missing without such a host,
 	// and while the job is paused, halted or canceled.
-	SecondsLeft *int `json:"secondsLeft,omitempty"`
+	TimeLeft *lifecycle.Duration `json:"timeLeft,omitempty"`
 	// Hints and Next are the job's advice as things to check, and as commands of ncnctl in order.
 	Hints []string `json:"hints,omitempty"`
 	Next  []string `json:"next,omitempty"`
@@ -114,7 +114,7 @@ func (s *Server) getJobProgress(c *apiCall, _ none) (JobProgress, error) {
 			"ncnctl continue "+j.ID+" --accept-shown REASON   # lists the present losses, and asks")
 	}
 	if left, ok := estimateTimeLeft(j, p.Now); ok {
-		p.SecondsLeft = new(int(left.Round(time.Second).Seconds()))
+		p.TimeLeft = new(lifecycle.Duration(left.Round(time.Second)))
 	}
 	return p, nil
 }

@@ -46,19 +46,19 @@ func TestTimeLeftOfAnUpgradeIsClose(t *testing.T) {
 		spec.Image = &image
 		id, err := e.Jobs.Submit(t.Context(), spec)
 		require.NoError(t, err)
-		require.Nil(t, getJSON[api.JobProgress](t, e, "/jobs/"+id).SecondsLeft, "no host is done")
+		require.Nil(t, getJSON[api.JobProgress](t, e, "/jobs/"+id).TimeLeft, "no host is done")
 
 		var early api.JobProgress
 		require.NoError(t, e.Jobs.Watch(t.Context(), id, func(job.Status) error {
-			if early.SecondsLeft == nil {
+			if early.TimeLeft == nil {
 				early = getJSON[api.JobProgress](t, e, "/jobs/"+id)
 			}
 			return nil
 		}))
 		end := getJSON[api.JobProgress](t, e, "/jobs/"+id)
 		require.Equal(t, lifecycle.StateDone, end.Job.State, end.Job.Message)
-		assert.InEpsilon(t, end.Job.Updated.Sub(early.Now).Seconds(), *early.SecondsLeft, 0.35)
-		assert.Nil(t, end.SecondsLeft)
+		assert.InEpsilon(t, end.Job.Updated.Sub(early.Now).Seconds(), time.Duration(*early.TimeLeft).Seconds(), 0.35)
+		assert.Nil(t, end.TimeLeft)
 		assert.Empty(t, end.Next)
 	})
 }

@@ -120,7 +120,7 @@ var fieldDescriptions = map[string]map[string]string{"NcnSpec": {
 	"drain":                "The pods that are evicted, deleted or left. Needs allow.drain. Default: evict all.",
 	"docs":                 "Set by the server; leave it out. The documentation package that a rebuilt node gets.",
 	"validate":             "The test suites and their time limit. Needs allow.validate. Default: those of the role.",
-	"bootTimeoutSeconds":   "The limit of each wait for a boot. Default: the site's.",
+	"bootTimeout":          "The limit of each wait for a boot. Default: the site's.",
 	"actions":              "Actions of the site to run, with their parameters.",
 	"checks":               "Checks of the site to run, with their parameters.",
 	"if":                   "A condition of the site. A reboot or maintenance touches only nodes on which it holds.",
@@ -195,8 +195,8 @@ func (s schemaRegistry) schemaForType(t reflect.Type) object {
 	switch t {
 	case reflect.TypeFor[time.Time]():
 		return object{"type": "string", "format": "date-time"}
-	case reflect.TypeFor[time.Duration]():
-		return object{"type": "integer", "format": "int64", "description": "Nanoseconds."}
+	case reflect.TypeFor[lifecycle.Duration]():
+		return object{"type": "string", "description": "A duration with units, such as 30m or 1h30m0s."}
 	case reflect.TypeFor[maintenance.Time]():
 		return object{"type": "string", "description": "2020-05-17 22:30:15, which is UTC, or RFC 3339."}
 	case reflect.TypeFor[rollout.IntOrPercent]():

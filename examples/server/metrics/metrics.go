@@ -83,7 +83,7 @@ func New(site *ncn.Site, jobs *job.Service, log *slog.Logger) *Collector {
 // Observe measures steps; give it to [lifecycle.WithObserver].
 func (c *Collector) Observe(e lifecycle.Event) {
 	if e.Type == lifecycle.EventResult {
-		c.durations.WithLabelValues(e.Step, string(e.Outcome)).Observe(e.Duration.Seconds())
+		c.durations.WithLabelValues(e.Step, string(e.Outcome)).Observe(time.Duration(e.Duration).Seconds())
 	}
 }
 

@@ -157,7 +157,7 @@ func TestJobListsAllNodesOnceForEachStart(t *testing.T) {
 	forEachScene(t, func(t *testing.T, s scene) {
 		f := newCountedSite(t, s, 6)
 		spec := f.newSpec(append(f.masters[1:2], f.workers[:4]...))
-		spec.Policy.Canary, spec.Policy.Waves.Soak = 1, 10*time.Minute
+		spec.Policy.Canary, spec.Policy.Waves.Soak = 1, lifecycle.Duration(10*time.Minute)
 		if s.site == bareSite || s.op == ncn.OpUpgrade { // a slot is free while the master runs
 			spec.Policy.MaxConcurrent = 2
 		}

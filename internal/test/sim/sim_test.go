@@ -180,7 +180,7 @@ func fleetScenario(seed uint64) sim.Config {
 	case 0:
 		policy.MaxUnavailable = rollout.IntOrPercent{Count: 2 + rng.IntN(4)}
 	case 1:
-		policy.Waves = rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Growth: 2, Soak: time.Minute}
+		policy.Waves = rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Growth: 2, Soak: lifecycle.Duration(time.Minute)}
 	}
 	return sim.Config{
 		Seed:            seed,
@@ -224,7 +224,7 @@ func upgradeScenario(seed uint64) sim.Config {
 		}, MaxFaults: 1 + rng.IntN(6),
 	}
 	spec := ncn.Spec{Image: &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}}
-	spec.Policy = rollout.Policy{MaxConcurrent: 1 + rng.IntN(2), DisruptionDeadline: time.Hour}
+	spec.Policy = rollout.Policy{MaxConcurrent: 1 + rng.IntN(2), DisruptionDeadline: lifecycle.Duration(time.Hour)}
 	if cfg.Layout.Storage > 0 {
 		spec.StorageImage = &ncn.ImageRef{Path: "ncn-images/ceph", Version: "0.1.113"}
 	}

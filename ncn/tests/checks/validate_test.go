@@ -102,7 +102,7 @@ func TestValidateGivesUp(t *testing.T) {
 		took time.Duration
 	}{
 		"after an hour":     {nil, time.Hour},
-		"after two minutes": {[]ncn.Option{ncn.Spec{Validate: &ncn.ValidateArgs{Seconds: 120}}}, 2 * time.Minute},
+		"after two minutes": {[]ncn.Option{ncn.Spec{Validate: &ncn.ValidateArgs{Timeout: lifecycle.Duration(2 * time.Minute)}}}, 2 * time.Minute},
 		"at once":           {[]ncn.Option{ncn.Spec{Validate: &ncn.ValidateArgs{Once: true}}}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -278,10 +278,10 @@ func TestValidateErrors(t *testing.T) {
 			nil, []ncn.Option{named("ncn-smoke-tests", "ncn-smoke-tests")}, lifecycle.Invalid, "named twice",
 		},
 		"a time before now": {
-			nil, []ncn.Option{ncn.Spec{Validate: &ncn.ValidateArgs{Seconds: -1}}}, lifecycle.Invalid, "positive",
+			nil, []ncn.Option{ncn.Spec{Validate: &ncn.ValidateArgs{Timeout: lifecycle.Duration(-time.Second)}}}, lifecycle.Invalid, "positive",
 		},
 		"once, for a minute": {
-			nil, []ncn.Option{ncn.Spec{Validate: &ncn.ValidateArgs{Seconds: 60, Once: true}}},
+			nil, []ncn.Option{ncn.Spec{Validate: &ncn.ValidateArgs{Timeout: lifecycle.Duration(time.Minute), Once: true}}},
 			lifecycle.Invalid, "or once",
 		},
 		"no tests, and no other check": {

@@ -61,7 +61,7 @@ func addStuckPods(w *rig.DisruptionWorld, nodes ...string) *ncn.DrainArgs {
 		pod.Finalizers = []string{"example.org/forever"}
 		w.Kubernetes().AddPod(pod)
 	}
-	return &ncn.DrainArgs{Policy: kube.Policy{Default: kube.Rule{Unmanaged: true}}, Seconds: 120}
+	return &ncn.DrainArgs{Policy: kube.Policy{Default: kube.Rule{Unmanaged: true}}, Timeout: lifecycle.Duration(2 * time.Minute)}
 }
 
 // loginRefuser refuses the login on some nodes.
@@ -88,7 +88,7 @@ func TestTroubledCanaryIsDeferredAndReplaced(t *testing.T) {
 	} {
 		playFiveWorkers(t, name, func(t *testing.T, w *rig.DisruptionWorld, spec ncn.Spec) {
 			spec.Hosts = spec.Hosts[:3]
-			spec.Policy = rollout.Policy{MaxConcurrent: 3, Canary: 1, Waves: rollout.Waves{Soak: time.Hour}}
+			spec.Policy = rollout.Policy{MaxConcurrent: 3, Canary: 1, Waves: rollout.Waves{Soak: lifecycle.Duration(time.Hour)}}
 			trouble(w, &spec)
 			boot, tookPods := w.Machine("worker1").BootID(), w.TakesPods("worker1")
 			require.Equal(t, "deferred done done", runToStates(w, spec, lifecycle.StateDeferred))

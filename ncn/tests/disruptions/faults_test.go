@@ -198,7 +198,7 @@ func TestServingNodeWithAnLockKeepsTheLimit(t *testing.T) {
 		repair()
 		require.True(t, w.TakesPods("worker1"))
 		policy := oneAtATime()
-		policy.DisruptionDeadline = 5 * time.Minute
+		policy.DisruptionDeadline = lifecycle.Duration(5 * time.Minute)
 		require.Equal(
 			t,
 			1,

@@ -148,7 +148,7 @@ func TestNextNodeCheckHoldsBackOtherJobs(t *testing.T) {
 		rig.PlayDisruptions(t, name, rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
 			w.AddFailingCheck(ncn.NextNode, "worker1")
 			policy, boot := oneAtATime(), w.Machine("worker2").BootID()
-			policy.DisruptionDeadline = 20 * time.Minute
+			policy.DisruptionDeadline = lifecycle.Duration(20 * time.Minute)
 			require.Error(t, callEach([]string{"worker1", "worker2"}, gap, func(node string) error {
 				return w.RebootWith(policy, node)
 			}))
@@ -236,7 +236,7 @@ func TestScriptThatStillRunsKeepsItsReservation(t *testing.T) {
 				<-t.Context().Done()
 				return nil
 			})
-			w.Spec.Policy.DisruptionDeadline = 5 * time.Minute
+			w.Spec.Policy.DisruptionDeadline = lifecycle.Duration(5 * time.Minute)
 			w.Spec.Policy.Budget.Total.Count = 1
 			require.Error(t, w.Run(ncn.OpMaintain, node, peer))
 			require.ErrorAs(t, ncn.Maintain(t.Context(), w.Site.Host(peer)), new(*ncn.DisruptionLimitError))

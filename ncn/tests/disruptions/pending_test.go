@@ -152,7 +152,7 @@ func TestSkippedWorkerKeepsItsPendingItemsAndIsOutForOtherReasons(t *testing.T) 
 		require.ErrorIs(t, w.Reboot("worker1"), lifecycle.Precondition)
 
 		policy := oneAtATime()
-		policy.DisruptionDeadline = time.Minute
+		policy.DisruptionDeadline = lifecycle.Duration(time.Minute)
 		require.ErrorIs(t, w.RebootWith(policy, "worker3"), lifecycle.Precondition)
 		w.Machine("worker1").PowerOff()
 		require.NoError(t, w.Kube().DeleteNode(t.Context(), "worker1", ""))

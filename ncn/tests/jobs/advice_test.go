@@ -4,6 +4,7 @@ import (
 	"context"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -73,13 +74,13 @@ func TestNoAdviceToUncordonANodeThatIsPendingAnAction(t *testing.T) {
 }
 
 func TestAdviceToUncordonAFailedNodeHasACondition(t *testing.T) {
-	for want, bootTimeout := range map[string]int{"is up again": 1, "cause is corrected": 0} {
+	for want, bootTimeout := range map[string]time.Duration{"is up again": time.Second, "cause is corrected": 0} {
 		synctest.Test(t, func(t *testing.T) {
 			site := fakes.New(fakes.Layout{Masters: 3, Workers: 3}).Site()
 			fail := func(context.Context, ncn.Task) error { return lifecycle.Precondition.Errorf("no link") }
 			site.Checks = []ncn.Check{{Name: "fabric", Before: ncn.Return, Run: fail}}
 			jobs := job.New(site.Journal, ncn.Kind(site))
-			spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}, BootTimeoutSeconds: bootTimeout}
+			spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}, BootTimeout: lifecycle.Duration(bootTimeout)}
 			require.Error(t, jobs.Run(t.Context(), spec, job.WithID("j")))
 
 			status, err := jobs.Get(t.Context(), "j", job.WithSteps)

@@ -98,7 +98,7 @@ func TestSoakDoesNotListAllNodes(t *testing.T) {
 	api := countLists(t, 10, 10, func(ctx context.Context, site *ncn.Site, names []string) error {
 		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: names[:2]}
 		spec.Policy.Canary = 1
-		spec.Policy.Waves.Soak = time.Hour
+		spec.Policy.Waves.Soak = lifecycle.Duration(time.Hour)
 		return job.New(site.Journal, ncn.Kind(site)).Run(ctx, spec)
 	})
 	require.LessOrEqual(t, api.nodeLists.Load(), int64(2), "lists of all Nodes for two hosts")

@@ -77,7 +77,7 @@ func TestErrorsSurviveTheJournal(t *testing.T) {
 			Backup: &ncn.Choice{Reason: "two backups", Candidates: []string{"a", "b"}},
 		},
 		&ncn.SelfTargetError{Node: "m1"},
-		&ncn.ValidationError{RetriedFor: time.Minute, Report: &ncn.Report{Suites: []ncn.Suite{
+		&ncn.ValidationError{RetriedFor: lifecycle.Duration(time.Minute), Report: &ncn.Report{Suites: []ncn.Suite{
 			{Name: "a", Tests: []ncn.Test{{Title: "clock"}}}, {Name: "b", Err: errors.New("mute"), Problem: "mute"},
 		}}},
 		&kube.StuckError{Node: "w1", Time: now, Blockers: []kube.Blocker{{Pod: pod, Since: now.Add(-time.Hour)}}},

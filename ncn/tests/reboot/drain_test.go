@@ -78,7 +78,7 @@ func TestDrainBlocked(t *testing.T) {
 			}
 		}
 		err := ncn.Drain(t.Context(), site.Host("ncn-w001"),
-			ncn.Spec{Drain: &ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true}, Seconds: 120}})
+			ncn.Spec{Drain: &ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true}, Timeout: lifecycle.Duration(2 * time.Minute)}})
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		var stuck *kube.StuckError
 		require.ErrorAs(t, err, &stuck)
@@ -110,7 +110,7 @@ func containsAll(s string, all ...string) bool {
 func TestRolloutErrorHasTheCause(t *testing.T) {
 	rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		addBlockingBudget(k, "ncn-w001")
-		drain := &ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true}, Seconds: 120}
+		drain := &ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true}, Timeout: lifecycle.Duration(2 * time.Minute)}
 		err := rig.NewJobService(w.Site()).Run(t.Context(),
 			ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"ncn-w001"}, Drain: drain})
 		var stuck *kube.StuckError
@@ -171,7 +171,7 @@ func TestDrainRefused(t *testing.T) {
 		"a policy that deletes without saying why": {nil, "ncn-w001",
 			ncn.DrainArgs{Policy: kube.Policy{Default: kube.Rule{Action: kube.Delete}}}, lifecycle.Invalid,
 			"set reason"},
-		"a negative deadline": {nil, "ncn-w001", ncn.DrainArgs{Seconds: -1}, lifecycle.Invalid, "-1"},
+		"a negative deadline": {nil, "ncn-w001", ncn.DrainArgs{Timeout: lifecycle.Duration(-time.Second)}, lifecycle.Invalid, "-1"},
 		"a storage node":      {nil, "ncn-s001", ncn.DrainArgs{}, lifecycle.Precondition, "storage"},
 		"an unknown node":     {nil, "ncn-w009", ncn.DrainArgs{}, lifecycle.NotFound, "ncn-w009"},
 	} {

@@ -346,7 +346,7 @@ func TestRebootOnlyWhereNeeded(t *testing.T) {
 	onPlainKubernetes(t, fakes.Layout{Masters: 1, Workers: 4}, func(t *testing.T, c plainCluster) {
 		spec := ncn.Spec{
 			Op: ncn.OpReboot, Hosts: workersUpTo(4), If: ncn.RebootRequired,
-			Policy: rollout.Policy{Waves: rollout.Waves{Soak: 5 * time.Hour}},
+			Policy: rollout.Policy{Waves: rollout.Waves{Soak: lifecycle.Duration(5 * time.Hour)}},
 		}
 		c.requestReboot("ncn-w002")
 		began := time.Now()
@@ -432,7 +432,7 @@ func TestScriptWithNothingToDoSucceedsBesideACordonedNode(t *testing.T) {
 func TestSoakWithoutWavesIsNotIgnored(t *testing.T) {
 	onPlainKubernetes(t, fakes.Layout{Masters: 1, Workers: 3}, func(t *testing.T, c plainCluster) {
 		require.NoError(t, c.jobs.Run(t.Context(), ncn.Spec{
-			Op: ncn.OpReboot, Hosts: workersUpTo(2), Policy: rollout.Policy{Waves: rollout.Waves{Soak: 2 * time.Hour}},
+			Op: ncn.OpReboot, Hosts: workersUpTo(2), Policy: rollout.Policy{Waves: rollout.Waves{Soak: lifecycle.Duration(2 * time.Hour)}},
 		}))
 		hosts := c.lastJob().Hosts
 		require.GreaterOrEqual(t, hosts[1].Started.Sub(hosts[0].Ended), 2*time.Hour)

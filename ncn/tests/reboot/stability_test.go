@@ -198,7 +198,7 @@ func TestPodThatStartsCrashingInTheSoakStopsTheJob(t *testing.T) {
 		c.addAgent()
 		time.AfterFunc(20*time.Minute, func() { c.setCrashLoop("network", "worker1", 45*time.Second) })
 		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker1", "worker2"}}
-		spec.Policy.Canary, spec.Policy.Waves.Soak = 1, 30*time.Minute
+		spec.Policy.Canary, spec.Policy.Waves.Soak = 1, lifecycle.Duration(30*time.Minute)
 
 		require.Error(t, c.jobs.Run(t.Context(), spec))
 		require.Equal(t, []string{"worker1"}, c.listRebooted())

@@ -221,7 +221,7 @@ func TestTimerIsBlockedForACanaryThatBreaksInItsSoak(t *testing.T) {
 		t.Run(story, func(t *testing.T) {
 			withTimer(t, func(t *testing.T, c *timedCluster) {
 				c.timer.Spec.Policy.Canary = 1
-				c.timer.Spec.Policy.Waves.Soak = time.Hour
+				c.timer.Spec.Policy.Waves.Soak = lifecycle.Duration(time.Hour)
 				isBroken := c.addHealthCheck("ncn-w001")
 				time.AfterFunc(40*time.Minute, func() { isBroken.Store(true) })
 				if story == "loses its owner" {

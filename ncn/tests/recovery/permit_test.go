@@ -26,7 +26,7 @@ import (
 func timeOutAtBoot(p *rig.NodeFixture) string {
 	p.WriteFileNow("mine")
 	spec := rig.RebuildOf(p.Name)
-	spec.BootTimeoutSeconds = 100
+	spec.BootTimeout = lifecycle.Duration(100 * time.Second)
 	id := p.SubmitFailingJob(spec)
 	time.Sleep(rig.Month)
 	p.RunDueTimers()

@@ -91,6 +91,12 @@ function rect(classes, from, share, title) {
   return el(`rect.${classes}`, { x: `${100 * from}%`, width: `${100 * share}%`, height: '100%' }, el('title', title));
 }
 
+// parseDuration returns the milliseconds of a Go duration in whole seconds, such as "1h30m0s".
+function parseDuration(text) {
+  const units = { h: 3600_000, m: 60_000, s: 1000 };
+  return [...text.matchAll(/(\d+)([hms])/g)].reduce((sum, [, count, unit]) => sum + count * units[unit], 0);
+}
+
 function formatDuration(milliseconds) {
   const seconds = Math.max(0, Math.round(milliseconds / 1000));
   const [minutes, hours] = [Math.floor(seconds / 60), Math.floor(seconds / 3600)];
@@ -184,11 +190,11 @@ function choosePage(hosts, place) {
   return Math.floor(index / ROWS_PER_PAGE) + 1;
 }
 
-function jobSummary({ cluster, job, operation, secondsLeft }, counts, now) {
+function jobSummary({ cluster, job, operation, timeLeft }, counts, now) {
   const failed = job.hosts.filter(hasFailed).length;
-  const timeLeft = secondsLeft === undefined
+  const estimate = timeLeft === undefined
     ? el('span.faint', 'time left: unknown')
-    : figure(`about ${formatDuration(secondsLeft * 1000)}`, 'left');
+    : figure(`about ${formatDuration(parseDuration(timeLeft))}`, 'left');
   return el('section',
     el('h1', operation, cluster && ` on ${cluster}`, el('small.faint', job.id), badge(job.activity)),
     job.image && el('p.image', `Image: ${job.image}`),
@@ -199,7 +205,7 @@ function jobSummary({ cluster, job, operation, secondsLeft }, counts, now) {
       failed > 0 && figure(formatNumber(failed), 'failed'),
       counts.deferred > 0 && figure(formatNumber(counts.deferred), 'deferred'),
       figure(formatDuration(now - Date.parse(job.began)), 'elapsed'),
-      job.state === 'open' && timeLeft),
+      job.state === 'open' && estimate),
     progressBar(counts));
 }
 
