@@ -117,7 +117,7 @@ func (objectStore) Sealer() backup.Sealer { return nil }
 
 // CorruptObjects flips a bit in the middle of every stored object whose key contains part, like a
 // failing disk.
-func (c *Cluster) CorruptObjects(part string) {
+func (c clusterInternals) CorruptObjects(part string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for key, o := range c.objects {

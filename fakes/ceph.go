@@ -57,7 +57,7 @@ func (c *Cluster) RunCeph(args ...string) (stdout, stderr string, status int) {
 }
 
 // CephServices returns the services deployed with `ceph orch apply`, in the order of the commands.
-func (c *Cluster) CephServices() []string {
+func (c clusterInternals) CephServices() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.ceph.DeployedServices()

@@ -101,7 +101,7 @@ type Cluster struct {
 	cps                cpsState
 	iscsiTargets       []*Machine
 	unprojectedImages  int                     // of lunCount
-	iscsiClients       map[string]*ISCSIClient // by xname; nil without iSCSI
+	iscsiClients       map[string]*iscsiClient // by xname; nil without iSCSI
 	goss               gossState
 	kubeadm            kubeadmSite
 

@@ -63,7 +63,7 @@ func (c clusterInternals) EnableBMCReservations(name string) {
 }
 
 // RemoveNodeFromHSM removes a node and its BMC from HSM.
-func (c *Cluster) RemoveNodeFromHSM(node string) {
+func (c clusterInternals) RemoveNodeFromHSM(node string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if m := c.machines[node]; m != nil {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
@@ -22,14 +23,11 @@ const (
 	lunCount     = 3
 )
 
-// ApplicationNode is the xname of the one application node (UAN) of a cluster with iSCSI.
-const ApplicationNode = "x2999c0s1b0n0"
-
 // HSMNodesRead is a read of the compute and application nodes in HSM.
 const HSMNodesRead Op = "hsm.nodes-read"
 
-// EnableISCSIProjection makes workers iSCSI targets. The compute nodes and [ApplicationNode] become
-// their clients: see [Cluster.ISCSIClient]. The sources are sbps-marshal, csm-config
+// EnableISCSIProjection makes workers iSCSI targets. The compute nodes and one application node
+// become their clients. The sources are sbps-marshal, csm-config
 // (config_sbps_iscsi_targets.yml), docs-csm (operations/iscsi_sbps), open-iscsi and Linux.
 //
 //   - After an installation, CFS labels the worker iscsi=sbps, and creates its target. Three
@@ -49,7 +47,7 @@ func (c *Cluster) EnableISCSIProjection(workers ...string) {
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
 	if c.iscsiClients == nil {
-		c.iscsiClients = map[string]*ISCSIClient{}
+		c.iscsiClients = map[string]*iscsiClient{}
 		for _, n := range c.listManagedNodes() {
 			c.addISCSIClient(n.XName)
 		}
@@ -99,7 +97,7 @@ func (c *Cluster) listManagedNodes() (nodes []csm.ManagedNode) {
 		nodes = append(nodes, csm.ManagedNode{XName: xname, Ready: isUp})
 	}
 	if c.iscsiClients != nil {
-		nodes = append(nodes, csm.ManagedNode{XName: ApplicationNode, Ready: true})
+		nodes = append(nodes, csm.ManagedNode{XName: simenv.ApplicationNode, Ready: true})
 	}
 	return nodes
 }

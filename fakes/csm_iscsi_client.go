@@ -10,13 +10,14 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
 )
 
 const logoutRecord = "/run/ncn-iscsi-" // of iscsi-change.sh, before the worker's name
 
-// ISCSIClient is a compute or application node that reads its root file system by iSCSI: see
+// iscsiClient is a compute or application node that reads its root file system by iSCSI: see
 // [Cluster.EnableISCSIProjection]. Its methods are safe for concurrent use.
-type ISCSIClient struct {
+type iscsiClient struct {
 	c      *Cluster
 	system *Machine // has only files and services
 	boots  int      // of the compute node, when its sessions were made
@@ -43,19 +44,22 @@ func (c *Cluster) addISCSIClient(xname string) {
 	system := &Machine{c: c, node: lifecycle.Node{Name: xname, XName: xname}, files: map[string]*File{}}
 	system.mkdirAll("/run", 0o755)
 	boots, _ := c.compute.System(xname)
-	c.iscsiClients[xname] = &ISCSIClient{c: c, system: system, boots: boots}
+	c.iscsiClients[xname] = &iscsiClient{c: c, system: system, boots: boots}
 }
 
 // ISCSIClient returns the client with that xname, or nil.
-func (c *Cluster) ISCSIClient(xname string) *ISCSIClient {
+func (c clusterInternals) ISCSIClient(xname string) simenv.ISCSIClient {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.iscsiClients[xname]
+	if client := c.iscsiClients[xname]; client != nil {
+		return client
+	}
+	return nil
 }
 
 // SetHung makes the client ignore SSH, or response again. A hung client keeps its sessions and its
 // heartbeat. To turn a client off, use [Cluster.Compute].
-func (cl *ISCSIClient) SetHung(hangs bool) {
+func (cl *iscsiClient) SetHung(hangs bool) {
 	cl.c.mu.Lock()
 	defer cl.c.mu.Unlock()
 	cl.hangs = hangs
@@ -63,7 +67,7 @@ func (cl *ISCSIClient) SetHung(hangs bool) {
 
 // Targets returns the workers whose images the client can read, in the order of their names: the
 // client has a disk for each LUN, and none is stale.
-func (cl *ISCSIClient) Targets() (workers []string) {
+func (cl *iscsiClient) Targets() (workers []string) {
 	cl.c.mu.Lock()
 	defer cl.c.mu.Unlock()
 	cl.c.clock.RunDueTimers()
@@ -93,7 +97,7 @@ func (c clusterInternals) ConnectToClient(xname string) (m *Machine, failure str
 	return client.system, ""
 }
 
-func (c *Cluster) connectToClient(xname string) (client *ISCSIClient, failure string) {
+func (c *Cluster) connectToClient(xname string) (client *iscsiClient, failure string) {
 	switch client = c.iscsiClients[xname]; {
 	case client == nil:
 		return nil, "ssh: Could not resolve hostname " + xname + ": Name or service not known\n"
@@ -113,15 +117,15 @@ func (c *Cluster) connectToClient(xname string) (client *ISCSIClient, failure st
 	return client, ""
 }
 
-func (cl *ISCSIClient) usesISCSI() bool { return cl.isUp() && cl.c.countProjectedImages() > 0 }
+func (cl *iscsiClient) usesISCSI() bool { return cl.isUp() && cl.c.countProjectedImages() > 0 }
 
-func (cl *ISCSIClient) isUp() bool {
+func (cl *iscsiClient) isUp() bool {
 	_, isUp := cl.c.compute.System(cl.system.node.XName)
-	return isUp || cl.system.node.XName == ApplicationNode
+	return isUp || cl.system.node.XName == simenv.ApplicationNode
 }
 
 // sync applies a shutdown or a boot of the compute node.
-func (cl *ISCSIClient) sync() {
+func (cl *iscsiClient) sync() {
 	boots, _ := cl.c.compute.System(cl.system.node.XName)
 	if cl.isUp() && boots == cl.boots {
 		return
@@ -137,7 +141,7 @@ func (cl *ISCSIClient) sync() {
 	}
 }
 
-func (cl *ISCSIClient) sessionTo(target *Machine) *iscsiSession {
+func (cl *iscsiClient) sessionTo(target *Machine) *iscsiSession {
 	for _, s := range cl.sessions {
 		if s.target == target {
 			return s
@@ -147,7 +151,7 @@ func (cl *ISCSIClient) sessionTo(target *Machine) *iscsiSession {
 }
 
 // logIn makes a session, with its files in sysfs (Linux, scsi_transport_iscsi.c).
-func (cl *ISCSIClient) logIn(target *Machine) {
+func (cl *iscsiClient) logIn(target *Machine) {
 	cl.lastID++
 	s := &iscsiSession{id: cl.lastID, target: target, generation: target.generation, images: target.listLUNs()}
 	cl.sessions = append(cl.sessions, s)
@@ -163,7 +167,7 @@ func (cl *ISCSIClient) logIn(target *Machine) {
 }
 
 // listDisks returns the file "delete" of each disk. A write to that file has removed the disk.
-func (cl *ISCSIClient) listDisks(s *iscsiSession) (disks []*File) {
+func (cl *iscsiClient) listDisks(s *iscsiSession) (disks []*File) {
 	for name, f := range cl.system.files {
 		if isPathUnder(s.dir(), name) && strings.HasSuffix(name, "/delete") && len(f.Data) == 0 {
 			disks = append(disks, f)
@@ -189,7 +193,7 @@ func (m machineInternals) Iscsiadm(args []string, stderr io.Writer) (status int)
 	return client.runIscsiadm(strings.Join(args, " "), stderr)
 }
 
-func (cl *ISCSIClient) runIscsiadm(args string, stderr io.Writer) (status int) {
+func (cl *iscsiClient) runIscsiadm(args string, stderr io.Writer) (status int) {
 	var id int
 	var name, portal string
 	matches := func(format string, values ...any) bool {
@@ -224,7 +228,7 @@ func (c *Cluster) targetAtPortal(portal string) *Machine {
 	return nil
 }
 
-func (cl *ISCSIClient) startSession(name, portal string) (status int, message string) {
+func (cl *iscsiClient) startSession(name, portal string) (status int, message string) {
 	switch target := cl.c.targetAtPortal(portal); {
 	case target == nil || name != iqnPrefix+target.node.Name:
 		return 21, "No records found"
@@ -239,7 +243,7 @@ func (cl *ISCSIClient) startSession(name, portal string) (status int, message st
 }
 
 // endSession is session_logout_task of open-iscsi. Each disk is in use, as a path of multipath.
-func (cl *ISCSIClient) endSession(id int) (status int, message string) {
+func (cl *iscsiClient) endSession(id int) (status int, message string) {
 	at := slices.IndexFunc(cl.sessions, func(s *iscsiSession) bool { return s.id == id })
 	if at < 0 {
 		return 2, "Could not get session info for sid " + strconv.Itoa(id)
@@ -256,7 +260,7 @@ func (cl *ISCSIClient) endSession(id int) (status int, message string) {
 }
 
 // mayLogOut simulates may_log_out of the clients' programs.
-func (cl *ISCSIClient) mayLogOut(worker string, out io.Writer) bool {
+func (cl *iscsiClient) mayLogOut(worker string, out io.Writer) bool {
 	own := cl.sessionTo(cl.c.machines[worker])
 	if own == nil || len(cl.listDisks(own)) == 0 {
 		return true
@@ -278,7 +282,7 @@ func (cl *ISCSIClient) mayLogOut(worker string, out io.Writer) bool {
 }
 
 // printStatus simulates the clients' program in iscsi-status.sh.
-func (cl *ISCSIClient) printStatus(worker string, out io.Writer) {
+func (cl *iscsiClient) printStatus(worker string, out io.Writer) {
 	if !cl.mayLogOut(worker, out) {
 		fmt.Fprintln(out, "logout=refused")
 	}
@@ -290,7 +294,7 @@ func (cl *ISCSIClient) printStatus(worker string, out io.Writer) {
 }
 
 // changeSession simulates the clients' program in iscsi-change.sh, and reports its success.
-func (cl *ISCSIClient) changeSession(worker, action string, out io.Writer) bool {
+func (cl *iscsiClient) changeSession(worker, action string, out io.Writer) bool {
 	record := logoutRecord + worker
 	if action == "login" && cl.system.files[record] == nil {
 		return true

@@ -5,13 +5,11 @@ import (
 	"io"
 	"path"
 	"strings"
+
+	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
 )
 
 const (
-	// DocsRPM is where ncn-m001 of a new cluster has the package docs-csm (docs-csm,
-	// ncn-upgrade-master-nodes.sh).
-	DocsRPM = "/root/docs-csm-latest.noarch.rpm"
-
 	dvsModule     = "/sys/module/dvs"
 	cleanupScript = "/srv/cray/scripts/metal/cleanup-live-images.sh"
 	upgradeState  = "/etc/cray/upgrade/csm/csm-"
@@ -20,7 +18,7 @@ const (
 // EnableDVSProjection makes workers serve compute nodes by DVS, as the product COS arranges: each
 // has the module dvs and a pod of CPS (docs-csm 1.4, check-dvs-services.yaml). After an
 // installation, CFS loads the module again.
-func (c *Cluster) EnableDVSProjection(workers ...string) {
+func (c clusterInternals) EnableDVSProjection(workers ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, name := range workers {
@@ -53,7 +51,7 @@ func (m *Machine) printCSMFeatures(stdout io.Writer) {
 	report("image-cleanup", m.files[cleanupScript] != nil)
 	report("spire-script", m.files[spireScript] != nil)
 	report("docs", m.files[promoteScript] != nil)
-	report("docs-rpm", m.files[DocsRPM] != nil)
+	report("docs-rpm", m.files[simenv.DocsRPM] != nil)
 	report("iscsi-target", len(m.listLUNs()) > 0 && !m.disabled[marshalUnit] && m.isISCSITargetEnabled())
 	for _, name := range m.filesUnder(path.Dir(upgradeState)) {
 		release, file, _ := strings.Cut(strings.TrimPrefix(name, upgradeState), "/")
@@ -85,9 +83,9 @@ func (m *Machine) runFeatureScript(name string, args []string, stdout, stderr io
 	case "csm.image-cleanup":
 		m.putFile("/var/log/csm/"+path.Base(cleanupScript), "ran\n", 0o644)
 	case "csm.docs-fetch":
-		data, err := m.readFile(DocsRPM)
+		data, err := m.readFile(simenv.DocsRPM)
 		if err != nil {
-			fmt.Fprintf(stderr, "cat: %s: No such file or directory\n", DocsRPM)
+			fmt.Fprintf(stderr, "cat: %s: No such file or directory\n", simenv.DocsRPM)
 			return &exitError{1}
 		}
 		_, _ = stdout.Write(data)

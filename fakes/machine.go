@@ -146,7 +146,7 @@ func (m machineInternals) ShutdownChan() <-chan struct{} {
 }
 
 // SetXName changes the xname that the machine reports, like a machine in the wrong slot.
-func (m *Machine) SetXName(xname string) {
+func (m machineInternals) SetXName(xname string) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.xname = xname

@@ -77,7 +77,7 @@ func (m *Machine) readFile(name string) ([]byte, error) {
 	return slices.Clone(f.Data), nil
 }
 
-// Stat returns a copy of the file, following symbolic links; Lstat does not follow the last.
+// Stat returns a copy of the file, following symbolic links.
 func (m *Machine) Stat(name string) (File, error) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -102,7 +102,7 @@ func (m *Machine) Stat(name string) (File, error) {
 }
 
 // Lstat is [Machine.Stat] without following a symbolic link at the end of the path.
-func (m *Machine) Lstat(name string) (File, error) {
+func (m machineInternals) Lstat(name string) (File, error) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	f, ok := m.files[path.Clean(name)]

@@ -15,7 +15,7 @@ const pullImageCommand = "csm.pull-image"
 
 // PulledImages returns the sorted names of the pulled container images on the machine. An
 // installation removes all images.
-func (m *Machine) PulledImages() []string {
+func (m machineInternals) PulledImages() []string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.clock.RunDueTimers()
@@ -23,7 +23,7 @@ func (m *Machine) PulledImages() []string {
 }
 
 // FailImagePull makes pulls of that image fail.
-func (c *Cluster) FailImagePull(image string) {
+func (c clusterInternals) FailImagePull(image string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.refusedImages[image] = true

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -26,7 +27,7 @@ func TestContainerImages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fastLayout)
 		m := w.Machine("ncn-w001")
-		require.Empty(t, m.PulledImages())
+		require.Empty(t, fakeaccess.MachineOf(m).PulledImages())
 		res, err := runImagePull(t, w, "ncn-w001", nexus)
 		require.NoError(t, err)
 		require.Regexp(t, `^Image is up to date for sha256:[0-9a-f]{64}\n$`, string(res.Stdout))
@@ -35,11 +36,11 @@ func TestContainerImages(t *testing.T) {
 		require.Equal(t, res.Stdout, again.Stdout, "an image has one ID")
 		_, err = runImagePull(t, w, "ncn-w001", "busybox")
 		require.NoError(t, err)
-		require.Equal(t, []string{"busybox", nexus}, m.PulledImages())
-		require.Equal(t, []string{nexus}, w.Machine("ncn-w002").PulledImages())
+		require.Equal(t, []string{"busybox", nexus}, fakeaccess.MachineOf(m).PulledImages())
+		require.Equal(t, []string{nexus}, fakeaccess.MachineOf(w.Machine("ncn-w002")).PulledImages())
 		require.Len(t, w.Calls(), 3)
 
-		w.FailImagePull("docker.io/library/alpine:latest")
+		fakeaccess.ClusterOf(w).FailImagePull("docker.io/library/alpine:latest")
 		for image, want := range map[string]string{
 			"alpine": `FATA[0000] pulling image: rpc error: code = NotFound desc = failed to pull and unpack image ` +
 				`"docker.io/library/alpine:latest": failed to resolve reference "docker.io/library/alpine:latest": docker.io/library/alpine:latest: not found` + "\n",
@@ -61,10 +62,10 @@ func TestContainerImages(t *testing.T) {
 		sendPowerAction(t, w, "ncn-w001", power.ActionOff)
 		sendPowerAction(t, w, "ncn-w001", power.ActionOn)
 		time.Sleep(30 * time.Second)
-		require.Len(t, m.PulledImages(), 2, "a boot from the disks finds them")
+		require.Len(t, fakeaccess.MachineOf(m).PulledImages(), 2, "a boot from the disks finds them")
 		reinstallNode(t, w, "ncn-w001")
-		require.Empty(t, m.PulledImages())
-		require.Equal(t, []string{nexus}, w.Machine("ncn-w002").PulledImages())
+		require.Empty(t, fakeaccess.MachineOf(m).PulledImages())
+		require.Equal(t, []string{nexus}, fakeaccess.MachineOf(w.Machine("ncn-w002")).PulledImages())
 	})
 }
 

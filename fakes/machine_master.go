@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
 )
 
 const (
@@ -30,7 +31,7 @@ func (m *Machine) writeMasterFiles() {
 		"--tls-private-key-file=/etc/kubernetes/pki/apiserver.key\n", 0o600)
 	m.writeCSMScript(csmScripts[0])
 	if m.node.Name == "ncn-m001" && m.generation == 1 {
-		m.putFile(DocsRPM, string(BuildEmptyRPM("docs-csm", string(m.c.Release())+".0", "1", "noarch")), 0o644)
+		m.putFile(simenv.DocsRPM, string(BuildEmptyRPM("docs-csm", string(m.c.Release())+".0", "1", "noarch")), 0o644)
 		m.writeDocsCSMScripts()
 	}
 	m.mkdirAll(etcdData, 0o700)

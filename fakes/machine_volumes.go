@@ -15,7 +15,7 @@ import (
 // AddLocalVolume creates a directory, and a PersistentVolume of the type local for it, which is
 // bound to the claim default/NAME. Fill the directory with [Machine.PutFile].
 func (m *Machine) AddLocalVolume(name, dir string) error {
-	if _, err := m.Lstat(dir); err != nil {
+	if _, err := (machineInternals{m}).Lstat(dir); err != nil {
 		if err := m.PutFile(dir, File{Mode: fs.ModeDir | 0o777}); err != nil {
 			return err
 		}

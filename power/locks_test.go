@@ -354,7 +354,7 @@ func TestGuardOfACluster(t *testing.T) {
 		fakeaccess.ClusterOf(w).EnableBMCReservations("ncn-w001")
 		w.LockBMC("x3000c0s2b0n0", "bob", "")
 		refuses(lifecycle.Conflict, "locked by bob")
-		w.RemoveNodeFromHSM("ncn-w001")
+		fakeaccess.ClusterOf(w).RemoveNodeFromHSM("ncn-w001")
 		refuses(lifecycle.NotFound, "AllowUnlisted")
 		w.Fail(fakes.HSMLocks.On("ncn-w002").Times(2), lifecycle.Unavailable)
 		require.NoError(t, power.TurnOff(undrained, ctl, neighbour), "HSM was away for a moment")

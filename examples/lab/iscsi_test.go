@@ -7,6 +7,8 @@ import (
 
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -18,8 +20,8 @@ func TestSecuredLabRenewsISCSISessions(t *testing.T) {
 	nodes := l.Cluster().Compute().Nodes()
 	l.Cluster().Compute().PowerOff(nodes[0])
 	require.NoError(t, ncn.Rebuild(t.Context(), s.NCN.Host("ncn-w002"), ncn.Worker))
-	for _, xname := range append(nodes[1:], fakes.ApplicationNode) {
-		require.Equal(t, []string{"ncn-w001", "ncn-w002", "ncn-w003"}, l.Cluster().ISCSIClient(xname).Targets(), xname)
+	for _, xname := range append(nodes[1:], simenv.ApplicationNode) {
+		require.Equal(t, []string{"ncn-w001", "ncn-w002", "ncn-w003"}, fakeaccess.ClusterOf(l.Cluster()).ISCSIClient(xname).Targets(), xname)
 	}
 	require.Empty(t, l.Violations())
 }

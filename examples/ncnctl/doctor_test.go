@@ -12,6 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 )
@@ -65,11 +67,11 @@ func TestMissingPrerequisiteFailsDoctorAndDryRun(t *testing.T) {
 			o.Kubernetes().ChangeNode("ncn-w002", func(n *kube.Node) { n.Labels["iuf-prevent-rollout"] = "true" })
 		}},
 		"lsmod": {node: "ncn-w002", takeAway: func(o operator) {
-			o.EnableDVSProjection(workers...)
+			fakeaccess.ClusterOf(o.Cluster).EnableDVSProjection(workers...)
 			o.removeFile("/sys/module/dvs", "ncn-w003")
 		}},
 		"CPS pod": {node: "ncn-w002", takeAway: func(o operator) {
-			o.EnableDVSProjection("ncn-w001", "ncn-w002")
+			fakeaccess.ClusterOf(o.Cluster).EnableDVSProjection("ncn-w001", "ncn-w002")
 			o.createFile("ncn-w003", "/sys/module/dvs/version")
 		}},
 		"sbps-marshal": {node: "ncn-w002", takeAway: func(o operator) {
@@ -86,7 +88,7 @@ func TestMissingPrerequisiteFailsDoctorAndDryRun(t *testing.T) {
 					return bss.SetUserData(e, "runcmd", []any{"touch /etc/cray/kubernetes/upgrade"})
 				}))
 		}},
-		"docs-csm": {node: "ncn-m001", takeAway: func(o operator) { o.removeFile(fakes.DocsRPM, "ncn-m001") }},
+		"docs-csm": {node: "ncn-m001", takeAway: func(o operator) { o.removeFile(simenv.DocsRPM, "ncn-m001") }},
 		"fix-spire-on-storage.sh": {node: "ncn-s002", takeAway: func(o operator) {
 			o.removeFile("/opt/cray/platform-utils/spire/fix-spire-on-storage.sh", "ncn-m001", "ncn-m002", "ncn-m003")
 		}},

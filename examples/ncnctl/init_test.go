@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/test/sample"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/csm"
@@ -118,7 +119,7 @@ func TestMissingAccessIsNamed(t *testing.T) {
 		"admin-client-auth":          removeSecret("default", "admin-client-auth"),
 		"config-data-s3-credentials": removeSecret("default", "config-data-s3-credentials"),
 		"kube-etcdbackup-etcd":       removeSecret("kube-system", "kube-etcdbackup-etcd"),
-		"x3000c0s1b0":                func(_ *testing.T, l *lab.Lab) { l.Cluster().RemoveNodeFromHSM("ncn-m001") },
+		"x3000c0s1b0":                func(_ *testing.T, l *lab.Lab) { fakeaccess.ClusterOf(l.Cluster()).RemoveNodeFromHSM("ncn-m001") },
 		"SCSD": func(_ *testing.T, l *lab.Lab) {
 			l.Cluster().SetBMCCredential("ncn-m001", lifecycle.Credential{})
 		},
@@ -150,7 +151,7 @@ func TestFirstMasterWithABMCOnTheSiteNetwork(t *testing.T) {
 	l := initSecuredLab(t, lab.Config{Release: fakes.CSM16, Masters: 3, Workers: 2, Storage: 1})
 	login, err := l.Cluster().Credentials().Credential(t.Context(), "bmc/x3000c0s1b0")
 	require.NoError(t, err)
-	l.Cluster().RemoveNodeFromHSM("ncn-m001")
+	fakeaccess.ClusterOf(l.Cluster()).RemoveNodeFromHSM("ncn-m001")
 	requireExit(t, l, exitFailed, "doctor")
 
 	data := map[string]string{"username": login.Username, "password": login.Password.Reveal()}

@@ -5,7 +5,7 @@ import (
 	"net/http"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
 )
 
 // routeHSMGroups serves the members of groups, and the NIDs of compute nodes (Cray-HPE/hms-smd,
@@ -89,7 +89,7 @@ func (s *server) handleListManagedNodes(w http.ResponseWriter, r *http.Request) 
 	all := []component{}
 	for i, n := range nodes {
 		c := component{ID: n.XName, Type: "Node", Role: "Compute", State: "Off", NID: i + 1}
-		if n.XName == fakes.ApplicationNode {
+		if n.XName == simenv.ApplicationNode {
 			c.Role = "Application"
 		}
 		if n.Ready {

@@ -100,7 +100,7 @@ func TestLocksConform(t *testing.T) {
 				w.Fail(fakes.HSMLocks.On("ncn-w003").Times(1000), lifecycle.Unavailable)
 				_, err := face(w).LookupLock(t.Context(), power.BMC{Name: "x3000c0s4b0", Host: "10.1.0.4"})
 				require.ErrorIs(t, err, lifecycle.Unavailable)
-				w.RemoveNodeFromHSM("ncn-w001")
+				fakeaccess.ClusterOf(w).RemoveNodeFromHSM("ncn-w001")
 				_, err = face(w).LookupLock(t.Context(), bmc)
 				require.ErrorIs(t, err, lifecycle.NotFound)
 				_, err = face(w).LookupLock(t.Context(), power.BMC{Host: "10.1.0.2"})

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/imagename"
 )
 
@@ -73,7 +74,7 @@ func printLogrusFatal(w io.Writer, message string) int {
 
 func crictlImages(c *invocation) int {
 	names := map[string]bool{}
-	for _, image := range c.sh.m.PulledImages() {
+	for _, image := range fakeaccess.MachineOf(c.sh.m).PulledImages() {
 		names[imagename.Qualify(image)] = true
 	}
 	w := tabwriter.NewWriter(c.out, 20, 1, 3, ' ', 0)

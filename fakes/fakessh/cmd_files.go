@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 )
 
 // runMkdir simulates `mkdir [-p] DIRECTORY...`.
@@ -140,7 +141,7 @@ func runChown(c *invocation) int {
 }
 
 func (c *invocation) updateFileMetadata(name string, do func(*fakes.File)) int {
-	f, err := c.sh.m.Lstat(c.absPath(name))
+	f, err := fakeaccess.MachineOf(c.sh.m).Lstat(c.absPath(name))
 	if err == nil {
 		do(&f)
 		err = c.sh.m.PutFile(c.absPath(name), f)
@@ -174,7 +175,7 @@ func runStat(c *invocation) int {
 }
 
 func printStat(c *invocation, name string) int {
-	f, err := c.sh.m.Lstat(c.absPath(name))
+	f, err := fakeaccess.MachineOf(c.sh.m).Lstat(c.absPath(name))
 	if err != nil {
 		return c.failWithMessage(1, "cannot statx '%s': %s", name, errnoText(err))
 	}
@@ -198,7 +199,7 @@ func runReadlink(c *invocation) int {
 	if len(c.args) != 2 || c.args[0] != "-n" {
 		return c.failUnsupportedArgs()
 	}
-	f, err := c.sh.m.Lstat(c.absPath(c.args[1]))
+	f, err := fakeaccess.MachineOf(c.sh.m).Lstat(c.absPath(c.args[1]))
 	if err != nil || f.Mode&fs.ModeSymlink == 0 {
 		return 1
 	}

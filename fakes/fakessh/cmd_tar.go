@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 )
 
 // runTar simulates GNU tar 1.34, with only the options that the backup and restore scripts use.
@@ -53,7 +54,7 @@ func (c *invocation) tarCreate(paths []string) int {
 			if c.ctx.Err() != nil {
 				return 2
 			}
-			f, err := c.sh.m.Lstat(name)
+			f, err := fakeaccess.MachineOf(c.sh.m).Lstat(name)
 			if err != nil {
 				continue // deleted since the listing
 			}

@@ -184,7 +184,7 @@ func snapshotFiles(t *testing.T, m *fakes.Machine, dir string) map[string]fakes.
 	t.Helper()
 	all := map[string]fakes.File{}
 	for _, name := range m.ListPathsUnder(dir) {
-		f, err := m.Lstat(name)
+		f, err := fakeaccess.MachineOf(m).Lstat(name)
 		require.NoError(t, err)
 		f.ModTime = time.Time{}
 		f.BirthTime = time.Time{}
@@ -271,7 +271,7 @@ func TestWipesAgree(t *testing.T) {
 			}
 		},
 		"wrong xname": func(t *testing.T, w wipeFixture) []string {
-			w.workerMachine().SetXName("x9999c0s0b0n0")
+			fakeaccess.MachineOf(w.workerMachine()).SetXName("x9999c0s0b0n0")
 			in := w.defaultInput(t)
 			in["xname"] = []string{"x3000c0s1b0n0"}
 			return []string{w.startWipe(t, "1", in), w.waitForWipeStatus(t)}

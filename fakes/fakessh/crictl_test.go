@@ -10,13 +10,14 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/imagename"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
 func TestCrictl(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Workers: 1})
-	l.world.FailImagePull("registry.local/absent:1")
+	fakeaccess.ClusterOf(l.world).FailImagePull("registry.local/absent:1")
 	nexus := imagename.ID("registry.local/nexus:3.38.0")
 	for _, tt := range []struct {
 		name, script, stdout, stderr string
@@ -55,7 +56,7 @@ func TestCrictl(t *testing.T) {
 			require.Empty(t, cmp.Diff(tt.stderr, string(res.Stderr)))
 		})
 	}
-	require.Equal(t, []string{"registry.local/nexus:3.38.0"}, l.world.Machine("ncn-w001").PulledImages())
+	require.Equal(t, []string{"registry.local/nexus:3.38.0"}, fakeaccess.MachineOf(l.world.Machine("ncn-w001")).PulledImages())
 
 	_, err := l.runScript(t,
 		"crictl pull busybox; crictl pull docker.io/library/busybox:latest; crictl pull registry:5000/a@sha256:1234")
@@ -87,7 +88,7 @@ func exitStatusOf(t *testing.T, err error) int {
 // TestPullsAgree runs the script that pulls images, in memory and over SSH.
 func TestPullsAgree(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Workers: 2})
-	l.world.FailImagePull("registry.local/absent:1")
+	fakeaccess.ClusterOf(l.world).FailImagePull("registry.local/absent:1")
 	const name = "csm.pull-image"
 	pull := func(r lifecycle.Runner, node, image string) commandResult {
 		res, err := r.Run(contextWithTimeout(t), l.lookupNode(t, node),
@@ -103,6 +104,6 @@ func TestPullsAgree(t *testing.T) {
 		native := pull(l.world.Exec(), "ncn-w001", image)
 		require.Empty(t, cmp.Diff(native, pull(l.exec, "ncn-w002", image)), image)
 	}
-	require.Contains(t, l.world.Machine("ncn-w001").PulledImages(), "registry.local/nexus:3.38.0")
-	require.Empty(t, cmp.Diff(l.world.Machine("ncn-w001").PulledImages(), l.world.Machine("ncn-w002").PulledImages()))
+	require.Contains(t, fakeaccess.MachineOf(l.world.Machine("ncn-w001")).PulledImages(), "registry.local/nexus:3.38.0")
+	require.Empty(t, cmp.Diff(fakeaccess.MachineOf(l.world.Machine("ncn-w001")).PulledImages(), fakeaccess.MachineOf(l.world.Machine("ncn-w002")).PulledImages()))
 }

@@ -13,7 +13,7 @@ import (
 // The scripts for the optional parts of CSM do what their simulations do.
 func TestFeatureScriptsAgree(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Masters: 1, Workers: 2, Storage: 2})
-	l.world.EnableDVSProjection("ncn-w001")
+	fakeaccess.ClusterOf(l.world).EnableDVSProjection("ncn-w001")
 	l.world.EnableISCSIProjection("ncn-w001", "ncn-w002")
 	l.world.Machine("ncn-w002").SetServiceEnabled("sbps-marshal.service", false)
 	fakeaccess.ClusterOf(l.world).ReportCephCrash()

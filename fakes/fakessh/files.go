@@ -74,7 +74,7 @@ func statFile(m *fakes.Machine, name string, follow bool) (fs.FileInfo, error) {
 		return fileInfo{name, fakes.File{Mode: fs.ModeDevice | fs.ModeCharDevice | 0o666}}, nil
 	}
 	if !follow {
-		if f, err := m.Lstat(name); err == nil {
+		if f, err := fakeaccess.MachineOf(m).Lstat(name); err == nil {
 			return fileInfo{name, f}, nil
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
@@ -22,7 +23,7 @@ func TestISCSIScriptsAgree(t *testing.T) {
 	for _, w := range worlds {
 		w.EnableISCSIProjection("ncn-w001", "ncn-w002")
 		w.Compute().PowerOff(nodes[1])
-		w.ISCSIClient(nodes[2]).SetHung(true)
+		fakeaccess.ClusterOf(w).ISCSIClient(nodes[2]).SetHung(true)
 	}
 	run := func(node, name string, args ...string) string {
 		t.Helper()
@@ -40,7 +41,7 @@ func TestISCSIScriptsAgree(t *testing.T) {
 		out := run("ncn-m001", "csm.iscsi-change", "ncn-w002", clients, action)
 		require.Equal(t, isDone, strings.Contains(out, nodes[0]+": state=done"), out)
 		for _, w := range worlds {
-			require.Equal(t, targets, w.ISCSIClient(nodes[0]).Targets())
+			require.Equal(t, targets, fakeaccess.ClusterOf(w).ISCSIClient(nodes[0]).Targets())
 		}
 	}
 	setLabel := func(value string) {
@@ -109,7 +110,7 @@ func TestISCSISessionWithDisksCannotLogOut(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Workers: 1})
 	l.world.EnableISCSIProjection("ncn-w001")
 	out, err := l.runScript(t,
-		"pdsh -R ssh -f 1 -t 1 -u 1 -w "+fakes.ApplicationNode+" 'iscsiadm -m session -r 1 -u; echo $?'")
+		"pdsh -R ssh -f 1 -t 1 -u 1 -w "+simenv.ApplicationNode+" 'iscsiadm -m session -r 1 -u; echo $?'")
 	require.NoError(t, err)
-	require.Equal(t, fakes.ApplicationNode+": 28\n", string(out.Stdout))
+	require.Equal(t, simenv.ApplicationNode+": 28\n", string(out.Stdout))
 }

@@ -53,8 +53,7 @@ const (
 //     Other commands end with status 127, and other options with status 64 and a message that names
 //     this package, so that changes of the scripts are noticed.
 //   - The scripts of kubeadm and of mounts are not interpreted: package fakes simulates them.
-//   - crictl pulls at once. Registries have all images, except those of
-//     [fakes.Cluster.FailImagePull]. The sizes of images are generated.
+//   - crictl pulls at once. Registries have all images, whose sizes are generated.
 //   - pdsh reaches only iSCSI clients, and does not wait for one that hangs.
 //   - goss runs simulated suites: see [fakes.Cluster.FailGossTest]. rpm has one version of a
 //     package, and does not unpack packages.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
@@ -251,7 +252,9 @@ func TestPreRebuildDetectsEachFault(t *testing.T) {
 			f.Kubernetes().RemoveObjects(kube.ObjectQuery{Resource: "configmaps", Namespace: "nexus"})
 		}, lifecycle.NotFound, "cray-precache-images"},
 		"a registry refuses": {
-			func(f *workerFixture) { f.FailImagePull("registry.local/csm-docker/busybox:1.34") },
+			func(f *workerFixture) {
+				fakeaccess.ClusterOf(f.Cluster).FailImagePull("registry.local/csm-docker/busybox:1.34")
+			},
 			lifecycle.Internal, "busybox:1.34",
 		},
 		"an etcd pod is not ready": {
@@ -273,8 +276,8 @@ func TestPreRebuildDetectsEachFault(t *testing.T) {
 				require.ErrorContains(t, err, c.says)
 				return
 			}
-			require.Empty(t, f.Machine(worker).PulledImages())
-			require.NotEmpty(t, f.Machine("ncn-w002").PulledImages())
+			require.Empty(t, fakeaccess.MachineOf(f.Machine(worker)).PulledImages())
+			require.NotEmpty(t, fakeaccess.MachineOf(f.Machine("ncn-w002")).PulledImages())
 		})
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -47,7 +48,7 @@ func onISCSISite(t *testing.T, layout fakes.Layout, test func(*testing.T, *iscsi
 			s.workers = append(s.workers, fmt.Sprintf("ncn-w%03d", i+1))
 		}
 		s.EnableISCSIProjection(s.workers...)
-		s.site, s.clients = s.Site(), append(s.Compute().Nodes(), fakes.ApplicationNode)
+		s.site, s.clients = s.Site(), append(s.Compute().Nodes(), simenv.ApplicationNode)
 		s.site.NewID = func() string { return "job-1" }
 		s.worker = s.site.Host("ncn-w002")
 		test(t, s)
@@ -71,7 +72,7 @@ func (s *iscsiSite) requireAllLoggedIn(except ...string) {
 	s.t.Helper()
 	for _, client := range s.clients {
 		if !slices.Contains(except, client) {
-			require.Equal(s.t, s.workers, s.ISCSIClient(client).Targets(), client)
+			require.Equal(s.t, s.workers, fakeaccess.ClusterOf(s.Cluster).ISCSIClient(client).Targets(), client)
 		}
 	}
 }
@@ -162,14 +163,14 @@ func TestRebuildWithoutISCSILogoutLeavesStaleSessions(t *testing.T) {
 		removeAction(site, "iscsi-logout")
 		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("ncn-w002"), ncn.Worker))
 		require.Len(t, w.Check(), 1)
-		require.Equal(t, []string{"ncn-w001", "ncn-w003"}, w.ISCSIClient(fakes.ApplicationNode).Targets())
+		require.Equal(t, []string{"ncn-w001", "ncn-w003"}, fakeaccess.ClusterOf(w).ISCSIClient(simenv.ApplicationNode).Targets())
 	})
 }
 
 func TestRebootLeavesISCSISessionsAlone(t *testing.T) {
 	onISCSISite(t, fakes.Layout{}, func(t *testing.T, s *iscsiSite) {
 		s.site.NewID = nil
-		s.ISCSIClient(s.clients[0]).SetHung(true)
+		fakeaccess.ClusterOf(s.Cluster).ISCSIClient(s.clients[0]).SetHung(true)
 		require.ErrorContains(t, ncn.Reboot(t.Context(), s.worker), s.clients[0])
 		require.NoError(t, ncn.Reboot(t.Context(), s.worker, ncn.Waive("iscsi-clients", "test")))
 		require.False(t, slices.ContainsFunc(s.Calls(), func(c fakes.Call) bool { return c.By.Step == "iscsi-logout" }))
@@ -243,8 +244,8 @@ func TestDeadISCSIClientStopsNothing(t *testing.T) {
 func TestHungISCSIClientIsRefusedUntilWaived(t *testing.T) {
 	for _, count := range []int{2, 200} {
 		onISCSISite(t, fakes.Layout{Compute: count}, func(t *testing.T, s *iscsiSite) {
-			s.site.NewID, s.stale = nil, fakes.ApplicationNode // the last one in a target's list
-			s.ISCSIClient(s.stale).SetHung(true)
+			s.site.NewID, s.stale = nil, simenv.ApplicationNode // the last one in a target's list
+			fakeaccess.ClusterOf(s.Cluster).ISCSIClient(s.stale).SetHung(true)
 			err := ncn.Rebuild(t.Context(), s.worker, ncn.Worker)
 			require.ErrorIs(t, err, lifecycle.Precondition)
 			require.ErrorContains(t, err, s.stale)
@@ -259,7 +260,7 @@ func TestHungISCSIClientIsRefusedUntilWaived(t *testing.T) {
 func TestRefusalNamesOnlyTheFirstISCSIClients(t *testing.T) {
 	onISCSISite(t, fakes.Layout{Compute: 300}, func(t *testing.T, s *iscsiSite) {
 		for _, client := range s.clients {
-			s.ISCSIClient(client).SetHung(true)
+			fakeaccess.ClusterOf(s.Cluster).ISCSIClient(client).SetHung(true)
 		}
 		err := ncn.Rebuild(t.Context(), s.worker, ncn.Worker)
 		require.ErrorContains(t, err, "296 more")
@@ -271,7 +272,7 @@ func TestISCSIClientThatHangsLaterFailsTheRun(t *testing.T) {
 	for step, generation := range map[string]int{"iscsi-logout": 1, "iscsi-login": 2} {
 		t.Run(step, func(t *testing.T) {
 			onISCSISite(t, fakes.Layout{}, func(t *testing.T, s *iscsiSite) {
-				client := s.ISCSIClient(s.clients[0])
+				client := fakeaccess.ClusterOf(s.Cluster).ISCSIClient(s.clients[0])
 				s.beforeStep(step, func() { client.SetHung(true) })
 				require.ErrorContains(t, ncn.Rebuild(t.Context(), s.worker, ncn.Worker), s.clients[0])
 				require.Equal(t, generation, s.Machine("ncn-w002").Generation())
@@ -306,7 +307,9 @@ func TestISCSISessionsOfSeveralWorkersAtOnce(t *testing.T) {
 	onISCSISite(t, fakes.Layout{Workers: 5}, func(t *testing.T, s *iscsiSite) {
 		fewest := make(chan int, 1)
 		fewest <- len(s.workers)
-		s.beforeStep("iscsi-login", func() { fewest <- min(<-fewest, len(s.ISCSIClient(s.clients[0]).Targets())) })
+		s.beforeStep("iscsi-login", func() {
+			fewest <- min(<-fewest, len(fakeaccess.ClusterOf(s.Cluster).ISCSIClient(s.clients[0]).Targets()))
+		})
 		spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: s.workers}
 		spec.Policy.MaxConcurrent = 3
 		require.NoError(t, s.jobs().Run(t.Context(), spec))
@@ -386,13 +389,13 @@ func TestUpgradeWithoutLoginsLeavesTheLastPath(t *testing.T) {
 	onISCSISite(t, fakes.Layout{Release: fakes.CSM16}, func(t *testing.T, s *iscsiSite) {
 		removeAction(s.site, "iscsi-login")
 		require.ErrorContains(t, upgrade(s, nil), s.clients[0])
-		require.Equal(t, []string{"ncn-w003"}, s.ISCSIClient(s.clients[0]).Targets())
+		require.Equal(t, []string{"ncn-w003"}, fakeaccess.ClusterOf(s.Cluster).ISCSIClient(s.clients[0]).Targets())
 		require.Equal(t, 1, s.Machine("ncn-w003").Generation())
 	})
 	onISCSISite(t, fakes.Layout{Release: fakes.CSM16}, func(t *testing.T, s *iscsiSite) {
 		s.stale = s.clients[0]
 		s.OnCall(func(c fakes.Call) error {
-			s.ISCSIClient(s.stale).SetHung(c.By.Step == "iscsi-login")
+			fakeaccess.ClusterOf(s.Cluster).ISCSIClient(s.stale).SetHung(c.By.Step == "iscsi-login")
 			return nil
 		}, nil)
 		require.NoError(t, upgrade(s, ncn.Waive("iscsi-clients", "test")))
@@ -456,7 +459,7 @@ func TestSiteWithoutLUNsNeedsNoTargets(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM16, Masters: 1, Workers: 4, Compute: 1})
 		fakeaccess.ClusterOf(w).SetProjectedImages(0)
 		w.EnableISCSIProjection(workers()...)
-		w.ISCSIClient(fakes.ApplicationNode).SetHung(true)
+		fakeaccess.ClusterOf(w).ISCSIClient(simenv.ApplicationNode).SetHung(true)
 		worker := w.Site().Host("ncn-w002")
 		require.NoError(t, ncn.Reboot(t.Context(), worker))
 		require.NoError(t, ncn.Rebuild(t.Context(), worker, ncn.Worker))

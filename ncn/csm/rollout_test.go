@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
@@ -254,7 +255,7 @@ func TestImageWithoutDVSIsAnnouncedBeforeTheFirstWorker(t *testing.T) {
 	onRelease(t, "1.6", fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		const id = "aaaaaaaa-0000-4000-8000-000000000017"
 		w.AddBootImage("boot-images/"+id, "secure-kubernetes-7.2.18-x86_64.squashfs")
-		w.EnableDVSProjection(workers()...)
+		fakeaccess.ClusterOf(w).EnableDVSProjection(workers()...)
 		image, prepared := ncn.Image("boot-images", id), ncn.Waive("release-upgrade", "prepared by hand")
 		err := ncn.Upgrade(t.Context(), s, slices.Concat(masters(), workers()), image, prepared)
 		require.ErrorIs(t, err, lifecycle.Precondition)

@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -328,7 +329,7 @@ func ncnRows() map[string]rowCheck {
 			require.Equal(t, lifecycle.StateDone, status.State, status.Message)
 			world := r.lab.Cluster()
 			if kind == "storage" {
-				require.Equal(t, []string{"node-exporter", "alertmanager"}, world.CephServices())
+				require.Equal(t, []string{"node-exporter", "alertmanager"}, fakeaccess.ClusterOf(world).CephServices())
 				e, err := r.site.CSM.BSS.Get(context.Background(), world.Machine(storage).XName())
 				require.NoError(t, err)
 				commands, _ := bss.GetUserData(e, "runcmd")

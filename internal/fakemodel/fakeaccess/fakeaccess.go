@@ -47,13 +47,19 @@ type Cluster interface {
 
 	// For tests:
 
+	CephServices() []string
+	CorruptObjects(part string)
 	DisableBMCReservations(name string)
 	EnableBMCReservations(name string)
+	EnableDVSProjection(workers ...string)
+	FailImagePull(image string)
+	ISCSIClient(xname string) simenv.ISCSIClient
 	JoinTokens() (nodes []string)
 	LoadHSM(r io.Reader) error
 	LockRPMDatabase(node string, d time.Duration)
 	ReleaseBMCReservation(name string)
 	RemoveCPS()
+	RemoveNodeFromHSM(node string)
 	ReportCephCrash()
 	RequireSwitchPassword(password lifecycle.Secret)
 	ReserveBMC(name, by, why string, life time.Duration) (deputyKey string)
@@ -74,6 +80,7 @@ type Machine interface {
 	AppendToFile(name string, data []byte) error
 	CreateFile(name string, mode fs.FileMode, truncate bool) error
 	FilesChangedAfter(dir string, after time.Time) []string
+	Lstat(name string) (fakes.File, error)
 	Mkdir(name string, mode fs.FileMode) error
 	Rename(from, to string) error
 
@@ -106,6 +113,7 @@ type Machine interface {
 	InstallPackage(data []byte) error
 	Iscsiadm(args []string, stderr io.Writer) (status int)
 	PullImage(image string) (id string, err error)
+	PulledImages() []string
 	RestartAPIServer()
 	RunGoss(suite string, password lifecycle.Secret) (text []byte, status int, ok bool)
 	RunKubeadmScript(ctx context.Context, name string, stdin io.Reader, stdout, stderr io.Writer) int
@@ -116,6 +124,10 @@ type Machine interface {
 	Squeue(list string, stdout, stderr io.Writer) (status int)
 	StopPods()
 	UpgradeControlPlane()
+
+	// For tests:
+
+	SetXName(xname string)
 
 	// A virtual machine in the place of the simulated one:
 

@@ -20,6 +20,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/test/mutant"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
@@ -116,7 +117,7 @@ var knownBugs = []knownBug{
 		"I4", func(t *testing.T, w *fakes.Cluster) {
 			w.OnCall(nil, func(c fakes.Call) error {
 				if c.Op == fakes.StorePut && strings.HasSuffix(c.Detail, "manifest.json") {
-					w.CorruptObjects("archive")
+					fakeaccess.ClusterOf(w).CorruptObjects("archive")
 				}
 				return nil
 			})

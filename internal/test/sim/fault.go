@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -314,7 +315,7 @@ func (s *simulator) injectCallFault(f *Fault, g *blockedCall) callOutcome {
 	case Repeat:
 		return callOutcome{repeat: true}
 	case CorruptObject:
-		return callOutcome{after: func() { w.CorruptObjects(g.detail) }}
+		return callOutcome{after: func() { fakeaccess.ClusterOf(w).CorruptObjects(g.detail) }}
 	case NodeCrash:
 		w.Crash(m)
 		if f.randomBelow(2) == 0 {

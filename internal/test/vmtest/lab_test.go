@@ -29,6 +29,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/membss"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
 	"github.com/ncnkit/lifecycle/internal/test/stall"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
@@ -179,7 +180,7 @@ func newLab(ctx context.Context, t *testing.T, h *nodeFixture, newCluster func(f
 	layout.Nodes, layout.Pace = []lifecycle.Node{l.node}, 20
 	l.Cluster = newCluster(layout)
 	if first := l.Machine("ncn-m001"); first != nil { // the guest has no rpm
-		require.NoError(t, first.Remove(fakes.DocsRPM))
+		require.NoError(t, first.Remove(simenv.DocsRPM))
 	}
 	l.machine = l.Machine(h.name)
 	l.exec = sshrun.New(sshrun.Config{

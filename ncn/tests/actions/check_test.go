@@ -14,6 +14,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -268,7 +269,8 @@ func TestRebootWithoutBSSChecksBMCBeforeDrain(t *testing.T) {
 // The node is the only one that serves the root file systems of the compute nodes.
 func TestEveryDisruptionAsksForOtherDVSAndISCSIServers(t *testing.T) {
 	for name, serve := range map[string]func(*fakes.Cluster, ...string){
-		"DVS": (*fakes.Cluster).EnableDVSProjection, "iSCSI": (*fakes.Cluster).EnableISCSIProjection,
+		"DVS":   func(c *fakes.Cluster, workers ...string) { fakeaccess.ClusterOf(c).EnableDVSProjection(workers...) },
+		"iSCSI": (*fakes.Cluster).EnableISCSIProjection,
 	} {
 		for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpPowerOff, ncn.OpPowerCycle, ncn.OpMaintain} {
 			ownCase(t, name+" "+string(op), ownWorker, func(t *testing.T, w *ownWorld) {

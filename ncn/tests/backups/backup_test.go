@@ -18,6 +18,8 @@ import (
 	"github.com/ncnkit/lifecycle/backup/agecrypt"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -58,7 +60,7 @@ func readNodeFiles(t *testing.T, m *fakes.Machine, all fileContents) fileContent
 	t.Helper()
 	got := fileContents{}
 	for name := range all {
-		f, err := m.Lstat("/" + name)
+		f, err := fakeaccess.MachineOf(m).Lstat("/" + name)
 		require.NoError(t, err, name)
 		if f.Mode&fs.ModeSymlink != 0 {
 			got[name] = "-> " + f.Link
@@ -158,7 +160,7 @@ func TestBackupContents(t *testing.T) {
 				kept, err := backup.Verify(t.Context(), site.Backups, latest.Prefix, site.BackupOptionsOf(node)...)
 				require.NoError(t, err)
 				if c.node == "ncn-m002" { // only ncn-m001 has the package docs-csm
-					c.absent = slices.Sorted(slices.Values(append(c.absent, fakes.DocsRPM[1:])))
+					c.absent = slices.Sorted(slices.Values(append(c.absent, simenv.DocsRPM[1:])))
 				}
 				if node.Role == lifecycle.Master {
 					c.absent = slices.Sorted(slices.Values(append(c.absent, "root/.bashrc", "root/.screenrc",
@@ -245,10 +247,10 @@ func TestSiteBackupOptions(t *testing.T) {
 		require.Equal(t, 1, m.Generation())
 		require.NoError(t, all(backup.AllowSetID("/opt/site"), backup.AllowLinksTo("/srv")))
 		require.Equal(t, 2, m.Generation())
-		f, err := m.Lstat("/opt/site/tool")
+		f, err := fakeaccess.MachineOf(m).Lstat("/opt/site/tool")
 		require.NoError(t, err)
 		require.Equal(t, tool.Mode, f.Mode)
-		f, err = m.Lstat("/opt/site/shared")
+		f, err = fakeaccess.MachineOf(m).Lstat("/opt/site/shared")
 		require.NoError(t, err)
 		require.Equal(t, "/srv/shared", f.Link)
 	})

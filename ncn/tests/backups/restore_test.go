@@ -49,14 +49,14 @@ func TestRestoreRepairsAllFiles(t *testing.T) {
 					fakes.File{Mode: fs.ModeDir | 0o750, UID: 167, GID: 167, ModTime: time.Now()}))
 				require.NoError(t, ncn.Backup(t.Context(), host))
 				m.SetServiceEnabled("ceph.target", false)
-				was, err := m.Lstat(tt.path)
+				was, err := fakeaccess.MachineOf(m).Lstat(tt.path)
 				require.NoError(t, err)
 
 				changed := was
 				tt.change(&changed)
 				require.NoError(t, m.PutFile(tt.path, changed))
 				require.NoError(t, ncn.Restore(t.Context(), host))
-				is, err := m.Lstat(tt.path)
+				is, err := fakeaccess.MachineOf(m).Lstat(tt.path)
 				require.NoError(t, err)
 				require.Empty(t, cmp.Diff(was, is, cmpopts.IgnoreFields(fakes.File{}, "ModTime")))
 			})

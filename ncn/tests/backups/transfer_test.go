@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/backup/agecrypt"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -209,7 +210,7 @@ func TestDamagedBackupOfADeadNodeIsFoundBeforeErasing(t *testing.T) {
 		spec := n.PrepareDeadNode()
 		all, err := backup.List(n.Context(), store, n.Node)
 		require.NoError(n, err)
-		n.Cluster.CorruptObjects(all[0].Prefix + "/archive")
+		fakeaccess.ClusterOf(n.Cluster).CorruptObjects(all[0].Prefix + "/archive")
 
 		store.transfers = 0
 		n.PreviewDetails(spec)
@@ -230,7 +231,7 @@ func TestDamagedChosenBackupIsFoundBeforeErasing(t *testing.T) {
 		require.NoError(t, ncn.Backup(t.Context(), p.Site.Host(p.Name)))
 		old, err := p.Site.FindBackup(t.Context(), p.Name)
 		require.NoError(t, err)
-		p.CorruptObjects(old + "/archive")
+		fakeaccess.ClusterOf(p.Cluster).CorruptObjects(old + "/archive")
 		p.WriteFile("newer")
 
 		require.ErrorIs(t, p.RunOp(ncn.Rebuild, ncn.FromBackup(old)), lifecycle.Incomplete)
@@ -243,7 +244,7 @@ func TestDamagedChosenBackupIsFoundBeforeErasing(t *testing.T) {
 func TestNodeWithADamagedBackupMayKeepItsCurrentFiles(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
 		p.ReinstallWithoutRestore()
-		p.CorruptObjects("/archive")
+		fakeaccess.ClusterOf(p.Cluster).CorruptObjects("/archive")
 		require.ErrorIs(t, p.RunOp(ncn.Rebuild), lifecycle.Incomplete)
 		require.NoError(t, p.RunOp(ncn.Rebuild, ncn.FromBackup(ncn.CurrentFiles)))
 	})
@@ -252,7 +253,7 @@ func TestNodeWithADamagedBackupMayKeepItsCurrentFiles(t *testing.T) {
 func TestResumedRunReadsTheBackupBackAgain(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
 		id := p.KillJobAfter("backup", ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{p.Name}, Role: ncn.Worker})
-		p.CorruptObjects("/archive")
+		fakeaccess.ClusterOf(p.Cluster).CorruptObjects("/archive")
 		require.ErrorIs(t, p.NewJobs().Execute(t.Context(), id), lifecycle.Incomplete)
 		require.Equal(t, 1, p.Machine.Generation())
 	})

@@ -93,7 +93,7 @@ func TestWaiverLetsARunPassAFailedCheck(t *testing.T) {
 			"ncn-w002", ncn.OpReboot, func(w *fakes.Cluster, _ *ncn.Site) { w.FailGossTest("ncn-w002", "clock-skew") },
 		},
 		"nexus-images": {"ncn-w002", ncn.OpRebuild, func(w *fakes.Cluster, _ *ncn.Site) {
-			w.FailImagePull("registry.local/csm-docker/busybox:1.34")
+			fakeaccess.ClusterOf(w).FailImagePull("registry.local/csm-docker/busybox:1.34")
 		}},
 		"postgres": {"ncn-w002", ncn.OpRebuild, func(w *fakes.Cluster, _ *ncn.Site) {
 			require.NoError(t, w.Kubernetes().SetObject(

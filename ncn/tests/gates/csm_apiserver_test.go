@@ -35,7 +35,7 @@ func TestUpgradeKeepsEncryptionKeys(t *testing.T) {
 			masters := encryptSecrets(t, w, link)
 			require.NoError(t, ncn.Upgrade(t.Context(), s, masters, ncn.Image("boot-images", rig.UnnamedImage)))
 			for _, m := range masters {
-				current, err := w.Machine(m).Lstat(encryptionDir + "current.yaml")
+				current, err := fakeaccess.MachineOf(w.Machine(m)).Lstat(encryptionDir + "current.yaml")
 				require.NoError(t, err)
 				require.Equal(t, link, current.Link)
 				require.Equal(t, 2, w.Machine(m).Generation())

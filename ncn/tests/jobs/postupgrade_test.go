@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -29,7 +30,7 @@ func TestPostUpgrade(t *testing.T) {
 			require.NoError(t, ncn.PostUpgrade(t.Context(), w.Site().Host("ncn-s001")))
 		}
 		require.Len(t, w.Machine("ncn-m001").ListPathsUnder("/var/log/csm"), 4)
-		require.Equal(t, []string{"node-exporter", "alertmanager"}, w.CephServices())
+		require.Equal(t, []string{"node-exporter", "alertmanager"}, fakeaccess.ClusterOf(w).CephServices())
 		commands, _ := bss.GetUserData(rig.GetBSSEntry(t, w, s001), "runcmd")
 		require.Equal(t, []any{
 			"/srv/cray/update_ca_certs.py", "/srv/cray/scripts/common/pre-load-images.sh", "true",

@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
@@ -401,9 +402,9 @@ func TestPreAndPostRebuild(t *testing.T) {
 	rig.RunOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		site := w.Site()
 		host := site.Host("ncn-w001")
-		images := w.Machine("ncn-w002").PulledImages()
+		images := fakeaccess.MachineOf(w.Machine("ncn-w002")).PulledImages()
 		require.NoError(t, ncn.PreRebuild(t.Context(), host))
-		require.Greater(t, len(w.Machine("ncn-w002").PulledImages()), len(images))
+		require.Greater(t, len(fakeaccess.MachineOf(w.Machine("ncn-w002")).PulledImages()), len(images))
 		require.NoError(t, ncn.Backup(t.Context(), host))
 		require.NoError(t, ncn.Drain(t.Context(), host))
 		w.SetCPSPodState("ncn-w001", "")
@@ -426,7 +427,7 @@ func TestRebuildWaitsForServices(t *testing.T) {
 	}{
 		"an image that cannot be had": {func(w *fakes.Cluster, _ memkube.Admin) {
 			images := nexusImages(t, w)
-			w.FailImagePull(images[0])
+			fakeaccess.ClusterOf(w).FailImagePull(images[0])
 		}, "ncn-w00"},
 		"a Postgres without a leader": {func(_ *fakes.Cluster, k memkube.Admin) {
 			for _, p := range k.Pods() {

@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -195,7 +196,9 @@ func TestAnotherMachineInTheMiddleOfAWipe(t *testing.T) {
 		says   string
 	}{
 		"it says that it is another": {
-			func(_ *testing.T, w *fakes.Cluster) { w.Machine("ncn-w001").SetXName("x9000c0s1b0n0") },
+			func(_ *testing.T, w *fakes.Cluster) {
+				fakeaccess.MachineOf(w.Machine("ncn-w001")).SetXName("x9000c0s1b0n0")
+			},
 			"another machine responds as ncn-w001: it is x9000c0s1b0n0",
 		},
 		"another has its address and its host keys": {
@@ -247,7 +250,7 @@ func TestAnotherMachineRefusesItsWipe(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		w.OnCall(func(call fakes.Call) error {
 			if call.Name == "ncn.wipe-start" {
-				w.Machine("ncn-w001").SetXName("x9000c0s1b0n0")
+				fakeaccess.MachineOf(w.Machine("ncn-w001")).SetXName("x9000c0s1b0n0")
 			}
 			return nil
 		}, nil)
@@ -271,9 +274,9 @@ func TestWipeSurvivesBriefResponseOfAnotherMachine(t *testing.T) {
 				looks++
 				switch looks {
 				case 2, 12:
-					m.SetXName("x9000c0s1b0n0")
+					fakeaccess.MachineOf(m).SetXName("x9000c0s1b0n0")
 				case 6, 16:
-					m.SetXName(m.XName())
+					fakeaccess.MachineOf(m).SetXName(m.XName())
 				}
 			}
 			return nil

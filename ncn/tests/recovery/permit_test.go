@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -303,7 +304,7 @@ func TestDamagedPermitPermitsNothing(t *testing.T) {
 		p.WriteFileNow("mine")
 		p.MustRunOps(ncn.Drain, ncn.Wipe)
 		p.CrashNode()
-		p.CorruptObjects("ncn-permits/")
+		fakeaccess.ClusterOf(p.Cluster).CorruptObjects("ncn-permits/")
 		require.ErrorIs(t, p.RequireRefused(ncn.Reboot), lifecycle.Precondition)
 		require.NoError(t, p.RunOp(ncn.Rebuild, ncn.Unreachable()))
 		require.Equal(t, "mine", p.ReadFile())
