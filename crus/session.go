@@ -14,6 +14,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus/internal/slots"
+	"github.com/ncnkit/lifecycle/internal/randid"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
@@ -225,7 +226,7 @@ func (s Session) isRetrySafe(ctx context.Context, jobs *job.Service, id string) 
 // a halted or deferred session again. After a session that is done, create a new one for them.
 func Kind(template Session) job.Kind {
 	return job.Define(job.Definition[Spec, Selection]{
-		NewID: job.NewUUID,
+		NewID: randid.UUID,
 		Resolve: func(ctx context.Context, spec *Spec) (Selection, error) {
 			s := template
 			s.Spec = *spec

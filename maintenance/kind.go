@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/randid"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -67,7 +68,7 @@ func Kind(c Config) job.Kind {
 		},
 		Advise: c.advise,
 		Image:  func(m Session) string { return nodes.Image(c.Workflows[m.Workflow]) },
-		Update: c.updateSession, CleanUp: c.removeOrphanedDownloads, NewID: job.NewUUID,
+		Update: c.updateSession, CleanUp: c.removeOrphanedDownloads, NewID: randid.UUID,
 		Journal: nodes.Journal, Options: nodes.Options,
 		Erases:        func(m Session) bool { return nodes.Erases(c.Workflows[m.Workflow]) },
 		HarmlessPlans: nodes.HarmlessPlans, IsTooLateToJoin: nodes.IsTooLateToJoin,
@@ -170,7 +171,7 @@ func (c Config) previewSession(
 	if f, err = c.translateSession(ctx, m); err != nil {
 		return f, p, err
 	}
-	site := c.siteForSession(job.NewUUID(), *m) // the steps must not see other sessions' downloads
+	site := c.siteForSession(randid.UUID(), *m) // the steps must not see other sessions' downloads
 	f.Facts, p, err = ncn.Definition(site).Preview(ctx, &f.Spec, report)
 	p.Spec = *m
 	if details, ok := p.Details.(*ncn.PreviewDetails); ok {

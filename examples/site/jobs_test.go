@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/maintenance"
@@ -108,7 +109,7 @@ func TestOldRecordsAreRemoved(t *testing.T) {
 		"old": site.DefaultKeep + time.Hour, "recent": site.DefaultKeep - time.Hour,
 	} {
 		now := func() time.Time { return time.Now().Add(-age) }
-		jobs := job.New(s.Journal, idleKind()).With(lifecycle.WithClock(now))
+		jobs := job.New(s.Journal, idleKind()).With(engine.WithClock(now))
 		require.NoError(t, jobs.Run(t.Context(), idleSpec{}, job.WithID(id)))
 	}
 	ctx, stop := context.WithCancel(t.Context())

@@ -45,6 +45,11 @@ func NewConfig(opts ...lifecycle.Option) Config {
 	return c
 }
 
+// WithClock sets the clock for the timestamps of records and events. Default: [time.Now].
+func WithClock(now func() time.Time) lifecycle.Option {
+	return func(set *runenv.Settings) { set.Now = now }
+}
+
 // WithJournal records the run in j, so that the run can be resumed and locks its target against
 // other runs. Default: no journal, no records and no lock.
 func WithJournal(j journal.Journal) lifecycle.Option {

@@ -191,7 +191,7 @@ func (h *hostRun) resumeRetryOrStart(ctx context.Context) (again bool, err error
 func (h *hostRun) runOptions() []lifecycle.Option {
 	return []lifecycle.Option{
 		engine.WithJournal(h.journal), lifecycle.WithStop(h.d.stopHosts), engine.WithJobRequests(h.readRequests),
-		lifecycle.WithObserver(h.d.notifyObservers), lifecycle.WithClock(h.d.Now),
+		lifecycle.WithObserver(h.d.notifyObservers), engine.WithClock(h.d.Now),
 		lifecycle.WithObserver(h.unblockRun),
 		lifecycle.WithActor(h.d.Actor), lifecycle.WithRequestID(h.d.Request), lifecycle.WithOwner(h.d.Owner),
 	}

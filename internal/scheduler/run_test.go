@@ -803,7 +803,7 @@ func TestRolloutAfterClockWentBack(t *testing.T) {
 		r := f.newRollout(p, hostNames(3))
 		r.Health = func(context.Context) error { return nil }
 		began := time.Now()
-		require.NoError(t, f.startRollout(t, r, engine.WithJournal(j), lifecycle.WithClock(clock))())
+		require.NoError(t, f.startRollout(t, r, engine.WithJournal(j), engine.WithClock(clock))())
 		require.LessOrEqual(t, f.started["w002"].Sub(back), time.Hour+rollout.DefaultPollInterval)
 		require.Greater(t, f.started["w002"].Sub(began), time.Hour)
 		require.Less(t, time.Since(began), 6*time.Hour)

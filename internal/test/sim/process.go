@@ -48,7 +48,7 @@ type Process struct {
 // Options returns the options for runs of this process: its journal, owner and clock.
 func (p *Process) Options() []lifecycle.Option {
 	return []lifecycle.Option{
-		engine.WithJournal(p.Journal), lifecycle.WithOwner(p.Name), lifecycle.WithClock(p.Now),
+		engine.WithJournal(p.Journal), lifecycle.WithOwner(p.Name), engine.WithClock(p.Now),
 		lifecycle.WithActor("sim"), lifecycle.WithObserver(p.s.recordWaitReason),
 	}
 }

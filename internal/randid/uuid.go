@@ -1,12 +1,12 @@
-package job
+package randid
 
 import (
 	"crypto/rand"
 	"fmt"
 )
 
-// NewUUID returns a random UUID (RFC 9562, version 4), for the NewID of a [Definition].
-func NewUUID() string {
+// UUID returns a random UUID (RFC 9562, version 4).
+func UUID() string {
 	var b [16]byte
 	_, _ = rand.Read(b[:]) // never fails
 	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
