@@ -77,7 +77,6 @@ func TestAuditNeverSlowsABoot(t *testing.T) {
 		hold := make(chan struct{})
 		var heard atomic.Int64
 		c := newCoreServer(t, func(cfg *bootsrv.Config) {
-			cfg.Limits.AuditQueue = 4
 			cfg.Audit = func(bootsrv.FetchRecord) {
 				<-hold
 				if heard.Add(1) == 2 {
@@ -89,7 +88,7 @@ func TestAuditNeverSlowsABoot(t *testing.T) {
 		c.get("10.0.0.1", "/kickstart/raw.ks")
 		time.Sleep(time.Second)
 		synctest.Wait() // the first one is with the audit
-		for range 10 {
+		for range bootsrv.AuditQueueSize + 6 {
 			require.Equal(t, 200, c.get("10.0.0.1", "/kickstart/raw.ks").Code)
 		}
 		require.EqualValues(t, 6, c.LostAuditRecords())
@@ -99,7 +98,7 @@ func TestAuditNeverSlowsABoot(t *testing.T) {
 		require.ErrorIs(t, c.Close(ctx), lifecycle.Timeout)
 		close(hold)
 		require.NoError(t, c.Close(t.Context()))
-		require.EqualValues(t, 5, heard.Load())
+		require.EqualValues(t, bootsrv.AuditQueueSize+1, heard.Load())
 		require.EqualValues(t, 7, c.LostAuditRecords(), "with the one that broke it")
 		require.Equal(t, 200, c.get("10.0.0.1", "/kickstart/raw.ks").Code)
 		require.EqualValues(t, 8, c.LostAuditRecords(), "what comes after Close is counted")

@@ -43,8 +43,7 @@ type Limits struct {
 	Concurrent  int // concurrent requests for small bodies. Default: 8192
 	Transfers   int // concurrent requests for files. Default: 1024
 	// concurrent requests of either kind per client; twice as many connections. Default: 64
-	PerClient  int
-	RetryAfter time.Duration // the header Retry-After of a 503. Default: 5 s
+	PerClient int
 	// maximum time to send a small body, or 4 MiB of a file, or to read the request's body.
 	// Default: 1 min
 	WriteTimeout time.Duration
@@ -55,10 +54,14 @@ type Limits struct {
 	// 24 h
 	RemoteMaxStale     time.Duration
 	RemoteTimeout      time.Duration // maximum time of a fetch. Default: 10 s
-	AuditQueue         int           // fetches waiting for Audit. Default: 8192
 	PasswordBurst      int           // guesses in a row per client; then one per minute. Default: 5
 	PasswordsPerMinute int           // guesses per minute from all clients. Default: 60
 }
+
+const (
+	retryAfter     = 5 * time.Second // the Retry-After header of a 503
+	auditQueueSize = 8192            // fetch records that may wait for Config.Audit
+)
 
 // withDefaults replaces zero fields by their defaults.
 func (l Limits) withDefaults() Limits {
@@ -66,14 +69,12 @@ func (l Limits) withDefaults() Limits {
 	l.Concurrent = cmp.Or(l.Concurrent, 8192) // as many clients fill these as fill the connections
 	l.Transfers = cmp.Or(l.Transfers, 1024)
 	l.PerClient = cmp.Or(l.PerClient, 64)
-	l.RetryAfter = cmp.Or(l.RetryAfter, 5*time.Second)
 	l.WriteTimeout = cmp.Or(l.WriteTimeout, time.Minute)
 	l.RenderBytes = cmp.Or(l.RenderBytes, 4<<20)
 	l.CacheBytes = cmp.Or(l.CacheBytes, 64<<20)
 	l.RemoteTTL = cmp.Or(l.RemoteTTL, time.Minute)
 	l.RemoteMaxStale = cmp.Or(l.RemoteMaxStale, 24*time.Hour)
 	l.RemoteTimeout = cmp.Or(l.RemoteTimeout, 10*time.Second)
-	l.AuditQueue = cmp.Or(l.AuditQueue, 8192)
 	l.PasswordBurst = cmp.Or(l.PasswordBurst, 5)
 	l.PasswordsPerMinute = cmp.Or(l.PasswordsPerMinute, 60)
 	return l
@@ -170,9 +171,9 @@ func (c Config) Check() error {
 		}
 	}
 	l := c.Limits
-	if min(int64(l.Connections), int64(l.Concurrent), int64(l.Transfers), int64(l.PerClient), int64(l.RetryAfter),
+	if min(int64(l.Connections), int64(l.Concurrent), int64(l.Transfers), int64(l.PerClient),
 		int64(l.WriteTimeout), l.RenderBytes, l.CacheBytes,
-		int64(l.RemoteTTL), int64(l.RemoteMaxStale), int64(l.RemoteTimeout), int64(l.AuditQueue),
+		int64(l.RemoteTTL), int64(l.RemoteMaxStale), int64(l.RemoteTimeout),
 		int64(l.PasswordBurst), int64(l.PasswordsPerMinute)) < 0 {
 		return lifecycle.Invalid.Errorf(
 			"a field of Config.Limits is negative: set a positive limit, or 0 for the default",

@@ -89,6 +89,9 @@ func NewRemoteGetter(
 	}
 }
 
+// AuditQueueSize is the number of records that may wait for Config.Audit.
+const AuditQueueSize = auditQueueSize
+
 // MaxRemoteFetches is the limit of concurrent fetches.
 const MaxRemoteFetches = maxRemoteFetches
 

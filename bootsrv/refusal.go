@@ -94,7 +94,7 @@ func (s *Server) writeError(w http.ResponseWriter, r *request, status int, err e
 	case known != nil && known.header != "":
 		h.Set(known.header, known.value)
 	case status == http.StatusServiceUnavailable:
-		h.Set("Retry-After", s.retryAfter)
+		h.Set("Retry-After", strconv.FormatInt(ceilSeconds(retryAfter), 10))
 	}
 	w.WriteHeader(status)
 	if r.Method == http.MethodHead {

@@ -51,12 +51,11 @@ const maxValidDigests = 1 << 17
 // after a second without further changes, because it may still be incomplete. The server cannot
 // detect a copy that pauses for longer: write large files under another name, and rename them.
 type Server struct {
-	cfg        Config // with the defaults of Limits
-	err        error  // the problem of a bad configuration
-	log        *slog.Logger
-	startedAt  time.Time
-	baseURL    string // without a slash at the end; may be empty
-	retryAfter string // seconds
+	cfg       Config // with the defaults of Limits
+	err       error  // the problem of a bad configuration
+	log       *slog.Logger
+	startedAt time.Time
+	baseURL   string // without a slash at the end; may be empty
 
 	conns         connTracker
 	bodies, files *ratelimit.ConcurrencyLimiter
@@ -82,11 +81,10 @@ func New(cfg Config) *Server {
 	l := cfg.Limits
 	s := &Server{
 		cfg: cfg, err: cfg.Check(), log: cfg.Log, startedAt: time.Now(), baseURL: strings.TrimSuffix(cfg.BaseURL, "/"),
-		retryAfter: strconv.FormatInt(ceilSeconds(l.RetryAfter), 10),
-		conns:      connTracker{limit: ratelimit.NewConcurrencyLimiter(l.Connections, l.connectionsPerClient())},
-		bodies:     ratelimit.NewConcurrencyLimiter(l.Concurrent, l.PerClient),
-		files:      ratelimit.NewConcurrencyLimiter(l.Transfers, l.PerClient),
-		cache:      cache.NewLRU[cacheKey, any](l.CacheBytes),
+		conns:  connTracker{limit: ratelimit.NewConcurrencyLimiter(l.Connections, l.connectionsPerClient())},
+		bodies: ratelimit.NewConcurrencyLimiter(l.Concurrent, l.PerClient),
+		files:  ratelimit.NewConcurrencyLimiter(l.Transfers, l.PerClient),
+		cache:  cache.NewLRU[cacheKey, any](l.CacheBytes),
 		// a hung read keeps a thread
 		flights:      cache.SingleFlight[cacheKey, any]{Limit: l.Concurrent + l.Transfers},
 		conversions:  packages.NewConversionPool(),
@@ -96,7 +94,7 @@ func New(cfg Config) *Server {
 		s.log = slog.New(slog.DiscardHandler)
 	}
 	s.remote = newRemoteCache(cfg.Sources, l, s.validateRemoteIgnition, s.log)
-	s.audit = newAuditor(cfg.Audit, max(l.AuditQueue, 1), s.log)
+	s.audit = newAuditor(cfg.Audit, auditQueueSize, s.log)
 	return s
 }
 
@@ -196,7 +194,7 @@ func (s *Server) dispatchRequest(w http.ResponseWriter, r *request, f *FetchReco
 }
 
 func (s *Server) overloadError() error {
-	return retryAfterError(http.StatusServiceUnavailable, s.cfg.Limits.RetryAfter,
+	return retryAfterError(http.StatusServiceUnavailable, retryAfter,
 		"too many concurrent requests: retry later")
 }
 

@@ -124,7 +124,7 @@ func TestOverload(t *testing.T) {
 		held := &blockingContent{memFiles: coreFiles(), gate: make(chan struct{})}
 		c := newCoreServer(t, func(cfg *bootsrv.Config) {
 			cfg.Content = held
-			cfg.Limits = bootsrv.Limits{Concurrent: 3, Transfers: 1, PerClient: 2, RetryAfter: 1500 * time.Millisecond}
+			cfg.Limits = bootsrv.Limits{Concurrent: 3, Transfers: 1, PerClient: 2}
 		})
 		var all sync.WaitGroup
 		start := func(addr, path string) {
@@ -135,7 +135,7 @@ func TestOverload(t *testing.T) {
 			t.Helper()
 			w := c.get(addr, path)
 			require.Equal(t, 503, w.Code)
-			require.Equal(t, "2", w.Header().Get("Retry-After"))
+			require.Equal(t, "5", w.Header().Get("Retry-After"))
 		}
 		start("10.0.0.1", "/kickstart/raw.ks")
 		start("10.0.0.1", "/kickstart/raw.ks")

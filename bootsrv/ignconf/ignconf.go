@@ -21,7 +21,6 @@ import (
 // Config has the limits for a config. A zero field means its default.
 type Config struct {
 	MaxBytes int // of a config, before and after its translation. Default: 4 MiB
-	MaxDepth int // nesting of lists and maps. Default: 64
 	MaxNodes int // keys and values, with YAML's aliases expanded. Default: 50,000, which take Butane some seconds
 }
 
@@ -37,7 +36,6 @@ var (
 // New returns a compiler, and does no I/O.
 func New(cfg Config) *Compiler {
 	cfg.MaxBytes = positiveOrDefault(cfg.MaxBytes, 4<<20)
-	cfg.MaxDepth = positiveOrDefault(cfg.MaxDepth, 64)
 	cfg.MaxNodes = positiveOrDefault(cfg.MaxNodes, 50_000)
 	return &Compiler{cfg}
 }

@@ -143,7 +143,7 @@ func TestCompileRefusesInvalidConfigs(t *testing.T) {
 			"a.ign", `{"ignition":{"version":"3.0.0"},"storage":{"files":[` + strings.Repeat("{},", 50000) + "{}]}}",
 			"Config.MaxNodes",
 		},
-		"deep JSON": {"a.ign", strings.Repeat("[", 1<<20), "deeper than the 64 of Config.MaxDepth"},
+		"deep JSON": {"a.ign", strings.Repeat("[", 1<<20), "deeper than 64 levels"},
 		"large":     {"a.ign", strings.Repeat(" ", 4<<20+1), "more than the 4194304 of Config.MaxBytes"},
 		"many errors": {
 			"a.ign",
@@ -176,11 +176,11 @@ func TestCompileRefusesInvalidConfigs(t *testing.T) {
 		"two documents": {
 			"a.bu", "variant: fcos\nversion: 1.5.0\n---\nvariant: fcos\n", "more than one YAML document",
 		},
-		"deep YAML":           {"a.bu", strings.Repeat("[", 2000) + strings.Repeat("]", 2000), "Config.MaxDepth"},
+		"deep YAML":           {"a.bu", strings.Repeat("[", 2000) + strings.Repeat("]", 2000), "deeper than 64 levels"},
 		"an alias of itself":  {"a.bu", "a: &a [*a]\n", "contains it"},
 		"an alias of nothing": {"a.bu", "a: *a\n", "unknown anchor"},
 		"aliases of aliases":  {"a.bu", buildAliasBomb(9, 10), "Config.MaxNodes"},
-		"a tower of aliases":  {"a.bu", buildAliasBomb(100, 1), "Config.MaxDepth"},
+		"a tower of aliases":  {"a.bu", buildAliasBomb(100, 1), "deeper than 64 levels"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			compiled, err := ignconf.New(ignconf.Config{}).Compile(test.file, []byte(test.data))

@@ -9,12 +9,15 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
+// maxDepth limits the nesting of lists and maps.
+const maxDepth = 64
+
 func (c *Compiler) sizeLimitError(n int) error {
 	return fmt.Errorf("it has %d bytes, more than the %d of Config.MaxBytes", n, c.cfg.MaxBytes)
 }
 
 func (c *Compiler) depthLimitError() error {
-	return fmt.Errorf("it is nested deeper than the %d of Config.MaxDepth", c.cfg.MaxDepth)
+	return fmt.Errorf("it is nested deeper than %d levels", maxDepth)
 }
 
 func (c *Compiler) tooManyValuesError() error {
@@ -33,7 +36,7 @@ func (c *Compiler) checkJSONLimits(data []byte) error {
 			text = !text
 		case text:
 		case b == '{' || b == '[':
-			if depth++; depth > c.cfg.MaxDepth {
+			if depth++; depth > maxDepth {
 				return c.depthLimitError()
 			}
 			nodes++
@@ -112,7 +115,7 @@ func (m *yamlSizer) checkLimits(e yamlSize, at int) error {
 	switch c := m.cfg; {
 	case e.nodes > c.cfg.MaxNodes:
 		return c.tooManyValuesError()
-	case at+e.depth > c.cfg.MaxDepth:
+	case at+e.depth > maxDepth:
 		return c.depthLimitError()
 	}
 	return nil

@@ -8,11 +8,13 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
+// queueTimeout limits how long a check waits for a free slot.
+const queueTimeout = 5 * time.Second
+
 // Config has the password's hash, and limits for the checks.
 type Config struct {
 	Hash          lifecycle.Secret // "$argon2id$v=19$m=…,t=…,p=…$salt$hash" or "$2b$12$…"
 	MaxConcurrent int              // concurrent checks, each with the memory of the hash's parameters; 0 means 2
-	QueueTimeout  time.Duration    // for a check to begin; 0 means 5 s
 }
 
 // Checker checks passwords. A Checker is safe for concurrent use.
@@ -27,9 +29,6 @@ func New(cfg Config) *Checker {
 	if cfg.MaxConcurrent <= 0 {
 		cfg.MaxConcurrent = 2
 	}
-	if cfg.QueueTimeout <= 0 {
-		cfg.QueueTimeout = 5 * time.Second
-	}
 	return &Checker{
 		cfg: cfg, slots: make(chan struct{}, cfg.MaxConcurrent),
 		parse: sync.OnceValues(func() (passwordHash, error) { return parseHash(cfg.Hash.Reveal()) }),
@@ -38,7 +37,7 @@ func New(cfg Config) *Checker {
 
 // Check reports whether the password is correct. Every password, including the empty one, takes the
 // same work. Errors: Invalid for a malformed hash; Unavailable when other checks delayed this one
-// for longer than Config.QueueTimeout; Canceled and Timeout when ctx ended first.
+// for longer than 5 s; Canceled and Timeout when ctx ended first.
 func (c *Checker) Check(ctx context.Context, password lifecycle.Secret) (bool, error) {
 	h, err := c.parse()
 	if err != nil {
@@ -54,7 +53,7 @@ func (c *Checker) Check(ctx context.Context, password lifecycle.Secret) (bool, e
 	return h.matchesPassword(password), nil
 }
 
-// takeSlot takes a free slot, or waits for one until Config.QueueTimeout has passed.
+// takeSlot takes a free slot, or waits for one until queueTimeout has passed.
 func (c *Checker) takeSlot(ctx context.Context) error {
 	select {
 	case c.slots <- struct{}{}:
@@ -66,7 +65,7 @@ func (c *Checker) takeSlot(ctx context.Context) error {
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-time.After(c.cfg.QueueTimeout):
+	case <-time.After(queueTimeout):
 		return lifecycle.Unavailable.Errorf("%d passwords are being checked: try again", c.cfg.MaxConcurrent)
 	}
 }

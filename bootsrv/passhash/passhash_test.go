@@ -114,26 +114,15 @@ func TestCheckWithCanceledContext(t *testing.T) {
 	require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(err), "%v", err)
 }
 
-// QueueTimeout applies only to a check that waits for other checks.
-func TestCheckWithAFreeSlotIsNotRefused(t *testing.T) {
-	c := passhash.New(passhash.Config{Hash: makeBcryptHash(t, "x"), QueueTimeout: time.Nanosecond})
-	for range 20 { // select chooses at random
-		_, err := c.Check(t.Context(), lifecycle.NewSecret("x"))
-		require.NoError(t, err)
-	}
-}
-
 // Concurrent checks are limited, and a check that waits too long gets an error.
 func TestConcurrentChecksAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := passhash.New(passhash.Config{
-			Hash: makeBcryptHash(t, "x"), MaxConcurrent: 1, QueueTimeout: 3 * time.Second,
-		})
+		c := passhash.New(passhash.Config{Hash: makeBcryptHash(t, "x"), MaxConcurrent: 1})
 		leave := passhash.AcquireSlot(c)
 		began := time.Now()
 		_, err := c.Check(t.Context(), lifecycle.NewSecret("x"))
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
-		require.Equal(t, 3*time.Second, time.Since(began))
+		require.Equal(t, 5*time.Second, time.Since(began))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err = c.Check(ctx, lifecycle.NewSecret("x"))

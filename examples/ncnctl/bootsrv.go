@@ -92,7 +92,6 @@ type bootContent struct {
 
 	Sources []string       `name:"source" placeholder:"HOST" help:"Host that configs may come from, or .DOMAIN."`
 	Private []netip.Prefix `name:"source-private" placeholder:"CIDR" help:"Private network that configs may come from."`
-	Convert bool           `default:"true" negatable:"" help:"Convert and store an rpm whose tar is missing."`
 }
 
 // buildBootServerConfig returns the configuration of the boot server with its nodes loaded, and a
@@ -107,9 +106,6 @@ func (c *bootContent) buildBootServerConfig(ctx context.Context, a *app, passwor
 		return cfg, nil, err
 	}
 	cfg.BaseURL = c.BaseURL
-	if !c.Convert {
-		cfg.Converter = nil
-	}
 	if cfg.Content, err = c.openDirOrBucket(a); err != nil {
 		return cfg, nil, err
 	}

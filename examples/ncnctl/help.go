@@ -42,7 +42,7 @@ var flagGroups = []struct{ title, flags string }{
 	{"Backup and recovery:", "path unreachable from disk"},
 	{"Overriding a refusal:", "accept accept-shown waive force"},
 	{"Job:", "label duration"},
-	{"Content:", "base-url source source-private convert"},
+	{"Content:", "base-url source source-private"},
 	{"Security:", "tls-cert tls-key proxy trust-headers password-hash"},
 	{"Operation:", "concurrent audit ready-file"},
 }
