@@ -8,7 +8,6 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/hostlock"
@@ -18,10 +17,11 @@ import (
 // Config configures a client.
 type Config struct {
 	// base URL with any prefix, before /boot/v1: "https://api-gw-service-nmn.local/apis/bss"
-	URL     string
-	HTTP    *http.Client          // for CA bundle, proxy and tracing; default: a plain client
-	Tokens  lifecycle.TokenSource // default: no token is sent
-	Timeout time.Duration         // for one attempt at a request; default: the timeout of HTTP, or 30 s
+	URL string
+	// HTTP sets the CA bundle, proxy, tracing, and the timeout of one attempt at a request.
+	// Default: a plain client, and 30 s.
+	HTTP   *http.Client
+	Tokens lifecycle.TokenSource // default: no token is sent
 }
 
 // client is the API of [New].
@@ -43,7 +43,7 @@ var _ API = (*client)(nil)
 // times; writes are retried only if nothing was sent.
 func New(cfg Config) API {
 	return &client{http: httpx.New(httpx.Config{
-		Service: "BSS", URL: cfg.URL, HTTP: cfg.HTTP, Tokens: cfg.Tokens, Timeout: cfg.Timeout, MaxBytes: 8 << 20,
+		Service: "BSS", URL: cfg.URL, HTTP: cfg.HTTP, Tokens: cfg.Tokens, MaxBytes: 8 << 20,
 	})}
 }
 

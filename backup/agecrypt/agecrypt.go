@@ -10,11 +10,15 @@ import (
 
 // Config configures a store.
 type Config struct {
-	Recipients []string              // public keys: "age1…", "age1pq1…"; the owner of any of them can open a backup
-	Identities lifecycle.Credentials // source of the private keys; without it, backups can be made but not opened
-	// name of the credential whose password contains the private keys, one per line; default: "age"
-	Name string
+	Recipients []string // public keys: "age1…", "age1pq1…"; the owner of any of them can open a backup
+
+	// Identities has the private keys, one per line, as the password of the credential "age".
+	// Without it, backups can be made but not opened.
+	Identities lifecycle.Credentials
 }
+
+// credentialName names the credential that has the private keys.
+const credentialName = "age"
 
 // sealer is the Store of [New].
 type sealer struct {
@@ -32,9 +36,6 @@ var (
 //
 // Private keys are not cached: they are looked up for each archive, so that they can be rotated.
 func New(store backup.Store, cfg Config) backup.Store {
-	if cfg.Name == "" {
-		cfg.Name = "age"
-	}
 	return &sealer{store, cfg}
 }
 

@@ -213,8 +213,7 @@ func TestOpenErrors(t *testing.T) {
 		})
 	}
 	store := agecrypt.New(disk, agecrypt.Config{
-		Recipients: recipients, Identities: &stubCredentials{keys: map[string]string{"backups": private}},
-		Name: "backups",
+		Recipients: recipients, Identities: &stubCredentials{keys: map[string]string{"age": private}},
 	})
 	_, err = backup.Verify(t.Context(), store, prefix)
 	require.NoError(t, err)

@@ -38,7 +38,7 @@ func (s *sealer) newDecryptingReader(ctx context.Context, r io.Reader, sealing b
 	if none := new(age.NoIdentityMatchError); errors.As(err, &none) {
 		return nil, lifecycle.Precondition.Errorf("none of the %d identities in the credential %q decrypts the "+
 			"archive, which is sealed for %s: add a matching private key",
-			len(identities), s.cfg.Name, strings.Join(sealing.Recipients, ", "))
+			len(identities), credentialName, strings.Join(sealing.Recipients, ", "))
 	}
 	if err != nil {
 		return nil, lifecycle.Precondition.Errorf("the archive is not sealed as the manifest says: %w", err)
@@ -50,7 +50,7 @@ func (s *sealer) loadIdentities(ctx context.Context) ([]age.Identity, error) {
 	if s.cfg.Identities == nil {
 		return nil, lifecycle.NotFound.Errorf("agecrypt.Config.Identities is nil: set the source of the private keys")
 	}
-	c, err := s.cfg.Identities.Credential(ctx, s.cfg.Name)
+	c, err := s.cfg.Identities.Credential(ctx, credentialName)
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +58,7 @@ func (s *sealer) loadIdentities(ctx context.Context) ([]age.Identity, error) {
 	if err != nil { // do not include err, which might quote a part of the key
 		return nil, lifecycle.Invalid.Errorf(
 			`the password of the credential %q is not an age identity: want a line "AGE-SECRET-KEY-1…", as age-keygen prints it`,
-			s.cfg.Name,
+			credentialName,
 		)
 	}
 	return all, nil

@@ -22,7 +22,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
@@ -31,10 +30,11 @@ import (
 
 // Config configures the access to BOS.
 type Config struct {
-	URL     string                // base URL without the version: "https://api-gw-service-nmn.local/apis/bos"
-	HTTP    *http.Client          // CA bundle, proxy, tracing; nil means a plain client
-	Tokens  lifecycle.TokenSource // nil means that no token is sent
-	Timeout time.Duration         // of one attempt at a request; 0 means that of HTTP, or else 30 s
+	URL string // base URL without the version: "https://api-gw-service-nmn.local/apis/bos"
+	// HTTP sets the CA bundle, proxy, tracing, and the timeout of one attempt at a request.
+	// Default: a plain client, and 30 s.
+	HTTP   *http.Client
+	Tokens lifecycle.TokenSource // nil means that no token is sent
 
 	// Inventory resolves the groups and roles of templates. If nil, a template with groups or roles
 	// is assumed to cover all nodes.
@@ -71,7 +71,7 @@ var _ crus.Boot = (*client)(nil)
 func New(cfg Config) crus.Boot {
 	return &client{
 		httpx.New(httpx.Config{
-			Service: "BOS", URL: cfg.URL, HTTP: cfg.HTTP, Tokens: cfg.Tokens, Timeout: cfg.Timeout, MaxBytes: 64 << 20,
+			Service: "BOS", URL: cfg.URL, HTTP: cfg.HTTP, Tokens: cfg.Tokens, MaxBytes: 64 << 20,
 		}), cfg,
 	}
 }

@@ -15,7 +15,6 @@ import (
 	"net/url"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
@@ -24,10 +23,11 @@ import (
 
 // Config configures the access to HSM.
 type Config struct {
-	URL     string                // base URL with the version: "https://api-gw-service-nmn.local/apis/smd/hsm/v2"
-	HTTP    *http.Client          // CA bundle, proxy, tracing; nil means a plain client
-	Tokens  lifecycle.TokenSource // nil means that no token is sent
-	Timeout time.Duration         // of one attempt at a request; 0 means that of HTTP, or else 30 s
+	URL string // base URL with the version: "https://api-gw-service-nmn.local/apis/smd/hsm/v2"
+	// HTTP sets the CA bundle, proxy, tracing, and the timeout of one attempt at a request.
+	// Default: a plain client, and 30 s.
+	HTTP   *http.Client
+	Tokens lifecycle.TokenSource // nil means that no token is sent
 }
 
 // Client is the [crus.Groups] of HSM. A Client is safe for concurrent use.
@@ -48,7 +48,7 @@ var _ crus.Groups = (*Client)(nil)
 func New(cfg Config) *Client {
 	return &Client{
 		http: httpx.New(httpx.Config{
-			Service: "HSM", URL: cfg.URL, HTTP: cfg.HTTP, Tokens: cfg.Tokens, Timeout: cfg.Timeout, MaxBytes: 64 << 20,
+			Service: "HSM", URL: cfg.URL, HTTP: cfg.HTTP, Tokens: cfg.Tokens, MaxBytes: 64 << 20,
 		}),
 	}
 }

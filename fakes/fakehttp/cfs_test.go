@@ -26,19 +26,14 @@ const xname, desired = "x3000c0s2b0n0", "management-23.11" // of ncn-w001 in a c
 // client with both API versions.
 func TestConfigurationConforms(t *testing.T) {
 	type face func(t *testing.T, w *fakes.Cluster) csm.Configuration
-	wire := func(version int) face {
-		return func(t *testing.T, w *fakes.Cluster) csm.Configuration {
-			server := startTestServer(t, fakehttp.Config{Cluster: w})
-			return csm.NewServices(csm.Config{Gateway: server.URL, HTTP: server.Client(), CFSVersion: version}).CFS
-		}
+	wire := func(t *testing.T, w *fakes.Cluster) csm.Configuration {
+		server := startTestServer(t, fakehttp.Config{Cluster: w})
+		return csm.NewServices(csm.Config{Gateway: server.URL, HTTP: server.Client()}).CFS
 	}
 	for name, face := range map[string]face{
 		"face 1":        func(_ *testing.T, w *fakes.Cluster) csm.Configuration { return w.CFS() },
-		"v2":            wire(2),
-		"v3":            wire(3),
-		"asked":         wire(0),
-		"asked, old":    wire(0),
-		"v2 of the old": wire(2),
+		"v3":            wire,
+		"v2 of the old": wire,
 	} {
 		t.Run(name, func(t *testing.T) {
 			layout := fakes.Layout{Masters: 1, Workers: 1, Release: fakes.CSM16}
@@ -105,9 +100,6 @@ func TestCFSVersionIsQueriedOnce(t *testing.T) {
 		"GET /apis/cfs/v2/components/" + xname + " 200",
 		"GET /apis/cfs/v2/components/" + xname + " 200",
 	}, got)
-	onlyV3 := csm.NewServices(csm.Config{Gateway: server.URL, HTTP: server.Client(), CFSVersion: 3}).CFS
-	_, err := onlyV3.Component(t.Context(), xname)
-	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), "%v", err)
 }
 
 // TestCFSBodies checks the response bodies against the API document (api/openapi.yaml).

@@ -30,7 +30,7 @@ import (
 // # Unresponsive servers
 //
 // Every call, and the first response to a watch, has the deadline [Config].Timeout. A watch that
-// receives nothing for [Config].WatchIdleTimeout, not even a bookmark, ends as if the server had
+// receives nothing for 2 minutes, not even a bookmark, ends as if the server had
 // ended it. The caller then lists again, and notices if the server is dead. Over HTTP/2, client-go
 // also pings connections that were silent for 30 s.
 //
@@ -44,11 +44,8 @@ type Config struct {
 	Context    string       // context in the kubeconfig; default: its current context
 	InCluster  bool         // use the service account of the pod in which this program runs
 
-	Timeout time.Duration // for one call with its retries, and for the first response to a watch; default: 30 s
-	// a watch that receives nothing for this time ends; default: 2 minutes, twice the interval of
-	// bookmarks
-	WatchIdleTimeout time.Duration
-	MaxEvictions     int // limit of simultaneous evictions in all drains; default: 128
+	Timeout      time.Duration // for one call with its retries, and for the first response to a watch; default: 30 s
+	MaxEvictions int           // limit of simultaneous evictions in all drains; default: 128
 
 	core func() rest.Interface // of New
 }
@@ -106,9 +103,6 @@ func New[Core interface{ RESTClient() rest.Interface }](clientset interface{ Cor
 func NewFromConfig(cfg Config) kube.API {
 	if cfg.Timeout <= 0 {
 		cfg.Timeout = 30 * time.Second
-	}
-	if cfg.WatchIdleTimeout <= 0 {
-		cfg.WatchIdleTimeout = 2 * time.Minute
 	}
 	if cfg.MaxEvictions <= 0 {
 		cfg.MaxEvictions = 128

@@ -20,12 +20,16 @@ import (
 // balancer move to other servers now and then.
 const watchTimeout = 5 * time.Minute
 
+// watchIdleTimeout is the time after which a watch that receives nothing ends. It is twice the
+// interval of bookmarks.
+const watchIdleTimeout = 2 * time.Minute
+
 var errIdle = errors.New("the watch received no events")
 
 // WatchPods calls on for each change after version, in order, in the caller's goroutine. WatchPods
 // returns an error when ctx has ended, on's error, and a [kube.GoneError] when the server no longer
 // knows the version. It returns nil when the server ends the watch, after five minutes at the
-// latest, or has been silent for [Config].WatchIdleTimeout: then list the pods again. A broken
+// latest, or has been silent for two minutes: then list the pods again. A broken
 // connection is Unavailable.
 func (c *client) WatchPods(ctx context.Context, q kube.PodQuery, version string, on func(kube.PodChange) error) error {
 	r, err := newPodListRequest("watch pods", q)
@@ -54,13 +58,13 @@ func (c *client) WatchPods(ctx context.Context, q kube.PodQuery, version string,
 		return wrapGoneError(r.classifyError(ctx, bounded, t, err), version)
 	}
 	defer body.Close()
-	silence := time.AfterFunc(c.cfg.WatchIdleTimeout, func() { cancel(errIdle) })
+	silence := time.AfterFunc(watchIdleTimeout, func() { cancel(errIdle) })
 	defer silence.Stop()
 
 	err = readWatchEvents(ctx, json.NewDecoder(body), func(listening bool) {
 		silence.Stop() // nothing is read while on runs
 		if listening {
-			silence.Reset(c.cfg.WatchIdleTimeout)
+			silence.Reset(watchIdleTimeout)
 		}
 	}, on)
 	var refused handlerError

@@ -181,9 +181,8 @@ func TestWatchEndsWithItsContext(t *testing.T) {
 // A silent watch ends, and a watch with bookmarks does not. The time in which the caller handles an
 // event does not count.
 func TestWatchNoticesSilence(t *testing.T) {
-	const idle = 100 * time.Millisecond
+	const idle = 2 * time.Minute
 	forEachHTTPVersion(t, scriptedWatchHandler(true), func(t *testing.T, cfg kubeclient.Config) {
-		cfg.WatchIdleTimeout = idle
 		began := time.Now()
 		require.NoError(t, kubeclient.NewFromConfig(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5",
 			func(kube.PodChange) error { return nil }))
@@ -205,7 +204,7 @@ func TestWatchNoticesSilence(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := kubeclient.NewFromConfig(kubeclient.Config{
-					REST: &rest.Config{Host: "http://api.test", Transport: tt.stream}, WatchIdleTimeout: idle,
+					REST: &rest.Config{Host: "http://api.test", Transport: tt.stream},
 				})
 				var seen []string
 				began := time.Now()

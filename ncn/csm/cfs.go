@@ -15,11 +15,10 @@ import (
 // (Cray-HPE/config-framework-service, api/openapi.yaml). It calls GET
 // {gateway}/apis/cfs/v3/components/{xname}, or v2, which has the same fields in camelCase.
 //
-// Config.CFSVersion selects the version. By default, the client tries v3 and then v2, and remembers
+// The client tries v3 and then v2, and remembers
 // the version that responded. The client is safe for concurrent use.
 type cfsClient struct {
 	http            *httpx.Client
-	version         int
 	detectedVersion atomic.Int32 // the version that responded; 0 until then
 }
 
@@ -27,10 +26,7 @@ var _ Configuration = (*cfsClient)(nil)
 
 // newCFSClient returns the client, and does no I/O; the first use reports a bad Config as Invalid.
 func newCFSClient(cfg Config) *cfsClient {
-	return &cfsClient{
-		http:    cfg.newServiceClient("CFS", "/apis/cfs", 1<<20),
-		version: cfg.CFSVersion,
-	}
+	return &cfsClient{http: cfg.newServiceClient("CFS", "/apis/cfs", 1<<20)}
 }
 
 // Component returns the CFS state of the node at xname. Errors:
@@ -51,14 +47,8 @@ func (c *cfsClient) getComponent(ctx context.Context, xname string) (Component, 
 			"%q is not the xname of a node: want one such as x3000c0s7b0n0", xname)
 	}
 	versions := []int{3, 2}
-	switch {
-	case c.version == 2 || c.version == 3:
-		versions = []int{c.version}
-	case c.version != 0:
-		return Component{}, lifecycle.Invalid.Errorf(
-			"version %d of the CFS API is not supported: set CFSVersion to 2, 3 or 0", c.version)
-	case c.detectedVersion.Load() != 0:
-		versions = []int{int(c.detectedVersion.Load())}
+	if detected := c.detectedVersion.Load(); detected != 0 {
+		versions = []int{int(detected)}
 	}
 	for _, version := range versions {
 		comp, err := c.getComponentViaAPIVersion(ctx, version, xname)
@@ -71,7 +61,7 @@ func (c *cfsClient) getComponent(ctx context.Context, xname string) (Component, 
 		return comp, err
 	}
 	return Component{}, lifecycle.Invalid.Errorf("no CFS API responds at the gateway (tried version %s): "+
-		"check that CFS is installed, the gateway's URL, and CFSVersion", formatCFSVersions(versions))
+		"check that CFS is installed, and the gateway's URL", formatCFSVersions(versions))
 }
 
 func formatCFSVersions(versions []int) string {

@@ -63,51 +63,42 @@ func TestComponentVersions(t *testing.T) {
 	const ask2, ask3 = "/v2/components/" + xname, "/v3/components/" + xname
 	for _, tt := range []struct {
 		name      string
-		version   int
 		v2, v3    cannedResponse
 		kind      lifecycle.Kind // "" is pendingNode
 		asked     []string       // by two questions
 		wantWords string
 	}{
-		{"v3", 0, v2, v3, "", []string{ask3, ask3}, ""},
-		{"v3 as told", 3, v2, v3, "", []string{ask3, ask3}, ""},
-		{"v2 as told", 2, v2, v3, "", []string{ask2, ask2}, ""},
-		{"no v3, by CFS", 0, v2, cannedResponse{404, problemJSON, unknownPath}, "", []string{ask3, ask2, ask2}, ""},
-		{"no v3, by an empty gateway", 0, v2, cannedResponse{404, "", ""}, "", []string{ask3, ask2, ask2}, ""},
-		{"no v3, by a page", 0, v2, cannedResponse{404, "text/html", htmlPage}, "", []string{ask3, ask2, ask2}, ""},
+		{"v3", v2, v3, "", []string{ask3, ask3}, ""},
+		{"no v3, by CFS", v2, cannedResponse{404, problemJSON, unknownPath}, "", []string{ask3, ask2, ask2}, ""},
+		{"no v3, by an empty gateway", v2, cannedResponse{404, "", ""}, "", []string{ask3, ask2, ask2}, ""},
+		{"no v3, by a page", v2, cannedResponse{404, "text/html", htmlPage}, "", []string{ask3, ask2, ask2}, ""},
 		{
-			"no v3, by a gateway that names the path", 0, v2, cannedResponse{
+			"no v3, by a gateway that names the path", v2, cannedResponse{
 				404, "text/plain", "no route for /apis/cfs/v3/components/" + xname,
 			}, "", []string{ask3, ask2, ask2}, "",
 		},
 		{
-			"no v3, and v2 fails", 0, cannedResponse{403, "", ""}, cannedResponse{404, "", ""}, lifecycle.Denied,
+			"no v3, and v2 fails", cannedResponse{403, "", ""}, cannedResponse{404, "", ""}, lifecycle.Denied,
 			[]string{ask3, ask2, ask3, ask2}, "",
 		},
-		{"unknown node in v3", 0, v2, absent, lifecycle.NotFound, []string{ask3, ask3}, "could not be found"},
+		{"unknown node in v3", v2, absent, lifecycle.NotFound, []string{ask3, ask3}, "could not be found"},
 		{
-			"unknown node in v2", 0, absent, cannedResponse{404, "", ""}, lifecycle.NotFound,
+			"unknown node in v2", absent, cannedResponse{404, "", ""}, lifecycle.NotFound,
 			[]string{ask3, ask2, ask2}, "could not be found",
 		},
 		{
-			"another unknown node", 0, v2, cannedResponse{
+			"another unknown node", v2, cannedResponse{
 				404, problemJSON, strings.Replace(unknownNode, xname, xname+"1", 1),
 			}, "", []string{ask3, ask2, ask2}, "",
 		},
 		{
-			"no CFS", 0, cannedResponse{404, "", ""}, cannedResponse{404, "text/html", htmlPage}, lifecycle.Invalid,
+			"no CFS", cannedResponse{404, "", ""}, cannedResponse{404, "text/html", htmlPage}, lifecycle.Invalid,
 			[]string{ask3, ask2, ask3, ask2}, "3 and 2",
 		},
-		{"no v3 as told", 3, v2, cannedResponse{404, "", ""}, lifecycle.Invalid, []string{ask3, ask3}, "CFSVersion"},
-		{
-			"no v2 as told", 2, cannedResponse{404, "", ""}, v3, lifecycle.Invalid, []string{ask2, ask2},
-			"tried version 2",
-		},
-		{"no such version", 4, v2, v3, lifecycle.Invalid, nil, "set CFSVersion"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var asked []string
-			cfs := csm.NewServices(csm.Config{Gateway: "https://gw.test", CFSVersion: tt.version,
+			cfs := csm.NewServices(csm.Config{Gateway: "https://gw.test",
 				HTTP: newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
 					path, ok := strings.CutPrefix(r.URL.String(), "https://gw.test/apis/cfs")
 					assert.True(t, ok, r.URL.String())
@@ -213,8 +204,8 @@ func TestComponentAnswers(t *testing.T) {
 		for version, body := range bodies {
 			t.Run(fmt.Sprintf("%s in v%d", tt.name, version), func(t *testing.T) {
 				cfs := csm.NewServices(csm.Config{
-					Gateway: "https://gw.test", CFSVersion: version,
-					HTTP: newHandlerClient(cannedResponse{200, "", body}.writeResponse),
+					Gateway: "https://gw.test",
+					HTTP:    newCFSVersionClient(version, body),
 				}).CFS
 				got, err := cfs.Component(t.Context(), xname)
 				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
@@ -381,8 +372,8 @@ func FuzzComponent(f *testing.F) {
 			version = 2
 		}
 		cfs := csm.NewServices(csm.Config{
-			Gateway: "https://gw.test", CFSVersion: version,
-			HTTP: newHandlerClient(cannedResponse{200, "", body}.writeResponse),
+			Gateway: "https://gw.test",
+			HTTP:    newCFSVersionClient(version, body),
 		}).CFS
 		got, err := cfs.Component(t.Context(), xname)
 		if err != nil {
@@ -395,5 +386,17 @@ func FuzzComponent(f *testing.F) {
 		}, got.Status)
 		require.GreaterOrEqual(t, got.Errors, 0)
 		require.Contains(t, strings.ToLower(body), "enabled")
+	})
+}
+
+// newCFSVersionClient returns a client whose CFS has only one version of the API, and always
+// returns body.
+func newCFSVersionClient(version int, body string) *http.Client {
+	return newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
+		if !strings.HasPrefix(r.URL.Path, fmt.Sprintf("/apis/cfs/v%d/", version)) {
+			cannedResponse{404, "", ""}.writeResponse(w, r)
+			return
+		}
+		cannedResponse{200, "", body}.writeResponse(w, r)
 	})
 }

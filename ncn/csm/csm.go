@@ -15,8 +15,6 @@ type Config struct {
 	Tokens  lifecycle.TokenSource // default: no token is sent
 	Nodes   map[string]Override   // addresses by node name that differ from SLS; names that SLS lacks are ignored
 
-	CFSVersion int // version of the CFS API, 2 or 3; default: detected
-
 	// DeputyKeys provides the keys of the HSM reservations under which this program works. The
 	// password of "deputy/<xname>" is the deputy key of the BMC or node at xname. The client of
 	// [NewLocks] queries DeputyKeys whenever it finds a reservation. Default: no keys.

@@ -43,7 +43,7 @@ type Images interface {
 // than it is. An entry is bad if it has no alias, if an alias is a duplicate, no RFC 1123 name,
 // "reboot" or "rebuild", or if its parent is not its BMC. Responds are cached for 30 s.
 //
-// CFS uses version 3 of its API, or else 2: see [Config.CFSVersion]. A response that violates the
+// CFS uses version 3 of its API, or else 2. A response that violates the
 // API is Internal, because a guess could mistake an unconfigured node for a configured one.
 //
 // CPS reports NotFound at a site without that service, such as CSM 1.7. A [Projector] is "running"

@@ -299,7 +299,7 @@ func (r *Runner) performHandshake(
 		_ = c.client.Wait()
 		close(c.closed)
 	})
-	r.wg.Go(func() { c.keepAlive(r.cfg.KeepAlive) })
+	r.wg.Go(func() { c.keepAlive(keepAliveInterval) })
 	return c, nil
 }
 
@@ -340,6 +340,10 @@ func (r *Runner) classifyHandshakeError(
 		return p.errorf(lifecycle.Unavailable, "%s: %w; nothing was run: is the node up?", p.dialAddress(), err)
 	}
 }
+
+// keepAliveInterval is the time between keep-alives. A connection is closed after three intervals
+// without a response.
+const keepAliveInterval = 15 * time.Second
 
 // keepAlive closes the connection when the peer stops responding to keep-alives. TCP alone would
 // report a dead peer much later.

@@ -580,15 +580,12 @@ func TestAnUnreachableConnectionIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &testServer{addr: "10.0.0.1:22", session: freezeIfStuck, wrap: newFreezableConn}
 		s.applyDefaults(t)
-		r := s.newRunner(t, func(c *sshrun.Config) {
-			c.Dial = s.dialInMemory
-			c.KeepAlive = 3 * time.Second
-		})
+		r := s.newRunner(t, func(c *sshrun.Config) { c.Dial = s.dialInMemory })
 		begin := time.Now()
 		_, err := r.Run(t.Context(), s.asNode(), newCommand("stuck"))
 		require.ErrorIs(t, err, lifecycle.Unknown)
-		require.ErrorContains(t, err, "responded to no keep-alive for 9s")
-		require.Equal(t, 12*time.Second, time.Since(begin))
+		require.ErrorContains(t, err, "responded to no keep-alive for 45s")
+		require.Equal(t, time.Minute, time.Since(begin))
 		_, err = r.Run(t.Context(), s.asNode(), newCommand("next"))
 		require.NoError(t, err)
 		dials, _, _ := s.requestCounts()

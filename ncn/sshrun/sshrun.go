@@ -68,9 +68,6 @@ type Config struct {
 	// Timeout applies separately to looking up Credentials, to connecting, and to opening a
 	// session. Default: 10 s.
 	Timeout time.Duration
-	// KeepAlive is the interval between keep-alives. A connection is closed after three intervals
-	// without a response. Keep-alives cannot be turned off. Default: 15 s.
-	KeepAlive time.Duration
 	// MaxSessions is the maximum number of concurrent commands on one connection. OpenSSH allows 10
 	// (MaxSessions). If the server allows fewer, further connections are opened, each after about a
 	// second of refusals. Default: 4.
@@ -116,9 +113,6 @@ func New(cfg Config) *Runner {
 	}
 	if cfg.Timeout <= 0 {
 		cfg.Timeout = 10 * time.Second
-	}
-	if cfg.KeepAlive <= 0 {
-		cfg.KeepAlive = 15 * time.Second
 	}
 	if cfg.MaxSessions <= 0 {
 		cfg.MaxSessions = 4
