@@ -191,7 +191,7 @@ func ExampleLatest() {
 	// ncn-w002: there is no complete backup of ncn-w002: make one
 }
 
-// Old backups are removed by a policy. It is tried with DryRun first.
+// Old backups are removed by a policy.
 func ExampleApplyRetentionPolicy() {
 	ctx := context.Background()
 	storeDir, err := os.MkdirTemp("", "backups")
@@ -217,8 +217,7 @@ func ExampleApplyRetentionPolicy() {
 
 	_, err = backup.ApplyRetentionPolicy(ctx, store, "ncn-w001", backup.RetentionPolicy{})
 	fmt.Println(err)
-	all, err := backup.ApplyRetentionPolicy(ctx, store, "ncn-w001", backup.RetentionPolicy{KeepLast: 2},
-		backup.DryRun())
+	all, err := backup.ApplyRetentionPolicy(ctx, store, "ncn-w001", backup.RetentionPolicy{KeepLast: 2})
 	for _, b := range all {
 		fmt.Println(b.Time.Format(time.DateOnly), b.Condition, b.Removed, b.Reason)
 	}

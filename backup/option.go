@@ -18,7 +18,6 @@ type options struct {
 	linksTo      []string
 	setID        []string
 	acceptSealed bool
-	dryRun       bool
 	now          time.Time
 }
 
@@ -94,11 +93,6 @@ func AllowSetID(paths ...string) Option {
 // returns then lists no entries. A wrong key is still an error.
 func AcceptSealed() Option {
 	return func(o *options) { o.acceptSealed = true }
-}
-
-// DryRun makes [ApplyRetentionPolicy] report its decisions without removing anything.
-func DryRun() Option {
-	return func(o *options) { o.dryRun = true }
 }
 
 // AsOf sets the current time for [ApplyRetentionPolicy]. Default: the system clock.

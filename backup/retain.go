@@ -47,7 +47,7 @@ type RetentionResult struct {
 	Archive   string    // for an unfinished backup, the archive's name beneath the prefix
 	Time      time.Time // time in the prefix, in UTC
 	Condition Condition
-	Removed   bool   // in a dry run: would be removed
+	Removed   bool
 	Reason    string // why the backup was kept or removed, or cannot be used
 }
 
@@ -96,9 +96,6 @@ func applyRetention(
 			all[0].Prefix, all[0].Condition, all[0].Reason)
 	}
 	markForRemoval(all, keep, o.now)
-	if o.dryRun {
-		return toRetentionResults(all), nil
-	}
 	if err := checkKeptBackupsExist(ctx, store, host, all); err != nil {
 		return markRemovalFailed(all, all), err
 	}

@@ -138,16 +138,9 @@ func TestRetain(t *testing.T) {
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			s := newRetentionFixture(t, tt.stock)
-			before := maps.Clone(s.objects)
-			rehearsed, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, tt.keep, backup.AsOf(s.now),
-				backup.DryRun())
-			require.NoError(t, err)
-			require.Equal(t, tt.want, formatRetentionResults(rehearsed))
-			require.Empty(t, cmp.Diff(before, s.objects), "a dry run removes nothing")
-
 			done, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, tt.keep, backup.AsOf(s.now))
 			require.NoError(t, err)
-			require.Empty(t, cmp.Diff(rehearsed, done))
+			require.Equal(t, tt.want, formatRetentionResults(done))
 			left := s.describeRemaining()
 			for i, r := range done {
 				require.Equal(t, s.made[i], r.Prefix)

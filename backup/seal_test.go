@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"strings"
 	"testing"
 
@@ -224,9 +225,11 @@ func TestSealedRetain(t *testing.T) {
 	all, err := backup.ApplyRetentionPolicy(t.Context(), locked, info.Host, keep)
 	requireKind(t, lifecycle.Precondition, err)
 	require.Equal(t, "nnn", formatRetentionResults(all))
-	all, err = backup.ApplyRetentionPolicy(t.Context(), locked, info.Host, keep, backup.AcceptSealed(), backup.DryRun())
+	before := maps.Clone(mem.objects)
+	all, err = backup.ApplyRetentionPolicy(t.Context(), locked, info.Host, keep, backup.AcceptSealed())
 	require.NoError(t, err)
 	require.Equal(t, "gGG", formatRetentionResults(all))
+	mem.objects = before
 	all, err = backup.ApplyRetentionPolicy(t.Context(), &fakeSealerStore{memoryStore: mem}, info.Host, keep)
 	require.NoError(t, err)
 	require.Equal(t, "gGG", formatRetentionResults(all))

@@ -41,11 +41,6 @@ func DeleteMetaData(e *Entry, dotted string) error {
 	return deleteDottedKey(e.CloudInit.MetaData, dotted)
 }
 
-// DeleteUserData deletes a dotted key from e's user-data, as [DeleteMetaData] does for meta-data.
-func DeleteUserData(e *Entry, dotted string) error {
-	return deleteDottedKey(e.CloudInit.UserData, dotted)
-}
-
 func splitDottedKey(dotted string) ([]string, error) {
 	parts := strings.Split(dotted, ".")
 	for _, part := range parts {

@@ -31,12 +31,13 @@ func TestSetMeta(t *testing.T) {
 	require.NoError(t, bss.DeleteMetaData(&e, "a.b"))
 	require.NoError(t, bss.DeleteMetaData(&e, "a.b.c"), "absent is no error")
 	require.NoError(t, bss.DeleteMetaData(&e, "x.y.z"))
-	require.NoError(t, bss.DeleteUserData(&e, "hostname.x"))
-	require.NoError(t, bss.DeleteUserData(&e, "hostname"))
+	require.NoError(t, bss.SetMetaData(&e, "role", "worker"))
+	require.NoError(t, bss.DeleteMetaData(&e, "role.x"))
+	require.NoError(t, bss.DeleteMetaData(&e, "role"))
 	require.Empty(t, cmp.Diff(bss.CloudInit{
-		MetaData: map[string]any{"a": map[string]any{}}, UserData: map[string]any{},
+		MetaData: map[string]any{"a": map[string]any{}}, UserData: want.UserData,
 	}, e.CloudInit))
-	_, ok := bss.GetUserData(e, "hostname")
+	_, ok := bss.GetUserData(e, "role")
 	require.False(t, ok)
 }
 

@@ -64,9 +64,8 @@ type Session struct {
 	// Unavailable and Timeout are retried for ReadyTimeout longer. Default: 5 min.
 	HealthGrace time.Duration
 
-	// Windows and NotBefore say when nodes may be drained. Default: at any time.
-	Windows   []rollout.Window
-	NotBefore time.Time
+	// Windows say when nodes may be drained. Default: at any time.
+	Windows []rollout.Window
 
 	DrainTimeout time.Duration // for a node's jobs to end; then the node fails, and stays in service. Default: 7 days
 	BootTimeout  time.Duration // for the boot service to finish a node. Default: 2 h
@@ -327,7 +326,7 @@ func (s Session) newExecutor(selection Selection) *sessionExecutor {
 
 func (s Session) buildRollout(selection Selection) *rollout.Rollout {
 	d := s.newExecutor(selection)
-	policy := rollout.Policy{MaxConcurrent: s.UpgradeStepSize, Windows: s.Windows, NotBefore: s.NotBefore}
+	policy := rollout.Policy{MaxConcurrent: s.UpgradeStepSize, Windows: s.Windows}
 	policy.Budget.Total.Count = s.maxFailed() - 1
 	if s.Order == AsFree {
 		policy.MaxConcurrent += len(selection.Nodes) // the scheduler has the limits

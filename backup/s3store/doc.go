@@ -35,7 +35,7 @@
 //	checksums in trailers   yes   breaks, old     breaks, old   yes            none are sent: Content-MD5 (over TLS) or the signed SHA-256 of the body detects damage
 //	If-None-Match, object   yes   newer releases  yes           yes            the key is checked first; the header is sent, unless the server refuses it
 //	If-None-Match, upload   yes   newest          newer         yes            the same; without the header, two simultaneous Puts succeed, and the later object stays
-//	uploads by prefix       yes   yes             exact key     yes            Sweep finds none on MinIO, which removes them itself after a while
+//	uploads by prefix       yes   yes             exact key     yes            Put finds no stale ones on MinIO, which removes them itself after a while
 //
 // versitygw and Ceph RGW 16.2 are tested. The rest is from the documentation and issues of those
 // projects (ceph/ceph pull request 64830, minio/minio issue 20989), and vary by release.

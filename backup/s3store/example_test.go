@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log"
 	"os"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
@@ -27,19 +26,4 @@ func ExampleNew() {
 	for _, b := range backups {
 		fmt.Println(b.Prefix)
 	}
-}
-
-// Remove the uploads that killed programs have left in a bucket of your own.
-func ExampleStore_SweepStaleUploads() {
-	store := s3store.New(s3store.Config{
-		Endpoint: "https://s3.example.com", PathStyle: true, Bucket: "backups",
-		Credentials: lifecycle.StaticCredentials{
-			"s3": {Username: os.Getenv("S3_ACCESS_KEY"), Password: lifecycle.NewSecret(os.Getenv("S3_SECRET_KEY"))},
-		},
-	})
-	removed, err := store.SweepStaleUploads(context.Background(), 24*time.Hour)
-	if err != nil {
-		log.Fatal(err)
-	}
-	fmt.Println("removed:", removed)
 }

@@ -13,3 +13,6 @@ func OnAlloc(s *Store, f func(bytes int64)) {
 		return alloc(n)
 	}
 }
+
+// AbortStaleUploads is the sweep of Put, for uploads of any age.
+var AbortStaleUploads = (*Store).abortStaleUploads

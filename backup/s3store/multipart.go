@@ -133,7 +133,7 @@ func (u *multipartUpload) abortAfterError(ctx context.Context, err error) error 
 	defer cancel()
 	if left := u.s.abortUpload(ctx, u.fullKey, u.id); left != nil {
 		return lifecycle.KindOf(err).Errorf("%w; the upload could not be aborted either: %v; "+
-			"its parts take space until s3store.Store.SweepStaleUploads or a rule of the bucket removes them", err,
+			"its parts take space until a rule of the bucket, or an upload after a day, removes them", err,
 			left)
 	}
 	return err

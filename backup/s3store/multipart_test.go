@@ -251,7 +251,7 @@ func TestAbortFails(t *testing.T) {
 	err := s.Put(t.Context(), "k", io.MultiReader(newZeroReader(5<<20+1000), errorReader{first}))
 	requireKind(t, lifecycle.Internal, err)
 	require.ErrorIs(t, err, first)
-	require.ErrorContains(t, err, "Store.SweepStaleUploads")
+	require.ErrorContains(t, err, "an upload after a day, removes them")
 }
 
 // An object that another writer stores between the check and the Put is a conflict, and is kept.

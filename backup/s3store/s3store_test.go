@@ -180,8 +180,6 @@ func TestBadConfig(t *testing.T) {
 		requireKind(t, lifecycle.Invalid, err)
 		requireKind(t, lifecycle.Invalid, s.Put(t.Context(), "k", strings.NewReader("")))
 		requireKind(t, lifecycle.Invalid, s.Delete(t.Context(), "k"))
-		_, err = s.SweepStaleUploads(t.Context(), time.Hour)
-		requireKind(t, lifecycle.Invalid, err)
 	}
 	cfg := good
 	cfg.Prefix = strings.Repeat("p/", 100) + "p"
@@ -630,17 +628,15 @@ func TestSweep(t *testing.T) {
 				key: strings.TrimSuffix(mine, "/") + "x/k" + id, began: now.Add(-25 * time.Hour),
 			}
 		}
-		n, err := s.SweepStaleUploads(t.Context(), 24*time.Hour)
+		n, err := s3store.AbortStaleUploads(s, t.Context(), 24*time.Hour)
 		require.NoError(t, err)
 		require.Equal(t, 10, n)
 		require.Len(t, srv.uploads, 30)
 		for id := range srv.uploads {
 			require.NotContains(t, id, "old")
 		}
-		_, err = s.SweepStaleUploads(t.Context(), 0)
-		requireKind(t, lifecycle.Invalid, err)
 		srv.injectFaults("AbortMultipartUpload", errorResponseFault(403, "AccessDenied"))
-		n, err = s.SweepStaleUploads(t.Context(), time.Hour)
+		n, err = s3store.AbortStaleUploads(s, t.Context(), time.Hour)
 		requireKind(t, lifecycle.Denied, err)
 		require.Equal(t, 9, n)
 	}

@@ -15,33 +15,20 @@ import (
 	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
-// defaultSweepPrefix is the prefix for Sweep if Config.Prefix is empty, because other programs may
-// use the bucket.
+// defaultSweepPrefix is the prefix under which uploads are aborted if Config.Prefix is empty,
+// because other programs may use the bucket.
 const defaultSweepPrefix = "ncn-backups"
 
 // abandonedAge is the age at which Put treats an upload as abandoned by a killed process.
 const abandonedAge = 24 * time.Hour
 
-// SweepStaleUploads aborts multipart uploads of killed processes, and returns their number. It
-// aborts uploads that began more than olderThan ago, by the server's clock: choose more than the
-// longest upload takes. Only uploads under Config.Prefix are aborted, or under "ncn-backups/" if
-// the prefix is empty. Put does the same for uploads older than a day.
+// abortStaleUploads aborts multipart uploads of killed processes, and returns their number. It
+// aborts uploads that began more than olderThan ago, by the server's clock. Only uploads under
+// Config.Prefix are aborted, or under "ncn-backups/" if the prefix is empty.
 //
-// On MinIO, SweepStaleUploads finds no uploads, because MinIO lists uploads only by their exact
-// key. MinIO removes old uploads itself.
-func (s *Store) SweepStaleUploads(ctx context.Context, olderThan time.Duration) (int, error) {
-	n, err := s.abortStaleUploads(ctx, olderThan)
-	return n, lifecycle.Wrap(err, "")
-}
-
+// On MinIO, it finds no uploads, because MinIO lists uploads only by their exact key. MinIO removes
+// old uploads itself.
 func (s *Store) abortStaleUploads(ctx context.Context, olderThan time.Duration) (int, error) {
-	if s.err != nil {
-		return 0, s.err
-	}
-	if olderThan <= 0 {
-		return 0, lifecycle.Invalid.Errorf("uploads older than %s would include running ones: give a positive age",
-			olderThan)
-	}
 	uploads, now, err := s.listMultipartUploads(ctx)
 	if err != nil {
 		return 0, err

@@ -233,8 +233,6 @@ func TestS3WrongCredentials(t *testing.T) {
 		requireKind(t, lifecycle.Unauthenticated, err)
 		requireKind(t, lifecycle.Unauthenticated, s.Put(testContext(t), "k", strings.NewReader("x")))
 		requireKind(t, lifecycle.Unauthenticated, s.Delete(testContext(t), "k"))
-		_, err = s.SweepStaleUploads(testContext(t), time.Hour)
-		requireKind(t, lifecycle.Unauthenticated, err)
 	}
 	cfg := g.storeConfig(t)
 	cfg.Bucket = "another"
@@ -348,26 +346,28 @@ func TestS3KilledUpload(t *testing.T) {
 	require.Empty(t, objects)
 	require.NotEmpty(t, g.listFiles(t))
 
-	cfg := g.storeConfig(t)
-	cfg.Prefix = "elsewhere"
-	for swept, sweep := range map[int]func() (int, error){
-		0: func() (int, error) { return s.SweepStaleUploads(ctx, time.Hour) },
-		-1: func() (int, error) {
-			n, err := s3store.New(cfg).SweepStaleUploads(ctx, time.Nanosecond)
-			return n - 1, err
-		},
-	} {
-		n, err := sweep()
-		require.NoError(t, err)
-		require.Equal(t, swept, n)
-		require.NotEmpty(t, g.listFiles(t))
+	// A store sweeps before its first Put, so each attempt needs a new store.
+	partsAfterSweep := func(prefix string) []string {
+		cfg := g.storeConfig(t)
+		cfg.Prefix = prefix
+		sweeper := s3store.New(cfg)
+		require.NoError(t, sweeper.Put(ctx, "ncn-backups/other", strings.NewReader("x")))
+		require.NoError(t, sweeper.Delete(ctx, "ncn-backups/other"))
+		return g.listFiles(t)
 	}
-	waitUntil(t, "the upload is older than a second", func() bool {
-		n, err := s.SweepStaleUploads(ctx, time.Second)
-		require.NoError(t, err)
-		return n == 1
-	})
-	require.Empty(t, g.listFiles(t))
+	prefix := g.storeConfig(t).Prefix
+	require.NotEmpty(t, partsAfterSweep(prefix), "the upload is too young")
+
+	// The gateway reports the modification time of an upload's directory as its start.
+	old := time.Now().Add(-25 * time.Hour)
+	require.NoError(t, filepath.WalkDir(g.dir, func(path string, _ fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		return os.Chtimes(path, old, old)
+	}))
+	require.NotEmpty(t, partsAfterSweep("elsewhere"), "the upload has another prefix")
+	require.Empty(t, partsAfterSweep(prefix))
 	require.NoError(t, s.Put(ctx, key, strings.NewReader("again")))
 }
 
