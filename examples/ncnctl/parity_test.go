@@ -111,7 +111,6 @@ func listRequests() []request {
 			operation: ncn.Rollback,
 			options:   []ncn.Option{ncn.Worker},
 			spec:      ncn.Spec{Op: ncn.OpRollback, Role: ncn.Worker},
-			route:     `POST /ncn/rollback {"hosts": ["HOST"]}`,
 			command:   "rollback",
 			installs:  1,
 			flashes:   "any",

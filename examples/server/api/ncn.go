@@ -20,7 +20,6 @@ import (
 //   - DELETE of a rebuild job that has erased a node leaves the node cordoned. A new rebuild job
 //     returns the node to service. If the node is unreachable, that job needs "unreachable"
 //     in the node's consent.
-//   - Rollback jobs are new.
 func (s *Server) ncnContract() contract {
 	const ok, accepted = http.StatusOK, http.StatusAccepted
 	nodeClass := parameter{"type", "The class of nodes.", stringSchema("kubernetes", "master", "worker", "storage")}
@@ -77,10 +76,6 @@ func (s *Server) ncnContract() contract {
 			{"deleteRebuildJob", "DELETE", "/ncn/rebuild/{rebuild_job_id}", adminScopes, ok,
 				"Delete a rebuild job. A node that it has erased stays cordoned until a new rebuild job ends",
 				s.newDeleteJobHandler(ncn.OpRebuild)},
-			{"createRollbackJob", "POST", "/ncn/rollback", adminScopes, accepted,
-				"Rebuild nodes with the images that they ran before", s.newCreateJobHandler(ncn.OpRollback)},
-			{"getRollbackJob", "GET", "/ncn/rollback/{rollback_job_id}", readScopes, ok,
-				"Get a rollback job", s.newGetJobHandler(ncn.OpRollback)},
 
 			{"getOperation", "GET", "/operations/{id}", readScopes, ok,
 				"Get status of an operation that returned 202", s.newGetJobHandler("")},
