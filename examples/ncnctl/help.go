@@ -35,7 +35,7 @@ var flagGroups = []struct{ title, flags string }{
 	{"Installation:", "image configuration storage-configuration docs global"},
 	{"HSM groups:", "starting-label upgrading-label failed-label"},
 	{"Limits:", "max-concurrent max-unavailable max-per-zone failure-budget max-draining max-failed"},
-	{"Order and pace:", "order canary wave wave-growth soak zone-by-zone"},
+	{"Order and pace:", "order canary wave soak zone-by-zone"},
 	{"Schedule:", "window not-before not-after"},
 	{"Draining:", "no-drain must-finish grace-period keep-empty-dir skip unmanaged delete"},
 	{"Actions and checks:", "action check set suite once"},

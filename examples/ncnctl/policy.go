@@ -17,8 +17,7 @@ type policyFlags struct {
 	MaxConcurrent  int                  `placeholder:"N" help:"Nodes to work on at once. Default: 1."`
 	MaxUnavailable rollout.IntOrPercent `placeholder:"N|N%" help:"Nodes down in total. Default: --max-concurrent."`
 	Canary         int                  `placeholder:"N" help:"Nodes that must succeed before the others start."`
-	Wave           rollout.IntOrPercent `placeholder:"N|N%" help:"Size of the first wave. Default: no waves."`
-	WaveGrowth     float64              `placeholder:"F" help:"Growth of the waves: 2 doubles each wave."`
+	Wave           rollout.IntOrPercent `placeholder:"N|N%" help:"Size of each wave. Default: no waves."`
 	Soak           time.Duration        `placeholder:"TIME" help:"Pause between nodes, or between canaries and waves."`
 	MaxPerZone     int                  `placeholder:"N" help:"Nodes of one zone or cabinet to work on at once."`
 	ZoneByZone     bool                 `help:"Finish one zone or cabinet before the next begins."`
@@ -43,7 +42,7 @@ func (f policyFlags) toPolicy() rollout.Policy {
 	p := rollout.Policy{
 		MaxConcurrent: f.MaxConcurrent, MaxUnavailable: f.MaxUnavailable, Canary: f.Canary,
 		NotBefore: f.NotBefore, NotAfter: f.NotAfter,
-		Waves:  rollout.Waves{First: f.Wave, Growth: f.WaveGrowth, Soak: lifecycle.Duration(f.Soak)},
+		Waves:  rollout.Waves{First: f.Wave, Soak: lifecycle.Duration(f.Soak)},
 		Budget: rollout.Budget{Total: f.FailureBudget}, MaxPerGroup: f.MaxPerZone, Serial: f.ZoneByZone,
 	}
 	for _, w := range f.Window {
@@ -128,7 +127,7 @@ func describePolicy(p rollout.Policy, hosts int, keepsGoing bool) string {
 	add(p.Budget.Total == unset && keepsGoing, "continues after a failure")
 	add(p.Budget.Total != unset, "%s may fail", p.Budget.Total)
 	add(p.Canary > 0, "canaries: %d", p.Canary)
-	add(p.Waves.First != unset, "first wave: %s", p.Waves.First)
+	add(p.Waves.First != unset, "wave size: %s", p.Waves.First)
 	hasWaves := p.Canary > 0 || p.Waves.First != unset
 	add(p.Waves.Soak > 0 && hasWaves, "%v between waves", p.Waves.Soak)
 	add(p.Waves.Soak > 0 && !hasWaves, "%v between nodes", p.Waves.Soak)

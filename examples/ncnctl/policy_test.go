@@ -50,11 +50,11 @@ func FuzzWindow(f *testing.F) {
 func TestPolicyFlags(t *testing.T) {
 	got := parseArgs(t, "reboot", "--all", "--max-concurrent", "4", "--max-unavailable", "25%", "--canary", "1",
 		"--wave", "2",
-		"--wave-growth", "1.5", "--soak", "10m", "--failure-budget", "3,10%", "--not-before", "2030-01-31T18:00:00Z",
+		"--soak", "10m", "--failure-budget", "3,10%", "--not-before", "2030-01-31T18:00:00Z",
 		"--window", "Mon,Tue 22:00-05:00 Europe/Zurich").Reboot.Policy.toPolicy()
 	require.Equal(t, rollout.Policy{
 		MaxConcurrent: 4, MaxUnavailable: rollout.IntOrPercent{Percent: 25}, Canary: 1,
-		Waves:  rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Growth: 1.5, Soak: lifecycle.Duration(10 * time.Minute)},
+		Waves:  rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Soak: lifecycle.Duration(10 * time.Minute)},
 		Budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 3, Percent: 10}},
 		Windows: []rollout.Window{
 			{Days: []time.Weekday{1, 2}, Start: "22:00", End: "05:00", Location: "Europe/Zurich"},

@@ -577,16 +577,18 @@ func (r *decider) lastStartableWave(s *State, now time.Time, d *Decision) (wave 
 	return c.nextWave, true
 }
 
+// healthDeadline limits the wait for Rollout.Health between two waves, from its first failure.
+const healthDeadline = time.Hour
+
 func (r *decider) requestHealthCheckOrHalt(s *State, now time.Time, d *Decision) {
-	limit := orDefault(time.Duration(r.HealthDeadline), rollout.DefaultHealthDeadline)
 	since := s.GateSince
 	if since.IsZero() {
 		since = now
 	}
-	deadline := since.Add(limit)
+	deadline := since.Add(healthDeadline)
 	if !now.Before(deadline) {
 		d.Halt = fmt.Sprintf("the health gate before wave %d of %d did not pass within %v: %s", r.counts.nextWave+1,
-			r.waves, limit,
+			r.waves, healthDeadline,
 			cmp.Or(s.Unhealthy, "the checks have not run yet"))
 		d.Done, d.State = true, lifecycle.StateFailed // nothing runs between two waves
 		return

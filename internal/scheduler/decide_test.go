@@ -198,12 +198,11 @@ func newRolloutModel(seed, shuffle uint64) *rolloutModel {
 	p.MaxConcurrent = rng.IntN(min(n, 20))
 	p.MaxUnavailable = randomIntOrPercent(rng, n)
 	p.DisruptionDeadline = lifecycle.Duration(time.Duration(1+rng.IntN(4)) * time.Hour)
-	p.HealthDeadline = lifecycle.Duration(time.Duration(1+rng.IntN(3)) * time.Hour)
 	if withProbability(rng, 30) {
 		p.Canary = rng.IntN(4)
 	}
 	if withProbability(rng, 40) {
-		p.Waves = rollout.Waves{First: randomIntOrPercent(rng, n), Growth: []float64{0, 1, 1.5, 2, 3}[rng.IntN(5)]}
+		p.Waves = rollout.Waves{First: randomIntOrPercent(rng, n)}
 		p.Waves.Soak = lifecycle.Duration(time.Duration(rng.IntN(3)*rng.IntN(900)) * time.Second)
 	}
 	p.Budget = rollout.Budget{Total: randomIntOrPercent(rng, n), MinTried: rng.IntN(10)}
@@ -333,8 +332,7 @@ func expectedHostCount(a rollout.IntOrPercent, n, none int) int {
 	return out
 }
 
-// assignWaves gives every host its wave: canaries, then first, first*growth, first*growth*growth,
-// ...
+// assignWaves gives every host its wave: canaries, then waves of equal size.
 func (w *rolloutModel) assignWaves() {
 	n, p := len(w.hosts), w.policy
 	p.Canary += w.replacedCanaries
@@ -355,12 +353,8 @@ func (w *rolloutModel) assignWaves() {
 	if p.Waves.First == (rollout.IntOrPercent{}) {
 		take(n)
 	}
-	growth := p.Waves.Growth
-	if growth == 0 {
-		growth = 1
-	}
-	for size := float64(expectedHostCount(p.Waves.First, n, 0)); len(w.waves) < n; size *= growth {
-		take(int(size))
+	for len(w.waves) < n {
+		take(expectedHostCount(p.Waves.First, n, 0))
 	}
 }
 
@@ -669,7 +663,7 @@ func (w *rolloutModel) checkHalt(d scheduler.Decision) {
 	case gaveUp && (!d.Done || w.summarizeHosts().running > 0):
 		w.reportViolation("it gives up while hosts run")
 	case gaveUp &&
-		w.timeAt(w.summarizeHosts().lastEnd).Add(time.Duration(min(w.policy.DisruptionDeadline, w.policy.HealthDeadline))).After(
+		w.timeAt(w.summarizeHosts().lastEnd).Add(time.Duration(min(w.policy.DisruptionDeadline, lifecycle.Duration(time.Hour)))).After(
 			w.timeAt(w.now)):
 		w.reportViolation("it gives up too early: %s", d.Halt)
 	}

@@ -41,8 +41,8 @@ func assignWaves(p rollout.Policy, n int) []int {
 	default:
 		fill(n)
 	}
-	for size := float64(first); next < n; size = min(size*max(1, p.Waves.Growth), float64(n)) {
-		fill(int(size))
+	for next < n {
+		fill(first)
 	}
 	return out
 }

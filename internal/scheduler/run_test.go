@@ -76,9 +76,6 @@ func TestRolloutRefuses(t *testing.T) {
 			Plan: plan, Hosts: hostNames(1),
 			Policy: rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Percent: 101}},
 		},
-		"shrinking waves": {
-			Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{Waves: rollout.Waves{Growth: 0.5}},
-		},
 		"no such zone": {
 			Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{
 				Windows: []rollout.Window{{Location: "Mars/Base", Start: "01:00", End: "02:00"}},
@@ -325,7 +322,7 @@ func TestRolloutWavesAndHealth(t *testing.T) {
 		f.takes = func(string) time.Duration { return time.Hour }
 		p := rollout.Policy{
 			MaxConcurrent: 10, Canary: 1,
-			Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Growth: 2, Soak: lifecycle.Duration(10 * time.Minute)},
+			Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 4}, Soak: lifecycle.Duration(10 * time.Minute)},
 		}
 		r := f.newRollout(p, hostNames(10))
 		var sick atomic.Bool
@@ -351,7 +348,7 @@ func TestRolloutWavesAndHealth(t *testing.T) {
 		second := 90 * time.Minute
 		third, fourth := second+70*time.Minute, second+140*time.Minute
 		require.Empty(t, cmp.Diff([]time.Duration{
-			0, second, second, third, third, third, third, fourth, fourth, fourth,
+			0, second, second, second, second, third, third, third, third, fourth,
 		}, got))
 	})
 }
@@ -359,14 +356,14 @@ func TestRolloutWavesAndHealth(t *testing.T) {
 func TestRolloutHealthDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestFleet()
-		r := f.newRollout(rollout.Policy{Canary: 1, HealthDeadline: lifecycle.Duration(20 * time.Minute)}, hostNames(3))
+		r := f.newRollout(rollout.Policy{Canary: 1}, hostNames(3))
 		r.Health = func(context.Context) error { return errors.New("2 pods are pending") }
 		began := time.Now()
 		err := f.startRollout(t, r, engine.WithJournal(journal.NewMemory()))()
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		require.ErrorContains(t, err,
-			"the health gate before wave 2 of 2 did not pass within 20m0s: 2 pods are pending")
-		require.Equal(t, 50*time.Minute, time.Since(began))
+			"the health gate before wave 2 of 2 did not pass within 1h0m0s: 2 pods are pending")
+		require.Equal(t, 90*time.Minute, time.Since(began))
 	})
 }
 

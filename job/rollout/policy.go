@@ -1,7 +1,6 @@
 package rollout
 
 import (
-	"math"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -50,30 +49,23 @@ type Policy struct {
 	// NotAfter is the time at which the hosts that have not begun are deferred. A host that has
 	// failed can still be continued. Default: never.
 	NotAfter time.Time `json:"notAfter,omitzero"`
-	// HealthDeadline limits the wait for [Rollout.Health] between two waves, from its first
-	// failure on; after that the rollout halts. Default: [DefaultHealthDeadline].
-	HealthDeadline lifecycle.Duration `json:"healthDeadline,omitempty"`
 	// DisruptionDeadline limits how long [Rollout.Unavailable] or [Rollout.Reserve] can block every
 	// host; after that the rollout halts. Default: [DefaultDisruptionDeadline].
 	DisruptionDeadline lifecycle.Duration `json:"disruptionDeadline,omitempty"`
 }
 
-// The default deadlines of a policy.
-const (
-	DefaultHealthDeadline     = time.Hour
-	DefaultDisruptionDeadline = 24 * time.Hour
-)
+// DefaultDisruptionDeadline is the default of [Policy].DisruptionDeadline.
+const DefaultDisruptionDeadline = 24 * time.Hour
 
 // Waves divide a rollout into batches. A wave begins when the previous wave has ended, the soak
 // time is over, and [Rollout.Health] returns nil. Hosts that are held do not delay the next wave,
-// and start once they are released.
+// and start once they are released. If Health still fails an hour after its first failure, the
+// rollout halts.
 type Waves struct {
-	// size of the first wave; percentages are of all hosts. Zero means no waves; but with Soak and
-	// without canaries, it means MaxConcurrent.
-	First IntOrPercent `json:"first,omitzero"`
-	// size of each further wave relative to the wave before, at least 1; default: 1
-	Growth float64            `json:"growth,omitempty"`
-	Soak   lifecycle.Duration `json:"soak,omitempty"` // pause after each wave, canaries included
+	// First is the size of each wave after the canaries; percentages are of all hosts. Zero means
+	// no waves; but with Soak and without canaries, it means MaxConcurrent.
+	First IntOrPercent       `json:"first,omitzero"`
+	Soak  lifecycle.Duration `json:"soak,omitempty"` // pause after each wave, canaries included
 }
 
 // Budget is the tolerated number of failed hosts. One more failure halts the rollout: no further
@@ -117,7 +109,7 @@ func (p Policy) validate() error {
 	for what, n := range map[string]int64{
 		"MaxConcurrent": int64(p.MaxConcurrent), "Canary": int64(p.Canary), "MaxPerGroup": int64(p.MaxPerGroup),
 		"Budget.MinTried": int64(p.Budget.MinTried), "Waves.Soak": int64(p.Waves.Soak),
-		"HealthDeadline": int64(p.HealthDeadline), "DisruptionDeadline": int64(p.DisruptionDeadline),
+		"DisruptionDeadline": int64(p.DisruptionDeadline),
 	} {
 		if n < 0 {
 			return lifecycle.Invalid.Errorf("%s is negative", what)
@@ -137,9 +129,6 @@ func (p Policy) validate() error {
 	}
 	if !p.NotAfter.IsZero() && !p.NotAfter.After(p.NotBefore) {
 		return lifecycle.Invalid.Errorf("NotAfter is not later than NotBefore, so no node could start")
-	}
-	if g := p.Waves.Growth; g != 0 && (math.IsNaN(g) || math.IsInf(g, 0) || g < 1) {
-		return lifecycle.Invalid.Errorf("Waves.Growth is %v: want 1 or more, or 0 for 1", g)
 	}
 	return nil
 }
