@@ -75,6 +75,9 @@ const NotYet = Kind("not yet: checked later")
 // Plan describes the changes to one target: the request, the facts, and the steps made from both.
 // Planning reads the cluster and writes nothing. Once the run has begun, Facts are never read from
 // the cluster again.
+//
+// Plan is unstable: it supports custom job kinds, and may change or be removed in any minor release
+// before v1.
 type Plan struct {
 	ID      string          // ID of the run; must be unique and pass [CheckRunID]
 	Kind    string          // selects the planner that makes the steps: "ncn.rebuild"
@@ -97,6 +100,9 @@ type Plan struct {
 
 // Reservation is a run's right to its target, kept outside the journal. Using a reservation does
 // not count as a change of the target. A dry run calls none of the methods.
+//
+// Reservation is unstable: it supports custom job kinds, and may change or be removed in any minor
+// release before v1.
 type Reservation interface {
 	// Enter is called before each of Plan.Steps, with the step's context, and has no time limit.
 	// Enter may wait, and must then call [SafePoint]. An error ends the run before the step. After
@@ -117,6 +123,9 @@ type Reservation interface {
 // steps, and its job starts the host again: see rollout.Rollout.Replan. The host fails instead if
 // the program is missing a Finally step, or a one-shot step that has begun. After a step with
 // [Step.Disrupts], steps that were only added run in their place.
+//
+// Planner is unstable: it supports custom job kinds, and may change or be removed in any minor
+// release before v1.
 type Planner func(ctx context.Context, kind string, args, facts json.RawMessage) (*Plan, error)
 
 var runIDPattern = regexp.MustCompile(`^[0-9A-Za-z._-]{1,200}$`)

@@ -61,6 +61,8 @@ type Patch struct {
 // API is the raw interface of the service. Writes are not verified, and concurrent writes can
 // overwrite each other: use [Update] instead. Implementations are safe for concurrent use and pass
 // bsstest.Run. Callers may change returned entries.
+//
+// API may gain methods before v1: see "Compatibility" in package lifecycle.
 type API interface {
 	// Get returns the entry of host (an xname or "Global"), or a NotFound error. A name that
 	// [CheckHostName] refuses is Invalid.

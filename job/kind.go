@@ -25,6 +25,9 @@ type Spec interface {
 // Definition describes a kind of job with specs of the type S. F is the type of the facts that are
 // read from the cluster once, when a job is submitted; use struct{} for none. S and F must survive
 // a round trip through JSON. Numbers in fields of the type any come back as [json.Number].
+//
+// Definition is unstable: it supports custom job kinds, and may change or be removed in any minor
+// release before v1.
 type Definition[S Spec, F any] struct {
 	// Resolve checks a spec against the cluster, and returns the facts. Resolve may normalize the
 	// spec, for example replace aliases of hosts, and must change nothing else. Optional.
@@ -111,6 +114,9 @@ type Kind struct {
 
 // Define returns the Kind for a definition. A panic in one of the definition's functions becomes an
 // error.
+//
+// Define is unstable: it supports custom job kinds, and may change or be removed in any minor
+// release before v1.
 func Define[S Spec, F any](d Definition[S, F]) Kind {
 	var zero S
 	k := Kind{name: zero.JobKind(), cleanUp: d.CleanUp, newID: d.NewID, options: d.Options, journal: d.Journal}

@@ -19,6 +19,8 @@ const Version = 1
 // a run is called its owner.
 //
 // Implementations are safe for concurrent use, and pass journaltest.Run.
+//
+// Journal may gain methods before v1: see "Compatibility" in package lifecycle.
 type Journal interface {
 	// Acquire locks target for run, and makes owner its only owner. The lease has a higher epoch
 	// than every earlier lease of the target.

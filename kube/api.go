@@ -18,6 +18,8 @@ import (
 // newer version; Unauthenticated and Denied; Invalid for requests that the server calls invalid;
 // Unavailable when the server cannot be reached or is busy; and Unknown for a write whose response
 // was lost.
+//
+// API may gain methods before v1: see "Compatibility" in package lifecycle.
 type API interface {
 	Nodes
 	Pods

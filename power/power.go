@@ -113,6 +113,8 @@ func (b BMC) String() string {
 // the functions of this package retry on, off and a boot override until their deadline. Unknown
 // means that the command was sent and no response came. Canceled means that the context was
 // canceled, and leaves the effect open.
+//
+// Controller may gain methods before v1: see "Compatibility" in package lifecycle.
 type Controller interface {
 	// State reads the machine's power state.
 	State(ctx context.Context, bmc BMC) (State, error)

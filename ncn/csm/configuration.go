@@ -20,6 +20,8 @@ import (
 // disables the component before the boot. An enabled component then has the new system's status.
 
 // Configuration is the part of the configuration service (CFS) that a rebuild needs.
+//
+// Configuration may gain methods before v1: see "Compatibility" in package lifecycle.
 type Configuration interface {
 	// Component returns the state of a node's configuration. NotFound: the service does not know
 	// the node.
