@@ -97,7 +97,7 @@ func (e *ExitError) Error() string {
 // A node may be compromised, so Run must keep the limits of [Result], and must end the command when
 // a write to Command.Stdout fails.
 //
-// Runner may gain methods before v1: see "Compatibility" in the package comment.
+// Runner may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Runner interface {
 	Run(ctx context.Context, node Node, cmd Command) (Result, error)
 	// KeepHostKeys durably replaces the accepted host keys of node: afterwards, no other key is

@@ -41,29 +41,4 @@
 //   - Finally steps undo temporary changes, however the run ends.
 //   - The cluster is the source of truth. The journal stores only intents, results, blockers, and
 //     facts that can no longer be read from the cluster.
-//
-// # Compatibility
-//
-// Before v1, a minor release may break the API, and CHANGELOG.md says how. Two kinds of change are
-// to be expected.
-//
-// First, the interfaces to external systems may gain methods:
-//
-//   - [Runner], journal.Journal, backup.Store, power.Controller, etcd.Cluster and bss.API
-//   - kube.API and its subsets: Nodes, Pods, Objects, ObjectWriter and DryRunner
-//   - ncn.Installer, ncn.BootService and ncn.Tester
-//   - csm.Configuration, csm.Hardware, csm.Images and csm.Projection
-//   - crus.WLM, crus.Boot and crus.Groups
-//
-// If you implement one of them, embed an implementation from this module, or expect to add a method
-// when you upgrade. Run its conformance suite, such as journaltest.Run, in your tests; the packages
-// whose names end in "test" have the suites.
-//
-// The interfaces of the fakes and the suites may grow too. Use the
-// values that this module provides, and pass a [testing.TB] as a TB. All other interfaces are
-// fixed, such as [Inventory], [Credentials], job.Spec, ncn.Work and those of package bootsrv.
-//
-// Second, the API for custom job kinds is unstable, and may change or be removed: job.Define,
-// job.Definition, ncn.Definition, rollout.Rollout, [Plan], [Planner], [Reservation], and the names
-// that only they use. For custom work on nodes, prefer ncn.Action.
 package lifecycle

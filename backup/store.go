@@ -13,7 +13,7 @@ import (
 // Store stores objects under slash-separated keys. Put, Get and Delete refuse, as Invalid, a key
 // that [CheckKey] refuses. Implementations are safe for concurrent use, and pass backuptest.Run.
 //
-// Store may gain methods before v1: see "Compatibility" in package lifecycle.
+// Store may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Store interface {
 	// Put stores the data of r under key, all or nothing: after an error of r, there is no object.
 	// An existing key is a Conflict error, and its object is unchanged.

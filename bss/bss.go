@@ -62,7 +62,7 @@ type Patch struct {
 // overwrite each other: use [Update] instead. Implementations are safe for concurrent use and pass
 // bsstest.Run. Callers may change returned entries.
 //
-// API may gain methods before v1: see "Compatibility" in package lifecycle.
+// API may gain methods before v1: see "Compatibility" in docs/limits.md.
 type API interface {
 	// Get returns the entry of host (an xname or "Global"), or a NotFound error. A name that
 	// [CheckHostName] refuses is Invalid.

@@ -9,7 +9,7 @@ import (
 // Groups are named groups of nodes. Implementations are safe for concurrent use. An unknown group
 // is a [github.com/ncnkit/lifecycle.NotFound].
 //
-// Groups may gain methods before v1: see "Compatibility" in package lifecycle.
+// Groups may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Groups interface {
 	// Members returns the nodes in the group.
 	Members(ctx context.Context, label string) ([]string, error)
@@ -24,7 +24,7 @@ type Groups interface {
 // The caller chooses the id of a request: at most 40 of a-z, 0-9 and -. Several calls of Start may
 // share an id. A node is identified with its request, so that another process finds it again.
 //
-// Boot may gain methods before v1: see "Compatibility" in package lifecycle.
+// Boot may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Boot interface {
 	// CheckCanBoot returns nil if the template can boot all of these nodes, and changes nothing. An
 	// unknown template is NotFound, and an unusable one is Invalid. If the template's only problem
@@ -97,7 +97,7 @@ type BootStatus struct {
 // WLM is a workload manager. Each call is for many nodes. Implementations are safe for concurrent
 // use.
 //
-// WLM may gain methods before v1: see "Compatibility" in package lifecycle.
+// WLM may gain methods before v1: see "Compatibility" in docs/limits.md.
 type WLM interface {
 	// PartitionNodes returns the nodes of a partition. An unknown or empty partition is NotFound.
 	PartitionNodes(ctx context.Context, name string) ([]string, error)

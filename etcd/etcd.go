@@ -16,7 +16,7 @@ import (
 // Unknown for an Add or Remove whose response was lost. Invalid, Precondition and Unavailable
 // guarantee that the call had no effect, so a timeout after the request was sent must be Unknown.
 //
-// Cluster may gain methods before v1: see "Compatibility" in package lifecycle.
+// Cluster may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Cluster interface {
 	// Members returns the current members with the health of each. The list is never stale.
 	Members(ctx context.Context) ([]Member, error)

@@ -20,7 +20,7 @@ const Version = 1
 //
 // Implementations are safe for concurrent use, and pass journaltest.Run.
 //
-// Journal may gain methods before v1: see "Compatibility" in package lifecycle.
+// Journal may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Journal interface {
 	// Acquire locks target for run, and makes owner its only owner. The lease has a higher epoch
 	// than every earlier lease of the target.

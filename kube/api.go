@@ -19,7 +19,7 @@ import (
 // Unavailable when the server cannot be reached or is busy; and Unknown for a write whose response
 // was lost.
 //
-// API may gain methods before v1: see "Compatibility" in package lifecycle.
+// API may gain methods before v1: see "Compatibility" in docs/limits.md.
 type API interface {
 	Nodes
 	Pods

@@ -26,7 +26,7 @@ import (
 // asks before it writes, such as netboot, compares the UUID and the disks again on the node. The
 // new system mounts the data of the kept disks again before it joins.
 //
-// Installer may gain methods before v1: see "Compatibility" in package lifecycle.
+// Installer may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Installer interface {
 	// Check refuses an order that could not be carried out now, and changes nothing. Check is
 	// called at planning, and again up to the erasing.

@@ -123,7 +123,7 @@ type DiskLayout struct {
 
 // BootService is the service from which the nodes of a [Platform] boot at every boot.
 //
-// BootService may gain methods before v1: see "Compatibility" in package lifecycle.
+// BootService may gain methods before v1: see "Compatibility" in docs/limits.md.
 type BootService interface {
 	// SetParameters applies Image, GlobalData and Configuration of the order, verifies that, and
 	// arms nothing. SetParameters is idempotent.

@@ -59,7 +59,7 @@ func (a ValidateArgs) retryWindow(ofSite time.Duration) time.Duration {
 // Tester runs suites of tests on nodes: see [Platform].Tests and [Validate]. Implementations are
 // safe for concurrent use.
 //
-// Tester may gain methods before v1: see "Compatibility" in package lifecycle.
+// Tester may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Tester interface {
 	// Suites returns the names of at least one suite for the task's node, without I/O.
 	Suites(Task) []string

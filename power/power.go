@@ -114,7 +114,7 @@ func (b BMC) String() string {
 // means that the command was sent and no response came. Canceled means that the context was
 // canceled, and leaves the effect open.
 //
-// Controller may gain methods before v1: see "Compatibility" in package lifecycle.
+// Controller may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Controller interface {
 	// State reads the machine's power state.
 	State(ctx context.Context, bmc BMC) (State, error)

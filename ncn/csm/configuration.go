@@ -21,7 +21,7 @@ import (
 
 // Configuration is the part of the configuration service (CFS) that a rebuild needs.
 //
-// Configuration may gain methods before v1: see "Compatibility" in package lifecycle.
+// Configuration may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Configuration interface {
 	// Component returns the state of a node's configuration. NotFound: the service does not know
 	// the node.

@@ -11,7 +11,7 @@ import (
 
 // Hardware is the part of the Hardware State Manager (HSM) that the rebuild of a worker needs.
 //
-// Hardware may gain methods before v1: see "Compatibility" in package lifecycle.
+// Hardware may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Hardware interface {
 	// ManagedNodes returns the compute and application nodes.
 	ManagedNodes(ctx context.Context) ([]ManagedNode, error)

@@ -14,7 +14,7 @@ import (
 
 // Projection is the part of the content projection service (CPS) that a rebuild needs.
 //
-// Projection may gain methods before v1: see "Compatibility" in package lifecycle.
+// Projection may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Projection interface {
 	// Projectors returns the pods that project content on these nodes; no node means all. NotFound:
 	// the site has no such service.

@@ -31,7 +31,7 @@ type Services struct {
 
 // Images is the Image Management Service (IMS), which has a record of each image in boot-images.
 //
-// Images may gain methods before v1: see "Compatibility" in package lifecycle.
+// Images may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Images interface {
 	// ImageName returns the name of an image. An unknown image, or one without files, is NotFound.
 	ImageName(ctx context.Context, id string) (string, error)
