@@ -21,7 +21,8 @@ func TestSecuredLabRenewsISCSISessions(t *testing.T) {
 	l.Cluster().Compute().PowerOff(nodes[0])
 	require.NoError(t, ncn.Rebuild(t.Context(), s.NCN.Host("ncn-w002"), ncn.Worker))
 	for _, xname := range append(nodes[1:], simenv.ApplicationNode) {
-		require.Equal(t, []string{"ncn-w001", "ncn-w002", "ncn-w003"}, fakeaccess.ClusterOf(l.Cluster()).ISCSIClient(xname).Targets(), xname)
+		client := fakeaccess.ClusterOf(l.Cluster()).ISCSIClient(xname)
+		require.Equal(t, []string{"ncn-w001", "ncn-w002", "ncn-w003"}, client.Targets(), xname)
 	}
 	require.Empty(t, l.Violations())
 }

@@ -119,7 +119,9 @@ func TestMissingAccessIsNamed(t *testing.T) {
 		"admin-client-auth":          removeSecret("default", "admin-client-auth"),
 		"config-data-s3-credentials": removeSecret("default", "config-data-s3-credentials"),
 		"kube-etcdbackup-etcd":       removeSecret("kube-system", "kube-etcdbackup-etcd"),
-		"x3000c0s1b0":                func(_ *testing.T, l *lab.Lab) { fakeaccess.ClusterOf(l.Cluster()).RemoveNodeFromHSM("ncn-m001") },
+		"x3000c0s1b0": func(_ *testing.T, l *lab.Lab) {
+			fakeaccess.ClusterOf(l.Cluster()).RemoveNodeFromHSM("ncn-m001")
+		},
 		"SCSD": func(_ *testing.T, l *lab.Lab) {
 			l.Cluster().SetBMCCredential("ncn-m001", lifecycle.Credential{})
 		},

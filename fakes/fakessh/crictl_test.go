@@ -56,7 +56,8 @@ func TestCrictl(t *testing.T) {
 			require.Empty(t, cmp.Diff(tt.stderr, string(res.Stderr)))
 		})
 	}
-	require.Equal(t, []string{"registry.local/nexus:3.38.0"}, fakeaccess.MachineOf(l.world.Machine("ncn-w001")).PulledImages())
+	require.Equal(t, []string{"registry.local/nexus:3.38.0"},
+		fakeaccess.MachineOf(l.world.Machine("ncn-w001")).PulledImages())
 
 	_, err := l.runScript(t,
 		"crictl pull busybox; crictl pull docker.io/library/busybox:latest; crictl pull registry:5000/a@sha256:1234")
@@ -105,5 +106,6 @@ func TestPullsAgree(t *testing.T) {
 		require.Empty(t, cmp.Diff(native, pull(l.exec, "ncn-w002", image)), image)
 	}
 	require.Contains(t, fakeaccess.MachineOf(l.world.Machine("ncn-w001")).PulledImages(), "registry.local/nexus:3.38.0")
-	require.Empty(t, cmp.Diff(fakeaccess.MachineOf(l.world.Machine("ncn-w001")).PulledImages(), fakeaccess.MachineOf(l.world.Machine("ncn-w002")).PulledImages()))
+	require.Empty(t, cmp.Diff(fakeaccess.MachineOf(l.world.Machine("ncn-w001")).PulledImages(),
+		fakeaccess.MachineOf(l.world.Machine("ncn-w002")).PulledImages()))
 }

@@ -663,7 +663,7 @@ func (w *rolloutModel) checkHalt(d scheduler.Decision) {
 	case gaveUp && (!d.Done || w.summarizeHosts().running > 0):
 		w.reportViolation("it gives up while hosts run")
 	case gaveUp &&
-		w.timeAt(w.summarizeHosts().lastEnd).Add(time.Duration(min(w.policy.DisruptionDeadline, lifecycle.Duration(time.Hour)))).After(
+		w.timeAt(w.summarizeHosts().lastEnd).Add(min(time.Duration(w.policy.DisruptionDeadline), time.Hour)).After(
 			w.timeAt(w.now)):
 		w.reportViolation("it gives up too early: %s", d.Halt)
 	}

@@ -163,7 +163,8 @@ func TestRebuildWithoutISCSILogoutLeavesStaleSessions(t *testing.T) {
 		removeAction(site, "iscsi-logout")
 		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("ncn-w002"), ncn.Worker))
 		require.Len(t, w.Check(), 1)
-		require.Equal(t, []string{"ncn-w001", "ncn-w003"}, fakeaccess.ClusterOf(w).ISCSIClient(simenv.ApplicationNode).Targets())
+		require.Equal(t, []string{"ncn-w001", "ncn-w003"},
+			fakeaccess.ClusterOf(w).ISCSIClient(simenv.ApplicationNode).Targets())
 	})
 }
 
