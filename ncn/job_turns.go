@@ -95,7 +95,7 @@ func (b batch) takeTurn(ctx context.Context, t *turn, m batchMember, in rollout.
 		v, err = t.try(ctx, t.need, in.Unavailable)
 	}
 	switch {
-	case err != nil && t.worksWithoutLock(ctx, t.need):
+	case err != nil && t.mayBypassTable(ctx, t.need, err):
 		return "", nil
 	case lifecycle.KindOf(err).Temporary() && (t.isPreviewed || b.outwaitsFailures() || !t.hasStalled()):
 		return err.Error(), nil // the API may be on the node for which the host waits

@@ -28,7 +28,7 @@ func (r *factReader) readLock(ctx context.Context, c *requester) error {
 		f.Lock, f.LockTableUID = table.Lock(f.Node.Name), table.UID
 		attempts++
 		mayBeBrief := lifecycle.KindOf(err) == lifecycle.Unavailable && attempts < attemptsBeforeRepair
-		if f.LockTableUnread = err != nil && !mayBeBrief && c.worksWithoutLock(ctx, need); f.LockTableUnread {
+		if f.LockTableUnread = err != nil && !mayBeBrief && c.mayBypassTable(ctx, need, err); f.LockTableUnread {
 			return nil
 		}
 		return err

@@ -326,6 +326,8 @@ func (s *reservation) write(ctx context.Context, change func(context.Context) er
 			switch kind := lifecycle.KindOf(err); {
 			case errors.Is(err, disruption.ErrBusy), kind.Temporary():
 				return false, err.Error(), step.CheckInterrupted(ctx)
+			case errors.Is(err, disruption.ErrNewerFormat):
+				return true, "", err
 			case kind == lifecycle.Precondition, err != nil && !s.isBound:
 				lifecycle.SetStepWarning(ctx, err.Error())
 				return true, "", ctx.Err()

@@ -76,6 +76,11 @@ func (c *requester) newRequest(ctx context.Context, need disruption.Need) (_ dis
 	return disruption.Request{Subject: c.subject, Need: need, Erases: c.spec.Op.Erases(), Limits: limits}, err
 }
 
+// mayBypassTable reports whether the work may begin although the lock table has failed with err.
+func (c *requester) mayBypassTable(ctx context.Context, need disruption.Need, err error) bool {
+	return !errors.Is(err, disruption.ErrNewerFormat) && c.worksWithoutLock(ctx, need)
+}
+
 // worksWithoutLock reports whether the work may begin although the lock table cannot be used.
 // Kubernetes may need the node in order to respond.
 func (c *requester) worksWithoutLock(ctx context.Context, need disruption.Need) bool {

@@ -25,7 +25,7 @@ func CheckPermissions(ctx context.Context, api kube.API) error {
 	}
 	absent := kube.Meta{Labels: invalidLabels()}
 	return errors.Join(
-		checkAuthorized("create the lock table", write(ctx, api, absent, Table{})),
+		checkAuthorized("create the lock table", write(ctx, api, kube.Object{Meta: absent}, Table{})),
 		CheckMayUpdate(ctx, api))
 }
 
@@ -34,7 +34,7 @@ func CheckMayUpdate(ctx context.Context, api kube.API) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	stale := kube.Meta{Labels: invalidLabels(), UID: "none", Version: "1"}
-	return checkAuthorized("update the lock table", write(ctx, api, stale, Table{}), lifecycle.NotFound)
+	return checkAuthorized("update the lock table", write(ctx, api, kube.Object{Meta: stale}, Table{}), lifecycle.NotFound)
 }
 
 // CheckMayCreateNodes returns an error unless the client can create the Node of a rebuilt node.

@@ -6,10 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"io"
 	"reflect"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -35,7 +33,7 @@ func Query() kube.ObjectQuery {
 
 // Read returns the lock table. A cluster without the ConfigMap has an empty one.
 //
-// Errors: Precondition (the lock table is malformed), and those of the API.
+// Errors: Precondition (the lock table is damaged, or [ErrNewerFormat]), and those of the API.
 func Read(ctx context.Context, api kube.Objects) (Table, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -43,38 +41,19 @@ func Read(ctx context.Context, api kube.Objects) (Table, error) {
 	return r, err
 }
 
-func read(ctx context.Context, api kube.Objects) (Table, kube.Meta, error) {
+func read(ctx context.Context, api kube.Objects) (Table, kube.Object, error) {
 	objects, err := api.Objects(ctx, Query())
 	switch {
 	case errors.Is(err, lifecycle.NotFound):
-		return Table{}, kube.Meta{}, nil
+		return Table{}, kube.Object{}, nil
 	case err != nil:
-		return Table{}, kube.Meta{}, fmt.Errorf("cannot read the lock table: %w", err)
+		return Table{}, kube.Object{}, fmt.Errorf("cannot read the lock table: %w", err)
 	case len(objects) != 1:
-		return Table{}, kube.Meta{}, lifecycle.Unavailable.Errorf("the API has not sent the lock table")
+		return Table{}, kube.Object{}, lifecycle.Unavailable.Errorf("the API has not sent the lock table")
 	}
 	r, err := Decode(objects[0].JSON)
 	r.UID = objects[0].UID
-	return r, objects[0].Meta, err
-}
-
-// Decode reads the lock table from the JSON of its ConfigMap. Unknown fields are an error, because
-// an update would drop them.
-func Decode(manifest []byte) (r Table, err error) {
-	var configMap struct{ Data map[string]string }
-	if err = json.Unmarshal(manifest, &configMap); err == nil {
-		decoder := json.NewDecoder(strings.NewReader(configMap.Data[dataKey]))
-		decoder.DisallowUnknownFields()
-		err = decoder.Decode(&r)
-		if _, end := decoder.Token(); err == nil && !errors.Is(end, io.EOF) {
-			err = errors.New("text follows its end")
-		}
-	}
-	if err != nil {
-		return Table{}, lifecycle.Precondition.Errorf("the lock table is damaged, or of a newer version (%v); "+
-			"if no program can read it: kubectl -n %s delete configmap %s", err, Namespace, Name)
-	}
-	return r, nil
+	return r, objects[0], err
 }
 
 // Update applies a change, and returns the changed record. After a conflict or a lost response,
@@ -87,7 +66,7 @@ func Update(ctx context.Context, api kube.API, writer string, change func(*Table
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, runenv.ReservationKey{}, writer), callTimeout)
 	defer cancel()
 	for attempt := 0; ; attempt++ {
-		old, meta, err := read(ctx, api)
+		old, object, err := read(ctx, api)
 		if err != nil {
 			return old, err
 		}
@@ -97,7 +76,7 @@ func Update(ctx context.Context, api kube.API, writer string, change func(*Table
 		if err := change(&r); err != nil || reflect.DeepEqual(r, old) {
 			return r, err
 		}
-		switch err = write(ctx, api, meta, r); {
+		switch err = write(ctx, api, object, r); {
 		case err == nil && r.UID != "":
 			return r, nil
 		case err == nil: // the next read has the UID
@@ -124,8 +103,8 @@ func jitter(key string, ceiling time.Duration) time.Duration {
 	return time.Duration(crc32.ChecksumIEEE([]byte(key))) % ceiling
 }
 
-func write(ctx context.Context, api kube.ObjectWriter, old kube.Meta, r Table) error {
-	text, err := json.Marshal(r)
+func write(ctx context.Context, api kube.ObjectWriter, old kube.Object, r Table) error {
+	entries, err := encode(r, old.JSON)
 	if err != nil {
 		return err
 	}
@@ -136,12 +115,12 @@ func write(ctx context.Context, api kube.ObjectWriter, old kube.Meta, r Table) e
 		Labels      map[string]string `json:"labels,omitempty"`
 		Annotations map[string]string `json:"annotations,omitempty"`
 	}
-	manifest, err := json.Marshal(map[string]any{
-		"apiVersion": "v1",
-		"kind":       "ConfigMap",
-		"metadata":   metadata{Name, old.UID, old.Version, old.Labels, old.Annotations},
-		"data":       map[string]string{dataKey: string(text)},
-	})
+	manifest, err := json.Marshal(struct {
+		APIVersion string   `json:"apiVersion"`
+		Kind       string   `json:"kind"`
+		Metadata   metadata `json:"metadata"`
+		contents
+	}{"v1", "ConfigMap", metadata{Name, old.UID, old.Version, old.Labels, old.Annotations}, entries})
 	switch {
 	case err != nil:
 		return err

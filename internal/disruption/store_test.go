@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-var corruptTables = []string{"", "{", "[]", `{"newer":1}`, `{"locks":[{"newer":1}]}`, `{},"locks":[{}]}`}
+var corruptTables = []string{"", "{", "[]", `{"version":"1"}`, `{"locks":[{"node":1}]}`, `{},"locks":[{}]}`}
 
 func toJSON(t testing.TB, v any) []byte {
 	text, err := json.Marshal(v)

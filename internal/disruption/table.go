@@ -5,6 +5,14 @@
 // to an owner that works on a node or waits for its turn, and lapses without heartbeats. A [Hold]
 // is an owner's side of its reservation, and [Table.Decide] has the rules for granting one. A
 // [Drain] marks a node that stays cordoned after its run.
+//
+// # Format changes
+//
+// Programs of different versions share the table. They ignore unknown fields, and preserve them for
+// as long as the lock, reservation or other item that has them exists. So a new field needs no new
+// format version only if older programs may safely ignore it, even while they change the rest of
+// the item. A field or value that older programs must honor needs a new formatVersion, which they
+// refuse with [ErrNewerFormat]. Every version must keep the key "version" in locks.json.
 package disruption
 
 import (

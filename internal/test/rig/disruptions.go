@@ -3,6 +3,7 @@ package rig
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -118,9 +119,13 @@ func (w *DisruptionWorld) MostDown(nodes []string, work func()) int {
 	}, work)
 }
 
-func (w *DisruptionWorld) CorruptLockTable() {
+func (w *DisruptionWorld) CorruptLockTable() { w.ReplaceLockTable("{") }
+
+// ReplaceLockTable creates the lock ConfigMap again, with text as its table.
+func (w *DisruptionWorld) ReplaceLockTable(text string) {
 	w.DeleteLockTable()
-	manifest := `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"` + disruption.Name + `"},"data":{"locks.json":"{"}}`
+	manifest := fmt.Sprintf(`{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":%q},"data":{"locks.json":%q}}`,
+		disruption.Name, text)
 	require.NoError(w.T, w.Kube().CreateObject(w.T.Context(), disruption.Query(), []byte(manifest)))
 }
 

@@ -86,6 +86,9 @@ func (o Disruption) WaitForCapacity(ctx context.Context) error {
 func (o Disruption) canSpareAfterEarlierReservations(ctx context.Context) error {
 	if o.Node.Role == lifecycle.Worker {
 		table, err := disruption.Read(ctx, o.Cluster.Kube)
+		if errors.Is(err, disruption.ErrNewerFormat) {
+			return err
+		}
 		if lifecycle.KindOf(err).Temporary() { // with a damaged lock table, only nodes that are down get here
 			return err
 		}

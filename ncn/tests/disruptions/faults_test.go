@@ -64,6 +64,37 @@ func TestDamagedLockTableReturnsNoFailedNode(t *testing.T) {
 	}
 }
 
+func TestNewerLockTableRefusesEvenARepair(t *testing.T) {
+	rig.PlayDisruptions(t, "down", rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
+		w.RunAll(rig.Worker, ncn.OpBackup)
+		w.ReplaceLockTable(`{"version":2}`)
+		w.Machine(rig.Worker).PowerOff()
+		w.Wait(2 * time.Minute)
+
+		err := ncn.Rebuild(t.Context(), w.Site.Host(rig.Worker), ncn.Worker, ncn.Unreachable())
+		require.ErrorContains(t, err, "upgrade this program")
+		require.ErrorContains(t, w.Reboot(rig.Worker), "upgrade this program")
+		require.False(t, w.Machine(rig.Worker).IsUp())
+	})
+}
+
+func TestNewerLockTableStopsARunningJob(t *testing.T) {
+	rig.PlayDisruptions(t, "drained", rig.PlainLayout(), func(t *testing.T, w *rig.DisruptionWorld) {
+		first := w.AddAction("first", ncn.Drained, func(context.Context, ncn.Task) error {
+			w.ReplaceLockTable(`{"version":2}`)
+			time.Sleep(5 * time.Minute)
+			return nil
+		})
+		second := w.AddAction("second", ncn.Drained, func(context.Context, ncn.Task) error {
+			t.Error("the job has changed the node without a reservation")
+			return nil
+		})
+		err := ncn.Maintain(t.Context(), w.Site.Host("worker1"), first, second)
+		require.ErrorContains(t, err, "upgrade this program")
+		require.False(t, w.TakesPods("worker1"))
+	})
+}
+
 func TestDeletedLockTableAdmitsNoWaiterBesideALiveOwner(t *testing.T) {
 	rig.PlayEachRole(t, func(t *testing.T, w *rig.DisruptionWorld, node, peer string) {
 		var now atomic.Int32
