@@ -109,7 +109,7 @@ func createBackup(ctx context.Context, store Store, prefix string, info Info,
 	m.Meta = info.Meta
 	m.Partial = info.Partial
 	m.Base = info.Base
-	m.Version, m.Host, m.XName, m.Run, m.Created = manifestVersionFor(m.Sealed), info.Host, info.XName, info.Run,
+	m.Version, m.Host, m.XName, m.Run, m.Created = manifestVersion, info.Host, info.XName, info.Run,
 		info.Created.UTC()
 	if info.Created.IsZero() {
 		m.Created = at.time

@@ -7,7 +7,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-const ManifestVersion = plainVersion
+const ManifestVersion = manifestVersion
 
 // ValidateTar makes the checks of an archive on a plain tar, and returns its entries.
 func ValidateTar(ctx context.Context, r io.Reader, opts ...Option) ([]Entry, error) {

@@ -17,18 +17,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// plainVersion is the format of manifests of unencrypted backups. Manifests of sealed backups
-// have format 2, so that older programs refuse them. Newer formats are refused.
-const plainVersion = 1
-
-const sealedVersion = 2
-
-func manifestVersionFor(s *Sealing) int {
-	if s != nil {
-		return sealedVersion
-	}
-	return plainVersion
-}
+// manifestVersion is the format version of manifests. Other versions are refused.
+const manifestVersion = 1
 
 // maxManifestBytes is the maximum size of a manifest in bytes.
 const maxManifestBytes = 512 << 20
@@ -185,10 +175,9 @@ func decodeManifest(data []byte, limit int) (Manifest, error) {
 		return Manifest{}, corruptionError{fmt.Errorf("it is not valid manifest JSON: %w", err)}
 	}
 	m := Manifest(outer.plain)
-	if m.Version != manifestVersionFor(m.Sealed) {
-		return Manifest{}, fmt.Errorf(
-			"it has format version %d, but this program reads only version %d, and %d for sealed backups",
-			m.Version, plainVersion, sealedVersion)
+	if m.Version != manifestVersion {
+		return Manifest{}, fmt.Errorf("it has format version %d, but this program reads only version %d",
+			m.Version, manifestVersion)
 	}
 	if m.Sealed != nil && len(outer.Entries) > 0 {
 		return Manifest{}, errors.New("it lists entries, and says that the archive is sealed")

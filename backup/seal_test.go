@@ -75,7 +75,7 @@ func TestSealed(t *testing.T) {
 	store := &fakeSealerStore{memoryStore: newMemoryStore()}
 	m := mustCreate(t, store, data)
 	require.Empty(t, cmp.Diff(backup.Manifest{
-		Version: 2, Host: info.Host, XName: info.XName, Run: info.Run, Created: created, Archive: m.Archive,
+		Version: 1, Host: info.Host, XName: info.XName, Run: info.Run, Created: created, Archive: m.Archive,
 		Bytes: int64(len(data)), SHA256: hexSum(data),
 		ArchiveBytes:  int64(len(store.objects[store.archiveKey(prefix)])),
 		ArchiveSHA256: hexSum(store.objects[store.archiveKey(prefix)]), Sum: m.Sum,
@@ -194,12 +194,10 @@ func TestSealedManifest(t *testing.T) {
 		"sealed, with entries": func(m *backup.Manifest) {
 			m.Entries = []backup.Entry{{Path: "f", Type: backup.File}}
 		},
-		"sealed, as an old one":    func(m *backup.Manifest) { m.Version = 1 },
-		"not sealed, as a new one": func(m *backup.Manifest) { m.Sealed = nil },
-		"not sealed":               func(m *backup.Manifest) { m.Sealed, m.Version = nil, 1 },
-		"sealed in another way":    func(m *backup.Manifest) { m.Sealed = &backup.Sealing{Algorithm: "x"} },
-		"another tar":              func(m *backup.Manifest) { m.SHA256 = strings.Repeat("0", 64) },
-		"more bytes":               func(m *backup.Manifest) { m.Bytes += 512 },
+		"not sealed":            func(m *backup.Manifest) { m.Sealed = nil },
+		"sealed in another way": func(m *backup.Manifest) { m.Sealed = &backup.Sealing{Algorithm: "x"} },
+		"another tar":           func(m *backup.Manifest) { m.SHA256 = strings.Repeat("0", 64) },
+		"more bytes":            func(m *backup.Manifest) { m.Bytes += 512 },
 	} {
 		m := good
 		change(&m)

@@ -3,7 +3,6 @@ package site
 import (
 	"encoding/json"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -121,26 +120,6 @@ func (f *File) ncnChecks() (all []ncn.Check) {
 		})
 	}
 	return all
-}
-
-// reportRemovedKeys names the replacement of each key that actions and checks have replaced.
-func reportRemovedKeys(fields map[string]any, wrong *fieldErrors) {
-	for _, removed := range []struct{ key, replacement string }{
-		{"health", "checks: [{name: health, run: SCRIPT}], or compute.health for compute nodes"},
-		{"beforeNode", "actions: [{name: NAME, phase: before-disruption, applies: always, run: SCRIPT}]"},
-		{"afterNode", "actions: [{name: NAME, phase: booted, applies: always, run: SCRIPT}]"},
-		{"maintenance.plugins", "actions: [{name: NAME, phase: drained, applies: on-request, run: SCRIPT}]"},
-		{"maintenance.programs", "actions: [{name: NAME, phase: drained, applies: on-request, program: [PATH]}]"},
-	} {
-		parent, key := fields, removed.key
-		if section, rest, isNested := strings.Cut(key, "."); isNested {
-			parent, _ = fields[section].(map[string]any)
-			key = rest
-		}
-		if _, isSet := parent[key]; isSet {
-			wrong.add("the key %s was removed: use %s", removed.key, removed.replacement)
-		}
-	}
 }
 
 // maxTimeout keeps the sums of limits, which steps have, from overflowing.

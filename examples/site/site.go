@@ -219,10 +219,6 @@ func (f *File) decodeYAML(text []byte) error {
 		return err
 	}
 	var wrong fieldErrors
-	reportRemovedKeys(fields, &wrong)
-	if len(wrong) > 0 {
-		return wrong.asError()
-	}
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		one, err := json.Marshal(map[string]any{name: fields[name]})
 		if err != nil {
