@@ -45,7 +45,7 @@ func TestPinnedLockTableIsUnderstood(t *testing.T) {
 func TestUpdatePreservesUnknownFields(t *testing.T) {
 	const subject = `"role":"worker","job":"j","op":"reboot","since":"0001-01-01T00:00:00Z"`
 	const beat = `"need":"node","renewed":"0001-01-01T00:00:00Z"`
-	const workload = `"namespace":"n","apiVersion":"v1","kind":"K","name":"w","uid":"u"`
+	const workload = `"namespace":"n","apiVersion":"v1","kind":"K","name":"w","uid":"u","ready":2`
 	expand := strings.NewReplacer("SUBJECT", subject, "BEAT", beat, "WORKLOAD", workload).Replace
 	before := expand(`{"version":1,"x":{"big":9007199254740993},
 		"locks":[

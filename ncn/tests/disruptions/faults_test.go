@@ -66,7 +66,7 @@ func TestDamagedLockTableReturnsNoFailedNode(t *testing.T) {
 
 func TestNewerLockTableRefusesEvenARepair(t *testing.T) {
 	rig.PlayDisruptions(t, "down", rig.SmallestCSM(), func(t *testing.T, w *rig.DisruptionWorld) {
-		w.RunAll(rig.Worker, ncn.OpBackup)
+		w.RunAll(rig.Worker, ncn.OpReboot, ncn.OpBackup)
 		w.ReplaceLockTable(`{"version":2}`)
 		w.Machine(rig.Worker).PowerOff()
 		w.Wait(2 * time.Minute)
