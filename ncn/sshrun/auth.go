@@ -38,6 +38,7 @@ func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
 	user := cmp.Or(r.cfg.User, p.settings.user, r.jumpUser)
 	id.user, id.signers = cmp.Or(user, "root"), slices.Clone(r.cfg.Signers)
 	agentKeys, agentErr := id.listAgentKeys(ctx, r.cfg.AgentSocket)
+
 	if r.cfg.KeyFile != "" {
 		signer, err := r.signerFromKeyFile(r.cfg.KeyFile, agentKeys)
 		if err != nil {
@@ -56,6 +57,7 @@ func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
 		}
 		id.user, id.signers = cmp.Or(user, cred.Username, "root"), append(id.signers, signer)
 	}
+
 	for _, name := range p.settings.identityFiles { // like OpenSSH, continue without a key that is unusable
 		signer, err := r.signerFromKeyFile(name, agentKeys)
 		if err != nil {
@@ -65,6 +67,7 @@ func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
 			_ = id.prependCertificateSigner(strings.TrimSuffix(name, ".pub") + "-cert.pub")
 		}
 	}
+
 	if p.settings.identitiesOnly && len(p.settings.identityFiles) > 0 {
 		agentKeys = nil
 	}
@@ -78,6 +81,7 @@ func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
 		return p.errorf(lifecycle.Invalid, "no key to log in with: %w",
 			cmp.Or(agentErr, errors.New("set Config.Signers, KeyFile, Credentials or AgentSocket")))
 	}
+
 	// Like OpenSSH, ignore an unusable certificate unless it was configured explicitly.
 	switch {
 	case r.cfg.CertificateFile != "":
@@ -95,9 +99,12 @@ func (id *identity) listAgentKeys(ctx context.Context, socket string) (keys []ss
 	if socket == "" {
 		return nil, nil
 	}
-	if id.agent, err = (&net.Dialer{}).DialContext(ctx, "unix", socket); err != nil {
+
+	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", socket)
+	if err != nil {
 		return nil, fmt.Errorf("the SSH agent cannot be reached: %w", err)
 	}
+	id.agent = conn
 	defer context.AfterFunc(ctx, id.closeAgentConn)()
 	if keys, err = agent.NewClient(id.agent).Signers(); err != nil {
 		return nil, fmt.Errorf("the SSH agent at %s does not list its keys: %w", socket, err)
@@ -119,9 +126,11 @@ func (r *Runner) signerFromKeyFile(name string, agentKeys []ssh.Signer) (ssh.Sig
 	if err == nil {
 		return signer, nil
 	}
+
 	public, _ := readPublicKey(strings.TrimSuffix(name, ".pub") + ".pub")
-	if _, err := ssh.ParsePrivateKey(pem); public == nil {
-		if encrypted, ok := errors.AsType[*ssh.PassphraseMissingError](err); ok {
+	if public == nil {
+		_, parseErr := ssh.ParsePrivateKey(pem)
+		if encrypted, ok := errors.AsType[*ssh.PassphraseMissingError](parseErr); ok {
 			public = encrypted.PublicKey
 		}
 	}

@@ -50,14 +50,19 @@ func newConfigFile(path string) configFile {
 // lookUp returns the settings of the first alias that has other settings than an unknown host.
 func (f configFile) lookUp(aliases ...string) (hostSettings, error) {
 	file, err := f()
-	if file == nil || err != nil {
+	if err != nil {
 		return hostSettings{}, err
 	}
+	if file == nil {
+		return hostSettings{}, nil
+	}
+
 	common, alias := readHostSettings(file, "unknown.invalid"), aliases[len(aliases)-1]
 	isSpecial := func(alias string) bool { return !reflect.DeepEqual(readHostSettings(file, alias), common) }
 	if at := slices.IndexFunc(aliases, isSpecial); at >= 0 {
 		alias = aliases[at]
 	}
+
 	s := readHostSettings(file, alias)
 	if s.unsupported != "" {
 		return s, fmt.Errorf("%s is not supported; remove it for %s, or use a file without it", s.unsupported, alias)

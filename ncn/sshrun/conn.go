@@ -153,12 +153,14 @@ func (r *Runner) acquireConn(ctx context.Context, p peer, override keyOverride) 
 	case <-ctx.Done():
 		return nil, false, p.contextError(ctx, "waiting while another call connects")
 	}
+
 	r.mu.Lock()
 	c = t.conn
 	r.mu.Unlock()
 	if c != nil && override.isUnset() && c.hasKnownHostKey() && c.tryAddRef() {
 		return c, false, nil
 	}
+
 	tr, err := r.newHostKeyVerifier(ctx, p, override)
 	if err != nil {
 		return nil, false, err
@@ -170,6 +172,7 @@ func (r *Runner) acquireConn(ctx context.Context, p peer, override keyOverride) 
 		}
 		r.retireConn(t, c)
 	}
+
 	if c, err = r.dialWithAuthRetry(ctx, p, tr); err != nil {
 		return nil, false, err
 	}
@@ -222,14 +225,15 @@ func (r *Runner) withTimeoutUntilClosed(ctx context.Context) (context.Context, c
 
 // dialOnce loads the keys and then connects. Each of the two has its own timeout.
 func (r *Runner) dialOnce(ctx context.Context, p peer, tr *hostKeyVerifier) (*conn, error) {
-	asking, cancel := r.withTimeoutUntilClosed(ctx)
+	loading, cancel := r.withTimeoutUntilClosed(ctx)
 	id := &identity{}
 	defer id.closeAgentConn()
-	err := r.loadIdentity(asking, p, id)
+	err := r.loadIdentity(loading, p, id)
 	cancel()
 	if err != nil {
 		return nil, err
 	}
+
 	dialing, cancel := r.withTimeoutUntilClosed(ctx)
 	defer cancel()
 	defer context.AfterFunc(dialing, id.closeAgentConn)() // an agent may wait for the user's confirmation
@@ -272,6 +276,7 @@ func (r *Runner) performHandshake(
 		}
 		return nil
 	}
+
 	config := &ssh.ClientConfig{
 		Config: ssh.Config{Ciphers: r.cfg.Ciphers},
 		User:   id.user,
@@ -280,6 +285,7 @@ func (r *Runner) performHandshake(
 		HostKeyCallback:   checkKey,
 		HostKeyAlgorithms: tr.hostKeyAlgorithms(),
 	}
+
 	end := &closeOnReadErrorConn{Conn: bufferedConn{transport, bufio.NewReaderSize(transport, streamBuffer)}}
 	transport = end
 	stop := context.AfterFunc(ctx, func() { _ = transport.Close() })
@@ -293,6 +299,7 @@ func (r *Runner) performHandshake(
 	case err != nil:
 		return nil, r.classifyHandshakeError(ctx, p, id, c.key != nil, err)
 	}
+
 	c.client = ssh.NewClient(sc, chans, reqs)
 	end.client.Store(c.client)
 	r.wg.Go(func() {
@@ -321,15 +328,17 @@ func (r *Runner) classifyHandshakeError(
 	ctx context.Context, p peer, id *identity, hostAccepted bool, err error,
 ) error {
 	text := err.Error()
+	tooManyTries := strings.Contains(text, "disconnect, reason 2:") // MaxAuthTries
+	loginRejected := tooManyTries || strings.Contains(text, "unable to authenticate") ||
+		strings.Contains(text, "disconnect, reason 14:")
+
 	switch {
-	case hostAccepted && len(id.signers) > 1 && strings.Contains(text, "disconnect, reason 2:"): // MaxAuthTries
+	case hostAccepted && len(id.signers) > 1 && tooManyTries:
 		return p.errorf(lifecycle.Unauthenticated,
 			"%s ended the login as %s before all of our %d keys were tried, nothing was run: %w; "+
 				"name the right key of the agent (Config.KeyFile: FILE.pub)",
 			p.dialAddress(), id.user, len(id.signers), lifecycle.WrapOption(err, "Config.KeyFile"))
-	case hostAccepted && (strings.Contains(text, "unable to authenticate") ||
-		strings.Contains(text, "disconnect, reason 2:") ||
-		strings.Contains(text, "disconnect, reason 14:")):
+	case hostAccepted && loginRejected:
 		return p.errorf(lifecycle.Unauthenticated,
 			"%s refuses the login as %s, nothing was run: %w; add our public key to that "+
 				"user's authorized_keys there", p.dialAddress(), id.user, err)
@@ -361,11 +370,11 @@ func (c *conn) keepAlive(every time.Duration) {
 			defer close(responded)
 			_, _, _ = c.client.SendRequest("keepalive@openssh.com", true, nil)
 		}()
-		patience := time.NewTimer(missedKeepAlives * every)
+		deadline := time.NewTimer(missedKeepAlives * every)
 		select {
 		case <-responded:
-			patience.Stop()
-		case <-patience.C:
+			deadline.Stop()
+		case <-deadline.C:
 			c.close(fmt.Errorf("the node responded to no keep-alive for %v", missedKeepAlives*every))
 			<-responded
 			return

@@ -44,10 +44,12 @@ func (r *Runner) newHostKeyVerifier(ctx context.Context, p peer, override keyOve
 	if t.file == "" && len(t.cas) == 0 {
 		return nil, p.errorf(lifecycle.Invalid, "no host can be trusted: set Config.KnownHosts or HostCAs")
 	}
-	var err error
-	if t.known, err = readKnownHosts(t.file); err != nil {
+
+	known, err := readKnownHosts(t.file)
+	if err != nil {
 		return nil, p.errorf(lifecycle.Invalid, "known hosts: %w", err)
 	}
+	t.known = known
 	t.shared, err = r.readSharedHostKeys(ctx, p)
 	return t, err
 }
@@ -96,6 +98,7 @@ func (t *hostKeyVerifier) hostKeyAlgorithms() []string {
 			all = append(all, algo)
 		}
 	}
+
 	var once []string
 	for _, algo := range all {
 		if !slices.Contains(once, algo) {
@@ -114,6 +117,7 @@ func (t *hostKeyVerifier) verifyHostKey(key ssh.PublicKey) error {
 	if t.acceptUnknown {
 		return nil
 	}
+
 	if len(t.pins) > 0 {
 		if slices.ContainsFunc(t.pins, func(pin ssh.PublicKey) bool { return sameKey(pin, key) }) {
 			return nil
@@ -122,6 +126,7 @@ func (t *hostKeyVerifier) verifyHostKey(key ssh.PublicKey) error {
 			"it matches none of the %d keys that the plan accepts for this node: another machine responds there, "+
 				"or the node was reinstalled", len(t.pins))
 	}
+
 	if cert, ok := key.(*ssh.Certificate); ok {
 		err := t.checkCertificate(cert)
 		if err == nil {
@@ -247,7 +252,8 @@ func parseHostKeys(p peer, lines []string) ([]ssh.PublicKey, error) {
 	var keys []ssh.PublicKey
 	for i, line := range lines {
 		key, _, options, rest, err := ssh.ParseAuthorizedKey([]byte(line))
-		if err != nil || len(options) > 0 || len(bytes.TrimSpace(rest)) > 0 {
+		isSingleKey := err == nil && len(options) == 0 && len(bytes.TrimSpace(rest)) == 0
+		if !isSingleKey {
 			return nil, p.errorf(lifecycle.Invalid, "host key %d is not one key in authorized_keys form", i+1)
 		}
 		keys = append(keys, key)

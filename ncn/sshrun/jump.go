@@ -33,16 +33,20 @@ func (r *Runner) newJumpHost(route string) *jumpHost {
 	if at := strings.LastIndexByte(address, '@'); at >= 0 {
 		cfg.User, address = address[:at], address[at+1:]
 	}
+
 	j := &jumpHost{Runner: New(cfg), node: lifecycle.Node{Name: "jump", Addr: address}}
 	j.file = r.file
 	j.jumpDepth = r.jumpDepth + 1
 	j.jumpUser = cmp.Or(r.cfg.User, r.jumpUser)
+
 	var err error
 	j.peer, err = j.peerFromNode(j.node)
 	j.peer.name = j.peer.host
-	if err != nil || address == "" {
-		j.err = lifecycle.Invalid.Errorf("Config.ProxyJump has the host %q: %s", spec,
-			lifecycle.CauseText(cmp.Or(err, errors.New("want [user@]host[:port]"))))
+	if err == nil && address == "" {
+		err = errors.New("want [user@]host[:port]")
+	}
+	if err != nil {
+		j.err = lifecycle.Invalid.Errorf("Config.ProxyJump has the host %q: %s", spec, lifecycle.CauseText(err))
 	}
 	return j
 }
@@ -93,6 +97,7 @@ func (j *jumpHost) dialTarget(ctx context.Context, network, address string) (net
 		return nil, errRunnerClosed
 	}
 	defer j.wg.Done()
+
 	transport, err := j.openForwardChannel(ctx, network, address)
 	refusal, refused := errors.AsType[*ssh.OpenChannelError](err)
 	switch kind := lifecycle.KindOf(err); {

@@ -42,20 +42,25 @@ func readKnownHosts(path string) (knownHosts, error) {
 func parseKnownHosts(text []byte) (known knownHosts) {
 	for i, line := range strings.Split(string(text), "\n") {
 		entry, fields := knownHost{line: i + 1}, strings.Fields(line)
-		if len(fields) > 0 && (fields[0] == markerCA || fields[0] == markerRevoked) {
+		if len(fields) == 0 {
+			continue
+		}
+		if fields[0] == markerCA || fields[0] == markerRevoked {
 			entry.marker, fields = fields[0], fields[1:]
 		}
 		if len(fields) < 3 || fields[0][0] == '#' || fields[0][0] == '@' {
 			continue
 		}
+
 		blob, err := base64.StdEncoding.DecodeString(fields[2])
 		if err != nil {
 			continue
 		}
-		entry.hosts = fields[0]
-		if entry.key, err = ssh.ParsePublicKey(blob); err != nil {
+		key, err := ssh.ParsePublicKey(blob)
+		if err != nil {
 			continue
 		}
+		entry.hosts, entry.key = fields[0], key
 		if fields[1] == entry.key.Type() || slices.Contains(signatureAlgorithmsOf(entry.key), fields[1]) {
 			known = append(known, entry)
 		}
@@ -67,8 +72,10 @@ func parseKnownHosts(text []byte) (known knownHosts) {
 func (k knownHosts) findEntries(marker, address string) (found knownHosts) {
 	name := knownhosts.Normalize(address)
 	for _, entry := range k {
-		if entry.marker == marker &&
-			(matchesHashedName(entry.hosts, name) || matchesHostPatterns(strings.Split(entry.hosts, ","), name)) {
+		if entry.marker != marker {
+			continue
+		}
+		if matchesHashedName(entry.hosts, name) || matchesHostPatterns(strings.Split(entry.hosts, ","), name) {
 			found = append(found, entry)
 		}
 	}
@@ -99,7 +106,10 @@ func (k knownHosts) findRevocationLine(key ssh.PublicKey) int {
 			continue
 		}
 		revoked := unwrapCertificateKey(entry.key)
-		if sameKey(revoked, unwrapCertificateKey(key)) || isCert && sameKey(revoked, cert.SignatureKey) {
+		if sameKey(revoked, unwrapCertificateKey(key)) {
+			return entry.line
+		}
+		if isCert && sameKey(revoked, cert.SignatureKey) {
 			return entry.line
 		}
 	}

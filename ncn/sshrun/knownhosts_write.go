@@ -50,6 +50,7 @@ func (r *Runner) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []s
 	case r.cfg.KnownHosts == "" && r.cfg.SharedKeys == nil:
 		return p.errorf(lifecycle.Invalid, "there is no file to keep keys in: set Config.KnownHosts")
 	}
+
 	select {
 	case r.rewriteLock <- struct{}{}:
 		defer func() { <-r.rewriteLock }()
@@ -57,6 +58,7 @@ func (r *Runner) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []s
 		return p.errorf(lifecycle.KindOf(ctx.Err()), "waiting for another KeepHostKeys: %w; the file is unchanged",
 			context.Cause(ctx))
 	}
+
 	keep := r.rewriteKnownHosts
 	if r.cfg.SharedKeys != nil {
 		keep = r.storeSharedHostKeys
@@ -64,6 +66,7 @@ func (r *Runner) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []s
 	if err := keep(ctx, p, parsed); err != nil {
 		return err
 	}
+
 	t := r.connsForPeer(p)
 	r.mu.Lock()
 	c := t.conn
@@ -97,6 +100,7 @@ func (r *Runner) rewriteKnownHosts(ctx context.Context, p peer, keys []ssh.Publi
 	if err := checkKnownHostsAcceptKeys(parseKnownHosts(text), p, keys); err != nil {
 		return err
 	}
+
 	temp, err := renameio.NewPendingFile(file, renameio.WithTempDir(filepath.Dir(file)),
 		renameio.WithExistingPermissions())
 	if err == nil {
@@ -197,16 +201,18 @@ func removeHostsFromLine(line string, names []string) (string, bool) {
 	if hosts[0] == '|' {
 		return line, !slices.ContainsFunc(names, func(name string) bool { return matchesHashedName(hosts, name) })
 	}
+
 	patterns := strings.Split(hosts, ",")
 	left := slices.DeleteFunc(slices.Clone(patterns), func(pattern string) bool {
 		return slices.ContainsFunc(names, func(name string) bool {
 			return parseHostPortPattern(pattern) == parseHostPortPattern(name)
 		})
 	})
-	if !slices.ContainsFunc(left, func(pattern string) bool { return pattern != "" && pattern[0] != '!' }) &&
-		len(left) < len(patterns) {
+	hasPositive := slices.ContainsFunc(left, func(pattern string) bool { return pattern != "" && pattern[0] != '!' })
+	if !hasPositive && len(left) < len(patterns) {
 		return "", false
 	}
+
 	for _, name := range names {
 		if matchesHostPatterns(left, name) {
 			left = append(left, "!"+name)
@@ -255,11 +261,12 @@ func wildcardMatch(pattern, s string) bool {
 	rest, retry := "", ""
 	starred := false
 	for s != "" || pattern != "" {
+		canAdvance := pattern != "" && s != ""
 		switch {
 		case pattern != "" && pattern[0] == '*':
 			pattern = pattern[1:]
 			starred, rest, retry = true, pattern, s
-		case pattern != "" && s != "" && (pattern[0] == '?' || pattern[0] == s[0]):
+		case canAdvance && (pattern[0] == '?' || pattern[0] == s[0]):
 			pattern, s = pattern[1:], s[1:]
 		case starred && retry != "":
 			retry = retry[1:]

@@ -30,6 +30,7 @@ func (r *Runner) peerFromNode(node lifecycle.Node) (peer, error) {
 	if err := lifecycle.CheckName(node.Name); err != nil {
 		return peer{}, lifecycle.Wrap(err, "")
 	}
+
 	p := peer{name: node.Name, host: node.Addr}
 	if r.cfg.Port != 0 {
 		p.port = strconv.Itoa(r.cfg.Port)
@@ -43,6 +44,7 @@ func (r *Runner) peerFromNode(node lifecycle.Node) (peer, error) {
 	if err := r.applyConfigFile(&p, node.Addr); err != nil {
 		return peer{}, p.errorf(lifecycle.Invalid, "%s: %w", r.cfg.ConfigFile, err)
 	}
+
 	if _, err := netip.ParseAddr(p.host); err != nil && !hostNamePattern.MatchString(p.host) {
 		return peer{}, p.errorf(lifecycle.Invalid, "%q is not an address: want host, host:port, or an IP address",
 			node.Addr)

@@ -47,6 +47,7 @@ func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Com
 		return lifecycle.Result{}, p.errorf(lifecycle.Invalid, "%w; nothing was run", errRunnerClosed)
 	}
 	defer r.wg.Done()
+
 	if err := cmd.Check(); err != nil {
 		return lifecycle.Result{}, lifecycle.Wrap(err, p.name)
 	}
@@ -54,6 +55,7 @@ func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Com
 	if err != nil {
 		return lifecycle.Result{}, err
 	}
+
 	s, err := r.openSession(ctx, p, keyOverride{pins: pins, acceptUnknown: cmd.AcceptUnknownHost})
 	if err != nil {
 		return lifecycle.Result{}, err
@@ -64,6 +66,7 @@ func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Com
 			return lifecycle.Result{}, err
 		}
 	}
+
 	if r.cfg.Sudo {
 		cmd.Script = "sudo -n -H sh -c " + shell.Quote(cmd.Script)
 	}
@@ -105,6 +108,7 @@ func (r *Runner) openSessionOnConn(ctx context.Context, p peer, c *conn) (*sessi
 	case <-ctx.Done():
 		return nil, p.contextError(ctx, "waiting until one of the other commands on this node ends")
 	}
+
 	opening, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
 	const maxTries, pause = 50, 20 * time.Millisecond
@@ -118,6 +122,7 @@ func (r *Runner) openSessionOnConn(ctx context.Context, p peer, c *conn) (*sessi
 		case isRefused && len(c.slots) > 1 && try < maxTries && clock.Sleep(opening, pause) == nil:
 			continue // OpenSSH counts a session for a moment after its end
 		}
+
 		<-c.slots
 		switch {
 		case isRefused && c.hasServed.Load():

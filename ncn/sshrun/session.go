@@ -50,6 +50,7 @@ func (s *session) runCommand(ctx context.Context, cmd lifecycle.Command) (lifecy
 		s.closeUnused()
 		return lifecycle.Result{}, s.p.contextError(ctx, "before sending the command")
 	}
+
 	done := make(chan commandOutcome, 1)
 	finished := make(chan struct{})
 	s.r.wg.Go(func() {
@@ -128,6 +129,7 @@ func (s *session) execAndWait(cmd lifecycle.Command, stdout *outputWriter, stder
 	if err == nil && started {
 		in = s.sendStdin(cmd)
 	}
+
 	for req := range s.reqs {
 		o.recordExitRequest(req)
 	}

@@ -148,6 +148,7 @@ func (r *Runner) Close() error {
 		conns = append(conns, t.retired...)
 	}
 	r.mu.Unlock()
+
 	for _, c := range conns {
 		c.close(errRunnerClosed)
 	}
