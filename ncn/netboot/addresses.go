@@ -96,6 +96,7 @@ func (x *addressIndex) awaitScan(ctx context.Context, needed int64, interval tim
 	if x.last.Load().number >= needed {
 		return nil
 	}
+
 	if err := clock.Sleep(ctx, interval-time.Since(x.startedAt)); err != nil {
 		return err
 	}

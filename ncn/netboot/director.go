@@ -66,6 +66,7 @@ func (d *director) Respond(ctx context.Context, r bootsrv.BootRequest) (body []b
 	if name, ok := faiSourceName(r.Path); ok && r.Method == http.MethodGet {
 		return d.handleFAIConfig(ctx, r.From, name)
 	}
+
 	m := parseMessage(r.Body)
 	var respond func(context.Context, *order, message) (string, error)
 	switch r.Method + " " + r.Path {
@@ -84,6 +85,7 @@ func (d *director) Respond(ctx context.Context, r bootsrv.BootRequest) (body []b
 	default:
 		return nil, "", lifecycle.NotFound.Errorf("unknown method or path: a node begins with GET /boot/ipxe")
 	}
+
 	release, err := d.takeTurn(ctx, r.From)
 	if err != nil {
 		return nil, "", err
@@ -163,21 +165,33 @@ func asServerError(err error) error {
 // handleIPXE gives an armed node a new ticket, which replaces its earlier ones.
 func (d *director) handleIPXE(ctx context.Context, from netip.Addr) (body []byte, node string, err error) {
 	o, err := d.index.find(ctx, from)
-	if err != nil || o.stage != ncn.InstallArmed {
+	if err != nil {
 		return []byte(bootFromDisk), "", asServerError(err)
 	}
-	release, err := d.takeTurn(ctx, from) // not earlier: a scan takes long
+	if o.stage != ncn.InstallArmed {
+		return []byte(bootFromDisk), "", nil
+	}
+
+	// Take the turn only now, because find may wait for a slow scan.
+	release, err := d.takeTurn(ctx, from)
 	if err != nil {
 		return nil, "", err
 	}
 	defer release()
-	ticket := rand.Text() + "." + o.run // the run tells each server where to look, even after the run's end
-	if o, err = readEvents(ctx, d.reader, o.run); err == nil && o.stage == ncn.InstallArmed {
+
+	// The run ID in the ticket lets any server find the order, even after the run has ended.
+	ticket := rand.Text() + "." + o.run
+	o, err = readEvents(ctx, d.reader, o.run)
+	if err == nil && o.stage == ncn.InstallArmed {
 		o, err = d.report(ctx, o.run, event{Type: eventFetched, Ticket: hashOf(ticket)})
 	}
-	if err != nil || o.stage != ncn.InstallArmed {
+	if err != nil {
 		return []byte(bootFromDisk), "", asServerError(err)
 	}
+	if o.stage != ncn.InstallArmed {
+		return []byte(bootFromDisk), "", nil
+	}
+
 	const script = "#!ipxe\nset lifecycle lifecycle.url=%[1]s lifecycle.ticket=%[2]s\nchain %[1]s/kickstart/%[3]s\n"
 	return fmt.Appendf(nil, script, d.files.BaseURL, ticket, bootScriptName(o.Image)), o.Node, nil
 }
@@ -233,13 +247,16 @@ func (d *director) handleBegin(ctx context.Context, o *order, m message) (_ stri
 	secret := m.secretHash()
 	if o.stage == ncn.InstallArmed {
 		asked := event{Type: eventAsked, Ticket: o.ticket, Secret: secret}
-		if asked.Devices, err = judgeRequest(o.terms, m); err != nil {
-			asked.Reason = printable.SanitizeLine(err.Error(), maxReasonBytes)
+		devices, refusal := judgeRequest(o.terms, m)
+		asked.Devices = devices
+		if refusal != nil {
+			asked.Reason = printable.SanitizeLine(refusal.Error(), maxReasonBytes)
 		}
 		if o, err = d.report(ctx, o.run, asked); err != nil {
 			return "", asServerError(err)
 		}
 	}
+
 	o, err = d.beginIfAdmitted(ctx, o.run, secret)
 	switch {
 	case err != nil:
@@ -253,6 +270,7 @@ func (d *director) handleBegin(ctx context.Context, o *order, m message) (_ stri
 	case !o.mayWrite():
 		return "", lifecycle.Denied.Errorf("the order is used up")
 	}
+
 	var b strings.Builder
 	fmt.Fprintf(&b, "order %s\nimage-path %s\nimage-version %s\n", o.ID, o.Image.Path, o.Image.Version)
 	for _, path := range o.devices {
@@ -285,14 +303,27 @@ func judgeRequest(t terms, m message) ([]string, error) {
 // than that event.
 func (d *director) beginIfAdmitted(ctx context.Context, run, secret string) (*order, error) {
 	o, err := readOrder(ctx, d.reader, run)
-	if err == nil && o.secret == secret && o.isAdmitted(time.Now()) {
-		if isCanceled, err := d.isCanceled(ctx, o); err != nil || isCanceled { // the owner may not know yet
+	if err != nil {
+		return o, err
+	}
+
+	if o.secret == secret && o.isAdmitted(time.Now()) {
+		// The run's owner may not have noticed a cancellation yet.
+		isCanceled, err := d.isCanceled(ctx, o)
+		if err != nil {
 			return o, err
 		}
+		if isCanceled {
+			return o, nil
+		}
 		o, err = d.report(ctx, run, event{Type: eventBegun, Secret: secret})
+		if err != nil {
+			return o, err
+		}
 	}
-	if err != nil || o.stage != ncn.InstallBegun {
-		return o, err
+
+	if o.stage != ncn.InstallBegun {
+		return o, nil
 	}
 	return readOrder(ctx, d.reader, run)
 }
@@ -311,6 +342,7 @@ func (d *director) handleDone(ctx context.Context, o *order, m message) (_ strin
 	if len(keys) == 0 || len(keys) > maxHostKeys || len(keys) != len(m["hostkey"]) {
 		return "", lifecycle.Denied.Errorf("the report needs 1 to %d lines \"hostkey TYPE KEY\"", maxHostKeys)
 	}
+
 	if o.stage == ncn.InstallBegun {
 		if o, err = d.report(ctx, o.run, event{Type: eventDone, Secret: m.secretHash(), HostKeys: keys}); err != nil {
 			return "", asServerError(err)

@@ -76,6 +76,7 @@ func selectDevices(t terms, uuid string, diskLines []string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var paths []string
 	for i, disk := range slices.Concat(t.Erase, t.Keep) {
 		isKept := i >= len(t.Erase)

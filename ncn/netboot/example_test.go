@@ -32,12 +32,12 @@ func ExampleNew() {
 
 // The shipped templates lack only the files of the image.
 func ExampleLint() {
-	folder, err := netboot.Templates("kickstart")
+	dir, err := netboot.Templates("kickstart")
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
-	cfg := bootsrv.Config{Content: bootsrv.NewFS(folder)}
+	cfg := bootsrv.Config{Content: bootsrv.NewFS(dir)}
 	findings, err := netboot.Lint(context.Background(), cfg, ncn.ImageRef{Path: "el", Version: "9"})
 	for _, f := range findings {
 		fmt.Println(f.File)

@@ -86,10 +86,11 @@ func splitMembers(text string) ([]member, error) {
 	for line := range strings.Lines(text) {
 		header := memberHeader.FindStringSubmatch(line)
 		switch {
-		case header != nil && (!fs.ValidPath(header[1]) || seen[header[1]]):
-			return nil, lifecycle.Precondition.Errorf("the section %s is a duplicate or no relative path: rename it",
-				header[1])
 		case header != nil:
+			if !fs.ValidPath(header[1]) || seen[header[1]] {
+				return nil, lifecycle.Precondition.Errorf(
+					"the section %s is a duplicate or no relative path: rename it", header[1])
+			}
 			seen[header[1]] = true
 			members = append(members, member{name: header[1]})
 		case len(members) > 0:

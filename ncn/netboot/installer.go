@@ -78,9 +78,14 @@ func (c Config) Check() error {
 			return invalid("authorized key %d is not one public key: use the line of a .pub file", i+1)
 		}
 	}
-	if err := cmp.Or(c.Server.Check(), checkImage(c.Image)); err != nil || c.Listen == "" {
+
+	if err := cmp.Or(c.Server.Check(), checkImage(c.Image)); err != nil {
 		return lifecycle.Wrap(err, "")
 	}
+	if c.Listen == "" {
+		return nil
+	}
+
 	if _, port, err := net.SplitHostPort(c.Listen); err != nil || port == "" || port == "0" {
 		return invalid("the listen address %q has no port: use the form :8080 or 10.0.0.1:8080", c.Listen)
 	}
@@ -94,7 +99,8 @@ func (c Config) Check() error {
 }
 
 func checkImage(image ncn.ImageRef) error {
-	if !plainName.MatchString(image.Path) || image.Version != "" && !plainName.MatchString(image.Version) {
+	hasValidVersion := image.Version == "" || plainName.MatchString(image.Version)
+	if !plainName.MatchString(image.Path) || !hasValidVersion {
 		return lifecycle.Invalid.Errorf("the image %q is not of the form debian/12: name the boot script "+
 			"kickstarts/PATH.ipxe.tmpl as PATH/VERSION", image.String())
 	}
@@ -131,6 +137,7 @@ func New(cfg Config) *Installer {
 	for _, key := range cfg.AuthorizedKeys {
 		i.cfg.AuthorizedKeys = append(i.cfg.AuthorizedKeys, strings.TrimSpace(key))
 	}
+
 	i.director = newDirector(cfg.Journal, i.cfg.Server)
 	directed := i.cfg.Server
 	directed.Director = i.director
@@ -201,16 +208,19 @@ func (i *Installer) checkOrder(ctx context.Context, o ncn.Order) (terms, error) 
 	if o.Image != nil {
 		t.Image = *o.Image
 	}
-	err := cmp.Or(i.err, checkImage(t.Image), checkRequest(o))
-	if err == nil {
-		err = i.listener.checkServed(ctx)
+
+	if err := cmp.Or(i.err, checkImage(t.Image), checkRequest(o)); err != nil {
+		return t, err
 	}
+	if err := i.listener.ensureServed(ctx); err != nil {
+		return t, err
+	}
+
+	addrs, err := i.resolveAddrs(ctx, o.Node)
 	if err != nil {
 		return t, err
 	}
-	if t.Addrs, err = i.resolveAddrs(ctx, o.Node); err != nil {
-		return t, err
-	}
+	t.Addrs = addrs
 	if err := i.checkAddrs(ctx, o, t.Addrs); err != nil {
 		return t, err
 	}
@@ -230,14 +240,18 @@ func checkRequest(o ncn.Order) error {
 		return lifecycle.Invalid.Errorf("the order's ID %q is not one word: use the ID of the run", o.ID)
 	case len(o.Erase) == 0:
 		return lifecycle.Precondition.Errorf("no disk is chosen for the new system: name one by its WWN or serial")
-	case o.Mirror != 0 && (o.Mirror < 2 || o.Mirror > len(o.Erase)):
+	}
+	mirrorFits := o.Mirror >= 2 && o.Mirror <= len(o.Erase)
+	if o.Mirror != 0 && !mirrorFits {
 		return lifecycle.Precondition.Errorf("%w on %d of %d disks: name each disk of the mirror",
 			ncn.ErrCannotMirror, o.Mirror, len(o.Erase))
 	}
+
 	seen := map[string]bool{}
 	for _, disk := range slices.Concat(o.Erase, o.Keep) {
 		kind, value, _ := strings.Cut(disk.ID, "-")
-		if kind != "wwn" && kind != "serial" || value == "" {
+		isKnownKind := kind == "wwn" || kind == "serial"
+		if !isKnownKind || value == "" {
 			return lifecycle.Invalid.Errorf("the disk ID %q is not valid: use wwn-WWN or serial-SERIAL", disk.ID)
 		}
 		if seen[disk.ID] {
@@ -260,9 +274,13 @@ func hostOf(node lifecycle.Node) string {
 // resolveAddrs returns the addresses from which the node's requests come.
 func (i *Installer) resolveAddrs(ctx context.Context, node lifecycle.Node) ([]netip.Addr, error) {
 	listed, err := listedNode(ctx, i.cfg.Server.Nodes, node.Name)
-	if err != nil || len(listed.Addrs) > 0 {
-		return listed.Addrs, err
+	if err != nil {
+		return nil, err
 	}
+	if len(listed.Addrs) > 0 {
+		return listed.Addrs, nil
+	}
+
 	host := hostOf(node)
 	if addr, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{addr.Unmap().WithZone("")}, nil
@@ -290,6 +308,7 @@ func (i *Installer) checkAddrs(ctx context.Context, o ncn.Order, addrs []netip.A
 	if len(allow) > 0 && !slices.ContainsFunc(addrs, isAllowed) {
 		return lifecycle.Precondition.Errorf("the boot server does not respond to %s: allow its network", addrs[0])
 	}
+
 	owners, err := i.findAddrOwners(ctx, o, addrs)
 	if err != nil {
 		return err
@@ -325,6 +344,7 @@ func (i *Installer) findAddrOwners(
 			}
 		}
 	}
+
 	site := o.Host.Site()
 	if site == nil || site.Inventory == nil {
 		return owners, nil
@@ -372,10 +392,12 @@ func (i *Installer) arm(ctx context.Context, o ncn.Order) error {
 	if err != nil {
 		return err
 	}
-	wasWithdrawn := current.stage == ncn.InstallRefused && (current.disarmed || current.runHasEnded)
+	wasStopped := current.disarmed || current.runHasEnded
+	wasWithdrawn := current.stage == ncn.InstallRefused && wasStopped
 	if current.ID == o.ID && !wasWithdrawn {
-		return i.listener.checkServed(ctx)
+		return i.listener.ensureServed(ctx)
 	}
+
 	t, err := i.checkOrder(ctx, o)
 	if err != nil {
 		return err
@@ -385,14 +407,18 @@ func (i *Installer) arm(ctx context.Context, o ncn.Order) error {
 		return err
 	}
 	t.Fetched = previous.Fetched + previous.fetches
+
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
 	armed, err := i.record(ctx, current.run, event{Type: eventArm, Terms: &t, Rev: current.rev})
-	if err == nil && (armed.ID != o.ID || armed.disarmed) {
+	if err != nil {
+		return err
+	}
+	if armed.ID != o.ID || armed.disarmed {
 		return lifecycle.Conflict.Errorf("the node was disarmed while it was armed: find out who did that")
 	}
-	return err
+	return nil
 }
 
 // readOwnOrder returns the order of the run of ctx.
@@ -435,6 +461,7 @@ func (i *Installer) admit(ctx context.Context, o ncn.Order) error {
 	if current.ID != o.ID {
 		return lifecycle.Precondition.Errorf("the order %s is not armed: arm the node first", o.ID)
 	}
+
 	isFresh := current.isAdmitted(time.Now().Add(admissionLifetime / 2))
 	if current.stage == ncn.InstallAsking && !isFresh {
 		if err := lifecycle.CheckLease(ctx); err != nil {
@@ -444,6 +471,7 @@ func (i *Installer) admit(ctx context.Context, o ncn.Order) error {
 			return err
 		}
 	}
+
 	if current.stage == ncn.InstallArmed {
 		return lifecycle.Precondition.Errorf("the installer has not asked yet: wait for its request")
 	}
@@ -482,11 +510,21 @@ func (i *Installer) readNodeOrder(ctx context.Context, node lifecycle.Node) (*or
 // files, but cannot be stopped, and may still report its end: read the Stage after Disarm.
 func (i *Installer) Disarm(ctx context.Context, node lifecycle.Node) error {
 	o, err := i.readNodeOrder(ctx, node)
-	if err == nil && (o.isLive() || o.stage == ncn.InstallRefused && !o.disarmed) {
+	if err != nil {
+		return lifecycle.Wrap(err, node.Name)
+	}
+
+	wasOnlyRefused := o.stage == ncn.InstallRefused && !o.disarmed
+	if o.isLive() || wasOnlyRefused {
 		o, err = i.record(ctx, o.run, event{Type: eventDisarm})
+		if err != nil {
+			return lifecycle.Wrap(err, node.Name)
+		}
 	}
-	if err == nil && o.isArmed() {
-		err = lifecycle.Conflict.Errorf("run %s has armed the node again: cancel that run", o.run)
+
+	if o.isArmed() {
+		err := lifecycle.Conflict.Errorf("run %s has armed the node again: cancel that run", o.run)
+		return lifecycle.Wrap(err, node.Name)
 	}
-	return lifecycle.Wrap(err, node.Name)
+	return nil
 }

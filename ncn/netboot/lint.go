@@ -50,6 +50,7 @@ func lintImages(ctx context.Context, cfg bootsrv.Config, images []ncn.ImageRef) 
 	if err != nil {
 		return nil, err
 	}
+
 	for _, image := range images {
 		if err := checkImage(image); err != nil {
 			return nil, err
@@ -89,7 +90,8 @@ func mergeFindings(all, more []bootsrv.Finding, node string, namesNodes bool) []
 		if !namesNodes || slices.Contains(all[i].Nodes, node) {
 			continue
 		}
-		if all[i].Count++; all[i].Count <= maxNamedNodes {
+		all[i].Count++
+		if all[i].Count <= maxNamedNodes {
 			all[i].Nodes = append(all[i].Nodes, node)
 		}
 	}
@@ -202,6 +204,7 @@ func lintOrder(ctx context.Context, cfg bootsrv.Config, t terms) (*linter, error
 		cfg: cfg, node: node, texts: map[string]string{},
 		reference: regexp.MustCompile(regexp.QuoteMeta(cfg.BaseURL) + `["']?(?:/api/v1)?(/[\w./+@${}*-]*)`),
 	}
+
 	script := "/kickstart/" + bootScriptName(t.Image)
 	kernels := 0
 	paths := l.reach(ctx, nil, script)
@@ -210,6 +213,7 @@ func lintOrder(ctx context.Context, cfg bootsrv.Config, t terms) (*linter, error
 			l.settings = append(l.settings, parseSettings(withoutComments(text))...)
 		}
 	}
+
 	for _, path := range paths {
 		text := withoutComments(l.texts[path])
 		// CoreOS makes this link to the disk that it has booted from
@@ -309,6 +313,7 @@ func (l *linter) load(ctx context.Context, path string) string {
 	if strings.Contains(name, anyVersion) {
 		return ""
 	}
+
 	text, err := renderText(ctx, l.cfg, l.node, name)
 	switch {
 	case lifecycle.KindOf(err) == lifecycle.NotFound:
@@ -336,6 +341,7 @@ func (l *linter) lintBootScript(ctx context.Context, path string) (kernels int) 
 		if slices.ContainsFunc(named, func(p string) bool { return strings.HasPrefix(l.load(ctx, p), "#!ipxe") }) {
 			continue // that script is checked by itself
 		}
+
 		kernels++
 		if !strings.Contains(line, ticketVariable) {
 			l.report(path, "boots a kernel without %[1]s, which the guard needs: add %[1]s to its line", ticketVariable)
@@ -415,6 +421,7 @@ func (l *linter) lintInstallTemplate(ctx context.Context, script string, paths [
 		}
 	}
 	l.installs = append(l.installs, all)
+
 	switch {
 	case template == "" && slices.ContainsFunc(paths, l.isReportedOrSkipped):
 	case template == "":
@@ -437,10 +444,12 @@ func (l *linter) lintGuardPlace(path, text string) {
 	for _, section := range kickstartSection.FindAllString(withoutComments(text), -1) {
 		header, _, _ := strings.Cut(section, "\n")
 		words := strings.Fields(header)
-		if guardBegin.MatchString(section) && (words[0] != "%pre" || !slices.Contains(words, "--erroronfail")) {
+		stopsInstaller := words[0] == "%pre" && slices.Contains(words, "--erroronfail")
+		if guardBegin.MatchString(section) && !stopsInstaller {
 			l.report(path, "would install although the guard has failed: run begin in a section %%pre --erroronfail")
 		}
 	}
+
 	if !strings.HasPrefix(path, "/boot/fai/") {
 		return
 	}

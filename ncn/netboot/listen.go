@@ -42,7 +42,7 @@ func (l *listener) tryToListen(ctx context.Context) {
 		return
 	}
 	if first, err := l.readFirstRecord(ctx); err == nil && first != nil {
-		_ = l.listen(ctx) // checkServed reports a port that stays taken
+		_ = l.listen(ctx) // ensureServed reports a port that remains in use
 	}
 }
 
@@ -67,30 +67,37 @@ func (l *listener) keepListening(ctx context.Context) error {
 
 // isPeerThere reports whether a server of this package responds to the nodes, with any journal.
 func (l *listener) isPeerThere(ctx context.Context) bool {
-	status, body, err := l.askPeer(ctx, "")
+	status, body, err := l.queryPeer(ctx, "")
 	return err == nil && status == http.StatusOK && body == peerGreeting
 }
 
-// checkServed returns nil if this process or one with the same journal responds to the nodes.
-// Outside a run that changes its node, checkServed leaves the port alone, and checks only what it
-// can.
-func (l *listener) checkServed(ctx context.Context) error {
+// ensureServed binds the port, or confirms that a process with the same journal is serving the
+// nodes. Outside a run that changes its node, it does not bind the port, and only checks that doing
+// so looks possible.
+func (l *listener) ensureServed(ctx context.Context) error {
 	first, err := l.readFirstRecord(ctx)
-	switch {
-	case err != nil || l.addr == "" || l.isServing():
+	if err != nil {
 		return err
-	case first == nil:
-		return l.checkCouldListen(ctx)
-	case l.listen(ctx) == nil:
+	}
+	if l.addr == "" || l.isServing() {
 		return nil
 	}
-	status, body, probeErr := l.askPeer(ctx, fmt.Sprintf("run %s\nproof %s\n", first.Run, proofOf(*first)))
+	if first == nil {
+		return l.checkCouldListen(ctx)
+	}
+	if l.listen(ctx) == nil {
+		return nil
+	}
+
+	request := fmt.Sprintf("run %s\nproof %s\n", first.Run, proofOf(*first))
+	status, body, probeErr := l.queryPeer(ctx, request)
 	if probeErr == nil && status == http.StatusOK && body == peerConfirmation {
 		return nil
 	}
 	if err = l.listen(ctx); err == nil { // the owner of the port may just have left
 		return nil
 	}
+
 	kind := lifecycle.Precondition
 	if status == http.StatusServiceUnavailable {
 		kind = lifecycle.Unavailable
@@ -108,6 +115,7 @@ func (l *listener) checkCouldListen(ctx context.Context) error {
 			l.addr, err)
 	}
 	_ = anyPort.Close()
+
 	conn, err := (&net.Dialer{Timeout: probeTimeout}).DialContext(ctx, "tcp", l.addr)
 	if err != nil {
 		return ctx.Err() // the port is free
@@ -127,8 +135,11 @@ func (l *listener) readFirstRecord(ctx context.Context) (*journal.Record, error)
 		return nil, nil
 	}
 	records, err := l.journal.Records(ctx, run.Run)
-	if err != nil || len(records) == 0 || records[0].Plan == nil || records[0].Plan.ReadOnly {
+	if err != nil {
 		return nil, explainMissingRun(err, run.Run)
+	}
+	if len(records) == 0 || records[0].Plan == nil || records[0].Plan.ReadOnly {
+		return nil, nil
 	}
 	return &records[0], nil
 }
@@ -148,6 +159,7 @@ func (l *listener) listen(ctx context.Context) error {
 	if l.serving != nil {
 		return nil
 	}
+
 	socket, err := new(net.ListenConfig).Listen(ctx, "tcp", l.addr)
 	if err != nil {
 		return err
@@ -192,11 +204,11 @@ func proofOf(first journal.Record) string {
 	return hashOf(fmt.Sprint(first.Run, first.Epoch, first.Time.UnixNano(), first.Actor))
 }
 
-func (l *listener) askPeer(ctx context.Context, question string) (status int, body string, err error) {
+func (l *listener) queryPeer(ctx context.Context, query string) (status int, body string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	url := l.baseURL + "/boot/peer"
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader(question))
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader(query))
 	if err != nil {
 		return 0, "", err
 	}
