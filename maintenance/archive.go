@@ -33,7 +33,8 @@ func (c Config) allowsArchivePlugin(m Session, plugin string) bool {
 }
 
 func (d download) isPinnedArchive() bool {
-	return d.sha256 != "" && (strings.HasSuffix(d.name, ".tar.gz") || strings.HasSuffix(d.name, ".tgz"))
+	isTarball := strings.HasSuffix(d.name, ".tar.gz") || strings.HasSuffix(d.name, ".tgz")
+	return d.sha256 != "" && isTarball
 }
 
 // nameInArchive returns the name of the action for a plug-in from an archive, which a session may
@@ -71,14 +72,19 @@ func (t sessionRun) unpackPlugins() error {
 func (t sessionRun) extractPluginFromArchives(name string) error {
 	for _, text := range t.Session.Download {
 		d, err := parseDownload(text)
-		if err != nil || !d.isPinnedArchive() {
+		if err != nil {
 			continue
 		}
-		switch err := extractExecutable(filepath.Join(t.sessionDir(t.ID), d.name), name,
-			filepath.Join(t.sessionDir(t.ID), programsDir)); {
-		case err == nil:
+		if !d.isPinnedArchive() {
+			continue
+		}
+
+		dir := t.sessionDir(t.ID)
+		err = extractExecutable(filepath.Join(dir, d.name), name, filepath.Join(dir, programsDir))
+		if err == nil {
 			return nil
-		case !errors.Is(err, fs.ErrNotExist):
+		}
+		if !errors.Is(err, fs.ErrNotExist) {
 			return lifecycle.Invalid.Errorf("%s: %w", d.name, err)
 		}
 	}

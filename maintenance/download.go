@@ -50,13 +50,20 @@ func parseDownload(text string) (d download, err error) {
 	invalid := func(why string) (download, error) { // the URL may hold a password
 		return download{}, lifecycle.Invalid.Errorf("a download %s", why)
 	}
+
+	const notAURL = "is not a URL of the form https://host/file"
 	u, err := url.Parse(text)
-	if err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http" {
-		return invalid("is not a URL of the form https://host/file")
+	if err != nil {
+		return invalid(notAURL)
+	}
+	isHTTP := u.Scheme == "https" || u.Scheme == "http"
+	if !isHTTP || u.Host == "" {
+		return invalid(notAURL)
 	}
 	if u.User != nil {
 		return invalid("has a password, which the journal would keep: give the credentials to Config.Source")
 	}
+
 	d.name = path.Base("/" + u.Path)
 	if d.name == "/" || strings.HasPrefix(d.name, ".") || strings.ContainsAny(d.name, "\x00\\") || len(d.name) > 200 {
 		return invalid("has no file name at the end of its path")
@@ -64,18 +71,21 @@ func parseDownload(text string) (d download, err error) {
 	if u.Fragment != "" {
 		pin, ok := strings.CutPrefix(strings.ToLower(u.Fragment), "sha256=")
 		sum, err := hex.DecodeString(pin)
-		if !ok || err != nil || len(sum) != sha256.Size {
+		isValid := ok && err == nil && len(sum) == sha256.Size
+		if !isValid {
 			return invalid("has a pin of another form than #sha256= and 64 hexadecimal digits")
 		}
 		d.sha256 = pin
 	}
+
 	u.Fragment, u.RawFragment = "", ""
 	d.url = u.String()
 	return d, nil
 }
 
 func (c Config) validateDownloadURLs(list []string) error {
-	if len(list) > 0 && (c.Source == nil || c.DownloadDir == "") {
+	canDownload := c.Source != nil && c.DownloadDir != ""
+	if len(list) > 0 && !canDownload {
 		return lifecycle.Invalid.Errorf(
 			"this program does not support downloads; configure a directory and a source for them")
 	}
@@ -244,25 +254,27 @@ func (t sessionRun) readRecordedChecksums(ctx context.Context) ([]string, error)
 // fetchDownload atomically writes a file into the session's directory, and returns its SHA-256.
 func (t sessionRun) fetchDownload(ctx context.Context, d download) (string, error) {
 	defer lifecycle.NotifyWaitEnded(ctx, "the download of "+d.name)
-	folder := t.sessionDir(t.ID)
-	if err := os.MkdirAll(folder, 0o700); err != nil {
+	dir := t.sessionDir(t.ID)
+	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
 	}
-	if got, err := hashFile(filepath.Join(folder, d.name)); err == nil && got == cmp.Or(d.sha256, got) {
+	if got, err := hashFile(filepath.Join(dir, d.name)); err == nil && got == cmp.Or(d.sha256, got) {
 		return got, nil
 	}
+
 	lifecycle.NotifyWaiting(ctx, "the download of "+d.name, "")
-	f, err := renameio.TempFile(folder, filepath.Join(folder, d.name))
+	f, err := renameio.TempFile(dir, filepath.Join(dir, d.name))
 	if err != nil {
 		return "", err
 	}
 	defer func() { _ = f.Cleanup() }()
+
 	sum := sha256.New()
 	if err := t.Source.Copy(ctx, d.url, io.MultiWriter(f, sum), maxDownloadBytes); err != nil {
 		return "", err
 	}
 	got := hex.EncodeToString(sum.Sum(nil))
-	if got != cmp.Or(d.sha256, got) {
+	if d.sha256 != "" && got != d.sha256 {
 		return "", lifecycle.Precondition.Errorf(
 			"the content has the SHA-256 %s, and the session wants %s: find out who changed the file", got, d.sha256)
 	}

@@ -109,12 +109,15 @@ func (c Config) updateSession(
 
 func checkSessionUpdateAllowed(old job.Status, session Session) error {
 	was, err := job.SpecOf[Session](old)
+	if err != nil {
+		return err
+	}
 	hasBegun := slices.ContainsFunc(old.Hosts, func(h job.HostStatus) bool { return h.Attempts > 0 })
-	if err == nil && hasBegun && !hasSameSteps(was, session) {
+	if hasBegun && !hasSameSteps(was, session) {
 		return lifecycle.Precondition.Errorf("session %s has begun, so its workflow, downloads and actions are fixed; "+
 			"change only hosts and metadata, or create another session", old.ID)
 	}
-	return err
+	return nil
 }
 
 // hasSameSteps reports whether two sessions do the same to a host, apart from metadata.
@@ -141,9 +144,13 @@ const (
 func StateOf(s job.Status) string {
 	var hasBegunHost, hasBegunPost bool
 	for _, h := range s.Hosts {
-		hasBegunHost = hasBegunHost || h.Attempts > 0 && !rollout.IsJobPhase(h.Name)
-		hasBegunPost = hasBegunPost || h.Attempts > 0 && h.Name == rollout.AfterJob
+		if h.Attempts <= 0 {
+			continue
+		}
+		hasBegunHost = hasBegunHost || !rollout.IsJobPhase(h.Name)
+		hasBegunPost = hasBegunPost || h.Name == rollout.AfterJob
 	}
+
 	switch {
 	case s.State == lifecycle.StateDone:
 		return StateDone
@@ -189,6 +196,7 @@ func (c Config) translateSession(ctx context.Context, m *Session) (f sessionFact
 	if err := cmp.Or(c.Site.Check(), c.checkSession(*m)); err != nil {
 		return f, err
 	}
+
 	nodes, err := c.resolveNodesOrAllWorkers(ctx, m.Hosts)
 	if err != nil {
 		return f, err

@@ -56,14 +56,14 @@ func (p program) Steps(t ncn.Task, _ json.RawMessage) (steps, final []lifecycle.
 		Effect: lifecycle.OneShot, Timeout: programTimeout,
 		Done: func(ctx context.Context) (bool, error) { return p.isDone(ctx, t) },
 		Do: func(ctx context.Context) error {
-			_, err := p.ask(ctx, t, "run")
+			_, err := p.invoke(ctx, t, "run")
 			return err
 		},
 	}}, nil
 }
 
 func (p program) isDone(ctx context.Context, t ncn.Task) (bool, error) {
-	out, err := p.ask(ctx, t, "check")
+	out, err := p.invoke(ctx, t, "check")
 	if err != nil {
 		return false, err
 	}
@@ -84,17 +84,17 @@ type programInput struct {
 	Host     string         `json:"host,omitempty"`
 	Action   Action         `json:"action"`
 	Metadata map[string]any `json:"metadata"`
-	Folder   string         `json:"directory,omitempty"`
+	Dir      string         `json:"directory,omitempty"`
 }
 
-func (p program) ask(ctx context.Context, t ncn.Task, do string) ([]byte, error) {
+func (p program) invoke(ctx context.Context, t ncn.Task, do string) ([]byte, error) {
 	action := Action{Plugin: t.Name, Type: typeOfPhase(t.Phase), Metadata: t.Params}
 	if p.plugin != "" {
 		action.Plugin = p.plugin
 	}
 	input, err := json.Marshal(programInput{
 		Do: do, Key: strings.Join([]string{t.Job, action.Type, t.Node.Name, action.Plugin}, "/"), Session: t.Job,
-		Host: t.Node.Name, Action: action, Metadata: t.Metadata, Folder: t.Dir,
+		Host: t.Node.Name, Action: action, Metadata: t.Metadata, Dir: t.Dir,
 	})
 	if err != nil {
 		return nil, lifecycle.Invalid.Errorf("the metadata cannot be written as JSON: %w", err)

@@ -45,17 +45,28 @@ func New(cfg Config) ncn.Installer {
 // Check refuses an order that the commands could not carry out: a program is missing, the status or
 // check command fails, or nothing shows that the order's image would be installed.
 func (i *installer) Check(ctx context.Context, order ncn.Order) error {
-	if err := cmp.Or(checkSupported(order), i.arm.checkRunnable(), i.disarm.checkRunnable()); err != nil {
+	if err := checkSupported(order); err != nil {
 		return err
 	}
+	if err := i.arm.checkRunnable(); err != nil {
+		return err
+	}
+	if err := i.disarm.checkRunnable(); err != nil {
+		return err
+	}
+
 	status, err := i.Status(ctx, order.Node)
 	if err != nil {
 		return err
 	}
 	canSetImage, err := i.runCheck(ctx, order)
-	switch shown := status.Next.Image; {
-	case err != nil || order.Image == nil || *order.Image == shown:
+	if err != nil {
 		return err
+	}
+
+	switch shown := status.Next.Image; {
+	case order.Image == nil || *order.Image == shown:
+		return nil
 	case shown == ncn.ImageRef{}:
 		return lifecycle.Precondition.Errorf("the status command reports no image for %s, so %s could not be "+
 			"verified; leave the image out, or let the command report it", order.Node.Name, order.Image)
@@ -117,11 +128,14 @@ func (i *installer) Arm(ctx context.Context, order ncn.Order) error {
 // Disarm runs the disarm command. The status command must then show the node as disarmed.
 func (i *installer) Disarm(ctx context.Context, node lifecycle.Node) error {
 	next, err := i.change(ctx, i.disarm, node, nodeVariables(node))
-	if err == nil && next.Armed {
+	if err != nil {
+		return err
+	}
+	if next.Armed {
 		return lifecycle.Internal.Errorf(
 			"%s is still armed after the disarm command; disarm it in the provisioning system", node.Name)
 	}
-	return err
+	return nil
 }
 
 func (*installer) Asks() bool { return false }

@@ -89,14 +89,16 @@ func (s *suite) runWithNewOrder(ctx context.Context, test func(context.Context) 
 
 // statusAfter makes a call, and returns the status after it. Only a boot may change Fetched.
 func (s *suite) statusAfter(ctx context.Context, name string, call func() error) (ncn.InstallStatus, error) {
-	before, unread := s.Installer.Status(ctx, s.Order.Node)
+	before, beforeErr := s.Installer.Status(ctx, s.Order.Node)
 	if err := call(); err != nil {
 		return before, fmt.Errorf("%s has failed: %w", name, err)
 	}
 	after, err := s.Installer.Status(ctx, s.Order.Node)
-	switch err = cmp.Or(unread, err); {
-	case err != nil:
+	if err := cmp.Or(beforeErr, err); err != nil {
 		return after, fmt.Errorf("the status cannot be read: %w", err)
+	}
+
+	switch {
 	case after.Fetched != before.Fetched:
 		return after, fmt.Errorf("%s changes Fetched from %d to %d", name, before.Fetched, after.Fetched)
 	case after.Fetched < 0, after.Fetched == 0 && s.Installer.Asks():
@@ -109,15 +111,18 @@ func isArmed(status ncn.InstallStatus) bool { return status.Next.Armed || status
 
 func (s *suite) arm(ctx context.Context) (ncn.InstallStatus, error) {
 	status, err := s.statusAfter(ctx, "Arm", func() error { return s.Installer.Arm(ctx, s.Order) })
+	if err != nil {
+		return status, err
+	}
+
+	showsOrder := status.Order == s.Order.ID && status.Stage == ncn.InstallArmed
 	var want string
 	switch {
-	case err != nil:
-		return status, err
 	case !isArmed(status), status.Next.Armed == s.Order.KeepsData:
 		want = "Armed, or only ResetsSystem for an order that keeps data"
 	case s.Order.Image != nil && status.Next.Image != *s.Order.Image:
 		want = "the image " + s.Order.Image.String()
-	case s.Installer.Asks() && (status.Order != s.Order.ID || status.Stage != ncn.InstallArmed):
+	case s.Installer.Asks() && !showsOrder:
 		want = "the new order in the stage armed"
 	case status.Order == s.Order.ID && status.Stage == ncn.InstallFailed:
 		want = "no failure of the new order"
@@ -147,7 +152,8 @@ func (s *suite) testReads(ctx context.Context) error {
 	for i, order := range orders {
 		calls.Go(func() {
 			status, err := s.statusAfter(ctx, "Check", func() error { return s.Installer.Check(ctx, order) })
-			if errs[i] = err; err == nil && isArmed(status) {
+			errs[i] = err
+			if err == nil && isArmed(status) {
 				errs[i] = errors.New("the node is armed after Check")
 			}
 		})
@@ -195,10 +201,13 @@ func (s *suite) testOtherNode(ctx context.Context) error {
 		return err
 	}
 	status, err := s.Installer.Status(ctx, s.Other)
-	if err == nil && (isArmed(status) || status.Order == s.Order.ID) {
+	if err != nil {
+		return err
+	}
+	if isArmed(status) || status.Order == s.Order.ID {
 		return fmt.Errorf("%s has the status %+v, want no trace of the order", s.Other.Name, status)
 	}
-	return err
+	return nil
 }
 
 func (s *suite) testEarlyAdmit(ctx context.Context) error {
@@ -245,8 +254,11 @@ func (s *suite) testBoot(ctx context.Context) error {
 	if s.Boot == nil {
 		return nil
 	}
-	if err := s.armAndBoot(ctx); err != nil || s.Fail == nil {
+	if err := s.armAndBoot(ctx); err != nil {
 		return err
+	}
+	if s.Fail == nil {
+		return nil
 	}
 	return s.testFailure(ctx)
 }
@@ -265,9 +277,17 @@ func (s *suite) armAndBoot(ctx context.Context) error {
 		return err
 	}
 	return s.causeAndAwait(ctx, s.Boot, "the status to show the boot", func(status ncn.InstallStatus) bool {
-		isSeen := armed.Fetched == 0 && status.Fetched == 0 || armed.Fetched > 0 && status.Fetched != armed.Fetched
-		hasFailed := status.Stage == ncn.InstallFailed && (status.Order == "" || status.Order == s.Order.ID)
-		return isSeen && !hasFailed && (!s.Installer.Asks() || status.Stage == ncn.InstallAsking)
+		// An installer that cannot detect boots always reports a Fetched of 0.
+		ignoresBoots := armed.Fetched == 0 && status.Fetched == 0
+		sawBoot := armed.Fetched > 0 && status.Fetched != armed.Fetched
+		if !ignoresBoots && !sawBoot {
+			return false
+		}
+		mayBeOwn := status.Order == "" || status.Order == s.Order.ID
+		if status.Stage == ncn.InstallFailed && mayBeOwn {
+			return false
+		}
+		return !s.Installer.Asks() || status.Stage == ncn.InstallAsking
 	})
 }
 
@@ -280,7 +300,8 @@ func (s *suite) testFailure(ctx context.Context) error {
 		}
 	}
 	hasFailed := func(status ncn.InstallStatus) bool {
-		isOwn := status.Order == s.Order.ID || status.Order == "" && !s.Installer.Asks()
+		mayOmitID := status.Order == "" && !s.Installer.Asks()
+		isOwn := status.Order == s.Order.ID || mayOmitID
 		return isOwn && status.Stage == ncn.InstallFailed && status.Reason != ""
 	}
 	if err := s.causeAndAwait(ctx, s.Fail, "the order's failure and its reason", hasFailed); err != nil {

@@ -24,8 +24,8 @@ func Scripts() map[string]string { return scripts.All() }
 // commandTimeout limits each command but the join itself.
 const commandTimeout = 2 * time.Minute
 
-// ask is run for a command that changes nothing.
-func ask(ctx context.Context, host ncn.Host, cmd lifecycle.Command) (response, error) {
+// query runs a read-only command.
+func query(ctx context.Context, host ncn.Host, cmd lifecycle.Command) (response, error) {
 	cmd.ReadOnly = true
 	return run(ctx, host, cmd)
 }

@@ -32,6 +32,7 @@ func (j join) configuration(inv invitation, hasSocket bool) []byte {
 	if len(j.cfg.IgnorePreflightErrors) > 0 {
 		registration["ignorePreflightErrors"] = j.cfg.IgnorePreflightErrors
 	}
+
 	config := object{
 		"apiVersion": "kubeadm.k8s.io/v1beta4", "kind": "JoinConfiguration", "nodeRegistration": registration,
 		"discovery": object{"bootstrapToken": object{

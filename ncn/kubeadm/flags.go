@@ -17,7 +17,8 @@ import (
 
 // losesUnseenSettings reports whether the plan erases a master that cannot show its manifests.
 func losesUnseenSettings(t ncn.Task) bool {
-	return t.Node.Role == lifecycle.Master && t.Outline.Erases && (!t.Outline.Reachable || !t.Outline.Serves)
+	canCompare := t.Outline.Reachable && t.Outline.Serves
+	return t.Node.Role == lifecycle.Master && t.Outline.Erases && !canCompare
 }
 
 // listLostSettings returns the settings in a master's manifests that a join would drop or change,
@@ -26,15 +27,20 @@ func listLostSettings(ctx context.Context, t ncn.Task) (losses []ncn.Loss, err e
 	if t.Node.Role != lifecycle.Master || losesUnseenSettings(t) {
 		return nil, nil
 	}
-	files, err := askForFiles(ctx, t.Host, scripts.Command("kubeadm.manifests"))
-	old := parseControlPlane(files)
-	if err != nil || len(old) == 0 {
+
+	files, err := readManifests(ctx, t.Host, scripts.Command("kubeadm.manifests"))
+	if err != nil {
 		return nil, err
+	}
+	old := parseControlPlane(files)
+	if len(old) == 0 {
+		return nil, nil
 	}
 	joined, err := renderControlPlane(ctx, t)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(old)) {
 		if !maps.Equal(old[name], joined[name]) {
 			losses = append(losses, ncn.Loss{
@@ -44,6 +50,7 @@ func listLostSettings(ctx context.Context, t ncn.Task) (losses []ncn.Loss, err e
 			})
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(joined)) {
 		pod, _, _ := strings.Cut(name, " ")
 		isAdded := old[name] == nil && old[pod+" command"] != nil
@@ -69,6 +76,7 @@ func renderControlPlane(ctx context.Context, t ncn.Task) (controlPlane, error) {
 		// Without a socket, kubeadm fails on a machine that has two container runtimes.
 		"nodeRegistration": object{"name": t.Node.Name, "criSocket": "unix:///unused"},
 	})
+
 	var files map[string][]byte
 	err = onOtherMaster(ctx, t, func(master ncn.Host, probe response) error {
 		cluster, err := base64.StdEncoding.DecodeString(probe.last("configuration"))
@@ -78,7 +86,7 @@ func renderControlPlane(ctx context.Context, t ncn.Task) (controlPlane, error) {
 		for _, host := range []ncn.Host{t.Host, master} {
 			cmd := scripts.Command("kubeadm.render")
 			cmd.Stdin = bytes.NewReader(fmt.Appendf(nil, "%s\n---\n%s\n", cluster, node))
-			if files, err = askForFiles(ctx, host, cmd); err == nil {
+			if files, err = readManifests(ctx, host, cmd); err == nil {
 				break
 			}
 		}
@@ -87,9 +95,10 @@ func renderControlPlane(ctx context.Context, t ncn.Task) (controlPlane, error) {
 	return parseControlPlane(files), err
 }
 
-// askForFiles runs manifests.sh or render.sh, whose output no error may quote.
-func askForFiles(ctx context.Context, host ncn.Host, cmd lifecycle.Command) (map[string][]byte, error) {
-	a, err := ask(ctx, host, cmd)
+// readManifests runs manifests.sh or render.sh. Their output is secret, so errors must not quote
+// it.
+func readManifests(ctx context.Context, host ncn.Host, cmd lifecycle.Command) (map[string][]byte, error) {
+	a, err := query(ctx, host, cmd)
 	if err != nil {
 		return nil, err
 	}

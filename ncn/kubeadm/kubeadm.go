@@ -80,6 +80,7 @@ func (w work) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
 	if err := w.cfg.validate(); err != nil {
 		return nil, err
 	}
+
 	s, err := readSettings(ctx, t)
 	if err != nil {
 		return nil, err
@@ -88,6 +89,7 @@ func (w work) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
 		return nil, lifecycle.Invalid.Errorf("a failed installation would lose the addresses of %s; "+
 			"set Platform.Note to kubeadm.Note", t.Node.Name)
 	}
+
 	err = onOtherMaster(ctx, t, func(_ ncn.Host, probe response) error {
 		if t.Node.Role != lifecycle.Master {
 			return nil
@@ -156,7 +158,7 @@ type state struct {
 }
 
 func (j join) readState(ctx context.Context) (state, error) {
-	a, err := ask(ctx, j.task.Host, scripts.Command("kubeadm.state", strings.TrimPrefix(j.CRISocket, "unix://")))
+	a, err := query(ctx, j.task.Host, scripts.Command("kubeadm.state", strings.TrimPrefix(j.CRISocket, "unix://")))
 	if err != nil {
 		return state{}, err
 	}
@@ -166,6 +168,7 @@ func (j join) readState(ctx context.Context) (state, error) {
 		return state{}, lifecycle.Internal.Errorf("%s reports no boot ID, or the unknown stage %.50q",
 			j.task.Node.Name, s.stage)
 	}
+
 	node, err := j.task.Host.Site().Kube.Node(ctx, j.task.Node.Name)
 	s.hasNode = err == nil && node.BootID != ""
 	s.isRegistered = s.hasNode && node.BootID == a.last("boot")
@@ -177,7 +180,8 @@ func (j join) isDone(ctx context.Context) (bool, error) {
 		return false, nil
 	}
 	s, err := j.readState(ctx)
-	return s.isRegistered && (s.stage == stageFinished || s.stage == stageForeign), err
+	nothingToFinish := s.stage == stageFinished || s.stage == stageForeign
+	return s.isRegistered && nothingToFinish, err
 }
 
 func (j join) do(ctx context.Context) error {
@@ -188,11 +192,16 @@ func (j join) do(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	s, err := j.waitFor(ctx, "the kubelet of "+j.task.Node.Name+" to register", registerTimeout,
 		func(s state) bool { return s.isRegistered })
-	if err != nil || s.stage == stageForeign {
+	if err != nil {
 		return err
 	}
+	if s.stage == stageForeign {
+		return nil
+	}
+
 	if err := awaitMaster(ctx, j.task, func(ctx context.Context) error { return revoke(ctx, j.task) }); err != nil {
 		return fmt.Errorf("the token is not deleted: %w", err)
 	}
@@ -216,8 +225,8 @@ func (j join) joinUnlessJoined(ctx context.Context) error {
 			return nil
 		}
 		err = j.runKubeadm(ctx, s)
-		isOpen := errors.Is(err, lifecycle.Unknown) || errors.Is(err, lifecycle.Unavailable)
-		if !isOpen || attempt == attempts || ctx.Err() != nil {
+		isRetryable := errors.Is(err, lifecycle.Unknown) || errors.Is(err, lifecycle.Unavailable)
+		if !isRetryable || attempt == attempts || ctx.Err() != nil {
 			return err
 		}
 	}
@@ -227,9 +236,13 @@ func (j join) joinUnlessJoined(ctx context.Context) error {
 func (j join) waitForEarlierJoin(ctx context.Context) (state, error) {
 	what := "an earlier join of " + j.task.Node.Name
 	s, err := j.waitFor(ctx, what, joinTimeout, func(s state) bool { return s.stage != stageRunning })
-	if err != nil || s.stage != stageJoined || s.hasNode {
+	if err != nil {
 		return s, err
 	}
+	if s.stage != stageJoined || s.hasNode {
+		return s, nil
+	}
+
 	_, err = j.waitFor(ctx, what, registerTimeout, func(s state) bool { return s.hasNode })
 	if err != nil && !errors.Is(err, lifecycle.Timeout) {
 		return s, err
@@ -246,6 +259,7 @@ func (j join) runKubeadm(ctx context.Context, s state) error {
 	if err != nil {
 		return err
 	}
+
 	registered := "no"
 	if s.isRegistered {
 		registered = "yes"
@@ -264,8 +278,12 @@ func (j join) waitFor(ctx context.Context, what string, limit time.Duration, hol
 	var s state
 	interval := pollInterval(j.task)
 	err := lifecycle.Wait(ctx, what, interval, limit, func(ctx context.Context) (ok bool, why string, err error) {
-		if s, err = j.readState(ctx); err != nil || holds(s) {
-			return err == nil, "", err
+		s, err = j.readState(ctx)
+		if err != nil {
+			return false, "", err
+		}
+		if holds(s) {
+			return true, "", nil
 		}
 		return false, s.describe(), lifecycle.SafePoint(ctx)
 	})

@@ -69,7 +69,8 @@ func parseControlPlane(files map[string][]byte) controlPlane {
 			continue
 		}
 		for i, c := range slices.Concat(m.Spec.Containers, m.Spec.InitContainers) {
-			if c.Name == pod || i == 0 && len(m.Spec.Containers) == 1 {
+			isOnlyContainer := i == 0 && len(m.Spec.Containers) == 1
+			if c.Name == pod || isOnlyContainer {
 				all.addContainer(pod, m, c)
 			} else {
 				all.add(pod+" container "+c.Name, "")

@@ -22,6 +22,7 @@ func onOtherMaster(ctx context.Context, t ncn.Task, do func(master ncn.Host, pro
 	if err != nil {
 		return err
 	}
+
 	kind := lifecycle.Unavailable
 	var reasons []string
 	for _, node := range nodes {
@@ -63,7 +64,7 @@ func awaitMaster(ctx context.Context, t ncn.Task, call func(context.Context) err
 }
 
 func probeMaster(ctx context.Context, master ncn.Host, role lifecycle.Role) (response, error) {
-	probe, err := ask(ctx, master, scripts.Command("kubeadm.probe", string(role)))
+	probe, err := query(ctx, master, scripts.Command("kubeadm.probe", string(role)))
 	if err != nil {
 		return nil, err
 	}
@@ -80,6 +81,7 @@ func checkEndpoints(ctx context.Context, t ncn.Task, s settings, probe response)
 		return lifecycle.Precondition.Errorf("the ConfigMap kubeadm-config has no controlPlaneEndpoint, " +
 			"so kubeadm lets no master join")
 	}
+
 	node, err := t.Host.Site().Kube.Node(ctx, t.Node.Name)
 	if ignoreNotFound(err) != nil {
 		return err
@@ -93,6 +95,7 @@ func checkEndpoints(ctx context.Context, t ncn.Task, s settings, probe response)
 		return slices.ContainsFunc(own, func(o string) bool { return strings.EqualFold(o, host) })
 	}
 	isOther := func(host string) bool { return !isOwn(host) }
+
 	for _, source := range []string{"controlPlaneEndpoint", "cluster-info", "admin.conf"} {
 		if len(probe[source]) == 0 {
 			continue

@@ -49,7 +49,7 @@ func readSettings(ctx context.Context, t ncn.Task) (settings, error) {
 	if !t.Outline.Reachable {
 		return readSettingsFromCluster(ctx, t)
 	}
-	a, err := ask(ctx, t.Host, scripts.Command("kubeadm.settings"))
+	a, err := query(ctx, t.Host, scripts.Command("kubeadm.settings"))
 	if err != nil {
 		return settings{}, err
 	}
