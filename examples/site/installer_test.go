@@ -192,9 +192,9 @@ func TestNoNodeIsInstalledWithoutALogin(t *testing.T) {
 		login("none"):          "ssh.key",
 		login("certified.pub"): "cert-authority",
 		login("certified.pub") + authorize("cert-authority "+authority.public):  "",
-		login("certified.pub") + authorize(authority.public):                    "would not let",
+		login("certified.pub") + authorize(authority.public):                    "would not accept",
 		authorize(key.public + " ops"):                                          "",
-		authorize(other.public):                                                 "would not let",
+		authorize(other.public):                                                 "would not accept",
 		netbootWith("ownLogin: true, authorizedKeys: ['" + other.public + "']"): "",
 		netbootWith("nodes: attributes"):                                        "installer.netboot.nodes",
 	} {

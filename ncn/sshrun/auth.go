@@ -18,22 +18,22 @@ import (
 
 var errEncrypted = errors.New("the key is encrypted: set Config.Passphrase, or add the key to the SSH agent")
 
-// identity is the user and the keys of one login.
+// identity holds the user name and keys for one login.
 type identity struct {
 	user    string
 	signers []ssh.Signer // in the order in which they are offered
 	agent   net.Conn     // nil without an agent
 }
 
-// closeAgentConn ends the connection to the agent, which its keys need until the handshake is over.
+// closeAgentConn closes the agent connection. The agent's keys need it until the handshake is over.
 func (id *identity) closeAgentConn() {
 	if id.agent != nil {
 		_ = id.agent.Close()
 	}
 }
 
-// loadIdentity reads the keys again for each connection, because keys rotate. The caller closes the
-// identity, even after an error.
+// loadIdentity fills in id. It re-reads the keys for each connection, because keys are rotated. The
+// caller must call id.closeAgentConn, even after an error.
 func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
 	user := cmp.Or(r.cfg.User, p.settings.user, r.jumpUser)
 	id.user, id.signers = cmp.Or(user, "root"), slices.Clone(r.cfg.Signers)
@@ -58,7 +58,8 @@ func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
 		id.user, id.signers = cmp.Or(user, cred.Username, "root"), append(id.signers, signer)
 	}
 
-	for _, name := range p.settings.identityFiles { // like OpenSSH, continue without a key that is unusable
+	// Like OpenSSH, skip an IdentityFile that is unusable.
+	for _, name := range p.settings.identityFiles {
 		signer, err := r.signerFromKeyFile(name, agentKeys)
 		if err != nil {
 			agentErr = errors.Join(agentErr, fmt.Errorf("IdentityFile %s: %w", name, err))
@@ -71,7 +72,7 @@ func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
 	if p.settings.identitiesOnly && len(p.settings.identityFiles) > 0 {
 		agentKeys = nil
 	}
-	// The agent's keys come last: sshd ends the connection after six refused keys (MaxAuthTries).
+	// Offer the agent's keys last, because sshd disconnects after six rejected keys (MaxAuthTries).
 	for _, signer := range agentKeys {
 		if findSigner(id.signers, signer.PublicKey()) == nil {
 			id.signers = append(id.signers, signer)
@@ -107,7 +108,7 @@ func (id *identity) listAgentKeys(ctx context.Context, socket string) (keys []ss
 	id.agent = conn
 	defer context.AfterFunc(ctx, id.closeAgentConn)()
 	if keys, err = agent.NewClient(id.agent).Signers(); err != nil {
-		return nil, fmt.Errorf("the SSH agent at %s does not list its keys: %w", socket, err)
+		return nil, fmt.Errorf("cannot list the keys of the SSH agent at %s: %w", socket, err)
 	}
 	if len(keys) == 0 {
 		return nil, fmt.Errorf("the SSH agent at %s has no keys: run ssh-add", socket)
@@ -115,8 +116,8 @@ func (id *identity) listAgentKeys(ctx context.Context, socket string) (keys []ss
 	return keys, nil
 }
 
-// signerFromKeyFile returns a signer for a key file. If the file is encrypted, is a public key,
-// or belongs to a hardware token, signerFromKeyFile returns the agent's copy of the key.
+// signerFromKeyFile returns a signer for a key file. It falls back to the agent's copy of the key
+// if the file is encrypted, is a public key, or belongs to a hardware token.
 func (r *Runner) signerFromKeyFile(name string, agentKeys []ssh.Signer) (ssh.Signer, error) {
 	pem, err := os.ReadFile(name)
 	if err != nil {
@@ -140,8 +141,8 @@ func (r *Runner) signerFromKeyFile(name string, agentKeys []ssh.Signer) (ssh.Sig
 	return nil, err
 }
 
-// parsePrivateKey parses a private key. parsePrivateKey does not wrap the parsers' errors, which
-// may quote the key.
+// parsePrivateKey parses a PEM private key, decrypting it if necessary. It does not wrap parser
+// errors, because they may quote the key.
 func (r *Runner) parsePrivateKey(pem []byte) (ssh.Signer, error) {
 	signer, err := ssh.ParsePrivateKey(pem)
 	if errors.As(err, new(*ssh.PassphraseMissingError)) {
@@ -156,7 +157,7 @@ func (r *Runner) parsePrivateKey(pem []byte) (ssh.Signer, error) {
 	return signer, nil
 }
 
-// prependCertificateSigner offers the user certificate in a file before all keys.
+// prependCertificateSigner loads the user certificate at path, to be offered before any key.
 func (id *identity) prependCertificateSigner(path string) error {
 	key, err := readPublicKey(path)
 	if err != nil {
@@ -164,7 +165,7 @@ func (id *identity) prependCertificateSigner(path string) error {
 	}
 	cert, ok := key.(*ssh.Certificate)
 	if !ok || cert.CertType != ssh.UserCert {
-		return errors.New("the file holds no user certificate: make one with ssh-keygen -s")
+		return errors.New("the file does not contain a user certificate: create one with ssh-keygen -s")
 	}
 	signer := findSigner(id.signers, cert.Key)
 	if signer == nil {
@@ -184,7 +185,7 @@ func readPublicKey(path string) (ssh.PublicKey, error) {
 	}
 	key, _, _, _, err := ssh.ParseAuthorizedKey(text)
 	if err != nil {
-		return nil, errors.New("the file holds no public key") // err may quote a private one
+		return nil, errors.New("the file does not contain a public key") // err may quote a private key
 	}
 	return key, nil
 }

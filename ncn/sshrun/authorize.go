@@ -12,27 +12,28 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// KeysToAuthorize returns the lines of authorized_keys for a new system, and makes sure that they
-// let KeyFile in. listed has the site's own lines. Default: the public part of KeyFile.
+// KeysToAuthorize returns authorized_keys lines for a newly installed system that allow a login
+// with KeyFile. listed holds the site's own lines, which are validated and returned unchanged. If
+// listed is empty, the result is the public key of KeyFile.
 //
-// Errors: Invalid (the key cannot be read; listed would lock the key out; the key has a
-// certificate, and listed is empty).
+// The error is [lifecycle.Invalid] if the key cannot be read, if listed would lock the key out, or
+// if the key has a certificate and listed is empty.
 func (c Config) KeysToAuthorize(listed []string) ([]string, error) {
 	key, err := c.readPublicPart()
 	if err != nil {
-		return nil, lifecycle.Invalid.Errorf("the key that a new system must authorize: %w", err)
+		return nil, lifecycle.Invalid.Errorf("cannot read the key to authorize on a new system: %w", err)
 	}
 	line := strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key)))
 	certificate, hasCertificate := c.readCertificate()
 	switch {
-	case len(listed) == 0 && hasCertificate: // the bare key would outlive its certificate
+	case len(listed) == 0 && hasCertificate: // authorizing the bare key would bypass the certificate's expiry
 		return nil, lifecycle.Invalid.Errorf(`the key has a certificate: list its authority as "cert-authority KEY"`)
 	case len(listed) == 0:
 		return []string{line}, nil
 	case listsKey(listed, key, false), hasCertificate && listsKey(listed, certificate.SignatureKey, true):
 		return listed, nil
 	}
-	return nil, lifecycle.Invalid.Errorf("a new system would not let the key in: add %q", line)
+	return nil, lifecycle.Invalid.Errorf("a new system would not accept the key: add %q", line)
 }
 
 func listsKey(lines []string, key ssh.PublicKey, asAuthority bool) bool {

@@ -16,19 +16,19 @@ import (
 	sshconfig "github.com/kevinburke/ssh_config"
 )
 
-// hostSettings are the settings of Config.ConfigFile for one host. Empty means unset.
+// hostSettings are the Config.ConfigFile settings for one host. Empty means unset.
 type hostSettings struct {
 	hostName, port, user, proxyJump string
 	identityFiles                   []string
 	identitiesOnly                  bool
-	unsupported                     string // a keyword that would change the route or the trust
+	unsupported                     string // a keyword that would change routing or host key verification
 }
 
-// lateMatchPattern finds a "Match host" after a HostName. OpenSSH then compares the HostName, and
-// package ssh_config the alias.
+// lateMatchPattern matches a "Match host" that follows a HostName. In that case OpenSSH matches
+// against the HostName, whereas package ssh_config matches against the alias.
 var lateMatchPattern = regexp.MustCompile(`(?ims)^\s*HostName\b.*^\s*Match\b[^\n]*\shost\b`)
 
-// configFile returns the parsed Config.ConfigFile, or nil without one.
+// configFile returns the parsed Config.ConfigFile, or nil if none is configured.
 type configFile func() (*sshconfig.Config, error)
 
 func newConfigFile(path string) configFile {
@@ -47,7 +47,8 @@ func newConfigFile(path string) configFile {
 	})
 }
 
-// lookUp returns the settings of the first alias that has other settings than an unknown host.
+// lookUp returns the settings for the first alias whose settings differ from those of an unknown
+// host. It falls back to the last alias.
 func (f configFile) lookUp(aliases ...string) (hostSettings, error) {
 	file, err := f()
 	if err != nil {
@@ -110,12 +111,13 @@ func expandIdentityFile(name, host string) (string, error) {
 		}
 	}
 	if strings.Contains(name, "%") || strings.Contains(name, "${") {
-		return "", fmt.Errorf("IdentityFile %s has a token that is not supported; write the path out", name)
+		return "", fmt.Errorf("IdentityFile %s has a token that is not supported; use the full path", name)
 	}
 	return name, nil
 }
 
-// applyConfigFile completes a peer. An address with a port is complete already.
+// applyConfigFile applies the Config.ConfigFile settings to p. If address includes a port, it takes
+// precedence over HostName and Port.
 func (r *Runner) applyConfigFile(p *peer, address string) error {
 	aliases := []string{p.name, p.host}
 	if r.jumpDepth > 0 { // a jump host has no name
@@ -133,7 +135,7 @@ func (r *Runner) applyConfigFile(p *peer, address string) error {
 	return nil
 }
 
-// maxJumpDepth ends a loop of jump hosts, as "Host *" with a ProxyJump makes one.
+// maxJumpDepth stops jump host loops, such as the one that a ProxyJump under "Host *" creates.
 const maxJumpDepth = 8
 
 // jumpHostFor returns the jump host of a peer, or nil.
@@ -143,7 +145,7 @@ func (r *Runner) jumpHostFor(p peer) (*jumpHost, error) {
 		return nil, nil
 	}
 	if r.jumpDepth >= maxJumpDepth {
-		return nil, errors.New("the jump hosts form a loop; give the first one ProxyJump none")
+		return nil, errors.New("the jump hosts form a loop; set ProxyJump none for the first one")
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -21,20 +21,20 @@ var (
 	errRunnerClosed = errors.New("the Runner was closed")
 	errConnLost     = errors.New("the connection was lost")
 	errConnUnusable = errors.New("the connection is unusable")
-	errConnFull     = fmt.Errorf("%w: the SSH server allows no further session on it", errConnUnusable)
+	errConnFull     = fmt.Errorf("%w: the SSH server allows no more sessions on it", errConnUnusable)
 )
 
-// missedKeepAlives is the number of intervals after which an unanswered keep-alive ends the
-// connection.
+// missedKeepAlives is how many intervals a keep-alive may go unanswered before the connection is
+// closed.
 const missedKeepAlives = 3
 
 // peerConns holds the connections to one peer.
 type peerConns struct {
-	dialing chan struct{} // held while a connection is chosen or made
+	dialing chan struct{} // held while a connection is being chosen or dialed
 
 	// Guarded by Runner.mu.
 	conn    *conn
-	retired []*conn // no longer used for new commands; some may still run
+	retired []*conn // not used for new commands; earlier commands may still be running
 }
 
 // conn is one authenticated connection.
@@ -42,13 +42,13 @@ type conn struct {
 	client    *ssh.Client
 	key       ssh.PublicKey // the host key
 	certified bool          // key is a valid certificate of a trusted CA
-	slots     chan struct{} // one per session that may be open
+	slots     chan struct{} // semaphore that limits the open sessions
 	closed    chan struct{} // closed when the connection has ended
-	hasServed atomic.Bool   // the server has opened a session
+	hasServed atomic.Bool   // the server has opened at least one session
 
 	mu      sync.Mutex
 	cause   error // why this side closed the connection
-	known   bool  // the key was accepted by known_hosts or a CA, not only by a command's own keys
+	known   bool  // the key was accepted by known_hosts or a CA, not just by a command's pinned keys
 	retired bool  // accepts no more sessions, and closes when the last session ends
 	users   int
 }
@@ -82,7 +82,8 @@ func (c *conn) isClosed() bool {
 	}
 }
 
-// tryAddRef adds a user, and reports false if the connection accepts no more users.
+// tryAddRef takes a reference to the connection. It returns false if the connection is retired or
+// closed.
 func (c *conn) tryAddRef() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -166,7 +167,8 @@ func (r *Runner) acquireConn(ctx context.Context, p peer, override keyOverride) 
 		return nil, false, err
 	}
 	if c != nil {
-		// An old connection would not show the key that the host has now.
+		// acceptUnknown needs a new connection, because an existing one would not reveal the host's
+		// current key.
 		if !override.acceptUnknown && c.recheckHostKey(tr) && c.tryAddRef() {
 			return c, false, nil
 		}
@@ -204,8 +206,8 @@ func (r *Runner) retireConn(t *peerConns, c *conn) {
 	c.closeWhenIdle()
 }
 
-// dialWithAuthRetry makes a connection. When the node refuses the key and Credentials is a cache,
-// dialWithAuthRetry clears the cached key and tries once more.
+// dialWithAuthRetry opens a connection. If the node rejects the key and Credentials is a cache, it
+// invalidates the cached key and retries once.
 func (r *Runner) dialWithAuthRetry(ctx context.Context, p peer, tr *hostKeyVerifier) (*conn, error) {
 	c, err := r.dialOnce(ctx, p, tr)
 	if f, ok := r.cfg.Credentials.(lifecycle.Invalidator); ok && lifecycle.KindOf(err) == lifecycle.Unauthenticated {
@@ -223,7 +225,7 @@ func (r *Runner) withTimeoutUntilClosed(ctx context.Context) (context.Context, c
 	return limited, func() { stop(); cancel() }
 }
 
-// dialOnce loads the keys and then connects. Each of the two has its own timeout.
+// dialOnce loads the keys and then connects, with a separate timeout for each stage.
 func (r *Runner) dialOnce(ctx context.Context, p peer, tr *hostKeyVerifier) (*conn, error) {
 	loading, cancel := r.withTimeoutUntilClosed(ctx)
 	id := &identity{}
@@ -271,8 +273,8 @@ func (r *Runner) performHandshake(
 			c.certified = ok && tr.checkCertificate(cert) == nil
 			return refused
 		}
-		if !sameKey(c.key, key) { // on a later key exchange, after an hour or a gigabyte
-			return errors.New("sshrun: the host changed its key within a connection")
+		if !sameKey(c.key, key) { // rekeying, which happens after an hour or a gigabyte
+			return errors.New("sshrun: the host changed its key during a connection")
 		}
 		return nil
 	}
@@ -310,8 +312,8 @@ func (r *Runner) performHandshake(
 	return c, nil
 }
 
-// trackCallUnlessClosed registers a call, so that Close waits for the call. The result is false if
-// the Runner is closed. Only calls start goroutines.
+// trackCallUnlessClosed registers a call so that Close waits for it. It returns false if the Runner
+// is closed. Goroutines may be started only from a registered call.
 func (r *Runner) trackCallUnlessClosed() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -322,8 +324,8 @@ func (r *Runner) trackCallUnlessClosed() bool {
 	return true
 }
 
-// classifyHandshakeError returns a failed handshake's error with a kind. It compares texts, because
-// package ssh has no types for these errors.
+// classifyHandshakeError assigns a kind to a handshake error. It has to match on the error text,
+// because package ssh has no types for these errors.
 func (r *Runner) classifyHandshakeError(
 	ctx context.Context, p peer, id *identity, hostAccepted bool, err error,
 ) error {
@@ -336,7 +338,7 @@ func (r *Runner) classifyHandshakeError(
 	case hostAccepted && len(id.signers) > 1 && tooManyTries:
 		return p.errorf(lifecycle.Unauthenticated,
 			"%s ended the login as %s before all of our %d keys were tried, nothing was run: %w; "+
-				"name the right key of the agent (Config.KeyFile: FILE.pub)",
+				"select the right agent key (Config.KeyFile: FILE.pub)",
 			p.dialAddress(), id.user, len(id.signers), lifecycle.WrapOption(err, "Config.KeyFile"))
 	case hostAccepted && loginRejected:
 		return p.errorf(lifecycle.Unauthenticated,
@@ -375,15 +377,15 @@ func (c *conn) keepAlive(every time.Duration) {
 		case <-responded:
 			deadline.Stop()
 		case <-deadline.C:
-			c.close(fmt.Errorf("the node responded to no keep-alive for %v", missedKeepAlives*every))
+			c.close(fmt.Errorf("the node did not respond to a keep-alive within %v", missedKeepAlives*every))
 			<-responded
 			return
 		}
 	}
 }
 
-// bufferedConn is a transport that reads several packets with one system call. Package ssh alone
-// makes two calls for a large packet.
+// bufferedConn buffers reads so that one system call can return several packets. Unbuffered,
+// package ssh makes two calls for each large packet.
 type bufferedConn struct {
 	net.Conn
 	in *bufio.Reader
@@ -391,9 +393,10 @@ type bufferedConn struct {
 
 func (b bufferedConn) Read(p []byte) (int, error) { return b.in.Read(p) }
 
-// closeOnReadErrorConn is a transport that reports its end to writers before the reader. Otherwise,
-// opening a channel at that moment could block forever: x/crypto/ssh (v0.58.0, handshake.go,
-// readLoop and writePacket) tells the reader first, and drops the first error of a write.
+// closeOnReadErrorConn makes writers see a broken connection before the reader does. Without it,
+// opening a channel at that moment could block forever, because x/crypto/ssh (v0.58.0,
+// handshake.go, readLoop and writePacket) notifies the reader first and drops the first write
+// error.
 type closeOnReadErrorConn struct {
 	net.Conn
 	client atomic.Pointer[ssh.Client]
@@ -404,7 +407,7 @@ func (o *closeOnReadErrorConn) Read(p []byte) (int, error) {
 	if err != nil {
 		_ = o.Conn.Close()
 		if client := o.client.Load(); client != nil {
-			// fails, and uses up the write error that would be dropped
+			// This request fails, which consumes the write error that would be dropped.
 			_, _, _ = client.SendRequest("keepalive@openssh.com", false, nil)
 		}
 	}

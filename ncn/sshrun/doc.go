@@ -15,23 +15,23 @@
 //
 // Guarantees:
 //
-//   - A node's shell parses only the command's constant script. Arguments go to standard input, so
-//     the shell never parses a name such as "; rm -rf /".
-//   - An unknown host is refused. Hosts are known by the known_hosts file (hashed names,
-//     @cert-authority and @revoked included), by a host certificate authority, or by the keys in
-//     the command. A command with AcceptUnknownHost is the exception: it carries no input, and
-//     makes no host known.
-//   - A command is never sent twice. When the outcome of a command is unknown, the error is
-//     [lifecycle.Unknown].
-//   - When a node stops responding, Run returns: after three missed keep-alives, or when the
-//     context ends.
+//   - The node's shell parses only the command's constant script. Arguments are passed on standard
+//     input, so a name such as "; rm -rf /" is never interpreted.
+//   - Unknown hosts are refused. A host is trusted through the known_hosts file (including hashed
+//     names, @cert-authority and @revoked), a host certificate authority, or the keys pinned in the
+//     command. The exception is a command with AcceptUnknownHost, which carries no input and does
+//     not make the host trusted.
+//   - A command is never sent twice. If its outcome is unknown, the error is [lifecycle.Unknown].
+//   - Run does not hang on an unresponsive node. It returns after three missed keep-alives, or when
+//     the context ends.
 //
-// The files of OpenSSH work unchanged: known_hosts, keys, and a certificate beside its key.
-// [Config] also takes an agent and jump hosts. ssh_config is not read.
+// OpenSSH files work unchanged: known_hosts, private keys, and a certificate stored next to its
+// key. [Config] also supports an SSH agent and jump hosts. An ssh_config file is read only if
+// Config.ConfigFile names one.
 //
-// One connection is kept per node, and at most [Config.MaxSessions] commands use it at a time. A
-// server that allows fewer sessions gets further connections.
+// The Runner keeps one connection per node and runs up to [Config.MaxSessions] commands on it. If
+// the server allows fewer sessions than that, the Runner opens additional connections.
 //
-// See also: [Runner.Run] for the kinds of errors, and [Runner.KeepHostKeys] for nodes that were
-// reinstalled. Package fakes/fakessh is a server to test against.
+// See [Runner.Run] for the error kinds, and [Runner.KeepHostKeys] for reinstalled nodes. Package
+// fakes/fakessh provides a server for tests.
 package sshrun

@@ -16,7 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// keyOverride is one command's exception to the configured trust.
+// keyOverride overrides the configured host key verification for one command.
 type keyOverride struct {
 	pins          []ssh.PublicKey // when not empty, the only keys to accept
 	acceptUnknown bool            // accept any key that is not revoked
@@ -63,7 +63,7 @@ func (t *hostKeyVerifier) trustedCAs(address string) []ssh.PublicKey {
 	return keys
 }
 
-// signatureAlgorithmsOf returns the signature algorithms of a key, without those that use SHA-1.
+// signatureAlgorithmsOf returns a key's signature algorithms, excluding those that use SHA-1.
 func signatureAlgorithmsOf(key ssh.PublicKey) []string {
 	if key.Type() == ssh.KeyAlgoRSA {
 		return []string{ssh.KeyAlgoRSASHA512, ssh.KeyAlgoRSASHA256}
@@ -78,9 +78,9 @@ func certificateAlgorithms() []string {
 	}
 }
 
-// hostKeyAlgorithms returns the host key algorithms, those of known keys first, so that a server
-// with several keys sends a known one. The other algorithms follow, so that the error for a server
-// with an unknown key can name the key.
+// hostKeyAlgorithms returns the host key algorithms to offer. Those of known keys come first, so
+// that a server with several keys sends a known one. The rest are included so that the handshake
+// with an unknown host gets far enough for the error to name its key.
 func (t *hostKeyVerifier) hostKeyAlgorithms() []string {
 	var all []string
 	hasCA := func(address string) bool { return len(t.trustedCAs(address)) > 0 }
@@ -142,8 +142,8 @@ func (t *hostKeyVerifier) verifyHostKey(key ssh.PublicKey) error {
 	return t.checkKeyIsKnown(key)
 }
 
-// checkCertificate requires a valid host certificate for one of the peer's names, by a CA that is
-// trusted for that name.
+// checkCertificate verifies that cert is a valid host certificate for one of the peer's names,
+// signed by a CA that is trusted for that name.
 func (t *hostKeyVerifier) checkCertificate(cert *ssh.Certificate) error {
 	if cert.CertType != ssh.HostCert {
 		return errors.New("it is not a host certificate")
@@ -208,7 +208,7 @@ func (t *hostKeyVerifier) formatRemoveCommand() string {
 
 var plainWord = regexp.MustCompile(`^[-\w./]+$`)
 
-// quoteIfNeeded returns text as one word of a shell.
+// quoteIfNeeded quotes text as a single shell word.
 func quoteIfNeeded(text string) string {
 	if plainWord.MatchString(text) {
 		return text
@@ -242,19 +242,19 @@ func unwrapCertificateKey(key ssh.PublicKey) ssh.PublicKey {
 	return key
 }
 
-// formatAuthorizedKey returns a key, or the key of a certificate, in authorized_keys form.
+// formatAuthorizedKey returns a key, or a certificate's key, in authorized_keys format.
 func formatAuthorizedKey(key ssh.PublicKey) string {
 	return string(bytes.TrimSpace(ssh.MarshalAuthorizedKey(unwrapCertificateKey(key))))
 }
 
-// parseHostKeys parses host keys in authorized_keys form (sshd(8), AUTHORIZED_KEYS FILE FORMAT).
+// parseHostKeys parses host keys in authorized_keys format (sshd(8), AUTHORIZED_KEYS FILE FORMAT).
 func parseHostKeys(p peer, lines []string) ([]ssh.PublicKey, error) {
 	var keys []ssh.PublicKey
 	for i, line := range lines {
 		key, _, options, rest, err := ssh.ParseAuthorizedKey([]byte(line))
 		isSingleKey := err == nil && len(options) == 0 && len(bytes.TrimSpace(rest)) == 0
 		if !isSingleKey {
-			return nil, p.errorf(lifecycle.Invalid, "host key %d is not one key in authorized_keys form", i+1)
+			return nil, p.errorf(lifecycle.Invalid, "host key %d is not a single key in authorized_keys format", i+1)
 		}
 		keys = append(keys, key)
 	}

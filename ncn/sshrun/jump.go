@@ -16,7 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// jumpHost is the last host of a ProxyJump. Its Runner connects through the preceding hosts.
+// jumpHost is the last hop of a ProxyJump route. Its Runner connects through the preceding hops.
 type jumpHost struct {
 	*Runner
 	node lifecycle.Node
@@ -57,12 +57,12 @@ func (r *Runner) listJumpHosts() []*jumpHost {
 	return slices.Collect(maps.Values(r.jumps))
 }
 
-// JumpHostBootIDs returns the Linux boot IDs of the jump hosts, so that a caller can tell whether a
-// node is one of them. A jump host that runs no commands, or is unreachable, is left out. So is
-// one of Config.ConfigFile that no call has needed yet.
+// JumpHostBootIDs returns the Linux boot IDs of the jump hosts, so that a caller can detect whether
+// a node is one of them. It omits jump hosts that are unreachable or do not allow commands, and
+// those from Config.ConfigFile that no call has used yet.
 func (r *Runner) JumpHostBootIDs(ctx context.Context) (ids []string) {
 	cmd := lifecycle.Command{Name: "sshrun.boot-id", Script: "cat /proc/sys/kernel/random/boot_id", ReadOnly: true}
-	_, _ = r.jumpHostFor(peer{settings: &hostSettings{}}) // creates that of Config.ProxyJump
+	_, _ = r.jumpHostFor(peer{settings: &hostSettings{}}) // creates the jump host for Config.ProxyJump
 	for _, j := range r.listJumpHosts() {
 		within, cancel := j.withTimeoutUntilClosed(ctx)
 		out, err := j.Run(within, j.node, cmd)
@@ -87,8 +87,8 @@ func (r *Runner) dialPeer(ctx context.Context, p peer) (net.Conn, error) {
 	return r.cfg.Dial(ctx, "tcp", p.dialAddress())
 }
 
-// dialTarget connects to an address from the jump host (RFC 4254, section 7.2). A refusal by the
-// jump host is Invalid, so that callers do not take it for the response of the node.
+// dialTarget connects to an address through the jump host (RFC 4254, section 7.2). A refusal by the
+// jump host is Invalid, so that callers do not mistake it for a response from the node.
 func (j *jumpHost) dialTarget(ctx context.Context, network, address string) (net.Conn, error) {
 	if j.err != nil {
 		return nil, j.err
@@ -112,8 +112,8 @@ func (j *jumpHost) dialTarget(ctx context.Context, network, address string) (net
 	return nil, fmt.Errorf("through the jump host %s: %s", j.peer.name, err.Error())
 }
 
-// openForwardChannel opens a channel to an address, and replaces a dead connection to the jump
-// host.
+// openForwardChannel opens a channel to an address, reconnecting to the jump host if the existing
+// connection is dead.
 func (j *jumpHost) openForwardChannel(ctx context.Context, network, address string) (net.Conn, error) {
 	for {
 		c, fresh, err := j.acquireConn(ctx, j.peer, keyOverride{})

@@ -21,15 +21,16 @@ const (
 type knownHost struct {
 	line   int    // counted from 1
 	marker string // markerCA, markerRevoked, or "" for a host's own key
-	hosts  string // patterns with commas between them, or one hashed name
+	hosts  string // comma-separated patterns, or one hashed name
 	key    ssh.PublicKey
 }
 
-// knownHosts holds the readable lines of a file. Package knownhosts cannot be used to read one: it
-// refuses the whole file for one damaged line, and takes the key of a CA for the key of a host.
+// knownHosts holds the valid lines of a known_hosts file. We cannot use package knownhosts to read
+// the file, because it rejects the whole file if one line is malformed and treats CA keys as host
+// keys.
 type knownHosts []knownHost
 
-// readKnownHosts reads a file. A missing file is empty.
+// readKnownHosts reads a known_hosts file. A missing file is treated as empty.
 func readKnownHosts(path string) (knownHosts, error) {
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -38,7 +39,7 @@ func readKnownHosts(path string) (knownHosts, error) {
 	return parseKnownHosts(text), err
 }
 
-// parseKnownHosts skips lines that it cannot read, as OpenSSH does (hostfile.c).
+// parseKnownHosts skips malformed lines, as OpenSSH does (hostfile.c).
 func parseKnownHosts(text []byte) (known knownHosts) {
 	for i, line := range strings.Split(string(text), "\n") {
 		entry, fields := knownHost{line: i + 1}, strings.Fields(line)
@@ -82,7 +83,7 @@ func (k knownHosts) findEntries(marker, address string) (found knownHosts) {
 	return found
 }
 
-// keysForPeer returns the host keys of the first of the peer's names that has any.
+// keysForPeer returns the host keys for the first of the peer's names that has any.
 func (k knownHosts) keysForPeer(p peer) knownHosts {
 	for _, name := range p.hostKeyLookupAddresses() {
 		if found := k.findEntries("", name); len(found) > 0 {
@@ -96,9 +97,9 @@ func (k knownHosts) containsKey(key ssh.PublicKey) bool {
 	return slices.ContainsFunc(k, func(entry knownHost) bool { return sameKey(entry.key, key) })
 }
 
-// findRevocationLine returns the number of the line that revokes a key, a certificate's key or its
-// CA, or
-// 0. Unlike in OpenSSH, a revoked key is refused for all hosts, whatever hosts the line names.
+// findRevocationLine returns the number of the line that revokes key or, for a certificate, its key
+// or CA. It returns 0 if there is none. Unlike OpenSSH, it applies a revocation to all hosts,
+// regardless of which hosts the line names.
 func (k knownHosts) findRevocationLine(key ssh.PublicKey) int {
 	cert, isCert := key.(*ssh.Certificate)
 	for _, entry := range k {

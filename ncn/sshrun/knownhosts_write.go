@@ -46,9 +46,9 @@ func (r *Runner) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []s
 	case err != nil:
 		return err
 	case len(parsed) == 0:
-		return p.errorf(lifecycle.Invalid, "no host key was given; without a known key the node would be unreachable")
+		return p.errorf(lifecycle.Invalid, "no host key was given; the node would be unreachable without a known key")
 	case r.cfg.KnownHosts == "" && r.cfg.SharedKeys == nil:
-		return p.errorf(lifecycle.Invalid, "there is no file to keep keys in: set Config.KnownHosts")
+		return p.errorf(lifecycle.Invalid, "there is no file to store host keys in: set Config.KnownHosts")
 	}
 
 	select {
@@ -77,7 +77,7 @@ func (r *Runner) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []s
 	return nil
 }
 
-// rewriteKnownHosts replaces the file under its lock.
+// rewriteKnownHosts replaces the peer's keys in the known_hosts file while holding the file's lock.
 func (r *Runner) rewriteKnownHosts(ctx context.Context, p peer, keys []ssh.PublicKey) error {
 	file, err := filepath.EvalSymlinks(r.cfg.KnownHosts)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -88,7 +88,7 @@ func (r *Runner) rewriteKnownHosts(ctx context.Context, p peer, keys []ssh.Publi
 	}
 	unlock, err := acquireLockFile(ctx, file)
 	if err != nil {
-		return p.errorf(lifecycle.KindOf(err), "%s.lock: %w; another process rewrites the file", file, err)
+		return p.errorf(lifecycle.KindOf(err), "%s.lock: %w; another process is rewriting the file", file, err)
 	}
 	defer unlock()
 
@@ -116,8 +116,8 @@ func (r *Runner) rewriteKnownHosts(ctx context.Context, p peer, keys []ssh.Publi
 	return syncDir(p, filepath.Dir(file))
 }
 
-// checkKnownHostsAcceptKeys checks that the new file accepts keys for the peer, before the new file
-// replaces the old one.
+// checkKnownHostsAcceptKeys verifies that the rewritten file accepts keys for the peer. It runs
+// before the old file is replaced.
 func checkKnownHostsAcceptKeys(known knownHosts, p peer, keys []ssh.PublicKey) error {
 	for _, key := range keys {
 		if known.findRevocationLine(key) > 0 {
@@ -146,8 +146,7 @@ func syncDir(p peer, dir string) error {
 	return nil
 }
 
-// acquireLockFile locks file by a second file, file.lock, because file itself is replaced by
-// renaming.
+// acquireLockFile locks file.lock rather than file, because file is replaced by a rename.
 func acquireLockFile(ctx context.Context, file string) (unlock func(), err error) {
 	f, err := os.OpenFile(file+".lock", os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
@@ -169,8 +168,8 @@ func acquireLockFile(ctx context.Context, file string) (unlock func(), err error
 	}
 }
 
-// replaceHostKeys returns the known_hosts file with keys as the only plain keys of names. The names
-// have the form of the file ("host", "[host]:port").
+// replaceHostKeys returns the known_hosts content with keys as the only plain keys for names. The
+// names are in known_hosts format ("host", "[host]:port").
 func replaceHostKeys(file []byte, names []string, keys []ssh.PublicKey) []byte {
 	var out bytes.Buffer
 	lines := bufio.NewScanner(bytes.NewReader(file))
@@ -255,8 +254,8 @@ func matchesHostPatterns(patterns []string, name string) bool {
 	return matched
 }
 
-// wildcardMatch matches * and ?, without regard for separators. Only the last * seen is retried
-// with a longer match.
+// wildcardMatch matches s against a pattern with * and ?, giving separators no special meaning. On
+// a mismatch, it backtracks only to the most recent *.
 func wildcardMatch(pattern, s string) bool {
 	rest, retry := "", ""
 	starred := false

@@ -4,5 +4,5 @@ package sshrun
 
 import "os"
 
-// tryFlock does nothing on systems without flock, so only calls of one Runner exclude each other.
+// tryFlock does nothing on systems without flock, so only calls on the same Runner are serialized.
 func tryFlock(*os.File) (bool, error) { return true, nil }

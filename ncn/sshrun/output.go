@@ -14,7 +14,7 @@ var errCallReturned = errors.New("the call has returned")
 type outputWriter struct {
 	mu       sync.Mutex
 	w        io.Writer
-	buffered *output.Buffer // is w, unless the caller streams the output
+	buffered *output.Buffer // same as w, unless the caller streams the output
 	stopped  bool
 }
 

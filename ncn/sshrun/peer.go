@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// peer is the checked name and address of a node, for one call.
+// peer is a node's validated name and address, for one call.
 type peer struct {
 	name string
 	host string
@@ -25,7 +25,7 @@ type peer struct {
 
 var hostNamePattern = regexp.MustCompile(`^[A-Za-z0-9]([-A-Za-z0-9.]{0,251}[A-Za-z0-9])?$`)
 
-// peerFromNode checks the node. A malformed name, address or port is Invalid.
+// peerFromNode validates node and returns its peer. A malformed name, address or port is Invalid.
 func (r *Runner) peerFromNode(node lifecycle.Node) (peer, error) {
 	if err := lifecycle.CheckName(node.Name); err != nil {
 		return peer{}, lifecycle.Wrap(err, "")
@@ -62,8 +62,8 @@ func (p peer) errorf(kind lifecycle.Kind, format string, args ...any) error {
 // dialAddress returns the host and port to dial.
 func (p peer) dialAddress() string { return net.JoinHostPort(p.host, p.port) }
 
-// connKey identifies the peer among the connections. The key includes the name, so that two nodes
-// with the same address (by mistake) do not share a connection.
+// connKey returns the peer's key in the connection cache. It includes the name so that two nodes
+// that were given the same address by mistake do not share a connection.
 func (p peer) connKey() string { return p.name + " " + p.dialAddress() }
 
 // hostKeyAddresses returns the addresses under which the peer's host keys are stored.
@@ -71,8 +71,8 @@ func (p peer) hostKeyAddresses() []string {
 	return slices.Compact([]string{strings.ToLower(net.JoinHostPort(p.name, p.port)), strings.ToLower(p.dialAddress())})
 }
 
-// hostKeyLookupAddresses adds the names without their port, which OpenSSH tries last
-// (sshconnect.c).
+// hostKeyLookupAddresses returns hostKeyAddresses followed by the same names without a port, which
+// OpenSSH tries last (sshconnect.c).
 func (p peer) hostKeyLookupAddresses() []string {
 	portless := p
 	portless.port = "22"
@@ -82,7 +82,7 @@ func (p peer) hostKeyLookupAddresses() []string {
 	return append(p.hostKeyAddresses(), portless.hostKeyAddresses()...)
 }
 
-// knownHostsNames returns the names in the form of a known_hosts file.
+// knownHostsNames returns the peer's names in known_hosts format.
 func (p peer) knownHostsNames() []string {
 	var out []string
 	for _, name := range p.hostKeyAddresses() {

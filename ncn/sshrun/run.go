@@ -13,31 +13,34 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/shell"
 )
 
-// Run implements [lifecycle.Runner]. Run sends cmd.Script unchanged as the exec request (RFC 4254,
-// section 6.5), and the node's login shell runs the script. Standard input is cmd.Args, one per
-// line, followed by cmd.Stdin. Without cmd.Stdout, Run fails if the output exceeds 64 MiB.
-// [Config.Sudo] wraps the script.
+// Run runs cmd on the node and returns its output. It implements [lifecycle.Runner].
 //
-// The kinds of errors:
+// cmd.Script is sent unchanged as the exec request (RFC 4254, section 6.5), unless [Config.Sudo]
+// wraps it, and the node's login shell runs it. Standard input is cmd.Args, one per line, followed
+// by cmd.Stdin. If cmd.Stdout is nil, Run fails when the output exceeds 64 MiB.
 //
-//   - [lifecycle.Invalid]: the command, the node or the configuration, which includes a jump host
-//     that is not trusted or refuses us; nothing was run.
-//   - [lifecycle.Denied]: Run does not accept the host's key. [lifecycle.Unauthenticated]: the host
-//     does not accept the login. Nothing was run.
-//   - [lifecycle.Unavailable]: the node was not reached, or its SSH server did not start the
-//     command. Nothing was run.
-//   - [lifecycle.Canceled] or [lifecycle.Timeout]: ctx ended first. Nothing was run.
-//   - The errors of [lifecycle.CheckLease], for a command that is Fenced. Nothing was run.
-//   - [lifecycle.Internal] with [lifecycle.ExitError]: the command ran and ended with another
-//     status than 0.
-//   - [lifecycle.Unknown]: the command was sent, but its outcome is unknown: the connection was
-//     lost, ctx ended, or cmd.Stdin or cmd.Stdout failed. The command may still be running. Check
-//     the node before running the command again.
+// With these errors, nothing was run:
 //
-// When ctx ends Run returns at once, except while a Write to cmd.Stdout is in progress. Run does
-// not send the command a signal. If the command continues, its connection accepts no new commands,
-// and closes when the other commands on it have ended. A blocked Read from cmd.Stdin may outlive
-// Run, but no new Read begins.
+//   - [lifecycle.Invalid]: the command, node or configuration is invalid. This includes a jump host
+//     that is untrusted or rejects the login.
+//   - [lifecycle.Denied]: the host key is not trusted.
+//   - [lifecycle.Unauthenticated]: the host rejected the login.
+//   - [lifecycle.Unavailable]: the node is unreachable, or its SSH server did not start the
+//     command.
+//   - [lifecycle.Canceled] or [lifecycle.Timeout]: ctx ended before the command was sent.
+//   - The errors of [lifecycle.CheckLease], for a Fenced command.
+//
+// If the command exits with a non-zero status, the error is [lifecycle.Internal] and wraps a
+// [lifecycle.ExitError].
+//
+// [lifecycle.Unknown] means that the command was sent but its outcome is unknown, because the
+// connection was lost, ctx ended, or cmd.Stdin or cmd.Stdout failed. The command may still be
+// running, so check the node before running it again.
+//
+// When ctx ends, Run returns immediately, unless a Write to cmd.Stdout is in progress. The command
+// is not sent a signal. If it keeps running, its connection accepts no new commands and is closed
+// once the other commands on it have finished. A blocked Read from cmd.Stdin may outlive Run, but
+// no new Read is started.
 func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 	p, err := r.peerFromNode(node)
 	if err != nil {
@@ -75,8 +78,8 @@ func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Com
 	return result, err
 }
 
-// openSession returns a session. If an existing connection is dead, open replaces the connection:
-// no command was sent yet.
+// openSession opens a session, reconnecting if the existing connection is dead. Retrying is safe
+// because no command has been sent yet.
 func (r *Runner) openSession(ctx context.Context, p peer, override keyOverride) (*session, error) {
 	for {
 		c, fresh, err := r.acquireConn(ctx, p, override)
@@ -98,15 +101,15 @@ func (r *Runner) openSession(ctx context.Context, p peer, override keyOverride) 
 	}
 }
 
-// openSessionOnConn waits for a free slot of the connection, and opens a session. The error
-// errConnUnusable means that a new connection may work.
+// openSessionOnConn waits for a free slot on the connection and opens a session. errConnUnusable
+// means that a new connection may work.
 func (r *Runner) openSessionOnConn(ctx context.Context, p peer, c *conn) (*session, error) {
 	select {
 	case c.slots <- struct{}{}:
 	case <-c.closed:
 		return nil, fmt.Errorf("%w: %w", errConnUnusable, c.closeCause())
 	case <-ctx.Done():
-		return nil, p.contextError(ctx, "waiting until one of the other commands on this node ends")
+		return nil, p.contextError(ctx, "waiting for one of the other commands on this node to finish")
 	}
 
 	opening, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
@@ -120,7 +123,7 @@ func (r *Runner) openSessionOnConn(ctx context.Context, p peer, c *conn) (*sessi
 			c.hasServed.Store(true)
 			return &session{r: r, p: p, c: c, ch: ch, reqs: reqs}, nil
 		case isRefused && len(c.slots) > 1 && try < maxTries && clock.Sleep(opening, pause) == nil:
-			continue // OpenSSH counts a session for a moment after its end
+			continue // OpenSSH briefly keeps counting a session that has ended
 		}
 
 		<-c.slots
@@ -133,15 +136,15 @@ func (r *Runner) openSessionOnConn(ctx context.Context, p peer, c *conn) (*sessi
 		case ctx.Err() != nil:
 			return nil, p.contextError(ctx, "opening a session")
 		case opening.Err() != nil:
-			return nil, fmt.Errorf("%w: the SSH server opened no session within %v", errConnUnusable, r.cfg.Timeout)
+			return nil, fmt.Errorf("%w: the SSH server did not open a session within %v", errConnUnusable, r.cfg.Timeout)
 		default:
 			return nil, fmt.Errorf("%w: %w", errConnUnusable, c.closeCause())
 		}
 	}
 }
 
-// openChannel opens a session channel. If ctx ends first, openChannel returns, and closes the
-// channel when it opens later.
+// openChannel opens a session channel. If ctx ends first, it returns immediately and closes the
+// channel in the background once it opens.
 func (c *conn) openChannel(ctx context.Context) (ssh.Channel, <-chan *ssh.Request, error) {
 	type opened struct {
 		ch   ssh.Channel

@@ -566,7 +566,7 @@ func TestAHungPeerIsDetected(t *testing.T) {
 		begin := time.Now()
 		_, err := r.Run(t.Context(), s.asNode(), newCommand("x"))
 		require.ErrorIs(t, err, lifecycle.Unknown)
-		require.Contains(t, err.Error(), "no keep-alive for 45s")
+		require.Contains(t, err.Error(), "did not respond to a keep-alive within 45s")
 		require.Equal(t, time.Minute, time.Since(begin))
 	}, func(ssh.Channel, string, *sessionControl) { <-release }, func(s *testServer) {
 		s.mute = true
@@ -584,7 +584,7 @@ func TestAnUnreachableConnectionIsReplaced(t *testing.T) {
 		begin := time.Now()
 		_, err := r.Run(t.Context(), s.asNode(), newCommand("stuck"))
 		require.ErrorIs(t, err, lifecycle.Unknown)
-		require.ErrorContains(t, err, "responded to no keep-alive for 45s")
+		require.ErrorContains(t, err, "did not respond to a keep-alive within 45s")
 		require.Equal(t, time.Minute, time.Since(begin))
 		_, err = r.Run(t.Context(), s.asNode(), newCommand("next"))
 		require.NoError(t, err)

@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	streamBuffer = 256 << 10 // bytes that are read at once from a connection, and from streamed output
+	streamBuffer = 256 << 10 // read buffer size in bytes, for connections and streamed output
 
-	// gracePeriod limits two waits: for the peer to acknowledge the end of an abandoned session,
-	// before its connection is retired; and for a Read of the caller's Stdin after the command has
-	// ended.
+	// gracePeriod is how long to wait for the peer to acknowledge the close of an abandoned session
+	// before its connection is retired. It also limits the wait for a Read of the caller's Stdin
+	// after the command has ended.
 	gracePeriod = 2 * time.Second
 )
 
@@ -32,7 +32,7 @@ type session struct {
 	reqs <-chan *ssh.Request
 }
 
-// commandOutcome is the observed end of a command.
+// commandOutcome describes how a command ended.
 type commandOutcome struct {
 	refused        bool // the server did not start the command
 	exited         bool // the server sent an exit status or signal
@@ -43,7 +43,7 @@ type commandOutcome struct {
 	stdoutErr      error
 }
 
-// runCommand sends the command and follows it to its end, or to the end of ctx.
+// runCommand sends the command and waits until it finishes or ctx ends.
 func (s *session) runCommand(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 	stdout, stderr := newOutputWriter(cmd.Stdout), new(output.Tail)
 	if ctx.Err() != nil {
@@ -69,12 +69,12 @@ func (s *session) runCommand(ctx context.Context, cmd lifecycle.Command) (lifecy
 		return lifecycle.Result{
 				Stdout: stdout.bufferedBytes(), Stderr: stderr.Bytes(),
 			}, s.p.errorf(lifecycle.Unknown,
-				"%s: %w; it was sent and may still be running: look at the node before doing it again", cmd.Name,
+				"%s: %w; it was sent and may still be running: check the node before running it again", cmd.Name,
 				context.Cause(ctx))
 	}
 }
 
-// closeUnused ends a session that has sent no command.
+// closeUnused closes a session on which no command was sent.
 func (s *session) closeUnused() {
 	_ = s.ch.Close()
 	s.releaseSlot()
@@ -104,7 +104,7 @@ func (s *session) closeInBackground(finished <-chan struct{}) {
 	})
 }
 
-// execAndWait speaks the session protocol (RFC 4254, section 6) until the channel is closed.
+// execAndWait runs the session protocol (RFC 4254, section 6) until the channel is closed.
 func (s *session) execAndWait(cmd lifecycle.Command, stdout *outputWriter, stderr *output.Tail) commandOutcome {
 	var o commandOutcome
 	var outputs sync.WaitGroup
@@ -173,17 +173,17 @@ func (o *commandOutcome) recordExitRequest(req *ssh.Request) {
 
 // outcomeError returns the error for an outcome, or nil.
 func (s *session) outcomeError(cmd lifecycle.Command, o commandOutcome, stderr *output.Tail) error {
-	const look = "it was sent and may still be running: look at the node before doing it again"
+	const advice = "it was sent and may still be running: check the node before running it again"
 	switch {
 	case o.refused:
 		return s.p.errorf(lifecycle.Unavailable, "%s: the SSH server refused to start it; nothing was run", cmd.Name)
 	case o.stdinErr != nil:
-		return s.p.errorf(lifecycle.Unknown, "%s: its standard input failed: %w; %s", cmd.Name, o.stdinErr, look)
+		return s.p.errorf(lifecycle.Unknown, "%s: its standard input failed: %w; %s", cmd.Name, o.stdinErr, advice)
 	case o.stdoutErr != nil:
-		return s.p.errorf(lifecycle.Unknown, "%s: its standard output failed: %w; %s", cmd.Name, o.stdoutErr, look)
+		return s.p.errorf(lifecycle.Unknown, "%s: its standard output failed: %w; %s", cmd.Name, o.stdoutErr, advice)
 	case !o.exited:
-		return s.p.errorf(lifecycle.Unknown, "%s: no exit status came (%w): %w; %s", cmd.Name, s.c.closeCause(),
-			&ssh.ExitMissingError{}, look)
+		return s.p.errorf(lifecycle.Unknown, "%s: no exit status was received (%w): %w; %s", cmd.Name, s.c.closeCause(),
+			&ssh.ExitMissingError{}, advice)
 	case o.status != 0:
 		text := string(stderr.Bytes())
 		if o.signal != "" {
@@ -192,7 +192,7 @@ func (s *session) outcomeError(cmd lifecycle.Command, o commandOutcome, stderr *
 		return &lifecycle.Error{Host: s.p.name, Kind: lifecycle.Internal,
 			Err: &lifecycle.ExitError{Command: cmd.Name, Status: o.status, Stderr: text}}
 	case !o.outputComplete:
-		return s.p.errorf(lifecycle.Unknown, "%s: %w when it ended; its output may be incomplete: look at the node",
+		return s.p.errorf(lifecycle.Unknown, "%s: %w when it ended; its output may be incomplete: check the node",
 			cmd.Name, s.c.closeCause())
 	}
 	return nil
@@ -213,7 +213,8 @@ func (s *session) sendStdin(cmd lifecycle.Command) *stdinReader {
 		if cmd.Stdin != nil {
 			_, _ = io.Copy(s.ch, in)
 			if in.err != nil {
-				// Do not send the end of input: the command would take the input for complete.
+				// Close the channel without sending EOF, or the command would treat the truncated
+				// input as complete.
 				_ = s.ch.Close()
 				return
 			}
@@ -242,7 +243,7 @@ func (in *stdinReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// stopAndWait stops reading Stdin, and waits at most grace for a Read in progress.
+// stopAndWait stops reading Stdin, and waits up to gracePeriod for a Read in progress.
 func (in *stdinReader) stopAndWait() error {
 	in.stopped.Store(true)
 	timer := time.NewTimer(gracePeriod)

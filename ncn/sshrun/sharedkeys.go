@@ -11,17 +11,17 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// HostKeyStore stores host keys in authorized_keys form, so that several controllers can share
+// HostKeyStore stores host keys in authorized_keys format, so that several controllers can share
 // them. The journal of package etcdjournal implements HostKeyStore.
 type HostKeyStore interface {
-	// KeepHostKeys durably replaces the keys of the node.
+	// KeepHostKeys durably replaces the node's keys.
 	KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error
-	// HostKeys returns the keys of the last KeepHostKeys for the node, or none.
+	// HostKeys returns the keys most recently stored for the node, if any.
 	HostKeys(ctx context.Context, node lifecycle.Node) ([]string, error)
 }
 
-// readSharedHostKeys returns the peer's keys in Config.SharedKeys. The error for a store that is
-// unreachable is not Unavailable, because callers would take the node for down.
+// readSharedHostKeys returns the peer's keys from Config.SharedKeys. An unreachable store is not
+// reported as Unavailable, because callers would conclude that the node is down.
 func (r *Runner) readSharedHostKeys(ctx context.Context, p peer) ([]ssh.PublicKey, error) {
 	if r.cfg.SharedKeys == nil {
 		return nil, nil
@@ -33,14 +33,14 @@ func (r *Runner) readSharedHostKeys(ctx context.Context, p peer) ([]ssh.PublicKe
 	if ctx.Err() != nil {
 		return nil, p.contextError(ctx, "reading the shared host keys")
 	}
-	cause := errors.New(err.Error()) // without its kind
+	cause := errors.New(err.Error()) // drop the error's kind
 	if outage, ok := errors.AsType[*journal.OutageError](err); ok {
 		cause = outage
 	}
 	return nil, p.errorf(lifecycle.Internal, "the shared host keys cannot be read, and nothing was run: %w", cause)
 }
 
-// storeSharedHostKeys stores keys that the known_hosts file does not revoke.
+// storeSharedHostKeys stores keys in Config.SharedKeys, unless known_hosts revokes one of them.
 func (r *Runner) storeSharedHostKeys(ctx context.Context, p peer, keys []ssh.PublicKey) error {
 	known, err := readKnownHosts(r.cfg.KnownHosts)
 	if err != nil {
@@ -49,7 +49,7 @@ func (r *Runner) storeSharedHostKeys(ctx context.Context, p peer, keys []ssh.Pub
 	var lines []string
 	for _, key := range keys {
 		if known.findRevocationLine(key) > 0 {
-			return p.errorf(lifecycle.Denied, "the key %s is revoked, and was not kept", ssh.FingerprintSHA256(key))
+			return p.errorf(lifecycle.Denied, "the key %s is revoked, and was not stored", ssh.FingerprintSHA256(key))
 		}
 		lines = append(lines, formatAuthorizedKey(key))
 	}
@@ -63,5 +63,5 @@ func (t *hostKeyVerifier) checkSharedKey(key ssh.PublicKey) error {
 	}
 	return t.newDeniedError(key,
 		"key mismatch: the shared host keys have %s; another machine responds there, or the node was "+
-			"installed by hand: then replace its shared key", ssh.FingerprintSHA256(t.shared[0]))
+			"installed manually, in which case replace its shared key", ssh.FingerprintSHA256(t.shared[0]))
 }

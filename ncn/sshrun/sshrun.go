@@ -16,11 +16,11 @@ import (
 // KeyFile, Credentials, an IdentityFile of ConfigFile, and AgentSocket is required; their keys are
 // offered in this order.
 type Config struct {
-	// ConfigFile is the path of a file like ~/.ssh/config (ssh_config(5)), which is read once. A
-	// node is looked up by its name, or else by its address. HostName, Port, User, ProxyJump,
-	// IdentityFile and IdentitiesOnly are used; the other fields of Config, and an address with a
-	// port, have precedence. ProxyCommand and HostKeyAlias are refused, and other keywords are not
-	// read. Default: none.
+	// ConfigFile is the path of an ssh_config(5) file such as ~/.ssh/config, which is read once. A
+	// node is looked up by name, then by address. The supported keywords are HostName, Port, User,
+	// ProxyJump, IdentityFile and IdentitiesOnly; the other Config fields, and a node address that
+	// includes a port, take precedence over them. ProxyCommand and HostKeyAlias are rejected, and
+	// other keywords are ignored. Default: none.
 	ConfigFile string
 	// User is the login name. Default: the user name from Credentials, or root.
 	User string
@@ -38,7 +38,7 @@ type Config struct {
 	// usable.
 	CertificateFile string
 	// AgentSocket is the path of an SSH agent's socket, usually the value of $SSH_AUTH_SOCK. An
-	// agent that is unreachable is ignored if there is another key. The agent is never forwarded.
+	// unreachable agent is ignored if another key is available. The agent is never forwarded.
 	AgentSocket string
 	// Passphrase decrypts KeyFile and the key from Credentials, if they are encrypted.
 	Passphrase lifecycle.Secret
@@ -75,38 +75,39 @@ type Config struct {
 	// Ciphers lists the ciphers in order of preference. Default: AES-GCM first, which is twice as
 	// fast on current CPUs as the default of package ssh.
 	Ciphers []string
-	// ProxyJump lists jump hosts as ssh -J does: "[user@]host[:port]", separated by commas, the
-	// nearest first. Defaults: User, and port 22. Jump hosts get the same keys as nodes, and must
-	// be trusted in the same way. All nodes share one connection to a jump host. No node can be
-	// reached while a jump host is down, so package ncn refuses to erase one: see
+	// ProxyJump lists jump hosts in the format of ssh -J: comma-separated "[user@]host[:port]"
+	// entries, nearest first. The defaults are User and port 22. Jump hosts use the same login keys
+	// and host key verification as nodes, and all nodes share one connection to a jump host. No
+	// node is reachable while a jump host is down, so package ncn refuses to erase one; see
 	// [Runner.JumpHostBootIDs].
 	ProxyJump string
 	// Dial opens the connection to a node, or to the first jump host. Default: TCP.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// Runner is a [lifecycle.Runner] over SSH (RFC 4251 to 4254). A
-// Runner is safe for concurrent use. Make it with [New], and call Close when done.
+// Runner is a [lifecycle.Runner] that uses SSH (RFC 4251 to 4254). It is safe for concurrent use.
+// Create one with [New], and call Close when done.
 type Runner struct {
 	cfg       Config
 	file      configFile
 	jumpDepth int    // number of Runners that connect through this one
-	jumpUser  string // of a jump host, unless its name or the file has one
+	jumpUser  string // a jump host's user, unless ProxyJump or the config file sets one
 
 	rewriteLock chan struct{}      // held while known_hosts is being rewritten
-	base        context.Context    // ends with Close
+	base        context.Context    // canceled by Close
 	stop        context.CancelFunc // cancels base
 
 	mu      sync.Mutex
 	closed  bool
 	targets map[string]*peerConns
 	jumps   map[string]*jumpHost // by the value of ProxyJump
-	wg      sync.WaitGroup       // calls, and goroutines of connections and of abandoned commands
+	wg      sync.WaitGroup       // tracks calls, and the goroutines of connections and abandoned commands
 }
 
 var _ lifecycle.Runner = (*Runner)(nil)
 
-// New returns a Runner, and does no I/O. The first use reports a bad cfg as [lifecycle.Invalid].
+// New returns a Runner. It does no I/O; an invalid cfg is reported as [lifecycle.Invalid] on first
+// use.
 func New(cfg Config) *Runner {
 	if cfg.Credential == "" {
 		cfg.Credential = "ssh"
@@ -133,9 +134,8 @@ func New(cfg Config) *Runner {
 	return r
 }
 
-// Close closes all connections, and waits for running calls and for the goroutines of the
-// connections. Running commands end with [lifecycle.Unknown]; later calls return
-// [lifecycle.Invalid].
+// Close closes all connections and waits for running calls and background goroutines to finish.
+// Running commands fail with [lifecycle.Unknown]; later calls return [lifecycle.Invalid].
 func (r *Runner) Close() error {
 	r.mu.Lock()
 	r.closed = true
