@@ -15,19 +15,19 @@ import (
 // scanInterval limits the load that unknown clients can put on the journal.
 const scanInterval = 250 * time.Millisecond
 
-// addressIndex finds live orders by the address of their node. The index only tells which runs to
-// read: each response comes from the journal. An addressIndex is safe for concurrent use.
+// addressIndex finds live orders by node address. It only records which runs to read, so every
+// response still comes from the journal. It is safe for concurrent use.
 type addressIndex struct {
 	journal orderReader
 	started atomic.Int64 // number of scans that have started
 
-	turn      chan struct{} // a send takes the right to scan, and to use startedAt
-	startedAt time.Time     // of the last scan
+	turn      chan struct{} // lock that guards scanning and startedAt
+	startedAt time.Time     // when the last scan started
 
 	last atomic.Pointer[scanResult]
 }
 
-// scanResult has the runs with a live order for each address. A scanResult never changes.
+// scanResult maps each address to the runs that have a live order for it. It is immutable.
 type scanResult struct {
 	number int64 // 0 before the first scan
 	runs   map[netip.Addr][]string
@@ -39,8 +39,9 @@ func newAddressIndex(j orderReader) *addressIndex {
 	return x
 }
 
-// find returns the live order for an address, or the zero order. An address of two nodes has none.
-// Only a scan that has started after the call can show that there is no order.
+// find returns the live order for an address. It returns the zero order if there is none, or if two
+// nodes share the address. Before concluding that there is no order, it waits for a scan that
+// started after the call.
 func (x *addressIndex) find(ctx context.Context, addr netip.Addr) (_ *order, err error) {
 	var orders []*order
 	for needed := x.started.Load() + 1; ; {
@@ -61,7 +62,7 @@ func (x *addressIndex) find(ctx context.Context, addr netip.Addr) (_ *order, err
 	return orders[0], nil
 }
 
-// readLiveOrders returns the orders for an address, among the runs of the last scan.
+// readLiveOrders returns the live orders for an address, from the runs that the last scan found.
 func (x *addressIndex) readLiveOrders(ctx context.Context, addr netip.Addr) ([]*order, error) {
 	var orders []*order
 	for _, run := range x.last.Load().runs[addr] {
@@ -79,13 +80,13 @@ func (x *addressIndex) readLiveOrders(ctx context.Context, addr netip.Addr) ([]*
 	return orders, nil
 }
 
-// refresh returns when the index has every order that was armed before the call.
+// refresh waits until the index includes every order that was armed before the call.
 func (x *addressIndex) refresh(ctx context.Context) error {
 	return x.awaitScan(ctx, x.started.Load()+1, 0)
 }
 
-// awaitScan returns when a scan with at least the needed number has succeeded. Concurrent calls
-// share a scan, which starts at least interval after the last one.
+// awaitScan waits until scan number needed, or a later one, has succeeded. Concurrent calls share
+// one scan, which starts at least interval after the previous one.
 func (x *addressIndex) awaitScan(ctx context.Context, needed int64, interval time.Duration) error {
 	select {
 	case x.turn <- struct{}{}:
@@ -110,7 +111,7 @@ func (x *addressIndex) awaitScan(ctx context.Context, needed int64, interval tim
 	return nil
 }
 
-// scan reads the open runs. An order gets no files after the end of its run.
+// scan indexes the open runs. Ended runs can be skipped, because their orders are served no files.
 func (x *addressIndex) scan(ctx context.Context) (map[netip.Addr][]string, error) {
 	open, err := x.journal.Find(ctx, journal.Query{Open: true})
 	if err != nil {

@@ -23,7 +23,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// The limits of what a node sends.
+// Limits on what a node may send.
 const (
 	minSecretBytes  = 32
 	maxReasonBytes  = 2048
@@ -34,16 +34,17 @@ const (
 // bootFromDisk makes the firmware try its next boot device.
 const bootFromDisk = "#!ipxe\nexit 1\n"
 
-// director responds to the public endpoints. A director has no journal, and so cannot arm or admit
-// a node, or cancel a run.
+// director serves the public endpoints. It has only restricted access to the journal, so it cannot
+// arm or admit a node, or cancel a run.
 type director struct {
 	files  bootsrv.Config
 	reader orderReader
 	report appendFunc
 	index  *addressIndex
-	// isCanceled reports whether the job of an order was canceled.
+	// isCanceled reports whether the order's job was canceled.
 	isCanceled func(context.Context, *order) (bool, error)
-	// turns serialize the requests of a client, so that a flood stores no further events
+	// turns serialize each client's requests, so that a flood of them cannot store duplicate
+	// events.
 	turns [256]chan struct{}
 }
 
@@ -83,7 +84,7 @@ func (d *director) Respond(ctx context.Context, r bootsrv.BootRequest) (body []b
 	case "POST failed":
 		respond = d.handleFailed
 	default:
-		return nil, "", lifecycle.NotFound.Errorf("unknown method or path: a node begins with GET /boot/ipxe")
+		return nil, "", lifecycle.NotFound.Errorf("unknown method or path: a node starts with GET /boot/ipxe")
 	}
 
 	release, err := d.takeTurn(ctx, r.From)
@@ -122,7 +123,8 @@ func (d *director) Identify(ctx context.Context, from netip.Addr) (*bootsrv.Node
 	return node, asServerError(err)
 }
 
-// templateNode returns the node as templates see it: its entry in the list, if any, and its order.
+// templateNode returns the node as templates see it: its entry in nodes, if any, plus attributes
+// that describe the order.
 func templateNode(ctx context.Context, nodes bootsrv.Nodes, t terms) (*bootsrv.Node, error) {
 	node, err := listedNode(ctx, nodes, t.Node)
 	if err != nil {
@@ -153,8 +155,8 @@ func listedNode(ctx context.Context, nodes bootsrv.Nodes, name string) (bootsrv.
 	return *node, nil
 }
 
-// asServerError makes any error a 503. Otherwise a journal that denies access would look like a
-// refusal, and the client would get its text.
+// asServerError turns any error into a 503. Otherwise, an access error from the journal would look
+// like a refusal, and its text would be sent to the client.
 func asServerError(err error) error {
 	if err == nil {
 		return nil
@@ -162,7 +164,7 @@ func asServerError(err error) error {
 	return lifecycle.Unavailable.Errorf("%w", err)
 }
 
-// handleIPXE gives an armed node a new ticket, which replaces its earlier ones.
+// handleIPXE issues a new ticket to an armed node, invalidating its earlier ones.
 func (d *director) handleIPXE(ctx context.Context, from netip.Addr) (body []byte, node string, err error) {
 	o, err := d.index.find(ctx, from)
 	if err != nil {
@@ -198,7 +200,7 @@ func (d *director) handleIPXE(ctx context.Context, from netip.Addr) (body []byte
 
 func bootScriptName(image ncn.ImageRef) string { return image.Path + ".ipxe" }
 
-// message is the body of a request: the values of each key.
+// message is a parsed request body. It maps each key to its values.
 type message map[string][]string
 
 func parseMessage(body []byte) message {
@@ -210,7 +212,7 @@ func parseMessage(body []byte) message {
 	return m
 }
 
-// only returns the value of a key, or "" unless the key has exactly one.
+// only returns the value of a key, or "" if the key does not have exactly one value.
 func (m message) only(key string) string {
 	if len(m[key]) != 1 {
 		return ""
@@ -222,8 +224,8 @@ func (m message) secretHash() string { return hashOf(m.only("secret")) }
 
 var errWrongTicket = lifecycle.Denied.Errorf("the ticket or the secret is not valid for this address")
 
-// authenticate returns the order of the request's ticket, without regard to the run's records. Once
-// an installer has asked, only its secret is valid.
+// authenticate returns the order that the request's ticket belongs to, ignoring the run's records.
+// Once an installer has asked to begin, only that installer's secret is accepted.
 func (d *director) authenticate(ctx context.Context, from netip.Addr, m message) (*order, error) {
 	ticket := m.only("ticket")
 	_, run, _ := strings.Cut(ticket, ".")
@@ -241,8 +243,9 @@ func (d *director) authenticate(ctx context.Context, from netip.Addr, m message)
 	return o, nil
 }
 
-// handleBegin responds only what the journal says after each event, so that the order of the events
-// decides a race with Disarm, with the run's end, or with another server.
+// handleBegin responds to an installer's request to begin. It re-reads the journal after storing
+// each event and responds from that, so the event order decides any race with Disarm, the end of
+// the run, or another server.
 func (d *director) handleBegin(ctx context.Context, o *order, m message) (_ string, err error) {
 	secret := m.secretHash()
 	if o.stage == ncn.InstallArmed {
@@ -282,7 +285,7 @@ func (d *director) handleBegin(ctx context.Context, o *order, m message) (_ stri
 	return b.String(), nil
 }
 
-// judgeRequest returns the devices to erase. The error is the reason of a refusal.
+// judgeRequest returns the devices to erase, or an error with the reason for refusing the request.
 func judgeRequest(t terms, m message) ([]string, error) {
 	if problems := m["problem"]; len(problems) > 0 {
 		return nil, fmt.Errorf("the installation cannot begin: %s", problems[0])
@@ -299,8 +302,8 @@ func judgeRequest(t terms, m message) ([]string, error) {
 	return devices, nil
 }
 
-// beginIfAdmitted returns the order of a run. If the order has begun, the run's records are newer
-// than that event.
+// beginIfAdmitted records that the installation has begun if it is admitted, and returns the run's
+// order. If the order has begun, the run's records are read after that event.
 func (d *director) beginIfAdmitted(ctx context.Context, run, secret string) (*order, error) {
 	o, err := readOrder(ctx, d.reader, run)
 	if err != nil {
@@ -328,10 +331,10 @@ func (d *director) beginIfAdmitted(ctx context.Context, run, secret string) (*or
 	return readOrder(ctx, d.reader, run)
 }
 
-// hostKeyPattern matches a public key. The first group leaves out the comment.
+// hostKeyPattern matches a public key. The first group is the key without its comment.
 var hostKeyPattern = regexp.MustCompile(`^([a-z][a-z0-9@.-]* [A-Za-z0-9+/]+={0,2})(?: .*)?$`)
 
-// handleDone stores the host keys. The first report stands, and may be repeated.
+// handleDone stores the host keys. The first report wins, and repeating it is allowed.
 func (d *director) handleDone(ctx context.Context, o *order, m message) (_ string, err error) {
 	var keys []string
 	for _, line := range m["hostkey"] {
@@ -349,7 +352,7 @@ func (d *director) handleDone(ctx context.Context, o *order, m message) (_ strin
 		}
 	}
 	if o.stage != ncn.InstallDone || !slices.Equal(o.hostKeys, keys) {
-		return "", lifecycle.Denied.Errorf("the order is %s, and takes no host key", o.stage)
+		return "", lifecycle.Denied.Errorf("the order is %s and does not accept host keys", o.stage)
 	}
 	return "ok\n", nil
 }
@@ -362,7 +365,7 @@ func (d *director) handleFailed(ctx context.Context, o *order, m message) (_ str
 		}
 	}
 	if o.stage != ncn.InstallFailed {
-		return "", lifecycle.Denied.Errorf("the order is %s, and takes no failure", o.stage)
+		return "", lifecycle.Denied.Errorf("the order is %s and does not accept a failure report", o.stage)
 	}
 	return "ok\n", nil
 }

@@ -15,10 +15,11 @@ type device struct {
 	wwn, serial string // may be empty
 }
 
-// diskLine matches "DEVICE SIZE WWN SERIAL". A device's name becomes part of scripts.
+// diskLine matches "DEVICE SIZE WWN SERIAL". It restricts the device name, which is used in
+// scripts.
 var diskLine = regexp.MustCompile(`^(/dev/[A-Za-z0-9][A-Za-z0-9_/-]{0,63}) +([0-9]{1,18}) +(\S+) +(\S.*)$`)
 
-// parseDevices parses the values of the lines "disk".
+// parseDevices parses the values of a request's "disk" lines.
 func parseDevices(lines []string) ([]device, error) {
 	var devices []device
 	for _, line := range lines {
@@ -43,7 +44,7 @@ func dashToEmpty(value string) string {
 	return value
 }
 
-// hasID reports whether an ID of an [ncn.Disk] names the device.
+// hasID reports whether id, an [ncn.Disk] ID, identifies the device.
 func (d device) hasID(id string) bool {
 	if wwn, ok := strings.CutPrefix(id, "wwn-"); ok {
 		return d.wwn != "" && strings.EqualFold(wwn, d.wwn)
@@ -64,9 +65,10 @@ func (d device) String() string {
 	return text + ")"
 }
 
-// selectDevices returns the device of each disk to erase, in the order of t.Erase. The error is the
-// reason of a refusal. selectDevices never substitutes one disk for another. A kept disk may
-// also be known by its serial, because versions of udev report different WWNs for one disk.
+// selectDevices returns the device path of each disk in t.Erase, in the same order, or an error
+// with the reason for refusing the request. It never substitutes one disk for another. A kept disk
+// may also be matched by serial number, because different udev versions report different WWNs for
+// the same disk.
 func selectDevices(t terms, uuid string, diskLines []string) ([]string, error) {
 	if t.UUID != "" && !strings.EqualFold(t.UUID, uuid) {
 		return nil, fmt.Errorf("the board has the UUID %.40q, not %s: check which machine has the node's address",
@@ -97,7 +99,8 @@ func selectDevices(t terms, uuid string, diskLines []string) ([]string, error) {
 	return paths[:len(t.Erase)], nil
 }
 
-// matchDisk returns the only device with the ID. The size never decides between two devices.
+// matchDisk returns the only device with the ID. Size is verified, but never used to choose between
+// devices.
 func matchDisk(id string, size int64, seen []device) (d device, problem string) {
 	matches := slices.DeleteFunc(slices.Clone(seen), func(d device) bool { return !d.hasID(id) })
 	switch {

@@ -1,14 +1,16 @@
 // Package netboot reinstalls nodes with a stock installer, such as FAI or Anaconda, which it serves
-// through package bootsrv. An [Installer] belongs in ncn.Site.Installer. docs/reinstall.md is the
-// guide, and says what is trusted.
+// through package bootsrv. Set ncn.Site.Installer to an [Installer]. See docs/reinstall.md for a
+// guide and the trust model.
 //
-// Booting the installer changes nothing. Its template runs the guard, a shell script that shows the
-// node's board and disks, and gets the planned devices or a refusal. After a refusal the guard
-// reboots the node, and the old system starts. An order permits one installation. The first request
-// uses the order up, so a node cannot be installed in a loop. The devices are handed out only after
-// the run has repeated its safety checks. That permission lasts two minutes, even if this program
-// dies. If the guard fails after it, the node halts. At the end the guard puts the new system in
-// the old one's place in UEFI's boot order, and reports the new host keys.
+// Booting the installer changes nothing by itself. The install template runs the guard, a shell
+// script that reports the node's board and disks to the server and receives either the planned
+// devices or a refusal. After a refusal, the guard reboots the node into its old system.
+//
+// An order allows one installation. The first request uses it up, so a node cannot be reinstalled
+// in a loop. The server hands out the devices only after the run has repeated its safety checks.
+// That permission lasts two minutes, even if this program dies. If the guard fails after receiving
+// it, the node halts. When the installation is complete, the guard gives the new system the old
+// one's place in the UEFI boot order and reports the new host keys.
 //
 // [Installer.Handler] lists the endpoints. [Templates] has templates to start from, and [Lint]
 // checks yours. Examples: ExampleNew and ExampleLint.

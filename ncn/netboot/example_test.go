@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/netboot"
 )
 
-// The installer shares the site's journal. With Listen, ncn.Rebuild needs no other server.
+// The installer shares the site's journal. With Listen set, ncn.Rebuild needs no separate server.
 func ExampleNew() {
 	ctx := context.Background()
 	site := &ncn.Site{Journal: journal.NewMemory()} // with Inventory, Exec, Kube, Backups and Platform
@@ -30,7 +30,7 @@ func ExampleNew() {
 	// Output: debian/12 false <nil>
 }
 
-// The shipped templates lack only the files of the image.
+// The shipped templates are complete except for the image files.
 func ExampleLint() {
 	dir, err := netboot.Templates("kickstart")
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-// maxTextBytes is the size up to which a file is read as a text.
+// maxTextBytes is the size of the largest file that is read as text.
 const maxTextBytes = 4 << 20
 
 // faiSourceName returns "debian.fai" for the path "fai/debian.tar".
@@ -25,7 +25,8 @@ func faiSourceName(path string) (string, bool) {
 	return name + ".fai", isFAI && isTar
 }
 
-// handleFAIConfig packs a configuration space, because FAI fetches only archives over HTTP.
+// handleFAIConfig serves an FAI configuration space as a tar archive, because FAI can fetch only
+// archives over HTTP.
 func (d *director) handleFAIConfig(ctx context.Context, from netip.Addr, name string) ([]byte, string, error) {
 	node, err := d.Identify(ctx, from)
 	if err != nil {
@@ -43,7 +44,7 @@ func (d *director) handleFAIConfig(ctx context.Context, from netip.Addr, name st
 	return archive, node.Name, err
 }
 
-// renderText returns a file of kickstarts/ as the node gets it, or "" for a large or binary file.
+// renderText renders a file in kickstarts/ for the node. It returns "" for a large or binary file.
 func renderText(ctx context.Context, files bootsrv.Config, node *bootsrv.Node, name string) (string, error) {
 	f, err := bootsrv.Render(ctx, files, node, name)
 	if err != nil {
@@ -72,14 +73,15 @@ func readText(f *bootsrv.File, name string) (string, error) {
 	return string(data), nil
 }
 
-// member is a file of a configuration space.
+// member is a file in an FAI configuration space.
 type member struct{ name, text string }
 
 func (m member) isExecutable() bool { return strings.HasPrefix(m.text, "#!") }
 
 var memberHeader = regexp.MustCompile(`^-- (\S+) --\s*$`)
 
-// splitMembers splits a text at its lines "-- NAME --". The text before the first is a comment.
+// splitMembers splits text into files at its "-- NAME --" lines. Text before the first such line is
+// a comment.
 func splitMembers(text string) ([]member, error) {
 	var members []member
 	seen := map[string]bool{}
@@ -89,7 +91,7 @@ func splitMembers(text string) ([]member, error) {
 		case header != nil:
 			if !fs.ValidPath(header[1]) || seen[header[1]] {
 				return nil, lifecycle.Precondition.Errorf(
-					"the section %s is a duplicate or no relative path: rename it", header[1])
+					"the section %s is a duplicate or not a relative path: rename it", header[1])
 			}
 			seen[header[1]] = true
 			members = append(members, member{name: header[1]})
@@ -104,7 +106,8 @@ func packMembers(members []member) ([]byte, error) {
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
 	for _, m := range members {
-		// a date that no clock takes for the future, and tar does not call implausible
+		// Use a fixed date that is in the past on any clock, but not so old that tar warns about
+		// it.
 		header := &tar.Header{Name: m.name, Mode: 0o644, Size: int64(len(m.text)), ModTime: time.Unix(1e9, 0)}
 		if m.isExecutable() {
 			header.Mode = 0o755

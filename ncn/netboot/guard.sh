@@ -1,22 +1,22 @@
 #!/bin/sh
-# The guard runs in a node's installer, and asks the boot server before anything is written.
+# The guard runs in a node's installer and gets the boot server's permission before any write.
 #
 #   guard.sh fetch URL FILE   downloads a file; a refusal reboots the node
-#   guard.sh begin            prints the devices to install on, one a line; a refusal reboots the node
-#   guard.sh keys ROOT        makes the host keys before done, for a template that signs them
-#   guard.sh done ROOT        completes the system below ROOT and the boot order; reports its keys
+#   guard.sh begin            prints the devices to install on, one per line; a refusal reboots the node
+#   guard.sh keys ROOT        generates host keys before done, for a template that signs them
+#   guard.sh done ROOT        completes the system under ROOT and the boot order; reports its keys
 #   guard.sh failed REASON    reports a failure; before begin, the node reboots into its old system
 #
-# Each command waits while the server is away. begin checks the needs of all commands before it
-# asks: see check_installer and list_obstacles. If begin fails after the server has admitted it, the
-# node halts.
+# Every command keeps retrying while the server is unreachable. Before asking for permission, begin
+# checks the prerequisites of all commands: see check_installer and list_obstacles. If begin fails
+# after the server has admitted it, the node halts.
 # shellcheck disable=SC2013,SC2046,SC2086 # lists of devices and parameters are split on purpose
 set -u
 set -f
 LC_ALL=C
 export LC_ALL
 
-top=${LIFECYCLE_GUARD_TOP-} # a directory that stands for /, in tests
+top=${LIFECYCLE_GUARD_TOP-} # replaces / in tests
 state=$top/tmp/lifecycle
 efivars=$top/sys/firmware/efi/efivars
 efi_global=8be4df61-93ca-11d2-aa0d-00e098032b8c
@@ -26,7 +26,7 @@ say() { printf 'guard: %s\n' "$*" >&2; }
 # restart never returns, because some installers continue after a script has failed.
 restart() {
 	say "$*; rebooting"
-	sleep 5 # for an operator at the console
+	sleep 5 # let an operator at the console read the message
 	while :; do
 		reboot -f >&2
 		echo b >"$top/proc/sysrq-trigger"
@@ -41,7 +41,7 @@ contains() { printf '%s\n' "$1" | grep -Fqx -e "$2"; }
 
 has() { command -v "$1" >/dev/null; }
 
-# identify writes the URL, the ticket and a new secret, once for each boot.
+# identify saves the URL, the ticket and a new secret, once per boot.
 identify() {
 	[ ! -s "$state/identity" ] || return 0
 	url='' ticket=''
@@ -57,7 +57,7 @@ identify() {
 		printf 'ticket %s\nsecret %s\n' "$ticket" "$secret" >"$state/identity"
 }
 
-# request URL FILE [CURL OPTION]... returns 0 for a response in FILE, and 1 for a refusal.
+# request URL FILE [CURL OPTION]... saves the response in FILE. It returns 1 if the server refuses.
 request() {
 	address=$1 file=$2
 	shift 2
@@ -82,7 +82,7 @@ post() {
 		request "$(cat "$state/url")/boot/$1" "$state/$1.response" --data-binary "@$state/request"
 }
 
-# decline REASON ends the order in place of asking, so the run fails while the node is intact.
+# decline REASON ends the order instead of asking to begin, so the run fails with the node intact.
 decline() {
 	say "$*"
 	if identify && { printf '%s ' problem $1 && echo; } >"$state/begin"; then
@@ -103,8 +103,8 @@ column() {
 
 list_all_disks() { lsblk -dnpo NAME,TYPE | sed -n '/^\/dev\/z*ram/d; s/  *disk *$//p'; }
 
-# list_disks leaves out read-only and empty devices, as the plan does. They may have the serial of a
-# real disk, as mmcblk0boot0 has.
+# list_disks omits read-only and empty devices, as the plan does. Such a device can share a serial
+# number with a real disk, as mmcblk0boot0 does.
 list_disks() {
 	for name in $(list_all_disks); do
 		[ "$(column RO "$name")" = 1 ] || [ "$(column SIZE "$name")" = 0 ] || echo "$name"
@@ -117,8 +117,9 @@ describe() { printf 'disk %s %s %s %s\n' "$1" "$(column SIZE "$1")" "$(column WW
 # device comes before the devices below it.
 list_stack() { for base; do lsblk -alnpo NAME "$base"; done | sed -n '1!G; h; $p'; }
 
-# abort is for failures after the server has handed out the devices. It neither returns nor reboots:
-# the run takes the node out of the cluster, so its old system must not come back by itself.
+# abort handles failures after the server has handed out the devices. It neither returns nor
+# reboots: the run removes the node from the cluster, so the old system must not start again by
+# itself.
 abort() {
 	report_failure "$*"
 	say 'halted; rebuild the node as a dead one, and do not boot the old system'
@@ -126,18 +127,18 @@ abort() {
 }
 
 # clear_disks stops the arrays and volumes that the installer has assembled on the planned disks,
-# and removes all signatures. A device that also lies on a kept disk is stopped, but not written.
+# and removes all signatures. A device that also spans a kept disk is stopped, but not written to.
 clear_disks() {
 	result=0
 	for device in $(list_stack $planned); do
-		contains "$(list_stack $planned)" "$device" || continue # listed twice, and gone by now
+		contains "$(list_stack $planned)" "$device" || continue # listed twice, and already removed
 		swapoff "$device" 2>/dev/null
 		case $device in
 		/dev/md* | /dev/mapper/* | /dev/dm-*) contains "$kept_stack" "$device" || wipefs -a "$device" ;;
 		*) continue ;;
 		esac
 		case $device in
-		/dev/md*p[0-9]*) ;; # goes with its array
+		/dev/md*p[0-9]*) ;; # disappears with its array
 		/dev/md*) mdadm --stop "$device" ;;
 		*) dmsetup remove --retry "$device" ;;
 		esac
@@ -151,21 +152,21 @@ clear_disks() {
 	return $result
 }
 
-# read_boot_order prints the numbers in UEFI's BootOrder, one a line. The guard uses efivarfs,
-# because efibootmgr may be missing. Each file there begins with four bytes of attributes.
+# read_boot_order prints the entry numbers in the UEFI BootOrder, one per line. It uses efivarfs
+# because efibootmgr may be missing. Each efivarfs file starts with four bytes of attributes.
 read_boot_order() {
 	od -An -v -tx2 "$efivars/BootOrder-$efi_global" | tr a-f A-F | tr -s ' ' '\n' | sed 1,3d
 }
 
-# write_boot_order NUMBER... uses dd, because efivarfs takes a variable only in a single write.
+# write_boot_order NUMBER... uses dd, because efivarfs requires a single write per variable.
 write_boot_order() {
 	bytes='\0007\0000\0000\0000' # non-volatile, and visible at boot time and later
 	for number; do bytes=$bytes$(printf '\\0%03o\\0%03o' $((0x$number % 256)) $((0x$number / 256))); done
 	printf '%b' "$bytes" >"$state/BootOrder" && dd if="$state/BootOrder" of="$efivars/BootOrder-$efi_global" bs=4096
 }
 
-# list_boot_entries DISK... prints the numbers of the entries for GPT partitions of the disks.
-# An entry has the partition's GUID, with the bytes of three fields reversed, and then 02 02.
+# list_boot_entries DISK... prints the numbers of the boot entries for the disks' GPT partitions. An
+# entry contains the partition's GUID, with three fields byte-swapped, followed by 02 02.
 list_boot_entries() {
 	guids=$(for device in $(list_stack "$@"); do column PARTUUID "$device"; done |
 		sed -n 's/^\(..\)\(..\)\(..\)\(..\)-\(..\)\(..\)-\(..\)\(..\)-\(....-.*\)/\4\3\2\1\6\5\8\7\90202/p' | tr -d -)
@@ -184,8 +185,9 @@ save_boot_order() {
 		list_boot_entries $planned >"$state/old-entries"
 }
 
-# restore_boot_order puts the new system's entries where the old system's first entry was, or else
-# last. Installers put theirs first or nowhere, so that the network or the disk is not booted.
+# restore_boot_order moves the new system's entries to the position of the old system's first entry,
+# or to the end if it had none. Installers put their entries first or leave them out of the order,
+# which would stop the node from booting from the network or from its disk, respectively.
 restore_boot_order() {
 	[ -s "$state/boot-order" ] || return 0
 	udevadm settle
@@ -215,11 +217,11 @@ has_efi_variables() (
 	[ -e "$1" ]
 )
 
-# check_installer declines unless all commands of the guard can work. udevadm and reboot are
-# optional.
+# check_installer declines the order unless the installer has everything that the guard needs.
+# udevadm and reboot are optional.
 check_installer() {
 	tools='cat sed grep tr mkdir chmod rm sleep sync curl lsblk blockdev wipefs' missing=''
-	has chroot || tools="$tools ssh-keygen" # otherwise that of the new system serves
+	has chroot || tools="$tools ssh-keygen" # with chroot, the new system's ssh-keygen is used
 	[ ! -d "$top/sys/firmware/efi" ] || tools="$tools od dd"
 	for tool in $tools; do has "$tool" || missing="$missing $tool"; done
 	[ -z "$missing" ] || decline "the installer is missing these programs:$missing"
@@ -233,17 +235,17 @@ check_installer() {
 	[ -w "$efivars/BootOrder-$efi_global" ] || decline "the installer's efivarfs is read-only"
 }
 
-# list_obstacles DISK prints why clear_disks would fail on the disk. Only the server knows whether
-# the disk is planned.
+# list_obstacles DISK prints the reasons why clear_disks would fail on the disk. They are only
+# reported here, because only the server knows whether the disk will be erased.
 list_obstacles() {
 	lsblk -alnpo NAME,MOUNTPOINT "$1" | while read -r device target; do
 		case $device in
-		/dev/md*) has mdadm || echo "obstacle $1 the installer lacks mdadm, to stop $device" ;;
-		/dev/mapper/* | /dev/dm-*) has dmsetup || echo "obstacle $1 the installer lacks dmsetup, to remove $device" ;;
+		/dev/md*) has mdadm || echo "obstacle $1 the installer needs mdadm to stop $device" ;;
+		/dev/mapper/* | /dev/dm-*) has dmsetup || echo "obstacle $1 the installer needs dmsetup to remove $device" ;;
 		esac
 		case $target in
 		/*) echo "obstacle $1 the installer has mounted $device at $target" ;;
-		?*) has swapoff || echo "obstacle $1 the installer lacks swapoff, to release $device" ;;
+		?*) has swapoff || echo "obstacle $1 the installer needs swapoff to release $device" ;;
 		esac
 	done
 }
@@ -293,9 +295,9 @@ begin() {
 	echo "$planned"
 }
 
-# make_host_keys ROOT replaces the keys of the image once, and removes their certificates. sshd
-# starts without the file of a HostCertificate. The private keys never leave the node. Clients
-# prefer one of these two types to any that the first boot adds.
+# make_host_keys ROOT replaces the image's host keys, once, and removes their certificates. sshd
+# still starts if a HostCertificate file is missing. The private keys never leave the node. Clients
+# prefer the two key types generated here to any that the first boot adds.
 make_host_keys() {
 	[ -n "$1" ] && [ ! -e "$state/keys" ] || return 0
 	for type in ed25519 ecdsa rsa dsa; do
@@ -317,8 +319,8 @@ make_host_keys() {
 	: >"$state/keys"
 }
 
-# complete_system ROOT writes the keys and the stamp. With the ROOT /, the new system is running,
-# and keeps the host keys that its sshd has loaded.
+# complete_system ROOT writes the keys and the installation stamp. If ROOT is /, the new system is
+# already running, so it keeps the host keys that its sshd has loaded.
 complete_system() {
 	root=${1%/} response=$state/begin.response
 	[ -d "$root/etc/ssh" ] || return
@@ -338,7 +340,7 @@ complete_system() {
 			say 'restorecon failed: the SSH keys may have the wrong SELinux labels'
 	fi
 
-	# The stamp is born last: a newer file counts as changed since the installation.
+	# Create the stamp last, because any newer file counts as changed since the installation.
 	rm -f "$root/var/lib/lifecycle/installed" || return
 	printf '%s\n' "$(values order "$response")" "$(values image-path "$response")" "$(values image-version "$response")" \
 		>"$root/var/lib/lifecycle/installed" || return
@@ -379,7 +381,7 @@ done:2) check_begun && report_done "${2:?}" ;;
 failed:*)
 	shift
 	[ -s "$state/begin" ] || decline "$*"
-	restore_boot_order >&2 # the next attempt needs the network first, too
+	restore_boot_order >&2 # the next attempt must also boot from the network first
 	report_failure "$*"
 	;;
 *)

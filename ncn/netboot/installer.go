@@ -22,30 +22,32 @@ import (
 
 // Config configures an [Installer].
 type Config struct {
-	// Journal keeps the orders. It must be the journal of the site. Required.
+	// Journal stores the orders. It must be the site's journal. Required.
 	Journal journal.Journal
 	// Server configures the boot server. Content and BaseURL are required, and Director must be
-	// nil. Nodes gives templates their attributes. A node is known by its addresses in Nodes, or
-	// else by its address for SSH.
+	// nil. Nodes supplies the template attributes. A node is identified by its addresses in Nodes,
+	// or by its SSH address if it has none there.
 	Server bootsrv.Config
-	// Listen is the address at which the process serves plain HTTP, such as ":8080", from its first
-	// call in a run until [Installer.Close]. Default: the program mounts [Installer.Handler].
+	// Listen is the address on which to serve plain HTTP, such as ":8080". The listener starts when
+	// a run first uses the installer, and stops on [Installer.Close]. If Listen is empty, the
+	// program must mount [Installer.Handler] itself.
 	Listen string
-	// Image is the image of a node whose running image is unknown. Its boot script is the template
+	// Image is installed on nodes whose running image is unknown. Its boot script is the template
 	// kickstarts/PATH.ipxe.tmpl. Required.
 	Image ncn.ImageRef
-	// AuthorizedKeys are the lines of root's authorized_keys in the new system. Required,
-	// unless OwnLogin is set.
-	// Config.KeysToAuthorize of package sshrun returns keys that let the controller in.
+	// AuthorizedKeys are the lines of root's authorized_keys file in the new system. Required
+	// unless OwnLogin is set. sshrun.Config.KeysToAuthorize returns lines that allow the controller
+	// to log in.
 	AuthorizedKeys []string
-	// OwnLogin declares that the image or its templates let the site's SSH user log in.
+	// OwnLogin declares that the image or its templates already allow the site's SSH user to log
+	// in.
 	OwnLogin bool
 }
 
 var (
 	// plainName matches the names that are safe in URLs, file names and scripts.
 	plainName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._+-]{0,199}$`)
-	// plainURL matches the URLs that are safe on a kernel's command line.
+	// plainURL matches the URLs that are safe on a kernel command line.
 	plainURL = regexp.MustCompile(`^[A-Za-z0-9._:/\[\]-]+$`)
 	// authorizedKeyPattern matches a line of authorized_keys, with or without options.
 	authorizedKeyPattern = regexp.MustCompile(
@@ -53,7 +55,7 @@ var (
 	orderIDPattern = regexp.MustCompile(`^[!-~]{1,255}$`)
 )
 
-// Check returns an Invalid error for a bad configuration. Check does no I/O.
+// Check returns a [lifecycle.Invalid] error if the configuration is invalid. It does no I/O.
 func (c Config) Check() error {
 	invalid := func(format string, args ...any) error {
 		return lifecycle.Invalid.Errorf(format, args...)
@@ -66,7 +68,7 @@ func (c Config) Check() error {
 	case c.Server.Director != nil:
 		return invalid("Config.Server.Director is set: remove it, because the installer is the director")
 	case c.Server.TrustHeaders:
-		return invalid("Config.Server.TrustHeaders is set: remove it, because only its address identifies a node")
+		return invalid("Config.Server.TrustHeaders is set: remove it, because nodes are identified only by address")
 	case !plainURL.MatchString(c.Server.BaseURL):
 		return invalid("the boot server's URL %q is empty or has special characters: set Config.Server.BaseURL to "+
 			"the URL at which nodes reach the server", c.Server.BaseURL)
@@ -74,8 +76,8 @@ func (c Config) Check() error {
 		return invalid("nobody could log in to a new system: set Config.AuthorizedKeys, or Config.OwnLogin")
 	}
 	for i, key := range c.AuthorizedKeys {
-		if !authorizedKeyPattern.MatchString(strings.TrimSpace(key)) { // not quoted: it may be a private key
-			return invalid("authorized key %d is not one public key: use the line of a .pub file", i+1)
+		if !authorizedKeyPattern.MatchString(strings.TrimSpace(key)) { // never quote it: it may be a private key
+			return invalid("authorized key %d is not a single public key: use the contents of a .pub file", i+1)
 		}
 	}
 
@@ -107,19 +109,21 @@ func checkImage(image ncn.ImageRef) error {
 	return nil
 }
 
-// Installer implements [ncn.Installer]. An Installer is safe for concurrent use. Several
-// Installers with one journal and equal boot directories can stand in for each other.
+// Installer implements [ncn.Installer]. It is safe for concurrent use. Installers that share a
+// journal and have identical boot directories are interchangeable.
 //
 // # Orders
 //
-// An order is a sequence of requests ([journal.Journal].Signal) in the node's run, so every
-// process with that journal can respond to the node. A server stores its event first, reads the run
-// again, and responds to what the journal says: the order of the requests decides each race. The
-// journal has only hashes of tickets and secrets. An order ends with its run: the node gets no more
-// files, but an installation that has begun may still report its end.
+// An order is stored as a sequence of requests ([journal.Journal].Signal) in the node's run, so any
+// process that shares the journal can respond to the node. A server stores its event, re-reads the
+// run, and responds from what it read, so the sequence in the journal decides every race. Tickets
+// and secrets are stored only as hashes.
+//
+// An order ends with its run. The node is then served no more files, but an installation that has
+// already begun can still report its result.
 type Installer struct {
 	cfg      Config
-	err      error // the problem of a bad configuration
+	err      error // set if the configuration is invalid
 	director *director
 	server   *bootsrv.Server
 	listener *listener
@@ -128,8 +132,8 @@ type Installer struct {
 
 var _ ncn.Installer = (*Installer)(nil)
 
-// New returns an installer, and does no I/O. With a bad configuration (see [Config.Check]), its
-// methods return that error, and its handler returns 503.
+// New returns an Installer. It does no I/O. If cfg is invalid (see [Config.Check]), the methods
+// return that error and the handler responds with 503.
 func New(cfg Config) *Installer {
 	i := &Installer{cfg: cfg, err: cfg.Check()}
 	i.cfg.Server.BaseURL = strings.TrimSuffix(cfg.Server.BaseURL, "/")
@@ -147,10 +151,11 @@ func New(cfg Config) *Installer {
 	return i
 }
 
-// Handler serves the boot server's endpoints, and those below /boot. The handler is public: it can
-// neither arm a node nor change a run.
+// Handler returns the handler for the boot server's endpoints and those under /boot. It is meant to
+// be public: it can neither arm a node nor change a run.
 //
-// Bodies are text, with one "key value" in each line. A node is known by its source address.
+// Request and response bodies are text, with one "key value" pair per line. A node is identified by
+// its source address.
 //
 //	GET  /boot/ipxe          "exit 1"; for an armed node a new ticket, and a chain to /kickstart/PATH.ipxe
 //	GET  /boot/guard.sh      the guard
@@ -161,10 +166,10 @@ func New(cfg Config) *Installer {
 //	                         the response has order, image-path, image-version, erase and authorized-key
 //	POST /boot/done          ticket, secret, hostkey
 //	POST /boot/failed        ticket, secret, reason
-//	POST /boot/peer          tells another controller whether this server reads its journal
+//	POST /boot/peer          lets another controller check that this server shares its journal
 //
-// 503 means "ask again", and 403 is a refusal. The other endpoints of package bootsrv response only
-// a node whose installation is ordered or under way. Templates see the order as .attr._order,
+// Status 503 means "retry", and 403 is a refusal. The other bootsrv endpoints respond only to nodes
+// whose installation is ordered or in progress. Templates see the order as .attr._order,
 // .attr._image_path, .attr._image_version and .attr._mirror. [Templates] has examples, and [Lint]
 // checks them.
 func (i *Installer) Handler() http.Handler {
@@ -176,8 +181,8 @@ func (i *Installer) Handler() http.Handler {
 	return i.server
 }
 
-// Serve serves at Config.Listen also between runs, and returns nil when ctx ends. While another
-// boot server of this package has the port, Serve waits for it. Call [Installer.Close] afterwards.
+// Serve listens on Config.Listen, even between runs, and returns nil when ctx ends. If another
+// netboot server holds the port, Serve waits until it is free. Call [Installer.Close] afterwards.
 func (i *Installer) Serve(ctx context.Context) error {
 	if i.err != nil {
 		return i.err
@@ -185,16 +190,17 @@ func (i *Installer) Serve(ctx context.Context) error {
 	return lifecycle.Wrap(i.listener.keepListening(ctx), "")
 }
 
-// Close ends the listener and the audit. Requests under way get 10 s to end, or until ctx ends.
+// Close stops the listener and the boot server's audit log. It waits for requests in progress for
+// up to 10 s, or until ctx ends.
 func (i *Installer) Close(ctx context.Context) error {
 	return lifecycle.Wrap(errors.Join(i.listener.close(ctx), i.server.Close(ctx)), "")
 }
 
-// Check refuses an order whose templates fail [Lint] for the node, whose address is not the node's
-// alone, or that nobody would serve. An order without an ID needs no disks.
+// Check refuses an order if its templates fail [Lint] for the node, if another node has the same
+// address, or if no boot server would serve it. An order without an ID does not need disks.
 //
-// An order with a mirror is refused with [ncn.ErrCannotMirror], unless the install template uses
-// .attr._mirror and names the level, as "raid1" or "--level=1". Comments do not count.
+// An order with a mirror is refused with [ncn.ErrCannotMirror] unless the install template uses
+// .attr._mirror and specifies the RAID level, as "raid1" or "--level=1", outside comments.
 func (i *Installer) Check(ctx context.Context, o ncn.Order) error {
 	_, err := i.checkOrder(ctx, o)
 	return lifecycle.Wrap(err, o.Node.Name)
@@ -231,13 +237,13 @@ func (i *Installer) checkOrder(ctx context.Context, o ncn.Order) (terms, error) 
 func checkRequest(o ncn.Order) error {
 	switch {
 	case o.KeepsData:
-		return lifecycle.Precondition.Errorf("this installer cannot keep a node's OSDs: use the operation rebuild")
+		return lifecycle.Precondition.Errorf("this installer cannot keep a node's OSDs: use the rebuild operation")
 	case len(o.GlobalData) > 0 || o.Configuration != "":
-		return lifecycle.Invalid.Errorf("this installer has no global data and no configuration: use the templates")
+		return lifecycle.Invalid.Errorf("this installer accepts no global data or configuration: use the templates")
 	case o.ID == "":
 		return nil
 	case !orderIDPattern.MatchString(o.ID):
-		return lifecycle.Invalid.Errorf("the order's ID %q is not one word: use the ID of the run", o.ID)
+		return lifecycle.Invalid.Errorf("the order ID %q is not a single word: use the run ID", o.ID)
 	case len(o.Erase) == 0:
 		return lifecycle.Precondition.Errorf("no disk is chosen for the new system: name one by its WWN or serial")
 	}
@@ -262,7 +268,7 @@ func checkRequest(o ncn.Order) error {
 	return nil
 }
 
-// hostOf returns the host of a node's address for SSH.
+// hostOf returns the host part of a node's SSH address.
 func hostOf(node lifecycle.Node) string {
 	addr := cmp.Or(node.Addr, node.Name)
 	if host, _, err := net.SplitHostPort(addr); err == nil {
@@ -271,7 +277,7 @@ func hostOf(node lifecycle.Node) string {
 	return strings.Trim(addr, "[]")
 }
 
-// resolveAddrs returns the addresses from which the node's requests come.
+// resolveAddrs returns the source addresses of the node's requests.
 func (i *Installer) resolveAddrs(ctx context.Context, node lifecycle.Node) ([]netip.Addr, error) {
 	listed, err := listedNode(ctx, i.cfg.Server.Nodes, node.Name)
 	if err != nil {
@@ -299,7 +305,8 @@ func (i *Installer) resolveAddrs(ctx context.Context, node lifecycle.Node) ([]ne
 	return slices.Compact(addrs), nil
 }
 
-// checkAddrs refuses an address that the server would turn away, or that another node has too.
+// checkAddrs fails if the server would reject all of the node's addresses, or if another node has
+// one of them.
 func (i *Installer) checkAddrs(ctx context.Context, o ncn.Order, addrs []netip.Addr) error {
 	allow := i.cfg.Server.Allow
 	isAllowed := func(addr netip.Addr) bool {
@@ -316,16 +323,16 @@ func (i *Installer) checkAddrs(ctx context.Context, o ncn.Order, addrs []netip.A
 	for _, addr := range addrs {
 		for _, owner := range owners[addr] {
 			if owner != o.Node.Name {
-				return lifecycle.Precondition.Errorf("%s has the address %s too, and the boot server knows a node by "+
-					"its address: give each node its own", owner, addr)
+				return lifecycle.Precondition.Errorf("%s has the address %s too, and the boot server identifies nodes "+
+					"by address: give each node its own", owner, addr)
 			}
 		}
 	}
 	return nil
 }
 
-// findAddrOwners returns the nodes that have one of addrs in a live order, or in the inventory. The
-// inventory's host names are not resolved.
+// findAddrOwners returns the nodes that use one of addrs, in a live order or in the inventory. Host
+// names in the inventory are not resolved.
 func (i *Installer) findAddrOwners(
 	ctx context.Context, o ncn.Order, addrs []netip.Addr,
 ) (map[netip.Addr][]string, error) {
@@ -381,8 +388,8 @@ func (i *Installer) indexInventory(ctx context.Context, inventory lifecycle.Inve
 	return owners, nil
 }
 
-// Arm stores the order in the run of ctx, which must have locked the node. Arm does not renew an
-// order that an installer has used up, unless the node was disarmed before anything was written.
+// Arm stores the order in the current run, which must have locked the node. An order that an
+// installer has used up is not renewed, unless the node was disarmed before anything was written.
 func (i *Installer) Arm(ctx context.Context, o ncn.Order) error {
 	return lifecycle.Wrap(i.arm(ctx, o), o.Node.Name)
 }
@@ -416,12 +423,12 @@ func (i *Installer) arm(ctx context.Context, o ncn.Order) error {
 		return err
 	}
 	if armed.ID != o.ID || armed.disarmed {
-		return lifecycle.Conflict.Errorf("the node was disarmed while it was armed: find out who did that")
+		return lifecycle.Conflict.Errorf("the node was disarmed while it was being armed: find out who disarmed it")
 	}
 	return nil
 }
 
-// readOwnOrder returns the order of the run of ctx.
+// readOwnOrder returns the order stored in the run that ctx belongs to.
 func (i *Installer) readOwnOrder(ctx context.Context, o ncn.Order) (*order, error) {
 	if i.err != nil {
 		return nil, i.err
@@ -442,12 +449,12 @@ func explainMissingRun(err error, run string) error {
 		run)
 }
 
-// Asks returns true: the installer on the node asks before it writes.
+// Asks returns true: the installer on the node asks for permission before it writes.
 func (*Installer) Asks() bool { return true }
 
-// Admit lets the installer that has asked begin. The admission lapses after two minutes, when the
-// job is canceled, and when the run changes its owner or begins to end. Until then the installer
-// may begin, even if the owner has died. A further call renews the admission.
+// Admit allows an installer that has asked for permission to begin. The admission expires after two
+// minutes, or earlier if the job is canceled or the run changes owner or starts ending. Until then
+// the installer may begin, even if the owner has died. Calling Admit again renews the admission.
 func (i *Installer) Admit(ctx context.Context, o ncn.Order) error {
 	return lifecycle.Wrap(i.admit(ctx, o), o.Node.Name)
 }
@@ -481,8 +488,8 @@ func (i *Installer) admit(ctx context.Context, o ncn.Order) error {
 	return nil
 }
 
-// Status reports the node's newest order, even if its run has ended. Fetched counts the boots of
-// the node while it was armed, from 1.
+// Status reports the node's newest order, even if its run has ended. Fetched starts at 1 and
+// increases each time the node boots while armed.
 func (i *Installer) Status(ctx context.Context, node lifecycle.Node) (ncn.InstallStatus, error) {
 	o, err := i.readNodeOrder(ctx, node)
 	if err != nil {
@@ -506,8 +513,9 @@ func (i *Installer) readNodeOrder(ctx context.Context, node lifecycle.Node) (*or
 	return readNewestOrder(ctx, i.cfg.Journal, node.Name)
 }
 
-// Disarm withdraws the node's order, and needs no run. An installation that has begun gets no more
-// files, but cannot be stopped, and may still report its end: read the Stage after Disarm.
+// Disarm withdraws the node's order. It can be called outside a run. An installation that has
+// already begun cannot be stopped: it is served no more files, but can still report its result.
+// Check the Stage after calling Disarm.
 func (i *Installer) Disarm(ctx context.Context, node lifecycle.Node) error {
 	o, err := i.readNodeOrder(ctx, node)
 	if err != nil {

@@ -14,18 +14,19 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Lint checks the boot script of each image, and each file that it names below the server's URL,
-// directly or through other files. All findings are severe, and [Installer.Check] refuses them:
+// Lint returns the problems in each image's boot script, and in every file on the server that the
+// script references directly or indirectly. All findings are severe, and make [Installer.Check]
+// refuse the order:
 //
 //   - a file that is missing or empty, or a template that fails;
 //   - a kernel line without ${lifecycle}, or with a variable that is set to several values;
 //   - an install template on another server, or one that does not run the guard's begin and done;
 //   - a fixed device, such as /dev/sda.
 //
-// Without images, Lint checks each kickstarts/*.ipxe that uses ${lifecycle} or the image's version,
-// and skips the files whose names have that version. Lint renders the templates for each of
-// cfg.Nodes, or for a node without attributes. Lint finds mistakes; it cannot prove that a template
-// is harmless.
+// If no images are given, Lint checks each kickstarts/*.ipxe that uses ${lifecycle} or the image
+// version, and skips files whose names contain the version. Templates are rendered for each of
+// cfg.Nodes, or for a node without attributes if there are none. Lint catches mistakes; it cannot
+// guarantee that a template is harmless.
 //
 // Errors: Invalid for a bad configuration or image, and the errors of Content and Nodes.
 func Lint(ctx context.Context, cfg bootsrv.Config, images ...ncn.ImageRef) ([]bootsrv.Finding, error) {
@@ -33,7 +34,7 @@ func Lint(ctx context.Context, cfg bootsrv.Config, images ...ncn.ImageRef) ([]bo
 	return findings, lifecycle.Wrap(err, "")
 }
 
-// anyVersion stands for the version of an image that was found by its boot script.
+// anyVersion is the placeholder version of an image that was discovered from its boot script.
 const anyVersion = "ANY-VERSION"
 
 func lintImages(ctx context.Context, cfg bootsrv.Config, images []ncn.ImageRef) (all []bootsrv.Finding, err error) {
@@ -125,7 +126,7 @@ func findImages(ctx context.Context, content bootsrv.Content) ([]ncn.ImageRef, e
 	return images, nil
 }
 
-// checkTemplates returns the findings for an order as one refusal.
+// checkTemplates lints an order's templates and combines the findings into one error.
 func checkTemplates(ctx context.Context, cfg bootsrv.Config, t terms) error {
 	l, err := lintOrder(ctx, cfg, t)
 	if err != nil {
@@ -141,8 +142,9 @@ func checkTemplates(ctx context.Context, cfg bootsrv.Config, t terms) error {
 	return lifecycle.Precondition.Errorf("the image %s cannot be installed: %s", t.Image, strings.Join(problems, "; "))
 }
 
-// checkMirrors refuses an order with a mirror, unless each of its install templates names RAID1,
-// and differs from the template of an order without a mirror. The level alone may be for data.
+// checkMirrors refuses an order with a mirror unless each install template mentions RAID1 and
+// renders differently without the mirror. Mentioning RAID1 is not enough, because it could be for a
+// data array.
 func checkMirrors(ctx context.Context, cfg bootsrv.Config, t terms, installs []string) error {
 	if t.Mirror == 0 {
 		return nil
@@ -166,7 +168,7 @@ var (
 	usesNetboot = regexp.MustCompile(`\$\{lifecycle\}|_image_version|/boot/fai/`)
 	kernelLine  = regexp.MustCompile(
 		`(?m)(?:^|&&|\|\|)[ \t]*(?:kernel|imgselect|imgload|imgexec|chain|boot)[ \t]+[^\s|&].*$`)
-	// relativeFile matches a file that iPXE fetches from beside the script.
+	// relativeFile matches a file that iPXE fetches relative to the script's URL.
 	relativeFile = regexp.MustCompile(
 		`(?m)^[ \t]*(?:kernel|initrd|imgfetch|module|chain)(?:[ \t]+(?:--name|-n|--timeout|-t)[ \t]+\S+|[ \t]+-\S+)*` +
 			`[ \t]+(\w[\w.+-]*)(?:\s|$)`)
@@ -187,11 +189,11 @@ type linter struct {
 	cfg       bootsrv.Config
 	node      *bootsrv.Node
 	reference *regexp.Regexp    // matches a URL of this server; the group is its path
-	texts     map[string]string // by path, as the node gets them; "" for a binary or broken file
-	settings  []setting         // of all iPXE scripts, which share their variables
-	installs  []string          // each install template with the files that it names, without comments
+	texts     map[string]string // rendered files by path; "" for a binary or broken file
+	settings  []setting         // from all iPXE scripts, which share their variables
+	installs  []string          // each install template plus the files it references, without comments
 	findings  []bootsrv.Finding
-	err       error // the first failure of the Content
+	err       error // the first error from Content
 }
 
 func lintOrder(ctx context.Context, cfg bootsrv.Config, t terms) (*linter, error) {
@@ -216,7 +218,7 @@ func lintOrder(ctx context.Context, cfg bootsrv.Config, t terms) (*linter, error
 
 	for _, path := range paths {
 		text := withoutComments(l.texts[path])
-		// CoreOS makes this link to the disk that it has booted from
+		// This link is not a fixed device: CoreOS points it at the disk that it booted from.
 		if device := fixedDevice.FindString(strings.ReplaceAll(text, "by-id/coreos-boot-disk", "")); device != "" {
 			l.report(path, "names the fixed device %q, which may be another disk at the next boot: use the devices "+
 				"that the guard prints", device)
@@ -232,7 +234,7 @@ func lintOrder(ctx context.Context, cfg bootsrv.Config, t terms) (*linter, error
 }
 
 func withoutComments(text string) string {
-	if strings.HasPrefix(text, "{") { // JSON has none, and may be a single line
+	if strings.HasPrefix(text, "{") { // JSON has no comments, and may be a single line
 		return text
 	}
 	lines := strings.Split(text, "\n")
@@ -246,7 +248,7 @@ func withoutComments(text string) string {
 	return strings.ReplaceAll(strings.Join(lines, "\n"), "\\\n", " ")
 }
 
-// fileOf returns the file of the Content behind a path, or "".
+// fileOf returns the Content file that is served at a URL path, or "".
 func (l *linter) fileOf(path string) string {
 	if name, ok := faiSourceName(strings.TrimPrefix(path, "/boot/")); ok {
 		return "kickstarts/" + name
@@ -266,7 +268,8 @@ func (l *linter) report(path, format string, args ...any) {
 	l.findings = mergeFindings(l.findings, []bootsrv.Finding{f}, "", false)
 }
 
-// reach adds path to found, and all paths that its file names, directly or not.
+// reach appends path to found, along with every path that its file references, directly or
+// indirectly.
 func (l *linter) reach(ctx context.Context, found []string, path string) []string {
 	if slices.Contains(found, path) {
 		return found
@@ -279,7 +282,7 @@ func (l *linter) reach(ctx context.Context, found []string, path string) []strin
 	return found
 }
 
-// pathsIn returns the paths of this server that a text names, except those with variables.
+// pathsIn returns the paths on this server that text references, except those with variables.
 func (l *linter) pathsIn(text string, isIPXE bool) []string {
 	var paths []string
 	for _, m := range l.reference.FindAllStringSubmatch(text, -1) {
@@ -295,7 +298,7 @@ func (l *linter) pathsIn(text string, isIPXE bool) []string {
 	return paths
 }
 
-// load returns the text behind a path, and reports a file that the node would not get.
+// load returns the text served at path, and reports a finding if the node could not fetch it.
 func (l *linter) load(ctx context.Context, path string) string {
 	if text, ok := l.texts[path]; ok {
 		return text
@@ -323,23 +326,23 @@ func (l *linter) load(ctx context.Context, path string) string {
 	case err != nil:
 		l.err = cmp.Or(l.err, err)
 	case strings.Contains(text, "\r\n"): // a shell would misread the lines that stop the installer
-		l.report(path, "has DOS line endings: convert the file, as with dos2unix")
+		l.report(path, "has DOS line endings: convert the file, for example with dos2unix")
 	}
 	l.texts[path] = text
 	return text
 }
 
-// lintBootScript checks each kernel that a script boots, and returns their number.
+// lintBootScript checks each kernel that a script boots, and returns how many there are.
 func (l *linter) lintBootScript(ctx context.Context, path string) (kernels int) {
 	script := l.texts[path]
 	if script != "" && !strings.HasPrefix(script, "#!ipxe") {
-		l.report(path, "is no iPXE script: begin it with #!ipxe")
+		l.report(path, "is not an iPXE script: start it with #!ipxe")
 	}
 	for _, line := range kernelLine.FindAllString(l.expandSettings(withoutComments(script)), -1) {
 		l.lintVariables(path, line)
 		named := l.pathsIn(line, true)
 		if slices.ContainsFunc(named, func(p string) bool { return strings.HasPrefix(l.load(ctx, p), "#!ipxe") }) {
-			continue // that script is checked by itself
+			continue // the chained script is checked separately
 		}
 
 		kernels++
@@ -357,7 +360,7 @@ func (l *linter) lintBootScript(ctx context.Context, path string) (kernels int) 
 	return kernels
 }
 
-// setting is a command "set" of an iPXE script.
+// setting is a "set" command in an iPXE script.
 type setting struct{ name, value string }
 
 var (
@@ -407,7 +410,8 @@ func (l *linter) lintVariables(path, line string) {
 	}
 }
 
-// lintInstallTemplate checks that the files behind paths, which a boot script names, run the guard.
+// lintInstallTemplate checks that the files at paths, which a boot script references, run the
+// guard.
 func (l *linter) lintInstallTemplate(ctx context.Context, script string, paths []string) {
 	var reached []string
 	for _, path := range paths {
@@ -426,7 +430,7 @@ func (l *linter) lintInstallTemplate(ctx context.Context, script string, paths [
 	case template == "" && slices.ContainsFunc(paths, l.isReportedOrSkipped):
 	case template == "":
 		l.report(script, "names no install template that can be checked for the guard: put the template into "+
-			"kickstarts/ as a text, and name it on the kernel's line")
+			"kickstarts/ as a text file, and name it on the kernel line")
 	case !strings.Contains(all, "/boot/guard.sh") || !guardBegin.MatchString(all):
 		l.report(template, "would erase a disk without asking: fetch /boot/guard.sh, and run \"guard.sh begin\" first")
 	case !guardDone.MatchString(all):
@@ -439,14 +443,14 @@ func (l *linter) isReportedOrSkipped(path string) bool {
 	return strings.Contains(path, anyVersion) || slices.ContainsFunc(l.findings, isAboutPath)
 }
 
-// lintGuardPlace reports a guard that the installer would run too late, or pass over.
+// lintGuardPlace reports a guard that the installer would run too late or ignore.
 func (l *linter) lintGuardPlace(path, text string) {
 	for _, section := range kickstartSection.FindAllString(withoutComments(text), -1) {
 		header, _, _ := strings.Cut(section, "\n")
 		words := strings.Fields(header)
 		stopsInstaller := words[0] == "%pre" && slices.Contains(words, "--erroronfail")
 		if guardBegin.MatchString(section) && !stopsInstaller {
-			l.report(path, "would install although the guard has failed: run begin in a section %%pre --erroronfail")
+			l.report(path, "would install even if the guard fails: run begin in a %%pre --erroronfail section")
 		}
 	}
 

@@ -22,9 +22,9 @@ const (
 	probeTimeout  = 10 * time.Second
 )
 
-// listener serves at Config.Listen. The first process that executes a run gets the port, and
-// responds for all processes with the same journal. The others try again at each call, and so take
-// over.
+// listener serves on Config.Listen. The first process to execute a run binds the port and responds
+// on behalf of all processes that share its journal. The others retry on each call, so one of them
+// takes over if that process exits.
 type listener struct {
 	addr, baseURL string // an empty addr turns the listener off
 	server        *bootsrv.Server
@@ -36,7 +36,7 @@ type listener struct {
 	isClosed bool
 }
 
-// tryToListen takes the port if it is free, and if ctx belongs to a run that changes its node.
+// tryToListen binds the port if it is free and ctx belongs to a run that changes its node.
 func (l *listener) tryToListen(ctx context.Context) {
 	if l.addr == "" || l.isServing() {
 		return
@@ -46,7 +46,7 @@ func (l *listener) tryToListen(ctx context.Context) {
 	}
 }
 
-// keepListening takes the port as soon as it is free, until ctx ends.
+// keepListening binds the port whenever it becomes free, until ctx ends.
 func (l *listener) keepListening(ctx context.Context) error {
 	if l.addr == "" {
 		return lifecycle.Invalid.Errorf("Config.Listen is empty: set it, or mount the Handler")
@@ -54,7 +54,7 @@ func (l *listener) keepListening(ctx context.Context) error {
 	for ctx.Err() == nil {
 		err := l.listen(ctx)
 		if err != nil && !l.isPeerThere(ctx) {
-			err = l.listen(ctx) // the owner of the port may just have left
+			err = l.listen(ctx) // the other process may have just released the port
 			if err != nil && ctx.Err() == nil {
 				return lifecycle.Precondition.Errorf("the boot server cannot listen: free the port, or choose "+
 					"another: %w", err)
@@ -65,7 +65,7 @@ func (l *listener) keepListening(ctx context.Context) error {
 	return nil
 }
 
-// isPeerThere reports whether a server of this package responds to the nodes, with any journal.
+// isPeerThere reports whether a netboot server responds at the base URL, whichever journal it uses.
 func (l *listener) isPeerThere(ctx context.Context) bool {
 	status, body, err := l.queryPeer(ctx, "")
 	return err == nil && status == http.StatusOK && body == peerGreeting
@@ -94,7 +94,7 @@ func (l *listener) ensureServed(ctx context.Context) error {
 	if probeErr == nil && status == http.StatusOK && body == peerConfirmation {
 		return nil
 	}
-	if err = l.listen(ctx); err == nil { // the owner of the port may just have left
+	if err = l.listen(ctx); err == nil { // the other process may have just released the port
 		return nil
 	}
 
@@ -106,9 +106,9 @@ func (l *listener) ensureServed(ctx context.Context) error {
 		"port, or choose another: %w", l.baseURL, err)
 }
 
-// checkCouldListen refuses an address of another machine, and a port at which a stranger responds.
+// checkCouldListen fails if the address is not local, or if an unrelated program holds the port.
 func (l *listener) checkCouldListen(ctx context.Context) error {
-	host, _, _ := net.SplitHostPort(l.addr) // Config.Check has checked it
+	host, _, _ := net.SplitHostPort(l.addr) // validated by Config.Check
 	anyPort, err := new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort(host, "0"))
 	if err != nil {
 		return lifecycle.Precondition.Errorf("the boot server cannot listen at %s: use an address of this machine: %w",
@@ -124,11 +124,12 @@ func (l *listener) checkCouldListen(ctx context.Context) error {
 	if l.isPeerThere(ctx) {
 		return nil
 	}
-	return lifecycle.Precondition.Errorf("a program listens at %s, and no boot server responds at %s: free the port, "+
-		"or choose another", l.addr, l.baseURL)
+	return lifecycle.Precondition.Errorf("a program is listening at %s, but no boot server responds at %s: "+
+		"free the port, or choose another", l.addr, l.baseURL)
 }
 
-// readFirstRecord returns the plan record of the run of ctx, or nil unless that run changes a node.
+// readFirstRecord returns the plan record of the current run, or nil if ctx does not belong to a
+// run that changes a node.
 func (l *listener) readFirstRecord(ctx context.Context) (*journal.Record, error) {
 	run, inRun := lifecycle.ExecutionFrom(ctx)
 	if !inRun || lifecycle.InDryRun(ctx) {
@@ -187,19 +188,20 @@ func (l *listener) close(ctx context.Context) error {
 	defer func() { <-stopped }()
 	ctx, cancel := context.WithTimeout(ctx, shutdownGrace)
 	defer cancel()
-	if server.Shutdown(ctx) != nil { // the guard repeats a request that is cut off
+	if server.Shutdown(ctx) != nil { // the guard retries an interrupted request
 		return server.Close()
 	}
 	return nil
 }
 
-// The responses of /boot/peer: to an empty request, and to a proof that the server can confirm.
+// /boot/peer responds with peerConfirmation if it can confirm the caller's proof, and with
+// peerGreeting otherwise.
 const (
 	peerGreeting     = "netboot\n"
 	peerConfirmation = "netboot with this journal\n"
 )
 
-// proofOf returns a text that only a reader of the record's journal knows.
+// proofOf returns a value that only a reader of the record's journal can compute.
 func proofOf(first journal.Record) string {
 	return hashOf(fmt.Sprint(first.Run, first.Epoch, first.Time.UnixNano(), first.Actor))
 }
@@ -221,7 +223,7 @@ func (l *listener) queryPeer(ctx context.Context, query string) (status int, bod
 	return response.StatusCode, string(data), err
 }
 
-// handlePeer tells another process whether this server reads the same journal.
+// handlePeer lets another process check whether this server reads the same journal.
 func (d *director) handlePeer(ctx context.Context, m message) (body []byte, node string, err error) {
 	run := m.only("run")
 	if lifecycle.CheckRunID(run) != nil {

@@ -17,25 +17,25 @@ import (
 )
 
 const (
-	// maxFetches bounds the boots of an installer that never asks, and so the events that a client
-	// can cause without a ticket.
+	// maxFetches limits how often an installer can boot without asking to begin. This also limits
+	// the events that a client without a ticket can create.
 	maxFetches = 16
-	// admissionLifetime is how long the gates that were checked before Admit count.
+	// admissionLifetime is how long the safety checks made before Admit remain valid.
 	admissionLifetime = 2 * time.Minute
-	// actionPrefix begins the action of each request that holds an event.
+	// actionPrefix marks the journal requests that hold events.
 	actionPrefix = "netboot/"
 )
 
 type eventType string
 
-// The events of the owner.
+// Events from the run's owner.
 const (
 	eventArm    eventType = "arm"
 	eventAdmit  eventType = "admit"
 	eventDisarm eventType = "disarm"
 )
 
-// The events of the node.
+// Events from the node.
 const (
 	eventFetched eventType = "fetched"
 	eventAsked   eventType = "asked"
@@ -44,7 +44,7 @@ const (
 	eventFailed  eventType = "failed"
 )
 
-// event is one change of an order. An event is stored as a [journal.Request] of the node's run.
+// event is one change to an order. It is stored as a [journal.Request] in the node's run.
 type event struct {
 	Type eventType `json:"-"`
 	Time time.Time `json:"-"`
@@ -58,7 +58,8 @@ type event struct {
 	HostKeys []string `json:"hostKeys,omitempty"` // done
 }
 
-// terms are the constant part of an order. They hold all that another controller needs to respond.
+// terms are the immutable part of an order. They hold everything that another controller needs to
+// respond to the node.
 type terms struct {
 	ID             string       `json:"id"`
 	Node           string       `json:"node"`
@@ -72,7 +73,7 @@ type terms struct {
 	Fetched        int64        `json:"fetched"` // number of the node's armed boots before this order
 }
 
-// order is the state of the newest order of a run. The zero order means that the run has none.
+// order is the state of a run's newest order. The zero value means that the run has none.
 type order struct {
 	terms
 	run      string
@@ -88,28 +89,29 @@ type order struct {
 	disarmed bool
 
 	// These fields come from the run's records.
-	rev         int64 // of the last record
+	rev         int64 // revision of the last record
 	runHasEnded bool  // since the order was armed; a retry does not revive the order
-	handoverRev int64 // of the last record at which the run changed its owner, or began to end
+	handoverRev int64 // revision at which the run last changed owner or started ending
 }
 
 func (o *order) isArmed() bool { return o.stage == ncn.InstallArmed || o.stage == ncn.InstallAsking }
 
-// isLive reports whether the node gets files.
+// isLive reports whether the node is served files.
 func (o *order) isLive() bool { return o.isArmed() || o.mayWrite() }
 
-// isAdmitted reports whether the run's present owner has admitted the order a short while ago.
+// isAdmitted reports whether the run's current owner has admitted the order within
+// admissionLifetime.
 func (o *order) isAdmitted(now time.Time) bool {
 	isRecent := now.Sub(o.admit.Time).Abs() < admissionLifetime
 	return o.stage == ncn.InstallAsking && isRecent && o.admit.Rev >= o.handoverRev
 }
 
-// mayWrite reports whether the installer gets its devices.
+// mayWrite reports whether the installer may be given its devices.
 func (o *order) mayWrite() bool { return o.stage == ncn.InstallBegun && !o.disarmed && !o.runHasEnded }
 
 func (o *order) refuse(reason string) { o.stage, o.reason = ncn.InstallRefused, reason }
 
-// apply advances the order, and ignores an event that has lost a race.
+// apply applies an event to the order. An event that lost a race is ignored.
 func (o *order) apply(e event) {
 	isFromInstaller := o.secret != "" && e.Secret == o.secret
 	switch {
@@ -141,7 +143,7 @@ func (o *order) apply(e event) {
 	}
 }
 
-// applyRecords adds what the run's records say.
+// applyRecords updates the order from the run's records.
 func (o *order) applyRecords(records []journal.Record) {
 	for _, r := range records {
 		o.rev = r.Rev
@@ -157,14 +159,14 @@ func (o *order) applyRecords(records []journal.Record) {
 	}
 }
 
-// orderReader is the part of a journal that changes nothing.
+// orderReader is the read-only subset of a journal.
 type orderReader interface {
 	Find(context.Context, journal.Query) ([]journal.RunSummary, error)
 	Records(ctx context.Context, run string) ([]journal.Record, error)
 	Signals(ctx context.Context, run string) ([]journal.Request, error)
 }
 
-// readEvents returns the order of a run, without regard to the run's records.
+// readEvents returns a run's order from its events alone, ignoring the run's records.
 func readEvents(ctx context.Context, j orderReader, run string) (*order, error) {
 	requests, err := j.Signals(ctx, run)
 	if err != nil {
@@ -186,8 +188,9 @@ func readEvents(ctx context.Context, j orderReader, run string) (*order, error) 
 	return o, nil
 }
 
-// readOrder returns the order of a run. The records are read first: if they show an end, and the
-// later events show no beginning, no server will ever hand out the devices.
+// readOrder returns a run's order. The records must be read before the events: if the records show
+// that the run has ended, and events read later show that the installation has not begun, no server
+// will ever hand out the devices.
 func readOrder(ctx context.Context, j orderReader, run string) (*order, error) {
 	records, err := j.Records(ctx, run)
 	if err != nil {
@@ -235,7 +238,7 @@ func newAppendFunc(j journal.Journal, actor string, allowed ...eventType) append
 		err = j.Signal(ctx, run, journal.Request{
 			Action: actionPrefix + string(e.Type), Actor: actor, Reason: string(text), Time: time.Now().UTC(),
 		})
-		if lifecycle.KindOf(err) == lifecycle.Unknown { // each caller reads the order before it tries again
+		if lifecycle.KindOf(err) == lifecycle.Unknown { // safe to retry: every caller re-reads the order first
 			return nil, lifecycle.Unavailable.Errorf("%s", err.Error())
 		}
 		if err != nil {

@@ -13,8 +13,8 @@ var guardScript string
 //go:embed templates
 var templates embed.FS
 
-// Templates returns the files of a new boot directory for an installer: "fai" (image
-// debian/VERSION) or "kickstart" (image el/VERSION). The head of the boot script,
+// Templates returns the files for a new boot directory. installer is "fai" (image debian/VERSION)
+// or "kickstart" (image el/VERSION). The comment at the top of the boot script,
 // kickstarts/*.ipxe.tmpl, lists the files that the site must add.
 func Templates(installer string) (fs.FS, error) {
 	if installer != "fai" && installer != "kickstart" {
