@@ -21,7 +21,7 @@ import (
 // programsDir is the subdirectory of a session's downloads that holds its unpacked plug-ins.
 const programsDir = ".plugins"
 
-const maxProgramBytes = 256 << 20 // bytes of each program
+const maxProgramBytes = 256 << 20 // per program
 
 // allowsArchivePlugin reports whether the session may supply the named plug-in in a pinned archive.
 func (c Config) allowsArchivePlugin(m Session, plugin string) bool {
@@ -37,8 +37,8 @@ func (d download) isPinnedArchive() bool {
 	return d.sha256 != "" && isTarball
 }
 
-// nameInArchive returns the name of the action for a plug-in from an archive, which a session may
-// use with several types.
+// nameInArchive returns the action name for a plug-in from an archive. The name includes the type,
+// because a session may use the same plug-in with several types.
 func (a Action) nameInArchive() string { return a.Plugin + "." + a.Type }
 
 // archiveActions returns the actions for the plug-ins that the session's archives supply.
@@ -91,8 +91,8 @@ func (t sessionRun) extractPluginFromArchives(name string) error {
 	return lifecycle.NotFound.Errorf("no archive with a pinned SHA-256 has an executable file of that name")
 }
 
-// extractExecutable atomically writes the named executable file, from any directory of the archive,
-// into a directory.
+// extractExecutable finds the named executable anywhere in the archive, and writes it atomically to
+// the directory into.
 func extractExecutable(archive, name, into string) error {
 	f, err := os.Open(archive)
 	if err != nil {
@@ -115,7 +115,7 @@ func extractExecutable(archive, name, into string) error {
 			continue
 		}
 		if h.Size > maxProgramBytes {
-			return lifecycle.Invalid.Errorf("%s has %d bytes: a plug-in may have %d", name, h.Size, maxProgramBytes)
+			return lifecycle.Invalid.Errorf("%s has %d bytes: the plug-in limit is %d", name, h.Size, maxProgramBytes)
 		}
 		return writeExecutableAtomically(r, filepath.Join(into, name))
 	}

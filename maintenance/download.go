@@ -33,9 +33,9 @@ type Source interface {
 	Copy(ctx context.Context, url string, w io.Writer, limit int64) error
 }
 
-// The limits of a session's downloads.
+// Limits on a session's downloads.
 const (
-	maxDownloadBytes = 16 << 30 // bytes of each file
+	maxDownloadBytes = 16 << 30 // per file
 	downloadTimeout  = 2 * time.Hour
 )
 
@@ -47,7 +47,7 @@ type download struct {
 }
 
 func parseDownload(text string) (d download, err error) {
-	invalid := func(why string) (download, error) { // the URL may hold a password
+	invalid := func(why string) (download, error) { // never quote the URL: it may contain a password
 		return download{}, lifecycle.Invalid.Errorf("a download %s", why)
 	}
 
@@ -61,7 +61,7 @@ func parseDownload(text string) (d download, err error) {
 		return invalid(notAURL)
 	}
 	if u.User != nil {
-		return invalid("has a password, which the journal would keep: give the credentials to Config.Source")
+		return invalid("has a password, which the journal would store: pass the credentials to Config.Source")
 	}
 
 	d.name = path.Base("/" + u.Path)
@@ -73,7 +73,7 @@ func parseDownload(text string) (d download, err error) {
 		sum, err := hex.DecodeString(pin)
 		isValid := ok && err == nil && len(sum) == sha256.Size
 		if !isValid {
-			return invalid("has a pin of another form than #sha256= and 64 hexadecimal digits")
+			return invalid("has an invalid pin: want #sha256= and 64 hexadecimal digits")
 		}
 		d.sha256 = pin
 	}
@@ -103,8 +103,8 @@ func (c Config) validateDownloadURLs(list []string) error {
 	return nil
 }
 
-// sessionDirPrefix begins the names of the sessions' directories. Nothing else in
-// Config.DownloadDir is touched.
+// sessionDirPrefix is the name prefix of session directories. Nothing else in Config.DownloadDir is
+// touched.
 const sessionDirPrefix = "maintenance-"
 
 func (c Config) sessionDir(session string) string {
@@ -113,15 +113,15 @@ func (c Config) sessionDir(session string) string {
 
 const downloadActionName = "session-download"
 
-// downloadAction fetches the downloads before all other actions, and records their checksums as the
-// message of its step.
+// downloadAction returns the action that fetches the downloads before all other actions. It records
+// their checksums as its step's message.
 func (t sessionRun) downloadAction() ncn.Action {
 	fetch := lifecycle.Step{
-		Effect: lifecycle.Idempotent, Timeout: downloadTimeout, Summary: "fetch what the session downloads",
+		Effect: lifecycle.Idempotent, Timeout: downloadTimeout, Summary: "fetch the session's downloads",
 		Do: func(ctx context.Context) error {
 			sums, err := t.fetchAllDownloads(ctx, func(d download) (string, error) { return d.sha256, nil })
 			lifecycle.SetStepMessage(ctx, sums)
-			t.local.isComplete = err == nil // no other step of the session runs yet
+			t.local.isComplete = err == nil // no lock needed: no other session step is running yet
 			return err
 		},
 	}
@@ -131,9 +131,9 @@ func (t sessionRun) downloadAction() ncn.Action {
 	}
 }
 
-// downloadState records whether this process has the downloads of a session.
+// downloadState records whether this process has fetched a session's downloads.
 type downloadState struct {
-	fetching   chan struct{} // a send takes the lock, a receive frees it
+	fetching   chan struct{} // lock: send to acquire, receive to release
 	isComplete bool
 }
 
@@ -189,8 +189,8 @@ func (t sessionRun) wrapStepToFetchDownloads(s lifecycle.Step) lifecycle.Step {
 	return s
 }
 
-// fetchMissingDownloads fetches the files that this process lacks, and requires the checksums that
-// the download step recorded.
+// fetchMissingDownloads fetches the files that this process does not have, and verifies them
+// against the checksums that the download step recorded.
 func (t sessionRun) fetchMissingDownloads(ctx context.Context) error {
 	select {
 	case t.local.fetching <- struct{}{}:
@@ -221,7 +221,7 @@ func (t sessionRun) fetchMissingDownloads(ctx context.Context) error {
 	return err
 }
 
-// readRecordedChecksums returns the sums that the session's download step has recorded.
+// readRecordedChecksums returns the checksums that the session's download step recorded.
 func (t sessionRun) readRecordedChecksums(ctx context.Context) ([]string, error) {
 	if t.Site.Journal == nil {
 		return nil, nil
@@ -276,7 +276,7 @@ func (t sessionRun) fetchDownload(ctx context.Context, d download) (string, erro
 	got := hex.EncodeToString(sum.Sum(nil))
 	if d.sha256 != "" && got != d.sha256 {
 		return "", lifecycle.Precondition.Errorf(
-			"the content has the SHA-256 %s, and the session wants %s: find out who changed the file", got, d.sha256)
+			"the content has the SHA-256 %s, but the session expects %s: find out who changed the file", got, d.sha256)
 	}
 	return got, f.CloseAtomicallyReplace()
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// A plug-in of one's own: its function runs on each host while the host is out of service.
+// A custom plug-in whose function runs on each host while the host is out of service.
 func ExampleKind() {
 	renew := func(_ context.Context, t ncn.Task) error {
 		fmt.Println("license", t.Params["edition"], "for", t.Node.Name)
@@ -36,7 +36,7 @@ func ExampleKind() {
 	// <nil>
 }
 
-// Create, list, read and delete a session, as the requests below /v1/maintenance do.
+// Create, list, read and delete a session, as the /v1/maintenance endpoints do.
 func ExampleSession() {
 	ctx := context.Background()
 	site := fakes.New(fakes.Layout{Workers: 2, Fast: true}).Site()

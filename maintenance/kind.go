@@ -12,16 +12,17 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Config configures the workflows and downloads that sessions can use. Site is required. The
-// plug-ins that a session can name are the Actions of the site.
+// Config configures the workflows and downloads that sessions can use. Site is required, and its
+// Actions are the plug-ins that a session can name.
 type Config struct {
 	Site *ncn.Site
-	// Workflows are the workflows that a session can name besides "default", which is
-	// [ncn.OpMaintain]. Each is a spec without hosts and policy, whose Op is maintain, reboot or
+	// Workflows are the workflows that a session can name in addition to "default", which is
+	// [ncn.OpMaintain]. Each is a spec with no hosts or policy, whose Op is maintain, reboot or
 	// rebuild.
 	Workflows map[string]ncn.Spec
-	// MaxConcurrent is the number of hosts that are maintained at once. Hosts that others took out
-	// of service count too. A session with a master always takes one host at a time. Default: 1.
+	// MaxConcurrent is the maximum number of hosts in maintenance at once, including hosts that
+	// others have taken out of service. A session that includes a master always runs one host at a
+	// time. Default: 1.
 	MaxConcurrent int
 	// Source fetches each session's downloads into a subdirectory of DownloadDir. The subdirectory
 	// is removed after the session is deleted or pruned. A process that takes over a session
@@ -29,10 +30,10 @@ type Config struct {
 	// downloads are refused.
 	Source      Source
 	DownloadDir string
-	// ArchivePlugins lets a session supply plug-ins that the site lacks. Such a plug-in is an
-	// executable file of that name in a download that ends in .tar.gz and is pinned by its SHA-256.
-	// With the type host, it runs in the phase [ncn.Drained]. Everyone who may create sessions can
-	// then run programs on the controller, as [Program] does. Default: false.
+	// ArchivePlugins lets a session supply plug-ins that the site does not have. Such a plug-in is
+	// an executable of that name in a .tar.gz download that is pinned by its SHA-256. With type
+	// "host", it runs in the [ncn.Drained] phase. Enabling this lets anyone who can create sessions
+	// run programs on the controller, as [Program] does. Default: false.
 	ArchivePlugins bool
 }
 
@@ -40,18 +41,18 @@ const defaultWorkflow = "default"
 
 // sessionFacts are read when a session is submitted.
 type sessionFacts struct {
-	Spec  ncn.Spec     `json:"spec"` // the translation
+	Spec  ncn.Spec     `json:"spec"` // the session, translated
 	Facts ncn.JobFacts `json:"facts"`
 }
 
-// Kind returns the kind of job whose spec is a [Session]. The IDs of its jobs are UUIDs.
+// Kind returns the job kind whose spec is a [Session]. Its job IDs are UUIDs.
 //
 // An invalid session is refused as [lifecycle.Invalid], an unknown host as [lifecycle.NotFound].
 // Once a host or an action has begun, [job.Service.Update] can change the hosts and the metadata,
 // but not the workflow, the downloads or the names of the actions ([lifecycle.Precondition]).
 //
-// A session runs, and is continued, exactly as its [ncn.Spec]: see [ncn.Kind]. A [job.Preview] has
-// an [ncn.PreviewDetails]. The preview's Spec names its hosts, and cannot name disks.
+// A session is run and continued exactly like its [ncn.Spec]; see [ncn.Kind]. A [job.Preview]
+// contains an [ncn.PreviewDetails]. The preview's Spec lists the hosts, but cannot list disks.
 func Kind(c Config) job.Kind {
 	nodes := ncn.Definition(c.Site)
 	return job.Define(job.Definition[Session, sessionFacts]{
@@ -75,7 +76,8 @@ func Kind(c Config) job.Kind {
 	})
 }
 
-// advise omits the new jobs that would run a plug-in without the session's metadata and downloads.
+// advise returns the advice for a session. It omits suggested jobs that would run a plug-in without
+// the session's metadata and downloads.
 func (c Config) advise(ctx context.Context, s job.Status, m Session, f sessionFacts) []job.Advice {
 	if c.Site == nil {
 		return s.Advice
@@ -120,7 +122,7 @@ func checkSessionUpdateAllowed(old job.Status, session Session) error {
 	return nil
 }
 
-// hasSameSteps reports whether two sessions do the same to a host, apart from metadata.
+// hasSameSteps reports whether two sessions run the same steps on a host, ignoring metadata.
 func hasSameSteps(a, b Session) bool {
 	isSame := func(x, y Action) bool { return x.Plugin == y.Plugin }
 	for _, kind := range []string{ActionPre, ActionHost, ActionPost} {
@@ -134,10 +136,10 @@ func hasSameSteps(a, b Session) bool {
 // The states of a session, as OpenStack Fenix names them.
 const (
 	StateWaiting  = "MAINTENANCE"          // before the first host
-	StateStarted  = "START_MAINTENANCE"    // hosts are maintained
-	StateComplete = "MAINTENANCE_COMPLETE" // the post actions run
+	StateStarted  = "START_MAINTENANCE"    // hosts are being maintained
+	StateComplete = "MAINTENANCE_COMPLETE" // the post actions are running
 	StateDone     = "MAINTENANCE_DONE"
-	StateFailed   = "MAINTENANCE_FAILED" // even if canceled, or with deferred hosts
+	StateFailed   = "MAINTENANCE_FAILED" // also for a canceled session, or one with deferred hosts
 )
 
 // StateOf returns the Fenix state of a session's job.
@@ -182,13 +184,13 @@ func (c Config) previewSession(
 	f.Facts, p, err = ncn.Definition(site).Preview(ctx, &f.Spec, report)
 	p.Spec = *m
 	if details, ok := p.Details.(*ncn.PreviewDetails); ok {
-		details.Advice = nil // its requests lack the session's metadata and downloads
+		details.Advice = nil // the suggested jobs would not have the session's metadata and downloads
 	}
 	return f, p, err
 }
 
-// translateSession validates a session, replaces its hosts by their names in the inventory, and
-// translates it.
+// translateSession validates a session, replaces its hosts with their inventory names, and
+// translates it to an ncn.Spec.
 func (c Config) translateSession(ctx context.Context, m *Session) (f sessionFacts, err error) {
 	if c.Site == nil || c.Site.Inventory == nil {
 		return f, errNoSite()
@@ -205,7 +207,7 @@ func (c Config) translateSession(ctx context.Context, m *Session) (f sessionFact
 	role := c.Workflows[m.Workflow].Role
 	for _, n := range nodes {
 		if role != "" && role != ncn.AnyRole && role != n.Role {
-			return f, lifecycle.Invalid.Errorf("%s is a %s, and the workflow %s is for the role %s; leave the node out",
+			return f, lifecycle.Invalid.Errorf("%s is a %s, but the workflow %s is for the role %s; omit the node",
 				n.Name, n.Role, m.Workflow, role)
 		}
 		m.Hosts = append(m.Hosts, n.Name)

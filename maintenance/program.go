@@ -11,22 +11,22 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Program returns the work of an action that runs a program here, on the controller, with these
-// arguments. The program has an hour, and reads a JSON object on standard input:
+// Program returns action work that runs a program on the controller with the given arguments. The
+// program times out after an hour. It receives a JSON object on standard input:
 //
 //	{"do": "run", "key": "…", "session_id": "…", "host": "ncn-w001", "directory": "/var/lib/sessions/…",
 //	 "action": {"plugin": "…", "type": "host", "metadata": {…}}, "metadata": {…}}
 //
-// Asked to "run", the program does its work, and ends with status 0 or an explanation on standard
-// error. Asked to "check", it changes nothing and prints {"done": true} when the work is done
-// already: then the program is not run (again). A program that cannot tell always prints {"done":
-// false}, and is run again after an interruption. The key is the same for each attempt. Outside a
-// session, session_id is the ID of the job.
+// For "run", the program does its work and exits with status 0, or fails with an explanation on
+// standard error. For "check", it must change nothing. If the work is already done, it prints
+// {"done": true} and is not run. A program that cannot determine this should always print {"done":
+// false}, and will be run again after an interruption. The key is the same for every attempt.
+// Outside a session, session_id is the job ID.
 //
 // The program is killed when this process dies, loses the run's lease, or cannot confirm the lease
 // for 10 seconds, because another controller may then run the program again.
 //
-// The program gets no environment but PATH. testdata/firmware.py is an example in Python.
+// The program's environment contains only PATH. See testdata/firmware.py for an example in Python.
 func Program(path string, args ...string) ncn.Work {
 	return program{command: append([]string{path}, args...)}
 }
@@ -35,10 +35,11 @@ const programTimeout = time.Hour
 
 type program struct {
 	command []string
-	plugin  string // the name in the session, if it is not that of the action
+	plugin  string // the name used in the session, if it differs from the action's
 }
 
-// Plan asks the program whether it is needed, unless its response could be out of date by its turn.
+// Plan runs the program's check to find out whether the action is needed. It skips the check if the
+// node will change before the action runs, because the result could be stale by then.
 func (p program) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
 	if t.ChangesFirst {
 		return nil, nil
@@ -50,7 +51,7 @@ func (p program) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) 
 	return nil, err
 }
 
-// Steps returns one one-shot step.
+// Steps returns a single one-shot step.
 func (p program) Steps(t ncn.Task, _ json.RawMessage) (steps, final []lifecycle.Step) {
 	return []lifecycle.Step{{
 		Effect: lifecycle.OneShot, Timeout: programTimeout,

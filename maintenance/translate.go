@@ -9,7 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// typeOfPhase returns Fenix's word for a phase.
+// typeOfPhase returns the Fenix action type for a phase.
 func typeOfPhase(phase ncn.Phase) string {
 	switch phase {
 	case ncn.BeforeJob:
@@ -66,7 +66,7 @@ func (c Config) toSpec(m Session, nodes []lifecycle.Node) ncn.Spec {
 	return spec
 }
 
-// sessionRun is one session in this process.
+// sessionRun is this process's state for one session.
 type sessionRun struct {
 	Config
 	ID      string // empty until the session is submitted
@@ -74,8 +74,8 @@ type sessionRun struct {
 	local   *downloadState
 }
 
-// siteForSession returns a copy of the site whose actions get the session's metadata and downloads.
-// The copy also has the action that downloads, and the plug-ins from archives.
+// siteForSession returns a copy of the site whose actions receive the session's metadata and
+// downloads. The copy also includes the download action and the plug-ins from archives.
 func (c Config) siteForSession(id string, m Session) *ncn.Site {
 	if c.Site == nil {
 		return nil
@@ -95,7 +95,7 @@ func (c Config) siteForSession(id string, m Session) *ncn.Site {
 	return &site
 }
 
-// sessionWork is the work of an action in a session.
+// sessionWork wraps an action's work for use in a session.
 type sessionWork struct {
 	run sessionRun
 	own ncn.Work
@@ -109,8 +109,8 @@ func (w sessionWork) completeTask(t ncn.Task) ncn.Task {
 	return t
 }
 
-// Plan fetches the downloads first. Before the session's own download, the action is told that
-// things will change.
+// Plan fetches any missing downloads before planning the action. If the session's download step has
+// not run yet, it sets ChangesFirst instead.
 func (w sessionWork) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
 	if len(w.run.Session.Download) > 0 {
 		recorded, err := w.run.readRecordedChecksums(ctx)
@@ -125,7 +125,7 @@ func (w sessionWork) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, err
 	return w.own.Plan(ctx, w.completeTask(t))
 }
 
-// Steps makes each step fetch the downloads that this controller lacks.
+// Steps wraps each step so that it first fetches any downloads that this controller is missing.
 func (w sessionWork) Steps(t ncn.Task, facts json.RawMessage) (steps, final []lifecycle.Step) {
 	steps, final = w.own.Steps(w.completeTask(t), facts)
 	steps, final = slices.Clone(steps), slices.Clone(final)

@@ -1,10 +1,11 @@
-// Package cmdinstall is an [ncn.Installer] that runs a site's own commands, for a provisioning
-// system such as Foreman or Cobbler.
+// Package cmdinstall provides an [ncn.Installer] that runs a site's own commands to control a
+// provisioning system such as Foreman or Cobbler.
 //
-// That system decides which disks it erases, so the disks of a plan are not enforced: a node with
-// other disks needs consent for each (see [ncn.Loss]). The system must also disarm the node when
-// the installation ends, or a node that boots from the network first is installed again and again.
+// The provisioning system decides which disks it erases, so the plan's choice of disks is not
+// enforced. If a node has other disks, each of them needs consent (see [ncn.Loss]). The
+// provisioning system must also disarm the node when the installation ends. Otherwise, a node that
+// boots from the network first is reinstalled in a loop.
 //
-// docs/installer-commands.md has the contract of each command, its environment, and the commands
-// for Foreman and Cobbler.
+// See docs/installer-commands.md for each command's contract and environment, and for Foreman and
+// Cobbler commands.
 package cmdinstall

@@ -11,8 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/cmdinstall"
 )
 
-// This site's boot server installs each node that has a file in a directory. Put the installer into
-// ncn.Site.Installer. A rebuild then makes the calls below.
+// In this example, the boot server installs every node that has a file in a directory. Set
+// ncn.Site.Installer to the installer, and a rebuild makes the calls shown below.
 func Example() {
 	dir, err := os.MkdirTemp("", "armed")
 	if err != nil {
@@ -31,7 +31,7 @@ func Example() {
 	fmt.Println("armed:", status.Next.Armed, err)
 	fmt.Println("disarm:", installer.Disarm(ctx, order.Node))
 
-	order.Image = &ncn.ImageRef{Path: "rocky", Version: "9"} // these commands know no images
+	order.Image = &ncn.ImageRef{Path: "rocky", Version: "9"} // these commands do not support images
 	fmt.Println("check:", lifecycle.KindOf(installer.Check(ctx, order)))
 	// Output:
 	// arm: <nil>

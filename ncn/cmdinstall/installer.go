@@ -17,7 +17,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Config has the site's commands, each a program and its arguments, which run on the controller.
+// Config holds the site's commands. Each is a program and its arguments, and runs on the
+// controller.
 type Config struct {
 	Check, Arm, Status, Disarm []string // Check is optional
 	// Timeout limits each command. Default: 2 minutes.
@@ -28,10 +29,12 @@ type installer struct {
 	check, arm, status, disarm command
 }
 
-// New returns the installer, and does no I/O. Its Check refuses an incomplete configuration, and an
-// order that the commands could not carry out. Its Status does not see boots. Errors of Status:
-// Unavailable if the command fails or hangs, Internal for an unknown output, Invalid if the program
-// cannot be run.
+// New returns an installer that runs the configured commands. It does no I/O.
+//
+// The installer's Check refuses an incomplete configuration, and any order that the commands could
+// not carry out. Its Status cannot detect boots. Status returns [lifecycle.Unavailable] if the
+// command fails or times out, [lifecycle.Internal] for unrecognized output, and [lifecycle.Invalid]
+// if the program cannot be run.
 func New(cfg Config) ncn.Installer {
 	named := func(name string, words []string) command {
 		return command{"the installer's " + name + " command", slices.Clone(words), cmp.Or(cfg.Timeout, 2*time.Minute)}
@@ -142,7 +145,7 @@ func (*installer) Asks() bool { return false }
 
 func (*installer) Admit(context.Context, ncn.Order) error { return errors.ErrUnsupported }
 
-// change runs a command, and returns the status after it.
+// change runs a command and returns the node's resulting boot settings.
 func (i *installer) change(
 	ctx context.Context, c command, node lifecycle.Node, env []string,
 ) (ncn.BootSettings, error) {
@@ -156,8 +159,7 @@ func (i *installer) change(
 	return status.Next, err
 }
 
-// Status runs the status command. Errors: Unavailable if the
-// command fails or hangs, Internal for an unknown output, Invalid if the program cannot be run.
+// Status runs the status command. See [New] for its errors.
 func (i *installer) Status(ctx context.Context, node lifecycle.Node) (ncn.InstallStatus, error) {
 	var status ncn.InstallStatus
 	out, err := i.status.run(ctx, nodeVariables(node))
@@ -194,7 +196,8 @@ func parseStatus(out []byte) (status ncn.InstallStatus, ok bool) {
 	return status, true
 }
 
-// asUnavailable returns the error of a command that changes nothing, and so can be repeated.
+// asUnavailable marks the failure of a read-only command as temporary, because the command is safe
+// to retry.
 func asUnavailable(ctx context.Context, err error) error {
 	switch {
 	case ctx.Err() != nil:
@@ -225,14 +228,14 @@ func (c command) checkRunnable() error {
 	return nil
 }
 
-// run returns the standard output. Errors: those of process.Run.
+// run runs the command and returns its standard output. See process.Run for the errors.
 func (c command) run(ctx context.Context, env []string) ([]byte, error) {
 	if err := c.checkRunnable(); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, c.timeout, errors.New("it ran longer than "+c.timeout.String()))
 	defer cancel()
-	if home, err := os.UserHomeDir(); err == nil { // hammer and others keep their login there
+	if home, err := os.UserHomeDir(); err == nil { // tools such as hammer store their credentials there
 		env = append(env, "HOME="+home)
 	}
 	out, err := process.Run(ctx, c.name, c.words, nil, env...)

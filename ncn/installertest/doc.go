@@ -6,6 +6,6 @@
 //		})
 //	}
 //
-// [Run] arms and disarms the node of the order, so use a fake server or a spare node. Run restarts
-// and erases the node only through the functions of the [Harness].
+// [Run] arms and disarms the order's node, so use a fake server or a spare node. It reboots and
+// erases the node only through the [Harness] functions.
 package installertest

@@ -22,8 +22,8 @@ type TB interface {
 	Errorf(format string, args ...any)
 }
 
-// Harness is the subject of [Run]. Installer and Order are required. A test that needs another
-// field is skipped without it.
+// Harness describes the installer that [Run] tests. Installer and Order are required. Tests that
+// need another field are skipped if it is not set.
 type Harness struct {
 	Installer ncn.Installer
 	// Order is an order that Check accepts. Run sets its ID. Leave Image out if a boot service sets
@@ -33,14 +33,14 @@ type Harness struct {
 	Other lifecycle.Node
 	// Unreachable is an installer whose service is unreachable.
 	Unreachable ncn.Installer
-	// Boot makes the armed node boot from the network, and an asking installer's program ask. With
-	// Fail, Boot is called again after the failure.
+	// Boot makes the armed node boot from the network. If Installer.Asks is true, it must also make
+	// the node ask for permission to begin. If Fail is set, Boot is called again after the failure.
 	Boot func(context.Context) error
 	// Fail makes the installation of that boot fail. Set Fail if the installer reports failures.
 	Fail func(context.Context) error
 
-	Journal      journal.Journal // gets one run for each order; default: in memory
-	Timeout      time.Duration   // time limit for the effect of Boot and Fail; default: 10 s
+	Journal      journal.Journal // stores one run per order; default: in memory
+	Timeout      time.Duration   // how long Boot and Fail may take to have an effect; default: 10 s
 	PollInterval time.Duration   // default: 10 ms
 }
 
@@ -72,7 +72,8 @@ func Run(tb TB, h Harness) {
 
 type suite struct{ Harness }
 
-// runWithNewOrder calls test as a step of a run, because an installer may keep its orders there.
+// runWithNewOrder runs test as a step of a new run, because an installer may store its orders in
+// the run.
 func (s *suite) runWithNewOrder(ctx context.Context, test func(context.Context) error) error {
 	s.Order.ID = "installertest-" + rand.Text()
 	err := engine.Run(ctx, &lifecycle.Plan{
@@ -87,7 +88,8 @@ func (s *suite) runWithNewOrder(ctx context.Context, test func(context.Context) 
 	return errors.Join(err, s.disarm(ctx))
 }
 
-// statusAfter makes a call, and returns the status after it. Only a boot may change Fetched.
+// statusAfter invokes call and returns the resulting status. It fails if the call changed Fetched,
+// which only a boot may do.
 func (s *suite) statusAfter(ctx context.Context, name string, call func() error) (ncn.InstallStatus, error) {
 	before, beforeErr := s.Installer.Status(ctx, s.Order.Node)
 	if err := call(); err != nil {
@@ -140,7 +142,8 @@ func (s *suite) disarm(ctx context.Context) error {
 	return err
 }
 
-// testReads calls Check and Status concurrently, even with the order of ncn.CanReturn.
+// testReads calls Check and Status concurrently, including with the diskless order that
+// ncn.CanReturn uses.
 func (s *suite) testReads(ctx context.Context) error {
 	planned, bare := s.Order, s.Order
 	planned.Planning = true
@@ -220,8 +223,8 @@ func (s *suite) testEarlyAdmit(ctx context.Context) error {
 	return nil
 }
 
-// testMirror finds an asking installer that ignores Order.Mirror, by a mirror that is missing a
-// disk. Only an installation can show that an accepted mirror is built.
+// testMirror detects an installer that asks for permission but ignores Order.Mirror, by ordering a
+// mirror with too few disks. Only a real installation can show that an accepted mirror is built.
 func (s *suite) testMirror(ctx context.Context) error {
 	if !s.Installer.Asks() {
 		return nil
@@ -263,7 +266,8 @@ func (s *suite) testBoot(ctx context.Context) error {
 	return s.testFailure(ctx)
 }
 
-// testNextOrder follows testBoot. The order must not inherit the failure.
+// testNextOrder runs after testBoot, and checks that a new order does not inherit the previous
+// order's failure.
 func (s *suite) testNextOrder(ctx context.Context) error {
 	if s.Boot == nil || s.Fail == nil {
 		return s.testArm(ctx)

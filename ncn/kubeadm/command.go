@@ -21,7 +21,7 @@ var scripts = scriptdir.Dir{Prefix: "kubeadm.", Files: scriptFiles}
 // Scripts returns all programs that this package runs on nodes, like [ncn.Scripts].
 func Scripts() map[string]string { return scripts.All() }
 
-// commandTimeout limits each command but the join itself.
+// commandTimeout limits every command except the join itself.
 const commandTimeout = 2 * time.Minute
 
 // query runs a read-only command.
@@ -30,7 +30,7 @@ func query(ctx context.Context, host ncn.Host, cmd lifecycle.Command) (response,
 	return run(ctx, host, cmd)
 }
 
-// run runs a short command, which is safe to repeat. A node that hangs is Unavailable.
+// run runs a short command that is safe to repeat. If the node hangs, the error is Unavailable.
 func run(ctx context.Context, host ncn.Host, cmd lifecycle.Command) (response, error) {
 	limited, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
@@ -46,8 +46,8 @@ func run(ctx context.Context, host ncn.Host, cmd lifecycle.Command) (response, e
 	return nil, redact(err)
 }
 
-// redact removes tokens and certificate keys from the error of a command that has failed. The
-// result does not wrap err, whose fields have the secrets too.
+// redact removes tokens and certificate keys from a failed command's error. The result does not
+// wrap err, because its fields also contain the secrets.
 func redact(err error, secrets ...lifecycle.Secret) error {
 	exit, hasExited := errors.AsType[*lifecycle.ExitError](err)
 	if !hasExited {
@@ -61,7 +61,8 @@ func redact(err error, secrets ...lifecycle.Secret) error {
 	return lifecycle.Internal.Errorf("%w", clean)
 }
 
-// response is the output of a script, whose lines are "KEY WORD...". Lines with one key are joined.
+// response is a script's parsed output. Each line is "KEY WORD...", and lines with the same key are
+// concatenated.
 type response map[string][]string
 
 func parseResponse(text string) response {

@@ -11,9 +11,10 @@ import (
 
 type object = map[string]any
 
-// configuration returns kubeadm's JoinConfiguration as one line, which has the secrets.
+// configuration returns the kubeadm JoinConfiguration as one line. It contains secrets.
 func (j join) configuration(inv invitation, hasSocket bool) []byte {
-	// nodeRegistration.taints would reach a master only at the end of its join.
+	// Use the kubelet flag, because nodeRegistration.taints is applied to a master only at the end
+	// of its join.
 	flags := []object{{"name": "register-with-taints", "value": ncn.UnverifiedTaint + ":NoSchedule"}}
 	for _, flag := range [][2]string{
 		{"node-ip", j.NodeIP}, {"provider-id", j.ProviderID}, {"cloud-provider", j.CloudProvider},
@@ -23,7 +24,7 @@ func (j join) configuration(inv invitation, hasSocket bool) []byte {
 		}
 	}
 	registration := object{"name": j.task.Node.Name, "kubeletExtraArgs": flags}
-	if len(j.task.Outline.Labels) > 0 { // the run restores the old taints, and kubeadm must add none
+	if len(j.task.Outline.Labels) > 0 { // the run restores the old taints, so kubeadm must not add any
 		registration["taints"] = []object{}
 	}
 	if hasSocket {
@@ -43,7 +44,7 @@ func (j join) configuration(inv invitation, hasSocket bool) []byte {
 		config["controlPlane"] = object{
 			"certificateKey": inv.certificateKey.Reveal(), "localAPIEndpoint": j.localAPIEndpoint(),
 		}
-		// By default, kubeadm gives up if the new member of etcd is not in sync after two minutes.
+		// By default, kubeadm gives up if the new etcd member is not in sync after two minutes.
 		config["timeouts"] = object{
 			"etcdAPICall": "10m", "tlsBootstrap": "10m", "controlPlaneComponentHealthCheck": "10m",
 		}
@@ -52,7 +53,8 @@ func (j join) configuration(inv invitation, hasSocket bool) []byte {
 	return append(line, '\n')
 }
 
-// localAPIEndpoint is empty if kubeadm must choose the address, by the default route.
+// localAPIEndpoint returns the API server's address, or an empty object to let kubeadm choose one
+// from the default route.
 func (s settings) localAPIEndpoint() object {
 	if s.APIServer.IsValid() {
 		return object{"advertiseAddress": s.APIServer.Addr(), "bindPort": s.APIServer.Port()}

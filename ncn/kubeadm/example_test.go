@@ -7,7 +7,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/kubeadm"
 )
 
-// A site of stock Kubernetes needs no other platform than this.
+// This is all the platform configuration that a stock Kubernetes site needs.
 func ExampleJoin() {
 	site := &ncn.Site{} // with Inventory, Exec, Installer, Kube, Backups and Journal
 	site.Platform = ncn.Platform{

@@ -15,14 +15,16 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// losesUnseenSettings reports whether the plan erases a master that cannot show its manifests.
+// losesUnseenSettings reports whether the plan erases a master whose manifests cannot be compared,
+// because it is unreachable or out of service.
 func losesUnseenSettings(t ncn.Task) bool {
 	canCompare := t.Outline.Reachable && t.Outline.Serves
 	return t.Node.Role == lifecycle.Master && t.Outline.Erases && !canCompare
 }
 
 // listLostSettings returns the settings in a master's manifests that a join would drop or change,
-// and the paths that it would add (I24). Their values may be secret.
+// and the paths that it would add (I24). It reports only their names, because the values may be
+// secret.
 func listLostSettings(ctx context.Context, t ncn.Task) (losses []ncn.Loss, err error) {
 	if t.Node.Role != lifecycle.Master || losesUnseenSettings(t) {
 		return nil, nil
@@ -57,7 +59,7 @@ func listLostSettings(ctx context.Context, t ncn.Task) (losses []ncn.Loss, err e
 		if isAdded && slices.ContainsFunc(slices.Collect(maps.Keys(joined[name])), path.IsAbs) {
 			losses = append(losses, ncn.Loss{
 				ID:          path.Join(strings.Fields(name)...),
-				Description: "the join adds " + name + ", whose files the backup may lack, so the pod may not start",
+				Description: "the join adds " + name + ", whose files may not be backed up, so the pod may not start",
 				Remedy:      "add it to the node's manifest first, or check that the new system gets the files",
 			})
 		}
@@ -65,7 +67,8 @@ func listLostSettings(ctx context.Context, t ncn.Task) (losses []ncn.Loss, err e
 	return losses, nil
 }
 
-// renderControlPlane prefers the node's kubeadm, which has most likely written the old manifests.
+// renderControlPlane returns the settings that a join would write. It prefers the node's own
+// kubeadm, which most likely wrote the old manifests.
 func renderControlPlane(ctx context.Context, t ncn.Task) (controlPlane, error) {
 	s, err := readSettings(ctx, t)
 	if err != nil {
@@ -81,7 +84,7 @@ func renderControlPlane(ctx context.Context, t ncn.Task) (controlPlane, error) {
 	err = onOtherMaster(ctx, t, func(master ncn.Host, probe response) error {
 		cluster, err := base64.StdEncoding.DecodeString(probe.last("configuration"))
 		if err != nil {
-			return lifecycle.Unavailable.Errorf("the ConfigMap kubeadm-config has arrived damaged")
+			return lifecycle.Unavailable.Errorf("the ConfigMap kubeadm-config was corrupted in transit")
 		}
 		for _, host := range []ncn.Host{t.Host, master} {
 			cmd := scripts.Command("kubeadm.render")

@@ -18,46 +18,48 @@ import (
 
 // Config configures [Join].
 type Config struct {
-	// IgnorePreflightErrors are the names of kubeadm's checks that may fail, such as "Swap", or
-	// only "all". Default: none.
+	// IgnorePreflightErrors lists the kubeadm preflight checks that are allowed to fail, such as
+	// "Swap". "all" must be the only entry if it is used. Default: none.
 	IgnorePreflightErrors []string
 }
 
 func (c Config) validate() error {
 	for _, name := range c.IgnorePreflightErrors {
 		if !regexp.MustCompile(`^[^\s,]+$`).MatchString(name) {
-			return lifecycle.Invalid.Errorf("%.50q is not the name of a check of kubeadm; list each by itself", name)
+			return lifecycle.Invalid.Errorf("%.50q is not the name of a kubeadm check; list each one separately", name)
 		}
 		if strings.EqualFold(name, "all") && len(c.IgnorePreflightErrors) > 1 {
-			return lifecycle.Invalid.Errorf("kubeadm refuses other checks beside %q; leave them out", name)
+			return lifecycle.Invalid.Errorf("kubeadm does not accept other checks together with %q; remove them", name)
 		}
 	}
 	return nil
 }
 
-// Join returns the action "kubeadm-join" of the phase [ncn.Join], for [ncn.Platform].Actions. Also
-// set the platform's Note to [Note]: otherwise, the plan refuses a node that has addresses to keep.
+// Join returns the "kubeadm-join" action for [ncn.Platform].Actions. It runs in the [ncn.Join]
+// phase. Also set the platform's Note to [Note], or the plan refuses any node that has addresses to
+// keep.
 //
 // # Settings that the node keeps
 //
-// The node registers under its name in the inventory, with the taint [ncn.UnverifiedTaint]. From
-// kubeadm-flags.env, the node keeps --node-ip, --provider-id and --cloud-provider, and its CRI
-// socket if the new system has that socket. A master keeps the address and port of its API server.
-// The step's summary names the flags that are not kept: put those into the image, or into a file of
-// the backup such as /etc/default/kubelet. kubeadm's patches are not applied. A node that is
-// unreachable gets the settings of its last backup, or else the address of its Node as --node-ip.
+// The node registers under its inventory name, with the [ncn.UnverifiedTaint] taint. It keeps
+// --node-ip, --provider-id and --cloud-provider from kubeadm-flags.env, and its CRI socket if that
+// socket exists on the new system. A master keeps its API server's address and port. The step
+// summary lists the flags that are not kept; put those in the image, or in a backed-up file such as
+// /etc/default/kubelet. kubeadm patches are not applied. An unreachable node gets the settings from
+// its last backup, or failing that, its Node's address as --node-ip.
 //
-// The control plane gets its flags from the ConfigMap kubeadm-config. On a master that serves and
-// responds, each flag, variable, mount or container of its manifests that a dry run of kubeadm
-// would drop or change is an [ncn.Loss]. Other edits of the manifests are lost.
+// The control plane gets its flags from the kubeadm-config ConfigMap. If the master is reachable
+// and in service, its manifests are compared with a kubeadm dry run, and every flag, variable,
+// mount or container that would be dropped or changed is an [ncn.Loss]. Other edits to the
+// manifests are lost.
 //
 // # Interruptions
 //
-// The join continues if the owner dies, and the next owner waits for it. A join that has failed is
-// repeated on top of its own files. This package never runs `kubeadm reset`, and never removes an
-// etcd member or its data. If a backup has brought back kubeadm's kubeconfig files or manifests,
-// they are moved to /var/lib/lifecycle/kubeadm/replaced before the first attempt. A node that has
-// registered by other means is left alone.
+// If the run's owner dies, the join keeps running and the next owner waits for it. A failed join is
+// retried on top of the files that it left. This package never runs `kubeadm reset`, and never
+// removes an etcd member or its data. If kubeadm's kubeconfig files or manifests were restored from
+// a backup, they are moved to /var/lib/lifecycle/kubeadm/replaced before the first attempt. A node
+// that has registered by other means is left alone.
 func Join(cfg Config) ncn.Action {
 	cfg.IgnorePreflightErrors = slices.Clone(cfg.IgnorePreflightErrors)
 	return ncn.Action{
@@ -68,7 +70,7 @@ func Join(cfg Config) ncn.Action {
 
 type work struct{ cfg Config }
 
-// Plan refuses a node that could not join again, and returns its settings.
+// Plan returns the node's settings, or refuses a node that could not rejoin.
 func (w work) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
 	site := t.Host.Site()
 	switch {
@@ -102,14 +104,14 @@ func (w work) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
 	return json.Marshal(s)
 }
 
-// The time limits. kubeadm's own waits add up to about 20 minutes, without the pulling of images.
+// Timeouts. kubeadm's own waits add up to about 20 minutes, not counting image pulls.
 const (
 	joinTimeout     = time.Hour
 	registerTimeout = 10 * time.Minute
 	masterTimeout   = 10 * time.Minute
 )
 
-// pollInterval has the default of [ncn.Site].
+// pollInterval returns the site's poll interval, with the same default as [ncn.Site].
 func pollInterval(t ncn.Task) time.Duration {
 	return cmp.Or(max(t.Host.Site().PollInterval, 0), 5*time.Second)
 }
@@ -117,21 +119,21 @@ func pollInterval(t ncn.Task) time.Duration {
 // Steps returns one idempotent step.
 func (w work) Steps(t ncn.Task, facts json.RawMessage) (steps, final []lifecycle.Step) {
 	j := join{task: t, cfg: w.cfg}
-	_ = json.Unmarshal(facts, &j.settings) // Plan has made the facts
+	_ = json.Unmarshal(facts, &j.settings) // Plan marshaled the facts, so they are valid
 	summary := "join " + t.Node.Name + " to Kubernetes with kubeadm and a new token"
 	if len(j.OtherFlags) > 0 {
 		summary += ", without the old kubelet's " + strings.Join(j.OtherFlags, ", ")
 	}
 	if losesUnseenSettings(t) {
-		summary += "; the old manifests are not compared, so flags that the ConfigMap kubeadm-config lacks are lost"
+		summary += "; the old manifests are not compared, so flags missing from the ConfigMap kubeadm-config are lost"
 	}
 	return []lifecycle.Step{{
 		Effect: lifecycle.Idempotent, Timeout: joinTimeout, Summary: summary, Done: j.isDone, Do: j.do,
-		Help: "Read `journalctl -u kubelet` on the node, and correct what the reason names. Then continue the job.",
+		Help: "Read `journalctl -u kubelet` on the node, and fix the reported problem. Then continue the job.",
 	}}, nil
 }
 
-// join is the join of one node.
+// join holds what is needed to join one node.
 type join struct {
 	settings
 	task ncn.Task
@@ -141,19 +143,19 @@ type join struct {
 // The stages that state.sh reports.
 const (
 	stageNew      = "new"      // no join has begun
-	stageForeign  = "foreign"  // the kubelet has credentials that join.sh has not made
+	stageForeign  = "foreign"  // the kubelet has credentials that join.sh did not create
 	stageRunning  = "running"  // join.sh or its kubeadm is running
 	stageBegun    = "begun"    // kubeadm has failed, or was interrupted
 	stageJoined   = "joined"   // kubeadm has succeeded
 	stageFinished = "finished" // the token and the taint's flag are gone
 )
 
-// state is what the node and the cluster say about a join.
+// state is the progress of a join, as reported by the node and the cluster.
 type state struct {
 	stage     string
 	hasSocket bool // the system has the old CRI socket
-	hasNode   bool // some kubelet has reported to the Node; a rebuild creates the Node before that
-	// isRegistered means that the kubelet of the node's present boot has reported to the Node.
+	hasNode   bool // a kubelet has reported to the Node, which a rebuild creates in advance
+	// isRegistered means that the kubelet has reported to the Node since the node last booted.
 	isRegistered bool
 }
 
@@ -176,7 +178,7 @@ func (j join) readState(ctx context.Context) (state, error) {
 }
 
 func (j join) isDone(ctx context.Context) (bool, error) {
-	if lifecycle.InDryRun(ctx) { // the old system would respond
+	if lifecycle.InDryRun(ctx) { // a dry run would see the old system's state
 		return false, nil
 	}
 	s, err := j.readState(ctx)
@@ -186,7 +188,7 @@ func (j join) isDone(ctx context.Context) (bool, error) {
 
 func (j join) do(ctx context.Context) error {
 	err := j.joinUnlessJoined(ctx)
-	if errors.As(err, new(*lifecycle.ExitError)) { // kubeadm has ended, and needs its token no more
+	if errors.As(err, new(*lifecycle.ExitError)) { // kubeadm has exited and no longer needs its token
 		return errors.Join(err, revoke(ctx, j.task))
 	}
 	if err != nil {
@@ -203,16 +205,17 @@ func (j join) do(ctx context.Context) error {
 	}
 
 	if err := awaitMaster(ctx, j.task, func(ctx context.Context) error { return revoke(ctx, j.task) }); err != nil {
-		return fmt.Errorf("the token is not deleted: %w", err)
+		return fmt.Errorf("the token was not deleted: %w", err)
 	}
 	_, err = run(ctx, j.task.Host, scripts.Command("kubeadm.finish", ncn.UnverifiedTaint))
 	return err
 }
 
-// statusBusy is the exit status of join.sh while another join runs.
+// statusBusy is the exit status of join.sh when another join is running.
 const statusBusy = 75
 
-// joinUnlessJoined asks the node again if the result of an attempt is unknown.
+// joinUnlessJoined runs kubeadm unless the node has already joined. If an attempt's outcome is
+// unknown, it re-reads the node's state before retrying.
 func (j join) joinUnlessJoined(ctx context.Context) error {
 	const attempts = 3
 	for attempt := 1; ; attempt++ {
@@ -232,7 +235,8 @@ func (j join) joinUnlessJoined(ctx context.Context) error {
 	}
 }
 
-// waitForEarlierJoin also gives the kubelet time to register, which kubeadm does not await.
+// waitForEarlierJoin waits for a running join to end. It also gives the kubelet time to register,
+// because kubeadm does not wait for that.
 func (j join) waitForEarlierJoin(ctx context.Context) (state, error) {
 	what := "an earlier join of " + j.task.Node.Name
 	s, err := j.waitFor(ctx, what, joinTimeout, func(s state) bool { return s.stage != stageRunning })

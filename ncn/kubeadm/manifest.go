@@ -14,25 +14,26 @@ func componentNames() []string {
 	return []string{"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"}
 }
 
-// controlPlane has the secret values of each setting, by a name such as "etcd --data-dir".
+// controlPlane maps setting names, such as "etcd --data-dir", to their values, which may be secret.
 type controlPlane map[string]map[string]bool
 
 var (
-	// varyingSetting matches NAME=VALUE if kubeadm itself does not always write the same
-	// (kubernetes, cmd/kubeadm/app/phases: etcd/local.go and controlplane/volumes.go).
+	// varyingSetting matches the NAME=VALUE settings that kubeadm itself writes differently from
+	// one join to the next (kubernetes, cmd/kubeadm/app/phases: etcd/local.go and
+	// controlplane/volumes.go).
 	varyingSetting = regexp.MustCompile(strings.Join([]string{
-		// by the members at the time of the join
+		// These depend on the etcd members at the time of the join.
 		`^etcd --(name|initial-cluster(-state|-token)?)=`,
-		// by the versions of kubeadm and etcd
+		// These depend on the kubeadm and etcd versions.
 		`^etcd --(experimental-initial-corrupt-check|feature-gates=InitialCorruptCheck)=true$`,
 		`^etcd --(experimental-)?watch-progress-notify-interval=5s$`,
-		// by kubeadm's environment, and the directories of its system
+		// These depend on kubeadm's environment and on which directories exist.
 		`^\S+ env \w*(?i:_proxy)=`,
 		`^\S+ mount /(etc/(ssl/certs|pki(/ca-trust|/tls/certs)?)|(etc|usr(/local)?/share)/ca-certificates)=`,
 		`^\S+ mount /usr/libexec/kubernetes/kubelet-plugins/volume/exec=`,
 	}, "|"))
 	flagWord     = regexp.MustCompile(`(?s)^--?([a-z][\w.-]*)(=.*)?$`)
-	unsafeInName = regexp.MustCompile(`[^\w ./-]`) // the names become IDs of losses
+	unsafeInName = regexp.MustCompile(`[^\w ./-]`) // the names are used as loss IDs
 )
 
 type manifest struct {
@@ -64,7 +65,7 @@ func parseControlPlane(files map[string][]byte) controlPlane {
 	all := controlPlane{}
 	for _, pod := range componentNames() {
 		var m manifest
-		if yaml.Unmarshal(files[pod], &m) != nil { // the error can quote a value
+		if yaml.Unmarshal(files[pod], &m) != nil { // drop the error, which can quote a secret value
 			all.add(pod+" unparsed manifest", "")
 			continue
 		}

@@ -14,8 +14,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// onOtherMaster calls do for the other masters that could make a token, until one call succeeds.
-// do gets the output of probe.sh. The error is Unavailable if no master has responded.
+// onOtherMaster calls do on each other master that can create a token, until one call succeeds. do
+// receives the output of probe.sh. The error is Unavailable if no master was reachable.
 func onOtherMaster(ctx context.Context, t ncn.Task, do func(master ncn.Host, probe response) error) error {
 	site := t.Host.Site()
 	nodes, err := nodelist.OfRole(ctx, site.Inventory, site.Kube, lifecycle.Master)
@@ -50,8 +50,8 @@ func onOtherMaster(ctx context.Context, t ncn.Task, do func(master ncn.Host, pro
 		t.Node.Name, strings.Join(reasons, "; "))
 }
 
-// awaitMaster repeats a call of onOtherMaster for a while. An API server can be away for minutes,
-// and the node is erased by now.
+// awaitMaster retries call, which uses onOtherMaster, for up to masterTimeout. An API server can be
+// down for minutes, and the node has already been erased, so waiting is better than failing.
 func awaitMaster(ctx context.Context, t ncn.Task, call func(context.Context) error) error {
 	return lifecycle.Wait(ctx, "a working master", pollInterval(t), masterTimeout,
 		func(ctx context.Context) (bool, string, error) {
@@ -75,11 +75,12 @@ func probeMaster(ctx context.Context, master ncn.Host, role lifecycle.Role) (res
 	return probe, nil
 }
 
-// checkEndpoints refuses a master without which a new node would not find the API server.
+// checkEndpoints refuses to rebuild a master if the cluster's API endpoint points only at that
+// master, because the new system could not reach the API server to join.
 func checkEndpoints(ctx context.Context, t ncn.Task, s settings, probe response) error {
 	if len(probe["controlPlaneEndpoint"]) == 0 {
 		return lifecycle.Precondition.Errorf("the ConfigMap kubeadm-config has no controlPlaneEndpoint, " +
-			"so kubeadm lets no master join")
+			"so kubeadm cannot join a master")
 	}
 
 	node, err := t.Host.Site().Kube.Node(ctx, t.Node.Name)
@@ -110,7 +111,7 @@ func checkEndpoints(ctx context.Context, t ncn.Task, s settings, probe response)
 	return nil
 }
 
-// The forms of a bootstrap token and of a certificate key.
+// Patterns for a bootstrap token and a certificate key.
 const (
 	tokenPattern = `[a-z0-9]{6}\.[a-z0-9]{16}`
 	keyPattern   = `[0-9a-f]{64}`
@@ -134,13 +135,13 @@ func invite(ctx context.Context, t ncn.Task) (inv invitation, err error) {
 	return inv, err
 }
 
-// parseInvitation reads the output of token.sh, which no error may quote.
+// parseInvitation parses the output of token.sh. The output is secret, so errors must not quote it.
 func parseInvitation(a response, role lifecycle.Role) (invitation, error) {
 	joinCommand := regexp.MustCompile(`^join (\S+) --token (` + tokenPattern + `)` +
 		`((?: --discovery-token-ca-cert-hash sha256:[0-9a-f]{64})+)$`)
 	match := joinCommand.FindStringSubmatch(strings.Join(a["kubeadm"], " "))
 	if match == nil {
-		return invitation{}, lifecycle.Internal.Errorf("kubeadm printed no join command with a token and a CA's hash")
+		return invitation{}, lifecycle.Internal.Errorf("kubeadm printed no join command with a token and a CA hash")
 	}
 	inv := invitation{
 		endpoint: match[1], token: lifecycle.NewSecret(match[2]),
@@ -157,7 +158,7 @@ func parseInvitation(a response, role lifecycle.Role) (invitation, error) {
 	return inv, nil
 }
 
-// revoke deletes the node's tokens, including those that a dead owner has left.
+// revoke deletes the node's tokens, including any that an earlier owner left behind when it died.
 func revoke(ctx context.Context, t ncn.Task) error {
 	return onOtherMaster(ctx, t, func(master ncn.Host, _ response) error {
 		_, err := run(ctx, master, scripts.Command("kubeadm.revoke", t.Node.Name, string(t.Node.Role)))

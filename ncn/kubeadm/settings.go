@@ -11,7 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// settings make a new system the same node. The journal and the backups keep them as JSON.
+// settings preserve a node's identity across a reinstallation. They are stored as JSON in the
+// journal and in backups.
 type settings struct {
 	NodeIP        string         `json:"nodeIP,omitempty"`
 	ProviderID    string         `json:"providerID,omitempty"`
@@ -29,9 +30,9 @@ type note struct {
 	Settings *settings `json:"kubeadm"`
 }
 
-// Note is the [ncn.Platform].Note of a site that uses [Join]. Note puts the node's addresses into
-// its backups, where a job finds them after the old system is gone. The result is a JSON object
-// with the one key "kubeadm", to which a site's own function may add keys.
+// Note returns the node's addresses for storing in its backups, so that a job can find them after
+// the old system is gone. Use it as the [ncn.Platform].Note of a site that uses [Join]. The result
+// is a JSON object with the single key "kubeadm"; a site's own function may add other keys.
 func Note(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
 	s, err := readSettings(ctx, t)
 	if err != nil {
@@ -40,7 +41,8 @@ func Note(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
 	return json.Marshal(note{&s})
 }
 
-// readSettings asks the note, else the node, else the cluster.
+// readSettings reads the settings from the backup's note if there is one. Otherwise it reads them
+// from the node, or from the cluster if the node is unreachable or has not joined.
 func readSettings(ctx context.Context, t ncn.Task) (settings, error) {
 	var noted note
 	if json.Unmarshal(t.Outline.Note, &noted) == nil && noted.Settings != nil {
@@ -64,7 +66,7 @@ func readSettings(ctx context.Context, t ncn.Task) (settings, error) {
 	return s, err
 }
 
-// advertiseKey is kubeadm's annotation on the pod of an API server.
+// advertiseKey is the annotation that kubeadm sets on an API server pod.
 const advertiseKey = "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint"
 
 func readSettingsFromCluster(ctx context.Context, t ncn.Task) (s settings, err error) {
@@ -98,7 +100,7 @@ func parseAPIServer(t ncn.Task, text string) (netip.AddrPort, error) {
 	}
 	address, err := netip.ParseAddrPort(text)
 	if err != nil {
-		return address, lifecycle.Precondition.Errorf("the API server of %s advertises %.100q, which is no address "+
+		return address, lifecycle.Precondition.Errorf("the API server of %s advertises %.100q, which is not an address "+
 			"with a port; correct the annotation %s in its manifest", t.Node.Name, text, advertiseKey)
 	}
 	return address, nil

@@ -1,5 +1,5 @@
-# Takes the taint out of the kubelet's flags, and records that the join is finished. The kubelet
-# needs no restart: it uses the flag only to create its Node. Argument: the taint's key.
+# Removes the taint from the kubelet's flags and records that the join is finished. The kubelet
+# needs no restart, because it uses the flag only when creating its Node. Argument: the taint's key.
 set -eu
 IFS= read -r key
 dir=/var/lib/lifecycle/kubeadm

@@ -1,6 +1,6 @@
-# Runs kubeadm join, or continues with a join that this script has begun. Deletes none of the node's
-# data. Argument: whether the kubelet has registered (yes or no). Input: the JoinConfiguration on
-# one line, which is secret. Status 75 means that another join is running.
+# Runs kubeadm join, or resumes a join that this script started. Never deletes the node's data.
+# Argument: whether the kubelet has registered (yes or no). Input: the JoinConfiguration on one
+# line, which is secret. Exit status 75 means that another join is running.
 set -eu
 IFS= read -r registered
 IFS= read -r config # fails if the input is cut off
@@ -12,7 +12,7 @@ mkdir -p "$dir"
 exec 9>>"$run/lock"
 flock -w 5 9 || exit 75
 trap 'rm -f "$run/join.json" "$run/output"' EXIT
-trap : HUP INT TERM PIPE # outlive the connection, to record the result
+trap : HUP INT TERM PIPE # survive a lost connection, so that the result is recorded
 
 record() {
   echo "$2" >"$dir/$1.new"
@@ -28,8 +28,9 @@ if ! command -v kubeadm >/dev/null; then
   exit 69
 fi
 
-# A record counts only on the system that wrote it. Other files of kubeadm are from a backup: they
-# would stop the join, and an old manifest of etcd could start a second cluster.
+# A recorded stage is valid only on the system that wrote it. Without one, any kubeadm files came
+# from a backup. They would make the join fail, and an old etcd manifest could start a second
+# cluster.
 system="$(findmnt -no UUID / || true) $(cat /etc/machine-id)"
 if ! [ -s "$dir/stage" ] || [ "$(cat "$dir/system")" != "$system" ]; then
   if [ -e "$etc/manifests/etcd.yaml" ]; then
@@ -51,9 +52,9 @@ if ! [ -s "$dir/stage" ] || [ "$(cat "$dir/system")" != "$system" ]; then
 fi
 record stage begun
 
-# These files prove that an earlier attempt has passed the preflight checks, which would now refuse
-# that attempt's work. The phase kubelet-start refuses a Node that is ready. kubeadm can repeat all
-# other phases, and keeps an etcd member that it has added.
+# If these files exist, an earlier attempt passed the preflight checks, which would now fail on the
+# files that it left. The kubelet-start phase fails if the Node is ready. kubeadm can repeat all
+# other phases, and keeps an etcd member that it has already added.
 skip=
 if [ -e "$etc/pki/ca.crt" ] || [ -e "$etc/bootstrap-kubelet.conf" ]; then
   skip=preflight

@@ -1,4 +1,4 @@
-# Prints the manifests of the control plane. The output is secret. Changes nothing.
+# Prints the control plane manifests. The output is secret. Changes nothing.
 set -eu
 print_file() {
   [ -e "$2" ] || return 0

@@ -1,4 +1,4 @@
-# Deletes all tokens that token.sh has made for a node, and for a master the uploaded certificates.
+# Deletes all tokens that token.sh created for a node and, for a master, the uploaded certificates.
 # Arguments: the node, its role.
 set -eu
 IFS= read -r node

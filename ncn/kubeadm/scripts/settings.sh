@@ -1,5 +1,5 @@
-# Prints the settings that make this node the same node after a new join. Changes nothing.
-# Only the values of known flags are printed, because others may be secret.
+# Prints the settings that preserve this node's identity across a new join. Changes nothing. Only
+# the values of known flags are printed, because others may be secret.
 set -euf
 [ -s /etc/kubernetes/kubelet.conf ] || exit 0
 echo "joined yes"

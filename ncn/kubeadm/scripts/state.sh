@@ -1,5 +1,5 @@
-# Prints the boot's ID and the stage of the join, and whether a socket exists. Changes nothing.
-# Argument: the socket's path, or an empty line.
+# Prints the boot ID, the join stage, and whether a socket exists. Changes nothing. Argument: the
+# socket's path, or an empty line.
 set -eu
 IFS= read -r socket
 dir=/var/lib/lifecycle/kubeadm

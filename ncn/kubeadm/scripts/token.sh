@@ -1,5 +1,5 @@
-# Makes a token for one join, and prints kubeadm's join command. For a master, also uploads the
-# certificates, and prints their new key. The output is secret. Arguments: the node, its role.
+# Creates a token for one join, and prints kubeadm's join command. For a master, also uploads the
+# certificates and prints their new key. The output is secret. Arguments: the node, its role.
 set -eu
 IFS= read -r node
 IFS= read -r role
