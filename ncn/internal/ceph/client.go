@@ -33,6 +33,7 @@ func (c Client) runOnOtherStorageNode(ctx context.Context, host, script string, 
 	if err != nil {
 		return "", err
 	}
+
 	err = lifecycle.Precondition.Errorf("there is no other storage node that could be queried for Ceph's state")
 	for _, n := range nodes {
 		if n.Role != lifecycle.Storage || n.Name == host {
@@ -41,14 +42,15 @@ func (c Client) runOnOtherStorageNode(ctx context.Context, host, script string, 
 		if err := lifecycle.CheckLease(ctx); err != nil {
 			return "", err
 		}
-		ask := func(ctx context.Context) (lifecycle.Result, error) {
+
+		run := func(ctx context.Context) (lifecycle.Result, error) {
 			return machine.Machine{Node: n, Exec: c.Exec}.Run(ctx, machine.ScriptCommand(script, args...))
 		}
 		var out lifecycle.Result
 		if script == statusScript || script == groupsScript || script == startsScript || script == "ncn.ceph-images" {
-			out, err = machine.QueryWithTimeout(ctx, ask)
+			out, err = machine.QueryWithTimeout(ctx, run)
 		} else {
-			out, err = ask(ctx)
+			out, err = run(ctx)
 		}
 		if err == nil {
 			return string(out.Stdout), nil
@@ -64,7 +66,9 @@ func (c Client) runOnOtherStorageNode(ctx context.Context, host, script string, 
 func (c Client) HostStatus(ctx context.Context, host string) (HostStatus, error) {
 	out, err := c.runOnOtherStorageNode(ctx, host, statusScript, host)
 	status := parseHostStatus(out)
-	status.Healthy = status.Healthy || c.AcceptsWarnings && status.OnlyWarns
+	if c.AcceptsWarnings && status.OnlyWarns {
+		status.Healthy = true
+	}
 	return status, err
 }
 
@@ -121,6 +125,7 @@ func parseLastStart(out string) (last int, err error) {
 	if !ok || osdMap == "" {
 		return 0, lifecycle.Unavailable.Errorf("Ceph has not listed the node's OSDs; see ceph osd dump")
 	}
+
 	starts := map[string]int{}
 	for _, match := range osdStartPattern.FindAllStringSubmatch(osdMap, -1) {
 		starts[match[1]], _ = strconv.Atoi(match[2]) // 9 digits fit

@@ -28,14 +28,17 @@ func (d OSDDestroyer) CheckNoUnplannedOSDs(ctx context.Context) error {
 	if err := step.ChainChecks(d.Host.Machine.CheckSameBoot, d.Wiper.CheckDisksUnchanged)(ctx); err != nil {
 		return err
 	}
+
 	osds, err := d.Host.osdsOnDisks(ctx, d.Wiper.Selection.Kept, d.Host.Destroyed.FSID)
-	if err == nil && slices.ContainsFunc(osds, func(osd int) bool {
-		return !slices.Contains(d.Host.Destroyed.All, osd)
-	}) {
-		err = lifecycle.Precondition.Errorf("the disks have the OSDs %v, and had %v when the plan was made; "+
+	if err != nil {
+		return err
+	}
+	isUnplanned := func(osd int) bool { return !slices.Contains(d.Host.Destroyed.All, osd) }
+	if slices.ContainsFunc(osds, isUnplanned) {
+		return lifecycle.Precondition.Errorf("the disks have the OSDs %v, and had %v when the plan was made; "+
 			"make a new plan", osds, d.Host.Destroyed.All)
 	}
-	return err
+	return nil
 }
 
 // CheckSafeToDestroy refuses while Ceph has data on the OSDs that would be lost.
@@ -46,15 +49,18 @@ func (d OSDDestroyer) CheckSafeToDestroy(ctx context.Context) error {
 	if d.Host.Destroyed.ReducesRedundancy {
 		return d.checkLostOSDsNotNeeded(ctx)
 	}
+
 	why, err := d.Host.Client.whyUnsafeToDestroy(ctx, d.Host.Machine.Node.Name, d.Host.Destroyed.All)
 	switch {
-	case err != nil || why == "":
+	case err != nil:
+		return err
+	case why == "":
+		return nil
 	case strings.Contains(why, "EAGAIN"): // Ceph has yet to notice that the OSDs were stopped: the step asks again
-		err = lifecycle.Unavailable.Errorf("Ceph cannot tell whether its OSDs are empty (%s)", why)
+		return lifecycle.Unavailable.Errorf("Ceph cannot tell whether its OSDs are empty (%s)", why)
 	default:
-		err = lifecycle.Precondition.Errorf("its OSDs are needed again (%s); make a new plan", why)
+		return lifecycle.Precondition.Errorf("its OSDs are needed again (%s); make a new plan", why)
 	}
-	return err
 }
 
 // checkLostOSDsNotNeeded is CheckSafeToDestroy for OSDs whose data cannot move.
@@ -96,6 +102,7 @@ func (d OSDDestroyer) DrainStep() lifecycle.Step {
 				d.Host.Destroyed.All); err != nil {
 				return err
 			}
+
 			what := "Ceph to move the data of " + d.Host.Destroyed.String() + " to other nodes"
 			return lifecycle.Wait(ctx, what, 6*d.Host.Machine.PollInterval(), moveTimeout,
 				func(ctx context.Context) (bool, string, error) {
@@ -135,15 +142,19 @@ func (d OSDDestroyer) PurgeStep() lifecycle.Step {
 			if err := d.Host.Machine.CheckIdentity(ctx); err != nil {
 				return err
 			}
+
 			volumes, err := d.Host.readLVMTags(ctx)
+			if err != nil {
+				return err
+			}
 			for name, tags := range volumes {
-				if osd, ok := parseOSDTags(tags, d.Host.Destroyed.FSID); ok && err == nil &&
-					slices.Contains(d.Host.Destroyed.All, osd) {
-					err = lifecycle.Precondition.Errorf("its boot did not erase osd.%d on %s; look at its console", osd,
-						name)
+				osd, isOSD := parseOSDTags(tags, d.Host.Destroyed.FSID)
+				if isOSD && slices.Contains(d.Host.Destroyed.All, osd) {
+					return lifecycle.Precondition.Errorf("its boot did not erase osd.%d on %s; look at its console",
+						osd, name)
 				}
 			}
-			return err
+			return nil
 		},
 		Do: func(ctx context.Context) error {
 			return d.Host.Client.markOrPurgeOSDs(ctx, d.Host.Machine.Node.Name, "purge", d.Host.Destroyed.All)

@@ -31,6 +31,7 @@ func (c Client) readPlacementGroups(ctx context.Context, host string) (placement
 	if err != nil {
 		return placementGroups{}, err
 	}
+
 	var list struct {
 		IsReady bool             `json:"pg_ready"`
 		Groups  []placementGroup `json:"pg_stats"`
@@ -48,6 +49,7 @@ func (c Client) readPlacementGroups(ctx context.Context, host string) (placement
 	if err = dec.Decode(&list); err == nil {
 		err = dec.Decode(&sums)
 	}
+
 	switch unfound := sums.Map.Groups.Sum.Unfound; {
 	case err != nil:
 		return placementGroups{}, lifecycle.Precondition.Errorf("the output of ceph pg dump cannot be read: %w", err)
@@ -92,6 +94,7 @@ func (p placementGroups) whyNeeded(c cephOSDs, node string) string {
 			}
 		}
 	}
+
 	if p.unfound > 0 {
 		return fmt.Sprintf("%d objects are unfound", p.unfound)
 	}
@@ -108,7 +111,8 @@ func (p placementGroups) whyNeeded(c cephOSDs, node string) string {
 				return fmt.Sprintf("the placement group %s relies on osd.%d, which does not run", g.ID, osd)
 			}
 		}
-		if len(hosts) == 0 || len(hosts) < minSurvivingHosts && !g.is("clean") {
+		hasTooFewCopies := len(hosts) < minSurvivingHosts && !g.is("clean")
+		if len(hosts) == 0 || hasTooFewCopies {
 			return fmt.Sprintf("the placement group %s has its data on fewer than %d other nodes", g.ID,
 				minSurvivingHosts)
 		}
@@ -119,8 +123,8 @@ func (p placementGroups) whyNeeded(c cephOSDs, node string) string {
 // missingShard stands for no OSD in the acting set of an erasure-coded pool (CRUSH_ITEM_NONE).
 const missingShard = 1<<31 - 1
 
-// countShortOfCopies returns how many groups may lack a copy.
-func (p placementGroups) countShortOfCopies() (n int) {
+// countDegraded returns how many groups may lack a copy.
+func (p placementGroups) countDegraded() (n int) {
 	for _, g := range p.all {
 		if !g.hasCompleteCopies() || g.is("undersized") || g.is("degraded") {
 			n++
@@ -153,9 +157,9 @@ func (h Host) backfillStep() lifecycle.Step {
 			return lifecycle.Wait(ctx, "Ceph to fill the new OSDs of "+node, 6*h.Machine.PollInterval(), moveTimeout,
 				func(ctx context.Context) (bool, string, error) {
 					groups, err := h.Client.readPlacementGroups(ctx, node)
-					short := groups.countShortOfCopies()
-					why := fmt.Sprintf("%d of %d placement groups lack a copy", short, len(groups.all))
-					return err == nil && short == 0, why, err
+					degraded := groups.countDegraded()
+					why := fmt.Sprintf("%d of %d placement groups lack a copy", degraded, len(groups.all))
+					return err == nil && degraded == 0, why, err
 				})
 		},
 	}

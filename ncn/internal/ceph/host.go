@@ -61,10 +61,13 @@ func (h Host) CheckStopped(ctx context.Context) error {
 		return err
 	}
 	status, err := h.Client.HostStatus(ctx, h.Machine.Node.Name)
-	if err == nil && (id.Ceph != "" || !status.NoOut) {
-		err = lifecycle.Precondition.Errorf("Ceph on the node was started again; make a new plan")
+	if err != nil {
+		return err
 	}
-	return err
+	if id.Ceph != "" || !status.NoOut {
+		return lifecycle.Precondition.Errorf("Ceph on the node was started again; make a new plan")
+	}
+	return nil
 }
 
 func (h Host) waitForStatus(ctx context.Context, what string, ok func(status HostStatus) bool) error {
@@ -86,7 +89,8 @@ func (h Host) newStatusCheck(ok func(status HostStatus) bool) func(context.Conte
 // areDaemonsRunning reports whether the node's monitor and OSDs run. After a rebuild that destroyed
 // the OSDs, the same number of new OSDs must run.
 func (h Host) areDaemonsRunning(status HostStatus) bool {
-	return status.Up && (h.Destroyed == nil || status.OSDs >= len(h.Destroyed.All))
+	hasAllOSDs := h.Destroyed == nil || status.OSDs >= len(h.Destroyed.All)
+	return status.Up && hasAllOSDs
 }
 
 // RejoinClusterSteps start the Ceph daemons of a node that was reinstalled and has its files again.
@@ -184,7 +188,8 @@ func (h Host) RestartUnlessWipedStep() lifecycle.Step {
 
 func (h Host) startCephUnlessErased(ctx context.Context) error {
 	id, err := h.Machine.Inspect(ctx)
-	if err != nil || h.mayBeErased(ctx) || id.Wiped != "" || h.LacksFiles {
+	isKnownIntact := err == nil && !h.mayBeErased(ctx) && id.Wiped == "" && !h.LacksFiles
+	if !isKnownIntact {
 		advice := "continue the job, or rebuild the node"
 		if osds := h.Destroyed; osds != nil && len(osds.In) > 0 && !step.Succeeded(ctx, stepid.OSDsPurge) {
 			advice += "; if its OSDs have survived, run: ceph osd in " + strings.Join(formatOSDIDs(osds.In), " ")
@@ -196,7 +201,10 @@ func (h Host) startCephUnlessErased(ctx context.Context) error {
 
 // mayBeErased reports whether the node's installation may be gone.
 func (h Host) mayBeErased(ctx context.Context) bool {
-	return step.Succeeded(ctx, stepid.Wipe) || h.Destroyed != nil && step.WasAttempted(ctx, stepid.PowerOn)
+	if step.Succeeded(ctx, stepid.Wipe) {
+		return true
+	}
+	return h.Destroyed != nil && step.WasAttempted(ctx, stepid.PowerOn)
 }
 
 // CheckStillWiped refuses the system reset of a reboot if the node was brought back into service
@@ -206,9 +214,12 @@ func (h Host) CheckStillWiped(ctx context.Context) error {
 		return nil
 	}
 	id, err := h.Machine.Inspect(ctx)
-	if err == nil && (id.Wiped == "" || id.Ceph != "") {
-		err = lifecycle.Precondition.Errorf("the node is installed or runs Ceph again, and this boot would empty its " +
+	if err != nil {
+		return err
+	}
+	if id.Wiped == "" || id.Ceph != "" {
+		return lifecycle.Precondition.Errorf("the node is installed or runs Ceph again, and this boot would empty its " +
 			"file systems; run the operation post-rebuild, and make a new plan")
 	}
-	return err
+	return nil
 }

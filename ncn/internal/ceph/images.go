@@ -16,11 +16,15 @@ func (h Host) pullImages(ctx context.Context) error {
 		return nil
 	}
 	out, err := h.Client.runOnOtherStorageNode(ctx, h.Machine.Node.Name, "ncn.ceph-images")
+	if err != nil {
+		return err
+	}
+
 	images := slices.DeleteFunc(strings.Fields(out), func(image string) bool {
 		return !strings.HasPrefix(image, h.Registry+"/")
 	})
-	if err != nil || len(images) == 0 {
-		return err
+	if len(images) == 0 {
+		return nil
 	}
 	return h.Machine.RunScript(ctx, "ncn.ceph-pull", machine.PrefixWithCount(images)...)
 }

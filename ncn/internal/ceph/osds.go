@@ -41,13 +41,15 @@ func (h Host) FindOSDsToDestroy(ctx context.Context, disks []disk.Disk) (*OSDs, 
 	if err != nil {
 		return nil, err
 	}
+
 	var all []int
 	if h.Machine.BootID != "" {
 		if all, err = h.osdsOnDisks(ctx, disks, c.fsid); err != nil {
 			return nil, err
 		}
 	}
-	areLost := h.Machine.BootID == "" || h.LacksFiles && len(all) == 0
+	wereErased := h.LacksFiles && len(all) == 0
+	areLost := h.Machine.BootID == "" || wereErased
 	for _, osd := range c.osdsOfHost(node) {
 		if areLost || osd.Weight == 0 { // its disk may be erased or replaced
 			all = append(all, osd.ID)
@@ -55,10 +57,13 @@ func (h Host) FindOSDsToDestroy(ctx context.Context, disks []disk.Disk) (*OSDs, 
 	}
 	slices.Sort(all)
 	all = slices.Compact(all)
+
 	osds := &OSDs{FSID: c.fsid, All: all}
-	if osds.In, err = c.listOSDsMarkedIn(node, all); err != nil {
+	osds.In, err = c.listOSDsMarkedIn(node, all)
+	if err != nil {
 		return osds, err
 	}
+
 	switch cannotMove := c.checkOthersCanHoldData(node); {
 	case cannotMove != nil && areLost:
 		osds.ReducesRedundancy = true
@@ -115,8 +120,9 @@ func findOSDsOnDevices(
 		}
 	}
 	for i := range devices {
-		named, unnamed := devices[i].StableIdentity()
-		if unnamed != nil || !slices.ContainsFunc(disks, func(d disk.Disk) bool { return d.ID == named.ID }) {
+		identity, idErr := devices[i].StableIdentity()
+		isErased := idErr == nil && slices.ContainsFunc(disks, func(d disk.Disk) bool { return d.ID == identity.ID })
+		if !isErased {
 			continue
 		}
 		devices[i].Walk(func(d *disk.Device) {
@@ -179,10 +185,13 @@ func parseCephOSDs(response string) (c cephOSDs, err error) {
 	if err = dec.Decode(&c.tree); err == nil {
 		err = dec.Decode(&c.pools)
 	}
-	if err != nil || c.fsid == "" {
-		err = lifecycle.Precondition.Errorf("the list of Ceph's OSDs cannot be read: %w", err)
+	if err != nil {
+		return c, lifecycle.Precondition.Errorf("the list of Ceph's OSDs cannot be read: %w", err)
 	}
-	return c, err
+	if c.fsid == "" {
+		return c, lifecycle.Precondition.Errorf("the list of Ceph's OSDs cannot be read: the cluster ID is missing")
+	}
+	return c, nil
 }
 
 func (c cephOSDs) osdsOfHost(node string) []cephNode {
@@ -226,18 +235,19 @@ func (c cephOSDs) checkOthersCanHoldData(node string) error {
 		if host.Type != "host" {
 			continue
 		}
-		takes := false
+		canTakeData := false
 		for _, osd := range c.osdsOfHost(host.Name) {
 			used += osd.Used
 			if host.Name != node && osd.Status == "up" && osd.Weight > 0 {
-				takes = true
+				canTakeData = true
 				size += osd.Size
 			}
 		}
-		if takes {
+		if canTakeData {
 			hosts++
 		}
 	}
+
 	for _, pool := range c.pools {
 		if pool.Size > hosts {
 			return lifecycle.Precondition.Errorf(

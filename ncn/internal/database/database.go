@@ -19,7 +19,7 @@ type Option func(*options)
 
 type options struct {
 	timeout, poll time.Duration // 0 means the default
-	without       string
+	ignoredNode   string
 	toleratesLost bool
 	onlyOn        string
 }
@@ -71,8 +71,8 @@ func joinReasons(reasons []string) string {
 	return strings.Join(reasons, "; ")
 }
 
-// isPodServing reports whether a pod runs, is ready, and is not being deleted. why names the pod.
-func isPodServing(p kube.Pod) (ok bool, why string) {
+// isPodHealthy reports whether a pod runs, is ready, and is not being deleted. why names the pod.
+func isPodHealthy(p kube.Pod) (ok bool, why string) {
 	name := p.Ref().String()
 	if p.Node != "" {
 		name += " on " + p.Node
@@ -89,8 +89,8 @@ func isPodServing(p kube.Pod) (ok bool, why string) {
 	return true, ""
 }
 
-func checkKubeAPINotNil(missing bool) error {
-	if missing {
+func checkKubeAPINotNil(api kube.API) error {
+	if api == nil {
 		return lifecycle.Invalid.Errorf("the Kubernetes API is nil; give one, such as kubeclient.New(…)")
 	}
 	return nil

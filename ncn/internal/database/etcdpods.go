@@ -32,7 +32,7 @@ const (
 // A Kubernetes cluster without such pods and EtcdClusters passes. Options: [IgnoreFaultsOf],
 // [TolerateLostMember], [OnlyClustersOn]. Errors: Invalid (nil api), and the errors of api.
 func CheckEtcdPods(ctx context.Context, api kube.API, opts ...Option) (ok bool, why string, err error) {
-	if err := checkKubeAPINotNil(api == nil); err != nil {
+	if err := checkKubeAPINotNil(api); err != nil {
 		return false, "", err
 	}
 	ok, why, err = checkEtcdPods(ctx, api, newOptions(opts))
@@ -53,14 +53,16 @@ func checkEtcdPods(ctx context.Context, api kube.API, o options) (ok bool, why s
 	if o.onlyOn != "" {
 		clusters = slices.DeleteFunc(clusters, func(c kube.Object) bool { return members[c.Name] == nil })
 	}
-	exempt, err := readExemptNode(ctx, api, o.without)
+	exempt, err := readExemptNode(ctx, api, o.ignoredNode)
 	if err != nil {
 		return false, "", err
 	}
+
 	var bad []string
 	lost := map[string]exemptNode{}
 	for _, name := range slices.Sorted(maps.Keys(members)) {
-		if lost[name], err = o.exemptLostEtcdMember(ctx, api, members[name]); err != nil {
+		lost[name], err = o.exemptLostEtcdMember(ctx, api, members[name])
+		if err != nil {
 			return false, "", err
 		}
 		_, faults := countHealthyEtcdPods(members[name], cmp.Or(lost[name], exempt))
@@ -113,7 +115,7 @@ func listEtcdMembers(ctx context.Context, api kube.API, node string) (etcdPodsBy
 }
 
 func (o options) exemptLostEtcdMember(ctx context.Context, api kube.Nodes, members []kube.Pod) (exemptNode, error) {
-	if serving, faults := countHealthyEtcdPods(members, exemptNode{}); len(faults) != 1 || serving < 2 {
+	if healthy, faults := countHealthyEtcdPods(members, exemptNode{}); len(faults) != 1 || healthy < 2 {
 		return exemptNode{}, nil
 	}
 	return o.exemptLostMember(ctx, api, members)
@@ -146,7 +148,8 @@ func groupEtcdPods(pods []kube.Pod) map[string][]kube.Pod {
 	groups := map[string][]kube.Pod{}
 	for _, p := range pods {
 		labelled := p.Namespace == servicesNamespace && p.Labels[etcdClusterLabel] != ""
-		if p.IsFinished() || !labelled && p.Labels["app"] != "etcd" && p.Annotations[defaultContainer] != "etcd" {
+		isEtcd := labelled || p.Labels["app"] == "etcd" || p.Annotations[defaultContainer] == "etcd"
+		if p.IsFinished() || !isEtcd {
 			continue
 		}
 		key := p.Namespace + "/"
@@ -163,16 +166,16 @@ func groupEtcdPods(pods []kube.Pod) map[string][]kube.Pod {
 // countHealthyEtcdPods counts the members of one cluster that run or are exempt, and describes the
 // others.
 func countHealthyEtcdPods(pods []kube.Pod, exempt exemptNode) (count int, faults []string) {
-	mayLackOne := exempt.out && !slices.ContainsFunc(pods, func(p kube.Pod) bool { return exempt.matchesNode(p.Node) })
-	if mayLackOne {
+	mayMissOne := exempt.unschedulable && !slices.ContainsFunc(pods, func(p kube.Pod) bool { return exempt.matchesNode(p.Node) })
+	if mayMissOne {
 		count++
 	}
 	for _, p := range pods {
-		switch ok, why := isPodServing(p); {
+		switch ok, why := isPodHealthy(p); {
 		case ok || exempt.matchesNode(p.Node):
 			count++
-		case p.Node == "" && mayLackOne:
-			mayLackOne = false
+		case p.Node == "" && mayMissOne:
+			mayMissOne = false
 		default:
 			faults = append(faults, why)
 		}

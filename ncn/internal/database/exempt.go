@@ -16,7 +16,7 @@ import (
 //   - unhealthy members on the node;
 //   - one missing or unscheduled member of each cluster, while the node is cordoned, not ready or
 //     deleted, and has no other member of that cluster.
-func IgnoreFaultsOf(node string) Option { return func(o *options) { o.without = node } }
+func IgnoreFaultsOf(node string) Option { return func(o *options) { o.ignoredNode = node } }
 
 // TolerateLostMember accepts a cluster whose only fault is one lost member, unless the node of
 // [IgnoreFaultsOf] has a member of that cluster. An etcd cluster needs two members that serve.
@@ -26,17 +26,18 @@ func TolerateLostMember() Option { return func(o *options) { o.toleratesLost = t
 
 // exemptLostMember returns the exemption of [TolerateLostMember] for one cluster, or zero.
 func (o options) exemptLostMember(ctx context.Context, api kube.Nodes, members []kube.Pod) (exemptNode, error) {
-	isOnOwnNode := func(p kube.Pod) bool { return p.Node != "" && p.Node == o.without }
-	if !o.toleratesLost || slices.ContainsFunc(members, isOnOwnNode) {
+	isOnIgnoredNode := func(p kube.Pod) bool { return p.Node != "" && p.Node == o.ignoredNode }
+	if !o.toleratesLost || slices.ContainsFunc(members, isOnIgnoredNode) {
 		return exemptNode{}, nil
 	}
+
 	var lost []exemptNode
 	for _, p := range members {
 		if p.Node == "" {
 			if time.Since(p.Created) < kube.DeadAfter {
 				return exemptNode{}, nil
 			}
-			lost = append(lost, exemptNode{out: true})
+			lost = append(lost, exemptNode{unschedulable: true})
 			continue
 		}
 		switch n, err := api.Node(ctx, p.Node); {
@@ -56,8 +57,8 @@ func (o options) exemptLostMember(ctx context.Context, api kube.Nodes, members [
 
 // exemptNode is the node of [IgnoreFaultsOf]. The zero exemptNode exempts nothing.
 type exemptNode struct {
-	name string
-	out  bool // no pod can be scheduled there
+	name          string
+	unschedulable bool // no pod can be scheduled there
 }
 
 func readExemptNode(ctx context.Context, api kube.Nodes, name string) (exemptNode, error) {

@@ -16,9 +16,13 @@ import (
 // [MovePostgresLeaders] would move away from the node. Errors: Invalid (nil api, invalid name), and
 // the errors of api.
 func PostgresLeadersOn(ctx context.Context, api kube.API, node string) ([]string, error) {
-	if err := cmp.Or(checkKubeAPINotNil(api == nil), lifecycle.CheckName(node)); err != nil {
+	if err := checkKubeAPINotNil(api); err != nil {
 		return nil, err
 	}
+	if err := lifecycle.CheckName(node); err != nil {
+		return nil, err
+	}
+
 	clusters, nodes, err := listPostgresAndNodes(ctx, api, node)
 	var names []string
 	for _, c := range clusters {
@@ -43,9 +47,13 @@ func PostgresLeadersOn(ctx context.Context, api kube.API, node string) ([]string
 // The deadline is 15 minutes, or [WithTimeout]. Errors: Invalid (nil API, invalid name), Timeout
 // (names the clusters and the reasons), and the errors of the API.
 func MovePostgresLeaders(ctx context.Context, api kube.API, node string, opts ...Option) error {
-	if err := cmp.Or(checkKubeAPINotNil(api == nil), lifecycle.CheckName(node)); err != nil {
+	if err := checkKubeAPINotNil(api); err != nil {
 		return err
 	}
+	if err := lifecycle.CheckName(node); err != nil {
+		return err
+	}
+
 	s := switchover{api: api, node: node, requests: map[string]int{}}
 	err := waitUntil(ctx, newOptions(opts), "the Postgres leaders to move",
 		"run patronictl switchover in a pod of the cluster", s.requestAndCheckSwitchovers)
@@ -66,6 +74,7 @@ func (s switchover) requestAndCheckSwitchovers(ctx context.Context) (bool, strin
 	if err != nil {
 		return false, "", err
 	}
+
 	var pending []string
 	for _, c := range clusters {
 		var why string
@@ -92,6 +101,7 @@ func (s switchover) requestSwitchover(ctx context.Context, c pgCluster, nodes ma
 	if len(candidates) == 0 {
 		return "no healthy replica runs on another node that is ready and not being drained", nil
 	}
+
 	written, err := c.writeFailoverKey(ctx, s.api, candidates[sent%len(candidates)].name)
 	if written {
 		s.requests[c.String()]++
@@ -118,6 +128,7 @@ func (c pgCluster) writeFailoverKey(ctx context.Context, api kube.API, candidate
 			return false, err
 		}
 	}
+
 	kind := "Endpoints"
 	if c.resource == "configmaps" {
 		kind = "ConfigMap"
@@ -143,11 +154,12 @@ func (c pgCluster) needsSwitchover(n kube.Node) bool {
 func (c pgCluster) switchoverCandidates(nodes map[string]kube.Node) []pgMember {
 	leader := c.recordedLeader()
 	all := slices.DeleteFunc(slices.Clone(c.members), func(m pgMember) bool {
-		alone := pgCluster{record: c.record, members: []pgMember{m}}
 		ready, _ := nodes[m.node].Ready()
-		return m.node == leader.node || !ready || kube.CordonedBy(nodes[m.node]) != "" || !m.isRunning() ||
-			alone.describeLaggingReplicas(leader) != ""
+		isNodeEligible := m.node != leader.node && ready && kube.CordonedBy(nodes[m.node]) == ""
+		alone := pgCluster{record: c.record, members: []pgMember{m}}
+		return !isNodeEligible || !m.isRunning() || alone.describeLaggingReplicas(leader) != ""
 	})
+
 	uncordoned := slices.DeleteFunc(slices.Clone(all), func(m pgMember) bool { return nodes[m.node].Unschedulable })
 	if len(uncordoned) > 0 {
 		return uncordoned
@@ -159,18 +171,24 @@ func (c pgCluster) switchoverCandidates(nodes map[string]kube.Node) []pgMember {
 // members.
 func listPostgresAndNodes(ctx context.Context, api kube.API, node string) ([]pgCluster, map[string]kube.Node, error) {
 	clusters, err := listPostgresClusters(ctx, api, node)
-	if err != nil || len(clusters) == 0 {
+	if err != nil {
 		return nil, nil, err
 	}
+	if len(clusters) == 0 {
+		return nil, nil, nil
+	}
+
 	nodes := map[string]kube.Node{}
 	for _, c := range clusters {
 		for _, m := range c.members {
 			if _, known := nodes[m.node]; known || m.node == "" {
 				continue
 			}
-			if nodes[m.node], err = api.Node(ctx, m.node); err != nil && !errors.Is(err, lifecycle.NotFound) {
+			n, err := api.Node(ctx, m.node)
+			if err != nil && !errors.Is(err, lifecycle.NotFound) {
 				return nil, nil, err
 			}
+			nodes[m.node] = n
 		}
 	}
 	return clusters, nodes, nil
