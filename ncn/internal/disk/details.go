@@ -108,7 +108,8 @@ func (l detailListing) describe(d *Device) details {
 // with one name, the inactive one is unknown: its volumes could be taken for the active ones.
 func (l detailListing) hasAllVolumesOf(group string, isActive bool) bool {
 	counts := l.counts[group]
-	if len(counts) == 0 || len(counts) > 1 && !isActive {
+	isAmbiguous := len(counts) > 1 && !isActive
+	if len(counts) == 0 || isAmbiguous {
 		return false
 	}
 	count, err := strconv.Atoi(counts[0])

@@ -26,6 +26,7 @@ func SelectForInstaller(devices []Device, named []string) (Selection, error) {
 	if err != nil {
 		return Selection{}, err
 	}
+
 	var s Selection
 	for _, d := range erased {
 		id, err := d.StableIdentity()
@@ -41,6 +42,7 @@ func SelectForInstaller(devices []Device, named []string) (Selection, error) {
 		}
 		s.System = append(s.System, id)
 	}
+
 	for _, d := range disks {
 		if slices.Contains(erased, d) {
 			continue
@@ -66,6 +68,7 @@ func chooseDisks(disks []*Device, named []string) ([]*Device, error) {
 			return nil, err
 		}
 	}
+
 	if len(named) == 0 {
 		if len(system) == 0 {
 			return nil, &ChoiceError{Reason: "lsblk shows no disk under the root file system", Candidates: idsOf(disks)}
@@ -77,7 +80,8 @@ func chooseDisks(disks []*Device, named []string) ([]*Device, error) {
 		}
 		return system, nil
 	}
-	var further []*Device
+
+	var additional []*Device
 	isNamed := map[*Device]bool{}
 	for _, id := range named {
 		found := findDisks(disks, id)
@@ -87,10 +91,11 @@ func chooseDisks(disks []*Device, named []string) ([]*Device, error) {
 			}
 		}
 		if d := found[0]; !isNamed[d] && !slices.Contains(system, d) {
-			further = append(further, d)
+			additional = append(additional, d)
 		}
 		isNamed[found[0]] = true
 	}
+
 	for _, d := range system {
 		if !isNamed[d] {
 			return nil, &ChoiceError{
@@ -99,7 +104,7 @@ func chooseDisks(disks []*Device, named []string) ([]*Device, error) {
 			}
 		}
 	}
-	return append(system, further...), nil
+	return append(system, additional...), nil
 }
 
 // PredictForInstaller is SelectForInstaller for an installer that chooses the disks itself. A disk
@@ -149,9 +154,10 @@ func findDisks(disks []*Device, id string) []*Device {
 
 // containsID ignores the case of a WWN, which is a hexadecimal number.
 func containsID(ids []string, id string) bool {
-	return slices.ContainsFunc(ids, func(other string) bool {
-		return other == id || strings.HasPrefix(id, "wwn-") && strings.EqualFold(other, id)
-	})
+	if strings.HasPrefix(id, "wwn-") {
+		return slices.ContainsFunc(ids, func(other string) bool { return strings.EqualFold(other, id) })
+	}
+	return slices.Contains(ids, id)
 }
 
 // listIDs returns the IDs by which an operator can name the disk.

@@ -60,9 +60,10 @@ func (m Mount) IsData() bool { return !m.HasOnlyState() && !m.HasStateAndData() 
 
 // isTransient reports whether the mount is a pod's, or of a removable medium.
 func (m Mount) isTransient() bool {
-	isOfPod := strings.Contains(m.Target, "/pods/") && strings.Contains(m.Target, "/volume")
-	isOfPlugin := strings.Contains(m.Target, "/plugins/kubernetes.io/")
-	return !m.inFstab && (isOfPod || isOfPlugin || isWithin(m.Target, "/run") || isWithin(m.Target, "/media"))
+	isPodVolume := strings.Contains(m.Target, "/pods/") && strings.Contains(m.Target, "/volume")
+	isPluginMount := strings.Contains(m.Target, "/plugins/kubernetes.io/")
+	hasTransientTarget := isPodVolume || isPluginMount || isWithin(m.Target, "/run") || isWithin(m.Target, "/media")
+	return !m.inFstab && hasTransientTarget
 }
 
 // ListDevicesWithMounts is ListBlockDevices with the details and all mounts of each device. lsblk
@@ -99,6 +100,7 @@ func addMounts(devices []Device, listing string) {
 			fstab[f[1]] = f[2:]
 		}
 	}
+
 	for i := range devices {
 		devices[i].Walk(func(d *Device) {
 			d.details = more.describe(d)
@@ -140,14 +142,15 @@ func portableOptions(shown string) string {
 	return strings.Join(append(kept, "nofail"), ",")
 }
 
-// lastingMounts returns the device's entries of fstab, or else its oldest mount that is not
+// persistentMounts returns the device's entries of fstab, or else its oldest mount that is not
 // transient and not of a mere directory.
-func (d *Device) lastingMounts() []Mount {
+func (d *Device) persistentMounts() []Mount {
 	if listed := slices.DeleteFunc(slices.Clone(d.mounts), func(m Mount) bool { return !m.inFstab }); len(listed) > 0 {
 		return listed
 	}
 	for _, m := range d.mounts {
-		if isWhole := m.root == "/" || m.Type == "btrfs"; isWhole && !m.isTransient() {
+		isWhole := m.root == "/" || m.Type == "btrfs"
+		if isWhole && !m.isTransient() {
 			return []Mount{m}
 		}
 	}
@@ -162,7 +165,7 @@ func FindMountsOffRoot(devices []Device) (mounts []Mount) {
 			continue
 		}
 		d.Walk(func(part *Device) {
-			for _, mount := range part.lastingMounts() {
+			for _, mount := range part.persistentMounts() {
 				if !mount.inFstab && !d.isLocal() {
 					continue
 				}
@@ -175,6 +178,7 @@ func FindMountsOffRoot(devices []Device) (mounts []Mount) {
 			}
 		})
 	}
+
 	rank := func(m Mount) int { return min(len(m.Bind), 1) } // a bind mount follows its source
 	slices.SortFunc(mounts, func(a, b Mount) int {
 		return cmp.Or(rank(a)-rank(b), strings.Compare(a.Target, b.Target))

@@ -104,28 +104,33 @@ func parseDisks(out []byte) ([]Device, error) {
 	if err := dec.Decode(&list); err != nil {
 		return fail("%w", err)
 	}
-	told := map[string]map[string]string{"signature": {}, "label": {}, "owner": {}, "transport": {}, "overlay": {}}
+
+	properties := map[string]map[string]string{
+		"signature": {}, "label": {}, "owner": {}, "transport": {}, "overlay": {},
+	}
 	for line := range bytes.Lines(out[dec.InputOffset():]) {
 		fields := strings.Fields(string(line))
 		if len(fields) == 0 {
 			continue
 		}
-		if len(fields) < 2 || told[fields[0]] == nil {
+		if len(fields) < 2 || properties[fields[0]] == nil {
 			return fail("unexpected line %.200q", line)
 		}
-		told[fields[0]][fields[1]] = strings.Join(fields[2:], " ")
+		properties[fields[0]][fields[1]] = strings.Join(fields[2:], " ")
 	}
+
 	var missing string
 	for i := range list.Blockdevices {
 		list.Blockdevices[i].Walk(func(d *Device) {
-			var ok bool
-			if d.Signature, ok = told["signature"][d.Name]; !ok {
+			signature, ok := properties["signature"][d.Name]
+			if !ok {
 				missing = d.Name
 			}
+			d.Signature = signature
 			d.dropUnsafeIDs()
-			d.label, d.transport = told["label"][d.Name], told["transport"][d.Name]
-			d.Owner = strings.Fields(told["owner"][d.Name])
-			for at, upper := range told["overlay"] {
+			d.label, d.transport = properties["label"][d.Name], properties["transport"][d.Name]
+			d.Owner = strings.Fields(properties["owner"][d.Name])
+			for at, upper := range properties["overlay"] {
 				if d.Mountpoint != "" && strings.HasPrefix(upper, d.Mountpoint+"/") {
 					d.overlay = at
 				}
@@ -247,6 +252,7 @@ func SelectForWipe(devices []Device, role lifecycle.Role, own Layout) (Selection
 			return s, newRefusal("%s is an NVMe disk whose transport is %q, not pcie, and other machines may use it; "+
 				"disconnect it from this node first", d.Name, d.transport)
 		}
+
 		disk, err := d.StableIdentity()
 		if err != nil {
 			return s, err
@@ -256,6 +262,7 @@ func SelectForWipe(devices []Device, role lifecycle.Role, own Layout) (Selection
 				"clone; remove one of them", other, disk.Name, disk.ID)
 		}
 		names[disk.ID] = disk.Name
+
 		if d.holdsRunningSystem(own) {
 			if err := d.checkNoForeignData(own, disk); err != nil {
 				return s, err
@@ -274,6 +281,7 @@ func SelectForWipe(devices []Device, role lifecycle.Role, own Layout) (Selection
 			return s, err
 		}
 	}
+
 	if role == lifecycle.Storage {
 		if err := s.checkSystemDisksSmallest(); err != nil {
 			return s, err
@@ -282,6 +290,7 @@ func SelectForWipe(devices []Device, role lifecycle.Role, own Layout) (Selection
 		return s, newRefusal(
 			"no disk would be erased: every one is missing, on USB, read-only or carries the running system")
 	}
+
 	byID := func(a, b Disk) int { return strings.Compare(a.ID, b.ID) }
 	slices.SortFunc(s.WipeTargets, byID)
 	slices.SortFunc(s.System, byID)
@@ -352,7 +361,8 @@ func (d *Device) holdsRunningSystem(own Layout) bool {
 	found := false
 	d.Walk(func(d *Device) {
 		for _, at := range own.SystemMounts {
-			if d.Mountpoint == at || at != "/" && strings.HasPrefix(d.Mountpoint, at+"/") {
+			isBeneath := at != "/" && strings.HasPrefix(d.Mountpoint, at+"/")
+			if d.Mountpoint == at || isBeneath {
 				found = true
 			}
 		}
@@ -398,6 +408,7 @@ func (s *Selection) addResourcesToRelease(own Layout, disk Disk, d *Device) erro
 	if why := d.whyContentIsForeign(own); why != "" {
 		return newRefusal("%s (%s) %s; find its owner, or take the disk out of this node", d.Name, disk.ID, why)
 	}
+
 	if d.Signature == "LVM2_member" && len(d.Owner) > 0 && d.Owner[0] != "-" {
 		s.Groups = append(s.Groups, d.Owner[0])
 	}

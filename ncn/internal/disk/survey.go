@@ -47,12 +47,14 @@ func NewSurvey(devices []Device) (s Survey) {
 			s.Data = append(s.Data, l.listContent()...)
 		}
 		if l.isRoot() && s.Redundancy == "" {
-			var isMirror bool
-			if s.Redundancy, isMirror = l.describeRedundancy(); isMirror && system[0].holdsRoot() {
+			redundancy, isMirror := l.describeRedundancy()
+			s.Redundancy = redundancy
+			if isMirror && system[0].holdsRoot() {
 				s.Mirror = len(l.disks)
 			}
 		}
 	}
+
 	s.Data = slices.Concat(s.Data, listInactiveVolumes(layers), listKeyFiles(layers, system))
 	sortAndNumber(s.Data)
 	s.System = slices.DeleteFunc(allIDsOf(system), func(id string) bool { return len(findDisks(disks, id)) > 1 })
@@ -144,6 +146,7 @@ func (l *layer) listSubvolumes(mounts []Mount) (data []Content) {
 // describeUnmounted returns a noun for a device without a lasting mount, or "" if it has no data.
 func (d *Device) describeUnmounted() string {
 	isRaw := slices.Contains([]string{"", "gpt", "dos", "gpt dos", "PMBR"}, d.Signature)
+	isWholeDisk := d.Type == "disk" || d.Type == "mpath"
 	switch mounts := d.listMounts(); {
 	case len(mounts) > 0:
 		return "file system at " + mounts[0].Target
@@ -153,7 +156,7 @@ func (d *Device) describeUnmounted() string {
 		return ""
 	case d.Signature == "swap", d.Mountpoint == swapMount, d.isBootPartition():
 		return ""
-	case isRaw && (d.Type == "disk" || d.Type == "mpath"):
+	case isRaw && isWholeDisk:
 		return ""
 	case d.Type == "lvm":
 		return "logical volume " + volumeNameOf(d.Name)
@@ -184,9 +187,11 @@ func (d *Device) isBootPartition() bool {
 	case d.Signature == "":
 		return hasBootType || d.Size <= maxLoader
 	case strings.HasPrefix(d.Signature, "vfat"):
-		return hasBootType || d.partType == "" && d.Size <= maxEFI
+		mayBeEFI := d.partType == "" && d.Size <= maxEFI
+		return hasBootType || mayBeEFI
 	}
-	return d.Size <= maxExtended && (d.Signature == "dos" || d.Signature == "unreadable")
+	mayBeExtended := d.Signature == "dos" || d.Signature == "unreadable"
+	return mayBeExtended && d.Size <= maxExtended
 }
 
 // isSpareOf reports whether the layer is the unmounted twin of the EFI partition on a mirror. Not
@@ -213,6 +218,7 @@ func listInactiveVolumes(layers []*layer) (data []Content) {
 			disks[v.group] = appendNew(disks[v.group], l.disks...)
 		}
 	}
+
 	for _, v := range volumes {
 		if name := v.fullName(); !isListed[name] && !v.isInternal() {
 			isListed[name] = true

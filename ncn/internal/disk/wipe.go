@@ -39,6 +39,7 @@ func (w Wiper) WipeStep(before step.Check) lifecycle.Step {
 	if w.ErasesTables {
 		summary += "; erase the partition tables of the system's disks"
 	}
+
 	return lifecycle.Step{
 		ID: stepid.Wipe, Effect: lifecycle.OneShot, Timeout: wipeTimeout, Summary: summary, Disrupts: true,
 		Help: "Correct the cause that the error names, and make a new plan.",
@@ -67,6 +68,7 @@ func (w Wiper) recheckDisksAndDigest(ctx context.Context) (digest string, err er
 	if err := w.Selection.checkUnchanged(now); err != nil {
 		return "", err
 	}
+
 	for i, d := range now.WipeTargets { // use the kernel's current names; both lists are in the order of IDs
 		w.Selection.WipeTargets[i].Name = d.Name
 	}
@@ -97,10 +99,14 @@ func (w Wiper) CheckNoDiskAdded(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	now, err := SelectForWipe(devices, w.Machine.Node.Role, w.Layout)
-	// its boot uses only the two smallest disks, which Select has checked
-	if err != nil || node.Role == lifecycle.Storage {
+	if err != nil {
 		return err
+	}
+	if node.Role == lifecycle.Storage {
+		// A storage node's boot uses only the two smallest disks, which SelectForWipe has checked.
+		return nil
 	}
 	return Selection{WipeTargets: w.Selection.WipeTargets, System: w.Selection.System}.checkUnchanged(
 		Selection{WipeTargets: now.WipeTargets, System: now.System})
@@ -133,9 +139,12 @@ func WipeToken(ctx context.Context) string {
 // MayHaveErased reports whether this run's wipe has begun to write to the node's disks. The result
 // is true if the node is unreachable.
 func (w Wiper) MayHaveErased(ctx context.Context) bool {
-	l, err := w.readStatus(ctx, WipeToken(ctx))
-	stopped := l.state == "absent" || l.state == "refused" || l.state == "failed"
-	return err != nil || l.boot != w.Machine.BootID || l.writes || !stopped
+	status, err := w.readStatus(ctx, WipeToken(ctx))
+	if err != nil {
+		return true
+	}
+	stopped := status.state == "absent" || status.state == "refused" || status.state == "failed"
+	return status.boot != w.Machine.BootID || status.writes || !stopped
 }
 
 func (w Wiper) startAndWait(ctx context.Context, token, input string) error {
@@ -146,6 +155,7 @@ func (w Wiper) startAndWait(ctx context.Context, token, input string) error {
 	if err != nil {
 		return err
 	}
+
 	switch response := strings.TrimSpace(string(out.Stdout)); response {
 	case "started", "already":
 	case "stale":
@@ -166,7 +176,7 @@ func (w Wiper) wrapAsUnknownOutcome(err error) error {
 }
 
 // buildScriptInput returns the standard input of wipe-start.sh.
-func (w Wiper) buildScriptInput(digest string, victims []Disk) string {
+func (w Wiper) buildScriptInput(digest string, targets []Disk) string {
 	var b strings.Builder
 	line := func(tag, value string) { fmt.Fprintf(&b, "%s %s\n", tag, value) }
 	line("xname", w.Machine.Node.XName)
@@ -196,7 +206,7 @@ func (w Wiper) buildScriptInput(digest string, victims []Disk) string {
 			line("table", d.Name)
 		}
 	}
-	for _, d := range victims {
+	for _, d := range targets {
 		line("disk", d.Name)
 	}
 	line("digest", digest) // the last line: without it the node refuses, so that an incomplete list erases nothing
@@ -205,30 +215,30 @@ func (w Wiper) buildScriptInput(digest string, victims []Disk) string {
 
 // waitForCompletion waits until the wipe has ended, and returns its error.
 func (w Wiper) waitForCompletion(ctx context.Context, token string) error {
-	dead, look := false, w.statusPoller(token)
+	wasDead, poll := false, w.statusPoller(token)
 	return lifecycle.Wait(ctx, "the wipe on "+w.Machine.Node.Name, cmp.Or(w.Machine.SitePollInterval, time.Second),
 		wipeTimeout, func(ctx context.Context) (bool, string, error) {
-			l, err := look(ctx)
+			status, err := poll(ctx)
 			if err != nil {
 				return false, "", err
 			}
 			switch {
-			case l.state == "done":
+			case status.state == "done":
 				return true, "", nil
-			case l.state == "refused":
-				return false, "", lifecycle.Precondition.Errorf("the node refused, and erased nothing: %s", l.detail)
-			case l.state == "failed":
+			case status.state == "refused":
+				return false, "", lifecycle.Precondition.Errorf("the node refused, and erased nothing: %s", status.detail)
+			case status.state == "failed":
 				return false, "", lifecycle.Internal.Errorf("the erasing stopped: %s; %s; look at %s on the node",
-					l.detail,
-					l.describeErasedDisks(), "/run/lifecycle/wipe/"+token)
-			case l.state == "absent" && l.boot != w.Machine.BootID:
+					status.detail,
+					status.describeErasedDisks(), "/run/lifecycle/wipe/"+token)
+			case status.state == "absent" && status.boot != w.Machine.BootID:
 				return false, "", lifecycle.Unknown.Errorf("the node was rebooted while it was being erased")
-			case l.state != "absent" && !l.alive && dead:
-				return false, "", lifecycle.Unknown.Errorf("the erasing died: %s; look at %s on the node", l.detail,
+			case status.state != "absent" && !status.alive && wasDead:
+				return false, "", lifecycle.Unknown.Errorf("the erasing died: %s; look at %s on the node", status.detail,
 					"/run/lifecycle/wipe/"+token)
 			}
-			dead = !l.alive // a process that has just begun may not be visible yet
-			return false, l.detail, nil
+			wasDead = !status.alive // a process that has just begun may not be visible yet
+			return false, status.detail, nil
 		})
 }
 
@@ -238,15 +248,15 @@ func (w Wiper) isWiped(ctx context.Context) (bool, error) {
 		return false, nil
 	}
 	token := WipeToken(ctx)
-	look, err := w.waitForReliableStatus(ctx, token)
+	status, err := w.waitForReliableStatus(ctx, token)
 	switch {
 	case err != nil:
 		return false, err
-	case look.state == "absent" && look.boot == w.Machine.BootID:
+	case status.state == "absent" && status.boot == w.Machine.BootID:
 		return false, nil
-	case look.state == "absent" && w.Machine.Node.Role == lifecycle.Storage:
+	case status.state == "absent" && w.Machine.Node.Role == lifecycle.Storage:
 		return false, lifecycle.Precondition.Errorf("the node was rebooted since the plan was made; make a new plan")
-	case look.state == "absent":
+	case status.state == "absent":
 		return w.areDisksBlank(ctx)
 	}
 	if err := w.waitForCompletion(ctx, token); err != nil {
@@ -260,15 +270,17 @@ func (w Wiper) isWiped(ctx context.Context) (bool, error) {
 // because the start command may still be in transit. Before the second poll, a new owner makes the
 // node refuse the commands of earlier owners, which could otherwise arrive after the run has
 // ended.
-func (w Wiper) waitForReliableStatus(ctx context.Context, token string) (l wipeStatus, err error) {
+func (w Wiper) waitForReliableStatus(ctx context.Context, token string) (status wipeStatus, err error) {
 	e, _ := lifecycle.ExecutionFrom(ctx)
-	absent, look := 0, w.statusPoller(token)
+	absent, poll := 0, w.statusPoller(token)
 	err = lifecycle.Wait(ctx, w.Machine.Node.Name+" to report the status of its wipe", w.Machine.PollInterval(),
 		wipeTimeout, func(ctx context.Context) (bool, string, error) {
-			if l, err = look(ctx); err != nil {
+			if status, err = poll(ctx); err != nil {
 				return false, "", err
 			}
-			if l.state == "absent" && absent == 0 && e.Begun && e.Resumed && l.boot == w.Machine.BootID {
+
+			isFirstMiss := status.state == "absent" && absent == 0
+			if isFirstMiss && e.Begun && e.Resumed && status.boot == w.Machine.BootID {
 				err := w.Machine.RunScript(ctx, "ncn.wipe-fence", token, fmt.Sprint(e.Epoch))
 				if errors.Is(err, lifecycle.Unknown) { // the command may be repeated
 					err = step.AsTemporary(err)
@@ -277,12 +289,12 @@ func (w Wiper) waitForReliableStatus(ctx context.Context, token string) (l wipeS
 					return false, "", err
 				}
 			}
-			if l.state == "absent" {
+			if status.state == "absent" {
 				absent++
 			}
-			return l.state != "absent" || absent == 2 || !e.Begun, "no wipe was found", nil
+			return status.state != "absent" || absent == 2 || !e.Begun, "no wipe was found", nil
 		})
-	return l, err
+	return status, err
 }
 
 // areDisksBlank reports whether all selected disks are empty. That is the only evidence of the wipe
@@ -292,6 +304,7 @@ func (w Wiper) areDisksBlank(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	blank := map[string]bool{}
 	for i := range devices {
 		if d, err := devices[i].StableIdentity(); err == nil {
@@ -320,11 +333,11 @@ type wipeStatus struct {
 }
 
 // describeErasedDisks lists the disks that were erased before the wipe stopped.
-func (l wipeStatus) describeErasedDisks() string {
-	if len(l.erased) == 0 {
+func (s wipeStatus) describeErasedDisks() string {
+	if len(s.erased) == 0 {
 		return "no disk was erased"
 	}
-	return "erased before that: " + strings.Join(l.erased, ", ")
+	return "erased before that: " + strings.Join(s.erased, ", ")
 }
 
 // refusalTime is the time that a wrong machine gets to report that it refused the wipe. The script
@@ -336,13 +349,13 @@ const refusalTime = 5 * time.Second
 func (w Wiper) statusPoller(token string) func(context.Context) (wipeStatus, error) {
 	var since time.Time
 	return func(ctx context.Context) (wipeStatus, error) {
-		l, err := w.readStatus(ctx, token)
+		status, err := w.readStatus(ctx, token)
 		if err == nil {
 			since = time.Time{}
 		}
 		// Denied: wrong host key
 		if kind := lifecycle.KindOf(err); kind != lifecycle.Conflict && kind != lifecycle.Denied {
-			return l, err
+			return status, err
 		}
 		if since.IsZero() {
 			since = time.Now()
@@ -350,7 +363,7 @@ func (w Wiper) statusPoller(token string) func(context.Context) (wipeStatus, err
 		if time.Since(since) < refusalTime {
 			err = lifecycle.Unavailable.Errorf("%w", err)
 		}
-		return l, err
+		return status, err
 	}
 }
 
@@ -360,42 +373,43 @@ func (w Wiper) readStatus(ctx context.Context, token string) (wipeStatus, error)
 	if err != nil {
 		return wipeStatus{}, step.AsTemporary(err)
 	}
-	l := parseWipeStatus(out.Stdout)
+
+	status := parseWipeStatus(out.Stdout)
 	switch {
-	case l.state == "refused", l.xname == m.Node.XName && l.uuid == m.UUID:
-		return l, nil // the right machine, or one that has refused this wipe
-	case l.xname == "" || l.uuid == "":
+	case status.state == "refused", status.xname == m.Node.XName && status.uuid == m.UUID:
+		return status, nil // the right machine, or one that has refused this wipe
+	case status.xname == "" || status.uuid == "":
 		return wipeStatus{}, lifecycle.Unavailable.Errorf("the machine does not report its xname and UUID")
 	}
 	return wipeStatus{}, lifecycle.Conflict.Errorf(
 		"another machine responds as %s: it is %s with UUID %s, and the plan is for %s with UUID %s; "+
 			"find the right one by its console, and look there at /run/lifecycle/wipe/%s before anything else "+
 			"is done to it",
-		m.Node.Name, l.xname, l.uuid, m.Node.XName, m.UUID, token)
+		m.Node.Name, status.xname, status.uuid, m.Node.XName, m.UUID, token)
 }
 
 func parseWipeStatus(out []byte) wipeStatus {
-	l := wipeStatus{state: "running", detail: "beginning"}
+	status := wipeStatus{state: "running", detail: "beginning"}
 	for line := range bytes.Lines(out) {
 		tag, value, _ := strings.Cut(strings.TrimSuffix(string(line), "\n"), " ")
 		switch tag {
 		case "xname":
-			l.xname = value
+			status.xname = value
 		case "uuid":
-			l.uuid = value
+			status.uuid = value
 		case "boot":
-			l.boot = value
+			status.boot = value
 		case "alive":
-			l.alive = true
+			status.alive = true
 		case "absent", "done", "refused", "failed":
-			l.state, l.detail = tag, value
+			status.state, status.detail = tag, value
 		case "erasing", "erased":
-			l.writes = true
-			l.detail = strings.TrimSpace(tag + " " + value)
+			status.writes = true
+			status.detail = strings.TrimSpace(tag + " " + value)
 			if tag == "erased" {
-				l.erased = append(l.erased, value)
+				status.erased = append(status.erased, value)
 			}
 		}
 	}
-	return l
+	return status
 }

@@ -48,11 +48,16 @@ func (t term) requirements() []requirement { return slices.Concat(t.MatchExpress
 func (n node) matchesTerm(t term) bool {
 	all := t.requirements()
 	isUnmet := func(r requirement) bool { return !n.meets(r) }
-	return slices.ContainsFunc(all, n.isNamedBy) || len(all) > 0 && !slices.ContainsFunc(all, isUnmet)
+	meetsAll := len(all) > 0 && !slices.ContainsFunc(all, isUnmet)
+	return meetsAll || slices.ContainsFunc(all, n.isNamedBy)
 }
 
 func (n node) isNamedBy(r requirement) bool {
-	return r.Operator == "In" && len(r.Values) == 1 && (r.hasNodeKey() || n.isCalled(r.Values[0])) && n.meets(r)
+	if r.Operator != "In" || len(r.Values) != 1 {
+		return false
+	}
+	selectsOneNode := r.hasNodeKey() || n.isCalled(r.Values[0])
+	return selectsOneNode && n.meets(r)
 }
 
 func (n node) isCalled(name string) bool {

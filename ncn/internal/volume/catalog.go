@@ -29,6 +29,7 @@ func (q Query) readCatalog(ctx context.Context) (catalog, error) {
 		return catalog{}, fmt.Errorf("the node's volumes are unknown: %w; check the API server, "+
 			"and the right to list persistentvolumes", err)
 	}
+
 	c := catalog{byHost: map[string][]listedVolume{}}
 	for _, o := range objects {
 		var pv persistentVolume

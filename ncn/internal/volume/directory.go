@@ -98,7 +98,7 @@ func (q Query) listPodDirectories(ctx context.Context, annotations map[string]st
 		return nil, fmt.Errorf("the node's pods are unknown: %w; check the API server", err)
 	}
 	pods = append(pods, listEvictedPods(annotations)...)
-	for _, p := range slices.DeleteFunc(pods, resetsOnANewNode) {
+	for _, p := range slices.DeleteFunc(pods, isNodeAgent) {
 		for _, name := range p.HostPaths {
 			switch {
 			case isWithin(name, rookDir):
@@ -144,8 +144,8 @@ func (q Query) listUnboundPods(ctx context.Context) (unboundPods, error) {
 	return slices.DeleteFunc(pending.Pods, func(p kube.Pod) bool { return p.Node != "" || len(p.HostPaths) == 0 }), err
 }
 
-// resetsOnANewNode holds for the agents of each node, and for kubeadm's control plane.
-func resetsOnANewNode(p kube.Pod) bool {
+// isNodeAgent holds for the agents of each node, and for kubeadm's control plane.
+func isNodeAgent(p kube.Pod) bool {
 	if p.IsMirror() {
 		return staticpod.IsOfControlPlane(strings.TrimSuffix(p.Name, "-"+p.Node))
 	}

@@ -78,6 +78,7 @@ func (v Volume) describeLossOfFiles(f Fate) (loss, remedy string) {
 		if f.keeps(name, at) {
 			continue
 		}
+
 		loss = "loses its data at " + name
 		if at != "" && !f.ErasesAll {
 			loss += ", because the new system does not get the mount " + at
@@ -115,6 +116,7 @@ func (v Volume) describeLossOfDevice(f Fate) (loss, remedy string) {
 			held.Disks = append(held.Disks, c.Disks...)
 		}
 	}
+
 	place := cmp.Or(v.path, "a volume of "+v.driver)
 	switch {
 	case f.ErasesAll || held.IsOn(f.Erased):
@@ -156,7 +158,10 @@ func (v Volume) isContent(c disk.Content) bool {
 
 // keeps reports whether the new system has a file, which lies on the given mount.
 func (f Fate) keeps(name, mountPoint string) bool {
-	return slices.Contains(disk.Targets(f.Returning), mountPoint) || f.IsSaved(name) && !f.isSkippedByRestore(name)
+	if slices.Contains(disk.Targets(f.Returning), mountPoint) {
+		return true
+	}
+	return f.IsSaved(name) && !f.isSkippedByRestore(name)
 }
 
 // isSkippedByRestore reports whether a path is beneath a data mount of a kept disk.

@@ -36,7 +36,7 @@ func CheckUnused(ctx context.Context, q Query, paths []string, needsCordon bool)
 		return err
 	}
 	for _, p := range slices.DeleteFunc(list.Pods, kube.Pod.IsFinished) {
-		isAgent := p.IsMirror() || resetsOnANewNode(p)
+		isAgent := p.IsMirror() || isNodeAgent(p)
 		if isAgent && q.IgnoresAgents {
 			continue
 		}

@@ -57,6 +57,7 @@ func locate(ctx context.Context, m machine.Machine, volumes []Volume) error {
 	if len(paths) == 0 {
 		return nil
 	}
+
 	cmd := machine.ScriptCommand("ncn.volumes", machine.PrefixWithCount(paths)...)
 	out, err := output.Collect(ctx, m.Run, cmd)
 	if err != nil {
@@ -67,6 +68,7 @@ func locate(ctx context.Context, m machine.Machine, volumes []Volume) error {
 		return lifecycle.Precondition.Errorf("the node has described %d of its %d volumes; check its file systems",
 			len(found), len(paths))
 	}
+
 	for i, v := range volumes {
 		if v.path != "" {
 			volumes[i].location = found[0]

@@ -93,7 +93,7 @@ func Find(ctx context.Context, q Query) ([]Volume, error) {
 // lacks, although the backup has covered their paths. They are judged as on an unreachable node.
 func FindUnrestored(
 	ctx context.Context, q Query, data []disk.Content, wasCovered func(path string) bool,
-) (lacking []Volume, err error) {
+) (missing []Volume, err error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	volumes, err := q.listCandidates(ctx)
@@ -103,6 +103,7 @@ func FindUnrestored(
 	for _, c := range data {
 		volumes = addDirectories(volumes, []Volume{newDirectory(c.Path, "a file system")})
 	}
+
 	volumes = slices.DeleteFunc(volumes, func(v Volume) bool { return !v.isBound || !wasCovered(v.path) })
 	if err := locate(ctx, q.Machine, volumes); err != nil {
 		return nil, err
@@ -110,16 +111,16 @@ func FindUnrestored(
 	for _, v := range volumes {
 		if v.state == stateAbsent || v.state == stateEmpty {
 			v.location = location{path: v.path, state: stateUnknown}
-			lacking = append(lacking, v)
+			missing = append(missing, v)
 		}
 	}
-	return lacking, nil
+	return missing, nil
 }
 
 // OfThisNode narrows the result of FindUnrestored to the volumes that belong to the node, or whose
 // data the node has saved.
-func OfThisNode(lacking []Volume, saved []string) (own []Volume) {
-	for _, v := range lacking {
+func OfThisNode(missing []Volume, saved []string) (own []Volume) {
+	for _, v := range missing {
 		if v.isPinned || slices.Contains(saved, v.path) {
 			v.isPinned = true
 			own = append(own, v)
@@ -137,9 +138,10 @@ func (q Query) listCandidates(ctx context.Context) (volumes []Volume, err error)
 	if err != nil {
 		return nil, err
 	}
+
 	n := node{q.Machine.Node.Name, q.Labels}
 	for _, pv := range all.listCandidates(n) {
-		if pv.mayLieOn(n) && !pv.isDiscarded() {
+		if pv.mayBeOn(n) && !pv.isDiscarded() {
 			v := newVolume(pv.meta, pv.persistentVolume, n)
 			if v.driver != "" {
 				v.finalizers = slices.DeleteFunc(slices.Clone(object.Finalizers), isHarmlessFinalizer)
@@ -147,15 +149,16 @@ func (q Query) listCandidates(ctx context.Context) (volumes []Volume, err error)
 			volumes = append(volumes, v)
 		}
 	}
-	ofStores, err := q.listStoreDirectories(ctx, all.drivers)
+
+	storeDirs, err := q.listStoreDirectories(ctx, all.drivers)
 	if err != nil {
 		return nil, err
 	}
-	ofPods, err := q.listPodDirectories(ctx, object.Annotations)
+	podDirs, err := q.listPodDirectories(ctx, object.Annotations)
 	if err != nil {
 		return nil, err
 	}
-	volumes = addDirectories(volumes, slices.Concat(ofStores, ofPods))
+	volumes = addDirectories(volumes, slices.Concat(storeDirs, podDirs))
 	slices.SortFunc(volumes, func(a, b Volume) int { return strings.Compare(a.Name, b.Name) })
 	return volumes, nil
 }
@@ -179,20 +182,24 @@ func isHarmlessFinalizer(name string) bool {
 // isDiscarded reports whether the owner has deleted the claim, and has asked to delete the data.
 func (pv persistentVolume) isDiscarded() bool {
 	policy := pv.Spec.PersistentVolumeReclaimPolicy
-	return pv.isReleased() && (policy == "Delete" || policy == "Recycle")
+	deletesData := policy == "Delete" || policy == "Recycle"
+	return pv.isReleased() && deletesData
 }
 
 func (pv persistentVolume) isReleased() bool {
 	return pv.Status.Phase == "Released" || pv.Status.Phase == "Failed"
 }
 
-func (pv persistentVolume) mayLieOn(n node) bool {
+func (pv persistentVolume) mayBeOn(n node) bool {
 	s, affinity := pv.Spec, pv.Spec.NodeAffinity.Required
 	switch {
 	case s.Local.Path != "":
 		return affinity.matches(n)
 	case s.HostPath.Path != "":
-		return affinity.namesOnly(n) || affinity.matches(n) && !isSystemPath(path.Clean(s.HostPath.Path))
+		if affinity.namesOnly(n) {
+			return true
+		}
+		return affinity.matches(n) && !isSystemPath(path.Clean(s.HostPath.Path))
 	}
 	return s.CSI.Driver != "" && affinity.namesOnly(n) && !isNetworkDriver(s.CSI.Driver)
 }
@@ -215,10 +222,11 @@ func isNetworkDriver(name string) bool {
 
 func newVolume(meta kube.Meta, pv persistentVolume, n node) Volume {
 	s := pv.Spec
+	hasLiveClaim := s.ClaimRef.Name != "" && !pv.isReleased()
 	v := Volume{
 		Name: meta.Name, UID: meta.UID, driver: s.CSI.Driver, handle: s.CSI.VolumeHandle,
 		isPinned: s.Local.Path != "" || s.NodeAffinity.Required.namesOnly(n),
-		isBound:  pv.Status.Phase == "Bound" || s.ClaimRef.Name != "" && !pv.isReleased(),
+		isBound:  pv.Status.Phase == "Bound" || hasLiveClaim,
 	}
 	if s.ClaimRef.Name != "" {
 		v.Claim = s.ClaimRef.Namespace + "/" + s.ClaimRef.Name
@@ -233,13 +241,16 @@ func newVolume(meta kube.Meta, pv persistentVolume, n node) Volume {
 }
 
 func (q Query) mayHaveData(v Volume) bool {
+	wasRuledOut := v.state == stateUnknown && q.WasExamined
+	isElsewhere := v.mount.isRemote() || wasRuledOut
 	switch {
 	case v.state == stateAbsent, v.state == stateSpecial, v.mount.isVolatile():
 		return false
-	case !v.isPinned && (v.mount.isRemote() || v.state == stateUnknown && q.WasExamined):
+	case !v.isPinned && isElsewhere:
 		return false
 	case v.state == stateEmpty: // a pod can write until the drain, and needs the directory
-		return v.isBound && v.isPinned || v.isInUse
+		isBoundHere := v.isBound && v.isPinned
+		return isBoundHere || v.isInUse
 	}
 	return v.state == stateData || v.isBound || v.Claim != ""
 }
