@@ -31,7 +31,8 @@ type attribute struct{ file, name string }
 func (a attribute) isACL() bool { return strings.HasPrefix(a.name, "system.posix_acl_") }
 
 func (a attribute) isSetBySystem() bool {
-	return systemAttributePattern.MatchString(a.name) || a.isACL() && systemACLPattern.MatchString(a.file)
+	isSystemACL := a.isACL() && systemACLPattern.MatchString(a.file)
+	return isSystemACL || systemAttributePattern.MatchString(a.name)
 }
 
 func (a attribute) describe() string {
@@ -71,6 +72,7 @@ func (f Backup) checkLosesNoAttributes(listing string) error {
 	if f.Source != f.Prefix { // the node's present files do not come back at all
 		return nil
 	}
+
 	var found, losses []string
 	roots := f.backupPaths()
 	for _, a := range parseAttributes(listing) {
@@ -87,6 +89,7 @@ func (f Backup) checkLosesNoAttributes(listing string) error {
 			found = append(found, "/"+a.file+" "+a.describe())
 		}
 	}
+
 	if len(found) == 0 {
 		return nil
 	}

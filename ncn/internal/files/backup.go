@@ -99,24 +99,34 @@ const WritesLoss = "writes"
 // the node's files are unchanged (I18) and lose no attributes (I24).
 func (f Backup) CheckReadableAndCurrent(ctx context.Context) error {
 	m, err := f.verifyWithSource(ctx)
-	if err != nil || f.Machine.BootID == "" {
+	if err != nil {
 		return err
 	}
+	if f.Machine.BootID == "" {
+		return nil
+	}
+
 	listing, err := f.scanPaths(ctx, f.backupPaths())
 	var unsaved []string
 	if err == nil && !isEncryptedAndUnread(m) {
 		unsaved, err = f.findUnsavedChanges(ctx, m, listing)
 	}
-	if err != nil && step.Succeeded(ctx, stepid.Wipe) { // only a boot can recover a wiped node that hangs
-		return ctx.Err()
+	if err != nil {
+		if step.Succeeded(ctx, stepid.Wipe) {
+			// A wiped node may hang, and only a boot can recover it, so do not block that boot.
+			return ctx.Err()
+		}
+		return err
 	}
-	if unsaved = slices.DeleteFunc(unsaved, f.isVolatile); len(unsaved) > 0 {
+
+	unsaved = slices.DeleteFunc(unsaved, f.isVolatile)
+	if len(unsaved) > 0 {
 		return lifecycle.Precondition.Errorf("/%s has changed since the backup; continue the job for a new backup, "+
 			"or give up the last changes of a file or directory that always changes (accept: %s:/%[1]s)",
 			unsaved[0], WritesLoss)
 	}
-	if err != nil || step.Succeeded(ctx, stepid.Wipe) {
-		return err
+	if step.Succeeded(ctx, stepid.Wipe) {
+		return nil
 	}
 	return f.checkLosesNoAttributes(listing)
 }
@@ -144,6 +154,7 @@ func (f Backup) ListPaths(ctx context.Context, prefix string) (paths []string, e
 			hasFile[name] = true
 		}
 	}
+
 	f.Record = recordOf(m)
 	for _, e := range m.Entries {
 		hasOnlyPodFiles := e.Type == backup.Dir && f.Record.StaticPods.Restores("/"+e.Path) && !f.Covers("/"+e.Path)
@@ -183,11 +194,11 @@ func isEncryptedAndUnread(m backup.Manifest) bool { return m.Sealed != nil && le
 
 // BackupStep makes the backup after the checks in before, and reads it back.
 func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
-	summary, check := "copy "+strings.Join(f.backupPaths(), ", ")+" to "+f.Prefix+", and read it back",
-		f.Machine.CheckSameBoot
+	summary := "copy " + strings.Join(f.backupPaths(), ", ") + " to " + f.Prefix + ", and read it back"
+	check := f.Machine.CheckSameBoot
 	if f.Machine.BootID == "" {
-		summary, check = "record the labels and the image of "+f.Machine.Node.Name+" in "+f.Prefix,
-			f.Machine.CheckUnreachable
+		summary = "record the labels and the image of " + f.Machine.Node.Name + " in " + f.Prefix
+		check = f.Machine.CheckUnreachable
 	}
 	switch f.Record.Source {
 	case f.Prefix:
@@ -198,6 +209,7 @@ func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
 	default:
 		summary += "; the node's files are in " + f.Record.Source
 	}
+
 	return lifecycle.Step{
 		ID: stepid.Backup, Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout, Summary: summary,
 		Help: "Check the backup store. No disk is erased before this step has succeeded.",
@@ -221,9 +233,11 @@ func (f Backup) createAndVerify(ctx context.Context, paths []string) (err error)
 	if paths != nil { // a dead node keeps its last report
 		f.Record.Unsaved = f.scanUnsavedFiles(ctx)
 	}
-	if f.Info.Meta, err = json.Marshal(f.Record); err != nil {
+	f.Info.Meta, err = json.Marshal(f.Record)
+	if err != nil {
 		return err
 	}
+
 	var opts []backup.Option
 	f.Info.Partial = f.Record.Source != f.Prefix
 	if f.Info.Partial {
@@ -232,6 +246,7 @@ func (f Backup) createAndVerify(ctx context.Context, paths []string) (err error)
 		}
 		opts = append(opts, backup.AllowMissing())
 	}
+
 	write := func(ctx context.Context, w io.Writer) ([]string, error) { return f.streamArchive(ctx, paths, w) }
 	err = f.Upload(ctx, write, opts...)
 	if errors.Is(err, lifecycle.Precondition) && f.wasRestoredIncomplete(ctx) {
@@ -256,13 +271,22 @@ func (f Backup) scanUnsavedFiles(ctx context.Context) unsaved.Report {
 // required path. Such a choice must not prevent later backups. A storage node has no such choice.
 func (f Backup) wasRestoredIncomplete(ctx context.Context) bool {
 	id, err := f.Machine.Inspect(ctx)
-	if err != nil || f.Machine.Node.Role == lifecycle.Storage {
+	if err != nil {
 		return false
 	}
+	if f.Machine.Node.Role == lifecycle.Storage {
+		return false
+	}
+
 	s, err := f.LocateNodeFiles(ctx, id)
+	if err != nil {
+		return false
+	}
 	restored := id.Mark.Source
-	return err == nil && (!s.OnNode || restored == Current || f.LacksRequiredPaths(ctx, restored) ||
-		f.LacksRequiredPaths(ctx, s.Source))
+	if !s.OnNode || restored == Current {
+		return true
+	}
+	return f.LacksRequiredPaths(ctx, restored) || f.LacksRequiredPaths(ctx, s.Source)
 }
 
 // LacksRequiredPaths reports whether a source is known to lack a path that the node's role
@@ -272,12 +296,12 @@ func (f Backup) LacksRequiredPaths(ctx context.Context, source string) bool {
 		return source == None
 	}
 	m, err := backup.LoadManifest(ctx, f.Store, source, f.Options...)
-	return err == nil && !isEncryptedAndUnread(m) &&
-		slices.ContainsFunc(f.Required, func(root string) bool {
-			return !slices.ContainsFunc(m.Entries, func(e backup.Entry) bool {
-				return e.Type != backup.Dir && strings.HasPrefix(e.Path+"/", root+"/")
-			})
+	isMissing := func(root string) bool {
+		return !slices.ContainsFunc(m.Entries, func(e backup.Entry) bool {
+			return e.Type != backup.Dir && strings.HasPrefix(e.Path+"/", root+"/")
 		})
+	}
+	return err == nil && !isEncryptedAndUnread(m) && slices.ContainsFunc(f.Required, isMissing)
 }
 
 // IsRecordOnly reports whether a backup is known to have none of the node's files, as that of a

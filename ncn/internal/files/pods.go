@@ -41,13 +41,18 @@ func (f Backup) withoutNewDefaults(ctx context.Context, m backup.Manifest) (back
 		return m, nil
 	}
 	now, err := f.statPaths(ctx, defaults)
+	if err != nil {
+		return m, err
+	}
+
 	saved := m.Entries
 	m.Entries = slices.DeleteFunc(slices.Clone(saved), func(e backup.Entry) bool {
 		isInside := func(other backup.Entry) bool { return strings.HasPrefix(other.Path, e.Path+"/") }
 		stat, exists := now[e.Path]
-		return exists && (!stat.isDir() || !slices.ContainsFunc(saved, isInside))
+		hasSavedContent := stat.isDir() && slices.ContainsFunc(saved, isInside)
+		return exists && !hasSavedContent
 	})
-	return m, err
+	return m, nil
 }
 
 // isWithheld takes a name that is relative to /.
@@ -57,13 +62,16 @@ func (f Backup) isWithheld(name string) bool {
 
 // streamArchive is streamTarFromNode with the pods' directories, and without withheld keys.
 func (f Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) ([]string, error) {
-	if paths == nil || !f.RefusesKeys && len(f.Record.StaticPods.Files) == 0 {
+	needsRepacking := f.RefusesKeys || len(f.Record.StaticPods.Files) > 0
+	if paths == nil || !needsRepacking {
 		return f.streamTarFromNode(ctx, paths, w)
 	}
+
 	out := tar.NewWriter(w)
 	if err := f.writeDirs(ctx, out, paths); err != nil {
 		return nil, err
 	}
+
 	r, fromNode := io.Pipe()
 	var copyErr error
 	var wg sync.WaitGroup
@@ -75,7 +83,9 @@ func (f Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) 
 	absent, err := f.streamTarFromNode(ctx, paths, fromNode)
 	fromNode.CloseWithError(err)
 	wg.Wait()
-	if errors.Is(copyErr, tar.ErrHeader) || err == nil && errors.Is(copyErr, io.ErrUnexpectedEOF) {
+
+	isTruncated := err == nil && errors.Is(copyErr, io.ErrUnexpectedEOF)
+	if isTruncated || errors.Is(copyErr, tar.ErrHeader) {
 		return nil, lifecycle.Precondition.Errorf("the node has sent a damaged archive (%v); check its tar", copyErr)
 	}
 	if copyErr != nil {
@@ -99,17 +109,27 @@ func (f Backup) writeDirs(ctx context.Context, out *tar.Writer, paths []string) 
 	if len(dirs) == 0 {
 		return nil
 	}
+
 	dirs = slices.Compact(slices.Sorted(slices.Values(dirs)))
 	now, err := f.statPaths(ctx, dirs)
+	if err != nil {
+		return err
+	}
 	for _, dir := range dirs {
 		h := &tar.Header{Typeflag: tar.TypeDir, Name: dir + "/", ModTime: f.Info.Created, Format: tar.FormatGNU}
 		_, _ = fmt.Sscanf(now[dir].modeAndOwner, "%x:%d:%d", &h.Mode, &h.Uid, &h.Gid)
 		h.Mode &= 0o7777
-		if err == nil && now[dir].isDir() && (h.Mode&0o001 == 0 || slices.Contains(needed, dir)) {
-			err = out.WriteHeader(h)
+
+		isPrivate := h.Mode&0o001 == 0
+		isWanted := isPrivate || slices.Contains(needed, dir)
+		if !now[dir].isDir() || !isWanted {
+			continue
+		}
+		if err := out.WriteHeader(h); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 func (f Backup) copyWithoutKeys(out *tar.Writer, r io.Reader) error {

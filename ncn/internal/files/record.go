@@ -144,16 +144,18 @@ func NextBackupTime(all []backup.Summary, now time.Time) time.Time {
 // LocateNodeFiles reads the newest record, and compares it with the node's response. id is zero for
 // an unreachable node. It compares no files: see [Backup.DetectSourceAmbiguity].
 func (f Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s State, err error) {
-	if s.Backups, err = backup.List(ctx, f.Store, f.Machine.Node.Name); err != nil {
+	s.Backups, err = backup.List(ctx, f.Store, f.Machine.Node.Name)
+	if err != nil {
 		return s, err
 	}
 	if err := f.readLatestRecord(ctx, id, &s); err != nil {
 		return s, err
 	}
-	hasVanished, err := f.recallVanishedRecord(ctx, id, &s)
+	hasVanished, err := f.recoverRecordFromPermit(ctx, id, &s)
 	if err != nil {
 		return s, err
 	}
+
 	isLost := !hasVanished && f.isRebuildUnknownToStore(ctx, id, s)
 	wasNeverSaved := len(s.Backups) == 0 && !hasVanished && !isLost
 	stage := id.Mark.Stage
@@ -168,6 +170,7 @@ func (f Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s Sta
 	default:
 		s.OnNode = stage != "" || wasNeverSaved || s.Source == None || id.Installed == s.Last.Installation
 	}
+
 	switch {
 	case isLost:
 		s.Ambiguity = "the node was reinstalled and never restored, and its backup is missing from the store"
@@ -190,8 +193,8 @@ func (f Backup) isRebuildUnknownToStore(ctx context.Context, id machine.Identity
 	}
 	installation, source := f.ReadRebuild(ctx)
 	isOutdated := namesBackup(source) && s.NewestBackupPrefix() < source // prefixes sort by time
-	lacksBackup := len(s.Backups) == 0 || isOutdated
-	return lacksBackup && AwaitsRestore(id, installation)
+	isBackupMissing := len(s.Backups) == 0 || isOutdated
+	return isBackupMissing && AwaitsRestore(id, installation)
 }
 
 // AwaitsRestore reports whether the node was reinstalled after the installation backedUp, and has
@@ -201,15 +204,18 @@ func AwaitsRestore(id machine.Identity, backedUp string) bool {
 	return backedUp != "" && id.Boot != "" && id.Installed != backedUp && !isRestored
 }
 
-// recallVanishedRecord takes the record of the node's permit, if no backup is as new.
-func (f Backup) recallVanishedRecord(ctx context.Context, id machine.Identity, s *State) (bool, error) {
+// recoverRecordFromPermit takes the record of the node's permit, if no backup is as new.
+func (f Backup) recoverRecordFromPermit(ctx context.Context, id machine.Identity, s *State) (bool, error) {
 	isRecorded := id.Boot != "" && id.Wiped == "" && id.Installed == s.Last.Installation
 	if f.ReadExtract == nil || isRecorded {
 		return false, nil
 	}
 	kept, err := f.ReadExtract(ctx)
-	if err != nil || kept.Prefix <= s.NewestBackupPrefix() { // prefixes sort by time
+	if err != nil {
 		return false, err
+	}
+	if kept.Prefix <= s.NewestBackupPrefix() { // prefixes sort by time
+		return false, nil
 	}
 	s.Last = kept.Record
 	return true, nil
@@ -222,7 +228,8 @@ func (f Backup) readLatestRecord(ctx context.Context, id machine.Identity, s *St
 			return err
 		}
 		if err == nil && len(m.Meta) == 0 { // made with package backup alone
-			if s.Last.Source = b.Prefix; !m.Created.Before(id.InstalledAt()) {
+			s.Last.Source = b.Prefix
+			if !m.Created.Before(id.InstalledAt()) {
 				s.Last.Installation = id.Installed
 			}
 			return nil
@@ -248,11 +255,12 @@ func (f Backup) DetectSourceAmbiguity(ctx context.Context, s State) (State, erro
 	if s.Ambiguity != "" || s.Source == None {
 		return s, nil
 	}
+
 	comparesFiles := !s.OnNode && f.Machine.BootID != ""
 	m, err := backup.LoadManifest(ctx, f.Store, s.Source, f.Options...)
 	needsEntries := comparesFiles && isEncryptedAndUnread(m)
-	mayLackArchive := !slices.Contains(s.BackupPrefixes(), s.Source) // List omits such a backup
-	needsArchive := needsEntries || mayLackArchive
+	archiveMayBeMissing := !slices.Contains(s.BackupPrefixes(), s.Source) // List omits such a backup
+	needsArchive := needsEntries || archiveMayBeMissing
 	if err == nil && needsArchive {
 		m, err = f.ReadBack(ctx, s.Source)
 	}
@@ -270,9 +278,10 @@ func (f Backup) DetectSourceAmbiguity(ctx context.Context, s State) (State, erro
 	f.Record.Paths = slices.Concat(f.Record.Paths, s.Last.Paths)
 	f.Record.StaticPods = recordOf(m).StaticPods
 	unsaved, err := f.listUnsavedChanges(ctx, m, f.backupPaths())
-	if len(unsaved) > 0 && s.Stage == Restoring && s.Last.Source == s.Source && s.NewestBackupPrefix() != s.Source {
+	hasLaterBackup := s.Last.Source == s.Source && s.NewestBackupPrefix() != s.Source
+	if len(unsaved) > 0 && s.Stage == Restoring && hasLaterBackup {
 		// The interrupted restore has saved the files that it was going to replace.
-		if saved, unread := f.loadEntries(ctx, s.NewestBackupPrefix()); unread == nil {
+		if saved, loadErr := f.loadEntries(ctx, s.NewestBackupPrefix()); loadErr == nil {
 			unsaved, err = f.listUnsavedChanges(ctx, saved, unsaved)
 		}
 	}
@@ -313,11 +322,15 @@ func (f Backup) findUnsavedChanges(ctx context.Context, m backup.Manifest, listi
 	if len(changed) == 0 {
 		return nil, nil
 	}
+
 	slices.Sort(changed)
 	now, err := f.statEntries(ctx, m, changed)
+	if err != nil {
+		return nil, err
+	}
 	saved := expectedStats(m)
 	isSaved := func(name string) bool { return now[name].sum == "" || now[name].sum == saved[name].sum }
-	return slices.DeleteFunc(slices.Compact(changed), isSaved), err
+	return slices.DeleteFunc(slices.Compact(changed), isSaved), nil
 }
 
 // filesOverwrittenByRestore returns those of the files that a restore of m would replace.

@@ -33,6 +33,7 @@ func (f Backup) ReadFile(ctx context.Context, name string) (data []byte, err err
 	if err == nil && !isEncryptedAndUnread(m) && !slices.Contains(manifestPaths(m), name) {
 		return nil, lifecycle.NotFound.Errorf("%s lacks /%s", f.Source, name)
 	}
+
 	_, err = f.download(ctx, func(_ context.Context, r io.Reader, _ backup.Manifest) error {
 		for archive := tar.NewReader(r); ; {
 			h, err := archive.Next()
@@ -70,23 +71,31 @@ func (f Backup) RestoreStep() lifecycle.Step {
 		Done: f.isRestored, Precondition: step.ChainChecks(f.checkMayRestore, f.checkUnchangedSinceInstall),
 		Do: func(ctx context.Context) error {
 			id, err := f.Machine.ReadVerifiedIdentity(ctx)
-			if err == nil && id.Mark.Stage == "" {
-				var isKept bool
-				if isKept, err = f.hasSurvivingCephFiles(ctx); isKept {
-					return f.restoreBesideCephFiles(ctx, id)
+			if err != nil {
+				return err
+			}
+			if id.Mark.Stage == "" {
+				survived, err := f.hasSurvivingCephFiles(ctx)
+				if err != nil {
+					return err
+				}
+				if survived {
+					return f.restoreExceptCephFiles(ctx, id)
 				}
 			}
-			if err == nil && f.restoresFromArchive() {
-				err = f.restoreArchive(ctx, f.Kept, func(ctx context.Context, m backup.Manifest) error {
+
+			if f.restoresFromArchive() {
+				err := f.restoreArchive(ctx, f.Kept, func(ctx context.Context, m backup.Manifest) error {
 					if err := f.backUpFilesToOverwrite(ctx, m); err != nil {
 						return err
 					}
 					return f.markRestoreStageOnNode(ctx, id, Restoring)
 				})
+				if err != nil {
+					return err
+				}
 			}
-			if err != nil {
-				return err
-			}
+
 			if f.Installs || id.Mark.Stage == Returning {
 				return f.markRestoreStageOnNode(ctx, id, Returning)
 			}
@@ -102,9 +111,9 @@ func (f Backup) overlaps(dir string) bool {
 	})
 }
 
-// restoreBesideCephFiles restores the paths that were not on Ceph's volumes. The node gets its mark
+// restoreExceptCephFiles restores the paths that were not on Ceph's volumes. The node gets its mark
 // only at the end, so that a repeated restore keeps Ceph's files too.
-func (f Backup) restoreBesideCephFiles(ctx context.Context, id machine.Identity) error {
+func (f Backup) restoreExceptCephFiles(ctx context.Context, id machine.Identity) error {
 	volumes := f.Required
 	if err := f.restoreArchive(ctx, volumes, f.backUpFilesToOverwrite); err != nil {
 		return err
@@ -158,12 +167,15 @@ func (f Backup) HasUnsavedCephFiles(ctx context.Context, s State, id machine.Ide
 // hasCephKeyringsOf reports whether the node has the keyring of a daemon that is in the backup.
 func (f Backup) hasCephKeyringsOf(ctx context.Context, prefix string) (bool, error) {
 	m, err := f.loadEntries(ctx, prefix)
-	keyrings := slices.DeleteFunc(manifestPaths(m), func(name string) bool {
-		isOfDaemon, _ := path.Match("var/lib/ceph/*/*/keyring", name)
-		return !isOfDaemon
-	})
-	if err != nil || len(keyrings) == 0 {
+	if err != nil {
 		return false, err
+	}
+	keyrings := slices.DeleteFunc(manifestPaths(m), func(name string) bool {
+		isDaemonKeyring, _ := path.Match("var/lib/ceph/*/*/keyring", name)
+		return !isDaemonKeyring
+	})
+	if len(keyrings) == 0 {
+		return false, nil
 	}
 	now, err := f.statPaths(ctx, keyrings)
 	return len(now) > 0, err
@@ -182,13 +194,18 @@ func (f Backup) isRestored(ctx context.Context) (bool, error) {
 		return false, lifecycle.NotYet
 	}
 	id, err := f.Machine.Inspect(ctx)
-	isMarked := id.Mark.Stage != Restoring && (id.Mark.Stage != "" || !f.Installs)
-	if err != nil || !f.restoresFromArchive() || f.prefersSurvivingCephFiles() && id.Mark.Source == Current {
-		return err == nil && isMarked, err
+	if err != nil {
+		return false, err
 	}
-	if !isMarked {
+	isNotStarted := f.Installs && id.Mark.Stage == ""
+	if isNotStarted || id.Mark.Stage == Restoring {
 		return false, nil
 	}
+	keptCephFiles := f.prefersSurvivingCephFiles() && id.Mark.Source == Current
+	if !f.restoresFromArchive() || keptCephFiles {
+		return true, nil
+	}
+
 	m, err := f.loadEntries(ctx, f.Source)
 	if err != nil {
 		return false, err
@@ -218,17 +235,27 @@ func (f Backup) restoreArchive(
 			_, err := io.Copy(io.Discard, tar)
 			return err
 		}
+
 		had, err := f.statEntries(ctx, m, manifestPaths(m))
-		if err := cmp.Or(err, lifecycle.CheckLease(ctx), f.checkNoDirectoryConflict(m, had)); err != nil {
+		if err != nil {
+			return err
+		}
+		if err := lifecycle.CheckLease(ctx); err != nil {
+			return err
+		}
+		if err := f.checkNoDirectoryConflict(m, had); err != nil {
 			return err
 		}
 		if err := before(ctx, m); err != nil {
 			return err
 		}
+
 		lifecycle.NotifyWaiting(ctx, "the files of "+f.Machine.Node.Name, summarizeRestoreChanges(m, had))
-		if err = f.unpackOnNode(ctx, tar, m); errors.Is(err, lifecycle.Unknown) { // I9
-			if now, unseen := f.statEntries(ctx, m, manifestPaths(m)); unseen == nil &&
-				firstPathDifferingFromManifest(m, now) == "" {
+		err = f.unpackOnNode(ctx, tar, m)
+		if errors.Is(err, lifecycle.Unknown) {
+			// The script may have finished although its result was lost, so check the files (I9).
+			now, statErr := f.statEntries(ctx, m, manifestPaths(m))
+			if statErr == nil && firstPathDifferingFromManifest(m, now) == "" {
 				return nil
 			}
 		}
@@ -237,28 +264,42 @@ func (f Backup) restoreArchive(
 	if err != nil {
 		return err
 	}
+
 	if m, err = f.withoutNewDefaults(ctx, withoutPaths(m, keep)); err != nil {
 		return err
 	}
 	now, err := f.statEntries(ctx, m, manifestPaths(m))
-	if path := firstPathDifferingFromManifest(m, now); err == nil && path != "" {
+	if err != nil {
+		return err
+	}
+	if path := firstPathDifferingFromManifest(m, now); path != "" {
 		return lifecycle.Internal.Errorf("after the restore, %s differs from the backup; check the node's file system",
 			path)
 	}
-	return err
+	return nil
 }
 
 // backUpFilesToOverwrite backs up the changed files that a restore of m would replace (I18). Links
 // are left out, because a backup refuses one that leads out of the archive.
 func (f Backup) backUpFilesToOverwrite(ctx context.Context, m backup.Manifest) error {
 	unsaved, err := f.listUnsavedChanges(ctx, m, topLevelManifestPaths(m))
-	if unsaved = filesOverwrittenByRestore(m, unsaved); err != nil || len(unsaved) == 0 {
+	if err != nil {
 		return err
 	}
+	unsaved = filesOverwrittenByRestore(m, unsaved)
+	if len(unsaved) == 0 {
+		return nil
+	}
+
 	now, err := f.statEntries(ctx, m, unsaved)
-	if unsaved = slices.DeleteFunc(unsaved, func(name string) bool { return !now[name].isFile() }); len(unsaved) == 0 {
+	if err != nil {
 		return err
 	}
+	unsaved = slices.DeleteFunc(unsaved, func(name string) bool { return !now[name].isFile() })
+	if len(unsaved) == 0 {
+		return nil
+	}
+
 	all, err := backup.List(ctx, f.Store, f.Machine.Node.Name)
 	if err != nil {
 		return err
@@ -302,8 +343,12 @@ func (f Backup) MarkRebuildCompleteStep() lifecycle.Step {
 
 // checkMayRestore refuses another machine than the plan's, and a node on which Ceph runs.
 func (f Backup) checkMayRestore(ctx context.Context) error {
-	if id, err := f.Machine.ReadVerifiedIdentity(ctx); err != nil || id.Ceph == "" || !f.restoresFromArchive() {
+	id, err := f.Machine.ReadVerifiedIdentity(ctx)
+	if err != nil {
 		return err
+	}
+	if id.Ceph == "" || !f.restoresFromArchive() {
+		return nil
 	}
 	return lifecycle.Precondition.Errorf(
 		"Ceph runs on the node, and its monitor could not start again after its files " +
@@ -320,16 +365,21 @@ func (f Backup) checkUnchangedSinceInstall(ctx context.Context) error {
 	if !now.Resumed || saved.IsZero() || time.Since(saved) < 2*step.BootTimeout || !f.restoresFromArchive() {
 		return nil
 	}
+
 	m, err := f.loadEntries(ctx, f.Source)
 	if err != nil {
 		return err
 	}
 	unsaved, err := f.listUnsavedChanges(ctx, m, topLevelManifestPaths(m))
-	if unsaved = filesOverwrittenByRestore(m, unsaved); len(unsaved) > 0 {
+	if err != nil {
+		return err
+	}
+	unsaved = filesOverwrittenByRestore(m, unsaved)
+	if len(unsaved) > 0 {
 		return lifecycle.Precondition.Errorf("/%s has changed since the node was installed; make a new plan",
 			unsaved[0])
 	}
-	return err
+	return nil
 }
 
 // fileStat is the output of checksums.sh for a path.
@@ -402,9 +452,9 @@ func addStats(all map[string]fileStat, paths []string, listing string) error {
 
 // firstPathDifferingFromManifest returns the first path that differs from the manifest, or "".
 func firstPathDifferingFromManifest(m backup.Manifest, now map[string]fileStat) string {
-	should := expectedStats(m)
+	expected := expectedStats(m)
 	for _, e := range m.Entries {
-		if now[e.Path] != should[e.Path] {
+		if now[e.Path] != expected[e.Path] {
 			return e.Path
 		}
 	}
@@ -413,21 +463,21 @@ func firstPathDifferingFromManifest(m backup.Manifest, now map[string]fileStat) 
 
 // expectedStats returns what checksums.sh prints for the restored entries of a manifest.
 func expectedStats(m backup.Manifest) map[string]fileStat {
-	should := map[string]fileStat{}
+	expected := map[string]fileStat{}
 	for _, e := range m.Entries {
 		what := func(kind uint32) string { return fmt.Sprintf("%x:%d:%d", kind|uint32(e.Mode), e.UID, e.GID) }
 		switch e.Type { // it is the first digit of the mode: inode(7)
 		case backup.File:
-			should[e.Path] = fileStat{what(0x8000), e.SHA256}
+			expected[e.Path] = fileStat{what(0x8000), e.SHA256}
 		case backup.Dir:
-			should[e.Path] = fileStat{what(0x4000), "-"}
+			expected[e.Path] = fileStat{what(0x4000), "-"}
 		case backup.Symlink:
-			should[e.Path] = fileStat{what(0xa000), fmt.Sprintf("%x", sha256.Sum256([]byte(e.Link)))}
+			expected[e.Path] = fileStat{what(0xa000), fmt.Sprintf("%x", sha256.Sum256([]byte(e.Link)))}
 		case backup.Hardlink:
-			should[e.Path] = should[e.Link]
+			expected[e.Path] = expected[e.Link]
 		}
 	}
-	return should
+	return expected
 }
 
 // checkNoDirectoryConflict refuses a directory on the node where the backup has a file or a link.

@@ -26,11 +26,12 @@ const unpackName = ".lifecycle-restore-"
 // unpackOnNode sends the files of an archive to the node. No file on the node changes before files
 // was read to its end without an error, which proves that the archive agrees with the manifest.
 func (f Backup) unpackOnNode(ctx context.Context, files io.Reader, m backup.Manifest) error {
-	there, err := f.statPaths(ctx, manifestDirsAndParents(m))
+	onNode, err := f.statPaths(ctx, manifestDirsAndParents(m))
 	if err != nil {
 		return err
 	}
-	u := newUnpackPlan(m, there)
+	u := newUnpackPlan(m, onNode)
+
 	r, sent := io.Pipe()
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -66,66 +67,70 @@ func manifestDirsAndParents(m backup.Manifest) []string {
 
 // unpackPlan lists where restore.sh unpacks each entry of an archive, and the steps that follow.
 type unpackPlan struct {
-	name  string
-	stay  []string          // directories that exist on the node
-	uses  []string          // existing directories in which entries are unpacked
-	above []string          // unpack locations of new parent directories that the archive does not list
-	at    map[string]string // unpack location of each entry, by path; existing directories have none
-	steps []string
+	name         string
+	existingDirs []string          // directories that exist on the node
+	unpackDirs   []string          // existing directories in which entries are unpacked
+	newParents   []string          // unpack locations of new parent directories that the archive does not list
+	at           map[string]string // unpack location of each entry, by path; existing directories have none
+	steps        []string
 }
 
 // newUnpackPlan decides from the directories that exist on the node. A missing directory is
 // unpacked in its nearest existing parent, and renamed with its content.
-func newUnpackPlan(m backup.Manifest, there map[string]fileStat) *unpackPlan {
-	u := &unpackPlan{name: unpackName + rand.Text(), stay: []string{"."}, at: map[string]string{}}
-	stays := map[string]bool{".": true}
+func newUnpackPlan(m backup.Manifest, onNode map[string]fileStat) *unpackPlan {
+	u := &unpackPlan{name: unpackName + rand.Text(), existingDirs: []string{"."}, at: map[string]string{}}
+	exists := map[string]bool{".": true}
 	unlisted := map[string]bool{}
 	dirs := manifestDirsAndParents(m)
 	slices.Sort(dirs) // a directory comes before what is in it
 	for _, dir := range dirs {
-		name, above := strings.CutSuffix(dir, "/.")
-		unlisted[name] = above
-		if there[dir].isDir() && stays[path.Dir(name)] {
-			stays[name] = true
-			u.stay = append(u.stay, name)
+		name, isParent := strings.CutSuffix(dir, "/.")
+		unlisted[name] = isParent
+		if onNode[dir].isDir() && exists[path.Dir(name)] {
+			exists[name] = true
+			u.existingDirs = append(u.existingDirs, name)
 		}
 	}
+
 	var moves, last []string
 	done := map[string]bool{}
 	for _, e := range m.Entries {
-		if stays[e.Path] {
-			narrow, rest := chmodAndChownSteps(e, there[e.Path])
+		if exists[e.Path] {
+			narrow, rest := chmodAndChownSteps(e, onNode[e.Path])
 			u.steps, last = append(u.steps, narrow...), append(last, rest...)
 			continue
 		}
+
 		top := e.Path
-		for !stays[path.Dir(top)] {
+		for !exists[path.Dir(top)] {
 			top = path.Dir(top)
 		}
-		beside := path.Dir(top)
-		place := func(p string) string { return path.Join(beside, u.name, strings.TrimPrefix(p, beside+"/")) }
+		parent := path.Dir(top)
+		place := func(p string) string { return path.Join(parent, u.name, strings.TrimPrefix(p, parent+"/")) }
 		u.at[e.Path] = place(e.Path)
-		for dir := path.Dir(e.Path); dir != beside && unlisted[dir]; dir = path.Dir(dir) {
-			u.above = append(u.above, place(dir))
+		for dir := path.Dir(e.Path); dir != parent && unlisted[dir]; dir = path.Dir(dir) {
+			u.newParents = append(u.newParents, place(dir))
 		}
+
 		if done[top] {
 			continue
 		}
 		done[top] = true
-		u.uses = append(u.uses, beside)
-		if _, other := there[top]; other { // a file or a link is where a directory is to be
+		u.unpackDirs = append(u.unpackDirs, parent)
+		if _, isInTheWay := onNode[top]; isInTheWay { // a file or a link is where a directory is to be
 			moves = append(moves, "remove", "/"+top)
 		}
 		moves = append(moves, "move", "/"+top)
 	}
-	for _, dir := range u.stay[1:] { // an interrupted restore may have created it without its SELinux label
+
+	for _, dir := range u.existingDirs[1:] { // an interrupted restore may have created it without its SELinux label
 		last = append(last, "label", "/"+dir)
 	}
 	u.steps = slices.Concat(u.steps, moves, last)
-	if len(u.uses) == 0 { // the list of steps needs a directory too
-		u.uses = []string{u.stay[len(u.stay)-1]}
+	if len(u.unpackDirs) == 0 { // the list of steps needs a directory too
+		u.unpackDirs = []string{u.existingDirs[len(u.existingDirs)-1]}
 	}
-	for _, list := range []*[]string{&u.uses, &u.above} {
+	for _, list := range []*[]string{&u.unpackDirs, &u.newParents} {
 		slices.Sort(*list)
 		*list = slices.Compact(*list)
 	}
@@ -154,14 +159,15 @@ func chmodAndChownSteps(e backup.Entry, has fileStat) (narrow, rest []string) {
 }
 
 func (u *unpackPlan) scriptArgs() []string {
-	return slices.Concat([]string{u.name}, machine.PrefixWithCount(u.stay), machine.PrefixWithCount(u.uses))
+	return slices.Concat([]string{u.name}, machine.PrefixWithCount(u.existingDirs),
+		machine.PrefixWithCount(u.unpackDirs))
 }
 
 // writeArchive writes the archive for restore.sh: the entries of r with the names under which they
 // are unpacked, and then, only if r ended without an error, the list of steps.
 func (u *unpackPlan) writeArchive(w io.Writer, r io.Reader) error {
 	in, out := tar.NewReader(r), tar.NewWriter(w)
-	for _, dir := range u.above {
+	for _, dir := range u.newParents {
 		if err := out.WriteHeader(&tar.Header{
 			Typeflag: tar.TypeDir, Name: dir + "/", Mode: 0o755, ModTime: time.Now(), Format: tar.FormatGNU,
 		}); err != nil {
@@ -183,9 +189,10 @@ func (u *unpackPlan) writeArchive(w io.Writer, r io.Reader) error {
 	if _, err := io.Copy(io.Discard, r); err != nil {
 		return err
 	}
+
 	list := strings.Join(u.steps, "\n") + "\n"
 	h := &tar.Header{
-		Typeflag: tar.TypeReg, Name: path.Join(u.uses[0], u.name, u.name), Mode: 0o600, Size: int64(len(list)),
+		Typeflag: tar.TypeReg, Name: path.Join(u.unpackDirs[0], u.name, u.name), Mode: 0o600, Size: int64(len(list)),
 		ModTime: time.Now(), Format: tar.FormatGNU,
 	}
 	if err := out.WriteHeader(h); err != nil {

@@ -148,6 +148,7 @@ func Find(ctx context.Context, q Query) (Set, error) {
 	for _, name := range manifests {
 		pods[name] = s.parseManifest(ctx, name)
 	}
+
 	for _, name := range s.controlPlane {
 		s.keepFilesOfFlags(ctx, pods[name])
 	}
@@ -157,13 +158,14 @@ func Find(ctx context.Context, q Query) (Set, error) {
 		}
 	}
 	for _, name := range manifests {
-		if s.isSupplied(name) || !s.isOfImage(ctx, name) {
+		if s.isSupplied(name) || !s.isFromImage(ctx, name) {
 			s.keepRequiredPaths(ctx, pods[name])
 		}
 	}
-	if !isConfigured || s.lacksComponent() {
+	if !isConfigured || s.isComponentMissing() {
 		s.keepEarlierFiles(ctx)
 	}
+
 	if s.err != nil {
 		return Set{}, s.err
 	}
@@ -188,6 +190,7 @@ func (s *search) listManifests(ctx context.Context) (all []string, isConfigured 
 		})
 	}
 	at = cmp.Or(s.kubeletFlags["pod-manifest-path"], at)
+
 	dir := path.Clean(cmp.Or(at, manifestDir))
 	if s.read(ctx, dir).isFile {
 		all = append(all, dir)
@@ -205,10 +208,11 @@ func (s *search) listManifests(ctx context.Context) (all []string, isConfigured 
 func (s *search) isComponent(name string, p pod) bool {
 	stem, _, _ := strings.Cut(path.Base(name), ".")
 	isCopy := p.Metadata.Namespace == "kube-system" && component.MatchString(p.Metadata.Name)
-	return s.Machine.Node.Role == lifecycle.Master && (isCopy || component.MatchString(stem))
+	hasComponentName := isCopy || component.MatchString(stem)
+	return s.Machine.Node.Role == lifecycle.Master && hasComponentName
 }
 
-func (s *search) lacksComponent() bool {
+func (s *search) isComponentMissing() bool {
 	isMissing := func(name string) bool { return !slices.Contains(s.controlPlane, manifestDir+"/kube-"+name+".yaml") }
 	return s.Machine.Node.Role == lifecycle.Master &&
 		slices.ContainsFunc([]string{"apiserver", "controller-manager", "scheduler"}, isMissing)
@@ -217,12 +221,14 @@ func (s *search) lacksComponent() bool {
 func (s *search) parseManifest(ctx context.Context, name string) (p pod) {
 	data := s.read(ctx, name).data
 	err := yaml.Unmarshal(data, &p)
-	if err != nil && (bytes.Contains(data, []byte("hostPath")) || bytes.Contains(data, []byte("=/"))) {
+	mayNameFiles := bytes.Contains(data, []byte("hostPath")) || bytes.Contains(data, []byte("=/"))
+	if err != nil && mayNameFiles {
 		s.found.Files[name] = Unparsed
 	}
 	if !s.isComponent(name, p) {
 		return p
 	}
+
 	s.controlPlane = append(s.controlPlane, name)
 	for _, c := range p.containers() {
 		for _, arg := range c.arguments() {
@@ -269,11 +275,12 @@ func (s *search) keepWithReferences(ctx context.Context, c container, inside str
 
 // keepPod keeps a pod that is not kubeadm's. Of the image's pod, only the site's changes are kept.
 func (s *search) keepPod(ctx context.Context, manifest string, p pod) {
-	isOfImage := s.isOfImage(ctx, manifest)
-	if !isOfImage && s.keep(ctx, manifest, false).IsSaved() && p.Metadata.Name != "" && len(p.Spec.Containers) > 0 {
+	isFromImage := s.isFromImage(ctx, manifest)
+	if !isFromImage && s.keep(ctx, manifest, false).IsSaved() && p.Metadata.Name != "" && len(p.Spec.Containers) > 0 {
 		namespace := cmp.Or(p.Metadata.Namespace, "default")
 		s.found.Pods[manifest] = namespace + "/" + p.Metadata.Name + "-" + s.Machine.Node.Name
 	}
+
 	var needed []string
 	for _, v := range p.Spec.Volumes {
 		needed = append(needed, s.listConfiguration(ctx, path.Clean(v.HostPath.Path), p.isReadOnly(v.Name))...)
@@ -286,20 +293,22 @@ func (s *search) keepPod(ctx context.Context, manifest string, p pod) {
 		}
 		for _, arg := range c.arguments() {
 			name, isMounted := c.hostPath(arg.path)
-			if isMounted && (looksLikeConfig(name) || strings.Contains(arg.flag, "config")) {
+			isConfig := looksLikeConfig(name) || strings.Contains(arg.flag, "config")
+			if isMounted && isConfig {
 				needed = append(needed, name)
 			}
 		}
 	}
+
 	for _, name := range slices.DeleteFunc(needed, s.isSupplied) {
-		if !isOfImage || !s.isOfImage(ctx, name) {
+		if !isFromImage || !s.isFromImage(ctx, name) {
 			s.keep(ctx, name, false)
 		}
 	}
 }
 
-// isOfImage needs the stamp. On other systems, a file may be old and yet the site's.
-func (s *search) isOfImage(ctx context.Context, name string) bool {
+// isFromImage needs the stamp. On other systems, a file may be old and yet the site's.
+func (s *search) isFromImage(ctx context.Context, name string) bool {
 	e := s.read(ctx, name)
 	return s.isStamped && e.isInstalled && s.read(ctx, e.realPath).isInstalled && !s.wasOwn(name)
 }
@@ -314,8 +323,9 @@ func (s *search) listConfiguration(ctx context.Context, source string, isReadOnl
 	if s.isSupplied(source) || sharedDir.MatchString(source) || programOrLog.MatchString(source) {
 		return nil
 	}
+	mayBeConfig := isReadOnly || looksLikeConfig(source)
 	switch e := s.read(ctx, source); {
-	case e.isFile && (isReadOnly || looksLikeConfig(source)):
+	case e.isFile && mayBeConfig:
 		return []string{source}
 	case configDir.MatchString(source):
 		return s.listTree(ctx, source)
@@ -329,7 +339,8 @@ func (s *search) listTree(ctx context.Context, dir string) []string {
 	all := []string{dir}
 	for i := 0; i < len(all); i++ {
 		children := slices.DeleteFunc(slices.Clone(s.read(ctx, all[i]).children), s.isSupplied)
-		if all = append(all, children...); len(all) > 1+maxFiles {
+		all = append(all, children...)
+		if len(all) > 1+maxFiles {
 			if !s.Covers(dir) {
 				s.found.Files[dir] = Large
 			}
@@ -357,7 +368,8 @@ func (s *search) keepEarlierFiles(ctx context.Context) {
 func (s *search) keepRequiredPaths(ctx context.Context, p pod) {
 	for _, v := range p.Spec.Volumes {
 		name := path.Clean(v.HostPath.Path)
-		isOwnLog := (isUnder(name, "/var/log") || path.Ext(name) == ".log") && !p.isReadOnly(v.Name)
+		isLog := isUnder(name, "/var/log") || path.Ext(name) == ".log"
+		isOwnLog := isLog && !p.isReadOnly(v.Name)
 		switch {
 		case v.HostPath.Type == "Directory":
 			s.keepDir(ctx, name)
@@ -373,7 +385,7 @@ func (s *search) keepRequiredPaths(ctx context.Context, p pod) {
 func (s *search) hasUnsavedContent(ctx context.Context, dir string) bool {
 	return !programOrLog.MatchString(dir) && slices.ContainsFunc(s.read(ctx, dir).children, func(name string) bool {
 		isKnown := s.found.Files[name] != "" || s.found.Restores(name) || s.isSupplied(name) || s.Covers(name)
-		return !isKnown && !s.isOfImage(ctx, name)
+		return !isKnown && !s.isFromImage(ctx, name)
 	})
 }
 
@@ -396,11 +408,17 @@ func (s *search) keep(ctx context.Context, name string, hasKeys bool) Class {
 	if class := s.found.Files[name]; class != "" || s.isSupplied(name) || !s.read(ctx, name).isFile {
 		return class
 	}
+
 	e, class := s.read(ctx, name), Own
 	s.found.Files[name] = Link // ends a cycle
 	isDangling := e.target != "" && !s.keep(ctx, e.target, hasKeys).IsSaved()
+	mustWithhold := false
+	if !s.MaySaveKeys {
+		mustWithhold = hasKeys || HasKeys(e.data)
+	}
+
 	switch {
-	case !s.MaySaveKeys && (hasKeys || HasKeys(e.data)):
+	case mustWithhold:
 		class = Keys
 		if s.Covers(e.realPath) {
 			s.found.Files[e.realPath] = Keys

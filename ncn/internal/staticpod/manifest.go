@@ -136,7 +136,11 @@ func listReferences(data []byte) (all []string) {
 func HasKeys(data []byte) (has bool) {
 	const kind = "EncryptionConfiguration"
 	if bytes.Contains(data, []byte(kind)) {
-		walk(data, func(key, value string) { has = has || key == "kind" && value == kind })
+		walk(data, func(key, value string) {
+			if key == "kind" && value == kind {
+				has = true
+			}
+		})
 	}
 	return has && !isKeyless(data)
 }

@@ -113,7 +113,8 @@ func (n *node) parse(out string) bool {
 			e.isPackaged = true
 		case "data":
 			var err error
-			if e.data, err = base64.StdEncoding.DecodeString(value); err != nil {
+			e.data, err = base64.StdEncoding.DecodeString(value)
+			if err != nil {
 				return false
 			}
 			if len(e.data) > maxFileSize {
