@@ -1,5 +1,5 @@
-// Package ceph is a client of the Ceph cluster of the storage nodes, and has the steps that take a
-// storage node out of Ceph and return it.
+// Package ceph provides a client for the storage nodes' Ceph cluster, and the steps that remove a
+// storage node from Ceph and add it back.
 package ceph
 
 import (
@@ -13,8 +13,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// Client runs administrative commands about a host on the first other storage node where they
-// succeed. The host itself may lack the keys, or have a new host key, while it is being installed.
+// Client runs administrative commands that concern a host. It tries each of the other storage nodes
+// until one succeeds, because the host itself may have no Ceph keys, or a new SSH host key, while
+// it is being installed.
 type Client struct {
 	Inventory lifecycle.Inventory
 	Exec      lifecycle.Runner
@@ -34,7 +35,7 @@ func (c Client) runOnOtherStorageNode(ctx context.Context, host, script string, 
 		return "", err
 	}
 
-	err = lifecycle.Precondition.Errorf("there is no other storage node that could be queried for Ceph's state")
+	err = lifecycle.Precondition.Errorf("cannot query Ceph: there is no other storage node")
 	for _, n := range nodes {
 		if n.Role != lifecycle.Storage || n.Name == host {
 			continue
@@ -72,7 +73,7 @@ func (c Client) HostStatus(ctx context.Context, host string) (HostStatus, error)
 	return status, err
 }
 
-// changeNoOut sets or unsets the flag that keeps Ceph from replacing the host's OSDs.
+// changeNoOut sets or unsets the host's noout flag, which keeps Ceph from marking its OSDs out.
 func (c Client) changeNoOut(ctx context.Context, host, action string) error {
 	_, err := c.runOnOtherStorageNode(ctx, host, "ncn.ceph-noout", action, host)
 	return err
@@ -87,7 +88,7 @@ func (c Client) markOrPurgeOSDs(ctx context.Context, host, action string, osds [
 	return err
 }
 
-// whyUnsafeToDestroy returns "" if OSDs of the host are safe to destroy.
+// whyUnsafeToDestroy returns why the host's OSDs are not safe to destroy, or "" if they are.
 func (c Client) whyUnsafeToDestroy(ctx context.Context, host string, osds []int) (string, error) {
 	if len(osds) == 0 {
 		return "", nil
@@ -106,8 +107,8 @@ func formatOSDIDs(osds []int) (args []string) {
 	return args
 }
 
-// LastStart returns the newest epoch of the OSD map in which an OSD of the host came up, or 0 for a
-// host without OSDs. The epoch grows whenever the host serves again.
+// LastStart returns the newest OSD map epoch in which one of the host's OSDs came up, or 0 for a
+// host without OSDs. The epoch increases each time the host returns to service.
 func (c Client) LastStart(ctx context.Context, host string) (int, error) {
 	out, err := c.runOnOtherStorageNode(ctx, host, startsScript, host)
 	if err != nil {
@@ -118,22 +119,23 @@ func (c Client) LastStart(ctx context.Context, host string) (int, error) {
 
 var osdStartPattern = regexp.MustCompile(`(?m)^osd\.(\d+) .* up_from (\d{1,9}) `)
 
-// parseLastStart reads the output of ceph-starts.sh.
+// parseLastStart parses the output of ceph-starts.sh.
 func parseLastStart(out string) (last int, err error) {
 	first, osdMap, _ := strings.Cut(out, "\n")
 	osds, ok := strings.CutPrefix(first, "osds ")
 	if !ok || osdMap == "" {
-		return 0, lifecycle.Unavailable.Errorf("Ceph has not listed the node's OSDs; see ceph osd dump")
+		return 0, lifecycle.Unavailable.Errorf("Ceph did not list the node's OSDs; see ceph osd dump")
 	}
 
 	starts := map[string]int{}
 	for _, match := range osdStartPattern.FindAllStringSubmatch(osdMap, -1) {
-		starts[match[1]], _ = strconv.Atoi(match[2]) // 9 digits fit
+		starts[match[1]], _ = strconv.Atoi(match[2]) // cannot fail: at most 9 digits
 	}
 	for osd := range strings.FieldsSeq(osds) {
 		start, ok := starts[osd]
 		if !ok {
-			return 0, lifecycle.Unavailable.Errorf("Ceph does not tell when osd.%.20s came up; see ceph osd dump", osd)
+			return 0, lifecycle.Unavailable.Errorf("Ceph does not report when osd.%.20s came up; see ceph osd dump",
+				osd)
 		}
 		last = max(last, start)
 	}

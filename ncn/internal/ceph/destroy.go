@@ -11,16 +11,16 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// OSDDestroyer has the steps of a rebuild that destroys the OSDs in Host.Destroyed. The node's
-// armed boot erases them.
+// OSDDestroyer provides the steps of a rebuild that destroys the OSDs in Host.Destroyed. The OSDs
+// are erased by the node's armed boot.
 type OSDDestroyer struct {
 	Host  Host
 	Wiper disk.Wiper
-	// IsOff proves that the node is off.
+	// IsOff reports whether the node is verified to be powered off.
 	IsOff func(context.Context) (bool, error)
 }
 
-// CheckNoUnplannedOSDs refuses if the disks have an OSD that the plan does not name.
+// CheckNoUnplannedOSDs returns an error if the disks hold an OSD that is not in the plan.
 func (d OSDDestroyer) CheckNoUnplannedOSDs(ctx context.Context) error {
 	if d.Host.Machine.BootID == "" {
 		return d.Host.Machine.CheckUnreachable(ctx)
@@ -41,7 +41,7 @@ func (d OSDDestroyer) CheckNoUnplannedOSDs(ctx context.Context) error {
 	return nil
 }
 
-// CheckSafeToDestroy refuses while Ceph has data on the OSDs that would be lost.
+// CheckSafeToDestroy returns an error while destroying the OSDs would lose data.
 func (d OSDDestroyer) CheckSafeToDestroy(ctx context.Context) error {
 	if lifecycle.InDryRun(ctx) {
 		return lifecycle.NotYet
@@ -56,14 +56,15 @@ func (d OSDDestroyer) CheckSafeToDestroy(ctx context.Context) error {
 		return err
 	case why == "":
 		return nil
-	case strings.Contains(why, "EAGAIN"): // Ceph has yet to notice that the OSDs were stopped: the step asks again
-		return lifecycle.Unavailable.Errorf("Ceph cannot tell whether its OSDs are empty (%s)", why)
+	case strings.Contains(why, "EAGAIN"):
+		// Ceph has not yet noticed that the OSDs were stopped, so let the step retry.
+		return lifecycle.Unavailable.Errorf("Ceph cannot yet determine whether the node's OSDs are empty (%s)", why)
 	default:
 		return lifecycle.Precondition.Errorf("its OSDs are needed again (%s); make a new plan", why)
 	}
 }
 
-// checkLostOSDsNotNeeded is CheckSafeToDestroy for OSDs whose data cannot move.
+// checkLostOSDsNotNeeded is CheckSafeToDestroy for OSDs whose data cannot be moved.
 func (d OSDDestroyer) checkLostOSDsNotNeeded(ctx context.Context) error {
 	node := d.Host.Machine.Node.Name
 	c, err := d.Host.Client.readOSDs(ctx, node)
@@ -72,15 +73,14 @@ func (d OSDDestroyer) checkLostOSDsNotNeeded(ctx context.Context) error {
 	}
 	for _, osd := range c.osdsOfHost(node) {
 		if !slices.Contains(d.Host.Destroyed.All, osd.ID) {
-			return lifecycle.Precondition.Errorf("the node has got osd.%d since the plan was made; make a new plan",
-				osd.ID)
+			return lifecycle.Precondition.Errorf("osd.%d was added to the node after planning; make a new plan", osd.ID)
 		}
 	}
 	return d.Host.checkDataSurvives(ctx, c)
 }
 
-// DrainStep has Ceph move the data of the OSDs to other nodes. If the data cannot move, the step
-// only checks that other nodes have them.
+// DrainStep returns the step that makes Ceph move the OSDs' data to other nodes. If the data cannot
+// be moved, the step only checks that other nodes have all of it.
 func (d OSDDestroyer) DrainStep() lifecycle.Step {
 	if d.Host.Destroyed.ReducesRedundancy {
 		return lifecycle.Step{
@@ -116,20 +116,21 @@ func (d OSDDestroyer) DrainStep() lifecycle.Step {
 	}
 }
 
-// WasTurnedOffByRun is the Done function of the power-off. It refuses a node that was off before
-// this run turned it off: its disks cannot be compared with the plan, and the armed boot would
-// erase any disk.
+// WasTurnedOffByRun is the Done function of the power-off step. It returns an error for a node that
+// was already off, because its disks cannot be compared with the plan, and the armed boot would
+// erase whatever disks it finds.
 func (d OSDDestroyer) WasTurnedOffByRun(ctx context.Context) (bool, error) {
 	off, err := d.IsOff(ctx)
 	if off && !step.WasBegunWithoutResult(ctx) {
 		return false, lifecycle.Precondition.Errorf(
-			"the node is off, and this run has not turned it off, so that its " +
-				"disks cannot be checked: turn it on, run the operation post-rebuild, and make a new plan")
+			"the node is off, but this run did not turn it off, so its disks cannot be checked; " +
+				"turn it on, run the post-rebuild operation, and make a new plan")
 	}
 	return off, err
 }
 
-// PurgeStep purges the OSDs from Ceph, after verifying that their volumes are gone.
+// PurgeStep returns the step that purges the OSDs from Ceph, after verifying that their volumes are
+// gone.
 func (d OSDDestroyer) PurgeStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.OSDsPurge, Effect: lifecycle.Idempotent,
@@ -150,7 +151,7 @@ func (d OSDDestroyer) PurgeStep() lifecycle.Step {
 			for name, tags := range volumes {
 				osd, isOSD := parseOSDTags(tags, d.Host.Destroyed.FSID)
 				if isOSD && slices.Contains(d.Host.Destroyed.All, osd) {
-					return lifecycle.Precondition.Errorf("its boot did not erase osd.%d on %s; look at its console",
+					return lifecycle.Precondition.Errorf("its boot did not erase osd.%d on %s; check its console",
 						osd, name)
 				}
 			}
@@ -162,14 +163,16 @@ func (d OSDDestroyer) PurgeStep() lifecycle.Step {
 	}
 }
 
-// RemoveOSDFilesStep removes the restored files of the destroyed OSDs. It is a separate step,
-// because Ceph later creates new OSDs with the same IDs, whose files are in the same place.
+// RemoveOSDFilesStep returns the step that removes the restored files of the destroyed OSDs. It is
+// a separate step because Ceph later creates new OSDs with the same IDs, whose files are in the
+// same place.
 func (d OSDDestroyer) RemoveOSDFilesStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "osds-remove-files", Effect: lifecycle.Idempotent,
 		Summary: "remove the restored files of " + d.Host.Destroyed.String(),
 		Help:    "Remove the directories of these OSDs beneath /var/lib/ceph on the node.",
-		Done: func(ctx context.Context) (bool, error) { // only a plan that finishes another one can find new OSDs
+		// New OSDs can only exist already if this plan finishes an earlier one.
+		Done: func(ctx context.Context) (bool, error) {
 			status, err := d.Host.Client.HostStatus(ctx, d.Host.Machine.Node.Name)
 			return err == nil && status.OSDs > 0 && !lifecycle.InDryRun(ctx), err
 		},
@@ -181,7 +184,8 @@ func (d OSDDestroyer) RemoveOSDFilesStep() lifecycle.Step {
 	}
 }
 
-// MarkSurvivingOSDsInStep marks the OSDs in again that this run marked out and did not destroy.
+// MarkSurvivingOSDsInStep returns the step that marks the OSDs back in if this run marked them out
+// but did not destroy them.
 func (d OSDDestroyer) MarkSurvivingOSDsInStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "osds-cleanup", Effect: lifecycle.Idempotent,

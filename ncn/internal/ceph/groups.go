@@ -10,14 +10,14 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// This file decides whether the OSDs of a dead node may be given up without moving their data.
-// Ceph has no command for that: "osd ok-to-stop" passes any OSD that is down, and "osd
-// safe-to-destroy" passes none until all placement groups are clean (mgr/DaemonServer.cc).
+// This file decides whether the OSDs of a dead node can be destroyed without moving their data
+// first. Ceph has no command for that: "osd ok-to-stop" accepts any OSD that is down, and "osd
+// safe-to-destroy" accepts none until all placement groups are clean (mgr/DaemonServer.cc).
 
 // placementGroups is the parsed output of ceph-groups.sh.
 type placementGroups struct {
 	all     []placementGroup
-	unfound int64 // objects of which no running OSD has the newest version
+	unfound int64 // objects whose newest version is on no running OSD
 }
 
 type placementGroup struct {
@@ -52,10 +52,10 @@ func (c Client) readPlacementGroups(ctx context.Context, host string) (placement
 
 	switch unfound := sums.Map.Groups.Sum.Unfound; {
 	case err != nil:
-		return placementGroups{}, lifecycle.Precondition.Errorf("the output of ceph pg dump cannot be read: %w", err)
+		return placementGroups{}, lifecycle.Precondition.Errorf("cannot parse the output of ceph pg dump: %w", err)
 	case !list.IsReady || len(list.Groups) == 0 || unfound == nil:
 		return placementGroups{}, lifecycle.Unavailable.Errorf(
-			"Ceph's manager has no report of the placement groups yet; see ceph pg dump")
+			"the Ceph manager has not reported on placement groups yet; see ceph pg dump")
 	default:
 		return placementGroups{list.Groups, *unfound}, nil
 	}
@@ -65,9 +65,9 @@ func (g placementGroup) is(state string) bool {
 	return slices.Contains(strings.Split(g.State, "+"), state)
 }
 
-// hasCompleteCopies reports whether each acting OSD has all objects of the group. The target of a
-// backfill is not acting, but an OSD that recovers is (Ceph's documentation, "Placement Group
-// States"). An unknown state counts as a no.
+// hasCompleteCopies reports whether every acting OSD has all of the group's objects. Backfilling is
+// harmless because its target is not in the acting set, whereas a recovering OSD is (Ceph
+// documentation, "Placement Group States"). An unknown state counts as incomplete.
 func (g placementGroup) hasCompleteCopies() bool {
 	harmless := strings.Fields("active clean undersized degraded remapped scrubbing deep snaptrim snaptrim_wait " +
 		"backfilling backfill_wait backfill_toofull forced_backfill")
@@ -75,12 +75,13 @@ func (g placementGroup) hasCompleteCopies() bool {
 	return g.is("active") && !slices.ContainsFunc(strings.Split(g.State, "+"), isHarmful)
 }
 
-// minSurvivingHosts is on how many other nodes a group that is missing a copy must have its data.
+// minSurvivingHosts is how many other nodes must hold the data of a group that is missing a copy.
 const minSurvivingHosts = 2
 
-// whyNeeded returns "" if the node's OSDs are down, and all data are on other nodes.
+// whyNeeded returns why Ceph may still need the node's OSDs, or "" if they are down and all data is
+// on other nodes.
 func (p placementGroups) whyNeeded(c cephOSDs, node string) string {
-	hostOf := map[int]string{} // of the OSDs that run
+	hostOf := map[int]string{} // by ID, for running OSDs only
 	for _, host := range c.tree.Nodes {
 		if host.Type != "host" {
 			continue
@@ -100,7 +101,7 @@ func (p placementGroups) whyNeeded(c cephOSDs, node string) string {
 	}
 	for _, g := range p.all {
 		if !g.hasCompleteCopies() {
-			return fmt.Sprintf("the placement group %s is %s", g.ID, g.State)
+			return fmt.Sprintf("placement group %s is %s", g.ID, g.State)
 		}
 		hosts := map[string]bool{}
 		for _, osd := range g.Acting {
@@ -108,22 +109,22 @@ func (p placementGroups) whyNeeded(c cephOSDs, node string) string {
 			case hostOf[osd] != "":
 				hosts[hostOf[osd]] = true
 			case osd != missingShard:
-				return fmt.Sprintf("the placement group %s relies on osd.%d, which does not run", g.ID, osd)
+				return fmt.Sprintf("placement group %s relies on osd.%d, which is not running", g.ID, osd)
 			}
 		}
 		hasTooFewCopies := len(hosts) < minSurvivingHosts && !g.is("clean")
 		if len(hosts) == 0 || hasTooFewCopies {
-			return fmt.Sprintf("the placement group %s has its data on fewer than %d other nodes", g.ID,
+			return fmt.Sprintf("placement group %s has its data on fewer than %d other nodes", g.ID,
 				minSurvivingHosts)
 		}
 	}
 	return ""
 }
 
-// missingShard stands for no OSD in the acting set of an erasure-coded pool (CRUSH_ITEM_NONE).
+// missingShard marks an empty slot in the acting set of an erasure-coded pool (CRUSH_ITEM_NONE).
 const missingShard = 1<<31 - 1
 
-// countDegraded returns how many groups may lack a copy.
+// countDegraded returns the number of groups that may be missing a copy.
 func (p placementGroups) countDegraded() (n int) {
 	for _, g := range p.all {
 		if !g.hasCompleteCopies() || g.is("undersized") || g.is("degraded") {
@@ -133,7 +134,8 @@ func (p placementGroups) countDegraded() (n int) {
 	return n
 }
 
-// checkDataSurvives refuses unless the node's OSDs are down, and all data are on other nodes.
+// checkDataSurvives returns an error unless the node's OSDs are down and all data is on other
+// nodes.
 func (h Host) checkDataSurvives(ctx context.Context, c cephOSDs) error {
 	groups, err := h.Client.readPlacementGroups(ctx, h.Machine.Node.Name)
 	if err != nil {
@@ -141,24 +143,25 @@ func (h Host) checkDataSurvives(ctx context.Context, c cephOSDs) error {
 	}
 	if why := groups.whyNeeded(c, h.Machine.Node.Name); why != "" {
 		return lifecycle.Precondition.Errorf("Ceph cannot move the data of the node's OSDs, and may still need "+
-			"them: %s; keep their disks, see ceph health detail, and try again when that has ended", why)
+			"them: %s; keep their disks, see ceph health detail, and try again once that is resolved", why)
 	}
 	return nil
 }
 
-// backfillStep waits until the new OSDs have restored the redundancy.
+// backfillStep returns the step that waits until the new OSDs have restored redundancy.
 func (h Host) backfillStep() lifecycle.Step {
 	node := h.Machine.Node.Name
 	return lifecycle.Step{
 		ID: "ceph-backfill", Effect: lifecycle.Read, Timeout: moveTimeout,
-		Summary: "wait until Ceph has filled the new OSDs of " + node + ", and all data have all copies again",
-		Help:    "Run ceph status. Take no other storage node out until the backfill ends, then continue the job.",
+		Summary: "wait until Ceph has filled the new OSDs of " + node + " and redundancy is restored",
+		Help: "Run ceph status. Keep all other storage nodes in service until the backfill ends, " +
+			"then continue the job.",
 		Do: func(ctx context.Context) error {
 			return lifecycle.Wait(ctx, "Ceph to fill the new OSDs of "+node, 6*h.Machine.PollInterval(), moveTimeout,
 				func(ctx context.Context) (bool, string, error) {
 					groups, err := h.Client.readPlacementGroups(ctx, node)
 					degraded := groups.countDegraded()
-					why := fmt.Sprintf("%d of %d placement groups lack a copy", degraded, len(groups.all))
+					why := fmt.Sprintf("%d of %d placement groups are missing a copy", degraded, len(groups.all))
 					return err == nil && degraded == 0, why, err
 				})
 		},

@@ -19,24 +19,26 @@ type Host struct {
 	Destroyed *OSDs
 	// Reinstalls means that the plan boots a new system before it returns the node to Ceph.
 	Reinstalls bool
-	// LacksFiles means that Ceph could not start on the node in its state at planning.
+	// LacksFiles means that the node was missing its files at planning time, so Ceph could not
+	// start on it.
 	LacksFiles bool
-	// Services and Registry are those of ncn.CephLayout.
+	// Services and Registry are copied from ncn.CephLayout.
 	Services []string
 	Registry string
 }
 
-// SetNooutStep keeps Ceph from moving the data of the node's OSDs while they are down.
+// SetNooutStep returns the step that keeps Ceph from rebalancing while the node's OSDs are down.
 func (h Host) SetNooutStep() lifecycle.Step {
 	node := h.Machine.Node.Name
 	return lifecycle.Step{
 		ID: stepid.CephNoOut, Effect: lifecycle.Idempotent, Summary: "keep Ceph from replacing the OSDs of " + node,
-		Help: "Check that the other storage nodes respond, and run ceph health detail.",
+		Help: "Check that the other storage nodes are reachable, and run ceph health detail.",
 		Do:   func(ctx context.Context) error { return h.Client.changeNoOut(ctx, node, "set") },
 	}
 }
 
-// SetNooutAndStopSteps stop Ceph on the node, so that its files do not change during the backup.
+// SetNooutAndStopSteps returns the steps that stop Ceph on the node, so that its files do not
+// change during the backup.
 func (h Host) SetNooutAndStopSteps(mayGoDown step.Check) []lifecycle.Step {
 	node := h.Machine.Node.Name
 	return []lifecycle.Step{
@@ -44,7 +46,7 @@ func (h Host) SetNooutAndStopSteps(mayGoDown step.Check) []lifecycle.Step {
 		{
 			ID: stepid.CephStop, Effect: lifecycle.Idempotent, Summary: "stop Ceph on " + node,
 			Help: "If another storage node has failed, repair that one first.",
-			// another node may have failed since the step ceph-ready
+			// Check again, because another node may have failed since the ceph-ready step.
 			Precondition: step.ChainChecks(h.Machine.CheckSameBoot, mayGoDown),
 			Do: func(ctx context.Context) error {
 				return h.Machine.RunScript(ctx, "ncn.ceph-service", "disable", strings.Join(h.Services, " "))
@@ -53,8 +55,8 @@ func (h Host) SetNooutAndStopSteps(mayGoDown step.Check) []lifecycle.Step {
 	}
 }
 
-// CheckStopped refuses if Ceph was started again on the node, as the Finally steps of a failed run
-// do.
+// CheckStopped returns an error if Ceph was restarted on the node, for example by the Finally steps
+// of a failed run.
 func (h Host) CheckStopped(ctx context.Context) error {
 	id, err := h.Machine.Inspect(ctx)
 	if err != nil {
@@ -86,24 +88,27 @@ func (h Host) newStatusCheck(ok func(status HostStatus) bool) func(context.Conte
 	}
 }
 
-// areDaemonsRunning reports whether the node's monitor and OSDs run. After a rebuild that destroyed
-// the OSDs, the same number of new OSDs must run.
+// areDaemonsRunning reports whether the node's monitor and OSDs are running. After a rebuild that
+// destroyed the OSDs, there must be at least as many new ones.
 func (h Host) areDaemonsRunning(status HostStatus) bool {
 	hasAllOSDs := h.Destroyed == nil || status.OSDs >= len(h.Destroyed.All)
 	return status.Up && hasAllOSDs
 }
 
-// RejoinClusterSteps start the Ceph daemons of a node that was reinstalled and has its files again.
+// RejoinClusterSteps returns the steps that start the Ceph daemons on a node that was reinstalled
+// and restored.
 func (h Host) RejoinClusterSteps() []lifecycle.Step {
 	node := h.Machine.Node.Name
 	steps := []lifecycle.Step{
 		{
 			ID: stepid.CephReturn, Effect: lifecycle.Idempotent, Timeout: h.Machine.Timeouts.ForServices(),
 			Summary: "add " + node + " to Ceph again, and deploy its daemons",
-			Help:    "Run ceph orch ps and ceph health detail, then the operation post-rebuild.",
+			Help:    "Run ceph orch ps and ceph health detail, then the post-rebuild operation.",
 			Done: func(ctx context.Context) (bool, error) {
 				if h.Reinstalls && !step.WasBegunWithoutResult(ctx) {
-					return false, nil // the new system has no daemons, even if the node has neither a monitor nor OSDs
+					// The new system has no daemons yet, but a node with neither a monitor nor OSDs
+					// would pass the status check.
+					return false, nil
 				}
 				return h.newStatusCheck(h.areDaemonsRunning)(ctx)
 			},
@@ -150,15 +155,15 @@ func (h Host) clearNoOutStep() lifecycle.Step {
 	}
 }
 
-// RestartAndClearNooutStep handles a node on which this run has stopped Ceph. If the node was not
-// erased, Ceph is started again; otherwise the run ends with StateNeedsAttention. In both cases the
-// flag noout is removed.
+// RestartAndClearNooutStep returns the cleanup step for a node on which this run stopped Ceph. If
+// the node was not erased, the step restarts Ceph; otherwise the run ends with StateNeedsAttention.
+// In both cases it clears the noout flag.
 func (h Host) RestartAndClearNooutStep() lifecycle.Step {
 	node := h.Machine.Node.Name
 	return lifecycle.Step{
 		ID: "ceph-cleanup", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
 		Summary: "start Ceph on " + node + " if it was not erased, and let Ceph replace missing OSDs",
-		Help:    "The node's OSDs are down. The reason says how to start them.",
+		Help:    "The node's OSDs are down. The error explains how to start them.",
 		Do: func(ctx context.Context) error {
 			if !step.WasAttempted(ctx, stepid.CephNoOut) || step.Succeeded(ctx, stepid.CephNoOutClear) {
 				return nil
@@ -172,8 +177,8 @@ func (h Host) RestartAndClearNooutStep() lifecycle.Step {
 	}
 }
 
-// RestartUnlessWipedStep is RestartAndClearNooutStep for a plan that is meant to leave a wiped node
-// out of Ceph.
+// RestartUnlessWipedStep is like RestartAndClearNooutStep, for a plan that deliberately leaves a
+// wiped node out of Ceph.
 func (h Host) RestartUnlessWipedStep() lifecycle.Step {
 	s := h.RestartAndClearNooutStep()
 	undo := s.Do
@@ -207,8 +212,8 @@ func (h Host) mayBeErased(ctx context.Context) bool {
 	return h.Destroyed != nil && step.WasAttempted(ctx, stepid.PowerOn)
 }
 
-// CheckStillWiped refuses the system reset of a reboot if the node was brought back into service
-// since its wipe.
+// CheckStillWiped guards the system reset of a reboot. It returns an error if the node was returned
+// to service after its wipe.
 func (h Host) CheckStillWiped(ctx context.Context) error {
 	if step.Succeeded(ctx, stepid.PowerOff) {
 		return nil
@@ -218,8 +223,9 @@ func (h Host) CheckStillWiped(ctx context.Context) error {
 		return err
 	}
 	if id.Wiped == "" || id.Ceph != "" {
-		return lifecycle.Precondition.Errorf("the node is installed or runs Ceph again, and this boot would empty its " +
-			"file systems; run the operation post-rebuild, and make a new plan")
+		return lifecycle.Precondition.Errorf(
+			"the node is installed or runs Ceph again, and this boot would empty its file systems; " +
+				"run the post-rebuild operation, and make a new plan")
 	}
 	return nil
 }

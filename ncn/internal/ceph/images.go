@@ -9,8 +9,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// pullImages pulls the images of Ceph and its monitoring from the site's registry, before cephadm
-// needs them (docs-csm, storage.add-node-to-ceph.yaml).
+// pullImages pulls the Ceph and monitoring images from the site's registry before cephadm needs
+// them (docs-csm, storage.add-node-to-ceph.yaml).
 func (h Host) pullImages(ctx context.Context) error {
 	if h.Registry == "" {
 		return nil
@@ -29,9 +29,9 @@ func (h Host) pullImages(ctx context.Context) error {
 	return h.Machine.RunScript(ctx, "ncn.ceph-pull", machine.PrefixWithCount(images)...)
 }
 
-// awaitHealthArchivingCrashes waits for a healthy Ceph. Daemons may crash once while they are
-// deployed, and Ceph warns until their reports are archived (docs-csm,
-// storage.ceph-health-check.yaml).
+// awaitHealthArchivingCrashes waits until Ceph is healthy, archiving crash reports meanwhile.
+// Daemons may crash once during deployment, and Ceph warns until their reports are archived
+// (docs-csm, storage.ceph-health-check.yaml).
 func (h Host) awaitHealthArchivingCrashes(ctx context.Context) error {
 	node := h.Machine.Node.Name
 	return lifecycle.Wait(ctx, "Ceph to be healthy", 2*h.Machine.PollInterval(), h.Machine.Timeouts.ForServices(),

@@ -18,23 +18,23 @@ import (
 // moveTimeout is how long Ceph may take to move the data of a node's OSDs.
 const moveTimeout = 24 * time.Hour
 
-// OSDs are the OSDs of a node when the plan was made.
+// OSDs lists a node's OSDs at planning time.
 type OSDs struct {
 	FSID string `json:"fsid"` // ID of the Ceph cluster
 	All  []int  `json:"all"`
 	In   []int  `json:"in,omitempty"` // the OSDs that are marked in
-	// ReducesRedundancy means that Ceph cannot move the data first. The OSDs are down, and the data
-	// lack a copy until Ceph has filled the new OSDs.
+	// ReducesRedundancy means that Ceph cannot move the data first. The OSDs are down, and their
+	// data is one copy short until Ceph has backfilled the new OSDs.
 	ReducesRedundancy bool `json:"reducesRedundancy,omitempty"`
 }
 
 func (o *OSDs) String() string { return "osd." + strings.Join(formatOSDIDs(o.All), ", osd.") }
 
-// FindOSDsToDestroy finds the OSDs on the disks to erase, and refuses if Ceph cannot tolerate the
-// loss of them. For an unreachable node, FindOSDsToDestroy returns all OSDs that Ceph lists.
+// FindOSDsToDestroy returns the OSDs on the disks to erase, or an error if Ceph cannot tolerate
+// losing them. For an unreachable node, it returns all of the node's OSDs that Ceph lists.
 //
-// The OSDs are lost if the node is unreachable, or if an unfinished rebuild has erased them. Ceph
-// can tolerate the loss of lost OSDs without moving their data, if other nodes have all data.
+// The OSDs count as lost if the node is unreachable or an unfinished rebuild has erased them. Lost
+// OSDs can be destroyed without moving their data, provided that other nodes have all of it.
 func (h Host) FindOSDsToDestroy(ctx context.Context, disks []disk.Disk) (*OSDs, error) {
 	node := h.Machine.Node.Name
 	c, err := h.Client.readOSDs(ctx, node)
@@ -51,7 +51,8 @@ func (h Host) FindOSDsToDestroy(ctx context.Context, disks []disk.Disk) (*OSDs, 
 	wereErased := h.LacksFiles && len(all) == 0
 	areLost := h.Machine.BootID == "" || wereErased
 	for _, osd := range c.osdsOfHost(node) {
-		if areLost || osd.Weight == 0 { // its disk may be erased or replaced
+		// Include an OSD that is marked out, because its disk may already be erased or replaced.
+		if areLost || osd.Weight == 0 {
 			all = append(all, osd.ID)
 		}
 	}
@@ -74,7 +75,7 @@ func (h Host) FindOSDsToDestroy(ctx context.Context, disks []disk.Disk) (*OSDs, 
 	return osds, nil
 }
 
-// osdsOnDisks returns the OSDs on the disks that are erased. It refuses anything else on them.
+// osdsOnDisks returns the OSDs on the disks to erase, or an error if the disks hold anything else.
 func (h Host) osdsOnDisks(ctx context.Context, disks []disk.Disk, fsid string) ([]int, error) {
 	devices, _, err := disk.ListBlockDevices(ctx, h.Machine)
 	if err != nil {
@@ -87,7 +88,7 @@ func (h Host) osdsOnDisks(ctx context.Context, disks []disk.Disk, fsid string) (
 	return findOSDsOnDevices(devices, disks, tags, fsid)
 }
 
-// readLVMTags returns the tags of the node's logical volumes, by their devices.
+// readLVMTags returns the tags of the node's logical volumes, keyed by device name.
 func (h Host) readLVMTags(ctx context.Context) (map[string]string, error) {
 	out, err := h.Machine.Run(ctx, machine.ScriptCommand("ncn.osds"))
 	tags := map[string]string{}
@@ -100,8 +101,8 @@ func (h Host) readLVMTags(ctx context.Context) (map[string]string, error) {
 
 var osdTag = regexp.MustCompile(`(?:^|,)ceph\.osd_id=([0-9]+)(?:,|$)`)
 
-// parseOSDTags returns the OSD to which a volume with these tags belongs, if it is one of this Ceph
-// cluster.
+// parseOSDTags returns the OSD that owns a volume with these tags. ok is false unless the OSD
+// belongs to the cluster fsid.
 func parseOSDTags(tags, fsid string) (osd int, ok bool) {
 	id := osdTag.FindStringSubmatch(tags)
 	if id == nil || !slices.Contains(strings.Split(tags, ","), "ceph.cluster_fsid="+fsid) {
@@ -116,7 +117,7 @@ func findOSDsOnDevices(
 ) (osds []int, err error) {
 	refuse := func(d *disk.Device, why string) {
 		if err == nil {
-			err = lifecycle.Precondition.Errorf("%s %s; find its owner, or take the disk out of this node", d.Name, why)
+			err = lifecycle.Precondition.Errorf("%s %s; find its owner, or remove the disk from this node", d.Name, why)
 		}
 	}
 	for i := range devices {
@@ -165,7 +166,7 @@ type cephNode struct {
 	Type     string  `json:"type"`
 	Children []int   `json:"children"`
 	Status   string  `json:"status"`
-	Weight   float64 `json:"reweight"` // 0 is out
+	Weight   float64 `json:"reweight"` // 0 if the OSD is marked out
 	Size     int64   `json:"kb"`       // in KiB; 0 for an OSD that is out
 	Used     int64   `json:"kb_used"`
 }
@@ -201,8 +202,8 @@ func (c cephOSDs) osdsOfHost(node string) []cephNode {
 	})
 }
 
-// listOSDsMarkedIn returns those of the node's OSDs that have data. It refuses if Ceph lists other
-// OSDs on the node than osds.
+// listOSDsMarkedIn returns the node's OSDs that are marked in, and so hold data. It returns an
+// error if Ceph lists an OSD on the node that is not in osds, or lists one of osds on another node.
 func (c cephOSDs) listOSDsMarkedIn(node string, osds []int) (in []int, err error) {
 	for _, host := range c.tree.Nodes {
 		if host.Type != "host" {
@@ -214,7 +215,7 @@ func (c cephOSDs) listOSDsMarkedIn(node string, osds []int) (in []int, err error
 				return nil, lifecycle.Precondition.Errorf("Ceph lists osd.%d on the node, but none of its disks has "+
 					"that OSD; purge the OSD if its disk is gone", osd.ID)
 			case !here && planned:
-				return nil, lifecycle.Precondition.Errorf("the node has a disk of osd.%d, which Ceph lists on %s; "+
+				return nil, lifecycle.Precondition.Errorf("the node has the disk of osd.%d, which Ceph lists on %s; "+
 					"correct its location (ceph osd crush)", osd.ID, host.Name)
 			case here && osd.Weight > 0:
 				in = append(in, osd.ID)
@@ -225,12 +226,12 @@ func (c cephOSDs) listOSDsMarkedIn(node string, osds []int) (in []int, err error
 	return in, nil
 }
 
-// nearFullRatio is the usage of an OSD at which Ceph warns.
+// nearFullRatio is the OSD utilization at which Ceph warns.
 const nearFullRatio = 0.85
 
-// checkOthersCanHoldData refuses if the other nodes cannot take the data of a node's OSDs.
+// checkOthersCanHoldData returns an error if the other nodes cannot take over the node's data.
 func (c cephOSDs) checkOthersCanHoldData(node string) error {
-	hosts, size, used := 0, int64(0), int64(0) // of the other nodes; size and used in KiB
+	hosts, size, used := 0, int64(0), int64(0) // hosts and size exclude the node; size and used are in KiB
 	for _, host := range c.tree.Nodes {
 		if host.Type != "host" {
 			continue
@@ -251,21 +252,16 @@ func (c cephOSDs) checkOthersCanHoldData(node string) error {
 	for _, pool := range c.pools {
 		if pool.Size > hosts {
 			return lifecycle.Precondition.Errorf(
-				"Ceph cannot tolerate the loss of its OSDs: the pool %s has %d copies on as many "+
+				"Ceph cannot tolerate the loss of the node's OSDs: the pool %s has %d copies on as many "+
 					"nodes, and %d other nodes have OSDs in service; add a storage node first",
-				pool.Name,
-				pool.Size,
-				hosts,
-			)
+				pool.Name, pool.Size, hosts)
 		}
 	}
 	if float64(used) > nearFullRatio*float64(size) {
 		return lifecycle.Precondition.Errorf(
-			"Ceph cannot tolerate the loss of its OSDs: %s are stored, and the other nodes have "+
+			"Ceph cannot tolerate the loss of the node's OSDs: %s are stored, and the other nodes have "+
 				"%s; add disks or delete data first",
-			formatKiB(used),
-			formatKiB(size),
-		)
+			formatKiB(used), formatKiB(size))
 	}
 	return nil
 }

@@ -7,15 +7,15 @@ type HostStatus struct {
 	Healthy       bool   // the cluster reports HEALTH_OK
 	OnlyWarns     bool   // the cluster reports HEALTH_WARN
 	InHealthCheck bool   // a health check names the host or one of its OSDs
-	Crashed       bool   // Ceph warns of crash reports
+	Crashed       bool   // Ceph warns about recent crashes
 	OKToStop      bool   // the cluster stays available without the host
-	NoOut         bool   // the host has the flag noout
-	Up            bool   // the host's monitor and all its OSDs run
+	NoOut         bool   // the noout flag is set on the host
+	Up            bool   // the host's monitor and all its OSDs are running
 	OSDs          int    // number of the host's OSDs
-	Summary       string // one line for people
+	Summary       string // one line, for display
 }
 
-// parseHostStatus reads the output of the script ceph-status.sh. Missing lines count as false.
+// parseHostStatus parses the output of ceph-status.sh. Missing lines count as false.
 func parseHostStatus(out string) HostStatus {
 	hasLine := func(word string) bool { return strings.Contains(out, "\n"+word+"\n") }
 	health, rest, _ := strings.Cut(out, "\nosds")
@@ -33,10 +33,10 @@ func parseHostStatus(out string) HostStatus {
 	}
 }
 
-// HealthWaiver sets Client.AcceptsWarnings.
+// HealthWaiver is the name of the waiver that sets Client.AcceptsWarnings.
 const HealthWaiver = "ceph-health"
 
-// DescribeUnhealthy is the message for a cluster that is not healthy.
+// DescribeUnhealthy returns the message for an unhealthy cluster.
 func (s HostStatus) DescribeUnhealthy() string {
 	text := "Ceph is not healthy (" + s.Summary + "); see ceph health detail"
 	if s.OnlyWarns {

@@ -1,5 +1,6 @@
-// Package database tells whether the databases that run in pods can do without a node: the clusters
-// of Zalando's Postgres operator, and those of etcd. It also moves Postgres leaders away.
+// Package database checks whether the databases that run in pods can tolerate the loss of a node.
+// It covers etcd clusters and the clusters of Zalando's Postgres operator, and can move Postgres
+// leaders off a node.
 package database
 
 import (
@@ -24,8 +25,8 @@ type options struct {
 	onlyOn        string
 }
 
-// OnlyClustersOn makes [CheckEtcdPods] and [CheckPostgres] ignore the clusters that have no member
-// on the node. They then read only the namespaces of that node's members.
+// OnlyClustersOn makes [CheckEtcdPods] and [CheckPostgres] ignore clusters that have no member on
+// the node. The checks then read only the namespaces of that node's members.
 func OnlyClustersOn(node string) Option { return func(o *options) { o.onlyOn = node } }
 
 // WithTimeout sets how long a check waits for its condition. Default: 15 minutes. Values of 0 or
@@ -49,11 +50,11 @@ const (
 	checkPoll    = 5 * time.Second
 )
 
-// conditionFunc reports whether a condition holds now, and why not.
+// conditionFunc reports whether a condition currently holds and, if it does not, why.
 type conditionFunc func(context.Context) (ok bool, why string, err error)
 
-// waitUntil waits for a condition. On a timeout, it adds hint, which is advice for the operator, to
-// the error.
+// waitUntil waits for a condition. If it times out, hint is appended to the error as advice for the
+// operator.
 func waitUntil(ctx context.Context, o options, what, hint string, cond conditionFunc) error {
 	err := lifecycle.Wait(ctx, what, cmp.Or(o.poll, checkPoll), cmp.Or(o.timeout, checkTimeout), cond)
 	if errors.Is(err, lifecycle.Timeout) {
@@ -62,7 +63,7 @@ func waitUntil(ctx context.Context, o options, what, hint string, cond condition
 	return err
 }
 
-// joinReasons joins the first five reasons to one line, and counts the others.
+// joinReasons joins the first five reasons into one line, and counts the rest.
 func joinReasons(reasons []string) string {
 	const shown = 5
 	if n := len(reasons) - shown; n > 0 {
@@ -71,7 +72,8 @@ func joinReasons(reasons []string) string {
 	return strings.Join(reasons, "; ")
 }
 
-// isPodHealthy reports whether a pod runs, is ready, and is not being deleted. why names the pod.
+// isPodHealthy reports whether a pod is running, ready and not being deleted. Otherwise, why names
+// the pod and its problem.
 func isPodHealthy(p kube.Pod) (ok bool, why string) {
 	name := p.Ref().String()
 	if p.Node != "" {
@@ -91,7 +93,7 @@ func isPodHealthy(p kube.Pod) (ok bool, why string) {
 
 func checkKubeAPINotNil(api kube.API) error {
 	if api == nil {
-		return lifecycle.Invalid.Errorf("the Kubernetes API is nil; give one, such as kubeclient.New(…)")
+		return lifecycle.Invalid.Errorf("the Kubernetes API is nil; pass one, such as kubeclient.New(…)")
 	}
 	return nil
 }

@@ -22,15 +22,17 @@ const (
 	servicesNamespace = "services"
 )
 
-// CheckEtcdPods reports whether the etcd clusters that run in pods are complete, and why not:
-//   - every pod with the label app=etcd, or whose default container is "etcd", runs, is ready and
-//     is not being deleted; finished pods are ignored. Outside the namespace services, the default
-//     container counts only for pods of StatefulSets;
-//   - every EtcdCluster (etcd.database.coreos.com/v1beta2) in the namespace services
-//     has as many such pods, labelled etcd_cluster=<its name>, as its spec.size (default: 3).
+// CheckEtcdPods reports whether the etcd clusters that run in pods are complete and, if not,
+// why. They are complete if:
+//   - every pod with the label app=etcd, or whose default container is "etcd", is running, ready
+//     and not being deleted. Finished pods are ignored. Outside the services namespace, the default
+//     container counts only for StatefulSet pods;
+//   - every EtcdCluster (etcd.database.coreos.com/v1beta2) in the services namespace has as many
+//     such pods, labelled etcd_cluster=<its name>, as its spec.size (default: 3).
 //
-// A Kubernetes cluster without such pods and EtcdClusters passes. Options: [IgnoreFaultsOf],
-// [TolerateLostMember], [OnlyClustersOn]. Errors: Invalid (nil api), and the errors of api.
+// A Kubernetes cluster without such pods or EtcdClusters passes. The options are [IgnoreFaultsOf],
+// [TolerateLostMember] and [OnlyClustersOn]. CheckEtcdPods returns Invalid for a nil api, and
+// passes on errors from api.
 func CheckEtcdPods(ctx context.Context, api kube.API, opts ...Option) (ok bool, why string, err error) {
 	if err := checkKubeAPINotNil(api); err != nil {
 		return false, "", err
@@ -82,7 +84,8 @@ func checkEtcdPods(ctx context.Context, api kube.API, o options) (ok bool, why s
 
 type etcdPodsByCluster map[string][]kube.Pod
 
-// listEtcdMembers returns the clusters that have a member on the node, or all clusters for "".
+// listEtcdMembers returns the pods of the clusters that have a member on the node, or of all
+// clusters if node is empty.
 func listEtcdMembers(ctx context.Context, api kube.API, node string) (etcdPodsByCluster, error) {
 	if node == "" {
 		return jobscope.ReadOnceInPreview(ctx, func(ctx context.Context) (etcdPodsByCluster, error) {
@@ -121,13 +124,14 @@ func (o options) exemptLostEtcdMember(ctx context.Context, api kube.Nodes, membe
 	return o.exemptLostMember(ctx, api, members)
 }
 
-// listPossibleEtcdPods lists each pod that may be a member once. A query cannot select by
-// annotation, but CSM's annotated members belong to StatefulSets (csm-testing,
-// etcd_health_check.sh).
+// listPossibleEtcdPods returns the pods that may be etcd members, without duplicates. A query
+// cannot select by annotation, so it lists all StatefulSet pods, which include CSM's annotated
+// members (csm-testing, etcd_health_check.sh).
 func listPossibleEtcdPods(ctx context.Context, api kube.API) ([]kube.Pod, error) {
 	var pods []kube.Pod
 	isListed := map[[2]string]bool{}
-	for _, q := range []kube.PodQuery{{Namespace: servicesNamespace}, {Labels: "app=etcd"}, {Labels: statefulPodLabel}} {
+	queries := []kube.PodQuery{{Namespace: servicesNamespace}, {Labels: "app=etcd"}, {Labels: statefulPodLabel}}
+	for _, q := range queries {
 		list, err := api.Pods(ctx, q)
 		if err != nil {
 			return nil, err
@@ -143,7 +147,7 @@ func listPossibleEtcdPods(ctx context.Context, api kube.API) ([]kube.Pod, error)
 	return pods, nil
 }
 
-// groupEtcdPods returns the etcd pods by the name of their EtcdCluster, or else by controller.
+// groupEtcdPods groups the etcd pods by EtcdCluster name or, failing that, by controller.
 func groupEtcdPods(pods []kube.Pod) map[string][]kube.Pod {
 	groups := map[string][]kube.Pod{}
 	for _, p := range pods {
@@ -163,10 +167,10 @@ func groupEtcdPods(pods []kube.Pod) map[string][]kube.Pod {
 	return groups
 }
 
-// countHealthyEtcdPods counts the members of one cluster that run or are exempt, and describes the
-// others.
+// countHealthyEtcdPods counts a cluster's healthy or exempt members, and describes the others.
 func countHealthyEtcdPods(pods []kube.Pod, exempt exemptNode) (count int, faults []string) {
-	mayMissOne := exempt.unschedulable && !slices.ContainsFunc(pods, func(p kube.Pod) bool { return exempt.matchesNode(p.Node) })
+	isOnExemptNode := func(p kube.Pod) bool { return exempt.matchesNode(p.Node) }
+	mayMissOne := exempt.unschedulable && !slices.ContainsFunc(pods, isOnExemptNode)
 	if mayMissOne {
 		count++
 	}
@@ -190,7 +194,7 @@ func desiredEtcdClusterSize(o kube.Object) (int, error) {
 		} `json:"spec"`
 	}
 	if err := json.Unmarshal(o.JSON, &c); err != nil {
-		return 0, fmt.Errorf("EtcdCluster %s/%s cannot be read: %w", o.Namespace, o.Name, err)
+		return 0, fmt.Errorf("cannot decode EtcdCluster %s/%s: %w", o.Namespace, o.Name, err)
 	}
 	if c.Spec.Size == nil {
 		return etcdDefaultSize, nil

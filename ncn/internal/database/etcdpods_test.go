@@ -91,7 +91,7 @@ func TestEtcdPodsErrors(t *testing.T) {
 	s := newWorkerSite()
 	s.putObject("", "v1beta2", "etcdclusters", "services", "cray-odd", nil, map[string]any{"spec": "x"})
 	_, _, err := database.CheckEtcdPods(t.Context(), s)
-	require.ErrorContains(t, err, "services/cray-odd cannot be read")
+	require.ErrorContains(t, err, "cannot decode EtcdCluster services/cray-odd")
 
 	s.fails = lifecycle.Denied.Errorf("no")
 	_, _, err = database.CheckEtcdPods(t.Context(), s)

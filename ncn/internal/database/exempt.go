@@ -10,21 +10,24 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// IgnoreFaultsOf makes [CheckEtcdPods] and [CheckPostgres] accept faults that the node causes,
-// so that these faults do not forbid the node's repair. All other members must be healthy. Accepted
-// are:
+// IgnoreFaultsOf makes [CheckEtcdPods] and [CheckPostgres] ignore the faults that the node causes,
+// so that they do not block its repair. All other members must be healthy. The checks ignore:
 //   - unhealthy members on the node;
 //   - one missing or unscheduled member of each cluster, while the node is cordoned, not ready or
 //     deleted, and has no other member of that cluster.
 func IgnoreFaultsOf(node string) Option { return func(o *options) { o.ignoredNode = node } }
 
-// TolerateLostMember accepts a cluster whose only fault is one lost member, unless the node of
-// [IgnoreFaultsOf] has a member of that cluster. An etcd cluster needs two members that serve.
-// A member is lost after 5 minutes on a node that is not ready, or without a node. A local volume
-// or an anti-affinity keeps the member of a drained or removed node from being scheduled.
+// TolerateLostMember accepts a cluster whose only fault is one lost member, unless the node passed
+// to [IgnoreFaultsOf] hosts a member of that cluster. An etcd cluster still needs two healthy
+// members.
+//
+// A member counts as lost once it has been unscheduled, or its node has not been ready, for 5
+// minutes. A member from a drained or removed node stays unscheduled if a local volume or an
+// anti-affinity rule keeps it off the other nodes.
 func TolerateLostMember() Option { return func(o *options) { o.toleratesLost = true } }
 
-// exemptLostMember returns the exemption of [TolerateLostMember] for one cluster, or zero.
+// exemptLostMember returns the exemption that [TolerateLostMember] grants one cluster, or the zero
+// value if there is none.
 func (o options) exemptLostMember(ctx context.Context, api kube.Nodes, members []kube.Pod) (exemptNode, error) {
 	isOnIgnoredNode := func(p kube.Pod) bool { return p.Node != "" && p.Node == o.ignoredNode }
 	if !o.toleratesLost || slices.ContainsFunc(members, isOnIgnoredNode) {
@@ -55,7 +58,7 @@ func (o options) exemptLostMember(ctx context.Context, api kube.Nodes, members [
 	return lost[0], nil
 }
 
-// exemptNode is the node of [IgnoreFaultsOf]. The zero exemptNode exempts nothing.
+// exemptNode is a node whose faults are ignored. The zero value exempts nothing.
 type exemptNode struct {
 	name          string
 	unschedulable bool // no pod can be scheduled there

@@ -118,9 +118,9 @@ func TestPostgres(t *testing.T) {
 		"of one name":  {func(s *workerSite) { s.addPostgres("other", pgName, 2) }, ""},
 		"updating":     {status("Updating", 3), ""},
 		"create failed": {
-			status("CreateFailed", 3), `services/cray-sls-postgres: the operator says "CreateFailed"`,
+			status("CreateFailed", 3), `services/cray-sls-postgres: the Postgres operator reports "CreateFailed"`,
 		},
-		"no status":            {status("", 3), `the operator says ""`},
+		"no status":            {status("", 3), `the Postgres operator reports ""`},
 		"switched off":         {func(s *workerSite) { status("Running", 0)(s); endpoints(nil)(s); s.pods = nil }, ""},
 		"scaled down":          {status("Running", 2), ""},
 		"scaled up":            {status("Running", 4), "3 of 4 members are running"},
@@ -130,23 +130,23 @@ func TestPostgres(t *testing.T) {
 		"expired":              {endpoints(ago(time.Minute + time.Second)), "has not renewed its record since"},
 		"clock a minute ahead": {endpoints(ago(-time.Minute)), ""},
 		"clock far ahead":      {endpoints(ago(-time.Minute - time.Second)), "in the future"},
-		"ttl is no number":     {endpoints(with("ttl", "soon")), `the ttl "soon"`},
-		"ttl overflows":        {endpoints(with("ttl", "9999999999")), "the ttl"},
-		"ttl of zero":          {endpoints(with("ttl", "0")), "the ttl"},
+		"ttl is no number":     {endpoints(with("ttl", "soon")), `has ttl "soon"`},
+		"ttl overflows":        {endpoints(with("ttl", "9999999999")), "has ttl"},
+		"ttl of zero":          {endpoints(with("ttl", "0")), "has ttl"},
 		"time is none":         {endpoints(with("renewTime", "now")), `renewed at "now"`},
 		"leader is a stranger": {
 			endpoints(with("leader", "cray-bss-postgres-0")), "leader cray-bss-postgres-0 is not one of its members",
 		},
 		"leader is another": {
 			endpoints(with("leader", pgName+"-1")),
-			"leader cray-sls-postgres-1 is named, but cray-sls-postgres-0 leads",
+			"the leader record names cray-sls-postgres-1, but cray-sls-postgres-0 is leading",
 		},
 		"two leaders": {
 			publishes(1, map[string]any{"role": "master"}),
 			"more than one leader: cray-sls-postgres-0, cray-sls-postgres-1",
 		},
 		"two, of two versions": {publishes(1, map[string]any{"role": "primary"}), "more than one leader"},
-		"nobody leads":         {publishes(0, nil), `leader cray-sls-postgres-0 says that its role is "replica"`},
+		"nobody leads":         {publishes(0, nil), `leader cray-sls-postgres-0 reports its role as "replica"`},
 		"Patroni 4":            {publishes(0, map[string]any{"role": "primary"}), ""},
 		"of a standby":         {publishes(0, map[string]any{"role": "standby_leader"}), ""},
 		"leader is starting": {
@@ -254,7 +254,7 @@ func TestPostgresErrors(t *testing.T) {
 	s := &workerSite{objects: map[kube.ObjectQuery][]kube.Object{}}
 	s.putObject("", "v1", "postgresqls", "services", "odd", nil, map[string]any{"spec": 1})
 	_, _, err := database.CheckPostgres(t.Context(), s)
-	require.ErrorContains(t, err, "postgresql services/odd cannot be read")
+	require.ErrorContains(t, err, "cannot decode postgresql services/odd")
 
 	s.fails = lifecycle.Denied.Errorf("no")
 	_, _, err = database.CheckPostgres(t.Context(), s)

@@ -13,8 +13,8 @@ import (
 )
 
 // PostgresLeadersOn returns the Postgres clusters, as namespace/name, whose leader
-// [MovePostgresLeaders] would move away from the node. Errors: Invalid (nil api, invalid name), and
-// the errors of api.
+// [MovePostgresLeaders] would move off the node. It returns Invalid for a nil api or an invalid
+// node name, and passes on errors from api.
 func PostgresLeadersOn(ctx context.Context, api kube.API, node string) ([]string, error) {
 	if err := checkKubeAPINotNil(api); err != nil {
 		return nil, err
@@ -33,19 +33,22 @@ func PostgresLeadersOn(ctx context.Context, api kube.API, node string) ([]string
 	return names, lifecycle.Wrap(err, node)
 }
 
-// MovePostgresLeaders switches every Patroni leader on the node over to a healthy replica on
-// another node that is ready and not being drained, and waits until the replica leads. Nothing is
-// done for a node that is not ready, or for a cluster with all its instances on the node.
+// MovePostgresLeaders switches every Patroni leader on the node over to a healthy replica, and
+// waits until that replica is the leader. The replica must be on another node that is ready and not
+// being drained. Nothing is done if the node is not ready, or for a cluster whose instances are all
+// on the node.
 //
-// HPE's upgrade/scripts/k8s/failover-leader.sh runs patronictl in the pod. MovePostgresLeaders
-// writes Patroni's failover key instead, as patronictl does when it cannot reach the leader. This
-// needs no program on a node and no route through a service mesh. The leader checks the candidate
-// before it steps down; after a refusal, the next replica is tried. The key is the Endpoints or
-// ConfigMap <cluster>-failover, so the caller needs the permissions to get, create and delete these
-// in the cluster's namespace. A pending request of somebody else is kept, and waited for.
+// HPE's upgrade/scripts/k8s/failover-leader.sh runs patronictl in the pod. This function instead
+// writes Patroni's failover key, as patronictl does when it cannot reach the leader, so it needs
+// neither a program on a node nor a route through a service mesh. The leader checks the candidate
+// before stepping down; if it refuses, the next replica is tried. If someone else's request is
+// pending, the function waits for it instead of replacing it.
 //
-// The deadline is 15 minutes, or [WithTimeout]. Errors: Invalid (nil API, invalid name), Timeout
-// (names the clusters and the reasons), and the errors of the API.
+// The key is the Endpoints or ConfigMap <cluster>-failover. The caller needs RBAC permissions to
+// get, create and delete those resources in the cluster's namespace.
+//
+// The default timeout is 15 minutes; see [WithTimeout]. The function returns Invalid for a nil api
+// or an invalid node name, Timeout with the clusters and their reasons, or an error from api.
 func MovePostgresLeaders(ctx context.Context, api kube.API, node string, opts ...Option) error {
 	if err := checkKubeAPINotNil(api); err != nil {
 		return err
@@ -60,11 +63,11 @@ func MovePostgresLeaders(ctx context.Context, api kube.API, node string, opts ..
 	return lifecycle.Wrap(err, node)
 }
 
-// switchover is one call of MovePostgresLeaders.
+// switchover holds the state of one MovePostgresLeaders call.
 type switchover struct {
 	api      kube.API
 	node     string
-	requests map[string]int // number of requests sent, for each cluster that was led from the node
+	requests map[string]int // number of requests sent, for each cluster whose leader was on the node
 }
 
 // requestAndCheckSwitchovers requests the missing switchovers, and reports whether all are
@@ -93,7 +96,7 @@ func (s switchover) requestAndCheckSwitchovers(ctx context.Context) (bool, strin
 	return len(pending) == 0, joinReasons(pending), nil
 }
 
-// requestSwitchover asks for a switchover unless one is pending, and returns the reason to wait.
+// requestSwitchover requests a switchover unless one is pending, and returns the reason to wait.
 func (s switchover) requestSwitchover(ctx context.Context, c pgCluster, nodes map[string]kube.Node) (string, error) {
 	sent := s.requests[c.String()]
 	s.requests[c.String()] = sent
@@ -112,8 +115,9 @@ func (s switchover) requestSwitchover(ctx context.Context, c pgCluster, nodes ma
 	return "leader " + c.record[patroniLeader] + " has not handed over", err
 }
 
-// writeFailoverKey writes a request, unless the key has one (Patroni, dcs/kubernetes.py,
-// manual_failover). The request names the leader, so that a later leader discards it.
+// writeFailoverKey writes a switchover request unless the key already holds one (Patroni,
+// dcs/kubernetes.py, manual_failover). The request names the current leader, so that a later leader
+// discards it.
 func (c pgCluster) writeFailoverKey(ctx context.Context, api kube.API, candidate string) (written bool, err error) {
 	q := kube.ObjectQuery{Version: "v1", Resource: c.resource, Namespace: c.namespace, Name: c.name + "-failover"}
 	existing, err := listOptionalObjects(ctx, api, q)
@@ -164,11 +168,12 @@ func (c pgCluster) switchoverCandidates(nodes map[string]kube.Node) []pgMember {
 	if len(uncordoned) > 0 {
 		return uncordoned
 	}
-	return all // an administrator's cordon may last for weeks
+	// Fall back to cordoned nodes, because an administrator's cordon may last for weeks.
+	return all
 }
 
-// listPostgresAndNodes returns the clusters with a member on the node, and the nodes of all their
-// members.
+// listPostgresAndNodes returns the clusters that have a member on the node, and the nodes of all
+// their members.
 func listPostgresAndNodes(ctx context.Context, api kube.API, node string) ([]pgCluster, map[string]kube.Node, error) {
 	clusters, err := listPostgresClusters(ctx, api, node)
 	if err != nil {

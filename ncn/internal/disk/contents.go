@@ -1,21 +1,21 @@
 package disk
 
-// Contents tell what is on the disks of a node.
+// Contents describes what is on a node's disks.
 type Contents struct {
-	Mounts []Mount `json:"mounts,omitempty"` // of the disks beside the system
+	Mounts []Mount `json:"mounts,omitempty"` // mounts on non-system disks
 	Survey Survey  `json:"survey,omitzero"`
-	// WasRead means that both are complete, and may replace those of the last backup.
+	// WasRead means that Mounts and Survey are complete, and may replace those in the last backup.
 	WasRead bool `json:"wasRead,omitempty"`
 }
 
-// NewContents returns the contents of the devices, which are those of ListDevicesWithMounts.
-// pending has the mounts that a partially rebuilt node has yet to get.
+// NewContents returns the contents of the devices, which must come from ListDevicesWithMounts.
+// pending lists the mounts that have yet to be restored on a partially rebuilt node.
 func NewContents(devices []Device, pending []Mount) Contents {
 	return Contents{Mounts: MergeMounts(pending, FindMountsOffRoot(devices)), Survey: NewSurvey(devices), WasRead: true}
 }
 
-// KeptMounts returns the mounts that are not on the erased disks: those that the new system gets,
-// and those with the state of the old one.
+// KeptMounts returns the mounts that are not on the erased disks, split into data, which the new
+// system mounts, and the old system's state.
 func (c Contents) KeptMounts(erased []string) (data, state []Mount) {
 	for _, m := range c.Mounts {
 		switch {
@@ -29,8 +29,9 @@ func (c Contents) KeptMounts(erased []string) (data, state []Mount) {
 	return data, state
 }
 
-// ErasedData returns the data on the erased disks. If the disks of an unreachable node are not
-// named, the system's disks count, or all if the survey has none.
+// ErasedData returns the data on the erased disks. If erased is empty, as for an unreachable node
+// whose disks were not named, it assumes the system disks, or all disks if the survey lists no
+// system disk.
 func (c Contents) ErasedData(erased []string) (data []Content) {
 	if len(erased) == 0 {
 		erased = c.Survey.System

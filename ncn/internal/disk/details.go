@@ -7,28 +7,28 @@ import (
 	"strings"
 )
 
-// This file reads the lines of mounts.sh that are not about mounts.
+// This file parses the lines of mounts.sh output that do not describe mounts.
 
 // details are the properties of a device that only ListDevicesWithMounts reads.
 type details struct {
 	kernelName, uuid, partUUID, partType string
 
-	volumes         []logicalVolume // of the group of an LVM member
+	volumes         []logicalVolume // for an LVM member, the volumes in its group
 	hasKnownVolumes bool            // volumes is complete
-	volume          logicalVolume   // of an active logical volume
+	volume          logicalVolume   // set if the device is an active logical volume
 	btrfs           string          // UUID of the mounted btrfs that uses the device
 	btrfsProfile    string          // the RAID level of its data
-	keys            []keyFile       // in the file system
+	keys            []keyFile       // key files stored in the file system
 }
 
-// logicalVolume is a line of lvs.
+// logicalVolume is one line of lvs output.
 type logicalVolume struct {
 	group, name, uuid string
 	size              int64
 	traits            []string // lv_role and lv_layout
 }
 
-// isInternal reports whether the volume only carries other volumes.
+// isInternal reports whether the volume exists only to back other volumes.
 func (v logicalVolume) isInternal() bool {
 	return slices.Contains(v.traits, "private") || slices.Contains(v.traits, "pool")
 }
@@ -41,18 +41,18 @@ func volumeNameOf(device string) string {
 	return strings.NewReplacer("--", "-", "-", "/").Replace(path.Base(device))
 }
 
-// keyFile is a key or a detached header that crypttab names.
+// keyFile is a key file or a detached LUKS header that is listed in crypttab.
 type keyFile struct {
 	path      string
-	container string // the kernel's name of the device; the entry's source if that is absent
+	container string // kernel name of the encrypted device, or the crypttab source if it is absent
 }
 
-// detailListing has the parsed lines.
+// detailListing holds the parsed lines.
 type detailListing struct {
 	devices  map[string]details         // by name
-	counts   map[string][]string        // the number of volumes in each group of a name
+	counts   map[string][]string        // volume counts by group name, which may not be unique
 	volumes  map[string][]logicalVolume // by group
-	btrfs    map[string]string          // UUIDs by the kernel's name of a device
+	btrfs    map[string]string          // UUIDs by kernel device name
 	profiles map[string]string          // by UUID
 	keys     map[string][]keyFile       // by the device that stores them
 }
@@ -104,8 +104,9 @@ func (l detailListing) describe(d *Device) details {
 	return found
 }
 
-// hasAllVolumesOf compares lvs with vgs, because lvs passes over an exported group. Of two groups
-// with one name, the inactive one is unknown: its volumes could be taken for the active ones.
+// hasAllVolumesOf reports whether lvs listed all volumes of the group. It compares with the count
+// from vgs, because lvs skips exported groups. If two groups share a name, the inactive one counts
+// as unknown, because its volumes could be mistaken for those of the active one.
 func (l detailListing) hasAllVolumesOf(group string, isActive bool) bool {
 	counts := l.counts[group]
 	isAmbiguous := len(counts) > 1 && !isActive

@@ -17,9 +17,11 @@ type ChoiceError struct {
 
 func (e *ChoiceError) Error() string { return e.Reason }
 
-// SelectForInstaller returns the disks to erase as System, those of the running system first, and
-// the other local disks that have a unique ID as Kept. Without named IDs, it selects the disks
-// of the system. The devices are those of ListDevicesWithMounts.
+// SelectForInstaller selects the disks that an installer erases: those in named or, if that is
+// empty, the system disks. The devices must come from ListDevicesWithMounts.
+//
+// In the result, System lists the disks to erase, starting with those of the running system. Kept
+// lists the other local disks that have a unique ID.
 func SelectForInstaller(devices []Device, named []string) (Selection, error) {
 	disks := physicalDisks(devices)
 	erased, err := chooseDisks(disks, named)
@@ -34,7 +36,7 @@ func SelectForInstaller(devices []Device, named []string) (Selection, error) {
 			return Selection{}, err
 		}
 		if at := slices.IndexFunc(named, func(name string) bool { return containsID(d.listIDs(), name) }); at >= 0 {
-			id.ID = named[at] // an installer may see another WWN
+			id.ID = named[at] // keep the given ID, because an installer may see a different WWN
 		}
 		if len(findDisks(disks, id.ID)) > 1 {
 			return Selection{}, newRefusal("%s and another device have the same ID, %s: they are two paths to one "+
@@ -64,7 +66,7 @@ func SelectForInstaller(devices []Device, named []string) (Selection, error) {
 func chooseDisks(disks []*Device, named []string) ([]*Device, error) {
 	system := listSystemDisks(disks)
 	for _, d := range system {
-		if _, err := d.StableIdentity(); err != nil { // no choice could name the disk
+		if _, err := d.StableIdentity(); err != nil { // an operator could not name this disk either
 			return nil, err
 		}
 	}
@@ -87,7 +89,8 @@ func chooseDisks(disks []*Device, named []string) ([]*Device, error) {
 		found := findDisks(disks, id)
 		if len(found) != 1 {
 			return nil, &ChoiceError{
-				Reason: fmt.Sprintf("%d disks have the ID %s, not one", len(found), id), Candidates: idsOf(disks),
+				Reason:     fmt.Sprintf("%d disks have the ID %s, want exactly one", len(found), id),
+				Candidates: idsOf(disks),
 			}
 		}
 		if d := found[0]; !isNamed[d] && !slices.Contains(system, d) {
@@ -107,8 +110,8 @@ func chooseDisks(disks []*Device, named []string) ([]*Device, error) {
 	return append(system, additional...), nil
 }
 
-// PredictForInstaller is SelectForInstaller for an installer that chooses the disks itself. A disk
-// without an ID gets its name.
+// PredictForInstaller is like SelectForInstaller, for an installer that chooses the disks itself. A
+// disk without an ID is identified by its device name.
 func PredictForInstaller(devices []Device) (s Selection) {
 	disks := physicalDisks(devices)
 	system := listSystemDisks(disks)
@@ -117,19 +120,20 @@ func PredictForInstaller(devices []Device) (s Selection) {
 		switch {
 		case slices.Contains(system, d):
 			s.System = append(s.System, listed)
-		case d.Tran != "iscsi": // the running system has logged in, usually for a pod
+		case d.Tran != "iscsi": // iSCSI disks are attached by the running system, usually for a pod
 			s.Kept = append(s.Kept, listed)
 		}
 	}
 	return s
 }
 
-// CheckSameSystemDisks refuses a later selection that would erase other disks.
+// CheckSameSystemDisks returns an error if a later selection would erase different disks.
 func (s Selection) CheckSameSystemDisks(now Selection) error {
 	return Selection{System: s.System}.checkUnchanged(Selection{System: now.System})
 }
 
-// physicalDisks leaves out the devices that exist only in the running system, and empty drives.
+// physicalDisks returns the writable disks, excluding empty drives and virtual devices that exist
+// only in the running system.
 func physicalDisks(devices []Device) (disks []*Device) {
 	for i := range devices {
 		d := &devices[i]
@@ -152,7 +156,7 @@ func findDisks(disks []*Device, id string) []*Device {
 	return slices.DeleteFunc(slices.Clone(disks), func(d *Device) bool { return !containsID(d.listIDs(), id) })
 }
 
-// containsID ignores the case of a WWN, which is a hexadecimal number.
+// containsID reports whether ids contains id. WWNs are hexadecimal, so their case is ignored.
 func containsID(ids []string, id string) bool {
 	if strings.HasPrefix(id, "wwn-") {
 		return slices.ContainsFunc(ids, func(other string) bool { return strings.EqualFold(other, id) })
@@ -180,9 +184,10 @@ func idsOf(disks []*Device) (ids []string) {
 	return ids
 }
 
-// listSystemDisks returns the disks with the root file system, /boot or the EFI partition. An
-// installer puts the whole system on the first one. That is the disk that the firmware boots, if it
-// is large enough, because the firmware may not see the others. The disks of the root follow.
+// listSystemDisks returns the disks that hold the root file system, /boot or the EFI partition.
+//
+// An installer puts the whole system on the first one. The boot disk comes first if it is large
+// enough, because the firmware may not see the others. The root disks follow.
 func listSystemDisks(disks []*Device) (system []*Device) {
 	root := filterDisks(disks, (*Device).holdsRoot)
 	if len(root) == 0 {
@@ -216,11 +221,11 @@ func filterDisks(disks []*Device, keep func(*Device) bool) []*Device {
 }
 
 var (
-	rootMounts = []string{"/", "/sysroot"}                                // the second is that of ostree
-	bootMounts = []string{"/boot/efi", "/efi", "/boot/firmware", "/boot"} // in the order of a boot
+	rootMounts = []string{"/", "/sysroot"}                                // ostree uses /sysroot
+	bootMounts = []string{"/boot/efi", "/efi", "/boot/firmware", "/boot"} // in boot order
 )
 
-// swapMount is lsblk's mount point of swap space in use.
+// swapMount is the mount point that lsblk shows for active swap space.
 const swapMount = "[SWAP]"
 
 func (d *Device) isRoot() bool { return d.isMountedAt(rootMounts) }
@@ -238,8 +243,8 @@ func (d *Device) isMountedAt(targets []string) bool {
 	return slices.ContainsFunc(d.mountPoints(), func(at string) bool { return slices.Contains(targets, at) })
 }
 
-// listMounts returns the oldest mount first. lsblk stands in if findmnt has another name for the
-// device, such as /dev/root.
+// listMounts returns the device's mounts, oldest first. It falls back to lsblk's mount point if
+// findmnt uses another name for the device, such as /dev/root.
 func (d *Device) listMounts() []Mount {
 	if len(d.mounts) == 0 && d.Mountpoint != "" && d.Mountpoint != swapMount {
 		return []Mount{{Target: d.Mountpoint, root: "/"}}
@@ -249,7 +254,8 @@ func (d *Device) listMounts() []Mount {
 
 func (d *Device) mountPoints() []string { return Targets(d.listMounts()) }
 
-// sharedWith returns a volume, volume group or array that is on the disk and on one of the others.
+// sharedWith returns a volume, volume group or array that spans the disk and one of the others, or
+// "".
 func (d *Device) sharedWith(others []*Device) string {
 	own := d.listHolders()
 	for _, other := range others {

@@ -6,17 +6,18 @@ import (
 	"strings"
 )
 
-// layer is a device with all that lies beneath it. lsblk repeats a device under each parent. The
-// members of a btrfs, of a ZFS pool or of a stopped array are one layer, too.
+// layer is a block device together with the devices beneath it. lsblk repeats a device under each
+// of its parents, and a layer merges those repetitions. The members of a btrfs file system, a ZFS
+// pool or a stopped array also form one layer.
 type layer struct {
 	*Device
-	name    string // stays when devices are renumbered
+	name    string // stable across device renumbering
 	parents []*layer
 	disks   []*Device
-	keys    []keyFile // of all members
+	keys    []keyFile // key files stored on any member
 }
 
-// listLayers returns each layer of the disks once.
+// listLayers returns the layers on the disks, without duplicates.
 func listLayers(disks []*Device) (all []*layer) {
 	byKey := map[string]*layer{}
 	var visit func(d, disk *Device, parent *layer, below string)
@@ -53,7 +54,7 @@ func appendNew[T comparable](list []T, values ...T) []T {
 	return list
 }
 
-// layerKey is equal for the devices of one layer.
+// layerKey returns a key that is the same for all devices of one layer.
 func (d *Device) layerKey() string {
 	isMember := slices.Contains([]string{"btrfs", "zfs_member", "linux_raid_member"}, d.Signature)
 	switch {
@@ -96,7 +97,7 @@ func (l *layer) walkDown(visit func(*layer)) {
 	}
 }
 
-// redundantLevel returns the RAID level by which the layer survives the failure of a disk, or "".
+// redundantLevel returns the RAID level that lets the layer survive a disk failure, or "".
 func (l *layer) redundantLevel() string {
 	if len(l.disks) < 2 {
 		return ""
@@ -112,7 +113,8 @@ func (l *layer) redundantLevel() string {
 	return ""
 }
 
-// describeRedundancy also reports whether each disk has a whole copy of the layer.
+// describeRedundancy describes the redundant arrays at or beneath the layer, and reports whether
+// every disk holds a full copy of the layer.
 func (l *layer) describeRedundancy() (description string, isMirror bool) {
 	var arrays []string
 	isMirror = true
@@ -126,7 +128,8 @@ func (l *layer) describeRedundancy() (description string, isMirror bool) {
 			names = append(names, d.Name)
 		}
 		arrays = appendNew(arrays, level+" on "+strings.Join(names, ", "))
-		isSpread := below.btrfsProfile != "" && len(below.disks) > 2 // raid1 of btrfs means two copies
+		// btrfs raid1 always keeps two copies, so with more disks none of them has everything.
+		isSpread := below.btrfsProfile != "" && len(below.disks) > 2
 		isMirror = isMirror && level == "raid1" && len(below.disks) == len(l.disks) && !isSpread
 	})
 	return strings.Join(arrays, " and "), isMirror && len(arrays) > 0

@@ -14,27 +14,27 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// Mount is a mounted file system. A new system must mount those of the kept disks again. Otherwise
-// local volumes would start empty, on a disk that the next rebuild erases.
+// Mount is a mounted file system. A new system must remount the file systems on kept disks.
+// Otherwise local volumes would start out empty, on a disk that the next rebuild erases.
 type Mount struct {
 	Target  string   `json:"target"`
 	UUID    string   `json:"uuid"`
 	Type    string   `json:"type"`
 	Options string   `json:"options"`
 	Bind    string   `json:"bind,omitempty"`  // the source of a bind mount
-	Disks   []string `json:"disks,omitempty"` // every ID of the disks beneath it
+	Disks   []string `json:"disks,omitempty"` // all IDs of the underlying disks
 
 	root        string // the mounted directory of the file system
 	inFstab     bool
-	isSubvolume bool // root is a subvolume of btrfs
+	isSubvolume bool // root is a btrfs subvolume
 }
 
-// IsOn reports whether a part of the file system lies on one of the disks.
+// IsOn reports whether any part of the file system is on one of the disks.
 func (m Mount) IsOn(ids []string) bool {
 	return slices.ContainsFunc(ids, func(id string) bool { return containsID(m.Disks, id) })
 }
 
-// stateDirs hold the state of one installation, which would break the next one.
+// stateDirs hold installation-specific state, which would break the next installation.
 var stateDirs = []string{
 	"/boot", "/efi", "/etc", "/usr", "/tmp", "/var/tmp", "/var/crash", "/var/log", "/var/lib/dpkg", "/var/lib/rpm",
 	"/var/lib/kubelet", "/var/lib/containerd", "/var/lib/containers", "/var/lib/docker", "/var/lib/etcd",
@@ -50,15 +50,16 @@ func (m Mount) HasOnlyState() bool {
 	return slices.ContainsFunc(stateDirs, func(dir string) bool { return isWithin(m.Target, dir) })
 }
 
-// HasStateAndData reports whether the mount lies above such state, as /var does.
+// HasStateAndData reports whether the mount is a parent of a state directory, as /var is, and so
+// may hold both state and data.
 func (m Mount) HasStateAndData() bool {
 	return !m.HasOnlyState() && slices.ContainsFunc(stateDirs, func(dir string) bool { return isWithin(dir, m.Target) })
 }
 
-// IsData reports whether a new system can take the mount over.
+// IsData reports whether the mount holds only data, so that a new system can reuse it.
 func (m Mount) IsData() bool { return !m.HasOnlyState() && !m.HasStateAndData() }
 
-// isTransient reports whether the mount is a pod's, or of a removable medium.
+// isTransient reports whether the mount belongs to a pod or to removable media.
 func (m Mount) isTransient() bool {
 	isPodVolume := strings.Contains(m.Target, "/pods/") && strings.Contains(m.Target, "/volume")
 	isPluginMount := strings.Contains(m.Target, "/plugins/kubernetes.io/")
@@ -66,8 +67,8 @@ func (m Mount) isTransient() bool {
 	return !m.inFstab && hasTransientTarget
 }
 
-// ListDevicesWithMounts is ListBlockDevices with the details and all mounts of each device. lsblk
-// shows only the newest mount, which is often a pod's.
+// ListDevicesWithMounts is like ListBlockDevices, but also reads the details and all mounts of each
+// device. lsblk shows only the newest mount, which often belongs to a pod.
 func ListDevicesWithMounts(ctx context.Context, m machine.Machine) ([]Device, error) {
 	devices, _, err := ListBlockDevices(ctx, m)
 	if err != nil {
@@ -84,10 +85,10 @@ func ListDevicesWithMounts(ctx context.Context, m machine.Machine) ([]Device, er
 	return devices, nil
 }
 
-// addMounts adds what mounts.sh has printed to the devices.
+// addMounts parses the output of mounts.sh, and adds the mounts and details to the devices.
 func addMounts(devices []Device, listing string) {
 	more := parseDetails(listing)
-	// findmnt names only one device of a btrfs.
+	// findmnt names only one device of a btrfs file system, so those are keyed by UUID.
 	keyOf := func(device string) string { return cmp.Or(more.btrfs[more.devices[device].kernelName], device) }
 	byDevice, fstab := map[string][]Mount{}, map[string][]string{}
 	for line := range strings.Lines(listing) {
@@ -132,8 +133,8 @@ func (m *Mount) setFstabEntry(source, options string) {
 	}
 }
 
-// portableOptions returns the options for a mount that fstab does not list. Another kernel may
-// refuse the defaults that this one shows.
+// portableOptions returns the options to use for a mount that is not in fstab. It drops most of the
+// options shown, because another kernel may reject this kernel's defaults.
 func portableOptions(shown string) string {
 	kept := slices.DeleteFunc(strings.Split(shown, ","), func(option string) bool {
 		isKept := slices.Contains([]string{"ro", "rw", "nosuid", "nodev", "noexec", "noatime", "prjquota"}, option)
@@ -142,8 +143,8 @@ func portableOptions(shown string) string {
 	return strings.Join(append(kept, "nofail"), ",")
 }
 
-// persistentMounts returns the device's entries of fstab, or else its oldest mount that is not
-// transient and not of a mere directory.
+// persistentMounts returns the device's mounts that are in fstab. If there are none, it returns the
+// oldest mount that is neither transient nor a bind mount of a subdirectory.
 func (d *Device) persistentMounts() []Mount {
 	if listed := slices.DeleteFunc(slices.Clone(d.mounts), func(m Mount) bool { return !m.inFstab }); len(listed) > 0 {
 		return listed
@@ -157,8 +158,8 @@ func (d *Device) persistentMounts() []Mount {
 	return nil
 }
 
-// FindMountsOffRoot returns the lasting mounts of the disks that do not carry the system,
-// in an order in which they can be mounted. The devices are those of ListDevicesWithMounts.
+// FindMountsOffRoot returns the persistent mounts on non-system disks, in an order in which they
+// can be mounted. The devices must come from ListDevicesWithMounts.
 func FindMountsOffRoot(devices []Device) (mounts []Mount) {
 	for _, d := range physicalDisks(devices) {
 		if d.holdsSystem() {
@@ -179,15 +180,15 @@ func FindMountsOffRoot(devices []Device) (mounts []Mount) {
 		})
 	}
 
-	rank := func(m Mount) int { return min(len(m.Bind), 1) } // a bind mount follows its source
+	rank := func(m Mount) int { return min(len(m.Bind), 1) } // bind mounts come after their sources
 	slices.SortFunc(mounts, func(a, b Mount) int {
 		return cmp.Or(rank(a)-rank(b), strings.Compare(a.Target, b.Target))
 	})
 	return mounts
 }
 
-// IDsBeneath returns every ID of the disks that carry a matching device. It returns none if one of
-// these disks has no ID.
+// IDsBeneath returns all IDs of the disks that hold a matching device, or nil if one of those disks
+// has no ID.
 func IDsBeneath(devices []Device, matches func(*Device) bool) (ids []string) {
 	for _, d := range physicalDisks(devices) {
 		carries := false
@@ -222,7 +223,7 @@ func (m Mount) scriptArgs() []string {
 	return []string{m.Target, m.UUID, source, kind, m.Options, entry}
 }
 
-// MountsNotIn returns the mounts that the others lack, or have with another file system.
+// MountsNotIn returns the mounts that are missing from others, or have a different source there.
 func MountsNotIn(mounts, others []Mount) []Mount {
 	return slices.DeleteFunc(slices.Clone(mounts), func(m Mount) bool {
 		return slices.ContainsFunc(others, func(o Mount) bool {
@@ -231,7 +232,8 @@ func MountsNotIn(mounts, others []Mount) []Mount {
 	})
 }
 
-// MergeMounts returns the recorded mounts, with the present ones in their place or behind them.
+// MergeMounts returns the union of the recorded and the present mounts. A present mount replaces a
+// recorded one with the same target, and is appended otherwise.
 func MergeMounts(recorded, present []Mount) []Mount {
 	all := slices.Clone(recorded)
 	for _, m := range MountsNotIn(present, recorded) {
@@ -244,11 +246,12 @@ func MergeMounts(recorded, present []Mount) []Mount {
 	return all
 }
 
-// MountLoss is the kind of loss that lets a node return without a mount that cannot be made.
+// MountLoss is the kind of loss that an operator accepts to return a node to service without a file
+// system that cannot be mounted.
 const MountLoss = "mount"
 
-// MountSteps returns the step that mounts the file systems on a new system, or none. The step
-// passes over a file system that the node cannot mount, if its mount point is dispensable.
+// MountSteps returns the step that mounts the file systems on a new system, or nil if there are
+// none. The step skips a file system that fails to mount if its mount point is in dispensable.
 func MountSteps(m machine.Machine, mounts []Mount, dispensable []string) []lifecycle.Step {
 	if len(mounts) == 0 {
 		return nil
@@ -256,11 +259,12 @@ func MountSteps(m machine.Machine, mounts []Mount, dispensable []string) []lifec
 	targets := strings.Join(Targets(mounts), ", ")
 	return []lifecycle.Step{
 		{
-			ID:           "mounts",
-			Effect:       lifecycle.Idempotent,
-			Timeout:      step.SettleTimeout,
-			Summary:      "mount " + targets + " from the kept disks again, and add what fstab lacks",
-			Help:         "Make the file system available, as by installing LVM or unlocking it, then continue the job.",
+			ID:      "mounts",
+			Effect:  lifecycle.Idempotent,
+			Timeout: step.SettleTimeout,
+			Summary: "mount " + targets + " from the kept disks again, and add missing fstab entries",
+			Help: "Make the file system available, for example by installing LVM or unlocking it, " +
+				"then continue the job.",
 			Precondition: m.CheckIdentity,
 			Do: func(ctx context.Context) error {
 				var missing []Mount
@@ -273,7 +277,7 @@ func MountSteps(m machine.Machine, mounts []Mount, dispensable []string) []lifec
 					}
 				}
 				if len(missing) > 0 {
-					lifecycle.SetStepMessage(ctx, "accepted, and not mounted: "+strings.Join(Targets(missing), ", "))
+					lifecycle.SetStepMessage(ctx, "not mounted (loss accepted): "+strings.Join(Targets(missing), ", "))
 				}
 				return nil
 			},

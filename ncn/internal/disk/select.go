@@ -20,9 +20,10 @@ type Disk struct {
 	ID    string `json:"id"` // "wwn-…", or "serial-…" for a disk without a WWN of its own
 	Size  int64  `json:"size"`
 	Model string `json:"model,omitempty"`
-	// Serial is set for a disk that an installer must keep, and may know by another WWN.
+	// Serial is set for a disk that an installer must keep, because the installer may see a
+	// different WWN.
 	Serial string `json:"serial,omitempty"`
-	Name   string `json:"name"` // the kernel's name at the time, for people only: it may change
+	Name   string `json:"name"` // kernel name, for display only, because it may change
 }
 
 // FormatSize returns a size in decimal units, such as "88 MB" or "480.1 GB".
@@ -41,14 +42,14 @@ func FormatSize(bytes int64) string {
 // Selection lists the devices that a wipe would erase, release or keep.
 type Selection struct {
 	WipeTargets []Disk `json:"wipeTargets"`    // disks to erase
-	Kept        []Disk `json:"kept,omitempty"` // disks for the OSDs of a storage node, or with other data
-	// disks of the running system, which the armed node erases at its next boot
+	Kept        []Disk `json:"kept,omitempty"` // a storage node's OSD disks, or other data disks
+	// System lists the disks of the running system, which an armed node erases at its next boot.
 	System  []Disk   `json:"system,omitempty"`
 	Umounts []string `json:"umounts,omitempty"`
 	Groups  []string `json:"groups,omitempty"` // volume groups
 	Arrays  []string `json:"arrays,omitempty"` // MD arrays
 	Crypts  []string `json:"crypts,omitempty"` // LUKS containers, by their open devices
-	Media   []string `json:"media,omitempty"`  // USB sticks that the cluster was installed from, to eject
+	Media   []string `json:"media,omitempty"`  // installation USB sticks to eject
 }
 
 // Device is a block device as lsblk prints it, with the results of a probe.
@@ -70,7 +71,7 @@ type Device struct {
 	label     string
 	transport string // of an NVMe disk
 	overlay   string // mount point of an overlay whose upper directory is on this device
-	sharesWWN bool   // only the serial number tells the disk from another one
+	sharesWWN bool   // another disk has the same WWN but a different serial number
 	details
 }
 
@@ -84,8 +85,8 @@ func ListBlockDevices(ctx context.Context, m machine.Machine) (devices []Device,
 	return devices, fmt.Sprintf("%x", sha256.Sum256(out.Stdout)), err
 }
 
-// maxListedValues fits about 40,000 block devices. A Device takes a hundred times the memory of
-// its shortest JSON, so the limit of the output alone would not protect the controller.
+// maxListedValues allows for about 40,000 block devices. A Device needs a hundred times the memory
+// of its shortest JSON form, so the output size limit alone would not protect the controller.
 const maxListedValues = 500_000
 
 // parseDisks parses the output of disks.sh: lsblk's JSON, and lines with more properties.
@@ -138,14 +139,14 @@ func parseDisks(out []byte) ([]Device, error) {
 		})
 	}
 	if missing != "" {
-		return fail("no probe of %s", missing)
+		return fail("%s was not probed", missing)
 	}
 	markSharedWWNs(list.Blockdevices)
 	return list.Blockdevices, nil
 }
 
-// dropUnsafeIDs stops a forged ID from reaching the installer's commands. Refusing the whole list
-// would let the odd serial number of a virtual CD prevent a rebuild.
+// dropUnsafeIDs keeps a forged ID out of the installer's commands. The ID is dropped rather than
+// rejected, so that the odd serial number of a virtual CD does not block a rebuild.
 func (d *Device) dropUnsafeIDs() {
 	if !machine.IsSafeValue("wwn-" + d.WWN) {
 		d.WWN = ""
@@ -155,8 +156,8 @@ func (d *Device) dropUnsafeIDs() {
 	}
 }
 
-// markSharedWWNs finds disks with one WWN and different serial numbers, as some cheap SSDs have.
-// Paths to one disk keep their common ID, and are refused for it.
+// markSharedWWNs marks disks that share a WWN but have different serial numbers, as some cheap SSDs
+// do. Multiple paths to one disk keep their common ID, and are later rejected as duplicates.
 func markSharedWWNs(devices []Device) {
 	disks := physicalDisks(devices)
 	isAmbiguous := func(d *Device) bool {
@@ -169,7 +170,7 @@ func markSharedWWNs(devices []Device) {
 	}
 }
 
-// Walk visits the device, and all devices on it.
+// Walk visits the device and all its descendants.
 func (d *Device) Walk(visit func(*Device)) {
 	visit(d)
 	for i := range d.Children {
@@ -177,7 +178,7 @@ func (d *Device) Walk(visit func(*Device)) {
 	}
 }
 
-// StableIdentity returns the stable ID of a disk, or refuses a disk without one.
+// StableIdentity returns the stable ID of a disk, or an error if it has none.
 func (d *Device) StableIdentity() (Disk, error) {
 	var id string
 	switch {
@@ -186,7 +187,7 @@ func (d *Device) StableIdentity() (Disk, error) {
 	case d.Serial != "":
 		id = "serial-" + d.Serial
 	default:
-		return Disk{}, newRefusal("%s has neither a WWN nor a serial number, so that it cannot be identified; "+
+		return Disk{}, newRefusal("%s has neither a WWN nor a serial number, so it cannot be identified; "+
 			"give a virtual disk a serial number in its hypervisor (VMware: disk.EnableUUID), power the node off "+
 			"and on, and check with lsblk -d -o NAME,WWN,SERIAL; replace a physical disk", d.Name)
 	}
@@ -197,7 +198,7 @@ func newRefusal(format string, args ...any) error {
 	return lifecycle.Precondition.Errorf(format, args...)
 }
 
-// Layout is ncn.DiskLayout, which describes the fields.
+// Layout mirrors ncn.DiskLayout, which documents the fields.
 type Layout struct {
 	SystemMounts []string
 	Mounts       []string
@@ -218,23 +219,23 @@ func (l Layout) ownsVolumeGroup(group string) bool {
 }
 
 var (
-	// cephDevices are volumes of the Ceph cluster that pods have mounted. lsblk lists them as
+	// cephDevices is the name prefix of Ceph volumes that pods have mounted. lsblk lists them as
 	// disks, but they are not in the machine.
 	cephDevices = "/dev/rbd"
 	// networkTransports are the transports of disks outside the machine, which an armed boot would
 	// erase too.
 	networkTransports = []string{"fc", "fcoe", "iscsi"}
-	// knownSignatures are the signatures of a node's own installation; those in fileSystems also
-	// need a label of Layout.Labels.
+	// knownSignatures are the signatures that a node's own installation uses. Those in fileSystems
+	// also need a label from Layout.Labels.
 	knownSignatures = []string{
 		"", "gpt", "dos", "gpt dos", "PMBR", "LVM2_member", "linux_raid_member", "xfs", "ext4", "vfat", "vfat dos",
 	}
 	fileSystems = []string{"xfs", "ext4", "vfat", "vfat dos"}
 )
 
-// SelectForWipe decides which devices a wipe would erase, or refuses. SelectForWipe is a pure
-// function. SelectForWipe runs when planning, and again right before the erasing, and both
-// selections must be equal.
+// SelectForWipe returns the devices that a wipe would erase, or an error if a wipe is unsafe. It is
+// a pure function. It runs during planning and again right before the wipe, and both selections
+// must be equal.
 func SelectForWipe(devices []Device, role lifecycle.Role, own Layout) (Selection, error) {
 	var s Selection
 	names := map[string]string{} // by ID
@@ -245,7 +246,7 @@ func SelectForWipe(devices []Device, role lifecycle.Role, own Layout) (Selection
 			continue
 		}
 		if slices.Contains(networkTransports, d.Tran) {
-			return s, newRefusal("%s is reached over a storage network (%s), and other machines may use it; "+
+			return s, newRefusal("%s is attached over a storage network (%s), and other machines may use it; "+
 				"disconnect it from this node first", d.Name, d.Tran)
 		}
 		if d.Tran == "nvme" && !isLocalNVMe(d.transport) {
@@ -288,7 +289,7 @@ func SelectForWipe(devices []Device, role lifecycle.Role, own Layout) (Selection
 		}
 	} else if len(s.WipeTargets) == 0 {
 		return s, newRefusal(
-			"no disk would be erased: every one is missing, on USB, read-only or carries the running system")
+			"no disk would be erased: each disk is missing, on USB, read-only or used by the running system")
 	}
 
 	byID := func(a, b Disk) int { return strings.Compare(a.ID, b.ID) }
@@ -304,10 +305,10 @@ func SelectForWipe(devices []Device, role lifecycle.Role, own Layout) (Selection
 	return s, nil
 }
 
-// addInstallerUSBStick selects a USB stick that the cluster was installed from for ejection,
-// because a boot from the stick would start another installation.
+// addInstallerUSBStick selects the installation USB stick for ejection, because booting from it
+// would start another installation.
 func (s *Selection) addInstallerUSBStick(own Layout, d *Device) {
-	if d.Tran != "usb" && d.Type != "loop" { // an image on the stick is mounted, too
+	if d.Tran != "usb" && d.Type != "loop" { // an image on the stick is loop-mounted too
 		return
 	}
 	before := len(s.Umounts)
@@ -334,8 +335,8 @@ func (s *Selection) addSystemVolumes(own Layout, d *Device) {
 	})
 }
 
-// checkSystemDisksSmallest refuses a storage node whose next boot might install the system on the
-// disk of an OSD: the boot uses the two smallest disks.
+// checkSystemDisksSmallest returns an error if a storage node's next boot might install the system
+// on an OSD disk. The boot uses the two smallest disks.
 func (s *Selection) checkSystemDisksSmallest() error {
 	if len(s.System) != 2 {
 		return newRefusal("the running system is on %d disks, but must be on 2", len(s.System))
@@ -370,19 +371,19 @@ func (d *Device) holdsRunningSystem(own Layout) bool {
 	return found
 }
 
-// checkNoForeignData refuses a disk of the running system that may also have foreign data, which
-// the armed boot would erase too.
+// checkNoForeignData returns an error if a system disk may also hold foreign data, which the armed
+// boot would erase too.
 func (d *Device) checkNoForeignData(own Layout, disk Disk) (refused error) {
 	d.Walk(func(part *Device) {
 		if why := part.whyContentIsForeign(own); why != "" && refused == nil {
-			refused = newRefusal("%s (%s) %s; find its owner, or take the disk out of this node",
+			refused = newRefusal("%s (%s) %s; find its owner, or remove the disk from this node",
 				part.Name, disk.ID, why)
 		}
 	})
 	return refused
 }
 
-// addWipeTarget selects a disk for erasing, unless its content forbids that.
+// addWipeTarget selects a disk for erasing, or returns an error if its content must not be erased.
 func (s *Selection) addWipeTarget(own Layout, d *Device, disk Disk) error {
 	var refused error
 	d.Walk(func(part *Device) {
@@ -403,10 +404,10 @@ func (s *Selection) addWipeTarget(own Layout, d *Device, disk Disk) error {
 func (s *Selection) addResourcesToRelease(own Layout, disk Disk, d *Device) error {
 	if d.Mountpoint != "" && !slices.Contains(own.Mounts, d.Mountpoint) {
 		return newRefusal("%s (%s) is mounted at %s, which does not belong to this node's installation; unmount it, "+
-			"or take the disk out", d.Name, disk.ID, d.Mountpoint)
+			"or remove the disk", d.Name, disk.ID, d.Mountpoint)
 	}
 	if why := d.whyContentIsForeign(own); why != "" {
-		return newRefusal("%s (%s) %s; find its owner, or take the disk out of this node", d.Name, disk.ID, why)
+		return newRefusal("%s (%s) %s; find its owner, or remove the disk from this node", d.Name, disk.ID, why)
 	}
 
 	if d.Signature == "LVM2_member" && len(d.Owner) > 0 && d.Owner[0] != "-" {
@@ -437,8 +438,8 @@ func (s *Selection) addResourcesToRelease(own Layout, disk Disk, d *Device) erro
 	return nil
 }
 
-// whyContentIsForeign returns the reason why the device's content may not belong to this node's own
-// installation. The result is "" for own content, and for an empty device.
+// whyContentIsForeign returns why the device's content may not belong to this node's own
+// installation, or "" if it does or the device is empty.
 func (d *Device) whyContentIsForeign(own Layout) string {
 	switch {
 	case d.Signature == "crypto_LUKS" && d.label == own.Crypt && own.Crypt != "":
@@ -452,7 +453,8 @@ func (d *Device) whyContentIsForeign(own Layout) string {
 	case d.Signature == "LVM2_member" && d.Owner[0] != "-" && !own.ownsVolumeGroup(d.Owner[0]):
 		return fmt.Sprintf("belongs to the volume group %s, which does not belong to this node's own installation",
 			d.Owner[0])
-	case d.Signature == "linux_raid_member" && len(d.Children) == 0: // the content of a running array is checked itself
+	case d.Signature == "linux_raid_member" && len(d.Children) == 0:
+		// A running array appears as a child device, and is checked separately.
 		name := strings.TrimPrefix(strings.TrimPrefix(strings.Join(d.Owner, " "), "MD_NAME="), "any:")
 		if !slices.Contains(own.Arrays, name) {
 			return fmt.Sprintf("belongs to an array that is not running, and does not belong to this node's own "+
@@ -466,9 +468,8 @@ func (d *Device) whyContentIsForeign(own Layout) string {
 	return ""
 }
 
-// volumeGroupOf returns the volume group in the name of a mapped device:
-// "/dev/mapper/metalvg0-CONLIB" is of metalvg0. In such names a hyphen of the group itself is
-// doubled (lvm(8), "Naming").
+// volumeGroupOf returns the volume group of a device-mapper name, such as metalvg0 for
+// "/dev/mapper/metalvg0-CONLIB". Hyphens within the group's name are doubled (lvm(8), "Naming").
 func volumeGroupOf(name string) string {
 	base := strings.ReplaceAll(path.Base(name), "--", "\x00")
 	group, _, _ := strings.Cut(base, "-")

@@ -7,38 +7,38 @@ import (
 	"strings"
 )
 
-// Survey is what the disks of a node hold besides a plain system. Each backup records it, so that
-// an unreachable node is judged as one that does.
+// Survey describes what a node's disks hold beyond a plain system. Each backup records it, so that
+// an unreachable node can be checked in the same way as a reachable one.
 type Survey struct {
-	Data []Content `json:"data,omitempty"` // of all disks, each once
-	// Redundancy describes how the root file system survives the failure of a disk, such as
-	// "raid1 on /dev/sda, /dev/sdb". It is empty if the root does not.
+	Data []Content `json:"data,omitempty"` // from all disks, without duplicates
+	// Redundancy describes how the root file system survives a disk failure, such as "raid1 on
+	// /dev/sda, /dev/sdb". It is empty if the root is not redundant.
 	Redundancy string `json:"redundancy,omitempty"`
 	// Mirror is the number of disks if that redundancy is a RAID1, else 0. Those disks come first
 	// in Selection.System. Mirror is also 0 if the firmware boots a disk outside the mirror.
 	Mirror int `json:"mirror,omitempty"`
-	// System has the unique IDs of the system's disks.
+	// System lists the unique IDs of the system disks.
 	System []string `json:"system,omitempty"`
 }
 
 // Content is a file system, a logical volume or a raw device that does not belong to the system.
 type Content struct {
-	// Name is unique on the node, and stays when devices are renumbered: the mount point,
-	// GROUP/VOLUME of a logical volume, or the ID of the disk with the number of the partition.
+	// Name is unique on the node and stable across device renumbering. It is the mount point,
+	// GROUP/VOLUME for a logical volume, or the disk ID with the partition number.
 	Name string `json:"name"`
-	// Path is set if a backup of that path has all of the content.
+	// Path is set if a backup of that path captures all of the content.
 	Path string `json:"path,omitempty"`
-	// Identity tells the content from a later one of the same name, as a UUID does.
+	// Identity, usually a UUID, distinguishes the content from later content of the same name.
 	Identity string `json:"identity,omitempty"`
 	// Description is a noun phrase: "the file system at /srv/db (/dev/sda2, xfs, 214.7 GB)".
 	Description string   `json:"description"`
-	Disks       []string `json:"disks,omitempty"` // every ID of the disks beneath it; the name of a disk without any
+	Disks       []string `json:"disks,omitempty"` // all IDs of the underlying disks; the name for a disk without one
 }
 
-// IsOn reports whether a part of the content lies on one of the disks.
+// IsOn reports whether any part of the content is on one of the disks.
 func (c Content) IsOn(ids []string) bool { return Mount{Disks: c.Disks}.IsOn(ids) }
 
-// NewSurvey describes the devices of ListDevicesWithMounts.
+// NewSurvey returns the survey of the devices, which must come from ListDevicesWithMounts.
 func NewSurvey(devices []Device) (s Survey) {
 	disks := physicalDisks(devices)
 	layers, system := listLayers(disks), listSystemDisks(disks)
@@ -61,8 +61,8 @@ func NewSurvey(devices []Device) (s Survey) {
 	return s
 }
 
-// sortAndNumber makes the names unique. Of two file systems at one mount point, a backup has only
-// one.
+// sortAndNumber sorts the data, and numbers duplicate names to make them unique. Duplicates lose
+// their Path, because a backup captures only one of two file systems at the same mount point.
 func sortAndNumber(data []Content) {
 	slices.SortStableFunc(data, func(a, b Content) int {
 		return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.Identity, b.Identity))
@@ -86,9 +86,9 @@ func allIDsOf(disks []*Device) (ids []string) {
 	return ids
 }
 
-// listContent returns the data of the layer itself, without those of the layers on top.
+// listContent returns the data in the layer itself, excluding the layers on top of it.
 func (l *layer) listContent() []Content {
-	// The mounts of pods end with the drain, so they cannot name the content.
+	// Pod mounts disappear during the drain, so they cannot be used to name the content.
 	mounts := slices.DeleteFunc(l.listMounts(), Mount.isTransient)
 	whole := slices.DeleteFunc(slices.Clone(mounts), func(m Mount) bool { return m.root != "/" })
 	mixed := slices.IndexFunc(mounts, Mount.HasStateAndData)
@@ -99,7 +99,7 @@ func (l *layer) listContent() []Content {
 		return []Content{l.newMountedContent("file system", whole[data])}
 	case mixed >= 0 && !slices.ContainsFunc(l.disks, (*Device).holdsRoot):
 		c := l.newMountedContent("file system", mounts[mixed])
-		c.Path = "" // a backup of /var would break the new system
+		c.Path = "" // restoring all of /var would break the new system
 		return []Content{c}
 	case len(whole) > 0, slices.ContainsFunc(mounts, func(m Mount) bool { return m.isSubvolume && !m.IsData() }):
 		return l.listSubvolumes(mounts)
@@ -131,7 +131,8 @@ func (l *layer) newMountedContent(noun string, m Mount) Content {
 // systemSubvolumes are mount points that distributions split off a btrfs root for its snapshots.
 var systemSubvolumes = []string{"/sysroot", "/.snapshots", "/opt", "/root", "/swap", "/var/cache"}
 
-// listSubvolumes returns the mounted subvolumes with data in a file system of the system.
+// listSubvolumes returns the mounted subvolumes that hold data within one of the system's own file
+// systems.
 func (l *layer) listSubvolumes(mounts []Mount) (data []Content) {
 	seen := map[string]bool{"/": true}
 	for _, m := range mounts {
@@ -143,7 +144,8 @@ func (l *layer) listSubvolumes(mounts []Mount) (data []Content) {
 	return data
 }
 
-// describeUnmounted returns a noun for a device without a lasting mount, or "" if it has no data.
+// describeUnmounted returns a noun phrase for a device without a persistent mount, or "" if it
+// holds no data.
 func (d *Device) describeUnmounted() string {
 	isRaw := slices.Contains([]string{"", "gpt", "dos", "gpt dos", "PMBR"}, d.Signature)
 	isWholeDisk := d.Type == "disk" || d.Type == "mpath"
@@ -170,14 +172,14 @@ func (d *Device) describeUnmounted() string {
 	return "unmounted volume"
 }
 
-// bootPartitionTypes are EFI and PReP in both kinds of table, and BIOS boot (libfdisk).
+// bootPartitionTypes are the EFI and PReP types for both MBR and GPT, and BIOS boot (libfdisk).
 var bootPartitionTypes = []string{
 	"0xef", "c12a7328-f81f-11d2-ba4b-00a0c93ec93b", "0x41", "9e1a2d38-c612-4316-aa26-8b49521e5a8b",
 	"21686148-6449-6e6f-744e-656564454649",
 }
 
-// isBootPartition reports whether an unmounted partition is for the boot loader, as the spare EFI
-// partition of a mirror is, or is an extended partition.
+// isBootPartition reports whether an unmounted partition is an extended partition or belongs to the
+// boot loader, like the spare EFI partition of a mirror.
 func (d *Device) isBootPartition() bool {
 	const maxExtended, maxLoader, maxEFI = 4 << 10, 8 << 20, 2 << 30
 	hasBootType := slices.Contains(bootPartitionTypes, d.partType)
@@ -202,8 +204,8 @@ func (l *layer) isSpareOf(efi *layer) bool {
 		l.disks[0] != efi.disks[0] && l.disks[0].holdsRoot()
 }
 
-// listInactiveVolumes returns the logical volumes that lsblk does not show. Each counts as lying
-// on all disks of its group.
+// listInactiveVolumes returns the logical volumes that lsblk does not show. Each is assumed to span
+// all disks of its group.
 func listInactiveVolumes(layers []*layer) (data []Content) {
 	isListed, disks := map[string]bool{}, map[string][]*Device{}
 	var volumes []logicalVolume
@@ -231,7 +233,7 @@ func listInactiveVolumes(layers []*layer) (data []Content) {
 	return data
 }
 
-// listKeyFiles returns the files without which a container beside the system stays closed.
+// listKeyFiles returns the files needed to unlock the LUKS containers on non-system disks.
 func listKeyFiles(layers []*layer, system []*Device) (data []Content) {
 	isOnSystem := map[string]bool{}
 	for _, d := range system {

@@ -21,12 +21,12 @@ const wipeTimeout = 30 * time.Minute
 type Wiper struct {
 	Machine   machine.Machine
 	Layout    Layout
-	Selection Selection // at planning
+	Selection Selection // the selection at planning time
 	// ErasesTables also erases the partition tables of a storage node's system disks.
 	ErasesTables bool
 }
 
-// WipeStep erases the disks once all checks in before have passed.
+// WipeStep returns the step that erases the disks once the checks in before have passed.
 func (w Wiper) WipeStep(before step.Check) lifecycle.Step {
 	var names []string
 	for _, d := range w.Selection.WipeTargets {
@@ -47,15 +47,15 @@ func (w Wiper) WipeStep(before step.Check) lifecycle.Step {
 	}
 }
 
-// CheckDisksUnchanged refuses if the current selection of disks differs from the selection at
-// planning.
+// CheckDisksUnchanged returns an error if the disks that would be selected now differ from the
+// plan.
 func (w Wiper) CheckDisksUnchanged(ctx context.Context) error {
 	_, err := w.recheckDisksAndDigest(ctx)
 	return err
 }
 
-// recheckDisksAndDigest lists the disks, selects again, and refuses if the selection differs from
-// the plan. recheckDisksAndDigest returns the digest of the checked listing.
+// recheckDisksAndDigest lists and selects the disks again, and returns the digest of the listing,
+// or an error if the selection differs from the plan. It updates the device names in w.Selection.
 func (w Wiper) recheckDisksAndDigest(ctx context.Context) (digest string, err error) {
 	devices, digest, err := ListBlockDevices(ctx, w.Machine)
 	if err != nil {
@@ -69,7 +69,8 @@ func (w Wiper) recheckDisksAndDigest(ctx context.Context) (digest string, err er
 		return "", err
 	}
 
-	for i, d := range now.WipeTargets { // use the kernel's current names; both lists are in the order of IDs
+	// Switch to the kernel's current device names. Both lists are sorted by ID.
+	for i, d := range now.WipeTargets {
 		w.Selection.WipeTargets[i].Name = d.Name
 	}
 	for i, d := range now.System {
@@ -78,9 +79,9 @@ func (w Wiper) recheckDisksAndDigest(ctx context.Context) (digest string, err er
 	return digest, nil
 }
 
-// CheckNoDiskAdded refuses a disk that was added after the wipe, because the armed boot would erase
-// it too. A node that does not respond for two minutes passes unchecked, with a remark in the
-// step's record, because only a boot can recover the node.
+// CheckNoDiskAdded returns an error if a disk was added after the wipe, because the armed boot
+// would erase it too. A node that is unreachable for two minutes passes unchecked, with a note in
+// the step's record, because only a boot can recover it.
 func (w Wiper) CheckNoDiskAdded(ctx context.Context) error {
 	node := w.Machine.Node
 	var devices []Device
@@ -124,20 +125,21 @@ func (w Wiper) wipeDisks(ctx context.Context) error {
 	if err := lifecycle.BeginEffect(ctx); err != nil {
 		return err
 	}
-	// again: this process may have been paused, and another one may have ended the run
+	// Check again: this process may have been paused while another one ended the run.
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
 	return w.startAndWait(ctx, WipeToken(ctx), w.buildScriptInput(digest, w.Selection.WipeTargets))
 }
 
-// WipeToken identifies the run's wipe on the node, so that a later owner of the run finds it.
+// WipeToken returns the token that identifies the run's wipe on the node, so that a later owner of
+// the run can find it.
 func WipeToken(ctx context.Context) string {
 	return step.RunID(ctx)
 }
 
-// MayHaveErased reports whether this run's wipe has begun to write to the node's disks. The result
-// is true if the node is unreachable.
+// MayHaveErased reports whether this run's wipe may have written to the node's disks. It returns
+// true if the node is unreachable.
 func (w Wiper) MayHaveErased(ctx context.Context) bool {
 	status, err := w.readStatus(ctx, WipeToken(ctx))
 	if err != nil {
@@ -167,12 +169,13 @@ func (w Wiper) startAndWait(ctx context.Context, token, input string) error {
 	return w.wrapAsUnknownOutcome(w.waitForCompletion(ctx, token))
 }
 
-// wrapAsUnknownOutcome returns the error for a wipe that was started and can no longer be observed.
+// wrapAsUnknownOutcome turns a Conflict or Denied error into an Unknown one, because the wipe was
+// started and can no longer be observed. It returns other errors unchanged.
 func (w Wiper) wrapAsUnknownOutcome(err error) error {
 	if kind := lifecycle.KindOf(err); kind != lifecycle.Conflict && kind != lifecycle.Denied {
 		return err
 	}
-	return lifecycle.Unknown.Errorf("the erasing was started, and its result is unknown: %w", err)
+	return lifecycle.Unknown.Errorf("the wipe was started, and its result is unknown: %w", err)
 }
 
 // buildScriptInput returns the standard input of wipe-start.sh.
@@ -209,7 +212,9 @@ func (w Wiper) buildScriptInput(digest string, targets []Disk) string {
 	for _, d := range targets {
 		line("disk", d.Name)
 	}
-	line("digest", digest) // the last line: without it the node refuses, so that an incomplete list erases nothing
+	// The digest must come last. The node refuses input without it, so truncated input erases
+	// nothing.
+	line("digest", digest)
 	return b.String()
 }
 
@@ -226,23 +231,24 @@ func (w Wiper) waitForCompletion(ctx context.Context, token string) error {
 			case status.state == "done":
 				return true, "", nil
 			case status.state == "refused":
-				return false, "", lifecycle.Precondition.Errorf("the node refused, and erased nothing: %s", status.detail)
+				return false, "", lifecycle.Precondition.Errorf("the node refused, and erased nothing: %s",
+					status.detail)
 			case status.state == "failed":
-				return false, "", lifecycle.Internal.Errorf("the erasing stopped: %s; %s; look at %s on the node",
-					status.detail,
-					status.describeErasedDisks(), "/run/lifecycle/wipe/"+token)
+				return false, "", lifecycle.Internal.Errorf("the wipe stopped: %s; %s; see %s on the node",
+					status.detail, status.describeErasedDisks(), "/run/lifecycle/wipe/"+token)
 			case status.state == "absent" && status.boot != w.Machine.BootID:
 				return false, "", lifecycle.Unknown.Errorf("the node was rebooted while it was being erased")
 			case status.state != "absent" && !status.alive && wasDead:
-				return false, "", lifecycle.Unknown.Errorf("the erasing died: %s; look at %s on the node", status.detail,
-					"/run/lifecycle/wipe/"+token)
+				return false, "", lifecycle.Unknown.Errorf("the wipe process died: %s; see %s on the node",
+					status.detail, "/run/lifecycle/wipe/"+token)
 			}
-			wasDead = !status.alive // a process that has just begun may not be visible yet
+			// A process that has just started may not be visible yet, so it must be missing twice.
+			wasDead = !status.alive
 			return false, status.detail, nil
 		})
 }
 
-// isWiped reports whether the wipe of this run has happened.
+// isWiped reports whether this run's wipe has completed. It waits for a wipe that is still running.
 func (w Wiper) isWiped(ctx context.Context) (bool, error) {
 	if lifecycle.InDryRun(ctx) {
 		return false, nil
@@ -265,11 +271,12 @@ func (w Wiper) isWiped(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// waitForReliableStatus retries until the node responds, because the wipe may continue after a
-// connection broke. If the step had begun, the token must be missing in two consecutive polls,
-// because the start command may still be in transit. Before the second poll, a new owner makes the
-// node refuse the commands of earlier owners, which could otherwise arrive after the run has
-// ended.
+// waitForReliableStatus returns the status of the wipe. It retries until the node responds, because
+// a wipe can keep running after the connection drops.
+//
+// If the step had already begun, its start command may still be in transit, so the wipe counts as
+// absent only after two consecutive polls. Between those polls, a new owner fences the node against
+// commands from earlier owners, which could otherwise arrive after the run has ended.
 func (w Wiper) waitForReliableStatus(ctx context.Context, token string) (status wipeStatus, err error) {
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	absent, poll := 0, w.statusPoller(token)
@@ -282,7 +289,7 @@ func (w Wiper) waitForReliableStatus(ctx context.Context, token string) (status 
 			isFirstMiss := status.state == "absent" && absent == 0
 			if isFirstMiss && e.Begun && e.Resumed && status.boot == w.Machine.BootID {
 				err := w.Machine.RunScript(ctx, "ncn.wipe-fence", token, fmt.Sprint(e.Epoch))
-				if errors.Is(err, lifecycle.Unknown) { // the command may be repeated
+				if errors.Is(err, lifecycle.Unknown) { // the command is safe to repeat
 					err = step.AsTemporary(err)
 				}
 				if err != nil {
@@ -297,8 +304,8 @@ func (w Wiper) waitForReliableStatus(ctx context.Context, token string) (status 
 	return status, err
 }
 
-// areDisksBlank reports whether all selected disks are empty. That is the only evidence of the wipe
-// on a node that was rebooted since planning, and so has lost the token.
+// areDisksBlank returns true if all selected disks are empty, and an error otherwise. A node that
+// was rebooted after planning has lost the token, so empty disks are the only evidence of the wipe.
 func (w Wiper) areDisksBlank(ctx context.Context) (bool, error) {
 	devices, _, err := ListBlockDevices(ctx, w.Machine)
 	if err != nil {
@@ -327,7 +334,7 @@ type wipeStatus struct {
 	boot   string
 	state  string // absent, running, refused, failed, done
 	detail string
-	erased []string // disks, by their names on this boot
+	erased []string // device names, valid for this boot only
 	writes bool     // the first write may have happened
 	alive  bool
 }
@@ -340,12 +347,12 @@ func (s wipeStatus) describeErasedDisks() string {
 	return "erased before that: " + strings.Join(s.erased, ", ")
 }
 
-// refusalTime is the time that a wrong machine gets to report that it refused the wipe. The script
-// checks the machine's identity first.
+// refusalTime is how long the wrong machine is given to report that it refused the wipe. The script
+// checks the machine's identity before anything else.
 const refusalTime = 5 * time.Second
 
-// statusPoller returns readStatus for one wait. The wait ends when another machine has responded
-// for refusalTime.
+// statusPoller returns a version of readStatus for use in a single wait. Responses from the wrong
+// machine are temporary errors for refusalTime, and then end the wait.
 func (w Wiper) statusPoller(token string) func(context.Context) (wipeStatus, error) {
 	var since time.Time
 	return func(ctx context.Context) (wipeStatus, error) {
@@ -353,7 +360,7 @@ func (w Wiper) statusPoller(token string) func(context.Context) (wipeStatus, err
 		if err == nil {
 			since = time.Time{}
 		}
-		// Denied: wrong host key
+		// The wrong machine causes Conflict, or Denied if its host key differs.
 		if kind := lifecycle.KindOf(err); kind != lifecycle.Conflict && kind != lifecycle.Denied {
 			return status, err
 		}
@@ -383,8 +390,8 @@ func (w Wiper) readStatus(ctx context.Context, token string) (wipeStatus, error)
 	}
 	return wipeStatus{}, lifecycle.Conflict.Errorf(
 		"another machine responds as %s: it is %s with UUID %s, and the plan is for %s with UUID %s; "+
-			"find the right one by its console, and look there at /run/lifecycle/wipe/%s before anything else "+
-			"is done to it",
+			"use the console to find the right one, and check /run/lifecycle/wipe/%s there before doing "+
+			"anything else to it",
 		m.Node.Name, status.xname, status.uuid, m.Node.XName, m.UUID, token)
 }
 

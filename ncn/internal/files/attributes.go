@@ -10,10 +10,11 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// This file finds the extended attributes of a node's files, which a backup lacks (I24). ACLs and
-// file capabilities are such attributes: see xattr(7).
+// This file finds the extended attributes of a node's files, which backups do not preserve (I24).
+// They include ACLs and file capabilities; see xattr(7).
 
-// AttributesLoss is the kind of loss whose acceptance adds a path to Backup.MayLoseAttributes.
+// AttributesLoss is the kind of loss that an operator accepts to add a path to
+// Backup.MayLoseAttributes.
 const AttributesLoss = "attributes"
 
 // systemAttributePattern matches the attributes that security modules, file systems, systemd and
@@ -47,8 +48,8 @@ func (a attribute) describe() string {
 	return "has the extended attribute " + strconv.Quote(a.name)
 }
 
-// parseAttributes reads the output of changed-files.sh. A path that tar could not list gets an
-// attribute without a name.
+// parseAttributes parses the output of changed-files.sh. A path that tar could not list gets an
+// attribute with an empty name.
 func parseAttributes(listing string) (all []attribute) {
 	var file string
 	for line := range strings.SplitSeq(listing, "\n") {
@@ -66,10 +67,10 @@ func parseAttributes(listing string) (all []attribute) {
 	return all
 }
 
-// checkLosesNoAttributes refuses files that would come back without their attributes. The refusal
-// names one file for each path of the backup.
+// checkLosesNoAttributes returns an error if files would be restored without their attributes. The
+// error names one file for each backup path.
 func (f Backup) checkLosesNoAttributes(listing string) error {
-	if f.Source != f.Prefix { // the node's present files do not come back at all
+	if f.Source != f.Prefix { // the node's current files are not the ones being restored
 		return nil
 	}
 
@@ -93,7 +94,7 @@ func (f Backup) checkLosesNoAttributes(listing string) error {
 	if len(found) == 0 {
 		return nil
 	}
-	return lifecycle.Precondition.Errorf("%s; a backup keeps no ACLs, capabilities or extended attributes: "+
-		"move such files to a kept disk, or give up all attributes beneath a path (accept: %s)",
+	return lifecycle.Precondition.Errorf("%s; backups do not preserve ACLs, capabilities or extended attributes: "+
+		"move such files to a kept disk, or accept losing all attributes beneath a path (accept: %s)",
 		strings.Join(found, ", "), strings.Join(losses, ", "))
 }

@@ -22,50 +22,51 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 )
 
-// Backup makes the backup of a plan, and restores the node's files.
+// Backup creates a plan's backup, and restores the node's files.
 type Backup struct {
-	Machine machine.Machine // without a BootID, the node is unreachable
+	Machine machine.Machine // BootID is empty if the node is unreachable
 	Store   backup.Store
 	Options []backup.Option
-	// Paths are those of the node's layout, and Required those that a node in service has.
+	// Paths are the backup paths of the node's layout. Required are those that must exist on a node
+	// in service.
 	Paths, Required []string
-	Prefix          string      // of the new backup; empty if the plan makes none
-	Info            backup.Info // of the new backup
-	Record          Record      // of the new backup
+	Prefix          string      // prefix of the new backup; empty if the plan creates none
+	Info            backup.Info // info of the new backup
+	Record          Record      // record of the new backup
 	// Source names the files that the plan restores: Prefix, another backup, None or Current.
 	Source string
-	// HasExplicitSource means that the caller has named Source.
+	// HasExplicitSource means that the caller chose Source.
 	HasExplicitSource bool
 	// Installs means that the restore is for an installation that is missing its files.
 	Installs bool
-	// Kept are the mount points of kept disks, relative to /. Their files are at least as new as
-	// those of any backup, and are not restored.
+	// Kept are the mount points of kept disks, relative to /. Their files are not restored, because
+	// they are at least as new as those in any backup.
 	Kept []string
 	// Volatile are the absolute paths that may change after the backup.
 	Volatile []string
-	// MayLoseAttributes are the absolute paths that may come back without extended attributes.
+	// MayLoseAttributes are the absolute paths that may be restored without extended attributes.
 	MayLoseAttributes []string
 	// Disposable are the patterns that the scan for unsaved files skips.
 	Disposable []string
-	// RefusesKeys means that the store must not get the encryption keys of secrets.
+	// RefusesKeys means that the encryption keys for Secrets must not be written to the store.
 	RefusesKeys bool
-	// ReadExtract returns the record in the node's newest permit, or zero. nil is allowed.
+	// ReadExtract returns the record in the node's newest permit, or the zero value. It may be nil.
 	ReadExtract func(context.Context) (Extract, error)
-	// ReadRebuild returns the installation that an unfinished rebuild replaces and the backup with
-	// its files, according to the lock table. Both are empty if unknown. nil is allowed.
+	// ReadRebuild returns, from the lock table, the installation that an unfinished rebuild is
+	// replacing and the backup that holds its files. Both are empty if unknown. It may be nil.
 	ReadRebuild func(context.Context) (installation, source string)
 	// Prune removes older backups, once the new one is verified.
 	Prune func(context.Context) error
 }
 
-// Covers reports whether the backup has the file or directory at an absolute path.
+// Covers reports whether the backup paths include the file or directory at an absolute path.
 func (f Backup) Covers(name string) bool {
 	return slices.ContainsFunc(f.backupPaths(), func(root string) bool {
 		return strings.HasPrefix(name+"/", "/"+root+"/")
 	})
 }
 
-// backupPaths returns the paths to back up, those of the role and of the record, relative to /.
+// backupPaths returns the paths to back up, relative to /: the role's paths and the record's.
 func (f Backup) backupPaths() []string {
 	paths := slices.Clone(f.Paths)
 	for _, p := range slices.Concat(f.Record.Paths, f.Record.StaticPods.Paths(staticpod.Own, staticpod.Default)) {
@@ -92,11 +93,11 @@ func (f Backup) IsComplete(ctx context.Context) (bool, error) {
 	return err == nil, err
 }
 
-// WritesLoss is the kind of loss whose acceptance makes a path Volatile.
+// WritesLoss is the kind of loss that an operator accepts to add a path to Backup.Volatile.
 const WritesLoss = "writes"
 
-// CheckReadableAndCurrent refuses a wipe unless the new backup and the source can be read (I4), and
-// the node's files are unchanged (I18) and lose no attributes (I24).
+// CheckReadableAndCurrent guards a wipe. It returns an error unless the new backup and the source
+// are readable (I4), the node's files are unchanged (I18), and no attributes would be lost (I24).
 func (f Backup) CheckReadableAndCurrent(ctx context.Context) error {
 	m, err := f.verifyWithSource(ctx)
 	if err != nil {
@@ -122,7 +123,7 @@ func (f Backup) CheckReadableAndCurrent(ctx context.Context) error {
 	unsaved = slices.DeleteFunc(unsaved, f.isVolatile)
 	if len(unsaved) > 0 {
 		return lifecycle.Precondition.Errorf("/%s has changed since the backup; continue the job for a new backup, "+
-			"or give up the last changes of a file or directory that always changes (accept: %s:/%[1]s)",
+			"or, if the path changes constantly, accept losing its latest changes (accept: %s:/%[1]s)",
 			unsaved[0], WritesLoss)
 	}
 	if step.Succeeded(ctx, stepid.Wipe) {
@@ -131,18 +132,19 @@ func (f Backup) CheckReadableAndCurrent(ctx context.Context) error {
 	return f.checkLosesNoAttributes(listing)
 }
 
-// isVolatile takes a name that is relative to /.
+// isVolatile reports whether a name, relative to /, may change after the backup.
 func (f Backup) isVolatile(name string) bool { return isBeneath(name, f.Volatile...) }
 
-// isBeneath reports whether a name that is relative to / is in one of the roots, or is that root.
+// isBeneath reports whether a name, relative to /, is one of the roots or is inside one.
 func isBeneath(name string, roots ...string) bool {
 	return slices.ContainsFunc(roots, func(root string) bool {
 		return strings.HasPrefix("/"+name+"/", strings.TrimSuffix("/"+strings.TrimPrefix(root, "/"), "/")+"/")
 	})
 }
 
-// ListPaths returns the absolute paths of a backup's files, and of its directories that have files.
-// An empty directory may have got its data later, and the backup may lack the target of a link.
+// ListPaths returns the absolute paths of a backup's files, and of the directories that contain
+// them. It omits empty directories, which may have received data later, and symbolic links, whose
+// targets may not be in the backup.
 func (f Backup) ListPaths(ctx context.Context, prefix string) (paths []string, err error) {
 	m, err := f.loadEntries(ctx, prefix)
 	hasFile := map[string]bool{}
@@ -165,7 +167,8 @@ func (f Backup) ListPaths(ctx context.Context, prefix string) (paths []string, e
 	return paths, err
 }
 
-// CheckReadable is CheckReadableAndCurrent for a node that the run has shut down.
+// CheckReadable returns an error unless the new backup and the source are readable. It replaces
+// CheckReadableAndCurrent once the run has shut the node down.
 func (f Backup) CheckReadable(ctx context.Context) error {
 	_, err := f.verifyWithSource(ctx)
 	return err
@@ -189,10 +192,11 @@ func (f Backup) checkOlderSource(ctx context.Context) error {
 	return err
 }
 
-// isEncryptedAndUnread reports whether a backup is sealed, and its content unknown.
+// isEncryptedAndUnread reports whether a backup is encrypted and its entries have not been read.
 func isEncryptedAndUnread(m backup.Manifest) bool { return m.Sealed != nil && len(m.Entries) == 0 }
 
-// BackupStep makes the backup after the checks in before, and reads it back.
+// BackupStep returns the step that creates the backup and reads it back, once the checks in before
+// have passed.
 func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
 	summary := "copy " + strings.Join(f.backupPaths(), ", ") + " to " + f.Prefix + ", and read it back"
 	check := f.Machine.CheckSameBoot
@@ -205,7 +209,7 @@ func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
 	case None:
 		summary += "; nothing is restored"
 	case "":
-		summary += "; the node was never restored, so a restore will ask which backup is right"
+		summary += "; the node was never restored, so the backup to restore must be chosen explicitly"
 	default:
 		summary += "; the node's files are in " + f.Record.Source
 	}
@@ -227,7 +231,7 @@ func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
 	}
 }
 
-// createAndVerify makes the backup, and reads it back. The required paths may be missing unless the
+// createAndVerify creates the backup and reads it back. Required paths may be missing, unless this
 // backup is the source of the node's files.
 func (f Backup) createAndVerify(ctx context.Context, paths []string) (err error) {
 	if paths != nil { // a dead node keeps its last report
@@ -267,8 +271,8 @@ func (f Backup) scanUnsavedFiles(ctx context.Context) unsaved.Report {
 	return report
 }
 
-// wasRestoredIncomplete reports whether the caller has chosen files for the node that lack a
-// required path. Such a choice must not prevent later backups. A storage node has no such choice.
+// wasRestoredIncomplete reports whether the caller chose a source for the node that is missing a
+// required path. Such a choice must not block later backups. It is not allowed for storage nodes.
 func (f Backup) wasRestoredIncomplete(ctx context.Context) bool {
 	id, err := f.Machine.Inspect(ctx)
 	if err != nil {
@@ -289,7 +293,7 @@ func (f Backup) wasRestoredIncomplete(ctx context.Context) bool {
 	return f.LacksRequiredPaths(ctx, restored) || f.LacksRequiredPaths(ctx, s.Source)
 }
 
-// LacksRequiredPaths reports whether a source is known to lack a path that the node's role
+// LacksRequiredPaths reports whether a source is known to be missing a path that the node's role
 // requires.
 func (f Backup) LacksRequiredPaths(ctx context.Context, source string) bool {
 	if source == "" || source == None {
@@ -304,15 +308,15 @@ func (f Backup) LacksRequiredPaths(ctx context.Context, source string) bool {
 	return err == nil && !isEncryptedAndUnread(m) && slices.ContainsFunc(f.Required, isMissing)
 }
 
-// IsRecordOnly reports whether a backup is known to have none of the node's files, as that of a
-// node which did not respond.
+// IsRecordOnly reports whether a backup is known to contain none of the node's files, like the
+// backup of an unreachable node.
 func (f Backup) IsRecordOnly(ctx context.Context, prefix string) bool {
 	m, err := backup.LoadManifest(ctx, f.Store, prefix, f.Options...)
 	return err == nil && m.Partial && m.IsEmpty()
 }
 
-// streamTarFromNode writes a tar archive of the node's files, and returns the paths that the node
-// lacks.
+// streamTarFromNode writes a tar archive of the node's files, and returns the paths that do not
+// exist on the node.
 func (f Backup) streamTarFromNode(ctx context.Context, paths []string, w io.Writer) ([]string, error) {
 	if paths == nil {
 		return nil, tar.NewWriter(w).Close()

@@ -9,8 +9,8 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// FindAbsent returns those of the absolute paths that a backup did not find, or did not look for.
-// A missing or damaged backup has none, so that the caller can still choose another one.
+// FindAbsent returns the absolute paths that a backup did not find or did not cover. It returns
+// none for a missing or damaged backup, so that the caller can still choose another one.
 func (f Backup) FindAbsent(ctx context.Context, source string, paths []string) ([]string, error) {
 	if !namesBackup(source) {
 		return nil, nil
@@ -29,8 +29,8 @@ func (f Backup) FindAbsent(ctx context.Context, source string, paths []string) (
 	}), nil
 }
 
-// ReadExtraPaths returns the absolute paths that the plan restores besides those of the node's role
-// and of its static pods.
+// ReadExtraPaths returns the absolute paths that the plan restores in addition to those of the
+// node's role and static pods.
 func (f Backup) ReadExtraPaths(ctx context.Context) (paths []string, err error) {
 	if !f.restoresFromArchive() {
 		return nil, nil

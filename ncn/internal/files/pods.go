@@ -22,19 +22,21 @@ import (
 
 // This file applies Record.StaticPods to a backup and to its restore.
 
-// ReadStaticPods returns the set of a source. A source that is no readable backup has none.
+// ReadStaticPods returns the static pod files recorded in a source. The set is empty if the source
+// is not a readable backup.
 func (f Backup) ReadStaticPods(ctx context.Context, source string) (staticpod.Set, error) {
 	record, err := f.ReadRecord(ctx, source)
 	return record.StaticPods, err
 }
 
 func recordOf(m backup.Manifest) (r Record) {
-	_ = json.Unmarshal(m.Meta, &r) // package backup alone makes no record
+	_ = json.Unmarshal(m.Meta, &r) // a backup created directly with package backup has no record
 	return r
 }
 
-// withoutNewDefaults leaves out the old image's files of which a new system has its own version.
-// The same holds for a pod's directory, unless its mode protects restored files.
+// withoutNewDefaults returns m without the old image's files that the new system has its own
+// version of. It also drops a pod directory that already exists, unless that contains restored
+// files, which its mode may protect.
 func (f Backup) withoutNewDefaults(ctx context.Context, m backup.Manifest) (backup.Manifest, error) {
 	defaults := recordOf(m).StaticPods.Paths(staticpod.Default, staticpod.Dir)
 	if !f.Installs || len(defaults) == 0 {
@@ -55,12 +57,13 @@ func (f Backup) withoutNewDefaults(ctx context.Context, m backup.Manifest) (back
 	return m, nil
 }
 
-// isWithheld takes a name that is relative to /.
+// isWithheld reports whether a name, relative to /, is a key file that backups leave out.
 func (f Backup) isWithheld(name string) bool {
 	return f.Record.StaticPods.Files["/"+name] == staticpod.Keys
 }
 
-// streamArchive is streamTarFromNode with the pods' directories, and without withheld keys.
+// streamArchive is like streamTarFromNode, but adds the static pods' directories and leaves out
+// withheld keys.
 func (f Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) ([]string, error) {
 	needsRepacking := f.RefusesKeys || len(f.Record.StaticPods.Files) > 0
 	if paths == nil || !needsRepacking {
@@ -77,7 +80,7 @@ func (f Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) 
 	var wg sync.WaitGroup
 	defer func() { _ = fromNode.Close() }()
 	wg.Go(func() {
-		copyErr = guard.Call("the packing", func() error { return f.copyWithoutKeys(out, r) })
+		copyErr = guard.Call("packing the archive", func() error { return f.copyWithoutKeys(out, r) })
 		r.CloseWithError(copyErr)
 	})
 	absent, err := f.streamTarFromNode(ctx, paths, fromNode)
@@ -86,7 +89,7 @@ func (f Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) 
 
 	isTruncated := err == nil && errors.Is(copyErr, io.ErrUnexpectedEOF)
 	if isTruncated || errors.Is(copyErr, tar.ErrHeader) {
-		return nil, lifecycle.Precondition.Errorf("the node has sent a damaged archive (%v); check its tar", copyErr)
+		return nil, lifecycle.Precondition.Errorf("the node sent a damaged archive (%v); check its tar", copyErr)
 	}
 	if copyErr != nil {
 		return nil, copyErr
@@ -94,8 +97,8 @@ func (f Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) 
 	return absent, err
 }
 
-// writeDirs writes the directories that pods need, and those in /etc that hide a found file from
-// other users. A restore would otherwise create the latter open to all.
+// writeDirs writes the directories that static pods need, and those in /etc that hide a saved file
+// from other users. A restore would otherwise create the latter world-readable.
 func (f Backup) writeDirs(ctx context.Context, out *tar.Writer, paths []string) error {
 	needed := f.Record.StaticPods.Paths(staticpod.Dir)
 	dirs := slices.DeleteFunc(slices.Clone(needed), func(dir string) bool { return f.Covers("/" + dir) })
@@ -133,7 +136,8 @@ func (f Backup) writeDirs(ctx context.Context, out *tar.Writer, paths []string) 
 }
 
 func (f Backup) copyWithoutKeys(out *tar.Writer, r io.Reader) error {
-	const trailerSize = 1024 // tar.Reader also accepts an archive that was cut off between entries
+	// tar.Reader accepts an archive that is truncated between entries, so check for the trailer.
+	const trailerSize = 1024
 	counted := &io.LimitedReader{R: r, N: math.MaxInt64}
 	for in := tar.NewReader(counted); ; {
 		before := counted.N
@@ -157,7 +161,8 @@ func (f Backup) copyWithoutKeys(out *tar.Writer, r io.Reader) error {
 	}
 }
 
-// copyEntry refuses keys that the plan does not know, such as a copy beneath a backup path.
+// copyEntry copies one entry unless it is withheld. It returns an error for keys that the plan does
+// not know about, such as a copy beneath a backup path.
 func (f Backup) copyEntry(out *tar.Writer, h *tar.Header, content io.Reader) error {
 	if f.isWithheld(path.Clean(h.Name)) {
 		_, err := io.Copy(io.Discard, content)

@@ -21,7 +21,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 )
 
-// Sources of a node's files besides the prefix of a backup.
+// The sources of a node's files, other than a backup prefix.
 const (
 	Current = "current" // the files that the node has now
 	None    = "none"    // the files of a new installation
@@ -30,23 +30,23 @@ const (
 // The stages that mark-files.sh records on an installation.
 const (
 	Restoring = "restoring" // a restore has begun
-	Returning = "returning" // the installation has its files, and is not back in service
+	Returning = "returning" // the installation has its files, but is not back in service
 	Restored  = "restored"
 )
 
-// Record is the metadata in the manifest of each backup. Each record repeats the values of the
-// previous record that are still valid, so a later run needs only the newest record.
+// Record is the metadata in each backup's manifest. A record carries over the values of the
+// previous one that are still valid, so a later run needs only the newest record.
 type Record struct {
 	// Source is the backup that has the node's files: this one, an older one, or None. An empty
 	// Source means that the choice between the older backup and this one is still open.
 	Source string `json:"source"`
 	// Installation is the last installation that was seen with the node's files.
 	Installation string `json:"installation,omitempty"`
-	// Unrestored is the node's installation, if that never got the files of its predecessor. A
-	// choice of Current or None does not change that.
+	// Unrestored is the node's installation if it never received its predecessor's files. Choosing
+	// Current or None as the source does not change that.
 	Unrestored string   `json:"unrestored,omitempty"`
-	Paths      []string `json:"paths,omitempty"` // besides those of the role
-	// StaticPods are found again for each backup of a reachable node.
+	Paths      []string `json:"paths,omitempty"` // in addition to the role's paths
+	// StaticPods is recomputed for each backup of a reachable node.
 	StaticPods staticpod.Set `json:"staticPods,omitzero"`
 
 	UUID      string `json:"uuid,omitempty"`      // DMI UUID
@@ -55,24 +55,24 @@ type Record struct {
 
 	Image *machine.Image `json:"image,omitempty"` // the image that the node last ran in service
 
-	Mounts []disk.Mount `json:"mounts,omitempty"` // of the disks beside the system, where no run wipes them
-	Survey disk.Survey  `json:"survey,omitzero"`  // of all disks, likewise
-	// Unsaved lists the files that the backup lacks. Planning sets only the scope, and the backup
-	// step runs the scan.
+	Mounts []disk.Mount `json:"mounts,omitempty"` // on non-system disks; only at sites whose runs do not wipe
+	Survey disk.Survey  `json:"survey,omitzero"`  // covers all disks; set together with Mounts
+	// Unsaved lists the files that are not in the backup. Planning sets only the scope, and the
+	// backup step runs the scan.
 	Unsaved unsaved.Report `json:"unsaved,omitzero"`
 
 	Kube kube.NodeSnapshot `json:"kube,omitzero"`
-	Note json.RawMessage   `json:"note,omitempty"` // of ncn.Platform.Note
+	Note json.RawMessage   `json:"note,omitempty"` // from ncn.Platform.Note
 	// Runs are the run that last erased the node, and the run whose cordon it took over.
 	Runs   []string   `json:"runs,omitempty"`
 	OSDs   *ceph.OSDs `json:"osds,omitempty"`   // the OSDs that the last rebuild destroyed
-	Mirror int        `json:"mirror,omitempty"` // the number of disks in the mirror that it ordered
+	Mirror int        `json:"mirror,omitempty"` // the number of disks in the mirror that it requested
 }
 
-// Extract is the copy of a record that a permit keeps. Backups can vanish, as by the expiry rule of
-// a bucket. An older record must then not pass for the newest.
+// Extract is the copy of a record that is stored in a permit. Backups can disappear, for example
+// through a bucket's expiration rule, and an older record must then not be mistaken for the newest.
 type Extract struct {
-	Prefix string `json:"prefix"` // of the backup that has the record
+	Prefix string `json:"prefix"` // the backup that holds the record
 	Record
 }
 
@@ -98,12 +98,12 @@ func (f Backup) ReadRecord(ctx context.Context, source string) (Record, error) {
 	return recordOf(m), err
 }
 
-// State tells where the files of a node are (I18).
+// State describes where a node's files are (I18).
 type State struct {
 	Backups []backup.Summary // newest first
-	Last    Record           // of the newest backup that can be read
+	Last    Record           // from the newest readable backup
 
-	OnNode bool   // the node responds, and has its files
+	OnNode bool   // the node is reachable and has its files
 	Stage  string // stage in the node's mark, or ""
 	// Source is the backup that has the files, or None. If Ambiguity is set, Source may be empty.
 	Source string
@@ -132,8 +132,8 @@ func (s State) BackupPrefixes() (all []string) {
 	return all
 }
 
-// NextBackupTime returns the time for the prefix of a new backup. The prefixes give the order of
-// the backups, so the time is later than all others, whatever the clocks say.
+// NextBackupTime returns the time to use in a new backup's prefix. Backups are ordered by prefix,
+// so the result is later than that of every existing backup even if a clock is wrong.
 func NextBackupTime(all []backup.Summary, now time.Time) time.Time {
 	if len(all) > 0 && now.Before(all[0].Time.Add(time.Second)) {
 		return all[0].Time.Add(time.Second)
@@ -141,8 +141,9 @@ func NextBackupTime(all []backup.Summary, now time.Time) time.Time {
 	return now
 }
 
-// LocateNodeFiles reads the newest record, and compares it with the node's response. id is zero for
-// an unreachable node. It compares no files: see [Backup.DetectSourceAmbiguity].
+// LocateNodeFiles determines where the node's files are by comparing the newest record with the
+// node's identity, which is zero for an unreachable node. It does not compare file contents; see
+// [Backup.DetectSourceAmbiguity].
 func (f Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s State, err error) {
 	s.Backups, err = backup.List(ctx, f.Store, f.Machine.Node.Name)
 	if err != nil {
@@ -164,7 +165,7 @@ func (f Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s Sta
 	case id.Boot == "":
 	case f.Machine.Node.Role == lifecycle.Storage && id.Wiped != "" && id.Ceph == "": // its volumes are gone
 	case stage == Restoring && !namesBackup(id.Mark.Source):
-		s.Ambiguity = "the node reports an interrupted restore, but names none of its own backups"
+		s.Ambiguity = "the node reports an interrupted restore, but not from one of its own backups"
 	case stage == Restoring:
 		s.Source, s.Ambiguity = id.Mark.Source, ""
 	default:
@@ -185,8 +186,8 @@ func (f Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s Sta
 	return s, nil
 }
 
-// isRebuildUnknownToStore reports whether the node awaits its restore, and the store has been
-// replaced by an empty one or by an outdated copy.
+// isRebuildUnknownToStore reports whether the node is awaiting its restore while the store has been
+// replaced by an empty or outdated one.
 func (f Backup) isRebuildUnknownToStore(ctx context.Context, id machine.Identity, s State) bool {
 	if f.ReadRebuild == nil || id.Boot == "" || id.Installed == s.Last.Installation {
 		return false
@@ -204,7 +205,8 @@ func AwaitsRestore(id machine.Identity, backedUp string) bool {
 	return backedUp != "" && id.Boot != "" && id.Installed != backedUp && !isRestored
 }
 
-// recoverRecordFromPermit takes the record of the node's permit, if no backup is as new.
+// recoverRecordFromPermit sets s.Last to the record in the node's permit if that is newer than
+// every backup, and reports whether it did.
 func (f Backup) recoverRecordFromPermit(ctx context.Context, id machine.Identity, s *State) (bool, error) {
 	isRecorded := id.Boot != "" && id.Wiped == "" && id.Installed == s.Last.Installation
 	if f.ReadExtract == nil || isRecorded {
@@ -227,7 +229,7 @@ func (f Backup) readLatestRecord(ctx context.Context, id machine.Identity, s *St
 		if err != nil && !isMissingOrDamaged(err) {
 			return err
 		}
-		if err == nil && len(m.Meta) == 0 { // made with package backup alone
+		if err == nil && len(m.Meta) == 0 { // created directly with package backup, so it has no record
 			s.Last.Source = b.Prefix
 			if !m.Created.Before(id.InstalledAt()) {
 				s.Last.Installation = id.Installed
@@ -248,9 +250,8 @@ func isMissingOrDamaged(err error) bool {
 	return errors.Is(err, lifecycle.NotFound) || errors.Is(err, lifecycle.Precondition)
 }
 
-// DetectSourceAmbiguity sets the ambiguities that the source's manifest and the node's files
-// reveal: the source is incomplete, or files have changed since the first boot of an installation
-// that was never restored.
+// DetectSourceAmbiguity returns s with Ambiguity set if the source is unreadable or incomplete, or
+// if files have changed since the first boot of an installation that was never restored.
 func (f Backup) DetectSourceAmbiguity(ctx context.Context, s State) (State, error) {
 	if s.Ambiguity != "" || s.Source == None {
 		return s, nil
@@ -295,7 +296,7 @@ func (f Backup) DetectSourceAmbiguity(ctx context.Context, s State) (State, erro
 }
 
 // listUnsavedChanges returns the files beneath roots that have changed since the node's first boot,
-// and that the backup lacks or has with other content.
+// and that are missing from the backup or differ from it.
 func (f Backup) listUnsavedChanges(ctx context.Context, m backup.Manifest, roots []string) ([]string, error) {
 	listing, err := f.scanPaths(ctx, roots)
 	if err != nil {

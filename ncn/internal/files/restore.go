@@ -24,14 +24,14 @@ import (
 
 func (f Backup) restoresFromArchive() bool { return f.Source != None && f.Source != Current }
 
-// ReadFile returns a file of the backup that the plan restores. name is relative to /.
+// ReadFile returns a file from the backup that the plan restores. name is relative to /.
 func (f Backup) ReadFile(ctx context.Context, name string) (data []byte, err error) {
 	if !f.restoresFromArchive() {
 		return nil, lifecycle.NotFound.Errorf("the plan restores no backup")
 	}
 	m, err := backup.LoadManifest(ctx, f.Store, f.Source, f.Options...)
 	if err == nil && !isEncryptedAndUnread(m) && !slices.Contains(manifestPaths(m), name) {
-		return nil, lifecycle.NotFound.Errorf("%s lacks /%s", f.Source, name)
+		return nil, lifecycle.NotFound.Errorf("%s does not contain /%s", f.Source, name)
 	}
 
 	_, err = f.download(ctx, func(_ context.Context, r io.Reader, _ backup.Manifest) error {
@@ -51,12 +51,12 @@ func (f Backup) ReadFile(ctx context.Context, name string) (data []byte, err err
 		}
 	})
 	if err == nil && data == nil {
-		err = lifecycle.NotFound.Errorf("%s lacks /%s", f.Source, name)
+		err = lifecycle.NotFound.Errorf("%s does not contain /%s", f.Source, name)
 	}
 	return data, err
 }
 
-// RestoreStep puts the files back.
+// RestoreStep returns the step that restores the node's files.
 func (f Backup) RestoreStep() lifecycle.Step {
 	summary := "restore the files of " + f.Source
 	if slices.ContainsFunc(f.Kept, f.overlaps) {
@@ -111,8 +111,8 @@ func (f Backup) overlaps(dir string) bool {
 	})
 }
 
-// restoreExceptCephFiles restores the paths that were not on Ceph's volumes. The node gets its mark
-// only at the end, so that a repeated restore keeps Ceph's files too.
+// restoreExceptCephFiles restores the paths that were not on Ceph's volumes. It marks the node only
+// at the end, so that a retried restore also keeps Ceph's files.
 func (f Backup) restoreExceptCephFiles(ctx context.Context, id machine.Identity) error {
 	volumes := f.Required
 	if err := f.restoreArchive(ctx, volumes, f.backUpFilesToOverwrite); err != nil {
@@ -137,9 +137,9 @@ func (f Backup) prefersSurvivingCephFiles() bool {
 	return f.Machine.Node.Role == lifecycle.Storage && f.Installs && f.restoresFromArchive() && !f.HasExplicitSource
 }
 
-// hasSurvivingCephFiles reports whether a new installation has the files of Ceph's daemons already,
-// because no wipe has removed their volumes. These files are newer than the backup, and a restore
-// over them would mix two databases of the monitor.
+// hasSurvivingCephFiles reports whether a new installation already has the Ceph daemons' files,
+// because no wipe removed their volumes. These files are newer than the backup, and restoring over
+// them would mix two monitor databases.
 func (f Backup) hasSurvivingCephFiles(ctx context.Context) (bool, error) {
 	if !f.prefersSurvivingCephFiles() {
 		return false, nil
@@ -147,8 +147,8 @@ func (f Backup) hasSurvivingCephFiles(ctx context.Context) (bool, error) {
 	return f.hasCephKeyringsOf(ctx, f.Source)
 }
 
-// HasUnsavedCephFiles reports whether a storage node that was installed and never restored has kept
-// the files of Ceph's daemons. No backup has their last state, and a wipe would remove them.
+// HasUnsavedCephFiles reports whether a storage node that was reinstalled but never restored still
+// has the Ceph daemons' files. No backup holds their latest state, and a wipe would remove them.
 func (f Backup) HasUnsavedCephFiles(ctx context.Context, s State, id machine.Identity) (bool, error) {
 	isUnrestored := id.Boot != "" && id.Wiped == "" && !s.OnNode && s.Stage == ""
 	if f.Machine.Node.Role != lifecycle.Storage || !isUnrestored {
@@ -220,8 +220,8 @@ func (f Backup) isRestored(ctx context.Context) (bool, error) {
 	return err == nil && firstPathDifferingFromManifest(m, now) == "", err
 }
 
-// restoreArchive restores the source backup, except for the paths in keep. It calls before once the
-// archive is verified and no directory conflicts with it.
+// restoreArchive restores the source backup, except for the paths in keep. It calls before after
+// verifying the archive and checking for directory conflicts, and before it changes any file.
 func (f Backup) restoreArchive(
 	ctx context.Context, keep []string, before func(context.Context, backup.Manifest) error,
 ) error {
@@ -279,8 +279,8 @@ func (f Backup) restoreArchive(
 	return nil
 }
 
-// backUpFilesToOverwrite backs up the changed files that a restore of m would replace (I18). Links
-// are left out, because a backup refuses one that leads out of the archive.
+// backUpFilesToOverwrite backs up the changed files that a restore of m would replace (I18). It
+// skips symbolic links, because a backup rejects a link that points outside the archive.
 func (f Backup) backUpFilesToOverwrite(ctx context.Context, m backup.Manifest) error {
 	unsaved, err := f.listUnsavedChanges(ctx, m, topLevelManifestPaths(m))
 	if err != nil {
@@ -310,7 +310,7 @@ func (f Backup) backUpFilesToOverwrite(ctx context.Context, m backup.Manifest) e
 	return f.createAndVerify(ctx, unsaved)
 }
 
-// topLevelManifestPaths returns the entries of a manifest that lie in no other entry.
+// topLevelManifestPaths returns the manifest entries whose parent is not in the manifest.
 func topLevelManifestPaths(m backup.Manifest) []string {
 	all := expectedStats(m)
 	return slices.DeleteFunc(manifestPaths(m), func(name string) bool {
@@ -318,7 +318,7 @@ func topLevelManifestPaths(m backup.Manifest) []string {
 	})
 }
 
-// MarkRebuildCompleteStep records on the node that its rebuild is complete.
+// MarkRebuildCompleteStep returns the step that records on the node that its rebuild is complete.
 func (f Backup) MarkRebuildCompleteStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.Finish, Effect: lifecycle.Idempotent,
@@ -341,7 +341,8 @@ func (f Backup) MarkRebuildCompleteStep() lifecycle.Step {
 	}
 }
 
-// checkMayRestore refuses another machine than the plan's, and a node on which Ceph runs.
+// checkMayRestore returns an error if the machine is not the planned one, or if an archive would be
+// restored while Ceph is running on it.
 func (f Backup) checkMayRestore(ctx context.Context) error {
 	id, err := f.Machine.ReadVerifiedIdentity(ctx)
 	if err != nil {
@@ -355,10 +356,10 @@ func (f Backup) checkMayRestore(ctx context.Context) error {
 			"were replaced; stop Ceph there first (systemctl stop ceph.target)")
 }
 
-// checkUnchangedSinceInstall refuses the restore of a rebuild that is resumed long after its
-// backup, if the restore would replace changed files: the node may have been put to use. After a
-// short interruption, the changes are attributed to the configuration service, as in an
-// uninterrupted run.
+// checkUnchangedSinceInstall returns an error if a rebuild is resumed long after its backup and the
+// restore would replace changed files, because the node may have been put to use meanwhile. After a
+// short interruption, changes are attributed to the configuration service, as in an uninterrupted
+// run.
 func (f Backup) checkUnchangedSinceInstall(ctx context.Context) error {
 	now, _ := lifecycle.ExecutionFrom(ctx)
 	saved := journal.LastRecord(ctx, stepid.Backup).Time
@@ -384,11 +385,11 @@ func (f Backup) checkUnchangedSinceInstall(ctx context.Context) error {
 
 // fileStat is the output of checksums.sh for a path.
 type fileStat struct {
-	modeAndOwner string // mode and owner
-	sum          string // of the content, or of the target of a symbolic link
+	modeAndOwner string // MODE:UID:GID, with the mode in hexadecimal
+	sum          string // checksum of the content, or of the target of a symbolic link
 }
 
-// the type is the first digit of the mode: inode(7)
+// isDir reports whether the path is a directory. The mode's first digit is the type; see inode(7).
 func (f fileStat) isDir() bool { return strings.HasPrefix(f.modeAndOwner, "4") }
 
 func (f fileStat) isFile() bool { return strings.HasPrefix(f.modeAndOwner, "8") }
@@ -407,11 +408,11 @@ func (f Backup) statPaths(ctx context.Context, paths []string) (map[string]fileS
 	return f.statEntries(ctx, backup.Manifest{}, paths)
 }
 
-// statBatch is the number of paths for one run of checksums.sh. With the longest paths, the output
-// still fits its limit, so a backup of any size can be restored.
+// statBatch is the number of paths per run of checksums.sh. Even with the longest paths, one batch
+// stays within the output limit, so a backup of any size can be restored.
 const statBatch = 20_000
 
-// statEntries is statPaths for files that may be as large as those of m.
+// statEntries is like statPaths, with a timeout that allows for files as large as those in m.
 func (f Backup) statEntries(ctx context.Context, m backup.Manifest, paths []string) (map[string]fileStat, error) {
 	all := map[string]fileStat{}
 	for batch := range slices.Chunk(paths, statBatch) {
@@ -427,8 +428,8 @@ func (f Backup) statEntries(ctx context.Context, m backup.Manifest, paths []stri
 	return all, nil
 }
 
-// addStats adds the output of checksums.sh for these paths. It keeps nothing else of the listing,
-// so that a node cannot fill the memory batch by batch.
+// addStats parses the output of checksums.sh into all. It copies only the requested entries, so
+// that a node cannot exhaust the controller's memory over many batches.
 func addStats(all map[string]fileStat, paths []string, listing string) error {
 	const maxStatLength = 128 // a mode, two IDs and a SHA-256 sum
 	isRequested := map[string]bool{}
@@ -466,7 +467,7 @@ func expectedStats(m backup.Manifest) map[string]fileStat {
 	expected := map[string]fileStat{}
 	for _, e := range m.Entries {
 		what := func(kind uint32) string { return fmt.Sprintf("%x:%d:%d", kind|uint32(e.Mode), e.UID, e.GID) }
-		switch e.Type { // it is the first digit of the mode: inode(7)
+		switch e.Type { // the type is the first digit of the mode; see inode(7)
 		case backup.File:
 			expected[e.Path] = fileStat{what(0x8000), e.SHA256}
 		case backup.Dir:
@@ -480,8 +481,8 @@ func expectedStats(m backup.Manifest) map[string]fileStat {
 	return expected
 }
 
-// checkNoDirectoryConflict refuses a directory on the node where the backup has a file or a link.
-// Its content would be lost.
+// checkNoDirectoryConflict returns an error if the node has a directory where the backup has a file
+// or a link, because the directory's content would be lost.
 func (f Backup) checkNoDirectoryConflict(m backup.Manifest, had map[string]fileStat) error {
 	for _, e := range m.Entries {
 		if e.Type != backup.Dir && had[e.Path].isDir() {

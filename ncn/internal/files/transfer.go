@@ -15,16 +15,16 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// This file has the calls whose duration depends on the size of a backup. They time out when they
-// stall, and do not count against the timeout of their step.
+// This file contains the calls whose duration depends on the size of a backup. They time out only
+// when they stall, and do not count against their step's timeout.
 
-// stallTimeout returns how long a node may work on the files of m without any sign of progress: it
-// prints nothing while it hashes a large file, or syncs and renames the restored ones.
+// stallTimeout returns how long a node may work on the files in m without any sign of progress. The
+// node prints nothing while it hashes a large file, or syncs and renames the restored files.
 func stallTimeout(m backup.Manifest) time.Duration {
 	const bytesPerSecond, perEntry = 10 << 20, 10 * time.Millisecond
 	entries := int64(len(m.Entries))
 	if isEncryptedAndUnread(m) {
-		entries = min(m.Bytes/512, 1_000_000) // the size of a tar header, and the default limit
+		entries = min(m.Bytes/512, 1_000_000) // at most one per tar header, up to the default limit
 	}
 	return step.BackupTimeout + time.Duration(m.Bytes/bytesPerSecond)*time.Second + time.Duration(entries)*perEntry
 }
@@ -77,7 +77,7 @@ func (f Backup) download(
 	ctx context.Context, sink func(context.Context, io.Reader, backup.Manifest) error,
 ) (m backup.Manifest, err error) {
 	m, err = backup.LoadManifest(ctx, f.Store, f.Source, f.Options...)
-	if err != nil && !isMissingOrDamaged(err) { // Restore explains those
+	if err != nil && !isMissingOrDamaged(err) { // Restore returns a better error for those
 		return m, err
 	}
 	err = deadline.Transfer(ctx, "restoring "+f.Source, stallTimeout(m), func(ctx context.Context) (err error) {
@@ -87,7 +87,7 @@ func (f Backup) download(
 	return m, err
 }
 
-// verifiedKey is the prefix of a verifiedBackup in the cache of a run.
+// verifiedKey is the key of a verifiedBackup in a run's cache: the backup's prefix.
 type verifiedKey string
 
 type verifiedBackup struct {
@@ -126,12 +126,12 @@ func isSameObject(a, b backup.Object) bool {
 	return a.Key == b.Key && a.Size == b.Size && a.Modified.Equal(b.Modified)
 }
 
-// loadEntries returns a manifest with its entries. It reads the archive only if that is encrypted,
-// because the stored manifest then lists no files.
+// loadEntries returns a manifest with its entries. It reads the archive only if the backup is
+// encrypted, because the stored manifest then lists no files.
 func (f Backup) loadEntries(ctx context.Context, prefix string) (backup.Manifest, error) {
 	m, err := backup.LoadManifest(ctx, f.Store, prefix, f.Options...)
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
-		return m, lifecycle.Precondition.Errorf("the backup %s is missing: %w; name another one", prefix, err)
+		return m, lifecycle.Precondition.Errorf("the backup %s is missing: %w; choose another one", prefix, err)
 	}
 	if isEncryptedAndUnread(m) {
 		return f.ReadBack(ctx, prefix)

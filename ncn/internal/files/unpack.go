@@ -19,12 +19,12 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// unpackName is the beginning of the names of directories in which restore.sh unpacks files.
-// backup.sh skips these directories.
+// unpackName is the name prefix of the directories in which restore.sh unpacks files. backup.sh
+// skips these directories.
 const unpackName = ".lifecycle-restore-"
 
-// unpackOnNode sends the files of an archive to the node. No file on the node changes before files
-// was read to its end without an error, which proves that the archive agrees with the manifest.
+// unpackOnNode sends the files of an archive to the node. No file on the node changes until the
+// archive has been read to its end without an error, which verifies it against the manifest.
 func (f Backup) unpackOnNode(ctx context.Context, files io.Reader, m backup.Manifest) error {
 	onNode, err := f.statPaths(ctx, manifestDirsAndParents(m))
 	if err != nil {
@@ -35,7 +35,7 @@ func (f Backup) unpackOnNode(ctx context.Context, files io.Reader, m backup.Mani
 	r, sent := io.Pipe()
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		sent.CloseWithError(guard.Call("the packing", func() error {
+		sent.CloseWithError(guard.Call("packing the archive", func() error {
 			return u.writeArchive(sent, fence.ReaderWithLeaseCheck(ctx, files))
 		}))
 	})
@@ -75,14 +75,14 @@ type unpackPlan struct {
 	steps        []string
 }
 
-// newUnpackPlan decides from the directories that exist on the node. A missing directory is
-// unpacked in its nearest existing parent, and renamed with its content.
+// newUnpackPlan builds the plan from the directories that exist on the node. A missing directory is
+// unpacked in its nearest existing parent, and then renamed into place with its content.
 func newUnpackPlan(m backup.Manifest, onNode map[string]fileStat) *unpackPlan {
 	u := &unpackPlan{name: unpackName + rand.Text(), existingDirs: []string{"."}, at: map[string]string{}}
 	exists := map[string]bool{".": true}
 	unlisted := map[string]bool{}
 	dirs := manifestDirsAndParents(m)
-	slices.Sort(dirs) // a directory comes before what is in it
+	slices.Sort(dirs) // parents sort before their children
 	for _, dir := range dirs {
 		name, isParent := strings.CutSuffix(dir, "/.")
 		unlisted[name] = isParent
@@ -117,13 +117,15 @@ func newUnpackPlan(m backup.Manifest, onNode map[string]fileStat) *unpackPlan {
 		}
 		done[top] = true
 		u.unpackDirs = append(u.unpackDirs, parent)
-		if _, isInTheWay := onNode[top]; isInTheWay { // a file or a link is where a directory is to be
+		if _, isInTheWay := onNode[top]; isInTheWay { // a file or a link occupies a directory's path
 			moves = append(moves, "remove", "/"+top)
 		}
 		moves = append(moves, "move", "/"+top)
 	}
 
-	for _, dir := range u.existingDirs[1:] { // an interrupted restore may have created it without its SELinux label
+	// Relabel the directories, because an interrupted restore may have created them without their
+	// SELinux labels.
+	for _, dir := range u.existingDirs[1:] {
 		last = append(last, "label", "/"+dir)
 	}
 	u.steps = slices.Concat(u.steps, moves, last)
@@ -137,14 +139,15 @@ func newUnpackPlan(m backup.Manifest, onNode map[string]fileStat) *unpackPlan {
 	return u
 }
 
-// chmodAndChownSteps returns the steps that set the mode and owner of a directory. The steps in
-// narrow only remove permissions, and run before files are moved into the directory, so that the
-// directory never has more permissions than before or afterwards.
+// chmodAndChownSteps returns the steps that set a directory's mode and owner. The steps in narrow
+// only remove permissions, and run before files are moved in, so that the directory is never more
+// permissive than it was before or will be afterwards.
 func chmodAndChownSteps(e backup.Entry, has fileStat) (narrow, rest []string) {
 	var mode, uid, gid int
 	_, _ = fmt.Sscanf(has.modeAndOwner, "%x:%d:%d", &mode, &uid, &gid)
 	mode &= 0o7777
-	chmod := func(to int) []string { // five digits: with fewer, GNU chmod keeps the set-group-ID bit
+	// The mode needs five digits. With fewer, GNU chmod keeps the set-group-ID bit.
+	chmod := func(to int) []string {
 		if to == mode {
 			return nil
 		}
@@ -163,8 +166,8 @@ func (u *unpackPlan) scriptArgs() []string {
 		machine.PrefixWithCount(u.unpackDirs))
 }
 
-// writeArchive writes the archive for restore.sh: the entries of r with the names under which they
-// are unpacked, and then, only if r ended without an error, the list of steps.
+// writeArchive writes the archive for restore.sh: first the entries of r, renamed to their unpack
+// locations, and then, only if r ended without an error, the list of steps.
 func (u *unpackPlan) writeArchive(w io.Writer, r io.Reader) error {
 	in, out := tar.NewReader(r), tar.NewWriter(w)
 	for _, dir := range u.newParents {

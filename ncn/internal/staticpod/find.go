@@ -1,6 +1,6 @@
-// Package staticpod finds the files that a node's static pods need, and that neither kubeadm nor
-// the image gives to a new system: the site's own manifests, the configuration that they mount, and
-// the files that the flags of the control plane name.
+// Package staticpod finds the files that a node's static pods need and that neither kubeadm nor the
+// image provides on a new system: the site's own manifests, the configuration that they mount, and
+// the files named in control plane flags.
 package staticpod
 
 import (
@@ -19,26 +19,26 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// Class tells how a backup treats a file.
+// Class determines how a backup treats a file.
 type Class string
 
 // The classes of files that are saved.
 const (
-	Own     Class = "own"     // the site has made or changed the file
+	Own     Class = "own"     // the site created or changed the file
 	Default Class = "default" // the file came with the old system, so the new system's version wins
 )
 
-// Dir is a directory without which a pod does not start. A backup has its mode and owner, and only
-// those of its files that are saved for another reason.
+// Dir is a directory that must exist for a pod to start. A backup saves its mode and owner, but
+// only those of its files that are saved for another reason.
 const Dir Class = "dir"
 
-// The classes of files that are needed, and not saved.
+// The classes of files that are needed but not saved.
 const (
-	Keys       Class = "keys"       // encryption keys of secrets, which the store must not get
+	Keys       Class = "keys"       // encryption keys for Secrets, which must not reach the store
 	SuperAdmin Class = "superAdmin" // kubeadm's kubeconfig that bypasses RBAC
-	Link       Class = "link"       // to a file that is not saved
-	Large      Class = "large"      // a directory that has too many files for a configuration
-	Log        Class = "log"        // that must exist before its pod starts
+	Link       Class = "link"       // a link to a file that is not saved
+	Large      Class = "large"      // a directory with too many files to be configuration
+	Log        Class = "log"        // a log file that must exist before its pod starts
 	Content    Class = "content"    // a directory whose files a pod reads
 	Unparsed   Class = "unparsed"   // a manifest whose files are unknown
 )
@@ -46,10 +46,10 @@ const (
 // IsSaved reports whether a backup has the files of the class.
 func (c Class) IsSaved() bool { return c == Own || c == Default }
 
-// KeysRemedy tells how a backup gets the files of the class Keys.
+// KeysRemedy tells the operator how to get files of class Keys into a backup.
 const KeysRemedy = "encrypt the backups, or set Site.AllowUnencryptedKeys (archive.allowUnencryptedKeys)"
 
-// DescribeLoss tells why a new system will lack a file, and how to avoid that.
+// DescribeLoss explains why a file will be missing on a new system, and how to avoid that.
 func (c Class) DescribeLoss(name string) (loss, remedy string) {
 	switch c {
 	case Keys:
@@ -58,10 +58,10 @@ func (c Class) DescribeLoss(name string) (loss, remedy string) {
 			"before the backup, " + KeysRemedy + "; or let an action supply the file"
 	case SuperAdmin:
 		return "a static pod needs " + name + ", which kubeadm does not write at a join",
-			"let its manifest mount admin.conf"
+			"change its manifest to mount admin.conf"
 	case Link:
 		return "a static pod needs " + name + ", a link to a path that is not saved",
-			"let the pod use the link's target"
+			"change the pod to use the link's target"
 	case Large:
 		return fmt.Sprintf("a static pod mounts %s, which is not saved because it has over %d files", name, maxFiles),
 			"add it to the paths of the backup"
@@ -74,15 +74,16 @@ func (c Class) DescribeLoss(name string) (loss, remedy string) {
 		return "the manifest " + name + " cannot be parsed, so its files are not saved", "correct or remove it"
 	case Own, Default, Dir:
 	}
-	return "a static pod needs " + name + ", which the files to restore lack", "choose a backup that has it"
+	return "a static pod needs " + name + ", which is missing from the files to restore",
+		"choose a backup that has it"
 }
 
-// Set is the result of a search. The record of a backup keeps it.
+// Set is the result of a search. It is stored in a backup's record.
 type Set struct {
 	Files map[string]Class `json:"files,omitempty"` // by absolute path
 	// Pods are the mirror pods of the saved manifests, as NAMESPACE/NAME, by the manifest's path.
 	Pods map[string]string `json:"pods,omitempty"`
-	// EtcdData is the directory with the database of kubeadm's etcd, if its manifest names one.
+	// EtcdData is the database directory of kubeadm's etcd, if its manifest names one.
 	EtcdData string `json:"etcdData,omitempty"`
 }
 
@@ -101,7 +102,7 @@ func (s Set) Restores(name string) bool {
 	return slices.ContainsFunc(s.Paths(Own, Default, Dir), func(saved string) bool { return isUnder("/"+saved, name) })
 }
 
-// FirstDifference returns a file that the sets do not treat alike, or "".
+// FirstDifference returns a file that the two sets classify differently, or "".
 func (s Set) FirstDifference(other Set) string {
 	for _, files := range []map[string]Class{s.Files, other.Files} {
 		for _, name := range slices.Sorted(maps.Keys(files)) {
@@ -119,8 +120,9 @@ type Query struct {
 	MaySaveKeys bool
 	// Covers reports whether the site's own backup paths include an absolute path.
 	Covers func(string) bool
-	// Earlier is the set that the installation has had, or got by its restore. Its files stay
-	// while no manifest can name them, as before a join.
+	// Earlier is the set from the installation's last backup or restore. Its files stay in the
+	// result while the manifests that would name them are missing, for example before the node has
+	// joined.
 	Earlier Set
 }
 
@@ -135,7 +137,7 @@ type search struct {
 	pkiDirs      []string
 }
 
-// Find reads the node's manifests, and the files that they lead to.
+// Find reads the node's static pod manifests, and returns the files that they need.
 func Find(ctx context.Context, q Query) (Set, error) {
 	s := &search{
 		Query: q, pkiDirs: []string{defaultPKI},
@@ -175,8 +177,9 @@ func Find(ctx context.Context, q Query) (Set, error) {
 	return s.found, nil
 }
 
-// listManifests follows the kubelet, which takes a file, or all files of a directory that do not
-// begin with a dot (kubernetes, pkg/kubelet/config/file.go).
+// listManifests returns the paths of the manifests, and whether the kubelet's configuration sets
+// their location. Like the kubelet, it accepts a single file, or all files in a directory whose
+// names do not begin with a dot (kubernetes, pkg/kubelet/config/file.go).
 func (s *search) listManifests(ctx context.Context) (all []string, isConfigured bool) {
 	s.fetch(ctx, kubeletConfig, manifestDir)
 	dropIns := slices.DeleteFunc(slices.Clone(s.read(ctx, s.kubeletFlags["config-dir"]).children),
@@ -204,7 +207,8 @@ func (s *search) listManifests(ctx context.Context) (all []string, isConfigured 
 	return slices.DeleteFunc(all, func(name string) bool { return path.Base(name)[0] == '.' }), at != ""
 }
 
-// isComponent also knows a copy of kubeadm's manifest, which could displace the new one.
+// isComponent reports whether a manifest is a kubeadm control plane component. That includes a copy
+// under another file name, which could displace the new manifest if it were restored.
 func (s *search) isComponent(name string, p pod) bool {
 	stem, _, _ := strings.Cut(path.Base(name), ".")
 	isCopy := p.Metadata.Namespace == "kube-system" && component.MatchString(p.Metadata.Name)
@@ -261,7 +265,8 @@ func (s *search) keepFilesOfFlags(ctx context.Context, p pod) {
 	}
 }
 
-// keepWithReferences takes a path in the container.
+// keepWithReferences keeps a file and, recursively, the files that it references. inside is the
+// file's path in the container.
 func (s *search) keepWithReferences(ctx context.Context, c container, inside string, seen map[string]bool) {
 	name, _ := c.hostPath(inside)
 	if seen[name] || !s.keep(ctx, name, false).IsSaved() {
@@ -273,7 +278,8 @@ func (s *search) keepWithReferences(ctx context.Context, c container, inside str
 	}
 }
 
-// keepPod keeps a pod that is not kubeadm's. Of the image's pod, only the site's changes are kept.
+// keepPod keeps the files of a pod that kubeadm does not manage. If the pod came with the image,
+// only the site's changes are kept.
 func (s *search) keepPod(ctx context.Context, manifest string, p pod) {
 	isFromImage := s.isFromImage(ctx, manifest)
 	if !isFromImage && s.keep(ctx, manifest, false).IsSaved() && p.Metadata.Name != "" && len(p.Spec.Containers) > 0 {
@@ -307,18 +313,20 @@ func (s *search) keepPod(ctx context.Context, manifest string, p pod) {
 	}
 }
 
-// isFromImage needs the stamp. On other systems, a file may be old and yet the site's.
+// isFromImage reports whether a file came with the image. It requires the installation stamp,
+// because without that a file can predate the reference time and still belong to the site.
 func (s *search) isFromImage(ctx context.Context, name string) bool {
 	e := s.read(ctx, name)
 	return s.isStamped && e.isInstalled && s.read(ctx, e.realPath).isInstalled && !s.wasOwn(name)
 }
 
-// wasOwn guards against an installer whose clock was ahead, so that restored files look old.
+// wasOwn reports whether the earlier set classified the file as the site's own. This guards against
+// an installer whose clock was ahead, which makes restored files look as old as the image.
 func (s *search) wasOwn(name string) bool {
 	return s.Earlier.Files[name] == Own
 }
 
-// listConfiguration returns the files of a mount that are neither data nor the system's.
+// listConfiguration returns the files of a mount that are neither data nor system files.
 func (s *search) listConfiguration(ctx context.Context, source string, isReadOnly bool) []string {
 	if s.isSupplied(source) || sharedDir.MatchString(source) || programOrLog.MatchString(source) {
 		return nil
@@ -374,7 +382,7 @@ func (s *search) keepRequiredPaths(ctx context.Context, p pod) {
 		case v.HostPath.Type == "Directory":
 			s.keepDir(ctx, name)
 			if s.found.Files[name] == Dir && p.isReadOnly(v.Name) && s.hasUnsavedContent(ctx, name) {
-				s.found.Files[name] = Content // package volume judges the directories that pods write
+				s.found.Files[name] = Content // package volume handles directories that pods write to
 			}
 		case v.HostPath.Type == "File" && isOwnLog && !s.Covers(name) && s.found.Files[name] == "":
 			s.found.Files[name] = Log
@@ -403,14 +411,15 @@ func (s *search) keepDir(ctx context.Context, name string) {
 	}
 }
 
-// keep adds a file, and the target of a link. The class is empty if there is nothing to keep.
+// keep adds a file and, if it is a link, its target. It returns the file's class, or "" if there is
+// nothing to keep.
 func (s *search) keep(ctx context.Context, name string, hasKeys bool) Class {
 	if class := s.found.Files[name]; class != "" || s.isSupplied(name) || !s.read(ctx, name).isFile {
 		return class
 	}
 
 	e, class := s.read(ctx, name), Own
-	s.found.Files[name] = Link // ends a cycle
+	s.found.Files[name] = Link // provisional, to stop the recursion on a link cycle
 	isDangling := e.target != "" && !s.keep(ctx, e.target, hasKeys).IsSaved()
 	mustWithhold := false
 	if !s.MaySaveKeys {

@@ -10,7 +10,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// pod has the fields of a manifest that lead to files.
+// pod holds the manifest fields that can reference files.
 type pod struct {
 	Metadata struct{ Name, Namespace string }
 	Spec     struct {
@@ -34,7 +34,7 @@ type mount struct {
 	Path     string `yaml:"mountPath"`
 	SubPath  string `yaml:"subPath"`
 	ReadOnly bool   `yaml:"readOnly"`
-	source   string // on the node; empty for other volumes than hostPath
+	source   string // path on the node; empty unless the volume is a hostPath
 }
 
 // containers returns all containers, with the sources of their mounts.
@@ -59,7 +59,8 @@ func (p pod) isReadOnly(volume string) bool {
 	})
 }
 
-// hostPath translates a path by the container's innermost mount. Other paths stay as they are.
+// hostPath translates a container path to a node path, using the innermost matching mount. A path
+// outside all hostPath mounts is returned unchanged.
 func (c container) hostPath(name string) (onHost string, isMounted bool) {
 	onHost, longest := name, 0
 	for _, m := range c.Mounts {
@@ -74,7 +75,8 @@ func (c container) hostPath(name string) (onHost string, isMounted bool) {
 // argument is an absolute path in the value of a flag or a variable.
 type argument struct{ flag, path string }
 
-// arguments also splits lists, such as --tls-sni-cert-key=CERT,KEY:DOMAIN, and shell commands.
+// arguments returns the absolute paths in the container's command line and environment. It splits
+// shell commands, and lists such as --tls-sni-cert-key=CERT,KEY:DOMAIN.
 func (c container) arguments() (all []argument) {
 	words := slices.Concat(c.Command, c.Args)
 	for _, v := range c.Env {
@@ -86,7 +88,7 @@ func (c container) arguments() (all []argument) {
 		for part := range strings.FieldsFuncSeq(word, isSeparator) {
 			if strings.HasPrefix(part, "-") {
 				flag = strings.TrimLeft(part, "-")
-			} else if path.IsAbs(part) && !strings.HasPrefix(part, "//") { // not of a URL
+			} else if path.IsAbs(part) && !strings.HasPrefix(part, "//") { // "//" follows a URL scheme
 				all = append(all, argument{flag, path.Clean(part)})
 			}
 		}

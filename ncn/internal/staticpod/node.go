@@ -18,20 +18,20 @@ import (
 type entry struct {
 	isFile, isDir bool
 	children      []string // absolute paths
-	realPath      string   // without links
+	realPath      string   // with symbolic links resolved
 	target        string   // absolute path, if the entry is a link to a file
 	isInstalled   bool     // unchanged since the installation
-	isPackaged    bool     // newer, and as a package has it
+	isPackaged    bool     // changed since the installation, but identical to a package's file
 	data          []byte
 }
 
-// node reads the files of a machine, each once. After an error, all further files are missing.
+// node reads and caches the files of a machine. After an error, all further files appear missing.
 type node struct {
 	machine      machine.Machine
 	entries      map[string]*entry
 	kubeletFlags map[string]string
-	isStamped    bool // the end of the installation is known
-	size         int  // of all responses, and of the paths made from them, in bytes
+	isStamped    bool // the node has a stamp file that marks the end of its installation
+	size         int  // bytes in all responses, and in the paths derived from them
 	err          error
 }
 
@@ -64,10 +64,10 @@ func (n *node) fetch(ctx context.Context, names ...string) {
 	}
 
 	n.size += len(out.Stdout)
-	isComplete := n.parse(string(out.Stdout)) // the output is secret
+	isComplete := n.parse(string(out.Stdout)) // the output may contain secrets, so errors must not quote it
 	switch {
 	case n.isTooLarge():
-		n.err = lifecycle.Precondition.Errorf("the node's static pods lead to too many files: %w; "+
+		n.err = lifecycle.Precondition.Errorf("the node's static pods reference too many files: %w; "+
 			"check their manifests", output.ErrTooLarge)
 	case !isComplete:
 		n.err = lifecycle.Precondition.Errorf("the list of the node's static pods is incomplete; try again")
@@ -75,14 +75,15 @@ func (n *node) fetch(ctx context.Context, names ...string) {
 }
 
 const (
-	maxEntries  = 100_000 // paths that one search reads
+	maxEntries  = 100_000 // paths per search
 	maxFileSize = 2 << 20 // bytes; pod-files.sh leaves out the content of files over 1 MiB
 )
 
-// isTooLarge limits the whole search, because each response of a node can lead to further files.
+// isTooLarge reports whether the search has exceeded its limits. They apply to the whole search,
+// because each response from the node can reference more files.
 func (n *node) isTooLarge() bool { return n.size > output.MaxCollected || len(n.entries) > maxEntries }
 
-// parse reports whether the output is complete.
+// parse records the output of pod-files.sh, and reports whether it is complete.
 func (n *node) parse(out string) bool {
 	name, e := "", &entry{}
 	for line := range strings.SplitSeq(out, "\n") {
@@ -127,7 +128,7 @@ func (n *node) parse(out string) bool {
 	return false
 }
 
-// resolve returns the absolute form of a path that a file names.
+// resolve returns the absolute form of a path that appears in file.
 func resolve(file, name string) string {
 	if path.IsAbs(name) {
 		return path.Clean(name)

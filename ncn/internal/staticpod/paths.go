@@ -7,12 +7,12 @@ import (
 	"strings"
 )
 
-// Files of kubeadm (kubernetes, cmd/kubeadm/app/constants).
+// Paths that kubeadm uses (kubernetes, cmd/kubeadm/app/constants).
 const (
 	kubeletConfig = "/var/lib/kubelet/config.yaml"
 	manifestDir   = "/etc/kubernetes/manifests"
 	defaultPKI    = "/etc/kubernetes/pki"
-	// superAdmin is written by "kubeadm init" since 1.29, and by no join.
+	// superAdmin is written by "kubeadm init" since 1.29, but never by "kubeadm join".
 	superAdmin = "/etc/kubernetes/super-admin.conf"
 )
 
@@ -23,17 +23,17 @@ var (
 	// certificate matches paths relative to the certificatesDir.
 	certificate = regexp.MustCompile(`^(ca|sa|apiserver(-(kubelet|etcd)-client)?|front-proxy-(ca|client)|` +
 		`etcd/(ca|server|peer|healthcheck-client))\.(crt|key|pub)$`)
-	// ignoredFlag matches the flags for output, and those for the certificates of an external etcd,
-	// which kubeadm copies.
+	// ignoredFlag matches the flags that name output paths, and those that name the certificates of
+	// an external etcd, which kubeadm copies.
 	ignoredFlag = regexp.MustCompile(`^$|^etcd-(ca|cert|key)file$|log[-_](path|file|outputs)$|[-_]dir$`)
 
-	// systemPath matches state and logs, and the files that each installation makes for itself.
+	// systemPath matches state, logs, and the files that each installation generates for itself.
 	systemPath = regexp.MustCompile(`\.(log|pid|lock)$|^/(proc|sys|dev|run|boot|` +
 		`var/(run|lib/(etcd|containerd|lifecycle|rancher|dbus|ca-certificates|kubelet/(pki|pods|config\.yaml)))|` +
 		`etc/(hosts|hostname|resolv\.conf|nsswitch\.conf|localtime|timezone|machine-id|(os|lsb)-release|` +
 		`passwd|group|g?shadow|(fs|m|crypt)tab|ssh|mdadm(\.conf)?|lvm|pki/ca-trust/extracted|` +
 		`(ssl|pki/tls)/(certs/)?(ca-certificates\.crt|ca-bundle\.[a-z.]+|cert\.pem)))(/|$)`)
-	// sharedDir matches the directories that a pod mounts to see the system.
+	// sharedDir matches the system directories that pods commonly mount from the host.
 	sharedDir = regexp.MustCompile(`^/(etc(/(kubernetes(/manifests)?|ssl(/certs)?|default|sysconfig|` +
 		`pki(/tls(/certs)?|/ca-trust)?|(ca-certificates|cni|systemd|udev|containerd)(/.*)?))?|root|home|usr)?$`)
 	// standardDir matches the directories that every node has.
@@ -52,7 +52,7 @@ func isUnder(name, dir string) bool {
 	return strings.HasPrefix(name+"/", strings.TrimSuffix(dir, "/")+"/")
 }
 
-// isSupplied reports whether kubeadm or the new system makes the file.
+// isSupplied reports whether kubeadm or the new system creates the file.
 func (s *search) isSupplied(name string) bool {
 	isCertificate := func(dir string) bool { return certificate.MatchString(strings.TrimPrefix(name, dir+"/")) }
 	return systemPath.MatchString(name) || kubeconfig.MatchString(name) || name == s.Machine.IdentityFile ||
@@ -66,8 +66,8 @@ func looksLikeConfig(name string) bool {
 // IsConfiguration reports whether [Find] saves all files of a path that a static pod mounts.
 func IsConfiguration(name string) bool { return configDir.MatchString(name) }
 
-// IsOfSystem reports whether each installation makes its own version of a path.
+// IsOfSystem reports whether each installation creates its own version of a path.
 func IsOfSystem(name string) bool { return systemPath.MatchString(name) || sharedDir.MatchString(name) }
 
-// IsOfControlPlane reports whether kubeadm makes the static pod with that name.
+// IsOfControlPlane reports whether kubeadm creates the static pod with that name.
 func IsOfControlPlane(pod string) bool { return component.MatchString(pod) }

@@ -12,7 +12,8 @@ type Report struct {
 	Scope
 	Locations []Location `json:"locations,omitempty"` // sorted by path
 	Complete  bool       `json:"complete,omitempty"`
-	// Backup is the prefix of the backup that ran the scan. Later backups of a dead node repeat it.
+	// Backup is the prefix of the backup that ran the scan. Later backups of a dead node copy the
+	// report.
 	Backup string `json:"backup,omitempty"`
 }
 

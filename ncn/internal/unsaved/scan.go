@@ -20,7 +20,7 @@ const (
 	scanTimeout = 3 * time.Minute
 	// maxLocations keeps a report small enough for the journal.
 	maxLocations = 1000
-	// maxLocationLength is PATH_MAX of Linux.
+	// maxLocationLength is Linux's PATH_MAX.
 	maxLocationLength = 4096
 )
 

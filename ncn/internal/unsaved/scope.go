@@ -1,7 +1,7 @@
 // Package unsaved scans a node for the files that a rebuild would erase without a backup (I24).
 //
 // The scan recognizes no application or storage system. It reports every file that is not known to
-// be safe, so a gap in our knowledge leads to a question instead of lost data.
+// be safe, so unrecognized data requires the operator's consent instead of being lost.
 package unsaved
 
 import (
@@ -19,7 +19,8 @@ var defaultDisposable string
 
 // Scope lists what a scan skips, in addition to the patterns in disposable.txt.
 type Scope struct {
-	// Covered are literal paths that are restored, are on a kept disk, or have their own loss.
+	// Covered are literal paths that are restored, are on a kept disk, or are reported as a
+	// separate loss.
 	Covered []string `json:"covered,omitempty"`
 	// Disposable are the site's patterns: see [CheckPatterns].
 	Disposable []string `json:"disposable,omitempty"`
@@ -60,7 +61,7 @@ func (s Scope) patterns() []string {
 	all = expandHomes(append(all, s.Disposable...))
 
 	for _, name := range s.Covered {
-		if !strings.Contains(name, "\n") { // a script's arguments are lines
+		if !strings.Contains(name, "\n") { // script arguments are passed one per line
 			all = append(all, Escape(name))
 		}
 	}

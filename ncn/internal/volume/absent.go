@@ -6,8 +6,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// FindAbsent returns those of the absolute paths that do not exist on the node. It follows symbolic
-// links, and reads no file.
+// FindAbsent returns the absolute paths that do not exist on the node. It follows symbolic links,
+// and does not read any file.
 func FindAbsent(ctx context.Context, m machine.Machine, paths []string) (absent []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()

@@ -43,8 +43,8 @@ func (s selector) namesOnly(n node) bool {
 
 func (t term) requirements() []requirement { return slices.Concat(t.MatchExpressions, t.MatchFields) }
 
-// matchesTerm also accepts a term that names the node and asks for a label which the node has lost.
-// The data are still there.
+// matchesTerm reports whether the node satisfies a term. A term that names the node matches even if
+// it also requires a label that the node has lost, because the data is still there.
 func (n node) matchesTerm(t term) bool {
 	all := t.requirements()
 	isUnmet := func(r requirement) bool { return !n.meets(r) }
@@ -64,8 +64,8 @@ func (n node) isCalled(name string) bool {
 	return name == n.name || strings.HasPrefix(name, n.name+".") || strings.HasPrefix(n.name, name+".")
 }
 
-// hasNodeKey reports whether the key has another value on each node, as kubernetes.io/hostname,
-// topology.topolvm.io/node and openebs.io/nodeid have.
+// hasNodeKey reports whether the key has a different value on each node, like
+// kubernetes.io/hostname, topology.topolvm.io/node and openebs.io/nodeid.
 func (r requirement) hasNodeKey() bool {
 	name := strings.ToLower(strings.ReplaceAll(path.Base(r.Key), "-", ""))
 	return slices.Contains([]string{nameField, "host", "hostname", "node", "nodename", "nodeid"}, name)
@@ -76,7 +76,7 @@ func (n node) meets(r requirement) bool {
 	switch {
 	case r.Key == nameField:
 		value, exists = n.name, true
-	case !exists && r.hasNodeKey() && r.Operator == "In": // a driver sets its label only once it runs
+	case !exists && r.hasNodeKey() && r.Operator == "In": // a driver sets its label only once it is running
 		return slices.ContainsFunc(r.Values, n.isCalled)
 	case len(n.labels) == 0:
 		return true
@@ -95,7 +95,7 @@ func (n node) meets(r requirement) bool {
 	case "Lt":
 		return isLess(value, strings.Join(r.Values, ","))
 	}
-	return true // an operator of a later Kubernetes
+	return true // an operator from a newer Kubernetes version
 }
 
 func isLess(a, b string) bool {

@@ -11,11 +11,11 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// catalog has the PersistentVolumes that may lie on a node. The API server cannot select them by
-// node.
+// catalog indexes the PersistentVolumes that may be local to some node, because the API server
+// cannot filter them by node.
 type catalog struct {
 	byHost  map[string][]listedVolume // by the short name that the affinity requires, or by ""
-	drivers []string                  // of all CSI volumes
+	drivers []string                  // the drivers of all CSI volumes
 }
 
 type listedVolume struct {
@@ -26,8 +26,8 @@ type listedVolume struct {
 func (q Query) readCatalog(ctx context.Context) (catalog, error) {
 	objects, err := q.API.Objects(ctx, kube.ObjectQuery{Version: "v1", Resource: "persistentvolumes"})
 	if err != nil {
-		return catalog{}, fmt.Errorf("the node's volumes are unknown: %w; check the API server, "+
-			"and the right to list persistentvolumes", err)
+		return catalog{}, fmt.Errorf("cannot list the node's volumes: %w; check the API server, "+
+			"and the RBAC permission to list persistentvolumes", err)
 	}
 
 	c := catalog{byHost: map[string][]listedVolume{}}
@@ -48,7 +48,7 @@ func (q Query) readCatalog(ctx context.Context) (catalog, error) {
 	return c, nil
 }
 
-// listCandidates returns at least the volumes that may lie on the node.
+// listCandidates returns a superset of the volumes that may be on the node.
 func (c catalog) listCandidates(n node) (volumes []listedVolume) {
 	names := map[string]bool{"": true, shortName(n.name): true}
 	for _, value := range n.labels {

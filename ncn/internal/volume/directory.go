@@ -17,7 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
 )
 
-// This file finds the data that no PersistentVolume locates.
+// This file finds data that no PersistentVolume points to.
 
 // Longhorn's default-data-path, and Rook's default dataDirHostPath.
 const (
@@ -35,7 +35,7 @@ func newStoreDirectory(name, system string) Volume {
 	return v
 }
 
-// addDirectories leaves out a directory whose path a bound volume has already.
+// addDirectories appends dirs to volumes, skipping paths that a bound volume already has.
 func addDirectories(volumes, dirs []Volume) []Volume {
 	for _, dir := range dirs {
 		if !slices.ContainsFunc(volumes, func(v Volume) bool { return v.isBound && v.path == dir.path }) {
@@ -45,7 +45,8 @@ func addDirectories(volumes, dirs []Volume) []Volume {
 	return volumes
 }
 
-// listStoreDirectories takes the CSI drivers in use. Rook's pods show its other directories.
+// listStoreDirectories returns the data directories of Rook and Longhorn, given the CSI drivers in
+// use. Rook's other directories are found through its pods.
 func (q Query) listStoreDirectories(ctx context.Context, drivers []string) (dirs []Volume, err error) {
 	isReachable := q.Machine.BootID != ""
 	if isReachable && slices.ContainsFunc(drivers, isRookDriver) {
@@ -78,7 +79,8 @@ func (q Query) listLonghornDisks(ctx context.Context) (paths []string, err error
 		return []string{longhornDir}, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the node's replicas are unknown: %w; check the right to list replicas.longhorn.io", err)
+		return nil, fmt.Errorf("cannot list the node's Longhorn replicas: %w; "+
+			"check the RBAC permission to list replicas.longhorn.io", err)
 	}
 	for _, o := range objects {
 		var replica struct{ Spec struct{ DiskPath string } }
@@ -91,11 +93,11 @@ func (q Query) listLonghornDisks(ctx context.Context) (paths []string, err error
 }
 
 // listPodDirectories returns the hostPath volumes in which pods, including evicted ones, may keep
-// data. annotations are those of the Node.
+// data. annotations are the Node's.
 func (q Query) listPodDirectories(ctx context.Context, annotations map[string]string) (dirs []Volume, err error) {
 	pods, err := q.listPods(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("the node's pods are unknown: %w; check the API server", err)
+		return nil, fmt.Errorf("cannot list the node's pods: %w; check the API server", err)
 	}
 	pods = append(pods, listEvictedPods(annotations)...)
 	for _, p := range slices.DeleteFunc(pods, isNodeAgent) {
@@ -115,8 +117,8 @@ func (q Query) listPodDirectories(ctx context.Context, annotations map[string]st
 	return dirs, nil
 }
 
-// listPods returns the node's pods. After a drain, a pod that depends on the node has none, so
-// such pods count too.
+// listPods returns the node's pods, and all unscheduled pods that have a hostPath. After a drain, a
+// pod that depends on this node stays unscheduled.
 func (q Query) listPods(ctx context.Context) ([]kube.Pod, error) {
 	bound, err := q.API.Pods(ctx, kube.PodQuery{Node: q.Machine.Node.Name})
 	if err != nil {
@@ -126,7 +128,8 @@ func (q Query) listPods(ctx context.Context) ([]kube.Pod, error) {
 	return slices.Concat(bound.Pods, []kube.Pod(unbound)), err
 }
 
-// listEvictedPods returns a pod without a node for each hostPath that a drain has recorded.
+// listEvictedPods returns a placeholder pod, without a node, for each hostPath that a drain
+// recorded.
 func listEvictedPods(annotations map[string]string) (pods []kube.Pod) {
 	evicted := kube.EvictedHostPaths(annotations)
 	for _, dir := range slices.Sorted(maps.Keys(evicted)) {
@@ -136,7 +139,7 @@ func listEvictedPods(annotations map[string]string) (pods []kube.Pod) {
 	return pods
 }
 
-// unboundPods have a hostPath, and no node.
+// unboundPods are unscheduled pods that have a hostPath.
 type unboundPods []kube.Pod
 
 func (q Query) listUnboundPods(ctx context.Context) (unboundPods, error) {
@@ -144,7 +147,8 @@ func (q Query) listUnboundPods(ctx context.Context) (unboundPods, error) {
 	return slices.DeleteFunc(pending.Pods, func(p kube.Pod) bool { return p.Node != "" || len(p.HostPaths) == 0 }), err
 }
 
-// isNodeAgent holds for the agents of each node, and for kubeadm's control plane.
+// isNodeAgent reports whether a pod is a DaemonSet pod or part of kubeadm's control plane. Such
+// pods start from scratch on a new node.
 func isNodeAgent(p kube.Pod) bool {
 	if p.IsMirror() {
 		return staticpod.IsOfControlPlane(strings.TrimSuffix(p.Name, "-"+p.Node))
@@ -153,8 +157,8 @@ func isNodeAgent(p kube.Pod) bool {
 	return owner != nil && owner.Kind == "DaemonSet"
 }
 
-// holdsNoData matches the system, scratch space, and the programs, sockets and settings that pods
-// borrow from the node or its agents. CSM's workflows mount /root/.ssh.
+// holdsNoData reports whether a hostPath is a system path, scratch space, or one of the programs,
+// sockets and settings that pods use from the node or its agents. CSM's workflows mount /root/.ssh.
 func holdsNoData(name string) bool {
 	trees := []string{
 		"/tmp", "/var/tmp", "/var/cache", "/opt/cni", "/usr/libexec", "/usr/sbin", "/usr/local/bin", "/root/.ssh",

@@ -9,20 +9,21 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 )
 
-// Fate is what an installation does to the node's disks and files.
+// Fate describes what an installation does to the node's disks and files.
 type Fate struct {
 	ErasesAll bool                   // no disk is kept
 	Erased    []string               // IDs of disks
-	Mounts    []disk.Mount           // all mounts beside the system, as disk.FindMountsOffRoot has them
-	Returning []disk.Mount           // those that the new system gets
-	Data      []disk.Content         // of the node's newest survey
-	IsSaved   func(path string) bool // whether the new system gets the files at a path back
+	Mounts    []disk.Mount           // all mounts on non-system disks, from disk.FindMountsOffRoot
+	Returning []disk.Mount           // the mounts that the new system gets
+	Data      []disk.Content         // from the node's newest survey
+	IsSaved   func(path string) bool // whether the files at a path are restored
 }
 
-const remedyMove = "to keep the data, move them to another volume"
+const remedyMove = "to keep the data, move it to another volume"
 
 // DescribeLoss returns a clause that names the claim and says what happens to its data, and an
-// imperative that tells how to keep them. Both are empty if the claim finds its data again.
+// instruction for keeping the data. Both are empty if the data is still available after the
+// installation.
 func (v Volume) DescribeLoss(f Fate) (loss, remedy string) {
 	if f.ErasesAll {
 		f = Fate{ErasesAll: true, IsSaved: f.IsSaved}
@@ -60,7 +61,7 @@ func (v Volume) DescribeOwner() string {
 	return "the claim " + v.Claim
 }
 
-// IsRestored reports whether only the backup keeps the volume's data.
+// IsRestored reports whether the volume's data survives only because of the backup.
 func (v Volume) IsRestored(f Fate) bool {
 	withBackup, _ := v.DescribeLoss(f)
 	f.IsSaved = func(string) bool { return false }
@@ -85,9 +86,9 @@ func (v Volume) describeLossOfFiles(f Fate) (loss, remedy string) {
 		}
 		switch {
 		case v.state == stateUnknown && !v.isPinned && v.owner == "":
-			return "may have data at " + name + ", which would be lost", "check on which node its pod ran"
+			return "may have data at " + name + ", which would be lost", "check which node its pod ran on"
 		case v.state == stateUnknown:
-			return loss, "to keep the data, repair the node, or choose a backup that has them"
+			return loss, "to keep the data, repair the node, or choose a backup that has it"
 		case v.mount.isRemote():
 			return "does not find its data, because the network file system at " + at + " is not mounted again",
 				"check that the image or an action mounts it"
@@ -124,7 +125,8 @@ func (v Volume) describeLossOfDevice(f Fate) (loss, remedy string) {
 	case len(held.Disks) == 0 || len(f.Erased) == 0:
 		loss = "may lose its data on " + place + ", which is not known to be on a kept disk"
 		remedy = "check which disk has the data"
-		// Otherwise an operator who finds the data on a kept disk would take the volume for safe.
+		// Mention the finalizer too. Otherwise an operator who finds the data on a kept disk would
+		// assume that the volume is safe.
 		if deletion, advice := v.describeLossByFinalizer(); deletion != "" {
 			return loss + ", and " + deletion, remedy + "; " + advice
 		}
@@ -132,9 +134,10 @@ func (v Volume) describeLossOfDevice(f Fate) (loss, remedy string) {
 	return loss, remedy
 }
 
-// describeLossByFinalizer applies even on a kept disk, because a rebuild deletes the Node. TopoLVM
-// then deletes the node's claims (topolvm, internal/controller/node_controller.go). It sets its
-// finalizer even with --skip-node-finalize, so the Node does not show whether the volume is safe.
+// describeLossByFinalizer describes the risk from the Node's finalizers. It applies even on a kept
+// disk, because a rebuild deletes the Node, and TopoLVM then deletes the node's claims (topolvm,
+// internal/controller/node_controller.go). TopoLVM sets its finalizer even with
+// --skip-node-finalize, so the Node does not show whether the volume is safe.
 func (v Volume) describeLossByFinalizer() (loss, remedy string) {
 	if len(v.finalizers) == 0 {
 		return "", ""
@@ -147,7 +150,8 @@ func (v Volume) describeLossByFinalizer() (loss, remedy string) {
 	return loss, "check that the finalizer's controller keeps the volumes of a deleted Node"
 }
 
-// isContent finds a device by the names that stay when devices are renumbered.
+// isContent reports whether c is the volume's device. It compares only names that are stable across
+// device renumbering.
 func (v Volume) isContent(c disk.Content) bool {
 	if v.driver != "" {
 		return !path.IsAbs(c.Name) && strings.HasSuffix(c.Name, "/"+v.handle)
@@ -156,7 +160,7 @@ func (v Volume) isContent(c disk.Content) bool {
 	return v.path == "/dev/"+c.Name || v.path == "/dev/disk/by-uuid/"+c.Identity || c.IsOn([]string{id})
 }
 
-// keeps reports whether the new system has a file, which lies on the given mount.
+// keeps reports whether the new system will have a file that is on the given mount.
 func (f Fate) keeps(name, mountPoint string) bool {
 	if slices.Contains(disk.Targets(f.Returning), mountPoint) {
 		return true

@@ -22,12 +22,12 @@ const (
 	stateSpecial = "special" // a socket, a pipe or a character device
 )
 
-// location is where the path of a volume leads. For an unreachable node, only the path is known.
+// location is what a volume's path resolves to. For an unreachable node, only the path is known.
 type location struct {
-	path   string // without links
+	path   string // with symbolic links resolved
 	state  string
-	links  []string // on the way, except those that udev makes
-	mount  mount    // that holds the path; zero for the root file system, and for a device
+	links  []string // symbolic links that were followed, except for udev's
+	mount  mount    // the mount that holds the path; zero for the root file system or a device
 	mounts []string // all mount points of the node
 	nested []string // mount points of local file systems beneath the path
 }
@@ -46,7 +46,7 @@ func (m mount) isRemote() bool {
 	}, m.fsType)
 }
 
-// locate asks the node for the location of each volume that has a path.
+// locate queries the node, and sets the location of each volume that has a path.
 func locate(ctx context.Context, m machine.Machine, volumes []Volume) error {
 	var paths []string
 	for _, v := range volumes {
@@ -65,7 +65,7 @@ func locate(ctx context.Context, m machine.Machine, volumes []Volume) error {
 	}
 	found := parseLocations(string(out.Stdout), len(paths))
 	if len(found) != len(paths) {
-		return lifecycle.Precondition.Errorf("the node has described %d of its %d volumes; check its file systems",
+		return lifecycle.Precondition.Errorf("the node reported %d of its %d volumes; check its file systems",
 			len(found), len(paths))
 	}
 
@@ -81,8 +81,9 @@ func locate(ctx context.Context, m machine.Machine, volumes []Volume) error {
 // maxMounts is the default of fs.mount-max in Linux.
 const maxMounts = 100_000
 
-// parseLocations returns nil if the listing has more mounts than a node can have, or more locations
-// than expected. Each location copies the mounts, so a small listing could fill the memory.
+// parseLocations parses the output of volumes.sh. It returns nil if the listing has more mounts
+// than a node can have, or more locations than expected. Each location copies the mounts, so a
+// small listing could otherwise exhaust the memory.
 func parseLocations(listing string, expected int) (found []location) {
 	var links, targets []string
 	mounts := map[string]mount{}

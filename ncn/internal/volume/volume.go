@@ -19,7 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// readTimeout ends the wait for the API server, and for a file system that hangs.
+// readTimeout limits the wait for the API server, and for a file system that hangs.
 const readTimeout = 2 * time.Minute
 
 // Volume is a PersistentVolume or a directory with data on the node.
@@ -29,10 +29,10 @@ type Volume struct {
 	Claim string // NAMESPACE/NAME; empty if the volume has none
 
 	location
-	driver, handle string   // of a CSI volume
-	finalizers     []string // of the Node, if they may delete this CSI volume
-	disks          []string // every ID of the disks beneath a device that the node has listed
-	owner          string   // of a directory that is no PersistentVolume
+	driver, handle string   // set for a CSI volume
+	finalizers     []string // the Node's finalizers that may delete this CSI volume
+	disks          []string // all IDs of the underlying disks, if the node lists the device
+	owner          string   // set for a directory that is not a PersistentVolume
 	isReplica      bool     // a storage system may have copies on other nodes
 	isBound        bool
 	isInUse        bool // by a pod on the node
@@ -46,18 +46,20 @@ func (v Volume) Path() string { return v.path }
 // Query names the node whose volumes Find returns.
 type Query struct {
 	API     kube.API
-	Machine machine.Machine   // without a BootID, the node is unreachable
-	Labels  map[string]string // of the Node, as last known
-	Devices []disk.Device     // of disk.ListDevicesWithMounts; nil if they were not listed
-	// WasExamined means that an unreachable node has not served since a plan listed its volumes.
+	Machine machine.Machine   // BootID is empty if the node is unreachable
+	Labels  map[string]string // the Node's last known labels
+	Devices []disk.Device     // from disk.ListDevicesWithMounts; nil if they were not listed
+	// WasExamined means that an unreachable node has not been in service since a plan listed its
+	// volumes.
 	WasExamined bool
-	// RecordedAnnotations are those in the last backup. They are used if the Node is missing.
+	// RecordedAnnotations are the Node's annotations in the last backup. They are used if the Node
+	// is missing.
 	RecordedAnnotations map[string]string
 	// IgnoresAgents makes CheckUnused skip DaemonSet and static pods, which outlast a drain.
 	IgnoresAgents bool
 }
 
-// persistentVolume has fields of PersistentVolume in k8s.io/api/core/v1.
+// persistentVolume is a subset of PersistentVolume in k8s.io/api/core/v1.
 type persistentVolume struct {
 	Spec struct {
 		Local, HostPath               struct{ Path string }
@@ -70,7 +72,8 @@ type persistentVolume struct {
 	Status struct{ Phase string }
 }
 
-// Find returns the volumes, sorted by name. The node is asked only if it may have some.
+// Find returns the volumes that may have data on the node, sorted by name. It contacts the node
+// only if there are candidates.
 func Find(ctx context.Context, q Query) ([]Volume, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
@@ -89,8 +92,9 @@ func Find(ctx context.Context, q Query) ([]Volume, error) {
 	return slices.DeleteFunc(volumes, func(v Volume) bool { return !q.mayHaveData(v) }), nil
 }
 
-// FindUnrestored returns the bound volumes and the file systems of the old system that a new system
-// lacks, although the backup has covered their paths. They are judged as on an unreachable node.
+// FindUnrestored returns the bound volumes and the old system's file systems that are missing or
+// empty on a new system, although the backup covered their paths. Their state is reset to unknown,
+// as for an unreachable node.
 func FindUnrestored(
 	ctx context.Context, q Query, data []disk.Content, wasCovered func(path string) bool,
 ) (missing []Volume, err error) {
@@ -118,7 +122,7 @@ func FindUnrestored(
 }
 
 // OfThisNode narrows the result of FindUnrestored to the volumes that belong to the node, or whose
-// data the node has saved.
+// data is in its backup.
 func OfThisNode(missing []Volume, saved []string) (own []Volume) {
 	for _, v := range missing {
 		if v.isPinned || slices.Contains(saved, v.path) {
@@ -174,12 +178,13 @@ func (q Query) readNodeMeta(ctx context.Context) (kube.Meta, error) {
 	return n.Meta, nil
 }
 
-// isHarmlessFinalizer matches the Node finalizers of Kubernetes' garbage collector and of k3s.
+// isHarmlessFinalizer reports whether a Node finalizer belongs to the Kubernetes garbage collector
+// or to k3s.
 func isHarmlessFinalizer(name string) bool {
 	return name == "orphan" || name == "foregroundDeletion" || name == "wrangler.cattle.io/node"
 }
 
-// isDiscarded reports whether the owner has deleted the claim, and has asked to delete the data.
+// isDiscarded reports whether the claim was deleted and the reclaim policy deletes the data.
 func (pv persistentVolume) isDiscarded() bool {
 	policy := pv.Spec.PersistentVolumeReclaimPolicy
 	deletesData := policy == "Delete" || policy == "Recycle"
@@ -204,7 +209,8 @@ func (pv persistentVolume) mayBeOn(n node) bool {
 	return s.CSI.Driver != "" && affinity.namesOnly(n) && !isNetworkDriver(s.CSI.Driver)
 }
 
-// isSystemPath reports whether a hostPath shows the node's own system to a pod, as to a log agent.
+// isSystemPath reports whether a hostPath exposes the node's own system to a pod, such as a log
+// agent.
 func isSystemPath(name string) bool {
 	trees := []string{
 		"/boot", "/dev", "/etc", "/lib", "/proc", "/run", "/sys", "/usr/bin", "/usr/lib", "/usr/share/zoneinfo",
@@ -215,7 +221,8 @@ func isSystemPath(name string) bool {
 	return slices.Contains(dirs, name) || findInnermost(trees, name) != ""
 }
 
-// isNetworkDriver ignores the prefix that Rook gives to the names of Ceph's drivers.
+// isNetworkDriver reports whether a CSI driver stores its data off the node. Ceph drivers are
+// matched by suffix, because Rook adds a prefix to their names.
 func isNetworkDriver(name string) bool {
 	return strings.HasSuffix(name, ".csi.ceph.com") || name == "nfs.csi.k8s.io" || name == "smb.csi.k8s.io"
 }
@@ -248,7 +255,9 @@ func (q Query) mayHaveData(v Volume) bool {
 		return false
 	case !v.isPinned && isElsewhere:
 		return false
-	case v.state == stateEmpty: // a pod can write until the drain, and needs the directory
+	case v.state == stateEmpty:
+		// An empty volume still counts, because a pod can write to it until the drain, and needs
+		// the directory to exist.
 		isBoundHere := v.isBound && v.isPinned
 		return isBoundHere || v.isInUse
 	}

@@ -128,7 +128,7 @@ func TestFailedDestroyOSDsReturnsOSDsToCeph(t *testing.T) {
 					return nil
 				})
 				err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs())
-				require.ErrorContains(t, err, "cannot tell") // Ceph's response for an OSD that is down
+				require.ErrorContains(t, err, "cannot yet determine") // Ceph's response for an OSD that is down
 				require.Equal(t, 1, w.Machine("ncn-s001").Generation())
 				require.False(t, rig.IsArmed(t, w, "ncn-s001"))
 				dump, _, _ := w.RunCeph("osd", "dump")
