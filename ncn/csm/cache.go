@@ -60,9 +60,9 @@ func (c *Cache) lookupCredential(ctx context.Context, name string) (none lifecyc
 	}
 	return c.getOrCreateEntry(name).Get(ctx, false, "another caller's lookup",
 		func(ctx context.Context) (lifecycle.Credential, time.Time, error) {
-			asked := time.Now()
+			requested := time.Now()
 			cred, err := c.source.Credential(ctx, name)
-			return cred, asked.Add(c.ttl), err
+			return cred, requested.Add(c.ttl), err
 		})
 }
 

@@ -31,7 +31,7 @@ func (c Chain) Credential(ctx context.Context, name string) (lifecycle.Credentia
 }
 
 func (c Chain) lookupCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {
-	var said []string
+	var reasons []string
 	for i, source := range c {
 		if source == nil {
 			return none, lifecycle.Invalid.Errorf("source %d of %d is nil: correct the configuration", i+1, len(c))
@@ -40,13 +40,13 @@ func (c Chain) lookupCredential(ctx context.Context, name string) (none lifecycl
 		if lifecycle.KindOf(err) != lifecycle.NotFound {
 			return cred, err
 		}
-		said = append(said, fmt.Sprintf("%d. %v", i+1, err))
+		reasons = append(reasons, fmt.Sprintf("%d. %v", i+1, err))
 	}
 	if len(c) == 0 {
 		return none, lifecycle.Invalid.Errorf("the chain has no source: add one")
 	}
 	return none, lifecycle.NotFound.Errorf("none of %d sources has %.100q; store it in one of them: %s", len(c), name,
-		strings.Join(said, "; "))
+		strings.Join(reasons, "; "))
 }
 
 // Invalidate removes the credential from every source that caches credentials.

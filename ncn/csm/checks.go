@@ -31,8 +31,8 @@ func (p *plugin) checks(site *ncn.Site) (table []ncn.Check) {
 	}
 	forImages := addFor("only these choose an image", ncn.OpRebuild, ncn.OpSetBootParameters)
 	forRebuilds := addFor("only a new system needs it", ncn.OpRebuild)
-	lacksShutdown := func(op ncn.Op) bool { return !slices.Contains(op.Moments(), ncn.Shutdown) }
-	forShutdowns := addFor("a drain leaves the node running", slices.DeleteFunc(ncn.Ops(), lacksShutdown)...)
+	hasNoShutdown := func(op ncn.Op) bool { return !slices.Contains(op.Moments(), ncn.Shutdown) }
+	forShutdowns := addFor("a drain leaves the node running", slices.DeleteFunc(ncn.Ops(), hasNoShutdown)...)
 
 	forImages(ncn.Planning, []ncn.Check{
 		{Name: "image-release", Waiver: may, Run: ifChoosesImage(p.checkImageIsNotOlder)},

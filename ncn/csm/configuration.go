@@ -76,19 +76,29 @@ func (p *plugin) setDesired(ctx context.Context, node lifecycle.Node, name strin
 		c, err := p.CFS.Component(ctx, node.XName)
 		return c.Desired == name && c.Enabled == enabled, err
 	}
-	if ok, err := isSet(); ok || err != nil {
+	ok, err := isSet()
+	if err != nil {
 		return err
 	}
+	if ok {
+		return nil
+	}
+
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
 	if err := p.CFS.SetDesired(ctx, node.XName, name, enabled); err != nil {
 		return err
 	}
-	if ok, err := isSet(); ok || err != nil {
+
+	ok, err = isSet()
+	if err != nil {
 		return err
 	}
-	return lifecycle.Unavailable.Errorf("CFS does not show the change of the node; %s", adviceForCFS(node))
+	if !ok {
+		return lifecycle.Unavailable.Errorf("CFS does not show the change of the node; %s", adviceForCFS(node))
+	}
+	return nil
 }
 
 func adviceForCFS(node lifecycle.Node) string {
@@ -109,9 +119,10 @@ func (p *plugin) checkConfiguration(ctx context.Context, node lifecycle.Node, na
 	if errors.Is(err, lifecycle.NotFound) {
 		return lifecycle.Precondition.Errorf("CFS has no configuration %s; see cray cfs configurations list", name)
 	}
-	if err == nil {
-		_, err = p.CFS.Component(ctx, node.XName)
+	if err != nil {
+		return err
 	}
+	_, err = p.CFS.Component(ctx, node.XName)
 	return err
 }
 
@@ -130,8 +141,8 @@ func (p *plugin) checkCFSNotFailed(ctx context.Context, t ncn.Task) error {
 	if err != nil && t.Before == ncn.Disruption { // planning continues, because the run waits for CFS
 		return err
 	}
-	mayBeCured := cmp.Or(t.Spec.Configuration, c.Desired) != c.Desired
-	if c.Desired == "" || c.Status != FailedConfig || mayBeCured {
+	mayBeFixed := cmp.Or(t.Spec.Configuration, c.Desired) != c.Desired
+	if c.Desired == "" || c.Status != FailedConfig || mayBeFixed {
 		return nil
 	}
 	return ncn.Permanent(fmt.Errorf(
@@ -147,8 +158,10 @@ func (p *plugin) checkCFSIdle(ctx context.Context, t ncn.Task) error {
 	switch c, err := p.readComponent(ctx, t.Node); {
 	case lifecycle.KindOf(err).Temporary():
 		return err
-	case err != nil || c.Desired == "":
+	case err != nil:
 		return ncn.Permanent(err)
+	case c.Desired == "":
+		return nil
 	case c.Enabled && c.Status == Configuring:
 		return lifecycle.Precondition.Errorf("its configuration %s is pending; %s", c.Desired, adviceForCFS(t.Node))
 	}
@@ -199,19 +212,25 @@ func (p *plugin) disableCFS(t ncn.Task) []lifecycle.Step {
 type earlyCFSDisabling struct{ *plugin }
 
 func (e earlyCFSDisabling) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
-	mayMissOff := t.Outline.Erases && t.Outline.Reachable || t.Outline.Boots && !t.Outline.TurnsOff
-	if !mayMissOff || isWaived(t, waiveConfigured) {
+	erasesLiveNode := t.Outline.Erases && t.Outline.Reachable
+	bootsWithoutPowerOff := t.Outline.Boots && !t.Outline.TurnsOff
+	maySkipOffPhase := erasesLiveNode || bootsWithoutPowerOff
+	if !maySkipOffPhase || isWaived(t, waiveConfigured) {
 		return nil, ncn.NotNeeded
 	}
+
 	isConfigured, err := e.isConfiguredAfterBoot(ctx, t)
 	if err != nil {
 		return nil, err
 	}
 	c, err := e.readComponent(ctx, t.Node)
-	if err == nil && (!c.Enabled || !isConfigured) {
-		err = ncn.NotNeeded
+	if err != nil {
+		return nil, err
 	}
-	return nil, err
+	if !c.Enabled || !isConfigured {
+		return nil, ncn.NotNeeded
+	}
+	return nil, nil
 }
 
 func (e earlyCFSDisabling) Steps(t ncn.Task, _ json.RawMessage) (steps, final []lifecycle.Step) {
@@ -227,8 +246,8 @@ func (e earlyCFSDisabling) Steps(t ncn.Task, _ json.RawMessage) (steps, final []
 			return isDone(stepid.Wipe) || isDone(waiveConfigured), nil
 		},
 		Do: func(ctx context.Context) error {
-			isUnchanged, silent := t.IsUnchanged(ctx)
-			if silent != nil {
+			isUnchanged, inspectErr := t.IsUnchanged(ctx)
+			if inspectErr != nil {
 				lifecycle.SetStepMessage(
 					ctx,
 					"the node is unreachable, and stays disabled until its next boot, or: "+enable,
@@ -237,9 +256,13 @@ func (e earlyCFSDisabling) Steps(t ncn.Task, _ json.RawMessage) (steps, final []
 			if !isUnchanged {
 				return nil
 			}
+
 			c, err := e.readComponent(ctx, t.Node)
-			if err != nil || c.Desired == "" {
+			if err != nil {
 				return err
+			}
+			if c.Desired == "" {
+				return nil
 			}
 			return e.setDesired(ctx, t.Node, c.Desired, true)
 		},
@@ -258,10 +281,12 @@ func (p *plugin) planDesiredConfiguration(ctx context.Context, t ncn.Task) (bool
 func (p *plugin) setDesiredConfiguration(t ncn.Task) []lifecycle.Step {
 	name := t.Spec.Configuration
 	return []lifecycle.Step{{
-		Effect: lifecycle.Idempotent, Timeout: time.Minute + askTimeout,
+		Effect: lifecycle.Idempotent, Timeout: time.Minute + queryTimeout,
 		Summary: "configure " + t.Node.Name + " in CFS with " + name,
 		Help:    "Check the node with cray cfs components describe.",
-		Done: func(ctx context.Context) (bool, error) { // only a new system's reporter may enable it
+		Done: func(ctx context.Context) (bool, error) {
+			// After an installation, only the new system's cfs-state-reporter may enable the
+			// component.
 			c, err := p.readComponent(ctx, t.Node)
 			return c.Desired == name && followsInstallation(t), err
 		},
@@ -284,8 +309,10 @@ func (p *plugin) waitUntilConfigured(t ncn.Task) []lifecycle.Step {
 		},
 		func(ctx context.Context) (bool, string, error) {
 			switch c, err := p.readComponent(ctx, t.Node); {
-			case err != nil || c.Desired == "":
-				return err == nil, "", err
+			case err != nil:
+				return false, "", err
+			case c.Desired == "":
+				return true, "", nil
 			case !c.Enabled && t.Outline.UpToDate && !t.Outline.Continues: // prerequisites.sh disables all nodes
 				return true, "", nil
 			case !c.Enabled:

@@ -64,7 +64,9 @@ type cpsWorkerEntry struct {
 func filterProjectors(response []cpsWorkerEntry, nodes []string) ([]Projector, error) {
 	var list []Projector
 	for _, w := range response {
-		if w.Pod == "" || w.Pod == "NA" || len(nodes) > 0 && !slices.Contains(nodes, w.Node) {
+		hasPod := w.Pod != "" && w.Pod != "NA"
+		isRequested := len(nodes) == 0 || slices.Contains(nodes, w.Node)
+		if !hasPod || !isRequested {
 			continue
 		}
 		if w.Node == "" {

@@ -79,10 +79,10 @@ func (c *credentialsFile) readFile() ([]byte, error) {
 	// Check the file before opening it, because opening a pipe blocks; and again afterwards,
 	// because the file may have been replaced.
 	info, err := os.Stat(c.path)
-	if err == nil {
-		err = c.checkPermissions(info)
-	}
 	if err != nil {
+		return nil, classifyFileError(err)
+	}
+	if err := c.checkPermissions(info); err != nil {
 		return nil, classifyFileError(err)
 	}
 	f, err := os.Open(c.path)
@@ -90,12 +90,14 @@ func (c *credentialsFile) readFile() ([]byte, error) {
 		return nil, classifyFileError(err)
 	}
 	defer f.Close()
-	if info, err = f.Stat(); err == nil {
-		err = c.checkPermissions(info)
-	}
+	info, err = f.Stat()
 	if err != nil {
 		return nil, classifyFileError(err)
 	}
+	if err := c.checkPermissions(info); err != nil {
+		return nil, classifyFileError(err)
+	}
+
 	b, err := io.ReadAll(io.LimitReader(f, maxCredentialsBytes+1))
 	if err != nil {
 		return nil, classifyFileError(err)

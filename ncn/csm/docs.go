@@ -65,7 +65,7 @@ func canCopyDocs(ctx context.Context, t ncn.Task) (bool, error) {
 	if source != nil {
 		return true, nil
 	}
-	if _, unread := t.ReadSavedFile(ctx, docsPackagePath); unread == nil {
+	if _, readErr := t.ReadSavedFile(ctx, docsPackagePath); readErr == nil {
 		return true, nil
 	}
 	return false, err
@@ -78,17 +78,23 @@ func (p *plugin) checkDocsPackageAvailable(ctx context.Context, t ncn.Task) erro
 		_, err := readRPMInfo(t.Spec.Docs)
 		return err
 	}
-	canCopy, unanswered := canCopyDocs(ctx, t)
+	canCopy, queryErr := canCopyDocs(ctx, t)
 	switch {
 	case canCopy:
 		return nil
 	case t.Op == ncn.OpUpgrade:
-		return cmp.Or(unanswered,
+		return cmp.Or(queryErr,
 			lifecycle.Precondition.Errorf("rebuilt masters need the scripts of docs-csm, and %s", docsMissing))
 	}
-	if first, err := p.readFirstMaster(ctx); err != nil || first != t.Node.Name {
+
+	first, err := p.readFirstMaster(ctx)
+	if err != nil {
 		return err
 	}
+	if first != t.Node.Name {
+		return nil
+	}
+
 	peers, err := machineOf(t).listPeers(ctx, lifecycle.Master)
 	for _, peer := range peers {
 		if hasDocs, _ := peer.hasFeature(ctx, featureDocs); hasDocs {
@@ -125,12 +131,15 @@ func installDocs(t ncn.Task, f docsFacts) []lifecycle.Step {
 		},
 		Precondition: func(context.Context) error {
 			now, err := readRPMInfo(i.path)
-			if err == nil && *now != i.rpm {
-				err = lifecycle.Precondition.Errorf(
+			if err != nil {
+				return err
+			}
+			if *now != i.rpm {
+				return lifecycle.Precondition.Errorf(
 					"%s was replaced after the plan was made, and is now %s: make a new plan, or put %s back",
 					filepath.Base(i.path), now.NEVRA, i.rpm.NEVRA)
 			}
-			return err
+			return nil
 		},
 		Do: i.installWithRetry,
 	}}
@@ -139,9 +148,14 @@ func installDocs(t ncn.Task, f docsFacts) []lifecycle.Step {
 // ensureDocsInstalled installs docs-csm on a master that is missing it, as CSM does before a
 // promotion and after a rebuild (docs-csm, ncn-upgrade-master-nodes.sh).
 func ensureDocsInstalled(ctx context.Context, t ncn.Task, master machine) error {
-	if hasDocs, err := master.hasFeature(ctx, featureDocs); hasDocs || err != nil {
+	hasDocs, err := master.hasFeature(ctx, featureDocs)
+	if err != nil {
 		return err
 	}
+	if hasDocs {
+		return nil
+	}
+
 	if t.Spec.Docs != "" {
 		info, err := readRPMInfo(t.Spec.Docs)
 		if err != nil {
@@ -161,13 +175,13 @@ func ensureDocsInstalled(ctx context.Context, t ncn.Task, master machine) error 
 }
 
 // fetchDocs reads the package from a master, or else from the backup of the task's node.
-func fetchDocs(ctx context.Context, t ncn.Task, needy machine) (data []byte, from string, err error) {
-	source, err := needy.findMasterWith(ctx, featureDocsRPM)
+func fetchDocs(ctx context.Context, t ncn.Task, target machine) (data []byte, from string, err error) {
+	source, err := target.findMasterWith(ctx, featureDocsRPM)
 	if source == nil {
-		if data, unread := t.ReadSavedFile(ctx, docsPackagePath); !errors.Is(unread, lifecycle.NotFound) {
-			return data, "the backup", unread
+		if data, readErr := t.ReadSavedFile(ctx, docsPackagePath); !errors.Is(readErr, lifecycle.NotFound) {
+			return data, "the backup", readErr
 		}
-		return nil, "", cmp.Or(err, lifecycle.Precondition.Errorf("%s lacks docs-csm, and %s", needy.Name, docsMissing))
+		return nil, "", cmp.Or(err, lifecycle.Precondition.Errorf("%s lacks docs-csm, and %s", target.Name, docsMissing))
 	}
 	fetch := scripts.Command("csm.docs-fetch")
 	fetch.ReadOnly = true
@@ -184,7 +198,7 @@ type rpmInstaller struct {
 }
 
 func (i rpmInstaller) isInstalled(ctx context.Context) (bool, error) {
-	response, err := i.ask(ctx, scripts.Command("csm.docs-status", i.rpm.Name, i.rpm.NEVRA))
+	response, err := i.query(ctx, scripts.Command("csm.docs-status", i.rpm.Name, i.rpm.NEVRA))
 	return response == "installed", err
 }
 
@@ -194,15 +208,20 @@ func (i rpmInstaller) installWithRetry(ctx context.Context) error {
 	node := i.Name
 	for try := 1; ; try++ {
 		why, err := i.tryInstall(ctx)
-		if kind := lifecycle.KindOf(err); (kind == lifecycle.Unknown || kind == lifecycle.Unavailable) &&
-			ctx.Err() == nil {
+		kind := lifecycle.KindOf(err)
+		isConnectionLost := kind == lifecycle.Unknown || kind == lifecycle.Unavailable
+		switch {
+		case isConnectionLost && ctx.Err() == nil:
 			why = err.Error()
 			if installed, err := i.isInstalled(ctx); err == nil && installed {
 				return nil
 			}
-		} else if err != nil || why == "" {
+		case err != nil:
 			return err
+		case why == "":
+			return nil
 		}
+
 		lifecycle.NotifyWaiting(ctx,
 			fmt.Sprintf("rpm to install %s on %s, try %d of %d", i.rpm.NEVRA, node, try, maxRPMTries), why)
 		if try == maxRPMTries {

@@ -32,7 +32,8 @@ type goss struct{ *plugin }
 // runs that.
 func (goss) Suites(t ncn.Task) []string {
 	suites := []string{"ncn-healthcheck-" + string(t.Node.Role)}
-	mayWrite := t.InRun && (t.Op.Erases() || t.Op == ncn.OpPostRebuild || t.Op == ncn.OpValidate)
+	opMayWrite := t.Op.Erases() || t.Op == ncn.OpPostRebuild || t.Op == ncn.OpValidate
+	mayWrite := t.InRun && opMayWrite
 	if t.Node.Role == lifecycle.Storage && !mayWrite {
 		return suites
 	}
@@ -61,6 +62,7 @@ func (g goss) Run(ctx context.Context, t ncn.Task, suite string) ([]ncn.Test, er
 	if err != nil {
 		return nil, err
 	}
+
 	tests, err := parseGoss(out.Stdout, password)
 	if err != nil {
 		return nil, fmt.Errorf("%w; it wrote %q", err,

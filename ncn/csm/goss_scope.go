@@ -122,7 +122,7 @@ func rereadLikelyOutNodes(ctx context.Context, m machine, inventory []lifecycle.
 
 func excuseTestsBy(ctx context.Context, t ncn.Task, suite string, tests []ncn.Test, read nodeReader) {
 	m := machineOf(t)
-	var out outNodes
+	var out outOfServiceNodes
 	for i, test := range tests {
 		if !test.Failed() {
 			continue
@@ -136,12 +136,12 @@ func excuseTestsBy(ctx context.Context, t ncn.Task, suite string, tests []ncn.Te
 			continue
 		}
 		if out == nil {
-			out = readOutNodes(ctx, m, read)
+			out = readOutOfServiceNodes(ctx, m, read)
 		}
 		if len(out) == 0 {
 			continue
 		}
-		causes := out.names(func(n outNode) bool { return n.state&subject.failsFor != 0 })
+		causes := out.names(func(n outOfServiceNode) bool { return n.state&subject.failsFor != 0 })
 		if subject.pods != "" {
 			causes = out.explainPods(ctx, m.site.Kube, subject)
 		}
@@ -157,18 +157,27 @@ func excuseTestsBy(ctx context.Context, t ncn.Task, suite string, tests []ncn.Te
 // has installed the tests of that release, and some expect its paths, taints and services.
 func (p *plugin) skipTestsOfNextRelease(ctx context.Context, t ncn.Task, tests []ncn.Test) error {
 	isTooNew := func(test ncn.Test) bool {
-		return test.Failed() && testsThatFollowTheRelease.MatchString(test.Resource)
+		return test.Failed() && releaseSpecificTests.MatchString(test.Resource)
 	}
 	if t.Before != ncn.Disruption || !t.Outline.Erases || !slices.ContainsFunc(tests, isTooNew) {
 		return nil
 	}
+
 	now, err := p.releaseOf(ctx, t.Outline.From)
-	if err != nil || now == 0 {
+	if err != nil {
 		return err
 	}
-	if next, err := p.releaseOfNewImage(ctx, t); err != nil || next <= now {
+	if now == 0 {
+		return nil
+	}
+	next, err := p.releaseOfNewImage(ctx, t)
+	if err != nil {
 		return err
 	}
+	if next <= now {
+		return nil
+	}
+
 	for i, test := range tests {
 		if isTooNew(test) {
 			tests[i].Skipped = true
@@ -178,12 +187,12 @@ func (p *plugin) skipTestsOfNextRelease(ctx context.Context, t ncn.Task, tests [
 	return nil
 }
 
-var testsThatFollowTheRelease = regexp.MustCompile(`spire|master_taint|iscsi_cps_sanity|certifi_version`)
+var releaseSpecificTests = regexp.MustCompile(`spire|master_taint|iscsi_cps_sanity|certifi_version`)
 
-// outNodes has the nodes that are out, by name.
-type outNodes map[string]outNode
+// outOfServiceNodes has the nodes that are out, by name.
+type outOfServiceNodes map[string]outOfServiceNode
 
-type outNode struct {
+type outOfServiceNode struct {
 	state    nodeState
 	isWorker bool
 }
@@ -198,8 +207,8 @@ func stateOfNode(n kube.Node) (state nodeState) {
 	return state
 }
 
-// readOutNodes returns nil if m itself is out, or a request fails.
-func readOutNodes(ctx context.Context, m machine, read nodeReader) outNodes {
+// readOutOfServiceNodes returns nil if m itself is out, or a request fails.
+func readOutOfServiceNodes(ctx context.Context, m machine, read nodeReader) outOfServiceNodes {
 	if m.site.Kube == nil {
 		return nil
 	}
@@ -214,34 +223,35 @@ func readOutNodes(ctx context.Context, m machine, read nodeReader) outNodes {
 	if err != nil {
 		return nil
 	}
-	out := make(outNodes, len(inventory))
+
+	out := make(outOfServiceNodes, len(inventory))
 	for _, n := range inventory {
 		if n.Role == lifecycle.Master || n.Role == lifecycle.Worker {
-			out[n.Name] = outNode{nodeMissing, n.Role == lifecycle.Worker}
+			out[n.Name] = outOfServiceNode{nodeMissing, n.Role == lifecycle.Worker}
 		}
 	}
 	for _, n := range registered {
-		out[n.Name] = outNode{stateOfNode(n), out[n.Name].isWorker}
+		out[n.Name] = outOfServiceNode{stateOfNode(n), out[n.Name].isWorker}
 	}
 	if out[m.Name].state != 0 {
 		return nil
 	}
-	maps.DeleteFunc(out, func(_ string, n outNode) bool { return n.state == 0 })
+	maps.DeleteFunc(out, func(_ string, n outOfServiceNode) bool { return n.state == 0 })
 	return out
 }
 
-func (out outNodes) names(keep func(outNode) bool) []string {
+func (out outOfServiceNodes) names(keep func(outOfServiceNode) bool) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(out)), func(name string) bool { return !keep(out[name]) })
 }
 
 // explainPods returns the nodes that explain the subject's unhealthy pods. The result is empty if
 // such a pod has another cause, or a service has no ready pod.
-func (out outNodes) explainPods(ctx context.Context, api kube.API, subject testSubject) (causes []string) {
+func (out outOfServiceNodes) explainPods(ctx context.Context, api kube.API, subject testSubject) (causes []string) {
 	list, err := api.Pods(ctx, kube.PodQuery{Namespace: subject.namespace})
 	if err != nil {
 		return nil
 	}
-	workers := out.names(func(n outNode) bool { return n.isWorker })
+	workers := out.names(func(n outOfServiceNode) bool { return n.isWorker })
 	serves := map[string]bool{} // by the pods' owner
 	for _, pod := range list.Pods {
 		var owner kube.Owner

@@ -44,15 +44,20 @@ func (i installer) Status(ctx context.Context, node lifecycle.Node) (ncn.Install
 
 func (i installer) Check(ctx context.Context, o ncn.Order) error {
 	b, err := i.readNetworkBoot(ctx, machine{o.Host.Site(), o.Node})
-	if err == nil && o.Image != nil {
-		err = bss.SetImage(&b.entry, o.Node.Role, bss.Image(*o.Image))
-	}
-	if err == nil && o.Node.Role == lifecycle.Storage {
-		err = checkOrderKeepsOSDs(o, parseBootSettings(b.entry.Params).Image)
-	}
 	if err != nil {
 		return err
 	}
+	if o.Image != nil {
+		if err := bss.SetImage(&b.entry, o.Node.Role, bss.Image(*o.Image)); err != nil {
+			return err
+		}
+	}
+	if o.Node.Role == lifecycle.Storage {
+		if err := checkOrderKeepsOSDs(o, parseBootSettings(b.entry.Params).Image); err != nil {
+			return err
+		}
+	}
+
 	b.installs, b.isDown, b.isPlanning = true, o.Unreachable, o.Planning
 	return b.check(ctx)
 }
@@ -109,8 +114,11 @@ func (i installer) SetParameters(ctx context.Context, o ncn.Order) error {
 			return err
 		}
 	}
-	if err := i.setGlobalData(ctx, o.GlobalData); err != nil || o.Configuration == "" {
+	if err := i.setGlobalData(ctx, o.GlobalData); err != nil {
 		return err
+	}
+	if o.Configuration == "" {
+		return nil
 	}
 	return i.setDesired(ctx, o.Node, o.Configuration, false)
 }

@@ -31,8 +31,12 @@ const adviceForClients = "repair or turn off these nodes; or waive iscsi-clients
 // mayHaveISCSIClients also holds for a worker that is no target now, if others are: its label may
 // be lost, or clients may keep sessions to its disabled target.
 func mayHaveISCSIClients(ctx context.Context, t ncn.Task) (bool, error) {
-	if isTarget, err := hasISCSIRole(ctx, t); isTarget || err != nil {
+	isTarget, err := hasISCSIRole(ctx, t)
+	if err != nil {
 		return isTarget, err
+	}
+	if isTarget {
+		return true, nil
 	}
 	labeled, err := listLabeledTargets(ctx, t.Host.Site())
 	return len(labeled) > 0, err
@@ -71,7 +75,8 @@ func needsISCSIRenewal(t ncn.Task) bool {
 	if t.Outline.Erases {
 		return !t.Outline.TurnsOff
 	}
-	return followsInstallation(t) && (t.Op.Rebuilds() || t.Op == ncn.OpPostRebuildKube)
+	finishesRebuild := t.Op.Rebuilds() || t.Op == ncn.OpPostRebuildKube
+	return followsInstallation(t) && finishesRebuild
 }
 
 // checkISCSIClientsCanFailOver refuses while a client cannot do without the worker, or is
@@ -80,21 +85,27 @@ func (p *plugin) checkISCSIClientsCanFailOver(ctx context.Context, t ncn.Task) e
 	if isDown := !t.Outline.Serves && !t.Outline.Reachable; isDown && !t.Outline.Erases {
 		return nil
 	}
-	if hasClients, err := mayHaveISCSIClients(ctx, t); !hasClients || err != nil {
+	hasClients, err := mayHaveISCSIClients(ctx, t)
+	if err != nil {
 		return err
 	}
+	if !hasClients {
+		return nil
+	}
+
 	view, err := p.readISCSI(ctx, machineOf(t))
 	if err != nil {
 		return err
 	}
-	replies, err := sendToClients(ctx, machineOf(t), view.names(), askStatus)
+	replies, err := sendToClients(ctx, machineOf(t), view.names(), queryStatus)
 	if err != nil {
 		return err
 	}
-	if silent := view.describeSilentClients(replies); len(silent) > 0 {
+	if unreachable := view.describeUnreachableClients(replies); len(unreachable) > 0 {
 		return lifecycle.Precondition.Errorf("iSCSI clients may depend on the worker, and do not respond to SSH from "+
-			"a master: %s; %s", joinReasons(silent), adviceForClients)
+			"a master: %s; %s", joinReasons(unreachable), adviceForClients)
 	}
+
 	var refusals []string
 	for _, name := range view.names() {
 		if replies[name].refusesLogout {
@@ -146,9 +157,10 @@ type sessionChange struct {
 	lunsSince time.Time
 }
 
-// lacksLUNs reports whether a login must wait, because a client sees only the LUNs that exist at
-// its login. With the waiver iscsi-targets, one LUN is enough when a scan has added no further one.
-func (c *sessionChange) lacksLUNs(view iscsiView) bool {
+// isMissingLUNs reports whether a login must wait, because a client sees only the LUNs that exist
+// at its login. With the waiver iscsi-targets, one LUN is enough when a scan has added no further
+// one.
+func (c *sessionChange) isMissingLUNs(view iscsiView) bool {
 	const longestScanPause = 4 * time.Minute // sbps-marshal sleeps for three
 	if view.luns != c.luns {
 		c.luns, c.lunsSince = view.luns, time.Now()
@@ -172,8 +184,8 @@ func (c *sessionChange) send(
 	if err != nil {
 		return nil, err
 	}
-	isStillIn := func(name string) bool { return replies[name].state != clientDone }
-	loggedOut := slices.DeleteFunc(slices.Clone(clients), isStillIn)
+	isStillLoggedIn := func(name string) bool { return replies[name].state != clientDone }
+	loggedOut := slices.DeleteFunc(slices.Clone(clients), isStillLoggedIn)
 	later, err := sendToClients(ctx, worker, loggedOut, request)
 	maps.Copy(replies, later)
 	return replies, err
@@ -186,10 +198,11 @@ func (c *sessionChange) try(ctx context.Context) (ok bool, why string, err error
 		return false, "", err
 	}
 	request := c.request
-	lacksLUNs := request == logIn && c.lacksLUNs(view)
-	if lacksLUNs {
-		request = askStatus
+	isMissingLUNs := request == logIn && c.isMissingLUNs(view)
+	if isMissingLUNs {
+		request = queryStatus
 	}
+
 	open := slices.DeleteFunc(view.names(), func(name string) bool { return c.done[name] })
 	replies, err := c.send(ctx, open, request)
 	if err != nil {
@@ -204,19 +217,20 @@ func (c *sessionChange) try(ctx context.Context) (ok bool, why string, err error
 			failed = append(failed, reply.describe(name))
 		}
 	}
-	if lacksLUNs && len(failed) > 0 {
-		return c.judgeMissingLUNs(ctx, view)
+
+	if isMissingLUNs && len(failed) > 0 {
+		return c.evaluateMissingLUNs(ctx, view)
 	}
 	note := ""
 	if request == logIn && view.luns < view.wantedLUNs {
 		note = fmt.Sprintf("; waived by %s: the worker serves only %d of %d LUNs", waiveISCSITargets, view.luns,
 			view.wantedLUNs)
 	}
-	return c.judge(ctx, note, failed, view.describeSilentClients(replies))
+	return c.evaluate(ctx, note, failed, view.describeUnreachableClients(replies))
 }
 
-// judgeMissingLUNs reports whether the run may continue although clients cannot log in.
-func (c *sessionChange) judgeMissingLUNs(ctx context.Context, view iscsiView) (ok bool, why string, err error) {
+// evaluateMissingLUNs reports whether the run may continue although clients cannot log in.
+func (c *sessionChange) evaluateMissingLUNs(ctx context.Context, view iscsiView) (ok bool, why string, err error) {
 	labels, err := readLabels(ctx, c.task)
 	if err != nil {
 		return false, "", err
@@ -235,13 +249,15 @@ func (c *sessionChange) judgeMissingLUNs(ctx context.Context, view iscsiView) (o
 
 // judge reports whether the run may continue without some clients. Silent clients do not stop a run
 // that has nothing to do with an installation. note goes into the step's message.
-func (c *sessionChange) judge(
-	ctx context.Context, note string, failed, silent []string,
+func (c *sessionChange) evaluate(
+	ctx context.Context, note string, failed, unreachable []string,
 ) (ok bool, why string, err error) {
-	t, left := c.task, slices.Concat(failed, silent)
+	t, left := c.task, slices.Concat(failed, unreachable)
 	isVerificationOnly := t.Outline.UpToDate && !t.Outline.Continues
-	isOfInstallation := c.request == logOut || t.Op == ncn.OpPostRebuildKube || t.Op.Rebuilds() && !isVerificationOnly
-	isBlocked := len(failed) > 0 || len(silent) > 0 && isOfInstallation
+	isRealRebuild := t.Op.Rebuilds() && !isVerificationOnly
+	isPartOfInstall := c.request == logOut || t.Op == ncn.OpPostRebuildKube || isRealRebuild
+	needsUnreachable := len(unreachable) > 0 && isPartOfInstall
+	isBlocked := len(failed) > 0 || needsUnreachable
 	if isBlocked && !isWaived(t, waiveISCSIClients) {
 		return false, joinReasons(left) + "; " + adviceForClients, nil
 	}
@@ -264,15 +280,15 @@ type iscsiView struct {
 
 func (v iscsiView) names() []string { return slices.Sorted(maps.Keys(v.clients)) }
 
-// describeSilentClients returns the clients that have sessions, and have not responded. A node that
-// is down has no sessions, and makes new ones at its boot.
-func (v iscsiView) describeSilentClients(replies map[string]clientReply) (silent []string) {
+// describeUnreachableClients returns the clients that have sessions, and have not responded. A node
+// that is down has no sessions, and makes new ones at its boot.
+func (v iscsiView) describeUnreachableClients(replies map[string]clientReply) (unreachable []string) {
 	for _, name := range v.names() {
-		if reply, wasAsked := replies[name]; wasAsked && reply.state == "" && v.clients[name] {
-			silent = append(silent, reply.describe(name))
+		if reply, wasQueried := replies[name]; wasQueried && reply.state == "" && v.clients[name] {
+			unreachable = append(unreachable, reply.describe(name))
 		}
 	}
-	return silent
+	return unreachable
 }
 
 // readISCSI finds the clients. Each client uses all targets, so the others stand in for a worker
@@ -304,7 +320,8 @@ func (p *plugin) readISCSI(ctx context.Context, worker machine) (iscsiView, erro
 		return view, err
 	}
 	hasLUNs := slices.ContainsFunc(targets, func(t iscsiTarget) bool { return t.luns > 0 })
-	areAllListed := isUnused || hasLUNs && !slices.ContainsFunc(targets, iscsiTarget.isListFull)
+	areListsComplete := hasLUNs && !slices.ContainsFunc(targets, iscsiTarget.isListFull)
+	areAllListed := isUnused || areListsComplete
 	if p.HSM == nil && areAllListed {
 		return view, nil
 	}
@@ -313,7 +330,8 @@ func (p *plugin) readISCSI(ctx context.Context, worker machine) (iscsiView, erro
 	}
 	nodes, err := p.HSM.ManagedNodes(ctx)
 	for _, n := range nodes {
-		view.clients[n.XName] = view.clients[n.XName] || n.Ready && !areAllListed
+		mayBeUnlisted := n.Ready && !areAllListed
+		view.clients[n.XName] = view.clients[n.XName] || mayBeUnlisted
 	}
 	return view, err
 }
@@ -338,11 +356,11 @@ func (t iscsiTarget) isListFull() bool {
 
 // readTargets asks all workers. One that is unreachable counts as no target.
 func readTargets(ctx context.Context, m machine) ([]iscsiTarget, error) {
-	targets, err := jobscope.ReadOnceInPreview(ctx, m.askAllTargets)
+	targets, err := jobscope.ReadOnceInPreview(ctx, m.queryAllTargets)
 	return slices.Clone(targets), err
 }
 
-func (m machine) askAllTargets(ctx context.Context) ([]iscsiTarget, error) {
+func (m machine) queryAllTargets(ctx context.Context) ([]iscsiTarget, error) {
 	workers, err := m.listRole(ctx, lifecycle.Worker)
 	if err != nil {
 		return nil, err
@@ -354,7 +372,7 @@ func (m machine) askAllTargets(ctx context.Context) ([]iscsiTarget, error) {
 		slots <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			response, err := worker.ask(ctx, scripts.Command("csm.iscsi-target"))
+			response, err := worker.query(ctx, scripts.Command("csm.iscsi-target"))
 			targets[i] = parseTarget(worker.Name, response)
 			targets[i].hasResponded = err == nil
 		})
@@ -380,9 +398,9 @@ func parseTarget(name, response string) iscsiTarget {
 type clientRequest string
 
 const (
-	askStatus clientRequest = "status" // is a login pending, and would a logout be refused?
-	logOut    clientRequest = "logout"
-	logIn     clientRequest = "login"
+	queryStatus clientRequest = "status" // is a login pending, and would a logout be refused?
+	logOut      clientRequest = "logout"
+	logIn       clientRequest = "login"
 )
 
 // The states that a client prints.
@@ -391,7 +409,7 @@ const (
 	clientDone    = "state=done"
 )
 
-// logoutRefused follows the reason in a client's response to askStatus.
+// logoutRefused follows the reason in a client's response to queryStatus.
 const logoutRefused = "logout=refused"
 
 // clientReply is the output of one client. The state is empty if the client has not responded.
@@ -467,8 +485,8 @@ func (m machine) relay(
 }
 
 func (m machine) relayToBatch(ctx context.Context, worker, clients string, request clientRequest) (string, error) {
-	if request == askStatus {
-		return m.ask(ctx, scripts.Command("csm.iscsi-status", worker, clients))
+	if request == queryStatus {
+		return m.query(ctx, scripts.Command("csm.iscsi-status", worker, clients))
 	}
 	const timeout = 7 * time.Minute
 	limited, cancel := context.WithTimeout(ctx, timeout)

@@ -70,18 +70,19 @@ func renewOrPromote(ctx context.Context, t ncn.Task, first machine) error {
 	if err == nil {
 		err = checkCertificatesExist(ctx, t, first)
 	}
-	isCurable := errors.As(err, new(*lifecycle.ExitError)) || errors.Is(err, lifecycle.Precondition)
-	if !isCurable {
+	isFixable := errors.As(err, new(*lifecycle.ExitError)) || errors.Is(err, lifecycle.Precondition)
+	if !isFixable {
 		return err
 	}
-	uncured := promote(ctx, t, first)
-	if uncured == nil {
-		uncured = checkCertificatesExist(ctx, t, first)
+
+	promoteErr := promote(ctx, t, first)
+	if promoteErr == nil {
+		promoteErr = checkCertificatesExist(ctx, t, first)
 	}
-	if uncured != nil {
+	if promoteErr != nil {
 		return lifecycle.Precondition.Errorf("the join command cannot be renewed: %s; nor by "+
 			"promote-initial-master.sh: %w; run that script on %s, and repair what fails",
-			err.Error(), uncured, first.Name)
+			err.Error(), promoteErr, first.Name)
 	}
 	return nil
 }
@@ -92,8 +93,12 @@ func checkCertificatesExist(ctx context.Context, t ncn.Task, first machine) erro
 	if t.Node.Role != lifecycle.Master {
 		return nil
 	}
-	if exists, err := first.has(ctx, "kubeadm-certs"); exists || err != nil {
+	exists, err := first.has(ctx, "kubeadm-certs")
+	if err != nil {
 		return err
 	}
-	return lifecycle.Precondition.Errorf("the Secret kubeadm-certs is missing")
+	if !exists {
+		return lifecycle.Precondition.Errorf("the Secret kubeadm-certs is missing")
+	}
+	return nil
 }

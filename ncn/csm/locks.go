@@ -31,7 +31,7 @@ type hsmLocks struct {
 // reserved, or closed to reservations, unless this program has the key of that component's
 // reservation (Config.DeputyKeys). CSM advises to keep the management nodes and their BMCs locked
 // against the power control and firmware services. These locks bind this program too, unless it has
-// a reservation, or the caller allows locked BMCs ([power.AllowLocked]). HSM does not tell who
+// a reservation, or the caller allows locked BMCs ([power.AllowLocked]). HSM does not markSeen who
 // locked a component.
 //
 // Nothing is cached.
@@ -85,7 +85,8 @@ func (l *hsmLocks) queryHSMLock(ctx context.Context, bmc power.BMC) (power.Lock,
 	if err != nil && !isNoComponentError(err) {
 		return power.Lock{}, err
 	}
-	if err != nil || len(response.Components) == 0 && len(response.NotFound) > 0 {
+	knowsNone := len(response.Components) == 0 && len(response.NotFound) > 0
+	if isNoComponentError(err) || knowsNone {
 		return power.Lock{}, lifecycle.NotFound.Errorf("HSM knows neither %s nor any of its nodes, so the lock is "+
 			"unknown: look at `cray hsm state components describe %s`", bmc.Name, bmc.Name)
 	}
@@ -123,19 +124,19 @@ func (s lockStatus) checkCoversComponents(ids []string) error {
 		return lifecycle.Internal.Errorf(
 			"HSM's response about locks "+format+": check the proxies between this program and HSM", args...)
 	}
-	told := map[string]bool{}
-	tell := func(id string) error {
+	seen := map[string]bool{}
+	markSeen := func(id string) error {
 		switch {
 		case !slices.Contains(ids, id):
 			return fail("includes %.64q, which was not requested", id)
-		case told[id]:
+		case seen[id]:
 			return fail("has %s twice", id)
 		}
-		told[id] = true
+		seen[id] = true
 		return nil
 	}
 	for _, c := range s.Components {
-		if err := tell(c.ID); err != nil {
+		if err := markSeen(c.ID); err != nil {
 			return err
 		}
 		if c.Locked == nil || c.Reserved == nil || c.ReservationDisabled == nil {
@@ -143,12 +144,12 @@ func (s lockStatus) checkCoversComponents(ids []string) error {
 		}
 	}
 	for _, id := range s.NotFound {
-		if err := tell(id); err != nil {
+		if err := markSeen(id); err != nil {
 			return err
 		}
 	}
 	for _, id := range ids {
-		if !told[id] {
+		if !seen[id] {
 			return fail("leaves out %s", id)
 		}
 	}
@@ -183,6 +184,7 @@ func (l *hsmLocks) combineLocks(ctx context.Context, all []componentLock) (power
 			disabled = append(disabled, c.ID)
 		}
 	}
+
 	lock.Locked, lock.Reserved, lock.Disabled = len(locked) > 0, len(reserved) > 0, len(disabled) > 0
 	switch command := "`cray hsm locks %s create --component-ids %s`"; {
 	case lock.Reserved:
@@ -218,12 +220,15 @@ func (l *hsmLocks) ownsReservation(ctx context.Context, id string) (bool, error)
 		return false, nil
 	}
 	cred, err := l.keys.Credential(ctx, "deputy/"+id)
-	if lifecycle.KindOf(err) == lifecycle.NotFound || err == nil && cred.Password.IsZero() {
+	switch {
+	case lifecycle.KindOf(err) == lifecycle.NotFound:
+		return false, nil
+	case err != nil:
+		return false, err
+	case cred.Password.IsZero():
 		return false, nil
 	}
-	if err != nil {
-		return false, err
-	}
+
 	type key struct{ ID, Key string }
 	var response struct{ Success []struct{ ID string } } // a component with a wrong key is missing here
 	_, err = l.http.Do(ctx, httpx.Request{
@@ -231,5 +236,8 @@ func (l *hsmLocks) ownsReservation(ctx context.Context, id string) (bool, error)
 		JSON:       struct{ DeputyKeys []key }{[]key{{id, cred.Password.Reveal()}}},
 		Repeatable: true, Secrets: []lifecycle.Secret{cred.Password},
 	}, &response)
-	return err == nil && len(response.Success) == 1 && response.Success[0].ID == id, err
+	if err != nil {
+		return false, err
+	}
+	return len(response.Success) == 1 && response.Success[0].ID == id, nil
 }

@@ -79,17 +79,17 @@ func (m machine) runScript(ctx context.Context, name string, args ...string) err
 	return err
 }
 
-// askTimeout limits one question to a node.
-const askTimeout = 2 * time.Minute
+// queryTimeout limits one question to a node.
+const queryTimeout = 2 * time.Minute
 
 // ask runs a command that changes nothing. A node that hangs is Unavailable.
-func (m machine) ask(ctx context.Context, cmd lifecycle.Command) (string, error) {
-	limited, cancel := context.WithTimeout(ctx, askTimeout)
+func (m machine) query(ctx context.Context, cmd lifecycle.Command) (string, error) {
+	limited, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	cmd.ReadOnly = true
 	out, err := m.run(limited, cmd)
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
-		err = lifecycle.Unavailable.Errorf("%s did not respond within %v", m.Name, askTimeout)
+		err = lifecycle.Unavailable.Errorf("%s did not respond within %v", m.Name, queryTimeout)
 	}
 	if err != nil {
 		return "", err
@@ -109,7 +109,7 @@ const (
 
 // has reports whether the node has a file or a working service.
 func (m machine) has(ctx context.Context, what string) (bool, error) {
-	response, err := m.ask(ctx, scripts.Command("csm.has-resource", what))
+	response, err := m.query(ctx, scripts.Command("csm.has-resource", what))
 	return response == "yes", err
 }
 
@@ -136,7 +136,7 @@ const (
 
 // features returns the optional parts of CSM that the node has.
 func (m machine) features(ctx context.Context) ([]string, error) {
-	response, err := m.ask(ctx, scripts.Command("csm.features"))
+	response, err := m.query(ctx, scripts.Command("csm.features"))
 	return strings.Fields(response), err
 }
 
@@ -145,8 +145,8 @@ func (m machine) hasFeature(ctx context.Context, feature string) (bool, error) {
 	return slices.Contains(features, feature), err
 }
 
-// servesWith returns a test of whether the task's node is in service, and has a feature.
-func servesWith(feature string) func(context.Context, ncn.Task) (bool, error) {
+// isInServiceWith returns a test of whether the task's node is in service, and has a feature.
+func isInServiceWith(feature string) func(context.Context, ncn.Task) (bool, error) {
 	return func(ctx context.Context, t ncn.Task) (bool, error) {
 		if !t.Outline.Reachable || !t.Outline.Serves {
 			return false, nil
@@ -160,9 +160,9 @@ func servesWith(feature string) func(context.Context, ncn.Task) (bool, error) {
 func (m machine) findMaster(ctx context.Context, match func(features []string) bool) (*machine, error) {
 	masters, err := m.listRole(ctx, lifecycle.Master)
 	for _, master := range masters {
-		features, unanswered := master.features(ctx)
-		if unanswered != nil {
-			err = unanswered
+		features, queryErr := master.features(ctx)
+		if queryErr != nil {
+			err = queryErr
 		} else if match(features) {
 			return &master, nil
 		}
@@ -177,7 +177,7 @@ func (m machine) findMasterWith(ctx context.Context, feature string) (*machine, 
 // runningImage returns the image on the node's kernel command line, which is zero after a boot from
 // disk.
 func (m machine) runningImage(ctx context.Context) (ncn.ImageRef, error) {
-	cmdline, err := m.ask(ctx, scripts.Command("csm.cmdline"))
+	cmdline, err := m.query(ctx, scripts.Command("csm.cmdline"))
 	settings, _ := readCmdline(m.Node, cmdline)
 	return settings.Image, err
 }

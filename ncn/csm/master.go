@@ -159,8 +159,12 @@ func restartAPIServer(t ncn.Task) []lifecycle.Step {
 		Help:    "Compare /" + encryptionDir + " with that of another master.",
 		Done: func(ctx context.Context) (bool, error) {
 			if t.Op == ncn.OpRestore {
-				if hasKeys, err := m.has(ctx, encryptionKeys); !hasKeys {
-					return err == nil, err
+				hasKeys, err := m.has(ctx, encryptionKeys)
+				if err != nil {
+					return false, err
+				}
+				if !hasKeys {
+					return true, nil
 				}
 			}
 			return m.has(ctx, secrets)

@@ -28,13 +28,16 @@ type networkBoot struct {
 	isPlanning bool
 }
 
-func (p *plugin) readNetworkBoot(ctx context.Context, m machine) (b networkBoot, err error) {
-	b = networkBoot{plugin: p, node: m}
-	if b.nodes, err = jobscope.ReadOnceInPreview(ctx, m.site.Inventory.Nodes); err != nil {
-		return b, err
+func (p *plugin) readNetworkBoot(ctx context.Context, m machine) (networkBoot, error) {
+	nodes, err := jobscope.ReadOnceInPreview(ctx, m.site.Inventory.Nodes)
+	if err != nil {
+		return networkBoot{}, err
 	}
-	b.entry, err = p.BSS.Get(ctx, m.XName)
-	return b, err
+	entry, err := p.BSS.Get(ctx, m.XName)
+	if err != nil {
+		return networkBoot{}, err
+	}
+	return networkBoot{plugin: p, node: m, entry: entry, nodes: nodes}, nil
 }
 
 // check refuses a boot that cannot succeed (I16), and changes nothing. No check
@@ -82,6 +85,7 @@ func (b networkBoot) checkImage(ctx context.Context) error {
 		return lifecycle.Precondition.Errorf("BSS is missing the kernel, initrd or metal.server: %s",
 			setAnotherImage)
 	}
+
 	var urls, images []string
 	for _, file := range files {
 		url := strings.Replace(file, "s3://", s3, 1)
@@ -92,6 +96,7 @@ func (b networkBoot) checkImage(ctx context.Context) error {
 			return err
 		}
 	}
+
 	statuses, err := b.probeImageURLs(ctx, urls)
 	for i, status := range statuses {
 		private := status == "403" && strings.HasPrefix(files[i], "s3://") // BSS signs the address for the node
@@ -108,9 +113,9 @@ func (b networkBoot) checkImage(ctx context.Context) error {
 // node.
 func (b networkBoot) probeImageURLs(ctx context.Context, urls []string) ([]string, error) {
 	var why error
-	asked := 0
+	responded := 0
 	for from := range b.yieldProbers {
-		response, err := b.node.peer(from).ask(ctx, scripts.Command("csm.http-status", withCount(urls)...))
+		response, err := b.node.peer(from).query(ctx, scripts.Command("csm.http-status", withCount(urls)...))
 		statuses := strings.Fields(response)
 		if err != nil || len(statuses) != len(urls) {
 			why = cmp.Or(why, err, fmt.Errorf("%s returned %q", from.Name, statuses))
@@ -122,11 +127,11 @@ func (b networkBoot) probeImageURLs(ctx context.Context, urls []string) ([]strin
 		}
 		url, _, _ := strings.Cut(urls[i], "?")
 		why = fmt.Errorf("HTTP status %s for %s", statuses[i], url)
-		if asked++; asked == 3 {
+		if responded++; responded == 3 {
 			break
 		}
 	}
-	if asked == 0 && b.isDown { // no other node responds, so this one must boot first
+	if responded == 0 && b.isDown { // no other node responds, so this one must boot first
 		return nil, ctx.Err()
 	}
 	return nil, cmp.Or(
@@ -162,8 +167,10 @@ func (b networkBoot) checkImageExistsForRole(ctx context.Context, image string) 
 	case errors.Is(err, lifecycle.NotFound):
 		return lifecycle.Precondition.Errorf("IMS has no image %s: upload it, or %s", image,
 			setAnotherImage)
-	case err != nil || !b.installs:
+	case err != nil:
 		return err
+	case !b.installs:
+		return nil
 	case strings.HasPrefix(image, "boot-images/") && name == image && !b.anyNodeRunsImage(ctx, image):
 		return lifecycle.Precondition.Errorf(
 			"no node runs the private image %s, so nothing shows that it exists: register it in IMS "+
@@ -179,6 +186,7 @@ func (b networkBoot) checkImageExistsForRole(ctx context.Context, image string) 
 	case forStorage != forKube:
 		return nil
 	}
+
 	for _, n := range b.nodes {
 		if (n.Role == lifecycle.Storage) == storage {
 			continue

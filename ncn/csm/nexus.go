@@ -36,7 +36,7 @@ const (
 // is down, a node cannot pull them, so it must have them already. The config map has one image per
 // line.
 func readNexusImages(ctx context.Context, t ncn.Task) ([]string, error) {
-	if !preparesErasing(t) {
+	if !precedesWipe(t) {
 		return nil, ncn.NotNeeded
 	}
 	const name = nexusNamespace + "/" + precacheConfigMap
@@ -53,6 +53,7 @@ func readNexusImages(ctx context.Context, t ncn.Task) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var m struct {
 		Data map[string]string `json:"data"`
 	}
@@ -134,10 +135,13 @@ func (w nexusPull) pullWithRetry(ctx context.Context, images []string) error {
 			switch {
 			case err != nil && lifecycle.KindOf(err).Temporary() && ctx.Err() == nil:
 				return false, err.Error(), lifecycle.SafePoint(ctx)
-			case err != nil || len(failed) == 0:
-				return err == nil, "", err
+			case err != nil:
+				return false, "", err
+			case len(failed) == 0:
+				return true, "", nil
 			}
-			w.isQuiet = true // the progress of a retry would hide the failure
+
+			w.isQuiet = true // progress reports from a retry would hide the failure
 			permanent := slices.DeleteFunc(slices.Clone(failed), func(err error) bool {
 				return w.isTemporary(ctx, err, began)
 			})
@@ -158,8 +162,12 @@ func (w nexusPull) isTemporary(ctx context.Context, err error, began time.Time) 
 		return kind.Temporary() || kind == lifecycle.Unknown
 	}
 	runs, err := w.site.Journal.Find(ctx, journal.Query{Target: pull.Host})
-	return err != nil || slices.ContainsFunc(runs, func(r journal.RunSummary) bool {
-		return !r.ReadOnly && (r.State == lifecycle.StateOpen || !r.Ended.Before(began))
+	if err != nil {
+		return true
+	}
+	return slices.ContainsFunc(runs, func(r journal.RunSummary) bool {
+		overlapsPull := r.State == lifecycle.StateOpen || !r.Ended.Before(began)
+		return !r.ReadOnly && overlapsPull
 	})
 }
 
@@ -173,6 +181,7 @@ func (w nexusPull) pullOnOtherWorkers(ctx context.Context, images []string) ([]e
 	if !isMoving && log.isRecent(images) {
 		return nil, nil
 	}
+
 	nodes, err := w.readNodes(ctx, log, images, isMoving)
 	if err != nil {
 		return nil, err
@@ -191,6 +200,7 @@ func (w nexusPull) pullOnOtherWorkers(ctx context.Context, images []string) ([]e
 			return nil, fmt.Errorf("worker %s of the cluster is not in the inventory; add it: %w", n.Name, err)
 		}
 	}
+
 	failed := pullOnAllNodes(ctx, w, workers, images)
 	if ctx.Err() != nil {
 		return nil, fmt.Errorf("stopped while pulling the images of Nexus: %w", ctx.Err())
@@ -252,10 +262,10 @@ func newPullKey(n kube.Node, images []string) pullKey {
 // pullOnAllNodes notifies observers from the caller's goroutine, as they require.
 func pullOnAllNodes(ctx context.Context, w nexusPull, nodes []lifecycle.Node, images []string) [][]error {
 	var (
-		pulling sync.WaitGroup
-		failed  = make([][]error, len(nodes))
-		next    = make(chan int, len(nodes))
-		told    = make(chan string)
+		pulling  sync.WaitGroup
+		failed   = make([][]error, len(nodes))
+		next     = make(chan int, len(nodes))
+		progress = make(chan string)
 	)
 	for i := range nodes {
 		next <- i
@@ -264,15 +274,15 @@ func pullOnAllNodes(ctx context.Context, w nexusPull, nodes []lifecycle.Node, im
 	for range min(maxConcurrentPulls, len(nodes)) {
 		pulling.Go(func() {
 			for i := range next {
-				failed[i] = pullOnNode(ctx, w.peer(nodes[i]), images, told)
+				failed[i] = pullOnNode(ctx, w.peer(nodes[i]), images, progress)
 			}
 		})
 	}
 	go func() {
 		pulling.Wait()
-		close(told)
+		close(progress)
 	}()
-	for what := range told {
+	for what := range progress {
 		w.notifyProgress(ctx, what)
 	}
 	return failed
@@ -294,9 +304,9 @@ func (w nexusPull) readNodes(ctx context.Context, log *jobPulls, images []string
 		if n.Name == w.Name || n.IsControlPlane() {
 			continue
 		}
-		isFit := whyUnschedulable(n) == ""
-		hasSpare = hasSpare || isFit
-		if _, hasPulled := log.done.Load(newPullKey(n, images)); !hasPulled || !isFit {
+		isSchedulable := whyUnschedulable(n) == ""
+		hasSpare = hasSpare || isSchedulable
+		if _, hasPulled := log.done.Load(newPullKey(n, images)); !hasPulled || !isSchedulable {
 			names = append(names, n.Name)
 		}
 	}
@@ -309,30 +319,33 @@ func (w nexusPull) readNodes(ctx context.Context, log *jobPulls, images []string
 // listOtherSchedulableWorkers returns the workers that could take Nexus while the node is away.
 func listOtherSchedulableWorkers(ctx context.Context, w nexusPull, nodes []kube.Node) ([]kube.Node, error) {
 	var (
-		workers []kube.Node
-		unfit   []string
+		workers       []kube.Node
+		unschedulable []string
 	)
 	for _, n := range nodes {
 		if n.Name == w.Name || n.IsControlPlane() {
 			continue
 		}
 		if why := whyUnschedulable(n); why != "" {
-			unfit = append(unfit, n.Name+" "+why)
+			unschedulable = append(unschedulable, n.Name+" "+why)
 			continue
 		}
 		workers = append(workers, n)
 	}
 	if len(workers) == 0 {
 		alone, err := isOnlyWorker(ctx, w)
-		if alone || err != nil {
+		if err != nil {
 			return nil, err
+		}
+		if alone {
+			return nil, nil
 		}
 		return nil, lifecycle.Unavailable.Errorf(
 			"no other worker can take Nexus while %s is away (%s); bring one back first", w.Name,
-			cmp.Or(joinReasons(unfit), "none is in Kubernetes"))
+			cmp.Or(joinReasons(unschedulable), "none is in Kubernetes"))
 	}
-	if len(unfit) > 0 {
-		w.notifyProgress(ctx, "not pulled where it cannot start: "+joinReasons(unfit))
+	if len(unschedulable) > 0 {
+		w.notifyProgress(ctx, "not pulled where it cannot start: "+joinReasons(unschedulable))
 	}
 	return workers, nil
 }
@@ -362,13 +375,13 @@ func whyUnschedulable(n kube.Node) (why string) {
 
 // pullOnNode pulls the images on one node, one after the other.
 func pullOnNode(
-	ctx context.Context, node machine, images []string, told chan<- string,
+	ctx context.Context, node machine, images []string, progress chan<- string,
 ) (failed []error) {
 	for _, image := range images {
 		if ctx.Err() != nil {
 			return failed
 		}
-		told <- node.Name + " pulls " + image
+		progress <- node.Name + " pulls " + image
 		if err := guard.Call("the pull", func() error { return pullImage(ctx, node, image) }); err != nil {
 			failed = append(failed, err)
 		}
@@ -383,16 +396,16 @@ func pullImage(ctx context.Context, node machine, image string) error {
 	if err == nil {
 		return nil
 	}
-	kind, said := lifecycle.KindOf(err), err.Error()
+	kind, reason := lifecycle.KindOf(err), err.Error()
 	var exit *lifecycle.ExitError
 	switch {
 	case errors.As(err, &exit):
-		said = fmt.Sprintf("exit status %d: %s", exit.Status, lastLine(exit.Stderr))
+		reason = fmt.Sprintf("exit status %d: %s", exit.Status, lastLine(exit.Stderr))
 	case ctx.Err() != nil:
-		kind, said = lifecycle.KindOf(ctx.Err()), fmt.Sprintf("not done after %v", pullTimeout)
+		kind, reason = lifecycle.KindOf(ctx.Err()), fmt.Sprintf("not done after %v", pullTimeout)
 	}
 	return &lifecycle.Error{Host: node.Name, Kind: kind,
-		Err: &pullError{image: image, reason: said, err: err}}
+		Err: &pullError{image: image, reason: reason, err: err}}
 }
 
 // pullError is a failed pull: a short text for the operator, and the cause for Unwrap.

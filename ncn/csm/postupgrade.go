@@ -37,10 +37,15 @@ func (p *plugin) planPostUpgrade(ctx context.Context, t ncn.Task) error {
 // do not tell.
 func (p *plugin) checkReleaseChanges(ctx context.Context, t ncn.Task) error {
 	if t.Node.Role == lifecycle.Master {
-		if isBehind, err := isControlPlaneBehind(ctx, t.Host.Site()); isBehind || err != nil {
+		isBehind, err := isControlPlaneBehind(ctx, t.Host.Site())
+		if err != nil {
 			return err
 		}
+		if isBehind {
+			return nil
+		}
 	}
+
 	releases := map[int]bool{}
 	for _, image := range slices.Concat(t.Outline.Replaced, t.Outline.Installed) {
 		release, err := p.releaseOf(ctx, image)
@@ -49,7 +54,7 @@ func (p *plugin) checkReleaseChanges(ctx context.Context, t ncn.Task) error {
 		}
 		releases[release] = true
 	}
-	byHand := "run the step post-upgrade on " + t.Node.Name
+	advice := "run the step post-upgrade on " + t.Node.Name
 	isUnknown := releases[0]
 	delete(releases, 0)
 	switch {
@@ -58,10 +63,10 @@ func (p *plugin) checkReleaseChanges(ctx context.Context, t ncn.Task) error {
 	case isUnknown:
 		return fmt.Errorf(
 			"%w: the images do not tell their release; if it has changed, %s",
-			ncn.NotNeeded, byHand)
+			ncn.NotNeeded, advice)
 	case len(releases) == 0:
 		return fmt.Errorf("%w: this job changes no image; if an earlier one has changed the release, %s",
-			ncn.NotNeeded, byHand)
+			ncn.NotNeeded, advice)
 	}
 	return ncn.NotNeeded
 }
@@ -94,6 +99,7 @@ func isControlPlaneBehind(ctx context.Context, site *ncn.Site) (bool, error) {
 			newest = max(newest, parseMinor(n.KubeletVersion))
 		}
 	}
+
 	servers, err := site.Kube.Pods(ctx, kube.PodQuery{Namespace: "kube-system", Labels: "component=kube-apiserver"})
 	for _, pod := range servers.Pods {
 		for _, c := range pod.Containers {
@@ -120,6 +126,7 @@ func (p *plugin) checkClassOnOneRelease(ctx context.Context, t ncn.Task) error {
 	if err != nil {
 		return err
 	}
+
 	byKind, ofJob := map[string][]string{}, map[string]bool{}
 	for i, n := range nodes {
 		byKind[releases[i]] = append(byKind[releases[i]], n.Name)
@@ -130,6 +137,7 @@ func (p *plugin) checkClassOnOneRelease(ctx context.Context, t ncn.Task) error {
 	if len(byKind) == 1 {
 		return nil
 	}
+
 	var kinds []string
 	for _, kind := range slices.Sorted(maps.Keys(byKind)) {
 		kinds = append(kinds, kind+" on "+joinReasons(byKind[kind]))
@@ -204,8 +212,8 @@ func (p *plugin) finishKubernetesRelease(t ncn.Task, usesCilium bool) (steps []l
 		})
 	}
 	inDocs := func(script string) []string {
-		const folder = "/usr/share/doc/csm/upgrade/"
-		return []string{folder + "scripts/k8s/" + script, folder + "1.2/scripts/k8s/" + script}
+		const dir = "/usr/share/doc/csm/upgrade/"
+		return []string{dir + "scripts/k8s/" + script, dir + "1.2/scripts/k8s/" + script}
 	}
 	if !usesCilium {
 		add("networking", "apply the networking manifests", "Check the pods of weave and multus.",

@@ -79,7 +79,7 @@ func (p *plugin) restoreProjection(t ncn.Task) []lifecycle.Step {
 		return nil
 	}
 	site, node := t.Host.Site(), t.Node.Name
-	hasAsked := false
+	hasRequested := false
 	w := wait{"the projector on " + node, "see cray cps deployment list --nodes " + node, servicesTimeout(site)}
 	return w.step(site,
 		lifecycle.Step{
@@ -88,12 +88,12 @@ func (p *plugin) restoreProjection(t ncn.Task) []lifecycle.Step {
 		},
 		func(ctx context.Context) (bool, string, error) {
 			list, err := p.listProjectors(ctx, node)
-			if err == nil && len(list) == 0 && !hasAsked {
+			if err == nil && len(list) == 0 && !hasRequested {
 				if err = lifecycle.CheckLease(ctx); err == nil {
 					err = p.CPS.Project(ctx, node)
 				}
-				hasAsked = err == nil || errors.Is(err, lifecycle.Unknown) // such a request may have succeeded
-				if hasAsked {
+				hasRequested = err == nil || errors.Is(err, lifecycle.Unknown) // such a request may have succeeded
+				if hasRequested {
 					list, err = p.listProjectors(ctx, node)
 				}
 			}

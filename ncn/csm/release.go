@@ -70,18 +70,28 @@ func (p *plugin) releaseOfNewImage(ctx context.Context, t ncn.Task) (int, error)
 // Kubernetes nor Ceph supports a downgrade. A rollback returns to an image that the node has run.
 func (p *plugin) checkImageIsNotOlder(ctx context.Context, t ncn.Task) error {
 	next, err := p.releaseOfNewImage(ctx, t)
-	if err != nil || next == 0 || t.Op == ncn.OpRollback {
+	if err != nil {
 		return err
 	}
-	now, err := p.releaseOf(ctx, t.Outline.From)
-	if err == nil && now == 0 {
-		now, err = p.oldestReleaseOfPeers(ctx, machineOf(t), next)
+	if next == 0 || t.Op == ncn.OpRollback {
+		return nil
 	}
-	if err == nil && next < now {
+
+	now, err := p.releaseOf(ctx, t.Outline.From)
+	if err != nil {
+		return err
+	}
+	if now == 0 {
+		now, err = p.oldestReleaseOfPeers(ctx, machineOf(t), next)
+		if err != nil {
+			return err
+		}
+	}
+	if next < now {
 		return lifecycle.Precondition.Errorf("the image %s is of an older release than CSM 1.%d, which is installed; "+
 			"give a newer image, or undo an upgrade with rollback", t.Outline.To, now)
 	}
-	return err
+	return nil
 }
 
 // oldestReleaseOfPeers returns the oldest known release that the other nodes of the role run, or 0.
@@ -91,8 +101,10 @@ func (p *plugin) oldestReleaseOfPeers(ctx context.Context, m machine, enough int
 	for _, peer := range peers {
 		image, _ := peer.runningImage(ctx) // an unreachable node tells nothing
 		switch release, err := p.releaseOf(ctx, image); {
-		case err != nil, release > 0 && release <= enough:
+		case err != nil:
 			return release, err
+		case release > 0 && release <= enough:
+			return release, nil
 		case release > 0:
 			oldest = min(cmp.Or(oldest, release), release)
 		}
@@ -122,9 +134,14 @@ func (p *plugin) checkImageRole(ctx context.Context, t ncn.Task) error {
 // release has removed (its release notes). The first worker is refused for all others, because the
 // job would take the last servers away only hours later.
 func (p *plugin) checkImageKeepsDVS(ctx context.Context, t ncn.Task) error {
-	if next, err := p.releaseOfNewImage(ctx, t); err != nil || next < 7 {
+	next, err := p.releaseOfNewImage(ctx, t)
+	if err != nil {
 		return err
 	}
+	if next < 7 {
+		return nil
+	}
+
 	workers, err := machineOf(t).listRole(ctx, lifecycle.Worker)
 	for _, worker := range workers {
 		image, _ := worker.runningImage(ctx) // a worker that is unreachable serves nobody
@@ -167,12 +184,22 @@ func (p *plugin) checkPreparedForRelease(ctx context.Context, t ncn.Task) error 
 func (p *plugin) checkUpgradeScriptsHaveRun(ctx context.Context, t ncn.Task) error {
 	m := machineOf(t)
 	next, err := p.releaseOfNewImage(ctx, t)
-	if err != nil || next < 5 || !t.Outline.Serves && m.Name == m001 {
+	if err != nil {
 		return err
 	}
-	if newest, err := p.newestRunningRelease(ctx, m, next); err != nil || newest == 0 || newest >= next {
+	mayHaveLostRecords := m.Name == m001 && !t.Outline.Serves
+	if next < 5 || mayHaveLostRecords {
+		return nil
+	}
+
+	newest, err := p.newestRunningRelease(ctx, m, next)
+	if err != nil {
 		return err
 	}
+	if newest == 0 || newest >= next {
+		return nil
+	}
+
 	scripts := "prerequisites.sh"
 	if next >= 6 {
 		scripts += " and csm-upgrade.sh"
@@ -182,10 +209,14 @@ func (p *plugin) checkUpgradeScriptsHaveRun(ctx context.Context, t ncn.Task) err
 			prefix := fmt.Sprintf("%s-1.%d.", mark, next)
 			return slices.ContainsFunc(features, func(s string) bool { return strings.HasPrefix(s, prefix) })
 		}
-		return has("prepared") && (next < 6 || has("services"))
+		areServicesReady := next < 6 || has("services")
+		return has("prepared") && areServicesReady
 	})
-	if prepared != nil || err != nil {
+	if err != nil {
 		return err
+	}
+	if prepared != nil {
+		return nil
 	}
 	return lifecycle.Precondition.Errorf("the image is of CSM 1.%d, and the cluster is not prepared for that release; "+
 		"run %s of docs-csm first", next, scripts)
@@ -201,8 +232,12 @@ func (p *plugin) newestRunningRelease(ctx context.Context, m machine, enough int
 	for _, node := range nodes {
 		image, _ := m.peer(node).runningImage(ctx) // an unreachable node tells nothing
 		release, err := p.releaseOf(ctx, image)
-		if newest = max(newest, release); err != nil || newest >= enough {
-			return newest, err
+		if err != nil {
+			return 0, err
+		}
+		newest = max(newest, release)
+		if newest >= enough {
+			return newest, nil
 		}
 	}
 	return newest, ctx.Err()
@@ -210,9 +245,14 @@ func (p *plugin) newestRunningRelease(ctx context.Context, m machine, enough int
 
 // checkNoLegacyEtcdClusters refuses an image whose Kubernetes cannot run the old operator of etcd.
 func (p *plugin) checkNoLegacyEtcdClusters(ctx context.Context, t ncn.Task) error {
-	if next, err := p.releaseOfNewImage(ctx, t); err != nil || next < 5 {
+	next, err := p.releaseOfNewImage(ctx, t)
+	if err != nil {
 		return err
 	}
+	if next < 5 {
+		return nil
+	}
+
 	clusters, err := listOptionalKubeObjects(ctx, t, kube.ObjectQuery{
 		Group: "etcd.database.coreos.com", Version: "v1beta2", Resource: "etcdclusters",
 	})

@@ -187,9 +187,9 @@ func (p *plugin) actions() (all []ncn.Action) {
 	withBSS(must, stepid.FirstMaster, when(p.mayNeedPromotion, p.promoteOtherMaster), masters, rebuild)
 	withBSS(must, stepid.JoinCommand, work(p.renewJoinCommand), kubernetes, rebuild)
 	withBSS(must, "keep-osds", work(p.disableClusterBootstrap), storage, rebuild)
-	add(may, "image-cleanup", when(servesWith(featureImageCleanup), cleanUpImages), storage, rebuild)
+	add(may, "image-cleanup", when(isInServiceWith(featureImageCleanup), cleanUpImages), storage, rebuild)
 	add(may, "nexus-images", withFacts(readNexusImages, p.pullNexusImages), workers, rebuild)
-	add(may, "worker-prechecks", when(servesWith(featurePrechecks), runWorkerPrechecks), workers)
+	add(may, "worker-prechecks", when(isInServiceWith(featurePrechecks), runWorkerPrechecks), workers)
 	withCFS(must, earlyDisabling, earlyCFSDisabling{p}, anyRole, rebuild, reboot)
 
 	phase = ncn.Off

@@ -47,10 +47,13 @@ func (p *plugin) checkJoinsExistingCeph(ctx context.Context, node lifecycle.Node
 			"its first boot would make a new Ceph cluster: take %s out of runcmd in its user-data", bootstrapCeph)
 	}
 	erase, err := p.readGlobalData(ctx, wipeOSDsKey)
-	if err == nil && erase != "no" {
+	if err != nil {
+		return err
+	}
+	if erase != "no" {
 		return lifecycle.Precondition.Errorf(`%s is %v in the meta-data of Global: set it to "no"`, wipeOSDsKey, erase)
 	}
-	return err
+	return nil
 }
 
 func hasFirstBootCommand(e bss.Entry, text string) bool {
@@ -148,7 +151,7 @@ func (m machine) copyKubeconfigFromMaster(ctx context.Context) error {
 }
 
 func (m machine) joinSpire(ctx context.Context) error {
-	keys, err := m.ask(ctx, scripts.Command("csm.public-keys"))
+	keys, err := m.query(ctx, scripts.Command("csm.public-keys"))
 	if err != nil {
 		return err
 	}
@@ -182,7 +185,10 @@ func checkMasterHasSpireScript(ctx context.Context, t ncn.Task) error {
 		hasMasters = true
 		return slices.Contains(features, featureSpireScript)
 	})
-	if master != nil || !hasMasters {
+	if master != nil {
+		return nil
+	}
+	if !hasMasters { // no master responded, or the inventory has none
 		return err
 	}
 	return lifecycle.Precondition.Errorf("no master has /opt/cray/platform-utils/spire/fix-spire-on-storage.sh, " +
@@ -198,7 +204,7 @@ func checkCephImagesNotLocal(ctx context.Context, t ncn.Task) error {
 	peers, err := machineOf(t).listPeers(ctx, lifecycle.Storage)
 	for _, peer := range peers {
 		var images string
-		if images, err = peer.ask(ctx, scripts.Command("csm.ceph-images")); err != nil {
+		if images, err = peer.query(ctx, scripts.Command("csm.ceph-images")); err != nil {
 			continue
 		}
 		for image := range strings.FieldsSeq(images) {

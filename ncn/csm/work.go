@@ -65,10 +65,13 @@ func when(isNeeded func(context.Context, ncn.Task) (bool, error), do work) ncn.W
 	})
 }
 
-// preparesErasing reports whether the task comes before the erasing of a reachable node, in a
+// precedesWipe reports whether the task comes before the erasing of a reachable node, in a
 // rebuild or in the operation PreRebuild.
-func preparesErasing(t ncn.Task) bool {
-	return t.Op == ncn.OpPreRebuild || t.Op.Rebuilds() && t.Outline.Erases && t.Outline.Reachable
+func precedesWipe(t ncn.Task) bool {
+	if t.Op == ncn.OpPreRebuild {
+		return true
+	}
+	return t.Op.Rebuilds() && t.Outline.Erases && t.Outline.Reachable
 }
 
 // followsInstallation reports whether the task's node has a new system that is not set up yet.

@@ -60,36 +60,55 @@ func (exclusion) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) 
 
 // isISCSITarget reports whether the worker has the role of a target at a site that uses iSCSI.
 func isISCSITarget(ctx context.Context, t ncn.Task) (bool, error) {
-	if hasRole, err := hasISCSIRole(ctx, t); !hasRole || err != nil {
+	hasRole, err := hasISCSIRole(ctx, t)
+	if err != nil {
 		return false, err
 	}
+	if !hasRole {
+		return false, nil
+	}
+
 	targets, err := readTargets(ctx, machineOf(t))
 	if err != nil {
 		return false, err
 	}
 	isUnused, err := isISCSIUnused(ctx, machineOf(t), targets)
-	return !isUnused && err == nil, err
+	if err != nil {
+		return false, err
+	}
+	return !isUnused, nil
 }
 
 // hasISCSIRole reports whether the worker is a target, or is meant to be one.
 func hasISCSIRole(ctx context.Context, t ncn.Task) (bool, error) {
 	labels, err := readLabels(ctx, t)
-	if err != nil || labels["iscsi"] == "sbps" {
-		return err == nil, err
+	if err != nil {
+		return false, err
 	}
-	return servesWith(featureISCSITarget)(ctx, t)
+	if labels["iscsi"] == "sbps" {
+		return true, nil
+	}
+	return isInServiceWith(featureISCSITarget)(ctx, t)
 }
 
 func (p *plugin) checkDVSCapacity(ctx context.Context, t ncn.Task) error {
-	if serves, err := servesWith(featureDVS)(ctx, t); !serves {
+	servesDVS, err := isInServiceWith(featureDVS)(ctx, t)
+	if err != nil {
 		return err
+	}
+	if !servesDVS {
+		return nil
 	}
 	return p.checkEnoughServers(ctx, t, featureDVS)
 }
 
 func (p *plugin) checkISCSICapacity(ctx context.Context, t ncn.Task) error {
-	if isTarget, err := isISCSITarget(ctx, t); !isTarget || !t.Outline.Serves {
+	isTarget, err := isISCSITarget(ctx, t)
+	if err != nil {
 		return err
+	}
+	if !isTarget || !t.Outline.Serves {
+		return nil
 	}
 	return p.checkEnoughServers(ctx, t, featureISCSITarget)
 }
@@ -104,6 +123,7 @@ func (p *plugin) checkEnoughServers(ctx context.Context, t ncn.Task, feature str
 	if t.Before == ncn.Shutdown { // the node is cordoned, so two runs cannot count on each other's nodes
 		spare = 0
 	}
+
 	serving, busy := 0, 0
 	for _, peer := range peers {
 		known, err := peer.site.Kube.Node(ctx, peer.Name)
@@ -121,6 +141,7 @@ func (p *plugin) checkEnoughServers(ctx context.Context, t ncn.Task, feature str
 			return nil
 		}
 	}
+
 	what, advice := "DVS with a running CPS pod", "see lsmod and cray cps deployment list"
 	if feature == featureISCSITarget {
 		what, advice = "an enabled iSCSI target with LUNs", "see systemctl status sbps-marshal and targetcli ls"
@@ -176,7 +197,7 @@ func runWorkerPrechecks(t ncn.Task) []lifecycle.Step {
 // checkNoCustomArgoHooks refuses a site that has added steps to CSM's workflow, because only Argo
 // can run them.
 func checkNoCustomArgoHooks(ctx context.Context, t ncn.Task) error {
-	ofCSM := []string{ // docs-csm 1.3 to 1.6, workflows/ncn/hooks
+	builtInHooks := []string{ // docs-csm 1.3 to 1.6, workflows/ncn/hooks
 		"check-dvs-services", "cos-prechecks-for-worker-reboots", "ensure-critical-pods-are-running",
 		"ensure-csm-rpms-installed", "ensure-etcd-pods-are-healthy", "ensure-pg-pods-are-healthy", "force-time-sync",
 		"install-csi", "move-critical-singleton-pods", "update-bss-no-wipe", "update-node-label",
@@ -189,7 +210,7 @@ func checkNoCustomArgoHooks(ctx context.Context, t ncn.Task) error {
 	for _, hook := range hooks {
 		isSelected := slices.ContainsFunc([]string{"before-all", "before-each", "after-each", "after-all"},
 			func(label string) bool { return hook.Labels[label] == "true" })
-		if isSelected && !slices.Contains(ofCSM, hook.Name) {
+		if isSelected && !slices.Contains(builtInHooks, hook.Name) {
 			foreign = append(foreign, hook.Name)
 		}
 	}
