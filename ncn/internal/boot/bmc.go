@@ -52,8 +52,12 @@ func (b BMC) HasPowerState(ctx context.Context, want power.State) (bool, error) 
 // IsOff proves that the node is off, so that none of its pods can be running, whatever Kubernetes
 // reports. The BMC must report the node off before and after the node did not respond.
 func (b BMC) IsOff(ctx context.Context) (bool, error) {
-	if off, err := b.HasPowerState(ctx, power.Off); !off || b.Machine.Exec == nil {
+	off, err := b.HasPowerState(ctx, power.Off)
+	if err != nil {
 		return false, err
+	}
+	if !off || b.Machine.Exec == nil {
+		return false, nil
 	}
 	if _, err := b.Machine.Inspect(ctx); !errors.Is(err, lifecycle.Unavailable) {
 		return false, nil // some machine has responded
@@ -122,10 +126,13 @@ func isDenied(err error) bool {
 // CheckOff refuses to arm a node that is on: only the boot of this run may erase the node.
 func (b BMC) CheckOff(ctx context.Context) error {
 	off, err := b.IsOff(ctx)
-	if err == nil && !off {
-		err = lifecycle.Precondition.Errorf("the node is on again, and was not armed; make a new plan")
+	if err != nil {
+		return err
 	}
-	return err
+	if !off {
+		return lifecycle.Precondition.Errorf("the node is on again, and was not armed; make a new plan")
+	}
+	return nil
 }
 
 // VerifyBelongsToNode checks the BMC of an unreachable node (I2), and reports whether the
@@ -140,16 +147,24 @@ func (b BMC) VerifyBelongsToNode(
 		return false, err
 	}
 	uuid, err := power.SystemUUID(ctx, b.Power, b.Address())
-	if err == nil {
-		err = b.checkNotShared(ctx, all, uuid)
-	}
-	if err != nil || uuid != "" && power.SameUUID(uuid, known) {
-		return err == nil, err
-	}
-	// a machine that is off cannot be another node in service
-	if off, err := b.HasPowerState(ctx, power.Off); off || err != nil {
+	if err != nil {
 		return false, err
 	}
+	if err := b.checkNotShared(ctx, all, uuid); err != nil {
+		return false, err
+	}
+	if uuid != "" && power.SameUUID(uuid, known) {
+		return true, nil
+	}
+
+	off, err := b.HasPowerState(ctx, power.Off)
+	if err != nil {
+		return false, err
+	}
+	if off { // a machine that is off cannot be another node in service
+		return false, nil
+	}
+
 	unverified := func(why string) error {
 		return refuse("the machine of the BMC at %s is on, and may be another node, because %s; check its console, "+
 			"and turn it off (operation power-off, with force)", node.BMC, why)

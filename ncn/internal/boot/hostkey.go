@@ -68,16 +68,22 @@ func CheckHostKeySource(
 // the reason why no such key is acceptable yet. Call it only after the run's power-on.
 func (r *Restart) inspectCommandForNewKey(ctx context.Context) (cmd lifecycle.Command, why string, err error) {
 	if !step.Succeeded(ctx, stepid.BootScript) {
-		if fetched, err := r.hasFetchedBootScript(ctx); err != nil || !fetched {
-			return cmd, "a new host key, but the node has not fetched its boot script", err
+		fetched, err := r.hasFetchedBootScript(ctx)
+		if err != nil {
+			return cmd, "", err
+		}
+		if !fetched {
+			return cmd, "a new host key, but the node has not fetched its boot script", nil
 		}
 	}
+
 	cmd = r.Machine.InspectCommand()
 	switch r.HostKey.Source {
 	case HostKeyFirstBoot:
 		cmd.AcceptUnknownHost = true
 	case HostKeyAnnounced:
-		if cmd.HostKeys, err = r.Installer.AnnouncedKeys(ctx); len(cmd.HostKeys) == 0 {
+		cmd.HostKeys, err = r.Installer.AnnouncedKeys(ctx)
+		if len(cmd.HostKeys) == 0 {
 			why = "no announced host key yet"
 		}
 	default:
@@ -110,8 +116,11 @@ func (r *Restart) inspectWithNewKey(ctx context.Context, cmd lifecycle.Command) 
 
 // checkMachineIdentity refuses a machine other than the planned one.
 func (r *Restart) checkMachineIdentity(id machine.Identity) error {
-	if err := r.Machine.CheckXNameAndUUID(id); err != nil || !id.NewKey {
+	if err := r.Machine.CheckXNameAndUUID(id); err != nil {
 		return err
+	}
+	if !id.NewKey {
+		return nil
 	}
 	if want := r.expectedUUID(); want != "" && id.UUID != want {
 		return lifecycle.Precondition.Errorf(

@@ -24,11 +24,11 @@ func (b BMC) needsOverride(device power.Device) bool { return device != power.PX
 func (b BMC) ReadOverride(ctx context.Context) (power.Boot, error) {
 	device := b.Device
 	kept, err := b.Power.BootOverride(ctx, b.Address())
-	lacksOverride := lifecycle.KindOf(err) == lifecycle.Invalid
+	isUnsupported := lifecycle.KindOf(err) == lifecycle.Invalid
 	switch {
-	case lacksOverride && !b.needsOverride(device):
+	case isUnsupported && !b.needsOverride(device):
 		return power.Boot{}, nil
-	case lacksOverride && device == power.PXE:
+	case isUnsupported && device == power.PXE:
 		err = fmt.Errorf(unusableBMC+"; if the nodes try the network first, set Site.NetworkFirst", err)
 		return power.Boot{}, lifecycle.WrapOption(err, "Site.NetworkFirst")
 	case err != nil:
@@ -113,8 +113,11 @@ func (b BMC) tryBootOverride(ctx context.Context) error {
 	if earlier.Device == power.PXE { // an interrupted try may have left it
 		earlier = b.Earlier
 	}
-	err = b.setOneTimeBootDevice(ctx, power.PXE)
-	if err = cmp.Or(err, b.restoreOverride(ctx, earlier)); err != nil {
+
+	// Restore even if setting the override failed, because the write may have taken effect.
+	setErr := b.setOneTimeBootDevice(ctx, power.PXE)
+	restoreErr := b.restoreOverride(ctx, earlier)
+	if err := cmp.Or(setErr, restoreErr); err != nil {
 		return fmt.Errorf(unusableBMC, err)
 	}
 	return nil
@@ -173,6 +176,7 @@ func (b BMC) undoOverrides(ctx context.Context) error {
 	if !b.needsRestore(ctx, kept) {
 		return nil
 	}
+
 	isDown := step.MayHaveActed(ctx, stepid.Wipe) || step.MayHaveActed(ctx, stepid.PowerOff)
 	alwaysBootsFromNetwork := kept.Persistent && kept.Device == power.PXE
 	if isDown && !hasBooted && kept.Device != power.DeviceNone && !alwaysBootsFromNetwork {
@@ -192,7 +196,8 @@ func (b BMC) mayHaveLeftOverride(ctx context.Context) bool {
 	isUnfinished := func(id string) bool { return began(id) && !step.Succeeded(ctx, id) }
 	isTestUnfinished := isUnfinished(stepid.BMCCheck) || isUnfinished(stepid.BMCRecheck)
 	hasSelectedDevice := b.IsLeftByFailedRun || began(stepid.BootDevice) || began(stepid.PowerOn)
-	return b.needsOverride(b.Device) && (isTestUnfinished || hasSelectedDevice)
+	mayHaveWritten := isTestUnfinished || hasSelectedDevice
+	return b.needsOverride(b.Device) && mayHaveWritten
 }
 
 // needsRestore reports whether the BMC's override differs from the earlier one through this run.

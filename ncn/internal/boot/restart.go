@@ -94,9 +94,13 @@ func (r *Restart) ShutdownStep(before ...step.Check) lifecycle.Step {
 		beforeCut := func(ctx context.Context) (err error) {
 			if r.IsUnverified {
 				witnesses, err = r.listWitnesses(ctx)
+				if err != nil {
+					return err
+				}
 			}
-			return cmp.Or(err, r.checkMayCutPower(ctx))
+			return r.checkMayCutPower(ctx)
 		}
+
 		err := r.turnOff(
 			ctx,
 			power.WithSoftShutdownFirst(shutdownTimeout),
@@ -105,7 +109,9 @@ func (r *Restart) ShutdownStep(before ...step.Check) lifecycle.Step {
 			power.WithTimeout(timeout),
 		)
 		if len(witnesses) > 0 {
-			err = cmp.Or(r.checkCutSparedOthers(ctx, witnesses), err)
+			if peerErr := r.undoCutIfPeerWentDown(ctx, witnesses); peerErr != nil {
+				return peerErr
+			}
 		}
 		return err
 	}
@@ -146,7 +152,8 @@ func (r *Restart) endBoot(ctx context.Context, script, boot string) error {
 	}
 	err := r.Machine.RunScript(ctx, script, boot)
 	var exit *lifecycle.ExitError
-	if errors.Is(err, lifecycle.Unknown) || errors.As(err, &exit) && exit.Status > 128 {
+	wasKilled := errors.As(err, &exit) && exit.Status > 128
+	if errors.Is(err, lifecycle.Unknown) || wasKilled {
 		return ctx.Err()
 	}
 	return err
@@ -154,7 +161,9 @@ func (r *Restart) endBoot(ctx context.Context, script, boot string) error {
 
 // checkMayCutPower asks the gate again for a system that has ignored the request to shut down.
 func (r *Restart) checkMayCutPower(ctx context.Context) error {
-	if id, loginErr := r.Machine.Inspect(ctx); loginErr != nil || id.Stopping {
+	id, loginErr := r.Machine.Inspect(ctx)
+	isGoingDown := loginErr != nil || id.Stopping
+	if isGoingDown {
 		return ctx.Err()
 	}
 	if err := step.ChainChecks(r.MayCutPower, step.CheckInterrupted)(ctx); err != nil {
@@ -311,7 +320,8 @@ func (c loggingController) Do(ctx context.Context, bmc power.BMC, a power.Action
 // cannot tell: an earlier owner may have sent a command.
 func (r *Restart) WasPowerOnDenied(ctx context.Context) bool {
 	e, _ := lifecycle.ExecutionFrom(ctx)
-	return !e.Resumed && r.powerOn.sent > 0 && r.powerOn.denied == r.powerOn.sent && step.AnyFailed(ctx, stepid.PowerOn)
+	wereAllDenied := r.powerOn.sent > 0 && r.powerOn.denied == r.powerOn.sent
+	return !e.Resumed && wereAllDenied && step.AnyFailed(ctx, stepid.PowerOn)
 }
 
 // RebootCommandSteps restart a node without a BMC. The command carries the ID of the boot to end,
@@ -376,8 +386,12 @@ func (r *Restart) PowerOnIfLeftOffStep(keepsSystem step.Check) lifecycle.Step {
 		},
 		Do: func(ctx context.Context) error {
 			err := keepsSystem(ctx)
-			if lifecycle.KindOf(err).Temporary() || err == nil && r.FromDisk {
-				err = r.BMC.writeOverride(ctx, power.Disk) // no step sees this boot, and could clear it then
+			isInstallerDown := lifecycle.KindOf(err).Temporary()
+			isPlannedDiskBoot := err == nil && r.FromDisk
+			if isInstallerDown || isPlannedDiskBoot {
+				// Require a one-time override: no later step waits for this boot, so none could
+				// clear a persistent one.
+				err = r.BMC.writeOverride(ctx, power.Disk)
 			}
 			if err != nil {
 				return err
@@ -396,16 +410,22 @@ func (r *Restart) isOnAfterShutdownSettles(ctx context.Context) (on bool, err er
 	what := r.Machine.Node.Name + " to finish its shutdown"
 	err = lifecycle.Wait(ctx, what, r.Machine.PollInterval(), step.PowerTimeout,
 		func(ctx context.Context) (bool, string, error) {
-			if on, err = r.BMC.HasPowerState(ctx, power.On); err != nil || !on || step.Succeeded(ctx, stepid.PowerOff) {
+			on, err = r.BMC.HasPowerState(ctx, power.On)
+			if err != nil {
 				return true, "", err
 			}
+			if !on || step.Succeeded(ctx, stepid.PowerOff) {
+				return true, "", nil
+			}
+
 			id, loginErr := r.Machine.Inspect(ctx)
 			isUp := loginErr == nil && !id.Stopping
 			why := "the node is still on"
 			if loginErr != nil {
 				why = "its power is on, but it is unreachable; if it has halted, run the operation power-cycle"
 			}
-			return isUp && (refused || time.Since(began) > shutdownTimeout), why, nil
+			noShutdownPending := refused || time.Since(began) > shutdownTimeout
+			return isUp && noShutdownPending, why, nil
 		})
 	return on, err
 }

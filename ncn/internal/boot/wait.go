@@ -40,9 +40,14 @@ func (r *Restart) waitBootScriptFetch(ctx context.Context) error {
 	began := time.Now()
 	return lifecycle.Wait(ctx, r.Machine.Node.Name+" to fetch its boot script", r.Machine.PollInterval(), r.Timeout,
 		func(ctx context.Context) (bool, string, error) {
-			if fetched, err := r.hasFetchedBootScript(ctx); fetched || err != nil {
+			fetched, err := r.hasFetchedBootScript(ctx)
+			if err != nil {
 				return fetched, "", err
 			}
+			if fetched {
+				return true, "", nil
+			}
+
 			if err := step.ChainChecks(r.CheckNotFailed)(ctx); err != nil {
 				return false, "", err
 			}
@@ -151,11 +156,11 @@ func (r *Restart) waitForNewBoot(
 	return lifecycle.Wait(ctx, what, r.Machine.PollInterval(), timeout,
 		func(ctx context.Context) (bool, string, error) {
 			id, why, err := r.inspectNewBoot(ctx)
-			if err == nil && why == "" && r.HostKey != nil && id.CloudInit != "finished" {
-				why = "cloud-init is running" // it writes the xname, and may replace the host key
-			}
 			if err != nil {
 				return false, "", err
+			}
+			if why == "" && r.HostKey != nil && id.CloudInit != "finished" {
+				why = "cloud-init is running" // it writes the xname, and may replace the host key
 			}
 			if why != "" {
 				return false, why, step.ChainChecks(r.CheckNotFailed, step.CheckInterrupted)(ctx)
@@ -176,12 +181,17 @@ func (r *Restart) inspectNewBoot(ctx context.Context) (id machine.Identity, why 
 				verifyKeyAdvice)
 		}
 		var cmd lifecycle.Command
-		if cmd, why, err = r.inspectCommandForNewKey(ctx); err != nil || why != "" {
+		cmd, why, err = r.inspectCommandForNewKey(ctx)
+		if err != nil {
 			return id, why, err
+		}
+		if why != "" {
+			return id, why, nil
 		}
 		id, err = r.inspectWithNewKey(ctx, cmd)
 		id.NewKey = true
 	}
+
 	switch {
 	case errors.Is(err, lifecycle.Denied) && r.HostKey.Source == HostKeyAnnounced:
 		return id, "the host key is not the announced one", nil
@@ -191,12 +201,14 @@ func (r *Restart) inspectNewBoot(ctx context.Context) (id machine.Identity, why 
 		return id, "no response", nil
 	case errors.As(err, new(*lifecycle.ExitError)):
 		return id, "not ready for commands", nil
-	case err == nil && (id.Boot == r.Machine.BootID || id.Boot == r.seen.boot || id.Boot == recordedBootID(ctx)):
+	case err != nil:
+		return id, "", err
+	case id.Boot == r.Machine.BootID || id.Boot == r.seen.boot || id.Boot == recordedBootID(ctx):
 		return id, "still on the old boot", nil
-	case err == nil && r.HostKey != nil && r.Machine.IdentityFile == "" && id.Installed == "":
+	case r.HostKey != nil && r.Machine.IdentityFile == "" && id.Installed == "":
 		return id, "a live system responds, such as the installer", nil
 	}
-	return id, "", err
+	return id, "", nil
 }
 
 // checkBootedPlannedSystem refuses a system other than the planned one.

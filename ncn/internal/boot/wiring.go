@@ -42,15 +42,15 @@ func (b BMC) ReadWiring(ctx context.Context, inventory lifecycle.Inventory, know
 	if err != nil {
 		return Unverified, err
 	}
-	uuid, unread := b.readUUID(ctx)
-	wiring, err := b.judgeWiring(ctx, nodes, uuid, known)
-	if err == nil && unread != nil && wiring != Outlet {
-		return Unread, unread
+	uuid, readErr := b.readUUID(ctx)
+	wiring, err := b.classifyWiring(ctx, nodes, uuid, known)
+	if err == nil && readErr != nil && wiring != Outlet {
+		return Unread, readErr
 	}
 	return wiring, err
 }
 
-func (b BMC) judgeWiring(ctx context.Context, nodes wiredNodes, uuid, known string) (Wiring, error) {
+func (b BMC) classifyWiring(ctx context.Context, nodes wiredNodes, uuid, known string) (Wiring, error) {
 	if err := b.checkNotShared(ctx, b.omitSelf(nodes.byBMC[b.Machine.Node.BMC]), uuid); err != nil {
 		return Unverified, err
 	}
@@ -172,9 +172,9 @@ func (r *Restart) listWitnesses(ctx context.Context) (witnesses []lifecycle.Node
 	return witnesses, err
 }
 
-// checkCutSparedOthers turns the power on again if a node that responded before the cut is
+// undoCutIfPeerWentDown turns the power on again if a node that responded before the cut is
 // unreachable now. A cancellation does not end the check: the other machine must not stay off.
-func (r *Restart) checkCutSparedOthers(ctx context.Context, witnesses []lifecycle.Node) error {
+func (r *Restart) undoCutIfPeerWentDown(ctx context.Context, witnesses []lifecycle.Node) error {
 	ctx = context.WithoutCancel(ctx)
 	for i, response := range r.BMC.inspectAll(ctx, witnesses) {
 		if response.err == nil || r.IsOutByRun(ctx, witnesses[i].Name) {

@@ -120,8 +120,8 @@ func (e Etcd) readPeerURLsOfMembers(ctx context.Context, masters []lifecycle.Nod
 	}
 	peers := map[string]string{}
 	for _, m := range members {
-		isOfMaster := slices.ContainsFunc(masters, func(n lifecycle.Node) bool { return n.Name == m.Name })
-		if m.Name != "" && !isOfMaster {
+		isMaster := slices.ContainsFunc(masters, func(n lifecycle.Node) bool { return n.Name == m.Name })
+		if m.Name != "" && !isMaster {
 			err := lifecycle.Precondition.Errorf("the member %s of etcd has the name of no master, so the "+
 				"node's member is unknown; list every master in the inventory, or, if the datastore is on "+
 				"other machines, say so (Site.ExternalEtcd)", m.Name)
@@ -190,6 +190,7 @@ func (e Etcd) writeSnapshot(ctx context.Context, out io.Writer, created time.Tim
 	if err := os.Remove(f.Name()); err != nil {
 		return err
 	}
+
 	if err := e.Cluster.Snapshot(ctx, f); err != nil {
 		return err
 	}
@@ -203,6 +204,7 @@ func (e Etcd) writeSnapshot(ctx context.Context, out io.Writer, created time.Tim
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return err
 	}
+
 	archive := tar.NewWriter(out)
 	if err := archive.WriteHeader(&tar.Header{
 		Typeflag: tar.TypeReg, Name: "etcd-snapshot.db", Mode: 0o600, Size: size, ModTime: created,
@@ -227,9 +229,11 @@ func (e Etcd) LeaveStep(before step.Check) lifecycle.Step {
 				return true, nil
 			}
 			members, err := e.Cluster.Members(ctx)
-			return err == nil && !slices.ContainsFunc(members, func(m etcd.Member) bool {
-				return m.ID == e.plannedMember().ID
-			}), err
+			if err != nil {
+				return false, err
+			}
+			isPlanned := func(m etcd.Member) bool { return m.ID == e.plannedMember().ID }
+			return !slices.ContainsFunc(members, isPlanned), nil
 		},
 		Help:         "Repair the master or the member of etcd that the reason names.",
 		Precondition: before,
@@ -282,10 +286,13 @@ func (e Etcd) JoinStep() lifecycle.Step {
 		Help:    "Correct the members of etcd or the list of masters, which must be the same.",
 		Done: func(ctx context.Context) (bool, error) {
 			members, err := e.Cluster.Members(ctx)
+			if err != nil {
+				return false, err
+			}
 			old := e.plannedMember()
 			isNew := func(m etcd.Member) bool { return m.Peer == old.Peer && m.ID != old.ID }
-			if err != nil || !slices.ContainsFunc(members, isNew) {
-				return false, err
+			if !slices.ContainsFunc(members, isNew) {
+				return false, nil
 			}
 			err = e.checkMembersMatchMasters(ctx) // Do may have added the member, and then refused
 			return err == nil, err
@@ -347,9 +354,13 @@ func (e Etcd) RejoinUnlessErasedStep(gates gate.Cluster, mayBeErased func(contex
 				return err
 			}
 			m, err := findMember(members, node, e.Member.Peer)
-			if err != nil && !errors.Is(err, lifecycle.NotFound) || m.Name != "" {
+			if err != nil && !errors.Is(err, lifecycle.NotFound) {
 				return err
 			}
+			if m.Name != "" { // the node has a member that has started
+				return nil
+			}
+
 			if !mayBeErased(ctx) {
 				if err := e.rejoinEtcd(ctx); err != nil {
 					return err

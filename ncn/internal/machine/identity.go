@@ -111,12 +111,12 @@ func (m Machine) ReadIdentityWithCommand(ctx context.Context, cmd lifecycle.Comm
 		id.Booted = m.ReadCmdline(m.Node, cmdline)
 	}
 	id.HostKey, id.Certified = out.HostKey, out.HostCertified
-	return id.withoutUnsafeClaims(m.Node.Name), err
+	return id.withoutUnsafeValues(m.Node.Name), err
 }
 
-// withoutUnsafeClaims treats an unsafe image or backup as unknown. Unlike a refusal, that leaves
+// withoutUnsafeValues treats an unsafe image or backup as unknown. Unlike a refusal, that leaves
 // the node able to be rebooted and rebuilt.
-func (id Identity) withoutUnsafeClaims(node string) Identity {
+func (id Identity) withoutUnsafeValues(node string) Identity {
 	if !IsSafeValue(id.Booted.Image.Path) || !IsSafeValue(id.Booted.Image.Version) || !IsSafeValue(id.Booted.System) {
 		id.Booted.Image, id.Booted.System = Image{}, ""
 	}
@@ -203,8 +203,9 @@ func parseIdentity(out []byte) (id Identity, cmdline string, err error) {
 // key; CheckXNameAndUUID compares the xname and the DMI UUID, which are independent of the key and
 // of each other (I2). Without an xname or an identity file, the second identity is the UUID.
 func (m Machine) CheckXNameAndUUID(id Identity) error {
+	isIncomplete := id.XName == "" || id.UUID == ""
 	switch {
-	case m.HasXName() && (id.XName == "" || id.UUID == ""):
+	case m.HasXName() && isIncomplete:
 		return lifecycle.Precondition.Errorf(
 			"the machine does not report its xname and UUID; check %s and /sys/class/dmi/id/product_uuid on it",
 			m.IdentityFile)
@@ -240,10 +241,13 @@ func (m Machine) CheckIdentity(ctx context.Context) error {
 // rebooted since planning.
 func (m Machine) CheckSameBoot(ctx context.Context) error {
 	id, err := m.ReadVerifiedIdentity(ctx)
-	if err == nil && id.Boot != m.BootID {
+	if err != nil {
+		return err
+	}
+	if id.Boot != m.BootID {
 		return lifecycle.Precondition.Errorf("the node was rebooted since the plan was made; make a new plan")
 	}
-	return err
+	return nil
 }
 
 // VerifyIdentityStep runs CheckSameBoot, and then the further checks.

@@ -70,7 +70,7 @@ func (c OnNode) IsDone(ctx context.Context) (bool, error) {
 	case err != nil:
 		return false, err
 	case last.number > 0 && wasStepInterrupted(ctx):
-		err := c.verifycriptSucceeded(ctx, last)
+		err := c.verifyScriptSucceeded(ctx, last)
 		if lifecycle.KindOf(err) == lifecycle.Internal {
 			return false, nil // Do reports the failure; an error here would mean an unknown outcome
 		}
@@ -89,8 +89,9 @@ func (c OnNode) Do(ctx context.Context) error {
 		return err
 	}
 	if before.number > 0 && wasStepInterrupted(ctx) {
-		return c.verifycriptSucceeded(ctx, before)
+		return c.verifyScriptSucceeded(ctx, before)
 	}
+
 	_, runErr := c.Exec(ctx, lifecycle.Command{
 		Name:   "action." + c.Name,
 		Script: readNode + "script=" + shell.Quote(wrapForShebang(injectRebootSignalTraps(c.Run))) + "\n" + runScript,
@@ -99,17 +100,18 @@ func (c OnNode) Do(ctx context.Context) error {
 	if kind := lifecycle.KindOf(runErr); runErr != nil && kind != lifecycle.Internal && kind != lifecycle.Unknown {
 		return runErr // nothing was run
 	}
+
 	after, err := c.waitForScriptExit(ctx, true)
 	switch {
 	case err != nil:
 		return err
 	case after.number > before.number:
-		return c.verifycriptSucceeded(ctx, after)
+		return c.verifyScriptSucceeded(ctx, after)
 	case runErr != nil:
 		return runErr
 	}
 	// status 0, but the record is lost
-	return c.verifycriptSucceeded(ctx, scriptAttempt{number: before.number + 1, restarted: true})
+	return c.verifyScriptSucceeded(ctx, scriptAttempt{number: before.number + 1, restarted: true})
 }
 
 // maxOutputTail is the number of bytes that status.sh prints of a script's output. They go into the
@@ -143,10 +145,14 @@ func (c OnNode) waitForScriptExit(ctx context.Context, mayRestart bool) (a scrip
 	return a, err
 }
 
-// verifycriptSucceeded returns nil if the attempt has succeeded. The output goes into the step's
+// verifyScriptSucceeded returns nil if the attempt has succeeded. The output goes into the step's
 // message.
-func (c OnNode) verifycriptSucceeded(ctx context.Context, a scriptAttempt) error {
-	if a.wasSignaled() || a.status == noStatus || a.status == 0 && c.Check != "" {
+func (c OnNode) verifyScriptSucceeded(ctx context.Context, a scriptAttempt) error {
+	// The script may have restarted the node, which must be up again before the result is
+	// evaluated.
+	wasCutShort := a.wasSignaled() || a.status == noStatus
+	needsCheck := a.status == 0 && c.Check != ""
+	if wasCutShort || needsCheck {
 		if err := c.WaitUntilUp(ctx); err != nil {
 			return fmt.Errorf("%w%s", err, c.formatOutputTail(ctx, a))
 		}
@@ -158,6 +164,7 @@ func (c OnNode) verifycriptSucceeded(ctx context.Context, a scriptAttempt) error
 			a = again
 		}
 	}
+
 	result := fmt.Sprintf("the script ended with status %d", a.status)
 	if a.status == noStatus {
 		result = "the script left no exit status"
@@ -190,10 +197,14 @@ func (c OnNode) waitUntilCheckPasses(ctx context.Context, restarted bool) error 
 	return lifecycle.Wait(ctx, "the check of "+c.Name, pollInterval, c.Timeout,
 		func(ctx context.Context) (bool, string, error) {
 			passed, why, err := c.RunCheck(ctx, c.Exec)
-			if err == nil && !passed && (!restarted || time.Since(began) > checkTimeout) {
-				err = lifecycle.Internal.Errorf("%s", why)
+			if err != nil {
+				return passed, why, err
 			}
-			return passed, why, err
+			mayRetry := restarted && time.Since(began) <= checkTimeout
+			if !passed && !mayRetry {
+				return false, why, lifecycle.Internal.Errorf("%s", why)
+			}
+			return passed, why, nil
 		})
 }
 

@@ -86,8 +86,11 @@ func (s Script) DoLocally(ctx context.Context) error {
 		return nil
 	}
 	passed, why, err := s.RunCheck(ctx, RunLocally)
-	if err == nil && !passed {
+	if err != nil {
+		return err
+	}
+	if !passed {
 		return lifecycle.Internal.Errorf("the script ended with status 0, but %s", why)
 	}
-	return err
+	return nil
 }
