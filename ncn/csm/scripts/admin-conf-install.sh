@@ -1,4 +1,4 @@
-# Installs a kubeconfig for root. Argument: its SHA-256 sum. Then the file on standard input.
+# Installs a kubeconfig for root. Argument: its SHA-256 sum. The file follows on standard input.
 set -eu
 IFS= read -r want
 mkdir -p /etc/kubernetes

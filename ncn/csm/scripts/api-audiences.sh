@@ -1,5 +1,5 @@
-# Adds api-audiences to the arguments of this master's API server, unless they are there. The kubelet ignores a manifest whose
-# name begins with a dot.
+# Adds --api-audiences to this master's API server, unless it is already set. The temporary file's name begins with a
+# dot, so that the kubelet ignores it.
 set -eu
 dir=/etc/kubernetes/manifests
 if grep -q -e '--api-audiences=' "$dir/kube-apiserver.yaml"; then

@@ -1,4 +1,4 @@
-# Stops this master's API server, if it runs. The kubelet starts it again.
+# Stops this master's API server if it is running. The kubelet starts it again.
 set -eu
 containers=$(crictl ps --quiet --name '^kube-apiserver$')
 for container in $containers; do

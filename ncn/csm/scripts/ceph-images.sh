@@ -1,4 +1,4 @@
-# Prints the container images of Ceph's daemons and of its monitoring, one a line. Changes nothing.
+# Prints the container images of Ceph's daemons and monitoring stack, one per line. Changes nothing.
 set -eu
 ceph config get mgr container_image
 for daemon in prometheus node_exporter alertmanager grafana; do

@@ -1,4 +1,4 @@
-# Deploys the monitoring of a Ceph cluster, from a node that has the keys of its administrator.
+# Deploys Ceph's monitoring stack. Must run on a node that has the admin keyring.
 set -eu
 ceph orch apply node-exporter
 ceph orch apply alertmanager

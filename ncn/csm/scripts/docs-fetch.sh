@@ -1,3 +1,3 @@
-# Prints the documentation package, from the place where CSM keeps it. Changes nothing.
+# Writes the docs-csm package to standard output. Changes nothing.
 set -eu
 cat /root/docs-csm-latest.noarch.rpm

@@ -1,5 +1,5 @@
-# Tells "installed" when a version of an rpm package is installed, and else "absent". Arguments: the package's name; its
-# name, version and architecture as rpm -q tells them (NEVRA). Changes nothing.
+# Prints "installed" if the given version of an rpm package is installed, and "absent" otherwise. Changes nothing.
+# Arguments: the package's name; its NEVRA (name, version and architecture, as rpm -q prints them).
 set -eu
 IFS= read -r name
 IFS= read -r nevra

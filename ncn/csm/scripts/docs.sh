@@ -1,6 +1,7 @@
-# Installs an rpm package that holds documentation. Arguments: its name; its name, version and architecture as rpm -q tells
-# them (NEVRA); its SHA-256. The package follows on standard input. Tells "installed" when that version is. Fails with 65
-# when the package did not arrive whole, and with 75 when rpm does not install it now.
+# Installs a documentation rpm, and prints "installed" once rpm lists that version.
+# Arguments: the package's name; its NEVRA (name, version and architecture, as rpm -q prints them); its SHA-256 sum. The
+# package follows on standard input.
+# Exits with 65 if the package is incomplete or not listed afterwards, and with 75 if rpm fails.
 set -eu
 umask 077
 IFS= read -r name

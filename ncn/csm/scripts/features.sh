@@ -1,4 +1,4 @@
-# Prints the optional parts of CSM that this node has, one a line. Changes nothing.
+# Prints the optional parts of CSM that this node has, one per line. Changes nothing.
 set -eu
 report() { # feature, files of which one must exist
   feature=$1
@@ -22,7 +22,7 @@ report docs-rpm /root/docs-csm-latest.noarch.rpm
 # targetcli shows these directories of the kernel's iSCSI target.
 for group in /sys/kernel/config/target/iscsi/iqn.*/tpgt_*; do
   [ -d "$group" ] || continue
-  # From 1.0.1 on, sbps-marshal disables the target of a worker without the label, and keeps its LUNs.
+  # Since 1.0.1, sbps-marshal disables the target of an unlabeled worker, but keeps its LUNs.
   if systemctl is-active --quiet sbps-marshal.service && [ "$(cat "$group/enable")" = 1 ]; then
     report iscsi-target "$group"/lun/lun_*
   fi

@@ -1,5 +1,5 @@
 # Prints the HTTP status of each URL, or 000 if there is no response. Changes nothing.
-# Arguments: how many URLs, then the URLs.
+# Arguments: the number of URLs, then the URLs.
 set -eu
 command -v curl >/dev/null
 IFS= read -r count

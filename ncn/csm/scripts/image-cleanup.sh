@@ -1,4 +1,4 @@
-# Removes the images that this node does not run from its boot partition, with CSM's script.
+# Removes unused images from this node's boot partition, using CSM's script.
 set -eu
 status=0
 out=$(bash /srv/cray/scripts/metal/cleanup-live-images.sh -y 2>&1 </dev/null) || status=$?

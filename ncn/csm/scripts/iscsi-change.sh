@@ -1,13 +1,14 @@
-# Logs iSCSI clients out of a worker's target, or in again, from a master. Arguments: the worker, the clients with commas,
-# logout or login. A client prints state=pending before a change, and state=done when it has verified the result.
-# Diskless clients have no lasting host keys, and get no secret, so their keys are not checked.
+# Logs iSCSI clients out of a worker's target, or back in. Runs on a master.
+# Arguments: the worker; the comma-separated clients; "logout" or "login".
+# Each client prints state=pending before a change, and state=done once it has verified the result. Host keys are not
+# checked, because diskless clients have no persistent keys and receive no secrets.
 set -eu
 IFS= read -r worker
 IFS= read -r clients
 IFS= read -r action
 
-# The program of each client. It must have no percent sign, which pdsh replaces.
-# iscsi-status.sh has the same has_disks and may_log_out.
+# The program that runs on each client. It must not contain a percent sign, which pdsh would expand. Keep has_disks and
+# may_log_out in sync with iscsi-status.sh.
 program='
 set -eu
 target=iqn.2023-06.csm.iscsi:$worker
@@ -83,7 +84,7 @@ wait_for_disks() { # the kernel may still scan the LUNs
 
 log_in() {
   echo state=pending
-  log_out # a session beside a record may be the old one
+  log_out # an existing session may predate the recorded logout
   for portal in $(sort -u <"$record"); do
     iscsiadm -m discovery -t sendtargets -p "$portal"
     iscsiadm -m node -T "$target" -p "$portal" -l

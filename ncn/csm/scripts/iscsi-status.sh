@@ -1,10 +1,11 @@
-# Asks iSCSI clients from a master whether they have yet to log in to a worker again, and whether they would refuse a
-# logout: see iscsi-change.sh. Arguments: the worker, the clients with commas. Changes nothing.
+# Reports whether each iSCSI client still has to log back in to a worker, and whether it would refuse a logout; see
+# iscsi-change.sh. Runs on a master. Changes nothing.
+# Arguments: the worker; the comma-separated clients.
 set -eu
 IFS= read -r worker
 IFS= read -r clients
 
-# The program of each client. It must have no percent sign, which pdsh replaces.
+# The program that runs on each client. It must not contain a percent sign, which pdsh would expand.
 program='
 set -eu
 target=iqn.2023-06.csm.iscsi:$worker

@@ -1,5 +1,5 @@
-# Makes this master the first one: the others copy from it what they need to join Kubernetes. CSM's script for that ends with
-# status 0 in any case, so that the files tell whether it worked: each run writes a new token into them.
+# Promotes this master to first master, from which other nodes copy what they need to join Kubernetes. CSM's script
+# always exits with status 0, so success is verified from the files: each run writes a new token to them.
 set -eu
 for script in /usr/share/doc/csm/upgrade/scripts/k8s/promote-initial-master.sh /usr/share/doc/csm/upgrade/*/scripts/k8s/promote-initial-master.sh; do
   [ ! -f "$script" ] || break
@@ -21,7 +21,7 @@ if [ "$(cat "$dir/join-command" "$dir/join-command-control-plane")" = "$before" 
   printf '%s wrote no new token into %s\n' "$script" "$dir/join-command" >&2
   exit 70
 fi
-if grep -q ' ' "$dir/certificate-key"; then # the script takes kubeadm's last line for the key, even that of an error
+if grep -q ' ' "$dir/certificate-key"; then # the script uses kubeadm's last line as the key, even after an error
   printf '%s did not upload the certificates: see %s\n' "$script" "$dir/certificate-key" >&2
   exit 70
 fi

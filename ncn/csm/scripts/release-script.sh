@@ -1,4 +1,4 @@
-# Runs a script of CSM. Arguments: how many places, then the places where it may be, of which the first that exists counts.
+# Runs a CSM script from the first candidate path that exists. Arguments: the number of paths, then the paths.
 set -eu
 IFS= read -r count
 first=

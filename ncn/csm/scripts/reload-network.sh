@@ -1,4 +1,4 @@
-# Has a network interface use its restored configuration. Argument: the interface.
+# Reloads a network interface with its restored configuration. Argument: the interface.
 set -eu
 IFS= read -r interface
 wicked ifreload "$interface"

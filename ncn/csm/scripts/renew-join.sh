@@ -1,6 +1,6 @@
-# Renews the commands with which new nodes join Kubernetes, as the hourly job of the first master does. CSM's script for
-# that ends with status 0 in any case, so the files tell whether it worked. Prints "uploaded" if it has also uploaded the
-# certificates with the key in the masters' command: kubeadm prints its key after an upload.
+# Renews the Kubernetes join commands, as the first master's hourly cron job does. CSM's script always exits with status
+# 0, so success is verified from the files. Prints "uploaded" if the script also uploaded the certificates with the key
+# in the control plane join command; kubeadm prints the key after an upload.
 set -eu
 script=/srv/cray/scripts/kubernetes/token-certs-refresh.sh
 dir=/etc/cray/kubernetes

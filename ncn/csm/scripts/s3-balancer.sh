@@ -1,5 +1,5 @@
-# Enables the units of Ceph's daemons, and sets up haproxy and keepalived with the image's generators.
-# keepalived comes last, because it may take the S3 address.
+# Enables the systemd units of Ceph's daemons, and configures haproxy and keepalived with the image's generators.
+# keepalived comes last, because it may take over the S3 address.
 set -eu
 daemons=$(cephadm ls)
 printf '%s\n' "$daemons" | while IFS='"' read -r _ key _ unit _; do
@@ -22,7 +22,7 @@ if [ -e "$profile" ]; then
   systemctl restart apparmor.service
 fi
 
-# The generators end with status 0 even if they have found no address.
+# The generators exit with status 0 even if they find no address.
 configure() { # service, generator, file, pattern of a line with an address
   bash "/srv/cray/scripts/metal/$2" >"$3.new" </dev/null
   if ! grep -q "$4" "$3.new"; then

@@ -1,5 +1,5 @@
-# Joins storage nodes to Spire with CSM's script. That script logs in to the reinstalled node, so
-# root's known_hosts gets the node's new keys first. Arguments: the node, how many keys, the keys.
+# Joins storage nodes to Spire with CSM's script. That script logs in to the reinstalled node, so the node's new host
+# keys are added to root's known_hosts first. Arguments: the node, the number of keys, then the keys.
 set -eu
 IFS= read -r host
 IFS= read -r count

@@ -1,6 +1,6 @@
-# Runs a suite of goss tests on this node, and prints what became of each as JSON. Argument: the suite's name. Then, on a
-# line of its own, the password of the switches' administrator, which a test of some suites wants; an empty line is none.
-# Fails with 69 when goss or the suites are not installed, and with 66 when only this suite is missing.
+# Runs a goss test suite on this node, and prints the results as JSON.
+# Argument: the suite's name. The next line is the switch administrator's password, which some suites need, or empty.
+# Exits with 69 if goss or the suites are not installed, and with 66 if only this suite is missing.
 set -eu
 IFS= read -r suite
 IFS= read -r password || password=
@@ -23,13 +23,13 @@ if ! [ -e "$file" ]; then
   fi
   exit 69
 fi
-# Without TARGET_NCN, the test of the switches wants the BGP sessions of all workers.
+# Without TARGET_NCN, the switch test requires the BGP sessions of all workers.
 node=$(hostname)
-# The health checks expect these too, which their server would set (csm-testing, start-goss-servers.sh).
+# The health checks also expect these variables, which their server would set (csm-testing, start-goss-servers.sh).
 KUBECONFIG=/etc/kubernetes/admin.conf HOSTNAME=$node
 export KUBECONFIG HOSTNAME
-# From CSM 1.3 on, a function for bash adds the nodes' names to a copy of the variables, as the health checks' server
-# does. It tries for ever if it finds no names.
+# Since CSM 1.3, the health check server calls a bash function that adds the node names to a copy of the variables. Do
+# the same, with a timeout, because the function retries forever if it finds no names.
 vars=$base/vars/variables-ncn.yaml
 library=$base/automated/run-ncn-tests.sh
 case $suite in
@@ -43,10 +43,10 @@ ncn-healthcheck-*)
   fi
   ;;
 esac
-# A test of CSM 1.6 overwrites and removes ./tmp_file, which must not be a file of root's.
+# A CSM 1.6 test overwrites and removes ./tmp_file, so do not run in root's home directory.
 [ ! -d /run ] || cd /run
 set -- goss -g "$file" --vars="$vars" validate --format json
-# goss ends with 1 when tests failed, and then has said which.
+# goss exits with 1 if tests failed. That is not an error here, because its output lists them.
 status=0
 if [ -n "$password" ]; then
   GOSS_BASE=$base TARGET_NCN=$node SW_ADMIN_PASSWORD=$password "$@" </dev/null || status=$?

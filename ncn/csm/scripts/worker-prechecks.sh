@@ -1,4 +1,4 @@
-# Runs the checks that other HPE products install for the restart of a worker, from the first place that has them.
+# Runs the worker reboot prechecks from the first HPE product that provides them.
 set -eu
 for product in uss cne cos; do
   script=/opt/cray/shasta/$product/bin/prechecks_for_worker_reboots

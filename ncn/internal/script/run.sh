@@ -15,7 +15,7 @@ mkdir "$record" # fails if this attempt has begun already
 echo "$(cat /proc/sys/kernel/random/boot_id) $$" >"$record/started"
 printf %s "$input" >"$record/input"
 sync -f "$record"
-# Outlive the script when a shutdown ends it. The script gets no stream of the connection.
+# Outlive the script if a shutdown kills it. The script inherits none of the connection's streams.
 trap : HUP TERM
 status=0
 sh -c "$script" <"$record/input" >"$record/output" 2>&1 || status=$?

@@ -1,6 +1,6 @@
-# Reads the records of run.sh. Changes nothing. Input: the action's directory, the key.
-# Prints whether the action runs under any key; of this key's last attempt the number, the
-# exit status or -1, and whether the node has restarted since; then the end of the output.
+# Reads the records that run.sh writes. Changes nothing. Input: the action's directory, the key.
+# The first line of output says whether the action is running under any key, and describes this key's last attempt: its
+# number, its exit status or -1, and whether the node has restarted since. The tail of the attempt's output follows.
 set -eu
 IFS= read -r dir
 IFS= read -r key

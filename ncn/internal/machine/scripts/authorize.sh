@@ -1,4 +1,4 @@
-# Lets somebody in as root over SSH. Argument: the public key.
+# Authorizes a public key to log in as root over SSH. Argument: the key.
 set -eu
 umask 077
 IFS= read -r key

@@ -1,5 +1,6 @@
-# Writes a tar archive of the named paths to standard output, and names those that do not exist on standard error.
-# Arguments: how many paths, then the paths, relative to /. Changes nothing.
+# Writes a tar archive of the given paths to standard output, and lists missing paths on standard error. Changes
+# nothing.
+# Arguments: the number of paths, then the paths, relative to /.
 set -eu
 IFS= read -r count
 set --
@@ -17,11 +18,11 @@ while [ "$count" -gt 0 ]; do
     printf 'absent %s\n' "$path" >&2
   fi
 done
-if [ "$#" -eq 0 ]; then # an archive all the same: no output at all would be one that was cut off
+if [ "$#" -eq 0 ]; then # write an empty archive, because no output at all would look truncated
   exec head -c 1024 /dev/zero
 fi
-# Nothing is said of sockets, which are left out: of much output only the end is kept, and what is absent comes first. What a
-# killed restore left is no file of the node's. Records of 64 KiB fill the pipe to sshd with one write.
+# Suppress the warnings about skipped sockets: only the end of a long output is kept, and the list of missing paths
+# comes first. Exclude leftovers from a killed restore. 64 KiB records fill the pipe to sshd in one write.
 case $(tar --version) in
 *GNU*) set -- --blocking-factor=128 --sort=name --no-unquote --warning=no-file-ignored '--exclude=.lifecycle-restore-*' -- "$@" ;;
 *) set -- -- "$@" ;;

@@ -1,4 +1,5 @@
-# Tells whether nothing is lost when OSDs are destroyed: "empty", or why not. Arguments: the OSDs. Changes nothing.
+# Prints "empty" if the OSDs can be destroyed without data loss, and the reason otherwise. Changes nothing.
+# Arguments: the OSDs.
 set -eu
 osds=$(cat)
 if why=$(ceph osd safe-to-destroy $osds 2>&1); then

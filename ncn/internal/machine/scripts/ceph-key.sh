@@ -1,3 +1,3 @@
-# Prints the public key with which Ceph reaches its hosts. Changes nothing.
+# Prints the public SSH key that cephadm uses to reach its hosts. Changes nothing.
 set -eu
 ceph cephadm get-pub-key

@@ -1,4 +1,5 @@
-# Has Ceph not replace the OSDs of a host while they are missing, or replace them again. Arguments: set or unset; the host.
+# Sets or clears noout for a host, which stops Ceph from rebalancing while the host's OSDs are down.
+# Arguments: "set" or "unset"; the host.
 set -eu
 IFS= read -r action
 IFS= read -r host

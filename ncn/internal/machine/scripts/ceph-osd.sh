@@ -1,5 +1,5 @@
-# Has Ceph move the data of OSDs away (out), use OSDs again (in), or forget OSDs that are destroyed (purge). Arguments: which of
-# these; the OSDs.
+# Marks OSDs out (Ceph moves their data away) or in, or purges destroyed OSDs.
+# Arguments: "out", "in" or "purge"; the OSDs.
 set -eu
 IFS= read -r action
 osds=$(cat)

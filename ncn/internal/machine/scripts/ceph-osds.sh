@@ -1,4 +1,4 @@
-# Prints Ceph's fsid, its OSDs with their hosts and what they hold, and its pools. Changes nothing.
+# Prints Ceph's fsid, its OSDs with their hosts and usage, and its pools. Changes nothing.
 set -eu
 ceph fsid
 ceph osd df tree --format json

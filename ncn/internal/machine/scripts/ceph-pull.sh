@@ -1,4 +1,4 @@
-# Pulls container images on a storage node that has podman. Arguments: how many, then the images.
+# Pulls container images on a storage node, if it has podman. Arguments: the number of images, then the images.
 set -eu
 IFS= read -r count
 command -v podman >/dev/null || exit 0

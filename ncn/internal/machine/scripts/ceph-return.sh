@@ -1,4 +1,4 @@
-# Adds a host to Ceph that was installed again, and deploys its daemons again. Argument: the host.
+# Adds a reinstalled host back to Ceph, and redeploys its daemons. Argument: the host.
 set -eu
 IFS= read -r host
 ceph orch host add "$host" >&2

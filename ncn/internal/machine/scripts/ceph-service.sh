@@ -1,10 +1,10 @@
-# Stops Ceph's daemons on this node and what else uses their file systems, or starts them. Arguments: disable or enable, then the
-# other services in one line.
+# Stops or starts Ceph's daemons on this node, along with other services that use their file systems.
+# Arguments: "disable" or "enable"; the other services, on one line.
 set -euf
 IFS= read -r action
 IFS= read -r services || services=
 systemctl "$action" --now ceph.target
-if [ "$action" = disable ]; then # the target does not wait for its daemons; a pattern means the units that run
+if [ "$action" = disable ]; then # the target does not wait for its daemons; a pattern matches running units
   set -- 'ceph-*@*.service'
   for unit in $services; do
     set -- "$@" "${unit%.service}*.service"

@@ -1,7 +1,7 @@
 # Prints the OSDs of a host in one line, and then the OSD map. Argument: the host. Changes nothing.
 set -eu
 IFS= read -r host
-# ENOENT: the CRUSH map is missing the host, so the host has no OSDs.
+# Status 2 (ENOENT) means that the host is not in the CRUSH map, and so has no OSDs.
 osds=$(ceph osd ls-tree "$host") || [ $? -eq 2 ]
 printf 'osds %s\n' "$(printf '%s' "$osds" | tr '\n' ' ')"
 ceph osd dump

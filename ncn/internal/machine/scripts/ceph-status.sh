@@ -1,6 +1,10 @@
-# Tells how Ceph is, and how the monitor and the OSDs of a host are: whether Ceph can do without them (stoppable), does not
-# replace the OSDs (noout), which there are (osds), whether all run (up), and whether a health check names
-# them (blamed); also whether crash reports cause a warning (crashed). Argument: the host. Changes nothing.
+# Prints Ceph's health and the host's OSDs, followed by whichever of these words apply. Changes nothing.
+#   stoppable   Ceph can tolerate losing the host's monitor and OSDs
+#   blamed      a health check names the host or its OSDs
+#   crashed     crash reports are causing a warning
+#   noout       the host has the noout flag
+#   up          the host's monitor and OSDs are all running
+# Argument: the host.
 set -eu
 IFS= read -r host
 health=$(ceph health detail)

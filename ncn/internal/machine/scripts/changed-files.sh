@@ -1,7 +1,7 @@
 # Prints the files and links that were created or changed after the first boot of this installation.
 # With GNU tar, it also prints tar's line for each file that has extended attributes, and "  x: SIZE NAME" for each attribute;
 # "unlisted PATH" means that tar has failed.
-# Arguments: the identity file or an empty line, how many paths, then the paths, relative to /. Changes nothing.
+# Arguments: the identity file or an empty line, the number of paths, then the paths, relative to /. Changes nothing.
 set -eu
 LC_ALL=C
 export LC_ALL

@@ -1,6 +1,6 @@
-# Prints what the named files are, one line each: mode and owner, the SHA-256 sum of the content or of where a symbolic link
-# leads, and the path; "absent" stands for the mode of what does not exist.
-# Arguments: how many paths, then the paths, relative to /. Changes nothing.
+# Prints one line per file: its mode and owner ("absent" if it does not exist), the SHA-256 sum of its content or
+# symlink target, and its path. Changes nothing.
+# Arguments: the number of paths, then the paths, relative to /.
 set -eu
 nl='
 '
@@ -22,7 +22,7 @@ sum_regular_files() { # the first digit of a mode is the type: inode(7)
   done
   [ $# -eq 0 ] || sha256sum "$@"
 }
-print_batch() { # a volume has too many files to start programs for each
+print_batch() { # a volume has too many files to start processes for each one
   [ $# -gt 0 ] || return 0
   if modes=$(stat -c %f:%u:%g "$@" 2>/dev/null) && sums=$(sum_regular_files "$@" 2>/dev/null); then
     for what in $modes; do

@@ -1,12 +1,13 @@
-# Lists the block devices as lsblk's JSON, and then, a line each, what lsblk does not tell or has only from udev's memory:
-#   signature DEVICE TYPE     what a probe finds: nothing, "ambivalent" for one that could be several things, or "unreadable"
-#   label DEVICE LABEL        of its file system or LUKS container
-#   owner DEVICE NAME         the volume group or array that it is a member of; "-" for no group, nothing when that is unknown
+# Lists the block devices as lsblk JSON, followed by one line for each property that lsblk omits or takes from udev's
+# cache:
+#   signature DEVICE TYPE     the probe's result: empty, a type, "ambivalent" if several types match, or "unreadable"
+#   label DEVICE LABEL        the label of its file system or LUKS container
+#   owner DEVICE NAME         the volume group or array that it belongs to; "-" for no group, omitted if unknown
 #   transport DEVICE NAME     how this node reaches an NVMe disk
-#   overlay DIRECTORY UPPER   the overlay over etcd's file system, and over containerd's in CSM 1.2 to 1.5
+#   overlay DIRECTORY UPPER   the overlay on etcd's file system, and on containerd's in CSM 1.2 to 1.5
 # Changes nothing.
 set -eu
-# Reads the first and the last sector from the device itself: to blkid, one that cannot be read is blank.
+# Reads the first and last sectors directly from the device, because blkid reports an unreadable device as blank.
 readable() {
   set -- "$1" $(blockdev --getss --getsize64 "$1") && [ $# -eq 3 ] &&
     dd if="$1" of=/dev/null bs="$2" count=1 iflag=direct 2>/dev/null &&
@@ -31,7 +32,7 @@ for dev in $(lsblk --noheadings --list --paths --output NAME | sort -u); do
   linux_raid_member*) tell owner "$dev" $(mdadm --examine --export "$dev" 2>/dev/null | grep '^MD_NAME=') ;;
   *) tell label "$dev" $(find_tag --match-tag LABEL "$dev") ;;
   esac
-  case $dev in # lsblk says nvme of disks behind a network, too
+  case $dev in # lsblk reports nvme for network-attached disks too
   /dev/nvme*) tell transport "$dev" $(cat "/sys/class/block/${dev##*/}/device/transport" "/sys/class/block/${dev##*/}/device"/nvme*/transport 2>/dev/null) ;;
   esac
 done

@@ -1,6 +1,6 @@
-# Starts etcd without its old data on a master that has left the cluster, was added again, and still runs the system that it
-# had. Arguments: xname, DMI UUID and boot ID of the machine; the run; the identity file. A second time the same run erases
-# nothing: the member may have voted since.
+# Starts etcd without its old data, on a master that was removed from the cluster and added back but not reinstalled.
+# Repeating the script in the same run erases nothing, because the member may have voted in the meantime.
+# Arguments: the machine's xname, DMI UUID and boot ID; the run; the identity file.
 set -eu
 IFS= read -r xname
 IFS= read -r uuid

@@ -1,4 +1,4 @@
-# Tells who this machine is, what it booted, and what is on its disks. Changes nothing.
+# Prints this machine's identity, what it booted, and the state of its installation. Changes nothing.
 # Optional argument: the identity file.
 set -eu
 IFS= read -r identity || identity=
@@ -52,10 +52,10 @@ if [ -e /proc/sys/kernel/hostname ]; then
   printf 'hostname %s\n' "$(cat /proc/sys/kernel/hostname)"
 fi
 printf 'cmdline %s\n' "$(cat /proc/cmdline)"
-# The generator of cloud-init writes "enabled", the first stage status.json, and the last stage
-# result.json (cloudinit/cmd/status.py). "cloud-init status" would say "disabled" too early, because
-# CSM disables cloud-init during the last stage. On later boots CSM runs only the first stage
-# (cloud-init-oneshot.service), which leaves status.json and no result.
+# cloud-init's generator writes "enabled", its first stage writes status.json, and its last stage writes result.json
+# (cloudinit/cmd/status.py). "cloud-init status" would report "disabled" too early, because CSM disables cloud-init
+# during the last stage. On later boots, CSM runs only the first stage (cloud-init-oneshot.service), which leaves
+# status.json but no result.json.
 if { [ -e /run/cloud-init/enabled ] || { [ -e /run/cloud-init/status.json ] && [ ! -e /etc/cloud/cloud-init.disabled ]; }; } &&
   [ ! -e /run/cloud-init/result.json ]; then
   printf 'cloud-init running\n'
@@ -65,7 +65,7 @@ fi
 if [ -e /run/systemd/shutdown/scheduled ] || [ "$(systemctl is-system-running 2>/dev/null)" = stopping ]; then
   printf 'system stopping\n'
 fi
-# Kubespray and CSM run etcd by this unit, which Kubernetes knows nothing about. A distribution's package has the unit
+# Kubespray and CSM run etcd from this systemd unit, outside Kubernetes. A distribution's package installs the unit
 # elsewhere, and enables it.
 if [ -f /etc/systemd/system/etcd.service ] || [ -L /etc/systemd/system/multi-user.target.wants/etcd.service ]; then
   if systemctl is-active --quiet etcd.service 2>/dev/null; then
@@ -80,6 +80,6 @@ fi
 if [ -e /var/lib/lifecycle/files ]; then
   printf 'files %s\n' "$(cat /var/lib/lifecycle/files)"
 fi
-if systemctl is-active --quiet 'ceph-*@*.service' 2>/dev/null; then # a pattern means the units that run
+if systemctl is-active --quiet 'ceph-*@*.service' 2>/dev/null; then # a pattern matches running units
   printf 'ceph running\n'
 fi

@@ -1,5 +1,5 @@
-# Records how far this installation has got its files back. The next installation erases the mark.
-# Arguments: restoring, returning or restored; the backup; the image that was installed, or an empty line.
+# Records the progress of restoring this installation's files. The next installation erases the mark.
+# Arguments: "restoring", "returning" or "restored"; the backup; the installed image, or an empty line.
 set -eu
 IFS= read -r stage
 IFS= read -r backup

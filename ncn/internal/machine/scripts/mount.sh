@@ -1,4 +1,4 @@
-# Mounts a file system unless it is mounted, and then adds it to fstab unless fstab has its mount point.
+# Mounts a file system if necessary, and adds it to fstab unless its mount point is already listed there.
 # Arguments: the mount point, the UUID, the source, the type, the options, the line for fstab.
 set -eu
 IFS= read -r target

@@ -14,7 +14,7 @@ printf '%s\n' "$mounted" | while IFS= read -r line; do
 done
 { findmnt --fstab -rno TARGET,SOURCE,OPTIONS || true; } | while IFS= read -r line; do printf 'fstab %s\n' "$line"; done
 lsblk -rnpo NAME,KNAME,UUID,PARTUUID,PARTTYPE | while IFS= read -r line; do printf 'device %s\n' "$line"; done
-# A group that LVM does not report counts as data, so a failure hides nothing.
+# Ignoring a failure is safe, because a group that LVM does not report is treated as data.
 report() { "$@" --readonly --noheadings --separator ' ' --units b --nosuffix 2>/dev/null || true; }
 report vgs -o vg_name,lv_count | while read -r line; do printf 'group %s\n' "$line"; done
 report lvs --all -o vg_name,lv_name,lv_uuid,lv_size,lv_role,lv_layout | while read -r line; do printf 'volume %s\n' "$line"; done

@@ -1,4 +1,4 @@
-# Removes what this node keeps of OSDs that are destroyed, so that they are not deployed again. Arguments: Ceph's fsid; the OSDs.
+# Removes the directories of destroyed OSDs, so that they are not redeployed. Arguments: Ceph's fsid; the OSDs.
 set -eu
 IFS= read -r fsid
 osds=$(cat)

@@ -1,3 +1,3 @@
-# Lists this node's logical volumes, each with its tags: Ceph names the OSD on a volume by them. Changes nothing.
+# Lists this node's logical volumes with their tags, which identify the OSD on each volume. Changes nothing.
 set -eu
 lvs --noheadings --separator ' ' --options lv_dm_path,lv_tags

@@ -1,6 +1,6 @@
-# Describes the named files and directories, and prints the kubelet's flags that lead to its static pods. The output has
-# the content of small files, and so is secret.
-# Arguments: the identity file or an empty line, how many paths, then the absolute paths. Changes nothing.
+# Describes the given files and directories, and prints the kubelet flags that locate its static pods. The output
+# includes the content of small files, so treat it as secret. Changes nothing.
+# Arguments: the identity file or an empty line, the number of paths, then the absolute paths.
 set -eu
 IFS= read -r since
 IFS= read -r count
@@ -12,7 +12,7 @@ fi
 newline='
 '
 
-# Succeeds if a package has the file with this content.
+# Succeeds if the file belongs to a package and is unmodified.
 is_packaged() {
   if [ -e /var/lib/dpkg/status ]; then
     sum=$(md5sum <"$1") || return

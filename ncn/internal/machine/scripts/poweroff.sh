@@ -1,4 +1,4 @@
-# Shuts this node down cleanly, unless it has booted again, or a shutdown has begun.
+# Shuts this node down cleanly, unless it has rebooted or is already shutting down.
 # Argument: the ID of the boot to end.
 set -eu
 IFS= read -r boot

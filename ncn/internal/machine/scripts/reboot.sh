@@ -1,4 +1,4 @@
-# Shuts this node down cleanly, and boots it again, unless that has happened or has begun.
+# Reboots this node cleanly, unless it has already rebooted or is shutting down.
 # Argument: the ID of the boot to end.
 set -eu
 IFS= read -r boot

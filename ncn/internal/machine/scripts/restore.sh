@@ -1,9 +1,12 @@
-# Puts files into their places. Whenever it is killed, each file is the old one or the new one: files are unpacked beside
-# their places, in directories that only root may enter, and are renamed when all of them have arrived and are on the disk.
-# Arguments: a name for those directories, which begins with ".lifecycle-restore-"; how many directories a killed restore may
-# have used, and their paths, relative to /; how many this one uses, and their paths. Then a tar archive on standard input.
-# Its last member, NAME/NAME in the first directory that this one uses, lists the steps, in two lines each: what to do, and
-# an absolute path. Without the list nothing is changed.
+# Restores files from an archive. If the script is killed at any point, each file is either the old or the new version:
+# files are unpacked into root-only staging directories next to their destinations, and are renamed only after all of
+# them have been synced to disk.
+# Arguments:
+#   the name of the staging directories, which begins with ".lifecycle-restore-"
+#   the number of directories that a killed restore may have used, then their paths, relative to /
+#   the number of directories that this restore uses, then their paths
+# A tar archive follows on standard input. Its last member, NAME/NAME in the first of this restore's directories, lists
+# the steps, two lines each: the operation and an absolute path. If that list is missing, nothing is changed.
 set -eu
 umask 077
 IFS= read -r name
@@ -24,7 +27,7 @@ while [ "$count" -gt 0 ]; do
   list=${list:-/$dir/$name/$name}
   printf '%s\n' "/$dir/$name" >>"$list.dirs"
 done
-all() { # runs a command for these directories, 100 at a time: there may be more than arguments for one command
+all() { # runs a command on the staging directories, 100 at a time to stay within the argument limit
   command=$*
   set --
   while IFS= read -r dir; do
@@ -37,18 +40,18 @@ all() { # runs a command for these directories, 100 at a time: there may be more
   [ $# -eq 0 ] || $command "$@"
 }
 trap 'all rm -rf' EXIT
-all chmod 00700 # five digits: what is unpacked must not inherit a set-group-ID bit
+all chmod 00700 # five digits clear the set-group-ID bit, which unpacked files must not inherit
 tar --extract --file=- --directory=/ --numeric-owner -p
 if [ ! -e "$list" ]; then
   printf 'the archive did not arrive whole; nothing was changed\n' >&2
   exit 65
 fi
-all sync -f # without -f it would wait for every file system, those of dead servers too
+all sync -f # without -f, sync would wait for every file system, including those on dead servers
 while IFS= read -r step && IFS= read -r path; do
   case $step in
   move)
     from=${path%/*}/$name/${path##*/}
-    [ ! "$from" -ef "$path" ] || rm -f "$path" # mv does not replace a file by a link that leads to it
+    [ ! "$from" -ef "$path" ] || rm -f "$path" # mv refuses to replace a file with a link to it
     mv -f "$from" "${path%/*}/"
     ;;
   remove) rm -f "$path" ;;

@@ -1,5 +1,5 @@
 # Lists the locations that hold non-empty files outside the given patterns. Needs GNU find. Changes nothing.
-# Arguments: how many patterns, then the patterns. They must cover the mounts of kept disks, because
+# Arguments: the number of patterns, then the patterns. They must cover the mounts of kept disks, because
 # -xdev would also skip btrfs subvolumes.
 # Prints one line per location, with control characters in names replaced by question marks:
 #   FILES BYTES LOCATION<TAB>LARGEST_FILE

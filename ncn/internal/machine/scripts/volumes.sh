@@ -1,8 +1,8 @@
-# Tells where the named paths lead. Arguments: how many paths, then the absolute paths. Changes nothing.
-#   mount TARGET TYPE     of each file system, oldest first; findmnt escapes blanks as \x20
+# Resolves the given paths. Arguments: the number of paths, then the absolute paths. Changes nothing. Prints:
+#   mount TARGET TYPE     for each file system, oldest first; findmnt escapes blanks as \x20
 # Then, for each path:
-#   link PATH             of each symbolic link on the way
-#   STATE PATH            absent, empty, data, device or special, and the path without links; a device has its name in lsblk
+#   link PATH             for each symbolic link along the way
+#   STATE PATH            absent, empty, data, device or special, and the resolved path (for a device, its lsblk name)
 set -eu
 mounted=$(findmnt -rno TARGET,FSTYPE)
 printf '%s\n' "$mounted" | while IFS= read -r line; do printf 'mount %s\n' "$line"; done

@@ -1,4 +1,4 @@
-# Makes wipe-start.sh refuse the earlier owners of a run as "stale". Arguments: run, epoch.
+# Makes wipe-start.sh reject earlier owners of a run as "stale". Arguments: run, epoch.
 set -eu
 umask 077
 IFS= read -r run

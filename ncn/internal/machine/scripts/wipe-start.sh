@@ -1,13 +1,16 @@
-# Starts the erasing of disks as a process of its own, so that a dropped connection neither stops it half-way nor hides
-# its result, and tells "started", "already" (the token of this wipe exists on this boot) or "stale" (a later owner was
-# here). Arguments: run, epoch. Then, to the end of input, one "tag value" per line:
-#   xname, uuid, boot      what this machine must be, and the boot that the plan saw
-#   identity               the file that has the xname
-#   service, umount, group      what to stop, to unmount, to deactivate and remove
-#   medium                 what to eject
-#   array, crypt, table, disk   what to erase and stop, to erase and close, to erase the partition table of, to erase
-#   digest                 SHA-256 of what disks.sh must print: the state that was judged is the state that is erased. It comes
-#                          last, so that a list that was cut is refused
+# Starts erasing disks in a detached process, so that a dropped connection neither interrupts the wipe nor hides its
+# result. Prints "started", "already" (this wipe's token exists on this boot) or "stale" (a later owner has taken over).
+# Arguments: run, epoch. Then one "tag value" pair per line, until the end of input:
+#   xname, uuid, boot        the machine's required identity, and the boot that the plan saw
+#   identity                 the file that holds the xname
+#   service, umount, group   what to stop, to unmount, and to deactivate and remove
+#   medium                   what to eject
+#   array                    what to erase and stop
+#   crypt                    what to erase and close
+#   table                    a disk whose partition table is erased
+#   disk                     a disk to erase
+#   digest                   SHA-256 of the expected output of disks.sh, so that the disks are erased only in the state
+#                            that was checked. It comes last, so that truncated input is refused.
 set -eu
 umask 077
 IFS= read -r run
@@ -36,7 +39,7 @@ refuse() {
   say "refused $*"
   exit 1
 }
-# Ends the wipe. Before the first write, it puts back what was stood down, the last first.
+# fail ends the wipe. If nothing has been written yet, it restores what was stopped, in reverse order.
 undo=
 erasing=
 stood() {
@@ -76,7 +79,7 @@ same() {
   [ -n "$want" ] && [ "$got" = "$want" ] || refuse "this machine's $1 is $got, the plan's is $want"
 }
 snapshot() { # what follows is disks.sh
-# Reads the first and the last sector from the device itself: to blkid, one that cannot be read is blank.
+# Reads the first and last sectors directly from the device, because blkid reports an unreadable device as blank.
 readable() {
   set -- "$1" $(blockdev --getss --getsize64 "$1") && [ $# -eq 3 ] &&
     dd if="$1" of=/dev/null bs="$2" count=1 iflag=direct 2>/dev/null &&
@@ -101,7 +104,7 @@ for dev in $(lsblk --noheadings --list --paths --output NAME | sort -u); do
   linux_raid_member*) tell owner "$dev" $(mdadm --examine --export "$dev" 2>/dev/null | grep '^MD_NAME=') ;;
   *) tell label "$dev" $(find_tag --match-tag LABEL "$dev") ;;
   esac
-  case $dev in # lsblk says nvme of disks behind a network, too
+  case $dev in # lsblk reports nvme for network-attached disks too
   /dev/nvme*) tell transport "$dev" $(cat "/sys/class/block/${dev##*/}/device/transport" "/sys/class/block/${dev##*/}/device"/nvme*/transport 2>/dev/null) ;;
   esac
 done
@@ -114,13 +117,14 @@ while read -r _ at type options _; do
   printf 'overlay %s %s\n' "$at" "${upper%%,*}"
 done </proc/mounts
 }
-# Opens a device for itself alone, which the kernel refuses while a process, a mount in any namespace, or another device
-# holds it, one of its partitions, or its disk. wipefs --all --no-act would ask the same, but it opens for writing and has
-# the partition table read again: then partitions vanish for a moment, and udev starts the arrays that were stopped.
+# Opens a device exclusively. The kernel refuses that while a process, a mount in any namespace, or another device holds
+# the device, one of its partitions, or its disk. wipefs --all --no-act would test the same, but it opens the device for
+# writing, which triggers a re-read of the partition table: partitions then vanish briefly, and udev restarts the
+# stopped arrays.
 unused() { perl -MFcntl -e 'sysopen(my $f, $ARGV[0], O_RDONLY | O_EXCL) or die "$ARGV[0]: $!\n"' "$1"; }
 say "pid $$"
 
-# Who is this, and is it as it was judged? Nothing has been changed so far.
+# Verify that this is the planned machine, and that its disks are unchanged. Nothing has been modified so far.
 same xname "$(each identity)"
 same uuid /sys/class/dmi/id/product_uuid
 same boot /proc/sys/kernel/random/boot_id
@@ -129,8 +133,9 @@ snapshot >"$dir/disks"
 [ -n "$(each disk)$(each group)$(each table)" ] || refuse 'no disk is named'
 command -v perl >/dev/null || refuse 'perl is not installed, and nothing else here tells whether a disk is in use'
 
-# Stand down what uses the disks: nothing is written to them. A drain leaves the pods of DaemonSets. Their containers outlive
-# containerd, so it stops them first; what it cannot stop keeps a mount busy below. What kubelet has mounted for them stays.
+# Stop everything that uses the disks, without writing to them. A drain leaves DaemonSet pods running, and their
+# containers outlive containerd, so stop the pods first. One that cannot be stopped keeps a mount busy, which fails
+# below. The kubelet's mounts for these pods remain.
 for unit in $(each service); do
   if [ "$unit" = containerd.service ]; then
     for pod in $(crictl pods --quiet); do
@@ -153,8 +158,9 @@ for group in $(each group); do
   vgchange --activate n "$group" >/dev/null || fail "volume group $group is in use"
 done
 
-# Every check for every disk before the first write to any. An array or an open LUKS container holds its disks for itself
-# alone, so that it is asked in their place. It is still there, because a volume group on it can only be removed while it is.
+# Check every disk before the first write to any of them. An array or an open LUKS container holds its disks
+# exclusively, so it is tested instead of them. It is still active at this point, because a volume group on it can be
+# removed only while it is.
 for disk in $(each disk); do
   [ -z "$(lsblk --noheadings --list --output MOUNTPOINT "$disk" | tr -d ' \n')" ] || fail "$disk is mounted"
   [ -z "$(lsblk --noheadings --list --output TYPE "$disk" | grep -v -e '^disk *$' -e '^part *$' -e '^raid' -e '^crypt *$')" ] || fail "$disk is held"
@@ -174,7 +180,7 @@ for medium in $(each medium); do
   eject "$medium" || fail "$medium is not ejected"
 done
 
-# The mark by which a node is known that was not installed again afterwards. It must survive a reset from the first write on.
+# This mark identifies a node that was wiped but not reinstalled. It must survive a reset from the first write onward.
 mark=/var/lib/lifecycle/wiped
 mkdir -p "${mark%/*}" && printf '%s\n' "${dir##*/}" >"$mark" && sync "$mark" "${mark%/*}" /var/lib || {
   [ -s "$mark" ] || rm -f "$mark" # an empty mark would make the intact node look wiped
@@ -186,7 +192,7 @@ say 'erasing'
 for group in $(each group); do
   vgremove --force --yes "$group" >/dev/null || fail "volume group $group is not removed"
 done
-for array in $(each array); do # what stays on it would be found again in an array that is made in the same place
+for array in $(each array); do # leftover signatures would reappear in a new array in the same place
   wipefs --all "$array" >/dev/null || fail "$array is not erased"
   mdadm --stop "$array" || fail "array $array does not stop"
 done
@@ -194,7 +200,7 @@ for crypt in $(each crypt); do
   wipefs --all "$crypt" >/dev/null || fail "$crypt is not erased"
   cryptsetup close "${crypt##*/}" || fail "the LUKS container $crypt does not close"
 done
-for disk in $(each table); do # it carries the running system, whose kernel knows the partitions until the next boot
+for disk in $(each table); do # holds the running system; the kernel keeps its partitions until the next boot
   wipefs --all --force "$disk" >/dev/null || fail "the partition table of $disk is not erased"
   say "erased $disk"
 done

@@ -1,4 +1,4 @@
-# Tells how far the wipe of a run has come on this boot. Arguments: run, identity file. Changes nothing.
+# Prints the progress of a run's wipe on this boot. Arguments: run, identity file. Changes nothing.
 set -eu
 IFS= read -r run
 IFS= read -r identity
@@ -11,7 +11,7 @@ if ! [ -e "$dir/token" ]; then
   exit 0
 fi
 if [ -e "$dir/state" ]; then
-  # Whether it lives comes first: what it writes before it ends is then seen.
+  # Check whether the process is alive before reading its state, so that its last writes are not missed.
   alive=
   read -r _ pid <"$dir/state" || pid=
   if [ -n "$pid" ] && kill -0 "$pid" 2>/dev/null; then
