@@ -8,8 +8,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
-// parseBMCCredentialName returns the xname in a credential's name: "bmc/x3000c0s7b0". Any other
-// name is a NotFound error, so that a [Chain] tries its next source.
+// parseBMCCredentialName extracts the xname from a credential name such as "bmc/x3000c0s7b0". It
+// returns NotFound for any other name, so that a [Chain] tries its next source.
 func parseBMCCredentialName(name, service string) (string, error) {
 	xname, ok := strings.CutPrefix(name, "bmc/")
 	switch {
@@ -34,8 +34,8 @@ func newBMCCredential(service, xname, user, password string) (lifecycle.Credenti
 	return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}, nil
 }
 
-// redactResponseDetail returns err without the text of the service's response. The response may
-// contain a secret that this program does not know, and so cannot redact.
+// redactResponseDetail returns err without the service's response body. The body may contain a
+// secret that this program does not know, and therefore cannot redact.
 func redactResponseDetail(err error, service string) error {
 	var status *httpx.StatusError
 	if !errors.As(err, &status) || status.Detail == "" {

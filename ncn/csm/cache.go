@@ -13,14 +13,15 @@ import (
 const defaultCacheTTL = time.Minute
 
 // Cache is a [lifecycle.Credentials] that caches the credentials of another source for a short
-// time, because SCSD and Vault are slow for a whole site:
+// time. Use it with SCSD and Vault, which are slow when queried for a whole site:
 //
 //	creds := csm.NewCache(csm.Chain{csm.NewVault(…), csm.NewSCSD(cfg)}, 0)
 //
-// By default, credentials are cached for a minute. Errors are not cached. When a secret is refused,
-// call [Cache.Invalidate], as the source of [NewTokens], ncn/sshrun and the packages under power
-// do; otherwise, the cache returns the old secret until it expires. A Cache is safe for concurrent
-// use; a call during a request for the same name waits for its response.
+// By default, credentials are cached for a minute. Errors are not cached. Call [Cache.Invalidate]
+// when a secret is rejected; otherwise, the cache returns the old secret until it expires.
+// [NewTokens], ncn/sshrun and the packages under power do this already.
+//
+// A Cache is safe for concurrent use. Concurrent lookups of the same name share one request.
 type Cache struct {
 	source lifecycle.Credentials
 	ttl    time.Duration
@@ -34,8 +35,8 @@ var (
 	_ lifecycle.Invalidator = (*Cache)(nil)
 )
 
-// NewCache returns a cache that keeps the credentials of source for keep; 0 means one minute.
-// NewCache does no I/O, and the first use reports a nil source, or a negative keep, as Invalid.
+// NewCache returns a cache that keeps the credentials of source for the given duration; 0 means one
+// minute. It does no I/O. If source is nil or keep is negative, the first lookup returns Invalid.
 func NewCache(source lifecycle.Credentials, keep time.Duration) *Cache {
 	if keep == 0 {
 		keep = defaultCacheTTL
@@ -43,9 +44,9 @@ func NewCache(source lifecycle.Credentials, keep time.Duration) *Cache {
 	return &Cache{source: source, ttl: keep, entries: map[string]*cache.Value[lifecycle.Credential]{}}
 }
 
-// Credential returns the credential of that name from the cache, or else from the source. Its
-// errors are those of the source, Invalid, and Canceled or Timeout when ctx ends while another
-// caller asks for the same name.
+// Credential returns the named credential, from the cache if possible. Besides the source's errors,
+// it returns Invalid, and Canceled or Timeout if ctx ends while waiting for another caller's lookup
+// of the same name.
 func (c *Cache) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := c.lookupCredential(ctx, name)
 	return cred, lifecycle.Wrap(err, "")
@@ -66,8 +67,8 @@ func (c *Cache) lookupCredential(ctx context.Context, name string) (none lifecyc
 		})
 }
 
-// getOrCreateEntry returns the cache entry of a name. When entry adds one, it removes expired
-// entries that are not in use.
+// getOrCreateEntry returns the cache entry for name. Whenever it adds an entry, it also evicts the
+// expired entries that are not in use.
 func (c *Cache) getOrCreateEntry(name string) *cache.Value[lifecycle.Credential] {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -85,12 +86,13 @@ func (c *Cache) getOrCreateEntry(name string) *cache.Value[lifecycle.Credential]
 	return k
 }
 
-// Invalidate removes a refused credential from the cache, and does not cache the response to a
-// request in progress. The next call asks the source again. If the source is a
-// [lifecycle.Invalidator], its copy is invalidated first.
+// Invalidate removes a rejected credential from the cache, so that the next lookup queries the
+// source again. The response to a request that is already in progress is not cached. If the source
+// is a [lifecycle.Invalidator], its copy is invalidated too.
 func (c *Cache) Invalidate(name string) {
 	if f, ok := c.source.(lifecycle.Invalidator); ok {
-		f.Invalidate(name) // first, or else the source could return its old secret to this cache
+		// Invalidate the source first, or it could put its old secret back into this cache.
+		f.Invalidate(name)
 	}
 	c.mu.Lock()
 	k := c.entries[name]

@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
-// cfsClient is the [Configuration] of the Configuration Framework Service
+// cfsClient implements [Configuration] with the Configuration Framework Service
 // (Cray-HPE/config-framework-service, api/openapi.yaml). It calls GET
 // {gateway}/apis/cfs/v3/components/{xname}, or v2, which has the same fields in camelCase.
 //
@@ -24,7 +24,7 @@ type cfsClient struct {
 
 var _ Configuration = (*cfsClient)(nil)
 
-// newCFSClient returns the client, and does no I/O; the first use reports a bad Config as Invalid.
+// newCFSClient does no I/O. If cfg is invalid, the first request returns Invalid.
 func newCFSClient(cfg Config) *cfsClient {
 	return &cfsClient{http: cfg.newServiceClient("CFS", "/apis/cfs", 1<<20)}
 }
@@ -71,7 +71,7 @@ func formatCFSVersions(versions []int) string {
 	return "3 and 2"
 }
 
-// errNoRoute means that the service does not know the path. The component may exist.
+// errNoRoute means that CFS does not serve the request path. The component itself may exist.
 var errNoRoute = errors.New("CFS has no such version of its API")
 
 func (c *cfsClient) getComponentViaAPIVersion(ctx context.Context, version int, xname string) (Component, error) {
@@ -93,8 +93,9 @@ func (c *cfsClient) getComponentViaAPIVersion(ctx context.Context, version int, 
 	return response.toComponent(xname)
 }
 
-// isComponentNotFound reports whether a 404 is about the component: CFS names it then ("Component
-// x… could not be found"), while its web framework's own 404, and a gateway's, do not.
+// isComponentNotFound reports whether a 404 refers to the component rather than to the path. CFS
+// names a missing component ("Component x… could not be found"); a 404 from its web framework or
+// from a gateway does not.
 func isComponentNotFound(err error, xname string) bool {
 	var status *httpx.StatusError
 	return errors.As(err, &status) && strings.HasPrefix(status.Detail, "Component "+xname+" ")
@@ -110,7 +111,7 @@ type componentV3 struct {
 	Errors  *int    `json:"error_count"`
 }
 
-// componentV2 is the same in version 2 (V2ComponentState).
+// componentV2 holds the same fields in version 2 of the API (V2ComponentState).
 type componentV2 struct {
 	ID      string  `json:"id"`
 	Status  *string `json:"configurationStatus"`
@@ -129,9 +130,9 @@ func (a componentV3) toComponent(xname string) (Component, error) {
 	case a.ID != xname:
 		return fail("with the component %.64q: check the proxies between this program and CFS", a.ID)
 	case a.Status == nil:
-		return fail("without a configuration status: look at `cray cfs components describe %s`", xname)
+		return fail("without a configuration status: see `cray cfs components describe %s`", xname)
 	case a.Enabled == nil:
-		return fail("without saying whether it is enabled: look at `cray cfs components describe %s`", xname)
+		return fail("without saying whether it is enabled: see `cray cfs components describe %s`", xname)
 	case a.Errors != nil && *a.Errors < 0:
 		return fail("with %d errors", *a.Errors)
 	}
@@ -151,8 +152,8 @@ func (a componentV3) toComponent(xname string) (Component, error) {
 	return comp, nil
 }
 
-// CheckConfiguration returns nil if CFS has the configuration (GET /configurations/NAME).
-// Errors: NotFound, and those of Component.
+// CheckConfiguration returns nil if the named configuration exists (GET /configurations/NAME), and
+// NotFound if it does not. Other errors are the same as for Component.
 func (c *cfsClient) CheckConfiguration(ctx context.Context, name string) error {
 	if !configurationName.MatchString(name) {
 		return lifecycle.Invalid.Errorf("%.100q is not the name of a configuration", name)
@@ -164,8 +165,9 @@ func (c *cfsClient) CheckConfiguration(ctx context.Context, name string) error {
 	return lifecycle.Wrap(err, "")
 }
 
-// SetDesired sets the desired configuration of a node, and enables or disables the node (PATCH
-// /components/XNAME). A boot enables it too. Errors: those of Component.
+// SetDesired sets a node's desired configuration, and enables or disables its component (PATCH
+// /components/XNAME). Booting the node also enables the component. Errors are the same as for
+// Component.
 func (c *cfsClient) SetDesired(ctx context.Context, xname, name string, enabled bool) error {
 	if _, err := c.getComponent(ctx, xname); err != nil { // detects the API version
 		return lifecycle.Wrap(err, "")

@@ -9,12 +9,12 @@ import (
 )
 
 // Chain is a [lifecycle.Credentials] that tries several sources in order, and returns the first
-// response:
+// credential it finds:
 //
 //	creds := csm.Chain{csm.NewCredentialsFile(path), csm.NewVault(…), csm.NewSCSD(cfg)}
 //
 // A Chain tries the next source only after NotFound. Any other error ends the search, because an
-// older secret from another source could lock an account. A Chain is safe for concurrent use.
+// outdated secret from another source could lock the account. A Chain is safe for concurrent use.
 type Chain []lifecycle.Credentials
 
 var (
@@ -22,9 +22,9 @@ var (
 	_ lifecycle.Invalidator = Chain(nil)
 )
 
-// Credential returns the first credential of that name. Kinds: NotFound when no source has the
-// credential (the text has the error of each source); Invalid for an empty chain or a nil source;
-// and the errors of the sources.
+// Credential returns the named credential from the first source that has it. If no source does, it
+// returns a NotFound error that includes each source's error. An empty chain or a nil source is
+// Invalid. Other errors come from the sources.
 func (c Chain) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := c.lookupCredential(ctx, name)
 	return cred, lifecycle.Wrap(err, "")

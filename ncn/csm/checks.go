@@ -8,7 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// checks returns CSM's part of the table of checks.
+// checks returns the checks that CSM adds to the built-in ones.
 func (p *plugin) checks(site *ncn.Site) (table []ncn.Check) {
 	const must, may = ncn.Mandatory, ncn.Waivable
 	var (
@@ -16,7 +16,7 @@ func (p *plugin) checks(site *ncn.Site) (table []ncn.Check) {
 		workers = []lifecycle.Role{lifecycle.Worker}
 		storage = []lifecycle.Role{lifecycle.Storage}
 	)
-	clusterWide := []string{ // these judge the request or the cluster, and not the node
+	clusterWide := []string{ // these depend on the request or the cluster, not on the node
 		"cfs-configuration", "image-role", "dvs-removal", "etcd-clusters", "hooks", "docs-package", "spire-script",
 		"ceph-images", "release-upgrade",
 	}
@@ -57,7 +57,7 @@ func (p *plugin) checks(site *ncn.Site) (table []ncn.Check) {
 		{Name: waiveISCSITargets, Waiver: may, Roles: workers, Run: p.checkISCSICapacity,
 			Summary: "enough other workers serve iSCSI, if the node does"},
 		{Name: waiveISCSIClients, Waiver: may, Roles: workers, Run: p.checkISCSIClientsCanFailOver,
-			Summary: "all iSCSI clients can do without the node"},
+			Summary: "all iSCSI clients can tolerate the loss of the node"},
 	}
 	forShutdowns(ncn.Planning, servers)
 	forShutdowns(ncn.Shutdown, servers)
@@ -69,7 +69,7 @@ func (p *plugin) checks(site *ncn.Site) (table []ncn.Check) {
 	}
 	if p.CFS != nil {
 		notFailed := ncn.Check{Name: "cfs-failed", Waiver: may, Run: p.checkCFSNotFailed,
-			Summary: "CFS shows no failure of the node"}
+			Summary: "the node's CFS configuration has not failed"}
 		isIdle := ncn.Check{Name: "cfs-idle", Waiver: may, Run: p.checkCFSIdle, Timeout: configurationTimeout(site),
 			Summary: "CFS is not configuring the node"}
 		forRebuilds(
@@ -84,7 +84,8 @@ func (p *plugin) checks(site *ncn.Site) (table []ncn.Check) {
 
 type checkFunc = func(context.Context, ncn.Task) error
 
-// ifErases leaves out the operations of a rebuild that do not erase, and a node that is up to date.
+// ifErases skips check for operations that do not erase the node, and for a node that is already up
+// to date.
 func ifErases(check checkFunc) checkFunc {
 	return func(ctx context.Context, t ncn.Task) error {
 		if !t.Outline.Erases || !t.Op.Erases() {
@@ -94,13 +95,14 @@ func ifErases(check checkFunc) checkFunc {
 	}
 }
 
-// ifChoosesImage is ifErases, and also judges the image that a node is given for a later boot.
+// ifChoosesImage is like ifErases, but also runs check when an image is set for a later boot.
 func ifChoosesImage(check checkFunc) checkFunc {
 	return func(ctx context.Context, t ncn.Task) error {
 		if t.Op != ncn.OpSetBootParameters || t.Spec.Image == nil {
 			return ifErases(check)(ctx, t)
 		}
-		t.Outline.From, _ = machineOf(t).runningImage(ctx) // of an unreachable node, any image counts as new
+		// If the node is unreachable, From is empty, so any image counts as new.
+		t.Outline.From, _ = machineOf(t).runningImage(ctx)
 		return check(ctx, t)
 	}
 }

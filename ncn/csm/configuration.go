@@ -15,21 +15,22 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// A boot changes nothing in CFS: the node's component keeps the status of the old system, until
-// the new system's cfs-state-reporter clears the state and enables the component. So the run
-// disables the component before the boot. An enabled component then has the new system's status.
+// Booting a node does not by itself change anything in CFS. The node's component keeps the old
+// system's status until cfs-state-reporter on the new system clears the state and enables the
+// component. The run therefore disables the component before the boot: once it is enabled again,
+// its status describes the new system.
 
 // Configuration is the part of the configuration service (CFS) that a rebuild needs.
 //
 // Configuration may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Configuration interface {
-	// Component returns the state of a node's configuration. NotFound: the service does not know
-	// the node.
+	// Component returns the state of a node's configuration, or NotFound if the service does not
+	// know the node.
 	Component(ctx context.Context, xname string) (Component, error)
 	// CheckConfiguration returns NotFound if the service has no configuration of that name.
 	CheckConfiguration(ctx context.Context, name string) error
-	// SetDesired sets a node's desired configuration. An enabled node is configured at once, and
-	// any other after its next boot.
+	// SetDesired sets a node's desired configuration. An enabled node is configured immediately,
+	// and a disabled node after its next boot.
 	SetDesired(ctx context.Context, xname, name string, enabled bool) error
 }
 
@@ -46,7 +47,7 @@ type Component struct {
 // ComponentStatus is the status of a node's configuration.
 type ComponentStatus string
 
-// The statuses (CFS API, "configurationStatus").
+// The values of "configurationStatus" in the CFS API.
 const (
 	Unconfigured    ComponentStatus = "unconfigured"
 	Configuring     ComponentStatus = "pending"
@@ -54,9 +55,9 @@ const (
 	FullyConfigured ComponentStatus = "configured"
 )
 
-// The names of actions.
+// Action names.
 const (
-	waiveConfigured = "configured" // the wait after the boot; its waiver skips the others, and cfs-failed
+	waiveConfigured = "configured" // the wait after the boot; waiving it also skips the others and cfs-failed
 	disabling       = "cfs-disable"
 	earlyDisabling  = "cfs-disable-early"
 )
@@ -70,7 +71,7 @@ func (p *plugin) readComponent(ctx context.Context, node lifecycle.Node) (Compon
 	return c, err
 }
 
-// setDesired changes the node's component, unless it is as wanted, and verifies that.
+// setDesired updates the node's component if necessary, and reads it back to verify the change.
 func (p *plugin) setDesired(ctx context.Context, node lifecycle.Node, name string, enabled bool) error {
 	isSet := func() (bool, error) {
 		c, err := p.CFS.Component(ctx, node.XName)
@@ -96,7 +97,7 @@ func (p *plugin) setDesired(ctx context.Context, node lifecycle.Node, name strin
 		return err
 	}
 	if !ok {
-		return lifecycle.Unavailable.Errorf("CFS does not show the change of the node; %s", adviceForCFS(node))
+		return lifecycle.Unavailable.Errorf("CFS did not apply the update to the node; %s", adviceForCFS(node))
 	}
 	return nil
 }
@@ -110,7 +111,8 @@ func errConfigurationFailed(node lifecycle.Node, c Component) error {
 		adviceForCFS(node))
 }
 
-// checkConfiguration refuses a configuration that CFS could not give the node. "" passes.
+// checkConfiguration returns an error unless CFS knows both the named configuration and the node.
+// An empty name passes.
 func (p *plugin) checkConfiguration(ctx context.Context, node lifecycle.Node, name string) error {
 	if name == "" {
 		return nil
@@ -130,15 +132,16 @@ func (p *plugin) checkConfigurationExists(ctx context.Context, t ncn.Task) error
 	return p.checkConfiguration(ctx, t.Node, t.Spec.Configuration)
 }
 
-// checkCFSNotFailed refuses a node whose configuration would probably fail again after its boot
-// (docs-csm, Reboot_NCNs.md and ncn-reboot-common.yaml). A repair or another configuration may cure
-// it.
+// checkCFSNotFailed refuses a node whose configuration has failed, because it would probably fail
+// again after the boot (docs-csm, Reboot_NCNs.md and ncn-reboot-common.yaml). The check passes for
+// a repair or a different configuration, either of which may fix the failure.
 func (p *plugin) checkCFSNotFailed(ctx context.Context, t ncn.Task) error {
 	if t.Broken || isWaived(t, waiveConfigured) {
 		return nil
 	}
 	c, err := p.readComponent(ctx, t.Node)
-	if err != nil && t.Before == ncn.Disruption { // planning continues, because the run waits for CFS
+	// Planning ignores the error, because the run waits for CFS later.
+	if err != nil && t.Before == ncn.Disruption {
 		return err
 	}
 	mayBeFixed := cmp.Or(t.Spec.Configuration, c.Desired) != c.Desired
@@ -150,7 +153,7 @@ func (p *plugin) checkCFSNotFailed(ctx context.Context, t ncn.Task) error {
 		errConfigurationFailed(t.Node, c), t.Node.XName))
 }
 
-// checkCFSIdle refuses while CFS is configuring a node that serves.
+// checkCFSIdle fails while CFS is configuring a node that is in service.
 func (p *plugin) checkCFSIdle(ctx context.Context, t ncn.Task) error {
 	if t.Broken || isWaived(t, waiveConfigured) {
 		return nil
@@ -168,8 +171,8 @@ func (p *plugin) checkCFSIdle(ctx context.Context, t ncn.Task) error {
 	return nil
 }
 
-// isConfiguredAfterBoot reports whether the run waits for CFS. Like CSM, it does not for a new
-// storage node of 1.2.
+// isConfiguredAfterBoot reports whether the run must wait for CFS after the boot. Like CSM's own
+// procedure, it does not wait for a rebuilt CSM 1.2 storage node.
 func (p *plugin) isConfiguredAfterBoot(ctx context.Context, t ncn.Task) (bool, error) {
 	isRebuilt := t.Op != ncn.OpReboot || t.Outline.Erases
 	if t.Node.Role != lifecycle.Storage || !isRebuilt || t.Spec.Configuration != "" || p.BSS == nil {
@@ -206,9 +209,9 @@ func (p *plugin) disableCFS(t ncn.Task) []lifecycle.Step {
 		})
 }
 
-// earlyCFSDisabling is disableCFS for a boot that may have no phase Off: that of a reboot by a
-// command, or that of an erased node which somebody else restarts. If the run leaves the node as it
-// was, the node is enabled again.
+// earlyCFSDisabling runs disableCFS for a boot that may skip the Off phase: a reboot by command, or
+// an erased node that someone else restarts. If the run ends up leaving the node unchanged, the
+// component is enabled again.
 type earlyCFSDisabling struct{ *plugin }
 
 func (e earlyCFSDisabling) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
@@ -269,8 +272,8 @@ func (e earlyCFSDisabling) Steps(t ncn.Task, _ json.RawMessage) (steps, final []
 	}}
 }
 
-// planDesiredConfiguration reports whether the plan has no boot that would apply the spec's
-// configuration.
+// planDesiredConfiguration reports whether the spec's configuration needs a step of its own,
+// because the plan has no boot that would apply it.
 func (p *plugin) planDesiredConfiguration(ctx context.Context, t ncn.Task) (bool, error) {
 	if t.Outline.Boots {
 		return false, nil
@@ -294,7 +297,7 @@ func (p *plugin) setDesiredConfiguration(t ncn.Task) []lifecycle.Step {
 	}}
 }
 
-// waitUntilConfigured waits until CFS has configured the node's present system.
+// waitUntilConfigured waits until CFS has configured the system that the node is now running.
 func (p *plugin) waitUntilConfigured(t ncn.Task) []lifecycle.Step {
 	site := t.Host.Site()
 	w := wait{
@@ -305,7 +308,7 @@ func (p *plugin) waitUntilConfigured(t ncn.Task) []lifecycle.Step {
 	return w.step(site,
 		lifecycle.Step{
 			Summary: "wait until " + t.Node.Name + " is configured",
-			Help:    "Check the log of the CFS session, and configure the node again.",
+			Help:    "Check the CFS session log, and configure the node again.",
 		},
 		func(ctx context.Context) (bool, string, error) {
 			switch c, err := p.readComponent(ctx, t.Node); {

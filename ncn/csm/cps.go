@@ -11,24 +11,26 @@ import (
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
-// cpsClient is the [Projection] of the Content Projection Service, version 2 of its API:
-// /apis/v2/cps/deployment. The client is safe for concurrent use.
+// cpsClient implements [Projection] with version 2 of the Content Projection Service API
+// (/apis/v2/cps/deployment). It is safe for concurrent use.
 //
-// A site without CPS returns 404. CSM 1.7 and later have no CPS; before, CPS came with COS.
+// A site without CPS returns 404. CPS shipped with COS, and was removed in CSM 1.7.
 type cpsClient struct{ http *httpx.Client }
 
 var _ Projection = (*cpsClient)(nil)
 
-// newCPSClient returns the client, and does no I/O; the first use reports a bad Config as Invalid.
+// newCPSClient does no I/O. If cfg is invalid, the first request returns Invalid.
 func newCPSClient(cfg Config) *cpsClient {
 	return &cpsClient{cfg.newServiceClient("CPS", "/apis/v2/cps", 8<<20)}
 }
 
-// Projectors returns the cm-pm pods on these nodes, or on all, sorted by node (GET /deployment).
-// The State of a pod is "running" when all its containers are running, and otherwise the state of
-// the first container that is not; "" means that CPS lists no containers. Workers without a pod are
-// left out. NotFound: the service is not installed. Other kinds: Invalid, Unauthenticated, Denied,
-// Unavailable, Canceled, Timeout, and Internal for an entry that names a pod and no node.
+// Projectors returns the cm-pm pods on the given nodes, or on all nodes if none are given, sorted
+// by node (GET /deployment). A pod's State is "running" if all its containers are running, the
+// state of the first other container if not, and empty if CPS lists no containers. Workers without
+// a pod are omitted.
+//
+// Errors: NotFound if CPS is not installed; Internal for an entry with a pod but no node; Invalid,
+// Unauthenticated, Denied, Unavailable, Canceled, Timeout.
 func (c *cpsClient) Projectors(ctx context.Context, nodes ...string) ([]Projector, error) {
 	host := ""
 	if len(nodes) == 1 {
@@ -60,7 +62,7 @@ type cpsWorkerEntry struct {
 	} `json:"cpspods"`
 }
 
-// filterProjectors leaves out workers without a pod, and nodes that were not requested.
+// filterProjectors omits workers without a pod, and nodes that were not requested.
 func filterProjectors(response []cpsWorkerEntry, nodes []string) ([]Projector, error) {
 	var list []Projector
 	for _, w := range response {
@@ -71,7 +73,7 @@ func filterProjectors(response []cpsWorkerEntry, nodes []string) ([]Projector, e
 		}
 		if w.Node == "" {
 			return nil, lifecycle.Internal.Errorf(
-				"CPS lists the pod %.64q on no node: look at `cray cps deployment list`", w.Pod)
+				"CPS lists the pod %.64q on no node: see `cray cps deployment list`", w.Pod)
 		}
 		list = append(list, Projector{Node: w.Node, Pod: w.Pod, State: w.podState()})
 	}
@@ -93,8 +95,8 @@ func (w cpsWorkerEntry) podState() string {
 	return stateRunning
 }
 
-// Project asks CPS to start a cm-pm pod on the node (PUT /deployment). CPS does nothing if the node
-// has such a pod. The pod starts later: check with Projectors.
+// Project asks CPS to start a cm-pm pod on the node, unless it has one already (PUT /deployment).
+// The pod starts asynchronously; poll Projectors to see when it is running.
 //
 // Errors: NotFound if the service is not installed or does not know the node; Unknown if the
 // request was sent and its response lost; Invalid, Unauthenticated, Denied, Unavailable, Canceled,

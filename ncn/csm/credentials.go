@@ -17,21 +17,24 @@ const maxCredentialsBytes = 1 << 20
 
 type credentialsFile struct{ path string }
 
-// NewCredentialsFile returns a [lifecycle.Credentials] kept in a JSON file:
+// NewCredentialsFile returns a [lifecycle.Credentials] backed by a JSON file:
 //
-//	{"admin-client": {"username": "admin-client", "password": "…"}, "bmc/x3000c0s7b0": {"username": "root", "password": "…"}}
+//	{
+//		"admin-client": {"username": "admin-client", "password": "…"},
+//		"bmc/x3000c0s7b0": {"username": "root", "password": "…"}
+//	}
 //
-// The file must be a regular one that only its owner can read (mode 0600 or less). Each call reads
-// the file again, so a new secret takes effect at once. Replace the file by renaming a new one, not
-// by writing into it.
+// The file must be a regular file that only its owner can access (mode 0600 or stricter). It is
+// read on every lookup, so a new secret takes effect immediately. To update it, rename a new file
+// over it rather than writing in place.
 //
-// Errors of a lookup: NotFound, Precondition (other users can read the file, or it is not a regular
-// file), Invalid (the file has another form), Denied, Unavailable.
+// Lookup errors: NotFound, Precondition (other users can read the file, or it is not a regular
+// file), Invalid (the file is malformed), Denied, Unavailable.
 func NewCredentialsFile(path string) lifecycle.Credentials { return &credentialsFile{path} }
 
-// Credential returns the credential of that name, or a NotFound error. Other kinds: Precondition
-// when other users can read the file, or when it is not a regular file; NotFound, Denied or
-// Unavailable when the file cannot be read; Invalid when the file has another form.
+// Credential returns the named credential, or NotFound. It returns Precondition if other users can
+// read the file or it is not a regular file; NotFound, Denied or Unavailable if the file cannot be
+// read; and Invalid if it is malformed.
 func (c *credentialsFile) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := c.lookupCredential(ctx, name)
 	return cred, lifecycle.Wrap(err, "")
@@ -62,7 +65,8 @@ func (c *credentialsFile) lookupCredential(ctx context.Context, name string) (li
 	return lifecycle.Credential{Username: e.Username, Password: lifecycle.NewSecret(e.Password)}, nil
 }
 
-// describeJSONErrorOffset says where decoding failed. The decoder's own error could quote a secret.
+// describeJSONErrorOffset reports where decoding failed. The decoder's own error is not used,
+// because it could quote a secret.
 func describeJSONErrorOffset(err error) string {
 	var syntax *json.SyntaxError
 	var typ *json.UnmarshalTypeError
@@ -76,8 +80,8 @@ func describeJSONErrorOffset(err error) string {
 }
 
 func (c *credentialsFile) readFile() ([]byte, error) {
-	// Check the file before opening it, because opening a pipe blocks; and again afterwards,
-	// because the file may have been replaced.
+	// Check the file before opening it, because opening a pipe blocks. Check it again afterwards,
+	// because it may have been replaced in between.
 	info, err := os.Stat(c.path)
 	if err != nil {
 		return nil, classifyFileError(err)
@@ -119,7 +123,7 @@ func (c *credentialsFile) checkPermissions(info fs.FileInfo) error {
 	return nil
 }
 
-// classifyFileError adds an error kind to an error of the file system.
+// classifyFileError adds an error kind to a file system error.
 func classifyFileError(err error) error {
 	var known *lifecycle.Error
 	kind := lifecycle.Unavailable

@@ -1,5 +1,5 @@
-// Package csm makes an [ncn.Site] a site of HPE's Cray System Management (CSM), 1.2 to 1.7. It
-// provides the site's installer and platform, through the extension points that every program has.
+// Package csm adapts an [ncn.Site] to HPE's Cray System Management (CSM), releases 1.2 to 1.7. It
+// provides the site's installer and platform, using only ncn's public extension points.
 //
 //	creds := csm.NewCredentialsFile("/etc/lifecycle/credentials.json")
 //	tokens := csm.NewTokens(csm.TokensConfig{Gateway: gw, HTTP: client, Credentials: creds, Name: "admin-client"})
@@ -9,21 +9,22 @@
 //	site := &ncn.Site{Power: power.Guard(ipmi.New(ipmi.Config{Credentials: bmcs}), csm.NewLocks(cfg)), …}
 //	csm.Configure(site, csm.NewServices(cfg))
 //
-// A site can replace each of the [Services]. docs/csm.md compares the result with HPE's procedures.
+// Each of the [Services] can be replaced. docs/csm.md compares this package's procedures with
+// HPE's.
 //
-// Examples: ExampleConfigure, ExampleNewTokens and ExampleNewVault.
+// See ExampleConfigure, ExampleNewTokens and ExampleNewVault.
 //
-// [Configure] describes the images, backups, actions and tests. A node whose boot parameters have
-// metal.no-wipe=0, or lack metal.no-wipe, is armed: its next network boot erases its disks.
-// docs/architecture.md explains CSM's abbreviations.
+// [Configure] describes the images, backups, actions and tests. A node is armed if its boot
+// parameters have metal.no-wipe=0, or no metal.no-wipe at all: its next network boot erases its
+// disks. docs/architecture.md explains CSM's abbreviations.
 //
 // # Clients
 //
-// [NewServices] describes the clients of SLS, CFS and the other services, and [NewLocks] what
-// counts as locked in HSM. Secrets come from [NewCredentialsFile], [NewSCSD] and [NewVault],
-// combined by [Chain] and [Cache]. [NewTokens] renews the tokens for the gateway.
+// [NewServices] returns the clients for SLS, CFS and the other services, and [NewLocks] the client
+// for HSM's locks. Secrets come from [NewCredentialsFile], [NewSCSD] and [NewVault], which can be
+// combined with [Chain] and [Cache]. [NewTokens] obtains and renews gateway tokens.
 //
-// Constructors do no I/O: the first use reports a bad configuration as Invalid. All clients are
-// safe for concurrent use. A failed request is Unauthenticated, Denied, Unavailable, Canceled or
-// Timeout, and a write whose response was lost is Unknown.
+// Constructors do no I/O; an invalid configuration is reported as Invalid on first use. All clients
+// are safe for concurrent use. A failed request returns Unauthenticated, Denied, Unavailable,
+// Canceled or Timeout. A write whose response was lost returns Unknown.
 package csm

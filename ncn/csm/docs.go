@@ -24,7 +24,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// docsPackagePath is the place of the package docs-csm on a master, relative to /.
+// docsPackagePath is the location of the docs-csm package on a master, relative to /.
 const docsPackagePath = "root/docs-csm-latest.noarch.rpm"
 
 const docsMissing = "no master has /" + docsPackagePath + ": put the package docs-csm there, or name it (docs)"
@@ -36,17 +36,17 @@ const (
 	docsTimeout      = 30 * time.Minute
 )
 
-// rpmInfo identifies a package. The journal keeps it as JSON.
+// rpmInfo identifies a package. It is stored in the journal as JSON.
 type rpmInfo struct {
 	Name   string `json:"name"`   // "docs-csm"
 	NEVRA  string `json:"nevra"`  // "docs-csm-1.5.12-1.noarch"
-	SHA256 string `json:"sha256"` // of the file, in hexadecimal digits
+	SHA256 string `json:"sha256"` // of the file, in hexadecimal
 }
 
-// docsFacts tell where a node gets its documentation from.
+// docsFacts records where a node's documentation package comes from.
 type docsFacts struct {
-	Named      *rpmInfo `json:"named,omitempty"`      // the package of the spec
-	FromMaster bool     `json:"fromMaster,omitempty"` // a master has the package, or the node's backup has
+	Named      *rpmInfo `json:"named,omitempty"`      // the package named in the spec
+	FromMaster bool     `json:"fromMaster,omitempty"` // a master or the node's backup has the package
 }
 
 func planDocs(ctx context.Context, t ncn.Task) (f docsFacts, err error) {
@@ -59,7 +59,7 @@ func planDocs(ctx context.Context, t ncn.Task) (f docsFacts, err error) {
 	return f, cmp.Or(err, ctx.Err())
 }
 
-// canCopyDocs reports whether a master has the package, or the backup of the task's node.
+// canCopyDocs reports whether the package is available on a master or in the node's backup.
 func canCopyDocs(ctx context.Context, t ncn.Task) (bool, error) {
 	source, err := machineOf(t).findMasterWith(ctx, featureDocsRPM)
 	if source != nil {
@@ -71,8 +71,8 @@ func canCopyDocs(ctx context.Context, t ncn.Task) (bool, error) {
 	return false, err
 }
 
-// checkDocsPackageAvailable refuses a master if a promotion or a post-upgrade would lack its
-// script.
+// checkDocsPackageAvailable refuses to rebuild a master if the docs-csm scripts would be missing
+// for a promotion or a post-upgrade step.
 func (p *plugin) checkDocsPackageAvailable(ctx context.Context, t ncn.Task) error {
 	if t.Spec.Docs != "" {
 		_, err := readRPMInfo(t.Spec.Docs)
@@ -105,7 +105,7 @@ func (p *plugin) checkDocsPackageAvailable(ctx context.Context, t ncn.Task) erro
 		lifecycle.Precondition.Errorf("the promotion of another master needs docs-csm, and %s", docsMissing))
 }
 
-// installDocs installs the package of the spec, or else the one that another master has.
+// installDocs installs the package named in the spec, or else a copy from another master.
 func installDocs(t ncn.Task, f docsFacts) []lifecycle.Step {
 	m := machineOf(t)
 	if f.FromMaster {
@@ -174,14 +174,15 @@ func ensureDocsInstalled(ctx context.Context, t ncn.Task, master machine) error 
 	return rpmInstaller{machine: master, rpm: *info, data: data}.installWithRetry(ctx)
 }
 
-// fetchDocs reads the package from a master, or else from the backup of the task's node.
+// fetchDocs reads the package from a master, falling back to the backup of the task's node.
 func fetchDocs(ctx context.Context, t ncn.Task, target machine) (data []byte, from string, err error) {
 	source, err := target.findMasterWith(ctx, featureDocsRPM)
 	if source == nil {
 		if data, readErr := t.ReadSavedFile(ctx, docsPackagePath); !errors.Is(readErr, lifecycle.NotFound) {
 			return data, "the backup", readErr
 		}
-		return nil, "", cmp.Or(err, lifecycle.Precondition.Errorf("%s lacks docs-csm, and %s", target.Name, docsMissing))
+		return nil, "", cmp.Or(err,
+			lifecycle.Precondition.Errorf("%s does not have docs-csm, and %s", target.Name, docsMissing))
 	}
 	fetch := scripts.Command("csm.docs-fetch")
 	fetch.ReadOnly = true
@@ -193,8 +194,8 @@ func fetchDocs(ctx context.Context, t ncn.Task, target machine) (data []byte, fr
 type rpmInstaller struct {
 	machine
 	rpm  rpmInfo
-	path string // on this machine
-	data []byte // instead of path
+	path string // on the controller
+	data []byte // the package's content, used instead of path
 }
 
 func (i rpmInstaller) isInstalled(ctx context.Context) (bool, error) {
@@ -202,8 +203,8 @@ func (i rpmInstaller) isInstalled(ctx context.Context) (bool, error) {
 	return response == "installed", err
 }
 
-// installWithRetry retries after every failure of rpm, because a held lock has no exit status of
-// its own. After a lost response, install first checks whether the package is installed.
+// installWithRetry retries after any rpm failure, because rpm has no distinct exit status for a
+// held database lock. After a lost response, it first checks whether the package was installed.
 func (i rpmInstaller) installWithRetry(ctx context.Context) error {
 	node := i.Name
 	for try := 1; ; try++ {
@@ -226,8 +227,8 @@ func (i rpmInstaller) installWithRetry(ctx context.Context) error {
 			fmt.Sprintf("rpm to install %s on %s, try %d of %d", i.rpm.NEVRA, node, try, maxRPMTries), why)
 		if try == maxRPMTries {
 			return lifecycle.Timeout.Errorf(
-				"rpm did not install %s, %d times %v apart: %s; find the program that holds rpm's lock on the node, "+
-					"such as a configuration run or zypper", i.rpm.NEVRA, maxRPMTries, rpmRetryInterval, why)
+				"rpm did not install %s in %d attempts, %v apart: %s; find the program that holds rpm's lock on "+
+					"the node, such as a configuration run or zypper", i.rpm.NEVRA, maxRPMTries, rpmRetryInterval, why)
 		}
 		if err := clock.Sleep(ctx, min(rpmRetryInterval, pollInterval(i.site))); err != nil {
 			return err
@@ -235,7 +236,7 @@ func (i rpmInstaller) installWithRetry(ctx context.Context) error {
 	}
 }
 
-// tryInstall sends the package once. why is the reason if the package was not installed.
+// tryInstall makes one attempt to install the package. If rpm fails, why holds the reason.
 func (i rpmInstaller) tryInstall(ctx context.Context) (why string, err error) {
 	f := io.NopCloser(bytes.NewReader(i.data))
 	if i.data == nil {
@@ -292,8 +293,8 @@ func readRPMInfo(path string) (*rpmInfo, error) {
 	return file, nil
 }
 
-// withoutDir leaves only the file's name in an error of the file system. The journal keeps the
-// error, and its readers need not learn the directories of the machine that runs the job.
+// withoutDir strips the directory from the path in a file system error. The error is stored in the
+// journal, whose readers should not learn the controller's directory layout.
 func withoutDir(err error) error {
 	if e, ok := errors.AsType[*fs.PathError](err); ok {
 		return &fs.PathError{Op: e.Op, Path: filepath.Base(e.Path), Err: e.Err}

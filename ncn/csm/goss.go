@@ -12,24 +12,25 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// SwitchAdmin is the name of the switch administrator's password in Site.Credentials. Without it,
-// the tests that need it fail.
+// SwitchAdmin names the credential in Site.Credentials that holds the switch administrator's
+// password. Without it, the tests that need the password fail.
 const SwitchAdmin = "switch-admin"
 
 const (
 	upgradeSuites   = "ncn-upgrade-tests-"
-	exitNoSuchSuite = 66 // of validate.sh
+	exitNoSuchSuite = 66 // exit status of validate.sh
 )
 
-// goss is the [ncn.Tester] of CSM. It runs the suites of csm-testing over SSH, as HPE's rebuilds
-// do: up to CSM 1.6.0, the nodes' goss servers often stay deaf after a boot.
+// goss implements [ncn.Tester] for CSM. It runs the csm-testing suites over SSH, as HPE's rebuilds
+// do, because up to CSM 1.6.0 the nodes' goss servers often do not respond after a boot.
 type goss struct{ *plugin }
 
-// Suites does not depend on the operation: HPE's reboot has no upgrade suite, but asks an operator
-// for the same evidence, such as of etcd and BGP (docs-csm, Reboot_NCNs.md). The exception is the
-// upgrade suite of storage nodes, which rewrites root's known_hosts and creates a bucket
-// (csm-testing, ceph-service-status.sh and rgw_health_check.sh). Only a real rebuild or validation
-// runs that.
+// Suites returns the same suites for every operation. HPE's reboot procedure has no upgrade suite,
+// but has the operator verify the same things, such as etcd and BGP (docs-csm, Reboot_NCNs.md).
+//
+// The exception is the storage upgrade suite, which rewrites root's known_hosts and creates a
+// bucket (csm-testing, ceph-service-status.sh and rgw_health_check.sh). It runs only in a real
+// rebuild or validation.
 func (goss) Suites(t ncn.Task) []string {
 	suites := []string{"ncn-healthcheck-" + string(t.Node.Role)}
 	opMayWrite := t.Op.Erases() || t.Op == ncn.OpPostRebuild || t.Op == ncn.OpValidate
@@ -75,7 +76,7 @@ func (g goss) Run(ctx context.Context, t ncn.Task, suite string) ([]ncn.Test, er
 	return tests, g.skipTestsOfNextRelease(ctx, t, tests)
 }
 
-// readSwitchPassword returns the password for a worker's tests of the switches (CASMINST-6734).
+// readSwitchPassword returns the password for a worker's switch tests (CASMINST-6734).
 func readSwitchPassword(ctx context.Context, m machine) (lifecycle.Secret, error) {
 	if m.Role != lifecycle.Worker || m.site.Credentials == nil {
 		return lifecycle.Secret{}, nil

@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Limits for the output of goss. The largest suite of CSM has some 300 tests.
+// Limits on goss output. CSM's largest suite has about 300 tests.
 const (
 	maxOutputSize = 8 << 20 // bytes
 	maxTests      = 10_000
@@ -20,8 +20,8 @@ const (
 	maxMessage    = 500
 )
 
-// gossResponse is the output of `goss validate --format json` (goss v0.3 and v0.4), as far as it
-// is used here. Required fields are pointers.
+// gossResponse holds the needed fields of the output of `goss validate --format json` (goss v0.3
+// and v0.4). Required fields are pointers.
 type gossResponse struct {
 	Results []gossResult `json:"results"`
 	Summary *struct {
@@ -46,8 +46,8 @@ type gossResult struct {
 	} `json:"matcher-result"`
 }
 
-// parseGoss reads the output of goss with --format json. It removes the secret from the messages,
-// before they are shortened, so that no part of it is left.
+// parseGoss parses the JSON output of goss. It redacts the secret from messages before truncating
+// them, so that no part of the secret survives.
 func parseGoss(text []byte, secret lifecycle.Secret) ([]ncn.Test, error) {
 	var a gossResponse
 	fail := func(format string, args ...any) ([]ncn.Test, error) {
@@ -56,7 +56,7 @@ func parseGoss(text []byte, secret lifecycle.Secret) ([]ncn.Test, error) {
 	switch {
 	case len(text) > maxOutputSize:
 		return fail("it has more than %d bytes", maxOutputSize)
-	case json.Unmarshal(bytes.TrimSpace(text), &a) != nil: // its error would quote what was there
+	case json.Unmarshal(bytes.TrimSpace(text), &a) != nil: // the decoder's error could quote the secret
 		return fail("no JSON, or JSON with another structure")
 	case a.Summary == nil || a.Summary.Count == nil || a.Summary.Failed == nil:
 		return fail("it has no summary")
@@ -101,7 +101,7 @@ func (r gossResult) toTest(clean func(string) string) ncn.Test {
 	broken := len(r.Err) > 0 && string(r.Err) != "null"
 	t.Skipped = r.Skipped || r.Result == 2
 	t.Passed = *r.Successful && r.Result == 0 && !t.Skipped && !broken
-	if broken || !*r.Successful || r.Result == 1 { // in spite of the other fields
+	if broken || !*r.Successful || r.Result == 1 { // any sign of failure overrides "skipped"
 		t.Skipped = false
 	}
 	if t.Failed() {

@@ -15,18 +15,18 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// testSubject describes the tests with certain resource IDs.
+// testSubject describes what a group of tests covers. Tests are matched by resource ID.
 type testSubject struct {
 	scope  ncn.TestScope
 	ids    []string // a resource matches if its name contains one of them
-	waiver string   // of the gate or check that has the same subject, and covers these tests too
+	waiver string   // the gate or check on the same subject; waiving it covers these tests too
 
-	// A test with none of these fields is never excused.
-	failsFor        nodeState // states of another node that fail the test
-	namespace, pods string    // the tested pods: their namespace ("" means all), and a part of their names
+	// A test is never excused unless one of these fields is set.
+	failsFor        nodeState // states of another node that make the test fail
+	namespace, pods string    // the tested pods: their namespace ("" means all) and a substring of their names
 }
 
-// nodeState is a set of reasons why a node is out.
+// nodeState is a set of reasons why a node is out of service.
 type nodeState int
 
 const (
@@ -35,7 +35,7 @@ const (
 	nodeMissing // in the inventory, but not in Kubernetes
 )
 
-// testSubjects follows csm-testing 1.2 to 1.6, goss-testing/tests. The first match counts.
+// testSubjects is based on goss-testing/tests in csm-testing 1.2 to 1.6. The first match wins.
 var testSubjects = []testSubject{
 	{scope: ncn.OfCluster, ids: []string{nodesReadyTest}, failsFor: nodeCordoned | nodeNotReady},
 	{scope: ncn.OfCluster, ids: []string{"k8s_nodes_have_running_pods"}, failsFor: nodeNotReady | nodeMissing},
@@ -45,17 +45,17 @@ var testSubjects = []testSubject{
 		scope: ncn.OfCluster, ids: []string{"verify_etcd_health", "etcd_database_health", "k8s_etcd_cluster_balance"},
 		namespace: "services", pods: "-etcd-",
 	},
-	// The tests of Nexus, iPXE, Kea and TFTP fail only if the service has no running pod.
+	// The Nexus, iPXE, Kea and TFTP tests fail only if the service has no running pod.
 	{scope: ncn.OfCluster, ids: []string{"k8s_service_", "k8s_keycloak_healthy"}},
 	{scope: ncn.OfCluster, ids: []string{"ceph_storage_health"}, waiver: "ceph-health"},
 	{scope: ncn.OfCluster, ids: []string{"verify_rgw_health"}},
-	// CSM 1.2 has these tests among the health checks of every node.
+	// CSM 1.2 includes these tests in every node's health checks.
 	{scope: ncn.OfCluster, ids: []string{"k8s_postgres_"}, pods: "-postgres-", waiver: "postgres"},
 	{scope: ncn.OfCluster, ids: []string{
 		"_backups_check", "k8s_velero_", "k8s_storageclasses", "k8s_sealed_secrets_", "kea_has_active_dhcp_leases",
 		"goss-k8s-monitoring-url", "precache-images-health", "resolve_external_dns", "k8s_verify_spire_pods",
 	}},
-	// These tests hold under a cordon: MetalLB's speaker belongs to a DaemonSet, and master_taint
+	// These tests pass on a cordoned node: MetalLB's speaker is a DaemonSet pod, and master_taint
 	// ignores additional taints.
 	{
 		scope: ncn.OfNodeInCluster,
@@ -80,14 +80,15 @@ func subjectOf(suite string, test ncn.Test) testSubject {
 			return s
 		}
 	}
-	if isUpgrade { // HPE runs these suites on a node without a cordon
+	if isUpgrade { // HPE runs these suites on an uncordoned node
 		return testSubject{scope: ncn.OfServingNode}
 	}
 	return testSubject{scope: ncn.OfNode}
 }
 
-// excuseTests reports failed tests of the cluster as skipped, if other nodes that are out explain
-// the failures, or their subject is waived. The gates judge those nodes.
+// excuseTests marks failed cluster tests as skipped if their subject is waived, or if the failures
+// are explained by other nodes being out of service. It is up to the gates to decide whether those
+// nodes block the run.
 func excuseTests(ctx context.Context, t ncn.Task, suite string, tests []ncn.Test) {
 	if nodelist.Hints(ctx) != nil && !jobscope.IsPreview(ctx) {
 		excuseTestsBy(ctx, t, suite, tests, rereadLikelyOutNodes)
@@ -97,10 +98,12 @@ func excuseTests(ctx context.Context, t ncn.Task, suite string, tests []ncn.Test
 	})
 }
 
-// A nodeReader returns all Nodes. Each Node that it shows as out, or omits, was read just now.
+// A nodeReader returns all Nodes. The result may use cached data, but never for a Node that it
+// omits or shows as out of service.
 type nodeReader func(ctx context.Context, m machine, inventory []lifecycle.Node) ([]kube.Node, error)
 
-// rereadLikelyOutNodes reads the nodes that runs hold, and those that were out at the last start.
+// rereadLikelyOutNodes re-reads the nodes that have a maintenance lock, and those that were out of
+// service in the job's last Node listing.
 func rereadLikelyOutNodes(ctx context.Context, m machine, inventory []lifecycle.Node) ([]kube.Node, error) {
 	held, err := m.site.MaintenanceLocks(ctx)
 	if err != nil {
@@ -146,15 +149,16 @@ func excuseTestsBy(ctx context.Context, t ncn.Task, suite string, tests []ncn.Te
 			causes = out.explainPods(ctx, m.site.Kube, subject)
 		}
 		if len(causes) > 0 {
-			why := printable.SanitizeLine("other nodes are out: "+strings.Join(causes, ", "), maxMessage)
+			why := printable.SanitizeLine("other nodes are out of service: "+strings.Join(causes, ", "), maxMessage)
 			tests[i].Skipped, tests[i].Message = true, why
 			lifecycle.SetStepMessage(ctx, "the test "+test.Title+" is skipped: "+why)
 		}
 	}
 }
 
-// skipTestsOfNextRelease is for the old image of a node that gets a newer release. prerequisites.sh
-// has installed the tests of that release, and some expect its paths, taints and services.
+// skipTestsOfNextRelease skips the tests that a node's old image is bound to fail before an upgrade
+// to a newer release. prerequisites.sh has already installed that release's tests, and some of them
+// expect its paths, taints and services.
 func (p *plugin) skipTestsOfNextRelease(ctx context.Context, t ncn.Task, tests []ncn.Test) error {
 	isTooNew := func(test ncn.Test) bool {
 		return test.Failed() && releaseSpecificTests.MatchString(test.Resource)
@@ -181,7 +185,7 @@ func (p *plugin) skipTestsOfNextRelease(ctx context.Context, t ncn.Task, tests [
 	for i, test := range tests {
 		if isTooNew(test) {
 			tests[i].Skipped = true
-			lifecycle.SetStepWarning(ctx, "the test "+test.Title+" fails, and counts only on the new release")
+			lifecycle.SetStepWarning(ctx, "the test "+test.Title+" failed, but applies only to the new release")
 		}
 	}
 	return nil
@@ -189,7 +193,7 @@ func (p *plugin) skipTestsOfNextRelease(ctx context.Context, t ncn.Task, tests [
 
 var releaseSpecificTests = regexp.MustCompile(`spire|master_taint|iscsi_cps_sanity|certifi_version`)
 
-// outOfServiceNodes has the nodes that are out, by name.
+// outOfServiceNodes holds the nodes that are out of service, by name.
 type outOfServiceNodes map[string]outOfServiceNode
 
 type outOfServiceNode struct {
@@ -207,7 +211,7 @@ func stateOfNode(n kube.Node) (state nodeState) {
 	return state
 }
 
-// readOutOfServiceNodes returns nil if m itself is out, or a request fails.
+// readOutOfServiceNodes returns nil if m itself is out of service, or if a request fails.
 func readOutOfServiceNodes(ctx context.Context, m machine, read nodeReader) outOfServiceNodes {
 	if m.site.Kube == nil {
 		return nil
@@ -244,15 +248,15 @@ func (out outOfServiceNodes) names(keep func(outOfServiceNode) bool) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(out)), func(name string) bool { return !keep(out[name]) })
 }
 
-// explainPods returns the nodes that explain the subject's unhealthy pods. The result is empty if
-// such a pod has another cause, or a service has no ready pod.
+// explainPods returns the out-of-service nodes that account for the subject's unhealthy pods. The
+// result is empty if any such pod has another cause, or if a service has no ready pod.
 func (out outOfServiceNodes) explainPods(ctx context.Context, api kube.API, subject testSubject) (causes []string) {
 	list, err := api.Pods(ctx, kube.PodQuery{Namespace: subject.namespace})
 	if err != nil {
 		return nil
 	}
 	workers := out.names(func(n outOfServiceNode) bool { return n.isWorker })
-	serves := map[string]bool{} // by the pods' owner
+	serves := map[string]bool{} // whether a pod is ready, by pod owner
 	for _, pod := range list.Pods {
 		var owner kube.Owner
 		if len(pod.Owners) > 0 {

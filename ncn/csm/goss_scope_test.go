@@ -146,7 +146,7 @@ func TestGossExcusesOnlyForOtherNodesThatAreOut(t *testing.T) {
 			require.NotEmpty(t, test.Message)
 			require.Equal(t, c.excused, test.Skipped, test.Message)
 			if c.excused {
-				require.Equal(t, "other nodes are out: "+other, test.Message)
+				require.Equal(t, "other nodes are out of service: "+other, test.Message)
 			}
 		})
 	}

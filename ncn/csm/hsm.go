@@ -9,7 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
-// Hardware is the part of the Hardware State Manager (HSM) that the rebuild of a worker needs.
+// Hardware is the part of the Hardware State Manager (HSM) that a worker rebuild needs.
 //
 // Hardware may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Hardware interface {
@@ -27,13 +27,13 @@ type ManagedNode struct {
 // The client is safe for concurrent use.
 type hsmClient struct{ http *httpx.Client }
 
-// newHSMClient returns the client, and does no I/O; the first use reports a bad Config as Invalid.
+// newHSMClient does no I/O. If cfg is invalid, the first request returns Invalid.
 func newHSMClient(cfg Config) *hsmClient {
 	return &hsmClient{cfg.newServiceClient("HSM", "/apis/smd/hsm/v2", 64<<20)}
 }
 
-// ManagedNodes implements [Hardware] (GET /State/Components). Empty slots are left out. Disabled
-// nodes are not, because they may still run. Kinds of errors: Invalid, Unauthenticated, Denied,
+// ManagedNodes implements [Hardware] (GET /State/Components). It omits empty slots, but includes
+// disabled nodes because they may still be running. Errors: Invalid, Unauthenticated, Denied,
 // Unavailable, Canceled, Timeout.
 func (c *hsmClient) ManagedNodes(ctx context.Context) (nodes []ManagedNode, err error) {
 	var response struct{ Components []struct{ ID, State string } }

@@ -13,14 +13,14 @@ import (
 // api/ims.md). The client is safe for concurrent use.
 type imsClient struct{ http *httpx.Client }
 
-// newIMSClient returns the client, and does no I/O; the first use reports a bad Config as Invalid.
+// newIMSClient does no I/O. If cfg is invalid, the first request returns Invalid.
 func newIMSClient(cfg Config) *imsClient {
 	return &imsClient{cfg.newServiceClient("IMS", "/apis/ims/v3", 1<<20)}
 }
 
-// ImageName returns the name of an image (GET /images/ID). NotFound: the image is unknown or
-// deleted, or its upload has not finished. Other kinds: Invalid, Unauthenticated, Denied,
-// Unavailable, Canceled, Timeout.
+// ImageName returns the name of an image (GET /images/ID), or NotFound if the image is unknown,
+// deleted or not fully uploaded. Other errors: Invalid, Unauthenticated, Denied, Unavailable,
+// Canceled, Timeout.
 func (c *imsClient) ImageName(ctx context.Context, id string) (string, error) {
 	if err := (bss.Image{Path: "boot-images", Version: id}).Check(); err != nil {
 		return "", lifecycle.Wrap(err, "")

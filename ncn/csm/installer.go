@@ -14,15 +14,16 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// The kernel parameters with which images in boot-images replace the system of a node that is not
+// These kernel parameters make an image in boot-images replace the system of a node that is not
 // armed (docs-csm, storage.upgrade.yaml).
 const (
 	resetOverlay = "rd.live.overlay.reset"
 	liveDir      = "rd.live.dir"
 )
 
-// installer is BSS as an [ncn.Installer] and an [ncn.BootService]. It cannot enforce disks: an
-// armed boot erases all but USB disks, so the run wipes and checks them first.
+// installer implements [ncn.Installer] and [ncn.BootService] with BSS. It cannot restrict an
+// installation to certain disks: an armed boot erases all disks except USB ones, so the run checks
+// and wipes them first.
 type installer struct{ *plugin }
 
 func (i installer) Status(ctx context.Context, node lifecycle.Node) (ncn.InstallStatus, error) {
@@ -38,7 +39,7 @@ func (i installer) Status(ctx context.Context, node lifecycle.Node) (ncn.Install
 		}
 	}
 	fetched, err := i.BSS.LastFetchTime(ctx, node.XName, bss.BootScript)
-	status.Fetched = max(fetched, 1) // BSS has 0 for never
+	status.Fetched = max(fetched, 1) // BSS reports 0 if the script was never fetched
 	return status, err
 }
 
@@ -97,13 +98,13 @@ func (i installer) updateParams(ctx context.Context, node lifecycle.Node, edit f
 	})
 }
 
-// SetParameters follows docs-csm, set-bss-images-cfs-config.yaml. The node stays disabled in CFS
-// until its boot, so that the old system does not get the configuration.
+// SetParameters follows set-bss-images-cfs-config.yaml in docs-csm. The node stays disabled in CFS
+// until it boots, so that the new configuration is not applied to the old system.
 func (i installer) SetParameters(ctx context.Context, o ncn.Order) error {
 	if err := i.checkConfiguration(ctx, o.Node, o.Configuration); err != nil {
 		return err
 	}
-	if len(o.GlobalData) > 0 { // refuse before the first write
+	if len(o.GlobalData) > 0 { // fail before the first write if Global cannot be read
 		if _, err := i.BSS.Get(ctx, bss.Global); err != nil {
 			return err
 		}
@@ -163,15 +164,15 @@ func (installer) ReadCmdline(node lifecycle.Node, cmdline string) (ncn.BootSetti
 	return readCmdline(node, cmdline)
 }
 
-// Traits knows that images of CSM 1.2 create the system's arrays if they find no partition table,
-// and that images before 1.5 partition the two smallest disks if they find no system
-// (dracut-metal-mdsquash). An image that does not tell its release may do so too.
+// Traits reports how an image treats the disks. CSM 1.2 images create the system's arrays if they
+// find no partition table, and images before 1.5 partition the two smallest disks if they find no
+// system (dracut-metal-mdsquash). An image of unknown release is assumed to do the latter too.
 func (i installer) Traits(ctx context.Context, image ncn.ImageRef) (ncn.ImageTraits, error) {
 	release, err := i.releaseOf(ctx, image)
 	return ncn.ImageTraits{NeedsBlankDisks: isOldImage(image), RisksOSDs: release < 5}, err
 }
 
-// checkFirstBoot is [ncn.Platform].CheckFirstBoot.
+// checkFirstBoot implements [ncn.Platform].CheckFirstBoot.
 func (p *plugin) checkFirstBoot(ctx context.Context, o ncn.Order) error {
 	switch o.Node.Role {
 	case lifecycle.Master:
@@ -185,7 +186,8 @@ func (p *plugin) checkFirstBoot(ctx context.Context, o ncn.Order) error {
 func readCmdline(node lifecycle.Node, cmdline string) (_ ncn.BootSettings, fromNetwork bool) {
 	settings := parseBootSettings(cmdline)
 	fromNetwork = settings.Image.Path != ""
-	// Until its first reboot, a node names the installer as its source (docs-csm, ncn_kernel.md).
+	// Until its first reboot, a node's command line points to the installer rather than to an image
+	// (docs-csm, ncn_kernel.md).
 	if settings.Image.Path == node.Name {
 		settings.Image = ncn.ImageRef{}
 	}
@@ -205,8 +207,8 @@ func parseBootSettings(cmdline string) ncn.BootSettings {
 	}
 }
 
-// parseImageURL parses a metal.server, to which BSS may have added a host and a signature. An
-// address of an unknown form becomes a Path without a Version.
+// parseImageURL parses the value of metal.server, to which BSS may have added a host and a
+// signature. An unrecognized address yields a Path without a Version.
 func parseImageURL(server string) ncn.ImageRef {
 	root, _, _ := strings.Cut(server, "?")
 	if scheme, rest, isURL := strings.Cut(root, "://"); isURL {

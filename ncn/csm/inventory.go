@@ -15,32 +15,36 @@ import (
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
-// inventoryTTL is how long a response of SLS is cached. Nodes are added by hand, over hours.
+// inventoryTTL is how long an SLS response is cached. Adding a node is a manual procedure that
+// takes hours, so the inventory changes slowly.
 const inventoryTTL = 30 * time.Second
 
-// slsInventory is the [lifecycle.Inventory] of SLS: GET
+// slsInventory implements [lifecycle.Inventory] with SLS: GET
 // {gateway}/apis/sls/v1/search/hardware?extra_properties.Role=Management.
 //
-// A node is an entry of role Management whose sub-role is Master, Worker or Storage; other
-// sub-roles are left out. The node's name is the entry's first alias, even when the caller asks for
-// another alias. Aliases must match exactly. The node's XName is the entry's. BMC is "<name>-mgmt"
-// and Addr is empty, unless Config.Nodes has others.
+// A node is an entry with the role Management and the sub-role Master, Worker or Storage; other
+// sub-roles are ignored. The node's name is the entry's first alias, even if it was looked up by
+// another alias. Aliases must match exactly. Unless Config.Nodes overrides them, BMC is
+// "<name>-mgmt" and Addr is empty.
 //
-// One bad entry makes the whole inventory an error, because a missing node makes a quorum look
-// safer than it is. Invalid: an alias that is not an RFC 1123 name, or is "reboot" or "rebuild"
-// (paths of the REST service); a node without an alias; a node whose parent is not its BMC.
-// Conflict: two nodes with the same alias. No nodes at all is NotFound. The kinds of failed
-// requests are Unauthenticated, Denied, Unavailable, Invalid, Canceled and Timeout.
+// One bad entry fails the whole inventory, because a missing node makes a quorum look safer than it
+// is. Errors:
 //
-// Responds are cached for 30 s; errors are not cached. The client is safe for concurrent use, and
-// a call during a request to SLS waits for its response.
+//   - Invalid: an alias is not an RFC 1123 name, or is "reboot" or "rebuild" (paths of the REST
+//     service); a node has no alias; or a node's parent is not its BMC.
+//   - Conflict: two nodes have the same alias.
+//   - NotFound: there are no nodes at all.
+//   - Unauthenticated, Denied, Unavailable, Invalid, Canceled, Timeout: the request failed.
+//
+// Responses are cached for 30 s; errors are not cached. The client is safe for concurrent use, and
+// concurrent calls share one request.
 type slsInventory struct {
 	http   *httpx.Client
 	nodes  map[string]Override
 	cached *cache.Value[*inventorySnapshot]
 }
 
-// inventorySnapshot is one parsed response of SLS. It is immutable.
+// inventorySnapshot is one parsed SLS response. It is immutable.
 type inventorySnapshot struct {
 	nodes         []lifecycle.Node
 	byAlias       map[string]int
@@ -49,8 +53,7 @@ type inventorySnapshot struct {
 
 var _ lifecycle.Inventory = (*slsInventory)(nil)
 
-// newSLSInventory returns the inventory, and does no I/O; the first use reports a bad Config as
-// Invalid.
+// newSLSInventory does no I/O. If cfg is invalid, the first request returns Invalid.
 func newSLSInventory(cfg Config) *slsInventory {
 	return &slsInventory{
 		http:   cfg.newServiceClient("SLS", "/apis/sls", 8<<20),
@@ -125,7 +128,8 @@ func (i *slsInventory) buildSnapshot(found []slsHardware) (*inventorySnapshot, e
 	k := &inventorySnapshot{byAlias: map[string]int{}, otherSubRoles: map[string]string{}}
 	slices.SortFunc(found, func(a, b slsHardware) int { return strings.Compare(a.firstAlias(), b.firstAlias()) })
 	for _, h := range found {
-		if h.ExtraProperties.Role != "Management" { // the query filters by role already, but safety depends on it
+		// The query already filters by role, but safety depends on it, so check again.
+		if h.ExtraProperties.Role != "Management" {
 			continue
 		}
 		if _, ours := rolesBySubRole[h.ExtraProperties.SubRole]; !ours {

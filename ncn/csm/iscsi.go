@@ -16,20 +16,21 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// From CSM 1.6 on, compute and application nodes read their root file systems from the workers by
-// iSCSI. A reinstalled worker numbers its LUNs again, and a client that reconnects with its old
-// session reads the wrong image. So the clients log out while the worker is off, and log in when
-// it has its LUNs (docs-csm, iscsi_steps_post_rollout.md and management_nodes_rollout.md). Each
-// client keeps its own record of a logout, so a run needs no facts from an earlier one.
+// Since CSM 1.6, compute and application nodes read their root file systems from the workers over
+// iSCSI. A reinstalled worker renumbers its LUNs, so a client that reconnects with its old session
+// reads the wrong image. To prevent that, the clients log out while the worker is off, and log back
+// in once it has its LUNs (docs-csm, iscsi_steps_post_rollout.md and management_nodes_rollout.md).
+// Each client records its own logout, so a run needs no state from an earlier run.
 
-// waiveISCSIClients names the check that all clients can log out. Its waiver leaves out the clients
-// that do not respond, refuse or fail, and no others.
+// waiveISCSIClients is the name of the check that all clients can log out. Waiving it skips only
+// the clients that are unreachable, refuse or fail.
 const waiveISCSIClients = "iscsi-clients"
 
 const adviceForClients = "repair or turn off these nodes; or waive iscsi-clients, and reboot them afterwards"
 
-// mayHaveISCSIClients also holds for a worker that is no target now, if others are: its label may
-// be lost, or clients may keep sessions to its disabled target.
+// mayHaveISCSIClients reports whether clients may have sessions to the worker. That includes a
+// worker that is not currently a target while others are, because it may have lost its label, or
+// clients may still have sessions to its disabled target.
 func mayHaveISCSIClients(ctx context.Context, t ncn.Task) (bool, error) {
 	isTarget, err := hasISCSIRole(ctx, t)
 	if err != nil {
@@ -49,8 +50,8 @@ func listLabeledTargets(ctx context.Context, site *ncn.Site) ([]kube.Object, err
 	})
 }
 
-// isISCSIUnused reports whether no target has a LUN or a session, as at a site of CSM 1.6 that
-// boots by DVS. Another target must have said so, because the worker itself may be new.
+// isISCSIUnused reports whether no target has a LUN or a session, as at a CSM 1.6 site that boots
+// over DVS. Another target must confirm this, because the worker itself may be newly installed.
 func isISCSIUnused(ctx context.Context, worker machine, targets []iscsiTarget) (bool, error) {
 	if slices.ContainsFunc(targets, func(t iscsiTarget) bool { return t.luns > 0 || len(t.clients) > 0 }) {
 		return false, nil
@@ -70,7 +71,7 @@ func needsISCSILogout(ctx context.Context, t ncn.Task) (bool, error) {
 }
 
 // needsISCSIRenewal reports whether the run brings a new installation into service without logging
-// the clients out before its boot. Their sessions may then be older than the installation.
+// the clients out before it boots. Their sessions may then predate the installation.
 func needsISCSIRenewal(t ncn.Task) bool {
 	if t.Outline.Erases {
 		return !t.Outline.TurnsOff
@@ -79,8 +80,9 @@ func needsISCSIRenewal(t ncn.Task) bool {
 	return followsInstallation(t) && finishesRebuild
 }
 
-// checkISCSIClientsCanFailOver refuses while a client cannot do without the worker, or is
-// unreachable. A worker that is down can only be missed by the logout before its installation.
+// checkISCSIClientsCanFailOver fails while a client is unreachable or cannot tolerate the loss of
+// the worker. If the worker is already down, the check matters only for the logout that precedes a
+// reinstallation.
 func (p *plugin) checkISCSIClientsCanFailOver(ctx context.Context, t ncn.Task) error {
 	if isDown := !t.Outline.Serves && !t.Outline.Reachable; isDown && !t.Outline.Erases {
 		return nil
@@ -126,7 +128,8 @@ func (p *plugin) logOutISCSIClients(t ncn.Task) []lifecycle.Step {
 	})
 }
 
-// logInISCSIClients also follows a reboot, because a failed rebuild may have left clients out.
+// logInISCSIClients also runs after a reboot, because an earlier failed rebuild may have left
+// clients logged out.
 func (p *plugin) logInISCSIClients(t ncn.Task) []lifecycle.Step {
 	return p.changeSessions(t, logIn, "the iSCSI clients to log in to "+t.Node.Name, lifecycle.Step{
 		Summary: "log the iSCSI clients in to " + t.Node.Name + " again",
@@ -134,7 +137,8 @@ func (p *plugin) logInISCSIClients(t ncn.Task) []lifecycle.Step {
 	})
 }
 
-// changeSessions returns s, whose work repeats a request until all clients have fulfilled it.
+// changeSessions completes the step s so that it repeats request until every client has carried it
+// out.
 func (p *plugin) changeSessions(t ncn.Task, request clientRequest, what string, s lifecycle.Step) []lifecycle.Step {
 	site := t.Host.Site()
 	w := wait{what, "then continue the job", servicesTimeout(site)}
@@ -146,22 +150,22 @@ func (p *plugin) changeSessions(t ncn.Task, request clientRequest, what string, 
 	return []lifecycle.Step{s}
 }
 
-// sessionChange is the logout or login of all clients.
+// sessionChange tracks the logout or login of all clients.
 type sessionChange struct {
 	*plugin
 	task    ncn.Task
 	request clientRequest
 	done    map[string]bool // by client
 
-	luns      int // of the worker, at the last try
+	luns      int // the worker's LUN count at the last attempt
 	lunsSince time.Time
 }
 
-// isMissingLUNs reports whether a login must wait, because a client sees only the LUNs that exist
-// at its login. With the waiver iscsi-targets, one LUN is enough when a scan has added no further
-// one.
+// isMissingLUNs reports whether a login must wait for more LUNs, because a client sees only the
+// LUNs that exist when it logs in. If iscsi-targets is waived, one LUN is enough once a scan has
+// added no more.
 func (c *sessionChange) isMissingLUNs(view iscsiView) bool {
-	const longestScanPause = 4 * time.Minute // sbps-marshal sleeps for three
+	const longestScanPause = 4 * time.Minute // sbps-marshal sleeps for three minutes between scans
 	if view.luns != c.luns {
 		c.luns, c.lunsSince = view.luns, time.Now()
 	}
@@ -172,7 +176,8 @@ func (c *sessionChange) isMissingLUNs(view iscsiView) bool {
 	return view.luns < view.wantedLUNs
 }
 
-// send sends a request to clients. In a renewal, only those get it that have logged out.
+// send sends a request to the clients. To renew their sessions, it logs them out first, and sends
+// the request only to those whose logout succeeded.
 func (c *sessionChange) send(
 	ctx context.Context, clients []string, request clientRequest,
 ) (map[string]clientReply, error) {
@@ -191,7 +196,7 @@ func (c *sessionChange) send(
 	return replies, err
 }
 
-// try sends the request to the clients that have not fulfilled it.
+// try sends the request to the clients that have not carried it out yet.
 func (c *sessionChange) try(ctx context.Context) (ok bool, why string, err error) {
 	view, err := c.readISCSI(ctx, machineOf(c.task))
 	if err != nil {
@@ -229,7 +234,8 @@ func (c *sessionChange) try(ctx context.Context) (ok bool, why string, err error
 	return c.evaluate(ctx, note, failed, view.describeUnreachableClients(replies))
 }
 
-// evaluateMissingLUNs reports whether the run may continue although clients cannot log in.
+// evaluateMissingLUNs reports whether the run may continue although missing LUNs keep clients from
+// logging in.
 func (c *sessionChange) evaluateMissingLUNs(ctx context.Context, view iscsiView) (ok bool, why string, err error) {
 	labels, err := readLabels(ctx, c.task)
 	if err != nil {
@@ -247,8 +253,9 @@ func (c *sessionChange) evaluateMissingLUNs(ctx context.Context, view iscsiView)
 	return false, why, nil
 }
 
-// judge reports whether the run may continue without some clients. Silent clients do not stop a run
-// that has nothing to do with an installation. note goes into the step's message.
+// evaluate reports whether the run may continue, given the clients that failed or are unreachable.
+// Unreachable clients block only a run that is part of an installation. note is added to the step's
+// message.
 func (c *sessionChange) evaluate(
 	ctx context.Context, note string, failed, unreachable []string,
 ) (ok bool, why string, err error) {
@@ -269,19 +276,19 @@ func (c *sessionChange) evaluate(
 	return true, "", nil
 }
 
-// iscsiView is what the targets and HSM tell about one worker's LUNs and clients.
+// iscsiView is what the targets and HSM report about one worker's LUNs and clients.
 type iscsiView struct {
-	// clients has the nodes that may be clients, and whether there is evidence of their sessions.
+	// clients maps each possible client to whether there is evidence that it has sessions.
 	clients map[string]bool
-	// luns is the number of the worker's LUNs. wantedLUNs is the least number among the other
-	// targets in use, which all serve the same images, and at least 1.
+	// luns is the worker's LUN count. wantedLUNs is the lowest count among the other targets in
+	// use, which all serve the same images. It is at least 1.
 	luns, wantedLUNs int
 }
 
 func (v iscsiView) names() []string { return slices.Sorted(maps.Keys(v.clients)) }
 
-// describeUnreachableClients returns the clients that have sessions, and have not responded. A node
-// that is down has no sessions, and makes new ones at its boot.
+// describeUnreachableClients returns the clients that have sessions but did not respond. A node
+// that is down is not included: it has no sessions, and creates new ones when it boots.
 func (v iscsiView) describeUnreachableClients(replies map[string]clientReply) (unreachable []string) {
 	for _, name := range v.names() {
 		if reply, wasQueried := replies[name]; wasQueried && reply.state == "" && v.clients[name] {
@@ -291,9 +298,9 @@ func (v iscsiView) describeUnreachableClients(replies map[string]clientReply) (u
 	return unreachable
 }
 
-// readISCSI finds the clients. Each client uses all targets, so the others stand in for a worker
-// that is off. A target lists only about 100 clients; beyond that, each node that sends heartbeats
-// counts as having sessions.
+// readISCSI finds the worker's clients. Every client uses every target, so the other targets can
+// report the clients of a worker that is off. A target lists only about 100 clients; if there are
+// more, every node that sends heartbeats is assumed to have sessions.
 func (p *plugin) readISCSI(ctx context.Context, worker machine) (iscsiView, error) {
 	targets, err := readTargets(ctx, worker)
 	if err != nil {
@@ -336,8 +343,8 @@ func (p *plugin) readISCSI(ctx context.Context, worker machine) (iscsiView, erro
 	return view, err
 }
 
-// iscsiTarget is the response of iscsi-target.sh, which is empty for a worker without an enabled
-// target.
+// iscsiTarget is the parsed output of iscsi-target.sh. The output is empty for a worker without an
+// enabled target.
 type iscsiTarget struct {
 	name      string
 	luns      int
@@ -347,14 +354,14 @@ type iscsiTarget struct {
 	hasResponded bool
 }
 
-// isListFull reports whether the kernel may have cut the list at the end of its page (Linux,
+// isListFull reports whether the kernel may have truncated the client list to one page (Linux,
 // target_show_dynamic_sessions).
 func (t iscsiTarget) isListFull() bool {
 	const pageSize, longestEntry = 4096, 225
 	return t.listBytes > pageSize-longestEntry
 }
 
-// readTargets asks all workers. One that is unreachable counts as no target.
+// readTargets queries all workers. An unreachable worker is treated as having no target.
 func readTargets(ctx context.Context, m machine) ([]iscsiTarget, error) {
 	targets, err := jobscope.ReadOnceInPreview(ctx, m.queryAllTargets)
 	return slices.Clone(targets), err
@@ -366,7 +373,7 @@ func (m machine) queryAllTargets(ctx context.Context) ([]iscsiTarget, error) {
 		return nil, err
 	}
 	targets := make([]iscsiTarget, len(workers))
-	slots := make(chan struct{}, 16) // a send takes a slot, a receive frees it
+	slots := make(chan struct{}, 16) // semaphore
 	var wg sync.WaitGroup
 	for i, worker := range workers {
 		slots <- struct{}{}
@@ -394,7 +401,7 @@ func parseTarget(name, response string) iscsiTarget {
 	return t
 }
 
-// clientRequest is what a master asks of the clients.
+// clientRequest is a request that a master relays to the clients.
 type clientRequest string
 
 const (
@@ -409,7 +416,7 @@ const (
 	clientDone    = "state=done"
 )
 
-// logoutRefused follows the reason in a client's response to queryStatus.
+// logoutRefused is printed after the reason in a client's response to queryStatus.
 const logoutRefused = "logout=refused"
 
 // clientReply is the output of one client. The state is empty if the client has not responded.
@@ -425,8 +432,8 @@ func (r clientReply) describe(name string) string {
 	return printable.SanitizeLine(name, 100) + " (" + printable.SanitizeLine(r.lastLine, 150) + ")"
 }
 
-// sendToClients returns a reply for each client. It tries the next master if one fails, or reaches
-// no client.
+// sendToClients returns a reply for each client. If a master fails or cannot reach any client, the
+// next master is tried.
 func sendToClients(
 	ctx context.Context, worker machine, clients []string, request clientRequest,
 ) (map[string]clientReply, error) {
@@ -434,7 +441,7 @@ func sendToClients(
 	var hosts []string
 	for _, name := range clients {
 		replies[name] = clientReply{}
-		if lifecycle.CheckName(name) == nil { // any initiator can choose its name
+		if lifecycle.CheckName(name) == nil { // the name is untrusted: an initiator chooses its own
 			hosts = append(hosts, name)
 		}
 	}
@@ -459,7 +466,8 @@ func sendToClients(
 func (m machine) relay(
 	ctx context.Context, worker string, clients []string, request clientRequest, replies map[string]clientReply,
 ) error {
-	const batchSize = 512 // two rounds of pdsh, which fit the time limits even if all clients hang
+	// A batch takes two rounds of pdsh, which fit within the timeouts even if every client hangs.
+	const batchSize = 512
 	for batch := range slices.Chunk(clients, batchSize) {
 		output, err := m.relayToBatch(ctx, worker, strings.Join(batch, ","), request)
 		if err != nil {

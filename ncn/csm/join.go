@@ -10,10 +10,11 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// A new master or worker copies the join command from the first master once, and then tries it for
-// ever. The token lives for a day, the uploaded certificates for two hours, and only a cron job
-// renews them (docs-csm, known issue kubeadm_join_token_missing_during_ncn_rebuild). So the run
-// renews the command before the erasing, which proves that it can, and again before the boot.
+// A new master or worker copies the join command from the first master once, and then retries it
+// forever. The token is valid for a day and the uploaded certificates for two hours, and only a
+// cron job renews them (docs-csm, known issue kubeadm_join_token_missing_during_ncn_rebuild). The
+// run therefore renews the command twice: before the wipe, to verify that renewal works, and again
+// before the boot.
 
 func (p *plugin) renewJoinCommand(t ncn.Task) []lifecycle.Step {
 	if !t.Outline.Erases {
@@ -24,7 +25,7 @@ func (p *plugin) renewJoinCommand(t ncn.Task) []lifecycle.Step {
 		Summary: "renew the command with which " + t.Node.Name + " joins Kubernetes, on the first master",
 		Help:    "Run promote-initial-master.sh of docs-csm on the first master, and repair what fails.",
 		Do: func(ctx context.Context) error {
-			select { // two renewals would see each other's empty files
+			select { // concurrent renewals would see each other's empty files
 			case p.joinRenewal <- struct{}{}:
 				defer func() { <-p.joinRenewal }()
 			case <-ctx.Done():
@@ -59,9 +60,12 @@ func (p *plugin) renewOnFirstMaster(ctx context.Context, t ncn.Task) error {
 	return renewOrPromote(ctx, t, masters[at])
 }
 
-// renewOrPromote falls back on HPE's cure, which also restores the cron job. The script that some
-// images give the first master renews the token, but never uploads the certificates (node-images,
-// kubernetes-cloudinit.sh). An upload by hand is no cure: its key is not in the join command.
+// renewOrPromote renews the join command. If that fails, it falls back to HPE's fix, the promotion
+// script, which also restores the cron job.
+//
+// The fallback is needed because on some images the first master's script renews the token but
+// never uploads the certificates (node-images, kubernetes-cloudinit.sh). Uploading them separately
+// does not help, because their key would not match the one in the join command.
 func renewOrPromote(ctx context.Context, t ncn.Task, first machine) error {
 	out, err := first.run(ctx, scripts.Command("csm.renew-join"))
 	if err == nil && t.Node.Role == lifecycle.Master && strings.TrimSpace(string(out.Stdout)) != "uploaded" {
@@ -80,15 +84,15 @@ func renewOrPromote(ctx context.Context, t ncn.Task, first machine) error {
 		promoteErr = checkCertificatesExist(ctx, t, first)
 	}
 	if promoteErr != nil {
-		return lifecycle.Precondition.Errorf("the join command cannot be renewed: %s; nor by "+
-			"promote-initial-master.sh: %w; run that script on %s, and repair what fails",
+		return lifecycle.Precondition.Errorf("the join command cannot be renewed: %s; "+
+			"promote-initial-master.sh also failed: %w; run that script on %s, and repair what fails",
 			err.Error(), promoteErr, first.Name)
 	}
 	return nil
 }
 
-// checkCertificatesExist refuses a master that could not fetch the certificates of the control
-// plane. CSM's scripts ignore a failed upload.
+// checkCertificatesExist refuses a master that would be unable to fetch the control plane
+// certificates. CSM's scripts ignore a failed upload.
 func checkCertificatesExist(ctx context.Context, t ncn.Task, first machine) error {
 	if t.Node.Role != lifecycle.Master {
 		return nil

@@ -6,16 +6,16 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// m001 is the only node with a link to the site's network, and has the scripts and credentials of
-// the installation. Another master may be the first master of the cluster.
+// m001 is the only node with a link to the site network, and holds the installation's scripts and
+// credentials. It is not necessarily the cluster's first master.
 const m001 = "ncn-m001"
 
-// encryptionDir has the keys of Kubernetes secrets, from CSM 1.3 on. Its current.yaml is a relative
-// link while encryption is on, and otherwise an absolute one.
+// encryptionDir holds the encryption keys for Kubernetes secrets, since CSM 1.3. Its current.yaml
+// is a relative symlink while encryption is on, and an absolute one otherwise.
 const encryptionDir = "etc/cray/kubernetes/encryption"
 
-// layoutOf returns the files to back up, as in the lifecycle API and CSM's own scripts, and the
-// node's own volumes (dracut-metal-mdsquash, dracut-metal-dmk8s, dracut-metal-luksetcd).
+// layoutOf returns the files to back up, which follow the lifecycle API and CSM's own scripts, and
+// the node's system volumes (dracut-metal-mdsquash, dracut-metal-dmk8s, dracut-metal-luksetcd).
 func layoutOf(node lifecycle.Node) ncn.Layout {
 	keyLinks := backup.AllowLinksTo("/" + encryptionDir)
 	cephLinks := backup.AllowLinksTo("/dev", "/etc/ceph", "/var/lib/ceph")
@@ -39,12 +39,14 @@ func layoutOf(node lifecycle.Node) ncn.Layout {
 		l.Paths = []string{
 			"root/.config/sat/sat.toml", "root/.config/sat/tokens", "root/.config/sat/s3_access_key",
 			"root/.config/sat/s3_secret_key", "var/log/cray/sat/sat.log", encryptionDir, docsPackagePath,
-			// From HPE's rollout guide. Its etc/hosts and etc/motd are made for each new system.
+			// From HPE's rollout guide, except etc/hosts and etc/motd, which are generated for each
+			// new system.
 			"root/.bashrc", "root/.screenrc", "root/.config/cray", "root/.ssh/authorized_keys", "root/.ssh/config",
 			"var/spool/cron/tabs",
 		}
 		l.BackupOptions = []backup.Option{backup.AllowEmpty(), keyLinks}
-		// The first is an overlay, which keeps the second busy. So do the pods of DaemonSets.
+		// /var/lib/etcd is an overlay that keeps /run/lib-etcd busy. DaemonSet pods keep it busy
+		// too.
 		l.Disks.Mounts = []string{"/var/lib/etcd", "/run/lib-etcd", "/var/lib/sdu"}
 		l.Disks.Services = []string{"etcd.service", "kubelet.service", "containerd.service"}
 		l.Disks.MediumMounts = []string{"/mnt/rootfs", "/mnt/sqfs", "/mnt/livecd", "/mnt/pitdata"}

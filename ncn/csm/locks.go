@@ -20,25 +20,27 @@ type hsmLocks struct {
 	keys lifecycle.Credentials
 }
 
-// NewLocks returns the [power.Locks] of the Hardware State Manager, version 2 of its API
-// (Cray-HPE/hms-smd, api/swagger_v2.yaml): POST {gateway}/apis/smd/hsm/v2/locks/status, and
-// .../locks/service/reservations/check for the keys in Config.DeputyKeys.
+// NewLocks returns a [power.Locks] backed by the Hardware State Manager (HSM):
 //
 //	ctl := power.Guard(ipmi.New(…), csm.NewLocks(cfg))
 //
-// HSM has a separate lock for a BMC (x3000c0s7b0) and for each of its nodes (x3000c0s7b0n0 to n3).
-// The client treats them as one: the BMC counts as locked if any of these components is locked,
-// reserved, or closed to reservations, unless this program has the key of that component's
-// reservation (Config.DeputyKeys). CSM advises to keep the management nodes and their BMCs locked
-// against the power control and firmware services. These locks bind this program too, unless it has
-// a reservation, or the caller allows locked BMCs ([power.AllowLocked]). HSM does not markSeen who
-// locked a component.
+// HSM has separate locks for a BMC (x3000c0s7b0) and for each of its nodes (x3000c0s7b0n0 to n3).
+// The client combines them: the BMC counts as locked if any of these components is locked,
+// reserved, or has reservations disabled, unless Config.DeputyKeys has the key to that component's
+// reservation.
 //
-// Nothing is cached.
+// CSM recommends keeping management nodes and their BMCs locked, to protect them from the power
+// control and firmware services. Those locks also block this program, unless it holds a reservation
+// or the caller allows locked BMCs ([power.AllowLocked]). HSM does not report who locked a
+// component.
 //
-// Errors of a lookup: NotFound (HSM knows neither the BMC nor its nodes, as is common for
-// ncn-m001), Invalid (the BMC's Name is no xname), Internal (the response violates the API), and
-// those of Config.DeputyKeys except NotFound.
+// The client uses version 2 of the API (Cray-HPE/hms-smd, api/swagger_v2.yaml): POST
+// {gateway}/apis/smd/hsm/v2/locks/status, and .../locks/service/reservations/check to validate
+// deputy keys. Nothing is cached.
+//
+// Lookup errors: NotFound (HSM knows neither the BMC nor its nodes, as is common for ncn-m001),
+// Invalid (the BMC's Name is not an xname), Internal (the response violates the API), and any error
+// from Config.DeputyKeys except NotFound.
 func NewLocks(cfg Config) power.Locks {
 	return &hsmLocks{
 		http: cfg.newServiceClient("HSM", "/apis/smd/hsm/v2", 1<<20),
@@ -62,7 +64,7 @@ func (l *hsmLocks) LookupLock(ctx context.Context, bmc power.BMC) (power.Lock, e
 	return lock, lifecycle.Wrap(err, bmc.String())
 }
 
-// bmcXNamePattern matches the BMCs of nodes, as HMS writes them: without leading zeros.
+// bmcXNamePattern matches the xname of a node's BMC in HMS's canonical form, without leading zeros.
 var bmcXNamePattern = regexp.MustCompile(`^x(0|[1-9][0-9]{0,3})c(0|[1-9][0-9]?)s(0|[1-9][0-9]{0,2})b(0|[1-9][0-9]?)$`)
 
 // maxNodesPerBMC is the maximum number of nodes behind one BMC (HPE Cray EX blades).
@@ -88,7 +90,7 @@ func (l *hsmLocks) queryHSMLock(ctx context.Context, bmc power.BMC) (power.Lock,
 	knowsNone := len(response.Components) == 0 && len(response.NotFound) > 0
 	if isNoComponentError(err) || knowsNone {
 		return power.Lock{}, lifecycle.NotFound.Errorf("HSM knows neither %s nor any of its nodes, so the lock is "+
-			"unknown: look at `cray hsm state components describe %s`", bmc.Name, bmc.Name)
+			"unknown: see `cray hsm state components describe %s`", bmc.Name, bmc.Name)
 	}
 	if err := response.checkCoversComponents(ids); err != nil {
 		return power.Lock{}, err
@@ -96,8 +98,8 @@ func (l *hsmLocks) queryHSMLock(ctx context.Context, bmc power.BMC) (power.Lock,
 	return l.combineLocks(ctx, response.Components)
 }
 
-// isNoComponentError reports whether a 400 says that HSM knows none of the components
-// (sm.ErrCompLockV2NotFound).
+// isNoComponentError reports whether err is the 400 response with which HSM says that it knows none
+// of the components (sm.ErrCompLockV2NotFound).
 func isNoComponentError(err error) bool {
 	var status *httpx.StatusError
 	return errors.As(err, &status) && status.Status == http.StatusBadRequest && status.Problem &&
@@ -118,7 +120,7 @@ type componentLock struct {
 	CreationTime, ExpirationTime string // of the reservation, RFC 3339
 }
 
-// checkCoversComponents refuses a response that is not about exactly these components.
+// checkCoversComponents rejects a response that does not cover exactly the requested components.
 func (s lockStatus) checkCoversComponents(ids []string) error {
 	fail := func(format string, args ...any) error {
 		return lifecycle.Internal.Errorf(
@@ -203,8 +205,7 @@ func (l *hsmLocks) combineLocks(ctx context.Context, all []componentLock) (power
 	return lock, nil
 }
 
-// parseTimeOrZero parses a time, and returns the zero time for a malformed one: callers only show
-// it.
+// parseTimeOrZero returns the zero time if text is malformed, because the result is only displayed.
 func parseTimeOrZero(text string) time.Time {
 	t, err := time.Parse(time.RFC3339, text)
 	if err != nil {
@@ -213,8 +214,8 @@ func parseTimeOrZero(text string) time.Time {
 	return t
 }
 
-// ownsReservation reports whether DeputyKeys has a key for the component that HSM accepts as the
-// key of its reservation.
+// ownsReservation reports whether DeputyKeys has a key that HSM accepts for the component's
+// reservation.
 func (l *hsmLocks) ownsReservation(ctx context.Context, id string) (bool, error) {
 	if l.keys == nil {
 		return false, nil

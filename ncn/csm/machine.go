@@ -21,13 +21,14 @@ var scriptFiles embed.FS
 
 var scripts = scriptdir.Dir{Prefix: "csm.", Files: scriptFiles}
 
-// Scripts returns all programs that this package runs on nodes, like [ncn.Scripts].
+// Scripts returns the scripts that this package runs on nodes, by command name, like [ncn.Scripts].
 func Scripts() map[string]string { return scripts.All() }
 
 // withCount prefixes a list of arguments with its length, as the scripts expect.
 func withCount(list []string) []string { return append([]string{strconv.Itoa(len(list))}, list...) }
 
-// machine runs commands on a node. Unlike [ncn.Host.Exec], it does not ask the inventory each time.
+// machine runs commands on a node. Unlike [ncn.Host.Exec], it does not query the inventory for each
+// command.
 type machine struct {
 	site *ncn.Site
 	lifecycle.Node
@@ -37,7 +38,7 @@ func machineOf(t ncn.Task) machine { return machine{t.Host.Site(), t.Node} }
 
 func (m machine) peer(node lifecycle.Node) machine { return machine{m.site, node} }
 
-// listRole returns the nodes of a role, m included.
+// listRole returns all nodes with the given role, including m.
 func (m machine) listRole(ctx context.Context, role lifecycle.Role) (all []machine, err error) {
 	nodes, err := nodelist.OfRole(ctx, m.site.Inventory, m.site.Kube, role)
 	for _, n := range nodes {
@@ -46,13 +47,14 @@ func (m machine) listRole(ctx context.Context, role lifecycle.Role) (all []machi
 	return all, err
 }
 
-// listPeers is listRole without m.
+// listPeers is like listRole, but excludes m.
 func (m machine) listPeers(ctx context.Context, role lifecycle.Role) ([]machine, error) {
 	all, err := m.listRole(ctx, role)
 	return slices.DeleteFunc(all, func(other machine) bool { return other.Name == m.Name }), err
 }
 
-// run runs a command, unless it changes something and another owner has taken the run over (I6).
+// run runs a command. Unless the command is read-only, run first checks that no other owner has
+// taken over the run (I6).
 func (m machine) run(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 	if m.site.Exec == nil {
 		return lifecycle.Result{}, lifecycle.Invalid.Errorf("Site.Exec is nil; set it")
@@ -73,16 +75,17 @@ func (m machine) run(ctx context.Context, cmd lifecycle.Command) (lifecycle.Resu
 	return out, err
 }
 
-// runScript is run for a script whose output does not matter.
+// runScript runs a script and discards its output.
 func (m machine) runScript(ctx context.Context, name string, args ...string) error {
 	_, err := m.run(ctx, scripts.Command(name, args...))
 	return err
 }
 
-// queryTimeout limits one question to a node.
+// queryTimeout limits one read-only command on a node.
 const queryTimeout = 2 * time.Minute
 
-// ask runs a command that changes nothing. A node that hangs is Unavailable.
+// query runs a read-only command and returns its trimmed output. If the node hangs, it returns
+// Unavailable.
 func (m machine) query(ctx context.Context, cmd lifecycle.Command) (string, error) {
 	limited, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
@@ -97,7 +100,7 @@ func (m machine) query(ctx context.Context, cmd lifecycle.Command) (string, erro
 	return strings.TrimSpace(string(out.Stdout)), nil
 }
 
-// The files and services of has-resource.sh.
+// The files and services that has-resource.sh can check.
 const (
 	adminConf      = "admin.conf"
 	cephConf       = "ceph.conf"
@@ -113,8 +116,8 @@ func (m machine) has(ctx context.Context, what string) (bool, error) {
 	return response == "yes", err
 }
 
-// waitFor waits until a service that was just started works. A kubelet needs up to 5 minutes to
-// start a container that has crashed.
+// waitFor waits until a service that was just started is working. The timeout allows for the
+// kubelet's back-off of up to 5 minutes before it restarts a crashed container.
 func (m machine) waitFor(ctx context.Context, what, advice string) error {
 	return lifecycle.Wait(ctx, what+" on "+m.Name, pollInterval(m.site), 10*time.Minute,
 		func(ctx context.Context) (bool, string, error) {
@@ -145,7 +148,8 @@ func (m machine) hasFeature(ctx context.Context, feature string) (bool, error) {
 	return slices.Contains(features, feature), err
 }
 
-// isInServiceWith returns a test of whether the task's node is in service, and has a feature.
+// isInServiceWith returns a function that reports whether the task's node is in service and has the
+// feature.
 func isInServiceWith(feature string) func(context.Context, ncn.Task) (bool, error) {
 	return func(ctx context.Context, t ncn.Task) (bool, error) {
 		if !t.Outline.Reachable || !t.Outline.Serves {
@@ -155,8 +159,8 @@ func isInServiceWith(feature string) func(context.Context, ncn.Task) (bool, erro
 	}
 }
 
-// findMaster returns a master, m included, whose features match. If there is none, the error is
-// that of a master that did not respond, or nil.
+// findMaster returns a master whose features match, which may be m itself. If there is none, it
+// returns nil, with an error if some master could not be queried.
 func (m machine) findMaster(ctx context.Context, match func(features []string) bool) (*machine, error) {
 	masters, err := m.listRole(ctx, lifecycle.Master)
 	for _, master := range masters {

@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// firstMasterKey names, in Global, the master from which new nodes copy the join command. A first
-// master that is installed again creates a new cluster.
+// firstMasterKey is the key in Global that names the first master, from which new nodes copy the
+// join command. Reinstalling the first master creates a new cluster.
 const firstMasterKey = "first-master-hostname"
 
 func (p *plugin) readFirstMaster(ctx context.Context) (string, error) {
@@ -20,7 +20,7 @@ func (p *plugin) readFirstMaster(ctx context.Context) (string, error) {
 	return name, err
 }
 
-// checkNotFirstMaster refuses unless another master is the first master.
+// checkNotFirstMaster returns an error unless BSS names another node as the first master.
 func (p *plugin) checkNotFirstMaster(ctx context.Context, node lifecycle.Node) error {
 	switch first, err := p.readFirstMaster(ctx); {
 	case err != nil:
@@ -40,8 +40,8 @@ func (p *plugin) isOtherMasterFirst(ctx context.Context, node lifecycle.Node) (b
 	return err == nil && first != "" && first != node.Name, err
 }
 
-// mayNeedPromotion reports whether the plan gets the step. In a rebuild, the node may become the
-// first master while the run waits for its lock.
+// mayNeedPromotion reports whether the plan needs the promotion step. A rebuild always includes it,
+// because the node may become the first master while the run is waiting for its lock.
 func (p *plugin) mayNeedPromotion(ctx context.Context, t ncn.Task) (bool, error) {
 	if t.Op != ncn.OpPreRebuild {
 		return t.Op.Rebuilds() && t.Outline.Erases, nil
@@ -60,7 +60,7 @@ func (p *plugin) promoteOtherMaster(t ncn.Task) []lifecycle.Step {
 	}}
 }
 
-// promoteFirstCandidate tries the other masters, one after the other.
+// promoteFirstCandidate tries to promote each of the other masters in turn, until one succeeds.
 func (p *plugin) promoteFirstCandidate(ctx context.Context, t ncn.Task) error {
 	candidates, err := machineOf(t).listPeers(ctx, lifecycle.Master)
 	if err != nil {
@@ -85,8 +85,8 @@ func (p *plugin) promoteFirstCandidate(ctx context.Context, t ncn.Task) error {
 		strings.Join(refusals, "; "))
 }
 
-// promote gives a master all that the first master needs. CSM's script always exits with status 0,
-// so promote.sh checks the files that the script writes.
+// promote sets a master up to act as the first master. CSM's script always exits with status 0, so
+// promote.sh checks the files that the script writes.
 func promote(ctx context.Context, t ncn.Task, master machine) error {
 	if err := ensureDocsInstalled(ctx, t, master); err != nil {
 		return err
@@ -94,7 +94,7 @@ func promote(ctx context.Context, t ncn.Task, master machine) error {
 	return master.runScript(ctx, "csm.promote")
 }
 
-// checkPromotionCandidate refuses a master that is out of service, or armed.
+// checkPromotionCandidate refuses a master that is out of service or armed.
 func (p *plugin) checkPromotionCandidate(ctx context.Context, master machine) error {
 	e, err := p.BSS.Get(ctx, master.XName)
 	if err != nil {
@@ -103,17 +103,19 @@ func (p *plugin) checkPromotionCandidate(ctx context.Context, master machine) er
 	if next := parseBootSettings(e.Params); next.Armed || next.ResetsSystem {
 		return lifecycle.Precondition.Errorf("the master %s would be reinstalled at its next boot", master.Name)
 	}
-	if known, _ := master.site.Kube.Node(ctx, master.Name); known.Unschedulable { // IsBack reports an error
+	// The error can be ignored here, because the health checks below report it.
+	if known, _ := master.site.Kube.Node(ctx, master.Name); known.Unschedulable {
 		return lifecycle.Precondition.Errorf("the master %s is cordoned", master.Name)
 	}
 	builtIn := *master.site
-	builtIn.Checks = nil // those may wait for this very rebuild
+	builtIn.Checks = nil // the site's own checks may be waiting for this very rebuild
 	builtIn.Platform.Tests = nil
 	const reason = "the first master needs only its control plane"
 	return ncn.IsBack(ctx, builtIn.Host(master.Name), ncn.Waive("daemonsets", reason), ncn.Waive("static-pods", reason))
 }
 
-// readEtcdPeers is [ncn.Platform].EtcdPeers. A master that boots expects exactly these members.
+// readEtcdPeers implements [ncn.Platform].EtcdPeers. A booting master expects exactly these
+// members.
 func (p *plugin) readEtcdPeers(ctx context.Context, masters []lifecycle.Node) (map[string]string, error) {
 	value, err := p.readGlobalData(ctx, "host_records")
 	if err != nil {
@@ -136,7 +138,7 @@ func (p *plugin) readEtcdPeers(ctx context.Context, masters []lifecycle.Node) (m
 	return peers, nil
 }
 
-// reloadSiteNetwork activates the restored link of ncn-m001 to the site's network.
+// reloadSiteNetwork brings up ncn-m001's link to the site network with the restored configuration.
 func reloadSiteNetwork(t ncn.Task) []lifecycle.Step {
 	if t.Node.Name != m001 || !t.Outline.Restores {
 		return nil
@@ -148,9 +150,9 @@ func reloadSiteNetwork(t ncn.Task) []lifecycle.Step {
 	}}
 }
 
-// restartAPIServer restarts a master's API server unless it can read secrets: the server loads the
-// keys only at its start (docs-csm, troubleshooting/kubernetes, "kube-apiserver Failing"). The
-// operation Restore leaves a master without keys alone.
+// restartAPIServer restarts a master's API server if it cannot read secrets, because it loads the
+// encryption keys only at startup (docs-csm, troubleshooting/kubernetes, "kube-apiserver Failing").
+// The Restore operation skips a master that has no keys.
 func restartAPIServer(t ncn.Task) []lifecycle.Step {
 	m := machineOf(t)
 	return []lifecycle.Step{{
@@ -180,15 +182,15 @@ func restartAPIServer(t ncn.Task) []lifecycle.Step {
 	}}
 }
 
-// addIstioAudience lets the API server of a rebuilt master accept the tokens of Istio. Images of
-// CSM 1.3 and later do so already.
+// addIstioAudience makes a rebuilt master's API server accept Istio's tokens. Images for CSM 1.3
+// and later accept them already.
 func addIstioAudience(t ncn.Task) []lifecycle.Step {
 	if !followsInstallation(t) {
 		return nil
 	}
 	return []lifecycle.Step{{
 		Effect: lifecycle.Idempotent, Summary: "let the API server of " + t.Node.Name + " accept Istio's tokens",
-		Help:         "Check the manifest of kube-apiserver on the node, then run the operation post-rebuild-kube.",
+		Help:         "Check the kube-apiserver manifest on the node, then run the operation post-rebuild-kube.",
 		Precondition: afterBoot(t.CheckIdentity),
 		Do:           func(ctx context.Context) error { return machineOf(t).runScript(ctx, "csm.api-audiences") },
 	}}

@@ -40,10 +40,10 @@ func (p *plugin) readNetworkBoot(ctx context.Context, m machine) (networkBoot, e
 	return networkBoot{plugin: p, node: m, entry: entry, nodes: nodes}, nil
 }
 
-// check refuses a boot that cannot succeed (I16), and changes nothing. No check
-// depends on the health of the node itself, or of its BMC.
+// check refuses a boot that cannot succeed (I16). None of its checks depends on the health of the
+// node itself or of its BMC.
 //
-// Errors: Precondition, and Unavailable for a service that may come back by itself.
+// It returns Precondition, or Unavailable if a service may recover on its own.
 func (b networkBoot) check(ctx context.Context) error {
 	checks := []func(context.Context) error{
 		b.checkImageSupportsEncryption, b.checkOtherS3Balancer, b.checkImage, b.checkFirstBootFileSources,
@@ -61,11 +61,11 @@ const setAnotherImage = "give another image, or set one (operation boot-paramete
 
 // checkImage returns Precondition for an image that does not exist, or is for another role.
 //
-// The files in ncn-images are public, and are requested from the nodes' network (docs-csm 1.2,
-// NCN_Worker_Image_Customization.md). An ID in boot-images is looked up in IMS (docs-csm 1.6,
-// set-bss-images-cfs-config.yaml). The other images in boot-images, of CSM 1.3, are private and
-// have no record, and RGW returns 403 for missing objects too: they are installed only if a node
-// runs them.
+// Files in ncn-images are public, so they are probed from the node network (docs-csm 1.2,
+// NCN_Worker_Image_Customization.md). An image ID in boot-images is looked up in IMS (docs-csm 1.6,
+// set-bss-images-cfs-config.yaml). CSM 1.3 images in boot-images cannot be verified either way:
+// they are private and have no IMS record, and RGW returns 403 whether or not an object exists.
+// Such an image is accepted for installation only if some node is running it.
 func (b networkBoot) checkImage(ctx context.Context) error {
 	params := bss.ParseParams(b.entry.Params)
 	root, _ := params.Get("metal.server")
@@ -109,8 +109,8 @@ func (b networkBoot) checkImage(ctx context.Context) error {
 	return err
 }
 
-// probeImageURLs asks up to three nodes that response, because a failure may be the fault of one
-// node.
+// probeImageURLs returns the HTTP status of each URL. It tries from up to three reachable nodes,
+// because a failure may be specific to one node.
 func (b networkBoot) probeImageURLs(ctx context.Context, urls []string) ([]string, error) {
 	var why error
 	responded := 0
@@ -131,7 +131,8 @@ func (b networkBoot) probeImageURLs(ctx context.Context, urls []string) ([]strin
 			break
 		}
 	}
-	if responded == 0 && b.isDown { // no other node responds, so this one must boot first
+	// No other node is reachable, so this one has to boot first.
+	if responded == 0 && b.isDown {
 		return nil, ctx.Err()
 	}
 	return nil, cmp.Or(
@@ -153,8 +154,9 @@ func (b networkBoot) otherNodes() []lifecycle.Node {
 	return slices.DeleteFunc(slices.Clone(b.nodes), func(n lifecycle.Node) bool { return n.Name == b.node.Name })
 }
 
-// checkImageExistsForRole looks an image up in IMS, and checks its role. CSM's images have the role
-// in their path or name. Any other image has the role of the nodes that are set to boot it.
+// checkImageExistsForRole looks up an image in IMS, and checks that it suits the node's role. CSM's
+// images have the role in their path or name. For any other image, the role is inferred from the
+// nodes that are set to boot it.
 func (b networkBoot) checkImageExistsForRole(ctx context.Context, image string) (err error) {
 	name := image
 	if dir, id := path.Split(image); dir == "boot-images/" {
@@ -173,7 +175,7 @@ func (b networkBoot) checkImageExistsForRole(ctx context.Context, image string) 
 		return nil
 	case strings.HasPrefix(image, "boot-images/") && name == image && !b.anyNodeRunsImage(ctx, image):
 		return lifecycle.Precondition.Errorf(
-			"no node runs the private image %s, so nothing shows that it exists: register it in IMS "+
+			"no node runs the private image %s, so its existence cannot be verified: register it in IMS "+
 				"(ncn-ims-image-upload.sh), and give its ID",
 			image,
 		)
@@ -224,9 +226,10 @@ func (b networkBoot) anyNodeRunsImage(ctx context.Context, image string) bool {
 	})
 }
 
-// checkImageSupportsEncryption refuses a master of CSM 1.3 whose secrets are encrypted, because its
-// cloud-init would not finish (docs-csm 1.3, operations/kubernetes/encryption/README.md). An ID
-// does not tell the release.
+// checkImageSupportsEncryption refuses to install a CSM 1.3 image on a master while secrets are
+// encrypted, because cloud-init would not finish (docs-csm 1.3,
+// operations/kubernetes/encryption/README.md). Images that are identified by ID are not checked,
+// because an ID does not reveal the release.
 func (b networkBoot) checkImageSupportsEncryption(ctx context.Context) error {
 	if !b.installs || b.isDown || b.node.Role != lifecycle.Master ||
 		!strings.HasPrefix(b.entry.Kernel, "s3://boot-images/k8s/") {
@@ -241,7 +244,8 @@ func (b networkBoot) checkImageSupportsEncryption(ctx context.Context) error {
 	return err
 }
 
-// checkOtherS3Balancer refuses a storage node that would take the S3 address down with it.
+// checkOtherS3Balancer refuses a storage node unless another storage node can serve the S3 address
+// while it is down.
 func (b networkBoot) checkOtherS3Balancer(ctx context.Context) error {
 	if b.node.Role != lifecycle.Storage {
 		return nil
@@ -264,8 +268,8 @@ func (b networkBoot) checkOtherS3Balancer(ctx context.Context) error {
 }
 
 // checkFirstBootFileSources checks the nodes from which a new master or worker copies files
-// (node-images, kubernetes-cloudinit.sh and metal/lib.sh). The first master is replaced before its
-// own rebuild.
+// (node-images, kubernetes-cloudinit.sh and metal/lib.sh). If the node is itself the first master,
+// another master is promoted before the rebuild.
 func (b networkBoot) checkFirstBootFileSources(ctx context.Context) error {
 	if !b.installs || b.node.Role == lifecycle.Storage {
 		return nil
@@ -288,7 +292,7 @@ func (b networkBoot) checkFirstBootFileSources(ctx context.Context) error {
 			continue
 		}
 		ok, err := b.node.peer(n).has(ctx, file)
-		why := "is erased or lacks " + file
+		why := "is erased or does not have " + file
 		if err != nil {
 			why = "is unreachable (" + err.Error() + ")"
 		}
@@ -303,9 +307,9 @@ func (b networkBoot) checkFirstBootFileSources(ctx context.Context) error {
 	return nil
 }
 
-// checkBootServicePodsReady requires a ready pod of each service that the boot needs, if the
-// cluster has that service (docs-csm: move-critical-singleton-pods.yaml, drain-worker.yaml). A pod
-// on the node itself counts until the drain has moved it.
+// checkBootServicePodsReady requires a ready pod for each installed service that the boot needs
+// (docs-csm: move-critical-singleton-pods.yaml, drain-worker.yaml). A pod on the node itself counts
+// as ready until the drain has moved it.
 func (b networkBoot) checkBootServicePodsReady(ctx context.Context) error {
 	if b.isPlanning || b.node.site.Kube == nil {
 		return nil

@@ -32,9 +32,9 @@ const (
 	maxReferenceLength = 1024             // bytes
 )
 
-// readNexusImages returns the images that Nexus, the site's registry, needs to start. While Nexus
-// is down, a node cannot pull them, so it must have them already. The config map has one image per
-// line.
+// readNexusImages returns the images that Nexus, the site's registry, needs in order to start.
+// Nodes cannot pull them while Nexus is down, so they must be cached in advance. The ConfigMap
+// lists one image per line.
 func readNexusImages(ctx context.Context, t ncn.Task) ([]string, error) {
 	if !precedesWipe(t) {
 		return nil, ncn.NotNeeded
@@ -48,7 +48,7 @@ func readNexusImages(ctx context.Context, t ncn.Task) ([]string, error) {
 	}
 	if errors.Is(err, lifecycle.NotFound) {
 		return nil, lifecycle.NotFound.Errorf(
-			"config map %s, which lists the images that Nexus needs, does not exist; deploy cray-precache-images", name)
+			"ConfigMap %s, which lists the images that Nexus needs, does not exist; deploy cray-precache-images", name)
 	}
 	if err != nil {
 		return nil, err
@@ -58,14 +58,14 @@ func readNexusImages(ctx context.Context, t ncn.Task) ([]string, error) {
 		Data map[string]string `json:"data"`
 	}
 	if err := json.Unmarshal(list[0].JSON, &m); err != nil {
-		return nil, fmt.Errorf("config map %s cannot be read: %w", name, err)
+		return nil, fmt.Errorf("ConfigMap %s cannot be read: %w", name, err)
 	}
 	images, err := parseImageList(m.Data[precacheKey])
 	if err != nil {
-		return nil, fmt.Errorf("config map %s, %s: %w; correct it", name, precacheKey, err)
+		return nil, fmt.Errorf("ConfigMap %s, %s: %w; correct it", name, precacheKey, err)
 	}
 	if len(images) == 0 {
-		return nil, lifecycle.NotFound.Errorf("config map %s has no image in %s; deploy cray-precache-images again",
+		return nil, lifecycle.NotFound.Errorf("ConfigMap %s has no image in %s; deploy cray-precache-images again",
 			name, precacheKey)
 	}
 	return images, nil
@@ -86,8 +86,8 @@ func parseImageList(text string) ([]string, error) {
 	return images, nil
 }
 
-// imageReferencePattern is an image reference: [host[:port]/]path[:tag][@digest] (OCI distribution
-// specification, "Pulling manifests").
+// imageReferencePattern matches an image reference: [host[:port]/]path[:tag][@digest] (OCI
+// distribution specification, "Pulling manifests").
 var imageReferencePattern = regexp.MustCompile(`^(?:[A-Za-z0-9](?:[A-Za-z0-9.-]*[A-Za-z0-9])?(?::[0-9]{1,5})?/)?` +
 	`[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*(?:/[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*)*` +
 	`(?::[A-Za-z0-9_][A-Za-z0-9_.-]{0,127})?` +
@@ -101,12 +101,12 @@ func checkImageReference(image string) error {
 		image)
 }
 
-// pullNexusImages has every other worker that can take pods pull the images, so that Nexus can
-// start on any of them.
+// pullNexusImages pulls the images on all other schedulable workers, so that Nexus can start on any
+// of them.
 //
-// In a job, a worker pulls once for each of its boots, not once for each host of the job. If Nexus
-// runs on the node and is thus about to move, all workers pull again, because a kubelet may have
-// removed unused images.
+// Within a job, each worker pulls once per boot rather than once for every node in the job. If
+// Nexus is running on the node, and so is about to move, all workers pull again, because a kubelet
+// may have removed unused images.
 func (p *plugin) pullNexusImages(t ncn.Task, images []string) []lifecycle.Step {
 	w := nexusPull{machine: machineOf(t), log: &p.pulls, job: t.Job}
 	return []lifecycle.Step{{
@@ -117,12 +117,12 @@ func (p *plugin) pullNexusImages(t ncn.Task, images []string) []lifecycle.Step {
 	}}
 }
 
-// nexusPull prepares the other workers for the rebuild of one.
+// nexusPull prepares the other workers for one worker's rebuild.
 type nexusPull struct {
 	machine
 	log     *pullLog
 	job     string
-	isQuiet bool // tells the run's observers nothing
+	isQuiet bool // suppresses progress notifications
 }
 
 // pullWithRetry retries until the pulls succeed, or one fails permanently. The run can be stopped
@@ -152,9 +152,9 @@ func (w nexusPull) pullWithRetry(ctx context.Context, images []string) error {
 		})
 }
 
-// isTemporary reports whether a worker did not respond, or may be in a rebuild itself. A rebuilt
-// worker can be ready in Kubernetes before its run has stored the new host key. Without such a run,
-// waiting cannot cure a refused host key.
+// isTemporary reports whether a failed pull is worth retrying, because the worker was unreachable
+// or may itself be in a rebuild. A rebuilt worker can be Ready in Kubernetes before its run has
+// stored the new host key. Without such a run, waiting cannot fix a rejected host key.
 func (w nexusPull) isTemporary(ctx context.Context, err error, began time.Time) bool {
 	kind := lifecycle.KindOf(err)
 	pull, hasHost := errors.AsType[*lifecycle.Error](err)
@@ -203,7 +203,7 @@ func (w nexusPull) pullOnOtherWorkers(ctx context.Context, images []string) ([]e
 
 	failed := pullOnAllNodes(ctx, w, workers, images)
 	if ctx.Err() != nil {
-		return nil, fmt.Errorf("stopped while pulling the images of Nexus: %w", ctx.Err())
+		return nil, fmt.Errorf("stopped while pulling Nexus's images: %w", ctx.Err())
 	}
 	for i, n := range others {
 		if len(failed[i]) == 0 {
@@ -217,7 +217,7 @@ func (w nexusPull) pullOnOtherWorkers(ctx context.Context, images []string) ([]e
 	return errs, nil
 }
 
-// pullLog keeps the pulls of the newest job.
+// pullLog records the pulls of the most recent job.
 type pullLog struct {
 	mu    sync.Mutex
 	job   string
@@ -239,14 +239,14 @@ type jobPulls struct {
 	last atomic.Pointer[pullRound]
 }
 
-// pullRound is a moment at which all other workers had the images.
+// pullRound records a time at which all other workers had the images.
 type pullRound struct {
 	time   time.Time
 	images []string
 }
 
-// isRecent reports whether the job has just provided for all workers. That saves a list of all
-// Nodes for each host of a wide job.
+// isRecent reports whether the job has just confirmed that all workers have the images. This saves
+// listing all Nodes for every node of a large job.
 func (p *jobPulls) isRecent(images []string) bool {
 	last := p.last.Load()
 	return last != nil && time.Since(last.time) < 30*time.Second && slices.Equal(last.images, images)
@@ -258,8 +258,8 @@ func newPullKey(n kube.Node, images []string) pullKey {
 	return pullKey{n.Name, n.UID, n.BootID, strings.Join(images, " ")}
 }
 
-// pullOnAllNodes pulls on several nodes at a time, and returns the errors of each node.
-// pullOnAllNodes notifies observers from the caller's goroutine, as they require.
+// pullOnAllNodes pulls on several nodes concurrently, and returns each node's errors. Progress is
+// reported from the caller's goroutine, as observers require.
 func pullOnAllNodes(ctx context.Context, w nexusPull, nodes []lifecycle.Node, images []string) [][]error {
 	var (
 		pulling  sync.WaitGroup
@@ -294,8 +294,10 @@ func (w nexusPull) notifyProgress(ctx context.Context, text string) {
 	}
 }
 
-// readNodes lists all Nodes only if Nexus is about to move. Otherwise the pulls are a precaution,
-// and only the workers that were out or lacked the images at the last start are read again.
+// readNodes returns all Nodes. It lists them again if Nexus is about to move, or if no other worker
+// is known to be schedulable. Otherwise the pulls are only a precaution, so it re-reads just the
+// workers that were unschedulable in the job's last Node listing, or that have not pulled the
+// images.
 func (w nexusPull) readNodes(ctx context.Context, log *jobPulls, images []string, isMoving bool) ([]kube.Node, error) {
 	hints := nodelist.Hints(ctx)
 	var names []string
@@ -316,7 +318,8 @@ func (w nexusPull) readNodes(ctx context.Context, log *jobPulls, images []string
 	return nodelist.Reread(ctx, w.site.Kube, hints, names)
 }
 
-// listOtherSchedulableWorkers returns the workers that could take Nexus while the node is away.
+// listOtherSchedulableWorkers returns the workers that could run Nexus while the node is out of
+// service.
 func listOtherSchedulableWorkers(ctx context.Context, w nexusPull, nodes []kube.Node) ([]kube.Node, error) {
 	var (
 		workers       []kube.Node
@@ -345,13 +348,13 @@ func listOtherSchedulableWorkers(ctx context.Context, w nexusPull, nodes []kube.
 			cmp.Or(joinReasons(unschedulable), "none is in Kubernetes"))
 	}
 	if len(unschedulable) > 0 {
-		w.notifyProgress(ctx, "not pulled where it cannot start: "+joinReasons(unschedulable))
+		w.notifyProgress(ctx, "skipping unschedulable workers: "+joinReasons(unschedulable))
 	}
 	return workers, nil
 }
 
-// isOnlyWorker reports whether the node is the site's only worker. Nexus then has to wait for the
-// node, and no image needs to be pulled.
+// isOnlyWorker reports whether the node is the site's only worker. In that case Nexus has to wait
+// for the node to return, and there is nothing to pull.
 func isOnlyWorker(ctx context.Context, w nexusPull) (bool, error) {
 	nodes, err := w.site.Inventory.Nodes(ctx)
 	others := slices.ContainsFunc(nodes, func(n lifecycle.Node) bool {
@@ -373,7 +376,7 @@ func whyUnschedulable(n kube.Node) (why string) {
 	return ""
 }
 
-// pullOnNode pulls the images on one node, one after the other.
+// pullOnNode pulls the images on one node sequentially.
 func pullOnNode(
 	ctx context.Context, node machine, images []string, progress chan<- string,
 ) (failed []error) {
@@ -381,7 +384,7 @@ func pullOnNode(
 		if ctx.Err() != nil {
 			return failed
 		}
-		progress <- node.Name + " pulls " + image
+		progress <- node.Name + " is pulling " + image
 		if err := guard.Call("the pull", func() error { return pullImage(ctx, node, image) }); err != nil {
 			failed = append(failed, err)
 		}
@@ -402,13 +405,13 @@ func pullImage(ctx context.Context, node machine, image string) error {
 	case errors.As(err, &exit):
 		reason = fmt.Sprintf("exit status %d: %s", exit.Status, lastLine(exit.Stderr))
 	case ctx.Err() != nil:
-		kind, reason = lifecycle.KindOf(ctx.Err()), fmt.Sprintf("not done after %v", pullTimeout)
+		kind, reason = lifecycle.KindOf(ctx.Err()), fmt.Sprintf("timed out after %v", pullTimeout)
 	}
 	return &lifecycle.Error{Host: node.Name, Kind: kind,
 		Err: &pullError{image: image, reason: reason, err: err}}
 }
 
-// pullError is a failed pull: a short text for the operator, and the cause for Unwrap.
+// pullError describes a failed pull in a short message for the operator, and wraps the cause.
 type pullError struct {
 	image, reason string
 	err           error
@@ -417,7 +420,7 @@ type pullError struct {
 func (e *pullError) Error() string {
 	text := "cannot pull " + e.image + ": " + e.reason
 	if kind := lifecycle.KindOf(e.err); kind == lifecycle.Denied || kind == lifecycle.Unauthenticated {
-		return text // SSH has refused, so the pull did not begin
+		return text // the SSH connection was rejected, so the pull never started
 	}
 	return text + "; try crictl pull " + e.image + " there"
 }

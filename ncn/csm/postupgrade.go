@@ -18,11 +18,13 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// The scripts of a post-upgrade belong to a change of release: HPE's rollouts within a release end
-// with the last node (docs-csm, upgrade/1.5.2/Upgrade_NCN_images.md). An upgrade that cannot
-// tell says so. The operation PostUpgrade always runs them.
+// The post-upgrade scripts are needed only when the release changes; HPE's rollouts within a
+// release end with the last node (docs-csm, upgrade/1.5.2/Upgrade_NCN_images.md). If an upgrade
+// cannot determine whether the release changed, it reports that. The PostUpgrade operation always
+// runs the scripts.
 
-// planPostUpgrade returns NotNeeded, or refuses a class that is not ready.
+// planPostUpgrade returns NotNeeded if the scripts need not run, and an error if the node's class
+// (Kubernetes or storage nodes) is not ready for them.
 func (p *plugin) planPostUpgrade(ctx context.Context, t ncn.Task) error {
 	if t.Op != ncn.OpPostUpgrade {
 		if err := p.checkReleaseChanges(ctx, t); err != nil {
@@ -32,9 +34,11 @@ func (p *plugin) planPostUpgrade(ctx context.Context, t ncn.Task) error {
 	return p.checkClassOnOneRelease(ctx, t)
 }
 
-// checkReleaseChanges returns NotNeeded unless the release changes, with a reason unless it is
-// known to stay. The control plane shows a change also after other jobs, and for images whose names
-// do not tell.
+// checkReleaseChanges returns nil if the release changes, and NotNeeded otherwise. NotNeeded comes
+// with a reason unless the release is known to stay the same.
+//
+// An outdated control plane also counts as a change. That covers nodes that other jobs upgraded,
+// and images whose names do not reveal their release.
 func (p *plugin) checkReleaseChanges(ctx context.Context, t ncn.Task) error {
 	if t.Node.Role == lifecycle.Master {
 		isBehind, err := isControlPlaneBehind(ctx, t.Host.Site())
@@ -62,7 +66,7 @@ func (p *plugin) checkReleaseChanges(ctx context.Context, t ncn.Task) error {
 		return nil
 	case isUnknown:
 		return fmt.Errorf(
-			"%w: the images do not tell their release; if it has changed, %s",
+			"%w: the images' release is unknown; if it has changed, %s",
 			ncn.NotNeeded, advice)
 	case len(releases) == 0:
 		return fmt.Errorf("%w: this job changes no image; if an earlier one has changed the release, %s",
@@ -73,7 +77,8 @@ func (p *plugin) checkReleaseChanges(ctx context.Context, t ncn.Task) error {
 
 var minorVersion = regexp.MustCompile(`v1\.(\d+)\.`)
 
-// parseMinor returns 24 for a text with v1.24.17, and 0 for one without a version.
+// parseMinor returns the Kubernetes minor version in text, such as 24 for v1.24.17, or 0 if there
+// is none.
 func parseMinor(text string) (minor int) {
 	if match := minorVersion.FindStringSubmatch(text); match != nil {
 		minor, _ = strconv.Atoi(match[1]) // 0 for too many digits
@@ -81,9 +86,8 @@ func parseMinor(text string) (minor int) {
 	return minor
 }
 
-// isControlPlaneBehind reports whether an API server has an older minor version than the kubelet of
-// a management node. A rebuilt master joins with the version of the cluster, whatever its image
-// has.
+// isControlPlaneBehind reports whether any API server has an older minor version than a management
+// node's kubelet. A rebuilt master joins with the cluster's version, regardless of its image.
 func isControlPlaneBehind(ctx context.Context, site *ncn.Site) (bool, error) {
 	managed, err := site.Inventory.Nodes(ctx)
 	if err != nil {
@@ -111,8 +115,9 @@ func isControlPlaneBehind(ctx context.Context, site *ncn.Site) (bool, error) {
 	return false, err
 }
 
-// checkClassOnOneRelease refuses while nodes of the class run images of different releases. If the
-// job has only some of the nodes, and has left none of them behind, the result is NotNeeded.
+// checkClassOnOneRelease fails while the nodes of the class are running different releases. It
+// returns NotNeeded instead if the job's own nodes are all on one release, and only nodes outside
+// the job differ.
 func (p *plugin) checkClassOnOneRelease(ctx context.Context, t ncn.Task) error {
 	m := machineOf(t)
 	nodes, err := m.site.Inventory.Nodes(ctx)
@@ -150,8 +155,9 @@ func (p *plugin) checkClassOnOneRelease(ctx context.Context, t ncn.Task) error {
 		strings.Join(kinds, ", "))
 }
 
-// describeReleases returns the release that each node of a class runs. If one image does not tell,
-// the versions of the kubelets stand for all releases, or for storage nodes the images.
+// describeReleases returns the release that each node of a class is running. If any image's release
+// is unknown, it describes all nodes by their kubelet version instead, or by their image if they
+// are storage nodes.
 func (p *plugin) describeReleases(ctx context.Context, m machine, nodes []lifecycle.Node) ([]string, error) {
 	images, kinds := make([]string, len(nodes)), make([]string, len(nodes))
 	for i, n := range nodes {
@@ -189,7 +195,8 @@ func (p *plugin) describeReleases(ctx context.Context, m machine, nodes []lifecy
 	return kinds, nil
 }
 
-// planKubernetesRelease also finds out whether Cilium has replaced Weave (docs-csm, pull 5670).
+// planKubernetesRelease plans the post-upgrade, and reports whether Cilium has replaced Weave
+// (docs-csm, pull 5670).
 func (p *plugin) planKubernetesRelease(ctx context.Context, t ncn.Task) (usesCilium bool, err error) {
 	if err := p.planPostUpgrade(ctx, t); err != nil {
 		return false, err
@@ -198,9 +205,9 @@ func (p *plugin) planKubernetesRelease(ctx context.Context, t ncn.Task) (usesCil
 	return cni == "cilium", err
 }
 
-// finishKubernetesRelease runs CSM's scripts. The documentation package has them in a directory for
-// the release, or since CSM 1.3 in a common directory. The networking manifests may bring Weave
-// back.
+// finishKubernetesRelease runs CSM's post-upgrade scripts. docs-csm keeps them in a per-release
+// directory, or in a common one since CSM 1.3. The networking manifests are skipped with Cilium,
+// because they could bring Weave back.
 func (p *plugin) finishKubernetesRelease(t ncn.Task, usesCilium bool) (steps []lifecycle.Step) {
 	add := func(id, summary, help string, places ...string) {
 		steps = append(steps, lifecycle.Step{
@@ -216,17 +223,17 @@ func (p *plugin) finishKubernetesRelease(t ncn.Task, usesCilium bool) (steps []l
 		return []string{dir + "scripts/k8s/" + script, dir + "1.2/scripts/k8s/" + script}
 	}
 	if !usesCilium {
-		add("networking", "apply the networking manifests", "Check the pods of weave and multus.",
+		add("networking", "apply the networking manifests", "Check the weave and multus pods.",
 			"/srv/cray/scripts/common/apply-networking-manifests.sh")
 	}
-	add("coredns", "spread the pods of CoreDNS over the nodes", "Check the pods of CoreDNS.",
+	add("coredns", "spread the CoreDNS pods across the nodes", "Check the CoreDNS pods.",
 		inDocs("apply-coredns-pod-affinity.sh")...)
-	add("control-plane", "upgrade the control plane of Kubernetes", "Check the output of kubeadm on the master.",
+	add("control-plane", "upgrade the Kubernetes control plane", "Check the output of kubeadm on the master.",
 		inDocs("upgrade_control_plane.sh")...)
 	return steps
 }
 
-// recheckClass refuses a resumed run after a node of the class was rolled back.
+// recheckClass stops a resumed run if a node of the class was rolled back in the meantime.
 func (p *plugin) recheckClass(ctx context.Context, t ncn.Task) error {
 	if e, _ := lifecycle.ExecutionFrom(ctx); !e.Resumed {
 		return nil

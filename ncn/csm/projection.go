@@ -16,8 +16,8 @@ import (
 //
 // Projection may gain methods before v1: see "Compatibility" in docs/limits.md.
 type Projection interface {
-	// Projectors returns the pods that project content on these nodes; no node means all. NotFound:
-	// the site has no such service.
+	// Projectors returns the pods that project content on the given nodes, or on all nodes if none
+	// are given. It returns NotFound if the site does not have the service.
 	Projectors(ctx context.Context, nodes ...string) ([]Projector, error)
 	// Project asks the service to start a projector on the node.
 	Project(ctx context.Context, node string) error
@@ -28,17 +28,18 @@ type Projector struct {
 	Node, Pod, State string
 }
 
-// workerNote is what a rebuilt worker must get back. Each backup keeps it as JSON.
+// workerNote records what must be restored on a rebuilt worker. It is stored in each backup as
+// JSON.
 type workerNote struct {
-	Projects bool `json:"projects,omitempty"` // the worker had a pod of CPS
+	Projects bool `json:"projects,omitempty"` // the worker had a CPS pod
 }
 
 func noteOf(t ncn.Task) (note workerNote) {
-	_ = json.Unmarshal(t.Outline.Note, &note) // no note is an empty one
+	_ = json.Unmarshal(t.Outline.Note, &note) // a missing note yields the zero value
 	return note
 }
 
-// note is [ncn.Platform].Note.
+// note implements [ncn.Platform].Note.
 func (p *plugin) note(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
 	if p.CPS == nil || t.Node.Role != lifecycle.Worker {
 		return t.Outline.Note, nil
@@ -52,7 +53,7 @@ func (p *plugin) note(ctx context.Context, t ncn.Task) (json.RawMessage, error) 
 	return json.Marshal(note)
 }
 
-// listProjectors returns the projectors on a node that have a pod. "NA" stands for none.
+// listProjectors returns the node's projectors that have a pod. CPS reports "NA" for no pod.
 func (p *plugin) listProjectors(ctx context.Context, node string) ([]Projector, error) {
 	list, err := p.CPS.Projectors(ctx, node)
 	return slices.DeleteFunc(slices.Clone(list), func(r Projector) bool {
@@ -73,7 +74,7 @@ func areProjectorsRunning(list []Projector, node string) (ok bool, why string) {
 	return len(bad) == 0, joinReasons(bad)
 }
 
-// restoreProjection gives a worker its projector back, and waits until that runs.
+// restoreProjection restores a worker's projector, and waits until it is running.
 func (p *plugin) restoreProjection(t ncn.Task) []lifecycle.Step {
 	if !followsInstallation(t) || !noteOf(t).Projects {
 		return nil
@@ -84,7 +85,7 @@ func (p *plugin) restoreProjection(t ncn.Task) []lifecycle.Step {
 	return w.step(site,
 		lifecycle.Step{
 			Effect: lifecycle.Idempotent, Summary: "let " + node + " project content again",
-			Help: "Check the pods of CPS, then continue the job.",
+			Help: "Check the CPS pods, then continue the job.",
 		},
 		func(ctx context.Context) (bool, string, error) {
 			list, err := p.listProjectors(ctx, node)
@@ -92,7 +93,8 @@ func (p *plugin) restoreProjection(t ncn.Task) []lifecycle.Step {
 				if err = lifecycle.CheckLease(ctx); err == nil {
 					err = p.CPS.Project(ctx, node)
 				}
-				hasRequested = err == nil || errors.Is(err, lifecycle.Unknown) // such a request may have succeeded
+				// A request with an unknown outcome may have succeeded, so it is not repeated.
+				hasRequested = err == nil || errors.Is(err, lifecycle.Unknown)
 				if hasRequested {
 					list, err = p.listProjectors(ctx, node)
 				}

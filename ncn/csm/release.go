@@ -15,7 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// The buckets of images: see [bss.Image].
+// The S3 buckets that hold images; see [bss.Image].
 const (
 	oldImages = "ncn-images"  // up to CSM 1.2
 	newImages = "boot-images" // CSM 1.3 and later
@@ -23,13 +23,13 @@ const (
 
 func isOldImage(image ncn.ImageRef) bool { return strings.HasPrefix(image.String(), oldImages+"/") }
 
-// imageVersion finds the version in the names that CSM gives its images, and that SAT keeps in
-// those of customized images. 0.4.x is of CSM 1.4, 5.x of 1.5, 6.x of 1.6, 7.x of 1.7. Security
-// updates keep the version.
+// imageVersion matches the version in CSM's image names, which SAT preserves in the names of
+// customized images. Version 0.4.x belongs to CSM 1.4, 5.x to 1.5, 6.x to 1.6 and 7.x to 1.7.
+// Security updates do not change the version.
 var imageVersion = regexp.MustCompile(`(?:kubernetes|storage-ceph)-(?:0\.)?([1-9])\.\d`)
 
-// releaseOf returns 6 for an image of CSM 1.6, 1 for one before 1.2, and 0 if the image's path and
-// name do not tell.
+// releaseOf returns the minor version of the image's CSM release, such as 6 for CSM 1.6. It returns
+// 1 for any release before 1.2, and 0 if neither the path nor the name reveals the release.
 func (p *plugin) releaseOf(ctx context.Context, image ncn.ImageRef) (int, error) {
 	switch {
 	case isOldImage(image) && strings.HasPrefix(image.Version, "0.1."):
@@ -46,7 +46,7 @@ func (p *plugin) releaseOf(ctx context.Context, image ncn.ImageRef) (int, error)
 	return 0, err
 }
 
-// nameOf returns "" for an image that is not in IMS.
+// nameOf returns the image's name in IMS, or "" if it is not in IMS.
 func (p *plugin) nameOf(ctx context.Context, image ncn.ImageRef) (string, error) {
 	if image.Path != newImages || p.IMS == nil {
 		return "", nil
@@ -58,7 +58,7 @@ func (p *plugin) nameOf(ctx context.Context, image ncn.ImageRef) (string, error)
 	return name, err
 }
 
-// releaseOfNewImage returns 0 for a node that keeps its image.
+// releaseOfNewImage returns the release of the node's new image, or 0 if the image does not change.
 func (p *plugin) releaseOfNewImage(ctx context.Context, t ncn.Task) (int, error) {
 	if t.Outline.To == t.Outline.From {
 		return 0, nil
@@ -66,8 +66,9 @@ func (p *plugin) releaseOfNewImage(ctx context.Context, t ncn.Task) (int, error)
 	return p.releaseOf(ctx, t.Outline.To)
 }
 
-// checkImageIsNotOlder refuses an image of an earlier release than the node's, because neither
-// Kubernetes nor Ceph supports a downgrade. A rollback returns to an image that the node has run.
+// checkImageIsNotOlder refuses an image from an earlier release than the node's, because neither
+// Kubernetes nor Ceph supports downgrades. A rollback is exempt, because it returns to an image
+// that the node has run before.
 func (p *plugin) checkImageIsNotOlder(ctx context.Context, t ncn.Task) error {
 	next, err := p.releaseOfNewImage(ctx, t)
 	if err != nil {
@@ -88,18 +89,18 @@ func (p *plugin) checkImageIsNotOlder(ctx context.Context, t ncn.Task) error {
 		}
 	}
 	if next < now {
-		return lifecycle.Precondition.Errorf("the image %s is of an older release than CSM 1.%d, which is installed; "+
+		return lifecycle.Precondition.Errorf("the image %s is from an older release than CSM 1.%d, which is installed; "+
 			"give a newer image, or undo an upgrade with rollback", t.Outline.To, now)
 	}
 	return nil
 }
 
-// oldestReleaseOfPeers returns the oldest known release that the other nodes of the role run, or 0.
-// The search stops at the release enough.
+// oldestReleaseOfPeers returns the oldest known release among the other nodes with m's role, or 0.
+// It stops early at a release that is no newer than enough.
 func (p *plugin) oldestReleaseOfPeers(ctx context.Context, m machine, enough int) (oldest int, err error) {
 	peers, err := m.listPeers(ctx, m.Role)
 	for _, peer := range peers {
-		image, _ := peer.runningImage(ctx) // an unreachable node tells nothing
+		image, _ := peer.runningImage(ctx) // an unreachable node's release is unknown
 		switch release, err := p.releaseOf(ctx, image); {
 		case err != nil:
 			return release, err
@@ -112,8 +113,8 @@ func (p *plugin) oldestReleaseOfPeers(ctx context.Context, m machine, enough int
 	return oldest, cmp.Or(err, ctx.Err())
 }
 
-// checkImageRole refuses a new image that was customized for the other role. Only the image of
-// workers has their drivers (docs-csm 1.4 to 1.6, prepare_images.md).
+// checkImageRole refuses a new image that was customized for the other role. Only the worker image
+// has the drivers that workers need (docs-csm 1.4 to 1.6, prepare_images.md).
 func (p *plugin) checkImageRole(ctx context.Context, t ncn.Task) error {
 	if t.Outline.To == t.Outline.From {
 		return nil
@@ -130,9 +131,9 @@ func (p *plugin) checkImageRole(ctx context.Context, t ncn.Task) error {
 	return err
 }
 
-// checkImageKeepsDVS refuses an image of CSM 1.7 while a worker projects by CPS and DVS, which that
-// release has removed (its release notes). The first worker is refused for all others, because the
-// job would take the last servers away only hours later.
+// checkImageKeepsDVS refuses a CSM 1.7 image while any worker is projecting content with CPS and
+// DVS, which that release removes (see its release notes). The check fails at the first worker,
+// because otherwise the job would reach the last DVS servers only hours later.
 func (p *plugin) checkImageKeepsDVS(ctx context.Context, t ncn.Task) error {
 	next, err := p.releaseOfNewImage(ctx, t)
 	if err != nil {
@@ -144,7 +145,7 @@ func (p *plugin) checkImageKeepsDVS(ctx context.Context, t ncn.Task) error {
 
 	workers, err := machineOf(t).listRole(ctx, lifecycle.Worker)
 	for _, worker := range workers {
-		image, _ := worker.runningImage(ctx) // a worker that is unreachable serves nobody
+		image, _ := worker.runningImage(ctx) // an unreachable worker is not serving anything
 		release, err := p.releaseOf(ctx, image)
 		if err != nil {
 			return err
@@ -157,14 +158,15 @@ func (p *plugin) checkImageKeepsDVS(ctx context.Context, t ncn.Task) error {
 			return err
 		}
 		if serves {
-			return lifecycle.Precondition.Errorf("the image is of CSM 1.7, whose workers project no root file system "+
+			return lifecycle.Precondition.Errorf("the image is for CSM 1.7, whose workers project no root file system "+
 				"by DVS, and %s does; boot all compute nodes by iSCSI first, then waive this check and dvs", worker.Name)
 		}
 	}
 	return err
 }
 
-// checkPreparedForRelease refuses a node in the middle of CSM's release upgrade, or before it.
+// checkPreparedForRelease refuses a node while CSM's release upgrade is unfinished, or has yet to
+// prepare the cluster.
 func (p *plugin) checkPreparedForRelease(ctx context.Context, t ncn.Task) error {
 	const marker = "touch /etc/cray/kubernetes/upgrade" // selects the interim Kubernetes of the upgrade to 1.7
 	e, err := p.BSS.Get(ctx, t.Node.XName)
@@ -178,9 +180,10 @@ func (p *plugin) checkPreparedForRelease(ctx context.Context, t ncn.Task) error 
 	return p.checkUpgradeScriptsHaveRun(ctx, t)
 }
 
-// checkUpgradeScriptsHaveRun refuses the first image of a newer release, until CSM's scripts have
-// prepared the cluster. They record that since CSM 1.5. Since 1.6, the services come before the
-// nodes. The scripts run on ncn-m001, and their records are lost with its system.
+// checkUpgradeScriptsHaveRun refuses the first image of a newer release until CSM's scripts have
+// prepared the cluster. The scripts record their progress since CSM 1.5. Since 1.6, the services
+// must also be upgraded before the nodes. The scripts run on ncn-m001, so their records are lost
+// when that node is wiped.
 func (p *plugin) checkUpgradeScriptsHaveRun(ctx context.Context, t ncn.Task) error {
 	m := machineOf(t)
 	next, err := p.releaseOfNewImage(ctx, t)
@@ -218,19 +221,19 @@ func (p *plugin) checkUpgradeScriptsHaveRun(ctx context.Context, t ncn.Task) err
 	if prepared != nil {
 		return nil
 	}
-	return lifecycle.Precondition.Errorf("the image is of CSM 1.%d, and the cluster is not prepared for that release; "+
+	return lifecycle.Precondition.Errorf("the image is for CSM 1.%d, and the cluster is not prepared for that release; "+
 		"run %s of docs-csm first", next, scripts)
 }
 
-// newestRunningRelease returns the newest release that any node runs. The search stops at the
-// release enough.
+// newestRunningRelease returns the newest release that any node is running. It stops early at a
+// release that is at least as new as enough.
 func (p *plugin) newestRunningRelease(ctx context.Context, m machine, enough int) (newest int, err error) {
 	nodes, err := m.site.Inventory.Nodes(ctx)
 	if err != nil {
 		return 0, err
 	}
 	for _, node := range nodes {
-		image, _ := m.peer(node).runningImage(ctx) // an unreachable node tells nothing
+		image, _ := m.peer(node).runningImage(ctx) // an unreachable node's release is unknown
 		release, err := p.releaseOf(ctx, image)
 		if err != nil {
 			return 0, err
@@ -243,7 +246,8 @@ func (p *plugin) newestRunningRelease(ctx context.Context, m machine, enough int
 	return newest, ctx.Err()
 }
 
-// checkNoLegacyEtcdClusters refuses an image whose Kubernetes cannot run the old operator of etcd.
+// checkNoLegacyEtcdClusters refuses an image whose Kubernetes version cannot run the old etcd
+// operator, while that operator still manages clusters.
 func (p *plugin) checkNoLegacyEtcdClusters(ctx context.Context, t ncn.Task) error {
 	next, err := p.releaseOfNewImage(ctx, t)
 	if err != nil {
@@ -258,7 +262,7 @@ func (p *plugin) checkNoLegacyEtcdClusters(ctx context.Context, t ncn.Task) erro
 	})
 	if len(clusters) > 0 {
 		return lifecycle.Precondition.Errorf("%d EtcdCluster objects, such as %s, would stop working with this image; "+
-			"convert them to the chart of Bitnami first", len(clusters), clusters[0].Name)
+			"convert them to the Bitnami chart first", len(clusters), clusters[0].Name)
 	}
 	return err
 }

@@ -14,32 +14,29 @@ import (
 
 type scsdClient struct{ http *httpx.Client }
 
-// NewSCSD returns the [lifecycle.Credentials] of the System Configuration Service
-// (Cray-HPE/hms-scsd): the credential "bmc/<xname>" is read by GET
+// NewSCSD returns a [lifecycle.Credentials] backed by the System Configuration Service
+// (Cray-HPE/hms-scsd). It reads the credential "bmc/<xname>" with GET
 // {gateway}/apis/scsd/v1/bmc/creds?targets=<xname>&type=NodeBMC.
 //
-// The client accepts both forms of a response: the object with "Targets" that the service sends,
-// and the bare array of its API document. Nothing is cached, so a rotated secret takes effect at
-// once. To send fewer requests, use a [Cache].
+// The client accepts both response formats: the object with "Targets" that the service sends, and
+// the bare array in its API documentation. Nothing is cached, so a rotated secret takes effect
+// immediately. To send fewer requests, use a [Cache].
 //
-// Errors of a lookup: NotFound (another form of name, a BMC that HSM does not have as On or Ready,
-// or one without a password), Unavailable (SCSD could not look it up), Internal (a response about
-// another BMC).
+// Lookup errors: NotFound (the name has another form, the BMC is not On or Ready in HSM, or it has
+// no password), Unavailable (SCSD's own lookup failed), Internal (the response is for another BMC).
 func NewSCSD(cfg Config) lifecycle.Credentials {
 	return &scsdClient{cfg.newServiceClient("SCSD", "/apis/scsd/v1", 1<<20)}
 }
 
-// Credential returns the name and password of a BMC. Kinds: NotFound for a name that is not of the
-// form bmc/<xname>, for a BMC that HSM does not have as On or Ready (SCSD leaves it out), and for
-// one without a password; Unavailable when SCSD could not look it up; Internal for a response about
-// another BMC; Invalid, Unauthenticated, Denied, Canceled, Timeout.
+// Credential returns a BMC's user name and password. Besides the errors listed at [NewSCSD], it
+// returns Invalid, Unauthenticated, Denied, Canceled and Timeout.
 func (s *scsdClient) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := s.lookupCredential(ctx, name)
 	return cred, lifecycle.Wrap(err, "")
 }
 
 func (s *scsdClient) lookupCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {
-	xname, err := parseBMCCredentialName(name, "SCSD") // without a target, SCSD would respond for all BMCs
+	xname, err := parseBMCCredentialName(name, "SCSD") // without a target, SCSD would return all BMCs
 	if err != nil {
 		return none, err
 	}
@@ -84,7 +81,7 @@ func (t scsdTargets) credentialFor(xname string) (none lifecycle.Credential, err
 	switch {
 	case len(t) == 0:
 		return none, lifecycle.NotFound.Errorf("SCSD omits %s, which happens when its HSM state is not On or Ready: "+
-			"look at `cray hsm state components describe %s`", xname, xname)
+			"see `cray hsm state components describe %s`", xname, xname)
 	case len(t) > 1 || t[0].Xname != xname:
 		return none, lifecycle.Internal.Errorf("SCSD was asked for %s, but responded for another BMC or for several: "+
 			"check the proxies between this program and SCSD", xname)
@@ -97,6 +94,6 @@ func (t scsdTargets) credentialFor(xname string) (none lifecycle.Credential, err
 			xname)
 	default:
 		return none, lifecycle.Unavailable.Errorf(
-			"SCSD could not look up the credentials of %s (StatusCode %d): look at its log and at Vault", xname, code)
+			"SCSD could not look up the credentials of %s (StatusCode %d): check its log and Vault", xname, code)
 	}
 }

@@ -12,20 +12,20 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Services are the services of a CSM site. Leave a missing one nil: plans then have no steps for
-// it.
+// Services holds the clients for a CSM site's services. Leave a field nil if the site does not have
+// that service; plans then omit its steps.
 type Services struct {
-	// Inventory becomes that of the site, unless it is nil.
+	// Inventory replaces the site's inventory, unless it is nil.
 	Inventory lifecycle.Inventory
-	// BSS has the nodes' boot parameters. Without BSS, no node can be installed, and nodes boot by
-	// their own boot order.
+	// BSS stores the nodes' boot parameters. Without BSS, no node can be installed, and nodes
+	// follow their own boot order.
 	BSS bss.API
 	CFS Configuration
 	CPS Projection
-	// IMS has the images in boot-images. Without IMS, no such image can be installed.
+	// IMS describes the images in boot-images. Without IMS, those images cannot be installed.
 	IMS Images
-	// HSM has the nodes that may be iSCSI clients. Without HSM, only the clients that a target
-	// lists are found, and a site with more than about 100 is refused.
+	// HSM lists the nodes that may be iSCSI clients. Without HSM, only the clients that a target
+	// lists are found, and a site with more than about 100 clients is refused.
 	HSM Hardware
 }
 
@@ -37,19 +37,21 @@ type Images interface {
 	ImageName(ctx context.Context, id string) (string, error)
 }
 
-// NewServices returns the clients of all services behind the gateway, without I/O.
+// NewServices returns clients for all services behind the gateway. It does no I/O.
 //
-// The Inventory has the entries of SLS with the role Management, and the sub-role Master, Worker or
-// Storage. A node's name is its first alias, and its BMC is "<name>-mgmt": see [Config.Nodes]. One
-// bad entry makes the whole inventory an error, because a missing node makes a quorum look safer
-// than it is. An entry is bad if it has no alias, if an alias is a duplicate, no RFC 1123 name,
-// "reboot" or "rebuild", or if its parent is not its BMC. Responds are cached for 30 s.
+// Inventory lists the SLS entries with the role Management and the sub-role Master, Worker or
+// Storage, and caches them for 30 s. A node's name is its first alias, and its BMC is "<name>-mgmt"
+// unless [Config.Nodes] overrides it. One bad entry fails the whole inventory, because a missing
+// node makes a quorum look safer than it is. An entry is bad if its parent is not its BMC, if it
+// has no alias, or if an alias is a duplicate, is not an RFC 1123 name, or is "reboot" or
+// "rebuild".
 //
-// CFS uses version 3 of its API, or else 2. A response that violates the
-// API is Internal, because a guess could mistake an unconfigured node for a configured one.
+// CFS uses API version 3 and falls back to 2. It returns Internal for a response that violates the
+// API, because guessing could mistake an unconfigured node for a configured one.
 //
-// CPS reports NotFound at a site without that service, such as CSM 1.7. A [Projector] is "running"
-// when all its containers are. HSM lists disabled nodes too, because they may still run.
+// CPS returns NotFound at a site without that service, such as one on CSM 1.7. A [Projector] is
+// "running" when all its containers are. HSM includes disabled nodes, because they may still be
+// running.
 func NewServices(cfg Config) Services {
 	return Services{
 		Inventory: newSLSInventory(cfg),
@@ -63,19 +65,26 @@ func NewServices(cfg Config) Services {
 	}
 }
 
-// Configure makes site a CSM site: it replaces Installer and Platform, without I/O. docs/csm.md
-// lists the checks that Configure adds. Set site.Timeouts first: the checks take theirs from it.
+// Configure sets site up for CSM by replacing its Installer and Platform. It does no I/O. Set
+// site.Timeouts first, because the added checks take their timeouts from it. docs/csm.md lists
+// those checks.
 //
 // # Installation
 //
-// An image is ncn-images/k8s or ncn-images/ceph with a version up to CSM 1.2, and later boot-images
-// with its ID in IMS. A node with metal.no-wipe=0 in BSS, or without metal.no-wipe, is armed. A
-// storage node gets rd.live.overlay.reset and a new rd.live.dir instead, which keep its OSDs.
+// Up to CSM 1.2, an image is ncn-images/k8s or ncn-images/ceph plus a version. In later releases it
+// is boot-images plus the image's IMS ID. A node is armed if its BSS entry has metal.no-wipe=0, or
+// no metal.no-wipe at all. A storage node gets rd.live.overlay.reset and a new rd.live.dir instead,
+// which preserve its OSDs.
 //
-// A worker's backup has root/.ssh, and a storage node's etc/ceph and var/lib/ceph. A master's has
-// the files of SAT and of the cray command, the keys of Kubernetes secrets, the package docs-csm,
-// the crontabs, and root's .bashrc, .screenrc, .ssh/authorized_keys and .ssh/config. That of
-// ncn-m001 also has etc/sysconfig/network/ifcfg-lan0, its way out of the cluster.
+// Backups contain:
+//
+//   - Workers: root/.ssh.
+//   - Storage nodes: etc/ceph and var/lib/ceph.
+//   - Masters: the files of SAT and the cray CLI, the encryption keys for Kubernetes secrets, the
+//     docs-csm package, the crontabs, and root's .bashrc, .screenrc, .ssh/authorized_keys and
+//     .ssh/config.
+//   - ncn-m001: also etc/sysconfig/network/ifcfg-lan0, which configures its link to the site
+//     network.
 //
 // # Actions
 //
@@ -85,38 +94,38 @@ func NewServices(cfg Config) Services {
 // Before the disruption:
 //
 //	iuf-label            refuses a Node with iuf-prevent-rollout or iuf-prevent-reboot
-//	first-master         promotes another master: the first one would create a new cluster
+//	first-master         promotes another master: reinstalling the first creates a new cluster
 //	join-command         renews the command to join Kubernetes
-//	keep-osds            sets wipe-ceph-osds=no, and takes Ceph's bootstrap out of runcmd
+//	keep-osds            sets wipe-ceph-osds=no, and removes Ceph's bootstrap from runcmd
 //	image-cleanup        removes unused images from a storage node
 //	nexus-images         makes sure that the other workers have Nexus's images
 //	worker-prechecks     runs prechecks_for_worker_reboots
-//	cfs-disable-early    is cfs-disable before an erasing, and for a reboot without a BMC
+//	cfs-disable-early    runs cfs-disable before a wipe, or before a reboot without a BMC
 //
 // While the node is off:
 //
 //	cfs-disable          disables the node in CFS, so that only its next boot enables it
-//	join-command-again   renews the join command, whose certificates live for two hours
+//	join-command-again   renews the join command, whose certificates expire after two hours
 //	iscsi-logout         logs the iSCSI clients out of a worker that is reinstalled
 //
-// When a master has its files back:
+// After a master's files are restored:
 //
-//	site-network         brings up lan0 of ncn-m001
+//	site-network         brings up lan0 on ncn-m001
 //	api-server           restarts an API server that cannot read secrets
 //
 // After the boot:
 //
 //	self-join            has no steps: cloud-init joins a new master or worker to Kubernetes
-//	api-secrets          is api-server for the operation PostRebuildKube
+//	api-secrets          runs api-server in the PostRebuildKube operation
 //	api-audiences        lets a master's API server accept Istio's tokens
 //	storage-services     sets up haproxy, keepalived, admin.conf and Spire
 //	projection           restores a worker's content projection (CPS)
 //	desired-configuration
 //	                     sets the spec's configuration on a node that does not boot again
 //	configured           waits for CFS; its waiver covers all cfs-* except cfs-configuration
-//	docs                 installs docs-csm, or the file of [ncn.Spec.Docs]
+//	docs                 installs docs-csm, or the file named by [ncn.Spec.Docs]
 //	iscsi-target         waits for a worker's LUNs
-//	iscsi-login          logs the clients in again; first out, if the run only finishes a rebuild
+//	iscsi-login          logs the clients back in (out first, if only finishing a rebuild)
 //
 // After an upgrade that changes the release, and in [ncn.PostUpgrade]:
 //
@@ -125,9 +134,10 @@ func NewServices(cfg Config) Services {
 //
 // # Tests
 //
-// The suites of csm-testing run over SSH, as installed on the node. Tests of the switches get the
-// password [SwitchAdmin] on standard input. Tests of the cluster's pods and Nodes count only after
-// the uncordon, and are excused if other nodes that are out explain them. See docs/csm.md.
+// The csm-testing suites that are installed on the node run over SSH. Switch tests receive the
+// [SwitchAdmin] password on standard input. Tests of the cluster's pods and Nodes count only after
+// the uncordon, and their failures are ignored if other out-of-service nodes explain them. See
+// docs/csm.md.
 func Configure(site *ncn.Site, services Services) {
 	p := &plugin{Services: services, joinRenewal: make(chan struct{}, 1)}
 	if services.Inventory != nil {
@@ -152,14 +162,14 @@ func Configure(site *ncn.Site, services Services) {
 	site.Platform.Checks = p.checks(site)
 }
 
-// plugin has the actions and checks of one site.
+// plugin implements the actions and checks for one site.
 type plugin struct {
 	Services
 	pulls       pullLog
-	joinRenewal chan struct{} // a send takes the right to renew the join command, a receive frees it
+	joinRenewal chan struct{} // semaphore that serializes renewals of the join command
 }
 
-// actions returns CSM's parts of the procedure, in their order.
+// actions returns the actions that CSM adds to the procedure, in the order in which they run.
 func (p *plugin) actions() (all []ncn.Action) {
 	var (
 		rebuild, reboot = ncn.OpRebuild, ncn.OpReboot
@@ -226,7 +236,7 @@ func (p *plugin) actions() (all []ncn.Action) {
 	return all
 }
 
-// checkSpec is [ncn.Platform].CheckSpec.
+// checkSpec implements [ncn.Platform].CheckSpec.
 func (p *plugin) checkSpec(spec ncn.Spec) error {
 	for _, image := range []*ncn.ImageRef{spec.Image, spec.WorkerImage, spec.StorageImage} {
 		if image == nil {
@@ -254,7 +264,7 @@ func (p *plugin) checkSpec(spec ncn.Spec) error {
 	return nil
 }
 
-// ping is [ncn.Platform].Ping. The run asks BSS itself.
+// ping implements [ncn.Platform].Ping. It skips BSS, which the run queries itself.
 func (p *plugin) ping(ctx context.Context, node lifecycle.Node) error {
 	if p.CFS != nil {
 		if _, err := p.CFS.Component(ctx, node.XName); lifecycle.KindOf(err).Temporary() {

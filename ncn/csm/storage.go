@@ -13,20 +13,21 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// The installation of the whole cluster leaves settings in BSS with which a storage node makes a
-// new Ceph cluster at its first boot, and erases the disks of this one.
+// The initial cluster installation leaves these settings in BSS. With them, a storage node creates
+// a new Ceph cluster at its first boot, and erases the disks of the existing one.
 const (
 	bootstrapCeph = "storage-ceph-cloudinit.sh" // in runcmd
 	wipeOSDsKey   = "wipe-ceph-osds"            // in Global
 )
 
-// checkOrderKeepsOSDs refuses what the action keep-osds cannot correct. next is the node's next
-// image.
+// checkOrderKeepsOSDs refuses an order that endangers the OSDs in a way that the keep-osds action
+// cannot correct. next is the image that the node will boot.
 func checkOrderKeepsOSDs(o ncn.Order, next ncn.ImageRef) error {
 	if erase, isSet := o.GlobalData[wipeOSDsKey]; isSet && erase != "no" {
 		return lifecycle.Precondition.Errorf("the global data would set %s to %v: leave it out", wipeOSDsKey, erase)
 	}
-	if !isOldImage(next) && !strings.HasPrefix(next.String(), newImages+"/") { // that decides how it is installed
+	// The image's generation determines how it is installed.
+	if !isOldImage(next) && !strings.HasPrefix(next.String(), newImages+"/") {
 		return lifecycle.Precondition.Errorf(
 			"the generation of the image %q is unknown: want an image in ncn-images or boot-images", next)
 	}
@@ -35,7 +36,7 @@ func checkOrderKeepsOSDs(o ncn.Order, next ncn.ImageRef) error {
 
 // checkJoinsExistingCeph refuses a storage node whose first boot might destroy OSDs.
 func (p *plugin) checkJoinsExistingCeph(ctx context.Context, node lifecycle.Node) error {
-	if lifecycle.InDryRun(ctx) { // the action keep-osds has not run
+	if lifecycle.InDryRun(ctx) { // the keep-osds action has not run
 		return nil
 	}
 	e, err := p.BSS.Get(ctx, node.XName)
@@ -70,7 +71,7 @@ func firstBootCommandsWithout(e bss.Entry, texts ...string) []any {
 	})
 }
 
-// disableClusterBootstrap corrects both settings, as HPE's procedures do (docs-csm:
+// disableClusterBootstrap turns off both bootstrap settings, as HPE's procedures do (docs-csm:
 // set-no-wipe.yaml, patch-ceph-runcmd.py).
 func (p *plugin) disableClusterBootstrap(t ncn.Task) []lifecycle.Step {
 	if !t.Outline.Erases {
@@ -129,7 +130,7 @@ func setUpStorageServices(t ncn.Task) []lifecycle.Step {
 			"Check /etc/kubernetes/admin.conf on the masters", m.copyKubeconfigFromMaster))
 	}
 	return append(steps, setUp("spire", spireAgent, "join "+m.Name+" to Spire, from a master",
-		"Check the pods of Spire", m.joinSpire))
+		"Check the Spire pods", m.joinSpire))
 }
 
 func (m machine) startS3Balancer(ctx context.Context) error {
@@ -162,8 +163,8 @@ func (m machine) joinSpire(ctx context.Context) error {
 	})
 }
 
-// runOnAnyMaster runs a command on the first master where it succeeds, and passes the output to
-// then. If the inventory has no masters, runOnAnyMaster does nothing.
+// runOnAnyMaster tries a command on each master until it succeeds, and then calls then with its
+// output. It does nothing if the inventory has no masters.
 func (m machine) runOnAnyMaster(ctx context.Context, cmd lifecycle.Command, then func([]byte) error) error {
 	masters, err := m.listRole(ctx, lifecycle.Master)
 	for _, master := range masters {
@@ -178,7 +179,7 @@ func (m machine) runOnAnyMaster(ctx context.Context, cmd lifecycle.Command, then
 	return err
 }
 
-// checkMasterHasSpireScript refuses a storage node that could not join Spire again.
+// checkMasterHasSpireScript refuses a storage node that would be unable to rejoin Spire.
 func checkMasterHasSpireScript(ctx context.Context, t ncn.Task) error {
 	hasMasters := false
 	master, err := machineOf(t).findMaster(ctx, func(features []string) bool {
@@ -195,8 +196,8 @@ func checkMasterHasSpireScript(ctx context.Context, t ncn.Task) error {
 		"which joins the node to Spire; install the package platform-utils")
 }
 
-// checkCephImagesNotLocal refuses an image of CSM 1.4 or later while Ceph's images are only in the
-// registries of the storage nodes (docs-csm 1.4, Stage_0_Prerequisites.md).
+// checkCephImagesNotLocal refuses an image for CSM 1.4 or later while Ceph's container images exist
+// only in the storage nodes' local registries (docs-csm 1.4, Stage_0_Prerequisites.md).
 func checkCephImagesNotLocal(ctx context.Context, t ncn.Task) error {
 	if t.Outline.To.Path != newImages {
 		return nil
@@ -210,7 +211,7 @@ func checkCephImagesNotLocal(ctx context.Context, t ncn.Task) error {
 		for image := range strings.FieldsSeq(images) {
 			if strings.HasPrefix(image, "localhost") {
 				return lifecycle.Precondition.Errorf("Ceph uses the local image %.200s, which the rebuilt node would "+
-					"lack; move the images to Nexus with ceph-upgrade-tool.py and "+
+					"not have; move the images to Nexus with ceph-upgrade-tool.py and "+
 					"redeploy_monitoring_stack_to_nexus.sh of docs-csm", image)
 			}
 		}

@@ -12,16 +12,16 @@ import (
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
-// tokenMargin is how long before its expiry a cached token is no longer used, so that the token
-// does not expire during a request.
+// tokenMargin is how long before its expiry a cached token is discarded, so that it does not expire
+// during a request.
 const tokenMargin = 30 * time.Second
 
 // TokensConfig configures [NewTokens].
 type TokensConfig struct {
 	Gateway     string                // base URL of the API gateway: "https://api-gw-service-nmn.local"
-	HTTP        *http.Client          // for CA bundle, proxy and the timeout of an attempt; default: 30 s
+	HTTP        *http.Client          // sets the CA bundle, proxy and per-attempt timeout; default: 30 s
 	Credentials lifecycle.Credentials // queried for each new token, so that the secret can be rotated
-	// name of the credential with the client ID (default: "admin-client") and client secret
+	// Name is the credential that holds the client ID (default: "admin-client") and client secret.
 	Name string
 }
 
@@ -32,12 +32,12 @@ type keycloakTokens struct {
 	cached *cache.Value[lifecycle.Secret]
 }
 
-// NewTokens returns the [lifecycle.TokenSource] of the site's Keycloak: a client_credentials grant
-// (RFC 6749 section 4.4) at {gateway}/keycloak/realms/shasta/protocol/openid-connect/token. A token
-// is cached until 30 s before it expires (expires_in).
+// NewTokens returns a [lifecycle.TokenSource] backed by the site's Keycloak. It uses the
+// client_credentials grant (RFC 6749 section 4.4) at
+// {gateway}/keycloak/realms/shasta/protocol/openid-connect/token, and caches each token until 30 s
+// before it expires (expires_in).
 //
-// A call during a request for a token waits for that token. A wrong client or secret is
-// Unauthenticated.
+// Concurrent calls share one request. A wrong client ID or secret returns Unauthenticated.
 func NewTokens(cfg TokensConfig) lifecycle.TokenSource {
 	return &keycloakTokens{
 		cfg: cfg,
@@ -47,17 +47,17 @@ func NewTokens(cfg TokensConfig) lifecycle.TokenSource {
 	}
 }
 
-// Token returns a cached token that is valid for another 30 s, or a new one. With fresh set, Token
-// returns only a token that arrived after the call began. Its errors are Invalid, Unauthenticated
-// (wrong client or secret), Denied, Unavailable, Canceled and Timeout, and those of the
-// credentials.
+// Token returns a token that is valid for at least another 30 s, from the cache if possible. If
+// fresh is set, it returns only a token that arrived after the call began. Errors: Invalid,
+// Unauthenticated (wrong client ID or secret), Denied, Unavailable, Canceled, Timeout, and any
+// error from Credentials.
 func (t *keycloakTokens) Token(ctx context.Context, fresh bool) (lifecycle.Secret, error) {
 	token, err := t.cached.Get(ctx, fresh, "a token", t.requestTokenWithRetry)
 	return token, lifecycle.Wrap(err, "")
 }
 
-// requestTokenWithRetry gets a token. When Keycloak refuses the secret and Credentials is a cache,
-// requestTokenWithRetry clears the cached secret and tries once more.
+// requestTokenWithRetry requests a token. If Keycloak rejects the secret and Credentials is a
+// cache, it invalidates the cached secret and tries once more.
 func (t *keycloakTokens) requestTokenWithRetry(ctx context.Context) (token lifecycle.Secret, end time.Time, err error) {
 	token, end, err = t.requestToken(ctx)
 	if f, ok := t.cfg.Credentials.(lifecycle.Invalidator); ok && lifecycle.KindOf(err) == lifecycle.Unauthenticated {
@@ -96,13 +96,13 @@ func (t *keycloakTokens) requestToken(ctx context.Context) (none lifecycle.Secre
 		return none, end, err
 	}
 	if response.AccessToken == "" {
-		return none, end, lifecycle.Unavailable.Errorf("Keycloak responded without a token: look at its log")
+		return none, end, lifecycle.Unavailable.Errorf("Keycloak responded without a token: check its log")
 	}
 	return lifecycle.NewSecret(response.AccessToken), tokenExpiry(start, response.ExpiresIn), nil
 }
 
-// tokenExpiry returns when to stop using a token that was requested at start and is valid for so
-// many seconds.
+// tokenExpiry returns when to stop using a token that was requested at start and has the given
+// lifetime.
 func tokenExpiry(start time.Time, seconds int64) time.Time {
 	// No token is cached for longer than a day.
 	life := time.Duration(min(max(seconds, 0), 24*60*60)) * time.Second

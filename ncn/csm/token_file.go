@@ -9,7 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// ServiceAccountToken is where a pod finds the token of its service account.
+// ServiceAccountToken is the path of the service account token inside a pod.
 const ServiceAccountToken = "/var/run/secrets/kubernetes.io/serviceaccount/token"
 
 // maxTokenBytes limits the size of a token. Service account tokens have a few thousand bytes.
@@ -17,17 +17,15 @@ const maxTokenBytes = 64 << 10
 
 type tokenFile struct{ path string }
 
-// NewTokenFile returns a [lifecycle.TokenSource] that reads a token from a file: that of a service
-// account, or of a Vault agent. Each call reads the file again, because other programs renew the
-// token. White space around the token is ignored.
+// NewTokenFile returns a [lifecycle.TokenSource] that reads a token from a file, such as a service
+// account token or a Vault agent's token. The file is read on every call, because other programs
+// renew the token. Surrounding white space is ignored.
 //
 // Errors: NotFound, Denied or Unavailable (the file cannot be read), Precondition (it is not a
 // regular file), Invalid (it does not contain exactly one printable word, or is too large).
 func NewTokenFile(path string) lifecycle.TokenSource { return &tokenFile{path} }
 
-// Token returns the token in the file. Kinds: NotFound, Denied or Unavailable when the file cannot
-// be read; Precondition when it is not a regular file; Invalid when it does not contain exactly one
-// printable word, or is too large.
+// Token returns the token in the file. [NewTokenFile] lists the errors.
 func (t *tokenFile) Token(ctx context.Context, _ bool) (lifecycle.Secret, error) {
 	token, err := t.readToken(ctx)
 	return token, lifecycle.Wrap(err, "")

@@ -16,7 +16,7 @@ import (
 // VaultConfig configures [NewVault]. URL and Tokens are required.
 type VaultConfig struct {
 	URL    string                // "http://cray-vault.vault:8200"
-	HTTP   *http.Client          // for CA bundle, proxy and the timeout of an attempt; default: 30 s
+	HTTP   *http.Client          // sets the CA bundle, proxy and per-attempt timeout; default: 30 s
 	Tokens lifecycle.TokenSource // source of Vault tokens: [NewVaultLogin] or [NewTokenFile]
 	Path   string                // parent path of the BMCs' secrets; default: "secret/hms-creds"
 }
@@ -27,15 +27,16 @@ type vaultClient struct {
 	http, freshTokenHTTP *httpx.Client // with the cached token, and with a fresh token
 }
 
-// NewVault returns the [lifecycle.Credentials] of the site's Vault: the credential "bmc/<xname>" is
-// the secret secret/hms-creds/<xname>, {"Username":"…","Password":"…"}, of its key-value store,
-// version 1 (GET /v1/{path}/{xname}, with the token in X-Vault-Token).
+// NewVault returns a [lifecycle.Credentials] backed by the site's Vault. It reads the credential
+// "bmc/<xname>" from secret/hms-creds/<xname> in a version 1 key-value store (GET
+// /v1/{path}/{xname}, with the token in X-Vault-Token). The secret has the form
+// {"Username":"…","Password":"…"}.
 //
-// Only the token is cached, so a rotated secret takes effect at once. To send fewer requests, use a
-// [Cache].
+// Only the token is cached, so a rotated secret takes effect immediately. To send fewer requests,
+// use a [Cache].
 //
-// Errors of a lookup: NotFound (another form of name, or a secret that is missing or incomplete),
-// Denied (Vault refuses a fresh token, or does not let it read the secret).
+// Lookup errors: NotFound (the name has another form, or the secret is missing or incomplete),
+// Denied (Vault rejects a fresh token, or does not allow it to read the secret).
 func NewVault(cfg VaultConfig) lifecycle.Credentials {
 	v := &vaultClient{path: "/" + strings.Trim(cmp.Or(cfg.Path, "secret/hms-creds"), "/") + "/"}
 	if cfg.Tokens == nil {
@@ -49,10 +50,8 @@ func NewVault(cfg VaultConfig) lifecycle.Credentials {
 	return v
 }
 
-// Credential returns the name and password of a BMC. Kinds: NotFound for a name that is not of the
-// form bmc/<xname>, and for a BMC whose secret is missing, or is missing the name or password;
-// Denied when Vault refuses a fresh token, or does not let it read the secret; Invalid,
-// Unavailable, Canceled, Timeout, and those of the tokens.
+// Credential returns a BMC's user name and password. Besides the errors listed at [NewVault], it
+// returns Invalid, Unavailable, Canceled, Timeout, and any error from the token source.
 func (v *vaultClient) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := v.lookupCredential(ctx, name)
 	return cred, lifecycle.Wrap(err, "")
@@ -84,14 +83,15 @@ func (v *vaultClient) lookupCredential(ctx context.Context, name string) (none l
 	return newBMCCredential("Vault", xname, response.Data.Username, response.Data.Password)
 }
 
-// freshTokenSource always asks for a new token.
+// freshTokenSource always requests a new token.
 type freshTokenSource struct{ lifecycle.TokenSource }
 
 func (f freshTokenSource) Token(ctx context.Context, _ bool) (lifecycle.Secret, error) {
 	return f.TokenSource.Token(ctx, true)
 }
 
-// clientWithVaultTokenHeader returns a copy of hc that sends a bearer token as Vault's own header.
+// clientWithVaultTokenHeader returns a copy of hc that sends the bearer token in the X-Vault-Token
+// header instead.
 func clientWithVaultTokenHeader(hc *http.Client) *http.Client {
 	var own http.Client
 	if hc != nil {
@@ -119,7 +119,7 @@ func (t vaultTokenTransport) RoundTrip(r *http.Request) (*http.Response, error) 
 // VaultLoginConfig configures [NewVaultLogin]. URL, Role and JWT are required.
 type VaultLoginConfig struct {
 	URL   string                // "http://cray-vault.vault:8200"
-	HTTP  *http.Client          // for CA bundle, proxy and the timeout of an attempt; default: 30 s
+	HTTP  *http.Client          // sets the CA bundle, proxy and per-attempt timeout; default: 30 s
 	Mount string                // mount path of the auth method; default: "kubernetes"
 	Role  string                // the Vault role to which the service account is bound
 	JWT   lifecycle.TokenSource // the service account's token; in a pod, NewTokenFile(ServiceAccountToken)
@@ -131,12 +131,12 @@ type vaultLogin struct {
 	cached *cache.Value[lifecycle.Secret]
 }
 
-// NewVaultLogin returns the [lifecycle.TokenSource] of Vault's Kubernetes auth method: POST
+// NewVaultLogin returns a [lifecycle.TokenSource] that uses Vault's Kubernetes auth method: POST
 // /v1/auth/kubernetes/login with {"role","jwt"}. A token is cached until 30 s before it expires
-// (lease_duration), and at most for a day. Then, or when Vault has refused the token, the source
-// logs in again with the service account's current token.
+// (lease_duration), and for a day at most. After that, or when Vault has rejected the token, the
+// source logs in again with the service account's current token.
 //
-// A call during a login waits for its token. A login that Vault refuses is Unauthenticated.
+// Concurrent calls share one login. A rejected login returns Unauthenticated.
 func NewVaultLogin(cfg VaultLoginConfig) lifecycle.TokenSource {
 	return &vaultLogin{
 		cfg: cfg,
@@ -148,9 +148,10 @@ func NewVaultLogin(cfg VaultLoginConfig) lifecycle.TokenSource {
 	}
 }
 
-// Token returns a cached token that is valid for another 30 s, or a new one. With fresh set, Token
-// returns only a token that arrived after the call began. Kinds: Unauthenticated when Vault refuses
-// the login; Invalid, Unavailable, Canceled, Timeout, and those of the JWT.
+// Token returns a token that is valid for at least another 30 s, from the cache if possible. If
+// fresh is set, it returns only a token that arrived after the call began. Errors: Unauthenticated
+// (Vault rejects the login), Invalid, Unavailable, Canceled, Timeout, and any error from the JWT
+// source.
 func (l *vaultLogin) Token(ctx context.Context, fresh bool) (lifecycle.Secret, error) {
 	token, err := l.cached.Get(ctx, fresh, "a login to Vault", l.logInWithJWT)
 	return token, lifecycle.Wrap(err, "")
@@ -189,7 +190,7 @@ func (l *vaultLogin) logInWithJWT(ctx context.Context) (none lifecycle.Secret, e
 		return none, end, redactResponseDetail(err, "Vault")
 	}
 	if response.Auth.Token == "" {
-		return none, end, lifecycle.Unavailable.Errorf("Vault responded to a login without a token: look at its log")
+		return none, end, lifecycle.Unavailable.Errorf("Vault responded to a login without a token: check its log")
 	}
 	seconds, _ := response.Auth.Lease.Int64() // a malformed number counts as 0
 	return lifecycle.NewSecret(response.Auth.Token), tokenExpiry(start, seconds), nil

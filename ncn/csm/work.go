@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// work is [ncn.Work] that needs no facts. No steps mean that the action is not needed.
+// work is an [ncn.Work] that needs no facts. If it returns no steps, the action is not needed.
 type work func(ncn.Task) []lifecycle.Step
 
 func (w work) Plan(_ context.Context, t ncn.Task) (json.RawMessage, error) {
@@ -51,11 +51,11 @@ func (w workWithFacts[F]) Plan(ctx context.Context, t ncn.Task) (json.RawMessage
 
 func (w workWithFacts[F]) Steps(t ncn.Task, text json.RawMessage) (steps, final []lifecycle.Step) {
 	var facts F
-	_ = json.Unmarshal(text, &facts) // Plan has made the text
+	_ = json.Unmarshal(text, &facts) // cannot fail: Plan encoded the text
 	return w.steps(t, facts), nil
 }
 
-// when returns work that is needed if the planning finds that isNeeded holds.
+// when returns work that is included only if isNeeded reports true during planning.
 func when(isNeeded func(context.Context, ncn.Task) (bool, error), do work) ncn.Work {
 	return withFacts(isNeeded, func(t ncn.Task, holds bool) []lifecycle.Step {
 		if !holds {
@@ -65,8 +65,8 @@ func when(isNeeded func(context.Context, ncn.Task) (bool, error), do work) ncn.W
 	})
 }
 
-// precedesWipe reports whether the task comes before the erasing of a reachable node, in a
-// rebuild or in the operation PreRebuild.
+// precedesWipe reports whether the task comes before the wipe of a reachable node, in a rebuild
+// or in the PreRebuild operation.
 func precedesWipe(t ncn.Task) bool {
 	if t.Op == ncn.OpPreRebuild {
 		return true
@@ -79,7 +79,7 @@ func followsInstallation(t ncn.Task) bool { return !t.Outline.UpToDate }
 
 func isWaived(t ncn.Task, name string) bool { return t.Spec.Waive[name] != "" }
 
-// The defaults of ncn.Site and ncn.Timeouts.
+// These functions apply the defaults of ncn.Site and ncn.Timeouts.
 
 func pollInterval(s *ncn.Site) time.Duration { return cmp.Or(max(s.PollInterval, 0), 5*time.Second) }
 
@@ -98,17 +98,17 @@ func configurationTimeout(s *ncn.Site) time.Duration {
 // settleTimeout limits a step that starts a service.
 const settleTimeout = 20 * time.Minute
 
-// condition reports whether something holds now, and why not.
+// condition reports whether something is true now and, if not, why.
 type condition func(context.Context) (ok bool, why string, err error)
 
 // wait describes a wait for a condition.
 type wait struct {
 	what    string // "the projector on ncn-w001"
-	advice  string // for the error after the timeout
+	advice  string // appended to the timeout error
 	timeout time.Duration
 }
 
-// until waits for the condition. The run can be stopped or canceled meanwhile.
+// until waits for the condition. The run can be stopped or canceled while it is waiting.
 func (w wait) until(ctx context.Context, site *ncn.Site, holds condition) error {
 	err := lifecycle.Wait(ctx, w.what, pollInterval(site), w.timeout, func(ctx context.Context) (bool, string, error) {
 		ok, why, err := holds(ctx)
@@ -123,7 +123,7 @@ func (w wait) until(ctx context.Context, site *ncn.Site, holds condition) error 
 	return err
 }
 
-// step returns s with the wait as its work. The default effect is a read.
+// step completes s so that it performs the wait. Its effect defaults to Read.
 func (w wait) step(site *ncn.Site, s lifecycle.Step, holds condition) []lifecycle.Step {
 	s.Effect = cmp.Or(s.Effect, lifecycle.Read)
 	s.Timeout = w.timeout + time.Minute
@@ -131,7 +131,7 @@ func (w wait) step(site *ncn.Site, s lifecycle.Step, holds condition) []lifecycl
 	return []lifecycle.Step{s}
 }
 
-// afterBoot returns a precondition that a dry run cannot check, because the node has yet to boot.
+// afterBoot wraps a precondition that a dry run cannot check, because the node has not booted yet.
 func afterBoot(check func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		if lifecycle.InDryRun(ctx) {
@@ -141,7 +141,7 @@ func afterBoot(check func(context.Context) error) func(context.Context) error {
 	}
 }
 
-// joinReasons joins the first five reasons to one line, and counts the others.
+// joinReasons joins the first five reasons into one line, and counts the rest.
 func joinReasons(reasons []string) string {
 	const shown = 5
 	if n := len(reasons) - shown; n > 0 {

@@ -13,17 +13,18 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// minServers is the number of other workers that must serve the root file systems of compute nodes
-// (docs-csm: check-dvs-services.yaml of 1.4, and pull 6552).
+// minServers is the number of other workers that must keep serving the compute nodes' root file
+// systems (docs-csm: check-dvs-services.yaml in 1.4, and pull 6552).
 const minServers = 2
 
-// The names of the checks for enough servers.
+// The names of the server capacity checks.
 const (
 	waiveDVS          = "dvs"
 	waiveISCSITargets = "iscsi-targets"
 )
 
-// readLabels returns the labels of the Node, and those that it gets back after its installation.
+// readLabels returns the Node's labels, including those that will be restored after its
+// installation.
 func readLabels(ctx context.Context, t ncn.Task) (map[string]string, error) {
 	node, err := t.Host.Site().Kube.Node(ctx, t.Node.Name)
 	if errors.Is(err, lifecycle.NotFound) {
@@ -35,8 +36,9 @@ func readLabels(ctx context.Context, t ncn.Task) (map[string]string, error) {
 	return labels, err
 }
 
-// exclusion is work without steps, which refuses a node that the site has excluded with a label of
-// CSM's upgrade framework. As a check, it would refuse a whole upgrade for a node that is skipped.
+// exclusion refuses a node that the site has excluded with a label from CSM's upgrade framework
+// (IUF). It is an action without steps rather than a check, because a check would refuse the whole
+// upgrade even if the node were skipped.
 type exclusion struct{ work }
 
 func (exclusion) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
@@ -58,7 +60,7 @@ func (exclusion) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) 
 	return nil, err
 }
 
-// isISCSITarget reports whether the worker has the role of a target at a site that uses iSCSI.
+// isISCSITarget reports whether the worker has the target role and the site uses iSCSI.
 func isISCSITarget(ctx context.Context, t ncn.Task) (bool, error) {
 	hasRole, err := hasISCSIRole(ctx, t)
 	if err != nil {
@@ -113,14 +115,16 @@ func (p *plugin) checkISCSICapacity(ctx context.Context, t ncn.Task) error {
 	return p.checkEnoughServers(ctx, t, featureISCSITarget)
 }
 
-// checkEnoughServers refuses unless minServers stay while the job has all its workers out.
+// checkEnoughServers fails unless minServers workers keep serving even when the job has its maximum
+// number of workers out of service.
 func (p *plugin) checkEnoughServers(ctx context.Context, t ncn.Task, feature string) error {
 	peers, err := machineOf(t).listPeers(ctx, lifecycle.Worker)
 	if err != nil {
 		return err
 	}
 	spare := t.Outline.MaxConcurrent - 1
-	if t.Before == ncn.Shutdown { // the node is cordoned, so two runs cannot count on each other's nodes
+	// The node is cordoned by now, so two concurrent runs cannot each count on the other's node.
+	if t.Before == ncn.Shutdown {
 		spare = 0
 	}
 
@@ -154,7 +158,7 @@ func (p *plugin) checkEnoughServers(ctx context.Context, t ncn.Task, feature str
 }
 
 func (p *plugin) servesComputeNodes(ctx context.Context, worker machine, feature string) (bool, error) {
-	has, _ := worker.hasFeature(ctx, feature) // a worker that is unreachable does not count
+	has, _ := worker.hasFeature(ctx, feature) // an unreachable worker does not count
 	if !has || feature != featureDVS || p.CPS == nil {
 		return has, ctx.Err()
 	}
@@ -166,7 +170,8 @@ func (p *plugin) servesComputeNodes(ctx context.Context, worker machine, feature
 	return isRunning, err
 }
 
-// waitForISCSITarget waits for a worker that CFS has configured. CFS does not wait for the LUNs.
+// waitForISCSITarget waits until the worker is serving its LUNs. CFS reports the worker as
+// configured without waiting for them.
 func waitForISCSITarget(t ncn.Task) []lifecycle.Step {
 	if isWaived(t, waiveISCSITargets) {
 		return nil
@@ -180,7 +185,7 @@ func waitForISCSITarget(t ncn.Task) []lifecycle.Step {
 		},
 		func(ctx context.Context) (bool, string, error) {
 			serves, err := m.hasFeature(ctx, featureISCSITarget)
-			return serves, "sbps-marshal does not run, has made no LUN, or the target is disabled", err
+			return serves, "sbps-marshal is not running, has created no LUN, or the target is disabled", err
 		})
 }
 
