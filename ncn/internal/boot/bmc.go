@@ -1,5 +1,5 @@
-// Package boot restarts a node, and verifies the boot: the BMC, its boot override, and the host key
-// of a new installation.
+// Package boot restarts a node and verifies the boot. It handles the BMC, the boot override, and
+// the host key of a new installation.
 package boot
 
 import (
@@ -21,10 +21,10 @@ type BMC struct {
 	Power   power.Controller
 	Machine machine.Machine // its Exec may be nil
 
-	Device       power.Device // from which the plan boots the node
-	LegacyBoot   bool         // overrides ask for a legacy boot, not for UEFI
+	Device       power.Device // the device from which the plan boots the node
+	LegacyBoot   bool         // overrides request a legacy boot instead of UEFI
 	NetworkFirst bool         // a network boot needs no override
-	Earlier      power.Boot   // the override at planning; zero for none
+	Earlier      power.Boot   // the override found during planning; zero if there was none
 
 	// IsLeftByFailedRun means that an earlier run may have left an override for Device.
 	IsLeftByFailedRun bool
@@ -49,8 +49,9 @@ func (b BMC) HasPowerState(ctx context.Context, want power.State) (bool, error) 
 	return err == nil && got == want, err
 }
 
-// IsOff proves that the node is off, so that none of its pods can be running, whatever Kubernetes
-// reports. The BMC must report the node off before and after the node did not respond.
+// IsOff verifies that the node is off, so that none of its pods can be running regardless of what
+// Kubernetes reports. The node must be unreachable, and the BMC must report it off both before and
+// after that probe.
 func (b BMC) IsOff(ctx context.Context) (bool, error) {
 	off, err := b.HasPowerState(ctx, power.Off)
 	if err != nil {
@@ -70,8 +71,8 @@ func (b BMC) CheckNotLocked(ctx context.Context) error {
 	return b.Power.CheckWritePermitted(ctx, b.Address())
 }
 
-// CheckLogin refuses a BMC that cannot be asked, or that reports a node as off which responded at
-// planning and still does.
+// CheckLogin refuses a BMC that cannot be queried, or that reports the node as off although it was
+// reachable during planning and still is.
 func (b BMC) CheckLogin(ctx context.Context) error {
 	isOff, err := b.HasPowerState(ctx, power.Off)
 	if err != nil {
@@ -85,8 +86,8 @@ func (b BMC) CheckLogin(ctx context.Context) error {
 	return nil
 }
 
-// CheckUsable refuses a BMC that rejects the login, is missing a boot override that the node needs,
-// or reports a running machine as off. CheckUsable only reads.
+// CheckUsable refuses a BMC that rejects the login, does not support a boot override that the node
+// needs, or reports a running machine as off.
 func (b BMC) CheckUsable(ctx context.Context, isRunning bool) error {
 	state, err := b.Power.State(ctx, b.Address())
 	if err != nil {
@@ -107,8 +108,8 @@ func (b BMC) turnOn(ctx context.Context) error {
 	return power.TurnOn(ctx, b.Power, b.Address(), b.powerOptions(ctx)...)
 }
 
-// checkMaySwitch finds a read-only account before the node halts. The power is on, so the command
-// changes nothing.
+// checkMaySwitch detects a read-only BMC account before the node is halted. It sends a power-on
+// command, which has no effect because the node is already on.
 func (b BMC) checkMaySwitch(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, wiringTimeout)
 	defer cancel()
@@ -123,7 +124,8 @@ func isDenied(err error) bool {
 	return kind == lifecycle.Denied || kind == lifecycle.Unauthenticated
 }
 
-// CheckOff refuses to arm a node that is on: only the boot of this run may erase the node.
+// CheckOff refuses to arm a node that is on, because only the boot that this run triggers may erase
+// the node.
 func (b BMC) CheckOff(ctx context.Context) error {
 	off, err := b.IsOff(ctx)
 	if err != nil {
@@ -135,9 +137,9 @@ func (b BMC) CheckOff(ctx context.Context) error {
 	return nil
 }
 
-// VerifyBelongsToNode checks the BMC of an unreachable node (I2), and reports whether the
-// machine's board still has the DMI UUID known. An unknown board is accepted as a replacement if
-// the machine is off, or if all other nodes respond with other UUIDs.
+// VerifyBelongsToNode checks that the BMC belongs to an unreachable node (I2), and reports whether
+// the board's DMI UUID still equals known. An unknown board is accepted as a replacement if the
+// machine is off, or if all other nodes respond with different UUIDs.
 func (b BMC) VerifyBelongsToNode(
 	ctx context.Context, inventory lifecycle.Inventory, known string,
 ) (isSameBoard bool, err error) {
@@ -183,7 +185,8 @@ func (b BMC) VerifyBelongsToNode(
 	return false, nil
 }
 
-// IdentifyUnreachableNodeStep checks that the node still is unreachable, and calls Identify again.
+// IdentifyUnreachableNodeStep checks that the node is still unreachable, and repeats
+// VerifyBelongsToNode.
 func (b BMC) IdentifyUnreachableNodeStep(inventory lifecycle.Inventory, known string) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "identify", Effect: lifecycle.Read,

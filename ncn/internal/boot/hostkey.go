@@ -22,8 +22,9 @@ const (
 	HostKeyCA        = "ca"
 )
 
-// HostKeyChange is the part of a plan that permits a new host key. If the node does not respond at
-// planning, Old and UUID come from its last backup. UUID is empty if the BMC reports another board.
+// HostKeyChange is the part of a plan that allows a new host key. If the node is unreachable during
+// planning, Old and UUID come from its last backup. UUID is empty if the BMC reports a different
+// board.
 type HostKeyChange struct {
 	Source string `json:"source"`
 	Old    string `json:"old,omitempty"`  // SHA-256 fingerprint of the old key
@@ -32,8 +33,8 @@ type HostKeyChange struct {
 
 const verifyKeyAdvice = "compare the key with the node's console, and add it to the known hosts if it matches"
 
-// CheckHostKeySource refuses a source that does not vouch for the node's current host key. id is
-// the node's identity.
+// CheckHostKeySource refuses a source that does not vouch for the node's current host key, because
+// it would not vouch for the new one either. id is the node's current identity.
 func CheckHostKeySource(
 	ctx context.Context, source string, installer Installer, m machine.Machine, id machine.Identity,
 ) error {
@@ -64,8 +65,8 @@ func CheckHostKeySource(
 	return err
 }
 
-// inspectCommandForNewKey returns the command that inspects a machine with an unknown host key, or
-// the reason why no such key is acceptable yet. Call it only after the run's power-on.
+// inspectCommandForNewKey returns the command for inspecting a machine with an unknown host key, or
+// the reason why no such key is acceptable yet. Call it only after the run has powered the node on.
 func (r *Restart) inspectCommandForNewKey(ctx context.Context) (cmd lifecycle.Command, why string, err error) {
 	if !step.Succeeded(ctx, stepid.BootScript) {
 		fetched, err := r.hasFetchedBootScript(ctx)
@@ -92,8 +93,8 @@ func (r *Restart) inspectCommandForNewKey(ctx context.Context) (cmd lifecycle.Co
 	return cmd, why, err
 }
 
-// inspectWithNewKey runs cmd. A host with an unknown key gets no arguments, so its key is learned
-// first, and then required for the inspection.
+// inspectWithNewKey runs cmd. Arguments are never sent to a host with an unknown key, so a first
+// command without arguments learns the key, and the real inspection then requires that key.
 func (r *Restart) inspectWithNewKey(ctx context.Context, cmd lifecycle.Command) (machine.Identity, error) {
 	if cmd.AcceptUnknownHost {
 		cmd.Args = nil
@@ -114,7 +115,7 @@ func (r *Restart) inspectWithNewKey(ctx context.Context, cmd lifecycle.Command) 
 	return id, err
 }
 
-// checkMachineIdentity refuses a machine other than the planned one.
+// checkMachineIdentity refuses any machine other than the planned one.
 func (r *Restart) checkMachineIdentity(id machine.Identity) error {
 	if err := r.Machine.CheckXNameAndUUID(id); err != nil {
 		return err
@@ -149,7 +150,7 @@ func (r *Restart) storeHostKey(ctx context.Context, id machine.Identity) error {
 	return nil
 }
 
-// KeepHostKey makes the runner trust a new key of the node.
+// KeepHostKey makes the runner trust the node's new host key.
 func KeepHostKey(ctx context.Context, m machine.Machine, key string) error {
 	if key == "" {
 		return lifecycle.Invalid.Errorf("Site.Exec does not report host keys; %s", verifyKeyAdvice)
@@ -160,7 +161,8 @@ func KeepHostKey(ctx context.Context, m machine.Machine, key string) error {
 	return m.Exec.KeepHostKeys(ctx, m.Node, []string{key})
 }
 
-// InspectNewSystem identifies a node that has booted since LastFetch, and may show a new host key.
+// InspectNewSystem identifies a node that has booted since LastFetch, and may present a new host
+// key.
 func (r *Restart) InspectNewSystem(ctx context.Context) (machine.Identity, error) {
 	id, why, err := r.inspectNewBoot(ctx)
 	switch {
@@ -172,8 +174,8 @@ func (r *Restart) InspectNewSystem(ctx context.Context) (machine.Identity, error
 	return id, r.checkMachineIdentity(id)
 }
 
-// SSHKeyFingerprint returns what ssh-keygen -l prints for a key in authorized_keys form, or "" for
-// no key.
+// SSHKeyFingerprint returns the fingerprint of a key in authorized_keys format, as ssh-keygen -l
+// prints it. It returns "" if the key is empty or malformed.
 func SSHKeyFingerprint(key string) string {
 	fields := strings.Fields(key)
 	if len(fields) < 2 {

@@ -13,14 +13,15 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// restoreTimeout limits the restoring of an override, which a cancellation does not end.
+// restoreTimeout limits how long restoring an override may take. Cancellation does not interrupt
+// it.
 const restoreTimeout = 2 * time.Minute
 
 // needsOverride reports whether a boot from device needs a boot override.
 func (b BMC) needsOverride(device power.Device) bool { return device != power.PXE || !b.NetworkFirst }
 
-// ReadOverride returns the BMC's boot override, or the zero Boot for none. ReadOverride refuses a
-// BMC with which the node could not boot from b.Device.
+// ReadOverride returns the BMC's boot override, or the zero Boot if there is none. It returns an
+// error if the BMC would not let the node boot from b.Device.
 func (b BMC) ReadOverride(ctx context.Context) (power.Boot, error) {
 	device := b.Device
 	kept, err := b.Power.BootOverride(ctx, b.Address())
@@ -42,8 +43,8 @@ func (b BMC) ReadOverride(ctx context.Context) (power.Boot, error) {
 	return kept, nil
 }
 
-// setOneTimeBootDevice accepts a BMC that keeps the override for all boots. A plan that calls
-// setOneTimeBootDevice must therefore end with ClearBootOverrideStep.
+// setOneTimeBootDevice sets the device for the next boot. It tolerates a BMC that makes the
+// override persistent, so any plan that calls it must end with ClearBootOverrideStep.
 func (b BMC) setOneTimeBootDevice(ctx context.Context, device power.Device) error {
 	if !b.needsOverride(device) {
 		return nil
@@ -56,8 +57,8 @@ func (b BMC) writeOverride(ctx context.Context, device power.Device, opts ...pow
 	return power.SetBoot(ctx, b.Power, b.Address(), once, append(b.powerOptions(ctx), opts...)...)
 }
 
-// isSetToBootFromNetwork reports whether the next boot needs no further override to use the
-// network.
+// isSetToBootFromNetwork reports whether the next boot will use the network without a further
+// override.
 func (b BMC) isSetToBootFromNetwork(ctx context.Context) (bool, error) {
 	if b.NetworkFirst {
 		return true, nil
@@ -67,8 +68,8 @@ func (b BMC) isSetToBootFromNetwork(ctx context.Context) (bool, error) {
 	return err == nil && kept.Matches(want), err
 }
 
-// restoreOverride writes an override that was read earlier, even if ctx has ended. If the BMC
-// refuses that override, restoreOverride still removes ours.
+// restoreOverride writes back an override that was read earlier, even if ctx is done. If the BMC
+// rejects that override, it still clears the one that this run set.
 func (b BMC) restoreOverride(ctx context.Context, earlier power.Boot) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), restoreTimeout)
 	defer cancel()
@@ -86,8 +87,8 @@ func (b BMC) restoreOverride(ctx context.Context, earlier power.Boot) error {
 	return fmt.Errorf("the earlier boot setting, %q, is not restored: %w", earlier, err)
 }
 
-// TestBootOverrideStep sets a boot override as a test, and undoes it. Pass the checks of the
-// following step as before, so that a refused plan writes nothing to the BMC. id is "bmc-check" or
+// TestBootOverrideStep sets a boot override as a test, and then undoes it. Pass the next step's
+// checks as before, so that a refused plan writes nothing to the BMC. id is "bmc-check" or
 // "bmc-recheck".
 func (b BMC) TestBootOverrideStep(id string, before step.Check) lifecycle.Step {
 	return lifecycle.Step{
@@ -99,8 +100,9 @@ func (b BMC) TestBootOverrideStep(id string, before step.Check) lifecycle.Step {
 	}
 }
 
-// tryBootOverride sets the override of a network boot, reads it back, and restores the earlier one.
-// Power commands need the same privilege: Operator in IPMI, ConfigureComponents in Redfish.
+// tryBootOverride sets a network boot override, reads it back, and restores the earlier one. This
+// also tests the privilege that power commands need: Operator in IPMI, ConfigureComponents in
+// Redfish.
 func (b BMC) tryBootOverride(ctx context.Context) error {
 	if b.NetworkFirst {
 		lifecycle.SetStepMessage(ctx, "not tried: the node tries the network first")
@@ -110,7 +112,7 @@ func (b BMC) tryBootOverride(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if earlier.Device == power.PXE { // an interrupted try may have left it
+	if earlier.Device == power.PXE { // possibly left over from an interrupted attempt
 		earlier = b.Earlier
 	}
 
@@ -135,9 +137,9 @@ func (b BMC) SetNetworkBootOnceStep(before step.Check) lifecycle.Step {
 	}
 }
 
-// ClearBootOverrideStep is the final step that undoes the run's overrides. Some BMCs keep a
-// one-time override after the boot (pyghmi, sushy-emulator), and every BMC loses a persistent
-// override to it.
+// ClearBootOverrideStep is the final step that undoes the run's overrides. It is needed because
+// some BMCs keep a one-time override after the boot (pyghmi, sushy-emulator), and because on every
+// BMC a one-time override replaces an earlier persistent one.
 func (b BMC) ClearBootOverrideStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.BMCCleanup, Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
@@ -154,8 +156,9 @@ func (b BMC) ClearBootOverrideStep() lifecycle.Step {
 	}
 }
 
-// undoOverrides fails if the node has booted, and the BMC may still keep the run's override. A run
-// without that boot has failed already, and keeps its own error.
+// undoOverrides restores the earlier override. It fails if the node has booted and the BMC may
+// still have the run's override. If the node has not booted, the run has already failed, and its
+// original error is the one to report.
 func (b BMC) undoOverrides(ctx context.Context) error {
 	hasBooted := b.hasBooted(ctx)
 	kept, err := b.Power.BootOverride(ctx, b.Address())
@@ -200,7 +203,8 @@ func (b BMC) mayHaveLeftOverride(ctx context.Context) bool {
 	return b.needsOverride(b.Device) && mayHaveWritten
 }
 
-// needsRestore reports whether the BMC's override differs from the earlier one through this run.
+// needsRestore reports whether this run has caused the BMC's override to differ from the earlier
+// one.
 func (b BMC) needsRestore(ctx context.Context, kept power.Boot) bool {
 	if kept.Device != power.DeviceNone {
 		return kept.Device == b.Device && !kept.Matches(b.Earlier)

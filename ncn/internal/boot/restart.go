@@ -19,55 +19,57 @@ import (
 // operations/node_management/Reboot_NCNs.md).
 const shutdownTimeout = 5 * time.Minute
 
-// FetchUnknown is the LastFetch of an installer that does not see boots.
+// FetchUnknown is the LastFetch value of an installer that cannot observe boots.
 const FetchUnknown = -1
 
-// Installer tells what the site's installer knows of one node.
+// Installer reports what the site's installer knows about one node.
 type Installer interface {
 	// LastFetch returns a number that changes at each network boot.
 	LastFetch(context.Context) (int64, error)
 	AnnouncedKeys(context.Context) ([]string, error)
 }
 
-// Restart turns a node off and on, and waits for its boot. A boot that installs nothing needs only
-// Machine and Timeout for the wait.
+// Restart turns a node off and on, and waits for it to boot. To wait for a boot that installs
+// nothing, only Machine and Timeout need to be set.
 type Restart struct {
 	Machine    machine.Machine
 	BMC        BMC
 	Installer  Installer
 	SettleTime time.Duration // minimum time between off and on
-	Timeout    time.Duration // limit of each wait
+	Timeout    time.Duration // timeout for each wait
 
-	// MayCutPower is called if the system has ignored the request to shut down, and still serves.
+	// MayCutPower is called before cutting the power of a system that has ignored the shutdown
+	// request and is still running.
 	MayCutPower step.Check
 
-	// IsUnverified means that the BMC has not verified that it switches the node. The cut after a
-	// shutdown must then spare the nodes of Inventory, except those that a run has taken out.
+	// IsUnverified means that the BMC is not known to control this node. After cutting the power at
+	// the end of a shutdown, the run then verifies that the other nodes in Inventory are still up,
+	// except those that a run has taken out of service.
 	IsUnverified bool
 	Inventory    lifecycle.Inventory
 	IsOutByRun   func(ctx context.Context, node string) bool
 
-	// CheckNotFailed ends the waits for a boot whose installation has failed. nil is allowed.
+	// CheckNotFailed ends the wait for a boot if the installation has failed. It may be nil.
 	CheckNotFailed step.Check
-	// CheckInstalled asks the installer before the step "boot" accepts a system. nil is allowed.
+	// CheckInstalled queries the installer before the "boot" step accepts a system. It may be nil.
 	CheckInstalled step.Check
 
-	LastFetch int64          // result of Installer.LastFetch at planning
+	LastFetch int64          // result of Installer.LastFetch during planning
 	Image     machine.Image  // expected image; empty means any
 	FromDisk  bool           // the node must boot from its disks again
 	Installs  bool           // the wiped system must not start again
-	MustErase bool           // no wipe has marked the old system, so the boot's parameters must show that it is gone
+	MustErase bool           // no wipe marked the old system, so the boot parameters must show it was erased
 	HostKey   *HostKeyChange // nil if the node must keep its host key
 
-	// For an installation that no wipe precedes.
+	// These fields apply to an installation that is not preceded by a wipe.
 	Replaces       string        // the installation that must not start again; empty if unknown
-	Order          string        // that the stamp of the new installation must name; empty for no stamp
-	InstallTimeout time.Duration // limit of the installation itself
-	// MayHaveErased reports whether the run's installer may have written to the disks. Default: the
-	// run has turned the node on.
+	Order          string        // the order that the new installation's stamp must name; empty for no stamp
+	InstallTimeout time.Duration // timeout for the installation itself
+	// MayHaveErased reports whether the run's installer may have written to the disks. By default,
+	// that is assumed once the run has turned the node on.
 	MayHaveErased func(context.Context) bool
 
-	BootHelp       string // further help for the step "boot", and for its timeout
+	BootHelp       string // additional help for the "boot" step and its timeout error
 	BootHelpOption string // the setting that BootHelp names: see [lifecycle.OptionError]
 
 	seen          preShutdownState
@@ -75,9 +77,9 @@ type Restart struct {
 	powerOn       powerOnLog
 }
 
-// preShutdownState is the state of the node right before this owner turned it off, because the
-// node may have rebooted since planning. An owner that takes the run over after the power-on knows
-// only the facts of the plan.
+// preShutdownState is the node's state just before this owner turned it off. It is recorded because
+// the node may have rebooted since planning. An owner that takes over the run after the power-on
+// has only the facts in the plan.
 type preShutdownState struct {
 	uuid, boot string
 	fetched    *int64 // result of Installer.LastFetch before the power-on
@@ -125,8 +127,9 @@ func (r *Restart) describeWiring() string {
 	return ""
 }
 
-// shutDownByCommand asks the system itself, for a power strip or a BMC that cannot. A system that
-// is unreachable may be shutting down already, and gets the same time.
+// shutDownByCommand shuts the system down with a command, for a power strip or a BMC that cannot
+// request a soft shutdown. An unreachable system may already be shutting down, so it gets the same
+// grace period.
 func (r *Restart) shutDownByCommand(ctx context.Context) error {
 	id, err := r.Machine.ReadVerifiedIdentity(ctx)
 	if errors.Is(err, lifecycle.Unavailable) {
@@ -144,8 +147,8 @@ func (r *Restart) shutDownByCommand(ctx context.Context) error {
 	return nil
 }
 
-// endBoot runs a script that ends the given boot. The caller must verify the effect, because the
-// shutdown may end the session.
+// endBoot runs a script that shuts down or reboots the node, if it is still on the given boot. The
+// shutdown may kill the session, so the caller must verify the effect.
 func (r *Restart) endBoot(ctx context.Context, script, boot string) error {
 	if err := lifecycle.BeginEffect(ctx); err != nil {
 		return err
@@ -159,7 +162,7 @@ func (r *Restart) endBoot(ctx context.Context, script, boot string) error {
 	return err
 }
 
-// checkMayCutPower asks the gate again for a system that has ignored the request to shut down.
+// checkMayCutPower runs the gate again if the system has ignored the shutdown request.
 func (r *Restart) checkMayCutPower(ctx context.Context) error {
 	id, loginErr := r.Machine.Inspect(ctx)
 	isGoingDown := loginErr != nil || id.Stopping
@@ -172,7 +175,7 @@ func (r *Restart) checkMayCutPower(ctx context.Context) error {
 	return nil
 }
 
-// CutPowerStep turns the node off at once.
+// CutPowerStep turns the node off immediately.
 func (r *Restart) CutPowerStep(before ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.PowerOff, Effect: lifecycle.Idempotent, Disrupts: true, Timeout: shutdownTimeout + step.PowerTimeout,
@@ -184,9 +187,9 @@ func (r *Restart) CutPowerStep(before ...step.Check) lifecycle.Step {
 	}
 }
 
-// turnOff turns the node off, and, if its UUID is known, verifies that it no longer responds. If
-// the node still responds after three tries, the BMC belongs to another machine, which turnOff
-// turns on again.
+// turnOff turns the node off and, if its UUID is known, verifies that it no longer responds. If the
+// node still responds after three attempts, the BMC belongs to another machine, and turnOff turns
+// that machine back on.
 func (r *Restart) turnOff(ctx context.Context, opts ...power.Option) error {
 	bmc := r.BMC.Address()
 	if id, err := r.Machine.Inspect(ctx); err == nil && id.XName == r.Machine.Node.XName {
@@ -208,7 +211,7 @@ func (r *Restart) turnOff(ctx context.Context, opts ...power.Option) error {
 	return errors.Join(err, power.TurnOn(context.WithoutCancel(ctx), r.BMC.Power, bmc, opts...))
 }
 
-// CyclePower turns the node off at once, and on again.
+// CyclePower turns the node off immediately, and then back on.
 func (r *Restart) CyclePower(ctx context.Context) error {
 	if err := r.turnOff(ctx); err != nil {
 		return err
@@ -216,8 +219,8 @@ func (r *Restart) CyclePower(ctx context.Context) error {
 	return r.BMC.turnOn(ctx)
 }
 
-// isReachable reports whether the node's machine responds now, identified by its UUID. The result
-// is false if the UUID is unknown.
+// isReachable reports whether a machine with the node's UUID responds. It returns false if the UUID
+// is unknown.
 func (r *Restart) isReachable(ctx context.Context) bool {
 	uuid := cmp.Or(r.Machine.UUID, r.seen.uuid)
 	if uuid == "" {
@@ -239,11 +242,12 @@ func (r *Restart) PowerOnStep(before step.Check) lifecycle.Step {
 	}
 }
 
-// PowerOnForNetbootStep is PowerOnStep for a boot from the network, which WaitBootScriptFetchStep
-// verifies. The step sets the boot override again if it is gone, as after an earlier attempt.
+// PowerOnForNetbootStep is like PowerOnStep, but for a network boot, which WaitBootScriptFetchStep
+// then verifies. It sets the boot override again if it is gone, for example after an earlier
+// attempt.
 func (r *Restart) PowerOnForNetbootStep(before step.Check) lifecycle.Step {
 	s := r.PowerOnStep(before)
-	s.Disrupts = true // the boot may erase a node that the run has found off
+	s.Disrupts = true // the boot may erase a node that was already off
 	s.Do = func(ctx context.Context) error {
 		if isSet, _ := r.BMC.isSetToBootFromNetwork(ctx); !isSet {
 			if err := r.BMC.setOneTimeBootDevice(ctx, power.PXE); err != nil {
@@ -255,8 +259,8 @@ func (r *Restart) PowerOnForNetbootStep(before step.Check) lifecycle.Step {
 	return s
 }
 
-// SetPXEAndPowerOnStep is PowerOnForNetbootStep, and sets the boot override again first: a BMC may
-// drop the override during a long shutdown.
+// SetPXEAndPowerOnStep is like PowerOnForNetbootStep, but always sets the boot override first,
+// because a BMC may drop the override during a long shutdown.
 func (r *Restart) SetPXEAndPowerOnStep(before step.Check) lifecycle.Step {
 	s := r.PowerOnStep(before)
 	s.Do = func(ctx context.Context) error {
@@ -268,7 +272,7 @@ func (r *Restart) SetPXEAndPowerOnStep(before step.Check) lifecycle.Step {
 	return s
 }
 
-// PowerOnFromDiskStep is PowerOnStep for a boot from the node's disks.
+// PowerOnFromDiskStep is like PowerOnStep, but boots the node from its disks.
 func (r *Restart) PowerOnFromDiskStep(before step.Check) lifecycle.Step {
 	s := r.PowerOnStep(before)
 	s.Summary += "; it boots from its disks, as it did last time"
@@ -292,14 +296,15 @@ func (r *Restart) recordLastFetchAndTurnOn(ctx context.Context) error {
 	return bmc.turnOn(ctx)
 }
 
-// cancelableController is for a step that does not disrupt the node before its power commands.
+// cancelableController sends power commands through step.TryDisruption. Use it in a step that does
+// not disrupt the node before its power commands.
 type cancelableController struct{ power.Controller }
 
 func (c cancelableController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	return step.TryDisruption(ctx, func() error { return c.Controller.Do(ctx, bmc, a) })
 }
 
-// powerOnLog counts the commands of this owner for a network boot.
+// powerOnLog counts the power commands that this owner has sent for a network boot.
 type powerOnLog struct{ sent, denied int }
 
 type loggingController struct {
@@ -316,16 +321,17 @@ func (c loggingController) Do(ctx context.Context, bmc power.BMC, a power.Action
 	return err
 }
 
-// WasPowerOnDenied reports whether the step "power-on" has failed without any effect. A resumed run
-// cannot tell: an earlier owner may have sent a command.
+// WasPowerOnDenied reports whether the "power-on" step failed without any effect. It returns false
+// for a resumed run, because an earlier owner may have sent a command.
 func (r *Restart) WasPowerOnDenied(ctx context.Context) bool {
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	wereAllDenied := r.powerOn.sent > 0 && r.powerOn.denied == r.powerOn.sent
 	return !e.Resumed && wereAllDenied && step.AnyFailed(ctx, stepid.PowerOn)
 }
 
-// RebootCommandSteps restart a node without a BMC. The command carries the ID of the boot to end,
-// so a repeated command does nothing. That boot may be later than the boot at planning.
+// RebootCommandSteps returns the steps that restart a node without a BMC. The command carries the
+// ID of the boot to end, so repeating it has no effect. That ID is read at run time, because the
+// node may have rebooted since planning.
 func (r *Restart) RebootCommandSteps(before step.Check) []lifecycle.Step {
 	node := r.Machine.Node
 	return []lifecycle.Step{
@@ -335,7 +341,7 @@ func (r *Restart) RebootCommandSteps(before step.Check) []lifecycle.Step {
 			Precondition: r.Machine.CheckIdentity,
 			Do: func(ctx context.Context) error {
 				id, err := r.Machine.Inspect(ctx)
-				lifecycle.SetStepMessage(ctx, id.Boot) // exactly as recordedBootID reads it
+				lifecycle.SetStepMessage(ctx, id.Boot) // recordedBootID parses this message
 				return err
 			},
 		},
@@ -359,20 +365,21 @@ func (r *Restart) RebootCommandSteps(before step.Check) []lifecycle.Step {
 	}
 }
 
-// RebootByCommand ends the boot of the plan, unless that has happened. The caller must verify the
-// effect.
+// RebootByCommand reboots the node, unless it has rebooted since planning. The caller must verify
+// the effect.
 func (r *Restart) RebootByCommand(ctx context.Context) error {
 	return r.endBoot(ctx, "ncn.reboot", r.Machine.BootID)
 }
 
-// recordedBootID returns the boot that the step "reboot" ends, or "" in a plan without that step.
+// recordedBootID returns the ID of the boot that the "reboot" step ends, or "" if the plan has no
+// such step.
 func recordedBootID(ctx context.Context) string {
 	return journal.LastRecord(ctx, stepid.BootID).Message
 }
 
-// PowerOnIfLeftOffStep turns on a node that a canceled or failed reboot would leave off. The
-// installer may depend on the node itself: if keepsSystem gets no response, the node boots from its
-// disks.
+// PowerOnIfLeftOffStep turns on a node that a canceled or failed reboot would otherwise leave off.
+// The installer may depend on the node itself, so if keepsSystem fails with a temporary error, the
+// node boots from its disks.
 func (r *Restart) PowerOnIfLeftOffStep(keepsSystem step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.FinalPowerOn, Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
@@ -401,8 +408,8 @@ func (r *Restart) PowerOnIfLeftOffStep(keepsSystem step.Check) lifecycle.Step {
 	}
 }
 
-// isOnAfterShutdownSettles reports whether the node is on, and no shutdown of this run is under
-// way.
+// isOnAfterShutdownSettles waits until no shutdown by this run can still be in progress, and then
+// reports whether the node is on.
 func (r *Restart) isOnAfterShutdownSettles(ctx context.Context) (on bool, err error) {
 	kind := journal.LastRecord(ctx, stepid.PowerOff).Kind
 	refused := kind == lifecycle.Precondition || kind == lifecycle.Denied || kind == lifecycle.Unauthenticated

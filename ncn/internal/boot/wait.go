@@ -51,7 +51,8 @@ func (r *Restart) waitBootScriptFetch(ctx context.Context) error {
 			if err := step.ChainChecks(r.CheckNotFailed)(ctx); err != nil {
 				return false, "", err
 			}
-			// A cancel disarms the node, so let a boot that is under way install the node first.
+			// Canceling disarms the node, so give a boot that is in progress time to install it
+			// first.
 			if err := step.CheckInterrupted(ctx); err != nil && time.Since(began) > step.PowerTimeout {
 				return false, "", err
 			}
@@ -63,7 +64,7 @@ func (r *Restart) waitBootScriptFetch(ctx context.Context) error {
 		})
 }
 
-// TurnOnAgainIfOff turns the node on again if it went off, up to twice: a slow BMC may execute a
+// TurnOnAgainIfOff turns the node back on if it went off, at most twice. A slow BMC may execute a
 // repeated off command after the on command.
 func (r *Restart) TurnOnAgainIfOff(ctx context.Context) (wasOff bool, err error) {
 	state, err := r.BMC.Power.State(ctx, r.BMC.Address())
@@ -77,11 +78,11 @@ func (r *Restart) TurnOnAgainIfOff(ctx context.Context) (wasOff bool, err error)
 	return true, r.BMC.turnOn(ctx)
 }
 
-// WaitForBootSteps returns the step "boot", and "host-key" if the boot installs a system.
+// WaitForBootSteps returns the "boot" step, followed by "host-key" if the boot installs a system.
 func (r *Restart) WaitForBootSteps() []lifecycle.Step {
 	node := r.Machine.Node.Name
 	timeout := r.Timeout
-	if r.Order == "" { // no earlier step has waited for the end of an installation
+	if r.Order == "" { // no earlier step has waited for the installation to finish
 		timeout += r.InstallTimeout
 	}
 	boot := lifecycle.Step{
@@ -111,7 +112,7 @@ func (r *Restart) WaitForBootSteps() []lifecycle.Step {
 }
 
 // FinalStoreHostKeySteps returns the step that stores the new host key if the run ends while the
-// node boots. Only this run can accept that key.
+// node is booting. No later run would be able to accept that key.
 func (r *Restart) FinalStoreHostKeySteps() []lifecycle.Step {
 	if r.HostKey == nil {
 		return nil
@@ -130,8 +131,8 @@ func (r *Restart) FinalStoreHostKeySteps() []lifecycle.Step {
 				stepid.HostKey) {
 				return r.waitForNewBoot(ctx, timeout, r.storeHostKey)
 			}
-			// The run has waited already, and reports the problem. A repair needs the key, even if
-			// cloud-init never finishes.
+			// The run has already waited, and reports the failure itself. Still try to store the
+			// key, because a repair needs it even if cloud-init never finishes.
 			if id, why, err := r.inspectNewBoot(ctx); err == nil && why == "" && r.checkMachineIdentity(id) == nil {
 				_ = r.storeHostKey(ctx, id)
 			}
@@ -172,7 +173,8 @@ func (r *Restart) waitForNewBoot(
 		})
 }
 
-// inspectNewBoot reads the identity of a node on a new boot, or says why that is not possible yet.
+// inspectNewBoot returns the identity of a node on a new boot, or the reason why it is not
+// available yet.
 func (r *Restart) inspectNewBoot(ctx context.Context) (id machine.Identity, why string, err error) {
 	id, err = r.Machine.ReadIdentityWithCommand(ctx, r.Machine.InspectCommand())
 	if errors.Is(err, lifecycle.Denied) {
@@ -206,7 +208,7 @@ func (r *Restart) inspectNewBoot(ctx context.Context) (id machine.Identity, why 
 	case id.Boot == r.Machine.BootID || id.Boot == r.seen.boot || id.Boot == recordedBootID(ctx):
 		return id, "still on the old boot", nil
 	case r.HostKey != nil && r.Machine.IdentityFile == "" && id.Installed == "":
-		return id, "a live system responds, such as the installer", nil
+		return id, "a live system is running, such as the installer", nil
 	}
 	return id, "", nil
 }
@@ -226,7 +228,7 @@ func (r *Restart) checkBootedPlannedSystem(ctx context.Context, id machine.Ident
 			"check its boot order, and the installer")
 	}
 	if r.Order != "" && id.Order != r.Order {
-		return lifecycle.Precondition.Errorf("the node booted another system than the one that this run has " +
+		return lifecycle.Precondition.Errorf("the node booted a different system from the one that this run " +
 			"installed; check its boot order, and whether a kept disk has a system")
 	}
 	if r.MustErase && !id.Booted.Installs {

@@ -16,27 +16,30 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// wiringTimeout limits each question to a BMC or to another node.
+// wiringTimeout limits each request to a BMC or to another node.
 const wiringTimeout = 30 * time.Second
 
-// Wiring is the evidence that a BMC switches its node, and no other machine.
+// Wiring describes the evidence that a BMC controls its own node and no other machine.
 type Wiring int
 
 // The kinds of evidence.
 const (
 	// Verified means that the BMC reports the node's UUID.
 	Verified Wiring = iota
-	// Unverified means that a wrong address shows only after the BMC has turned a machine off.
+	// Unverified means that a wrong address would be noticed only after the BMC has turned a
+	// machine off.
 	Unverified
-	// Outlet is an unverified device that only switches the power. A command halts the node, so the
-	// node's silence does not prove that the cut has hit the node.
+	// Outlet is an unverified device that can only switch the power. The node is halted with a
+	// command, so its being unreachable does not show that the right machine lost power.
 	Outlet
-	// Unread comes with the error of a BMC that may have a UUID, and has not told it.
+	// Unread accompanies the error from a BMC that may have a UUID, but failed to report it.
 	Unread
 )
 
-// ReadWiring refuses a BMC that also belongs to another node, or only to another node. known is the
-// node's UUID, or "". A BMC without a UUID must tell whether it has a boot override.
+// ReadWiring returns the evidence that the BMC controls the node. It returns an error if the BMC is
+// shared with another node or belongs to one. known is the node's UUID, or "". If the BMC reports
+// no UUID, its support for boot overrides distinguishes it from an outlet, so that query must
+// succeed.
 func (b BMC) ReadWiring(ctx context.Context, inventory lifecycle.Inventory, known string) (Wiring, error) {
 	nodes, err := readWiredNodes(ctx, inventory)
 	if err != nil {
@@ -73,7 +76,7 @@ func (b BMC) classifyWiring(ctx context.Context, nodes wiredNodes, uuid, known s
 	return Unverified, nil
 }
 
-// wiredNodes are all nodes of the inventory.
+// wiredNodes holds all nodes in the inventory, indexed by BMC address.
 type wiredNodes struct {
 	all   []lifecycle.Node
 	byBMC map[string][]lifecycle.Node
@@ -99,7 +102,7 @@ func (b BMC) omitSelf(nodes []lifecycle.Node) []lifecycle.Node {
 	return slices.DeleteFunc(slices.Clone(nodes), func(n lifecycle.Node) bool { return n.Name == b.Machine.Node.Name })
 }
 
-// readUUID asks again after one temporary error.
+// readUUID returns the system UUID that the BMC reports. It retries once after a temporary error.
 func (b BMC) readUUID(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, wiringTimeout)
 	defer cancel()
@@ -110,8 +113,8 @@ func (b BMC) readUUID(ctx context.Context) (string, error) {
 	return uuid, err
 }
 
-// checkNotShared accepts a shared address only for a chassis whose machines the controller tells
-// apart by their names, as different UUIDs prove.
+// checkNotShared refuses a BMC address that another node also has. The exception is a chassis
+// controller that addresses its machines by name, which shows in their different UUIDs.
 func (b BMC) checkNotShared(ctx context.Context, peers []lifecycle.Node, uuid string) error {
 	for _, peer := range peers {
 		if peer.BMC != b.Machine.Node.BMC {
@@ -143,7 +146,7 @@ type peerResponse struct {
 	err error
 }
 
-// inspectAll asks the nodes at the same time.
+// inspectAll inspects the nodes concurrently.
 func (b BMC) inspectAll(ctx context.Context, nodes []lifecycle.Node) []peerResponse {
 	ctx, cancel := context.WithTimeout(ctx, wiringTimeout)
 	defer cancel()
@@ -161,7 +164,7 @@ func (b BMC) inspectAll(ctx context.Context, nodes []lifecycle.Node) []peerRespo
 	return responses
 }
 
-// listWitnesses returns the other nodes that response, and are not shutting down.
+// listWitnesses returns the other nodes that are reachable and not shutting down.
 func (r *Restart) listWitnesses(ctx context.Context) (witnesses []lifecycle.Node, err error) {
 	peers, err := r.BMC.listPeers(ctx, r.Inventory)
 	for i, response := range r.BMC.inspectAll(ctx, peers) {
@@ -172,8 +175,9 @@ func (r *Restart) listWitnesses(ctx context.Context) (witnesses []lifecycle.Node
 	return witnesses, err
 }
 
-// undoCutIfPeerWentDown turns the power on again if a node that responded before the cut is
-// unreachable now. A cancellation does not end the check: the other machine must not stay off.
+// undoCutIfPeerWentDown turns the power back on and returns an error if a node that was reachable
+// before the power cut is now unreachable. It ignores cancellation, because the other machine must
+// not stay off.
 func (r *Restart) undoCutIfPeerWentDown(ctx context.Context, witnesses []lifecycle.Node) error {
 	ctx = context.WithoutCancel(ctx)
 	for i, response := range r.BMC.inspectAll(ctx, witnesses) {

@@ -25,25 +25,25 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// Member is a master's member of etcd at planning. The journal keeps it as JSON.
+// Member describes a master's etcd member at planning time. It is stored in the journal as JSON.
 type Member struct {
 	Peer string `json:"peer"`         // peer URL
 	ID   string `json:"id,omitempty"` // hexadecimal; empty if the member had left or never started
-	// Tolerance is the number of further members that could fail at planning, and Lowest the number
-	// until the node is back.
+	// Tolerance is how many more members could fail without losing quorum at planning time. Lowest
+	// is the same number while the node is out of service.
 	Tolerance int `json:"tolerance"`
 	Lowest    int `json:"lowest"`
 }
 
-// Etcd is the masters' etcd cluster, and the member of one master.
+// Etcd manages one master's membership in the masters' etcd cluster.
 type Etcd struct {
 	Cluster etcd.Cluster
-	// Peers returns the peer URLs of the masters, by name. nil means that a member is known only by
-	// its name, and that a new system adds its own member, as kubeadm does.
+	// Peers returns the masters' peer URLs, by name. If it is nil, members are identified by name
+	// only, and a new system is expected to add its own member, as kubeadm does.
 	Peers     func(ctx context.Context, masters []lifecycle.Node) (map[string]string, error)
 	Inventory lifecycle.Inventory
 	Machine   machine.Machine
-	Member    *Member // at planning; see ReadRemovableMember
+	Member    *Member // as of planning; see ReadRemovableMember
 }
 
 func (e Etcd) plannedMember() etcd.Member {
@@ -52,7 +52,8 @@ func (e Etcd) plannedMember() etcd.Member {
 	return m
 }
 
-// ReadRemovableMember returns the node's member, and refuses if etcd cannot do without the node.
+// ReadRemovableMember returns the node's member. It also returns an error if etcd cannot tolerate
+// losing that member.
 func (e Etcd) ReadRemovableMember(ctx context.Context) (*Member, error) {
 	members, own, err := e.findMembersOfMasters(ctx, e.Machine.Node.Name)
 	if err != nil {
@@ -66,8 +67,8 @@ func (e Etcd) ReadRemovableMember(ctx context.Context) (*Member, error) {
 	return m, etcd.CheckCanLeave(members, own[0])
 }
 
-// FailureTolerance returns how many members may fail now, and the minimum while the masters are
-// taken out one by one.
+// FailureTolerance returns how many members can fail now, and the minimum of that number while the
+// masters are taken out of service one at a time.
 func (e Etcd) FailureTolerance(ctx context.Context, masters []string) (now, worst int, err error) {
 	members, out, err := e.findMembersOfMasters(ctx, masters...)
 	if err != nil {
@@ -77,8 +78,8 @@ func (e Etcd) FailureTolerance(ctx context.Context, masters []string) (now, wors
 	return now, slices.Min(while), nil
 }
 
-// findMembersOfMasters returns all members, and those of the masters. A master that has left gets
-// the ID 0.
+// findMembersOfMasters returns all members, and the members of the given masters. A master that has
+// left the cluster gets ID 0.
 func (e Etcd) findMembersOfMasters(ctx context.Context, masters ...string) (all, found []etcd.Member, err error) {
 	peers, err := e.readPeerURLs(ctx)
 	if err != nil {
@@ -100,7 +101,7 @@ func (e Etcd) findMembersOfMasters(ctx context.Context, masters ...string) (all,
 	return all, found, nil
 }
 
-// findMember is etcd.FindMember, and accepts an unknown peer URL.
+// findMember is like etcd.FindMember, but matches by name alone if peer is empty.
 func findMember(members []etcd.Member, name, peer string) (etcd.Member, error) {
 	if peer != "" {
 		return etcd.FindMember(members, name, peer)
@@ -108,11 +109,12 @@ func findMember(members []etcd.Member, name, peer string) (etcd.Member, error) {
 	if at := slices.IndexFunc(members, func(m etcd.Member) bool { return m.Name == name }); at >= 0 {
 		return members[at], nil
 	}
-	return etcd.Member{}, lifecycle.NotFound.Errorf("no member of etcd has the name %s", name)
+	return etcd.Member{}, lifecycle.NotFound.Errorf("no etcd member has the name %s", name)
 }
 
-// readPeerURLsOfMembers is readPeerURLs by the names of the members. The one master without a
-// member gets the URL of a member that has not started, which a failed join leaves behind.
+// readPeerURLsOfMembers derives the masters' peer URLs from the etcd member list. If exactly one
+// master has no member, it gets the URL of the unstarted member that a failed join leaves behind,
+// if any.
 func (e Etcd) readPeerURLsOfMembers(ctx context.Context, masters []lifecycle.Node) (map[string]string, error) {
 	members, err := e.Cluster.Members(ctx)
 	if err != nil {
@@ -122,7 +124,7 @@ func (e Etcd) readPeerURLsOfMembers(ctx context.Context, masters []lifecycle.Nod
 	for _, m := range members {
 		isMaster := slices.ContainsFunc(masters, func(n lifecycle.Node) bool { return n.Name == m.Name })
 		if m.Name != "" && !isMaster {
-			err := lifecycle.Precondition.Errorf("the member %s of etcd has the name of no master, so the "+
+			err := lifecycle.Precondition.Errorf("the etcd member %s is not named after any master, so the "+
 				"node's member is unknown; list every master in the inventory, or, if the datastore is on "+
 				"other machines, say so (Site.ExternalEtcd)", m.Name)
 			return nil, lifecycle.WrapOption(err, "Site.ExternalEtcd")
@@ -136,7 +138,7 @@ func (e Etcd) readPeerURLsOfMembers(ctx context.Context, masters []lifecycle.Nod
 	return peers, nil
 }
 
-// readPeerURLs returns the peer URLs of all masters, by name. A master that boots expects exactly
+// readPeerURLs returns the peer URLs of all masters, by name. A booting master expects exactly
 // these members.
 func (e Etcd) readPeerURLs(ctx context.Context) (map[string]string, error) {
 	nodes, err := e.Inventory.Nodes(ctx)
@@ -160,11 +162,11 @@ func (e Etcd) readPeerURLs(ctx context.Context) (map[string]string, error) {
 	return peers, nil
 }
 
-// SnapshotStep saves a snapshot of etcd in the given backup.
+// SnapshotStep saves an etcd snapshot to the given backup.
 func (e Etcd) SnapshotStep(to files.Backup) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "etcd-snapshot", Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout,
-		Summary: "save a snapshot of etcd in " + to.Prefix,
+		Summary: "save an etcd snapshot in " + to.Prefix,
 		Help:    "Check the masters' etcd, and the backup store.",
 		Done:    to.IsComplete,
 		Do: func(ctx context.Context) error {
@@ -179,8 +181,8 @@ func (e Etcd) SnapshotStep(to files.Backup) lifecycle.Step {
 	}
 }
 
-// writeSnapshot writes a tar archive with a complete snapshot. A tar header contains the size, so
-// the snapshot is first written to a temporary file, which is already unlinked.
+// writeSnapshot writes a tar archive that contains a verified snapshot. The tar header needs the
+// size up front, so the snapshot is first written to an unlinked temporary file.
 func (e Etcd) writeSnapshot(ctx context.Context, out io.Writer, created time.Time) error {
 	f, err := os.CreateTemp("", "etcd-snapshot-")
 	if err != nil {
@@ -217,8 +219,8 @@ func (e Etcd) writeSnapshot(ctx context.Context, out io.Writer, created time.Tim
 	return archive.Close()
 }
 
-// LeaveStep removes the node from etcd. The removal invalidates the node's data, so all checks for
-// the wipe come first.
+// LeaveStep removes the node from etcd. Removal invalidates the node's etcd data, so all checks for
+// the wipe must come before this step.
 func (e Etcd) LeaveStep(before step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.EtcdLeave, Effect: lifecycle.Idempotent, Disrupts: true, Timeout: step.SettleTimeout,
@@ -235,7 +237,7 @@ func (e Etcd) LeaveStep(before step.Check) lifecycle.Step {
 			isPlanned := func(m etcd.Member) bool { return m.ID == e.plannedMember().ID }
 			return !slices.ContainsFunc(members, isPlanned), nil
 		},
-		Help:         "Repair the master or the member of etcd that the reason names.",
+		Help:         "Repair the master or the etcd member named in the error.",
 		Precondition: before,
 		Do: func(ctx context.Context) error {
 			return etcd.RemoveMemberSafely(ctx, cancelableCluster{e.Cluster}, e.plannedMember())
@@ -243,14 +245,15 @@ func (e Etcd) LeaveStep(before step.Check) lifecycle.Step {
 	}
 }
 
-// cancelableCluster is for a step that changes nothing before its removal of a member.
+// cancelableCluster removes members through step.TryDisruption. Use it in a step that changes
+// nothing before the removal.
 type cancelableCluster struct{ etcd.Cluster }
 
 func (c cancelableCluster) Remove(ctx context.Context, id uint64) error {
 	return step.TryDisruption(ctx, func() error { return c.Cluster.Remove(ctx, id) })
 }
 
-// CheckMemberRemoved refuses to erase a voting member of etcd.
+// CheckMemberRemoved refuses to erase a voting etcd member.
 func (e Etcd) CheckMemberRemoved(ctx context.Context) error {
 	members, err := e.Cluster.Members(ctx)
 	if err != nil {
@@ -283,7 +286,7 @@ func (e Etcd) JoinStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "etcd-join", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
 		Summary: "add " + e.Machine.Node.Name + " to etcd as a new member, which starts when the node boots",
-		Help:    "Correct the members of etcd or the list of masters, which must be the same.",
+		Help:    "Correct the etcd members or the list of masters so that they match.",
 		Done: func(ctx context.Context) (bool, error) {
 			members, err := e.Cluster.Members(ctx)
 			if err != nil {
@@ -294,7 +297,7 @@ func (e Etcd) JoinStep() lifecycle.Step {
 			if !slices.ContainsFunc(members, isNew) {
 				return false, nil
 			}
-			err = e.checkMembersMatchMasters(ctx) // Do may have added the member, and then refused
+			err = e.checkMembersMatchMasters(ctx) // Do may have added the member and then failed this check
 			return err == nil, err
 		},
 		Do: func(ctx context.Context) error {
@@ -307,8 +310,8 @@ func (e Etcd) JoinStep() lifecycle.Step {
 	}
 }
 
-// checkMembersMatchMasters refuses if the members of etcd differ from the list of masters, because
-// the etcd of a booting master would then exit at once.
+// checkMembersMatchMasters fails if the etcd members differ from the list of masters, because etcd
+// on a booting master would then exit immediately.
 func (e Etcd) checkMembersMatchMasters(ctx context.Context) error {
 	peers, err := e.readPeerURLs(ctx)
 	if err != nil {
@@ -329,16 +332,16 @@ func (e Etcd) checkMembersMatchMasters(ctx context.Context) error {
 	slices.Sort(got)
 	if !slices.Equal(want, got) {
 		return lifecycle.Precondition.Errorf(
-			"the members of etcd are %s, and a master that boots expects %s; it joins only if both are the "+
+			"the etcd members are %s, and a master that boots expects %s; it joins only if both are the "+
 				"same: correct the wrong one",
 			strings.Join(got, ", "), strings.Join(want, ", "))
 	}
 	return nil
 }
 
-// RejoinUnlessErasedStep handles a master that this run removed from etcd and that is not back. A
-// master that was not erased joins again, without its old data. If the node is not a healthy member
-// within 2 minutes, the run ends with StateNeedsAttention.
+// RejoinUnlessErasedStep handles a master that this run removed from etcd and that has not
+// rejoined. If the master was not erased, it rejoins without its old data. If the node is not a
+// healthy member within 2 minutes, the run ends in StateNeedsAttention.
 func (e Etcd) RejoinUnlessErasedStep(gates gate.Cluster, mayBeErased func(context.Context) bool) lifecycle.Step {
 	node := e.Machine.Node.Name
 	return lifecycle.Step{
@@ -367,7 +370,7 @@ func (e Etcd) RejoinUnlessErasedStep(gates gate.Cluster, mayBeErased func(contex
 				}
 			}
 			if err := gates.WaitEtcdMemberHealthy(ctx, e.Machine.Node, 2*time.Minute); err != nil {
-				return lifecycle.Precondition.Errorf("the node has left etcd, and is not back, so that no other "+
+				return lifecycle.Precondition.Errorf("the node has left etcd, and has not rejoined, so no other "+
 					"master may fail; rebuild the node again: %w", err)
 			}
 			return nil
@@ -375,7 +378,8 @@ func (e Etcd) RejoinUnlessErasedStep(gates gate.Cluster, mayBeErased func(contex
 	}
 }
 
-// rejoinEtcd starts etcd on a node that still runs its old system.
+// rejoinEtcd adds the node back to the cluster and restarts etcd. The node must still be running
+// its old system.
 func (e Etcd) rejoinEtcd(ctx context.Context) error {
 	if err := e.Machine.CheckSameBoot(ctx); err != nil {
 		return err

@@ -1,6 +1,6 @@
-// Package fence wraps transports whose targets cannot detect an old owner. Right before each
-// write, the wrapper checks the run's lease (I6). So an owner that was paused and replaced in the
-// meantime changes nothing when it continues.
+// Package fence wraps clients whose servers cannot detect a stale owner. Each wrapper checks the
+// run's lease immediately before every write (I6), so an owner that was paused and replaced in the
+// meantime changes nothing when it resumes.
 package fence
 
 import (
@@ -17,16 +17,16 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// PowerWithLeaseCheck fences the BMCs.
+// PowerWithLeaseCheck returns a controller that checks the lease before each write to a BMC.
 func PowerWithLeaseCheck(c power.Controller) power.Controller { return fencedPower{c} }
 
-// KubeWithLeaseCheck fences Kubernetes.
+// KubeWithLeaseCheck returns a client that checks the lease before each write to Kubernetes.
 func KubeWithLeaseCheck(api kube.API) kube.API { return fencedKube{api} }
 
-// EtcdWithLeaseCheck fences the members of etcd.
+// EtcdWithLeaseCheck returns a client that checks the lease before adding or removing a member.
 func EtcdWithLeaseCheck(c etcd.Cluster) etcd.Cluster { return fencedEtcd{c} }
 
-// ReaderWithLeaseCheck fences a stream.
+// ReaderWithLeaseCheck returns a reader that fails once the lease is lost.
 func ReaderWithLeaseCheck(ctx context.Context, r io.Reader) io.Reader {
 	return &fencedReader{ctx: ctx, r: r}
 }
@@ -47,7 +47,7 @@ func (f fencedPower) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) 
 	return f.Controller.SetBoot(ctx, b, boot)
 }
 
-// StoreWithLeaseCheck fences a backup store.
+// StoreWithLeaseCheck returns a store that checks the lease before each write, and during uploads.
 func StoreWithLeaseCheck(s backup.Store) backup.Store { return fencedStore{s} }
 
 type fencedStore struct{ backup.Store }
@@ -59,9 +59,9 @@ func (f fencedStore) Put(ctx context.Context, key string, r io.Reader) error {
 	return f.Store.Put(ctx, key, ReaderWithLeaseCheck(ctx, r))
 }
 
-// fencedReader returns an error when its owner was replaced in the meantime. It checks at the end
-// of the stream, so that an object is not stored, and once per second, so that an owner that
-// continues in the middle soon stops.
+// fencedReader returns an error once its owner has been replaced. It checks the lease at the end of
+// the stream, so that a stale owner cannot complete an upload, and once per second, so that one
+// that resumes mid-stream stops soon.
 type fencedReader struct {
 	ctx       context.Context
 	r         io.Reader

@@ -13,10 +13,10 @@ var scriptFiles embed.FS
 
 var scripts = scriptdir.Dir{Prefix: "ncn.", Files: scriptFiles}
 
-// Scripts returns all scripts, by the names of their commands.
+// Scripts returns all scripts, by command name.
 func Scripts() map[string]string { return scripts.All() }
 
-// ScriptCommand returns the command of a script, such as "ncn.inspect".
+// ScriptCommand returns the command that runs the named script, such as "ncn.inspect".
 func ScriptCommand(name string, args ...string) lifecycle.Command {
 	return scripts.Command(name, args...)
 }

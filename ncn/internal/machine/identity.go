@@ -12,31 +12,31 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// Identity is a machine's own report of its identity. The machine may be compromised, so all
-// reported values are validated (see [IsSafeValue]), and Mark.Source never names another node's
-// backup.
+// Identity is what a machine reports about itself. The machine may be compromised, so all reported
+// values are validated (see [IsSafeValue]), and Mark.Source never names another node's backup.
 type Identity struct {
 	XName  string // content of the identity file; empty without one
 	UUID   string // DMI product UUID; empty on a machine without DMI
 	Boot   string // the kernel's boot ID
 	Booted Booted
-	// Hostname is the kernel's. It is the default name of the machine's Node in Kubernetes.
+	// Hostname is the kernel's host name, which is the default name of the Kubernetes Node.
 	Hostname string
-	// Installed differs for each installation. It is the birth time of the identity file, or else
-	// has the UUID of the root file system and Order. Empty means unknown, as for a live system.
+	// Installed identifies the installation. It is the birth time of the identity file or, without
+	// one, the root file system's UUID combined with Order. It is empty if unknown, as on a live
+	// system.
 	Installed string
 	Born      string // birth time of the installation, if there is no identity file
-	Order     string // that has made the installation, by its stamp
-	CloudInit string // "running", or "finished", even if cloud-init is disabled or absent
-	Wiped     string // the run that wiped the node, if the installation from before that wipe still runs; else empty
+	Order     string // the order that created the installation, according to its stamp
+	CloudInit string // "running" or "finished"; also "finished" if cloud-init is disabled or absent
+	Wiped     string // the run that wiped the node, if the wiped installation is still running; else empty
 	Mark      Mark
 	Etcd      string // "running" or "stopped" if the node has a systemd unit for etcd; else empty
-	Ceph      string // "running" while daemons of Ceph run; else empty
+	Ceph      string // "running" if any Ceph daemon is running; else empty
 	Stopping  bool   // the system is shutting down, or has a shutdown scheduled
 
 	Unprivileged bool // commands do not run as root
 
-	// Of the connection that carried the report.
+	// These fields describe the connection that carried the report.
 	HostKey   string // in authorized_keys form
 	Certified bool   // a trusted CA has signed HostKey
 	NewKey    bool   // the runner does not trust HostKey yet
@@ -46,9 +46,10 @@ type Identity struct {
 // the first restore.
 type Mark struct {
 	Stage  string
-	Source string // of the files
-	// Image is the image that was installed, if known. The kernel command line does not prove that:
-	// a boot that keeps the disks starts the old system with the parameters of a new image.
+	Source string // where the files came from
+	// Image is the image that was installed, if known. The kernel command line is not reliable for
+	// this, because a boot that keeps the disks starts the old system with the new image's
+	// parameters.
 	Image string
 }
 
@@ -68,7 +69,8 @@ func (m Machine) CheckReachable(ctx context.Context) error {
 	return err
 }
 
-// CheckUnreachable refuses a reachable node, for a plan that has not backed up the node's files.
+// CheckUnreachable returns an error if the node is reachable. It protects the node's files in a
+// plan that has not backed them up.
 func (m Machine) CheckUnreachable(ctx context.Context) error {
 	if m.CheckReachable(ctx) == nil {
 		return ErrReachableAgain()
@@ -76,20 +78,20 @@ func (m Machine) CheckUnreachable(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// ErrReachableAgain returns the refusal of CheckUnreachable.
+// ErrReachableAgain returns the error that CheckUnreachable reports for a reachable node.
 func ErrReachableAgain() error {
 	return lifecycle.Precondition.Errorf(
-		"the node responds now, and may have newer files than its backup; make a new plan",
+		"the node is reachable now, and may have newer files than its backup; make a new plan",
 	)
 }
 
-// Inspect asks whichever machine responds for its identity.
+// Inspect returns the identity of whichever machine responds at the node's address.
 func (m Machine) Inspect(ctx context.Context) (Identity, error) {
 	id, err := m.ReadIdentityWithCommand(ctx, m.InspectCommand())
 	return id, m.addAdviceToError(err)
 }
 
-// InspectCommand returns the command of Inspect.
+// InspectCommand returns the command that Inspect runs.
 func (m Machine) InspectCommand() lifecycle.Command {
 	return ScriptCommand("ncn.inspect", m.IdentityFile)
 }
@@ -97,8 +99,8 @@ func (m Machine) InspectCommand() lifecycle.Command {
 // HasXName reports whether the machine must report the node's xname.
 func (m Machine) HasXName() bool { return m.Node.XName != "" && m.IdentityFile != "" }
 
-// ReadIdentityWithCommand is Inspect with the caller's choice of host keys in cmd, and adds no
-// advice to errors.
+// ReadIdentityWithCommand is like Inspect, but runs cmd, so that the caller can choose the accepted
+// host keys. It adds no advice to errors.
 func (m Machine) ReadIdentityWithCommand(ctx context.Context, cmd lifecycle.Command) (Identity, error) {
 	out, err := QueryWithTimeout(ctx, func(ctx context.Context) (lifecycle.Result, error) {
 		return m.Exec.Run(ctx, m.Node, cmd)
@@ -114,8 +116,8 @@ func (m Machine) ReadIdentityWithCommand(ctx context.Context, cmd lifecycle.Comm
 	return id.withoutUnsafeValues(m.Node.Name), err
 }
 
-// withoutUnsafeValues treats an unsafe image or backup as unknown. Unlike a refusal, that leaves
-// the node able to be rebooted and rebuilt.
+// withoutUnsafeValues clears an unsafe image or backup name, so that it is treated as unknown.
+// Returning an error instead would make it impossible to reboot or rebuild the node.
 func (id Identity) withoutUnsafeValues(node string) Identity {
 	if !IsSafeValue(id.Booted.Image.Path) || !IsSafeValue(id.Booted.Image.Version) || !IsSafeValue(id.Booted.System) {
 		id.Booted.Image, id.Booted.System = Image{}, ""
@@ -129,8 +131,8 @@ func (id Identity) withoutUnsafeValues(node string) Identity {
 	return id
 }
 
-// isOwnSource reports whether source is a word such as "current", or the prefix of a backup of the
-// node: "ncn-backups/NODE/NAME".
+// isOwnSource reports whether source is a single word such as "current", or the prefix of one of
+// the node's own backups: "ncn-backups/NODE/NAME".
 func isOwnSource(source, node string) bool {
 	if !IsSafeValue(source) {
 		return false
@@ -144,7 +146,7 @@ func isOwnSource(source, node string) bool {
 	return false
 }
 
-// ProbeTimeout limits one question to a node.
+// ProbeTimeout limits one read-only query of a node.
 const ProbeTimeout = 2 * time.Minute
 
 // QueryWithTimeout runs a read-only query with ProbeTimeout. A node that hangs is reported as
@@ -199,9 +201,9 @@ func parseIdentity(out []byte) (id Identity, cmdline string, err error) {
 	return id, cmdline, nil
 }
 
-// CheckXNameAndUUID refuses a machine other than the planned one. The runner has checked the host
-// key; CheckXNameAndUUID compares the xname and the DMI UUID, which are independent of the key and
-// of each other (I2). Without an xname or an identity file, the second identity is the UUID.
+// CheckXNameAndUUID refuses any machine other than the planned one. The runner has already checked
+// the host key. This function compares the xname and the DMI UUID, which are independent of the key
+// and of each other (I2). Without an xname or an identity file, only the UUID is compared.
 func (m Machine) CheckXNameAndUUID(id Identity) error {
 	isIncomplete := id.XName == "" || id.UUID == ""
 	switch {
@@ -231,14 +233,14 @@ func (m Machine) ReadVerifiedIdentity(ctx context.Context) (Identity, error) {
 	return id, err
 }
 
-// CheckIdentity refuses if another machine than the plan's responses.
+// CheckIdentity returns an error unless the machine that responds is the planned one.
 func (m Machine) CheckIdentity(ctx context.Context) error {
 	_, err := m.ReadVerifiedIdentity(ctx)
 	return err
 }
 
-// CheckSameBoot is CheckIdentity for steps before the plan's own reboot: the node must not have
-// rebooted since planning.
+// CheckSameBoot is like CheckIdentity, but also requires that the node has not rebooted since
+// planning. Use it for steps that come before the plan's own reboot.
 func (m Machine) CheckSameBoot(ctx context.Context) error {
 	id, err := m.ReadVerifiedIdentity(ctx)
 	if err != nil {

@@ -2,7 +2,7 @@ package machine
 
 import "strings"
 
-// Image is ncn.ImageRef, which the packages beneath ncn cannot import.
+// Image mirrors ncn.ImageRef, which the packages below ncn cannot import.
 type Image struct {
 	Path    string `json:"path"`
 	Version string `json:"version"`
@@ -11,7 +11,7 @@ type Image struct {
 // String returns "PATH/VERSION", or "" for the zero Image.
 func (i Image) String() string { return strings.TrimSuffix(i.Path+"/"+i.Version, "/") }
 
-// OrNil returns nil for an image that no request could name.
+// OrNil returns nil if the image has no version, because a request could not specify it.
 func (i Image) OrNil() *Image {
 	if i.Version == "" {
 		return nil
@@ -19,10 +19,11 @@ func (i Image) OrNil() *Image {
 	return &i
 }
 
-// Booted is what the kernel command line of a running system tells, or else its stamp.
+// Booted describes how the running system was booted, according to its kernel command line or,
+// failing that, its stamp.
 type Booted struct {
 	FromNetwork bool
 	Image       Image
-	System      string // the place of the installation on the node's disks
+	System      string // the installation's location on the node's disks
 	Installs    bool   // the boot was armed
 }

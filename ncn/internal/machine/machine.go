@@ -12,16 +12,19 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// Machine is a node, and the machine that responded for it at planning.
+// Machine is a node, together with the identity of the machine that responded for it during
+// planning.
 type Machine struct {
 	Node lifecycle.Node
 	Exec lifecycle.Runner
-	// UUID is the DMI UUID, and BootID the kernel's boot ID. Both are empty if planning did not
-	// ask.
+	// UUID is the DMI UUID, and BootID is the kernel's boot ID. Both are empty if planning did not
+	// read them.
 	UUID, BootID string
-	// IdentityFile has the xname on every node of the site. Empty means that there is none.
+	// IdentityFile is the path of the file that holds the xname on every node. It is empty if the
+	// site has no such file.
 	IdentityFile string
-	// ReadCmdline tells what a node has booted. nil means that only its stamp tells.
+	// ReadCmdline derives what a node has booted from its kernel command line. If it is nil, only
+	// the stamp is used.
 	ReadCmdline func(node lifecycle.Node, cmdline string) Booted
 	// SitePollInterval is the site's polling interval; 0 means the default of each wait.
 	SitePollInterval time.Duration
@@ -31,7 +34,7 @@ type Machine struct {
 // PollInterval returns the polling interval of most waits.
 func (m Machine) PollInterval() time.Duration { return cmp.Or(m.SitePollInterval, step.DefaultPoll) }
 
-// Peer returns another node that the same runner reaches.
+// Peer returns a Machine for another node, using the same runner.
 func (m Machine) Peer(node lifecycle.Node) Machine {
 	m.Node = node
 	m.UUID, m.BootID = "", ""
@@ -54,7 +57,7 @@ func (m Machine) addAdviceToError(err error) error {
 	return err
 }
 
-// RunWithLeaseCheck is Run unless another owner has taken the run over (I6).
+// RunWithLeaseCheck is like Run, but fails if another owner has taken over the run (I6).
 func (m Machine) RunWithLeaseCheck(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return lifecycle.Result{}, err
@@ -63,7 +66,7 @@ func (m Machine) RunWithLeaseCheck(ctx context.Context, cmd lifecycle.Command) (
 	return m.Run(ctx, cmd)
 }
 
-// RunScript is RunWithLeaseCheck for a script whose output does not matter.
+// RunScript runs a script with RunWithLeaseCheck, and discards its output.
 func (m Machine) RunScript(ctx context.Context, script string, args ...string) error {
 	_, err := m.RunWithLeaseCheck(ctx, ScriptCommand(script, args...))
 	return err

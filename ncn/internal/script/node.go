@@ -25,15 +25,15 @@ var (
 const (
 	recordsDir   = "/var/lib/lifecycle/actions/"
 	pollInterval = 5 * time.Second
-	checkTimeout = 5 * time.Minute // after a restart, while services start
+	checkTimeout = 5 * time.Minute // time for services to start after a restart
 )
 
-// OnNode is the script of an action, on a node that records each attempt.
+// OnNode runs an action's script on a node. The node keeps a record of each attempt.
 type OnNode struct {
 	Script
 	Exec        Runner
 	WaitUntilUp func(context.Context) error
-	// Key returns the name under which the node counts the attempts.
+	// Key returns the name under which the node records the attempts.
 	Key     func(context.Context) string
 	Timeout time.Duration
 }
@@ -46,7 +46,8 @@ type scriptAttempt struct {
 	output    string
 }
 
-// Exit statuses. At a shutdown, systemd sends SIGTERM and SIGHUP to the processes of a login.
+// Exit statuses. During a shutdown, systemd sends SIGTERM and SIGHUP to the processes of a login
+// session.
 const (
 	noStatus      = -1
 	statusSIGHUP  = 128 + 1
@@ -57,13 +58,14 @@ func (a scriptAttempt) wasSignaled() bool {
 	return a.status == statusSIGHUP || a.status == statusSIGTERM
 }
 
-// wasStepInterrupted reports whether an interrupted owner may have sent the script.
+// wasStepInterrupted reports whether an earlier, interrupted owner may already have started the
+// script.
 func wasStepInterrupted(ctx context.Context) bool {
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	return e.Begun
 }
 
-// IsDone is the Done function of the step.
+// IsDone implements the step's Done function.
 func (c OnNode) IsDone(ctx context.Context) (bool, error) {
 	last, err := c.waitForScriptExit(ctx, wasStepInterrupted(ctx))
 	switch {
@@ -110,16 +112,17 @@ func (c OnNode) Do(ctx context.Context) error {
 	case runErr != nil:
 		return runErr
 	}
-	// status 0, but the record is lost
+	// The script exited with status 0, but its record is gone.
 	return c.verifyScriptSucceeded(ctx, scriptAttempt{number: before.number + 1, restarted: true})
 }
 
-// maxOutputTail is the number of bytes that status.sh prints of a script's output. They go into the
-// journal, so the limit must not depend on the node.
+// maxOutputTail is how many bytes of a script's output status.sh prints. The output goes into the
+// journal, so the limit is enforced here too, rather than trusting the node.
 const maxOutputTail = 4096
 
-// waitForScriptExit waits until the script is not running on the node, and returns the last
-// attempt. A restarting node may refuse logins and kill commands.
+// waitForScriptExit waits until the script is no longer running on the node, and returns the last
+// attempt. With mayRestart, errors are retried, because a restarting node may reject logins and
+// kill commands.
 func (c OnNode) waitForScriptExit(ctx context.Context, mayRestart bool) (a scriptAttempt, err error) {
 	err = lifecycle.Wait(ctx, "the result of "+c.Name, pollInterval, c.Timeout,
 		func(ctx context.Context) (bool, string, error) {
@@ -135,18 +138,18 @@ func (c OnNode) waitForScriptExit(ctx context.Context, mayRestart bool) (a scrip
 			var running bool
 			head, output, _ := strings.Cut(string(out.Stdout), "\n")
 			if _, err := fmt.Sscan(head, &running, &a.number, &a.status, &a.restarted); err != nil {
-				return false, "", lifecycle.Unknown.Errorf("the record %.80q is damaged: look at %s", head,
+				return false, "", lifecycle.Unknown.Errorf("the record %.80q is damaged: check %s", head,
 					c.actionRecordsDir())
 			}
 			output = output[max(0, len(output)-maxOutputTail):]
 			a.output = strings.TrimSpace(strings.ToValidUTF8(output, "?"))
-			return !running, "the script still runs", nil
+			return !running, "the script is still running", nil
 		})
 	return a, err
 }
 
-// verifyScriptSucceeded returns nil if the attempt has succeeded. The output goes into the step's
-// message.
+// verifyScriptSucceeded returns nil if the attempt succeeded. It adds the script's output to the
+// step's message.
 func (c OnNode) verifyScriptSucceeded(ctx context.Context, a scriptAttempt) error {
 	// The script may have restarted the node, which must be up again before the result is
 	// evaluated.
@@ -177,7 +180,7 @@ func (c OnNode) verifyScriptSucceeded(ctx context.Context, a scriptAttempt) erro
 	switch {
 	case a.status == noStatus && c.Check == "":
 		return fail(lifecycle.Unknown,
-			", and has no check: look at the node before you continue, which runs the script again")
+			", and has no check: inspect the node before you continue, which runs the script again")
 	case a.status != noStatus && a.status != 0:
 		return fail(lifecycle.Internal, "")
 	case c.Check != "":
@@ -208,7 +211,7 @@ func (c OnNode) waitUntilCheckPasses(ctx context.Context, restarted bool) error 
 		})
 }
 
-// CheckReachable returns an error unless the node runs commands.
+// CheckReachable returns an error unless commands can be run on the node.
 func (c OnNode) CheckReachable(ctx context.Context) error {
 	_, err := c.Exec(ctx, c.statusCommand(ctx))
 	return err
@@ -234,8 +237,9 @@ func (c OnNode) formatOutputTail(ctx context.Context, a scriptAttempt) string {
 	return "; " + c.attemptRecordDir(ctx, a.number) + "/output ends with:\n" + a.output
 }
 
-// wrapForShebang returns shell text that obeys the script's "#!" line, or else ends at the first
-// failure. The script is no file, because many nodes mount /var and /tmp with noexec.
+// wrapForShebang returns shell code that runs the script with the interpreter in its "#!" line, or
+// with set -e if it has none. The script is not written to a file, because many nodes mount /var
+// and /tmp with noexec.
 func wrapForShebang(script string) string {
 	first, _, _ := strings.Cut(script, "\n")
 	interpreter, ok := strings.CutPrefix(first, "#!")
@@ -245,9 +249,9 @@ func wrapForShebang(script string) string {
 	return "exec " + interpreter + " /dev/fd/3 3<<'END_OF_LIFECYCLE_SCRIPT'\n" + script + "\nEND_OF_LIFECYCLE_SCRIPT\n"
 }
 
-// restartTraps wraps the commands that restart a node. Once the script has called one, the signal
-// of the shutdown is its regular end. Before that, the signal means that somebody interrupted the
-// script.
+// restartTraps wraps the commands that restart a node. Once the script has called one of them,
+// being killed by the shutdown counts as success. Before that, a signal means that someone
+// interrupted the script.
 const restartTraps = `reboot() { trap 'exit 0' HUP TERM; (unset -f reboot; reboot "$@"); }; ` +
 	`shutdown() { case " $* " in *" now "* | *" +0 "*) trap 'exit 0' HUP TERM ;; esac; ` +
 	`(unset -f shutdown; shutdown "$@"); }; ` +
@@ -255,7 +259,7 @@ const restartTraps = `reboot() { trap 'exit 0' HUP TERM; (unset -f reboot; reboo
 
 var shellShebangPattern = regexp.MustCompile(`^#!.*[/ ](ba|da)?sh( .*)?\n`)
 
-// injectRebootSignalTraps adds restartTraps to a shell script, and keeps its line numbers.
+// injectRebootSignalTraps adds restartTraps to a shell script without changing its line numbers.
 func injectRebootSignalTraps(script string) string {
 	first := shellShebangPattern.FindString(script)
 	if first == "" && strings.HasPrefix(script, "#!") {

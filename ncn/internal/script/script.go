@@ -16,13 +16,13 @@ import (
 // StatusNotFound is the shell's exit status for a missing program.
 const StatusNotFound = 127
 
-// readNode begins every script. The first line of the input is the name of the run's node.
+// readNode is prepended to every script. It reads the node's name from the first line of input.
 const readNode = "IFS= read -r NODE\nexport NODE\n"
 
 // Runner runs a command on one machine.
 type Runner func(context.Context, lifecycle.Command) (lifecycle.Result, error)
 
-// RunLocally is the [Runner] of the controller.
+// RunLocally is a [Runner] that runs commands on the controller.
 func RunLocally(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 	input := strings.Join(cmd.Args, "\n") + "\n"
 	return process.Run(ctx, cmd.Name, []string{"/bin/sh", "-c", cmd.Script}, []byte(input))
@@ -36,7 +36,7 @@ type Script struct {
 	Args  []string // from [FormatArgs]
 }
 
-// NewCommand returns the command that runs a text with the given input.
+// NewCommand returns a command that runs the script text with the given input.
 func NewCommand(name, text string, args []string) lifecycle.Command {
 	return lifecycle.Command{Name: name, Script: readNode + wrapForShebang(text), Args: args}
 }
@@ -55,15 +55,15 @@ func FormatArgs(node string, params map[string]any) ([]string, error) {
 			value = string(text)
 		}
 		if strings.ContainsAny(key, "=\n\x00") || strings.ContainsAny(value, "\n\x00") {
-			return nil, lifecycle.Invalid.Errorf("the parameter %q cannot be one line key=value", key)
+			return nil, lifecycle.Invalid.Errorf("the parameter %q cannot be passed as a single key=value line", key)
 		}
 		args = append(args, key+"="+value)
 	}
 	return args, nil
 }
 
-// RunCheck reports whether the script's effect is in place. A missing program counts as no, because
-// the script may install it.
+// RunCheck reports whether the script's effect is in place. A missing program counts as a failed
+// check rather than an error, because the script may be what installs it.
 func (s Script) RunCheck(ctx context.Context, run Runner) (passed bool, why string, err error) {
 	cmd := NewCommand("action."+s.Name+".check", s.Check, s.Args)
 	cmd.ReadOnly = true
