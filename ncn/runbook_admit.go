@@ -86,8 +86,12 @@ func (o orderSteps) waitFor(
 ) error {
 	return lifecycle.Wait(ctx, what, o.machine.PollInterval(), timeout,
 		func(ctx context.Context) (bool, string, error) {
-			if done, err := isDone(ctx); done || err != nil {
+			done, err := isDone(ctx)
+			if err != nil {
 				return done, "", err
+			}
+			if done {
+				return true, "", nil
 			}
 			return false, why, step.CheckInterrupted(ctx)
 		})
@@ -104,7 +108,8 @@ func (o orderSteps) rebootStep(restart *boot.Restart, before step.Check) lifecyc
 				return false, nil
 			}
 			id, loginErr := o.machine.Inspect(ctx)
-			return loginErr != nil || id.Stopping || id.Boot != o.machine.BootID, ctx.Err()
+			isDown := loginErr != nil || id.Stopping
+			return isDown || id.Boot != o.machine.BootID, ctx.Err()
 		},
 		Precondition: step.ChainChecks(o.checkNotFetched, before),
 		Do:           restart.RebootByCommand,
@@ -139,14 +144,20 @@ func (o orderSteps) waitForFetchStep(restart *boot.Restart) lifecycle.Step {
 		s.Summary = "wait until an operator has restarted " + o.node.Name + ", and it has fetched its boot script"
 		why = "the node has no BMC, and nobody has restarted it by hand"
 	}
+
 	s.Timeout += time.Minute
 	s.Done = o.hasFetched
 	s.Do = func(ctx context.Context) error {
 		return o.waitFor(ctx, o.node.Name+" to fetch its boot script", why, o.bootTimeout,
 			func(ctx context.Context) (bool, error) {
-				if fetched, err := o.hasFetched(ctx); fetched || err != nil {
-					return fetched, err
+				fetched, err := o.hasFetched(ctx)
+				if err != nil {
+					return false, err
 				}
+				if fetched {
+					return true, nil
+				}
+
 				if !o.running.NoBMC {
 					if _, err := restart.TurnOnAgainIfOff(ctx); err != nil {
 						return false, err
@@ -160,7 +171,9 @@ func (o orderSteps) waitForFetchStep(restart *boot.Restart) lifecycle.Step {
 
 // checkNotBootedFromDisk refuses a node that is up on a new boot.
 func (o orderSteps) checkNotBootedFromDisk(ctx context.Context) error {
-	if id, err := o.machine.ReadVerifiedIdentity(ctx); err != nil || id.Boot == o.machine.BootID {
+	id, loginErr := o.machine.ReadVerifiedIdentity(ctx)
+	isUpOnNewBoot := loginErr == nil && id.Boot != o.machine.BootID
+	if !isUpOnNewBoot {
 		return ctx.Err()
 	}
 	return lifecycle.Precondition.Errorf("the node has booted its old system instead of the installer; check its " +
@@ -178,8 +191,12 @@ func (o orderSteps) waitForRequestStep() lifecycle.Step {
 		Do: func(ctx context.Context) error {
 			return o.waitFor(ctx, "the installer on "+o.node.Name+" to ask", "it has not asked yet", o.bootTimeout,
 				func(ctx context.Context) (bool, error) {
-					if asked, err := hasAsked(ctx); asked || err != nil {
-						return asked, err
+					asked, err := hasAsked(ctx)
+					if err != nil {
+						return false, err
+					}
+					if asked {
+						return true, nil
 					}
 					return false, o.checkNotBootedFromDisk(ctx)
 				})
@@ -224,6 +241,7 @@ func (o orderSteps) admitStep(unmounted []string, before ...step.Check) lifecycl
 	if len(unmounted) > 0 {
 		summary += "; the new system does not mount " + strings.Join(unmounted, ", ") + " again"
 	}
+
 	return lifecycle.Step{
 		ID: stepid.Admit, Effect: lifecycle.Idempotent, Disrupts: true, Timeout: step.SettleTimeout + step.PowerTimeout,
 		Summary:      summary,
@@ -233,8 +251,12 @@ func (o orderSteps) admitStep(unmounted []string, before ...step.Check) lifecycl
 		Do: func(ctx context.Context) error {
 			return o.waitFor(ctx, "the installer on "+o.node.Name+" to begin", "it has not asked again",
 				step.PowerTimeout, func(ctx context.Context) (bool, error) {
-					if begun, err := hasBegun(ctx); begun || err != nil {
-						return begun, err
+					begun, err := hasBegun(ctx)
+					if err != nil {
+						return false, err
+					}
+					if begun {
+						return true, nil
 					}
 					return false, o.admit(ctx)
 				})
@@ -258,11 +280,14 @@ func (o orderSteps) waitForEndStep() lifecycle.Step {
 			return o.waitFor(ctx, "the installation of "+o.node.Name, "it has begun", o.installTimeout,
 				func(ctx context.Context) (bool, error) {
 					done, err := o.hasReached(InstallDone)(ctx)
-					if !done && err == nil && o.isOldSystemUp(ctx) { // the installer's response was lost
-						err = lifecycle.Precondition.Errorf("the node has booted its old system before the " +
+					if err != nil {
+						return false, err
+					}
+					if !done && o.isOldSystemUp(ctx) { // the installer's response was lost
+						return false, lifecycle.Precondition.Errorf("the node has booted its old system before the " +
 							"installer wrote anything; continue the job")
 					}
-					return done, err
+					return done, nil
 				})
 		},
 	}
@@ -287,14 +312,17 @@ func (o orderSteps) waitForOldSystemStep(restart *boot.Restart) lifecycle.Step {
 			isUp := func(ctx context.Context) (bool, error) {
 				_, _ = o.probeStatus(ctx) // an installer may serve only while a run asks it
 				id, loginErr := o.machine.Inspect(ctx)
-				if loginErr != nil || id.Stopping || id.Installed == "" {
+				isRunning := loginErr == nil && !id.Stopping && id.Installed != ""
+				if !isRunning {
 					return false, ctx.Err()
 				}
 				return true, o.machine.CheckXNameAndUUID(id)
 			}
+
 			timeout := o.bootTimeout
-			isBack, _ := isUp(ctx)
-			switch hangs := !isBack && o.hasTimedOut(ctx, stepid.BootScript, stepid.InstallRequest); {
+			isAlreadyUp, _ := isUp(ctx)
+			hangs := !isAlreadyUp && o.hasTimedOut(ctx, stepid.BootScript, stepid.InstallRequest)
+			switch {
 			case hangs && o.running.NoBMC:
 				timeout = min(timeout, time.Minute)
 			case hangs:
@@ -302,6 +330,7 @@ func (o orderSteps) waitForOldSystemStep(restart *boot.Restart) lifecycle.Step {
 					return err
 				}
 			}
+
 			err := o.waitFor(ctx, "the old system of "+o.node.Name, "no response", timeout, isUp)
 			if errors.Is(err, lifecycle.Timeout) {
 				return lifecycle.Precondition.Errorf("the node is unreachable; %s", advice)

@@ -22,7 +22,7 @@ func prepareDisruption(r *runbook) {
 	r.changes = nil
 }
 
-// omitDisruption is prepareDisruption and waitUntilSpared for a node that is out of service
+// omitDisruption is prepareDisruption and waitUntilSafeToStop for a node that is out of service
 // already.
 func omitDisruption(r *runbook) {
 	r.omitMoments(Planning, Disruption, Shutdown)
@@ -45,12 +45,12 @@ func (r *runbook) precheckEviction(disruption gate.Disruption) step.Check {
 // the phase Drained. The checks in before precede the drain.
 func (n nodeComponents) takeOut(r *runbook, before ...step.Check) {
 	r.addDrain(n.drain.CordonAndEvictStep(before...))
-	n.waitUntilSpared(r, n.drain.Disruption)
+	n.waitUntilSafeToStop(r, n.drain.Disruption)
 	n.phaseDrained(r, n.drain.CheckCordoned, n.drain.Disruption.RecheckMayGoDown)
 }
 
-// waitUntilSpared waits until an empty node may go down. The checks in before precede the wait.
-func (n nodeComponents) waitUntilSpared(r *runbook, disruption gate.Disruption, before ...step.Check) {
+// waitUntilSafeToStop waits until an empty node may go down. The checks in before precede the wait.
+func (n nodeComponents) waitUntilSafeToStop(r *runbook, disruption gate.Disruption, before ...step.Check) {
 	r.checkBefore(Shutdown)
 	r.addSteps(disruption.WaitMayGoDownStep(before...))
 }
@@ -58,7 +58,7 @@ func (n nodeComponents) waitUntilSpared(r *runbook, disruption gate.Disruption, 
 // phaseDrained adds the actions on a node that is out of service. Each may restart the node, so the
 // gate is asked again before each, and the node must be up after each.
 func (n nodeComponents) phaseDrained(r *runbook, mayGoDown ...step.Check) {
-	if r.barsPods() && n.machine.Node.Role != lifecycle.Storage {
+	if r.requiresTaint() && n.machine.Node.Role != lifecycle.Storage {
 		r.addHarmlessSteps(r.newService().TaintStep())
 	}
 	gate := step.ChainChecks(step.SkipRestInDryRun, step.ChainChecks(mayGoDown...))
@@ -77,10 +77,13 @@ func (n nodeComponents) phaseOff(r *runbook) {
 
 func (n nodeComponents) checkStillOff(ctx context.Context) error {
 	isOff, err := n.bmc.IsOff(ctx)
-	if err == nil && !isOff {
+	if err != nil {
+		return err
+	}
+	if !isOff {
 		return lifecycle.Precondition.Errorf("somebody has turned the node on; continue the job to plan it again")
 	}
-	return err
+	return nil
 }
 
 // awaitBoot waits for the boot that the run has started. The minimum uptime counts from there.
@@ -122,9 +125,9 @@ func (r *runbook) newService() kubenode.Service {
 	}
 }
 
-// barsPods reports whether the plan's changes keep pods from the node until it is verified. The
-// caller of a mere power operation has drained the node, and decides when it takes pods again.
-func (r *runbook) barsPods() bool {
+// requiresTaint reports whether the plan's changes keep pods from the node until it is verified.
+// The caller of a mere power operation has drained the node, and decides when it takes pods again.
+func (r *runbook) requiresTaint() bool {
 	p := r.procedure
 	leavesSystemAlone := p.spec.Op.isOneOf(OpPowerOff, OpPowerCycle, OpPrepareEtcd) && !p.facts.hasPendingAction()
 	return r.isDisruption && !leavesSystemAlone
@@ -133,7 +136,8 @@ func (r *runbook) barsPods() bool {
 // beginVerification lifts the taint of a node that is up again, unless the runbook has done so.
 func beginVerification(r *runbook) {
 	f := r.facts
-	needsTaint := r.barsPods() || f.isUnverified() && f.Lock.NeedsTaint
+	inheritsTaint := f.isUnverified() && f.Lock.NeedsTaint
+	needsTaint := r.requiresTaint() || inheritsTaint
 	if r.verifyFrom == 0 && needsTaint && f.Node.Role != lifecycle.Storage {
 		r.addHarmlessSteps(r.newService().UntaintStep())
 		r.verifyFrom = len(r.steps)

@@ -22,7 +22,10 @@ import (
 // writesLock reports whether the run makes a lock, or completes the pending items of one.
 func (r *runbook) writesLock() bool {
 	f := r.facts
-	return r.isDisruption || r.returns || f.isUnverified() && slices.ContainsFunc(f.pendingItems(), f.covers)
+	if r.isDisruption || r.returns {
+		return true
+	}
+	return f.isUnverified() && slices.ContainsFunc(f.pendingItems(), f.covers)
 }
 
 // lockBefore returns the lock that must hold if the owner dies in the step next, or nil if the
@@ -32,12 +35,17 @@ func (s *reservation) lockBefore(ctx context.Context, next string) *disruption.L
 	if !r.writesLock() {
 		return nil
 	}
+
 	e := s.firstLock(ctx)
-	isNext := func(c change) bool { return c.id == next }
-	hasChanged := r.isDisruption && (slices.ContainsFunc(r.changes, isNext) || r.needsVerification(ctx))
+	hasChanged := false
+	if r.isDisruption {
+		isAboutToChange := slices.ContainsFunc(r.changes, func(c change) bool { return c.id == next })
+		hasChanged = isAboutToChange || r.needsVerification(ctx)
+	}
 	if hasChanged {
 		e.Job, e.Op, e.Actor = s.requester.subject.Job, s.requester.subject.Op, s.requester.subject.Actor
-		e.NeedsTaint = r.barsPods() || e.NeedsTaint && e.Stage == disruption.Changed
+		inheritsTaint := e.NeedsTaint && e.Stage == disruption.Changed
+		e.NeedsTaint = r.requiresTaint() || inheritsTaint
 		e.Stage = disruption.Changed
 		e.Rebuilds = e.Rebuilds || p.spec.Op == OpRebuild || p.spec.Op.partOf() == OpRebuild
 		if step.Succeeded(ctx, stepid.Backup) {
@@ -45,6 +53,7 @@ func (s *reservation) lockBefore(ctx context.Context, next string) *disruption.L
 			e.Backup = p.facts.Record.Source
 		}
 	}
+
 	switch {
 	case r.isUnfitAfterUncordon(ctx):
 		e.Stage, e.NeedsTaint, e.Unfit = disruption.Changed, true, true
@@ -71,11 +80,13 @@ func (s *reservation) firstLock(ctx context.Context) disruption.Lock {
 	case !s.runbook.isDisruption:
 		e.Stage = disruption.Returned
 	}
+
 	if f.Kube.CordonedByRun != "" && kubenode.RunOfRequest(f.Kube.CordonedByRun) == "" {
 		e.Runs = []string{f.Kube.CordonedByRun} // the other runs have no cordon
 	}
 	e.Runs = append(slices.Clip(e.Runs), step.RunID(ctx))
 	e.Stamp, e.End = s.describeRun().Stamp, ""
+
 	if s.work == nil {
 		s.work = f.Pack()
 	}
@@ -96,8 +107,10 @@ func (s *reservation) listPendingItems(
 	p := s.runbook.procedure
 	hasReturned := step.Succeeded(ctx, stepid.Uncordon)
 	pendingItems := slices.DeleteFunc(slices.Clone(inherited), func(d disruption.PendingItem) bool {
-		isWaived := selectedOf(d).isWaivedBy(p.spec.Waive)
-		return hasReturned && (d.IsAction() || isWaived) || hasChanged && isWaived
+		if selectedOf(d).isWaivedBy(p.spec.Waive) {
+			return hasReturned || hasChanged
+		}
+		return hasReturned && d.IsAction()
 	})
 	remove := func(d disruption.PendingItem) (wasPending bool) {
 		count := len(pendingItems)
@@ -107,17 +120,24 @@ func (s *reservation) listPendingItems(
 		)
 		return len(pendingItems) < count
 	}
+
 	for _, a := range p.facts.Actions {
 		d := s.pendingItemOfAction(ctx, a, next)
-		if !hasChanged && !d.MayRun && (!d.Succeeded || !a.isPending()) {
+		succeededInThisRun := d.Succeeded && a.isPending()
+		if !hasChanged && !d.MayRun && !succeededInThisRun {
 			continue
 		}
 		wasPending := remove(d)
-		isOpen := !d.Succeeded && (wasPending || d.MayRun || a.Phase != BeforeDisruption)
-		if !hasReturned && (isOpen || d.Boot != "") {
+		if hasReturned {
+			continue
+		}
+		isRequired := wasPending || d.MayRun || a.Phase != BeforeDisruption
+		isOpen := isRequired && !d.Succeeded
+		if isOpen || d.Boot != "" {
 			pendingItems = append(pendingItems, d)
 		}
 	}
+
 	for _, c := range slices.Concat(p.facts.allChecks(), p.facts.LaterChecks) {
 		isPending := c.Before.followsDisruption() && c.Name != checkCondition && !c.isWaivedBy(p.spec.Waive)
 		wasDisrupted := c.Name == checkWorkloads && hasUnrecoveredWorkloads(ctx)
@@ -134,8 +154,12 @@ func (s *reservation) pendingItemOfAction(ctx context.Context, a plannedAction, 
 	p, d := s.runbook.procedure, a.asPendingItem()
 	d.Succeeded = !a.hasOpenStep(ctx)
 	d.MayRun = !d.Succeeded && slices.ContainsFunc(a.Steps, func(r journal.StepRecord) bool {
-		return r.Effect != lifecycle.Read && (r.ID == next || mayStillRun(ctx, r.ID))
+		if r.Effect == lifecycle.Read {
+			return false
+		}
+		return r.ID == next || mayStillRun(ctx, r.ID)
 	})
+
 	d.Boot = s.boots[a.Name]
 	if a.Phase == Booted && a.Complete && !p.bootsNode() {
 		d.Boot = p.facts.Boot
@@ -157,15 +181,17 @@ func mayStillRun(ctx context.Context, id string) bool {
 	return last.Type == journal.RecordIntent || last.Kind == lifecycle.Unknown || last.Kind == lifecycle.Timeout
 }
 
-// noteBoots notes the boot in which each action of the phase Booted begins. A node that is
+// recordActionBoots notes the boot in which each action of the phase Booted begins. A node that is
 // unreachable is asked again before the later steps.
-func (s *reservation) noteBoots(ctx context.Context, next string) {
+func (s *reservation) recordActionBoots(ctx context.Context, next string) {
 	p := s.runbook.procedure
 	isNext := func(r journal.StepRecord) bool { return r.ID == next }
 	wasAttempted := func(r journal.StepRecord) bool { return step.WasAttempted(ctx, r.ID) }
 	for _, a := range p.facts.Actions {
-		hasBegun := slices.ContainsFunc(a.Steps, wasAttempted)
-		isDue := hasBegun && s.boots[a.Name] == "" || !hasBegun && slices.ContainsFunc(a.Steps, isNext)
+		isDue := slices.ContainsFunc(a.Steps, isNext)
+		if hasBegun := slices.ContainsFunc(a.Steps, wasAttempted); hasBegun {
+			isDue = s.boots[a.Name] == ""
+		}
 		if a.Phase == Booted && isDue {
 			id, _ := p.facts.newMachine(p.site).Inspect(ctx)
 			s.boots[a.Name] = id.Boot
@@ -180,11 +206,14 @@ func (r *runbook) describeUnfinishedWork(ctx context.Context, next string) strin
 	isVerifying := next == stepid.WaitHealthy || step.WasAttempted(ctx, stepid.WaitHealthy)
 	hasRestarted := step.Succeeded(ctx, stepid.PowerOn) || step.Succeeded(ctx, stepid.Reboot)
 	isRefused := step.AnyFailed(ctx, stepid.Boot) && !journal.LastRecord(ctx, stepid.Boot).Kind.Temporary()
-	if isOpen && !isVerifying && !hasRestarted || isRefused {
+	isBeforeRestart := isOpen && !isVerifying && !hasRestarted
+	if isBeforeRestart || isRefused {
 		return "the " + string(f.JobOp)
 	}
+
+	hasReachedBooted := hasRestarted || !r.bootsNode()
 	for _, a := range f.PlatformActions {
-		if a.Phase == Booted && a.hasOpenStep(ctx) && (hasRestarted || !r.bootsNode()) {
+		if a.Phase == Booted && a.hasOpenStep(ctx) && hasReachedBooted {
 			return a.String()
 		}
 	}
@@ -196,7 +225,8 @@ func (r *runbook) describeOpenFinalSteps(ctx context.Context) string {
 	hasBegun := func(s journal.StepRecord) bool { return step.MayHaveActed(ctx, s.ID) }
 	isOpen := func(s journal.StepRecord) bool { return !step.Succeeded(ctx, s.ID) }
 	for _, a := range r.facts.Actions {
-		if (a.HasPendingFinal || slices.ContainsFunc(a.Steps, hasBegun)) && slices.ContainsFunc(a.Final, isOpen) {
+		needsCleanup := a.HasPendingFinal || slices.ContainsFunc(a.Steps, hasBegun)
+		if needsCleanup && slices.ContainsFunc(a.Final, isOpen) {
 			return "the cleanup of " + a.String()
 		}
 	}
@@ -208,6 +238,7 @@ func (r *runbook) checkNothingIsPending(ctx context.Context) error {
 	if r.reservation == nil || lifecycle.InDryRun(ctx) {
 		return nil
 	}
+
 	p, e := r.procedure, r.reservation.lockBefore(ctx, "")
 	if p.facts.HasUnknownPending && r.reservation.inherited == nil {
 		return newLostLockError(e.Node, "")
@@ -223,6 +254,7 @@ func (r *runbook) checkNothingIsPending(ctx context.Context) error {
 			return newPendingItemError(cmp.Or(r.reservation.inherited, e), d)
 		}
 	}
+
 	if err := p.newReader().checkBackupNotLost(ctx); err != nil {
 		return err
 	}
@@ -233,18 +265,22 @@ func (r *runbook) checkNothingIsPending(ctx context.Context) error {
 }
 
 func (p *procedure) checkStillInBootOf(ctx context.Context, d disruption.PendingItem) error {
-	if i := slices.IndexFunc(p.facts.Actions, func(a plannedAction) bool { return a.Name == d.Name }); i >= 0 &&
-		!p.facts.Actions[i].isPending() {
+	i := slices.IndexFunc(p.facts.Actions, func(a plannedAction) bool { return a.Name == d.Name })
+	if i >= 0 && !p.facts.Actions[i].isPending() {
 		d.Boot = cmp.Or(p.facts.Boot, d.Boot) // planning has found nothing to repeat
 	}
+
 	id, err := p.facts.newMachine(p.site).Inspect(ctx)
-	if err == nil && d.IsDueOn(id.Boot) {
+	if err != nil {
+		return err
+	}
+	if d.IsDueOn(id.Boot) {
 		return lifecycle.Precondition.Errorf(
 			"the node has restarted since the action %s; continue the job to repeat it",
 			d.Name,
 		)
 	}
-	return err
+	return nil
 }
 
 // ownsCordon reports whether the owner of a cordon is a run of the node's disruption.
@@ -273,16 +309,19 @@ func (s *reservation) finalStep(service kubenode.Service) lifecycle.Step {
 // settle puts the node and its lock into the state in which the run leaves them.
 func (s *reservation) settle(ctx context.Context, service kubenode.Service) error {
 	r, hold := s.runbook, s.requester.hold
-	isDone := step.Succeeded(ctx, r.steps[len(r.steps)-1].ID)
+	hasFinished := step.Succeeded(ctx, r.steps[len(r.steps)-1].ID)
 	isCleanedUp := r.describeOpenFinalSteps(ctx) == ""
+	isDone := hasFinished && isCleanedUp
 	s.isVerifying = false
-	if isDone = isDone && isCleanedUp; isDone && r.returns {
+	if isDone && r.returns {
 		return s.endLock(ctx)
 	}
+
 	var e *disruption.Lock
 	if err := s.write(ctx, func(ctx context.Context) error {
 		e = s.lockBefore(ctx, "")
-		if e.End = disruption.Failed; isDone {
+		e.End = disruption.Failed
+		if isDone {
 			e.End = disruption.HandedOver
 		}
 		return hold.Keep(ctx, e)
@@ -292,14 +331,20 @@ func (s *reservation) settle(ctx context.Context, service kubenode.Service) erro
 	if e == nil { // the lock table is unreadable
 		e = s.lockBefore(ctx, "")
 	}
+
 	if e.Stage == disruption.Changed && e.NeedsTaint {
 		if !isDone {
 			lifecycle.SetStepWarning(ctx, e.Node+" stays out of service until its checks pass; continue the job")
 		}
 		return service.KeepOut(ctx)
 	}
-	if err := service.Undo(ctx); err != nil || e.Stage != disruption.Unchanged || len(e.Pending) > 0 || !isCleanedUp {
+	if err := service.Undo(ctx); err != nil {
 		return err
+	}
+
+	keepsLock := e.Stage != disruption.Unchanged || len(e.Pending) > 0 || !isCleanedUp
+	if keepsLock {
+		return nil
 	}
 	return s.write(ctx, hold.End)
 }
@@ -308,9 +353,13 @@ func (s *reservation) settle(ctx context.Context, service kubenode.Service) erro
 func (s *reservation) endLock(ctx context.Context) error {
 	c := s.requester
 	failure := s.write(ctx, c.hold.End)
-	if failure == nil || errors.Is(failure, lifecycle.Conflict) {
+	if failure == nil {
+		return nil
+	}
+	if errors.Is(failure, lifecycle.Conflict) {
 		return failure
 	}
+
 	if table, err := disruption.Read(ctx, c.site.Kube); err == nil && table.Lock(c.node.Name) == nil {
 		return nil
 	}

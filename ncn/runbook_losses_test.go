@@ -114,7 +114,7 @@ func TestRunTellsItsOwnShutdownFromALaterOne(t *testing.T) {
 		{"ready again", interrupted, "True", time.Minute, false},
 	} {
 		p := newScene(with{kubeletReported("b", tt.ready, intent.Add(tt.after))}).asProcedure()
-		require.Equal(t, tt.want, p.wentDownAfterLastLook(tt.run.Context(t.Context()), stepid.PowerOff), tt.name)
+		require.Equal(t, tt.want, p.wentDownAfterFinalCheck(tt.run.Context(t.Context()), stepid.PowerOff), tt.name)
 	}
 }
 

@@ -1,7 +1,6 @@
 package ncn
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -69,6 +68,7 @@ func (n nodeComponents) planUnlock(r *runbook) {
 		r.addSteps(noDisruptionStep(p.facts))
 		return
 	}
+
 	isFit := p.newReader().checkNotLeftArmed
 	if n.machine.Exec != nil {
 		isFit = step.ChainChecks(isFit, n.checkIsBack)
@@ -78,8 +78,12 @@ func (n nodeComponents) planUnlock(r *runbook) {
 		if err != nil && !errors.Is(err, errUnseen) {
 			return err
 		}
-		return cmp.Or(isFit(ctx), err) // isFit has the advice for a node that stays unreachable
+		if err := isFit(ctx); err != nil { // isFit has the advice for a node that stays unreachable
+			return err
+		}
+		return err
 	})
+
 	beginVerification(r)
 	r.checkBefore(Return)
 	n.returnToService(r)

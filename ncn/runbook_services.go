@@ -73,7 +73,7 @@ func (w serviceWatch) probeServices(ctx context.Context) error {
 	for _, probe := range []struct {
 		name   string
 		isUsed bool
-		ask    func(context.Context) (any, error)
+		query  func(context.Context) (any, error)
 	}{
 		{"the installer", s.Installer != nil, func(ctx context.Context) (any, error) {
 			return s.Installer.Status(ctx, node)
@@ -87,7 +87,9 @@ func (w serviceWatch) probeServices(ctx context.Context) error {
 		{"the platform", s.Platform.Ping != nil, func(ctx context.Context) (any, error) {
 			return nil, s.Platform.Ping(ctx, node)
 		}},
-		{"the service that locks BMCs", hasBMC, func(ctx context.Context) (any, error) { return nil, bmc.CheckNotLocked(ctx) }},
+		{"the service that locks BMCs", hasBMC, func(ctx context.Context) (any, error) {
+			return nil, bmc.CheckNotLocked(ctx)
+		}},
 		{"the source of the BMC's password", hasBMC && s.Credentials != nil, func(ctx context.Context) (any, error) {
 			return s.Credentials.Credential(ctx, "bmc/"+bmc.Address().String())
 		}},
@@ -99,7 +101,7 @@ func (w serviceWatch) probeServices(ctx context.Context) error {
 			continue
 		}
 		within, cancel := context.WithTimeout(ctx, time.Minute)
-		_, err := probe.ask(within)
+		_, err := probe.query(within)
 		cancel()
 		if lifecycle.KindOf(err).Temporary() {
 			return step.AsTemporary(fmt.Errorf("%s is unreachable: %w", probe.name, err))
