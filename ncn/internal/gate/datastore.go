@@ -48,10 +48,17 @@ func (p controlPlane) showsEtcdOn(node string) bool {
 
 // haveSameRoles tells apart the servers of RKE2, which may run only etcd, or all except etcd.
 func haveSameRoles(a, b kube.Node) bool {
+	if a.HasEtcdRole() != b.HasEtcdRole() {
+		return false
+	}
+	if !a.HasEtcdRole() {
+		return true
+	}
+
 	const role = "node-role.kubernetes.io/control-plane"
-	_, aServes := a.Labels[role]
-	_, bServes := b.Labels[role]
-	return a.HasEtcdRole() == b.HasEtcdRole() && (!a.HasEtcdRole() || aServes == bServes)
+	_, aHasRole := a.Labels[role]
+	_, bHasRole := b.Labels[role]
+	return aHasRole == bHasRole
 }
 
 // whyUnhealthy returns "" if the Node and its static pods are ready, and if the node lacks no
@@ -64,6 +71,7 @@ func (p controlPlane) whyUnhealthy(node string) string {
 	if !hasPods && !p.nodes[node].IsControlPlane() { // Kubespray may run etcd.service on a worker
 		return ""
 	}
+
 	components := []string{"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"}
 	for _, pod := range p.pods {
 		if ready, _ := pod.Ready(); pod.Node == node && !ready {
@@ -105,12 +113,14 @@ func (c Cluster) canSpareMasterOfUnnamedEtcd(
 	if len(peers) == 0 && c.KeepsControlPlane {
 		return newBlocker("the node is the only master; reboot it, or force the power command")
 	}
+
 	isReady, _ := plane.nodes[node.Name].Ready()
 	for _, peer := range peers {
 		if why := plane.whyUnhealthy(peer.Name); why != "" && isReady {
 			return newBlocker("the control plane on %s is not healthy (%s); repair it first", peer.Name, why)
 		}
 	}
+
 	runsUnit := c.ExternalEtcd && c.mayRunEtcdUnit(ctx, node, isReady, peers)
 	hasOwnMember := runsUnit || findEtcdMember(members, node.Name).Name != ""
 	switch tolerance := etcd.FaultTolerance(members); {
@@ -141,7 +151,10 @@ func (c Cluster) mayRunEtcdUnit(ctx context.Context, master lifecycle.Node, isRe
 	}
 	return isReady && slices.ContainsFunc(peers, func(peer lifecycle.Node) bool {
 		machine, err := c.Inspect(ctx, peer)
-		return err != nil || machine.EtcdRuns || machine.EtcdStopped
+		if err != nil {
+			return true
+		}
+		return machine.EtcdRuns || machine.EtcdStopped
 	})
 }
 
@@ -150,8 +163,10 @@ func (c Cluster) mayRunEtcdUnit(ctx context.Context, master lifecycle.Node, isRe
 func (c Cluster) canSpareEtcdUnit(ctx context.Context, peers []lifecycle.Node) error {
 	running := 0
 	for _, peer := range peers {
-		switch machine, err := c.Inspect(ctx, peer); {
-		case err != nil || machine.EtcdStopped:
+		machine, err := c.Inspect(ctx, peer)
+		isUnreachable := err != nil
+		switch {
+		case isUnreachable || machine.EtcdStopped:
 			return newBlocker("etcd.service runs on the node, but not on %s; repair it first", peer.Name)
 		case machine.EtcdRuns:
 			running++
@@ -184,18 +199,25 @@ func (c Cluster) checkUnnamedMembersHealthy(members []etcd.Member) error {
 // checkControlPlaneHealthy is for every master, whatever the site knows about etcd.
 func (c Cluster) checkControlPlaneHealthy(ctx context.Context, master lifecycle.Node) error {
 	plane, err := c.readControlPlane(ctx, nil, master.Name)
-	if why := plane.whyUnhealthy(master.Name); err == nil && why != "" {
+	if err != nil {
+		return err
+	}
+	if why := plane.whyUnhealthy(master.Name); why != "" {
 		return newTemporaryBlocker("the control plane on %s is not healthy: %s", master.Name, why)
 	}
-	return err
+	return nil
 }
 
 // checkOtherControlPlanes keeps a working control plane up while that of another master is broken.
 func (c Cluster) checkOtherControlPlanes(ctx context.Context, node lifecycle.Node, peers []lifecycle.Node) error {
 	plane, err := c.readControlPlane(ctx, peers, node.Name)
-	if err != nil || plane.whyUnhealthy(node.Name) != "" {
+	if err != nil {
 		return err
 	}
+	if plane.whyUnhealthy(node.Name) != "" {
+		return nil
+	}
+
 	for _, peer := range peers {
 		if why := plane.whyUnhealthy(peer.Name); why != "" {
 			return newTemporaryBlocker("the control plane on %s is not healthy (%s); repair it first", peer.Name, why)

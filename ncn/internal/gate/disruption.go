@@ -157,6 +157,7 @@ func (o Disruption) RecheckMayGoDown(ctx context.Context) error {
 		}
 		return o.Cluster.MayGoDown(ctx, o.Node)
 	}
+
 	var last error
 	err := o.Cluster.WaitUntilUnblocked(ctx, o.Node.Name+" to be ready to go down", recheckTimeout,
 		func(ctx context.Context) error {

@@ -87,6 +87,7 @@ func (c Cluster) listEtcdMembers(ctx context.Context, masters []lifecycle.Node) 
 	if c.ExternalEtcd {
 		return nil, nil
 	}
+
 	labeled, err := nodelist.ControlPlane(ctx, c.Kube)
 	if err != nil {
 		return nil, err
@@ -95,6 +96,7 @@ func (c Cluster) listEtcdMembers(ctx context.Context, masters []lifecycle.Node) 
 	if err != nil {
 		return nil, err
 	}
+
 	nodes := plane.nodes
 	names := slices.DeleteFunc(slices.Collect(maps.Keys(nodes)), func(name string) bool {
 		return !nodes[name].IsControlPlane()
@@ -102,18 +104,22 @@ func (c Cluster) listEtcdMembers(ctx context.Context, masters []lifecycle.Node) 
 	for _, m := range masters {
 		names = append(names, m.Name)
 	}
-	if hasRole := func(name string) bool { return nodes[name].HasEtcdRole() }; slices.ContainsFunc(names, hasRole) {
+	hasRole := func(name string) bool { return nodes[name].HasEtcdRole() }
+	if slices.ContainsFunc(names, hasRole) {
 		names = slices.DeleteFunc(names, func(name string) bool { return !hasRole(name) })
 	}
 	slices.Sort(names)
 	names = slices.Compact(names)
+
 	var members []etcd.Member
 	for i, name := range names {
 		why := plane.whyUnhealthy(name)
 		at := slices.IndexFunc(masters, func(n lifecycle.Node) bool { return n.Name == name })
 		if at >= 0 && why == "" {
-			switch machine, err := c.Inspect(ctx, masters[at]); {
-			case err != nil || machine.EtcdStopped:
+			machine, err := c.Inspect(ctx, masters[at])
+			isUnreachable := err != nil
+			switch {
+			case isUnreachable || machine.EtcdStopped:
 				why = "the node is unreachable, or etcd.service does not run"
 			case len(names) > 1 && !machine.EtcdRuns && !plane.showsEtcdOn(name):
 				why = "the node shows no sign of etcd; " + adviceIfElsewhere
@@ -142,13 +148,15 @@ func (c Cluster) checkMachineMatchesKubeNode(ctx context.Context, node lifecycle
 	if c.Inspect == nil || node.Role == lifecycle.Storage {
 		return nil
 	}
-	m, unreachable := c.Inspect(ctx, node)
-	if unreachable != nil || m.Wiped {
+	m, err := c.Inspect(ctx, node)
+	isUnreachable := err != nil
+	if isUnreachable || m.Wiped {
 		return ctx.Err()
 	}
 	if m.EtcdRuns && node.Role == lifecycle.Worker {
 		return newBlocker("etcd runs on the node; give it the role master in the inventory")
 	}
+
 	own, err := c.Kube.Node(ctx, node.Name)
 	isMissing := errors.Is(err, lifecycle.NotFound)
 	if err != nil && !isMissing {
@@ -157,12 +165,13 @@ func (c Cluster) checkMachineMatchesKubeNode(ctx context.Context, node lifecycle
 	if !isMissing && own.BootID == m.BootID {
 		return c.checkBootIDNotCopied(ctx, node, m)
 	}
+
 	all, err := jobscope.ReadOnceInPreview(ctx, c.Kube.Nodes)
 	if err != nil {
 		return err
 	}
-	if i := slices.IndexFunc(all, func(n kube.Node) bool { return n.BootID == m.BootID }); i >= 0 &&
-		all[i].Name != node.Name {
+	i := slices.IndexFunc(all, func(n kube.Node) bool { return n.BootID == m.BootID })
+	if i >= 0 && all[i].Name != node.Name {
 		return newOtherNodeBlocker(all[i])
 	}
 	if ready, _ := own.Ready(); ready {
@@ -202,28 +211,30 @@ func newOtherNodeBlocker(n kube.Node) error {
 // drained either.
 func (c Cluster) checkKubeMatchesInventory(ctx context.Context, all []kube.Node) error {
 	ready := slices.DeleteFunc(slices.Clone(all), func(n kube.Node) bool { ok, _ := n.Ready(); return !ok })
-	asked := 0
+	if len(ready) == 0 {
+		return nil
+	}
+
+	probed := 0
 	for _, n := range ready {
 		peer, err := c.Inventory.Node(ctx, n.Name)
-		if err != nil && !errors.Is(err, lifecycle.NotFound) {
-			return err
+		if errors.Is(err, lifecycle.NotFound) {
+			continue
 		}
 		if err != nil {
-			continue
+			return err
 		}
 		if m, err := c.Inspect(ctx, peer); err == nil && m.BootID == n.BootID {
 			return nil
 		}
-		if asked++; asked == maxWitnesses {
+		probed++
+		if probed == maxProbedNodes {
 			break
 		}
-	}
-	if len(ready) == 0 {
-		return nil
 	}
 	return newTemporaryBlocker(
 		"no Node in Kubernetes matches this machine or any other machine of the inventory; check the kubeconfig")
 }
 
-// maxWitnesses is the number of other nodes that checkKubeMatchesInventory tries.
-const maxWitnesses = 10
+// maxProbedNodes is the number of other nodes that checkKubeMatchesInventory tries.
+const maxProbedNodes = 10

@@ -41,9 +41,13 @@ func (c Cluster) isBackOnBoot(ctx context.Context, node lifecycle.Node, up *Upti
 // IsStillBack is IsBack after a heartbeat of the kubelet that is newer than the call, and on the
 // boot that WaitBackInService has seen. No clocks of two machines are compared.
 func (c Cluster) IsStillBack(ctx context.Context, node lifecycle.Node, up *Uptime) error {
-	if err := c.isBackOnBoot(ctx, node, up); err != nil || node.Role == lifecycle.Storage {
+	if err := c.isBackOnBoot(ctx, node, up); err != nil {
 		return err
 	}
+	if node.Role == lifecycle.Storage {
+		return nil
+	}
+
 	if err := c.awaitHeartbeat(ctx, node.Name); err != nil {
 		return err
 	}
@@ -76,6 +80,7 @@ func (c Cluster) awaitHeartbeat(ctx context.Context, node string) error {
 		if err := step.CheckInterrupted(ctx); err != nil {
 			return err
 		}
+
 		pause := time.Until(first.Add(heartbeatInterval))
 		if pause <= 0 {
 			pause = heartbeatInterval / 5
@@ -107,12 +112,13 @@ func (c Cluster) WaitBackInService(ctx context.Context, node lifecycle.Node, up 
 		if ctx.Err() == nil {
 			isWiped = m.Wiped && !m.RunsCeph
 		}
-		if err == nil {
-			err = boot.checkMinUptime(c.MinUptime)
-		}
 		if err != nil {
 			return err
 		}
+		if err := boot.checkMinUptime(c.MinUptime); err != nil {
+			return err
+		}
+
 		up.setCheckedBoot(m.BootID)
 		return c.checkNodeHealthy(ctx, node, m)
 	})

@@ -1,7 +1,6 @@
 package gate
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -37,7 +36,10 @@ func (c Cluster) CanSpare(ctx context.Context, node lifecycle.Node) error {
 	if sameNode != nil && !IsTemporaryBlocker(sameNode) {
 		return sameNode
 	}
-	return cmp.Or(c.canSpare(ctx, node), sameNode)
+	if err := c.canSpare(ctx, node); err != nil {
+		return err
+	}
+	return sameNode
 }
 
 func (c Cluster) canSpare(ctx context.Context, node lifecycle.Node) error {
@@ -51,6 +53,7 @@ func (c Cluster) canSpare(ctx context.Context, node lifecycle.Node) error {
 	if node.Role == lifecycle.Storage {
 		return c.canSpareStorage(ctx, node, peers)
 	}
+
 	var labeled []string
 	if c.Etcd == nil {
 		if labeled, err = nodelist.ControlPlane(ctx, c.Kube); err != nil {
@@ -65,7 +68,7 @@ func (c Cluster) canSpare(ctx context.Context, node lifecycle.Node) error {
 }
 
 func (c Cluster) findSpareWorker(ctx context.Context, node lifecycle.Node) error {
-	if c.isLikelySpareUp(ctx, node) {
+	if c.hasCachedSpare(ctx, node) {
 		return nil
 	}
 	list, err := nodelist.All(ctx, c.Kube)
@@ -82,32 +85,43 @@ func (c Cluster) findSpareWorker(ctx context.Context, node lifecycle.Node) error
 // lastSpare caches the name of the worker that the job last found in service.
 type lastSpare struct{ name atomic.Value }
 
-// isLikelySpareUp passes the gate of a worker without listing all nodes. Only the names of other
+// hasCachedSpare passes the gate of a worker without listing all nodes. Only the names of other
 // workers are cached; their state is read again. At most one machine is probed. If the result is
 // false, the full check decides.
-func (c Cluster) isLikelySpareUp(ctx context.Context, node lifecycle.Node) bool {
+func (c Cluster) hasCachedSpare(ctx context.Context, node lifecycle.Node) bool {
 	if len(nodelist.Hints(ctx)) == 0 {
 		return false
 	}
 	own, err := c.Kube.Node(ctx, node.Name)
-	if err != nil && !errors.Is(err, lifecycle.NotFound) || own.IsControlPlane() {
+	if err != nil && !errors.Is(err, lifecycle.NotFound) {
 		return false
 	}
+	if own.IsControlPlane() {
+		return false
+	}
+
 	for _, name := range c.listLikelySpares(ctx, node.Name, own) {
 		peer, err := c.Inventory.Node(ctx, name)
-		if err != nil && !errors.Is(err, lifecycle.NotFound) {
-			return false
-		}
-		if err != nil || peer.Role != lifecycle.Worker || peer.Name != name {
+		if errors.Is(err, lifecycle.NotFound) {
 			continue
 		}
-		n, err := c.Kube.Node(ctx, name)
-		if err != nil && !errors.Is(err, lifecycle.NotFound) {
+		if err != nil {
 			return false
 		}
-		if err == nil && c.seemsSpare(ctx, n, own) {
+		if peer.Role != lifecycle.Worker || peer.Name != name {
+			continue
+		}
+
+		n, err := c.Kube.Node(ctx, name)
+		if errors.Is(err, lifecycle.NotFound) {
+			continue
+		}
+		if err != nil {
+			return false
+		}
+		if c.appearsAvailable(ctx, n, own) {
 			jobscope.SharedValue[lastSpare](ctx).name.Store(name)
-			return c.whyNoSpare(ctx, peer, n) == ""
+			return c.whyCannotTakePods(ctx, peer, n) == ""
 		}
 	}
 	return false
@@ -124,17 +138,17 @@ func (c Cluster) listLikelySpares(ctx context.Context, node string, own kube.Nod
 		if len(names) == maxNames {
 			break
 		}
-		if n.Name != node && n.Name != last && !n.IsControlPlane() && c.seemsSpare(ctx, n, own) {
+		if n.Name != node && n.Name != last && !n.IsControlPlane() && c.appearsAvailable(ctx, n, own) {
 			names = append(names, n.Name)
 		}
 	}
 	return names
 }
 
-// seemsSpare judges by Kubernetes alone whether n can take the pods of own.
-func (c Cluster) seemsSpare(ctx context.Context, n, own kube.Node) bool {
+// appearsAvailable judges by Kubernetes alone whether n can take the pods of own.
+func (c Cluster) appearsAvailable(ctx context.Context, n, own kube.Node) bool {
 	c.Inspect = nil
-	return !isReservedAgainst(n, own) && c.whyNoSpare(ctx, lifecycle.Node{Name: n.Name}, n) == ""
+	return !hasUntoleratedTaint(n, own) && c.whyCannotTakePods(ctx, lifecycle.Node{Name: n.Name}, n) == ""
 }
 
 // canSpareWorker requires another worker in service that takes the same pods. The pods of the only
@@ -146,28 +160,29 @@ func (c Cluster) canSpareWorker(
 		return newBlocker("Kubernetes has the node in its control plane; give it the role master in the inventory")
 	}
 	peers = slices.DeleteFunc(peers, func(peer lifecycle.Node) bool {
-		return isReservedAgainst(nodes[peer.Name], nodes[node.Name])
+		return hasUntoleratedTaint(nodes[peer.Name], nodes[node.Name])
 	})
 	if ready, _ := nodes[node.Name].Ready(); !ready || len(peers) == 0 {
 		return nil
 	}
-	var disruptions []string
+
+	var reasons []string
 	for _, peer := range peers {
-		why := c.whyNoSpare(ctx, peer, nodes[peer.Name])
+		why := c.whyCannotTakePods(ctx, peer, nodes[peer.Name])
 		if why == "" {
 			jobscope.SharedValue[lastSpare](ctx).name.Store(peer.Name)
 			return nil
 		}
-		disruptions = append(disruptions, peer.Name+": "+why)
+		reasons = append(reasons, peer.Name+": "+why)
 	}
 	if c.isWiped(ctx, node) {
 		return nil
 	}
-	return newTemporaryBlocker("no other worker can take its pods (%s); bring one back", joinFirstFive(disruptions))
+	return newTemporaryBlocker("no other worker can take its pods (%s); bring one back", joinFirstFive(reasons))
 }
 
-// whyNoSpare returns the reason why a worker takes no evicted pods now, or "".
-func (c Cluster) whyNoSpare(ctx context.Context, peer lifecycle.Node, n kube.Node) string {
+// whyCannotTakePods returns the reason why a worker takes no evicted pods now, or "".
+func (c Cluster) whyCannotTakePods(ctx context.Context, peer lifecycle.Node, n kube.Node) string {
 	if why := c.whyOutOfService(ctx, peer, n); why != "" {
 		return why
 	}
@@ -182,9 +197,9 @@ func (c Cluster) whyNoSpare(ctx context.Context, peer lifecycle.Node, n kube.Nod
 	return ""
 }
 
-// isReservedAgainst reports whether peer has a lasting taint that the pods of own need not
+// hasUntoleratedTaint reports whether peer has a lasting taint that the pods of own need not
 // tolerate.
-func isReservedAgainst(peer, own kube.Node) bool {
+func hasUntoleratedTaint(peer, own kube.Node) bool {
 	return slices.ContainsFunc(peer.Taints, func(t kube.Taint) bool {
 		return KeepsPodsAwayForGood(t) && !slices.Contains(own.Taints, t)
 	})
@@ -206,6 +221,7 @@ func (c Cluster) canSpareMaster(
 			return newBlocker("Kubernetes has %s in its control plane; add it to the inventory as a master", name)
 		}
 	}
+
 	members, err := c.listEtcdMembers(ctx, append(slices.Clip(peers), node))
 	if err != nil {
 		return err
@@ -218,6 +234,7 @@ func (c Cluster) canSpareMaster(
 	if !own.Healthy && c.isWiped(ctx, node) {
 		return nil
 	}
+
 	for _, peer := range peers {
 		var why string
 		if ready, _ := nodes[node.Name].Ready(); ready {
@@ -236,6 +253,7 @@ func (c Cluster) canSpareMaster(
 				"the master %s is not a member of etcd, or its member has not started; bring it back first", peer.Name)
 		}
 	}
+
 	if areUnnamed {
 		return c.canSpareMasterOfUnnamedEtcd(ctx, node, peers, members)
 	}
@@ -282,17 +300,25 @@ func (c Cluster) canSpareStorage(ctx context.Context, node lifecycle.Node, peers
 // unless the storage node itself is the cause, because the node will count as back only with a
 // healthy Ceph.
 func (c Cluster) CheckCanStartMaintenance(ctx context.Context, node lifecycle.Node) error {
-	if err := c.CanSpare(ctx, node); err != nil || node.Role != lifecycle.Storage {
+	if err := c.CanSpare(ctx, node); err != nil {
 		return err
 	}
+	if node.Role != lifecycle.Storage {
+		return nil
+	}
+
 	status, err := c.Ceph(ctx, node.Name)
-	if err != nil || status.Healthy {
+	if err != nil {
 		return err
+	}
+	if status.Healthy {
+		return nil
 	}
 	unhealthy := newTemporaryBlocker("%s", status.DescribeUnhealthy())
 	if !status.InHealthCheck {
 		return unhealthy
 	}
+
 	peers, err := c.listSameRolePeers(ctx, node)
 	if err != nil {
 		return err
@@ -335,9 +361,13 @@ func (c Cluster) checkNodeDrained(ctx context.Context, node lifecycle.Node) erro
 	if len(pods) > 0 {
 		return newBlocker("pods run on the node (%s); drain it first", joinFirstFive(pods))
 	}
+
 	n, err := c.Kube.Node(ctx, node.Name)
-	if ready, _ := n.Ready(); err != nil || !ready { // it gets no pods, serves none, and unmounts nothing
+	if err != nil {
 		return err
+	}
+	if ready, _ := n.Ready(); !ready { // it gets no pods, serves none, and unmounts nothing
+		return nil
 	}
 	if !n.Unschedulable && node.Role == lifecycle.Worker && !c.isWiped(ctx, node) {
 		return newBlocker("the node is not cordoned, and may get a pod at any moment; drain it first")
@@ -346,9 +376,13 @@ func (c Cluster) checkNodeDrained(ctx context.Context, node lifecycle.Node) erro
 		return newTemporaryBlocker("the pod %s tolerates the cordon, and may not be disrupted now: %s", blocked[0].Pod,
 			blocked[0].Reason)
 	}
+
 	volumes, err := kube.AttachedVolumes(ctx, c.Kube, node.Name, c.Drain...)
-	if err != nil || len(volumes) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(volumes) == 0 {
+		return nil
 	}
 	return newTemporaryBlocker("volumes are still attached (%s); see kubectl get volumeattachments",
 		joinFirstFive(volumes))
@@ -386,10 +420,14 @@ func (c Cluster) CheckEvictable(ctx context.Context, node lifecycle.Node) error 
 	if err := p.RefusalError(); err != nil {
 		return err
 	}
-	if i := slices.IndexFunc(p.BlockedPods(), func(f kube.PodPrediction) bool { return len(f.Budgets) > 1 }); i >= 0 {
-		return newBlocker("the pod %s can never be evicted: %s", p.BlockedPods()[i].Pod, p.BlockedPods()[i].Reason)
+
+	blocked := p.BlockedPods()
+	for _, f := range blocked {
+		if len(f.Budgets) > 1 {
+			return newBlocker("the pod %s can never be evicted: %s", f.Pod, f.Reason)
+		}
 	}
-	for _, f := range p.BlockedPods() {
+	for _, f := range blocked {
 		if slices.ContainsFunc(f.Budgets, func(b kube.BudgetStatus) bool { return b.Allowed == 0 }) {
 			return newTemporaryBlocker("the pod %s cannot be evicted now: %s", f.Pod, f.Reason)
 		}

@@ -94,6 +94,7 @@ func (d Drain) cordonAndEvict(ctx context.Context) error {
 	if err == nil {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
 	defer cancel()
 	return errors.Join(err, kube.Uncordon(ctx, d.Node.API, node, d.Node.kubeOptions(kube.WithOwner(d.owner(ctx)))...))
@@ -122,8 +123,11 @@ func markBlocked(err error) error {
 // waitForDatabases is skipped once the node's own drain has begun, which may make the checks fail.
 func (d Drain) waitForDatabases(ctx context.Context) error {
 	n, err := d.Node.API.Node(ctx, d.Disruption.Node.Name)
-	if err != nil || kube.CordonedBy(n) == d.owner(ctx) {
+	if err != nil {
 		return err
+	}
+	if kube.CordonedBy(n) == d.owner(ctx) {
+		return nil
 	}
 	return step.ChainChecks(d.WaitForDatabases)(ctx)
 }
@@ -161,14 +165,19 @@ func (d Drain) checkNoForeignCordon(ctx context.Context) error {
 		return nil
 	}
 	n, err := d.Node.API.Node(ctx, d.Disruption.Node.Name)
-	by := kube.CordonedBy(n)
-	if err == nil && n.Unschedulable && by != step.RunID(ctx) && (by == "" || by != d.Node.CordonedByRun) &&
-		!d.Node.Snapshot.Cordoned {
-		err = lifecycle.Precondition.Errorf(
+	if err != nil {
+		return err
+	}
+
+	owner := kube.CordonedBy(n)
+	isInherited := owner != "" && owner == d.Node.CordonedByRun
+	isOurs := owner == step.RunID(ctx) || isInherited
+	if n.Unschedulable && !isOurs && !d.Node.Snapshot.Cordoned {
+		return lifecycle.Precondition.Errorf(
 			"somebody cordoned the node after the plan was made, and the cordon would be lost; ask why, and " +
 				"make a new plan")
 	}
-	return err
+	return nil
 }
 
 // predictionSatisfies applies test to the current drain prediction. A node that was not in
@@ -182,8 +191,10 @@ func (d Drain) predictionSatisfies(ctx context.Context, test func(*kube.Predicti
 		return false, lifecycle.Precondition.Errorf(
 			"the node was in Kubernetes when the plan was made, and is not any more; " +
 				"check that this is the right cluster, and make a new plan")
-	case err != nil || !test(p):
+	case err != nil:
 		return false, err
+	case !test(p):
+		return false, nil
 	}
 	return true, d.checkNoForeignCordon(ctx)
 }
@@ -194,9 +205,12 @@ func (d Drain) CheckCordoned(ctx context.Context) error {
 		return nil
 	}
 	cordoned, err := d.predictionSatisfies(ctx, func(p *kube.Prediction) bool { return p.Cordoned })
-	if err == nil && !cordoned {
-		err = lifecycle.Precondition.Errorf(
+	if err != nil {
+		return err
+	}
+	if !cordoned {
+		return lifecycle.Precondition.Errorf(
 			"the node was drained, but is no longer cordoned: find out who uses it, and make a new plan")
 	}
-	return err
+	return nil
 }

@@ -66,7 +66,8 @@ func HasLostLabels(now, had kube.NodeSnapshot) bool {
 func (n Node) stateToRestore(ctx context.Context) kube.NodeSnapshot {
 	m := n.Snapshot
 	now, err := n.API.Node(ctx, n.Machine.Node.Name)
-	if err == nil && (now.Annotations[rejoinedKey] != "" || WasRecreated(now.Annotations)) {
+	wasRestored := now.Annotations[rejoinedKey] != "" || WasRecreated(now.Annotations)
+	if err == nil && wasRestored {
 		m.Labels, m.Taints = nil, nil
 	}
 	m.Node, m.Annotations = n.Machine.Node.Name, map[string]string{rejoinedKey: "true"}
@@ -98,8 +99,12 @@ func (n Node) ReplaceNodeObjectAfter(mayDelete step.Check) lifecycle.Step {
 		Summary: "give " + n.Machine.Node.Name + " a new, cordoned Node in Kubernetes",
 		Help:    "Check Kubernetes, then continue the job.",
 		Precondition: func(ctx context.Context) error {
-			if now, err := n.readIfPresent(ctx); err != nil || !n.isPlanned(now) {
+			now, err := n.readIfPresent(ctx)
+			if err != nil {
 				return err
+			}
+			if !n.isPlanned(now) {
+				return nil
 			}
 			return mayDelete(ctx)
 		},
@@ -135,6 +140,7 @@ func (n Node) replace(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	opts := n.kubeOptions(kube.WithTimeout(step.SettleTimeout), kube.WithPowerOffCheck(n.IsOff))
 	if n.isPlanned(now) {
 		// This owner may have other permissions than the planner.
@@ -148,7 +154,9 @@ func (n Node) replace(ctx context.Context) error {
 	if err := kube.RecreateNode(ctx, n.API, n.successorOf(now), opts...); err != nil {
 		return err
 	}
-	switch now, err = n.readIfPresent(ctx); {
+
+	now, err = n.readIfPresent(ctx)
+	switch {
 	case err != nil:
 		return err
 	case now.UID == "" || n.isPlanned(now):
@@ -213,7 +221,11 @@ func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 				return false, err
 			}
 			now, err := n.API.Node(ctx, node)
-			return err == nil && !workload.HasUnverifiedTaint(now) && (now.Unschedulable || !cordons), err
+			if err != nil {
+				return false, err
+			}
+			needsCordon := cordons && !now.Unschedulable
+			return !workload.HasUnverifiedTaint(now) && !needsCordon, nil
 		},
 		Do: func(ctx context.Context) error {
 			if now, _ := n.API.Node(ctx, node); cordons || workload.HasUnverifiedTaint(now) {

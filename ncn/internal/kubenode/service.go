@@ -182,25 +182,26 @@ func (s Service) tryStep(id, summary string, apply func(context.Context, kube.No
 // somebody uncordons it. Each poll also observes the pods, so that the time for which they must
 // stay ready overlaps with these steps.
 func (s Service) KeepCordonedDuring(steps []lifecycle.Step) {
-	var lookedAt time.Time
+	var polledAt time.Time
 	interval := s.Node.Machine.PollInterval()
 	interval -= interval / 101 // out of step with the polls of the checks
-	look := func(ctx context.Context) {
+	poll := func(ctx context.Context) {
 		_ = guard.Call("the watch", func() error { return s.tryChange(ctx, s.watchVerification) }) // repeated soon
-		lookedAt = time.Now()
+		polledAt = time.Now()
 	}
+
 	for i, watched := range steps {
 		steps[i].Do = func(ctx context.Context) error {
 			var watcher sync.WaitGroup
 			defer watcher.Wait()
 			watch, stop := context.WithCancel(context.WithValue(ctx, runenv.InterruptKey{}, runenv.BesideStep{}))
 			defer stop()
-			if time.Since(lookedAt) >= interval {
-				look(watch)
+			if time.Since(polledAt) >= interval {
+				poll(watch)
 			}
 			watcher.Go(func() {
-				for clock.Sleep(watch, interval-time.Since(lookedAt)) == nil {
-					look(watch)
+				for clock.Sleep(watch, interval-time.Since(polledAt)) == nil {
+					poll(watch)
 				}
 			})
 			return watched.Do(ctx)
@@ -256,11 +257,15 @@ func (s Service) ReturnStep(before step.Check) lifecycle.Step {
 // operator has asked for it.
 func (s Service) returnVerified(ctx context.Context, now kube.Node) error {
 	owner := kube.CordonedBy(now)
-	isOurs := owner != "" && (owner == s.Node.CordonedByRun || s.OwnsCordon(ctx, owner))
+	isOurs := false
+	if owner != "" {
+		isOurs = owner == s.Node.CordonedByRun || s.OwnsCordon(ctx, owner)
+	}
 	if !isOurs && HasCordonOfRun(now) {
 		return lifecycle.Precondition.Errorf(
 			"the node stays cordoned, because run %s has not finished its work on it; continue that run's job", owner)
 	}
+
 	if err := s.untaint(ctx, now); err != nil {
 		return err
 	}
@@ -285,8 +290,11 @@ func (s Service) TryTaint(ctx context.Context) {
 // Undo removes the taint and the cordon of a disruption from a node that needs no verification.
 func (s Service) Undo(ctx context.Context) error {
 	return s.change(ctx, step.SettleTimeout, func(ctx context.Context, now kube.Node) error {
-		if err := s.untaint(ctx, now); err != nil || !now.Unschedulable {
+		if err := s.untaint(ctx, now); err != nil {
 			return err
+		}
+		if !now.Unschedulable {
+			return nil
 		}
 		if owner := kube.CordonedBy(now); s.OwnsCordon(ctx, owner) {
 			return s.uncordon(ctx, owner)

@@ -45,7 +45,7 @@ type Guard struct {
 	hasCheckedStore, hasSeenNode bool
 	seenAt                       time.Time // when the installation responded this owner after a resume
 	unreachableSince             time.Time
-	isOutOfSight                 bool // at the resume, the node was unreachable, and had not been seen for hours
+	wasUnobserved                bool // at the resume, the node was unreachable, and had not been seen for hours
 }
 
 var (
@@ -72,9 +72,11 @@ func (g *Guard) checkLog(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if g.newest, err = g.Log.readNewest(ctx, g.newest); err != nil {
+	g.newest, err = g.Log.readNewest(ctx, g.newest)
+	if err != nil {
 		return fmt.Errorf("the backup store cannot be read: %w", err)
 	}
+
 	p := g.newest
 	isAdopted := g.Spends != "" && p.Run == g.Spends && p.Stage == Spent
 	isAsPlanned := p.Serial == g.Serial || isAdopted
@@ -103,6 +105,7 @@ func (g *Guard) checkNodeAfterResume(ctx context.Context) error {
 	if e, _ := lifecycle.ExecutionFrom(ctx); !e.Resumed || g.hasSeenNode {
 		return nil
 	}
+
 	id, loginErr := g.Machine.ReadVerifiedIdentity(ctx)
 	isReachable := loginErr == nil
 	hasTurnedOn := step.MayHaveBooted(ctx)
@@ -111,17 +114,18 @@ func (g *Guard) checkNodeAfterResume(ctx context.Context) error {
 	switch {
 	case isReachable && g.isLaterInstallation(ctx, id):
 		return overtakenBy(errLaterInstallation)
-	case !isReachable && shouldRespond && lifecycle.KindOf(loginErr).Temporary() && g.isPatient():
+	case !isReachable && shouldRespond && lifecycle.KindOf(loginErr).Temporary() && g.isInGracePeriod():
 		return loginErr // the engine asks again
 	case !isReachable && shouldRespond, !hasTurnedOn && hasOtherKey:
 		return lifecycle.Precondition.Errorf("%w; continue the job to look at the node again", loginErr)
 	case !hasTurnedOn && isReachable && g.Grant != nil && g.Grant.Unreachable:
 		return machine.ErrReachableAgain()
 	}
+
 	if isReachable && id.Installed == g.Installation {
 		g.seenAt = time.Now()
 	}
-	g.isOutOfSight = !isReachable && g.Grant != nil && !g.Current().WasSeenRecently()
+	g.wasUnobserved = !isReachable && g.Grant != nil && !g.Current().WasSeenRecently()
 	g.hasSeenNode = ctx.Err() == nil
 	return ctx.Err()
 }
@@ -153,8 +157,8 @@ func (g *Guard) isLaterInstallation(ctx context.Context, id machine.Identity) bo
 	return !isOld && g.Installation != ""
 }
 
-// isPatient reports whether an unreachable node may still get time to respond.
-func (g *Guard) isPatient() bool {
+// isInGracePeriod reports whether an unreachable node may still get time to respond.
+func (g *Guard) isInGracePeriod() bool {
 	if g.unreachableSince.IsZero() {
 		g.unreachableSince = time.Now()
 	}
@@ -170,8 +174,11 @@ func (g *Guard) checkNotOvertaken(ctx context.Context) error {
 
 // checkPermit refuses unless the run's permit still names what is on the node's disks.
 func (g *Guard) checkPermit(ctx context.Context) error {
-	if err := g.checkNotOvertaken(ctx); err != nil || lifecycle.InDryRun(ctx) {
+	if err := g.checkNotOvertaken(ctx); err != nil {
 		return err
+	}
+	if lifecycle.InDryRun(ctx) {
+		return nil
 	}
 	if !g.holdsPermit() || g.newest.Stage == Spent {
 		return overtakenBy(errLaterInstallation)
@@ -192,15 +199,16 @@ func (g *Guard) checkConsentHolds(ctx context.Context) error {
 // broken node may fetch its boot script again and again until the run has turned it off.
 func (g *Guard) checkNodeUnchanged(ctx context.Context, p Permit) error {
 	const advice = "; continue the job to look at the node again"
-	if g.isOutOfSight && p.AcceptedBy == "" {
+	if g.wasUnobserved && p.AcceptedBy == "" {
 		return lifecycle.Precondition.Errorf("the node has not been seen for hours, and may have served since" + advice)
 	}
-	if g.isOutOfSight && g.Log.HasConsentExpired(p.Time) {
+	if g.wasUnobserved && g.Log.HasConsentExpired(p.Time) {
 		return lifecycle.Precondition.Errorf("the consent is hours old, and the node may have served since" + advice)
 	}
 	if err := step.ChainChecks(g.CheckHasNotServed)(ctx); err != nil {
 		return err
 	}
+
 	if e, _ := lifecycle.ExecutionFrom(ctx); !e.Resumed && p.Stage == Granted {
 		return nil
 	}
@@ -208,11 +216,14 @@ func (g *Guard) checkNodeUnchanged(ctx context.Context, p Permit) error {
 		return nil
 	}
 	hasBooted, err := g.Log.IsSightOutdated(ctx, p.LastFetch, p.Time)
-	if err == nil && hasBooted {
-		err = lifecycle.Precondition.Errorf(
+	if err != nil {
+		return err
+	}
+	if hasBooted {
+		return lifecycle.Precondition.Errorf(
 			"the node's boot script was fetched meanwhile, so it may have a new installation" + advice)
 	}
-	return err
+	return nil
 }
 
 // BeforeChange returns a step that changes nothing once the run is overtaken.

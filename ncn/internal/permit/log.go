@@ -69,8 +69,11 @@ func listNewestSerials(ctx context.Context, store backup.Store, prefix string) (
 // Read returns the newest permit, and asks the installer whether the node has booted under it.
 func (l Log) Read(ctx context.Context) (State, error) {
 	p, err := l.readNewest(ctx, Permit{})
-	if err != nil || p.Serial == 0 || p.Stage == Spent {
+	if err != nil {
 		return State{Permit: p}, err
+	}
+	if p.Serial == 0 || p.Stage == Spent {
+		return State{Permit: p}, nil
 	}
 	if p.Installation != Unknown && l.IsRefused != nil && l.IsRefused(ctx, p.Run) {
 		return State{Permit: p}, nil
@@ -92,7 +95,10 @@ func (l Log) HasBootedSince(ctx context.Context, lastFetch int64) (bool, error) 
 		return true, nil
 	}
 	last, err := l.LastFetch(ctx)
-	return err != nil || last != lastFetch, err
+	if err != nil {
+		return true, err
+	}
+	return last != lastFetch, nil
 }
 
 // IsSightOutdated is HasBootedSince for a permit or a consent that was given at some time. If the
@@ -114,11 +120,14 @@ func (l Log) readNewest(ctx context.Context, known Permit) (Permit, error) {
 	serials, err := listNewestSerials(ctx, l.Store, rootPrefix+l.Node.Name+"/")
 	serial := serials[l.Node.Name]
 	switch {
-	case err != nil, serial == 0:
+	case err != nil:
 		return Permit{}, err
+	case serial == 0:
+		return Permit{}, nil
 	case serial == known.Serial && known.Stage != Damaged:
 		return known, nil
 	}
+
 	body, err := l.Store.Get(ctx, l.keyOf(serial))
 	if err != nil {
 		return Permit{}, err
@@ -151,10 +160,11 @@ func (l Log) append(ctx context.Context, p Permit) error {
 	if err != nil {
 		return err
 	}
+
 	err = l.Store.Put(ctx, l.keyOf(p.Serial), bytes.NewReader(append(data, '\n')))
 	if errors.Is(err, lifecycle.Conflict) { // a store may have repeated the request
-		stored, unread := l.readNewest(ctx, Permit{})
-		if unread == nil && stored.Run == p.Run && stored.Stage == p.Stage {
+		stored, readErr := l.readNewest(ctx, Permit{})
+		if readErr == nil && stored.Run == p.Run && stored.Stage == p.Stage {
 			return nil
 		}
 	}

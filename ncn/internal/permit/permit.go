@@ -100,7 +100,12 @@ func (p Permit) AwaitsInstallation() bool { return p.Stage == Erased || p.Stage 
 
 // HasWiped reports whether the node was wiped under this permit or an earlier one, and no new
 // installation was seen since.
-func (p Permit) HasWiped() bool { return p.Stage == Erased || p.FollowsWipe && p.Stage != Spent }
+func (p Permit) HasWiped() bool {
+	if p.Stage == Erased {
+		return true
+	}
+	return p.FollowsWipe && p.Stage != Spent
+}
 
 // SightLifetime is how long a node that is off is taken to be as it was last seen. Nothing records
 // a boot from disk, or a disk that is pulled.
@@ -133,8 +138,13 @@ func (p Permit) SpentBy(id machine.Identity, seenBy string) Permit {
 // ConfirmsImage reports whether id is the installation that has spent the permit, and so has the
 // permit's image. nil stands for any image.
 func (p Permit) ConfirmsImage(id machine.Identity, image *machine.Image) bool {
-	hasImage := image == nil || p.After != nil && *p.After == *image
-	return p.Stage == Spent && p.Newest.ID == id.Installed && hasImage
+	if p.Stage != Spent || p.Newest.ID != id.Installed {
+		return false
+	}
+	if image == nil {
+		return true
+	}
+	return p.After != nil && *p.After == *image
 }
 
 // State is a node's newest permit, with the evidence of its use.

@@ -66,7 +66,8 @@ func (g *Guard) appendWithEvidence(ctx context.Context, p Permit) (err error) {
 	if !p.Unreachable && g.Machine.CheckSameBoot(ctx) == nil {
 		p.LastSeen = time.Now().UTC()
 	}
-	if p.LastFetch, err = g.Log.LastFetch(ctx); err != nil {
+	p.LastFetch, err = g.Log.LastFetch(ctx)
+	if err != nil {
 		return err
 	}
 	return g.Log.append(ctx, p)

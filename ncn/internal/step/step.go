@@ -113,8 +113,9 @@ func TryDisruption(ctx context.Context, send func() error) error {
 		return err
 	}
 	err := send()
-	if kind := lifecycle.KindOf(err); kind == lifecycle.Unavailable || kind == lifecycle.Precondition ||
-		kind == lifecycle.Invalid {
+	kind := lifecycle.KindOf(err)
+	hadNoEffect := kind == lifecycle.Unavailable || kind == lifecycle.Precondition || kind == lifecycle.Invalid
+	if hadNoEffect {
 		lifecycle.RetractEffect(ctx)
 	}
 	return err
