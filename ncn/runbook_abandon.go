@@ -10,9 +10,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// awaitEvictedStep returns the final step for a run that drains its node, and then gives up before
-// it changes the node. The evictions were a disruption all the same, so the next node must not be
-// drained until the workloads have recovered.
+// awaitEvictedStep returns the final step for a run that drains its node and then gives up before
+// changing it. The evictions still disrupted the workloads, so the next node must not be drained
+// until they have recovered.
 func (r *runbook) awaitEvictedStep() lifecycle.Step {
 	timeout := r.site.Timeouts.stepTimeouts().ForServices() + r.site.minReady()
 	return skipUnless(lifecycle.Step{
@@ -20,7 +20,7 @@ func (r *runbook) awaitEvictedStep() lifecycle.Step {
 		Summary: "if the drain was abandoned, uncordon " + r.facts.Node.Name + " and wait for the evicted workloads",
 		Help:    "Run kubectl describe on the pods named in the error. Repair them, then continue the job.",
 		Do: func(ctx context.Context) error {
-			if !r.writesLock() { // a plain drain, which has undone its own cordon
+			if !r.writesLock() { // a standalone drain, which has already undone its own cordon
 				return r.recordIfUnrecovered(ctx, r.waitForEvicted(ctx, timeout))
 			}
 			if err := r.newService().Undo(ctx); err != nil {
@@ -31,7 +31,7 @@ func (r *runbook) awaitEvictedStep() lifecycle.Step {
 	}, r.hasAbandonedDrain)
 }
 
-// hasAbandonedDrain reports whether the run of ctx ends early with a node that it has only drained.
+// hasAbandonedDrain reports whether the current run is ending early after only draining its node.
 func (r *runbook) hasAbandonedDrain(ctx context.Context) bool {
 	hasFinished := step.Succeeded(ctx, r.steps[len(r.steps)-1].ID)
 	if hasFinished || !step.MayHaveActed(ctx, stepid.Drain) {
@@ -56,8 +56,8 @@ func (r *runbook) waitForEvicted(ctx context.Context, timeout time.Duration) err
 		})
 }
 
-// recordIfUnrecovered gives the node of a plain drain a lock after a failed wait, so that it
-// holds back later jobs. Other runs write that lock in their last final step.
+// recordIfUnrecovered locks the node of a standalone drain if the wait for its workloads failed,
+// which holds back later jobs. Other runs write this lock in their last final step.
 func (r *runbook) recordIfUnrecovered(ctx context.Context, failure error) error {
 	if failure == nil || r.facts.Lock != nil {
 		return failure

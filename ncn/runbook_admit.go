@@ -18,16 +18,17 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// orderSteps follows the order of a rebuild without a wipe, mostly at an asking installer.
+// orderSteps builds the steps that track the installation order of a rebuild without a wipe. Most
+// of them are for an installer that requests admission before it writes.
 type orderSteps struct {
 	installSteps
-	lastFetch                   int64  // at planning
-	replaces                    string // the installation that responded at planning
+	lastFetch                   int64  // as of planning time
+	replaces                    string // the installation that was running at planning time
 	hasNoBMC                    bool
 	bootTimeout, installTimeout time.Duration
 }
 
-// describeArming lets the step "arm" say what the next boot does.
+// describeArming makes the summary of the "arm" step describe what the next boot does.
 func (o orderSteps) describeArming(arm lifecycle.Step) lifecycle.Step {
 	if !o.site.installerAsks() {
 		arm.Summary += "; disks are not enforced"
@@ -38,7 +39,8 @@ func (o orderSteps) describeArming(arm lifecycle.Step) lifecycle.Step {
 	return arm
 }
 
-// stage returns the progress of the run's order, or an error if the order has ended badly.
+// stage returns the progress of the run's order, or an error if the order is missing, was refused
+// or has failed.
 func (o orderSteps) stage(ctx context.Context) (InstallStage, error) {
 	status, err := o.status(ctx)
 	reason := printable.SanitizeLine(status.Reason, 1000)
@@ -53,7 +55,8 @@ func (o orderSteps) stage(ctx context.Context) (InstallStage, error) {
 		if !o.order.Unreachable {
 			return status.Stage, lifecycle.Precondition.Errorf(refusal, reason, "correct that")
 		}
-		advice := "correct that, or name other disks (option disks)" // the planned ones may have been replaced
+		// The planned disks may have been replaced.
+		advice := "correct that, or name other disks (option disks)"
 		if o.order.UUID != "" && o.hasNoBMC {
 			advice += ", or accept a replaced board (accept: " + lossBoard + ")"
 		}
@@ -72,7 +75,7 @@ func (o orderSteps) mayHaveBegun(ctx context.Context) bool {
 	return step.MayHaveActed(ctx, stepid.Admit) && !o.isRefused(ctx, o.order.ID)
 }
 
-// hasReached returns a Done function for some stages.
+// hasReached returns a Done function that reports whether the order is in one of the stages.
 func (o orderSteps) hasReached(stages ...InstallStage) func(context.Context) (bool, error) {
 	return func(ctx context.Context) (bool, error) {
 		stage, err := o.stage(ctx)
@@ -80,7 +83,7 @@ func (o orderSteps) hasReached(stages ...InstallStage) func(context.Context) (bo
 	}
 }
 
-// waitFor polls until isDone holds. A cancel ends the wait.
+// waitFor polls until isDone returns true. Canceling the run ends the wait.
 func (o orderSteps) waitFor(
 	ctx context.Context, what, why string, timeout time.Duration, isDone func(context.Context) (bool, error),
 ) error {
@@ -97,7 +100,8 @@ func (o orderSteps) waitFor(
 		})
 }
 
-// rebootStep restarts a node without a BMC. A repeated command ends only the boot of the plan.
+// rebootStep restarts a node that has no BMC. Repeating the command is safe, because it only ends
+// the boot that the plan was made for.
 func (o orderSteps) rebootStep(restart *boot.Restart, before step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.Reboot, Effect: lifecycle.Idempotent, Disrupts: true, Timeout: step.SettleTimeout,
@@ -116,8 +120,8 @@ func (o orderSteps) rebootStep(restart *boot.Restart, before step.Check) lifecyc
 	}
 }
 
-// checkNotFetched refuses a node that has rebooted by itself, and so escaped the last look at its
-// files.
+// checkNotFetched refuses a node that has rebooted by itself, because it bypassed the final check
+// of its files.
 func (o orderSteps) checkNotFetched(ctx context.Context) error {
 	fetched, err := o.hasFetched(ctx)
 	if fetched {
@@ -180,7 +184,7 @@ func (o orderSteps) checkNotBootedFromDisk(ctx context.Context) error {
 		"boot order, DHCP, and that it asks from the address in the inventory, then continue the job")
 }
 
-// waitForRequestStep waits until the installer has shown its board and disks.
+// waitForRequestStep waits until the installer has reported the node's board and disks.
 func (o orderSteps) waitForRequestStep() lifecycle.Step {
 	hasAsked := o.hasReached(InstallAsking, InstallBegun, InstallDone)
 	return lifecycle.Step{
@@ -204,8 +208,8 @@ func (o orderSteps) waitForRequestStep() lifecycle.Step {
 	}
 }
 
-// checkInstallerWaits refuses unless the installer has asked, and no installed system responds at
-// the node's address. Any program on such a system could have sent the request.
+// checkInstallerWaits verifies that the installer has requested admission, and that no installed
+// system responds at the node's address. Any program on such a system could have sent the request.
 func (o orderSteps) checkInstallerWaits(ctx context.Context) error {
 	if _, err := o.stage(ctx); err != nil {
 		return err
@@ -217,7 +221,8 @@ func (o orderSteps) checkInstallerWaits(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// removeNodeStep replaces the Node object of a machine that runs the installer, and so no pods.
+// removeNodeStep replaces the Node object while the machine is running the installer, and therefore
+// no pods.
 func (o orderSteps) removeNodeStep(node kubenode.Node, before step.Check) lifecycle.Step {
 	node.IsOff = o.hasReached(InstallAsking, InstallBegun, InstallDone)
 	s := node.ReplaceNodeObjectAfter(before)
@@ -225,8 +230,8 @@ func (o orderSteps) removeNodeStep(node kubenode.Node, before step.Check) lifecy
 	return s
 }
 
-// admitStep lets the installer write, and waits until it has got that response. unmounted are the
-// mount points of kept disks that the new system does not get.
+// admitStep allows the installer to write, and waits until it has received the permission.
+// unmounted lists the mount points of preserved disks that the new system will not mount.
 func (o orderSteps) admitStep(unmounted []string, before ...step.Check) lifecycle.Step {
 	hasBegun := o.hasReached(InstallBegun, InstallDone)
 	summary := "let the installer erase " + describeDisks(o.order.Erase)
@@ -283,7 +288,8 @@ func (o orderSteps) waitForEndStep() lifecycle.Step {
 					if err != nil {
 						return false, err
 					}
-					if !done && o.isOldSystemUp(ctx) { // the installer's response was lost
+					if !done && o.isOldSystemUp(ctx) {
+						// The response that admitted the installer was lost.
 						return false, lifecycle.Precondition.Errorf("the node has booted its old system before the " +
 							"installer wrote anything; continue the job")
 					}
@@ -298,9 +304,10 @@ func (o orderSteps) isOldSystemUp(ctx context.Context) bool {
 	return err == nil && id.Installed != "" && id.Installed == o.replaces
 }
 
-// waitForOldSystemStep is a final step. An installer that waits gets its refusal only while some
-// process serves it, so the run must not end before the node is back. A node that hangs on its
-// way to the installer is restarted by its BMC.
+// waitForOldSystemStep returns a final step that waits for the old system to boot. A waiting
+// installer only receives its refusal while some process serves its requests, so the run must not
+// end before the node is up again. If the node hangs on its way to the installer, the step
+// power-cycles it through its BMC.
 func (o orderSteps) waitForOldSystemStep(restart *boot.Restart) lifecycle.Step {
 	const advice = "restart the node: its disks are intact, and it boots its old system"
 	return lifecycle.Step{
@@ -310,7 +317,7 @@ func (o orderSteps) waitForOldSystemStep(restart *boot.Restart) lifecycle.Step {
 		Help: "Check the node's console, and " + advice + ".",
 		Do: func(ctx context.Context) error {
 			isUp := func(ctx context.Context) (bool, error) {
-				_, _ = o.probeStatus(ctx) // an installer may serve only while a run asks it
+				_, _ = o.probeStatus(ctx) // some installers only serve requests while a run polls them
 				id, loginErr := o.machine.Inspect(ctx)
 				isRunning := loginErr == nil && !id.Stopping && id.Installed != ""
 				if !isRunning {

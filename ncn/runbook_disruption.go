@@ -13,23 +13,26 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// This file has the parts of the procedure that all roles and operations share, in their order.
+// This file contains the parts of the procedure that all roles and operations share, in the order
+// in which they run.
 
-// prepareDisruption adds what comes before every disruption, while the node serves.
+// prepareDisruption adds the checks and actions that precede every disruption, while the node is
+// still in service.
 func prepareDisruption(r *runbook) {
 	r.checkBefore(Disruption)
 	r.phase(BeforeDisruption, nil, nil)
 	r.changes = nil
 }
 
-// omitDisruption is prepareDisruption and waitUntilSafeToStop for a node that is out of service
-// already.
+// omitDisruption replaces prepareDisruption and waitUntilSafeToStop for a node that is already out
+// of service.
 func omitDisruption(r *runbook) {
 	r.omitMoments(Planning, Disruption, Shutdown)
 	r.omitPhases(BeforeDisruption, Drained)
 }
 
-// precheckEviction returns the planning check of a drain, which also fills in the preview.
+// precheckEviction returns the planning check for a drain. The check also records unevictable pods
+// for the preview.
 func (r *runbook) precheckEviction(disruption gate.Disruption) step.Check {
 	disruption.Cluster.OnPrediction = func(p *kube.Prediction) {
 		for _, pod := range p.BlockedPods() {
@@ -41,36 +44,37 @@ func (r *runbook) precheckEviction(disruption gate.Disruption) step.Check {
 	return disruption.PrecheckEviction
 }
 
-// takeOut drains a master or worker, waits until the cluster can tolerate the loss of it, and adds
-// the phase Drained. The checks in before precede the drain.
+// takeOut drains a master or worker, waits until the cluster can tolerate its loss, and adds the
+// Drained phase. The checks in before run ahead of the drain.
 func (n nodeComponents) takeOut(r *runbook, before ...step.Check) {
 	r.addDrain(n.drain.CordonAndEvictStep(before...))
 	n.waitUntilSafeToStop(r, n.drain.Disruption)
 	n.phaseDrained(r, n.drain.CheckCordoned, n.drain.Disruption.RecheckMayGoDown)
 }
 
-// waitUntilSafeToStop waits until an empty node may go down. The checks in before precede the wait.
+// waitUntilSafeToStop waits until a drained node can safely go down. The checks in before run ahead
+// of the wait.
 func (n nodeComponents) waitUntilSafeToStop(r *runbook, disruption gate.Disruption, before ...step.Check) {
 	r.checkBefore(Shutdown)
 	r.addSteps(disruption.WaitMayGoDownStep(before...))
 }
 
-// phaseDrained adds the actions on a node that is out of service. Each may restart the node, so the
-// gate is asked again before each, and the node must be up after each.
+// phaseDrained adds the actions that run while the node is out of service. Any of them may restart
+// the node, so the gate is rechecked before each action, and the node must be up again after it.
 func (n nodeComponents) phaseDrained(r *runbook, mayGoDown ...step.Check) {
 	if r.requiresTaint() && n.machine.Node.Role != lifecycle.Storage {
 		r.addHarmlessSteps(r.newService().TaintStep())
 	}
 	gate := step.ChainChecks(step.SkipRestInDryRun, step.ChainChecks(mayGoDown...))
 	r.phase(Drained, gate, func(action string) []lifecycle.Step {
-		if n.machine.BootID == "" { // the node did not respond at planning
+		if n.machine.BootID == "" { // the node was unreachable at planning time
 			return nil
 		}
 		return []lifecycle.Step{n.disruption.WaitStablyUpStep("up-after-" + action)}
 	})
 }
 
-// phaseOff adds the actions on a node that is off.
+// phaseOff adds the actions that run while the node is off.
 func (n nodeComponents) phaseOff(r *runbook) {
 	r.phase(Off, step.ChainChecks(step.SkipRestInDryRun, n.checkStillOff), nil)
 }
@@ -86,7 +90,8 @@ func (n nodeComponents) checkStillOff(ctx context.Context) error {
 	return nil
 }
 
-// awaitBoot waits for the boot that the run has started. The minimum uptime counts from there.
+// awaitBoot waits for the boot that the run has started. The minimum uptime is counted from then
+// on.
 func (n nodeComponents) awaitBoot(r *runbook) {
 	steps := n.restart.WaitForBootSteps()
 	last := len(steps) - 1
@@ -94,8 +99,8 @@ func (n nodeComponents) awaitBoot(r *runbook) {
 	r.addSteps(steps...)
 }
 
-// verify waits until the node is back, so that no check sees its old state, and adds the checks for
-// the return to service.
+// verify adds the checks for the return to service. It first waits until the node is healthy, so
+// that no check sees the node's old state.
 func (n nodeComponents) verify(r *runbook) {
 	beginVerification(r)
 	r.addVerifications(n.disruption.WaitBackInServiceStep(r.uptime))
@@ -103,7 +108,7 @@ func (n nodeComponents) verify(r *runbook) {
 }
 
 // returnToService uncordons a master or worker, adds the steps in then, and waits until the next
-// node may go. No other function lets a node that a run has changed take pods again.
+// node can be started. It is the only function that lets a changed node accept pods again.
 func (n nodeComponents) returnToService(r *runbook, then ...lifecycle.Step) {
 	r.watchCordonDuringVerification()
 	r.returns = true
@@ -125,15 +130,17 @@ func (r *runbook) newService() kubenode.Service {
 	}
 }
 
-// requiresTaint reports whether the plan's changes keep pods from the node until it is verified.
-// The caller of a mere power operation has drained the node, and decides when it takes pods again.
+// requiresTaint reports whether the plan's changes must keep pods off the node until it is
+// verified. A plain power operation needs no taint: its caller has drained the node, and decides
+// when it accepts pods again.
 func (r *runbook) requiresTaint() bool {
 	p := r.procedure
 	leavesSystemAlone := p.spec.Op.isOneOf(OpPowerOff, OpPowerCycle, OpPrepareEtcd) && !p.facts.hasPendingAction()
 	return r.isDisruption && !leavesSystemAlone
 }
 
-// beginVerification lifts the taint of a node that is up again, unless the runbook has done so.
+// beginVerification removes the taint from a node that is up again, unless the runbook already has
+// that step.
 func beginVerification(r *runbook) {
 	f := r.facts
 	inheritsTaint := f.isUnverified() && f.Lock.NeedsTaint
@@ -144,20 +151,22 @@ func beginVerification(r *runbook) {
 	}
 }
 
-// watchCordonDuringVerification covers the steps since beginVerification.
+// watchCordonDuringVerification keeps the node cordoned during the steps added since
+// beginVerification.
 func (r *runbook) watchCordonDuringVerification() {
 	if r.verifyFrom > 0 {
 		r.newService().KeepCordonedDuring(r.steps[r.verifyFrom:])
 	}
 }
 
-// phaseBooted adds the actions on a node that is up again.
+// phaseBooted adds the actions that run once the node is up again.
 func phaseBooted(r *runbook) {
 	beginVerification(r)
 	r.phase(Booted, nil, nil)
 }
 
-// beginFinishing begins the rest of a rebuild that has already installed the node.
+// beginFinishing adds the first steps of a plan that completes a rebuild whose new system is
+// already installed.
 func (n nodeComponents) beginFinishing(r *runbook) {
 	omitDisruption(r)
 	r.isDisruption = true
@@ -171,14 +180,16 @@ func (n nodeComponents) identifyByBMCStep() lifecycle.Step {
 	return n.bmc.IdentifyUnreachableNodeStep(n.disruption.Cluster.Inventory, n.recovery.Record.UUID)
 }
 
-// armWhileOffStep arms a node whose disks no wipe has checked. The checks in before run first.
+// armWhileOffStep arms a node whose disks have not been checked by a wipe. The checks in before run
+// first.
 func (n nodeComponents) armWhileOffStep(before ...step.Check) lifecycle.Step {
 	arm := n.install.armStep()
 	arm.Precondition = step.ChainChecks(step.SkipRestInDryRun, step.ChainChecks(before...), n.bmc.CheckOff)
 	return arm
 }
 
-// awaitNetworkBoot waits for the boot after a power-on. A new installation spends the permit.
+// awaitNetworkBoot waits for the boot that follows a power-on. If that boot installs a new system,
+// the permit is marked as spent.
 func (n nodeComponents) awaitNetworkBoot(r *runbook) {
 	installs := r.isUnderPermit
 	r.isUnderPermit = false
@@ -195,14 +206,15 @@ func (n nodeComponents) awaitInstalledSystem(r *runbook) {
 	r.addHarmlessSteps(r.guard.SpendStep())
 }
 
-// awaitBootScriptFetch adds nothing for an installer that does not see boots.
+// awaitBootScriptFetch waits for the node to fetch its boot script. It adds nothing if the
+// installer does not track boots.
 func (n nodeComponents) awaitBootScriptFetch(r *runbook) {
 	if n.restart.LastFetch != boot.FetchUnknown {
 		r.addSteps(n.restart.WaitBootScriptFetchStep())
 	}
 }
 
-// restoreFiles puts the node's files back, and adds the phase Restored.
+// restoreFiles restores the node's files, and adds the Restored phase.
 func (n nodeComponents) restoreFiles(r *runbook) {
 	restore := n.files.RestoreStep()
 	restore.Precondition = step.ChainChecks(restore.Precondition, r.checkRestoreSparesPods)
@@ -210,15 +222,15 @@ func (n nodeComponents) restoreFiles(r *runbook) {
 	r.phase(Restored, nil, nil)
 }
 
-// restoreJoinAndReturn takes a new installation of a master or worker into service.
+// restoreJoinAndReturn puts a newly installed master or worker into service.
 func (n nodeComponents) restoreJoinAndReturn(r *runbook) {
 	n.restoreFiles(r)
 	n.joinKubernetes(r)
 	n.verifyRebuiltNode(r)
 }
 
-// joinKubernetes gives a new installation its kept disks, lets it register, and gives its Node the
-// old labels and a cordon.
+// joinKubernetes mounts the preserved disks on a new installation, lets it register with
+// Kubernetes, restores the labels of its Node, and cordons it.
 func (n nodeComponents) joinKubernetes(r *runbook) {
 	mounts, _ := r.facts.keptMounts()
 	r.addSteps(r.verifyMirrorSteps(n.machine)...)
@@ -228,14 +240,15 @@ func (n nodeComponents) joinKubernetes(r *runbook) {
 	r.addSteps(n.rejoin)
 }
 
-// verifyRebuiltNode ends the rebuild of a master or worker.
+// verifyRebuiltNode adds the last steps of the rebuild of a master or worker.
 func (n nodeComponents) verifyRebuiltNode(r *runbook) {
 	phaseBooted(r)
 	n.verify(r)
 	n.returnToService(r, n.files.MarkRebuildCompleteStep())
 }
 
-// clearLeftOverride lets a plan without a boot restore the override for the job's failed run.
+// clearLeftOverride restores the boot override if an earlier run of the job failed before doing so.
+// It is for plans that do not boot the node.
 func (n nodeComponents) clearLeftOverride(r *runbook) {
 	if n.bmc.IsLeftByFailedRun {
 		r.addHarmlessSteps(n.bmc.ClearBootOverrideStep())

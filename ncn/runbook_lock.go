@@ -16,10 +16,11 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// This file computes a node's lock in the lock table from the progress of its run, and has
-// the steps that end the lock.
+// This file computes a node's maintenance lock from the progress of its run, and contains the steps
+// that release the lock.
 
-// writesLock reports whether the run makes a lock, or completes the pending items of one.
+// writesLock reports whether the run creates a lock, or completes the pending items of an existing
+// one.
 func (r *runbook) writesLock() bool {
 	f := r.facts
 	if r.isDisruption || r.returns {
@@ -28,8 +29,9 @@ func (r *runbook) writesLock() bool {
 	return f.isUnverified() && slices.ContainsFunc(f.pendingItems(), f.covers)
 }
 
-// lockBefore returns the lock that must hold if the owner dies in the step next, or nil if the
-// run writes none. For "", the result is the lock that holds now.
+// lockBefore returns the lock that must be in the table in case the owner dies during the step
+// next, or nil if the run writes no lock. If next is "", it returns the lock for the run's current
+// state.
 func (s *reservation) lockBefore(ctx context.Context, next string) *disruption.Lock {
 	r, p := s.runbook, s.runbook.procedure
 	if !r.writesLock() {
@@ -59,7 +61,7 @@ func (s *reservation) lockBefore(ctx context.Context, next string) *disruption.L
 		e.Stage, e.NeedsTaint, e.Unfit = disruption.Changed, true, true
 	case step.Succeeded(ctx, stepid.Uncordon):
 		e.Stage, e.Unfit, e.Unfinished = disruption.Returned, false, ""
-	case hasUnrecoveredWorkloads(ctx): // as if the check after a reboot had failed
+	case hasUnrecoveredWorkloads(ctx): // treated like a failed check after a reboot
 		e.Stage, e.Unfinished = disruption.Returned, ""
 	case hasChanged, s.inherited == nil && r.isDisruption:
 		e.Unfinished = r.describeUnfinishedWork(ctx, next)
@@ -69,7 +71,7 @@ func (s *reservation) lockBefore(ctx context.Context, next string) *disruption.L
 	return &e
 }
 
-// firstLock returns the lock before the run's first change.
+// firstLock returns the lock as it is before the run's first change.
 func (s *reservation) firstLock(ctx context.Context) disruption.Lock {
 	f := s.runbook.facts
 	e := disruption.Lock{Subject: s.requester.subject, Stage: disruption.Unchanged}
@@ -82,7 +84,7 @@ func (s *reservation) firstLock(ctx context.Context) disruption.Lock {
 	}
 
 	if f.Kube.CordonedByRun != "" && kubenode.RunOfRequest(f.Kube.CordonedByRun) == "" {
-		e.Runs = []string{f.Kube.CordonedByRun} // the other runs have no cordon
+		e.Runs = []string{f.Kube.CordonedByRun} // only this earlier run still owns a cordon
 	}
 	e.Runs = append(slices.Clip(e.Runs), step.RunID(ctx))
 	e.Stamp, e.End = s.describeRun().Stamp, ""
@@ -96,8 +98,8 @@ func (s *reservation) firstLock(ctx context.Context) disruption.Lock {
 	return e
 }
 
-// listPendingItems returns the inherited pending items that the run has not paid, and the run's
-// own.
+// listPendingItems returns the inherited pending items that the run has not completed, and the
+// run's own.
 func (s *reservation) listPendingItems(
 	ctx context.Context,
 	inherited []disruption.PendingItem,
@@ -167,8 +169,8 @@ func (s *reservation) pendingItemOfAction(ctx context.Context, a plannedAction, 
 	return d
 }
 
-// mayStillRun reports whether a step of an action has begun, and nobody has seen it end. A script
-// continues when the run stops waiting for it.
+// mayStillRun reports whether a step of an action has begun without being seen to end. A script
+// keeps running on the node when the run stops waiting for it.
 func mayStillRun(ctx context.Context, id string) bool {
 	last := journal.LastRecord(ctx, id)
 	switch {
@@ -176,13 +178,13 @@ func mayStillRun(ctx context.Context, id string) bool {
 		return false
 	case last.Kind == lifecycle.Canceled:
 		execution, _ := lifecycle.ExecutionFrom(ctx)
-		return execution.Resumed // else the step itself has seen the cancel
+		return execution.Resumed // without a resume, the step itself handled the cancellation
 	}
 	return last.Type == journal.RecordIntent || last.Kind == lifecycle.Unknown || last.Kind == lifecycle.Timeout
 }
 
-// recordActionBoots notes the boot in which each action of the phase Booted begins. A node that is
-// unreachable is asked again before the later steps.
+// recordActionBoots records the ID of the boot in which each action of the Booted phase begins. If
+// the node is unreachable, it is queried again before later steps.
 func (s *reservation) recordActionBoots(ctx context.Context, next string) {
 	p := s.runbook.procedure
 	isNext := func(r journal.StepRecord) bool { return r.ID == next }
@@ -199,7 +201,7 @@ func (s *reservation) recordActionBoots(ctx context.Context, next string) {
 	}
 }
 
-// describeUnfinishedWork returns disruption.Lock.Unfinished.
+// describeUnfinishedWork returns the value for disruption.Lock.Unfinished.
 func (r *runbook) describeUnfinishedWork(ctx context.Context, next string) string {
 	f := r.facts
 	isOpen := next != ""
@@ -220,7 +222,8 @@ func (r *runbook) describeUnfinishedWork(ctx context.Context, next string) strin
 	return ""
 }
 
-// describeOpenFinalSteps names an action that has begun, and whose final steps have not succeeded.
+// describeOpenFinalSteps names an action that has begun but whose final steps have not all
+// succeeded, or returns "".
 func (r *runbook) describeOpenFinalSteps(ctx context.Context) string {
 	hasBegun := func(s journal.StepRecord) bool { return step.MayHaveActed(ctx, s.ID) }
 	isOpen := func(s journal.StepRecord) bool { return !step.Succeeded(ctx, s.ID) }
@@ -233,7 +236,7 @@ func (r *runbook) describeOpenFinalSteps(ctx context.Context) string {
 	return ""
 }
 
-// checkNothingIsPending is the last look before a node returns to service (I20).
+// checkNothingIsPending is the final check before a node returns to service (I20).
 func (r *runbook) checkNothingIsPending(ctx context.Context) error {
 	if r.reservation == nil || lifecycle.InDryRun(ctx) {
 		return nil
@@ -267,7 +270,7 @@ func (r *runbook) checkNothingIsPending(ctx context.Context) error {
 func (p *procedure) checkStillInBootOf(ctx context.Context, d disruption.PendingItem) error {
 	i := slices.IndexFunc(p.facts.Actions, func(a plannedAction) bool { return a.Name == d.Name })
 	if i >= 0 && !p.facts.Actions[i].isPending() {
-		d.Boot = cmp.Or(p.facts.Boot, d.Boot) // planning has found nothing to repeat
+		d.Boot = cmp.Or(p.facts.Boot, d.Boot) // planning found that the action need not be repeated
 	}
 
 	id, err := p.facts.newMachine(p.site).Inspect(ctx)
@@ -283,12 +286,13 @@ func (p *procedure) checkStillInBootOf(ctx context.Context, d disruption.Pending
 	return nil
 }
 
-// ownsCordon reports whether the owner of a cordon is a run of the node's disruption.
+// ownsCordon reports whether the owner of a cordon is one of the runs in the node's current
+// disruption.
 func (r *runbook) ownsCordon(ctx context.Context, owner string) bool {
 	return r.reservation != nil && slices.Contains(r.reservation.firstLock(ctx).Runs, owner)
 }
 
-// finalStep is the last final step of each run that writes a lock.
+// finalStep returns the last final step of every run that writes a lock.
 func (s *reservation) finalStep(service kubenode.Service) lifecycle.Step {
 	name := s.requester.node.Name
 	return lifecycle.Step{
@@ -306,7 +310,7 @@ func (s *reservation) finalStep(service kubenode.Service) lifecycle.Step {
 	}
 }
 
-// settle puts the node and its lock into the state in which the run leaves them.
+// settle brings the node and its lock into the state in which the run should leave them.
 func (s *reservation) settle(ctx context.Context, service kubenode.Service) error {
 	r, hold := s.runbook, s.requester.hold
 	hasFinished := step.Succeeded(ctx, r.steps[len(r.steps)-1].ID)
@@ -349,7 +353,8 @@ func (s *reservation) settle(ctx context.Context, service kubenode.Service) erro
 	return s.write(ctx, hold.End)
 }
 
-// endLock removes the node's lock. A run that could never write one has nothing to remove.
+// endLock removes the node's lock. A failure is ignored if the node has no lock, which happens when
+// the run was never able to write one.
 func (s *reservation) endLock(ctx context.Context) error {
 	c := s.requester
 	failure := s.write(ctx, c.hold.End)
@@ -366,8 +371,8 @@ func (s *reservation) endLock(ctx context.Context) error {
 	return failure
 }
 
-// write changes the lock table in a step. A record that is damaged does not fail the repair of a
-// node.
+// write updates the lock table from within a step. A damaged lock table only causes a warning, so
+// that it cannot prevent the repair of a node.
 func (s *reservation) write(ctx context.Context, change func(context.Context) error) error {
 	return lifecycle.Wait(ctx, "the lock table", s.requester.site.pollInterval(), step.SettleTimeout,
 		func(ctx context.Context) (bool, string, error) {
@@ -385,7 +390,7 @@ func (s *reservation) write(ctx context.Context, change func(context.Context) er
 		})
 }
 
-// planForcedUnlock ends the lock of a node, the node's pending actions and checks.
+// planForcedUnlock removes a node's lock, and with it the node's pending actions and checks.
 func (n nodeComponents) planForcedUnlock(r *runbook) {
 	r.addSteps(lifecycle.Step{
 		ID: stepid.Unlock, Effect: lifecycle.Idempotent, Timeout: 2 * step.SettleTimeout,

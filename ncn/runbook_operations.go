@@ -10,7 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// planPostRebuildKube returns a master or worker that has its files.
+// planPostRebuildKube returns a master or worker to service after its files have been restored.
 func (n nodeComponents) planPostRebuildKube(r *runbook) {
 	r.addPlanningChecks(r.newReader().precheckBackupNotLost)
 	r.isDisruption = r.facts.Joins || r.facts.hasPendingAction()
@@ -47,7 +47,8 @@ func (n nodeComponents) planValidate(r *runbook) {
 	r.checkBefore(Return)
 }
 
-// planPostRebuild is for masters and workers, whose actions and checks belong to post-rebuild-kube.
+// planPostRebuild is for masters and workers. Their actions and checks run in post-rebuild-kube
+// instead.
 func (n nodeComponents) planPostRebuild(r *runbook) {
 	r.leaveReturnToLaterOperation()
 	r.addSteps(n.install.disarmStep(stepid.Disarm))
@@ -60,7 +61,7 @@ func (n nodeComponents) planDrain(r *runbook) {
 	r.addDrain(n.drain.CordonAndEvictStep())
 }
 
-// planUnlock verifies and returns a node. A node that is not back is refused at once.
+// planUnlock verifies a node and returns it to service. An unhealthy node is refused immediately.
 func (n nodeComponents) planUnlock(r *runbook) {
 	p := r.procedure
 	if n.kube.CordonedByRun == "" && p.facts.Lock == nil {
@@ -78,7 +79,9 @@ func (n nodeComponents) planUnlock(r *runbook) {
 		if err != nil && !errors.Is(err, errUnseen) {
 			return err
 		}
-		if err := isFit(ctx); err != nil { // isFit has the advice for a node that stays unreachable
+		// The error from isFit takes precedence, because it explains what to do about a node that
+		// remains unreachable.
+		if err := isFit(ctx); err != nil {
 			return err
 		}
 		return err

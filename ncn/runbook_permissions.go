@@ -9,9 +9,9 @@ import (
 	"github.com/ncnkit/lifecycle/internal/workload"
 )
 
-// checkKubePermissions refuses to erase a node that the account could not return to service. It
-// tries the requests that a run would otherwise send for the first time after the erase.
-// TestMissingPermissionIsFoundBeforeTheErase fails if one is missing here.
+// checkKubePermissions refuses to erase a node if the account does not have the RBAC permissions to
+// return it to service. It tries the requests that a run would otherwise first send after the
+// erase. TestMissingPermissionIsFoundBeforeTheErase fails if one is missing here.
 func (p *procedure) checkKubePermissions(ctx context.Context) error {
 	if isNil(p.site.Kube) {
 		return nil
@@ -30,10 +30,10 @@ func (p *procedure) checkKubePermissions(ctx context.Context) error {
 	if p.spec.Op == OpRebuild {
 		return node.CheckMayReplace(ctx)
 	}
-	return node.CheckMayRecreate(ctx) // the separate verbs leave the deletion to the operator
+	return node.CheckMayRecreate(ctx) // single-node operations leave the deletion to the operator
 }
 
-// checkMayReadHealth tries the reads of the built-in checks that follow the boot.
+// checkMayReadHealth tries the reads that the built-in checks make after the boot.
 func (p *procedure) checkMayReadHealth(ctx context.Context) error {
 	s, f := p.site, p.facts
 	if err := s.newSafetyGates(p.spec.Drain).CheckMayReadHeartbeat(ctx, f.Node.Name); err != nil {

@@ -40,8 +40,8 @@ func (p *procedure) checkPathsUnused(ctx context.Context, paths []string) error 
 	if errors.Is(err, lifecycle.NotFound) {
 		return nil
 	}
-	// A new installation must get its files although the API server is down, or its DaemonSet pods
-	// have started. Planning has already asked about any files that were changed there.
+	// A new installation must get its files even if the API server is down, or its DaemonSet pods
+	// have started. Planning has already required consent for any files that were changed there.
 	isReady, _ := node.Ready()
 	if f.LacksFiles && !isReady {
 		return ctx.Err()

@@ -19,8 +19,8 @@ type serviceWatch struct {
 	facts planFacts
 }
 
-// makeStepsAwaitServices makes the steps wait for a service that is down, once the node is erased.
-// A run that ended at that point would leave the node without a system.
+// makeStepsAwaitServices makes each step wait for a service that is down, once the node may have
+// been erased. A run that failed at that point would leave the node without a system.
 func (w serviceWatch) makeStepsAwaitServices(r *runbook) {
 	for _, steps := range [][]lifecycle.Step{r.steps, r.finally} {
 		for i := range steps {
@@ -31,8 +31,8 @@ func (w serviceWatch) makeStepsAwaitServices(r *runbook) {
 	}
 }
 
-// newStepRecoverFunc returns the Recover function of one step. A short outage can end before the
-// probes see it, so a step that got no response is retried once even if all services response.
+// newStepRecoverFunc returns the Recover function for one step. A short outage can end before the
+// probes see it, so a step that got no response is retried once even if all services respond.
 func (w serviceWatch) newStepRecoverFunc() func(context.Context, error) (bool, error) {
 	var wasRepeated atomic.Bool
 	return func(ctx context.Context, cause error) (bool, error) {
@@ -51,8 +51,8 @@ func (w serviceWatch) mayHaveErasedNode(ctx context.Context) bool {
 		step.WasAttempted(ctx, stepid.ArmSystem)
 }
 
-// awaitServices waits until all services response again, and reports whether they do. A cancel ends
-// the wait; a Finally step needs a second cancel.
+// awaitServices waits until all services respond again, and reports whether they do. Canceling the
+// run ends the wait; in a Finally step, that takes a second cancel.
 func (w serviceWatch) awaitServices(ctx context.Context) (bool, error) {
 	interval, timeout := 6*w.site.pollInterval(), w.site.Timeouts.outageTimeout()
 	err := lifecycle.Wait(ctx, "the end of an outage", interval, timeout,
@@ -65,8 +65,9 @@ func (w serviceWatch) awaitServices(ctx context.Context) (bool, error) {
 	return err == nil, err
 }
 
-// probeServices returns Unavailable for the first service of the site that is unreachable. The
-// node and its BMC are not probed: their faults need an operator.
+// probeServices returns an Unavailable error for the first of the site's services that is
+// unreachable. The node and its BMC are not probed, because their failures need manual
+// intervention.
 func (w serviceWatch) probeServices(ctx context.Context) error {
 	s, node := w.site, w.facts.Node
 	bmc, hasBMC := boot.BMC{Power: s.Power, Machine: s.newMachine(node)}, s.Power != nil && node.BMC != ""

@@ -15,37 +15,39 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// Cluster has the transports for the gates MayGoDown and IsBack.
+// Cluster holds the transports for the MayGoDown and IsBack gates.
 type Cluster struct {
 	Inventory lifecycle.Inventory
 	Kube      kube.API
-	// Etcd may be nil. Each master is then taken to run one member, as kubeadm sets it up.
+	// Etcd may be nil, in which case each master is assumed to run one member, as with kubeadm.
 	Etcd etcd.Cluster
-	// ExternalEtcd means that no master runs a member. NamesMembers means that each master has a
-	// member of its own name, as in CSM.
+	// ExternalEtcd means that no master runs an etcd member. NamesMembers means that each master
+	// runs a member with the master's name, as in CSM.
 	ExternalEtcd, NamesMembers bool
-	// Inspect asks a node about itself. A node that is unreachable is Unavailable. Inspect may be
-	// nil for CanSpare of a worker, which then relies on Kubernetes.
+	// Inspect queries a node for its state, and returns an Unavailable error if the node is
+	// unreachable. It may be nil when calling CanSpare for a worker, which then relies on
+	// Kubernetes alone.
 	Inspect func(context.Context, lifecycle.Node) (Machine, error)
-	// Ceph asks another storage node about a host.
+	// Ceph queries another storage node for the Ceph status of a host.
 	Ceph func(ctx context.Context, host string) (ceph.HostStatus, error)
-	// WasCordoned means that the node was cordoned before its run. The cordon of another master
+	// WasCordoned means that the node was already cordoned before its run. Another cordoned master
 	// then does not block it, so that two cordoned masters can be repaired.
 	WasCordoned bool
-	// KeepsControlPlane refuses the only master, for a run that does not wait for its return.
+	// KeepsControlPlane refuses to take down the only master. It is set for runs that do not wait
+	// for the master to return.
 	KeepsControlPlane bool
-	// Drain tells which pods may stay on a node.
+	// Drain specifies which pods may stay on a node.
 	Drain []kube.Option
-	// OnPrediction gets the prediction of CheckEvictable, and may be nil.
+	// OnPrediction receives the prediction that CheckEvictable makes. It may be nil.
 	OnPrediction func(*kube.Prediction)
-	// PollInterval is the polling interval of waits.
+	// PollInterval is the time between polls while waiting.
 	PollInterval time.Duration
 	Timeouts     step.Timeouts
-	// MinUptime is the time for which a node must stay on one boot. A restart that a script or a
-	// BMC has accepted may begin seconds later.
+	// MinUptime is how long a node must stay up without rebooting. A restart that a script or a BMC
+	// has accepted may not begin until seconds later.
 	MinUptime time.Duration
 
-	leaving []string // nodes that other runs are about to take out
+	leaving []string // nodes that other runs are about to take out of service
 }
 
 // Machine is a node's own report of its state.
@@ -55,8 +57,8 @@ type Machine struct {
 	Stopping    bool // a shutdown has begun, or is scheduled
 	Wiped       bool // the running system has lost its disks
 	RunsCeph    bool
-	EtcdRuns    bool // a systemd unit for etcd runs
-	EtcdStopped bool // a systemd unit for etcd exists, and does not run
+	EtcdRuns    bool // an etcd systemd unit is running
+	EtcdStopped bool // an etcd systemd unit exists, but is not running
 }
 
 // Blocker is the reason why a gate is closed. Its kind is Precondition.
@@ -64,7 +66,7 @@ type Blocker struct {
 	Reason string
 	// Temporary means that the blocker usually clears without an operator, so a run waits for it.
 	Temporary bool
-	// Cause is for programs, such as [ErrUnreachable].
+	// Cause is an optional sentinel for errors.Is, such as [ErrUnreachable].
 	Cause error
 }
 
@@ -92,8 +94,8 @@ func IsTemporaryBlocker(err error) bool {
 	return errors.As(err, &b) && b.Temporary
 }
 
-// WaitUntilUnblocked calls check until it returns nil, or an error that is not temporary. The
-// Timeout error names the last blocker.
+// WaitUntilUnblocked calls check until it returns nil, or an error other than a temporary
+// [Blocker]. If the wait times out, the error names the last blocker.
 func (c Cluster) WaitUntilUnblocked(
 	ctx context.Context, what string, timeout time.Duration, check func(context.Context) error,
 ) error {
@@ -119,7 +121,7 @@ func selectPeers(all []lifecycle.Node, node lifecycle.Node) []lifecycle.Node {
 	})
 }
 
-// readKubeNodes returns the Nodes of the masters, and those with the other names.
+// readKubeNodes returns the Node objects of the masters and of the nodes named in others.
 func (c Cluster) readKubeNodes(
 	ctx context.Context, masters []lifecycle.Node, others []string,
 ) (map[string]kube.Node, error) {

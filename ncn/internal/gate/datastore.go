@@ -9,16 +9,17 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// This file has the evidence from the pods of the control plane, and for masters that are not
-// known by name in etcd.
+// This file evaluates the control plane pods, and handles masters that cannot be matched to an etcd
+// member by name.
 
-// controlPlane is what Kubernetes reports of its own control plane.
+// controlPlane is the state of the control plane as Kubernetes reports it.
 type controlPlane struct {
 	nodes map[string]kube.Node
 	pods  []kube.Pod // static pods; kubeadm and RKE2 label them tier=control-plane, and k3s has none
 }
 
-// readControlPlane reads the Nodes of the masters, of the static pods, and of the other names.
+// readControlPlane reads the static pods, and the Node objects of the masters, of the nodes that
+// run those pods, and of the nodes named in others.
 func (c Cluster) readControlPlane(
 	ctx context.Context, masters []lifecycle.Node, others ...string,
 ) (controlPlane, error) {
@@ -41,12 +42,13 @@ func (p controlPlane) hasComponent(node, component string) bool {
 	})
 }
 
-// showsEtcdOn reports whether Kubernetes has a sign of etcd on the node.
+// showsEtcdOn reports whether Kubernetes shows an etcd role or an etcd pod on the node.
 func (p controlPlane) showsEtcdOn(node string) bool {
 	return p.nodes[node].HasEtcdRole() || p.hasComponent(node, "etcd")
 }
 
-// haveSameRoles tells apart the servers of RKE2, which may run only etcd, or all except etcd.
+// haveSameRoles reports whether two nodes should run the same components. An RKE2 server may run
+// only etcd, or everything except etcd.
 func haveSameRoles(a, b kube.Node) bool {
 	if a.HasEtcdRole() != b.HasEtcdRole() {
 		return false
@@ -61,8 +63,9 @@ func haveSameRoles(a, b kube.Node) bool {
 	return aHasRole == bHasRole
 }
 
-// whyUnhealthy returns "" if the Node and its static pods are ready, and if the node lacks no
-// component that another node of its kind has.
+// whyUnhealthy returns the reason why the node's control plane is unhealthy, or "". The Node and
+// its static pods must be ready, and the node must run every component that other nodes with the
+// same roles run.
 func (p controlPlane) whyUnhealthy(node string) string {
 	if ready, why := p.nodes[node].Ready(); !ready {
 		return why
@@ -86,8 +89,8 @@ func (p controlPlane) whyUnhealthy(node string) string {
 	return ""
 }
 
-// areMembersUnnamed reports whether the members of etcd say nothing about single masters: etcd is
-// elsewhere, or none of its members has the name of a master.
+// areMembersUnnamed reports whether etcd members cannot be matched to individual masters, because
+// etcd is external or none of its members is named after a master.
 func (c Cluster) areMembersUnnamed(ctx context.Context, master lifecycle.Node, members []etcd.Member) (bool, error) {
 	if c.ExternalEtcd || c.Etcd == nil || c.NamesMembers {
 		return c.ExternalEtcd, nil
@@ -97,8 +100,9 @@ func (c Cluster) areMembersUnnamed(ctx context.Context, master lifecycle.Node, m
 	return !slices.ContainsFunc(append(peers, master), isMember), err
 }
 
-// canSpareMasterOfUnnamedEtcd is the rest of canSpareMaster, once the other masters are in service.
-// Unless the site says that etcd is elsewhere, any one member may go down with the master.
+// canSpareMasterOfUnnamedEtcd continues canSpareMaster once the other masters are known to be in
+// service. Unless the site declares etcd external, it assumes that any one member may go down with
+// the master.
 func (c Cluster) canSpareMasterOfUnnamedEtcd(
 	ctx context.Context, node lifecycle.Node, peers []lifecycle.Node, members []etcd.Member,
 ) error {
@@ -138,10 +142,10 @@ func (c Cluster) canSpareMasterOfUnnamedEtcd(
 	return nil
 }
 
-// mayRunEtcdUnit reports whether the master runs the etcd of Kubernetes by etcd.service. Kubespray
-// does so, and calls that etcd external. So does k3s with any etcd that is not built into it. A
-// master that is ready but is unreachable counts as running a unit, unless all other masters
-// report that they have none.
+// mayRunEtcdUnit reports whether the master may run the cluster's etcd as etcd.service. Kubespray
+// does this and calls that etcd external, as does k3s with any etcd that is not embedded. A master
+// that is Ready but unreachable is assumed to run the unit, unless all other masters report that
+// they have none.
 func (c Cluster) mayRunEtcdUnit(ctx context.Context, master lifecycle.Node, isReady bool, peers []lifecycle.Node) bool {
 	if c.Inspect == nil {
 		return false
@@ -158,8 +162,8 @@ func (c Cluster) mayRunEtcdUnit(ctx context.Context, master lifecycle.Node, isRe
 	})
 }
 
-// canSpareEtcdUnit requires that the units of the other masters keep a quorum. The only master has
-// none to keep.
+// canSpareEtcdUnit requires that the etcd units on the other masters keep a quorum. A single master
+// has no quorum to keep.
 func (c Cluster) canSpareEtcdUnit(ctx context.Context, peers []lifecycle.Node) error {
 	running := 0
 	for _, peer := range peers {
@@ -184,8 +188,8 @@ const adviceIfElsewhere = "if the datastore is on other machines, say so (Site.E
 
 func aboutExternalEtcd(err error) error { return lifecycle.WrapOption(err, "Site.ExternalEtcd") }
 
-// checkUnnamedMembersHealthy is checkEtcdMemberHealthy for a master without a member of its name.
-// Unless the site says that etcd is elsewhere, any member may be the master's.
+// checkUnnamedMembersHealthy is checkEtcdMemberHealthy for a master that no member is named after.
+// Unless the site declares etcd external, any member may be the master's.
 func (c Cluster) checkUnnamedMembersHealthy(members []etcd.Member) error {
 	for _, m := range members {
 		if !m.Healthy && !c.ExternalEtcd {
@@ -196,7 +200,7 @@ func (c Cluster) checkUnnamedMembersHealthy(members []etcd.Member) error {
 	return nil
 }
 
-// checkControlPlaneHealthy is for every master, whatever the site knows about etcd.
+// checkControlPlaneHealthy applies to every master, regardless of what the site knows about etcd.
 func (c Cluster) checkControlPlaneHealthy(ctx context.Context, master lifecycle.Node) error {
 	plane, err := c.readControlPlane(ctx, nil, master.Name)
 	if err != nil {
@@ -208,7 +212,8 @@ func (c Cluster) checkControlPlaneHealthy(ctx context.Context, master lifecycle.
 	return nil
 }
 
-// checkOtherControlPlanes keeps a working control plane up while that of another master is broken.
+// checkOtherControlPlanes refuses to take down a working control plane while another master's is
+// broken.
 func (c Cluster) checkOtherControlPlanes(ctx context.Context, node lifecycle.Node, peers []lifecycle.Node) error {
 	plane, err := c.readControlPlane(ctx, peers, node.Name)
 	if err != nil {

@@ -12,11 +12,11 @@ import (
 )
 
 const (
-	detachTimeout  = 10 * time.Minute // Kubernetes detaches by force after 6 minutes
-	recheckTimeout = 3 * time.Minute  // for temporary blockers right before an effect; outlasts a probe
+	detachTimeout  = 10 * time.Minute // Kubernetes force-detaches volumes after 6 minutes
+	recheckTimeout = 3 * time.Minute  // for temporary blockers right before an effect; longer than a probe
 )
 
-// Disruption makes the steps and checks that take one node out of service, and return it.
+// Disruption builds the steps and checks that take one node out of service and return it.
 type Disruption struct {
 	Cluster     Cluster
 	Node        lifecycle.Node
@@ -24,14 +24,13 @@ type Disruption struct {
 	drains      bool
 }
 
-// NewDisruption returns the disruption of a plan without a drain, which refuses a node that has
-// pods.
+// NewDisruption returns the Disruption for a plan without a drain. It refuses a node that has pods.
 func NewDisruption(c Cluster, node lifecycle.Node, backTimeout time.Duration) Disruption {
 	c.KeepsControlPlane = true
 	return Disruption{Cluster: c, Node: node, BackTimeout: backTimeout}
 }
 
-// WithDrain returns the disruption of a plan that drains the node.
+// WithDrain returns the Disruption for a plan that drains the node.
 func (o Disruption) WithDrain() Disruption {
 	o.drains, o.Cluster.KeepsControlPlane = true, false
 	return o
@@ -43,18 +42,18 @@ func (o Disruption) CanSpare(ctx context.Context) error { return o.Cluster.CanSp
 // MayGoDown is [Cluster.MayGoDown] for the node.
 func (o Disruption) MayGoDown(ctx context.Context) error { return o.Cluster.MayGoDown(ctx, o.Node) }
 
-// PrecheckCapacity is CanSpare without temporary blockers, which a run waits for.
+// PrecheckCapacity is like CanSpare, but ignores temporary blockers, which a run waits for.
 func (o Disruption) PrecheckCapacity(ctx context.Context) error {
 	return ignoreTemporary(o.CanSpare(ctx))
 }
 
-// PrecheckEviction is [Cluster.CheckEvictable] without temporary blockers.
+// PrecheckEviction is like [Cluster.CheckEvictable], but ignores temporary blockers.
 func (o Disruption) PrecheckEviction(ctx context.Context) error {
 	return ignoreTemporary(o.Cluster.CheckEvictable(ctx, o.Node))
 }
 
-// PrecheckShutdown is MayGoDown without temporary blockers. Pods are ignored if the plan drains the
-// node.
+// PrecheckShutdown is like MayGoDown, but ignores temporary blockers. It also ignores pods if the
+// plan drains the node.
 func (o Disruption) PrecheckShutdown(ctx context.Context) error {
 	if o.drains {
 		return o.PrecheckCapacity(ctx)
@@ -69,7 +68,8 @@ func ignoreTemporary(err error) error {
 	return err
 }
 
-// WaitForCapacity waits until the cluster can do without the node, whatever the blocker.
+// WaitForCapacity waits until the cluster can tolerate the loss of the node. It waits for every
+// blocker, temporary or not.
 func (o Disruption) WaitForCapacity(ctx context.Context) error {
 	return lifecycle.Wait(ctx, o.describeCapacityWait(), o.Cluster.PollInterval, o.Cluster.Timeouts.ForCapacity(),
 		func(ctx context.Context) (bool, string, error) {
@@ -81,15 +81,18 @@ func (o Disruption) WaitForCapacity(ctx context.Context) error {
 		})
 }
 
-// canSpareAfterEarlierReservations does not count on a worker that has got its turn first, and may
-// not be cordoned yet. So two workers never count on each other.
+// canSpareAfterEarlierReservations is like CanSpare, but does not count on workers whose
+// reservation was granted earlier, since they may not be cordoned yet. This keeps two workers from
+// counting on each other.
 func (o Disruption) canSpareAfterEarlierReservations(ctx context.Context) error {
 	if o.Node.Role == lifecycle.Worker {
 		table, err := disruption.Read(ctx, o.Cluster.Kube)
 		if errors.Is(err, disruption.ErrNewerFormat) {
 			return err
 		}
-		if lifecycle.KindOf(err).Temporary() { // with a damaged lock table, only nodes that are down get here
+		// Other errors are ignored: with a damaged lock table, only nodes that are already down get
+		// here.
+		if lifecycle.KindOf(err).Temporary() {
 			return err
 		}
 		o.Cluster.leaving = table.GrantedBefore(o.Node.Name)
@@ -112,7 +115,8 @@ func (o Disruption) waitForGate(
 		func(ctx context.Context) error { return check(ctx, o.Node) })
 }
 
-// WaitCanSpareStep waits until the other nodes of the role, etcd and Ceph can do without the node.
+// WaitCanSpareStep waits until the other nodes of the same role, etcd and Ceph can tolerate the
+// loss of the node.
 func (o Disruption) WaitCanSpareStep() lifecycle.Step {
 	timeout := o.Cluster.Timeouts.ForServices()
 	if o.Node.Role == lifecycle.Worker {
@@ -123,7 +127,7 @@ func (o Disruption) WaitCanSpareStep() lifecycle.Step {
 		Summary: "wait until the cluster can do without " + o.Node.Name,
 		Help:    "Bring back the node that the reason names.",
 		Precondition: func(ctx context.Context) error {
-			if lifecycle.InDryRun(ctx) { // shows what the run would wait for
+			if lifecycle.InDryRun(ctx) { // report what the run would wait for
 				return o.Cluster.CheckCanStartMaintenance(ctx, o.Node)
 			}
 			return nil
@@ -135,7 +139,7 @@ func (o Disruption) WaitCanSpareStep() lifecycle.Step {
 	}
 }
 
-// WaitMayGoDownStep waits for the gate, after the checks in before.
+// WaitMayGoDownStep runs the checks in before, and then waits for MayGoDown to pass.
 func (o Disruption) WaitMayGoDownStep(before ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.SafeToStop, Effect: lifecycle.Read, Timeout: detachTimeout + time.Minute,
@@ -148,8 +152,8 @@ func (o Disruption) WaitMayGoDownStep(before ...step.Check) lifecycle.Step {
 	}
 }
 
-// RecheckMayGoDown asks the gate again right before an effect, because the run may have been
-// interrupted.
+// RecheckMayGoDown repeats MayGoDown right before an effect, because the run may have been
+// interrupted since the last check.
 func (o Disruption) RecheckMayGoDown(ctx context.Context) error {
 	if lifecycle.InDryRun(ctx) {
 		if o.drains {
@@ -168,12 +172,12 @@ func (o Disruption) RecheckMayGoDown(ctx context.Context) error {
 			return err
 		})
 	if errors.Is(err, lifecycle.Timeout) && IsTemporaryBlocker(last) {
-		err = last // the run would retry a Timeout
+		err = last // return the blocker, because the run would retry a Timeout
 	}
 	return err
 }
 
-// WaitBackInServiceStep waits until the node works on a steady boot.
+// WaitBackInServiceStep waits until the node is healthy and has stayed up for the minimum uptime.
 func (o Disruption) WaitBackInServiceStep(up *Uptime) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.WaitHealthy, Effect: lifecycle.Read, Timeout: o.BackTimeout + time.Minute,

@@ -31,7 +31,7 @@ func (c Cluster) probeNode(ctx context.Context, node lifecycle.Node) (m Machine,
 }
 
 // whyOutOfService returns the reason why a master or worker is out of service, or "". A Node stays
-// Ready for 40 to 50 s after its shutdown (node-monitor-grace-period), so the machine is asked too.
+// Ready for 40 to 50 s after a shutdown (node-monitor-grace-period), so the machine is probed too.
 func (c Cluster) whyOutOfService(ctx context.Context, node lifecycle.Node, n kube.Node) string {
 	switch ready, why := n.Ready(); {
 	case n.Name == "":
@@ -54,7 +54,7 @@ func (c Cluster) whyOutOfService(ctx context.Context, node lifecycle.Node, n kub
 
 const staleKubelet = "the kubelet has not reported since the boot"
 
-// checkEtcdMemberHealthy requires a healthy member of etcd on the master.
+// checkEtcdMemberHealthy requires a healthy etcd member on the master.
 func (c Cluster) checkEtcdMemberHealthy(ctx context.Context, master lifecycle.Node) error {
 	members, err := c.listEtcdMembers(ctx, []lifecycle.Node{master})
 	if err != nil {
@@ -67,7 +67,7 @@ func (c Cluster) checkEtcdMemberHealthy(ctx context.Context, master lifecycle.No
 		return c.checkUnnamedMembersHealthy(members)
 	}
 	m := findEtcdMember(members, master.Name)
-	if m.Name == "" && c.Etcd == nil { // other nodes have the role etcd
+	if m.Name == "" && c.Etcd == nil { // only other nodes have the etcd role
 		return nil
 	}
 	if !m.Healthy {
@@ -76,10 +76,11 @@ func (c Cluster) checkEtcdMemberHealthy(ctx context.Context, master lifecycle.No
 	return nil
 }
 
-// listEtcdMembers returns the members of etcd. Without Cluster.Etcd, an external etcd has none.
-// Otherwise each master and each other Node of the control plane stands for a member, or only those
-// with the role etcd, if any. Such a member is healthy while its control plane is. One of several
-// members also needs a sign of etcd: the role, a static pod, or a systemd unit that runs.
+// listEtcdMembers returns the etcd members. Without Cluster.Etcd, it returns none for an external
+// etcd, and otherwise infers them: one for each master and each other control plane Node, or only
+// for those with the etcd role if any has it. An inferred member is healthy if its node's control
+// plane is. If there are several, a master must also show evidence of etcd: the role, a static pod,
+// or a running systemd unit.
 func (c Cluster) listEtcdMembers(ctx context.Context, masters []lifecycle.Node) ([]etcd.Member, error) {
 	if c.Etcd != nil {
 		return c.Etcd.Members(ctx)
@@ -133,7 +134,8 @@ func (c Cluster) listEtcdMembers(ctx context.Context, masters []lifecycle.Node) 
 	return members, nil
 }
 
-// findEtcdMember returns the started member of that name, or an unhealthy one without a name.
+// findEtcdMember returns the started member with that name. If there is none, it returns an
+// unhealthy member without a name.
 func findEtcdMember(members []etcd.Member, name string) etcd.Member {
 	if at := slices.IndexFunc(members, func(m etcd.Member) bool { return m.Name == name }); at >= 0 {
 		return members[at]
@@ -142,8 +144,8 @@ func findEtcdMember(members []etcd.Member, name string) etcd.Member {
 }
 
 // checkMachineMatchesKubeNode refuses a master or worker whose machine is not the one behind its
-// Node. A drain of that Node would leave the machine's pods running. A machine that is unreachable,
-// or is wiped, runs no pods.
+// Node, because draining that Node would leave the machine's pods running. An unreachable or wiped
+// machine passes, since it runs no pods.
 func (c Cluster) checkMachineMatchesKubeNode(ctx context.Context, node lifecycle.Node) error {
 	if c.Inspect == nil || node.Role == lifecycle.Storage {
 		return nil
@@ -180,9 +182,9 @@ func (c Cluster) checkMachineMatchesKubeNode(ctx context.Context, node lifecycle
 	return c.checkKubeMatchesInventory(ctx, all)
 }
 
-// checkBootIDNotCopied refuses a worker whose kubelet reports the boot ID of another Node, unless
-// the machine has the worker's name. A static inventory may have been copied from Kubernetes,
-// together with a forged address.
+// checkBootIDNotCopied refuses a worker whose kubelet reports the same boot ID as another Node,
+// unless the machine's hostname is the worker's name. A static inventory may have been copied from
+// Kubernetes, including a forged address.
 func (c Cluster) checkBootIDNotCopied(ctx context.Context, node lifecycle.Node, m Machine) error {
 	hasOtherName := m.Hostname != "" && !strings.EqualFold(m.Hostname, node.Name)
 	if node.Role != lifecycle.Worker || !hasOtherName {
@@ -206,9 +208,9 @@ func newOtherNodeBlocker(n kube.Node) error {
 		n.Name)
 }
 
-// checkKubeMatchesInventory requires that one machine of the inventory is behind one of the Nodes.
-// Otherwise a missing or unreachable Node proves nothing. Without any ready Node, no pod can be
-// drained either.
+// checkKubeMatchesInventory requires that at least one machine in the inventory is behind one of
+// the Nodes. Otherwise this may be the wrong cluster, in which a missing or unreachable Node means
+// nothing. It passes if no Node is ready, because then no pod can be drained either.
 func (c Cluster) checkKubeMatchesInventory(ctx context.Context, all []kube.Node) error {
 	ready := slices.DeleteFunc(slices.Clone(all), func(n kube.Node) bool { ok, _ := n.Ready(); return !ok })
 	if len(ready) == 0 {
@@ -236,5 +238,5 @@ func (c Cluster) checkKubeMatchesInventory(ctx context.Context, all []kube.Node)
 		"no Node in Kubernetes matches this machine or any other machine of the inventory; check the kubeconfig")
 }
 
-// maxProbedNodes is the number of other nodes that checkKubeMatchesInventory tries.
+// maxProbedNodes is the number of other nodes that checkKubeMatchesInventory probes at most.
 const maxProbedNodes = 10

@@ -12,14 +12,14 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// IsBack returns a [Blocker] unless the node works now: the machine responds, Kubernetes has it
-// ready on this boot, and etcd or Ceph is healthy with it. Cordons are ignored. After an action on
-// the node, call WaitBackInService and IsStillBack instead.
+// IsBack returns a [Blocker] unless the node is currently healthy: the machine responds, Kubernetes
+// reports it Ready on its current boot, and etcd or Ceph is healthy with it. Cordons are ignored.
+// After an action on the node, call WaitBackInService and IsStillBack instead.
 func (c Cluster) IsBack(ctx context.Context, node lifecycle.Node) error {
 	return c.isBackOnBoot(ctx, node, new(Uptime))
 }
 
-// The causes of some blockers.
+// Values of [Blocker.Cause].
 const (
 	ErrUnreachable = lifecycle.Sentinel("the node is unreachable")
 	ErrRestarted   = lifecycle.Sentinel("the node has restarted during its checks; continue the job to repeat them")
@@ -38,8 +38,9 @@ func (c Cluster) isBackOnBoot(ctx context.Context, node lifecycle.Node, up *Upti
 	}
 }
 
-// IsStillBack is IsBack after a heartbeat of the kubelet that is newer than the call, and on the
-// boot that WaitBackInService has seen. No clocks of two machines are compared.
+// IsStillBack is like IsBack, but also requires a kubelet heartbeat that is newer than the call,
+// and the same boot that WaitBackInService saw. It does not compare the clocks of different
+// machines.
 func (c Cluster) IsStillBack(ctx context.Context, node lifecycle.Node, up *Uptime) error {
 	if err := c.isBackOnBoot(ctx, node, up); err != nil {
 		return err
@@ -65,7 +66,8 @@ func (c Cluster) CheckMayReadHeartbeat(ctx context.Context, node string) error {
 // heartbeatInterval is the default time between two renewals of a kubelet's Lease.
 const heartbeatInterval = 10 * time.Second
 
-// awaitHeartbeat takes the time of the first heartbeat only as a hint for when to look again.
+// awaitHeartbeat waits for the kubelet to renew its Lease. The time of the first heartbeat is used
+// only as a hint for when to poll again.
 func (c Cluster) awaitHeartbeat(ctx context.Context, node string) error {
 	var first time.Time
 	for began := time.Now(); time.Since(began) < 6*heartbeatInterval; {
@@ -92,7 +94,7 @@ func (c Cluster) awaitHeartbeat(ctx context.Context, node string) error {
 	return newTemporaryBlocker("the kubelet has sent no new heartbeat")
 }
 
-// WaitNodeStablyUp waits until the node responds, and has stayed on one boot for MinUptime.
+// WaitNodeStablyUp waits until the node responds, and has been up for MinUptime without rebooting.
 func (c Cluster) WaitNodeStablyUp(ctx context.Context, node lifecycle.Node, timeout time.Duration) error {
 	var boot bootWatch
 	return c.WaitUntilUnblocked(ctx, node.Name+" to be up", timeout, func(ctx context.Context) error {
@@ -103,7 +105,8 @@ func (c Cluster) WaitNodeStablyUp(ctx context.Context, node lifecycle.Node, time
 	})
 }
 
-// WaitBackInService waits until IsBack holds, and the node has stayed on one boot for MinUptime.
+// WaitBackInService waits until IsBack passes, and the node has been up for MinUptime without
+// rebooting.
 func (c Cluster) WaitBackInService(ctx context.Context, node lifecycle.Node, up *Uptime, timeout time.Duration) error {
 	boot := up.take(ctx)
 	var isWiped bool
@@ -122,19 +125,19 @@ func (c Cluster) WaitBackInService(ctx context.Context, node lifecycle.Node, up 
 		up.setCheckedBoot(m.BootID)
 		return c.checkNodeHealthy(ctx, node, m)
 	})
-	if isWiped && lifecycle.KindOf(err).Temporary() { // no retry of this wait can succeed
+	if isWiped && lifecycle.KindOf(err).Temporary() { // retrying the wait cannot help a wiped node
 		return lifecycle.Precondition.Errorf("%w; rebuild the node", err)
 	}
 	return err
 }
 
-// bootWatch has the first observations of one boot of a node.
+// bootWatch records when a boot of a node was first observed.
 type bootWatch struct {
 	id    string
 	since time.Time
 }
 
-// observeBoot probes the node, and starts over when the node is down or on another boot.
+// observeBoot probes the node, and restarts the count if the node is down or has rebooted.
 func (b *bootWatch) observeBoot(ctx context.Context, c Cluster, node lifecycle.Node) (Machine, error) {
 	m, why := c.probeNode(ctx, node)
 	if why != "" {
@@ -198,7 +201,8 @@ func (c Cluster) WaitEtcdMemberHealthy(ctx context.Context, master lifecycle.Nod
 	return c.WaitUntilUnblocked(ctx, master.Name+" to be a healthy member of etcd", timeout,
 		func(ctx context.Context) error {
 			if err := c.checkEtcdMemberHealthy(ctx, master); err != nil {
-				return cmp.Or(step.CheckInterrupted(ctx), err) // also in a final step, at a second cancel
+				// Checking here lets a second cancel end the wait in a final step too.
+				return cmp.Or(step.CheckInterrupted(ctx), err)
 			}
 			return nil
 		})

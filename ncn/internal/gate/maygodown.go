@@ -16,8 +16,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// MayGoDown returns a [Blocker] unless the node may lose its power or its disks now: the cluster
-// can tolerate the loss of the node, and the node is empty.
+// MayGoDown returns a [Blocker] unless the node can safely be powered off or erased now: the
+// cluster can tolerate its loss, and it is drained.
 func (c Cluster) MayGoDown(ctx context.Context, node lifecycle.Node) error {
 	spare := c.CanSpare(ctx, node)
 	if spare != nil && !IsTemporaryBlocker(spare) {
@@ -29,8 +29,8 @@ func (c Cluster) MayGoDown(ctx context.Context, node lifecycle.Node) error {
 	return spare
 }
 
-// CanSpare returns a [Blocker] unless the other nodes can do without the node. A node that serves
-// nothing can always be spared, so that its own fault never prevents its repair.
+// CanSpare returns a [Blocker] unless the other nodes can tolerate the loss of the node. A node
+// that provides no service always passes, so that its own failure never prevents its repair.
 func (c Cluster) CanSpare(ctx context.Context, node lifecycle.Node) error {
 	sameNode := c.checkMachineMatchesKubeNode(ctx, node)
 	if sameNode != nil && !IsTemporaryBlocker(sameNode) {
@@ -85,9 +85,9 @@ func (c Cluster) findSpareWorker(ctx context.Context, node lifecycle.Node) error
 // lastSpare caches the name of the worker that the job last found in service.
 type lastSpare struct{ name atomic.Value }
 
-// hasCachedSpare passes the gate of a worker without listing all nodes. Only the names of other
-// workers are cached; their state is read again. At most one machine is probed. If the result is
-// false, the full check decides.
+// hasCachedSpare is a fast path that passes a worker's gate without listing all nodes. Only the
+// names of other workers are cached; their state is read again, and at most one machine is probed.
+// If it returns false, the full check decides.
 func (c Cluster) hasCachedSpare(ctx context.Context, node lifecycle.Node) bool {
 	if len(nodelist.Hints(ctx)) == 0 {
 		return false
@@ -127,7 +127,8 @@ func (c Cluster) hasCachedSpare(ctx context.Context, node lifecycle.Node) bool {
 	return false
 }
 
-// listLikelySpares returns the last spare, and then some spares of the job's last list.
+// listLikelySpares returns the worker that was last found in service, followed by some candidates
+// from the job's last node list.
 func (c Cluster) listLikelySpares(ctx context.Context, node string, own kube.Node) (names []string) {
 	const maxNames = 16
 	last, _ := jobscope.SharedValue[lastSpare](ctx).name.Load().(string)
@@ -145,14 +146,14 @@ func (c Cluster) listLikelySpares(ctx context.Context, node string, own kube.Nod
 	return names
 }
 
-// appearsAvailable judges by Kubernetes alone whether n can take the pods of own.
+// appearsAvailable reports whether n can take the pods of own, judging by Kubernetes alone.
 func (c Cluster) appearsAvailable(ctx context.Context, n, own kube.Node) bool {
 	c.Inspect = nil
 	return !hasUntoleratedTaint(n, own) && c.whyCannotTakePods(ctx, lifecycle.Node{Name: n.Name}, n) == ""
 }
 
-// canSpareWorker requires another worker in service that takes the same pods. The pods of the only
-// such worker have to wait.
+// canSpareWorker requires another worker in service that accepts the same pods. If the cluster has
+// no other worker for those pods, the check passes, and they have to wait for the node to return.
 func (c Cluster) canSpareWorker(
 	ctx context.Context, node lifecycle.Node, peers []lifecycle.Node, nodes map[string]kube.Node,
 ) error {
@@ -181,7 +182,7 @@ func (c Cluster) canSpareWorker(
 	return newTemporaryBlocker("no other worker can take its pods (%s); bring one back", joinFirstFive(reasons))
 }
 
-// whyCannotTakePods returns the reason why a worker takes no evicted pods now, or "".
+// whyCannotTakePods returns the reason why a worker cannot take evicted pods now, or "".
 func (c Cluster) whyCannotTakePods(ctx context.Context, peer lifecycle.Node, n kube.Node) string {
 	if why := c.whyOutOfService(ctx, peer, n); why != "" {
 		return why
@@ -197,27 +198,30 @@ func (c Cluster) whyCannotTakePods(ctx context.Context, peer lifecycle.Node, n k
 	return ""
 }
 
-// hasUntoleratedTaint reports whether peer has a lasting taint that the pods of own need not
-// tolerate.
+// hasUntoleratedTaint reports whether peer has a permanent taint that own does not have, and that
+// the pods of own therefore may not tolerate.
 func hasUntoleratedTaint(peer, own kube.Node) bool {
 	return slices.ContainsFunc(peer.Taints, func(t kube.Taint) bool {
 		return KeepsPodsAwayForGood(t) && !slices.Contains(own.Taints, t)
 	})
 }
 
-// KeepsPodsAwayForGood ignores the taints by which Kubernetes or a run reports the state of a node.
+// KeepsPodsAwayForGood reports whether t keeps pods off a node permanently. That excludes the
+// taints with which Kubernetes or a run marks the current state of a node.
 func KeepsPodsAwayForGood(t kube.Taint) bool {
 	return t.Effect != "PreferNoSchedule" && !workload.IsDisruptionTaint(t)
 }
 
-// canSpareMaster requires every other master in service, and a quorum without the node.
+// canSpareMaster requires that every other master is in service, and that etcd keeps its quorum
+// without the node.
 func (c Cluster) canSpareMaster(
 	ctx context.Context, node lifecycle.Node, peers []lifecycle.Node, nodes map[string]kube.Node,
 ) error {
 	for _, name := range slices.Sorted(maps.Keys(nodes)) {
 		isListed := name == node.Name ||
 			slices.ContainsFunc(peers, func(n lifecycle.Node) bool { return n.Name == name })
-		if c.Etcd == nil && nodes[name].IsControlPlane() && !isListed { // its Node alone may be stale
+		if c.Etcd == nil && nodes[name].IsControlPlane() && !isListed {
+			// An unlisted master cannot be probed, and its Node object alone may be stale.
 			return newBlocker("Kubernetes has %s in its control plane; add it to the inventory as a master", name)
 		}
 	}
@@ -241,7 +245,9 @@ func (c Cluster) canSpareMaster(
 			known := nodes[peer.Name]
 			known.Unschedulable = known.Unschedulable && !c.WasCordoned
 			why = c.whyOutOfService(ctx, peer, known)
-		} else { // two masters without kubelets must not block each other's repair
+		} else {
+			// Ignore the peer's Node, so that two masters whose kubelets are down do not block each
+			// other's repair.
 			_, why = c.probeNode(ctx, peer)
 		}
 		if why != "" {
@@ -258,7 +264,7 @@ func (c Cluster) canSpareMaster(
 		return c.canSpareMasterOfUnnamedEtcd(ctx, node, peers, members)
 	}
 	if len(members) == 1 && own.Name != "" && !c.KeepsControlPlane {
-		return nil // the only master has no quorum to keep: the control plane pauses
+		return nil // a single master has no quorum to keep; the control plane pauses
 	}
 	if at := slices.IndexFunc(members, func(m etcd.Member) bool { return m.Name == "" }); own.Name == "" && at >= 0 {
 		own = members[at] // all peers have started, so this member was added for the node
@@ -272,9 +278,9 @@ func (c Cluster) canSpareMaster(
 	return c.checkOtherControlPlanes(ctx, node, peers)
 }
 
-// canSpareStorage requires that Ceph reports the node as OK to stop. Ceph needs about 20 s to
-// notice a host that lost its power (osd_heartbeat_grace), so the other storage nodes must respond
-// too.
+// canSpareStorage requires that Ceph reports the node as OK to stop. Ceph takes about 20 s to
+// notice that a host has lost power (osd_heartbeat_grace), so the other storage nodes must also
+// respond.
 func (c Cluster) canSpareStorage(ctx context.Context, node lifecycle.Node, peers []lifecycle.Node) error {
 	if m, err := c.Inspect(ctx, node); err == nil && m.Wiped && !m.RunsCeph {
 		return nil
@@ -296,9 +302,9 @@ func (c Cluster) canSpareStorage(ctx context.Context, node lifecycle.Node, peers
 	return nil
 }
 
-// CheckCanStartMaintenance is CanSpare for the start of work on a node. Ceph must also be healthy,
-// unless the storage node itself is the cause, because the node will count as back only with a
-// healthy Ceph.
+// CheckCanStartMaintenance is like CanSpare, for the start of work on a node. For a storage node,
+// Ceph must also be healthy unless that node is itself the cause, because the node cannot return to
+// service until Ceph is healthy.
 func (c Cluster) CheckCanStartMaintenance(ctx context.Context, node lifecycle.Node) error {
 	if err := c.CanSpare(ctx, node); err != nil {
 		return err
@@ -335,7 +341,7 @@ func (c Cluster) CheckCanStartMaintenance(ctx context.Context, node lifecycle.No
 	return nil
 }
 
-// checkNodeDrained requires that no evictable pod runs on the node, and that their volumes are
+// checkNodeDrained requires that the node runs no evictable pods, and that their volumes are
 // detached.
 func (c Cluster) checkNodeDrained(ctx context.Context, node lifecycle.Node) error {
 	if node.Role == lifecycle.Storage {
@@ -366,7 +372,9 @@ func (c Cluster) checkNodeDrained(ctx context.Context, node lifecycle.Node) erro
 	if err != nil {
 		return err
 	}
-	if ready, _ := n.Ready(); !ready { // it gets no pods, serves none, and unmounts nothing
+	if ready, _ := n.Ready(); !ready {
+		// A node that is not ready receives no new pods, serves no traffic, and cannot unmount its
+		// volumes.
 		return nil
 	}
 	if !n.Unschedulable && node.Role == lifecycle.Worker && !c.isWiped(ctx, node) {
@@ -404,8 +412,8 @@ func joinFirstFive(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// CheckEvictable returns a [Blocker] if a drain would refuse a pod of the node, or if a disruption
-// budget allows no eviction now.
+// CheckEvictable returns a [Blocker] if a drain would refuse one of the node's pods, or if a
+// PodDisruptionBudget currently allows no eviction.
 func (c Cluster) CheckEvictable(ctx context.Context, node lifecycle.Node) error {
 	p, err := kube.PredictDrain(ctx, c.Kube, node.Name, c.Drain...)
 	if errors.Is(err, lifecycle.NotFound) {

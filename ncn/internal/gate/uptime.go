@@ -10,14 +10,14 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Uptime remembers since when a run has seen its node on the boot that the run has started, so that
-// Cluster.MinUptime need not be counted twice. Uptime lives in memory, and uses only the monotonic
-// clock of this process. Without a memory, the count begins with the wait.
+// Uptime tracks how long a run has seen its node up on the boot that the run started, so that the
+// run does not wait for Cluster.MinUptime twice. It is kept in memory, and uses only this process's
+// monotonic clock. If nothing was recorded, counting starts when the wait does.
 type Uptime struct {
 	mu   sync.Mutex
 	boot bootWatch
 
-	checkedBoot string // the boot for which the run's checks count; "" if that is unknown
+	checkedBoot string // the boot on which the run's checks were made; "" if unknown
 }
 
 func (u *Uptime) setCheckedBoot(id string) {
@@ -33,7 +33,7 @@ func (u *Uptime) isCheckedBoot(id string) bool {
 	return u.checkedBoot == id
 }
 
-// StartAfter returns the last step of a boot, extended to note the boot.
+// StartAfter wraps the last step of a boot so that it also starts the count.
 func (u *Uptime) StartAfter(s lifecycle.Step, o Disruption) lifecycle.Step {
 	do := s.Do
 	s.Do = func(ctx context.Context) error {
@@ -50,8 +50,8 @@ func (u *Uptime) StartAfter(s lifecycle.Step, o Disruption) lifecycle.Step {
 	return s
 }
 
-// RestartAfter returns the steps of one action, extended to restart the count. An action that only
-// reads cannot restart the node, and is returned unchanged.
+// RestartAfter wraps the steps of one action so that they restart the count. A read-only action
+// cannot restart the node, so it is returned unchanged.
 func (u *Uptime) RestartAfter(action []lifecycle.Step) []lifecycle.Step {
 	if !slices.ContainsFunc(action, func(s lifecycle.Step) bool { return s.Effect != lifecycle.Read }) {
 		return action
@@ -80,8 +80,8 @@ func (u *Uptime) restart() {
 	u.boot.since = time.Now()
 }
 
-// take returns the noted boot, and forgets it. A resumed run gets none, because an operator or
-// another process may have acted on the node meanwhile.
+// take returns the recorded boot and clears it. For a resumed run it returns the zero value,
+// because an operator or another process may have acted on the node in the meantime.
 func (u *Uptime) take(ctx context.Context) bootWatch {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// ErrDrainBlocked is in the error of a drain that the pods of this node keep from finishing.
+// ErrDrainBlocked is wrapped by the error of a drain that cannot finish because of the node's pods.
 const ErrDrainBlocked = lifecycle.Sentinel("the drain cannot finish")
 
 // Drain evicts the pods of a node.
@@ -24,11 +24,11 @@ type Drain struct {
 	Disruption gate.Disruption
 	Policy     kube.Policy
 	Timeout    time.Duration
-	// WaitForDatabases precedes the cordon, and may be nil.
+	// WaitForDatabases runs before the cordon. It may be nil.
 	WaitForDatabases step.Check
-	// WaivesPostgres lets the drain continue although a leader cannot move.
+	// WaivesPostgres lets the drain continue even if a Postgres leader cannot be moved.
 	WaivesPostgres bool
-	// GoesDown means that the node loses its power afterwards. Postgres leaders then move away
+	// GoesDown means that the node is powered off afterwards. Postgres leaders are then moved away
 	// first, and pods that no kubelet can terminate go down with the node.
 	GoesDown bool
 	// RemovesNode means that the Node object is deleted afterwards, and its cordon with it.
@@ -38,7 +38,7 @@ type Drain struct {
 	MayDefer bool
 }
 
-// CordonAndEvictStep cordons the node and evicts its pods, after the checks in before.
+// CordonAndEvictStep runs the checks in before, then cordons the node and evicts its pods.
 func (d Drain) CordonAndEvictStep(before ...step.Check) lifecycle.Step {
 	limits := d.Node.Machine.Timeouts
 	return lifecycle.Step{
@@ -50,7 +50,9 @@ func (d Drain) CordonAndEvictStep(before ...step.Check) lifecycle.Step {
 			done, err := d.predictionSatisfies(ctx, func(p *kube.Prediction) bool {
 				return p.Cordoned && p.IsNodeDrained()
 			})
-			if err != nil { // after a failed drain, the run would ask again for hours
+			if err != nil {
+				// Honor a stop or cancel here. After a failed drain, the run would otherwise keep
+				// retrying for hours.
 				err = cmp.Or(step.CheckInterrupted(ctx), err)
 			}
 			return done, err
@@ -60,7 +62,7 @@ func (d Drain) CordonAndEvictStep(before ...step.Check) lifecycle.Step {
 	}
 }
 
-// Predict tells what the drain would do now.
+// Predict reports what the drain would do now.
 func (d Drain) Predict(ctx context.Context) (*kube.Prediction, error) {
 	return kube.PredictDrain(ctx, d.Node.API, d.Disruption.Node.Name, d.drainOptions(ctx)...)
 }
@@ -79,8 +81,8 @@ func (d Drain) drainOptions(ctx context.Context) []kube.Option {
 	return opts
 }
 
-// cordonAndEvict cordons the node while another worker can take its pods, and evicts them. After a
-// failure it uncordons the node.
+// cordonAndEvict waits until another worker can take the node's pods, then cordons the node and
+// evicts them. If that fails, it uncordons the node.
 func (d Drain) cordonAndEvict(ctx context.Context) error {
 	node := d.Disruption.Node.Name
 	err := step.ChainChecks(d.waitForDatabases, step.CheckInterrupted, d.Disruption.WaitForCapacity, d.cordon,
@@ -112,7 +114,7 @@ func (d Drain) evict(ctx context.Context) error {
 	return err
 }
 
-// markBlocked adds ErrDrainBlocked to a refusal, and keeps the refusal's text.
+// markBlocked wraps ErrDrainBlocked into a Precondition error without changing its text.
 func markBlocked(err error) error {
 	if lifecycle.KindOf(err) != lifecycle.Precondition {
 		return err
@@ -120,7 +122,8 @@ func markBlocked(err error) error {
 	return fmt.Errorf("%w%.0w", err, ErrDrainBlocked)
 }
 
-// waitForDatabases is skipped once the node's own drain has begun, which may make the checks fail.
+// waitForDatabases does nothing once the node's own drain has begun, because the drain itself may
+// make the checks fail.
 func (d Drain) waitForDatabases(ctx context.Context) error {
 	n, err := d.Node.API.Node(ctx, d.Disruption.Node.Name)
 	if err != nil {
@@ -150,7 +153,8 @@ func (d Drain) cordon(ctx context.Context) error {
 	return kube.Cordon(ctx, d.Node.API, d.Disruption.Node.Name, d.Node.kubeOptions(kube.WithOwner(d.owner(ctx)))...)
 }
 
-// owner returns the owner of the cordon, which outlasts the run unless the node goes down.
+// owner returns the owner to record on the cordon. If the node does not go down, the drain was the
+// operator's request, so the cordon outlasts the run.
 func (d Drain) owner(ctx context.Context) string {
 	if d.GoesDown {
 		return step.RunID(ctx)
@@ -158,8 +162,8 @@ func (d Drain) owner(ctx context.Context) string {
 	return drainPrefix + step.RunID(ctx)
 }
 
-// checkNoForeignCordon refuses if somebody else has cordoned the node since planning: the cordon
-// would be lost with the Node object.
+// checkNoForeignCordon refuses if somebody else has cordoned the node since planning, because that
+// cordon would be lost with the Node object.
 func (d Drain) checkNoForeignCordon(ctx context.Context) error {
 	if !d.RemovesNode {
 		return nil
@@ -181,7 +185,7 @@ func (d Drain) checkNoForeignCordon(ctx context.Context) error {
 }
 
 // predictionSatisfies applies test to the current drain prediction. A node that was not in
-// Kubernetes at planning passes if it is still missing.
+// Kubernetes at planning time passes if it is still missing.
 func (d Drain) predictionSatisfies(ctx context.Context, test func(*kube.Prediction) bool) (bool, error) {
 	p, err := d.Predict(ctx)
 	switch {

@@ -1,5 +1,5 @@
-// Package kubenode takes a master or worker out of Kubernetes, and returns it: drain, cordons, and
-// the replacement of the Node object.
+// Package kubenode takes a master or worker out of Kubernetes and returns it. It handles drains,
+// cordons, and the replacement of the Node object.
 package kubenode
 
 import (
@@ -28,9 +28,9 @@ type Node struct {
 	Machine       machine.Machine   // its Exec may be nil
 	Snapshot      kube.NodeSnapshot // the node's state to restore; without a UID if it was not in Kubernetes
 	CordonedByRun string            // the owner of an earlier cordon that ends with this plan, or ""
-	// MayRemove refuses to remove a Node that differs from Snapshot. nil is allowed.
+	// MayRemove refuses to delete a Node that differs from Snapshot. It may be nil.
 	MayRemove step.Check
-	// IsOff proves that the node is off. nil means that no proof is possible.
+	// IsOff verifies that the node is off. It is nil if that cannot be verified.
 	IsOff func(context.Context) (bool, error)
 	// SettleTime shortens the gap between the old and the new Node, for simulated clusters.
 	SettleTime time.Duration
@@ -44,25 +44,25 @@ func (n Node) kubeOptions(more ...kube.Option) []kube.Option {
 	return more
 }
 
-// rejoinedKey is the annotation of a Node that has got the labels and taints of its predecessor.
-// Annotations are restored last.
+// rejoinedKey is the annotation on a Node whose predecessor's labels and taints have been restored.
+// It works as a marker because annotations are restored last.
 const rejoinedKey = "lifecycle.ncnkit.io/rejoined"
 
-// recreatedKey is the annotation of a Node that was created with those labels and taints.
+// recreatedKey is the annotation on a Node that was created with those labels and taints.
 const recreatedKey = "lifecycle.ncnkit.io/recreated"
 
-// WasRecreated reports whether a run has created the Node that has these annotations. If that Node
+// WasRecreated reports whether the Node with these annotations was created by a run. If such a Node
 // is missing an old label, an old taint or a cordon, an operator has removed it.
 func WasRecreated(annotations map[string]string) bool { return annotations[recreatedKey] != "" }
 
-// HasLostLabels reports whether the Node that had describes is missing, or was replaced by a Node
-// that has not rejoined. Such a Node lacks at least the annotations.
+// HasLostLabels reports whether the Node described by had is missing, or was replaced by one that
+// has not rejoined. Such a Node is missing at least the annotations.
 func HasLostLabels(now, had kube.NodeSnapshot) bool {
 	return had.UID != "" && now.UID != had.UID && now.Annotations[rejoinedKey] == ""
 }
 
-// stateToRestore returns Snapshot, always with the node's name and rejoinedKey. A Node gets its
-// labels and taints back only once, because an operator may have removed some since.
+// stateToRestore returns Snapshot with the node's name and rejoinedKey added. Labels and taints are
+// restored only once, because an operator may have removed some of them since.
 func (n Node) stateToRestore(ctx context.Context) kube.NodeSnapshot {
 	m := n.Snapshot
 	now, err := n.API.Node(ctx, n.Machine.Node.Name)
@@ -75,7 +75,7 @@ func (n Node) stateToRestore(ctx context.Context) kube.NodeSnapshot {
 	return m
 }
 
-// ReplaceNodeObjectStep replaces the Node object, while the machine is confirmed to be off.
+// ReplaceNodeObjectStep replaces the Node object while the machine is confirmed to be off.
 func (n Node) ReplaceNodeObjectStep() lifecycle.Step {
 	s := n.ReplaceNodeObjectAfter(func(ctx context.Context) error {
 		if lifecycle.InDryRun(ctx) {
@@ -143,7 +143,7 @@ func (n Node) replace(ctx context.Context) error {
 
 	opts := n.kubeOptions(kube.WithTimeout(step.SettleTimeout), kube.WithPowerOffCheck(n.IsOff))
 	if n.isPlanned(now) {
-		// This owner may have other permissions than the planner.
+		// The run's current owner may have different RBAC permissions than the planner.
 		if err := n.CheckMayRecreate(ctx); errors.Is(err, lifecycle.Denied) {
 			return err
 		}
@@ -164,15 +164,17 @@ func (n Node) replace(ctx context.Context) error {
 	case now.Unschedulable:
 		return nil
 	}
-	return n.restoreAndCordon(ctx) // a kubelet was faster
+	return n.restoreAndCordon(ctx) // a kubelet registered the Node first
 }
 
-// successorOf describes the Node that follows old. A missing Node may have had UnverifiedTaint.
+// successorOf describes the Node that replaces old. If old is missing, it may have had
+// UnverifiedTaint, so the new Node gets that taint.
 func (n Node) successorOf(old kube.Node) kube.NodeSnapshot {
 	m := n.Snapshot
 	m.Node = n.Machine.Node.Name
 	m.Capacity = mergeMaps(m.Capacity, old.Capacity)
-	m.Annotations = m.NetworkSettings() // the others follow when the node's agents have written their own
+	// The other annotations are restored after the node's agents have written their own.
+	m.Annotations = m.NetworkSettings()
 	if len(m.Labels) > 0 {
 		m.Annotations[recreatedKey] = "true"
 	}
@@ -185,8 +187,9 @@ func (n Node) successorOf(old kube.Node) kube.NodeSnapshot {
 	return m
 }
 
-// TryRecreateStep precedes an installing boot outside a rebuild, because an operator may have
-// deleted the Node. A Kubernetes that is unreachable is accepted, because it may need this node.
+// TryRecreateStep recreates the Node before an installing boot outside a rebuild, because an
+// operator may have deleted it. An unreachable API server is tolerated, because it may depend on
+// this node.
 func (n Node) TryRecreateStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "recreate", Effect: lifecycle.Idempotent,
@@ -204,8 +207,8 @@ func (n Node) TryRecreateStep() lifecycle.Step {
 	}
 }
 
-// RejoinAndRestoreLabelsStep waits for the node, and restores its Snapshot. With cordons, the step
-// also cordons the Node, which an operator may have deleted or uncordoned.
+// RejoinAndRestoreLabelsStep waits for the node to rejoin, and restores its Snapshot. If cordons is
+// true, it also cordons the Node, which an operator may have deleted or uncordoned.
 func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 	node := n.Machine.Node.Name
 	return lifecycle.Step{
@@ -239,7 +242,8 @@ func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 	}
 }
 
-// restoreAndCordon restores the Snapshot first, because it may have an administrator's cordon.
+// restoreAndCordon restores the Snapshot before cordoning, because the Snapshot may contain an
+// administrator's cordon.
 func (n Node) restoreAndCordon(ctx context.Context) error {
 	if err := kube.RestoreNode(ctx, n.API, n.stateToRestore(ctx), n.kubeOptions()...); err != nil {
 		return err
@@ -247,8 +251,8 @@ func (n Node) restoreAndCordon(ctx context.Context) error {
 	return kube.Cordon(ctx, n.API, n.Machine.Node.Name, n.kubeOptions()...)
 }
 
-// awaitKubeletBehindCordon waits for a kubelet's report, and replaces UnverifiedTaint by a cordon.
-// The taint would keep away the DaemonSets that make the node ready.
+// awaitKubeletBehindCordon waits for the kubelet to register, and then replaces UnverifiedTaint
+// with a cordon. The taint would block the DaemonSet pods that make the node ready.
 func (n Node) awaitKubeletBehindCordon(ctx context.Context) error {
 	name := n.Machine.Node.Name
 	return lifecycle.Wait(ctx, name+" to register in Kubernetes", n.Machine.PollInterval(), step.BootTimeout,

@@ -17,14 +17,15 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// An operator has asked for some cordons of runs, and these belong to no disruption. Their owner is
-// one of these prefixes, and the ID of the run.
+// A cordon that a run makes at an operator's request is not part of a disruption. Its owner is one
+// of these prefixes, followed by the run ID.
 const (
 	drainPrefix  = "drain/"
 	unlockPrefix = "unlock/"
 )
 
-// RunOfRequest returns the run that has made a cordon for an operator, or "" for another owner.
+// RunOfRequest returns the ID of the run that made a cordon at an operator's request, or "" for any
+// other owner.
 func RunOfRequest(owner string) string {
 	for _, prefix := range []string{drainPrefix, unlockPrefix} {
 		if run, ok := strings.CutPrefix(owner, prefix); ok {
@@ -43,7 +44,7 @@ func HasCordonOfRun(n kube.Node) bool { return kube.CordonedInRun(n) && !HasRequ
 // IsLeftByRun reports whether the node has the cordon or the taint of a disruption.
 func IsLeftByRun(n kube.Node) bool { return HasCordonOfRun(n) || workload.HasUnverifiedTaint(n) }
 
-// DescribeDisruption tells why a node is cordoned, not ready or unverified, if it is.
+// DescribeDisruption reports whether a node is cordoned, not ready or unverified, and why.
 func DescribeDisruption(n kube.Node) (_ lifecycle.Disruption, isOut bool) {
 	if out := kube.CordonedOrUnreadyNodes([]kube.Node{n}); len(out) > 0 {
 		return out[0], true
@@ -51,11 +52,12 @@ func DescribeDisruption(n kube.Node) (_ lifecycle.Disruption, isOut bool) {
 	return lifecycle.Disruption{Host: n.Name, Reason: "tainted as unverified"}, workload.HasUnverifiedTaint(n)
 }
 
-// Service keeps pods from a node until the node is verified (I20). Its methods do nothing for a
+// Service keeps pods off a node until the node is verified (I20). Its methods do nothing for a
 // storage node, or for a node that is not in Kubernetes.
 type Service struct {
 	Node Node
-	// OwnsCordon reports whether the owner of a cordon is a run of the node's disruption.
+	// OwnsCordon reports whether the owner of a cordon is one of the runs in the node's current
+	// disruption.
 	OwnsCordon func(ctx context.Context, owner string) bool
 	// ConfirmReservation returns an error if another job may have taken the node over.
 	ConfirmReservation step.Check
@@ -65,7 +67,8 @@ type Service struct {
 
 func (s Service) name() string { return s.Node.Machine.Node.Name }
 
-// change calls apply with the Node until that succeeds. A cancel ends the wait for Kubernetes.
+// change calls apply with the current Node, and retries after temporary errors. Canceling the run
+// ends the wait.
 func (s Service) change(
 	ctx context.Context,
 	timeout time.Duration,
@@ -138,7 +141,7 @@ func (s Service) cordonAndUntaint(ctx context.Context, now kube.Node) error {
 	return s.untaint(ctx, now)
 }
 
-// TaintStep precedes the first change of a node that is empty.
+// TaintStep taints a drained node before its first change.
 func (s Service) TaintStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.Taint, Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout + time.Minute,
@@ -153,7 +156,8 @@ func (s Service) TryTaintStep() lifecycle.Step {
 	return s.tryStep(stepid.Taint, "cordon and taint "+s.name()+", if Kubernetes responds", s.cordonAndTaint)
 }
 
-// UntaintStep lets the pods of DaemonSets start, which the node needs for its verification.
+// UntaintStep removes the taint so that DaemonSet pods can start, which the node needs to pass
+// verification.
 func (s Service) UntaintStep() lifecycle.Step {
 	return s.tryStep(
 		stepid.Untaint,
@@ -162,8 +166,8 @@ func (s Service) UntaintStep() lifecycle.Step {
 	)
 }
 
-// tryStep accepts a Kubernetes that is unreachable, because Kubernetes may need the node. The
-// watch of KeepCordonedDuring catches up.
+// tryStep returns a step that tolerates an unreachable API server, which may depend on this node.
+// KeepCordonedDuring later cordons and untaints the node if necessary.
 func (s Service) tryStep(id, summary string, apply func(context.Context, kube.Node) error) lifecycle.Step {
 	return lifecycle.Step{
 		ID: id, Effect: lifecycle.Idempotent, Summary: summary, Help: "Check Kubernetes, then continue the job.",
@@ -178,15 +182,16 @@ func (s Service) tryStep(id, summary string, apply func(context.Context, kube.No
 	}
 }
 
-// KeepCordonedDuring makes the steps of a verification cordon the node again, at the next poll, if
-// somebody uncordons it. Each poll also observes the pods, so that the time for which they must
+// KeepCordonedDuring wraps the verification steps so that, if somebody uncordons the node, it is
+// cordoned again at the next poll. Each poll also observes the pods, so that the time they must
 // stay ready overlaps with these steps.
 func (s Service) KeepCordonedDuring(steps []lifecycle.Step) {
 	var polledAt time.Time
 	interval := s.Node.Machine.PollInterval()
-	interval -= interval / 101 // out of step with the polls of the checks
+	interval -= interval / 101 // avoid polling at the same instants as the checks
 	poll := func(ctx context.Context) {
-		_ = guard.Call("the watch", func() error { return s.tryChange(ctx, s.watchVerification) }) // repeated soon
+		// Errors are ignored, because the next poll tries again.
+		_ = guard.Call("the watch", func() error { return s.tryChange(ctx, s.watchVerification) })
 		polledAt = time.Now()
 	}
 
@@ -219,8 +224,8 @@ func (s Service) watchVerification(ctx context.Context, now kube.Node) error {
 	return s.Stability.Observe(ctx, s.Node.API, s.name())
 }
 
-// keepCordoned may be the first call after a time without the API, in which another job has
-// returned the node.
+// keepCordoned confirms the reservation before it changes the Node, because another job may have
+// returned the node to service while the API server was unreachable.
 func (s Service) keepCordoned(ctx context.Context, now kube.Node) error {
 	if now.Unschedulable && !workload.HasUnverifiedTaint(now) {
 		return nil
@@ -253,8 +258,8 @@ func (s Service) ReturnStep(before step.Check) lifecycle.Step {
 	}
 }
 
-// returnVerified undoes only our own cordon (I8). A cordon that stays is an error, unless an
-// operator has asked for it.
+// returnVerified removes only our own cordon (I8). Any other cordon is an error, unless an operator
+// has requested it.
 func (s Service) returnVerified(ctx context.Context, now kube.Node) error {
 	owner := kube.CordonedBy(now)
 	isOurs := false
@@ -276,13 +281,12 @@ func (s Service) returnVerified(ctx context.Context, now kube.Node) error {
 	return s.uncordon(ctx, owner)
 }
 
-// KeepOut cordons and taints a node that a run has changed, and has not verified.
+// KeepOut cordons and taints a node that a run has changed but not verified.
 func (s Service) KeepOut(ctx context.Context) error {
 	return s.change(ctx, step.SettleTimeout, s.cordonAndTaint)
 }
 
-// TryTaint makes one attempt to put the taint back, for an owner that stops during the
-// verification.
+// TryTaint makes one attempt to restore the taint, for an owner that stops during verification.
 func (s Service) TryTaint(ctx context.Context) {
 	_ = s.tryChange(ctx, s.taint) // the cordon stays in any case
 }
@@ -304,8 +308,8 @@ func (s Service) Undo(ctx context.Context) error {
 	})
 }
 
-// HandOverToOperator replaces the taint and the cordon of a disruption by a cordon like that of a
-// drain.
+// HandOverToOperator replaces the taint and the cordon of a disruption with an operator-requested
+// cordon, like the one that a drain leaves.
 func (s Service) HandOverToOperator(ctx context.Context) error {
 	return s.change(ctx, step.SettleTimeout, func(ctx context.Context, now kube.Node) error {
 		if !IsLeftByRun(now) {

@@ -14,26 +14,26 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// Facts are the part of a plan that concerns permits. The journal keeps them as JSON.
+// Facts are the part of a plan that concerns permits. The journal stores them as JSON.
 type Facts struct {
 	Store  string `json:"store"`            // ID of the backup store
-	Serial int    `json:"serial,omitempty"` // of the node's newest entry
-	// Spends is the run of a permit whose new installation planning was the first to see. NewKey is
-	// the host key of that installation, if the runner does not trust it yet.
+	Serial int    `json:"serial,omitempty"` // serial of the node's newest entry
+	// Spends identifies the run whose permit led to a new installation that planning was the first
+	// to see. NewKey is the host key of that installation, if the runner does not trust it yet.
 	Spends string `json:"spends,omitempty"`
 	NewKey string `json:"newKey,omitempty"`
 	// Grant is the permit that the run stores. It is nil if the plan erases nothing.
 	Grant *Permit `json:"grant,omitempty"`
 }
 
-// Guard keeps a run from changing a node that another permit or installation has taken over. A
-// Guard serves one owner of one run.
+// Guard prevents a run from changing a node that another permit or installation has taken over.
+// Each owner of a run has its own Guard.
 type Guard struct {
 	Facts
 	Job     string
 	Log     Log
 	Machine machine.Machine
-	// Installation is the one that responded at planning, or "".
+	// Installation is the installation that was running at planning time, or "".
 	Installation string
 	// IsHalfBuilt means that the plan finishes the rebuild of that installation.
 	IsHalfBuilt bool
@@ -43,9 +43,9 @@ type Guard struct {
 
 	newest                       Permit
 	hasCheckedStore, hasSeenNode bool
-	seenAt                       time.Time // when the installation responded this owner after a resume
+	seenAt                       time.Time // when this owner reached the installation after a resume
 	unreachableSince             time.Time
-	wasUnobserved                bool // at the resume, the node was unreachable, and had not been seen for hours
+	wasUnobserved                bool // on resume, the node was unreachable and had not been seen for hours
 }
 
 var (
@@ -58,7 +58,7 @@ func overtakenBy(cause error) error {
 		"continue the job to look at the node again", cause)
 }
 
-// CheckStore refuses another store than the plan's.
+// CheckStore refuses a backup store other than the one that the plan was made with.
 func (g *Guard) CheckStore(ctx context.Context) error {
 	_, err := CheckStore(ctx, g.Log.Store, g.Store)
 	g.hasCheckedStore = err == nil
@@ -99,8 +99,8 @@ func (g *Guard) checkLog(ctx context.Context) (err error) {
 
 func (g *Guard) holdsPermit() bool { return g.Grant != nil && g.newest.Run == g.Grant.Run }
 
-// checkNodeAfterResume asks the node once when a run is resumed, because months may have passed,
-// and people install and repair nodes without a permit.
+// checkNodeAfterResume inspects the node once when a run is resumed, because months may have
+// passed, and operators can install and repair nodes without a permit.
 func (g *Guard) checkNodeAfterResume(ctx context.Context) error {
 	if e, _ := lifecycle.ExecutionFrom(ctx); !e.Resumed || g.hasSeenNode {
 		return nil
@@ -115,7 +115,7 @@ func (g *Guard) checkNodeAfterResume(ctx context.Context) error {
 	case isReachable && g.isLaterInstallation(ctx, id):
 		return overtakenBy(errLaterInstallation)
 	case !isReachable && shouldRespond && lifecycle.KindOf(loginErr).Temporary() && g.isInGracePeriod():
-		return loginErr // the engine asks again
+		return loginErr // the engine retries temporary errors
 	case !isReachable && shouldRespond, !hasTurnedOn && hasOtherKey:
 		return lifecycle.Precondition.Errorf("%w; continue the job to look at the node again", loginErr)
 	case !hasTurnedOn && isReachable && g.Grant != nil && g.Grant.Unreachable:
@@ -141,7 +141,7 @@ func (g *Guard) shouldRespond(ctx context.Context) bool {
 	return g.Installation != "" && g.NewKey == "" && !isTakenDown
 }
 
-// isLaterInstallation reports whether id is of an installation that somebody else has made or
+// isLaterInstallation reports whether id belongs to an installation that somebody else has made or
 // finished.
 func (g *Guard) isLaterInstallation(ctx context.Context, id machine.Identity) bool {
 	isOld := id.Installed == g.Installation
@@ -157,7 +157,8 @@ func (g *Guard) isLaterInstallation(ctx context.Context, id machine.Identity) bo
 	return !isOld && g.Installation != ""
 }
 
-// isInGracePeriod reports whether an unreachable node may still get time to respond.
+// isInGracePeriod reports whether an unreachable node should be given more time to respond. The
+// first call starts the period.
 func (g *Guard) isInGracePeriod() bool {
 	if g.unreachableSince.IsZero() {
 		g.unreachableSince = time.Now()
@@ -172,7 +173,7 @@ func (g *Guard) checkNotOvertaken(ctx context.Context) error {
 	return step.ChainChecks(g.checkLog, g.checkNodeAfterResume)(ctx)
 }
 
-// checkPermit refuses unless the run's permit still names what is on the node's disks.
+// checkPermit refuses unless the run's permit still matches the installation on the node's disks.
 func (g *Guard) checkPermit(ctx context.Context) error {
 	if err := g.checkNotOvertaken(ctx); err != nil {
 		return err
@@ -186,8 +187,8 @@ func (g *Guard) checkPermit(ctx context.Context) error {
 	return g.checkNodeUnchanged(ctx, g.newest)
 }
 
-// checkConsentHolds refuses to store the permit of an unreachable node that may have changed since
-// planning. A node that responded at planning is asked instead.
+// checkConsentHolds refuses to store the permit for an unreachable node that may have changed since
+// planning. A node that responded at planning time is inspected directly instead.
 func (g *Guard) checkConsentHolds(ctx context.Context) error {
 	if !g.Grant.Unreachable || lifecycle.InDryRun(ctx) {
 		return nil
@@ -195,8 +196,8 @@ func (g *Guard) checkConsentHolds(ctx context.Context) error {
 	return g.checkNodeUnchanged(ctx, *g.Grant)
 }
 
-// checkNodeUnchanged refuses a node that may have got a new installation or new files since p. A
-// broken node may fetch its boot script again and again until the run has turned it off.
+// checkNodeUnchanged refuses a node that may have received a new installation or new files since p.
+// A broken node may keep fetching its boot script until the run has powered it off.
 func (g *Guard) checkNodeUnchanged(ctx context.Context, p Permit) error {
 	const advice = "; continue the job to look at the node again"
 	if g.wasUnobserved && p.AcceptedBy == "" {
@@ -212,7 +213,7 @@ func (g *Guard) checkNodeUnchanged(ctx context.Context, p Permit) error {
 	if e, _ := lifecycle.ExecutionFrom(ctx); !e.Resumed && p.Stage == Granted {
 		return nil
 	}
-	if step.Succeeded(ctx, stepid.BootScript) { // the run's own installer waits for its response
+	if step.Succeeded(ctx, stepid.BootScript) { // the fetch came from the run's own installer, which is waiting
 		return nil
 	}
 	hasBooted, err := g.Log.IsSightOutdated(ctx, p.LastFetch, p.Time)
@@ -226,7 +227,7 @@ func (g *Guard) checkNodeUnchanged(ctx context.Context, p Permit) error {
 	return nil
 }
 
-// BeforeChange returns a step that changes nothing once the run is overtaken.
+// BeforeChange wraps a step so that it refuses to change anything once the run has been overtaken.
 func (g *Guard) BeforeChange(s lifecycle.Step) lifecycle.Step {
 	if s.Effect != lifecycle.Read {
 		s.Precondition = step.ChainChecks(g.checkNotOvertaken, s.Precondition)
@@ -234,8 +235,8 @@ func (g *Guard) BeforeChange(s lifecycle.Step) lifecycle.Step {
 	return s
 }
 
-// UnderPermit returns a step that needs the run's permit, even if its effect seems to be in place.
-// The permit is checked again after the step's own checks, which may take minutes.
+// UnderPermit wraps a step so that it requires the run's permit, even if its effect appears to be
+// in place. The permit is checked again after the step's own checks, which may take minutes.
 func (g *Guard) UnderPermit(s lifecycle.Step) lifecycle.Step {
 	if s.Effect == lifecycle.Read {
 		return s
@@ -254,8 +255,8 @@ func (g *Guard) UnderPermit(s lifecycle.Step) lifecycle.Step {
 	return s
 }
 
-// IsOvertaken reports whether a later permit or installation is known to have taken the node over.
-// A run that cannot tell still cleans up after itself.
+// IsOvertaken reports whether a later permit or installation is known to have taken over the node.
+// It returns false when in doubt, so that the run still cleans up after itself.
 func (g *Guard) IsOvertaken(ctx context.Context) bool {
 	if lifecycle.InDryRun(ctx) {
 		return false
@@ -268,13 +269,14 @@ func (g *Guard) IsOvertaken(ctx context.Context) bool {
 	return false
 }
 
-// IsSuperseded reports whether another run is known to hold a permit that is not spent, and so to
-// respond for the arming of the node.
+// IsSuperseded reports whether another run is known to hold an unspent permit, which makes that run
+// responsible for the node being armed.
 func (g *Guard) IsSuperseded(ctx context.Context) bool {
 	if lifecycle.InDryRun(ctx) {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, machine.ProbeTimeout) // a store that hangs must not keep a node armed
+	// A hanging store must not keep the node armed.
+	ctx, cancel := context.WithTimeout(ctx, machine.ProbeTimeout)
 	defer cancel()
 	return errors.Is(g.checkLog(ctx), errLaterPermit) && !g.holdsPermit() && g.newest.AwaitsInstallation()
 }

@@ -28,16 +28,17 @@ const (
 type Log struct {
 	Store backup.Store
 	Node  lifecycle.Node
-	// LastFetch asks the installer for the node's last network boot. nil is allowed for reading.
+	// LastFetch queries the installer for the node's last network boot. It may be nil if the log is
+	// only read.
 	LastFetch func(context.Context) (int64, error)
 	// MissesBoots means that the node boots from its disks, which LastFetch does not show.
 	MissesBoots bool
-	// IsRefused reports whether the installer proves that the order of a run has written nothing,
-	// and never will. nil is allowed.
+	// IsRefused reports whether the installer confirms that a run's order has written nothing, and
+	// never will. It may be nil.
 	IsRefused func(ctx context.Context, run string) bool
 }
 
-// entry is the content of an object. The sum reveals a damaged store.
+// entry is the content of one object in the store. The checksum detects corruption.
 type entry struct {
 	Permit json.RawMessage `json:"permit"`
 	SHA256 string          `json:"sha256"`
@@ -66,7 +67,8 @@ func listNewestSerials(ctx context.Context, store backup.Store, prefix string) (
 	return serials, err
 }
 
-// Read returns the newest permit, and asks the installer whether the node has booted under it.
+// Read returns the newest permit, and queries the installer to find out whether the node has booted
+// under it.
 func (l Log) Read(ctx context.Context) (State, error) {
 	p, err := l.readNewest(ctx, Permit{})
 	if err != nil {
@@ -82,7 +84,7 @@ func (l Log) Read(ctx context.Context) (State, error) {
 	return State{p, hasBooted}, err
 }
 
-// ReadExtract returns the record in the newest permit, or zero.
+// ReadExtract returns the record in the newest permit, or the zero value.
 func (l Log) ReadExtract(ctx context.Context) (files.Extract, error) {
 	p, err := l.readNewest(ctx, Permit{})
 	return p.Record, err
@@ -101,8 +103,8 @@ func (l Log) HasBootedSince(ctx context.Context, lastFetch int64) (bool, error) 
 	return last != lastFetch, nil
 }
 
-// IsSightOutdated is HasBootedSince for a permit or a consent that was given at some time. If the
-// installer does not see boots, that decision holds for SightLifetime.
+// IsSightOutdated is like HasBootedSince, for a permit or consent that was given at the time at. If
+// the installer does not track boots, the permit or consent is valid for SightLifetime.
 func (l Log) IsSightOutdated(ctx context.Context, lastFetch int64, at time.Time) (bool, error) {
 	if lastFetch == boot.FetchUnknown {
 		return time.Since(at) > SightLifetime, nil
@@ -110,12 +112,14 @@ func (l Log) IsSightOutdated(ctx context.Context, lastFetch int64, at time.Time)
 	return l.HasBootedSince(ctx, lastFetch)
 }
 
-// HasConsentExpired reports whether an unreachable node may have served unseen since a consent.
+// HasConsentExpired reports whether an unreachable node may have been in service, unnoticed, since
+// consent was given.
 func (l Log) HasConsentExpired(at time.Time) bool {
 	return l.MissesBoots && time.Since(at) > SightLifetime
 }
 
-// readNewest returns the newest entry. Entries never change, so known is not read again.
+// readNewest returns the newest entry. Entries never change, so it returns known without reading it
+// again if that is still the newest.
 func (l Log) readNewest(ctx context.Context, known Permit) (Permit, error) {
 	serials, err := listNewestSerials(ctx, l.Store, rootPrefix+l.Node.Name+"/")
 	serial := serials[l.Node.Name]
@@ -162,7 +166,8 @@ func (l Log) append(ctx context.Context, p Permit) error {
 	}
 
 	err = l.Store.Put(ctx, l.keyOf(p.Serial), bytes.NewReader(append(data, '\n')))
-	if errors.Is(err, lifecycle.Conflict) { // a store may have repeated the request
+	if errors.Is(err, lifecycle.Conflict) {
+		// The store may have retried the request, in which case the existing entry is ours.
 		stored, readErr := l.readNewest(ctx, Permit{})
 		if readErr == nil && stored.Run == p.Run && stored.Stage == p.Stage {
 			return nil

@@ -15,7 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// Stage tells how far a permit has been used.
+// Stage describes how far a permit has been used.
 type Stage string
 
 // The stages. A permit passes through Erased or Armed, and a later permit supersedes it at any
@@ -28,31 +28,32 @@ const (
 	Damaged Stage = "damaged" // the entry cannot be read, and permits nothing
 )
 
-// Unknown is the installation of an unreachable node, and that no record names.
+// Unknown identifies the installation of an unreachable node when no record names it.
 const Unknown = "unknown"
 
-// Permit lets one run replace one installation. The zero Permit is that of a node without any.
+// Permit allows one run to replace one installation. The zero value means that the node has no
+// permit.
 type Permit struct {
 	Serial int       `json:"serial,omitempty"` // position in the node's log, from 1
 	Grant  int       `json:"grant,omitempty"`  // serial of the permit's first entry
 	Stage  Stage     `json:"stage"`
-	Time   time.Time `json:"time,omitzero"` // of the grant
+	Time   time.Time `json:"time,omitzero"` // when the permit was granted
 	Run    string    `json:"run"`
 	Job    string    `json:"job,omitempty"`
-	// ArmedBy is the earlier Run that has armed the node, if this Run only boots the node.
+	// ArmedBy is the earlier Run that armed the node, if this Run only boots it.
 	ArmedBy string `json:"armedBy,omitempty"`
-	// FollowsWipe means that the earlier permit [Permit.HasWiped] the node.
+	// FollowsWipe means that [Permit.HasWiped] was true for the previous permit.
 	FollowsWipe bool `json:"followsWipe,omitempty"`
 
 	Installation string   `json:"installation"`
 	Disks        []string `json:"disks,omitempty"` // IDs; empty if the node could not list its disks
-	OSDs         []int    `json:"osds,omitempty"`  // that were given up
+	OSDs         []int    `json:"osds,omitempty"`  // OSDs whose loss was accepted
 	Backup       string   `json:"backup"`          // the files for the new installation
-	// Record tells what the new installation lacks, even if its backups vanish.
+	// Record describes what the new installation is missing, even if its backups are lost.
 	Record files.Extract `json:"record,omitzero"`
 
-	// Unreachable means that the node did not respond. Unless the installation was erased already,
-	// AcceptedBy has accepted the loss of its changes since Backup.
+	// Unreachable means that the node did not respond. Unless the installation was already erased,
+	// AcceptedBy is who accepted the loss of the changes made since Backup.
 	Unreachable bool   `json:"unreachable,omitempty"`
 	AcceptedBy  string `json:"acceptedBy,omitempty"`
 
@@ -60,26 +61,26 @@ type Permit struct {
 	After     *machine.Image `json:"after,omitempty"`
 	RollsBack bool           `json:"rollsBack,omitempty"`
 
-	HostKey *boot.HostKeyChange `json:"hostKey,omitempty"` // vouches for the new installation
+	HostKey *boot.HostKeyChange `json:"hostKey,omitempty"` // authenticates the new installation
 
-	// LastFetch identifies the node's last network boot before this entry was written. No
-	// installation begins without a further one.
+	// LastFetch identifies the node's last network boot before this entry was written. An
+	// installation cannot begin without another one.
 	LastFetch int64 `json:"lastFetch,omitempty"`
-	// LastSeen is the last time at which the installation responded, and so had its disks.
+	// LastSeen is when the installation last responded, which shows that it still had its disks.
 	LastSeen time.Time `json:"lastSeen,omitzero"`
 
 	// Newest is the installation that has spent this permit, or else an earlier one.
 	Newest Installation `json:"newest,omitzero"`
-	// EarlierChange is the last change of image before this permit.
+	// EarlierChange is the last image change before this permit.
 	EarlierChange *ImageChange `json:"earlierChange,omitempty"`
 }
 
 // Installation is an installation that was made under a permit.
 type Installation struct {
 	ID    string `json:"id"`
-	Grant int    `json:"grant"` // of that permit
+	Grant int    `json:"grant"` // Permit.Grant of that permit
 	Job   string `json:"job,omitempty"`
-	// Serial is that of the entry with which the job SeenBy has recorded the installation.
+	// Serial identifies the entry in which the job SeenBy recorded the installation.
 	Serial int    `json:"serial"`
 	SeenBy string `json:"seenBy,omitempty"`
 }
@@ -95,7 +96,7 @@ type ImageChange struct {
 // Order returns the ID under which the installer knows the installation.
 func (p Permit) Order() string { return cmp.Or(p.ArmedBy, p.Run) }
 
-// AwaitsInstallation reports whether the next system of the node is the one that the permit allows.
+// AwaitsInstallation reports whether the node's next system will be the one that the permit allows.
 func (p Permit) AwaitsInstallation() bool { return p.Stage == Erased || p.Stage == Armed }
 
 // HasWiped reports whether the node was wiped under this permit or an earlier one, and no new
@@ -107,15 +108,15 @@ func (p Permit) HasWiped() bool {
 	return p.FollowsWipe && p.Stage != Spent
 }
 
-// SightLifetime is how long a node that is off is taken to be as it was last seen. Nothing records
-// a boot from disk, or a disk that is pulled.
+// SightLifetime is how long a powered-off node is assumed to be as it was last seen. The limit is
+// needed because nothing records a boot from disk or the removal of a disk.
 const SightLifetime = 4 * time.Hour
 
-// WasSeenRecently reports whether the installation has responded within the last hours.
+// WasSeenRecently reports whether the installation has responded within SightLifetime.
 func (p Permit) WasSeenRecently() bool { return time.Since(p.LastSeen) < SightLifetime }
 
 // IsReplacedBy reports whether id is a complete installation other than the permit's. The record of
-// an unreachable node may be outdated, so its successor must also be younger than the permit.
+// an unreachable node may be outdated, so in that case id must also be newer than the permit.
 func (p Permit) IsReplacedBy(id machine.Identity) bool {
 	isOther := id.Installed != "" && id.Installed != p.Installation && id.Wiped == ""
 	if p.Unreachable && id.InstalledAt().Before(p.Time.Truncate(time.Second)) {
@@ -135,8 +136,8 @@ func (p Permit) SpentBy(id machine.Identity, seenBy string) Permit {
 	return p
 }
 
-// ConfirmsImage reports whether id is the installation that has spent the permit, and so has the
-// permit's image. nil stands for any image.
+// ConfirmsImage reports whether id is the installation that has spent the permit, and the permit
+// was for image. A nil image matches any image.
 func (p Permit) ConfirmsImage(id machine.Identity, image *machine.Image) bool {
 	if p.Stage != Spent || p.Newest.ID != id.Installed {
 		return false
@@ -147,22 +148,23 @@ func (p Permit) ConfirmsImage(id machine.Identity, image *machine.Image) bool {
 	return p.After != nil && *p.After == *image
 }
 
-// State is a node's newest permit, with the evidence of its use.
+// State is a node's newest permit, together with evidence of whether it was used.
 type State struct {
 	Permit
-	// HasBooted means that the node has booted from the network since the entry, or may have. The
-	// node may then have an installation that nobody has seen. The boot of an installer that was
+	// HasBooted means that the node has, or may have, booted from the network since the entry was
+	// written. It may then have an installation that nobody has seen. Booting an installer that was
 	// refused does not count.
 	HasBooted bool
 }
 
-// HasNothingToLose reports whether the node's installation was just wiped, and none has followed.
+// HasNothingToLose reports whether the node's installation was wiped recently, and no new one has
+// followed.
 func (s State) HasNothingToLose() bool {
 	return s.Stage == Erased && !s.HasBooted && s.WasSeenRecently()
 }
 
-// MayHaveErased reports whether the permit has cost the node its installation, or may have. id is
-// the node's response, or zero.
+// MayHaveErased reports whether the node's installation has, or may have, been erased under the
+// permit. id is the node's response, or the zero value if it did not respond.
 func (s State) MayHaveErased(id machine.Identity) bool {
 	switch {
 	case s.Stage == Spent, s.Stage == Erased:
@@ -173,8 +175,8 @@ func (s State) MayHaveErased(id machine.Identity) bool {
 	return s.Stage == Armed && s.HasBooted
 }
 
-// LastImageChange returns the change that a rollback undoes, or nil. A rollback is no such change,
-// and neither is an attempt that has erased nothing.
+// LastImageChange returns the change that a rollback would undo, or nil. Rollbacks do not count as
+// changes, and neither do attempts that erased nothing.
 func (s State) LastImageChange(id machine.Identity) *ImageChange {
 	changesImage := s.Before != nil && s.After != nil && *s.Before != *s.After
 	if !changesImage || s.RollsBack || !s.MayHaveErased(id) {

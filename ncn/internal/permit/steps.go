@@ -45,8 +45,8 @@ func (g *Guard) RecordStep(stage Stage) lifecycle.Step {
 	}
 }
 
-// RecordIntactStep is a final step that returns the run's permit from Armed to Granted. The caller
-// must prove that the node is disarmed, and has not booted.
+// RecordIntactStep returns a final step that moves the run's permit from Armed back to Granted. The
+// caller must verify that the node is disarmed and has not booted.
 func (g *Guard) RecordIntactStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "final-record-intact", Effect: lifecycle.Idempotent, Help: storeHelp,
@@ -73,7 +73,7 @@ func (g *Guard) appendWithEvidence(ctx context.Context, p Permit) (err error) {
 	return g.Log.append(ctx, p)
 }
 
-// SpendStep records the installation that the run has made.
+// SpendStep records the run's new installation, which spends the permit.
 func (g *Guard) SpendStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "spend-permit", Effect: lifecycle.Idempotent, Help: storeHelp,
@@ -93,7 +93,7 @@ func (g *Guard) SpendStep() lifecycle.Step {
 	}
 }
 
-// AdoptSteps record an installation that has come up after its run had ended.
+// AdoptSteps returns the steps that record an installation that came up after its run had ended.
 func (g *Guard) AdoptSteps() []lifecycle.Step {
 	if g.Spends == "" {
 		return nil
@@ -113,7 +113,7 @@ func (g *Guard) AdoptSteps() []lifecycle.Step {
 	}, spend}
 }
 
-// newestIs returns a Done function that reads the log, and then asks holds.
+// newestIs returns a Done function that reads the log, and then calls holds.
 func (g *Guard) newestIs(holds func() bool) func(context.Context) (bool, error) {
 	return func(ctx context.Context) (bool, error) {
 		if lifecycle.InDryRun(ctx) {

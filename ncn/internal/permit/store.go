@@ -9,8 +9,8 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// CheckStore returns the ID of a store. A store without an ID is refused, and so is a store whose
-// ID differs from one of the wanted ones. Empty wanted IDs are ignored.
+// CheckStore returns the ID of a store. It refuses a store that has no ID, or whose ID differs from
+// any of the wanted IDs. Empty wanted IDs are ignored.
 func CheckStore(ctx context.Context, store backup.Store, wanted ...string) (string, error) {
 	id, err := backup.StoreID(ctx, store)
 	if err != nil && !errors.Is(err, lifecycle.NotFound) {
@@ -33,6 +33,6 @@ func CheckStore(ctx context.Context, store backup.Store, wanted ...string) (stri
 	return id, nil
 }
 
-// ErrNewStore refuses a store without an ID, if no other store is known.
+// ErrNewStore is returned for a store that has no ID, if no other store is known.
 var ErrNewStore error = lifecycle.Sentinel(
 	"the backup store has no ID; mount the store, or initialize it if the site is new and has none")

@@ -1,5 +1,5 @@
-// Package step has helpers for the steps of all operations: lists of checks, queries of the current
-// run's records, and timeouts.
+// Package step provides helpers for the steps of all operations: check chains, queries on the
+// current run's records, and timeouts.
 package step
 
 import (
@@ -19,15 +19,15 @@ const (
 	PowerTimeout    = 10 * time.Minute
 	BootTimeout     = 30 * time.Minute
 	SettleTimeout   = 20 * time.Minute
-	CapacityTimeout = time.Hour // until another worker can take pods: the time of the longest rebuild
+	CapacityTimeout = time.Hour // until another worker can take pods; allows for the longest rebuild
 	DefaultPoll     = 5 * time.Second
 )
 
-// Check is a precondition. It changes nothing on the cluster.
+// Check is a precondition. It does not modify the cluster.
 type Check = func(context.Context) error
 
-// ChainChecks returns a check that makes the checks in order, up to the first refusal. It skips nil
-// checks.
+// ChainChecks returns a check that runs the checks in order, and stops at the first error. It skips
+// nil checks.
 func ChainChecks(checks ...Check) Check {
 	return func(ctx context.Context) error {
 		for _, check := range checks {
@@ -42,8 +42,8 @@ func ChainChecks(checks ...Check) Check {
 	}
 }
 
-// SkipRestInDryRun is a check that ends a list in a dry run, because the rest depends on earlier
-// steps.
+// SkipRestInDryRun is a check that ends a chain in a dry run. Put it before checks that depend on
+// the effects of earlier steps.
 func SkipRestInDryRun(ctx context.Context) error {
 	if lifecycle.InDryRun(ctx) {
 		return lifecycle.NotYet
@@ -51,13 +51,14 @@ func SkipRestInDryRun(ctx context.Context) error {
 	return nil
 }
 
-// RunID returns the ID of the current run, or "" at planning.
+// RunID returns the ID of the current run, or "" during planning.
 func RunID(ctx context.Context) string {
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	return e.Run
 }
 
-// WasBegunWithoutResult reports whether the current step has an intent without a result.
+// WasBegunWithoutResult reports whether the journal has an intent but no result for the current
+// step.
 func WasBegunWithoutResult(ctx context.Context) bool {
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	return e.Begun
@@ -79,8 +80,7 @@ func MayHaveActed(ctx context.Context, step string) bool {
 	return lifecycle.StepBegan(ctx, step) || Succeeded(ctx, step)
 }
 
-// AnyFailed reports whether one of the steps has failed by itself, and not because the run was
-// canceled.
+// AnyFailed reports whether any of the steps has failed for a reason other than cancellation.
 func AnyFailed(ctx context.Context, steps ...string) bool {
 	return slices.ContainsFunc(steps, func(step string) bool {
 		r := journal.LastRecord(ctx, step)
@@ -88,8 +88,8 @@ func AnyFailed(ctx context.Context, steps ...string) bool {
 	})
 }
 
-// HasFailedPermanently reports whether one of the steps has timed out, or has refused the node's
-// state. After other failures, such as an outage of a service, a boot may still be under way.
+// HasFailedPermanently reports whether any of the steps has timed out, or has refused the node's
+// state. After other failures, such as a service outage, a boot may still be in progress.
 func HasFailedPermanently(ctx context.Context, steps ...string) bool {
 	final := []lifecycle.Kind{lifecycle.Timeout, lifecycle.Precondition, lifecycle.Denied}
 	return slices.ContainsFunc(steps, func(step string) bool {
@@ -97,8 +97,8 @@ func HasFailedPermanently(ctx context.Context, steps ...string) bool {
 	})
 }
 
-// CheckInterrupted returns an error if an operator has asked to end a long wait: the run was
-// stopped or canceled, or, in a Finally step, canceled a second time.
+// CheckInterrupted returns an error if an operator has interrupted a long wait by stopping or
+// canceling the run. In a Finally step, that takes a second cancel.
 func CheckInterrupted(ctx context.Context) error {
 	if err := lifecycle.SafePoint(ctx); errors.Is(err, lifecycle.Canceled) {
 		return err
@@ -106,8 +106,9 @@ func CheckInterrupted(ctx context.Context) error {
 	return nil
 }
 
-// TryDisruption sends one command to a BMC or to etcd, unless a cancel or a stop can still spare
-// the node. By the contracts of both, some kinds of error prove that the command had no effect.
+// TryDisruption sends one command to a BMC or to etcd, unless the run has been canceled or stopped
+// and the node can still be left undisturbed. The contracts of both guarantee that some error kinds
+// mean the command had no effect; the step then counts as not begun.
 func TryDisruption(ctx context.Context, send func() error) error {
 	if err := lifecycle.BeginEffect(ctx); err != nil {
 		return err
@@ -121,8 +122,8 @@ func TryDisruption(ctx context.Context, send func() error) error {
 	return err
 }
 
-// AsTemporary makes the error of a read temporary, so that the read is retried. A broken connection
-// or a failed command tells nothing about an effect.
+// AsTemporary marks a read error as temporary, unless it is Denied, so that the read is retried. A
+// broken connection or a failed command says nothing about whether an effect took place.
 func AsTemporary(err error) error {
 	if errors.Is(err, lifecycle.Denied) {
 		return err
@@ -130,13 +131,13 @@ func AsTemporary(err error) error {
 	return lifecycle.Unavailable.Errorf("%w", err)
 }
 
-// MayHaveTakenDown reports whether this run has begun to end the node's boot.
+// MayHaveTakenDown reports whether this run has begun to power off or reboot the node.
 func MayHaveTakenDown(ctx context.Context) bool {
 	return MayHaveActed(ctx, stepid.PowerOff) || MayHaveActed(ctx, stepid.Reboot)
 }
 
-// MayHaveBooted reports whether this run has begun the node's next boot, or waits for an operator
-// to do so.
+// MayHaveBooted reports whether this run has begun the node's next boot, or is waiting for an
+// operator to start it.
 func MayHaveBooted(ctx context.Context) bool {
 	return MayHaveActed(ctx, stepid.PowerOn) || MayHaveActed(ctx, stepid.Reboot) || MayHaveActed(ctx, stepid.BootScript)
 }

@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// Timeouts are a site's limits of waits. Values of 0 or less select the default.
+// Timeouts are a site's limits on how long steps wait. Zero or negative values select the default.
 type Timeouts struct{ Capacity, Services time.Duration }
 
-// ForCapacity limits the wait for another worker.
+// ForCapacity returns how long to wait for another worker.
 func (t Timeouts) ForCapacity() time.Duration { return cmp.Or(max(t.Capacity, 0), CapacityTimeout) }
 
-// ForServices limits the wait for a service of the cluster.
+// ForServices returns how long to wait for a cluster service.
 func (t Timeouts) ForServices() time.Duration { return cmp.Or(max(t.Services, 0), SettleTimeout) }
