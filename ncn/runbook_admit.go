@@ -35,7 +35,7 @@ func (o orderSteps) describeArming(arm lifecycle.Step) lifecycle.Step {
 		return arm
 	}
 	arm.Summary = "arm " + o.node.Name + ": its next boot starts the installer, which asks before it writes"
-	arm.Help = "Check the installer. Nothing is erased before the step admit."
+	arm.Help = "Check the installer. Nothing is erased before the admit step."
 	return arm
 }
 
@@ -48,7 +48,7 @@ func (o orderSteps) stage(ctx context.Context) (InstallStage, error) {
 	case err != nil:
 		return "", err
 	case status.Order != o.order.ID:
-		return "", lifecycle.Precondition.Errorf("the installer does not have the order of this run; " +
+		return "", lifecycle.Precondition.Errorf("the installer does not have this run's order; " +
 			"continue the job to plan the node again")
 	case status.Stage == InstallRefused:
 		const refusal = "the installer was refused, and has written nothing: %s; %s, then continue the job"
@@ -105,8 +105,8 @@ func (o orderSteps) waitFor(
 func (o orderSteps) rebootStep(restart *boot.Restart, before step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.Reboot, Effect: lifecycle.Idempotent, Disrupts: true, Timeout: step.SettleTimeout,
-		Summary: "reboot " + o.node.Name + " by a command",
-		Help:    "Check the node's console. Without a BMC, nothing can end a shutdown that hangs.",
+		Summary: "reboot " + o.node.Name + " with a reboot command",
+		Help:    "Check the node's console. Without a BMC, a hung shutdown cannot be forced.",
 		Done: func(ctx context.Context) (bool, error) {
 			if !lifecycle.StepBegan(ctx, stepid.Reboot) {
 				return false, nil
@@ -146,7 +146,7 @@ func (o orderSteps) waitForFetchStep(restart *boot.Restart) lifecycle.Step {
 	}
 	if o.running.NoBMC && o.order.Unreachable {
 		s.Summary = "wait until an operator has restarted " + o.node.Name + ", and it has fetched its boot script"
-		why = "the node has no BMC, and nobody has restarted it by hand"
+		why = "the node has no BMC, and has not been restarted by hand"
 	}
 
 	s.Timeout += time.Minute
@@ -181,7 +181,7 @@ func (o orderSteps) checkNotBootedFromDisk(ctx context.Context) error {
 		return ctx.Err()
 	}
 	return lifecycle.Precondition.Errorf("the node has booted its old system instead of the installer; check its " +
-		"boot order, DHCP, and that it asks from the address in the inventory, then continue the job")
+		"boot order, DHCP, and that it uses the address in the inventory, then continue the job")
 }
 
 // waitForRequestStep waits until the installer has reported the node's board and disks.
@@ -189,11 +189,12 @@ func (o orderSteps) waitForRequestStep() lifecycle.Step {
 	hasAsked := o.hasReached(InstallAsking, InstallBegun, InstallDone)
 	return lifecycle.Step{
 		ID: stepid.InstallRequest, Effect: lifecycle.Read, Timeout: o.bootTimeout + time.Minute,
-		Summary: "wait until the installer on " + o.node.Name + " has shown the planned board and disks",
+		Summary: "wait until the installer on " + o.node.Name + " has reported the planned board and disks",
 		Help: "Check the node's console. Firmware, installer and system must get the same address: " +
 			"reserve it by MAC address, and ignore the DHCP client ID.",
 		Do: func(ctx context.Context) error {
-			return o.waitFor(ctx, "the installer on "+o.node.Name+" to ask", "it has not asked yet", o.bootTimeout,
+			return o.waitFor(ctx, "a request from the installer on "+o.node.Name, "none received yet",
+				o.bootTimeout,
 				func(ctx context.Context) (bool, error) {
 					asked, err := hasAsked(ctx)
 					if err != nil {
@@ -254,7 +255,7 @@ func (o orderSteps) admitStep(unmounted []string, before ...step.Check) lifecycl
 		Done:         hasBegun,
 		Precondition: step.ChainChecks(before...),
 		Do: func(ctx context.Context) error {
-			return o.waitFor(ctx, "the installer on "+o.node.Name+" to begin", "it has not asked again",
+			return o.waitFor(ctx, "the installer on "+o.node.Name+" to begin", "no new request yet",
 				step.PowerTimeout, func(ctx context.Context) (bool, error) {
 					begun, err := hasBegun(ctx)
 					if err != nil {
@@ -282,7 +283,7 @@ func (o orderSteps) waitForEndStep() lifecycle.Step {
 		Summary: "wait until the installer on " + o.node.Name + " has finished, and announced the new host key",
 		Help:    "Check the node's console. If the installation hangs, rebuild the node from its backup.",
 		Do: func(ctx context.Context) error {
-			return o.waitFor(ctx, "the installation of "+o.node.Name, "it has begun", o.installTimeout,
+			return o.waitFor(ctx, "the installation of "+o.node.Name, "in progress", o.installTimeout,
 				func(ctx context.Context) (bool, error) {
 					done, err := o.hasReached(InstallDone)(ctx)
 					if err != nil {

@@ -297,12 +297,12 @@ func (s *reservation) finalStep(service kubenode.Service) lifecycle.Step {
 	name := s.requester.node.Name
 	return lifecycle.Step{
 		ID: stepid.Unlock, Effect: lifecycle.Idempotent, Timeout: 3 * step.SettleTimeout,
-		Summary: "end the disruption of " + name + " if it is healthy or unchanged, or else record its pending work",
-		Help:    "Check Kubernetes, then continue the job. The node keeps its lock in the lock table.",
+		Summary: "unlock " + name + " if it is healthy or unchanged; otherwise record its pending work",
+		Help:    "Check Kubernetes, then continue the job. The node stays locked.",
 		Do: func(ctx context.Context) error {
 			err := s.settle(ctx, service)
 			if errors.Is(err, disruption.ErrDisplaced) || errors.Is(err, disruption.ErrEnded) {
-				lifecycle.SetStepMessage(ctx, "the node's disruption no longer belongs to this run")
+				lifecycle.SetStepMessage(ctx, "this run no longer holds the node's lock")
 				return nil
 			}
 			return err

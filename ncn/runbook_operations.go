@@ -93,10 +93,10 @@ func (n nodeComponents) planUnlock(r *runbook) {
 }
 
 func noDisruptionStep(f planFacts) lifecycle.Step {
-	idle := noOpStep(stepid.Uncordon, f.Node.Name+" has no maintenance lock to end")
+	idle := noOpStep(stepid.Uncordon, f.Node.Name+" has no maintenance lock to release")
 	if f.Kube.Cordoned {
 		idle.Do = func(ctx context.Context) error {
-			lifecycle.SetStepWarning(ctx, f.Node.Name+" stays cordoned, as an operator has asked: uncordon it")
+			lifecycle.SetStepWarning(ctx, f.Node.Name+" stays cordoned at an operator's request; uncordon it")
 			return nil
 		}
 	}
@@ -113,7 +113,7 @@ func (n nodeComponents) checkIsBack(ctx context.Context) error {
 func planPostUpgrade(r *runbook) {
 	r.phase(Upgraded, nil, nil)
 	if len(r.steps) == 0 {
-		r.addSteps(noOpStep("idle", "no action of the phase "+string(Upgraded)+" is needed"))
+		r.addSteps(noOpStep("idle", "no "+string(Upgraded)+" action is needed"))
 	}
 }
 

@@ -15,7 +15,7 @@ func TestPowerOffKeepsCeph(t *testing.T) {
 	require.Equal(t, exitOK, code, said)
 	code, _, said = runOn(l, "power", "off", "ncn-s002", "--confirm", "ncn-s002")
 	require.Equal(t, exitRefused, code, said)
-	require.Contains(t, said, "Ceph cannot do without")
+	require.Contains(t, said, "Ceph cannot lose")
 	require.True(t, l.Cluster().Machine("ncn-s002").IsUp())
 
 	_, out, _ := runOn(l, "doctor")

@@ -83,7 +83,7 @@ func (p controlPlane) whyUnhealthy(node string) string {
 		component := pod.Labels["component"]
 		isExpected := slices.Contains(components, component) && haveSameRoles(p.nodes[node], p.nodes[pod.Node])
 		if isExpected && !p.hasComponent(node, component) {
-			return "the pod of " + component + " is missing"
+			return "the " + component + " pod is missing"
 		}
 	}
 	return ""
@@ -111,7 +111,7 @@ func (c Cluster) canSpareMasterOfUnnamedEtcd(
 		return err
 	}
 	if c.ExternalEtcd && plane.showsEtcdOn(node.Name) {
-		return aboutExternalEtcd(newBlocker("the site says that etcd is elsewhere, but Kubernetes shows etcd on " +
+		return aboutExternalEtcd(newBlocker("the site declares etcd external, but Kubernetes shows etcd on " +
 			"the node; correct the site (Site.ExternalEtcd)"))
 	}
 	if len(peers) == 0 && c.KeepsControlPlane {
@@ -134,10 +134,10 @@ func (c Cluster) canSpareMasterOfUnnamedEtcd(
 	case tolerance < 0:
 		return newBlocker("etcd has no quorum; repair it first")
 	case tolerance == 0 && !c.ExternalEtcd:
-		return aboutExternalEtcd(newBlocker("etcd can lose no member, and one may run on the node; " +
+		return aboutExternalEtcd(newBlocker("etcd cannot lose a member, and one may run on the node; " +
 			adviceIfElsewhere))
 	case tolerance == 0 && hasOwnMember:
-		return newBlocker("etcd can lose no member, and one runs on the node; repair etcd, or add members")
+		return newBlocker("etcd cannot lose a member, and one runs on the node; repair etcd, or add members")
 	}
 	return nil
 }
@@ -177,14 +177,14 @@ func (c Cluster) canSpareEtcdUnit(ctx context.Context, peers []lifecycle.Node) e
 		}
 	}
 	if len(peers) > 0 && running < 2 {
-		err := newBlocker("the site says that etcd is elsewhere, but etcd.service runs on the node, and on too " +
-			"few other masters for a quorum; add members, or give the site the endpoints of etcd (Site.Etcd)")
+		err := newBlocker("the site declares etcd external, but etcd.service runs on the node and on too " +
+			"few other masters for a quorum; add members, or configure the etcd endpoints (Site.Etcd)")
 		return lifecycle.WrapOption(err, "Site.Etcd")
 	}
 	return nil
 }
 
-const adviceIfElsewhere = "if the datastore is on other machines, say so (Site.ExternalEtcd)"
+const adviceIfElsewhere = "if the datastore is on other machines, declare it external (Site.ExternalEtcd)"
 
 func aboutExternalEtcd(err error) error { return lifecycle.WrapOption(err, "Site.ExternalEtcd") }
 
@@ -193,7 +193,7 @@ func aboutExternalEtcd(err error) error { return lifecycle.WrapOption(err, "Site
 func (c Cluster) checkUnnamedMembersHealthy(members []etcd.Member) error {
 	for _, m := range members {
 		if !m.Healthy && !c.ExternalEtcd {
-			return aboutExternalEtcd(newTemporaryBlocker("the member %s of etcd is not healthy (%s); %s", m.Name,
+			return aboutExternalEtcd(newTemporaryBlocker("etcd member %s is not healthy (%s); %s", m.Name,
 				m.Reason, adviceIfElsewhere))
 		}
 	}

@@ -124,8 +124,8 @@ func (o Disruption) WaitCanSpareStep() lifecycle.Step {
 	}
 	return lifecycle.Step{
 		ID: stepid.WaitCapacity, Effect: lifecycle.Read, Timeout: timeout + time.Minute,
-		Summary: "wait until the cluster can do without " + o.Node.Name,
-		Help:    "Bring back the node that the reason names.",
+		Summary: "wait until the cluster can tolerate the loss of " + o.Node.Name,
+		Help:    "Bring back the node named in the error.",
 		Precondition: func(ctx context.Context) error {
 			if lifecycle.InDryRun(ctx) { // report what the run would wait for
 				return o.Cluster.CheckCanStartMaintenance(ctx, o.Node)
@@ -133,7 +133,7 @@ func (o Disruption) WaitCanSpareStep() lifecycle.Step {
 			return nil
 		},
 		Do: func(ctx context.Context) error {
-			return o.waitForGate(ctx, "the cluster to be able to do without "+o.Node.Name, timeout,
+			return o.waitForGate(ctx, "the cluster to tolerate the loss of "+o.Node.Name, timeout,
 				o.Cluster.CheckCanStartMaintenance)
 		},
 	}
@@ -143,8 +143,8 @@ func (o Disruption) WaitCanSpareStep() lifecycle.Step {
 func (o Disruption) WaitMayGoDownStep(before ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.SafeToStop, Effect: lifecycle.Read, Timeout: detachTimeout + time.Minute,
-		Summary:      "wait until " + o.Node.Name + " has no pods and no volumes, and can be spared",
-		Help:         "Evict the pods that the reason names, or find out why their volumes are still attached.",
+		Summary:      "wait until " + o.Node.Name + " has no pods or volumes, and can safely go down",
+		Help:         "Evict the pods named in the error, or find out why their volumes are still attached.",
 		Precondition: step.ChainChecks(before...),
 		Do: func(ctx context.Context) error {
 			return o.waitForGate(ctx, o.Node.Name+" to be ready to go down", detachTimeout, o.Cluster.MayGoDown)
@@ -209,7 +209,7 @@ func (o Disruption) WaitEtcdMemberHealthyStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "etcd-member", Effect: lifecycle.Read, Timeout: max(o.BackTimeout, step.BootTimeout),
 		Summary: "wait until " + o.Node.Name + " is healthy in etcd",
-		Help:    "Check the log of etcd on the node.",
+		Help:    "Check the etcd log on the node.",
 		Do: func(ctx context.Context) error {
 			return o.Cluster.WaitEtcdMemberHealthy(ctx, o.Node, max(o.BackTimeout, step.BootTimeout))
 		},

@@ -198,7 +198,7 @@ func (c Cluster) checkCephHealthy(ctx context.Context, node lifecycle.Node) erro
 
 // WaitEtcdMemberHealthy waits until a master is healthy in Cluster.Etcd, which must be set.
 func (c Cluster) WaitEtcdMemberHealthy(ctx context.Context, master lifecycle.Node, timeout time.Duration) error {
-	return c.WaitUntilUnblocked(ctx, master.Name+" to be a healthy member of etcd", timeout,
+	return c.WaitUntilUnblocked(ctx, master.Name+" to be a healthy etcd member", timeout,
 		func(ctx context.Context) error {
 			if err := c.checkEtcdMemberHealthy(ctx, master); err != nil {
 				// Checking here lets a second cancel end the wait in a final step too.

@@ -158,7 +158,7 @@ func (c Cluster) canSpareWorker(
 	ctx context.Context, node lifecycle.Node, peers []lifecycle.Node, nodes map[string]kube.Node,
 ) error {
 	if nodes[node.Name].IsControlPlane() {
-		return newBlocker("Kubernetes has the node in its control plane; give it the role master in the inventory")
+		return newBlocker("Kubernetes lists the node in its control plane; give it the role master in the inventory")
 	}
 	peers = slices.DeleteFunc(peers, func(peer lifecycle.Node) bool {
 		return hasUntoleratedTaint(nodes[peer.Name], nodes[node.Name])
@@ -193,7 +193,7 @@ func (c Cluster) whyCannotTakePods(ctx context.Context, peer lifecycle.Node, n k
 		}
 	}
 	if slices.Contains(c.leaving, peer.Name) {
-		return "another run takes it out first"
+		return "another run is about to drain it"
 	}
 	return ""
 }
@@ -222,7 +222,7 @@ func (c Cluster) canSpareMaster(
 			slices.ContainsFunc(peers, func(n lifecycle.Node) bool { return n.Name == name })
 		if c.Etcd == nil && nodes[name].IsControlPlane() && !isListed {
 			// An unlisted master cannot be probed, and its Node object alone may be stale.
-			return newBlocker("Kubernetes has %s in its control plane; add it to the inventory as a master", name)
+			return newBlocker("Kubernetes lists %s in its control plane; add it to the inventory as a master", name)
 		}
 	}
 
@@ -256,7 +256,7 @@ func (c Cluster) canSpareMaster(
 		}
 		if m := findEtcdMember(members, peer.Name); m.Name == "" && c.Etcd != nil && !areUnnamed {
 			return newBlocker(
-				"the master %s is not a member of etcd, or its member has not started; bring it back first", peer.Name)
+				"the master %s is not an etcd member, or its member has not started; bring it back first", peer.Name)
 		}
 	}
 
@@ -290,7 +290,7 @@ func (c Cluster) canSpareStorage(ctx context.Context, node lifecycle.Node, peers
 		return err
 	}
 	if !status.OKToStop {
-		return newTemporaryBlocker("Ceph cannot do without its monitor and OSDs now (%s); see ceph health detail",
+		return newTemporaryBlocker("Ceph cannot lose its monitor and OSDs now (%s); see ceph health detail",
 			status.Summary)
 	}
 	for _, peer := range peers {
@@ -365,7 +365,7 @@ func (c Cluster) checkNodeDrained(ctx context.Context, node lifecycle.Node) erro
 		pods = append(pods, f.Pod.String())
 	}
 	if len(pods) > 0 {
-		return newBlocker("pods run on the node (%s); drain it first", joinFirstFive(pods))
+		return newBlocker("pods are running on the node (%s); drain it first", joinFirstFive(pods))
 	}
 
 	n, err := c.Kube.Node(ctx, node.Name)
@@ -378,7 +378,7 @@ func (c Cluster) checkNodeDrained(ctx context.Context, node lifecycle.Node) erro
 		return nil
 	}
 	if !n.Unschedulable && node.Role == lifecycle.Worker && !c.isWiped(ctx, node) {
-		return newBlocker("the node is not cordoned, and may get a pod at any moment; drain it first")
+		return newBlocker("the node is not cordoned, and may receive a pod at any time; drain it first")
 	}
 	if blocked := p.BlockedPods(); len(blocked) > 0 {
 		return newTemporaryBlocker("the pod %s tolerates the cordon, and may not be disrupted now: %s", blocked[0].Pod,

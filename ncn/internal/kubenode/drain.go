@@ -45,7 +45,7 @@ func (d Drain) CordonAndEvictStep(before ...step.Check) lifecycle.Step {
 		ID: stepid.Drain, Effect: lifecycle.Idempotent,
 		Timeout: 3*limits.ForServices() + limits.ForCapacity() + d.Timeout + time.Minute,
 		Summary: "cordon " + d.Disruption.Node.Name + ", and evict its pods",
-		Help:    "Check the pods and disruption budgets that the reason names. A drain that fails undoes its cordon.",
+		Help:    "Check the pods and PodDisruptionBudgets named in the error. A failed drain undoes its cordon.",
 		Done: func(ctx context.Context) (bool, error) {
 			done, err := d.predictionSatisfies(ctx, func(p *kube.Prediction) bool {
 				return p.Cordoned && p.IsNodeDrained()
@@ -178,8 +178,8 @@ func (d Drain) checkNoForeignCordon(ctx context.Context) error {
 	isOurs := owner == step.RunID(ctx) || isInherited
 	if n.Unschedulable && !isOurs && !d.Node.Snapshot.Cordoned {
 		return lifecycle.Precondition.Errorf(
-			"somebody cordoned the node after the plan was made, and the cordon would be lost; ask why, and " +
-				"make a new plan")
+			"somebody cordoned the node after the plan was made, and the cordon would be lost; " +
+				"find out why, then make a new plan")
 	}
 	return nil
 }
@@ -193,7 +193,7 @@ func (d Drain) predictionSatisfies(ctx context.Context, test func(*kube.Predicti
 		return true, nil
 	case errors.Is(err, lifecycle.NotFound):
 		return false, lifecycle.Precondition.Errorf(
-			"the node was in Kubernetes when the plan was made, and is not any more; " +
+			"the node was in Kubernetes when the plan was made, but is now missing; " +
 				"check that this is the right cluster, and make a new plan")
 	case err != nil:
 		return false, err
@@ -214,7 +214,7 @@ func (d Drain) CheckCordoned(ctx context.Context) error {
 	}
 	if !cordoned {
 		return lifecycle.Precondition.Errorf(
-			"the node was drained, but is no longer cordoned: find out who uses it, and make a new plan")
+			"the node was drained, but is no longer cordoned: find out who is using it, then make a new plan")
 	}
 	return nil
 }

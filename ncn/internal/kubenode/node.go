@@ -96,7 +96,7 @@ func (n Node) ReplaceNodeObjectStep() lifecycle.Step {
 func (n Node) ReplaceNodeObjectAfter(mayDelete step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.Remove, Effect: lifecycle.Idempotent,
-		Summary: "give " + n.Machine.Node.Name + " a new, cordoned Node in Kubernetes",
+		Summary: "replace the Node object of " + n.Machine.Node.Name + " with a new, cordoned one",
 		Help:    "Check Kubernetes, then continue the job.",
 		Precondition: func(ctx context.Context) error {
 			now, err := n.readIfPresent(ctx)
@@ -193,7 +193,7 @@ func (n Node) successorOf(old kube.Node) kube.NodeSnapshot {
 func (n Node) TryRecreateStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "recreate", Effect: lifecycle.Idempotent,
-		Summary: "if " + n.Machine.Node.Name + " is missing in Kubernetes, give it a cordoned Node",
+		Summary: "if " + n.Machine.Node.Name + " is missing from Kubernetes, create a cordoned Node for it",
 		Help:    "Check Kubernetes, then continue the job.",
 		Do: func(ctx context.Context) error {
 			opts := n.kubeOptions(kube.WithTimeout(undoTimeout))

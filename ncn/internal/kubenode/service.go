@@ -145,7 +145,7 @@ func (s Service) cordonAndUntaint(ctx context.Context, now kube.Node) error {
 func (s Service) TaintStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.Taint, Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout + time.Minute,
-		Summary: "taint " + s.name() + ", so that it takes no pods if somebody uncordons it",
+		Summary: "taint " + s.name() + ", so that it receives no pods if somebody uncordons it",
 		Help:    "Check Kubernetes, then continue the job.",
 		Do:      func(ctx context.Context) error { return s.change(ctx, step.SettleTimeout, s.taint) },
 	}
@@ -161,7 +161,7 @@ func (s Service) TryTaintStep() lifecycle.Step {
 func (s Service) UntaintStep() lifecycle.Step {
 	return s.tryStep(
 		stepid.Untaint,
-		"keep "+s.name()+" cordoned, and lift its taint for DaemonSets",
+		"keep "+s.name()+" cordoned, and remove its taint for DaemonSet pods",
 		s.cordonAndUntaint,
 	)
 }
@@ -174,7 +174,7 @@ func (s Service) tryStep(id, summary string, apply func(context.Context, kube.No
 		Do: func(ctx context.Context) error {
 			err := s.change(ctx, undoTimeout, apply)
 			if lifecycle.KindOf(err).Temporary() {
-				lifecycle.SetStepMessage(ctx, "left to a later step: "+err.Error())
+				lifecycle.SetStepMessage(ctx, "postponed to a later step: "+err.Error())
 				return ctx.Err()
 			}
 			return err
@@ -242,7 +242,7 @@ func (s Service) ReturnStep(before step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.Uncordon, Effect: lifecycle.Idempotent, Timeout: 2 * step.SettleTimeout,
 		Summary:      "put " + s.name() + " back into service",
-		Help:         "Check Kubernetes, then continue the job. A cordon that an operator has asked for is kept.",
+		Help:         "Check Kubernetes, then continue the job. A cordon that an operator requested is kept.",
 		Precondition: before,
 		Do: func(ctx context.Context) error {
 			isMissing := s.Node.Machine.Node.Role != lifecycle.Storage
@@ -275,7 +275,7 @@ func (s Service) returnVerified(ctx context.Context, now kube.Node) error {
 		return err
 	}
 	if !isOurs && now.Unschedulable {
-		lifecycle.SetStepWarning(ctx, s.name()+" stays cordoned, as an operator has asked")
+		lifecycle.SetStepWarning(ctx, s.name()+" stays cordoned at an operator's request")
 		return nil
 	}
 	return s.uncordon(ctx, owner)
@@ -303,7 +303,7 @@ func (s Service) Undo(ctx context.Context) error {
 		if owner := kube.CordonedBy(now); s.OwnsCordon(ctx, owner) {
 			return s.uncordon(ctx, owner)
 		}
-		lifecycle.SetStepWarning(ctx, s.name()+" stays cordoned: this run has not made the cordon")
+		lifecycle.SetStepWarning(ctx, s.name()+" stays cordoned: this run did not cordon it")
 		return nil
 	})
 }

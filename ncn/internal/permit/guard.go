@@ -55,7 +55,7 @@ var (
 
 func overtakenBy(cause error) error {
 	return lifecycle.Precondition.Errorf("the node is left alone, because %w has overtaken this run; "+
-		"continue the job to look at the node again", cause)
+		"continue the job to check the node again", cause)
 }
 
 // CheckStore refuses a backup store other than the one that the plan was made with.
@@ -94,7 +94,7 @@ func (g *Guard) checkLog(ctx context.Context) (err error) {
 		return lifecycle.Precondition.Errorf(
 			"the backup store has lost or damaged the node's newest permit; check the store, then continue the job")
 	}
-	return overtakenBy(fmt.Errorf("%w, of run %s,", errLaterPermit, p.Run))
+	return overtakenBy(fmt.Errorf("%w (run %s)", errLaterPermit, p.Run))
 }
 
 func (g *Guard) holdsPermit() bool { return g.Grant != nil && g.newest.Run == g.Grant.Run }
@@ -117,7 +117,7 @@ func (g *Guard) checkNodeAfterResume(ctx context.Context) error {
 	case !isReachable && shouldRespond && lifecycle.KindOf(loginErr).Temporary() && g.isInGracePeriod():
 		return loginErr // the engine retries temporary errors
 	case !isReachable && shouldRespond, !hasTurnedOn && hasOtherKey:
-		return lifecycle.Precondition.Errorf("%w; continue the job to look at the node again", loginErr)
+		return lifecycle.Precondition.Errorf("%w; continue the job to check the node again", loginErr)
 	case !hasTurnedOn && isReachable && g.Grant != nil && g.Grant.Unreachable:
 		return machine.ErrReachableAgain()
 	}
@@ -199,12 +199,14 @@ func (g *Guard) checkConsentHolds(ctx context.Context) error {
 // checkNodeUnchanged refuses a node that may have received a new installation or new files since p.
 // A broken node may keep fetching its boot script until the run has powered it off.
 func (g *Guard) checkNodeUnchanged(ctx context.Context, p Permit) error {
-	const advice = "; continue the job to look at the node again"
+	const advice = "; continue the job to check the node again"
 	if g.wasUnobserved && p.AcceptedBy == "" {
-		return lifecycle.Precondition.Errorf("the node has not been seen for hours, and may have served since" + advice)
+		return lifecycle.Precondition.Errorf(
+			"the node has not been seen for hours, and may have been in service since" + advice)
 	}
 	if g.wasUnobserved && g.Log.HasConsentExpired(p.Time) {
-		return lifecycle.Precondition.Errorf("the consent is hours old, and the node may have served since" + advice)
+		return lifecycle.Precondition.Errorf(
+			"the consent is hours old, and the node may have been in service since" + advice)
 	}
 	if err := step.ChainChecks(g.CheckHasNotServed)(ctx); err != nil {
 		return err

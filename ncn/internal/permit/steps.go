@@ -16,7 +16,7 @@ const storeHelp = "Check the backup store, then continue the job."
 func (g *Guard) GrantStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.Permit, Effect: lifecycle.Idempotent, Help: storeHelp,
-		Summary:      "store the permit to replace this installation of " + g.Machine.Node.Name,
+		Summary:      "record the authorization to replace this installation of " + g.Machine.Node.Name,
 		Done:         g.newestIs(g.holdsPermit),
 		Precondition: step.ChainChecks(g.CheckStore, g.checkConsentHolds),
 		Do: func(ctx context.Context) error {
@@ -77,7 +77,7 @@ func (g *Guard) appendWithEvidence(ctx context.Context, p Permit) (err error) {
 func (g *Guard) SpendStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "spend-permit", Effect: lifecycle.Idempotent, Help: storeHelp,
-		Summary: "record the new installation of " + g.Machine.Node.Name + ", which spends the permit",
+		Summary: "record the new installation of " + g.Machine.Node.Name,
 		Done:    g.newestIs(func() bool { return g.newest.Stage == Spent }),
 		Do: func(ctx context.Context) error {
 			id, err := g.Machine.ReadVerifiedIdentity(ctx)

@@ -152,7 +152,7 @@ func TestStorageNodeFailsDuringTheMove(t *testing.T) {
 		})
 		err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs())
 		w.OnCall(nil, nil)
-		require.ErrorContains(t, err, "Ceph cannot do without")
+		require.ErrorContains(t, err, "Ceph cannot lose")
 		dump, _, _ := w.RunCeph("osd", "dump")
 		require.NotContains(t, dump, " out ")
 	})
