@@ -174,10 +174,8 @@ type Taint struct {
 func (t Taint) IsTransient() bool {
 	return strings.HasPrefix(t.Key, "node.kubernetes.io/") ||
 		strings.HasPrefix(t.Key, "node.cloudprovider.kubernetes.io/") ||
-		strings.HasPrefix(
-			t.Key,
-			"ignore-taint.cluster-autoscaler.kubernetes.io/",
-		) || // Cilium's key under an autoscaler
+		// Cilium's taint has this prefix in clusters that run the autoscaler.
+		strings.HasPrefix(t.Key, "ignore-taint.cluster-autoscaler.kubernetes.io/") ||
 		t.Key == "node.cilium.io/agent-not-ready"
 }
 

@@ -49,6 +49,7 @@ func (d *drainer) remainingPodsError(ctx context.Context) error {
 			e.Blockers = append(e.Blockers, b)
 		}
 	}
+
 	kind := lifecycle.KindOf(ctx.Err())
 	if kind == lifecycle.Timeout {
 		if err := d.checkNotBlocked(0); err != nil {
@@ -105,11 +106,11 @@ func (d *drainer) explainBlockedEviction(t *podEviction, refusal *BlockedError) 
 
 func (d *drainer) explainTerminatingPod(t *podEviction) (why string, stuck bool) {
 	grace := d.gracePeriodOf(t)
-	late := time.Since(t.since) > grace+extraGrace
+	overdue := time.Since(t.since) > grace+extraGrace
 	switch {
 	case !t.terminating && t.lastErr != nil:
-		return "the eviction got no response, and no live list has shown its effect: " + t.lastErr.Error(), late
-	case !late:
+		return "the eviction got no response, and no live list has shown its effect: " + t.lastErr.Error(), overdue
+	case !overdue:
 		return fmt.Sprintf("the pod is ending, within its grace period of %v", grace), false
 	case len(t.pod.Finalizers) > 0:
 		return fmt.Sprintf("the pod's finalizers are not done (%s): find out what they wait for",
@@ -162,6 +163,7 @@ func (d *drainer) retryEvictionsBudgetsAllow(ctx context.Context) {
 			blocked[t.pod.Namespace] = append(blocked[t.pod.Namespace], t)
 		}
 	}
+
 	for _, ns := range sortedKeys(blocked) {
 		list, err := d.readBudgets(ctx, ns)
 		if ctx.Err() != nil {
@@ -184,16 +186,17 @@ func clearBackoffWithinBudget(budgets []Budget, blocked []*podEviction) {
 	for _, b := range budgets {
 		allowed[b.Name] = b.Allowed
 	}
+
 	for _, t := range blocked {
-		cover := budgetsForPod(budgets, t.pod)
+		covering := budgetsForPod(budgets, t.pod)
 		switch {
-		case len(cover) > 1:
+		case len(covering) > 1:
 			continue
-		case len(cover) == 1 && cover[0].evictionCountsAgainstBudget(t.pod):
-			if allowed[cover[0].Name] < 1 {
+		case len(covering) == 1 && covering[0].evictionCountsAgainstBudget(t.pod):
+			if allowed[covering[0].Name] < 1 {
 				continue
 			}
-			allowed[cover[0].Name]--
+			allowed[covering[0].Name]--
 		}
 		t.nextAttempt = time.Time{}
 	}
@@ -203,18 +206,22 @@ func clearBackoffWithinBudget(budgets []Budget, blocked []*podEviction) {
 // If the kubelet is dead and the machine is confirmed to be off, the pods are scheduled for forced
 // deletion.
 func (d *drainer) scheduleForceDeleteIfOff(ctx context.Context) {
-	var ending []*podEviction
-	late := false
+	var terminating []*podEviction
+	anyOverdue := false
 	for _, t := range d.order {
 		if t.state == stateTerminating && t.terminating && t.method != methodForceDelete &&
 			time.Since(t.since) >= d.poll {
-			ending = append(ending, t)
-			late = late || time.Since(t.since) > d.gracePeriodOf(t)+extraGrace
+			terminating = append(terminating, t)
+			anyOverdue = anyOverdue || time.Since(t.since) > d.gracePeriodOf(t)+extraGrace
 		}
 	}
-	if len(ending) == 0 || !late && d.isOff == nil {
+	if len(terminating) == 0 {
 		return
 	}
+	if !anyOverdue && d.isOff == nil {
+		return
+	}
+
 	n, found, err := lookupNode(ctx, d.api, d.node)
 	if err != nil {
 		return
@@ -228,11 +235,13 @@ func (d *drainer) scheduleForceDeleteIfOff(ctx context.Context) {
 		return
 	}
 	d.notReady = why
-	if d.powerOffErr = verifyPoweredOff(ctx, d.options); d.powerOffErr != nil {
+
+	d.powerOffErr = verifyPoweredOff(ctx, d.options)
+	if d.powerOffErr != nil {
 		return
 	}
 	d.verifiedAt = time.Now()
-	for _, t := range ending {
+	for _, t := range terminating {
 		t.state, t.method, t.nextAttempt, t.lastErr = stateWaiting, methodForceDelete, time.Time{}, nil
 	}
 }
@@ -245,6 +254,7 @@ func (d *drainer) skipStrandedPods(ctx context.Context) {
 	if len(overdue) == 0 {
 		return
 	}
+
 	n, _, err := lookupNode(ctx, d.api, d.node)
 	if err != nil {
 		return

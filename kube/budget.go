@@ -58,8 +58,13 @@ func budgetsForPod(budgets []Budget, pod Pod) []Budget {
 // budget allows. A pod that is not ready uses none while enough others are ready, or if the
 // budget's unhealthyPodEvictionPolicy is AlwaysAllow.
 func (b Budget) evictionCountsAgainstBudget(pod Pod) bool {
-	ready, _ := pod.Ready()
-	return ready || !b.AlwaysEvictUnhealthy && (b.Healthy < b.Desired || b.Desired == 0)
+	if ready, _ := pod.Ready(); ready {
+		return true
+	}
+	if b.AlwaysEvictUnhealthy {
+		return false
+	}
+	return b.Healthy < b.Desired || b.Desired == 0
 }
 
 func toBudgetStatuses(budgets []Budget) []BudgetStatus {

@@ -42,14 +42,15 @@ func Cordon(ctx context.Context, api API, node string, opts ...Option) error {
 }
 
 // cordonNode returns the updated node, and reports whether this call cordoned it or may have.
-func cordonNode(ctx context.Context, api Nodes, node string, o options) (now Node, did bool, err error) {
-	now, err = patchNodeWithRetry(ctx, api, node, o, func(n Node) (*NodePatch, error) {
+func cordonNode(ctx context.Context, api Nodes, node string, o options) (updated Node, cordoned bool, err error) {
+	updated, err = patchNodeWithRetry(ctx, api, node, o, func(n Node) (*NodePatch, error) {
 		m, marked := cordonMarkOf(n)
 		if marked && o.isCordonedByNewerEpoch(m) {
 			return nil, o.newerEpochConflictError(m)
 		}
-		replaces := o.anyOwner && marked && m.epoch != foreignEpoch && !o.ownsCordon(m)
-		if n.Unschedulable && !replaces && (!marked || !o.ownsCordon(m) || m.epoch >= o.epoch) {
+		takesOver := o.anyOwner && marked && m.epoch != foreignEpoch && !o.ownsCordon(m)
+		hasOutdatedEpoch := marked && o.ownsCordon(m) && m.epoch < o.epoch
+		if n.Unschedulable && !takesOver && !hasOutdatedEpoch {
 			return nil, nil
 		}
 
@@ -58,11 +59,11 @@ func cordonNode(ctx context.Context, api Nodes, node string, o options) (now Nod
 		// A takeover changes only the annotation, because cordoning again would move CordonedAt.
 		if !n.Unschedulable {
 			patch.Unschedulable = ptrTo(true)
-			did = true
+			cordoned = true
 		}
 		return patch, nil
 	})
-	return now, did, err
+	return updated, cordoned, err
 }
 
 // Uncordon undoes a cordon that [Cordon] made for the same owner. The cordon of anybody else is
@@ -83,7 +84,9 @@ func uncordonNode(ctx context.Context, api Nodes, node string, o options) error 
 		undo := &NodePatch{Unschedulable: ptrTo(false), Annotations: map[string]*string{cordonAnnotation: nil}}
 		m, marked := cordonMarkOf(n)
 		switch {
-		case !marked || m.epoch == foreignEpoch || !o.ownsCordon(m) && !o.anyOwner:
+		case !marked || m.epoch == foreignEpoch:
+			return nil, nil
+		case !o.ownsCordon(m) && !o.anyOwner:
 			return nil, nil
 		case o.isCordonedByNewerEpoch(m):
 			return nil, o.newerEpochConflictError(m)
@@ -117,7 +120,8 @@ func (m cordonMark) String() string {
 // of an earlier cordon is left: kubectl uncordon does not remove the annotation.
 func cordonMarkOf(n Node) (cordonMark, bool) {
 	text, ok := n.Annotations[cordonAnnotation]
-	if !ok || n.Unschedulable && n.CordonManager != "" && n.CordonManager != FieldManager {
+	cordonedByOtherClient := n.Unschedulable && n.CordonManager != "" && n.CordonManager != FieldManager
+	if !ok || cordonedByOtherClient {
 		return cordonMark{}, false
 	}
 	return parseCordonMark(text), true

@@ -72,6 +72,7 @@ func (s *secretCredentials) readCredential(ctx context.Context, name string) (no
 		return none, lifecycle.Invalid.Errorf(
 			"the reference for %.100q is missing the namespace or the name of its Secret: correct it", name)
 	}
+
 	list, err := s.api.Objects(ctx, ObjectQuery{
 		Version: "v1", Resource: "secrets", Namespace: ref.Namespace, Name: ref.Name,
 	})
@@ -98,9 +99,10 @@ func (r SecretRef) decodeCredential(text []byte) (none lifecycle.Credential, err
 		return none, lifecycle.Invalid.Errorf("the response for the Secret %s/%s is malformed: check for a proxy in "+
 			"front of the API server", r.Namespace, r.Name)
 	}
-	value := func(key, usual string) (string, error) {
+
+	value := func(key, defaultKey string) (string, error) {
 		if key == "" {
-			key = usual
+			key = defaultKey
 		}
 		plain, err := base64.StdEncoding.DecodeString(secret.Data[key])
 		switch {
@@ -113,6 +115,7 @@ func (r SecretRef) decodeCredential(text []byte) (none lifecycle.Credential, err
 		}
 		return string(plain), nil
 	}
+
 	user := r.User
 	if user == "" {
 		if user, err = value(r.Username, "username"); err != nil {

@@ -1,7 +1,6 @@
 package kube
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -81,6 +80,7 @@ func Drain(ctx context.Context, api API, node string, opts ...Option) error {
 	if err := o.policy.Check(); err != nil {
 		return lifecycle.Wrap(err, node)
 	}
+
 	d := newDrainer(api, node, o)
 	err := d.run(ctx)
 	if err != nil && d.cordoned {
@@ -140,6 +140,7 @@ func (d *drainer) run(ctx context.Context) error {
 	defer lifecycle.NotifyWaitEnded(ctx, d.waitName())
 	ctx, cancel := context.WithTimeout(ctx, d.timeout)
 	defer cancel()
+
 	version, err := d.checkPodsAndCordon(ctx)
 	if err != nil {
 		return err
@@ -147,9 +148,11 @@ func (d *drainer) run(ctx context.Context) error {
 	if err := d.startHolds(ctx); err != nil {
 		return err
 	}
+
 	d.watch = d.startPodWatch(ctx, version)
 	err = d.evictUntilEmpty(ctx)
 	d.reportProgress(ctx)
+
 	cancel()
 	d.stopPodWatch()
 	for ; d.inFlight > 0; d.inFlight-- {
@@ -172,12 +175,13 @@ func (d *drainer) checkPodsAndCordon(ctx context.Context) (version string, err e
 	if err != nil {
 		return "", err
 	}
-	var bad []PodPrediction
+
+	var refused []PodPrediction
 	var blockers []Blocker
 	for _, p := range list.Pods {
 		d.trackPod(p)
 		if t := d.pods[p.UID]; t != nil && t.state == stateRefused {
-			bad = append(bad, PodPrediction{Pod: p.Ref(), Owner: controllerName(p), Reason: t.lastErr.Error()})
+			refused = append(refused, PodPrediction{Pod: p.Ref(), Owner: controllerName(p), Reason: t.lastErr.Error()})
 			b, _ := d.describeBlocker(t)
 			blockers = append(blockers, b)
 		}
@@ -185,9 +189,10 @@ func (d *drainer) checkPodsAndCordon(ctx context.Context) (version string, err e
 	if len(d.unfinished) > 0 {
 		return "", d.blockedError(append(d.unfinished, blockers...))
 	}
-	if len(bad) > 0 { // %.0w adds a cause without its text
-		return "", fmt.Errorf("%w%.0w", refusedPodsError(bad), d.blockedError(blockers))
+	if len(refused) > 0 { // %.0w adds a cause without its text
+		return "", fmt.Errorf("%w%.0w", refusedPodsError(refused), d.blockedError(blockers))
 	}
+
 	d.listedAt = time.Now()
 	d.cordonedNode, d.cordoned, err = cordonNode(ctx, d.api, d.node, d.options)
 	d.reportProgress(ctx)
@@ -216,19 +221,26 @@ func (d *drainer) evictUntilEmpty(ctx context.Context) error {
 		if len(d.unfinished) > 0 {
 			return d.blockedError(d.unfinished)
 		}
-		if empty, err := d.relistIfDue(ctx); empty || err != nil {
-			return err
-		}
-		if err := d.recordHostPaths(ctx); err != nil {
-			return err
-		}
-		heard, err := d.handlePendingEvent(ctx, ticker.C)
+
+		empty, err := d.relistIfDue(ctx)
 		if err != nil {
 			return err
 		}
-		if heard {
+		if empty {
+			return nil
+		}
+
+		if err := d.recordHostPaths(ctx); err != nil {
+			return err
+		}
+		handled, err := d.handlePendingEvent(ctx, ticker.C)
+		if err != nil {
+			return err
+		}
+		if handled {
 			continue
 		}
+
 		next, slot := d.nextPodToEvict()
 		select {
 		case slot <- struct{}{}:
@@ -256,7 +268,10 @@ func (d *drainer) handleTick(ctx context.Context) error {
 		return err
 	}
 	d.recheckBlockersAndReport(ctx)
-	return cmp.Or(checkInterrupted(ctx), d.checkNotBlocked(blockedTimeout))
+	if err := checkInterrupted(ctx); err != nil {
+		return err
+	}
+	return d.checkNotBlocked(blockedTimeout)
 }
 
 // checkInterrupted lets a cancel or a stop of the run end a drain, which a budget may delay for an
@@ -271,7 +286,7 @@ func checkInterrupted(ctx context.Context) error {
 // handlePendingEvent handles one pending event, if there is any, before anything is sent. So the
 // drain never acts on outdated state, and does not depend on the random order in which select
 // chooses.
-func (d *drainer) handlePendingEvent(ctx context.Context, tick <-chan time.Time) (heard bool, err error) {
+func (d *drainer) handlePendingEvent(ctx context.Context, tick <-chan time.Time) (handled bool, err error) {
 	select {
 	case r := <-d.results:
 		return true, d.handleEvictionResult(ctx, r)

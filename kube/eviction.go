@@ -71,20 +71,24 @@ func (d *drainer) trackPod(p Pod) {
 		t.applyPodChange(p)
 		return
 	}
-	fate, why := d.policy.classifyPod(p)
+
+	behavior, why := d.policy.classifyPod(p)
 	if wouldReturnAfterEviction(p, d.cordonedNode) {
-		fate = BehaviorSkip
+		behavior = BehaviorSkip
 	}
-	if fate == BehaviorSkip {
+	if behavior == BehaviorSkip {
 		d.skipped[p.UID] = true
 		return
 	}
+
 	t := &podEviction{pod: p, since: time.Now()}
-	if fate == BehaviorRefuse {
+	if behavior == BehaviorRefuse {
 		t.state, t.lastErr = stateRefused, errors.New(why)
 	}
 	t.applyPodChange(p)
-	d.pods[p.UID], d.order, d.total = t, append(d.order, t), d.total+1
+	d.pods[p.UID] = t
+	d.order = append(d.order, t)
+	d.total++
 	if leavesHostPathsBehind(p) {
 		d.unrecorded = append(d.unrecorded, p)
 	}
@@ -107,6 +111,7 @@ func (t *podEviction) applyPodChange(p Pod) {
 			t.state = stateTerminating
 		}
 	}
+
 	if t.state == stateRefused && p.IsFinished() {
 		t.state, t.lastErr = stateWaiting, nil
 	}
@@ -126,15 +131,16 @@ func (d *drainer) untrackPod(uid string) {
 
 // startEviction evicts or deletes a pod, in a goroutine that holds a slot.
 func (d *drainer) startEviction(ctx context.Context, t *podEviction) {
-	ref, grace, way, verified := t.pod.Ref(), d.policy.gracePeriodOverride(), t.method, d.verifiedAt
+	ref, grace, method, verified := t.pod.Ref(), d.policy.gracePeriodOverride(), t.method, d.verifiedAt
 	t.state, t.tries = stateInFlight, t.tries+1
 	d.inFlight++
+
 	go func() {
 		defer func() { <-d.slots }()
-		r := evictionResult{t: t, method: way}
+		r := evictionResult{t: t, method: method}
 		r.panicked = guard.Call("the API of Kubernetes", func() error {
 			_, r.err = callWithTimeout(ctx, func(ctx context.Context) (struct{}, error) {
-				switch way {
+				switch method {
 				case methodDelete:
 					return struct{}{}, d.api.DeletePod(ctx, ref, grace)
 				case methodForceDelete:

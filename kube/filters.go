@@ -68,7 +68,11 @@ func wouldReturnAfterEviction(pod Pod, on Node) bool {
 	if !on.Unschedulable || pod.ControlledBy() == nil {
 		return false
 	}
-	return isDaemonSetPod(pod) || pod.ToleratesCordon && !on.CordonedAt.IsZero() && !pod.Created.Before(on.CordonedAt)
+	if isDaemonSetPod(pod) {
+		return true
+	}
+	createdAfterCordon := !on.CordonedAt.IsZero() && !pod.Created.Before(on.CordonedAt)
+	return pod.ToleratesCordon && createdAfterCordon
 }
 
 // shouldSkipStrandedPod reports whether [SkipStrandedPods] applies to the pod. The zero Node is a

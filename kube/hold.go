@@ -15,9 +15,9 @@ const blockedTimeout = 2 * time.Minute
 
 // A hold is the reason why a pod delays the evictions of its node.
 type hold struct {
-	budgets    []Budget  // that cover the pod; nil before the first read
-	readErr    error     // of the last read
-	fixedSince time.Time // since when only an operator can lift the budget, or zero
+	budgets        []Budget  // that cover the pod; nil before the first read
+	readErr        error     // of the last read
+	permanentSince time.Time // since when only an operator can lift the budget, or zero
 }
 
 // hasCustomOwner reports whether an operator's own kind owns the pod. The budgets of such pods
@@ -30,10 +30,10 @@ func hasCustomOwner(pod Pod) bool {
 	})
 }
 
-// isFixed reports whether the budget never allows a disruption, and no operator manages the budget.
-// Rook owns its budgets (clusterdisruption/osd.go). By default, Zalando's Postgres operator sets no
-// owner, and can take 5 minutes to move a leader (its pull request 1510).
-func (b Budget) isFixed() bool {
+// blocksPermanently reports whether the budget never allows a disruption, and no operator manages
+// the budget. Rook owns its budgets (clusterdisruption/osd.go). By default, Zalando's Postgres
+// operator sets no owner, and can take 5 minutes to move a leader (its pull request 1510).
+func (b Budget) blocksPermanently() bool {
 	return b.toStatus().NeverAllows && len(b.Owners) == 0 && b.Selector.MatchLabels["spilo-role"] == ""
 }
 
@@ -61,6 +61,7 @@ func (d *drainer) updateHolds(ctx context.Context) error {
 			delete(d.holds, t)
 			continue
 		}
+
 		budgets, ok := read[ns]
 		if !ok {
 			budgets.list, budgets.err = d.readBudgets(ctx, ns)
@@ -69,31 +70,33 @@ func (d *drainer) updateHolds(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil //nolint:nilerr // the drain reports the end of ctx
 		}
-		if h.readErr = budgets.err; h.readErr != nil {
-			h.fixedSince = time.Time{}
+		h.readErr = budgets.err
+		if h.readErr != nil {
+			h.permanentSince = time.Time{}
 			return keepOnlyPermanentError(ctx, h.readErr)
 		}
-		cover := budgetsForPod(budgets.list, t.pod)
-		if h.isReleasedBy(cover, t.pod) {
+
+		covering := budgetsForPod(budgets.list, t.pod)
+		if h.isReleasedBy(covering, t.pod) {
 			delete(d.holds, t)
 			continue
 		}
-		h.budgets = cover
-		if !slices.ContainsFunc(cover, Budget.isFixed) {
-			h.fixedSince = time.Time{}
-		} else if h.fixedSince.IsZero() {
-			h.fixedSince = time.Now()
+		h.budgets = covering
+		if !slices.ContainsFunc(covering, Budget.blocksPermanently) {
+			h.permanentSince = time.Time{}
+		} else if h.permanentSince.IsZero() {
+			h.permanentSince = time.Now()
 		}
 	}
 	return nil
 }
 
 // isReleasedBy reports whether the pod's current budgets show that the pod can leave.
-func (h *hold) isReleasedBy(cover []Budget, pod Pod) bool {
-	if len(cover) != 1 {
-		return len(cover) == 0
+func (h *hold) isReleasedBy(covering []Budget, pod Pod) bool {
+	if len(covering) != 1 {
+		return len(covering) == 0
 	}
-	b := cover[0]
+	b := covering[0]
 	// A parallel drain may use each disruption between two reads. Only the version shows that.
 	isInUse := len(h.budgets) == 1 && h.budgets[0].Version != b.Version &&
 		min(h.budgets[0].Healthy, b.Healthy) >= b.Desired && !b.toStatus().NeverAllows
@@ -105,7 +108,7 @@ func (d *drainer) isHeld(t *podEviction) bool {
 	ready, _ := t.pod.Ready()
 	mayEndHold := false
 	for holder, h := range d.holds {
-		if h.budgets == nil || !h.fixedSince.IsZero() {
+		if h.budgets == nil || !h.permanentSince.IsZero() {
 			return true
 		}
 		b := h.budgets[0]
@@ -140,8 +143,9 @@ func (d *drainer) checkNotBlocked(limit time.Duration) error {
 	var blockers []Blocker
 	for _, t := range d.order {
 		h := d.holds[t]
-		if h != nil && !h.fixedSince.IsZero() && time.Since(h.fixedSince) >= limit ||
-			t.state == stateRefused && time.Since(t.since) >= limit {
+		blockedByBudget := h != nil && !h.permanentSince.IsZero() && time.Since(h.permanentSince) >= limit
+		refusedByPolicy := t.state == stateRefused && time.Since(t.since) >= limit
+		if blockedByBudget || refusedByPolicy {
 			b, _ := d.describeBlocker(t)
 			blockers = append(blockers, b)
 		}

@@ -81,7 +81,9 @@ func (p Policy) mustFinishReason(pod Pod) string {
 		return ""
 	}
 	for _, text := range p.MustFinish {
-		if s, err := ParseSelector(text); err != nil || s.Matches(pod.Labels) {
+		selector, err := ParseSelector(text)
+		isInvalid := err != nil // an invalid selector protects every pod, to be safe
+		if isInvalid || selector.Matches(pod.Labels) {
 			return fmt.Sprintf("the pod matches %q, and must finish first: try again later", text)
 		}
 	}
@@ -101,11 +103,8 @@ func (p Policy) gracePeriodOverride() *time.Duration {
 // Reason, an invalid or empty selector, or a grace period below one second.
 func (p Policy) Check() error {
 	if p.GracePeriod != nil && time.Duration(*p.GracePeriod) < time.Second {
-		return lifecycle.Invalid.Errorf(
-			"gracePeriod is %v: want 1s or more (a grace period of 0 frees a pod's name while its "+
-				"containers still run)",
-			*p.GracePeriod,
-		)
+		return lifecycle.Invalid.Errorf("gracePeriod is %v: want 1s or more (a grace period of 0 frees a pod's name "+
+			"while its containers still run)", *p.GracePeriod)
 	}
 	for _, text := range p.MustFinish {
 		if _, err := ParseSelector(text); err != nil {

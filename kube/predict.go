@@ -103,10 +103,12 @@ func predictDrain(ctx context.Context, api API, node string, o options) (*Predic
 	if err != nil {
 		return nil, err
 	}
+
 	pods := slices.DeleteFunc(slices.Clone(list.Pods), func(p Pod) bool { return p.Node != node })
 	slices.SortFunc(pods, func(a, b Pod) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
+
 	p := &Prediction{Node: node, Cordoned: n.Unschedulable, Pods: []PodPrediction{}}
 	if n.Unschedulable {
 		p.CordonedBy = cordonOwnerName(n)
@@ -133,8 +135,8 @@ func predictDrain(ctx context.Context, api API, node string, o options) (*Predic
 // markBudgetBlockedPods marks the pods whose eviction the disruption budgets would block.
 func (p *Prediction) markBudgetBlockedPods(ctx context.Context, api Pods, pods []Pod, o options) error {
 	budgets := map[string]budgetIndex{} // by namespace
-	cover := make([][]Budget, len(pods))
-	wants := map[string]int{} // by namespace/name of the budget: disruptions
+	covering := make([][]Budget, len(pods))
+	evictions := map[string]int{} // by namespace/name of the budget: disruptions
 	for i, pod := range pods {
 		if p.Pods[i].Action != BehaviorEvict && p.Pods[i].Action != BehaviorRefuse {
 			continue
@@ -147,38 +149,40 @@ func (p *Prediction) markBudgetBlockedPods(ctx context.Context, api Pods, pods [
 			}
 			budgets[ns] = index
 		}
-		cover[i] = budgetsForPod(budgets[ns].listCandidates(pod), pod)
-		for _, b := range cover[i] {
+		covering[i] = budgetsForPod(budgets[ns].listCandidates(pod), pod)
+		for _, b := range covering[i] {
 			if b.evictionCountsAgainstBudget(pod) {
-				wants[ns+"/"+b.Name]++
+				evictions[ns+"/"+b.Name]++
 			}
 		}
 	}
+
 	for i, pod := range pods {
-		p.Pods[i].markIfBudgetBlocked(pod, cover[i], wants, o.policy)
+		p.Pods[i].markIfBudgetBlocked(pod, covering[i], evictions, o.policy)
 	}
 	return nil
 }
 
-func (f *PodPrediction) markIfBudgetBlocked(pod Pod, cover []Budget, wants map[string]int, policy Policy) {
-	f.Budgets = toBudgetStatuses(cover)
+func (f *PodPrediction) markIfBudgetBlocked(pod Pod, covering []Budget, evictions map[string]int, policy Policy) {
+	f.Budgets = toBudgetStatuses(covering)
 	if f.Action != BehaviorEvict {
 		return
 	}
 	switch {
-	case len(cover) > 1:
+	case len(covering) > 1:
 		f.Blocked, f.Reason = true, describeOverlappingBudgets(f.Budgets)
-	case len(cover) == 1 && cover[0].evictionCountsAgainstBudget(pod):
-		if n := wants[pod.Namespace+"/"+cover[0].Name]; cover[0].Allowed < n {
+	case len(covering) == 1 && covering[0].evictionCountsAgainstBudget(pod):
+		if n := evictions[pod.Namespace+"/"+covering[0].Name]; covering[0].Allowed < n {
 			f.Blocked, f.Reason = true, f.Budgets[0].describeWithAdvice()
 			if n > 1 {
 				f.Reason = fmt.Sprintf("%d pods of this node are covered by one budget: %s", n, f.Reason)
 			}
 		}
 	}
+
 	if rule := policy.ruleForNamespace(pod.Namespace); f.Blocked && rule.Action == Delete {
 		f.Action, f.Blocked = BehaviorDelete, false
 		f.Reason += "; the pod is deleted anyway, because: " + rule.Reason
 	}
-	f.NeedsAttention = f.Blocked && !hasCustomOwner(pod) && slices.ContainsFunc(cover, Budget.isFixed)
+	f.NeedsAttention = f.Blocked && !hasCustomOwner(pod) && slices.ContainsFunc(covering, Budget.blocksPermanently)
 }

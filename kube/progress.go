@@ -51,13 +51,15 @@ func (p Progress) String() string {
 func (d *drainer) reportProgress(ctx context.Context) {
 	p := Progress{Node: d.node, Total: d.total, Gone: d.total - len(d.order)}
 	for _, t := range d.order {
-		if t.state == stateInFlight || t.state == stateTerminating && t.requested {
+		wasAccepted := t.state == stateTerminating && t.requested
+		if t.state == stateInFlight || wasAccepted {
 			p.Evicting++
 		}
 		if b, stuck := d.describeBlocker(t); stuck {
 			p.Blockers = append(p.Blockers, b)
 		}
 	}
+
 	if d.lastProgress != nil && reflect.DeepEqual(*d.lastProgress, p) {
 		return
 	}

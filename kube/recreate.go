@@ -40,17 +40,25 @@ func RecreateNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) 
 	o := newOptions(ctx, opts, shortTimeout)
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
+
 	err := retryChange(ctx, o, func() error {
 		n, found, err := lookupNode(ctx, api, m.Node)
-		if err == nil && !n.Deleting.IsZero() {
+		if err != nil {
+			return err
+		}
+		if !n.Deleting.IsZero() {
 			return lifecycle.Unavailable.Errorf("the old Node waits for its finalizers %q; repair their controller",
 				n.Finalizers)
 		}
-		if err == nil && !found {
-			err = createAfterDelay(ctx, api, m.newCordonedNode(o), o.recreateDelay)
+		if !found {
+			if err := createAfterDelay(ctx, api, m.newCordonedNode(o), o.recreateDelay); err != nil {
+				return err
+			}
 		}
-		if err != nil || n.BootID != "" || o.isOff == nil {
-			return err
+
+		isAdopted := n.BootID != ""
+		if isAdopted || o.isOff == nil {
+			return nil
 		}
 		return deleteOrphanedPods(ctx, api, m.Node, o)
 	})

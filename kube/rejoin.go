@@ -18,11 +18,15 @@ func HasRejoined(ctx context.Context, api Nodes, m NodeSnapshot) (ok bool, why s
 		return false, "", err
 	}
 	n, why, err := findRejoinedNode(ctx, api, m)
-	if err != nil || why != "" {
-		return false, why, lifecycle.Wrap(err, m.Node)
+	if err != nil {
+		return false, "", lifecycle.Wrap(err, m.Node)
 	}
-	if _, lacks := m.buildRestorePatch(n); len(lacks) > 0 {
-		return false, "the new Node lacks what the old one had: " + strings.Join(lacks, ", "), nil
+	if why != "" {
+		return false, why, nil
+	}
+
+	if _, missing := m.buildRestorePatch(n); len(missing) > 0 {
+		return false, "the new Node lacks what the old one had: " + strings.Join(missing, ", "), nil
 	}
 	ok, why = n.Ready()
 	return ok, why, nil
@@ -47,9 +51,14 @@ func AwaitAndRestoreNode(ctx context.Context, api API, m NodeSnapshot, opts ...O
 	}
 	o := newOptions(ctx, opts, defaultTimeout)
 	err := lifecycle.Wait(ctx, m.Node+" to rejoin", o.poll, o.timeout, func(ctx context.Context) (bool, string, error) {
-		if _, why, err := findRejoinedNode(ctx, api, m); err != nil || why != "" {
-			return false, why, err
+		_, why, err := findRejoinedNode(ctx, api, m)
+		if err != nil {
+			return false, "", err
 		}
+		if why != "" {
+			return false, why, nil
+		}
+
 		n, err := restoreNodeMetadata(ctx, api, m, o)
 		if lifecycle.KindOf(err) == lifecycle.NotFound {
 			return false, reasonNotRegistered, nil
@@ -58,8 +67,8 @@ func AwaitAndRestoreNode(ctx context.Context, api API, m NodeSnapshot, opts ...O
 			return false, "", err
 		}
 		ok, why := n.Ready()
-		if _, lacks := m.buildRestorePatch(n); len(lacks) > 0 { // the node has just become ready
-			return false, "the new Node lacks what the old one had: " + strings.Join(lacks, ", "), nil
+		if _, missing := m.buildRestorePatch(n); len(missing) > 0 { // the node has just become ready
+			return false, "the new Node lacks what the old one had: " + strings.Join(missing, ", "), nil
 		}
 		return ok, why, nil
 	})
@@ -74,12 +83,14 @@ func RestoreNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) e
 		return err
 	}
 	_, why, err := findRejoinedNode(ctx, api, m)
-	if err == nil && why != "" {
-		err = lifecycle.NotFound.Errorf("%s", why)
+	if err != nil {
+		return lifecycle.Wrap(err, m.Node)
 	}
-	if err == nil {
-		_, err = restoreNodeMetadata(ctx, api, m, newOptions(ctx, opts, defaultTimeout))
+	if why != "" {
+		return lifecycle.Wrap(lifecycle.NotFound.Errorf("%s", why), m.Node)
 	}
+
+	_, err = restoreNodeMetadata(ctx, api, m, newOptions(ctx, opts, defaultTimeout))
 	return lifecycle.Wrap(err, m.Node)
 }
 
@@ -92,8 +103,8 @@ func restoreNodeMetadata(ctx context.Context, api Nodes, m NodeSnapshot, o optio
 		if n.UID == m.UID {
 			return nil, lifecycle.Unavailable.Errorf(reasonOldNodeExists)
 		}
-		p, lacks := m.buildRestorePatch(n)
-		if len(lacks) == 0 {
+		p, missing := m.buildRestorePatch(n)
+		if len(missing) == 0 {
 			return nil, nil
 		}
 		return p, nil
@@ -122,7 +133,7 @@ func findRejoinedNode(ctx context.Context, api Nodes, m NodeSnapshot) (n Node, w
 func (m NodeSnapshot) buildRestorePatch(n Node) (*NodePatch, []string) {
 	p := &NodePatch{}
 	var names []string
-	lack := func(kind string, had, has map[string]string, patch *map[string]*string) {
+	addMissing := func(kind string, had, has map[string]string, patch *map[string]*string) {
 		for _, key := range sortedKeys(had) {
 			if _, ok := has[key]; ok {
 				continue
@@ -134,9 +145,10 @@ func (m NodeSnapshot) buildRestorePatch(n Node) (*NodePatch, []string) {
 			names = append(names, kind+" "+key)
 		}
 	}
-	lack("label", m.Labels, n.Labels, &p.Labels)
+
+	addMissing("label", m.Labels, n.Labels, &p.Labels)
 	if ready, _ := n.Ready(); ready { // by then, the node's agents have written their annotations
-		lack("annotation", m.restorableAnnotations(), n.Annotations, &p.Annotations)
+		addMissing("annotation", m.restorableAnnotations(), n.Annotations, &p.Annotations)
 	}
 	if taints := m.missingTaints(n); len(taints) > 0 {
 		p.Taints = ptrTo(slices.Concat(n.Taints, taints))
@@ -144,6 +156,7 @@ func (m NodeSnapshot) buildRestorePatch(n Node) (*NodePatch, []string) {
 			names = append(names, fmt.Sprintf("taint %s:%s", t.Key, t.Effect))
 		}
 	}
+
 	if m.Cordoned && !n.Unschedulable {
 		p.Unschedulable = ptrTo(true)
 		names = append(names, "cordon")
@@ -160,18 +173,18 @@ func (m NodeSnapshot) buildRestorePatch(n Node) (*NodePatch, []string) {
 // restorableAnnotations returns the annotations to restore: all but those in which agents of the
 // node, such as networks and volumes, record the state of the old installation.
 func (m NodeSnapshot) restorableAnnotations() map[string]string {
-	theirs := []string{
+	agentPrefixes := []string{
 		"node.alpha.kubernetes.io/", "volumes.kubernetes.io/", "csi.volume.kubernetes.io/",
 		"kubeadm.alpha.kubernetes.io/",
 		"flannel.alpha.coreos.com/", "projectcalico.org/", "network.cilium.io/", "io.cilium.network.", "k8s.ovn.org/",
 	}
-	own := maps.Clone(m.Annotations)
-	maps.DeleteFunc(own, func(key, _ string) bool {
-		isTheirs := slices.ContainsFunc(theirs, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
-		return isTheirs && !isNetworkSetting(key)
+	restorable := maps.Clone(m.Annotations)
+	maps.DeleteFunc(restorable, func(key, _ string) bool {
+		isAgentState := slices.ContainsFunc(agentPrefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
+		return isAgentState && !isNetworkSetting(key)
 	})
-	delete(own, hostPathsAnnotation)
-	return own
+	delete(restorable, hostPathsAnnotation)
+	return restorable
 }
 
 func (m NodeSnapshot) missingTaints(n Node) []Taint {

@@ -34,11 +34,16 @@ func RemoveNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) er
 	o := newOptions(ctx, opts, shortTimeout)
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
+
 	err := retryChange(ctx, o, func() error {
 		n, found, err := lookupNode(ctx, api, m.Node)
-		if err != nil || !found || n.UID != m.UID {
+		if err != nil {
 			return err
 		}
+		if !found || n.UID != m.UID {
+			return nil
+		}
+
 		if _, err := listRemovablePods(ctx, api, m.Node, o); err != nil {
 			return err
 		}
@@ -71,9 +76,10 @@ func retryChange(ctx context.Context, o options, change func() error) error {
 			return nil
 		case k == lifecycle.Conflict && tries < maxConflicts:
 			// another object has the name: the next read confirms that
-		case ctx.Err() == nil && k != lifecycle.Unknown && !lifecycle.KindOf(err).Temporary():
+		case ctx.Err() == nil && k != lifecycle.Unknown && !k.Temporary():
 			return err
 		}
+
 		last = lastErrorBeforeCancel(ctx, last, err)
 		lifecycle.NotifyWaiting(ctx, waitForServer, last.Error())
 		if clock.Sleep(ctx, o.retryDelay(tries)) != nil {
@@ -106,6 +112,7 @@ func checkNoStatefulSetPods(ctx context.Context, bound []Pod, o options) error {
 	if len(pods) == 0 {
 		return nil
 	}
+
 	why := verifyPoweredOff(ctx, o)
 	if why == nil {
 		return nil

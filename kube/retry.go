@@ -31,9 +31,13 @@ func retryRead[T any](ctx context.Context, o options, f func(context.Context) (T
 	var last error
 	for tries := 1; ; tries++ {
 		v, err := callWithTimeout(ctx, f)
-		if err == nil || ctx.Err() == nil && !lifecycle.KindOf(err).Temporary() {
+		if err == nil {
+			return v, nil
+		}
+		if ctx.Err() == nil && !lifecycle.KindOf(err).Temporary() {
 			return v, err
 		}
+
 		last = lastErrorBeforeCancel(ctx, last, err)
 		lifecycle.NotifyWaiting(ctx, waitForServer, last.Error())
 		if err := runenv.CheckInterrupt(ctx); err != nil {
@@ -90,9 +94,13 @@ func patchNodeWithRetry(
 			return n, err
 		}
 		p, err := f(n)
-		if err != nil || p == nil {
+		if err != nil {
 			return n, err
 		}
+		if p == nil {
+			return n, nil
+		}
+
 		p.Version = n.Version
 		n, err = callWithTimeout(ctx, func(ctx context.Context) (Node, error) { return api.PatchNode(ctx, node, *p) })
 		switch k := lifecycle.KindOf(err); {
@@ -101,9 +109,10 @@ func patchNodeWithRetry(
 		case k == lifecycle.Conflict && conflicts < maxConflicts:
 			conflicts++
 			continue
-		case ctx.Err() == nil && k != lifecycle.Unknown && !lifecycle.KindOf(err).Temporary():
+		case ctx.Err() == nil && k != lifecycle.Unknown && !k.Temporary():
 			return n, err
 		}
+
 		last = lastErrorBeforeCancel(ctx, last, err)
 		lifecycle.NotifyWaiting(ctx, waitForServer, last.Error())
 		if clock.Sleep(ctx, o.retryDelay(tries)) != nil {

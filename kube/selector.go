@@ -31,9 +31,11 @@ func ParseSelector(text string) (*Selector, error) {
 	s := &Selector{}
 	for rest := text; ; {
 		m := requirementPattern.FindStringSubmatch(rest)
-		if m == nil || m[1] != "" && m[3]+m[5] != "" {
+		negatesComparison := m != nil && m[1] != "" && m[3]+m[5] != "" // such as "!a=b"
+		if m == nil || negatesComparison {
 			return nil, lifecycle.Invalid.Errorf("invalid label selector %.200q: want one such as app=backup", text)
 		}
+
 		negation, key, operator, values, comma := m[1], m[2], m[3]+m[5], m[4]+m[6], m[7]
 		r := Requirement{Key: key, Operator: selectorOperators[negation+operator]}
 		if operator != "" {

@@ -51,10 +51,13 @@ func newNodeSnapshot(n Node, o options) NodeSnapshot {
 		Labels: maps.Clone(n.Labels), Annotations: maps.Clone(n.Annotations), Taints: slices.Clone(n.Taints),
 	}
 	delete(m.Annotations, cordonAnnotation)
-	if k, marked := cordonMarkOf(n); n.Unschedulable && (!marked || !o.ownsCordon(k)) {
+
+	mark, marked := cordonMarkOf(n)
+	isOwnCordon := marked && o.ownsCordon(mark)
+	if n.Unschedulable && !isOwnCordon {
 		m.Cordoned = true
 		if marked {
-			m.CordonedBy = k.String()
+			m.CordonedBy = mark.String()
 		}
 	}
 	return m
@@ -63,8 +66,8 @@ func newNodeSnapshot(n Node, o options) NodeSnapshot {
 // SameLabelsAndTaints reports whether [AwaitAndRestoreNode] would restore the same labels and
 // taints for both.
 func (m NodeSnapshot) SameLabelsAndTaints(other NodeSnapshot) bool {
-	own := func(taints []Taint) []Taint { return slices.DeleteFunc(slices.Clone(taints), Taint.IsTransient) }
-	return maps.Equal(m.Labels, other.Labels) && slices.Equal(own(m.Taints), own(other.Taints))
+	durable := func(taints []Taint) []Taint { return slices.DeleteFunc(slices.Clone(taints), Taint.IsTransient) }
+	return maps.Equal(m.Labels, other.Labels) && slices.Equal(durable(m.Taints), durable(other.Taints))
 }
 
 // NetworkSettings returns the annotations with which administrators configure Calico and flannel

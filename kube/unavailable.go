@@ -10,14 +10,14 @@ import (
 func CordonedOrUnreadyNodes(nodes []Node) []lifecycle.Disruption {
 	var list []lifecycle.Disruption
 	for _, n := range nodes {
-		if o, out := cordonedOrUnreadyDisruption(n); out {
+		if o, ok := cordonedOrUnreadyDisruption(n); ok {
 			list = append(list, o)
 		}
 	}
 	return list
 }
 
-func cordonedOrUnreadyDisruption(n Node) (o lifecycle.Disruption, out bool) {
+func cordonedOrUnreadyDisruption(n Node) (o lifecycle.Disruption, isDisrupted bool) {
 	o.Host = n.Name
 	if n.Unschedulable {
 		o.By, o.Reason = cordonOwnerName(n), "cordoned"

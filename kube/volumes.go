@@ -47,12 +47,16 @@ func attachedVolumes(ctx context.Context, api API, node string, o options) ([]st
 		return nil, err
 	}
 	attached, err := readVolumeAttachments(ctx, api, node)
-	if err != nil || len(attached)+len(n.Volumes) == 0 {
+	if err != nil {
 		return nil, err
 	}
 	for _, name := range n.Volumes {
 		attached[name] = true
 	}
+	if len(attached) == 0 {
+		return nil, nil
+	}
+
 	pods, err := callWithTimeout(ctx, func(ctx context.Context) (PodList, error) {
 		return api.Pods(ctx, PodQuery{Node: node})
 	})
@@ -63,6 +67,7 @@ func attachedVolumes(ctx context.Context, api API, node string, o options) ([]st
 	if err != nil {
 		return nil, err
 	}
+
 	staying := o.claimsOfSkippedPods(pods.Pods, n)
 	for _, v := range volumes {
 		spec := v.body.Spec
@@ -93,8 +98,8 @@ func readVolumeAttachments(ctx context.Context, api Objects, node string) (map[s
 func (o options) claimsOfSkippedPods(pods []Pod, on Node) map[claimRef]bool {
 	claims := map[claimRef]bool{}
 	for _, p := range pods {
-		if fate, _ := o.policy.forNode(on).classifyPod(p); fate == BehaviorSkip || wouldReturnAfterEviction(p, on) ||
-			o.shouldSkipStrandedPod(p, on) {
+		behavior, _ := o.policy.forNode(on).classifyPod(p)
+		if behavior == BehaviorSkip || wouldReturnAfterEviction(p, on) || o.shouldSkipStrandedPod(p, on) {
 			for _, name := range p.Claims {
 				claims[claimRef{p.Namespace, name}] = true
 			}

@@ -17,7 +17,7 @@ const relistInterval = time.Minute
 // podWatch is a running watch of the node's pods. The channels of a nil podWatch never deliver.
 type podWatch struct {
 	cancel   context.CancelFunc
-	began    time.Time
+	started  time.Time
 	gotEvent bool
 	change   chan PodChange
 	done     chan error
@@ -39,7 +39,7 @@ func (w *podWatch) doneChan() <-chan error {
 
 func (d *drainer) startPodWatch(ctx context.Context, version string) *podWatch {
 	ctx, cancel := context.WithCancel(ctx)
-	w := &podWatch{cancel: cancel, began: time.Now(), change: make(chan PodChange), done: make(chan error, 1)}
+	w := &podWatch{cancel: cancel, started: time.Now(), change: make(chan PodChange), done: make(chan error, 1)}
 	go func() {
 		defer close(w.done)
 		w.done <- guard.Call("WatchPods", func() error {
@@ -87,9 +87,9 @@ func (d *drainer) handlePodChange(c PodChange) {
 // handleWatchEnd schedules a live list after the watch has ended, with a growing delay when several
 // watches have failed.
 func (d *drainer) handleWatchEnd(ctx context.Context, err error) error {
-	lived := d.watch.gotEvent || time.Since(d.watch.began) >= 5*d.poll
+	wasHealthy := d.watch.gotEvent || time.Since(d.watch.started) >= 5*d.poll
 	d.stopPodWatch()
-	if lived {
+	if wasHealthy {
 		d.failures = 0
 	} else {
 		d.backOffRelist()
@@ -124,10 +124,11 @@ func (d *drainer) listPods(ctx context.Context) (PodList, error) {
 // relistIfDue lists the pods when a live list is due, and reports whether the node is empty.
 func (d *drainer) relistIfDue(ctx context.Context) (empty bool, err error) {
 	now := time.Now()
-	want := d.listWanted || d.watch == nil || !d.hasPendingWork() || now.Sub(d.listedAt) >= relistInterval
-	if !want || now.Before(d.nextListAt) {
+	isDue := d.listWanted || d.watch == nil || !d.hasPendingWork() || now.Sub(d.listedAt) >= relistInterval
+	if !isDue || now.Before(d.nextListAt) {
 		return false, nil
 	}
+
 	d.stopPodWatch()
 	list, err := callWithTimeout(ctx, d.listPods)
 	if err != nil {
@@ -139,9 +140,15 @@ func (d *drainer) relistIfDue(ctx context.Context) (empty bool, err error) {
 	if len(d.unfinished) > 0 {
 		return false, d.blockedError(d.unfinished)
 	}
-	if cordoned, err := d.checkStillCordoned(ctx); err != nil || !cordoned {
+
+	confirmed, err := d.confirmCordon(ctx)
+	if err != nil {
 		return false, err
 	}
+	if !confirmed {
+		return false, nil
+	}
+
 	if !d.hasPendingWork() {
 		return true, nil
 	}
@@ -149,9 +156,9 @@ func (d *drainer) relistIfDue(ctx context.Context) (empty bool, err error) {
 	return false, nil
 }
 
-// checkStillCordoned returns an error if somebody uncordoned the node, because new pods would then
+// confirmCordon returns an error if somebody uncordoned the node, because new pods would then
 // replace the evicted ones. A deleted Node gets no new pods.
-func (d *drainer) checkStillCordoned(ctx context.Context) (bool, error) {
+func (d *drainer) confirmCordon(ctx context.Context) (bool, error) {
 	n, found, err := lookupNode(ctx, d.api, d.node)
 	if err != nil {
 		d.backOffRelist()
@@ -160,6 +167,7 @@ func (d *drainer) checkStillCordoned(ctx context.Context) (bool, error) {
 	if !found || n.Unschedulable {
 		return true, nil
 	}
+
 	why := "somebody uncordoned the node"
 	if n.UID != d.cordonedNode.UID {
 		why = "the Node was deleted, and its machine has registered again,"
@@ -170,21 +178,23 @@ func (d *drainer) checkStillCordoned(ctx context.Context) (bool, error) {
 // reconcilePodList applies a live list: pods that the list lacks are gone, and pods that should be
 // terminating but are not are evicted again.
 func (d *drainer) reconcilePodList(pods []Pod) {
-	here := map[string]bool{}
+	listed := map[string]bool{}
 	for _, p := range pods {
-		here[p.UID] = true
+		listed[p.UID] = true
 	}
 	for _, t := range slices.Clone(d.order) {
 		switch {
-		case !here[t.pod.UID]:
+		case !listed[t.pod.UID]:
 			d.untrackPod(t.pod.UID)
 		case t.state == stateMaybeGone:
 			t.falseGoneCount++
 		}
 	}
+
 	for _, p := range pods {
 		d.trackPod(p)
 	}
+
 	for _, t := range d.order {
 		switch {
 		case t.state == stateMaybeGone && t.terminating:

@@ -107,9 +107,9 @@ func ControlPlane(ctx context.Context, api kube.Objects) (names []string, err er
 
 // Inventory returns the nodes of an inventory. A [kube.Inventory] takes them from known.
 func Inventory(ctx context.Context, inventory lifecycle.Inventory, known []kube.Node) ([]lifecycle.Node, error) {
-	if ofKube, ok := inventory.(kube.Inventory); ok {
-		ofKube.API = fixedList{ofKube.API, known}
-		return ofKube.Nodes(ctx)
+	if kubeInventory, ok := inventory.(kube.Inventory); ok {
+		kubeInventory.API = fixedList{kubeInventory.API, known}
+		return kubeInventory.Nodes(ctx)
 	}
 	return jobscope.ReadOnceInPreview(ctx, inventory.Nodes)
 }
@@ -117,8 +117,8 @@ func Inventory(ctx context.Context, inventory lifecycle.Inventory, known []kube.
 // InventoryAtStart is [Inventory] for planning, with the list that has preceded the start.
 func InventoryAtStart(ctx context.Context, inventory lifecycle.Inventory) (_ []lifecycle.Node, err error) {
 	var known []kube.Node
-	if ofKube, ok := inventory.(kube.Inventory); ok {
-		if known, err = Recent(ctx, ofKube.API); err != nil {
+	if kubeInventory, ok := inventory.(kube.Inventory); ok {
+		if known, err = Recent(ctx, kubeInventory.API); err != nil {
 			return nil, err
 		}
 	}
@@ -132,8 +132,8 @@ func OfRole(
 ) ([]lifecycle.Node, error) {
 	return jobscope.ReadOnceForKey(ctx, string(role), func(ctx context.Context) (nodes []lifecycle.Node, err error) {
 		var known []kube.Node
-		if ofKube, ok := inventory.(kube.Inventory); ok {
-			if known, err = readCandidates(ctx, ofKube, api, role); err != nil {
+		if kubeInventory, ok := inventory.(kube.Inventory); ok {
+			if known, err = readCandidates(ctx, kubeInventory, api, role); err != nil {
 				return nil, err
 			}
 		}

@@ -77,6 +77,7 @@ func (c podCensus) readBaseline(ctx context.Context) (b Baseline, err error) {
 			b.StaticPods = append(b.StaticPods, nameOf(pod))
 		}
 	}
+
 	node, err := c.api.Node(ctx, c.node)
 	if err != nil && !errors.Is(err, lifecycle.NotFound) {
 		return b, err
@@ -137,6 +138,7 @@ func (b Baseline) CheckStaticPods(ctx context.Context, api kube.API, node string
 	if err != nil {
 		return err
 	}
+
 	var faults []string
 	for _, name := range b.StaticPods {
 		if !slices.ContainsFunc(pods, func(p kube.Pod) bool { return nameOf(p) == name }) {

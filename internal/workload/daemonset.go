@@ -37,6 +37,7 @@ func (c podCensus) checkAllDaemonSets(ctx context.Context) error {
 			}
 		}
 	}
+
 	call, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	sets, err := c.api.Objects(call, Workload{Kind: "DaemonSet"}.objectQuery())
@@ -48,11 +49,14 @@ func (c podCensus) checkAllDaemonSets(ctx context.Context) error {
 		if !set.Deleting.IsZero() || slices.ContainsFunc(pods, w.owns) {
 			continue
 		}
-		isWanted, err := c.isSelectedBy(ctx, set)
-		if isWanted {
-			err = c.checkWorksNowhere(ctx, w, "has no pod on this one")
-		}
+		isSelected, err := c.isSelectedBy(ctx, set)
 		if err != nil {
+			return err
+		}
+		if !isSelected {
+			continue
+		}
+		if err := c.checkWorksNowhere(ctx, w, "has no pod on this one"); err != nil {
 			return err
 		}
 	}
@@ -61,11 +65,14 @@ func (c podCensus) checkAllDaemonSets(ctx context.Context) error {
 
 func (c podCensus) checkWorksNowhere(ctx context.Context, w Workload, fault string) error {
 	pods, err := c.listLivePods(ctx, kube.PodQuery{Namespace: w.Namespace})
+	if err != nil {
+		return err
+	}
 	worksElsewhere := func(p kube.Pod) bool { return w.owns(p) && p.Node != c.node && c.isWorking(p) }
 	if slices.ContainsFunc(pods, worksElsewhere) {
 		return lifecycle.Precondition.Errorf("%s works on other nodes, and %s", w, fault)
 	}
-	return err
+	return nil
 }
 
 func (c podCensus) readNode(ctx context.Context) (kube.Node, error) {
@@ -88,7 +95,10 @@ func (c podCensus) isSelectedBy(ctx context.Context, daemonSet kube.Object) (boo
 	if errors.Is(err, lifecycle.NotFound) { // a missing Node excuses nothing
 		return true, nil
 	}
-	return err == nil && body.Spec.Template.Spec.allows(node), err
+	if err != nil {
+		return false, err
+	}
+	return body.Spec.Template.Spec.allows(node), nil
 }
 
 // placement is the part of a pod's spec by which a DaemonSet chooses its nodes (kubernetes,
@@ -117,13 +127,16 @@ func (p placement) allows(n kube.Node) bool {
 }
 
 func (p placement) isExcludedBy(taint kube.Taint) bool {
-	if IsDisruptionTaint(taint) || taint.Effect != "NoSchedule" && taint.Effect != "NoExecute" {
+	repelsPods := taint.Effect == "NoSchedule" || taint.Effect == "NoExecute"
+	if IsDisruptionTaint(taint) || !repelsPods {
 		return false
 	}
 	return !slices.ContainsFunc(p.Tolerations, func(t toleration) bool {
 		needsValue := t.Operator == "" || t.Operator == "Equal"
-		return (t.Key == "" || t.Key == taint.Key) && (t.Effect == "" || t.Effect == taint.Effect) &&
-			(!needsValue || t.Value == taint.Value)
+		matchesKey := t.Key == "" || t.Key == taint.Key
+		matchesEffect := t.Effect == "" || t.Effect == taint.Effect
+		matchesValue := !needsValue || t.Value == taint.Value
+		return matchesKey && matchesEffect && matchesValue
 	})
 }
 
@@ -143,10 +156,18 @@ func meets(labels map[string]string, r kube.Requirement) bool {
 		selector := kube.Selector{MatchExpressions: []kube.Requirement{r}}
 		return selector.Matches(labels)
 	case "Gt", "Lt":
-		have, badLabel := strconv.ParseInt(labels[r.Key], 10, 64)
-		limit, badLimit := strconv.ParseInt(strings.Join(r.Values, ","), 10, 64)
-		isBeyond := r.Operator == "Gt" && have > limit || r.Operator == "Lt" && have < limit
-		return badLabel == nil && badLimit == nil && isBeyond
+		have, err := strconv.ParseInt(labels[r.Key], 10, 64)
+		if err != nil {
+			return false
+		}
+		limit, err := strconv.ParseInt(strings.Join(r.Values, ","), 10, 64)
+		if err != nil {
+			return false
+		}
+		if r.Operator == "Gt" {
+			return have > limit
+		}
+		return have < limit
 	}
 	return true
 }

@@ -22,24 +22,20 @@ func (b Baseline) evictable() []Workload {
 // CheckDisrupted is CheckEvicted after an abandoned drain. It skips the workloads that the drain
 // has spared: all their pods on the node are older than the plan, and are still ready.
 func (b Baseline) CheckDisrupted(
-	ctx context.Context,
-	api kube.API,
-	node string,
-	planned time.Time,
-	s *Stability,
+	ctx context.Context, api kube.API, node string, planned time.Time, s *Stability,
 ) error {
 	census := newPodCensus(api, node, s)
 	pods, err := census.listLivePods(ctx, kube.PodQuery{Node: node})
 	if err != nil {
 		return err
 	}
-	wasSpared := func(w Workload) bool {
+	wasUntouched := func(w Workload) bool {
 		remaining := countPods(pods, func(p kube.Pod) bool {
 			return w.includes(p) && !p.Created.After(planned) && census.isWorking(p)
 		})
 		return remaining >= w.countOn(node)
 	}
-	return Check(ctx, api, node, slices.DeleteFunc(b.evictable(), wasSpared), s)
+	return Check(ctx, api, node, slices.DeleteFunc(b.evictable(), wasUntouched), s)
 }
 
 // countOn returns the number of pods that were ready on the node.

@@ -32,9 +32,13 @@ func fillLabels(ctx context.Context, api kube.API, all []Workload) {
 // readMatchLabels returns the labels of the workload's selector, which is immutable in apps/v1.
 func readMatchLabels(ctx context.Context, api kube.API, w Workload) map[string]string {
 	found, err := api.Objects(ctx, w.objectQuery())
-	if err != nil || len(found) == 0 || found[0].UID != w.UID {
+	if err != nil {
 		return nil
 	}
+	if len(found) == 0 || found[0].UID != w.UID {
+		return nil
+	}
+
 	var body struct {
 		Spec struct {
 			Selector struct{ MatchLabels map[string]string }

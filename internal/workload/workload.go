@@ -66,7 +66,10 @@ func (w Workload) String() string { return w.Kind + " " + w.Namespace + "/" + w.
 
 // includes reports whether the pod is of the workload, or of the same Deployment.
 func (w Workload) includes(pod kube.Pod) bool {
-	return w.owns(pod) || w.Deployment != "" && pod.Namespace == w.Namespace && deploymentOf(pod) == w.Deployment
+	if w.owns(pod) {
+		return true
+	}
+	return w.Deployment != "" && pod.Namespace == w.Namespace && deploymentOf(pod) == w.Deployment
 }
 
 // deploymentOf returns the name of the pod's Deployment, or "". A Deployment names its ReplicaSets
@@ -108,20 +111,20 @@ func (w Workload) owns(pod kube.Pod) bool {
 func Check(ctx context.Context, api kube.API, node string, before []Workload, s *Stability) error {
 	census := newPodCensus(api, node, s)
 	census.workloads, census.isAfterDisruption = before, true
-	var lacking []string
+	var problems []string
 	for _, w := range before {
 		why, err := census.explainMissingPods(ctx, w)
 		if err != nil {
 			return lifecycle.Wrap(err, node)
 		}
 		if why != "" {
-			lacking = append(lacking, w.String()+" "+why)
+			problems = append(problems, w.String()+" "+why)
 		}
 	}
-	if len(lacking) == 0 {
+	if len(problems) == 0 {
 		return nil
 	}
-	return lifecycle.Precondition.Errorf("%s", strings.Join(lacking, "; "))
+	return lifecycle.Precondition.Errorf("%s", strings.Join(problems, "; "))
 }
 
 // podCensus reads each list of pods once.
@@ -190,6 +193,7 @@ func (c podCensus) readWorkloads(ctx context.Context) ([]Workload, error) {
 		return nil, err
 	}
 	all := c.listOwnersOfWorkingPods(pods)
+
 	counts := new(workloadCounts)
 	if jobscope.IsPreview(ctx) {
 		counts = jobscope.SharedValue[workloadCounts](ctx)
@@ -206,13 +210,14 @@ func (c podCensus) readWorkloads(ctx context.Context) ([]Workload, error) {
 		}
 		counts.Store(w.key(), counted)
 	}
+
 	for i, w := range all {
 		if w.IsDaemonSet() {
 			all[i].Ready = 1 // an update with maxSurge has two for a moment
 			continue
 		}
 		counted, _ := counts.Load(w.key())
-		all[i] = counted.(workloadCount).seenFrom(c.node)
+		all[i] = counted.(workloadCount).forNode(c.node)
 	}
 	return all, nil
 }
@@ -243,7 +248,7 @@ func (c podCensus) countWorkload(ctx context.Context, w Workload) (workloadCount
 	return workloadCount{w, readyOn}, err
 }
 
-func (c workloadCount) seenFrom(node string) Workload {
+func (c workloadCount) forNode(node string) Workload {
 	w, here := c.workload, c.readyOn[node]
 	w.On = nil
 	for range here {
@@ -288,30 +293,42 @@ func ownerOf(pod kube.Pod) Workload {
 // explainMissingPods returns "" for a workload that is back.
 func (c podCensus) explainMissingPods(ctx context.Context, w Workload) (string, error) {
 	ready, unready, err := c.splitPods(ctx, w)
-	if err != nil || len(ready) >= w.Ready {
+	if err != nil {
 		return "", err
+	}
+	if len(ready) >= w.Ready {
+		return "", nil
 	}
 	if len(w.Labels) > 0 && len(ready)+len(unready) < w.Pods {
 		w.Labels = nil
 		return c.explainMissingPods(ctx, w)
 	}
+
 	pods := slices.Concat(ready, unready)
-	ofOtherRevisions := countPods(pods, func(p kube.Pod) bool { return !w.owns(p) })
-	size, err := c.readSize(ctx, w, len(pods)-ofOtherRevisions)
+	inOtherRevisions := countPods(pods, func(p kube.Pod) bool { return !w.owns(p) })
+	size, err := c.readDesiredPods(ctx, w, len(pods)-inOtherRevisions)
 	if err != nil {
 		return "", fmt.Errorf("%s has %d of %d pods ready, and cannot be read: %w", w, len(ready), w.Ready, err)
 	}
-	wanted := min(w.Ready, size+ofOtherRevisions)
+	wanted := min(w.Ready, size+inOtherRevisions)
+
 	tied, err := c.countTiedToCordons(ctx, w, pods)
-	if err != nil || len(ready)+tied >= wanted {
+	if err != nil {
 		return "", err
+	}
+	if len(ready)+tied >= wanted {
+		return "", nil
 	}
 	if !slices.ContainsFunc(unready, func(p kube.Pod) bool { return p.Node != "" }) {
 		lost, err := c.countLostToDeadNodes(ctx, w, pods)
-		if err != nil || len(ready)+tied+lost >= wanted {
+		if err != nil {
 			return "", err
 		}
+		if len(ready)+tied+lost >= wanted {
+			return "", nil
+		}
 	}
+
 	why := fmt.Sprintf("has %d of %d pods ready", len(ready), wanted)
 	switch {
 	case len(unready) == 0:
@@ -326,9 +343,9 @@ func (c podCensus) explainMissingPods(ctx context.Context, w Workload) (string, 
 	return why + ", and " + fault, nil
 }
 
-// readSize returns the number of pods that the workload wants now. existing is the number that it
-// has.
-func (c podCensus) readSize(ctx context.Context, w Workload, existing int) (int, error) {
+// readDesiredPods returns the number of pods that the workload wants now. existing is the number
+// that it has.
+func (c podCensus) readDesiredPods(ctx context.Context, w Workload, existing int) (int, error) {
 	if w.isVirtualMachine() { // unless it migrates or restarts, the eviction has stopped it for good
 		return w.Ready, nil
 	}
@@ -336,24 +353,34 @@ func (c podCensus) readSize(ctx context.Context, w Workload, existing int) (int,
 		onNode, err := c.listPods(ctx, kube.PodQuery{Node: c.node})
 		return existing + countPods(onNode, func(p kube.Pod) bool { return w.owns(p) && isTerminating(p) }), err
 	}
+
 	call, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	found, err := c.api.Objects(call, w.objectQuery())
 	if errors.Is(err, lifecycle.NotFound) {
 		return 0, nil
 	}
-	if err != nil || len(found) == 0 {
+	if err != nil {
 		return w.Ready, err
+	}
+	if len(found) == 0 {
+		return w.Ready, nil
 	}
 	if found[0].UID != w.UID || !found[0].Deleting.IsZero() {
 		return 0, nil
 	}
+
 	if w.IsDaemonSet() {
-		if isWanted, err := c.isSelectedBy(ctx, found[0]); err != nil || isWanted {
+		isSelected, err := c.isSelectedBy(ctx, found[0])
+		if err != nil {
 			return w.Ready, err
+		}
+		if isSelected {
+			return w.Ready, nil
 		}
 		return existing, nil
 	}
+
 	var body struct{ Spec struct{ Replicas *int } }
 	if err := json.Unmarshal(found[0].JSON, &body); err != nil {
 		return 0, lifecycle.Internal.Errorf("%w", err)

@@ -125,6 +125,7 @@ func (c *client) restClient() (rest.Interface, error) {
 	if c.rest != nil {
 		return c.rest, nil
 	}
+
 	if err := c.cfg.validate(); err != nil {
 		return nil, err
 	}
@@ -132,7 +133,9 @@ func (c *client) restClient() (rest.Interface, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r, ok := core.(*rest.RESTClient); core == nil || ok && r == nil {
+	r, ok := core.(*rest.RESTClient)
+	isNilPointer := ok && r == nil
+	if core == nil || isNilPointer {
 		return nil, errors.New(
 			"the clientset has no REST client (client-go's fake has none): use fakes/fakekube and a real one")
 	}

@@ -80,7 +80,10 @@ func findCordonFieldManager(fields []metav1.ManagedFieldsEntry) (manager string,
 		}
 		// FieldsV1.Raw is deprecated, and the oldest supported apimachinery has no accessor for it.
 		raw, err := json.Marshal(f.FieldsV1)
-		if err != nil || json.Unmarshal(raw, &owned) != nil {
+		if err != nil {
+			continue
+		}
+		if err := json.Unmarshal(raw, &owned); err != nil {
 			continue
 		}
 		if _, ok := owned.Spec["f:unschedulable"]; ok && manager != kube.FieldManager {
@@ -145,10 +148,18 @@ func listWritablePaths(spec corev1.PodSpec, v corev1.Volume) (paths []string) {
 
 // toleratesCordon reports whether t tolerates the taint of a cordoned node, which has no value.
 func toleratesCordon(t corev1.Toleration) bool {
-	return (t.Key == "" || t.Key == corev1.TaintNodeUnschedulable) &&
-		(t.Effect == "" || t.Effect == corev1.TaintEffectNoSchedule) &&
-		(t.Operator == corev1.TolerationOpExists ||
-			t.Value == "" && (t.Operator == "" || t.Operator == corev1.TolerationOpEqual))
+	matchesKey := t.Key == "" || t.Key == corev1.TaintNodeUnschedulable
+	matchesEffect := t.Effect == "" || t.Effect == corev1.TaintEffectNoSchedule
+	if !matchesKey || !matchesEffect {
+		return false
+	}
+	switch t.Operator {
+	case corev1.TolerationOpExists:
+		return true
+	case corev1.TolerationOpEqual, "":
+		return t.Value == ""
+	}
+	return false
 }
 
 func convertContainers(p corev1.Pod) []kube.Container {

@@ -33,13 +33,13 @@ func (c *client) DeleteNode(ctx context.Context, name, uid string) error {
 // removes the object even if its containers still run; nil means the pod's own grace period.
 // NotFound and Conflict as for Evict.
 func (c *client) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
-	where, err := podPath(p, "")
+	urlPath, err := podPath(p, "")
 	if err != nil {
 		return invalidError("", "%w", err)
 	}
 	r := request{
 		action: "delete pod " + p.String(),
-		method: http.MethodDelete, path: where, body: c.newDeleteOptions(p.UID, grace),
+		method: http.MethodDelete, path: urlPath, body: c.newDeleteOptions(p.UID, grace),
 	}
 	return c.doRequest(ctx, r, nil)
 }

@@ -25,9 +25,9 @@ const multipleBudgetsText = "more than one PodDisruptionBudget"
 // The API server marks the results of admission webhooks only in its message; code and reason of a
 // denial are the webhook's own (k8s.io/apiserver, pkg/admission/plugin/webhook/errors).
 var (
-	webhookDenied      = regexp.MustCompile(`admission webhook "[^"]*" denied the request`)
-	webhookLacksDryRun = regexp.MustCompile(`admission webhook "[^"]*" does not support dry run`)
-	webhookFailed      = regexp.MustCompile(`failed calling (admission )?webhook "`)
+	webhookDenied   = regexp.MustCompile(`admission webhook "[^"]*" denied the request`)
+	webhookNoDryRun = regexp.MustCompile(`admission webhook "[^"]*" does not support dry run`)
+	webhookFailed   = regexp.MustCompile(`failed calling (admission )?webhook "`)
 )
 
 // classifyError converts the server's refusal or the connection's failure into an error with a
@@ -37,6 +37,7 @@ func (r request) classifyError(ctx, limited context.Context, t *requestTrace, er
 	if errors.As(err, &refusal) {
 		return r.statusError(t.redactStatus(refusal.ErrStatus))
 	}
+
 	text, sent := t.redactCredentials(err.Error()), t.wasSent()
 	if text != err.Error() {
 		err = errors.New(text) // without the chain, which contains the secret
@@ -62,6 +63,7 @@ func (r request) statusError(s metav1.Status) error {
 		return r.errorf(lifecycle.Precondition, "%w",
 			&kube.BlockedError{Pod: *r.evictedPod, Message: s.Message, RetryAfter: lifecycle.Duration(retryAfter(s))})
 	}
+
 	switch code := int(s.Code); {
 	case r.evictedPod != nil && webhookDenied.MatchString(s.Message):
 		// Operators deny an eviction while they move the pod themselves. This is not a
@@ -69,7 +71,7 @@ func (r request) statusError(s metav1.Status) error {
 		return r.errorf(lifecycle.Unavailable, "a webhook keeps the pod for now: %w", err)
 	case r.isDryRun && webhookDenied.MatchString(s.Message):
 		return r.errorf(lifecycle.Denied, "%w; exempt this account from the webhook", err)
-	case r.isDryRun && webhookLacksDryRun.MatchString(s.Message):
+	case r.isDryRun && webhookNoDryRun.MatchString(s.Message):
 		return r.errorf(lifecycle.Invalid, "%w: %w", errors.ErrUnsupported, err)
 	case code == http.StatusInternalServerError && webhookFailed.MatchString(s.Message):
 		return r.errorf(lifecycle.Unavailable, "a webhook is unreachable, and nothing was changed: %w", err)
@@ -109,9 +111,13 @@ func isAuthError(err error) bool {
 	if !errors.As(err, &s) || webhookDenied.MatchString(s.Status().Message) {
 		return false
 	}
-	code := s.Status().Code
-	return code == http.StatusUnauthorized ||
-		code == http.StatusForbidden && !hasStatusCause(s.Status(), corev1.NamespaceTerminatingCause)
+	switch s.Status().Code {
+	case http.StatusUnauthorized:
+		return true
+	case http.StatusForbidden:
+		return !hasStatusCause(s.Status(), corev1.NamespaceTerminatingCause)
+	}
+	return false
 }
 
 func isBlockedByBudget(s metav1.Status) bool {

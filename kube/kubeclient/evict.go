@@ -22,24 +22,26 @@ import (
 // webhook refuses it with any status, or if the namespace is being deleted, because the pod is then
 // about to terminate anyway.
 func (c *client) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
-	where, err := podPath(p, "eviction")
+	urlPath, err := podPath(p, "eviction")
 	if err != nil {
 		return invalidError("", "%w", err)
 	}
-	form := evictionV1
+
+	apiVersion := evictionV1
 	if c.betaEvictions.Load() {
-		form = evictionV1beta1
+		apiVersion = evictionV1beta1
 	}
 	body := &policyv1.Eviction{
-		TypeMeta:      metav1.TypeMeta{APIVersion: form, Kind: "Eviction"},
+		TypeMeta:      metav1.TypeMeta{APIVersion: apiVersion, Kind: "Eviction"},
 		ObjectMeta:    metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name},
 		DeleteOptions: c.newDeleteOptions(p.UID, grace),
 	}
 	r := request{
-		action: "evict pod " + p.String(), evictedPod: &p, method: http.MethodPost, path: where, body: body,
+		action: "evict pod " + p.String(), evictedPod: &p, method: http.MethodPost, path: urlPath, body: body,
 	}
+
 	err = c.doRequest(ctx, r, nil)
-	if form == evictionV1 && isBadRequest(err) && c.serverUsesBetaEvictions(ctx) {
+	if apiVersion == evictionV1 && isBadRequest(err) && c.serverUsesBetaEvictions(ctx) {
 		c.betaEvictions.Store(true) // later servers accept this form too
 		body.APIVersion = evictionV1beta1
 		err = c.doRequest(ctx, r, nil)

@@ -29,7 +29,7 @@ type mergePatch struct {
 // just set could be lost. The timeAdded of taints is not kept. Conflict: the node's version is no
 // longer p.Version.
 func (c *client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (kube.Node, error) {
-	where, err := nodePath(name)
+	urlPath, err := nodePath(name)
 	if err != nil {
 		return kube.Node{}, invalidError(name, "%w", err)
 	}
@@ -37,15 +37,17 @@ func (c *client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (
 		return kube.Node{}, invalidError(name,
 			"a change of taints replaces all of them: read the node, and give its Version")
 	}
+
 	var body mergePatch
 	body.Metadata.Version, body.Metadata.Labels, body.Metadata.Annotations = p.Version, p.Labels, p.Annotations
 	body.Spec.Unschedulable = p.Unschedulable
 	if p.Taints != nil {
 		body.Spec.Taints = new(toAPITaints(*p.Taints))
 	}
+
 	r := request{
 		host: name, action: "change node " + name,
-		method: http.MethodPatch, path: where, body: body, contentType: string(types.MergePatchType),
+		method: http.MethodPatch, path: urlPath, body: body, contentType: string(types.MergePatchType),
 		params: map[string]string{"fieldManager": chooseFieldManager(p)},
 	}
 	var n corev1.Node

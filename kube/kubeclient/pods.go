@@ -62,12 +62,12 @@ func (c *client) listBudgets(ctx context.Context, namespace, version string) ([]
 	return all, nil
 }
 
-func newPodListRequest(about string, q kube.PodQuery) (request, error) {
+func newPodListRequest(action string, q kube.PodQuery) (request, error) {
 	p, err := resourceRef{version: "v1", namespace: q.Namespace, resource: "pods"}.urlPath()
 	if err != nil {
 		return request{}, invalidError(q.Node, "%w", err)
 	}
-	r := request{host: q.Node, action: about, method: http.MethodGet, path: p}
+	r := request{host: q.Node, action: action, method: http.MethodGet, path: p}
 	r.params = map[string]string{"labelSelector": q.Labels}
 	var terms []fields.Selector
 	if q.Node != "" {

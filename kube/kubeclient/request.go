@@ -56,6 +56,7 @@ func (c *client) doRequest(ctx context.Context, r request, into any) error {
 	r.isDryRun = c.isDryRun
 	limited, cancel := context.WithTimeoutCause(ctx, c.cfg.Timeout, fmt.Errorf("%w (%s)", errNoResponse, c.cfg.Timeout))
 	defer cancel()
+
 	t := newRequestTrace()
 	for attempt := 0; ; attempt++ {
 		raw, err := r.sendAndReadBody(t.attachToContext(limited), core)
@@ -75,13 +76,17 @@ func (c *client) doRequest(ctx context.Context, r request, into any) error {
 // It returns false if the server sent none, or if ctx ends earlier.
 func waitForRetryAfter(ctx context.Context, err error) bool {
 	var refusal *apierrors.StatusError
-	if !errors.As(err, &refusal) ||
-		refusal.ErrStatus.Code != http.StatusTooManyRequests && refusal.ErrStatus.Code < 500 {
+	if !errors.As(err, &refusal) {
 		return false
 	}
+	if code := refusal.ErrStatus.Code; code != http.StatusTooManyRequests && code < 500 {
+		return false
+	}
+
 	after := retryAfter(refusal.ErrStatus)
-	end, ok := ctx.Deadline()
-	if after <= 0 || ok && time.Until(end) <= after {
+	deadline, hasDeadline := ctx.Deadline()
+	exceedsDeadline := hasDeadline && time.Until(deadline) <= after
+	if after <= 0 || exceedsDeadline {
 		return false
 	}
 	return clock.Sleep(ctx, after) == nil
@@ -143,7 +148,10 @@ func (r request) sendOnce(ctx context.Context, core rest.Interface) (io.ReadClos
 // decodeResponse refuses a response without a kind, such as the login page of a proxy.
 func decodeResponse(raw []byte, into any) error {
 	var head metav1.TypeMeta
-	if err := json.Unmarshal(raw, &head); err != nil || head.Kind == "" {
+	if err := json.Unmarshal(raw, &head); err != nil {
+		return errNotAPIServer
+	}
+	if head.Kind == "" {
 		return errNotAPIServer
 	}
 	if into == nil {
@@ -173,6 +181,7 @@ func (t resourceRef) urlPath() (string, error) {
 			return "", fmt.Errorf("%q is not a valid %s: %s", part.value, part.what, why[0])
 		}
 	}
+
 	p := path.Join("/apis", t.group, t.version)
 	if t.group == "" {
 		p = path.Join("/api", t.version)
@@ -197,7 +206,7 @@ type listPage[T any] struct {
 // list is read page by page. If the server has dropped the version of the first page, which happens
 // after five minutes, the whole list is read at once.
 func listAllPages[T any](
-	ctx context.Context, c *client, r request, paged bool, begin func(), add func(T),
+	ctx context.Context, c *client, r request, paged bool, reset func(), add func(T),
 ) (string, error) {
 	params := map[string]string{}
 	for name, value := range r.params {
@@ -207,7 +216,8 @@ func listAllPages[T any](
 		params["limit"] = pageSize
 	}
 	r.params = params
-	begin()
+
+	reset()
 	for version := ""; ; {
 		var p listPage[T]
 		err := c.doRequest(ctx, r, &p)
@@ -215,12 +225,13 @@ func listAllPages[T any](
 			delete(params, "limit")
 			delete(params, "continue")
 			version = ""
-			begin()
+			reset()
 			continue
 		}
 		if err != nil {
 			return "", err
 		}
+
 		if version == "" {
 			version = p.Metadata.ResourceVersion
 		}

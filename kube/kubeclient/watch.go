@@ -20,8 +20,8 @@ import (
 // balancer move to other servers now and then.
 const watchTimeout = 5 * time.Minute
 
-// watchIdleTimeout is the time after which a watch that receives nothing ends. It is twice the
-// interval of bookmarks.
+// watchIdleTimeout ends a watch that has received nothing for this long. It is twice the bookmark
+// interval.
 const watchIdleTimeout = 2 * time.Minute
 
 var errIdle = errors.New("the watch received no events")
@@ -58,20 +58,22 @@ func (c *client) WatchPods(ctx context.Context, q kube.PodQuery, version string,
 		return wrapGoneError(r.classifyError(ctx, bounded, t, err), version)
 	}
 	defer body.Close()
-	silence := time.AfterFunc(watchIdleTimeout, func() { cancel(errIdle) })
-	defer silence.Stop()
+	idleTimer := time.AfterFunc(watchIdleTimeout, func() { cancel(errIdle) })
+	defer idleTimer.Stop()
 
 	err = readWatchEvents(ctx, json.NewDecoder(body), func(listening bool) {
-		silence.Stop() // nothing is read while on runs
+		idleTimer.Stop() // nothing is read while on runs
 		if listening {
-			silence.Reset(watchIdleTimeout)
+			idleTimer.Reset(watchIdleTimeout)
 		}
 	}, on)
-	var refused handlerError
-	switch {
-	case errors.As(err, &refused):
-		return refused.error
-	case ctx.Err() == nil && (errors.Is(err, io.EOF) || errors.Is(context.Cause(bounded), errIdle)):
+
+	var fromHandler handlerError
+	if errors.As(err, &fromHandler) {
+		return fromHandler.error
+	}
+	endedNormally := errors.Is(err, io.EOF) || errors.Is(context.Cause(bounded), errIdle)
+	if endedNormally && ctx.Err() == nil {
 		return nil
 	}
 	return wrapGoneError(r.classifyError(ctx, bounded, t, err), version)
@@ -99,6 +101,7 @@ func readWatchEvents(
 		if err != nil {
 			return err
 		}
+
 		change, ok, err := decodePodEvent(e.Type, e.Object)
 		if err != nil {
 			return err

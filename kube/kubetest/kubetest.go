@@ -137,7 +137,10 @@ func (s *suite) createPod(name string, change ...func(*kube.Pod)) kube.Pod {
 				got = other
 			}
 		}
-		return got.Name != "" && (p.Phase != kube.Running || isReady(got))
+		if got.Name == "" {
+			return false
+		}
+		return p.Phase != kube.Running || isReady(got)
 	})
 	return got
 }
