@@ -14,10 +14,10 @@ import (
 // API is the part of the Kubernetes API that this package uses. Package kube/kubeclient implements
 // it for real clusters. Implementations are safe for concurrent use.
 //
-// Kinds of errors: NotFound for a missing object; Conflict when the object has another UID or a
-// newer version; Unauthenticated and Denied; Invalid for requests that the server calls invalid;
-// Unavailable when the server cannot be reached or is busy; and Unknown for a write whose response
-// was lost.
+// Errors have these kinds: NotFound for a missing object; Conflict when the object has a different
+// UID or a newer version; Unauthenticated and Denied; Invalid for a request that the server rejects
+// as invalid; Unavailable when the server is unreachable or busy; and Unknown for a write whose
+// response was lost.
 //
 // API may gain methods before v1: see "Compatibility" in docs/limits.md.
 type API interface {
@@ -27,8 +27,9 @@ type API interface {
 	ObjectWriter
 	// DryRun returns a client whose writes are server-side dry runs.
 	DryRun() DryRunner
-	// EvictionSemaphore limits the running evictions of all drains that share this client. A send
-	// takes a slot, a receive frees it. With a nil channel, each drain has only its own limit.
+	// EvictionSemaphore limits concurrent evictions across all drains that share this client. A
+	// send acquires a slot and a receive releases it. If the channel is nil, only the per-drain
+	// limit applies.
 	EvictionSemaphore() chan struct{}
 }
 
@@ -47,17 +48,18 @@ type DryRunner interface {
 type Nodes interface {
 	// Node returns the current state of a node. An unknown node is NotFound.
 	Node(ctx context.Context, name string) (Node, error)
-	// Nodes returns all nodes, in the order of their names.
+	// Nodes returns all nodes, sorted by name.
 	Nodes(ctx context.Context) ([]Node, error)
-	// PatchNode changes a node, and returns the changed node. A patch that sets p.Unschedulable is
-	// made as [FieldManager]. Any other patch must leave [Node.CordonedAt] unchanged. Conflict: the
-	// node's version is no longer p.Version.
+	// PatchNode applies a patch and returns the updated node. A patch that sets p.Unschedulable
+	// uses the field manager [FieldManager]. Any other patch must leave [Node.CordonedAt]
+	// unchanged. The error is Conflict if the node's version is no longer p.Version.
 	PatchNode(ctx context.Context, name string, p NodePatch) (Node, error)
-	// CreateNode creates a Node, as [FieldManager], with the name, labels, annotations, cordon,
-	// taints, provider ID and capacity of n. Conflict: the name is taken.
+	// CreateNode creates a Node with the name, labels, annotations, cordon, taints, provider ID and
+	// capacity of n, using the field manager [FieldManager]. The error is Conflict if the name is
+	// already in use.
 	CreateNode(ctx context.Context, n Node) error
-	// DeleteNode removes the Node object with that name and UID. NotFound: there is no node of that
-	// name. Conflict: the node has another UID.
+	// DeleteNode deletes the Node object with the given name and UID. The error is NotFound if no
+	// node has that name, and Conflict if the node has a different UID.
 	DeleteNode(ctx context.Context, name, uid string) error
 }
 
@@ -65,42 +67,43 @@ type Nodes interface {
 type Pods interface {
 	// Pods returns the current pods that match the query, and the resource version of the list.
 	Pods(ctx context.Context, q PodQuery) (PodList, error)
-	// WatchPods calls on for each change after version, in order, from one goroutine. WatchPods
-	// returns an error when ctx has ended, on's error, a [GoneError] when the server no longer
-	// knows the version, and nil when the server ends the watch. After nil, list the pods again.
+	// WatchPods calls on for each change after version, in order and from a single goroutine. It
+	// returns an error if ctx ends or on fails, and a [GoneError] if the version has expired. It
+	// returns nil if the server closes the watch, in which case the caller should list the pods
+	// again.
 	WatchPods(ctx context.Context, q PodQuery, version string, on func(PodChange) error) error
-	// Evict requests the eviction of the pod with that UID (pods/eviction). A nil grace means the
-	// pod's own grace period. After a nil error, the pod has yet to end. A refusal because of
-	// disruption budgets is a [BlockedError].
+	// Evict requests the eviction of the pod with the given UID (pods/eviction). A nil grace means
+	// the pod's own grace period. Success means that the eviction was accepted, not that the pod
+	// has terminated. If a PodDisruptionBudget blocks the eviction, the error is a [BlockedError].
 	Evict(ctx context.Context, p PodRef, grace *time.Duration) error
-	// DeletePod deletes the pod with that UID without regard to disruption budgets. A grace of 0
-	// removes the object even if its containers still run.
+	// DeletePod deletes the pod with the given UID, bypassing PodDisruptionBudgets. A grace of 0
+	// removes the object even if its containers are still running.
 	DeletePod(ctx context.Context, p PodRef, grace *time.Duration) error
-	// Budgets returns the disruption budgets of a namespace; "" means all namespaces.
+	// Budgets returns the PodDisruptionBudgets in a namespace; "" means all namespaces.
 	Budgets(ctx context.Context, namespace string) ([]Budget, error)
 }
 
 // Objects is the part of [API] that reads all other objects: ConfigMaps, Secrets, Endpoints and
 // custom resources.
 type Objects interface {
-	// Objects returns the objects that match the query. If the query has a Name and there is no
-	// such object, the error is NotFound. A resource that the server does not serve is NotFound
-	// too.
+	// Objects returns the objects that match the query. The error is NotFound if the query names an
+	// object that does not exist, or a resource that the server does not serve.
 	Objects(ctx context.Context, q ObjectQuery) ([]Object, error)
 }
 
 // ObjectWriter is the part of [API] that writes objects other than nodes and pods. The
 // query names one object; its Labels are ignored.
 type ObjectWriter interface {
-	// CreateObject creates an object from its JSON manifest. Conflict: the name is taken.
+	// CreateObject creates an object from its JSON manifest. The error is Conflict if the name is
+	// already in use.
 	CreateObject(ctx context.Context, q ObjectQuery, manifest json.RawMessage) error
-	// UpdateObject replaces an object by its JSON manifest. Invalid: the manifest has no
-	// metadata.resourceVersion. Conflict: the object has another version, or another UID than
-	// metadata.uid, if that is set. NotFound: there is no object of that name. For a deleted
-	// object, a manifest with a UID can get Conflict instead.
+	// UpdateObject replaces an object with its JSON manifest. The error is Invalid if the manifest
+	// has no metadata.resourceVersion, Conflict if the object's version differs or its UID does not
+	// match a non-empty metadata.uid, and NotFound if no object has that name. If the object was
+	// deleted and the manifest has a UID, the error may be Conflict instead of NotFound.
 	UpdateObject(ctx context.Context, q ObjectQuery, manifest json.RawMessage) error
-	// DeleteObject deletes the object with that UID, which is required. NotFound: there is no
-	// object of that name. Conflict: the object has another UID.
+	// DeleteObject deletes the object with the given UID, which is required. The error is NotFound
+	// if no object has that name, and Conflict if the object has a different UID.
 	DeleteObject(ctx context.Context, q ObjectQuery, uid string) error
 }
 
@@ -135,42 +138,42 @@ func (m Meta) ControlledBy() *Owner {
 	return nil
 }
 
-// Node is a node of the cluster.
+// Node holds the fields of a Kubernetes Node that this module uses.
 type Node struct {
 	Meta
 	Unschedulable bool // cordoned
-	// CordonManager is the client that cordoned the node (metadata.managedFields, of
-	// spec.unschedulable). This module is [FieldManager]. "" means that the node is not cordoned,
-	// or the client is unknown.
+	// CordonManager is the client that cordoned the node, that is, the field manager of
+	// spec.unschedulable in metadata.managedFields. This module appears as [FieldManager]. It is
+	// empty if the node is not cordoned or the client is unknown.
 	CordonManager string
-	// CordonedAt is when CordonManager cordoned the node. For another client, the time may be
-	// later: the API server records only a field manager's last write.
+	// CordonedAt is when CordonManager cordoned the node. For other clients it may be later than
+	// the actual cordon, because the API server records only each field manager's last write.
 	CordonedAt     time.Time
 	Taints         []Taint
 	ProviderID     string // spec.providerID
 	Conditions     []Condition
 	BootID         string   // ID of the last boot that the kubelet reported; "" before its first report
 	Address        string   // the first InternalIP of the status, else the first ExternalIP, else ""
-	KubeletVersion string   // version of the kubelet: "v1.32.9"
+	KubeletVersion string   // for example, "v1.32.9"
 	Volumes        []string // status.volumesAttached: "kubernetes.io/csi/<driver>^<handle>"
 	// Capacity is status.capacity: quantities by resource name, such as "memory": "16Gi".
 	Capacity map[string]string
 }
 
-// FieldManager is the name of this module as a client of the API server (Kubernetes concepts,
-// "Server-Side Apply", field management). Node patches that leave the cordon alone use
+// FieldManager is the field manager name that this module sends to the API server (Kubernetes
+// concepts, "Server-Side Apply", field management). Node patches that do not change the cordon use
 // FieldManager + "-settings".
 const FieldManager = "lifecycle"
 
-// Taint is a taint of a node.
+// Taint is a node taint.
 type Taint struct {
 	Key, Value, Effect string
 }
 
-// IsTransient reports whether a controller sets and removes the taint to report the state of its
-// node, as opposed to a taint that reserves the node. Kubernetes and cloud providers have such
-// taints, and by default Cilium taints each node whose agent is not ready (Cilium, "Considerations
-// on Node Pool Taints and Unmanaged Pods").
+// IsTransient reports whether the taint reflects the node's current state and is set and removed by
+// a controller, as opposed to a taint that reserves the node. Kubernetes and cloud providers use
+// such taints, and by default Cilium taints every node whose agent is not ready (Cilium,
+// "Considerations on Node Pool Taints and Unmanaged Pods").
 func (t Taint) IsTransient() bool {
 	return strings.HasPrefix(t.Key, "node.kubernetes.io/") ||
 		strings.HasPrefix(t.Key, "node.cloudprovider.kubernetes.io/") ||
@@ -179,7 +182,7 @@ func (t Taint) IsTransient() bool {
 		t.Key == "node.cilium.io/agent-not-ready"
 }
 
-// Condition is a condition of a node or a pod. Status is "True", "False" or "Unknown".
+// Condition is a node or pod condition. Status is "True", "False" or "Unknown".
 type Condition struct {
 	Type, Status, Reason, Message string
 	Since                         time.Time // lastTransitionTime
@@ -198,9 +201,10 @@ func isReadyConditionTrue(conditions []Condition) (ok bool, why string) {
 	return false, "the Ready condition is missing"
 }
 
-// NodePatch is a change of a node. Fields that are nil or absent stay unchanged.
+// NodePatch is a partial update to a node. Nil fields and absent map keys are left unchanged.
 type NodePatch struct {
-	// expected resourceVersion; Conflict if the node has changed since. Empty means any.
+	// Version is the expected resourceVersion. If the node has changed since, the patch fails with
+	// Conflict. An empty Version matches any.
 	Version       string
 	Unschedulable *bool              // cordon, uncordon
 	Labels        map[string]*string // nil removes
@@ -227,7 +231,7 @@ type Pod struct {
 	Conditions  []Condition
 	EmptyDirs   []string // names of its emptyDir volumes
 	Claims      []string // names of its PersistentVolumeClaims
-	HostPaths   []string // the node's paths that its containers mount for writing, sorted
+	HostPaths   []string // hostPath volumes that its containers mount read-write, sorted
 	Containers  []Container
 	GracePeriod time.Duration // terminationGracePeriodSeconds
 	// Restarts is the sum of the restart counts of all containers, including init containers and
@@ -238,7 +242,7 @@ type Pod struct {
 	ToleratesCordon bool
 }
 
-// Container is a container of a pod.
+// Container is a container in a pod.
 type Container struct {
 	Name, Image string
 	Ready       bool
@@ -253,7 +257,8 @@ func (p Pod) Ready() (ok bool, why string) { return isReadyConditionTrue(p.Condi
 // IsFinished reports whether the pod is in a terminal phase: Succeeded or Failed.
 func (p Pod) IsFinished() bool { return p.Phase == Succeeded || p.Phase == Failed }
 
-// IsMirror reports whether the pod is the mirror of a static pod, which only its kubelet can stop.
+// IsMirror reports whether the pod is the mirror pod of a static pod, which only its kubelet can
+// stop.
 func (p Pod) IsMirror() bool { _, ok := p.Annotations[mirrorAnnotation]; return ok }
 
 const mirrorAnnotation = "kubernetes.io/config.mirror"
@@ -289,8 +294,8 @@ type PodChange struct {
 type Budget struct {
 	Meta
 	Selector *Selector // nil selects no pods
-	// AlwaysEvictUnhealthy permits the eviction of pods that are not ready, whatever the budget
-	// allows (unhealthyPodEvictionPolicy).
+	// AlwaysEvictUnhealthy reports that unready pods can be evicted regardless of the budget
+	// (unhealthyPodEvictionPolicy is AlwaysAllow).
 	AlwaysEvictUnhealthy bool
 	Allowed              int // disruptionsAllowed
 	Healthy              int // currentHealthy
@@ -300,7 +305,7 @@ type Budget struct {
 	MinAvailable, MaxUnavailable string
 }
 
-// Selector is a label selector. An empty Selector matches all pods of the namespace.
+// Selector is a label selector. An empty Selector matches all pods in the namespace.
 type Selector struct {
 	MatchLabels      map[string]string
 	MatchExpressions []Requirement
@@ -327,9 +332,9 @@ type ObjectQuery struct {
 	Labels         string
 }
 
-// BlockedError is the server's refusal to evict a pod because of disruption budgets: 429 with the
-// cause DisruptionBudget, or 500 when more than one budget covers the pod. Its kind is
-// Precondition.
+// BlockedError reports that the API server refused an eviction because of a PodDisruptionBudget.
+// The server responds with 429 and the cause DisruptionBudget, or with 500 if more than one budget
+// covers the pod. The error's kind is Precondition.
 type BlockedError struct {
 	Pod        PodRef             `json:"pod"`
 	Message    string             `json:"message"`    // the server's message

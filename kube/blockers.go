@@ -14,8 +14,8 @@ import (
 // extraGrace is added to a pod's grace period before the pod counts as a blocker.
 const extraGrace = 30 * time.Second
 
-// StuckError is the cause of a Timeout, Canceled or Precondition error of [Drain]. The error names
-// the pods that kept the node from being empty, and why.
+// StuckError lists the pods that kept a [Drain] from completing, and why. Drain wraps it in a
+// Timeout, Canceled or Precondition error.
 type StuckError struct {
 	Node     string    `json:"node"`
 	Blockers []Blocker `json:"blockers"`
@@ -133,7 +133,8 @@ func (d *drainer) gracePeriodOf(t *podEviction) time.Duration {
 	return t.pod.GracePeriod
 }
 
-// recheckBlockersAndReport reads the state that has no watch. It runs once per polling interval.
+// recheckBlockersAndReport polls the state that is not watched, and reports progress. It runs once
+// per polling interval.
 func (d *drainer) recheckBlockersAndReport(ctx context.Context) {
 	if ctx.Err() != nil {
 		return // reads would fail because of ctx
@@ -144,7 +145,7 @@ func (d *drainer) recheckBlockersAndReport(ctx context.Context) {
 	d.reportProgress(ctx)
 }
 
-// budgetList is the last read of a namespace's budgets.
+// budgetList is the result of the last read of a namespace's PodDisruptionBudgets.
 type budgetList struct {
 	list []Budget
 	err  error
@@ -202,9 +203,8 @@ func clearBackoffWithinBudget(budgets []Budget, blocked []*podEviction) {
 	}
 }
 
-// scheduleForceDeleteIfOff checks whether the node's kubelet is alive when pods do not terminate.
-// If the kubelet is dead and the machine is confirmed to be off, the pods are scheduled for forced
-// deletion.
+// scheduleForceDeleteIfOff checks the node's readiness when pods are slow to terminate. If the node
+// is not ready and the machine is confirmed to be off, it schedules those pods for forced deletion.
 func (d *drainer) scheduleForceDeleteIfOff(ctx context.Context) {
 	var terminating []*podEviction
 	anyOverdue := false

@@ -14,11 +14,11 @@ type BudgetStatus struct {
 	Name     string `json:"name"`
 	Allowed  int    `json:"allowed"`  // disruptions allowed now
 	Healthy  int    `json:"healthy"`  // healthy pods
-	Desired  int    `json:"desired"`  // minimum of healthy pods
+	Desired  int    `json:"desired"`  // minimum number of healthy pods
 	Expected int    `json:"expected"` // pods that the budget covers
-	// NeverAllows reports that the budget allows no disruption even when all its pods are healthy.
-	// A drain still waits, because operators such as Longhorn and CloudNativePG lift their budgets
-	// when they see the cordon.
+	// NeverAllows reports that the budget allows no disruptions even when all its pods are healthy.
+	// A drain still waits, because Kubernetes operators such as Longhorn and CloudNativePG relax
+	// their budgets when they see the cordon.
 	NeverAllows bool `json:"neverAllows,omitempty"`
 }
 
@@ -29,7 +29,7 @@ func (b Budget) toStatus() BudgetStatus {
 	}
 }
 
-// String returns the budget's numbers in words.
+// String describes the budget and its current numbers.
 func (b BudgetStatus) String() string {
 	if b.NeverAllows {
 		return fmt.Sprintf("budget %s allows no disruption as it stands: it needs %d healthy of %d pods", b.Name,
@@ -39,8 +39,8 @@ func (b BudgetStatus) String() string {
 		b.Desired, b.Expected, b.Healthy)
 }
 
-// budgetsForPod returns the budgets that the server checks before it evicts the pod. For a pod that
-// is pending or has finished, the server checks none (pods/eviction).
+// budgetsForPod returns the budgets that the API server checks before evicting the pod. It checks
+// none for a pending or finished pod (pods/eviction).
 func budgetsForPod(budgets []Budget, pod Pod) []Budget {
 	if pod.IsFinished() || pod.Phase == Pending {
 		return nil
@@ -54,9 +54,9 @@ func budgetsForPod(budgets []Budget, pod Pod) []Budget {
 	return list
 }
 
-// evictionCountsAgainstBudget reports whether evicting the pod uses one of the disruptions that the
-// budget allows. A pod that is not ready uses none while enough others are ready, or if the
-// budget's unhealthyPodEvictionPolicy is AlwaysAllow.
+// evictionCountsAgainstBudget reports whether evicting the pod uses up one of the budget's allowed
+// disruptions. Evicting an unready pod does not if enough other pods are ready, or if the budget's
+// unhealthyPodEvictionPolicy is AlwaysAllow.
 func (b Budget) evictionCountsAgainstBudget(pod Pod) bool {
 	if ready, _ := pod.Ready(); ready {
 		return true
@@ -85,8 +85,8 @@ func describeOverlappingBudgets(budgets []BudgetStatus) string {
 		strings.Join(names, " and "))
 }
 
-// describeWithAdvice describes the budget. The advice is never to override it: Rook, for example,
-// holds the other hosts with such a budget while Ceph recovers.
+// describeWithAdvice describes the budget and suggests a next step. It never suggests overriding
+// the budget, because Rook, for example, uses one to protect the other nodes while Ceph recovers.
 func (b BudgetStatus) describeWithAdvice() string {
 	if b.NeverAllows {
 		return b.String() + "; wait until its owner lifts it, or ask the owner"
@@ -94,13 +94,13 @@ func (b BudgetStatus) describeWithAdvice() string {
 	return b.String()
 }
 
-// budgetIndex finds the budgets of a pod among the thousands that a namespace may have.
+// budgetIndex finds a pod's budgets quickly, because a namespace can have thousands.
 type budgetIndex struct {
 	all     []Budget
-	byLabel map[[2]string][]int // by one label that the selector requires, or by the zero label
+	byLabel map[[2]string][]int // keyed by one label that the selector requires; the zero key if none
 }
 
-// readBudgetIndex reads a namespace once for all nodes of a job's preview.
+// readBudgetIndex indexes the budgets of a namespace. In a job preview, all nodes share one read.
 func readBudgetIndex(ctx context.Context, api Pods, namespace string, o options) (budgetIndex, error) {
 	return jobscope.ReadOnceForKey(ctx, namespace, func(ctx context.Context) (budgetIndex, error) {
 		all, err := retryRead(ctx, o, func(ctx context.Context) ([]Budget, error) {

@@ -14,22 +14,22 @@ import (
 // owner.
 const cordonAnnotation = "lifecycle.ncnkit.io/cordoned-by"
 
-// adminOwner is the owner of a cordon without our annotation.
+// adminOwner is reported as the owner of a cordon that does not have our annotation.
 const adminOwner = "an administrator"
 
-// Cordon marks a node as unschedulable, and records the owner of the cordon in the annotation
-// lifecycle.ncnkit.io/cordoned-by. If somebody else has cordoned the node, Cordon changes nothing,
-// and returns nil. Options: [WithOwner], [AnyOwner], [WithTimeout], [WithPollInterval].
+// Cordon marks a node as unschedulable and records the cordon's owner in the annotation
+// lifecycle.ncnkit.io/cordoned-by. If someone else has already cordoned the node, Cordon changes
+// nothing and returns nil. Options: [WithOwner], [AnyOwner], [WithTimeout], [WithPollInterval].
 //
-// Errors: Conflict when a later owner of the same run has cordoned the node, NotFound for an
-// unknown node, Timeout when the server could not be reached, and those of the API.
+// Errors: Conflict if a later owner of the same run has cordoned the node, NotFound for an unknown
+// node, Timeout if the server was unreachable, and any error from the API.
 //
 // # Cordon ownership
 //
-// The owner of a cordon, also of one by [Drain], is the run, or the owner of [WithOwner]. Only an
-// [Uncordon] by the same owner undoes the cordon. A node that was cordoned before stays cordoned
-// after a drain. The annotation is ignored if somebody has since cordoned the node with kubectl,
-// which the server records in metadata.managedFields: their cordon is kept.
+// A cordon, including one made by [Drain], belongs to the current run or to the owner given by
+// [WithOwner]. Only an [Uncordon] by the same owner undoes it, so a node that was already cordoned
+// stays cordoned after a drain. If metadata.managedFields shows that someone has since cordoned the
+// node with kubectl, the annotation is ignored and their cordon is kept.
 func Cordon(ctx context.Context, api API, node string, opts ...Option) error {
 	if err := validateAPIAndNodeName(api, node); err != nil {
 		return err
@@ -66,9 +66,9 @@ func cordonNode(ctx context.Context, api Nodes, node string, o options) (updated
 	return updated, cordoned, err
 }
 
-// Uncordon undoes a cordon that [Cordon] made for the same owner. The cordon of anybody else is
-// kept, and Uncordon returns nil, as for a node that does not exist. Options and
-// errors are those of Cordon.
+// Uncordon undoes a cordon that [Cordon] made for the same owner. If the cordon belongs to someone
+// else or the node does not exist, Uncordon changes nothing and returns nil. Options and errors are
+// the same as for Cordon.
 func Uncordon(ctx context.Context, api API, node string, opts ...Option) error {
 	if err := validateAPIAndNodeName(api, node); err != nil {
 		return err
@@ -116,8 +116,9 @@ func (m cordonMark) String() string {
 	return m.owner + " " + strconv.FormatInt(m.epoch, 10)
 }
 
-// cordonMarkOf reads the annotation. A cordon by another client has no mark, even if the annotation
-// of an earlier cordon is left: kubectl uncordon does not remove the annotation.
+// cordonMarkOf returns the node's parsed cordon annotation. It ignores the annotation if another
+// client cordoned the node: kubectl uncordon does not remove it, so it may be left over from an
+// earlier cordon.
 func cordonMarkOf(n Node) (cordonMark, bool) {
 	text, ok := n.Annotations[cordonAnnotation]
 	cordonedByOtherClient := n.Unschedulable && n.CordonManager != "" && n.CordonManager != FieldManager
@@ -185,14 +186,14 @@ func (o options) newerEpochConflictError(m cordonMark) error {
 // RemoveTaint removes the node's taints with that key, if there are any. Options: [WithTimeout],
 // [WithPollInterval].
 //
-// Errors: NotFound for an unknown node, Timeout when the server could not be reached, and those of
+// Errors: NotFound for an unknown node, Timeout if the server was unreachable, and any error from
 // the API.
 func RemoveTaint(ctx context.Context, api Nodes, node, key string, opts ...Option) error {
 	return replaceTaints(ctx, api, node, key, nil, opts)
 }
 
-// AddTaint gives the node a taint, in place of its other taints with that key. Options and errors
-// are those of [RemoveTaint].
+// AddTaint adds a taint to the node, replacing any existing taints with the same key. Options and
+// errors are the same as for [RemoveTaint].
 func AddTaint(ctx context.Context, api Nodes, node string, taint Taint, opts ...Option) error {
 	return replaceTaints(ctx, api, node, taint.Key, []Taint{taint}, opts)
 }

@@ -13,14 +13,15 @@ import (
 type SecretRef struct {
 	Namespace, Name string // namespace and name of the Secret
 
-	// Password and Username are keys of its data. Empty means "password" and "username", the keys
-	// of a Secret of type kubernetes.io/basic-auth.
+	// Password and Username are keys in the Secret's data. They default to "password" and
+	// "username", as in a Secret of type kubernetes.io/basic-auth.
 	Password, Username string
-	// User is the user name if the Secret contains none. If User is set, Username is ignored.
+	// User is a literal user name, for a Secret that contains none. If it is set, Username is
+	// ignored.
 	User string
 }
 
-// secretCredentials is the Credentials of [NewSecretCredentials].
+// secretCredentials is the implementation that [NewSecretCredentials] returns.
 type secretCredentials struct {
 	api  Objects
 	refs map[string]SecretRef
@@ -28,33 +29,33 @@ type secretCredentials struct {
 
 var _ lifecycle.Credentials = (*secretCredentials)(nil)
 
-// NewSecretCredentials returns the credentials in refs, from the Secrets of a cluster, and does no
-// I/O:
+// NewSecretCredentials returns Credentials that are read from the Kubernetes Secrets in refs. It
+// does no I/O itself:
 //
 //	creds := kube.NewSecretCredentials(api, map[string]kube.SecretRef{
 //		"admin-client": {Namespace: "default", Name: "admin-client-auth", Username: "client-id", Password: "client-secret"},
 //	})
 //
-// Each call of Credential reads the Secret, so that a rotated password is used at once. The value
-// is not trimmed: a line feed at the end is part of the password.
+// Every Credential call reads the Secret, so a rotated password takes effect immediately. Values
+// are not trimmed: a trailing newline is part of the password.
 //
-// Errors: NotFound for an unknown name, a missing Secret, and a Secret without the keys; Denied
-// without the right to read the Secret; Invalid for malformed data, a nil api, or a reference
-// without namespace or name; and those of the API.
+// Errors: NotFound for an unknown name, a missing Secret or a missing key; Denied without RBAC
+// permission to read the Secret; Invalid for malformed data, a nil api, or a reference without a
+// namespace or name; and any error from the API.
 //
-// The cluster role of package kube/kubeclient does not include the right to read Secrets, because
-// it would apply to every Secret of the cluster. Grant the right for the single Secrets, in each of
-// their namespaces:
+// The ClusterRole in package kube/kubeclient does not allow reading Secrets, because that would
+// cover every Secret in the cluster. Instead, grant access to the individual Secrets with a Role in
+// each of their namespaces:
 //
 //	kind: Role
 //	apiVersion: rbac.authorization.k8s.io/v1
 //	metadata: {name: lifecycle-credentials, namespace: default}
-//	rules: [{apiGroups: [""], resources: [secrets], resourceNames: [admin-client-auth], operations: [get]}]
+//	rules: [{apiGroups: [""], resources: [secrets], resourceNames: [admin-client-auth], verbs: [get]}]
 func NewSecretCredentials(api Objects, refs map[string]SecretRef) lifecycle.Credentials {
 	return &secretCredentials{api: api, refs: maps.Clone(refs)}
 }
 
-// Credential returns the credential of that name.
+// Credential returns the named credential.
 func (s *secretCredentials) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := s.readCredential(ctx, name)
 	return cred, lifecycle.Wrap(err, "")

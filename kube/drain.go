@@ -10,22 +10,25 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Drain cordons a node, evicts its pods, and waits until they are gone. The tables below list what
-// happens to which pod. After success the node stays cordoned. After a failure, Drain uncordons the
-// node if this call cordoned it; to keep it cordoned, call [Cordon] before.
+// Drain cordons a node, evicts its pods, and waits until they are gone. The tables below describe
+// how each pod is handled. On success, the node stays cordoned. On failure, Drain uncordons the
+// node if this call cordoned it; to keep it cordoned, call [Cordon] first.
 //
-// Drain sends up to 100 evictions at once, each for one pod by its UID. A pod is gone only when a
-// watch or a live list confirms it. A refused eviction is retried as soon as its budget allows one,
-// and at least every 5 polling intervals. While the server cannot be reached, Drain waits. If the
-// Node is deleted during the drain, Drain continues until the pods are gone.
+// Drain sends up to 100 evictions concurrently, each identifying its pod by UID. A pod counts as
+// gone only when a watch or a fresh pod list confirms it. A refused eviction is retried as soon as
+// its PodDisruptionBudget allows, and at least every 5 polling intervals. Drain keeps waiting while
+// the API server is unreachable. If the Node is deleted during the drain, Drain continues until the
+// pods are gone.
 //
 // Before it evicts a pod, Drain records the pod's hostPath volumes: see [EvictedHostPaths].
 //
-// Options: all. Errors: Invalid for an invalid policy; Precondition with a [*StuckError] when the
-// policy refuses a pod, or [HoldWhileBlocked] gives up; Precondition without one when somebody
-// uncordoned the node during the drain; NotFound for an unknown node; Conflict when a later owner
-// of the run has cordoned the node; Denied and Unauthenticated, at once; Timeout and Canceled with
-// a [*StuckError] that names the pods that are left, and why.
+// Drain accepts all options.
+//
+// Errors: Invalid for an invalid policy; Precondition with a [*StuckError] if the policy refuses a
+// pod or [HoldWhileBlocked] gives up; Precondition without one if the node was uncordoned during
+// the drain; NotFound for an unknown node; Conflict if a later owner of the run has cordoned the
+// node; Denied and Unauthenticated, without waiting; Timeout and Canceled with a [*StuckError] that
+// lists the remaining pods and what blocks them.
 //
 // # How a drain treats each pod
 //
@@ -43,34 +46,34 @@ import (
 //	without a controller                 refused, unless its namespace has the rule unmanaged
 //	any other                            evicted
 //
-// Some pods tolerate a cordon. When a controller has started such a pod on the node since the
-// cordon, the pod stays, because it would only be started again.
+// A pod that tolerates the cordon and that its controller started after the cordon is left on the
+// node, because evicting it would only start another one.
 //
-// When a pod is refused, the drain does not begin, and nothing is changed. When such a pod appears
-// during the drain, for example from kubectl debug, it blocks the drain until it has finished or
-// somebody has deleted it. A pod that must finish first ends the drain at once, even if the pod
-// gets its label during the drain. See also [HoldWhileBlocked].
+// If a pod is refused, the drain does not start and nothing is changed. If such a pod appears
+// during the drain, for example from kubectl debug, it blocks the drain until it finishes or is
+// deleted. A pod that matches Policy.MustFinish fails the drain immediately, even if it gets its
+// label during the drain. See also [HoldWhileBlocked].
 //
 // # How a drain handles responses to evictions
 //
 //	response                            action
-//	accepted                            wait; retry if a live list shows no termination
-//	refused by a disruption budget      retry when the budget allows it, and after 1 to 5
+//	accepted                            wait; retry if a fresh list shows no termination
+//	refused by a PodDisruptionBudget    retry when the budget allows it, and after 1 to 5
 //	                                    polling intervals; with the rule delete, delete the pod
 //	refused by an admission webhook     retry after 1 to 5 polling intervals; never delete the pod
-//	no such pod, or a different UID     count the pod as gone once a watch or live list agrees
+//	no such pod, or a different UID     count the pod as gone once a watch or fresh list agrees
 //	server unavailable or too slow      retry after 1 to 5 polling intervals
-//	response lost (Unknown)             check a live list; retry if it shows no effect
+//	response lost (Unknown)             check a fresh list; retry if it shows no effect
 //	Denied, Unauthenticated, Invalid    fail the drain
 //
-// A pod that has not ended 30 seconds after its grace period is reported as a blocker, with the
-// reason, such as its finalizers or a node that is not ready. Pod objects are removed by force in
-// one case only: the pod is terminating, the node is not ready, and [WithPowerOffCheck] proves that
-// its machine is off. Without verification, the containers might still be running, and a
+// A pod that is still terminating 30 seconds after its grace period is reported as a blocker, with
+// the reason, such as its finalizers or an unready node. Drain force-deletes a pod in only one
+// case: the pod is terminating, the node is not ready, and [WithPowerOffCheck] confirms that the
+// machine is off. Without that confirmation, the containers might still be running, and a
 // StatefulSet would start a duplicate. With [SkipStrandedPods], the drain leaves such pods behind
 // instead of waiting.
 //
-// A drain uses one goroutine besides its caller's, and one for each running eviction; see
+// A drain starts one goroutine for its watch and one for each eviction in flight; see
 // [API].EvictionSemaphore.
 func Drain(ctx context.Context, api API, node string, opts ...Option) error {
 	if err := validateAPIAndNodeName(api, node); err != nil {
@@ -89,7 +92,7 @@ func Drain(ctx context.Context, api API, node string, opts ...Option) error {
 	return lifecycle.Wrap(err, node)
 }
 
-// drainer holds the state of one call of Drain. Only the caller's goroutine uses its fields.
+// drainer holds the state of one Drain call. Only the caller's goroutine accesses its fields.
 type drainer struct {
 	options
 	api     API
@@ -108,13 +111,13 @@ type drainer struct {
 	unrecorded []Pod // pods whose hostPath volumes are not yet recorded on the Node
 
 	holds      map[*podEviction]*hold // pods that delay all evictions
-	unfinished []Blocker              // pods that must finish first; they end the drain
+	unfinished []Blocker              // pods that match Policy.MustFinish and so fail the drain
 
 	watch      *podWatch
-	listedAt   time.Time // time of the last live list
-	nextListAt time.Time // earliest time of the next live list
-	listWanted bool      // list the pods as soon as nextListAt permits
-	failures   int       // number of failed lists and watches in a row
+	listedAt   time.Time // time of the last pod list
+	nextListAt time.Time // earliest time for the next pod list
+	listWanted bool      // relist as soon as nextListAt allows
+	failures   int       // number of consecutive failed lists and watches
 
 	budgets      map[string]budgetList // by namespace, for namespaces with blocked pods
 	notReady     string                // why the node is not ready; "" when it is, or was not checked
@@ -262,7 +265,7 @@ func (d *drainer) evictUntilEmpty(ctx context.Context) error {
 	}
 }
 
-// handleTick rechecks the blockers, and the requests to the run.
+// handleTick rechecks the blockers and whether the run was canceled or stopped.
 func (d *drainer) handleTick(ctx context.Context) error {
 	if err := d.updateHolds(ctx); err != nil {
 		return err
@@ -274,8 +277,8 @@ func (d *drainer) handleTick(ctx context.Context) error {
 	return d.checkNotBlocked(blockedTimeout)
 }
 
-// checkInterrupted lets a cancel or a stop of the run end a drain, which a budget may delay for an
-// hour.
+// checkInterrupted returns an error if the run was canceled or stopped. Without this check, the
+// request would have to wait for the drain, which a PodDisruptionBudget can delay for an hour.
 func checkInterrupted(ctx context.Context) error {
 	if err := lifecycle.SafePoint(ctx); errors.Is(err, lifecycle.Canceled) && ctx.Err() == nil {
 		return err
@@ -283,9 +286,9 @@ func checkInterrupted(ctx context.Context) error {
 	return nil
 }
 
-// handlePendingEvent handles one pending event, if there is any, before anything is sent. So the
-// drain never acts on outdated state, and does not depend on the random order in which select
-// chooses.
+// handlePendingEvent handles one pending event, if there is one. Calling it before each eviction
+// keeps the drain from acting on stale state, and from depending on select's random choice among
+// ready channels.
 func (d *drainer) handlePendingEvent(ctx context.Context, tick <-chan time.Time) (handled bool, err error) {
 	select {
 	case r := <-d.results:

@@ -15,7 +15,7 @@ import (
 // pods that a drain evicts. If an admission webhook does not support dry runs, only RBAC is
 // verified. Options: [WithOwner], [WithTimeout], [WithPollInterval].
 //
-// Errors: Denied, Timeout when the server or a webhook could not be reached, and those of the API.
+// Errors: Denied, Timeout if the server or a webhook was unreachable, and any error from the API.
 func CheckMayReplaceNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {
 	if err := validateAPIAndNodeName(api, m.Node); err != nil {
 		return err
@@ -92,7 +92,7 @@ func sendDryRun(ctx context.Context, action string, send func(context.Context) e
 	}
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Conflict, lifecycle.NotFound:
-		// These come from the storage layer: a taken name is detected only after admission.
+		// These errors come from the storage layer, so the request has already passed admission.
 		return nil
 	case lifecycle.Invalid: // the default status of a ValidatingAdmissionPolicy
 		return lifecycle.Denied.Errorf("dry run of %s: %s; exempt this account from the policy", action, err.Error())

@@ -29,10 +29,10 @@ type evictionState int
 
 const (
 	stateWaiting     evictionState = iota // waiting for the first or next attempt
-	stateRefused                          // the policy refuses the eviction: an operator must act
+	stateRefused                          // refused by the policy; needs manual intervention
 	stateInFlight                         // a call is in flight
 	stateTerminating                      // the eviction was accepted, or may have been
-	stateMaybeGone                        // the pod seems to be gone; a watch or live list must confirm it
+	stateMaybeGone                        // reported as gone; a watch or list must confirm it
 )
 
 // removalMethod is the API call that removes a pod.
@@ -40,7 +40,7 @@ type removalMethod int
 
 const (
 	methodEvict       removalMethod = iota
-	methodDelete                    // ignores disruption budgets, if the policy permits that
+	methodDelete                    // bypasses PodDisruptionBudgets, if the policy allows it
 	methodForceDelete               // removes the pod object when the machine is off
 )
 
@@ -50,11 +50,11 @@ type evictionResult struct {
 	method removalMethod
 	err    error
 
-	panicked error // ends the drain
+	panicked error // set if the call panicked, which fails the drain
 }
 
-// maxFalseGone limits how often a response may report a pod as gone that a later live list still
-// contains.
+// maxFalseGone limits how many times the server may report a pod as gone while later lists still
+// contain it.
 const maxFalseGone = 3
 
 // trackPod records the current state of a pod. A new pod is classified first.
@@ -94,16 +94,16 @@ func (d *drainer) trackPod(p Pod) {
 	}
 }
 
-// applyPodChange records a change. A waiting pod is tried again at once, because the change may
-// have removed the obstacle.
+// applyPodChange updates the tracked pod. A waiting pod is retried immediately, because the change
+// may have unblocked its eviction.
 func (t *podEviction) applyPodChange(p Pod) {
 	changed := t.pod.Version != p.Version
 	t.pod = p
-	// a server that was restored from a backup may not know of the deletion
+	// An API server that was restored from a backup may have forgotten the deletion.
 	t.terminating = t.terminating && !p.Deleting.IsZero()
 	if !p.Deleting.IsZero() && !t.terminating {
 		t.terminating, t.since = true, time.Now()
-		// somebody else deleted the pod, by the server's clock
+		// If another client deleted the pod, its grace period started at the server's timestamp.
 		if !t.requested && t.state != stateInFlight && p.Deleting.Before(t.since) {
 			t.since = p.Deleting
 		}
@@ -154,9 +154,9 @@ func (d *drainer) startEviction(ctx context.Context, t *podEviction) {
 	}()
 }
 
-// forceDeletePod deletes the object of a pod whose machine is off. Waiting for the slot may have
-// taken long, and somebody may have turned the machine on: a proof that is older than one polling
-// interval is refused.
+// forceDeletePod deletes the object of a pod whose machine is off. It rejects a power check that is
+// older than one polling interval, because the machine may have been powered on while the call was
+// waiting for its slot.
 func (d *drainer) forceDeletePod(ctx context.Context, ref PodRef, verified time.Time) error {
 	if time.Since(verified) > d.poll {
 		return errStalePowerCheck
@@ -185,7 +185,7 @@ func (d *drainer) applyEvictionResult(t *podEviction, r evictionResult) error {
 		t.markAccepted()
 	case errors.Is(r.err, errStalePowerCheck):
 		t.state, t.method = stateTerminating, methodEvict
-	case k == lifecycle.Unknown: // a live list will show the effect
+	case k == lifecycle.Unknown: // the next pod list shows whether it took effect
 		t.markAccepted()
 		t.method, t.lastErr = methodEvict, r.err
 		d.scheduleRelist()
@@ -212,7 +212,7 @@ func (t *podEviction) markAccepted() {
 
 // scheduleRetry schedules the next attempt.
 func (t *podEviction) scheduleRetry(err error, after time.Duration) {
-	if t.terminating { // the pod is terminating anyway; a forced deletion needs a new proof
+	if t.terminating { // no eviction is needed, and a forced deletion needs a new power check
 		t.state, t.method, t.lastErr = stateTerminating, methodEvict, err
 		return
 	}

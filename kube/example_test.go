@@ -31,7 +31,7 @@ func ExampleDrain() {
 	// Output: cordoned: true
 }
 
-// A drain names its blockers while it waits, and when it is canceled or runs out of time.
+// A drain reports the pods that block it, both while it waits and when it is canceled or times out.
 func ExampleStuckError() {
 	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})
 	api := cluster.Kube() // or kubeclient.New
@@ -116,7 +116,7 @@ func ExampleCordon() {
 	// Output: cordoned: true
 }
 
-// Only its owner undoes a cordon.
+// A cordon can be undone only by its owner.
 func ExampleUncordon() {
 	ctx := context.Background()
 	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})
@@ -135,7 +135,7 @@ func ExampleUncordon() {
 	// cordoned: false
 }
 
-// A node is removed, rebuilt, and gets its labels, annotations and taints back.
+// After a node is removed and rebuilt, its labels, annotations and taints are restored.
 func ExampleAwaitAndRestoreNode() {
 	ctx := context.Background()
 	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})
@@ -152,7 +152,7 @@ func ExampleAwaitAndRestoreNode() {
 	if err := kube.RemoveNode(ctx, api, snapshot); err != nil {
 		log.Fatal(err)
 	}
-	cluster.Machine("ncn-w001").Reboot() // stands for the rebuild: the kubelet registers again
+	cluster.Machine("ncn-w001").Reboot() // simulates the rebuild: the kubelet registers again
 	if err := kube.AwaitAndRestoreNode(ctx, api, snapshot, kube.WithPollInterval(10*time.Millisecond)); err != nil {
 		log.Fatal(err)
 	}
@@ -161,7 +161,7 @@ func ExampleAwaitAndRestoreNode() {
 	// Output: x3000
 }
 
-// A Node with pods is removed only with proof that its machine is off.
+// A Node with StatefulSet pods is removed only if its machine is confirmed to be off.
 func ExampleRemoveNode() {
 	ctx := context.Background()
 	cluster := fakes.New(fakes.Layout{Workers: 2, PowerDelay: time.Millisecond})

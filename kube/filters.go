@@ -16,14 +16,14 @@ type DrainBehavior string
 const (
 	BehaviorEvict  DrainBehavior = "evict"
 	BehaviorSkip   DrainBehavior = "skip"   // the pod stays
-	BehaviorWait   DrainBehavior = "wait"   // the pod is being deleted already
-	BehaviorDelete DrainBehavior = "delete" // delete if a disruption budget blocks the eviction, as the policy permits
-	BehaviorRefuse DrainBehavior = "refuse" // the drain does not begin
+	BehaviorWait   DrainBehavior = "wait"   // the pod is already being deleted
+	BehaviorDelete DrainBehavior = "delete" // the policy allows deletion if a PodDisruptionBudget blocks the eviction
+	BehaviorRefuse DrainBehavior = "refuse" // the drain does not start
 )
 
-// classifyPod returns the drain behavior for a pod, and the reason. The order is that of kubectl's
-// filters, with two exceptions: pods in a namespace that the policy skips, and pods that are
-// already being deleted, are refused only if they must finish first.
+// classifyPod returns the drain behavior for a pod, and the reason. It follows the order of
+// kubectl's filters, with two exceptions: pods in a skipped namespace and pods that are already
+// being deleted are refused only if they must finish first.
 func (p Policy) classifyPod(pod Pod) (DrainBehavior, string) {
 	if why := p.mustFinishReason(pod); why != "" {
 		return BehaviorRefuse, why
@@ -61,9 +61,9 @@ func (p Policy) evictionRefusalReason(pod Pod) string {
 	return strings.Join(why, "; and ")
 }
 
-// wouldReturnAfterEviction reports whether the pod would come back after every eviction: its
-// controller started it after the cordon, which the pod tolerates. The server's times are whole
-// seconds.
+// wouldReturnAfterEviction reports whether the pod would be recreated on the node after every
+// eviction, because it tolerates the cordon and its controller created it after the cordon. Server
+// timestamps have a resolution of one second, so the same second counts as after.
 func wouldReturnAfterEviction(pod Pod, on Node) bool {
 	if !on.Unschedulable || pod.ControlledBy() == nil {
 		return false
@@ -75,8 +75,8 @@ func wouldReturnAfterEviction(pod Pod, on Node) bool {
 	return pod.ToleratesCordon && createdAfterCordon
 }
 
-// shouldSkipStrandedPod reports whether [SkipStrandedPods] applies to the pod. The zero Node is a
-// deleted one.
+// shouldSkipStrandedPod reports whether [SkipStrandedPods] applies to the pod. The zero Node stands
+// for a deleted Node.
 func (o options) shouldSkipStrandedPod(pod Pod, on Node) bool {
 	grace := pod.GracePeriod
 	if g := o.policy.gracePeriodOverride(); g != nil {
@@ -90,7 +90,7 @@ func (o options) shouldSkipStrandedPod(pod Pod, on Node) bool {
 	})
 }
 
-// isDaemonSetPod reports whether a DaemonSet of group apps/v1 controls the pod, as kubectl does.
+// isDaemonSetPod reports whether an apps/v1 DaemonSet controls the pod. kubectl uses the same test.
 func isDaemonSetPod(pod Pod) bool {
 	o := pod.ControlledBy()
 	return o != nil && o.Kind == "DaemonSet" && o.APIVersion == "apps/v1"

@@ -10,35 +10,37 @@ import (
 
 // This file implements [HoldWhileBlocked].
 
-// blockedTimeout is the time that an unknown operator gets to react to the cordon.
+// blockedTimeout is how long a Kubernetes operator that we do not recognize has to react to the
+// cordon before the drain gives up.
 const blockedTimeout = 2 * time.Minute
 
-// A hold is the reason why a pod delays the evictions of its node.
+// A hold records why a pod is delaying all evictions on its node.
 type hold struct {
-	budgets        []Budget  // that cover the pod; nil before the first read
-	readErr        error     // of the last read
-	permanentSince time.Time // since when only an operator can lift the budget, or zero
+	budgets        []Budget  // the budgets that cover the pod; nil before the first read
+	readErr        error     // error from the last read
+	permanentSince time.Time // when a budget was first seen to block permanently, or zero
 }
 
-// hasCustomOwner reports whether an operator's own kind owns the pod. The budgets of such pods
-// predict nothing. Longhorn removes its budget only after the other pods have left
-// (instance_manager_controller.go), and CloudNativePG may wait for the node's replicas to leave.
-// KubeVirt and Strimzi move a pod only after a refused eviction.
+// hasCustomOwner reports whether a custom resource owns the pod. The budgets of such pods do not
+// predict whether the drain will succeed. Longhorn removes its budget only after the other pods
+// have left (instance_manager_controller.go), and CloudNativePG may wait for the node's replicas to
+// leave. KubeVirt and Strimzi move a pod only after a refused eviction.
 func hasCustomOwner(pod Pod) bool {
 	return slices.ContainsFunc(pod.Owners, func(o Owner) bool {
 		return !slices.Contains([]string{"v1", "apps/v1", "batch/v1"}, o.APIVersion)
 	})
 }
 
-// blocksPermanently reports whether the budget never allows a disruption, and no operator manages
-// the budget. Rook owns its budgets (clusterdisruption/osd.go). By default, Zalando's Postgres
-// operator sets no owner, and can take 5 minutes to move a leader (its pull request 1510).
+// blocksPermanently reports whether the budget never allows a disruption and is not managed by a
+// Kubernetes operator that could relax it. Rook sets owner references on its budgets
+// (clusterdisruption/osd.go). Zalando's Postgres operator does not by default, so it is recognized
+// by its label; it can take 5 minutes to move a leader (its pull request 1510).
 func (b Budget) blocksPermanently() bool {
 	return b.toStatus().NeverAllows && len(b.Owners) == 0 && b.Selector.MatchLabels["spilo-role"] == ""
 }
 
-// startHolds lets each pod hold the drain until its budgets are read. A node that is not ready has
-// no service to preserve.
+// startHolds makes each pod hold the drain until its budgets have been read. It does nothing on an
+// unready node, which has no running service to protect.
 func (d *drainer) startHolds(ctx context.Context) error {
 	if ready, _ := d.cordonedNode.Ready(); !d.holdWhileBlocked || !ready {
 		return nil
@@ -51,8 +53,9 @@ func (d *drainer) startHolds(ctx context.Context) error {
 	return d.updateHolds(ctx)
 }
 
-// updateHolds reads the budgets, and releases holds. A released pod never holds again, so the
-// budgets need not allow their disruptions at the same moment.
+// updateHolds re-reads the budgets and releases the holds that no longer apply. A released pod
+// never holds the drain again, so the budgets do not all have to allow a disruption at the same
+// moment.
 func (d *drainer) updateHolds(ctx context.Context) error {
 	read := map[string]budgetList{}
 	for _, t := range d.order {
@@ -68,7 +71,7 @@ func (d *drainer) updateHolds(ctx context.Context) error {
 			read[ns] = budgets
 		}
 		if ctx.Err() != nil {
-			return nil //nolint:nilerr // the drain reports the end of ctx
+			return nil //nolint:nilerr // the drain loop reports the context's error
 		}
 		h.readErr = budgets.err
 		if h.readErr != nil {
@@ -91,19 +94,22 @@ func (d *drainer) updateHolds(ctx context.Context) error {
 	return nil
 }
 
-// isReleasedBy reports whether the pod's current budgets show that the pod can leave.
+// isReleasedBy reports whether the pod's current budgets show that it can be evicted.
 func (h *hold) isReleasedBy(covering []Budget, pod Pod) bool {
 	if len(covering) != 1 {
 		return len(covering) == 0
 	}
 	b := covering[0]
-	// A parallel drain may use each disruption between two reads. Only the version shows that.
+	// A concurrent drain can use up each allowed disruption between two of our reads, so that
+	// Allowed is always 0. Only the changing resource version shows that the budget is allowing
+	// evictions.
 	isInUse := len(h.budgets) == 1 && h.budgets[0].Version != b.Version &&
 		min(h.budgets[0].Healthy, b.Healthy) >= b.Desired && !b.toStatus().NeverAllows
 	return b.Allowed > 0 || !b.evictionCountsAgainstBudget(pod) || isInUse
 }
 
-// isHeld reports whether the pod's eviction must wait. An eviction that may end a hold is sent.
+// isHeld reports whether the pod's eviction must wait. Evictions that might release a hold are
+// allowed through.
 func (d *drainer) isHeld(t *podEviction) bool {
 	ready, _ := t.pod.Ready()
 	mayEndHold := false
@@ -113,7 +119,8 @@ func (d *drainer) isHeld(t *podEviction) bool {
 		}
 		b := h.budgets[0]
 		if b.toStatus().NeverAllows {
-			// The server refuses, but a webhook such as Strimzi's Drain Cleaner tells the operator.
+			// The eviction will be refused, but a webhook such as Strimzi's Drain Cleaner sees the
+			// attempt and notifies its Kubernetes operator.
 			mayEndHold = mayEndHold || holder == t
 		} else if !ready && b.Namespace == t.pod.Namespace && b.Selector.Matches(t.pod.Labels) {
 			mayEndHold = true // the replacement may become ready on another node
@@ -135,7 +142,7 @@ func (h *hold) explain() (string, []BudgetStatus) {
 	return list[0].describeWithAdvice(), list
 }
 
-// checkNotBlocked ends a drain whose pods have needed manual intervention for the given time.
+// checkNotBlocked returns an error if any pod has needed manual intervention for at least limit.
 func (d *drainer) checkNotBlocked(limit time.Duration) error {
 	if !d.holdWhileBlocked {
 		return nil

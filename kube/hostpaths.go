@@ -9,15 +9,15 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// hostPathsAnnotation has a line "NAMESPACE/POD PATH" for each of the [EvictedHostPaths].
+// hostPathsAnnotation stores the [EvictedHostPaths], one "NAMESPACE/POD PATH" line for each.
 const hostPathsAnnotation = "lifecycle.ncnkit.io/evicted-host-paths"
 
 // EvictedHostPaths returns the writable hostPath volumes that [Drain] has recorded in a Node's
 // annotations. Each path maps to the first pod that used it, as NAMESPACE/NAME.
 //
 // An evicted pod leaves its data behind, so check these paths before you erase the node. The
-// annotation lifecycle.ncnkit.io/evicted-host-paths outlasts the cordon, but is not restored to a
-// replacement Node.
+// annotation lifecycle.ncnkit.io/evicted-host-paths remains after the node is uncordoned, but is
+// not restored to a replacement Node.
 func EvictedHostPaths(annotations map[string]string) map[string]string {
 	pods := map[string]string{}
 	for line := range strings.SplitSeq(annotations[hostPathsAnnotation], "\n") {
@@ -36,8 +36,8 @@ func leavesHostPathsBehind(p Pod) bool {
 	return len(p.HostPaths) > 0 && !isNodeAgent
 }
 
-// recordHostPaths adds the paths of newly seen pods to the Node's annotation. It runs before their
-// eviction, so that an interrupted drain forgets nothing.
+// recordHostPaths adds the paths of newly seen pods to the Node's annotation. It runs before the
+// pods are evicted, so that no path is lost if the drain is interrupted.
 func (d *drainer) recordHostPaths(ctx context.Context) error {
 	if len(d.unrecorded) == 0 {
 		return nil

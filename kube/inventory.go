@@ -11,25 +11,26 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Inventory is a [lifecycle.Inventory] of the nodes that Kubernetes knows, under their full names.
-// Every call asks the API server, and returns its errors.
+// Inventory is a [lifecycle.Inventory] of the cluster's Nodes, under their full names. Every call
+// queries the API server and returns its errors.
 //
-// A node for which [Node.IsControlPlane] holds is a master. Other nodes are workers. The address
-// for SSH is [Node.Address]. A kubelet can report any text there, so anything but an IP address or
-// a DNS name is ignored, and the node is then reached by its name. A kubelet can also report the
-// address of another machine. Package ncn detects that before it sends a command to a worker.
+// Control plane nodes (see [Node.IsControlPlane]) are masters, and all others are workers. The SSH
+// address is [Node.Address]. Because a kubelet can report any text there, anything other than an IP
+// address or a DNS name is ignored, and the node is then reached by its name. A kubelet can also
+// report another machine's address; package ncn detects that before it sends a command to a worker.
 // Review the addresses before you copy the nodes into a static inventory.
 //
-// An Inventory cannot serve a rebuild, which replaces the Node by one without an address.
-// So its nodes are Transient. For rebuilds, use a [lifecycle.StaticInventory].
+// An Inventory cannot be used for rebuilds, because a rebuild replaces the Node with one that has
+// no address. Its nodes are therefore marked Transient. For rebuilds, use a
+// [lifecycle.StaticInventory].
 type Inventory struct {
 	API Nodes
-	// Overrides replaces Role, Addr, BMC or XName of the node with that name. Empty fields, and
-	// names that Kubernetes does not know, are ignored.
+	// Overrides replaces the Role, Addr, BMC or XName of the named nodes. Empty fields and unknown
+	// names are ignored.
 	Overrides map[string]lifecycle.Node
 }
 
-// Node returns the node of that name, or a NotFound error.
+// Node returns the named node, or a NotFound error.
 func (i Inventory) Node(ctx context.Context, name string) (lifecycle.Node, error) {
 	if err := validateAPIAndNodeName(i.API, name); err != nil {
 		return lifecycle.Node{}, err
@@ -41,7 +42,7 @@ func (i Inventory) Node(ctx context.Context, name string) (lifecycle.Node, error
 	return i.convertNode(n), nil
 }
 
-// Nodes returns all nodes in the order of their names.
+// Nodes returns all nodes, sorted by name.
 func (i Inventory) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
 	if i.API == nil {
 		return nil, lifecycle.Invalid.Errorf("the kube.API is nil: set one, such as kubeclient.New(…)")
@@ -70,8 +71,9 @@ func (i Inventory) convertNode(n Node) lifecycle.Node {
 	return node
 }
 
-// isValidAddress accepts an IP address or a DNS name, with an optional port. The zone of an IPv6
-// address may be any text, and would name an interface of the controller, so it is not accepted.
+// isValidAddress reports whether address is an IP address or a DNS name, with an optional port.
+// IPv6 zones are rejected, because a zone can be any text and would refer to one of the
+// controller's own interfaces.
 func isValidAddress(address string) bool {
 	if parsed, err := netip.ParseAddrPort(address); err == nil {
 		return parsed.Addr().Zone() == ""
@@ -89,8 +91,8 @@ func isValidAddress(address string) bool {
 
 var dnsNamePattern = regexp.MustCompile(`^[A-Za-z0-9]([-A-Za-z0-9.]{0,251}[A-Za-z0-9])?$`)
 
-// IsControlPlane reports whether the node has the label node-role.kubernetes.io/control-plane, that
-// label's name before 1.24 (master), or [Node.HasEtcdRole].
+// IsControlPlane reports whether the node has the label node-role.kubernetes.io/control-plane, its
+// pre-1.24 equivalent node-role.kubernetes.io/master, or the etcd role (see [Node.HasEtcdRole]).
 func (n Node) IsControlPlane() bool {
 	_, current := n.Labels["node-role.kubernetes.io/control-plane"]
 	_, before124 := n.Labels["node-role.kubernetes.io/master"]
@@ -98,7 +100,7 @@ func (n Node) IsControlPlane() bool {
 }
 
 // HasEtcdRole reports whether the node has the label node-role.kubernetes.io/etcd, which k3s and
-// RKE2 give to each member of etcd (docs.k3s.io/installation/server-roles).
+// RKE2 set on every etcd member (docs.k3s.io/installation/server-roles).
 func (n Node) HasEtcdRole() bool {
 	_, ok := n.Labels["node-role.kubernetes.io/etcd"]
 	return ok

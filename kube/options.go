@@ -8,7 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Defaults of the options.
+// Default option values.
 const (
 	defaultTimeout = 15 * time.Minute // for functions that wait for pods or nodes
 	shortTimeout   = time.Minute      // for functions that only need responses from the server
@@ -18,11 +18,11 @@ const (
 	defaultRecreateDelay = 2 * time.Second
 )
 
-// maxEvictionsInFlight is for one drain. A real server needs about 100 ms for each eviction.
+// maxEvictionsInFlight limits the concurrent evictions of one drain. A real API server takes about
+// 100 ms per eviction.
 const maxEvictionsInFlight = 100
 
-// Option changes how a function of this package works. The documentation of each function lists its
-// options.
+// Option configures a function in this package. Each function documents the options that it uses.
 type Option func(*options)
 
 type options struct {
@@ -49,8 +49,8 @@ func applyOptions(opts []Option) options {
 	return o
 }
 
-// newOptions applies opts to the defaults. Inside a run, the default owner is the run, and the
-// epoch is its owner's.
+// newOptions applies opts and fills in the defaults. Inside a run, the cordon's owner defaults to
+// the run ID, and the epoch is that of the run's current owner.
 func newOptions(ctx context.Context, opts []Option, timeout time.Duration) options {
 	o := applyOptions(opts)
 	owner := defaultOwner
@@ -64,13 +64,13 @@ func newOptions(ctx context.Context, opts []Option, timeout time.Duration) optio
 	return o
 }
 
-// WithPolicy sets the policy for the pods of the node. The default is the zero [Policy]: pods are
-// evicted, and pods that would lose data are refused.
+// WithPolicy sets the policy for the node's pods. The default is the zero [Policy], which evicts
+// pods but refuses those that would lose data.
 func WithPolicy(p Policy) Option { return func(o *options) { o.policy = p } }
 
-// WithTimeout sets the deadline of the whole call. Default: 15 minutes for [Drain],
-// [AwaitAndRestoreNode] and [WaitReady], one minute for the others. Values of 0 or less are
-// ignored.
+// WithTimeout sets the timeout for the whole call. Default: 15 minutes for [Drain],
+// [AwaitAndRestoreNode] and [WaitReady], and one minute for other functions. Values of 0 or less
+// are ignored.
 func WithTimeout(d time.Duration) Option {
 	return func(o *options) {
 		if d > 0 {
@@ -79,8 +79,8 @@ func WithTimeout(d time.Duration) Option {
 	}
 }
 
-// WithPollInterval sets the polling interval for state that has no watch, and for progress reports.
-// Default: 2 seconds. Values of 0 or less are ignored.
+// WithPollInterval sets the interval for polling state that is not watched, and for progress
+// reports. Default: 2 seconds. Values of 0 or less are ignored.
 func WithPollInterval(d time.Duration) Option {
 	return func(o *options) {
 		if d > 0 {
@@ -109,15 +109,15 @@ func WithOwner(owner string) Option {
 	}
 }
 
-// WithProgress calls f with the progress of a [Drain]: at the beginning, after changes, at most
-// once per polling interval, and at the end. f is called in the caller's goroutine, and must not
-// block for long.
+// WithProgress calls f with the progress of a [Drain]: at the start, at most once per polling
+// interval when something has changed, and at the end. f runs in the caller's goroutine and must
+// not block for long.
 func WithProgress(f func(Progress)) Option { return func(o *options) { o.progress = f } }
 
 // WithPowerOffCheck sets a function that reports whether the machine is confirmed to be off, for
-// example by its BMC. Two actions require that off returns true: [Drain] force-deletes terminating
-// pods from a node that is not ready, and [RemoveNode] removes a node that still has StatefulSet
-// pods. off is called at most once per polling interval, and must return within 30 seconds.
+// example by querying its BMC. Only if off returns true does [Drain] force-delete terminating pods
+// from an unready node, or [RemoveNode] remove a node that still has StatefulSet pods. off is
+// called at most once per polling interval and must return within 30 seconds.
 func WithPowerOffCheck(off func(context.Context) (bool, error)) Option {
 	return func(o *options) { o.isOff = off }
 }
@@ -128,20 +128,21 @@ func WithPowerOffCheck(off func(context.Context) (bool, error)) Option {
 // gone). The pod's object is kept, because its containers may still run. Default: wait.
 func SkipStrandedPods() Option { return func(o *options) { o.skipStranded = true } }
 
-// HoldWhileBlocked keeps [Drain] from half emptying a node. After the cordon, Drain holds the
-// evictions back until each pod's disruption budget has once allowed a disruption. Pods of
-// operators' own kinds hold nothing back, nor do the pods of a node that is not ready. Only
-// evictions that may free a budget are sent earlier: of its pods that are not ready, and those
-// that an operator's budget will refuse.
+// HoldWhileBlocked keeps [Drain] from leaving a node partially drained. After cordoning, Drain
+// delays all evictions until every pod's PodDisruptionBudget has allowed a disruption at least
+// once. Pods owned by custom resources and pods on an unready node do not delay the drain. The only
+// evictions sent early are those that might unblock a budget: evictions of its unready pods, and
+// evictions whose refusal prompts a Kubernetes operator to move the pod.
 //
-// Drain gives up after 2 minutes on a budget that never allows a disruption and has no operator,
-// and on a new pod that the policy refuses. The error is a Precondition with a [*StuckError].
-// Default: evict all pods that can go, and wait for the others until the timeout.
+// Drain gives up after 2 minutes if a budget never allows a disruption and no Kubernetes operator
+// manages it, or if the policy refuses a newly created pod. The error is a Precondition with a
+// [*StuckError]. By default, Drain evicts every pod that it can, and waits for the rest until the
+// timeout.
 func HoldWhileBlocked() Option { return func(o *options) { o.holdWhileBlocked = true } }
 
-// AnyOwner makes [Uncordon] undo, and [Cordon] replace, a cordon that Cordon has recorded for any
-// owner. Use AnyOwner when an operator requests the change. A cordon without a recorded owner
-// belongs to an administrator, and is kept.
+// AnyOwner lets [Uncordon] undo, and [Cordon] take over, a cordon that Cordon recorded for any
+// owner. Use it when an operator explicitly requests the change. A cordon without a recorded owner
+// is assumed to belong to an administrator and is kept.
 func AnyOwner() Option { return func(o *options) { o.anyOwner = true } }
 
 // validateAPIAndNodeName rejects a nil API and a node name that is not a DNS subdomain.

@@ -11,26 +11,26 @@ import (
 // Policy configures how a drain treats pods. The zero Policy is the safe default: pods are evicted,
 // and a pod that would lose data or not be recreated is refused.
 type Policy struct {
-	// GracePeriod replaces the pods' own terminationGracePeriodSeconds. The minimum is 1s: with 0,
-	// the pod object would be removed while its containers still run.
+	// GracePeriod overrides each pod's terminationGracePeriodSeconds. The minimum is 1s, because 0
+	// would remove the pod object while its containers are still running.
 	GracePeriod *lifecycle.Duration `json:"gracePeriod,omitempty"`
-	// EmptyDir permits the eviction of pods with emptyDir volumes, whose data is lost.
+	// EmptyDir allows evicting pods with emptyDir volumes. The data in those volumes is lost.
 	EmptyDir   bool            `json:"emptyDir,omitempty"`
 	Default    Rule            `json:"default,omitzero"`     // for namespaces that are not in Namespaces
 	Namespaces map[string]Rule `json:"namespaces,omitempty"` // by namespace name
-	// MustFinish has label selectors; see [ParseSelector]. A pod that matches any of them is
-	// refused until it has finished, whatever its controller and its namespace's rule. The
-	// selectors are ignored on a node that has not been ready for 5 minutes.
+	// MustFinish lists label selectors; see [ParseSelector]. A pod that matches any of them is
+	// refused until it has finished, regardless of its controller and its namespace's rule. The
+	// selectors are ignored on a node that has been unready for 5 minutes.
 	MustFinish []string `json:"mustFinish,omitempty"`
 }
 
 // Rule is the part of a [Policy] for one namespace.
 type Rule struct {
 	Action Action `json:"action,omitempty"`
-	// Unmanaged permits the eviction of pods without a controller, which are not started again.
-	// Their disruption budgets still hold. Default: such pods are refused.
+	// Unmanaged allows evicting pods that have no controller and so will not be recreated. Their
+	// PodDisruptionBudgets still apply. By default, such pods are refused.
 	Unmanaged bool `json:"unmanaged,omitempty"`
-	// Reason records who permits the action, and why. The action Delete requires a Reason.
+	// Reason records who approved the action, and why. It is required for Delete.
 	Reason string `json:"reason,omitempty"`
 }
 
@@ -43,7 +43,7 @@ const (
 	Wait Action = ""
 	// Skip leaves the pods where they are.
 	Skip Action = "skip"
-	// Delete evicts the pods, and deletes those that a disruption budget blocks.
+	// Delete evicts the pods, and deletes those that a PodDisruptionBudget blocks.
 	Delete Action = "delete"
 )
 
@@ -59,14 +59,15 @@ func (p Policy) ruleForNamespace(namespace string) Rule {
 // (admission plugin DefaultTolerationSeconds).
 const DeadAfter = 5 * time.Minute
 
-// IsDead reports whether the node's condition Ready has not been true for [DeadAfter].
+// IsDead reports whether the node has been unready for at least [DeadAfter].
 func (n Node) IsDead() bool {
 	return slices.ContainsFunc(n.Conditions, func(c Condition) bool {
 		return c.Type == "Ready" && c.Status != "True" && time.Since(c.Since) >= DeadAfter
 	})
 }
 
-// forNode drops MustFinish for a node whose pods would never be reported as finished.
+// forNode returns the policy for a specific node. It drops MustFinish if the node has no working
+// kubelet, because its pods would never be reported as finished.
 func (p Policy) forNode(n Node) Policy {
 	hasKubelet := slices.ContainsFunc(n.Conditions, func(c Condition) bool { return c.Type == "Ready" })
 	if n.IsDead() || !hasKubelet {

@@ -14,7 +14,7 @@ type Prediction struct {
 	Node       string          `json:"node"`
 	Cordoned   bool            `json:"cordoned"`
 	CordonedBy string          `json:"cordonedBy,omitempty"` // "an administrator", or the owner that [Cordon] recorded
-	Pods       []PodPrediction `json:"pods"`                 // in the order of namespace and name
+	Pods       []PodPrediction `json:"pods"`                 // sorted by namespace and name
 }
 
 // PodPrediction describes what a drain would do with one pod.
@@ -23,19 +23,20 @@ type PodPrediction struct {
 	Owner  string        `json:"owner,omitempty"` // the pod's controller: "ReplicaSet/x"; or empty
 	Action DrainBehavior `json:"action"`
 	Reason string        `json:"reason,omitempty"`
-	// the budgets do not allow evicting this pod along with the node's other pods
+	// Blocked reports that the budgets do not allow evicting this pod together with the node's
+	// other pods.
 	Blocked     bool           `json:"blocked,omitempty"`
 	Budgets     []BudgetStatus `json:"budgets,omitempty"`     // the budgets that cover the pod
 	LocalData   []string       `json:"localData,omitempty"`   // emptyDir volumes, whose data would be lost
-	WouldReturn bool           `json:"wouldReturn,omitempty"` // the pod tolerates the cordon, and would come back
+	WouldReturn bool           `json:"wouldReturn,omitempty"` // the pod tolerates the cordon and would be recreated
 	// MustFinish reports that the pod is refused because of [Policy].MustFinish.
 	MustFinish bool `json:"mustFinish,omitempty"`
-	// NeedsAttention reports that the pod's budget never allows a disruption, and has no known
-	// operator. [HoldWhileBlocked] gives up on such a pod.
+	// NeedsAttention reports that the pod's budget never allows a disruption and is not managed by
+	// a known Kubernetes operator. [HoldWhileBlocked] gives up on such a pod.
 	NeedsAttention bool `json:"needsAttention,omitempty"`
 }
 
-// BlockedPods returns the pods that have to wait for their budgets.
+// BlockedPods returns the pods that would have to wait for their PodDisruptionBudgets.
 func (p *Prediction) BlockedPods() []PodPrediction {
 	return p.filterPods(func(f PodPrediction) bool { return f.Blocked })
 }
@@ -59,8 +60,7 @@ func (p *Prediction) filterPods(f func(PodPrediction) bool) []PodPrediction {
 	return slices.DeleteFunc(slices.Clone(p.Pods), func(x PodPrediction) bool { return !f(x) })
 }
 
-// RefusalError returns the error with which [Drain] would refuse the node now, of kind
-// Precondition, or nil.
+// RefusalError returns the Precondition error with which [Drain] would refuse the node now, or nil.
 func (p *Prediction) RefusalError() error {
 	if list := p.RefusedPods(); len(list) > 0 {
 		return lifecycle.Wrap(refusedPodsError(list), p.Node)
@@ -68,16 +68,15 @@ func (p *Prediction) RefusalError() error {
 	return nil
 }
 
-// PredictDrain tells what [Drain] would do with each pod of a node: which pods would be refused,
-// which would have to wait for their disruption budgets, and which would lose local data.
-// PredictDrain only reads. Options: [WithPolicy], [WithTimeout], [WithPollInterval],
-// [SkipStrandedPods].
+// PredictDrain reports what [Drain] would do with each pod on a node: which pods would be refused,
+// which would have to wait for their PodDisruptionBudgets, and which would lose local data. It
+// changes nothing. Options: [WithPolicy], [WithTimeout], [WithPollInterval], [SkipStrandedPods].
 //
-// A budget is reported as blocking when it currently allows fewer disruptions than it covers pods
-// on this node. The drain may still succeed, once the first pods run elsewhere.
+// A budget is reported as blocking if it covers more pods on this node than it currently allows
+// disruptions. The drain may still succeed once the first pods are running elsewhere.
 //
-// Errors: Invalid for an invalid policy, NotFound for an unknown node, Timeout when the server
-// could not be reached, and those of the API.
+// Errors: Invalid for an invalid policy, NotFound for an unknown node, Timeout if the server was
+// unreachable, and any error from the API.
 func PredictDrain(ctx context.Context, api API, node string, opts ...Option) (*Prediction, error) {
 	if err := validateAPIAndNodeName(api, node); err != nil {
 		return nil, err
@@ -132,11 +131,11 @@ func predictDrain(ctx context.Context, api API, node string, o options) (*Predic
 	return p, p.markBudgetBlockedPods(ctx, api, pods, o)
 }
 
-// markBudgetBlockedPods marks the pods whose eviction the disruption budgets would block.
+// markBudgetBlockedPods marks the pods whose eviction a PodDisruptionBudget would block.
 func (p *Prediction) markBudgetBlockedPods(ctx context.Context, api Pods, pods []Pod, o options) error {
 	budgets := map[string]budgetIndex{} // by namespace
 	covering := make([][]Budget, len(pods))
-	evictions := map[string]int{} // by namespace/name of the budget: disruptions
+	evictions := map[string]int{} // disruptions needed, by the budget's namespace/name
 	for i, pod := range pods {
 		if p.Pods[i].Action != BehaviorEvict && p.Pods[i].Action != BehaviorRefuse {
 			continue

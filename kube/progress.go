@@ -31,8 +31,8 @@ type Blocker struct {
 // String returns the pod, its owner and the reason.
 func (b Blocker) String() string { return formatPodAndOwner(b.Pod, b.Owner) + ": " + b.Reason }
 
-// String returns the progress as one line with the first blockers. The line contains start times
-// instead of durations, so that it changes only when the progress does.
+// String returns a one-line summary that includes the first few blockers. It shows start times
+// instead of durations, so that the line changes only when the progress does.
 func (p Progress) String() string {
 	const shown = 3
 	text := []string{fmt.Sprintf("%d of %d pods are gone, %d are still ending", p.Gone, p.Total, p.Evicting)}

@@ -9,10 +9,10 @@ import (
 // WaitReady waits until the node exists and its kubelet reports it as ready. Options:
 // [WithTimeout], [WithPollInterval].
 //
-// After a machine was turned off, its node still counts as ready for about 40 seconds, until the
-// control plane misses the kubelet. After a reboot, compare the node's BootID as well.
+// A node still counts as ready for about 40 seconds after its machine is powered off, until the
+// control plane notices the missing heartbeats. After a reboot, compare the node's BootID as well.
 //
-// Errors: Timeout with the last observation, and those of the API.
+// Errors: Timeout with the last observation, and any error from the API.
 func WaitReady(ctx context.Context, api Nodes, node string, opts ...Option) error {
 	if err := validateAPIAndNodeName(api, node); err != nil {
 		return err

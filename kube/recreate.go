@@ -11,12 +11,14 @@ import (
 	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
-// RecreateNode creates the Node that [RemoveNode] has deleted, cordoned, and with the labels,
-// annotations, taints and provider ID of m, except those that [AwaitAndRestoreNode] leaves out. Any
-// kubelet of that name adopts the Node, and so gets no ordinary pods. The cordon belongs to the
-// caller, unless m has the cordon of somebody else. An existing Node is not changed. If that Node
-// is being deleted, RecreateNode waits until it is gone. Options: [WithOwner], [WithPowerOffCheck],
-// [WithRecreateDelay], [WithTimeout], [WithPollInterval].
+// RecreateNode creates a cordoned replacement for the Node that [RemoveNode] deleted. The new Node
+// has the labels, annotations, taints and provider ID of m, except those that [AwaitAndRestoreNode]
+// omits. Any kubelet that registers under that name adopts the cordoned Node, and so receives no
+// ordinary pods. The cordon belongs to the caller, unless m records someone else's cordon.
+//
+// An existing Node is left unchanged. If it is being deleted, RecreateNode waits until it is gone.
+// Options: [WithOwner], [WithPowerOffCheck], [WithRecreateDelay], [WithTimeout],
+// [WithPollInterval].
 //
 // The new Node gets the capacity of m, because a kubelet admits its static pods only once, against
 // the Node that it finds at startup (kubernetes#142234). Extended resources, such as GPUs, are left
@@ -26,13 +28,13 @@ import (
 // ignores its other --node-labels, --register-with-taints and --provider-id (kubernetes,
 // pkg/kubelet, tryRegisterWithAPIServer).
 //
-// The control plane deletes the pods of a Node only if the Node stays missing (pkg/controller,
-// podgc). With WithPowerOffCheck, RecreateNode deletes them instead, unless a kubelet has adopted
-// the Node. As for RemoveNode, the verification must hold if one of the pods belongs to a
+// The control plane deletes a Node's pods only if the Node stays missing (pkg/controller, podgc).
+// With WithPowerOffCheck, RecreateNode deletes them itself, unless a kubelet has adopted the Node.
+// As in RemoveNode, the machine must be confirmed to be off if any of the pods belongs to a
 // StatefulSet.
 //
-// Errors: Precondition if that proof fails, Timeout when the server could not be reached or a
-// finalizer stays, and those of the API.
+// Errors: Precondition if the machine is not confirmed to be off, Timeout if the server was
+// unreachable or a finalizer was not removed in time, and any error from the API.
 func RecreateNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {
 	if err := validateAPIAndNodeName(api, m.Node); err != nil {
 		return err
@@ -100,8 +102,8 @@ func (m NodeSnapshot) newCordonedNode(o options) Node {
 	return n
 }
 
-// deleteOrphanedPods deletes the pods of a Node without a kubelet. They would look ready, and keep
-// the names of StatefulSet pods taken.
+// deleteOrphanedPods deletes the pods of a Node that has no kubelet. Otherwise they would still
+// appear ready, and StatefulSets could not reuse their names.
 func deleteOrphanedPods(ctx context.Context, api Pods, node string, o options) error {
 	pods, err := listRemovablePods(ctx, api, node, o)
 	if err != nil {

@@ -35,16 +35,17 @@ func HasRejoined(ctx context.Context, api Nodes, m NodeSnapshot) (ok bool, why s
 // AwaitAndRestoreNode waits until the node has registered again, restores the snapshot m, and waits
 // until the node is ready. Options: [WithTimeout], [WithPollInterval].
 //
-// AwaitAndRestoreNode restores missing labels and taints, and another owner's cordon, as soon as
-// the node registers, so that no pod starts on a node that should not run it. Missing annotations
-// are restored once the node is ready. AwaitAndRestoreNode does not restore transient taints (see
-// [Taint.IsTransient]), or annotations in which network plugins, volume plugins and kubeadm record
-// their own state, or the [EvictedHostPaths]. It does restore [NodeSnapshot.NetworkSettings]. The
-// new Node keeps its own labels, annotations and taints.
+// Missing labels and taints, and another owner's cordon, are restored as soon as the node
+// registers, so that no pod starts on a node that should not run it. Missing annotations, including
+// [NodeSnapshot.NetworkSettings], are restored once the node is ready. The new Node keeps its own
+// labels, annotations and taints.
+//
+// The following are not restored: transient taints (see [Taint.IsTransient]), annotations in which
+// network plugins, volume plugins and kubeadm record their own state, and the [EvictedHostPaths].
 //
 // If m has no UID, no Node was removed, and AwaitAndRestoreNode accepts any registration.
 //
-// Errors: Timeout with the last observed state, and those of the API.
+// Errors: Timeout with the last observed state, and any error from the API.
 func AwaitAndRestoreNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {
 	if err := validateAPIAndNodeName(api, m.Node); err != nil {
 		return err
@@ -75,9 +76,9 @@ func AwaitAndRestoreNode(ctx context.Context, api API, m NodeSnapshot, opts ...O
 	return lifecycle.Wrap(err, m.Node)
 }
 
-// RestoreNode restores what [AwaitAndRestoreNode] can restore now, and does not wait.
+// RestoreNode is like [AwaitAndRestoreNode], but restores only what it can now and does not wait.
 //
-// Errors: NotFound (the node has not registered again), and those of the API.
+// Errors: NotFound (the node has not registered again), and any error from the API.
 func RestoreNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {
 	if err := validateAPIAndNodeName(api, m.Node); err != nil {
 		return err
@@ -128,8 +129,7 @@ func findRejoinedNode(ctx context.Context, api Nodes, m NodeSnapshot) (n Node, w
 	return n, "", nil
 }
 
-// buildRestorePatch returns the patch that restores what n lacks, and the names of the missing
-// items.
+// buildRestorePatch returns a patch that restores what n is missing, and the names of those items.
 func (m NodeSnapshot) buildRestorePatch(n Node) (*NodePatch, []string) {
 	p := &NodePatch{}
 	var names []string
@@ -170,8 +170,8 @@ func (m NodeSnapshot) buildRestorePatch(n Node) (*NodePatch, []string) {
 	return p, names
 }
 
-// restorableAnnotations returns the annotations to restore: all but those in which agents of the
-// node, such as networks and volumes, record the state of the old installation.
+// restorableAnnotations returns the annotations to restore. It omits those in which node agents,
+// such as network and volume plugins, recorded the state of the old installation.
 func (m NodeSnapshot) restorableAnnotations() map[string]string {
 	agentPrefixes := []string{
 		"node.alpha.kubernetes.io/", "volumes.kubernetes.io/", "csi.volume.kubernetes.io/",

@@ -11,18 +11,19 @@ import (
 	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
-// RemoveNode deletes the Node object from which m was read. If that Node is gone already, or has
-// registered again with another UID, RemoveNode does nothing, and returns nil. Options:
+// RemoveNode deletes the Node object from which m was taken. If that Node is already gone, or has
+// registered again with a different UID, RemoveNode does nothing and returns nil. Options:
 // [WithPowerOffCheck], [WithTimeout], [WithPollInterval].
 //
-// A Node with finalizers outlasts the call. [RecreateNode] waits for them.
+// A Node with finalizers can still exist when the call returns. [RecreateNode] waits for them.
 //
-// When a Node is deleted, the control plane removes its pods, and starts those of StatefulSets
-// elsewhere. Pods that still run on the machine would then have duplicates. While such pods are
-// bound to the node, RemoveNode refuses (Precondition), unless the machine is confirmed to be off.
+// When a Node is deleted, the control plane removes its pods and starts StatefulSet pods elsewhere,
+// which would duplicate any that are still running on the machine. RemoveNode therefore fails with
+// Precondition while StatefulSet pods are bound to the node, unless the machine is confirmed to be
+// off.
 //
-// Errors: Invalid for an empty m, Timeout when the server could not be reached or the verification
-// was not available, and those of the API.
+// Errors: Invalid for an empty m, Timeout if the server was unreachable or the power check was
+// unavailable, and any error from the API.
 func RemoveNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {
 	if err := validateAPIAndNodeName(api, m.Node); err != nil {
 		return err
@@ -63,8 +64,8 @@ func writeWithTimeout(ctx context.Context, write func(context.Context) error) er
 	return write(ctx)
 }
 
-// retryChange repeats change after a Conflict, a lost response or a temporary failure. change must
-// read before it writes, so that no request is repeated needlessly.
+// retryChange retries change after a Conflict, a lost response or a temporary failure. change must
+// read before it writes, so that it does not repeat a request that has already taken effect.
 func retryChange(ctx context.Context, o options, change func() error) error {
 	defer lifecycle.NotifyWaitEnded(ctx, waitForServer)
 	const maxConflicts = 10
@@ -75,7 +76,7 @@ func retryChange(ctx context.Context, o options, change func() error) error {
 		case err == nil:
 			return nil
 		case k == lifecycle.Conflict && tries < maxConflicts:
-			// another object has the name: the next read confirms that
+			// A different object now has this name, which the next read will detect.
 		case ctx.Err() == nil && k != lifecycle.Unknown && !k.Temporary():
 			return err
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/runenv"
 )
 
-// callTimeout limits one request, so that a server that hangs does not use up the whole wait.
+// callTimeout limits each request, so that a hung server cannot use up the overall timeout.
 const callTimeout = 30 * time.Second
 
 const waitForServer = "the Kubernetes API to respond"
@@ -49,8 +49,8 @@ func retryRead[T any](ctx context.Context, o options, f func(context.Context) (T
 	}
 }
 
-// isAuthOrInvalidError reports whether a retry would fail again, because only an operator can
-// remove the cause.
+// isAuthOrInvalidError reports whether err needs manual intervention, so that retrying is
+// pointless.
 func isAuthOrInvalidError(err error) bool {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Denied, lifecycle.Unauthenticated, lifecycle.Invalid:
@@ -64,8 +64,8 @@ func (o options) retryDelay(tries int) time.Duration {
 	return time.Duration(min(max(tries, 1), 5)) * o.poll
 }
 
-// lastErrorBeforeCancel returns the last error from the server: err, unless ctx has ended, which
-// may be the cause of err.
+// lastErrorBeforeCancel returns the most recent error that came from the server. Once ctx has
+// ended, err may only reflect that, so the previous error is preferred.
 func lastErrorBeforeCancel(ctx context.Context, last, err error) error {
 	if ctx.Err() != nil && last != nil {
 		return last
@@ -73,14 +73,13 @@ func lastErrorBeforeCancel(ctx context.Context, last, err error) error {
 	return err
 }
 
-// contextEndedError returns the error when the context has ended while the server was failing.
+// contextEndedError returns the error for a context that ended while requests were failing.
 func contextEndedError(ctx context.Context, last error) error {
 	return lifecycle.KindOf(ctx.Err()).Errorf("%w; the server's last response: %w", ctx.Err(), last)
 }
 
-// patchNodeWithRetry reads the node, calls f for a patch, and applies the patch. After a Conflict
-// or a lost response, patchNodeWithRetry starts again. f returns nil when nothing is left to
-// change.
+// patchNodeWithRetry reads the node, calls f to build a patch, and applies it. It starts over after
+// a Conflict or a lost response. f returns nil if no change is needed.
 func patchNodeWithRetry(
 	ctx context.Context, api Nodes, node string, o options, f func(Node) (*NodePatch, error),
 ) (Node, error) {

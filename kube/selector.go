@@ -25,8 +25,8 @@ var selectorOperators = map[string]string{
 	"": "Exists", "!": "DoesNotExist", "=": "In", "==": "In", "in": "In", "!=": "NotIn", "notin": "NotIn",
 }
 
-// ParseSelector parses a label selector of kubectl: "a=b,c!=d,e in (f,g),h notin (i),j,!k". An
-// empty selector, and the operators < and >, are Invalid.
+// ParseSelector parses a label selector in kubectl's syntax, such as "a=b,c!=d,e in (f,g),h notin
+// (i),j,!k". An empty selector and the operators < and > are Invalid.
 func ParseSelector(text string) (*Selector, error) {
 	s := &Selector{}
 	for rest := text; ; {

@@ -17,11 +17,11 @@ type NodeSnapshot struct {
 	BootID      string            `json:"bootID,omitempty"` // shows whether the machine has rebooted since
 	ProviderID  string            `json:"providerID,omitempty"`
 	Labels      map[string]string `json:"labels,omitempty"`
-	Annotations map[string]string `json:"annotations,omitempty"` // without the annotation of [Cordon]
+	Annotations map[string]string `json:"annotations,omitempty"` // excluding [Cordon]'s annotation
 	Taints      []Taint           `json:"taints,omitempty"`
 	Capacity    map[string]string `json:"capacity,omitempty"`
-	Cordoned    bool              `json:"cordoned,omitempty"` // by somebody other than the caller
-	// annotation of that cordon; empty for an administrator's cordon
+	Cordoned    bool              `json:"cordoned,omitempty"` // by someone other than the caller
+	// CordonedBy is that cordon's annotation value. It is empty for an administrator's cordon.
 	CordonedBy string `json:"cordonedBy,omitempty"`
 }
 
@@ -29,7 +29,7 @@ type NodeSnapshot struct {
 // SnapshotNode before cordoning the node, or pass the cordon's owner with [WithOwner]. Other
 // options: [WithTimeout], [WithPollInterval].
 //
-// Errors: NotFound for an unknown node, Timeout when the server could not be reached, and those of
+// Errors: NotFound for an unknown node, Timeout if the server was unreachable, and any error from
 // the API.
 func SnapshotNode(ctx context.Context, api Nodes, node string, opts ...Option) (NodeSnapshot, error) {
 	if err := validateAPIAndNodeName(api, node); err != nil {
@@ -64,14 +64,14 @@ func newNodeSnapshot(n Node, o options) NodeSnapshot {
 }
 
 // SameLabelsAndTaints reports whether [AwaitAndRestoreNode] would restore the same labels and
-// taints for both.
+// taints from both snapshots.
 func (m NodeSnapshot) SameLabelsAndTaints(other NodeSnapshot) bool {
 	durable := func(taints []Taint) []Taint { return slices.DeleteFunc(slices.Clone(taints), Taint.IsTransient) }
 	return maps.Equal(m.Labels, other.Labels) && slices.Equal(durable(m.Taints), durable(other.Taints))
 }
 
-// NetworkSettings returns the annotations with which administrators configure Calico and flannel
-// for the node, in a new map. A new Node needs them before these plugins start (Calico,
+// NetworkSettings returns a copy of the annotations that administrators use to configure Calico and
+// flannel for the node. A new Node needs them before those plugins start (Calico,
 // libcalico-go/lib/backend/k8s/resources; flannel, pkg/subnet/kube/annotations.go).
 func (m NodeSnapshot) NetworkSettings() map[string]string {
 	settings := map[string]string{}

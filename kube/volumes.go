@@ -7,15 +7,15 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// AttachedVolumes returns the volumes that are attached to the node now, sorted. A volume is
-// detached some time after its pod has ended. If the node goes down before that, the pod's
-// successor cannot start for minutes.
+// AttachedVolumes returns the sorted names of the volumes that are currently attached to the node.
+// A volume is detached some time after its pod terminates. If the node goes down before then, the
+// replacement pod cannot start for several minutes.
 //
 // Like Cluster API, AttachedVolumes reads VolumeAttachments and the Node's status.volumesAttached,
-// and ignores the CSI volumes of pods that a drain leaves on the node. A volume has the name of its
+// and ignores the CSI volumes of pods that a drain leaves on the node. A volume is named after its
 // PersistentVolume, if that is known. A deleted Node is not an error.
 //
-// Options: [WithPolicy], [SkipStrandedPods]. Errors: those of the API; no read is retried.
+// Options: [WithPolicy], [SkipStrandedPods]. Errors: any error from the API; reads are not retried.
 func AttachedVolumes(ctx context.Context, api API, node string, opts ...Option) ([]string, error) {
 	if err := validateAPIAndNodeName(api, node); err != nil {
 		return nil, err
@@ -94,7 +94,8 @@ func readVolumeAttachments(ctx context.Context, api Objects, node string) (map[s
 	return attached, err
 }
 
-// claimsOfSkippedPods returns the claims of the pods that a drain leaves on the node.
+// claimsOfSkippedPods returns the PersistentVolumeClaims of the pods that a drain leaves on the
+// node.
 func (o options) claimsOfSkippedPods(pods []Pod, on Node) map[claimRef]bool {
 	claims := map[claimRef]bool{}
 	for _, p := range pods {

@@ -9,12 +9,13 @@ import (
 	"github.com/ncnkit/lifecycle/internal/guard"
 )
 
-// relistInterval is the maximum time between two live lists. A drain learns of changes from a
-// watch. It makes a live list when the watch has ended, when a response was lost, when no pods seem
-// to be left, and regularly, because a dead connection may go unnoticed.
+// relistInterval is the maximum time between pod lists. A drain normally learns of changes from its
+// watch. It relists when the watch ends, when a response is lost, when no pods seem to remain, and
+// periodically, because a dead connection can go unnoticed.
 const relistInterval = time.Minute
 
-// podWatch is a running watch of the node's pods. The channels of a nil podWatch never deliver.
+// podWatch is a running watch on the node's pods. A nil podWatch has nil channels, which block
+// forever.
 type podWatch struct {
 	cancel   context.CancelFunc
 	started  time.Time
@@ -56,8 +57,8 @@ func (d *drainer) startPodWatch(ctx context.Context, version string) *podWatch {
 	return w
 }
 
-// stopPodWatch ends the watch and waits for its goroutine, so that no older change arrives after
-// the next list.
+// stopPodWatch stops the watch and waits for its goroutine, so that no stale change can arrive
+// after the next list.
 func (d *drainer) stopPodWatch() {
 	if d.watch == nil {
 		return
@@ -78,14 +79,15 @@ func (d *drainer) handlePodChange(c PodChange) {
 	isNew := d.pods[c.Pod.UID] == nil
 	d.trackPod(c.Pod)
 	if t := d.pods[c.Pod.UID]; isNew && t != nil {
-		// Look at the cordon first: without it, each eviction would bring the next pod.
+		// Check the cordon before evicting a new pod. If the node was uncordoned, each eviction
+		// would just make room for the next pod.
 		d.scheduleRelist()
 		t.nextAttempt = d.nextListAt
 	}
 }
 
-// handleWatchEnd schedules a live list after the watch has ended, with a growing delay when several
-// watches have failed.
+// handleWatchEnd clears the ended watch, which triggers a relist. The relist is delayed
+// increasingly if watches keep failing.
 func (d *drainer) handleWatchEnd(ctx context.Context, err error) error {
 	wasHealthy := d.watch.gotEvent || time.Since(d.watch.started) >= 5*d.poll
 	d.stopPodWatch()
@@ -97,7 +99,7 @@ func (d *drainer) handleWatchEnd(ctx context.Context, err error) error {
 	return keepOnlyPermanentError(ctx, err)
 }
 
-// scheduleRelist schedules a live list, at most once per polling interval.
+// scheduleRelist requests a pod list, at most once per polling interval.
 func (d *drainer) scheduleRelist() {
 	d.listWanted = true
 	if next := d.listedAt.Add(d.poll); next.After(d.nextListAt) {
@@ -121,7 +123,7 @@ func (d *drainer) listPods(ctx context.Context) (PodList, error) {
 	return d.api.Pods(ctx, PodQuery{Node: d.node})
 }
 
-// relistIfDue lists the pods when a live list is due, and reports whether the node is empty.
+// relistIfDue lists the pods if a list is due, and reports whether the node is empty.
 func (d *drainer) relistIfDue(ctx context.Context) (empty bool, err error) {
 	now := time.Now()
 	isDue := d.listWanted || d.watch == nil || !d.hasPendingWork() || now.Sub(d.listedAt) >= relistInterval
@@ -156,8 +158,9 @@ func (d *drainer) relistIfDue(ctx context.Context) (empty bool, err error) {
 	return false, nil
 }
 
-// confirmCordon returns an error if somebody uncordoned the node, because new pods would then
-// replace the evicted ones. A deleted Node gets no new pods.
+// confirmCordon reports whether the node is still closed to new pods, which a deleted Node also is.
+// If the Node cannot be read, it backs off and returns false. It returns an error if the node was
+// uncordoned, because new pods would then replace the evicted ones.
 func (d *drainer) confirmCordon(ctx context.Context) (bool, error) {
 	n, found, err := lookupNode(ctx, d.api, d.node)
 	if err != nil {
@@ -175,8 +178,8 @@ func (d *drainer) confirmCordon(ctx context.Context) (bool, error) {
 	return false, lifecycle.Precondition.Errorf("%s during the drain: find out why, and drain the node again", why)
 }
 
-// reconcilePodList applies a live list: pods that the list lacks are gone, and pods that should be
-// terminating but are not are evicted again.
+// reconcilePodList updates the tracked pods from a fresh list. Pods missing from the list are gone,
+// and pods that should be terminating but are not are evicted again.
 func (d *drainer) reconcilePodList(pods []Pod) {
 	listed := map[string]bool{}
 	for _, p := range pods {
@@ -200,7 +203,7 @@ func (d *drainer) reconcilePodList(pods []Pod) {
 		case t.state == stateMaybeGone && t.terminating:
 			t.state, t.method = stateTerminating, methodEvict
 		case t.state == stateMaybeGone, t.state == stateTerminating && !t.terminating:
-			// reported as gone, or accepted without effect
+			// The pod was reported as gone, or its eviction was accepted but had no effect.
 			t.state, t.nextAttempt = stateWaiting, time.Now().Add(d.retryDelay(t.tries))
 		}
 	}

@@ -1,6 +1,6 @@
-// Package nodelist avoids lists of all Nodes, which are costly in a large cluster. A job makes one
-// before each start. Its runs take names from that list, and read the state of single Nodes again.
-// Callers must not change a returned list.
+// Package nodelist avoids listing all Nodes, which is expensive in a large cluster. A job lists
+// them once before it starts each run. The runs take node names from that list, and re-read only
+// the Nodes whose current state they need. Callers must not modify a returned list.
 package nodelist
 
 import (
@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	maxGets = 20          // more single reads take longer than a list: a clientset makes 5 calls a second
-	maxAge  = time.Minute // from the list before a start to the end of the node's planning
+	maxGets = 20          // beyond this, one list is faster: a clientset makes 5 calls per second
+	maxAge  = time.Minute // long enough for the list before a run to last through its planning
 )
 
 type snapshot struct {
@@ -30,7 +30,7 @@ func newest(ctx context.Context) *atomic.Pointer[snapshot] {
 	return jobscope.SharedValue[atomic.Pointer[snapshot]](ctx)
 }
 
-// All returns a fresh list. The hosts of a preview share one.
+// All returns a fresh list of all Nodes. In a preview, all nodes share one list.
 func All(ctx context.Context, api kube.Nodes) ([]kube.Node, error) {
 	nodes, err := jobscope.ReadOnceInPreview(ctx, api.Nodes)
 	if err == nil {
@@ -39,7 +39,8 @@ func All(ctx context.Context, api kube.Nodes) ([]kube.Node, error) {
 	return nodes, err
 }
 
-// Hints returns the job's last result of [All], or nil. Hints may be old, and are never evidence.
+// Hints returns the job's last result of [All], or nil. The list may be stale, so it must never be
+// used as evidence of a node's state.
 func Hints(ctx context.Context) []kube.Node {
 	if last := newest(ctx).Load(); last != nil {
 		return last.nodes
@@ -56,7 +57,8 @@ func Recent(ctx context.Context, api kube.Nodes) ([]kube.Node, error) {
 	return All(ctx, api)
 }
 
-// Named returns the fresh state of those of the named Nodes that exist, sorted by name.
+// Named returns the current state of the named Nodes, sorted by name. Nodes that do not exist are
+// omitted.
 func Named(ctx context.Context, api kube.Nodes, names []string) (nodes []kube.Node, err error) {
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
 	if len(names) > maxGets {
@@ -77,7 +79,7 @@ func Named(ctx context.Context, api kube.Nodes, names []string) (nodes []kube.No
 	return nodes, nil
 }
 
-// Reread returns [Hints] with the fresh state of the named Nodes. The other Nodes may be old.
+// Reread returns hints (see [Hints]) with the named Nodes refreshed. The other Nodes may be stale.
 func Reread(ctx context.Context, api kube.Nodes, hints []kube.Node, names []string) ([]kube.Node, error) {
 	if hints == nil || len(names) > maxGets {
 		return All(ctx, api)
@@ -89,8 +91,9 @@ func Reread(ctx context.Context, api kube.Nodes, hints []kube.Node, names []stri
 	return nodes, err
 }
 
-// ControlPlane returns the names of the Nodes for which [kube.Node.IsControlPlane] holds now. Names
-// may repeat. A label selector has no "or", so each role takes a query.
+// ControlPlane returns the names of the current control plane Nodes (see
+// [kube.Node.IsControlPlane]), possibly with duplicates. Label selectors have no OR, so each role
+// label needs its own query.
 func ControlPlane(ctx context.Context, api kube.Objects) (names []string, err error) {
 	for _, role := range []string{"control-plane", "master", "etcd"} {
 		q := kube.ObjectQuery{Version: "v1", Resource: "nodes", Labels: "node-role.kubernetes.io/" + role}
@@ -105,7 +108,8 @@ func ControlPlane(ctx context.Context, api kube.Objects) (names []string, err er
 	return names, nil
 }
 
-// Inventory returns the nodes of an inventory. A [kube.Inventory] takes them from known.
+// Inventory returns the nodes of an inventory. For a [kube.Inventory], it uses known instead of
+// listing the Nodes again.
 func Inventory(ctx context.Context, inventory lifecycle.Inventory, known []kube.Node) ([]lifecycle.Node, error) {
 	if kubeInventory, ok := inventory.(kube.Inventory); ok {
 		kubeInventory.API = fixedList{kubeInventory.API, known}
@@ -114,7 +118,8 @@ func Inventory(ctx context.Context, inventory lifecycle.Inventory, known []kube.
 	return jobscope.ReadOnceInPreview(ctx, inventory.Nodes)
 }
 
-// InventoryAtStart is [Inventory] for planning, with the list that has preceded the start.
+// InventoryAtStart is like [Inventory], but reuses the list that the job made before starting the
+// run. It is meant for planning.
 func InventoryAtStart(ctx context.Context, inventory lifecycle.Inventory) (_ []lifecycle.Node, err error) {
 	var known []kube.Node
 	if kubeInventory, ok := inventory.(kube.Inventory); ok {
@@ -125,8 +130,8 @@ func InventoryAtStart(ctx context.Context, inventory lifecycle.Inventory) (_ []l
 	return Inventory(ctx, inventory, known)
 }
 
-// OfRole returns the inventory's present nodes of a role. For masters and storage nodes, a
-// [kube.Inventory] reads only the Nodes that may have the role.
+// OfRole returns the inventory's current nodes with the given role. For masters and storage nodes,
+// a [kube.Inventory] reads only the Nodes that could have that role.
 func OfRole(
 	ctx context.Context, inventory lifecycle.Inventory, api kube.API, role lifecycle.Role,
 ) ([]lifecycle.Node, error) {

@@ -17,25 +17,27 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Baseline is the work that a node did before its disruption. The journal keeps it as JSON.
+// Baseline records what was running on a node before its disruption. It is stored in the journal as
+// JSON.
 type Baseline struct {
-	// Workloads are the controllers of the ready pods. Jobs and pods without a controller are left
-	// out, because nothing keeps up their number.
+	// Workloads are the controllers of the ready pods. Jobs and pods without a controller are
+	// omitted, because nothing maintains their replica count.
 	Workloads []Workload `json:"workloads,omitempty"`
-	// StaticPods are the ready ones, as NAMESPACE/NAME.
+	// StaticPods lists the ready static pods, as NAMESPACE/NAME.
 	StaticPods []string `json:"staticPods,omitempty"`
-	// IsComplete means that the node was seen at work, so that its other pods were broken before.
-	// Otherwise the static pods and the DaemonSets that the node has afterwards count too.
+	// IsComplete means that the node was in service when the baseline was read, so any pod that is
+	// not listed was already broken. Otherwise, the static pods and DaemonSets that the node has
+	// after the disruption are checked too.
 	IsComplete bool `json:"workIsComplete,omitempty"`
 	// PodsCannotMove means that every other node has a taint that keeps ordinary pods away.
 	PodsCannotMove bool `json:"podsCannotMove,omitempty"`
 }
 
-// Read returns the present work of a node, without PodsCannotMove. Pods that are crash-looping are
-// left out, so that they do not fail the node later. To tell them from pods that have just started,
-// Read may wait for up to twice minReady.
+// Read returns a node's current baseline. It does not set PodsCannotMove. Crash-looping pods are
+// omitted, so that they do not fail the node's checks later. To distinguish them from pods that
+// have just started, Read may wait for up to twice minReady.
 //
-// Errors: Timeout when the server could not be reached in time, and those of the API.
+// Errors: Timeout if the server was unreachable, and any error from the API.
 func Read(ctx context.Context, api kube.API, node string, minReady time.Duration) (b Baseline, err error) {
 	read := func(ctx context.Context) (_ bool, _ string, err error) {
 		b, err = readStableBaseline(ctx, api, node, &Stability{MinReady: minReady})
@@ -45,7 +47,8 @@ func Read(ctx context.Context, api kube.API, node string, minReady time.Duration
 	return b, lifecycle.Wrap(err, node)
 }
 
-// readStableBaseline gives pods that have just started or restarted the time to prove stable.
+// readStableBaseline reads the baseline after giving recently started or restarted pods time to
+// become stable.
 func readStableBaseline(ctx context.Context, api kube.API, node string, s *Stability) (Baseline, error) {
 	if s.MinReady > 0 {
 		if err := s.CatchUp(ctx, api, node); err != nil {
@@ -90,7 +93,7 @@ func (c podCensus) readBaseline(ctx context.Context) (b Baseline, err error) {
 
 func nameOf(pod kube.Pod) string { return pod.Namespace + "/" + pod.Name }
 
-// Inherit adds the work that an earlier run of the same disruption has seen.
+// Inherit merges in the baseline that an earlier run recorded for the same disruption.
 func (b *Baseline) Inherit(earlier Baseline) {
 	b.IsComplete = b.IsComplete || earlier.IsComplete
 	b.PodsCannotMove = b.PodsCannotMove || earlier.PodsCannotMove
@@ -109,8 +112,8 @@ func (b *Baseline) Inherit(earlier Baseline) {
 	}
 }
 
-// CheckDaemonSets is [Check] for the DaemonSets. Unless the baseline is complete, each DaemonSet
-// that works on another node, and selects this one, must work here.
+// CheckDaemonSets runs [Check] on the DaemonSets. If the baseline is incomplete, every DaemonSet
+// that is healthy on another node and selects this one must also be healthy here.
 func (b Baseline) CheckDaemonSets(ctx context.Context, api kube.API, node string, s *Stability) error {
 	census := newPodCensus(api, node, s)
 	known := slices.DeleteFunc(slices.Clone(b.Workloads), func(w Workload) bool { return !w.IsDaemonSet() })
@@ -121,7 +124,7 @@ func (b Baseline) CheckDaemonSets(ctx context.Context, api kube.API, node string
 	if lifecycle.KindOf(err) != lifecycle.Precondition {
 		return err
 	}
-	if now, _ := census.readNode(ctx); HasUnverifiedTaint(now) { // only for the advice
+	if now, _ := census.readNode(ctx); HasUnverifiedTaint(now) { // only to improve the message
 		return lifecycle.Precondition.Errorf("%w; the taint %s keeps new pods away: continue the node's job, "+
 			"or unlock the node", err, UnverifiedTaint)
 	}
@@ -157,8 +160,8 @@ func (b Baseline) CheckStaticPods(ctx context.Context, api kube.API, node string
 	return nil
 }
 
-// Pack returns the baseline as compressed JSON, or nil for the zero Baseline. The lock table
-// has 1 MiB for all nodes.
+// Pack returns the baseline as compressed JSON, or nil for the zero Baseline. It is compressed
+// because all nodes share the lock ConfigMap's 1 MiB.
 func (b Baseline) Pack() []byte {
 	if reflect.ValueOf(b).IsZero() {
 		return nil

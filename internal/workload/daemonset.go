@@ -15,8 +15,8 @@ import (
 // UnverifiedTaint is ncn.UnverifiedTaint.
 const UnverifiedTaint = "lifecycle.ncnkit.io/unverified"
 
-// IsDisruptionTaint reports whether a controller or a run has set the taint for the state of its
-// node. Such a taint ends with the disruption.
+// IsDisruptionTaint reports whether a controller or a run set the taint to reflect the node's
+// state. Such a taint is removed when the disruption ends.
 func IsDisruptionTaint(t kube.Taint) bool { return t.Key == UnverifiedTaint || t.IsTransient() }
 
 // HasUnverifiedTaint reports whether the node has UnverifiedTaint.
@@ -24,7 +24,8 @@ func HasUnverifiedTaint(n kube.Node) bool {
 	return slices.ContainsFunc(n.Taints, func(t kube.Taint) bool { return t.Key == UnverifiedTaint })
 }
 
-// checkAllDaemonSets refuses a missing or unstable pod, unless its DaemonSet works nowhere.
+// checkAllDaemonSets returns an error if a DaemonSet pod on the node is missing or unstable, unless
+// that DaemonSet has no healthy pod on any other node either.
 func (c podCensus) checkAllDaemonSets(ctx context.Context) error {
 	pods, err := c.listLivePods(ctx, kube.PodQuery{Node: c.node})
 	if err != nil {
@@ -81,9 +82,9 @@ func (c podCensus) readNode(ctx context.Context) (kube.Node, error) {
 	return c.api.Node(ctx, c.node)
 }
 
-// isSelectedBy reports whether a DaemonSet wants a pod on the node after its disruption. The status
-// cannot tell: the controller omits a node with UnverifiedTaint, even for a while after its
-// removal.
+// isSelectedBy reports whether a DaemonSet should have a pod on the node after the disruption. The
+// DaemonSet's status cannot be used for this, because its controller omits a node with
+// UnverifiedTaint, and keeps doing so for a while after the taint is removed.
 func (c podCensus) isSelectedBy(ctx context.Context, daemonSet kube.Object) (bool, error) {
 	var body struct {
 		Spec struct{ Template struct{ Spec placement } }
@@ -92,7 +93,7 @@ func (c podCensus) isSelectedBy(ctx context.Context, daemonSet kube.Object) (boo
 		return false, lifecycle.Internal.Errorf("%w", err)
 	}
 	node, err := c.readNode(ctx)
-	if errors.Is(err, lifecycle.NotFound) { // a missing Node excuses nothing
+	if errors.Is(err, lifecycle.NotFound) { // without the Node, assume that the pod is required
 		return true, nil
 	}
 	if err != nil {
@@ -101,7 +102,7 @@ func (c podCensus) isSelectedBy(ctx context.Context, daemonSet kube.Object) (boo
 	return body.Spec.Template.Spec.allows(node), nil
 }
 
-// placement is the part of a pod's spec by which a DaemonSet chooses its nodes (kubernetes,
+// placement is the part of a pod spec that decides which nodes a DaemonSet runs on (kubernetes,
 // pkg/controller/daemon, NodeShouldRunDaemonPod). An unknown operator excludes no node.
 type placement struct {
 	NodeName     string

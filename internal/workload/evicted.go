@@ -10,7 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// CheckEvicted is [Check] for the workloads that are no DaemonSets.
+// CheckEvicted runs [Check] on all workloads except DaemonSets.
 func (b Baseline) CheckEvicted(ctx context.Context, api kube.API, node string, s *Stability) error {
 	return Check(ctx, api, node, b.evictable(), s)
 }
@@ -19,8 +19,8 @@ func (b Baseline) evictable() []Workload {
 	return slices.DeleteFunc(slices.Clone(b.Workloads), Workload.IsDaemonSet)
 }
 
-// CheckDisrupted is CheckEvicted after an abandoned drain. It skips the workloads that the drain
-// has spared: all their pods on the node are older than the plan, and are still ready.
+// CheckDisrupted is like CheckEvicted, for an abandoned drain. It skips workloads that the drain
+// did not touch: those whose pods on the node all predate the plan and are still ready.
 func (b Baseline) CheckDisrupted(
 	ctx context.Context, api kube.API, node string, planned time.Time, s *Stability,
 ) error {
@@ -48,8 +48,8 @@ func (w Workload) countOn(node string) (count int) {
 	return count
 }
 
-// HasPinnedPod reports whether an evicted pod has found no other node, and so is probably waiting
-// for the uncordon, as a pod with a local volume does.
+// HasPinnedPod reports whether an evicted pod could not be scheduled on another node. Such a pod is
+// probably waiting for the uncordon, for example because it has a local volume.
 func (b Baseline) HasPinnedPod(ctx context.Context, api kube.API, node string, s *Stability) (bool, error) {
 	census := newPodCensus(api, node, s)
 	census.workloads = b.evictable()
@@ -85,16 +85,16 @@ func (b Baseline) ListUnrecovered(ctx context.Context, api kube.API, node string
 // startupTime is how long a new pod may take to start before it counts as failing.
 const startupTime = 5 * time.Minute
 
-// Placement tells where the pods of a workload are.
+// Placement describes where a workload's pods are running.
 type Placement struct {
-	// Ready has the nodes of the pods that work.
+	// Ready lists the nodes of the pods that are ready and stable.
 	Ready []string
-	// Failing has the nodes of the pods that do not work, although they have had time to start and
-	// their node is ready. Unscheduled pods are in neither list.
+	// Failing lists the nodes of the pods that are unhealthy even though they have had time to
+	// start and their node is ready. Unscheduled pods are in neither list.
 	Failing []string
 }
 
-// Locate returns the present placement of a workload that is no DaemonSet.
+// Locate returns the workload's current placement. It does not support DaemonSets.
 func (w Workload) Locate(ctx context.Context, api kube.API, s *Stability) (p Placement, _ error) {
 	census := newPodCensus(api, "", s)
 	census.workloads = []Workload{w}

@@ -13,12 +13,14 @@ import (
 
 const (
 	revisionLabel = "pod-template-hash"
-	// labelsTimeout is for all workloads of a node. A clientset makes 5 calls a second by default.
+	// labelsTimeout limits the reads for all of a node's workloads together. By default, a
+	// clientset makes only 5 calls per second.
 	labelsTimeout = 10 * time.Second
 )
 
 // fillLabels sets the Labels of built-in workloads. A workload that cannot be read in time gets
-// none, and its whole namespace is listed. The pods of a DaemonSet are listed by node.
+// none, so its whole namespace is listed instead. DaemonSets need none, because their pods are
+// listed by node.
 func fillLabels(ctx context.Context, api kube.API, all []Workload) {
 	ctx, cancel := context.WithTimeout(ctx, labelsTimeout)
 	defer cancel()
@@ -52,8 +54,9 @@ func readMatchLabels(ctx context.Context, api kube.API, w Workload) map[string]s
 	return labels
 }
 
-// findLabelsWithValue returns the labels that have the value on all pods. A custom resource has no
-// standard selector, but operators label its pods with its name, as Strimzi and etcd-operator do.
+// findLabelsWithValue returns the labels that have the given value on every pod. A custom resource
+// has no standard selector, but Kubernetes operators such as Strimzi and etcd-operator label its
+// pods with its name.
 func findLabelsWithValue(pods []kube.Pod, value string) map[string]string {
 	if len(pods) == 0 {
 		return nil
@@ -65,8 +68,9 @@ func findLabelsWithValue(pods []kube.Pod, value string) map[string]string {
 	return labels
 }
 
-// sharedSelector returns one selector for w and the other workloads of its namespace that have the
-// same keys, because the API server scans the namespace for each list.
+// sharedSelector returns one selector that covers w and the other workloads in its namespace with
+// the same label keys. Merging them saves work, because the API server scans the whole namespace
+// for each list.
 func sharedSelector(w Workload, all []Workload) string {
 	hasSameKeys := func(other Workload) bool {
 		return maps.EqualFunc(w.Labels, other.Labels, func(_, _ string) bool { return true })
@@ -79,7 +83,7 @@ func sharedSelector(w Workload, all []Workload) string {
 				values[other.Labels[key]] = true
 			}
 		}
-		if !values[""] { // a set has no plain spelling of the empty value
+		if !values[""] { // the set syntax cannot express an empty value clearly
 			terms = append(terms, key+" in ("+strings.Join(slices.Sorted(maps.Keys(values)), ",")+")")
 		}
 	}

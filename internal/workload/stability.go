@@ -11,9 +11,9 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Stability tracks how long the DaemonSet pods and static pods of one node have stayed ready
-// without a restart. Readiness alone proves little, because a crash-looping pod without a readiness
-// probe is ready between its crashes.
+// Stability tracks how long one node's DaemonSet pods and static pods have stayed ready without a
+// restart. Readiness alone is not enough, because a crash-looping pod without a readiness probe is
+// ready between crashes.
 //
 // A Stability lives in memory, and is safe for concurrent use.
 type Stability struct {
@@ -32,15 +32,16 @@ type observation struct {
 	firstSeen  time.Time // by our clock
 }
 
-// Observe reads the node's pods, so that their minimum time can overlap with other waits.
+// Observe records the current state of the node's pods. Call it early, so that the MinReady period
+// overlaps with other waits.
 func (s *Stability) Observe(ctx context.Context, api kube.API, node string) error {
 	_, err := newPodCensus(api, node, s).listLivePods(ctx, kube.PodQuery{Node: node})
 	return err
 }
 
-// CatchUp prepares a single check, for a caller that has not been observing the pods. It trusts
-// their timestamps, and waits until those that have just become ready could be stable. That takes
-// at most MinReady, and usually no time at all.
+// CatchUp prepares for a single check by a caller that has not been observing the pods. It trusts
+// their timestamps, and waits until those that have just become ready have had time to become
+// stable. That takes at most MinReady, and usually no time at all.
 func (s *Stability) CatchUp(ctx context.Context, api kube.API, node string) error {
 	if err := s.Observe(ctx, api, node); err != nil {
 		return err
@@ -90,15 +91,16 @@ func (s *Stability) isStable(pod kube.Pod) bool {
 	return isKnown && time.Since(o.firstSeen) >= s.MinReady
 }
 
-// becameReadyRecently judges a pod that we do not observe. It has to compare our clock with that of
-// the pod's node, so skew can change the response, but for no longer than twice MinReady.
+// becameReadyRecently reports whether a pod that we do not observe became ready within MinReady. It
+// has to compare our clock with that of the pod's node, so clock skew can affect the result, but
+// for no longer than twice MinReady.
 func (s *Stability) becameReadyRecently(pod kube.Pod) bool {
 	return time.Since(readySince(pod)).Abs() < s.MinReady
 }
 
-// whyNotWorking completes a sentence about the pod, or returns "" for a pod that is ready and
-// stable. A replacement on another node has had the whole disruption to crash, so it counts unless
-// it has just restarted.
+// whyNotWorking returns a phrase such as "is not ready", or "" if the pod is ready and stable. A
+// replacement on another node has been running for the whole disruption, so it counts as stable
+// unless it has just restarted.
 func (c podCensus) whyNotWorking(pod kube.Pod) string {
 	isObserved := isResident(pod) && pod.Node == c.node
 	isStable := !c.hasJustRestarted(pod)
@@ -120,7 +122,7 @@ func (c podCensus) hasJustRestarted(pod kube.Pod) bool {
 	return isReady(pod) && pod.Restarts > 0 && c.stability.becameReadyRecently(pod)
 }
 
-// hasSeenRestartOfEvictable reports whether a listed pod that a drain could evict has just
+// hasSeenRestartOfEvictable reports whether any evictable pod in the cached lists has just
 // restarted.
 func (c podCensus) hasSeenRestartOfEvictable() bool {
 	for _, pods := range c.lists {

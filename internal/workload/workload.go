@@ -1,4 +1,5 @@
-// Package workload tells whether the work that ran on a Kubernetes node is back after a disruption.
+// Package workload checks whether the workloads that ran on a Kubernetes node have recovered after
+// a disruption.
 package workload
 
 import (
@@ -16,38 +17,38 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Workload is a controller that had ready pods on a node: see [Read]. Store it as JSON to
-// ask for its pods after the node's disruption.
+// Workload is a controller that had ready pods on a node; see [Read]. It is stored as JSON so that
+// its pods can be checked after the node's disruption.
 type Workload struct {
 	Namespace  string `json:"namespace"`
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
 	Name       string `json:"name"`
 	UID        string `json:"uid"`
-	// Deployment is the name of a ReplicaSet's Deployment. The pods of all its ReplicaSets count,
-	// because an update moves them from one to another.
+	// Deployment is the name of the Deployment that owns a ReplicaSet. Pods in any of its
+	// ReplicaSets count, because a rolling update moves them from one to another.
 	Deployment string `json:"deployment,omitempty"`
-	// Labels are common to all its pods, so that no whole namespace is listed. May be empty.
+	// Labels are shared by all its pods, and avoid listing the whole namespace. May be empty.
 	Labels map[string]string `json:"labels,omitempty"`
-	// Pods is the number of pods of a custom resource, ready or not. If fewer pods have the Labels,
-	// the others may have lost them.
+	// Pods is the number of pods that a custom resource had, ready or not. If fewer pods match
+	// Labels later, the rest may just have been relabeled.
 	Pods int `json:"pods,omitempty"`
 	// Ready is the number of its ready pods in the cluster; for a DaemonSet, on the node.
 	Ready int `json:"ready"`
-	// On has the node of each of those pods, the given node first. Of the pods on other nodes, On
-	// has at most 20.
+	// On lists the node of each ready pod, starting with the node being disrupted. It includes at
+	// most 20 pods on other nodes.
 	On []string `json:"on,omitempty"`
 }
 
 const (
 	maxPodsElsewhere = 20
-	callTimeout      = 30 * time.Second // so that a server that hangs does not use up a whole wait
+	callTimeout      = 30 * time.Second // keeps a hung server from using up the overall timeout
 )
 
-// IsDaemonSet reports whether the workload's pods stay on a cordoned node.
+// IsDaemonSet reports whether the workload is a DaemonSet, whose pods stay on a cordoned node.
 func (w Workload) IsDaemonSet() bool { return w.Kind == "DaemonSet" && w.APIVersion == "apps/v1" }
 
-// isBuiltIn reports whether the workload's selector and size can be read.
+// isBuiltIn reports whether the workload is of a standard kind whose selector and size can be read.
 func (w Workload) isBuiltIn() bool {
 	return w.APIVersion == "apps/v1" && slices.Contains([]string{"ReplicaSet", "StatefulSet", "DaemonSet"}, w.Kind)
 }
@@ -64,7 +65,7 @@ func (w Workload) objectQuery() kube.ObjectQuery {
 
 func (w Workload) String() string { return w.Kind + " " + w.Namespace + "/" + w.Name }
 
-// includes reports whether the pod is of the workload, or of the same Deployment.
+// includes reports whether the pod belongs to the workload or to the same Deployment.
 func (w Workload) includes(pod kube.Pod) bool {
 	if w.owns(pod) {
 		return true
@@ -85,8 +86,8 @@ func deploymentOf(pod kube.Pod) string {
 	return ""
 }
 
-// owns ignores the UID of a custom resource, because KubeVirt restarts a virtual machine as a new
-// VirtualMachineInstance of the same name.
+// owns reports whether the workload controls the pod. It ignores a custom resource's UID, because
+// KubeVirt restarts a virtual machine as a new VirtualMachineInstance with the same name.
 func (w Workload) owns(pod kube.Pod) bool {
 	o := pod.ControlledBy()
 	if o == nil || pod.Namespace != w.Namespace || o.Kind != w.Kind || o.Name != w.Name {
@@ -95,19 +96,19 @@ func (w Workload) owns(pod kube.Pod) bool {
 	return o.UID == w.UID || !w.isBuiltIn()
 }
 
-// Check returns nil if the workloads that [Read] has found on the node have as
-// many ready pods again. These pods are not waited for:
+// Check returns nil if each workload that [Read] found on the node has as many ready pods as
+// before. It does not require:
 //
-//   - those of a workload that was deleted or scaled down, or no longer selects the node;
-//   - unscheduled pods in place of pods that have left nodes that are cordoned now, because a local
-//     volume may tie them to these nodes;
-//   - missing or unscheduled pods in place of those of another node that has died since.
+//   - pods of a workload that was deleted or scaled down, or no longer selects the node;
+//   - unscheduled replacements for pods that left a node which is now cordoned, because a local
+//     volume may tie them to that node;
+//   - missing or unscheduled replacements for pods on another node that has since failed.
 //
-// Only the size of a ReplicaSet, StatefulSet or DaemonSet is known. Another workload, such as a
-// custom resource, also passes if all pods that it has are ready, and none is terminating on the
-// node. A KubeVirt machine must have a ready pod again.
+// The desired size is known only for ReplicaSets, StatefulSets and DaemonSets. Any other workload,
+// such as a custom resource, also passes if all its existing pods are ready and none is terminating
+// on the node. A KubeVirt virtual machine must have a ready pod again.
 //
-// Errors: Precondition (names the workloads), and those of the API; no read is retried.
+// Errors: Precondition (names the workloads), and any error from the API; reads are not retried.
 func Check(ctx context.Context, api kube.API, node string, before []Workload, s *Stability) error {
 	census := newPodCensus(api, node, s)
 	census.workloads, census.isAfterDisruption = before, true
@@ -127,22 +128,22 @@ func Check(ctx context.Context, api kube.API, node string, before []Workload, s 
 	return lifecycle.Precondition.Errorf("%s", strings.Join(problems, "; "))
 }
 
-// podCensus reads each list of pods once.
+// podCensus caches pod lists for one check, so that each query is sent only once.
 type podCensus struct {
 	api       kube.API
 	node      string
 	stability *Stability
-	workloads []Workload                   // whose selectors are merged
-	lists     map[kube.PodQuery][]kube.Pod // without the pods that have ended
+	workloads []Workload                   // workloads whose selectors are merged into shared queries
+	lists     map[kube.PodQuery][]kube.Pod // excluding finished pods
 
-	isAfterDisruption bool // else the census reads a baseline
+	isAfterDisruption bool // false while reading a baseline
 }
 
 func newPodCensus(api kube.API, node string, s *Stability) podCensus {
 	return podCensus{api: api, node: node, stability: s, lists: map[kube.PodQuery][]kube.Pod{}}
 }
 
-// listPods leaves out the pods that have ended.
+// listPods returns the matching pods that have not finished.
 func (c podCensus) listPods(ctx context.Context, q kube.PodQuery) ([]kube.Pod, error) {
 	if pods, ok := c.lists[q]; ok {
 		return pods, nil
@@ -160,7 +161,7 @@ func (c podCensus) listPods(ctx context.Context, q kube.PodQuery) ([]kube.Pod, e
 	return c.lists[q], nil
 }
 
-// listLivePods also leaves out the pods that are terminating.
+// listLivePods returns the matching pods that are neither finished nor terminating.
 func (c podCensus) listLivePods(ctx context.Context, q kube.PodQuery) ([]kube.Pod, error) {
 	pods, err := c.listPods(ctx, q)
 	return slices.DeleteFunc(slices.Clone(pods), isTerminating), err
@@ -213,7 +214,7 @@ func (c podCensus) readWorkloads(ctx context.Context) ([]Workload, error) {
 
 	for i, w := range all {
 		if w.IsDaemonSet() {
-			all[i].Ready = 1 // an update with maxSurge has two for a moment
+			all[i].Ready = 1 // a rolling update with maxSurge briefly has two pods
 			continue
 		}
 		counted, _ := counts.Load(w.key())
@@ -222,12 +223,12 @@ func (c podCensus) readWorkloads(ctx context.Context) ([]Workload, error) {
 	return all, nil
 }
 
-// workloadCounts has a workloadCount for each key. The hosts of a preview share the counts.
+// workloadCounts maps each Workload.key to its workloadCount. All nodes in a preview share one.
 type workloadCounts struct{ sync.Map }
 
 func (w Workload) key() string { return w.String() + " " + w.UID }
 
-// workloadCount is a Workload whose On has the nodes of all ready pods.
+// workloadCount is a Workload whose On lists the nodes of all its ready pods, without a limit.
 type workloadCount struct {
 	workload Workload
 	readyOn  map[string]int
@@ -290,7 +291,8 @@ func ownerOf(pod kube.Pod) Workload {
 	}
 }
 
-// explainMissingPods returns "" for a workload that is back.
+// explainMissingPods describes which pods the workload is missing, or returns "" if it has
+// recovered.
 func (c podCensus) explainMissingPods(ctx context.Context, w Workload) (string, error) {
 	ready, unready, err := c.splitPods(ctx, w)
 	if err != nil {
@@ -343,13 +345,13 @@ func (c podCensus) explainMissingPods(ctx context.Context, w Workload) (string, 
 	return why + ", and " + fault, nil
 }
 
-// readDesiredPods returns the number of pods that the workload wants now. existing is the number
-// that it has.
+// readDesiredPods returns the number of pods that the workload should have now. existing is the
+// number that it currently has.
 func (c podCensus) readDesiredPods(ctx context.Context, w Workload, existing int) (int, error) {
-	if w.isVirtualMachine() { // unless it migrates or restarts, the eviction has stopped it for good
+	if w.isVirtualMachine() { // an evicted VM that neither migrates nor restarts has not recovered
 		return w.Ready, nil
 	}
-	if !w.isBuiltIn() { // an operator replaces an evicted pod only after that pod has ended
+	if !w.isBuiltIn() { // a Kubernetes operator replaces an evicted pod only after it has terminated
 		onNode, err := c.listPods(ctx, kube.PodQuery{Node: c.node})
 		return existing + countPods(onNode, func(p kube.Pod) bool { return w.owns(p) && isTerminating(p) }), err
 	}
@@ -401,7 +403,7 @@ func countPods(pods []kube.Pod, matches func(kube.Pod) bool) (count int) {
 }
 
 // countTiedToCordons returns the number of unscheduled pods that may be waiting for a cordoned
-// node. Such a node excuses only the pods that it has lost.
+// node. Each such node accounts for at most the number of pods that have left it.
 func (c podCensus) countTiedToCordons(ctx context.Context, w Workload, pods []kube.Pod) (int, error) {
 	podsOn := map[string]int{}
 	for _, pod := range pods {
@@ -430,9 +432,9 @@ func (c podCensus) countTiedToCordons(ctx context.Context, w Workload, pods []ku
 	return tied, nil
 }
 
-// countLostToDeadNodes returns the number of pods that were ready on other nodes, which have died
-// in service. A StatefulSet does not replace such a pod (Kubernetes, "Force Delete StatefulSet
-// Pods").
+// countLostToDeadNodes returns the number of pods that were ready on other nodes that have since
+// failed without being cordoned. A StatefulSet does not replace such pods (Kubernetes, "Force
+// Delete StatefulSet Pods").
 func (c podCensus) countLostToDeadNodes(ctx context.Context, w Workload, pods []kube.Pod) (lost int, _ error) {
 	isDead := func(c kube.Condition) bool { return c.Type == "Ready" && c.Status != "True" }
 	for _, name := range w.On {

@@ -22,35 +22,38 @@ import (
 // # Limits
 //
 // There is no client-side rate limit unless [Config].REST sets one. With client-go's default of 5
-// requests per second, a drain of 100 pods would take 20 s instead of half a second. The server
-// protects itself (API Priority and Fairness): its 429 is the kind Unavailable, and package kube
-// retries. [Config].MaxEvictions limits the evictions that run at the same time in all drains
-// that share the client. A clientset that is given to [New] keeps its own limits.
+// requests per second, draining 100 pods would take 20 s instead of half a second. The server
+// protects itself with API Priority and Fairness: a 429 response becomes an Unavailable error,
+// which package kube retries. [Config].MaxEvictions limits concurrent evictions across all drains
+// that share the client. A clientset passed to [New] keeps its own limits.
 //
 // # Unresponsive servers
 //
-// Every call, and the first response to a watch, has the deadline [Config].Timeout. A watch that
-// receives nothing for 2 minutes, not even a bookmark, ends as if the server had
-// ended it. The caller then lists again, and notices if the server is dead. Over HTTP/2, client-go
-// also pings connections that were silent for 30 s.
+// [Config].Timeout limits every call, and the wait for a watch's first response. A watch that
+// receives nothing for two minutes, not even a bookmark, ends as if the server had
+// closed it. The caller then relists, which detects a dead server. Over HTTP/2, client-go also
+// pings connections that have been idle for 30 s.
 //
 // # Connections
 //
-// Over HTTP/2, all calls and watches of a client share a few connections. Over HTTP/1.1, as through
-// some proxies, each watch, and so each node that is being drained, needs its own connection.
+// Over HTTP/2, all of a client's calls and watches share a few connections. Over HTTP/1.1, which
+// some proxies require, each watch needs its own connection, so there is one for every node being
+// drained.
 type Config struct {
 	REST       *rest.Config // copied; its QPS and Burst are a client-side rate limit
 	Kubeconfig string       // path of a kubeconfig file; no environment variable is read for it
 	Context    string       // context in the kubeconfig; default: its current context
 	InCluster  bool         // use the service account of the pod in which this program runs
 
-	Timeout      time.Duration // for one call with its retries, and for the first response to a watch; default: 30 s
-	MaxEvictions int           // limit of simultaneous evictions in all drains; default: 128
+	// Timeout limits each call, including retries, and a watch's first response. Default: 30 s.
+	Timeout time.Duration
+	// MaxEvictions limits concurrent evictions across all drains. Default: 128.
+	MaxEvictions int
 
-	core func() rest.Interface // of New
+	core func() rest.Interface // set by New
 }
 
-// client is the API of [New] and [NewFromConfig].
+// client is the kube.API that [New] and [NewFromConfig] return.
 type client struct {
 	*connection
 	isDryRun bool
@@ -64,17 +67,17 @@ type connection struct {
 	rest  rest.Interface // for the core group; used for all requests
 	slots chan struct{}
 
-	betaEvictions atomic.Bool // the server knows only evictions of policy/v1beta1
+	betaEvictions atomic.Bool // the server supports only policy/v1beta1 evictions
 }
 
 var _ kube.API = (*client)(nil)
 
-// New returns a client that uses the clientset with its limits and connections, and does no I/O.
-// The fake clientset of client-go is Invalid, because it has no REST client. For errors, see
-// [NewFromConfig].
+// New returns a client that shares the clientset's rate limits and connections. It does no I/O.
+// client-go's fake clientset is not supported, because it has no REST client: every call returns
+// Invalid. For other errors, see [NewFromConfig].
 //
-// Pass a *kubernetes.Clientset or a kubernetes.Interface. The type parameter is inferred, and keeps
-// the clients of all API groups out of programs that have no clientset.
+// Pass a *kubernetes.Clientset or a kubernetes.Interface. The type parameter is inferred. It exists
+// so that programs without a clientset do not have to link the clients of every API group.
 //
 //	clientset, err := kubernetes.NewForConfig(config)
 //	api := kubeclient.New(clientset)
@@ -85,21 +88,20 @@ func New[Core interface{ RESTClient() rest.Interface }](clientset interface{ Cor
 	return NewFromConfig(Config{core: func() rest.Interface { return clientset.CoreV1().RESTClient() }})
 }
 
-// NewFromConfig returns a client for cfg, and does no I/O. With an invalid cfg or kubeconfig file,
-// every call returns Invalid. Share one client: MaxEvictions
-// limits only the evictions through the same client.
+// NewFromConfig returns a client for cfg. It does no I/O; if cfg or the kubeconfig file is invalid,
+// every call returns Invalid. Share one client between drains, because MaxEvictions applies per
+// client.
 //
 // Errors have these kinds: Unauthenticated for 401; Denied for 403; NotFound for 404; Conflict for
-// 409, and for 410 with a [kube.GoneError]; Invalid for other 4xx, for an invalid Config, and for
-// a response that is not from an API server; Precondition with a [kube.BlockedError] for an
-// eviction that disruption budgets refuse; Unavailable for other 429, for 5xx in response to a
-// read, and when there is no response; Unknown for a write that was handled by 5xx, or whose
-// response was lost. The end of ctx is Canceled or Timeout, or Unknown when a write had been sent
-// by then.
+// 409, and for 410 with a [kube.GoneError]; Invalid for other 4xx, an invalid Config, or a response
+// that is not from an API server; Precondition with a [kube.BlockedError] for an eviction that a
+// PodDisruptionBudget blocks; Unavailable for other 429, a 5xx response to a read, or no response;
+// Unknown for a write that got a 5xx response or whose response was lost. If ctx ends, the error is
+// Canceled or Timeout, or Unknown if a write had already been sent.
 //
-// Reads are retried a few times if the server sends Retry-After; writes never. After 401 or 403, a
-// call is retried for 5 s, because an API server that has just started does not know roles and
-// service accounts yet. Refused calls have no effect.
+// If the server sends Retry-After, reads are retried a few times, but writes are not. After a 401
+// or 403, any call is retried for 5 s, because an API server that has just started has not yet
+// loaded its roles and service accounts. That is safe, because a rejected call has no effect.
 func NewFromConfig(cfg Config) kube.API {
 	if cfg.Timeout <= 0 {
 		cfg.Timeout = 30 * time.Second
@@ -110,15 +112,14 @@ func NewFromConfig(cfg Config) kube.API {
 	return &client{connection: &connection{cfg: cfg, slots: make(chan struct{}, cfg.MaxEvictions)}}
 }
 
-// EvictionSemaphore limits the evictions that run at the same time: a send takes a slot, a receive
-// frees it.
+// EvictionSemaphore limits concurrent evictions. A send acquires a slot and a receive releases it.
 func (c *client) EvictionSemaphore() chan struct{} { return c.slots }
 
 // DryRun returns a client that sends its writes with dryRun=All.
 func (c *client) DryRun() kube.DryRunner { return &client{connection: c.connection, isDryRun: true} }
 
-// restClient returns the REST client, and makes it at the first call. After a failure, the next
-// call tries again, because the kubeconfig may have been repaired.
+// restClient returns the REST client, creating it on first use. Failures are not cached, because
+// the kubeconfig may be fixed in the meantime.
 func (c *client) restClient() (rest.Interface, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -143,8 +144,8 @@ func (c *client) restClient() (rest.Interface, error) {
 	return core, nil
 }
 
-// newRESTClient returns a client whose scheme has only Status, for errors. This package decodes all
-// other responds itself.
+// newRESTClient returns a client whose scheme contains only Status, for errors. This package
+// decodes all other responses itself.
 func (cfg Config) newRESTClient() (rest.Interface, error) {
 	if cfg.core != nil {
 		return cfg.core(), nil
@@ -180,7 +181,7 @@ func (cfg Config) validate() error {
 	return nil
 }
 
-// buildRESTConfig returns the configuration of client-go, with the defaults of this package.
+// buildRESTConfig returns the client-go configuration with this package's defaults applied.
 func (cfg Config) buildRESTConfig() (*rest.Config, error) {
 	found, err := cfg.loadBaseConfig()
 	if err != nil {

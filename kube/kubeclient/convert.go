@@ -21,7 +21,7 @@ func convertMeta(m metav1.ObjectMeta) kube.Meta {
 	}
 	if m.DeletionTimestamp != nil {
 		out.Deleting = m.DeletionTimestamp.UTC()
-		// The API has the end of the grace period, kube.Meta its beginning.
+		// deletionTimestamp is the end of the grace period, but Meta.Deleting is its start.
 		if m.DeletionGracePeriodSeconds != nil {
 			out.Deleting = out.Deleting.Add(-time.Duration(*m.DeletionGracePeriodSeconds) * time.Second)
 		}
@@ -71,8 +71,8 @@ func convertNode(n corev1.Node) kube.Node {
 	return out
 }
 
-// findCordonFieldManager returns the client that manages spec.unschedulable, and since when. If
-// several do, this module has precedence.
+// findCordonFieldManager returns the field manager of spec.unschedulable and the time of its last
+// write. If there are several managers, this module takes precedence.
 func findCordonFieldManager(fields []metav1.ManagedFieldsEntry) (manager string, since time.Time) {
 	for _, f := range fields {
 		var owned struct {
@@ -134,7 +134,8 @@ func convertPod(p corev1.Pod) kube.Pod {
 	return out
 }
 
-// listWritablePaths takes a hostPath volume. A subPathExpr counts as the whole volume.
+// listWritablePaths returns the paths within a hostPath volume that containers mount read-write. A
+// mount with a subPathExpr counts as the whole volume.
 func listWritablePaths(spec corev1.PodSpec, v corev1.Volume) (paths []string) {
 	for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
 		for _, m := range c.VolumeMounts {

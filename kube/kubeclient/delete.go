@@ -11,9 +11,9 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// DeleteNode removes the Node object with that name and UID. An empty UID is Invalid, because a
-// node that has joined again has the same name. NotFound: there is no node of that name. Conflict:
-// the node has another UID.
+// DeleteNode deletes the Node object with the given name and UID. An empty UID is Invalid, because
+// a node that has rejoined has the same name. The error is NotFound if no node has that name, and
+// Conflict if the node has a different UID.
 func (c *client) DeleteNode(ctx context.Context, name, uid string) error {
 	p, err := nodePath(name)
 	if err != nil {
@@ -29,9 +29,9 @@ func (c *client) DeleteNode(ctx context.Context, name, uid string) error {
 	return c.doRequest(ctx, r, nil)
 }
 
-// DeletePod deletes the pod with that UID without regard to disruption budgets. A grace of 0
-// removes the object even if its containers still run; nil means the pod's own grace period.
-// NotFound and Conflict as for Evict.
+// DeletePod deletes the pod with the given UID, bypassing PodDisruptionBudgets. A grace of 0
+// removes the object even if its containers are still running, and nil means the pod's own grace
+// period. NotFound and Conflict have the same meaning as for Evict.
 func (c *client) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
 	urlPath, err := podPath(p, "")
 	if err != nil {

@@ -18,20 +18,21 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// multipleBudgetsText is in the text of the plain 500 with which the API server refuses an eviction
-// because several disruption budgets cover the pod (pkg/registry/core/pod/storage/eviction.go).
+// multipleBudgetsText identifies the otherwise generic 500 response with which the API server
+// refuses to evict a pod that several PodDisruptionBudgets cover
+// (pkg/registry/core/pod/storage/eviction.go).
 const multipleBudgetsText = "more than one PodDisruptionBudget"
 
-// The API server marks the results of admission webhooks only in its message; code and reason of a
-// denial are the webhook's own (k8s.io/apiserver, pkg/admission/plugin/webhook/errors).
+// Admission webhook results can be recognized only by their message, because each webhook chooses
+// its own status code and reason (k8s.io/apiserver, pkg/admission/plugin/webhook/errors).
 var (
 	webhookDenied   = regexp.MustCompile(`admission webhook "[^"]*" denied the request`)
 	webhookNoDryRun = regexp.MustCompile(`admission webhook "[^"]*" does not support dry run`)
 	webhookFailed   = regexp.MustCompile(`failed calling (admission )?webhook "`)
 )
 
-// classifyError converts the server's refusal or the connection's failure into an error with a
-// kind. ctx is the caller's context, and limited is the context with the deadline of the call.
+// classifyError converts a server response or a connection failure into an error with a kind. ctx
+// is the caller's context, and limited adds the per-call timeout.
 func (r request) classifyError(ctx, limited context.Context, t *requestTrace, err error) error {
 	var refusal *apierrors.StatusError
 	if errors.As(err, &refusal) {
@@ -40,7 +41,7 @@ func (r request) classifyError(ctx, limited context.Context, t *requestTrace, er
 
 	text, sent := t.redactCredentials(err.Error()), t.wasSent()
 	if text != err.Error() {
-		err = errors.New(text) // without the chain, which contains the secret
+		err = errors.New(text) // drop the wrapped errors, which contain the secret
 	}
 	if r.isWrite() && sent {
 		return r.errorf(lifecycle.Unknown, "the outcome is unknown; check before you try again: %w", err)
@@ -66,8 +67,8 @@ func (r request) statusError(s metav1.Status) error {
 
 	switch code := int(s.Code); {
 	case r.evictedPod != nil && webhookDenied.MatchString(s.Message):
-		// Operators deny an eviction while they move the pod themselves. This is not a
-		// BlockedError, because a drain may bypass a pod's budgets, but never its operator.
+		// Kubernetes operators deny an eviction while they move the pod themselves. This is not a
+		// BlockedError, because a drain may bypass a pod's budgets but never its operator.
 		return r.errorf(lifecycle.Unavailable, "a webhook keeps the pod for now: %w", err)
 	case r.isDryRun && webhookDenied.MatchString(s.Message):
 		return r.errorf(lifecycle.Denied, "%w; exempt this account from the webhook", err)
@@ -83,7 +84,7 @@ func (r request) statusError(s metav1.Status) error {
 	case code == http.StatusForbidden:
 		return r.errorf(lifecycle.Denied, "grant the permissions that ClusterRole lists: %w", err)
 	case code == http.StatusNotFound && !r.mayBeUnserved && hasStatusCause(s, metav1.CauseTypeUnexpectedServerResponse):
-		return r.errorf(lifecycle.Invalid, "%w: %w", errNotAPIServer, err) // not "there is no such pod"
+		return r.errorf(lifecycle.Invalid, "%w: %w", errNotAPIServer, err) // a proxy's 404 must not mean "no such pod"
 	case code == http.StatusNotFound:
 		return r.errorf(lifecycle.NotFound, "%w", err)
 	case code == http.StatusConflict, code == http.StatusGone:
@@ -99,13 +100,13 @@ func (r request) statusError(s metav1.Status) error {
 	}
 }
 
-// errorf returns the error of a call.
+// errorf returns an error of the given kind that names the request's action.
 func (r request) errorf(kind lifecycle.Kind, format string, args ...any) error {
 	return lifecycle.Wrap(kind.Errorf("cannot %s: %w", r.action, fmt.Errorf(format, args...)), r.host)
 }
 
-// isAuthError reports whether the client lacks credentials or a permission. Refusals by a webhook,
-// or in a namespace that is being deleted, do not count.
+// isAuthError reports whether the client is missing credentials or an RBAC permission. Denials by a
+// webhook or in a terminating namespace do not count.
 func isAuthError(err error) bool {
 	var s apierrors.APIStatus
 	if !errors.As(err, &s) || webhookDenied.MatchString(s.Status().Message) {
@@ -154,7 +155,7 @@ func isHTTPGone(err error) bool {
 	return errors.As(err, &s) && s.Status().Code == http.StatusGone
 }
 
-// wrapGoneError adds the version to the error of a watch whose version the server no longer knows.
+// wrapGoneError converts a watch's 410 response into a GoneError for the expired version.
 func wrapGoneError(err error, version string) error {
 	var e *lifecycle.Error
 	if isHTTPGone(err) && errors.As(err, &e) {

@@ -18,9 +18,9 @@ import (
 // period. Evict returns nil when the server accepts the eviction; the pod terminates later.
 //
 // Errors: NotFound if no pod has that name; Conflict if the pod has a different UID; Precondition
-// with a [kube.BlockedError] if disruption budgets refuse the eviction; Unavailable if an admission
-// webhook refuses it with any status, or if the namespace is being deleted, because the pod is then
-// about to terminate anyway.
+// with a [kube.BlockedError] if a PodDisruptionBudget blocks the eviction; Unavailable if an
+// admission webhook denies it with any status, or if the namespace is being deleted, because the
+// pod is then about to terminate anyway.
 func (c *client) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
 	urlPath, err := podPath(p, "eviction")
 	if err != nil {
@@ -42,15 +42,14 @@ func (c *client) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration)
 
 	err = c.doRequest(ctx, r, nil)
 	if apiVersion == evictionV1 && isBadRequest(err) && c.serverUsesBetaEvictions(ctx) {
-		c.betaEvictions.Store(true) // later servers accept this form too
+		c.betaEvictions.Store(true) // newer servers accept this version too
 		body.APIVersion = evictionV1beta1
 		err = c.doRequest(ctx, r, nil)
 	}
 	return err
 }
 
-// The two forms of an eviction have the same fields. Kubernetes before 1.22 knows only the older
-// one.
+// Both Eviction API versions have the same fields. Kubernetes before 1.22 supports only v1beta1.
 const (
 	evictionV1      = "policy/v1"
 	evictionV1beta1 = "policy/v1beta1"

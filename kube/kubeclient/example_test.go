@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 )
 
-// NewFromConfig makes its own client. The first call reads the file and connects.
+// NewFromConfig creates a client without a clientset. It connects on the first call.
 func ExampleNewFromConfig() {
 	handler := fakekube.New(fakekube.Config{Cluster: fakes.New(fakes.Layout{Masters: 1, Workers: 2})})
 	server := httptest.NewServer(handler)
@@ -24,7 +24,7 @@ func ExampleNewFromConfig() {
 	api := kubeclient.NewFromConfig(kubeclient.Config{
 		REST:         &rest.Config{Host: server.URL}, // or Kubeconfig, or InCluster
 		Timeout:      time.Minute,
-		MaxEvictions: 16, // evictions at once, over all drains
+		MaxEvictions: 16, // concurrent evictions across all drains
 	})
 
 	err := kube.Cordon(context.Background(), api, "ncn-w001")
@@ -33,7 +33,7 @@ func ExampleNewFromConfig() {
 	// Output: true <nil>
 }
 
-// ClusterRole returns the required permissions.
+// ClusterRoleYAML returns the required RBAC permissions.
 func ExampleClusterRoleYAML() {
 	fmt.Println(kubeclient.ClusterRoleYAML()[:len("apiVersion: rbac.authorization.k8s.io/v1")]) // | kubectl apply -f -
 	// Output: apiVersion: rbac.authorization.k8s.io/v1

@@ -26,7 +26,7 @@ func (c *client) Node(ctx context.Context, name string) (kube.Node, error) {
 	return convertNode(n), nil
 }
 
-// Nodes returns all nodes, in the order of their names.
+// Nodes returns all nodes, sorted by name.
 func (c *client) Nodes(ctx context.Context) ([]kube.Node, error) {
 	r := request{action: "list nodes", method: http.MethodGet, path: "/api/v1/nodes"}
 	var all []kube.Node
@@ -40,8 +40,8 @@ func (c *client) Nodes(ctx context.Context) ([]kube.Node, error) {
 	return all, nil
 }
 
-// CreateNode creates a Node whose status has only the capacity, which the API server also uses as
-// the allocatable resources. Conflict: the name is taken.
+// CreateNode creates a Node whose status contains only the capacity, which the API server also uses
+// as the allocatable resources. The error is Conflict if the name is already in use.
 func (c *client) CreateNode(ctx context.Context, n kube.Node) error {
 	if _, err := nodePath(n.Name); err != nil {
 		return invalidError(n.Name, "%w", err)

@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Objects returns the objects that match the query. If the query has a Name and there is no such
-// object, the error is NotFound. A resource that the server does not serve is NotFound too.
+// Objects returns the objects that match the query. The error is NotFound if the query names an
+// object that does not exist, or a resource that the server does not serve.
 func (c *client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
 	t := resourceRef{group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource, name: q.Name}
 	p, err := t.urlPath()
@@ -38,7 +38,8 @@ func (c *client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object
 	return all, nil
 }
 
-// CreateObject creates an object from its JSON manifest. Conflict: the name is taken.
+// CreateObject creates an object from its JSON manifest. The error is Conflict if the name is
+// already in use.
 func (c *client) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
 	p, err := resourceRef{group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource}.urlPath()
 	if err != nil {
@@ -53,7 +54,7 @@ func (c *client) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest 
 	}, nil)
 }
 
-// UpdateObject replaces an object that still has the resourceVersion of the JSON manifest.
+// UpdateObject replaces an object, provided that its resourceVersion still matches the manifest's.
 func (c *client) UpdateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
 	p, err := resourceRef{
 		group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource, name: q.Name,
@@ -73,8 +74,8 @@ func (c *client) UpdateObject(ctx context.Context, q kube.ObjectQuery, manifest 
 	}, nil)
 }
 
-// DeleteObject deletes the object with that UID. An empty name or UID is Invalid. NotFound: there
-// is no object of that name. Conflict: the object has another UID.
+// DeleteObject deletes the object with the given UID. The error is Invalid for an empty name or
+// UID, NotFound if no object has that name, and Conflict if the object has a different UID.
 func (c *client) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
 	p, err := resourceRef{
 		group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource, name: q.Name,

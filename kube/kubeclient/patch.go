@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// mergePatch is a change of a node as a JSON merge patch (RFC 7396). null removes a key; absent
-// keys stay unchanged.
+// mergePatch is a JSON merge patch (RFC 7396) for a node. A null value removes a key, and absent
+// keys are left unchanged.
 type mergePatch struct {
 	Metadata struct {
 		Version     string             `json:"resourceVersion,omitempty"`
@@ -24,10 +24,10 @@ type mergePatch struct {
 	} `json:"spec"`
 }
 
-// PatchNode changes a node by a JSON merge patch, and returns the changed node. The patch replaces
-// all taints, so a change of taints without p.Version is Invalid: a taint that somebody else has
-// just set could be lost. The timeAdded of taints is not kept. Conflict: the node's version is no
-// longer p.Version.
+// PatchNode applies a JSON merge patch and returns the updated node. The patch replaces the whole
+// taint list, so changing taints without p.Version is Invalid: it could drop a taint that someone
+// else has just added. The taints' timeAdded is not preserved. The error is Conflict if the node's
+// version is no longer p.Version.
 func (c *client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (kube.Node, error) {
 	urlPath, err := nodePath(name)
 	if err != nil {
@@ -57,8 +57,9 @@ func (c *client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (
 	return convertNode(n), nil
 }
 
-// chooseFieldManager keeps [kube.Node.CordonedAt] stable. That time comes from managedFields, which
-// has one timestamp for each manager: that of its last write to any field.
+// chooseFieldManager returns a separate field manager for patches that do not change the cordon.
+// This keeps [kube.Node.CordonedAt] stable, because managedFields has only one timestamp per
+// manager: that of its last write to any field.
 func chooseFieldManager(p kube.NodePatch) string {
 	if p.Unschedulable == nil {
 		return kube.FieldManager + "-settings"
@@ -66,7 +67,7 @@ func chooseFieldManager(p kube.NodePatch) string {
 	return kube.FieldManager
 }
 
-// toAPITaints never returns nil: in a patch, no taints are [], not null.
+// toAPITaints never returns nil, because a patch must encode an empty taint list as [], not null.
 func toAPITaints(taints []kube.Taint) []corev1.Taint {
 	out := make([]corev1.Taint, len(taints))
 	for i, t := range taints {

@@ -15,7 +15,7 @@ import (
 
 // Pods returns the current pods that match the query, and the version of the list.
 //
-// Pods of one node are read in one response, all others in pages of 500.
+// A query for one node is read in a single response. Other queries are read in pages of 500.
 func (c *client) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
 	r, err := newPodListRequest("list pods", q)
 	if err != nil {
@@ -30,7 +30,7 @@ func (c *client) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error
 	return out, nil
 }
 
-// Budgets returns the disruption budgets of a namespace; "" means all namespaces.
+// Budgets returns the PodDisruptionBudgets in a namespace; "" means all namespaces.
 func (c *client) Budgets(ctx context.Context, namespace string) ([]kube.Budget, error) {
 	all, err := c.listBudgets(ctx, namespace, "v1")
 	if lifecycle.KindOf(err) != lifecycle.NotFound {
@@ -39,7 +39,7 @@ func (c *client) Budgets(ctx context.Context, namespace string) ([]kube.Budget, 
 	all, err = c.listBudgets(ctx, namespace, "v1beta1") // Kubernetes before 1.21
 	for i := range all {
 		if s := all[i].Selector; s != nil && len(s.MatchLabels) == 0 && len(s.MatchExpressions) == 0 {
-			all[i].Selector = nil // an empty selector of v1beta1 selects nothing
+			all[i].Selector = nil // in v1beta1, an empty selector matches nothing
 		}
 	}
 	return all, err
@@ -81,8 +81,8 @@ func newPodListRequest(action string, q kube.PodQuery) (request, error) {
 	return r, nil
 }
 
-// podPath returns the path of a pod, and refuses an incomplete reference: a path without a name
-// would mean all pods.
+// podPath returns a pod's URL path. It rejects an incomplete reference, because a path without a
+// name would address all pods.
 func podPath(p kube.PodRef, sub string) (string, error) {
 	if p.Namespace == "" || p.Name == "" {
 		return "", errors.New("the pod's namespace or name is empty: give both")

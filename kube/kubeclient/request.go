@@ -23,7 +23,7 @@ import (
 // A request is one API call, with the context for its error messages.
 type request struct {
 	host   string // the node, if any
-	action string // "evict pod default/web-0": completes "cannot …"
+	action string // completes "cannot …", such as "evict pod default/web-0"
 
 	method      string
 	path        string
@@ -32,7 +32,7 @@ type request struct {
 	contentType string // content type of body; "" is application/json
 
 	isDryRun      bool
-	evictedPod    *kube.PodRef // set for an eviction, whose refusals are special
+	evictedPod    *kube.PodRef // set for evictions, whose errors are classified differently
 	mayBeUnserved bool         // report an unserved resource as NotFound, not as a wrong server address
 }
 
@@ -46,8 +46,8 @@ var (
 	errNotAPIServer = errors.New("the response is not from an API server: check the address and any proxies")
 )
 
-// doRequest sends the request and decodes the response into into. If into is nil, doRequest only
-// checks that the response is an API object.
+// doRequest sends the request and decodes the response. If into is nil, it only checks that the
+// response is an API object.
 func (c *client) doRequest(ctx context.Context, r request, into any) error {
 	core, err := c.restClient()
 	if err != nil {
@@ -72,8 +72,8 @@ func (c *client) doRequest(ctx context.Context, r request, into any) error {
 	}
 }
 
-// waitForRetryAfter waits for the time of the server's Retry-After, and reports whether to retry.
-// It returns false if the server sent none, or if ctx ends earlier.
+// waitForRetryAfter sleeps for the server's Retry-After delay and reports whether to retry. It
+// returns false if the server sent no delay, or if ctx would end first.
 func waitForRetryAfter(ctx context.Context, err error) bool {
 	var refusal *apierrors.StatusError
 	if !errors.As(err, &refusal) {
@@ -101,9 +101,9 @@ func (r request) sendAndReadBody(ctx context.Context, core rest.Interface) ([]by
 	return io.ReadAll(body)
 }
 
-// maxAuthAttempts is the number of 401 or 403 responses after which the refusal is final. A server
-// that has just started does not know roles and service accounts yet. Refused requests have no
-// effect, so retrying them is safe.
+// maxAuthAttempts is the number of 401 or 403 responses after which the client gives up. An API
+// server that has just started has not yet loaded its roles and service accounts. Rejected requests
+// have no effect, so retrying them is safe.
 const maxAuthAttempts = 6
 
 var authRetryDelay = time.Second
@@ -118,8 +118,8 @@ func (r request) sendWithAuthRetry(ctx context.Context, core rest.Interface) (io
 	}
 }
 
-// sendOnce sends the request once. It uses Request.Stream of client-go because, unlike Do, Stream
-// neither retries after a broken connection nor logs.
+// sendOnce sends the request once. It uses client-go's Request.Stream because, unlike Do, Stream
+// does not log or retry after a broken connection.
 func (r request) sendOnce(ctx context.Context, core rest.Interface) (io.ReadCloser, error) {
 	req := core.Verb(r.method).AbsPath(r.path).SetHeader("Accept", "application/json")
 	for name, value := range r.params {
@@ -145,7 +145,8 @@ func (r request) sendOnce(ctx context.Context, core rest.Interface) (io.ReadClos
 	return req.Stream(ctx)
 }
 
-// decodeResponse refuses a response without a kind, such as the login page of a proxy.
+// decodeResponse decodes an API object. It rejects a response without a kind, such as a proxy's
+// login page.
 func decodeResponse(raw []byte, into any) error {
 	var head metav1.TypeMeta
 	if err := json.Unmarshal(raw, &head); err != nil {
@@ -192,19 +193,19 @@ func (t resourceRef) urlPath() (string, error) {
 	return path.Join(p, t.resource, t.name, t.sub), nil
 }
 
-// pageSize limits the number of objects in one response to a list across the cluster, and so the
-// memory on both sides.
+// pageSize limits the number of objects per response in cluster-wide lists, which bounds memory use
+// on both the client and the server.
 const pageSize = "500"
 
-// A listPage is a part of a list.
+// A listPage is one page of a list response.
 type listPage[T any] struct {
 	Metadata metav1.ListMeta `json:"metadata"`
 	Items    []T             `json:"items"`
 }
 
-// listAllPages calls add for each object of a list, and returns the list's version. With paged, the
-// list is read page by page. If the server has dropped the version of the first page, which happens
-// after five minutes, the whole list is read at once.
+// listAllPages calls add for each object in a list and returns the list's resource version. If
+// paged is set, it reads page by page. If the continue token expires, which happens after five
+// minutes, it calls reset and reads the whole list in one request.
 func listAllPages[T any](
 	ctx context.Context, c *client, r request, paged bool, reset func(), add func(T),
 ) (string, error) {

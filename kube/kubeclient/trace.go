@@ -12,10 +12,10 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// A requestTrace observes a request: whether any part of it may have reached the server, which
-// decides between Unavailable and Unknown, and its credentials, which must not appear in an error.
-// The trace is in the request's context, so that it also sees credentials that the clientset's own
-// transports add.
+// A requestTrace records whether any part of a request may have reached the server, which decides
+// between Unavailable and Unknown. It also records the request's credentials, so that they can be
+// redacted from errors. The trace travels in the request's context, which lets it see credentials
+// added by the clientset's own transports.
 type requestTrace struct {
 	mu      sync.Mutex
 	sent    bool
@@ -26,8 +26,8 @@ func newRequestTrace() *requestTrace { return &requestTrace{} }
 
 func (t *requestTrace) attachToContext(ctx context.Context) context.Context {
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		// net/http gets another connection only if the server has certainly not processed the
-		// request.
+		// net/http retries on another connection only if the server has definitely not processed
+		// the request.
 		GetConn:          func(string) { t.setSent(false) },
 		WroteHeaders:     func() { t.setSent(true) },
 		WroteHeaderField: t.recordCredentials,

@@ -16,8 +16,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// watchTimeout is the time after which the server ends a watch, so that connections through a load
-// balancer move to other servers now and then.
+// watchTimeout is how long the server keeps a watch open. Reconnecting periodically lets a load
+// balancer move the connection to another server.
 const watchTimeout = 5 * time.Minute
 
 // watchIdleTimeout ends a watch that has received nothing for this long. It is twice the bookmark
@@ -26,11 +26,11 @@ const watchIdleTimeout = 2 * time.Minute
 
 var errIdle = errors.New("the watch received no events")
 
-// WatchPods calls on for each change after version, in order, in the caller's goroutine. WatchPods
-// returns an error when ctx has ended, on's error, and a [kube.GoneError] when the server no longer
-// knows the version. It returns nil when the server ends the watch, after five minutes at the
-// latest, or has been silent for two minutes: then list the pods again. A broken
-// connection is Unavailable.
+// WatchPods calls on for each change after version, in order and in the caller's goroutine. It
+// returns an error if ctx ends or on fails, a [kube.GoneError] if the version has expired, and
+// Unavailable if the connection breaks. It returns nil if the server closes the watch, which
+// happens within five minutes, or sends nothing for two minutes. The caller should
+// then list the pods again.
 func (c *client) WatchPods(ctx context.Context, q kube.PodQuery, version string, on func(kube.PodChange) error) error {
 	r, err := newPodListRequest("watch pods", q)
 	if err != nil {
@@ -62,7 +62,7 @@ func (c *client) WatchPods(ctx context.Context, q kube.PodQuery, version string,
 	defer idleTimer.Stop()
 
 	err = readWatchEvents(ctx, json.NewDecoder(body), func(listening bool) {
-		idleTimer.Stop() // nothing is read while on runs
+		idleTimer.Stop() // time spent in the callback does not count as idle
 		if listening {
 			idleTimer.Reset(watchIdleTimeout)
 		}
@@ -79,7 +79,8 @@ func (c *client) WatchPods(ctx context.Context, q kube.PodQuery, version string,
 	return wrapGoneError(r.classifyError(ctx, bounded, t, err), version)
 }
 
-// A handlerError is an error of on, to distinguish it from errors of the connection.
+// A handlerError wraps an error from the caller's callback, to distinguish it from connection
+// errors.
 type handlerError struct{ error }
 
 // readWatchEvents reads events until there are no more, and calls listen before and after each

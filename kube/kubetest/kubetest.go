@@ -21,7 +21,7 @@ type TB interface {
 	Fatalf(format string, args ...any)
 }
 
-// Harness is the API under test, with functions for actions that the API lacks.
+// Harness holds the API under test, and setup functions for what kube.API itself cannot do.
 type Harness struct {
 	API kube.API
 	// Node is a node that is ready and not cordoned. The suite's pods are bound to it.
@@ -32,15 +32,15 @@ type Harness struct {
 	// AddPod creates a pod, which is running and ready unless its phase and conditions say
 	// otherwise. The pod should terminate soon after its deletion.
 	AddPod func(ctx context.Context, p kube.Pod) error
-	// AddBudget creates a disruption budget, and returns when the budget's status is known.
+	// AddBudget creates a PodDisruptionBudget, and returns once its status has been computed.
 	AddBudget func(ctx context.Context, b kube.Budget) error
 	// Object selects an existing object. The zero query skips the check that reads objects.
 	Object kube.ObjectQuery
 	// Compact makes the server discard all resource versions up to now. Nil skips the check of
 	// expired versions.
 	Compact func()
-	// Timeout is the time limit for effects, and PollInterval the polling interval. Defaults: 10 s
-	// and 10 ms.
+	// Timeout limits the wait for each change to become visible, and PollInterval is how often it
+	// is checked. Defaults: 10 s and 10 ms.
 	Timeout, PollInterval time.Duration
 }
 
@@ -50,7 +50,7 @@ type check struct {
 	run  func(s *suite)
 }
 
-// Run runs all checks, one after the other.
+// Run runs all checks sequentially.
 func Run(tb TB, h Harness) {
 	tb.Helper()
 	for _, c := range listChecks() {
@@ -114,7 +114,7 @@ type suite struct {
 // uniqueName returns a name that only this check uses.
 func (s *suite) uniqueName(n string) string { return s.prefix + "-" + n }
 
-// createPod adds a pod with the check's label, and returns it as the API does.
+// createPod adds a pod with the check's label, and returns it as read back from the API.
 func (s *suite) createPod(name string, change ...func(*kube.Pod)) kube.Pod {
 	s.Helper()
 	p := kube.Pod{
@@ -219,7 +219,7 @@ func (s *suite) assertNoError(what string, err error) {
 	}
 }
 
-// assertEvictionBlocked requires that disruption budgets refused the eviction.
+// assertEvictionBlocked requires that a PodDisruptionBudget blocked the eviction.
 func (s *suite) assertEvictionBlocked(err error) *kube.BlockedError {
 	s.Helper()
 	var blocked *kube.BlockedError

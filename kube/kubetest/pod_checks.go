@@ -181,7 +181,7 @@ func testEvictionIsIdempotent(s *suite) {
 	})
 	s.assertNoError("Evict", s.API.Evict(s.Context(), p.Ref(), nil))
 	err := s.API.Evict(s.Context(), p.Ref(), nil)
-	blocked := errors.As(err, new(*kube.BlockedError)) // Kubernetes 1.20 counts a pod that is ending against its budget
+	blocked := errors.As(err, new(*kube.BlockedError)) // Kubernetes 1.20 checks budgets for terminating pods too
 	if err != nil && !blocked && lifecycle.KindOf(err) != lifecycle.NotFound {
 		s.Errorf("Evict again: %v", err)
 	}
